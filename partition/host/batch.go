@@ -11,16 +11,15 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// Many small operations cost much less together than one by one. All operations for one node travel in one
-// frame. There they pass through the core together, under one lock, and the committer stores them with one
-// fsync:
+// Small operations are much cheaper in a batch. All operations for one node travel in one frame, pass through the
+// core under one lock, and are stored with one fsync:
 //
-//	router.Router.Batch -> for each primary one frame -> batch -> readBatch, writeBatch
+//	router.Router.Batch -> one frame for each primary -> batch -> readBatch, writeBatch
 //
-// Nothing else differs. Each write has its own operation ID and its own outcome. If an operation fails,
-// because the connection broke or its partition has moved, it is tried again alone, like a single operation.
-// Writes that must wait for the disk before the core accepts them, such as deletes, pass through the core as
-// a second group, so they do not delay the others. A renewal may wait for memory, and runs alone.
+// A batch is not atomic. Each write has its own operation ID and outcome. An operation that fails because the
+// connection broke or its partition moved is retried singly. Writes that must read the disk first, such as deletes,
+// pass through the core as a second group, so that they do not delay the others. A renewal may wait for memory, so it
+// runs singly.
 
 // batchReadConcurrency is how many reads of a batch wait for the disk at the same time.
 const batchReadConcurrency = 8
@@ -67,7 +66,7 @@ func (pr *primary) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.Ba
 	running.Wait()
 }
 
-// readBatch is read for many reads that need not wait. It passes all other reads to alone.
+// readBatch is tryRead for many keys, with one lock and one clock reading. Reads that fail go to runSingly.
 func (pr *primary) readBatch(routes *router.Routes, reads []*partition.Request, budget *rpc.ValueBudget, runSingly func(*partition.Request)) {
 	if len(reads) == 0 {
 		return
@@ -98,8 +97,8 @@ func (pr *primary) readBatch(routes *router.Routes, reads []*partition.Request, 
 	}
 }
 
-// writeBatch is write for many operations. So many readers read their present records, and then the core
-// gets all operations under one lock.
+// writeBatch is write for many operations. It reads their current records with that many readers, and then proposes
+// all of them under one lock. Operations that need a second attempt go to runSingly.
 func (pr *primary) writeBatch(
 	caller rpc.Caller, routes *router.Routes, writes []*partition.Request, readers int, runSingly func(*partition.Request),
 ) {
@@ -111,7 +110,7 @@ func (pr *primary) writeBatch(
 		for i := first; i < len(writes); i += readers {
 			req := writes[i]
 			p := routes.PartitionOf(req.Op.Key)
-			if req.Err = pr.checkServed(p); req.Err == nil && (req.Op.NeedsRecord() || req.Op.TTL != 0) { // with a TTL for Entry.Ended
+			if req.Err = pr.checkServed(p); req.Err == nil && (req.Op.NeedsRecord() || req.Op.TTL != 0) { // see write
 				seen[i], req.Err = pr.readForWrite(p, &req.Op)
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// batch carries out operations in one batch.
+// batch executes operations in one batch, and fails the test if one of them fails.
 func (w *world) batch(through id, requests ...*partition.Request) {
 	w.t.Helper()
 	w.node(through).Batch(context.Background(), requests)
@@ -85,8 +85,8 @@ func TestBatchOmitsLargeValues(t *testing.T) {
 	})
 }
 
-// While a batch waits for another node, the values that it has already read keep nothing in the store open.
-// So the node can stop, and a long wait keeps no old files.
+// While a batch waits for another node, the values that it has already read pin nothing in the store. So the node can
+// stop, and a long wait retains no old files.
 func TestBatchPinsNothingInStoreWhileWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)

@@ -15,7 +15,7 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// directNet is the Net of one of two hosts. It carries everything at once, so that only the hosts are measured.
+// directNet is the Net of one of two hosts. It delivers without delay, so that only the hosts are measured.
 type directNet struct {
 	from     partition.NodeID
 	to       atomic.Pointer[Host]
@@ -51,8 +51,7 @@ func (d *directNet) Wait(ctx context.Context, to partition.NodeID, body []byte) 
 	return d.Call(ctx, to, partition.Small, body)
 }
 
-// openTwo opens two hosts in memory. Both have a copy of the only partition, and the first one is its
-// primary.
+// openTwo opens two hosts in memory, each with a replica of the only partition.
 func openTwo(b *testing.B) (primary, follower *Host) {
 	shared := newSharedMap(1, 2, 1, 2)
 	wires := []*directNet{{from: 1, messages: make(chan func(), 1<<16)}, {from: 2, messages: make(chan func(), 1<<16)}}
@@ -89,7 +88,7 @@ func openTwo(b *testing.B) (primary, follower *Host) {
 	shared.place(func(int) []partition.NodeID { return []partition.NodeID{1, 2} })
 	for deadline := time.Now().Add(10 * time.Second); !shared.latest().Settled(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			b.Fatal("the second copy is not in sync within 10s")
+			b.Fatal("the second replica is not in sync within 10s")
 		}
 	}
 	return hosts[0], hosts[1]
@@ -139,7 +138,7 @@ func BenchmarkPut(b *testing.B) {
 	}
 }
 
-// BenchmarkCounter has 20 workers that count with one key.
+// BenchmarkCounter has 20 workers increment one key.
 func BenchmarkCounter(b *testing.B) {
 	count := func(b *testing.B, one func(through *Host) (done bool)) {
 		primary, follower := openTwo(b)

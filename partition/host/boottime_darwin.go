@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// BootTime is the default of Config.Clock. It reads CLOCK_MONOTONIC_RAW, which goes on while the machine
-// sleeps. Go's own clock stands still then.
+// BootTime is the default of Config.MonotonicClock. It reads CLOCK_MONOTONIC_RAW, which keeps running while the
+// machine sleeps. Go's own monotonic clock does not.
 func BootTime() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC_RAW, &ts); err != nil {

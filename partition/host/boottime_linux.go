@@ -8,12 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// BootTime is the default of Config.MonotonicClock: the time since the machine was started. It reads CLOCK_BOOTTIME,
-// which goes on while the process is stopped and while the machine sleeps. Go's own clock stands still then.
-// With it, a primary that wakes up would answer reads under a lease that has run out.
+// BootTime is the default of Config.MonotonicClock. It reads CLOCK_BOOTTIME, which keeps running while the process is
+// stopped or the machine sleeps. Go's own monotonic clock stops during sleep, so a primary that wakes up would serve
+// reads under an expired lease.
 //
-// It is a raw system call, because this one never blocks. For an ordinary call, Go's scheduler prepares for a
-// wait. That takes longer than the call, and wakes a thread of an idle node.
+// It is a raw system call, because it never blocks. For an ordinary one, Go's scheduler prepares for a wait, which
+// takes longer than the call and wakes a thread on an idle node.
 func BootTime() time.Duration {
 	var ts unix.Timespec
 	_, _, errno := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&ts)), 0)

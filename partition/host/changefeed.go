@@ -12,23 +12,23 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// How a feed costs little while it has nothing to tell:
+// The primary's side of a changefeed is a long poll (rpc.Poll). The router's side is in partition/router.
 //
-// A poll waits at the primary until a key with its prefix changes. Meanwhile others may write all partitions,
-// thousands of times. So the waiting poll notes in which partitions such a key has changed, and by which entry
-// first. Only these logs are read for it, from that entry on. In all other partitions its position moves to
-// the end of the log at once.
+// A poll waits until a key with its prefix changes. Meanwhile all partitions may take thousands of unrelated writes.
+// To keep an idle changefeed cheap, the waiting poll records in which partitions a matching key has changed, and at
+// which entry first. Only those logs are read, from that entry on. In all other partitions the cursor jumps to the
+// end of the log.
 
 const (
-	// pollTimeout is how long a poll without an ID waits. Its answer moves the feed's checkpoint forward even if
+	// pollTimeout is how long a poll without an ID waits. Its response advances the changefeed's checkpoint even if
 	// nothing has changed.
 	pollTimeout = 15 * time.Second
-	// watchLinger is how long the partitions are watched after the last poll. Otherwise each poll of a single
-	// feed would begin and end hundreds of watches.
+	// watchLinger is how long partitions stay watched after the last poll. Otherwise each poll of a single changefeed
+	// would register and unregister hundreds of watches.
 	watchLinger = 2 * time.Second
 )
 
-// changefeeds answers the polls of feeds, and remembers those that wait.
+// changefeeds serves the polls of changefeeds, and tracks those that wait.
 type changefeeds struct {
 	primary       *primary
 	core          *lockedCore
@@ -44,17 +44,17 @@ type changefeeds struct {
 	lastPollEnd   time.Time                // when the last poll ended; zero: no partition is watched
 }
 
-// pollWaiter is a waiting poll. lockedCore.mu guards rests, changed and all.
+// pollWaiter is a waiting poll. lockedCore.mu guards changed, readAll and idle.
 type pollWaiter struct {
 	id      uint64 // rpc.Poll.ID
 	prefix  string
-	changed map[partition.ID]partition.Seq // the first entry since the last reading whose key has the prefix
-	readAll bool                           // there may be other changes, so all logs must be read
-	idle    bool                           // the last reading has found nothing
-	woken   chan struct{}                  // has room for one signal
+	changed map[partition.ID]partition.Seq // the first matching entry since the last read
+	readAll bool                           // changed may be incomplete, so all logs must be read
+	idle    bool                           // the last read found nothing
+	woken   chan struct{}                  // capacity 1; see wake
 }
 
-// poll turns a poll into its answer.
+// poll fills in the response of req. If req.Wait is set, it waits for a change first.
 func (cf *changefeeds) poll(caller rpc.Caller, routes *router.Routes, req *rpc.Poll) error {
 	for i := range req.Parts {
 		if err := routes.CheckPartitions(req.Parts[i].Partition); err != nil {
@@ -85,18 +85,18 @@ func (cf *changefeeds) poll(caller rpc.Caller, routes *router.Routes, req *rpc.P
 		case <-w.woken:
 		case <-ctx.Done():
 		}
-		caller.Start = time.Now() // the poll may have waited for an hour, and the reading only begins
+		caller.Start = time.Now() // the poll may have waited for an hour, and the read gets a full timeout
 		routes = cf.routes()
 	}
 }
 
-// hasResult reports whether the poll can be answered now.
+// hasResult reports whether the poll has something to return.
 func hasResult(req *rpc.Poll) bool {
 	return slices.ContainsFunc(req.Parts, func(p rpc.Part) bool { return p.State != rpc.Complete || len(p.Changes) > 0 })
 }
 
-// committed implements watcher. It looks up each beginning of the key that is as long as some poll's prefix.
-// So it takes the same time for one feed and for hundreds.
+// committed implements watcher. It does one lookup for each distinct prefix length, so it costs about the same for
+// one changefeed and for hundreds.
 func (cf *changefeeds) committed(c replica.CommittedEntry) {
 	key := c.Entry.Key
 	for n := range cf.prefixLengths {
@@ -115,7 +115,7 @@ func (cf *changefeeds) committed(c replica.CommittedEntry) {
 	}
 }
 
-// termEnded implements watcher. The polls then read the partition again, and report that it is refused.
+// termEnded implements watcher. The polls then read the partition again, and report it as refused.
 func (cf *changefeeds) termEnded() {
 	for _, ws := range cf.waiting {
 		for _, w := range ws {
@@ -125,7 +125,6 @@ func (cf *changefeeds) termEnded() {
 	}
 }
 
-// register registers a poll that waits.
 func (cf *changefeeds) register(w *pollWaiter) {
 	cf.core.mu.Lock()
 	defer cf.core.mu.Unlock()
@@ -133,22 +132,22 @@ func (cf *changefeeds) register(w *pollWaiter) {
 	cf.prefixLengths[len(w.prefix)]++
 }
 
-// markIdle notes that a poll has nothing to tell up to the last reading.
+// markIdle records that the poll's last read found nothing.
 func (cf *changefeeds) markIdle(w *pollWaiter) {
 	cf.core.mu.Lock()
 	defer cf.core.mu.Unlock()
 	w.idle = true
 }
 
-// progress finds out which polls have nothing to tell. All their partitions are watched. So if a key of theirs had
-// changed, they would know it.
+// progress reports which of the given polls have seen no change, and up to which closed timestamp. That advances
+// their checkpoints while they keep waiting. All their partitions are watched, so they cannot have missed a change.
 func (cf *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
 	ctx, cancel := caller.WithTimeout(cf.timeout)
 	defer cancel()
 	cf.waitForRoutes(ctx, func(routes *router.Routes) bool { return routes.Version >= req.Version })
-	asked := make(map[uint64]bool, len(req.Polls))
+	requested := make(map[uint64]bool, len(req.Polls))
 	for _, id := range req.Polls {
-		asked[id] = true
+		requested[id] = true
 	}
 	req.Polls, req.Closed = nil, ^partition.Stamp(0)
 	core, now := cf.core, cf.core.clock()
@@ -162,7 +161,7 @@ func (cf *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
 		}
 		for _, ws := range cf.waiting {
 			for _, w := range ws {
-				if asked[w.id] && w.idle && !w.readAll && len(w.changed) == 0 {
+				if requested[w.id] && w.idle && !w.readAll && len(w.changed) == 0 {
 					req.Polls = append(req.Polls, w.id)
 				}
 			}
@@ -184,7 +183,7 @@ func (cf *changefeeds) unregister(w *pollWaiter) {
 	cf.lastPollEnd = time.Now()
 }
 
-// unwatchIfIdle ends the watches if there was no poll for a while. It is called once a tick.
+// unwatchIfIdle drops the watches if there was no poll for watchLinger. It is called once a tick.
 func (cf *changefeeds) unwatchIfIdle() {
 	core := cf.core
 	core.mu.Lock()

@@ -13,16 +13,16 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// logState is how far a partition's log goes, for a poll.
+// logState is the state of one partition's log, as a poll sees it.
 type logState struct {
 	log           partition.Position
 	closed        partition.Stamp
-	unchangedUpTo partition.Seq // up to here no key with the poll's prefix has changed since the last reading
+	unchangedUpTo partition.Seq // up to this entry, no matching key has changed since the last read
 	err           error
 }
 
-// logStates returns the present state of all partitions of a poll. If the poll waits, w learns of all later
-// changes. Both happen under one lock, so no change is missed.
+// logStates returns the state of each partition of a poll, and subscribes w, unless nil, to all later changes. Both
+// happen under one lock, so no change is missed.
 func (cf *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWaiter) ([]logState, error) {
 	core, all := cf.core, make([]logState, len(req.Parts))
 	now := core.clock()
@@ -50,12 +50,12 @@ func (cf *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWa
 	return all, err
 }
 
-// readChanges reads what has changed since the positions of the parts, and moves the positions forward. w is
-// nil if the poll does not wait.
+// readChanges reads the changes after the cursor of each part, and advances the cursors. w is nil if the poll does
+// not wait.
 func (cf *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req *rpc.Poll, w *pollWaiter) {
 	states, closedErr := cf.logStates(routes, req, w)
 	req.Closed = ^partition.Stamp(0)
-	first, size := rand.IntN(len(req.Parts)), 0 // at random, or the last ones would never get a turn
+	first, size := rand.IntN(len(req.Parts)), 0 // a random start, or the byte limit would starve the last parts
 	for i := range req.Parts {
 		i = (first + i) % len(req.Parts)
 		part, s := &req.Parts[i], &states[i]
@@ -73,7 +73,7 @@ func (cf *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req
 	}
 }
 
-// readPart does this for one partition. It returns how many bytes it has read, little more than limit.
+// readPart is readChanges for one partition. It returns the bytes read, which may exceed limit by one change.
 func (cf *changefeeds) readPart(
 	caller rpc.Caller, routes *router.Routes, req *rpc.Poll, part *rpc.Part, s *logState, limit int,
 ) (size int) {
@@ -98,7 +98,7 @@ func (cf *changefeeds) readPart(
 		part.State = rpc.Truncated
 		return 0
 	}
-	maxValue := min(max(req.Bytes, maxEagerValue), maxListedValue) // a larger value is read when the client gets it
+	maxValue := min(max(req.Bytes, maxEagerValue), maxListedValue) // a larger value is fetched when the client is sent it
 	for _, k := range keys {
 		if size >= limit {
 			part.State = rpc.Partial
@@ -121,8 +121,8 @@ func (cf *changefeeds) readPart(
 	return size
 }
 
-// changedKeys returns the last log record of each key that has changed between the part's position and the
-// end of the committed entries, in their order. reaches: the log has all of them.
+// changedKeys returns, in log order, the last record of each key that has changed between the part's cursor and the
+// commit sequence. covered is false if the log does not reach back to the cursor.
 func (cf *changefeeds) changedKeys(
 	routes *router.Routes, part *rpc.Part, log *partition.Position, prefix []byte,
 ) (last []partition.LogRecord, covered bool, err error) {
@@ -133,11 +133,10 @@ func (cf *changefeeds) changedKeys(
 			return nil, false, nil
 		}
 	} else {
-		// A log that still has its first entry has all entries, unless the partition's data were given up
-		// before it.
+		// A log that still has its first entry covers everything, unless an operator discarded earlier data.
 		covered = log.LogStart == 1 && routes.Table[part.Partition].LostAt() == 0
 	}
-	if log.Commit <= after { // there may be no copy in the store yet
+	if log.Commit <= after { // the store may have no replica yet
 		return nil, covered || part.At.Kind == rpc.AfterEntry, nil
 	}
 	var records []partition.LogRecord
@@ -150,7 +149,7 @@ func (cf *changefeeds) changedKeys(
 		}
 		next++
 		switch {
-		case part.At.Kind == rpc.AfterStamp && !rec.Import && rec.Stamp <= part.At.Stamp: // sent up to here
+		case part.At.Kind == rpc.AfterStamp && !rec.Import && rec.Stamp <= part.At.Stamp: // the client has this
 			// After a rollback the client may have been sent later entries, which the log no longer has.
 			records, covered = records[:0], rec.ID.Term >= partition.Term(routes.Table[part.Partition].LostAt())
 		case !bytes.HasPrefix(rec.Key, prefix):
@@ -163,7 +162,7 @@ func (cf *changefeeds) changedKeys(
 		return true
 	})
 	cf.replicas.reportDamage(part.Partition, slot, err)
-	if err == nil && next <= log.Commit { // the log was cut, or the copy replaced, after Closed
+	if err == nil && next <= log.Commit { // the log was truncated, or the replica replaced, after logStates
 		err = fmt.Errorf("%w: the log of partition %d has changed", partition.ErrUnavailable, part.Partition)
 	}
 	last = slices.DeleteFunc(records, func(rec partition.LogRecord) bool { return newest[string(rec.Key)] != rec.ID.Seq })

@@ -34,7 +34,7 @@ func TestChangefeedSendsStateThenChanges(t *testing.T) {
 		}
 		stop()
 
-		// Through another node it continues from its last checkpoint.
+		// It resumes from its last checkpoint, through another node.
 		w.put(1, "key1", "newest")
 		w.del(1, "key101")
 		puts := m.takeCount(partition.EventPut)
@@ -48,8 +48,7 @@ func TestChangefeedSendsStateThenChanges(t *testing.T) {
 	})
 }
 
-// A client comes back after more writes than a log keeps. Only the partition with so many writes is sent
-// again.
+// A client resumes after more writes than a log keeps. Only the partition with these writes is reset.
 func TestChangefeedResetsPartitionWithTruncatedLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
@@ -76,14 +75,13 @@ func TestChangefeedResetsPartitionWithTruncatedLog(t *testing.T) {
 		stop = m.start(2)
 		m.expectTable(2)
 		if n := m.takeCount(partition.EventReset); n != 1 {
-			t.Errorf("%d partitions were sent again, want 1", n)
+			t.Errorf("%d partitions were reset, want 1", n)
 		}
 		stop()
 	})
 }
 
-// Others write so much that the log soon ends after the feed's position. No key of the feed is among them, so
-// the feed has nothing to tell.
+// Unrelated writes truncate the log beyond the changefeed's cursor. None of them matches its prefix.
 func TestChangefeedIsNotResetByUnrelatedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1, 1)
@@ -111,8 +109,8 @@ func TestChangefeedIsNotResetByUnrelatedWrites(t *testing.T) {
 	})
 }
 
-// For minutes a feed has nothing to tell, while the logs move on. Its checkpoint has to move, too. Otherwise
-// the next primary, or the node that its client comes back to, would have to send everything again.
+// A changefeed is idle for minutes while the logs advance. Its checkpoint must advance too, or it would be reset after
+// a failover or a reconnect.
 func TestChangefeedCheckpointAdvancesWhileIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 3, 1, 2, 3)
@@ -124,7 +122,7 @@ func TestChangefeedCheckpointAdvancesWhileIdle(t *testing.T) {
 		stop := m.start(3) // it learns of new maps after the primary
 		m.awaitSynced(1)
 		write := func() {
-			for i := range 2000 { // the log keeps the last 3 minutes, and is cut now and then
+			for i := range 2000 { // the log keeps the last 3 minutes, and is truncated now and then
 				w.put(3, fmt.Sprint("busy/", i%10), "new")
 				time.Sleep(300 * time.Millisecond)
 			}
@@ -150,8 +148,7 @@ func TestChangefeedCheckpointAdvancesWhileIdle(t *testing.T) {
 	})
 }
 
-// In a cluster of many nodes each answer to a poll may take little memory, because all answers may wait for a
-// slow client.
+// The responses of all primaries may be held for one slow client, so in a large cluster each must be small.
 func TestChangefeedPollRespectsByteLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1, 1)

@@ -9,12 +9,12 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// chunkAdmission is the admission control for chunks of transfers. Several senders fill a store faster than it can
-// compact. Its writes would then stall for many seconds, the clients' writes among them. So while compactions are
-// behind, a chunk waits here. A sender has few chunks unacknowledged, so that slows it, and bounds this queue.
+// chunkAdmission is the admission control for incoming chunks of transfers. Several senders can fill a store faster
+// than it compacts. All its writes, those of clients included, would then stall for many seconds. So chunks wait here
+// while compactions are behind. A sender keeps few chunks unacknowledged, so this slows it down and bounds the queue.
 type chunkAdmission struct {
 	core       *lockedCore
-	admits     func(m *partition.Map, p partition.ID, bytes int) bool // Config.Admits
+	admits     func(m *partition.Map, p partition.ID, bytes int) bool // Config.AdmitChunk
 	currentMap func() *partition.Map
 	debt       func() float64 // Store.CompactionDebt
 	queue      *queue[receivedChunk]
@@ -28,14 +28,14 @@ type receivedChunk struct {
 }
 
 const (
-	// maxToleratedDebt is twice the debt at which compactions begin.
+	// maxToleratedDebt is twice the debt at which compactions start.
 	maxToleratedDebt = 1.0 / 3
 	// maxChunkWait is how long a chunk waits at the highest debt. Its sender gives up after twice as long.
 	maxChunkWait     = 5 * time.Second
 	debtPollInterval = 50 * time.Millisecond
 )
 
-// add takes a chunk in. A first one does not wait: it may be a recovery, and its sender does not repeat it.
+// add queues a chunk. The first of a transfer skips the queue: it may be a recovery, and it is never resent.
 func (ca *chunkAdmission) add(a receivedChunk) {
 	if a.chunk.Head != nil {
 		ca.admit(a)
@@ -44,7 +44,8 @@ func (ca *chunkAdmission) add(a receivedChunk) {
 	}
 }
 
-// admit passes a chunk to the core if there is room for it, beside those that are being stored.
+// admit passes a chunk to the core if the store has space for it and for the chunks that are still being stored.
+// Otherwise it drops the chunk.
 func (ca *chunkAdmission) admit(a receivedChunk) {
 	if ca.admits != nil {
 		bytes := chunkSize(a.chunk)
@@ -56,7 +57,7 @@ func (ca *chunkAdmission) admit(a receivedChunk) {
 	ca.core.do(func(core *replica.Node, now health.Instant) { core.Receive(a.from, a.inc, a.chunk, now) })
 }
 
-// run passes the chunks to the core in their order, until ctx ends.
+// run admits the queued chunks in order, until ctx is done.
 func (ca *chunkAdmission) run(ctx context.Context) {
 	for a := range ca.queue.all(ctx) {
 		for ctx.Err() == nil && ca.mustWait(time.Since(a.receivedAt)) {

@@ -8,8 +8,7 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// The requests of clients pass through the Host on their way to the router, so that the pacer learns their
-// latency.
+// Client requests pass through the Host on their way to the router, so that the pacer can measure their latency.
 
 // Get is router.Router.Get.
 func (h *Host) Get(ctx context.Context, key []byte, maxBytes int) (partition.Result, error) {
@@ -27,7 +26,7 @@ func (h *Host) Write(ctx context.Context, op partition.Op) (partition.Outcome, p
 	return out, info, err
 }
 
-// Batch is router.Router.Batch. A batch that begins with a background request waits for the pacer first.
+// Batch is router.Router.Batch. If the first request is a background request, it waits for the pacer first.
 func (h *Host) Batch(ctx context.Context, requests []*partition.Request) {
 	if len(requests) == 0 {
 		return
@@ -43,23 +42,21 @@ func (h *Host) Batch(ctx context.Context, requests []*partition.Request) {
 	h.observe(batchLatency, caller.Start, bytes/len(requests), requests[0].Err)
 }
 
-// observe tells the pacer the latency of a request. That of a failure or of a large value says nothing about
-// the load.
+// observe reports a request's latency to the pacer. It skips failures and large values, whose latency says nothing
+// about the load.
 func (h *Host) observe(kind latencyKind, start time.Time, valueBytes int, err error) {
 	if err == nil && valueBytes <= rpc.MaxBatchedValue {
 		h.pacer.observe(kind, time.Since(start))
 	}
 }
 
-// pace waits for the pacer on behalf of a request. It waits for half of the timeout at most, because whoever
-// has asked would take a longer silence for a failure.
+// pace waits for the pacer on behalf of a request, for at most half the timeout, so that the caller does not time out.
 func pace(p *pacer, caller rpc.Caller, timeout time.Duration) {
 	ctx, cancel := caller.WithTimeout(timeout / 2)
 	defer cancel()
 	p.wait(ctx)
 }
 
-// bytesOf returns the bytes of the keys and values in requests.
 func bytesOf(requests []*partition.Request) (bytes int) {
 	for _, req := range requests {
 		bytes += opBytes(&req.Op)

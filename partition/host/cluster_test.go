@@ -75,7 +75,7 @@ func TestRebalanceToNewNodeFailsNoOperation(t *testing.T) {
 		for i := range 500 {
 			w.expect(4, fmt.Sprint("old", i), fmt.Sprint("value", i))
 		}
-		w.wait(5*time.Second, "each node drops the copies that it is not to have", func() bool {
+		w.wait(5*time.Second, "each node drops its detached replicas", func() bool {
 			for n := range w.nodes {
 				for p := range w.replicas(n) {
 					if !w.shared.latest().Table[p].HasCopy(n) {

@@ -14,59 +14,58 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// committer stores what the core writes. It combines many small writes into few large ones.
+// committer stores the core's writes by group commit.
 //
-// The simple way would be one fsync for each write. An fsync takes 0.3 ms or more, so there would be 3,000
-// writes a second at most. Instead, new writes wait while a batch is being stored, and the next batch takes
-// all of them. Each write passes through three stages. Different writes are in all stages at the same time:
+// An fsync takes 0.3 ms or more, so one fsync for each write would allow at most 3,000 writes a second. Instead, new
+// writes queue up while a batch is being stored, and the next batch takes all of them. Each write passes through
+// three stages, which form a pipeline:
 //
-//	core        gives the write its place in the partition's log; microseconds, under the core's lock
-//	sender      sends it to the other copies, and does not wait for this node's disk
-//	committer   puts all waiting writes into one batch, with one fsync; the other copies do the same meanwhile
+//	core        assigns the write its place in the partition's log; microseconds, under the core's lock
+//	sender      sends it to the followers, without waiting for this node's disk
+//	committer   stores all queued writes in one batch, with one fsync; the followers do the same meanwhile
 //
-// Then the committer tells the core what is stored, and the other copies acknowledge what they have. When all
-// in-sync copies have a write, the core answers it. So a write takes as long as the slowest copy, not as long
-// as all copies together. Example: with 64 clients and 3 nodes there are about 20 writes in a batch, and 300
-// batches a second.
+// Then the committer reports to the core what is durable, and the followers acknowledge what they have. When all
+// in-sync replicas have a write, the core responds. So a write takes as long as the slowest replica, not the sum of
+// all. For example, 64 clients on 3 nodes make about 300 batches a second, of about 20 writes each.
 //
-// All stages keep the core's order. So a copy never stores an entry before the entry in front of it.
+// All stages keep the core's order, so a replica never stores an entry before its predecessor.
 type committer struct {
 	core       *lockedCore
 	store      *storage.Store
 	generation storage.Generation
 	replicas   *replicas
-	keep       func(partition.ID) bool // Config.Keep
-	fail       func(error)             // ends the Host
+	keep       func(partition.ID) bool // Config.KeepReplica
+	fail       func(error)             // stops the Host
 	woken      chan struct{}           // the core has writes
 
 	// Only run uses these fields.
 	batch    *storage.Batch
-	queue    []replica.Write               // writes from the core that are not stored yet, in the core's order
-	dropped  map[partition.ID]bool         // partitions whose copies the batch deletes
+	queue    []replica.Write               // not stored yet, in the core's order
+	dropped  map[partition.ID]bool         // partitions whose replicas the batch deletes
 	expiries []batchedExpiry               // of the values in the batch
-	kept     map[partition.ID]storage.Slot // copies that only Config.Keep keeps in the store
+	kept     map[partition.ID]storage.Slot // dropped replicas that Config.KeepReplica retains
 
-	commits           atomic.Uint64 // of the store, begun plus ended ones, so it is odd while one runs
-	lastCommits       uint64        // commits at the last tick; only hangs uses it
-	lastStallProgress uint64        // Store.StallProgress at the last tick; only hangs uses it
-	hungTicks         int           // ticks for which the same commit has run; only hangs uses it
+	commits atomic.Uint64 // incremented before and after each commit, so it is odd during one
+
+	// Only isHung uses these fields.
+	lastCommits       uint64 // commits at the last tick
+	lastStallProgress uint64 // Store.StallProgress at the last tick
+	hungTicks         int    // ticks for which the same commit has been running
 }
 
 const (
-	// maxBatchBytes is the size at which a batch of the store is committed before more is put into it. A copy
-	// that must store much does it in steps, and acknowledges each step, so that the other nodes see its
-	// progress.
+	// maxBatchBytes is the size at which a batch is committed before more is added. A replica with a large backlog
+	// stores and acknowledges it in steps, so that the other nodes see progress.
 	maxBatchBytes = 8 << 20
-	// probeInterval is how often the disk must store something even if no client writes. Reads do not show that
-	// the disk hangs, because reads from memory are answered, and all others wait for ever.
+	// probeInterval is how often the disk is written to even without clients. Reads would not reveal a hung disk:
+	// those from memory succeed, and the others never return.
 	probeInterval = 5 * time.Second
-	// maxHungTicks is how many ticks a commit of the store may take: 10 s. There are no ticks while the process
-	// is stopped or the machine sleeps. So such a pause does not look like a disk that hangs.
+	// maxHungTicks is how long a commit may take: 10 s. It counts ticks, because none occur while the process is
+	// stopped or the machine sleeps. So such a pause is not mistaken for a hung disk.
 	maxHungTicks = 100
 )
 
-// errDiskHung ends a process whose disk accepts no writes. While the process runs, its node keeps its roles, and
-// its partitions are not served.
+// errDiskHung is fatal, because a node that keeps running keeps its roles, and its partitions would not be served.
 var errDiskHung = errors.New("a write to the store has taken over 10 s: the disk hangs; " +
 	"the data are not damaged: see the system's log, and start the node again once the disk works")
 
@@ -78,7 +77,7 @@ func newCommitter(cfg *Config, core *lockedCore, rs *replicas, fail func(error))
 	}
 }
 
-// run stores the core's writes until ctx ends. If the store fails, that ends the Host.
+// run stores the core's writes until ctx is done. A failure of the store stops the Host.
 func (c *committer) run(ctx context.Context) {
 	probe := time.NewTicker(probeInterval)
 	defer probe.Stop()
@@ -91,7 +90,7 @@ func (c *committer) run(ctx context.Context) {
 				err = c.dropUnkept()
 			}
 		case <-c.woken:
-			// Goroutines that are ready to run add their writes first: 15 % more small writes a second.
+			// Let runnable goroutines add their writes first: 15% more small writes a second.
 			runtime.Gosched()
 			for more := true; more && err == nil && ctx.Err() == nil; more = len(c.queue) > 0 {
 				err = c.round()
@@ -103,7 +102,7 @@ func (c *committer) run(ctx context.Context) {
 	}
 }
 
-// probe stores a few bytes, and tells the core how long that has taken.
+// probe stores a few bytes, and reports the latency to the core.
 func (c *committer) probe() error {
 	start := time.Now()
 	err := c.monitored(c.store.Probe)
@@ -112,15 +111,15 @@ func (c *committer) probe() error {
 	return err
 }
 
-// monitored calls f, which writes to the store. hangs sees it if f takes too long.
+// monitored calls f, which writes to the store, so that isHung notices if it takes too long.
 func (c *committer) monitored(f func() error) error {
 	c.commits.Add(1)
 	defer c.commits.Add(1)
 	return f()
 }
 
-// isHung reports whether the disk accepts no writes. A commit that waits for working compactions does not count,
-// because a restart would find them just as far behind. It is called once a tick.
+// isHung reports whether the disk has stopped taking writes. A write stall with compactions making progress does not
+// count, because a restart would find them just as far behind. It is called once a tick.
 func (c *committer) isHung() bool {
 	if n, stall := c.commits.Load(), c.store.StallProgress(); n%2 == 0 || n != c.lastCommits || stall != c.lastStallProgress {
 		c.lastCommits, c.lastStallProgress, c.hungTicks = n, stall, 0
@@ -205,20 +204,21 @@ func (c *committer) add(w *replica.Write) error {
 	return nil
 }
 
-// batchedExpiry says when a value ends.
+// batchedExpiry is the expiry of a value in the batch. It lowers nextExpiry only after the commit, so that the
+// expirer's scan finds the value.
 type batchedExpiry struct {
 	next   *nextExpiry // of its partition
 	expiry partition.Time
 }
 
-// addExpiry remembers when a value in the batch ends; 0: never.
+// addExpiry records the expiry of a value in the batch; 0: never.
 func (c *committer) addExpiry(state *replicaState, expiry partition.Time) {
 	if expiry != 0 {
 		c.expiries = append(c.expiries, batchedExpiry{&state.nextExpiry, expiry})
 	}
 }
 
-// drop deletes a copy, or leaves it in the store if Config.Keep says so.
+// drop deletes a replica, unless Config.KeepReplica retains it.
 func (c *committer) drop(id partition.ID, state *replicaState) {
 	slot := storage.Slot(state.slot.Swap(0))
 	switch {
@@ -231,7 +231,7 @@ func (c *committer) drop(id partition.ID, state *replicaState) {
 	}
 }
 
-// dropUnkept deletes the replicas that Config.Keep no longer wants, as after a leave that was cancelled.
+// dropUnkept deletes the replicas that Config.KeepReplica no longer retains, as after a cancelled leave.
 func (c *committer) dropUnkept() error {
 	before := len(c.kept)
 	for id, slot := range c.kept {
@@ -246,8 +246,8 @@ func (c *committer) dropUnkept() error {
 	return c.commit()
 }
 
-// slotFor returns the store's slot with a partition's copy. If there is none, it makes an empty copy. An
-// earlier copy must be gone from the store by then.
+// slotFor returns the slot of a partition's replica, and creates an empty replica if there is none. The deletion of
+// an earlier replica of that partition must be committed first.
 func (c *committer) slotFor(id partition.ID, state *replicaState) (storage.Slot, error) {
 	if slot := state.slot.Load(); slot != 0 {
 		return storage.Slot(slot), nil

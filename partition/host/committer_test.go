@@ -21,7 +21,7 @@ func TestGroupCommitSharesFsync(t *testing.T) {
 		const fsync = 5 * time.Millisecond
 		h, closeAll := openOn(t, newDisk(fsync), nil)
 		defer closeAll()
-		if err := write(h, "first"); err != nil { // makes the copy
+		if err := write(h, "first"); err != nil { // creates the replica
 			t.Fatal(err)
 		}
 		start := time.Now()
@@ -58,7 +58,7 @@ func TestCommitFailureIsFatalAndAcknowledgesNothing(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range 20 {
 			wg.Go(func() {
-				// One that comes after the first has failed is not taken.
+				// A write that arrives after the first failure is refused.
 				if err := write(h, fmt.Sprint("key", i)); !errors.Is(err, partition.ErrUnavailable) {
 					wantOnly(t, err, partition.ErrUnknown)
 				}
@@ -67,7 +67,7 @@ func TestCommitFailureIsFatalAndAcknowledgesNothing(t *testing.T) {
 		wg.Wait()
 		synctest.Wait()
 		if fatal.Load() != 1 {
-			t.Errorf("Fatal was told %d times", fatal.Load())
+			t.Errorf("Fatal was called %d times", fatal.Load())
 		}
 		_, err := h.Get(t.Context(), []byte("first"), 64<<10)
 		wantOnly(t, err, partition.ErrUnavailable)
@@ -91,10 +91,10 @@ func TestHungDiskIsFatal(t *testing.T) {
 		start := time.Now()
 		wantOnly(t, write(h, "second"), partition.ErrUnknown)
 		if took := time.Since(start); took < 9*time.Second || took > 12*time.Second {
-			t.Errorf("told after %v, want about 10s", took)
+			t.Errorf("failed after %v, want about 10s", took)
 		}
 		if err := fatal.Load(); err == nil || !errors.Is(*err, errDiskHung) {
-			t.Errorf("Fatal was told %v, want %v", err, errDiskHung)
+			t.Errorf("Fatal got %v, want %v", err, errDiskHung)
 		}
 	})
 }
@@ -156,13 +156,13 @@ func TestKeepRetainsDetachedReplica(t *testing.T) {
 		}
 		w.shared.place(func(int) []id { return []id{2} })
 		w.waitUntilPlaced(10 * time.Second)
-		w.wait(10*time.Second, "copies are dropped", func() bool { return len(w.replicas(1)) == 2 })
+		w.wait(10*time.Second, "replicas are dropped", func() bool { return len(w.replicas(1)) == 2 })
 		for p := range w.replicas(1) {
 			if !kept(p) || len(w.records(1, p)) == 0 {
 				t.Errorf("kept partition %d with %d keys", p, len(w.records(1, p)))
 			}
 		}
-		// A place given anew begins with an empty copy, not with the kept one.
+		// When the partition is placed here again, it starts with an empty replica, not with the retained one.
 		w.shared.place(func(int) []id { return []id{2, 1} })
 		w.waitUntilPlaced(10 * time.Second)
 		w.waitUntilEqual(1, 2)

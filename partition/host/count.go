@@ -11,14 +11,14 @@ import (
 )
 
 const (
-	// maxCountScanned is how many records a primary looks at for one response. Other listings may wait meanwhile.
+	// maxCountScanned limits the records scanned for one response, because other listings may be waiting.
 	maxCountScanned = 32 << 10
-	// countReadKeys and countReadBytes limit one reading, in records and in bytes of keys.
+	// countReadKeys and countReadBytes limit one read, in records and in bytes of keys.
 	countReadKeys, countReadBytes = 1024, 1 << 20
 )
 
-// count counts keys of partitions for which this node is primary. It reads them as a listing does, so it counts
-// exactly those that would be listed. It returns an error only if it has got no further.
+// count counts keys in partitions of which this node is primary. It reads them as a listing does, so it counts exactly
+// those that would be listed. It returns an error only if it has made no progress.
 func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Count) error {
 	if err := routes.CheckPartitions(req.Partitions...); err != nil {
 		return err

@@ -51,7 +51,7 @@ func testAdds(t *testing.T, start func(testing.TB) *world) {
 	})
 }
 
-// A rate limiter counts requests in a window of time, which must not move with each request.
+// A rate limiter counts requests in a fixed window, which must not move with each request.
 func TestAddDoesNotRenewTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)

@@ -11,13 +11,12 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// scrubInterval is how often copies in damaged files are read.
 const scrubInterval = 5 * time.Second
 
-// reportDamage takes a copy out of service if err, from reading slot, says that it is damaged. The reader then
-// tries again, and another copy answers.
+// reportDamage takes a replica out of service if err, from a read of slot, indicates corruption. Other errors and nil
+// are ignored. The reader then retries, and another replica serves it.
 func (rs *replicas) reportDamage(p partition.ID, slot storage.Slot, err error) {
-	// If slot has changed, the copy is gone already.
+	// If the slot has changed, the damaged replica is gone already.
 	if !errors.Is(err, storage.ErrCorrupt) || slot == 0 || rs.slot(p) != slot {
 		return
 	}
@@ -30,8 +29,8 @@ func (rs *replicas) reportDamage(p partition.ID, slot storage.Slot, err error) {
 	}
 }
 
-// scrub reads the copies that have a part in a damaged file. Otherwise the damage of a backup would show only
-// when the backup is needed as primary, and perhaps no other copy is left.
+// scrub verifies the replicas that have data in a file known to be damaged. Otherwise a follower's damage would show
+// only when it becomes primary, and by then it may be the last replica.
 func (rs *replicas) scrub(ctx context.Context) {
 	for _, suspect := range rs.store.DamagedSlots() {
 		rs.forEach(ctx, func(slot storage.Slot) error {

@@ -14,7 +14,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// incompressibleValue returns a value that does not compress and takes a block of its own.
+// incompressibleValue returns a value that takes a block of its own.
 func incompressibleValue(seed int) string {
 	buf := make([]byte, 3<<10) // a larger one would be stored apart from its record
 	rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8)}).Read(buf)
@@ -27,7 +27,7 @@ func flipBit(t *testing.T, fs *vfs.MemFS) {
 	flipBitAt(t, fs, 1, 2)
 }
 
-// flipBitAt is flip at that fraction of the table.
+// flipBitAt is flipBit at that fraction of the table.
 func flipBitAt(t *testing.T, fs *vfs.MemFS, numerator, denominator int) {
 	t.Helper()
 	files, err := fs.List("data")
@@ -53,8 +53,7 @@ func flipBitAt(t *testing.T, fs *vfs.MemFS, numerator, denominator int) {
 	largest[len(largest)*numerator/denominator] ^= 1
 }
 
-// Whichever operation reads a damaged record, the copy is replaced and the reader gets the value of another
-// copy.
+// Whichever operation reads a damaged record, the replica is replaced and another one serves the reader.
 func TestDamagedReplicaIsReplacedAndReadsSucceed(t *testing.T) {
 	const keys = 48
 	for name, read := range map[string]func(w *world){
@@ -91,7 +90,7 @@ func TestDamagedReplicaIsReplacedAndReadsSucceed(t *testing.T) {
 				for i := range keys {
 					w.put(1, fmt.Sprint("key", i), incompressibleValue(i))
 				}
-				w.start(2, w.kill(2), 2) // which makes tables of its log
+				w.start(2, w.kill(2), 2) // which flushes its WAL to tables
 				w.waitUntilPlaced(20 * time.Second)
 				fs := w.kill(2)
 				flipBit(t, fs)
@@ -99,7 +98,7 @@ func TestDamagedReplicaIsReplacedAndReadsSucceed(t *testing.T) {
 				w.waitUntilPlaced(20 * time.Second)
 				read(w)
 				w.wait(10*time.Second, "the damage is found", func() bool { return w.node(2).Status().Damages > 0 })
-				w.wait(20*time.Second, "the copy is replaced", func() bool { return w.node(2).Status().Damaged == 0 })
+				w.wait(20*time.Second, "the replica is replaced", func() bool { return w.node(2).Status().Damaged == 0 })
 				w.waitUntilPlaced(20 * time.Second)
 				for i := range keys {
 					w.expect(id(1+i%3), fmt.Sprint("key", i), incompressibleValue(i))
@@ -159,13 +158,13 @@ func TestDamagedSoleReplicaExpiresIntactKeys(t *testing.T) {
 		w.start(1, fs, 3)
 		time.Sleep(2 * time.Minute)
 		if left := w.indexedExpiries(1); left == 0 || left > 2 {
-			t.Errorf("%d values have ended and are still there, want those of the damaged block", left)
+			t.Errorf("%d values have expired and are still there, want those of the damaged block", left)
 		}
 	})
 }
 
-// If one copy is found damaged, the others in the same table are read through. Otherwise a backup's damage
-// would not be found before the backup is needed.
+// When one replica is found damaged, the others in the same table are verified. Otherwise a follower's damage would
+// show only when it becomes primary.
 func TestScrubFindsUnreadDamage(t *testing.T) {
 	const keys = 48
 	synctest.Test(t, func(t *testing.T) {
@@ -186,7 +185,7 @@ func TestScrubFindsUnreadDamage(t *testing.T) {
 		for i := range keys {
 			w.expect(1, fmt.Sprint("key", i), incompressibleValue(i))
 		}
-		w.wait(30*time.Second, "both copies are found damaged", func() bool { return w.node(2).Status().Damages == 2 })
+		w.wait(30*time.Second, "both replicas are found damaged", func() bool { return w.node(2).Status().Damages == 2 })
 		w.wait(20*time.Second, "both are replaced", func() bool { return w.node(2).Status().Damaged == 0 })
 		w.waitUntilPlaced(20 * time.Second)
 		w.waitUntilEqual(1, 2)

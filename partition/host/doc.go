@@ -1,55 +1,61 @@
-// Package host runs the copies of one node around the protocol core (package replica). It answers the
-// requests of clients and other nodes to the primaries on this node.
+// Package host runs the replicas of one node. It wraps the protocol core (package replica), which is a pure state
+// machine, with goroutines, clocks and the store, and it executes the requests for which this node is the primary.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 //
-// It knows goroutines, time and the store, and does what the core asks for in the right order. It knows no
-// sockets, Raft or HTTP. Connections are behind Net, the map and its changes behind Cluster. Package router
-// finds the primary for a request. If that is this node, the router calls Host.Execute.
+// It knows no sockets, Raft or HTTP. Connections are behind Net, and the partition map is behind Cluster. Package
+// router finds the primary for a request. If that is this node, the router calls Host.Execute.
 //
-// # The parts
+// # Files
 //
-// Type Host connects the parts, and passes them what comes from outside. Each part owns its state:
+// Host (host.go, config.go) wires the parts together. Each part owns its state.
 //
-//	primary.go     primary      reads and writes single keys; batch.go: many keys together
-//	await.go       awaits       wait until a key changes
-//	poll.go        polls        tell feeds what has changed
-//	listing.go     listings     make pages of keys; count.go: count keys; readahead.go: their cache
-//	backup.go      backups      read a partition as it was at one moment
+// Requests:
 //
-//	committer.go   committer    stores what the core writes, many writes with one fsync
-//	               sender       sends the core's messages
-//	transfer.go    transfers    read what copies on other nodes lack
-//	pacer.go       pacer        slows transfers, backups and restores while clients suffer; clients.go times those
-//	rescue.go      rescuer      writes records again that the cluster has lost and this node still has
-//	expiry.go      expirer      removes values whose time to live has ended
-//	               sweeper      removes tombstones that are not needed any more
-//	health.go                   publishes which nodes are slow, and logs why replicas were dropped
+//	rpc_server.go       dispatches RPCs; reply_memory.go limits the memory of large responses
+//	primary.go          reads and writes of single keys; batch.go: of many keys
+//	key_wait.go         long polls for a key, and the queue for a lock
+//	changefeed.go       long polls for changes under a prefix; changefeed_read.go reads them from the log
+//	listing.go          pages of keys; count.go counts keys; readahead.go caches ranges for both
+//	snapshot.go         point-in-time reads of a partition, for backups
 //
-//	copies.go      copies       the copies in the store
-//	core.go        lockedCore   the core with its lock, and the operations that wait for its answers
-//	               watched      who else learns of what is committed: clients that wait, and feeds
-//	clock.go       ttlClock  the time by which values expire, and the clock of the leases
+// Replication:
+//
+//	locked_core.go      the core and its lock
+//	inflight.go         operations that wait for the core, and the limits on their bytes
+//	watcher.go          commit notifications, for key waits and changefeeds
+//	committer.go        group commit: stores the core's writes, many with one fsync
+//	sender.go           sends the core's messages; receiver.go takes in those of peers
+//	partition_map.go    adopts new maps, and proposes the core's changes to Raft
+//	transfer.go         reads what replicas on other nodes lack; transfer_chunks.go builds the chunks
+//	chunk_admission.go  delays incoming chunks while compactions are behind
+//	pacer.go            throttles transfers, backups and restores by client latency (client_latency.go)
+//	lost_writes.go      rewrites records that the cluster has lost and this node still has
+//	lease_clock.go      the clock of leases (boottime_*.go), and the detection of clock stalls
+//	health.go           publishes degraded nodes, and logs why replicas were dropped
+//
+// Stored data:
+//
+//	replicas.go         the replicas in the store; view.go: one of them at a point in time
+//	damage.go           reports and scrubs corrupt replicas
+//	ttl_expiry.go       deletes expired values; ttl_clock.go: their clock; ttl_renewal.go: renewals of large ones
+//	tombstone_sweep.go  removes tombstones that are no longer needed
+//
+// Most tests run a whole cluster in simulated time. Their fakes and helpers are in harness_*_test.go.
 //
 // # Concurrency
 //
-// lockedCore.mu guards the core. It is held for microseconds, never over I/O or a wait. Every input goes
-// through lockedCore.do. Host.dispatch then gives the core's output to the goroutines that do the work. Open
-// starts all of them:
+// lockedCore.mu guards the core. It is held for microseconds, never across I/O or a wait. After each input,
+// Host.dispatch hands the core's output to the goroutines that do the work. Host.start starts all of them:
 //
-//	sender.run, committer.run, pacer.run, rescuer.run, expirer.run
-//	transfers.runChunked  starts a goroutine for each transfer
-//	transfers.runRecovery reads for recoveries; two goroutines
-//	arrivals.run          holds chunks back while compactions are behind
-//	Host.proposeChanges   proposes changes of the map
-//	Host.watchMap         takes in new maps
-//	Host.tick             tells the core the time, 10 times a second, and ends what has waited for too long
-//	expirer.pruneIndex    forgets the ends of values that were replaced or renewed
+//	sender.run, committer.run, pacer.run, rescuer.run, expirer.run, chunkAdmission.run
+//	transfers.runChunked    starts a goroutine for each transfer
+//	transfers.runRecovery   reads for recoveries; two goroutines
+//	Host.watchMap, Host.proposeChanges
 //	Host.logOwnHealth, Host.logDrops
-//	sweeper.sweep
-//	copies.scrub          looks for further damage where some was found
-//	copies.trimCompactedLogs      keeps the compacted logs within their bounds
+//	Host.tick               10 times a second: drives the core's timers, and enforces timeouts
+//	expirer.pruneIndex, sweeper.sweep, replicas.scrub, replicas.boundCompactedLogs    on timers of their own
 //
-// Close stops them and waits. Each request of another node runs in its own goroutine (Host.Serve). Only small
-// reads in memory and plain writes begin in the goroutine that reads the connection (Host.ServeAtOnce).
+// Close stops them and waits. Each request from another node runs in its own goroutine (Host.Serve). Only small
+// reads in memory and blind writes start in the goroutine that reads the connection (Host.ServeAtOnce).
 package host

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// every returns a function that calls f until ctx ends, with a pause before each call.
+// every returns a loop that calls f once an interval, until ctx is done. The first call follows the first interval.
 func every(interval time.Duration, f func(context.Context)) func(context.Context) {
 	return func(ctx context.Context) {
 		ticker := time.NewTicker(interval)
@@ -23,7 +23,7 @@ func every(interval time.Duration, f func(context.Context)) func(context.Context
 	}
 }
 
-// sleep returns after d, or when ctx ends.
+// sleep returns after d, or when ctx is done.
 func sleep(ctx context.Context, d time.Duration) {
 	if d <= 0 {
 		return
@@ -34,7 +34,7 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// forEachParallel calls f for many items, up to most at the same time, until one call fails.
+// forEachParallel calls f for each item, at most limit at a time. The first error cancels the context of the rest.
 func forEachParallel[T any](ctx context.Context, limit int, items []T, f func(context.Context, T) error) error {
 	calls, ctx := errgroup.WithContext(ctx)
 	calls.SetLimit(limit)
@@ -44,8 +44,8 @@ func forEachParallel[T any](ctx context.Context, limit int, items []T, f func(co
 	return calls.Wait()
 }
 
-// wake says on a channel with room for one signal that there is work. One signal is enough, because the
-// receiver does all the work that waits.
+// wake signals a channel of capacity 1 without blocking. One signal is enough, because the receiver does all the
+// pending work.
 func wake(woken chan struct{}) {
 	select {
 	case woken <- struct{}{}:

@@ -62,8 +62,8 @@ func (f diskFile) SyncTo(n int64) (bool, error) {
 	return full, errors.Join(err, f.wait())
 }
 
-// slowCompactions is a disk on which each write of a compaction takes delay. It says that it is small, so that
-// the memtables are.
+// slowCompactions is a disk on which each write of a compaction takes delay. It reports a small size, so that the
+// memtables are small.
 type slowCompactions struct {
 	vfs.FS
 	delay atomic.Int64
@@ -101,7 +101,7 @@ func (d *meteredDisk) cost(f func()) int {
 	return int(d.BytesRead.Load() - before)
 }
 
-// meteredNode starts a lone node whose block cache is small beside its data.
+// meteredNode starts a standalone node whose block cache is much smaller than its data.
 func meteredNode(t *testing.T, partitions int) (*world, *meteredDisk) {
 	disk := &meteredDisk{storagetest.CountingFS{FS: vfs.NewMem()}}
 	w := &world{t: t, shared: newSharedMap(partitions, 1, 1), net: newNetwork(7), nodes: make(map[id]*node)}

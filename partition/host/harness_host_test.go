@@ -57,13 +57,13 @@ func (standaloneCluster) CloseStamp(ctx context.Context, _ partition.Stamp) erro
 	return ctx.Err()
 }
 
-// openTest opens a host on a store in memory; close it.
+// openTest opens a standalone host on an in-memory file system.
 func openTest(t *testing.T, edit func(*Config)) (h *Host, closeAll func()) {
 	t.Helper()
 	return openOn(t, vfs.NewMem(), edit)
 }
 
-// openOn opens a host on fs, with fsync; close it.
+// openOn opens a standalone host on fs, with fsync.
 func openOn(t *testing.T, fs vfs.FS, edit func(*Config)) (h *Host, closeAll func()) {
 	t.Helper()
 	store, err := storage.Open(storage.Options{Dir: "data", FS: fs, Logger: slog.New(slog.DiscardHandler)})
@@ -103,7 +103,7 @@ func wantOnly(t *testing.T, err, want error) {
 	}
 }
 
-// await waits until something holds.
+// await polls until the condition holds.
 func await(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(10 * time.Second); !holds(); time.Sleep(time.Millisecond) {

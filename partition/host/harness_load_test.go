@@ -15,7 +15,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// load is clients that read and write a few keys through all running nodes, and what they saw.
+// load runs clients that read and write a few keys through all running nodes, and records their history.
 type load struct {
 	w     *world
 	stop  chan struct{}
@@ -40,7 +40,7 @@ const (
 	get kind = iota
 	put
 	del
-	add // 1, to a key that is only read otherwise
+	add // adds 1 to a key that is otherwise only read
 )
 
 // clientOp is a client's operation on one key. The value "" means no value.
@@ -50,7 +50,7 @@ type clientOp struct {
 	value string
 }
 
-// startLoad begins to read and write through the nodes that w has at each moment.
+// startLoad starts clients, which use whichever nodes are running.
 func (w *world) startLoad(seed uint64) *load {
 	l := &load{w: w, stop: make(chan struct{}), start: time.Now()}
 	for c := range loadClients {
@@ -135,7 +135,7 @@ func (l *load) client(c int, r *rand.Rand) {
 	}
 }
 
-// observed is how an operation ended.
+// observed is the result of an operation.
 type observed struct {
 	call, ret time.Time
 	value     string // of a get, or the one that an add has made
@@ -166,7 +166,7 @@ func (l *load) run(n *node, s clientOp) (o observed) {
 	return o
 }
 
-// runBatch carries out operations in one batch.
+// runBatch executes operations in one batch.
 func (l *load) runBatch(n *node, ops []clientOp) []observed {
 	requests := make([]*partition.Request, len(ops))
 	for i, s := range ops {
@@ -248,7 +248,7 @@ var register = porcupine.Model{
 	DescribeOperation: func(input, output any) string { return fmt.Sprintf("%v -> %v", input, output) },
 }
 
-// finish stops the load and judges what it saw.
+// finish stops the load, and checks that its history is linearizable.
 func (l *load) finish() {
 	t := l.w.t
 	t.Helper()
@@ -263,7 +263,7 @@ func (l *load) finish() {
 	}
 }
 
-// finishWithoutFailures is finish for histories without a fault that may make an operation fail.
+// finishWithoutFailures is finish, and also requires that every operation has succeeded.
 func (l *load) finishWithoutFailures() {
 	l.w.t.Helper()
 	l.finish()

@@ -12,8 +12,8 @@ import (
 // raftLatency is how long a change of the map takes.
 const raftLatency = 2 * time.Millisecond
 
-// sharedMap is a map that several nodes share, as with Raft. Changes are applied one after the other. Every
-// node sees them in that order, some later than others.
+// sharedMap stands in for Raft. It applies changes to the map one at a time, and every node sees them in that order,
+// some later than others.
 type sharedMap struct {
 	mu      sync.Mutex
 	m       *partition.Map
@@ -30,10 +30,10 @@ type mapOnNode struct {
 	mu      sync.Mutex
 	m       *partition.Map
 	changed chan struct{}
-	cutOff  chan struct{} // closed once the node reaches Raft again; nil: it does
+	cutOff  chan struct{} // closed when the node reaches Raft again; nil while it is connected
 }
 
-// newSharedMap begins a cluster of the given peers. The first one is primary of all partitions and has the only copies.
+// newSharedMap creates a cluster of the given peers. The first one has the only replica of every partition.
 func newSharedMap(q, replicas int, ids ...partition.NodeID) *sharedMap {
 	m := &partition.Map{
 		Cluster:  1,
@@ -55,7 +55,7 @@ func newSharedMap(q, replicas int, ids ...partition.NodeID) *sharedMap {
 
 func name(id partition.NodeID) string { return "peer" + string(rune('0'+id)) }
 
-// change makes the next map.
+// change publishes the next map.
 func (c *sharedMap) change(edit func(m *partition.Map)) partition.Version {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -81,7 +81,7 @@ func (c *sharedMap) latest() *partition.Map {
 	return c.m
 }
 
-// join gives a node that starts its mapOnNode, and commits its PeerUp.
+// join commits the PeerUp of a starting node, and returns its Cluster.
 func (c *sharedMap) join(id partition.NodeID, inc partition.Incarnation, lag time.Duration) *mapOnNode {
 	s := &mapOnNode{c: c, self: id, inc: inc, lag: lag, changed: make(chan struct{})}
 	c.mu.Lock()
@@ -103,7 +103,7 @@ func (c *sharedMap) join(id partition.NodeID, inc partition.Incarnation, lag tim
 	return s
 }
 
-// leave takes a stopped node's mapOnNode away.
+// leave stops updating a node's map.
 func (c *sharedMap) leave(id partition.NodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -120,7 +120,7 @@ func (s *mapOnNode) apply(m *partition.Map) {
 	}
 }
 
-// cut cuts the node off from Raft, or lets it back.
+// cut disconnects the node from Raft, or reconnects it.
 func (s *mapOnNode) cut(off bool) {
 	s.mu.Lock()
 	if off && s.cutOff == nil {
@@ -164,7 +164,7 @@ func (s *mapOnNode) ChangeCopies(ctx context.Context, changes []partition.Change
 	})
 }
 
-// CloseStamp closes the stamps up to one, and returns when this node has seen the result.
+// CloseStamp raises the closed timestamp, and returns when this node has seen the result.
 func (s *mapOnNode) CloseStamp(ctx context.Context, stamp partition.Stamp) error {
 	return s.propose(ctx, func(m *partition.Map) { m.Stamp = max(m.Stamp, stamp) })
 }
@@ -213,8 +213,7 @@ func applyChange(m *partition.Map, proposer partition.NodeID, ch partition.Chang
 	row.MinInSync = minInSync(m, row)
 }
 
-// minInSync returns the row's minimum in-sync: one less than wanted, once the set has
-// been that large.
+// minInSync returns the row's minimum in-sync set: one less than the wanted replicas, once the set has been that large.
 func minInSync(m *partition.Map, row *partition.Row) int {
 	want := max(1, m.WantedCopies()-1)
 	if len(row.InSync) >= want {
@@ -232,7 +231,7 @@ func (c *sharedMap) add(ids ...partition.NodeID) {
 	})
 }
 
-// place sets where placement wants the copies of each partition, the preferred primary first.
+// place sets the target of each partition, the preferred primary first.
 func (c *sharedMap) place(target func(p int) []partition.NodeID) {
 	c.change(func(m *partition.Map) {
 		for p := range m.Table {
@@ -242,7 +241,7 @@ func (c *sharedMap) place(target func(p int) []partition.NodeID) {
 	})
 }
 
-// markDown says what Raft's leader would say of nodes that were killed. The last replica of a partition waits for that.
+// markDown marks nodes as down, as the Raft leader would. The last replica of a partition waits for that.
 func (c *sharedMap) markDown(ids ...partition.NodeID) {
 	c.change(func(m *partition.Map) {
 		for i := range m.Peers {

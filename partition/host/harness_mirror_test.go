@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// mirror knows the table only from feeds, and moves from one node to another.
+// mirror rebuilds the table from changefeeds alone, and can resume through another node.
 type mirror struct {
 	w    *world
 	feed partition.Feed
@@ -28,7 +28,7 @@ func newMirror(w *world) *mirror {
 	}
 }
 
-// follow follows a feed of a node until it ends.
+// follow applies a node's changefeed until it ends.
 func (m *mirror) follow(ctx context.Context, through *Host) error {
 	return through.Feed(ctx, m.feed, func(events []partition.Event) error {
 		for i := range events {
@@ -55,7 +55,7 @@ func (m *mirror) apply(ctx context.Context, through *Host, e *partition.Event) e
 	switch e.Kind {
 	case partition.EventPut:
 		if previous := m.table[key].Stamp; previous > e.Item.Record.Stamp {
-			m.w.t.Errorf("version %d of %s was told after version %d", e.Item.Record.Stamp, key, previous)
+			m.w.t.Errorf("version %d of %s arrived after version %d", e.Item.Record.Stamp, key, previous)
 		}
 		m.table[key] = e.Item.Record
 	case partition.EventDelete:
@@ -101,13 +101,13 @@ func (m *mirror) start(through id) (stop func()) {
 	go func() {
 		defer close(done)
 		if err := m.follow(ctx, h); ctx.Err() == nil {
-			m.w.t.Errorf("the feed has ended: %v", err)
+			m.w.t.Errorf("the changefeed has ended: %v", err)
 		}
 	}()
 	return func() { cancel(); <-done }
 }
 
-// awaitSynced waits for the next EventSynced, after skipping so many.
+// awaitSynced waits for that many further EventSynced.
 func (m *mirror) awaitSynced(times int) {
 	m.w.t.Helper()
 	for range times {
@@ -122,7 +122,7 @@ func (m *mirror) awaitSynced(times int) {
 	}
 }
 
-// takeCount returns how many events of a kind came, and sets the count to 0.
+// takeCount returns how many events of a kind have arrived, and resets the count.
 func (m *mirror) takeCount(kind partition.EventKind) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -131,7 +131,7 @@ func (m *mirror) takeCount(kind partition.EventKind) int {
 	return n
 }
 
-// expectTable waits until the follower knows the same keys and values as a node lists.
+// expectTable waits until the mirror has the same keys and values as a node lists.
 func (m *mirror) expectTable(through id) {
 	m.w.t.Helper()
 	items, err := m.list(context.Background(), m.w.node(through).Host, &partition.Event{All: true})
@@ -157,13 +157,13 @@ func (m *mirror) expectTable(through id) {
 	}
 	for key := range want {
 		if got[key] != want[key] {
-			m.w.t.Errorf("%s: the feed told %q, a listing has %q", key, got[key], want[key])
+			m.w.t.Errorf("%s: the changefeed has %q, a listing has %q", key, got[key], want[key])
 		}
 	}
-	m.w.t.Fatalf("after 10 s a feed has told of %d keys, a listing has %d", len(got), len(want))
+	m.w.t.Fatalf("after 10 s the changefeed has %d keys, a listing has %d", len(got), len(want))
 }
 
-// followRandomNodes follows a feed through one node after the other, each for some seconds, until done is closed.
+// followRandomNodes follows one node after another, each for some seconds, until done is closed.
 func (m *mirror) followRandomNodes(seed uint64, done <-chan struct{}) {
 	random := rand.New(rand.NewPCG(seed, 3))
 	for {

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// errLost ends a request whose connection broke, or that got no reply within silence.
+// errLost fails a request whose connection broke, or that got no response within networkTimeout.
 var errLost = errors.New("connection lost")
 
 const networkTimeout = 3 * time.Second
@@ -30,8 +30,8 @@ type network struct {
 	links    map[link]*deliveries // nil once the network is closed
 	cutOff   map[partition.NodeID]bool
 	requests map[*request]bool // without a reply yet
-	loss     int               // so many of a thousand bodies are not accepted
-	delay    time.Duration     // of everything, in addition to the usual
+	loss     int               // messages dropped per thousand
+	delay    time.Duration     // added to every delivery
 }
 
 // link is one lane from one node to another.
@@ -54,7 +54,7 @@ type delivery struct {
 type request struct {
 	from, to partition.NodeID
 	reply    []byte
-	done     chan error // has room for one
+	done     chan error // capacity 1
 }
 
 func newNetwork(seed uint64) *network {
@@ -74,7 +74,7 @@ func (n *network) edit(change func()) {
 	change()
 }
 
-// sendLocked delivers something over a link, a moment later. False: it is not accepted.
+// sendLocked schedules a delivery over a link. It returns false if the message is dropped.
 func (n *network) sendLocked(l link, deliver func()) bool {
 	if n.links == nil || n.hosts[l.from] == nil || n.hosts[l.to] == nil || n.rand.IntN(1000) < n.loss {
 		return false
@@ -109,7 +109,7 @@ func (n *network) receiver(l link) *Host {
 	return n.hosts[l.to]
 }
 
-// endLocked ends a request, unless it has ended.
+// endLocked completes a request, unless it is complete.
 func (n *network) endLocked(r *request, reply []byte, err error) {
 	if n.requests[r] {
 		delete(n.requests, r)
@@ -121,7 +121,7 @@ func (n *network) endLocked(r *request, reply []byte, err error) {
 // attach puts a host on the network.
 func (n *network) attach(id partition.NodeID, h *Host) { n.edit(func() { n.hosts[id] = h }) }
 
-// detach takes a host off. Its connections break, and its address refuses new ones.
+// detach removes a host. Its connections break, and its address refuses new ones.
 func (n *network) detach(id partition.NodeID) {
 	var others []*Host
 	n.edit(func() {
@@ -141,10 +141,10 @@ func (n *network) detach(id partition.NodeID) {
 	}
 }
 
-// cut makes everything between a node and the others vanish, or lets it pass again.
+// cut blackholes all traffic between a node and the others, or restores it.
 func (n *network) cut(id partition.NodeID, off bool) { n.edit(func() { n.cutOff[id] = off }) }
 
-// close ends the network once everything under way has arrived.
+// close shuts the network down once everything in flight has arrived.
 func (n *network) close() {
 	n.edit(func() {
 		for _, d := range n.links {
@@ -180,7 +180,7 @@ func (e *endpoint) Call(ctx context.Context, to partition.NodeID, lane partition
 	return e.request(ctx, context.Background(), to, lane, slices.Concat(body...))
 }
 
-// Wait implements Net. A connection that is cut off breaks after silence.
+// Wait implements Net. A connection that is cut off breaks after networkTimeout.
 func (e *endpoint) Wait(ctx context.Context, to partition.NodeID, body []byte) ([]byte, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -197,7 +197,7 @@ func (e *endpoint) Wait(ctx context.Context, to partition.NodeID, body []byte) (
 	return e.request(ctx, ctx, to, partition.Small, body)
 }
 
-// request sends a request to another node, which sees the end of the context served.
+// request sends a request and waits for the response. served is the context that the other node gets.
 func (e *endpoint) request(ctx, served context.Context, to partition.NodeID, lane partition.Lane, body []byte) ([]byte, error) {
 	r := &request{from: e.self, to: to, done: make(chan error, 1)}
 	if !e.sendRequest(served, r, lane, bytes.Clone(body)) {
@@ -212,7 +212,7 @@ func (e *endpoint) request(ctx, served context.Context, to partition.NodeID, lan
 	}
 }
 
-// sendRequest carries out a request in a goroutine of its own, and sends the reply back.
+// sendRequest has the other node serve a request in a new goroutine, and sends the response back.
 func (e *endpoint) sendRequest(served context.Context, r *request, lane partition.Lane, body []byte) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()

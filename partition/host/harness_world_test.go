@@ -28,7 +28,7 @@ type world struct {
 	net    *network
 	mu     sync.Mutex
 	nodes  map[id]*node  // running; guarded by mu
-	edit   func(*Config) // of every host that is started; nil: none
+	edit   func(*Config) // applied to each host that starts; may be nil
 }
 
 // node is one running host with its store.
@@ -51,7 +51,7 @@ func newWorld(t testing.TB, partitions, replicas int, ids ...id) *world {
 	return w
 }
 
-// standaloneWithTombstones starts a node that stands alone, whose deletes always leave tombstones. The caller closes it.
+// standaloneWithTombstones starts a standalone node whose deletes always leave tombstones. The caller closes it.
 func standaloneWithTombstones(t testing.TB) *world {
 	w := &world{t: t, shared: newSharedMap(4, 1, 1), net: newNetwork(7), nodes: make(map[id]*node)}
 	w.edit = func(c *Config) { c.Tombstones = 1 }
@@ -59,7 +59,7 @@ func standaloneWithTombstones(t testing.TB) *world {
 	return w
 }
 
-// threeNodes starts nodes 1 to 3, with 16 partitions spread over them and three copies of each.
+// threeNodes starts nodes 1 to 3, with 16 partitions of three replicas each.
 func threeNodes(t testing.TB) *world {
 	t.Helper()
 	w := newWorld(t, 16, 3, 1, 2, 3)
@@ -80,7 +80,7 @@ func threeNodesInMemory(t testing.TB) *world {
 	return w
 }
 
-// spread places the partitions so that each of the nodes is the preferred primary of as many.
+// spread returns a placement that rotates the preferred primary among the nodes.
 func spread(ids ...id) func(p int) []id {
 	return func(p int) []id {
 		i := p % len(ids)
@@ -88,10 +88,10 @@ func spread(ids ...id) func(p int) []id {
 	}
 }
 
-// newDiskInMemory returns an empty disk that survives a crash as far as it was synced.
+// newDiskInMemory returns an empty disk on which only synced data survives a crash.
 func newDiskInMemory() *vfs.MemFS { return vfs.NewCrashableMem() }
 
-// start opens a host on what a disk has; nil: it keeps everything in memory.
+// start opens a host on a disk, or in memory if disk is nil.
 func (w *world) start(id id, disk *vfs.MemFS, inc partition.Incarnation) *node {
 	w.t.Helper()
 	options := storage.Options{Logger: slog.New(slog.DiscardHandler)}
@@ -124,7 +124,7 @@ func (w *world) start(id id, disk *vfs.MemFS, inc partition.Incarnation) *node {
 	return n
 }
 
-// kill ends a node as kill -9 and a power cut would, and returns what its disk has.
+// kill stops a node as a power loss would, and returns what is left on its disk.
 func (w *world) kill(id id) *vfs.MemFS {
 	w.t.Helper()
 	n := w.node(id)
@@ -143,13 +143,13 @@ func (w *world) stop(n *node) {
 	if err := n.Close(); err != nil {
 		w.t.Error(err)
 	}
-	synctest.Wait() // all readers of the store end
+	synctest.Wait() // until all readers of the store have returned
 	if err := n.cfg.Store.Close(); err != nil {
 		w.t.Error(err)
 	}
 }
 
-// close ends everything.
+// close stops all nodes and the network.
 func (w *world) close() {
 	w.t.Helper()
 	nodes := maps.Clone(w.nodes)
@@ -162,7 +162,7 @@ func (w *world) close() {
 	w.net.close()
 }
 
-// isolate cuts a node off from the others and from Raft, or lets it back.
+// isolate disconnects a node from the others and from Raft, or reconnects it.
 func (w *world) isolate(id id, off bool) {
 	w.net.cut(id, off)
 	w.node(id).raft.cut(off)
@@ -230,7 +230,7 @@ func (w *world) expectNone(through id, key string) {
 	}
 }
 
-// wait polls until something holds.
+// wait polls until the condition holds.
 func (w *world) wait(limit time.Duration, what string, holds func() bool) {
 	w.t.Helper()
 	for deadline := time.Now().Add(limit); !holds(); time.Sleep(10 * time.Millisecond) {
@@ -240,13 +240,13 @@ func (w *world) wait(limit time.Duration, what string, holds func() bool) {
 	}
 }
 
-// waitUntilPlaced waits until every partition has its copies, all in sync, and its primary where placement wants them.
+// waitUntilPlaced waits until the in-sync set and the primary of every partition match its target.
 func (w *world) waitUntilPlaced(limit time.Duration) {
 	w.t.Helper()
-	w.wait(limit, "all copies are where they belong", func() bool { return w.shared.latest().Settled() })
+	w.wait(limit, "all replicas match their targets", func() bool { return w.shared.latest().Settled() })
 }
 
-// replicas returns the copies in a node's store, by partition.
+// replicas returns the replicas in a node's store, by partition.
 func (w *world) replicas(on id) map[partition.ID]storage.Replica {
 	w.t.Helper()
 	list, err := w.node(on).cfg.Store.Replicas(1)
@@ -260,7 +260,7 @@ func (w *world) replicas(on id) map[partition.ID]storage.Replica {
 	return replicas
 }
 
-// records returns what a node's copy of a partition has, tombstones included.
+// records returns what a node's replica of a partition has, tombstones included.
 func (w *world) records(on id, p partition.ID) map[string]string {
 	w.t.Helper()
 	records := make(map[string]string)
@@ -269,7 +269,7 @@ func (w *world) records(on id, p partition.ID) map[string]string {
 		return records
 	}
 	if c.Position.Missing != nil {
-		w.t.Errorf("node %d, partition %d: an incomplete copy, %+v", on, p, c.Position.Missing)
+		w.t.Errorf("node %d, partition %d: an incomplete replica, %+v", on, p, c.Position.Missing)
 	}
 	err := w.node(on).cfg.Store.Keys(c.Slot, nil, func(key []byte, r partition.Record) bool {
 		records[string(key)] = fmt.Sprint(r.Stamp, r.Tombstone, string(r.Value))
@@ -281,7 +281,7 @@ func (w *world) records(on id, p partition.ID) map[string]string {
 	return records
 }
 
-// waitUntilEqual waits until these nodes' copies of all partitions are the same.
+// waitUntilEqual waits until these nodes' replicas of all partitions are the same.
 func (w *world) waitUntilEqual(ids ...id) {
 	w.t.Helper()
 	for p := range w.shared.latest().Table {
@@ -291,7 +291,7 @@ func (w *world) waitUntilEqual(ids ...id) {
 
 func (w *world) waitUntilReplicasEqual(p partition.ID, ids ...id) {
 	w.t.Helper()
-	w.wait(5*time.Second, fmt.Sprintf("copies of partition %d on %v are the same", p, ids), func() bool {
+	w.wait(5*time.Second, fmt.Sprintf("replicas of partition %d on %v are the same", p, ids), func() bool {
 		want := w.records(ids[0], p)
 		return !slices.ContainsFunc(ids[1:], func(id id) bool { return !maps.Equal(want, w.records(id, p)) })
 	})
@@ -311,8 +311,8 @@ func twoNodes(t *testing.T, edit func(*Config)) *world {
 	return w
 }
 
-// writeWhileIsolated cuts the primary off, and has it store a new value for k, which cannot be committed. The channel gets
-// the primary's own answer, which no router has looked at.
+// writeWhileIsolated isolates the primary, and has it store a new value for k, which cannot commit. The channel gets
+// the primary's own result, which no router has interpreted.
 func (w *world) writeWhileIsolated(ctx context.Context) <-chan error {
 	w.isolate(1, true)
 	n, result := w.node(1), make(chan error, 1)
@@ -326,7 +326,7 @@ func (w *world) writeWhileIsolated(ctx context.Context) <-chan error {
 	return result
 }
 
-// writeAll carries out n operations through node 1, in batches.
+// writeAll executes n operations through node 1, in batches.
 func (w *world) writeAll(n int, op func(i int) partition.Op) {
 	w.t.Helper()
 	var requests []*partition.Request

@@ -35,7 +35,7 @@ func (h *Host) DegradedNodes() map[partition.NodeID]health.Reason {
 // DegradedChanged returns a channel that is closed when DegradedNodes changes.
 func (h *Host) DegradedChanged() <-chan struct{} { return h.degraded.changed.Next() }
 
-// degradedLocked adds this node's clock to what the core knows.
+// degradedLocked returns the core's degraded nodes, plus this one if its clock stalls frequently.
 func (c *lockedCore) degradedLocked(now health.Instant) map[partition.NodeID]health.Reason {
 	nodes := c.node.DegradedNodes()
 	if c.stalls.AreFrequent(now) {
@@ -47,7 +47,7 @@ func (c *lockedCore) degradedLocked(now health.Instant) map[partition.NodeID]hea
 	return nodes
 }
 
-// logOwnHealth logs when this node becomes slow, and when it is fast again, until ctx ends.
+// logOwnHealth logs when this node becomes degraded and when it recovers, until ctx is done.
 func (h *Host) logOwnHealth(ctx context.Context) {
 	for logged := health.OK; ; {
 		changed := h.DegradedChanged()
@@ -69,12 +69,12 @@ func (h *Host) logOwnHealth(ctx context.Context) {
 	}
 }
 
-// dropLogInterval is how long a line on a dropped replica stands for all others of that peer and reason. One failure
-// drops a peer from hundreds of partitions, by several proposals.
+// dropLogInterval is the minimum time between two log lines for one peer and reason. One failure drops a peer from
+// hundreds of partitions, in several proposals.
 const dropLogInterval = 10 * time.Second
 
-// logDrops logs why this node has dropped followers and taken over from primaries, until ctx ends. That is no fault
-// of this node, so it is no warning.
+// logDrops logs why this node has dropped followers or taken over from primaries, until ctx is done. The cause is on
+// the other node, so the level is Info.
 func (h *Host) logDrops(ctx context.Context) {
 	logged := make(map[replica.DroppedReplica]time.Time)
 	for drops := range h.drops.all(ctx) {

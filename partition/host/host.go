@@ -16,12 +16,11 @@ import (
 	"pipelinedht/partition/router"
 )
 
-// Host runs one node's copies in one cluster. Its methods may be called from any goroutine.
+// Host runs one node's replicas in one cluster. Its methods may be called from any goroutine.
 //
-// Host connects its parts, and passes them what comes from outside: maps, time, and what other nodes ask and
-// send (serve.go). Each part owns its state.
+// It wires its parts together, and passes them what comes from outside: maps, ticks, RPCs and messages.
 type Host struct {
-	*router.Router // for requests of clients; it calls Host.Execute, too
+	*router.Router // routes client requests; calls Host.Execute if this node is the primary
 
 	cfg      *Config
 	core     *lockedCore
@@ -33,7 +32,7 @@ type Host struct {
 	expirer  *expirer
 	sweeper  *sweeper
 
-	// These answer for the partitions of which this node is the primary.
+	// These execute requests for the partitions of which this node is the primary.
 	primary     *primary
 	keyWaits    *keyWaits
 	listings    *listings
@@ -41,7 +40,7 @@ type Host struct {
 	changefeeds *changefeeds
 	replies     *replyMemory
 
-	// These do the core's work.
+	// These do the core's I/O.
 	sender    *sender
 	committer *committer
 	changes   *queue[[]partition.Change]
@@ -50,16 +49,16 @@ type Host struct {
 	admission *chunkAdmission
 	rescuer   *rescuer
 
-	invalidLoggedAt atomic.Pointer[time.Time] // when an invalid request was logged
+	invalidLoggedAt atomic.Pointer[time.Time] // see logInvalid
 
-	ctx       context.Context // ends when the Host ends: by Close, or because the store failed
+	ctx       context.Context // cancelled by Close, or when the store fails
 	cancel    context.CancelFunc
 	wg        sync.WaitGroup
 	fatalOnce sync.Once
 }
 
-// Open starts a Host for the copies that cfg.Store has in cfg.Generation. Until the map shows this node's
-// present incarnation, the Host does not change the copies and serves nothing.
+// Open starts a Host for the replicas that cfg.Store has in cfg.Generation. Until the map shows this node's current
+// incarnation, the Host changes no replica and serves nothing.
 func Open(cfg Config) (*Host, error) {
 	cfg = cfg.withDefaults()
 	found, err := cfg.Store.Replicas(cfg.Generation)
@@ -150,37 +149,37 @@ func (h *Host) start() {
 		every(pruneInterval, h.expirer.pruneIndex),
 		every(sweepInterval, h.sweeper.sweep),
 		every(scrubInterval, h.replicas.scrub),
-		every(logTrimInterval, h.replicas.trimCompactedLogs),
+		every(logBoundInterval, h.replicas.boundCompactedLogs),
 	} {
 		h.wg.Go(func() { run(h.ctx) })
 	}
 }
 
-// Close stops the Host and waits for its goroutines. Writes that were accepted and still wait end with
-// partition.ErrUnknown, all other waiting operations with partition.ErrUnavailable. The caller closes Store
-// afterwards, when Net is closed and every Get, Write and Keys has returned.
+// Close stops the Host and waits for its goroutines. In-flight writes fail with partition.ErrUnknown, and all other
+// waiting operations with partition.ErrUnavailable. The caller closes the Store afterwards, once Net is closed and
+// every request has returned.
 func (h *Host) Close() error {
 	h.stop("the node stops")
 	h.wg.Wait()
 	return h.snapshots.close()
 }
 
-// stop makes the Host refuse all new input, and ends all operations that wait.
+// stop makes the Host refuse all new input, and fails all waiting operations.
 func (h *Host) stop(reason string) {
 	h.core.stop(reason)
 	h.cancel()
 }
 
-// fail ends the Host because the store cannot be trusted any more.
+// fail stops the Host because the store can no longer be trusted.
 func (h *Host) fail(err error) {
 	h.stop(err.Error())
 	h.fatalOnce.Do(func() { h.cfg.Fatal(err) })
 }
 
-// tickInterval is how often the core learns the time.
+// tickInterval is the resolution of the core's timers and of operation timeouts.
 const tickInterval = 100 * time.Millisecond
 
-// tick tells all parts that time passes, and ends what has waited for too long.
+// tick drives the core's timers, and enforces the timeouts of all parts.
 func (h *Host) tick(context.Context) {
 	h.core.do(func(core *replica.Node, now health.Instant) {
 		h.totals.countTick(now)
@@ -201,9 +200,8 @@ func (h *Host) tick(context.Context) {
 	}
 }
 
-// Withdraw gives up this node's roles before it stops. Other copies become primary, and this node's copies
-// leave the in-sync sets, so that no operation has to wait for this node. It returns when it can do no more,
-// or with ctx's error. The Host still serves.
+// Withdraw drains this node before it stops: it hands over its primaries and leaves the in-sync sets, so that no
+// operation has to wait for it. It returns when it can do no more, or with ctx's error. The Host keeps serving.
 func (h *Host) Withdraw(ctx context.Context) error {
 	h.core.do(func(core *replica.Node, now health.Instant) { core.Withdraw(now) })
 	var backoff router.Backoff
@@ -219,20 +217,19 @@ func (h *Host) Withdraw(ctx context.Context) error {
 	}
 }
 
-// SetFull says whether the disk is nearly full. If it is, this node gives up the roles that others can take,
-// and accepts no new values.
+// SetFull sets whether the disk is nearly full. While it is, this node gives up the roles that others can take, and
+// accepts no new values.
 func (h *Host) SetFull(full bool) {
 	h.core.do(func(core *replica.Node, now health.Instant) { core.SetFull(full, now) })
 }
 
-// TimeAhead returns by how many microseconds the cluster's time is ahead of this machine's time of day, as
-// far as this node knows.
+// TTLOffset returns how many microseconds the TTL clock is ahead of the trusted wall clock, as far as this node knows.
 func (h *Host) TimeAhead() int64 { return h.ttlClock.offset() }
 
-// dispatch gives the core's output to the parts that do the work. Nothing here waits. It is called under the
-// core's lock, so the queues have the core's order.
+// dispatch hands the core's output to the parts that do the work. It is called under the core's lock, so the queues
+// have the core's order, and it must not block.
 func (h *Host) dispatch(ready replica.Ready) {
-	// These are beacons and grants. A late one costs a lease, and sender.run may be busy with large values.
+	// Heartbeats and lease grants bypass sender.run, which may be busy with large values: a late one costs a lease.
 	h.sender.send(ready.Control)
 	for _, job := range ready.Jobs {
 		if job.Kind == replica.JobRescue {

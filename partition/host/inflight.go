@@ -11,13 +11,12 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// Limits for operations that wait for the answer of the core (replica.Node), in bytes of keys and values.
-// Above them an operation is refused with partition.ErrUnavailable, and its router tries again. One operation
-// is always accepted, however large it is.
+// Limits on in-flight operations, in bytes of keys and values. Above them an operation is refused with
+// partition.ErrUnavailable, and its router retries. A single operation is always admitted, however large.
 const (
 	maxInflightBytes  = 256 << 20 // on this node
-	maxPartitionBytes = 32 << 20  // in one partition; after a failure a copy may need all of it at once
-	inflightOverhead  = 128       // what an operation counts for in addition to key and value
+	maxPartitionBytes = 32 << 20  // in one partition; after a failover a replica may need all of it in one message
+	inflightOverhead  = 128       // added to the key and value of each operation
 )
 
 var (
@@ -25,8 +24,8 @@ var (
 	errNodeFull      = fmt.Errorf("%w: too many bytes of writes wait at the primary", partition.ErrUnavailable)
 )
 
-// inflightOp is an operation that the core has accepted and will answer. It stays in waiters.open until then,
-// even if its caller has given up, because the core holds the operation's bytes until then.
+// inflightOp is an operation that the core has accepted and will respond to. It counts against the limits until then,
+// even if its caller has given up, because the core still holds its bytes.
 type inflightOp struct {
 	ticket    replica.Ticket
 	partition partition.ID
@@ -35,18 +34,18 @@ type inflightOp struct {
 	caller    rpc.Caller
 
 	finished   bool            // lockedCore.mu guards it
-	done       *sync.WaitGroup // until there is an answer; the waiters of a batch share one
+	done       *sync.WaitGroup // released by finish; the operations of a batch share one
 	resp       replica.Response
-	onResponse func(replica.Response) // called with the answer, under lockedCore.mu, so it must not block; may be nil
+	onResponse func(replica.Response) // may be nil; called under lockedCore.mu, so it must not block
 }
 
-// wait waits for the answer, or for the end of the wait (waiters.end).
+// wait returns the core's response, or an error if the wait is abandoned.
 func (w *inflightOp) wait() (replica.Response, error) {
 	w.done.Wait()
 	return w.resp, w.resp.Err
 }
 
-// finish ends the wait with an answer. Only the first one counts.
+// finish releases the caller with a response. Only the first call has an effect.
 func (w *inflightOp) finish(resp replica.Response) {
 	if !w.finished {
 		w.finished, w.resp = true, resp
@@ -57,51 +56,51 @@ func (w *inflightOp) finish(resp replica.Response) {
 	}
 }
 
-// inflightOps are the operations that wait for the core's answer. lockedCore.mu guards them.
+// inflightOps tracks the operations that wait for the core's response. lockedCore.mu guards it.
 type inflightOps struct {
 	byTicket       map[replica.Ticket]*inflightOp
-	bytes          int64   // sum of all in open; above maxInflightBytes only with a single operation
+	bytes          int64   // of all operations; above maxInflightBytes only with a single one
 	partitionBytes []int64 // the same for each partition, with maxPartitionBytes
 	lastTicket     replica.Ticket
 }
 
-// admit returns a waiter for an operation with so many bytes of key and value, or an error if there is no room
-// for it.
-func (ws *inflightOps) admit(caller rpc.Caller, p partition.ID, bytes int, write bool) (*inflightOp, error) {
+// admit returns a new operation with that many bytes of key and value, or an error if it would exceed a limit. The
+// caller passes it to add if the core accepts it.
+func (ops *inflightOps) admit(caller rpc.Caller, p partition.ID, bytes int, write bool) (*inflightOp, error) {
 	size := int64(bytes + inflightOverhead)
 	switch {
-	case ws.partitionBytes[p] > 0 && ws.partitionBytes[p]+size > maxPartitionBytes:
+	case ops.partitionBytes[p] > 0 && ops.partitionBytes[p]+size > maxPartitionBytes:
 		return nil, errPartitionFull
-	case ws.bytes > 0 && ws.bytes+size > maxInflightBytes:
+	case ops.bytes > 0 && ops.bytes+size > maxInflightBytes:
 		return nil, errNodeFull
 	}
-	ws.lastTicket++
-	return &inflightOp{ticket: ws.lastTicket, partition: p, bytes: size, write: write, caller: caller}, nil
+	ops.lastTicket++
+	return &inflightOp{ticket: ops.lastTicket, partition: p, bytes: size, write: write, caller: caller}, nil
 }
 
-// add registers w for the answer to its ticket.
-func (ws *inflightOps) add(w *inflightOp, done *sync.WaitGroup) {
+// add registers w for the response to its ticket.
+func (ops *inflightOps) add(w *inflightOp, done *sync.WaitGroup) {
 	w.done = done
 	done.Add(1)
-	ws.byTicket[w.ticket] = w
-	ws.bytes += w.bytes
-	ws.partitionBytes[w.partition] += w.bytes
+	ops.byTicket[w.ticket] = w
+	ops.bytes += w.bytes
+	ops.partitionBytes[w.partition] += w.bytes
 }
 
-// complete passes an answer to its waiter.
-func (ws *inflightOps) complete(resp replica.Response) {
-	w := ws.byTicket[resp.Ticket]
+// complete delivers the core's response, and releases the operation's bytes.
+func (ops *inflightOps) complete(resp replica.Response) {
+	w := ops.byTicket[resp.Ticket]
 	if w == nil {
 		return
 	}
-	delete(ws.byTicket, resp.Ticket)
-	ws.bytes -= w.bytes
-	ws.partitionBytes[w.partition] -= w.bytes
+	delete(ops.byTicket, resp.Ticket)
+	ops.bytes -= w.bytes
+	ops.partitionBytes[w.partition] -= w.bytes
 	w.finish(resp)
 }
 
-// abandonWaits ends the wait of the operations for which shouldAbandon returns true. It is called once a tick. A timer
-// for each write would take 2 % of the write's CPU.
+// abandonWaits releases the callers of the operations for which shouldAbandon returns true. It is called once a tick,
+// because a timer for each write would cost 2% of the write's CPU.
 func (c *lockedCore) abandonWaits(shouldAbandon func(*inflightOp) bool) {
 	c.mu.Lock()
 	waiting := slices.Collect(maps.Values(c.inflight.byTicket))

@@ -73,7 +73,7 @@ func TestInflightLimitRejectsWritesAndRecovers(t *testing.T) {
 // The follower may have the entry, and commit it when it takes over.
 func TestInflightWriteIsUnknownWhenAbandoned(t *testing.T) {
 	for name, giveUp := range map[string]func(w *world, cancel func()){
-		"the time is up":     func(*world, func()) {},
+		"timeout":            func(*world, func()) {},
 		"the client is gone": func(_ *world, cancel func()) { cancel() },
 		"the node stops":     func(w *world, _ func()) { w.stop(w.node(1)) },
 	} {

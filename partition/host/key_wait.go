@@ -12,33 +12,31 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// How a client waits for a key:
+// A client waits for a key by a long poll:
 //
 //	client -> node A    GET with "Prefer: wait=60"
-//	          node A -> primary    one request, answered once the key has the state; no traffic meanwhile
-//	          node A -> primary    an ordinary read, whose answer the client gets
+//	          node A -> primary    rpc.Await, which returns once the key has the state; no traffic meanwhile
+//	          node A -> primary    an ordinary read, whose result the client gets
 //
-// So the answer of the primary is only a hint, which says when to look. It may be wrong, or get lost with the
-// primary, and no promise depends on it. If the connection breaks, or the map has another primary, A asks
-// again.
+// So the primary's response is only a hint when to read. It may be wrong or get lost with the primary, and no
+// guarantee depends on it. If the connection breaks or the primary changes, A sends the request again.
 //
-// Waiters that want to write are woken one at a time. Example: B and C wait for A's lock. The lock is
-// deleted, and B is woken. B's write of the lock is committed a moment later. So C is not woken before B's
-// lock is deleted, too.
+// Waiters that want to write are woken one at a time, to avoid a thundering herd. Example: B and C wait for A's lock.
+// The lock is deleted, and B is woken. B's write of the lock commits a moment later. So C is not woken until B's lock
+// is deleted, too.
 
-// turnTimeout is how long the next writer in the queue waits if the writer that was woken does not write. Its
-// client may be gone.
+// turnTimeout is how long a woken writer has to write before the next one is woken. Its client may be gone.
 const turnTimeout = time.Second
 
 // keyWaits lets clients wait for keys of which this node is the primary.
 type keyWaits struct {
 	primary      *primary
 	core         *lockedCore
-	lastPosition uint64 // the last place in a queue that was given to a keyWaiter; lockedCore.mu guards it
+	lastPosition uint64 // the last queue position assigned (partition.Wait.Place); lockedCore.mu guards it
 }
 
-// await waits on this node, the key's primary, until the key is in the state that w describes. Errors: the
-// error of the client's context; partition.ErrNotPrimary and ErrUnavailable.
+// await blocks until the key is in the state that w describes. It fails with the error of the client's context,
+// partition.ErrNotPrimary or partition.ErrUnavailable.
 func (kw *keyWaits) await(caller rpc.Caller, routes *router.Routes, w *partition.Wait) error {
 	p := routes.PartitionOf(w.Key)
 	waiter := &keyWaiter{wait: w, woken: make(chan error, 1)}
@@ -65,9 +63,8 @@ func (kw *keyWaits) await(caller rpc.Caller, routes *router.Routes, w *partition
 	}
 }
 
-// partitionWaiters are all waiters for keys of one partition, at its primary. The first waiter starts the watch of
-// the partition, which goes on until the term is over. It costs one look-up for each write. lockedCore.mu
-// guards it.
+// partitionWaiters holds the waiters for all keys of one partition. The first waiter registers it as a watcher, and it
+// stays registered for the rest of the term, at the cost of one lookup for each write. lockedCore.mu guards it.
 type partitionWaiters struct {
 	core *lockedCore
 	keys map[string]*awaitedKey
@@ -75,19 +72,18 @@ type partitionWaiters struct {
 
 // awaitedKey is a key with waiters.
 type awaitedKey struct {
-	known   bool            // stamp is the present one
+	known   bool            // stamp is current
 	stamp   partition.Stamp // 0: no value
-	waiters []*keyWaiter    // by their place in the queue
-	turn    *time.Timer     // ends the turn of a woken writer that has not written yet; nil: none
+	waiters []*keyWaiter    // by queue position
+	turn    *time.Timer     // runs while a woken writer has not written yet; otherwise nil
 }
 
-// keyWaiter is one waiter.
 type keyWaiter struct {
 	wait  *partition.Wait
-	woken chan error // has room for one result, so the sender never waits
+	woken chan error // capacity 1, so the sender never blocks
 }
 
-// join puts w into the queue for its key. known: the key's state is known, so it need not be read.
+// join adds w to the queue for its key. If known is false, the caller must read the key and call recordRead.
 func (kw *keyWaits) join(routes *router.Routes, p partition.ID, w *keyWaiter) (pw *partitionWaiters, known bool, err error) {
 	core := kw.core
 	core.mu.Lock()
@@ -117,7 +113,7 @@ func (kw *keyWaits) join(routes *router.Routes, p partition.ID, w *keyWaiter) (p
 	return pw, k.known, nil
 }
 
-// leave takes w out of the queue again. await calls it at its end, also when the client has hung up.
+// leave removes w from the queue, if it is still there, as when its client has disconnected.
 func (kw *keyWaits) leave(pw *partitionWaiters, w *keyWaiter) {
 	pw.core.mu.Lock()
 	defer pw.core.mu.Unlock()
@@ -129,9 +125,8 @@ func (kw *keyWaits) leave(pw *partitionWaiters, w *keyWaiter) {
 	}
 }
 
-// recordRead notes the state that w has read of its key after it joined the queue. A write that was committed
-// since then is newer. It may have ended w's wait, and others may have joined the queue by now. For them the
-// reading is too old.
+// recordRead records the version that w has read after it joined the queue. It ignores a read that may be stale: if a
+// write has committed since, or if such a write has already woken w, and the queue now belongs to later waiters.
 func (kw *keyWaits) recordRead(pw *partitionWaiters, w *keyWaiter, stamp partition.Stamp) {
 	pw.core.mu.Lock()
 	defer pw.core.mu.Unlock()
@@ -141,7 +136,7 @@ func (kw *keyWaits) recordRead(pw *partitionWaiters, w *keyWaiter, stamp partiti
 	}
 }
 
-// partitionWaiters returns the waiters for keys of a partition; nil: there are none.
+// keyWaiters returns the waiters for keys of a partition, or nil.
 func (ws watched) keyWaiters(p partition.ID) *partitionWaiters {
 	if t := ws[p]; t != nil {
 		for _, w := range t.watchers {
@@ -165,7 +160,7 @@ func (pw *partitionWaiters) committed(c replica.CommittedEntry) {
 		stamp = 0
 	}
 	if k.known && k.stamp == stamp {
-		return // only its time to live has changed, or a tombstone was removed
+		return // only its TTL has changed, or a tombstone was swept
 	}
 	k.known, k.stamp = true, stamp
 	k.endTurn()
@@ -175,7 +170,7 @@ func (pw *partitionWaiters) committed(c replica.CommittedEntry) {
 	pw.deleteIfUnused(string(e.Key))
 }
 
-// termEnded implements watcher. All waiters then ask the next primary.
+// termEnded implements watcher. All waiters then retry at the next primary.
 func (pw *partitionWaiters) termEnded() {
 	for _, k := range pw.keys {
 		k.endTurn()
@@ -186,8 +181,7 @@ func (pw *partitionWaiters) termEnded() {
 	clear(pw.keys)
 }
 
-// wake wakes the waiters for the state that the key has: all that want to read, and the first one that wants
-// to write, unless another writer has its turn.
+// wake wakes the waiters whose condition holds: all readers, and the first writer unless another writer has its turn.
 func (pw *partitionWaiters) wake(k *awaitedKey) {
 	k.waiters = slices.DeleteFunc(k.waiters, func(w *keyWaiter) bool {
 		if !w.wait.Holds(k.stamp) || w.wait.Writes && k.turn != nil {
@@ -201,7 +195,7 @@ func (pw *partitionWaiters) wake(k *awaitedKey) {
 	})
 }
 
-// startTurn starts the turn of a writer, which lasts for turnTimeout.
+// startTurn holds back further writers until the key changes or turnTimeout passes.
 func (pw *partitionWaiters) startTurn(k *awaitedKey, key string) {
 	var turn *time.Timer
 	turn = time.AfterFunc(turnTimeout, func() {
@@ -223,8 +217,7 @@ func (k *awaitedKey) endTurn() {
 	}
 }
 
-// deleteIfUnused forgets a key without waiters. While a writer has its turn the key stays, for waiters that
-// come later.
+// deleteIfUnused deletes a key that has no waiters. It stays during a writer's turn, which also binds later waiters.
 func (pw *partitionWaiters) deleteIfUnused(key string) {
 	if k := pw.keys[key]; k != nil && len(k.waiters) == 0 && k.turn == nil {
 		delete(pw.keys, key)

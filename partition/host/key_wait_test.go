@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// await starts to wait through a node, and returns a channel for the answer.
+// await starts to wait through a node, and returns a channel for the result.
 func (w *world) await(ctx context.Context, through id, wait partition.Wait) <-chan error {
 	result := make(chan error, 1)
 	n := w.node(through)
@@ -26,7 +26,7 @@ func isPending(c <-chan error) bool {
 	return len(c) == 0
 }
 
-// expectSoon fails the test unless an answer without an error comes within a moment.
+// expectSoon fails the test unless the wait succeeds within limit.
 func expectSoon(t *testing.T, what string, result <-chan error, limit time.Duration) {
 	t.Helper()
 	select {
@@ -35,7 +35,7 @@ func expectSoon(t *testing.T, what string, result <-chan error, limit time.Durat
 			t.Errorf("%s: %v", what, err)
 		}
 	case <-time.After(limit):
-		t.Fatalf("%s: no answer within %v", what, limit)
+		t.Fatalf("%s: not woken within %v", what, limit)
 	}
 }
 
@@ -52,7 +52,7 @@ func TestKeyWaitSeesChangeThroughAnyNode(t *testing.T) {
 			first := w.await(t.Context(), id(1+i%3), value)
 			time.Sleep(time.Minute)
 			if !isPending(first) {
-				t.Fatalf("%s: told of a value that is not there", key)
+				t.Fatalf("%s: woken by a value that does not exist", key)
 			}
 			w.put(id(1+(i+1)%3), key, "1")
 			expectSoon(t, "the first value", first, time.Second)
@@ -62,7 +62,7 @@ func TestKeyWaitSeesChangeThroughAnyNode(t *testing.T) {
 			second, third, gone := w.await(t.Context(), 1, changed), w.await(t.Context(), 2, changed), w.await(t.Context(), 3, none)
 			w.write(3, partition.Op{Kind: partition.OpRenew, Key: []byte(key), TTL: time.Hour})
 			if !isPending(second) || !isPending(third) || !isPending(gone) {
-				t.Errorf("%s: told of a change that was none", key)
+				t.Errorf("%s: woken although nothing changed", key)
 			}
 			w.del(1, key)
 			for _, result := range []<-chan error{second, third, gone} {
@@ -82,16 +82,16 @@ func TestKeyWaitWakesWhenLockExpires(t *testing.T) {
 			w.putWithTTL(1, key, "a", ttl)
 			start := time.Now()
 			free := w.await(t.Context(), 2, partition.Wait{Key: []byte(key), Absent: true, Writes: true})
-			expectSoon(t, "the end of the lock", free, ttl+late)
+			expectSoon(t, "the expiry of the lock", free, ttl+late)
 			if took := time.Since(start); took < ttl-late {
-				t.Errorf("the lock was given away after %v", took)
+				t.Errorf("the lock expired after %v", took)
 			}
 		}
 	})
 }
 
-// Waiting writers get their turn in the order in which they came. If a client has gone, or does not write, it
-// delays the others only for a moment.
+// Waiting writers get their turn in order of arrival. One that has disconnected, or does not write, delays the others
+// only briefly.
 func TestKeyWaitWakesWritersInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
@@ -158,7 +158,7 @@ func TestKeyWaitSurvivesHandoverAndFailover(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for i, result := range waiting {
 			if !isPending(result) {
-				t.Fatalf("key%d: an answer without a change: %v", i, <-result)
+				t.Fatalf("key%d: woken without a change: %v", i, <-result)
 			}
 		}
 		for i, result := range waiting {
@@ -198,8 +198,8 @@ func TestKeyWaitLeaksNoWaiterWhenCancelled(t *testing.T) {
 	})
 }
 
-// A waiter reads the key, but the value may be old when it reports the result, and the waiter may have left
-// the queue meanwhile. Then its result says nothing to the waiters that came later.
+// A waiter's read may be stale by the time it is recorded, and the waiter may have left the queue. Then it must not
+// affect later waiters.
 func TestKeyWaitIgnoresStaleRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1, 1)

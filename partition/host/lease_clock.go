@@ -7,21 +7,21 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// leaseClock reads the clock by which leases run, and looks for signs that this clock has stood still.
+// leaseClock reads the monotonic clock, on which leases run, and detects clock stalls.
 //
-// When a virtual machine is paused, all its clocks stand still. When it goes on, its leases have run out, and
-// its clock does not say so. The one sign is the time of day, which many hosts correct at once. So if the time
-// of day jumps ahead, the leases are given up. After an ordinary correction of the time, that costs one message
-// to each other node.
+// While a virtual machine is paused, all its clocks stop. When it resumes, its leases have expired, but its monotonic
+// clock does not show that. The only sign is the raw wall clock, which many hypervisors correct at once. So when that
+// jumps forward, the node gives up its leases. After an ordinary correction of the time, this costs one message to
+// each other node.
 type leaseClock struct {
 	monotonic  func() health.Instant // Config.MonotonicClock
 	rawWall    func() time.Time      // Config.RawWallClock
-	wallOffset atomic.Int64          // ns: the time of day less the clock, at the last reading
-	stalls     atomic.Int64          // how often the clock seemed to have stood still
+	wallOffset atomic.Int64          // raw wall minus monotonic at the last reading, in nanoseconds
+	stalls     atomic.Int64          // clock stalls detected
 }
 
-// clockStallThreshold is by how much the time of day must jump ahead. The leases of Config end 0.4 s before the promises
-// that stand behind them.
+// clockStallThreshold is the forward jump of the raw wall clock that counts as a stall. It is well within the margin
+// of 0.4 s by which a lease expires before its takeover delay.
 const clockStallThreshold = 100 * time.Millisecond
 
 func newLeaseClock(cfg *Config) *leaseClock {
@@ -30,13 +30,13 @@ func newLeaseClock(cfg *Config) *leaseClock {
 	return c
 }
 
-// read returns the time by the clock.
+// read returns the monotonic time, and counts a stall if the raw wall clock has jumped forward.
 func (c *leaseClock) read() health.Instant {
 	before := c.wallOffset.Load()
 	now := c.monotonic()
 	offset := c.rawWall().UnixNano() - int64(now)
 	if time.Duration(offset-before) >= clockStallThreshold {
-		// Perhaps only this goroutine did not run between the two readings.
+		// This goroutine may only have been descheduled between the two readings, so read again.
 		now = c.monotonic()
 		offset = min(offset, c.rawWall().UnixNano()-int64(now))
 	}
@@ -44,7 +44,7 @@ func (c *leaseClock) read() health.Instant {
 	if jump >= clockStallThreshold {
 		c.stalls.Add(1) // first, so that no reader misses it
 	}
-	if jump.Abs() >= time.Millisecond { // goroutines that only read do not disturb each other
+	if jump.Abs() >= time.Millisecond { // skip the write for jitter, so that readers do not contend
 		c.wallOffset.CompareAndSwap(before, offset)
 	}
 	return now

@@ -12,12 +12,12 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// A virtual machine is paused while the others go on without it. Its clock does not say so, but the time of day
-// does. The node must not answer with what it knew before.
+// A virtual machine is paused while the others continue without it. Only its raw wall clock shows the pause. It must
+// not serve stale values when it resumes.
 func TestClockStallCausesNoStaleRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		var stopped, behind atomic.Int64 // since when the clock of node 1 stands still, and for how long it did before
+		var stopped, behind atomic.Int64 // when node 1's clock stopped, and how much time it has lost before
 		clock := func() time.Duration {
 			if since := stopped.Load(); since != 0 {
 				return time.Duration(since)
@@ -29,7 +29,7 @@ func TestClockStallCausesNoStaleRead(t *testing.T) {
 		w.edit = func(c *Config) {
 			if c.Self == 1 {
 				c.MonotonicClock = clock
-				// The node does not believe its machine's clock, so it goes by the one that stands still.
+				// The node distrusts its raw wall clock, so its trusted one follows the stalled monotonic clock.
 				c.TrustedWallClock = func() time.Time { return start.Add(clock() - time.Hour) }
 				c.RawWallClock = func() time.Time {
 					if stopped.Load() != 0 {
@@ -63,7 +63,7 @@ func TestClockStallCausesNoStaleRead(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if res, err := w.node(1).Get(ctx, []byte(key), 100); err == nil {
-			t.Errorf("a primary that was paused for 5 s answers %q", res.Record.Value)
+			t.Errorf("a primary that was paused for 5 s serves %q", res.Record.Value)
 		}
 		w.isolate(1, false)
 		w.expect(1, key, "new")
@@ -73,7 +73,7 @@ func TestClockStallCausesNoStaleRead(t *testing.T) {
 // After a pause of the machine, a read may come before the next tick or message.
 func TestClockStallIsDetectedByFirstRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var paused atomic.Int64 // what only the time of day has counted
+		var paused atomic.Int64 // time that only the raw wall clock has counted
 		w := twoNodes(t, func(c *Config) {
 			c.RawWallClock = func() time.Time { return time.Now().Add(time.Duration(paused.Load())) }
 		})

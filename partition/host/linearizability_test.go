@@ -18,8 +18,8 @@ var (
 	chaosMinutes = flag.Int("minutes", 1, "simulated minutes of faults")
 )
 
-// chaos causes one fault after the other in a cluster of five nodes that clients use. At most one node is
-// dead or cut off at a time, and one message in fifty is lost, so all operations must still work.
+// chaos injects one fault after another into a cluster of five nodes under load. At most one node is dead or isolated
+// at a time, and one message in fifty is lost, so all operations must still work.
 type chaos struct {
 	*world
 	rand   *rand.Rand
@@ -58,7 +58,7 @@ func TestEveryHistoryUnderFaultsIsLinearizable(t *testing.T) {
 		c.heal()
 		c.net.edit(func() { c.net.loss = 0 })
 		c.waitUntilPlaced(time.Minute)
-		time.Sleep(12 * time.Second) // requests of before end
+		time.Sleep(12 * time.Second) // until earlier requests have timed out
 		l.finish()
 		for p, row := range c.shared.latest().Table {
 			c.waitUntilReplicasEqual(partition.ID(p), row.InSync...)
@@ -66,7 +66,7 @@ func TestEveryHistoryUnderFaultsIsLinearizable(t *testing.T) {
 		close(done)
 		following.Wait()
 		for _, m := range mirrors {
-			t.Logf("a feed told %v (1: put, 2: delete, 3: reset, 4: synced)", m.count)
+			t.Logf("a changefeed had the events %v (1: put, 2: delete, 3: reset, 4: synced)", m.count)
 			stop := m.start(1)
 			m.expectTable(2)
 			stop()
@@ -74,7 +74,6 @@ func TestEveryHistoryUnderFaultsIsLinearizable(t *testing.T) {
 	})
 }
 
-// injectFault causes one fault.
 func (c *chaos) injectFault() {
 	victim := id(1 + c.rand.IntN(5))
 	switch n := c.rand.IntN(6); {
@@ -94,13 +93,13 @@ func (c *chaos) injectFault() {
 	}
 }
 
-// rebalance moves the copies of each partition to three of the five nodes.
+// rebalance moves the replicas of each partition to three of the five nodes.
 func (c *chaos) rebalance() {
 	turn := c.rand.IntN(5)
 	c.shared.place(func(p int) []id { return spread(1, 2, 3, 4, 5)(p + turn)[:3] })
 }
 
-// heal restarts a dead node, or connects one that is cut off.
+// heal restarts the dead node, or reconnects the isolated one.
 func (c *chaos) heal() {
 	if c.dead != 0 {
 		c.starts[c.dead]++

@@ -20,27 +20,26 @@ import (
 )
 
 const (
-	// A partition is read a few keys at a time, since a page may need only one key of each partition. This is
-	// the limit for one reading. No view of the store stays open while the caller is slow.
+	// maxKeysPerRead limits one read of a partition. Reads are small, since a page may need only one key of each
+	// partition, and no view of the store stays open between them.
 	maxKeysPerRead = 256
-	// maxReadAhead limits how many keys of all partitions together may wait for their place in a page.
+	// maxReadAhead limits the keys, of all partitions together, that have been read and wait to be merged.
 	maxReadAhead = 32 << 10
-	// maxPageScanned limits how many keys a primary looks at for one page. It looks at more keys than it lists
-	// if keys have a common prefix, or were deleted. Each reading counts as seekCost more.
+	// maxPageScanned limits the keys that a primary scans for one page. It scans more than it lists if keys share a
+	// common prefix or were deleted. Each read counts as seekCost further keys.
 	maxPageScanned, seekCost = 128 << 10, 8
-	// pageTimeout is the time after which a primary ends a page. A page takes so long only if it must wait for
-	// writes, for example for the deletes of thousands of values that expire at once.
+	// pageTimeout is when a primary cuts a page short. A page takes that long only if it must wait for writes, such as
+	// the deletes of thousands of values that expire at once.
 	pageTimeout = time.Second
 )
 
-// errPageLimit ends a page before the next keys would have to be read.
+// errPageLimit stops the merge when a page has reached maxPageScanned or pageTimeout.
 var errPageLimit = errors.New("the page ends here")
 
-// listings makes pages of keys.
+// listings builds pages of keys.
 //
-// A page takes milliseconds of CPU, and any client may ask for a thousand listings. So at most half of the
-// processors work on listings. Otherwise a write, which passes through several goroutines, would wait behind
-// listings for each of them.
+// A page takes milliseconds of CPU, and any client may request a thousand listings. So at most half of the processors
+// work on listings. Otherwise a write, which passes through several goroutines, would queue behind listings at each.
 type listings struct {
 	primary       *primary
 	core          *lockedCore
@@ -49,11 +48,11 @@ type listings struct {
 	ttlClock      *ttlClock
 	removeExpired func(ctx context.Context, keys [][]byte) error
 	timeout       time.Duration       // Config.Timeout
-	workers       *semaphore.Weighted // one for each listing that may work
+	workers       *semaphore.Weighted // limits concurrent listings and counts
 }
 
-// list makes a page of partitions for which this node is primary. If one of them stops being served in the
-// middle, the page ends where that partition ends.
+// list builds a page from partitions of which this node is primary. If one of them stops being served midway, the
+// page ends at the last key read from it.
 func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List) error {
 	l := &req.Listing
 	if err := routes.CheckPartitions(l.Partitions...); err != nil {
@@ -69,8 +68,8 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 	if l.Limit > 0 {
 		expected = min(expected, l.Limit)
 	}
-	most := max(2, min(maxKeysPerRead, maxReadAhead/len(l.Partitions)))
-	first := min(most, 1+3*expected/2/len(l.Partitions))
+	maxKeys := max(2, min(maxKeysPerRead, maxReadAhead/len(l.Partitions)))
+	first := min(maxKeys, 1+3*expected/2/len(l.Partitions))
 	streams, reads := make([]merge.Stream, len(l.Partitions)), make([]rangeRead, len(l.Partitions))
 	var expired [][]byte
 	for i, p := range l.Partitions {
@@ -82,8 +81,7 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 		return err
 	}
 	var served []*merge.Stream
-	// The clock is read once for all partitions. For a partition without matching keys it is half of the
-	// cost.
+	// Read the clock once for all partitions. For a partition without matching keys it would be half of the cost.
 	now := ls.core.clock()
 	for i, p := range l.Partitions {
 		if err := ls.confirm(caller, routes, l, &streams[i], reads[i], now); err != nil {
@@ -92,13 +90,13 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 		}
 		served = append(served, &streams[i])
 	}
-	// Only from here, or a page whose first keys come from a slow disk would end after one of them.
+	// The limits count only from here, or a page whose first reads hit a slow disk would end after one key.
 	scanned, start := 0, time.Now()
 	readMore := func(from *merge.Stream) error {
 		if scanned >= maxPageScanned || time.Since(start) >= pageTimeout {
 			return errPageLimit
 		}
-		from.ReadAhead = min(2*from.ReadAhead, most)
+		from.ReadAhead = min(2*from.ReadAhead, maxKeys)
 		records, err := ls.readPartition(caller, routes, l, from)
 		scanned += seekCost + records
 		return err
@@ -107,14 +105,12 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 	return nil
 }
 
-// Values of at most maxEagerValue bytes are read together with their keys. Larger ones are read only when they
-// are taken for the page, because many partitions are read ahead. Values above maxListedValue are not read at
-// all.
+// Values up to maxEagerValue are read together with their keys. Larger ones are read only when the merge takes them,
+// because many partitions are read ahead. Values above maxListedValue are left out.
 const maxEagerValue, maxListedValue = 4 << 10, 64 << 10
 
-// eagerValueLimit returns the size up to which a value is read together with its key; -1: the caller wants no
-// values. If a partition's share of the page has room for only a few values, it is cheaper to read just those
-// that are taken.
+// eagerValueLimit returns the size up to which a value is read together with its key, or -1 if the caller wants no
+// values. If a partition's share of the page fits only a few values, it is cheaper to read just those that are taken.
 func eagerValueLimit(l *partition.Listing) int {
 	if l.Values {
 		return min(maxEagerValue, l.Bytes/len(l.Partitions)/4)
@@ -122,14 +118,13 @@ func eagerValueLimit(l *partition.Listing) int {
 	return -1
 }
 
-// listedOf returns the item for a record in a listing, a feed or a backup. A value of more than most bytes is
-// left out.
-// Carries all fields of partition.Record.
-func listedOf(key []byte, rec partition.Record, ttl time.Duration, most int) partition.Listed {
+// listedOf converts a record to an item of a listing, changefeed or snapshot. A value above maxBytes is left out. With
+// a negative maxBytes no value is wanted.
+func listedOf(key []byte, rec partition.Record, ttl time.Duration, maxBytes int) partition.Listed {
 	item := partition.Listed{Key: key, Record: partition.Record{Stamp: rec.Stamp}, TTL: ttl}
 	switch {
-	case most < 0:
-	case rec.LeftOut != 0 || len(rec.Value) > most:
+	case maxBytes < 0:
+	case rec.LeftOut != 0 || len(rec.Value) > maxBytes:
 		item.LeftOut = true
 	default:
 		item.Record.Value = append([]byte{}, rec.Value...)
@@ -137,7 +132,7 @@ func listedOf(key []byte, rec partition.Record, ttl time.Duration, most int) par
 	return item
 }
 
-// readListed reads a value that was left out, unless it is too large. False: the key was deleted meanwhile.
+// readListed fetches a value that was left out, unless it is too large. It returns false if the key is gone.
 func (ls *listings) readListed(caller rpc.Caller, routes *router.Routes, item *partition.Listed) bool {
 	res, err := ls.primary.read(caller, routes, item.Key, maxListedValue)
 	if err != nil {
@@ -148,10 +143,10 @@ func (ls *listings) readListed(caller rpc.Caller, routes *router.Routes, item *p
 	return res.Found
 }
 
-// readPartition reads the next keys of a partition on this node, its primary. It may find none although the
-// partition is not read to its end. It returns how many records it has looked at.
+// readPartition reads the next keys of a partition into s, and returns how many records it has scanned. It may find
+// no keys although the partition has more.
 //
-// It reads the store first. Then the core says whether the result may be answered, as for a read of one key.
+// As in primary.tryRead, it reads the store first, and then has the core check the result.
 func (ls *listings) readPartition(caller rpc.Caller, routes *router.Routes, l *partition.Listing, s *merge.Stream) (records int, err error) {
 	read := ls.readKeys(l, s)
 	if err := ls.removeExpired(caller.Client, read.expired); err != nil {
@@ -160,18 +155,19 @@ func (ls *listings) readPartition(caller rpc.Caller, routes *router.Routes, l *p
 	return read.records, ls.confirm(caller, routes, l, s, read, ls.core.clock())
 }
 
-// rangeRead is what was read of a partition, before the core has said that it may be shown.
+// rangeRead is a range of keys as read from the store, before the core has checked it.
 type rangeRead struct {
 	items     []partition.Listed
-	expired   [][]byte // keys in items whose value has expired, so it may be gone
-	from      []byte   // the first key that the reading covers
-	last      []byte   // the last one; nil: there are no more
-	exhausted bool     // no key can follow
-	records   int      // how many were looked at
+	expired   [][]byte // keys in items whose values have expired, and may be gone by now
+	from      []byte   // the start of the range
+	last      []byte   // its last key; nil: the range reaches the end of the listing
+	exhausted bool     // the stream was at its end already
+	records   int      // records scanned
 	err       error
 }
 
-// confirm puts a reading into the stream when it is sure that it may be shown. The store was read before now.
+// confirm has the core check a range, resolves its pending writes and expired values, and puts it into the stream. The
+// store must have been read before now.
 func (ls *listings) confirm(caller rpc.Caller, routes *router.Routes, l *partition.Listing, s *merge.Stream, read rangeRead, now health.Instant) error {
 	if read.exhausted {
 		s.Items, s.Done = nil, true
@@ -196,7 +192,7 @@ func (ls *listings) confirm(caller rpc.Caller, routes *router.Routes, l *partiti
 	return nil
 }
 
-// maxKeysPerRead reads the next keys that have a value in this node's copy.
+// readKeys reads the next keys that have a value in this node's replica.
 func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) rangeRead {
 	slot := ls.replicas.slot(s.Partition)
 	from, ok := l.Start(s.After)
@@ -218,7 +214,7 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) rangeRead {
 			if budget -= len(r.key); l.Values {
 				budget -= len(r.Value) + r.LeftOut
 			}
-			// The merge drops the rest of a folder, and goes on behind it.
+			// The merge drops the rest of a folder, and continues after it.
 			if folder != nil && bytes.HasPrefix(r.key, folder) {
 				return false
 			}
@@ -237,8 +233,8 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) rangeRead {
 	return read
 }
 
-// applyPending waits until the open write of a key is committed, and returns the items with its result. The
-// write may put a key that was not there before, or delete one that is still there until then.
+// applyPending waits until a key's pending write is committed, and applies its result to items. The write may add a
+// key, or delete one.
 func (ls *listings) applyPending(
 	caller rpc.Caller, routes *router.Routes, l *partition.Listing, items []partition.Listed, key []byte,
 ) ([]partition.Listed, error) {

@@ -99,7 +99,7 @@ func TestListingFailsIfPartitionIsUnavailable(t *testing.T) {
 		w.kill(2)
 		l.Partitions = nil
 		if page, err := w.node(1).List(t.Context(), l); !errors.Is(err, partition.ErrUnavailable) {
-			t.Errorf("without the only copies of half the partitions: got %d keys, %v", len(page.Items), err)
+			t.Errorf("without the only replicas of half the partitions: got %d keys, %v", len(page.Items), err)
 		}
 	})
 }
@@ -132,7 +132,7 @@ func TestListingOmitsLargeValues(t *testing.T) {
 	})
 }
 
-// A delete that is not on all copies yet may fail. Until it is on all, its key still exists.
+// A delete that has not reached all replicas may still be undone, so until then its key exists.
 func TestListingKeepsKeyWithUncommittedDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
@@ -210,7 +210,7 @@ func TestListingThatWaitsBlocksNoOthers(t *testing.T) {
 		for range runtime.GOMAXPROCS(0) {
 			waiting.Go(func() {
 				if page, err := w.node(1).List(t.Context(), partition.Listing{Bytes: 1000}); err == nil {
-					t.Errorf("a value has ended that cannot be removed, and the listing has %v", page.Items)
+					t.Errorf("a value has expired that cannot be removed, and the listing has %v", page.Items)
 				}
 			})
 		}

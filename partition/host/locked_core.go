@@ -12,32 +12,29 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// lockedCore is the protocol core (replica.Node) with its lock. Every use of the core holds mu. Most inputs
-// go through do, and most questions through look. Others, such as propose and checkRead, take mu themselves.
+// lockedCore is the protocol core (replica.Node) with its lock. Most inputs go through do, and most queries through
+// query. Hot paths, such as propose and checkRead, take mu themselves.
 type lockedCore struct {
 	cfg        *Config
-	clock      func() health.Instant // of leases
-	leaseClock *leaseClock           // the same one
-	// initialTTLTime returns the cluster's time for a node that starts now, from the machine's time of day.
+	clock      func() health.Instant // leaseClock.read
+	leaseClock *leaseClock
+	// initialTTLTime estimates the TTL clock from the trusted wall clock, as a node that started now would.
 	initialTTLTime func() partition.Time
-	// deliver passes the core's output to the parts of the Host that do the work. It must not wait. It is
-	// called under mu, so the work has the core's order.
+	// deliver is Host.dispatch.
 	deliver func(replica.Ready)
 
-	// mu guards the fields below, and all that the core tells of its commits (watcher). It is held for
-	// microseconds, and never during I/O or a wait. So the callbacks that run under it must not block:
-	// deliver, waiter.then and the watchers.
+	// mu guards the fields below, and the state of all watchers. It is held for microseconds, never across I/O or a
+	// wait. So the callbacks that run under it must not block: deliver, inflightOp.onResponse and the watchers.
 	mu         sync.Mutex
 	node       *replica.Node
-	stopErr    error // the reason why the Host accepts nothing any more; nil while it runs
-	seenStalls int64 // leaseClock.stops that the core knows of
+	stopErr    error // why the Host has stopped; nil while it runs
+	seenStalls int64 // the value of leaseClock.stalls that was last reported to the core
 	stalls     health.ClockStalls
 	inflight   inflightOps
 	watched    watched
 }
 
-// newLockedCore returns the core for the copies that were found in the store. ahead is by how many
-// microseconds the cluster's time was ahead of the machine's time of day.
+// newLockedCore returns the core for the replicas found in the store. offset is the stored value of ttlOffsetKey.
 func newLockedCore(cfg *Config, found []storage.Replica, offset int64, deliver func(replica.Ready)) *lockedCore {
 	positions := make(map[partition.ID]partition.Position, len(found))
 	for _, c := range found {
@@ -58,8 +55,8 @@ func newLockedCore(cfg *Config, found []storage.Replica, offset int64, deliver f
 	}
 }
 
-// do gives the core one input, and then passes on the core's output. False: the Host has ended and the core
-// got nothing. The clock is read under the lock, so for the core it never goes back.
+// do gives the core one input, and dispatches its output. If the Host has stopped, it does nothing and returns false.
+// The clock is read under the lock, so that it never goes back for the core.
 func (c *lockedCore) do(input func(core *replica.Node, now health.Instant)) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,8 +70,8 @@ func (c *lockedCore) do(input func(core *replica.Node, now health.Instant)) bool
 	return true
 }
 
-// checkClockStallLocked tells the core if the clock has stood still. It must be called after the clock was read,
-// and before the core decides by a lease.
+// checkClockStallLocked makes the core give up its leases if there was a clock stall. Call it after reading the clock,
+// and before the core relies on a lease.
 func (c *lockedCore) checkClockStallLocked() {
 	if stops := c.leaseClock.stalls.Load(); stops != c.seenStalls {
 		c.seenStalls = stops
@@ -84,8 +81,7 @@ func (c *lockedCore) checkClockStallLocked() {
 	}
 }
 
-// query calls f with the core, for questions that cause no output. It returns the error of f, or the reason
-// why the Host has ended.
+// query calls f with the core, for calls that produce no output. It returns the error of f, or stopErr.
 func (c *lockedCore) query(f func(core *replica.Node) error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -96,7 +92,7 @@ func (c *lockedCore) query(f func(core *replica.Node) error) error {
 	return f(c.node)
 }
 
-// dispatchLocked passes on the core's output.
+// dispatchLocked delivers the core's output: responses, commits, and work for the other parts.
 func (c *lockedCore) dispatchLocked() {
 	ready := c.node.Ready()
 	for _, resp := range ready.Responses {
@@ -108,7 +104,7 @@ func (c *lockedCore) dispatchLocked() {
 	c.deliver(ready)
 }
 
-// stop makes the core refuse all new input, and ends all operations that wait.
+// stop makes the core refuse all new input, and fails all in-flight operations and watches.
 func (c *lockedCore) stop(reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -125,14 +121,14 @@ func (c *lockedCore) stop(reason string) {
 	c.watched.endOldTerms(nil)
 }
 
-// messages takes the core's messages to other copies.
+// messages takes the core's outgoing messages.
 func (c *lockedCore) messages() []replica.Outbound {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.node.Messages()
 }
 
-// writes takes what the core wants to be stored.
+// writes takes the writes that the core wants stored.
 func (c *lockedCore) writes() []replica.Write {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -144,11 +140,11 @@ func (c *lockedCore) jobDone(job replica.Job, result replica.JobResult) {
 	c.do(func(core *replica.Node, now health.Instant) { core.JobDone(job, result, now) })
 }
 
-// checkRead returns nil if a value that was read after at was loaded may be answered. It returns
-// replica.ErrPending if the key has an open write.
+// checkRead returns nil if a value may be served that was read from the store after routes was loaded. It returns
+// replica.ErrPending if the key has a pending write.
 func (c *lockedCore) checkRead(routes *router.Routes, p partition.ID, key []byte) error {
-	// The clock is read outside the lock, because that is a system call. That is safe: the value was read
-	// before the clock, so a lease that is valid at this time covers the value.
+	// The clock is read outside the lock, because that is a system call. This is safe: the value was read before the
+	// clock, so a lease that is valid at this time covers the value.
 	now := c.clock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -159,11 +155,11 @@ func (c *lockedCore) checkRead(routes *router.Routes, p partition.ID, key []byte
 	return c.node.CheckRead(p, routes.Table[p].Term, key, now)
 }
 
-// pending returns the keys in the range from from to last that have an open write. With an error, nothing
-// that was read of the other keys before now may be shown.
+// pending is checkRead for the keys in [from, last]. It returns those that have a pending write. The others may be
+// served as they were read before now, unless there is an error.
 func (c *lockedCore) pending(routes *router.Routes, p partition.ID, from, last []byte, now health.Instant) (keys [][]byte, err error) {
 	err = c.query(func(core *replica.Node) error {
-		// The check needs a key without an open write. No key is empty, so the empty one is such a key.
+		// Check only term and leases. No key is empty, so the empty key has no pending write.
 		if err := core.CheckRead(p, routes.Table[p].Term, nil, now); err != nil {
 			return err
 		}
@@ -173,7 +169,7 @@ func (c *lockedCore) pending(routes *router.Routes, p partition.ID, from, last [
 	return keys, err
 }
 
-// awaitRead returns a waiter for the result of a key's open write.
+// awaitRead returns an operation that finishes with the result of a key's pending write.
 func (c *lockedCore) awaitRead(caller rpc.Caller, routes *router.Routes, p partition.ID, key []byte) (w *inflightOp, err error) {
 	now := c.clock()
 	err = c.query(func(core *replica.Node) error {
@@ -189,10 +185,10 @@ func (c *lockedCore) awaitRead(caller rpc.Caller, routes *router.Routes, p parti
 	return w, err
 }
 
-// propose passes an operation to the core. If the core accepts it, propose returns a waiter for the answer.
-// Without a waiter nothing took effect, and the outcome or the error is the answer.
+// propose passes a write to the core. If the core accepts it, propose returns the in-flight operation to wait for.
+// Otherwise nothing took effect, and the outcome or the error is the core's response.
 func (c *lockedCore) propose(caller rpc.Caller, p partition.ID, op *partition.Op, seen replica.Seen) (*inflightOp, partition.Outcome, error) {
-	var now health.Instant // zero: the time of the last tick, enough if the outcome needs no lease
+	var now health.Instant // zero stands for the last tick, which is enough if the outcome needs no lease
 	if op.NeedsRecord() || op.TTL != 0 {
 		now = c.clock()
 	}
@@ -204,13 +200,12 @@ func (c *lockedCore) propose(caller rpc.Caller, p partition.ID, op *partition.Op
 	return w, out, err
 }
 
-// wallStamp returns the time of day in microseconds since 1970.
+// wallStamp returns the trusted wall clock as a timestamp.
 func (c *lockedCore) wallStamp() partition.Stamp {
 	return partition.Stamp(c.cfg.TrustedWallClock().UnixMicro())
 }
 
-// proposeLocked is propose without dispatchLocked, which the caller must call. answered counts the operations
-// that still wait for an answer.
+// proposeLocked is propose without dispatchLocked, which the caller must call. An accepted operation is added to done.
 func (c *lockedCore) proposeLocked(
 	caller rpc.Caller, p partition.ID, op *partition.Op, seen replica.Seen, now health.Instant, wall partition.Stamp, done *sync.WaitGroup,
 ) (*inflightOp, partition.Outcome, error) {

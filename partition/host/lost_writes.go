@@ -10,21 +10,20 @@ import (
 	"pipelinedht/partition/router"
 )
 
-// rescueConcurrency is how many records of a rescue are written at the same time.
 const rescueConcurrency = 16
 
-// rescuer writes records again that only this node's copies have, because the data directory of another node
-// went back to an earlier time: see "Time that goes backwards" in package replica. It reads a copy like a
-// transfer does, but it writes the chunks to the partition as imports and does not send them to another node.
-// Until it is done the copy does not change. So after a crash the next start begins again, and records that
-// are already there change nothing.
+// rescuer rewrites acknowledged writes that only this node still has, because another node was started with an old
+// data directory: see "Time that goes backwards" in package replica.
+//
+// It reads a replica as a transfer does, but writes the chunks to the partition as imports. The replica does not
+// change until that is done. So after a crash the rescue starts over, which is safe because imports are idempotent.
 type rescuer struct {
 	replicas *replicas
 	ttlNow   func() (partition.Time, error)
 	write    func(context.Context, partition.Op) (partition.Outcome, partition.Info, error)
 	jobDone  func(replica.Job, replica.JobResult)
 	logger   *slog.Logger
-	jobs     *queue[replica.Job] // one for each copy
+	jobs     *queue[replica.Job] // one for each replica
 
 	// Since the last report to the operator:
 	partitions int
@@ -32,7 +31,7 @@ type rescuer struct {
 	superseded atomic.Int64 // keys for which the cluster has a later write, which stays
 }
 
-// run rescues one copy after the other, and reports to the operator.
+// run rescues one replica after the other, and reports to the operator.
 func (r *rescuer) run(ctx context.Context) {
 	for job := range r.jobs.all(ctx) {
 		if r.partitions == 0 {
@@ -56,7 +55,7 @@ func (r *rescuer) run(ctx context.Context) {
 	}
 }
 
-// rescue writes the records of a copy that come after job.After, or all of them.
+// rescue rewrites the records of a replica that are newer than job.After, or all of them.
 func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 	t := &transfer{job: *job}
 	defer t.view.Close() // the view was only read
@@ -103,7 +102,7 @@ func deletesOf(records []partition.LogRecord) (ops []partition.Op) {
 	return ops
 }
 
-// writeWithRetry carries out an operation, and repeats it until its outcome is known. It ends early only if ctx ends.
+// writeWithRetry retries a write until its outcome is known. It fails only when ctx is done.
 func (r *rescuer) writeWithRetry(ctx context.Context, op partition.Op) error {
 	var backoff router.Backoff
 	out, _, err := r.write(ctx, op)

@@ -8,17 +8,16 @@ import (
 	"time"
 )
 
-// pacer is the admission control for a node's background work: the transfers and backups that it reads, and
-// the restores that it takes in. Work waits before each step, and is charged for its bytes.
+// pacer is the admission control for a node's background work: the transfers and backups that it reads, and the
+// restores that it takes in. Work waits before each step, and is charged for its bytes.
 //
-// Background work runs at full speed while clients do not suffer from it. The pacer learns the usual latency
-// of clients' requests while there is next to no background work. In each interval in which they take over
-// twice as long, allowing for their usual jitter, it cuts the rate by a third. In each other one it raises the
-// rate by an eighth. If even minBackgroundRate does not help, the cause is elsewhere: that latency becomes the
-// usual one, and the rate rises again.
+// Background work runs at full speed until it degrades client latency. The pacer learns the baseline latency while
+// there is next to no background work. In each interval in which requests take over twice as long, allowing for
+// jitter, it cuts the rate by a third. In any other interval it raises the rate by an eighth. If even
+// minBackgroundRate does not help, the cause is elsewhere: that latency becomes the baseline, and the rate rises again.
 //
-// Only the sender of a transfer paces it. A receiver that is overloaded acknowledges writes late, which the
-// sender's clients notice.
+// Only the sender of a transfer paces it. An overloaded receiver acknowledges writes late, which shows in the latency
+// of the sender's clients.
 type pacer struct {
 	latencies [latencyKinds]latency
 	written   atomic.Int64 // bytes of writes at this primary in this interval
@@ -35,24 +34,24 @@ const (
 	paceInterval = 100 * time.Millisecond
 	// minBackgroundRate is the lowest adaptive rate, in bytes a second.
 	minBackgroundRate = 1 << 20
-	// catchUpFactor is how many bytes transfers may send for each byte that is written, however clients suffer.
-	// So a replica that catches up gains on the writes, also if several do at once.
+	// catchUpFactor is how many bytes transfers may send for each byte written, whatever the latency. So a replica that
+	// catches up gains on the writes, even if several do at once.
 	catchUpFactor = 4
-	// latencySlack is a delay that no client suffers from. Timers are no more exact.
+	// latencySlack is a delay too small to count, because timers are no more precise.
 	latencySlack = time.Millisecond
 	// maxAdaptiveDebt limits the wait after a large value, because the adaptive rate soon changes again.
 	maxAdaptiveDebt = time.Second
 )
 
-// latencyKind separates latencies that cannot be compared with each other.
+// latencyKind separates latencies that are not comparable.
 type latencyKind int
 
 const (
 	readLatency latencyKind = iota
 	writeLatency
 	batchLatency
-	// schedulerLatency is how late the pacer's own timer fires. A request waits as long for a processor
-	// before anything here can time it.
+	// schedulerLatency is how late the pacer's own timer fires. A request waits as long for a processor before it can
+	// be timed here.
 	schedulerLatency
 	latencyKinds
 )
@@ -66,19 +65,19 @@ func newPacer(maxRate int) *pacer {
 	return p
 }
 
-// observe records the latency of a client's request that has succeeded.
+// observe records the latency of a successful client request.
 func (p *pacer) observe(kind latencyKind, took time.Duration) {
 	p.latencies[kind].sum.Add(int64(took))
 	p.latencies[kind].count.Add(1)
 }
 
-// wrote records a write that replicas which are behind have to catch up with.
+// wrote records a write, which earns transfers credit: see catchUpFactor.
 func (p *pacer) wrote(bytes int) { p.written.Add(int64(bytes)) }
 
-// wait returns when the work that was charged so far is paid for, or when ctx ends.
+// wait returns when the work charged so far is paid for, or when ctx is done.
 func (p *pacer) wait(ctx context.Context) { p.waitFor(ctx, false) }
 
-// waitToCatchUp is wait for a transfer.
+// waitToCatchUp is wait for a transfer, which may also proceed on credit.
 func (p *pacer) waitToCatchUp(ctx context.Context) { p.waitFor(ctx, true) }
 
 func (p *pacer) waitFor(ctx context.Context, isCatchUp bool) {
@@ -123,7 +122,7 @@ func (p *pacer) chargeLocked(bytes, adaptiveBytes int) {
 	}
 }
 
-// run adjusts the rate until ctx ends.
+// run adjusts the rate until ctx is done.
 func (p *pacer) run(ctx context.Context) {
 	ticker := time.NewTicker(paceInterval)
 	defer ticker.Stop()
@@ -166,15 +165,15 @@ func (p *pacer) adjust(late time.Duration) {
 	}
 }
 
-// latency is what the pacer knows of one kind of request.
+// latency tracks the latency of one kind of request.
 type latency struct {
 	sum, count atomic.Int64  // of this interval
 	baseline   time.Duration // moving average of the intervals without background work; guarded by pacer.mu
-	jitter     time.Duration // their mean deviation from usual, as TCP keeps it of round trips
+	jitter     time.Duration // their mean deviation from the baseline, like TCP's RTTVAR
 }
 
-// endInterval reports whether the requests of this interval have suffered. With learn, their latency counts
-// as usual. The mean is cheap to keep, and a few long delays raise it as much as many short ones.
+// endInterval reports whether latency was degraded in this interval. With learn, it also updates the baseline. It uses
+// the mean, which is cheap to keep, and which a few long delays raise as much as many short ones.
 func (l *latency) endInterval(learn bool) (degraded bool) {
 	count := l.count.Swap(0)
 	if count == 0 {

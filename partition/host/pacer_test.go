@@ -91,13 +91,13 @@ func TestPacerUsesSpareCapacity(t *testing.T) {
 		maxLatency       time.Duration // 0: any
 	}{
 		{name: "without clients", minWant: 0.99 * fullSpeed, maxWant: 1.01 * fullSpeed},
-		{name: "beside clients that do not suffer", machine: machine{latency: steady}, minWant: 0.99 * fullSpeed, maxWant: 1.01 * fullSpeed},
+		{name: "beside clients with normal latency", machine: machine{latency: steady}, minWant: 0.99 * fullSpeed, maxWant: 1.01 * fullSpeed},
 		{name: "on a machine whose latency is erratic anyway", machine: machine{latency: erratic}, minWant: 0.8 * fullSpeed, maxWant: 1.01 * fullSpeed},
 		{name: "with a cap", machine: machine{latency: steady}, maxRate: 10 * mib, minWant: 9.9 * mib, maxWant: 10.1 * mib},
-		{name: "beside clients that suffer from it", machine: machine{latency: saturating}, minWant: 20 * mib, maxWant: 35 * mib, maxLatency: 2 * usual},
-		{name: "beside clients that suffer from something else", machine: machine{latency: highFromTheStart}, minWant: 0.99 * fullSpeed, maxWant: 1.01 * fullSpeed},
+		{name: "beside clients that it slows", machine: machine{latency: saturating}, minWant: 20 * mib, maxWant: 35 * mib, maxLatency: 2 * usual},
+		{name: "beside clients that something else slows", machine: machine{latency: highFromTheStart}, minWant: 0.99 * fullSpeed, maxWant: 1.01 * fullSpeed},
 		{
-			name: "a transfer beside writes that suffer from it", machine: machine{latency: saturating, writeRate: 15 * mib, isCatchUp: true},
+			name: "a transfer beside writes that it slows", machine: machine{latency: saturating, writeRate: 15 * mib, isCatchUp: true},
 			minWant: 3 * 15 * mib, maxWant: 1.01 * fullSpeed,
 		},
 		{
@@ -127,7 +127,7 @@ func TestPacerKeepsMinRate(t *testing.T) {
 	})
 }
 
-// openFilled opens a host with so many values, each of which fills a piece of a backup.
+// openFilled opens a host with that many values, each of which fills a page of a snapshot.
 func openFilled(t *testing.T, values, maxRate int) (h *Host, closeAll func()) {
 	h, closeAll = openTest(t, func(c *Config) { c.BackgroundRate = maxRate })
 	for i := range values {
@@ -136,7 +136,7 @@ func openFilled(t *testing.T, values, maxRate int) (h *Host, closeAll func()) {
 	return h, closeAll
 }
 
-// backUp reads the only partition, and returns how long that has taken. It calls meanwhile after each piece.
+// backUp reads a snapshot of the only partition, and returns how long that took. It calls meanwhile after each page.
 func (h *Host) backUp(t *testing.T, meanwhile func()) time.Duration {
 	start := time.Now()
 	if err := h.Snapshot(t.Context(), 0, unlimitedMemory, func(partition.Page) error { meanwhile(); return nil }); err != nil {
@@ -181,13 +181,13 @@ func TestPacerCapLimitsBackupAndRestore(t *testing.T) {
 	})
 }
 
-// A node that asks for a piece gives up after Config.Timeout.
+// A node that requests a page gives up after Config.Timeout.
 func TestPacerCapCausesNoBackupTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openFilled(t, 3, 1)
 		defer closeAll()
 		if took := h.backUp(t, func() {}); took >= 2*h.cfg.Timeout {
-			t.Errorf("3 pieces took %v, with a timeout of %v for each", took, h.cfg.Timeout)
+			t.Errorf("3 pages took %v, with a timeout of %v for each", took, h.cfg.Timeout)
 		}
 	})
 }

@@ -19,8 +19,8 @@ func (h *Host) watchMap(ctx context.Context) {
 	}
 }
 
-// adoptMap gives the cluster's map to the core, unless it has that one or a newer one, and then to the
-// router. Operations use the map before anything else reacts to it.
+// adoptMap gives the latest map to the core and then to the router, unless they have it already. Both happen under the
+// core's lock, so operations are routed by the map before the core's reaction to it is dispatched.
 func (h *Host) adoptMap() {
 	m := h.cfg.Cluster.Map()
 	if m == nil {
@@ -37,18 +37,16 @@ func (h *Host) adoptMap() {
 		core.SetMap(m, now)
 		h.core.watched.endOldTerms(m)
 		h.totals.countTakenOver(h.cfg.Self, old.Map, m)
-		// A node that has left the map still routes operations. It is not a primary any more, but operations
-		// that it accepted before may still be open.
+		// A node that has left the map still routes operations. It is no longer a primary, but operations that it
+		// accepted earlier may still be in flight.
 		self, ok := m.Peer(h.cfg.Self)
 		h.Adopt(m, old.Up || ok && self.Incarnation == h.cfg.Incarnation)
 	})
 }
 
-// proposeChanges proposes the changes of the map that the core wants, one list of changes after the other. It
-// tells the core when the outcome is known. If it cannot learn the outcome, it proposes the same changes
-// again. That is safe, because a change counts only at the epoch that it names. So the second proposal does
-// nothing if the first one was applied. When the outcome of the second is known, the outcome of the first is
-// known, too.
+// proposeChanges proposes the core's changes to Raft, one list at a time, and reports to the core when the outcome is
+// known. While it is unknown, it retries. That is safe, because a change is a compare-and-swap on the epoch: a retry
+// does nothing if the first proposal was applied, and its outcome settles that of the first.
 func (h *Host) proposeChanges(ctx context.Context) {
 	for changes := range h.changes.all(ctx) {
 		var backoff router.Backoff
@@ -64,7 +62,7 @@ func (h *Host) proposeChanges(ctx context.Context) {
 	}
 }
 
-// closeStamp closes stamps in the map, and adopts the new map.
+// closeStamp raises the closed timestamp in the map, and adopts the new map.
 func (h *Host) closeStamp(ctx context.Context, s partition.Stamp) error {
 	err := h.cfg.Cluster.CloseStamp(ctx, s)
 	if err == nil {

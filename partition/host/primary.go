@@ -14,13 +14,13 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// maxAttempts limits how often an operation reads the store again because of other writes of the key.
+// maxAttempts limits how often an operation rereads the store because of concurrent writes to its key.
 const maxAttempts = 16
 
 var errBusyKey = fmt.Errorf("%w: the key is written without pause", partition.ErrUnavailable)
 
-// primary reads and writes the keys of which this node is the primary. It reads the store and waits. The core
-// decides (replica.primary).
+// primary reads and writes the keys of which this node is the primary. It does the I/O and the waiting, and the core
+// makes the decisions.
 type primary struct {
 	core        *lockedCore
 	store       *storage.Store
@@ -79,7 +79,7 @@ func (pr *primary) tryRead(routes *router.Routes, p partition.ID, key []byte, ma
 	return res, nil
 }
 
-// awaitWrite waits until the open write of a key is committed, and returns its result.
+// awaitWrite waits until a key's pending write is committed, and returns its result.
 func (pr *primary) awaitWrite(caller rpc.Caller, routes *router.Routes, p partition.ID, key []byte) (partition.Result, error) {
 	w, err := pr.core.awaitRead(caller, routes, p, key)
 	if err != nil {
@@ -89,8 +89,8 @@ func (pr *primary) awaitWrite(caller rpc.Caller, routes *router.Routes, p partit
 	return resultOf(resp.Record.Found, resp.Record.Record), err
 }
 
-// write carries out an operation on this node, its key's primary. If the time is up first, the outcome is
-// partition.ErrUnknown. A write that would surely end like that is refused.
+// write executes a write, and waits for its commit. If it times out first, the error is partition.ErrUnknown. A write
+// that is sure to time out is refused.
 func (pr *primary) write(caller rpc.Caller, routes *router.Routes, op *partition.Op) (partition.Outcome, error) {
 	p := routes.PartitionOf(op.Key)
 	if err := pr.checkServed(p); err != nil {
@@ -100,7 +100,7 @@ func (pr *primary) write(caller rpc.Caller, routes *router.Routes, op *partition
 	defer renewed.release(pr.replies)
 	for range maxAttempts {
 		var seen replica.Seen
-		if op.NeedsRecord() || op.TTL != 0 { // with a TTL for Entry.Ended
+		if op.NeedsRecord() || op.TTL != 0 { // a write with a TTL reads the old expiry, for Entry.Ended
 			var err error
 			if seen, err = pr.readForWrite(p, op); err == nil && seen.Record.LeftOut != 0 && op.Kind == partition.OpRenew {
 				err = renewed.load(pr, caller, p, op.Key, &seen)
@@ -111,7 +111,7 @@ func (pr *primary) write(caller rpc.Caller, routes *router.Routes, op *partition
 		}
 		w, out, err := pr.core.propose(caller, p, op, seen)
 		if errors.Is(err, replica.ErrNeedRecord) {
-			continue // there was another write of the key meanwhile
+			continue // the key was written meanwhile
 		}
 		if errors.Is(err, replica.ErrExpired) {
 			if err := pr.expirer.remove(caller.Client, op.Key); err != nil {
@@ -128,9 +128,8 @@ func (pr *primary) write(caller rpc.Caller, routes *router.Routes, op *partition
 	return partition.Outcome{}, errBusyKey
 }
 
-// writeAtOnce is write for an operation that does not depend on the present record. It does not wait, and
-// passes the answer to then, under lockedCore.mu. False: nothing has happened, and the operation must go to
-// write.
+// writeAtOnce is write for a blind write: one that does not depend on the current record. It does not block, and calls
+// onResponse under lockedCore.mu. If it returns false, nothing has happened, and the caller must use write.
 func (pr *primary) writeAtOnce(caller rpc.Caller, routes *router.Routes, op *partition.Op, onResponse func(replica.Response)) bool {
 	p := routes.PartitionOf(op.Key)
 	if op.NeedsRecord() || op.TTL != 0 || pr.checkServed(p) != nil {
@@ -139,7 +138,7 @@ func (pr *primary) writeAtOnce(caller rpc.Caller, routes *router.Routes, op *par
 	wall := pr.core.wallStamp()
 	pr.core.mu.Lock()
 	defer pr.core.mu.Unlock()
-	w, _, _ := pr.core.proposeLocked(caller, p, op, replica.Seen{}, 0, wall, new(sync.WaitGroup)) // write gets the same error
+	w, _, _ := pr.core.proposeLocked(caller, p, op, replica.Seen{}, 0, wall, new(sync.WaitGroup)) // write will report the error
 	if w != nil {
 		w.onResponse = onResponse
 	}
@@ -147,7 +146,7 @@ func (pr *primary) writeAtOnce(caller rpc.Caller, routes *router.Routes, op *par
 	return w != nil
 }
 
-// checkServed returns an error if a write in that partition would surely wait until its time is up.
+// checkServed returns an error if a write to the partition is sure to time out.
 func (pr *primary) checkServed(p partition.ID) error {
 	if err := pr.unservedErr(p, 0); err != nil {
 		return fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
@@ -155,12 +154,12 @@ func (pr *primary) checkServed(p partition.ID) error {
 	return nil
 }
 
-// readForWrite reads what the core must know of a key to decide on an operation. A renewal also needs the
-// value, because it writes the value again, and an add needs the number. A large value is left out.
+// readForWrite reads the current record, which the core needs to evaluate an operation. It keeps the value only for a
+// renewal, which writes it again, and for an add. A large value is left out.
 func (pr *primary) readForWrite(p partition.ID, op *partition.Op) (replica.Seen, error) {
 	seen := replica.Seen{Read: true}
 	err := pr.core.query(func(core *replica.Node) error {
-		seen.At = core.Applied(p) // before the reading, so the reading includes at least that much
+		seen.At = core.Applied(p) // before the read, so the read reflects at least this entry
 		return nil
 	})
 	slot := pr.replicas.slot(p)

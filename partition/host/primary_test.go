@@ -52,9 +52,9 @@ func openCold(t *testing.T) (h *Host, d *slowReads, closeAll func()) {
 	random := rand.NewChaCha8([32]byte{})
 	for i := range 40 {
 		op := partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "key%02d", i), Value: []byte("v")}
-		if string(op.Key) != coldKey { // The others keep it from the blocks that a start reads.
+		if string(op.Key) != coldKey { // the others keep it out of the blocks that are read at startup
 			op.Value = make([]byte, 3<<10) // a larger one would be stored apart from its record
-			_, _ = random.Read(op.Value)   // It never fails.
+			_, _ = random.Read(op.Value)   // never fails
 		}
 		if _, _, err := h.Write(t.Context(), op); err != nil {
 			t.Fatal(err)
@@ -66,7 +66,7 @@ func openCold(t *testing.T) (h *Host, d *slowReads, closeAll func()) {
 	return h, d, closeAll
 }
 
-// overtake calls first, and calls second while first waits for the disk. It returns when first has.
+// overtake calls first, and calls second while first waits for the disk. It returns when both have returned.
 func (d *slowReads) overtake(t *testing.T, first, second func()) {
 	t.Helper()
 	d.hold.Store(true)
@@ -84,7 +84,7 @@ func (d *slowReads) overtake(t *testing.T, first, second func()) {
 	<-done
 }
 
-// The store returns the record as it was when the read began. The core must learn that the record may be old.
+// The store returns the record as of the start of the read. The core must detect that it may be stale.
 func TestRenewalKeepsWriteThatOvertookItsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, d, closeAll := openCold(t)
@@ -110,8 +110,8 @@ func TestRenewalKeepsWriteThatOvertookItsRead(t *testing.T) {
 	})
 }
 
-// The primary cannot tell whether a read has seen a write that began meanwhile. Such a write may still vanish. So
-// it must look for open writes after the read, and not before.
+// The primary cannot know whether a read has seen a write that started meanwhile, and that write may still be undone.
+// So it must check for pending writes after the read, not before.
 func TestReadWaitsForWriteThatStartedDuringIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, d, closeAll := openCold(t)

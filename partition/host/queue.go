@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// queue is a first-in first-out queue. It has no limit of its own, because the core's limits bound its
-// content. push never waits, so it may be called under lockedCore.mu.
+// queue is an unbounded FIFO queue. The core's own limits bound its content. push never blocks, so it may be called
+// under lockedCore.mu.
 type queue[T any] struct {
 	mu       sync.Mutex
 	items    []T
@@ -16,7 +16,6 @@ type queue[T any] struct {
 
 func newQueue[T any]() *queue[T] { return &queue[T]{nonEmpty: make(chan struct{}, 1)} }
 
-// push adds an item at the end.
 func (q *queue[T]) push(item T) {
 	q.mu.Lock()
 	q.items = append(q.items, item)
@@ -24,7 +23,7 @@ func (q *queue[T]) push(item T) {
 	wake(q.nonEmpty)
 }
 
-// all yields the items, and waits for more, until ctx ends.
+// all yields the items, and waits for more, until ctx is done.
 func (q *queue[T]) all(ctx context.Context) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		for ctx.Err() == nil {
@@ -40,7 +39,7 @@ func (q *queue[T]) all(ctx context.Context) iter.Seq[T] {
 	}
 }
 
-// take takes the first item, if there is one.
+// take removes the first item, if there is one.
 func (q *queue[T]) take() (item T, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -50,12 +49,11 @@ func (q *queue[T]) take() (item T, ok bool) {
 	item = q.items[0]
 	clear(q.items[:1]) // so that the item can be freed
 	if q.items = q.items[1:]; len(q.items) > 0 {
-		wake(q.nonEmpty) // another goroutine may wait
+		wake(q.nonEmpty) // for another consumer
 	}
 	return item, true
 }
 
-// len returns how many items wait.
 func (q *queue[T]) len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -10,19 +10,19 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// readAhead caches the key ranges that listings have read of one replica.
+// readAhead caches the key ranges that listings have read from one replica.
 //
-// Keys are spread by hash, so every page needs the next key of every partition, and most partitions add
-// nothing to the page. Without the cache, a page of 30 large values would seek in 1,024 partitions, and so
-// would the next page. With it, a page reads the store only where it has used up what was read before. The
-// cache also knows ranges that are empty, so polling a queue does not walk its deleted keys again and again.
+// Keys are spread by hash, so every page needs the next key of every partition, and most partitions add nothing to the
+// page. Without the cache, a page of 30 large values would seek in 1,024 partitions, and so would the next page. With
+// it, a page reads the store only where it has used up what was read before. Empty ranges are cached too, so polling a
+// queue does not scan its deleted keys again and again.
 //
-// A window never shows less than the core believes to be stored: the committer calls stored after each commit,
-// and before it tells the core. So a listing checks for pending writes exactly as after reading the store.
+// A window is never older than what the core believes to be stored: the committer calls stored after each commit, and
+// before it reports to the core. So a listing checks for pending writes exactly as after reading the store.
 type readAhead struct {
 	mu      sync.Mutex
 	windows []*window // the least recently used first
-	filling []*window // the store is being read for them, and writes must shorten them, too
+	filling []*window // being read from the store; writes must shorten these, too
 }
 
 const (
@@ -30,7 +30,7 @@ const (
 	readAheadBytes = 16 << 20
 	// maxWindows is how many windows a partition has. Each page and each write checks all of them.
 	maxWindows = 4
-	// maxPrefetch is how many records a sequential reader gets ahead. More would not make a seek cheaper.
+	// maxPrefetch is how many records are read ahead of a sequential reader. More would not make a seek cheaper.
 	maxPrefetch = 32
 	// maxWindowRecords limits a window, because a write into it copies its records.
 	maxWindowRecords = 128
@@ -38,7 +38,7 @@ const (
 	cachedRecordOverhead = 96
 )
 
-// keyRange is the keys from from up to, but without, to. A nil to is above all keys.
+// keyRange is the half-open range [from, to). A nil to means no upper bound.
 type keyRange struct{ from, to []byte }
 
 func (r keyRange) contains(key []byte) bool {
@@ -95,8 +95,8 @@ type scan struct {
 	take func(cachedRecord) (more bool)
 }
 
-// read carries out a scan. It may stop before take says so, but not before the first record. done: take has got
-// all records of the range.
+// read executes a scan. It may stop before take returns false, but not before the first record. done means that take
+// has received all records of the range.
 func (ra *readAhead) read(s *scan) (done bool, err error) {
 	if s.store.InMemory() { // where a seek is as fast as the cache
 		_, done, err = s.readStore(s.from, 0)
@@ -140,9 +140,9 @@ func (ra *readAhead) read(s *scan) (done bool, err error) {
 // windowBytes is how many bytes a window may take.
 func (s *scan) windowBytes() int { return readAheadBytes / s.partitions / maxWindows }
 
-// readStore reads the range from a key on, and returns what it has read. It reads at least ahead records if
-// they fit in half a window. The other half is for the records before them: the node that merges the pages of
-// all primaries drops their ends, and asks for these again. done: take has got all records.
+// readStore reads the range from a key on, and returns what it has read. It reads at least ahead records if they fit
+// in half a window. The other half is for the records before them: the node that merges the pages of all primaries
+// drops their tails, and requests these again. done is as in readAhead.read.
 func (s *scan) readStore(from []byte, ahead int) (read window, done bool, err error) {
 	read.to, done = s.to, true
 	read.records = make([]cachedRecord, 0, ahead)
@@ -170,7 +170,7 @@ func (s *scan) readStore(from []byte, ahead int) (read window, done bool, err er
 	return read, done, err
 }
 
-// extend appends what was read behind the window's records, as far as no write has come in between.
+// extend appends newly read records to the window, up to the first key that was written meanwhile.
 func (w *window) extend(read window) {
 	if w.reaches(read.to) {
 		w.to = read.to
@@ -178,8 +178,8 @@ func (w *window) extend(read window) {
 	w.records = slices.Concat(w.records, read.within(w.keyRange))
 }
 
-// find returns the window that tells most about the keys from one on; nil: there is none. It may end right
-// at that key, if the reader has used it up.
+// find returns the window that reaches furthest from a key, or nil. It may end right at that key, if the reader has
+// used it up.
 func (ra *readAhead) find(slot storage.Slot, from []byte) *window {
 	best := -1
 	for i, w := range ra.windows {
@@ -196,7 +196,7 @@ func (ra *readAhead) find(slot storage.Slot, from []byte) *window {
 	return w
 }
 
-// add keeps as much of the end of a window as fits in so many bytes, in place of the least recently used one.
+// add caches as much of the window's tail as fits in limit bytes, and evicts the least recently used if needed.
 func (ra *readAhead) add(w *window, limit int) {
 	budget := limit - len(w.from) - len(w.to)
 	for i, r := range slices.Backward(w.records) {
@@ -230,8 +230,8 @@ func (ra *readAhead) get(slot storage.Slot, key []byte) (rec partition.Record, f
 	return rec, false, false
 }
 
-// stored brings the windows up to date with a write. A delete removes its record. Any other change ends the
-// window at its key. What comes before the key stays, so a queue's window keeps the deleted keys before its head.
+// stored applies a committed write to the windows. A delete removes its record. Any other change cuts the window at
+// its key. The part before the key stays, so a queue's window still covers the deleted keys before its head.
 func (ra *readAhead) stored(write *replica.Write) {
 	ra.mu.Lock()
 	defer ra.mu.Unlock()
@@ -257,14 +257,13 @@ func (ra *readAhead) stored(write *replica.Write) {
 	}
 }
 
-// cut ends the window at a key in it.
+// cut truncates the window at key, if it contains it.
 func (w *window) cut(key []byte) {
 	if w.contains(key) {
 		w.to, w.records, w.prefetch = bytes.Clone(key), slices.Clone(w.records[:w.index(key)]), 0
 	}
 }
 
-// remove removes the record of a key.
 func (w *window) remove(key []byte) {
 	if !w.contains(key) {
 		return
@@ -277,7 +276,7 @@ func (w *window) remove(key []byte) {
 	}
 }
 
-// updateReadAhead tells the replicas' caches about writes that the store has committed.
+// updateReadAhead applies writes that the store has committed to the replicas' caches.
 func (rs *replicas) updateReadAhead(writes []replica.Write) {
 	for i := range writes {
 		rs.states[writes[i].Partition].readAhead.stored(&writes[i])

@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// Message receives a message that another node's Host has sent with Net.Send. body belongs to the Host from
-// then on. Message does not wait.
+// Message receives a message that another node's Host has sent with Net.Send. It takes ownership of body, and does not
+// block.
 func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane partition.Lane, body []byte) {
 	if m := h.Map(); m != nil && !m.IsUpIn(from, inc) { // as in replica.Node.Receive
 		return
@@ -31,12 +31,12 @@ func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane pa
 	h.core.do(func(core *replica.Node, now health.Instant) { core.Receive(from, inc, m, now) })
 }
 
-// Refused tells the Host that a peer's address refused a connection, so its process is gone.
+// Refused reports that a peer's address refused a connection, so its process is gone.
 func (h *Host) Refused(peer partition.NodeID) {
 	h.core.do(func(core *replica.Node, now health.Instant) { core.Refused(peer, now) })
 }
 
-// Lost tells the Host that a connection to a peer broke, so messages may be lost.
+// Lost reports that a connection to a peer broke, so messages may have been lost.
 func (h *Host) Lost(peer partition.NodeID) {
 	h.core.do(func(core *replica.Node, now health.Instant) { core.Lost(peer, now) })
 }

@@ -11,29 +11,28 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// replicas are this node's copies of partitions, in the store. The parts of the Host that work with the store
-// share this type. Through it they also know the core, the map and the time.
+// replicas maps partitions to this node's replicas in the store, and holds their in-memory state.
 type replicas struct {
 	store      *storage.Store
-	core       *lockedCore // learns of damage
+	core       *lockedCore // for reportDamage
 	currentMap func() *partition.Map
 	logger     *slog.Logger
 
-	damages atomic.Uint64     // copies that were found damaged since Open
-	found   []storage.Replica // in the store at Open; until there is a map
-	// states has one element for each partition. begin makes it before the router has its first map. So only
-	// functions that have a map may use it.
+	damages atomic.Uint64     // replicas found damaged since Open
+	found   []storage.Replica // in the store at Open; consumed by init
+	// states is indexed by partition. init creates it before the router gets its first map, so only code that has a
+	// map may use it.
 	states []replicaState
 }
 
-// replicaState is what this node knows of its copy of one partition.
+// replicaState is the in-memory state of one replica.
 type replicaState struct {
-	slot       atomic.Uint64 // storage.Slot; 0: no copy. After the start only the committer changes it
+	slot       atomic.Uint64 // storage.Slot; 0: no replica. After init only the committer changes it
 	nextExpiry nextExpiry
 	readAhead  readAhead
 }
 
-// init makes the states for a cluster with so many partitions.
+// init creates the states, once the first map has revealed the number of partitions.
 func (rs *replicas) init(partitions int) {
 	rs.states = make([]replicaState, partitions)
 	for _, c := range rs.found {
@@ -46,10 +45,10 @@ func (rs *replicas) init(partitions int) {
 	rs.found = nil
 }
 
-// slot returns the store's slot with the copy of a partition; 0: there is no copy.
+// slot returns the slot of a partition's replica, or 0 if there is none.
 func (rs *replicas) slot(p partition.ID) storage.Slot { return storage.Slot(rs.states[p].slot.Load()) }
 
-// get reads a key. A value of more than most bytes may be left out.
+// get reads a key from the store, without any check of leases or expiry. A value above maxBytes may be left out.
 func (rs *replicas) get(p partition.ID, key []byte, maxBytes int) (partition.Result, error) {
 	slot := rs.slot(p)
 	if slot == 0 {
@@ -65,7 +64,7 @@ func (rs *replicas) get(p partition.ID, key []byte, maxBytes int) (partition.Res
 	return res, nil
 }
 
-// resultOf returns the result of a read that has found this record. A tombstone is not a value.
+// resultOf converts a record to the result of a read. A tombstone reads as not found.
 func resultOf(found bool, rec partition.Record) partition.Result {
 	if !found || rec.Tombstone {
 		return partition.Result{}
@@ -73,7 +72,7 @@ func resultOf(found bool, rec partition.Record) partition.Result {
 	return partition.Result{Found: true, Record: rec}
 }
 
-// forEach calls f for each copy until ctx ends, and retires damaged copies.
+// forEach calls f for each replica until ctx is done, and passes its errors to reportDamage.
 func (rs *replicas) forEach(ctx context.Context, f func(slot storage.Slot) error) {
 	if rs.currentMap() == nil {
 		return
@@ -86,10 +85,10 @@ func (rs *replicas) forEach(ctx context.Context, f func(slot storage.Slot) error
 	}
 }
 
-// logTrimInterval is how often the compacted logs are compared with their bounds.
-const logTrimInterval = 2 * time.Second
+// logBoundInterval is how often the compacted logs are checked against their size limits.
+const logBoundInterval = 2 * time.Second
 
-func (rs *replicas) trimCompactedLogs(context.Context) { rs.store.BoundCompacted() }
+func (rs *replicas) boundCompactedLogs(context.Context) { rs.store.BoundCompacted() }
 
 // Usage estimates the live keys of this node's replica of a partition, and the bytes of these keys and their
 // values. Both are 0 if the store has no replica. It may read the disk. Call it only when Map is not nil.

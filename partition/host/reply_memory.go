@@ -11,8 +11,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// replyMemory is the memory for large values on their way to other nodes, and for large values that are
-// renewed (Config.ReplyBytes).
+// replyMemory limits the memory for large values that are being sent to other nodes or renewed.
 type replyMemory struct {
 	limit   int64         // Config.ReplyBytes
 	timeout time.Duration // Config.Timeout
@@ -21,21 +20,21 @@ type replyMemory struct {
 
 var errReplyMemoryFull = fmt.Errorf("%w: the primary sends as many large values to other nodes as it can", partition.ErrUnavailable)
 
-// reserve waits until so many bytes are free, and takes them. One value is always accepted, however large it is.
-// The caller calls release for what was taken.
-func (m *replyMemory) reserve(caller rpc.Caller, bytes int) (taken int64, err error) {
+// reserve waits until that many bytes are free, and returns the amount to pass to release. A value above the limit
+// reserves all of it, so that it can proceed alone.
+func (m *replyMemory) reserve(caller rpc.Caller, bytes int) (reserved int64, err error) {
 	ctx, cancel := caller.WithTimeout(m.timeout)
 	defer cancel()
-	taken = min(int64(bytes), m.limit)
-	if m.free.Acquire(ctx, taken) != nil {
+	reserved = min(int64(bytes), m.limit)
+	if m.free.Acquire(ctx, reserved) != nil {
 		return 0, errReplyMemoryFull
 	}
-	return taken, nil
+	return reserved, nil
 }
 
-func (m *replyMemory) release(taken int64) { m.free.Release(taken) }
+func (m *replyMemory) release(reserved int64) { m.free.Release(reserved) }
 
-// maxResponseBytes returns how much memory an answer may take. 0: too little to count.
+// maxResponseBytes returns how much memory the response to req may take, or 0 if it is too little to count.
 func maxResponseBytes(req rpc.Call) (maxBytes int) {
 	switch req := req.(type) {
 	case *rpc.Read:

@@ -33,8 +33,8 @@ func TestRestoreKeepsVersions(t *testing.T) {
 	})
 }
 
-// Nodes that stand alone after a leave keep a tombstone for each deleted key. A tombstone is not a value, so
-// a backup brings the key back.
+// A node that is standalone after a leave keeps a tombstone for each deleted key. A tombstone is not a value, so a
+// restore brings the key back.
 func TestRestoreOverwritesTombstone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := standaloneWithTombstones(t)

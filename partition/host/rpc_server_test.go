@@ -13,10 +13,10 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// An old or broken node repeats its requests ten times a second.
+// An old or broken node retries its requests ten times a second.
 func TestInvalidRequestsAreLoggedOnceAMinute(t *testing.T) {
 	noPartition, _ := rpc.EncodeRequest(&rpc.SnapshotPage{Partition: 7, MaxBytes: 1})
-	for name, request := range map[string][]byte{"no question": {200}, "no such partition": noPartition} {
+	for name, request := range map[string][]byte{"unknown opcode": {200}, "no such partition": noPartition} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var log bytes.Buffer
@@ -41,7 +41,7 @@ func TestInvalidRequestsAreLoggedOnceAMinute(t *testing.T) {
 	}
 }
 
-// The goroutine that reads a connection must not wait for writes, and must not carry any out twice.
+// The goroutine that reads a connection must not wait for writes, and must not execute any twice.
 func TestServeAtOnceTakesOnlyBlindWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, nil)
@@ -60,19 +60,19 @@ func TestServeAtOnceTakesOnlyBlindWrites(t *testing.T) {
 		respond := func(reply [][]byte) { replies <- reply }
 		for name, body := range map[string][]byte{
 			"conditional":  write(1, func(op *partition.Op) { op.Condition.IfAbsent = true }),
-			"with an end":  write(2, func(op *partition.Op) { op.TTL = time.Minute }),
+			"with a TTL":   write(2, func(op *partition.Op) { op.TTL = time.Minute }),
 			"of old terms": write(3, func(op *partition.Op) { op.Term-- }),
 		} {
 			if _, taken := h.ServeAtOnce(t.Context(), body, respond); taken {
-				t.Errorf("a write that is %s was taken", name)
+				t.Errorf("a write was taken: %s", name)
 			}
 		}
 		plain := write(4, func(*partition.Op) {})
 		if _, taken := h.ServeAtOnce(t.Context(), plain, nil); taken {
-			t.Error("a write was taken that cannot be answered later")
+			t.Error("a write was taken without a respond function")
 		}
 		var first partition.Stamp
-		for attempt := range 2 { // the second one gets the answer from the log
+		for attempt := range 2 { // the retry gets its outcome from the log
 			if _, taken := h.ServeAtOnce(t.Context(), plain, respond); !taken {
 				parts, _ := h.Serve(t.Context(), 2, plain)
 				respond(parts)
@@ -84,13 +84,13 @@ func TestServeAtOnceTakesOnlyBlindWrites(t *testing.T) {
 			if first == 0 {
 				first = q.Outcome.Stamp
 			} else if q.Outcome.Stamp != first {
-				t.Errorf("the write was carried out twice: %v, then %v", first, q.Outcome.Stamp)
+				t.Errorf("the write was executed twice: %v, then %v", first, q.Outcome.Stamp)
 			}
 		}
 	})
 }
 
-// readsAtOnce reports whether the primary answers another node's read of k on the connection's goroutine.
+// readsAtOnce reports whether the primary serves another node's read of k on the connection's goroutine.
 func (w *world) readsAtOnce() bool {
 	request := slices.Concat(rpc.EncodeRequest(&rpc.Read{Key: []byte("k"), MaxBytes: 100}))
 	_, taken := w.node(1).ServeAtOnce(context.Background(), request, nil)
@@ -99,18 +99,18 @@ func (w *world) readsAtOnce() bool {
 
 func TestServeAtOnceChecksLeaseAndPendingWrite(t *testing.T) {
 	for name, spoil := range map[string]func(w *world){
-		"with an open write": func(w *world) { w.writeWhileIsolated(context.Background()) },
-		"without a lease":    func(w *world) { w.isolate(1, true); time.Sleep(1300 * time.Millisecond) },
+		"with a pending write": func(w *world) { w.writeWhileIsolated(context.Background()) },
+		"without a lease":      func(w *world) { w.isolate(1, true); time.Sleep(1300 * time.Millisecond) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := twoNodes(t, nil)
 				defer w.close()
 				if !w.readsAtOnce() {
-					t.Fatal("no read is answered at once")
+					t.Fatal("no read is served at once")
 				}
 				if spoil(w); w.readsAtOnce() {
-					t.Error("the read is answered")
+					t.Error("the read is served")
 				}
 			})
 		})

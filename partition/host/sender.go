@@ -9,9 +9,8 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// sender sends the core's messages to other copies. It does not wait for the committer. So entries reach the
-// backups while this node still stores the entries before them. With an fsync of 10 ms, this lets 64 clients
-// write a third more.
+// sender sends the core's messages to other nodes. It does not wait for the committer, so entries reach the followers
+// while this node is still storing earlier ones. With an fsync of 10 ms, this lets 64 clients write a third more.
 type sender struct {
 	core   *lockedCore
 	net    Net
@@ -19,7 +18,7 @@ type sender struct {
 	woken  chan struct{} // the core has messages
 }
 
-// run sends the messages for which run was woken.
+// run sends the core's messages until ctx is done.
 func (s *sender) run(ctx context.Context) {
 	for {
 		select {
@@ -34,12 +33,12 @@ func (s *sender) run(ctx context.Context) {
 	}
 }
 
-// send sends messages to other nodes, each message alone, because Net writes many with one system call. A
-// message that Net does not accept is lost, as on a broken connection. The protocol repeats what matters.
+// send sends each message separately, because Net coalesces them into few system calls. A message that Net refuses is
+// lost, as on a broken connection. The protocol resends what matters.
 func (s *sender) send(messages []replica.Outbound) {
 	var body [][]byte
 	for i, m := range messages {
-		// A large value goes to all its copies in one message, which is encoded once.
+		// A large value goes to all followers as the same message, so encode it once.
 		if i == 0 || m.Message != messages[i-1].Message {
 			body = replica.EncodeMessage(m.Message)
 		}

@@ -14,33 +14,32 @@ import (
 )
 
 const (
-	// viewIdleTimeout is how long a view stays open without a reader. While it is open, the store cannot free the
-	// space of values that are overwritten.
+	// viewIdleTimeout is how long a view stays open without a reader. An open view keeps the store from reclaiming the
+	// space of overwritten values.
 	viewIdleTimeout = time.Minute
-	// A reader that is merely slow must not hold a view for days either. In all, it may keep the view waiting
-	// for viewGracePeriod, and for one more second for each minReadRate bytes that it has read.
+	// A reader that is merely slow must not hold a view for days either. In total, it may leave the view idle for
+	// viewGracePeriod, plus one second for each minReadRate bytes that it has read.
 	viewGracePeriod = 10 * time.Minute
 	minReadRate     = 16 << 10
-	// maxViews is how many views a primary keeps open between two pieces. To open one more, it closes another
-	// one.
+	// maxViews limits the views that stay open between pages. A further one evicts an arbitrary other.
 	maxViews = 32
 )
 
 var errNoView = fmt.Errorf("%w: the primary has changed, or the backup has not read on for too long: begin the partition again",
 	partition.ErrUnavailable)
 
-// snapshots sends partitions for backups.
+// snapshots serves point-in-time reads of a partition, for backups. (Snapshots for replicas are in transfer.go.)
 //
-// A backup has each partition as it was at one moment. A listing cannot do that, because its pages are of
-// different moments. So the primary opens a view of its store, and sends the content piece by piece:
+// A listing would not do, because its pages are from different moments. So the primary opens a view of its store, and
+// sends the content page by page:
 //
 //	node with the client    "partition 7"                         ->  primary opens a view
 //	                        <-  records up to K, "view 81 has more"
 //	                        "partition 7, view 81, after K"       ->
 //	                        <-  the last records                      and closes it
 //
-// Only here does a node remember something for another node between two requests. If the primary changes, the
-// new one does not know the view. Then the reading fails, and the client must start the partition again.
+// This is the only state that a node keeps for another node between two requests. A new primary does not know the view.
+// Then the read fails, and the client must start the partition again.
 type snapshots struct {
 	primary  *primary
 	core     *lockedCore
@@ -50,17 +49,17 @@ type snapshots struct {
 	pacer    *pacer
 
 	mu    sync.Mutex           // guards views
-	views map[uint64]*openView // open between two pieces, by their number; nil: the Host has ended
+	views map[uint64]*openView // those that wait for the next page, by ID; nil: closed
 }
 
-// openView is a view that a backup reads. While it is read, it is not in backups.views.
+// openView is the view of one snapshot. It is not in snapshots.views while a page is being read.
 type openView struct {
 	replicaView
 	lastUsed   time.Time
-	idleBudget time.Duration // for which its reader may still keep it waiting
+	idleBudget time.Duration // how much longer, in total, its reader may leave it idle
 }
 
-// servePage turns q into its answer, on the partition's primary. It waits for the pacer first.
+// servePage waits for the pacer, and reads the next page into req.
 func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rpc.SnapshotPage) error {
 	if err := routes.CheckPartitions(req.Partition); err != nil {
 		return err
@@ -89,8 +88,8 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 	return err
 }
 
-// open opens a view of a partition's keys with a prefix on this node, its primary. The store may have writes
-// that are not committed yet, and a failover would undo them. So open waits until they are committed.
+// open opens a view of a partition's keys with a prefix. The view may contain uncommitted writes, which a failover
+// would undo, so open waits until they are committed.
 func (ss *snapshots) open(caller rpc.Caller, routes *router.Routes, p partition.ID, prefix []byte) (*openView, error) {
 	v := &openView{replicaView: ss.replicas.view(p), idleBudget: viewGracePeriod}
 	v.from, v.to = prefix, (&partition.Listing{Prefix: prefix}).End()
@@ -110,8 +109,7 @@ func (ss *snapshots) open(caller rpc.Caller, routes *router.Routes, p partition.
 	return v, nil
 }
 
-// read reads the next records of a view into q. It leaves out an expired value, because a read would delete
-// it.
+// read reads the next records of a view into req. It skips expired values, because a read of the key would delete them.
 func (ss *snapshots) read(v *openView, req *rpc.SnapshotPage) (last bool, err error) {
 	req.NeededBytes, req.Items = 0, nil
 	states, last, err := v.next(req.After, func(size, value int) bool {
@@ -146,7 +144,7 @@ func (ss *snapshots) read(v *openView, req *rpc.SnapshotPage) (last bool, err er
 	return last, nil
 }
 
-// take removes a view and returns it; nil: there is no such view.
+// take removes a view and returns it, or nil if there is no such view.
 func (ss *snapshots) take(id uint64) *openView {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -158,7 +156,7 @@ func (ss *snapshots) take(id uint64) *openView {
 	return v
 }
 
-// put adds a view and returns the number with which take finds it again.
+// put adds a view, and returns its ID for take. The ID is never 0.
 func (ss *snapshots) put(v *openView) (uint64, error) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -179,7 +177,7 @@ func (ss *snapshots) put(v *openView) (uint64, error) {
 	return id, err
 }
 
-// closeIdle closes the views that had no reader for so long, or whose reader is too slow.
+// closeIdle closes the views that have been idle for that long, or have used up their idleBudget.
 func (ss *snapshots) closeIdle(idle time.Duration) error {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -193,7 +191,7 @@ func (ss *snapshots) closeIdle(idle time.Duration) error {
 	return errors.Join(errs...)
 }
 
-// close closes the views for good.
+// close closes all views, and makes put refuse new ones.
 func (ss *snapshots) close() error {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 
 func unlimitedMemory(int) (release func(), err error) { return func() {}, nil }
 
-// clusterAtLevel is alone with a feature level.
+// clusterAtLevel is a standaloneCluster with a feature level.
 type clusterAtLevel struct {
 	standaloneCluster
 	level partition.Level
@@ -63,7 +63,7 @@ func TestSnapshotOfPrefixReadsNoOtherKeys(t *testing.T) {
 func TestSnapshotViewOfSlowReaderIsClosed(t *testing.T) {
 	const pages = 40
 	for _, c := range []struct {
-		pause time.Duration // after each piece
+		pause time.Duration // after each page
 		want  error
 	}{{viewGracePeriod / pages, nil}, {viewIdleTimeout - time.Second, partition.ErrUnavailable}} {
 		t.Run(fmt.Sprint(c.pause), func(t *testing.T) {
@@ -79,7 +79,7 @@ func TestSnapshotViewOfSlowReaderIsClosed(t *testing.T) {
 	}
 }
 
-// snapshot returns what a node reads of partition 0. It calls meanwhile after the first piece.
+// snapshot returns what a node reads of partition 0. It calls meanwhile after the first page.
 func (w *world) snapshot(through id, meanwhile func()) (map[string]string, error) {
 	got := make(map[string]string)
 	reserved := 0
@@ -91,7 +91,7 @@ func (w *world) snapshot(through id, meanwhile func()) (map[string]string, error
 	err := w.node(through).Snapshot(context.Background(), 0, reserve, func(page partition.Page) error {
 		for _, item := range page.Items {
 			if size := len(item.Record.Value); size > rpc.SnapshotPageBytes && size != reserved {
-				w.t.Errorf("a value of %d bytes comes, and memory for %d was asked for", size, reserved)
+				w.t.Errorf("a value of %d bytes comes, and memory for %d was reserved", size, reserved)
 			}
 			got[string(item.Key)] = string(item.Record.Value)
 		}
@@ -164,7 +164,7 @@ func TestSnapshotHasNoUncommittedWrite(t *testing.T) {
 		w.writeWhileIsolated(t.Context())
 		q, err := readPage()
 		if wantOnly(t, err, partition.ErrUnavailable); len(q.Items) > 0 {
-			t.Errorf("the backup has %q", q.Items[0].Record.Value)
+			t.Errorf("the snapshot has %q", q.Items[0].Record.Value)
 		}
 	})
 }

@@ -10,33 +10,33 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// Status says what this node's copies do, for operators. It has nothing that the map already says.
+// Status describes this node's replicas, for operators. It repeats nothing that the map has.
 type Status struct {
-	Up           bool             // the map shows this start of the node
+	Up           bool             // the map shows this incarnation of the node
 	Serving      int              // partitions that this node serves as primary
-	Damaged      int              // copies here that are damaged or incomplete, and not being replaced yet
-	Damages      uint64           // copies here that were found damaged since the start of the process
-	Transfers    []TransferStatus // to other nodes, under way
-	Waiting      int              // operations that wait for other copies
+	Damaged      int              // replicas that are damaged or incomplete, and not being replaced yet
+	Damages      uint64           // replicas found damaged since Open
+	Transfers    []TransferStatus // outgoing, in progress
+	Waiting      int              // in-flight operations, which wait for other replicas
 	WaitingBytes int64            // their bytes
-	LongestBatch time.Duration    // the longest time that the store needed for one batch of writes
-	Totals       Totals           // since the process joined its cluster or was started
+	LongestBatch time.Duration    // the slowest commit of a batch of writes
+	Totals       Totals           // since Open
 }
 
-// TransferStatus is the transfer of one copy to another node.
+// TransferStatus describes an outgoing transfer.
 type TransferStatus struct {
 	Partition partition.ID `json:"partition"`
 	To        string       `json:"to"`       // the peer's name
-	Snapshot  bool         `json:"snapshot"` // the whole copy, not only the part that the other one lacks
+	Snapshot  bool         `json:"snapshot"` // false: a delta
 	Chunks    int          `json:"chunks"`   // sent
 	Keys      int64        `json:"keys"`     // in them
 	Bytes     int64        `json:"bytes"`
-	// Total estimates the Bytes of the whole transfer. It is 0 if that is not known, as for all but a snapshot.
+	// Total estimates the Bytes of the whole transfer. It is 0 if unknown, as for a delta.
 	Total int64         `json:"total_bytes"`
 	Age   time.Duration `json:"age_ns"`
 }
 
-// Status returns what the node's copies do. It may be called often.
+// Status is cheap enough to be called often.
 func (h *Host) Status() Status {
 	routes := h.Routes()
 	s := Status{Up: routes.Up, Damages: h.replicas.damages.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
@@ -48,13 +48,13 @@ func (h *Host) Status() Status {
 	return s
 }
 
-// Totals are what a Host has done since Open.
+// Totals are the counters of a Host since Open.
 type Totals struct {
-	EntriesSent   int64 // entries sent to other copies when they were written, counted for each copy
-	TransferKeys  int64 // sent in transfers to other copies, with their values
-	TransferBytes int64 // of these keys and values
-	TakenOver     int64 // partitions of which this node became primary because the earlier one failed
-	LongestStall  int64 // ms between two ticks, which should be 100 ms: how long this process could not run
+	EntriesSent   int64 // log entries replicated, counted once for each receiver
+	TransferKeys  int64 // keys sent in transfers
+	TransferBytes int64 // their size, with values
+	TakenOver     int64 // partitions that this node took over from a failed primary
+	LongestStall  int64 // the longest gap between ticks, in milliseconds; above 100, the process could not run
 }
 
 // totals are the running counters for Totals.
@@ -75,8 +75,7 @@ func (t *totals) read() Totals {
 	}
 }
 
-// countTakenOver counts the partitions for which now makes this node primary because their primary has
-// failed.
+// countTakenOver counts the failovers to this node between two maps. After a handover the old primary is still in sync.
 func (t *totals) countTakenOver(self partition.NodeID, old, next *partition.Map) {
 	if old == nil {
 		return
@@ -89,7 +88,7 @@ func (t *totals) countTakenOver(self partition.NodeID, old, next *partition.Map)
 	}
 }
 
-// countTick notes the time since the last tick.
+// countTick records the time since the last tick.
 func (t *totals) countTick(now health.Instant) {
 	if t.lastTick != 0 {
 		t.pauses.Observe(t.lastTick, now)
@@ -98,7 +97,7 @@ func (t *totals) countTick(now health.Instant) {
 	t.lastTick = now
 }
 
-// countEntries counts the entries that go to other copies.
+// countEntries counts the log entries in outgoing messages.
 func (t *totals) countEntries(messages []replica.Outbound) {
 	for _, m := range messages {
 		if batch, ok := m.Message.(*replica.AppendBatch); ok {

@@ -17,9 +17,9 @@ const (
 	sweepConcurrency = 16   // tombstones that are removed at a time
 )
 
-// sweeper removes the tombstones in the partitions of which this node is primary. While a node joins and
-// brings its own keys, a delete leaves a tombstone, so that the deleted key does not come back. When no node
-// joins any more, the tombstones are not needed. Config.Tombstones keeps them.
+// sweeper removes the tombstones in the partitions of which this node is primary. While a joining node imports its own
+// keys, a delete leaves a tombstone, so that the import does not resurrect the key. Once no node is importing, the
+// tombstones are not needed, unless Config.KeepTombstonesUpTo applies.
 type sweeper struct {
 	self     partition.NodeID
 	maxPeers int // Config.KeepTombstonesUpTo
@@ -29,10 +29,10 @@ type sweeper struct {
 	write    func(context.Context, partition.Op) (partition.Outcome, partition.Info, error)
 	logger   *slog.Logger
 
-	swept partition.Version // the last map version for which no tombstone is left
+	swept partition.Version // the ring version of the last complete sweep
 }
 
-// sweep removes the tombstones that are left, if the map has changed.
+// sweep removes the remaining tombstones, if the map has changed since the last complete sweep.
 func (s *sweeper) sweep(ctx context.Context) {
 	routes, clean := s.routes(), true
 	if !routes.Up || routes.Version == s.swept {
@@ -62,7 +62,6 @@ func (s *sweeper) sweep(ctx context.Context) {
 	}
 }
 
-// sweepPartition removes the tombstones of one copy.
 func (s *sweeper) sweepPartition(ctx context.Context, slot storage.Slot) error {
 	var after []byte
 	for {

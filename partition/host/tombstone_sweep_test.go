@@ -20,7 +20,7 @@ func (w *world) importing(id id, on bool) {
 	})
 }
 
-// tombstones returns how many tombstones a node's copies have.
+// tombstones returns how many tombstones a node's replicas have.
 func (w *world) tombstones(on id) (count int) {
 	w.t.Helper()
 	for _, c := range w.replicas(on) {

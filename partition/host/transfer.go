@@ -19,11 +19,11 @@ import (
 // chunkBytes is the usual size of a chunk.
 const chunkBytes = 256 << 10
 
-// transfers reads from the store what other copies lack, chunk by chunk. The core sends the chunks.
+// transfers reads from the store what replicas on other nodes lack, chunk by chunk. The core sends the chunks.
 //
-// There are two kinds of transfers. A transfer that clients may wait for, such as the recovery after a
-// failure, goes as fast as it can. Any other one is background work, and waits for the pacer before it reads a
-// chunk. The core sets no timeout for a chunk that is not read yet, so no wait makes it count as lost.
+// A transfer that clients may be waiting for, such as the recovery after a failover, runs at full speed. Any other is
+// background work, and waits for the pacer before each chunk. The core starts a chunk's timeout only once it has been
+// read, so pacing never makes a chunk count as lost.
 type transfers struct {
 	store    *storage.Store
 	replicas *replicas
@@ -33,14 +33,13 @@ type transfers struct {
 	totals   *totals
 
 	chunked  *queue[replica.Job] // of transfers that take several chunks
-	recovery *queue[replica.Job] // of recoveries, which take one reading each
+	recovery *queue[replica.Job] // of recoveries, which take one read each
 
 	mu   sync.Mutex           // guards open, and transfer.sent
-	open map[uint64]*transfer // those with more chunks to send, by number; only its goroutine changes a transfer
+	open map[uint64]*transfer // in progress, by ID; only its own goroutine changes a transfer
 }
 
-// add queues a reading that the core asks for. The core limits how many there can be: a few transfers a node,
-// and a few jobs a partition.
+// add queues a job of the core. The core limits their number: a few transfers a node, and a few jobs a partition.
 func (ts *transfers) add(job replica.Job) {
 	if job.Whole || job.Kind == replica.JobKeys || job.Kind == replica.JobLog {
 		ts.recovery.push(job)
@@ -49,7 +48,7 @@ func (ts *transfers) add(job replica.Job) {
 	}
 }
 
-// runRecovery does the jobs of recoveries.
+// runRecovery executes the jobs of recoveries, until ctx is done.
 func (ts *transfers) runRecovery(ctx context.Context) {
 	for job := range ts.recovery.all(ctx) {
 		switch job.Kind {
@@ -67,8 +66,8 @@ func (ts *transfers) runRecovery(ctx context.Context) {
 	}
 }
 
-// runChunked gives each transfer a goroutine, so that one which waits for the pacer delays no urgent one. It
-// returns when all of them have ended.
+// runChunked gives each transfer a goroutine, so that one which waits for the pacer delays no urgent one. It returns
+// when ctx is done and all of them have exited.
 func (ts *transfers) runChunked(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -91,7 +90,7 @@ func (ts *transfers) runChunked(ctx context.Context) {
 	}
 }
 
-// send reads a chunk whenever the core asks for one, until the transfer is complete, fails or is cancelled.
+// send reads a chunk whenever the core requests one, until the transfer completes, fails or is cancelled.
 func (ts *transfers) send(ctx context.Context, t *transfer) {
 	defer ts.end(t)
 	defer t.cancel()
@@ -113,8 +112,7 @@ func (ts *transfers) send(ctx context.Context, t *transfer) {
 	}
 }
 
-// readLog reads the log of this node's copy after job.After (zero: all of it). It is empty if there is no
-// copy.
+// readLog reads the replica's log after job.After, or all of it if that is zero. Without a replica the log is empty.
 func (ts *transfers) readLog(job *replica.Job) ([]partition.LogRecord, error) {
 	view := ts.replicas.view(job.Partition)
 	records, err := view.logAfter(job.After.Seq)
@@ -126,8 +124,8 @@ func (ts *transfers) readLog(job *replica.Job) ([]partition.LogRecord, error) {
 	return records, err
 }
 
-// sendNext makes the next chunk of a transfer and gives it to the core, which sends it. It returns the chunk's
-// size, and whether more chunks follow.
+// sendNext builds the next chunk of a transfer and gives it to the core, which sends it. It returns the chunk's size,
+// and whether more chunks follow.
 func (ts *transfers) sendNext(t *transfer, limit int) (bytes int, more bool) {
 	chunk, err := t.next(ts.replicas, limit)
 	if err != nil {
@@ -142,7 +140,7 @@ func (ts *transfers) sendNext(t *transfer, limit int) (bytes int, more bool) {
 	return bytes, more
 }
 
-// find returns an open transfer.
+// find returns an open transfer, or nil.
 func (ts *transfers) find(id uint64) *transfer {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -169,7 +167,7 @@ func (ts *transfers) count(t *transfer, keys, bytes int) {
 	}
 }
 
-// end forgets a transfer that is complete, failed or cancelled.
+// end releases a transfer that has completed, failed or been cancelled.
 func (ts *transfers) end(t *transfer) {
 	ts.mu.Lock()
 	delete(ts.open, t.job.Transfer)
@@ -194,18 +192,17 @@ func (ts *transfers) status(m *partition.Map) []TransferStatus {
 	return list
 }
 
-// transfer brings a copy on another node up to date. It sends the whole copy (a snapshot), or only what the
-// other copy lacks (a delta): log records and the present values of their keys. All chunks are read at the
-// same moment of the store.
+// transfer brings a replica on another node up to date. It sends the whole replica (a snapshot), or only what the
+// receiver lacks (a delta): log records and the current values of their keys. All chunks are read from one view.
 type transfer struct {
-	job   replica.Job // the job that began it
+	job   replica.Job // the job that started it
 	view  replicaView
 	index int // of the next chunk
 	cursor
 
-	steps  *queue[replica.Job] // one for each chunk that the core asks for
+	steps  *queue[replica.Job] // one for each chunk that the core requests
 	cancel context.CancelFunc
 
 	start time.Time
-	sent  TransferStatus // what is counted; status adds the rest. Guarded by transfers.mu
+	sent  TransferStatus // only the counters; status fills in the rest. Guarded by transfers.mu
 }

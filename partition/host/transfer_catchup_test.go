@@ -81,7 +81,7 @@ func TestLongCatchUpSendsOnlyMissedKeys(t *testing.T) {
 	})
 }
 
-// The snapshot takes ten times as long as the log has records for.
+// The snapshot takes ten times as long as the log reaches back.
 func TestLongCatchUpSendsOneSnapshotDespiteHotKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 3 << 20

@@ -11,10 +11,10 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// recordOverhead is what a record counts for in a chunk in addition to key and value.
+// recordOverhead is added to the key and value of each record, so that tiny records fill a chunk, too.
 const recordOverhead = 24
 
-// errIncomplete fails a transfer. The core then begins another one.
+// errIncomplete fails a transfer. The core then starts another one.
 var errIncomplete = errors.New("the replica is incomplete itself")
 
 // cursor is how far a transfer has read. Snapshots and deltas both go through their keys in ascending order.
@@ -22,9 +22,9 @@ type cursor struct {
 	snapshot bool
 	after    []byte // the last key sent
 
-	// The keys that a delta has yet to send come from two sorted lists.
-	logged    [][]byte // those of the log's records
-	compacted [][]byte // the next page of the compacted ones
+	// A delta merges two sorted lists of keys that it has yet to send.
+	logged    [][]byte // from the log's records
+	compacted [][]byte // the next page of the compacted log
 	// since is the entry after which compacted keys are wanted; 0: there are no more pages.
 	since partition.Seq
 }
@@ -32,8 +32,8 @@ type cursor struct {
 // compactedPageSize is how many compacted keys are read at a time. A replica may have missed millions.
 const compactedPageSize = 256
 
-// next builds the next chunk. When the chunk has limit bytes of log records, keys and values, next adds no
-// more. But the first chunk has all log records that the receiver lacks, however large they are.
+// next builds the next chunk. It stops adding once log records, keys and values reach limit bytes. But the first chunk
+// has all log records that the receiver lacks, whatever their size.
 func (t *transfer) next(from *replicas, limit int) (*replica.Chunk, error) {
 	chunk := &replica.Chunk{
 		Partition: t.job.Partition, Term: t.job.Term, Transfer: t.job.Transfer, Index: t.index,
@@ -65,7 +65,7 @@ func (t *transfer) next(from *replicas, limit int) (*replica.Chunk, error) {
 	return chunk, err
 }
 
-// head reads the state of the copy, and the log records that the receiver lacks.
+// head reads the replica's log position and the log records that the receiver lacks, and sets up the cursor.
 func (t *transfer) head() (*partition.TransferHead, error) {
 	pos := partition.Position{LogStart: 1}
 	if t.view.slot != 0 {
@@ -95,7 +95,7 @@ func (t *transfer) head() (*partition.TransferHead, error) {
 	return head, err
 }
 
-// keysOf returns the keys of log records, and extra ones, ascending and each once.
+// keysOf returns the keys of the records plus extra, sorted and without duplicates.
 func keysOf(records []partition.LogRecord, extra [][]byte) [][]byte {
 	keys := slices.Clone(extra)
 	for i := range records {
@@ -125,7 +125,7 @@ func (t *transfer) nextKey() (key []byte, err error) {
 	return key, err
 }
 
-// nextDeltaValues reads the next keys of a delta. last: there are no more.
+// nextDeltaValues reads the current state of a delta's next keys. last means that no more follow.
 func (t *transfer) nextDeltaValues(limit int) (values []partition.KeyState, last bool, err error) {
 	for size := 0; ; {
 		key, err := t.nextKey()

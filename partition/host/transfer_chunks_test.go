@@ -14,12 +14,12 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// position returns the state of the only copy.
+// position returns the log position of the only replica.
 func (h *Host) position(t *testing.T) partition.Position {
 	t.Helper()
 	replicas, err := h.cfg.Store.Replicas(1)
 	if err != nil || len(replicas) != 1 {
-		t.Fatalf("copies: %+v, %v", replicas, err)
+		t.Fatalf("replicas: %+v, %v", replicas, err)
 	}
 	return replicas[0].Position
 }
@@ -198,11 +198,11 @@ func TestDeltaFromBeforeLogStartBecomesSnapshot(t *testing.T) {
 		h := openTransferSource(t)
 		for i := range 700 {
 			h.do(t, partition.OpPut, fmt.Sprint("key", i%10), []byte("v"))
-			time.Sleep(time.Second) // what is young stays in the log
+			time.Sleep(time.Second) // recent entries stay in the log
 		}
 		pos := h.position(t)
 		if pos.LogStart == 1 {
-			t.Fatal("the log was never cut")
+			t.Fatal("the log was never truncated")
 		}
 		head := buildChunks(t, h, replica.Job{Term: 1, After: partition.EntryID{Term: 1, Seq: 5}})[0].Head
 		if !head.Reset || head.After.Seq != pos.LogStart-1 || head.After.Term != 1 || len(head.Records) != int(pos.Last.Seq-head.After.Seq) {
@@ -211,8 +211,8 @@ func TestDeltaFromBeforeLogStartBecomesSnapshot(t *testing.T) {
 	})
 }
 
-// An in-sync copy gets everything that it lacks after the death of its primary in one message. If that did
-// not fit, the partition would never be served again.
+// After a failover, an in-sync replica gets all that it lacks in one message. If that did not fit, the partition would
+// never be served again.
 func TestDeltaForInSyncReplicaFitsOneMessage(t *testing.T) {
 	for _, c := range []struct{ key, value int }{{1, 0}, {100, 0}, {4 << 10, 0}, {64 << 10, 0}, {1, 1 << 20}, {64 << 10, 1 << 20}} {
 		t.Run(fmt.Sprintf("keys of %d bytes, values of %d", c.key, c.value), func(t *testing.T) {

@@ -40,7 +40,7 @@ func TestTransferIsClosedWhenCancelled(t *testing.T) {
 		{Kind: replica.JobTransfer, Term: 99, Transfer: 3, Reset: true},
 	})
 	await(t, "transfer 3 is under way", func() bool { return open() == "[3]" })
-	// Close ends it: the store would complain of an open view.
+	// Close must end it, or the store would report an open view.
 }
 
 func (h *Host) queueJobs(jobs []replica.Job) {

@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// ttlOffsetKey is a key of the store's metadata. Its value says by how many microseconds the cluster's time is
-	// ahead of the machine's time of day.
+	// ttlOffsetKey is a key of the store's metadata. Its value is how many microseconds the TTL clock is ahead of the
+	// trusted wall clock.
 	ttlOffsetKey = "time"
-	// ttlOffsetTolerance is the error of the stored value. The value is written again when it is wrong by more.
+	// ttlOffsetTolerance is how many microseconds the stored offset may be off before it is rewritten.
 	ttlOffsetTolerance = 100_000
 )
 
-// ttlClock is the time by which values expire. The core follows it, and the store remembers it for the
-// next start.
+// ttlClock reads the TTL clock, by which values expire. The core keeps that clock in step with the other nodes.
+// ttlClock stores its offset from the wall clock, so that it can resume after a restart.
 type ttlClock struct {
 	store       *storage.Store
 	trustedWall func() time.Time // Config.TrustedWallClock
@@ -28,7 +28,7 @@ type ttlClock struct {
 	savedOffset int64 // the value of ttlOffsetKey; only save uses it
 }
 
-// now returns the present time. Error: partition.ErrUnavailable, this node does not know it yet.
+// now returns the TTL clock's time, or partition.ErrUnavailable if this node has not learned it yet.
 func (c *ttlClock) now() (partition.Time, error) {
 	c.core.mu.Lock()
 	defer c.core.mu.Unlock()
@@ -39,8 +39,7 @@ func (c *ttlClock) now() (partition.Time, error) {
 	return now, nil
 }
 
-// setTTL sets how long the value that was read still lives. Errors: replica.ErrExpired;
-// partition.ErrUnavailable.
+// setTTL sets the remaining TTL of a value that was read. It fails with replica.ErrExpired, or with the error of now.
 func (c *ttlClock) setTTL(res *partition.Result) error {
 	if res.Record.Expires == 0 {
 		return nil
@@ -53,17 +52,17 @@ func (c *ttlClock) setTTL(res *partition.Result) error {
 	return err
 }
 
-// offset returns by how many microseconds the cluster's time is ahead of this machine's time of day, as far as
-// this node knows.
+// offset returns how many microseconds the TTL clock is ahead of the trusted wall clock. Until this node has learned
+// the TTL clock, that is the stored offset.
 func (c *ttlClock) offset() int64 {
 	if now, err := c.now(); err == nil {
 		return int64(now) - c.trustedWall().UnixMicro()
 	}
-	offset, _ := loadTTLOffset(c.store) // 0 is as good as an unreadable value
+	offset, _ := loadTTLOffset(c.store) // an unreadable offset counts as 0
 	return offset
 }
 
-// loadTTLOffset returns the value of ttlOffsetKey in the store.
+// loadTTLOffset returns the stored offset, or 0 if there is none.
 func loadTTLOffset(s *storage.Store) (int64, error) {
 	text, found, err := s.Meta(ttlOffsetKey)
 	if err != nil || !found {
@@ -76,8 +75,8 @@ func loadTTLOffset(s *storage.Store) (int64, error) {
 	return offset, nil
 }
 
-// save stores by how much the cluster's time, now, is ahead of the time of day. If the time of day was set,
-// the old value may still be right.
+// save stores the current offset if it has drifted. But if the wall clock was corrected forward, the stored offset may
+// be the right one. If the core accepts that, it moves the TTL clock instead.
 func (c *ttlClock) save(now partition.Time) {
 	wall := c.trustedWall().UnixMicro()
 	offset := int64(now) - wall
@@ -92,7 +91,7 @@ func (c *ttlClock) save(now partition.Time) {
 		return
 	}
 	text := strconv.AppendInt(nil, offset, 10)
-	if c.store.SetMeta(map[string][]byte{ttlOffsetKey: text}) == nil { // if the store has failed, the process ends
+	if c.store.SetMeta(map[string][]byte{ttlOffsetKey: text}) == nil { // a failed store stops the process anyway
 		c.savedOffset = offset
 	}
 }

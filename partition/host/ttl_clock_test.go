@@ -9,7 +9,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// The cluster's time goes on while one node or all nodes are down.
 func TestTTLClockAdvancesWhileNodesAreStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
@@ -19,7 +18,7 @@ func TestTTLClockAdvancesWhileNodesAreStopped(t *testing.T) {
 			keys[i] = fmt.Sprint("key", i)
 			w.putWithTTL(1, keys[i], "v", time.Minute)
 		}
-		// Node 1 returns on a machine whose time of day is an hour ahead. It hears the time from the others.
+		// Node 1 restarts with a stored offset that is an hour ahead. It learns the TTL clock from the others.
 		if err := w.node(1).cfg.Store.SetMeta(map[string][]byte{ttlOffsetKey: []byte("3600000000")}); err != nil {
 			t.Fatal(err)
 		}
@@ -41,7 +40,7 @@ func TestTTLClockAdvancesWhileNodesAreStopped(t *testing.T) {
 	})
 }
 
-// restartAll stops all nodes at once, and starts them again after a while.
+// restartAll kills all nodes at once, and starts them again after the pause.
 func (w *world) restartAll(pause time.Duration) {
 	w.t.Helper()
 	disks := make(map[id]*vfs.MemFS)
@@ -56,8 +55,8 @@ func (w *world) restartAll(pause time.Duration) {
 	w.waitUntilPlaced(20 * time.Second)
 }
 
-// A node that joins does not know the cluster's time, and its machine's clock may be wrong. If the others are
-// silent, the node must still not use its own time, because they would adopt it.
+// A joining node does not know the TTL clock, and its wall clock may be wrong. It must not fall back on that while the
+// others are unreachable, because they would adopt it.
 func TestTTLClockIsNotSetByJoiningNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 2, 1)

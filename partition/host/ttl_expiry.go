@@ -19,32 +19,34 @@ import (
 )
 
 const (
-	// maxExpiryInterval is the longest pause between two searches for expired values.
+	// maxExpiryInterval is the longest time between two passes over the partitions.
 	maxExpiryInterval = 500 * time.Millisecond
-	// minExpiryInterval is the shortest, so that values which end at about the same time are removed together.
+	// minExpiryInterval is the shortest, so that values which expire at about the same time are deleted together.
 	minExpiryInterval  = 20 * time.Millisecond
-	maxExpiriesPerScan = 1024 // keys that are removed from a partition at a time
-	expiryConcurrency  = 64   // deletes that are under way at once
-	// expiryPassTimeout is how long one search may remove keys. The next one begins with other partitions, so
-	// partitions that cannot be written do not delay the rest.
+	maxExpiriesPerScan = 1024 // keys deleted from one partition in one pass
+	expiryConcurrency  = 64   // deletes in flight
+	// expiryPassTimeout limits one pass. The next one starts at another partition, so partitions that cannot be
+	// written do not starve the rest.
 	expiryPassTimeout = time.Second
 
-	// expiryHorizon is how far a search looks for the next expiry. Without a limit, each search would walk the
-	// entries of all deleted values that were to expire later, until a compaction drops them.
+	// expiryHorizon is how far ahead a scan looks for the next expiry. Without a limit, each scan would step over the
+	// index entries of all deleted values that were to expire later, until a compaction drops them.
 	expiryHorizon = time.Minute
 
 	pruneInterval = time.Minute
-	// maxWriteDelay is longer than a write can take from the core's decision to the store. So a value that ended
-	// so long ago, and is not in the store, will never come.
+	// maxWriteDelay is longer than a write can take from the core to the store. So an index entry that expired this
+	// long ago, and has no value in the store, will never get one.
 	maxWriteDelay = time.Minute
 )
 
-// expirer removes values whose time to live has ended.
+// expirer deletes values whose TTL has expired.
 //
-// A value with a TTL is gone when a delete of it is committed, and not before. So no client can see it again
-// afterwards, whichever copy becomes primary. A reader that finds an expired value starts the delete and
-// waits for it. run finds most expired values, in the store's lists of ends. It knows when the next value
-// ends, so a lock that is not renewed is free at once.
+// Expiry is a replicated delete: a value is gone when that delete is committed, and not before. So it cannot reappear
+// after a failover. There are two ways to it:
+//
+//   - active: run scans the store's expiry index, and wakes up for the next expiry, so a lock that is not renewed is
+//     free at once.
+//   - lazy: a request that finds an expired value calls remove, and waits for it.
 type expirer struct {
 	self     partition.NodeID
 	store    *storage.Store
@@ -55,8 +57,7 @@ type expirer struct {
 	logger   *slog.Logger
 }
 
-// remove deletes a key whose value has expired, if that is possible now. The primary sends the delete to the
-// copies like any other write. remove does not repeat failed attempts. Its callers do.
+// remove makes one attempt to delete an expired value. The delete is replicated like any write. The caller retries.
 func (e *expirer) remove(ctx context.Context, key []byte) error {
 	if err := e.writeNow(ctx, partition.Op{Kind: partition.OpExpire, Key: key}); err != nil {
 		return fmt.Errorf("%w: the value has expired, and cannot be removed now: %v", partition.ErrUnavailable, err)
@@ -64,36 +65,36 @@ func (e *expirer) remove(ctx context.Context, key []byte) error {
 	return nil
 }
 
-// removeAll is remove for many keys, at the same time.
+// removeAll is remove for many keys in parallel.
 func (e *expirer) removeAll(ctx context.Context, keys [][]byte) error {
 	return forEachParallel(ctx, expiryConcurrency, keys, e.remove)
 }
 
-// nextExpiry is a time for one partition. The expirer has already removed all values that end before it. It
-// begins with 0, so the whole store is searched first.
+// nextExpiry is a lower bound on the expiries in one replica: all values that expire earlier have been deleted. It
+// starts at 0, so the first pass scans the index from its start.
 type nextExpiry struct{ at atomic.Uint64 }
 
-// never is above every end.
+// never is later than every expiry.
 const never = ^partition.Time(0)
 
-func (f *nextExpiry) load() partition.Time { return partition.Time(f.at.Load()) }
+func (n *nextExpiry) load() partition.Time { return partition.Time(n.at.Load()) }
 
-// lower is called when a value that ends at that time is in the store.
-func (f *nextExpiry) lower(expiry partition.Time) {
+// lower lowers the bound to expiry. Call it once a value with that expiry is in the store.
+func (n *nextExpiry) lower(expiry partition.Time) {
 	for {
-		first := f.at.Load()
-		if first <= uint64(expiry) || f.at.CompareAndSwap(first, uint64(expiry)) {
+		first := n.at.Load()
+		if first <= uint64(expiry) || n.at.CompareAndSwap(first, uint64(expiry)) {
 			return
 		}
 	}
 }
 
-// take returns the time and sets it to forever. The caller then looks at all values that end from there on,
-// and calls lower for those that are left.
-func (f *nextExpiry) take() partition.Time { return partition.Time(f.at.Swap(uint64(never))) }
+// take returns the bound and resets it to never. The caller then scans from there, and calls lower for the values that
+// remain.
+func (n *nextExpiry) take() partition.Time { return partition.Time(n.at.Swap(uint64(never))) }
 
-// run removes expired keys of which this node is the primary, each a moment after its end. It also saves the
-// cluster's time.
+// run deletes the expired values of which this node is the primary, each a moment after its expiry. It also saves the
+// TTL clock.
 func (e *expirer) run(ctx context.Context) {
 	timer := time.NewTimer(maxExpiryInterval)
 	defer timer.Stop()
@@ -112,8 +113,8 @@ func (e *expirer) run(ctx context.Context) {
 	}
 }
 
-// removeExpired removes the keys of which this node is the primary and whose time is over at now. It returns
-// the pause after which there is more to do.
+// removeExpired makes one pass over the partitions of which this node is the primary, and returns the delay until the
+// next pass.
 func (e *expirer) removeExpired(ctx context.Context, routes *router.Routes, now partition.Time) time.Duration {
 	if !routes.Up {
 		return maxExpiryInterval
@@ -126,7 +127,7 @@ func (e *expirer) removeExpired(ctx context.Context, routes *router.Routes, now 
 	for i := range routes.Table {
 		p := partition.ID((offset + i) % len(routes.Table))
 		row, first := &routes.Table[p], &e.replicas.states[p].nextExpiry
-		// If the row is short, each delete would wait in vain, and delay others.
+		// Below the minimum in-sync set, each delete would wait in vain and delay others.
 		if row.Primary != e.self || row.IsShort() {
 			continue
 		}
@@ -149,11 +150,11 @@ func (e *expirer) removeExpired(ctx context.Context, routes *router.Routes, now 
 	return max(now.Until(next), minExpiryInterval)
 }
 
-// removeFrom starts the deletes for one partition. Failed ones are tried again later.
+// removeFrom starts the deletes for one partition. Failed ones are retried in a later pass.
 func (e *expirer) removeFrom(ctx context.Context, p partition.ID, now partition.Time, deletes *errgroup.Group) {
 	next := &e.replicas.states[p].nextExpiry
 	first := next.take()
-	slot := e.replicas.slot(p) // after take, because a copy that is begun now lowers the time again
+	slot := e.replicas.slot(p) // after take, so that a replica created from now on lowers the bound again
 	if slot == 0 {
 		return
 	}
@@ -166,7 +167,7 @@ func (e *expirer) removeFrom(ctx context.Context, p partition.ID, now partition.
 			return false, nil
 		}
 		current, err := e.expiresAt(slot, key, expiry)
-		if errors.Is(err, storage.ErrCorrupt) { // if this is the only copy, its other values must still end
+		if errors.Is(err, storage.ErrCorrupt) { // if this is the only replica, its other values must still expire
 			e.replicas.reportDamage(p, slot, err)
 			return true, nil
 		}
@@ -194,14 +195,13 @@ func (e *expirer) removeFrom(ctx context.Context, p partition.ID, now partition.
 	}
 }
 
-// expiresAt reports whether a key still has the value that ends at that time. The value may have been replaced
-// or renewed.
+// expiresAt reports whether a key's value still has that expiry. It may have been replaced or renewed.
 func (e *expirer) expiresAt(slot storage.Slot, key []byte, expiry partition.Time) (bool, error) {
 	rec, _, closer, err := e.store.Get(slot, key, 0)
 	return rec.Expires == expiry, errors.Join(err, closer.Close())
 }
 
-// pruneIndex removes the ends of values that were replaced or renewed from the store's lists.
+// pruneIndex removes the stale entries that replaced or renewed values have left in the expiry index.
 func (e *expirer) pruneIndex(ctx context.Context) {
 	now, err := e.ttlClock.now()
 	if err != nil {
@@ -209,10 +209,10 @@ func (e *expirer) pruneIndex(ctx context.Context) {
 	}
 	stale := e.store.NewBatch()
 	e.replicas.forEach(ctx, func(slot storage.Slot) error { return e.pruneReplicaIndex(slot, now, stale) })
-	_ = stale.Commit() // if the store has failed, the process ends
+	_ = stale.Commit() // a failed store stops the process anyway
 }
 
-// pruneReplicaIndex does that for one copy.
+// pruneReplicaIndex is pruneIndex for one replica.
 func (e *expirer) pruneReplicaIndex(slot storage.Slot, now partition.Time, stale *storage.Batch) error {
 	var damage error
 	err := e.store.Expiries(slot, 0, now-min(now, partition.Time(0).After(maxWriteDelay)), func(expiry partition.Time, key []byte) (more bool, err error) {

@@ -15,7 +15,7 @@ func (w *world) putWithTTL(through id, key, value string, ttl time.Duration) {
 	w.write(through, partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte(value), TTL: ttl})
 }
 
-// indexedExpiries returns how many ends of values a node's copies list.
+// indexedExpiries returns the number of entries in a node's expiry indexes.
 func (w *world) indexedExpiries(on id) (count int) {
 	w.t.Helper()
 	for _, c := range w.replicas(on) {
@@ -31,7 +31,7 @@ func TestTTLExpiresValuesOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
-		for i := range 2 * maxExpiriesPerScan { // no client asks for them
+		for i := range 2 * maxExpiriesPerScan { // never read, so only the expirer finds them
 			w.putWithTTL(1, fmt.Sprint("many", i), "v", 10*time.Second)
 		}
 		w.putWithTTL(1, "short", "v", 10*time.Second)
@@ -71,13 +71,13 @@ func TestTTLExpiresValuesOnTime(t *testing.T) {
 				left += len(w.records(n, partition.ID(p)))
 			}
 			if left != 2 || w.indexedExpiries(n) != 1 {
-				t.Errorf("node %d has %d records and lists %d ends, want 2 and 1", n, left, w.indexedExpiries(n))
+				t.Errorf("node %d has %d records and %d expiry index entries, want 2 and 1", n, left, w.indexedExpiries(n))
 			}
 		}
 	})
 }
 
-// For a condition, an expired value is gone, although it was not removed yet.
+// A condition treats an expired value as absent, even before the expirer has deleted it.
 func TestExpiredValueIsAbsentForConditionalWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
@@ -89,22 +89,21 @@ func TestExpiredValueIsAbsentForConditionalWrite(t *testing.T) {
 				Kind: partition.OpPut, Key: []byte(key), Value: []byte("yours"), Condition: partition.Condition{IfAbsent: true},
 			}
 			if out := w.write(2, take); !out.Failed {
-				t.Fatalf("a lock was given away at once: %+v", out)
+				t.Fatalf("a lock expired at once: %+v", out)
 			}
-			time.Sleep(time.Second + time.Duration(2+20*i)*time.Millisecond) // it lives a little longer than was asked for
+			time.Sleep(time.Second + time.Duration(2+20*i)*time.Millisecond) // it lives a little longer than its TTL
 			page, err := w.node(3).List(context.Background(), partition.Listing{Prefix: []byte(key), Bytes: 1000})
 			if err != nil || len(page.Items) > 0 {
-				t.Errorf("a lock whose time is over is listed: %+v, %v", page, err)
+				t.Errorf("an expired lock is listed: %+v, %v", page, err)
 			}
 			if out := w.write(2, take); out.Failed || out.Existed {
-				t.Errorf("a lock whose time is over was not given away: %+v", out)
+				t.Errorf("an expired lock could not be acquired: %+v", out)
 			}
 		}
 	})
 }
 
-// If there are too few copies for writes, expired values must stay. They do not delay the removal in other
-// partitions.
+// In a partition with too few replicas for writes, expired values must stay. They must not delay expiry elsewhere.
 func TestExpiryIsNotDelayedByUnwritablePartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 2, 3, 1, 2, 3, 4, 5)
@@ -129,7 +128,7 @@ func TestExpiryIsNotDelayedByUnwritablePartitions(t *testing.T) {
 		for _, key := range locks {
 			w.putWithTTL(1, key, "mine", time.Second)
 			free := w.await(t.Context(), 4, partition.Wait{Key: []byte(key), Absent: true, Writes: true})
-			expectSoon(t, "the end of a lock", free, time.Second+200*time.Millisecond)
+			expectSoon(t, "the expiry of a lock", free, time.Second+200*time.Millisecond)
 		}
 	})
 }
@@ -144,7 +143,7 @@ func TestExpiryIndexHasOneEntryAfterBatchRewrites(t *testing.T) {
 		}
 		for n := id(1); n <= 3; n++ {
 			if got := w.indexedExpiries(n); got != 1 {
-				t.Errorf("node %d lists %d expiries, want 1", n, got)
+				t.Errorf("node %d indexes %d expiries, want 1", n, got)
 			}
 		}
 	})

@@ -8,14 +8,13 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// renewedValue is a large value that a renewal writes again.
+// renewedValue holds a large value while its TTL is renewed, because a renewal writes the value again.
 //
-// The client of a renewal has sent no value, and can ask for hundreds of renewals at once. So the value
-// counts for the memory of values that are sent to other nodes. It is read only once, even if the core asks
-// for the present record several times. A large value takes so long to read that there would be other writes
-// to the partition each time.
+// The client has sent no value, and can request hundreds of renewals at once. So the value counts against replyMemory.
+// It is read only once, even if the core needs the current record several times: a large value takes so long to read
+// that other writes to the partition would intervene in every attempt.
 type renewedValue struct {
-	stamp    partition.Stamp // 0: there is none
+	stamp    partition.Stamp // 0: nothing is loaded
 	bytes    []byte
 	reserved int64 // of primary.replies
 }

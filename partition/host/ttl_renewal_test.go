@@ -10,8 +10,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// A renewal writes the value again, so it takes as much memory as a PUT. But its client sends no value, and
-// can ask for hundreds of renewals at once.
+// A renewal writes the value again, so it takes as much memory as a PUT. But its client sends no value, and can request
+// hundreds of renewals at once.
 func TestRenewalsOfLargeValuesShareMemoryLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20
@@ -30,7 +30,7 @@ func TestRenewalsOfLargeValuesShareMemoryLimit(t *testing.T) {
 		for range 10 {
 			renewals.Go(func() { w.write(2, partition.Op{Kind: partition.OpRenew, Key: []byte("large"), TTL: time.Hour}) })
 		}
-		time.Sleep(150 * time.Millisecond) // they are at the primary, and the first ones at the other copy
+		time.Sleep(150 * time.Millisecond) // all are at the primary, and the first ones at the follower
 		if s := w.node(1).Status(); s.Waiting == 0 || s.WaitingBytes > 2*size {
 			t.Errorf("%d renewals hold %d bytes, want some and up to %d", s.Waiting, s.WaitingBytes, 2*size)
 		}
@@ -40,8 +40,7 @@ func TestRenewalsOfLargeValuesShareMemoryLimit(t *testing.T) {
 	})
 }
 
-// A session is renewed with each request, and lives for a day after the last one. The store lists only its
-// present end, not the earlier ones.
+// A session is renewed with each request, and lives for a day after the last one. Only its current expiry is indexed.
 func TestRenewalLeavesOneExpiryIndexEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
@@ -53,7 +52,7 @@ func TestRenewalLeavesOneExpiryIndexEntry(t *testing.T) {
 			w.write(2, partition.Op{Kind: partition.OpRenew, Key: []byte("renewed"), TTL: 24 * time.Hour})
 			w.putWithTTL(2, "written", "v", 24*time.Hour)
 		}
-		w.wait(time.Second, "all copies list one end for each value", func() bool {
+		w.wait(time.Second, "all replicas index one expiry for each value", func() bool {
 			return w.indexedExpiries(1) == 2 && w.indexedExpiries(2) == 2 && w.indexedExpiries(3) == 2
 		})
 	})

@@ -10,15 +10,15 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// replicaView is a copy as it was at one moment. Transfers and backups read it piece by piece. Listings read the
-// store as it is, and stop at a prefix, so they have a loop of their own (listings.maxKeysPerRead).
+// replicaView is a replica at one point in time. Transfers and snapshots read it in steps. Listings read the live
+// store instead: see listings.readKeys.
 type replicaView struct {
-	*storage.View              // nil where slot is 0
-	slot          storage.Slot // 0: the store has no copy, which has the same effect as an empty one
+	*storage.View              // nil if slot is 0
+	slot          storage.Slot // 0: there is no replica, which reads like an empty one
 	from, to      []byte       // next reads only the keys in this range; nil: no bound
 }
 
-// view opens a view of a partition's copy.
+// view opens a view of a partition's replica. The caller closes it.
 func (rs *replicas) view(p partition.ID) replicaView {
 	slot := rs.slot(p)
 	if slot == 0 {
@@ -27,9 +27,8 @@ func (rs *replicas) view(p partition.ID) replicaView {
 	return replicaView{View: rs.store.View(slot), slot: slot}
 }
 
-// next reads the records after a key, in byte order, tombstones too. It ends before the first record that
-// does not fit. size is what the records before it take, and value the length of its value. last: there are
-// no more records.
+// next reads the records after a key, in byte order, tombstones included. It stops before the first record that does
+// not fit. fits gets the size of the records so far, and the length of the next value. last means that no more follow.
 func (v *replicaView) next(after []byte, fits func(size, value int) bool) (states []partition.KeyState, last bool, err error) {
 	if v.slot == 0 {
 		return nil, true, nil
@@ -72,7 +71,6 @@ func (v *replicaView) logAfter(after partition.Seq) ([]partition.LogRecord, erro
 	return records, err
 }
 
-// Close gives the view back to the store.
 func (v *replicaView) Close() error {
 	if v.View == nil {
 		return nil

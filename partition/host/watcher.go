@@ -7,22 +7,21 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// watcher learns what is committed in one partition while this node is its primary. Its methods are called
-// under lockedCore.mu, so they must neither block nor call the Host.
+// watcher is notified of the commits in one partition while this node is its primary. Its methods are called under
+// lockedCore.mu, so they must neither block nor call the Host.
 //
-// To miss no change, register the watcher first, then read the store. The watcher learns of all later
-// commits.
+// To miss no change, register the watcher first, and then read the store.
 type watcher interface {
-	// committed is called for each entry when it is committed, in order and without a gap. The entry is
-	// shared. It may be kept, but not changed.
+	// committed is called for each committed entry, in order and without gaps. The entry is shared: it may be kept,
+	// but not changed.
 	committed(c replica.CommittedEntry)
-	// termEnded is called last: the term is over, or the Host has ended. Another node may be primary now, so
-	// there may be changes that the watcher does not learn of.
+	// termEnded is called last, when the term is over or the Host has stopped. Another node may be primary now, so the
+	// watcher may miss changes.
 	termEnded()
 }
 
-// watched are the partitions that have watchers. This is the only place where a primary tells others what is
-// committed. lockedCore.mu guards it.
+// watched holds the watchers by partition. It is the only way in which other parts learn of commits. lockedCore.mu
+// guards it.
 type watched map[partition.ID]*watchedTerm
 
 // watchedTerm has the watchers of one partition, in one term of this node as primary.
@@ -31,9 +30,9 @@ type watchedTerm struct {
 	watchers []watcher // only a few, because all waiters for single keys share one
 }
 
-// watchLocked registers w for what is committed in a partition from now on, unless it is registered. term is
-// the partition's term in the map that the caller uses. Errors: partition.ErrNotPrimary;
-// partition.ErrUnavailable, this node does not serve the partition yet, or the Host has ended.
+// watchLocked registers w for a partition's later commits, unless it is registered. term is the partition's term in
+// the caller's map. It fails with partition.ErrNotPrimary, or with partition.ErrUnavailable if this node does not
+// serve the partition yet or has stopped.
 func (c *lockedCore) watchLocked(p partition.ID, term partition.Term, w watcher) error {
 	if c.stopErr != nil {
 		return c.stopErr
@@ -53,7 +52,7 @@ func (c *lockedCore) watchLocked(p partition.ID, term partition.Term, w watcher)
 	return nil
 }
 
-// unwatchLocked ends watchLocked. It may be called after watcher.ended, too.
+// unwatchLocked undoes watchLocked. It may also be called after watcher.termEnded.
 func (c *lockedCore) unwatchLocked(p partition.ID, w watcher) {
 	t := c.watched[p]
 	if t == nil {

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// recordingWatcher is a watcher that writes down its calls.
+// recordingWatcher is a watcher that records its calls.
 type recordingWatcher struct {
 	mu      sync.Mutex
 	entries []string
@@ -46,7 +46,7 @@ func (n *node) watchFirst(w watcher) error {
 	return n.core.watchLocked(0, term, w)
 }
 
-// unwatchFirst ends watchFirst.
+// unwatchFirst undoes watchFirst.
 func (n *node) unwatchFirst(w watcher) {
 	n.core.mu.Lock()
 	defer n.core.mu.Unlock()
@@ -71,18 +71,18 @@ func TestWatcherSeesEveryCommitAndEndOfTerm(t *testing.T) {
 		w.node(1).unwatchFirst(&second)
 		w.put(1, "b", "2")
 		if got, ended := first.read(); fmt.Sprint(got) != "[2 a=1 3 b=2]" || ended {
-			t.Errorf("the first watcher was told %v, over %t", got, ended)
+			t.Errorf("the first watcher got %v, ended %t", got, ended)
 		}
 		if got, ended := second.read(); fmt.Sprint(got) != "[2 a=1]" || ended {
-			t.Errorf("the second watcher was told %v, over %t", got, ended)
+			t.Errorf("the second watcher got %v, ended %t", got, ended)
 		}
 
 		w.shared.place(func(int) []id { return []id{2, 1} })
 		w.waitUntilPlaced(5 * time.Second)
-		w.wait(time.Second, "the watcher hears that the term is over", func() bool { _, ended := first.read(); return ended })
+		w.wait(time.Second, "the watcher learns that the term is over", func() bool { _, ended := first.read(); return ended })
 		w.put(1, "c", "3")
 		if got, _ := first.read(); len(got) != 2 {
-			t.Errorf("after the end the watcher was told %v", got)
+			t.Errorf("after the term the watcher got %v", got)
 		}
 		w.node(1).unwatchFirst(&first)
 	})
@@ -99,10 +99,10 @@ func TestWatcherIsNotifiedOnClose(t *testing.T) {
 		}
 		w.close()
 		if _, ended := n.read(); !ended {
-			t.Error("the watcher was not told")
+			t.Error("the watcher was not notified")
 		}
 		if err := host.watchFirst(&n); !errors.Is(err, partition.ErrUnavailable) {
-			t.Errorf("watch after the end: %v", err)
+			t.Errorf("watch after Close: %v", err)
 		}
 	})
 }

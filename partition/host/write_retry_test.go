@@ -12,9 +12,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// A write that is lost with its primary is sent again to the next one, which has cut its log many times since
-// the partition began. A node that has contact with the cluster gets an answer there, however rarely it
-// writes itself.
+// A write that is lost with its primary is retried at the next one, whose log has been truncated many times. A node
+// that is in contact with the cluster learns the outcome there, however rarely it writes.
 func TestWriteRetrySucceedsAfterFailover(t *testing.T) {
 	const others = 1000 // writes: several times what a log keeps
 	for _, c := range []struct {
@@ -33,7 +32,7 @@ func TestWriteRetrySucceedsAfterFailover(t *testing.T) {
 			w.put(3, "early", "v")
 			busy()
 		}},
-		{"of a node that was out of touch meanwhile", func(w *world, busy func()) {
+		{"of a node that was disconnected meanwhile", func(w *world, busy func()) {
 			w.shared.add(3)
 			w.start(3, newDiskInMemory(), 1)
 			w.put(3, "early", "v")
@@ -45,7 +44,7 @@ func TestWriteRetrySucceedsAfterFailover(t *testing.T) {
 			w.node(3).Lost(2)
 			w.net.cut(3, false)
 		}},
-		{"of a node that was out of touch with a copy, which then became primary", func(w *world, busy func()) {
+		{"of a node that was disconnected with a replica, which then became primary", func(w *world, busy func()) {
 			w.shared.place(func(int) []id { return []id{2, 1} })
 			w.shared.add(3)
 			w.start(3, newDiskInMemory(), 1)
@@ -55,7 +54,7 @@ func TestWriteRetrySucceedsAfterFailover(t *testing.T) {
 			w.node(3).Lost(1)
 			w.shared.place(func(int) []id { return []id{1, 2} })
 			w.waitUntilPlaced(10 * time.Second)
-			time.Sleep(3 * time.Second) // the log of before is kept for 2 s
+			time.Sleep(3 * time.Second) // the log keeps the last 2 s
 			busy()
 			w.net.cut(3, false)
 		}},
@@ -83,8 +82,7 @@ func TestWriteRetrySucceedsAfterFailover(t *testing.T) {
 	}
 }
 
-// Writes that were lost with the primary are sent again to the next one. Meanwhile others write more there
-// than a log keeps.
+// Writes lost with the primary are retried at the next one, where others meanwhile write more than a log keeps.
 func TestWriteRetrySucceedsAfterFailoverUnderLoad(t *testing.T) {
 	const writers, meanwhile = 100, 1000
 	synctest.Test(t, func(t *testing.T) {
@@ -92,7 +90,7 @@ func TestWriteRetrySucceedsAfterFailoverUnderLoad(t *testing.T) {
 		defer w.close()
 		w.shared.place(func(int) []id { return []id{1, 2} })
 		w.waitUntilPlaced(10 * time.Second)
-		var answered atomic.Int64
+		var completed atomic.Int64
 		ctx, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		for i := range writers {
@@ -102,14 +100,14 @@ func TestWriteRetrySucceedsAfterFailoverUnderLoad(t *testing.T) {
 					if _, _, err := w.node(id(2+i%2)).Write(t.Context(), op); err != nil {
 						t.Errorf("through node %d: %v", 2+i%2, err)
 					}
-					answered.Add(1)
+					completed.Add(1)
 					time.Sleep(200 * time.Microsecond) // the next primary, alone, takes no time
 				}
 			})
 		}
 		await := func(n int64) {
-			target := answered.Load() + n
-			w.wait(10*time.Second, "writes are answered", func() bool { return answered.Load() >= target })
+			target := completed.Load() + n
+			w.wait(10*time.Second, "writes complete", func() bool { return completed.Load() >= target })
 		}
 		await(meanwhile)
 		w.isolate(1, true)
@@ -120,9 +118,8 @@ func TestWriteRetrySucceedsAfterFailoverUnderLoad(t *testing.T) {
 	})
 }
 
-// While a message travels there and back, there are more writes than the newest records that the log always
-// keeps. Every commit sequence that the far node knows would then be too old if the log did not also keep the
-// last 2 s.
+// One round trip sees more writes than the number of records that a log always keeps. Every commit sequence that the
+// distant node knows would be too old, if the log did not also keep the last 2 s.
 func TestWriteFromDistantNodeSucceedsInBusyPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 2, 1, 2)
