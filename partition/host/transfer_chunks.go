@@ -152,7 +152,10 @@ func (t *transfer) nextDeltaValues(limit int) (values []partition.KeyState, last
 
 func stateSize(s *partition.KeyState) int { return len(s.Key) + len(s.Value) + recordOverhead }
 
-// chunkSize returns how many bytes of keys and values a chunk has.
+// chunkSize estimates what a chunk's records cost to read and store, so it includes recordOverhead. The core's own
+// measure of a chunk has only keys and values: it must not exceed the size on the wire, because the acknowledgement of
+// a large chunk is taken as proof that large packets get through. chunkAdmission.admit adds the two, which is exact
+// enough for an estimate of free space.
 func chunkSize(c *replica.Chunk) (size int) {
 	for i := range c.Values {
 		size += stateSize(&c.Values[i])
