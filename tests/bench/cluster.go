@@ -63,12 +63,15 @@ func (b *bench) forEachBatch(count int, f func(batch, from, end int) error) {
 	b.Helper()
 	group, ctx := errgroup.WithContext(b.ctx)
 	group.SetLimit(8)
-	size := min(preloadBatchKeys, max(1, preloadBatchBytes/b.valueBytes))
+	size := b.batchKeys()
 	for from := 0; from < count && ctx.Err() == nil; from += size {
 		group.Go(func() error { return f(from/size, from, min(from+size, count)) })
 	}
 	b.must(group.Wait())
 }
+
+// batchKeys returns how many keys a batch of forEachBatch has.
+func (b *bench) batchKeys() int { return min(preloadBatchKeys, max(1, preloadBatchBytes/b.valueBytes)) }
 
 // putBatch writes the keys in [from, end) with one request. With a ttl of 0 they do not expire.
 func (b *bench) putBatch(dst server, keys loadgen.Keys, from, end int, ttl time.Duration) error {

@@ -24,7 +24,7 @@ func measureExpiry(b *bench) {
 	start = time.Now()
 	firstExpiry := start.Add(time.Duration(b.expireKeys) * perKey * 5 / 4)
 	keys := loadgen.Numbered("session-", b.expireKeys)
-	expiries := make([]time.Time, (b.expireKeys+preloadBatchKeys-1)/preloadBatchKeys) // by batch
+	expiries := make([]time.Time, (b.expireKeys+b.batchKeys()-1)/b.batchKeys()) // by batch
 	b.forEachBatch(b.expireKeys, func(batch, from, end int) error {
 		ttl := time.Until(firstExpiry.Add(b.expireWithin * time.Duration(batch) / time.Duration(len(expiries)))).Truncate(time.Second)
 		ttl = max(ttl, time.Second)
@@ -46,7 +46,7 @@ func measureExpiry(b *bench) {
 			if time.Until(expiries[batch]) > 0 {
 				continue
 			}
-			_, found, err := nodes[read%3].Get(string(keys.Append(nil, batch*preloadBatchKeys)))
+			_, found, err := nodes[read%3].Get(string(keys.Append(nil, batch*b.batchKeys())))
 			if err != nil {
 				return err
 			}
