@@ -11,20 +11,20 @@ import (
 // LatestTime returns the latest time that another node of the cluster has; 0 if there is none. all reports
 // whether every node that runs has answered and knows the time. A node that has just started may still count
 // as down.
-func (ms *Member) LatestTime(ctx context.Context) (latest partition.Stamp, all bool) {
-	peers := ms.Peers.Others()
+func (mb *Member) LatestTime(ctx context.Context) (latest partition.Stamp, all bool) {
+	peers := mb.Peers.Others()
 	var addresses []string
 	for _, p := range peers {
 		addresses = append(addresses, p.Address)
 	}
-	heard := ms.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{})
+	results := mb.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{})
 	for _, p := range peers {
-		h := heard[p.Address]
+		result := results[p.Address]
 		switch {
-		case errors.Is(h.Err, joinrpc.ErrNoInfo), h.Err != nil && p.State == partition.Active, h.Err == nil && h.Info.AwaitingClock:
+		case errors.Is(result.Err, joinrpc.ErrNoInfo), result.Err != nil && p.State == partition.Active, result.Err == nil && result.Info.AwaitingClock:
 			return 0, false
-		case h.Err == nil && h.Info.Cluster == ms.Record.Cluster:
-			latest = max(latest, h.Info.Stamp)
+		case result.Err == nil && result.Info.Cluster == mb.Record.Cluster:
+			latest = max(latest, result.Info.Stamp)
 		}
 	}
 	return latest, true

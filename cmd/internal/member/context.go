@@ -4,8 +4,8 @@ import "context"
 
 // WhileMember returns a context that ends with ctx, and also when the membership is over or closes. Its cause
 // is then ErrRemoved, ErrRecovered or ErrClosed. With ctx alone, a caller could wait for a cluster for ever.
-func (ms *Member) WhileMember(ctx context.Context) (context.Context, context.CancelFunc) {
-	return WhileAll(ctx, ms.over, ms.ctx)
+func (mb *Member) WhileMember(ctx context.Context) (context.Context, context.CancelFunc) {
+	return WhileAll(ctx, mb.ended, mb.ctx)
 }
 
 // WhileAll returns a context that ends with ctx, and also when one of the others does, and has its cause.

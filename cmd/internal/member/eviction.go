@@ -26,66 +26,66 @@ var (
 	ErrClosed = fmt.Errorf("%w: the node is stopping", partition.ErrUnavailable)
 )
 
-// watch waits for the end of the membership, and tells the node.
-func (ms *Member) watch() {
-	err := ms.waitForRemoval()
-	if ms.ctx.Err() != nil || ms.IsOver() || errors.Is(err, fsm.ErrClosed) { // then the node knows
+// watchEviction waits for the end of the membership, and tells the node.
+func (mb *Member) watchEviction() {
+	err := mb.waitForEviction()
+	if mb.ctx.Err() != nil || mb.IsOver() || errors.Is(err, fsm.ErrClosed) { // then the node knows
 		return
 	}
-	ms.cfg.Over(ms, err)
-	ms.end(err)
+	mb.cfg.Over(mb, err)
+	mb.end(err)
 	if !errors.Is(err, ErrRecovered) {
 		return
 	}
 	// If several nodes of the old cluster return, they could elect a leader and serve, too.
-	if h := ms.Host(); h != nil {
+	if h := mb.Host(); h != nil {
 		if err := h.Close(); err != nil {
-			ms.Log.Warn("stop the replicas", "error", err)
+			mb.Log.Warn("stop the replicas", "error", err)
 		}
 	}
-	if err := ms.Raft.Close(); err != nil {
-		ms.Log.Warn("stop Raft", "error", err)
+	if err := mb.Raft.Close(); err != nil {
+		mb.Log.Warn("stop Raft", "error", err)
 	}
 }
 
-// leaderlessTime is how often a node that hears no leader asks other peers whether it is still one of them.
-const leaderlessTime = 2 * time.Second
+// evictionCheckInterval is how often a node that hears no leader asks other peers whether it is still one of them.
+const evictionCheckInterval = 2 * time.Second
 
-// waitForRemoval returns ErrRemoved when the node is no longer a peer. It learns that from its own map or,
+// waitForEviction returns ErrRemoved when the node is no longer a peer. It learns that from its own map or,
 // while it hears no leader, from another peer. It returns ErrRecovered when a node of a recovered cluster has
 // said so. Any other error means that ms has closed.
 //
 // Quorum.watch runs beside it, because WasRemoved asks one peer after the other. With several dead peers
 // that takes seconds, and clients would learn as much later that the quorum is lost.
-func (ms *Member) waitForRemoval() error {
-	ctx, cancel := context.WithCancelCause(ms.ctx)
+func (mb *Member) waitForEviction() error {
+	ctx, cancel := context.WithCancelCause(mb.ctx)
 	defer cancel(nil)
-	ms.wg.Go(func() { ms.Quorum.watch(ctx, func() { cancel(ErrRecovered) }) })
-	member, stop := WhileAll(ctx, ms.over) // it is over if this node is being recovered
+	mb.wg.Go(func() { mb.Quorum.watch(ctx, func() { cancel(ErrRecovered) }) })
+	memberCtx, stop := WhileAll(ctx, mb.ended) // it is over if this node is being recovered
 	defer stop()
-	ms.wg.Go(func() { callMissing(member, ms) })
+	mb.wg.Go(func() { pingMissing(memberCtx, mb) })
 	var last partition.Version // of the newest map that was checked
 	inDoubt := func() bool {
-		m := ms.Raft.Map()
-		if !ms.Quorum.hasLeader() || !m.HasPeer(ms.Record.Node) {
+		m := mb.Raft.Map()
+		if !mb.Quorum.hasLeader() || !m.HasPeer(mb.Record.Node) {
 			return true
 		}
 		last = m.Version
 		return false
 	}
 	for {
-		if inDoubt() && ms.WasRemoved(ctx) {
+		if inDoubt() && mb.WasRemoved(ctx) {
 			return ErrRemoved
 		}
-		if err := ms.Raft.WaitUntil(member, inDoubt); err != nil {
-			return cmp.Or(context.Cause(member), err)
+		if err := mb.Raft.WaitUntil(memberCtx, inDoubt); err != nil {
+			return cmp.Or(context.Cause(memberCtx), err)
 		}
-		waiting, cancel := context.WithTimeout(member, leaderlessTime)
-		m, err := ms.Raft.WaitFor(waiting, func(m *partition.Map) bool { return m.Version > last })
+		waitCtx, cancel := context.WithTimeout(memberCtx, evictionCheckInterval)
+		m, err := mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool { return m.Version > last })
 		cancel()
 		switch {
-		case member.Err() != nil:
-			return context.Cause(member)
+		case memberCtx.Err() != nil:
+			return context.Cause(memberCtx)
 		case errors.Is(err, fsm.ErrClosed):
 			return err
 		case err == nil:
@@ -97,15 +97,15 @@ func (ms *Member) waitForRemoval() error {
 // WasRemoved reports whether this node was a peer and is no longer one, according to its own map or to
 // another peer. It asks the peers in its address book, because Raft may never send it a map again, and all
 // peers of the last map may have left since.
-func (ms *Member) WasRemoved(ctx context.Context) bool {
-	return ms.Raft.Dropped(ctx, ms.Peers.known())
+func (mb *Member) WasRemoved(ctx context.Context) bool {
+	return mb.Raft.Dropped(ctx, mb.Peers.listEntries())
 }
 
 // IsOver reports whether the node is known to have no place in the cluster any more.
-func (ms *Member) IsOver() bool { return ms.over.Err() != nil }
+func (mb *Member) IsOver() bool { return mb.ended.Err() != nil }
 
 // IsRecovered reports whether the cluster is known to have been recovered without this node.
-func (ms *Member) IsRecovered() bool { return errors.Is(context.Cause(ms.over), ErrRecovered) }
+func (mb *Member) IsRecovered() bool { return errors.Is(context.Cause(mb.ended), ErrRecovered) }
 
 // GiveUp ends the membership of a node that is being recovered, and all that waits for its cluster.
-func (ms *Member) GiveUp() { ms.end(ErrRecovered) }
+func (mb *Member) GiveUp() { mb.end(ErrRecovered) }

@@ -28,14 +28,14 @@ func CheckLevel(m *partition.Map, level partition.Level) error {
 
 // reportAfterUpgrade reports the node's zone and weight again once all nodes have a release that knows them.
 // That may be long after the start.
-func (ms *Member) reportAfterUpgrade() {
+func (mb *Member) reportAfterUpgrade() {
 	for _, level := range []partition.Level{partition.ZoneLevel, partition.CapacityLevel} {
-		_, err := ms.Raft.WaitFor(ms.ctx, func(m *partition.Map) bool { return m.Level >= level })
+		_, err := mb.Raft.WaitFor(mb.ctx, func(m *partition.Map) bool { return m.Level >= level })
 		if err == nil {
-			err = ms.Raft.Up(ms.ctx)
+			err = mb.Raft.Up(mb.ctx)
 		}
-		if err != nil && ms.ctx.Err() == nil {
-			ms.Log.Warn("cannot report the node's zone and weight to the cluster", "error", err)
+		if err != nil && mb.ctx.Err() == nil {
+			mb.Log.Warn("cannot report the node's zone and weight to the cluster", "error", err)
 		}
 	}
 }

@@ -19,85 +19,85 @@ const (
 	// downTimeout is how long Forget waits until the map shows a silent peer as down. A new Raft leader that
 	// has never heard the peer takes 10 s.
 	downTimeout = 15 * time.Second
-	// goneTimeout is how long it waits after that until the map drops the peer.
-	goneTimeout = 10 * time.Second
+	// dropTimeout is how long it waits after that until the map drops the peer.
+	dropTimeout = 10 * time.Second
 )
 
 // Forget removes a peer that is gone for good, and so cannot leave by itself. loseData says that data may be
 // given up that only this peer has.
-func (ms *Member) Forget(ctx context.Context, name string, loseData bool) (admin.ForgetReport, error) {
-	member, cancel := ms.WhileMember(ctx)
+func (mb *Member) Forget(ctx context.Context, name string, loseData bool) (admin.ForgetReport, error) {
+	memberCtx, cancel := mb.WhileMember(ctx)
 	defer cancel()
-	p, err := ms.waitUntilDown(member, name)
+	p, err := mb.waitUntilDown(memberCtx, name)
 	if err != nil {
 		return admin.ForgetReport{}, err
 	}
-	before := ms.Raft.Map()
-	if err := ms.Raft.Propose(member, &fsm.ForgetPeer{ID: p.ID, GiveUp: loseData}); err != nil {
+	before := mb.Raft.Map()
+	if err := mb.Raft.Propose(memberCtx, &fsm.ForgetPeer{ID: p.ID, GiveUp: loseData}); err != nil {
 		return admin.ForgetReport{}, forgetError(err, p, before)
 	}
-	waiting, cancel := context.WithTimeout(member, goneTimeout)
+	waitCtx, cancel := context.WithTimeout(memberCtx, dropTimeout)
 	defer cancel()
 	// The report says how far it has come, also if the time is over.
-	_, _ = ms.Raft.WaitFor(waiting, func(m *partition.Map) bool {
-		isAsked := func(row *partition.Row) bool { return row.Unclean && !m.IsSilent(row.Primary) }
-		return !m.HasPeer(p.ID) && CountRows(m, isAsked) == 0
+	_, _ = mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool {
+		awaitsElection := func(row *partition.Row) bool { return row.Unclean && !m.IsSilent(row.Primary) }
+		return !m.HasPeer(p.ID) && CountRows(m, awaitsElection) == 0
 	})
-	after := ms.Raft.Map()
+	after := mb.Raft.Map()
 	report := admin.ForgetReport{Peer: p, Gone: !after.HasPeer(p.ID)}
 	report.Lost = CountRows(after, func(row *partition.Row) bool { return row.ResetAt > before.Version })
 	report.RolledBack = CountRows(after, func(row *partition.Row) bool { return row.LostAt() > before.Version }) - report.Lost
 	if report.Lost+report.RolledBack > 0 {
-		ms.Log.Warn("the writes that only "+p.Name+" had were given up", "partitions", report.Lost, "rolled_back", report.RolledBack)
+		mb.Log.Warn("the writes that only "+p.Name+" had were given up", "partitions", report.Lost, "rolled_back", report.RolledBack)
 	}
 	return report, nil
 }
 
 // waitUntilDown returns the peer with that name, or id, when the map says that it is silent. If the peer
 // answers this node, waitUntilDown refuses at once.
-func (ms *Member) waitUntilDown(ctx context.Context, name string) (partition.Peer, error) {
-	p, err := forgettable(ms.Raft.Map(), name)
+func (mb *Member) waitUntilDown(ctx context.Context, name string) (partition.Peer, error) {
+	p, err := findPeerToForget(mb.Raft.Map(), name)
 	switch {
 	case err != nil:
 		return p, err
-	case p.ID == ms.Record.Node, ms.isRunning(ctx, p):
+	case p.ID == mb.Record.Node, mb.isPeerRunning(ctx, p):
 		return p, fmt.Errorf("%w: %s is up, so it can leave by itself: dht leave --addr %s",
 			admin.ErrConflict, p.Name, shell.Quote(p.Address))
 	}
-	waiting, cancel := context.WithTimeout(ctx, downTimeout)
+	waitCtx, cancel := context.WithTimeout(ctx, downTimeout)
 	defer cancel()
-	_, late := ms.Raft.WaitFor(waiting, func(m *partition.Map) bool {
-		p, err = forgettable(m, name)
+	_, waitErr := mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool {
+		p, err = findPeerToForget(m, name)
 		return err != nil || m.IsSilent(p.ID)
 	})
 	switch {
-	case errors.Is(late, partition.ErrNodesMissing):
-		err = fmt.Errorf("%w: %w", partition.ErrUnavailable, late)
-	case late != nil:
+	case errors.Is(waitErr, partition.ErrNodesMissing):
+		err = fmt.Errorf("%w: %w", partition.ErrUnavailable, waitErr)
+	case waitErr != nil:
 		err = fmt.Errorf("%w: %s does not answer, but the cluster has not noticed yet: try again", partition.ErrUnavailable, p.Name)
 	}
 	return p, err
 }
 
-func (ms *Member) isRunning(ctx context.Context, p partition.Peer) bool {
+func (mb *Member) isPeerRunning(ctx context.Context, p partition.Peer) bool {
 	ctx, cancel := context.WithTimeout(ctx, joinrpc.InfoTimeout)
 	defer cancel()
-	address, _, _ := ms.Peers.addressOf(p.ID)
-	info, err := ms.JoinRPC.Info(ctx, address, joinrpc.Request{})
+	address, _, _ := mb.Peers.addressOf(p.ID)
+	info, err := mb.JoinRPC.Info(ctx, address, joinrpc.Request{})
 	return err == nil && info.Node == p.ID
 }
 
-// forgettable finds the peer that the operator means. If several have that name, it is the silent one, or
+// findPeerToForget finds the peer that the operator means. If several have that name, it is the silent one, or
 // else the one that is leaving, because another node may have taken its name.
-func forgettable(m *partition.Map, name string) (partition.Peer, error) {
-	var silent, leaving, present []partition.Peer
+func findPeerToForget(m *partition.Map, name string) (partition.Peer, error) {
+	var down, leaving, present []partition.Peer
 	var names []string
 	for _, p := range m.Peers {
 		names = append(names, p.Name)
 		switch {
 		case p.Name != name && p.ID.String() != name:
 		case m.IsSilent(p.ID):
-			silent = append(silent, p)
+			down = append(down, p)
 		case p.State == partition.Leaving:
 			leaving = append(leaving, p)
 		default:
@@ -106,11 +106,11 @@ func forgettable(m *partition.Map, name string) (partition.Peer, error) {
 	}
 	present = append(leaving, present...)
 	switch {
-	case len(silent) == 1:
-		return silent[0], nil
-	case len(silent) > 1:
+	case len(down) == 1:
+		return down[0], nil
+	case len(down) > 1:
 		return partition.Peer{}, fmt.Errorf("%w: %d peers named %s are down: give the id of one, %v or %v",
-			admin.ErrConflict, len(silent), name, silent[0].ID, silent[1].ID)
+			admin.ErrConflict, len(down), name, down[0].ID, down[1].ID)
 	case len(present) > 0:
 		return present[0], nil
 	}

@@ -11,18 +11,18 @@ import (
 type handler struct{ *Member }
 
 func (h handler) Message(from partition.NodeID, inc partition.Incarnation, lane partition.Lane, body []byte) {
-	if copies := h.Host(); copies != nil {
-		copies.Message(from, inc, lane, body)
+	if replicas := h.Host(); replicas != nil {
+		replicas.Message(from, inc, lane, body)
 	}
 }
 
 // CallAtOnce answers calls of other nodes that need no waiting, for transport.Handler.
-func (h handler) CallAtOnce(ctx context.Context, lane partition.Lane, body []byte, later func([][]byte)) (reply []byte, taken bool) {
-	copies := h.Host()
-	if copies == nil || lane == partition.Control {
+func (h handler) CallAtOnce(ctx context.Context, lane partition.Lane, body []byte, replyLater func([][]byte)) (reply []byte, taken bool) {
+	replicas := h.Host()
+	if replicas == nil || lane == partition.Control {
 		return nil, false
 	}
-	return copies.ServeAtOnce(ctx, body, later)
+	return replicas.ServeAtOnce(ctx, body, replyLater)
 }
 
 // Call answers all other calls, for transport.Handler. Some ask how the node is. Other calls on the control
@@ -36,7 +36,7 @@ func (h handler) Call(ctx context.Context, from partition.NodeID, lane partition
 		return [][]byte{h.Raft.HandleCall(ctx, from, body)}, nil
 	}
 	select {
-	case <-h.hasCopies:
+	case <-h.hostOpened:
 		return h.Host().Serve(ctx, from, body)
 	case <-ctx.Done():
 		return nil, nil
@@ -44,13 +44,13 @@ func (h handler) Call(ctx context.Context, from partition.NodeID, lane partition
 }
 
 func (h handler) Refused(peer partition.NodeID) {
-	if copies := h.Host(); copies != nil {
-		copies.Refused(peer)
+	if replicas := h.Host(); replicas != nil {
+		replicas.Refused(peer)
 	}
 }
 
 func (h handler) Lost(peer partition.NodeID) {
-	if copies := h.Host(); copies != nil {
-		copies.Lost(peer)
+	if replicas := h.Host(); replicas != nil {
+		replicas.Lost(peer)
 	}
 }

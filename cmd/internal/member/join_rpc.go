@@ -15,37 +15,37 @@ import (
 
 // Visit answers the question of a node of any cluster, for transport.Handler.
 func (h handler) Visit(ctx context.Context, from transport.Identity, body []byte) []byte {
-	var q joinrpc.Request
-	a := joinrpc.Response{Result: joinrpc.Refused, Text: "malformed request"}
-	if json.Unmarshal(body, &q) == nil {
-		a = h.answer(ctx, from, q)
+	var req joinrpc.Request
+	resp := joinrpc.Response{Result: joinrpc.Refused, Text: "malformed request"}
+	if json.Unmarshal(body, &req) == nil {
+		resp = h.dispatchJoinRPC(ctx, from, req)
 	}
-	if q.Kind != joinrpc.GetInfo {
-		about := q.Contact
-		if q.Peer != nil {
-			about = q.Peer.Name + " at " + q.Peer.Address
+	if req.Kind != joinrpc.GetInfo {
+		subject := req.Contact
+		if req.Peer != nil {
+			subject = req.Peer.Name + " at " + req.Peer.Address
 		}
-		h.Log.Info("membership request of a node", "request", q.Kind, "about", about, "from", transport.CallerAddress(ctx),
-			"outcome", strings.TrimSuffix(string(a.Result)+": "+a.Text, ": "))
+		h.Log.Info("membership request of a node", "request", req.Kind, "about", subject, "from", transport.CallerAddress(ctx),
+			"outcome", strings.TrimSuffix(string(resp.Result)+": "+resp.Text, ": "))
 	}
-	reply, err := json.Marshal(a)
+	reply, err := json.Marshal(resp)
 	if err != nil {
-		panic(fmt.Sprintf("answer %+v has no JSON form: %v", a, err))
+		panic(fmt.Sprintf("answer %+v has no JSON form: %v", resp, err))
 	}
 	return reply
 }
 
-func (h handler) answer(ctx context.Context, from transport.Identity, q joinrpc.Request) joinrpc.Response {
-	ctx, cancel := context.WithTimeout(partition.ForClient(ctx, q.Client), joinrpc.DecisionTimeout)
+func (h handler) dispatchJoinRPC(ctx context.Context, from transport.Identity, req joinrpc.Request) joinrpc.Response {
+	ctx, cancel := context.WithTimeout(partition.ForClient(ctx, req.Client), joinrpc.DecisionTimeout)
 	defer cancel()
 	switch {
-	case q.Kind == joinrpc.GetInfo:
-	case q.Cluster != h.Record.Cluster || h.IsOver():
+	case req.Kind == joinrpc.GetInfo:
+	case req.Cluster != h.Record.Cluster || h.IsOver():
 		return joinrpc.Response{Result: joinrpc.Moved, Text: "the node is in another cluster now"}
 	case !h.isUp():
 		return joinrpc.Response{Result: joinrpc.Unknown, Text: "the node is starting"}
 	}
-	return h.cfg.HandleJoinRPC(ctx, h.Member, from, q)
+	return h.cfg.HandleJoinRPC(ctx, h.Member, from, req)
 }
 
 func (h handler) isUp() bool {
@@ -54,56 +54,56 @@ func (h handler) isUp() bool {
 }
 
 // Admit answers what joiners ask: joinrpc.Add and joinrpc.Abort.
-func (ms *Member) Admit(ctx context.Context, from transport.Identity, q joinrpc.Request) joinrpc.Response {
+func (mb *Member) Admit(ctx context.Context, from transport.Identity, req joinrpc.Request) joinrpc.Response {
 	switch {
-	case q.Kind == joinrpc.Abort:
-		return answerTo(ms.Raft.Propose(ctx, &fsm.AbortJoin{JoinID: q.JoinID}))
-	case q.Kind != joinrpc.Add || q.Peer == nil:
-		return joinrpc.Response{Result: joinrpc.Refused, Text: fmt.Sprintf("this release does not know the request %q", q.Kind)}
-	case !mayTakeName(ctx, ms, from.Node, q.Peer):
-		return answerTo(fsm.ErrNameTaken)
+	case req.Kind == joinrpc.Abort:
+		return joinResponse(mb.Raft.Propose(ctx, &fsm.AbortJoin{JoinID: req.JoinID}))
+	case req.Kind != joinrpc.Add || req.Peer == nil:
+		return joinrpc.Response{Result: joinrpc.Refused, Text: fmt.Sprintf("this release does not know the request %q", req.Kind)}
+	case !mayTakeName(ctx, mb, from.Node, req.Peer):
+		return joinResponse(fsm.ErrNameTaken)
 	}
-	if err := ms.admitOld(); err != nil {
-		return answerTo(err)
+	if err := mb.clearOriginStamps(); err != nil {
+		return joinResponse(err)
 	}
-	return answerTo(ms.Raft.Propose(ctx, &fsm.AddPeer{
-		ID:      q.Peer.ID,
-		Name:    q.Peer.Name,
-		Address: q.Peer.Address,
-		JoinID:  q.JoinID,
-		Stamp:   q.Stamp,
-		Level:   q.Peer.Level,
-		Zone:    q.Peer.Zone,
-		Weight:  q.Peer.Weight,
+	return joinResponse(mb.Raft.Propose(ctx, &fsm.AddPeer{
+		ID:      req.Peer.ID,
+		Name:    req.Peer.Name,
+		Address: req.Peer.Address,
+		JoinID:  req.JoinID,
+		Stamp:   req.Stamp,
+		Level:   req.Peer.Level,
+		Zone:    req.Peer.Zone,
+		Weight:  req.Peer.Weight,
 	}))
 }
 
 // mayTakeName reports whether a visitor may become a peer by its name. If a live peer has this name and the
 // same address, it is the visitor's own past, if the visitor is there, because two nodes cannot listen there.
-func mayTakeName(ctx context.Context, ms *Member, visitor partition.NodeID, wanted *partition.Peer) bool {
-	p, taken := ms.Raft.Map().PeerNamed(wanted.Name)
-	return !taken || p.ID == wanted.ID || p.State != partition.Active || ms.JoinRPC.CheckReachable(ctx, visitor, wanted.Address) == ""
+func mayTakeName(ctx context.Context, mb *Member, joiner partition.NodeID, wanted *partition.Peer) bool {
+	p, taken := mb.Raft.Map().PeerNamed(wanted.Name)
+	return !taken || p.ID == wanted.ID || p.State != partition.Active || mb.JoinRPC.CheckReachable(ctx, joiner, wanted.Address) == ""
 }
 
-// answerTo says what became of the command that a joiner has asked for.
-func answerTo(err error) joinrpc.Response {
+// joinResponse says what became of the command that a joiner has asked for.
+func joinResponse(err error) joinrpc.Response {
 	if err == nil {
 		return joinrpc.Response{Result: joinrpc.Done}
 	}
-	a := joinrpc.Response{Result: joinrpc.Unknown, Text: err.Error()}
+	resp := joinrpc.Response{Result: joinrpc.Unknown, Text: err.Error()}
 	var refusal fsm.Refusal
 	if errors.As(err, &refusal) {
-		a.Result = joinrpc.Refused
+		resp.Result = joinrpc.Refused
 	}
 	switch refusal {
 	case fsm.ErrDeparting:
-		a.Result = joinrpc.Departing
+		resp.Result = joinrpc.Departing
 	case fsm.ErrBarred:
-		a.Result = joinrpc.Aborted
+		resp.Result = joinrpc.Aborted
 	case fsm.ErrJoined:
-		a.Result = joinrpc.Added
+		resp.Result = joinrpc.Added
 	case fsm.ErrUnknownPeer, fsm.ErrStale: // about this node, which proposes for the joiner, and is no longer a peer
-		a.Result = joinrpc.Moved
+		resp.Result = joinrpc.Moved
 	}
-	return a
+	return resp
 }

@@ -8,14 +8,14 @@ import (
 	"pipelinedht/partition"
 )
 
-// namer is a slog.Handler that replaces the ids of peers by their names, because operators know no ids.
-type namer struct {
+// nameHandler is a slog.Handler that replaces the ids of peers by their names, because operators know no ids.
+type nameHandler struct {
 	slog.Handler
-	ms *Member
+	member *Member
 }
 
-func (n namer) Handle(ctx context.Context, r slog.Record) error {
-	m := n.ms.agreed()
+func (n nameHandler) Handle(ctx context.Context, r slog.Record) error {
+	m := n.member.agreedMap()
 	if m == nil {
 		return n.Handler.Handle(ctx, r)
 	}
@@ -35,16 +35,16 @@ func (n namer) Handle(ctx context.Context, r slog.Record) error {
 	return n.Handler.Handle(ctx, named)
 }
 
-func (n namer) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return namer{n.Handler.WithAttrs(attrs), n.ms}
+func (n nameHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return nameHandler{n.Handler.WithAttrs(attrs), n.member}
 }
 
 // logEvents logs what has happened to the other peers between two versions of the map. None of it is a fault
 // of this node. What a cluster cannot cope with has log lines of its own.
-func (ms *Member) logEvents(after, until partition.Version) {
-	for _, e := range ms.Raft.History() {
-		if e.Version > after && e.Version <= until && e.ID != ms.Record.Node {
-			ms.Log.Info(e.Name+" "+e.What, "address", e.Address)
+func (mb *Member) logEvents(after, until partition.Version) {
+	for _, e := range mb.Raft.History() {
+		if e.Version > after && e.Version <= until && e.ID != mb.Record.Node {
+			mb.Log.Info(e.Name+" "+e.What, "address", e.Address)
 		}
 	}
 }

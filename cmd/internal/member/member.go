@@ -27,14 +27,14 @@ type Config struct {
 	// Stopping ends when the node is about to stop.
 	Stopping context.Context
 	// HandleJoinRPC answers the question of a node of any cluster.
-	HandleJoinRPC func(ctx context.Context, m *Member, from transport.Identity, q joinrpc.Request) joinrpc.Response
+	HandleJoinRPC func(ctx context.Context, m *Member, from transport.Identity, req joinrpc.Request) joinrpc.Response
 	// Contacts returns addresses where the cluster may be besides those that it knows itself.
 	Contacts func(context.Context) []string
 	// Stalled is told why the cluster can decide nothing; nil: it can, or soon will. It is called at each
 	// change, and after each roll call that confirms a loss.
 	Stalled func(error)
 	// Over is told that the cluster has no place for the node any more: ErrRemoved or ErrRecovered.
-	Over func(m *Member, why error)
+	Over func(m *Member, reason error)
 }
 
 // Member is this node's part in one cluster, while it runs. It goes through these states:
@@ -49,29 +49,29 @@ type Config struct {
 type Member struct {
 	Record  Record
 	Raft    *fsm.Raft
-	Peers   *Peers          // where the others are
+	Peers   *AddressBook    // where the others are
 	Quorum  *Quorum         // whether the cluster can decide something
 	JoinRPC *joinrpc.Client // asks nodes of any cluster
 	Log     *slog.Logger
-	// admitOld must be called before the copies get records with old versions. A joining node brings such
+	// clearOriginStamps must be called before the copies get records with old versions. A joining node brings such
 	// records, and so does a backup. The origin of a copy says that records up to a version came from another
 	// cluster. When this node joins that cluster again, the records would be taken for known, and would be
-	// lost. admitOld deletes that version. Then that cluster gets all that this node has, also what was
+	// lost. clearOriginStamps deletes that version. Then that cluster gets all that this node has, also what was
 	// deleted there meanwhile.
-	admitOld func() error
+	clearOriginStamps func() error
 
-	cfg       Config
-	net       *transport.Transport
-	started   atomic.Bool                           // Raft is set; Peers need the map earlier
-	host      atomic.Pointer[host.Host]             // the copies; nil before Start
-	hasCopies chan struct{}                         // closed when host is set
-	keep      atomic.Pointer[map[partition.ID]bool] // see KeepOnly; nil if the node does not leave
-	seen
+	cfg        Config
+	net        *transport.Transport
+	started    atomic.Bool                           // Raft is set; Peers need the map earlier
+	host       atomic.Pointer[host.Host]             // the copies; nil before Start
+	hostOpened chan struct{}                         // closed when host is set
+	keep       atomic.Pointer[map[partition.ID]bool] // see KeepOnly; nil if the node does not leave
+	downtime
 	caughtUp atomic.Bool // see IsCaughtUp
 	hasLeft  atomic.Bool // WaitUntilRemoved has seen the removal, which the node's own map may never show
 
-	over context.Context         // ends once the node has no place in the cluster any more
-	end  context.CancelCauseFunc // ends over, and with it all that waits for the cluster, by ErrRemoved or ErrRecovered
+	ended context.Context         // ends once the node has no place in the cluster any more
+	end   context.CancelCauseFunc // ends over, and with it all that waits for the cluster, by ErrRemoved or ErrRecovered
 
 	ctx    context.Context // of everything that the membership starts
 	cancel context.CancelCauseFunc
@@ -81,49 +81,49 @@ type Member struct {
 // Open starts the connections and Raft. Other nodes connect by ServeHTTP.
 func Open(cfg Config) (*Member, error) {
 	r := cfg.Record
-	ms := &Member{Record: r, cfg: cfg, hasCopies: make(chan struct{})}
-	ms.admitOld = sync.OnceValue(func() error {
+	mb := &Member{Record: r, cfg: cfg, hostOpened: make(chan struct{})}
+	mb.clearOriginStamps = sync.OnceValue(func() error {
 		return cfg.Host.Store.ClearOriginStamps(r.Generation, func(partition.ID) bool { return true })
 	})
-	ms.Log = slog.New(namer{cfg.Logger.Handler(), ms})
-	ms.ctx, ms.cancel = context.WithCancelCause(context.Background())
-	ms.over, ms.end = context.WithCancelCause(context.Background())
+	mb.Log = slog.New(nameHandler{cfg.Logger.Handler(), mb})
+	mb.ctx, mb.cancel = context.WithCancelCause(context.Background())
+	mb.ended, mb.end = context.WithCancelCause(context.Background())
 	address := cfg.Raft.Address
 	self := partition.Peer{ID: r.Node, Name: cfg.Raft.Name, Address: address, Incarnation: r.Incarnation}
-	ms.Peers = &Peers{self: self, agreed: ms.agreed, book: make(map[partition.NodeID]partition.Peer)}
+	mb.Peers = &AddressBook{self: self, agreedMap: mb.agreedMap, entries: make(map[partition.NodeID]partition.Peer)}
 	c := cfg.Net
 	c.Self = transport.Identity{Cluster: r.Cluster, Node: r.Node, Incarnation: r.Incarnation, Address: address}
-	c.Resolve, c.Handler, c.Logger = ms.Peers.addressOf, handler{ms}, ms.Log
+	c.Resolve, c.Handler, c.Logger = mb.Peers.addressOf, handler{mb}, mb.Log
 	c.RequestBytes, c.FrameBytes = cfg.Host.ReplyBytes, cfg.Host.ReplyBytes
-	ms.net = transport.New(c)
-	ms.Peers.heard = ms.net.Heard
-	ms.JoinRPC = &joinrpc.Client{Net: ms.net, Address: address, Log: ms.Log, Self: func() joinrpc.Response {
-		return cfg.HandleJoinRPC(ms.ctx, ms, transport.Identity{}, joinrpc.Request{Kind: joinrpc.GetInfo})
+	mb.net = transport.New(c)
+	mb.Peers.lastHandshake = mb.net.Heard
+	mb.JoinRPC = &joinrpc.Client{Net: mb.net, Address: address, Log: mb.Log, Self: func() joinrpc.Response {
+		return cfg.HandleJoinRPC(mb.ctx, mb, transport.Identity{}, joinrpc.Request{Kind: joinrpc.GetInfo})
 	}}
-	raft, err := fsm.Open(cfg.raft(ms.net, ms.Log))
+	raft, err := fsm.Open(cfg.raftConfig(mb.net, mb.Log))
 	if err != nil {
-		ms.cancel(err)
-		return nil, errors.Join(fmt.Errorf("open Raft for cluster %s: %w", r.Cluster, err), ms.net.Close())
+		mb.cancel(err)
+		return nil, errors.Join(fmt.Errorf("open Raft for cluster %s: %w", r.Cluster, err), mb.net.Close())
 	}
-	ms.Raft = raft
-	ms.Quorum = &Quorum{self: self, raft: raft, callRoll: ms.callRoll, report: cfg.Stalled, log: ms.Log}
+	mb.Raft = raft
+	mb.Quorum = &Quorum{self: self, raft: raft, runRollCall: mb.runRollCall, report: cfg.Stalled, log: mb.Log}
 	if recorded := raft.Recorded(); recorded != nil {
-		ms.Peers.add(recorded.Peers)
+		mb.Peers.add(recorded.Peers)
 	}
-	ms.started.Store(true)
-	ms.wg.Go(ms.followMap)
-	return ms, nil
+	mb.started.Store(true)
+	mb.wg.Go(mb.followMap)
+	return mb, nil
 }
 
-// agreed returns the present map; nil while there is none.
-func (ms *Member) agreed() *partition.Map {
-	if !ms.started.Load() {
+// agreedMap returns the present map; nil while there is none.
+func (mb *Member) agreedMap() *partition.Map {
+	if !mb.started.Load() {
 		return nil
 	}
-	return ms.Raft.Map()
+	return mb.Raft.Map()
 }
 
-func (cfg *Config) raft(net *transport.Transport, log *slog.Logger) fsm.Config {
+func (cfg *Config) raftConfig(net *transport.Transport, log *slog.Logger) fsm.Config {
 	c, r := cfg.Raft, &cfg.Record
 	c.Cluster, c.Self, c.Incarnation = r.Cluster, r.Node, r.Incarnation
 	c.Streams, c.Caller, c.Logger = net.StreamLayer(), net, log
@@ -135,35 +135,35 @@ func (cfg *Config) raft(net *transport.Transport, log *slog.Logger) fsm.Config {
 
 // Start starts the copies, and returns when the cluster's map has the node's present start. If the membership
 // ends before, the error is the cause: see WhileMember.
-func (ms *Member) Start(ctx context.Context) error {
-	ms.wg.Go(ms.watch)
-	member, cancel := ms.WhileMember(ctx)
+func (mb *Member) Start(ctx context.Context) error {
+	mb.wg.Go(mb.watchEviction)
+	memberCtx, cancel := mb.WhileMember(ctx)
 	defer cancel()
-	err := ms.openCopies(member)
+	err := mb.openHost(memberCtx)
 	if err == nil {
-		err = ms.Raft.Up(member)
+		err = mb.Raft.Up(memberCtx)
 	}
 	if err == nil {
-		ms.wg.Go(ms.reportAfterUpgrade)
+		mb.wg.Go(mb.reportAfterUpgrade)
 	}
 	if errors.Is(err, fsm.ErrUnknownPeer) || errors.Is(err, fsm.ErrClosed) {
-		<-member.Done() // watch finds out why
+		<-memberCtx.Done() // watch finds out why
 	}
-	if member.Err() != nil {
-		return context.Cause(member)
+	if memberCtx.Err() != nil {
+		return context.Cause(memberCtx)
 	}
 	return err
 }
 
-// openCopies waits for a map and starts the copies. They wait for a map with this start.
-func (ms *Member) openCopies(ctx context.Context) error {
-	if _, err := ms.Raft.WaitFor(ctx, func(*partition.Map) bool { return true }); err != nil {
+// openHost waits for a map and starts the copies. They wait for a map with this start.
+func (mb *Member) openHost(ctx context.Context) error {
+	if _, err := mb.Raft.WaitFor(ctx, func(*partition.Map) bool { return true }); err != nil {
 		return fmt.Errorf("wait for the partition map: %w", err)
 	}
-	c, r := ms.cfg.Host, &ms.Record
+	c, r := mb.cfg.Host, &mb.Record
 	c.Self, c.Incarnation, c.Generation = r.Node, r.Incarnation, r.Generation
-	c.Net, c.Cluster, c.Logger = ms.net, ms.Raft, ms.Log
-	c.Keep, c.WhyUnserved = ms.KeepsReplica, ms.whyUnserved
+	c.Net, c.Cluster, c.Logger = mb.net, mb.Raft, mb.Log
+	c.Keep, c.WhyUnserved = mb.KeepsReplica, mb.whyUnserved
 	if r.Bootstrap != nil && r.Bootstrap.Left {
 		c.Tombstones = 1 // while the node stands alone
 	}
@@ -171,40 +171,40 @@ func (ms *Member) openCopies(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("open the replicas: %w", err)
 	}
-	ms.host.Store(h)
-	close(ms.hasCopies)
+	mb.host.Store(h)
+	close(mb.hostOpened)
 	return nil
 }
 
-func (ms *Member) ServeHTTP(w http.ResponseWriter, r *http.Request) { ms.net.ServeHTTP(w, r) }
+func (mb *Member) ServeHTTP(w http.ResponseWriter, r *http.Request) { mb.net.ServeHTTP(w, r) }
 
 // Go runs f, whose ctx ends when the membership closes. Close waits for it.
-func (ms *Member) Go(f func(ctx context.Context)) { ms.wg.Go(func() { f(ms.ctx) }) }
+func (mb *Member) Go(f func(ctx context.Context)) { mb.wg.Go(func() { f(mb.ctx) }) }
 
-func (ms *Member) Close() error {
-	ms.cancel(ErrClosed)
+func (mb *Member) Close() error {
+	mb.cancel(ErrClosed)
 	var errs []error
-	if h := ms.host.Load(); h != nil {
+	if h := mb.host.Load(); h != nil {
 		errs = append(errs, h.Close())
 	}
-	errs = append(errs, ms.Raft.Close(), ms.net.Close())
-	ms.wg.Wait()
+	errs = append(errs, mb.Raft.Close(), mb.net.Close())
+	mb.wg.Wait()
 	return errors.Join(errs...)
 }
 
 // UsedMap returns the map that the copies and the router use, which may be a little older than Raft's. The
 // caller knows that there is a map.
-func (ms *Member) UsedMap() *partition.Map {
-	if h := ms.host.Load(); h != nil {
+func (mb *Member) UsedMap() *partition.Map {
+	if h := mb.host.Load(); h != nil {
 		if m := h.Map(); m != nil {
 			return m
 		}
 	}
-	return ms.Raft.Map()
+	return mb.Raft.Map()
 }
 
-func (ms *Member) IsPeer() bool {
-	return ms.Raft.Map().HasPeer(ms.Record.Node)
+func (mb *Member) IsPeer() bool {
+	return mb.Raft.Map().HasPeer(mb.Record.Node)
 }
 
 // IsStaying reports whether the map has the node as a peer that does not leave.
@@ -213,35 +213,35 @@ func IsStaying(m *partition.Map, id partition.NodeID) bool {
 	return ok && p.State != partition.Leaving
 }
 
-func (ms *Member) IsStandalone() bool {
-	m := ms.Raft.Map()
-	return m != nil && len(m.Peers) == 1 && m.Peers[0].ID == ms.Record.Node
+func (mb *Member) IsStandalone() bool {
+	m := mb.Raft.Map()
+	return m != nil && len(m.Peers) == 1 && m.Peers[0].ID == mb.Record.Node
 }
 
 // followMap keeps up to date what the membership knows from the map, until the membership closes. Just after
 // a restart, the map may be older than the address book. So a map counts only with this start.
-func (ms *Member) followMap() {
+func (mb *Member) followMap() {
 	last := new(partition.Map)
 	for {
-		m, err := ms.Raft.WaitFor(ms.ctx, func(m *partition.Map) bool {
-			return m.Version > last.Version && m.IsUpIn(ms.Record.Node, ms.Record.Incarnation)
+		m, err := mb.Raft.WaitFor(mb.ctx, func(m *partition.Map) bool {
+			return m.Version > last.Version && m.IsUpIn(mb.Record.Node, mb.Record.Incarnation)
 		})
 		if err != nil {
 			return
 		}
 		if last.Version > 0 { // otherwise all of them would be new
-			ms.logEvents(last.Version, m.Version)
+			mb.logEvents(last.Version, m.Version)
 		}
 		last = m
-		ms.seen.note(m)
-		if SettledFor(ms.SettlingView(m), ms.Record.Node) { // IsCaughtUp may not be called before the next node is lost
-			ms.caughtUp.Store(true)
+		mb.downtime.observe(m)
+		if SettledFor(mb.SettlingView(m), mb.Record.Node) { // IsCaughtUp may not be called before the next node is lost
+			mb.caughtUp.Store(true)
 		}
-		ms.Peers.follow(m)
+		mb.Peers.syncWithMap(m)
 	}
 }
 
-func (ms *Member) Name() string { return ms.cfg.Raft.Name }
+func (mb *Member) Name() string { return mb.cfg.Raft.Name }
 
 // Host returns the copies; nil before Start has opened them.
-func (ms *Member) Host() *host.Host { return ms.host.Load() }
+func (mb *Member) Host() *host.Host { return mb.host.Load() }

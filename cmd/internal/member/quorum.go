@@ -44,8 +44,8 @@ import (
 // rollCallInterval is how often a node without a leader calls its peers.
 const rollCallInterval = time.Second
 
-// loss is the state lost, or cut off.
-type loss struct {
+// quorumLoss is the state lost, or cut off.
+type quorumLoss struct {
 	rollCall
 	cutOff bool
 	since  time.Time
@@ -68,14 +68,14 @@ type raftNode interface {
 
 // Quorum knows whether the cluster can decide something.
 type Quorum struct {
-	self     partition.Peer
-	raft     raftNode
-	callRoll func(context.Context) rollCall
-	report   func(error) // Config.Stalled
-	log      *slog.Logger
+	self        partition.Peer
+	raft        raftNode
+	runRollCall func(context.Context) rollCall
+	report      func(error) // Config.Stalled
+	log         *slog.Logger
 
-	mu   sync.Mutex           // orders the calls of set
-	lost atomic.Pointer[loss] // nil while the cluster can decide something, or soon will
+	mu   sync.Mutex                 // orders the calls of set
+	lost atomic.Pointer[quorumLoss] // nil while the cluster can decide something, or soon will
 }
 
 // watch keeps lost up to date until ctx ends. If a former peer says that the cluster was recovered without
@@ -93,7 +93,7 @@ func (q *Quorum) watch(ctx context.Context, recovered func()) {
 				return
 			}
 			detector = health.NewQuorumDetector(time.Now())
-		} else if call := q.callRoll(ctx); call.recovered {
+		} else if call := q.runRollCall(ctx); call.recovered {
 			recovered()
 			return
 		} else {
@@ -113,7 +113,7 @@ func (q *Quorum) evaluate(detector *health.QuorumDetector, call rollCall) {
 	case health.QuorumLost:
 		q.set(l)
 	case health.CutOff:
-		q.set(q.cutOff(call))
+		q.set(q.cutOffLoss(call))
 	}
 }
 
@@ -140,17 +140,17 @@ func (q *Quorum) awaitLeaderLoss(ctx context.Context) error {
 // Otherwise it returns the loss, with the text for operators. If a peer refuses this node, the
 // cluster may be well, and only this node may be wrong. So the text does not mention recovery, which would
 // take this node out of its cluster for good.
-func (q *Quorum) countVoters(call rollCall) *loss {
-	l := &loss{rollCall: call, cutOff: call.superseded, since: time.Now().Add(-health.ElectionTimeout)}
+func (q *Quorum) countVoters(call rollCall) *quorumLoss {
+	l := &quorumLoss{rollCall: call, cutOff: call.superseded, since: time.Now().Add(-health.ElectionTimeout)}
 	voters := q.raft.Status().Voters
-	answer := len(voters)
+	responding := len(voters)
 	for _, id := range voters {
 		if l.isMissing(id) {
-			answer--
+			responding--
 		}
 	}
-	missing := slices.Concat(call.silent, call.refusing)
-	if answer > len(voters)/2 || len(missing) == 0 {
+	missing := slices.Concat(call.unreachable, call.refusing)
+	if responding > len(voters)/2 || len(missing) == 0 {
 		return nil
 	}
 	self := shell.Quote(q.self.Address)
@@ -159,50 +159,50 @@ func (q *Quorum) countVoters(call rollCall) *loss {
 	case call.superseded:
 		l.err = cutOffError(call.refusal)
 	case call.refusal != "":
-		l.err = fmt.Errorf("%w: %s; this node has no connection to %s; %s", partition.ErrNodesMissing, call.refusal, nameAll(missing), moved)
+		l.err = fmt.Errorf("%w: %s; this node has no connection to %s; %s", partition.ErrNodesMissing, call.refusal, formatPeers(missing), moved)
 	default:
 		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change: start them again with their data "+
 			"directories; %s; if their data is lost, recover what is left: dht raft recover --addr %s",
-			partition.ErrNodesMissing, nameAll(missing), moved, self)
+			partition.ErrNodesMissing, formatPeers(missing), moved, self)
 	}
 	return l
 }
 
-// cutOff returns the loss of a node that hears no leader, though most peers answer.
-func (q *Quorum) cutOff(call rollCall) *loss {
-	l := &loss{rollCall: call, cutOff: true, since: time.Now().Add(-health.CutOffTimeout)}
-	unreached := ""
-	if len(call.silent) > 0 {
-		unreached = "; this node does not reach " + nameAll(call.silent)
+// cutOffLoss returns the loss of a node that hears no leader, though most peers answer.
+func (q *Quorum) cutOffLoss(call rollCall) *quorumLoss {
+	l := &quorumLoss{rollCall: call, cutOff: true, since: time.Now().Add(-health.CutOffTimeout)}
+	detail := ""
+	if len(call.unreachable) > 0 {
+		detail = "; this node does not reach " + formatPeers(call.unreachable)
 	}
 	l.err = cutOffError(fmt.Sprintf("no Raft leader reaches this node at %s, although a quorum answers it: check the network between "+
-		"them, and whether --host or --advertise is right%s", q.self.Address, unreached))
+		"them, and whether --host or --advertise is right%s", q.self.Address, detail))
 	return l
 }
 
 // set records a loss, or with nil its end. A leader may have appeared since the roll call. Then there is no loss, and
 // watch, which waits for the next one, would never clear it.
-func (q *Quorum) set(l *loss) {
+func (q *Quorum) set(l *quorumLoss) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.hasLeader() {
 		l = nil
 	}
-	if was := q.lost.Load(); l != nil && was != nil {
-		l.since = was.since
+	if prev := q.lost.Load(); l != nil && prev != nil {
+		l.since = prev.since
 	}
-	was := q.lost.Swap(l)
+	prev := q.lost.Swap(l)
 	switch {
-	case l != nil && was == nil:
+	case l != nil && prev == nil:
 		q.log.Error("this node has no Raft leader", "error", l.err)
-	case l == nil && was != nil:
+	case l == nil && prev != nil:
 		q.log.Info("this node has a Raft leader again")
 	}
 	q.report(q.Err())
 }
 
 // loss returns nil while there is a quorum, as when a leader is known.
-func (q *Quorum) loss() *loss {
+func (q *Quorum) loss() *quorumLoss {
 	if l := q.lost.Load(); l != nil && !q.hasLeader() {
 		return l
 	}
@@ -219,8 +219,8 @@ func (q *Quorum) Err() error {
 
 // Refresh asks all peers at once whether they are there. A request to join may have told where they are.
 func (q *Quorum) Refresh(ctx context.Context) {
-	q.callRoll(ctx)
-	q.set(q.countVoters(q.callRoll(ctx)))
+	q.runRollCall(ctx)
+	q.set(q.countVoters(q.runRollCall(ctx)))
 }
 
 // IsLost reports whether too few voters answer. Then the cluster decides nothing before an operator acts.
@@ -235,15 +235,15 @@ func (q *Quorum) View() health.View {
 	v := health.View{Map: q.raft.Map()}
 	if l := q.loss(); l != nil {
 		v.Unhealthy = make(map[partition.NodeID]health.Reason)
-		for _, p := range l.silent {
+		for _, p := range l.unreachable {
 			v.Unhealthy[p.ID] = health.Unreachable
 		}
 	}
 	return v
 }
 
-// nameAll names peers, each with its address: "peer2 (10.0.0.2:9876), peer3 (...)".
-func nameAll(peers []partition.Peer) string {
+// formatPeers names peers, each with its address: "peer2 (10.0.0.2:9876), peer3 (...)".
+func formatPeers(peers []partition.Peer) string {
 	peers = slices.SortedFunc(slices.Values(peers), func(a, b partition.Peer) int { return cmp.Compare(a.Name, b.Name) })
 	return english.List(peers, func(p partition.Peer) string {
 		if p.Name == "" { // it comes from the address book

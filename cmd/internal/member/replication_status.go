@@ -37,9 +37,9 @@ func CountUnwritable(v health.View) int {
 }
 
 // CountRows counts the partitions whose row is as wanted.
-func CountRows(m *partition.Map, isWanted func(*partition.Row) bool) (count int) {
+func CountRows(m *partition.Map, match func(*partition.Row) bool) (count int) {
 	for i := range m.Table {
-		if isWanted(&m.Table[i]) {
+		if match(&m.Table[i]) {
 			count++
 		}
 	}

@@ -12,10 +12,10 @@ import (
 	"pipelinedht/transport"
 )
 
-func TestWhichPeersCountAsMissing(t *testing.T) {
+func TestRollCallClassifiesErrors(t *testing.T) {
 	for _, tt := range []struct {
-		err              error
-		silent, refusing bool
+		err                   error
+		unreachable, refusing bool
 	}{
 		{syscall.ECONNREFUSED, true, false},
 		{context.DeadlineExceeded, true, false},
@@ -25,9 +25,9 @@ func TestWhichPeersCountAsMissing(t *testing.T) {
 		{&transport.Refusal{Status: http.StatusConflict}, false, true},
 	} {
 		var call rollCall
-		call.add(partition.Peer{ID: 1}, tt.err)
-		if silent, refusing := len(call.silent) > 0, len(call.refusing) > 0; silent != tt.silent || refusing != tt.refusing {
-			t.Errorf("%v: got silent %t, refusing %t; want %t, %t", tt.err, silent, refusing, tt.silent, tt.refusing)
+		call.recordFailure(partition.Peer{ID: 1}, tt.err)
+		if unreachable, refusing := len(call.unreachable) > 0, len(call.refusing) > 0; unreachable != tt.unreachable || refusing != tt.refusing {
+			t.Errorf("%v: got silent %t, refusing %t; want %t, %t", tt.err, unreachable, refusing, tt.unreachable, tt.refusing)
 		}
 	}
 }

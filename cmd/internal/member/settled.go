@@ -23,18 +23,18 @@ func SettledFor(v health.View, id partition.NodeID) bool {
 		row := &v.Map.Table[i]
 		switch {
 		case !row.HasCopy(id), row.Settled():
-		case !concernsDown(v, row) && !v.Map.LacksRoom(row):
+		case !involvesUnavailable(v, row) && !v.Map.LacksRoom(row):
 			return false
 		case countLive(v, row) == 0:
-		case !ownPartSettled(v, row, id):
+		case !ownRoleSettled(v, row, id):
 			return false
 		}
 	}
 	return true
 }
 
-// settledSince reports whether the map has at least that version, and is settled except for peers that are down.
-func settledSince(v health.View, version partition.Version) bool {
+// settledAt reports whether the map has at least that version, and is settled except for peers that are down.
+func settledAt(v health.View, version partition.Version) bool {
 	return v.Map != nil && v.Map.Version >= version && SettledExceptDown(v)
 }
 
@@ -45,17 +45,17 @@ func SettledExceptDown(v health.View) bool {
 			return false
 		}
 	}
-	return CountRows(v.Map, func(row *partition.Row) bool { return !row.Settled() && !concernsDown(v, row) }) == 0
+	return CountRows(v.Map, func(row *partition.Row) bool { return !row.Settled() && !involvesUnavailable(v, row) }) == 0
 }
 
-// concernsDown reports whether the row has a copy at a peer that is down, or wants one there.
-func concernsDown(v health.View, row *partition.Row) bool {
+// involvesUnavailable reports whether the row has a copy at a peer that is down, or wants one there.
+func involvesUnavailable(v health.View, row *partition.Row) bool {
 	return slices.ContainsFunc(row.InSync, v.IsUnavailable) || slices.ContainsFunc(row.Target, v.IsUnavailable)
 }
 
-// ownPartSettled reports whether the node itself has the role in the row that it should have. It may be
+// ownRoleSettled reports whether the node itself has the role in the row that it should have. It may be
 // primary in place of a peer that is down.
-func ownPartSettled(v health.View, row *partition.Row, id partition.NodeID) bool {
+func ownRoleSettled(v health.View, row *partition.Row, id partition.NodeID) bool {
 	if slices.Contains(row.Target, id) != slices.Contains(row.InSync, id) {
 		return false
 	}
@@ -66,29 +66,29 @@ func ownPartSettled(v health.View, row *partition.Row, id partition.NodeID) bool
 
 // SettlingView returns m with the other nodes that are slow. Their replicas are not in sync for as long as that lasts,
 // and no join, leave or start waits for them.
-func (ms *Member) SettlingView(m *partition.Map) health.View {
-	h := ms.Host()
+func (mb *Member) SettlingView(m *partition.Map) health.View {
+	h := mb.Host()
 	if h == nil || m == nil {
 		return health.View{Map: m}
 	}
 	slow := h.DegradedNodes()
 	maps.DeleteFunc(slow, func(id partition.NodeID, _ health.Reason) bool {
 		p, _ := m.Peer(id)
-		return id == ms.Record.Node || p.State != partition.Active || p.Importing
+		return id == mb.Record.Node || p.State != partition.Active || p.Importing
 	})
 	return health.View{Map: m, Unhealthy: slow}
 }
 
 // WaitUntilSettled returns the first map in which this node has its share of the replicas.
-func (ms *Member) WaitUntilSettled(ctx context.Context) (*partition.Map, error) {
+func (mb *Member) WaitUntilSettled(ctx context.Context) (*partition.Map, error) {
 	for {
 		// No change of the map says that a node has become slow.
-		var viewChanged <-chan struct{} = ms.hasCopies
-		if h := ms.Host(); h != nil {
+		var viewChanged <-chan struct{} = mb.hostOpened
+		if h := mb.Host(); h != nil {
 			viewChanged = h.DegradedChanged()
 		}
-		waiting, cancel := notify.Until(ctx, viewChanged)
-		m, err := ms.Raft.WaitFor(waiting, func(m *partition.Map) bool { return SettledFor(ms.SettlingView(m), ms.Record.Node) })
+		waitCtx, cancel := notify.Until(ctx, viewChanged)
+		m, err := mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool { return SettledFor(mb.SettlingView(m), mb.Record.Node) })
 		cancel()
 		if err == nil || ctx.Err() != nil || errors.Is(err, fsm.ErrClosed) {
 			return m, err
@@ -97,37 +97,37 @@ func (ms *Member) WaitUntilSettled(ctx context.Context) (*partition.Map, error) 
 }
 
 // IsCaughtUp reports whether all copies that the node should have were in sync, at some time since its start.
-func (ms *Member) IsCaughtUp() bool {
-	if ms.caughtUp.Load() {
+func (mb *Member) IsCaughtUp() bool {
+	if mb.caughtUp.Load() {
 		return true
 	}
 	// A map from before this start says nothing, because the node may have no copies there.
-	if m := ms.UsedMap(); m != nil && m.IsUpIn(ms.Record.Node, ms.Record.Incarnation) && SettledFor(ms.SettlingView(m), ms.Record.Node) {
-		ms.caughtUp.Store(true)
+	if m := mb.UsedMap(); m != nil && m.IsUpIn(mb.Record.Node, mb.Record.Incarnation) && SettledFor(mb.SettlingView(m), mb.Record.Node) {
+		mb.caughtUp.Store(true)
 	}
-	return ms.caughtUp.Load()
+	return mb.caughtUp.Load()
 }
 
-// othersTimeout is how long a join or leave whose own part is done waits for the other nodes.
-const othersTimeout = 10 * time.Second
+// othersSettleTimeout is how long a join or leave whose own part is done waits for the other nodes.
+const othersSettleTimeout = 10 * time.Second
 
-// WaitForOthers waits, for othersTimeout at most, until these peers of a cluster use a map of that version or
+// WaitForOthers waits, for othersSettleTimeout at most, until these peers of a cluster use a map of that version or
 // a later one, in which everything is in place. If this node is in the cluster, it counts, too. After that,
 // every node that the user asks shows the whole change.
-func (ms *Member) WaitForOthers(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) {
-	ctx, cancel := context.WithTimeout(ctx, othersTimeout)
+func (mb *Member) WaitForOthers(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) {
+	ctx, cancel := context.WithTimeout(ctx, othersSettleTimeout)
 	defer cancel()
-	for !ms.othersSettled(ctx, cluster, peers, version) && clock.SleepWithJitter(ctx, lookPause) == nil {
+	for !mb.othersSettled(ctx, cluster, peers, version) && clock.SleepWithJitter(ctx, pollInterval) == nil {
 	}
 }
 
 // othersSettled asks the peers once. Peers that do not answer do not count.
-func (ms *Member) othersSettled(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) bool {
-	if ms.Record.Cluster == cluster && !settledSince(ms.SettlingView(ms.UsedMap()), version) {
+func (mb *Member) othersSettled(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) bool {
+	if mb.Record.Cluster == cluster && !settledAt(mb.SettlingView(mb.UsedMap()), version) {
 		return false
 	}
 	for _, p := range peers {
-		info, err := ms.JoinRPC.Info(ctx, p.Address, joinrpc.Request{})
+		info, err := mb.JoinRPC.Info(ctx, p.Address, joinrpc.Request{})
 		if err == nil && info.Cluster == cluster && (info.Version < version || !info.Settled) {
 			return false
 		}

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition/health"
 )
 
-func TestWhenANodeHasItsShare(t *testing.T) {
+func TestSettledFor(t *testing.T) {
 	type ids = []partition.NodeID
 	peers := []partition.Peer{{ID: 1}, {ID: 2}, {ID: 3, State: partition.Down}, {ID: 4, State: partition.Replaced}, {ID: 5}}
 	for _, tt := range []struct {
@@ -36,7 +36,7 @@ func TestWhenANodeHasItsShare(t *testing.T) {
 	}
 }
 
-func TestWhenAClusterIsSettled(t *testing.T) {
+func TestSettledAt(t *testing.T) {
 	type ids = []partition.NodeID
 	whole := partition.Row{Primary: 1, InSync: ids{2, 1}, Target: ids{1, 2}}
 	moving := partition.Row{Primary: 1, InSync: ids{1}, Target: ids{1, 2}}
@@ -55,10 +55,10 @@ func TestWhenAClusterIsSettled(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			m := &partition.Map{Version: 7, Peers: []partition.Peer{{ID: 1}, tt.second}, Table: []partition.Row{whole, tt.row}}
-			if got := settledSince(health.View{Map: m}, 7); got != tt.want {
+			if got := settledAt(health.View{Map: m}, 7); got != tt.want {
 				t.Errorf("at its version: got %v, want %v", got, tt.want)
 			}
-			if settledSince(health.View{Map: m}, 8) {
+			if settledAt(health.View{Map: m}, 8) {
 				t.Error("at a later version: got true, want false")
 			}
 		})

@@ -12,41 +12,41 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// lastRequestTime is how long a request may be tried by a node that has handed over and waits only for such requests.
+// shutdownRequestTimeout is how long a request may be tried by a node that has handed over and waits only for such requests.
 // A failover takes less.
-const lastRequestTime = 5 * time.Second
+const shutdownRequestTimeout = 5 * time.Second
 
-// errStopsFirst is why a request has failed that took longer than lastRequestTime.
-var errStopsFirst = errors.New("this node is stopping, and other nodes that the request needs do not answer")
+// errStopping is why a request has failed that took longer than shutdownRequestTimeout.
+var errStopping = errors.New("this node is stopping, and other nodes that the request needs do not answer")
 
 // whyUnserved is host.Config.WhyUnserved. When all nodes stop together, nothing is decided any more, as without a
 // quorum. A write would wait for a replica whose node has ended.
-func (ms *Member) whyUnserved(p partition.ID, tried time.Duration) error {
-	if tried > lastRequestTime && ms.cfg.Stopping.Err() != nil {
-		return errStopsFirst
+func (mb *Member) whyUnserved(p partition.ID, elapsed time.Duration) error {
+	if elapsed > shutdownRequestTimeout && mb.cfg.Stopping.Err() != nil {
+		return errStopping
 	}
-	return ms.Quorum.whyUnserved(p, tried)
+	return mb.Quorum.whyUnserved(p, elapsed)
 }
 
 // whyUnserved returns why a partition cannot be served before an operator starts a node or gives the partition up;
 // nil if it can be served, or soon will be. tried is for how long a request was tried. Without a quorum, a request
 // that takes that long waits for a decision. Example: the primary has just started again, and the map cannot say so.
-func (q *Quorum) whyUnserved(p partition.ID, tried time.Duration) error {
+func (q *Quorum) whyUnserved(p partition.ID, elapsed time.Duration) error {
 	m, l := q.raft.Map(), q.loss()
 	switch {
 	case m == nil:
 		return nil
-	case l != nil && (tried > health.ElectionTimeout || isUnserved(m, l, &m.Table[p], q.self.ID)):
+	case l != nil && (elapsed > health.ElectionTimeout || isUnserved(m, l, &m.Table[p], q.self.ID)):
 		return l.err
 	case l != nil || !isUnserved(m, nil, &m.Table[p], q.self.ID):
 		return nil
 	}
-	return fmt.Errorf("%w: %s", partition.ErrNodesMissing, onlyThere(m, m.Table[p].InSync, "what was written there"))
+	return fmt.Errorf("%w: %s", partition.ErrNodesMissing, describeSoleHolders(m, m.Table[p].InSync, "what was written there"))
 }
 
 // isUnserved reports whether node self knows that no node can serve a partition. With a quorum, one in-sync replica
 // is enough, because it takes over. Without a quorum, the primary needs all of them.
-func isUnserved(m *partition.Map, l *loss, row *partition.Row, self partition.NodeID) bool {
+func isUnserved(m *partition.Map, l *quorumLoss, row *partition.Row, self partition.NodeID) bool {
 	if l != nil {
 		return slices.ContainsFunc(row.InSync, l.isMissing)
 	}
@@ -63,7 +63,7 @@ func (q *Quorum) CountUnserved(m *partition.Map) int {
 }
 
 // Problem says what an operator has to mend; "" if there is nothing. While the quorum is lost, this is the
-// text that countVoters or cutOff has written.
+// text that countVoters or cutOffLoss has written.
 func (q *Quorum) Problem() string {
 	if err := q.Err(); err != nil {
 		return err.Error()
@@ -83,16 +83,16 @@ func (q *Quorum) Problem() string {
 	if count == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s cannot be served: %s", english.Count(count, "partition", "partitions"), onlyThere(m, holders, "them"))
+	return fmt.Sprintf("%s cannot be served: %s", english.Count(count, "partition", "partitions"), describeSoleHolders(m, holders, "them"))
 }
 
-// onlyThere says that only these peers have some data, and what to do.
-func onlyThere(m *partition.Map, ids []partition.NodeID, data string) string {
+// describeSoleHolders says that only these peers have some data, and what to do.
+func describeSoleHolders(m *partition.Map, ids []partition.NodeID, data string) string {
 	holders := slices.DeleteFunc(slices.Clone(m.Peers), func(p partition.Peer) bool { return !slices.Contains(ids, p.ID) })
 	if len(holders) == 1 {
 		return fmt.Sprintf("only %s has %s, and does not answer: start it again; if it is gone for good and runs nowhere, give its latest writes up: dht forget --lose-data %s",
-			nameAll(holders), data, shell.Operand(holders[0].Name))
+			formatPeers(holders), data, shell.Operand(holders[0].Name))
 	}
 	return fmt.Sprintf("only %s have %s, and do not answer: start them again; if they are gone for good and run nowhere, "+
-		"give their latest writes up by dht forget --lose-data NAME for each of them", nameAll(holders), data)
+		"give their latest writes up by dht forget --lose-data NAME for each of them", formatPeers(holders), data)
 }

@@ -8,10 +8,10 @@ import (
 )
 
 // Operators paste these commands into a shell, and any node may choose its name.
-func TestAnAdvisedCommandQuotesTheName(t *testing.T) {
+func TestForgetAdviceQuotesNodeName(t *testing.T) {
 	for name, want := range map[string]string{"peer1": "peer1", "-$(id)": "-- '-$(id)'", `a\b`: `'a'\\'b'`} {
 		m := &partition.Map{Peers: []partition.Peer{{ID: 1, Name: name}}}
-		if got := onlyThere(m, []partition.NodeID{1}, "them"); !strings.HasSuffix(got, "--lose-data "+want) {
+		if got := describeSoleHolders(m, []partition.NodeID{1}, "them"); !strings.HasSuffix(got, "--lose-data "+want) {
 			t.Errorf("%s: got %s, want it to end in %s", name, got, want)
 		}
 	}
