@@ -26,7 +26,7 @@ import (
 //	peak         partitions that one node leads after the worst loss, compared with the mean
 func BenchmarkLargeCluster(b *testing.B) {
 	for _, partitions := range []int{1024, 4096, 16384} {
-		c := newPaper(b, 300, partitions)
+		c := newModelCluster(b, 300, partitions)
 		for _, change := range []struct {
 			name string
 			do   func()
@@ -43,12 +43,12 @@ func BenchmarkLargeCluster(b *testing.B) {
 					if err := m.Restore(readCloser(snapshot)); err != nil {
 						b.Fatal(err)
 					}
-					begun := harness.CPUTime()
+					start := harness.CPUTime()
 					b.StartTimer()
 					for _, e := range entries {
 						m.Apply(e)
 					}
-					used, runs = used+harness.CPUTime()-begun, runs+1
+					used, runs = used+harness.CPUTime()-start, runs+1
 				}
 				b.ReportMetric(float64(used.Microseconds())/1000/float64(runs), "CPU-ms")
 				size := 0
@@ -67,16 +67,16 @@ func BenchmarkLargeCluster(b *testing.B) {
 	}
 }
 
-// paper is a cluster without nodes. Its log gets the entries that nodes would propose.
-type paper struct {
-	*log
+// modelCluster is a cluster without nodes. Its log gets the entries that nodes would propose.
+type modelCluster struct {
+	*testLog
 	entries []*raft.Log
 }
 
-// newPaper returns a settled cluster whose nodes have all joined the first one.
-func newPaper(b *testing.B, nodes, partitions int) *paper {
+// newModelCluster returns a settled cluster whose nodes have all joined the first one.
+func newModelCluster(b *testing.B, nodes, partitions int) *modelCluster {
 	b.Helper()
-	c := &paper{log: first(b, partitions)}
+	c := &modelCluster{testLog: newTestLog(b, partitions)}
 	for id := 2; id <= nodes; id++ {
 		c.add(partition.NodeID(id))
 	}
@@ -84,49 +84,49 @@ func newPaper(b *testing.B, nodes, partitions int) *paper {
 	return c
 }
 
-func (c *paper) propose(by partition.NodeID, command command) {
+func (c *modelCluster) appendEntry(proposer partition.NodeID, command command) {
 	c.t.Helper()
-	h := header{by, 1, c.number[by] + 1}
+	h := header{proposer, 1, c.number[proposer] + 1}
 	c.entries = append(c.entries, logEntry(1, h, command))
-	c.must(by, command)
+	c.mustPropose(proposer, command)
 }
 
-func (c *paper) add(id partition.NodeID) {
+func (c *modelCluster) add(id partition.NodeID) {
 	c.t.Helper()
-	c.propose(1, &AddPeer{ID: id, JoinID: uint64(id), Name: fmt.Sprintf("node%d", id), Address: fmt.Sprintf("10.0.0.%d:8080", id)})
-	c.propose(id, &ImportDone{})
+	c.appendEntry(1, &AddPeer{ID: id, JoinID: uint64(id), Name: fmt.Sprintf("node%d", id), Address: fmt.Sprintf("10.0.0.%d:8080", id)})
+	c.appendEntry(id, &ImportDone{})
 }
 
 // change has each node propose its changes in one entry, or in as few as possible.
-func (c *paper) change(changes map[partition.NodeID][]partition.Change) {
+func (c *modelCluster) change(changes map[partition.NodeID][]partition.Change) {
 	c.t.Helper()
 	for _, p := range slices.Clone(c.Map.Peers) {
 		for part := range slices.Chunk(changes[p.ID], maxChanges) {
-			c.propose(p.ID, &changeCopies{part})
+			c.appendEntry(p.ID, &changeReplicas{part})
 		}
 	}
 }
 
 // settle has all primaries bring their partitions to the targets.
-func (c *paper) settle() {
+func (c *modelCluster) settle() {
 	c.t.Helper()
 	for !c.Map.Settled() {
 		changes := make(map[partition.NodeID][]partition.Change)
 		for _, p := range c.Map.Peers {
-			changes[p.ID] = wished(c.Map, p.ID)
+			changes[p.ID] = nextChanges(c.Map, p.ID)
 		}
 		c.change(changes)
 	}
 }
 
-func (c *paper) joinOne() {
+func (c *modelCluster) joinOne() {
 	c.add(partition.NodeID(len(c.Map.Peers) + 1))
 	c.settle()
 }
 
 // loseOne takes a node away. The backups take over what it has led, and the other primaries go on without it.
 // Later the map replaces it, and other nodes make its copies.
-func (c *paper) loseOne() {
+func (c *modelCluster) loseOne() {
 	lost := partition.NodeID(len(c.Map.Peers) / 2)
 	changes := make(map[partition.NodeID][]partition.Change)
 	for i, row := range c.Map.Table {
@@ -139,13 +139,13 @@ func (c *paper) loseOne() {
 		})
 	}
 	c.change(changes)
-	c.propose(1, &peerState{lost, 1, peerDown})
-	c.propose(1, &peerState{lost, 1, peerReplaced})
+	c.appendEntry(1, &peerState{lost, 1, peerDown})
+	c.appendEntry(1, &peerState{lost, 1, peerReplaced})
 	c.settle()
 }
 
 // spread returns how the load is spread over the nodes, see BenchmarkLargeCluster.
-func (c *paper) spread() (leases, successors, peak float64) {
+func (c *modelCluster) spread() (leases, successors, peak float64) {
 	leads := make(map[partition.NodeID]int)
 	leasesOf := make(map[[2]partition.NodeID]bool) // primary and backup
 	inherits := make(map[[2]partition.NodeID]int)  // primary and first backup
@@ -156,10 +156,10 @@ func (c *paper) spread() (leases, successors, peak float64) {
 			leasesOf[[2]partition.NodeID{row.Primary, id}] = true
 		}
 	}
-	most := 0
+	maxLed := 0
 	for pair, more := range inherits {
-		most = max(most, leads[pair[1]]+more)
+		maxLed = max(maxLed, leads[pair[1]]+more)
 	}
 	nodes := float64(len(leads))
-	return float64(len(leasesOf)) / nodes, float64(len(inherits)) / nodes, float64(most) * nodes / float64(len(c.Map.Table))
+	return float64(len(leasesOf)) / nodes, float64(len(inherits)) / nodes, float64(maxLed) * nodes / float64(len(c.Map.Table))
 }

@@ -10,10 +10,10 @@ import (
 	"pipelinedht/partition"
 )
 
-// fill writes what a new store starts from. For the first node of a cluster this is a Raft configuration in
+// bootstrapStore writes what a new store starts from. For the first node of a cluster this is a Raft configuration in
 // which it is the only voter, and the bootstrap command. Raft commits both when the node elects itself. For
 // any other node it is nothing.
-func (cfg *Config) fill(s *raftfix.Store) error {
+func (cfg *Config) bootstrapStore(s *raftfix.Store) error {
 	if cfg.Bootstrap == nil {
 		return nil
 	}
@@ -22,12 +22,12 @@ func (cfg *Config) fill(s *raftfix.Store) error {
 		Zone: cfg.Zone, Weight: cfg.Weight,
 	}
 	h := header{Proposer: cfg.Self, Incarnation: cfg.Incarnation}
-	if refused := new(State).apply(h, first); refused != 0 {
-		return errors.Join(refused, checkSettings(*cfg.Bootstrap))
+	if refusal := new(State).apply(h, first); refusal != 0 {
+		return errors.Join(refusal, checkSettings(*cfg.Bootstrap))
 	}
 	id := serverID(cfg.Self)
 	alone := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: id, Address: raft.ServerAddress(id)}}}
-	if err := raft.BootstrapCluster(cfg.raft(), s, s, s, nil, alone); err != nil {
+	if err := raft.BootstrapCluster(cfg.raftConfig(), s, s, s, nil, alone); err != nil {
 		return err
 	}
 	return s.StoreLog(&raft.Log{Index: 2, Term: 1, Type: raft.LogCommand, Data: encodeCommand(h, first)})
@@ -50,7 +50,7 @@ func (*bootstrap) apply(*edit) Refusal { return ErrVoid }
 
 // bootstrap makes the first map, in which the one node has every partition.
 func (s *State) bootstrap(h header, b *bootstrap) Refusal {
-	if b.Cluster == 0 || h.Proposer == 0 || !validContact(b.Name, b.Address) || checkSettings(b.Settings) != nil {
+	if b.Cluster == 0 || h.Proposer == 0 || !validNameAndAddress(b.Name, b.Address) || checkSettings(b.Settings) != nil {
 		return ErrInvalid
 	}
 	only := []partition.NodeID{h.Proposer}
@@ -62,7 +62,7 @@ func (s *State) bootstrap(h header, b *bootstrap) Refusal {
 		Stamp:    b.Stamp,
 		Peers: []partition.Peer{{
 			ID: h.Proposer, Name: b.Name, Address: b.Address, Incarnation: h.Incarnation, Level: b.Level, UpAt: 1,
-			Zone: zoneAfter(b.Level, b.Zone, ""), Weight: weightAfter(b.Level, b.Weight, 0),
+			Zone: effectiveZone(b.Level, b.Zone, ""), Weight: effectiveWeight(b.Level, b.Weight, 0),
 		}},
 		Table: make([]partition.Row, b.Settings.Partitions),
 	}
@@ -81,8 +81,8 @@ func checkSettings(s partition.Settings) error {
 	if s.Replicas < 1 || s.Replicas > partition.MaxReplicas {
 		errs = append(errs, fmt.Errorf("%d replicas, want 1 to %d", s.Replicas, partition.MaxReplicas))
 	}
-	if len(s.Name) > maxString {
-		errs = append(errs, fmt.Errorf("a name of %d bytes, want %d at most", len(s.Name), maxString))
+	if len(s.Name) > maxStringLen {
+		errs = append(errs, fmt.Errorf("a name of %d bytes, want %d at most", len(s.Name), maxStringLen))
 	}
 	if s.Hash != "xxhash64" {
 		errs = append(errs, fmt.Errorf("hash %q, want \"xxhash64\"", s.Hash))

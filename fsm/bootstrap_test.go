@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestTheFirstNodeHasEverythingAlone(t *testing.T) {
-	l := first(t, 4)
+func TestBootstrapGivesAllPartitionsToFirstNode(t *testing.T) {
+	l := newTestLog(t, 4)
 	want := &partition.Map{
 		Cluster:  9,
 		Settings: partition.Settings{Partitions: 4, Replicas: 3, Hash: "xxhash64"},
@@ -31,8 +31,8 @@ func TestTheFirstNodeHasEverythingAlone(t *testing.T) {
 	}
 }
 
-func TestNothingIsAppliedBeforeTheBootstrap(t *testing.T) {
-	l := &log{t: t, State: &State{}}
+func TestBootstrapMustComeFirst(t *testing.T) {
+	l := &testLog{t: t, State: &State{}}
 	if got := l.apply(header{1, 1, 1}, joiner(2)); got != ErrUnknownPeer || l.Map != nil {
 		t.Fatalf("got %v, map %v", got, l.Map)
 	}
@@ -42,7 +42,7 @@ func TestNothingIsAppliedBeforeTheBootstrap(t *testing.T) {
 	}
 }
 
-func TestOpenNamesEveryFaultOfTheSettings(t *testing.T) {
+func TestBootstrapReportsEveryInvalidSetting(t *testing.T) {
 	cfg := newCluster(t).config(1)
 	cfg.Incarnation, cfg.Bootstrap = 1, &partition.Settings{Partitions: -1, Replicas: 9}
 	_, err := Open(cfg)

@@ -30,7 +30,7 @@ type cluster struct {
 
 	mu sync.Mutex // guards faulty, callsCut, and changes of up
 	// faulty, if set, has calls delivered again later, and replies lost.
-	faulty *rand.Rand
+	faultRand *rand.Rand
 	// callsCut is a node whose calls fail, both ways, while Raft's streams work; 0: none.
 	callsCut partition.NodeID
 }
@@ -113,14 +113,14 @@ type caller struct {
 	from partition.NodeID
 }
 
-var errLost = errors.New("the reply was lost")
+var errResponseLost = errors.New("the reply was lost")
 
 func (a caller) Call(ctx context.Context, to partition.NodeID, _ partition.Lane, parts ...[]byte) ([]byte, error) {
 	body := slices.Concat(parts...)
 	a.c.mu.Lock()
-	r, again, lost := a.c.up[to], time.Duration(0), false
-	if f := a.c.faulty; f != nil {
-		again, lost = time.Duration(f.Int64N(int64(4*time.Second))), f.IntN(4) == 0
+	r, replayDelay, lost := a.c.up[to], time.Duration(0), false
+	if f := a.c.faultRand; f != nil {
+		replayDelay, lost = time.Duration(f.Int64N(int64(4*time.Second))), f.IntN(4) == 0
 	}
 	isCut := a.c.callsCut == a.from || a.c.callsCut == to
 	a.c.mu.Unlock()
@@ -132,17 +132,17 @@ func (a caller) Call(ctx context.Context, to partition.NodeID, _ partition.Lane,
 		return nil, ctx.Err()
 	}
 	reply := r.HandleCall(ctx, a.from, body)
-	if again > 0 {
-		time.AfterFunc(again, func() { r.HandleCall(ctx, a.from, body) })
+	if replayDelay > 0 {
+		time.AfterFunc(replayDelay, func() { r.HandleCall(ctx, a.from, body) })
 	}
 	if lost {
-		return nil, errLost
+		return nil, errResponseLost
 	}
 	return reply, nil
 }
 
-// within fails the test unless ok holds before long.
-func (c *cluster) within(d time.Duration, what string, ok func() bool) {
+// eventually fails the test unless ok holds before long.
+func (c *cluster) eventually(d time.Duration, what string, ok func() bool) {
 	c.t.Helper()
 	for deadline := time.Now().Add(d); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -171,8 +171,8 @@ func (c *cluster) join(member *Raft, id partition.NodeID) *Raft {
 	return r
 }
 
-// grown starts a cluster of n nodes and waits until its voters are chosen.
-func grown(t *testing.T, n int) *cluster {
+// startCluster starts a cluster of n nodes and waits until its voters are chosen.
+func startCluster(t *testing.T, n int) *cluster {
 	t.Helper()
 	c := newCluster(t)
 	r := c.start(1, withBootstrap)
@@ -186,7 +186,7 @@ func grown(t *testing.T, n int) *cluster {
 	if n > 2 {
 		want = min(maxVoters, n-(n+1)%2)
 	}
-	c.within(10*time.Second, fmt.Sprint(want, " voters"), func() bool {
+	c.eventually(10*time.Second, fmt.Sprint(want, " voters"), func() bool {
 		for _, r := range c.up {
 			if s := r.Status(); len(s.Voters) != want || len(s.Voters)+len(s.Nonvoters) != n {
 				return false
@@ -197,13 +197,13 @@ func grown(t *testing.T, n int) *cluster {
 	return c
 }
 
-// together fails the test unless all running nodes have the same state soon.
-func (c *cluster) together() {
+// requireConverged fails the test unless all running nodes have the same state soon.
+func (c *cluster) requireConverged() {
 	c.t.Helper()
-	c.within(10*time.Second, "the same state on all nodes", c.agree)
+	c.eventually(10*time.Second, "the same state on all nodes", c.converged)
 }
 
-func (c *cluster) agree() bool {
+func (c *cluster) converged() bool {
 	var one raft.FSMSnapshot
 	for _, r := range c.up {
 		s, err := r.machine.Snapshot()
@@ -218,9 +218,9 @@ func (c *cluster) agree() bool {
 // settle has every primary bring its partitions to their targets.
 func (c *cluster) settle() {
 	c.t.Helper()
-	c.within(30*time.Second, "settled", func() bool {
+	c.eventually(30*time.Second, "settled", func() bool {
 		for id, r := range c.up {
-			if err := r.ChangeCopies(c.ctx(5*time.Second), wished(r.Map(), id)); err != nil {
+			if err := r.ChangeCopies(c.ctx(5*time.Second), nextChanges(r.Map(), id)); err != nil {
 				c.t.Fatalf("node %v: %v", id, err)
 			}
 		}
@@ -237,21 +237,21 @@ func (c *cluster) settle() {
 	})
 }
 
-// wished returns what a primary would change: first it takes the target in, then it hands over or drops what
+// nextChanges returns what a primary would change: first it takes the target in, then it hands over or drops what
 // is no target.
-func wished(m *partition.Map, by partition.NodeID) (changes []partition.Change) {
+func nextChanges(m *partition.Map, primary partition.NodeID) (changes []partition.Change) {
 	for i, row := range m.Table {
-		if row.Primary != by || row.Settled() {
+		if row.Primary != primary || row.Settled() {
 			continue
 		}
-		ch := partition.Change{Partition: partition.ID(i), Epoch: row.Epoch, Primary: by, InSync: row.InSync}
+		ch := partition.Change{Partition: partition.ID(i), Epoch: row.Epoch, Primary: primary, InSync: row.InSync}
 		for _, id := range row.Target {
 			if !slices.Contains(ch.InSync, id) {
 				ch.InSync = sorted(append(ch.InSync, id))
 			}
 		}
 		if slices.Equal(ch.InSync, row.InSync) {
-			if ch.Primary = row.Target[0]; ch.Primary == by {
+			if ch.Primary = row.Target[0]; ch.Primary == primary {
 				ch.InSync = sorted(row.Target)
 			}
 		}
@@ -263,7 +263,7 @@ func wished(m *partition.Map, by partition.NodeID) (changes []partition.Change) 
 // leader returns a node that leads, or thinks that it does.
 func (c *cluster) leader() (leader *Raft) {
 	c.t.Helper()
-	c.within(20*time.Second, "a leader", func() bool {
+	c.eventually(20*time.Second, "a leader", func() bool {
 		for _, r := range c.up {
 			if r.isLeader() {
 				leader = r

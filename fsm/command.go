@@ -39,17 +39,17 @@ var kinds = map[string]reflect.Type{
 	"forget peer":   reflect.TypeFor[ForgetPeer](),
 	"peer up":       reflect.TypeFor[peerUp](),
 	"peer state":    reflect.TypeFor[peerState](),
-	"change copies": reflect.TypeFor[changeCopies](),
-	"close stamp":   reflect.TypeFor[closeStamp](),
+	"change copies": reflect.TypeFor[changeReplicas](),
+	"close stamp":   reflect.TypeFor[closeTimestamp](),
 
 	"change settings": reflect.TypeFor[ChangeSettings](),
 	"cancel leave":    reflect.TypeFor[CancelLeave](),
 	"limit replicas":  reflect.TypeFor[LimitReplicas](),
 }
 
-// levelOf returns the level that the cluster must have before a command may enter the log. A node of an older
+// requiredLevel returns the level that the cluster must have before a command may enter the log. A node of an older
 // release would stop at it.
-func levelOf(c command) partition.Level {
+func requiredLevel(c command) partition.Level {
 	switch c.(type) {
 	case *ChangeSettings, *CancelLeave, *LimitReplicas:
 		return partition.CapacityLevel
@@ -62,7 +62,7 @@ type entry struct {
 	header
 	Kind    string          `json:"Kind"`
 	Command json.RawMessage `json:"Command"`
-	By      string          `json:"By,omitempty"` // the client that has asked for it
+	Client  string          `json:"By,omitempty"` // the client that has asked for it
 }
 
 func encodeCommand(h header, c command) []byte {
@@ -89,15 +89,15 @@ func decodeEntry(b []byte) (h header, c command, client string, err error) {
 	if err := unseal(b, &e); err != nil {
 		return h, nil, "", err
 	}
-	kind, first := strings.CutPrefix(e.Kind, firstRelease)
+	kind, isLegacy := strings.CutPrefix(e.Kind, legacyKindPrefix)
 	t, ok := kinds[kind]
 	if !ok {
 		return h, nil, "", fmt.Errorf("%w: unknown command %q", ErrNewerFormat, e.Kind)
 	}
 	c = reflect.New(t).Interface().(command)
 	err = json.Unmarshal(e.Command, c)
-	if first {
-		c = firstCommand{c}
+	if isLegacy {
+		c = legacyCommand{c}
 	}
-	return e.header, c, e.By, err
+	return e.header, c, e.Client, err
 }

@@ -6,11 +6,11 @@ import (
 	"pipelinedht/partition"
 )
 
-// maxString is the longest name or address, in bytes.
-const maxString = 512
+// maxStringLen is the longest name or address, in bytes.
+const maxStringLen = 512
 
-func validContact(name, address string) bool {
-	return name != "" && address != "" && len(name) <= maxString && len(address) <= maxString
+func validNameAndAddress(name, address string) bool {
+	return name != "" && address != "" && len(name) <= maxStringLen && len(address) <= maxStringLen
 }
 
 // AddPeer makes a node a peer, importing, and plans with it. It counts as the node's first PeerUp. Repeated
@@ -37,7 +37,7 @@ type AddPeer struct {
 }
 
 func (c *AddPeer) apply(e *edit) Refusal {
-	if c.ID == 0 || c.JoinID == 0 || !validContact(c.Name, c.Address) {
+	if c.ID == 0 || c.JoinID == 0 || !validNameAndAddress(c.Name, c.Address) {
 		return ErrInvalid
 	}
 	if p, ok := e.Map.Peer(c.ID); ok {
@@ -55,7 +55,7 @@ func (c *AddPeer) apply(e *edit) Refusal {
 	if c.Level < e.Map.Level {
 		return ErrOldRelease
 	}
-	zone := zoneAfter(e.Map.Level, c.Zone, "")
+	zone := effectiveZone(e.Map.Level, c.Zone, "")
 	if zone == "" && e.Map.HasZones() {
 		return ErrNoZone
 	}
@@ -64,7 +64,7 @@ func (c *AddPeer) apply(e *edit) Refusal {
 		if old.State == partition.Active && old.Address != c.Address {
 			return ErrNameTaken
 		}
-		e.remove(old.ID)
+		e.markLeaving(old.ID)
 		e.peer(old.ID).Silent = true
 		e.markForgotten(old.ID)
 	}
@@ -72,7 +72,7 @@ func (c *AddPeer) apply(e *edit) Refusal {
 	i, _ := peerIndex(m.Peers, c.ID)
 	m.Peers = slices.Insert(m.Peers, i, partition.Peer{
 		ID: c.ID, Name: c.Name, Address: c.Address, Incarnation: 1, Level: c.Level,
-		Importing: true, JoinID: c.JoinID, UpAt: e.version, Zone: zone, Weight: weightAfter(m.Level, c.Weight, 0),
+		Importing: true, JoinID: c.JoinID, UpAt: e.version, Zone: zone, Weight: effectiveWeight(m.Level, c.Weight, 0),
 	})
 	m.Stamp = max(m.Stamp, c.Stamp)
 	e.Last[c.ID] = lastCommand{Incarnation: 1}
@@ -97,7 +97,7 @@ func (c *AbortJoin) apply(e *edit) Refusal {
 	if e.hasJoined(c.JoinID) {
 		return ErrJoined
 	}
-	e.Barred = insert(e.Barred, c.JoinID)
+	e.Barred = insertSorted(e.Barred, c.JoinID)
 	return 0
 }
 
@@ -105,7 +105,7 @@ func (c *AbortJoin) apply(e *edit) Refusal {
 type ImportDone struct{}
 
 func (*ImportDone) apply(e *edit) Refusal {
-	if p, _ := e.Map.Peer(e.by.Proposer); p.Importing {
+	if p, _ := e.Map.Peer(e.header.Proposer); p.Importing {
 		e.peer(p.ID).Importing = false
 	}
 	return 0

@@ -6,8 +6,8 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestAddPeerPlansAnew(t *testing.T) {
-	l := first(t, 8)
+func TestAddPeerReplans(t *testing.T) {
+	l := newTestLog(t, 8)
 	l.join(2)
 	p, _ := l.Map.Peer(2)
 	want := partition.Peer{ID: 2, Name: "n2", Address: "h2:1", Incarnation: 1, Importing: true, JoinID: 102, UpAt: 2}
@@ -24,7 +24,7 @@ func TestAddPeerPlansAnew(t *testing.T) {
 	}
 	low := joiner(3)
 	low.Stamp = 4
-	l.must(1, low)
+	l.mustPropose(1, low)
 	if l.Map.Stamp != 5 {
 		t.Fatalf("the stamp fell to %d", l.Map.Stamp)
 	}
@@ -41,7 +41,7 @@ func TestAddPeerIsRefused(t *testing.T) {
 	}
 	cases := []struct {
 		name  string
-		setup func(*log)
+		setup func(*testLog)
 		c     *AddPeer
 		want  Refusal
 	}{
@@ -52,40 +52,40 @@ func TestAddPeerIsRefused(t *testing.T) {
 		{"under a live peer's name", nil, at(4, named("n2", "h4:1")), ErrNameTaken},
 		{"under a peer's id, by another join", nil, at(2, func(c *AddPeer) { c.JoinID = 9 }), ErrIDTaken},
 		{"under another joiner's join id", nil, at(4, func(c *AddPeer) { c.JoinID = 102 }), ErrBarred},
-		{"under an aborted join id", func(l *log) { l.must(1, &AbortJoin{104}) }, joiner(4), ErrBarred},
-		{"under the id of a peer that is gone", func(l *log) { l.must(1, &RemovePeer{2}) }, joiner(2), ErrBarred},
+		{"under an aborted join id", func(l *testLog) { l.mustPropose(1, &AbortJoin{104}) }, joiner(4), ErrBarred},
+		{"under the id of a peer that is gone", func(l *testLog) { l.mustPropose(1, &RemovePeer{2}) }, joiner(2), ErrBarred},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			l := first(t, 8)
+			l := newTestLog(t, 8)
 			l.join(2, 3)
 			if c.setup != nil {
 				c.setup(l)
 			}
-			before := l.copy()
-			if got := l.by(3, c.c); got != c.want || l.Map.Version != before.Version {
+			before := l.cloneMap()
+			if got := l.propose(3, c.c); got != c.want || l.Map.Version != before.Version {
 				t.Fatalf("got %v, want %v; map changed: %v", got, c.want, l.Map.Version != before.Version)
 			}
 		})
 	}
 }
 
-func TestAddPeerRepeatedChangesNothing(t *testing.T) {
-	l := first(t, 8)
+func TestAddPeerIsIdempotent(t *testing.T) {
+	l := newTestLog(t, 8)
 	l.join(2)
-	before := l.copy()
+	before := l.cloneMap()
 	again := joiner(2)
 	again.Stamp, again.Address = 99, "elsewhere:1"
-	l.must(1, again)
+	l.mustPropose(1, again)
 	if l.Map.Version != before.Version {
 		t.Fatalf("got %+v, want %+v", l.Map, before)
 	}
 }
 
-func TestANameIsTakenOverFromThePeerThatLostIt(t *testing.T) {
+func TestAddPeerTakesOverName(t *testing.T) {
 	cases := []struct {
 		name    string
-		turns   []peerChange
+		changes []peerChange
 		address string
 	}{
 		{"that is down", []peerChange{peerDown}, "other:1"},
@@ -94,17 +94,17 @@ func TestANameIsTakenOverFromThePeerThatLostIt(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			l := first(t, 8)
+			l := newTestLog(t, 8)
 			l.join(2, 3)
-			l.fill()
-			for _, turn := range c.turns {
-				l.must(1, &peerState{2, 1, turn})
+			l.syncTargets()
+			for _, change := range c.changes {
+				l.mustPropose(1, &peerState{2, 1, change})
 			}
-			l.must(1, &AddPeer{ID: 4, JoinID: 104, Name: "n2", Address: c.address})
-			if got := l.state(2); got != partition.Leaving {
+			l.mustPropose(1, &AddPeer{ID: 4, JoinID: 104, Name: "n2", Address: c.address})
+			if got := l.peerState(2); got != partition.Leaving {
 				t.Fatalf("the old peer is %v", got)
 			}
-			if got := l.state(4); got != partition.Active {
+			if got := l.peerState(4); got != partition.Active {
 				t.Fatalf("the new peer is %v", got)
 			}
 			for i, row := range l.Map.Table {
@@ -122,82 +122,82 @@ func TestANameIsTakenOverFromThePeerThatLostIt(t *testing.T) {
 }
 
 func TestAbortJoin(t *testing.T) {
-	l := first(t, 8)
-	if got := l.by(1, &AbortJoin{0}); got != ErrInvalid {
+	l := newTestLog(t, 8)
+	if got := l.propose(1, &AbortJoin{0}); got != ErrInvalid {
 		t.Fatalf("no join id: %v", got)
 	}
-	before := l.copy()
-	l.must(1, &AbortJoin{102})
-	l.must(1, &AbortJoin{102})
+	before := l.cloneMap()
+	l.mustPropose(1, &AbortJoin{102})
+	l.mustPropose(1, &AbortJoin{102})
 	if l.Map.Version != before.Version {
 		t.Fatal("the map was changed")
 	}
-	if got := l.by(1, joiner(2)); got != ErrBarred {
+	if got := l.propose(1, joiner(2)); got != ErrBarred {
 		t.Fatalf("the join after its abort: %v", got)
 	}
 	l.join(3)
-	if got := l.by(1, &AbortJoin{103}); got != ErrJoined {
+	if got := l.propose(1, &AbortJoin{103}); got != ErrJoined {
 		t.Fatalf("the abort after the join: %v", got)
 	}
-	l.must(1, &RemovePeer{3})
-	l.must(1, &AbortJoin{103})
+	l.mustPropose(1, &RemovePeer{3})
+	l.mustPropose(1, &AbortJoin{103})
 }
 
-func TestImportDoneTakesTheProposersMarkOff(t *testing.T) {
-	l := first(t, 8)
+func TestImportDoneClearsImportingOfProposer(t *testing.T) {
+	l := newTestLog(t, 8)
 	l.join(2, 3)
-	l.must(2, &ImportDone{})
+	l.mustPropose(2, &ImportDone{})
 	two, _ := l.Map.Peer(2)
 	three, _ := l.Map.Peer(3)
 	if two.Importing || !three.Importing {
 		t.Fatalf("importing: %v, %v", two.Importing, three.Importing)
 	}
-	before := l.copy()
-	l.must(2, &ImportDone{})
+	before := l.cloneMap()
+	l.mustPropose(2, &ImportDone{})
 	if l.Map.Version != before.Version {
 		t.Fatal("the repeat changed the map")
 	}
 }
 
 func TestDepartingBarsJoinersUntilStay(t *testing.T) {
-	l := first(t, 8)
-	if got := l.by(1, &Departing{0}); got != ErrInvalid {
+	l := newTestLog(t, 8)
+	if got := l.propose(1, &Departing{0}); got != ErrInvalid {
 		t.Fatalf("no join id: %v", got)
 	}
-	l.must(1, &Departing{50})
-	l.must(1, &Departing{50})
+	l.mustPropose(1, &Departing{50})
+	l.mustPropose(1, &Departing{50})
 	if l.Map.Departing != 50 || l.Map.Version != 2 {
 		t.Fatalf("departing %d at version %d", l.Map.Departing, l.Map.Version)
 	}
 	for name, c := range map[string]command{
 		"a joiner": joiner(2), "another departing": &Departing{51}, "another's stay": &Stay{51},
 	} {
-		if got := l.by(1, c); got != ErrDeparting {
+		if got := l.propose(1, c); got != ErrDeparting {
 			t.Fatalf("%s: %v", name, got)
 		}
 	}
-	l.must(1, &Stay{50})
-	l.must(1, &Stay{50})
+	l.mustPropose(1, &Stay{50})
+	l.mustPropose(1, &Stay{50})
 	l.join(2)
-	if got := l.by(1, &Departing{52}); got != ErrNotAlone {
+	if got := l.propose(1, &Departing{52}); got != ErrNotAlone {
 		t.Fatalf("departing from a cluster of two: %v", got)
 	}
 }
 
-func TestTheOldPeerOfANameIsNotWaitedFor(t *testing.T) {
-	l := first(t, 8)
+func TestNameTakeoverMarksOldPeerDown(t *testing.T) {
+	l := newTestLog(t, 8)
 	l.join(2)
-	only(l, 0, 2)
+	setInSync(l, 0, 2)
 	successor := joiner(3)
 	successor.Name, successor.Address = "n2", "h2:1"
-	l.must(1, successor)
+	l.mustPropose(1, successor)
 	if p, _ := l.Map.Peer(2); p.State != partition.Leaving || !p.Silent || l.Map.Table[0].Primary != 2 {
 		t.Fatalf("the old peer: %+v, its last copy: %+v", p, l.Map.Table[0])
 	}
-	if got := l.by(1, &ForgetPeer{ID: 2}); got != ErrLastCopy {
+	if got := l.propose(1, &ForgetPeer{ID: 2}); got != ErrLastCopy {
 		t.Fatalf("forgotten without a word on its last copy: %v", got)
 	}
-	l.must(1, &ForgetPeer{2, true})
+	l.mustPropose(1, &ForgetPeer{2, true})
 	if _, ok := l.Map.Peer(2); ok || l.Map.Table[0].Primary == 2 {
 		t.Fatalf("given up: peers %+v, row %+v", l.Map.Peers, l.Map.Table[0])
 	}

@@ -25,7 +25,7 @@ func (c *RemovePeer) apply(e *edit) Refusal {
 	case leaver.State != partition.Active && len(e.Map.OnlyCopyOn(c.ID)) > 0:
 		return ErrLastCopy
 	}
-	e.remove(c.ID)
+	e.markLeaving(c.ID)
 	if leaver.State != partition.Active {
 		e.markForgotten(c.ID)
 	}
@@ -56,7 +56,7 @@ func (c *CancelLeave) apply(e *edit) Refusal {
 	p := e.peer(c.ID)
 	p.State, p.Silent, e.replan = partition.Active, false, true
 	if leaver.Silent {
-		p.State, e.thinned = partition.Down, true
+		p.State, e.lostReplica = partition.Down, true
 	}
 	return 0
 }
@@ -96,7 +96,7 @@ func (c *ForgetPeer) apply(e *edit) Refusal {
 		return ErrLastCopy
 	}
 	if peer.State != partition.Leaving {
-		e.remove(c.ID)
+		e.markLeaving(c.ID)
 	}
 	e.markForgotten(c.ID)
 	e.giveUp(c.ID, only)
@@ -104,16 +104,16 @@ func (c *ForgetPeer) apply(e *edit) Refusal {
 }
 
 // anotherStays reports whether another active peer stays that has already come up.
-func (e *edit) anotherStays(but partition.NodeID) bool {
+func (e *edit) anotherStays(except partition.NodeID) bool {
 	return slices.ContainsFunc(e.Map.Peers, func(p partition.Peer) bool {
-		return p.ID != but && p.State == partition.Active && e.hasComeUp(p)
+		return p.ID != except && p.State == partition.Active && e.hasComeUp(p)
 	})
 }
 
 // hasComeUp reports whether a peer has done something in the cluster, and was not only added. The adding
 // counts as its first start, but the peer may never have heard of it.
 func (e *edit) hasComeUp(p partition.Peer) bool {
-	return !p.Importing || p.Incarnation > 1 || e.Last[p.ID].Number > 0 || p.ID == e.by.Proposer ||
+	return !p.Importing || p.Incarnation > 1 || e.Last[p.ID].Number > 0 || p.ID == e.header.Proposer ||
 		holdsInSync(e.Map, p.ID)
 }
 
@@ -121,8 +121,8 @@ func holdsInSync(m *partition.Map, id partition.NodeID) bool {
 	return slices.ContainsFunc(m.Table, func(r partition.Row) bool { return slices.Contains(r.InSync, id) })
 }
 
-// remove marks a peer leaving. If the peer was silent already, the others do not wait for it.
-func (e *edit) remove(id partition.NodeID) {
+// markLeaving marks a peer leaving. If the peer was silent already, the others do not wait for it.
+func (e *edit) markLeaving(id partition.NodeID) {
 	p := e.peer(id)
 	p.Silent = p.State == partition.Down || p.State == partition.Replaced
 	p.State = partition.Leaving

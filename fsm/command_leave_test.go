@@ -11,26 +11,26 @@ import (
 func TestRemovePeer(t *testing.T) {
 	cases := []struct {
 		name  string
-		setup func(*log)
+		setup func(*testLog)
 		id    partition.NodeID
 		want  Refusal
 	}{
-		{"that is unknown", func(l *log) { l.join(2) }, 7, ErrUnknownPeer},
-		{"that is the only one", func(*log) {}, 1, ErrLastPeer},
-		{"when all others are down", func(l *log) { l.join(2); l.must(1, &peerState{2, 1, peerDown}) }, 1, ErrLastPeer},
-		{"when all others leave", func(l *log) { l.join(2); l.fill(); l.must(1, &RemovePeer{2}) }, 1, ErrLastPeer},
-		{"that is down with the last copies", func(l *log) { l.join(2, 3); l.must(2, &peerState{1, 1, peerDown}) }, 1, ErrLastCopy},
-		{"that is down, with copies elsewhere", func(l *log) { l.join(2, 3); l.fill(); l.must(2, &peerState{3, 1, peerDown}) }, 3, 0},
-		{"that is live with the last copies", func(l *log) { l.join(2) }, 1, 0},
-		{"twice", func(l *log) { l.join(2); l.fill(); l.must(1, &RemovePeer{2}) }, 2, 0},
+		{"that is unknown", func(l *testLog) { l.join(2) }, 7, ErrUnknownPeer},
+		{"that is the only one", func(*testLog) {}, 1, ErrLastPeer},
+		{"when all others are down", func(l *testLog) { l.join(2); l.mustPropose(1, &peerState{2, 1, peerDown}) }, 1, ErrLastPeer},
+		{"when all others leave", func(l *testLog) { l.join(2); l.syncTargets(); l.mustPropose(1, &RemovePeer{2}) }, 1, ErrLastPeer},
+		{"that is down with the last copies", func(l *testLog) { l.join(2, 3); l.mustPropose(2, &peerState{1, 1, peerDown}) }, 1, ErrLastCopy},
+		{"that is down, with copies elsewhere", func(l *testLog) { l.join(2, 3); l.syncTargets(); l.mustPropose(2, &peerState{3, 1, peerDown}) }, 3, 0},
+		{"that is live with the last copies", func(l *testLog) { l.join(2) }, 1, 0},
+		{"twice", func(l *testLog) { l.join(2); l.syncTargets(); l.mustPropose(1, &RemovePeer{2}) }, 2, 0},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			l := first(t, 8)
+			l := newTestLog(t, 8)
 			c.setup(l)
-			before := l.copy()
+			before := l.cloneMap()
 			proposer := l.Map.Peers[len(l.Map.Peers)-1].ID
-			if got := l.by(proposer, &RemovePeer{c.id}); got != c.want {
+			if got := l.propose(proposer, &RemovePeer{c.id}); got != c.want {
 				t.Fatalf("got %v, want %v", got, c.want)
 			}
 			if c.want != 0 {
@@ -39,23 +39,23 @@ func TestRemovePeer(t *testing.T) {
 				}
 				return
 			}
-			if got := l.state(c.id); got != partition.Leaving {
+			if got := l.peerState(c.id); got != partition.Leaving {
 				t.Fatalf("the peer is %v", got)
 			}
 		})
 	}
 }
 
-func TestALeavingPeerIsDroppedWithItsLastCopy(t *testing.T) {
-	l := first(t, 8)
+func TestLeavingPeerIsDroppedWithItsLastReplica(t *testing.T) {
+	l := newTestLog(t, 8)
 	l.join(2, 3)
-	l.fill()
+	l.syncTargets()
 	for i, row := range l.Map.Table {
 		if row.MinInSync != 2 {
 			t.Fatalf("partition %d, filled, has minimum %d", i, row.MinInSync)
 		}
 	}
-	l.must(1, &RemovePeer{3})
+	l.mustPropose(1, &RemovePeer{3})
 	if l.Map.WantedCopies() != 2 || l.Map.Table[0].MinInSync != 1 {
 		t.Fatalf("wanted %d, minimum %d", l.Map.WantedCopies(), l.Map.Table[0].MinInSync)
 	}
@@ -65,7 +65,7 @@ func TestALeavingPeerIsDroppedWithItsLastCopy(t *testing.T) {
 		}
 		set := func(primary partition.NodeID, in ids) {
 			row := l.Map.Table[i]
-			l.must(row.Primary, &changeCopies{[]partition.Change{
+			l.mustPropose(row.Primary, &changeReplicas{[]partition.Change{
 				{Partition: partition.ID(i), Epoch: row.Epoch, Primary: primary, InSync: in},
 			}})
 		}
@@ -79,52 +79,52 @@ func TestALeavingPeerIsDroppedWithItsLastCopy(t *testing.T) {
 	if _, ok := l.Map.Peer(3); ok || !l.isGone(3) {
 		t.Fatalf("not dropped: %+v", l.Map.Peers)
 	}
-	if got := l.by(3, &ImportDone{}); got != ErrUnknownPeer {
+	if got := l.propose(3, &ImportDone{}); got != ErrUnknownPeer {
 		t.Fatalf("a proposal of the dropped peer: %v", got)
 	}
 }
 
-func TestAPeerWithoutCopiesIsDroppedAtOnce(t *testing.T) {
-	l := first(t, 8)
+func TestLeavingPeerWithoutReplicasIsDroppedAtOnce(t *testing.T) {
+	l := newTestLog(t, 8)
 	l.join(2)
-	l.must(1, &RemovePeer{2})
+	l.mustPropose(1, &RemovePeer{2})
 	if _, ok := l.Map.Peer(2); ok || !l.isGone(2) || l.Map.Version != 3 {
 		t.Fatalf("peers %+v, version %d", l.Map.Peers, l.Map.Version)
 	}
 }
 
 func TestForgetPeer(t *testing.T) {
-	down := func(l *log, ids ...partition.NodeID) {
+	down := func(l *testLog, ids ...partition.NodeID) {
 		for _, id := range ids {
-			l.must(1, &peerState{id, 1, peerDown})
+			l.mustPropose(1, &peerState{id, 1, peerDown})
 		}
 	}
 	cases := []struct {
 		name   string
-		setup  func(*log)
+		setup  func(*testLog)
 		giveUp bool
 		want   Refusal
 	}{
-		{"that is unknown", func(*log) {}, false, ErrUnknownPeer},
-		{"that is up", func(l *log) { l.join(2, 3); l.fill() }, true, ErrNotDown},
-		{"that leaves and is heard", func(l *log) { l.join(2, 3); l.fill(); l.must(1, &RemovePeer{2}) }, true, ErrNotDown},
-		{"that is down, with copies elsewhere", func(l *log) { l.join(2, 3); l.fill(); down(l, 2) }, false, 0},
-		{"that is down, with copies on another one that is", func(l *log) { l.join(2, 3); only(l, 0, 2, 3); down(l, 2, 3) }, false, 0},
-		{"that is down with the last copy", func(l *log) { l.join(2, 3); only(l, 0, 2); down(l, 2) }, false, ErrLastCopy},
-		{"that is down with the last copy, given up", func(l *log) { l.join(2, 3); only(l, 0, 2); down(l, 2) }, true, 0},
-		{"that shares the last copies with one forgotten", func(l *log) {
+		{"that is unknown", func(*testLog) {}, false, ErrUnknownPeer},
+		{"that is up", func(l *testLog) { l.join(2, 3); l.syncTargets() }, true, ErrNotDown},
+		{"that leaves and is heard", func(l *testLog) { l.join(2, 3); l.syncTargets(); l.mustPropose(1, &RemovePeer{2}) }, true, ErrNotDown},
+		{"that is down, with copies elsewhere", func(l *testLog) { l.join(2, 3); l.syncTargets(); down(l, 2) }, false, 0},
+		{"that is down, with copies on another one that is", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2, 3); down(l, 2, 3) }, false, 0},
+		{"that is down with the last copy", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2); down(l, 2) }, false, ErrLastCopy},
+		{"that is down with the last copy, given up", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2); down(l, 2) }, true, 0},
+		{"that shares the last copies with one forgotten", func(l *testLog) {
 			l.join(2, 3)
-			only(l, 0, 2, 3)
+			setInSync(l, 0, 2, 3)
 			down(l, 2, 3)
-			l.must(1, &ForgetPeer{ID: 3})
+			l.mustPropose(1, &ForgetPeer{ID: 3})
 		}, false, ErrLastCopy},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			l := first(t, 8)
+			l := newTestLog(t, 8)
 			c.setup(l)
-			before := l.copy()
-			if got := l.by(1, &ForgetPeer{2, c.giveUp}); got != c.want {
+			before := l.cloneMap()
+			if got := l.propose(1, &ForgetPeer{2, c.giveUp}); got != c.want {
 				t.Fatalf("got %v, want %v", got, c.want)
 			}
 			if c.want != 0 && l.Map.Version != before.Version {
@@ -138,20 +138,20 @@ func TestForgetPeer(t *testing.T) {
 	}
 }
 
-func TestWhatIsGivenUpBeginsAnew(t *testing.T) {
-	l := first(t, 8)
+func TestForgetPeerResetsGivenUpPartitions(t *testing.T) {
+	l := newTestLog(t, 8)
 	l.join(2, 3)
-	l.fill()
-	only(l, 4, 2)
-	l.must(1, &peerState{2, 1, peerDown})
-	before := l.copy()
-	l.must(1, &ForgetPeer{2, true})
+	l.syncTargets()
+	setInSync(l, 4, 2)
+	l.mustPropose(1, &peerState{2, 1, peerDown})
+	before := l.cloneMap()
+	l.mustPropose(1, &ForgetPeer{2, true})
 	v := l.Map.Version
 	for i, row := range l.Map.Table {
-		was := before.Table[i]
+		prev := before.Table[i]
 		if i != 4 {
-			if row.Epoch != was.Epoch || row.ResetAt != 0 {
-				t.Errorf("partition %d: %+v became %+v", i, was, row)
+			if row.Epoch != prev.Epoch || row.ResetAt != 0 {
+				t.Errorf("partition %d: %+v became %+v", i, prev, row)
 			}
 			continue
 		}
@@ -166,12 +166,12 @@ func TestWhatIsGivenUpBeginsAnew(t *testing.T) {
 	}
 }
 
-func TestAPeerThatReturnsWhileItIsForgottenHandsOver(t *testing.T) {
-	l := first(t, 8)
+func TestForgottenPeerThatReturnsKeepsLeaving(t *testing.T) {
+	l := newTestLog(t, 8)
 	l.join(2, 3)
-	l.fill()
-	l.must(1, &peerState{2, 1, peerDown})
-	l.must(1, &ForgetPeer{ID: 2})
+	l.syncTargets()
+	l.mustPropose(1, &peerState{2, 1, peerDown})
+	l.mustPropose(1, &ForgetPeer{ID: 2})
 	if got := l.apply(header{2, 2, 1}, &peerUp{Address: "h2:1"}); got != 0 {
 		t.Fatal(got)
 	}
@@ -180,39 +180,39 @@ func TestAPeerThatReturnsWhileItIsForgottenHandsOver(t *testing.T) {
 	}
 }
 
-func TestAPeerThatNeverCameUpIsNoneToHandOverTo(t *testing.T) {
-	l := first(t, 8)
+func TestRemovePeerNeedsAnotherPeerThatCameUp(t *testing.T) {
+	l := newTestLog(t, 8)
 	l.join(2)
-	if got := l.by(1, &RemovePeer{1}); got != ErrLastPeer {
+	if got := l.propose(1, &RemovePeer{1}); got != ErrLastPeer {
 		t.Fatalf("with a peer that was only added: %v", got)
 	}
-	l.must(2, &ImportDone{})
-	l.must(1, &RemovePeer{1})
+	l.mustPropose(2, &ImportDone{})
+	l.mustPropose(1, &RemovePeer{1})
 }
 
-func TestALeaveCanBeCancelled(t *testing.T) {
-	l := settled(t, 16, 4)
-	l.must(4, &RemovePeer{4})
-	l.must(4, &CancelLeave{4})
+func TestCancelLeave(t *testing.T) {
+	l := newSettledLog(t, 16, 4)
+	l.mustPropose(4, &RemovePeer{4})
+	l.mustPropose(4, &CancelLeave{4})
 	for i, row := range l.Map.Table {
-		if !slices.Equal(sorted(row.Target), row.InSync) || l.state(4) != partition.Active {
+		if !slices.Equal(sorted(row.Target), row.InSync) || l.peerState(4) != partition.Active {
 			t.Errorf("partition %d is %+v, want no replica to move", i, row)
 		}
 	}
 
-	l.must(4, &RemovePeer{4})
-	l.must(1, &peerState{4, 1, peerDown})
-	l.must(1, &CancelLeave{4})
-	if l.state(4) != partition.Down {
-		t.Errorf("a silent node that stays is %v, want down", l.state(4))
+	l.mustPropose(4, &RemovePeer{4})
+	l.mustPropose(1, &peerState{4, 1, peerDown})
+	l.mustPropose(1, &CancelLeave{4})
+	if l.peerState(4) != partition.Down {
+		t.Errorf("a silent node that stays is %v, want down", l.peerState(4))
 	}
-	l.must(1, &ForgetPeer{ID: 4})
-	l.must(1, &peerState{4, 1, peerBack})
-	if got := l.by(4, &CancelLeave{4}); got != ErrForgotten {
+	l.mustPropose(1, &ForgetPeer{ID: 4})
+	l.mustPropose(1, &peerState{4, 1, peerBack})
+	if got := l.propose(4, &CancelLeave{4}); got != ErrForgotten {
 		t.Errorf("after a forget: %v, want ErrForgotten", got)
 	}
 	l.settle()
-	if got := l.by(1, &CancelLeave{4}); got != ErrUnknownPeer {
+	if got := l.propose(1, &CancelLeave{4}); got != ErrUnknownPeer {
 		t.Errorf("after it has left: %v, want ErrUnknownPeer", got)
 	}
 }

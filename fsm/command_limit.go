@@ -19,15 +19,15 @@ func (c *LimitReplicas) apply(e *edit) Refusal {
 	if c.Limit < 0 {
 		return ErrInvalid
 	}
-	if was, _ := e.Map.Peer(e.by.Proposer); e.Map.LimitOf(was) != min(c.Limit, len(e.Map.Table)) {
-		p := e.peer(was.ID)
+	if prev, _ := e.Map.Peer(e.header.Proposer); e.Map.LimitOf(prev) != min(c.Limit, len(e.Map.Table)) {
+		p := e.peer(prev.ID)
 		p.Limit, p.Limited, e.replan = 0, c.Limit < len(e.Map.Table), true
 		if p.Limited {
 			p.Limit = c.Limit
 		}
 	}
 	if c.Discard {
-		e.discard(e.by.Proposer, c.Limit)
+		e.discard(e.header.Proposer, c.Limit)
 	}
 	return 0
 }

@@ -7,18 +7,18 @@ import (
 )
 
 // dropNode3 takes the last of three nodes out of all in-sync sets.
-func (l *log) dropNode3() {
+func (l *testLog) dropNode3() {
 	for i, row := range l.Map.Table {
 		by := row.Primary
 		if by == 3 {
 			by = 1
 		}
-		l.must(by, &changeCopies{[]partition.Change{{Partition: partition.ID(i), Epoch: row.Epoch, Primary: by, InSync: ids{1, 2}}}})
+		l.mustPropose(by, &changeReplicas{[]partition.Change{{Partition: partition.ID(i), Epoch: row.Epoch, Primary: by, InSync: ids{1, 2}}}})
 	}
 }
 
-func TestOnlyAFullNodeDiscardsStaleReplicas(t *testing.T) {
-	l := settled(t, 12, 3)
+func TestLimitDiscardsStaleReplicasOnlyOnFullNode(t *testing.T) {
+	l := newSettledLog(t, 12, 3)
 	l.dropNode3()
 	expect := func(what string, want int) {
 		t.Helper()
@@ -35,25 +35,25 @@ func TestOnlyAFullNodeDiscardsStaleReplicas(t *testing.T) {
 			t.Errorf("%s: node 3 keeps %d replicas, want %d", what, kept, want)
 		}
 	}
-	l.must(3, &LimitReplicas{Limit: 9})
+	l.mustPropose(3, &LimitReplicas{Limit: 9})
 	expect("above its limit", 12)
-	l.must(3, &LimitReplicas{Limit: 9, Discard: true})
+	l.mustPropose(3, &LimitReplicas{Limit: 9, Discard: true})
 	expect("full", 9)
-	l.must(1, &peerState{2, 1, peerDown})
-	l.must(3, &LimitReplicas{Limit: 0, Discard: true})
+	l.mustPropose(1, &peerState{2, 1, peerDown})
+	l.mustPropose(3, &LimitReplicas{Limit: 0, Discard: true})
 	expect("while only one in-sync replica is up", 9)
 }
 
 // The last node of a rolling upgrade leaves its in-sync sets before the map records former replicas.
-func TestReplicasThatAreAwayWhenTheLevelRisesCountAsPlaced(t *testing.T) {
-	l := settled(t, 12, 3)
+func TestLimitKeepsReplicasThatWereStaleWhenLevelRose(t *testing.T) {
+	l := newSettledLog(t, 12, 3)
 	l.Map.Level, l.Map.Peers[2].Level = partition.ZoneLevel, partition.ZoneLevel
 	l.dropNode3()
 	l.number[3]++
 	if got := l.apply(header{3, 2, l.number[3]}, &peerUp{Address: "h3:1", Level: partition.CapacityLevel}); got != 0 {
 		t.Fatal(got)
 	}
-	l.must(3, &LimitReplicas{Limit: 0})
+	l.mustPropose(3, &LimitReplicas{Limit: 0})
 	for i, row := range l.Map.Table {
 		if !row.HasData(3) || !row.HasCopy(3) {
 			t.Fatalf("partition %d is %+v, want node 3 to keep its replica", i, row)
@@ -61,18 +61,18 @@ func TestReplicasThatAreAwayWhenTheLevelRisesCountAsPlaced(t *testing.T) {
 	}
 }
 
-func TestAFullNodeKeepsTheOnlyReplicaOfASecondZone(t *testing.T) {
-	l := settled(t, 12, 3)
+func TestLimitKeepsOnlyReplicaInSecondZone(t *testing.T) {
+	l := newSettledLog(t, 12, 3)
 	for i, zone := range []string{"a", "a", "b"} {
 		l.Map.Peers[i].Zone = zone
 	}
 	l.dropNode3()
-	l.must(3, &LimitReplicas{Limit: 0, Discard: true})
+	l.mustPropose(3, &LimitReplicas{Limit: 0, Discard: true})
 	if row := l.Map.Table[0]; !row.HasData(3) {
 		t.Errorf("with two in-sync replicas in zone a: %+v", row)
 	}
 	l.Map.Peers[1].Zone = "c"
-	l.must(3, &LimitReplicas{Limit: 0, Discard: true})
+	l.mustPropose(3, &LimitReplicas{Limit: 0, Discard: true})
 	if row := l.Map.Table[0]; row.HasData(3) {
 		t.Errorf("with in-sync replicas in two zones: %+v", row)
 	}

@@ -16,33 +16,33 @@ func (c *peerUp) apply(e *edit) Refusal {
 	if c.Address == "" {
 		return ErrInvalid
 	}
-	was, _ := e.Map.Peer(e.by.Proposer)
-	hasStarted, zone := e.by.Incarnation != was.Incarnation, zoneAfter(e.Map.Level, c.Zone, was.Zone)
-	weight := weightAfter(e.Map.Level, c.Weight, was.Weight)
+	prev, _ := e.Map.Peer(e.header.Proposer)
+	hasStarted, zone := e.header.Incarnation != prev.Incarnation, effectiveZone(e.Map.Level, c.Zone, prev.Zone)
+	weight := effectiveWeight(e.Map.Level, c.Weight, prev.Weight)
 	if hasStarted && c.Level < e.Map.Level {
 		return ErrOldRelease
 	}
-	if !hasStarted && c.Address == was.Address && zone == was.Zone && weight == was.Weight {
+	if !hasStarted && c.Address == prev.Address && zone == prev.Zone && weight == prev.Weight {
 		return 0
 	}
-	p := e.peer(was.ID)
+	p := e.peer(prev.ID)
 	p.Address, p.Zone, p.Weight = c.Address, zone, weight
-	e.replan = zone != was.Zone && e.Map.HasZones() || weight != was.Weight
+	e.replan = zone != prev.Zone && e.Map.HasZones() || weight != prev.Weight
 	if !hasStarted {
 		return 0
 	}
-	p.Incarnation, p.Level, p.UpAt = e.by.Incarnation, c.Level, e.version
-	e.wake(p)
+	p.Incarnation, p.Level, p.UpAt = e.header.Incarnation, c.Level, e.version
+	e.markUp(p)
 	for i := range e.Map.Table {
-		if row := &e.Map.Table[i]; row.Primary == was.ID {
+		if row := &e.Map.Table[i]; row.Primary == prev.ID {
 			e.beginTerm(row)
 		}
 	}
 	return 0
 }
 
-// wake makes a silent peer active again, and plans with it if it was replaced. A leaving peer still leaves.
-func (e *edit) wake(p *partition.Peer) {
+// markUp makes a silent peer active again, and plans with it if it was replaced. A leaving peer still leaves.
+func (e *edit) markUp(p *partition.Peer) {
 	p.Silent = false
 	if p.State == partition.Down || p.State == partition.Replaced {
 		e.replan = e.replan || p.State == partition.Replaced
@@ -68,29 +68,29 @@ type peerState struct {
 }
 
 func (c *peerState) apply(e *edit) Refusal {
-	was, ok := e.Map.Peer(c.ID)
+	prev, ok := e.Map.Peer(c.ID)
 	switch {
 	case !ok:
 		return ErrUnknownPeer
-	case was.Incarnation != c.Incarnation:
+	case prev.Incarnation != c.Incarnation:
 		return ErrStale
 	}
 	switch c.Change {
 	case peerDown:
-		if was.State == partition.Active {
-			e.peer(c.ID).State, e.thinned = partition.Down, true
-		} else if was.State == partition.Leaving && !was.Silent {
-			e.peer(c.ID).Silent, e.thinned = true, true
+		if prev.State == partition.Active {
+			e.peer(c.ID).State, e.lostReplica = partition.Down, true
+		} else if prev.State == partition.Leaving && !prev.Silent {
+			e.peer(c.ID).Silent, e.lostReplica = true, true
 		}
 	case peerBack:
 		if e.Map.IsSilent(c.ID) {
-			e.wake(e.peer(c.ID))
+			e.markUp(e.peer(c.ID))
 		}
 	case peerReplaced:
-		if was.State == partition.Active {
+		if prev.State == partition.Active {
 			return ErrNotDown
 		}
-		if was.State == partition.Down {
+		if prev.State == partition.Down {
 			e.peer(c.ID).State, e.replan = partition.Replaced, true
 		}
 	default:
@@ -99,23 +99,23 @@ func (c *peerState) apply(e *edit) Refusal {
 	return 0
 }
 
-// zoneAfter returns the zone of a peer that has told one. "" stands for none.
+// effectiveZone returns the zone of a peer that has told one. "" stands for none.
 //
 // Older releases drop the zone from a log entry. So all nodes ignore it until the cluster has ZoneLevel. Then
 // each node tells its zone again (Raft.Up). A peer that tells none keeps the one that it has.
-func zoneAfter(level partition.Level, told, has string) string {
-	if level < partition.ZoneLevel || told == "" || len(told) > maxString {
-		return has
+func effectiveZone(level partition.Level, reported, current string) string {
+	if level < partition.ZoneLevel || reported == "" || len(reported) > maxStringLen {
+		return current
 	}
-	return told
+	return reported
 }
 
-// weightAfter returns the Peer.Weight of a peer that has reported one; 0 stands for none. As with zones, it is
+// effectiveWeight returns the Peer.Weight of a peer that has reported one; 0 stands for none. As with zones, it is
 // ignored until the cluster has CapacityLevel, and a peer that reports none keeps the one that it has.
-func weightAfter(level partition.Level, reported, has int) int {
+func effectiveWeight(level partition.Level, reported, current int) int {
 	switch {
 	case level < partition.CapacityLevel || reported < 1 || reported > partition.MaxWeight:
-		return has
+		return current
 	case reported == 1:
 		return 0
 	}

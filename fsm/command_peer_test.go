@@ -8,10 +8,10 @@ import (
 )
 
 func TestPeerUpBeginsNewTerms(t *testing.T) {
-	l := first(t, 8)
+	l := newTestLog(t, 8)
 	l.join(2, 3)
-	l.fill()
-	before := l.copy()
+	l.syncTargets()
+	before := l.cloneMap()
 	if got := l.apply(header{1, 4, 1}, &peerUp{Address: "new:2"}); got != 0 {
 		t.Fatal(got)
 	}
@@ -21,40 +21,40 @@ func TestPeerUpBeginsNewTerms(t *testing.T) {
 		t.Fatalf("peer %+v at version %d", p, v)
 	}
 	for i, row := range l.Map.Table {
-		was := before.Table[i]
+		prev := before.Table[i]
 		if row.Primary == 1 {
-			was.Epoch, was.Term = partition.Epoch(v), partition.Term(v)
+			prev.Epoch, prev.Term = partition.Epoch(v), partition.Term(v)
 		}
-		if row.Epoch != was.Epoch || row.Term != was.Term || !slices.Equal(row.InSync, was.InSync) {
-			t.Fatalf("partition %d: got %+v, want %+v", i, row, was)
+		if row.Epoch != prev.Epoch || row.Term != prev.Term || !slices.Equal(row.InSync, prev.InSync) {
+			t.Fatalf("partition %d: got %+v, want %+v", i, row, prev)
 		}
 	}
 }
 
-func TestPeerUpOfTheSameIncarnationMovesTheAddressOnly(t *testing.T) {
-	l := first(t, 8)
-	before := l.copy()
-	l.must(1, &peerUp{Address: "h1:1"})
+func TestPeerUpInSameIncarnationChangesOnlyAddress(t *testing.T) {
+	l := newTestLog(t, 8)
+	before := l.cloneMap()
+	l.mustPropose(1, &peerUp{Address: "h1:1"})
 	if l.Map.Version != before.Version {
 		t.Fatal("the same address changed the map")
 	}
-	l.must(1, &peerUp{Address: "h1:2"})
+	l.mustPropose(1, &peerUp{Address: "h1:2"})
 	p, _ := l.Map.Peer(1)
 	if p.Address != "h1:2" || p.UpAt != 1 || l.Map.Table[0].Term != 1 {
 		t.Fatalf("peer %+v, row %+v", p, l.Map.Table[0])
 	}
-	if got := l.by(1, &peerUp{Address: ""}); got != ErrInvalid {
+	if got := l.propose(1, &peerUp{Address: ""}); got != ErrInvalid {
 		t.Fatalf("no Address: %v", got)
 	}
 }
 
 func TestPeerStates(t *testing.T) {
 	cases := []struct {
-		name  string
-		turns []peerChange
-		want  partition.PeerState
-		last  Refusal
-		moves bool // the last turn changes the map
+		name    string
+		changes []peerChange
+		want    partition.PeerState
+		last    Refusal
+		moves   bool // the last turn changes the map
 	}{
 		{"down", []peerChange{peerDown}, partition.Down, 0, true},
 		{"down twice", []peerChange{peerDown, peerDown}, partition.Down, 0, false},
@@ -68,17 +68,17 @@ func TestPeerStates(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			l := first(t, 8)
+			l := newTestLog(t, 8)
 			l.join(2, 3, 4)
-			l.fill()
+			l.syncTargets()
 			var got Refusal
 			var before *partition.Map
-			for _, turn := range c.turns {
-				before = l.copy()
-				got = l.by(1, &peerState{2, 1, turn})
+			for _, change := range c.changes {
+				before = l.cloneMap()
+				got = l.propose(1, &peerState{2, 1, change})
 			}
-			if got != c.last || l.state(2) != c.want || (l.Map.Version != before.Version) != c.moves {
-				t.Fatalf("got %v, state %v, map changed %v", got, l.state(2), l.Map.Version != before.Version)
+			if got != c.last || l.peerState(2) != c.want || (l.Map.Version != before.Version) != c.moves {
+				t.Fatalf("got %v, state %v, map changed %v", got, l.peerState(2), l.Map.Version != before.Version)
 			}
 			planned := false
 			for _, row := range l.Map.Table {
@@ -91,36 +91,36 @@ func TestPeerStates(t *testing.T) {
 	}
 }
 
-func TestPeerStateIsAboutOneIncarnation(t *testing.T) {
-	l := first(t, 8)
+func TestPeerStateAppliesToOneIncarnation(t *testing.T) {
+	l := newTestLog(t, 8)
 	l.join(2)
-	if got := l.by(1, &peerState{2, 2, peerDown}); got != ErrStale {
+	if got := l.propose(1, &peerState{2, 2, peerDown}); got != ErrStale {
 		t.Fatalf("an incarnation to come: %v", got)
 	}
-	if got := l.by(1, &peerState{7, 1, peerDown}); got != ErrUnknownPeer {
+	if got := l.propose(1, &peerState{7, 1, peerDown}); got != ErrUnknownPeer {
 		t.Fatalf("an unknown peer: %v", got)
 	}
-	l.fill()
-	l.must(1, &RemovePeer{2})
-	l.must(1, &peerState{2, 1, peerDown})
-	if got := l.state(2); got != partition.Leaving {
+	l.syncTargets()
+	l.mustPropose(1, &RemovePeer{2})
+	l.mustPropose(1, &peerState{2, 1, peerDown})
+	if got := l.peerState(2); got != partition.Leaving {
 		t.Fatalf("the leaving peer is %v", got)
 	}
 }
 
-func TestPeerUpWakes(t *testing.T) {
-	for _, turns := range [][]peerChange{{peerDown}, {peerDown, peerReplaced}} {
-		l := first(t, 8)
+func TestPeerUpReactivatesDownPeer(t *testing.T) {
+	for _, changes := range [][]peerChange{{peerDown}, {peerDown, peerReplaced}} {
+		l := newTestLog(t, 8)
 		l.join(2, 3, 4)
-		l.fill()
-		for _, turn := range turns {
-			l.must(1, &peerState{2, 1, turn})
+		l.syncTargets()
+		for _, change := range changes {
+			l.mustPropose(1, &peerState{2, 1, change})
 		}
 		if got := l.apply(header{2, 2, 1}, &peerUp{Address: "h2:1"}); got != 0 {
 			t.Fatal(got)
 		}
-		if got := l.state(2); got != partition.Active || !l.Map.HasCopies(2) {
-			t.Fatalf("after %v: %v, has copies planned: %v", turns, got, l.Map.HasCopies(2))
+		if got := l.peerState(2); got != partition.Active || !l.Map.HasCopies(2) {
+			t.Fatalf("after %v: %v, has copies planned: %v", changes, got, l.Map.HasCopies(2))
 		}
 	}
 }

@@ -9,26 +9,26 @@ import (
 // maxChanges bounds the changes in one command, so that it always fits a frame of 1 MiB.
 const maxChanges = 2048
 
-// changeCopies changes primaries and in-sync sets. Every change is judged alone, against what the ones before
+// changeReplicas changes primaries and in-sync sets. Every change is judged alone, against what the ones before
 // it left, and a refused one is left out.
-type changeCopies struct {
+type changeReplicas struct {
 	Changes []partition.Change `json:"Changes"`
 }
 
-func (c *changeCopies) apply(e *edit) Refusal {
-	if len(c.Changes) > maxChanges && !e.first { // the first release took more
+func (c *changeReplicas) apply(e *edit) Refusal {
+	if len(c.Changes) > maxChanges && !e.legacy { // the first release took more
 		return ErrInvalid
 	}
 	wanted := e.Map.WantedCopies()
 	for i := range c.Changes {
-		if ch := &c.Changes[i]; permits(e.Map, e.by.Proposer, ch) {
-			e.change(ch, wanted)
+		if ch := &c.Changes[i]; isChangeAllowed(e.Map, e.header.Proposer, ch) {
+			e.applyChange(ch, wanted)
 		}
 	}
 	return 0
 }
 
-// permits judges one change, proposed by a peer in its present incarnation.
+// isChangeAllowed judges one change, proposed by a peer in its present incarnation.
 //
 //   - It is void unless the row's epoch is the expected one.
 //   - The new primary was in sync, so it has every acknowledged write.
@@ -37,7 +37,7 @@ func (c *changeCopies) apply(e *edit) Refusal {
 //     acknowledged writes that the successor must hear of first.
 //   - Any other node proposes only to take over, and its change also drops the primary. So in no epoch can
 //     two copies both believe that they are primary and in sync.
-func permits(m *partition.Map, by partition.NodeID, ch *partition.Change) bool {
+func isChangeAllowed(m *partition.Map, proposer partition.NodeID, ch *partition.Change) bool {
 	if int(ch.Partition) >= len(m.Table) {
 		return false
 	}
@@ -46,7 +46,7 @@ func permits(m *partition.Map, by partition.NodeID, ch *partition.Change) bool {
 		return false
 	}
 	keepsPrimary := slices.Contains(ch.InSync, row.Primary)
-	if by == row.Primary && !keepsPrimary || by != row.Primary && (keepsPrimary || by != ch.Primary) {
+	if proposer == row.Primary && !keepsPrimary || proposer != row.Primary && (keepsPrimary || proposer != ch.Primary) {
 		return false
 	}
 	for i, id := range ch.InSync {
@@ -56,19 +56,19 @@ func permits(m *partition.Map, by partition.NodeID, ch *partition.Change) bool {
 		if slices.Contains(row.InSync, id) {
 			continue
 		}
-		if p, ok := m.Peer(id); !ok || p.State == partition.Leaving || by != row.Primary {
+		if p, ok := m.Peer(id); !ok || p.State == partition.Leaving || proposer != row.Primary {
 			return false
 		}
 	}
 	return true
 }
 
-// change carries out a permitted change. The minimum in-sync rises only with a change that gives the row all
+// applyChange carries out a permitted change. The minimum in-sync rises only with a change that gives the row all
 // the wanted copies. Otherwise a row could fall below its minimum because a peer joins.
-func (e *edit) change(ch *partition.Change, wanted int) {
-	was := e.Map.Table[ch.Partition]
-	newTerm := was.Primary != ch.Primary || ch.NewTerm
-	if !newTerm && slices.Equal(was.InSync, ch.InSync) {
+func (e *edit) applyChange(ch *partition.Change, wanted int) {
+	prev := e.Map.Table[ch.Partition]
+	newTerm := prev.Primary != ch.Primary || ch.NewTerm
+	if !newTerm && slices.Equal(prev.InSync, ch.InSync) {
 		return
 	}
 	row := e.row(ch.Partition)
@@ -86,9 +86,9 @@ func (e *edit) change(ch *partition.Change, wanted int) {
 	} else {
 		// A replica that has only moved away is deleted, and must not keep its space.
 		moved := func(id partition.NodeID) bool { return !slices.Contains(row.Target, id) && !e.Map.IsSilent(id) }
-		e.setFormer(row, slices.Concat(slices.DeleteFunc(slices.Clone(was.InSync), moved), was.Former))
+		e.setFormer(row, slices.Concat(slices.DeleteFunc(slices.Clone(prev.InSync), moved), prev.Former))
 	}
-	e.thinned = e.thinned || len(row.InSync) < len(was.InSync)
+	e.lostReplica = e.lostReplica || len(row.InSync) < len(prev.InSync)
 }
 
 // markComplete is for a row that has all the wanted replicas in sync.

@@ -7,24 +7,24 @@ import (
 	"pipelinedht/partition"
 )
 
-// threeCopies returns a log with one partition, primary 1, in sync {1 2 3}, and peers 4, and 5 that leaves
+// newThreeReplicaLog returns a log with one partition, primary 1, in sync {1 2 3}, and peers 4, and 5 that leaves
 // with a copy of another partition.
-func threeCopies(t *testing.T) *log {
-	l := first(t, 2)
+func newThreeReplicaLog(t *testing.T) *testLog {
+	l := newTestLog(t, 2)
 	l.join(2, 3, 4, 5)
 	for i, in := range []ids{{1, 2, 3}, {1, 5}} {
-		l.must(1, &changeCopies{[]partition.Change{{Partition: partition.ID(i), Epoch: 1, Primary: 1, InSync: in}}})
+		l.mustPropose(1, &changeReplicas{[]partition.Change{{Partition: partition.ID(i), Epoch: 1, Primary: 1, InSync: in}}})
 	}
-	l.must(1, &RemovePeer{5})
+	l.mustPropose(1, &RemovePeer{5})
 	return l
 }
 
-func TestChangeCopiesIsJudged(t *testing.T) {
+func TestChangeReplicasIsValidated(t *testing.T) {
 	cases := []struct {
-		name string
-		by   partition.NodeID
-		c    partition.Change
-		ok   bool
+		name     string
+		proposer partition.NodeID
+		c        partition.Change
+		ok       bool
 	}{
 		{"the primary shrinks", 1, partition.Change{Primary: 1, InSync: ids{1, 3}}, true},
 		{"the primary grows", 1, partition.Change{Primary: 1, InSync: ids{1, 2, 3, 4}}, true},
@@ -55,21 +55,21 @@ func TestChangeCopiesIsJudged(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			l := threeCopies(t)
-			before := l.copy()
+			l := newThreeReplicaLog(t)
+			before := l.cloneMap()
 			if c.c.Epoch == 0 {
 				c.c.Epoch = before.Table[0].Epoch
 			}
-			l.must(c.by, &changeCopies{[]partition.Change{c.c}})
+			l.mustPropose(c.proposer, &changeReplicas{[]partition.Change{c.c}})
 			if !c.ok {
 				if l.Map.Version != before.Version {
 					t.Fatalf("was carried out: %+v", l.Map.Table[0])
 				}
 				return
 			}
-			was, row, v := before.Table[0], l.Map.Table[0], l.Map.Version
-			wantTerm := was.Term
-			if c.c.NewTerm || c.c.Primary != was.Primary {
+			prev, row, v := before.Table[0], l.Map.Table[0], l.Map.Version
+			wantTerm := prev.Term
+			if c.c.NewTerm || c.c.Primary != prev.Primary {
 				wantTerm = partition.Term(v)
 			}
 			if row.Primary != c.c.Primary || !slices.Equal(row.InSync, c.c.InSync) ||
@@ -80,11 +80,11 @@ func TestChangeCopiesIsJudged(t *testing.T) {
 	}
 }
 
-func TestEachChangeSucceedsOrFailsAlone(t *testing.T) {
-	l := first(t, 4)
+func TestChangesSucceedOrFailIndependently(t *testing.T) {
+	l := newTestLog(t, 4)
 	l.join(2)
 	both := ids{1, 2}
-	l.must(1, &changeCopies{[]partition.Change{
+	l.mustPropose(1, &changeReplicas{[]partition.Change{
 		{Partition: 0, Epoch: 1, Primary: 1, InSync: both},
 		{Partition: 1, Epoch: 7, Primary: 1, InSync: both},
 		{Partition: 2, Epoch: 1, Primary: 1, InSync: both},
@@ -97,18 +97,18 @@ func TestEachChangeSucceedsOrFailsAlone(t *testing.T) {
 			t.Errorf("partition %d: epoch %d, want %d", i, row.Epoch, want[i])
 		}
 	}
-	before := l.copy()
-	l.must(1, &changeCopies{[]partition.Change{{Partition: 3, Epoch: 1, Primary: 1, InSync: ids{1}}}})
+	before := l.cloneMap()
+	l.mustPropose(1, &changeReplicas{[]partition.Change{{Partition: 3, Epoch: 1, Primary: 1, InSync: ids{1}}}})
 	if l.Map.Version != before.Version {
 		t.Error("a change to what is gave a new map")
 	}
 }
 
-func TestTheMinimumRisesWithTheChangeThatFillsTheRow(t *testing.T) {
-	l := first(t, 1)
+func TestMinInSyncRisesWhenInSyncSetIsComplete(t *testing.T) {
+	l := newTestLog(t, 1)
 	l.join(2, 3)
 	set := func(in ...partition.NodeID) int {
-		l.must(1, &changeCopies{[]partition.Change{{Epoch: l.Map.Table[0].Epoch, Primary: 1, InSync: in}}})
+		l.mustPropose(1, &changeReplicas{[]partition.Change{{Epoch: l.Map.Table[0].Epoch, Primary: 1, InSync: in}}})
 		return l.Map.Table[0].MinInSync
 	}
 	steps := []struct {
@@ -120,7 +120,7 @@ func TestTheMinimumRisesWithTheChangeThatFillsTheRow(t *testing.T) {
 			t.Fatalf("in sync %v: minimum %d, want %d", s.in, got, s.want)
 		}
 	}
-	l.must(1, &RemovePeer{3})
+	l.mustPropose(1, &RemovePeer{3})
 	if got := l.Map.Table[0].MinInSync; got != 1 {
 		t.Fatalf("with two peers wanted the minimum is %d", got)
 	}
@@ -131,8 +131,8 @@ func TestTheMinimumRisesWithTheChangeThatFillsTheRow(t *testing.T) {
 }
 
 func TestTooManyChangesAreRefused(t *testing.T) {
-	l := first(t, 1)
-	if got := l.by(1, &changeCopies{make([]partition.Change, maxChanges+1)}); got != ErrInvalid {
+	l := newTestLog(t, 1)
+	if got := l.propose(1, &changeReplicas{make([]partition.Change, maxChanges+1)}); got != ErrInvalid {
 		t.Fatalf("got %v", got)
 	}
 }

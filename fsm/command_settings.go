@@ -19,16 +19,16 @@ func (c *ChangeSettings) apply(e *edit) Refusal {
 	if c.Replicas < 0 || c.Replicas > partition.MaxReplicas {
 		return ErrInvalid
 	}
-	was := e.Map.Settings
-	if c.Strict != nil && *c.Strict != was.Strict {
+	prev := e.Map.Settings
+	if c.Strict != nil && *c.Strict != prev.Strict {
 		s := &e.touch().Settings
 		s.Strict, s.StrictChanged = *c.Strict, true
 	}
-	if c.Replicas == 0 || c.Replicas == was.Replicas {
+	if c.Replicas == 0 || c.Replicas == prev.Replicas {
 		return 0
 	}
 	s := &e.touch().Settings
-	s.Replicas, s.FormerReplicas, e.replan = c.Replicas, was.FormerReplicas.With(was.Replicas), true
+	s.Replicas, s.FormerReplicas, e.replan = c.Replicas, prev.FormerReplicas.With(prev.Replicas), true
 	// A row that is complete by the new factor may see no further change of its in-sync set.
 	wanted := e.Map.WantedCopies()
 	for i := range e.Map.Table {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func (l *log) checkRows(targets, minimum int) {
+func (l *testLog) checkRows(targets, minimum int) {
 	l.t.Helper()
 	for i, row := range l.Map.Table {
 		if len(row.Target) != targets || row.MinInSync != minimum || row.IsShort() {
@@ -15,13 +15,13 @@ func (l *log) checkRows(targets, minimum int) {
 	}
 }
 
-func TestTheReplicationFactorChangesWithoutRefusingWrites(t *testing.T) {
-	l := settled(t, 30, 6)
-	l.must(2, &ChangeSettings{Replicas: 5})
+func TestReplicationFactorChangesWithoutRefusingWrites(t *testing.T) {
+	l := newSettledLog(t, 30, 6)
+	l.mustPropose(2, &ChangeSettings{Replicas: 5})
 	l.checkRows(5, 2)
 	l.settle()
 	l.checkRows(5, 4)
-	l.must(2, &ChangeSettings{Replicas: 1})
+	l.mustPropose(2, &ChangeSettings{Replicas: 1})
 	l.checkRows(1, 1)
 	for i, row := range l.Map.Table {
 		if len(row.InSync) != 5 || !slices.Contains(row.InSync, row.Target[0]) {
@@ -30,16 +30,16 @@ func TestTheReplicationFactorChangesWithoutRefusingWrites(t *testing.T) {
 	}
 }
 
-func TestSettingsRememberTheirFormerValues(t *testing.T) {
-	l, strict := settled(t, 1, 1), true
+func TestSettingsRememberFormerValues(t *testing.T) {
+	l, strict := newSettledLog(t, 1, 1), true
 	if s := l.Map.Settings; s.HadStrict(true) || s.HadReplicas(5) {
 		t.Errorf("a new cluster has %+v", s)
 	}
-	l.must(1, &ChangeSettings{Replicas: 5, Strict: &strict})
-	l.must(1, &ChangeSettings{Replicas: 2})
+	l.mustPropose(1, &ChangeSettings{Replicas: 5, Strict: &strict})
+	l.mustPropose(1, &ChangeSettings{Replicas: 2})
 	version := l.Map.Version
-	l.must(1, &ChangeSettings{Replicas: 2, Strict: &strict})
-	if got := l.by(1, &ChangeSettings{Replicas: 8, Strict: new(bool)}); got != ErrInvalid || l.Map.Version != version {
+	l.mustPropose(1, &ChangeSettings{Replicas: 2, Strict: &strict})
+	if got := l.propose(1, &ChangeSettings{Replicas: 8, Strict: new(bool)}); got != ErrInvalid || l.Map.Version != version {
 		t.Errorf("8 replicas: %v, version %d after %d", got, l.Map.Version, version)
 	}
 	restored, err := readState(bytes.NewReader(seal(l.State)))

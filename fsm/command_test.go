@@ -15,7 +15,7 @@ import (
 var everyCommand = []command{
 	&bootstrap{Cluster: 1 << 60, Settings: partition.Settings{Partitions: 65536, Replicas: 7, Hash: "xxhash64"},
 		Stamp: 1 << 50, Level: 3, Name: "n", Address: "a:1", Zone: "z", Weight: 2},
-	&AddPeer{ID: 1 << 63, JoinID: 2, Stamp: 1 << 50, Level: 3, Name: strings.Repeat("ä", maxString/2), Address: "a:1", Zone: "z", Weight: 2},
+	&AddPeer{ID: 1 << 63, JoinID: 2, Stamp: 1 << 50, Level: 3, Name: strings.Repeat("ä", maxStringLen/2), Address: "a:1", Zone: "z", Weight: 2},
 	&AbortJoin{1<<64 - 1},
 	&ImportDone{},
 	&Departing{4},
@@ -26,15 +26,15 @@ var everyCommand = []command{
 	&CancelLeave{6},
 	&LimitReplicas{7, true},
 	&peerState{7, 8, peerReplaced},
-	&changeCopies{[]partition.Change{
+	&changeReplicas{[]partition.Change{
 		{Partition: 0, Epoch: 1, Primary: 9, InSync: ids{9, 1 << 62}},
 		{Partition: 65535, Epoch: 1 << 40, Primary: 1 << 62, InSync: ids{1 << 62}, NewTerm: true},
 	}},
 	&ForgetPeer{1 << 63, true},
-	&closeStamp{1 << 50},
+	&closeTimestamp{1 << 50},
 }
 
-func TestCommandsComeBackAsTheyWere(t *testing.T) {
+func TestCommandsRoundTrip(t *testing.T) {
 	seen := make(map[reflect.Type]bool)
 	for _, c := range everyCommand {
 		h := header{1 << 63, 3, 1 << 40}
@@ -51,7 +51,7 @@ func TestCommandsComeBackAsTheyWere(t *testing.T) {
 	}
 }
 
-func TestDamagedCommandsAreNoticed(t *testing.T) {
+func TestDecodeRejectsCorruptCommands(t *testing.T) {
 	whole := encodeCommand(header{1, 2, 3}, everyCommand[0])
 	for i := range whole {
 		bad := bytes.Clone(whole)
@@ -70,7 +70,7 @@ func TestDamagedCommandsAreNoticed(t *testing.T) {
 	}
 }
 
-func TestANewerFormatIsNamed(t *testing.T) {
+func TestDecodeReportsNewerFormat(t *testing.T) {
 	b := encodeCommand(header{1, 2, 3}, &Stay{4})
 	b[0] = formatVersion + 1
 	binary.BigEndian.PutUint32(b[1:], checksum(b[0], b[5:]))
@@ -79,8 +79,8 @@ func TestANewerFormatIsNamed(t *testing.T) {
 	}
 }
 
-func TestTheLargestCommandFitsACall(t *testing.T) {
-	c := &changeCopies{make([]partition.Change, maxChanges)}
+func TestLargestCommandFitsOneRPC(t *testing.T) {
+	c := &changeReplicas{make([]partition.Change, maxChanges)}
 	for i := range c.Changes {
 		in := make(ids, 2*partition.MaxReplicas)
 		for j := range in {
@@ -93,10 +93,10 @@ func TestTheLargestCommandFitsACall(t *testing.T) {
 	}
 }
 
-func TestNewCommandsAndWeightsWaitForTheirLevel(t *testing.T) {
-	l := first(t, 1)
+func TestNewCommandsAndWeightsWaitForFeatureLevel(t *testing.T) {
+	l := newTestLog(t, 1)
 	for _, c := range []command{&ChangeSettings{Replicas: 5}, &CancelLeave{1}, &LimitReplicas{}} {
-		if got := l.by(1, c); got != ErrNotUpgraded {
+		if got := l.propose(1, c); got != ErrNotUpgraded {
 			t.Errorf("%T: %v, want ErrNotUpgraded", c, got)
 		}
 	}
@@ -105,7 +105,7 @@ func TestNewCommandsAndWeightsWaitForTheirLevel(t *testing.T) {
 		reported, want int
 	}{{3, 5, 1}, {4, 5, 5}, {4, 0, 5}, {4, partition.MaxWeight + 1, 5}, {4, 1, 1}} {
 		l.Map.Level = c.level
-		l.must(1, &peerUp{Address: "h1:1", Weight: c.reported})
+		l.mustPropose(1, &peerUp{Address: "h1:1", Weight: c.reported})
 		if got := l.Map.Peers[0].Shares(); got != c.want {
 			t.Errorf("%+v: the weight is %d", c, got)
 		}

@@ -17,19 +17,19 @@ const (
 	// so this does not delay a failover.
 	heartbeatTimeout = 800 * time.Millisecond
 	electionTimeout  = 800 * time.Millisecond
-	// leaderLease is how long a leader goes on without a majority before it steps down.
-	leaderLease = 600 * time.Millisecond
+	// leaderLeaseTimeout is how long a leader goes on without a majority before it steps down.
+	leaderLeaseTimeout = 600 * time.Millisecond
 	// commitTimeout, up to twice, is how often an idle leader tells its followers what is committed, though
 	// announce already has, and checks whether one lacks an entry.
 	commitTimeout = 500 * time.Millisecond
-	// A node takes a snapshot when the commands since the last one have snapshotBytes together, or between
-	// half of it and all (see makeRoom). Each counts for entryBytes more, so 256 small ones are enough.
-	snapshotBytes = 4 << 20
-	entryBytes    = 16 << 10
-	// keptEntries stay in the log behind a snapshot, for followers that lag. For them fewer would do, because
+	// A node takes a snapshot when the commands since the last one have snapshotThreshold together, or between
+	// half of it and all (see resetSnapshotBudget). Each counts for entryOverhead more, so 256 small ones are enough.
+	snapshotThreshold = 4 << 20
+	entryOverhead     = 16 << 10
+	// trailingLogs stay in the log behind a snapshot, for followers that lag. For them fewer would do, because
 	// a snapshot is as large as a dozen entries that change copies. But a leader that was cut off must not
 	// have appended as many (see fault 697 in the comment of package raftfix).
-	keptEntries = 128
+	trailingLogs = 128
 )
 
 // Config is the configuration of a Raft node. One Raft is one membership of a node in one cluster. Its id and
@@ -71,14 +71,14 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-func (cfg *Config) raft() *raft.Config {
+func (cfg *Config) raftConfig() *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = serverID(cfg.Self)
 	c.HeartbeatTimeout = heartbeatTimeout
 	c.ElectionTimeout = electionTimeout
-	c.LeaderLeaseTimeout = leaderLease
+	c.LeaderLeaseTimeout = leaderLeaseTimeout
 	c.CommitTimeout = commitTimeout
-	c.TrailingLogs = keptEntries
+	c.TrailingLogs = trailingLogs
 	c.ShutdownOnRemove = false
 	c.NoLegacyTelemetry = true
 	c.Logger = raftfix.NewLogger(cfg.Logger)

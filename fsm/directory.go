@@ -46,10 +46,10 @@ func owner(cluster partition.ClusterID, node partition.NodeID) string {
 func (cfg *Config) openStore() (*raftfix.Store, error) {
 	if cfg.Dir == "" {
 		s := raftfix.NewMemoryStore(cfg.Fatal)
-		return s, cfg.fill(s)
+		return s, cfg.bootstrapStore(s)
 	}
-	there, err := Exists(cfg.Dir)
-	if err == nil && !there {
+	exists, err := Exists(cfg.Dir)
+	if err == nil && !exists {
 		err = cfg.makeDirectory()
 	}
 	if err != nil {
@@ -95,7 +95,7 @@ func (cfg *Config) makeDirectory() error {
 	if err != nil {
 		return err
 	}
-	err = errors.Join(cfg.fill(s), s.Set(keyOwner, []byte(owner(cfg.Cluster, cfg.Self))), s.Close())
+	err = errors.Join(cfg.bootstrapStore(s), s.Set(keyOwner, []byte(owner(cfg.Cluster, cfg.Self))), s.Close())
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestOpenRefusesADirectoryThatIsNotItsOwn(t *testing.T) {
+func TestOpenRefusesLockedOrForeignDirectory(t *testing.T) {
 	c := newCluster(t)
 	c.start(1, func(cfg *Config) { withBootstrap(cfg); cfg.Dir = t.TempDir() })
 	open := func(change func(*Config)) error {
@@ -46,7 +46,7 @@ func TestOpenRefusesADirectoryThatIsNotItsOwn(t *testing.T) {
 	}
 }
 
-func TestAnUnfinishedDirectoryIsMadeAnew(t *testing.T) {
+func TestOpenRecreatesUnfinishedDirectory(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, dbName+".new"), bytes.Repeat([]byte("half"), 4096), 0o600); err != nil {
 		t.Fatal(err)

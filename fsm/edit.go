@@ -11,14 +11,14 @@ import (
 // edit is one command at work on the state. It judges first. With a Refusal, it has edited nothing.
 type edit struct {
 	*State
-	by      header
+	header  header
 	version partition.Version // the ring version that the map gets if the command changes it
 	changed bool
-	first   bool // the command is a firstCommand
+	legacy  bool // the command is a legacyCommand
 
-	replan  bool           // the peers that can have copies have changed
-	thinned bool           // a row may have fallen below its minimum, or a live copy been lost
-	lost    []partition.ID // partitions whose in-sync replicas were given up: see restartLost
+	replan      bool           // the peers that can have copies have changed
+	lostReplica bool           // a row may have fallen below its minimum, or a live copy been lost
+	lost        []partition.ID // partitions whose in-sync replicas were given up: see restartLost
 }
 
 // touch returns the map for editing.
@@ -42,12 +42,12 @@ func (e *edit) beginTerm(row *partition.Row) {
 
 // finish makes the changes that follow from the command's own.
 func (e *edit) finish() {
-	if e.thinned {
-		e.replaceAtOnce()
+	if e.lostReplica {
+		e.replaceUrgently()
 	}
 	if e.replan {
 		plan := partition.Plan
-		if e.first {
+		if e.legacy {
 			plan = legacy.Plan
 		}
 		for i, target := range plan(e.Map) {
@@ -57,19 +57,19 @@ func (e *edit) finish() {
 		}
 	}
 	e.restartLost()
-	e.lowerMinimum()
-	e.dropLeft()
+	e.lowerMinInSync()
+	e.dropEmptyLeavers()
 	e.raiseLevel()
 }
 
-// replaceAtOnce plans targets without a silent peer earlier than Config.ReplaceAfter says, if a partition has
+// replaceUrgently plans targets without a silent peer earlier than Config.ReplaceAfter says, if a partition has
 // fewer copies on live peers than its minimum. It replaces the whole peer, not only its copy of that
 // partition, because the plan is made of peers.
-func (e *edit) replaceAtOnce() {
-	var silent, down []partition.NodeID
+func (e *edit) replaceUrgently() {
+	var unavailable, down []partition.NodeID
 	for _, p := range e.Map.Peers {
 		if e.Map.IsSilent(p.ID) {
-			silent = append(silent, p.ID)
+			unavailable = append(unavailable, p.ID)
 		}
 		if p.State == partition.Down {
 			down = append(down, p.ID)
@@ -81,7 +81,7 @@ func (e *edit) replaceAtOnce() {
 	for i := range e.Map.Table {
 		row, live := &e.Map.Table[i], 0
 		for _, id := range row.InSync {
-			if !slices.Contains(silent, id) {
+			if !slices.Contains(unavailable, id) {
 				live++
 			}
 		}
@@ -100,23 +100,23 @@ func (e *edit) replaceAtOnce() {
 // minInSync is the minimum in-sync of a row that has all its copies: one less than these, but at least one.
 func minInSync(wanted int) int { return max(1, wanted-1) }
 
-// lowerMinimum lowers the minimum in-sync of rows at once when fewer copies are wanted. The minimum rises
-// only with the change that fills the row, see changeCopies.
-func (e *edit) lowerMinimum() {
-	most := minInSync(e.Map.WantedCopies())
+// lowerMinInSync lowers the minimum in-sync of rows at once when fewer copies are wanted. The minimum rises
+// only with the change that fills the row, see changeReplicas.
+func (e *edit) lowerMinInSync() {
+	limit := minInSync(e.Map.WantedCopies())
 	for i := range e.Map.Table {
 		row := &e.Map.Table[i]
-		row.MinInSync = min(row.MinInSync, most)
+		row.MinInSync = min(row.MinInSync, limit)
 	}
 }
 
-// dropLeft removes leaving peers that hold no copy any more.
-func (e *edit) dropLeft() {
+// dropEmptyLeavers removes leaving peers that hold no copy any more.
+func (e *edit) dropEmptyLeavers() {
 	e.Map.Peers = slices.DeleteFunc(e.Map.Peers, func(p partition.Peer) bool {
 		if p.State != partition.Leaving || e.Map.HasCopies(p.ID) {
 			return false
 		}
-		e.Gone = insert(e.Gone, p.ID)
+		e.Gone = insertSorted(e.Gone, p.ID)
 		delete(e.Last, p.ID)
 		return true
 	})
@@ -126,8 +126,8 @@ func (e *edit) dropLeft() {
 // too, because they would otherwise not be let in again.
 func (e *edit) raiseLevel() {
 	lowest := slices.MinFunc(e.Map.Peers, func(a, b partition.Peer) int { return cmp.Compare(a.Level, b.Level) }).Level
-	was := e.Map.Level
-	if e.Map.Level = max(was, lowest); was < partition.SpreadLevel && e.Map.Level >= partition.SpreadLevel {
-		e.assumeFormer()
+	prev := e.Map.Level
+	if e.Map.Level = max(prev, lowest); prev < partition.SpreadLevel && e.Map.Level >= partition.SpreadLevel {
+		e.initFormer()
 	}
 }

@@ -7,16 +7,16 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestARowBelowItsMinimumReplacesAtOnce(t *testing.T) {
-	l := first(t, 8)
+func TestDownPeersAreReplacedAtOnceBelowMinInSync(t *testing.T) {
+	l := newTestLog(t, 8)
 	l.join(2, 3, 4, 5)
-	l.fill()
+	l.syncTargets()
 	row := l.Map.Table[0]
 	backups := slices.DeleteFunc(slices.Clone(row.InSync), func(id partition.NodeID) bool { return id == row.Primary })
 	for i, want := range []partition.PeerState{partition.Down, partition.Replaced} {
-		l.must(row.Primary, &peerState{backups[i], 1, peerDown})
+		l.mustPropose(row.Primary, &peerState{backups[i], 1, peerDown})
 		for _, id := range backups[:i+1] {
-			if got := l.state(id); got != want {
+			if got := l.peerState(id); got != want {
 				t.Errorf("%d of three copies down, and peer %d is %v, want %v", i+1, id, got, want)
 			}
 		}
@@ -28,10 +28,10 @@ func TestARowBelowItsMinimumReplacesAtOnce(t *testing.T) {
 	}
 }
 
-func TestLosingALiveCopyReplacesDownPeersAtOnce(t *testing.T) {
-	l := first(t, 1)
+func TestDownPeersAreReplacedAtOnceWhenLiveReplicaIsDropped(t *testing.T) {
+	l := newTestLog(t, 1)
 	l.join(2, 3, 4)
-	l.fill()
+	l.syncTargets()
 	row := l.Map.Table[0]
 	var away, other partition.NodeID
 	for _, id := range row.InSync {
@@ -39,21 +39,21 @@ func TestLosingALiveCopyReplacesDownPeersAtOnce(t *testing.T) {
 			away, other = other, id
 		}
 	}
-	l.must(row.Primary, &peerState{away, 1, peerDown})
-	if got := l.state(away); got != partition.Down {
+	l.mustPropose(row.Primary, &peerState{away, 1, peerDown})
+	if got := l.peerState(away); got != partition.Down {
 		t.Fatalf("the down peer is %v", got)
 	}
 	// The other live backup is dropped for slowness: one live copy of three.
-	l.must(row.Primary, &changeCopies{[]partition.Change{
+	l.mustPropose(row.Primary, &changeReplicas{[]partition.Change{
 		{Partition: 0, Epoch: row.Epoch, Primary: row.Primary, InSync: sorted([]partition.NodeID{row.Primary, away})},
 	}})
-	if got := l.state(away); got != partition.Replaced {
+	if got := l.peerState(away); got != partition.Replaced {
 		t.Fatalf("the down peer is %v; row %+v, live peer %d", got, l.Map.Table[0], other)
 	}
 }
 
-func TestNewFeaturesWaitForTheLastPeerOfAnOldRelease(t *testing.T) {
-	l := first(t, 8)
+func TestFeatureLevelWaitsForLastOldPeer(t *testing.T) {
+	l := newTestLog(t, 8)
 	l.join(2, 3)
 	level := func(want partition.Level, when string) {
 		t.Helper()
@@ -65,15 +65,15 @@ func TestNewFeaturesWaitForTheLastPeerOfAnOldRelease(t *testing.T) {
 		return l.apply(header{id, start, 1}, &peerUp{Address: "h:1", Level: level})
 	}
 	up(1, 2, 3)
-	l.must(1, &peerState{3, 1, peerDown})
+	l.mustPropose(1, &peerState{3, 1, peerDown})
 	up(2, 2, 2)
 	level(0, "one has yet to come back")
-	l.must(1, &RemovePeer{3})
+	l.mustPropose(1, &RemovePeer{3})
 	level(2, "it is gone")
 	if got := up(2, 3, 1); got != ErrOldRelease {
 		t.Errorf("the old release comes back: %v, want ErrOldRelease", got)
 	}
-	if got := l.by(1, joiner(4)); got != ErrOldRelease {
+	if got := l.propose(1, joiner(4)); got != ErrOldRelease {
 		t.Errorf("the old release joins: %v, want ErrOldRelease", got)
 	}
 	up(2, 4, 3)

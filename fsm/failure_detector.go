@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// readySlack is how many entries a server may be behind and still be promoted.
-const readySlack = 16
+// maxPromotionLag is how many entries a server may be behind and still be promoted.
+const maxPromotionLag = 16
 
 // failureDetector feeds a health.RaftFollower for each peer with what Raft has heard. Each leadership begins a new
 // one, and so does a pause of this process, because the node may have been stopped or cut off in between.
@@ -56,12 +56,12 @@ func (d *failureDetector) live(p partition.Peer, now time.Time) bool {
 	return d.contact(p, now).Silence < health.DownTimeout
 }
 
-// ready reports whether the peer was heard just now and its log reaches to within readySlack entries of last.
+// ready reports whether the peer was heard just now and its log reaches to within maxPromotionLag entries of last.
 // The log must have at least one entry, because a joiner without any may go back to its old cluster for ever.
 func (d *failureDetector) ready(p partition.Peer, last uint64, now time.Time) bool {
 	c := d.contact(p, now)
 	_, lastLog := d.lastReply(p.ID)
-	return c.IsBack() && lastLog > 0 && lastLog+readySlack >= last
+	return c.IsBack() && lastLog > 0 && lastLog+maxPromotionLag >= last
 }
 
 // reportHealth proposes to mark one peer as down, back or replaced, and reports whether it has done so.
@@ -88,8 +88,8 @@ func (r *Raft) reportHealth(m *partition.Map, d *failureDetector) bool {
 		ctx, cancel := context.WithTimeout(r.ctx, stepTimeout)
 		err := r.Propose(ctx, c)
 		cancel()
-		var refused Refusal
-		if err == nil || !errors.As(err, &refused) {
+		var refusal Refusal
+		if err == nil || !errors.As(err, &refusal) {
 			return err == nil
 		}
 		r.log.Debug("word on a peer refused", "peer", p.ID, "error", err)
@@ -104,7 +104,7 @@ func hearsQuorum(m *partition.Map, servers []server, contacts []health.Contact) 
 	for _, s := range servers {
 		switch i, isPeer := peerIndex(m.Peers, s.id); {
 		case !s.voter:
-		case isPeer && contacts[i].HeardWithin(leaderLease):
+		case isPeer && contacts[i].HeardWithin(leaderLeaseTimeout):
 			balance++
 		default:
 			balance--

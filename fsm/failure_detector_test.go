@@ -22,11 +22,11 @@ func TestDiagnose(t *testing.T) {
 	silent := in(partition.Leaving)
 	silent.Silent = true
 	newcomer := partition.Peer{ID: 2, Incarnation: 1, Importing: true, State: partition.Down}
-	heard := func(quiet time.Duration) health.Contact { return health.Contact{Heard: true, Silence: quiet} }
-	unheard := func(quiet time.Duration) health.Contact {
-		return health.Contact{Silence: quiet, Grace: health.StartGrace}
+	heard := func(silence time.Duration) health.Contact { return health.Contact{Heard: true, Silence: silence} }
+	unheard := func(silence time.Duration) health.Contact {
+		return health.Contact{Silence: silence, Grace: health.StartGrace}
 	}
-	say := func(c peerChange) command { return &peerState{2, 3, c} }
+	mark := func(c peerChange) command { return &peerState{2, 3, c} }
 	settled := partition.Row{InSync: ids{1, 2}, Target: ids{1, 2}, MinInSync: 1}
 	elsewhere := partition.Row{InSync: ids{1}, Target: ids{1}, MinInSync: 1}
 	missed := partition.Row{InSync: ids{1}, Target: ids{1, 2}, MinInSync: 2}
@@ -38,23 +38,23 @@ func TestDiagnose(t *testing.T) {
 		want command
 	}{
 		{"active and heard", active, heard(health.DownTimeout - 1), settled, nil},
-		{"active and silent", active, heard(health.DownTimeout), settled, say(peerDown)},
+		{"active and silent", active, heard(health.DownTimeout), settled, mark(peerDown)},
 		{"active, not yet heard by a new leader", active, unheard(health.StartGrace - 1), settled, nil},
-		{"active, never heard", active, unheard(health.StartGrace), settled, say(peerDown)},
+		{"active, never heard", active, unheard(health.StartGrace), settled, mark(peerDown)},
 		{"active and missed, just heard", active, heard(health.UrgentDownTimeout - 1), missed, nil},
-		{"active and missed", active, heard(health.UrgentDownTimeout), missed, say(peerDown)},
+		{"active and missed", active, heard(health.UrgentDownTimeout), missed, mark(peerDown)},
 		{"active and missed, not yet heard", active, unheard(health.StartGrace - 1), missed, nil},
-		{"down and heard", in(partition.Down), heard(health.BackWithin - 1), settled, say(peerBack)},
+		{"down and heard", in(partition.Down), heard(health.BackWithin - 1), settled, mark(peerBack)},
 		{"down, heard a while ago", in(partition.Down), heard(health.BackWithin), settled, nil},
 		{"down, just looked for", in(partition.Down), unheard(0), settled, nil},
-		{"down for long", in(partition.Down), heard(replaceAfter), settled, say(peerReplaced)},
-		{"down for long, never heard", in(partition.Down), unheard(replaceAfter), settled, say(peerReplaced)},
-		{"replaced and heard", in(partition.Replaced), heard(0), settled, say(peerBack)},
+		{"down for long", in(partition.Down), heard(replaceAfter), settled, mark(peerReplaced)},
+		{"down for long, never heard", in(partition.Down), unheard(replaceAfter), settled, mark(peerReplaced)},
+		{"replaced and heard", in(partition.Replaced), heard(0), settled, mark(peerBack)},
 		{"replaced and silent", in(partition.Replaced), heard(replaceAfter), settled, nil},
 		{"leaving and heard", in(partition.Leaving), heard(health.DownTimeout - 1), settled, nil},
-		{"leaving and silent", in(partition.Leaving), heard(health.DownTimeout), settled, say(peerDown)},
+		{"leaving and silent", in(partition.Leaving), heard(health.DownTimeout), settled, mark(peerDown)},
 		{"leaving, known to be silent", silent, heard(replaceAfter), settled, nil},
-		{"leaving, known to be silent, and heard", silent, heard(0), settled, say(peerBack)},
+		{"leaving, known to be silent, and heard", silent, heard(0), settled, mark(peerBack)},
 		{"added and never up", newcomer, unheard(replaceAfter), elsewhere, &RemovePeer{2}},
 		{"added, not for long", newcomer, unheard(replaceAfter - 1), elsewhere, nil},
 		{"added, up, and silent since", newcomer, heard(replaceAfter), elsewhere, &peerState{2, 1, peerReplaced}},
@@ -67,97 +67,97 @@ func TestDiagnose(t *testing.T) {
 	}
 }
 
-func TestOnlyRepliesAfterTheFirstLookCount(t *testing.T) {
-	began := time.Now()
-	replied, lastLog := began.Add(-time.Millisecond), uint64(100)
-	h := &failureDetector{
+func TestDetectorIgnoresRepliesFromBeforeItsStart(t *testing.T) {
+	start := time.Now()
+	replied, lastLog := start.Add(-time.Millisecond), uint64(100)
+	d := &failureDetector{
 		grace: health.StartGrace, peers: make(map[partition.NodeID]watchedPeer),
 		lastReply: func(partition.NodeID) (time.Time, uint64) { return replied, lastLog },
 		lastLog:   func() uint64 { return 0 },
 	}
 	p := partition.Peer{ID: 2, State: partition.Leaving}
-	if s := h.contact(p, began); s != (health.Contact{Grace: health.StartGrace}) || h.ready(p, 100, began) {
+	if s := d.contact(p, start); s != (health.Contact{Grace: health.StartGrace}) || d.ready(p, 100, start) {
 		t.Errorf("by what an earlier leadership heard: %+v", s)
 	}
-	if s := h.contact(p, began.Add(time.Minute)); s.Heard || s.Silence != time.Minute {
+	if s := d.contact(p, start.Add(time.Minute)); s.Heard || s.Silence != time.Minute {
 		t.Errorf("a minute later: %+v", s)
 	}
-	if !h.live(p, began.Add(health.DownTimeout-1)) || h.live(p, began.Add(health.DownTimeout)) {
+	if !d.live(p, start.Add(health.DownTimeout-1)) || d.live(p, start.Add(health.DownTimeout)) {
 		t.Error("the benefit of the doubt does not last for health.DownTimeout")
 	}
-	replied = began.Add(time.Second)
-	if s := h.contact(p, replied); s != (health.Contact{Heard: true}) {
+	replied = start.Add(time.Second)
+	if s := d.contact(p, replied); s != (health.Contact{Heard: true}) {
 		t.Errorf("just heard: %+v", s)
 	}
-	for last, want := range map[uint64]bool{100: true, 100 + readySlack: true, 101 + readySlack: false} {
-		if got := h.ready(p, last, replied); got != want {
+	for last, want := range map[uint64]bool{100: true, 100 + maxPromotionLag: true, 101 + maxPromotionLag: false} {
+		if got := d.ready(p, last, replied); got != want {
 			t.Errorf("ready with a log to 100 of %d: got %v, want %v", last, got, want)
 		}
 	}
-	if lastLog = 0; h.ready(p, 5, replied) {
+	if lastLog = 0; d.ready(p, 5, replied) {
 		t.Error("ready without an entry")
 	}
 	p.Silent = true
 	now := replied.Add(time.Millisecond)
-	if s := h.contact(p, now); s.Heard {
+	if s := d.contact(p, now); s.Heard {
 		t.Errorf("known to be silent, by what was heard before: %+v", s)
 	}
 	replied = now.Add(time.Millisecond)
-	if s := h.contact(p, replied); !s.Heard {
+	if s := d.contact(p, replied); !s.Heard {
 		t.Errorf("heard since: %+v", s)
 	}
 }
 
 // A path with a wrong MTU lets heartbeats through, and no entries.
-func TestAPeerWhoseLogStandsStillIsDown(t *testing.T) {
-	began := time.Now()
-	now, its, ours := began, uint64(100), uint64(100)
-	h := &failureDetector{
+func TestPeerWithStuckLogIsDown(t *testing.T) {
+	start := time.Now()
+	now, peerLog, leaderLog := start, uint64(100), uint64(100)
+	d := &failureDetector{
 		peers:     make(map[partition.NodeID]watchedPeer),
-		lastReply: func(partition.NodeID) (time.Time, uint64) { return now, its },
-		lastLog:   func() uint64 { return ours },
+		lastReply: func(partition.NodeID) (time.Time, uint64) { return now, peerLog },
+		lastLog:   func() uint64 { return leaderLog },
 	}
 	p := partition.Peer{ID: 2}
 	expect := func(after time.Duration, want bool) {
 		t.Helper()
-		now = began.Add(after)
-		if got := h.live(p, now); got != want {
-			t.Errorf("after %v, with %d of %d entries: live is %v, want %v", after, its, ours, got, want)
+		now = start.Add(after)
+		if got := d.live(p, now); got != want {
+			t.Errorf("after %v, with %d of %d entries: live is %v, want %v", after, peerLog, leaderLog, got, want)
 		}
 	}
 	expect(0, true)
 	expect(time.Minute, true) // it lacks nothing
-	ours++
+	leaderLog++
 	expect(time.Minute+health.StuckLogTimeout, true)
 	expect(time.Minute+health.StuckLogTimeout+1, false)
-	its++
+	peerLog++
 	expect(2*time.Minute, true)
 }
 
 // The log of a silent peer begins to lack entries when the leader says that the peer is down. The silence must
 // still count from the last reply, or the peer would be replaced late.
-func TestSilenceCountsFromTheLastReply(t *testing.T) {
-	began, last := time.Unix(1000, 0), uint64(7)
-	replied := began.Add(time.Second)
-	h := &failureDetector{
+func TestSilenceCountsFromLastReply(t *testing.T) {
+	start, last := time.Unix(1000, 0), uint64(7)
+	replied := start.Add(time.Second)
+	d := &failureDetector{
 		peers:     make(map[partition.NodeID]watchedPeer),
 		lastReply: func(partition.NodeID) (time.Time, uint64) { return replied, 7 },
 		lastLog:   func() uint64 { return last },
 	}
 	peer := partition.Peer{ID: 1}
-	h.contact(peer, began)
-	h.contact(peer, replied.Add(health.DownTimeout))
+	d.contact(peer, start)
+	d.contact(peer, replied.Add(health.DownTimeout))
 	last++
-	if got := h.contact(peer, replied.Add(time.Minute)).Silence; got != time.Minute {
+	if got := d.contact(peer, replied.Add(time.Minute)).Silence; got != time.Minute {
 		t.Errorf("silent for %v, want a minute", got)
 	}
 }
 
 // Three nodes in three zones. A silent one is down after a second only if the others wait for that word.
-func TestAPeerIsDownSoonerIfAPartitionWaitsForIt(t *testing.T) {
+func TestPeerIsDownSoonerIfPartitionWaitsForIt(t *testing.T) {
 	for _, c := range []struct {
-		inSync, quiet []partition.NodeID
-		want          bool
+		inSync, silence []partition.NodeID
+		want            bool
 	}{
 		{[]partition.NodeID{1, 2, 3}, []partition.NodeID{3}, false},
 		{[]partition.NodeID{1, 2, 3}, []partition.NodeID{2, 3}, true},
@@ -168,13 +168,13 @@ func TestAPeerIsDownSoonerIfAPartitionWaitsForIt(t *testing.T) {
 			Level: partition.SpreadLevel, Peers: []partition.Peer{{ID: 1, Zone: "a"}, {ID: 2, Zone: "b"}, {ID: 3, Zone: "c"}},
 			Table: []partition.Row{{Primary: 1, InSync: c.inSync, Target: []partition.NodeID{1, 2, 3}, MinInSync: 2}},
 		}
-		if got := diagnose(m, m.Peers[2], health.Contact{Heard: true, Silence: health.UrgentDownTimeout}, c.quiet, time.Hour); (got != nil) != c.want {
-			t.Errorf("in sync %v, silent %v: the word on node 3 is %+v, want one: %v", c.inSync, c.quiet, got, c.want)
+		if got := diagnose(m, m.Peers[2], health.Contact{Heard: true, Silence: health.UrgentDownTimeout}, c.silence, time.Hour); (got != nil) != c.want {
+			t.Errorf("in sync %v, silent %v: the word on node 3 is %+v, want one: %v", c.inSync, c.silence, got, c.want)
 		}
 	}
 }
 
-func TestALeaderThatHearsNoQuorumCallsNobodyDown(t *testing.T) {
+func TestLeaderWithoutQuorumMarksNobodyDown(t *testing.T) {
 	m := &partition.Map{Peers: []partition.Peer{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4}}}
 	servers := []server{{1, true}, {2, true}, {3, true}, {4, false}}
 	now, old := health.Contact{Heard: true}, health.Contact{Heard: true, Silence: health.UrgentDownTimeout}
@@ -186,10 +186,10 @@ func TestALeaderThatHearsNoQuorumCallsNobodyDown(t *testing.T) {
 	}
 }
 
-func TestSilentPeersAreReplacedAndComeBack(t *testing.T) {
+func TestIsolatedPeerIsMarkedDownReplacedAndBack(t *testing.T) {
 	for _, votes := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			c := grown(t, 6)
+			c := startCluster(t, 6)
 			c.settle()
 			watcher := c.leader()
 			silent := watcher.Status().Nonvoters[0]
@@ -197,22 +197,22 @@ func TestSilentPeersAreReplacedAndComeBack(t *testing.T) {
 				silent = watcher.successors()[0]
 			}
 			state := func() partition.PeerState { p, _ := watcher.Map().Peer(silent); return p.State }
-			began := time.Now()
+			start := time.Now()
 			c.isolate(silent, true)
-			c.within(30*time.Second, "down", func() bool { return state() == partition.Down })
-			down := time.Since(began)
-			if down < health.DownTimeout-leaderLease || down > health.DownTimeout+2*dutyEvery { // the proposal takes its time, too
+			c.eventually(30*time.Second, "down", func() bool { return state() == partition.Down })
+			down := time.Since(start)
+			if down < health.DownTimeout-leaderLeaseTimeout || down > health.DownTimeout+2*leaderTickInterval { // the proposal takes its time, too
 				t.Errorf("down after %v", down)
 			}
-			c.within(2*time.Minute, "replaced", func() bool { return state() == partition.Replaced })
-			if d := time.Since(began); d < time.Minute-time.Second || d > time.Minute+2*time.Second {
+			c.eventually(2*time.Minute, "replaced", func() bool { return state() == partition.Replaced })
+			if d := time.Since(start); d < time.Minute-time.Second || d > time.Minute+2*time.Second {
 				t.Errorf("replaced after %v", d)
 			}
 			c.isolate(silent, false)
-			began = time.Now()
-			c.within(30*time.Second, "back", func() bool { return state() == partition.Active })
-			t.Logf("votes: %v; down after %v, back after %v", votes, down, time.Since(began))
-			c.together()
+			start = time.Now()
+			c.eventually(30*time.Second, "back", func() bool { return state() == partition.Active })
+			t.Logf("votes: %v; down after %v, back after %v", votes, down, time.Since(start))
+			c.requireConverged()
 			c.settle()
 		})
 	}
@@ -220,29 +220,29 @@ func TestSilentPeersAreReplacedAndComeBack(t *testing.T) {
 
 // A leader that was stopped for some time wakes up with the others silent for that long, and says so of the
 // node that leads by now, before it steps down.
-func TestALeaderThatIsSaidToBeDownSaysThatItIsBack(t *testing.T) {
+func TestLeaderMarkedDownMarksItselfBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
+		c := startCluster(t, 3)
 		leader := c.leader().cfg.Self
 		other := c.up[leader%3+1]
 		if err := other.Propose(c.ctx(time.Second), &peerState{leader, 1, peerDown}); err != nil {
 			t.Fatal(err)
 		}
-		var refused Refusal // the leader was faster
-		if err := other.Propose(c.ctx(time.Second), &peerState{leader, 1, peerReplaced}); err != nil && !errors.As(err, &refused) {
+		var refusal Refusal // the leader was faster
+		if err := other.Propose(c.ctx(time.Second), &peerState{leader, 1, peerReplaced}); err != nil && !errors.As(err, &refusal) {
 			t.Fatal(err)
 		}
-		c.within(10*time.Second, "the leader is back", func() bool {
+		c.eventually(10*time.Second, "the leader is back", func() bool {
 			p, _ := c.up[leader].Map().Peer(leader)
 			return p.State == partition.Active
 		})
 	})
 }
 
-// TestAPeerIsBackAfterALeaderChange holds that the word of an earlier leader does not stick.
-func TestAPeerIsBackAfterALeaderChange(t *testing.T) {
+// TestPeerIsBackAfterLeaderChange holds that the word of an earlier leader does not stick.
+func TestPeerIsBackAfterLeaderChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
+		c := startCluster(t, 3)
 		id := partition.NodeID(3)
 		if c.leader().cfg.Self == id {
 			id = 2
@@ -253,13 +253,13 @@ func TestAPeerIsBackAfterALeaderChange(t *testing.T) {
 		if err := c.leader().handOver(c.ctx(10 * time.Second)); err != nil {
 			t.Fatal(err)
 		}
-		c.within(5*time.Second, "active", func() bool { p, _ := c.up[1].Map().Peer(id); return p.State == partition.Active })
+		c.eventually(5*time.Second, "active", func() bool { p, _ := c.up[1].Map().Peer(id); return p.State == partition.Active })
 	})
 }
 
-func TestAPeerThatNeverCameUpIsRemoved(t *testing.T) {
+func TestPeerThatNeverCameUpIsRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
+		c := startCluster(t, 3)
 		if err := c.up[2].Propose(c.ctx(10*time.Second), &AddPeer{ID: 9, Name: "n9", Address: "host9:1", JoinID: 99}); err != nil {
 			t.Fatal(err)
 		}
@@ -267,7 +267,7 @@ func TestAPeerThatNeverCameUpIsRemoved(t *testing.T) {
 		if p, ok := c.up[2].Map().Peer(9); !ok || p.State == partition.Leaving {
 			t.Fatalf("too soon: %v %+v", ok, p)
 		}
-		c.within(30*time.Second, "removed", func() bool { _, ok := c.up[2].Map().Peer(9); return !ok })
+		c.eventually(30*time.Second, "removed", func() bool { _, ok := c.up[2].Map().Peer(9); return !ok })
 		if err := c.up[2].Propose(c.ctx(10*time.Second), &AddPeer{ID: 9, Name: "n9", Address: "host9:1", JoinID: 99}); !errors.Is(err, ErrBarred) {
 			t.Fatalf("added again: %v", err)
 		}
@@ -276,9 +276,9 @@ func TestAPeerThatNeverCameUpIsRemoved(t *testing.T) {
 
 // A node that was restarted while the others ran leads soon after: a peer that it never heard is not just
 // starting, too.
-func TestALeaderThatCameBackKnowsWhoIsDown(t *testing.T) {
+func TestRestartedLeaderDetectsDownPeerWithoutStartGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
+		c := startCluster(t, 3)
 		old := c.leader()
 		next, silent := old.cfg.Self%3+1, (old.cfg.Self+1)%3+1
 		c.stop(next)
@@ -287,10 +287,10 @@ func TestALeaderThatCameBackKnowsWhoIsDown(t *testing.T) {
 		}
 		c.isolate(silent, true)
 		old.raft.HandOver(serverID(next))
-		c.within(2*time.Second, "the one that came back leads", func() bool { return c.leader() == c.up[next] })
-		began := time.Now()
-		c.within(health.StartGrace, "down", func() bool { p, _ := old.Map().Peer(silent); return p.State == partition.Down })
-		if took := time.Since(began); took > health.DownTimeout+time.Second {
+		c.eventually(2*time.Second, "the one that came back leads", func() bool { return c.leader() == c.up[next] })
+		start := time.Now()
+		c.eventually(health.StartGrace, "down", func() bool { p, _ := old.Map().Peer(silent); return p.State == partition.Down })
+		if took := time.Since(start); took > health.DownTimeout+time.Second {
 			t.Errorf("down after %v of a new reign, want %v", took, health.DownTimeout)
 		}
 	})

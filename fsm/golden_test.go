@@ -13,7 +13,7 @@ func TestGoldenFormats(t *testing.T) {
 		sealedFormat[entry]("entry"),
 		sealedFormat[State]("snapshot"),
 		sealedFormat[request]("request"),
-		sealedFormat[reply]("response"),
+		sealedFormat[response]("response"),
 	}
 	for kind, commandType := range kinds {
 		formats = append(formats, golden.Format{

@@ -19,26 +19,26 @@ var ErrNoSuccessor = errors.New("no other voter to hand the leadership to")
 func (r *Raft) handOver(ctx context.Context) error {
 	for last := time.Now(); ; {
 		for _, id := range r.successors() {
-			leaders := r.leaders.Next()
+			leaderChanged := r.leaderChanged.Next()
 			if !r.isLeader() {
 				return nil
 			}
 			if !r.raft.HandOver(serverID(id)) {
 				continue // it is silent, or another node hands over to it
 			}
-			if err := r.wait(ctx, leaders, handOverTimeout); err != nil {
+			if err := r.awaitLeaderChange(ctx, leaderChanged, handOverTimeout); err != nil {
 				return err
 			}
 			last = time.Now()
 		}
-		leaders := r.leaders.Next()
+		leaderChanged := r.leaderChanged.Next()
 		switch {
 		case !r.isLeader():
 			return nil
 		case time.Since(last) > handOverTimeout:
 			return ErrNoSuccessor
 		}
-		if err := r.wait(ctx, leaders, lookEvery); err != nil {
+		if err := r.awaitLeaderChange(ctx, leaderChanged, handOverPollInterval); err != nil {
 			return err
 		}
 	}
@@ -51,21 +51,21 @@ func (r *Raft) successors() []partition.NodeID {
 		return nil
 	}
 	var ids []partition.NodeID
-	reach := make(map[partition.NodeID]uint64)
+	lastLogs := make(map[partition.NodeID]uint64)
 	for _, s := range r.servers() {
 		at, lastLog := r.lastReply(s.id)
 		p, ok := m.Peer(s.id)
 		if ok && s.voter && s.id != r.cfg.Self && time.Since(at) <= health.DownTimeout &&
 			p.State != partition.Leaving && !r.stopping.has(p) {
-			ids, reach[s.id] = append(ids, s.id), lastLog
+			ids, lastLogs[s.id] = append(ids, s.id), lastLog
 		}
 	}
-	slices.SortStableFunc(ids, func(a, b partition.NodeID) int { return cmp.Compare(reach[b], reach[a]) })
+	slices.SortStableFunc(ids, func(a, b partition.NodeID) int { return cmp.Compare(lastLogs[b], lastLogs[a]) })
 	return ids
 }
 
 // stopping holds the nodes that said they are about to stop, and their incarnations. Only the leader that was
-// told knows them. If it loses the leadership, the worst effect is that a stopping node keeps its vote.
+// leaderKnows knows them. If it loses the leadership, the worst effect is that a stopping node keeps its vote.
 type stopping struct {
 	mu    sync.Mutex // guards nodes
 	nodes map[partition.NodeID]partition.Incarnation
@@ -89,30 +89,30 @@ func (s *stopping) has(p partition.Peer) bool {
 // stays a peer. In a cluster of its own it does nothing. ErrNoSuccessor means that no other voter is alive.
 func (r *Raft) Withdraw(ctx context.Context) error {
 	r.stopping.add(r.cfg.Self, r.cfg.Incarnation)
-	told := false // the leader knows, and for so long that an earlier promotion would show
+	leaderKnows := false // the leader knows, and for so long that an earlier promotion would show
 	for {
-		voters, mine, others := r.votes()
-		if !others || !mine && told {
+		voters, isVoter, hasOthers := r.countVoters()
+		if !hasOthers || !isVoter && leaderKnows {
 			return nil
 		}
-		leaders, pause := r.leaders.Next(), lookEvery
+		leaderChanged, interval := r.leaderChanged.Next(), handOverPollInterval
 		if r.isLeader() {
 			if err := r.handOver(ctx); err != nil {
 				return err
 			}
 		} else if leader, ok := r.Leader(); ok {
-			p, err := r.call(ctx, leader, request{Stop: r.cfg.Incarnation})
-			told = err == nil && p.Taken
+			resp, err := r.call(ctx, leader, request{Stop: r.cfg.Incarnation})
+			leaderKnows = err == nil && resp.Accepted
 			switch {
-			case told && mine && voters != 2:
+			case leaderKnows && isVoter && voters != 2:
 				return nil
-			case told && !mine:
-				pause = dutyEvery
+			case leaderKnows && !isVoter:
+				interval = leaderTickInterval
 			}
-		} else if !mine || voters != 2 {
+		} else if !isVoter || voters != 2 {
 			return nil
 		}
-		if err := r.wait(ctx, leaders, pause); err != nil {
+		if err := r.awaitLeaderChange(ctx, leaderChanged, interval); err != nil {
 			return err
 		}
 	}

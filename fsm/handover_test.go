@@ -8,81 +8,81 @@ import (
 	"time"
 )
 
-func TestTheLeaderHandsOver(t *testing.T) {
+func TestLeadershipHandover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
+		c := startCluster(t, 3)
 		old := c.leader()
-		began := time.Now()
+		start := time.Now()
 		if err := old.handOver(c.ctx(10 * time.Second)); err != nil {
 			t.Fatal(err)
 		}
-		c.within(time.Second, "another leader", func() bool { return c.leader() != old })
-		t.Logf("handed over in %v", time.Since(began))
+		c.eventually(time.Second, "another leader", func() bool { return c.leader() != old })
+		t.Logf("handed over in %v", time.Since(start))
 		if err := old.handOver(c.ctx(time.Second)); err != nil {
 			t.Fatalf("by one who does not lead: %v", err)
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 1)
+		c := startCluster(t, 1)
 		if err := c.up[1].handOver(c.ctx(10 * time.Second)); !errors.Is(err, ErrNoSuccessor) {
 			t.Fatalf("alone: %v", err)
 		}
 	})
 }
 
-func TestOfTwoVotersOneWithdraws(t *testing.T) {
+func TestWithdrawOneOfTwoVoters(t *testing.T) {
 	for _, leads := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			c := grown(t, 2)
-			goes, stays := c.up[1], c.up[2]
-			if (goes == c.leader()) != leads {
-				goes, stays = stays, goes
+			c := startCluster(t, 2)
+			stopper, survivor := c.up[1], c.up[2]
+			if (stopper == c.leader()) != leads {
+				stopper, survivor = survivor, stopper
 			}
-			if err := goes.Withdraw(c.ctx(10 * time.Second)); err != nil {
+			if err := stopper.Withdraw(c.ctx(10 * time.Second)); err != nil {
 				t.Fatal(err)
 			}
-			if s := goes.Status(); !slices.Equal(s.Voters, ids{stays.cfg.Self}) {
+			if s := stopper.Status(); !slices.Equal(s.Voters, ids{survivor.cfg.Self}) {
 				t.Fatalf("voters %v", s.Voters)
 			}
-			gone := goes.cfg.Self
+			gone := stopper.cfg.Self
 			c.stop(gone)
-			if err := stays.Propose(c.ctx(10*time.Second), &AbortJoin{5}); err != nil {
+			if err := survivor.Propose(c.ctx(10*time.Second), &AbortJoin{5}); err != nil {
 				t.Fatalf("the other alone: %v", err)
 			}
-			if _, ok := stays.Map().Peer(gone); !ok {
+			if _, ok := survivor.Map().Peer(gone); !ok {
 				t.Fatal("who withdrew is no peer any more")
 			}
 			if err := c.start(gone, nil).Up(c.ctx(20 * time.Second)); err != nil {
 				t.Fatal(err)
 			}
-			c.within(10*time.Second, "two voters again", func() bool { return len(stays.Status().Voters) == 2 })
+			c.eventually(10*time.Second, "two voters again", func() bool { return len(survivor.Status().Voters) == 2 })
 		})
 	}
 }
 
 // A node that stops just after it has joined does not vote yet, and is not to be given a vote while it says
 // that it stops: the other would need it for ever.
-func TestOneWhoWithdrawsBeforeItVotesIsNotPromoted(t *testing.T) {
-	for _, late := range []time.Duration{0, 100, 200, 300, 400} {
+func TestWithdrawPreventsPromotion(t *testing.T) {
+	for _, delay := range []time.Duration{0, 100, 200, 300, 400} {
 		synctest.Test(t, func(t *testing.T) {
-			c := grown(t, 1)
-			goes := c.join(c.up[1], 2)
-			time.Sleep(late * time.Millisecond)
-			if err := goes.Withdraw(c.ctx(3 * time.Second)); err != nil {
+			c := startCluster(t, 1)
+			stopper := c.join(c.up[1], 2)
+			time.Sleep(delay * time.Millisecond)
+			if err := stopper.Withdraw(c.ctx(3 * time.Second)); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(500 * time.Millisecond)
 			c.stop(2)
 			if err := c.up[1].Propose(c.ctx(10*time.Second), &AbortJoin{5}); err != nil {
-				t.Errorf("%d ms after the join: the other alone: %v", late, err)
+				t.Errorf("%d ms after the join: the other alone: %v", delay, err)
 			}
 		})
 	}
 }
 
-func TestOfThreeVotersOneWithdraws(t *testing.T) {
+func TestWithdrawOneOfThreeVoters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
+		c := startCluster(t, 3)
 		old := c.leader()
 		if err := old.Withdraw(c.ctx(10 * time.Second)); err != nil {
 			t.Fatal(err)

@@ -18,18 +18,18 @@ type Event struct {
 	By      string            `json:"by,omitempty"` // the client that has asked for it
 }
 
-// keptEvents is how many events the state keeps.
-const keptEvents = 50
+// maxEvents is how many events the state keeps.
+const maxEvents = 50
 
-// record adds to the history what has changed since the map had the peers in before. Events come from the
+// recordEvents adds to the history what has changed since the map had the peers in before. Events come from the
 // log, so all nodes have the same ones, also after a restart.
-func (s *State) record(before []partition.Peer, at time.Time, by string) {
+func (s *State) recordEvents(before []partition.Peer, at time.Time, client string) {
 	if before == nil || s.Map == nil {
 		return // the cluster has just begun
 	}
-	was := partition.Map{Peers: before}
+	prev := partition.Map{Peers: before}
 	add := func(p partition.Peer, what string) {
-		s.History = append(s.History, Event{s.Map.Version, at.UTC().Truncate(time.Second), p.ID, p.Name, p.Address, what, by})
+		s.History = append(s.History, Event{s.Map.Version, at.UTC().Truncate(time.Second), p.ID, p.Name, p.Address, what, client})
 	}
 	// If a new node has taken its name, that one's event says it all. The name is up, so it must not seem to leave.
 	isReplaced := func(p partition.Peer) bool {
@@ -42,9 +42,9 @@ func (s *State) record(before []partition.Peer, at time.Time, by string) {
 		}
 	}
 	for _, p := range s.Map.Peers {
-		old, known := was.Peer(p.ID)
-		wasSilent, isSilent := was.IsSilent(p.ID), s.Map.IsSilent(p.ID)
-		namesake, wasNamed := was.PeerNamed(p.Name)
+		old, known := prev.Peer(p.ID)
+		wasDown, isDown := prev.IsSilent(p.ID), s.Map.IsSilent(p.ID)
+		namesake, wasNamed := prev.PeerNamed(p.Name)
 		switch {
 		case isReplaced(p):
 		case !known && wasNamed && namesake.State != partition.Leaving:
@@ -55,9 +55,9 @@ func (s *State) record(before []partition.Peer, at time.Time, by string) {
 			add(p, "leaves")
 		case p.State != partition.Leaving && old.State == partition.Leaving:
 			add(p, "stays: its leave was cancelled")
-		case !wasSilent && isSilent:
+		case !wasDown && isDown:
 			add(p, "is down")
-		case wasSilent && !isSilent:
+		case wasDown && !isDown:
 			add(p, "is back")
 		case p.State == partition.Replaced && old.State != partition.Replaced:
 			add(p, "stays down: the others rebuild its replicas")
@@ -69,7 +69,7 @@ func (s *State) record(before []partition.Peer, at time.Time, by string) {
 			add(p, "has started again")
 		}
 	}
-	s.History = s.History[max(0, len(s.History)-keptEvents):]
+	s.History = s.History[max(0, len(s.History)-maxEvents):]
 }
 
 // History returns the last events, the newest one last.

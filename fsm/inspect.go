@@ -21,8 +21,8 @@ type Record struct {
 // Inspect returns what this node's Raft directory says, also after Close. It counts all entries, because Raft
 // does not write down which of them are committed.
 func (r *Raft) Inspect() (Record, error) {
-	r.reading.RLock()
-	defer r.reading.RUnlock()
+	r.storeMu.RLock()
+	defer r.storeMu.RUnlock()
 	if !r.closed || r.cfg.Dir == "" {
 		return inspect(r.store)
 	}

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestADirectoryTellsTheMapItsNodeHad(t *testing.T) {
+func TestInspectReturnsLastMap(t *testing.T) {
 	for _, snapshot := range []bool{false, true} {
 		t.Run(fmt.Sprintf("snapshot %v", snapshot), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -23,7 +23,7 @@ func TestADirectoryTellsTheMapItsNodeHad(t *testing.T) {
 				c.join(r, 2)
 				c.settle()
 				if snapshot {
-					c.within(time.Second, "a snapshot", func() bool { return r.raft.Snapshot() == nil })
+					c.eventually(time.Second, "a snapshot", func() bool { return r.raft.Snapshot() == nil })
 				}
 				want, last := r.Map(), r.raft.LastIndex()
 				check := func(when string) {
@@ -42,7 +42,7 @@ func TestADirectoryTellsTheMapItsNodeHad(t *testing.T) {
 
 // A store that is read after it was closed counts as a disk that fails, and ends the process. A map of many
 // partitions takes so long to read that the node is closed meanwhile.
-func TestANodeThatIsClosedCanBeInspectedMeanwhile(t *testing.T) {
+func TestInspectSurvivesConcurrentClose(t *testing.T) {
 	c := newCluster(t)
 	settings := testSettings
 	settings.Partitions = partition.MaxPartitions
@@ -50,14 +50,14 @@ func TestANodeThatIsClosedCanBeInspectedMeanwhile(t *testing.T) {
 	if err := r.Up(c.ctx(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
-	begun, done := make(chan struct{}), make(chan error, 1)
+	start, done := make(chan struct{}), make(chan error, 1)
 	go func() {
 		defer close(done) // also when the store ends this goroutine, because it has failed
-		close(begun)
+		close(start)
 		_, err := r.Inspect()
 		done <- err
 	}()
-	<-begun
+	<-start
 	c.stop(1)
 	if err := <-done; err != nil {
 		t.Fatal(err)

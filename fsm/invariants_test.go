@@ -24,9 +24,9 @@ type history struct {
 
 const historyNodes = 7
 
-// TestAnyHistoryKeepsTheInvariants applies random histories on two replicas, one of which is restored from a
+// TestInvariantsHoldInRandomHistories applies random histories on two replicas, one of which is restored from a
 // snapshot now and then.
-func TestAnyHistoryKeepsTheInvariants(t *testing.T) {
+func TestInvariantsHoldInRandomHistories(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := &history{
 			T: t, a: &State{}, b: &State{},
@@ -82,7 +82,7 @@ func (h *history) draw(by *partition.NodeID) command {
 	case 16:
 		return &CancelLeave{h.node("id")}
 	case 14:
-		return &closeStamp{partition.Stamp(rapid.IntRange(0, 99).Draw(h.T, "stamp"))}
+		return &closeTimestamp{partition.Stamp(rapid.IntRange(0, 99).Draw(h.T, "stamp"))}
 	case 0, 1, 2:
 		id := h.node("id")
 		return &AddPeer{
@@ -114,7 +114,7 @@ func (h *history) draw(by *partition.NodeID) command {
 
 // drawChanges draws changes that a live primary or backup would propose, with faults among them.
 func (h *history) drawChanges(by *partition.NodeID) command {
-	c := &changeCopies{}
+	c := &changeReplicas{}
 	for range rapid.IntRange(1, 4).Draw(h.T, "changes") {
 		p := partition.ID(rapid.IntRange(0, len(h.a.Map.Table)-1).Draw(h.T, "partition"))
 		row := &h.a.Map.Table[p]
@@ -154,7 +154,7 @@ func (h *history) apply(by header, c command) {
 		h.Fatalf("%+v %+v: decoded %+v, %v", by, c, by2, err)
 	}
 	before := seal(h.a)
-	was, err := readState(bytes.NewReader(before))
+	prev, err := readState(bytes.NewReader(before))
 	if err != nil {
 		h.Fatalf("snapshot of %+v: %v", h.a.Map, err)
 	}
@@ -167,8 +167,8 @@ func (h *history) apply(by header, c command) {
 		h.Fatalf("replicas differ after %+v %+v: %v, %v\n%+v\n%+v", by, c, result, result2, h.a.Map, h.b.Map)
 	}
 	checkState(h, h.a)
-	if was.Map != nil {
-		checkStep(h, was, h.a, by, c, result)
+	if prev.Map != nil {
+		checkStep(h, prev, h.a, by, c, result)
 	}
 }
 
@@ -189,116 +189,116 @@ func checkState(t rapid.TB, s *State) {
 		}
 	}
 	for i, row := range m.Table {
-		fit := row.MinInSync >= 1 && row.MinInSync <= minInSync(m.WantedCopies()) &&
+		valid := row.MinInSync >= 1 && row.MinInSync <= minInSync(m.WantedCopies()) &&
 			slices.Contains(row.InSync, row.Primary) && slices.IsSorted(row.InSync) &&
 			uint64(row.Term) <= uint64(row.Epoch) && uint64(row.Epoch) <= uint64(m.Version)
 		for _, id := range row.InSync {
 			_, peer := m.Peer(id)
-			fit = fit && peer
+			valid = valid && peer
 		}
 		for _, id := range row.Target {
 			p, peer := m.Peer(id)
-			fit = fit && peer && p.State != partition.Leaving
+			valid = valid && peer && p.State != partition.Leaving
 		}
 		for _, id := range row.Former {
 			p, peer := m.Peer(id)
-			fit = fit && peer && p.State != partition.Leaving && !slices.Contains(row.InSync, id) && m.Level >= partition.SpreadLevel
+			valid = valid && peer && p.State != partition.Leaving && !slices.Contains(row.InSync, id) && m.Level >= partition.SpreadLevel
 		}
-		if !fit {
+		if !valid {
 			t.Fatalf("partition %d: %+v\npeers %+v", i, row, m.Peers)
 		}
 	}
 }
 
 // checkStep checks what holds of two states that follow each other.
-func checkStep(h *history, was, is *State, by header, c command, result Refusal) {
-	last, isPeer := was.Last[by.Proposer]
-	if now, ok := is.Last[by.Proposer]; ok && now != last && (!isPeer || !by.after(last) || now != lastCommand{by.Incarnation, by.Number, result}) {
+func checkStep(h *history, prev, next *State, by header, c command, result Refusal) {
+	last, isPeer := prev.Last[by.Proposer]
+	if now, ok := next.Last[by.Proposer]; ok && now != last && (!isPeer || !by.after(last) || now != lastCommand{by.Incarnation, by.Number, result}) {
 		h.Fatalf("%T under number %+v, after %+v, left %+v", c, by, last, now)
 	}
-	if was.Map.Version == is.Map.Version {
-		if !reflect.DeepEqual(was.Map, is.Map) {
+	if prev.Map.Version == next.Map.Version {
+		if !reflect.DeepEqual(prev.Map, next.Map) {
 			h.Fatalf("%T, %v, changed the map and not its version", c, result)
 		}
 		return
 	}
-	if result != 0 || !isPeer || !by.after(last) || is.Map.Version != was.Map.Version+1 || is.Map.Stamp < was.Map.Stamp {
-		h.Fatalf("%T, %v: version %d after %d", c, result, is.Map.Version, was.Map.Version)
+	if result != 0 || !isPeer || !by.after(last) || next.Map.Version != prev.Map.Version+1 || next.Map.Stamp < prev.Map.Stamp {
+		h.Fatalf("%T, %v: version %d after %d", c, result, next.Map.Version, prev.Map.Version)
 	}
-	if was.Map.HasZones() && !is.Map.HasZones() {
-		h.Fatalf("%T: zones do not count any more: %+v became %+v", c, was.Map.Peers, is.Map.Peers)
+	if prev.Map.HasZones() && !next.Map.HasZones() {
+		h.Fatalf("%T: zones do not count any more: %+v became %+v", c, prev.Map.Peers, next.Map.Peers)
 	}
-	for _, p := range was.Map.Peers {
-		if q, ok := is.Map.Peer(p.ID); !ok && !is.isGone(p.ID) || ok && q.Incarnation < p.Incarnation {
+	for _, p := range prev.Map.Peers {
+		if q, ok := next.Map.Peer(p.ID); !ok && !next.isGone(p.ID) || ok && q.Incarnation < p.Incarnation {
 			h.Fatalf("%T: peer %+v became %+v", c, p, q)
 		}
 	}
-	for i := range is.Map.Table {
-		if was, is := &was.Map.Table[i], &is.Map.Table[i]; was.LostAt() != is.LostAt() {
-			checkBirth(h, partition.ID(i), was, c)
+	for i := range next.Map.Table {
+		if prev, next := &prev.Map.Table[i], &next.Map.Table[i]; prev.LostAt() != next.LostAt() {
+			checkRestartedRow(h, partition.ID(i), prev, c)
 		} else {
-			checkRowStep(h, was, is, h.a.Map, by, c)
+			checkRowStep(h, prev, next, h.a.Map, by, c)
 		}
 	}
 }
 
-// checkBirth checks a partition that has begun anew: on an operator's word, and empty only without a former replica.
-func checkBirth(h *history, id partition.ID, was *partition.Row, c command) {
+// checkRestartedRow checks a partition that has begun anew: on an operator's word, and empty only without a former replica.
+func checkRestartedRow(h *history, id partition.ID, prev *partition.Row, c command) {
 	m, row := h.a.Map, &h.a.Map.Table[id]
 	v := uint64(m.Version)
 	at, _ := m.Peer(row.Primary)
 	f, ok := c.(*ForgetPeer)
-	_, declined := c.(*changeCopies)
-	fit := ok && f.GiveUp || declined && was.Unclean
+	_, declined := c.(*changeReplicas)
+	valid := ok && f.GiveUp || declined && prev.Unclean
 	if row.Unclean {
-		fit = fit && uint64(row.RolledBackAt) == v && (len(was.Former) == 0 || row.Primary == was.Former[0])
+		valid = valid && uint64(row.RolledBackAt) == v && (len(prev.Former) == 0 || row.Primary == prev.Former[0])
 	} else {
-		fit = fit && uint64(row.ResetAt) == v && len(was.Former) == 0 && (at.State == partition.Active || declined)
+		valid = valid && uint64(row.ResetAt) == v && len(prev.Former) == 0 && (at.State == partition.Active || declined)
 	}
-	if !fit || len(row.InSync) != 1 || row.MinInSync != 1 || uint64(row.Epoch) != v || uint64(row.Term) != v {
+	if !valid || len(row.InSync) != 1 || row.MinInSync != 1 || uint64(row.Epoch) != v || uint64(row.Term) != v {
 		h.Fatalf("%+v at version %d: partition %d was born as %+v, at %+v", c, v, id, *row, at)
 	}
 }
 
-func checkRowStep(h *history, was, is *partition.Row, m *partition.Map, by header, c command) {
+func checkRowStep(h *history, prev, next *partition.Row, m *partition.Map, by header, c command) {
 	v := uint64(m.Version)
-	inSyncMoved := !slices.Equal(was.InSync, is.InSync)
-	termMoved := was.Term != is.Term
-	moved := inSyncMoved || termMoved || was.Primary != is.Primary
-	fit := is.Epoch == was.Epoch
+	inSyncMoved := !slices.Equal(prev.InSync, next.InSync)
+	termMoved := prev.Term != next.Term
+	moved := inSyncMoved || termMoved || prev.Primary != next.Primary
+	valid := next.Epoch == prev.Epoch
 	if moved {
-		fit = uint64(is.Epoch) == v
+		valid = uint64(next.Epoch) == v
 	}
 	if termMoved {
-		fit = fit && uint64(is.Term) == v
+		valid = valid && uint64(next.Term) == v
 	}
-	if was.Primary != is.Primary {
-		fit = fit && termMoved && slices.Contains(was.InSync, is.Primary)
+	if prev.Primary != next.Primary {
+		valid = valid && termMoved && slices.Contains(prev.InSync, next.Primary)
 	}
-	_, changes := c.(*changeCopies)
+	_, changes := c.(*changeReplicas)
 	_, up := c.(*peerUp)
-	if moved && !changes && !(up && termMoved && !inSyncMoved && was.Primary == by.Proposer) {
-		fit = false
+	if moved && !changes && !(up && termMoved && !inSyncMoved && prev.Primary == by.Proposer) {
+		valid = false
 	}
-	for _, id := range is.InSync {
-		if !slices.Contains(was.InSync, id) && by.Proposer != was.Primary {
-			fit = false
+	for _, id := range next.InSync {
+		if !slices.Contains(prev.InSync, id) && by.Proposer != prev.Primary {
+			valid = false
 		}
 	}
-	if by.Proposer != was.Primary && moved && slices.Contains(is.InSync, was.Primary) {
-		fit = false
+	if by.Proposer != prev.Primary && moved && slices.Contains(next.InSync, prev.Primary) {
+		valid = false
 	}
-	if by.Proposer == was.Primary && !slices.Contains(is.InSync, was.Primary) {
-		fit = false
+	if by.Proposer == prev.Primary && !slices.Contains(next.InSync, prev.Primary) {
+		valid = false
 	}
 	_, configures := c.(*ChangeSettings)
-	if is.MinInSync > was.MinInSync && (!moved && !configures || len(is.InSync) < m.WantedCopies()) {
-		fit = false
+	if next.MinInSync > prev.MinInSync && (!moved && !configures || len(next.InSync) < m.WantedCopies()) {
+		valid = false
 	}
-	if is.MinInSync < was.MinInSync && is.MinInSync != minInSync(m.WantedCopies()) {
-		fit = false
+	if next.MinInSync < prev.MinInSync && next.MinInSync != minInSync(m.WantedCopies()) {
+		valid = false
 	}
-	if !fit {
-		h.Fatalf("%+v %T at version %d: %+v became %+v", by, c, v, *was, *is)
+	if !valid {
+		h.Fatalf("%+v %T at version %d: %+v became %+v", by, c, v, *prev, *next)
 	}
 }

@@ -11,33 +11,33 @@ import (
 )
 
 const (
-	// dutyEvery is how often a leader checks its duties when no event wakes it.
-	dutyEvery = 250 * time.Millisecond
-	// settlePause is how long it waits until a step of its own shows an effect.
-	settlePause = 10 * time.Millisecond
+	// leaderTickInterval is how often a leader checks its duties when no event wakes it.
+	leaderTickInterval = 250 * time.Millisecond
+	// recheckInterval is how long it waits until a step of its own shows an effect.
+	recheckInterval = 10 * time.Millisecond
 	// pauseThreshold is the time between two checks above which this process must have been paused.
-	pauseThreshold = dutyEvery + time.Second
+	pauseThreshold = leaderTickInterval + time.Second
 	// stepTimeout bounds a proposal, or a step that waits for an earlier one.
 	stepTimeout = 2 * time.Second
 	// handOverTimeout is how long a candidate has to take the leadership, and how long one is looked for.
 	handOverTimeout = 2 * electionTimeout
-	// lookEvery is how often a node that steps aside checks whether it may.
-	lookEvery = 50 * time.Millisecond
+	// handOverPollInterval is how often a node that steps aside checks whether it may.
+	handOverPollInterval = 50 * time.Millisecond
 )
 
-// lead does a leader's duties while this node leads. It makes Raft's configuration follow the map, and the
+// runLeader does a leader's duties while this node leads. It makes Raft's configuration follow the map, and the
 // map follow the health of the peers. On any other node it waits. It runs until Close.
-func (r *Raft) lead() {
+func (r *Raft) runLeader() {
 	started := time.Now()
 	monotonic := func(t time.Time) health.Instant { return health.Instant(t.Sub(started)) }
 	pauses := health.PauseDetector{Threshold: pauseThreshold}
-	slept := started              // since when the loop waits
+	sleepStart := started         // since when the loop waits
 	var last partition.NodeID     // the last leader other than this node; 0: none, the cluster may be starting
 	var detector *failureDetector // nil while this node does not lead
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		changed, leaders := r.machine.mapChanged.Next(), r.leaders.Next()
+		changed, leaderChanged := r.machine.mapChanged.Next(), r.leaderChanged.Next()
 		var due <-chan time.Time // a nil channel never fires
 		if now := time.Now(); !r.isLeader() {
 			detector = nil
@@ -45,21 +45,21 @@ func (r *Raft) lead() {
 				last = leader
 			}
 		} else {
-			if detector == nil || pauses.Observe(monotonic(slept), monotonic(now)) {
+			if detector == nil || pauses.Observe(monotonic(sleepStart), monotonic(now)) {
 				detector = r.newFailureDetector(last, started, now)
 			}
-			pause := dutyEvery
-			if m := r.Map(); m != nil && (r.followMap(m, detector) || r.reportHealth(m, detector)) {
-				pause = settlePause
+			interval := leaderTickInterval
+			if m := r.Map(); m != nil && (r.reconcileVoters(m, detector) || r.reportHealth(m, detector)) {
+				interval = recheckInterval
 			}
-			timer.Reset(pause)
+			timer.Reset(interval)
 			due = timer.C
 		}
-		slept = time.Now()
+		sleepStart = time.Now()
 		select {
 		case <-due:
 		case <-changed:
-		case <-leaders:
+		case <-leaderChanged:
 		case <-r.ctx.Done():
 			return
 		}
@@ -70,10 +70,10 @@ func (r *Raft) lastReply(id partition.NodeID) (at time.Time, lastLog uint64) {
 	return r.raft.LastReply(serverID(id))
 }
 
-// followMap takes one step towards the Raft configuration that the map asks for, and reports whether a step
-// was needed. The next call sees in the configuration whether it succeeded. followMap does not wait for
+// reconcileVoters takes one step towards the Raft configuration that the map asks for, and reports whether a step
+// was needed. The next call sees in the configuration whether it succeeded. reconcileVoters does not wait for
 // Raft's futures, because Raft leaves some unanswered when it stops.
-func (r *Raft) followMap(m *partition.Map, detector *failureDetector) bool {
+func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool {
 	now := time.Now()
 	peer := func(id partition.NodeID) partition.Peer {
 		p, _ := m.Peer(id)
@@ -87,11 +87,11 @@ func (r *Raft) followMap(m *partition.Map, detector *failureDetector) bool {
 		live:    func(id partition.NodeID) bool { return detector.live(peer(id), now) },
 		// This limit is shorter than health.DownTimeout. If voters that have just died counted, a live one could be
 		// demoted, and the majority would be lost for good.
-		heard:    func(id partition.NodeID) bool { return detector.contact(peer(id), now).HeardWithin(leaderLease) },
+		heard:    func(id partition.NodeID) bool { return detector.contact(peer(id), now).HeardWithin(leaderLeaseTimeout) },
 		ready:    func(id partition.NodeID) bool { return detector.ready(peer(id), r.raft.LastIndex(), now) },
 		stopping: func(id partition.NodeID) bool { return r.stopping.has(peer(id)) },
 	}
-	s := g.next()
+	s := g.nextStep()
 	id := serverID(s.id)
 	switch s.kind {
 	case stepNone:
@@ -114,21 +114,21 @@ func (r *Raft) followMap(m *partition.Map, detector *failureDetector) bool {
 	return true
 }
 
-// announce tells the followers at once what is committed, until Close. Raft itself tells them with its next
+// announceCommits tells the followers at once what is committed, until Close. Raft itself tells them with its next
 // entry or, after commitTimeout, without one. So if none follows, the leader appends an empty one.
-func (r *Raft) announce() {
-	var told uint64 // index that was committed when an entry was appended behind it
+func (r *Raft) announceCommits() {
+	var announced uint64 // index that was committed when an entry was appended behind it
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		applied := r.machine.applied.Next()
 		var due <-chan time.Time // a nil channel never fires
-		if r.machine.index.Load() > told && r.isLeader() && len(r.servers()) > 1 {
+		if r.machine.index.Load() > announced && r.isLeader() && len(r.servers()) > 1 {
 			if committed := r.raft.CommitIndex(); committed == r.raft.LastIndex() {
-				told = committed
+				announced = committed
 				r.raft.Barrier(enqueueTimeout)
 			} else { // the next entry may have been sent before
-				timer.Reset(settlePause)
+				timer.Reset(recheckInterval)
 				due = timer.C
 			}
 		}

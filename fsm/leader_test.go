@@ -18,9 +18,9 @@ import (
 
 func TestSevenNodesHaveFiveVotersAndOneMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 7)
+		c := startCluster(t, 7)
 		c.settle()
-		c.together()
+		c.requireConverged()
 		m := c.up[7].Map()
 		if len(m.Peers) != 7 || m.WantedCopies() != 3 {
 			t.Fatalf("%+v", m.Peers)
@@ -33,9 +33,9 @@ func TestSevenNodesHaveFiveVotersAndOneMap(t *testing.T) {
 	})
 }
 
-func TestTheLeaderLeaves(t *testing.T) {
+func TestLeaderLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 4)
+		c := startCluster(t, 4)
 		c.settle()
 		old := c.leader()
 		id := old.cfg.Self
@@ -45,12 +45,12 @@ func TestTheLeaderLeaves(t *testing.T) {
 		if err := old.Propose(c.ctx(10*time.Second), &RemovePeer{id}); err != nil {
 			t.Fatal(err)
 		}
-		c.within(10*time.Second, "another leader", func() bool { return c.leader() != old })
+		c.eventually(10*time.Second, "another leader", func() bool { return c.leader() != old })
 		if old.Dropped(c.ctx(time.Second), old.Map().Peers) {
 			t.Fatal("dropped while it has copies")
 		}
 		c.settle()
-		c.within(10*time.Second, "the leaver is out of Raft's configuration", func() bool {
+		c.eventually(10*time.Second, "the leaver is out of Raft's configuration", func() bool {
 			l := c.leader()
 			s, err := old.Ask(c.ctx(time.Second), l.cfg.Self, id)
 			return err == nil && s.Gone && !s.Peer && !s.Server
@@ -59,19 +59,19 @@ func TestTheLeaderLeaves(t *testing.T) {
 			t.Fatal("the leaver does not learn that it is dropped")
 		}
 		c.stop(id)
-		c.together()
+		c.requireConverged()
 		for _, r := range c.up {
 			if r.Map().HasCopies(id) || len(r.Map().Peers) != 3 {
 				t.Fatalf("%+v", r.Map().Peers)
 			}
 		}
-		c.within(10*time.Second, "three voters", func() bool { return len(c.leader().Status().Voters) == 3 })
+		c.eventually(10*time.Second, "three voters", func() bool { return len(c.leader().Status().Voters) == 3 })
 	})
 }
 
 func TestNodesLeaveUntilOneIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 4)
+		c := startCluster(t, 4)
 		c.settle()
 		for len(c.up) > 1 {
 			leaver := c.leader()
@@ -83,8 +83,8 @@ func TestNodesLeaveUntilOneIsLeft(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.settle()
-			c.within(10*time.Second, "dropped", func() bool { return leaver.Dropped(c.ctx(time.Second), leaver.Map().Peers) })
-			c.within(10*time.Second, "no server any more", func() bool { return !c.leader().membership(id).Server })
+			c.eventually(10*time.Second, "dropped", func() bool { return leaver.Dropped(c.ctx(time.Second), leaver.Map().Peers) })
+			c.eventually(10*time.Second, "no server any more", func() bool { return !c.leader().membership(id).Server })
 			c.stop(id)
 		}
 		last := c.leader()
@@ -104,7 +104,7 @@ func TestNodesLeaveUntilOneIsLeft(t *testing.T) {
 
 func TestVotersAreReplacedAsTheyDie(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 7)
+		c := startCluster(t, 7)
 		for range 4 { // one after the other, as long as a majority lives
 			for _, id := range c.up[7].Status().Voters {
 				if id != 7 && c.up[id] != nil {
@@ -121,8 +121,8 @@ func TestVotersAreReplacedAsTheyDie(t *testing.T) {
 	})
 }
 
-// deafen has a node that is not there answer Raft's heartbeats as one that is new and takes no entries.
-func (c *cluster) deafen(id partition.NodeID) {
+// serveHeartbeatsOnly has a node that is not there answer Raft's heartbeats as one that is new and takes no entries.
+func (c *cluster) serveHeartbeatsOnly(id partition.NodeID) {
 	transport := raft.NewNetworkTransport(c.net.Listen(address(id)), 1, time.Second, c.t.Output())
 	done := make(chan struct{})
 	var answering sync.WaitGroup
@@ -151,19 +151,19 @@ func (c *cluster) deafen(id partition.NodeID) {
 
 // A joiner goes back to where it was as long as it has no entry of the log. It may not vote before: the
 // others would need it.
-func TestWhoHasNoEntryYetDoesNotVote(t *testing.T) {
+func TestJoinerWithEmptyLogIsNotPromoted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 1)
+		c := startCluster(t, 1)
 		first := c.up[1]
-		c.deafen(2)
+		c.serveHeartbeatsOnly(2)
 		if err := first.Propose(c.ctx(time.Second), &AddPeer{ID: 2, Name: "n2", Address: "host2:1", JoinID: 1002}); err != nil {
 			t.Fatal(err)
 		}
-		c.within(5*time.Second, "the joiner is heard", func() bool {
+		c.eventually(5*time.Second, "the joiner is heard", func() bool {
 			at, _ := first.lastReply(2)
 			return !at.IsZero()
 		})
-		time.Sleep(4 * dutyEvery)
+		time.Sleep(4 * leaderTickInterval)
 		if err := first.Propose(c.ctx(5*time.Second), &AbortJoin{7}); err != nil {
 			t.Errorf("%v; voters %v", err, first.Status().Voters)
 		}
@@ -171,10 +171,10 @@ func TestWhoHasNoEntryYetDoesNotVote(t *testing.T) {
 }
 
 // Raft itself sends a node without a vote as many heartbeats as a voter.
-func TestANodeWithoutAVoteGetsFewerHeartbeats(t *testing.T) {
+func TestNonvoterGetsFewerHeartbeats(t *testing.T) {
 	inAMinute := func(nodes int) (writes int64) {
 		synctest.Test(t, func(t *testing.T) {
-			c := grown(t, nodes)
+			c := startCluster(t, nodes)
 			c.settle()
 			time.Sleep(time.Second)
 			var n atomic.Int64
@@ -192,20 +192,20 @@ func TestANodeWithoutAVoteGetsFewerHeartbeats(t *testing.T) {
 
 // A slow link and the pauses between heartbeats leave little of the leader's lease. A server without a vote
 // gets fewer heartbeats, and must not forget who leads either.
-func TestALeaderKeepsItsLeaseOverASlowLink(t *testing.T) {
+func TestLeaderKeepsLeaseOverSlowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 4)
+		c := startCluster(t, 4)
 		leader := c.leader()
 		term := leader.raft.CurrentTerm()
 		// There and back, and the longest pause: just below the lease.
-		const slowest = (leaderLease - 2*heartbeatTimeout/10) / 2
+		const slowest = (leaderLeaseTimeout - 2*heartbeatTimeout/10) / 2
 		random := rand.New(rand.NewPCG(1, 2))
 		c.net.Slow(func() time.Duration { return slowest - time.Duration(random.Int64N(int64(slowest/3))) })
 		defer func() {
 			c.net.Slow(nil)
 			time.Sleep(slowest) // what is on its way arrives
 		}()
-		changed := c.up[leader.Status().Nonvoters[0]].leaders.Next()
+		changed := c.up[leader.Status().Nonvoters[0]].leaderChanged.Next()
 		time.Sleep(5 * time.Minute)
 		select {
 		case <-changed:
@@ -225,9 +225,9 @@ func TestALeaderKeepsItsLeaseOverASlowLink(t *testing.T) {
 
 // However many commands are under way, nobody waits for commitTimeout to hear that the last of them is
 // committed.
-func TestFollowersHearAtOnceOfWhatIsCommitted(t *testing.T) {
+func TestFollowersLearnCommitIndexAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 4)
+		c := startCluster(t, 4)
 		delays := rand.New(rand.NewPCG(1, 2))
 		c.net.Slow(func() time.Duration { return time.Duration(delays.IntN(5)) * time.Millisecond })
 		for round := range 100 {
@@ -243,7 +243,7 @@ func TestFollowersHearAtOnceOfWhatIsCommitted(t *testing.T) {
 				})
 			}
 			proposals.Wait()
-			c.within(commitTimeout/5, fmt.Sprint("the same state on all nodes in round ", round), c.agree)
+			c.eventually(commitTimeout/5, fmt.Sprint("the same state on all nodes in round ", round), c.converged)
 		}
 		c.net.Slow(nil)
 		time.Sleep(time.Second) // until nothing is on its way any more

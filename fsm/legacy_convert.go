@@ -15,12 +15,12 @@ import (
 	"pipelinedht/partition/legacy"
 )
 
-// firstCommand is a command that the first release proposed. It is carried out by that release's rules, see
-// legacy.Plan. In the log its kind has the prefix firstRelease. So a release that does not know the
+// legacyCommand is a command that the first release proposed. It is carried out by that release's rules, see
+// legacy.Plan. In the log its kind has the prefix legacyKindPrefix. So a release that does not know the
 // rules finds an unknown command, and stops.
-type firstCommand struct{ command }
+type legacyCommand struct{ command }
 
-const firstRelease = "first release: "
+const legacyKindPrefix = "first release: "
 
 // ConvertFirst makes a Raft directory at to from a directory of the first release. It only reads the old one.
 // Every entry, the vote and the snapshot become what this release would have written in their place. So nodes
@@ -32,41 +32,41 @@ func ConvertFirst(from, to string, fatal func(error)) (m *partition.Map, err err
 	if err := os.CopyFS(copied, os.DirFS(from)); err != nil {
 		return nil, err
 	}
-	old, err := raftfix.OpenStore(filepath.Join(copied, dbName), fatal)
+	src, err := raftfix.OpenStore(filepath.Join(copied, dbName), fatal)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, old.Close(), os.RemoveAll(copied), SyncDir(to)) }()
-	made, err := raftfix.OpenStore(filepath.Join(to, dbName), fatal)
+	defer func() { err = errors.Join(err, src.Close(), os.RemoveAll(copied), SyncDir(to)) }()
+	dst, err := raftfix.OpenStore(filepath.Join(to, dbName), fatal)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, made.Close()) }()
-	if err := convertValues(old, made); err != nil {
+	defer func() { err = errors.Join(err, dst.Close()) }()
+	if err := convertStableStore(src, dst); err != nil {
 		return nil, err
 	}
-	if err := convertSnapshot(copied, old, made); err != nil {
+	if err := convertSnapshot(copied, src, dst); err != nil {
 		return nil, err
 	}
-	if err := convertLog(old, made); err != nil {
+	if err := convertLog(src, dst); err != nil {
 		return nil, err
 	}
-	record, err := inspect(made)
+	record, err := inspect(dst)
 	return record.Map, err
 }
 
-// convertValues copies Raft's term and vote, and writes the owner of the directory.
-func convertValues(old, made *raftfix.Store) error {
+// convertStableStore copies Raft's term and vote, and writes the owner of the directory.
+func convertStableStore(src, dst *raftfix.Store) error {
 	for _, key := range []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"} {
-		value, err := old.Get([]byte(key))
+		value, err := src.Get([]byte(key))
 		if err == nil {
-			err = made.Set([]byte(key), value)
+			err = dst.Set([]byte(key), value)
 		}
 		if err != nil && !errors.Is(err, raftfix.ErrNotFound) {
 			return err
 		}
 	}
-	identity, err := old.Get([]byte("identity"))
+	identity, err := src.Get([]byte("identity"))
 	if err != nil {
 		return err
 	}
@@ -74,11 +74,11 @@ func convertValues(old, made *raftfix.Store) error {
 	if err != nil {
 		return err
 	}
-	return made.Set(keyOwner, []byte(owner(cluster, node)))
+	return dst.Set(keyOwner, []byte(owner(cluster, node)))
 }
 
 // convertSnapshot converts the newest snapshot that can be read, if any, and if the log goes on from there.
-func convertSnapshot(dir string, log, made *raftfix.Store) error {
+func convertSnapshot(dir string, log, dst *raftfix.Store) error {
 	snapshots, err := raft.NewFileSnapshotStore(dir, math.MaxInt, io.Discard) // all that are there
 	if err != nil {
 		return err
@@ -87,17 +87,17 @@ func convertSnapshot(dir string, log, made *raftfix.Store) error {
 	if err != nil {
 		return err
 	}
-	var faults []error
+	var errs []error
 	for _, meta := range list {
-		s, err := readFirst(snapshots, meta.ID)
+		s, err := readLegacySnapshot(snapshots, meta.ID)
 		if err != nil {
-			faults = append(faults, err)
+			errs = append(errs, err)
 			continue
 		}
 		if err := checkGap(log, meta.Index, list[0].Index); err != nil {
-			return errors.Join(append(faults, err)...)
+			return errors.Join(append(errs, err)...)
 		}
-		sink, err := made.Create(meta.Version, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex, nil)
+		sink, err := dst.Create(meta.Version, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex, nil)
 		if err == nil {
 			_, err = sink.Write(seal(s))
 		}
@@ -111,7 +111,7 @@ func convertSnapshot(dir string, log, made *raftfix.Store) error {
 		newest = list[0].Index
 	}
 	if err := checkGap(log, 0, newest); err != nil {
-		return errors.Join(append(faults, err)...)
+		return errors.Join(append(errs, err)...)
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ func checkGap(log *raftfix.Store, upto, newest uint64) error {
 	return err
 }
 
-func readFirst(snapshots raft.SnapshotStore, id string) (*legacy.State, error) {
+func readLegacySnapshot(snapshots raft.SnapshotStore, id string) (*legacy.State, error) {
 	_, content, err := snapshots.Open(id)
 	if err != nil {
 		return nil, err
@@ -148,19 +148,19 @@ func readFirst(snapshots raft.SnapshotStore, id string) (*legacy.State, error) {
 }
 
 // convertLog converts all entries. Some may not have been committed, but this node has acknowledged them.
-func convertLog(old, made *raftfix.Store) error {
-	first, err := old.FirstIndex()
+func convertLog(src, dst *raftfix.Store) error {
+	first, err := src.FirstIndex()
 	if err != nil {
 		return err
 	}
-	last, err := old.LastIndex()
+	last, err := src.LastIndex()
 	if err != nil || last == 0 {
 		return err
 	}
 	entries := make([]*raft.Log, last-first+1)
 	for i := range entries {
 		e := new(raft.Log)
-		if err := old.GetLog(first+uint64(i), e); err != nil {
+		if err := src.GetLog(first+uint64(i), e); err != nil {
 			return err
 		}
 		if e.Type == raft.LogCommand {
@@ -169,9 +169,9 @@ func convertLog(old, made *raftfix.Store) error {
 				return fmt.Errorf("log entry %d: %w", e.Index, err)
 			}
 			h := header{Proposer: c.Proposer, Incarnation: c.Incarnation, Number: c.Number}
-			e.Data = seal(entry{header: h, Kind: firstRelease + c.Kind, Command: marshal(c.Fields)})
+			e.Data = seal(entry{header: h, Kind: legacyKindPrefix + c.Kind, Command: marshal(c.Fields)})
 		}
 		entries[i] = e
 	}
-	return made.StoreLogs(entries)
+	return dst.StoreLogs(entries)
 }

@@ -14,8 +14,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// writeFirstSnapshot writes a snapshot of the first release, of a state without a cluster.
-func writeFirstSnapshot(t *testing.T, dir string, index uint64) (path string) {
+// writeLegacySnapshot writes a snapshot of the first release, of a state without a cluster.
+func writeLegacySnapshot(t *testing.T, dir string, index uint64) (path string) {
 	t.Helper()
 	snapshots, err := raft.NewFileSnapshotStore(dir, 2, io.Discard)
 	harness.Must(t, err)
@@ -31,7 +31,7 @@ func writeFirstSnapshot(t *testing.T, dir string, index uint64) (path string) {
 }
 
 // Raft panics over a gap between the snapshot and the log, or misses what was in it.
-func TestARaftDirectoryWithAGapIsNotConverted(t *testing.T) {
+func TestLegacyConversionRefusesLogGap(t *testing.T) {
 	t.Parallel()
 	for what, c := range map[string]struct {
 		snapshots, deleted uint64 // the last snapshot ends with entry 1 or 2; deleted are the log's first entries
@@ -48,7 +48,7 @@ func TestARaftDirectoryWithAGapIsNotConverted(t *testing.T) {
 		dir := filepath.Join(harness.Unpack(t, "../tests/testdata/e3f02f1.tar.gz"), "alone", "raft-1")
 		newest := ""
 		for index := range c.snapshots {
-			newest = writeFirstSnapshot(t, dir, index+1)
+			newest = writeLegacySnapshot(t, dir, index+1)
 		}
 		if c.damaged {
 			harness.Must(t, os.WriteFile(newest, []byte("damaged"), 0o600))

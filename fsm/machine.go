@@ -22,16 +22,16 @@ type machine struct {
 	incarnation partition.Incarnation
 	fatal       func(error)
 
-	published atomic.Pointer[partition.Map] // immutable
-	index     atomic.Uint64                 // of the last command applied
-	room      atomic.Int64                  // how many bytes of commands may still come before the next snapshot
+	published      atomic.Pointer[partition.Map] // immutable
+	index          atomic.Uint64                 // of the last command applied
+	snapshotBudget atomic.Int64                  // how many bytes of commands may still come before the next snapshot
 
 	mu    sync.Mutex // guards state and own
 	state *State
-	// own is the result of this node's last command in this incarnation. It is needed when the state does not
+	// ownLast is the result of this node's last command in this incarnation. It is needed when the state does not
 	// keep the result, because the node is not a peer any more or was started elsewhere. Its number is 0 if
 	// none was applied yet.
-	own lastCommand
+	ownLast lastCommand
 
 	mapChanged notify.Signal // at each change of the map
 	applied    notify.Signal // after each batch and snapshot
@@ -41,7 +41,7 @@ type machine struct {
 
 func newMachine(self partition.NodeID, inc partition.Incarnation, fatal func(error)) *machine {
 	m := &machine{self: self, incarnation: inc, fatal: fatal, state: &State{}}
-	m.makeRoom()
+	m.resetSnapshotBudget()
 	return m
 }
 
@@ -67,11 +67,11 @@ func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 			before = slices.Clone(m.state.Map.Peers)
 		}
 		result := m.state.apply(h, c)
-		m.state.record(before, entry.AppendedAt, client)
+		m.state.recordEvents(before, entry.AppendedAt, client)
 		m.index.Store(entry.Index)
-		m.room.Add(-int64(len(entry.Data) + entryBytes))
+		m.snapshotBudget.Add(-int64(len(entry.Data) + entryOverhead))
 		if h.Proposer == m.self && h.Incarnation == m.incarnation && result != ErrVoid {
-			m.own = lastCommand{h.Incarnation, h.Number, result}
+			m.ownLast = lastCommand{h.Incarnation, h.Number, result}
 		}
 	}
 	m.publishLocked()
@@ -82,12 +82,12 @@ func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 // publishLocked shows readers a copy of the map, if it has changed.
 func (m *machine) publishLocked() {
 	defer m.applied.Fire()
-	was, is := m.published.Load(), m.state.Map
-	if is == nil || was != nil && was.Version == is.Version {
+	prev, current := m.published.Load(), m.state.Map
+	if current == nil || prev != nil && prev.Version == current.Version {
 		return
 	}
-	next := *is
-	next.Peers, next.Table = slices.Clone(is.Peers), slices.Clone(is.Table)
+	next := *current
+	next.Peers, next.Table = slices.Clone(current.Peers), slices.Clone(current.Table)
 	m.published.Store(&next)
 	m.mapChanged.Fire()
 }
@@ -98,7 +98,7 @@ func (m *machine) outcome(number uint64) (Refusal, bool) {
 	defer m.mu.Unlock()
 	last, ok := m.state.Last[m.self]
 	if !ok || last.Incarnation != m.incarnation {
-		last = m.own
+		last = m.ownLast
 	}
 	switch {
 	case last.Number < number:

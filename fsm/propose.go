@@ -13,11 +13,11 @@ import (
 const (
 	// enqueueTimeout is how long a leader's Raft may take to accept an entry.
 	enqueueTimeout = time.Second
-	// resendAfter is how long after it was passed to a leader a command is sent again, in case that leader
+	// resendInterval is how long after it was passed to a leader a command is sent again, in case that leader
 	// still leads and has dropped it.
-	resendAfter = time.Second
-	// seekAfter is the pause before a leader is looked for again.
-	seekAfter = 50 * time.Millisecond
+	resendInterval = time.Second
+	// leaderRetryInterval is the pause before a leader is looked for again.
+	leaderRetryInterval = 50 * time.Millisecond
 )
 
 var ErrClosed = errors.New("raft node closed")
@@ -30,29 +30,29 @@ var ErrClosed = errors.New("raft node closed")
 // In the latter case, once the outcome of a later command is known, this one was carried out or is void.
 func (r *Raft) Propose(ctx context.Context, c command) error {
 	select {
-	case r.turn <- struct{}{}:
-		defer func() { <-r.turn }()
+	case r.proposeLock <- struct{}{}:
+		defer func() { <-r.proposeLock }()
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", partition.ErrUnavailable, context.Cause(ctx))
 	case <-r.ctx.Done():
 		return fmt.Errorf("%w: %w", partition.ErrUnavailable, ErrClosed)
 	}
-	if err := r.mayPropose(c); err != nil {
+	if err := r.checkProposer(c); err != nil {
 		return err
 	}
-	h := header{r.cfg.Self, r.cfg.Incarnation, r.number + 1}
-	if err := checkCounts(h, c); err != nil {
+	h := header{r.cfg.Self, r.cfg.Incarnation, r.lastNumber + 1}
+	if err := checkOverflow(h, c); err != nil {
 		return err
 	}
-	r.number++ // guarded by the turn
+	r.lastNumber++ // guarded by the turn
 	entry, sent := seal(entry{h, kindOf(c), marshal(c), partition.ClientOf(ctx)}), false
 	for {
-		leaders := r.leaders.Next()
-		pause := seekAfter
-		if r.hand(ctx, leaders, entry, &sent) {
-			pause = resendAfter
+		leaderChanged := r.leaderChanged.Next()
+		timeout := leaderRetryInterval
+		if r.sendToLeader(ctx, leaderChanged, entry, &sent) {
+			timeout = resendInterval
 		}
-		result, known, err := r.await(ctx, h.Number, leaders, pause)
+		result, known, err := r.awaitOutcome(ctx, h.Number, leaderChanged, timeout)
 		switch {
 		case known && result != 0:
 			return result
@@ -66,10 +66,10 @@ func (r *Raft) Propose(ctx context.Context, c command) error {
 	}
 }
 
-// mayPropose refuses here what State.apply would refuse without a trace. A node proposes only as a peer, and
+// checkProposer refuses here what State.apply would refuse without a trace. A node proposes only as a peer, and
 // nothing else before its PeerUp is applied. Otherwise a late copy of such a command could be carried out
 // after its proposer was told of the refusal.
-func (r *Raft) mayPropose(c command) error {
+func (r *Raft) checkProposer(c command) error {
 	m := r.Map()
 	if m == nil {
 		return ErrUnknownPeer
@@ -81,17 +81,17 @@ func (r *Raft) mayPropose(c command) error {
 	if _, up := c.(*peerUp); p.Incarnation != r.cfg.Incarnation && !up {
 		return ErrStale
 	}
-	if m.Level < levelOf(c) {
+	if m.Level < requiredLevel(c) {
 		return ErrNotUpgraded
 	}
 	return nil
 }
 
-// await waits for the outcome, a change of leader, or the end of the pause. If ctx ends or this Raft is
+// awaitOutcome waits for the outcome, a change of leader, or the end of the pause. If ctx ends or this Raft is
 // closed, it returns an error.
-func (r *Raft) await(ctx context.Context, number uint64, leaders <-chan struct{}, pause time.Duration) (
+func (r *Raft) awaitOutcome(ctx context.Context, number uint64, leaderChanged <-chan struct{}, timeout time.Duration) (
 	result Refusal, known bool, err error) {
-	timer := time.NewTimer(pause)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	for {
 		applied := r.machine.applied.Next()
@@ -100,7 +100,7 @@ func (r *Raft) await(ctx context.Context, number uint64, leaders <-chan struct{}
 		}
 		select {
 		case <-applied:
-		case <-leaders:
+		case <-leaderChanged:
 			return 0, false, nil
 		case <-timer.C:
 			return 0, false, nil
@@ -112,15 +112,15 @@ func (r *Raft) await(ctx context.Context, number uint64, leaders <-chan struct{}
 	}
 }
 
-// hand gives the entry to the leader, here or on another node, and reports whether the leader seems to have
+// sendToLeader gives the entry to the leader, here or on another node, and reports whether the leader seems to have
 // it. It sets sent if a leader may have it. It follows one hint to another leader, and gives up when this
 // node learns of one.
-func (r *Raft) hand(ctx context.Context, leaders <-chan struct{}, entry []byte, sent *bool) bool {
+func (r *Raft) sendToLeader(ctx context.Context, leaderChanged <-chan struct{}, entry []byte, sent *bool) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
 		select {
-		case <-leaders:
+		case <-leaderChanged:
 			cancel()
 		case <-ctx.Done():
 		}
@@ -128,19 +128,19 @@ func (r *Raft) hand(ctx context.Context, leaders <-chan struct{}, entry []byte, 
 	leader, ok := r.Leader()
 	for hops := 0; ok && hops < 2; hops++ {
 		if leader == r.cfg.Self {
-			taken := r.enqueue(entry)
-			*sent = *sent || taken
-			return taken
+			accepted := r.enqueue(entry)
+			*sent = *sent || accepted
+			return accepted
 		}
 		*sent = true
-		answer, err := r.call(ctx, leader, request{Propose: entry})
+		resp, err := r.call(ctx, leader, request{Propose: entry})
 		if err != nil {
 			return false
 		}
-		if answer.Taken {
+		if resp.Accepted {
 			return true
 		}
-		leader, ok = answer.Leader, answer.Leader != 0 && answer.Leader != leader
+		leader, ok = resp.Leader, resp.Leader != 0 && resp.Leader != leader
 	}
 	return false
 }
@@ -166,8 +166,8 @@ func (r *Raft) Up(ctx context.Context) error {
 			return err
 		}
 		p, _ := m.Peer(r.cfg.Self)
-		hasZone := p.Zone == zoneAfter(m.Level, r.cfg.Zone, p.Zone)
-		hasWeight := p.Weight == weightAfter(m.Level, r.cfg.Weight, p.Weight)
+		hasZone := p.Zone == effectiveZone(m.Level, r.cfg.Zone, p.Zone)
+		hasWeight := p.Weight == effectiveWeight(m.Level, r.cfg.Weight, p.Weight)
 		switch {
 		case p.Incarnation > r.cfg.Incarnation:
 			return ErrStale
@@ -184,9 +184,9 @@ func (r *Raft) Up(ctx context.Context) error {
 // means that their outcome is known, and this node's map has it. An error means that ctx ended before. The
 // outcome then becomes known with the outcome of the next proposal.
 func (r *Raft) ChangeCopies(ctx context.Context, changes []partition.Change) error {
-	for part := range slices.Chunk(changes, maxChanges) {
-		var refused Refusal
-		if err := r.Propose(ctx, &changeCopies{part}); err != nil && !errors.As(err, &refused) {
+	for batch := range slices.Chunk(changes, maxChanges) {
+		var refusal Refusal
+		if err := r.Propose(ctx, &changeReplicas{batch}); err != nil && !errors.As(err, &refusal) {
 			return err
 		}
 	}
@@ -196,5 +196,5 @@ func (r *Raft) ChangeCopies(ctx context.Context, changes []partition.Change) err
 // CloseStamp stops all partitions from giving stamps up to this one, and returns once this node's map says
 // so. An error means that ctx ended before, or that this node is not a peer.
 func (r *Raft) CloseStamp(ctx context.Context, s partition.Stamp) error {
-	return r.Propose(ctx, &closeStamp{s})
+	return r.Propose(ctx, &closeTimestamp{s})
 }

@@ -21,9 +21,9 @@ import (
 // applied once and in order: on no node does an address return to an earlier one.
 func TestProposalsSurviveLeaderLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 5)
+		c := startCluster(t, 5)
 		c.mu.Lock()
-		c.faulty = rand.New(rand.NewPCG(1, 2))
+		c.faultRand = rand.New(rand.NewPCG(1, 2))
 		c.mu.Unlock()
 		const each = 60
 		var work sync.WaitGroup
@@ -53,7 +53,7 @@ func TestProposalsSurviveLeaderLoss(t *testing.T) {
 			c.isolate(id, false)
 		}
 		work.Wait()
-		c.together()
+		c.requireConverged()
 		close(stop)
 		watchers.Wait()
 	})
@@ -83,54 +83,54 @@ func watchAddresses(t *testing.T, id partition.NodeID, r *Raft, stop <-chan stru
 	}
 }
 
-func TestAFollowerKnowsItsOutcomeAtOnce(t *testing.T) {
+func TestProposalOfFollowerWaitsForNoTimer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
-		began := time.Now()
+		c := startCluster(t, 3)
+		start := time.Now()
 		for i := range 20 {
 			if err := c.up[3].Propose(c.ctx(time.Second), &peerUp{Address: fmt.Sprint("h:", i)}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if d := time.Since(began); d > 20*time.Millisecond {
+		if d := time.Since(start); d > 20*time.Millisecond {
 			t.Fatalf("20 proposals of a follower waited %v for timers", d)
 		}
 	})
 }
 
-func TestAProposalDoesNotWaitForALostLeader(t *testing.T) {
+func TestProposalDoesNotWaitForLostLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 5)
+		c := startCluster(t, 5)
 		for round := range 4 {
 			lost := c.leader().cfg.Self
-			by := c.up[lost%5+1]
+			proposer := c.up[lost%5+1]
 			c.isolate(lost, true)
 			done := make(chan error, 1)
-			go func() { done <- by.Propose(context.Background(), &AbortJoin{uint64(10_000 + round)}) }()
-			c.within(10*time.Second, "another leader", func() bool { l, ok := by.Leader(); return ok && l != lost })
-			began := time.Now()
+			go func() { done <- proposer.Propose(context.Background(), &AbortJoin{uint64(10_000 + round)}) }()
+			c.eventually(10*time.Second, "another leader", func() bool { l, ok := proposer.Leader(); return ok && l != lost })
+			start := time.Now()
 			if err := <-done; err != nil {
 				t.Fatal(err)
 			}
-			if d := time.Since(began); d > 200*time.Millisecond {
+			if d := time.Since(start); d > 200*time.Millisecond {
 				t.Errorf("known %v after the new leader", d)
 			}
 			c.isolate(lost, false)
-			c.together()
+			c.requireConverged()
 		}
 	})
 }
 
-func TestWithoutAQuorumProposalsSayWhatTheyKnow(t *testing.T) {
+func TestProposalWithoutQuorumIsUnknownOrUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
+		c := startCluster(t, 3)
 		leader := c.leader()
 		id := leader.cfg.Self
 		c.isolate(id, true)
 		if err := leader.Propose(c.ctx(200*time.Millisecond), &AbortJoin{5}); !errors.Is(err, partition.ErrUnknown) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("while it still thinks that it leads: %v", err)
 		}
-		c.within(5*time.Second, "the cut leader knows that it is none", func() bool { return leader.Status().State != "leader" })
+		c.eventually(5*time.Second, "the cut leader knows that it is none", func() bool { return leader.Status().State != "leader" })
 		if err := leader.Propose(c.ctx(time.Second), &AbortJoin{6}); !errors.Is(err, partition.ErrUnavailable) {
 			t.Fatalf("when it knows: %v", err)
 		}
@@ -139,7 +139,7 @@ func TestWithoutAQuorumProposalsSayWhatTheyKnow(t *testing.T) {
 			t.Fatal(err)
 		}
 		// A later outcome says that the earlier ones are carried out or void.
-		c.together()
+		c.requireConverged()
 		if ids := barred(leader); slices.Contains(ids, 6) || !slices.Contains(ids, 7) {
 			t.Fatalf("barred %v", ids)
 		}
@@ -148,7 +148,7 @@ func TestWithoutAQuorumProposalsSayWhatTheyKnow(t *testing.T) {
 
 func TestCloseEndsProposals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
+		c := startCluster(t, 3)
 		follower := c.up[2]
 		if follower == c.leader() {
 			follower = c.up[3]
@@ -172,16 +172,16 @@ func TestCloseEndsProposals(t *testing.T) {
 	})
 }
 
-func TestRefusalsReachTheCaller(t *testing.T) {
+func TestProposeReturnsRefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 2)
+		c := startCluster(t, 2)
 		for _, r := range c.up {
 			err := r.Propose(c.ctx(10*time.Second), &AddPeer{ID: 9, Name: "n1", Address: "elsewhere:1", JoinID: 99})
 			if !errors.Is(err, ErrNameTaken) {
 				t.Errorf("node %v: %v", r.cfg.Self, err)
 			}
-			var refused Refusal
-			if !errors.As(err, &refused) {
+			var refusal Refusal
+			if !errors.As(err, &refusal) {
 				t.Errorf("node %v: %v is no Refusal", r.cfg.Self, err)
 			}
 			if err := r.Propose(c.ctx(10*time.Second), &Departing{5}); !errors.Is(err, ErrNotAlone) {

@@ -24,22 +24,22 @@ type Raft struct {
 	store    *raftfix.Store
 	raft     *raftfix.Raft
 
-	leaders  notify.Signal // when this node hears of another leader, or its own role changes
-	stopping stopping
+	leaderChanged notify.Signal // when this node hears of another leader, or its own role changes
+	stopping      stopping
 
-	// turn has one element while a proposal is under way. It guards number, the number of the last proposal.
-	turn   chan struct{}
-	number uint64
+	// proposeLock has one element while a proposal is under way. It guards number, the number of the last proposal.
+	proposeLock chan struct{}
+	lastNumber  uint64
 
-	ctx       context.Context // ends with Close
-	cancel    context.CancelCauseFunc
-	observer  *raft.Observer
-	observed  chan raft.Observation // buffer of 1, because it only wakes the reader
-	running   sync.WaitGroup
-	closeOnce sync.Once
-	closeErr  error
-	// reading is held by Inspect, so that Close does not close the store meanwhile.
-	reading sync.RWMutex
+	ctx          context.Context // ends with Close
+	cancel       context.CancelCauseFunc
+	observer     *raft.Observer
+	observations chan raft.Observation // buffer of 1, because it only wakes the reader
+	wg           sync.WaitGroup
+	closeOnce    sync.Once
+	closeErr     error
+	// storeMu is held by Inspect, so that Close does not close the store meanwhile.
+	storeMu sync.RWMutex
 	closed  bool
 }
 
@@ -57,25 +57,25 @@ func Open(cfg Config) (*Raft, error) {
 func open(cfg Config, store *raftfix.Store) (*Raft, error) {
 	record, _ := inspect(store) // Start reports what is damaged
 	machine := newMachine(cfg.Self, cfg.Incarnation, cfg.Fatal)
-	inner, err := raftfix.Start(cfg.raft(), machine, store, cfg.Streams)
+	inner, err := raftfix.Start(cfg.raftConfig(), machine, store, cfg.Streams)
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
 	ctx, cancel := context.WithCancelCause(context.Background())
 	r := &Raft{
-		cfg:      cfg,
-		recorded: record.Map,
-		log:      cfg.Logger,
-		machine:  machine,
-		store:    store,
-		raft:     inner,
-		stopping: stopping{nodes: make(map[partition.NodeID]partition.Incarnation)},
-		turn:     make(chan struct{}, 1),
-		ctx:      ctx,
-		cancel:   cancel,
-		observed: make(chan raft.Observation, 1),
+		cfg:          cfg,
+		recorded:     record.Map,
+		log:          cfg.Logger,
+		machine:      machine,
+		store:        store,
+		raft:         inner,
+		stopping:     stopping{nodes: make(map[partition.NodeID]partition.Incarnation)},
+		proposeLock:  make(chan struct{}, 1),
+		ctx:          ctx,
+		cancel:       cancel,
+		observations: make(chan raft.Observation, 1),
 	}
-	r.observer = raft.NewObserver(r.observed, false, func(o *raft.Observation) bool {
+	r.observer = raft.NewObserver(r.observations, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.LeaderObservation, raft.RaftState:
 			return true
@@ -83,19 +83,19 @@ func open(cfg Config, store *raftfix.Store) (*Raft, error) {
 		return false
 	})
 	r.raft.RegisterObserver(r.observer)
-	r.running.Go(r.observe)
-	r.running.Go(r.lead)
-	r.running.Go(r.checkReachable)
-	r.running.Go(r.announce)
-	r.running.Go(r.compact)
+	r.wg.Go(r.observe)
+	r.wg.Go(r.runLeader)
+	r.wg.Go(r.checkReachable)
+	r.wg.Go(r.announceCommits)
+	r.wg.Go(r.compact)
 	return r, nil
 }
 
 func (r *Raft) observe() {
 	for {
 		select {
-		case <-r.observed:
-			r.leaders.Fire()
+		case <-r.observations:
+			r.leaderChanged.Fire()
 		case <-r.ctx.Done():
 			return
 		}
@@ -109,9 +109,9 @@ func (r *Raft) Close() error {
 		r.cancel(ErrClosed)
 		r.raft.DeregisterObserver(r.observer)
 		r.closeErr = r.raft.Close()
-		r.running.Wait()
-		r.reading.Lock()
-		defer r.reading.Unlock()
+		r.wg.Wait()
+		r.storeMu.Lock()
+		defer r.storeMu.Unlock()
 		r.closed = true
 		r.closeErr = errors.Join(r.closeErr, r.store.Close())
 	})
@@ -149,10 +149,10 @@ func (r *Raft) WaitFor(ctx context.Context, wanted func(*partition.Map) bool) (*
 
 // WaitUntil returns nil as soon as holds is true. It calls holds at once, and again whenever the map or the leader has
 // changed. It fails like WaitFor.
-func (r *Raft) WaitUntil(ctx context.Context, holds func() bool) error {
+func (r *Raft) WaitUntil(ctx context.Context, cond func() bool) error {
 	for {
-		mapChanged, leaderChanged := r.Watch(), r.leaders.Next()
-		if holds() {
+		mapChanged, leaderChanged := r.Watch(), r.leaderChanged.Next()
+		if cond() {
 			return nil
 		}
 		select {
@@ -188,26 +188,26 @@ func (r *Raft) servers() []server {
 	return servers
 }
 
-func (r *Raft) votes() (voters int, mine, others bool) {
+func (r *Raft) countVoters() (voters int, isVoter, hasOthers bool) {
 	for _, s := range r.servers() {
 		if s.voter {
 			voters++
 		}
 		if s.id == r.cfg.Self {
-			mine = s.voter
+			isVoter = s.voter
 		} else {
-			others = true
+			hasOthers = true
 		}
 	}
-	return voters, mine, others
+	return voters, isVoter, hasOthers
 }
 
-// wait waits for a change of leader or for d to pass. It returns an error if ctx ends or this Raft is closed.
-func (r *Raft) wait(ctx context.Context, leaders <-chan struct{}, d time.Duration) error {
+// awaitLeaderChange waits for a change of leader or for d to pass. It returns an error if ctx ends or this Raft is closed.
+func (r *Raft) awaitLeaderChange(ctx context.Context, leaderChanged <-chan struct{}, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
-	case <-leaders:
+	case <-leaderChanged:
 	case <-timer.C:
 	case <-ctx.Done():
 		return context.Cause(ctx)

@@ -11,34 +11,34 @@ import (
 )
 
 // No time-out passes before the first node of a cluster, or one that starts again alone, has its map.
-func TestALoneNodeWaitsForNoTimeout(t *testing.T) {
+func TestStandaloneNodeStartsWithoutTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		dir := t.TempDir()
-		for start := range 3 {
-			began := time.Now()
+		for i := range 3 {
+			start := time.Now()
 			r := c.start(1, func(cfg *Config) { withBootstrap(cfg); cfg.Dir = dir })
 			if err := r.Up(c.ctx(time.Minute)); err != nil {
 				t.Fatal(err)
 			}
-			if d := time.Since(began); d > 10*time.Millisecond {
-				t.Fatalf("start %d took %v", start, d)
+			if d := time.Since(start); d > 10*time.Millisecond {
+				t.Fatalf("start %d took %v", i, d)
 			}
-			if m := r.Map(); m.Version != partition.Version(1+start) || m.Peers[0].Incarnation != partition.Incarnation(1+start) {
-				t.Fatalf("start %d: version %d, %+v", start, m.Version, m.Peers)
+			if m := r.Map(); m.Version != partition.Version(1+i) || m.Peers[0].Incarnation != partition.Incarnation(1+i) {
+				t.Fatalf("start %d: version %d, %+v", i, m.Version, m.Peers)
 			}
 			c.stop(1)
 		}
 	})
 }
 
-func TestACrashOfAllLosesNothing(t *testing.T) {
+func TestClusterRestartLosesNothing(t *testing.T) {
 	for _, snapshot := range []bool{false, true} {
 		t.Run(fmt.Sprintf("snapshot %v", snapshot), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := grown(t, 3)
+				c := startCluster(t, 3)
 				c.settle()
-				c.together()
+				c.requireConverged()
 				if snapshot {
 					for _, r := range c.up {
 						if err := r.raft.Snapshot(); err != nil {
@@ -48,7 +48,7 @@ func TestACrashOfAllLosesNothing(t *testing.T) {
 				}
 				before := c.up[2].Map()
 				c.restart(3)
-				c.together()
+				c.requireConverged()
 				after := c.up[2].Map()
 				if after.Version < before.Version+3 || len(after.Peers) != 3 {
 					t.Fatalf("version %d after %d, %+v", after.Version, before.Version, after.Peers)
@@ -59,22 +59,22 @@ func TestACrashOfAllLosesNothing(t *testing.T) {
 					}
 				}
 				for i, row := range after.Table {
-					was := before.Table[i]
+					prev := before.Table[i]
 					up, _ := after.Peer(row.Primary)
-					if row.Primary != was.Primary || fmt.Sprint(row.InSync) != fmt.Sprint(was.InSync) || partition.Version(row.Term) != up.UpAt {
-						t.Fatalf("partition %d: %+v was %+v", i, row, was)
+					if row.Primary != prev.Primary || fmt.Sprint(row.InSync) != fmt.Sprint(prev.InSync) || partition.Version(row.Term) != up.UpAt {
+						t.Fatalf("partition %d: %+v was %+v", i, row, prev)
 					}
 				}
 				c.restart(3)
-				c.together()
+				c.requireConverged()
 			})
 		})
 	}
 }
 
-func TestUpIsRefusedToANodeThatWasStartedAgainElsewhere(t *testing.T) {
+func TestUpRefusesStaleIncarnation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 1)
+		c := startCluster(t, 1)
 		c.restart(1)
 		c.stop(1)
 		cfg := c.cfgs[1]
@@ -86,7 +86,7 @@ func TestUpIsRefusedToANodeThatWasStartedAgainElsewhere(t *testing.T) {
 	})
 }
 
-func TestAWriteThatFailsIsFatal(t *testing.T) {
+func TestStoreWriteErrorIsFatal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		fatal := make(chan error, 1)

@@ -7,24 +7,24 @@ import (
 	"pipelinedht/partition"
 )
 
-// unreachableAfter is how long a leader's calls may fail before it hands the leadership over.
-const unreachableAfter = 3 * time.Second
+// unreachableTimeout is how long a leader's calls may fail before it hands the leadership over.
+const unreachableTimeout = 3 * time.Second
 
 // checkReachable hands the leadership over if calls between this node and most voters fail, although Raft's own
 // streams work. Proposals travel by calls. So no other node could change the map, and none could take over from
 // this one. It runs until Close.
 func (r *Raft) checkReachable() {
-	for reached := time.Now(); r.wait(r.ctx, nil, callTimeout) == nil; {
-		majority := r.unreachedMajority()
-		if majority == nil {
+	for reached := time.Now(); r.awaitLeaderChange(r.ctx, nil, callTimeout) == nil; {
+		unreachable := r.unreachableVoters()
+		if unreachable == nil {
 			reached = time.Now()
 		}
-		if time.Since(reached) <= unreachableAfter {
+		if time.Since(reached) <= unreachableTimeout {
 			continue
 		}
 		reached = time.Now()
 		for _, id := range r.successors() { // a voter that answers is cut off with this node
-			if slices.Contains(majority, id) && r.raft.HandOver(serverID(id)) {
+			if slices.Contains(unreachable, id) && r.raft.HandOver(serverID(id)) {
 				r.log.Warn("only Raft's own connections reach most voters: handing the leadership over", "to", id)
 				break
 			}
@@ -32,22 +32,22 @@ func (r *Raft) checkReachable() {
 	}
 }
 
-// unreachedMajority returns the voters that answer no call, if this node leads and the rest are no quorum.
-func (r *Raft) unreachedMajority() (unreached []partition.NodeID) {
+// unreachableVoters returns the voters that answer no call, if this node leads and the rest are no quorum.
+func (r *Raft) unreachableVoters() (unreachable []partition.NodeID) {
 	if !r.isLeader() {
 		return nil
 	}
-	voters, _, _ := r.votes()
-	answers := 0
+	voters, _, _ := r.countVoters()
+	responses := 0
 	for _, s := range r.servers() {
 		if !s.voter {
 			continue
 		}
 		if _, err := r.Ask(r.ctx, s.id, s.id); err != nil {
-			unreached = append(unreached, s.id)
-		} else if answers++; 2*answers > voters {
+			unreachable = append(unreachable, s.id)
+		} else if responses++; 2*responses > voters {
 			return nil
 		}
 	}
-	return unreached
+	return unreachable
 }

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-func TestALeaderThatGetsNoProposalsHandsOver(t *testing.T) {
+func TestLeaderUnreachableByRPCHandsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
+		c := startCluster(t, 3)
 		c.settle()
 		leader := c.leader()
 		c.mu.Lock()

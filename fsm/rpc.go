@@ -23,8 +23,8 @@ type request struct {
 	About   partition.NodeID      `json:"About"`   // is that node a member?
 }
 
-type reply struct {
-	Taken      bool             `json:"Taken"`  // the leader has taken the entry, or the message about the stop
+type response struct {
+	Accepted   bool             `json:"Taken"`  // the leader has taken the entry, or the message about the stop
 	Leader     partition.NodeID `json:"Leader"` // another one, if it is known
 	Membership Membership       `json:"Membership"`
 }
@@ -36,66 +36,66 @@ type Membership struct {
 	Server bool `json:"Server"` // the other is in Raft's configuration
 }
 
-func (r *Raft) call(ctx context.Context, to partition.NodeID, q request) (p reply, err error) {
+func (r *Raft) call(ctx context.Context, to partition.NodeID, req request) (resp response, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	defer context.AfterFunc(r.ctx, cancel)()
-	b, err := r.cfg.Caller.Call(ctx, to, partition.Control, seal(q))
+	b, err := r.cfg.Caller.Call(ctx, to, partition.Control, seal(req))
 	if err == nil {
-		err = unseal(b, &p)
+		err = unseal(b, &resp)
 	}
 	if err != nil {
-		return reply{}, fmt.Errorf("ask %v: %w", to, err)
+		return response{}, fmt.Errorf("ask %v: %w", to, err)
 	}
-	return p, nil
+	return resp, nil
 }
 
 // HandleCall answers another node's Caller.Call. The answer is nil if the call made no sense. It may block
 // for up to a second, while this node's Raft is busy.
 func (r *Raft) HandleCall(_ context.Context, from partition.NodeID, body []byte) []byte {
-	var q request
-	if err := unseal(body, &q); err != nil {
+	var req request
+	if err := unseal(body, &req); err != nil {
 		r.log.Warn("raft request refused", "from", from, "error", err)
 		return nil
 	}
-	var p reply
+	var resp response
 	switch m := r.Map(); {
-	case (len(q.Propose) > 0 || q.Stop != 0) && r.isLeader() && m != nil && !m.HasPeer(from):
+	case (len(req.Propose) > 0 || req.Stop != 0) && r.isLeader() && m != nil && !m.HasPeer(from):
 		// A leader is the first to know who is in the map. Only peers may fill its log.
 		r.log.Warn("request refused: not from a peer", "from", from)
 		return nil
-	case len(q.Propose) > 0:
+	case len(req.Propose) > 0:
 		// All nodes must be able to read the log, so entries are checked here.
-		h, c, err := decodeCommand(q.Propose)
+		h, c, err := decodeCommand(req.Propose)
 		if err == nil {
-			err = checkCounts(h, c)
+			err = checkOverflow(h, c)
 		}
 		if err != nil || h.Proposer != from {
 			r.log.Warn("proposal refused", "from", from, "proposer", h.Proposer, "error", err)
 			return nil
 		}
-		p.Taken = r.enqueue(q.Propose)
-	case q.Stop != 0:
-		if p.Taken = r.isLeader(); p.Taken {
-			r.stopping.add(from, q.Stop)
+		resp.Accepted = r.enqueue(req.Propose)
+	case req.Stop != 0:
+		if resp.Accepted = r.isLeader(); resp.Accepted {
+			r.stopping.add(from, req.Stop)
 		}
 	default:
-		p.Membership = r.membership(q.About)
+		resp.Membership = r.membership(req.About)
 	}
-	if leader, ok := r.Leader(); ok && !p.Taken && leader != r.cfg.Self {
-		p.Leader = leader
+	if leader, ok := r.Leader(); ok && !resp.Accepted && leader != r.cfg.Self {
+		resp.Leader = leader
 	}
-	return seal(p)
+	return seal(resp)
 }
 
-// checkCounts refuses a command that uses the highest possible number. After it, its proposer could send no
+// checkOverflow refuses a command that uses the highest possible number. After it, its proposer could send no
 // other command, or no write could be later.
-func checkCounts(h header, c command) error {
+func checkOverflow(h header, c command) error {
 	highest := max(uint64(h.Incarnation), h.Number)
 	switch c := c.(type) {
 	case *AddPeer:
 		highest = max(highest, uint64(c.Stamp))
-	case *closeStamp:
+	case *closeTimestamp:
 		highest = max(highest, uint64(c.Stamp))
 	}
 	if highest > partition.MaxCount {
@@ -106,8 +106,8 @@ func checkCounts(h header, c command) error {
 
 func (r *Raft) membership(about partition.NodeID) Membership {
 	m := Membership{Gone: r.machine.isGone(about)}
-	if is := r.Map(); is != nil {
-		_, m.Peer = is.Peer(about)
+	if current := r.Map(); current != nil {
+		_, m.Peer = current.Peer(about)
 	}
 	for _, s := range r.servers() {
 		m.Server = m.Server || s.id == about
@@ -120,8 +120,8 @@ func (r *Raft) Ask(ctx context.Context, node, about partition.NodeID) (Membershi
 	if node == r.cfg.Self {
 		return r.membership(about), nil
 	}
-	p, err := r.call(ctx, node, request{About: about})
-	return p.Membership, err
+	resp, err := r.call(ctx, node, request{About: about})
+	return resp.Membership, err
 }
 
 // Dropped reports whether this node was a peer and is not any more. It knows that from its own state, or asks

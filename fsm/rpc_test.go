@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-func TestBadCallsAreAnswered(t *testing.T) {
+func TestHandleCallRejectsInvalidRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 1)
+		c := startCluster(t, 1)
 		r := c.up[1]
 		before := r.Status().LastIndex
 		foreign := encodeCommand(header{1, 1, 1 << 40}, &Departing{5})
@@ -24,7 +24,7 @@ func TestBadCallsAreAnswered(t *testing.T) {
 			"the stop of a stranger":       seal(request{Stop: 1}),
 			"the last of all incarnations": seal(request{Propose: encodeCommand(header{2, 1<<64 - 1, 1}, &peerUp{Address: "x"})}),
 			"the last of all numbers":      seal(request{Propose: encodeCommand(header{2, 1, 1<<64 - 1}, &peerUp{Address: "x"})}),
-			"the last of all stamps":       seal(request{Propose: encodeCommand(header{2, 1, 1}, &closeStamp{1<<64 - 1})}),
+			"the last of all stamps":       seal(request{Propose: encodeCommand(header{2, 1, 1}, &closeTimestamp{1<<64 - 1})}),
 		} {
 			if b := r.HandleCall(t.Context(), 2, body); b != nil {
 				t.Errorf("%s: answered as if it made sense", name)

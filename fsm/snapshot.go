@@ -15,7 +15,7 @@ import (
 func (r *Raft) compact() {
 	for {
 		applied := r.machine.applied.Next()
-		if r.machine.room.Load() < 0 {
+		if r.machine.snapshotBudget.Load() < 0 {
 			r.raft.Snapshot() // Raft logs its error
 		}
 		select {
@@ -26,16 +26,18 @@ func (r *Raft) compact() {
 	}
 }
 
-// makeRoom begins to count the commands after a snapshot. The nodes get different limits, because they would
+// resetSnapshotBudget begins to count the commands after a snapshot. The nodes get different limits, because they would
 // otherwise all write their snapshots at the same moment.
-func (m *machine) makeRoom() { m.room.Store(snapshotBytes/2 + rand.Int64N(snapshotBytes/2)) }
+func (m *machine) resetSnapshotBudget() {
+	m.snapshotBudget.Store(snapshotThreshold/2 + rand.Int64N(snapshotThreshold/2))
+}
 
 // Snapshot implements raft.FSM. The copy is encoded later, while commands are applied.
 func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	if m.broken {
 		return nil, errBroken
 	}
-	m.makeRoom()
+	m.resetSnapshotBudget()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return &snapshot{State{

@@ -12,8 +12,8 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestASnapshotHoldsTheWholeState(t *testing.T) {
-	for name, s := range map[string]*State{"busy": busy(t, 32), "new": first(t, 3).State, "empty": {}} {
+func TestSnapshotRoundTrip(t *testing.T) {
+	for name, s := range map[string]*State{"busy": busyState(t, 32), "new": newTestLog(t, 3).State, "empty": {}} {
 		got, err := readState(bytes.NewReader(seal(s)))
 		if err != nil || !reflect.DeepEqual(got, s) {
 			t.Errorf("%s: %+v came back as %+v, %v", name, s, got, err)
@@ -21,9 +21,9 @@ func TestASnapshotHoldsTheWholeState(t *testing.T) {
 	}
 }
 
-func TestAFailedRestoreLeavesTheState(t *testing.T) {
+func TestFailedRestoreKeepsState(t *testing.T) {
 	m := newMachine(1, 1, func(err error) { t.Error(err) })
-	whole := seal(busy(t, 4))
+	whole := seal(busyState(t, 4))
 	if err := m.Restore(readCloser(whole)); err != nil {
 		t.Fatal(err)
 	}
@@ -33,10 +33,10 @@ func TestAFailedRestoreLeavesTheState(t *testing.T) {
 	}
 }
 
-func TestAnOutcomeIsLearntFromASnapshot(t *testing.T) {
-	l := first(t, 4)
+func TestSnapshotCarriesProposalOutcome(t *testing.T) {
+	l := newTestLog(t, 4)
 	l.join(2)
-	if got := l.by(2, &Departing{5}); got != ErrNotAlone {
+	if got := l.propose(2, &Departing{5}); got != ErrNotAlone {
 		t.Fatal(got)
 	}
 	m := newMachine(2, 1, func(err error) { t.Error(err) })
@@ -62,7 +62,7 @@ func TestAnOutcomeIsLearntFromASnapshot(t *testing.T) {
 }
 
 // A few joins cause thousands of entries with 14 KB each.
-func TestALogOfLargeEntriesStaysSmall(t *testing.T) {
+func TestCompactionBoundsLogOfLargeEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		r := c.start(1, withBootstrap)
@@ -71,7 +71,7 @@ func TestALogOfLargeEntriesStaysSmall(t *testing.T) {
 		}
 		none := make([]partition.Change, 150) // they are refused, and are in the log like any others
 		proposed, kept := 0, 0
-		for proposed < 3*snapshotBytes {
+		for proposed < 3*snapshotThreshold {
 			if err := r.ChangeCopies(c.ctx(time.Second), none); err != nil {
 				t.Fatal(err)
 			}
@@ -90,18 +90,18 @@ func TestALogOfLargeEntriesStaysSmall(t *testing.T) {
 			}
 			kept += len(entry.Data)
 		}
-		if kept > 2*snapshotBytes {
+		if kept > 2*snapshotThreshold {
 			t.Errorf("the log has %d bytes after commands of %d bytes", kept, proposed)
 		}
 	})
 }
 
-func TestOneWhoLagsFarBehindGetsASnapshot(t *testing.T) {
+func TestLaggingFollowerGetsSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
+		c := startCluster(t, 3)
 		c.isolate(3, true)
 		busy := c.up[1]
-		const enough = snapshotBytes/entryBytes + 2*keptEntries
+		const enough = snapshotThreshold/entryOverhead + 2*trailingLogs
 		for i := range enough {
 			if err := busy.Propose(c.ctx(30*time.Second), &AbortJoin{uint64(i + 10_000)}); err != nil {
 				t.Fatal(err)
@@ -112,7 +112,7 @@ func TestOneWhoLagsFarBehindGetsASnapshot(t *testing.T) {
 			t.Fatalf("no snapshot was taken: %v", err)
 		}
 		c.isolate(3, false)
-		c.within(10*time.Second, "node 3 has it all", func() bool {
+		c.eventually(10*time.Second, "node 3 has it all", func() bool {
 			return len(barred(c.up[3])) == enough
 		})
 		if list, err := c.up[3].store.List(); err != nil || len(list) == 0 {
@@ -121,6 +121,6 @@ func TestOneWhoLagsFarBehindGetsASnapshot(t *testing.T) {
 		if err := c.up[3].Propose(c.ctx(10*time.Second), &ImportDone{}); err != nil {
 			t.Fatal(err)
 		}
-		c.together()
+		c.requireConverged()
 	})
 }

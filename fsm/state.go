@@ -34,8 +34,8 @@ type lastCommand struct {
 // apply carries a command out, or returns why it was refused. It keeps the result as the proposer's last one.
 // A command leaves no trace if it is void, or if its proposer is not a peer or not in that incarnation.
 func (s *State) apply(h header, c command) Refusal {
-	old, first := c.(firstCommand)
-	if first {
+	old, isLegacy := c.(legacyCommand)
+	if isLegacy {
 		c = old.command
 	}
 	if b, ok := c.(*bootstrap); ok && s.Map == nil {
@@ -54,9 +54,9 @@ func (s *State) apply(h header, c command) Refusal {
 	case !h.after(s.Last[h.Proposer]):
 		return ErrVoid
 	}
-	e := &edit{State: s, by: h, version: s.Map.Version + 1, first: first}
+	e := &edit{State: s, header: h, version: s.Map.Version + 1, legacy: isLegacy}
 	result := ErrNotUpgraded
-	if s.Map.Level >= levelOf(c) {
+	if s.Map.Level >= requiredLevel(c) {
 		result = c.apply(e)
 	}
 	s.Last[h.Proposer] = lastCommand{h.Incarnation, h.Number, result}
@@ -78,7 +78,7 @@ func peerIndex(peers []partition.Peer, id partition.NodeID) (int, bool) {
 	})
 }
 
-func insert[T cmp.Ordered](ids []T, id T) []T {
+func insertSorted[T cmp.Ordered](ids []T, id T) []T {
 	i, ok := slices.BinarySearch(ids, id)
 	if ok {
 		return ids

@@ -22,14 +22,14 @@ func TestCommandsAreNumberedByTheirProposer(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			l := first(t, 4)
+			l := newTestLog(t, 4)
 			l.number[1] = 6
 			l.join(2)
-			was := l.Map.Version
+			prev := l.Map.Version
 			if got := l.apply(c.h, c.c); got != c.want {
 				t.Fatalf("got %v, want %v", got, c.want)
 			}
-			wantVersion := was
+			wantVersion := prev
 			if c.want == 0 {
 				wantVersion++
 			}
@@ -40,10 +40,10 @@ func TestCommandsAreNumberedByTheirProposer(t *testing.T) {
 	}
 }
 
-func TestARefusedCommandIsRemembered(t *testing.T) {
-	l := first(t, 4)
-	before := l.copy()
-	if got := l.by(1, &RemovePeer{1}); got != ErrLastPeer {
+func TestRefusedCommandIsRecorded(t *testing.T) {
+	l := newTestLog(t, 4)
+	before := l.cloneMap()
+	if got := l.propose(1, &RemovePeer{1}); got != ErrLastPeer {
 		t.Fatalf("got %v", got)
 	}
 	if l.Map.Version != before.Version {

@@ -45,8 +45,8 @@ func (r *Raft) Status() Status {
 	if r.isLeader() {
 		s.LastContact = new(int64)
 	} else if at := r.raft.LastContact(); !at.IsZero() {
-		ms := time.Since(at).Milliseconds()
-		s.LastContact = &ms
+		millis := time.Since(at).Milliseconds()
+		s.LastContact = &millis
 	}
 	return s
 }

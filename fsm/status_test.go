@@ -15,7 +15,7 @@ func TestStatusIsComplete(t *testing.T) {
 			t.Fatal(err)
 		}
 		r2 := c.join(r, 2)
-		c.within(5*time.Second, "two voters", func() bool { return len(r2.Status().Voters) == 2 })
+		c.eventually(5*time.Second, "two voters", func() bool { return len(r2.Status().Voters) == 2 })
 		time.Sleep(2 * time.Second)
 		s := r2.Status()
 		if s.State != "follower" || s.Term == 0 || s.Leader == nil || *s.Leader != 1 || s.LastIndex == 0 ||

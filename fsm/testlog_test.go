@@ -7,17 +7,17 @@ import (
 	"pipelinedht/partition"
 )
 
-// log applies commands to a state under numbers that rise.
-type log struct {
+// testLog applies commands to a state under numbers that rise.
+type testLog struct {
 	t testing.TB
 	*State
 	number map[partition.NodeID]uint64
 }
 
-// first returns the log of a new cluster of node 1, with q partitions.
-func first(t testing.TB, q int) *log {
+// newTestLog returns the log of a new cluster of node 1, with q partitions.
+func newTestLog(t testing.TB, q int) *testLog {
 	t.Helper()
-	l := &log{t: t, State: &State{}, number: make(map[partition.NodeID]uint64)}
+	l := &testLog{t: t, State: &State{}, number: make(map[partition.NodeID]uint64)}
 	if got := l.apply(header{1, 1, 0}, &bootstrap{
 		Cluster:  9,
 		Settings: partition.Settings{Partitions: q, Replicas: 3, Hash: "xxhash64"},
@@ -28,34 +28,34 @@ func first(t testing.TB, q int) *log {
 	return l
 }
 
-// copy returns the map as it is now.
-func (l *log) copy() *partition.Map {
+// cloneMap returns the map as it is now.
+func (l *testLog) cloneMap() *partition.Map {
 	m := *l.Map
 	m.Peers, m.Table = slices.Clone(m.Peers), slices.Clone(m.Table)
 	return &m
 }
 
-// by applies the command as the peer's next one, in its present incarnation.
-func (l *log) by(id partition.NodeID, c command) Refusal {
+// propose applies the command as the peer's next one, in its present incarnation.
+func (l *testLog) propose(id partition.NodeID, c command) Refusal {
 	l.t.Helper()
 	p, _ := l.Map.Peer(id)
 	l.number[id]++
 	return l.apply(header{id, p.Incarnation, l.number[id]}, c)
 }
 
-// must is by, for what has to succeed.
-func (l *log) must(id partition.NodeID, c command) {
+// mustPropose is by, for what has to succeed.
+func (l *testLog) mustPropose(id partition.NodeID, c command) {
 	l.t.Helper()
-	if got := l.by(id, c); got != 0 {
+	if got := l.propose(id, c); got != 0 {
 		l.t.Fatalf("%T: %v", c, got)
 	}
 }
 
 // join adds peers, as node 1.
-func (l *log) join(ids ...partition.NodeID) {
+func (l *testLog) join(ids ...partition.NodeID) {
 	l.t.Helper()
 	for _, id := range ids {
-		l.must(1, joiner(id))
+		l.mustPropose(1, joiner(id))
 	}
 }
 
@@ -64,8 +64,8 @@ func joiner(id partition.NodeID) *AddPeer {
 	return &AddPeer{ID: id, JoinID: 100 + uint64(id), Stamp: 5, Name: "n" + n, Address: "h" + n + ":1"}
 }
 
-// fill gives every row its target as in-sync set, by the primary's own word.
-func (l *log) fill() {
+// syncTargets gives every row its target as in-sync set, by the primary's own word.
+func (l *testLog) syncTargets() {
 	l.t.Helper()
 	for _, p := range slices.Clone(l.Map.Peers) { // a leaving one may be dropped
 		var changes []partition.Change
@@ -80,7 +80,7 @@ func (l *log) fill() {
 			changes = append(changes, partition.Change{Partition: partition.ID(i), Epoch: row.Epoch, Primary: row.Primary, InSync: in})
 		}
 		if l.Map.HasPeer(p.ID) {
-			l.must(p.ID, &changeCopies{changes})
+			l.mustPropose(p.ID, &changeReplicas{changes})
 		}
 	}
 }
@@ -91,7 +91,7 @@ func sorted(ids []partition.NodeID) []partition.NodeID {
 	return ids
 }
 
-func (l *log) state(id partition.NodeID) partition.PeerState {
+func (l *testLog) peerState(id partition.NodeID) partition.PeerState {
 	l.t.Helper()
 	p, ok := l.Map.Peer(id)
 	if !ok {
@@ -102,36 +102,36 @@ func (l *log) state(id partition.NodeID) partition.PeerState {
 
 type ids = []partition.NodeID
 
-// settled returns the log of a cluster at CapacityLevel with nodes 1 to n, in which all replicas are in place.
-func settled(t testing.TB, q int, n partition.NodeID) *log {
-	l := first(t, q)
+// newSettledLog returns the log of a cluster at CapacityLevel with nodes 1 to n, in which all replicas are in place.
+func newSettledLog(t testing.TB, q int, n partition.NodeID) *testLog {
+	l := newTestLog(t, q)
 	l.Map.Level, l.Map.Peers[0].Level = partition.CapacityLevel, partition.CapacityLevel
 	for id := partition.NodeID(2); id <= n; id++ {
 		c := joiner(id)
 		c.Level = partition.CapacityLevel
-		l.must(1, c)
-		l.must(id, &ImportDone{})
+		l.mustPropose(1, c)
+		l.mustPropose(id, &ImportDone{})
 	}
 	l.settle()
 	return l
 }
 
 // settle makes every row's in-sync set its target, and the preferred primary its primary.
-func (l *log) settle() {
+func (l *testLog) settle() {
 	l.t.Helper()
-	l.fill()
+	l.syncTargets()
 	for i := range l.Map.Table {
 		row := l.Map.Table[i]
-		l.must(row.Primary, &changeCopies{[]partition.Change{{Partition: partition.ID(i), Epoch: row.Epoch, Primary: row.Target[0], InSync: row.InSync}}})
+		l.mustPropose(row.Primary, &changeReplicas{[]partition.Change{{Partition: partition.ID(i), Epoch: row.Epoch, Primary: row.Target[0], InSync: row.InSync}}})
 	}
-	l.fill()
+	l.syncTargets()
 }
 
-// only makes in the in-sync set of a partition, and its first the primary.
-func only(l *log, id partition.ID, in ...partition.NodeID) {
+// setInSync makes in the in-sync set of a partition, and its first the primary.
+func setInSync(l *testLog, id partition.ID, in ...partition.NodeID) {
 	l.t.Helper()
 	set := func(by, primary partition.NodeID, in ...partition.NodeID) {
-		l.must(by, &changeCopies{[]partition.Change{{
+		l.mustPropose(by, &changeReplicas{[]partition.Change{{
 			Partition: id, Epoch: l.Map.Table[id].Epoch, Primary: primary, InSync: sorted(in),
 		}}})
 	}
@@ -142,17 +142,17 @@ func only(l *log, id partition.ID, in ...partition.NodeID) {
 	}
 }
 
-// busy returns a state that has something of everything.
-func busy(t testing.TB, q int) *State {
-	l := first(t, q)
+// busyState returns a state that has something of everything.
+func busyState(t testing.TB, q int) *State {
+	l := newTestLog(t, q)
 	l.join(2, 3, 4, 5)
-	l.fill()
-	l.must(2, &ImportDone{})
-	l.must(1, &AbortJoin{77})
-	l.must(1, &peerState{4, 1, peerDown})
+	l.syncTargets()
+	l.mustPropose(2, &ImportDone{})
+	l.mustPropose(1, &AbortJoin{77})
+	l.mustPropose(1, &peerState{4, 1, peerDown})
 	l.join(6)
-	l.must(1, &RemovePeer{6})
-	l.must(1, &RemovePeer{3})
-	l.by(5, &RemovePeer{9})
+	l.mustPropose(1, &RemovePeer{6})
+	l.mustPropose(1, &RemovePeer{3})
+	l.propose(5, &RemovePeer{9})
 	return l.State
 }

@@ -22,7 +22,7 @@ func (e *edit) restartLost() {
 		}
 	}
 	if len(active) == 0 { // ForgetPeer sees to one, but a node that is down may decline
-		active = append(active, e.by.Proposer)
+		active = append(active, e.header.Proposer)
 	}
 	for i, p := range e.lost {
 		row := e.row(p)
@@ -69,11 +69,11 @@ func (e *edit) setFormer(row *partition.Row, nodes []partition.NodeID) {
 	}
 }
 
-// assumeFormer is for the moment from which on the map records former replicas. The last node of a rolling upgrade
+// initFormer is for the moment from which on the map records former replicas. The last node of a rolling upgrade
 // has left its in-sync sets just before. Its replicas must not count as new ones, which a lack of room would give
 // up. So all that an incomplete row misses count as former, except on nodes that are joining. One that is
 // incomplete after all declines an unclean election.
-func (e *edit) assumeFormer() {
+func (e *edit) initFormer() {
 	wanted := e.Map.WantedCopies()
 	for i := range e.Map.Table {
 		if row := &e.Map.Table[i]; len(row.InSync) < wanted {

@@ -44,7 +44,7 @@ type step struct {
 	id   partition.NodeID
 }
 
-// next returns the next single change that brings Raft's configuration closer to what the map asks for.
+// nextStep returns the next single change that brings Raft's configuration closer to what the map asks for.
 //
 //   - Exactly the peers are servers. A voter is demoted before it is removed, and a leader hands over before
 //     that.
@@ -53,15 +53,15 @@ type step struct {
 //   - A voter's successor is promoted before the voter is demoted, so there may be one voter more meanwhile. In
 //     the other order, three voters would first become two. If one of them has just died, unnoticed, the group
 //     has no majority, and the return of the demoted one does not help either.
-func (g *group) next() step {
+func (g *group) nextStep() step {
 	for _, p := range g.peers {
 		if !slices.ContainsFunc(g.servers, func(s server) bool { return s.id == p.ID }) {
 			return step{stepAdd, p.ID}
 		}
 	}
-	want := g.want()
+	want := g.desiredVoters()
 	for _, id := range want {
-		if !g.votes(id) && g.voters() <= maxVoters && g.safe(step{stepPromote, id}) {
+		if !g.isVoter(id) && g.voterCount() <= maxVoters && g.keepsQuorum(step{stepPromote, id}) {
 			return step{stepPromote, id}
 		}
 	}
@@ -72,7 +72,7 @@ func (g *group) next() step {
 		if _, isPeer := peerIndex(g.peers, s.id); !s.voter && !isPeer {
 			return step{stepRemove, s.id}
 		}
-		if s.voter && !slices.Contains(want, s.id) && g.safe(step{stepDemote, s.id}) {
+		if s.voter && !slices.Contains(want, s.id) && g.keepsQuorum(step{stepDemote, s.id}) {
 			return step{stepDemote, s.id}
 		}
 	}
@@ -82,7 +82,7 @@ func (g *group) next() step {
 	return step{}
 }
 
-// want returns the servers that should vote.
+// desiredVoters returns the servers that should vote.
 //
 // A server that stops or falls silent loses its vote only if another server can take it. Otherwise the nodes
 // that stop last would have all votes. After a stop of all nodes, the others could not go on without them.
@@ -92,23 +92,23 @@ func (g *group) next() step {
 //
 // Zones can be unequal. Example: of five nodes, three are in one zone. If all five voted, the group could not
 // go on without that zone. So only three vote, one in each zone.
-func (g *group) want() []partition.NodeID {
+func (g *group) desiredVoters() []partition.NodeID {
 	order := g.candidates()
 	for {
 		n := min(len(order), maxVoters)
 		if n > 2 && n%2 == 0 {
 			n-- // one more voter would not raise the number of failures that the group survives
 		}
-		if n > 3 && g.hasZones() && g.needsZone(order[:n]) && !g.needsZone(order[:n-2]) {
+		if n > 3 && g.hasZones() && g.dependsOnOneZone(order[:n]) && !g.dependsOnOneZone(order[:n-2]) {
 			n -= 2
 		}
-		away, last := 0, 0
+		unavailable, last := 0, 0
 		for i, id := range order[:n] {
 			if !g.isLive(id) || n == 2 && g.stopping(id) {
-				away, last = away+1, i
+				unavailable, last = unavailable+1, i
 			}
 		}
-		if n < 2 || 2*away < n {
+		if n < 2 || 2*unavailable < n {
 			return order[:n]
 		}
 		order = slices.Delete(order, last, last+1) // otherwise the majority is lost once the leaving ones have left
@@ -120,14 +120,14 @@ func (g *group) want() []partition.NodeID {
 // Where zones count, spread changes the order of the live ones.
 func (g *group) candidates() []partition.NodeID {
 	rank := make(map[partition.NodeID]int)
-	var live, silent []partition.NodeID
+	var live, dead []partition.NodeID
 	for _, s := range g.servers {
 		i, isPeer := peerIndex(g.peers, s.id)
 		switch {
 		case !isPeer || g.peers[i].State == partition.Leaving:
 			continue
 		case s.voter && !g.isLive(s.id):
-			silent = append(silent, s.id)
+			dead = append(dead, s.id)
 			continue
 		case s.voter && g.stopping(s.id):
 			rank[s.id] = 2
@@ -145,8 +145,8 @@ func (g *group) candidates() []partition.NodeID {
 		return cmp.Or(cmp.Compare(rank[a], rank[b]), cmp.Compare(a, b))
 	})
 	g.spread(live)
-	slices.Sort(silent)
-	return append(live, silent...)
+	slices.Sort(dead)
+	return append(live, dead...)
 }
 
 // spread orders servers so that no zone has more of the first n than it must, for any n. It takes the best
@@ -160,14 +160,14 @@ func (g *group) spread(ids []partition.NodeID) {
 	if !g.hasZones() {
 		return
 	}
-	turn, next := make(map[partition.NodeID]int), make(map[string]int)
+	round, next := make(map[partition.NodeID]int), make(map[string]int)
 	for _, id := range ids {
 		i, _ := peerIndex(g.peers, id)
 		zone := g.peers[i].Zone
-		turn[id] = next[zone]
+		round[id] = next[zone]
 		next[zone]++
 	}
-	slices.SortStableFunc(ids, func(a, b partition.NodeID) int { return cmp.Compare(turn[a], turn[b]) })
+	slices.SortStableFunc(ids, func(a, b partition.NodeID) int { return cmp.Compare(round[a], round[b]) })
 }
 
 func (g *group) hasZones() bool {
@@ -175,8 +175,8 @@ func (g *group) hasZones() bool {
 	return m.HasZones()
 }
 
-// needsZone reports whether one zone has most of the votes if these servers vote.
-func (g *group) needsZone(ids []partition.NodeID) bool {
+// dependsOnOneZone reports whether one zone has most of the votes if these servers vote.
+func (g *group) dependsOnOneZone(ids []partition.NodeID) bool {
 	votes := make(map[string]int)
 	for _, id := range ids {
 		i, _ := peerIndex(g.peers, id)
@@ -190,10 +190,10 @@ func (g *group) needsZone(ids []partition.NodeID) bool {
 
 func (g *group) isLive(id partition.NodeID) bool { return id == g.self || g.live(id) }
 
-// safe reports whether the live voters are a majority after the step. A voter that was not heard just now
+// keepsQuorum reports whether the live voters are a majority after the step. A voter that was not heard just now
 // does not count. Example: of three voters one is dead and one leaves. A new leader that took the dead one
 // for live would be left alone with it.
-func (g *group) safe(after step) bool {
+func (g *group) keepsQuorum(after step) bool {
 	voters, live := 0, 0
 	for _, s := range g.servers {
 		votes := s.voter
@@ -211,7 +211,7 @@ func (g *group) safe(after step) bool {
 	return live > voters/2
 }
 
-func (g *group) voters() int {
+func (g *group) voterCount() int {
 	n := 0
 	for _, s := range g.servers {
 		if s.voter {
@@ -221,4 +221,6 @@ func (g *group) voters() int {
 	return n
 }
 
-func (g *group) votes(id partition.NodeID) bool { return slices.Contains(g.servers, server{id, true}) }
+func (g *group) isVoter(id partition.NodeID) bool {
+	return slices.Contains(g.servers, server{id, true})
+}

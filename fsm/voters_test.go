@@ -40,8 +40,8 @@ func parseGroup(text string) *group {
 	return g
 }
 
-// take does what Raft does with a step.
-func (g *group) take(s step) {
+// applyStep does what Raft does with a step.
+func (g *group) applyStep(s step) {
 	i := slices.IndexFunc(g.servers, func(v server) bool { return v.id == s.id })
 	switch s.kind {
 	case stepAdd:
@@ -55,7 +55,7 @@ func (g *group) take(s step) {
 	}
 }
 
-func (g *group) voting() (numbers []uint64) {
+func (g *group) voterIDs() (numbers []uint64) {
 	for _, s := range g.servers {
 		if s.voter {
 			numbers = append(numbers, uint64(s.id))
@@ -65,7 +65,7 @@ func (g *group) voting() (numbers []uint64) {
 	return numbers
 }
 
-func TestTheVotersThatALeaderArrivesAt(t *testing.T) {
+func TestVoterSelection(t *testing.T) {
 	cases := []struct {
 		group string
 		want  string // voters; "yield" after them if the leader hands over
@@ -126,15 +126,15 @@ func TestTheVotersThatALeaderArrivesAt(t *testing.T) {
 			g := parseGroup(c.group)
 			got := ""
 			for range 30 {
-				s := g.next()
+				s := g.nextStep()
 				if s.kind == stepNone || s.kind == stepHandOver {
-					got = fmt.Sprint(g.voting())
+					got = fmt.Sprint(g.voterIDs())
 					if s.kind == stepHandOver {
 						got += " yield"
 					}
 					break
 				}
-				g.take(s)
+				g.applyStep(s)
 			}
 			if got != c.want {
 				t.Fatalf("got %q, want %q; servers %v", got, c.want, g.servers)
@@ -154,12 +154,12 @@ func TestTheVotersThatALeaderArrivesAt(t *testing.T) {
 }
 
 // With two voters instead of three, the unnoticed death of one would be the end of the group.
-func TestAVotersSuccessorIsPromotedFirst(t *testing.T) {
+func TestVoterSuccessorIsPromotedBeforeDemotion(t *testing.T) {
 	for _, text := range []string{"1V 2Vl 3V 4N", "1V 2V- 3V 4N", "1V 2Vg 3V 4N"} {
 		g := parseGroup(text)
-		for s := g.next(); s.kind != stepNone; s = g.next() {
-			g.take(s)
-			if got := g.voting(); len(got) < 3 {
+		for s := g.nextStep(); s.kind != stepNone; s = g.nextStep() {
+			g.applyStep(s)
+			if got := g.voterIDs(); len(got) < 3 {
 				t.Errorf("%s: got voters %v on the way, want three at least", text, got)
 			}
 		}
@@ -174,15 +174,15 @@ func (g *group) isSpread() bool {
 			zone[p.ID] = p.Zone
 		}
 	}
-	most := 0
+	maxVotes := 0
 	for _, s := range g.servers {
 		if s.voter && g.isLive(s.id) {
 			votes[zone[s.id]]++
-			most = max(most, votes[zone[s.id]])
+			maxVotes = max(maxVotes, votes[zone[s.id]])
 		}
 	}
 	return !slices.ContainsFunc(g.servers, func(s server) bool {
-		return !s.voter && zone[s.id] != "" && g.ready(s.id) && !g.stopping(s.id) && votes[zone[s.id]]+1 < most
+		return !s.voter && zone[s.id] != "" && g.ready(s.id) && !g.stopping(s.id) && votes[zone[s.id]]+1 < maxVotes
 	})
 }
 
@@ -194,14 +194,14 @@ func (g *group) checkOtherLeaders(t *rapid.T, text string) {
 		if !s.voter || !g.heard(s.id) || g.stopping(s.id) {
 			continue
 		}
-		if next := other.next(); next.kind != stepNone {
-			t.Fatalf("%s: the voters are %v, and with leader %d the next step is %+v", text, g.voting(), s.id, next)
+		if next := other.nextStep(); next.kind != stepNone {
+			t.Fatalf("%s: the voters are %v, and with leader %d the next step is %+v", text, g.voterIDs(), s.id, next)
 		}
 	}
 }
 
-// TestNoStepEndangersTheGroup walks from any configuration with a live quorum to the end of the steps.
-func TestNoStepEndangersTheGroup(t *testing.T) {
+// TestVoterChangesKeepQuorum walks from any configuration with a live quorum to the end of the steps.
+func TestVoterChangesKeepQuorum(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		words := []string{"1V" + rapid.SampledFrom([]string{"", "", "s", "l", "g"}).Draw(t, "leader")}
 		nodes := rapid.IntRange(1, 9).Draw(t, "nodes")
@@ -218,13 +218,13 @@ func TestNoStepEndangersTheGroup(t *testing.T) {
 		}
 		text := strings.Join(words, " ")
 		g := parseGroup(text)
-		if !g.safe(step{}) {
+		if !g.keepsQuorum(step{}) {
 			t.Skip("no quorum to begin with")
 		}
 		for i := 0; ; i++ {
-			s := g.next()
+			s := g.nextStep()
 			if s.kind == stepNone && !g.isSpread() {
-				t.Fatalf("%s: the voters %v are not spread over the zones", text, g.voting())
+				t.Fatalf("%s: the voters %v are not spread over the zones", text, g.voterIDs())
 			}
 			if s.kind == stepNone {
 				g.checkOtherLeaders(t, text)
@@ -232,15 +232,15 @@ func TestNoStepEndangersTheGroup(t *testing.T) {
 			if s.kind == stepNone || s.kind == stepHandOver {
 				break
 			}
-			if s.kind == stepRemove && g.votes(s.id) {
+			if s.kind == stepRemove && g.isVoter(s.id) {
 				t.Fatalf("%s: voter %d removed", text, s.id)
 			}
-			before := g.voters()
-			g.take(s)
-			if !g.safe(step{}) {
+			before := g.voterCount()
+			g.applyStep(s)
+			if !g.keepsQuorum(step{}) {
 				t.Fatalf("%s: %+v leaves %v without a live quorum", text, s, g.servers)
 			}
-			if after := g.voters(); after > before && after > maxVoters+1 {
+			if after := g.voterCount(); after > before && after > maxVoters+1 {
 				t.Fatalf("%s: %d voters", text, after)
 			}
 			if i > 40 {

@@ -8,34 +8,34 @@ import (
 	"pipelinedht/partition"
 )
 
-// zoned returns a log of peers 1 to 3, in which the first two have the zones a and b.
-func zoned(t *testing.T) *log {
-	l := first(t, 8)
+// newZonedLog returns a log of peers 1 to 3, in which the first two have the zones a and b.
+func newZonedLog(t *testing.T) *testLog {
+	l := newTestLog(t, 8)
 	l.Map.Level = partition.ZoneLevel
 	l.joinAtLevel(partition.ZoneLevel, 2, 3)
-	l.tell(1, "a")
-	l.tell(2, "b")
+	l.reportZone(1, "a")
+	l.reportZone(2, "b")
 	return l
 }
 
 // joinAtLevel adds peers of a release, without zones.
-func (l *log) joinAtLevel(level partition.Level, ids ...partition.NodeID) {
+func (l *testLog) joinAtLevel(level partition.Level, ids ...partition.NodeID) {
 	l.t.Helper()
 	for _, id := range ids {
 		c := joiner(id)
 		c.Level = level
-		l.must(1, c)
+		l.mustPropose(1, c)
 	}
 }
 
-// tell tells the zone of a peer that has started before.
-func (l *log) tell(id partition.NodeID, zone string) {
+// reportZone tells the zone of a peer that has started before.
+func (l *testLog) reportZone(id partition.NodeID, zone string) {
 	l.t.Helper()
 	p, _ := l.Map.Peer(id)
-	l.must(id, &peerUp{p.Address, p.Level, zone, 0})
+	l.mustPropose(id, &peerUp{p.Address, p.Level, zone, 0})
 }
 
-func (l *log) zones() (all []string) {
+func (l *testLog) zones() (all []string) {
 	for _, p := range l.Map.Peers {
 		all = append(all, p.Zone)
 	}
@@ -44,10 +44,10 @@ func (l *log) zones() (all []string) {
 
 // Older releases do not know zones. If some nodes had them in their maps, and others not, the maps would
 // differ.
-func TestZonesAreIgnoredUntilAllNodesKnowThem(t *testing.T) {
-	l := first(t, 8)
+func TestZonesWaitForFeatureLevel(t *testing.T) {
+	l := newTestLog(t, 8)
 	l.joinAtLevel(partition.ZoneLevel-1, 2, 3)
-	l.tell(1, "a")
+	l.reportZone(1, "a")
 	up := func(id partition.NodeID) {
 		l.number[id]++
 		if got := l.apply(header{id, 2, l.number[id]}, &peerUp{"h:1", partition.ZoneLevel, "a", 0}); got != 0 {
@@ -61,50 +61,50 @@ func TestZonesAreIgnoredUntilAllNodesKnowThem(t *testing.T) {
 		}
 	}
 	for id, zone := range []string{"a", "b", "c"} {
-		l.tell(partition.NodeID(id+1), zone)
+		l.reportZone(partition.NodeID(id+1), zone)
 	}
 	if got := l.zones(); !slices.Equal(got, []string{"a", "b", "c"}) {
 		t.Fatalf("all nodes have told their zones: the map has %q", got)
 	}
 }
 
-func TestAPeerThatTellsNoZoneKeepsItsOwn(t *testing.T) {
-	l := zoned(t)
-	for _, tt := range []struct{ told, want string }{{"", "b"}, {strings.Repeat("z", maxString+1), "b"}, {"c", "c"}} {
+func TestZoneIsKeptIfPeerReportsNone(t *testing.T) {
+	l := newZonedLog(t)
+	for _, tt := range []struct{ reported, want string }{{"", "b"}, {strings.Repeat("z", maxStringLen+1), "b"}, {"c", "c"}} {
 		l.number[2]++
 		p, _ := l.Map.Peer(2)
-		if got := l.apply(header{2, p.Incarnation + 1, l.number[2]}, &peerUp{p.Address, p.Level, tt.told, 0}); got != 0 {
+		if got := l.apply(header{2, p.Incarnation + 1, l.number[2]}, &peerUp{p.Address, p.Level, tt.reported, 0}); got != 0 {
 			t.Fatal(got)
 		}
 		if p, _ = l.Map.Peer(2); p.Zone != tt.want {
-			t.Errorf("told %.9q: got zone %q, want %q", tt.told, p.Zone, tt.want)
+			t.Errorf("told %.9q: got zone %q, want %q", tt.reported, p.Zone, tt.want)
 		}
 	}
 }
 
-func TestOnceEveryPeerHasAZoneAJoinerNeedsOne(t *testing.T) {
-	without := func(l *log) *AddPeer {
+func TestZoneIsRequiredOnceEveryPeerHasOne(t *testing.T) {
+	without := func(l *testLog) *AddPeer {
 		c := joiner(4)
 		c.Level = partition.ZoneLevel
 		return c
 	}
-	l := zoned(t)
-	l.must(1, without(l)) // one peer still has none
-	for _, finish := range map[string]func(l *log){
-		"the last one tells its zone": func(l *log) { l.tell(3, "c") },
-		"the last one leaves":         func(l *log) { l.must(1, &RemovePeer{3}) },
+	l := newZonedLog(t)
+	l.mustPropose(1, without(l)) // one peer still has none
+	for _, finish := range map[string]func(l *testLog){
+		"the last one tells its zone": func(l *testLog) { l.reportZone(3, "c") },
+		"the last one leaves":         func(l *testLog) { l.mustPropose(1, &RemovePeer{3}) },
 	} {
-		l := zoned(t)
+		l := newZonedLog(t)
 		finish(l)
-		before, c := l.copy(), without(l)
-		if got := l.by(1, c); got != ErrNoZone || l.Map.Version != before.Version {
+		before, c := l.cloneMap(), without(l)
+		if got := l.propose(1, c); got != ErrNoZone || l.Map.Version != before.Version {
 			t.Errorf("a node without a zone joins: %v, want ErrNoZone", got)
 		}
 		c.Name, c.Address = "n2", "h2:1" // as a node that has lost its data does
-		if got := l.by(1, c); got != ErrNoZone {
+		if got := l.propose(1, c); got != ErrNoZone {
 			t.Errorf("it takes the place of a peer: %v, want ErrNoZone", got)
 		}
 		c.Zone = "b"
-		l.must(1, c)
+		l.mustPropose(1, c)
 	}
 }
