@@ -8,9 +8,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// LatestTime returns the latest time that another node of the cluster has; 0 if there is none. all reports
-// whether every node that runs has answered and knows the time. A node that has just started may still count
-// as down.
+// LatestTime returns the latest timestamp that the other peers report; 0 if there are none. all reports whether every
+// running peer has responded and trusts its clock. Peers that are down are queried too, because one that has just
+// started may still be marked down.
 func (mb *Member) LatestTime(ctx context.Context) (latest partition.Stamp, all bool) {
 	peers := mb.Peers.Others()
 	var addresses []string

@@ -2,13 +2,13 @@ package member
 
 import "context"
 
-// WhileMember returns a context that ends with ctx, and also when the membership is over or closes. Its cause
-// is then ErrRemoved, ErrRecovered or ErrClosed. With ctx alone, a caller could wait for a cluster for ever.
+// WhileMember returns a context that is also cancelled when the membership ends or is closed, with the cause
+// ErrRemoved, ErrRecovered or ErrClosed. With ctx alone, a caller could wait forever for a cluster that it is not in.
 func (mb *Member) WhileMember(ctx context.Context) (context.Context, context.CancelFunc) {
 	return WhileAll(ctx, mb.ended, mb.ctx)
 }
 
-// WhileAll returns a context that ends with ctx, and also when one of the others does, and has its cause.
+// MergeContexts returns a child of ctx that is also cancelled when one of the others is, with the same cause.
 func WhileAll(ctx context.Context, others ...context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var stops []func() bool

@@ -1,6 +1,6 @@
-// Package member is a node's time in one cluster, under one node id: its connections, its part in Raft, and
-// its copies. It knows the other peers: where they are, whether they answer, and whether they still count on
-// this node.
+// Package member runs one membership: a node's time in one cluster, under one node ID. A Member owns the transport,
+// the Raft node and the replicas. It tracks where the other peers are, whether there is a quorum (quorum.go), and
+// whether the cluster has removed this node (forced_removal.go).
 //
-// Package node decides when the node joins and leaves, and what it answers to visitors.
+// It does not decide when the node bootstraps a cluster, joins or leaves. Package node does.
 package member

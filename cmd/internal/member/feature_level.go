@@ -26,8 +26,8 @@ func CheckLevel(m *partition.Map, level partition.Level) error {
 		partition.ErrUnavailable, strings.Join(older, ", "))
 }
 
-// reportAfterUpgrade reports the node's zone and weight again once all nodes have a release that knows them.
-// That may be long after the start.
+// reportAfterUpgrade reports the node's zone and weight again when the cluster reaches the feature levels that have
+// them. That may be long after the start.
 func (mb *Member) reportAfterUpgrade() {
 	for _, level := range []partition.Level{partition.ZoneLevel, partition.CapacityLevel} {
 		_, err := mb.Raft.WaitFor(mb.ctx, func(m *partition.Map) bool { return m.Level >= level })

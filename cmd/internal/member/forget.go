@@ -16,15 +16,15 @@ import (
 )
 
 const (
-	// downTimeout is how long Forget waits until the map shows a silent peer as down. A new Raft leader that
-	// has never heard the peer takes 10 s.
+	// downTimeout is how long Forget waits for an unreachable peer to be marked down. A new Raft leader that has never
+	// heard from the peer takes 10 s.
 	downTimeout = 15 * time.Second
-	// dropTimeout is how long it waits after that until the map drops the peer.
+	// dropTimeout is how long Forget then waits for the map to drop the peer.
 	dropTimeout = 10 * time.Second
 )
 
-// Forget removes a peer that is gone for good, and so cannot leave by itself. loseData says that data may be
-// given up that only this peer has.
+// Forget forcibly removes a peer that is gone for good, and so cannot leave by itself. loseData permits giving up data
+// that only this peer has.
 func (mb *Member) Forget(ctx context.Context, name string, loseData bool) (admin.ForgetReport, error) {
 	memberCtx, cancel := mb.WhileMember(ctx)
 	defer cancel()
@@ -38,7 +38,7 @@ func (mb *Member) Forget(ctx context.Context, name string, loseData bool) (admin
 	}
 	waitCtx, cancel := context.WithTimeout(memberCtx, dropTimeout)
 	defer cancel()
-	// The report says how far it has come, also if the time is over.
+	// A timeout is no error: the report shows how far the removal has got.
 	_, _ = mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool {
 		awaitsElection := func(row *partition.Row) bool { return row.Unclean && !m.IsSilent(row.Primary) }
 		return !m.HasPeer(p.ID) && CountRows(m, awaitsElection) == 0
@@ -53,8 +53,7 @@ func (mb *Member) Forget(ctx context.Context, name string, loseData bool) (admin
 	return report, nil
 }
 
-// waitUntilDown returns the peer with that name, or id, when the map says that it is silent. If the peer
-// answers this node, waitUntilDown refuses at once.
+// waitUntilDown returns the peer with that name or ID once it is marked down. It fails at once if the peer responds.
 func (mb *Member) waitUntilDown(ctx context.Context, name string) (partition.Peer, error) {
 	p, err := findPeerToForget(mb.Raft.Map(), name)
 	switch {
@@ -87,8 +86,8 @@ func (mb *Member) isPeerRunning(ctx context.Context, p partition.Peer) bool {
 	return err == nil && info.Node == p.ID
 }
 
-// findPeerToForget finds the peer that the operator means. If several have that name, it is the silent one, or
-// else the one that is leaving, because another node may have taken its name.
+// findPeerToForget returns the peer that the operator means. Several may have the name, because a new node can take it
+// over. Then it prefers the one that is down, and next one that is leaving.
 func findPeerToForget(m *partition.Map, name string) (partition.Peer, error) {
 	var down, leaving, present []partition.Peer
 	var names []string

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/transport"
 )
 
-// handler gets what arrives from other nodes.
+// handler is the transport.Handler. It dispatches messages and RPCs of other nodes.
 type handler struct{ *Member }
 
 func (h handler) Message(from partition.NodeID, inc partition.Incarnation, lane partition.Lane, body []byte) {
@@ -16,7 +16,7 @@ func (h handler) Message(from partition.NodeID, inc partition.Incarnation, lane 
 	}
 }
 
-// CallAtOnce answers calls of other nodes that need no waiting, for transport.Handler.
+// CallAtOnce is the fast path for RPCs to replicas that need not block.
 func (h handler) CallAtOnce(ctx context.Context, lane partition.Lane, body []byte, replyLater func([][]byte)) (reply []byte, taken bool) {
 	replicas := h.Host()
 	if replicas == nil || lane == partition.Control {
@@ -25,11 +25,11 @@ func (h handler) CallAtOnce(ctx context.Context, lane partition.Lane, body []byt
 	return replicas.ServeAtOnce(ctx, body, replyLater)
 }
 
-// Call answers all other calls, for transport.Handler. Some ask how the node is. Other calls on the control
-// lane are for Raft, and the rest is for the copies, which may still have to be opened. After an empty reply
-// the caller asks again. ctx ends with the connection, so close does not wait for these calls.
+// Call serves all other RPCs: join RPCs, Raft's on the control lane, and the rest for the replicas, which may not be
+// open yet. The caller retries after an empty response. ctx ends with the connection, so Close need not wait for
+// these RPCs.
 func (h handler) Call(ctx context.Context, from partition.NodeID, lane partition.Lane, body []byte) (reply [][]byte, sent func()) {
-	if len(body) > 0 && body[0] == '{' { // a joinrpc.Request; calls of Raft begin with a number, and of copies with a letter
+	if len(body) > 0 && body[0] == '{' { // a joinrpc.Request; Raft's RPCs start with a format version, replicas' with an opcode
 		return [][]byte{h.Visit(ctx, transport.Identity{Cluster: h.Record.Cluster, Node: from}, body)}, nil
 	}
 	if lane == partition.Control {

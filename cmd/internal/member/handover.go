@@ -5,13 +5,12 @@ import (
 	"time"
 )
 
-// raftStopTimeout bounds how long a node that stops waits for a leader of Raft, or for a successor as leader.
-// An election takes less.
+// raftStopTimeout limits how long a stopping node waits for a Raft leader, or for a successor as leader. An election
+// takes less.
 const raftStopTimeout = 3 * time.Second
 
-// HandOver lets the other nodes go on without a pause when this one stops. First other copies become primary,
-// then this node leaves the in-sync sets, and then another node leads Raft. If there are only two voters,
-// this one gives up its vote.
+// HandOver drains the node before it stops, so that the others continue without a pause. It hands over its primaries,
+// leaves the in-sync sets, and then hands over the Raft leadership. One of only two voters also gives up its vote.
 func (mb *Member) HandOver(ctx context.Context) {
 	if h := mb.Host(); h != nil {
 		start := time.Now()
@@ -30,8 +29,8 @@ func (mb *Member) HandOver(ctx context.Context) {
 	}
 }
 
-// whileLeaderKnown returns a context that ends with ctx, and also when the cluster has had no leader for
-// raftStopTimeout. No role changes hands then. Example: most voters have stopped before this node.
+// whileLeaderKnown returns a context that is also cancelled when there has been no leader for raftStopTimeout. No
+// handover is possible then, as when a majority of the voters has stopped before this node.
 func (mb *Member) whileLeaderKnown(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	mb.wg.Go(func() {

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/transport"
 )
 
-// Visit answers the question of a node of any cluster, for transport.Handler.
+// Visit serves a join RPC from a node of any cluster.
 func (h handler) Visit(ctx context.Context, from transport.Identity, body []byte) []byte {
 	var req joinrpc.Request
 	resp := joinrpc.Response{Result: joinrpc.Refused, Text: "malformed request"}
@@ -53,7 +53,7 @@ func (h handler) isUp() bool {
 	return m != nil && m.IsUpIn(h.Record.Node, h.Record.Incarnation)
 }
 
-// Admit answers what joiners ask: joinrpc.Add and joinrpc.Abort.
+// HandleJoin serves joinrpc.Add and joinrpc.Abort, by proposing the command on the joiner's behalf.
 func (mb *Member) Admit(ctx context.Context, from transport.Identity, req joinrpc.Request) joinrpc.Response {
 	switch {
 	case req.Kind == joinrpc.Abort:
@@ -78,14 +78,14 @@ func (mb *Member) Admit(ctx context.Context, from transport.Identity, req joinrp
 	}))
 }
 
-// mayTakeName reports whether a visitor may become a peer by its name. If a live peer has this name and the
-// same address, it is the visitor's own past, if the visitor is there, because two nodes cannot listen there.
+// mayTakeName reports whether a joiner may use its name. fsm.AddPeer lets it displace a live peer with the same name
+// and address, because two processes cannot listen there. So verify that the joiner really is at its address.
 func mayTakeName(ctx context.Context, mb *Member, joiner partition.NodeID, wanted *partition.Peer) bool {
 	p, taken := mb.Raft.Map().PeerNamed(wanted.Name)
 	return !taken || p.ID == wanted.ID || p.State != partition.Active || mb.JoinRPC.CheckReachable(ctx, joiner, wanted.Address) == ""
 }
 
-// joinResponse says what became of the command that a joiner has asked for.
+// joinResponse translates the outcome of a proposal into the response for the joiner.
 func joinResponse(err error) joinrpc.Response {
 	if err == nil {
 		return joinrpc.Response{Result: joinrpc.Done}
@@ -102,7 +102,7 @@ func joinResponse(err error) joinrpc.Response {
 		resp.Result = joinrpc.Aborted
 	case fsm.ErrJoined:
 		resp.Result = joinrpc.Added
-	case fsm.ErrUnknownPeer, fsm.ErrStale: // about this node, which proposes for the joiner, and is no longer a peer
+	case fsm.ErrUnknownPeer, fsm.ErrStale: // these concern the proposer: this node is no longer a peer
 		resp.Result = joinrpc.Moved
 	}
 	return resp

@@ -14,24 +14,24 @@ import (
 )
 
 const (
-	// removalTimeout is how long a leaving node waits for a clear answer of its cluster.
+	// removalTimeout limits each retry of a RemovePeer proposal whose outcome is unknown.
 	removalTimeout = 15 * time.Second
-	// removalPollInterval is how often a leaving node asks other peers whether it was removed. Raft may not say so.
+	// removalPollInterval is how often a leaving node polls other peers for its removal. Raft may not report it.
 	removalPollInterval = 200 * time.Millisecond
-	// pollInterval is about how long a node waits before it looks or asks again.
+	// pollInterval is the mean interval at which a node polls its peers for their ring version.
 	pollInterval = 200 * time.Millisecond
 	// forgottenTimeout is how long a node that has left waits for the others to forget it.
 	forgottenTimeout = 30 * time.Second
 )
 
-// RequestRemoval asks the cluster to let the node leave. Any other error than ctx's means that the cluster
-// has not agreed, and will not. It is partition.ErrUnavailable or admin.ErrConflict.
+// RequestRemoval proposes that this node leaves. Any error other than ctx's means that the proposal was not committed
+// and never will be. It is partition.ErrUnavailable or admin.ErrConflict.
 func (mb *Member) RequestRemoval(ctx, clientCtx context.Context) error {
 	attemptCtx, cancel := WhileAll(ctx, clientCtx)
 	err := mb.proposeRemoval(attemptCtx)
 	cancel()
 	for errors.Is(err, partition.ErrUnknown) && ctx.Err() == nil {
-		// The cluster may have agreed. The node must find that out, even if no client waits any more.
+		// The proposal may have been committed. The node must find out, even if the client has gone.
 		attemptCtx, cancel := context.WithTimeout(ctx, removalTimeout)
 		err = mb.proposeRemoval(attemptCtx)
 		cancel()
@@ -42,8 +42,8 @@ func (mb *Member) RequestRemoval(ctx, clientCtx context.Context) error {
 	return err
 }
 
-// proposeRemoval proposes the removal once. Nil means that it is agreed, or has happened.
-// partition.ErrUnknown means that it may still happen.
+// proposeRemoval proposes the removal once. It returns nil if it is committed or has already happened, and
+// partition.ErrUnknown if it may still be committed.
 func (mb *Member) proposeRemoval(ctx context.Context) error {
 	memberCtx, cancel := mb.WhileMember(ctx)
 	defer cancel()
@@ -60,16 +60,15 @@ func (mb *Member) proposeRemoval(ctx context.Context) error {
 	return err
 }
 
-// WaitUntilRemoved waits until the others have copied what they lack. The node serves on meanwhile. It ends
-// when the node is no longer a peer by its own map or another peer's. The error is ctx's, ErrRecovered or
-// ErrCancelled. The caller's RequestRemoval has succeeded.
+// WaitUntilRemoved waits, after a successful RequestRemoval, until the node's replicas have moved and its own map or
+// another peer's has dropped it. The node keeps serving meanwhile. The error is ctx's, ErrRecovered or ErrCancelled.
 func (mb *Member) WaitUntilRemoved(ctx context.Context) error {
 	memberCtx, cancel := WhileAll(ctx, mb.ended)
 	defer cancel()
 	for {
 		waitCtx, cancel := context.WithTimeout(memberCtx, removalPollInterval)
 		m, err := mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool {
-			// The map of a membership that is over may be from before the removal.
+			// Once the membership has ended, its map may be from before the removal.
 			return !m.HasPeer(mb.Record.Node) || IsStaying(m, mb.Record.Node) && !mb.IsOver()
 		})
 		cancel()
@@ -87,14 +86,14 @@ func (mb *Member) WaitUntilRemoved(ctx context.Context) error {
 	}
 }
 
-// How a cancel ends for the leave, and for a cancel that the leave has overtaken.
+// ErrCancelled is the result of a leave that was cancelled, ErrTooLate that of a cancellation after the removal.
 var (
 	ErrCancelled = fmt.Errorf("%w: the leave was cancelled", admin.ErrConflict)
 	ErrTooLate   = fmt.Errorf("%w: too late to cancel", admin.ErrConflict)
 )
 
-// CancelRemoval asks the cluster to keep the node, if the map has it as leaving. cancelled reports whether the
-// cluster has agreed to that just now.
+// CancelRemoval proposes that this node stays, if the map has it as leaving. cancelled reports whether this call has
+// cancelled the leave.
 func (mb *Member) CancelRemoval(ctx context.Context) (cancelled bool, err error) {
 	m, self := mb.Raft.Map(), mb.Record.Node
 	switch {
@@ -123,13 +122,13 @@ func (mb *Member) CancelRemoval(ctx context.Context) (cancelled bool, err error)
 	return false, err
 }
 
-// isDropped reports whether the node is known to be no peer any more. It asks nobody.
+// isDropped reports whether the node is known to be no longer a peer. It sends no RPC.
 func (mb *Member) isDropped() bool {
 	return mb.hasLeft.Load() || errors.Is(context.Cause(mb.ended), ErrRemoved) || mb.Raft.Dropped(mb.ctx, nil)
 }
 
-// WaitUntilForgotten waits, for forgottenTimeout at most, until no peer has this node in its map or in Raft's
-// configuration. As long as Raft counts on its vote, the others may be short of a majority without it.
+// WaitUntilForgotten waits, for up to forgottenTimeout, until no peer has this node in its map or in Raft's
+// configuration. While it is still a voter, the others may have no quorum without it.
 func (mb *Member) WaitUntilForgotten(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, forgottenTimeout)
 	defer cancel()
@@ -152,10 +151,11 @@ func (mb *Member) isForgotten(ctx context.Context) bool {
 	return responses > 0
 }
 
-// KeepsReplica tells the host whether a copy stays in the store when the map has no place for it here any more.
-// A leaving node keeps what KeepOnly says. A node that is removed without asking for it keeps
-// everything, because it may be the only one with the data, and its operator is told that the data is kept.
-// For the same reason a leaving node keeps a stale replica while all in-sync replicas are down.
+// KeepsReplica is host.Config.Keep: it reports whether a detached replica stays in the store.
+//
+// A node that is forcibly removed keeps everything. It may be the only one with the data, and its operator is told
+// that the data is kept. A leaving node keeps what was passed to KeepOnly and, for the same reason, any stale replica
+// while all in-sync replicas are down.
 func (mb *Member) KeepsReplica(p partition.ID) bool {
 	m := mb.Raft.Map()
 	if keep := mb.keep.Load(); keep != nil {
@@ -164,7 +164,7 @@ func (mb *Member) KeepsReplica(p partition.ID) bool {
 	return !IsStaying(m, mb.Record.Node)
 }
 
-// KeepOnly says what a node keeps that leaves: the copies of these partitions.
+// KeepOnly sets the partitions whose replicas this node keeps when it leaves.
 func (mb *Member) KeepOnly(list []partition.ID) {
 	keep := make(map[partition.ID]bool, len(list))
 	for _, p := range list {
@@ -173,5 +173,5 @@ func (mb *Member) KeepOnly(list []partition.ID) {
 	mb.keep.Store(&keep)
 }
 
-// Stay is for a node that does not leave after all.
+// ClearKeepOnly undoes KeepOnly, for a node that does not leave after all.
 func (mb *Member) Stay() { mb.keep.Store(nil) }

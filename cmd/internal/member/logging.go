@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// nameHandler is a slog.Handler that replaces the ids of peers by their names, because operators know no ids.
+// nameHandler is a slog.Handler that replaces node IDs by names, because operators do not know the IDs.
 type nameHandler struct {
 	slog.Handler
 	member *Member
@@ -39,8 +39,8 @@ func (n nameHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return nameHandler{n.Handler.WithAttrs(attrs), n.member}
 }
 
-// logEvents logs what has happened to the other peers between two versions of the map. None of it is a fault
-// of this node. What a cluster cannot cope with has log lines of its own.
+// logEvents logs the events of other peers between two ring versions. The level is info, because none is a failure of
+// this node. Failures that the cluster cannot tolerate are logged elsewhere.
 func (mb *Member) logEvents(after, until partition.Version) {
 	for _, e := range mb.Raft.History() {
 		if e.Version > after && e.Version <= until && e.ID != mb.Record.Node {

@@ -18,67 +18,63 @@ import (
 
 type Config struct {
 	Record Record
-	Raft   fsm.Config       // what the node knows of it; Open adds the rest
-	Host   host.Config      // the same; ReplyBytes is also the memory for large values on their way from other nodes
-	Net    transport.Config // the same
+	Raft   fsm.Config       // Open fills in what depends on the membership
+	Host   host.Config      // likewise; ReplyBytes also limits the memory for large values from other nodes
+	Net    transport.Config // likewise
 
 	Logger *slog.Logger
 
-	// Stopping ends when the node is about to stop.
+	// Stopping is cancelled when the node is about to stop.
 	Stopping context.Context
-	// HandleJoinRPC answers the question of a node of any cluster.
+	// HandleJoinRPC serves a join RPC from a node of any cluster.
 	HandleJoinRPC func(ctx context.Context, m *Member, from transport.Identity, req joinrpc.Request) joinrpc.Response
-	// Contacts returns addresses where the cluster may be besides those that it knows itself.
+	// Contacts returns further addresses at which peers may be found, besides those in the address book.
 	Contacts func(context.Context) []string
-	// Stalled is told why the cluster can decide nothing; nil: it can, or soon will. It is called at each
-	// change, and after each roll call that confirms a loss.
+	// OnQuorumChange is called with the error for users when the quorum is lost, and after each roll call that confirms
+	// the loss. It is called with nil when there is a quorum, or an election may still succeed.
 	Stalled func(error)
-	// Over is told that the cluster has no place for the node any more: ErrRemoved or ErrRecovered.
+	// OnEnd is called when the membership ends, with ErrRemoved or ErrRecovered.
 	Over func(m *Member, reason error)
 }
 
-// Member is this node's part in one cluster, while it runs. It goes through these states:
+// Member is a running membership. It goes through these states:
 //
-//	open       connections and Raft run, the copies do not      Open
-//	serving    the copies run, and the gate may be open         Start
-//	over       the cluster has no place for the node any more   watch
-//	closed                                                      Close
+//	open       the transport and Raft run, the replicas do not      Open
+//	serving    the replicas run, and the gate may be open           Start
+//	ended      the node is no longer part of the cluster            watchRemoval
+//	closed                                                          Close
 //
-// A membership may be over though the node has not asked for it. Then an operator has forgotten the node, or
-// recovered the cluster without it. The node keeps its data and refuses requests until dht leave.
+// A membership also ends if an operator forgets the node, or recovers the cluster without it. The node then keeps its
+// data and refuses requests until dht leave.
 type Member struct {
 	Record  Record
 	Raft    *fsm.Raft
-	Peers   *AddressBook    // where the others are
-	Quorum  *Quorum         // whether the cluster can decide something
-	JoinRPC *joinrpc.Client // asks nodes of any cluster
+	Peers   *AddressBook
+	Quorum  *Quorum
+	JoinRPC *joinrpc.Client
 	Log     *slog.Logger
-	// clearOriginStamps must be called before the copies get records with old versions. A joining node brings such
-	// records, and so does a backup. The origin of a copy says that records up to a version came from another
-	// cluster. When this node joins that cluster again, the records would be taken for known, and would be
-	// lost. clearOriginStamps deletes that version. Then that cluster gets all that this node has, also what was
-	// deleted there meanwhile.
+	// clearOriginStamps must be called before the replicas get records with old versions: see origin_stamps.go.
 	clearOriginStamps func() error
 
 	cfg        Config
 	net        *transport.Transport
-	started    atomic.Bool                           // Raft is set; Peers need the map earlier
-	host       atomic.Pointer[host.Host]             // the copies; nil before Start
+	started    atomic.Bool                           // Raft is set; the transport and the logger may need the map before that
+	host       atomic.Pointer[host.Host]             // the replicas; nil before Start
 	hostOpened chan struct{}                         // closed when host is set
-	keep       atomic.Pointer[map[partition.ID]bool] // see KeepOnly; nil if the node does not leave
+	keep       atomic.Pointer[map[partition.ID]bool] // see KeepOnly; nil unless the node is leaving
 	downtime
 	caughtUp atomic.Bool // see IsCaughtUp
 	hasLeft  atomic.Bool // WaitUntilRemoved has seen the removal, which the node's own map may never show
 
-	ended context.Context         // ends once the node has no place in the cluster any more
-	end   context.CancelCauseFunc // ends over, and with it all that waits for the cluster, by ErrRemoved or ErrRecovered
+	ended context.Context         // cancelled once the node is no longer part of the cluster
+	end   context.CancelCauseFunc // cancels ended, with ErrRemoved or ErrRecovered
 
-	ctx    context.Context // of everything that the membership starts
+	ctx    context.Context // cancelled by Close
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup
 }
 
-// Open starts the connections and Raft. Other nodes connect by ServeHTTP.
+// Open starts the transport and Raft. Other nodes connect through ServeHTTP.
 func Open(cfg Config) (*Member, error) {
 	r := cfg.Record
 	mb := &Member{Record: r, cfg: cfg, hostOpened: make(chan struct{})}
@@ -115,7 +111,7 @@ func Open(cfg Config) (*Member, error) {
 	return mb, nil
 }
 
-// agreedMap returns the present map; nil while there is none.
+// agreedMap returns Raft's current map; nil while there is none.
 func (mb *Member) agreedMap() *partition.Map {
 	if !mb.started.Load() {
 		return nil
@@ -133,10 +129,10 @@ func (cfg *Config) raftConfig(net *transport.Transport, log *slog.Logger) fsm.Co
 	return c
 }
 
-// Start starts the copies, and returns when the cluster's map has the node's present start. If the membership
-// ends before, the error is the cause: see WhileMember.
+// Start opens the replicas, and returns when the map has the node's current incarnation. If the membership ends
+// first, it returns the cause: see WhileMember.
 func (mb *Member) Start(ctx context.Context) error {
-	mb.wg.Go(mb.watchEviction)
+	mb.wg.Go(mb.watchRemoval)
 	memberCtx, cancel := mb.WhileMember(ctx)
 	defer cancel()
 	err := mb.openHost(memberCtx)
@@ -147,7 +143,7 @@ func (mb *Member) Start(ctx context.Context) error {
 		mb.wg.Go(mb.reportAfterUpgrade)
 	}
 	if errors.Is(err, fsm.ErrUnknownPeer) || errors.Is(err, fsm.ErrClosed) {
-		<-memberCtx.Done() // watch finds out why
+		<-memberCtx.Done() // watchRemoval finds out why
 	}
 	if memberCtx.Err() != nil {
 		return context.Cause(memberCtx)
@@ -155,7 +151,7 @@ func (mb *Member) Start(ctx context.Context) error {
 	return err
 }
 
-// openHost waits for a map and starts the copies. They wait for a map with this start.
+// openHost waits for any map and opens the replicas. They in turn wait for a map with this incarnation.
 func (mb *Member) openHost(ctx context.Context) error {
 	if _, err := mb.Raft.WaitFor(ctx, func(*partition.Map) bool { return true }); err != nil {
 		return fmt.Errorf("wait for the partition map: %w", err)
@@ -165,7 +161,7 @@ func (mb *Member) openHost(ctx context.Context) error {
 	c.Net, c.Cluster, c.Logger = mb.net, mb.Raft, mb.Log
 	c.Keep, c.WhyUnserved = mb.KeepsReplica, mb.whyUnserved
 	if r.Bootstrap != nil && r.Bootstrap.Left {
-		c.Tombstones = 1 // while the node stands alone
+		c.Tombstones = 1 // while the node is standalone
 	}
 	h, err := host.Open(c)
 	if err != nil {
@@ -178,7 +174,7 @@ func (mb *Member) openHost(ctx context.Context) error {
 
 func (mb *Member) ServeHTTP(w http.ResponseWriter, r *http.Request) { mb.net.ServeHTTP(w, r) }
 
-// Go runs f, whose ctx ends when the membership closes. Close waits for it.
+// Go runs f in a goroutine. Close cancels its ctx and waits for it.
 func (mb *Member) Go(f func(ctx context.Context)) { mb.wg.Go(func() { f(mb.ctx) }) }
 
 func (mb *Member) Close() error {
@@ -192,8 +188,8 @@ func (mb *Member) Close() error {
 	return errors.Join(errs...)
 }
 
-// UsedMap returns the map that the copies and the router use, which may be a little older than Raft's. The
-// caller knows that there is a map.
+// HostMap returns the map that the replicas and the router use, which may lag a little behind Raft's. The caller must
+// know that there is a map.
 func (mb *Member) UsedMap() *partition.Map {
 	if h := mb.host.Load(); h != nil {
 		if m := h.Map(); m != nil {
@@ -207,7 +203,7 @@ func (mb *Member) IsPeer() bool {
 	return mb.Raft.Map().HasPeer(mb.Record.Node)
 }
 
-// IsStaying reports whether the map has the node as a peer that does not leave.
+// IsStaying reports whether the node is a peer and is not leaving.
 func IsStaying(m *partition.Map, id partition.NodeID) bool {
 	p, ok := m.Peer(id)
 	return ok && p.State != partition.Leaving
@@ -218,8 +214,8 @@ func (mb *Member) IsStandalone() bool {
 	return m != nil && len(m.Peers) == 1 && m.Peers[0].ID == mb.Record.Node
 }
 
-// followMap keeps up to date what the membership knows from the map, until the membership closes. Just after
-// a restart, the map may be older than the address book. So a map counts only with this start.
+// followMap updates the state that derives from the map, until Close. It skips maps without this incarnation, because
+// just after a restart the map may be older than the address book.
 func (mb *Member) followMap() {
 	last := new(partition.Map)
 	for {
@@ -229,12 +225,12 @@ func (mb *Member) followMap() {
 		if err != nil {
 			return
 		}
-		if last.Version > 0 { // otherwise all of them would be new
+		if last.Version > 0 { // otherwise the whole history would be logged
 			mb.logEvents(last.Version, m.Version)
 		}
 		last = m
 		mb.downtime.observe(m)
-		if SettledFor(mb.SettlingView(m), mb.Record.Node) { // IsCaughtUp may not be called before the next node is lost
+		if SettledFor(mb.SettlingView(m), mb.Record.Node) { // latch it: a node may fail before IsCaughtUp is called
 			mb.caughtUp.Store(true)
 		}
 		mb.Peers.syncWithMap(m)

@@ -7,9 +7,19 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// AdmitRestores calls clearOriginStamps if clients restore values. But a client that may not write all keys must not
-// bring back deleted keys of others. Its operations have Condition.IfAbsent. On a node that has left its
-// cluster, its values become puts, which are new wherever the node joins.
+// Origin timestamps
+//
+// A replica that a node has kept from a former cluster has an origin timestamp: its records up to that version came
+// from there. When the node rejoins that cluster, the import skips them as known.
+//
+// Imports of joining nodes and restores of backups write records with old versions. These would be skipped too, and
+// lost. So the origin timestamps are cleared first. The price is that the former cluster then gets everything that this
+// node has, including keys that were deleted there meanwhile.
+
+// PrepareRestores clears the origin timestamps if the requests restore values.
+//
+// A client without permission for all keys must not resurrect the deleted keys of others in this way. Its operations
+// have Condition.IfAbsent. On a node that has left a cluster, they become puts, which are new wherever the node joins.
 func (mb *Member) AdmitRestores(requests []*partition.Request) error {
 	hasLeft := mb.Record.Bootstrap != nil && mb.Record.Bootstrap.Left
 	hasOldVersions := false
@@ -28,15 +38,15 @@ func (mb *Member) AdmitRestores(requests []*partition.Request) error {
 	return mb.clearOriginStamps()
 }
 
-// AdmitLost does the same as clearOriginStamps before this node joins its former cluster again, but only for data that
-// the cluster no longer has. m is the cluster's map. There are three cases:
+// PrepareRejoin is called before this node rejoins its former cluster, whose map is m. It clears the origin timestamps
+// of the partitions whose data that cluster may have lost:
 //
-//   - The cluster went back to an earlier time. Then all is lost.
-//   - A partition has begun again empty since this node left, or has lost the writes of this very node (dht
-//     forget --lose-data). The node may have learnt that before it left, so its last map is no evidence.
-//   - A partition waits for the peer that this node was there, because this node was recovered while it was
-//     cut off. It can bring the data once the partition is served again, or given up. Where a partition waits
-//     for others alone, they may have later deletes, so the import waits for the outcome: see importer.Fate.
+//   - The cluster was rolled back to an earlier ring version. That affects all partitions.
+//   - The partition has restarted empty since this node left, or has given up this very node's writes (dht forget
+//     --lose-data). The node may have learnt of the latter before it left, so its last ring version proves nothing.
+//   - The partition is unserved and waits for this node's former ID, because this node was recovered while it was cut
+//     off. It can import the data once the partition is served again, or given up. If a partition waits only for other
+//     nodes, they may have later deletes, so the import waits for the outcome: see importer.Fate.
 func (mb *Member) AdmitLost(m *partition.Map) error {
 	b := mb.Record.Bootstrap
 	if b == nil || !b.Left {

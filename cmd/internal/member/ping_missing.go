@@ -11,16 +11,15 @@ import (
 	"pipelinedht/partition"
 )
 
-// pingInterval is about how often a missing peer is called. A node that has restarted empty waits a second for
-// such a call, and then bootstraps a cluster of its own.
+// pingInterval is the mean interval between pings of a missing peer. A node that has restarted empty waits a second
+// for a ping, and then bootstraps a cluster of its own.
 const pingInterval = 250 * time.Millisecond
 
-// pingMissing calls the peers that may have restarted empty, until ctx ends. The call is all that matters: it
-// tells the new process at that address which cluster counts on it.
+// pingMissing pings the peers that may have restarted empty, until ctx ends. The response is ignored. The request
+// shows the new process at that address which cluster expects it.
 //
-// Heartbeats are not enough. They come only from Raft's leader and from primaries that share a partition with
-// the peer, and they wait for a dial that hangs for seconds if the peer's machine was off. So these calls do
-// not wait for each other.
+// Heartbeats are not enough. Only the Raft leader and primaries that share a partition with the peer send them, and
+// they queue behind a dial that hangs for seconds if the peer's machine was off. So pings do not wait for each other.
 func pingMissing(ctx context.Context, mb *Member) {
 	var pings sync.WaitGroup
 	defer pings.Wait()
@@ -32,8 +31,8 @@ func pingMissing(ctx context.Context, mb *Member) {
 	}
 }
 
-// missingAddresses returns where the peers are that are down. Without a leader the map does not show who is,
-// so the voters call everybody. There are five of them at most, however large the cluster is.
+// missingAddresses returns the addresses of the peers that are down. Without a leader the map cannot mark peers down,
+// so the voters ping all peers. There are at most five voters, however large the cluster is.
 func missingAddresses(mb *Member) (addresses []string) {
 	_, hasLeader := mb.Raft.Leader()
 	pingAll := !hasLeader && slices.Contains(mb.Raft.Status().Voters, mb.Record.Node)

@@ -33,18 +33,18 @@ import (
 //	           this node; or that has lasted for CutOffTimeout,
 //	           though enough voters respond
 //
-// The cluster goes on without a node that is cut off. Either the leader does not reach the node, while others
-// do. Then one of their connections is broken, or the node has started with a wrong --advertise. Or another
-// process runs with a copy of the node's data directory. The cluster then works with the one that started
-// last.
+// The cluster continues without a node that is cut off. There are two causes:
 //
-// A node without a quorum goes on serving the partitions whose in-sync replicas all respond, because their
-// primaries need no decision. But it is not ready, and says so.
+//   - The leader cannot reach the node, while others can: a connection is broken, or --advertise is wrong.
+//   - Another process runs on a copy of the node's data directory. The cluster works with the one that started last.
+//
+// A node without a quorum keeps serving the partitions whose in-sync replicas all respond, because their primaries
+// need no decision. But it reports that it is not ready.
 
-// rollCallInterval is how often a node without a leader calls its peers.
+// rollCallInterval is how often a node without a leader runs a roll call.
 const rollCallInterval = time.Second
 
-// quorumLoss is the state lost, or cut off.
+// quorumLoss describes the states "lost" and "cut off".
 type quorumLoss struct {
 	rollCall
 	cutOff bool
@@ -52,7 +52,7 @@ type quorumLoss struct {
 	err    error // for users: a partition.ErrNodesMissing
 }
 
-// cutOffError is a partition.ErrNodesMissing whose text does not say that nodes are missing. They run.
+// cutOffError is a partition.ErrNodesMissing whose text does not claim that nodes are missing, since they run.
 type cutOffError string
 
 func (e cutOffError) Error() string        { return string(e) }
@@ -66,20 +66,20 @@ type raftNode interface {
 	WaitUntil(ctx context.Context, holds func() bool) error
 }
 
-// Quorum knows whether the cluster can decide something.
+// Quorum detects quorum loss, and explains it to operators.
 type Quorum struct {
 	self        partition.Peer
 	raft        raftNode
 	runRollCall func(context.Context) rollCall
-	report      func(error) // Config.Stalled
+	report      func(error) // Config.OnQuorumChange
 	log         *slog.Logger
 
-	mu   sync.Mutex                 // orders the calls of set
-	lost atomic.Pointer[quorumLoss] // nil while the cluster can decide something, or soon will
+	mu   sync.Mutex                 // serializes set
+	lost atomic.Pointer[quorumLoss] // nil in the states "led" and "electing"
 }
 
-// watch keeps lost up to date until ctx ends. If a former peer says that the cluster was recovered without
-// this node, it calls recovered and returns.
+// watch keeps q.lost up to date until ctx ends. If a former peer reports that the cluster was recovered without this
+// node, it calls recovered and returns.
 func (q *Quorum) watch(ctx context.Context, recovered func()) {
 	defer func() { // not by set, which would log that a leader is back
 		q.lost.Store(nil)
@@ -136,10 +136,9 @@ func (q *Quorum) awaitLeaderLoss(ctx context.Context) error {
 	return q.raft.WaitUntil(ctx, func() bool { return !q.hasLeader() })
 }
 
-// countVoters returns nil if a quorum has responded to a roll call and lets this node in.
-// Otherwise it returns the loss, with the text for operators. If a peer refuses this node, the
-// cluster may be well, and only this node may be wrong. So the text does not mention recovery, which would
-// take this node out of its cluster for good.
+// countVoters returns nil if a quorum has responded to the roll call and accepts this node. Otherwise it returns the
+// loss, with advice for operators. If a peer refuses this node, the cluster may be healthy and only this node
+// misconfigured. Then the advice omits recovery, which would take this node out of its cluster for good.
 func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 	l := &quorumLoss{rollCall: call, cutOff: call.superseded, since: time.Now().Add(-health.ElectionTimeout)}
 	voters := q.raft.Status().Voters
@@ -168,7 +167,7 @@ func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 	return l
 }
 
-// cutOffLoss returns the loss of a node that hears no leader, though most peers answer.
+// cutOffLoss returns the loss of a node that has no leader, although a quorum responds.
 func (q *Quorum) cutOffLoss(call rollCall) *quorumLoss {
 	l := &quorumLoss{rollCall: call, cutOff: true, since: time.Now().Add(-health.CutOffTimeout)}
 	detail := ""
@@ -180,8 +179,8 @@ func (q *Quorum) cutOffLoss(call rollCall) *quorumLoss {
 	return l
 }
 
-// set records a loss, or with nil its end. A leader may have appeared since the roll call. Then there is no loss, and
-// watch, which waits for the next one, would never clear it.
+// set records a loss, or clears it if l is nil. It ignores a loss if a leader has appeared since the roll call, because
+// watch would then never clear it.
 func (q *Quorum) set(l *quorumLoss) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -201,7 +200,7 @@ func (q *Quorum) set(l *quorumLoss) {
 	q.report(q.Err())
 }
 
-// loss returns nil while there is a quorum, as when a leader is known.
+// loss returns the current loss, or nil. A known leader counts at once, before watch has noticed it.
 func (q *Quorum) loss() *quorumLoss {
 	if l := q.lost.Load(); l != nil && !q.hasLeader() {
 		return l
@@ -209,7 +208,7 @@ func (q *Quorum) loss() *quorumLoss {
 	return nil
 }
 
-// Err returns what users are told while the quorum is lost; nil otherwise.
+// Err returns the error for users while the quorum is lost; nil otherwise.
 func (q *Quorum) Err() error {
 	if l := q.loss(); l != nil {
 		return l.err
@@ -217,13 +216,14 @@ func (q *Quorum) Err() error {
 	return nil
 }
 
-// Refresh asks all peers at once whether they are there. A request to join may have told where they are.
+// Refresh re-evaluates the quorum now, because a join request may have brought new addresses. The first roll call
+// collects addresses, and the second uses them.
 func (q *Quorum) Refresh(ctx context.Context) {
 	q.runRollCall(ctx)
 	q.set(q.countVoters(q.runRollCall(ctx)))
 }
 
-// IsLost reports whether too few voters answer. Then the cluster decides nothing before an operator acts.
+// IsLost reports whether too few voters respond. Then the cluster commits nothing until an operator acts.
 func (q *Quorum) IsLost() bool {
 	l := q.loss()
 	return l != nil && !l.cutOff
@@ -242,7 +242,7 @@ func (q *Quorum) View() health.View {
 	return v
 }
 
-// formatPeers names peers, each with its address: "peer2 (10.0.0.2:9876), peer3 (...)".
+// formatPeers lists peers with their addresses: "peer2 (10.0.0.2:9876), peer3 (...)".
 func formatPeers(peers []partition.Peer) string {
 	peers = slices.SortedFunc(slices.Values(peers), func(a, b partition.Peer) int { return cmp.Compare(a.Name, b.Name) })
 	return english.List(peers, func(p partition.Peer) string {

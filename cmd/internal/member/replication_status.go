@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// CountMissing counts the copies that are still to be made at peers that answer.
+// CountMissingReplicas counts the replicas that are still to be built on available peers, and have a live source.
 func CountMissing(v health.View) (count int) {
 	for i := range v.Map.Table {
 		row := &v.Map.Table[i]
@@ -20,7 +20,7 @@ func CountMissing(v health.View) (count int) {
 	return count
 }
 
-// CountLacking counts the partitions that lack one in-sync copy at a peer that answers, two, and so on.
+// CountUnderReplicated counts the under-replicated partitions, by how many live in-sync replicas they lack.
 func CountLacking(v health.View) map[int]int {
 	counts, wanted := make(map[int]int), v.Map.WantedCopies()
 	for i := range v.Map.Table {
@@ -31,12 +31,12 @@ func CountLacking(v health.View) map[int]int {
 	return counts
 }
 
-// CountUnwritable counts the partitions that are served, but have too few copies in sync for writes.
+// CountUnwritable counts the partitions that are served, but have too few in-sync replicas for writes.
 func CountUnwritable(v health.View) int {
 	return CountRows(v.Map, func(row *partition.Row) bool { return row.IsShort() && countLive(v, row) > 0 })
 }
 
-// CountRows counts the partitions whose row is as wanted.
+// CountRows counts the partitions whose row matches.
 func CountRows(m *partition.Map, match func(*partition.Row) bool) (count int) {
 	for i := range m.Table {
 		if match(&m.Table[i]) {
@@ -46,7 +46,7 @@ func CountRows(m *partition.Map, match func(*partition.Row) bool) (count int) {
 	return count
 }
 
-// countLive counts the in-sync copies at peers that answer.
+// countLive counts the row's in-sync replicas on available peers.
 func countLive(v health.View, row *partition.Row) (count int) {
 	for _, id := range row.InSync {
 		if !v.IsUnavailable(id) {

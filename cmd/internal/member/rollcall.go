@@ -10,11 +10,11 @@ import (
 	"pipelinedht/partition"
 )
 
-// runRollCall asks every peer where the others are. Example: two of three voters have started again at new
-// addresses. They cannot find each other, but the third voter has heard both. If all peers have moved, none
-// of them knows the new addresses. So runRollCall also asks at Config.Contacts.
+// runRollCall sends an info request to every peer. It returns which ones are missing, and adds the addresses that the
+// others know to the address book.
 //
-// A peer that refuses this node runs, so it is not silent.
+// Example: two of three voters have restarted at new addresses. They cannot find each other, but the third has heard
+// from both. If all peers have moved, none knows the new addresses, so Config.Contacts are queried too.
 func (mb *Member) runRollCall(ctx context.Context) rollCall {
 	var addresses []string
 	peers := mb.Peers.Others()
@@ -24,7 +24,7 @@ func (mb *Member) runRollCall(ctx context.Context) rollCall {
 	addresses = append(addresses, mb.cfg.Contacts(ctx)...)
 	results := mb.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{Cluster: mb.Record.Cluster})
 	for _, result := range results {
-		// This comes first, because old nodes can elect a leader once enough of them know each other.
+		// Check this before learning addresses: once enough nodes of the old cluster know each other, they elect a leader.
 		if result.Info != nil && slices.Contains(result.Info.Recovered, mb.Record.Cluster) {
 			return rollCall{recovered: true}
 		}
@@ -49,18 +49,18 @@ func (mb *Member) runRollCall(ctx context.Context) rollCall {
 	return call
 }
 
-// rollCall says which of the other peers are missing.
+// rollCall is the result of a roll call: which of the other peers are missing.
 type rollCall struct {
-	unreachable []partition.Peer // do not answer
-	refusing    []partition.Peer // run, and do not let this node in
-	refusal     string           // why one of them does not; "" if none refuses
-	// superseded is true if the others know a later start of this node, by another process.
+	unreachable []partition.Peer
+	refusing    []partition.Peer // run, but reject this node
+	refusal     string           // the reason of one of them; "" if none refuses
+	// superseded is true if the others know a higher incarnation of this node, in another process.
 	superseded bool
-	// recovered is true if the cluster was recovered without this node. Then nothing else is known.
+	// recovered is true if the cluster was recovered without this node. The other fields are then unset.
 	recovered bool
 }
 
-// recordRefusal notes why the node at an address does not let this one in, if that is what err says.
+// recordRefusal records why the node at address rejects this one, if err is such a refusal.
 func (r *rollCall) recordRefusal(address string, err error) {
 	reason := joinrpc.ExplainRefusal(err)
 	switch {
@@ -71,7 +71,7 @@ func (r *rollCall) recordRefusal(address string, err error) {
 	}
 }
 
-// recordFailure notes a peer that has not said who it is, but err.
+// recordFailure classifies a peer that has not identified itself. err is the error of its info request, if any.
 func (r *rollCall) recordFailure(p partition.Peer, err error) {
 	switch {
 	case errors.Is(err, joinrpc.ErrNoInfo), joinrpc.IsBusy(err): // it is starting, or has too many connections

@@ -27,7 +27,7 @@ func TestRollCallClassifiesErrors(t *testing.T) {
 		var call rollCall
 		call.recordFailure(partition.Peer{ID: 1}, tt.err)
 		if unreachable, refusing := len(call.unreachable) > 0, len(call.refusing) > 0; unreachable != tt.unreachable || refusing != tt.refusing {
-			t.Errorf("%v: got silent %t, refusing %t; want %t, %t", tt.err, unreachable, refusing, tt.unreachable, tt.refusing)
+			t.Errorf("%v: got unreachable %t, refusing %t; want %t, %t", tt.err, unreachable, refusing, tt.unreachable, tt.refusing)
 		}
 	}
 }

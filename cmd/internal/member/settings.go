@@ -13,11 +13,11 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// applyTimeout is how long ChangeSettings waits for the other nodes to apply a change that is committed.
+// applyTimeout is how long ChangeSettings waits for the other nodes to apply a committed change.
 const applyTimeout = 3 * time.Second
 
-// ChangeSettings commits a change of the cluster's settings, and returns a map that has it. It waits for the
-// peers that answer to apply it, too. So a client that goes on at another node finds the new settings there.
+// ChangeSettings commits a change of the cluster's settings, and returns a map that has it. It also waits for the
+// reachable peers to apply it, so that a client finds the new settings at any node.
 func (mb *Member) ChangeSettings(ctx context.Context, change *fsm.ChangeSettings) (*partition.Map, error) {
 	ctx, cancel := mb.WhileMember(ctx)
 	defer cancel()
@@ -36,7 +36,7 @@ func (mb *Member) ChangeSettings(ctx context.Context, change *fsm.ChangeSettings
 	return m, nil
 }
 
-// anyPeerBehind reports whether a peer answers that uses an older map than that version.
+// anyPeerBehind reports whether a reachable peer uses a map older than that ring version.
 func (mb *Member) anyPeerBehind(ctx context.Context, version partition.Version) bool {
 	var addresses []string
 	for _, p := range mb.Peers.Active() {

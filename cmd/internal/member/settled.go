@@ -15,9 +15,10 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// SettledFor reports whether every partition that concerns the node has its copies where they should be.
-// Peers that are down cannot hold that up, nor can a lack of room. In such a row, only the node's own part
-// counts. A row whose in-sync copies are all down does not count at all.
+// SettledFor reports whether every partition with a replica on the node has reached its target.
+//
+// Unavailable peers and a lack of space must not block this. In the rows that they affect, only the node's own role
+// counts. A row without a live in-sync replica does not count at all.
 func SettledFor(v health.View, id partition.NodeID) bool {
 	for i := range v.Map.Table {
 		row := &v.Map.Table[i]
@@ -33,12 +34,12 @@ func SettledFor(v health.View, id partition.NodeID) bool {
 	return true
 }
 
-// settledAt reports whether the map has at least that version, and is settled except for peers that are down.
+// settledAt reports whether the map has at least that ring version, and is settled except for unavailable peers.
 func settledAt(v health.View, version partition.Version) bool {
 	return v.Map != nil && v.Map.Version >= version && SettledExceptDown(v)
 }
 
-// SettledExceptDown is partition.Map.Settled without the rows that concern peers which are down.
+// SettledExceptDown is like partition.Map.Settled, but ignores unavailable peers and the rows that involve them.
 func SettledExceptDown(v health.View) bool {
 	for _, p := range v.Map.Peers {
 		if !v.IsUnavailable(p.ID) && (p.State == partition.Leaving || p.Importing) {
@@ -48,13 +49,13 @@ func SettledExceptDown(v health.View) bool {
 	return CountRows(v.Map, func(row *partition.Row) bool { return !row.Settled() && !involvesUnavailable(v, row) }) == 0
 }
 
-// involvesUnavailable reports whether the row has a copy at a peer that is down, or wants one there.
+// involvesUnavailable reports whether the row's in-sync set or target has an unavailable peer.
 func involvesUnavailable(v health.View, row *partition.Row) bool {
 	return slices.ContainsFunc(row.InSync, v.IsUnavailable) || slices.ContainsFunc(row.Target, v.IsUnavailable)
 }
 
-// ownRoleSettled reports whether the node itself has the role in the row that it should have. It may be
-// primary in place of a peer that is down.
+// ownRoleSettled reports whether the node has the role that the row's target gives it. It may also be primary in place
+// of an unavailable peer.
 func ownRoleSettled(v health.View, row *partition.Row, id partition.NodeID) bool {
 	if slices.Contains(row.Target, id) != slices.Contains(row.InSync, id) {
 		return false
@@ -64,8 +65,8 @@ func ownRoleSettled(v health.View, row *partition.Row, id partition.NodeID) bool
 	return preferred == isPrimary || isPrimary && len(row.Target) > 0 && v.IsUnavailable(row.Target[0])
 }
 
-// SettlingView returns m with the other nodes that are slow. Their replicas are not in sync for as long as that lasts,
-// and no join, leave or start waits for them.
+// SettlingView returns m with the degraded peers as unavailable. Their replicas stay out of sync while they are
+// degraded, and no join, leave or start should wait for that.
 func (mb *Member) SettlingView(m *partition.Map) health.View {
 	h := mb.Host()
 	if h == nil || m == nil {
@@ -82,7 +83,7 @@ func (mb *Member) SettlingView(m *partition.Map) health.View {
 // WaitUntilSettled returns the first map in which this node has its share of the replicas.
 func (mb *Member) WaitUntilSettled(ctx context.Context) (*partition.Map, error) {
 	for {
-		// No change of the map says that a node has become slow.
+		// The map does not change when a node becomes degraded.
 		var viewChanged <-chan struct{} = mb.hostOpened
 		if h := mb.Host(); h != nil {
 			viewChanged = h.DegradedChanged()
@@ -96,12 +97,12 @@ func (mb *Member) WaitUntilSettled(ctx context.Context) (*partition.Map, error) 
 	}
 }
 
-// IsCaughtUp reports whether all copies that the node should have were in sync, at some time since its start.
+// IsCaughtUp reports whether all of the node's replicas have been in sync at some time since its start.
 func (mb *Member) IsCaughtUp() bool {
 	if mb.caughtUp.Load() {
 		return true
 	}
-	// A map from before this start says nothing, because the node may have no copies there.
+	// A map from before this incarnation proves nothing, because the node may have no replicas in it.
 	if m := mb.UsedMap(); m != nil && m.IsUpIn(mb.Record.Node, mb.Record.Incarnation) && SettledFor(mb.SettlingView(m), mb.Record.Node) {
 		mb.caughtUp.Store(true)
 	}
@@ -111,9 +112,9 @@ func (mb *Member) IsCaughtUp() bool {
 // othersSettleTimeout is how long a join or leave whose own part is done waits for the other nodes.
 const othersSettleTimeout = 10 * time.Second
 
-// WaitForOthers waits, for othersSettleTimeout at most, until these peers of a cluster use a map of that version or
-// a later one, in which everything is in place. If this node is in the cluster, it counts, too. After that,
-// every node that the user asks shows the whole change.
+// WaitForOthers waits, for up to othersSettleTimeout, until the given peers of a cluster use a settled map of at least
+// that ring version. If this node is in that cluster, it counts too. After that, every node shows users the whole
+// change.
 func (mb *Member) WaitForOthers(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) {
 	ctx, cancel := context.WithTimeout(ctx, othersSettleTimeout)
 	defer cancel()
@@ -121,7 +122,7 @@ func (mb *Member) WaitForOthers(ctx context.Context, cluster partition.ClusterID
 	}
 }
 
-// othersSettled asks the peers once. Peers that do not answer do not count.
+// othersSettled polls the peers once. Unreachable peers are ignored.
 func (mb *Member) othersSettled(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) bool {
 	if mb.Record.Cluster == cluster && !settledAt(mb.SettlingView(mb.UsedMap()), version) {
 		return false

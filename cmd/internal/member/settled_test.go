@@ -18,14 +18,14 @@ func TestSettledFor(t *testing.T) {
 		{"all in place", partition.Row{Primary: 1, InSync: ids{1, 2}, Target: ids{1, 2}}, true},
 		{"not there yet", partition.Row{Primary: 2, InSync: ids{2}, Target: ids{2, 1}}, false},
 		{"not yet primary", partition.Row{Primary: 2, InSync: ids{1, 2}, Target: ids{1, 2}}, false},
-		{"an old copy is still there", partition.Row{Primary: 1, InSync: ids{1, 2, 5}, Target: ids{1, 2}}, false},
-		{"somebody else's", partition.Row{Primary: 2, InSync: ids{2}, Target: ids{2, 5}}, true},
+		{"an old replica is still there", partition.Row{Primary: 1, InSync: ids{1, 2, 5}, Target: ids{1, 2}}, false},
+		{"no replica on this node", partition.Row{Primary: 2, InSync: ids{2}, Target: ids{2, 5}}, true},
 		{"another target is down", partition.Row{Primary: 1, InSync: ids{1, 2}, Target: ids{1, 2, 3}}, true},
 		{"another target is down, and this one not there yet", partition.Row{Primary: 2, InSync: ids{2}, Target: ids{2, 1, 3}}, false},
 		{"another target is down, and this one is to hand over", partition.Row{Primary: 1, InSync: ids{1, 2}, Target: ids{2, 1, 3}}, false},
-		{"it leads in place of a target that is down", partition.Row{Primary: 1, InSync: ids{1, 2}, Target: ids{3, 1, 2}}, true},
-		{"it leads where it has no place in place of a target that is down", partition.Row{Primary: 1, InSync: ids{1, 2}, Target: ids{3, 2}}, false},
-		{"nobody there who has the data", partition.Row{Primary: 3, InSync: ids{3, 4}, Target: ids{1, 2}}, true},
+		{"primary in place of a target that is down", partition.Row{Primary: 1, InSync: ids{1, 2}, Target: ids{3, 1, 2}}, true},
+		{"primary outside the target, in place of one that is down", partition.Row{Primary: 1, InSync: ids{1, 2}, Target: ids{3, 2}}, false},
+		{"no live in-sync replica", partition.Row{Primary: 3, InSync: ids{3, 4}, Target: ids{1, 2}}, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			m := &partition.Map{Peers: peers, Table: []partition.Row{tt.row}}
@@ -47,8 +47,8 @@ func TestSettledAt(t *testing.T) {
 		want   bool
 	}{
 		{"all in place", partition.Peer{ID: 2}, whole, true},
-		{"a copy is missing", partition.Peer{ID: 2}, moving, false},
-		{"a copy is missing of a dead peer", partition.Peer{ID: 2, State: partition.Down}, moving, true},
+		{"a replica is missing", partition.Peer{ID: 2}, moving, false},
+		{"a replica is missing on a down peer", partition.Peer{ID: 2, State: partition.Down}, moving, true},
 		{"importing", partition.Peer{ID: 2, Importing: true}, whole, false},
 		{"dead while importing", partition.Peer{ID: 2, Importing: true, State: partition.Down}, whole, true},
 		{"leaving", partition.Peer{ID: 2, State: partition.Leaving}, whole, false},

@@ -12,15 +12,15 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// shutdownRequestTimeout is how long a request may be tried by a node that has handed over and waits only for such requests.
-// A failover takes less.
+// shutdownRequestTimeout limits requests on a stopping node, which has handed over and waits only for them. A failover
+// takes less.
 const shutdownRequestTimeout = 5 * time.Second
 
-// errStopping is why a request has failed that took longer than shutdownRequestTimeout.
+// errStopping is the error of a request that has exceeded shutdownRequestTimeout.
 var errStopping = errors.New("this node is stopping, and other nodes that the request needs do not answer")
 
-// whyUnserved is host.Config.WhyUnserved. When all nodes stop together, nothing is decided any more, as without a
-// quorum. A write would wait for a replica whose node has ended.
+// whyUnserved is host.Config.WhyUnserved. When all nodes stop together, Raft commits nothing more, as without a quorum.
+// A write would then wait forever for a replica whose node has exited.
 func (mb *Member) whyUnserved(p partition.ID, elapsed time.Duration) error {
 	if elapsed > shutdownRequestTimeout && mb.cfg.Stopping.Err() != nil {
 		return errStopping
@@ -28,9 +28,11 @@ func (mb *Member) whyUnserved(p partition.ID, elapsed time.Duration) error {
 	return mb.Quorum.whyUnserved(p, elapsed)
 }
 
-// whyUnserved returns why a partition cannot be served before an operator starts a node or gives the partition up;
-// nil if it can be served, or soon will be. tried is for how long a request was tried. Without a quorum, a request
-// that takes that long waits for a decision. Example: the primary has just started again, and the map cannot say so.
+// whyUnserved returns why a partition cannot be served until an operator starts a node or gives up its data; nil if
+// it is served, or soon will be.
+//
+// elapsed is how long a request has been retried. Without a quorum, a request that takes longer than an election must
+// be waiting for a change of the map. Example: the primary has restarted, and cannot commit its new incarnation.
 func (q *Quorum) whyUnserved(p partition.ID, elapsed time.Duration) error {
 	m, l := q.raft.Map(), q.loss()
 	switch {
@@ -57,13 +59,12 @@ func isUnserved(m *partition.Map, l *quorumLoss, row *partition.Row, self partit
 func (q *Quorum) CountUnserved(m *partition.Map) int {
 	l := q.loss()
 	if l == nil && !slices.ContainsFunc(m.Peers, func(p partition.Peer) bool { return m.IsSilent(p.ID) }) {
-		return 0 // to look at each partition would be most of the work for a status
+		return 0 // a scan of all rows would dominate the cost of a status request
 	}
 	return CountRows(m, func(row *partition.Row) bool { return isUnserved(m, l, row, q.self.ID) })
 }
 
-// Problem says what an operator has to mend; "" if there is nothing. While the quorum is lost, this is the
-// text that countVoters or cutOffLoss has written.
+// Problem describes a quorum loss or unserved partitions, with advice for the operator; "" if there is neither.
 func (q *Quorum) Problem() string {
 	if err := q.Err(); err != nil {
 		return err.Error()
@@ -86,7 +87,7 @@ func (q *Quorum) Problem() string {
 	return fmt.Sprintf("%s cannot be served: %s", english.Count(count, "partition", "partitions"), describeSoleHolders(m, holders, "them"))
 }
 
-// describeSoleHolders says that only these peers have some data, and what to do.
+// describeSoleHolders returns the advice for data that only these unreachable peers have.
 func describeSoleHolders(m *partition.Map, ids []partition.NodeID, data string) string {
 	holders := slices.DeleteFunc(slices.Clone(m.Peers), func(p partition.Peer) bool { return !slices.Contains(ids, p.ID) })
 	if len(holders) == 1 {

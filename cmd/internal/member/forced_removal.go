@@ -18,7 +18,7 @@ const (
 		"dht raft recover --addr THIS_NODE makes it standalone; then join it to a survivor, or start it with an empty directory"
 )
 
-// Why a node has no place in its cluster any more.
+// The reasons why a membership ends.
 var (
 	ErrRemoved   = fmt.Errorf("%w: %s", partition.ErrUnavailable, removedText)
 	ErrRecovered = fmt.Errorf("%w: %s", partition.ErrUnavailable, recoveredText)
@@ -26,10 +26,10 @@ var (
 	ErrClosed = fmt.Errorf("%w: the node is stopping", partition.ErrUnavailable)
 )
 
-// watchEviction waits for the end of the membership, and tells the node.
-func (mb *Member) watchEviction() {
-	err := mb.waitForEviction()
-	if mb.ctx.Err() != nil || mb.IsOver() || errors.Is(err, fsm.ErrClosed) { // then the node knows
+// watchRemoval waits until the cluster has removed this node or was recovered without it, and ends the membership.
+func (mb *Member) watchRemoval() {
+	err := mb.waitForRemoval()
+	if mb.ctx.Err() != nil || mb.IsOver() || errors.Is(err, fsm.ErrClosed) { // the node knows already
 		return
 	}
 	mb.cfg.Over(mb, err)
@@ -37,7 +37,7 @@ func (mb *Member) watchEviction() {
 	if !errors.Is(err, ErrRecovered) {
 		return
 	}
-	// If several nodes of the old cluster return, they could elect a leader and serve, too.
+	// Stop entirely. Otherwise several returning nodes of the old cluster could elect a leader and serve too.
 	if h := mb.Host(); h != nil {
 		if err := h.Close(); err != nil {
 			mb.Log.Warn("stop the replicas", "error", err)
@@ -48,20 +48,20 @@ func (mb *Member) watchEviction() {
 	}
 }
 
-// evictionCheckInterval is how often a node that hears no leader asks other peers whether it is still one of them.
-const evictionCheckInterval = 2 * time.Second
+// removalCheckInterval is how often a node without a leader checks with other peers that it is still a peer.
+const removalCheckInterval = 2 * time.Second
 
-// waitForEviction returns ErrRemoved when the node is no longer a peer. It learns that from its own map or,
-// while it hears no leader, from another peer. It returns ErrRecovered when a node of a recovered cluster has
-// said so. Any other error means that ms has closed.
+// waitForRemoval returns ErrRemoved when the node is no longer a peer. It learns that from its own map or, while it
+// has no leader, from another peer. It returns ErrRecovered when a roll call finds that the cluster was recovered
+// without this node. Any other error means that the membership was closed.
 //
-// Quorum.watch runs beside it, because WasRemoved asks one peer after the other. With several dead peers
-// that takes seconds, and clients would learn as much later that the quorum is lost.
-func (mb *Member) waitForEviction() error {
+// Quorum.watch runs in a goroutine of its own, because WasRemoved queries the peers one by one. With several dead
+// peers that takes seconds, which would delay the detection of quorum loss.
+func (mb *Member) waitForRemoval() error {
 	ctx, cancel := context.WithCancelCause(mb.ctx)
 	defer cancel(nil)
 	mb.wg.Go(func() { mb.Quorum.watch(ctx, func() { cancel(ErrRecovered) }) })
-	memberCtx, stop := WhileAll(ctx, mb.ended) // it is over if this node is being recovered
+	memberCtx, stop := WhileAll(ctx, mb.ended) // Abandon ends it
 	defer stop()
 	mb.wg.Go(func() { pingMissing(memberCtx, mb) })
 	var last partition.Version // of the newest map that was checked
@@ -80,7 +80,7 @@ func (mb *Member) waitForEviction() error {
 		if err := mb.Raft.WaitUntil(memberCtx, inDoubt); err != nil {
 			return cmp.Or(context.Cause(memberCtx), err)
 		}
-		waitCtx, cancel := context.WithTimeout(memberCtx, evictionCheckInterval)
+		waitCtx, cancel := context.WithTimeout(memberCtx, removalCheckInterval)
 		m, err := mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool { return m.Version > last })
 		cancel()
 		switch {
@@ -94,18 +94,18 @@ func (mb *Member) waitForEviction() error {
 	}
 }
 
-// WasRemoved reports whether this node was a peer and is no longer one, according to its own map or to
-// another peer. It asks the peers in its address book, because Raft may never send it a map again, and all
-// peers of the last map may have left since.
+// WasRemoved reports whether this node was a peer and no longer is, according to its own map or to another peer. It
+// queries the peers in the address book, because Raft may never send this node another map, and all peers of its last
+// map may have left since.
 func (mb *Member) WasRemoved(ctx context.Context) bool {
 	return mb.Raft.Dropped(ctx, mb.Peers.listEntries())
 }
 
-// IsOver reports whether the node is known to have no place in the cluster any more.
+// HasEnded reports whether the node is known to have been removed, or its cluster to have been recovered.
 func (mb *Member) IsOver() bool { return mb.ended.Err() != nil }
 
 // IsRecovered reports whether the cluster is known to have been recovered without this node.
 func (mb *Member) IsRecovered() bool { return errors.Is(context.Cause(mb.ended), ErrRecovered) }
 
-// GiveUp ends the membership of a node that is being recovered, and all that waits for its cluster.
+// Abandon ends the membership of a node that is being recovered, and cancels all that waits for its cluster.
 func (mb *Member) GiveUp() { mb.end(ErrRecovered) }
