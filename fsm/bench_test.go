@@ -12,18 +12,17 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// BenchmarkLargeCluster calculates what the map costs in a cluster of 300 nodes, which hardly any machine can
-// run. Each partition has three copies. One line is about a join, and one about a node that is lost and
-// replaced later. The time is what each node needs to apply all entries that this brings to the log. The
-// other figures are
+// BenchmarkLargeCluster models the cost of the map in a cluster of 300 nodes, which hardly any machine could run. Each
+// partition has three replicas. One case is a join, the other a node that fails and is later replaced. The time is what
+// each node needs to apply the resulting log entries. The other metrics are:
 //
-//	CPU-ms       the same as processor time, which means more on a busy machine
+//	CPU-ms       the same as CPU time, which is more reliable on a busy machine
 //	entries      in the log
 //	B/entry      their mean size
 //	KB/snapshot  size of the map
-//	leases       how many nodes a primary asks for leases, on average
-//	successors   how many nodes take over from a lost one, on average
-//	peak         partitions that one node leads after the worst loss, compared with the mean
+//	leases       how many nodes a primary needs lease grants from, on average
+//	successors   how many nodes take over from a failed one, on average
+//	peak         primaries on one node after the worst failure, relative to the mean
 func BenchmarkLargeCluster(b *testing.B) {
 	for _, partitions := range []int{1024, 4096, 16384} {
 		c := newModelCluster(b, 300, partitions)
@@ -124,8 +123,8 @@ func (c *modelCluster) joinOne() {
 	c.settle()
 }
 
-// loseOne takes a node away. The backups take over what it has led, and the other primaries go on without it.
-// Later the map replaces it, and other nodes make its copies.
+// loseOne fails a node. Followers take over its primaries, and the other primaries drop it. Then it is marked as
+// replaced, and other nodes rebuild its replicas.
 func (c *modelCluster) loseOne() {
 	lost := partition.NodeID(len(c.Map.Peers) / 2)
 	changes := make(map[partition.NodeID][]partition.Change)
@@ -147,8 +146,8 @@ func (c *modelCluster) loseOne() {
 // spread returns how the load is spread over the nodes, see BenchmarkLargeCluster.
 func (c *modelCluster) spread() (leases, successors, peak float64) {
 	leads := make(map[partition.NodeID]int)
-	leasesOf := make(map[[2]partition.NodeID]bool) // primary and backup
-	inherits := make(map[[2]partition.NodeID]int)  // primary and first backup
+	leasesOf := make(map[[2]partition.NodeID]bool) // primary and follower
+	inherits := make(map[[2]partition.NodeID]int)  // primary and first follower
 	for _, row := range c.Map.Table {
 		leads[row.Primary]++
 		inherits[[2]partition.NodeID{row.Primary, row.Target[1]}]++

@@ -10,9 +10,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// bootstrapStore writes what a new store starts from. For the first node of a cluster this is a Raft configuration in
-// which it is the only voter, and the bootstrap command. Raft commits both when the node elects itself. For
-// any other node it is nothing.
+// bootstrapStore seeds a new store if this node bootstraps a cluster. It writes a Raft configuration with this node as
+// the only voter, and the bootstrap command. Raft commits both when the node elects itself.
 func (cfg *Config) bootstrapStore(s *raftfix.Store) error {
 	if cfg.Bootstrap == nil {
 		return nil
@@ -33,7 +32,7 @@ func (cfg *Config) bootstrapStore(s *raftfix.Store) error {
 	return s.StoreLog(&raft.Log{Index: 2, Term: 1, Type: raft.LogCommand, Data: encodeCommand(h, first)})
 }
 
-// bootstrap is the first command of a log. It makes a cluster of one node.
+// bootstrap is the first command of a log. It creates a cluster of one node.
 type bootstrap struct {
 	Cluster  partition.ClusterID `json:"Cluster"`
 	Settings partition.Settings  `json:"Settings"`
@@ -45,10 +44,10 @@ type bootstrap struct {
 	Weight   int                 `json:"Weight,omitempty"`
 }
 
-// apply is for a cluster that exists. State.bootstrap makes the first map.
+// apply is reached only if the cluster already exists. State.bootstrap handles the first command.
 func (*bootstrap) apply(*edit) Refusal { return ErrVoid }
 
-// bootstrap makes the first map, in which the one node has every partition.
+// bootstrap creates the first map, in which the proposer has every partition.
 func (s *State) bootstrap(h header, b *bootstrap) Refusal {
 	if b.Cluster == 0 || h.Proposer == 0 || !validNameAndAddress(b.Name, b.Address) || checkSettings(b.Settings) != nil {
 		return ErrInvalid

@@ -19,8 +19,7 @@ import (
 	"pipelinedht/tests/pipenet"
 )
 
-// cluster is a number of nodes in one process. What Raft stores is in memory, and stays while a node is
-// stopped.
+// cluster runs Raft nodes in one process. Their stores are in memory, and survive a stop.
 type cluster struct {
 	t      *testing.T
 	net    *pipenet.Net
@@ -28,10 +27,10 @@ type cluster struct {
 	stores map[partition.NodeID]*raftfix.Store
 	up     map[partition.NodeID]*Raft
 
-	mu sync.Mutex // guards faulty, callsCut, and changes of up
-	// faulty, if set, has calls delivered again later, and replies lost.
+	mu sync.Mutex // guards faultRand, callsCut, and changes of up
+	// faultRand, if set, injects faults: RPCs are delivered again later, and responses are lost.
 	faultRand *rand.Rand
-	// callsCut is a node whose calls fail, both ways, while Raft's streams work; 0: none.
+	// callsCut is a node whose RPCs fail in both directions, while Raft's streams work; 0: none.
 	callsCut partition.NodeID
 }
 
@@ -107,13 +106,13 @@ func (c *cluster) stop(id partition.NodeID) {
 	}
 }
 
-// caller reaches the others for one node.
+// caller is one node's Caller.
 type caller struct {
 	c    *cluster
 	from partition.NodeID
 }
 
-var errResponseLost = errors.New("the reply was lost")
+var errResponseLost = errors.New("the response was lost")
 
 func (a caller) Call(ctx context.Context, to partition.NodeID, _ partition.Lane, parts ...[]byte) ([]byte, error) {
 	body := slices.Concat(parts...)
@@ -141,7 +140,7 @@ func (a caller) Call(ctx context.Context, to partition.NodeID, _ partition.Lane,
 	return reply, nil
 }
 
-// eventually fails the test unless ok holds before long.
+// eventually fails the test unless ok becomes true within d.
 func (c *cluster) eventually(d time.Duration, what string, ok func() bool) {
 	c.t.Helper()
 	for deadline := time.Now().Add(d); !ok(); time.Sleep(5 * time.Millisecond) {
@@ -227,7 +226,7 @@ func (c *cluster) settle() {
 		leader := c.leader()
 		for id, r := range c.up {
 			if leader.membership(id).Gone {
-				continue // Raft need not tell it of the last change
+				continue // Raft need not replicate the last change to it
 			}
 			if slices.ContainsFunc(r.Map().Table, func(row partition.Row) bool { return !row.Settled() }) {
 				return false
@@ -237,8 +236,8 @@ func (c *cluster) settle() {
 	})
 }
 
-// nextChanges returns what a primary would change: first it takes the target in, then it hands over or drops what
-// is no target.
+// nextChanges returns what a primary would propose next. First it adds the target to the in-sync set. Then it hands
+// over, or drops the replicas outside the target.
 func nextChanges(m *partition.Map, primary partition.NodeID) (changes []partition.Change) {
 	for i, row := range m.Table {
 		if row.Primary != primary || row.Settled() {

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// header says who proposed a command. Commands of one proposer are ordered by incarnation, then number.
+// header identifies a proposal. The commands of one proposer are ordered by incarnation, then by number.
 type header struct {
 	Proposer    partition.NodeID      `json:"Proposer"`
 	Incarnation partition.Incarnation `json:"Incarnation"`
@@ -20,14 +20,14 @@ func (h header) after(p lastCommand) bool {
 	return h.Incarnation > p.Incarnation || h.Incarnation == p.Incarnation && h.Number > p.Number
 }
 
-// command is one change of the state that a node proposes. Its exported fields are in the log. Nodes propose
-// the exported ones by Raft.Propose.
+// command is a change of the State. Its exported fields are stored in the log. Other packages propose the exported
+// commands with Raft.Propose.
 type command interface {
-	// apply judges the command, and carries it out if it returns 0. With a Refusal, nothing has changed.
+	// apply validates and executes the command, and returns 0. If it returns a Refusal, it has changed nothing.
 	apply(e *edit) Refusal
 }
 
-// kinds has each type of command by its name in the log.
+// kinds maps the names in the log to the types of commands. The names are part of the stored format.
 var kinds = map[string]reflect.Type{
 	"bootstrap":     reflect.TypeFor[bootstrap](),
 	"add peer":      reflect.TypeFor[AddPeer](),
@@ -47,8 +47,8 @@ var kinds = map[string]reflect.Type{
 	"limit replicas":  reflect.TypeFor[LimitReplicas](),
 }
 
-// requiredLevel returns the level that the cluster must have before a command may enter the log. A node of an older
-// release would stop at it.
+// requiredLevel returns the feature level that the cluster needs before c may enter the log. A node of an older release
+// could not decode it, and would exit.
 func requiredLevel(c command) partition.Level {
 	switch c.(type) {
 	case *ChangeSettings, *CancelLeave, *LimitReplicas:
@@ -57,12 +57,12 @@ func requiredLevel(c command) partition.Level {
 	return 0
 }
 
-// entry is a command in the form that the log has.
+// entry is a command as it is stored in the log.
 type entry struct {
 	header
 	Kind    string          `json:"Kind"`
 	Command json.RawMessage `json:"Command"`
-	Client  string          `json:"By,omitempty"` // the client that has asked for it
+	Client  string          `json:"By,omitempty"` // the client that requested it, for the history
 }
 
 func encodeCommand(h header, c command) []byte {
@@ -83,7 +83,7 @@ func decodeCommand(b []byte) (header, command, error) {
 	return h, c, err
 }
 
-// decodeEntry is decodeCommand, and also returns the client that has asked for the command.
+// decodeEntry is like decodeCommand, and also returns entry.Client.
 func decodeEntry(b []byte) (h header, c command, client string, err error) {
 	var e entry
 	if err := unseal(b, &e); err != nil {

@@ -6,30 +6,28 @@ import (
 	"pipelinedht/partition"
 )
 
-// maxStringLen is the longest name or address, in bytes.
+// maxStringLen is the maximum length of a name, address or zone, in bytes.
 const maxStringLen = 512
 
 func validNameAndAddress(name, address string) bool {
 	return name != "" && address != "" && len(name) <= maxStringLen && len(address) <= maxStringLen
 }
 
-// AddPeer makes a node a peer, importing, and plans with it. It counts as the node's first PeerUp. Repeated
-// with the same join id it changes nothing.
+// AddPeer adds a node as an importing peer, and replans. It counts as the node's first peerUp. It is idempotent for
+// one join ID.
 //
-// A name is taken only if a peer at another address has it that is neither down nor leaving. Only one process
-// can listen at an address, so a live peer at the joiner's address is the joiner's own past. A peer whose
-// name is taken over leaves, and the cluster does not wait for it. The partitions of which it has the only
-// copy stay assigned to it until an operator gives them up.
+// A name is taken only if an active peer at another address has it. Only one process can listen at an address, so an
+// active peer at the joiner's address is an earlier run of the joiner. A peer whose name is taken over is marked
+// leaving and down. Partitions whose only replica it has stay assigned to it until an operator gives them up.
 //
-// Once every peer has a zone, a joiner needs one, too. Otherwise a single node would end the spreading of all
-// copies over the zones.
+// Once every peer has a zone, a joiner needs one too. Otherwise a single node would turn off zone-aware placement.
 type AddPeer struct {
 	ID     partition.NodeID `json:"ID"`
-	JoinID uint64           `json:"JoinID"` // random, not zero; it names this attempt
-	// Stamp is the value to which the map's stamp rises. What the joiner imports has this stamp or a lower
-	// one, and all later writes have higher ones.
+	JoinID uint64           `json:"JoinID"` // random and not zero; identifies this join across retries
+	// Stamp is the timestamp that the join closes. The records that the joiner imports are at or below it, and all
+	// later writes above.
 	Stamp   partition.Stamp `json:"Stamp"`
-	Level   partition.Level `json:"Level"` // of its release
+	Level   partition.Level `json:"Level"` // the feature level of the joiner's release
 	Name    string          `json:"Name"`
 	Address string          `json:"Address"`
 	Zone    string          `json:"Zone,omitempty"`
@@ -84,8 +82,8 @@ func (s *State) hasJoined(joinID uint64) bool {
 	return slices.ContainsFunc(s.Map.Peers, func(p partition.Peer) bool { return p.JoinID == joinID })
 }
 
-// AbortJoin bars a join id for ever. It is refused if its peer has been added already. Other nodes may rely
-// on the joiner by then, so it can only be removed by RemovePeer. A peer that was dropped again does not.
+// AbortJoin bars a join ID forever. It is refused while the joiner is a peer, because other nodes may rely on it by
+// then. Only RemovePeer can remove it.
 type AbortJoin struct {
 	JoinID uint64 `json:"JoinID"`
 }
@@ -101,7 +99,7 @@ func (c *AbortJoin) apply(e *edit) Refusal {
 	return 0
 }
 
-// ImportDone removes the importing mark from its proposer.
+// ImportDone clears Peer.Importing of its proposer.
 type ImportDone struct{}
 
 func (*ImportDone) apply(e *edit) Refusal {
@@ -131,7 +129,7 @@ func (c *Departing) apply(e *edit) Refusal {
 	return 0
 }
 
-// Stay cancels departing of the same join id. If the cluster is not departing, it succeeds too.
+// Stay cancels the Departing with the same join ID. It also succeeds if the cluster is not departing.
 type Stay struct {
 	JoinID uint64 `json:"JoinID"`
 }

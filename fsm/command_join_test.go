@@ -15,7 +15,7 @@ func TestAddPeerReplans(t *testing.T) {
 		t.Fatalf("got %+v, want %+v", p, want)
 	}
 	if l.Map.Version != 2 || l.Map.Stamp != 5 {
-		t.Fatalf("version %d, stamp %d", l.Map.Version, l.Map.Stamp)
+		t.Fatalf("version %d, timestamp %d", l.Map.Version, l.Map.Stamp)
 	}
 	for i, row := range l.Map.Table {
 		if len(row.Target) != 2 || len(row.InSync) != 1 || row.Epoch != 1 || row.MinInSync != 1 {
@@ -26,7 +26,7 @@ func TestAddPeerReplans(t *testing.T) {
 	low.Stamp = 4
 	l.mustPropose(1, low)
 	if l.Map.Stamp != 5 {
-		t.Fatalf("the stamp fell to %d", l.Map.Stamp)
+		t.Fatalf("the closed timestamp fell to %d", l.Map.Stamp)
 	}
 }
 
@@ -155,7 +155,7 @@ func TestImportDoneClearsImportingOfProposer(t *testing.T) {
 	before := l.cloneMap()
 	l.mustPropose(2, &ImportDone{})
 	if l.Map.Version != before.Version {
-		t.Fatal("the repeat changed the map")
+		t.Fatal("the retry changed the map")
 	}
 }
 
@@ -192,10 +192,10 @@ func TestNameTakeoverMarksOldPeerDown(t *testing.T) {
 	successor.Name, successor.Address = "n2", "h2:1"
 	l.mustPropose(1, successor)
 	if p, _ := l.Map.Peer(2); p.State != partition.Leaving || !p.Silent || l.Map.Table[0].Primary != 2 {
-		t.Fatalf("the old peer: %+v, its last copy: %+v", p, l.Map.Table[0])
+		t.Fatalf("the old peer: %+v, its last replica: %+v", p, l.Map.Table[0])
 	}
 	if got := l.propose(1, &ForgetPeer{ID: 2}); got != ErrLastCopy {
-		t.Fatalf("forgotten without a word on its last copy: %v", got)
+		t.Fatalf("forgotten without giving up its last replica: %v", got)
 	}
 	l.mustPropose(1, &ForgetPeer{2, true})
 	if _, ok := l.Map.Peer(2); ok || l.Map.Table[0].Primary == 2 {

@@ -6,9 +6,10 @@ import (
 	"pipelinedht/partition"
 )
 
-// RemovePeer marks a peer leaving and plans without it. The peer is dropped with its last copy. A live peer
-// may leave as long as another live one stays, to which it can hand over everything. A silent one may leave
-// only if every partition has an in-sync copy elsewhere.
+// RemovePeer marks a peer as leaving, and replans without it. The peer is dropped from the map with its last replica.
+//
+// Another active peer must remain, to take the replicas. A peer that is down may leave only if every partition has an
+// in-sync replica elsewhere.
 type RemovePeer struct {
 	ID partition.NodeID `json:"ID"`
 }
@@ -32,8 +33,8 @@ func (c *RemovePeer) apply(e *edit) Refusal {
 	return 0
 }
 
-// CancelLeave makes a leaving peer a member like any other again, and plans with it. It comes too late once the
-// peer has been dropped. For a peer that is not leaving it changes nothing.
+// CancelLeave makes a leaving peer an ordinary one again, and replans. It is refused once the peer has been dropped,
+// and does nothing to a peer that is not leaving.
 type CancelLeave struct {
 	ID partition.NodeID `json:"ID"`
 }
@@ -61,24 +62,24 @@ func (c *CancelLeave) apply(e *edit) Refusal {
 	return 0
 }
 
-// markForgotten records that a peer leaves without having asked for it.
+// markForgotten records that a peer is removed by force, so that it cannot cancel its leave.
 func (e *edit) markForgotten(id partition.NodeID) {
 	if p, _ := e.Map.Peer(id); !p.Forgotten && e.Map.Level >= partition.CapacityLevel {
 		e.peer(id).Forgotten = true
 	}
 }
 
-// ForgetPeer is an operator's statement that a peer is gone for good. The peer must be silent. Like a leaving
-// peer it is dropped with its last copy, which the other peers replace. If it has the only copy of a
-// partition, the operator must say that the partition is given up, or else the command is refused. A peer
-// that was removed before and then fell silent can be forgotten too, to give up such partitions.
+// ForgetPeer is an operator's statement that a peer is gone for good. The peer must be down, and may already be
+// leaving. The other peers rebuild its replicas, and it is dropped with the last one. If it has the only replica of a
+// partition, the command is refused without GiveUp.
 //
-// A partition that is given up continues from an older replica, or empty (see restartLost). The forgotten peer
-// must not run any more. If it is alone in an in-sync set it needs no lease from another node. So a peer that is
-// only cut off continues to serve until it hears of this command.
+// A partition that is given up continues from a former replica, or empty: see unclean_election.go.
+//
+// The forgotten peer must really have stopped. A primary that is alone in its in-sync set needs no lease, so a peer
+// that is only cut off keeps serving until it learns of this command.
 type ForgetPeer struct {
 	ID     partition.NodeID `json:"ID"`
-	GiveUp bool             `json:"GiveUp"` // give up the partitions of which it has the only copy
+	GiveUp bool             `json:"GiveUp"` // give up the partitions whose only replica it has
 }
 
 func (c *ForgetPeer) apply(e *edit) Refusal {
@@ -103,15 +104,15 @@ func (c *ForgetPeer) apply(e *edit) Refusal {
 	return 0
 }
 
-// anotherStays reports whether another active peer stays that has already come up.
+// anotherStays reports whether there is another active peer that has come up.
 func (e *edit) anotherStays(except partition.NodeID) bool {
 	return slices.ContainsFunc(e.Map.Peers, func(p partition.Peer) bool {
 		return p.ID != except && p.State == partition.Active && e.hasComeUp(p)
 	})
 }
 
-// hasComeUp reports whether a peer has done something in the cluster, and was not only added. The adding
-// counts as its first start, but the peer may never have heard of it.
+// hasComeUp reports whether a peer has done anything in the cluster since it was added. AddPeer counts as its first
+// start, but the peer may never have learnt of it.
 func (e *edit) hasComeUp(p partition.Peer) bool {
 	return !p.Importing || p.Incarnation > 1 || e.Last[p.ID].Number > 0 || p.ID == e.header.Proposer ||
 		holdsInSync(e.Map, p.ID)
@@ -121,7 +122,7 @@ func holdsInSync(m *partition.Map, id partition.NodeID) bool {
 	return slices.ContainsFunc(m.Table, func(r partition.Row) bool { return slices.Contains(r.InSync, id) })
 }
 
-// markLeaving marks a peer leaving. If the peer was silent already, the others do not wait for it.
+// markLeaving marks a peer as leaving. If it is down, Peer.Silent keeps that fact, so that nobody waits for it.
 func (e *edit) markLeaving(id partition.NodeID) {
 	p := e.peer(id)
 	p.Silent = p.State == partition.Down || p.State == partition.Replaced

@@ -19,9 +19,9 @@ func TestRemovePeer(t *testing.T) {
 		{"that is the only one", func(*testLog) {}, 1, ErrLastPeer},
 		{"when all others are down", func(l *testLog) { l.join(2); l.mustPropose(1, &peerState{2, 1, peerDown}) }, 1, ErrLastPeer},
 		{"when all others leave", func(l *testLog) { l.join(2); l.syncTargets(); l.mustPropose(1, &RemovePeer{2}) }, 1, ErrLastPeer},
-		{"that is down with the last copies", func(l *testLog) { l.join(2, 3); l.mustPropose(2, &peerState{1, 1, peerDown}) }, 1, ErrLastCopy},
-		{"that is down, with copies elsewhere", func(l *testLog) { l.join(2, 3); l.syncTargets(); l.mustPropose(2, &peerState{3, 1, peerDown}) }, 3, 0},
-		{"that is live with the last copies", func(l *testLog) { l.join(2) }, 1, 0},
+		{"that is down with the last replicas", func(l *testLog) { l.join(2, 3); l.mustPropose(2, &peerState{1, 1, peerDown}) }, 1, ErrLastCopy},
+		{"that is down, with replicas elsewhere", func(l *testLog) { l.join(2, 3); l.syncTargets(); l.mustPropose(2, &peerState{3, 1, peerDown}) }, 3, 0},
+		{"that is live with the last replicas", func(l *testLog) { l.join(2) }, 1, 0},
 		{"twice", func(l *testLog) { l.join(2); l.syncTargets(); l.mustPropose(1, &RemovePeer{2}) }, 2, 0},
 	}
 	for _, c := range cases {
@@ -61,7 +61,7 @@ func TestLeavingPeerIsDroppedWithItsLastReplica(t *testing.T) {
 	}
 	for i := range l.Map.Table {
 		if _, ok := l.Map.Peer(3); !ok {
-			t.Fatalf("dropped with %d copies left", len(l.Map.Table)-i)
+			t.Fatalf("dropped with %d replicas left", len(l.Map.Table)-i)
 		}
 		set := func(primary partition.NodeID, in ids) {
 			row := l.Map.Table[i]
@@ -108,11 +108,11 @@ func TestForgetPeer(t *testing.T) {
 		{"that is unknown", func(*testLog) {}, false, ErrUnknownPeer},
 		{"that is up", func(l *testLog) { l.join(2, 3); l.syncTargets() }, true, ErrNotDown},
 		{"that leaves and is heard", func(l *testLog) { l.join(2, 3); l.syncTargets(); l.mustPropose(1, &RemovePeer{2}) }, true, ErrNotDown},
-		{"that is down, with copies elsewhere", func(l *testLog) { l.join(2, 3); l.syncTargets(); down(l, 2) }, false, 0},
-		{"that is down, with copies on another one that is", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2, 3); down(l, 2, 3) }, false, 0},
-		{"that is down with the last copy", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2); down(l, 2) }, false, ErrLastCopy},
-		{"that is down with the last copy, given up", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2); down(l, 2) }, true, 0},
-		{"that shares the last copies with one forgotten", func(l *testLog) {
+		{"that is down, with replicas elsewhere", func(l *testLog) { l.join(2, 3); l.syncTargets(); down(l, 2) }, false, 0},
+		{"that is down, with replicas on another one that is", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2, 3); down(l, 2, 3) }, false, 0},
+		{"that is down with the last replica", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2); down(l, 2) }, false, ErrLastCopy},
+		{"that is down with the last replica, given up", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2); down(l, 2) }, true, 0},
+		{"that shares the last replicas with one forgotten", func(l *testLog) {
 			l.join(2, 3)
 			setInSync(l, 0, 2, 3)
 			down(l, 2, 3)
@@ -204,7 +204,7 @@ func TestCancelLeave(t *testing.T) {
 	l.mustPropose(1, &peerState{4, 1, peerDown})
 	l.mustPropose(1, &CancelLeave{4})
 	if l.peerState(4) != partition.Down {
-		t.Errorf("a silent node that stays is %v, want down", l.peerState(4))
+		t.Errorf("a down node that stays is %v, want down", l.peerState(4))
 	}
 	l.mustPropose(1, &ForgetPeer{ID: 4})
 	l.mustPropose(1, &peerState{4, 1, peerBack})

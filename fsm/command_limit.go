@@ -6,12 +6,12 @@ import (
 	"pipelinedht/partition"
 )
 
-// LimitReplicas says how many replicas its proposer has room for, and plans with that. A limit of one replica of
-// each partition, or more, is none.
+// LimitReplicas sets how many replicas its proposer has space for, and replans. A limit of at least the number of
+// partitions means no limit.
 type LimitReplicas struct {
 	Limit int `json:"Limit"`
-	// Discard gives up stale replicas above the limit. A full node is sent nothing, so it would keep all its
-	// replicas stale for ever. With fewer, it has the space to bring the others back in sync.
+	// Discard gives up stale replicas above the limit. A full node gets no transfers, so all its replicas would stay
+	// stale forever. With fewer, it has the space to bring the rest back in sync.
 	Discard bool `json:"Discard,omitempty"`
 }
 
@@ -32,7 +32,7 @@ func (c *LimitReplicas) apply(e *edit) Refusal {
 	return 0
 }
 
-// discard takes a node out of the former replicas of partitions, until it has no more replicas than limit.
+// discard removes a node from Row.Former where it is expendable, until it has at most limit replicas.
 func (e *edit) discard(node partition.NodeID, limit int) {
 	excess := -limit
 	for i := range e.Map.Table {

@@ -2,9 +2,9 @@ package fsm
 
 import "pipelinedht/partition"
 
-// peerUp says that its proposer has started in the header's incarnation, and where it is. In rows where it is
-// primary a new term begins, so that nothing from before its start counts. Repeated in the same incarnation,
-// the command may only change the address, the zone and the weight.
+// peerUp announces that its proposer has started, with the incarnation in the header. The partitions that it is primary
+// of begin a new term, which fences off its earlier incarnations. Within one incarnation, a further peerUp can change
+// only the address, the zone and the weight.
 type peerUp struct {
 	Address string          `json:"Address"`
 	Level   partition.Level `json:"Level"`
@@ -41,7 +41,7 @@ func (c *peerUp) apply(e *edit) Refusal {
 	return 0
 }
 
-// markUp makes a silent peer active again, and plans with it if it was replaced. A leaving peer still leaves.
+// markUp clears a peer's down mark, and replans if it was replaced. A leaving peer keeps leaving.
 func (e *edit) markUp(p *partition.Peer) {
 	p.Silent = false
 	if p.State == partition.Down || p.State == partition.Replaced {
@@ -50,17 +50,17 @@ func (e *edit) markUp(p *partition.Peer) {
 	}
 }
 
-// peerChange is what the leader has noticed of a peer.
+// peerChange is a verdict of the leader's failure detector.
 type peerChange string
 
 const (
-	peerDown     peerChange = "down"     // silent
-	peerBack     peerChange = "back"     // heard again
-	peerReplaced peerChange = "replaced" // silent for long, so targets are planned without it
+	peerDown     peerChange = "down"
+	peerBack     peerChange = "back"
+	peerReplaced peerChange = "replaced" // down for so long that targets are planned without it
 )
 
-// peerState is the leader's report whether a peer, in that incarnation, is heard. Status, planning and
-// operators' commands depend on it, but safety never does. The plan leaves leaving peers out anyway.
+// peerState is the leader's report on the health of one incarnation of a peer. Status, placement and operators'
+// commands depend on it, but safety never does. A leaving peer is never replaced, because no target has it anyway.
 type peerState struct {
 	ID          partition.NodeID      `json:"ID"`
 	Incarnation partition.Incarnation `json:"Incarnation"`
@@ -99,10 +99,10 @@ func (c *peerState) apply(e *edit) Refusal {
 	return 0
 }
 
-// effectiveZone returns the zone of a peer that has told one. "" stands for none.
+// effectiveZone returns the zone of a peer after it has reported one. A peer that reports "" keeps its current zone.
 //
-// Older releases drop the zone from a log entry. So all nodes ignore it until the cluster has ZoneLevel. Then
-// each node tells its zone again (Raft.Up). A peer that tells none keeps the one that it has.
+// Older releases drop the zone when they decode a log entry. So all nodes ignore it until the cluster has ZoneLevel.
+// Then each node reports its zone again (Raft.Up).
 func effectiveZone(level partition.Level, reported, current string) string {
 	if level < partition.ZoneLevel || reported == "" || len(reported) > maxStringLen {
 		return current
@@ -110,8 +110,8 @@ func effectiveZone(level partition.Level, reported, current string) string {
 	return reported
 }
 
-// effectiveWeight returns the Peer.Weight of a peer that has reported one; 0 stands for none. As with zones, it is
-// ignored until the cluster has CapacityLevel, and a peer that reports none keeps the one that it has.
+// effectiveWeight is like effectiveZone, for Peer.Weight and CapacityLevel. A peer that reports 0 keeps its current
+// weight. The default of 1 is stored as 0.
 func effectiveWeight(level partition.Level, reported, current int) int {
 	switch {
 	case level < partition.CapacityLevel || reported < 1 || reported > partition.MaxWeight:

@@ -54,7 +54,7 @@ func TestPeerStates(t *testing.T) {
 		changes []peerChange
 		want    partition.PeerState
 		last    Refusal
-		moves   bool // the last turn changes the map
+		moves   bool // the last change produces a new map
 	}{
 		{"down", []peerChange{peerDown}, partition.Down, 0, true},
 		{"down twice", []peerChange{peerDown, peerDown}, partition.Down, 0, false},
@@ -120,7 +120,7 @@ func TestPeerUpReactivatesDownPeer(t *testing.T) {
 			t.Fatal(got)
 		}
 		if got := l.peerState(2); got != partition.Active || !l.Map.HasCopies(2) {
-			t.Fatalf("after %v: %v, has copies planned: %v", changes, got, l.Map.HasCopies(2))
+			t.Fatalf("after %v: %v, has replicas planned: %v", changes, got, l.Map.HasCopies(2))
 		}
 	}
 }

@@ -6,17 +6,17 @@ import (
 	"pipelinedht/partition"
 )
 
-// maxChanges bounds the changes in one command, so that it always fits a frame of 1 MiB.
+// maxChanges limits the changes in one command, so that it always fits a frame of 1 MiB.
 const maxChanges = 2048
 
-// changeReplicas changes primaries and in-sync sets. Every change is judged alone, against what the ones before
-// it left, and a refused one is left out.
+// changeReplicas changes primaries and in-sync sets. The changes are validated one by one, each against the result of
+// those before it. One that is not allowed is skipped.
 type changeReplicas struct {
 	Changes []partition.Change `json:"Changes"`
 }
 
 func (c *changeReplicas) apply(e *edit) Refusal {
-	if len(c.Changes) > maxChanges && !e.legacy { // the first release took more
+	if len(c.Changes) > maxChanges && !e.legacy { // legacy logs may have more
 		return ErrInvalid
 	}
 	wanted := e.Map.WantedCopies()
@@ -28,15 +28,15 @@ func (c *changeReplicas) apply(e *edit) Refusal {
 	return 0
 }
 
-// isChangeAllowed judges one change, proposed by a peer in its present incarnation.
+// isChangeAllowed validates one change, proposed by a peer in its current incarnation.
 //
-//   - It is void unless the row's epoch is the expected one.
-//   - The new primary was in sync, so it has every acknowledged write.
-//   - Only the primary knows which copy has caught up, so only it adds members.
-//   - A primary that hands over stays in the set, and its successor drops it. The old primary may have
-//     acknowledged writes that the successor must hear of first.
-//   - Any other node proposes only to take over, and its change also drops the primary. So in no epoch can
-//     two copies both believe that they are primary and in sync.
+//   - The change is a compare-and-swap on the row's epoch.
+//   - The new primary must have been in sync, so that it has every acknowledged write.
+//   - Only the primary adds to the in-sync set, because only it knows which learner has caught up.
+//   - A primary that hands over stays in the set, and its successor drops it. The old primary may have acknowledged
+//     writes that the successor must learn of first.
+//   - Any other node may only take over, and must drop the primary in the same change. So there is no epoch in which
+//     two replicas both believe that they are primary and in sync.
 func isChangeAllowed(m *partition.Map, proposer partition.NodeID, ch *partition.Change) bool {
 	if int(ch.Partition) >= len(m.Table) {
 		return false
@@ -63,8 +63,8 @@ func isChangeAllowed(m *partition.Map, proposer partition.NodeID, ch *partition.
 	return true
 }
 
-// applyChange carries out a permitted change. The minimum in-sync rises only with a change that gives the row all
-// the wanted copies. Otherwise a row could fall below its minimum because a peer joins.
+// applyChange executes an allowed change. MinInSync rises only with a change that completes the in-sync set. Otherwise
+// a mere join could put a row below its minimum.
 func (e *edit) applyChange(ch *partition.Change, wanted int) {
 	prev := e.Map.Table[ch.Partition]
 	newTerm := prev.Primary != ch.Primary || ch.NewTerm
@@ -74,7 +74,7 @@ func (e *edit) applyChange(ch *partition.Change, wanted int) {
 	row := e.row(ch.Partition)
 	row.Primary, row.InSync, row.Epoch = ch.Primary, ch.InSync, partition.Epoch(e.version)
 	if row.Unclean && ch.Decline {
-		e.lost = append(e.lost, ch.Partition)
+		e.givenUp = append(e.givenUp, ch.Partition)
 		return
 	}
 	row.Unclean = false
@@ -84,14 +84,14 @@ func (e *edit) applyChange(ch *partition.Change, wanted int) {
 	if len(row.InSync) >= wanted {
 		markComplete(row, wanted)
 	} else {
-		// A replica that has only moved away is deleted, and must not keep its space.
+		// A replica that has only moved away is no former replica: it is deleted, to free its space.
 		moved := func(id partition.NodeID) bool { return !slices.Contains(row.Target, id) && !e.Map.IsSilent(id) }
 		e.setFormer(row, slices.Concat(slices.DeleteFunc(slices.Clone(prev.InSync), moved), prev.Former))
 	}
 	e.lostReplica = e.lostReplica || len(row.InSync) < len(prev.InSync)
 }
 
-// markComplete is for a row that has all the wanted replicas in sync.
+// markComplete updates a row whose in-sync set has reached the wanted size.
 func markComplete(row *partition.Row, wanted int) {
 	row.MinInSync, row.Former = max(row.MinInSync, minInSync(wanted)), nil
 }

@@ -7,8 +7,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// newThreeReplicaLog returns a log with one partition, primary 1, in sync {1 2 3}, and peers 4, and 5 that leaves
-// with a copy of another partition.
+// newThreeReplicaLog returns a log in which partition 0 has primary 1 and the in-sync set {1 2 3}. Peer 4 has no
+// replica. Peer 5 is leaving, and has a replica of partition 1.
 func newThreeReplicaLog(t *testing.T) *testLog {
 	l := newTestLog(t, 2)
 	l.join(2, 3, 4, 5)
@@ -33,8 +33,8 @@ func TestChangeReplicasIsValidated(t *testing.T) {
 		{"the primary hands over and shrinks", 1, partition.Change{Primary: 2, InSync: ids{1, 2}}, true},
 		{"the primary hands over and grows", 1, partition.Change{Primary: 2, InSync: ids{1, 2, 3, 4}}, true},
 		{"the primary begins a new term", 1, partition.Change{Primary: 1, InSync: ids{1, 2, 3}, NewTerm: true}, true},
-		{"a backup takes over", 2, partition.Change{Primary: 2, InSync: ids{2, 3}}, true},
-		{"a backup takes over alone", 3, partition.Change{Primary: 3, InSync: ids{3}}, true},
+		{"a follower takes over", 2, partition.Change{Primary: 2, InSync: ids{2, 3}}, true},
+		{"a follower takes over alone", 3, partition.Change{Primary: 3, InSync: ids{3}}, true},
 
 		{"nothing in sync", 1, partition.Change{Primary: 1}, false},
 		{"out of order", 1, partition.Change{Primary: 1, InSync: ids{2, 1}}, false},
@@ -44,12 +44,12 @@ func TestChangeReplicasIsValidated(t *testing.T) {
 		{"a peer that leaves, added", 1, partition.Change{Primary: 1, InSync: ids{1, 5}}, false},
 		{"the primary hands over and goes", 1, partition.Change{Primary: 2, InSync: ids{2, 3}}, false},
 		{"handing over to one that was not in sync", 1, partition.Change{Primary: 4, InSync: ids{1, 4}}, false},
-		{"a backup that keeps the primary", 2, partition.Change{Primary: 2, InSync: ids{1, 2, 3}}, false},
-		{"a backup that grows", 2, partition.Change{Primary: 2, InSync: ids{2, 3, 4}}, false},
-		{"a backup that names another", 2, partition.Change{Primary: 3, InSync: ids{2, 3}}, false},
-		{"a backup that drops another, not itself", 2, partition.Change{Primary: 1, InSync: ids{1, 2}}, false},
-		{"a peer without a copy", 4, partition.Change{Primary: 4, InSync: ids{4}}, false},
-		{"a peer without a copy, for one that has", 4, partition.Change{Primary: 2, InSync: ids{2, 3}}, false},
+		{"a follower that keeps the primary", 2, partition.Change{Primary: 2, InSync: ids{1, 2, 3}}, false},
+		{"a follower that grows", 2, partition.Change{Primary: 2, InSync: ids{2, 3, 4}}, false},
+		{"a follower that names another", 2, partition.Change{Primary: 3, InSync: ids{2, 3}}, false},
+		{"a follower that drops another, not itself", 2, partition.Change{Primary: 1, InSync: ids{1, 2}}, false},
+		{"a peer without a replica", 4, partition.Change{Primary: 4, InSync: ids{4}}, false},
+		{"a peer without a replica, for one that has", 4, partition.Change{Primary: 2, InSync: ids{2, 3}}, false},
 		{"an old epoch", 1, partition.Change{Epoch: 1, Primary: 1, InSync: ids{1, 3}}, false},
 		{"a partition beyond the last", 1, partition.Change{Partition: 2, Primary: 1, InSync: ids{1, 3}}, false},
 	}
@@ -63,7 +63,7 @@ func TestChangeReplicasIsValidated(t *testing.T) {
 			l.mustPropose(c.proposer, &changeReplicas{[]partition.Change{c.c}})
 			if !c.ok {
 				if l.Map.Version != before.Version {
-					t.Fatalf("was carried out: %+v", l.Map.Table[0])
+					t.Fatalf("was executed: %+v", l.Map.Table[0])
 				}
 				return
 			}
@@ -88,8 +88,8 @@ func TestChangesSucceedOrFailIndependently(t *testing.T) {
 		{Partition: 0, Epoch: 1, Primary: 1, InSync: both},
 		{Partition: 1, Epoch: 7, Primary: 1, InSync: both},
 		{Partition: 2, Epoch: 1, Primary: 1, InSync: both},
-		{Partition: 2, Epoch: 1, Primary: 1, InSync: ids{1}}, // the one before has moved the epoch
-		{Partition: 3, Epoch: 1, Primary: 1, InSync: ids{1}}, // nothing new
+		{Partition: 2, Epoch: 1, Primary: 1, InSync: ids{1}}, // the previous change has raised the epoch
+		{Partition: 3, Epoch: 1, Primary: 1, InSync: ids{1}}, // a no-op
 	}})
 	want := []partition.Epoch{3, 1, 3, 1}
 	for i, row := range l.Map.Table {
@@ -100,7 +100,7 @@ func TestChangesSucceedOrFailIndependently(t *testing.T) {
 	before := l.cloneMap()
 	l.mustPropose(1, &changeReplicas{[]partition.Change{{Partition: 3, Epoch: 1, Primary: 1, InSync: ids{1}}}})
 	if l.Map.Version != before.Version {
-		t.Error("a change to what is gave a new map")
+		t.Error("a no-op change produced a new map")
 	}
 }
 

@@ -5,14 +5,14 @@ import (
 	"pipelinedht/partition/spread"
 )
 
-// ChangeSettings changes the replication factor, the answer for a missing key, or both. The settings remember
-// the former values.
+// ChangeSettings changes the replication factor, the response for a missing key (Strict), or both. The settings
+// remember their former values.
 //
-// With more replicas, a partition keeps its minimum in-sync until it has them all, so no write waits for the
-// copying. With fewer, the minimum falls at once. A primary drops replicas only when the new target is in sync.
+// When the factor rises, a partition keeps its MinInSync until it has all replicas, so no write waits for a transfer.
+// When it falls, MinInSync falls at once. A primary drops replicas only when the new target is in sync.
 type ChangeSettings struct {
-	Replicas int   `json:"Replicas,omitempty"` // 0: as it is
-	Strict   *bool `json:"Strict,omitempty"`   // nil: as it is
+	Replicas int   `json:"Replicas,omitempty"` // 0: unchanged
+	Strict   *bool `json:"Strict,omitempty"`   // nil: unchanged
 }
 
 func (c *ChangeSettings) apply(e *edit) Refusal {
@@ -29,7 +29,7 @@ func (c *ChangeSettings) apply(e *edit) Refusal {
 	}
 	s := &e.touch().Settings
 	s.Replicas, s.FormerReplicas, e.replan = c.Replicas, prev.FormerReplicas.With(prev.Replicas), true
-	// A row that is complete by the new factor may see no further change of its in-sync set.
+	// A row that is already complete by the new factor may never see another change, so update it here.
 	wanted := e.Map.WantedCopies()
 	for i := range e.Map.Table {
 		if row := &e.Map.Table[i]; len(spread.Up(e.Map, row.InSync, 0)) >= wanted && !row.Unclean {

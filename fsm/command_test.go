@@ -57,15 +57,15 @@ func TestDecodeRejectsCorruptCommands(t *testing.T) {
 		bad := bytes.Clone(whole)
 		bad[i] ^= 0x10
 		if _, _, err := decodeCommand(bad); err == nil {
-			t.Errorf("a command with byte %d changed was taken", i)
+			t.Errorf("a command with byte %d changed was accepted", i)
 		}
 		if _, _, err := decodeCommand(whole[:i]); err == nil {
-			t.Errorf("a command cut to %d bytes was taken", i)
+			t.Errorf("a command cut to %d bytes was accepted", i)
 		}
 	}
 	for _, e := range []entry{{Kind: "unheard of"}, {Kind: "stay", Command: []byte(`"text"`)}} {
 		if _, _, err := decodeCommand(seal(e)); err == nil {
-			t.Errorf("%+v was taken", e)
+			t.Errorf("%+v was accepted", e)
 		}
 	}
 }

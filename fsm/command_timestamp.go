@@ -2,9 +2,9 @@ package fsm
 
 import "pipelinedht/partition"
 
-// closeTimestamp raises the map's stamp. Every primary that has this map gives higher stamps. So does every later
-// primary, because its term begins with a newer map. So what a feed has sent up to such a stamp is complete,
-// whatever the next primary's clock says.
+// closeTimestamp raises the map's closed timestamp. Every primary that has this map assigns higher timestamps. So does
+// every later primary, because its term begins with a newer map. So a changefeed is complete up to the closed
+// timestamp, whatever the next primary's clock says.
 type closeTimestamp struct {
 	Stamp partition.Stamp `json:"Stamp"`
 }

@@ -10,63 +10,63 @@ import (
 	"pipelinedht/partition"
 )
 
-// Raft's own time-outs and bounds.
+// Raft's timeouts and limits.
 const (
-	// heartbeatTimeout is the silence after which a follower stands for election. It waits up to as long
-	// again, which spreads the candidates. A copy's promise to a silent primary (1.6 s) usually lasts longer,
-	// so this does not delay a failover.
+	// heartbeatTimeout is how long a follower waits for the leader before it stands for election. A random delay of up
+	// to as long again spreads the candidates. The takeover delay (1.6 s) is usually longer, so an election does not
+	// delay a failover.
 	heartbeatTimeout = 800 * time.Millisecond
 	electionTimeout  = 800 * time.Millisecond
-	// leaderLeaseTimeout is how long a leader goes on without a majority before it steps down.
+	// leaderLeaseTimeout is how long a leader continues without a quorum before it steps down.
 	leaderLeaseTimeout = 600 * time.Millisecond
-	// commitTimeout, up to twice, is how often an idle leader tells its followers what is committed, though
-	// announce already has, and checks whether one lacks an entry.
+	// An idle leader sends its commit index, and checks for lagging followers, every one to two commitTimeouts. It can
+	// be long because announceCommits does not wait for it.
 	commitTimeout = 500 * time.Millisecond
-	// A node takes a snapshot when the commands since the last one have snapshotThreshold together, or between
-	// half of it and all (see resetSnapshotBudget). Each counts for entryOverhead more, so 256 small ones are enough.
+	// A node takes a snapshot when the commands since the last one add up to between half and all of snapshotThreshold
+	// bytes (see resetSnapshotBudget). Each counts entryOverhead bytes extra, so 256 small ones are enough.
 	snapshotThreshold = 4 << 20
 	entryOverhead     = 16 << 10
-	// trailingLogs stay in the log behind a snapshot, for followers that lag. For them fewer would do, because
-	// a snapshot is as large as a dozen entries that change copies. But a leader that was cut off must not
-	// have appended as many (see fault 697 in the comment of package raftfix).
+	// trailingLogs is how many entries are kept after a snapshot. Fewer would do for lagging followers, because a
+	// snapshot is only as large as a dozen changeReplicas entries. But it must exceed what a leader can append while it
+	// is cut off: see bug 697 in package raftfix.
 	trailingLogs = 128
 )
 
-// Config is the configuration of a Raft node. One Raft is one membership of a node in one cluster. Its id and
-// its directory are never used for another. All fields are needed unless they say otherwise.
+// Config configures a Raft node. A Raft serves one membership of a node in one cluster. Its ID and its directory are
+// never reused for another. All fields are required unless their comment says otherwise.
 type Config struct {
 	Cluster partition.ClusterID
-	// Self is this node's id in the cluster and its Raft server id.
+	// Self is this node's ID in the cluster, and its Raft server ID.
 	Self partition.NodeID
-	// Incarnation counts the starts of the node under Self. It is the number of this start.
+	// Incarnation identifies this start of the node. It must be above that of every earlier start under Self.
 	Incarnation partition.Incarnation
-	// Name and Address go into the map with the bootstrap and with PeerUp.
+	// Name and Address are published in the map, by the bootstrap or by Up. So are Level, Zone and Weight.
 	Name, Address string
-	// Level goes with them. It is the feature level of this node's release.
+	// Level is the feature level of this node's release.
 	Level partition.Level
-	// Zone goes with them, too. "": the node tells none.
+	// Zone is optional. With "", the node keeps the zone that it has in the map, if any.
 	Zone string
-	// Weight goes with them, too: 1 to partition.MaxWeight. 0: the node keeps the one that it has, at first 1.
+	// Weight is 1 to partition.MaxWeight. With 0, the node keeps the weight that it has in the map, initially 1.
 	Weight int
 
-	// Dir holds Raft's log, vote and snapshot. It is made if it is missing. "" means memory.
+	// Dir holds Raft's log, vote and snapshot. It is created if it is missing. "" keeps them in memory.
 	Dir string
-	// Bootstrap has the settings of a new cluster that begins with this one node. It is nil for any other
-	// node. It is ignored if Dir has a Raft state already.
+	// Bootstrap, if not nil, makes this node bootstrap a new cluster with these settings. It is ignored if Dir already
+	// has a Raft state.
 	Bootstrap *partition.Settings
-	// Stamp is the stamp of the first map, with Bootstrap. The new cluster's writes get later stamps.
+	// Stamp is the closed timestamp of the first map, with Bootstrap. The new cluster's writes get higher ones.
 	Stamp partition.Stamp
 
-	// Streams carries Raft's own traffic. A server's address is its id, in the form of NodeID.String. Close
-	// closes Streams, and so all open streams.
+	// Streams carries Raft's own traffic. A server's address is its ID, formatted by NodeID.String. Close closes
+	// Streams, and with it all open streams.
 	Streams raft.StreamLayer
-	// Caller reaches HandleCall of other nodes.
+	// Caller sends RPCs to HandleCall on other nodes.
 	Caller Caller
 
 	// ReplaceAfter is how long a peer is down before targets are planned without it.
 	ReplaceAfter time.Duration
-	// Fatal is called when this node cannot go on, because its log cannot be written or read. It should end
-	// the process. If it returns, the node applies nothing any more.
+	// Fatal is called when the log cannot be written or read. It should exit the process. If it returns, the node
+	// applies no more entries.
 	Fatal  func(error)
 	Logger *slog.Logger
 }
@@ -85,5 +85,5 @@ func (cfg *Config) raftConfig() *raft.Config {
 	return c
 }
 
-// serverID is a node's name in Raft's configuration, and its address there.
+// serverID returns a node's ID in Raft's configuration, which is also its address there.
 func serverID(n partition.NodeID) raft.ServerID { return raft.ServerID(n.String()) }

@@ -11,9 +11,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// A Raft directory holds one file, with Raft's log, vote and snapshot, and with the node that they belong to.
-// The file is made under another name. It gets its own name when it holds what its node starts from. So a
-// directory is either new or complete.
+// dbName is the only file in a Raft directory. It holds Raft's log, vote and snapshot, and their owner. It is created
+// under a temporary name and renamed when it is initialized, so a directory is either new or complete.
 const dbName = "raft.db"
 
 var (
@@ -21,14 +20,14 @@ var (
 	ErrLocked = raftfix.ErrLocked
 	// ErrDamaged is raftfix.ErrDamaged.
 	ErrDamaged = raftfix.ErrDamaged
-	// ErrForeign means that the directory belongs to another node, or to another membership of this one. A
-	// node with a new id starts in a new directory.
+	// ErrForeign means that the directory belongs to another node, or to another membership of this one. A node with a
+	// new ID needs a new directory.
 	ErrForeign = errors.New("raft directory of another node")
 )
 
 var keyOwner = []byte("owner")
 
-// Exists reports whether dir holds a Raft state that Open would go on with.
+// Exists reports whether dir holds a Raft state that Open would resume from.
 func Exists(dir string) (bool, error) {
 	_, err := os.Stat(filepath.Join(dir, dbName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -37,12 +36,12 @@ func Exists(dir string) (bool, error) {
 	return err == nil, err
 }
 
-// owner says whose Raft state it is. The log does not say so, and votes must never be mixed up.
+// owner identifies whose Raft state a store holds. The log does not, and one node must never use another's votes.
 func owner(cluster partition.ClusterID, node partition.NodeID) string {
 	return fmt.Sprintf("node %v of cluster %v", node, cluster)
 }
 
-// openStore opens Raft's store as the configuration says, and makes it if need be.
+// openStore opens Raft's store, and creates it if needed.
 func (cfg *Config) openStore() (*raftfix.Store, error) {
 	if cfg.Dir == "" {
 		s := raftfix.NewMemoryStore(cfg.Fatal)
@@ -69,7 +68,7 @@ func openDirectory(dir, owner string, fatal func(error)) (*raftfix.Store, error)
 	}
 	found, err := s.Get(keyOwner)
 	switch {
-	case errors.Is(err, raftfix.ErrNotFound): // it was made with an owner
+	case errors.Is(err, raftfix.ErrNotFound): // every store is created with an owner
 		err = fmt.Errorf("%w (it does not say whose it is)", ErrDamaged)
 	case err == nil && string(found) != owner:
 		err = fmt.Errorf("%w: %s, this is %s", ErrForeign, found, owner)
@@ -80,14 +79,14 @@ func openDirectory(dir, owner string, fatal func(error)) (*raftfix.Store, error)
 	return s, nil
 }
 
-// makeDirectory makes a directory with its file, completely or not at all.
+// makeDirectory creates the directory and, atomically, its file.
 func (cfg *Config) makeDirectory() error {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return err
 	}
 	path := filepath.Join(cfg.Dir, dbName)
 	unfinished := path + ".new"
-	// No node has used an unfinished file, because only a node with a finished one votes.
+	// An unfinished file is safe to delete, because a node votes only with a finished one.
 	if err := os.Remove(unfinished); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -105,7 +104,7 @@ func (cfg *Config) makeDirectory() error {
 	return errors.Join(SyncDir(cfg.Dir), SyncDir(filepath.Dir(cfg.Dir)))
 }
 
-// SyncDir makes the names in a directory durable, so they survive a power loss.
+// SyncDir fsyncs a directory, so that its entries survive a power loss.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

@@ -1,40 +1,39 @@
-// Package fsm keeps the map, the one thing that all nodes of a cluster agree on, in a hashicorp/raft log, and
-// runs this node's part in that Raft group.
+// Package fsm replicates the partition map with hashicorp/raft. The map is the only state that all nodes of a cluster
+// agree on.
 //
-// The package has two halves. One is pure: State and its commands (command.go, members.go, state.go).
-// State.apply judges the commands and carries them out, deterministically, so every node that applies the
-// same log has the same maps. The other half runs the Raft node. It starts the node, proposes commands from
-// any node, does a leader's duties, and stops the node. Package raftfix works around faults of
-// hashicorp/raft.
+// The package has two halves. The state machine is pure and deterministic, so all nodes that apply the same log get
+// the same maps: State and its commands (state.go, edit.go, bootstrap.go, command*.go, unclean_election.go). The rest
+// runs the Raft node: it proposes commands from any node, and on the leader it manages the voters and detects failed
+// peers. Package raftfix works around bugs of hashicorp/raft.
 //
-// The package knows nothing of values, copies or connections. The caller passes in a StreamLayer and a
-// Caller. The readers of the map decide what a change of it means.
+// The package knows nothing of values, of the data in replicas, or of connections. The caller provides a StreamLayer
+// and a Caller. The readers of the map decide what a change of it means.
 //
 // # Outcomes
 //
-// Raft's calls and their errors do not say what becomes of a command. Example: a leader appends the command,
-// is cut off and answers "leadership lost". Its successor may have the entry and commit it, or not. So every
-// command has its proposer's id, its incarnation and a number that only rises. A command whose number is not
-// above that proposer's last one is void. A proposer sends one command, again and again under the same
-// number, until it has itself applied that number:
+// Raft's errors do not reveal the outcome of a proposal. Example: a leader appends a command, is cut off and returns
+// "leadership lost". Its successor may or may not have the entry and commit it.
 //
-//	Propose -> hand: leader's Raft -> log -> machine.ApplyBatch on every node -> machine.outcome on the proposer
+// So proposals are made idempotent, as with Raft's client sessions. Every command has its proposer's ID, incarnation
+// and a rising number. A command whose number is not above the proposer's last one is void. The proposer resends a
+// command under the same number until it has applied that number itself:
 //
-// The state keeps the result of each peer's last command, so a snapshot does not lose it either.
+//	Propose -> sendToLeader -> log -> machine.ApplyBatch on every node -> machine.outcome on the proposer
+//
+// The State keeps the result of each peer's last command, so the outcome also arrives with a snapshot.
 //
 // # Concurrency
 //
-// A published Map is immutable. All exported methods may be called from any goroutine at any time until Close
-// returns.
+// A published Map is immutable. All exported methods are safe for concurrent use until Close returns.
 //
-// Open starts these goroutines, and Close ends them and waits:
+// Open starts these goroutines, and Close stops them and waits:
 //
-//	observe         passes on that Raft has another leader, or this node another role
-//	lead            does the leader's duties while this node leads
-//	checkReachable  gives the leadership up if the others cannot send it proposals
-//	announce        tells the followers at once what is committed
-//	compact         keeps the log short
+//	observe          signals changes of the leader, and of this node's role
+//	runLeader        on the leader: manages the voters, and marks peers down or back
+//	checkReachable   hands the leadership over if proposals cannot reach this node
+//	announceCommits  sends the commit index to the followers without delay
+//	compact          takes snapshots, to keep the log short
 //
-// hashicorp/raft has its own goroutines. Package raftfix adds one that receives Raft's requests, and one for
-// each snapshot that is being taken or installed.
+// hashicorp/raft has its own goroutines. Package raftfix adds one that receives Raft's requests, and one for each
+// snapshot that is being taken or installed.
 package fsm

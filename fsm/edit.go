@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition/legacy"
 )
 
-// edit is one command at work on the state. It judges first. With a Refusal, it has edited nothing.
+// edit is the context in which one command changes the State. A command validates before it changes anything.
 type edit struct {
 	*State
 	header  header
@@ -16,9 +16,9 @@ type edit struct {
 	changed bool
 	legacy  bool // the command is a legacyCommand
 
-	replan      bool           // the peers that can have copies have changed
-	lostReplica bool           // a row may have fallen below its minimum, or a live copy been lost
-	lost        []partition.ID // partitions whose in-sync replicas were given up: see restartLost
+	replan      bool           // the targets must be planned again
+	lostReplica bool           // a row may have lost a live replica, and fallen below its minimum
+	givenUp     []partition.ID // partitions whose in-sync replicas were given up: see restartGivenUp
 }
 
 // touch returns the map for editing.
@@ -40,7 +40,7 @@ func (e *edit) beginTerm(row *partition.Row) {
 	row.Epoch, row.Term = partition.Epoch(e.version), partition.Term(e.version)
 }
 
-// finish makes the changes that follow from the command's own.
+// finish makes the changes that follow from those of the command.
 func (e *edit) finish() {
 	if e.lostReplica {
 		e.replaceUrgently()
@@ -56,15 +56,15 @@ func (e *edit) finish() {
 			}
 		}
 	}
-	e.restartLost()
+	e.restartGivenUp()
 	e.lowerMinInSync()
 	e.dropEmptyLeavers()
 	e.raiseLevel()
 }
 
-// replaceUrgently plans targets without a silent peer earlier than Config.ReplaceAfter says, if a partition has
-// fewer copies on live peers than its minimum. It replaces the whole peer, not only its copy of that
-// partition, because the plan is made of peers.
+// replaceUrgently replaces down peers without waiting for Config.ReplaceAfter, if one of their partitions has fewer
+// live in-sync replicas than its minimum. It replaces the whole peer, not only that replica, because the plan is a
+// function of the set of peers.
 func (e *edit) replaceUrgently() {
 	var unavailable, down []partition.NodeID
 	for _, p := range e.Map.Peers {
@@ -97,11 +97,10 @@ func (e *edit) replaceUrgently() {
 	}
 }
 
-// minInSync is the minimum in-sync of a row that has all its copies: one less than these, but at least one.
+// minInSync returns Row.MinInSync for a complete in-sync set of the wanted size. It tolerates one failure.
 func minInSync(wanted int) int { return max(1, wanted-1) }
 
-// lowerMinInSync lowers the minimum in-sync of rows at once when fewer copies are wanted. The minimum rises
-// only with the change that fills the row, see changeReplicas.
+// lowerMinInSync lowers Row.MinInSync at once when fewer replicas are wanted. For how it rises, see applyChange.
 func (e *edit) lowerMinInSync() {
 	limit := minInSync(e.Map.WantedCopies())
 	for i := range e.Map.Table {
@@ -110,7 +109,7 @@ func (e *edit) lowerMinInSync() {
 	}
 }
 
-// dropEmptyLeavers removes leaving peers that hold no copy any more.
+// dropEmptyLeavers removes the leaving peers that have no replica left.
 func (e *edit) dropEmptyLeavers() {
 	e.Map.Peers = slices.DeleteFunc(e.Map.Peers, func(p partition.Peer) bool {
 		if p.State != partition.Leaving || e.Map.HasCopies(p.ID) {
@@ -122,8 +121,8 @@ func (e *edit) dropEmptyLeavers() {
 	})
 }
 
-// raiseLevel turns new features on once every peer has a release that knows them. Peers that are down count
-// too, because they would otherwise not be let in again.
+// raiseLevel raises the cluster's feature level to the lowest of its peers. Peers that are down count too, because they
+// could otherwise not come back.
 func (e *edit) raiseLevel() {
 	lowest := slices.MinFunc(e.Map.Peers, func(a, b partition.Peer) int { return cmp.Compare(a.Level, b.Level) }).Level
 	prev := e.Map.Level

@@ -12,17 +12,17 @@ func TestDownPeersAreReplacedAtOnceBelowMinInSync(t *testing.T) {
 	l.join(2, 3, 4, 5)
 	l.syncTargets()
 	row := l.Map.Table[0]
-	backups := slices.DeleteFunc(slices.Clone(row.InSync), func(id partition.NodeID) bool { return id == row.Primary })
+	followers := slices.DeleteFunc(slices.Clone(row.InSync), func(id partition.NodeID) bool { return id == row.Primary })
 	for i, want := range []partition.PeerState{partition.Down, partition.Replaced} {
-		l.mustPropose(row.Primary, &peerState{backups[i], 1, peerDown})
-		for _, id := range backups[:i+1] {
+		l.mustPropose(row.Primary, &peerState{followers[i], 1, peerDown})
+		for _, id := range followers[:i+1] {
 			if got := l.peerState(id); got != want {
-				t.Errorf("%d of three copies down, and peer %d is %v, want %v", i+1, id, got, want)
+				t.Errorf("%d of three replicas down, and peer %d is %v, want %v", i+1, id, got, want)
 			}
 		}
 	}
 	for i, row := range l.Map.Table {
-		if slices.Contains(row.Target, backups[0]) || slices.Contains(row.Target, backups[1]) {
+		if slices.Contains(row.Target, followers[0]) || slices.Contains(row.Target, followers[1]) {
 			t.Errorf("partition %d is planned on %v", i, row.Target)
 		}
 	}
@@ -43,7 +43,7 @@ func TestDownPeersAreReplacedAtOnceWhenLiveReplicaIsDropped(t *testing.T) {
 	if got := l.peerState(away); got != partition.Down {
 		t.Fatalf("the down peer is %v", got)
 	}
-	// The other live backup is dropped for slowness: one live copy of three.
+	// The other live follower is dropped as slow, which leaves one live replica of three.
 	l.mustPropose(row.Primary, &changeReplicas{[]partition.Change{
 		{Partition: 0, Epoch: row.Epoch, Primary: row.Primary, InSync: sorted([]partition.NodeID{row.Primary, away})},
 	}})

@@ -8,19 +8,18 @@ import (
 	"hash/crc32"
 )
 
-// Commands, snapshots and calls between nodes are JSON in an envelope:
+// Commands, snapshots and RPCs between nodes are JSON in an envelope:
 //
 //	version   1 byte, formatVersion
 //	checksum  4 bytes, big endian: CRC-32C of version and JSON
 //	JSON
 //
-// JSON is good enough, because none of them is in the path of a request, and people can read it. The checksum
-// goes with an entry from its proposer to every node that applies it.
+// JSON is readable, and fast enough because none of them is on the path of a client's request. The checksum protects an
+// entry end to end, from its proposer to every node that applies it.
 const formatVersion = 1
 
 var (
-	// ErrNewerFormat means that a newer version of the program wrote a log entry or snapshot. Run that
-	// version, or a newer one.
+	// ErrNewerFormat means that a newer release wrote a log entry or snapshot. Run that release, or a later one.
 	ErrNewerFormat = errors.New("written by a newer version of the program")
 
 	errCorrupt = errors.New("corrupt encoding")
@@ -51,7 +50,7 @@ func unseal(b []byte, v any) error {
 	return nil
 }
 
-// marshal encodes one of this package's types. Encoding them cannot fail.
+// marshal encodes one of this package's types, which cannot fail.
 func marshal(v any) []byte {
 	b, err := json.Marshal(v)
 	if err != nil {

@@ -9,33 +9,34 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// maxPromotionLag is how many entries a server may be behind and still be promoted.
+// maxPromotionLag is how many entries a non-voter may lag behind and still be promoted.
 const maxPromotionLag = 16
 
-// failureDetector feeds a health.RaftFollower for each peer with what Raft has heard. Each leadership begins a new
-// one, and so does a pause of this process, because the node may have been stopped or cut off in between.
+// failureDetector is the leader's view of its peers: it feeds Raft's replies to a health.RaftFollower for each. It is
+// recreated with each leadership and after a pause of this process, because silence from before then proves nothing.
 type failureDetector struct {
-	grace     time.Duration // how long a peer that was not heard yet may be starting
+	grace     time.Duration // how long a peer that has not replied yet may still be starting
 	peers     map[partition.NodeID]watchedPeer
 	lastReply func(partition.NodeID) (at time.Time, lastLog uint64)
 	lastLog   func() uint64 // of this node
 }
 
-// watchedPeer begins anew when partition.Peer.Silent changes. The leader may have heard a leaving peer a moment
-// before it became silent, if that node starts again with an empty directory, under the same name.
+// watchedPeer is reset when partition.Peer.Silent changes, so that earlier replies do not undo that mark. They can be
+// very recent if the node has just restarted with an empty directory, and taken over its own name.
 type watchedPeer struct {
 	*health.RaftFollower
 	silent bool
 }
 
-// newFailureDetector returns the detector of a node that leads from now on. previous is the last leader other than
-// this node; 0 if there was none, so the cluster may be starting.
+// newFailureDetector returns the detector for a leadership that starts now. previous is the last leader other than this
+// node; 0 if there was none, in which case the whole cluster may be starting.
 func (r *Raft) newFailureDetector(previous partition.NodeID, started, now time.Time) *failureDetector {
 	d := &failureDetector{peers: make(map[partition.NodeID]watchedPeer), lastReply: r.lastReply, lastLog: r.raft.LastIndex}
 	if silence := now.Sub(r.raft.LastContact()); previous == 0 {
 		d.grace = health.StartGrace - now.Sub(started)
 	} else if silence < health.DownTimeout {
-		// Its silence has caused the election, and a failover may wait until it is marked down.
+		// The previous leader's silence caused the election. Count it, because a failover may be waiting for the down
+		// mark.
 		d.peers[previous] = watchedPeer{RaftFollower: health.NewRaftFollower(min(silence, heartbeatTimeout), 0, now)}
 	}
 	return d
@@ -51,13 +52,13 @@ func (d *failureDetector) contact(p partition.Peer, now time.Time) health.Contac
 	return w.Observe(at, lastLog, d.lastLog(), now)
 }
 
-// live treats a peer that was not heard yet as alive.
+// live reports whether the peer has replied within health.DownTimeout, or has not been watched for that long yet.
 func (d *failureDetector) live(p partition.Peer, now time.Time) bool {
 	return d.contact(p, now).Silence < health.DownTimeout
 }
 
-// ready reports whether the peer was heard just now and its log reaches to within maxPromotionLag entries of last.
-// The log must have at least one entry, because a joiner without any may go back to its old cluster for ever.
+// ready reports whether the peer may be promoted: it has just replied, and its log is within maxPromotionLag entries of
+// last. The log must not be empty, because a joiner without an entry may still go back to its old cluster for good.
 func (d *failureDetector) ready(p partition.Peer, last uint64, now time.Time) bool {
 	c := d.contact(p, now)
 	_, lastLog := d.lastReply(p.ID)
@@ -71,7 +72,7 @@ func (r *Raft) reportHealth(m *partition.Map, d *failureDetector) bool {
 	var silent []partition.NodeID
 	for i, p := range m.Peers {
 		if contacts[i] = d.contact(p, now); p.ID == r.cfg.Self {
-			contacts[i] = health.Contact{Heard: true} // an earlier leader may have said otherwise, just before it stepped down
+			contacts[i] = health.Contact{Heard: true} // an earlier leader may have marked this node down before stepping down
 		}
 		if contacts[i].SilentFor(health.UrgentDownTimeout) {
 			silent = append(silent, p.ID)
@@ -97,8 +98,9 @@ func (r *Raft) reportHealth(m *partition.Map, d *failureDetector) bool {
 	return false
 }
 
-// hearsQuorum reports whether the leader has just heard a quorum. If not, it was paused or cut off itself, and has
-// yet to step down. Its successor would commit its verdict that all others are down. contacts is by peer.
+// hearsQuorum reports whether a quorum has just replied to the leader. If not, the leader itself was paused or cut off,
+// and is about to step down. It must not propose that all others are down, because its successor would commit that.
+// contacts is parallel to m.Peers.
 func hearsQuorum(m *partition.Map, servers []server, contacts []health.Contact) bool {
 	balance := 0
 	for _, s := range servers {
@@ -113,7 +115,7 @@ func hearsQuorum(m *partition.Map, servers []server, contacts []health.Contact) 
 	return balance > 0
 }
 
-// diagnose returns the command that corrects what the map says of a peer, or nil if that is right. silent is as in
+// diagnose returns the command that corrects the peer's state in the map, or nil if it is correct. silent is as in
 // health.Contact.IsDown.
 func diagnose(m *partition.Map, p partition.Peer, c health.Contact, silent []partition.NodeID, replaceAfter time.Duration) command {
 	mark := func(change peerChange) command { return &peerState{p.ID, p.Incarnation, change} }

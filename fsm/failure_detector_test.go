@@ -58,7 +58,7 @@ func TestDiagnose(t *testing.T) {
 		{"added and never up", newcomer, unheard(replaceAfter), elsewhere, &RemovePeer{2}},
 		{"added, not for long", newcomer, unheard(replaceAfter - 1), elsewhere, nil},
 		{"added, up, and silent since", newcomer, heard(replaceAfter), elsewhere, &peerState{2, 1, peerReplaced}},
-		{"added, with a copy in sync", newcomer, unheard(replaceAfter), settled, &peerState{2, 1, peerReplaced}},
+		{"added, with a replica in sync", newcomer, unheard(replaceAfter), settled, &peerState{2, 1, peerReplaced}},
 	} {
 		m := &partition.Map{Table: []partition.Row{c.row}}
 		if got := diagnose(m, c.p, c.s, nil, replaceAfter); !reflect.DeepEqual(got, c.want) {
@@ -108,7 +108,7 @@ func TestDetectorIgnoresRepliesFromBeforeItsStart(t *testing.T) {
 	}
 }
 
-// A path with a wrong MTU lets heartbeats through, and no entries.
+// A path with a wrong MTU lets heartbeats through, but no entries.
 func TestPeerWithStuckLogIsDown(t *testing.T) {
 	start := time.Now()
 	now, peerLog, leaderLog := start, uint64(100), uint64(100)
@@ -126,7 +126,7 @@ func TestPeerWithStuckLogIsDown(t *testing.T) {
 		}
 	}
 	expect(0, true)
-	expect(time.Minute, true) // it lacks nothing
+	expect(time.Minute, true) // its log is complete
 	leaderLog++
 	expect(time.Minute+health.StuckLogTimeout, true)
 	expect(time.Minute+health.StuckLogTimeout+1, false)
@@ -134,8 +134,8 @@ func TestPeerWithStuckLogIsDown(t *testing.T) {
 	expect(2*time.Minute, true)
 }
 
-// The log of a silent peer begins to lack entries when the leader says that the peer is down. The silence must
-// still count from the last reply, or the peer would be replaced late.
+// An unreachable peer's log falls behind when the leader marks it down. Its silence must still count from its last
+// reply, or it would be replaced late.
 func TestSilenceCountsFromLastReply(t *testing.T) {
 	start, last := time.Unix(1000, 0), uint64(7)
 	replied := start.Add(time.Second)
@@ -153,11 +153,11 @@ func TestSilenceCountsFromLastReply(t *testing.T) {
 	}
 }
 
-// Three nodes in three zones. A silent one is down after a second only if the others wait for that word.
+// Three nodes in three zones. One is marked down after a second only if a partition is blocked until then.
 func TestPeerIsDownSoonerIfPartitionWaitsForIt(t *testing.T) {
 	for _, c := range []struct {
-		inSync, silence []partition.NodeID
-		want            bool
+		inSync, silent []partition.NodeID
+		want           bool
 	}{
 		{[]partition.NodeID{1, 2, 3}, []partition.NodeID{3}, false},
 		{[]partition.NodeID{1, 2, 3}, []partition.NodeID{2, 3}, true},
@@ -168,8 +168,8 @@ func TestPeerIsDownSoonerIfPartitionWaitsForIt(t *testing.T) {
 			Level: partition.SpreadLevel, Peers: []partition.Peer{{ID: 1, Zone: "a"}, {ID: 2, Zone: "b"}, {ID: 3, Zone: "c"}},
 			Table: []partition.Row{{Primary: 1, InSync: c.inSync, Target: []partition.NodeID{1, 2, 3}, MinInSync: 2}},
 		}
-		if got := diagnose(m, m.Peers[2], health.Contact{Heard: true, Silence: health.UrgentDownTimeout}, c.silence, time.Hour); (got != nil) != c.want {
-			t.Errorf("in sync %v, silent %v: the word on node 3 is %+v, want one: %v", c.inSync, c.silence, got, c.want)
+		if got := diagnose(m, m.Peers[2], health.Contact{Heard: true, Silence: health.UrgentDownTimeout}, c.silent, time.Hour); (got != nil) != c.want {
+			t.Errorf("in sync %v, silent %v: the command for node 3 is %+v, want one: %v", c.inSync, c.silent, got, c.want)
 		}
 	}
 }
@@ -179,7 +179,7 @@ func TestLeaderWithoutQuorumMarksNobodyDown(t *testing.T) {
 	servers := []server{{1, true}, {2, true}, {3, true}, {4, false}}
 	now, old := health.Contact{Heard: true}, health.Contact{Heard: true, Silence: health.UrgentDownTimeout}
 	if hearsQuorum(m, servers, []health.Contact{now, old, old, now}) {
-		t.Error("one voter of three and a server without a vote count as a quorum")
+		t.Error("one voter of three and a non-voter count as a quorum")
 	}
 	if !hearsQuorum(m, servers, []health.Contact{now, old, now, old}) {
 		t.Error("two voters of three do not count as a quorum")
@@ -201,7 +201,7 @@ func TestIsolatedPeerIsMarkedDownReplacedAndBack(t *testing.T) {
 			c.isolate(silent, true)
 			c.eventually(30*time.Second, "down", func() bool { return state() == partition.Down })
 			down := time.Since(start)
-			if down < health.DownTimeout-leaderLeaseTimeout || down > health.DownTimeout+2*leaderTickInterval { // the proposal takes its time, too
+			if down < health.DownTimeout-leaderLeaseTimeout || down > health.DownTimeout+2*leaderTickInterval { // the proposal takes time too
 				t.Errorf("down after %v", down)
 			}
 			c.eventually(2*time.Minute, "replaced", func() bool { return state() == partition.Replaced })
@@ -218,8 +218,7 @@ func TestIsolatedPeerIsMarkedDownReplacedAndBack(t *testing.T) {
 	}
 }
 
-// A leader that was stopped for some time wakes up with the others silent for that long, and says so of the
-// node that leads by now, before it steps down.
+// A leader that was paused wakes up to find all others silent, and may mark the new leader down before it steps down.
 func TestLeaderMarkedDownMarksItselfBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -239,7 +238,7 @@ func TestLeaderMarkedDownMarksItselfBack(t *testing.T) {
 	})
 }
 
-// TestPeerIsBackAfterLeaderChange holds that the word of an earlier leader does not stick.
+// A down mark by an earlier leader must not stick.
 func TestPeerIsBackAfterLeaderChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -274,8 +273,8 @@ func TestPeerThatNeverCameUpIsRemoved(t *testing.T) {
 	})
 }
 
-// A node that was restarted while the others ran leads soon after: a peer that it never heard is not just
-// starting, too.
+// A node that has restarted into a running cluster becomes leader soon after. The cluster is not starting, so a peer
+// that has never replied to it gets no start grace.
 func TestRestartedLeaderDetectsDownPeerWithoutStartGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -291,7 +290,7 @@ func TestRestartedLeaderDetectsDownPeerWithoutStartGrace(t *testing.T) {
 		start := time.Now()
 		c.eventually(health.StartGrace, "down", func() bool { p, _ := old.Map().Peer(silent); return p.State == partition.Down })
 		if took := time.Since(start); took > health.DownTimeout+time.Second {
-			t.Errorf("down after %v of a new reign, want %v", took, health.DownTimeout)
+			t.Errorf("down after %v of a new leadership, want %v", took, health.DownTimeout)
 		}
 	})
 }

@@ -15,7 +15,7 @@ import (
 // ErrNoSuccessor means that no other live voter could lead.
 var ErrNoSuccessor = errors.New("no other voter to hand the leadership to")
 
-// handOver returns nil once this node does not lead. It tries one voter after the other, until ctx ends.
+// handOver transfers the leadership, trying one voter after the other. It returns nil once this node does not lead.
 func (r *Raft) handOver(ctx context.Context) error {
 	for last := time.Now(); ; {
 		for _, id := range r.successors() {
@@ -24,7 +24,7 @@ func (r *Raft) handOver(ctx context.Context) error {
 				return nil
 			}
 			if !r.raft.HandOver(serverID(id)) {
-				continue // it is silent, or another node hands over to it
+				continue // it has not replied since the last attempt to hand over to it
 			}
 			if err := r.awaitLeaderChange(ctx, leaderChanged, handOverTimeout); err != nil {
 				return err
@@ -44,7 +44,7 @@ func (r *Raft) handOver(ctx context.Context) error {
 	}
 }
 
-// successors returns the voters that were heard lately, and neither leave nor stop, the longest log first.
+// successors returns the voters that have replied recently and are neither leaving nor stopping, longest log first.
 func (r *Raft) successors() []partition.NodeID {
 	m := r.Map()
 	if m == nil {
@@ -64,10 +64,10 @@ func (r *Raft) successors() []partition.NodeID {
 	return ids
 }
 
-// stopping holds the nodes that said they are about to stop, and their incarnations. Only the leader that was
-// leaderKnows knows them. If it loses the leadership, the worst effect is that a stopping node keeps its vote.
+// stopping holds the incarnations of the nodes that have announced their stop. It is not replicated: only the leader
+// that got the announcement has it. If the leader changes, the worst effect is that a stopping node keeps its vote.
 type stopping struct {
-	mu    sync.Mutex // guards nodes
+	mu    sync.Mutex
 	nodes map[partition.NodeID]partition.Incarnation
 }
 
@@ -84,12 +84,12 @@ func (s *stopping) has(p partition.Peer) bool {
 	return ok && inc >= p.Incarnation
 }
 
-// Withdraw makes this node's coming stop harmless to Raft. The node hands over the leadership. If there are
-// two voters, it also gives up its vote, so that the other can go on alone. It is not promoted again. It
-// stays a peer. In a cluster of its own it does nothing. ErrNoSuccessor means that no other voter is alive.
+// Withdraw prepares Raft for this node's stop. The node hands over the leadership, and is not promoted again. If it is
+// one of two voters, it also gives up its vote, so that the other can continue alone. It stays a peer. On a standalone
+// node Withdraw does nothing. ErrNoSuccessor means that no other voter is alive.
 func (r *Raft) Withdraw(ctx context.Context) error {
 	r.stopping.add(r.cfg.Self, r.cfg.Incarnation)
-	leaderKnows := false // the leader knows, and for so long that an earlier promotion would show
+	leaderKnows := false // and has known for long enough that an earlier promotion would be visible
 	for {
 		voters, isVoter, hasOthers := r.countVoters()
 		if !hasOthers || !isVoter && leaderKnows {

@@ -19,7 +19,7 @@ func TestLeadershipHandover(t *testing.T) {
 		c.eventually(time.Second, "another leader", func() bool { return c.leader() != old })
 		t.Logf("handed over in %v", time.Since(start))
 		if err := old.handOver(c.ctx(time.Second)); err != nil {
-			t.Fatalf("by one who does not lead: %v", err)
+			t.Fatalf("on a node that does not lead: %v", err)
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
@@ -50,7 +50,7 @@ func TestWithdrawOneOfTwoVoters(t *testing.T) {
 				t.Fatalf("the other alone: %v", err)
 			}
 			if _, ok := survivor.Map().Peer(gone); !ok {
-				t.Fatal("who withdrew is no peer any more")
+				t.Fatal("the node that withdrew is no longer a peer")
 			}
 			if err := c.start(gone, nil).Up(c.ctx(20 * time.Second)); err != nil {
 				t.Fatal(err)
@@ -60,8 +60,8 @@ func TestWithdrawOneOfTwoVoters(t *testing.T) {
 	}
 }
 
-// A node that stops just after it has joined does not vote yet, and is not to be given a vote while it says
-// that it stops: the other would need it for ever.
+// A node that stops just after its join is not a voter yet. It must not be promoted, because the other node would then
+// have no quorum without it.
 func TestWithdrawPreventsPromotion(t *testing.T) {
 	for _, delay := range []time.Duration{0, 100, 200, 300, 400} {
 		synctest.Test(t, func(t *testing.T) {

@@ -7,31 +7,32 @@ import (
 	"pipelinedht/partition"
 )
 
-// Event is something that has happened to a peer. Events are for people, and decide nothing.
+// Event is something that has happened to a peer. Events are for operators; no decision depends on them.
 type Event struct {
-	Version partition.Version `json:"version"` // of the map since then
-	At      time.Time         `json:"at"`      // in seconds, by the clock of Raft's leader
+	Version partition.Version `json:"version"` // the ring version that it produced
+	At      time.Time         `json:"at"`      // in whole seconds, by the Raft leader's clock
 	ID      partition.NodeID  `json:"id"`
 	Name    string            `json:"name"`
 	Address string            `json:"address"`
-	What    string            `json:"what"`         // behind the name: "has joined"
-	By      string            `json:"by,omitempty"` // the client that has asked for it
+	What    string            `json:"what"`         // follows the name in a sentence: "has joined"
+	By      string            `json:"by,omitempty"` // the client that requested it
 }
 
 // maxEvents is how many events the state keeps.
 const maxEvents = 50
 
-// recordEvents adds to the history what has changed since the map had the peers in before. Events come from the
-// log, so all nodes have the same ones, also after a restart.
+// recordEvents appends an event for each peer that differs from before. Events derive from the log, so all nodes have
+// the same ones, even after a restart.
 func (s *State) recordEvents(before []partition.Peer, at time.Time, client string) {
 	if before == nil || s.Map == nil {
-		return // the cluster has just begun
+		return // the bootstrap is no event
 	}
 	prev := partition.Map{Peers: before}
 	add := func(p partition.Peer, what string) {
 		s.History = append(s.History, Event{s.Map.Version, at.UTC().Truncate(time.Second), p.ID, p.Name, p.Address, what, client})
 	}
-	// If a new node has taken its name, that one's event says it all. The name is up, so it must not seem to leave.
+	// If a new node has taken over the name, only that node gets an event. The name is up, so it must not seem to
+	// leave.
 	isReplaced := func(p partition.Peer) bool {
 		now, ok := s.Map.PeerNamed(p.Name)
 		return ok && now.ID != p.ID && now.State != partition.Leaving
@@ -72,7 +73,7 @@ func (s *State) recordEvents(before []partition.Peer, at time.Time, client strin
 	s.History = s.History[max(0, len(s.History)-maxEvents):]
 }
 
-// History returns the last events, the newest one last.
+// History returns the latest events, oldest first.
 func (r *Raft) History() []Event {
 	r.machine.mu.Lock()
 	defer r.machine.mu.Unlock()

@@ -10,16 +10,16 @@ import (
 	"pipelinedht/partition"
 )
 
-// Record is what a Raft directory says of its cluster. It is as old as the last message that its node heard,
-// and may end with entries that the cluster never agreed on.
+// Record is the state of the cluster according to a Raft directory. It may be stale, and may include entries that were
+// never committed.
 type Record struct {
 	Map   *partition.Map // after the last entry; nil if there was none yet
 	Index uint64         // of the last entry
 	Term  uint64         // Raft's, of the last entry
 }
 
-// Inspect returns what this node's Raft directory says, also after Close. It counts all entries, because Raft
-// does not write down which of them are committed.
+// Inspect replays this node's Raft directory, and works after Close too. It applies all entries, because Raft does not
+// store its commit index.
 func (r *Raft) Inspect() (Record, error) {
 	r.storeMu.RLock()
 	defer r.storeMu.RUnlock()

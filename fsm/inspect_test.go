@@ -40,8 +40,8 @@ func TestInspectReturnsLastMap(t *testing.T) {
 	}
 }
 
-// A store that is read after it was closed counts as a disk that fails, and ends the process. A map of many
-// partitions takes so long to read that the node is closed meanwhile.
+// A read of a closed store counts as a disk failure, and is fatal. A map with many partitions takes long enough to read
+// that Close overlaps it.
 func TestInspectSurvivesConcurrentClose(t *testing.T) {
 	c := newCluster(t)
 	settings := testSettings
@@ -52,7 +52,7 @@ func TestInspectSurvivesConcurrentClose(t *testing.T) {
 	}
 	start, done := make(chan struct{}), make(chan error, 1)
 	go func() {
-		defer close(done) // also when the store ends this goroutine, because it has failed
+		defer close(done) // also if the failed store exits this goroutine
 		close(start)
 		_, err := r.Inspect()
 		done <- err

@@ -13,19 +13,17 @@ import (
 	"pipelinedht/partition"
 )
 
-// history draws commands, mostly sensible ones, and checks after each what must hold of any two states that
-// follow each other.
+// history draws random commands, mostly valid ones, and checks the invariants after each.
 type history struct {
 	*rapid.T
 	a, b   *State // two replicas
 	number map[partition.NodeID]uint64
-	inc    map[partition.NodeID]partition.Incarnation // that a node has started in
+	inc    map[partition.NodeID]partition.Incarnation // each node's latest
 }
 
 const historyNodes = 7
 
-// TestInvariantsHoldInRandomHistories applies random histories on two replicas, one of which is restored from a
-// snapshot now and then.
+// Random histories are applied to two replicas of the State, one of which is sometimes restored from a snapshot.
 func TestInvariantsHoldInRandomHistories(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := &history{
@@ -53,7 +51,7 @@ func (h *history) zone() string { return rapid.SampledFrom([]string{"", "a", "b"
 
 func (h *history) weight() int { return rapid.IntRange(0, 3).Draw(h.T, "weight") }
 
-// level draws the level of a node's release. Few nodes have an old one, because it is refused later.
+// level draws a node's feature level. Old levels are rare, because they are refused once the level has risen.
 func (h *history) level() partition.Level {
 	return partition.SpreadLevel - partition.Level(max(0, rapid.IntRange(-7, 2).Draw(h.T, "age")))
 }
@@ -112,7 +110,7 @@ func (h *history) draw(by *partition.NodeID) command {
 	}
 }
 
-// drawChanges draws changes that a live primary or backup would propose, with faults among them.
+// drawChanges draws changes that a primary or follower would propose, and some invalid ones.
 func (h *history) drawChanges(by *partition.NodeID) command {
 	c := &changeReplicas{}
 	for range rapid.IntRange(1, 4).Draw(h.T, "changes") {
@@ -126,8 +124,8 @@ func (h *history) drawChanges(by *partition.NodeID) command {
 			if !slices.Contains(ch.InSync, ch.Primary) {
 				ch.InSync = sorted(append(ch.InSync, ch.Primary))
 			}
-		case 4, 5, 6: // a backup takes over
-			*by = rapid.SampledFrom(row.InSync).Draw(h.T, "backup")
+		case 4, 5, 6: // a follower takes over
+			*by = rapid.SampledFrom(row.InSync).Draw(h.T, "follower")
 			ch.Primary = *by
 			ch.InSync = slices.DeleteFunc(slices.Clone(row.InSync), func(id partition.NodeID) bool { return id == row.Primary })
 		case 7: // anything
@@ -136,7 +134,7 @@ func (h *history) drawChanges(by *partition.NodeID) command {
 			ch.InSync = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) partition.NodeID {
 				return partition.NodeID(rapid.IntRange(1, historyNodes).Draw(t, "id"))
 			}), 0, 4).Draw(h.T, "in sync")
-		default: // the primary hands over, or begins anew
+		default: // the primary hands over, or begins a new term
 			*by = row.Primary
 			ch.Primary = rapid.SampledFrom(row.InSync).Draw(h.T, "successor")
 			ch.InSync, ch.NewTerm = row.InSync, true
@@ -146,7 +144,7 @@ func (h *history) drawChanges(by *partition.NodeID) command {
 	return c
 }
 
-// apply applies the command, as the log carries it, on both replicas.
+// apply applies the command to both replicas, to one of them after a round trip through the log's encoding.
 func (h *history) apply(by header, c command) {
 	entry := encodeCommand(by, c)
 	by2, c2, err := decodeCommand(entry)
@@ -172,11 +170,11 @@ func (h *history) apply(by header, c command) {
 	}
 }
 
-// checkState checks what holds of every state.
+// checkState checks the invariants of a single state.
 func checkState(t rapid.TB, s *State) {
 	m := s.Map
 	if len(s.Last) != len(m.Peers) {
-		t.Fatalf("%d peers, progress of %d", len(m.Peers), len(s.Last))
+		t.Fatalf("%d peers, last commands of %d", len(m.Peers), len(s.Last))
 	}
 	if !slices.IsSortedFunc(m.Peers, func(a, b partition.Peer) int { return cmp.Compare(a.ID, b.ID) }) {
 		t.Fatalf("peers out of order: %+v", m.Peers)
@@ -185,7 +183,7 @@ func checkState(t rapid.TB, s *State) {
 		last, ok := s.Last[p.ID]
 		if !ok || s.isGone(p.ID) || last.Incarnation > p.Incarnation && last.Result != ErrOldRelease ||
 			p.State == partition.Leaving && !m.HasCopies(p.ID) || p.Silent && p.State != partition.Leaving {
-			t.Fatalf("peer %+v, progress %+v, gone %v", p, last, s.Gone)
+			t.Fatalf("peer %+v, last command %+v, gone %v", p, last, s.Gone)
 		}
 	}
 	for i, row := range m.Table {
@@ -210,7 +208,7 @@ func checkState(t rapid.TB, s *State) {
 	}
 }
 
-// checkStep checks what holds of two states that follow each other.
+// checkStep checks the invariants of a transition.
 func checkStep(h *history, prev, next *State, by header, c command, result Refusal) {
 	last, isPeer := prev.Last[by.Proposer]
 	if now, ok := next.Last[by.Proposer]; ok && now != last && (!isPeer || !by.after(last) || now != lastCommand{by.Incarnation, by.Number, result}) {
@@ -242,7 +240,8 @@ func checkStep(h *history, prev, next *State, by header, c command, result Refus
 	}
 }
 
-// checkRestartedRow checks a partition that has begun anew: on an operator's word, and empty only without a former replica.
+// checkRestartedRow checks a partition that lost data: an operator gave it up, and it is empty only if it had no
+// former replica.
 func checkRestartedRow(h *history, id partition.ID, prev *partition.Row, c command) {
 	m, row := h.a.Map, &h.a.Map.Table[id]
 	v := uint64(m.Version)
@@ -256,7 +255,7 @@ func checkRestartedRow(h *history, id partition.ID, prev *partition.Row, c comma
 		valid = valid && uint64(row.ResetAt) == v && len(prev.Former) == 0 && (at.State == partition.Active || declined)
 	}
 	if !valid || len(row.InSync) != 1 || row.MinInSync != 1 || uint64(row.Epoch) != v || uint64(row.Term) != v {
-		h.Fatalf("%+v at version %d: partition %d was born as %+v, at %+v", c, v, id, *row, at)
+		h.Fatalf("%+v at version %d: partition %d restarted as %+v, at %+v", c, v, id, *row, at)
 	}
 }
 

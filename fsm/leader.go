@@ -11,27 +11,27 @@ import (
 )
 
 const (
-	// leaderTickInterval is how often a leader checks its duties when no event wakes it.
+	// leaderTickInterval is how often runLeader runs its checks when no event wakes it.
 	leaderTickInterval = 250 * time.Millisecond
-	// recheckInterval is how long it waits until a step of its own shows an effect.
+	// recheckInterval is how long the leader waits for a step of its own to take effect.
 	recheckInterval = 10 * time.Millisecond
 	// pauseThreshold is the time between two checks above which this process must have been paused.
 	pauseThreshold = leaderTickInterval + time.Second
-	// stepTimeout bounds a proposal, or a step that waits for an earlier one.
+	// stepTimeout limits a proposal of the leader, or a configuration change that waits for an earlier one.
 	stepTimeout = 2 * time.Second
-	// handOverTimeout is how long a candidate has to take the leadership, and how long one is looked for.
+	// handOverTimeout limits the search for a successor, and the time that each has to take the leadership.
 	handOverTimeout = 2 * electionTimeout
-	// handOverPollInterval is how often a node that steps aside checks whether it may.
+	// handOverPollInterval is how often a node that hands over or withdraws checks its progress.
 	handOverPollInterval = 50 * time.Millisecond
 )
 
-// runLeader does a leader's duties while this node leads. It makes Raft's configuration follow the map, and the
-// map follow the health of the peers. On any other node it waits. It runs until Close.
+// runLeader is the leader's control loop. It makes Raft's configuration follow the map, and the map follow the health
+// of the peers. It idles while this node does not lead, and runs until Close.
 func (r *Raft) runLeader() {
 	started := time.Now()
 	monotonic := func(t time.Time) health.Instant { return health.Instant(t.Sub(started)) }
 	pauses := health.PauseDetector{Threshold: pauseThreshold}
-	sleepStart := started         // since when the loop waits
+	sleepStart := started
 	var last partition.NodeID     // the last leader other than this node; 0: none, the cluster may be starting
 	var detector *failureDetector // nil while this node does not lead
 	timer := time.NewTimer(0)
@@ -70,14 +70,14 @@ func (r *Raft) lastReply(id partition.NodeID) (at time.Time, lastLog uint64) {
 	return r.raft.LastReply(serverID(id))
 }
 
-// reconcileVoters takes one step towards the Raft configuration that the map asks for, and reports whether a step
-// was needed. The next call sees in the configuration whether it succeeded. reconcileVoters does not wait for
-// Raft's futures, because Raft leaves some unanswered when it stops.
+// reconcileVoters takes one step towards the Raft configuration that the map calls for, and reports whether a step was
+// needed. The next call sees in the configuration whether it succeeded. It does not wait for Raft's futures, because
+// Raft never completes some of them when it shuts down.
 func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool {
 	now := time.Now()
 	peer := func(id partition.NodeID) partition.Peer {
 		p, _ := m.Peer(id)
-		p.ID = id // a server that is not a peer any more is watched, too
+		p.ID = id // a server that is no longer a peer is watched too
 		return p
 	}
 	g := group{
@@ -86,7 +86,7 @@ func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool
 		peers:   m.Peers,
 		live:    func(id partition.NodeID) bool { return detector.live(peer(id), now) },
 		// This limit is shorter than health.DownTimeout. If voters that have just died counted, a live one could be
-		// demoted, and the majority would be lost for good.
+		// demoted, and the quorum would be lost for good.
 		heard:    func(id partition.NodeID) bool { return detector.contact(peer(id), now).HeardWithin(leaderLeaseTimeout) },
 		ready:    func(id partition.NodeID) bool { return detector.ready(peer(id), r.raft.LastIndex(), now) },
 		stopping: func(id partition.NodeID) bool { return r.stopping.has(peer(id)) },
@@ -114,10 +114,10 @@ func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool
 	return true
 }
 
-// announceCommits tells the followers at once what is committed, until Close. Raft itself tells them with its next
-// entry or, after commitTimeout, without one. So if none follows, the leader appends an empty one.
+// announceCommits makes the followers learn the commit index at once, until Close. Raft sends it only with the next
+// entry, or after commitTimeout. So if no entry follows a command, the leader appends an empty one.
 func (r *Raft) announceCommits() {
-	var announced uint64 // index that was committed when an entry was appended behind it
+	var announced uint64 // the commit index when the last empty entry was appended
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -127,7 +127,7 @@ func (r *Raft) announceCommits() {
 			if committed := r.raft.CommitIndex(); committed == r.raft.LastIndex() {
 				announced = committed
 				r.raft.Barrier(enqueueTimeout)
-			} else { // the next entry may have been sent before
+			} else { // an entry follows, but may have been sent before the commit
 				timer.Reset(recheckInterval)
 				due = timer.C
 			}

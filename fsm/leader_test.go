@@ -47,7 +47,7 @@ func TestLeaderLeaves(t *testing.T) {
 		}
 		c.eventually(10*time.Second, "another leader", func() bool { return c.leader() != old })
 		if old.Dropped(c.ctx(time.Second), old.Map().Peers) {
-			t.Fatal("dropped while it has copies")
+			t.Fatal("dropped while it has replicas")
 		}
 		c.settle()
 		c.eventually(10*time.Second, "the leaver is out of Raft's configuration", func() bool {
@@ -105,7 +105,7 @@ func TestNodesLeaveUntilOneIsLeft(t *testing.T) {
 func TestVotersAreReplacedAsTheyDie(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 7)
-		for range 4 { // one after the other, as long as a majority lives
+		for range 4 { // one at a time, so that a quorum survives
 			for _, id := range c.up[7].Status().Voters {
 				if id != 7 && c.up[id] != nil {
 					c.stop(id)
@@ -121,12 +121,12 @@ func TestVotersAreReplacedAsTheyDie(t *testing.T) {
 	})
 }
 
-// serveHeartbeatsOnly has a node that is not there answer Raft's heartbeats as one that is new and takes no entries.
+// serveHeartbeatsOnly fakes a new node that responds to Raft's heartbeats, but accepts no entries.
 func (c *cluster) serveHeartbeatsOnly(id partition.NodeID) {
 	transport := raft.NewNetworkTransport(c.net.Listen(address(id)), 1, time.Second, c.t.Output())
 	done := make(chan struct{})
-	var answering sync.WaitGroup
-	answering.Go(func() {
+	var responder sync.WaitGroup
+	responder.Go(func() {
 		for {
 			select {
 			case call := <-transport.Consumer():
@@ -142,15 +142,15 @@ func (c *cluster) serveHeartbeatsOnly(id partition.NodeID) {
 	})
 	c.t.Cleanup(func() {
 		close(done)
-		answering.Wait()
+		responder.Wait()
 		if err := transport.Close(); err != nil {
 			c.t.Error(err)
 		}
 	})
 }
 
-// A joiner goes back to where it was as long as it has no entry of the log. It may not vote before: the
-// others would need it.
+// A joiner may return to its old cluster as long as its log is empty. If it were a voter by then, the others would have
+// no quorum.
 func TestJoinerWithEmptyLogIsNotPromoted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1)
@@ -170,7 +170,7 @@ func TestJoinerWithEmptyLogIsNotPromoted(t *testing.T) {
 	})
 }
 
-// Raft itself sends a node without a vote as many heartbeats as a voter.
+// hashicorp/raft itself would send a non-voter as many heartbeats as a voter.
 func TestNonvoterGetsFewerHeartbeats(t *testing.T) {
 	inAMinute := func(nodes int) (writes int64) {
 		synctest.Test(t, func(t *testing.T) {
@@ -186,30 +186,30 @@ func TestNonvoterGetsFewerHeartbeats(t *testing.T) {
 	}
 	voters := inAMinute(3)
 	if more := inAMinute(4) - voters; more > voters/2/2 {
-		t.Errorf("in a minute a node without a vote costs %d writes, a voter %d", more, voters/2)
+		t.Errorf("in a minute a non-voter costs %d writes, a voter %d", more, voters/2)
 	}
 }
 
-// A slow link and the pauses between heartbeats leave little of the leader's lease. A server without a vote
-// gets fewer heartbeats, and must not forget who leads either.
+// A slow link and the heartbeat interval use up most of the leader's lease. A non-voter gets fewer heartbeats, and must
+// not lose its leader either.
 func TestLeaderKeepsLeaseOverSlowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 4)
 		leader := c.leader()
 		term := leader.raft.CurrentTerm()
-		// There and back, and the longest pause: just below the lease.
+		// The round trip plus the longest heartbeat interval is just below the lease.
 		const slowest = (leaderLeaseTimeout - 2*heartbeatTimeout/10) / 2
 		random := rand.New(rand.NewPCG(1, 2))
 		c.net.Slow(func() time.Duration { return slowest - time.Duration(random.Int64N(int64(slowest/3))) })
 		defer func() {
 			c.net.Slow(nil)
-			time.Sleep(slowest) // what is on its way arrives
+			time.Sleep(slowest) // until the messages in flight have arrived
 		}()
 		changed := c.up[leader.Status().Nonvoters[0]].leaderChanged.Next()
 		time.Sleep(5 * time.Minute)
 		select {
 		case <-changed:
-			t.Error("a server without a vote has forgotten its leader")
+			t.Error("a non-voter has forgotten its leader")
 		default:
 		}
 		for id, r := range c.up {
@@ -223,8 +223,7 @@ func TestLeaderKeepsLeaseOverSlowLink(t *testing.T) {
 	})
 }
 
-// However many commands are under way, nobody waits for commitTimeout to hear that the last of them is
-// committed.
+// However many commands are in flight, no node waits for commitTimeout to learn that the last one is committed.
 func TestFollowersLearnCommitIndexAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 4)
@@ -235,7 +234,7 @@ func TestFollowersLearnCommitIndexAtOnce(t *testing.T) {
 			for _, r := range c.up {
 				proposals.Go(func() {
 					for range round % 4 {
-						// One that is refused is in the log like any other.
+						// An invalid change takes a log entry like any other.
 						if err := r.ChangeCopies(c.ctx(time.Second), []partition.Change{{Primary: 1}}); err != nil {
 							t.Errorf("round %d: %v", round, err)
 						}
@@ -246,6 +245,6 @@ func TestFollowersLearnCommitIndexAtOnce(t *testing.T) {
 			c.eventually(commitTimeout/5, fmt.Sprint("the same state on all nodes in round ", round), c.converged)
 		}
 		c.net.Slow(nil)
-		time.Sleep(time.Second) // until nothing is on its way any more
+		time.Sleep(time.Second) // until nothing is in flight
 	})
 }

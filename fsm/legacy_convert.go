@@ -15,19 +15,18 @@ import (
 	"pipelinedht/partition/legacy"
 )
 
-// legacyCommand is a command that the first release proposed. It is carried out by that release's rules, see
-// legacy.Plan. In the log its kind has the prefix legacyKindPrefix. So a release that does not know the
-// rules finds an unknown command, and stops.
+// legacyCommand is a command converted from the legacy format (release e3f02f1). It is executed by that release's
+// rules: see legacy.Plan. Its kind in the log has legacyKindPrefix, so that a release without those rules finds an
+// unknown command, and exits.
 type legacyCommand struct{ command }
 
 const legacyKindPrefix = "first release: "
 
-// ConvertFirst makes a Raft directory at to from a directory of the first release. It only reads the old one.
-// Every entry, the vote and the snapshot become what this release would have written in their place. So nodes
-// that convert at different times have the same log, and go on as the same cluster. m is the map after the
-// last entry, nil if there is none.
+// ConvertFirst creates a Raft directory at to from one in the legacy format, which it does not modify. Every entry, the
+// vote and the snapshot become what this release would have written in their place. So nodes that convert at different
+// times have the same log, and continue as the same cluster. m is the map after the last entry; nil if there is none.
 func ConvertFirst(from, to string, fatal func(error)) (m *partition.Map, err error) {
-	// Opening Raft's files changes them, so the old ones are copied first.
+	// Opening Raft's files modifies them, so work on a copy.
 	copied := filepath.Join(to, "old")
 	if err := os.CopyFS(copied, os.DirFS(from)); err != nil {
 		return nil, err
@@ -77,9 +76,9 @@ func convertStableStore(src, dst *raftfix.Store) error {
 	return dst.Set(keyOwner, []byte(owner(cluster, node)))
 }
 
-// convertSnapshot converts the newest snapshot that can be read, if any, and if the log goes on from there.
+// convertSnapshot converts the newest readable snapshot, if any. The log must continue from it without a gap.
 func convertSnapshot(dir string, log, dst *raftfix.Store) error {
-	snapshots, err := raft.NewFileSnapshotStore(dir, math.MaxInt, io.Discard) // all that are there
+	snapshots, err := raft.NewFileSnapshotStore(dir, math.MaxInt, io.Discard) // list all of them
 	if err != nil {
 		return err
 	}
@@ -116,8 +115,8 @@ func convertSnapshot(dir string, log, dst *raftfix.Store) error {
 	return nil
 }
 
-// checkGap returns ErrDamaged if entries are missing between the one that a snapshot ends with and the log,
-// or up to the one that the newest snapshot ended with.
+// checkGap returns ErrDamaged unless the log continues from a snapshot that ends at index upto, and together they reach
+// index newest, at which the newest snapshot ended.
 func checkGap(log *raftfix.Store, upto, newest uint64) error {
 	first, err := log.FirstIndex()
 	if err != nil {
@@ -147,7 +146,7 @@ func readLegacySnapshot(snapshots raft.SnapshotStore, id string) (*legacy.State,
 	return s, nil
 }
 
-// convertLog converts all entries. Some may not have been committed, but this node has acknowledged them.
+// convertLog converts all entries. Some may be uncommitted, but this node has acknowledged them.
 func convertLog(src, dst *raftfix.Store) error {
 	first, err := src.FirstIndex()
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// writeLegacySnapshot writes a snapshot of the first release, of a state without a cluster.
+// writeLegacySnapshot writes a snapshot of an empty state in the legacy format.
 func writeLegacySnapshot(t *testing.T, dir string, index uint64) (path string) {
 	t.Helper()
 	snapshots, err := raft.NewFileSnapshotStore(dir, 2, io.Discard)
@@ -30,11 +30,11 @@ func writeLegacySnapshot(t *testing.T, dir string, index uint64) (path string) {
 	return filepath.Join(dir, "snapshots", sink.ID(), "state.bin")
 }
 
-// Raft panics over a gap between the snapshot and the log, or misses what was in it.
+// With a gap between the snapshot and the log, Raft would panic or miss entries.
 func TestLegacyConversionRefusesLogGap(t *testing.T) {
 	t.Parallel()
 	for what, c := range map[string]struct {
-		snapshots, deleted uint64 // the last snapshot ends with entry 1 or 2; deleted are the log's first entries
+		snapshots, deleted uint64 // how many snapshots, ending at entries 1 and 2; how many entries are cut from the log
 		damaged            bool   // the last snapshot
 		want               error
 	}{

@@ -23,20 +23,19 @@ type machine struct {
 	fatal       func(error)
 
 	published      atomic.Pointer[partition.Map] // immutable
-	index          atomic.Uint64                 // of the last command applied
-	snapshotBudget atomic.Int64                  // how many bytes of commands may still come before the next snapshot
+	index          atomic.Uint64                 // of the last applied command
+	snapshotBudget atomic.Int64                  // bytes of commands until the next snapshot
 
-	mu    sync.Mutex // guards state and own
+	mu    sync.Mutex // guards state and ownLast
 	state *State
-	// ownLast is the result of this node's last command in this incarnation. It is needed when the state does not
-	// keep the result, because the node is not a peer any more or was started elsewhere. Its number is 0 if
-	// none was applied yet.
+	// ownLast is this node's last applied command in this incarnation; its number is 0 if there is none. State.Last
+	// lacks it once the node is no longer a peer, or has been started elsewhere.
 	ownLast lastCommand
 
-	mapChanged notify.Signal // at each change of the map
-	applied    notify.Signal // after each batch and snapshot
+	mapChanged notify.Signal // fires at each change of the map
+	applied    notify.Signal // fires after each batch and restore
 
-	broken bool // an entry could not be read, so nothing is applied any more; only Raft's goroutine looks at it
+	broken bool // an entry was unreadable, so no more are applied; only Raft's goroutine uses it
 }
 
 func newMachine(self partition.NodeID, inc partition.Incarnation, fatal func(error)) *machine {
@@ -45,10 +44,10 @@ func newMachine(self partition.NodeID, inc partition.Incarnation, fatal func(err
 	return m
 }
 
-// Apply implements raft.FSM. The response is not used, see "Outcomes" in the package comment.
+// Apply implements raft.FSM. The response is unused: see "Outcomes" in the package comment.
 func (m *machine) Apply(entry *raft.Log) any { return m.ApplyBatch([]*raft.Log{entry})[0] }
 
-// ApplyBatch implements raft.BatchingFSM. Readers see the map after the batch, so its table is copied once.
+// ApplyBatch implements raft.BatchingFSM. It publishes only the map after the batch, so the table is copied once.
 func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 	m.mu.Lock()
 	for _, entry := range entries {
@@ -57,7 +56,7 @@ func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 		}
 		h, c, client, err := decodeEntry(entry.Data)
 		if err != nil {
-			// If this node skipped the entry, its maps would differ from the others'.
+			// Skipping the entry would make this node's maps diverge.
 			m.broken = true
 			m.fatal(fmt.Errorf("log entry %d: %w", entry.Index, err))
 			continue
@@ -79,7 +78,7 @@ func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 	return make([]any, len(entries))
 }
 
-// publishLocked shows readers a copy of the map, if it has changed.
+// publishLocked publishes a copy of the map, if it has changed.
 func (m *machine) publishLocked() {
 	defer m.applied.Fire()
 	prev, current := m.published.Load(), m.state.Map

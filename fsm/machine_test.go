@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// testBootstrap makes a cluster with four partitions.
+// testBootstrap creates a cluster with four partitions.
 var testBootstrap = &bootstrap{
 	Cluster: 9, Settings: partition.Settings{Partitions: 4, Replicas: 3, Hash: "xxhash64"}, Name: "n1", Address: "h1:1",
 }
@@ -21,7 +21,6 @@ func logEntry(index uint64, h header, c command) *raft.Log {
 
 func readCloser(b []byte) io.ReadCloser { return io.NopCloser(bytes.NewReader(b)) }
 
-// A map that readers have does not change under them.
 func TestPublishedMapIsImmutable(t *testing.T) {
 	m := newMachine(1, 1, func(err error) { t.Error(err) })
 	m.Apply(logEntry(1, header{1, 1, 0}, testBootstrap))
@@ -45,7 +44,7 @@ func TestUnreadableEntryIsFatal(t *testing.T) {
 		logEntry(1, header{1, 1, 0}, testBootstrap), damaged, logEntry(3, header{1, 1, 2}, &Departing{6}),
 	})
 	if len(fatals) != 1 || m.published.Load().Version != 1 {
-		t.Fatalf("told %v, at version %d", fatals, m.published.Load().Version)
+		t.Fatalf("fatal errors %v, at version %d", fatals, m.published.Load().Version)
 	}
 	if _, err := m.Snapshot(); err == nil {
 		t.Fatal("a broken node gave a snapshot")

@@ -11,23 +11,24 @@ import (
 )
 
 const (
-	// enqueueTimeout is how long a leader's Raft may take to accept an entry.
+	// enqueueTimeout limits how long the leader's Raft may take to accept an entry.
 	enqueueTimeout = time.Second
-	// resendInterval is how long after it was passed to a leader a command is sent again, in case that leader
-	// still leads and has dropped it.
+	// resendInterval is how often a command that a leader has accepted is resent, in case that leader has dropped it
+	// and still leads.
 	resendInterval = time.Second
-	// leaderRetryInterval is the pause before a leader is looked for again.
+	// leaderRetryInterval is the backoff after no leader has accepted a command.
 	leaderRetryInterval = 50 * time.Millisecond
 )
 
+// ErrClosed means that Close was called.
 var ErrClosed = errors.New("raft node closed")
 
-// Propose sends the command to the current leader, again and again, until this node has applied it. It
-// returns the Refusal if there was one. Then nothing was changed. See "Outcomes" in the package comment.
+// Propose sends the command to the leader, and retries until this node has applied it. If the command was refused, it
+// returns the Refusal, and nothing has changed. See "Outcomes" in the package comment.
 //
-// One command is under way at a time, so that numbers are applied in order. Others wait. If ctx ends first,
-// the error is partition.ErrUnavailable if the command certainly was not proposed, else partition.ErrUnknown.
-// In the latter case, once the outcome of a later command is known, this one was carried out or is void.
+// Only one command is in flight at a time, so that numbers are applied in order. Other calls wait. If ctx ends first,
+// the error is partition.ErrUnavailable if the command was certainly not proposed, and otherwise partition.ErrUnknown.
+// Such a command has been executed or is void by the time that the outcome of a later one is known.
 func (r *Raft) Propose(ctx context.Context, c command) error {
 	select {
 	case r.proposeLock <- struct{}{}:
@@ -44,7 +45,7 @@ func (r *Raft) Propose(ctx context.Context, c command) error {
 	if err := checkOverflow(h, c); err != nil {
 		return err
 	}
-	r.lastNumber++ // guarded by the turn
+	r.lastNumber++ // guarded by proposeLock
 	entry, sent := seal(entry{h, kindOf(c), marshal(c), partition.ClientOf(ctx)}), false
 	for {
 		leaderChanged := r.leaderChanged.Next()
@@ -66,9 +67,9 @@ func (r *Raft) Propose(ctx context.Context, c command) error {
 	}
 }
 
-// checkProposer refuses here what State.apply would refuse without a trace. A node proposes only as a peer, and
-// nothing else before its PeerUp is applied. Otherwise a late copy of such a command could be carried out
-// after its proposer was told of the refusal.
+// checkProposer refuses locally what State.apply would refuse without recording its number. A node may propose only as
+// a peer, and only peerUp until that is applied. Otherwise a late duplicate of a refused command could be executed
+// after its proposer has reported the refusal.
 func (r *Raft) checkProposer(c command) error {
 	m := r.Map()
 	if m == nil {
@@ -87,8 +88,8 @@ func (r *Raft) checkProposer(c command) error {
 	return nil
 }
 
-// awaitOutcome waits for the outcome, a change of leader, or the end of the pause. If ctx ends or this Raft is
-// closed, it returns an error.
+// awaitOutcome waits for the outcome, a change of leader, or the timeout. It returns an error if ctx ends or r is
+// closed.
 func (r *Raft) awaitOutcome(ctx context.Context, number uint64, leaderChanged <-chan struct{}, timeout time.Duration) (
 	result Refusal, known bool, err error) {
 	timer := time.NewTimer(timeout)
@@ -112,9 +113,8 @@ func (r *Raft) awaitOutcome(ctx context.Context, number uint64, leaderChanged <-
 	}
 }
 
-// sendToLeader gives the entry to the leader, here or on another node, and reports whether the leader seems to have
-// it. It sets sent if a leader may have it. It follows one hint to another leader, and gives up when this
-// node learns of one.
+// sendToLeader passes the entry to the leader, local or remote, and reports whether the leader has accepted it. It sets
+// sent if a leader may have it. It follows one redirect, and gives up when the leader changes.
 func (r *Raft) sendToLeader(ctx context.Context, leaderChanged <-chan struct{}, entry []byte, sent *bool) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -145,8 +145,8 @@ func (r *Raft) sendToLeader(ctx context.Context, leaderChanged <-chan struct{}, 
 	return false
 }
 
-// enqueue gives an entry to this node's Raft if that leads. It does not wait for Raft's future. The future
-// says nothing that the state does not say, and Raft never answers it if it stops.
+// enqueue passes an entry to the local Raft if this node leads. It ignores Raft's future, which reveals no more than
+// the State does, and never completes if Raft shuts down.
 func (r *Raft) enqueue(entry []byte) bool {
 	if !r.isLeader() {
 		return false
@@ -155,10 +155,11 @@ func (r *Raft) enqueue(entry []byte) bool {
 	return true
 }
 
-// Up returns once this node's map has it as a peer in its present incarnation, address, zone and weight. It
-// proposes PeerUp as needed. Until then do not act on the map, as it may be older than the one that this node acted on
-// before a restart. ErrStale means that another process runs under this id with a higher incarnation. Up may
-// also return ErrOldRelease.
+// Up returns once this node's map has it as a peer with its current incarnation, address, zone and weight. It proposes
+// peerUp as needed. Do not act on the map before that, because it may be older than the one that this node acted on
+// before its restart.
+//
+// ErrStale means that another process runs under this ID with a higher incarnation. Up may also return ErrOldRelease.
 func (r *Raft) Up(ctx context.Context) error {
 	for {
 		m, err := r.WaitFor(ctx, func(m *partition.Map) bool { return m.HasPeer(r.cfg.Self) })
@@ -180,9 +181,9 @@ func (r *Raft) Up(ctx context.Context) error {
 	}
 }
 
-// ChangeCopies proposes changes of rows. Each is judged alone, and a void one leaves its row unchanged. Nil
-// means that their outcome is known, and this node's map has it. An error means that ctx ended before. The
-// outcome then becomes known with the outcome of the next proposal.
+// ChangeCopies proposes changes of primaries and in-sync sets ("copies" are replicas). Each change is validated on its
+// own, and an invalid one leaves its row unchanged. Nil means that this node's map shows the outcome. An error means
+// that ctx ended first. The outcome then becomes known with that of the next proposal.
 func (r *Raft) ChangeCopies(ctx context.Context, changes []partition.Change) error {
 	for batch := range slices.Chunk(changes, maxChanges) {
 		var refusal Refusal
@@ -193,8 +194,8 @@ func (r *Raft) ChangeCopies(ctx context.Context, changes []partition.Change) err
 	return nil
 }
 
-// CloseStamp stops all partitions from giving stamps up to this one, and returns once this node's map says
-// so. An error means that ctx ended before, or that this node is not a peer.
+// CloseStamp raises the closed timestamp to s, and returns once this node's map has it. An error means that ctx ended
+// first, or that this node is not a peer.
 func (r *Raft) CloseStamp(ctx context.Context, s partition.Stamp) error {
 	return r.Propose(ctx, &closeTimestamp{s})
 }

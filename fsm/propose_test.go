@@ -16,9 +16,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// TestProposalsSurviveLeaderLoss has every node propose one address after the other, while one leader after
-// the other is cut off, replies are lost and calls arrive a second time seconds later. Each proposal is
-// applied once and in order: on no node does an address return to an earlier one.
+// Every node proposes a series of addresses, while leaders are cut off, responses are lost and RPCs are duplicated
+// seconds later. Each proposal must be applied once and in order: no node may see an address go back.
 func TestProposalsSurviveLeaderLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 5)
@@ -138,7 +137,7 @@ func TestProposalWithoutQuorumIsUnknownOrUnavailable(t *testing.T) {
 		if err := leader.Propose(c.ctx(20*time.Second), &AbortJoin{7}); err != nil {
 			t.Fatal(err)
 		}
-		// A later outcome says that the earlier ones are carried out or void.
+		// Once a later outcome is known, the earlier commands are executed or void.
 		c.requireConverged()
 		if ids := barred(leader); slices.Contains(ids, 6) || !slices.Contains(ids, 7) {
 			t.Fatalf("barred %v", ids)

@@ -15,7 +15,7 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// Raft is this node's part in the cluster's Raft group, and its view of the map.
+// Raft is this node's member of the cluster's Raft group, and its view of the map.
 type Raft struct {
 	cfg      Config
 	recorded *partition.Map // see Recorded
@@ -24,28 +24,28 @@ type Raft struct {
 	store    *raftfix.Store
 	raft     *raftfix.Raft
 
-	leaderChanged notify.Signal // when this node hears of another leader, or its own role changes
+	leaderChanged notify.Signal // fires when the known leader or this node's role changes
 	stopping      stopping
 
-	// proposeLock has one element while a proposal is under way. It guards number, the number of the last proposal.
+	// proposeLock is a mutex whose waiters can be cancelled. It is held during a proposal, and guards lastNumber.
 	proposeLock chan struct{}
 	lastNumber  uint64
 
-	ctx          context.Context // ends with Close
+	ctx          context.Context // cancelled by Close
 	cancel       context.CancelCauseFunc
 	observer     *raft.Observer
 	observations chan raft.Observation // buffer of 1, because it only wakes the reader
 	wg           sync.WaitGroup
 	closeOnce    sync.Once
 	closeErr     error
-	// storeMu is held by Inspect, so that Close does not close the store meanwhile.
+	// storeMu keeps Close from closing the store during Inspect. It guards closed.
 	storeMu sync.RWMutex
 	closed  bool
 }
 
-// Open starts the node. If Dir has a state, the node goes on from it. Otherwise it starts as the first node
-// of a new cluster, or waits until its leader adds it. Errors are ErrLocked, ErrForeign, ErrNewerFormat,
-// ErrDamaged, ErrInvalid and errors of the file system.
+// Open starts the Raft node. If cfg.Dir has a state, the node resumes from it. Otherwise it bootstraps a cluster, or
+// waits until a leader adds it. Errors are ErrLocked, ErrForeign, ErrNewerFormat, ErrDamaged, ErrInvalid and those of
+// the file system.
 func Open(cfg Config) (*Raft, error) {
 	store, err := cfg.openStore()
 	if err != nil {
@@ -55,7 +55,7 @@ func Open(cfg Config) (*Raft, error) {
 }
 
 func open(cfg Config, store *raftfix.Store) (*Raft, error) {
-	record, _ := inspect(store) // Start reports what is damaged
+	record, _ := inspect(store) // raftfix.Start reports any damage
 	machine := newMachine(cfg.Self, cfg.Incarnation, cfg.Fatal)
 	inner, err := raftfix.Start(cfg.raftConfig(), machine, store, cfg.Streams)
 	if err != nil {
@@ -102,8 +102,8 @@ func (r *Raft) observe() {
 	}
 }
 
-// Close stops everything that Open started and waits for it. Proposals under way end with ErrClosed. It may
-// be called more than once.
+// Close stops everything that Open started, and waits for it. Proposals in flight fail with ErrClosed. Close is
+// idempotent.
 func (r *Raft) Close() error {
 	r.closeOnce.Do(func() {
 		r.cancel(ErrClosed)
@@ -118,19 +118,19 @@ func (r *Raft) Close() error {
 	return r.closeErr
 }
 
-// Map returns the map as this node has applied it, or nil until there is one. It may be older than other
-// nodes' maps. Until Up returns it may also be older than the one this node had before it was restarted.
+// Map returns the latest map that this node has applied; nil until there is one. It may be older than other nodes'
+// maps. Until Up returns, it may also be older than the one that this node had before its restart.
 func (r *Raft) Map() *partition.Map { return r.machine.published.Load() }
 
-// Recorded returns the map as this node's log had it when the node started, or nil if there was none. The
-// cluster may never have agreed on its last changes. It helps to find a leader.
+// Recorded returns the map according to this node's log at Open; nil if there was none. Its last changes may never have
+// been committed. It provides addresses at which to look for a leader.
 func (r *Raft) Recorded() *partition.Map { return r.recorded }
 
-// Watch returns a channel that is closed at the next change of the map. Take it before Map.
+// Watch returns a channel that is closed at the next change of the map. Call it before Map, to miss no change.
 func (r *Raft) Watch() <-chan struct{} { return r.machine.mapChanged.Next() }
 
-// WaitFor returns the first map that is as wanted. It begins with the present one. An error is ctx's cause,
-// or ErrClosed.
+// WaitFor returns the first map that satisfies wanted, starting with the current one. The error is ctx's cause, or
+// ErrClosed.
 func (r *Raft) WaitFor(ctx context.Context, wanted func(*partition.Map) bool) (*partition.Map, error) {
 	for {
 		changed := r.Watch()
@@ -147,8 +147,8 @@ func (r *Raft) WaitFor(ctx context.Context, wanted func(*partition.Map) bool) (*
 	}
 }
 
-// WaitUntil returns nil as soon as holds is true. It calls holds at once, and again whenever the map or the leader has
-// changed. It fails like WaitFor.
+// WaitUntil returns nil as soon as cond is true. It calls cond at once, and again after each change of the map or the
+// leader. Unlike WaitFor, it therefore works while there is no map, or no quorum to change it. It fails like WaitFor.
 func (r *Raft) WaitUntil(ctx context.Context, cond func() bool) error {
 	for {
 		mapChanged, leaderChanged := r.Watch(), r.leaderChanged.Next()
@@ -166,6 +166,7 @@ func (r *Raft) WaitUntil(ctx context.Context, cond func() bool) error {
 	}
 }
 
+// Leader returns the Raft leader, if this node knows one.
 func (r *Raft) Leader() (partition.NodeID, bool) {
 	_, id := r.raft.LeaderWithID()
 	if id == "" {
@@ -188,6 +189,7 @@ func (r *Raft) servers() []server {
 	return servers
 }
 
+// countVoters also reports whether this node is a voter, and whether there are other servers.
 func (r *Raft) countVoters() (voters int, isVoter, hasOthers bool) {
 	for _, s := range r.servers() {
 		if s.voter {
@@ -202,7 +204,7 @@ func (r *Raft) countVoters() (voters int, isVoter, hasOthers bool) {
 	return voters, isVoter, hasOthers
 }
 
-// awaitLeaderChange waits for a change of leader or for d to pass. It returns an error if ctx ends or this Raft is closed.
+// awaitLeaderChange waits for leaderChanged, for up to d. It returns an error if ctx ends or r is closed.
 func (r *Raft) awaitLeaderChange(ctx context.Context, leaderChanged <-chan struct{}, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// No time-out passes before the first node of a cluster, or one that starts again alone, has its map.
+// A node that bootstraps a cluster, or restarts alone, must not wait for an election timeout.
 func TestStandaloneNodeStartsWithoutTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
@@ -78,7 +78,7 @@ func TestUpRefusesStaleIncarnation(t *testing.T) {
 		c.restart(1)
 		c.stop(1)
 		cfg := c.cfgs[1]
-		cfg.Incarnation = 0 // start makes it 1, which was long ago
+		cfg.Incarnation = 0 // start raises it to 1, which is stale
 		c.cfgs[1] = cfg
 		if err := c.start(1, nil).Up(c.ctx(10 * time.Second)); !errors.Is(err, ErrStale) {
 			t.Fatalf("got %v", err)
@@ -98,7 +98,7 @@ func TestStoreWriteErrorIsFatal(t *testing.T) {
 		if err := r.Up(c.ctx(time.Second)); err != nil {
 			t.Fatal(err)
 		}
-		// Whatever closes the file under Raft stands for a disk that fails.
+		// Closing the store under Raft simulates a disk failure.
 		if err := r.store.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -107,9 +107,9 @@ func TestStoreWriteErrorIsFatal(t *testing.T) {
 		}
 		select {
 		case err := <-fatal:
-			t.Logf("told: %v", err)
+			t.Logf("fatal error: %v", err)
 		default:
-			t.Fatal("nobody was told")
+			t.Fatal("Fatal was not called")
 		}
 	})
 }

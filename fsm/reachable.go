@@ -7,12 +7,12 @@ import (
 	"pipelinedht/partition"
 )
 
-// unreachableTimeout is how long a leader's calls may fail before it hands the leadership over.
+// unreachableTimeout is how long a leader's RPCs may fail before it hands the leadership over.
 const unreachableTimeout = 3 * time.Second
 
-// checkReachable hands the leadership over if calls between this node and most voters fail, although Raft's own
-// streams work. Proposals travel by calls. So no other node could change the map, and none could take over from
-// this one. It runs until Close.
+// checkReachable hands the leadership over if this node's RPCs reach no quorum, although Raft's own streams work.
+// Proposals travel by RPC, so no other node could change the map, or take over this one's partitions. It runs until
+// Close.
 func (r *Raft) checkReachable() {
 	for reached := time.Now(); r.awaitLeaderChange(r.ctx, nil, callTimeout) == nil; {
 		unreachable := r.unreachableVoters()
@@ -23,7 +23,7 @@ func (r *Raft) checkReachable() {
 			continue
 		}
 		reached = time.Now()
-		for _, id := range r.successors() { // a voter that answers is cut off with this node
+		for _, id := range r.successors() { // a voter that does respond is cut off along with this node
 			if slices.Contains(unreachable, id) && r.raft.HandOver(serverID(id)) {
 				r.log.Warn("only Raft's own connections reach most voters: handing the leadership over", "to", id)
 				break
@@ -32,7 +32,7 @@ func (r *Raft) checkReachable() {
 	}
 }
 
-// unreachableVoters returns the voters that answer no call, if this node leads and the rest are no quorum.
+// unreachableVoters returns the voters that do not respond to an RPC, if this node leads and the rest are no quorum.
 func (r *Raft) unreachableVoters() (unreachable []partition.NodeID) {
 	if !r.isLeader() {
 		return nil

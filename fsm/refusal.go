@@ -2,27 +2,27 @@ package fsm
 
 import "fmt"
 
-// Refusal says why a command was refused. A refused command has changed nothing. Snapshots contain the
-// numbers, so new ones are only appended. Use errors.Is with the constants.
+// Refusal is the reason why a command was refused. A refused command has changed nothing. Snapshots store the numbers,
+// so add new ones only at the end. Use errors.Is with the constants.
 type Refusal uint8
 
 const (
 	ErrVoid        Refusal = iota + 1
-	ErrInvalid             // the command contradicts itself, for example by a zero id: the proposer has a bug
-	ErrUnknownPeer         // the proposer, or the peer that the command names, is not a peer yet, or not any more
+	ErrInvalid             // such as a zero ID: the proposer has a bug
+	ErrUnknownPeer         // the proposer, or the peer that the command names, is not yet or no longer a peer
 	ErrStale               // one of them has another incarnation now
 	ErrNameTaken           // at another address; choose another name
-	ErrIDTaken             // by a peer that came by another join; join with a new id
-	ErrDeparting           // wait, or ask the other cluster
-	ErrBarred              // or the join id is another joiner's, or the node id a former peer's; join with new ids
-	ErrJoined              // too late to abort the join; go on with it, or leave
+	ErrIDTaken             // by a peer of another join; join with a new ID
+	ErrDeparting           // wait, or join the other cluster
+	ErrBarred              // also if the join ID is another joiner's, or the node ID a former peer's; use new IDs
+	ErrJoined              // too late to abort the join; complete it, or leave
 	ErrNotAlone            // only the last node of a cluster may depart; leave first
-	ErrLastPeer            // none that has come up; wait for one
-	ErrLastCopy            // start the peer again, so that it can hand the copy over, or give the copy up
+	ErrLastPeer            // no other peer has come up; wait for one
+	ErrLastCopy            // restart the peer so that it can hand the replica over, or give the replica up
 	ErrNotDown             // so it can be neither replaced nor forgotten; let it leave
 	ErrOldRelease
 	ErrNoZone
-	ErrNotUpgraded // the command needs a level that the cluster does not have yet
+	ErrNotUpgraded // the command needs a higher feature level than the cluster has
 	ErrForgotten
 )
 

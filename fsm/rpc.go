@@ -8,32 +8,33 @@ import (
 	"pipelinedht/partition"
 )
 
+// callTimeout limits an RPC to another Raft node.
 const callTimeout = time.Second
 
-// Caller sends body to another node of the cluster, which passes it to HandleCall, and returns the reply.
-// After an error it is not known whether the body arrived.
+// Caller sends an RPC to another node of the cluster, which passes it to HandleCall. After an error it is unknown
+// whether the request has arrived.
 type Caller interface {
 	Call(ctx context.Context, to partition.NodeID, lane partition.Lane, body ...[]byte) ([]byte, error)
 }
 
-// request is what one node asks another one. Only the first field that is set counts.
+// request is an RPC between Raft nodes. Only the first field that is set counts.
 type request struct {
-	Propose []byte                `json:"Propose"` // put this entry into the log
-	Stop    partition.Incarnation `json:"Stop"`    // the asking node, in this incarnation, is about to stop
-	About   partition.NodeID      `json:"About"`   // is that node a member?
+	Propose []byte                `json:"Propose"` // append this entry to the log
+	Stop    partition.Incarnation `json:"Stop"`    // the caller, in this incarnation, is about to stop
+	About   partition.NodeID      `json:"About"`   // return the Membership of this node
 }
 
 type response struct {
-	Accepted   bool             `json:"Taken"`  // the leader has taken the entry, or the message about the stop
-	Leader     partition.NodeID `json:"Leader"` // another one, if it is known
+	Accepted   bool             `json:"Taken"`  // the callee leads, and has accepted Propose or Stop
+	Leader     partition.NodeID `json:"Leader"` // a redirect, if the callee knows another leader
 	Membership Membership       `json:"Membership"`
 }
 
 // Membership is what one node knows about another.
 type Membership struct {
-	Peer   bool `json:"Peer"`   // the other is in its map
-	Gone   bool `json:"Gone"`   // the other was a peer and has been dropped, for good
-	Server bool `json:"Server"` // the other is in Raft's configuration
+	Peer   bool `json:"Peer"`   // it is in the map
+	Gone   bool `json:"Gone"`   // it was a peer and has been dropped for good
+	Server bool `json:"Server"` // it is in Raft's configuration
 }
 
 func (r *Raft) call(ctx context.Context, to partition.NodeID, req request) (resp response, err error) {
@@ -50,8 +51,8 @@ func (r *Raft) call(ctx context.Context, to partition.NodeID, req request) (resp
 	return resp, nil
 }
 
-// HandleCall answers another node's Caller.Call. The answer is nil if the call made no sense. It may block
-// for up to a second, while this node's Raft is busy.
+// HandleCall serves an RPC that another node has sent with its Caller. It returns nil for an invalid request. It may
+// block for up to a second while this node's Raft is busy.
 func (r *Raft) HandleCall(_ context.Context, from partition.NodeID, body []byte) []byte {
 	var req request
 	if err := unseal(body, &req); err != nil {
@@ -61,11 +62,11 @@ func (r *Raft) HandleCall(_ context.Context, from partition.NodeID, body []byte)
 	var resp response
 	switch m := r.Map(); {
 	case (len(req.Propose) > 0 || req.Stop != 0) && r.isLeader() && m != nil && !m.HasPeer(from):
-		// A leader is the first to know who is in the map. Only peers may fill its log.
+		// Only peers may append to the log. The leader can check this, because its map is the newest.
 		r.log.Warn("request refused: not from a peer", "from", from)
 		return nil
 	case len(req.Propose) > 0:
-		// All nodes must be able to read the log, so entries are checked here.
+		// An unreadable entry would be fatal on every node, so validate it before it enters the log.
 		h, c, err := decodeCommand(req.Propose)
 		if err == nil {
 			err = checkOverflow(h, c)
@@ -88,8 +89,8 @@ func (r *Raft) HandleCall(_ context.Context, from partition.NodeID, body []byte)
 	return seal(resp)
 }
 
-// checkOverflow refuses a command that uses the highest possible number. After it, its proposer could send no
-// other command, or no write could be later.
+// checkOverflow refuses a command that would exhaust a counter. After it, its proposer could send no further command,
+// or no write could get a higher timestamp.
 func checkOverflow(h header, c command) error {
 	highest := max(uint64(h.Incarnation), h.Number)
 	switch c := c.(type) {
@@ -115,7 +116,7 @@ func (r *Raft) membership(about partition.NodeID) Membership {
 	return m
 }
 
-// Ask asks another node whether about is a member, as far as it knows.
+// Ask returns what node knows of the membership of about.
 func (r *Raft) Ask(ctx context.Context, node, about partition.NodeID) (Membership, error) {
 	if node == r.cfg.Self {
 		return r.membership(about), nil
@@ -124,9 +125,8 @@ func (r *Raft) Ask(ctx context.Context, node, about partition.NodeID) (Membershi
 	return resp.Membership, err
 }
 
-// Dropped reports whether this node was a peer and is not any more. It knows that from its own state, or asks
-// the given nodes, because Raft no longer talks to a node that was dropped. It asks one after the other, each
-// for up to a second.
+// Dropped reports whether this node was a peer and no longer is. Raft stops replicating to a dropped node, so its own
+// state may never show that. Then it queries the given peers one by one, each for up to a second.
 func (r *Raft) Dropped(ctx context.Context, peers []partition.Peer) bool {
 	if r.machine.isGone(r.cfg.Self) {
 		return true

@@ -20,14 +20,14 @@ func TestHandleCallRejectsInvalidRequests(t *testing.T) {
 			"no command":                   seal(request{Propose: []byte("x")}),
 			"a proposal in another's name": whole,
 			"no request":                   seal("hello"),
-			"a proposal of a stranger":     seal(request{Propose: encodeCommand(header{2, 1, 1}, &peerUp{Address: "x"})}),
-			"the stop of a stranger":       seal(request{Stop: 1}),
-			"the last of all incarnations": seal(request{Propose: encodeCommand(header{2, 1<<64 - 1, 1}, &peerUp{Address: "x"})}),
-			"the last of all numbers":      seal(request{Propose: encodeCommand(header{2, 1, 1<<64 - 1}, &peerUp{Address: "x"})}),
-			"the last of all stamps":       seal(request{Propose: encodeCommand(header{2, 1, 1}, &closeTimestamp{1<<64 - 1})}),
+			"a proposal of a non-peer":     seal(request{Propose: encodeCommand(header{2, 1, 1}, &peerUp{Address: "x"})}),
+			"the stop of a non-peer":       seal(request{Stop: 1}),
+			"the highest incarnation":      seal(request{Propose: encodeCommand(header{2, 1<<64 - 1, 1}, &peerUp{Address: "x"})}),
+			"the highest number":           seal(request{Propose: encodeCommand(header{2, 1, 1<<64 - 1}, &peerUp{Address: "x"})}),
+			"the highest timestamp":        seal(request{Propose: encodeCommand(header{2, 1, 1}, &closeTimestamp{1<<64 - 1})}),
 		} {
 			if b := r.HandleCall(t.Context(), 2, body); b != nil {
-				t.Errorf("%s: answered as if it made sense", name)
+				t.Errorf("%s: got a response, want nil", name)
 			}
 		}
 		time.Sleep(time.Second)

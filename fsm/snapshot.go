@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// compact takes a snapshot when the commands since the last one are too large, or too many.
+// compact takes a snapshot whenever the commands since the last one are too large or too many, until Close.
 func (r *Raft) compact() {
 	for {
 		applied := r.machine.applied.Next()
@@ -26,13 +26,13 @@ func (r *Raft) compact() {
 	}
 }
 
-// resetSnapshotBudget begins to count the commands after a snapshot. The nodes get different limits, because they would
-// otherwise all write their snapshots at the same moment.
+// resetSnapshotBudget restarts the count towards the next snapshot. The budget is jittered, because all nodes would
+// otherwise write their snapshots at the same moment.
 func (m *machine) resetSnapshotBudget() {
 	m.snapshotBudget.Store(snapshotThreshold/2 + rand.Int64N(snapshotThreshold/2))
 }
 
-// Snapshot implements raft.FSM. The copy is encoded later, while commands are applied.
+// Snapshot implements raft.FSM. It returns a copy, which Raft persists while further commands are applied.
 func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	if m.broken {
 		return nil, errBroken
@@ -62,7 +62,7 @@ func (m *machine) Restore(from io.ReadCloser) error {
 	return nil
 }
 
-// snapshot is a state that does not change any more.
+// snapshot is an immutable copy of the State.
 type snapshot struct{ State }
 
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {

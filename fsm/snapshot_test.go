@@ -69,7 +69,7 @@ func TestCompactionBoundsLogOfLargeEntries(t *testing.T) {
 		if err := r.Up(c.ctx(time.Second)); err != nil {
 			t.Fatal(err)
 		}
-		none := make([]partition.Change, 150) // they are refused, and are in the log like any others
+		none := make([]partition.Change, 150) // invalid changes, which fill the log like any others
 		proposed, kept := 0, 0
 		for proposed < 3*snapshotThreshold {
 			if err := r.ChangeCopies(c.ctx(time.Second), none); err != nil {

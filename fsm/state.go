@@ -7,20 +7,20 @@ import (
 	"pipelinedht/partition"
 )
 
-// State is everything that the log has decided. Every node applies the same commands to it in the same order,
-// so all of them get the same State. A snapshot is the State as JSON, the same bytes on every node.
+// State is the replicated state machine. Every node applies the same commands in the same order, and gets the same
+// State. A snapshot is the State as JSON, byte for byte the same on every node.
 //
-// Map is edited in place, except for the slices in the rows of its table, which copies of the table share.
+// Map is edited in place, except for the slices in its rows, which published maps share.
 type State struct {
-	Map *partition.Map `json:"Map"` // nil until the cluster has its first node
-	// Last is each peer's last command. Where there is none yet, only the incarnation is set.
+	Map *partition.Map `json:"Map"` // nil until the bootstrap
+	// Last is each peer's last command. For a peer without one, only the incarnation is set.
 	Last map[partition.NodeID]lastCommand `json:"Last"`
-	// Barred holds the join ids that were aborted, ascending, 8 bytes for each.
+	// Barred holds the aborted join IDs, ascending. It never shrinks, but each takes only 8 bytes.
 	Barred []uint64 `json:"Barred"`
-	// Gone holds the ids of the peers that were dropped, ascending, 8 bytes for each. They are not reused. So
-	// a late AddPeer cannot bring a peer back, and each dropped peer can be told that it is out.
+	// Gone likewise holds the IDs of dropped peers. So a late AddPeer cannot bring a peer back, and a dropped peer can
+	// always find out that it was dropped.
 	Gone []partition.NodeID `json:"Gone"`
-	// History has the last events. Snapshots of older releases have none.
+	// History has the latest events. Snapshots of older releases have none.
 	History []Event `json:"History,omitempty"`
 }
 
@@ -28,11 +28,11 @@ type State struct {
 type lastCommand struct {
 	Incarnation partition.Incarnation `json:"Incarnation"`
 	Number      uint64                `json:"Number"`
-	Result      Refusal               `json:"Result"` // 0: carried out
+	Result      Refusal               `json:"Result"` // 0: executed
 }
 
-// apply carries a command out, or returns why it was refused. It keeps the result as the proposer's last one.
-// A command leaves no trace if it is void, or if its proposer is not a peer or not in that incarnation.
+// apply executes a command, or returns why it was refused, and records the result in Last. Nothing is recorded if the
+// command is void, or its proposer is not a peer in that incarnation.
 func (s *State) apply(h header, c command) Refusal {
 	old, isLegacy := c.(legacyCommand)
 	if isLegacy {
@@ -71,7 +71,7 @@ func (s *State) isGone(id partition.NodeID) bool {
 	return ok
 }
 
-// peerIndex finds a peer, or the place where it would be.
+// peerIndex returns the index of a peer, or where it would be inserted.
 func peerIndex(peers []partition.Peer, id partition.NodeID) (int, bool) {
 	return slices.BinarySearchFunc(peers, id, func(p partition.Peer, id partition.NodeID) int {
 		return cmp.Compare(p.ID, id)

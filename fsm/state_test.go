@@ -50,7 +50,7 @@ func TestRefusedCommandIsRecorded(t *testing.T) {
 		t.Fatal("the map was changed")
 	}
 	if p, _ := l.Last[1], true; p.Result != ErrLastPeer || p.Number != 1 {
-		t.Fatalf("progress %+v", p)
+		t.Fatalf("last command %+v", p)
 	}
 	if got := l.apply(header{1, 1, 1}, joiner(2)); got != ErrVoid {
 		t.Fatalf("its number used again: %v", got)

@@ -17,11 +17,11 @@ type Status struct {
 	LastIndex    uint64             `json:"last_index"`
 	CommitIndex  uint64             `json:"commit_index"`
 	AppliedIndex uint64             `json:"applied_index"`
-	// LastContact is the time since the leader was heard, in milliseconds; 0 on the leader, null if never.
+	// LastContact is the time since the last contact with the leader, in milliseconds; 0 on the leader, null if never.
 	LastContact *int64 `json:"last_contact_ms"`
 }
 
-// Status returns the state of this node's Raft, for people.
+// Status returns the state of this node's Raft.
 func (r *Raft) Status() Status {
 	s := Status{
 		State:        strings.ToLower(r.raft.State().String()),

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// testLog applies commands to a state under numbers that rise.
+// testLog applies commands directly to a State, and numbers them.
 type testLog struct {
 	t testing.TB
 	*State
@@ -28,14 +28,14 @@ func newTestLog(t testing.TB, q int) *testLog {
 	return l
 }
 
-// cloneMap returns the map as it is now.
+// cloneMap returns a copy of the current map.
 func (l *testLog) cloneMap() *partition.Map {
 	m := *l.Map
 	m.Peers, m.Table = slices.Clone(m.Peers), slices.Clone(m.Table)
 	return &m
 }
 
-// propose applies the command as the peer's next one, in its present incarnation.
+// propose applies the command as the peer's next one, in its current incarnation.
 func (l *testLog) propose(id partition.NodeID, c command) Refusal {
 	l.t.Helper()
 	p, _ := l.Map.Peer(id)
@@ -43,7 +43,7 @@ func (l *testLog) propose(id partition.NodeID, c command) Refusal {
 	return l.apply(header{id, p.Incarnation, l.number[id]}, c)
 }
 
-// mustPropose is by, for what has to succeed.
+// mustPropose is like propose, but fails the test on a refusal.
 func (l *testLog) mustPropose(id partition.NodeID, c command) {
 	l.t.Helper()
 	if got := l.propose(id, c); got != 0 {
@@ -64,7 +64,7 @@ func joiner(id partition.NodeID) *AddPeer {
 	return &AddPeer{ID: id, JoinID: 100 + uint64(id), Stamp: 5, Name: "n" + n, Address: "h" + n + ":1"}
 }
 
-// syncTargets gives every row its target as in-sync set, by the primary's own word.
+// syncTargets has every primary make its target the in-sync set, in which it also stays itself.
 func (l *testLog) syncTargets() {
 	l.t.Helper()
 	for _, p := range slices.Clone(l.Map.Peers) { // a leaving one may be dropped
@@ -127,7 +127,7 @@ func (l *testLog) settle() {
 	l.syncTargets()
 }
 
-// setInSync makes in the in-sync set of a partition, and its first the primary.
+// setInSync sets a partition's in-sync set, with the first node as primary.
 func setInSync(l *testLog, id partition.ID, in ...partition.NodeID) {
 	l.t.Helper()
 	set := func(by, primary partition.NodeID, in ...partition.NodeID) {
@@ -142,7 +142,7 @@ func setInSync(l *testLog, id partition.ID, in ...partition.NodeID) {
 	}
 }
 
-// busyState returns a state that has something of everything.
+// busyState returns a state with peers that are importing, down, leaving and gone, and with a barred join.
 func busyState(t testing.TB, q int) *State {
 	l := newTestLog(t, q)
 	l.join(2, 3, 4, 5)

@@ -7,12 +7,13 @@ import (
 	"pipelinedht/partition/spread"
 )
 
-// restartLost begins each given-up partition again, under a new term. It continues from its latest former
-// replica. If that node is down, the partition waits until it returns or is forgotten, too. Only a partition
-// without any gets one empty copy on a live peer, if possible of its target. ResetAt tells all old copies that
-// their content is void.
-func (e *edit) restartLost() {
-	if len(e.lost) == 0 {
+// restartGivenUp restarts each given-up partition under a new term, by an unclean election of its latest former
+// replica. If that node is down, the partition waits until it returns or is forgotten too.
+//
+// Only a partition without former replicas restarts empty, on an active peer, preferably of its target. Row.ResetAt
+// then invalidates all its old replicas.
+func (e *edit) restartGivenUp() {
+	if len(e.givenUp) == 0 {
 		return
 	}
 	var active []partition.NodeID
@@ -21,10 +22,10 @@ func (e *edit) restartLost() {
 			active = append(active, p.ID)
 		}
 	}
-	if len(active) == 0 { // ForgetPeer sees to one, but a node that is down may decline
+	if len(active) == 0 { // ForgetPeer ensures one, but a later decline may come from a node that is marked down
 		active = append(active, e.header.Proposer)
 	}
-	for i, p := range e.lost {
+	for i, p := range e.givenUp {
 		row := e.row(p)
 		if row.Unclean = len(row.Former) > 0; row.Unclean {
 			row.Primary, row.RolledBackAt = row.Former[0], e.version
@@ -42,11 +43,11 @@ func (e *edit) restartLost() {
 	}
 }
 
-// giveUp gives up what a node has of these partitions. Learners that are up are asked after the former
-// replicas, because they may have caught up without being in sync yet.
-func (e *edit) giveUp(node partition.NodeID, lost []partition.ID) {
-	e.lost = lost
-	for _, p := range lost {
+// giveUp gives up a node's replicas of these partitions. Live learners become candidates after the former replicas,
+// because they may have caught up without having joined the in-sync set yet.
+func (e *edit) giveUp(node partition.NodeID, partitions []partition.ID) {
+	e.givenUp = partitions
+	for _, p := range partitions {
 		row := e.row(p)
 		e.setFormer(row, slices.Concat(row.Former, spread.Up(e.Map, row.Target, 0)))
 		if e.Map.Level >= partition.SpreadLevel && !row.Unclean { // an unclean primary has acknowledged nothing
@@ -55,7 +56,7 @@ func (e *edit) giveUp(node partition.NodeID, lost []partition.ID) {
 	}
 }
 
-// setFormer sets Row.Former to those nodes that stay in the cluster and are not in sync, each once.
+// setFormer sets Row.Former to the given nodes, without duplicates and those that are leaving, gone or in sync.
 func (e *edit) setFormer(row *partition.Row, nodes []partition.NodeID) {
 	if e.Map.Level < partition.SpreadLevel {
 		return
@@ -69,10 +70,11 @@ func (e *edit) setFormer(row *partition.Row, nodes []partition.NodeID) {
 	}
 }
 
-// initFormer is for the moment from which on the map records former replicas. The last node of a rolling upgrade
-// has left its in-sync sets just before. Its replicas must not count as new ones, which a lack of room would give
-// up. So all that an incomplete row misses count as former, except on nodes that are joining. One that is
-// incomplete after all declines an unclean election.
+// initFormer fills Row.Former when the cluster reaches the feature level that records it.
+//
+// The last node of a rolling upgrade has left its in-sync sets just before. Its replicas must not count as new ones,
+// which are given up when space is short. So in an incomplete row, every target that is not in sync counts as a former
+// replica, except on joining nodes. One that turns out to be incomplete declines an unclean election.
 func (e *edit) initFormer() {
 	wanted := e.Map.WantedCopies()
 	for i := range e.Map.Table {

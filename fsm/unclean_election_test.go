@@ -23,7 +23,7 @@ func failedInTurn(t *testing.T, level partition.Level) *testLog {
 	return l
 }
 
-// respondToElection is the answer of the primary to an unclean election.
+// respondToElection has the primary of partition 0 accept or decline its unclean election.
 func (l *testLog) respondToElection(declines bool) {
 	l.t.Helper()
 	row := l.Map.Table[0]
@@ -38,7 +38,7 @@ func TestUncleanElectionTriesLatestFormerReplicaFirst(t *testing.T) {
 	l.mustPropose(4, &ForgetPeer{ID: 1, GiveUp: true})
 	for _, want := range []partition.NodeID{3, 2} {
 		if !row.Unclean || row.Primary != want || row.ResetAt != 0 || row.RolledBackAt != l.Map.Version {
-			t.Fatalf("got %+v, want node %d asked", *row, want)
+			t.Fatalf("got %+v, want node %d elected", *row, want)
 		}
 		l.respondToElection(want == 3)
 	}
@@ -55,7 +55,7 @@ func TestPartitionRestartsEmptyWhenAllFormerReplicasDecline(t *testing.T) {
 	l := failedInTurn(t, partition.SpreadLevel)
 	row := &l.Map.Table[0]
 	l.mustPropose(4, &ForgetPeer{ID: 1, GiveUp: true})
-	for asked := 0; row.Unclean && asked < len(l.Map.Peers); asked++ {
+	for tried := 0; row.Unclean && tried < len(l.Map.Peers); tried++ {
 		l.respondToElection(true)
 	}
 	if row.Unclean || row.ResetAt != l.Map.Version {
@@ -74,7 +74,7 @@ func TestFormerReplicasAreClearedWhenInSyncSetIsComplete(t *testing.T) {
 	}
 }
 
-// Nodes of the last release apply the same log, and must get the same map.
+// Nodes of the previous release apply the same log, and must get the same map.
 func TestFormerReplicasWaitForFeatureLevel(t *testing.T) {
 	l := failedInTurn(t, partition.SpreadLevel-1)
 	l.mustPropose(4, &ForgetPeer{ID: 1, GiveUp: true})

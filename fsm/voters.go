@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// maxVoters is how many of the servers vote. The others only follow.
+// maxVoters limits the voters. All other peers are non-voters.
 const maxVoters = 5
 
 // server is one entry of Raft's configuration.
@@ -16,18 +16,18 @@ type server struct {
 	voter bool
 }
 
-// group has what the leader decides by: Raft's configuration, the map's peers, and what it has heard.
+// group is the input of voter selection: Raft's configuration, the map's peers, and the leader's view of them.
 type group struct {
 	self     partition.NodeID
 	servers  []server
 	peers    []partition.Peer
-	live     func(partition.NodeID) bool // heard lately, or not yet, because this leader may be new
-	heard    func(partition.NodeID) bool // heard just now
-	ready    func(partition.NodeID) bool // its log is as good as the leader's
-	stopping func(partition.NodeID) bool // has said that it is about to stop
+	live     func(partition.NodeID) bool // has replied recently, or this leader is too new to know
+	heard    func(partition.NodeID) bool // has replied just now
+	ready    func(partition.NodeID) bool // has caught up, and may be promoted
+	stopping func(partition.NodeID) bool // has announced its stop
 }
 
-// stepKind is what the leader does next to Raft's configuration.
+// stepKind is a kind of change to Raft's configuration.
 type stepKind uint8
 
 const (
@@ -44,15 +44,14 @@ type step struct {
 	id   partition.NodeID
 }
 
-// nextStep returns the next single change that brings Raft's configuration closer to what the map asks for.
+// nextStep returns the next single change that brings Raft's configuration closer to what the map calls for.
 //
-//   - Exactly the peers are servers. A voter is demoted before it is removed, and a leader hands over before
-//     that.
-//   - Up to maxVoters peers vote. Their number is odd, except that of two peers both vote. See want.
-//   - No step leaves fewer live voters than a majority. A new voter counts at once.
-//   - A voter's successor is promoted before the voter is demoted, so there may be one voter more meanwhile. In
-//     the other order, three voters would first become two. If one of them has just died, unnoticed, the group
-//     has no majority, and the return of the demoted one does not help either.
+//   - The servers are exactly the peers. A voter is demoted before it is removed, and a leader hands over first.
+//   - Up to maxVoters peers vote. Their number is odd, except that of two peers both vote. See desiredVoters.
+//   - No step leaves the live voters without a quorum. A new voter counts at once.
+//   - A voter's successor is promoted before the voter is demoted, so there may briefly be one voter more. In the other
+//     order, three voters would first become two. If one of those had just died unnoticed, the quorum would be lost,
+//     and the demoted server could not restore it.
 func (g *group) nextStep() step {
 	for _, p := range g.peers {
 		if !slices.ContainsFunc(g.servers, func(s server) bool { return s.id == p.ID }) {
@@ -84,20 +83,20 @@ func (g *group) nextStep() step {
 
 // desiredVoters returns the servers that should vote.
 //
-// A server that stops or falls silent loses its vote only if another server can take it. Otherwise the nodes
-// that stop last would have all votes. After a stop of all nodes, the others could not go on without them.
-// Example: 1, 2 and 3 vote, and are stopped in this order. Any two of them can go on.
+// A server that stops or fails loses its vote only if another server can take it. Otherwise the nodes that stop last
+// would collect all votes, and after a full shutdown the others could not restart without them. Example: 1, 2 and 3
+// vote, and are stopped in this order. Any two of them can restart the cluster.
 //
-// Neither of two voters can go on without the other. So there the one that stops gives up its vote.
+// Two voters are the exception. Neither can continue without the other, so the one that stops gives up its vote.
 //
-// Zones can be unequal. Example: of five nodes, three are in one zone. If all five voted, the group could not
-// go on without that zone. So only three vote, one in each zone.
+// Zones can be unequal. Example: three of five nodes are in one zone. If all five voted, the loss of that zone would
+// lose the quorum. So only three vote, one in each zone.
 func (g *group) desiredVoters() []partition.NodeID {
 	order := g.candidates()
 	for {
 		n := min(len(order), maxVoters)
 		if n > 2 && n%2 == 0 {
-			n-- // one more voter would not raise the number of failures that the group survives
+			n-- // an even number tolerates no more failures than one voter less
 		}
 		if n > 3 && g.hasZones() && g.dependsOnOneZone(order[:n]) && !g.dependsOnOneZone(order[:n-2]) {
 			n -= 2
@@ -111,13 +110,12 @@ func (g *group) desiredVoters() []partition.NodeID {
 		if n < 2 || 2*unavailable < n {
 			return order[:n]
 		}
-		order = slices.Delete(order, last, last+1) // otherwise the majority is lost once the leaving ones have left
+		order = slices.Delete(order, last, last+1) // otherwise the quorum is lost once the leaving voters have left
 	}
 }
 
-// candidates returns who may vote, the best first. Live voters come first, with this one before the others
-// and stopping ones behind them. Then come servers that are ready to vote, then silent voters.
-// Where zones count, spread changes the order of the live ones.
+// candidates returns the servers that may vote, best first: this node, other live voters, stopping voters, non-voters
+// that are ready, and last voters that are not live. With zones, spread reorders the live ones.
 func (g *group) candidates() []partition.NodeID {
 	rank := make(map[partition.NodeID]int)
 	var live, dead []partition.NodeID
@@ -149,13 +147,13 @@ func (g *group) candidates() []partition.NodeID {
 	return append(live, dead...)
 }
 
-// spread orders servers so that no zone has more of the first n than it must, for any n. It takes the best
-// server of each zone, then the second one of each, and so on. Example, with the zones a and b:
+// spread reorders servers so that every prefix is spread as evenly as possible over the zones. It goes round-robin:
+// the best server of each zone, then the second best of each, and so on. Example, with the zones a and b:
 //
 //	before  1a 2a 3a 4b 5b
 //	after   1a 4b 2a 5b 3a
 //
-// Of servers in the same turn, voters stay in front. So once the first n vote, no other server is better.
+// Within a round, voters stay in front. So the choice is stable: once the first n vote, no other server is better.
 func (g *group) spread(ids []partition.NodeID) {
 	if !g.hasZones() {
 		return
@@ -175,7 +173,7 @@ func (g *group) hasZones() bool {
 	return m.HasZones()
 }
 
-// dependsOnOneZone reports whether one zone has most of the votes if these servers vote.
+// dependsOnOneZone reports whether one zone has a majority of these voters.
 func (g *group) dependsOnOneZone(ids []partition.NodeID) bool {
 	votes := make(map[string]int)
 	for _, id := range ids {
@@ -190,9 +188,9 @@ func (g *group) dependsOnOneZone(ids []partition.NodeID) bool {
 
 func (g *group) isLive(id partition.NodeID) bool { return id == g.self || g.live(id) }
 
-// keepsQuorum reports whether the live voters are a majority after the step. A voter that was not heard just now
-// does not count. Example: of three voters one is dead and one leaves. A new leader that took the dead one
-// for live would be left alone with it.
+// keepsQuorum reports whether the live voters are a quorum after the step. Only voters that have just replied count.
+// Example: of three voters, one is dead and one leaves. A new leader that assumed the dead one to be live would demote
+// the leaving one, and lose the quorum.
 func (g *group) keepsQuorum(after step) bool {
 	voters, live := 0, 0
 	for _, s := range g.servers {

@@ -11,9 +11,11 @@ import (
 	"pipelinedht/partition"
 )
 
-// parseGroup reads a configuration in which node 1 leads. Each word is a node: its number, then V voter, N
-// non-voter or nothing if it is no server, then any of: - silent, ? not heard yet, s stopping, b behind, l
-// leaving, g gone from the map. A zone may stand behind an @.
+// parseGroup parses a configuration in which node 1 leads. Each word is a node: its number; V for a voter, N for a
+// non-voter, or neither if it is no server; any of these traits; and optionally @zone.
+//
+//   - dead        ?  has not replied yet    s  stopping
+//     b  lagging     l  leaving                g  gone from the map
 func parseGroup(text string) *group {
 	g := &group{self: 1}
 	traits := make(map[partition.NodeID]string)
@@ -76,8 +78,8 @@ func TestVoterSelection(t *testing.T) {
 		{"1V 2 3 4", "[1 2 3]"},
 		{"1V 2 3 4 5", "[1 2 3 4 5]"},
 		{"1V 2 3 4 5 6 7", "[1 2 3 4 5]"},
-		{"1V 2Nb 3N", "[1 3]"},              // behind: not yet
-		{"1V 2N- 3N", "[1 3]"},              // silent: not at all
+		{"1V 2Nb 3N", "[1 3]"},              // lagging: not yet
+		{"1V 2N- 3N", "[1 3]"},              // dead: not at all
 		{"1V 2V 3V-", "[1 2 3]"},            // keeps its vote: nobody better
 		{"1V 2V 3V- 4N", "[1 2 4]"},         // gives way
 		{"1V 2V 3V 4V- 5V-", "[1 2 3 4 5]"}, // any three can go on
@@ -87,7 +89,7 @@ func TestVoterSelection(t *testing.T) {
 		{"1V 2V? 3Vl", "[1 2 3]"},                // 2 may be dead: 3 is needed
 		{"1V 2V- 3Vl", "[1]"},                    // 1 and 2 could not go on
 		{"1V 2V 3V- 4V- 5Vl", "[1 2 3]"},
-		{"1V 2V 3V- 4V- 5Vl 6N", "[1 2 3 4 6]"}, // by six voters: with four, two live ones would be no majority
+		{"1V 2V 3V- 4V- 5Vl 6N", "[1 2 3 4 6]"}, // via six voters: of four, two live ones would be no quorum
 		{"1V 2Vl 3Vl 4V- 5V-", "[1]"},
 		{"1V 2Vl 3V- 4N", "[1 3 4]"},
 		{"1V 2V- 3V- 4Vl 5Vl 6N", "[1 2 6]"},
@@ -153,7 +155,7 @@ func TestVoterSelection(t *testing.T) {
 	}
 }
 
-// With two voters instead of three, the unnoticed death of one would be the end of the group.
+// With two voters instead of three, the unnoticed death of one would lose the quorum.
 func TestVoterSuccessorIsPromotedBeforeDemotion(t *testing.T) {
 	for _, text := range []string{"1V 2Vl 3V 4N", "1V 2V- 3V 4N", "1V 2Vg 3V 4N"} {
 		g := parseGroup(text)
@@ -200,7 +202,7 @@ func (g *group) checkOtherLeaders(t *rapid.T, text string) {
 	}
 }
 
-// TestVoterChangesKeepQuorum walks from any configuration with a live quorum to the end of the steps.
+// From any configuration with a live quorum, the steps must end, and each must keep the quorum.
 func TestVoterChangesKeepQuorum(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		words := []string{"1V" + rapid.SampledFrom([]string{"", "", "s", "l", "g"}).Draw(t, "leader")}

@@ -18,7 +18,7 @@ func newZonedLog(t *testing.T) *testLog {
 	return l
 }
 
-// joinAtLevel adds peers of a release, without zones.
+// joinAtLevel adds peers with that feature level, and without zones.
 func (l *testLog) joinAtLevel(level partition.Level, ids ...partition.NodeID) {
 	l.t.Helper()
 	for _, id := range ids {
@@ -28,7 +28,7 @@ func (l *testLog) joinAtLevel(level partition.Level, ids ...partition.NodeID) {
 	}
 }
 
-// reportZone tells the zone of a peer that has started before.
+// reportZone has a running peer report its zone.
 func (l *testLog) reportZone(id partition.NodeID, zone string) {
 	l.t.Helper()
 	p, _ := l.Map.Peer(id)
@@ -42,8 +42,7 @@ func (l *testLog) zones() (all []string) {
 	return all
 }
 
-// Older releases do not know zones. If some nodes had them in their maps, and others not, the maps would
-// differ.
+// Older releases drop zones. If only some nodes applied them, the maps would diverge.
 func TestZonesWaitForFeatureLevel(t *testing.T) {
 	l := newTestLog(t, 8)
 	l.joinAtLevel(partition.ZoneLevel-1, 2, 3)
@@ -64,7 +63,7 @@ func TestZonesWaitForFeatureLevel(t *testing.T) {
 		l.reportZone(partition.NodeID(id+1), zone)
 	}
 	if got := l.zones(); !slices.Equal(got, []string{"a", "b", "c"}) {
-		t.Fatalf("all nodes have told their zones: the map has %q", got)
+		t.Fatalf("all nodes have reported their zones: the map has %q", got)
 	}
 }
 
@@ -77,7 +76,7 @@ func TestZoneIsKeptIfPeerReportsNone(t *testing.T) {
 			t.Fatal(got)
 		}
 		if p, _ = l.Map.Peer(2); p.Zone != tt.want {
-			t.Errorf("told %.9q: got zone %q, want %q", tt.reported, p.Zone, tt.want)
+			t.Errorf("reported %.9q: got zone %q, want %q", tt.reported, p.Zone, tt.want)
 		}
 	}
 }
@@ -91,8 +90,8 @@ func TestZoneIsRequiredOnceEveryPeerHasOne(t *testing.T) {
 	l := newZonedLog(t)
 	l.mustPropose(1, without(l)) // one peer still has none
 	for _, finish := range map[string]func(l *testLog){
-		"the last one tells its zone": func(l *testLog) { l.reportZone(3, "c") },
-		"the last one leaves":         func(l *testLog) { l.mustPropose(1, &RemovePeer{3}) },
+		"the last one reports its zone": func(l *testLog) { l.reportZone(3, "c") },
+		"the last one leaves":           func(l *testLog) { l.mustPropose(1, &RemovePeer{3}) },
 	} {
 		l := newZonedLog(t)
 		finish(l)

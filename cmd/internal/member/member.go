@@ -239,5 +239,5 @@ func (mb *Member) followMap() {
 
 func (mb *Member) Name() string { return mb.cfg.Raft.Name }
 
-// Host returns the copies; nil before Start has opened them.
+// Host returns the host of the replicas; nil before Start has opened it.
 func (mb *Member) Host() *host.Host { return mb.host.Load() }

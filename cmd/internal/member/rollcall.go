@@ -24,7 +24,8 @@ func (mb *Member) runRollCall(ctx context.Context) rollCall {
 	addresses = append(addresses, mb.cfg.Contacts(ctx)...)
 	results := mb.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{Cluster: mb.Record.Cluster})
 	for _, result := range results {
-		// Check this before learning addresses: once enough nodes of the old cluster know each other, they elect a leader.
+		// Check this before learning addresses: once enough nodes of the old cluster know each other, they elect a
+		// leader.
 		if result.Info != nil && slices.Contains(result.Info.Recovered, mb.Record.Cluster) {
 			return rollCall{recovered: true}
 		}
