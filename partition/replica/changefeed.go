@@ -5,8 +5,8 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Watch makes Ready return every entry that is committed in a partition from now on, until Unwatch or the end
-// of the term. Its errors are the errors of CheckRead for a partition that is not served.
+// Watch makes Ready.Committed carry the entries that a partition commits from now on, until Unwatch or the end of the
+// term. If this node does not serve the partition in term, it fails like CheckRead.
 func (n *Node) Watch(id partition.ID, term partition.Term) error {
 	p, err := n.servingPrimary(id, term)
 	if err != nil {
@@ -23,8 +23,8 @@ func (n *Node) Unwatch(id partition.ID) {
 	}
 }
 
-// Closed returns the state of a partition's log, for a feed, and a closed stamp. Every entry after log.Commit
-// has a later stamp, or is an import. term and errors are as in CheckRead.
+// ClosedTimestamp returns the position of a partition's log and a closed timestamp, for a changefeed. Every entry after
+// log.Commit has a later timestamp, or is an import. term and the errors are as in CheckRead.
 func (n *Node) Closed(
 	id partition.ID, term partition.Term, now health.Instant,
 ) (log partition.Position, closed partition.Stamp, err error) {
@@ -39,8 +39,8 @@ func (n *Node) Closed(
 	return p.log, p.closedTimestamp(), nil
 }
 
-// closedTimestamp returns a stamp that is below the stamps of all later entries, except imports. Entries that are not
-// committed yet count as later, because they may have got their stamps before the map closed its stamp.
+// closedTimestamp returns a timestamp below those of all entries yet to be committed, except imports. It is the map's,
+// unless an uncommitted entry got a lower one before the map closed it.
 func (p *primary) closedTimestamp() partition.Stamp {
 	closed := p.node.m.Stamp
 	for seq := p.log.Commit + 1; seq <= p.window.last(); seq++ {

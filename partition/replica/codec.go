@@ -8,17 +8,21 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// A message is one byte for the kind, then its fields in the order of its struct. Package wire encodes them.
-// A list has its length in front. The booleans of one message share a byte. In Beacon and Grant the Pace has
-// the upper three bits of this byte, which the first releases did not use and pass over.
+// Wire format
+//
+// A message is one byte for its kind, then its fields in the order of its struct, encoded by package wire. A list is
+// prefixed with its length. The booleans of a message share one byte. In Heartbeat and LeaseGrant, DiskLatency takes
+// the upper three bits of that byte, which the first releases ignore.
 //
 //	entry ID   term, sequence
 //	record     entry ID, byte (kind in bits 0-2, Import 3, Existed 4, has an operation ID 5, has a Sum 6),
-//	           [operation ID], stamp, [sum], key
-//	key state  flags (Found, Tombstone), key, [stamp, expires, value]
+//	           [operation ID], timestamp, [sum], key
+//	key state  flags (Found, Tombstone), key, [timestamp, expiry, value]
+//
+// Each code function both encodes and decodes, depending on the wire.Coder, so the two cannot drift apart.
 
-// EncodeMessage returns the encoding of m, in parts that belong together. Large values of m are among them,
-// so they must not change.
+// EncodeMessage returns the encoding of m, in parts to be concatenated. Large values are parts of their own that alias
+// m's, so they must not change afterwards.
 func EncodeMessage(m Message) [][]byte {
 	c := wire.Borrow(wire.Encoder(smallMessageBytes))
 	defer c.Return()
@@ -28,11 +32,11 @@ func EncodeMessage(m Message) [][]byte {
 	return c.Parts()
 }
 
-// smallMessageBytes is what most messages without entries or values take at most.
+// smallMessageBytes is the initial buffer size. It is enough for most messages without entries or values.
 const smallMessageBytes = 64
 
-// DecodeMessage reads a message that EncodeMessage has written, in one piece. The message's byte strings are
-// parts of b. The errors are wire.ErrMalformed.
+// DecodeMessage decodes the concatenated parts of EncodeMessage. The message's byte slices alias b. Errors wrap
+// wire.ErrMalformed.
 func DecodeMessage(b []byte) (Message, error) {
 	c := wire.Borrow(wire.Decoder(b))
 	defer c.Return()
@@ -48,7 +52,7 @@ func DecodeMessage(b []byte) (Message, error) {
 	return m, nil
 }
 
-// newMessage returns an empty message of a kind; nil: there is no such kind.
+// newMessage returns an empty message of a kind, or nil if the kind is unknown.
 func newMessage(k kind) Message {
 	switch k {
 	case kindHeartbeat:
@@ -83,7 +87,7 @@ func newMessage(k kind) Message {
 	return nil
 }
 
-// codeHealth codes the last byte of Beacon and Grant: five booleans and the Pace.
+// codeHealth codes the last byte of Heartbeat and LeaseGrant: five booleans and the disk latency.
 func codeHealth(c *wire.Coder, latency *health.LatencyBucket, bits ...*bool) {
 	b := byte(*latency) << 5
 	for i, bit := range bits {
@@ -143,8 +147,6 @@ func codeRecord(c *wire.Coder, r *partition.LogRecord) {
 	c.Bytes(&r.Key)
 }
 
-// codeEntry codes an entry with its value.
-// Carries all fields of partition.Record.
 func codeEntry(c *wire.Coder, e *partition.Entry) {
 	codeRecord(c, &e.LogRecord)
 	wire.Number(c, &e.Expires)
@@ -152,8 +154,6 @@ func codeEntry(c *wire.Coder, e *partition.Entry) {
 	c.Value(&e.Value)
 }
 
-// codeState codes a key with its record.
-// Carries all fields of partition.Record.
 func codeState(c *wire.Coder, s *partition.KeyState) {
 	c.Flags(&s.Found, &s.Tombstone)
 	c.Bytes(&s.Key)

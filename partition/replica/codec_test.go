@@ -116,9 +116,8 @@ func TestMessageRoundTrip(t *testing.T) {
 	}
 }
 
-// TestMessageEncodingMatchesLastRelease compares the messages with those of the last release, which are in
-// testdata/release.txt, one a line and in the same order. Nodes of both releases work together while a cluster
-// is upgraded.
+// testdata/release.txt has the last release's encoding of releasedMessages, one per line. Both releases run side by
+// side in a rolling upgrade.
 func TestMessageEncodingMatchesLastRelease(t *testing.T) {
 	text, err := os.ReadFile("testdata/release.txt")
 	if err != nil {
@@ -144,7 +143,6 @@ func TestMessageEncodingMatchesLastRelease(t *testing.T) {
 	}
 }
 
-// TestEncodeMessageDoesNotCopyLargeValues checks that a message is sent from where its large values are, and arrives whole.
 func TestEncodeMessageDoesNotCopyLargeValues(t *testing.T) {
 	large := bytes.Repeat([]byte("large"), wire.MaxCopied)
 	state := func(key string, value []byte) partition.KeyState {

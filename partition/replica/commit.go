@@ -7,26 +7,25 @@ import (
 	"pipelinedht/partition"
 )
 
-// waiter is a client's call that waits for an entry to be committed.
+// waiter is a client request that waits for an entry to commit.
 type waiter struct {
 	seq     partition.Seq // of the entry
 	ticket  Ticket
 	kind    waitKind
-	outcome partition.Outcome // waitUnchanged
+	outcome partition.Outcome // for waitUnchanged
 }
 
 type waitKind uint8
 
 const (
-	waitWrite     waitKind = iota // for the entry's own outcome
-	waitRead                      // for the record that the entry makes
-	waitUnchanged                 // for an outcome that depends on the entry and changes nothing
+	waitWrite     waitKind = iota // a write waits for its own entry
+	waitRead                      // a read waits for the record that the entry makes
+	waitUnchanged                 // a write that changes nothing waits for the entry that decided so
 )
 
-// wait registers a call that waits for an entry that is not committed.
 func (p *primary) wait(w waiter) { p.waiters = append(p.waiters, w) }
 
-// failWaiters answers all clients that wait for an entry that is not committed. Their outcome is unknown.
+// failWaiters fails all waiting requests. The outcome of a write is unknown, since the next primary may commit it.
 func (p *primary) failWaiters() {
 	for _, w := range p.waiters {
 		err := partition.ErrUnknown
@@ -38,8 +37,7 @@ func (p *primary) failWaiters() {
 	p.waiters = nil
 }
 
-// advanceCommit commits the entries that all copies in required have, and answers the clients that waited for
-// them.
+// advanceCommit commits the entries that are durable at all required replicas, and responds to their waiters.
 func (p *primary) advanceCommit() {
 	if p.phase != serving {
 		return
@@ -75,18 +73,18 @@ func (p *primary) advanceCommit() {
 	p.shrinkWindow()
 }
 
-// respondCommitted answers a client that waited for an entry.
+// respondCommitted responds to a waiter whose entry has been committed.
 func (p *primary) respondCommitted(e *partition.Entry, w waiter) {
 	resp := Response{Ticket: w.ticket}
 	switch {
-	case w.kind != waitWrite && !p.hasLeases(): // its answer is a read
+	case w.kind != waitWrite && !p.hasLeases(): // a response without an entry of its own is a read
 		resp.Err = ErrRetry
 	case w.kind == waitRead:
 		resp.Record = e.State()
 	case w.kind == waitUnchanged:
 		resp.Outcome = w.outcome
 		resp.Outcome.Commit = p.log.Commit
-	case p.row.IsShort(): // the in-sync set has become smaller meanwhile
+	case p.row.IsShort(): // the in-sync set has shrunk below the minimum meanwhile
 		resp.Err = partition.ErrUnknown
 	default:
 		resp.Outcome = outcomeOf(&e.LogRecord, p.log.Commit)
@@ -94,14 +92,13 @@ func (p *primary) respondCommitted(e *partition.Entry, w waiter) {
 	p.node.out.respond(resp)
 }
 
-// persistCommitInterval is the time without writes after which a partition's copies store that everything is committed.
+// persistCommitInterval is how long a partition goes without writes before its replicas persist the commit sequence.
 const persistCommitInterval = time.Second
 
-// persistCommits makes all copies store the commit sequence of a partition that gets no more writes. Otherwise
-// they learn it with the next entry, which may come days later. After a crash holdForRescue must know it.
+// persistCommits makes the replicas of quiet partitions persist the commit sequence. Otherwise they would learn it with
+// the next entry, which may come days later, and holdForRescue needs it after a crash.
 //
-// It does so for all partitions together, every second, because each time costs an fsync on each node, for
-// which writes must wait.
+// All partitions do so together, once a second, because each round costs every node an fsync that writes wait for.
 func (n *Node) persistCommits() {
 	if n.now.Sub(n.commitsPersistedAt) < persistCommitInterval {
 		return
@@ -128,7 +125,7 @@ func (p *primary) persistCommit() {
 	}
 }
 
-// retryPersistCommit repeats what persistCommits has just sent. It may be lost, because a connection has broken.
+// retryPersistCommit repeats a recent persistCommit, whose messages may have been lost with a connection.
 func (p *primary) retryPersistCommit() {
 	if p.commitPersistedAt != 0 && p.node.now.Sub(p.commitPersistedAt) < 2*persistCommitInterval {
 		p.commitDirtyAt = p.commitPersistedAt

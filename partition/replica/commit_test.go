@@ -19,17 +19,17 @@ func storeUncommitted(t *testing.T, n *Node) {
 	n.Stored(n.Writes(start), start)
 	n.Messages()
 	if responses := n.Ready().Responses; len(responses) > 0 {
-		t.Fatalf("answered without the follower: %+v", responses)
+		t.Fatalf("responded without the follower: %+v", responses)
 	}
 }
 
-// responseFor returns the answer that is ready for a ticket.
+// responseFor returns the Response that is ready for a ticket.
 func responseFor(t *testing.T, n *Node, ticket Ticket) Response {
 	t.Helper()
 	responses := n.Ready().Responses
 	i := slices.IndexFunc(responses, func(resp Response) bool { return resp.Ticket == ticket })
 	if i < 0 {
-		t.Fatalf("no answer for ticket %d in %+v", ticket, responses)
+		t.Fatalf("no response for ticket %d in %+v", ticket, responses)
 	}
 	return responses[i]
 }
@@ -98,7 +98,7 @@ func TestPendingWriteAtTermEndHasUnknownOutcome(t *testing.T) {
 	}
 }
 
-// Each note costs an fsync on each node, for which clients wait.
+// Each round costs every node an fsync, for which clients wait.
 func TestPersistCommitsBatchesPartitions(t *testing.T) {
 	const partitions = 64
 	m := onePartition(1)
@@ -129,11 +129,11 @@ func TestPersistCommitsBatchesPartitions(t *testing.T) {
 		n.Stored(writes, now)
 	}
 	if len(persisted) != partitions || times > 10 {
-		t.Errorf("in 10 s %d partitions were noted in %d ticks, want %d in 10 at most", len(persisted), times, partitions)
+		t.Errorf("in 10 s %d partitions were persisted in %d ticks, want %d in 10 at most", len(persisted), times, partitions)
 	}
 }
 
-// The message that tells another copy of a commit may be lost with its connection.
+// The message with the commit sequence may be lost with its connection.
 func TestPersistCommitIsRetriedAfterMessageLoss(t *testing.T) {
 	n := newServingPrimary(onePartition(1, 2))
 	now := start
@@ -152,13 +152,13 @@ func TestPersistCommitIsRetriedAfterMessageLoss(t *testing.T) {
 		return count
 	}
 	if got := persists(15); got != 1 {
-		t.Fatalf("the commit was noted %d times, want once", got)
+		t.Fatalf("the commit was persisted %d times, want once", got)
 	}
 	n.Lost(2, now)
 	if got := persists(15); got != 1 {
-		t.Errorf("after the connection broke, the commit was noted %d times, want once", got)
+		t.Errorf("after the connection broke, the commit was persisted %d times, want once", got)
 	}
 	if got := persists(50); got != 0 {
-		t.Errorf("the commit was noted %d more times without a reason", got)
+		t.Errorf("the commit was persisted %d more times without a reason", got)
 	}
 }

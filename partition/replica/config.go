@@ -7,41 +7,65 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Config of a Node; see Normal. The caller passes the reading of a clock as now, and all durations are on
-// that clock. It must go on while the process is stopped or the machine sleeps (CLOCK_BOOTTIME).
+// Config configures a Node. The defaults given here are those of DefaultConfig.
+//
+// Durations, and the argument now of the Node's methods, are on the caller's monotonic clock. It must keep running
+// while the process is stopped or the machine sleeps (CLOCK_BOOTTIME).
 type Config struct {
-	Self              partition.NodeID
-	Incarnation       partition.Incarnation
-	HeartbeatInterval time.Duration // between beacons; 250 ms
-	LeaseDuration     time.Duration // how long a grant lets its receiver read, from the beacon's sending; 1.2 s
-	// TakeoverDelay is the take-over time: how long after the last beacon of its primary a backup must not take
-	// over; 1.6 s.
+	Self        partition.NodeID
+	Incarnation partition.Incarnation
+
+	// HeartbeatInterval is the time between a primary's heartbeats: 250 ms.
+	HeartbeatInterval time.Duration
+	// LeaseDuration is how long a grant lets a primary read, counted from when it sent the heartbeat: 1.2 s.
+	LeaseDuration time.Duration
+	// TakeoverDelay is how long after its primary's last heartbeat a follower must not take over: 1.6 s.
 	TakeoverDelay time.Duration
+	// TakeoverStagger is the time between the takeover attempts of a partition's followers: 200 ms.
+	TakeoverStagger time.Duration
 	health.Thresholds
-	ProbeBytes           int           // of a probe: more than any network sends as one packet; 10 KiB
-	MinNetworkRate       int           // bytes a second that a slow network carries to each node; 512 KiB
-	ResendInterval       time.Duration // before something unanswered is sent again; 500 ms
-	TakeoverStagger      time.Duration // between the copies that may take over; 200 ms
-	WindowBytes          int           // of committed entries for learners, a partition; more in a transfer; 256 KiB
-	MaxInflightBytes     int           // of entries sent to a node and not acknowledged, and one message more; 8 MiB
-	LargeEntry           int           // an entry of at least this size travels alone, on the Bulk lane; 128 KiB
-	LogRecords           int           // kept in each copy's log; 256
-	LogRetention         time.Duration // records that are younger are kept as well; 2 s
-	ChangefeedRetention  time.Duration // while there are feeds, records that are younger are kept as well; 3 min
-	MaxChangefeedRecords int           // but no more than this in all logs of the node; 1 M, about 100 MB
-	MaxTransfers         int           // under way at once from this node; 4
-	Tombstones           int           // deletes leave tombstones with at most so many peers, and during imports
-	// Time is the cluster's time at the start according to the machine's time of day; see ttlClock.
+	// ProbeBytes is the size of a path probe, more than any network sends in one packet: 10 KiB.
+	ProbeBytes int
+
+	// ResendInterval is how long a message goes without a response before it is resent: 500 ms.
+	ResendInterval time.Duration
+	// MinNetworkRate is the bandwidth to each peer that timeouts allow for, in bytes per second: 512 KiB.
+	MinNetworkRate int
+	// MaxInflightBytes limits the unacknowledged entries to one peer. One message may exceed it: 8 MiB.
+	MaxInflightBytes int
+	// LargeEntry is the size from which an entry travels alone, on the Bulk lane: 128 KiB.
+	LargeEntry int
+	// WindowBytes limits the committed entries that a primary keeps in memory for the learners of one partition:
+	// 256 KiB, and more during a transfer.
+	WindowBytes int
+	// MaxTransfers limits the concurrent transfers from this node: 4.
+	MaxTransfers int
+
+	// LogRecords is how many records each log keeps, however old: 256.
+	LogRecords int
+	// LogRetention is the age up to which a log keeps more records than that: 2 s.
+	LogRetention time.Duration
+	// ChangefeedRetention is the same while the cluster has changefeeds: 3 min.
+	ChangefeedRetention time.Duration
+	// MaxChangefeedRecords limits the records kept for changefeeds in all logs of the node: 1 M, about 100 MB.
+	MaxChangefeedRecords int
+
+	// Tombstones is the number of peers up to which deletes leave tombstones. During imports they always do.
+	Tombstones int
+	// Time is the TTL clock's time at the start, as estimated from the wall clock. It is used only if no peer knows
+	// the time: see ttl_clock.go.
 	Time partition.Time
 }
 
 // DefaultConfig returns the settings for a cluster on one site.
 //
-// These times depend on each other. Lease is below Promise by more than two clocks can drift apart in that
-// time. That must also hold between two releases, since nodes of both work together during a rolling restart.
-// Silence is below Lease, so that a lost backup is dropped before reads stop. Raft should have a new leader
-// before Promise has passed. If the dead node was the Raft leader, the election may take longer, and the
-// take-over waits for it: see the time-outs in fsm/raft.go.
+// The timeouts depend on each other:
+//
+//   - LeaseDuration is below TakeoverDelay by more than two clocks can drift apart in that time. That must also hold
+//     across releases, since they run side by side in a rolling upgrade.
+//   - SuspectTimeout is below LeaseDuration, so that a failed follower is dropped before reads stop.
+//   - Raft should have a new leader within TakeoverDelay. If the failed node was the Raft leader, the election may
+//     take longer, and the takeover waits for it: see the timeouts in package fsm.
 func DefaultConfig(self partition.NodeID, inc partition.Incarnation) Config {
 	return Config{
 		Self: self, Incarnation: inc,
@@ -64,8 +88,7 @@ func DefaultConfig(self partition.NodeID, inc partition.Incarnation) Config {
 	}
 }
 
-// newLogRecords is the least number of records with which a copy's log begins, if there are as many. A copy
-// that falls behind later needs no older ones. A write that is on its way when the new copy becomes primary
-// does not need them either, because its node knows the partition's commit sequence to within half as many
-// entries (broadcastCommits).
+// newLogRecords is the minimum number of log records that a new replica starts with, if there are as many. A replica
+// that falls behind later needs no older ones. Nor does a write that is in flight when the new replica becomes
+// primary, because its node knows the commit sequence to within half as many entries (broadcastCommits).
 func (c *Config) newLogRecords() partition.Seq { return partition.Seq(c.LogRecords / 8) }

@@ -2,15 +2,15 @@ package replica
 
 import "pipelinedht/partition"
 
-// Damage
+// Damaged replicas
 //
-// A damaged copy keeps its place in the in-sync set until another copy has the data that it lacks. It still
-// stores entries, but it is not primary as long as others are in sync. It tells its primary, which drops it
-// from the set and sends it everything again. Nothing of the copy is deleted before that transfer begins. If
-// it is the only in-sync copy, it stays primary, because its readable part is all that is left.
+// A damaged replica stays in the in-sync set until another replica has the data that it lacks. It still stores
+// entries, but does not lead as long as others are in sync. It reports to its primary, which drops it from the set and
+// sends it a snapshot. Nothing is deleted before that transfer begins. If it is the only in-sync replica, it stays
+// primary, because its readable part is all that is left.
 
-// Damaged says that a read has found this node's copy of a partition damaged. It reports whether this was not
-// known before.
+// ReportDamage records that a read has found this node's replica of a partition corrupt. It returns whether that is
+// news.
 func (n *Node) Damaged(id partition.ID) bool {
 	r := n.replica(id)
 	if r == nil || r.isUnusable() || !n.up {
@@ -23,16 +23,15 @@ func (n *Node) Damaged(id partition.ID) bool {
 	return true
 }
 
-// isUnusable reports whether the copy can neither serve nor count as a full copy.
+// isUnusable reports whether the replica is damaged or incomplete.
 func (r *localReplica) isUnusable() bool { return r.damaged || r.log.Missing != nil }
 
-// isUnfitToLead reports whether this node must not be primary.
+// isUnfitToLead reports whether the replica must not be primary.
 func (r *localReplica) isUnfitToLead() bool {
 	return r.log.Missing != nil || r.damaged && len(r.row.InSync) > 1
 }
 
-// announceDamage makes another copy take over from a damaged primary, or tells the primary that its backup is
-// damaged.
+// announceDamage makes a damaged primary step down. Any other replica reports the damage to its primary.
 func (r *localReplica) announceDamage() {
 	n := r.node
 	if r.primary != nil {
@@ -49,7 +48,7 @@ func (r *localReplica) announceDamage() {
 	}
 }
 
-// onDamaged proposes to drop a damaged in-sync copy from the set. Then the copy gets everything again.
+// onDamaged proposes to drop a damaged follower from the in-sync set. As a learner it then gets a snapshot.
 func (pr *progress) onDamaged() {
 	pr.probeLater()
 	pr.state, pr.needsSnapshot = reported, true

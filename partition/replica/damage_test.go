@@ -19,7 +19,7 @@ func TestDamagedPrimaryStepsDown(t *testing.T) {
 		t.Error("Damaged reports no news the first time, or news twice")
 	}
 	if err := n.CheckRead(0, 10, []byte("k"), start); err == nil {
-		t.Error("a read may be answered by the damaged copy")
+		t.Error("a read may be served by the damaged replica")
 	}
 	steppedDown := false
 	for _, out := range n.Ready().Control {
@@ -27,13 +27,13 @@ func TestDamagedPrimaryStepsDown(t *testing.T) {
 		steppedDown = steppedDown || ok && out.To == 2
 	}
 	if !steppedDown {
-		t.Error("the other copy was not told to take over")
+		t.Error("the other replica got no StepDown")
 	}
 	for now := start; now < start.Add(time.Minute); now = now.Add(50 * time.Millisecond) {
 		n.Tick(now)
 	}
 	if r := n.Ready(); len(r.Changes) > 0 {
-		t.Errorf("proposed %+v, want that it waits for the other copy", r.Changes)
+		t.Errorf("proposed %+v, want that it waits for the other replica", r.Changes)
 	}
 }
 
@@ -46,7 +46,7 @@ func TestDamagedLastReplicaKeepsServing(t *testing.T) {
 	}
 }
 
-// A proposal that was on its way when the damage was found may leave the damaged copy alone in the set.
+// A proposal that was open when the damage was found may leave the damaged replica alone in the set.
 func TestDamagedReplicaServesAgainWhenLeftAlone(t *testing.T) {
 	m := inSync(1, 2)
 	n := newServingPrimary(m)
@@ -87,7 +87,7 @@ func TestDamagedFollowerIsDroppedAndGetsSnapshot(t *testing.T) {
 			return
 		}
 	}
-	t.Error("no transfer of the whole copy was begun")
+	t.Error("no snapshot was started")
 }
 
 func TestDamagedReplicaIsDeletedBeforeSnapshot(t *testing.T) {
@@ -101,11 +101,11 @@ func TestDamagedReplicaIsDeletedBeforeSnapshot(t *testing.T) {
 	n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Last: true, Head: whole}, start)
 	writes := n.Writes(0)
 	if len(writes) != 2 || !writes[0].Drop || writes[1].Chunk == nil {
-		t.Fatalf("writes: %+v, want the old copy dropped, then the chunk", writes)
+		t.Fatalf("writes: %+v, want the old replica dropped, then the chunk", writes)
 	}
 	n.Stored(writes, start)
 	if n.Status().Damaged != 0 {
-		t.Error("the new copy counts as damaged")
+		t.Error("the new replica counts as damaged")
 	}
 	for _, out := range n.Messages() {
 		if _, ok := out.Message.(*ChunkAck); ok {
@@ -115,7 +115,7 @@ func TestDamagedReplicaIsDeletedBeforeSnapshot(t *testing.T) {
 	t.Error("the chunk is not acknowledged")
 }
 
-// An Ack may also come late by a connection that has broken. So the transfer must have all that it may be about.
+// An Ack may arrive late over a broken connection. So the snapshot must have every entry that it may acknowledge.
 func TestDamagedReplicaSnapshotCoversAllSentEntries(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
@@ -149,7 +149,7 @@ func TestDamagedLastReplicaIsNotServedAsEmpty(t *testing.T) {
 	for now := start; now < start.Add(time.Minute); now = now.Add(50 * time.Millisecond) {
 		n.Tick(now)
 		if err := n.CheckRead(0, 10, []byte("k"), now); err == nil {
-			t.Fatalf("after %v a read may be answered", now-start)
+			t.Fatalf("after %v a read may be served", now-start)
 		}
 	}
 	if r := n.Ready(); len(r.Changes) > 0 {

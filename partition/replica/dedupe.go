@@ -6,47 +6,41 @@ import (
 	"pipelinedht/partition"
 )
 
-// Every write is carried out once
+// Exactly-once writes
 //
-// A node that accepts a write from a client repeats it until it has an outcome. There are two reasons. The
-// connection may break after the primary has carried the write out, while its answer is on the way. Or the
-// primary may die. So each write has an operation ID, which is in the log record of its entry. A primary that
-// finds the ID in its log answers with the first outcome.
+// The node that accepts a write from a client retries it until it has an outcome: the connection may break after the
+// primary has executed the write, or the primary may die. So each write has an operation ID, which is stored in its
+// log record. A primary that finds the ID in its log responds with the first outcome.
 //
-// But a log is short. "Not in my log" can mean "never carried out" or "so long ago that its record is gone".
-// Op.MadeAfter tells the two apart. It is a commit sequence that was known before the write was first sent.
-// So no entry up to this sequence can be the write. Example: the log has the records from 900 to 1,200.
+// But a log is short. "Not in my log" can mean "never executed" or "so long ago that its record is gone".
+// Op.MadeAfter tells the two apart. It is a commit sequence that was known before the write was first sent, so no
+// entry up to it can be the write. Example: the log has the records from 900 to 1,200.
 //
-//	MadeAfter 950    The log has all later entries. If the ID is not there, the write was never done. Do it.
-//	MadeAfter 700    It could have been entry 800. Refuse with ErrOldID.
+//	MadeAfter 950    The log has all later entries. If the ID is not there, the write is new. Execute it.
+//	MadeAfter 700    It could have been entry 800. Reject it with ErrOldID.
 //
-// A first attempt that is refused did nothing. So its node makes a new ID, with the commit sequence that came
-// with the refusal, and tries again. A repeated attempt that is refused ends with "outcome unknown", 504. To
-// make that rare,
+// A rejected first attempt has had no effect. Its node makes a new ID, with the commit sequence that came with the
+// rejection, and tries again. A rejected retry ends with "outcome unknown", 504. To make that rare,
 //
-//   - a log keeps all records of the last 2 s, so a known commit sequence may be as old as that
-//     (localReplica.trim);
-//   - a primary tells all peers, four times a second, which partitions have committed some more entries
-//     (Commits). Otherwise a node that last wrote to a partition an hour ago would send an old MadeAfter with
-//     its next write.
+//   - a log keeps all records of the last 2 s, so a known commit sequence may be that old (retention.go);
+//   - four times a second, a primary broadcasts the commit sequences that have advanced (Commits). Otherwise a node
+//     that last wrote to a partition an hour ago would send an old MadeAfter with its next write.
 //
-// A primary remembers the operations of its own term (done). That is enough for a first attempt, because it
-// names the term in which it was sent, and the primary serves only the present term. A repeated attempt may
-// have been carried out by an earlier primary, so the log is read once for it (JobLog).
+// A primary remembers the operations of its own term (dedupe.ops). That is enough for a first attempt, which names
+// the term in which it was sent, because a primary serves only its own term. A retry may have been executed by an
+// earlier primary, so the first retry makes the primary load the log (JobLog).
 //
-// There is one more case. A repeated attempt was answered with "no change", for example because a condition
-// did not hold, and then an earlier attempt arrives late. The late attempt must not be carried out: see
-// unchanged.
+// One case remains. A retry gets the outcome "no change", for example because its condition does not hold, and then
+// an earlier attempt arrives late. That attempt must not be executed (dedupe.unchanged).
 
 // dedupe remembers the operations of a primary's newest entries, as far back as the log goes.
 type dedupe struct {
-	from partition.Seq // entries up to here are not known
+	from partition.Seq // entries up to here are unknown
 	ops  []executedOp  // of the entries from+1, from+2, ...
-	// highest has the highest counter in ops, or before. An operation with a higher one is new and needs no
-	// search.
+	// highest is the highest counter seen from each origin. An operation with a higher one is new and needs no search.
 	highest map[origin]uint64
-	loading bool // the log is being read
-	// unchanged are the repeated attempts that were answered without an entry.
+	loading bool // a JobLog is running
+	// unchanged has the retries that got an outcome without an entry.
 	unchanged map[partition.OpID]unchangedAttempt
 }
 
@@ -59,13 +53,13 @@ type executedOp struct {
 	existed bool
 }
 
-// origin is who made an operation ID.
+// origin is the process that made an operation ID.
 type origin struct {
 	node        partition.NodeID
 	incarnation partition.Incarnation
 }
 
-// unchangedAttempt is an attempt. No earlier attempt may be carried out after it.
+// unchangedAttempt is a retry that changed nothing. No earlier attempt may be executed after it.
 type unchangedAttempt struct {
 	attempt int
 	last    partition.Seq // newest entry at that time
@@ -82,7 +76,7 @@ func (d *dedupe) remember(r *partition.LogRecord) executedOp {
 	return executedOp{id: r.Op, stamp: r.Stamp, sum: r.Sum, kind: r.Kind, existed: r.Existed}
 }
 
-// add adds the entry after the last one.
+// add appends the record of the next entry.
 func (d *dedupe) add(r *partition.LogRecord) { d.ops = append(d.ops, d.remember(r)) }
 
 // find returns the sequence of the entry that an operation made, and its outcome.
@@ -103,17 +97,16 @@ func (d *dedupe) find(op *partition.Op, commit partition.Seq) (partition.Seq, pa
 	return 0, partition.Outcome{}, false
 }
 
-// verdict says what the primary must do with an operation that find does not know.
+// verdict classifies an operation that find does not know.
 type verdict uint8
 
 const (
-	isNew     verdict = iota // it was never carried out
-	isLate                   // a later attempt was answered: ignore this one
-	isTooOld                 // it is not possible to know
-	isUnknown                // the log can tell, once it is read
+	isNew     verdict = iota // it was never executed
+	isLate                   // a later attempt has got its outcome: ignore this one
+	isTooOld                 // the log does not reach back far enough to tell
+	isUnknown                // the log can tell, once it is loaded
 )
 
-// verdict returns the verdict on an operation that find does not know; the log begins at logStart.
 func (d *dedupe) verdict(op *partition.Op, logStart partition.Seq) verdict {
 	later, ok := d.unchanged[op.ID]
 	switch {
@@ -127,21 +120,21 @@ func (d *dedupe) verdict(op *partition.Op, logStart partition.Seq) verdict {
 	return isNew
 }
 
-// recordUnchanged notes that an attempt was answered without an entry. last is the newest entry.
+// recordUnchanged records that an attempt got an outcome without an entry. last is the newest entry.
 func (d *dedupe) recordUnchanged(op *partition.Op, last partition.Seq) {
 	if op.Attempt > 1 { // there is no attempt before the first one
 		d.unchanged[op.ID] = unchangedAttempt{op.Attempt, last}
 	}
 }
 
-// load adds the records of the log that come before the first known one.
+// load prepends the log records that come before the first known one.
 func (d *dedupe) load(records []partition.LogRecord) {
 	d.loading = false
 	n := 0
 	for n < len(records) && records[n].ID.Seq <= d.from {
 		n++
 	}
-	if n == 0 || records[n-1].ID.Seq != d.from { // some between them were cut meanwhile
+	if n == 0 || records[n-1].ID.Seq != d.from { // the records in between were trimmed meanwhile
 		return
 	}
 	older := make([]executedOp, 0, n+len(d.ops))
@@ -156,11 +149,11 @@ func (d *dedupe) load(records []partition.LogRecord) {
 	d.from = records[0].ID.Seq - 1
 }
 
-// trim forgets the operations that are not in the log any more after it is cut up to upto.
+// trim forgets the operations up to upto, which the log has lost.
 func (d *dedupe) trim(upto partition.Seq) {
 	if upto > d.from {
 		rest := d.ops[upto-d.from:]
-		// The log is cut again when it has half as many records again.
+		// Leave room for the log to grow by half, which is when it is trimmed again.
 		d.ops = append(make([]executedOp, 0, len(rest)+len(rest)/2), rest...)
 		d.from = upto
 	}
@@ -180,9 +173,8 @@ func outcomeOf(r *partition.LogRecord, commit partition.Seq) partition.Outcome {
 	return out
 }
 
-// broadcastCommits tells all peers the commit sequences of partitions that have committed 16 more entries since
-// the last time. That is half of the log of a new copy. If a peer may have missed a message, it tells those
-// of all partitions.
+// broadcastCommits sends all peers the commit sequences that have advanced by half of newLogRecords, 16 entries, since
+// they were last sent. If a peer may have missed a message, it sends those of all partitions.
 func (n *Node) broadcastCommits() {
 	all, threshold := n.broadcastAll, max(n.cfg.newLogRecords()/2, 1)
 	n.broadcastAll = false

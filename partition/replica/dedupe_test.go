@@ -27,7 +27,7 @@ func TestDedupeRejectsOldIDAndAcceptsNewOne(t *testing.T) {
 	}
 }
 
-// A node far away learns of 1,000 entries late. Its write is still carried out, and only once.
+// A distant node knows a commit sequence that is 1,000 entries old. Its write is still executed, and only once.
 func TestDedupeAcceptsLaggingNodeOnHotPartition(t *testing.T) {
 	n, now := newServingPrimary(onePartition(1)), start
 	f := filler{T: t, n: n}
@@ -35,13 +35,13 @@ func TestDedupeAcceptsLaggingNodeOnHotPartition(t *testing.T) {
 	op := putOp(1)
 	op.MadeAfter = 500
 	if accepted, _, err := n.Propose(1, op, Seen{}, now, 1000); !accepted {
-		t.Fatalf("made 1,000 entries ago: %v, want it taken", err)
+		t.Fatalf("made 1,000 entries ago: %v, want it accepted", err)
 	}
 	n.Stored(n.Writes(0), now)
 	f.write(1000, now)
 	op.Attempt = 2
 	if accepted, out, err := n.Propose(1, op, Seen{}, now, 1000); accepted || err != nil || out.Stamp == 0 {
-		t.Errorf("repeated: %t, %+v, %v, want the first outcome", accepted, out, err)
+		t.Errorf("retried: %t, %+v, %v, want the first outcome", accepted, out, err)
 	}
 	for range 2 {
 		now = now.Add(n.cfg.LogRetention)
@@ -53,7 +53,7 @@ func TestDedupeAcceptsLaggingNodeOnHotPartition(t *testing.T) {
 	}
 }
 
-// A write that was lost with the last primary is sent again to the next one, after others have written there.
+// A write whose response was lost with the previous primary is retried at the next one, after other writes.
 func TestDedupeFindsWriteOfPreviousPrimary(t *testing.T) {
 	n, now := newSuccessorPrimary(), start
 	f := filler{T: t, n: n}
@@ -64,7 +64,7 @@ func TestDedupeFindsWriteOfPreviousPrimary(t *testing.T) {
 	}
 	f.write(1000, now)
 	if _, _, err := n.Propose(1, repeated(1), Seen{}, now, 1000); !errors.Is(err, partition.ErrUnavailable) {
-		t.Fatalf("repeated: %v, want ErrUnavailable until the log is read", err)
+		t.Fatalf("retried: %v, want ErrUnavailable until the log is read", err)
 	}
 	jobs := n.Ready().Jobs
 	if len(jobs) != 1 || jobs[0].Kind != JobLog {
@@ -80,10 +80,10 @@ func TestDedupeFindsWriteOfPreviousPrimary(t *testing.T) {
 	}
 	n.JobDone(jobs[0], JobResult{Records: records}, now)
 	if accepted, out, err := n.Propose(2, repeated(1), Seen{}, now, 1000); accepted || err != nil || out.Stamp != 300 {
-		t.Errorf("repeated: %t, %+v, %v, want the first outcome", accepted, out, err)
+		t.Errorf("retried: %t, %+v, %v, want the first outcome", accepted, out, err)
 	}
 	if accepted, _, err := n.Propose(3, repeated(2), Seen{}, now, 1000); !accepted {
-		t.Errorf("repeated, of one that was lost: %v, want it carried out", err)
+		t.Errorf("retried, of one that was lost: %v, want it executed", err)
 	}
 }
 
@@ -99,11 +99,11 @@ func TestDedupeRejectsAttemptOvertakenByRetry(t *testing.T) {
 	}
 	op.Attempt = 1
 	if accepted, out, err := n.Propose(3, op, Seen{}, start, 1000); accepted || err == nil {
-		t.Errorf("its first attempt, come late: %v, %+v, %v, want a refusal", accepted, out, err)
+		t.Errorf("its first attempt, come late: %v, %+v, %v, want a rejection", accepted, out, err)
 	}
 }
 
-// TestDedupeMatchesMapModel plays operations of several nodes, in and out of their order, against a map.
+// Operations of several nodes arrive in and out of order. A Go map is the model.
 func TestDedupeMatchesMapModel(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -154,7 +154,7 @@ func TestDedupeMatchesMapModel(t *testing.T) {
 	}
 }
 
-// commitsSent returns the commit sequences that a batch sends to other nodes, and the nodes that get them.
+// commitsSent takes the node's messages. It returns the receivers of Commits, and the last such message.
 func commitsSent(n *Node) (to []partition.NodeID, last *Commits) {
 	for _, m := range n.Messages() {
 		if c, ok := m.Message.(*Commits); ok {
@@ -164,7 +164,7 @@ func commitsSent(n *Node) (to []partition.NodeID, last *Commits) {
 	return to, last
 }
 
-// Peers without a copy get them, too, because clients may write through these peers.
+// Peers without a replica get them, too, because clients may write through these peers.
 func TestCommitBroadcastReachesAllPeers(t *testing.T) {
 	m := onePartition(1)
 	m.Peers = append(m.Peers, partition.Peer{ID: 4}, partition.Peer{ID: 5}, partition.Peer{ID: 6, State: partition.Down})
@@ -185,19 +185,18 @@ func TestCommitBroadcastReachesAllPeers(t *testing.T) {
 		to, got := commitsSent(n)
 		if c.want == 0 {
 			if got != nil {
-				t.Errorf("%d entries: told %+v, want nothing", f.written, got)
+				t.Errorf("%d entries: sent %+v, want nothing", f.written, got)
 			}
 			continue
 		}
 		want := &Commits{Version: m.Version, Partitions: []Committed{{0, c.want}}}
 		if !reflect.DeepEqual(got, want) || !reflect.DeepEqual(to, []partition.NodeID{4, 5}) {
-			t.Errorf("%d entries: told %+v to %v, want %+v to 4 and 5", f.written, got, to, want)
+			t.Errorf("%d entries: sent %+v to %v, want %+v to 4 and 5", f.written, got, to, want)
 		}
 	}
 }
 
-// An entry that is not committed may be lost with the primary. The write that was made after it may then get
-// its sequence.
+// An uncommitted entry may be lost with the primary. A write that was made after it may then get its sequence.
 func TestCommitBroadcastOmitsUncommittedEntries(t *testing.T) {
 	m := onePartition(1)
 	m.Peers = append(m.Peers, partition.Peer{ID: 4})
@@ -211,18 +210,18 @@ func TestCommitBroadcastOmitsUncommittedEntries(t *testing.T) {
 	now = now.Add(n.cfg.HeartbeatInterval)
 	n.Tick(now)
 	if _, got := commitsSent(n); got != nil {
-		t.Errorf("before it is stored: told %+v, want nothing", got)
+		t.Errorf("before it is stored: sent %+v, want nothing", got)
 	}
 	n.Stored(writes, now)
 	now = now.Add(n.cfg.HeartbeatInterval)
 	n.Tick(now)
 	if _, got := commitsSent(n); got == nil || got.Partitions[0].Seq != 100 {
-		t.Errorf("then: told %+v, want all 100", got)
+		t.Errorf("then: sent %+v, want all 100", got)
 	}
 }
 
-// A write that is on its way when a new copy becomes primary is sent again there. That copy must know that
-// the write is new.
+// A write that is in flight when a new replica becomes primary is retried there. That replica must be able to tell
+// that the write is new.
 func TestNewReplicaLogReachesBackToBroadcastCommit(t *testing.T) {
 	for _, pause := range []int{1, 2, 5, 20} { // ticks between two entries
 		m := onePartition(1)
@@ -239,7 +238,7 @@ func TestNewReplicaLogReachesBackToBroadcastCommit(t *testing.T) {
 				heard = got.Partitions[0].Seq
 			}
 			if after := n.replicas[0].trimPoint(n.cfg.newLogRecords()); after > heard {
-				t.Fatalf("an entry every %v: after %d a new copy's log begins behind %d, others know of %d", time.Duration(pause)*tick, f.written, after, heard)
+				t.Fatalf("an entry every %v: after %d a new replica's log begins behind %d, others know of %d", time.Duration(pause)*tick, f.written, after, heard)
 			}
 		}
 	}

@@ -8,26 +8,25 @@ import (
 
 // Draining
 //
-// A node that will stop soon, or whose disk is nearly full, drains. It gives up its roles, so that no
-// operation has to wait for a promise to run out. It hands over the partitions of which it is primary, and
-// the others drop it from the in-sync sets as far as the minimum allows. If it is needed in a partition, it
-// stays there. On a full disk it then accepts deletes but no new values. Beacons and grants say that the node
-// wants to leave. This is only advice. In the map the node is a peer like any other, and nothing is lost if
-// no other node hears it.
+// A node drains if it is about to stop, or if its disk is nearly full. It sheds its roles, so that no operation has to
+// wait for a takeover delay. It hands over its primaries, and the other primaries drop it from their in-sync sets as
+// far as the minimum allows. Where it is needed, it stays; on a full disk it then accepts deletes but no new values.
+// Heartbeats and lease grants announce that the node drains. That is only advice: in the map it is a peer like any
+// other, and nothing is lost if nobody hears it.
 //
-// When all nodes stop together, the in-sync sets must stay unchanged. Otherwise only the last node to stop
-// could serve a partition again. So a copy is dropped a moment after its node has said that it stops, because
-// the primary may also be told to stop in that moment. And a node that stops does not drop silent copies.
+// When all nodes stop together, the in-sync sets must stay as they are. Otherwise only the last node to stop could
+// serve a partition again. So a primary waits a moment before it drops a stopping follower, in case it is stopped
+// too. And a stopping primary does not drop suspect followers.
 
-// Withdraw begins to give up this node's roles, because it will stop soon. It still serves meanwhile. It
-// stays in the in-sync sets that would be too small without it.
+// Drain starts to shed this node's roles, because it is about to stop. The node keeps serving meanwhile, and stays in
+// the in-sync sets that would be too small without it.
 func (n *Node) Withdraw(now health.Instant) {
 	n.setTime(now)
 	n.stopping = true
 	n.shedRoles()
 }
 
-// Withdrawn reports whether the node can stop now, because a longer wait would not help any partition.
+// IsDrained reports whether the node can stop now, because waiting longer would help no partition.
 func (n *Node) Withdrawn(now health.Instant) bool {
 	n.setTime(now)
 	return !n.up || !slices.ContainsFunc(n.replicas, func(r *localReplica) bool {
@@ -35,8 +34,7 @@ func (n *Node) Withdrawn(now health.Instant) bool {
 	})
 }
 
-// SetFull says whether this node's disk is nearly full. The caller must make sure that this does not change
-// often.
+// SetFull sets whether this node's disk is nearly full. The caller must keep that from flapping.
 func (n *Node) SetFull(full bool, now health.Instant) {
 	n.setTime(now)
 	if n.full != full {
@@ -45,10 +43,9 @@ func (n *Node) SetFull(full bool, now health.Instant) {
 	}
 }
 
-// isDraining reports whether this node drains.
 func (n *Node) isDraining() bool { return n.stopping || n.full }
 
-// shedRoles tells the others, and makes the proposals that are needed.
+// shedRoles announces that this node drains or is slow, and proposes the handovers.
 func (n *Node) shedRoles() {
 	n.sendHeartbeats()
 	for _, r := range n.replicas {
@@ -58,8 +55,7 @@ func (n *Node) shedRoles() {
 	}
 }
 
-// isDrained reports whether the node of an in-sync copy can stop now, because a longer wait would make
-// no difference to the partition.
+// isDrained is Node.IsDrained for one in-sync replica.
 func (r *localReplica) isDrained() bool {
 	if r.primary != nil {
 		return !slices.ContainsFunc(r.primary.others, (*progress).canLead)
@@ -67,9 +63,9 @@ func (r *localReplica) isDrained() bool {
 	n := r.node
 	p := n.peer(r.row.Primary)
 	now, _ := n.m.Peer(p.id)
-	primaryStops := p.health.StoppingSince() != 0 && now.Incarnation <= p.inc // otherwise it has been started again since
+	primaryStops := p.health.StoppingSince() != 0 && now.Incarnation <= p.inc // and has not restarted since
 	return primaryStops || p.health.IsUnreachable() || n.m.IsSilent(p.id) || !r.worksWithout(n.cfg.Self)
 }
 
-// isDraining reports whether the peer must get no new role and lose its present ones: see "Draining".
+// isDraining reports whether the peer must get no new role and lose its current ones.
 func (p *peer) isDraining() bool { return p.health.Draining() != health.OK }

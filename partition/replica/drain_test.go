@@ -38,7 +38,7 @@ func TestDrainFullFollowerIsDroppedDownToMinInSync(t *testing.T) {
 			continue
 		}
 		if len(r.Changes) != 1 || !slices.Equal(r.Changes[0].InSync, want) || !accepted {
-			t.Errorf("minimum %d: proposed %+v, a put %t, %v; want %v, and it taken", minimum, r.Changes, accepted, err, want)
+			t.Errorf("minimum %d: proposed %+v, a put %t, %v; want %v, and the put accepted", minimum, r.Changes, accepted, err, want)
 		}
 	}
 }
@@ -49,7 +49,7 @@ func TestDrainHandsEverythingOver(t *testing.T) {
 		for _, n := range w.nodes {
 			w.waitUntil(t, "settled", w.settled)
 			n.input(n.core.Withdraw)
-			w.waitUntil(t, "withdrawn", func() bool { return n.core.Withdrawn(n.clock()) })
+			w.waitUntil(t, "drained", func() bool { return n.core.Withdrawn(n.clock()) })
 			m := w.raft.latest()
 			for i := range m.Table {
 				row := &m.Table[i]
@@ -58,7 +58,7 @@ func TestDrainHandsEverythingOver(t *testing.T) {
 				}
 				c := w.node(row.Primary).core.replica(partition.ID(i))
 				if c.row.Term == row.Term && (c.primary == nil || c.primary.phase != serving) {
-					t.Errorf("seed %d: partition %d is not served when node %d has withdrawn", w.seed, i, n.id)
+					t.Errorf("seed %d: partition %d is not served when node %d is drained", w.seed, i, n.id)
 				}
 			}
 			n.crash()
@@ -75,11 +75,11 @@ func TestDrainOfAllNodesDoesNotDeadlock(t *testing.T) {
 			n.input(n.core.Withdraw)
 		}
 		begun := w.now
-		w.waitUntil(t, "withdrawn", func() bool {
+		w.waitUntil(t, "drained", func() bool {
 			return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return !n.core.Withdrawn(n.clock()) })
 		})
 		if took := w.now - begun; took > 2*DefaultConfig(1, 1).HeartbeatInterval {
-			t.Errorf("seed %d: all have withdrawn after %v, want within two beacons", w.seed, took)
+			t.Errorf("seed %d: all are drained after %v, want within two heartbeats", w.seed, took)
 		}
 	}
 }
@@ -87,7 +87,7 @@ func TestDrainOfAllNodesDoesNotDeadlock(t *testing.T) {
 func TestDrainKeepsMinInSync(t *testing.T) {
 	w := faultFreeWorld(3000)
 	for seed := w.seed; len(w.nodes) > simReplicas; seed++ {
-		w = faultFreeWorld(seed) // one where every node has every copy
+		w = faultFreeWorld(seed) // one where every node has every replica
 	}
 	w.waitUntil(t, "settled", w.settled)
 	first, second := w.nodes[0], w.nodes[1]
@@ -97,7 +97,7 @@ func TestDrainKeepsMinInSync(t *testing.T) {
 		return !slices.ContainsFunc(w.raft.latest().Table, func(row partition.Row) bool { return slices.Contains(row.InSync, first.id) })
 	})
 	second.input(second.core.Withdraw)
-	w.waitUntil(t, "withdrawn", func() bool { return second.core.Withdrawn(second.clock()) })
+	w.waitUntil(t, "drained", func() bool { return second.core.Withdrawn(second.clock()) })
 	for i, row := range w.raft.latest().Table {
 		if row.Primary != w.nodes[2].id || len(row.InSync) != row.MinInSync {
 			t.Errorf("partition %d: got %+v, want primary %d and the minimum in sync", i, row, w.nodes[2].id)

@@ -8,11 +8,13 @@ import (
 	"pipelinedht/partition/spread"
 )
 
-// A write waits for every replica in the in-sync set. So the primary proposes the set without a follower that is
-// not healthy. Package health gives the reason, and this file decides whether the partition can do without it:
+// Dropping followers
+//
+// A write waits for every replica in the in-sync set. So the primary proposes the set without a follower that is not
+// healthy. Package health gives the reason, and this file decides whether the partition can do without the follower:
 //
 //	state of the follower   dropped by     unless
-//	suspect, or damaged     dropFailed     the set would shrink to one failure domain on this node's word (spread.go)
+//	suspect, or damaged     dropFailed     that takes a second opinion (failure_domains.go)
 //	degraded                dropSlow       too few replicas or zones would remain
 //	draining                dropDraining   the same, or this node drains too
 
@@ -34,7 +36,7 @@ func (pr *progress) failure() health.Reason {
 
 func (pr *progress) hasFailed() bool { return pr.failure() != health.OK }
 
-// dropFailed proposes the set without followers that are suspect or damaged, as far as it may.
+// dropFailed proposes the set without the followers that are suspect or damaged and may be dropped.
 func (p *primary) dropFailed() bool {
 	if p.phase == recovering && p.node.now < p.dropAfter {
 		return false
@@ -51,11 +53,11 @@ func (p *primary) dropFailed() bool {
 	return p.drop(p.droppable(), proposal{forced: true})
 }
 
-// droppable returns the followers that have failed and may be dropped now. If others have failed that may not, the
-// primary is blocked. A node that stops drops only damaged ones: see "Draining" in reconfigure.go.
+// droppable returns the failed followers that may be dropped now. If others have failed that may not, it marks the
+// primary as blocked. A stopping node drops only damaged followers: see drain.go.
 func (p *primary) droppable() []DroppedReplica {
 	var damaged, failed []DroppedReplica
-	selfReported := true // each of them says that it has failed
+	selfReported := true // all of them report a stuck disk, which is a second opinion
 	for _, pr := range p.others {
 		switch {
 		case !pr.inSync():
@@ -89,8 +91,8 @@ func (p *primary) dropSlow() bool {
 	return false
 }
 
-// isTooSlow reports whether the replica is slow and the partition has enough replicas without it. Those that will
-// leave the set do not count. Otherwise nothing could move to a slow node, and no other one could leave.
+// isTooSlow reports whether the replica is slow and the partition has enough replicas without it. Replicas outside the
+// target do not count. Otherwise no replica could ever move to a slow node.
 func (pr *progress) isTooSlow() bool {
 	p := pr.primary
 	if !pr.health.IsSlow() || p.isBlocked() {
@@ -101,8 +103,7 @@ func (pr *progress) isTooSlow() bool {
 	return len(stay) >= max(p.row.MinInSync, 2) && spread.Of(p.node.m, stay) >= spread.Of(p.node.m, p.row.Target)
 }
 
-// dropDraining proposes the set without followers whose nodes will stop soon or are full, as far as the minimum
-// allows.
+// dropDraining proposes the set without draining followers, as far as the minimum allows.
 func (p *primary) dropDraining() bool {
 	n := p.node
 	if n.isDraining() {
@@ -111,7 +112,7 @@ func (p *primary) dropDraining() bool {
 	var drops []DroppedReplica
 	for _, pr := range p.others {
 		reason := pr.health.Draining()
-		// This node may be about to be stopped, too.
+		// The whole cluster may be shutting down, this node included.
 		waits := reason == health.Stopping && n.now.Sub(pr.health.StoppingSince()) < n.cfg.HeartbeatInterval
 		if reason != health.OK && !waits && pr.inSync() && p.worksWithout(append(peersOf(drops), pr.id)...) {
 			drops = append(drops, DroppedReplica{Peer: pr.id, Reason: reason})
@@ -120,13 +121,13 @@ func (p *primary) dropDraining() bool {
 	return p.drop(drops, proposal{urgent: true})
 }
 
-// worksWithout reports whether the in-sync set still takes writes, in as many zones, without some replicas.
+// worksWithout reports whether the in-sync set would still accept writes, in as many zones, without some replicas.
 func (r *localReplica) worksWithout(ids ...partition.NodeID) bool {
 	set := without(r.row.InSync, ids...)
 	return len(set) >= r.row.MinInSync && r.keepsZones(set)
 }
 
-// drop is proposeWithout if there is a follower to drop, and reports whether there is.
+// drop proposes the set without drops, unless there are none. It reports whether it did.
 func (p *primary) drop(drops []DroppedReplica, prop proposal) bool {
 	if len(drops) > 0 {
 		p.proposeWithout(drops, prop)
@@ -134,13 +135,12 @@ func (p *primary) drop(drops []DroppedReplica, prop proposal) bool {
 	return len(drops) > 0
 }
 
-// proposeWithout proposes the in-sync set without some followers.
 func (p *primary) proposeWithout(drops []DroppedReplica, prop proposal) {
 	prop.drops = drops
 	p.proposeChange(p.node.cfg.Self, without(p.row.InSync, peersOf(drops)...), prop)
 }
 
-// reportDrops puts those drops of a resolved proposal into Ready that the map shows. It may have lost to another one.
+// reportDrops adds the drops of a resolved proposal to Ready, if the map shows them. It may have lost to another one.
 func (p *proposal) reportDrops(n *Node) {
 	row := &n.m.Table[p.change.Partition]
 	for _, d := range p.drops {

@@ -9,11 +9,11 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Node 3 did not answer one beacon, long ago. That does not make it lost when this node becomes primary.
+// Node 3 missed one heartbeat, long ago. That does not make it suspect when this node becomes primary.
 func TestFollowerIsNotDroppedForOldMissedHeartbeat(t *testing.T) {
 	n := newLastFollower()
 	n.peer(3).sendHeartbeat()
-	n.Ready() // and is lost
+	n.Ready() // the heartbeat is lost
 	if _, at := runUntilProposal(n, true, start.Add(time.Hour), start.Add(20*time.Second)); at != 0 {
 		t.Fatalf("proposed something at %v, beside a primary that lives", at)
 	}
@@ -32,17 +32,16 @@ func TestFollowerIsDroppedAfterSuspectTimeout(t *testing.T) {
 	lastHeartbeat := start.Add(20 * time.Second)
 	change, at := runUntilProposal(n, false, lastHeartbeat, start.Add(time.Minute))
 	if due := lastHeartbeat.Add(n.cfg.SuspectTimeout); len(change.InSync) != 1 || at <= due || at > due.Add(tick) {
-		t.Errorf("proposed %+v at %v, want the set without the copy in (%v, %v]", change, at, due, due.Add(tick))
+		t.Errorf("proposed %+v at %v, want the set without the replica in (%v, %v]", change, at, due, due.Add(tick))
 	}
 }
 
-// When a primary's process continues after a pause, the other copies get time to answer, whatever the first
-// input is.
+// When a primary's process resumes after a pause, its followers get time to respond, whatever the first input is.
 func TestFollowerIsNotDroppedAfterPrimaryPause(t *testing.T) {
-	const pause = 1300 * time.Millisecond // more than Silence, less than Promise
+	const pause = 1300 * time.Millisecond // more than SuspectTimeout, less than TakeoverDelay
 	inputs := map[string]func(n *Node, now health.Instant){
 		"a tick":            func(*Node, health.Instant) {},
-		"a beacon":          func(n *Node, now health.Instant) { n.Receive(3, 1, &Heartbeat{Version: 10}, now) },
+		"a heartbeat":       func(n *Node, now health.Instant) { n.Receive(3, 1, &Heartbeat{Version: 10}, now) },
 		"a finished write":  func(n *Node, now health.Instant) { n.Stored(nil, now) },
 		"a read":            func(n *Node, now health.Instant) { n.CheckRead(0, 10, nil, now) },
 		"a lost connection": func(n *Node, now health.Instant) { n.Lost(4, now) },
@@ -81,7 +80,7 @@ func TestFollowerIsNotDroppedAfterPrimaryPause(t *testing.T) {
 	}
 }
 
-// A copy whose process is gone is dropped while its last grants are still valid. They must not bring it back
+// A replica whose process is gone is dropped while its last grants are still valid. They must not bring it back
 // into the set. Otherwise it would come and go as fast as Raft can change the map.
 func TestDroppedFollowerDoesNotRejoinOnItsLastGrants(t *testing.T) {
 	for seed := range uint64(20) {

@@ -7,17 +7,17 @@ import (
 	"pipelinedht/partition"
 )
 
-// Answers of a Node to its caller. None of them is sent to another node.
+// Errors that tell the caller of a Node what to do next. None of them is sent to another node.
 var (
-	// ErrNeedRecord: the operation depends on the key's record. Call Node.Applied, read the record, and
+	// ErrNeedRecord means that the operation depends on the key's record. Call Node.Applied, read the record, and
 	// propose again with the result.
 	ErrNeedRecord = errors.New("read the record first")
-	// ErrPending: the key has an open write; call Node.AwaitRead.
+	// ErrPending means that the key has an uncommitted write. Call Node.AwaitRead.
 	ErrPending = errors.New("a write of the key is under way")
-	// ErrRetry: the Node cannot tell; read again.
+	// ErrRetry means that the read must start over.
 	ErrRetry = errors.New("read again")
 
-	// ErrExpired: the key's value has expired. Carry out an OpExpire, then propose again.
+	// ErrExpired means that the key's value has expired. Execute an OpExpire, then propose again.
 	ErrExpired = errors.New("the value has expired")
 
 	errNoTime  = fmt.Errorf("%w: the primary has yet to learn the cluster's clock", partition.ErrUnavailable)

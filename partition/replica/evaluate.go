@@ -6,9 +6,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// evaluate decides from the key's latest state what an operation does. It returns the entry that the operation
-// makes, or a zero entry and the outcome of an operation that changes nothing.
-// Carries all fields of partition.Record.
+// evaluate decides what an operation does, given the key's latest record. It returns the entry to append, or a zero
+// entry and the outcome if the operation changes nothing.
 func (p *primary) evaluate(op *partition.Op, seen *Seen, wall partition.Stamp) (partition.Entry, partition.Outcome) {
 	out := partition.Outcome{Existed: seen.live()}
 	if out.Existed {
@@ -32,8 +31,8 @@ func (p *primary) evaluate(op *partition.Op, seen *Seen, wall partition.Stamp) (
 		p.evaluateImport(op, seen, &e, &out)
 	case op.Kind == partition.OpExpire:
 		if out.Existed && seen.Record.Expires != 0 && seen.Record.Expires <= p.node.Time(p.node.now) {
-			// The end of a value does not count as a later write. If a node brings it into a cluster, it removes
-			// only that value, and nothing that was written since.
+			// An expiry is no new write, so it keeps the value's timestamp. If a joining node imports the tombstone, it
+			// deletes only that value, and nothing that was written since.
 			e.Kind, e.Import, e.Stamp = removal, true, seen.Record.Stamp
 		}
 	case op.Kind == partition.OpSweep:
@@ -60,11 +59,11 @@ func (p *primary) evaluate(op *partition.Op, seen *Seen, wall partition.Stamp) (
 	return e, out
 }
 
-// evaluateImport judges an operation that brings a record with its old stamp.
+// evaluateImport evaluates an import or a restore, which brings a record with its original timestamp.
 func (p *primary) evaluateImport(op *partition.Op, seen *Seen, e *partition.Entry, out *partition.Outcome) {
-	// A backup brings back values that were deleted since. If the delete left a tombstone, other nodes may
-	// still bring older values of the key. So the restored value is a new write, because with its old version
-	// it would lose to them.
+	// A restore brings back values that were deleted since the backup. If the delete left a tombstone, other nodes may
+	// still import older values of the key. So the restored value becomes a new write: with its original timestamp it
+	// would lose to them.
 	isAhead := op.Condition.IfAbsent && op.Stamp > e.Stamp
 	switch {
 	case op.Kind == partition.OpRestore && (isAhead && !out.Existed || seen.Found && seen.Record.Tombstone):
@@ -73,9 +72,9 @@ func (p *primary) evaluateImport(op *partition.Op, seen *Seen, e *partition.Entr
 		out.Failed = true
 	case seen.Found && seen.Record.Stamp >= op.Stamp:
 		out.Failed = seen.Record.Stamp > op.Stamp
-		out.Existed = out.Failed // a record with the same version is this one, which was imported before
+		out.Existed = out.Failed // a record with the same timestamp is this one, imported before
 	default:
-		// A later stamp counts, so new stamps must be above it.
+		// Above the closed timestamp it counts as an ordinary write, so later timestamps must exceed it.
 		e.Import, e.Stamp = op.Stamp <= p.node.m.Stamp, op.Stamp
 		if e.Kind = partition.EntryTombstone; op.Kind != partition.OpImportDelete {
 			e.Kind, e.Value = partition.EntryPut, op.Value
@@ -83,8 +82,8 @@ func (p *primary) evaluateImport(op *partition.Op, seen *Seen, e *partition.Entr
 	}
 }
 
-// evaluateAdd judges an OpAdd. It reads the number also if the condition does not hold, because the client gets
-// it in every case. The value keeps its end, and its fields, those of a later release included.
+// evaluateAdd evaluates an OpAdd. It parses the number even if the condition does not hold, because the client gets it
+// either way. The value keeps its expiry and its fields, including those of a later release.
 func evaluateAdd(op *partition.Op, seen *Seen, holds bool, e *partition.Entry, out *partition.Outcome) {
 	value := partition.Content{}.Value()
 	if out.Existed {

@@ -7,8 +7,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// The node that accepted a restore may have a clock that is ahead of the primary's. The restore must not lift
-// the versions of other keys more than a put does, unless the client may write all of these keys.
+// The node that accepted a restore may have a clock that is ahead of the primary's. The restore must not raise the
+// timestamps of other keys more than a put does, unless the client may write all keys.
 func TestPartialRestoreDoesNotRaiseTimestamps(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	restore := func(ticket Ticket, ifAbsent bool, seen Seen) (partition.Entry, partition.Outcome) {
@@ -53,8 +53,8 @@ func TestEvaluateAdd(t *testing.T) {
 		{name: "to a number", seen: stored(value(" 5\n")), add: partition.Add{By: -7}, value: string(value("-2"))},
 		{name: "up to the limit", seen: stored(value("5")), add: partition.Add{By: 2, Max: limit(7)}, value: string(value("7"))},
 		{name: "above the limit", seen: stored(value("5")), add: partition.Add{By: 3, Max: limit(7)}, want: partition.Outcome{Failed: true, Sum: 5}},
-		{name: "up, still below the least", seen: stored(value("-5")), add: partition.Add{By: 3, Min: limit(0)}, value: string(value("-2"))},
-		{name: "down, still above the most", seen: stored(value("9")), add: partition.Add{By: -1, Max: limit(7)}, value: string(value("8"))},
+		{name: "up, still below the minimum", seen: stored(value("-5")), add: partition.Add{By: 3, Min: limit(0)}, value: string(value("-2"))},
+		{name: "down, still above the maximum", seen: stored(value("9")), add: partition.Add{By: -1, Max: limit(7)}, value: string(value("8"))},
 		{name: "below the limit", seen: none, add: partition.Add{By: -1, Min: limit(0)}, want: partition.Outcome{Failed: true}},
 		{name: "beyond 64 bits", seen: stored(value("9223372036854775807")), add: partition.Add{By: 1},
 			want: partition.Outcome{Failed: true, Sum: 1<<63 - 1}},
@@ -80,7 +80,7 @@ func TestEvaluateAdd(t *testing.T) {
 			t.Errorf("%s: got %+v and the entry %+v with %q, want %q", c.name, out, e, e.Value, c.value)
 		}
 		if c.seen.live() != (e.Expires == c.seen.Record.Expires) || e.Expires == 0 {
-			t.Errorf("%s: the value ends at %d, before at %d: only a new value gets a time to live", c.name, e.Expires, c.seen.Record.Expires)
+			t.Errorf("%s: the value expires at %d, before at %d: only a new value gets a TTL", c.name, e.Expires, c.seen.Record.Expires)
 		}
 	}
 }

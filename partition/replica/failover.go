@@ -8,22 +8,22 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Take-over
+// Failover
 //
-// When a primary is silent, a backup proposes a map in which it is primary itself and the old primary is not
-// in sync. It may do so when its promise has run out. Then the old primary has no lease of this backup, so it
-// answers no reads. It cannot commit a write without this backup either. Example, times in seconds since the
-// last beacon arrived:
+// When a primary's heartbeats stop, a follower proposes a map in which it is primary itself and the old primary is not
+// in sync. It may do so once its takeover delay has run out. By then the old primary's lease from this follower has
+// expired, so it serves no reads. It cannot commit a write without this follower either. Example, in seconds since
+// the last heartbeat arrived:
 //
-//	0.475  one or two beacons are missing: the backup sends beacons to the others, to see which are gone
-//	1.6    the promise is over: the first copy of the target proposes itself, the second one 0.2 s later
-//	1.61   the map is changed; the new primary asks where the others stand (progress.go) and serves
+//	0.475  one or two heartbeats are missing: the follower sends heartbeats to the others, to see which are gone
+//	1.6    the takeover delay is over: the first follower in the succession proposes itself, the second 0.2 s later
+//	1.61   the map has changed; the new primary recovers (recovery.go) and serves
 //
-// If there are two proposals, one wins, since each names the epoch that it is based on. A follower that would
-// be left alone needs a second opinion (spread.go).
+// Of two proposals only one wins, since each is a compare-and-swap on the epoch. A follower that would be left alone
+// needs a second opinion (failure_domains.go).
 
-// maybeTakeOver proposes this node as primary if its promise to the present one has run out and it is its
-// turn. A learner cannot take over, but supports the followers.
+// maybeTakeOver proposes this node as primary once the takeover delay has run out and its turn has come. A learner
+// cannot take over, but gives the followers a second opinion.
 func (r *localReplica) maybeTakeOver() {
 	n := r.node
 	old := n.peer(r.row.Primary)
@@ -39,10 +39,10 @@ func (r *localReplica) maybeTakeOver() {
 	if n.stopping || r.isUnusable() || !r.inSync() {
 		return
 	}
-	// By then this node must know which others have failed together with the primary.
+	// Start early enough to know by then which followers have failed together with the primary.
 	if n.now >= due.Add(-n.cfg.SuspectTimeout-n.cfg.HeartbeatInterval/2) {
 		r.heartbeatFollowers()
-		n.busyAt = n.now // to take over in time
+		n.busyAt = n.now // tick at the full rate, to take over in time
 	}
 	if r.takingOver || n.now < due || n.now < due.Add(time.Duration(r.takeoverRank())*n.cfg.TakeoverStagger) || !r.isTakeoverAllowed() {
 		return
@@ -66,8 +66,8 @@ func (r *localReplica) takeoverReason(old *peer) health.Reason {
 	return old.health.TakeoverReason(r.node.now)
 }
 
-// earliestTakeover returns the time until which a promise keeps this node from taking over from the copy's
-// primary. In a new term the primary has the time of one promise to ask for it.
+// earliestTakeover returns when the takeover delay for the replica's primary runs out. In a new term, the primary has
+// one takeover delay to ask for a lease.
 func (r *localReplica) earliestTakeover(old *peer) health.Instant {
 	n := r.node
 	until := old.noTakeoverUntil
@@ -81,8 +81,8 @@ func (r *localReplica) earliestTakeover(old *peer) health.Instant {
 	return until
 }
 
-// heartbeatFollowers sends beacons to the other backups. If one has failed together with the primary, neither the
-// take-over nor the time after it waits for that backup.
+// heartbeatFollowers sends heartbeats to the other followers. If one has failed together with the primary, neither the
+// takeover nor the recovery then waits for it.
 func (r *localReplica) heartbeatFollowers() {
 	n := r.node
 	for _, id := range r.row.InSync {
@@ -95,8 +95,8 @@ func (r *localReplica) heartbeatFollowers() {
 	}
 }
 
-// takeoverRank returns how many copies may take over before this one. The copies of the target come first, in the
-// order of succession, then the others by ID. Lost copies do not count, and a node that is full, slow or down comes last.
+// takeoverRank returns how many followers get to take over before this one. Those in the target come first, in the
+// order of succession, then the others by ID. Suspect ones do not count. A node that is full, slow or down goes last.
 func (r *localReplica) takeoverRank() int {
 	n := r.node
 	rank := 0
@@ -114,7 +114,7 @@ func (r *localReplica) takeoverRank() int {
 	return rank
 }
 
-// without returns a new list of ids without the given ones.
+// without returns a new slice with the ids that are not in gone.
 func without(ids []partition.NodeID, gone ...partition.NodeID) []partition.NodeID {
 	return slices.DeleteFunc(slices.Clone(ids), func(id partition.NodeID) bool { return slices.Contains(gone, id) })
 }

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// newLastFollower returns node 1 with a copy of its only partition. Node 2 is the primary, and node 3 may take over before 1.
+// newLastFollower returns node 1 as a follower. Node 2 is the primary, and node 3 may take over before node 1.
 func newLastFollower() *Node {
 	m := inSync(1, 2, 3)
 	m.Table[0].Primary, m.Table[0].Target = 2, []partition.NodeID{2, 3, 1}
@@ -18,8 +18,8 @@ func newLastFollower() *Node {
 	return n
 }
 
-// runUntilProposal lets time pass for node 1, until end. Until silent the others answer its beacons, and node 2 sends its
-// own if it is the primary. play returns the first proposal of node 1, and its time.
+// runUntilProposal runs node 1 until its first proposal, which it returns with its time, or until end. Up to silent,
+// the others respond to its heartbeats, and with isPrimary node 2 sends its own.
 func runUntilProposal(n *Node, isPrimary bool, silent, end health.Instant) (change partition.Change, at health.Instant) {
 	for now := n.now; now < end; now = now.Add(tick) {
 		alive := now <= silent
@@ -41,8 +41,8 @@ func runUntilProposal(n *Node, isPrimary bool, silent, end health.Instant) (chan
 	return change, 0
 }
 
-// The copy that may take over first is gone, too. The next one does not wait for it, and the new primary
-// knows at once that it is silent.
+// The follower that is first in the succession has failed, too. The next one does not wait for it, and as primary
+// drops it at once.
 func TestTakeoverSkipsFollowerThatFailedWithPrimary(t *testing.T) {
 	for _, idle := range []time.Duration{2 * time.Second, 20 * time.Second} {
 		n := newLastFollower()

@@ -2,5 +2,5 @@
 
 package replica
 
-// Failpoint reports whether a rule is left out.
+// Failpoint reports whether a failpoint is enabled.
 func Failpoint(failpoint) bool { return false }

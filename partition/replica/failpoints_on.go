@@ -9,14 +9,13 @@ var failpoints = []failpoint{
 	assignClosed, forgetSums,
 }
 
-// enabledFailpoint is the rule that is left out; empty: none. Tests set it before anything runs.
+// enabledFailpoint is empty if there is none. Tests set it before anything runs.
 var enabledFailpoint failpoint
 
-// Failpoint reports whether a rule is left out.
+// Failpoint reports whether a failpoint is enabled.
 func Failpoint(b failpoint) bool { return enabledFailpoint == b }
 
-// EnableFailpoint makes the whole process leave out a rule, or none with "". Tests of whole nodes use it to show that
-// they notice.
+// EnableFailpoint enables a failpoint for the whole process, or none with "". It is for tests of whole nodes.
 func EnableFailpoint(rule string) error {
 	for _, b := range append([]failpoint{"", WakeNobody, dropAnyone, keepNothing}, failpoints...) {
 		if string(b) == rule {

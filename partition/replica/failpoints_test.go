@@ -8,18 +8,18 @@ import (
 	"testing"
 )
 
-// failpointSeed is the first seed for planted faults. It is fixed, because from a random one a rare fault is
-// sometimes missed, which says nothing about the code.
+// failpointSeed is the first seed for tests with a failpoint. It is fixed, because a random one sometimes misses a
+// rare bug, which says nothing about the code.
 func failpointSeed() uint64 { return cmp.Or(*simSeed, 1) }
 
-// TestBrokenRulesAreCaught leaves out one rule of the protocol at a time. The simulation must notice.
+// TestBrokenRulesAreCaught enables one failpoint at a time. The simulation must notice.
 func TestBrokenRulesAreCaught(t *testing.T) {
 	for _, rule := range failpoints {
 		t.Run(string(rule), func(t *testing.T) {
 			enabledFailpoint = rule
 			defer func() { enabledFailpoint = "" }()
 			if err := errors.Join(staleAck(), jumpedClock()); err != nil {
-				t.Logf("caught by a history played by hand: %v", err)
+				t.Logf("caught by a history that is scripted: %v", err)
 				return
 			}
 			const maxHistories = 2000 // most are caught within 100

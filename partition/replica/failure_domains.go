@@ -8,30 +8,29 @@ import (
 	"pipelinedht/partition/spread"
 )
 
-// A minority never outvotes the majority
+// Failure domains: a minority never outvotes the majority
 //
-// A node that is cut off sees the same as a node whose peers have all died. If it dropped them, or took over,
-// it would be alone in the in-sync set. When it then dies, no other replica may lead, although they have every
-// write. So one node's word is not enough to shrink the set into one failure domain (package spread). That
-// takes a second opinion:
+// A node that is cut off sees the same as a node whose peers have all died. If it dropped them, or took over, it would
+// be alone in the in-sync set. If it then died, no other replica could lead, although they have every write. So one
+// node's word is not enough to shrink the set to one failure domain (package spread). That takes a second opinion:
 //
-//   - Raft's leader says that the other replicas are down. It takes a second to say so if a partition waits.
-//   - A replica says of itself that it is damaged.
-//   - For a take-over: a learner in another domain does not hear the primary either (Suspect).
+//   - The Raft leader marks the other replicas as down. If a partition waits for that, it takes one second.
+//   - A replica reports that it is damaged.
+//   - For a takeover: a learner in another domain does not hear the primary either (Suspect).
 //
-// Without one the primary is blocked: it commits nothing, and drops nobody. It repairs first. A spare, which is
-// a learner in another domain, catches up and joins the set. Then the silent replica is no longer needed:
+// Without one the primary is blocked: it commits nothing and drops nobody. It repairs first. A spare, which is a
+// learner in another domain, catches up and joins the set. Then the suspect follower can go:
 //
-//	in sync 1 2      target 1 2 3    the link between 1 and 2 fails; Raft's leader hears both
-//	in sync 1 2 3                    3 has caught up, also if the primary could not finish its recovery
+//	in sync 1 2      target 1 2 3    the link between 1 and 2 fails; the Raft leader hears both
+//	in sync 1 2 3                    3 has caught up, even if the primary could not finish its recovery
 //	in sync 1 3
 //
-// A blocked primary that hears no spare either is probably the one that is cut off. It steps down, and tells
-// the spares. They send Suspect, so that a follower takes over.
+// A blocked primary that hears no spare either is stranded: probably it is the one that is cut off. It steps down and
+// notifies the spares. They send Suspect, so that a follower takes over.
 //
-// Two replicas without a spare cannot tell which of them is to blame. Without zones, one that hears the rest of
-// the cluster goes on alone after Config.AckTimeout. With zones they wait for the link or for Raft's leader, because
-// a write must not be acknowledged in one zone while another one is up.
+// Two replicas without a spare cannot tell which of them is cut off. Without zones, one that hears the rest of the
+// cluster goes on alone after Config.AckTimeout. With zones they wait for the link or for the Raft leader, because a
+// write must not be acknowledged in one zone while another one is up.
 
 // requiredSpread returns what the in-sync set must span after a change that this node proposes.
 func (r *localReplica) requiredSpread() spread.Width {
@@ -47,21 +46,21 @@ func (r *localReplica) keepsSpread(set []partition.NodeID) bool {
 	return spread.Of(n.m, spread.Up(n.m, set, n.cfg.Self)) >= r.requiredSpread()
 }
 
-// keepsZones is keepsSpread for replicas that ask to leave the set, because they stop, or are full or slow.
-// That is a second opinion, but no reason to acknowledge writes in one zone.
+// keepsZones is keepsSpread for dropping replicas that report themselves as stopping, full or slow. That is a second
+// opinion, but no reason to acknowledge writes in a single zone.
 func (r *localReplica) keepsZones(set []partition.NodeID) bool {
 	return r.requiredSpread() < spread.TwoZones || r.keepsSpread(set)
 }
 
-// spares returns the learners with each of which set would be spread widely enough.
+// spares returns the learners any one of which would give set the required spread.
 func (r *localReplica) spares(set []partition.NodeID) []partition.NodeID {
 	return slices.DeleteFunc(without(r.row.Target, r.row.InSync...), func(id partition.NodeID) bool {
 		return r.node.peer(id).isDraining() || !r.keepsSpread(append(slices.Clip(set), id))
 	})
 }
 
-// breaksTie notes that the set may not shrink to set. It reports whether it may after all, because two replicas
-// without a spare have waited for long enough.
+// breaksTie is called when the in-sync set may not shrink to set, and marks the replica as blocked. It reports whether
+// the set may shrink after all, because two replicas without a spare have waited long enough.
 func (r *localReplica) breaksTie(set []partition.NodeID) bool {
 	n := r.node
 	if r.blockedSince == 0 {
@@ -82,7 +81,7 @@ func (r *localReplica) breaksTie(set []partition.NodeID) bool {
 	return !hasOthers
 }
 
-// isThrottled reports whether the primary has to wait for a silent replica that it may not drop.
+// isBlocked reports whether the primary has to wait for a suspect follower that it may not drop.
 func (p *primary) isBlocked() bool { return p.blockedSince != 0 }
 
 // isStranded reports whether the primary is blocked by replicas that it does not hear, and hears no spare.
@@ -94,15 +93,15 @@ func (p *primary) isStranded() bool {
 	return !p.keepsSpread(responding) && len(p.node.responding(p.spares(responding))) == 0
 }
 
-// responding returns those nodes that answer this one, itself included.
+// responding returns those of ids that respond to this node's heartbeats, and this node if it is among them.
 func (n *Node) responding(ids []partition.NodeID) []partition.NodeID {
 	return slices.DeleteFunc(slices.Clone(ids), func(id partition.NodeID) bool {
 		return id != n.cfg.Self && !n.peer(id).health.IsGranting(n.now)
 	})
 }
 
-// isTakeoverAllowed reports whether this follower may drop its primary. Followers that it does not hear do not count,
-// because it would have to drop them next.
+// isTakeoverAllowed reports whether this follower may drop its primary without breaking the rule above. Followers that
+// it does not hear do not count, because it would have to drop them next.
 func (r *localReplica) isTakeoverAllowed() bool {
 	n := r.node
 	set := without(r.row.InSync, r.row.Primary)
@@ -119,7 +118,7 @@ func (r *localReplica) isTakeoverAllowed() bool {
 	return r.breaksTie(set)
 }
 
-// suspectPrimary tells the followers that the primary has failed. They may need a second opinion.
+// suspectPrimary gives the followers a second opinion that the primary has failed.
 func (r *localReplica) suspectPrimary() {
 	n := r.node
 	if n.m.Level < partition.SpreadLevel || r.suspectSentAt != 0 && n.now.Sub(r.suspectSentAt) < n.cfg.ResendInterval {
@@ -131,7 +130,6 @@ func (r *localReplica) suspectPrimary() {
 	}
 }
 
-// onSuspect notes a second opinion.
 func (r *localReplica) onSuspect(from partition.NodeID) {
 	if r.suspects == nil {
 		r.suspects = make(map[partition.NodeID]health.Instant)
@@ -139,9 +137,9 @@ func (r *localReplica) onSuspect(from partition.NodeID) {
 	r.suspects[from] = r.node.now
 }
 
-// secondOpinions is what a replica knows, in one term, when its partition waits for a second opinion.
+// secondOpinions is the state of a replica that waits for a second opinion, or gives one. It lasts for one term.
 type secondOpinions struct {
-	blockedSince  health.Instant                      // since when it would drop a replica, and may not; 0: it would not
+	blockedSince  health.Instant                      // since when it wants to drop a replica and may not
 	suspects      map[partition.NodeID]health.Instant // when each node last sent Suspect
-	suspectSentAt health.Instant                      // when this node did
+	suspectSentAt health.Instant                      // when this node last did
 }

@@ -16,7 +16,7 @@ func zonedWorld(t *testing.T, zones string, replicas int) *world {
 	t.Helper()
 	w := faultFreeWorld(1)
 	for len(w.nodes) != len(zones) {
-		w = faultFreeWorld(w.seed + 2) // odd seeds have the normal time-outs
+		w = faultFreeWorld(w.seed + 2) // odd seeds have the default timeouts
 	}
 	m := w.raft.latest()
 	m.Level = partition.SpreadLevel
@@ -35,7 +35,7 @@ func zonedWorld(t *testing.T, zones string, replicas int) *world {
 	return w
 }
 
-// cut cuts the links between a node and others. Raft's leader still hears all of them.
+// cut cuts the links between a node and others. The Raft leader still hears all of them.
 func (w *world) cut(a partition.NodeID, others ...partition.NodeID) {
 	for _, b := range others {
 		w.cuts[[2]partition.NodeID{a, b}], w.cuts[[2]partition.NodeID{b, a}] = true, true
@@ -67,7 +67,7 @@ func TestIsolatedPrimaryDropsNobody(t *testing.T) {
 	w.expectMinInSync(t, 2)
 }
 
-// Its heartbeats arrive, so the followers' promises never run out.
+// Its heartbeats arrive, so the followers' takeover delays never run out.
 func TestPrimaryThatOnlySendsIsReplaced(t *testing.T) {
 	w := zonedWorld(t, "abc", 3)
 	w.cuts[[2]partition.NodeID{2, 1}], w.cuts[[2]partition.NodeID{3, 1}] = true, true
@@ -124,7 +124,7 @@ func TestTieOfTwoReplicasGoesToConnectedOne(t *testing.T) {
 	}
 }
 
-// Node 3 is alone in its zone. Only the word of Raft's leader lets the other zone write without it.
+// Node 3 is alone in its zone. Only the word of the Raft leader lets the other zone write without it.
 func TestWritesNeedTwoZonesUntilOneIsDown(t *testing.T) {
 	for name, fail := range map[string]func(w *world, n *simNode){
 		"cut off":  func(w *world, n *simNode) { w.cut(n.id, 1, 2) },

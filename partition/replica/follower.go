@@ -2,8 +2,7 @@ package replica
 
 import "pipelinedht/partition"
 
-// onAppend accepts entries of the primary and stores them. It does not store entries again that the copy
-// already has.
+// onAppend appends the primary's entries to the log, skipping those that it already has.
 func (r *localReplica) onAppend(from partition.NodeID, m *Append) {
 	if from != r.row.Primary || r.primary != nil {
 		return
@@ -19,7 +18,7 @@ func (r *localReplica) onAppend(from partition.NodeID, m *Append) {
 		before = m.Entries[known-1].ID
 	}
 	if id, ok := r.log.IDAt(before.Seq); ok && id != before {
-		r.sendAck(0, true) // another log: the primary must find out where the two logs differ
+		r.sendAck(0, true) // the logs have diverged: the primary must probe
 		return
 	}
 	r.commitTo(min(m.Commit, last))
@@ -35,17 +34,17 @@ func (r *localReplica) onAppend(from partition.NodeID, m *Append) {
 	r.append(m.Entries[known:])
 }
 
-// ack tells the primary what is durable here. It may be called at any time, because it acknowledges
-// only an entry of the present term. The primary has made that entry, so both logs are equal up to it. In
-// place of an older entry the primary may have another one.
+// ack reports the durable sequence to the primary. It is safe at any time, because it acknowledges only an entry of
+// the current term. The primary has made that entry, so both logs are equal up to it. In place of an older entry the
+// primary may have a different one.
 func (r *localReplica) ack() {
 	if r.row.Primary != r.node.cfg.Self && r.log.Missing == nil && r.log.TermAt(r.durable).Term == r.row.Term {
 		r.sendAck(r.durable, false)
 	}
 }
 
-// resendAcks acknowledges for each copy that the peer leads, because the last message may be lost. A
-// damaged copy is left out, because it will soon lose its entries.
+// resendAcks repeats the Ack for each partition that the peer leads, because the last one may be lost. It skips damaged
+// replicas, which are about to lose their entries.
 func (p *peer) resendAcks() {
 	for _, r := range p.node.replicas {
 		if r != nil && r.row.Primary == p.id && r.detachedAt == 0 && !r.damaged {

@@ -6,8 +6,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// highestAck stores a node's writes, says that a connection to node 1 broke, and returns the highest
-// sequence that the node acknowledges meanwhile.
+// highestAck stores a node's writes, reports a broken connection to node 1, and returns the highest sequence that the
+// node acknowledges meanwhile.
 func highestAck(n *Node) (highest partition.Seq) {
 	n.Stored(n.Writes(start), start)
 	n.Lost(1, start)
@@ -21,8 +21,7 @@ func highestAck(n *Node) (highest partition.Seq) {
 	return highest
 }
 
-// The new primary may give the same sequences to other entries. It would take a late acknowledgement for
-// theirs.
+// The new primary may assign the same sequences to other entries, and would count a late Ack for those.
 func TestFollowerDoesNotAckEntriesOfEarlierTerm(t *testing.T) {
 	n, m := New(DefaultConfig(2, 1), nil, start), inSync(1, 2, 3)
 	m.Table[0].Primary = 3
@@ -48,6 +47,6 @@ func TestFollowerDoesNotResendOldAcksAfterSnapshot(t *testing.T) {
 	empty := &partition.TransferHead{Reset: true, Position: partition.PositionAfter(partition.EntryID{})}
 	n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Last: true, Head: empty}, start)
 	if got := highestAck(n); got != 0 {
-		t.Errorf("the empty copy acknowledges %d entries", got)
+		t.Errorf("the empty replica acknowledges %d entries", got)
 	}
 }

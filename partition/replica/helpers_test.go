@@ -50,14 +50,14 @@ func putOp(counter uint64) *partition.Op {
 	}
 }
 
-// filler writes to partition 0 of a node that is its only copy.
+// filler writes to partition 0 of a node that is its only replica.
 type filler struct {
 	*testing.T
 	n       *Node
 	written uint64
 }
 
-// write makes entries, and returns up to where the log was cut meanwhile; 0: nowhere.
+// write commits that many entries, and returns up to where the log was trimmed meanwhile, or 0.
 func (f *filler) write(entries int, now health.Instant) (trimmed partition.Seq) {
 	f.Helper()
 	for range entries {

@@ -12,18 +12,18 @@ import (
 type JobKind uint8
 
 const (
-	// JobTransfer: open a view of the copy and build the first chunk of a transfer. Result: Chunk.
+	// JobTransfer opens a view of the replica and builds the first chunk of a transfer. Result: Chunk.
 	JobTransfer JobKind = iota + 1
-	// JobNextChunk: build the next chunk of that transfer. Result: Chunk.
+	// JobNextChunk builds the next chunk of that transfer. Result: Chunk.
 	JobNextChunk
-	// JobCancel: close that transfer's view. No result.
+	// JobCancel closes that transfer's view. No result.
 	JobCancel
-	// JobKeys: list the keys of the log records after After, each once. Result: Keys.
+	// JobKeys lists the distinct keys of the log records after After. Result: Keys.
 	JobKeys
-	// JobLog: list all log records, oldest first. Result: Records.
+	// JobLog lists all log records, oldest first. Result: Records.
 	JobLog
-	// JobRescue: write this copy's records after After (with Reset: all of them) into the partition again, as
-	// imports. The job ends when all are written. No result.
+	// JobRescue imports this replica's records after After, or with Snapshot all of them, into the partition. It
+	// ends when all are written. No result.
 	JobRescue
 )
 
@@ -35,20 +35,20 @@ type Job struct {
 	Term      partition.Term
 	Transfer  uint64 // number of the transfer; JobKeys: number of the Query
 	To        partition.NodeID
-	Reset     bool              // JobTransfer, JobRescue: the whole copy
+	Reset     bool              // JobTransfer, JobRescue: all of the data
 	Whole     bool              // JobTransfer: everything in one chunk
-	Urgent    bool              // JobTransfer, JobNextChunk: it must not be slowed; see transfer.isUrgent
+	Urgent    bool              // JobTransfer, JobNextChunk: it must not be throttled; see transfer.isUrgent
 	After     partition.EntryID // JobTransfer, JobKeys, JobRescue
 	Keys      [][]byte          // JobTransfer: keys to send in addition to those of the records
-	Tail      partition.Seq     // JobTransfer: if the receiver begins a new log, it needs the records after this one
-	Snapshots int               // JobTransfer: begun before to that replica, since it was last in sync
+	Tail      partition.Seq     // JobTransfer: if the receiver starts a new log, it needs the records after this one
+	Snapshots int               // JobTransfer: how many were started for that replica since it was last in sync
 }
 
-// errLogCut fails a transfer of a recovery, which has no use for a snapshot. The primary then begins another one.
+// errLogCut fails a recovery transfer, which cannot fall back to a snapshot. The primary then starts another one.
 var errLogCut = errors.New("the log has been cut meanwhile")
 
-// Head returns the head of the job's transfer, without its records. pos is where the stored replica stands. Only
-// the store knows how far its log reaches back, so a delta may become a snapshot here.
+// Head returns the head of the job's transfer, without its records. pos is the position of the stored replica. Only
+// the store knows how far back its log reaches, so a delta may become a snapshot here.
 func (j *Job) Head(pos partition.Position) (*partition.TransferHead, error) {
 	h := &partition.TransferHead{After: j.After, Position: pos}
 	switch {

@@ -5,54 +5,51 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Leases and promises
+// Leases
 //
-// A primary may answer a read alone only while no other copy can have become primary and accepted a write. So
-// it needs a promise of every copy that could do that: a lease, which is renewed four times a second.
+// A primary may serve a read on its own only while no other replica can have become primary and accepted a write. So
+// it needs a lease from every replica that could. Heartbeats renew the leases four times a second.
 //
-//	primary h                                backup g
-//	0.000 s  Beacon (sent at 0.000) ------>  0.010 s  promise: until 1.610 I take nothing over from h
-//	0.020 s  <------ Grant (sent at 0.000)
-//	         lease: until 1.200 I may read
+//	primary P                                    follower F
+//	0.000 s  Heartbeat (sent at 0.000) ------>   0.010 s  takeover delay: no takeover from P until 1.610
+//	0.020 s  <------ LeaseGrant (sent at 0.000)
+//	         lease: P may read until 1.200
 //
-// The lease runs from when the Beacon was sent, the promise from when it arrived, and the promise is longer
-// by 0.4 s. So the lease ends first, whatever the network does, as long as two clocks do not drift apart by
-// 0.4 s in 1.6 s. Clocks are never compared, because each node reads only its own.
+// The lease runs from when the heartbeat was sent. The takeover delay runs from when it arrived, and is longer by
+// 0.4 s. So the lease expires first, whatever the network does, as long as two clocks do not drift apart by 0.4 s in
+// 1.6 s. Clocks are never compared: each node reads only its own.
 //
 // Two more rules make it safe:
 //
-//   - A Grant covers terms up to the ring version that the Beacon named. A primary of a newer term must ask
-//     again.
-//   - While the outcome of g's own proposal to take over from h is unknown, g grants h nothing. Later Grants
-//     count only when h has applied the map in which g took over. Otherwise h could still read a partition
-//     that it has lost without knowing it.
+//   - A grant covers terms up to the ring version that the heartbeat named. A primary of a newer term must ask again.
+//   - While the outcome of F's own proposal to take over from P is unknown, F grants P nothing. Later grants count
+//     only once P has applied the map in which F took over. Otherwise P could still read a partition that it has lost
+//     without knowing it.
 //
-// A node that starts has forgotten its promises. So it does not take over any partition for the first 1.6 s.
+// A restarted node has forgotten its grants. So it takes over no partition for the first 1.6 s.
 //
 // Nodes that are down
 //
-// The map says that a node is down if Raft's leader gets no answer from it. Its beacons may arrive all the same,
-// for example if the network loses only large packets. Then many requests do not reach the node. And it cannot
-// change the map, so it could not drop a copy that fails. Therefore a node that is down leads no partition that
-// another node can lead:
+// The map marks a node as down if the Raft leader gets no response from it. Its heartbeats may arrive all the same,
+// for example if the network loses only large packets. Then many requests do not reach the node. And it cannot change
+// the map, so it could not drop a follower that fails. Therefore a node that is down leads no partition that another
+// node can lead:
 //
-//   - The others soon respond to its heartbeats without a lease (health.Peer.DeniesLease). When their takeover
-//     delays have run out, they take over.
-//   - No primary hands over to it, and it takes over only if no other copy does.
-//   - It drops no copy that answers, although it has no leases. Otherwise it could remain alone with the data.
-//     It may not know that it is down, because it gets no new maps. So an answer without a lease must be enough
-//     to show that the other node works.
+//   - The others soon respond to its heartbeats without a lease (health.Peer.DeniesLease). When their takeover delays
+//     have run out, they take over.
+//   - No primary hands over to it, and it takes over only if no other follower does.
+//   - It drops no follower that responds, even without a lease. Otherwise it could end up alone with the data. It
+//     gets no new maps, so it may not know that it is down. Any response must therefore count as a sign of life.
 //
-// The node is no longer down when the leader hears it, or when it has started again. Then it catches up, and gets
-// back what it should lead.
+// The node is up again when the leader hears it, or when it restarts. Then it catches up and gets its primaries back.
 
-// hasLease reports whether the peer's lease to this node runs for a term.
+// hasLease reports whether this node holds an unexpired lease from the peer that covers term.
 func (p *peer) hasLease(term partition.Term) bool {
 	return p.node.now < p.leaseUntil && p.leaseVersion >= partition.Version(term)
 }
 
-// sendHeartbeats asks for grants for the partitions of which this node is primary, and asks other peers for the
-// time.
+// sendHeartbeats sends one heartbeat to each peer that has a replica of a partition that this node leads, and requests
+// the time if needed.
 func (n *Node) sendHeartbeats() {
 	for _, r := range n.replicas {
 		if r == nil || r.primary == nil {
@@ -70,13 +67,12 @@ func (n *Node) sendHeartbeats() {
 func (p *peer) sendHeartbeat() {
 	n := p.node
 	if overdue := p.health.OnHeartbeatSent(n.now); overdue {
-		n.busyAt = n.now // a lost message must be noticed in time
+		n.busyAt = n.now // tick at the full rate, to notice a failure in time
 	}
 	p.heartbeatVersion = n.m.Version
 	n.out.send(p.id, partition.Control, p.newHeartbeat())
 }
 
-// newHeartbeat returns a Beacon for the peer.
 func (p *peer) newHeartbeat() *Heartbeat {
 	n := p.node
 	return &Heartbeat{
@@ -85,7 +81,7 @@ func (p *peer) newHeartbeat() *Heartbeat {
 	}
 }
 
-// onHeartbeat makes a promise and grants a lease.
+// onHeartbeat grants a lease and restarts the takeover delay.
 func (p *peer) onHeartbeat(hb *Heartbeat) {
 	n := p.node
 	p.health.OnReport(health.Report{Stopping: hb.Stopping, Full: hb.Full, Slow: hb.Slow, BadPath: hb.BadPath, Disk: hb.DiskLatency}, n.now)
@@ -107,22 +103,22 @@ func (p *peer) onHeartbeat(hb *Heartbeat) {
 	n.out.send(p.id, partition.Control, g)
 }
 
-// deniesLease reports whether the peer gets no lease because it is down. If it has a newer map, it may be back. And a
-// node that is down itself could not take over.
+// deniesLease reports whether the peer gets no lease because it is down. If it has a newer map, it may be up again. And
+// if this node is down itself, it could not take over.
 func (p *peer) deniesLease(hb *Heartbeat) bool {
 	n := p.node
 	down := n.m.IsSilent(p.id) && hb.Version <= n.m.Version && !n.m.IsSilent(n.cfg.Self)
 	return p.health.DeniesLease(down, n.now)
 }
 
-// onGrant notes a lease.
+// onGrant extends the lease from the peer, unless the grant is stale.
 func (p *peer) onGrant(g *LeaseGrant) {
 	n := p.node
 	p.health.OnReport(health.Report{Stopping: g.Stopping, Full: g.Full, Slow: g.Slow, BadPath: g.BadPath, Disk: g.DiskLatency}, n.now)
 	p.observeTime(g.Time, g.Sent)
 	p.health.OnResponse(g.Sent, g.DiskStuck, n.now)
 	if n.m.Version < g.MinVersion {
-		p.leaseUntil = 0 // the peer has taken over from this node, which may have stood still meanwhile
+		p.leaseUntil = 0 // the peer has taken over from this node, whose clock may have stalled meanwhile
 		return
 	}
 	if g.Sent < p.leaseStart || g.Sent > n.now {
@@ -132,13 +128,13 @@ func (p *peer) onGrant(g *LeaseGrant) {
 	p.health.OnGrant(n.now)
 }
 
-// LoseLeases says that the clock may have stood still, so that the leases may have run out. This node reads
-// nothing until the others have answered a new beacon. Its own promises do no harm, because they last longer.
-// t is what Config.Time would be at a start now. The old value does not have the time that was lost.
+// ReportClockStall records that the monotonic clock may have stood still, so that any lease may have expired. This node
+// serves no reads until its followers have responded to a new heartbeat. Its own takeover delays are safe, because a
+// stall only lengthens them. t replaces Config.Time, which lacks the lost time.
 func (n *Node) LoseLeases(t partition.Time, now health.Instant) {
 	n.cfg.Time, n.cfgTimeAt = t, now
 	for _, p := range n.peers {
-		p.leaseUntil, p.leaseStart = 0, n.now+1 // answers to earlier beacons do not count
+		p.leaseUntil, p.leaseStart = 0, n.now+1 // grants for earlier heartbeats do not count
 	}
 	if n.clock.known {
 		n.clock.stalledAt = n.now
@@ -146,7 +142,7 @@ func (n *Node) LoseLeases(t partition.Time, now health.Instant) {
 	n.nextHeartbeat = 0
 }
 
-// hasLeases reports whether all copies in required have granted a lease that is still valid.
+// hasLeases reports whether the primary holds a lease from every required replica.
 func (p *primary) hasLeases() bool {
 	for _, pr := range p.required {
 		if !pr.hasLease(p.row.Term) && !Failpoint(readWithoutLease) {

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// Another copy may be primary by then.
+// Another replica may be primary by then.
 func TestLeaseExpiryStopsReads(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	end := start.Add(n.cfg.LeaseDuration)
@@ -15,11 +15,11 @@ func TestLeaseExpiryStopsReads(t *testing.T) {
 		t.Errorf("while the lease runs: %v", err)
 	}
 	if err := n.CheckRead(0, 10, []byte("k"), end); err == nil {
-		t.Error("a read was allowed when the lease was over")
+		t.Error("a read was allowed when the lease had expired")
 	}
 }
 
-// A lease covers terms up to the version that its beacon names. Two maps can come at the same moment.
+// A lease covers terms up to the version that its heartbeat names. Two maps can come at the same moment.
 func TestHeartbeatCarriesLatestRingVersion(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	n.Ready()
@@ -36,12 +36,12 @@ func TestHeartbeatCarriesLatestRingVersion(t *testing.T) {
 		}
 	}
 	if got != n.m.Version {
-		t.Errorf("the last beacon tells of version %d, want %d", got, n.m.Version)
+		t.Errorf("the last heartbeat has ring version %d, want %d", got, n.m.Version)
 	}
 }
 
-// A grant may answer a beacon of the process before this one. The clock may have stood still since then, or
-// have begun again with the machine. So the time in the grant says nothing about the promise.
+// A grant may be for a heartbeat of the previous incarnation. The clock may have stalled since, or restarted with the
+// machine. So the time in the grant says nothing about the takeover delay.
 func TestLeaseGrantForEarlierIncarnationIsIgnored(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.LoseLeases(0, start)
@@ -53,7 +53,7 @@ func TestLeaseGrantForEarlierIncarnationIsIgnored(t *testing.T) {
 	}
 }
 
-// The follower's promise runs from the arrival of the heartbeat, however long the grant travels.
+// The follower's takeover delay runs from the arrival of the heartbeat, however long the grant travels.
 func TestLeaseIsNotExtendedByLateGrant(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	sent := start.Add(n.cfg.HeartbeatInterval)
@@ -67,7 +67,7 @@ func TestLeaseIsNotExtendedByLateGrant(t *testing.T) {
 	}
 }
 
-// The follower's promise covers only the terms that the heartbeat could know.
+// The follower's takeover delay covers only the terms that the heartbeat could know.
 func TestLeaseOfEarlierTermAllowsNoRead(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	n.SetMap(nextMap(n, func(row *partition.Row) { row.Term = 11 }), start)
@@ -94,7 +94,7 @@ func TestLeaseIsNotGrantedDuringTakeover(t *testing.T) {
 	}
 	for len(n.Ready().Changes) == 0 {
 		if now = now.Add(tick); now > start.Add(time.Minute) {
-			t.Fatal("the follower of a silent primary proposes nothing")
+			t.Fatal("the follower of a failed primary proposes nothing")
 		}
 		n.Tick(now)
 	}

@@ -6,7 +6,7 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// Message is a message between nodes about copies.
+// Message is a message of the replication protocol. codec.go has the wire format.
 type Message interface {
 	kind() kind
 	// code encodes or decodes the fields.
@@ -31,24 +31,24 @@ const (
 	kindDrop
 	kindCommits
 	kindSuspect // from partition.SpreadLevel on
-	kindEnd     // the number of kinds plus one
+	kindEnd     // one past the last kind
 )
 
-// partitionMessage is a message about one partition. It has the term that its sender uses. A receiver whose row
-// has another term ignores it.
+// partitionMessage is a message about one partition. It carries its sender's term, and a receiver in another term
+// ignores it.
 type partitionMessage interface {
 	header() (partition.ID, partition.Term)
 }
 
-// Heartbeat asks the receiver for a Grant, four times a second.
+// Heartbeat requests a LeaseGrant. A primary sends it four times a second.
 type Heartbeat struct {
 	Version     partition.Version    // of the sender's map
-	Sent        health.Instant       // on the sender's clock; the Grant repeats it
-	Time        partition.Time       // the cluster's time; 0: the sender does not know it
-	Stopping    bool                 // the sender will stop soon: see Node.Withdraw
+	Sent        health.Instant       // on the sender's monotonic clock; the LeaseGrant echoes it
+	Time        partition.Time       // of the TTL clock; 0 if the sender does not know it
+	Stopping    bool                 // the sender is about to stop: see Node.Drain
 	Full        bool                 // the sender's disk is nearly full: see Node.SetFull
-	Slow        bool                 // the sender takes writes badly: see "Slow nodes"
-	BadPath     bool                 // the receiver's network does, as the sender sees it
+	Slow        bool                 // the sender has a slow disk or network: see health/slow.go
+	BadPath     bool                 // the sender finds the path to the receiver bad: see health/path.go
 	DiskLatency health.LatencyBucket // of the sender's store
 }
 
@@ -60,22 +60,22 @@ func (m *Heartbeat) code(c *wire.Coder) {
 	codeHealth(c, &m.DiskLatency, &m.Stopping, &m.Full, &none, &m.Slow, &m.BadPath)
 }
 
-// LeaseGrant is a promise not to take over from the receiver for Config.TakeoverDelay, counted from the Beacon's
-// arrival. It covers terms up to Version. For the receiver it is a lease.
+// LeaseGrant is the response to a Heartbeat. Its sender will not take over from the receiver for Config.TakeoverDelay
+// after the heartbeat's arrival, in any term up to Version.
 type LeaseGrant struct {
-	Version partition.Version // of the Beacon
-	Sent    health.Instant    // of the Beacon
-	// MinVersion is the last ring version at which the sender took a partition from the receiver, or the version
-	// of the sender's own PeerUp if that is later. The grant counts only if the receiver has a map of that
-	// version. With an older map it might not know yet that it has lost a partition.
+	Version partition.Version // of the Heartbeat; 0 if the lease is denied
+	Sent    health.Instant    // of the Heartbeat
+	// MinVersion is the last ring version at which the sender took a partition over from the receiver, or that of the
+	// sender's PeerUp if it is later. The grant counts only if the receiver's map is at least that new. With an older
+	// one it might not know yet that it has lost a partition.
 	MinVersion  partition.Version
-	Time        partition.Time       // as in Beacon
-	Stopping    bool                 // as in Beacon
-	Full        bool                 // as in Beacon
-	DiskStuck   bool                 // the store has accepted nothing for Config.SuspectTimeout, but had work
-	Slow        bool                 // as in Beacon
-	BadPath     bool                 // as in Beacon
-	DiskLatency health.LatencyBucket // as in Beacon
+	Time        partition.Time       // as in Heartbeat
+	Stopping    bool                 // as in Heartbeat
+	Full        bool                 // as in Heartbeat
+	DiskStuck   bool                 // the sender's store has had work for Config.SuspectTimeout and finished none
+	Slow        bool                 // as in Heartbeat
+	BadPath     bool                 // as in Heartbeat
+	DiskLatency health.LatencyBucket // as in Heartbeat
 }
 
 func (m *LeaseGrant) code(c *wire.Coder) {
@@ -86,9 +86,9 @@ func (m *LeaseGrant) code(c *wire.Coder) {
 	codeHealth(c, &m.DiskLatency, &m.Stopping, &m.Full, &m.DiskStuck, &m.Slow, &m.BadPath)
 }
 
-// Query asks a copy for a Report. Its number comes from the same counter as the sender's transfers. A copy
-// that answers accepts no transfer with a lower number. So a transfer that is still on its way cannot change
-// what the Report says.
+// Query requests a Report from a replica. Its number comes from the same counter as the sender's transfers, and a
+// replica that responds accepts no transfer with a lower number. So a transfer that is still in flight cannot
+// invalidate the Report.
 type Query struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -102,20 +102,20 @@ func (m *Query) code(c *wire.Coder) {
 	codePosition(c, &m.Log)
 }
 
-// Report says how far a copy's log goes, when everything that the copy accepted is durable. The copy
-// acknowledges nothing of an older term afterwards. It sends a Report without a Query, with Number 0, when it
-// sees a new term, when it got a place in the partition, or when it is damaged.
+// Report gives the position of a replica's log, once everything that the replica has accepted is durable. Afterwards
+// the replica acknowledges nothing of an older term. It sends an unsolicited Report, with Number 0, when it sees a new
+// term, when the map newly lists it, or when it is damaged.
 type Report struct {
 	Partition partition.ID
 	Term      partition.Term
 	Number    uint64            // of the Query
 	Last      partition.EntryID // newest entry
 	Commit    partition.Seq     // known to be committed
-	// NeedsSnapshot: no part of the copy can be used. It needs a transfer of everything.
+	// NeedsSnapshot means that no part of the replica is usable.
 	NeedsSnapshot bool
-	// Common is the last entry that the copy shares with Query.Log and up to which its data are complete.
-	// Keys are the keys that later entries of its own log have changed. A transfer of everything after
-	// Common, and of Keys, makes the copy equal.
+	// Common is the last entry that the replica shares with Query.Log and up to which its data are complete. Keys are
+	// the keys that later entries of its own log have changed. A delta with everything after Common, and with Keys,
+	// makes it equal to the primary.
 	Common partition.EntryID
 	Keys   [][]byte
 }
@@ -133,7 +133,7 @@ func (m *Report) code(c *wire.Coder) {
 	}
 }
 
-// Fetch asks an in-sync copy that has a longer log for everything after After, as one Chunk.
+// Fetch is sent by a recovering primary to a follower with a longer log. It requests all after After, in one Chunk.
 type Fetch struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -145,7 +145,7 @@ func (m *Fetch) code(c *wire.Coder) {
 	codeID(c, &m.After)
 }
 
-// Chunk is a piece of a transfer. The first one (Index 0) has the head. All have values.
+// Chunk is one message of a transfer.
 type Chunk struct {
 	Partition      partition.ID
 	Term           partition.Term
@@ -204,8 +204,8 @@ func (m *ChunkAck) code(c *wire.Coder) {
 // AppendBatch carries entries of any number of partitions.
 type AppendBatch struct{ Appends []Append }
 
-// Append has entries of one partition with consecutive sequences. Without entries it says that everything is
-// committed, which the receiver stores: see Node.persistCommits.
+// Append has consecutive entries of one partition. Without entries, it makes the receiver persist the commit sequence:
+// see Node.persistCommits.
 type Append struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -228,10 +228,10 @@ func (m *AppendBatch) code(c *wire.Coder) {
 	}
 }
 
-// AckBatch says what has become durable with one batch of the store.
+// AckBatch carries the Acks of any number of partitions, usually those of one batch of the store.
 type AckBatch struct{ Acks []Ack }
 
-// Ack says that everything up to Seq is durable at a copy. Gap: there were entries missing before an Append.
+// Ack reports that the entries up to Seq are durable at the sender. With Gap it rejects an Append that did not fit.
 type Ack struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -249,8 +249,7 @@ func (m *AckBatch) code(c *wire.Coder) {
 	}
 }
 
-// StepDown says that the sender, primary in Term, does not serve any more, so that a backup takes over at
-// once.
+// StepDown announces that the primary of Term has stopped serving, so that a follower can take over at once.
 type StepDown struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -258,8 +257,8 @@ type StepDown struct {
 
 func (m *StepDown) code(c *wire.Coder) { codeHeader(c, &m.Partition, &m.Term) }
 
-// Suspect tells a follower that the primary of Term has failed: see isTakeoverAllowed. A learner sends it if it does
-// not hear the primary, or the primary does not hear it. A damaged primary sends it about itself.
+// Suspect gives a follower a second opinion that the primary of Term has failed: see failure_domains.go. A learner
+// sends it if it does not hear the primary, or the primary does not hear it. A damaged primary sends it about itself.
 type Suspect struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -267,9 +266,8 @@ type Suspect struct {
 
 func (m *Suspect) code(c *wire.Coder) { codeHeader(c, &m.Partition, &m.Term) }
 
-// Detached says that the sender holds a copy that has had no place in its map since that ring version. It
-// keeps the copy until the primary answers with Drop, because a change that takes the copy in might have been
-// proposed.
+// Detached asks the primary whether the sender may delete its replica, which its map has not listed since the ring
+// version Since. See removal.go.
 type Detached struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -281,7 +279,7 @@ func (m *Detached) code(c *wire.Coder) {
 	wire.Number(c, &m.Since)
 }
 
-// Drop answers Detached: the primary has proposed nothing that names the copy.
+// Drop is the response to Detached: no open proposal includes the replica, so it may be deleted.
 type Drop struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -295,16 +293,15 @@ func (m *Drop) code(c *wire.Coder) {
 	codePosition(c, &m.Log)
 }
 
-// Commits says how far the partitions are committed of which the sender is primary. Nodes that route writes
-// need it for partition.Op.MadeAfter: see dedupe.
+// Commits carries commit sequences of partitions that the sender leads. Nodes that route writes need them for
+// partition.Op.MadeAfter: see dedupe.go.
 type Commits struct {
-	// Version is the version of the sender's map. If a partition's Row.LostAt is above it, the partition was
-	// reset since then.
+	// Version is that of the sender's map. A sequence is void if the partition's Row.LostAt is above it.
 	Version    partition.Version
 	Partitions []Committed
 }
 
-// Committed says that a partition is committed up to Seq.
+// Committed is the commit sequence of one partition.
 type Committed struct {
 	Partition partition.ID
 	Seq       partition.Seq

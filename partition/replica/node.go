@@ -9,32 +9,32 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Node is the protocol state of all copies of one node. Its methods pass each input on to the type that owns
-// the state. After each input the caller does the work that Ready returns.
+// Node is the protocol state of all replicas on one node. Its methods pass each input on to the type that owns the
+// state. After each input the caller does the work that Ready returns.
 type Node struct {
 	cfg       Config
 	m         *partition.Map // nil before SetMap
 	now       health.Instant
 	startedAt health.Instant
-	// cfgTimeAt is when the time of day was Config.Time.
+	// cfgTimeAt is the instant to which Config.Time refers.
 	cfgTimeAt health.Instant
-	// changefeedSeenAt is when the map's stamp was last raised for feeds, which happens every 15 s while there are
-	// feeds; 0: never.
+	// changefeedSeenAt is when the map's closed timestamp last rose for changefeeds. It does every 15 s while there
+	// are any.
 	changefeedSeenAt health.Instant
 
-	// up: the map shows this node's own start (PeerUp), at ring version upAt. Before that, the node may have
-	// forgotten a later map. So it grants, acknowledges, answers, proposes and deletes nothing.
+	// up is set once the map shows this incarnation's PeerUp, at ring version upAt. Until then the node may have
+	// forgotten a later map, so it grants, acknowledges, serves, proposes and deletes nothing.
 	up   bool
 	upAt partition.Version
 
 	clock      ttlClock
-	hadEntries bool // the store had some at the start
-	stopping   bool // see Withdraw
+	hadEntries bool // the store had entries at the start
+	stopping   bool // see Drain
 	full       bool // see SetFull
 
-	replicas       []*localReplica                     // by partition; nil if this node has none
-	foundAtStart   map[partition.ID]partition.Position // in the store at the start, until the first map arrives
-	pendingDeletes map[partition.ID]int                // deletions of a partition's copy that are not stored yet
+	replicas       []*localReplica                     // by partition; nil where this node has none
+	foundAtStart   map[partition.ID]partition.Position // the stored replicas, until the node is up
+	pendingDeletes map[partition.ID]int                // deletions of replicas that are not durable yet
 	peers          map[partition.NodeID]*peer          // all that this node has ever heard of
 
 	health     *health.Monitor // the failure detectors
@@ -44,18 +44,18 @@ type Node struct {
 	unsent    []*primary // with entries to send
 	proposals proposalQueue
 	transfers transfers
-	// chunkBytes is the size of the chunks that this node has accepted and not stored yet.
+	// chunkBytes is the size of the chunks that this node has accepted and not yet stored.
 	chunkBytes int
 	rescues    rescues
 
 	nextHeartbeat      health.Instant
-	busyAt             health.Instant // when there was last work other than beacons, or a silent peer; see isFullLearner
-	commitsPersistedAt health.Instant // when persistCommits ran last
+	busyAt             health.Instant // when there was last work other than heartbeats, or an overdue peer; see isIdle
+	commitsPersistedAt health.Instant // when persistCommits last ran
 	broadcastAll       bool           // see broadcastCommits
 }
 
-// New returns the state of a node that was started at now with these copies in its store. The node does
-// nothing before SetMap shows its PeerUp.
+// New returns the Node of a process that starts now, with the given replicas in its store. It does nothing until
+// SetMap shows its PeerUp.
 func New(cfg Config, stored map[partition.ID]partition.Position, now health.Instant) *Node {
 	hadEntries := false
 	for _, r := range stored {
@@ -85,7 +85,7 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 		return
 	}
 	old := n.m
-	if old != nil && m.Stamp > old.Stamp && len(m.Peers) == len(old.Peers) { // else it rose for a new peer
+	if old != nil && m.Stamp > old.Stamp && len(m.Peers) == len(old.Peers) { // a new peer raises it, too
 		n.changefeedSeenAt = now
 	}
 	n.m = m
@@ -117,9 +117,9 @@ func sameRow(a, b *partition.Row) bool {
 	return a.Epoch == b.Epoch && slices.Equal(a.Target, b.Target) && a.MinInSync == b.MinInSync
 }
 
-// setRow adopts a partition's row, and makes a copy if the row wants one. If the partition was reset
-// (Row.ResetAt), its data were given up, and an older copy is deleted. While the node runs, every copy that
-// it has is older. For a copy that was found in the store, the term of its last entry tells.
+// setRow adopts a partition's row, and creates a replica if the row lists this node. If the partition was reset
+// (Row.ResetAt), a replica from before the reset is deleted. That is any replica of a running node. For one found in
+// the store at the start, the term of its last entry decides.
 func (n *Node) setRow(id partition.ID, row *partition.Row) {
 	r := n.replicas[id]
 	log, inStore := n.foundAtStart[id]
@@ -142,7 +142,7 @@ func (n *Node) setRow(id partition.ID, row *partition.Row) {
 	}
 }
 
-// replica returns this node's copy of a partition, or nil.
+// replica returns this node's replica of a partition, or nil.
 func (n *Node) replica(id partition.ID) *localReplica {
 	if int(id) < len(n.replicas) {
 		return n.replicas[id]
@@ -150,7 +150,7 @@ func (n *Node) replica(id partition.ID) *localReplica {
 	return nil
 }
 
-// Receive handles a message of another node, from that incarnation. It keeps the message and its byte slices.
+// Receive handles a message from an incarnation of another node. It retains the message and its byte slices.
 func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Message, now health.Instant) {
 	n.setTime(now)
 	if !n.up {
@@ -159,13 +159,13 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 		}
 		return
 	}
-	// A node sends nothing important before the map has its present incarnation. Messages from any other
-	// incarnation are ignored. Otherwise a stranger could silence the real node, or move the cluster's time.
+	// A node sends nothing important before the map has its current incarnation, so messages from any other one are
+	// ignored. Otherwise an impostor could shut the real node out, or move the TTL clock.
 	if !n.m.IsUpIn(from, inc) {
 		return
 	}
 	p := n.peer(from)
-	if inc > p.inc { // messages to the earlier one are lost
+	if inc > p.inc { // messages to the previous incarnation are lost
 		restarted := p.inc != 0
 		p.inc = inc
 		p.health.OnRestart(n.now)
@@ -192,9 +192,9 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 	}
 }
 
-// receive passes on a message about a partition if it is of the present term. A message of a later term comes
-// before the map that begins this term, and is lost. That costs no time, because when the map arrives this
-// node sends a Report, or a Query, without being asked.
+// receive passes a message on to its partition's replica if it is of the current term. A message of a later term has
+// overtaken the map that starts that term, and is dropped. That costs no time: when the map arrives, this node sends a
+// Report or a Query of its own accord.
 func (n *Node) receive(from partition.NodeID, m partitionMessage) {
 	id, term := m.header()
 	r := n.replica(id)
@@ -207,7 +207,7 @@ func (n *Node) receive(from partition.NodeID, m partitionMessage) {
 	}
 }
 
-// Refused says that a peer's address refuses connections, so its process is gone.
+// ReportUnreachable records that a peer's address refuses connections, so its process is gone.
 func (n *Node) Refused(peer partition.NodeID, now health.Instant) {
 	n.setTime(now)
 	if n.m.HasPeer(peer) {
@@ -215,7 +215,7 @@ func (n *Node) Refused(peer partition.NodeID, now health.Instant) {
 	}
 }
 
-// Lost says that messages to a peer or from it may be lost, as when a connection has broken.
+// ReportMessageLoss records that messages to or from a peer may have been lost, as when a connection breaks.
 func (n *Node) Lost(peer partition.NodeID, now health.Instant) {
 	n.setTime(now)
 	if n.m.HasPeer(peer) {
@@ -225,7 +225,7 @@ func (n *Node) Lost(peer partition.NodeID, now health.Instant) {
 	}
 }
 
-// Tick tells the Node the time. Call it every 100 ms.
+// Tick drives heartbeats, resends and timeouts. Call it every 100 ms.
 func (n *Node) Tick(now health.Instant) {
 	n.setTime(now)
 	n.proposals.ticked = true
@@ -252,19 +252,18 @@ func (n *Node) Tick(now health.Instant) {
 	case changed && n.health.IsSlow():
 		n.shedRoles()
 	case changed:
-		n.sendHeartbeats() // they say that it is fast again
+		n.sendHeartbeats() // announce that this node is no longer slow
 	}
 }
 
-// idleAfter is the time without work after which a node is idle. Copies rarely wait longer than that for
-// anything.
+// idleAfter is the time without work after which a node is idle. Replicas rarely wait longer than that for anything.
 const idleAfter = 2 * time.Second
 
-// isFullLearner reports whether it is enough to tick the copies with every beacon, not ten times a second. A node
-// may have a thousand copies, and without this their ticks took a fifth of the CPU of an unused cluster.
+// isIdle reports whether it is enough to tick the replicas once per heartbeat, not ten times a second. A node may have
+// a thousand replicas, and at the full rate their ticks take a fifth of the CPU time of an idle cluster.
 func (n *Node) isIdle() bool { return n.now.Sub(n.busyAt) >= idleAfter }
 
-// Ready returns the work that must be done at once, and forgets it.
+// Ready returns the work that must be done at once, and clears it.
 func (n *Node) Ready() Ready {
 	r := n.out.ready
 	n.out.ready = Ready{}
@@ -276,8 +275,7 @@ func (n *Node) Ready() Ready {
 	return r
 }
 
-// Messages returns the messages that must be sent, and forgets them. One loop sends all of them, so that they
-// keep their order.
+// Messages returns the queued messages, and clears them. One goroutine must send them all, so that they stay in order.
 func (n *Node) Messages() []Outbound {
 	for i := 0; i < len(n.unsent); i++ { // the list may grow meanwhile
 		n.unsent[i].sendEntries()
@@ -287,8 +285,8 @@ func (n *Node) Messages() []Outbound {
 	return n.out.takeMessages()
 }
 
-// Writes returns the writes that must be stored durably, and forgets them. One loop stores all of them in
-// their order, and calls Stored.
+// Writes returns the writes to make durable, and clears them. One goroutine must store them all, in order, and call
+// Stored.
 func (n *Node) Writes(now health.Instant) []Write {
 	n.setTime(now)
 	writes := n.out.writes
@@ -297,7 +295,7 @@ func (n *Node) Writes(now health.Instant) []Write {
 	return writes
 }
 
-// Stored says that writes are durable.
+// Stored records that writes, as returned by Writes, are durable.
 func (n *Node) Stored(writes []Write, now health.Instant) {
 	n.setTime(now)
 	n.health.OnStored(batchOf(writes), n.now)
@@ -325,8 +323,8 @@ func batchOf(writes []Write) health.Batch {
 	return b
 }
 
-// StoreProbed says how long the store has taken for a batch that the Node does not know of. So a node without
-// writes knows how fast its disk is, too.
+// ReportDiskLatency records how long the store took for a probe of the caller's. That way a node without writes knows
+// its disk latency, too.
 func (n *Node) StoreProbed(took time.Duration, now health.Instant) {
 	n.setTime(now)
 	n.health.OnDiskSample(took, n.now)
@@ -335,7 +333,7 @@ func (n *Node) StoreProbed(took time.Duration, now health.Instant) {
 // UnstoredChunkBytes returns the size of the chunks that will soon take space in the store.
 func (n *Node) UnstoredChunkBytes() int { return n.chunkBytes }
 
-// Resolved says that the outcome of the last Changes is known, and that SetMap was called with a map that
+// Resolved records that the outcome of the last Ready.Changes is known. SetMap must have been called with a map that
 // shows it.
 func (n *Node) Resolved(now health.Instant) {
 	n.setTime(now)
@@ -346,8 +344,8 @@ func (n *Node) Resolved(now health.Instant) {
 	}
 }
 
-// servingPrimary returns the partition's primary if it is this node and serves. term, unless 0, must be the present
-// one. The errors are partition.ErrNotPrimary and ErrUnavailable.
+// servingPrimary returns the partition's primary if it is on this node and serving. term must be the current one, or 0.
+// The errors are partition.ErrNotPrimary and ErrUnavailable.
 func (n *Node) servingPrimary(id partition.ID, term partition.Term) (*primary, error) {
 	r := n.replica(id)
 	switch {

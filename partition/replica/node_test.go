@@ -33,8 +33,8 @@ func TestIdleClusterStaysIdle(t *testing.T) {
 	}
 }
 
-// staleAck plays a short history: a primary gets an acknowledgement that its backup sent in an earlier term, of an entry
-// with the same sequence.
+// staleAck is a scripted history: a primary gets an Ack that its follower sent in an earlier term, for an entry with
+// the same sequence.
 func staleAck() error {
 	m := onePartition(1, 2)
 	m.Table[0].InSync = m.Table[0].Target
@@ -44,17 +44,17 @@ func staleAck() error {
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9}, start)
 	put := &partition.Op{ID: partition.OpID{Node: 7, Incarnation: 1, Counter: 1}, Attempt: 1, Term: 10, Kind: partition.OpPut, Key: []byte("k")}
 	if accepted, _, err := n.Propose(1, put, Seen{}, start, 1000); !accepted {
-		return fmt.Errorf("the write was not taken: %w", err)
+		return fmt.Errorf("the write was not accepted: %w", err)
 	}
 	n.Messages()
 	n.Stored(n.Writes(0), start)
 	n.Receive(2, 1, &AckBatch{[]Ack{{Term: 9, Seq: 1}}}, start)
 	if r := n.Ready(); len(r.Responses) > 0 {
-		return fmt.Errorf("invariant 3: answered %+v with an acknowledgement of term 9", r.Responses)
+		return fmt.Errorf("invariant 3: responded %+v with an acknowledgement of term 9", r.Responses)
 	}
 	n.Receive(2, 1, &AckBatch{[]Ack{{Term: 10, Seq: 1}}}, start)
 	if r := n.Ready(); len(r.Responses) != 1 || r.Responses[0].Err != nil {
-		return fmt.Errorf("acknowledged in its own term: answers %+v, want one", r.Responses)
+		return fmt.Errorf("acknowledged in its own term: responses %+v, want one", r.Responses)
 	}
 	return nil
 }

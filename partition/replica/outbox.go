@@ -5,21 +5,21 @@ import "pipelinedht/partition"
 const (
 	// defaultLargeEntry is the default of Config.LargeEntry, and also its upper limit.
 	defaultLargeEntry = 128 << 10
-	// maxAppendBytes is the size of the entries in an AppendBatch above which it accepts no more. The last one
-	// may be almost as large as defaultLargeEntry. So the message fits the Small lane, which takes 1 MiB.
+	// maxAppendBytes is the size of entries from which an AppendBatch takes no more. The last one may be almost as
+	// large as defaultLargeEntry, and the message still fits the Small lane, which takes 1 MiB.
 	maxAppendBytes = 512 << 10
 	// maxAcks limits an AckBatch, so that it fits the Control lane.
 	maxAcks = 4096
 )
 
-// outbox collects the work for the caller. It sends as few messages as possible to each node. If 500
-// partitions are written at the same time, each node gets one message, not 500.
+// outbox collects the work for the caller, and batches messages by peer. If 500 partitions are written at the same
+// time, each peer gets one message, not 500.
 type outbox struct {
 	ready    Ready
 	messages []Outbound
 	writes   []Write
-	appends  map[destination]*openBatch     // those in messages to which more entries can be added
-	acks     map[partition.NodeID]*AckBatch // the same
+	appends  map[destination]*openBatch     // the batches in messages that can still grow
+	acks     map[partition.NodeID]*AckBatch // likewise
 }
 
 // destination is one lane to one node.
@@ -33,7 +33,6 @@ type openBatch struct {
 	bytes   int // of its entries
 }
 
-// takeMessages returns the messages that must be sent, and forgets them.
 func (o *outbox) takeMessages() []Outbound {
 	m := o.messages
 	o.messages = nil
@@ -48,8 +47,7 @@ func (o *outbox) addJob(j Job) { o.ready.Jobs = append(o.ready.Jobs, j) }
 
 func (o *outbox) write(w Write) { o.writes = append(o.writes, w) }
 
-// send queues a message. Control messages are sent at once, the others together with the other messages for
-// that node.
+// send queues a message for Node.Messages, unless it takes the Control lane: that goes out with the next Ready.
 func (o *outbox) send(to partition.NodeID, lane partition.Lane, m Message) {
 	if lane == partition.Control {
 		o.sendNow(to, lane, m)
@@ -58,12 +56,12 @@ func (o *outbox) send(to partition.NodeID, lane partition.Lane, m Message) {
 	o.messages = append(o.messages, Outbound{to, lane, m})
 }
 
-// sendNow sends a message at once, whatever its lane.
+// sendNow puts a message into the next Ready, whatever its lane.
 func (o *outbox) sendNow(to partition.NodeID, lane partition.Lane, m Message) {
 	o.ready.Control = append(o.ready.Control, Outbound{to, lane, m})
 }
 
-// sendAppend queues entries of the given size, together with entries of other partitions.
+// sendAppend queues entries of the given size, batched with those of other partitions.
 func (o *outbox) sendAppend(to partition.NodeID, lane partition.Lane, a Append, bytes int) {
 	l := destination{to, lane}
 	open := o.appends[l]
@@ -83,8 +81,8 @@ func (o *outbox) sendLarge(to partition.NodeID, m *AppendBatch) {
 	o.send(to, partition.Bulk, m)
 }
 
-// sendAck queues an acknowledgement. Acknowledgements travel together, and on the Control lane, because they
-// are short, and clients wait for them.
+// sendAck queues an acknowledgement. Acks are batched, and take the Control lane because they are short and clients
+// wait for them.
 func (o *outbox) sendAck(to partition.NodeID, a Ack) {
 	open := o.acks[to]
 	if open == nil || len(open.Acks) >= maxAcks {
@@ -95,8 +93,8 @@ func (o *outbox) sendAck(to partition.NodeID, a Ack) {
 	open.Acks = append(open.Acks, a)
 }
 
-// sendChunkAck queues the acknowledgement of a chunk behind the Acks that wait. Those are about the replica as it
-// was before the transfer. Behind the ChunkAck the primary would count them for entries that the transfer removed.
+// sendChunkAck queues a ChunkAck behind the queued Acks. Those describe the replica as it was before the transfer. If
+// they arrived after the ChunkAck, the primary would count them for entries that the transfer has removed.
 func (o *outbox) sendChunkAck(to partition.NodeID, m *ChunkAck) {
 	delete(o.acks, to)
 	o.messages = append(o.messages, Outbound{to, partition.Control, m})

@@ -6,7 +6,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// steppedDownTerm returns the map after m in which the partition's data were given up at version v, with an empty copy on node at.
+// resetMap returns the map after m in which the partition was reset at ring version v, with an empty replica on at.
 func resetMap(m *partition.Map, v partition.Version, at partition.NodeID) *partition.Map {
 	next := *m
 	next.Version = v
@@ -17,7 +17,7 @@ func resetMap(m *partition.Map, v partition.Version, at partition.NodeID) *parti
 	return &next
 }
 
-// oldPosition returns the position of a copy that was written to in term 5.
+// oldPosition returns the position of a replica that was written to in term 5.
 func oldPosition() partition.Position {
 	return partition.Position{
 		Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Commit: 50,
@@ -25,7 +25,7 @@ func oldPosition() partition.Position {
 	}
 }
 
-// expectEmptied checks that the node deletes its copy, and then serves an empty one.
+// expectEmptied checks that the node deletes its replica, and then serves an empty one.
 func expectEmptied(t *testing.T, n *Node, v partition.Term) {
 	t.Helper()
 	writes := n.Writes(0)
@@ -34,14 +34,14 @@ func expectEmptied(t *testing.T, n *Node, v partition.Term) {
 	}
 	n.Tick(start)
 	if err := n.CheckRead(0, v, []byte("k"), start); err == nil {
-		t.Fatal("a read may be answered before the deletion is stored")
+		t.Fatal("a read may be served before the deletion is stored")
 	}
 	n.Stored(writes, start)
 	if err := n.CheckRead(0, v, []byte("k"), start); err != nil {
 		t.Fatalf("after it: %v", err)
 	}
 	if c := n.replicas[0]; c.log.Last != (partition.EntryID{}) || c.log.Missing != nil {
-		t.Fatalf("served from %+v, incomplete %+v, want an empty copy", c.log.Last, c.log.Missing)
+		t.Fatalf("served from %+v, incomplete %+v, want an empty replica", c.log.Last, c.log.Missing)
 	}
 }
 

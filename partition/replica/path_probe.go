@@ -1,6 +1,6 @@
 package replica
 
-// probePaths sends a probe to every peer when it is time. Probes show whether large messages arrive: see
+// probePaths sends a path probe to every peer when one is due. Probes show whether large messages arrive: see
 // health/path.go.
 func (n *Node) probePaths() {
 	if !n.health.ProbesDue(n.now) {

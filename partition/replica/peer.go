@@ -7,30 +7,30 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// peer is another node: the leases between it and this one, and its health.
+// peer is this node's state for another node, shared by all partitions.
 type peer struct {
 	node *Node // this one
 	id   partition.NodeID
 	inc  partition.Incarnation // the highest that this node knows
 
-	health *health.Peer // whether it works
+	health *health.Peer
 
-	lacksTime       bool           // it does not know the cluster's time
-	timeConfirmedAt health.Instant // when this node sent the last question that it has answered with the time
-	uncertainty     time.Duration  // how much later its time may be than it has told; see ttlClock.doubt
+	lacksTime       bool           // it does not know the TTL clock's time
+	timeConfirmedAt health.Instant // when this node sent the last heartbeat that the peer has responded to
+	uncertainty     time.Duration  // how far its time may be ahead of what it reported; see ttlClock.uncertainty
 
-	// The lease that it grants this node, for terms up to leaseVersion.
-	leaseStart   health.Instant // of the Beacon that it answers
+	// The lease that the peer has granted this node, for terms up to leaseVersion.
+	leaseStart   health.Instant // when the granted heartbeat was sent
 	leaseUntil   health.Instant
-	leaseVersion partition.Version // 0: it refuses
+	leaseVersion partition.Version // 0 if the lease is denied
 
-	// The promise that this node made to the peer, for terms up to grantedVersion.
-	// Invariant: on a common clock a lease at the peer ends before noTakeoverUntil here.
+	// The takeover delay of this node's last grant to the peer, for terms up to grantedVersion.
+	// Invariant: on a common clock, the peer's lease expires before noTakeoverUntil.
 	noTakeoverUntil health.Instant
 	grantedVersion  partition.Version
 
 	// openTakeovers counts this node's proposals to take over from the peer whose outcome is unknown.
-	// Invariant: while it is above 0 nothing is granted.
+	// Invariant: no lease is granted while it is above 0.
 	openTakeovers int
 	// tookOverAt is the last ring version at which this node became primary of a partition that the peer may
 	// have led.
@@ -39,15 +39,15 @@ type peer struct {
 	heartbeatVersion partition.Version // the ring version that the last heartbeat named
 
 	ackedAt       health.Instant // when it last acknowledged anything
-	inflightBytes int            // bytes of entries sent to it and not acknowledged
-	throttled     []*progress    // copies that wait until inflightBytes is below Config.MaxInflightBytes
+	inflightBytes int            // of entries sent to it and not acknowledged
+	throttled     []*progress    // replicas that wait until inflightBytes is below Config.MaxInflightBytes
 }
 
-// peer returns the state that this node keeps of another node. The first call makes it.
+// peer returns the state for another node, and creates it on first use.
 func (n *Node) peer(id partition.NodeID) *peer {
 	p := n.peers[id]
 	if p == nil {
-		// A grant for an earlier beacon does not count, because that beacon was not sent by this process.
+		// leaseStart excludes grants for the heartbeats of an earlier incarnation.
 		p = &peer{node: n, id: id, health: n.health.AddPeer(id, n.now), leaseStart: n.now}
 		n.peers[id] = p
 	}

@@ -8,48 +8,37 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// primary is the state of a copy that is primary, in one term. Phases:
+// primary is the state of a replica that is primary, for one term. Its phases:
 //
 //	recovering ──> serving ──> steppedDown
 //	     └────────────────────────^
-//
-// A new primary recovers before it serves. It asks every other in-sync copy for its state, fetches the
-// entries that it lacks from the copy with the longest log, and sends the others the entries that they lack.
-// Then all have the same log. No entry that any of them had is undone, and all entries are committed.
-// Example: after the old primary's death backup A is the new primary. Its log ends at 7/100, and the log of
-// backup B at 7/102. A fetches 101 and 102, and the first new entry is 9/103.
-//
-// An answer in the new term proves more than the state of the copy. The copy has seen the term, so it
-// acknowledges nothing of an older term. If it was primary, it does not serve any more.
 type primary struct {
 	*localReplica
 	phase     phase
 	termStart health.Instant
-	// dropAfter is the time when every promise has run out that this node had made when the term began.
-	// Before that, a silent in-sync copy may be the former primary, which still answers reads. So recovery
-	// must not continue without it.
+	// dropAfter is when all takeover delays run out that this node had when the term began. Until then, a suspect
+	// follower may be the former primary and still serve reads. So recovery must not go on without it.
 	dropAfter health.Instant
 
-	others []*progress // all other copies that have a place, ascending by ID
-	// required are the copies that must acknowledge every entry and grant a lease: the in-sync copies, and
-	// learners that will soon be in sync.
-	// Invariant: required has all copies of row.InSync and of every proposed set whose outcome is unknown,
-	// except this node's.
+	others []*progress // the other replicas in the row, ascending by ID
+	// required are the replicas that must acknowledge every entry and grant a lease: the followers, and learners that
+	// are being promoted.
+	// Invariant: apart from this node, it includes row.InSync and every proposed set whose outcome is unknown.
 	required []*progress
-	proposed *proposal // the change whose outcome is unknown; nil: none
+	proposed *proposal // the change whose outcome is unknown, or nil
 
 	window  window
-	waiters []waiter                 // clients' calls, in any order
-	pending map[string]partition.Seq // newest entry of each key, while it is not committed
+	waiters []waiter                 // in any order
+	pending map[string]partition.Seq // the newest uncommitted entry of each key
 	dedupe  dedupe
 	unsent  bool // it is in Node.unsent
 	watched bool // see Node.Watch
 
-	fetchSentAt       health.Instant // when the last Fetch was sent
-	stepDownSentAt    health.Instant // when the last StepDown was sent
-	broadcastCommit   partition.Seq  // the last commit sequence that was sent to all peers
-	commitDirtyAt     health.Instant // when the last entry was made that persistCommits has not reported; 0: none
-	commitPersistedAt health.Instant // when persistCommits last reported entries of this partition; 0: not yet
+	fetchSentAt       health.Instant
+	stepDownSentAt    health.Instant
+	broadcastCommit   partition.Seq  // the last commit sequence sent by broadcastCommits
+	commitDirtyAt     health.Instant // time of the last entry whose commit persistCommits has yet to persist
+	commitPersistedAt health.Instant // when persistCommits last ran for this partition
 }
 
 type phase uint8
@@ -57,7 +46,7 @@ type phase uint8
 const (
 	recovering phase = iota
 	serving
-	steppedDown // the term is given up, and this node neither reads nor writes in it again
+	steppedDown // this node neither reads nor writes in this term again
 )
 
 // becomePrimary starts the term that the map gives this node.
@@ -73,7 +62,7 @@ func (r *localReplica) becomePrimary() {
 	p.reconfigure()
 }
 
-// endTerm ends the term, if there is one.
+// endTerm discards the primary state, if there is any.
 func (r *localReplica) endTerm() {
 	p := r.primary
 	if p == nil {
@@ -86,9 +75,9 @@ func (r *localReplica) endTerm() {
 	p.failWaiters()
 }
 
-// updateProgress updates others and required for the row and the proposed change.
+// updateProgress brings others and required in line with the row and the open proposal.
 func (p *primary) updateProgress() {
-	p.others = slices.Clone(p.others) // a caller may range over the old list
+	p.others = slices.Clone(p.others) // a caller may be ranging over the old slice
 	for _, id := range slices.Concat(p.row.InSync, p.row.Target) {
 		if id != p.node.cfg.Self && p.progress(id) == nil {
 			pr := &progress{peer: p.node.peer(id), primary: p}
@@ -116,7 +105,7 @@ func (p *primary) updateProgress() {
 	p.advanceCommit()
 }
 
-// progress returns the state of another copy; nil if it has no place.
+// progress returns the progress of another node's replica, or nil.
 func (p *primary) progress(id partition.NodeID) *progress {
 	for _, pr := range p.others {
 		if pr.id == id {
@@ -126,7 +115,6 @@ func (p *primary) progress(id partition.NodeID) *progress {
 	return nil
 }
 
-// receive handles a message for the primary.
 func (p *primary) receive(from partition.NodeID, m partitionMessage) {
 	if d, ok := m.(*Detached); ok {
 		p.onDetached(from, d)
@@ -146,13 +134,12 @@ func (p *primary) receive(from partition.NodeID, m partitionMessage) {
 	}
 }
 
-// tick does what is due.
 func (p *primary) tick() {
 	n := p.node
 	for _, pr := range p.others {
 		pr.tick()
 	}
-	p.dedupeRetention.mark(n.cfg.LogRetention, n.now, p.log.Last.Seq) // before the next transfer there may be no write
+	p.dedupeRetention.mark(n.cfg.LogRetention, n.now, p.log.Last.Seq) // there may be no write before the next transfer
 	p.advanceRecovery()
 	if p.proposed != nil && Failpoint(forgetUnknown) && n.now.Sub(p.proposed.madeAt) > n.cfg.ResendInterval {
 		p.proposed = nil
@@ -164,25 +151,25 @@ func (p *primary) tick() {
 	p.reconfigure()
 }
 
-// isCutOff reports whether service has waited for a change of the map for Config.TakeoverDelay, because Raft does not
-// answer, or this node may not propose it. Perhaps another replica has better connections.
+// isCutOff reports whether the partition has been stuck for Config.TakeoverDelay waiting for a change of the map,
+// because Raft does not respond or this node may not propose it. Another replica may be better connected.
 func (p *primary) isCutOff() bool {
 	n := p.node
 	if p.proposed != nil && n.now.Sub(p.proposed.madeAt) > n.cfg.TakeoverDelay {
-		// Any open proposal holds up the recovery, and the next proposal, which would drop a silent replica.
+		// Any open proposal holds up recovery, and also the next proposal, which would drop a failed follower.
 		return p.proposed.forced || p.phase == recovering || slices.ContainsFunc(p.required, (*progress).hasFailed)
 	}
 	return p.isStranded() && n.now.Sub(p.blockedSince) > n.cfg.TakeoverDelay
 }
 
-// stepDown gives up the term and says so, until another copy has taken over, or this one has a new term.
+// stepDown gives up the term and announces it. tick repeats that until there is a new term.
 func (p *primary) stepDown() {
 	if p.phase == serving {
 		p.failWaiters()
 	}
 	p.phase, p.stepDownSentAt = steppedDown, p.node.now
 	for _, pr := range p.others {
-		// A learner that hears of it supports a take-over. One that this node hears has no reason to.
+		// A learner that gets a StepDown supports a takeover. One that this node still hears has no reason to.
 		if pr.inSync() || !pr.health.IsGranting(p.node.now) {
 			p.node.out.send(pr.id, partition.Control, &StepDown{Partition: p.id, Term: p.row.Term})
 		}

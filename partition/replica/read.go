@@ -5,14 +5,16 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// CheckRead says whether the caller may answer with a value that it has just read from the store. term is the
-// partition's term in the map that the caller used before it read. Errors: ErrPending, the key has an open
-// write, so the value that was read could vanish: call AwaitRead; partition.ErrNotPrimary, this node is not
-// the primary; partition.ErrUnavailable, it does not serve now, or a lease has run out.
+// CheckRead reports whether the caller may respond with a value that it has just read from the store. term is the
+// partition's term in the map that the caller used before it read. The errors are:
 //
-// This is the only check that a read needs, and it must come after the reading. If the key has no open write
-// now, the value that was read is committed. If this node serves the term now, with leases, no other term was
-// served in between. A term that began after the reading says nothing about the value. That is why the caller
+//   - ErrPending: the key has an uncommitted write, so the value could vanish. Call AwaitRead.
+//   - partition.ErrNotPrimary: this node is not the primary of term.
+//   - partition.ErrUnavailable: it is not serving, or a lease has expired.
+//
+// This is the only check that a linearizable read needs, and it must come after the read. If the key has no
+// uncommitted write now, the value that was read is committed. If this node serves term now, with leases, no other
+// term was served in between. A term that began after the read says nothing about the value, which is why the caller
 // passes the term.
 func (n *Node) CheckRead(id partition.ID, term partition.Term, key []byte, now health.Instant) error {
 	n.setTime(now)
@@ -23,8 +25,8 @@ func (n *Node) CheckRead(id partition.ID, term partition.Term, key []byte, now h
 	return p.checkRead(key)
 }
 
-// AwaitRead asks for an Answer for t. It comes with the record that the key's newest open write makes, or
-// with ErrRetry. AwaitRead returns ErrRetry if no write is open any more, and CheckRead's errors.
+// AwaitRead requests a Response for t, which has the record of the key's newest uncommitted write once that commits,
+// or ErrRetry. AwaitRead itself returns ErrRetry if there is no such write any more, or the errors of CheckRead.
 func (n *Node) AwaitRead(t Ticket, id partition.ID, term partition.Term, key []byte, now health.Instant) error {
 	n.setTime(now)
 	p, err := n.servingPrimary(id, term)
@@ -39,8 +41,8 @@ func (n *Node) AwaitRead(t Ticket, id partition.ID, term partition.Term, key []b
 	return nil
 }
 
-// Pending returns the keys with an open write in a partition of which this node is primary, in any order. The
-// keys are between from and upto, both included; with an empty upto there is no upper limit.
+// Pending returns the keys with an uncommitted write in a partition that this node leads, in any order. It covers the
+// keys between from and upto, inclusive. An empty upto means no upper bound.
 func (n *Node) Pending(id partition.ID, from, upto []byte) (keys [][]byte) {
 	r := n.replica(id)
 	if r == nil || r.primary == nil {
@@ -54,7 +56,6 @@ func (n *Node) Pending(id partition.ID, from, upto []byte) (keys [][]byte) {
 	return keys
 }
 
-// checkRead is Node.CheckRead at the primary.
 func (p *primary) checkRead(key []byte) error {
 	if Failpoint(readWithoutCheck) {
 		return nil

@@ -2,24 +2,23 @@ package replica
 
 import "pipelinedht/partition"
 
-// Ready is work that the caller of the Node may do at once: send the Control messages, deliver the Answers,
-// start the Jobs, propose the Changes, and call Node.Resolved when their outcome is known.
+// Ready is the work that the caller of a Node should do at once: send the Control messages, deliver the Responses,
+// start the Jobs, and propose the Changes to Raft. When their outcome is known, it calls Node.Resolved.
 type Ready struct {
-	Control   []Outbound // beacons, grants and other messages that do not wait for the rest
+	Control   []Outbound // heartbeats, lease grants and other messages that must not queue
 	Responses []Response
 	Jobs      []Job
 	Changes   []partition.Change
-	// Committed has the new committed entries of partitions that are watched (Node.Watch), in the order of
-	// each log.
+	// Committed has the newly committed entries of watched partitions (Node.Watch), in log order.
 	Committed []CommittedEntry
-	// Dropped has the replicas that this node has had removed from in-sync sets, once for each partition. It is
-	// only for the log.
+	// Dropped has the replicas that this node's proposals have removed from in-sync sets, once for each partition. It
+	// is only for logging.
 	Dropped  []DroppedReplica
 	Messages bool // Node.Messages has something
 	Writes   bool // Node.Writes has something
 }
 
-// CommittedEntry is an entry that was committed. It is shared, so it must not be changed.
+// CommittedEntry is a committed entry of a partition. The entry is shared and must not be changed.
 type CommittedEntry struct {
 	Partition partition.ID
 	Entry     *partition.Entry
@@ -32,38 +31,37 @@ type Outbound struct {
 	Message Message
 }
 
-// Write is a change of one copy's stored state. Writes are stored in the order given, each one completely or
-// not at all. One batch of the store may have any number of them.
+// Write is a change to one replica's stored state. Writes are stored in the order given, each atomically. One batch of
+// the store may hold any number of them.
 type Write struct {
 	Partition partition.ID
-	// Drop deletes the copy: data, log, metadata. Nothing else is set then.
+	// Drop deletes the replica: data, log, metadata. Nothing else is set then.
 	Drop bool
-	// Entries are put into data and log.
+	// Entries are appended to the log and applied to the data.
 	Entries []partition.Entry
-	// Chunk is a piece of a transfer that must be stored. Missing is the part that the copy lacks afterwards;
-	// nil: nothing.
+	// Chunk is a chunk of a transfer to store. Missing is what the replica still lacks afterwards, or nil.
 	Chunk   *Chunk
 	Missing *partition.Missing
 	// Commit is the commit sequence that is stored with the batch. A write may have nothing else.
 	Commit partition.Seq
-	// Trim, if above 0, cuts log records up to and including it. Keep says what remains of them.
+	// Trim, if above 0, trims the log up to and including that sequence. Keep says what remains of the records.
 	Trim partition.Seq
 	Keep Keep
 
-	replica *localReplica    // the copy that it changes; nil for a Drop
-	resets  int              // of that copy, when the write was made
-	last    partition.Seq    // where the copy's log ends after it
-	from    partition.NodeID // the node that gets the acknowledgement of the chunk; 0: none
+	replica *localReplica    // nil for a Drop
+	resets  int              // replica.resets when the write was made
+	last    partition.Seq    // where the log ends after the write
+	from    partition.NodeID // the node that gets the ChunkAck, or 0
 }
 
-// Ticket names a client's call that waits for an Answer.
+// Ticket identifies a client request that waits for a Response.
 type Ticket uint64
 
-// Response ends a client's call.
+// Response completes a client request.
 type Response struct {
 	Ticket  Ticket
 	Outcome partition.Outcome
 	Record  partition.KeyState // of a read that waited for a write
-	// Err is nil, or one of partition's errors; ErrRetry: call again.
+	// Err is nil, one of package partition's errors, or ErrRetry.
 	Err error
 }

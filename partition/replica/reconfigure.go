@@ -7,53 +7,51 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Changes of the in-sync set
+// Reconfiguration of the in-sync set
 //
-// Only the map moves data. A primary compares the in-sync set with the target, and proposes the next step
-// from one to the other, or away from a copy that does not work. It makes one step at a time. After a crash
-// at any moment, the next primary can continue from the map. Example, where a join moves a copy from node 3
-// to node 4:
+// Only the map moves data. A primary compares the in-sync set with the target, and proposes the next step towards it,
+// or away from an unhealthy replica. It takes one step at a time, so after a crash at any moment the next primary can
+// continue from the map. Example, where a join moves a replica from node 3 to node 4:
 //
 //	in sync 1 2 3    target 1 2 4    node 4 gets a transfer, then entries as they come
-//	in sync 1 2 3 4                  grow: node 4 has what is committed
+//	in sync 1 2 3 4                  grow: node 4 has all that is committed
 //	in sync 1 2 4                    shrink: the target is complete
 //
-// Another one, where node 3 dies in the middle of a write. Times are since then:
+// Another example, where node 3 dies in the middle of a write:
 //
 //	0.00 s  in sync 1 2 3   the entry is on 1 and 2, and waits: 3 must acknowledge it, too (advanceCommit)
-//	1.00 s                  3 has granted nothing for SuspectTimeout, so 1 2 is proposed (drop_follower.go)
-//	1.02 s  in sync 1 2     the map has it (resolved). The entry is committed, and the client gets an answer
+//	1.00 s                  3 has granted no lease for SuspectTimeout, so 1 2 is proposed (drop_follower.go)
+//	1.02 s  in sync 1 2     the map has it (onResolved). The entry commits, and the client gets its response
 //
-// If the process of 3 is gone, its address refuses connections, and the cluster does not wait for the first
-// second.
+// If only the process of 3 has died, its address refuses connections, and the primary does not wait for that second.
 //
-// While the outcome of a proposal is unknown, the copies of both sets must acknowledge and grant, because
-// either set may be the present one.
+// While the outcome of a proposal is unknown, either set may be in force. So the replicas of both must acknowledge
+// entries and grant leases (primary.required).
 
-// proposal is a change of one partition that this node has proposed, or will propose soon.
+// proposal is a change of one partition's row that this node has proposed, or is about to.
 type proposal struct {
 	change     partition.Change
 	replica    *localReplica
-	oldPrimary *peer // a take-over: the old primary's node; nil: this node is the primary
-	// urgent: clients wait for it, or a node that will stop soon. The other changes are proposed together,
-	// once a tick, because each change of the map costs every node some work.
+	oldPrimary *peer // set for a takeover; nil if this node is the primary
+	// urgent is set if clients or a draining node wait for it. Other changes are batched and proposed once per tick,
+	// because each new map costs every node some work.
 	urgent bool
-	forced bool // service cannot continue without it, because a copy that must acknowledge is silent
+	forced bool // the partition is stuck without it, because a required replica has failed
 	madeAt health.Instant
 	drops  []DroppedReplica // the replicas that it removes from the set because of their health
 }
 
-// includes reports whether the proposed in-sync set has id.
+// includes reports whether the proposed in-sync set has id. p may be nil.
 func (p *proposal) includes(id partition.NodeID) bool {
 	return p != nil && slices.Contains(p.change.InSync, id)
 }
 
-// proposalQueue are the proposals of a node. Only one set of them waits for its outcome at a time.
+// proposalQueue batches the proposals of a node. Only one batch is in flight at a time.
 type proposalQueue struct {
 	queued   []*proposal
 	inflight []*proposal // handed out, outcome unknown
-	urgent   bool        // one of the waiting proposals is urgent
-	ticked   bool        // it is time for the other proposals, too
+	urgent   bool        // a queued proposal is urgent
+	ticked   bool        // there was a tick, so the others are due, too
 }
 
 func (q *proposalQueue) add(p *proposal) {
@@ -75,12 +73,11 @@ func (q *proposalQueue) take() (list []partition.Change) {
 	return list
 }
 
-// onResolved continues when the outcome of a proposal is known and the map shows it.
+// onResolved is called when the outcome of the proposal is known and the map shows it.
 func (p *proposal) onResolved(n *Node) {
 	p.reportDrops(n)
 	if p.oldPrimary != nil {
-		// The take-over may have failed, and another node may be primary by now. So only the present map
-		// counts.
+		// The takeover may have failed, and another node may be primary by now. So only the current map counts.
 		assert(p.oldPrimary.openTakeovers > 0, "no lease is granted while a takeover is open")
 		p.oldPrimary.openTakeovers--
 		p.oldPrimary.tookOverAt = max(p.oldPrimary.tookOverAt, n.m.Version)
@@ -95,7 +92,7 @@ func (p *proposal) onResolved(n *Node) {
 	}
 }
 
-// proposeChange hands a change of the partition out.
+// proposeChange queues the proposal pr, with to as the primary and inSync as the set.
 func (p *primary) proposeChange(to partition.NodeID, inSync []partition.NodeID, pr proposal) {
 	p.assertInTerm()
 	assert(p.proposed == nil, "a primary has one open proposal at most")
@@ -107,7 +104,7 @@ func (p *primary) proposeChange(to partition.NodeID, inSync []partition.NodeID, 
 	p.updateProgress()
 }
 
-// reconfigure proposes the next step, if there is one and none is under way.
+// reconfigure proposes the next step, if there is one and no proposal is open.
 func (p *primary) reconfigure() {
 	switch {
 	case p.proposed != nil:
@@ -127,8 +124,8 @@ func (p *primary) reconfigure() {
 	}
 }
 
-// confirmUncleanElection answers an unclean election. The map does not know whether a former replica is still complete: a
-// transfer may have begun to replace it. A damaged one declines, too, unless it is the last to be asked.
+// confirmUncleanElection accepts or declines an unclean election. The map does not know whether a former replica is
+// still complete: a transfer may have begun to replace it. A damaged one declines, too, unless it is the last in line.
 func (p *primary) confirmUncleanElection() {
 	if p.unstored == 0 {
 		declines := p.log.Missing != nil || p.log.Last.Seq == 0 || p.damaged && len(p.row.Former) > 0
@@ -136,12 +133,12 @@ func (p *primary) confirmUncleanElection() {
 	}
 }
 
-// maxLearnerLag is how many entries a learner may lack to be counted.
+// maxLearnerLag is how many entries a learner may lack when its promotion begins.
 const maxLearnerLag = 512
 
-// grow counts learners that have caught up, and then proposes the larger set. The order matters. A copy that
-// is counted has every entry that is committed from then on. So the larger set has every acknowledged write,
-// whenever it is applied.
+// grow promotes learners that have caught up: first it makes them required, then it proposes the larger set. The order
+// matters. A required replica has every entry that commits from then on. So the larger set has every acknowledged
+// write, whenever Raft applies it.
 func (p *primary) grow() bool {
 	var ids []partition.NodeID
 	changed := false
@@ -149,7 +146,7 @@ func (p *primary) grow() bool {
 		if pr.inSync() || pr.isDraining() || pr.isTooSlow() || !slices.Contains(p.row.Target, pr.id) {
 			continue
 		}
-		if pr.isSpare() && pr.matchesPrimary() && pr.isResponsive() { // nothing is committed during a recovery
+		if pr.isSpare() && pr.matchesPrimary() && pr.isResponsive() { // nothing commits during recovery
 			ids = append(ids, pr.id)
 		}
 		if pr.state != replicating {
@@ -174,11 +171,11 @@ func (p *primary) grow() bool {
 	return true
 }
 
-// handOver proposes another copy as primary, if that one should lead. The old primary stays in the set. As long
-// as it may not have seen the change, its acknowledgement and its lease are needed.
+// handOver proposes another replica as primary, if that one should lead. The old primary stays in the set: as long as
+// it may not have seen the change, the new one needs its Acks and its lease.
 func (p *primary) handOver() bool {
 	if !p.node.isDraining() && !p.node.health.IsSlow() && slices.ContainsFunc(p.others, (*progress).isCatchingUp) {
-		return false // the next primary would begin the transfer again, and may lack the compacted log for a delta
+		return false // the next primary would restart the transfer, and may lack the compacted log for a delta
 	}
 	next := p.successor()
 	if next != nil {
@@ -187,8 +184,8 @@ func (p *primary) handOver() bool {
 	return next != nil
 }
 
-// successor returns the first of the candidates that can lead, nil if that is this one. A slow node does not
-// lead if there is another copy. A node that stops or is full hands over to any in-sync copy.
+// successor returns the first candidate that can lead, or nil if this node should remain primary. A slow node leads
+// only if no other can. A draining node hands over to any follower.
 func (p *primary) successor() *progress {
 	n := p.node
 	leaving := n.isDraining()
@@ -200,7 +197,7 @@ func (p *primary) successor() *progress {
 		candidates = slices.Concat(candidates, p.row.InSync)
 	}
 	var slow *progress
-	stepsAside := false // this node should lead, and is slow
+	stepsAside := false // this node should lead, but is slow
 	for _, id := range candidates {
 		if id == n.cfg.Self {
 			if !leaving && !n.health.IsSlow() {
@@ -213,7 +210,7 @@ func (p *primary) successor() *progress {
 		switch {
 		case pr == nil || pr.state != replicating || !pr.canLead() || !pr.hasLease(p.row.Term):
 		case !leaving && p.deposed.isBackingOff(n, id):
-		case stepsAside && pr.health.DiskLatency() == 0: // the first releases do not know that this node is slow, and would hand back
+		case stepsAside && pr.health.DiskLatency() == 0: // an old release, which ignores slowness and would hand back
 			return nil
 		case !pr.health.IsSlow():
 			return pr
@@ -227,9 +224,9 @@ func (p *primary) successor() *progress {
 	return nil
 }
 
-// shrink proposes the target alone when all of it is in sync, so no complete replica is given up for one that is
-// down. Only a node that leaves the cluster does not wait for peers that are down or slow, if there are enough
-// replicas without them. It stays while no node has room for its successor.
+// shrink proposes the target as the in-sync set once all of it is in sync, so that no complete replica is traded for
+// one that is down. Only a node that leaves the cluster does not wait for peers that are down or slow, provided that
+// enough replicas remain. It does stay as long as no node has capacity for its replacement.
 func (p *primary) shrink() bool {
 	extra := func(id partition.NodeID) bool { return !slices.Contains(p.row.Target, id) }
 	if !slices.ContainsFunc(p.row.InSync, extra) || extra(p.node.cfg.Self) || p.node.m.LacksRoom(p.row) {

@@ -46,7 +46,7 @@ func TestUncleanElectionIsConfirmedOnlyByCompleteReplica(t *testing.T) {
 		n.Resolved(start) // and it has failed
 		n.Tick(start.Add(tick))
 		if n.CheckRead(0, 10, []byte("k"), start.Add(tick)) == nil {
-			t.Errorf("%s: a read may be answered", name)
+			t.Errorf("%s: a read may be served", name)
 		}
 	}
 }

@@ -6,7 +6,17 @@ import (
 	"pipelinedht/partition"
 )
 
-// advanceRecovery continues recovery as far as possible now.
+// Recovery
+//
+// A new primary recovers before it serves. It queries every follower, fetches the entries that it lacks from the one
+// with the longest log, and sends the others what they lack. Then all have the same log: no entry that any of them
+// had is undone, and all are committed. Example: the old primary has died, and follower A takes over. Its log ends at
+// 7/100, and that of follower B at 7/102. A fetches 101 and 102, and its first new entry is 9/103.
+//
+// A Report in the new term also fences the old one. The follower has seen the term, so it acknowledges nothing of an
+// older term. If it was the primary, it no longer serves.
+
+// advanceRecovery takes recovery as far as it can go now.
 func (p *primary) advanceRecovery() {
 	if p.phase != recovering || p.unstored > 0 || p.proposed != nil || p.row.Unclean {
 		return
@@ -43,17 +53,17 @@ func (p *primary) advanceRecovery() {
 	}
 }
 
-// fetch asks the copy with the longest log for the entries that are missing here.
+// fetch requests the entries that are missing here from the follower with the longest log.
 func (p *primary) fetch(pr *progress) {
 	n := p.node
 	if p.fetchSentAt == 0 || n.now.Sub(p.fetchSentAt) >= n.cfg.ResendInterval {
 		p.fetchSentAt = n.now
-		pr.expectResponse() // without an answer for Config.AckTimeout the copy is dropped
+		pr.expectResponse() // without one for Config.AckTimeout, the follower is dropped
 		n.out.send(pr.id, partition.Small, &Fetch{Partition: p.id, Term: p.row.Term, After: p.log.Last})
 	}
 }
 
-// finishRecovery ends recovery.
+// finishRecovery commits the whole log and starts to serve.
 func (p *primary) finishRecovery() {
 	p.assertInTerm()
 	assert(p.unstored == 0, "a primary has stored its log before it serves")
@@ -87,7 +97,7 @@ func (r *localReplica) onFetch(from partition.NodeID, m *Fetch) {
 	})
 }
 
-// onFetched adopts the longer log of another in-sync copy.
+// onFetched appends the entries of a follower's response to a Fetch.
 func (p *primary) onFetched(from partition.NodeID, m *Chunk) {
 	h := m.Head
 	if p.phase != recovering || p.unstored > 0 || h == nil || !m.Last || h.Reset || h.After != p.log.Last ||

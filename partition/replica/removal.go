@@ -6,19 +6,19 @@ import (
 	"pipelinedht/partition"
 )
 
-// Removal
+// Removal of detached replicas
 //
-// If the map has no place for a copy, the copy is not deleted at once. Its primary may have proposed to take
-// it into the in-sync set, and that change may still be applied. So the holder asks the primary. The primary
-// answers with Drop if it has proposed nothing that names the copy. It makes no such proposal later, until a
-// newer map gives the holder a place again. A Drop that arrives after that has no effect, because it repeats
-// the ring version of a detachment that is over.
+// A replica that the map no longer lists is not deleted at once. Its primary may have proposed to add it to the
+// in-sync set, and Raft may still apply that change. So its node asks the primary (Detached), which responds with Drop
+// if no open proposal includes the replica. The primary makes no such proposal later, unless a newer map lists the
+// replica again. A Drop that arrives after that has no effect, because it names the ring version of an earlier
+// detachment.
 
-// requestDrop asks the primary whether the copy can be deleted.
+// requestDrop asks the primary whether the replica can be deleted.
 func (r *localReplica) requestDrop() {
 	n := r.node
 	if slices.Contains(r.row.Former, n.cfg.Self) || r.row.GivenUp == n.cfg.Self {
-		return // the partition may have to continue from this replica, or it has the only copy of some writes
+		return // an unclean election may need this replica, or it alone has some writes
 	}
 	if r.dropRequestedAt == 0 || n.now.Sub(r.dropRequestedAt) >= n.cfg.ResendInterval {
 		r.dropRequestedAt = n.now
@@ -39,14 +39,14 @@ func (r *localReplica) onDrop(m *Drop) {
 	}
 }
 
-// deleteStored starts the deletion of a partition's stored copy. A new copy in its place reports its state
-// only after the deletion, because a crash before that would bring the old copy back.
+// deleteStored starts to delete a partition's stored replica. A new replica in its place sends a Report only once the
+// deletion is durable, because a crash before that would bring the old one back.
 func (n *Node) deleteStored(id partition.ID) {
 	n.pendingDeletes[id]++
 	n.out.write(Write{Partition: id, Drop: true})
 }
 
-// onDeleted notes that a deletion is durable.
+// onDeleted is called when a deletion is durable.
 func (n *Node) onDeleted(id partition.ID) {
 	if n.pendingDeletes[id]--; n.pendingDeletes[id] == 0 {
 		delete(n.pendingDeletes, id)

@@ -57,7 +57,7 @@ func TestRecreatedReplicaReportsOnlyAfterDeletionIsDurable(t *testing.T) {
 		t.Fatalf("after it: %d messages, want the position", len(messages))
 	}
 	if p, ok := messages[0].Message.(*Report); !ok || p.Last != (partition.EntryID{}) {
-		t.Errorf("after it: %+v, want the position of an empty copy", messages[0].Message)
+		t.Errorf("after it: %+v, want the position of an empty replica", messages[0].Message)
 	}
 }
 

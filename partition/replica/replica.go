@@ -7,41 +7,41 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// localReplica is this node's copy of one partition. It is primary, backup or learner, as its row in the map
-// says, or detached.
+// localReplica is this node's replica of one partition. Its row in the map makes it the primary, a follower, a learner,
+// or detached.
 type localReplica struct {
 	node *Node
 	id   partition.ID
 	row  *partition.Row // of the node's map
 
-	log      partition.Position // log.Commit: every in-sync copy has the entries up to it
-	durable  partition.Seq      // the log is stored up to here
-	unstored int                // writes handed out and not stored yet
-	resets   int                // how often a transfer has emptied it; see stored
+	log      partition.Position // every in-sync replica has the entries up to log.Commit
+	durable  partition.Seq      // the log is durable up to here
+	unstored int                // writes handed out and not yet durable
+	resets   int                // how often a snapshot has emptied it; see onStored
 
-	// What the log must not lose yet: see trim.
+	// Which records the log must still keep: see retention.go.
 	dedupeRetention     retention
 	changefeedRetention retention
 
-	// damaged: a read of the copy failed, or it was incomplete when the node started. See Node.Damaged.
+	// damaged is set if a read of the replica failed, or if it was incomplete when the node started. See damage.go.
 	damaged           bool
-	damageAnnouncedAt health.Instant // when the primary was last told
+	damageAnnouncedAt health.Instant
 
-	// detachedAt is the ring version since which the map has no place for this copy; 0: it has one. A detached
-	// copy takes part in nothing.
+	// detachedAt is the ring version since which the map no longer lists this replica, or 0. A detached replica takes
+	// part in nothing: see removal.go.
 	detachedAt      partition.Version
 	dropRequestedAt health.Instant
 
 	termSeenAt      health.Instant    // when this node first saw the row's term
-	rescuing        bool              // records that only this copy has are being written again: see holdForRescue
-	rescuedUpTo     partition.EntryID // log.Last when that was done
-	steppedDownTerm partition.Term    // a term that its primary gave up
-	takingOver      bool              // this node's proposal to become primary is under way
+	rescuing        bool              // a JobRescue is running: see rescue.go
+	rescuedUpTo     partition.EntryID // log.Last when it finished
+	steppedDownTerm partition.Term    // a term whose primary has stepped down
+	takingOver      bool              // this node's proposal to become primary is open
 
 	deposed deposed
 	secondOpinions
 	receiver          // while it is not the primary
-	primary  *primary // nil unless the copy is primary
+	primary  *primary // nil unless the replica is primary
 }
 
 func newLocalReplica(n *Node, id partition.ID, log partition.Position) *localReplica {
@@ -51,7 +51,7 @@ func newLocalReplica(n *Node, id partition.ID, log partition.Position) *localRep
 	return r
 }
 
-// setRow adopts the partition's row of a new map, if it has changed.
+// setRow adopts a changed row.
 func (r *localReplica) setRow(row *partition.Row) {
 	n, old := r.node, r.row
 	r.row = row
@@ -81,12 +81,12 @@ func (r *localReplica) setRow(row *partition.Row) {
 		}
 		r.becomePrimary()
 	case r.detachedAt == 0 && (newTerm || !old.HasCopy(n.cfg.Self)):
-		r.query = &Query{Partition: r.id, Term: row.Term} // so the primary need not ask
+		r.query = &Query{Partition: r.id, Term: row.Term} // report unasked, to save the primary a round trip
 		r.respondToQuery()
 	}
 }
 
-// recordTakeover notes that this node became primary of a partition that these nodes may have led.
+// recordTakeover records that this node has become primary of a partition that any of ids may have led.
 func (r *localReplica) recordTakeover(ids []partition.NodeID) {
 	for _, id := range without(ids, r.node.cfg.Self) {
 		p := r.node.peer(id)
@@ -94,7 +94,7 @@ func (r *localReplica) recordTakeover(ids []partition.NodeID) {
 	}
 }
 
-// receive handles a message of the present term.
+// receive handles a message of the current term.
 func (r *localReplica) receive(from partition.NodeID, m partitionMessage) {
 	if drop, ok := m.(*Drop); ok {
 		r.onDrop(drop)
@@ -124,7 +124,6 @@ func (r *localReplica) receive(from partition.NodeID, m partitionMessage) {
 	}
 }
 
-// tick does what is due.
 func (r *localReplica) tick() {
 	if r.damaged && r.detachedAt == 0 {
 		r.announceDamage()
@@ -140,7 +139,7 @@ func (r *localReplica) tick() {
 	}
 }
 
-// append puts entries into the log and starts to store them.
+// append adds entries to the log and starts to store them.
 func (r *localReplica) append(entries []partition.Entry) {
 	for i := range entries {
 		r.log.Extend(&entries[i].LogRecord)
@@ -149,7 +148,7 @@ func (r *localReplica) append(entries []partition.Entry) {
 	r.write(Write{Entries: entries, Trim: upto, Keep: keep})
 }
 
-// write starts to store a change. After it the log ends as it does now.
+// write hands a Write to the caller. It must bring the stored log to where r.log ends now.
 func (r *localReplica) write(w Write) {
 	w.Partition, w.replica, w.resets, w.last, w.Commit = r.id, r, r.resets, r.log.Last.Seq, r.log.Commit
 	r.unstored++
@@ -159,13 +158,13 @@ func (r *localReplica) write(w Write) {
 	r.node.out.write(w)
 }
 
-// onStored continues work that has waited for a write.
+// onStored is called when a write is durable.
 func (r *localReplica) onStored(w *Write) {
-	if w.resets != r.resets { // the deletion behind it undoes it
+	if w.resets != r.resets { // a snapshot has emptied the replica since, which undoes the write
 		r.writeDone()
 		return
 	}
-	r.durable = w.last // writes are stored in their order
+	r.durable = w.last // writes are stored in order
 	if r.primary != nil {
 		r.primary.advanceCommit()
 	} else if len(w.Entries) > 0 {
@@ -178,7 +177,7 @@ func (r *localReplica) onStored(w *Write) {
 	r.writeDone()
 }
 
-// writeDone counts a finished write. After the last one it continues work that has waited for it.
+// writeDone counts a finished write. After the last one it resumes what waits for a fully durable log.
 func (r *localReplica) writeDone() {
 	if r.unstored--; r.unstored > 0 {
 		return
@@ -189,5 +188,4 @@ func (r *localReplica) writeDone() {
 	}
 }
 
-// inSync reports whether the map has this copy in sync.
 func (r *localReplica) inSync() bool { return slices.Contains(r.row.InSync, r.node.cfg.Self) }

@@ -7,20 +7,20 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// inflight is one message with entries.
+// inflight is an unacknowledged message with entries.
 type inflight struct {
 	last    partition.Seq
 	bytes   int // as Entry.Size counts them
-	payload int // bytes of keys and values; the message has at least this size
+	payload int // of keys and values; the message is at least this large
 }
 
-// sendEntries sends every live copy the entries that it has not got yet.
+// sendEntries sends each replicating replica the entries that it has not been sent yet.
 func (p *primary) sendEntries() {
 	p.unsent = false
 	if p.primary != p { // the term is over
 		return
 	}
-	var large *AppendBatch // the last large entry, in one message for all copies, so that it is encoded once
+	var large *AppendBatch // the last large entry; all replicas share the message, so that it is encoded once
 	for _, pr := range p.others {
 		if pr.state == replicating {
 			pr.sendEntries(&large)
@@ -28,7 +28,7 @@ func (p *primary) sendEntries() {
 	}
 }
 
-// scheduleSend says that there are entries to send.
+// scheduleSend makes the next Node.Messages call sendEntries.
 func (p *primary) scheduleSend() {
 	if !p.unsent {
 		p.unsent = true
@@ -36,10 +36,9 @@ func (p *primary) scheduleSend() {
 	}
 }
 
-// sendEntries sends a live copy the entries that it has not been sent yet. There is a limit for the entries
-// that a node has not acknowledged (Config.MaxInflightBytes), whatever the number of partitions. So the node can
-// acknowledge in the time that it takes to store that much, and does not seem silent because of a queue. The
-// other entries stay in the windows.
+// sendEntries sends the replica its next entries, as far as flow control allows. Config.MaxInflightBytes limits the
+// unacknowledged entries to a peer across all partitions. So the peer can acknowledge within the time that it takes to
+// store that much, and a queue does not make it suspect. The remaining entries wait in the windows.
 func (pr *progress) sendEntries(large **AppendBatch) {
 	p, out := pr.primary, &pr.primary.node.out
 	if pr.sent < p.window.base.Seq {
@@ -75,9 +74,9 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 	}
 }
 
-// chooseLane sets the lane for the copy's next entry. A large entry takes the Bulk lane, and small ones follow
-// it there until it is acknowledged. False means that the entry must wait, because earlier entries are still
-// on the other lane. It could overtake them, and then the copy would refuse it.
+// chooseLane sets the lane for the next entry. A large entry takes the Bulk lane, and small ones follow it there until
+// it is acknowledged. It returns false if the entry must wait for earlier ones on the other lane: it could overtake
+// them, and the replica would reject it.
 func (pr *progress) chooseLane(isLarge bool) bool {
 	lane := partition.Small
 	if isLarge || pr.acked < pr.lastLarge {
@@ -90,8 +89,7 @@ func (pr *progress) chooseLane(isLarge bool) bool {
 	return true
 }
 
-// canSend reports whether the copy's node can be sent more entries now. If not, it can be when it has
-// acknowledged enough.
+// canSend reports whether the peer is below Config.MaxInflightBytes. If it is not, freeInflights resumes sending later.
 func (pr *progress) canSend() bool {
 	if pr.inflightBytes < pr.primary.node.cfg.MaxInflightBytes {
 		return true
@@ -103,8 +101,8 @@ func (pr *progress) canSend() bool {
 	return false
 }
 
-// freeInflights notes that the messages with entries up to seq were acknowledged, or are lost. It returns the
-// largest flight.data of these messages.
+// freeInflights frees the messages with entries up to seq, which are acknowledged or lost. It returns the largest
+// payload among them.
 func (pr *progress) freeInflights(seq partition.Seq) (largest int) {
 	for len(pr.inflights) > 0 && pr.inflights[0].last <= seq {
 		largest = max(largest, pr.inflights[0].payload)
@@ -122,13 +120,12 @@ func (pr *progress) freeInflights(seq partition.Seq) (largest int) {
 	return largest
 }
 
-// onAck notes which entries are durable at the copy.
 func (pr *progress) onAck(m *Ack) {
 	p, n := pr.primary, pr.primary.node
 	switch {
 	case pr.state != replicating:
 		return
-	case m.Gap && (m.Seq < pr.acked || m.Seq > pr.sent): // its state is not what this node thought
+	case m.Gap && (m.Seq < pr.acked || m.Seq > pr.sent): // its log is not where this node thought
 		pr.probe()
 		return
 	case m.Gap:
@@ -149,7 +146,7 @@ func (pr *progress) onAck(m *Ack) {
 		pr.waitingSince, pr.unackedSince = 0, 0
 	}
 	if len(pr.inflights) == 0 && pr.sent < p.window.last() {
-		p.scheduleSend() // entries may wait to switch lanes
+		p.scheduleSend() // entries may be waiting to switch lanes
 	}
 	pr.releaseTransfer()
 	p.advanceCommit()
@@ -159,25 +156,24 @@ func (pr *progress) onAck(m *Ack) {
 	}
 }
 
-// discardInflights counts all entries as lost that the copy has not acknowledged. Their bytes may still be on the
-// line, in front of what is sent next.
+// discardInflights treats all unacknowledged entries as lost. Their bytes may still be on the wire, ahead of what is
+// sent next.
 func (pr *progress) discardInflights() {
 	pr.resendUpTo, pr.bytesAhead = max(pr.resendUpTo, pr.sent), max(pr.bytesAhead, pr.inflightBytes)
 	pr.freeInflights(pr.sent)
 }
 
-// isOverdue reports whether what was sent since then counts as lost, after patience without an
-// acknowledgement. If the node acknowledges other messages meanwhile, this takes up to most, because the node
-// may be working through a queue.
+// isOverdue reports whether what was sent at since counts as lost, which takes timeout plus the transit time. A peer
+// that acknowledges other messages meanwhile may be working through a queue, so it gets up to maxTimeout.
 func (pr *progress) isOverdue(since health.Instant, timeout, maxTimeout time.Duration) bool {
 	now := pr.primary.node.now
 	waited := now.Sub(since) - pr.transitTime()
 	return waited >= timeout && (now.Sub(pr.ackedAt) >= timeout || waited >= maxTimeout)
 }
 
-// transitTime returns how long a slow network may need for what the copy has to acknowledge next. Large values of
-// other partitions may be in front. They count even after they have arrived, because the copy's entries had to
-// wait for them.
+// transitTime returns how long a slow network may need for what the replica has to acknowledge next. Large values of
+// other partitions may be ahead of it. They count even after they have arrived, because the entries had to wait for
+// them.
 func (pr *progress) transitTime() time.Duration {
 	bytes, w := pr.inflightBytes, &pr.primary.window
 	if pr.unackedSince != 0 {
@@ -192,7 +188,7 @@ func (pr *progress) transitTime() time.Duration {
 	return time.Duration(bytes) * time.Second / time.Duration(pr.primary.node.cfg.MinNetworkRate)
 }
 
-// resend sends the entries after seq again.
+// resend rewinds to seq, so that the entries after it are sent again.
 func (pr *progress) resend(seq partition.Seq) {
 	pr.discardInflights()
 	pr.sent, pr.resentAt = seq, pr.primary.node.now

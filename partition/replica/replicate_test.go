@@ -11,20 +11,20 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// pair is a primary and its backup with the normal settings, and a network whose speed the test chooses.
-// Each lane keeps its order, and the disks take no time.
+// pair is a primary and its follower with the default settings, and a network whose speed the test chooses. Each lane
+// keeps its order, and the disks take no time.
 type pair struct {
 	*testing.T
 	primary, follower *Node
 	now               health.Instant
-	// rates are the bytes a second that the lanes to the backup carry; 0: any number.
+	// rates are the bytes per second of the lanes to the follower; 0 is unlimited.
 	rates   [partition.Lanes]int
 	queues  [partition.Lanes][]inTransit
 	lose    func(*Append) bool // nil: the network loses nothing
-	muted   bool               // the messages of the backup are lost
+	muted   bool               // the follower's messages are lost
 	written int
-	open    int // writes without an answer
-	sent    int // entries that the primary has sent, repeated ones included
+	open    int // writes without a response
+	sent    int // entries that the primary has sent, including resends
 }
 
 type inTransit struct {
@@ -44,7 +44,7 @@ func newPair(t *testing.T, partitions int) *pair {
 	return p
 }
 
-// put begins a write of so many bytes.
+// put starts a write of that size.
 func (p *pair) put(bytes int) {
 	p.Helper()
 	p.written++
@@ -116,8 +116,8 @@ func (p *pair) transmit(out Outbound) {
 	p.queues[out.Lane] = append(queue, inTransit{out.Message, arrives})
 }
 
-// A backup refuses an entry that has overtaken the one before it. The primary counted such entries as under
-// way. With 8 MiB of them it sent the node nothing for 16 s, and then dropped its copies.
+// A follower rejects an entry that has overtaken the one before it. Such entries would count as in flight, and 8 MiB
+// of them would stall the peer until its replicas are dropped.
 func TestReplicationKeepsOrderAcrossLanes(t *testing.T) {
 	for _, slow := range []partition.Lane{partition.Small, partition.Bulk} {
 		t.Run(slow.String(), func(t *testing.T) {
@@ -129,13 +129,13 @@ func TestReplicationKeepsOrderAcrossLanes(t *testing.T) {
 			}
 			p.runFor(time.Second)
 			if p.open != 0 || p.sent != p.written {
-				t.Errorf("%d of %d writes have no answer, and %d entries were sent", p.open, p.written, p.sent)
+				t.Errorf("%d of %d writes have no response, and %d entries were sent", p.open, p.written, p.sent)
 			}
 		})
 	}
 }
 
-// The last entry of a queue is not late because the queue before it has become short.
+// The last entry of a queue does not become overdue because the queue ahead of it has shrunk.
 func TestReplicationToleratesQueueOnSlowLink(t *testing.T) {
 	p := newPair(t, 64)
 	p.rates[partition.Bulk] = 2 * p.primary.cfg.MinNetworkRate
@@ -144,22 +144,21 @@ func TestReplicationToleratesQueueOnSlowLink(t *testing.T) {
 	}
 	p.runFor(9 * time.Second)
 	if p.open != 0 || p.sent != p.written {
-		t.Errorf("%d of %d writes have no answer, and %d entries were sent", p.open, p.written, p.sent)
+		t.Errorf("%d of %d writes have no response, and %d entries were sent", p.open, p.written, p.sent)
 	}
 }
 
-// The backup says that it lacks an entry as soon as the next one arrives.
+// The follower reports a gap as soon as the next entry arrives.
 func TestResendFollowsGapAtOnce(t *testing.T) {
 	p := newPair(t, 1)
 	p.lose = func(*Append) bool { return p.sent == 1 }
 	p.put(100)
 	p.put(100)
 	if p.runFor(10 * time.Millisecond); p.open != 0 {
-		t.Errorf("%d writes have no answer", p.open)
+		t.Errorf("%d writes have no response", p.open)
 	}
 }
 
-// A copy is not dropped for lost entries before they were sent again.
 func TestResendComesBeforeFollowerIsDropped(t *testing.T) {
 	p := newPair(t, 64)
 	p.lose = func(*Append) bool { return true }
@@ -168,7 +167,7 @@ func TestResendComesBeforeFollowerIsDropped(t *testing.T) {
 	}
 	p.lose = nil
 	if p.runFor(20 * time.Second); p.open != 0 {
-		t.Errorf("%d writes have no answer", p.open)
+		t.Errorf("%d writes have no response", p.open)
 	}
 }
 
@@ -180,11 +179,11 @@ func TestResendIsNotDelayedByLaterValues(t *testing.T) {
 	p.put(100)
 	p.put(16 << 20)
 	if p.runFor(time.Second); p.open != 0 {
-		t.Errorf("%d writes have no answer", p.open)
+		t.Errorf("%d writes have no response", p.open)
 	}
 }
 
-// On a slow line the messages behind a lost one arrive over many seconds, and the backup refuses each.
+// On a slow link the messages behind a lost one arrive over many seconds, and the follower rejects each.
 func TestResendHappensOncePerLoss(t *testing.T) {
 	for _, isReported := range []bool{false, true} {
 		p := newPair(t, 1)
@@ -197,12 +196,12 @@ func TestResendHappensOncePerLoss(t *testing.T) {
 			p.primary.Lost(2, p.now)
 		}
 		if p.runFor(10 * time.Second); p.open != 0 || p.sent != 2*p.written {
-			t.Errorf("Lost is called: %t; %d of %d writes have no answer, and %d entries were sent", isReported, p.open, p.written, p.sent)
+			t.Errorf("loss reported: %t; %d of %d writes have no response, and %d entries were sent", isReported, p.open, p.written, p.sent)
 		}
 	}
 }
 
-// If a dial of the backup fails, only the backup knows that its acknowledgements are lost.
+// If the follower's dial fails, only the follower knows that its Acks are lost.
 func TestLostAcksAreResent(t *testing.T) {
 	p := newPair(t, 64)
 	p.muted = true
@@ -213,11 +212,11 @@ func TestLostAcksAreResent(t *testing.T) {
 	p.muted = false
 	p.follower.Lost(1, p.now)
 	if p.runFor(10 * time.Millisecond); p.open != 0 || p.sent != p.written {
-		t.Errorf("%d of %d writes have no answer, and %d entries were sent", p.open, p.written, p.sent)
+		t.Errorf("%d of %d writes have no response, and %d entries were sent", p.open, p.written, p.sent)
 	}
 }
 
-// Both lanes share one slow line. So a value that is sent later still takes time from earlier entries.
+// Both lanes share one slow link. So a value that is sent later still delays earlier entries.
 func TestReplicationToleratesLanesSharingSlowLink(t *testing.T) {
 	p := newPair(t, 256)
 	p.rates[partition.Small], p.rates[partition.Bulk] = 300<<10, 300<<10
@@ -230,8 +229,7 @@ func TestReplicationToleratesLanesSharingSlowLink(t *testing.T) {
 	}
 }
 
-// A message that is too large for its lane would be lost, and all writes of the node would wait until it is
-// sent again.
+// A message that is too large for its lane would be lost, and all writes of the node would wait for the resend.
 func TestAppendBatchFitsItsLane(t *testing.T) {
 	const (
 		partitions = 4
@@ -276,7 +274,7 @@ func TestAppendBatchFitsItsLane(t *testing.T) {
 	}
 }
 
-// A lost node gets the missing entries when it sends something again.
+// A suspect peer gets the missing entries once it is heard again.
 func TestResendSkipsSuspectPeer(t *testing.T) {
 	m := onePartition(1, 2)
 	m.Settings.Partitions = 1
@@ -305,7 +303,7 @@ func TestResendSkipsSuspectPeer(t *testing.T) {
 	}
 	sent(time.Second)
 	if got := sent(time.Minute); got != 0 {
-		t.Errorf("sent %d times to a lost node, want none", got)
+		t.Errorf("sent %d times to a suspect peer, want none", got)
 	}
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, MinVersion: 9}, now)
 	if got := sent(time.Second); got == 0 {

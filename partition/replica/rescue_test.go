@@ -7,8 +7,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// The replica has committed entries that its primary lacks. After an old disk image it writes them again. After an
-// operator's rollback it must not, because clients may have deleted these keys since.
+// The replica has committed entries that its primary lacks. After a disk rollback it rescues them. After an operator's
+// rollback it must not, because clients may have deleted these keys since.
 func TestRescueSkipsRolledBackEntries(t *testing.T) {
 	terms := []partition.TermStart{{Term: 5, First: 1}}
 	ahead := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, Commit: 50, LogStart: 1, Terms: terms}

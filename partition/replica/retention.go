@@ -8,22 +8,21 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// How much of a log is kept
+// Log retention
 //
-// Three things need a replica's log: dedupe, replicas that were away and catch up, and feeds that were broken and
-// continue. So a log keeps the records of the largest of these:
+// Three things need a replica's log: deduplication, replicas that catch up, and changefeeds that resume. So a log
+// keeps the largest of these:
 //
-//	the newest Config.LogRecords
-//	what is younger than Config.LogRetention     up to maxLogRecords records
-//	what is younger than Config.ChangefeedRetention    only with feeds, up to the copy's share of Config.MaxChangefeedRecords
+//	the newest Config.LogRecords records
+//	records younger than Config.LogRetention          up to maxLogRecords
+//	records younger than Config.ChangefeedRetention   with changefeeds, up to a share of Config.MaxChangefeedRecords
 //
-// A term begins with the present log. Entries that were written just before count as new.
+// At the start of a term, all records of the log count as new.
 //
-// A replica may be away for much longer, and a snapshot may take much longer. So while a partition lacks a
-// replica, older records are compacted by key, not dropped (partition.Compacted). Followers do that too, because
-// any of them may be primary when the replica returns. The store bounds the compacted part in proportion to the
-// partition. It is pinned while a transfer runs: if its end were gone when the transfer ends, the receiver would
-// need the next snapshot, and so on for ever.
+// A replica may be offline for much longer, and a snapshot may take much longer. So while a partition lacks a replica,
+// older records are compacted by key, not dropped (partition.Compacted). Followers do that too, because any of them
+// may be primary when the replica returns. The store bounds the compacted part in proportion to the partition. It is
+// pinned during a transfer: otherwise the receiver could need another snapshot after each one, for ever.
 
 // Keep says what becomes of the records that a Write trims.
 type Keep uint8
@@ -31,7 +30,7 @@ type Keep uint8
 const (
 	KeepNothing Keep = iota // they are dropped, and the compacted part with them
 	KeepBounded             // they are compacted, unless the store finds the compacted part too large
-	KeepPinned              // they are compacted in any case
+	KeepPinned              // they are compacted, whatever the size
 )
 
 // keepMode returns what must remain of the records that are trimmed now.
@@ -50,7 +49,7 @@ func (r *localReplica) keepMode() Keep {
 	return KeepNothing
 }
 
-// releaseCompacted drops the compacted part when no replica needs it. The next trim may be days away.
+// releaseCompacted drops the compacted part once no replica needs it, since the next trim may be days away.
 func (r *localReplica) releaseCompacted() {
 	if r.log.Compacted.Entries > 0 && r.log.Missing == nil && r.keepMode() == KeepNothing {
 		r.log.Trim(r.log.LogStart - 1)
@@ -58,10 +57,10 @@ func (r *localReplica) releaseCompacted() {
 	}
 }
 
-// retention knows which records of a log are young. It keeps no time for each record. It only notes from time
-// to time where the log ends.
+// retention tracks which records of a log are young. It keeps no time for each record, but marks the end of the log
+// once per retention period.
 type retention struct {
-	older, newer logMark // newer is the last one noted, and older is old enough, or the beginning
+	older, newer logMark // older is at least one period old, or the start of the log
 }
 
 // logMark is where the log ended at some time.
@@ -70,8 +69,8 @@ type logMark struct {
 	last partition.Seq
 }
 
-// maxLogRecords limits a log that is written fast. The first chunk of a transfer has the whole log. With the longest
-// keys, 4 KiB, that is 32 MiB, which fits in a message.
+// maxLogRecords limits a log that is written fast. The first chunk of a transfer carries the whole log. With the
+// longest keys, 4 KiB, that is 32 MiB, which fits in a message.
 const maxLogRecords = 8192
 
 func (r *retention) reset(log *partition.Position, now health.Instant) {
@@ -83,7 +82,7 @@ func (r *localReplica) resetRetention() {
 	r.changefeedRetention.reset(&r.log, r.node.now)
 }
 
-// mark notes last, where the log ends now, unless it has done so within the time keep.
+// mark records that the log now ends at last, unless the newest mark is younger than keep.
 func (r *retention) mark(keep time.Duration, now health.Instant, last partition.Seq) {
 	if now.Sub(r.newer.at) >= keep {
 		r.older, r.newer = r.newer, logMark{now, last}
@@ -96,9 +95,8 @@ func (r *retention) youngAfter(keep time.Duration, now health.Instant, last part
 	return r.older.last
 }
 
-// trim cuts the log when it has half as many records again as it should have. It returns the sequence up to
-// which it has cut; 0: it has not. It never cuts records that are not known to be committed, or not stored yet:
-// the store reads what it compacts.
+// trim trims the log once it is half again as long as it should be. It returns the last sequence trimmed, or 0. It
+// never trims records that are not known to be committed, or not yet durable: the store reads what it compacts.
 func (r *localReplica) trim() (partition.Seq, Keep) {
 	minRecords := partition.Seq(r.node.cfg.LogRecords)
 	if r.log.Last.Seq+1-r.log.LogStart < minRecords+minRecords/2 || r.log.Missing != nil {
@@ -120,8 +118,7 @@ func (r *localReplica) trim() (partition.Seq, Keep) {
 	return upto, keep
 }
 
-// trimPoint returns the sequence up to which the log's records are not needed any more. The newest ones, at
-// least least of them, are always needed.
+// trimPoint returns the sequence up to which records are no longer needed. The newest minRecords always are.
 func (r *localReplica) trimPoint(minRecords partition.Seq) partition.Seq {
 	cfg, now, last := &r.node.cfg, r.node.now, r.log.Last.Seq
 	upto := r.dedupeRetention.youngAfter(cfg.LogRetention, now, last)
@@ -129,7 +126,7 @@ func (r *localReplica) trimPoint(minRecords partition.Seq) partition.Seq {
 		upto = max(upto, last-maxLogRecords/2)
 	}
 	upto = min(upto, r.log.Commit, last-min(last, minRecords))
-	sent := r.changefeedRetention.youngAfter(cfg.ChangefeedRetention, now, last) // feeds have it, or start again
+	sent := r.changefeedRetention.youngAfter(cfg.ChangefeedRetention, now, last) // changefeeds have it, or start over
 	if hasChangefeeds := r.node.changefeedSeenAt != 0 && now.Sub(r.node.changefeedSeenAt) < cfg.ChangefeedRetention; hasChangefeeds {
 		share := partition.Seq(min(cfg.MaxChangefeedRecords/len(r.node.replicas), maxLogRecords/2))
 		upto = min(upto, max(sent, last-min(last, share)))

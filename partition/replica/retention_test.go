@@ -19,12 +19,12 @@ func TestRetentionKeepsRecentRecords(t *testing.T) {
 	}
 }
 
-// For feeds a log keeps the last minutes, as long as all logs of the node together have room.
+// For changefeeds a log keeps the last minutes, within MaxChangefeedRecords.
 func TestRetentionKeepsRecordsForChangefeeds(t *testing.T) {
 	for _, c := range []struct {
 		records int
 		after   time.Duration
-		want    partition.Seq // up to where the log is cut
+		want    partition.Seq // up to where the log is trimmed
 	}{
 		{1 << 20, time.Minute, 0},
 		{1 << 20, time.Hour, 1402 - 256},

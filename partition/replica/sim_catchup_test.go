@@ -12,9 +12,9 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// playCatchUp plays a history in which clients never pause, and a transfer takes longer than log and window last.
-// One node is away and returns, or a partition moves. The cluster must settle, with no snapshot for a node that was
-// away and one for a new replica. In half of the histories faults hit the transfers, which may cost more snapshots.
+// playCatchUp plays a history in which clients never pause, and a transfer outlasts both log and window. One node is
+// offline and returns, or a partition moves. The cluster must settle, with no snapshot for a returning node and one
+// for a new replica. In half of the histories faults hit the transfers, which may cost more snapshots.
 func playCatchUp(seed uint64) (*world, error) {
 	w := faultFreeWorld(seed)
 	w.raft.latest().Level = partition.CapacityLevel

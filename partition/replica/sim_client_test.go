@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// simClient does one operation after another. It sends and repeats each one like a node does for its clients.
-// Some attempts arrive late.
+// simClient runs one operation after another. It routes and retries each like a node does for its clients. Some
+// attempts arrive late.
 type simClient struct {
 	w         *world
 	id        int
@@ -20,7 +20,7 @@ type simClient struct {
 	call      *simCall
 }
 
-// simCall is one operation from its call to its end.
+// simCall is one operation, from invocation to completion.
 type simCall struct {
 	client    *simClient
 	op        partition.Op
@@ -31,8 +31,7 @@ type simCall struct {
 	ambiguous bool
 	done      bool
 	ids       []partition.OpID // all IDs with which it was ever sent
-	// version of the map that the latest attempt used. The node that repeats an operation does not go back to
-	// an older map.
+	// version is the ring version that the latest attempt used. A retry never goes back to an older map.
 	version partition.Version
 }
 
@@ -79,7 +78,7 @@ func (c *simClient) next() {
 		if w.rng.IntN(3) == 0 {
 			call.op.Kind = partition.OpImportDelete
 		}
-		// Among the stamps that the partition has given, or before them.
+		// Among the timestamps that the partition has assigned, or before them.
 		call.op.Stamp = c.seen[key] + partition.Stamp(w.rng.IntN(1000)) - 500
 		if call.op.Stamp > 1<<62 || call.op.Stamp == 0 {
 			call.op.Stamp = partition.Stamp(w.nextOp + 1)
@@ -101,7 +100,7 @@ func (c *simClient) next() {
 	if call.op.Kind != partition.OpAdd {
 		number := fmt.Appendf(nil, "%d", w.nextOp)
 		if w.rng.IntN(8) == 0 {
-			number = append(number, make([]byte, simLarge)...) // to which nothing can be added
+			number = append(number, make([]byte, simLarge)...) // no number, so adds fail
 		}
 		call.op.Value = partition.Content{Bytes: number}.Value()
 	}
@@ -110,12 +109,11 @@ func (c *simClient) next() {
 	call.attempt()
 }
 
-// newID gives the operation a new ID.
 func (k *simCall) newID(committed partition.Seq) {
 	k.client.w.nextOp++
 	k.op.ID = partition.OpID{Node: partition.NodeID(1000 + k.client.id), Incarnation: 1, Counter: k.client.w.nextOp}
 	if k.op.Kind == partition.OpImport || k.op.Kind == partition.OpImportDelete {
-		k.op.ID.Node = k.client.w.raft.latest().Peers[0].ID // which only peers may bring
+		k.op.ID.Node = k.client.w.raft.latest().Peers[0].ID // only peers may import
 	}
 	k.op.Attempt, k.op.MadeAfter = 0, committed
 	if k.op.TTL != 0 {
@@ -167,7 +165,7 @@ func (k *simCall) attempt() {
 	w.after(delay, func() {
 		lost := len(op.Value) >= simLarge && !k.read && w.blackholed[[2]partition.NodeID{via.id, to.id}]
 		if to.core == nil || lost {
-			return // the connection breaks: the time-out below
+			return // the connection breaks: the timeout below
 		}
 		to.whenAwake(func() {
 			if k.read {
@@ -185,7 +183,7 @@ func (k *simCall) attempt() {
 	})
 }
 
-// onResponse takes one attempt's answer.
+// onResponse handles the response to one attempt.
 func (k *simCall) onResponse(out partition.Outcome, rec partition.KeyState, err error, id partition.OpID) {
 	w := k.client.w
 	if k.done || id != k.op.ID {
@@ -241,7 +239,7 @@ func (n *simNode) ticket(done func(partition.Outcome, partition.KeyState, error)
 	return n.lastTicket
 }
 
-// propose proposes an operation, and reads the store if the core asks for it.
+// propose proposes an operation, and reads the store if the core needs the record.
 func (n *simNode) propose(op partition.Op, seen Seen, done func(partition.Outcome, partition.KeyState, error)) {
 	t := n.ticket(done)
 	var accepted bool
@@ -285,7 +283,7 @@ func (n *simNode) propose(op partition.Op, seen Seen, done func(partition.Outcom
 	})
 }
 
-// get reads the store and then asks the core for the check.
+// get reads the store and then calls CheckRead.
 func (n *simNode) get(id partition.ID, term partition.Term, key []byte, done func(partition.Outcome, partition.KeyState, error)) {
 	if n.core.m == nil || n.core.m.Table[id].Primary != n.id || n.core.m.Table[id].Term != term {
 		done(partition.Outcome{}, partition.KeyState{}, partition.ErrNotPrimary)
@@ -318,7 +316,7 @@ func (n *simNode) get(id partition.ID, term partition.Term, key []byte, done fun
 	})
 }
 
-// finishRead ends a read, unless the value that was found has expired.
+// finishRead completes a read, unless its value has expired.
 func (n *simNode) finishRead(id partition.ID, state partition.KeyState, err error, done func(partition.Outcome, partition.KeyState, error)) {
 	if err == nil && state.Expires != 0 {
 		now := n.core.Time(n.clock())
@@ -343,7 +341,7 @@ func (n *simNode) expire(id partition.ID, key []byte, done func()) {
 	n.propose(op, Seen{}, func(partition.Outcome, partition.KeyState, error) { done() })
 }
 
-// anyAdd returns a step up or down, often with a limit.
+// anyAdd returns a random increment or decrement, often with a bound.
 func (w *world) anyAdd() partition.Add {
 	add := partition.Add{By: 1}
 	limit := int64(w.nextOp) - int64(w.rng.IntN(20))

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// diskReplica is a copy in the store.
+// diskReplica is a replica in the store.
 type diskReplica struct {
 	base    partition.EntryID // of the record before the first
 	log     []partition.LogRecord
@@ -18,10 +18,10 @@ type diskReplica struct {
 	missing *partition.Missing
 	stamp   partition.Stamp
 	commit  partition.Seq
-	// compacted are the records before log of which a store has only the keys, and floor is the entry before them.
+	// compacted are the records before log, of which a store has only the keys. floor is the entry before them.
 	compacted []partition.LogRecord
 	floor     partition.EntryID
-	// damaged: it cannot be read until a transfer replaces it.
+	// damaged makes it unreadable until a transfer replaces it.
 	damaged bool
 }
 
@@ -99,7 +99,7 @@ func (d *diskReplica) begin(h *partition.TransferHead) {
 	d.stamp = max(d.stamp, h.Position.Stamp)
 }
 
-// trim applies the Trim of a write. most bounds the compacted part.
+// trim applies the Trim of a write. limit bounds the compacted part.
 func (d *diskReplica) trim(w *Write, limit int) {
 	if w.Trim == 0 {
 		return
@@ -151,14 +151,14 @@ func (n *simNode) commit(ws []Write) {
 	}
 }
 
-// simView is what a transfer reads from: the copy as it was when the transfer began.
+// simView is what a transfer reads from: the replica as it was when the transfer began.
 type simView struct {
 	d      *diskReplica
 	values []partition.KeyState
 	next   int
 }
 
-// runJob carries out a job.
+// runJob executes a Job, as package host does.
 func (n *simNode) runJob(job Job) {
 	var r JobResult
 	switch d := n.disk[job.Partition]; job.Kind {
@@ -256,7 +256,7 @@ func (v *simView) read(job Job, h *partition.TransferHead) {
 	}
 }
 
-// unreadable reports whether reading a copy fails, and tells the core if it does.
+// unreadable reports whether reading a replica fails, and if so reports the damage to the core.
 func (n *simNode) unreadable(id partition.ID) bool {
 	d := n.disk[id]
 	if d == nil || !d.damaged {

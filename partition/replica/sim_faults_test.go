@@ -8,16 +8,16 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// faults are the probabilities of one history.
+// faults are the fault probabilities of one history.
 type faults struct {
 	drop, duplicate, slow float64 // a message
-	late                  float64 // an acknowledgement, once more, seconds later
+	late                  float64 // an Ack arrives once more, seconds later
 	lost                  float64 // a proposal
 	stall                 float64 // a batch takes long
 	disturb               time.Duration
 }
 
-// disturb causes one fault, and the next one later.
+// disturb injects one fault and schedules the next.
 func (w *world) disturb() {
 	if w.calm {
 		return
@@ -98,8 +98,8 @@ func (w *world) fillDisk(n *simNode) {
 	})
 }
 
-// pauseClients keeps clients from new operations for a while. If the protocol leaves something open then, the next
-// write does not close it, and the test finds it.
+// pauseClients stops new operations for a while. If the protocol leaves something unfinished, no later write covers
+// that up.
 func (w *world) pauseClients() {
 	w.quietUntil = w.now + time.Duration(w.rng.IntN(3000))*time.Millisecond
 }
@@ -116,7 +116,7 @@ func (w *world) isolate(n *simNode) {
 	}
 }
 
-// blackholePath makes large messages to a node get lost for a while, or the ones from it, or both.
+// blackholePath loses large messages to a node for a while, or those from it, or both.
 func (w *world) blackholePath(n *simNode) {
 	d, which := time.Duration(w.rng.IntN(6000))*time.Millisecond, w.rng.IntN(3)
 	w.logf("large messages of node %d are lost for %v, case %d", n.id, d, which)
@@ -130,8 +130,8 @@ func (w *world) blackholePath(n *simNode) {
 	}
 }
 
-// damageReplica damages a node's copy of a partition. It returns false and does nothing if another in-sync copy
-// is damaged, or if an open change could make this copy the only one.
+// damageReplica damages a node's replica of a partition. It returns false and does nothing if another in-sync replica
+// is damaged, or if an open proposal could make this one the last.
 func (w *world) damageReplica(n *simNode, id partition.ID) bool {
 	d := n.disk[id]
 	row := &w.raft.latest().Table[id]
@@ -149,13 +149,13 @@ func (w *world) damageReplica(n *simNode, id partition.ID) bool {
 			return false
 		}
 	}
-	w.logf("node %d finds its copy of partition %d damaged", n.id, id)
+	w.logf("node %d finds its replica of partition %d damaged", n.id, id)
 	d.damaged = true
 	clear(d.data)
 	return true
 }
 
-// damageAtStart may damage a copy of a node that is about to start. The node finds the damage when it starts.
+// damageAtStart may damage a replica of a node that is about to start. The node finds the damage when it starts.
 func (w *world) damageAtStart(n *simNode) {
 	if !w.calm && n.inc > 1 && w.rng.IntN(4) == 0 {
 		w.damageReplica(n, partition.ID(w.rng.IntN(simPartitions)))
@@ -167,7 +167,7 @@ func (w *world) damageAtStart(n *simNode) {
 	}
 }
 
-// damageRunning damages a copy of a running node, and tells it.
+// damageRunning damages a replica of a running node, and reports that to its core.
 func (w *world) damageRunning(n *simNode) {
 	if id := partition.ID(w.rng.IntN(simPartitions)); n.core != nil && w.damageReplica(n, id) {
 		w.oracle.damaged++

@@ -48,7 +48,7 @@ func (w *world) settled() bool {
 	return true
 }
 
-// rolesOf returns how many partitions a node leads, and of how many it has a copy in sync.
+// rolesOf returns how many partitions a node leads, and of how many it has a replica in sync.
 func rolesOf(w *world, id partition.NodeID) (leads, inSync int) {
 	for _, row := range w.raft.latest().Table {
 		if row.Primary == id {
@@ -61,7 +61,7 @@ func rolesOf(w *world, id partition.NodeID) (leads, inSync int) {
 	return leads, inSync
 }
 
-// withSpareReplicas is a settled world in which each partition can do without one copy.
+// withSpareReplicas is a settled world in which each partition can do without one replica.
 func withSpareReplicas(t *testing.T, seed uint64) *world {
 	w := faultFreeWorld(seed)
 	for i := range w.raft.latest().Table {

@@ -7,7 +7,24 @@ import (
 	"pipelinedht/partition"
 )
 
-// check judges every invariant that holds at any moment.
+// The invariants that the simulation checks, by the numbers in its failure messages. W is the committed history of a
+// partition, which the oracle keeps.
+//
+//	 1  The primary is in the in-sync set.
+//	 2  Every in-sync replica durably holds all of W.
+//	 3  An acknowledged entry is durable on every in-sync replica, and there are at least MinInSync of them.
+//	 4  A node that may serve reads has committed all of W, and no later term has finished recovery.
+//	 5  Every lease is covered by the takeover delay of the node that granted it.
+//	 6  Two entries with the same ID are equal, and so are all entries before them.
+//	 7  The data of a complete replica are the replay of its log's history.
+//	 8  When a primary finishes recovery, every in-sync replica has its log.
+//	 9  No incomplete or deleted replica is in sync.
+//	10  A node does nothing before it has applied its own PeerUp.
+//	11  An operation is in W at most once, and never if its client learned that it had no effect.
+//	14  A read returns the key's last value in W at some instant during the call.
+//	15  After the faults, every in-sync set reaches its target, replicas are equal, and no proposal stays open.
+
+// check verifies the invariants that must hold after every event.
 func (w *world) check() {
 	w.observe()
 	m := w.raft.latest()
@@ -15,13 +32,13 @@ func (w *world) check() {
 		w.checkRow(partition.ID(id), &m.Table[id])
 	}
 	for _, n := range w.nodes {
-		if n.core != nil && n.core.up && n.stoppedAt == 0 { // a node whose clock has stopped does nothing
+		if n.core != nil && n.core.up && n.stoppedAt == 0 { // a node does nothing during a clock stall
 			w.checkNode(n)
 		}
 	}
 }
 
-// checkRow: every in-sync copy is whole and has all of W (invariants 1, 2, 9).
+// checkRow verifies invariants 1, 2 and 9.
 func (w *world) checkRow(id partition.ID, row *partition.Row) {
 	t := w.oracle
 	if !slices.Contains(row.InSync, row.Primary) {
@@ -32,7 +49,7 @@ func (w *world) checkRow(id partition.ID, row *partition.Row) {
 		d := w.node(n).disk[id]
 		if d == nil {
 			if last > 0 {
-				t.fail("invariant 9: in-sync node %d has no copy of partition %d", n, id)
+				t.fail("invariant 9: in-sync node %d has no replica of partition %d", n, id)
 			}
 			continue
 		}
@@ -40,7 +57,7 @@ func (w *world) checkRow(id partition.ID, row *partition.Row) {
 			continue
 		}
 		if d.missing != nil {
-			t.fail("invariant 9: in-sync node %d has a marked copy of partition %d", n, id)
+			t.fail("invariant 9: in-sync node %d has an incomplete replica of partition %d", n, id)
 		}
 		if last == 0 {
 			continue
@@ -52,8 +69,7 @@ func (w *world) checkRow(id partition.ID, row *partition.Row) {
 	}
 }
 
-// checkNode: a node that may answer reads has seen all of W (invariant 4), and a lease is backed by a promise
-// (invariant 5).
+// checkNode verifies invariants 4 and 5.
 func (w *world) checkNode(n *simNode) {
 	t := w.oracle
 	now := n.clock()
@@ -79,13 +95,12 @@ func (w *world) checkNode(n *simNode) {
 		}
 		started := g.clock().Sub(g.core.startedAt) < g.core.cfg.TakeoverDelay
 		if q := g.core.peers[n.id]; !started && (q == nil || g.clock() >= q.noTakeoverUntil) {
-			t.fail("invariant 5: node %d has a lease from node %d that no promise backs", n.id, g.id)
+			t.fail("invariant 5: node %d has a lease from node %d that no takeover delay covers", n.id, g.id)
 		}
 	}
 }
 
-// checkRecovered: when a term begins to serve, every in-sync copy has its log
-// (invariant 8).
+// checkRecovered verifies invariant 8.
 func (w *world) checkRecovered(n *simNode, r *localReplica) {
 	for _, id := range r.row.InSync {
 		d := w.node(id).disk[r.id]
@@ -98,7 +113,7 @@ func (w *world) checkRecovered(n *simNode, r *localReplica) {
 	}
 }
 
-// checkReplay: a copy that is whole is the replay of its history (invariant 7).
+// checkReplay verifies invariant 7.
 func (w *world) checkReplay(n *simNode, id partition.ID, d *diskReplica) {
 	w.oracle.transfers++
 	want, ok := w.oracle.replay(id, d.last())
@@ -109,8 +124,7 @@ func (w *world) checkReplay(n *simNode, id partition.ID, d *diskReplica) {
 	}
 }
 
-// checkEnd: with the faults over, every target is reached and all copies are
-// equal (invariant 15).
+// checkEnd verifies invariant 15.
 func (w *world) checkEnd() error {
 	m := w.raft.latest()
 	for id := range m.Table {
@@ -133,7 +147,7 @@ func (w *world) checkEnd() error {
 				continue
 			}
 			if d.last().Compare(last) < 0 || d.missing != nil {
-				return fmt.Errorf("invariant 15: node %d, partition %d ends at %v with mark %v, W at %v", nid, id, d.last(), d.missing, last)
+				return fmt.Errorf("invariant 15: node %d, partition %d ends at %v missing %v, W at %v", nid, id, d.last(), d.missing, last)
 			}
 			if d.last() == last && !sameData(d.data, want) {
 				return fmt.Errorf("invariant 7: node %d, partition %d at %v: has %v, the replay gives %v", nid, id, last, d.data, want)

@@ -16,15 +16,15 @@ import (
 type minority struct {
 	*world
 	inside, outside []*simNode
-	// wholeLinks: a fault hits all links of the minority, Raft's included. Two replicas without a spare need that
-	// to tell who is to blame.
+	// wholeLinks makes each fault hit all links of the minority, Raft's included. Two replicas without a spare need
+	// that to tell which of them is cut off.
 	wholeLinks bool
 	over       bool
 }
 
 const (
 	minorityFaults = 14 * time.Second
-	// servedWithin is how long a partition may answer no read, or no write. One failover takes 2 s. A Raft election
+	// servedWithin is how long a partition may serve no read, or no write. One failover takes 2 s. A Raft election
 	// adds as much, and so does a minority that has got the partition back and fails again.
 	servedWithin = 9 * time.Second
 )
@@ -74,17 +74,17 @@ func (m *minority) sameDomain(a, b partition.NodeID) bool {
 	return a == b || pa.Zone != "" && pa.Zone == pb.Zone
 }
 
-// disturb causes one fault, and the next one when it is over or a little before.
+// disturb injects one fault, and schedules the next for about when it ends.
 func (m *minority) disturb() {
 	if m.over {
 		return
 	}
-	d := time.Duration(800+m.rng.IntN(1400)) * time.Millisecond // around the time-outs
+	d := time.Duration(800+m.rng.IntN(1400)) * time.Millisecond // around the timeouts
 	if m.rng.IntN(4) == 0 {
 		d = time.Duration(m.rng.IntN(12000)) * time.Millisecond
 	}
 	m.after(max(d+time.Duration(m.rng.IntN(1000)-300)*time.Millisecond, 0), m.disturb)
-	if m.rng.IntN(4) == 0 && m.now > m.raft.haltedUntil+5*time.Second { // it had Raft's leader
+	if m.rng.IntN(4) == 0 && m.now > m.raft.haltedUntil+5*time.Second { // it had the Raft leader
 		m.raft.haltedUntil = m.now + time.Duration(800+m.rng.IntN(800))*time.Millisecond
 	}
 	kind, holds := m.rng.IntN(8), m.rng.IntN(2) == 0
@@ -160,8 +160,8 @@ func (m *minority) play() (longest time.Duration, err error) {
 	return longest, nil
 }
 
-// TestEveryHistoryOfAMinorityIsServed replays a failing history with -seed N -histories 1 -events.
-func TestEveryHistoryOfAMinorityIsServed(t *testing.T) {
+// To replay a failing history: -seed N -histories 1 -events.
+func TestEveryHistoryWithFaultyMinorityIsServed(t *testing.T) {
 	longest := make(chan time.Duration, 1)
 	longest <- 0
 	playHistories(t, 4, func(seed uint64) (*world, error) {

@@ -8,13 +8,13 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// line is a connection between two nodes.
+// simConn is the connection for one lane between two nodes.
 type simConn struct {
 	from, to partition.NodeID
 	lane     partition.Lane
 }
 
-// breakConnections loses all messages that are on their way, and tells the nodes.
+// breakConnections loses all messages in flight, and reports that to the nodes.
 func (w *world) breakConnections() {
 	w.broken++
 	for _, n := range w.nodes {
@@ -24,8 +24,8 @@ func (w *world) breakConnections() {
 	}
 }
 
-// jams reports whether a message is lost on a narrow path. What is sent after it on the same connection waits
-// for it, and is lost when the connection breaks.
+// jams reports whether a message is lost on a blackholed path. What follows it on the same connection waits behind it,
+// and is lost when the connection breaks.
 func (w *world) jams(from *simNode, line simConn, size int) bool {
 	if w.now < w.jammed[line] {
 		return true
@@ -43,7 +43,7 @@ func (w *world) jams(from *simNode, line simConn, size int) bool {
 	return true
 }
 
-// transmit sends a message. One about several partitions is sometimes sent in pieces, so that faults hit them one by one.
+// transmit sends a message. A batch is sometimes split, so that faults hit its partitions one by one.
 func (w *world) transmit(from *simNode, out Outbound) {
 	if w.calm || w.rng.IntN(3) > 0 {
 		w.deliver(from, out)
@@ -54,7 +54,6 @@ func (w *world) transmit(from *simNode, out Outbound) {
 	}
 }
 
-// splitBatch takes a message about several partitions apart.
 func splitBatch(m Message) (single []Message) {
 	switch m := m.(type) {
 	case *AppendBatch:
@@ -71,7 +70,7 @@ func splitBatch(m Message) (single []Message) {
 	return single
 }
 
-// deliver delivers a message later, or loses it.
+// deliver schedules the arrival of a message, or loses it.
 func (w *world) deliver(from *simNode, out Outbound) {
 	to := w.node(out.To)
 	inc, life, before := from.inc, to.life, w.broken

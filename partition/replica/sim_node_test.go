@@ -10,10 +10,10 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// simTime is the cluster's time at the beginning, in microseconds.
+// simTime is the TTL clock's time at the start, in microseconds.
 const simTime = 1 << 40
 
-// expirer makes the operations that remove expired values.
+// expirer is the node ID in the operation IDs of expiries.
 const expirer = 2000
 
 // simNode is a process with a disk and a clock of its own.
@@ -31,11 +31,11 @@ type simNode struct {
 	pausedUntil  time.Duration
 	stoppedAt    time.Duration // when its clock stopped; 0: it runs
 	raftCutUntil time.Duration
-	mapIndex     int // into authority.maps
+	mapIndex     int // into simRaft.maps
 	polling      bool
 	hearsNoMaps  bool          // although its proposals reach Raft
-	lastContact  time.Duration // when Raft's leader last heard it
-	markedDown   bool          // Raft's leader says that it is down, whatever it hears
+	lastContact  time.Duration // when the Raft leader last heard it
+	markedDown   bool          // by the Raft leader, whatever it hears
 	storing      bool
 	sending      bool
 	hasWrites    bool
@@ -45,7 +45,7 @@ type simNode struct {
 	lastTicket   Ticket
 }
 
-// clock returns the node's own time. Clocks differ by hours, and run up to 2 % fast or slow.
+// clock returns the node's monotonic clock. Clocks differ by hours, and run up to 2 % fast or slow.
 func (n *simNode) clock() health.Instant {
 	now := n.w.now
 	if n.stoppedAt != 0 {
@@ -70,7 +70,7 @@ func (n *simNode) config() Config {
 	if n.w.rate > 0 {
 		cfg.MinNetworkRate = n.w.rate / 2
 	}
-	if n.w.seed%2 == 0 { // slow nodes are soon found, and soon let back
+	if n.w.seed%2 == 0 { // short thresholds, so that slow nodes come and go within a history
 		cfg.ProbeInterval, cfg.AckTimeout, cfg.SlowTimeout, cfg.SlowCooldown = 200*time.Millisecond, 2*time.Second, 200*time.Millisecond, 100*time.Millisecond
 	}
 	return cfg
@@ -98,8 +98,8 @@ func (n *simNode) start() {
 	n.pollMaps()
 }
 
-// pause stops the process for a while. In a virtual machine that is paused the clock stands still, too. When it
-// goes on, its time of day jumps.
+// pause stops the process for a while. With clockStops it is a clock stall, as in a paused virtual machine: the
+// monotonic clock stands still, and the wall clock jumps afterwards.
 func (n *simNode) pause(d time.Duration, clockStops bool) {
 	n.w.logf("node %d paused for %v, its clock stops: %v", n.id, d, clockStops)
 	n.pausedUntil = n.w.now + d
@@ -109,7 +109,7 @@ func (n *simNode) pause(d time.Duration, clockStops bool) {
 	}
 }
 
-// startClock lets the clock go on after a pause.
+// startClock ends a clock stall.
 func (n *simNode) startClock() {
 	if n.stoppedAt != 0 {
 		n.offset -= time.Duration(float64(n.w.now-n.stoppedAt) * n.rate)
@@ -118,7 +118,7 @@ func (n *simNode) startClock() {
 	}
 }
 
-// proposeUp repeats PeerUp until the authority has it.
+// proposeUp retries PeerUp until Raft has applied it.
 func (n *simNode) proposeUp(life int) {
 	n.w.after(time.Duration(1+n.w.rng.IntN(100))*time.Millisecond, func() {
 		if n.life != life || n.core == nil {
@@ -148,7 +148,7 @@ func (n *simNode) crash() {
 	})
 }
 
-// stop withdraws the node, and ends it when it has withdrawn, or after patience.
+// stop drains the node, and kills it when it is drained or after timeout.
 func (n *simNode) stop(timeout time.Duration) {
 	if n.core == nil {
 		return
@@ -179,7 +179,7 @@ func (n *simNode) tick(life int) {
 	n.w.after(50*time.Millisecond, func() { n.tick(life) })
 }
 
-// probeStore measures the disk again and again.
+// probeStore measures the disk periodically.
 func (n *simNode) probeStore(life int) {
 	took := n.lag + time.Duration(n.w.rng.IntN(3000))*time.Microsecond
 	n.w.after(took, func() {
@@ -191,7 +191,7 @@ func (n *simNode) probeStore(life int) {
 	})
 }
 
-// expireAll removes expired values again and again if the node is their primary.
+// expireAll periodically deletes the expired values of the partitions that the node leads.
 func (n *simNode) expireAll(life int) {
 	if n.life != life {
 		return
@@ -230,7 +230,7 @@ func (n *simNode) whenAwake(fn func()) {
 	fn()
 }
 
-// input gives the core an input and does what it returns.
+// input gives the core an input, and does the work that is Ready afterwards.
 func (n *simNode) input(step func(now health.Instant)) {
 	if n.core == nil {
 		return
@@ -247,7 +247,7 @@ func (n *simNode) handleReady() {
 		n.send()
 	}
 	if !n.core.up && len(r.Control)+len(r.Responses)+len(r.Changes) > 0 {
-		w.oracle.fail("invariant 10: node %d spoke before it was up: %+v", n.id, r)
+		w.oracle.fail("invariant 10: node %d acted before it was up: %+v", n.id, r)
 	}
 	for _, out := range r.Control {
 		w.transmit(n, out)
@@ -275,7 +275,7 @@ func (n *simNode) handleReady() {
 	n.store()
 }
 
-// send runs the loop that sends.
+// send models the goroutine that sends.
 func (n *simNode) send() {
 	if n.sending {
 		return
@@ -295,7 +295,7 @@ func (n *simNode) send() {
 	})
 }
 
-// store runs the loop that stores: one batch at a time.
+// store models the goroutine that stores, one batch at a time.
 func (n *simNode) store() {
 	if n.storing || !n.hasWrites {
 		return
@@ -315,7 +315,7 @@ func (n *simNode) store() {
 			}
 			took += n.lag
 			durable := time.Duration(w.rng.Float64() * float64(took))
-			// The batch is durable some time before the process is told. A crash may come before or after that.
+			// The batch is durable some time before the process learns of it. A crash may come before or after that.
 			w.after(durable, func() {
 				if n.life == life || n.life == life+1 && w.rng.IntN(2) == 0 {
 					n.commit(writes)
@@ -333,12 +333,12 @@ func (n *simNode) store() {
 	})
 }
 
-// proposeChanges repeats changes until Raft has applied them, and tells the core once this node has the resulting map.
+// proposeChanges retries changes until Raft has applied them, and calls Resolved once this node has that map.
 func (n *simNode) proposeChanges(life int, changes []partition.Change, applied bool) {
 	w := n.w
 	w.after(time.Duration(1+w.rng.IntN(30))*time.Millisecond, func() {
 		if n.life != life {
-			// The node has crashed. Its proposal may still arrive, unless that could make a damaged copy the only one.
+			// The node has crashed. Its proposal may still arrive, unless that could make a damaged replica the only one.
 			if !applied && w.rng.IntN(2) == 0 && !n.damaged() {
 				w.raft.change(n.id, n.incAt(life), changes)
 			}

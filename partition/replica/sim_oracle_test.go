@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// oracle is what the test knows of the whole cluster: the committed history W of each partition, and every
-// entry that was ever stored. The invariants have their numbers from the design.
+// oracle is what the test knows of the whole cluster: the committed history W of each partition, and every entry that
+// was ever stored. sim_invariants_test.go lists the invariants.
 type oracle struct {
 	err         error
 	keys        [simPartitions][]string
@@ -18,22 +18,22 @@ type oracle struct {
 	entries     map[partition.ID]map[partition.EntryID]link
 	ops         map[partition.OpID]partition.EntryID
 	never       map[partition.OpID]bool
-	lifetimes   map[partition.OpID]lifetime   // of the values that have an end
-	addends     map[partition.OpID]int64      // what adds add
-	keepsExpiry map[partition.OpID]bool       // values end as the ones before them
+	lifetimes   map[partition.OpID]lifetime   // of the values that have a TTL
+	addends     map[partition.OpID]int64      // of the adds
+	keepsExpiry map[partition.OpID]bool       // the write keeps the previous value's expiry
 	expired     int                           // values
 	served      [simPartitions]partition.Term // the latest term that was served
 	closed      [simPartitions]closedTimestamp
-	// lastRead and lastWrite are when a client last got an answer that needs leases, and one that needs an entry.
+	// lastRead and lastWrite are when a client last got a response that needs leases, and one that needs an entry.
 	lastRead, lastWrite [simPartitions]time.Duration
 
 	reads      int
 	writes     int
 	commits    int
 	adds       int // among commits
-	failedAdds int // adds
+	failedAdds int
 	transfers  int
-	damaged    int // copies found damaged by a running node
+	damaged    int // replicas found damaged by a running node
 	// compactedDeltas counts the deltas that were read from a compacted log, and snapshots the snapshots by receiver.
 	compactedDeltas int
 	snapshots       map[snapshotTo]int
@@ -58,13 +58,13 @@ type committedEntry struct {
 	at time.Duration
 }
 
-// closedTimestamp is the primary's last promise about later stamps.
+// closedTimestamp is the latest that a primary could have given a changefeed.
 type closedTimestamp struct {
 	after partition.Seq   // all entries after it...
-	stamp partition.Stamp // ...have stamps above this one, or are imports
+	stamp partition.Stamp // ...have timestamps above this one, or are imports
 }
 
-// lifetime says how long a value should live from the call of its write.
+// lifetime is a value's TTL, counted from the invocation of its write.
 type lifetime struct{ start, ttl time.Duration }
 
 // link is an entry with the ID of the one before it.
@@ -110,7 +110,7 @@ func (t *oracle) fail(format string, args ...any) {
 	}
 }
 
-// recordStored notes an entry that a store accepts. Invariant 6: equal IDs mean equal entries, after equal ones.
+// recordStored records an entry that a store accepts, and verifies invariant 6.
 func (t *oracle) recordStored(id partition.ID, prev partition.EntryID, e partition.Entry) {
 	known, ok := t.entries[id][e.ID]
 	if !ok {
@@ -172,7 +172,7 @@ func (w *world) observe() {
 	}
 }
 
-// recordCommit adds one entry to W. Invariants 3 and 11.
+// recordCommit adds one entry to W, and verifies invariants 3 and 11.
 func (w *world) recordCommit(n *simNode, r *localReplica, seq partition.Seq) {
 	t := w.oracle
 	at, ok := n.disk[r.id].idAt(seq)
@@ -191,7 +191,7 @@ func (w *world) recordCommit(n *simNode, r *localReplica, seq partition.Seq) {
 			t.fail("invariant 11: operation %v is in W twice, as %v and %v", op, before, at)
 		}
 		if t.never[op] {
-			t.fail("invariant 11: operation %v is in W though its client was told that nothing happened", op)
+			t.fail("invariant 11: operation %v is in W though its client learned that nothing happened", op)
 		}
 		t.ops[op] = at
 		if op.Node == expirer {
@@ -202,14 +202,14 @@ func (w *world) recordCommit(n *simNode, r *localReplica, seq partition.Seq) {
 		}
 	}
 	if e := &l.entry; !e.Import && e.Stamp <= t.closed[r.id].stamp {
-		t.fail("closed stamps: entry %v of partition %d has stamp %d, after a primary had closed %+v", at, r.id, e.Stamp, t.closed[r.id])
+		t.fail("closed timestamp: entry %v of partition %d has timestamp %d, after a primary had closed %+v", at, r.id, e.Stamp, t.closed[r.id])
 	}
 	t.history[r.id] = append(t.history[r.id], committedEntry{l, w.now})
 	t.commits++
 }
 
-// checkKeptExpiry: a value that keeps its end has the one of the key's last entry. An add makes the sum of
-// that entry's number and its step. So no add is lost or done twice.
+// checkKeptExpiry verifies that an entry has the expiry of the key's previous one. For an add it also verifies the
+// sum, so no add is lost or executed twice.
 func (t *oracle) checkKeptExpiry(id partition.ID, e *partition.Entry) {
 	number := func(s partition.KeyState) int64 {
 		if !s.Found || s.Tombstone {
@@ -231,7 +231,7 @@ func (t *oracle) checkKeptExpiry(id partition.ID, e *partition.Entry) {
 				t.lifetimes[e.Op] = l
 			}
 			if e.Expires != before.Expires {
-				t.fail("%s has the end %d, and must keep that of %+v", e.Key, e.Expires, before)
+				t.fail("%s has the expiry %d, and must keep that of %+v", e.Key, e.Expires, before)
 			}
 		}
 	}
@@ -245,15 +245,15 @@ func (t *oracle) checkKeptExpiry(id partition.ID, e *partition.Entry) {
 	}
 }
 
-// Values end by the fastest clock, and clocks differ by 4 %. A node that was cut off is behind until it hears
-// the others.
+// Values expire by the fastest clock, and clocks differ by 4 %. A node that was cut off is behind until it hears the
+// others.
 const (
 	simDrift = 0.04
 	simLag   = 400 * time.Millisecond
 	simLate  = 5 * time.Second // a message about the time may take as long as any other
 )
 
-// lastCommitted returns the newest fact about a key.
+// lastCommitted returns the newest entry of a key in W.
 func (t *oracle) lastCommitted(id partition.ID, key []byte) (last committedEntry, ok bool) {
 	for _, f := range slices.Backward(t.history[id]) {
 		if string(f.entry.Key) == string(key) {
@@ -263,27 +263,27 @@ func (t *oracle) lastCommitted(id partition.ID, key []byte) (last committedEntry
 	return committedEntry{}, false
 }
 
-// checkExpired: no value is removed as expired before its time.
+// checkExpired verifies that no value expires early.
 func (t *oracle) checkExpired(w *world, id partition.ID, e *partition.Entry) {
 	t.expired++
 	f, ok := t.lastCommitted(id, e.Key)
 	l, ends := t.lifetimes[f.entry.Op]
 	switch {
 	case !ok || !ends:
-		t.fail("the value of %s has expired, but had no end: %+v", e.Key, f.entry)
+		t.fail("the value of %s has expired, but had no TTL: %+v", e.Key, f.entry)
 	case float64(w.now-l.start) < float64(l.ttl)*(1-simDrift)-float64(simLag):
 		t.fail("the value of %s, written at %v for %v, has expired at %v", e.Key, l.start, l.ttl, w.now)
 	}
 }
 
-// checkRead judges the answer to a read: invariant 14.
+// checkRead verifies invariant 14.
 func (t *oracle) checkRead(w *world, k *simCall, found bool, stamp partition.Stamp) {
 	t.reads++
 	t.lastRead[k.partition] = w.now
 	if f, ok := t.lastCommitted(k.partition, k.op.Key); ok && found && f.entry.Stamp == stamp {
 		l, ends := t.lifetimes[f.entry.Op]
 		if ends && float64(k.start-f.at) > float64(l.ttl)*(1+simDrift)+float64(simLate) {
-			t.fail("a call at %v on %s was told the value of %v, which was to live for %v", k.start, k.op.Key, f.at, l.ttl)
+			t.fail("a call at %v on %s got the value of %v, which was to live for %v", k.start, k.op.Key, f.at, l.ttl)
 		}
 	}
 	state, since := partition.KeyState{}, time.Duration(0)
@@ -301,23 +301,22 @@ func (t *oracle) checkRead(w *world, k *simCall, found bool, stamp partition.Sta
 		state, since = f.entry.State(), f.at
 	}
 	if !matches(w.now) {
-		t.fail("invariant 14: a call from %v to %v on %s was told found=%v stamp=%d; the last record is found=%v stamp=%d since %v",
+		t.fail("invariant 14: a call from %v to %v on %s got found=%v stamp=%d; the last record is found=%v stamp=%d since %v",
 			k.start, w.now, k.op.Key, found, stamp, state.Found, state.Stamp, since)
 	}
 }
 
-// checkMinInSync: a write whose client has an answer is in the least number of copies. Invariant 3. An answer
-// for which no client waits does not count. It may say that a condition did not hold, while a later attempt
-// has written.
+// checkMinInSync verifies invariant 3 for a response that reaches its client. One that nobody waits for does not
+// count: it may say that a condition did not hold, while a later attempt has written.
 func (t *oracle) checkMinInSync(n *simNode, op *partition.Op) {
 	at, written := t.ops[op.ID]
 	row := n.core.m.Table[partition.Of(op.Key, simPartitions)]
 	if written && (op.Kind == partition.OpPut || op.Kind == partition.OpDelete) && len(row.InSync) < row.MinInSync {
-		t.fail("invariant 3: operation %v, which is %v, was answered with copies on %v, %d are needed", op.ID, at, row.InSync, row.MinInSync)
+		t.fail("invariant 3: operation %v, which is %v, was acknowledged with replicas on %v, %d are needed", op.ID, at, row.InSync, row.MinInSync)
 	}
 }
 
-// checkWrite judges a write's outcome.
+// checkWrite verifies a write's outcome against W.
 func (t *oracle) checkWrite(w *world, k *simCall, out partition.Outcome) {
 	t.writes++
 	for _, id := range k.ids {
@@ -328,18 +327,18 @@ func (t *oracle) checkWrite(w *world, k *simCall, out partition.Outcome) {
 		f := t.history[k.partition][at.Seq-1]
 		t.lastWrite[k.partition] = w.now
 		if f.at < k.start || f.entry.Kind == partition.EntryPut && out.Stamp != f.entry.Stamp || out.Failed || out.Sum != f.entry.Sum {
-			t.fail("operation %v is %v, committed at %v, called at %v, but was answered %+v", id, at, f.at, k.start, out)
+			t.fail("operation %v is %v, committed at %v, called at %v, but got %+v", id, at, f.at, k.start, out)
 		}
 		return
 	}
 	switch k.op.Kind {
 	case partition.OpImport, partition.OpImportDelete:
-		return // an older one changes nothing, and one with the same stamp is the record already
+		return // an older one changes nothing, and one with the same timestamp is the record already
 	case partition.OpSweep:
 		return // a value stays
 	}
 	if !out.Failed && k.op.Kind != partition.OpDelete {
-		t.fail("operation %v of kind %d was answered %+v but is not in W", k.op.ID, k.op.Kind, out)
+		t.fail("operation %v of kind %d got %+v but is not in W", k.op.ID, k.op.Kind, out)
 		return
 	}
 	t.checkRead(w, k, out.Existed, out.Stamp)
@@ -348,12 +347,12 @@ func (t *oracle) checkWrite(w *world, k *simCall, out partition.Outcome) {
 	}
 }
 
-// checkFailedAdd: the client of an add that changed nothing learns the number of the record that it has found.
+// checkFailedAdd verifies that an add that changed nothing returns the number that it has found.
 func (t *oracle) checkFailedAdd(k *simCall, out partition.Outcome) {
 	t.failedAdds++
 	if !out.Existed {
 		if out.Sum != 0 || out.NoNumber {
-			t.fail("an add to the missing %s was answered %+v", k.op.Key, out)
+			t.fail("an add to the missing %s got %+v", k.op.Key, out)
 		}
 		return
 	}
@@ -361,10 +360,10 @@ func (t *oracle) checkFailedAdd(k *simCall, out partition.Outcome) {
 		if s := f.entry.State(); string(f.entry.Key) == string(k.op.Key) && s.Found && !s.Tombstone && s.Stamp == out.Stamp {
 			c, _ := partition.ContentOf(s.Value)
 			if n, err := c.Number(); n != out.Sum || out.NoNumber != (err != nil) {
-				t.fail("an add to %s was answered %+v, it has %d, %v", k.op.Key, out, n, err)
+				t.fail("an add to %s got %+v, it has %d, %v", k.op.Key, out, n, err)
 			}
 			return
 		}
 	}
-	t.fail("an add to %s was answered %+v, which it never was", k.op.Key, out)
+	t.fail("an add to %s got %+v, which it never had", k.op.Key, out)
 }

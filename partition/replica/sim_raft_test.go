@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// simRaft stands for Raft and the rules of package fsm. It has all versions of the map, and changes it.
+// simRaft stands in for Raft and the rules of package fsm. It keeps every version of the map.
 type simRaft struct {
 	rng         *rand.Rand
 	maps        []*partition.Map
@@ -45,12 +45,12 @@ func newSimRaft(rng *rand.Rand, ids []partition.NodeID) *simRaft {
 
 func (a *simRaft) latest() *partition.Map { return a.maps[len(a.maps)-1] }
 
-// reaches reports whether a node is connected to Raft's majority.
+// reaches reports whether a node is connected to the Raft quorum.
 func (a *simRaft) reaches(n *simNode) bool {
 	return n.w.now >= a.haltedUntil && n.w.now >= n.raftCutUntil
 }
 
-// next returns a copy of the latest map, one version on.
+// next returns a clone of the latest map, with the next ring version.
 func (a *simRaft) next() *partition.Map {
 	m := *a.latest()
 	m.Version++
@@ -106,8 +106,7 @@ func (a *simRaft) change(id partition.NodeID, inc partition.Incarnation, changes
 	}
 }
 
-// markDown makes the map say for a while that a node is down, whether that is true or not. The node may not hear
-// of it.
+// markDown marks a node as down for a while, whether it is or not. The node may not learn of it.
 func (a *simRaft) markDown(n *simNode) {
 	d := time.Duration(a.rng.IntN(5000)) * time.Millisecond
 	a.w.logf("node %d is down for the map for %v", n.id, d)
@@ -119,8 +118,8 @@ func (a *simRaft) markDown(n *simNode) {
 	})
 }
 
-// detectFailures does what Raft's leader does: it notes in the map which nodes it has not heard for a second or
-// more, and which ones are back.
+// detectFailures does what the Raft leader does: it marks nodes as down after a second without contact, and as up when
+// they are back.
 func (a *simRaft) detectFailures() {
 	w := a.w
 	w.after(250*time.Millisecond, a.detectFailures)
@@ -154,7 +153,7 @@ func (a *simRaft) toggleImport() {
 	a.maps = append(a.maps, m)
 }
 
-// closeStamp closes the stamps up to one.
+// closeStamp raises the closed timestamp to s.
 func (a *simRaft) closeStamp(s partition.Stamp) {
 	m := a.next()
 	m.Stamp = max(m.Stamp, s)

@@ -11,23 +11,22 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// restore is a fault of some histories: all nodes are killed, and one of them starts with an old state of its
-// disk. From then on the cluster may answer with old values, so most invariants do not hold any more. But if
-// a copy on another disk proves that an entry was committed, the entry must exist in the end. So must all
-// later writes.
+// restore is the disk rollback of some histories: all nodes are killed, and one restarts from an old image of its disk.
+// From then on the cluster may serve old values, so most invariants no longer hold. But if a replica on another disk
+// proves that an entry was committed, the entry must exist in the end. So must all later writes.
 type restore struct {
-	node     *simNode                      // nil: no disk is put back in this history
-	disk     map[partition.ID]*diskReplica // of the node, as it was
-	done     bool                          // from here on
-	minStamp map[string]partition.Stamp    // the least version that a key must have in the end
+	node     *simNode                      // nil if no disk is rolled back in this history
+	disk     map[partition.ID]*diskReplica // the image
+	done     bool                          // the rollback has happened
+	minStamp map[string]partition.Stamp    // the lowest timestamp that each key may have in the end
 }
 
-// plan puts back the disk of some node towards the end of the faults.
+// plan schedules the rollback of a random node's disk, towards the end of the faults.
 func (r *restore) plan(w *world) {
 	r.node = w.nodes[w.rng.IntN(len(w.nodes))]
 	copied := time.Duration(w.rng.Int64N(int64(simFaults)))
 	w.after(copied, func() {
-		if w.calm { // see peaceful
+		if w.calm { // see faultFreeWorld
 			return
 		}
 		w.logf("the disk of node %d is copied", r.node.id)
@@ -46,7 +45,7 @@ func (r *restore) rollBack(w *world) {
 	for _, n := range w.nodes {
 		n.crash()
 	}
-	w.logf("the disk of node %d is put back", r.node.id)
+	w.logf("the disk of node %d is rolled back", r.node.id)
 	r.node.disk, r.done, r.minStamp = r.disk, true, make(map[string]partition.Stamp)
 	for i, row := range w.raft.latest().Table {
 		id, proven := partition.ID(i), 0
@@ -62,25 +61,25 @@ func (r *restore) rollBack(w *world) {
 	r.node.start()
 }
 
-// recordWrite notes a write whose client knows that it is stored.
+// recordWrite records an acknowledged write.
 func (r *restore) recordWrite(op *partition.Op, out partition.Outcome) {
 	if op.Kind == partition.OpPut && !out.Failed {
 		r.minStamp[string(op.Key)] = max(r.minStamp[string(op.Key)], out.Stamp)
 	}
 }
 
-// check judges the final state of a copy.
+// check verifies the final state of a replica.
 func (r *restore) check(w *world, id partition.ID, d *diskReplica) error {
 	for _, key := range w.oracle.keys[id] {
 		if want := r.minStamp[key]; want > 0 && d.data[key].Stamp < want {
-			return fmt.Errorf("the disk of node %d was put back: key %s has %+v in the end, it had %d before",
+			return fmt.Errorf("the disk of node %d was rolled back: key %s has %+v in the end, it had %d before",
 				r.node.id, key, d.data[key], want)
 		}
 	}
 	return nil
 }
 
-// rescue carries out a JobRescue: it imports one record after the other.
+// rescue executes a JobRescue: it imports one record after the other.
 func (n *simNode) rescue(job Job) {
 	d := n.disk[job.Partition].clone()
 	var keys []string

@@ -22,7 +22,7 @@ const (
 	simQuiet  = 3 * time.Second // of simCalm, at the end
 )
 
-// describe prints the state of every copy.
+// describe prints the state of every replica.
 func (w *world) describe(logf func(string, ...any)) {
 	for _, n := range w.nodes {
 		if n.core == nil {
@@ -41,7 +41,7 @@ func (w *world) describe(logf func(string, ...any)) {
 			}
 			logf("   primary, phase %d window %v-%d proposed %+v", r.primary.phase, r.primary.window.base, r.primary.window.last(), r.primary.proposed)
 			for _, pr := range r.primary.others {
-				logf("   copy on %d: state %d counted %v needsAll %v acked %d sent %d last %v common %v transfer %+v gone %v asked %v waiting %v",
+				logf("   replica on %d: state %d promoting %v needsSnapshot %v acked %d sent %d last %v common %v transfer %+v unreachable %v requestSentAt %v waitingSince %v",
 					pr.id, pr.state, pr.promoting, pr.needsSnapshot, pr.acked, pr.sent, pr.last, pr.common, pr.transfer, pr.health.IsUnreachable(), pr.requestSentAt, pr.waitingSince)
 			}
 		}
@@ -55,8 +55,8 @@ func firstSeed() uint64 {
 	return uint64(time.Now().UnixNano())
 }
 
-// playHistories plays one history for each seed, on all processors. It plays every so many of the number that
-// -histories asks for, and returns how many that were.
+// playHistories plays one history for each seed, on all processors. It plays -histories divided by every, and returns
+// that number.
 func playHistories(t *testing.T, every int64, play func(seed uint64) (*world, error)) int64 {
 	first, histories := firstSeed(), int64(*simHistories)
 	if histories == 0 {
@@ -74,7 +74,7 @@ func playHistories(t *testing.T, every int64, play func(seed uint64) (*world, er
 		wg.Go(func() {
 			for i := next.Add(1) - 1; i < histories && !t.Failed(); i = next.Add(1) - 1 {
 				if i > 0 && i%10000 == 0 {
-					t.Logf("%d histories begun", i)
+					t.Logf("%d histories started", i)
 				}
 				w, err := play(first + uint64(i))
 				if err == nil {
@@ -94,8 +94,8 @@ func playHistories(t *testing.T, every int64, play func(seed uint64) (*world, er
 	return histories
 }
 
-// TestEveryHistoryKeepsTheInvariants plays histories of whole clusters under
-// faults. A failing one is replayed with -seed N -histories 1 -events.
+// TestEveryHistoryKeepsTheInvariants simulates whole clusters under random faults. To replay a failing history:
+// -seed N -histories 1 -events.
 func TestEveryHistoryKeepsTheInvariants(t *testing.T) {
 	var reads, writes, commits, adds, refused, transfers, skipping, damaged, expired atomic.Int64
 	histories := playHistories(t, 1, func(seed uint64) (*world, error) {
@@ -112,7 +112,7 @@ func TestEveryHistoryKeepsTheInvariants(t *testing.T) {
 		expired.Add(int64(w.oracle.expired))
 		return w, err
 	})
-	t.Logf("%d reads, %d writes answered, %d entries committed (%d of adds, %d adds refused), %d transfers (%d from compacted logs), %d copies found damaged, %d values expired",
+	t.Logf("%d reads, %d writes acknowledged, %d entries committed (%d of adds, %d adds failed), %d transfers (%d from compacted logs), %d replicas found damaged, %d values expired",
 		reads.Load(), writes.Load(), commits.Load(), adds.Load(), refused.Load(), transfers.Load(), skipping.Load(), damaged.Load(), expired.Load())
 	if histories >= 100 && (writes.Load() == 0 || adds.Load() == 0 || refused.Load() == 0 || reads.Load() == 0 || skipping.Load() == 0 || damaged.Load() == 0 || expired.Load() == 0) {
 		t.Error("the histories did too little to show anything")

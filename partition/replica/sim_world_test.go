@@ -12,9 +12,9 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// A world is a simulated cluster. Its network loses, doubles, delays and reorders messages. Its nodes crash,
-// pause and have their own clocks. Its disks are slow and damage data. Its Raft loses, delays and repeats
-// proposals. All of this comes from one random source, so the same seed gives the same history.
+// A world is a simulated cluster. Its network loses, duplicates, delays and reorders messages. Its nodes crash, pause
+// and have their own clocks. Its disks are slow and corrupt data. Its Raft loses, delays and repeats proposals. All of
+// this comes from one random source, so the same seed gives the same history.
 type world struct {
 	rng    *rand.Rand
 	seed   uint64
@@ -32,7 +32,7 @@ type world struct {
 	held        map[[2]partition.NodeID]time.Duration // messages arrive only after that time
 	blackholed  map[[2]partition.NodeID]bool          // loses large messages, as with a wrong MTU
 	oldRelease  map[partition.NodeID]bool             // nodes of the last release, which know nothing of slow nodes
-	rate        int                                   // bytes that a connection carries in a second; 0: any number
+	rate        int                                   // of each connection, in bytes per second; 0 is unlimited
 	jammed      map[simConn]time.Duration             // a message was lost, and nothing more arrives before the connection breaks
 	lastArrival map[simConn]time.Duration             // when the last message on it arrives
 	faulty      faults
@@ -45,11 +45,11 @@ type world struct {
 	oracle   *oracle
 	clients  []*simClient
 	nextOp   uint64
-	timedOut int // operations without an answer in time
+	timedOut int // operations without a response in time
 	trace    []string
 	steps    int
 	idle     bool          // the last event has changed nothing, so there is nothing to check
-	lastLate time.Duration // when the last acknowledgement arrives that comes seconds late
+	lastLate time.Duration // when the last of the Acks arrives that come seconds late
 }
 
 const (
@@ -57,7 +57,7 @@ const (
 	simReplicas   = 3
 	simKeys       = 3 // per partition
 
-	simLarge = 250         // bytes of a message that a narrow path loses
+	simLarge = 250         // size from which a blackholed path loses a message
 	simBreak = time.Second // after which a jammed connection breaks
 )
 
@@ -179,7 +179,7 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 	return w.checkEnd()
 }
 
-// runQuiet ends the clients' operations, loses what is on its way, and lets the nodes finish.
+// runQuiet stops the clients, loses the messages in flight, and lets the nodes finish.
 func (w *world) runQuiet() error {
 	w.quiet = true
 	w.breakConnections()

@@ -12,10 +12,10 @@ import (
 // A node with a slow disk leads nothing and is in no in-sync set, for as long as its disk is slow.
 func TestSlowDiskIsExcludedUntilItRecovers(t *testing.T) {
 	for seed := range uint64(10) {
-		w := withSpareReplicas(t, 3001+2*seed) // odd: the times are the ones of Normal, except for SlowCooldown
+		w := withSpareReplicas(t, 3001+2*seed) // odd seeds have the default timeouts, except for SlowCooldown
 		slow := w.node(w.raft.latest().Table[0].Primary)
 		slow.lag = 700 * time.Millisecond
-		w.waitUntil(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
+		w.waitUntil(t, "excluded", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
 		version := w.raft.latest().Version
 		w.runFor(t, time.Minute) // 20 times SlowCooldown
 		if now := w.raft.latest().Version; now != version {
@@ -26,17 +26,16 @@ func TestSlowDiskIsExcludedUntilItRecovers(t *testing.T) {
 	}
 }
 
-// With few clients a disk is slow, too.
 func TestSlowDiskIsDetectedWithoutWrites(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
 	w.quiet = true
 	w.runFor(t, 5*time.Second)
 	slow := w.node(w.raft.latest().Table[0].Primary)
 	slow.lag = 700 * time.Millisecond
-	w.waitUntil(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
+	w.waitUntil(t, "excluded", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
 }
 
-// If all copies are slow, the reason is the load.
+// If all replicas are slow, the reason is the load.
 func TestSlowDisksOnAllNodesDropNobody(t *testing.T) {
 	for seed := range uint64(10) {
 		w := faultFreeWorld(4001 + 2*seed)
@@ -52,24 +51,24 @@ func TestSlowDisksOnAllNodesDropNobody(t *testing.T) {
 	}
 }
 
-// A slow copy is better than none.
+// A slow replica is better than none.
 func TestSlowNodeRejoinsWhenReplicasAreMissing(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
 	row := w.raft.latest().Table[0]
 	slow, dead := w.node(row.Target[1]), w.node(row.Target[2])
 	slow.lag = 700 * time.Millisecond
-	w.waitUntil(t, "left out", func() bool { return !slices.Contains(w.raft.latest().Table[0].InSync, slow.id) })
+	w.waitUntil(t, "excluded", func() bool { return !slices.Contains(w.raft.latest().Table[0].InSync, slow.id) })
 	dead.dead = true
 	dead.crash()
 	w.waitUntil(t, "used again", func() bool { return slices.Contains(w.raft.latest().Table[0].InSync, slow.id) })
 	w.runFor(t, time.Minute)
 	if now := w.raft.latest().Table[0]; now.IsShort() {
-		t.Errorf("one copy is dead and one is slow: %+v", now)
+		t.Errorf("one replica is dead and one is slow: %+v", now)
 	}
 }
 
-// A store needs longer for its first batches after a start. Then a quiet node measures its disk every 5 s only, and a
-// node that gets copies does not measure it at all. The first batches must not count for so long.
+// A store takes longer for its first batches after a start. Then an idle node measures its disk only every 5 s, and a
+// node that receives transfers not at all. The first batches must not count for that long.
 func TestSlowDiskIsNotReportedForFewSlowBatches(t *testing.T) {
 	for _, getsChunks := range []bool{false, true} {
 		w := withSpareReplicas(t, 3001)
@@ -86,7 +85,7 @@ func TestSlowDiskIsNotReportedForFewSlowBatches(t *testing.T) {
 			}
 			w.runFor(t, 100*time.Millisecond)
 			if n.health.IsSlow() {
-				t.Fatalf("gets copies %v: after three slow batches the node counts as slow", getsChunks)
+				t.Fatalf("gets chunks %v: after three slow batches the node counts as slow", getsChunks)
 			}
 		}
 	}
@@ -163,7 +162,7 @@ func TestDiskLatencyExcludesTimeSinceLastTick(t *testing.T) {
 		n.Stored(n.Writes(began), began.Add(time.Millisecond))
 	}
 	if latency := n.health.DiskLatency(); latency > 1 {
-		t.Errorf("a disk that takes 1 ms has pace %d", latency)
+		t.Errorf("a disk that takes 1 ms has latency bucket %d", latency)
 	}
 }
 
@@ -178,7 +177,7 @@ func TestLeaveBesideSlowNodeKeepsTwoReplicas(t *testing.T) {
 		checked++
 		slow, leaver := w.node(w.raft.latest().Table[0].Target[1]), w.node(w.raft.latest().Table[0].Target[2])
 		slow.lag = 700 * time.Millisecond
-		w.waitUntil(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
+		w.waitUntil(t, "excluded", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
 		m := w.raft.next()
 		for i := range m.Peers {
 			if m.Peers[i].ID == leaver.id {
@@ -199,9 +198,9 @@ func TestLeaveBesideSlowNodeKeepsTwoReplicas(t *testing.T) {
 			}
 		}
 		row := w.raft.latest().Table[0]
-		t.Logf("seed %d: one copy for %d ms; at the end in sync %v, leaver %v", w.seed, alone*10, row.InSync, slices.Contains(row.InSync, leaver.id))
+		t.Logf("seed %d: one replica for %d ms; at the end in sync %v, leaver %v", w.seed, alone*10, row.InSync, slices.Contains(row.InSync, leaver.id))
 		if alone > 0 {
-			t.Errorf("seed %d: only one copy was in sync for %d ms", w.seed, alone*10)
+			t.Errorf("seed %d: only one replica was in sync for %d ms", w.seed, alone*10)
 		}
 	}
 	if checked == 0 {
@@ -209,7 +208,7 @@ func TestLeaveBesideSlowNodeKeepsTwoReplicas(t *testing.T) {
 	}
 }
 
-// With two copies, a slow one is the only one that is left when the other node's disk fails.
+// With two replicas, a slow one is the only one that is left when the other node's disk fails.
 func TestSlowSecondOfTwoReplicasStaysInSync(t *testing.T) {
 	w := faultFreeWorld(3001)
 	for i := range w.raft.latest().Table {
@@ -228,6 +227,6 @@ func TestSlowSecondOfTwoReplicasStaysInSync(t *testing.T) {
 	first.crash()
 	w.runFor(t, 20*time.Second)
 	if now := w.raft.latest().Table[0]; now.Primary == first.id {
-		t.Errorf("the partition is lost, although node %d has a copy: %+v", second.id, now)
+		t.Errorf("the partition is lost, although node %d has a replica: %+v", second.id, now)
 	}
 }

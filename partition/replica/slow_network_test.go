@@ -10,8 +10,8 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// One value that takes 13 s on an ordinary slow line (16 MiB over 10 Mbit/s) is no fault of any node. Here it is
-// 200 KiB at 15 KiB/s.
+// A value that takes 13 s on an ordinary slow link (16 MiB at 10 Mbit/s) makes no node slow. Here it is 200 KiB at
+// 15 KiB/s.
 func TestSlowNetworkIsNotReportedForLargeValue(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -47,18 +47,18 @@ func TestSlowNetworkIsNotReportedForLargeValue(t *testing.T) {
 				}
 			}
 			if !call.done {
-				t.Errorf("the write is not over after %v", w.now-begin)
+				t.Errorf("the write is not done after %v", w.now-begin)
 			}
 		})
 	}
 }
 
-// Forwarded writes and answers travel on the Bulk lane, too. The copies' protocol does not see them.
+// Forwarded requests and their responses take the Bulk lane, too. The replication protocol does not see them.
 func TestSlowNetworkIsNotReportedForLargeForwardedRequests(t *testing.T) {
 	for seed := range uint64(6) {
 		w := withSpareReplicas(t, 6001+2*seed)
 		for _, n := range w.nodes {
-			n.core.cfg.LargeEntry = defaultLargeEntry // a large write would wait behind the request, and lose a copy
+			n.core.cfg.LargeEntry = defaultLargeEntry // a large write would wait behind the request, and lose a replica
 		}
 		row := w.raft.latest().Table[0]
 		version := w.raft.latest().Version
@@ -68,7 +68,7 @@ func TestSlowNetworkIsNotReportedForLargeForwardedRequests(t *testing.T) {
 			w.runFor(t, 100*time.Millisecond)
 			for _, n := range w.nodes {
 				if n.core.health.IsSlow() {
-					t.Fatalf("seed %d: node %d says after %v that it takes writes badly", w.seed, n.id, w.now-end+30*time.Second)
+					t.Fatalf("seed %d: node %d says after %v that it is slow", w.seed, n.id, w.now-end+30*time.Second)
 				}
 			}
 		}
@@ -78,7 +78,7 @@ func TestSlowNetworkIsNotReportedForLargeForwardedRequests(t *testing.T) {
 	}
 }
 
-// A partition with a value of 16 MiB moves over a line of 10 Mbit/s.
+// A partition with a value of 16 MiB moves over a link of 10 Mbit/s.
 func TestLargeValueMovesOverSlowLink(t *testing.T) {
 	var longest time.Duration // of the moves
 	for seed := range uint64(12) {
@@ -109,7 +109,7 @@ func TestLargeValueMovesOverSlowLink(t *testing.T) {
 				}
 			}
 		}
-		t.Logf("seed %d: over %v, settled %v after %v, map %d to %d, slow for %d", w.seed, call.done, w.settled(), w.now-begin, version, w.raft.latest().Version, slow)
+		t.Logf("seed %d: done %v, settled %v after %v, map %d to %d, slow for %d", w.seed, call.done, w.settled(), w.now-begin, version, w.raft.latest().Version, slow)
 		if !w.settled() {
 			t.Error("not settled")
 		}
@@ -120,7 +120,7 @@ func TestLargeValueMovesOverSlowLink(t *testing.T) {
 	}
 }
 
-// Raft does not answer for 10 s while a backup wants to take over. Meanwhile it grants nothing.
+// Raft does not respond for 10 s while a follower wants to take over. Meanwhile the follower grants no leases.
 func TestSlowNetworkIsNotReportedWhileTakeoverWaitsForRaft(t *testing.T) {
 	for seed := range uint64(40) {
 		w := withSpareReplicas(t, 7001+2*seed)
@@ -141,7 +141,7 @@ func TestSlowNetworkIsNotReportedWhileTakeoverWaitsForRaft(t *testing.T) {
 	}
 }
 
-// Raft's leader does not hear a node, and many requests do not reach it. But its beacons arrive. The others must
+// The Raft leader does not hear a node, and many requests do not reach it. But its heartbeats arrive. The others must
 // take its partitions over. The node often does not hear that it is down.
 func TestDownNodeLosesItsPrimaries(t *testing.T) {
 	for _, knows := range []bool{true, false} {
@@ -162,7 +162,7 @@ func TestDownNodeLosesItsPrimaries(t *testing.T) {
 			}
 			another := w.node(w.raft.latest().Table[0].Primary).core
 			if got := another.DegradedNodes()[down]; got != health.SlowNetwork {
-				t.Errorf("seed %d: node %d is down, but its beacons arrive: status has %q", w.seed, down, got)
+				t.Errorf("seed %d: node %d is down, but its heartbeats arrive: status has %q", w.seed, down, got)
 			}
 			w.node(down).hearsNoMaps = false
 			w.raft.setState(down, partition.Active)
@@ -196,9 +196,9 @@ func TestBlackholeBetweenTwoNodesIsAvoided(t *testing.T) {
 	}
 }
 
-// The path to a node loses large messages, then all of them, and then it is mended. While the node hears nobody, it
-// does not know whether its network is good. If it thought so, it would count as slow for a second time when it hears
-// the others again, and would have to wait.
+// The path to a node loses large messages, then all messages, and then recovers. While the node hears nobody, it cannot
+// know whether its network is good. If it assumed so, it would count as slow a second time when it hears the others
+// again, and would have to wait out a cooldown.
 func TestSlowNetworkDoesNotRecoverWhileIsolated(t *testing.T) {
 	for seed := range uint64(10) {
 		w := withSpareReplicas(t, 5001+2*seed)
@@ -227,7 +227,7 @@ func TestSlowNetworkDoesNotRecoverWhileIsolated(t *testing.T) {
 	}
 }
 
-// A path with a wrong MTU lets beacons through and loses data. Clients of the other nodes notice it for a few
+// A path with a wrong MTU lets heartbeats through and loses data. Clients of the other nodes notice it for a few
 // seconds at most.
 func TestBlackholedNodeDoesNotBlockWrites(t *testing.T) {
 	paths := map[string]func(w *world, bad, other partition.NodeID){
@@ -254,7 +254,7 @@ func TestBlackholedNodeDoesNotBlockWrites(t *testing.T) {
 				version, failed, written := w.raft.latest().Version, w.timedOut, w.oracle.writes
 				w.runFor(t, time.Minute)
 				if now := w.raft.latest().Version; now != version || w.timedOut > failed+3 || w.oracle.writes < written+100 {
-					t.Errorf("seed %d: in a minute %d operations failed, %d writes were answered, and the map went from version %d to %d",
+					t.Errorf("seed %d: in a minute %d operations failed, %d writes were acknowledged, and the map went from version %d to %d",
 						w.seed, w.timedOut-failed, w.oracle.writes-written, version, now)
 				}
 				clear(w.blackholed)

@@ -12,15 +12,15 @@ func (n *Node) DegradedNodes() map[partition.NodeID]health.Reason {
 	return n.health.DegradedNodes(n.m, n.now)
 }
 
-// Status is what a node reports of its replicas.
+// Status summarizes the replicas of a node.
 type Status struct {
 	Serving int // partitions that it serves as primary
-	Damaged int // copies that are damaged and not being replaced yet
+	Damaged int // replicas that are damaged and not being replaced yet
 	// LongestBatch is the longest time that its store has taken for one batch of writes.
 	LongestBatch time.Duration
 }
 
-// Status returns the present state.
+// Status returns the current state.
 func (n *Node) Status() (s Status) {
 	s.LongestBatch = n.health.LongestBatch()
 	for _, r := range n.replicas {

@@ -8,18 +8,18 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// succession says which follower leads a partition while the preferred primary cannot. If it were always the second
-// of the target, one survivor could get all primaries of a dead node. So the partitions of each node are dealt out
+// succession decides which follower leads a partition while the preferred primary cannot. If it were always the second
+// in the target, one survivor could inherit all primaries of a dead node. So each node's partitions are dealt out
 // among its followers. That depends only on the targets, so all nodes agree on it during a failover.
 type succession struct {
-	version partition.Version  // of the map from which heirs was made; only a change of primaries needs it
-	heirs   []partition.NodeID // by partition; 0: it has no follower
+	version partition.Version  // of the map that heirs is for; it is computed on demand
+	heirs   []partition.NodeID // by partition; 0 if it has no follower
 }
 
 // order returns the target of a partition in the order in which its nodes should lead.
 func (s *succession) order(m *partition.Map, id partition.ID) []partition.NodeID {
 	target := m.Table[id].Target
-	// Older releases keep to the target's order, and would hand the partition back and forth with us.
+	// Older releases keep to the target's order, and would hand the partition back and forth with this one.
 	if len(target) < 3 || m.Level < partition.CapacityLevel {
 		return target
 	}
@@ -29,7 +29,7 @@ func (s *succession) order(m *partition.Map, id partition.ID) []partition.NodeID
 	return slices.Concat(target[:1], s.heirs[id:id+1], without(target[1:], s.heirs[id]))
 }
 
-// heirsOf gives each partition to the follower that has inherited the fewest from the same node, for its weight.
+// heirsOf assigns each partition to the follower that has inherited the fewest from the same node, for its weight.
 func heirsOf(m *partition.Map) []partition.NodeID {
 	heirs := make([]partition.NodeID, len(m.Table))
 	inherited := make(map[[2]partition.NodeID]int)
@@ -54,9 +54,9 @@ func (r *localReplica) candidates() []partition.NodeID {
 	return r.node.succession.order(r.node.m, r.id)
 }
 
-// deposed is the node that has last lost a partition by a take-over. If it gets the partition back and loses it
-// again, it has a link that flaps, or that fails to one follower alone. Each round is a failover for the clients.
-// So it waits before it leads again, twice as long each time, up to Config.SlowCooldown. A restart ends that.
+// deposed is the node that last lost the partition in a takeover. If it gets the partition back and loses it again, its
+// link flaps, or fails to one follower only. Each round is a failover for the clients. So it backs off before it leads
+// again, twice as long each time, up to Config.SlowCooldown. A restart clears the backoff.
 type deposed struct {
 	id      partition.NodeID
 	inc     partition.Incarnation

@@ -7,55 +7,54 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// How a copy catches up
+// How a replica catches up
 //
-//	primary                                          copy
-//	Query: where its log stands             ----->
+//	primary                                          replica
+//	Query: the position of its log          ----->
 //	                                        <-----   Report: the last common entry, and the keys changed after it
 //	Chunk 0 with the log, Chunk 1, 2, ...   ----->
-//	                                        <-----   ChunkAck for each, once it is stored
+//	                                        <-----   ChunkAck for each, once it is durable
 //	Append: new entries as they come        ----->
 //
-// progress.catchUp decides what the copy needs. Often that is no transfer, only the newest entries.
+// progress.catchUp decides what the replica needs. Often that is no transfer, only the newest entries.
 //
 // Writes go on during a transfer. If the window still has them afterwards, they are sent as entries. Otherwise a
-// follow-up sends the keys that have changed meanwhile, each once, and so on. Follow-ups are not slowed and do not
-// queue, so each one is shorter than the one before under any load that the replica could follow.
+// follow-up delta sends each key that has changed meanwhile, and so on. Follow-ups are neither throttled nor queued,
+// so each is shorter than the one before, under any load that the replica could keep up with.
 
-// transfer brings another copy to the state of this one. It sends all of the data, or everything after a
-// common entry. The caller reads it in chunks from a view of the store, which does not change meanwhile. Few
-// chunks are unacknowledged at a time, so a transfer takes constant memory, however large the copy is.
+// transfer is the sender's side of a snapshot or a delta. The caller reads it in chunks from an immutable view of the
+// store. Few chunks are unacknowledged at a time, so a transfer takes constant memory, however large the replica is.
 //
-// In recovery an in-sync copy gets everything that it lacks in one chunk, so that it is never incomplete.
+// During recovery a follower gets all that it lacks in a single chunk, so that it is never incomplete.
 type transfer struct {
-	// What must be sent:
-	snapshot    bool              // everything
-	singleChunk bool              // in one chunk
-	after       partition.EntryID // without reset: everything after this entry
-	keys        [][]byte          // and the present records of these keys
+	// What to send.
+	snapshot    bool
+	singleChunk bool
+	after       partition.EntryID // a delta has everything after this entry,
+	keys        [][]byte          // and the current records of these keys
 
-	followUp bool // it has what was written during the transfer before it
+	followUp bool // it has what was written during the previous transfer
 
 	to       *progress
 	number   uint64
-	started  bool              // otherwise it waits for its turn
-	building bool              // there is a Job for the next chunk
-	startSeq partition.Seq     // durable entries when it started; the view has at least these
+	started  bool              // otherwise it is queued
+	building bool              // a Job for the next chunk is running
+	startSeq partition.Seq     // the durable sequence at the start; the view has at least that
 	viewLast partition.EntryID // the last entry in the view; known with the first chunk
 	acked    int               // chunks that are durable at the receiver
-	total    int               // 0 until the last one is built
-	unacked  []*Chunk          // sent, and not durable yet
-	resentAt health.Instant    // when these were last sent again
+	total    int               // number of chunks; 0 until the last one is built
+	unacked  []*Chunk          // sent, and not yet durable
+	resentAt health.Instant
 }
 
-// isUrgent reports whether the transfer must not be slowed for the sake of clients. They wait for it, or it carries
-// only their own writes. During an upgrade no log is compacted yet, so a repeated snapshot has to outrun the window.
+// isUrgent reports whether the transfer must not be throttled in favor of clients: they wait for it, or it carries only
+// their own writes. During an upgrade no log is compacted yet, so a repeated snapshot has to outrun the window.
 func (t *transfer) isUrgent() bool {
 	p := t.to.primary
 	return t.followUp || p.needsReplica() || t.to.snapshots > 1 && p.node.m.Level < partition.CapacityLevel
 }
 
-// rank orders the queue. A delta is short, and gives a partition its replica back, so it passes the snapshots.
+// rank orders the queue, lowest first. A delta is short and restores a replica, so it goes before snapshots.
 func (t *transfer) rank() int {
 	switch {
 	case t.followUp:
@@ -68,21 +67,19 @@ func (t *transfer) rank() int {
 	return 3
 }
 
-// isReceiving reports whether a transfer to the replica has begun, and the replica has yet to get what was written
-// since then.
+// isReceiving reports whether a transfer to the replica has started, and it has yet to get what was written since.
 func (pr *progress) isReceiving() bool { return pr.transfer != nil && pr.transfer.started }
 
 // resumeAfter returns the sequence after which the receiver will want entries.
 func (t *transfer) resumeAfter() partition.Seq { return max(t.startSeq, t.viewLast.Seq) }
 
-// A transfer sends another chunk while fewer than maxUnackedChunks, with less than maxUnackedChunkBytes, are unacknowledged. That
-// covers the receiver's fsync. More would only lengthen the batches that it shares with clients' writes.
+// Flow control of a transfer. The limits are enough to cover the receiver's fsync. More would only lengthen the
+// batches that it shares with client writes.
 const (
 	maxUnackedChunks     = 4
 	maxUnackedChunkBytes = 16 << 20
 )
 
-// unackedBytes returns the size of the chunks that are not durable yet.
 func (t *transfer) unackedBytes() (bytes int) {
 	for _, m := range t.unacked {
 		bytes += m.size()
@@ -90,15 +87,14 @@ func (t *transfer) unackedBytes() (bytes int) {
 	return bytes
 }
 
-// transfers are the transfers from this node.
+// transfers schedules the transfers from this node.
 type transfers struct {
 	running    map[uint64]*transfer // by number
-	queue      []*transfer          // for a place among Config.MaxTransfers
-	lastNumber uint64               // number given out last, to a transfer or a Query
+	queue      []*transfer          // waiting for a slot, ordered by rank
+	lastNumber uint64               // the last one given to a transfer or a Query
 }
 
-// startTransfer begins a transfer to the copy, or puts it into the queue. A follow-up inherits the place of the
-// transfer before it.
+// startTransfer starts or queues a transfer to the replica. A follow-up inherits the slot of the previous transfer.
 func (pr *progress) startTransfer(t transfer) {
 	ts := &pr.primary.node.transfers
 	t.followUp = pr.isReceiving() && !t.snapshot
@@ -114,12 +110,11 @@ func (pr *progress) startTransfer(t transfer) {
 	ts.startQueued(pr.primary.node.cfg.MaxTransfers)
 }
 
-// needsReplica reports whether no write succeeds before another replica is in sync.
+// needsReplica reports whether writes are stuck until another replica is in sync.
 func (p *primary) needsReplica() bool { return p.row.IsShort() || p.isBlocked() }
 
-// startQueued starts transfers from the queue while fewer than limit are running. Recovery does not wait in
-// the queue, because clients wait for it. Urgent transfers have as many places again, because slowed ones may hold
-// theirs for minutes.
+// startQueued starts queued transfers while fewer than limit are running. Recovery ignores the limit, because clients
+// wait for it. Urgent transfers have as many slots again, because throttled ones may hold theirs for minutes.
 func (ts *transfers) startQueued(limit int) {
 	ts.queue = slices.DeleteFunc(ts.queue, func(t *transfer) bool {
 		if !t.singleChunk && len(ts.running) >= limit && (!t.isUrgent() || len(ts.running) >= 2*limit) {
@@ -142,7 +137,7 @@ func (t *transfer) start() {
 	})
 }
 
-// stopTransfer gives up the transfer to the copy, if there is one, and lets the next one start.
+// stopTransfer drops the transfer to the replica, if there is one, and gives its slot to the next.
 func (pr *progress) stopTransfer() {
 	if n := pr.primary.node; pr.transfer != nil {
 		pr.dropTransfer()
@@ -150,7 +145,7 @@ func (pr *progress) stopTransfer() {
 	}
 }
 
-// dropTransfer takes the transfer to the replica out of the queue, or cancels it.
+// dropTransfer dequeues or cancels the transfer to the replica.
 func (pr *progress) dropTransfer() {
 	t, n := pr.transfer, pr.primary.node
 	if t == nil {
@@ -167,18 +162,18 @@ func (pr *progress) dropTransfer() {
 	}
 }
 
-// onChunkBuilt accepts a chunk that a Job has made.
+// onChunkBuilt sends a chunk that a Job has built.
 func (r *localReplica) onChunkBuilt(job Job, m *Chunk, err error) {
 	n := r.node
 	t := n.transfers.running[job.Transfer]
 	switch {
 	case t == nil:
 		if err == nil && r.primary == nil && job.Whole && job.To == r.row.Primary {
-			n.out.send(job.To, partition.Bulk, m) // answers a Fetch
+			n.out.send(job.To, partition.Bulk, m) // the response to a Fetch
 		}
 		return
 	case err != nil:
-		t.to.probeLater() // data that cannot be read now may stay unreadable for long
+		t.to.probeLater() // unreadable data may stay so for long: do not retry at once
 		return
 	}
 	t.building = false
@@ -189,7 +184,7 @@ func (r *localReplica) onChunkBuilt(job Job, m *Chunk, err error) {
 		}
 	}
 	if len(t.unacked) == 1 {
-		t.to.waitingSince = 0 // the time in which the chunk was built is not the receiver's
+		t.to.waitingSince = 0 // building the chunk does not count against the receiver
 	}
 	if m.Last {
 		t.total = m.Index + 1
@@ -199,7 +194,7 @@ func (r *localReplica) onChunkBuilt(job Job, m *Chunk, err error) {
 	t.buildNext()
 }
 
-// size returns about how many bytes the chunk has.
+// size returns the bytes of the chunk's keys and values.
 func (m *Chunk) size() (bytes int) {
 	for i := range m.Values {
 		bytes += len(m.Values[i].Key) + len(m.Values[i].Value)
@@ -207,8 +202,8 @@ func (m *Chunk) size() (bytes int) {
 	return bytes
 }
 
-// buildNext starts a Job for the next chunk if few are unacknowledged. It builds one at a time, so that the
-// chunks keep their order.
+// buildNext starts a Job for the next chunk, if flow control allows. Only one runs at a time, so that the chunks stay
+// in order.
 func (t *transfer) buildNext() {
 	p := t.to.primary
 	if t.total == 0 && !t.building && len(t.unacked) < maxUnackedChunks && t.unackedBytes() < maxUnackedChunkBytes {
@@ -220,8 +215,8 @@ func (t *transfer) buildNext() {
 	}
 }
 
-// onChunkAck notes that chunks are durable at the receiver. After the last one the copy goes live, or gets
-// the entries that were written meanwhile in a follow-up.
+// onChunkAck frees the chunks that are durable at the receiver. After the last one the replica becomes replicating, or
+// gets a follow-up with what was written meanwhile.
 func (pr *progress) onChunkAck(m *ChunkAck) {
 	t, n := pr.transfer, pr.primary.node
 	if pr.state != transferring || m.Transfer != t.number || m.Index < t.acked || m.Index >= t.acked+len(t.unacked) {
@@ -242,8 +237,7 @@ func (pr *progress) onChunkAck(m *ChunkAck) {
 	pr.releaseTransfer()
 }
 
-// releaseTransfer gives the place of a finished transfer to the next one, unless the replica still needs the
-// large window.
+// releaseTransfer frees the slot of a finished transfer, unless the replica still needs the larger window.
 func (pr *progress) releaseTransfer() {
 	if pr.transfer == nil || pr.state == transferring {
 		return
@@ -253,11 +247,11 @@ func (pr *progress) releaseTransfer() {
 	}
 }
 
-// isInProgress reports whether the receiver has taken the transfer up, and has more to get. Such a transfer is
-// worth more than a probe, after which a snapshot would begin again.
+// isInProgress reports whether the receiver has acknowledged a chunk and has more to get. Such a transfer is resumed
+// after a loss, because a probe would restart the snapshot.
 func (t *transfer) isInProgress() bool { return t.to.state == transferring && t.acked > 0 }
 
-// tick repeats chunks that may be lost. A disk that stalls for seconds is no reason to give up.
+// tick resends chunks that may be lost. A disk that stalls for seconds is no reason to give up.
 func (t *transfer) tick() {
 	pr, cfg := t.to, &t.to.primary.node.cfg
 	switch {

@@ -2,18 +2,16 @@ package replica
 
 import "pipelinedht/partition"
 
-// receiver is what a copy that is not the primary knows of its catching up, in one term.
+// receiver is the catch-up state of a follower or learner, for one term.
 type receiver struct {
-	query    *Query    // to be answered when everything is stored
-	report   *Report   // the last answer, as long as nothing was written after it
-	incoming *incoming // the transfer that the copy receives
+	query    *Query    // to respond to once all writes are durable
+	report   *Report   // the last one, as long as nothing was written after it
+	incoming *incoming // the transfer being received
 	chunkAck *ChunkAck // the last one sent
-	// lastTransfer is the highest number of a transfer or Query. A chunk with a lower number is late and is
-	// ignored.
+	// lastTransfer is the highest number of a transfer or Query so far. Chunks with a lower one are stale.
 	lastTransfer uint64
 }
 
-// onQuery notes that the primary wants to know the state of this copy.
 func (r *localReplica) onQuery(from partition.NodeID, m *Query) {
 	if from != r.row.Primary {
 		return
@@ -26,16 +24,15 @@ func (r *localReplica) onQuery(from partition.NodeID, m *Query) {
 	r.respondToQuery()
 }
 
-// respondToQuery reports the state of this copy when everything that it accepted is stored. The log of a learner
-// may have other entries than the primary's, because the learner followed an earlier primary. Then the report
-// lists the keys that these entries have changed.
+// respondToQuery sends the Report once all accepted writes are durable. A learner's log may have diverged from the
+// primary's, because it followed an earlier primary. Then the Report lists the keys that the divergent entries changed.
 func (r *localReplica) respondToQuery() {
 	q := r.query
 	if q == nil || r.unstored > 0 {
 		return
 	}
 	r.query = nil
-	if r.primary != nil || q.Number > 0 && r.holdForRescue(&q.Log) { // the primary asks again
+	if r.primary != nil || q.Number > 0 && r.holdForRescue(&q.Log) { // the primary will query again
 		return
 	}
 	report := &Report{
@@ -58,8 +55,8 @@ func (r *localReplica) respondToQuery() {
 	})
 }
 
-// commonWith returns the last entry that this copy shares with the primary and up to which its data are
-// complete. If there is none, the copy needs everything.
+// commonWith returns the last entry that this replica shares with the primary's log and up to which its data are
+// complete. If there is none, it needs a snapshot.
 func (r *localReplica) commonWith(log *partition.Position) (common partition.EntryID, none bool) {
 	common, ok := r.log.Common(log)
 	if missing := r.log.Missing; missing != nil && missing.After < common.Seq {
@@ -71,11 +68,10 @@ func (r *localReplica) commonWith(log *partition.Position) (common partition.Ent
 	return common, false
 }
 
-// maxReportKeyBytes limits the keys of a Report, so that it fits the Small lane. A learner with more keys gets
-// everything again.
+// maxReportKeyBytes limits the keys of a Report, so that it fits the Small lane. A learner with more gets a snapshot.
 const maxReportKeyBytes = 512 << 10
 
-// onKeysListed sends the Report that has waited for its keys.
+// onKeysListed sends the Report that has waited for a JobKeys.
 func (r *localReplica) onKeysListed(number uint64, keys [][]byte) {
 	if r.report == nil || r.report.Number != number || r.primary != nil || r.incoming != nil {
 		return
@@ -95,14 +91,13 @@ func (r *localReplica) onKeysListed(number uint64, keys [][]byte) {
 	r.node.out.send(r.row.Primary, partition.Small, &report)
 }
 
-// incoming is a transfer as its receiver sees it.
+// incoming is the receiver's side of a transfer.
 type incoming struct {
 	number uint64
 	next   int // index of the next chunk
 }
 
-// onChunk accepts a piece of a transfer. It comes from the primary, or, if this node is a new primary, from
-// the copy that it has sent a Fetch.
+// onChunk stores a chunk from the primary. At a recovering primary, the chunk is a follower's response to a Fetch.
 func (r *localReplica) onChunk(from partition.NodeID, m *Chunk) {
 	if r.primary != nil {
 		r.primary.onFetched(from, m)
@@ -112,7 +107,7 @@ func (r *localReplica) onChunk(from partition.NodeID, m *Chunk) {
 		return
 	}
 	if ack := r.chunkAck; ack != nil && ack.Transfer == m.Transfer && m.Index <= ack.Index {
-		r.node.out.sendChunkAck(from, ack) // it was lost
+		r.node.out.sendChunkAck(from, ack) // the ChunkAck was lost
 		return
 	}
 	if m.Head != nil {
@@ -134,8 +129,8 @@ func (r *localReplica) onChunk(from partition.NodeID, m *Chunk) {
 	r.write(Write{Chunk: m, Missing: r.log.Missing, from: from})
 }
 
-// canAccept reports whether a transfer can begin on the present state of this copy. An in-sync copy accepts no
-// transfer that would undo an entry or leave it incomplete for a moment.
+// canAccept reports whether a transfer can start from the replica's current state. A follower accepts none that would
+// undo an entry, or leave it incomplete even for a moment.
 func (r *localReplica) canAccept(m *Chunk) bool {
 	h := m.Head
 	if h.After.Seq+partition.Seq(len(h.Records)) != h.Position.Last.Seq {
@@ -153,7 +148,7 @@ func (r *localReplica) canAccept(m *Chunk) bool {
 	return r.report != nil && !r.report.NeedsSnapshot && h.Base() == r.report.Common
 }
 
-// beginTransfer sets the log to the state in the head. The copy is incomplete until the last chunk is stored.
+// beginTransfer applies the head of a transfer to the log. The replica is incomplete until the last chunk is stored.
 func (r *localReplica) beginTransfer(h *partition.TransferHead) {
 	if h.Reset {
 		r.reset(h)
@@ -177,8 +172,7 @@ func (r *localReplica) beginTransfer(h *partition.TransferHead) {
 	r.resetRetention()
 }
 
-// reset starts the copy again, empty. Its content in the store is deleted first, because otherwise damaged
-// parts would stay.
+// reset empties the replica for a snapshot. It deletes the stored replica first, so that no damaged part survives.
 func (r *localReplica) reset(h *partition.TransferHead) {
 	r.unstored++
 	r.node.deleteStored(r.id)
@@ -191,7 +185,7 @@ func (r *localReplica) reset(h *partition.TransferHead) {
 // restartLog empties the log, which continues with the records of the head.
 func (r *localReplica) restartLog(h *partition.TransferHead) {
 	r.log.Restart(h.After)
-	if h.After.Seq > 0 { // other nodes may have to know the entries before this term: see holdForRescue
+	if h.After.Seq > 0 { // holdForRescue on other nodes needs to know where this term began
 		r.log.Terms[0].First = h.Position.TermAt(h.After.Seq).First
 	}
 }

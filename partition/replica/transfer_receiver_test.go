@@ -6,8 +6,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// Entry 2 waits for a follower's disk when a transfer puts the follower back to entry 1. The primary sends entry 2
-// again once it has the ChunkAck. It would take an older Ack of that entry for the answer.
+// Entry 2 waits for a follower's disk when a snapshot takes the follower back to entry 1. The primary resends entry 2
+// once it has the ChunkAck, and would count an older Ack for it.
 func TestStaleAckNeverFollowsChunkAck(t *testing.T) {
 	entry := func(seq partition.Seq) partition.Entry {
 		return partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: seq}, Kind: partition.EntryPut, Key: []byte("k")}}
@@ -67,9 +67,8 @@ func TestDeltaDoesNotCompleteInterruptedSnapshot(t *testing.T) {
 	}
 }
 
-// Node 3 was away while the disk of the primary went back to entry 100. The later entries that node 3 has are
-// written again when it returns. So the next primary, whose log is short, must know that term 10 began with
-// entry 101.
+// Node 3 was offline while the primary's disk was rolled back to entry 100. Its later entries are rescued when it
+// returns. So the next primary, whose log is short, must know that term 10 began with entry 101.
 func TestSnapshotKeepsTermStartForRescue(t *testing.T) {
 	lost := partition.EntryID{Term: 7, Seq: 110}
 	from := partition.Position{

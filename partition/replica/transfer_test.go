@@ -27,7 +27,7 @@ func TestFullLearnerGetsNothingUntilItHasSpace(t *testing.T) {
 	n.Messages()
 	n.Ready()
 	if sendsAnything(start, start.Add(5*time.Second)) {
-		t.Error("the full learner is fed or grown")
+		t.Error("the full learner is sent data or promoted")
 	}
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9}, start.Add(5*time.Second))
 	if !sendsAnything(start.Add(5*time.Second), start.Add(10*time.Second)) {
@@ -35,7 +35,7 @@ func TestFullLearnerGetsNothingUntilItHasSpace(t *testing.T) {
 	}
 }
 
-// withEmptyLearner returns node 1 as the only copy of some partitions. Node 2 must get a copy of all of them.
+// withEmptyLearner returns node 1 as the only replica of some partitions. Node 2 must get a replica of all of them.
 func withEmptyLearner(partitions int) (*Node, *partition.Map) {
 	m := onePartition(1, 2)
 	m.Settings.Partitions = partitions
@@ -47,7 +47,7 @@ func withEmptyLearner(partitions int) (*Node, *partition.Map) {
 	return n, m
 }
 
-// A new copy does not need entries that are older than 2 s and not among the last 32.
+// A new replica does not need entries that are older than 2 s and not among the last 32.
 func TestSnapshotCarriesShortLog(t *testing.T) {
 	n, _ := withEmptyLearner(1)
 	f := filler{T: t, n: n}
@@ -59,7 +59,7 @@ func TestSnapshotCarriesShortLog(t *testing.T) {
 	n.Receive(2, 1, &Report{Term: 10, Number: n.replicas[0].primary.progress(2).queryNumber}, start.Add(2*n.cfg.LogRetention))
 	jobs := n.Ready().Jobs
 	if len(jobs) != 1 || !jobs[0].Reset || jobs[0].Tail != 200 {
-		t.Errorf("of 235 entries the last 35 are young: began %+v, want a transfer of the whole copy, with the log after entry 200", jobs)
+		t.Errorf("of 235 entries the last 35 are young: started %+v, want a snapshot, with the log after entry 200", jobs)
 	}
 }
 
@@ -83,7 +83,7 @@ func TestUrgentTransferSkipsQueue(t *testing.T) {
 	}
 }
 
-// transfersStarted returns the transfers that the node has begun since the last call.
+// transfersStarted returns the transfers that the node has started since the last call.
 func transfersStarted(n *Node) []Job {
 	return slices.DeleteFunc(n.Ready().Jobs, func(job Job) bool { return job.Kind != JobTransfer })
 }
@@ -94,12 +94,12 @@ func TestQueuedTransferStartsWhenItBecomesUrgent(t *testing.T) {
 		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.replicas[id].primary.progress(2).queryNumber, NeedsSnapshot: true}, start)
 	}
 	if jobs := transfersStarted(n); len(jobs) != n.cfg.MaxTransfers {
-		t.Fatalf("began %+v", jobs)
+		t.Fatalf("started %+v", jobs)
 	}
 	m.Table[5].MinInSync = 2
 	n.Tick(start.Add(tick))
 	if jobs := transfersStarted(n); len(jobs) != 1 || jobs[0].Partition != 5 || !jobs[0].Urgent {
-		t.Errorf("began %+v, want an urgent transfer of partition 5", jobs)
+		t.Errorf("started %+v, want an urgent transfer of partition 5", jobs)
 	}
 }
 

@@ -8,38 +8,36 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// All nodes share one clock for the expiry of values, because the times of day of two machines differ by
-// minutes, and jump.
+// The TTL clock
 //
-//   - On each node this clock runs at the speed of the node's own clock (Config), which does not jump.
-//   - Beacons and grants carry the time. A node that hears a later time than its own adopts it. So no node's
-//     time ever goes back, and each node is at most the delay of a message behind the fastest one.
-//   - A node that has just started does not know how long it was down. It asks all peers. Until one of them
-//     tells the time, it refuses operations that depend on it. If no node knows the time, because all have
-//     just started or are lost, the node uses Config.Time, which comes from the machine's time of day. Only
-//     in this case does a time of day that has jumped ahead end a value early. A time of day that is behind
-//     may be set within ten minutes.
-//   - A node whose clock has stood still, as in a virtual machine that was paused, may be behind. It refuses the
-//     same operations until all peers that answer have told it the time. Otherwise a value would end early, by
-//     as long as the clock stood still.
+// Values expire by one clock that all nodes share, because wall clocks differ by minutes, and jump.
+//
+//   - On each node the TTL clock runs at the rate of the monotonic clock.
+//   - Heartbeats and lease grants carry its time. A node that receives a later time than its own adopts it. So no
+//     node's time ever goes back, and each node is at most one message delay behind the fastest.
+//   - A node that has just started does not know how long it was off. It requests the time from all peers, and until
+//     one responds, rejects operations that depend on it. If no peer knows the time, because all have just started or
+//     are suspect, the node uses Config.Time, which comes from its wall clock. Only then can a wall clock that is
+//     ahead expire a value early. One that is behind may still be corrected within ten minutes.
+//   - After a clock stall, as in a paused virtual machine, a node may be behind. It rejects the same operations until
+//     all responding peers have confirmed the time. Otherwise a value would expire early, by the length of the stall.
 
-// ttlClock is this node's copy of the cluster's time.
+// ttlClock is this node's view of the TTL clock.
 type ttlClock struct {
 	known  bool
-	offset time.Duration // how far it is ahead of the node's own clock
-	// uncertainty is by how much the cluster's time may have been later when this node first heard it, because the
-	// answer needed some time to arrive. Values that are written here live longer by doubt, since the time
-	// may still jump ahead by as much. It is the largest doubt about any peer, and shrinks with faster answers.
+	offset time.Duration // from the monotonic clock
+	// uncertainty is how far this node may be behind its peers, because their responses took time to arrive. The
+	// clock may still jump ahead by as much, so it is added to the TTL of values written here. It is the maximum over
+	// all peers, and shrinks with faster responses.
 	uncertainty time.Duration
-	// own: this node started with its machine's time of day, although it has values that other nodes may have
-	// written. If that time turns out to be behind, the cluster's time jumps ahead, once: see WallClockSet.
+	// fromOwnWall is set if the time came from this node's wall clock, although the node has values that others may
+	// have written. If that clock turns out to be behind, the TTL clock jumps ahead, once: see ReportWallClockStep.
 	fromOwnWall bool
-	// stood: this node's clock stood still before then, and the others have not told the time since. 0: it is
-	// right.
+	// stalledAt is the time of a clock stall after which the peers have yet to confirm the time; otherwise zero.
 	stalledAt health.Instant
 }
 
-// at returns the time, which may be behind if the clock has stood still; 0: it is not known.
+// at returns the time, which may be behind after a clock stall, or 0 if it is unknown.
 func (c *ttlClock) at(now health.Instant) partition.Time {
 	if !c.known {
 		return 0
@@ -47,24 +45,22 @@ func (c *ttlClock) at(now health.Instant) partition.Time {
 	return partition.Time((c.offset + time.Duration(now)) / time.Microsecond)
 }
 
-// expiry returns when a value with this TTL ends that is written now.
+// expiry returns when a value that is written now with this TTL expires.
 func (c *ttlClock) expiry(ttl time.Duration, now health.Instant) partition.Time {
 	return c.at(now).After(ttl + c.uncertainty)
 }
 
-// set adopts the time of another node.
 func (c *ttlClock) set(t partition.Time, now health.Instant) {
 	c.known, c.offset = true, time.Duration(t)*time.Microsecond-time.Duration(now)
 }
 
-// timeRequestTimeout is how long a node that does not know the time asks a silent peer before it uses its own. It
-// waits because its machine's time of day may be ahead of the cluster's. The others would adopt that time,
-// and all locks would end.
+// timeRequestTimeout is how long a node that lacks the time waits for a suspect peer before it uses its own wall clock.
+// That clock may be ahead. The others would adopt its time, and all locks would expire.
 const timeRequestTimeout = 5 * time.Second
 
-// requestTime asks all peers for the time if this node does not know it, or if its clock has stood still. Later
-// every probe brings the time (probePaths). A node without a copy in sync, such as one that joins, never uses
-// its own time, because it serves nothing before it has heard from others.
+// requestTime requests the time from all peers if it is unknown, or after a clock stall. Otherwise every path probe
+// brings it. A node without an in-sync replica, such as a joining one, never falls back to its wall clock, because it
+// serves nothing before it has heard from others.
 func (n *Node) requestTime() {
 	if !n.up || n.clock.known && n.clock.stalledAt == 0 {
 		return
@@ -90,8 +86,7 @@ func (n *Node) requestTime() {
 	}
 }
 
-// maybeEndStall trusts the time again when all peers have told it since this node's clock stood still, or are
-// lost.
+// maybeEndStall trusts the time again once every peer has confirmed it since the stall, lacks it, or is suspect.
 func (n *Node) maybeEndStall() {
 	for i := range n.m.Peers {
 		if id := n.m.Peers[i].ID; id != n.cfg.Self {
@@ -104,15 +99,15 @@ func (n *Node) maybeEndStall() {
 }
 
 const (
-	// wallStepWindow is how long after a node's start a change of its machine's clock counts.
+	// wallStepWindow is how long after a node's start a step of its wall clock counts.
 	wallStepWindow = 10 * time.Minute
-	// minWallStep is the smallest change that counts. The clocks of two machines may differ by less.
+	// minWallStep is the smallest step that counts. Two wall clocks may differ by less.
 	minWallStep = time.Minute
 )
 
-// WallClockSet says that the machine's time of day was set ahead since the start, and makes t the cluster's
-// time. The change is believed only if the cluster's time comes from this node, because no other node knew
-// it. Without the change, values would live longer by the error of the time of day.
+// ReportWallClockStep records that the wall clock was set ahead since the start, which would make the time t. The step
+// is accepted only if the TTL clock came from this node's wall clock, because no peer knew the time. Without it,
+// values would outlive their TTL by the error of that clock.
 func (n *Node) WallClockSet(t partition.Time, now health.Instant) (accepted bool) {
 	n.setTime(now)
 	if !n.clock.fromOwnWall || now.Sub(n.startedAt) > wallStepWindow || t < n.clock.at(now).After(minWallStep) {
@@ -123,17 +118,17 @@ func (n *Node) WallClockSet(t partition.Time, now health.Instant) (accepted bool
 	return true
 }
 
-// observeTime notes the time that the peer tells; 0: the peer does not know it. asked is when this node asked
-// for it; 0: it did not ask.
+// observeTime handles the time t from the peer, which is 0 if the peer lacks it. requestedAt is when this node sent the
+// heartbeat that the peer responds to, or zero if t is unsolicited.
 func (p *peer) observeTime(t partition.Time, requestedAt health.Instant) {
 	c, now := &p.node.clock, p.node.now
 	p.lacksTime = t == 0
 	p.timeConfirmedAt = max(p.timeConfirmedAt, requestedAt)
 	switch {
 	case c.known && t > c.at(now):
-		// A much later time comes from a node whose machine's clock was set. Then the time no longer comes
-		// from this node, and if its own clock is set, too, that must not count once more. A time that is a
-		// little later proves nothing, because this node's own time comes back from its peers.
+		// A much later time comes from a node whose wall clock was set. Then the time no longer comes from this node,
+		// and a step of its own wall clock must not count a second time. A slightly later time proves nothing,
+		// because this node's own time comes back from its peers.
 		c.fromOwnWall = c.fromOwnWall && t < c.at(now).After(minWallStep)
 		c.set(t, now)
 	case !c.known && t != 0 && requestedAt != 0:
@@ -149,7 +144,7 @@ func (p *peer) observeTime(t partition.Time, requestedAt health.Instant) {
 	}
 }
 
-// setUncertainty records how much later the peer's time may be than this node's.
+// setUncertainty records how far the peer's time may be ahead of this node's.
 func (p *peer) setUncertainty(uncertainty time.Duration) {
 	c := &p.node.clock
 	p.uncertainty, c.uncertainty = uncertainty, 0
@@ -158,8 +153,7 @@ func (p *peer) setUncertainty(uncertainty time.Duration) {
 	}
 }
 
-// Time returns the time by which values expire; 0: this node does not know it yet, or its clock has stood
-// still.
+// Time returns the time of the TTL clock, or 0 while it is unknown, or unconfirmed after a clock stall.
 func (n *Node) Time(now health.Instant) partition.Time {
 	if n.clock.stalledAt != 0 {
 		return 0

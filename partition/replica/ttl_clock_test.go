@@ -44,12 +44,12 @@ func TestTTLClockStepsOnceWhenWallClocksAreSetInTurn(t *testing.T) {
 	wrong = 0
 	saveTime()
 	if ahead := trueTime(now).Until(n.Time(now)); ahead > time.Minute {
-		t.Errorf("the cluster's time is %v ahead: all values that should live for less are gone", ahead)
+		t.Errorf("the TTL clock is %v ahead: all values that should live for less are gone", ahead)
 	}
 }
 
-// A virtual machine was paused for an hour. If the node gave a value a time to live before it has heard the others,
-// the value would end an hour early.
+// A virtual machine was paused for an hour. If the node assigned a TTL before it has heard the others, the value would
+// expire an hour early.
 func TestTTLClockIsNotTrustedAfterClockStall(t *testing.T) {
 	const paused = time.Hour
 	n := New(DefaultConfig(1, 1), nil, start)
@@ -67,12 +67,12 @@ func TestTTLClockIsNotTrustedAfterClockStall(t *testing.T) {
 	n.Tick(now)
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Time: trueTime(now)}, now)
 	if got := n.Time(now); got != trueTime(now) {
-		t.Errorf("got the time %d, want %d, which the other node has told", got, trueTime(now))
+		t.Errorf("got the time %d, want %d, which the other node has sent", got, trueTime(now))
 	}
 }
 
-// The first reply with the time took long, so the time may still jump ahead by as much. A prompt reply from
-// the same peer settles that. Otherwise all values would live longer for as long as the node runs.
+// The first response with the time was slow, so the clock may still jump ahead by as much. A fast response from the
+// same peer settles that. Otherwise all values would outlive their TTL for as long as the node runs.
 func TestTTLClockUncertaintyShrinksWithFastResponse(t *testing.T) {
 	const delay, ttl = 3 * time.Second, 10 * time.Second
 	trueTime := func(now health.Instant) partition.Time {
@@ -94,8 +94,8 @@ func TestTTLClockUncertaintyShrinksWithFastResponse(t *testing.T) {
 	}
 }
 
-// jumpedClock plays a short history: a node starts again on a machine whose time of day has jumped an hour ahead, while
-// another one ran on.
+// jumpedClock is a scripted history: a node restarts on a machine whose wall clock has jumped an hour ahead, while
+// another node keeps running.
 func jumpedClock() error {
 	m := onePartition(1, 2)
 	cfg := DefaultConfig(1, 1)
@@ -103,7 +103,7 @@ func jumpedClock() error {
 	n := New(cfg, nil, start)
 	n.SetMap(m, start)
 	if t := n.Time(start); t != 0 {
-		return fmt.Errorf("it goes by its own time of day, %v, and has not heard the others", t)
+		return fmt.Errorf("it uses its own wall clock, %v, and has not heard the others", t)
 	}
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9, Time: 5_000_000}, start.Add(time.Millisecond))
 	if t := n.Time(start.Add(time.Millisecond)); t != 5_000_000 {

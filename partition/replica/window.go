@@ -6,13 +6,13 @@ import (
 	"pipelinedht/partition"
 )
 
-// window holds the newest entries of a primary: all entries that are not committed, and those that may still
-// be sent to another copy.
+// window holds a primary's newest entries in memory: all uncommitted ones, and those that another replica may still
+// need.
 type window struct {
 	base    partition.EntryID // the last entry that was dropped
 	entries []partition.Entry // after base, without gaps; shared with messages and writes, so read-only
 	bytes   int               // of entries
-	garbage int               // bytes of dropped entries that are still in the array of entries
+	garbage int               // bytes of dropped entries that the backing array still holds
 }
 
 // last returns the sequence of the newest entry.
@@ -21,7 +21,7 @@ func (w *window) last() partition.Seq { return w.base.Seq + partition.Seq(len(w.
 // at returns an entry that the window holds.
 func (w *window) at(seq partition.Seq) *partition.Entry { return &w.entries[seq-w.base.Seq-1] }
 
-// push adds an entry, and returns it as a list.
+// push appends an entry, and returns it as a slice of one.
 func (w *window) push(e partition.Entry) []partition.Entry {
 	w.bytes += e.Size()
 	w.entries = append(w.entries, e)
@@ -29,9 +29,8 @@ func (w *window) push(e partition.Entry) []partition.Entry {
 	return w.entries[n-1 : n : n]
 }
 
-// next returns entries after seq that travel in one message, with their size and the ID of the entry before
-// them. An entry of at least largeBytes travels alone. Of smaller entries it returns as many as an
-// AppendBatch takes.
+// next returns the entries for one message, starting after the sequence after, with the ID of the preceding entry and
+// their size. An entry of largeBytes or more travels alone. Smaller ones fill an AppendBatch.
 func (w *window) next(after partition.Seq, largeBytes int) (prev partition.EntryID, entries []partition.Entry, bytes int) {
 	prev = w.base
 	if after > w.base.Seq {
@@ -52,8 +51,7 @@ func (w *window) next(after partition.Seq, largeBytes int) (prev partition.Entry
 	return prev, rest[:n:n], bytes
 }
 
-// maxGarbage is how many bytes of dropped entries may stay in memory. If half of the window is more, that is
-// the limit.
+// maxGarbage limits window.garbage, unless half of the window's size is more.
 const maxGarbage = 64 << 10
 
 // drop drops the entries up to and including upto.
@@ -70,19 +68,19 @@ func (w *window) drop(upto partition.Seq) {
 	w.base, w.entries = w.entries[n-1].ID, w.entries[n:]
 	switch {
 	case len(w.entries) == 0:
-		w.entries, w.garbage = nil, 0 // a slice without elements would still hold the array
+		w.entries, w.garbage = nil, 0 // an empty slice would still hold the array
 	case w.garbage > max(maxGarbage, w.bytes/2):
 		w.entries, w.garbage = slices.Clone(w.entries), 0
 	}
 }
 
-// transferWindowFactor is how many times Config.WindowBytes a partition keeps during a transfer. These are the
-// entries that are written meanwhile, so that the receiver can continue after the transfer. Config.MaxTransfers
-// limits how many partitions do so at a time.
+// transferWindowFactor multiplies Config.WindowBytes during a transfer. The window then keeps the entries that are
+// written meanwhile, so that the receiver can continue from it. Config.MaxTransfers limits how many windows grow at a
+// time.
 const transferWindowFactor = 64
 
-// shrinkWindow drops entries that are committed and that every live copy has. Above Config.WindowBytes it
-// also drops entries that only learners need.
+// shrinkWindow drops the committed entries that no replica waits for. Above Config.WindowBytes it also drops those that
+// only learners need.
 func (p *primary) shrinkWindow() {
 	keep, mustKeep, limit := p.log.Commit, p.log.Commit, p.node.cfg.WindowBytes
 	for _, pr := range p.others {

@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// TestWindowKeepsOrderAndFreesMemory pushes and drops entries at random. Entries that the window has
-// returned must not change. Only a limited part of the dropped entries may stay in memory.
+// Entries are pushed and dropped at random. Those that the window has returned must not change, and only a limited
+// part of the dropped ones may stay in memory.
 func TestWindowKeepsOrderAndFreesMemory(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	w := window{base: partition.EntryID{Term: 1, Seq: 100}}
@@ -37,7 +37,7 @@ func TestWindowKeepsOrderAndFreesMemory(t *testing.T) {
 			handedOut = append(handedOut, sent{after + 1, entries})
 		}
 		if w.garbage > max(maxGarbage, w.bytes/2) || len(w.entries) == 0 && w.entries != nil {
-			t.Fatalf("%d bytes let go are still held, beside %d", w.garbage, w.bytes)
+			t.Fatalf("%d dropped bytes are still held, beside %d", w.garbage, w.bytes)
 		}
 	}
 	for _, s := range handedOut {

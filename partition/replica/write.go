@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Seen is the record of an operation's key that the caller has read from the store. Before that, it took At
-// from Node.Applied.
+// Lookup is the result of reading an operation's key from the store. Read is false if the caller has not read it.
+// Applied is what Node.Applied returned before the read.
 type Seen struct {
 	Read   bool
 	At     partition.Seq
@@ -20,7 +20,7 @@ type Seen struct {
 // live reports whether the key has a value.
 func (s *Seen) live() bool { return s.Found && !s.Record.Tombstone }
 
-// Applied returns the newest sequence of a partition that the store surely has, for Seen.At.
+// Applied returns the newest sequence of a partition that the store surely has, for a Lookup.
 func (n *Node) Applied(id partition.ID) partition.Seq {
 	if r := n.replica(id); r != nil {
 		return r.durable
@@ -28,10 +28,11 @@ func (n *Node) Applied(id partition.ID) partition.Seq {
 	return 0
 }
 
-// Propose asks this node, as primary, to carry out an operation. accepted: an Answer for t will come.
-// Otherwise nothing took effect, and out or err is the answer: ErrNeedRecord, partition.ErrNotPrimary,
-// ErrUnavailable, or ErrOldID, with the commit sequence for a new ID in out. wall is the time in microseconds
-// since 1970. Propose keeps op's slices.
+// Propose executes a write on this node as primary. wall is the trusted wall clock. Propose retains op's slices.
+//
+// If accepted is true, a Response for t will follow. Otherwise nothing took effect, and out or err is the result:
+// ErrNeedRecord, ErrExpired, partition.ErrNotPrimary, ErrUnavailable, or ErrOldID with the commit sequence for a new ID
+// in out. A retry of a committed write gets its first outcome, or partition.ErrUnknown.
 func (n *Node) Propose(
 	t Ticket, op *partition.Op, seen Seen, now health.Instant, wall partition.Stamp,
 ) (accepted bool, out partition.Outcome, err error) {
@@ -46,7 +47,6 @@ func (n *Node) Propose(
 	return p.propose(t, op, seen, wall)
 }
 
-// propose is Node.Propose at the primary.
 func (p *primary) propose(
 	t Ticket, op *partition.Op, seen Seen, wall partition.Stamp,
 ) (accepted bool, out partition.Outcome, err error) {
@@ -74,12 +74,12 @@ func (p *primary) propose(
 	case isPending:
 		s := p.window.at(latest).State()
 		seen = Seen{Read: true, Found: s.Found, Record: s.Record}
-	case op.NeedsRecord() && (!seen.Read || seen.At < p.log.Commit): // a later commit may be of this key
+	case op.NeedsRecord() && (!seen.Read || seen.At < p.log.Commit): // a later commit may have changed the key
 		return false, out, ErrNeedRecord
 	}
 	oldExpiry := seen.Record.Expires
 	if !isPending && !op.NeedsRecord() {
-		seen = Seen{} // it may be old, which does not matter for Entry.Ended
+		seen = Seen{} // it may be stale, which is good enough for Entry.Ended only
 	}
 	if err := p.checkTime(op, &seen); err != nil {
 		return false, out, err
@@ -90,7 +90,7 @@ func (p *primary) propose(
 		entry.Ended = oldExpiry
 		p.accept(entry, t)
 		return true, out, nil
-	case isPending: // the outcome depends on an entry that is not committed
+	case isPending: // the outcome depends on an uncommitted entry
 		p.wait(waiter{seq: latest, ticket: t, kind: waitUnchanged, outcome: unchanged})
 	case !p.hasLeases(): // an outcome without an entry is a read
 		return false, out, errNoLease
@@ -100,12 +100,11 @@ func (p *primary) propose(
 	return isPending, unchanged, nil
 }
 
-// checkTime returns an error if the operation finds a value that has expired, or depends on a time that is
-// not known.
+// checkTime returns an error if the operation finds an expired value, or needs the TTL clock while that is unknown.
 //
-// A client learns that a value is gone only when a delete of it is committed. Otherwise the next primary,
-// whose clock may be a little behind, could show the value again. An import tells no client that a value is
-// gone, so the later record wins, expired or not.
+// A client learns that a value has expired only once its deletion is committed. Otherwise the next primary, whose
+// clock may be a little behind, could show the value again. An import reveals no expiry to any client, so the later
+// record wins, expired or not.
 func (p *primary) checkTime(op *partition.Op, seen *Seen) error {
 	expires := op.NeedsRecord() && !op.Imports() && seen.live() && seen.Record.Expires != 0
 	now := p.node.Time(p.node.now)
@@ -120,8 +119,8 @@ func (p *primary) checkTime(op *partition.Op, seen *Seen) error {
 	return nil
 }
 
-// checkImport returns an error if this node's map is too old for an import, or too new. Nothing is imported
-// from a node that is not a peer any more, because deletes since then have left no tombstones.
+// checkImport returns an error if this node's map is too old for an import, or too new. Nothing is imported from a node
+// that is no longer a peer, because deletes since its removal have left no tombstones.
 func (p *primary) checkImport(op *partition.Op) error {
 	m := p.node.m
 	if m.Version < op.Since {
@@ -135,7 +134,7 @@ func (p *primary) checkImport(op *partition.Op) error {
 	return nil
 }
 
-// checkID returns an error unless it is sure that an unknown operation was never carried out; see dedupe.
+// checkID returns an error unless an operation that dedupe does not know has surely never been executed.
 func (p *primary) checkID(op *partition.Op) error {
 	switch p.dedupe.verdict(op, p.log.LogStart) {
 	case isLate:
@@ -152,20 +151,20 @@ func (p *primary) checkID(op *partition.Op) error {
 	return nil
 }
 
-// minInSync returns how many copies must be in sync for a write.
+// minInSync returns how many replicas must be in sync for a write.
 func (p *primary) minInSync(op *partition.Op) int {
 	if op.Imports() && p.progress(op.ID.Node) != nil {
-		return 1 // a rescue: the copy that it comes from can get in sync only after it
+		return 1 // a rescue: the replica that it comes from can get in sync only afterwards
 	}
 	return p.row.MinInSync
 }
 
-// maxRenewBytesWhenFull is the largest value, in bytes, that is renewed on full disks. A renewal writes the value
-// again, and the space of the old one becomes free only later.
+// maxRenewBytesWhenFull is the size of the largest value that is renewed on a full disk. A renewal rewrites the value,
+// and the space of the old one is freed only later.
 const maxRenewBytesWhenFull = 4 << 10
 
-// checkReplicas returns an error if too few copies are in sync for a write, or too few of them have disk space
-// for a value. Locks and sessions are still renewed, because a full disk must not end them, and counters go on.
+// checkReplicas returns an error if too few replicas are in sync for a write, or too few have disk space for its value.
+// Counters and small renewals go through, because a full disk must not make locks and sessions expire.
 func (p *primary) checkReplicas(op *partition.Op, seen *Seen) error {
 	inSync, minimum := len(p.row.InSync), p.minInSync(op)
 	if inSync < minimum {
@@ -208,7 +207,7 @@ func (p *primary) checkReplicas(op *partition.Op, seen *Seen) error {
 	return nil
 }
 
-// accept gives an entry its ID, stores it here and sends it to the other copies.
+// accept assigns the entry its ID, appends it to the log and starts to replicate it.
 func (p *primary) accept(e partition.Entry, t Ticket) {
 	e.ID = partition.EntryID{Term: p.row.Term, Seq: p.log.Last.Seq + 1}
 	p.commitDirtyAt = p.node.now

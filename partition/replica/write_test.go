@@ -41,8 +41,8 @@ func TestImportFromRemovedNodeIsRejected(t *testing.T) {
 	}
 }
 
-// A rescue writes lost records of a partition again while only one copy is in sync, fewer than a removal
-// needs. If the import waited for more copies, neither would ever happen.
+// A rescue imports lost records while only one replica is in sync, too few to commit an expiry. If the import waited
+// for that, neither would ever happen.
 func TestImportDoesNotWaitForExpiry(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
 	m := onePartition(1, 7)
@@ -88,7 +88,7 @@ func TestFullDiskAcceptsDeletesButNoPuts(t *testing.T) {
 	del := putOp(3)
 	del.Kind = partition.OpDelete
 	if accepted, _, err := n.Propose(3, del, Seen{}, start, 1000); !accepted {
-		t.Errorf("a delete: %v, want it taken", err)
+		t.Errorf("a delete: %v, want it accepted", err)
 	}
 	n.SetFull(false, start)
 	if accepted, _, err := n.Propose(4, putOp(4), Seen{}, start, 1000); !accepted {
