@@ -5,11 +5,11 @@ import "time"
 // disk is what a node has measured of its own store.
 type disk struct {
 	pending int     // writes that were started and are not stored yet
-	since   Instant // when the last ones were stored, or when the first of the pending ones was started
+	since   Instant // when the last batch was stored, or when the first pending write was started
 	batches latencies
 	longest time.Duration // see LongestBatch
-	// lastSlowAt is when a batch last took as long as on a slow disk. A node without writes measures its disk every
-	// 5 s only. If lastSlowAt did not count, three slow batches after a start would make the node slow for a minute.
+	// lastSlowAt is when a batch last took as long as on a slow disk. An idle node measures its disk only every 5 s.
+	// Without lastSlowAt, three slow batches after a start would make the node slow for a minute.
 	lastSlowAt Instant
 	chunkAt    Instant // when a chunk of a transfer was last stored
 	worseSince Instant // since when it has been slower than the disks of the others; zero if it is not
@@ -48,11 +48,11 @@ func (m *Monitor) OnStored(b Batch, now Instant) {
 	d.pending, d.since = d.pending-b.Writes, now
 }
 
-// OnDiskSample records how long the store has taken for a small batch. While a node receives transfers, its store has
-// much work, and its latency says nothing about the disk.
+// OnDiskSample records how long the store took for a small batch. Samples during a transfer are ignored: the store is
+// busy then, and its latency says nothing about the disk.
 func (m *Monitor) OnDiskSample(took time.Duration, now Instant) {
 	d := &m.disk
-	if d.chunkAt != 0 && now.Sub(d.chunkAt) <= m.limits.SuspectTimeout {
+	if d.chunkAt != 0 && now.Sub(d.chunkAt) <= m.thresholds.SuspectTimeout {
 		return
 	}
 	if d.batches.add(took); bucketOf(took) >= minSlowDisk {
@@ -62,10 +62,10 @@ func (m *Monitor) OnDiskSample(took time.Duration, now Instant) {
 
 // IsDiskStuck reports whether the store has had work for SuspectTimeout and has finished none of it.
 func (m *Monitor) IsDiskStuck(now Instant) bool {
-	return m.disk.pending > 0 && now.Sub(m.disk.since) > m.limits.SuspectTimeout
+	return m.disk.pending > 0 && now.Sub(m.disk.since) > m.thresholds.SuspectTimeout
 }
 
-// DiskLatency returns how long the store takes for a batch.
+// DiskLatency returns the store's recent latency for a small batch.
 func (m *Monitor) DiskLatency() LatencyBucket { return m.disk.batches.median() }
 
 // LongestBatch returns the longest time for a batch of any size. Above SuspectTimeout the store was stuck.

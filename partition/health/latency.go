@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// LatencyBucket is how long something takes: 1 is less than 10 ms, and each further step is about three times as long.
-// 0: not known. Heartbeats carry it in three bits.
+// LatencyBucket is a latency on a logarithmic scale: 1 is below 10 ms, and each further bucket is about three times as
+// long. 0 is unknown. Heartbeats carry it in three bits.
 type LatencyBucket uint8
 
 var bucketBounds = [...]time.Duration{
@@ -14,7 +14,7 @@ var bucketBounds = [...]time.Duration{
 }
 
 const (
-	tenfold LatencyBucket = 3 // steps between a latency and a tenth of it
+	tenfold LatencyBucket = 3 // buckets between a latency and a tenth of it
 
 	minSlowDisk LatencyBucket = 4 // a store that takes less than 100 ms is never slow
 	minSlowPath LatencyBucket = 5 // a network that takes less than 300 ms is never slow
@@ -30,7 +30,7 @@ func bucketOf(took time.Duration) LatencyBucket {
 	return bucket
 }
 
-// latencies are the last samples of one latency.
+// latencies holds the most recent samples of one latency.
 type latencies struct {
 	last  [5]time.Duration
 	count int
@@ -41,7 +41,7 @@ func (l *latencies) add(took time.Duration) {
 	l.count++
 }
 
-// median ignores one or two hiccups. It is unknown before the third sample.
+// median returns the median, which ignores one or two outliers. It is unknown before the third sample.
 func (l *latencies) median() LatencyBucket {
 	last := l.last
 	known := last[:min(l.count, len(last))]
@@ -55,7 +55,7 @@ func (l *latencies) median() LatencyBucket {
 // histogram counts nodes by LatencyBucket.
 type histogram [len(bucketBounds) + 2]int
 
-// mostAreTenfoldFaster reports whether most nodes with a known latency take a tenth of this one.
+// mostAreTenfoldFaster reports whether most nodes with a known latency take a tenth of this one, or less.
 func (h *histogram) mostAreTenfoldFaster(latency LatencyBucket) bool {
 	known, faster := 0, 0
 	for i, count := range h[1:] {

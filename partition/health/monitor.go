@@ -8,11 +8,11 @@ import (
 
 // Thresholds are the timeouts of a Monitor.
 type Thresholds struct {
-	SuspectTimeout time.Duration // without a lease grant, or with a store that hangs: the peer is suspect
-	AckTimeout     time.Duration // without an acknowledgement, though the peer grants leases: the same
-	ProbeInterval  time.Duration // between the large messages that show whether data arrive
-	SlowTimeout    time.Duration // ten times as slow as the others, for so long: the node counts as slow
-	SlowCooldown   time.Duration // of normal latency before a slow node counts as fast again; doubles
+	SuspectTimeout time.Duration // a peer is suspect after this long without a lease grant, or with a stuck store
+	AckTimeout     time.Duration // or after this long without an acknowledgement, although it grants leases
+	ProbeInterval  time.Duration // between path probes
+	SlowTimeout    time.Duration // a node is slow after this long at ten times the others' latency
+	SlowCooldown   time.Duration // and recovers after this long at normal latency; doubles when it flaps
 }
 
 // DefaultThresholds returns the timeouts for a cluster on one site. They depend on the duration of leases: see
@@ -27,12 +27,12 @@ func DefaultThresholds() Thresholds {
 	}
 }
 
-// Monitor is what one node knows of its own health and of its peers'. It has all peers because a gray failure
+// Monitor is what one node knows of its own health and of its peers'. It covers all peers, because a gray failure
 // shows only in comparison.
 type Monitor struct {
-	self   partition.NodeID
-	limits Thresholds
-	pauses PauseDetector // between any two inputs
+	self       partition.NodeID
+	thresholds Thresholds
+	pauses     PauseDetector // between any two inputs
 
 	peers      []*Peer
 	local      []partition.NodeID // see localPeers
@@ -45,10 +45,10 @@ type Monitor struct {
 }
 
 // NewMonitor returns the Monitor of a node that starts now.
-func NewMonitor(self partition.NodeID, limits Thresholds, now Instant) *Monitor {
+func NewMonitor(self partition.NodeID, thresholds Thresholds, now Instant) *Monitor {
 	// Ticks come every 100 ms, so a much longer gap was a pause. The start counts as the end of one.
-	pauses := PauseDetector{Threshold: limits.SuspectTimeout / 2, resumed: now}
-	return &Monitor{self: self, limits: limits, pauses: pauses, slow: slowness{pauses: pauses, evaluatedAt: now}}
+	pauses := PauseDetector{Threshold: thresholds.SuspectTimeout / 2, resumed: now}
+	return &Monitor{self: self, thresholds: thresholds, pauses: pauses, slow: slowness{pauses: pauses, evaluatedAt: now}}
 }
 
 // AddPeer begins to monitor another node.
@@ -58,7 +58,7 @@ func (m *Monitor) AddPeer(id partition.NodeID, now Instant) *Peer {
 	return p
 }
 
-// Advance records that the node has an input now, and had the previous one at last.
+// Advance records the time of an input and of the previous one, to detect pauses of this process.
 func (m *Monitor) Advance(last, now Instant) { m.pauses.Observe(last, now) }
 
 // awakeSince returns the time since t, or since the last pause of this process if that ended later.

@@ -7,42 +7,42 @@ import (
 	"pipelinedht/partition/spread"
 )
 
-// path is how the network carries data to a peer. A path with a wrong MTU lets every heartbeat through and loses
-// all data. So every two seconds the peer gets a large probe. After 5 s without a response the peer is suspect,
-// whatever its heartbeats say. So a replica that gets no data holds up no write.
+// path is the health of the network path to a peer. An MTU black hole lets every heartbeat through and loses all data.
+// So every two seconds the peer gets a large probe. After 5 s without a response the peer is suspect, whatever its
+// heartbeats say. That way a replica that gets no data holds up no write.
 //
-// Both ends of a bad path see the same. So only a comparison shows which node is to blame:
+// Both ends of a bad path see the same. Only a comparison shows which node is to blame:
 //
-//	this node reaches      and not     the fault is
-//	other peers            the peer    at the peer, which is told (Report.BadPath)
-//	no peer                            here: this node drops no replica, and reports itself as slow
+//	probes reach                   to blame
+//	other peers, but not this one  the peer, which learns it from Report.BadPath
+//	no peer                        this node, which drops no replica and reports itself as slow
 //
 // With three zones or more, "other peers" are those in other zones, because the link to a whole zone may be bad.
 //
-// If only the path between two nodes is bad, each blames the other one, and both count as slow. Then neither
-// leads a partition, so no request needs the path.
+// If only the path between two nodes is bad, each blames the other, and both count as slow. Then neither leads a
+// partition, so no request needs the path.
 type path struct {
 	roundTrips     latencies  // of heartbeats
-	lostSince      Instant    // since when large messages have no response, although heartbeats have; zero if the last one had
+	lostSince      Instant    // since when only small messages get a response; zero if the last probe got one
 	wokeAt         Instant    // when the peer last responded again after it had been quiet
 	ungrantedSince Instant    // the first heartbeat since the last response; zero if there was none
-	probes         [4]Instant // the timestamps of the last probes, the newest first
-	retriedFor     Instant    // the value of lostSince for which a probe took the lane for small messages
+	probes         [4]Instant // when the last probes were sent, the newest first
+	retriedFor     Instant    // the value of lostSince for which a probe took the Small lane
 	worseSince     Instant    // since when the path has been worse than most others; zero if it is not
 	bad            bool       // see HasBadPath
 }
 
 // ProbesDue reports whether it is time to probe all peers, and if so begins the next interval.
 func (m *Monitor) ProbesDue(now Instant) bool {
-	if now.Sub(m.probedAt) < m.limits.ProbeInterval {
+	if now.Sub(m.probedAt) < m.thresholds.ProbeInterval {
 		return false
 	}
 	m.probedAt = now
 	return true
 }
 
-// NextProbe records a probe: a large message, and a heartbeat behind it on the same connection. It returns the
-// timestamp for that heartbeat, and the lane for both.
+// NextProbe records a probe: a large message, and a heartbeat behind it on the same connection. It returns the send
+// time to put into that heartbeat, and the lane for both.
 func (p *Peer) NextProbe(now Instant) (sent Instant, lane partition.Lane) {
 	path := &p.path
 	if p.isQuiet(now) || path.lostSince == 0 {
@@ -51,9 +51,9 @@ func (p *Peer) NextProbe(now Instant) (sent Instant, lane partition.Lane) {
 	sent = now - 1 // so that its response differs from the one to an ordinary heartbeat
 	copy(path.probes[1:], path.probes[:])
 	path.probes[0] = sent
-	if now.Sub(path.lostSince) > p.monitor.limits.AckTimeout/2 && path.retriedFor != path.lostSince {
-		// Perhaps there is only a large value in front. The Small lane shows that. It gets one such probe and no
-		// more, because small operations must go on if the path is bad.
+	if now.Sub(path.lostSince) > p.monitor.thresholds.AckTimeout/2 && path.retriedFor != path.lostSince {
+		// The probe may just be queued behind a large value. The Small lane shows that. It gets only one such probe,
+		// because small operations must go on if the path is bad.
 		path.retriedFor = path.lostSince
 		return sent, partition.Small
 	}
@@ -63,8 +63,8 @@ func (p *Peer) NextProbe(now Instant) (sent Instant, lane partition.Lane) {
 // isQuiet reports whether the peer does not respond to heartbeats either. Then a lost probe proves nothing. A peer
 // that waits for the outcome of a takeover sends messages, but no grants.
 func (p *Peer) isQuiet(now Instant) bool {
-	overdue := func(since Instant) bool { return since != 0 && now.Sub(since) > p.monitor.limits.SuspectTimeout }
-	return p.refused || overdue(p.unansweredSince) || overdue(p.path.ungrantedSince)
+	overdue := func(since Instant) bool { return since != 0 && now.Sub(since) > p.monitor.thresholds.SuspectTimeout }
+	return p.refused || overdue(p.noResponseSince) || overdue(p.path.ungrantedSince)
 }
 
 // endQuiet discards what was measured while the peer was quiet. It says nothing about the network.
@@ -78,7 +78,7 @@ func (p *Peer) endQuiet(now Instant) {
 	}
 }
 
-// measurePath records the response to the heartbeat or probe with the timestamp sent.
+// measurePath records the response to the heartbeat or probe that was sent at sent.
 func (p *Peer) measurePath(sent, now Instant) {
 	p.endQuiet(now)
 	path := &p.path
@@ -91,7 +91,7 @@ func (p *Peer) measurePath(sent, now Instant) {
 	case 0:
 		p.OnLargeAck(now)
 		path.lostSince = 0
-	default: // a later probe is on its way
+	default: // a later probe is in flight
 		p.OnLargeAck(now)
 		path.lostSince = now
 	}
@@ -107,7 +107,7 @@ func (p *Peer) OnLargeAck(now Instant) {
 	}
 }
 
-// SetPeers takes the zones of the peers from a map in which they have changed.
+// SetPeers updates the zones of the peers. Call it when the map's peers have changed.
 func (m *Monitor) SetPeers(agreed *partition.Map) { m.local = localPeers(agreed, m.self) }
 
 // isLocal reports whether the path to the peer says nothing about this node's link to the other zones.
@@ -132,24 +132,24 @@ func localPeers(m *partition.Map, self partition.NodeID) (local []partition.Node
 	return local
 }
 
-// isResponding reports whether the peer responds at present, so that others can be compared with it.
+// isResponding reports whether the peer currently responds, so that others can be compared with it.
 func (p *Peer) isResponding(now Instant) bool {
-	return now.Sub(p.grantedAt) <= 3*p.monitor.limits.ProbeInterval && !p.IsSuspect(now)
+	return now.Sub(p.grantedAt) <= 3*p.monitor.thresholds.ProbeInterval && !p.IsSuspect(now)
 }
 
 // losesProbes reports whether the peer has responded to no large message for AckTimeout.
 func (p *Peer) losesProbes(now Instant) bool {
-	return p.path.lostSince != 0 && p.monitor.awakeSince(p.path.lostSince, now) > p.monitor.limits.AckTimeout
+	return p.path.lostSince != 0 && p.monitor.awakeSince(p.path.lostSince, now) > p.monitor.thresholds.AckTimeout
 }
 
-// isBlackholed reports whether large messages do not reach the peer, and the fault is there.
-func (p *Peer) isBlackholed(now Instant) bool { return p.misses(p.path.lostSince, now) }
+// isBlackholed reports whether large messages do not reach the peer, and the peer is to blame.
+func (p *Peer) isBlackholed(now Instant) bool { return p.isToBlame(p.path.lostSince, now) }
 
-// misses reports whether the peer does not get what this node has sent since then; zero stands for nothing. If no
-// other peer has got a large message since then either, the fault may be here.
-func (p *Peer) misses(since, now Instant) bool {
+// isToBlame reports whether the peer is to blame if what was sent at since has had no response for AckTimeout. If no
+// other peer has received a large message since then either, it may be this node. A zero since means nothing was sent.
+func (p *Peer) isToBlame(since, now Instant) bool {
 	m := p.monitor
-	return since != 0 && m.awakeSince(since, now) > m.limits.AckTimeout && (m.arrivedAt > since || m.responding == 1)
+	return since != 0 && m.awakeSince(since, now) > m.thresholds.AckTimeout && (m.arrivedAt > since || m.responding == 1)
 }
 
 // pathLatency returns the latency to the peer. A lost probe counts with its age.
@@ -161,8 +161,8 @@ func (p *Peer) pathLatency(now Instant) LatencyBucket {
 	return latency
 }
 
-// evaluatePath decides HasBadPath. all has the paths to all peers. If there is only one peer, nothing can be
-// compared, and only lost messages count.
+// evaluatePath updates HasBadPath. all has the latencies to all peers. With only one peer there is nothing to compare,
+// and only lost messages count.
 func (p *Peer) evaluatePath(all histogram, now Instant) {
 	m, path := p.monitor, &p.path
 	if !p.isResponding(now) {
@@ -178,8 +178,8 @@ func (p *Peer) evaluatePath(all histogram, now Instant) {
 	case path.worseSince == 0:
 		path.worseSince = now
 	}
-	path.bad = isWorse && (now.Sub(path.worseSince) >= m.limits.SlowTimeout || p.isBlackholed(now))
+	path.bad = isWorse && (now.Sub(path.worseSince) >= m.thresholds.SlowTimeout || p.isBlackholed(now))
 }
 
-// HasBadPath reports whether the peer must be told that its network is bad.
+// HasBadPath reports whether the peer's network is bad, as seen from here. Heartbeats pass that on to the peer.
 func (p *Peer) HasBadPath() bool { return p.path.bad }

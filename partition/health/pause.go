@@ -2,8 +2,8 @@ package health
 
 import "time"
 
-// PauseDetector notices that this process did not run for a while: it was stopped, swapped out or starved of CPU. A
-// paused process receives nothing, so its peers only seem to have been silent.
+// PauseDetector detects that this process did not run for a while: it was stopped, swapped out or starved of CPU. A
+// paused process receives nothing, so its peers must not become suspect for that.
 type PauseDetector struct {
 	Threshold time.Duration // a longer gap is a pause
 

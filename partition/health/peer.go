@@ -13,8 +13,8 @@ type Peer struct {
 
 	refused         bool    // its address has refused a connection since its last message
 	heartbeatAt     Instant // when it was last sent a heartbeat
-	unansweredSince Instant // the first heartbeat since its last message; zero if there was none
-	grantedAt       Instant // when the last grant that counted arrived, with a lease or without
+	noResponseSince Instant // the first heartbeat sent since its last message; zero if there was none
+	grantedAt       Instant // when its last valid grant arrived, even one that denies the lease
 	downSince       Instant // since when its heartbeats arrive although it is down; zero if it is not down
 	path            path
 
@@ -29,7 +29,7 @@ type reportedSpeed struct {
 	at        Instant
 	slow      bool
 	disk      LatencyBucket
-	complains bool // that the path to this node is bad
+	complains bool // it reports a bad path to this node
 }
 
 // Report is what every heartbeat and lease grant says of its sender.
@@ -52,7 +52,7 @@ func (p *Peer) OnRefused() { p.refused = true }
 // OnMessage records that the peer has sent anything at all.
 func (p *Peer) OnMessage(now Instant) {
 	p.endQuiet(now)
-	p.refused, p.unansweredSince = false, 0
+	p.refused, p.noResponseSince = false, 0
 }
 
 // OnReport records what a heartbeat or lease grant says of the peer.
@@ -66,8 +66,8 @@ func (p *Peer) OnReport(r Report, now Instant) {
 
 // OnHeartbeatSent records a heartbeat to the peer. It reports whether an earlier one still has no response.
 func (p *Peer) OnHeartbeatSent(now Instant) (overdue bool) {
-	if overdue = p.unansweredSince != 0 && p.getsHeartbeats(now); !overdue {
-		p.unansweredSince = now
+	if overdue = p.noResponseSince != 0 && p.getsHeartbeats(now); !overdue {
+		p.noResponseSince = now
 	}
 	if p.path.ungrantedSince == 0 {
 		p.path.ungrantedSince = now
@@ -82,7 +82,7 @@ func (p *Peer) OnResponse(sent Instant, diskStuck bool, now Instant) {
 	p.measurePath(sent, now)
 }
 
-// OnGrant records a response that counts: it is the newest, and this node has the map that it presumes.
+// OnGrant records a valid response: it is the newest, and this node's map is new enough for it.
 func (p *Peer) OnGrant(now Instant) { p.grantedAt = now }
 
 // LastHeartbeat returns when the peer was last sent a heartbeat.
@@ -93,28 +93,29 @@ func (p *Peer) LastGrant() Instant { return p.grantedAt }
 
 // getsHeartbeats reports whether the peer is sent heartbeats regularly. If not, its silence means nothing.
 func (p *Peer) getsHeartbeats(now Instant) bool {
-	return now.Sub(p.heartbeatAt) <= p.monitor.limits.SuspectTimeout/2
+	return now.Sub(p.heartbeatAt) <= p.monitor.thresholds.SuspectTimeout/2
 }
 
 // Liveness returns Unreachable if the peer's process is gone, NoHeartbeat if it has sent nothing for SuspectTimeout
-// although it got heartbeats all the time, and otherwise OK.
+// although it was sent heartbeats all the time, and otherwise OK.
 func (p *Peer) Liveness(now Instant) Reason {
 	m := p.monitor
 	switch {
 	case p.refused:
 		return Unreachable
-	case p.unansweredSince != 0 && p.getsHeartbeats(now) && m.awakeSince(p.unansweredSince, now) > m.limits.SuspectTimeout:
+	case p.noResponseSince != 0 && p.getsHeartbeats(now) &&
+		m.awakeSince(p.noResponseSince, now) > m.thresholds.SuspectTimeout:
 		return NoHeartbeat
 	}
 	return OK
 }
 
-// IsSuspect reports whether Liveness has a reason.
+// IsSuspect reports whether Liveness is not OK.
 func (p *Peer) IsSuspect(now Instant) bool { return p.Liveness(now) != OK }
 
-// IsSuspectFor is IsSuspect for a caller that waits longer, unless the peer's process is known to be gone.
+// IsSuspectFor is IsSuspect with a longer timeout. That does not apply if the peer's process is known to be gone.
 func (p *Peer) IsSuspectFor(timeout time.Duration, now Instant) bool {
-	return p.IsSuspect(now) && (p.refused || now.Sub(p.unansweredSince) > timeout)
+	return p.IsSuspect(now) && (p.refused || now.Sub(p.noResponseSince) > timeout)
 }
 
 // IsUnreachable reports whether the peer's address has refused a connection since its last message.
@@ -122,12 +123,12 @@ func (p *Peer) IsUnreachable() bool { return p.refused }
 
 // IsGranting reports whether the peer has responded to a heartbeat within SuspectTimeout.
 func (p *Peer) IsGranting(now Instant) bool {
-	return !p.refused && p.monitor.awakeSince(p.grantedAt, now) <= p.monitor.limits.SuspectTimeout
+	return !p.refused && p.monitor.awakeSince(p.grantedAt, now) <= p.monitor.thresholds.SuspectTimeout
 }
 
-// DeniesLease is called for each heartbeat of the peer. down says whether the map has it as down. DeniesLease reports
-// whether the peer must lose its partitions for that: as soon as large messages to it are known to get lost, and
-// otherwise after three times SlowTimeout. So if only Raft's connections fail for a moment, no request has to wait.
+// DeniesLease reports whether the peer must lose its partitions because it is down. Call it for each of its heartbeats,
+// with what the map says. It is true as soon as probes to the peer are known to get lost, and otherwise after three
+// times SlowTimeout. So if only Raft's connections fail for a moment, no request has to wait.
 func (p *Peer) DeniesLease(down bool, now Instant) bool {
 	if !down {
 		p.downSince = 0
@@ -136,7 +137,7 @@ func (p *Peer) DeniesLease(down bool, now Instant) bool {
 	if p.downSince == 0 {
 		p.downSince = now
 	}
-	return p.losesProbes(now) || now.Sub(p.downSince) > 3*p.monitor.limits.SlowTimeout
+	return p.losesProbes(now) || now.Sub(p.downSince) > 3*p.monitor.thresholds.SlowTimeout
 }
 
 // TakeoverReason returns why the takeover delay has run out for a peer that is primary.
@@ -144,13 +145,13 @@ func (p *Peer) TakeoverReason(now Instant) Reason {
 	switch {
 	case p.refused:
 		return Unreachable
-	case p.downSince != 0 && now.Sub(p.speed.at) <= p.monitor.limits.SuspectTimeout:
+	case p.downSince != 0 && now.Sub(p.speed.at) <= p.monitor.thresholds.SuspectTimeout:
 		return MarkedDown
 	}
 	return NoHeartbeat
 }
 
-// Draining returns DiskFull or Stopping if the peer must get no new role and lose its present ones; otherwise OK.
+// Draining returns DiskFull or Stopping if the peer must get no new role and lose its current ones; otherwise OK.
 func (p *Peer) Draining() Reason {
 	switch {
 	case p.full:
@@ -173,8 +174,8 @@ func (p *Peer) IsDiskStuck() bool { return p.stuck }
 // IsSlow reports whether the peer says that it is slow.
 func (p *Peer) IsSlow() bool { return p.speed.slow }
 
-// SlowReason returns why the peer says that it is slow; OK if it does not. It sends no reason, but the latency of
-// its disk tells.
+// SlowReason returns why the peer says that it is slow; OK if it does not. It sends no reason, so the
+// reason is inferred from its disk latency.
 func (p *Peer) SlowReason() Reason {
 	switch {
 	case !p.speed.slow:

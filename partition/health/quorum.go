@@ -27,7 +27,7 @@ type QuorumDetector struct {
 // NewQuorumDetector returns the detector for a node that has just lost its leader, or has just started.
 func NewQuorumDetector(now time.Time) *QuorumDetector { return &QuorumDetector{leaderlessSince: now} }
 
-// Observe takes the result of a roll call among the voters.
+// Observe takes the result of a roll call among the voters, and returns the verdict.
 func (d *QuorumDetector) Observe(quorumResponds bool, now time.Time) QuorumVerdict {
 	if !quorumResponds {
 		d.respondingSince = time.Time{}

@@ -8,18 +8,17 @@ import (
 	"pipelinedht/partition/spread"
 )
 
-// Thresholds of the Raft leader. It has no leases to keep, so it takes its time from package time.
+// Thresholds of the Raft leader. No lease depends on them, so they are measured with package time.
 const (
-	// DownTimeout is the silence after which a peer that was heard is down.
+	// DownTimeout is how long a peer that has been heard may go without a response before it is marked down.
 	DownTimeout = 3 * time.Second
-	// UrgentDownTimeout is the same for a peer that holds a partition up until the map says that it is down.
+	// UrgentDownTimeout is the same for a peer that blocks a partition until it is marked down.
 	UrgentDownTimeout = time.Second
-	// BackWithin is how recent a response must be for a peer to be back.
+	// BackWithin is how recent a response must be for a peer to be marked up again.
 	BackWithin = time.Second
-	// StuckLogTimeout is how long a peer's log may lack entries and get none. Then the peer counts as silent,
-	// although it responds. Heartbeats pass a path with a wrong MTU, and entries do not. A node behind such a
-	// path does not see the map change, so it cannot even give its partitions away. The others take them when
-	// the map says "down".
+	// StuckLogTimeout is how long a peer's Raft log may lag without progress. After that its responses no longer
+	// count. An MTU black hole passes heartbeats and loses entries. A node behind one does not see the map change, so
+	// it cannot even hand its partitions over. The others take them once it is marked down.
 	StuckLogTimeout = 8 * time.Second
 	// StartGrace is how long after its own start a leader does not mark a peer down that it has never heard.
 	// Such a peer may be starting at the same time.
@@ -31,10 +30,10 @@ type RaftFollower struct {
 	since     time.Time     // only responses after this count
 	grace     time.Duration // see Contact.Grace
 	lastIndex uint64        // of its log
-	movedAt   time.Time     // when its log last got an entry, or lacked none
+	movedAt   time.Time     // when its log last got an entry, or was complete
 }
 
-// NewRaftFollower begins to watch a peer that has been silent for so long already.
+// NewRaftFollower starts to monitor a peer that has already been silent for silence.
 func NewRaftFollower(silence, grace time.Duration, now time.Time) *RaftFollower {
 	return &RaftFollower{since: now.Add(-silence), grace: grace, movedAt: now}
 }
@@ -56,7 +55,7 @@ func (f *RaftFollower) Observe(respondedAt time.Time, lastIndex, leaderIndex uin
 // Contact is what the Raft leader knows of one peer.
 type Contact struct {
 	Heard   bool
-	Silence time.Duration // since it was heard, or since the leader began to watch it
+	Silence time.Duration // since it was last heard, or since the leader began to monitor it
 	Grace   time.Duration // how long it may be starting, if it was not heard
 }
 
@@ -75,9 +74,9 @@ func (c Contact) IsDown(m *partition.Map, id partition.NodeID, silent []partitio
 	return c.SilentFor(DownTimeout) || c.SilentFor(UrgentDownTimeout) && (blocksRepair(m, id) || blocksDrop(m, id, silent))
 }
 
-// blocksRepair reports whether a partition is below its minimum in sync and the peer should have a replica that
-// would count. So the primaries have found it silent, too. Writes then wait for a replica on another node, which is
-// only begun once the peer is down.
+// blocksRepair reports whether a partition is below its minimum in sync, and the peer is in its target but not in
+// sync. So the primary suspects it, too. Writes then wait for a replica on another node, which is only placed once the
+// peer is down.
 func blocksRepair(m *partition.Map, id partition.NodeID) bool {
 	return slices.ContainsFunc(m.Table, func(r partition.Row) bool {
 		return r.IsShort() && slices.Contains(r.Target, id) && !slices.Contains(r.InSync, id)

@@ -1,6 +1,6 @@
 package health
 
-// State says what a node is still good for.
+// State classifies a node's health.
 type State uint8
 
 const (

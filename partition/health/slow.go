@@ -13,15 +13,15 @@ import (
 // measures what writes need:
 //
 //   - Its own disk (disk.go): how long the store takes for a batch. It reports that to the others.
-//   - The path to each other node (path.go). It tells that node if the path is bad.
+//   - The path to each peer (path.go). If the path is bad, it reports that to the peer.
 //
-// A node is slow only in comparison. If most of the others take a tenth of the time, and that lasts for 5 s,
-// the node is slow. If all are slow, the reason is the load, and no node is to blame.
+// A node is slow only in comparison: if most of the others take a tenth of the time, for 5 s. If all are slow, the
+// cause is the load, and no node is to blame.
 //
-// Each node decides for itself whether it is slow, and says so. Then it hands over the partitions that it leads,
+// Each node decides for itself whether it is slow, and announces it. Then it hands over the partitions that it leads,
 // and the other primaries drop it from their in-sync sets, as far as enough replicas remain. It still gets every
-// entry, so it can come back at any time. It does so when its disk has been fast for a minute. If it soon becomes
-// slow again, it waits for two minutes, then for four. Otherwise it would flap. Example:
+// entry, so it can come back at any time. It does so after a cooldown, when its disk has been fast for a minute. If it
+// soon becomes slow again, the cooldown is two minutes, then four. Otherwise it would flap. Example:
 //
 //	  0 s  the disk of node 3 begins to take 700 ms for a batch, the other disks take 2 ms
 //	  2 s  three of its last five batches were slow
@@ -45,7 +45,7 @@ const maxEpisodes = 3
 // IsSlow reports whether this node is slow.
 func (m *Monitor) IsSlow() bool { return m.slow.reason != OK }
 
-// SlowEpisodes returns how often in a row this node was slow, as far as that lengthens its cooldown.
+// SlowEpisodes returns how often in a row this node was slow, up to maxEpisodes.
 func (m *Monitor) SlowEpisodes() int { return int(m.slow.episodes) }
 
 // Evaluate decides which paths are bad, and whether this node is slow. Call it at every tick. It reports whether
@@ -64,10 +64,10 @@ func (m *Monitor) Evaluate(agreed *partition.Map, now Instant) (changed bool) {
 	wasSlow := m.IsSlow()
 	switch {
 	case m.evaluateDisk(&disks, now):
-		m.slow.extend(SlowDisk, m.limits.SlowCooldown, now)
+		m.slow.extend(SlowDisk, m.thresholds.SlowCooldown, now)
 	case badNetwork:
-		m.slow.extend(SlowNetwork, m.limits.SlowCooldown, now)
-	case m.slow.reason == SlowNetwork && now.Sub(m.arrivedAt) > 2*m.limits.ProbeInterval && len(agreed.Peers) > 1:
+		m.slow.extend(SlowNetwork, m.thresholds.SlowCooldown, now)
+	case m.slow.reason == SlowNetwork && now.Sub(m.arrivedAt) > 2*m.thresholds.ProbeInterval && len(agreed.Peers) > 1:
 		// A node that hears no other one does not know whether its network is good. Only a large message shows that.
 	case now >= m.slow.until:
 		m.slow.reason = OK
@@ -93,7 +93,7 @@ func (m *Monitor) comparePeers(now Instant) (disks histogram, badNetwork bool) {
 		}
 		disks[p.speed.disk]++
 		paths[p.pathLatency(now)]++
-		complaint = complaint || p.speed.complains && now.Sub(p.speed.at) <= 2*m.limits.ProbeInterval
+		complaint = complaint || p.speed.complains && now.Sub(p.speed.at) <= 2*m.thresholds.ProbeInterval
 	}
 	for _, p := range m.peers {
 		p.evaluatePath(paths, now)
@@ -101,7 +101,7 @@ func (m *Monitor) comparePeers(now Instant) (disks histogram, badNetwork bool) {
 	return disks, complaint || unreached > 1 && unreached == remote
 }
 
-// evaluateDisk reports whether this node's disk is slow beside those of the others.
+// evaluateDisk reports whether this node's disk is slow compared with the others.
 func (m *Monitor) evaluateDisk(others *histogram, now Instant) bool {
 	d, latency := &m.disk, m.DiskLatency()
 	switch {
@@ -110,11 +110,11 @@ func (m *Monitor) evaluateDisk(others *histogram, now Instant) bool {
 	case d.worseSince == 0:
 		d.worseSince = now
 	}
-	return d.worseSince != 0 && (m.IsSlow() || d.lastSlowAt.Sub(d.worseSince) >= m.limits.SlowTimeout)
+	return d.worseSince != 0 && (m.IsSlow() || d.lastSlowAt.Sub(d.worseSince) >= m.thresholds.SlowTimeout)
 }
 
-// extend makes the node slow until a cooldown from now. The first time, a bad network needs no cooldown, because a
-// large message that arrives proves that it is good again.
+// extend makes the node slow until a cooldown from now. The first episode of a bad network needs no cooldown, because
+// a large message that arrives proves that it is over.
 func (s *slowness) extend(reason Reason, cooldown time.Duration, now Instant) {
 	if s.reason == OK {
 		if now.Sub(s.until) > cooldown<<maxEpisodes { // it was fast for long
@@ -146,10 +146,11 @@ func (m *Monitor) DegradedNodes(agreed *partition.Map, now Instant) (degraded ma
 	}
 	for _, p := range m.peers {
 		switch { // a slow node may not know the latest map, and then it sends heartbeats but no grants
-		case !agreed.HasPeer(p.id) || now.Sub(p.speed.at) > 3*m.limits.ProbeInterval:
+		case !agreed.HasPeer(p.id) || now.Sub(p.speed.at) > 3*m.thresholds.ProbeInterval:
 		case p.IsSlow():
 			add(p.id, p.SlowReason())
-		case p.path.bad || p.downSince != 0 && now.Sub(p.downSince) > m.limits.SlowTimeout: // down, yet its heartbeats arrive
+		case p.path.bad || p.downSince != 0 && now.Sub(p.downSince) > m.thresholds.SlowTimeout:
+			// The path is bad, or the peer is down although its heartbeats arrive.
 			add(p.id, SlowNetwork)
 		}
 	}

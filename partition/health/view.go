@@ -2,8 +2,8 @@ package health
 
 import "pipelinedht/partition"
 
-// View is the agreed partition map, with one node's own verdicts beside it. The map does not show that a peer is
-// slow. And without a quorum it does not show that a peer is gone, because no leader can mark it down.
+// View is the agreed partition map, with one node's own verdicts beside it. The map does not show that a peer is slow.
+// And without a quorum it does not show that a peer is gone, because no leader can mark it down.
 type View struct {
 	Map       *partition.Map              // nil before there is one
 	Unhealthy map[partition.NodeID]Reason // may be nil

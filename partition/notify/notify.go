@@ -8,8 +8,8 @@ import (
 	"sync"
 )
 
-// Signal tells any number of waiters that something has happened. A waiter first takes the channel, then checks the
-// state, and then waits. So it misses nothing. The zero value is ready for use.
+// Signal is a broadcast, like a sync.Cond that can be used in a select. To miss no change, a waiter first calls Next,
+// then checks the state, and then waits. The zero value is ready for use.
 type Signal struct {
 	mu sync.Mutex
 	ch chan struct{} // Fire closes and forgets it; nil while no goroutine waits
@@ -35,7 +35,7 @@ func (s *Signal) Fire() {
 	}
 }
 
-// Until returns a context that ends with ctx, and also when fired is closed.
+// Until returns a child of ctx that is also canceled when fired is closed.
 func Until(ctx context.Context, fired <-chan struct{}) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
