@@ -92,7 +92,7 @@ func (p *primary) respondCommitted(e *partition.Entry, w waiter) {
 	p.node.out.respond(resp)
 }
 
-// persistCommitInterval is how long a partition goes without writes before its replicas persist the commit sequence.
+// persistCommitInterval is how long a partition must be quiet before its replicas persist the commit sequence.
 const persistCommitInterval = time.Second
 
 // persistCommits makes the replicas of quiet partitions persist the commit sequence. Otherwise they would learn it with
@@ -113,7 +113,8 @@ func (n *Node) persistCommits() {
 
 func (p *primary) persistCommit() {
 	last := p.log.Last
-	if p.commitDirtyAt == 0 || p.phase != serving || p.log.Commit < last.Seq || p.node.now.Sub(p.commitDirtyAt) < persistCommitInterval {
+	if p.commitDirtyAt == 0 || p.phase != serving || p.log.Commit < last.Seq ||
+		p.node.now.Sub(p.commitDirtyAt) < persistCommitInterval {
 		return
 	}
 	p.commitDirtyAt, p.commitPersistedAt = 0, p.node.now

@@ -27,7 +27,9 @@ type DroppedReplica struct {
 
 // failure returns why the partition should go on without the replica; health.OK if it should wait for it.
 func (pr *progress) failure() health.Reason {
-	f := health.Follower{TermStart: pr.primary.termStart, AckedAt: pr.ackedAt, UnackedSince: pr.unackedSince, Transit: pr.transitTime()}
+	f := health.Follower{
+		TermStart: pr.primary.termStart, AckedAt: pr.ackedAt, UnackedSince: pr.unackedSince, Transit: pr.transitTime(),
+	}
 	if pr.state != transferring { // a transfer has timeouts of its own
 		f.WaitingSince = pr.waitingSince
 	}
@@ -98,7 +100,9 @@ func (pr *progress) isTooSlow() bool {
 	if !pr.health.IsSlow() || p.isBlocked() {
 		return false
 	}
-	stay := slices.DeleteFunc(without(p.row.InSync, pr.id), func(id partition.NodeID) bool { return !slices.Contains(p.row.Target, id) })
+	stay := slices.DeleteFunc(without(p.row.InSync, pr.id), func(id partition.NodeID) bool {
+		return !slices.Contains(p.row.Target, id)
+	})
 	// A slow replica is better than none when a disk or a zone fails.
 	return len(stay) >= max(p.row.MinInSync, 2) && spread.Of(p.node.m, stay) >= spread.Of(p.node.m, p.row.Target)
 }

@@ -44,7 +44,8 @@ func (r *localReplica) maybeTakeOver() {
 		r.heartbeatFollowers()
 		n.busyAt = n.now // tick at the full rate, to take over in time
 	}
-	if r.takingOver || n.now < due || n.now < due.Add(time.Duration(r.takeoverRank())*n.cfg.TakeoverStagger) || !r.isTakeoverAllowed() {
+	if r.takingOver || n.now < due || n.now < due.Add(time.Duration(r.takeoverRank())*n.cfg.TakeoverStagger) ||
+		!r.isTakeoverAllowed() {
 		return
 	}
 	r.takingOver = true

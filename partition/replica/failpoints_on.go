@@ -5,8 +5,8 @@ package replica
 import "fmt"
 
 var failpoints = []failpoint{
-	readWithoutCheck, readWithoutLease, ackAcrossTerms, forgetUnknown, growUnrequired, grantBeforeUp, takeOverEarly, forgetCommitted, ownTime,
-	assignClosed, forgetSums,
+	readWithoutCheck, readWithoutLease, ackAcrossTerms, forgetUnknown, growUnrequired, grantBeforeUp,
+	takeOverEarly, forgetCommitted, ownTime, assignClosed, forgetSums,
 }
 
 // enabledFailpoint is empty if there is none. Tests set it before anything runs.

@@ -77,14 +77,17 @@ func (p *peer) newHeartbeat() *Heartbeat {
 	n := p.node
 	return &Heartbeat{
 		Version: n.m.Version, Sent: n.now, Time: n.clock.at(n.now),
-		Stopping: n.stopping, Full: n.full, Slow: n.health.IsSlow(), BadPath: p.health.HasBadPath(), DiskLatency: n.health.DiskLatency(),
+		Stopping: n.stopping, Full: n.full,
+		Slow: n.health.IsSlow(), BadPath: p.health.HasBadPath(), DiskLatency: n.health.DiskLatency(),
 	}
 }
 
 // onHeartbeat grants a lease and restarts the takeover delay.
 func (p *peer) onHeartbeat(hb *Heartbeat) {
 	n := p.node
-	p.health.OnReport(health.Report{Stopping: hb.Stopping, Full: hb.Full, Slow: hb.Slow, BadPath: hb.BadPath, Disk: hb.DiskLatency}, n.now)
+	p.health.OnReport(health.Report{
+		Stopping: hb.Stopping, Full: hb.Full, Slow: hb.Slow, BadPath: hb.BadPath, Disk: hb.DiskLatency,
+	}, n.now)
 	p.observeTime(hb.Time, 0)
 	if p.openTakeovers > 0 {
 		return
@@ -114,7 +117,9 @@ func (p *peer) deniesLease(hb *Heartbeat) bool {
 // onGrant extends the lease from the peer, unless the grant is stale.
 func (p *peer) onGrant(g *LeaseGrant) {
 	n := p.node
-	p.health.OnReport(health.Report{Stopping: g.Stopping, Full: g.Full, Slow: g.Slow, BadPath: g.BadPath, Disk: g.DiskLatency}, n.now)
+	p.health.OnReport(health.Report{
+		Stopping: g.Stopping, Full: g.Full, Slow: g.Slow, BadPath: g.BadPath, Disk: g.DiskLatency,
+	}, n.now)
 	p.observeTime(g.Time, g.Sent)
 	p.health.OnResponse(g.Sent, g.DiskStuck, n.now)
 	if n.m.Version < g.MinVersion {

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// primary is the state of a replica that is primary, for one term. Its phases:
+// primary is the state of a replica that is primary, for one term. It recovers first (recovery.go):
 //
 //	recovering ──> serving ──> steppedDown
 //	     └────────────────────────^
@@ -145,7 +145,8 @@ func (p *primary) tick() {
 		p.proposed = nil
 		p.updateProgress()
 	}
-	if p.phase != steppedDown && p.isCutOff() || p.phase == steppedDown && n.now.Sub(p.stepDownSentAt) >= n.cfg.ResendInterval {
+	if p.phase != steppedDown && p.isCutOff() ||
+		p.phase == steppedDown && n.now.Sub(p.stepDownSentAt) >= n.cfg.ResendInterval {
 		p.stepDown()
 	}
 	p.reconfigure()

@@ -15,7 +15,7 @@ import (
 // A replica needs no transfer if the window has all entries that it lacks. From any state it goes back to probing when
 // a message may have been lost or does not fit.
 type progress struct {
-	*peer
+	*peer   // shared with the node's replicas of other partitions
 	primary *primary
 	state   progressState
 
@@ -173,7 +173,8 @@ func (pr *progress) isSpare() bool {
 
 // matchesPrimary reports whether the replica has reported the same log and data as the primary's.
 func (pr *progress) matchesPrimary() bool {
-	return pr.state == reported && !pr.needsSnapshot && len(pr.keys) == 0 && pr.common == pr.last && pr.last == pr.primary.log.Last
+	return pr.state == reported && !pr.needsSnapshot && len(pr.keys) == 0 &&
+		pr.common == pr.last && pr.last == pr.primary.log.Last
 }
 
 // catchUp decides from a learner's Report how to bring it up to date:
@@ -235,7 +236,8 @@ func (pr *progress) tick() {
 		if pr.unackedSince != 0 && n.now.Sub(max(pr.unackedSince, pr.ackedAt)) >= resend {
 			pr.bytesAhead = max(pr.bytesAhead, pr.inflightBytes) // nothing arrives, so later bytes may be in the way, too
 		}
-		if pr.acked < pr.sent && pr.isOverdue(max(pr.waitingSince, pr.resentAt), resend, 4*resend) && !pr.health.IsSuspect(n.now) {
+		if pr.acked < pr.sent && pr.isOverdue(max(pr.waitingSince, pr.resentAt), resend, 4*resend) &&
+			!pr.health.IsSuspect(n.now) {
 			pr.resend(pr.acked)
 		}
 		pr.releaseTransfer()
@@ -260,7 +262,8 @@ func (pr *progress) tick() {
 // up no write. A valid lease alone does not show that: it outlives the process that granted it.
 func (pr *progress) isResponsive() bool {
 	n := pr.primary.node
-	return !pr.hasFailed() && pr.hasLease(pr.primary.row.Term) && (pr.waitingSince == 0 || n.now.Sub(pr.waitingSince) < n.cfg.HeartbeatInterval)
+	return !pr.hasFailed() && pr.hasLease(pr.primary.row.Term) &&
+		(pr.waitingSince == 0 || n.now.Sub(pr.waitingSince) < n.cfg.HeartbeatInterval)
 }
 
 // canLead reports whether the replica is in sync and may become primary soon.

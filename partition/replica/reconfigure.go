@@ -129,7 +129,9 @@ func (p *primary) reconfigure() {
 func (p *primary) confirmUncleanElection() {
 	if p.unstored == 0 {
 		declines := p.log.Missing != nil || p.log.Last.Seq == 0 || p.damaged && len(p.row.Former) > 0
-		p.proposeChange(p.node.cfg.Self, p.row.InSync, proposal{change: partition.Change{NewTerm: true, Decline: declines}, urgent: true})
+		p.proposeChange(p.node.cfg.Self, p.row.InSync, proposal{
+			change: partition.Change{NewTerm: true, Decline: declines}, urgent: true,
+		})
 	}
 }
 
@@ -239,7 +241,8 @@ func (p *primary) shrink() bool {
 	})
 	for _, id := range p.row.Target {
 		peer, ok := p.node.m.Peer(id)
-		awaited := !ok || peer.State == partition.Active && !(len(stay) >= 2 && p.keepsZones(stay) && p.node.peer(id).health.IsSlow())
+		awaited := !ok || peer.State == partition.Active &&
+			!(len(stay) >= 2 && p.keepsZones(stay) && p.node.peer(id).health.IsSlow())
 		if !slices.Contains(stay, id) && (!leaving || awaited || len(stay) < p.row.MinInSync) {
 			return false
 		}

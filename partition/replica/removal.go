@@ -28,7 +28,9 @@ func (r *localReplica) requestDrop() {
 
 func (p *primary) onDetached(from partition.NodeID, m *Detached) {
 	if p.phase == serving && !p.row.HasCopy(from) && !p.proposed.includes(from) && p.node.m.Version >= m.Since {
-		p.node.out.send(from, partition.Small, &Drop{Partition: p.id, Term: p.row.Term, Since: m.Since, Log: p.log.History()})
+		p.node.out.send(from, partition.Small, &Drop{
+			Partition: p.id, Term: p.row.Term, Since: m.Since, Log: p.log.History(),
+		})
 	}
 }
 

@@ -120,6 +120,7 @@ func (pr *progress) freeInflights(seq partition.Seq) (largest int) {
 	return largest
 }
 
+// onAck advances acked and the commit sequence, or resends after a gap.
 func (pr *progress) onAck(m *Ack) {
 	p, n := pr.primary, pr.primary.node
 	switch {

@@ -127,7 +127,7 @@ func (r *localReplica) trimPoint(minRecords partition.Seq) partition.Seq {
 	}
 	upto = min(upto, r.log.Commit, last-min(last, minRecords))
 	sent := r.changefeedRetention.youngAfter(cfg.ChangefeedRetention, now, last) // changefeeds have it, or start over
-	if hasChangefeeds := r.node.changefeedSeenAt != 0 && now.Sub(r.node.changefeedSeenAt) < cfg.ChangefeedRetention; hasChangefeeds {
+	if seenAt := r.node.changefeedSeenAt; seenAt != 0 && now.Sub(seenAt) < cfg.ChangefeedRetention {
 		share := partition.Seq(min(cfg.MaxChangefeedRecords/len(r.node.replicas), maxLogRecords/2))
 		upto = min(upto, max(sent, last-min(last, share)))
 	}

@@ -256,7 +256,8 @@ func (t *transfer) tick() {
 	pr, cfg := t.to, &t.to.primary.node.cfg
 	switch {
 	case len(t.unacked) == 0 || !pr.isOverdue(max(pr.waitingSince, t.resentAt), 2*cfg.ResendInterval, cfg.AckTimeout):
-	case !t.isInProgress() || pr.health.IsSuspect(pr.node.now) || pr.isOverdue(pr.waitingSince, 2*cfg.AckTimeout, 2*cfg.AckTimeout):
+	case !t.isInProgress() || pr.health.IsSuspect(pr.node.now) ||
+		pr.isOverdue(pr.waitingSince, 2*cfg.AckTimeout, 2*cfg.AckTimeout):
 		pr.probe()
 	default:
 		t.resend()

@@ -82,7 +82,8 @@ func (n *Node) requestTime() {
 	}
 	isInSync := func(r *localReplica) bool { return r != nil && r.inSync() }
 	if noPeerKnows && slices.ContainsFunc(n.replicas, isInSync) || Failpoint(ownTime) {
-		n.clock = ttlClock{known: true, offset: time.Duration(n.cfg.Time)*time.Microsecond - time.Duration(n.cfgTimeAt), fromOwnWall: n.hadEntries}
+		offset := time.Duration(n.cfg.Time)*time.Microsecond - time.Duration(n.cfgTimeAt)
+		n.clock = ttlClock{known: true, offset: offset, fromOwnWall: n.hadEntries}
 	}
 }
 
