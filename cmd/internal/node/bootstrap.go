@@ -20,18 +20,18 @@ func (d *discovery) bootstrap(ctx context.Context) {
 		return
 	}
 	if !d.hasJoinFlag() { // clients must not wait for the token, which a join may have for long
-		d.update(func(now *discoveryStatus) {
-			if now.state != stateDone {
-				now.state, now.reason = stateBootstrapped, ""
+		d.update(func(st *discoveryStatus) {
+			if st.state != stateDone {
+				st.state, st.reason = stateBootstrapped, ""
 			}
 		})
 		return
 	}
-	err := d.node.run(ctx, func(context.Context, context.Context) error {
+	err := d.node.changes.run(ctx, func(context.Context, context.Context) error {
 		if d.status().state != stateDone {
 			d.enterState(stateBootstrapped)
 		}
-		return d.node.departed.clear()
+		return d.node.clearDeparted()
 	})
 	if err != nil {
 		d.node.log.Debug("bootstrap a cluster", "error", err)
@@ -48,8 +48,8 @@ func (d *discovery) bootstrapBlocker(ctx context.Context, mbr *member.Member, co
 	}
 	seeds := contacts[at]
 	i := slices.IndexFunc(seeds, func(address string) bool { return results[address].Err == nil })
-	if i < 0 && d.node.savedState().isRecovered() { // the node that is asked first may be lost for ever
-		d.update(func(now *discoveryStatus) { now.seed, now.bootstraps = d.node.address, true })
+	if i < 0 && d.node.state().isRecovered() { // the node that is asked first may be lost for ever
+		d.update(func(st *discoveryStatus) { st.seed, st.bootstraps = d.node.address, true })
 		return ""
 	}
 	if i < 0 {
@@ -57,7 +57,7 @@ func (d *discovery) bootstrapBlocker(ctx context.Context, mbr *member.Member, co
 	}
 	info := results[seeds[i]].Info
 	bootstraps := info.Node == mbr.Record.Node || winsCycle(ctx, mbr, info)
-	d.update(func(now *discoveryStatus) { now.seed, now.bootstraps = seeds[i], bootstraps })
+	d.update(func(st *discoveryStatus) { st.seed, st.bootstraps = seeds[i], bootstraps })
 	if bootstraps {
 		return ""
 	}

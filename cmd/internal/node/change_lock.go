@@ -45,7 +45,7 @@ func (c *changeLock) runWithoutQuorum(client context.Context, f func(ctx, client
 	}
 	done := make(chan error, 1)
 	c.wg.Go(func() {
-		defer func() { <-c.token }()
+		defer c.unlock()
 		err := f(partition.ForClient(c.ctx, partition.ClientOf(client)), client)
 		if c.ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.Is(err, member.ErrClosed)) {
 			err = fmt.Errorf("%w: the node is stopping; the join or leave resumes at its next start", partition.ErrUnknown)
@@ -69,6 +69,8 @@ func (c *changeLock) runWithoutQuorum(client context.Context, f func(ctx, client
 // that it goes on.
 const rollbackTimeout = time.Second
 
+func (c *changeLock) lock()        { c.token <- struct{}{} }
+func (c *changeLock) unlock()      { <-c.token }
 func (c *changeLock) isHeld() bool { return len(c.token) > 0 }
 
 // whileQuorum returns a context that ends with ctx, and also when the node's cluster has lost its majority.

@@ -143,7 +143,7 @@ func (h *churn) turn() {
 	using := slices.Clone(members)
 	staying := slices.DeleteFunc(slices.Clone(members), func(name string) bool {
 		n := h.c.node(name)
-		return n == nil || n.savedState().Leave != nil // a kill has interrupted the last leave
+		return n == nil || n.state.get().Leave != nil // a kill has interrupted the last leave
 	})
 	var joining []string
 	var wg sync.WaitGroup

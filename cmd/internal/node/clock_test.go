@@ -24,7 +24,7 @@ func init() { clock.Earliest = time.Date(1990, time.January, 1, 0, 0, 0, 0, time
 func (c *cluster) putWithTTL(name, key string, ttl time.Duration) {
 	c.t.Helper()
 	op := partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte("v"), TTL: ttl}
-	if _, _, err := c.node(name).Write(c.t.Context(), op); err != nil {
+	if _, _, err := c.node(name).table.Write(c.t.Context(), op); err != nil {
 		c.t.Fatalf("put %s through %s: %v", key, name, err)
 	}
 }

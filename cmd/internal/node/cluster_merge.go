@@ -20,7 +20,7 @@ type redirect struct {
 func (d *discovery) inviteContacts(ctx context.Context) {
 	mbr := d.node.membership()
 	m := mbr.Raft.Map()
-	if m == nil || d.node.isHeld() {
+	if m == nil || d.node.changes.isHeld() {
 		return // during a change ms may already be where an operator has taken this node, while the contacts are the old ones
 	}
 	missing := make(map[string][]string) // the addresses behind each contact

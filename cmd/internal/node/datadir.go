@@ -76,11 +76,11 @@ func checkNeverStarted(dataDir string) error {
 }
 
 // checkRaft refuses a membership whose Raft directory is gone.
-func (j *stateStore) checkRaft(r member.Record) error {
-	if j.dir == "" || !r.HasRaft {
+func checkRaft(dataDir string, r member.Record) error {
+	if dataDir == "" || !r.HasRaft {
 		return nil
 	}
-	dir := raftDir(j.dir, r.Generation)
+	dir := raftDir(dataDir, r.Generation)
 	if found, err := fsm.Exists(dir); err != nil || found {
 		return err
 	}
@@ -106,11 +106,11 @@ func raftDirs(dataDir string) ([]storage.Generation, error) {
 }
 
 // deleteOldRaft deletes the Raft directories of memberships that are over, which a crash has left behind.
-func (j *stateStore) deleteOldRaft() error {
-	all, err := raftDirs(j.dir)
+func (n *Node) deleteOldRaft() error {
+	all, err := raftDirs(n.cfg.DataDir)
 	for _, g := range all {
-		if s := j.savedState(); g != s.Membership.Generation && (s.Join == nil || g != s.Join.Membership.Generation) {
-			j.deleteRaft(g)
+		if s := n.state.get(); g != s.Membership.Generation && (s.Join == nil || g != s.Join.Membership.Generation) {
+			n.deleteRaft(g)
 		}
 	}
 	return err
@@ -118,8 +118,8 @@ func (j *stateStore) deleteOldRaft() error {
 
 // deleteRaft deletes the Raft directory of a membership that is over. An error does no harm, since no
 // generation comes twice, and the next start tries again.
-func (j *stateStore) deleteRaft(g storage.Generation) {
-	if err := os.RemoveAll(raftDir(j.dir, g)); err != nil {
-		j.log.Warn("delete an old Raft directory", "error", err)
+func (n *Node) deleteRaft(g storage.Generation) {
+	if err := os.RemoveAll(raftDir(n.cfg.DataDir, g)); err != nil {
+		n.log.Warn("delete an old Raft directory", "error", err)
 	}
 }

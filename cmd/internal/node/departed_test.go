@@ -95,7 +95,7 @@ func (c *cluster) leaveAndCrash(m *machines, name string, alone bool) {
 		c.node(name).Leave(c.ctx, alone)
 	}()
 	c.eventually(time.Minute, "leaving", func() error {
-		if c.node(name).savedState().Leave == nil {
+		if c.node(name).state.get().Leave == nil {
 			return errAlreadyMember
 		}
 		return nil

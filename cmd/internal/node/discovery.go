@@ -57,14 +57,14 @@ import (
 // A join or leave that an operator asks for counts more than --join, and ends the search. The node then
 // invites no others any more. Otherwise it would fetch the cluster from which it was taken.
 type discovery struct {
-	node *Node
+	node discoveryNode
 
 	// seenInCluster are the contacts that a founder has seen in its cluster, by address. If an operator takes one of
 	// them to another cluster later, the founder does not go there.
 	seenInCluster map[string]bool
 
-	mu sync.Mutex // guards standing and callers
-	discoveryStatus
+	mu      sync.Mutex // guards standing and callers
+	current discoveryStatus
 	callers map[string]caller // by address
 
 	// memberContacts are the contacts that were in this node's cluster, by address, and at which version of its map.
@@ -91,6 +91,20 @@ type discoveryStatus struct {
 	bootstraps     bool            // this node begins a cluster if there is none
 }
 
+// discoveryNode is what discovery needs of its node.
+type discoveryNode struct {
+	cfg     *Config
+	address string // advertised
+	log     *slog.Logger
+	changes *changeLock
+
+	membership    func() *member.Member // the current one
+	state         func() state
+	clearDeparted func() error
+	// newJoin prepares a join of the cluster at an address. The caller runs it under the change lock.
+	newJoin func(address string) joinFunc
+}
+
 type discoveryState uint8
 
 const (
@@ -110,22 +124,22 @@ const (
 	discoveryJoinTimeout = 10 * time.Second
 )
 
-func newDiscovery(n *Node) *discovery {
+func newDiscovery(n discoveryNode) *discovery {
 	d := &discovery{
-		node:            n,
-		discoveryStatus: discoveryStatus{contacts: n.cfg.Join, latestContacts: n.cfg.Join},
-		seenInCluster:   make(map[string]bool),
-		callers:         make(map[string]caller),
-		memberContacts:  make(map[string]partition.Version),
-		redirects:       make(chan redirect, 1),
-		newCaller:       make(chan struct{}, 1),
+		node:           n,
+		current:        discoveryStatus{contacts: n.cfg.Join, latestContacts: n.cfg.Join},
+		seenInCluster:  make(map[string]bool),
+		callers:        make(map[string]caller),
+		memberContacts: make(map[string]partition.Version),
+		redirects:      make(chan redirect, 1),
+		newCaller:      make(chan struct{}, 1),
 	}
 	d.hold, d.releaseHold = context.WithCancel(context.Background())
 	d.releaseHold()
 	if len(n.cfg.Join) == 0 {
-		d.state = stateDone
+		d.current.state = stateDone
 	} else {
-		d.reason = "discovery: this node is looking for the cluster of its --join"
+		d.current.reason = "discovery: this node is looking for the cluster of its --join"
 	}
 	return d
 }
@@ -133,8 +147,8 @@ func newDiscovery(n *Node) *discovery {
 func (d *discovery) update(f func(*discoveryStatus)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	f(&d.discoveryStatus)
-	if d.reason == "" {
+	f(&d.current)
+	if d.current.reason == "" {
 		d.releaseHold()
 	}
 }
@@ -163,14 +177,14 @@ func (d *discovery) destination() (address string, bootstraps bool) {
 func (d *discovery) setReason(reason string, needsOperator bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.state != stateDone && d.reason != reason {
-		d.reason = reason
+	if d.current.state != stateDone && d.current.reason != reason {
+		d.current.reason = reason
 		level := slog.LevelInfo
 		if needsOperator {
 			level = slog.LevelWarn
 			d.releaseHold()
 		}
-		d.node.log.Log(d.node.ctx, level, "not ready yet", "reason", reason)
+		d.node.log.Log(context.Background(), level, "not ready yet", "reason", reason)
 	}
 }
 
@@ -284,20 +298,19 @@ func (d *discovery) joinDiscovered(ctx context.Context, mbr *member.Member, foun
 
 // join tries once to join the cluster of the node at an address.
 func (d *discovery) join(ctx context.Context, address string) {
-	n := d.node
-	j := newJoinRequest(n, []admin.Contact{{Address: address}}, false)
-	err := n.run(ctx, func(ctx, _ context.Context) error {
+	join := d.node.newJoin(address)
+	err := d.node.changes.run(ctx, func(ctx, _ context.Context) error {
 		if d.status().state == stateDone {
 			return nil
 		}
 		waitCtx, cancel := context.WithTimeout(ctx, discoveryJoinTimeout)
 		defer cancel()
-		report, err := j.run(ctx, waitCtx)
+		report, err := join(ctx, waitCtx)
 		if report.AlreadyMember {
 			d.enterState(stateDone)
 		}
 		if report.Replaced+report.Lost > 0 {
-			n.log.Warn("this node and its cluster had different values for some keys, and the later write has won",
+			d.node.log.Warn("this node and its cluster had different values for some keys, and the later write has won",
 				"replaced_in_cluster", report.Replaced, "dropped_here", report.Lost)
 		}
 		return err
@@ -313,7 +326,7 @@ func (d *discovery) notReadyReason() string { return d.status().reason }
 func (d *discovery) status() discoveryStatus {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.discoveryStatus
+	return d.current
 }
 
 // refusalReason returns why clients are not let in to ms; "" if they are. They are refused while this node is alone

@@ -104,5 +104,5 @@ func (r *pollResult) addCandidate(address string, info *joinrpc.Info) {
 
 // isAbandoned reports whether a node is in a cluster that was given up by a recovery with this node's data.
 func (d *discovery) isAbandoned(info *joinrpc.Info) bool {
-	return slices.Contains(d.node.savedState().Recovered, info.Cluster)
+	return slices.Contains(d.node.state().Recovered, info.Cluster)
 }

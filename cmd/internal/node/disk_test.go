@@ -95,7 +95,7 @@ func TestDiskFullStandaloneRefusesWritesAtOnce(t *testing.T) {
 		})
 		time.Sleep(time.Second)
 		began := time.Now()
-		_, _, err := c.node("a").Write(context.Background(), partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("w")})
+		_, _, err := c.node("a").table.Write(context.Background(), partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("w")})
 		if !errors.Is(err, partition.ErrNoSpace) || time.Since(began) > time.Second {
 			t.Errorf("a put after %v: %v, want %v at once", time.Since(began), err, partition.ErrNoSpace)
 		}
@@ -104,7 +104,7 @@ func TestDiskFullStandaloneRefusesWritesAtOnce(t *testing.T) {
 		}
 		for key, want := range map[string]error{"k": nil, "large": partition.ErrNoSpace} { // a lock goes on
 			renewal := partition.Op{Kind: partition.OpRenew, Key: []byte(key), TTL: time.Hour}
-			if _, _, err := c.node("a").Write(context.Background(), renewal); !errors.Is(err, want) {
+			if _, _, err := c.node("a").table.Write(context.Background(), renewal); !errors.Is(err, want) {
 				t.Errorf("renew %s: %v, want %v", key, err, want)
 			}
 		}

@@ -11,12 +11,12 @@ import (
 // Forget removes a peer that is gone for good, for httpapi.Cluster. It is never refused for lack of space: the
 // replicas are lost either way, and their repair waits for room.
 func (n *Node) Forget(ctx context.Context, name string, loseData bool) (admin.ForgetReport, error) {
-	mbr, err := n.enter(ctx, nil)
+	mbr, err := n.table.enter(ctx, nil)
 	if err != nil {
 		return admin.ForgetReport{}, err
 	}
 	n.gate.leave() // this node may join or leave meanwhile
-	quorumCtx, cancel := n.whileQuorum(ctx)
+	quorumCtx, cancel := n.changes.whileQuorum(ctx)
 	defer cancel()
 	report, err := mbr.Forget(quorumCtx, name, loseData)
 	if err == nil {

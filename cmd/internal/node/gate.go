@@ -11,10 +11,10 @@ import (
 
 // holdRequests lets new requests wait while the membership changes, and waits for the requests under way. It
 // waits for a third of requestTimeout at most. Otherwise one request that hangs would fail all others.
-func (t *table) holdRequests(ctx context.Context, reason string) {
+func (g *gate) holdRequests(ctx context.Context, reason string) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout/3)
 	defer cancel()
-	t.gate.hold(ctx, reason)
+	g.hold(ctx, reason)
 }
 
 // gate stands between requests for keys and the node's current membership.

@@ -11,8 +11,8 @@ import (
 
 // servePeer gives a connection to the membership that it is for. Visits are for the current one.
 func (n *Node) servePeer(w http.ResponseWriter, r *http.Request) {
-	target, from := n.credentials.Target(r)
-	mbr := n.membershipOf(target)
+	target, from := n.security.credentials.Target(r)
+	mbr := n.memberships.byID(target)
 	if mbr == nil {
 		n.discovery.recordCaller(from.Address, false)
 		refusal := transport.Refusal{Status: http.StatusMisdirectedRequest, Reason: fmt.Sprintf("node %s is not here (any more)", target)}

@@ -29,8 +29,8 @@ func (n *Node) loadImport(s state) error {
 
 // writeImport carries out an import in the current cluster, whether the gate is open or not. Only a primary
 // whose map has this node may take it (Op.Since), because others may still give versions below S.
-func (m *membershipSet) writeImport(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
-	mbr := m.membership()
+func (n *Node) writeImport(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
+	mbr := n.membership()
 	h, agreed := mbr.Host(), mbr.Raft.Map()
 	if h == nil || agreed == nil {
 		return partition.Outcome{}, partition.Info{}, partition.ErrUnavailable
@@ -42,8 +42,8 @@ func (m *membershipSet) writeImport(ctx context.Context, op partition.Op) (parti
 }
 
 // fateOf tells an import whether the current cluster still has what a partition held at a ring version.
-func (m *membershipSet) fateOf(p partition.ID, since partition.Version) importer.Fate {
-	agreed := m.membership().Raft.Map()
+func (n *Node) fateOf(p partition.ID, since partition.Version) importer.Fate {
+	agreed := n.membership().Raft.Map()
 	switch {
 	case agreed == nil:
 		return importer.Undecided
@@ -58,8 +58,8 @@ func (m *membershipSet) fateOf(p partition.ID, since partition.Version) importer
 // endImportIfDone is for a node that has crashed just after the cluster had heard that the import is done.
 // From then on deletes leave no tombstones, so nothing may be imported again. The caller ensures that the map
 // is the present one.
-func (t *table) endImportIfDone(mbr *member.Member) {
-	im := t.imports.Load()
+func (n *Node) endImportIfDone(mbr *member.Member) {
+	im := n.imports.Load()
 	if im == nil || !im.Intent.Announced {
 		return
 	}
@@ -80,12 +80,12 @@ func (n *Node) importAll(ctx context.Context, mbr *member.Member, im *importer.I
 			return err
 		}
 	}
-	s := n.savedState()
+	s := n.state.get()
 	s.Import = nil
 	if err := n.store.DropGeneration(im.Intent.From, s.meta()); err != nil {
 		return fmt.Errorf("delete the imported data: %w", err)
 	}
-	n.setState(s)
+	n.state.set(s)
 	n.imports.Store(nil)
 	n.deleteRaft(im.Intent.From)
 	return nil

@@ -43,7 +43,7 @@ func TestImportFinishesBeforeNextJoinTimestamp(t *testing.T) {
 func (c *cluster) blockImport(name, key string) (resume func()) {
 	c.t.Helper()
 	n := c.node(name)
-	intent := importer.Intent{From: n.savedState().LastGeneration + 1, Partitions: 1, Cluster: 1}
+	intent := importer.Intent{From: n.state.get().LastGeneration + 1, Partitions: 1, Cluster: 1}
 	slot, err := n.store.Create(intent.From, 0)
 	if err != nil {
 		c.t.Fatal(err)
@@ -56,7 +56,7 @@ func (c *cluster) blockImport(name, key string) (resume func()) {
 	if err := b.Commit(); err != nil {
 		c.t.Fatal(err)
 	}
-	if err := n.saveState(func(s *state) { s.LastGeneration, s.Import = intent.From, &intent }); err != nil {
+	if err := n.state.update(func(s *state) { s.LastGeneration, s.Import = intent.From, &intent }); err != nil {
 		c.t.Fatal(err)
 	}
 	held := make(chan struct{})
@@ -97,7 +97,7 @@ func TestImportSkipsDamagedReplica(t *testing.T) {
 		c.stop("b")
 		damageLargestTable(t, files, dir)
 		c.start("b", disk)
-		if _, err := c.node("b").List(context.Background(), partition.Listing{Bytes: 1 << 20}); err == nil {
+		if _, err := c.node("b").table.List(context.Background(), partition.Listing{Bytes: 1 << 20}); err == nil {
 			t.Error("a listing lacks what is damaged, and does not say so")
 		}
 		if s := c.status("b"); s.Health != Degraded || !strings.Contains(fmt.Sprint(s.Reasons), "1 damaged replica") {
@@ -150,7 +150,7 @@ func TestListingIncludesKeysBeingImported(t *testing.T) {
 				over = true
 			case <-time.After(time.Millisecond):
 			}
-			page, err := c.node("n2").List(context.Background(), partition.Listing{Prefix: []byte("own"), Bytes: 64 << 20})
+			page, err := c.node("n2").table.List(context.Background(), partition.Listing{Prefix: []byte("own"), Bytes: 64 << 20})
 			if err != nil || len(page.Items) != own {
 				t.Fatalf("got %d keys, %v, want %d", len(page.Items), err, own)
 			}
@@ -168,7 +168,7 @@ func TestImportOfExpiredValuesDeletesNothing(t *testing.T) {
 		write := func(kind partition.OpKind, key, value string, ttl time.Duration) {
 			t.Helper()
 			op := partition.Op{Kind: kind, Key: []byte(key), Value: []byte(value), TTL: ttl}
-			if out, _, err := c.nodes["a"].Write(context.Background(), op); err != nil || out.Failed {
+			if out, _, err := c.nodes["a"].table.Write(context.Background(), op); err != nil || out.Failed {
 				t.Fatalf("write %s: %+v, %v", key, out, err)
 			}
 		}
@@ -229,7 +229,7 @@ func TestImportNeverReusesAVersion(t *testing.T) {
 // stamp returns the version that a key has.
 func (c *cluster) stamp(name, key string) partition.Stamp {
 	c.t.Helper()
-	r, err := c.node(name).Get(context.Background(), []byte(key), 64<<10)
+	r, err := c.node(name).table.Get(context.Background(), []byte(key), 64<<10)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -276,7 +276,7 @@ func TestImportInterruptedByRemovalLosesNothing(t *testing.T) {
 		var heal []func()
 		var once sync.Once
 		c.net.onSend(func(from string) {
-			if from == "c:1" && joiner.savedState().Import != nil {
+			if from == "c:1" && joiner.state.get().Import != nil {
 				once.Do(func() {
 					heal = []func(){c.net.partition("c:1", "a:1"), c.net.partition("c:1", "b:1")}
 					close(importing)
@@ -294,7 +294,7 @@ func TestImportInterruptedByRemovalLosesNothing(t *testing.T) {
 		c.leave("c")
 		c.expectPeers("c")
 		c.expectAll(all, "v", "c")
-		if s := c.nodes["c"].savedState(); s.Import != nil {
+		if s := c.nodes["c"].state.get(); s.Import != nil {
 			t.Errorf("still importing: %+v", s.Import)
 		}
 		c.join("c", "a")

@@ -73,6 +73,9 @@ type joinRequest struct {
 	cancelledLeaves uint64    // Node.cancelledLeaves when it was asked
 }
 
+// joinFunc runs a join. ctx is the node's context. Once client is done, the join stops waiting for other nodes.
+type joinFunc func(ctx, client context.Context) (admin.JoinReport, error)
+
 func newJoinRequest(n *Node, contacts []admin.Contact, byOperator bool) *joinRequest {
 	return &joinRequest{
 		node: n, contacts: contacts, byOperator: byOperator, since: time.Now(), wasStandalone: n.membership().IsStandalone(),
@@ -88,7 +91,7 @@ func (n *Node) Join(client context.Context, contacts []admin.Contact) (report ad
 		mbr.Quorum.Refresh(client)
 	}
 	j, done := newJoinRequest(n, contacts, true), admin.JoinReport{}
-	err = n.run(client, func(ctx, client context.Context) (err error) {
+	err = n.changes.run(client, func(ctx, client context.Context) (err error) {
 		done, err = j.run(ctx, client)
 		return err
 	})
@@ -138,7 +141,7 @@ func (j *joinRequest) changeCluster(ctx, client context.Context) error {
 // prepare takes steps 1 and 2. It returns a cluster when this node stands alone and can join it.
 func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, error) {
 	mbr := j.node.membership()
-	if j.node.savedState().Import != nil && mbr.IsStandalone() {
+	if j.node.state.get().Import != nil && mbr.IsStandalone() {
 		// The data that an earlier join has brought is imported first. The next join takes its stamp S
 		// afterwards, so that no write that is made here meanwhile is above S.
 		if _, err := j.node.finishJoin(ctx); err != nil {
@@ -182,12 +185,12 @@ func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 	intent := joinIntent{
 		ID:       randomID(),
 		Name:     j.node.cfg.Name,
-		Address:  j.node.address,
-		Zone:     j.node.cfg.zoneIn(j.node.address, &c.Info),
+		Address:  j.node.port.address,
+		Zone:     j.node.cfg.zoneIn(j.node.port.address, &c.Info),
 		Stamp:    c.Stamp,
 		Contacts: c.addresses,
 		Membership: member.Record{
-			Generation:  j.node.savedState().LastGeneration + 1,
+			Generation:  j.node.state.get().LastGeneration + 1,
 			Node:        partition.NodeID(randomID()),
 			Cluster:     c.Cluster,
 			Incarnation: 1,
@@ -201,14 +204,14 @@ func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 	case err != nil:
 		return fmt.Errorf("keep others from joining this node: %w", err)
 	}
-	err := j.node.saveState(func(s *state) {
+	err := j.node.state.update(func(s *state) {
 		s.Join = &intent
 		s.LastGeneration = intent.Membership.Generation
 	})
 	if err != nil {
 		return err
 	}
-	m := joinSwitch{node: j.node, old: old, joinIntent: intent}
+	m := joinSwitch{node: j.node, old: old, intent: intent}
 	return m.run(ctx)
 }
 

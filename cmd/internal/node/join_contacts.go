@@ -104,7 +104,7 @@ func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
 		addresses = append(addresses, j.node.cfg.resolveContact(ctx, contact)...)
 	}
 	for _, address := range addresses {
-		info, err := mbr.JoinRPC.Info(ctx, address, joinrpc.Request{CallbackAddress: j.node.address})
+		info, err := mbr.JoinRPC.Info(ctx, address, joinrpc.Request{CallbackAddress: j.node.port.address})
 		switch {
 		case ctx.Err() != nil:
 			return nil, false, fmt.Errorf("%w: %w", partition.ErrUnavailable, ctx.Err())

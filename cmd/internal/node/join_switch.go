@@ -23,16 +23,16 @@ const (
 
 // joinSwitch takes the node from its old membership to the next one: steps 5 to 8 of a join.
 type joinSwitch struct {
-	node *Node
-	joinIntent
+	node      *Node
+	intent    joinIntent
 	old, next *member.Member // next is nil before it is open
 }
 
 // run takes steps 5 to 8. Requests wait until it is known which membership they are for.
 func (sw *joinSwitch) run(ctx context.Context) error {
-	sw.node.holdRequests(ctx, "the node is joining another cluster")
+	sw.node.gate.holdRequests(ctx, "the node is joining another cluster")
 	var err error
-	if sw.next, err = sw.node.openMembership(sw.Membership); err != nil {
+	if sw.next, err = sw.node.openMembership(sw.intent.Membership); err != nil {
 		return sw.rollBack(ctx, err)
 	}
 	if err := sw.becomePeer(ctx); err != nil {
@@ -46,14 +46,14 @@ func (sw *joinSwitch) run(ctx context.Context) error {
 
 func (sw *joinSwitch) rollBack(ctx context.Context, cause error) error {
 	if sw.next != nil {
-		if err := sw.node.closeMembership(sw.next); err != nil {
+		if err := sw.node.memberships.close(sw.next); err != nil {
 			sw.node.log.Warn("stay alone", "error", err)
 		}
 	}
-	if err := sw.node.saveState(func(s *state) { s.Join = nil }); err != nil {
+	if err := sw.node.state.update(func(s *state) { s.Join = nil }); err != nil {
 		return err
 	}
-	sw.node.deleteRaft(sw.Membership.Generation)
+	sw.node.deleteRaft(sw.intent.Membership.Generation)
 	sw.node.gate.open(sw.old)
 	if err := admitJoiners(ctx, sw.old); err != nil {
 		sw.node.log.Warn("stay alone", "error", err)
@@ -83,15 +83,15 @@ func (sw *joinSwitch) switchOver(ctx context.Context) error {
 	imports := importer.Intent{
 		From:       sw.old.Record.Generation,
 		Partitions: sw.old.Raft.Map().Settings.Partitions,
-		Stamp:      sw.Stamp,
+		Stamp:      sw.intent.Stamp,
 		TimeAhead:  sw.old.Host().TimeAhead(),
-		Cluster:    sw.Membership.Cluster,
+		Cluster:    sw.intent.Membership.Cluster,
 		Announced:  true,
 		Version:    joined.Version,
-		Deletes:    sw.old.Record.Bootstrap != nil && sw.old.Record.Bootstrap.HalfImported == sw.Membership.Cluster,
+		Deletes:    sw.old.Record.Bootstrap != nil && sw.old.Record.Bootstrap.HalfImported == sw.intent.Membership.Cluster,
 	}
-	err := sw.node.saveState(func(s *state) {
-		s.Membership = sw.Membership
+	err := sw.node.state.update(func(s *state) {
+		s.Membership = sw.intent.Membership
 		s.Membership.HasRaft = true
 		s.Join = nil
 		s.Import = &imports
@@ -102,13 +102,13 @@ func (sw *joinSwitch) switchOver(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	sw.node.membershipSet.current.Store(sw.next)
+	sw.node.memberships.current.Store(sw.next)
 	// The old membership closes before the import reads its copies, because a write that was stuck in it may
 	// still change them.
-	if err := sw.node.closeMembership(sw.old); err != nil {
+	if err := sw.node.memberships.close(sw.old); err != nil {
 		sw.node.log.Warn("join", "error", err)
 	}
-	if err := sw.node.loadImport(sw.node.savedState()); err != nil {
+	if err := sw.node.loadImport(sw.node.state.get()); err != nil {
 		sw.node.fail(err)
 		return err
 	}
@@ -131,7 +131,7 @@ func (sw *joinSwitch) becomePeer(ctx context.Context) error {
 		cancel()
 		<-seen
 	}()
-	cause := newAdmission(sw.joinIntent, sw.node.cfg.Level, cmp.Or(sw.node.cfg.Zone, sw.Zone), sw.node.cfg.Weight).run(rpcCtx, sw.old.JoinRPC)
+	cause := newAdmission(sw.intent, sw.node.cfg.Level, cmp.Or(sw.node.cfg.Zone, sw.intent.Zone), sw.node.cfg.Weight).run(rpcCtx, sw.old.JoinRPC)
 	wait := time.After(0)
 	if cause == nil {
 		wait = time.After(admissionTimeout)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
@@ -18,10 +17,17 @@ import (
 // node still has to import a key into the cluster, it does that first.
 type table struct {
 	gate          *gate
-	imports       atomic.Pointer[importer.Importer] // nil if nothing is left to import
-	refusalReason func(*member.Member) string       // why clients are not let in; "" if they are
-	awaitHold     func(context.Context) error       // waits while a node that has started empty listens for its cluster
+	importer      func() *importer.Importer   // returns nil if nothing is left to import
+	refusalReason func(*member.Member) string // why clients are not let in; "" if they are
+	awaitHold     func(context.Context) error // waits while a node that has started empty listens for its cluster
 }
+
+// The service layer finds the optional operations by type assertion, so a missing one would go unnoticed.
+var _ interface {
+	kv.Table
+	kv.KeyCounter
+	kv.PrefixSnapshotter
+} = (*table)(nil)
 
 func (t *table) Get(ctx context.Context, key []byte, maxBytes int) (partition.Result, error) {
 	mbr, err := t.enter(ctx, key)
@@ -47,7 +53,7 @@ func (t *table) Batch(ctx context.Context, requests []*partition.Request) {
 	mbr, err := t.enter(ctx, nil)
 	if err == nil {
 		defer t.gate.leave()
-		if imports := t.imports.Load(); imports != nil {
+		if imports := t.importer(); imports != nil {
 			group, ctx := errgroup.WithContext(ctx)
 			for _, req := range requests {
 				group.Go(func() error { return imports.ImportKey(ctx, req.Op.Key) })
@@ -95,7 +101,7 @@ func (t *table) List(ctx context.Context, l partition.Listing) (partition.Page, 
 		return partition.Page{}, err
 	}
 	defer t.gate.leave()
-	if imports := t.imports.Load(); imports != nil && !l.Own {
+	if imports := t.importer(); imports != nil && !l.Own {
 		if err := imports.AwaitAll(ctx); err != nil {
 			return partition.Page{}, err
 		}
@@ -120,7 +126,7 @@ func (t *table) enterImported(ctx context.Context) (*member.Member, error) {
 		return nil, err
 	}
 	t.gate.leave()
-	if imports := t.imports.Load(); imports != nil {
+	if imports := t.importer(); imports != nil {
 		err = imports.AwaitAll(ctx)
 	}
 	return mbr, err
@@ -172,7 +178,7 @@ func (t *table) enter(ctx context.Context, key []byte) (*member.Member, error) {
 		t.gate.leave()
 		return nil, fmt.Errorf("%w: %s", partition.ErrUnavailable, reason)
 	}
-	if imports := t.imports.Load(); imports != nil && key != nil {
+	if imports := t.importer(); imports != nil && key != nil {
 		if err := imports.ImportKey(ctx, key); err != nil {
 			t.gate.leave()
 			return nil, err

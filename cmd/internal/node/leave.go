@@ -34,7 +34,7 @@ import (
 // the node is ready only if it will be used alone, or has waited for a cluster in vain. See departed.
 func (n *Node) Leave(client context.Context, alone bool) error {
 	cancelled := n.cancelledLeaves.Load()
-	return n.run(client, func(ctx, client context.Context) error {
+	return n.changes.run(client, func(ctx, client context.Context) error {
 		alone = alone || n.discovery.refusalReason(n.membership()) != ""
 		switch err := n.leave(ctx, client, alone, cancelled); {
 		case errors.Is(err, member.ErrCancelled):
@@ -42,8 +42,8 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 		case err != nil:
 			return err
 		}
-		if isProvisional(n.savedState().Membership) { // no cluster may fetch it after a restart either
-			if err := n.saveState(func(s *state) { s.Membership.Ordered = true }); err != nil {
+		if isProvisional(n.state.get().Membership) { // no cluster may fetch it after a restart either
+			if err := n.state.update(func(s *state) { s.Membership.Ordered = true }); err != nil {
 				return err
 			}
 		}
@@ -76,7 +76,7 @@ func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) 
 		return err
 	}
 	intent := leaveIntent{Keep: keep, Alone: alone}
-	if err := n.saveState(func(s *state) { s.Leave = &intent }); err != nil {
+	if err := n.state.update(func(s *state) { s.Leave = &intent }); err != nil {
 		return err
 	}
 	mbr.KeepOnly(keep)
@@ -131,7 +131,7 @@ func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) erro
 		version = m.Version
 	}
 	mbr.WaitUntilForgotten(ctx)
-	n.holdRequests(ctx, "the node is leaving its cluster")
+	n.gate.holdRequests(ctx, "the node is leaving its cluster")
 	if err := n.becomeStandalone(ctx, mbr, func() (state, error) { return n.keepReplicas(mbr) }); err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func (n *Node) waitUntilRemoved(ctx context.Context, mbr *member.Member) error {
 
 // abortLeave ends a leave that the cluster has refused, or that was cancelled. It returns why.
 func (n *Node) abortLeave(mbr *member.Member, cause error) error {
-	if err := n.saveState(func(s *state) { s.Leave = nil }); err != nil {
+	if err := n.state.update(func(s *state) { s.Leave = nil }); err != nil {
 		return err
 	}
 	mbr.Stay()
@@ -160,7 +160,7 @@ func (n *Node) abortLeave(mbr *member.Member, cause error) error {
 
 // becomeStandalone takes steps 5 to 7; keep is step 6.
 func (n *Node) becomeStandalone(ctx context.Context, old *member.Member, keep func() (state, error)) error {
-	if err := n.closeMembership(old); err != nil {
+	if err := n.memberships.close(old); err != nil {
 		n.log.Warn("leave", "error", err)
 	}
 	s, err := keep()
@@ -170,7 +170,7 @@ func (n *Node) becomeStandalone(ctx context.Context, old *member.Member, keep fu
 	}
 	next, err := n.openMembership(s.Membership)
 	if err == nil {
-		n.membershipSet.current.Store(next)
+		n.memberships.current.Store(next)
 		err = n.loadImport(s)
 	}
 	if err != nil {
@@ -212,7 +212,7 @@ func (n *Node) keepReplicas(mbr *member.Member) (state, error) {
 	if err != nil {
 		return state{}, err
 	}
-	s := n.savedState()
+	s := n.state.get()
 	alone := s.Leave.Alone
 	stamp = highestStamp(stamp, replicas)
 	kept := keptOrigins(old.Cluster, m, stamp, replicas, func(c *storage.Replica) bool { return s.Import == nil && mbr.KeepsReplica(c.Partition) })
@@ -220,7 +220,7 @@ func (n *Node) keepReplicas(mbr *member.Member) (state, error) {
 	if err := n.store.MoveReplicas(old.Generation, s.LastGeneration, kept, standaloneMeta(s, !alone)); err != nil {
 		return state{}, fmt.Errorf("keep this node's replicas: %w", err)
 	}
-	n.setState(s)
+	n.state.set(s)
 	if !alone {
 		n.departed.set(s)
 	}

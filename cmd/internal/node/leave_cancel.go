@@ -51,17 +51,17 @@ func otherLeavers(m *partition.Map, self partition.NodeID) (text string) {
 }
 
 func (n *Node) cancelLeave(ctx context.Context, mbr *member.Member) error {
-	switch s := n.savedState(); {
+	switch s := n.state.get(); {
 	case s.Leave == nil && n.departed.appliesTo(s.Membership.Cluster):
 		return member.ErrTooLate
 	case s.Leave == nil:
 		return errNotLeaving
 	}
-	ctx, cancel := n.whileQuorum(ctx)
+	ctx, cancel := n.changes.whileQuorum(ctx)
 	defer cancel()
 	// The leave may not have reached the map yet, or may ask again after a lost response. So this is a loop.
 	for outcome := partition.ErrUnavailable; ; {
-		switch s := n.savedState(); {
+		switch s := n.state.get(); {
 		case s.Membership.Node != mbr.Record.Node:
 			return member.ErrTooLate
 		case s.Leave == nil:

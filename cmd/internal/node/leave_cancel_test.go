@@ -30,7 +30,7 @@ func cancelLeave(n *Node) error {
 // awaitLeaveStep waits until a leave has stored its intention and the ring version has risen to at least that
 // version, or until the leave has ended.
 func awaitLeaveStep(n *Node, version partition.Version, left <-chan error) {
-	for len(left) == 0 && (n.savedState().Leave == nil || n.Ring() != nil && n.Ring().Version < version) {
+	for len(left) == 0 && (n.state.get().Leave == nil || n.Ring() != nil && n.Ring().Version < version) {
 		time.Sleep(time.Millisecond)
 	}
 }
@@ -54,7 +54,7 @@ func TestCancelLeaveAtEachStepUntilTooLate(t *testing.T) {
 				errIs(t, <-left, nil)
 				break
 			}
-			if d.savedState().Leave != nil {
+			if d.state.get().Leave != nil {
 				t.Fatalf("step %d: the cancel is acknowledged, and the leave is still stored", step)
 			}
 			aborted := <-left

@@ -58,7 +58,7 @@ func TestLeaveAndConfigThatDoNotFitAreRefused(t *testing.T) {
 		_, err = c.tryConfigure("a", admin.SettingsChange{Replicas: 4, Missing: 404})
 		errIs(t, err, admin.ErrConflict)
 		expectWords(t, err, "4 replicas do not fit", "stays at 3")
-		if after := c.node("a").Ring(); after.Version != before.Version || c.node("d").savedState().Leave != nil {
+		if after := c.node("a").Ring(); after.Version != before.Version || c.node("d").state.get().Leave != nil {
 			t.Errorf("something has begun: the ring version went from %d to %d", before.Version, after.Version)
 		}
 		c.putAll("d", keys, "new")
@@ -100,7 +100,7 @@ func TestForgetSucceedsWithoutSpace(t *testing.T) {
 func TestLeaveStallIsReportedAndCanBeCancelled(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		m, keys, setFree := c.startWithDisks("a", "b", "c", "d")
-		if err := c.node("d").saveState(func(s *state) { s.Leave = new(leaveIntent) }); err != nil {
+		if err := c.node("d").state.update(func(s *state) { s.Leave = new(leaveIntent) }); err != nil {
 			t.Fatal(err)
 		}
 		m.kill(m.names)

@@ -107,7 +107,7 @@ func TestLeaverImportsWhatWasImportedOrRestoredSince(t *testing.T) {
 			op := partition.Op{Kind: partition.OpRestore, Key: []byte(k), Value: []byte("of a backup"), Stamp: old}
 			requests = append(requests, &partition.Request{Op: op})
 		}
-		c.node("b").Batch(c.t.Context(), requests)
+		c.node("b").table.Batch(c.t.Context(), requests)
 		c.expectAll(restored, "of a backup", "b")
 		c.join("b", "a")
 		c.expectAll(restored, "of a backup", "a")

@@ -17,14 +17,14 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 	mbr, err := member.Open(member.Config{
 		Record: r,
 		Raft: fsm.Config{
-			Name: n.cfg.Name, Address: n.address, Level: n.cfg.Level, Zone: n.cfg.Zone, Weight: n.cfg.Weight,
+			Name: n.cfg.Name, Address: n.port.address, Level: n.cfg.Level, Zone: n.cfg.Zone, Weight: n.cfg.Weight,
 			Dir: raftDir(n.cfg.DataDir, r.Generation), ReplaceAfter: n.cfg.ReplaceAfter, Fatal: n.fail,
 		},
 		Host: host.Config{
 			Store: n.store, MonotonicClock: n.cfg.MonotonicClock, TrustedWallClock: n.clock.Now, RawWallClock: n.cfg.RawWallClock, Timeout: requestTimeout,
-			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, Admits: n.admits(r.Node), Fatal: n.fail,
+			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, Admits: n.space.admits(r.Node), Fatal: n.fail,
 		},
-		Net:           transport.Config{Credentials: n.credentials, Dial: n.cfg.Dial},
+		Net:           transport.Config{Credentials: n.security.credentials, Dial: n.cfg.Dial},
 		Logger:        n.log,
 		Stopping:      n.ctx,
 		HandleJoinRPC: n.handleJoinRPC,
@@ -35,15 +35,15 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	n.membershipSet.add(mbr)
-	mbr.Go(func(ctx context.Context) { n.watchSpace(ctx, mbr) })
+	n.memberships.add(mbr)
+	mbr.Go(func(ctx context.Context) { n.space.watch(ctx, mbr, n.membership) })
 	return mbr, nil
 }
 
 // onQuorumChange is member.Config.Stalled.
 func (n *Node) onQuorumChange(lost error) {
 	n.gate.stall(lost)
-	n.quorumChanged.Fire()
+	n.changes.quorumChanged.Fire()
 }
 
 // onMembershipOver refuses requests when the cluster has no place for the node, unless it is leaving.
@@ -52,7 +52,7 @@ func (n *Node) onMembershipOver(mbr *member.Member, cause error) {
 		if err := n.store.SetMeta(map[string][]byte{removedKey: []byte(mbr.Record.Node.String())}); err != nil {
 			n.fail(fmt.Errorf("store that the node was removed: %w", err))
 		}
-		if n.savedState().Leave != nil {
+		if n.state.get().Leave != nil {
 			return
 		}
 	}
@@ -76,7 +76,7 @@ func (n *Node) startServing(ctx context.Context, mbr *member.Member) error {
 	}
 	n.gate.open(mbr)
 	if n.Serving() == nil {
-		n.log.Info("serving", "address", n.address, "cluster", mbr.Record.Cluster)
+		n.log.Info("serving", "address", n.port.address, "cluster", mbr.Record.Cluster)
 	}
 	return nil
 }
@@ -92,8 +92,8 @@ func (n *Node) startReplicas(ctx context.Context, mbr *member.Member) error {
 	mbr.Go(func(ctx context.Context) { n.clock.Compare(ctx, mbr.Log, mbr.LatestTime) })
 	mbr.Go(func(ctx context.Context) { n.departed.clearWhenJoined(ctx, mbr, n.fail) })
 	mbr.Go(func(ctx context.Context) { n.followSettings(ctx, mbr) })
-	if n.savedState().Membership.HasRaft {
+	if n.state.get().Membership.HasRaft {
 		return nil
 	}
-	return n.saveState(func(s *state) { s.Membership.HasRaft = true })
+	return n.state.update(func(s *state) { s.Membership.HasRaft = true })
 }

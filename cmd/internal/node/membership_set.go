@@ -15,7 +15,6 @@ import (
 // membershipSet are the node's memberships that are open. Only a node that is joining has two.
 type membershipSet struct {
 	current atomic.Pointer[member.Member] // requests are for this one
-	space   replicaSpace                  // of the current one
 
 	mu   sync.Mutex // guards open
 	open map[partition.NodeID]*member.Member
@@ -30,20 +29,18 @@ func (m *membershipSet) add(mbr *member.Member) {
 	m.open[mbr.Record.Node] = mbr
 }
 
-func (m *membershipSet) membership() *member.Member { return m.current.Load() }
-
-// membershipOf returns the one with that id; nil if there is none. 0 is for the current one.
-func (m *membershipSet) membershipOf(id partition.NodeID) *member.Member {
+// byID returns the one with that id; nil if there is none. 0 is for the current one.
+func (m *membershipSet) byID(id partition.NodeID) *member.Member {
 	if id == 0 {
-		return m.membership()
+		return m.current.Load()
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.open[id]
 }
 
-// closeMembership closes ms. Its copies stay in the store, and its Raft directory on the disk.
-func (m *membershipSet) closeMembership(mbr *member.Member) error {
+// close closes ms. Its copies stay in the store, and its Raft directory on the disk.
+func (m *membershipSet) close(mbr *member.Member) error {
 	m.mu.Lock()
 	delete(m.open, mbr.Record.Node)
 	m.mu.Unlock()
@@ -53,20 +50,20 @@ func (m *membershipSet) closeMembership(mbr *member.Member) error {
 	return nil
 }
 
-func (m *membershipSet) closeMemberships() error {
+func (m *membershipSet) closeAll() error {
 	m.mu.Lock()
 	all := slices.Collect(maps.Values(m.open))
 	m.mu.Unlock()
 	var errs []error
 	for _, mbr := range all {
-		errs = append(errs, m.closeMembership(mbr))
+		errs = append(errs, m.close(mbr))
 	}
 	return errors.Join(errs...)
 }
 
 // setFull tells the copies whether the node is full.
 func (m *membershipSet) setFull(full bool) {
-	if h := m.membership().Host(); h != nil {
+	if h := m.current.Load().Host(); h != nil {
 		h.SetFull(full)
 	}
 }

@@ -129,7 +129,7 @@ func (c collector) collectShortfalls(s metricSink, mbr *member.Member, view heal
 
 func (c collector) collectReplicas(s metricSink) {
 	var keys, backlog int64
-	if r := c.n.reportReplicas(); r != nil {
+	if r := c.n.space.report(c.n.membership()); r != nil {
 		keys = r.Keys
 		if r.Backlog != nil {
 			backlog = r.Backlog.Bytes

@@ -13,60 +13,72 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/clock"
+	"pipelinedht/cmd/internal/importer"
 	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/httpapi"
+	"pipelinedht/partition/admin"
 	"pipelinedht/partition/kv"
 	"pipelinedht/partition/storage"
 )
 
+// Node is one running node. It owns the parts below, and drives the changes of membership that involve several of
+// them: join, leave and recovery. Create it with Open.
 type Node struct {
 	cfg     Config
 	memory  limits.Memory
 	log     *slog.Logger
 	started time.Time
-	port
-	security
 
-	clock  *clock.Clock // judges Config.TrustedWallClock
-	disk   *limits.Disk
-	server *httpapi.Server
+	security security
+	port     port
+	server   *httpapi.Server
+	table    *table
+	gate     *gate
 
-	stateStore
-	membershipSet
-	table
-	discovery *discovery
-	departed  departed
-	changeLock
+	clock    *clock.Clock // the trusted wall clock
+	store    *storage.Store
+	disk     *limits.Disk
+	space    *spaceManager
+	state    stateStore
+	departed departed
 
-	cancelledLeaves  atomic.Uint64          // how many so far
-	stalledLeave     atomic.Pointer[string] // why the leave under way cannot finish; nil if it can
-	warnOutdatedOnce sync.Once              // the log has said that a flag is outdated
+	memberships membershipSet
+	changes     changeLock
+	discovery   *discovery
+	imports     atomic.Pointer[importer.Importer] // nil if nothing is left to import
 
-	stopping atomic.Bool // Close was called
+	cancelledLeaves  atomic.Uint64          // count since the start
+	stalledLeave     atomic.Pointer[string] // why the running leave cannot finish; nil if it can
+	warnOutdatedOnce sync.Once              // for the warning about outdated flags
 
-	ctx    context.Context // of everything that the node does by itself
+	ctx    context.Context // of all background work
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	ending
+	stopping atomic.Bool // Close was called
+	doneOnce sync.Once
+	done     chan struct{} // closed when the node has failed or is closed
+	failure  error         // set before done is closed; nil after Close
 }
 
-// ending is why and when the node has ended.
-type ending struct {
-	once    sync.Once
-	done    chan struct{} // closed when the node has failed or is closed
-	failure error         // set before done is closed; nil after Close
-}
+// Name returns the node's name, with MachineName resolved.
+func (n *Node) Name() string { return n.cfg.Name }
+
+// Address returns the advertised host:port.
+func (n *Node) Address() string { return n.port.address }
+
+// membership returns the current membership.
+func (n *Node) membership() *member.Member { return n.memberships.current.Load() }
 
 // Done returns a channel that is closed when the node has failed or is closed.
-func (e *ending) Done() <-chan struct{} { return e.done }
+func (n *Node) Done() <-chan struct{} { return n.done }
 
 // Wait waits for that and returns why the node has failed; nil after Close. A node that has failed
 // acknowledges nothing any more, but it still has to be closed.
-func (e *ending) Wait() error {
-	<-e.done
-	return e.failure
+func (n *Node) Wait() error {
+	<-n.done
+	return n.failure
 }
 
 // startingReason is why requests wait before the node serves.
@@ -84,31 +96,31 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		started: time.Now(),
 		memory:  limits.NewMemory(cfg.DataDir == ""),
 		log:     cfg.Logger.With("name", cfg.Name),
-		ending:  ending{done: make(chan struct{})},
+		gate:    newGate(startingReason),
+		clock:   clock.New(cfg.RawWallClock, cfg.MonotonicClock),
+		done:    make(chan struct{}),
 	}
-	n.stateStore = stateStore{dir: cfg.DataDir, log: n.log, fatal: n.fail}
-	n.gate = newGate(startingReason)
-	n.clock = clock.New(cfg.RawWallClock, cfg.MonotonicClock)
-	n.discovery = newDiscovery(n)
-	n.refusalReason, n.awaitHold = n.discovery.refusalReason, n.discovery.awaitHold
 	n.ctx, n.cancel = context.WithCancel(context.Background())
-	n.changeLock = changeLock{token: make(chan struct{}, 1), ctx: n.ctx, wg: &n.wg, quorumErr: func() error { return n.membership().Quorum.Err() }}
+	n.changes = changeLock{
+		token: make(chan struct{}, 1), ctx: n.ctx, wg: &n.wg,
+		quorumErr: func() error { return n.membership().Quorum.Err() },
+	}
 	if err := n.open(ctx); err != nil {
 		n.cancel()
 		return nil, errors.Join(n.withRemedy(err), n.closeParts())
 	}
 	n.wg.Go(func() {
-		if err := n.server.Serve(n.listener); err != nil {
-			n.fail(fmt.Errorf("serve %s: %w", n.address, err))
+		if err := n.server.Serve(n.port.listener); err != nil {
+			n.fail(fmt.Errorf("serve %s: %w", n.port.address, err))
 		}
 	})
-	n.token <- struct{}{}
+	n.changes.lock() // for finishStart
 	n.wg.Go(func() { n.finishStart(n.ctx) })
-	n.wg.Go(func() { n.disk.Watch(n.ctx, n.membershipSet.setFull) })
+	n.wg.Go(func() { n.disk.Watch(n.ctx, n.memberships.setFull) })
 	n.wg.Go(func() {
 		n.disk.Reclaim(n.ctx, func(stored uint64) bool { return hasMissedDeletes(n.ctx, n.membership(), stored) })
 	})
-	if n.credentials != nil || n.access != nil || n.certificate != nil {
+	if n.security.isEnabled() {
 		n.wg.Go(func() { n.security.watch(n.ctx) })
 	}
 	n.wg.Go(func() { n.clock.SavePeriodically(n.ctx, n.store) })
@@ -121,7 +133,7 @@ func (n *Node) open(ctx context.Context) error {
 	if n.security, err = openSecurity(&n.cfg, n.log); err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	if err := n.listen(ctx, &n.cfg, &n.security); err != nil {
+	if err := n.port.listen(ctx, &n.cfg, &n.security); err != nil {
 		return err
 	}
 	if err := n.openStore(); err != nil {
@@ -141,26 +153,37 @@ func (n *Node) open(ctx context.Context) error {
 	if n.disk, err = limits.OpenDisk(n.store, n.cfg.DataDir, n.cfg.DiskReserve, n.memory, n.log); err != nil {
 		return err
 	}
-	n.warnIfReserveCapped(n.disk.Space())
+	n.space = &spaceManager{store: n.store, disk: n.disk, log: n.log, configuredReserve: int64(n.cfg.RepairReserve)}
+	n.space.warnIfReserveCapped(n.disk.Space())
 	if err := n.deleteOldRaft(); err != nil {
 		return err
 	}
-	if err := cmp.Or(n.discovery.holdIfEmpty(), ctx.Err()); err != nil {
+	n.discovery = newDiscovery(discoveryNode{
+		cfg: &n.cfg, address: n.port.address, log: n.log, changes: &n.changes,
+		membership: n.membership, state: n.state.get, clearDeparted: n.departed.clear,
+		newJoin: func(address string) joinFunc {
+			return newJoinRequest(n, []admin.Contact{{Address: address}}, false).run
+		},
+	})
+	if err := cmp.Or(n.discovery.holdIfEmpty(n.ctx, n.store), ctx.Err()); err != nil {
 		return err
 	}
-	s = n.savedState()
+	s = n.state.get()
 	mbr, err := n.openMembership(s.Membership)
 	if err != nil {
 		return err
 	}
-	n.membershipSet.current.Store(mbr)
+	n.memberships.current.Store(mbr)
 	if err := n.confirmSettings(ctx, mbr); err != nil {
 		return err
 	}
 	if s.Leave != nil {
 		mbr.KeepOnly(s.Leave.Keep)
 	}
-	service := kv.New(kv.Config{Table: n, Cluster: heldCluster{n}, Access: n.access, Limits: n.memory.ForClients(n.cfg.Limits, n.log)})
+	n.table = &table{
+		gate: n.gate, importer: n.imports.Load, refusalReason: n.discovery.refusalReason, awaitHold: n.discovery.awaitHold,
+	}
+	service := kv.New(kv.Config{Table: n.table, Cluster: heldCluster{n}, Access: n.security.access, Limits: n.memory.ForClients(n.cfg.Limits, n.log)})
 	n.server = httpapi.New(httpapi.Config{
 		Name:         n.cfg.Name,
 		Service:      service,
@@ -189,6 +212,7 @@ func (n *Node) openStore() (err error) {
 	if err != nil {
 		return fmt.Errorf("open the store: %w", err)
 	}
+	n.state = stateStore{store: n.store, fatal: n.fail}
 	n.memory.LimitGo(0)
 	n.memory.Check(n.log, n.cfg.Limits.ValueBytes)
 	return nil
@@ -196,7 +220,7 @@ func (n *Node) openStore() (err error) {
 
 // withRemedy adds to an error of the data directory what to do about it.
 func (n *Node) withRemedy(err error) error {
-	if n.cfg.DataDir == "" || n.listener == nil {
+	if n.cfg.DataDir == "" || n.port.listener == nil {
 		return err
 	}
 	return limits.WithRemedy(err)
@@ -206,7 +230,7 @@ func (n *Node) withRemedy(err error) error {
 // token of Node.changes. Then it runs the search for the node's cluster.
 func (n *Node) finishStart(ctx context.Context) {
 	err := n.resumeChange(ctx)
-	<-n.token
+	n.changes.unlock()
 	if err != nil && ctx.Err() == nil {
 		n.log.Warn("this node could not finish its start, or the join or leave that it was in", "error", err)
 	}
@@ -215,7 +239,7 @@ func (n *Node) finishStart(ctx context.Context) {
 
 // resumeChange goes on with a change of membership that has begun, or else starts to serve.
 func (n *Node) resumeChange(ctx context.Context) error {
-	mbr, s := n.membership(), n.savedState()
+	mbr, s := n.membership(), n.state.get()
 	n.clock.AwaitCorrection(ctx, n.log, func(reason string) { n.gate.hold(ctx, reason) })
 	n.gate.hold(ctx, startingReason)
 	if err := n.loadImport(s); err != nil {
@@ -226,7 +250,7 @@ func (n *Node) resumeChange(ctx context.Context) error {
 	switch {
 	case s.Join != nil:
 		if err = n.startReplicas(ctx, mbr); err == nil {
-			err = (&joinSwitch{node: n, old: mbr, joinIntent: *s.Join}).run(ctx)
+			err = (&joinSwitch{node: n, old: mbr, intent: *s.Join}).run(ctx)
 		}
 	case s.Leave != nil:
 		if err = n.startServing(ctx, mbr); err == nil || errors.Is(err, member.ErrRemoved) {
@@ -240,17 +264,15 @@ func (n *Node) resumeChange(ctx context.Context) error {
 			err = admitJoiners(ctx, mbr)
 		}
 	}
-	if err == nil && n.savedState().Import != nil {
+	if err == nil && n.state.get().Import != nil {
 		_, err = n.finishJoin(ctx)
 	}
 	return err
 }
 
-func (n *Node) Address() string { return n.address }
-
 // fail ends the node, because its data can no longer be written or trusted.
 func (n *Node) fail(err error) {
-	n.once.Do(func() {
+	n.doneOnce.Do(func() {
 		err = n.withRemedy(err)
 		n.log.Error("the node has failed", "error", err.Error())
 		n.failure = err
@@ -282,7 +304,7 @@ func (n *Node) Close(ctx context.Context) error {
 	err := n.server.Shutdown(ctx)
 	n.wg.Wait()
 	err = errors.Join(err, n.closeParts())
-	n.once.Do(func() { close(n.done) })
+	n.doneOnce.Do(func() { close(n.done) })
 	return err
 }
 
@@ -291,17 +313,15 @@ func (n *Node) closeParts() error {
 	if im := n.imports.Load(); im != nil {
 		im.Wait()
 	}
-	errs := []error{n.closeMemberships()}
+	errs := []error{n.memberships.closeAll()}
 	if n.store != nil {
 		errs = append(errs, n.store.Close())
 	}
-	if n.listener != nil {
+	if n.port.listener != nil {
 		// The HTTP server has closed it if it ran.
-		if err := n.listener.Close(); !errors.Is(err, net.ErrClosed) {
+		if err := n.port.listener.Close(); !errors.Is(err, net.ErrClosed) {
 			errs = append(errs, err)
 		}
 	}
 	return errors.Join(errs...)
 }
-
-func (n *Node) Name() string { return n.cfg.Name }

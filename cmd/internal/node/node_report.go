@@ -71,7 +71,7 @@ func (n *Node) report() *NodeReport {
 	r := &NodeReport{
 		At: time.Now(), Started: n.started, Serving: true,
 		Storage: onDisk, Stored: n.disk.Stored(), Disk: n.disk.Space(), Memory: n.memory.Use(), Requests: n.server.Load(),
-		Unusable: n.security.invalidFiles(), Replicas: n.reportReplicas(),
+		Unusable: n.security.invalidFiles(), Replicas: n.space.report(n.membership()),
 	}
 	usage, connections := n.server.Usage()
 	r.Usage, r.Connections = &usage, connections

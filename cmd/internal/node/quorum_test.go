@@ -13,7 +13,7 @@ import (
 
 func (c *cluster) tryPut(name, key string) error {
 	op := partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte("new")}
-	_, _, err := c.nodes[name].Write(context.Background(), op)
+	_, _, err := c.nodes[name].table.Write(context.Background(), op)
 	return err
 }
 
@@ -275,7 +275,7 @@ func TestQuorumLossFailsLeaveAndForget(t *testing.T) {
 			err = c.nodes["a"].Leave(context.Background(), false)
 			return err
 		}, remedies...)
-		if left := c.nodes["a"].savedState().Leave != nil; left != errors.Is(err, partition.ErrUnknown) {
+		if left := c.nodes["a"].state.get().Leave != nil; left != errors.Is(err, partition.ErrUnknown) {
 			t.Errorf("a goes on leaving: %v, but the error is %v", left, err)
 		}
 		c.expectErrorWithin(10*time.Second, "forget", func() error {

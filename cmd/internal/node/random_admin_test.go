@@ -106,7 +106,7 @@ func (w *randomAdmin) write(key string) {
 	ctx, cancel := timeout(3 * time.Second)
 	defer cancel()
 	value := fmt.Sprintf("%v through %s", time.Since(w.c.startedAt), name)
-	_, _, err := n.Write(ctx, partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte(value)})
+	_, _, err := n.table.Write(ctx, partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte(value)})
 	switch {
 	case err == nil:
 		w.allowed[key] = []string{value}

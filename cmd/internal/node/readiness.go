@@ -50,7 +50,7 @@ func (n *Node) Ready() error {
 	switch {
 	case n.stopping.Load():
 		return member.ErrClosed
-	case n.savedState().Leave != nil:
+	case n.state.get().Leave != nil:
 		return n.leavingErr()
 	case n.departed.appliesTo(n.membership().Record.Cluster):
 		return ErrLeft

@@ -151,11 +151,11 @@ func (n *Node) Recover(client context.Context) error {
 	}
 	// This ends what waits for the cluster, such as a leave that has begun, or the node's own start.
 	old.GiveUp()
-	return n.runWithoutQuorum(context.WithoutCancel(client), func(ctx, _ context.Context) error {
+	return n.changes.runWithoutQuorum(context.WithoutCancel(client), func(ctx, _ context.Context) error {
 		if n.membership() != old {
 			return fmt.Errorf("%w: the node has changed its cluster meanwhile: see dht status", admin.ErrConflict)
 		}
-		n.holdRequests(ctx, "the node is being recovered")
+		n.gate.holdRequests(ctx, "the node is being recovered")
 		if err := n.becomeStandalone(ctx, old, func() (state, error) { return n.recoverReplicas(old) }); err != nil {
 			return err
 		}
@@ -171,14 +171,14 @@ func (n *Node) recoverReplicas(old *member.Member) (state, error) {
 	if err != nil {
 		return state{}, fmt.Errorf("recover the node: %w", err)
 	}
-	s := n.savedState().standalone(n.clock, r.settings, r.stamp, r.Version)
+	s := n.state.get().standalone(n.clock, r.settings, r.stamp, r.Version)
 	if !r.removed {
 		s.Recovered = append(slices.Clone(s.Recovered), r.Cluster)
 	}
 	if err := moveToNewCluster(n.store, old.Record.Generation, s, r.kept); err != nil {
 		return state{}, fmt.Errorf("keep the node's replicas: %w", err)
 	}
-	n.setState(s)
+	n.state.set(s)
 	return s, nil
 }
 

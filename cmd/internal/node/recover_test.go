@@ -60,7 +60,7 @@ func beginJoin(t *testing.T, n *Node) {
 	if err := n.membership().Raft.Propose(ctx, &fsm.Departing{JoinID: joinID}); err != nil {
 		t.Fatal(err)
 	}
-	err := n.saveState(func(s *state) {
+	err := n.state.update(func(s *state) {
 		s.LastGeneration++
 		record := newCluster(n.clock, s.LastGeneration, s.Membership.Settings, member.Bootstrap{})
 		record.Bootstrap = nil
@@ -80,7 +80,7 @@ func TestJoinRollsBackIfRaftDirIsDamaged(t *testing.T) {
 		n := c.start("a", disk)
 		c.put("a", "k", "v")
 		beginJoin(t, n)
-		db := filepath.Join(raftDir(n.cfg.DataDir, n.savedState().Join.Membership.Generation), "raft.db")
+		db := filepath.Join(raftDir(n.cfg.DataDir, n.state.get().Join.Membership.Generation), "raft.db")
 		c.stop("a")
 		if err := errors.Join(os.MkdirAll(filepath.Dir(db), 0o700), os.WriteFile(db, make([]byte, 1<<16), 0o600)); err != nil {
 			t.Fatal(err)

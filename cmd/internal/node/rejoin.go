@@ -10,6 +10,7 @@ import (
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
 )
 
 // How a node that restarts empty finds the cluster that still counts on it. It has a new id and remembers
@@ -49,27 +50,26 @@ type caller struct {
 }
 
 // holdIfEmpty sets where the search of a node without --join begins. It runs before the node serves.
-func (d *discovery) holdIfEmpty() error {
-	n := d.node
-	r := n.savedState().Membership
+func (d *discovery) holdIfEmpty(ctx context.Context, store *storage.Store) error {
+	r := d.node.state().Membership
 	if d.hasJoinFlag() || !isProvisional(r) {
 		return nil
 	}
-	replicas, err := n.store.Replicas(r.Generation)
+	replicas, err := store.Replicas(r.Generation)
 	if err != nil {
 		return fmt.Errorf("list the replicas: %w", err)
 	}
-	d.state = stateBootstrapped
+	d.current.state = stateBootstrapped
 	for _, c := range replicas {
 		if c.Position.Last.Seq > 0 {
 			return nil
 		}
 	}
-	if n.cfg.Port == 0 && n.cfg.Listener == nil && n.cfg.Advertise == "" {
+	if cfg := d.node.cfg; cfg.Port == 0 && cfg.Listener == nil && cfg.Advertise == "" {
 		return nil // no cluster knows a port that was just picked
 	}
-	d.state, d.reason = stateWaiting, "this node has started empty, and listens for a cluster that counts on it"
-	d.hold, d.releaseHold = context.WithTimeout(n.ctx, holdTimeout)
+	d.current.state, d.current.reason = stateWaiting, "this node has started empty, and listens for a cluster that counts on it"
+	d.hold, d.releaseHold = context.WithTimeout(ctx, holdTimeout)
 	return nil
 }
 
@@ -101,11 +101,11 @@ func (d *discovery) recordCaller(address string, invites bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c, known := d.callers[address]
-	if d.state == stateDone || address == "" || invites && !d.hasJoinFlag() || !known && len(d.callers) == maxCallers {
+	if d.current.state == stateDone || address == "" || invites && !d.hasJoinFlag() || !known && len(d.callers) == maxCallers {
 		return
 	}
 	d.callers[address] = caller{lastCall: time.Now(), invites: invites || c.invites, claim: c.claim}
-	if !known && d.state == stateBootstrapped {
+	if !known && d.current.state == stateBootstrapped {
 		select {
 		case d.newCaller <- struct{}{}:
 		default:

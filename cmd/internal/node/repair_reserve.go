@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"log/slog"
 	"math"
 	"slices"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/storage"
 )
 
 // Two thresholds
@@ -32,8 +34,13 @@ const (
 	maxAmplification = 2
 )
 
-// replicaSpace is what a node measures of its replicas and their space.
-type replicaSpace struct {
+// spaceManager is what a node measures of its replicas and their space.
+type spaceManager struct {
+	store             *storage.Store
+	disk              *limits.Disk
+	log               *slog.Logger
+	configuredReserve int64 // Config.RepairReserve
+
 	sizes         sizeCache
 	backlog       atomic.Pointer[Backlog] // nil if there is none
 	repairReserve atomic.Int64            // as of the last Node.updateRepairReserve
@@ -44,49 +51,49 @@ type replicaSpace struct {
 func maxRepairReserve(s *limits.Space) int64 { return int64(s.Total / 2) }
 
 // warnIfReserveCapped logs a warning if the configured repair reserve is capped. s is nil without a limit.
-func (n *Node) warnIfReserveCapped(s *limits.Space) {
-	if s != nil && int64(n.cfg.RepairReserve) > maxRepairReserve(s) {
-		n.log.Warn("--repair-reserve is capped at half of this node's space, and leaves little room for replicas: give a smaller one",
-			"repair_reserve", maxRepairReserve(s), "wanted", n.cfg.RepairReserve)
+func (sm *spaceManager) warnIfReserveCapped(s *limits.Space) {
+	if s != nil && sm.configuredReserve > maxRepairReserve(s) {
+		sm.log.Warn("--repair-reserve is capped at half of this node's space, and leaves little room for replicas: give a smaller one",
+			"repair_reserve", maxRepairReserve(s), "wanted", sm.configuredReserve)
 	}
 }
 
 // updateRepairReserve computes the repair reserve.
-func (n *Node) updateRepairReserve() {
-	s := n.disk.Space()
+func (sm *spaceManager) updateRepairReserve() {
+	s := sm.disk.Space()
 	if s == nil {
 		return
 	}
-	reserve := min(int64(n.cfg.RepairReserve), maxRepairReserve(s))
-	if n.cfg.RepairReserve == 0 {
-		reserve = min((int64(n.disk.Stored()+s.Free)-int64(s.Reserve))/repairReserveShare, maxDefaultRepairReserve)
+	reserve := min(sm.configuredReserve, maxRepairReserve(s))
+	if sm.configuredReserve == 0 {
+		reserve = min((int64(sm.disk.Stored()+s.Free)-int64(s.Reserve))/repairReserveShare, maxDefaultRepairReserve)
 	}
-	n.space.repairReserve.Store(max(reserve, 0))
+	sm.repairReserve.Store(max(reserve, 0))
 }
 
 // headroom returns the free bytes above both reserves, which may be negative. It asks the store, because a transfer
 // fills a disk faster than limits.Disk looks. bounded is false if the node knows no limit.
-func (n *Node) headroom() (bytes int64, bounded bool) {
-	s := n.disk.Space()
+func (sm *spaceManager) headroom() (bytes int64, bounded bool) {
+	s := sm.disk.Space()
 	if s == nil {
 		return 0, false
 	}
-	free, _, err := n.store.Space()
+	free, _, err := sm.store.Space()
 	if err != nil { // limits.Disk logs it
 		free = s.Free
 	}
-	return int64(min(free, math.MaxInt64/2)) - int64(s.Reserve) - n.space.repairReserve.Load(), true
+	return int64(min(free, math.MaxInt64/2)) - int64(s.Reserve) - sm.repairReserve.Load(), true
 }
 
 // admits returns host.Config.Admits for the membership with this id. A replica that has been in sync always
 // catches up.
-func (n *Node) admits(self partition.NodeID) func(*partition.Map, partition.ID, int) bool {
+func (sm *spaceManager) admits(self partition.NodeID) func(*partition.Map, partition.ID, int) bool {
 	return func(m *partition.Map, p partition.ID, bytes int) bool {
 		if m == nil || m.Level < partition.CapacityLevel || int(p) >= len(m.Table) || m.Table[p].HasData(self) {
 			return true
 		}
-		if headroom, bounded := n.headroom(); bounded && headroom < int64(bytes) {
-			n.space.refused.Store(true)
+		if headroom, bounded := sm.headroom(); bounded && headroom < int64(bytes) {
+			sm.refused.Store(true)
 			return false
 		}
 		return true

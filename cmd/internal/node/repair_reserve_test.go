@@ -198,11 +198,11 @@ func TestFullNodeDiscardsStaleReplicas(t *testing.T) {
 }
 
 func TestRepairReserveAboveCapIsReported(t *testing.T) {
-	n, log := &Node{cfg: Config{RepairReserve: 501}}, new(strings.Builder)
-	n.log = slog.New(slog.NewTextHandler(log, nil))
+	log := new(strings.Builder)
+	space := &spaceManager{configuredReserve: 501, log: slog.New(slog.NewTextHandler(log, nil))}
 	disk := &limits.Space{Total: 1000}
-	n.warnIfReserveCapped(&limits.Space{Total: 1002})
-	n.warnIfReserveCapped(disk)
+	space.warnIfReserveCapped(&limits.Space{Total: 1002})
+	space.warnIfReserveCapped(disk)
 	if got := log.String(); strings.Count(got, "--repair-reserve") != 1 || !strings.Contains(got, "repair_reserve=500 wanted=501") {
 		t.Errorf("the log has %q, want one warning", got)
 	}

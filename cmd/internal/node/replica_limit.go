@@ -130,33 +130,33 @@ func (l *replicaLimiter) shouldDiscard(o occupancy, now time.Time) bool {
 
 // watchSpace keeps the repair reserve, the replica limit and the backlog of a membership up to date, until ctx
 // ends.
-func (n *Node) watchSpace(ctx context.Context, mbr *member.Member) {
+func (sm *spaceManager) watch(ctx context.Context, mbr *member.Member, current func() *member.Member) {
 	var l replicaLimiter
 	var meter backlogMeter
-	for n.updateRepairReserve(); clock.SleepWithJitter(ctx, spaceInterval) == nil; n.updateRepairReserve() {
-		if h := mbr.Host(); mbr == n.membership() && h != nil && h.Map() != nil {
+	for sm.updateRepairReserve(); clock.SleepWithJitter(ctx, spaceInterval) == nil; sm.updateRepairReserve() {
+		if h := mbr.Host(); mbr == current() && h != nil && h.Map() != nil {
 			m := h.Map()
-			n.space.backlog.Store(meter.observe(unsentOf(h, m, mbr.Record.Node), m, time.Now()))
-			n.adjustLimit(ctx, mbr, h, &l)
+			sm.backlog.Store(meter.observe(unsentOf(h, m, mbr.Record.Node), m, time.Now()))
+			sm.adjustLimit(ctx, mbr, h, &l)
 		}
 	}
 }
 
 // adjustLimit proposes another replica limit if the limiter wants one.
-func (n *Node) adjustLimit(ctx context.Context, mbr *member.Member, h *host.Host, l *replicaLimiter) {
+func (sm *spaceManager) adjustLimit(ctx context.Context, mbr *member.Member, h *host.Host, l *replicaLimiter) {
 	m := h.Map()
 	self, isPeer := m.Peer(mbr.Record.Node)
 	if !isPeer || self.State == partition.Leaving || m.Level < partition.CapacityLevel {
 		return
 	}
-	headroom, bounded := n.headroom()
-	o := occupancy{headroom: headroom, repairReserve: n.space.repairReserve.Load(), refused: n.space.refused.Swap(false)}
+	headroom, bounded := sm.headroom()
+	o := occupancy{headroom: headroom, repairReserve: sm.repairReserve.Load(), refused: sm.refused.Swap(false)}
 	if !self.Limited && headroom >= 0 && !o.refused {
 		return
 	}
 	was, next := m.LimitOf(self), fsm.LimitReplicas{Limit: len(m.Table)} // it may have had a bound before its restart
 	if bounded {
-		o.replicaUsage, o.full = n.measureReplicas(h, m, self.ID), n.disk.Space().ReadOnly
+		o.replicaUsage, o.full = sm.measureReplicas(h, m, self.ID), sm.disk.Space().ReadOnly
 		next.Limit = min(next.Limit, l.next(was, o, time.Now()))
 		if next.Discard = l.shouldDiscard(o, time.Now()); next.Discard {
 			next.Limit = o.capacity()

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
 	"pipelinedht/partition/host"
 )
@@ -72,9 +73,9 @@ type replicaUsage struct {
 }
 
 // measureReplicas measures the replicas of a host, which must have a map.
-func (n *Node) measureReplicas(h *host.Host, m *partition.Map, self partition.NodeID) (usage replicaUsage) {
+func (sm *spaceManager) measureReplicas(h *host.Host, m *partition.Map, self partition.NodeID) (usage replicaUsage) {
 	var all, inSync, placed, largest int64
-	for p, size := range n.space.sizes.get(h) {
+	for p, size := range sm.sizes.get(h) {
 		row, bytes := &m.Table[p], size.footprint()
 		all, largest = all+bytes, max(largest, bytes)
 		switch {
@@ -93,7 +94,7 @@ func (n *Node) measureReplicas(h *host.Host, m *partition.Map, self partition.No
 			usage.primaryKeys += size.keys
 		}
 	}
-	usage.footprint, usage.amplification = all, min(float64(n.disk.Stored())/float64(max(all, 1)), maxAmplification)
+	usage.footprint, usage.amplification = all, min(float64(sm.disk.Stored())/float64(max(all, 1)), maxAmplification)
 	stored := func(bytes int64) int64 { return int64(math.Ceil(float64(bytes) * usage.amplification)) }
 	usage.inSyncBytes, usage.allBytes, usage.typical = stored(inSync), stored(all), stored(largest)
 	if usage.placed > 0 {
@@ -103,17 +104,16 @@ func (n *Node) measureReplicas(h *host.Host, m *partition.Map, self partition.No
 }
 
 // reportReplicas returns nil while the node has no map.
-func (n *Node) reportReplicas() *ReplicaReport {
-	mbr := n.membership()
+func (sm *spaceManager) report(mbr *member.Member) *ReplicaReport {
 	h := mbr.Host()
 	if h == nil || h.Map() == nil {
 		return nil
 	}
-	usage := n.measureReplicas(h, h.Map(), mbr.Record.Node)
+	usage := sm.measureReplicas(h, h.Map(), mbr.Record.Node)
 	r := &ReplicaReport{
-		Keys: usage.primaryKeys, Used: usage.inSyncBytes, RepairReserve: n.space.repairReserve.Load(), Backlog: n.space.backlog.Load(),
+		Keys: usage.primaryKeys, Used: usage.inSyncBytes, RepairReserve: sm.repairReserve.Load(), Backlog: sm.backlog.Load(),
 	}
-	if headroom, bounded := n.headroom(); bounded {
+	if headroom, bounded := sm.headroom(); bounded {
 		capacity := max(0, usage.allBytes+headroom)
 		r.Capacity = &capacity
 	}

@@ -55,7 +55,7 @@ func (n *Node) AwaitRing(ctx context.Context) (*partition.Map, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	ctx, cancel = n.whileQuorum(ctx)
+	ctx, cancel = n.changes.whileQuorum(ctx)
 	defer cancel()
 	m, err := n.membership().Raft.WaitFor(ctx, func(*partition.Map) bool { return true })
 	if err != nil {

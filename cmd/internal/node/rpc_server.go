@@ -63,7 +63,7 @@ func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
 		Follows:       !mbr.Record.Ordered,
 		HasLeader:     hasLeader,
 		Peers:         mbr.Peers.Locate(m.Peers),
-		Recovered:     n.savedState().Recovered,
+		Recovered:     n.state.get().Recovered,
 		Stamp:         max(m.Stamp+1, partition.Stamp(n.clock.Now().UnixMicro())),
 		AwaitingClock: n.clock.IsWaiting(),
 	}

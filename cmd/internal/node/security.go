@@ -65,6 +65,11 @@ func openSecurity(c *Config, log *slog.Logger) (s security, err error) {
 	return s, nil
 }
 
+// isEnabled reports whether anything is configured that watch would have to look after.
+func (s *security) isEnabled() bool {
+	return s.credentials != nil || s.access != nil || s.certificate != nil
+}
+
 // warnIfWorldReadable warns once of each file that must stay secret and does not. An operator who replaces a secret
 // may have copied the new one with more rights than the old one had.
 func (s *security) warnIfWorldReadable() {

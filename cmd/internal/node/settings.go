@@ -24,12 +24,12 @@ import (
 
 // Configure changes the cluster's settings, for httpapi.Configurer.
 func (n *Node) Configure(ctx context.Context, change admin.SettingsChange) (admin.SettingsReport, error) {
-	mbr, err := n.enter(ctx, nil)
+	mbr, err := n.table.enter(ctx, nil)
 	if err != nil {
 		return admin.SettingsReport{}, err
 	}
 	n.gate.leave() // this node may join or leave meanwhile
-	ctx, cancel := n.whileQuorum(ctx)
+	ctx, cancel := n.changes.whileQuorum(ctx)
 	defer cancel()
 	before := mbr.Raft.Map()
 	if err := member.CheckLevel(before, partition.CapacityLevel); err != nil {
@@ -128,7 +128,7 @@ func (n *Node) confirmSettings(ctx context.Context, mbr *member.Member) error {
 	if err != nil {
 		return err
 	}
-	cfg := n.cfg.enforced(n.savedState())
+	cfg := n.cfg.enforced(n.state.get())
 	if err = cfg.checkSettings(known); err == nil {
 		return nil
 	}

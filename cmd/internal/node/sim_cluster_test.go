@@ -316,7 +316,7 @@ func timeout(d time.Duration) (context.Context, context.CancelFunc) {
 func (c *cluster) put(name, key, value string) {
 	c.t.Helper()
 	op := partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte(value)}
-	if _, _, err := c.nodes[name].Write(context.Background(), op); err != nil {
+	if _, _, err := c.nodes[name].table.Write(context.Background(), op); err != nil {
 		c.t.Fatalf("put %s through %s: %v", key, name, err)
 	}
 }
@@ -333,7 +333,7 @@ func (c *cluster) putAll(name string, keys []string, value string) {
 func (c *cluster) del(name, key string) {
 	c.t.Helper()
 	op := partition.Op{Kind: partition.OpDelete, Key: []byte(key)}
-	if _, _, err := c.nodes[name].Write(context.Background(), op); err != nil {
+	if _, _, err := c.nodes[name].table.Write(context.Background(), op); err != nil {
 		c.t.Fatalf("delete %s through %s: %v", key, name, err)
 	}
 }
@@ -374,12 +374,12 @@ func execute(n *Node, s request) outcome {
 		value, err := read(context.Background(), n, s.key)
 		return outcome{value, err}
 	}
-	_, _, err := n.Write(context.Background(), partition.Op{Kind: partition.OpPut, Key: []byte(s.key), Value: []byte(s.value)})
+	_, _, err := n.table.Write(context.Background(), partition.Op{Kind: partition.OpPut, Key: []byte(s.key), Value: []byte(s.value)})
 	return outcome{err: err}
 }
 
 func read(ctx context.Context, n *Node, key string) (string, error) {
-	r, err := n.Get(ctx, []byte(key), 64<<10)
+	r, err := n.table.Get(ctx, []byte(key), 64<<10)
 	if err != nil {
 		return "", err
 	}
@@ -394,7 +394,7 @@ func read(ctx context.Context, n *Node, key string) (string, error) {
 func (c *cluster) keys(name string) []string {
 	c.t.Helper()
 	var keys []string
-	page, err := c.nodes[name].List(context.Background(), partition.Listing{Own: true, Bytes: 1 << 20})
+	page, err := c.nodes[name].table.List(context.Background(), partition.Listing{Own: true, Bytes: 1 << 20})
 	if err != nil || page.Next != nil {
 		c.t.Fatalf("keys of %s: up to %q, %v", name, page.Next, err)
 	}

@@ -90,12 +90,11 @@ func (n *Node) loadState(s state, found bool) error {
 		return err
 	}
 	n.cfg.Name, n.log = name, n.cfg.Logger.With("name", name)
-	n.stateStore.log = n.log
 	if !found {
 		if err := checkNeverStarted(n.cfg.DataDir); err != nil {
 			return err
 		}
-		return n.saveState(func(s *state) {
+		return n.state.update(func(s *state) {
 			s.Name = n.cfg.Name
 			s.LastGeneration = 1
 			s.Membership = newCluster(n.clock, 1, n.cfg.settings(), member.Bootstrap{})
@@ -107,16 +106,16 @@ func (n *Node) loadState(s state, found bool) error {
 	if err := n.cfg.checkState(s, n.log); err != nil {
 		return fmt.Errorf("%w: %w", ErrOtherSettings, err)
 	}
-	if err := n.checkRaft(s.Membership); err != nil {
+	if err := checkRaft(n.cfg.DataDir, s.Membership); err != nil {
 		return err
 	}
-	n.setState(s)
-	return n.saveState(func(s *state) {
+	n.state.set(s)
+	return n.state.update(func(s *state) {
 		s.Membership.StartAgain()
 		if s.Join != nil {
 			join := *s.Join
 			join.Membership.StartAgain()
-			join.Address = n.address
+			join.Address = n.port.address
 			s.Join = &join
 		}
 	})
@@ -163,30 +162,28 @@ func readState(store *storage.Store) (s state, found bool, err error) {
 
 // stateStore is the node's state as the store has it, and the data directory that belongs to it.
 type stateStore struct {
-	store *storage.Store
-	dir   string // "": there is none
-	log   *slog.Logger
-	fatal func(error)
-	state atomic.Pointer[state] // nil before there is one
+	store   *storage.Store
+	fatal   func(error)
+	current atomic.Pointer[state] // nil before there is one
 }
 
-// saveState changes the state, and the store comes first. If the store fails, the node ends.
-func (j *stateStore) saveState(change func(*state)) error {
-	s := j.savedState()
+// update changes the state, and the store comes first. If the store fails, the node ends.
+func (st *stateStore) update(change func(*state)) error {
+	s := st.get()
 	change(&s)
-	if err := j.store.SetMeta(s.meta()); err != nil {
+	if err := st.store.SetMeta(s.meta()); err != nil {
 		err = fmt.Errorf("store the node's state: %w", err)
-		j.fatal(err)
+		st.fatal(err)
 		return err
 	}
-	j.setState(s)
+	st.set(s)
 	return nil
 }
 
-func (j *stateStore) setState(s state) { j.state.Store(&s) }
+func (st *stateStore) set(s state) { st.current.Store(&s) }
 
-func (j *stateStore) savedState() (s state) {
-	if saved := j.state.Load(); saved != nil {
+func (st *stateStore) get() (s state) {
+	if saved := st.current.Load(); saved != nil {
 		s = *saved
 	}
 	return s

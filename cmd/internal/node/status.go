@@ -98,7 +98,7 @@ func (n *Node) clusterStatus(ctx context.Context) *Status {
 	m := view.Map
 	if m == nil || mbr.IsOver() || !m.HasPeer(mbr.Record.Node) {
 		s.Summary, s.Reasons = noKeysSummary+" through "+n.cfg.Name, append(s.Reasons, n.cfg.Name+": "+own.NotReady)
-		s.Nodes = []NodeStatus{{Name: n.cfg.Name, ID: mbr.Record.Node, Address: n.address, State: NodeAlone, Weight: n.cfg.Weight, Answers: true, NodeReport: own}}
+		s.Nodes = []NodeStatus{{Name: n.cfg.Name, ID: mbr.Record.Node, Address: n.port.address, State: NodeAlone, Weight: n.cfg.Weight, Answers: true, NodeReport: own}}
 		return s
 	}
 	s.Name, s.Version, s.Level = m.Settings.Name, m.Version, m.Level
