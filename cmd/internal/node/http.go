@@ -3,11 +3,44 @@ package node
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 
+	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
 	"pipelinedht/transport"
 )
+
+// newHTTPServer puts the service layer on top of the node's table, and HTTP on top of that. A second protocol would
+// share the service.
+func (n *Node) newHTTPServer() *httpapi.Server {
+	service := kv.New(kv.Config{
+		Table:   n.table,
+		Cluster: heldCluster{n},
+		Access:  n.security.access,
+		Limits:  n.memory.ForClients(n.cfg.Limits, n.log),
+	})
+	return httpapi.New(httpapi.Config{
+		Name:         n.cfg.Name,
+		Service:      service,
+		Cluster:      heldCluster{n},
+		Peer:         http.HandlerFunc(n.servePeer),
+		BrowserHosts: n.cfg.BrowserHosts,
+		AllowOrigins: n.cfg.AllowOrigins,
+		Registry:     newRegistry(n),
+		Logger:       n.log,
+	})
+}
+
+// The server finds the optional operations by type assertion, so a missing one would go unnoticed.
+var _ interface {
+	httpapi.Configurer
+	httpapi.LeaveCanceler
+} = heldCluster{}
+
+// sampled rate-limits a logger, for lines that anyone who reaches the port can cause.
+func sampled(log *slog.Logger) *slog.Logger { return httpapi.Sparse(log) }
 
 // servePeer gives a connection to the membership that it is for. Visits are for the current one.
 func (n *Node) servePeer(w http.ResponseWriter, r *http.Request) {

@@ -23,7 +23,7 @@ var errNotLeaving = fmt.Errorf("%w: no leave is under way", admin.ErrConflict)
 // cancelPollInterval is how often CancelLeave looks how far the leave has come.
 const cancelPollInterval = 20 * time.Millisecond
 
-// CancelLeave takes back the leave that is under way, for httpapi.LeaveCanceler. The leave holds the token of
+// CancelLeave takes back the leave that is under way. The leave holds the token of
 // Node.changes, so CancelLeave runs beside it.
 func (n *Node) CancelLeave(ctx context.Context) error {
 	mbr := n.membership()

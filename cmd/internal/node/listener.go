@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"syscall"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/transport"
 )
 
@@ -19,11 +18,11 @@ type port struct {
 }
 
 // listen opens the node's port. If nodes or clients use TLS, it tells them apart.
-func (p *port) listen(ctx context.Context, cfg *Config, sec *security) error {
+func (p *port) listen(ctx context.Context, cfg *Config, sec *security, handshakeLog *slog.Logger) error {
 	if err := p.open(ctx, cfg, sec.log); err != nil || sec.credentials == nil && sec.certificate == nil {
 		return err
 	}
-	secured := &transport.Listener{Listener: p.listener, Credentials: sec.credentials, Logger: httpapi.Sparse(sec.log)}
+	secured := &transport.Listener{Listener: p.listener, Credentials: sec.credentials, Logger: handshakeLog}
 	if sec.certificate != nil {
 		secured.Clients = sec.certificate.For
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,7 +17,6 @@ import (
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition/admin"
-	"pipelinedht/partition/kv"
 	"pipelinedht/partition/storage"
 )
 
@@ -133,7 +131,7 @@ func (n *Node) open(ctx context.Context) error {
 	if n.security, err = openSecurity(&n.cfg, n.log); err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	if err := n.port.listen(ctx, &n.cfg, &n.security); err != nil {
+	if err := n.port.listen(ctx, &n.cfg, &n.security, sampled(n.log)); err != nil {
 		return err
 	}
 	if err := n.openStore(); err != nil {
@@ -183,17 +181,7 @@ func (n *Node) open(ctx context.Context) error {
 	n.table = &table{
 		gate: n.gate, importer: n.imports.Load, refusalReason: n.discovery.refusalReason, awaitHold: n.discovery.awaitHold,
 	}
-	service := kv.New(kv.Config{Table: n.table, Cluster: heldCluster{n}, Access: n.security.access, Limits: n.memory.ForClients(n.cfg.Limits, n.log)})
-	n.server = httpapi.New(httpapi.Config{
-		Name:         n.cfg.Name,
-		Service:      service,
-		Cluster:      heldCluster{n},
-		Peer:         http.HandlerFunc(n.servePeer),
-		BrowserHosts: n.cfg.BrowserHosts,
-		AllowOrigins: n.cfg.AllowOrigins,
-		Registry:     newRegistry(n),
-		Logger:       n.log,
-	})
+	n.server = n.newHTTPServer()
 	return nil
 }
 

@@ -51,7 +51,7 @@ type Recovery struct {
 	removed  bool            // the cluster had removed this node, and goes on without it if the others return
 }
 
-// Recovery says what Recover would keep, for httpapi.Cluster.
+// Recovery says what Recover would keep.
 func (n *Node) Recovery() (any, error) { return planRecovery(n.store, n.membership()) }
 
 // planRecovery refuses if there is nothing to recover. It also refuses if the cluster has its majority.

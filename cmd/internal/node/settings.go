@@ -22,7 +22,7 @@ import (
 // authority. Requests and placement read it each time, so only two things need care: the flags of a node, which
 // may name an earlier value, and the cluster that a node bootstraps after a leave or a recovery.
 
-// Configure changes the cluster's settings, for httpapi.Configurer.
+// Configure changes the cluster's settings.
 func (n *Node) Configure(ctx context.Context, change admin.SettingsChange) (admin.SettingsReport, error) {
 	mbr, err := n.table.enter(ctx, nil)
 	if err != nil {

@@ -76,7 +76,7 @@ const (
 	NodeAlone   NodeState = "alone" // it has no place in a cluster: it starts, waits for one, or was removed
 )
 
-// Status returns what /dht/status shows, for httpapi.Cluster. It takes up to joinrpc.InfoTimeout if a node hangs.
+// Status returns what /dht/status shows. It takes up to joinrpc.InfoTimeout if a node hangs.
 func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	s := n.clusterStatus(ctx)
 	for i := range s.Nodes {
