@@ -7,7 +7,10 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"pipelinedht/tests/harness"
 )
 
 // All nodes are told to stop while clients write. Some end first, and the others must not wait for the copies
@@ -48,5 +51,45 @@ func TestShutdownOfAllNodesUnderLoadIsFast(t *testing.T) {
 		if took := time.Since(start); took > stopTimeout/2 {
 			t.Errorf("the nodes took %v to stop", took)
 		}
+	})
+}
+
+// After SIGTERM a load balancer needs some time to see that /readyz fails. Until then it sends clients, and they
+// must be served.
+func TestShutdownFailsReadyzAndServesKeysWhileDraining(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startCluster(abc...)
+		c.awaitOneMap(abc)
+		c.awaitVoters(abc)
+		client := c.client("a")
+		expectReadyz := func(want int) {
+			c.t.Helper()
+			if resp, err := client.Do("GET", "/readyz", nil); resp.Status != want {
+				c.t.Fatalf("/readyz: got %d %q, %v; want %d", resp.Status, resp.Body, err, want)
+			}
+		}
+		expectReadyz(http.StatusOK)
+
+		n, closed := c.take("a"), make(chan error, 1)
+		c.tasks.Go(func() {
+			ctx, cancel := timeout(stopTimeout)
+			defer cancel()
+			closed <- n.Close(ctx)
+		})
+		synctest.Wait()
+		keys, value := c.keyOfEach(), ""
+		for i := range 5 { // 0 to 400 ms of the 500 that the node drains
+			expectReadyz(http.StatusServiceUnavailable)
+			value = fmt.Sprint("round ", i)
+			for _, key := range keys {
+				harness.Must(c.t, client.Put(key, value))
+				if got, _, err := client.Get(key); err != nil || got != value {
+					c.t.Fatalf("GET %s while draining: got %q, %v; want %q", key, got, err, value)
+				}
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		harness.Must(c.t, <-closed)
+		c.expectAll(keys, value, "b", "c")
 	})
 }
