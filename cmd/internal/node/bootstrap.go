@@ -14,12 +14,39 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// bootstrap makes the node serve its own cluster, unless it hears of an older one.
+// How a cluster is bootstrapped.
+//
+// A node with an empty store creates a cluster of one at once (loadState, newCluster), but discovery keeps clients
+// out of it. To bootstrap is to decide that no other cluster exists, and to serve that one. The other nodes then
+// join it. discovery.run decides, and discovery.bootstrap acts.
+//
+// # Which node bootstraps
+//
+// All nodes may start at once, and exactly one of them must bootstrap. Each node defers to its seed, the first
+// contact of its --join. If that is a name with several addresses, the seed is the lowest one that responds. A node
+// that is its own seed bootstraps. If the seeds form a cycle, the node with the lowest cluster ID does:
+//
+//	n1 --join n1,n2,n3    n2 --join n1,n2,n3    n3 --join n1,n2,n3      n1 bootstraps
+//	n1 --join n2,n3       n2 --join n1,n3       n3 --join n1,n2         n1 or n2 bootstraps
+//	n1 --join n1,n2,n3    n2 --join n2,n1,n3    n3 --join n3,n1,n2      any of them, but only one
+//
+// # When it must not
+//
+// A node without a data directory forgets its cluster when it restarts. If that cluster is still running, the node
+// must join it, even if it is its own seed. It learns of the cluster in two ways:
+//
+//   - Its former peers have it in their map, and connect to it several times a second (rejoin.go).
+//   - If a leave or a forget has removed it from the map, the others still have it in their --join, and invite it
+//     (cluster_merge.go).
+//
+// So a node with --join bootstraps only after bootstrapDelay without any sign of a cluster.
+
+// bootstrap lets the node serve its own cluster. Discovery keeps looking for an older one.
 func (d *discovery) bootstrap(ctx context.Context) {
 	if d.status().state == stateBootstrapped && d.notReadyReason() == "" {
 		return
 	}
-	if !d.hasJoinFlag() { // clients must not wait for the token, which a join may have for long
+	if !d.hasJoinFlag() { // clients must not wait for the change lock, which a join may hold for long
 		d.update(func(st *discoveryStatus) {
 			if st.state != stateDone {
 				st.state, st.reason = stateBootstrapped, ""
@@ -38,8 +65,8 @@ func (d *discovery) bootstrap(ctx context.Context) {
 	}
 }
 
-// bootstrapBlocker returns why this node must not begin a cluster; "" if it may. It must not if another node is
-// asked first. Nodes that were told to leave begin none.
+// bootstrapBlocker returns why the node must leave the bootstrap to its seed, or "" if it need not. It also records
+// the seed. A contact that has left its cluster never bootstraps, so it is no seed.
 func (d *discovery) bootstrapBlocker(ctx context.Context, mbr *member.Member, contacts [][]string, results map[string]joinrpc.InfoResult) string {
 	hasLeft := func(address string) bool { return results[address].Err == nil && results[address].Info.Left }
 	at := slices.IndexFunc(contacts, func(list []string) bool { return !slices.ContainsFunc(list, hasLeft) })
@@ -48,7 +75,7 @@ func (d *discovery) bootstrapBlocker(ctx context.Context, mbr *member.Member, co
 	}
 	seeds := contacts[at]
 	i := slices.IndexFunc(seeds, func(address string) bool { return results[address].Err == nil })
-	if i < 0 && d.node.state().isRecovered() { // the node that is asked first may be lost for ever
+	if i < 0 && d.node.state().isRecovered() { // after a recovery the seed may be gone for good
 		d.update(func(st *discoveryStatus) { st.seed, st.bootstraps = d.node.address, true })
 		return ""
 	}
@@ -64,12 +91,12 @@ func (d *discovery) bootstrapBlocker(ctx context.Context, mbr *member.Member, co
 	return fmt.Sprintf("this node waits for %s at %s, which has no cluster yet", info.Name, seeds[i])
 }
 
-// bootstrapStamp returns the bootstrap.Stamp of a cluster that begins with data of another one. highest is the
-// highest known stamp of the other one.
+// bootstrapStamp returns the first timestamp of a cluster that starts with data from another one. highest is the
+// highest known timestamp of the other one.
 //
-// Where clocks are behind it, both clusters go on from there, one more for each write. Two values of a key
-// could then have the same version, and a join would take them for one. So the new cluster begins up to a
-// second later. Where clocks are right, they keep the versions apart, and nothing is added.
+// If clocks are behind highest, both clusters count up from it, by one for each write. Two values of a key could
+// then get the same version, and a join would treat them as one. So the new cluster skips ahead by a random time of
+// up to a second. Correct clocks keep the versions apart without that.
 func bootstrapStamp(highest partition.Stamp, now time.Time) partition.Stamp {
 	if current := partition.Stamp(now.UnixMicro()); current > highest {
 		return current
@@ -77,9 +104,8 @@ func bootstrapStamp(highest partition.Stamp, now time.Time) partition.Stamp {
 	return highest + 1 + partition.Stamp(randomID()%uint64(time.Second/time.Microsecond))
 }
 
-// standalone returns the state of the same node in a new cluster of its own, which begins now, by c. settings,
-// highest and version are the last ones that are known of the former cluster. An import that is under way ends
-// there.
+// standalone returns the node's state in a new cluster of one, after a leave or a recovery. settings, highest and
+// version are the last known ones of the former cluster. An unfinished import continues into the new cluster.
 func (s state) standalone(c *clock.Clock, settings partition.Settings, highest partition.Stamp, version partition.Version) state {
 	b := member.Bootstrap{Stamp: bootstrapStamp(highest, c.Now()), Left: true, Version: version, Node: s.Membership.Node}
 	s.Leave, s.Join = nil, nil
@@ -94,7 +120,7 @@ func (s state) standalone(c *clock.Clock, settings partition.Settings, highest p
 	return s
 }
 
-// newCluster returns the record of a membership that begins with a cluster of its own.
+// newCluster returns the membership record for a new cluster of one.
 func newCluster(c *clock.Clock, g storage.Generation, s partition.Settings, b member.Bootstrap) member.Record {
 	return member.Record{
 		Generation:  g,
@@ -106,11 +132,11 @@ func newCluster(c *clock.Clock, g storage.Generation, s partition.Settings, b me
 	}
 }
 
-// newClusterID returns the id of a cluster that begins now. Where two clusters have to become one, the
-// cluster with the lower id stays. So it begins with the time, because the older one has more to lose.
+// newClusterID returns an ID with the creation time in its high bits. When two clusters merge, the one with the
+// lower ID survives. That should be the older one, which has more to lose.
 func newClusterID(c *clock.Clock) partition.ClusterID {
 	createdAt := uint64(c.Now().Unix())
-	if !c.IsKnown() { // this cluster must not be taken for the oldest
+	if !c.IsKnown() { // with an untrusted clock, the cluster must not look like the oldest
 		createdAt = math.MaxUint32
 	}
 	return partition.ClusterID(createdAt<<32 | randomID()>>32)

@@ -12,19 +12,19 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// changeLock lets one join or leave at a time change the node's membership.
+// changeLock serializes the changes of membership: joins, leaves and recoveries. A change runs in a goroutine of
+// its own, because it must not stop halfway when its client disconnects.
 type changeLock struct {
-	token chan struct{} // is in it while a change is under way
+	token chan struct{} // full while the lock is held
 	ctx   context.Context
 	wg    *sync.WaitGroup
-	// quorumErr returns why the cluster can decide nothing; nil if it can.
+	// quorumErr returns nil unless the cluster has lost its quorum.
 	quorumErr     func() error
-	quorumChanged notify.Signal // lost may have a new result
+	quorumChanged notify.Signal // fires when quorumErr may have a new result
 }
 
-// run runs f, a join or leave, once no other one is under way. f gets the context of the node, and the
-// context of the client that has asked for the change. If the client hangs up, or the cluster loses its
-// majority, change returns and f goes on by itself.
+// run runs the change f under the lock. f gets the node's context and the client's. If the client disconnects, or
+// the cluster loses its quorum, run returns and f continues in the background.
 func (c *changeLock) run(client context.Context, f func(ctx, client context.Context) error) error {
 	client, cancel := c.whileQuorum(client)
 	defer cancel()
@@ -34,7 +34,7 @@ func (c *changeLock) run(client context.Context, f func(ctx, client context.Cont
 	return c.runWithoutQuorum(client, f)
 }
 
-// runWithoutQuorum does what change does, but does not look at the majority.
+// runWithoutQuorum is like run, but ignores quorum loss.
 func (c *changeLock) runWithoutQuorum(client context.Context, f func(ctx, client context.Context) error) error {
 	select {
 	case c.token <- struct{}{}:
@@ -58,23 +58,23 @@ func (c *changeLock) runWithoutQuorum(client context.Context, f func(ctx, client
 	case <-client.Done():
 	}
 	select {
-	case err := <-done: // f has given up, too
+	case err := <-done: // f has stopped too
 		return err
 	case <-time.After(rollbackTimeout):
 		return fmt.Errorf("%w: the join or leave continues in the background: %w", partition.ErrUnknown, context.Cause(client))
 	}
 }
 
-// rollbackTimeout is how long a join or leave may take to undo what it has begun. After that, the client is told
-// that it goes on.
+// rollbackTimeout is how long a cancelled change may take to roll back. After that, the client is told that the
+// change continues in the background.
 const rollbackTimeout = time.Second
 
 func (c *changeLock) lock()        { c.token <- struct{}{} }
 func (c *changeLock) unlock()      { <-c.token }
 func (c *changeLock) isHeld() bool { return len(c.token) > 0 }
 
-// whileQuorum returns a context that ends with ctx, and also when the node's cluster has lost its majority.
-// Its cause is then what users are told. With ctx alone, a caller could wait for a decision for ever.
+// whileQuorum returns a child of ctx that is also cancelled on quorum loss, with a cause that is written for users.
+// Without it, a caller could wait for Raft forever.
 func (c *changeLock) whileQuorum(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	changed := c.quorumChanged.Next()

@@ -10,9 +10,17 @@ import (
 	"pipelinedht/partition"
 )
 
-// redirect tells the peers of a second cluster to join the first one.
+// How two clusters merge.
+//
+// A node that is cut off for longer than bootstrapDelay may bootstrap a second cluster. When it discovers the first
+// one, it stops being ready. It redirects the nodes that have joined it meanwhile, and then follows with its data.
+//
+// So that the two find each other, every node keeps calling those contacts of its --join that are not in its
+// cluster. Such a call is an invitation: it says that both nodes belong in one cluster, the older one.
+
+// redirect tells a peer of the second cluster to join the first one.
 type redirect struct {
-	from    partition.ClusterID // the second cluster; in another one the order is void
+	from    partition.ClusterID // the second cluster; a node that is no longer in it ignores the redirect
 	address string              // of a node of the first cluster
 }
 
@@ -21,7 +29,7 @@ func (d *discovery) inviteContacts(ctx context.Context) {
 	mbr := d.node.membership()
 	m := mbr.Raft.Map()
 	if m == nil || d.node.changes.isHeld() {
-		return // during a change ms may already be where an operator has taken this node, while the contacts are the old ones
+		return // during a change, mbr may be the cluster that an operator has chosen, while the contacts are the old ones
 	}
 	missing := make(map[string][]string) // the addresses behind each contact
 	var all []string
@@ -44,8 +52,7 @@ func (d *discovery) inviteContacts(ctx context.Context) {
 	}
 }
 
-// redirectPeers tells the other peers of this cluster to join the cluster of the node at an address. It reports
-// whether any of them is still here.
+// redirectPeers tells the other peers to join the cluster at address. It reports whether any live peer remains.
 func redirectPeers(ctx context.Context, mbr *member.Member, address string) bool {
 	if mbr.IsOver() {
 		return false // the peers no longer listen to this node
@@ -66,8 +73,8 @@ func redirectPeers(ctx context.Context, mbr *member.Member, address string) bool
 	return remaining
 }
 
-// followRedirect joins the cluster to which the founder of this one has sent its peers. In between, the node
-// stands alone. It is then as little use to clients as a node that has just started.
+// followRedirect retries until the node has joined the cluster that it was redirected to. Between its leave and its
+// join the node is standalone, and refuses clients like one that has just started.
 func (d *discovery) followRedirect(ctx context.Context, r redirect) {
 	if d.node.membership().Record.Cluster != r.from {
 		return

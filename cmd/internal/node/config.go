@@ -30,57 +30,56 @@ const (
 	DefaultDiskReserve  = 256 << 20
 )
 
-// rawWallClock is what the machine's clock shows, and monotonicClock how long ago the machine was started. Only
-// programs with the build tag failpoints have others.
+// The clocks of the machine. Only a build with the tag failpoints replaces them.
 var rawWallClock, monotonicClock = time.Now, host.BootTime
 
-// requestTimeout is how long a request for a key may wait for the cluster. A take-over takes some seconds, and
-// after a minute the HTTP server gives the request up.
+// requestTimeout is how long a request for a key may wait for the cluster. It must exceed a failover, which takes a
+// few seconds, and stay below the HTTP server's timeout of a minute.
 const requestTimeout = 30 * time.Second
 
-// Config of a Node. Zero means the default, where there is one.
+// Config configures a Node. A zero field means the default, where there is one.
 type Config struct {
 	Name string // required; see admin.CheckName
 	Host string // to listen on; DefaultHost
 	Port int    // 0: any free one
-	// Advertise is the host:port at which others reach this node, if the node listens elsewhere. It is needed
-	// behind a forwarded port, and where Host stands for every address of the machine.
+	// Advertise is the host:port at which others reach this node, if it differs from the listen address. It is needed
+	// behind a forwarded port, and if Host is a wildcard address.
 	Advertise string
-	// Zone names what can fail as a whole with this node, such as a data centre or a rack. "": none, or the
-	// one that the cluster knows.
+	// Zone is the node's failure domain, such as a data centre or a rack. "": the one that the cluster has for this
+	// node, if any.
 	Zone string
 	// Weight is this node's share of the replicas, relative to the other nodes: 1 to partition.MaxWeight. 0: 1.
 	Weight int
-	// BrowserHosts are names by which browsers may use this node, besides the names of peers.
+	// BrowserHosts are the host names that browsers may use for this node, besides the names of peers.
 	BrowserHosts []string
-	AllowOrigins []string // whose pages may use keys
+	AllowOrigins []string // CORS origins that may use keys
 
 	DataDir string // "": everything is in memory, and lost on Close
 
-	// Settings of the cluster. A cluster that begins with this node gets these. Otherwise, what is given here
-	// must be what the cluster has or once had, or the node does not start, or is not let in.
+	// Settings of the cluster. A cluster that this node bootstraps gets these. In any other, each must be a current or
+	// former value of that cluster, or the node does not start or cannot join.
 	Cluster    string // name of the cluster; "": it has none
 	Replicas   int    // 1 to 7; 0: what the cluster has, and DefaultReplicas in a new one
 	Partitions int    // 1 to 65,536; 0: what the cluster has, and DefaultPartitions in a new one
 	Missing    int    // HTTP status for a missing key, 200 or 404; 0: what the cluster has, and 200 in a new one
 
-	Join []admin.Contact // nodes of the cluster to be in; see search
+	Join []admin.Contact // contacts for discovery
 
-	// Who is a node of the cluster; one of the three at most. See transport.CredentialsConfig.
+	// Authentication between nodes; set at most one. See transport.CredentialsConfig.
 	Secret     string // shared by all nodes
-	SecretFile string // the same, one or more
+	SecretFile string // file with one or more secrets
 	NodeCerts  string // directory with the node's certificate
 
-	// Files for clients; "": none. See kv.OpenCertificate and kv.Access.
+	// Files for TLS and authentication of clients; "": none. See kv.OpenCertificate and kv.Access.
 	TLSCert, TLSKey string // the node's certificate
-	TLSCA           string // who signs the certificates of clients
-	Tokens          string // what each client may do
+	TLSCA           string // the CA of client certificates
+	Tokens          string // tokens and their permissions
 
 	Plain      bool // clients may connect without TLS, too; without TLSCert it also has the effect of PlainNodes
 	PlainNodes bool // nodes may connect without the secret or a certificate, too
-	Insecure   bool // listen beyond this machine even if no client or node has to prove who it is
+	Insecure   bool // listen beyond loopback even without authentication
 
-	ReplaceAfter time.Duration // downtime after which a peer's copies are made elsewhere; DefaultReplaceAfter
+	ReplaceAfter time.Duration // downtime after which a peer's replicas are rebuilt elsewhere; DefaultReplaceAfter
 
 	// DiskReserve is how much disk space must stay free, in bytes. With less, the node takes no new values.
 	// The reserve is an eighth of the disk at most. 0: DefaultDiskReserve; below 0: none.
@@ -104,7 +103,7 @@ type Config struct {
 	MonotonicClock func() time.Duration                                         // see host.Config
 	RawWallClock   func() time.Time                                             // time.Now
 	Lookup         func(ctx context.Context, host string) ([]netip.Addr, error) // nil: DNS
-	Level          partition.Level                                              // as if of another release; partition.NewestLevel
+	Level          partition.Level                                              // to simulate another release; partition.NewestLevel
 }
 
 // ErrConfig is returned by Open for a Config that cannot work. Its text says what to do.
@@ -132,7 +131,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// validate reports faults that only several fields together have. dht serve has checked each field.
+// validate checks combinations of fields. dht serve has checked each field on its own.
 func (c Config) validate() error {
 	switch {
 	case c.credentialSources() > 1:
@@ -143,7 +142,7 @@ func (c Config) validate() error {
 	return nil
 }
 
-// settings of a cluster that begins with this node.
+// settings returns the settings for a cluster that this node bootstraps.
 func (c Config) settings() partition.Settings {
 	return partition.Settings{
 		Name:       c.Cluster,
@@ -162,13 +161,12 @@ func (c Config) advertised(own string) string {
 	return own
 }
 
-// MachineName is a Config.Name that stands for the name of the machine, up to the first dot. That is what %l
-// means in a unit of systemd. Versions before 246 (Red Hat 8, Ubuntu 20.04) do not know %l and do not replace
-// it, so all nodes would have the same name.
+// MachineName as Config.Name stands for the host name up to the first dot, like %l in a systemd unit. Before
+// version 246 (Red Hat 8, Ubuntu 20.04) systemd passes %l on unexpanded, so all nodes would have the same name.
 const MachineName = "%l"
 
-// resolveName returns the node's name, also if it was given as MachineName. stored is the name that the data
-// directory has, which stays; "" if the directory is new.
+// resolveName returns the node's name, with MachineName expanded. stored is the name in the data directory, or "" if
+// that is new. It wins over the host name, which may have changed.
 func (c Config) resolveName(stored string) (string, error) {
 	if c.Name != MachineName {
 		return c.Name, nil

@@ -14,14 +14,14 @@ import (
 
 // The data directory of a node:
 //
-//	store     keys, values, logs of the copies, and this node's state
+//	store     keys, values, the replicas' logs, and this node's state
 //	raft-G    Raft's state of the membership with generation G
 const (
 	storeName  = "store"
 	raftPrefix = "raft-"
 )
 
-// dataPath returns the path of what the data directory has by that name; "" where everything is in memory.
+// dataPath returns the path of name in the data directory, or "" if the node runs in memory.
 func dataPath(dataDir, name string) string {
 	if dataDir == "" {
 		return ""
@@ -52,7 +52,7 @@ func makeDataDir(dir string) error {
 	return nil
 }
 
-// makeDir makes a directory, and all missing ones above it. They still exist after a power loss.
+// makeDir is like os.MkdirAll, but syncs, so that the directories survive a power loss.
 func makeDir(dir string) error {
 	parent := filepath.Dir(dir)
 	if _, err := os.Stat(parent); errors.Is(err, fs.ErrNotExist) && parent != dir {
@@ -66,7 +66,7 @@ func makeDir(dir string) error {
 	return fsm.SyncDir(parent)
 }
 
-// checkNeverStarted refuses to begin with an empty store where a Raft directory shows that the node has run before.
+// checkNeverStarted is for an empty store. It fails if a Raft directory shows that the node has run before.
 func checkNeverStarted(dataDir string) error {
 	left, err := raftDirs(dataDir)
 	if err == nil && len(left) > 0 {
@@ -75,7 +75,7 @@ func checkNeverStarted(dataDir string) error {
 	return err
 }
 
-// checkRaft refuses a membership whose Raft directory is gone.
+// checkRaft fails if the membership's Raft directory is gone: without its votes the node could vote twice.
 func checkRaft(dataDir string, r member.Record) error {
 	if dataDir == "" || !r.HasRaft {
 		return nil
@@ -105,7 +105,7 @@ func raftDirs(dataDir string) ([]storage.Generation, error) {
 	return all, nil
 }
 
-// deleteOldRaft deletes the Raft directories of memberships that are over, which a crash has left behind.
+// deleteOldRaft deletes the Raft directories of former memberships that a crash has left behind.
 func (n *Node) deleteOldRaft() error {
 	all, err := raftDirs(n.cfg.DataDir)
 	for _, g := range all {
@@ -116,8 +116,8 @@ func (n *Node) deleteOldRaft() error {
 	return err
 }
 
-// deleteRaft deletes the Raft directory of a membership that is over. An error does no harm, since no
-// generation comes twice, and the next start tries again.
+// deleteRaft deletes the Raft directory of a former membership. A failure is harmless: generations are never
+// reused, and the next start retries.
 func (n *Node) deleteRaft(g storage.Generation) {
 	if err := os.RemoveAll(raftDir(n.cfg.DataDir, g)); err != nil {
 		n.log.Warn("delete an old Raft directory", "error", err)

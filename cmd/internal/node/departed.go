@@ -14,26 +14,25 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// departed says whether this node was told to leave its cluster. It then stands alone and serves the keys
-// that it has kept, but it is not ready. Otherwise a load balancer would go on sending it clients of that
-// cluster, and most of their keys are missing here. This lasts over restarts, until one of these orders:
+// departed records that the node has left its cluster on request. It then serves the keys that it has kept, but is
+// not ready. Otherwise a load balancer would keep sending it that cluster's clients, most of whose keys it lacks.
+// The mark survives restarts, and lasts until:
 //
 //   - the node joins a cluster, or another node joins it;
-//   - it starts with --join, finds no cluster, and begins one;
+//   - it starts with --join, finds no cluster, and bootstraps one; or
 //   - an operator wants to use it alone (dht leave --alone).
 //
-// After a leave the node is in a new cluster, alone. The store has the id of that cluster. In every other
-// cluster this id means nothing. So a join and a recovery need not delete it, and no crash between two steps
-// can leave it behind.
+// The mark is the ID of the cluster of one that the leave has created, and has no effect in any other cluster. So a
+// join or recovery need not delete it, and a crash between two steps cannot leave a stale mark.
 type departed struct {
 	store   *storage.Store
-	cluster atomic.Uint64 // the id of that cluster; 0 if the node has not left one
+	cluster atomic.Uint64 // the mark; 0 if there is none
 }
 
-// departedKey is where the store's metadata has the id, in hexadecimal form.
+// departedKey is the metadata key of the mark, in hexadecimal.
 const departedKey = "departed"
 
-// open reads what the store has. s is the state before the node stores its new start.
+// open loads the mark. s is the state before this start has raised the incarnation.
 func (d *departed) open(store *storage.Store, s state) error {
 	d.store = store
 	text, found, err := store.Meta(departedKey)
@@ -57,16 +56,16 @@ func (d *departed) open(store *storage.Store, s state) error {
 	return nil
 }
 
-// hasJustLeft reports whether the node has left its cluster and was not started since, by what revision
-// 5222bae has stored. In that revision, a start made such a node ready, so a node that was started since may
-// be in use. In the store, a recovery differs from a leave only by its list of recovered clusters.
+// hasJustLeft infers the mark for release 5222bae, which did not store it. It reports whether the node has left its
+// cluster and has not restarted since. In that release a restart made the node ready, so it may be in use by now.
+// A recovery differs from a leave only by state.Recovered.
 func (s state) hasJustLeft() bool {
 	b := s.Membership.Bootstrap
 	return b != nil && b.Left && b.Version != 0 && s.Membership.Incarnation == 1 && s.Recovered == nil
 }
 
-// standaloneMeta returns the metadata of a node that begins a cluster of one, with state s. If leaving is true,
-// the node leaves its cluster. Otherwise that cluster is lost.
+// standaloneMeta returns the metadata to store when the node becomes standalone with state s. It sets the mark if
+// leaving is true, and clears it otherwise.
 func standaloneMeta(s state, leaving bool) map[string][]byte {
 	meta := s.meta()
 	meta[departedKey] = []byte("0")
@@ -76,13 +75,13 @@ func standaloneMeta(s state, leaving bool) map[string][]byte {
 	return meta
 }
 
-// set takes over what the store has since a leave.
+// set updates the mark in memory, after standaloneMeta was stored.
 func (d *departed) set(s state) { d.cluster.Store(uint64(s.Membership.Cluster)) }
 
-// appliesTo reports whether the node has left another cluster for this one.
+// appliesTo reports whether c is the cluster of one that a leave has created.
 func (d *departed) appliesTo(c partition.ClusterID) bool { return d.cluster.Load() == uint64(c) }
 
-// clear makes the node ready again, now and after each start.
+// clear durably removes the mark.
 func (d *departed) clear() error {
 	if d.cluster.Load() == 0 {
 		return nil
@@ -94,7 +93,7 @@ func (d *departed) clear() error {
 	return nil
 }
 
-// clearWhenJoined makes the node ready again once another node has joined this one, and has brought its data.
+// clearWhenJoined removes the mark once another node has joined this one and finished its import.
 func (d *departed) clearWhenJoined(ctx context.Context, mbr *member.Member, fatal func(error)) {
 	if !d.appliesTo(mbr.Record.Cluster) {
 		return

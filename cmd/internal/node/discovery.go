@@ -15,80 +15,54 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// discovery is how a node finds its cluster. Until it is in one, it serves no clients. Otherwise its own empty
-// table would tell them that their keys do not exist. A node with --join asks its contacts. Any other node
-// only listens for a cluster that counts on it: see rejoin.go.
+// discovery finds the cluster that a node belongs in. Until then the node refuses clients, because its own empty
+// store would tell them that their keys do not exist. A node with --join polls its contacts. Any other node only
+// listens for a cluster that claims it as a former peer.
 //
-//	state      clients   what the node does                                            ends when
-//	waiting    refused   joins the first cluster that it hears of, and never gives up  it is in, or begins a cluster
-//	founder    served    looks for an older cluster, in which it should be instead     it has joined that one
-//	over       served    nothing                                                       the founder sends it elsewhere
-//	follower   served    joins the cluster to which it was sent                        it is in
+//	state          clients   what the node does                                       until
+//	waiting        refused   joins the first cluster that it finds; never gives up    it has joined, or bootstraps
+//	bootstrapped   served    looks for an older cluster that it should merge into     it has joined that one
+//	done           served    invites the contacts that are not in its cluster         it is redirected
+//	redirected     served    joins the cluster that it was redirected to              it has joined
 //
-// # Who begins
+// The rules are in bootstrap.go (which node creates the cluster), rejoin.go (a node that restarts empty) and
+// cluster_merge.go (two clusters that should be one).
 //
-// All nodes may start at once, so one of them has to begin the cluster. Each node asks the first contact of
-// its --join first. If that is a name with several addresses, the node asks the lowest one that answers. A
-// node that is its own first contact begins. Where nodes ask each other in a ring, the one whose cluster has
-// the lowest id begins:
-//
-//	n1 --join n1,n2,n3    n2 --join n1,n2,n3    n3 --join n1,n2,n3      n1 begins
-//	n1 --join n2,n3       n2 --join n1,n3       n3 --join n1,n2         n1 or n2 begins
-//	n1 --join n1,n2,n3    n2 --join n2,n1,n3    n3 --join n3,n1,n2      any of them begins, but only one
-//
-// # Who must not begin again
-//
-// A node in memory starts without knowing its former cluster. If that cluster still lives, the node must join
-// it and not begin another one, even if its only contact is itself. It hears of its cluster in two ways:
-//
-//   - Its former peers have it in their map, and connect to it several times a second.
-//   - If it was taken out of the map, by a leave or a forget, the others still have it in their --join. Each
-//     node goes on to call its contacts that are not in its cluster. Such a call is an invitation. It says
-//     that both nodes belong to one cluster, the older one.
-//
-// So a node begins only when it has heard of no cluster for bootstrapDelay.
-//
-// # Two clusters
-//
-// A node that was cut off for longer than bootstrapDelay may begin a second cluster. When it hears of the first
-// one, it stops being ready. It sends the nodes there that have joined it meanwhile, and follows with its
-// data.
-//
-// A join or leave that an operator asks for counts more than --join, and ends the search. The node then
-// invites no others any more. Otherwise it would fetch the cluster from which it was taken.
+// An operator's join or leave overrides --join, and stops discovery. It also stops the invitations, which would
+// pull the node's former cluster after it.
 type discovery struct {
 	node discoveryNode
 
-	// seenInCluster are the contacts that a founder has seen in its cluster, by address. If an operator takes one of
-	// them to another cluster later, the founder does not go there.
+	// seenInCluster has the addresses of contacts that were in the cluster that this node has bootstrapped. They are
+	// not polled again, so the node does not follow one that an operator moves elsewhere. Only run uses it.
 	seenInCluster map[string]bool
 
-	mu      sync.Mutex // guards standing and callers
+	mu      sync.Mutex // guards current and callers
 	current discoveryStatus
 	callers map[string]caller // by address
 
-	// memberContacts are the contacts that were in this node's cluster, by address, and at which version of its map.
-	// Only run uses it.
+	// memberContacts has the contacts that turned out to be peers, with the ring version at that time. They need no
+	// invitation until the map changes. Only run uses it.
 	memberContacts map[string]partition.Version
 
-	redirects chan redirect // from the founder of this node's cluster
-	newCaller chan struct{} // wakes a founder when there is a new caller
+	redirects chan redirect // from the node that has bootstrapped this node's cluster
+	newCaller chan struct{} // wakes run in stateBootstrapped
 
-	// Clients wait until hold ends. It has ended from the start unless holdIfEmpty says otherwise.
+	// Clients wait until hold is done. It is done from the start, unless holdIfEmpty replaces it.
 	hold        context.Context
 	releaseHold context.CancelFunc
 
-	target atomic.Pointer[joinTarget] // nil if the node is not about to join others
+	target atomic.Pointer[joinTarget] // nil unless a join is running
 }
 
-// discoveryStatus is how far the search is.
+// discoveryStatus is the progress of discovery.
 type discoveryStatus struct {
 	state          discoveryState
-	reason         string          // why the node is not ready, as it is not in its cluster yet; "" if it is
-	contacts       []admin.Contact // of --join; none if an operator has said otherwise
-	latestContacts []admin.Contact // of --join, or of the last request to join; peers may be there now
-	seed           string          // address of the node that this one asks first; "": not known yet
-	bootstraps     bool            // this node begins a cluster if there is none
+	reason         string          // why discovery keeps the node from being ready; "" if it does not
+	contacts       []admin.Contact // of --join; nil once they no longer apply
+	latestContacts []admin.Contact // of --join, or of the last join request; peers may have moved there
+	seed           string          // address of the node that this one defers to; "" if not known yet
+	bootstraps     bool            // this node will bootstrap if it finds no cluster
 }
 
 // discoveryNode is what discovery needs of its node.
@@ -115,12 +89,12 @@ const (
 )
 
 const (
-	// bootstrapDelay is how long a node must hear of no cluster before it begins one. Former peers connect several
-	// times a second.
+	// bootstrapDelay is how long a node must see no sign of a cluster before it bootstraps. Former peers connect
+	// several times a second.
 	bootstrapDelay = 5 * time.Second
-	// discoveryInterval is about how long a node waits before it asks its contacts again.
+	// discoveryInterval is the approximate time between two polls.
 	discoveryInterval = time.Second
-	// discoveryJoinTimeout is how long one try to join may wait for the other cluster.
+	// discoveryJoinTimeout is how long one attempt to join may wait for the other cluster.
 	discoveryJoinTimeout = 10 * time.Second
 )
 
@@ -160,8 +134,8 @@ func (d *discovery) contactAddresses(ctx context.Context) (all []string) {
 	return all
 }
 
-// destination returns the address of the node that this one is about to join, or asks first while it waits, and
-// whether it would begin a cluster itself.
+// destination returns the address of the node that this one is joining, or else of its seed while it waits, and
+// whether it would bootstrap. Other nodes follow these addresses to detect a cycle.
 func (d *discovery) destination() (address string, bootstraps bool) {
 	if st := d.status(); st.state == stateWaiting {
 		address, bootstraps = st.seed, st.bootstraps
@@ -172,8 +146,8 @@ func (d *discovery) destination() (address string, bootstraps bool) {
 	return address, bootstraps
 }
 
-// setReason sets why the node is not ready. It logs only changes: as a warning if somebody must do something,
-// such as give the node the secret of its cluster. Then clients are not held any longer either.
+// setReason sets why the node is not ready, and logs it if it has changed. If an operator must act, say on a wrong
+// secret, the line is a warning and the hold is released, since waiting will not help clients.
 func (d *discovery) setReason(reason string, needsOperator bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -188,19 +162,18 @@ func (d *discovery) setReason(reason string, needsOperator bool) {
 	}
 }
 
-// enterState enters a state in which the node may be ready. The caller holds the token of Node.changes.
+// enterState enters a state in which the node may be ready. The caller holds the change lock.
 func (d *discovery) enterState(state discoveryState) {
 	d.update(func(st *discoveryStatus) { st.state, st.reason = state, "" })
 }
 
-// stop ends the search, because an operator has decided where the node belongs.
+// stop ends discovery, because an operator has decided where the node belongs.
 func (d *discovery) stop() {
 	d.update(func(st *discoveryStatus) { st.state, st.reason, st.contacts = stateDone, "", nil })
 }
 
-// enterCluster ends the search of a node that is in a cluster with others. The node stays there, whatever
-// --join says. But if it has begun that cluster, before its last start, it goes on to listen for an older one
-// that knows it.
+// enterCluster ends discovery for a node that is in a cluster with others. It stays there, whatever --join says.
+// But if it has bootstrapped that cluster, before a restart, it keeps listening for an older one that claims it.
 func (d *discovery) enterCluster(r member.Record) {
 	d.update(func(st *discoveryStatus) {
 		if r.Ordered {
@@ -216,13 +189,13 @@ func (d *discovery) enterCluster(r member.Record) {
 	})
 }
 
-// run searches until the node is in its cluster. Then it goes where that cluster's founder sends it.
+// run polls until the node is in its cluster. From then on it sends invitations and follows redirects.
 func (d *discovery) run(ctx context.Context) {
 	select {
 	case <-time.After(holdDuration):
 	case <-d.hold.Done():
 	}
-	lastHeard := time.Now() // of a cluster, or of another reason not to begin one
+	lastHeard := time.Now() // of a cluster, or of another reason not to bootstrap
 	for d.status().state != stateDone {
 		mbr := d.node.membership()
 		found := d.poll(ctx, mbr)
@@ -269,7 +242,7 @@ func (d *discovery) run(ctx context.Context) {
 	}
 }
 
-// sleep waits before the next round of the search: less while clients are held, and not at all for a new caller.
+// sleep waits for the next poll. It waits less while clients are held, and a new caller cuts it short.
 func (d *discovery) sleep(ctx context.Context) error {
 	interval := discoveryInterval
 	if d.isHolding() {
@@ -283,7 +256,7 @@ func (d *discovery) sleep(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// joinDiscovered joins a cluster. Nodes that have joined this one go first, so that none is left behind.
+// joinDiscovered joins the cluster that a poll has found. This node's peers go first, so that none is left behind.
 func (d *discovery) joinDiscovered(ctx context.Context, mbr *member.Member, found pollResult) {
 	if d.status().state == stateBootstrapped && d.notReadyReason() == "" {
 		d.setReason(fmt.Sprintf("this node had bootstrapped a second cluster: it stops serving, and brings its data to the first one, of %s at %s",
@@ -296,7 +269,7 @@ func (d *discovery) joinDiscovered(ctx context.Context, mbr *member.Member, foun
 	}
 }
 
-// join tries once to join the cluster of the node at an address.
+// join makes one attempt to join the cluster at address.
 func (d *discovery) join(ctx context.Context, address string) {
 	join := d.node.newJoin(address)
 	err := d.node.changes.run(ctx, func(ctx, _ context.Context) error {
@@ -320,7 +293,7 @@ func (d *discovery) join(ctx context.Context, address string) {
 	}
 }
 
-// notReadyReason returns why the node is not ready; "" if the search does not keep it from that.
+// notReadyReason returns why discovery keeps the node from being ready, or "".
 func (d *discovery) notReadyReason() string { return d.status().reason }
 
 func (d *discovery) status() discoveryStatus {
@@ -329,8 +302,8 @@ func (d *discovery) status() discoveryStatus {
 	return d.current
 }
 
-// refusalReason returns why clients are not let in to ms; "" if they are. They are refused while this node is alone
-// and should be in a cluster.
+// refusalReason returns why clients are refused, or "". They are while the node is standalone and should be in a
+// cluster.
 func (d *discovery) refusalReason(mbr *member.Member) string {
 	if reason := d.notReadyReason(); reason != "" && mbr.IsStandalone() {
 		return reason

@@ -13,13 +13,13 @@ import (
 	"pipelinedht/partition"
 )
 
-// pollResult is what a node sees when it asks its contacts and callers once.
+// pollResult is the outcome of one round of discovery.
 type pollResult struct {
-	cluster       *joinrpc.Info // of the oldest cluster in which this node should be; nil: there is none
-	address       string        // of the node that has told of it
-	blocker       string        // why this node may not begin a cluster; "": it may, if that stays so
-	needsOperator bool          // obstacle does not pass by itself, as when a node does not let this one in
-	claimed       bool          // another cluster counts on this node, which therefore must not serve alone
+	cluster       *joinrpc.Info // the oldest cluster that this node should join; nil if there is none
+	address       string        // of the node that has described it
+	blocker       string        // why this node must not bootstrap; "" if nothing prevents it
+	needsOperator bool          // blocker will not clear by itself, as with a wrong secret
+	claimed       bool          // another cluster has this node as a peer, so it must not serve alone
 }
 
 func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
@@ -30,7 +30,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 		contacts = append(contacts, slices.DeleteFunc(d.node.cfg.resolveContact(ctx, c), func(a string) bool { return d.seenInCluster[a] }))
 	}
 	callers := d.recentCallers()
-	if !d.hasJoinFlag() && !isProvisional(mbr.Record) { // it has left, for a join that has failed
+	if !d.hasJoinFlag() && !isProvisional(mbr.Record) { // it has left its cluster for a join that failed
 		callers = nil
 	}
 	req := joinrpc.Request{Cluster: mbr.Record.Cluster, Invites: true}
@@ -65,8 +65,8 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 		return found
 	}
 	if waiting && found.blocker != "" {
-		// This node was told where to go, and that may be away from its former peers. So it listens only to
-		// callers whose cluster has one of its contacts.
+		// --join may be meant to take this node away from its former peers. So only those callers count whose cluster
+		// has one of its contacts.
 		all := slices.Concat(contacts...)
 		isContact := func(p partition.Peer) bool { return p.Address != d.node.address && slices.Contains(all, p.Address) }
 		maps.DeleteFunc(callers, func(address string, _ caller) bool {
@@ -78,9 +78,9 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	return found
 }
 
-// targetsDepartedNodes reports whether --join means nodes that were told to leave their cluster. That is so if this is
-// the first start of this node, and the list has no other nodes. Otherwise the list is older than the leave.
-// Then these nodes must not be fetched back, with their old values.
+// targetsDepartedNodes reports whether --join deliberately names nodes that have left their cluster: this is the
+// node's first start, and the list has no other nodes. Otherwise the list predates the leave, and must not bring
+// these nodes back with their stale values.
 func targetsDepartedNodes(mbr *member.Member, list []string, results map[string]joinrpc.InfoResult) bool {
 	return mbr.Record.Incarnation == 1 && !slices.ContainsFunc(list, func(address string) bool {
 		res := results[address]
@@ -88,11 +88,11 @@ func targetsDepartedNodes(mbr *member.Member, list []string, results map[string]
 	})
 }
 
-// addCandidate notes a cluster in which this node should be.
+// addCandidate records a cluster that this node should join. The oldest one wins. One without a leader blocks.
 func (r *pollResult) addCandidate(address string, info *joinrpc.Info) {
 	switch {
 	case !info.HasLeader:
-		// A node that is starting does not say its name, nor whether the quorum is lost.
+		// A node that is starting reports neither its name nor quorum loss.
 		if permanent := info.QuorumLoss != "" || info.Name == ""; permanent || !r.needsOperator {
 			r.blocker, r.needsOperator = fmt.Sprintf("the cluster at %s has no leader, so no node can join it: start its other nodes "+
 				"with their data, or recover it: dht raft recover --addr %s", address, shell.Quote(address)), permanent
@@ -102,7 +102,7 @@ func (r *pollResult) addCandidate(address string, info *joinrpc.Info) {
 	}
 }
 
-// isAbandoned reports whether a node is in a cluster that was given up by a recovery with this node's data.
+// isAbandoned reports whether info describes a cluster that this node's data was recovered from.
 func (d *discovery) isAbandoned(info *joinrpc.Info) bool {
 	return slices.Contains(d.node.state().Recovered, info.Cluster)
 }

@@ -1,64 +1,69 @@
-// Package node is one node of the hash table. It opens the parts of a node in order, closes them in reverse,
-// and takes the node from one cluster to the next: join, leave, and the import of the data that it brings.
+// Package node assembles one node. It opens the parts in order, closes them in reverse, and moves the node from one
+// cluster to the next: discovery and bootstrap, join, leave, recovery, and the import of the data that it brings.
 //
-// # Rooms
+// # Files
 //
-//	search, rejoin                 where does this node belong?
-//	node, state, memberships       opens and closes the parts; remembers what it must know after a crash
-//	join, move, leave, recover     take it from one cluster to another
-//	cancel, fit                    a leave that is taken back, or lacks space
-//	settings                       the cluster's settings, and the flags that name them
-//	table                          requests for keys
-//	doors                          who may come in: nodes and clients
-//	status, metrics                how it is
+//	node, config                              Open and Close
+//	state, datadir, legacy_upgrade            what is stored, and where; the upgrade of the legacy format
+//	listener, http, security                  the port, the HTTP server, TLS and authentication
+//	kv, gate                                  requests for keys
+//	membership, membership_set, change_lock   opening and starting memberships; one change at a time
+//	discovery, discovery_poll                 finding the cluster
+//	bootstrap, rejoin, cluster_merge          creating it; returning after an empty restart; merging two
+//	join, join_*, import                      joining a cluster
+//	rpc_server                                the other side of discovery and join
+//	leave, leave_*, departed, forget          leaving a cluster; removing a dead peer
+//	recover                                   recovery from permanent quorum loss
+//	settings                                  dht config, and the flags that name settings
+//	repair_reserve, replica_*                 how many replicas fit on this node
+//	status, status_*, node_report, format     /dht/status
+//	transfer_backlog                          the progress of rebalancing
+//	readiness, ring, metrics                  /readyz, /dht/ring, /metrics
+//	failpoints                                injected faults, only with that build tag
 //
-// What can do without the node has a package of its own, beside this one: member, visit, importer, limits and
-// clock.
+// The tests run whole clusters in simulated time, with the helpers in sim_*_test.go. What does not need a Node is
+// in the sibling packages member, joinrpc, importer, limits and clock.
 //
 // # Memberships
 //
-// A membership is this node's time in one cluster, under one node id. It has connections, a Raft directory,
-// and a generation of copies in the store. A node that stands alone is a member of a cluster of one. So a
-// join and a leave are the same kind of thing, because both end one membership and begin another. Only a node
-// that is joining has two.
+// A membership is this node's time in one cluster, under one node ID. It has connections, a Raft directory, and a
+// generation of replicas in the store. A standalone node is a member of a cluster of one. So a join and a leave are
+// alike: each ends one membership and starts another. Only a joining node has two.
 //
-//	Node: HTTP server, gate, store, disk space
+//	Node: HTTP server, gate, store, discovery
 //	  |
 //	  +-- member.Member (the current one)
-//	        +-- host.Host              the copies of partitions on this node, in the store
-//	        +-- fsm.Raft               the map that the cluster agrees on
+//	        +-- host.Host              this node's replicas, in the store
+//	        +-- fsm.Raft               the partition map
 //	        +-- transport.Transport    connections to the other nodes
 //
-// Store and HTTP server outlive memberships. Requests reach the current membership through a gate, which
-// holds them while the node changes from one to the next. So no request sees half a change, and none fails
-// because of it.
+// The store and the HTTP server outlive memberships. Requests reach the current membership through the gate, which
+// holds them during a change. So no request sees half a change, or fails because of one.
 //
 // # Crashes
 //
-// Every step of a join or leave is in the store's metadata (type state) before the next one begins. A node
-// that starts reads it and goes on from there. The steps are listed at the top of join.go and leave.go.
+// Each step of a join or leave is stored (type state) before the next one starts, and a restart resumes from there.
+// The steps are listed at the top of join.go and leave.go.
 //
 // # Goroutines
 //
-//	goroutine                       started by             waited for by
-//	HTTP server                     Open                   Node.Close (wg)
-//	finishStart, then the search    Open                   Node.Close (wg)
-//	Disk.Watch, Disk.Reclaim        Open                   Node.Close (wg)
-//	Clock.SavePeriodically                      Open                   Node.Close (wg)
-//	doors.watch                     Open                   Node.Close (wg)
-//	a join or leave                 changes.runWithoutQuorum      Node.Close (wg)
-//	whileQuorum                   who wants a decision   Node.Close (wg)
-//	import of a requested key       Importer.ImportKey         Node.Close (Importer.Wait)
-//	Clock.Compare,                  Node.startReplicas       Member.Close (wg)
-//	departed.clearWhenJoined,
-//	followSettings
-//	followMap                       member.Open            Member.Close (wg)
-//	watch, then Quorum.watch        Member.Start           Member.Close (wg)
-//	callMissing                     watch                  Member.Close (wg)
-//	whileLed                        Member.HandOver        Member.Close (wg)
+//	goroutine                          started by                     awaited by
+//	HTTP server                        Open                           Node.Close
+//	finishStart, then discovery.run    Open                           Node.Close
+//	Disk.Watch, Disk.Reclaim           Open                           Node.Close
+//	security.watch                     Open                           Node.Close
+//	Clock.SavePeriodically             Open                           Node.Close
+//	a join, leave or recovery          changeLock.runWithoutQuorum    Node.Close
+//	a watcher for quorum loss          changeLock.whileQuorum         Node.Close
+//	the import of a requested key      Importer.ImportKey             Node.Close (Importer.Wait)
+//	spaceManager.watch                 Node.openMembership            Member.Close
+//	Clock.Compare                      Node.startReplicas             Member.Close
+//	departed.clearWhenJoined           Node.startReplicas             Member.Close
+//	Node.followSettings                Node.startReplicas             Member.Close
+//	those of package member            Open, Start, HandOver there    Member.Close
 //
-// All others end before the function that starts them does. Package fsm lists its own.
+// All others end before the function that starts them returns. Package fsm lists its own.
 //
-// One change of membership at a time has the token of type changes. Only it writes the state and the current
-// membership. All exported methods may be called from any goroutine.
+// Only the holder of the change lock writes the state and the current membership. All exported methods are safe for
+// concurrent use.
 package node

@@ -16,8 +16,7 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// A binary of this build breaks the rule of the protocol that DHT_FAILPOINT names, to show that the tests of
-// real processes notice.
+// DHT_FAILPOINT names a rule of the protocol to break, to show that the tests with real processes notice.
 //
 // DHT_TEST_CLOCK gives the process a wrong clock, as after a boot without a battery. Example: with
 // -400000h,8s the clock is 400,000 hours behind at the start, and is right after 8 seconds. The default is 5
@@ -50,7 +49,7 @@ func init() {
 	}
 }
 
-// wrongClock returns the clock that DHT_TEST_CLOCK describes, for a process that was started at begun.
+// wrongClock returns the clock that DHT_TEST_CLOCK describes, for a process that started at start.
 func wrongClock(text string, start time.Time) (func() time.Time, error) {
 	offText, untilText, _ := strings.Cut(text, ",")
 	off, err := time.ParseDuration(offText)

@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Forget removes a peer that is gone for good. It is never refused for lack of space: the
-// replicas are lost either way, and their repair waits for room.
+// Forget removes a peer that is gone for good. It is never refused for lack of space: the replicas are lost either
+// way, and their repair waits for space.
 func (n *Node) Forget(ctx context.Context, name string, loseData bool) (admin.ForgetReport, error) {
 	mbr, err := n.table.enter(ctx, nil)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// formatCount writes a number as people read it: 1,024.
+// formatCount formats n with thousands separators: 1,024.
 func formatCount(n int) string {
 	if n < 1000 {
 		return strconv.Itoa(n)
@@ -19,7 +19,7 @@ func formatCount(n int) string {
 	return fmt.Sprintf("%s,%03d", formatCount(n/1000), n%1000)
 }
 
-// formatNames names the first few of many nodes.
+// formatNames lists the names of the first few nodes, and counts the rest.
 func formatNames(nodes []NodeStatus) string {
 	const shown = 8
 	var names []string
@@ -32,7 +32,7 @@ func formatNames(nodes []NodeStatus) string {
 	return strings.Join(names, ", ")
 }
 
-// formatDuration writes a time as people say it: 40 seconds, 5 minutes, 3 hours.
+// formatDuration rounds d to one unit: 40 seconds, 5 minutes, 3 hours.
 func formatDuration(d time.Duration) string {
 	switch {
 	case d < 90*time.Second:
@@ -43,10 +43,10 @@ func formatDuration(d time.Duration) string {
 	return english.Count(int(d.Round(time.Hour).Hours()), "hour", "hours")
 }
 
-// formatMiB writes a number of bytes for people, rounded up.
+// formatMiB rounds up to whole MiB.
 func formatMiB(bytes int64) string { return formatCount(int((bytes+1<<20-1)>>20)) + " MiB" }
 
-// reasonOf returns what an error says besides its kind.
+// reasonOf returns the text of err without the prefix that names its kind.
 func reasonOf(err error) string {
 	text := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
 	return strings.TrimPrefix(text, admin.ErrConflict.Error()+": ")

@@ -9,44 +9,35 @@ import (
 	"pipelinedht/partition"
 )
 
-// holdRequests lets new requests wait while the membership changes, and waits for the requests under way. It
-// waits for a third of requestTimeout at most. Otherwise one request that hangs would fail all others.
-func (g *gate) holdRequests(ctx context.Context, reason string) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout/3)
-	defer cancel()
-	g.hold(ctx, reason)
-}
-
 // gate stands between requests for keys and the node's current membership.
 //
-//	state      requests                                         set by
-//	open       enter                                            open
-//	holding    wait; nothing of them has taken effect           newGate, hold
-//	refusing   fail at once: the reason does not pass by itself refuse
+//	state      requests                                        set by
+//	open       pass                                            open
+//	holding    wait, and have had no effect yet                newGate, hold
+//	refusing   fail at once, since waiting would not help      refuse
 //
-// If the cluster has lost its majority, requests do not wait at a gate that holds, but fail at once (see
-// stall).
+// During quorum loss a holding gate also fails requests at once (see stall).
 //
-// A join or leave calls hold, changes the membership when the last request has left, and opens the gate
-// again. Its clients notice a pause of some milliseconds, and no error.
+// A join or leave calls hold, switches the membership once the last request has left, and opens the gate again.
+// Clients see a pause of some milliseconds, and no error.
 type gate struct {
 	mu         sync.Mutex
 	current    *member.Member  // where requests go; nil unless the gate is open
-	openCtx    context.Context // ends when the gate is no longer open to current; nil before it has been open
+	openCtx    context.Context // done once the gate is no longer open to current; nil before the first open
 	cancelOpen context.CancelFunc
 	inflight   int           // requests that have entered and not left
 	reason     string        // why the gate is not open, for users
 	refusing   bool          // requests fail at once while current is nil
-	stalled    error         // why requests do not wait at a gate that holds; nil if they wait
-	changed    chan struct{} // closed, and replaced, when the state changes or the last request leaves a gate that holds
+	stalled    error         // if set, a holding gate fails requests with it
+	changed    chan struct{} // closed and replaced when the state changes, or the last request leaves a holding gate
 }
 
 func newGate(reason string) *gate {
 	return &gate{reason: reason, changed: make(chan struct{})}
 }
 
-// enter waits until the gate is open, for requestTimeout at most, and returns the membership that the request is
-// for. The caller calls leave afterwards. The error is partition.ErrUnavailable, with the gate's reason.
+// enter waits until the gate is open, for requestTimeout at most, and returns the current membership. The caller
+// must call leave. The error is partition.ErrUnavailable, with the gate's reason.
 func (g *gate) enter(ctx context.Context) (*member.Member, error) {
 	mbr, changed, err := g.tryEnter()
 	if mbr != nil || err != nil {
@@ -65,7 +56,7 @@ func (g *gate) enter(ctx context.Context) (*member.Member, error) {
 	return mbr, err
 }
 
-// tryEnter enters an open gate, fails at one that refuses, and else returns the channel to wait for.
+// tryEnter is enter without waiting. At a holding gate it returns the channel to wait on.
 func (g *gate) tryEnter() (*member.Member, <-chan struct{}, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -92,11 +83,10 @@ func (g *gate) leave() {
 
 func (g *gate) open(mbr *member.Member) { g.set(mbr, "", false) }
 
-// refuse fails all requests from now on, those that wait included.
+// refuse fails all requests from now on, including those that are held.
 func (g *gate) refuse(reason string) { g.set(nil, reason, true) }
 
-// hold lets requests wait. It returns when none is inside any more, or when ctx ends. Without ctx, one
-// request that hangs would make all others time out.
+// hold makes new requests wait. It returns when none is in flight, or when ctx is done.
 func (g *gate) hold(ctx context.Context, reason string) {
 	g.set(nil, reason, false)
 	for {
@@ -114,14 +104,22 @@ func (g *gate) hold(ctx context.Context, reason string) {
 	}
 }
 
-// whileOpen returns a context that ends when the gate closes. The caller has entered the gate.
+// holdRequests is hold for a change of membership. It waits for a third of requestTimeout at most, so that one hung
+// request does not make the held ones time out.
+func (g *gate) holdRequests(ctx context.Context, reason string) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout/3)
+	defer cancel()
+	g.hold(ctx, reason)
+}
+
+// whileOpen returns a context that is done when the gate closes. The caller has entered the gate.
 func (g *gate) whileOpen() context.Context {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.openCtx
 }
 
-// stall sets why a gate that holds will not open before an operator does something; nil if it will.
+// stall sets why a holding gate will not open until an operator acts. nil clears it.
 func (g *gate) stall(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -147,7 +145,7 @@ func (g *gate) wakeLocked() {
 	g.changed = make(chan struct{})
 }
 
-// closedReason returns why requests wait or are refused; "" if the gate is open.
+// closedReason returns why requests wait or are refused, or "" if the gate is open.
 func (g *gate) closedReason() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()

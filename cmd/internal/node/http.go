@@ -42,7 +42,7 @@ var _ interface {
 // sampled rate-limits a logger, for lines that anyone who reaches the port can cause.
 func sampled(log *slog.Logger) *slog.Logger { return httpapi.Sparse(log) }
 
-// servePeer gives a connection to the membership that it is for. Visits are for the current one.
+// servePeer passes a connection from another node to the membership that it names. Join RPCs go to the current one.
 func (n *Node) servePeer(w http.ResponseWriter, r *http.Request) {
 	target, from := n.security.credentials.Target(r)
 	mbr := n.memberships.byID(target)
@@ -55,11 +55,11 @@ func (n *Node) servePeer(w http.ResponseWriter, r *http.Request) {
 	mbr.ServeHTTP(w, r)
 }
 
-// heldCluster is the node as httpapi.Cluster. During the hold it says nothing about the node's own empty
-// cluster, which may never serve. It waits instead, as requests for keys do.
+// heldCluster is the node as httpapi.Cluster. During the hold (see rejoin.go) its methods wait, like requests for
+// keys. Otherwise they would describe the node's own empty cluster, which may never serve.
 type heldCluster struct{ *Node }
 
-// Serving does not count the hold, because requests are accepted.
+// Serving returns nil during the hold, because requests are accepted.
 func (c heldCluster) Serving() error {
 	if c.discovery.isHolding() && c.gate.closedReason() == "" {
 		return nil
@@ -73,7 +73,7 @@ func (c heldCluster) Ready() error {
 }
 
 func (c heldCluster) Ring() *partition.Map {
-	if c.discovery.isHolding() { // the test comes first, because this is on the path of requests
+	if c.discovery.isHolding() { // cheaper than the receive, and this is on the request path
 		<-c.discovery.hold.Done()
 	}
 	return c.Node.Ring()
@@ -87,6 +87,6 @@ func (c heldCluster) AwaitRing(ctx context.Context) (*partition.Map, error) {
 }
 
 func (c heldCluster) Status(ctx context.Context, mayRead func(key string) bool) any {
-	_ = c.discovery.awaitHold(ctx) // if ctx ends first, the status says why the node is not ready
+	_ = c.discovery.awaitHold(ctx) // if ctx is done first, the status says why the node is not ready
 	return c.Node.Status(ctx, mayRead)
 }

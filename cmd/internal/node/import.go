@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// loadImport makes the importer if the state says that an import is under way.
+// loadImport creates the importer if s has an unfinished import.
 func (n *Node) loadImport(s state) error {
 	if s.Import == nil {
 		return nil
@@ -27,8 +27,8 @@ func (n *Node) loadImport(s state) error {
 	return err
 }
 
-// writeImport carries out an import in the current cluster, whether the gate is open or not. Only a primary
-// whose map has this node may take it (Op.Since), because others may still give versions below S.
+// writeImport writes an imported record to the current cluster, bypassing the gate. Only a primary whose map has
+// this node may accept it (Op.Since), because others may still assign timestamps below the join's (see join.go).
 func (n *Node) writeImport(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
 	mbr := n.membership()
 	h, agreed := mbr.Host(), mbr.Raft.Map()
@@ -55,9 +55,8 @@ func (n *Node) fateOf(p partition.ID, since partition.Version) importer.Fate {
 	return importer.Undecided
 }
 
-// endImportIfDone is for a node that has crashed just after the cluster had heard that the import is done.
-// From then on deletes leave no tombstones, so nothing may be imported again. The caller ensures that the map
-// is the present one.
+// endImportIfDone handles a crash just after the cluster has committed fsm.ImportDone. From then on deletes leave no
+// tombstones, so importing again could resurrect keys. The membership's map must be up to date.
 func (n *Node) endImportIfDone(mbr *member.Member) {
 	im := n.imports.Load()
 	if im == nil || !im.Intent.Announced {
@@ -68,7 +67,7 @@ func (n *Node) endImportIfDone(mbr *member.Member) {
 	}
 }
 
-// importAll imports everything that is left, and deletes the old generation.
+// importAll imports all remaining records, and deletes the old generation.
 func (n *Node) importAll(ctx context.Context, mbr *member.Member, im *importer.Importer) error {
 	if !im.IsFinished() {
 		if err := im.Run(ctx); err != nil {

@@ -14,63 +14,62 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// How a node joins a cluster. It serves requests all the time, but in steps 5 to 8 they wait, usually for
-// less than a second. After a crash, Node.resumeChange goes on with the step in the third column. That is
-// the right step if the crash came after the second column was stored.
+// How a node joins a cluster. It serves requests throughout, but in steps 5 to 8 they are held, usually for less
+// than a second. After a crash, Node.resumeChange resumes at the step in the third column, provided that the second
+// column was stored.
 //
-//	step                                                  stored in it          a start after a crash goes on with
-//	 1 findCluster asks the contacts who they are         nothing               nothing: there is no join
-//	 2 leave the present cluster, if it has other nodes   see leave.go          nothing: this node stands alone
+//	step                                                  what it stores        a restart resumes at
+//	 1 findCluster calls the contacts                     nothing               nothing: there is no join
+//	 2 leave the current cluster, if it has other nodes   see leave.go          nothing: this node is standalone
 //	 3 fsm.Departing: others cannot join this node        own Raft log          admitJoiners: others can join again
-//	 4 choose a new node id                               state.Join            step 5
-//	 5 openMembership under the new id                    new Raft directory    step 5
-//	 6 becomePeer: the other cluster adds the new id      its Raft log          step 5: it finds out in step 6
+//	 4 choose a new node ID                               state.Join            step 5
+//	 5 openMembership under the new ID                    new Raft directory    step 5
+//	 6 becomePeer: the other cluster adds the new ID      its Raft log          step 5; step 6 finds out
 //	 7 switchOver: the new membership is the current one, state.Membership,     step 8
-//	   the old copies are still to be imported            state.Import
-//	 8 start the copies, open the gate                    nothing               step 8
+//	   the old replicas are still to be imported          state.Import
+//	 8 start the replicas, open the gate                  nothing               step 8
 //	 9 importAll writes the old records to the cluster,   no state.Import       nothing: the join is done
-//	   then the old copies are deleted
-//	10 wait until this node has its share of the copies   nothing               nothing: the join is done
+//	   then the old replicas are deleted
+//	10 wait until this node has its share of replicas     nothing               nothing: the join is done
 //
-// If the other cluster refuses in step 6, rollBack undoes steps 3 to 5. But an answer may get lost. Then the
-// cluster may count on the new id, and its vote, without this node knowing. So a refusal counts only in two
-// cases. In the first one, the join was aborted there for ever. In the second one, the new Raft log is still
-// empty, so no node has ever heard of the new id. The new id is never used again.
+// If the other cluster refuses in step 6, rollBack undoes steps 3 to 5. But a response may be lost, and the cluster
+// may then count on the new ID and its vote without this node knowing. So a refusal is final in only two cases: the
+// cluster has aborted the join for good, or the new Raft log is still empty, so that no node has ever heard from the
+// new ID. That ID is never used again.
 //
-// If the other cluster falls silent for good at this very moment, this node gives the join up after
-// Config.ReplaceAfter. If the other cluster comes back, it drops the new id after the same time.
+// If the other cluster becomes unreachable at this very moment, this node gives up after Config.ReplaceAfter. If
+// the cluster comes back, it removes the new ID after the same time.
 //
-// If both sides have a key, the later write wins. Versions (stamps) are times, so the clocks of both sides
-// matter. The join has a stamp S by the other cluster's clock. What this node brings is written at S at most,
-// and whatever clients write after step 6 gets more than S. Example: S is 1000, and this node's clock is
-// ahead. Its record of version 1700 is imported as 1000, and loses against a write after the join, which gets
-// 1001 or more.
+// If both sides have a key, the last write wins. Versions are timestamps, so the clocks of both sides matter. The
+// join has a timestamp S from the other cluster's clock. Imported records get at most S, and every write after step
+// 6 gets more than S. Example: S is 1000, and this node's clock is ahead. Its record of version 1700 is imported as
+// 1000, and loses to a write after the join, which gets 1001 or more.
 
 const (
-	// retryInterval is about how long a join waits before it asks again.
+	// retryInterval is the approximate time between two attempts of a join.
 	retryInterval = 200 * time.Millisecond
-	// followTimeout is how long a node that others have joined meanwhile stays with them. In this time its
-	// target may join them, too. Afterwards the node leaves them. See joinTarget.
+	// followTimeout is how long a joiner stays with nodes that have joined it meanwhile. Its target may join them too
+	// in that time. Afterwards the joiner leaves them. See joinTarget.
 	followTimeout = 5 * time.Second
-	// bootstrapWaitTimeout is how long a join waits for a node that looks for a cluster, and begins one in bootstrapDelay.
+	// bootstrapWaitTimeout is how long a join waits for a target that is still in discovery.
 	bootstrapWaitTimeout = 2 * bootstrapDelay
 )
 
 var (
-	// errClusterChanged says that the cluster to join, or this node's own, has changed, and the join has to start
-	// again. Nothing else has happened.
+	// errClusterChanged means that the target's cluster or this node's own has changed, so the join must start over.
+	// The attempt has had no effect.
 	errClusterChanged = errors.New("the cluster to join is joining another one")
 )
 
-// joinRequest is one request to join, over all its tries.
+// joinRequest is one join, across all its attempts.
 type joinRequest struct {
 	node            *Node
 	contacts        []admin.Contact
-	byOperator      bool      // by an operator
-	wasStandalone   bool      // when it was asked
-	hasLeft         bool      // another cluster, for this join
-	since           time.Time // when it began, or when the node was last seen to stay (see joinTarget)
-	cancelledLeaves uint64    // Node.cancelledLeaves when it was asked
+	byOperator      bool      // not by discovery
+	wasStandalone   bool      // when the request arrived
+	hasLeft         bool      // the node has left its former cluster for this join
+	since           time.Time // when the request arrived, or the node last won a cycle (see joinTarget)
+	cancelledLeaves uint64    // Node.cancelledLeaves when the request arrived
 }
 
 // joinFunc runs a join. ctx is the node's context. Once client is done, the join stops waiting for other nodes.
@@ -83,8 +82,8 @@ func newJoinRequest(n *Node, contacts []admin.Contact, byOperator bool) *joinReq
 	}
 }
 
-// Join leaves the present cluster, if it has other nodes, and joins the cluster of the first contact that
-// answers. If the node cannot find its own cluster, it first looks for that at the contacts.
+// Join leaves the current cluster, if it has other nodes, and joins that of the first usable contact. A node that
+// has lost its quorum first looks for its own cluster at the contacts, since its peers may have new addresses.
 func (n *Node) Join(client context.Context, contacts []admin.Contact) (report admin.JoinReport, err error) {
 	n.discovery.update(func(now *discoveryStatus) { now.latestContacts = contacts })
 	if mbr := n.membership(); mbr.Quorum.Err() != nil {
@@ -95,7 +94,7 @@ func (n *Node) Join(client context.Context, contacts []admin.Contact) (report ad
 		done, err = j.run(ctx, client)
 		return err
 	})
-	if err == nil { // else the join may go on
+	if err == nil { // otherwise the join may still be running, and write done
 		report = done
 	}
 	return report, err
@@ -118,7 +117,7 @@ func (j *joinRequest) run(ctx, client context.Context) (admin.JoinReport, error)
 	return j.node.finishJoin(ctx)
 }
 
-// changeCluster takes steps 1 to 8. It starts again while one of the clusters is joining another one.
+// changeCluster runs steps 1 to 8. It starts over while either cluster is joining another one.
 func (j *joinRequest) changeCluster(ctx, client context.Context) error {
 	j.node.discovery.target.Store(&joinTarget{since: time.Now()})
 	defer j.node.discovery.target.Store(nil)
@@ -138,12 +137,12 @@ func (j *joinRequest) changeCluster(ctx, client context.Context) error {
 	}
 }
 
-// prepare takes steps 1 and 2. It returns a cluster when this node stands alone and can join it.
+// prepare runs steps 1 and 2. It returns a cluster once this node is standalone and can join it.
 func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, error) {
 	mbr := j.node.membership()
 	if j.node.state.get().Import != nil && mbr.IsStandalone() {
-		// The data that an earlier join has brought is imported first. The next join takes its stamp S
-		// afterwards, so that no write that is made here meanwhile is above S.
+		// Finish the import of an earlier join first. This join takes its timestamp S afterwards, so that no write
+		// made here meanwhile is above S.
 		if _, err := j.node.finishJoin(ctx); err != nil {
 			return nil, err
 		}
@@ -159,7 +158,7 @@ func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, err
 	}
 	switch standalone := mbr.IsStandalone(); {
 	case !standalone && j.wasStandalone && time.Since(j.since) < followTimeout:
-		return nil, errClusterChanged // others have come, and perhaps the target follows them
+		return nil, errClusterChanged // others have joined this node, and the target may follow them
 	case !standalone:
 		err := j.node.leave(ctx, waitCtx, false, j.cancelledLeaves)
 		if errors.Is(err, fsm.ErrLastPeer) && expectsPeer(mbr) {
@@ -179,7 +178,7 @@ func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, err
 	return c, nil
 }
 
-// attempt takes steps 3 to 8. After an error everything is as it was before step 3.
+// attempt runs steps 3 to 8. After an error, all is as it was before step 3.
 func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 	old := j.node.membership()
 	intent := joinIntent{
@@ -215,7 +214,7 @@ func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 	return m.run(ctx)
 }
 
-// finishJoin takes steps 9 and 10.
+// finishJoin runs steps 9 and 10.
 func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
 	mbr, im := n.membership(), n.imports.Load()
 	ctx, cancel := mbr.WhileMember(ctx)
@@ -244,8 +243,8 @@ func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
 	return report, nil
 }
 
-// expectsPeer reports whether a peer is on its way into this cluster. Such a peer was added, and has not
-// shown itself yet. It will come, or be dropped again.
+// expectsPeer reports whether a peer has been added to this cluster but has not come up yet. It will either come
+// up or be removed again.
 func expectsPeer(mbr *member.Member) bool {
 	m := mbr.Raft.Map()
 	return m != nil && slices.ContainsFunc(m.Peers, func(p partition.Peer) bool {

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// addTimeout is how long a joiner asks to be added without a clear answer. Then it asks to abort.
+// addTimeout is how long a joiner retries Add without a definite response. Then it sends Abort.
 const addTimeout = 8 * time.Second
 
 var (
@@ -23,16 +23,16 @@ var (
 		partition.ErrUnavailable)
 )
 
-// admission decides what a joiner asks next. It goes by the answers so far.
+// admission is the joiner's state machine for step 6 of a join. It picks each request from the responses so far.
 type admission struct {
 	intent joinIntent
 	level  partition.Level // of this node's release
 	zone   string
 	weight int
 	start  time.Time
-	// pending means that a question to add this node may still take effect.
+	// pending is true if an earlier Add may still take effect.
 	pending bool
-	// refusal is why the node must not be added any more. Once it is set, the node asks to abort.
+	// refusal is why the node must no longer be added. Once it is set, the requests are Abort.
 	refusal error
 	moved   map[string]bool // contacts that have left the cluster
 }
@@ -44,7 +44,7 @@ func newAdmission(intent joinIntent, level partition.Level, zone string, weight 
 		zone:    zone,
 		weight:  weight,
 		start:   time.Now(),
-		pending: intent.Membership.Incarnation > 1, // asked before a crash
+		pending: intent.Membership.Incarnation > 1, // an Add may have been sent before the restart
 		moved:   make(map[string]bool),
 	}
 }
@@ -66,8 +66,8 @@ func (a *admission) nextRequest() joinrpc.Request {
 	return req
 }
 
-// handleResponse judges the answer to question. It is decided when the node was added (nil), when it never will be, or
-// when no contact is left to ask.
+// handleResponse processes the response to nextRequest. The admission is decided when the node was added (the error
+// is nil), when it never will be, or when no contact is left.
 func (a *admission) handleResponse(address string, resp joinrpc.Response, err error) (decided bool, _ error) {
 	adding := a.refusal == nil
 	if err != nil {
@@ -97,7 +97,7 @@ func (a *admission) handleResponse(address string, resp joinrpc.Response, err er
 	return false, nil
 }
 
-// refuse ends the asking at once if no question is pending, otherwise when the join has been aborted.
+// refuse records a refusal. It is final at once if no Add is pending, and otherwise once the join is aborted.
 func (a *admission) refuse(cause error) (decided bool, _ error) {
 	if a.refusal == nil {
 		a.refusal = cause
@@ -105,8 +105,8 @@ func (a *admission) refuse(cause error) (decided bool, _ error) {
 	return !a.pending, a.refusal
 }
 
-// run asks one contact after the other. Nil means that the node was added. Any other error than ctx's means
-// that it never will be, or that no contact is left to ask.
+// run calls the contacts in turn, and returns nil once the node was added. Any error but that of ctx means that it
+// never will be, or that no contact is left.
 func (a *admission) run(ctx context.Context, client *joinrpc.Client) error {
 	for i := 0; ; i++ {
 		address := a.intent.Contacts[i%len(a.intent.Contacts)]

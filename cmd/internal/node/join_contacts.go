@@ -22,7 +22,7 @@ import (
 // remoteCluster is a cluster that this node can join, as one of its peers has described it.
 type remoteCluster struct {
 	joinrpc.Info
-	addresses []string // of its peers; the one that has answered comes first
+	addresses []string // of its peers; the first one has responded
 }
 
 func (c *remoteCluster) address() string {
@@ -40,11 +40,11 @@ var (
 	errSelfJoin = fmt.Errorf("%w: a node cannot join itself; name another one", admin.ErrJoin)
 )
 
-// findTimeout is how long contacts are asked again whose connection breaks, as when they are joining others.
+// findTimeout is how long contacts are retried whose connection breaks, as it does while they join others.
 const findTimeout = 2 * time.Second
 
-// unreachableReason returns why this node and the one that has answered for c cannot be peers; "" if they can. They
-// cannot if one does not reach the other at the address that all are told.
+// unreachableReason returns why this node and the contact cannot be peers, or "" if they can. Each must reach the
+// other at its advertised address.
 func unreachableReason(ctx context.Context, mbr *member.Member, c *remoteCluster) string {
 	contacted, advertised := c.addresses[0], c.address()
 	if c.CallbackError != "" {
@@ -67,8 +67,8 @@ func isNotListening(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.As(err, &dns)
 }
 
-// noNodeMessage says that a node cannot be asked. The text is the same for everything that is not a node.
-// Otherwise a client could explore this node's network by joins.
+// noNodeMessage describes a failed call. The text is the same for everything that is not a node, so that a client
+// cannot use joins to scan this node's network.
 func noNodeMessage(address string, err error) string {
 	if errors.Is(err, joinrpc.ErrNoInfo) {
 		return err.Error()
@@ -83,8 +83,8 @@ func clusterFlag(name string) string {
 	return fmt.Sprintf("--cluster %q", name)
 }
 
-// findCluster asks the contacts, in order, until one is in a cluster that this node can join. Nothing is
-// given up before that is known.
+// findCluster runs step 1: it calls the contacts in order until one is in a cluster that this node can join. The
+// node gives up nothing before it knows that.
 func (j *joinRequest) findCluster(ctx context.Context, mbr *member.Member) (*remoteCluster, error) {
 	for start := time.Now(); ; {
 		c, retry, err := j.tryContacts(ctx, mbr)
@@ -94,7 +94,7 @@ func (j *joinRequest) findCluster(ctx context.Context, mbr *member.Member) (*rem
 	}
 }
 
-// tryContacts asks each contact once. again reports whether it is worth asking all of them again.
+// tryContacts calls each contact once. retry reports whether another round may succeed.
 func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
 	c *remoteCluster, retry bool, err error) {
 	var failures []string
@@ -120,7 +120,7 @@ func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
 			self = true
 			continue
 		case info.Cluster == mbr.Record.Cluster && mbr.IsOver():
-			// It has to leave first. Otherwise the data that it has kept would not come along.
+			// The node was removed, and must leave first. Otherwise the data that it has kept would not be imported.
 			return nil, false, fmt.Errorf("%w: %s", admin.ErrConflict, j.node.gate.closedReason())
 		case info.Cluster == mbr.Record.Cluster:
 			return nil, false, errAlreadyMember
@@ -177,8 +177,8 @@ func (c Config) checkCluster(mbr *member.Member, info *joinrpc.Info) error {
 	return nil
 }
 
-// zoneIn returns the zone of this node in a cluster that it joins. Without --zone, a node that has lost its
-// data gets the zone that it had there.
+// zoneIn returns this node's zone in the cluster that it joins. Without --zone, a node that has lost its data gets
+// its former zone back.
 func (c Config) zoneIn(address string, info *joinrpc.Info) string {
 	if p, found := c.formerSelf(address, info); found && c.Zone == "" {
 		return p.Zone
@@ -195,7 +195,7 @@ func (c Config) resolveContact(ctx context.Context, contact admin.Contact) []str
 	ctx, cancel := context.WithTimeout(ctx, joinrpc.InfoTimeout)
 	defer cancel()
 	found, err := c.Lookup(ctx, host)
-	ips := slices.Clone(found) // others may have been given the same slice
+	ips := slices.Clone(found) // Lookup may share the slice
 	for i, ip := range ips {
 		ips[i] = ip.Unmap()
 	}

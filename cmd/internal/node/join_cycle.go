@@ -8,27 +8,26 @@ import (
 	"pipelinedht/cmd/internal/member"
 )
 
-// joinTarget is the node to which a node goes that is about to join others.
+// joinTarget is the node that a running join is headed for.
 //
-// If others joined such a node, it would leave them again a moment later. So a node that stands alone and has
-// a target lets no others in, and those that want to join it wait. But often all nodes of a new cluster start
-// at the same moment, each with --join. Then they may wait in a ring:
+// If others joined a node that is about to join elsewhere, it would leave them again a moment later. So a
+// standalone node with a target refuses joiners, and they wait. But the nodes of a new cluster often start at the
+// same moment, each with --join, and could deadlock in a cycle:
 //
 //	a joins b, b joins c, c joins a
 //
-// The joins may form a ring. Then the node whose cluster has the lowest id stays, and lets the next one in.
-// Example: a is the lowest. c joins a. Then b joins c, which is in a's cluster now. At last, a finds that b
-// is in its own cluster. So a is a member already, and its join is done.
+// The node with the lowest cluster ID wins the cycle: it stays, and admits the next one. Example: a wins. c joins a.
+// Then b joins c, which is in a's cluster by now. Finally a finds b in its own cluster, so its join is done.
 type joinTarget struct {
-	address   string    // "" if no contact has answered yet
-	since     time.Time // without an address: when the join began; no node is let in for joinrpc.InfoTimeout
-	winsCycle bool      // it is the lowest in a ring
+	address   string    // "" until a contact has responded
+	since     time.Time // without an address: when the join started; joiners are refused for joinrpc.InfoTimeout
+	winsCycle bool      // this node stays, and admits joiners
 }
 
-// maxCycleLength is how many nodes a ring may have. In a longer one the joins wait until one is given up.
+// maxCycleLength bounds the search for a cycle. In a longer one, the joins wait until one of them times out.
 const maxCycleLength = 64
 
-// refusesJoiners reports whether this node stands alone and is about to join others.
+// refusesJoiners reports whether this node is standalone and about to join others.
 func (d *discovery) refusesJoiners(mbr *member.Member) bool {
 	t := d.target.Load()
 	switch {
@@ -40,8 +39,8 @@ func (d *discovery) refusesJoiners(mbr *member.Member) bool {
 	return t != nil && (t.address != "" || time.Since(t.since) < joinrpc.InfoTimeout)
 }
 
-// winsCycle reports whether the targets, from the node described by info on, lead back to this node's
-// cluster, and none on the way has a cluster with a lower id.
+// winsCycle follows the chain of targets from info. It reports whether that leads back to this node's cluster
+// without passing a lower cluster ID.
 func winsCycle(ctx context.Context, mbr *member.Member, info *joinrpc.Info) bool {
 	for range maxCycleLength {
 		if info.Joining == "" || info.Cluster < mbr.Record.Cluster {

@@ -14,21 +14,21 @@ import (
 )
 
 const (
-	// admissionTimeout is how long a joiner waits for a clear answer, and then again for a map that has it.
-	// Requests wait as long.
+	// admissionTimeout is how long a joiner waits for a definite response, and then again for a map that includes it.
+	// Requests are held all that time.
 	admissionTimeout = 15 * time.Second
-	// removalPollInterval is how often a joiner that its new cluster has called asks whether it was dropped.
+	// removalPollInterval is how often a joiner that has heard from the new cluster checks whether it was removed.
 	removalPollInterval = 2 * time.Second
 )
 
-// joinSwitch takes the node from its old membership to the next one: steps 5 to 8 of a join.
+// joinSwitch moves the node from its old membership to the next one: steps 5 to 8 of a join.
 type joinSwitch struct {
 	node      *Node
 	intent    joinIntent
 	old, next *member.Member // next is nil before it is open
 }
 
-// run takes steps 5 to 8. Requests wait until it is known which membership they are for.
+// run runs steps 5 to 8. Requests are held until it is known which membership they are for.
 func (sw *joinSwitch) run(ctx context.Context) error {
 	sw.node.gate.holdRequests(ctx, "the node is joining another cluster")
 	var err error
@@ -37,13 +37,14 @@ func (sw *joinSwitch) run(ctx context.Context) error {
 	}
 	if err := sw.becomePeer(ctx); err != nil {
 		if ctx.Err() != nil {
-			return member.ErrClosed // the next start goes on
+			return member.ErrClosed // the next start resumes the join
 		}
 		return sw.rollBack(ctx, err)
 	}
 	return sw.switchOver(ctx)
 }
 
+// rollBack undoes steps 3 to 5, and returns cause.
 func (sw *joinSwitch) rollBack(ctx context.Context, cause error) error {
 	if sw.next != nil {
 		if err := sw.node.memberships.close(sw.next); err != nil {
@@ -73,7 +74,7 @@ func admitJoiners(ctx context.Context, mbr *member.Member) error {
 	return nil
 }
 
-// switchOver takes steps 7 and 8.
+// switchOver runs steps 7 and 8.
 func (sw *joinSwitch) switchOver(ctx context.Context) error {
 	joined := sw.next.Raft.Map()
 	if err := sw.old.AdmitLost(joined); err != nil {
@@ -95,16 +96,15 @@ func (sw *joinSwitch) switchOver(ctx context.Context) error {
 		s.Membership.HasRaft = true
 		s.Join = nil
 		s.Import = &imports
-		// The cluster still lives. This node was only cut off when it was recovered. If the entry stayed, the
-		// other nodes would be told to give the cluster up.
+		// If this node was recovered from the cluster that it joins, it was only cut off. With the entry in place, it
+		// would tell the other nodes to abandon their cluster.
 		s.Recovered = slices.DeleteFunc(slices.Clone(s.Recovered), func(c partition.ClusterID) bool { return c == imports.Cluster })
 	})
 	if err != nil {
 		return err
 	}
 	sw.node.memberships.current.Store(sw.next)
-	// The old membership closes before the import reads its copies, because a write that was stuck in it may
-	// still change them.
+	// Close the old membership before the import reads its replicas, because a stuck write may still change them.
 	if err := sw.node.memberships.close(sw.old); err != nil {
 		sw.node.log.Warn("join", "error", err)
 	}
@@ -115,13 +115,13 @@ func (sw *joinSwitch) switchOver(ctx context.Context) error {
 	return sw.node.startServing(ctx, sw.next)
 }
 
-// becomePeer takes step 6. It returns nil once the next membership has a map that has this node. After any
-// other error than ctx's, no node counts on the new id, or those that do will drop it.
+// becomePeer runs step 6. It returns nil once the next membership's map includes this node. After any error but that
+// of ctx, no node counts on the new ID, or those that do will remove it.
 func (sw *joinSwitch) becomePeer(ctx context.Context) error {
 	start := time.Now()
 	ctx, cancel := context.WithCancel(ctx)
 	rpcCtx, stop := context.WithTimeout(ctx, admissionTimeout)
-	seen := make(chan struct{}) // closed when next is a peer, or ctx has ended
+	seen := make(chan struct{}) // closed when next is a peer, or ctx is done
 	go func() {
 		defer stop()
 		defer close(seen)
@@ -150,7 +150,7 @@ func (sw *joinSwitch) becomePeer(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case sw.next.Raft.Status().LastIndex == 0:
-			return cause // a leader sends its log only to nodes that were added, so nothing was said under the new id
+			return cause // a leader sends its log only to nodes that were added, so the new ID has never voted or acknowledged
 		case sw.next.WasRemoved(ctx):
 			return errRemovedByTarget
 		case time.Since(start) > sw.node.cfg.ReplaceAfter:

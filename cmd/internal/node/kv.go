@@ -13,12 +13,12 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// table carries out requests for keys, for kv.Table. They go to the node's current membership. If the
-// node still has to import a key into the cluster, it does that first.
+// table implements kv.Table. It passes requests through the gate to the current membership. While the node is
+// importing, a request first imports the keys that it touches, so that clients see what the node has brought.
 type table struct {
 	gate          *gate
 	importer      func() *importer.Importer   // returns nil if nothing is left to import
-	refusalReason func(*member.Member) string // why clients are not let in; "" if they are
+	refusalReason func(*member.Member) string // why clients are refused, or ""
 	awaitHold     func(context.Context) error // waits while a node that has started empty listens for its cluster
 }
 
@@ -47,8 +47,6 @@ func (t *table) Write(ctx context.Context, op partition.Op) (partition.Outcome, 
 	return mbr.Host().Write(ctx, op)
 }
 
-// Batch carries out operations on different keys, for kv.Table. If this node still has to import any of
-// the keys into the cluster, it does that first.
 func (t *table) Batch(ctx context.Context, requests []*partition.Request) {
 	mbr, err := t.enter(ctx, nil)
 	if err == nil {
@@ -71,8 +69,8 @@ func (t *table) Batch(ctx context.Context, requests []*partition.Request) {
 	}
 }
 
-// Await waits for a key, for kv.Table. A join or leave does not wait until Await returns. Await then
-// goes on waiting in the other cluster.
+// Await does not stay inside the gate, so that a join or leave need not wait for a long poll. After such a change
+// it continues in the new cluster.
 func (t *table) Await(ctx context.Context, w *partition.Wait) error {
 	for {
 		mbr, err := t.enter(ctx, w.Key)
@@ -93,8 +91,7 @@ func (t *table) Await(ctx context.Context, w *partition.Wait) error {
 	}
 }
 
-// List returns a page of a listing, for kv.Table. If this node still has to import keys into the
-// cluster, it does that first. Otherwise a client would take a page without them for a complete one.
+// List waits for the import to finish. Otherwise a client would take a page that lacks keys for a complete one.
 func (t *table) List(ctx context.Context, l partition.Listing) (partition.Page, error) {
 	mbr, err := t.enter(ctx, nil)
 	if err != nil {
@@ -109,7 +106,7 @@ func (t *table) List(ctx context.Context, l partition.Listing) (partition.Page, 
 	return mbr.Host().List(ctx, l)
 }
 
-// Count counts the keys of a listing, for kv.KeyCounter. It may take minutes, so a join or leave does not wait for it.
+// Count may take minutes, so a join or leave does not wait for it.
 func (t *table) Count(ctx context.Context, l partition.Listing, add func(keys int) error) error {
 	mbr, err := t.enterImported(ctx)
 	if err != nil {
@@ -118,8 +115,7 @@ func (t *table) Count(ctx context.Context, l partition.Listing, add func(keys in
 	return mbr.Host().Count(ctx, l, add)
 }
 
-// enterImported passes through the gate for a long read, and waits until this node has imported all its keys
-// into the cluster.
+// enterImported is enter for a long read. It leaves the gate at once, and waits for the import to finish.
 func (t *table) enterImported(ctx context.Context) (*member.Member, error) {
 	mbr, err := t.enter(ctx, nil)
 	if err != nil {
@@ -132,7 +128,7 @@ func (t *table) enterImported(ctx context.Context) (*member.Member, error) {
 	return mbr, err
 }
 
-// Snapshot reads a partition as it stood at one moment, for kv.Table. A join or leave ends it.
+// Snapshot fails if the node joins or leaves meanwhile.
 func (t *table) Snapshot(
 	ctx context.Context, p partition.ID, reserve func(bytes int) (func(), error), f func(partition.Page) error,
 ) error {
@@ -150,7 +146,7 @@ func (t *table) SnapshotOf(
 	return mbr.Host().SnapshotOf(ctx, p, prefix, reserve, f)
 }
 
-// Feed tells of changes, for kv.Table. A join or leave ends it.
+// Feed runs the changefeed. A join or leave ends it.
 func (t *table) Feed(ctx context.Context, feed partition.Feed, f func([]partition.Event) error) error {
 	mbr, err := t.enter(ctx, nil)
 	if err != nil {
@@ -160,8 +156,8 @@ func (t *table) Feed(ctx context.Context, feed partition.Feed, f func([]partitio
 	return mbr.Host().Feed(ctx, feed, f)
 }
 
-// enter enters the gate for a request about key. If this node still has to import the key into the cluster,
-// it does that first. For a request that is about no key, key is nil.
+// enter enters the gate, and imports key if that is still pending. key is nil if the request has no single key.
+// Unless there is an error, the caller must leave the gate.
 func (t *table) enter(ctx context.Context, key []byte) (*member.Member, error) {
 	if err := t.awaitHold(ctx); err != nil {
 		return nil, err

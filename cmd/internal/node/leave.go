@@ -12,26 +12,26 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// How a node leaves its cluster. It serves requests all the time, but in steps 5 to 7 they wait, usually for
-// less than a second.
+// How a node leaves its cluster. It serves requests throughout, but in steps 5 to 7 they are held, usually for less
+// than a second.
 //
-//	step                                                  stored in it          a start after a crash goes on with
-//	1 chooseReplicas: keep those that it is primary for     state.Leave           step 2
-//	2 RequestRemoval: the map has this node as leaving    the Raft log          step 2, which finds that it is done
-//	3 WaitUntilRemoved: others copy what they lack, then  the Raft log          the same
+//	step                                                   what it stores      a restart resumes at
+//	1 chooseReplicas: keep those that it is primary for    state.Leave         step 2
+//	2 RequestRemoval: the map has this node as leaving     the Raft log        step 2, which finds that it is done
+//	3 WaitUntilRemoved: others copy what they lack, then   the Raft log        the same
 //	  the map drops this node
-//	4 WaitUntilForgotten: Raft does not need its vote     nothing               the same
-//	5 close the membership                                nothing               the same
-//	6 keepReplicas: the kept copies are a new cluster's     state.Membership      step 7
-//	7 start the copies, open the gate                     nothing               step 7
-//	8 wait until the other nodes have settled             nothing               nothing: the leave is done
+//	4 WaitUntilForgotten: Raft does not need its vote      nothing             the same
+//	5 close the membership                                 nothing             the same
+//	6 keepReplicas: the kept ones go to a new cluster      state.Membership    step 7
+//	7 start the replicas, open the gate                    nothing             step 7
+//	8 wait until the other nodes have settled              nothing             nothing: the leave is done
 //
-// The cluster may refuse in step 2, because this node has the last copy of something, or because there is no
+// The cluster may refuse in step 2, because this node has the last replica of a partition, or because there is no
 // other node. Then state.Leave is deleted, and nothing has changed. A leave that does not fit is refused before
-// step 1 (fit.go). Steps 1 to 3 can be cancelled (cancel.go).
+// step 1 (leave_capacity.go). Steps 1 to 3 can be cancelled (leave_cancel.go).
 
-// Leave leaves the present cluster. It returns when the others have settled and this node stands alone. Then
-// the node is ready only if it will be used alone, or has waited for a cluster in vain. See departed.
+// Leave leaves the current cluster. It returns when the others have settled and this node is standalone. The node
+// is then ready only if alone is set, or if it was still in discovery. See departed.
 func (n *Node) Leave(client context.Context, alone bool) error {
 	cancelled := n.cancelledLeaves.Load()
 	return n.changes.run(client, func(ctx, client context.Context) error {
@@ -42,22 +42,22 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 		case err != nil:
 			return err
 		}
-		if isProvisional(n.state.get().Membership) { // no cluster may fetch it after a restart either
+		if isProvisional(n.state.get().Membership) { // so that no cluster can claim it after a restart either
 			if err := n.state.update(func(s *state) { s.Membership.Ordered = true }); err != nil {
 				return err
 			}
 		}
 		n.discovery.stop()
-		if alone { // it may have left before
+		if alone { // an earlier leave may have set the mark
 			return n.departed.clear()
 		}
 		return nil
 	})
 }
 
-// leave takes all steps. If the client hangs up before the cluster has agreed, nothing changes. alone says
-// that the node will be used alone. cancelled is Node.cancelledLeaves when the request arrived: a cancel is also
-// for the requests that wait their turn, as after a client's retry.
+// leave runs all steps. If the client disconnects before the cluster has agreed, nothing changes. alone says that
+// the node will be used standalone. cancelled is Node.cancelledLeaves when the request arrived: a cancel also applies
+// to requests that are queued for the change lock, such as a client's retry.
 func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) error {
 	mbr := n.membership()
 	switch {
@@ -83,7 +83,7 @@ func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) 
 	return n.finishLeave(ctx, client, mbr)
 }
 
-// chooseReplicas takes step 1. A node that was removed by others keeps all that it has.
+// chooseReplicas runs step 1. A node that others have removed keeps all its replicas.
 func chooseReplicas(store *storage.Store, mbr *member.Member) ([]partition.ID, error) {
 	var keep []partition.ID
 	m := mbr.Raft.Map()
@@ -108,11 +108,11 @@ func chooseReplicas(store *storage.Store, mbr *member.Member) ([]partition.ID, e
 	return keep, nil
 }
 
-// finishLeave takes the steps from 2 on.
+// finishLeave runs steps 2 to 8.
 func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) error {
 	if err := mbr.RequestRemoval(ctx, client); err != nil {
 		if ctx.Err() != nil {
-			return member.ErrClosed // the next start goes on
+			return member.ErrClosed // the next start resumes the leave
 		}
 		return n.abortLeave(mbr, err)
 	}
@@ -139,7 +139,7 @@ func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) erro
 	return nil
 }
 
-// waitUntilRemoved takes step 3.
+// waitUntilRemoved runs step 3.
 func (n *Node) waitUntilRemoved(ctx context.Context, mbr *member.Member) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -149,7 +149,7 @@ func (n *Node) waitUntilRemoved(ctx context.Context, mbr *member.Member) error {
 	return mbr.WaitUntilRemoved(ctx)
 }
 
-// abortLeave ends a leave that the cluster has refused, or that was cancelled. It returns why.
+// abortLeave rolls back a leave that was refused or cancelled, and returns cause.
 func (n *Node) abortLeave(mbr *member.Member, cause error) error {
 	if err := n.state.update(func(s *state) { s.Leave = nil }); err != nil {
 		return err
@@ -158,7 +158,7 @@ func (n *Node) abortLeave(mbr *member.Member, cause error) error {
 	return cause
 }
 
-// becomeStandalone takes steps 5 to 7; keep is step 6.
+// becomeStandalone runs steps 5 to 7. keep is step 6.
 func (n *Node) becomeStandalone(ctx context.Context, old *member.Member, keep func() (state, error)) error {
 	if err := n.memberships.close(old); err != nil {
 		n.log.Warn("leave", "error", err)
@@ -183,19 +183,18 @@ func (n *Node) becomeStandalone(ctx context.Context, old *member.Member, keep fu
 	n.deleteRaft(old.Record.Generation)
 	n.log.Info("left the cluster; this node is standalone", "former_cluster", old.Record.Cluster)
 	if s.Import != nil {
-		// The node was removed in the middle of its import, which ends here.
+		// The node was removed during its import. It imports the rest into its own cluster.
 		_, err = n.finishJoin(ctx)
 	}
 	return err
 }
 
-// keepReplicas takes step 6, in one batch. Each copy is marked with the cluster that it came from and the
-// highest version that was seen there. When the node joins that cluster again, only records above this
-// version are new there.
+// keepReplicas runs step 6, in one batch. Each replica is marked with its origin: the cluster, and the highest
+// timestamp seen there. If the node joins that cluster again, it imports only records above that timestamp.
 //
-// In the middle of an import, the node keeps none of the cluster's copies. They may have records of the
-// import that the cluster has never committed, and these would then not count as new. All that the node has
-// brought is still in the generation from which it is imported.
+// During an import, the node keeps none of the cluster's replicas. They may have imported records that the cluster
+// never committed, and a later join would skip those. The generation being imported still has all that the node
+// brought.
 func (n *Node) keepReplicas(mbr *member.Member) (state, error) {
 	old := mbr.Record
 	var stamp partition.Stamp

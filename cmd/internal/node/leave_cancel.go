@@ -13,18 +13,16 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// A leave can be cancelled until the map drops the node, in step 3 of leave.go. CancelLeave proposes
-// fsm.CancelLeave, so Raft decides which of the two comes first. The leave itself sees that the node stays, and
-// deletes state.Leave. Only then is the cancel acknowledged. After a crash before that, the node asks to leave
-// again, as its state says.
+// A leave can be cancelled until the map drops the node, in step 3 of leave.go. CancelLeave proposes fsm.CancelLeave,
+// so Raft decides the race. The leave then sees that the node stays, and deletes state.Leave. Only then is the cancel
+// acknowledged. After a crash before that, the node resumes its leave.
 
 var errNotLeaving = fmt.Errorf("%w: no leave is under way", admin.ErrConflict)
 
-// cancelPollInterval is how often CancelLeave looks how far the leave has come.
+// cancelPollInterval is how often CancelLeave checks the progress of the leave.
 const cancelPollInterval = 20 * time.Millisecond
 
-// CancelLeave takes back the leave that is under way. The leave holds the token of
-// Node.changes, so CancelLeave runs beside it.
+// CancelLeave cancels the running leave. It does not take the change lock, which the leave holds.
 func (n *Node) CancelLeave(ctx context.Context) error {
 	mbr := n.membership()
 	err := n.cancelLeave(ctx, mbr)
@@ -37,7 +35,7 @@ func (n *Node) CancelLeave(ctx context.Context) error {
 	return err
 }
 
-// otherLeavers says which other nodes' leaves can be cancelled. m may be nil.
+// otherLeavers returns a hint at other nodes whose leave can be cancelled. m may be nil.
 func otherLeavers(m *partition.Map, self partition.NodeID) (text string) {
 	if m == nil {
 		return ""
@@ -59,7 +57,7 @@ func (n *Node) cancelLeave(ctx context.Context, mbr *member.Member) error {
 	}
 	ctx, cancel := n.changes.whileQuorum(ctx)
 	defer cancel()
-	// The leave may not have reached the map yet, or may ask again after a lost response. So this is a loop.
+	// Loop, because the leave may not have reached the map yet, or may be proposed again after a lost response.
 	for outcome := partition.ErrUnavailable; ; {
 		switch s := n.state.get(); {
 		case s.Membership.Node != mbr.Record.Node:

@@ -17,7 +17,7 @@ import (
 // noSpaceRemedy is what an operator can do about replicas that do not fit.
 const noSpaceRemedy = "add a node, free space or delete keys first"
 
-// LeaveStalled begins the reason why a node is not ready whose leave waits for space.
+// LeaveStalled starts the reason why a node is not ready while its leave waits for space.
 const LeaveStalled = "the leave cannot finish"
 
 // stallPollInterval is how often a leaving node checks that its replicas still fit on the others.
@@ -45,8 +45,8 @@ func (n *Node) checkLeaveFits(ctx context.Context, mbr *member.Member) error {
 	return nil
 }
 
-// watchLeave reports it if a leave that has begun no longer fits, until ctx ends. Clients go on writing, and
-// other nodes may fail.
+// watchLeave reports when a running leave no longer fits, until ctx is done. That can happen because clients keep
+// writing, and other nodes may fail.
 func (n *Node) watchLeave(ctx context.Context, mbr *member.Member) {
 	defer n.stalledLeave.Store(nil)
 	for clock.SleepWithJitter(ctx, stallPollInterval) == nil {
@@ -63,8 +63,8 @@ func (n *Node) watchLeave(ctx context.Context, mbr *member.Member) {
 	}
 }
 
-// describeLeaveShortfall says what the other nodes lack to finish this node's leave; "" if nothing. The estimate may find
-// room that the plan does not, because partitions differ in size.
+// describeLeaveShortfall says what the other nodes lack to finish this node's leave, or "". It also checks the map:
+// partitions differ in size, so placement may find no space where the estimate does.
 func (n *Node) describeLeaveShortfall(ctx context.Context, mbr *member.Member) string {
 	if bytes := n.leaveShortfall(ctx, mbr); bytes > 0 {
 		return "about " + formatMiB(bytes)
@@ -80,7 +80,7 @@ func (n *Node) describeLeaveShortfall(ctx context.Context, mbr *member.Member) s
 	return "room for " + english.Count(waiting, "replica", "replicas")
 }
 
-// leavingErr returns why a node that is leaving is not ready.
+// leavingErr returns why a leaving node is not ready.
 func (n *Node) leavingErr() error {
 	if reason := n.stalledLeave.Load(); reason != nil {
 		return fmt.Errorf("%w: %s", errLeaving, *reason)

@@ -19,16 +19,16 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// A data directory of the first release is converted when a node starts with it. The node stays the same
-// member of the same cluster, with the same copies, logs and votes. So the nodes of a cluster need not wait
-// for each other. What one of them has missed, it gets in the usual way.
+// A data directory in the legacy format (release e3f02f1) is converted when a node starts with it. The node stays
+// the same member of the same cluster, with the same replicas, logs and votes. So the nodes of a cluster need not
+// wait for each other: each catches up in the usual way.
 //
-// The new files are made beside the old ones, which are only read. Then they change places. Each step is one
-// rename, and the next start goes on after the last one:
+// The new files are written beside the old ones, which are only read. Then the two are swapped. Each step is one
+// rename, and a restart resumes after the last one:
 //
-//	converting/  the new files, unfinished. The next start begins again.
-//	converted/   the new files, all of them. The old ones are on their way to first-release/.
-//	in-place/    the new files, on their way to where the old ones were.
+//	converting/  the new files, unfinished. A restart starts over.
+//	converted/   the new files, complete. The old ones are being moved to first-release/.
+//	in-place/    the new files, being moved to where the old ones were.
 const (
 	convertingName = "converting"
 	convertedName  = "converted"
@@ -37,10 +37,10 @@ const (
 	lockName       = "converting.lock"
 )
 
-// errOldFilesExist is returned if a conversion would overwrite what an earlier one has kept as the way back.
+// errOldFilesExist means that a conversion would overwrite the files that an earlier one has kept for a rollback.
 var errOldFilesExist = errors.New("it has the files that an earlier conversion has kept: move it away; nothing was changed")
 
-// errOnlyReplica is returned if a damaged copy cannot be replaced by another node's.
+// errOnlyReplica means that a damaged replica cannot be rebuilt from another node.
 var errOnlyReplica = errors.New("a part of the data is damaged, and no other node has it; nothing was changed: restore a " +
 	"backup of the data directory, or start the old program with it, which can still read the other keys, and copy " +
 	"them to a new node")
@@ -50,7 +50,7 @@ func exists(dir, name string) bool {
 	return err == nil
 }
 
-// upgradeLegacyDir converts a data directory of the first release. o has the store's options, without Dir.
+// upgradeLegacyDir converts dir if it is in the legacy format. o has the store's options, without Dir.
 func upgradeLegacyDir(dir string, o storage.Options) error {
 	if o.FS == nil {
 		o.FS = vfs.Default
@@ -68,7 +68,7 @@ func upgradeLegacyDir(dir string, o storage.Options) error {
 		os.Remove(filepath.Join(dir, lockName))
 	}()
 	if isLegacy && exists(dir, convertedName) && !hasMoved(dir) {
-		// The last start ended before it moved anything. The old program may have written more since.
+		// The last start ended before it moved anything, so the old release may have run and written since.
 		if err := dropConverted(dir); err != nil {
 			return err
 		}
@@ -98,7 +98,7 @@ func hasMoved(dir string) bool {
 	return len(moved) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
 }
 
-// dropConverted deletes the new files, while all old ones are where they were.
+// dropConverted deletes the new files. None of the old ones may have been moved.
 func dropConverted(dir string) error {
 	if err := os.Remove(filepath.Join(dir, oldFilesName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -148,10 +148,8 @@ func writeConverted(dir string, o storage.Options) error {
 	return renameSynced(newDir, filepath.Join(dir, convertedName))
 }
 
-// convertRaft converts the Raft directory of a generation, if there is one. The directories of generations
-// that the node's state does not name are left out. They are no longer used, and may be half deleted.
-//
-// It returns the map that the directory leads to, or nil.
+// convertRaft converts the Raft directory of a generation, if there is one, and returns its latest map or nil. It is
+// called only for the generations in the node's state. Other directories are unused, and may be half deleted.
 func convertRaft(dir, newDir string, g storage.Generation, fatal func(error)) (*partition.Map, error) {
 	from := raftDir(dir, g)
 	if found, err := fsm.Exists(from); err != nil || !found {
@@ -164,13 +162,13 @@ func convertRaft(dir, newDir string, g storage.Generation, fatal func(error)) (*
 	return m, nil
 }
 
-// hasOtherReplica reports whether a node other than self has an in-sync copy of a partition.
+// hasOtherReplica reports whether a node other than self has an in-sync replica of p.
 func hasOtherReplica(m *partition.Map, p partition.ID, self partition.NodeID) bool {
 	return m != nil && int(p) < len(m.Table) &&
 		slices.ContainsFunc(m.Table[p].InSync, func(id partition.NodeID) bool { return id != self })
 }
 
-// renameSynced renames a directory. The new name outlasts a power loss.
+// renameSynced renames a directory so that the new name survives a power loss.
 func renameSynced(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
@@ -211,8 +209,8 @@ func swapFiles(dir string) error {
 	return errors.Join(os.Remove(inPlace), fsm.SyncDir(dir))
 }
 
-// moveAll moves the store and the Raft directories. The store comes first, because it may be a mount point,
-// which cannot be moved. Then nothing has changed.
+// moveAll moves the store and the Raft directories. The store comes first: it may be a mount point, which cannot be
+// moved, and then nothing has changed yet.
 func moveAll(from, to string) error {
 	entries, err := os.ReadDir(from)
 	if err != nil {

@@ -12,12 +12,13 @@ import (
 	"pipelinedht/transport"
 )
 
+// port is the node's one port, for clients and other nodes alike.
 type port struct {
 	listener net.Listener
-	address  string // host:port that others reach the node at
+	address  string // the advertised host:port
 }
 
-// listen opens the node's port. If nodes or clients use TLS, it tells them apart.
+// listen opens the port. If nodes or clients use TLS, it wraps the listener in one that tells them apart.
 func (p *port) listen(ctx context.Context, cfg *Config, sec *security, handshakeLog *slog.Logger) error {
 	if err := p.open(ctx, cfg, sec.log); err != nil || sec.credentials == nil && sec.certificate == nil {
 		return err
@@ -30,7 +31,7 @@ func (p *port) listen(ctx context.Context, cfg *Config, sec *security, handshake
 	return nil
 }
 
-// open opens the node's port and finds the address at which others reach the node.
+// open binds the port, and sets the advertised address.
 func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 	if p.listener = cfg.Listener; p.listener != nil {
 		p.address = cfg.advertised(p.listener.Addr().String())
@@ -73,11 +74,11 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 	return nil
 }
 
-// listenAtLocalhost makes localhost lead to this node, which listens at an address already. "dht status" on
-// this machine asks there, and needs no TLS.
+// listenAtLocalhost adds listeners on localhost to the one at the given address. "dht status" on this machine
+// connects there, and needs no TLS.
 //
-// On most machines localhost has two addresses, and some clients try only one of them. So the node listens at
-// both. If it was told to listen at another one, such as 127.0.0.2, it listens only there.
+// localhost usually has two addresses, and some clients try only one, so the node listens on both. If it was given
+// another loopback address, such as 127.0.0.2, it listens only there.
 func (p *port) listenAtLocalhost(ctx context.Context, cfg *Config, log *slog.Logger, at *net.TCPAddr) {
 	if at.IP.IsUnspecified() || at.IP.IsLoopback() && cfg.Host != DefaultHost {
 		return

@@ -40,13 +40,13 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 	return mbr, nil
 }
 
-// onQuorumChange is member.Config.Stalled.
+// onQuorumChange is called when the quorum is lost, and with nil when it is back.
 func (n *Node) onQuorumChange(lost error) {
 	n.gate.stall(lost)
 	n.changes.quorumChanged.Fire()
 }
 
-// onMembershipOver refuses requests when the cluster has no place for the node, unless it is leaving.
+// onMembershipOver refuses requests once the node is out of its cluster, unless it is leaving anyway.
 func (n *Node) onMembershipOver(mbr *member.Member, cause error) {
 	if errors.Is(cause, member.ErrRemoved) {
 		if err := n.store.SetMeta(map[string][]byte{removedKey: []byte(mbr.Record.Node.String())}); err != nil {
@@ -60,12 +60,12 @@ func (n *Node) onMembershipOver(mbr *member.Member, cause error) {
 	n.gate.refuse(reasonOf(cause))
 }
 
-// removedKey is where the store's metadata has the id under which a cluster has removed this node last.
-// Raft's log may lack that, because Raft talks only to peers.
+// removedKey is the metadata key of the node ID under which this node was last removed. Its Raft log may lack the
+// removal, because Raft replicates only to peers.
 const removedKey = "removed"
 
-// startServing starts the copies of a membership that was just opened, and opens the gate to it. The error is
-// member.ErrRemoved if the membership is over.
+// startServing starts the replicas of a newly opened membership, and opens the gate to it. The error is
+// member.ErrRemoved if the node was removed.
 func (n *Node) startServing(ctx context.Context, mbr *member.Member) error {
 	if err := n.startReplicas(ctx, mbr); err != nil {
 		return err
@@ -81,7 +81,7 @@ func (n *Node) startServing(ctx context.Context, mbr *member.Member) error {
 	return nil
 }
 
-// startReplicas starts the copies and returns when the cluster's map has the node's present incarnation.
+// startReplicas starts the replicas, and returns once the map has the node's current incarnation.
 func (n *Node) startReplicas(ctx context.Context, mbr *member.Member) error {
 	if err := mbr.Start(ctx); err != nil {
 		if !errors.Is(err, partition.ErrUnavailable) && ctx.Err() == nil {

@@ -12,9 +12,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// membershipSet are the node's memberships that are open. Only a node that is joining has two.
+// membershipSet has the node's open memberships. Only a joining node has two.
 type membershipSet struct {
-	current atomic.Pointer[member.Member] // requests are for this one
+	current atomic.Pointer[member.Member] // serves requests
 
 	mu   sync.Mutex // guards open
 	open map[partition.NodeID]*member.Member
@@ -29,7 +29,7 @@ func (m *membershipSet) add(mbr *member.Member) {
 	m.open[mbr.Record.Node] = mbr
 }
 
-// byID returns the one with that id; nil if there is none. 0 is for the current one.
+// byID returns the membership with that node ID, or nil. ID 0 stands for the current one.
 func (m *membershipSet) byID(id partition.NodeID) *member.Member {
 	if id == 0 {
 		return m.current.Load()
@@ -39,7 +39,7 @@ func (m *membershipSet) byID(id partition.NodeID) *member.Member {
 	return m.open[id]
 }
 
-// close closes ms. Its copies stay in the store, and its Raft directory on the disk.
+// close closes mbr. Its replicas and its Raft directory stay.
 func (m *membershipSet) close(mbr *member.Member) error {
 	m.mu.Lock()
 	delete(m.open, mbr.Record.Node)
@@ -61,7 +61,7 @@ func (m *membershipSet) closeAll() error {
 	return errors.Join(errs...)
 }
 
-// setFull tells the copies whether the node is full.
+// setFull tells the current replicas whether the node is out of space.
 func (m *membershipSet) setFull(full bool) {
 	if h := m.current.Load().Host(); h != nil {
 		h.SetFull(full)

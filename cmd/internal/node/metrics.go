@@ -13,20 +13,19 @@ import (
 	"pipelinedht/partition/host"
 )
 
-// newRegistry returns a registry with the node's own metrics; httpapi adds its own. deploy/alerts.yml and
-// deploy/grafana.json use them.
+// newRegistry returns a registry with the node's metrics, to which the HTTP server adds its own. deploy/alerts.yml
+// and deploy/grafana.json use them.
 func newRegistry(n *Node) *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collector{n})
 	return r
 }
 
-// collector are the figures of a node for Prometheus. Counters begin again at 0 when it changes clusters, as
-// they do at a start.
+// collector collects the node's metrics for Prometheus. Counters reset when the node changes clusters, as they do
+// at a restart.
 type collector struct{ n *Node }
 
-// Describe implements prometheus.Collector. It says nothing, because there are certificates only where there
-// is TLS.
+// Describe sends nothing, which makes the collector unchecked: the set of metrics varies, for example with TLS.
 func (collector) Describe(chan<- *prometheus.Desc) {}
 
 type metricSink chan<- prometheus.Metric
@@ -110,7 +109,7 @@ func (c collector) collectCluster(s metricSink) {
 	}
 }
 
-// collectShortfalls asks all nodes. So only Raft's leader does it.
+// collectShortfalls calls all nodes, so only the Raft leader runs it.
 func (c collector) collectShortfalls(s metricSink, mbr *member.Member, view health.View) {
 	worst := map[string]int64{"node": 0, "zone": 0}
 	for _, short := range shortfallsOf(view, c.n.fetchSpaces(c.n.ctx, mbr, view)) {
@@ -161,7 +160,7 @@ func (c collector) collectHost(s metricSink) {
 	s.counter("dht_transfer_bytes_total", "Bytes of the keys and values sent in transfers.", replicas.Totals.TransferBytes)
 }
 
-// collect tells when an operator has to do something about the files of secrets, tokens and certificates.
+// collect reports invalid files and the expiry of certificates.
 func (d *security) collect(s metricSink) {
 	invalid := d.invalidFiles()
 	kinds := []string{"tokens", "secret"}

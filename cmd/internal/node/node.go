@@ -72,8 +72,8 @@ func (n *Node) membership() *member.Member { return n.memberships.current.Load()
 // Done returns a channel that is closed when the node has failed or is closed.
 func (n *Node) Done() <-chan struct{} { return n.done }
 
-// Wait waits for that and returns why the node has failed; nil after Close. A node that has failed
-// acknowledges nothing any more, but it still has to be closed.
+// Wait waits for Done, and returns why the node has failed, or nil after Close. A failed node acknowledges nothing
+// more, but must still be closed.
 func (n *Node) Wait() error {
 	<-n.done
 	return n.failure
@@ -82,8 +82,8 @@ func (n *Node) Wait() error {
 // startingReason is why requests wait before the node serves.
 const startingReason = "the node is starting"
 
-// Open starts a node. It returns when the node's port is open and its data is read; the node may need a
-// moment more to serve (see Ready). If ctx ends before, or there is an error, nothing is left behind.
+// Open starts a node. It returns once the port is open and the data is loaded. The node may need a moment more to
+// serve (see Ready). On an error, or if ctx is done first, nothing is left running.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -125,7 +125,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// open opens the parts in order. After an error closeParts closes those that are open.
+// open opens the parts in order. After an error, the caller must call closeParts.
 func (n *Node) open(ctx context.Context) error {
 	var err error
 	if n.security, err = openSecurity(&n.cfg, n.log); err != nil {
@@ -147,7 +147,7 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.loadState(s, found); err != nil {
 		return err
 	}
-	// This comes after loadState, which may give the node and its log another name.
+	// After loadState, which may change the name in n.log.
 	if n.disk, err = limits.OpenDisk(n.store, n.cfg.DataDir, n.cfg.DiskReserve, n.memory, n.log); err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func (n *Node) openStore() (err error) {
 	return nil
 }
 
-// withRemedy adds to an error of the data directory what to do about it.
+// withRemedy adds advice to an error that concerns the data directory.
 func (n *Node) withRemedy(err error) error {
 	if n.cfg.DataDir == "" || n.port.listener == nil {
 		return err
@@ -214,8 +214,8 @@ func (n *Node) withRemedy(err error) error {
 	return limits.WithRemedy(err)
 }
 
-// finishStart makes the node serve after Open, and finishes what it was doing when it stopped. It holds the
-// token of Node.changes. Then it runs the search for the node's cluster.
+// finishStart makes the node serve after Open, and releases the change lock that Open has taken. Then it runs
+// discovery.
 func (n *Node) finishStart(ctx context.Context) {
 	err := n.resumeChange(ctx)
 	n.changes.unlock()
@@ -225,7 +225,7 @@ func (n *Node) finishStart(ctx context.Context) {
 	n.discovery.run(ctx)
 }
 
-// resumeChange goes on with a change of membership that has begun, or else starts to serve.
+// resumeChange starts to serve, and finishes the join, leave or import that the last stop has interrupted, if any.
 func (n *Node) resumeChange(ctx context.Context) error {
 	mbr, s := n.membership(), n.state.get()
 	n.clock.AwaitCorrection(ctx, n.log, func(reason string) { n.gate.hold(ctx, reason) })
@@ -258,7 +258,7 @@ func (n *Node) resumeChange(ctx context.Context) error {
 	return err
 }
 
-// fail ends the node, because its data can no longer be written or trusted.
+// fail stops the node, because its data can no longer be written or trusted.
 func (n *Node) fail(err error) {
 	n.doneOnce.Do(func() {
 		err = n.withRemedy(err)
@@ -270,13 +270,13 @@ func (n *Node) fail(err error) {
 	})
 }
 
-// minDrainDuration is how long, at least, a node of several says that it stops before it does. In this time load
-// balancers and clients turn to others.
+// minDrainDuration is how long, at least, a stopping node with peers fails /readyz while it still serves. That gives
+// load balancers and clients time to turn to other nodes.
 const minDrainDuration = 500 * time.Millisecond
 
-// Close stops the node and waits until everything that it started has ended. First it hands its roles over to
-// other nodes while it serves on. Then requests under way may finish. Both end with ctx. The node stays a
-// peer. A join or leave under way goes on at the next start, if there is a data directory.
+// Close shuts the node down gracefully, and waits for all its goroutines. First it drains: it hands its roles over
+// while it keeps serving. Then it lets requests in flight finish. ctx bounds both. The node stays a peer. With a data
+// directory, a running join or leave resumes at the next start.
 func (n *Node) Close(ctx context.Context) error {
 	n.stopping.Store(true)
 	n.server.Drain()

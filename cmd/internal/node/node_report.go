@@ -16,26 +16,26 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// NodeReport is what a node says of itself.
+// NodeReport is what a node reports about itself for the cluster status.
 type NodeReport struct {
 	At          time.Time             `json:"at"` // by its own clock
 	Started     time.Time             `json:"started"`
-	Serving     bool                  `json:"serving"`               // it answers requests for keys, at least for some
-	NotReady    string                `json:"not_ready,omitempty"`   // why /readyz answers 503
-	CatchingUp  bool                  `json:"catching_up,omitempty"` // only because its copies are on their way
+	Serving     bool                  `json:"serving"`               // it serves at least some keys
+	NotReady    string                `json:"not_ready,omitempty"`   // why /readyz returns 503
+	CatchingUp  bool                  `json:"catching_up,omitempty"` // it is not ready only because its replicas are catching up
 	Import      *importer.Counts      `json:"import,omitempty"`      // of what it brought to the cluster
-	Damaged     int                   `json:"damaged"`               // copies that are damaged or incomplete, and not being replaced yet
-	Slow        string                `json:"slow,omitempty"`        // why it takes writes badly: disk, network or clock
-	Storage     string                `json:"storage,omitempty"`     // onDisk or inMemory; old releases do not say it
+	Damaged     int                   `json:"damaged"`               // replicas that are damaged or incomplete, and not being rebuilt yet
+	Slow        string                `json:"slow,omitempty"`        // the cause of a gray failure: disk, network or clock
+	Storage     string                `json:"storage,omitempty"`     // onDisk or inMemory; absent in older releases
 	Stored      uint64                `json:"stored"`                // bytes that the data take there
 	Disk        *limits.Space         `json:"disk,omitempty"`        // in memory: the space for records, if the process has a limit
-	Replicas    *ReplicaReport        `json:"replicas,omitempty"`    // older releases do not say it
+	Replicas    *ReplicaReport        `json:"replicas,omitempty"`    // absent in older releases
 	Memory      limits.Use            `json:"memory"`
 	Unusable    []invalidFile         `json:"unusable,omitempty"` // files of secrets, tokens and certificates, or lines of them
 	Requests    map[string]*kv.Load   `json:"requests"`
 	Connections int                   `json:"connections"`     // of clients
-	Usage       *kv.Usage             `json:"usage,omitempty"` // only on the way to other nodes
-	Transfers   []host.TransferStatus `json:"transfers"`       // of copies to other nodes, under way
+	Usage       *kv.Usage             `json:"usage,omitempty"` // only between nodes; clients get the sum
+	Transfers   []host.TransferStatus `json:"transfers"`       // running transfers to other nodes
 
 	seenSlow map[partition.NodeID]health.Reason // host.Host.DegradedNodes
 }
@@ -46,8 +46,8 @@ const (
 	inMemory = "memory"
 )
 
-// fetchReports asks all peers that are not down how they are. down says for how long the others have been down,
-// as far as any node has seen it.
+// fetchReports gets the reports of all other peers that are not down. down has the downtime of the rest: the longest
+// that any node has observed.
 func fetchReports(ctx context.Context, mbr *member.Member, v health.View) (
 	reports map[partition.NodeID]*NodeReport, down map[partition.NodeID]time.Duration) {
 	others := slices.DeleteFunc(mbr.Peers.Locate(v.Map.Peers), func(p partition.Peer) bool {
@@ -66,7 +66,6 @@ func fetchReports(ctx context.Context, mbr *member.Member, v health.View) (
 	return reports, down
 }
 
-// report returns what the node says of itself.
 func (n *Node) report() *NodeReport {
 	r := &NodeReport{
 		At: time.Now(), Started: n.started, Serving: true,
@@ -105,8 +104,8 @@ type ReplicaReport struct {
 	Backlog       *Backlog `json:"backlog,omitempty"` // absent if it has nothing to send
 }
 
-// fetchSpaces asks all nodes what they have for replicas, for partition.Shortfall. It takes up to joinrpc.InfoTimeout if
-// a node hangs.
+// fetchSpaces gets each node's space for replicas, for partition.Shortfall. It takes up to joinrpc.InfoTimeout if a
+// node hangs.
 func (n *Node) fetchSpaces(ctx context.Context, mbr *member.Member, v health.View) map[partition.NodeID]partition.Space {
 	reports, _ := fetchReports(ctx, mbr, v)
 	reports[mbr.Record.Node] = n.report()

@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// Serving returns nil if this node answers requests for keys, else why not. While nodes are missing, it may
-// answer only for some keys.
+// Serving returns nil if this node serves keys, and otherwise the reason. While nodes are down, it may serve only
+// some keys.
 func (n *Node) Serving() error {
 	if reason := n.whyNotServing(); reason != "" {
 		return fmt.Errorf("%w: %s", partition.ErrUnavailable, reason)
@@ -28,15 +28,14 @@ func (n *Node) whyNotServing() string {
 var (
 	errCatchingUp = fmt.Errorf("%w: its replicas are still catching up", partition.ErrUnavailable)
 	errLeaving    = fmt.Errorf("%w: this node is leaving its cluster", partition.ErrUnavailable)
-	// ErrLeft is why a node that was told to leave its cluster is not ready. It stays so until an operator
-	// wants something else.
+	// ErrLeft is why a node that has left its cluster is not ready. See departed.
 	ErrLeft = fmt.Errorf("%w: this node has left its cluster: stop it, or have it join again; to use it alone: dht leave --alone",
 		partition.ErrUnavailable)
 )
 
-// Ready returns nil if this node serves every key, has had all its copies in sync since it started, and is
-// not about to stop; else why not. A node that has left its cluster is not ready either. Otherwise a load
-// balancer would go on sending it clients of that cluster, whose keys it does not have.
+// Ready is the check behind /readyz. It returns nil if this node serves, has its quorum and disk space, has caught up
+// since its start, and is neither stopping nor leaving. Otherwise it returns the reason. A node that has left its
+// cluster is not ready either: see departed.
 func (n *Node) Ready() error {
 	if err := n.Serving(); err != nil {
 		return err

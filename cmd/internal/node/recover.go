@@ -20,19 +20,18 @@ import (
 // ErrNothingLost is returned for a node that needs no recovery, or cannot have one. The text says why.
 var ErrNothingLost = errors.New("nothing to recover")
 
-// Recovery is for a cluster that has lost more than half of its voters for ever, so that nothing can be
-// decided there any more. It makes a node that is left stand alone, with all its complete replicas. The
-// nodes that are left join each other afterwards, and the import brings their data together.
+// Recovery is the plan for recovering a node from permanent quorum loss. The node becomes standalone, with all its
+// complete replicas. The survivors then join each other, and the import merges their data.
 //
-// A replica that was out of sync is kept too, because it may be the last one. In a join the later write of
-// each key wins, so it overwrites nothing newer. But it brings back keys that were deleted while it was away.
+// An out-of-sync replica is kept too, because it may be the last one. In a join the last write of each key wins, so
+// it overwrites nothing newer. But it resurrects keys that were deleted while it was out of sync.
 //
-// The newest map that the node knows says which replicas were in sync. It includes Raft's last entries, though
-// they may never have been committed. The node cannot know whether the others have dropped it after that.
+// The node's newest map says which replicas were in sync. It includes Raft's last entries, which may never have been
+// committed. The node cannot know whether the others have dropped it since.
 type Recovery struct {
 	Name    string              `json:"name"`
-	Cluster partition.ClusterID `json:"cluster"` // the one that is given up
-	Peers   []partition.Peer    `json:"peers"`   // of it, with this one, unless it was removed
+	Cluster partition.ClusterID `json:"cluster"` // the one that is abandoned
+	Peers   []partition.Peer    `json:"peers"`   // including this node, unless it was removed
 	// Version belongs to the newest map that this node knows, and RaftTerm and RaftIndex to its last entry.
 	// Of several nodes, the one with the higher term, then index, knows more.
 	Version   partition.Version `json:"version"`
@@ -47,14 +46,14 @@ type Recovery struct {
 
 	settings partition.Settings // the latest that are known
 	kept     map[partition.ID]partition.Origin
-	stamp    partition.Stamp // the highest version that was seen
-	removed  bool            // the cluster had removed this node, and goes on without it if the others return
+	stamp    partition.Stamp // the highest known timestamp
+	removed  bool            // the cluster had removed this node, and continues without it if the others return
 }
 
-// Recovery says what Recover would keep.
+// Recovery returns what Recover would keep.
 func (n *Node) Recovery() (any, error) { return planRecovery(n.store, n.membership()) }
 
-// planRecovery refuses if there is nothing to recover. It also refuses if the cluster has its majority.
+// planRecovery fails if the cluster has its quorum, or if there is nothing to recover.
 func planRecovery(store *storage.Store, mbr *member.Member) (*Recovery, error) {
 	if !mbr.Quorum.IsLost() && !mbr.IsRecovered() {
 		return nil, fmt.Errorf("%w: %w: this node has not lost its quorum: see dht status", admin.ErrConflict, ErrNothingLost)
@@ -89,7 +88,7 @@ func planRecovery(store *storage.Store, mbr *member.Member) (*Recovery, error) {
 	return r, nil
 }
 
-// classify keeps all complete replicas, and finds by map m which partitions are stale or missing.
+// classify keeps all complete replicas, and uses m to find the stale and missing partitions.
 func (r *Recovery) classify(m *partition.Map, self partition.NodeID, replicas []storage.Replica) {
 	r.stamp = highestStamp(m.Stamp, replicas)
 	r.kept = keptOrigins(r.Cluster, m, r.stamp, replicas, func(*storage.Replica) bool { return true })
@@ -109,8 +108,7 @@ func (r *Recovery) classify(m *partition.Map, self partition.NodeID, replicas []
 	}
 }
 
-// highestStamp returns the highest known version of a cluster. closed is the one that its map has closed, and
-// its copies may have higher ones.
+// highestStamp returns a cluster's highest known timestamp: its closed timestamp, or a higher one in a replica.
 func highestStamp(closed partition.Stamp, replicas []storage.Replica) partition.Stamp {
 	for _, c := range replicas {
 		closed = max(closed, c.Position.Stamp)
@@ -118,9 +116,9 @@ func highestStamp(closed partition.Stamp, replicas []storage.Replica) partition.
 	return closed
 }
 
-// keptOrigins returns what is known of the copies that a node takes along from its cluster. These are the whole
-// ones that keeps names. The cluster had all records up to that stamp. If a partition was given up there, it
-// has none of them. Without a map m that is not known.
+// keptOrigins returns the origins of the complete replicas that keeps selects. An origin says that the cluster has
+// all of the replica's records up to stamp. It has none if the partition was reset there, which is not known if m
+// is nil.
 func keptOrigins(cluster partition.ClusterID, m *partition.Map, stamp partition.Stamp, replicas []storage.Replica,
 	keeps func(*storage.Replica) bool) map[partition.ID]partition.Origin {
 	kept := make(map[partition.ID]partition.Origin)
@@ -137,19 +135,19 @@ func keptOrigins(cluster partition.ClusterID, m *partition.Map, stamp partition.
 	return kept
 }
 
-// predatesReset reports whether a partition was given up, and began again, empty, after a copy was written.
+// predatesReset reports whether a replica was last written before its partition was reset to empty.
 func predatesReset(row *partition.Row, position *partition.Position) bool {
 	return position.Last.Term < partition.Term(row.ResetAt) && position.Last.Seq > 0
 }
 
-// Recover makes this node give up its cluster, which has lost its majority for ever. It returns when the node
-// stands alone, with its complete replicas.
+// Recover abandons the node's cluster after permanent quorum loss. It returns when the node is standalone, with its
+// complete replicas.
 func (n *Node) Recover(client context.Context) error {
 	old := n.membership()
 	if _, err := planRecovery(n.store, old); err != nil {
 		return err
 	}
-	// This ends what waits for the cluster, such as a leave that has begun, or the node's own start.
+	// Cancel whatever waits for the cluster and holds the change lock, such as a leave or the node's own start.
 	old.GiveUp()
 	return n.changes.runWithoutQuorum(context.WithoutCancel(client), func(ctx, _ context.Context) error {
 		if n.membership() != old {
@@ -164,8 +162,8 @@ func (n *Node) Recover(client context.Context) error {
 	})
 }
 
-// recoverReplicas moves the kept copies to a new cluster, and deletes the others. All of that happens at once,
-// or nothing. It returns what the store now has as the node's state.
+// recoverReplicas atomically moves the kept replicas to a new cluster, and deletes the others. It returns the new
+// state.
 func (n *Node) recoverReplicas(old *member.Member) (state, error) {
 	r, err := planRecovery(n.store, old)
 	if err != nil {
@@ -182,10 +180,10 @@ func (n *Node) recoverReplicas(old *member.Member) (state, error) {
 	return s, nil
 }
 
-// moveToNewCluster moves the kept copies of a generation to the new cluster in s, and deletes the others.
+// moveToNewCluster moves the kept replicas of generation old to the new cluster in s, and deletes the others.
 //
-// An import that was under way ends there. The old cluster may be lost, with what it had before. Or it may
-// live, and lack what the copies here have of the import. So nothing counts as known there then.
+// An unfinished import continues into the new cluster. The old one may be lost, with all that it had. Or it may be
+// alive, and lack imported records that the replicas here have. So no record then counts as known there.
 func moveToNewCluster(store *storage.Store, old storage.Generation, s state, kept map[partition.ID]partition.Origin) error {
 	if s.Import != nil {
 		if err := store.ClearOriginStamps(s.Import.From, func(partition.ID) bool { return true }); err != nil {
@@ -198,17 +196,16 @@ func moveToNewCluster(store *storage.Store, old storage.Generation, s state, kep
 	return store.MoveReplicas(old, s.Membership.Generation, kept, standaloneMeta(s, false))
 }
 
-// RecoverDirectory makes the node with that data directory stand alone when it starts next, in a new cluster.
-// It is for a node that cannot start, because its Raft directory is gone, or was damaged and moved away. It
-// is not known any more which copies were in sync, so the node keeps all that are whole. RecoverDirectory
-// returns how many these are.
+// RecoverDirectory recovers a stopped node whose Raft directory is gone, or was damaged and moved away. At its next
+// start the node is standalone, in a new cluster. It is no longer known which replicas were in sync, so it keeps all
+// complete ones. RecoverDirectory returns their number.
 func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	o := storage.Options{Logger: log, Fatal: func(err error) { log.Error("disk failure", "error", err) }}
 	if err := upgradeLegacyDir(dir, o); err != nil {
 		return 0, err
 	}
-	// This comes second, because the store is elsewhere in the middle of a conversion.
-	if _, err := os.Stat(storeDir(dir)); err != nil { // else a new store would be made
+	// After the upgrade, because the store is elsewhere while one is half done.
+	if _, err := os.Stat(storeDir(dir)); err != nil { // storage.Open would create a new store
 		return 0, err
 	}
 	o.Dir = storeDir(dir)
@@ -244,8 +241,8 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	return len(moves), moveToNewCluster(store, old.Generation, s, moves)
 }
 
-// isRecovered reports whether the node's cluster of one has begun with a recovery. It is also true if it has
-// begun with a leave, from a cluster that was recovered before.
+// isRecovered reports whether the node's cluster of one was created by a recovery. It is also true after a leave
+// from a cluster that was recovered earlier.
 func (s state) isRecovered() bool {
 	b := s.Membership.Bootstrap
 	return b != nil && b.Left && s.Recovered != nil

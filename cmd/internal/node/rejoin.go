@@ -13,43 +13,44 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// How a node that restarts empty finds the cluster that still counts on it. It has a new id and remembers
-// nothing, so the cluster must find it: members keep calling a peer that is down (member.callMissing).
+// How a node that restarts empty finds the cluster that still has it as a peer. It has a new ID and remembers
+// nothing, so the cluster must find it: members keep calling a peer that is down (see package member).
 //
-//	0 s       The node starts without data and without --join. Clients wait at the hold.
-//	          A member calls. The node records the caller's address.
-//	holdDuration  The node calls back. If that cluster has a peer with its name and address, it claims the node.
-//	            claimed      the node joins, and the waiting clients are served by that cluster
-//	            not claimed  the node bootstraps a cluster, and serves them itself
-//	later     A claim that comes late stops the node from serving. It joins with what was written meanwhile.
+//	0 s            The node starts without data and without --join. Requests are held.
+//	               A member calls. The node records the caller's address.
+//	holdDuration   The node calls back. If that cluster has a peer with its name and address, it claims the node.
+//	                 claimed       the node joins, and that cluster serves the held requests
+//	                 not claimed   the node bootstraps a cluster, and serves them itself
+//	later          A late claim stops the node from serving. It joins, and imports what was written meanwhile.
 //
 // The node decides only after holdDuration, even if the call comes at once. So an operator who starts it and tells
 // it to join or leave does not race with the call, and two clusters that both claim it are both heard.
 //
-// This is part of the search, and works the same for a node with --join that would bootstrap a cluster. Such
-// a node has no hold: it refuses clients, for it may wait for its contacts for any length of time.
+// This is part of discovery, and works the same for a node with --join that would bootstrap. Such a node refuses
+// requests instead of holding them, because it may wait for its contacts indefinitely.
 
 const (
 	// holdDuration is how long an empty node listens for its former cluster. Members call it about four times in
 	// that time. In older releases only Raft's leader does, after a backoff of 560 ms at most.
 	holdDuration = time.Second
-	// holdTimeout is how long clients wait for a rejoin, which may need an election. Then they are refused.
+	// holdTimeout is how long requests wait for a rejoin, which may need an election. Then they are refused.
 	holdTimeout = 10 * time.Second
-	// maxCallers bounds search.callers, because any program can connect and name an address.
+	// maxCallers bounds discovery.callers, because any program can connect and name an address.
 	maxCallers = 16
 )
 
-// caller is a node of another cluster that has called here.
+// caller is a node of another cluster that has called this one.
 type caller struct {
 	lastCall time.Time
-	// invites is true if the node was told to join this one. Otherwise it looks for a former peer here.
+	// invites is true if the caller has this node in its --join. Otherwise it is looking for a former peer.
 	invites bool
-	// claim is the caller's cluster, once that is known to count on this node. Such a caller is remembered
-	// until it says otherwise, or its process is gone.
+	// claim is the caller's cluster, once that is known to have this node as a peer. Such a caller is remembered
+	// until it withdraws the claim, or its process is gone.
 	claim partition.ClusterID
 }
 
-// holdIfEmpty sets where the search of a node without --join begins. It runs before the node serves.
+// holdIfEmpty sets the initial state of a node without --join, and starts the hold if its store is empty. It runs
+// before the node serves, so it takes no lock.
 func (d *discovery) holdIfEmpty(ctx context.Context, store *storage.Store) error {
 	r := d.node.state().Membership
 	if d.hasJoinFlag() || !isProvisional(r) {
@@ -73,7 +74,7 @@ func (d *discovery) holdIfEmpty(ctx context.Context, store *storage.Store) error
 	return nil
 }
 
-// isProvisional reports whether a node is in a cluster of its own making only because it knew of no other.
+// isProvisional reports whether the node has created its cluster only because it knew of no other.
 func isProvisional(r member.Record) bool {
 	return r.Bootstrap != nil && !r.Bootstrap.Left && !r.Ordered
 }
@@ -82,7 +83,7 @@ func (d *discovery) hasJoinFlag() bool { return len(d.node.cfg.Join) > 0 }
 
 func (d *discovery) isHolding() bool { return d.hold.Err() == nil }
 
-// awaitHold waits until clients are no longer held. The error is partition.ErrUnavailable if ctx ends first.
+// awaitHold waits until the hold is over. The error is partition.ErrUnavailable if ctx is done first.
 func (d *discovery) awaitHold(ctx context.Context) error {
 	if !d.isHolding() {
 		return nil
@@ -95,8 +96,8 @@ func (d *discovery) awaitHold(ctx context.Context) error {
 	}
 }
 
-// recordCaller notes that a node at an address looks for a former peer here, or invites this node. Without
-// --join an invitation does not count, because it would fetch back a node that has left.
+// recordCaller records a node that is looking for a former peer here, or invites this node. Without --join an
+// invitation is ignored, because it would bring back a node that has left.
 func (d *discovery) recordCaller(address string, invites bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -129,7 +130,7 @@ func (d *discovery) setClaim(address string, claim partition.ClusterID) {
 	}
 }
 
-// addCallers adds to a view what the callers have said when they were called back.
+// addCallers adds to found what the callers have responded when they were called back.
 func (d *discovery) addCallers(found *pollResult, mbr *member.Member, callers map[string]caller, results map[string]joinrpc.InfoResult) {
 	waiting := d.status().state == stateWaiting
 	claimants := make(map[partition.ClusterID]string) // an address in each cluster
@@ -146,13 +147,13 @@ func (d *discovery) addCallers(found *pollResult, mbr *member.Member, callers ma
 			claim, claimants[res.Info.Cluster] = res.Info.Cluster, address
 			found.addCandidate(address, res.Info)
 		case slices.Contains(res.Info.Recovered, c.claim) && !res.Info.Discovering:
-			// Joining by itself could split the data: the survivor may yet be told to join another one.
+			// Joining unprompted could split the data: the survivor may yet be told to join another one.
 			claim = c.claim
 			found.blocker, found.needsOperator = fmt.Sprintf("this node's cluster was recovered at %s: when all survivors have joined each other, "+
 				"run dht join for this node too", address), true
 		case res.Err != nil:
 			found.blocker = fmt.Sprintf("a node at %s looks for a peer here, and is still starting", address)
-		case res.Info.Settings.Name != mbr.Record.Settings.Name: // this node is not part of it, on purpose
+		case res.Info.Settings.Name != mbr.Record.Settings.Name: // --cluster keeps this node out on purpose
 		case c.invites && (waiting || res.Info.Cluster < mbr.Record.Cluster):
 			found.addCandidate(address, res.Info)
 		}
@@ -165,8 +166,8 @@ func (d *discovery) addCallers(found *pollResult, mbr *member.Member, callers ma
 	}
 }
 
-// isClaimedBy reports whether a cluster counts on this node. A peer that is leaving was told to leave, or was
-// forgotten, so only --join brings it back.
+// isClaimedBy reports whether a cluster has this node as a peer. A leaving peer was told to leave, or was forgotten,
+// so only --join brings it back.
 func (d *discovery) isClaimedBy(mbr *member.Member, info *joinrpc.Info) bool {
 	p, found := d.node.cfg.formerSelf(d.node.address, info)
 	name := mbr.Record.Settings.Name
@@ -180,8 +181,8 @@ func (c Config) formerSelf(address string, info *joinrpc.Info) (partition.Peer, 
 	return p, found && p.Address == address
 }
 
-// hasOperatorJoinedPeer reports whether an operator has joined another node to this one. Their cluster then exists on
-// purpose. If this node rejoined its former cluster, it would take that node along.
+// hasOperatorJoinedPeer reports whether an operator has joined another node to this one. Their cluster then exists
+// on purpose, and a rejoin would take that node along.
 func hasOperatorJoinedPeer(ctx context.Context, mbr *member.Member) bool {
 	var addresses []string
 	for _, p := range mbr.Peers.Active() {

@@ -14,27 +14,27 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// Two thresholds
+// A node's space has two thresholds:
 //
 //	|<--------------- replicas --------------->|<-- repair reserve -->|<-- disk reserve -->|
 //
 // Clients are refused when only the disk reserve is free (limits.Disk). New replicas stop earlier, at the
 // repair reserve, so a repair never takes the space that clients need. A node in memory has both, too.
 //
-// The node enforces this itself, chunk by chunk (admits). It also tells the cluster how many replicas it has
-// room for (limit.go), so that the plan puts the others elsewhere, or lets them wait.
+// The node enforces this itself, chunk by chunk (admits). It also tells the cluster how many replicas fit
+// (replica_limit.go), so that placement puts the others elsewhere, or lets them wait.
 
 const (
-	// By default the repair reserve is a part of the space that the node can use. What other programs keep on
-	// the same disk does not count, so an empty cluster works on any disk.
+	// The default repair reserve is a fraction of the space that the node can use. What other programs keep on the
+	// same disk does not count, so an empty cluster works on any disk.
 	repairReserveShare      = 8
 	maxDefaultRepairReserve = 8 << 30
-	// maxAmplification bounds by how much replicas are taken to be larger in the store than their footprint.
-	// A small store is mostly log files or unused memory, which do not grow with the replicas.
+	// maxAmplification caps the estimated space amplification. A small store is mostly log files or unused memory,
+	// which do not grow with the replicas.
 	maxAmplification = 2
 )
 
-// spaceManager is what a node measures of its replicas and their space.
+// spaceManager measures the space that replicas take, enforces the repair reserve, and proposes the replica limit.
 type spaceManager struct {
 	store             *storage.Store
 	disk              *limits.Disk
@@ -43,7 +43,7 @@ type spaceManager struct {
 
 	sizes         sizeCache
 	backlog       atomic.Pointer[Backlog] // nil if there is none
-	repairReserve atomic.Int64            // as of the last Node.updateRepairReserve
+	repairReserve atomic.Int64            // as of the last updateRepairReserve
 	refused       atomic.Bool             // a chunk of a new replica did not fit, and the limit has yet to follow
 }
 
@@ -58,7 +58,6 @@ func (sm *spaceManager) warnIfReserveCapped(s *limits.Space) {
 	}
 }
 
-// updateRepairReserve computes the repair reserve.
 func (sm *spaceManager) updateRepairReserve() {
 	s := sm.disk.Space()
 	if s == nil {
@@ -71,8 +70,8 @@ func (sm *spaceManager) updateRepairReserve() {
 	sm.repairReserve.Store(max(reserve, 0))
 }
 
-// headroom returns the free bytes above both reserves, which may be negative. It asks the store, because a transfer
-// fills a disk faster than limits.Disk looks. bounded is false if the node knows no limit.
+// headroom returns the free bytes above both reserves, which may be negative. It queries the store, because a
+// transfer can fill a disk between two checks of limits.Disk. bounded is false if the node knows no limit.
 func (sm *spaceManager) headroom() (bytes int64, bounded bool) {
 	s := sm.disk.Space()
 	if s == nil {
@@ -100,9 +99,8 @@ func (sm *spaceManager) admits(self partition.NodeID) func(*partition.Map, parti
 	}
 }
 
-// hasMissedDeletes reports whether this node, which is full, has copies that others have taken over, and clearly
-// more data than any other node. The others send nothing to a full node. So it does not hear of deletes
-// either, and would stay full for ever.
+// hasMissedDeletes reports whether this node, which is full, has out-of-sync replicas and clearly more data than any
+// other node. The others send nothing to a full node, not even deletes, so it would stay full forever.
 func hasMissedDeletes(ctx context.Context, mbr *member.Member, stored uint64) bool {
 	m := mbr.Raft.Map()
 	if m == nil || !slices.ContainsFunc(m.Table, func(row partition.Row) bool {

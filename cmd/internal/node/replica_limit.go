@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	// spaceInterval is how often a node compares its room with its replica limit.
+	// spaceInterval is how often a node compares its headroom with its replica limit.
 	spaceInterval = 500 * time.Millisecond
 	// limitTimeout bounds the proposal of a limit.
 	limitTimeout = 5 * time.Second
-	// limitDelay is how long room must last before the limit rises. It is also how long the node has to delete
-	// the replicas that have moved before it sheds more.
+	// limitDelay is how long headroom must last before the limit rises. It is also the time for deleting replicas
+	// that have moved, before the node sheds more.
 	limitDelay = 10 * time.Second
-	// reclaimTimeout is how long the space of these replicas is expected back. A compaction or an open view may
-	// delay that for minutes.
+	// reclaimTimeout is how long the node expects the space of shed replicas to come back. A compaction or an open
+	// view may delay that for minutes.
 	reclaimTimeout = 10 * time.Minute
 	// discardDelay is how long a node is full before it discards stale replicas. If space comes back earlier,
 	// they only have to catch up.
@@ -30,30 +30,30 @@ const (
 	maxRetryDelay = 10 * time.Minute
 )
 
-// replicaLimiter decides how many replicas a node has room for (partition.Peer.Limit). A node with enough room has no
+// replicaLimiter decides how many replicas fit on a node (partition.Peer.Limit). A node with enough space has no
 // limit, and proposes nothing.
 //
 //   - If a new replica reaches the repair reserve, the limit falls to the replicas that the node has.
-//   - If clients have used half of the repair reserve, the limit falls so far that all of it would be free.
-//     The plan moves these replicas if another node has room.
-//   - If there is room for more than the limit, it rises.
+//   - If clients have used half of the repair reserve, the limit falls far enough to free all of it. The node sheds
+//     the excess replicas if another node has space.
+//   - If more than the limit would fit, it rises.
 //
-// Between the last two lies half of the repair reserve, so the limit does not follow every compaction.
+// Half of the repair reserve lies between the last two. This hysteresis keeps compactions from moving the limit.
 //
-// A node that stays full, because no other one has room, discards stale replicas: see fsm.LimitReplicas.
+// A node that stays full, because no other has space, discards stale replicas: see fsm.LimitReplicas.
 type replicaLimiter struct {
 	headroomSince time.Time // since when more than the limit would fit; zero: it would not
 	fullSince     time.Time // zero: it is not full
 	shedAt        time.Time // when the node last had more replicas than its limit
 	beforeShed    occupancy // when it began to shed
 
-	// Partitions differ in size, so a raise can prove wrong. The same one is then tried less and less often.
+	// Partitions differ in size, so a raise can prove wrong. The same raise is then retried with a backoff.
 	raisedTo   int
 	raisedAt   time.Time
 	retryDelay time.Duration
 }
 
-// occupancy is what a limiter decides by.
+// occupancy is the input of a replicaLimiter.
 type occupancy struct {
 	replicaUsage
 	headroom      int64 // free bytes above the repair reserve
@@ -62,7 +62,7 @@ type occupancy struct {
 	refused       bool // a chunk of a new replica did not fit
 }
 
-// capacity returns how many replicas of the typical size the node has room for.
+// capacity returns how many replicas of the typical size fit on the node.
 func (o *occupancy) capacity() int {
 	more := math.Floor(float64(o.headroom) / float64(max(o.typical, 1)))
 	if o.typical == 0 && o.headroom >= 0 {
@@ -71,8 +71,7 @@ func (o *occupancy) capacity() int {
 	return int(max(0, min(float64(o.placed)+more, math.MaxInt32)))
 }
 
-// next returns the limit that the node should have instead of this one. It may be above the number of
-// partitions.
+// next returns the limit that should replace the given one. It may exceed the number of partitions.
 func (l *replicaLimiter) next(limit int, o occupancy, now time.Time) int {
 	if o.placed > limit {
 		l.shedAt = now
@@ -128,8 +127,8 @@ func (l *replicaLimiter) shouldDiscard(o occupancy, now time.Time) bool {
 	return false
 }
 
-// watchSpace keeps the repair reserve, the replica limit and the backlog of a membership up to date, until ctx
-// ends.
+// watch keeps the repair reserve up to date until ctx is done. While mbr is the current membership, it does the same
+// for the replica limit and the backlog.
 func (sm *spaceManager) watch(ctx context.Context, mbr *member.Member, current func() *member.Member) {
 	var l replicaLimiter
 	var meter backlogMeter
@@ -168,7 +167,7 @@ func (sm *spaceManager) adjustLimit(ctx context.Context, mbr *member.Member, h *
 	ctx, cancel := context.WithTimeout(ctx, limitTimeout)
 	defer cancel()
 	switch err := mbr.Raft.Propose(ctx, &next); {
-	case err != nil: // a later round tries again, and a lost quorum has log lines of its own
+	case err != nil: // a later round retries, and quorum loss is logged elsewhere
 		mbr.Log.Debug("cannot report the replica limit", "error", err)
 	case next.Discard:
 		mbr.Log.Warn("this node stays full: it discards stale replicas, so that its other ones can catch up",

@@ -57,7 +57,7 @@ func (c *sizeCache) get(h *host.Host) []replicaSize {
 	return c.sizes
 }
 
-// replicaUsage are a node's replicas. Bytes are what they take in its store.
+// replicaUsage counts a node's replicas, and the bytes that they take in its store.
 type replicaUsage struct {
 	placed  int // replicas that are in sync, or have been
 	pending int // new replicas of the targets
@@ -103,7 +103,7 @@ func (sm *spaceManager) measureReplicas(h *host.Host, m *partition.Map, self par
 	return usage
 }
 
-// reportReplicas returns nil while the node has no map.
+// report returns nil while mbr has no map.
 func (sm *spaceManager) report(mbr *member.Member) *ReplicaReport {
 	h := mbr.Host()
 	if h == nil || h.Map() == nil {

@@ -25,7 +25,7 @@ func (n *Node) Peers() []string {
 	return slices.Compact(names) // a peer that is gone may have the name of its successor
 }
 
-// Ring returns the map of the current cluster as clients are shown it, nil before there is one.
+// Ring returns the partition map as shown to clients, or nil before there is one.
 func (n *Node) Ring() *partition.Map { return renderMap(n.membership().Quorum.View()) }
 
 // renderMap returns the map with the view's unhealthy peers shown as down. The cluster has not agreed on that, so the

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/transport"
 )
 
-// handleJoinRPC answers a question that a node of any cluster has asked ms, for member.Config.
+// handleJoinRPC handles a request to mbr from a node of any cluster.
 func (n *Node) handleJoinRPC(ctx context.Context, mbr *member.Member, from transport.Identity, req joinrpc.Request) joinrpc.Response {
 	switch {
 	case req.Kind == joinrpc.GetInfo:
@@ -34,14 +34,14 @@ func (n *Node) handleJoinRPC(ctx context.Context, mbr *member.Member, from trans
 	case req.Kind == joinrpc.Follow:
 		select {
 		case n.discovery.redirects <- redirect{from: req.Cluster, address: req.Contact}:
-		default: // it has yet to obey the last one
+		default: // the last redirect is still pending
 		}
 		return joinrpc.Response{Result: joinrpc.Done}
 	}
 	return mbr.Admit(ctx, from, req)
 }
 
-// infoResponse says who this node is, and what its cluster is.
+// infoResponse describes this node and its cluster, for discovery and joins.
 func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
 	m := mbr.Raft.Map()
 	if m == nil {
@@ -77,7 +77,7 @@ func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
 	return joinrpc.Response{Result: joinrpc.Done, Info: info}
 }
 
-// reportResponse answers another node that asks how this one is.
+// reportResponse returns this node's report, for another node's cluster status.
 func (n *Node) reportResponse(mbr *member.Member) joinrpc.Response {
 	r := n.report()
 	text, err := json.Marshal(r)

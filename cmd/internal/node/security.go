@@ -16,18 +16,18 @@ import (
 	"pipelinedht/transport/reload"
 )
 
-// security are the two ways into a node, one for other nodes and one for clients. Each of them has flags of its
-// own, which say who may come in. Only --insecure is about both. It counts where a door has no such flags.
+// security has a node's TLS and authentication. Nodes and clients are authenticated separately, each by its own
+// flags. Only --insecure concerns both: it allows either to go without.
 type security struct {
-	credentials *transport.Credentials // tell who is a node; nil if any program may be one
-	certificate *kv.Certificate        // that clients see; nil if they connect without TLS
-	access      *kv.Access             // what clients may do
+	credentials *transport.Credentials // authenticate nodes; nil if any program may act as one
+	certificate *kv.Certificate        // for clients; nil without TLS
+	access      *kv.Access             // the permissions of clients
 
 	log           *slog.Logger
-	worldReadable map[string]bool // whether every user of this machine can read a file that must stay secret
+	worldReadable map[string]bool // by path of each secret file: whether it was at the last check
 }
 
-// openSecurity reads what tells who is a node, and what clients may do.
+// openSecurity loads the secrets, certificates and tokens that c names.
 func openSecurity(c *Config, log *slog.Logger) (s security, err error) {
 	s.log, s.worldReadable = log, map[string]bool{c.SecretFile: false, c.TLSKey: false}
 	if c.NodeCerts != "" {
@@ -70,8 +70,8 @@ func (s *security) isEnabled() bool {
 	return s.credentials != nil || s.access != nil || s.certificate != nil
 }
 
-// warnIfWorldReadable warns once of each file that must stay secret and does not. An operator who replaces a secret
-// may have copied the new one with more rights than the old one had.
+// warnIfWorldReadable warns once for each secret file that becomes world-readable. An operator who rotates a secret
+// may give the new file wider permissions than the old one had.
 func (s *security) warnIfWorldReadable() {
 	for file, warned := range s.worldReadable {
 		info, err := os.Stat(file)
@@ -82,12 +82,12 @@ func (s *security) warnIfWorldReadable() {
 	}
 }
 
-// allowsPlainNodes reports whether nodes may connect without the secret. --plain allows that only where
-// clients have no TLS, because otherwise it is about their TLS. If it allowed both, the step to TLS for
-// clients would let any program be a node.
+// allowsPlainNodes reports whether nodes may connect without the secret. --plain allows that only if clients have no
+// TLS, because otherwise it refers to theirs. If it meant both, migrating clients to TLS would let any program act
+// as a node.
 func (c *Config) allowsPlainNodes() bool { return c.PlainNodes || c.Plain && c.TLSCert == "" }
 
-// warnIfUnprotected warns of settings that an operator may want, but that let in more than it seems.
+// warnIfUnprotected warns of settings that may be intended, but protect less than they seem to.
 func (c *Config) warnIfUnprotected(log *slog.Logger) {
 	if c.credentialSources() == 0 && c.Insecure && (c.Tokens != "" || c.TLSCA != "") {
 		log.Warn("tokens do not protect this node: without a secret, any program that reaches it can act as a node, with all permissions")
@@ -102,7 +102,7 @@ func isLoopback(host string) bool {
 	return host == DefaultHost || net.ParseIP(host).IsLoopback()
 }
 
-// checkExposed refuses a listener beyond this machine that everyone could use. The error says what it lacks.
+// checkExposed is for a listener beyond loopback. It fails if authentication is missing, unless Insecure is set.
 func (c *Config) checkExposed() error {
 	missing := c.missingAuth()
 	if c.Insecure || missing == nil {
@@ -111,7 +111,7 @@ func (c *Config) checkExposed() error {
 	return fmt.Errorf("%w: %w\nor allow it with --insecure", ErrConfig, missing)
 }
 
-// missingAuth says what every program that reaches the node may do, and how to end that; nil if there is nothing.
+// missingAuth says which authentication is missing and how to set it up, or returns nil.
 func (c *Config) missingAuth() error {
 	var missing []error
 	if c.credentialSources() == 0 {
@@ -135,14 +135,14 @@ func (c Config) credentialSources() int {
 	return n
 }
 
-// invalidFile is a file that cannot be used as it is now, or a line of it.
+// invalidFile is a reloaded file, or a line of one, that cannot be used.
 type invalidFile struct {
 	Kind string `json:"kind"` // tokens, secret or certificate
 	Path string `json:"path"`
 	Line int    `json:"line,omitempty"` // absent: the whole file
 }
 
-// String names what is wrong, and not how. Only the node's log may show parts of the file.
+// String says only where the error is. Only the node's log may show parts of the file.
 func (f invalidFile) String() string {
 	if f.Line == 0 {
 		return f.Path
@@ -168,8 +168,8 @@ func (s *security) invalidFiles() (all []invalidFile) {
 	return all
 }
 
-// watch ends the requests of clients that have lost the right to them. It also makes the log tell of files
-// that cannot be used, even if no client asks for anything.
+// watch cancels the requests of clients whose permission was revoked, until ctx is done. It also checks the files, so
+// that an invalid one is logged even on an idle node.
 func (s *security) watch(ctx context.Context) {
 	for clock.SleepWithJitter(ctx, time.Second) == nil {
 		s.access.EndLost()

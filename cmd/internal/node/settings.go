@@ -110,7 +110,7 @@ func (c Config) checkSettings(s partition.Settings) error {
 	return errors.Join(errs...)
 }
 
-// outdatedFlags returns the flags with a value that the cluster once had, and the values that hold instead.
+// outdatedFlags returns the flags that have a former value of the cluster, and the values in effect instead.
 func (c Config) outdatedFlags(s partition.Settings) (given, effective string) {
 	if c.Replicas != 0 && c.Replicas != s.Replicas && s.HadReplicas(c.Replicas) {
 		given, effective = fmt.Sprintf("--replicas %d ", c.Replicas), fmt.Sprintf("--replicas %d ", s.Replicas)
@@ -121,8 +121,8 @@ func (c Config) outdatedFlags(s partition.Settings) (given, effective string) {
 	return strings.TrimSpace(given), strings.TrimSpace(effective)
 }
 
-// confirmSettings checks the flags of a node that starts against the latest settings of its cluster. These
-// may have changed while the node was down, so it asks its peers before it refuses.
+// confirmSettings checks a starting node's flags against the latest settings of its cluster. These may have changed
+// while the node was down, so it calls its peers before it refuses.
 func (n *Node) confirmSettings(ctx context.Context, mbr *member.Member) error {
 	known, err := latestSettings(n.store, mbr.Record, mbr.Raft.Recorded())
 	if err != nil {
@@ -146,8 +146,8 @@ func (n *Node) confirmSettings(ctx context.Context, mbr *member.Member) error {
 	return fmt.Errorf("%w: %w", ErrOtherSettings, err)
 }
 
-// settingsKey is where the store's metadata has the storedSettings, as JSON. Only a cluster whose settings
-// have changed has them. They are not part of the state, which only a join or leave may write.
+// settingsKey is the metadata key of the storedSettings, as JSON. It exists only once the settings have changed.
+// They are not part of the state, which only the holder of the change lock may write.
 const settingsKey = "settings"
 
 // storedSettings are the settings of a cluster after a change. They outlast the loss of the Raft directory.

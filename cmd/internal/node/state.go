@@ -16,14 +16,14 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// stateKey is where the store's metadata has the state, as JSON.
+// stateKey is the metadata key of the state, as JSON.
 const stateKey = "node"
 
 // stateFormat is written with the state. It changes when a release cannot read what another one wrote.
 const stateFormat = 3
 
-// state is what a node must know after a crash. It says who the node is, and which join, import or leave it
-// has begun. It is written whole, in one synced batch, so every step of a join or leave happens or does not.
+// state is what a node must know after a crash: its identity, and any unfinished join, import or leave. It is written
+// whole, in one synced batch, so each step of a join or leave is atomic.
 type state struct {
 	Format int    `json:"format"`
 	Name   string `json:"name"`
@@ -33,28 +33,29 @@ type state struct {
 	Join           *joinIntent        `json:"join,omitempty"`
 	Import         *importer.Intent   `json:"import,omitempty"`
 	Leave          *leaveIntent       `json:"leave,omitempty"`
-	// Recovered are the clusters that were given up by a recovery with this node's data. If nodes of these
-	// clusters return later, they are told so.
+	// Recovered are the clusters that a recovery with this node's data has abandoned. If their nodes return later,
+	// they are told so.
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`
-	// Legacy is true if the first release has written the directory. Then its old flags are taken.
+	// Legacy is true if the directory was upgraded from the legacy format. See Config.enforced.
 	Legacy bool `json:"first_release,omitempty"`
 }
 
-// joinIntent is a join that has begun. The other cluster may have added the new membership's node as a peer.
+// joinIntent is an unfinished join. The other cluster may already have added the new node ID as a peer.
 type joinIntent struct {
 	ID         uint64        `json:"id"` // the other cluster adds it once, or never again after an abort
 	Membership member.Record `json:"membership"`
 	Name       string        `json:"name"`
 	Address    string        `json:"address"`
 	Zone       string        `json:"zone,omitempty"` // see Config.zoneIn
-	// Stamp S is by the other cluster's clock. From AddPeer on, that cluster gives versions above S, and what
-	// this node brings is written at S or below. So each write after the join beats what is imported.
+	// Stamp is the join's timestamp S, from the other cluster's clock. From AddPeer on, that cluster assigns
+	// timestamps above S, and imported records get at most S. So each write after the join wins over the import.
 	Stamp    partition.Stamp `json:"stamp"`
 	Contacts []string        `json:"contacts"` // addresses of the other cluster's peers
 }
 
+// leaveIntent is an unfinished leave.
 type leaveIntent struct {
-	Keep  []partition.ID `json:"keep"`            // partitions whose copies the node keeps
+	Keep  []partition.ID `json:"keep"`            // partitions whose replicas the node keeps
 	Alone bool           `json:"alone,omitempty"` // the node will be used alone; see departed
 }
 
@@ -67,10 +68,10 @@ func (s state) meta() map[string][]byte {
 	return map[string][]byte{stateKey: b}
 }
 
-// randomID returns a number that no other node has, never 0.
+// randomID returns a random, nonzero ID.
 func randomID() uint64 { return 1 + rand.Uint64N(math.MaxUint64) }
 
-// Errors of Open for a data directory that this node cannot go on with.
+// Errors of Open for a data directory that this node cannot use.
 var (
 	ErrOtherFormat   = errors.New("the data directory was written by another release of this program: run that release")
 	ErrOtherName     = errors.New("the data directory belongs to another node")
@@ -82,8 +83,8 @@ var (
 		"cluster has other members, empty the data directory, start the node under its name and let it join them")
 )
 
-// loadState takes over from the store who the node is. If the store is new, it makes up a new identity. The
-// new incarnation is stored before anything is sent under it.
+// loadState adopts the stored identity, or creates one in a new cluster if the store is new. The new incarnation is
+// stored before anything is sent under it.
 func (n *Node) loadState(s state, found bool) error {
 	name, err := n.cfg.resolveName(s.Name)
 	if err != nil {
@@ -135,9 +136,8 @@ func (c Config) checkState(s state, log *slog.Logger) error {
 	return c.checkSettings(s.Membership.Settings)
 }
 
-// enforced returns c without the settings that need not agree with the cluster's. In the first release, these
-// flags were for clusters that the node would begin. So a node that was started with that release only logs
-// which settings count instead.
+// enforced returns c without the settings that need not match the cluster's. In release e3f02f1 these flags applied
+// only to clusters that the node bootstrapped. So for a directory of that release, a mismatch is only logged.
 func (c Config) enforced(s state) Config {
 	if s.Legacy {
 		c.Replicas, c.Partitions = 0, 0
@@ -145,7 +145,7 @@ func (c Config) enforced(s state) Config {
 	return c
 }
 
-// readState returns what a store has; found is false where it is new.
+// readState reads the state. found is false if the store is new.
 func readState(store *storage.Store) (s state, found bool, err error) {
 	text, found, err := store.Meta(stateKey)
 	if err == nil && found {
@@ -160,14 +160,14 @@ func readState(store *storage.Store) (s state, found bool, err error) {
 	return s, found, nil
 }
 
-// stateStore is the node's state as the store has it, and the data directory that belongs to it.
+// stateStore keeps the node's state in the store's metadata, and caches it.
 type stateStore struct {
 	store   *storage.Store
 	fatal   func(error)
 	current atomic.Pointer[state] // nil before there is one
 }
 
-// update changes the state, and the store comes first. If the store fails, the node ends.
+// update applies change, and stores the result before it becomes visible. If the store fails, so does the node.
 func (st *stateStore) update(change func(*state)) error {
 	s := st.get()
 	change(&s)

@@ -13,8 +13,7 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// Status is what /dht/status shows of a cluster. The node that answers knows the map, and asks the others how
-// they are.
+// Status is the body of /dht/status. The responding node builds it from the map and from the reports of all nodes.
 type Status struct {
 	Cluster     partition.ClusterID `json:"cluster"`
 	Name        string              `json:"name,omitempty"` // of the cluster
@@ -24,24 +23,24 @@ type Status struct {
 	Health      Health              `json:"health"`
 	Summary     string              `json:"summary"`         // what that means for users of keys
 	Reasons     []string            `json:"reasons"`         // why it is not healthy, and what to do; the worst comes first
-	Notes       []string            `json:"notes,omitempty"` // what to know though nothing is wrong; see evaluateZones
-	Settled     bool                `json:"settled"`         // all copies are there, and where they should be
+	Notes       []string            `json:"notes,omitempty"` // risks that are not failures; see evaluateZones
+	Settled     bool                `json:"settled"`         // all replicas are in sync, and on their targets
 	Partitions  int                 `json:"partitions"`
-	Replicas    int                 `json:"replicas"`                // copies wanted of each, if there are as many nodes
+	Replicas    int                 `json:"replicas"`                // the replication factor
 	Unserved    int                 `json:"unserved"`                // partitions that wait for nodes which are down
-	Lacking     map[int]int         `json:"lacking"`                 // how many partitions lack how many copies at nodes that answer
-	NoRoom      int                 `json:"no_room,omitempty"`       // partitions for which a replica waits for room
+	Lacking     map[int]int         `json:"lacking"`                 // number of partitions by number of missing replicas
+	NoRoom      int                 `json:"no_room,omitempty"`       // partitions for which a replica waits for space
 	NoRoomBytes int64               `json:"no_room_bytes,omitempty"` // that the nodes lack for all replicas, estimated
 	Shortfalls  []Shortfall         `json:"shortfalls,omitempty"`    // nodes and zones whose loss would not fit
 	Keys        *int64              `json:"keys,omitempty"`          // of the cluster, estimated
 	Replicating *Replicating        `json:"copying,omitempty"`
 	Usage       kv.Usage            `json:"usage"`            // of all nodes
-	Events      []fsm.Event         `json:"events,omitempty"` // what has happened to the nodes; the newest one comes last
+	Events      []fsm.Event         `json:"events,omitempty"` // of membership, the newest last
 	Nodes       []NodeStatus        `json:"nodes"`            // by name
-	Latencies   []float64           `json:"latencies"`        // in seconds: what kv.Load.Buckets are about
+	Latencies   []float64           `json:"latencies"`        // the bounds of kv.Load.Buckets, in seconds
 }
 
-// NodeStatus is what the map says of one node, and what the node says of itself.
+// NodeStatus combines what the map has on one node with the node's own report.
 type NodeStatus struct {
 	Name         string           `json:"name"`
 	ID           partition.NodeID `json:"id"`
@@ -55,14 +54,14 @@ type NodeStatus struct {
 	Level        partition.Level  `json:"level"` // of its release
 	Primaries    int              `json:"primaries"`
 	ReplicaCount int              `json:"copies"` // in sync, primaries included
-	Target       int              `json:"target"` // copies that it should have
+	Target       int              `json:"target"` // replicas that it should have
 	Weight       int              `json:"weight"`
-	Limit        *int             `json:"limit,omitempty"` // replicas that it has room for; absent: it has not reached its repair reserve
+	Limit        *int             `json:"limit,omitempty"` // its replica limit; absent: it has not reached its repair reserve
 	// Only is for a node that is down. It counts the partitions whose data no other node has. They wait for
 	// this node, or for dht forget.
 	Only        int    `json:"only,omitempty"`
-	*NodeReport        // nil if the node does not answer
-	slow        string // as in NodeReport; if the node does not say so itself, as the others see it
+	*NodeReport        // nil if the node does not respond
+	slow        string // NodeReport.Slow or, failing that, as the responding node sees it
 }
 
 // NodeState is what a node does, in one word.
@@ -73,10 +72,10 @@ const (
 	NodeJoining NodeState = "joining"
 	NodeLeaving NodeState = "leaving"
 	NodeDown    NodeState = "down"
-	NodeAlone   NodeState = "alone" // it has no place in a cluster: it starts, waits for one, or was removed
+	NodeAlone   NodeState = "alone" // in no cluster: starting, in discovery, or removed
 )
 
-// Status returns what /dht/status shows. It takes up to joinrpc.InfoTimeout if a node hangs.
+// Status returns the *Status for /dht/status. It takes up to joinrpc.InfoTimeout if a node hangs.
 func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	s := n.clusterStatus(ctx)
 	for i := range s.Nodes {
@@ -89,7 +88,7 @@ func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	return s
 }
 
-// clusterStatus asks all nodes how they are, and judges the cluster.
+// clusterStatus collects the reports of all nodes, and evaluates the cluster's health.
 func (n *Node) clusterStatus(ctx context.Context) *Status {
 	mbr, own := n.membership(), n.report()
 	s := &Status{Cluster: mbr.Record.Cluster, AnsweredBy: n.cfg.Name, Health: Failing, Reasons: []string{}, Lacking: map[int]int{},
@@ -152,7 +151,7 @@ func nodeStatuses(v health.View, raft fsm.Status) []NodeStatus {
 		}
 		nodes[p.ID] = node
 	}
-	var removed NodeStatus // stands for those that are no peers any more
+	var removed NodeStatus // collects the counts of nodes that are no longer peers
 	for i := range m.Table {
 		row := &m.Table[i]
 		cmp.Or(nodes[row.Primary], &removed).Primaries++

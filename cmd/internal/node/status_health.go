@@ -28,11 +28,10 @@ const (
 // noKeysSummary is the worst Status.Summary.
 const noKeysSummary = "no key can be read or written"
 
-// evaluate finds out how healthy the cluster is, and why. dht status and the console show its words in this
-// order: what the state means for users of keys, what is missing, what to do. Each "; " in them begins a new
-// line there.
+// evaluate sets Health, Summary, Reasons and Notes. dht status and the console show them in this order: the impact
+// on clients, what is missing, what to do. Each "; " starts a new line there.
 //
-// problem is member.Quorum.Problem. noLeader says that this node hears no leader.
+// problem is member.Quorum.Problem. noLeader is true if this node has no Raft leader.
 func (s *Status) evaluate(m *partition.Map, problem string, noLeader bool, replaceAfter time.Duration) {
 	s.Reasons = []string{}
 	s.evaluateKeys(m, noLeader)
@@ -70,8 +69,8 @@ func (s *Status) evaluate(m *partition.Map, problem string, noLeader bool, repla
 	}
 }
 
-// evaluateZones says what a healthy cluster would lose with a whole zone. This is no fault, because often the
-// operator cannot do better. Example: of two zones, one always has at least half of the voters.
+// evaluateZones notes what a healthy cluster would lose with a whole zone. That does not degrade it, because often
+// the operator cannot do better: of two zones, one always has at least half of the voters.
 func (s *Status) evaluateZones(m *partition.Map) {
 	addNote := func(format string, args ...any) { s.Notes = append(s.Notes, fmt.Sprintf(format, args...)) }
 	nodes, voters, all := make(map[string][]NodeStatus), make(map[string]int), 0
@@ -146,8 +145,7 @@ func (s *Status) addReason(format string, args ...any) {
 	s.Reasons = append(s.Reasons, fmt.Sprintf(format, args...))
 }
 
-// isWholeZone reports whether these nodes, which are down, are all nodes of one zone. For a zone with one node,
-// what is said of the node is enough.
+// isWholeZone reports whether the down nodes are exactly those of one zone. A zone of one node is reported as a node.
 func (s *Status) isWholeZone(down []NodeStatus) bool {
 	return len(down) > 1 && down[0].Zone != "" && !slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool {
 		return (n.State == NodeDown) != (n.Zone == down[0].Zone)
@@ -182,11 +180,11 @@ func (s *Status) reportManyDown(down []NodeStatus, problem string) {
 
 // evaluateKeys finds out which keys can be read and written.
 func (s *Status) evaluateKeys(m *partition.Map, noLeader bool) {
-	waiting, isHanging := 0, false // without a primary that answers
+	waiting, isHanging := 0, false // partitions whose primary does not respond
 	for _, n := range s.Nodes {
 		if !n.Answers {
 			waiting += n.Primaries
-			isHanging = isHanging || n.State == NodeDown && n.Primaries > 0 // others usually take over before it counts as down
+			isHanging = isHanging || n.State == NodeDown && n.Primaries > 0 // failover usually comes before a node is marked down
 		}
 	}
 	short, unwritable, full := 0, member.CountUnwritable(health.View{Map: m}), s.countFull(m)
@@ -251,7 +249,7 @@ func (s *Status) partitionsPhrase(partitions int, singular, plural string) strin
 	return fmt.Sprintf("%s of %s partitions %s", formatCount(partitions), formatCount(s.Partitions), verb)
 }
 
-// storagePhrase says where the copies are; "" if a node of an old release does not tell.
+// storagePhrase says whether the replicas are on disk or in memory, or "" if an older release does not report it.
 func (s *Status) storagePhrase() string {
 	counts := make(map[string]int)
 	for _, node := range s.Nodes {
@@ -275,8 +273,8 @@ func (s *Status) evaluateNode(node *NodeStatus, m *partition.Map, problem string
 	p, _ := m.Peer(node.ID)
 	switch {
 	case !node.Answers:
-		// A node that has just joined answers in a moment, or is soon down. Without a leader, the problem
-		// says whom this node does not reach.
+		// A node that has just joined responds in a moment, or is soon marked down. Without a leader, problem names
+		// the unreachable nodes.
 		if !p.Importing && !noLeader {
 			s.addReason("%s does not answer %s", node.Name, s.AnsweredBy)
 		}
@@ -310,8 +308,8 @@ func (s *NodeStatus) downPhrase() string {
 	return fmt.Sprintf("%s has been down for %s", s.Name, formatDuration(time.Since(*s.Since)))
 }
 
-// downRemedy says what becomes of a node that is down. A problem says it for all nodes. short is from
-// Status.shortfallPhrase.
+// downRemedy says what will happen to a down node, or what to do. It is "" if problem covers that for all nodes.
+// short is from Status.shortfallPhrase.
 func (s *NodeStatus) downRemedy(m *partition.Map, problem string, replaceAfter time.Duration, short string) string {
 	up := 0
 	for _, p := range m.Peers {

@@ -45,11 +45,10 @@ func shortfallsOf(v health.View, spaces map[partition.NodeID]partition.Space) (a
 	return all
 }
 
-// countWaitingForSpace counts the partitions for which a replica waits for room.
 func countWaitingForSpace(m *partition.Map) int { return member.CountRows(m, m.LacksRoom) }
 
-// missingBytes estimates what the nodes lack for the replicas that are missing now. Partitions differ in size,
-// so replicas may wait although partition.Shortfall finds room. They count with the mean size then.
+// missingBytes estimates the space that the nodes lack for the missing replicas. Partitions differ in size, so
+// replicas may wait although partition.Shortfall finds space. They then count with the mean size.
 func (s *Status) missingBytes(v health.View, spaces map[partition.NodeID]partition.Space) int64 {
 	if s.NoRoom == 0 && len(s.Lacking) == 0 {
 		return 0
@@ -63,8 +62,7 @@ func (s *Status) missingBytes(v health.View, spaces map[partition.NodeID]partiti
 	return max(partition.Shortfall(renderMap(v), spaces), used/max(replicas, 1)*int64(s.NoRoom))
 }
 
-// spaceRemedy says how to make room. It names a repair reserve that has reached its cap, which is most likely a
-// mistake.
+// spaceRemedy says how to gain space. It points out a repair reserve at its cap, which is most likely a mistake.
 func (s *Status) spaceRemedy() string {
 	remedy := "add a node, free space or delete keys"
 	capped := slices.DeleteFunc(slices.Clone(s.Nodes), func(n NodeStatus) bool {
@@ -76,7 +74,7 @@ func (s *Status) spaceRemedy() string {
 	return remedy
 }
 
-// shortfallPhrase returns what follows the promise to rebuild the replicas of a node or a zone; "" if they fit.
+// shortfallPhrase qualifies the statement that a node's or zone's replicas will be rebuilt. It is "" if they fit.
 func (s *Status) shortfallPhrase(node, zone string) string {
 	i := slices.IndexFunc(s.Shortfalls, func(short Shortfall) bool { return short.Node == node && short.Zone == zone })
 	if i < 0 {
@@ -85,8 +83,8 @@ func (s *Status) shortfallPhrase(node, zone string) string {
 	return fmt.Sprintf(", but lack about %s for that; %s", formatMiB(s.Shortfalls[i].Bytes), s.spaceRemedy())
 }
 
-// evaluateSpace says which replicas wait for room, or soon will. If none does, it says whose loss would not fit. That is
-// no fault yet, so it is a note.
+// evaluateSpace reports replicas that wait for space, or soon will. If there are none, it notes the nodes and zones
+// whose loss would not fit. That is only a risk, so the cluster stays healthy.
 func (s *Status) evaluateSpace() {
 	remedy := s.spaceRemedy()
 	switch {

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// workPerReplica counts for each replica beside its data, so that an empty cluster shows progress, too. It is
-	// small because empty replicas are done first, and their speed says nothing about the others.
+	// workPerReplica is the bytes that each replica counts beyond its data, so that an empty cluster shows progress
+	// too. It is small because empty replicas finish first, and their speed says nothing about the others.
 	workPerReplica = 64
 	// minRateSpan is how long progress is observed before it gives a rate.
 	minRateSpan = 2 * time.Second
@@ -60,8 +60,8 @@ type backlogSample struct {
 	done int64
 }
 
-// observe returns the present backlog with its rate; nil if it is empty. Replicas also enter and leave the backlog
-// with a handover or a new plan. That is neither progress nor a setback.
+// observe returns the current backlog with its rate, or nil if it is empty. Replicas also enter and leave the backlog
+// through a handover or a new placement. That is neither progress nor a setback.
 func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time) *Backlog {
 	last := bm.last
 	if bm.last = left; len(left) == 0 {
@@ -95,8 +95,8 @@ func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time
 	return b
 }
 
-// unsentOf returns what a host has yet to send. It asks the store for the sizes, because sizeCache may have read
-// only some of them since the data were written.
+// unsentOf returns what a host has yet to send. It reads the sizes from the store, because sizeCache may have
+// refreshed only some of them since the data was written.
 func unsentOf(h *host.Host, m *partition.Map, self partition.NodeID) unsentBytes {
 	left := make(unsentBytes)
 	for p := range m.Table {
@@ -123,7 +123,7 @@ func unsentOf(h *host.Host, m *partition.Map, self partition.NodeID) unsentBytes
 	return left
 }
 
-// Replicating says how much has to be copied until all replicas are where they should be.
+// Replicating is the work that remains until all replicas are on their targets.
 type Replicating struct {
 	Replicas    int     `json:"copies"`                 // still to be made
 	BytesLeft   int64   `json:"bytes_left,omitempty"`   // estimated; see Backlog.Bytes
@@ -131,7 +131,7 @@ type Replicating struct {
 	Stalled     bool    `json:"stalled,omitempty"`      // some of it has made no progress for stallTimeout
 }
 
-// replicatingOf adds the backlogs up. It returns nil if no replica is on its way to a node that answers.
+// replicatingOf sums the backlogs. It returns nil if no responding node is waiting for a replica.
 func replicatingOf(v health.View, reports map[partition.NodeID]*NodeReport) *Replicating {
 	c := &Replicating{Replicas: member.CountMissing(v)}
 	if c.Replicas == 0 || !slices.ContainsFunc(v.Map.Table, func(row partition.Row) bool {
