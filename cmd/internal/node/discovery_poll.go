@@ -22,6 +22,8 @@ type pollResult struct {
 	claimed       bool          // another cluster has this node as a peer, so it must not serve alone
 }
 
+// poll calls each contact and each recent caller once. It finds the cluster that this node should join, or else a
+// reason not to bootstrap. Contacts take precedence over callers, because an operator has named them.
 func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	st := d.status()
 	waiting := st.state == stateWaiting
@@ -33,6 +35,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	if !d.hasJoinFlag() && !isProvisional(mbr.Record) { // it has left its cluster for a join that failed
 		callers = nil
 	}
+	// Only a node that serves a cluster, and has --join, invites others into it.
 	req := joinrpc.Request{Cluster: mbr.Record.Cluster, Invites: true}
 	if waiting || !d.hasJoinFlag() {
 		req = joinrpc.Request{}
@@ -46,18 +49,28 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	for _, address := range slices.Concat(contacts...) {
 		switch res := results[address]; {
 		case joinrpc.ExplainRefusal(res.Err) != "":
+			// A node is there, but rejects this one, say for its secret. A bootstrap would hide the mistake behind a
+			// second cluster.
 			found.blocker, found.needsOperator = fmt.Sprintf("%s rejects this node: %s", address, joinrpc.ExplainRefusal(res.Err)), true
 		case errors.Is(res.Err, joinrpc.ErrNoInfo):
+			// The contact is still starting. It may have a cluster, and will soon say so.
 			found.blocker, found.needsOperator = res.Err.Error(), false
 		case res.Err != nil, d.isAbandoned(res.Info):
+			// An unreachable contact blocks only if it is the seed, which bootstrapBlocker has checked. And a cluster
+			// that a recovery has abandoned must not get this node back.
 		case res.Info.Cluster == mbr.Record.Cluster:
+			// The contact is this node itself, or a peer. A waiting node must keep polling it: it may be its own seed.
 			d.seenInCluster[address] = !waiting
 		case res.Info.Left && !(waiting && targetsDepartedNodes(mbr, slices.Concat(contacts...), results)):
+			// The contact has left its cluster on request. Joining it would revive its stale values.
 		case res.Info.Discovering:
+			// The contact has no cluster yet. If both nodes would bootstrap, the lower cluster ID goes first.
 			if found.blocker == "" && res.Info.Bootstraps && res.Info.Cluster < mbr.Record.Cluster {
 				found.blocker = fmt.Sprintf("this node waits for %s at %s, which is about to bootstrap the cluster", res.Info.Name, address)
 			}
 		case waiting || res.Info.Cluster < mbr.Record.Cluster:
+			// A waiting node joins any cluster. One that has bootstrapped yields only to an older cluster, so that two
+			// clusters never merge into each other.
 			found.addCandidate(address, res.Info)
 		}
 	}
