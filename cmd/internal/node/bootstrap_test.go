@@ -12,7 +12,7 @@ import (
 	"pipelinedht/cmd/internal/clock"
 )
 
-// numberedAddresses are hosts named by their addresses, for which the name dht stands.
+// numberedAddresses returns n IP addresses as node names, and makes the host name dht resolve to all of them.
 func numberedAddresses(c *cluster, n int) (names []string) {
 	c.hosts = make(map[string][]netip.Addr)
 	for i := range n {
@@ -23,12 +23,11 @@ func numberedAddresses(c *cluster, n int) (names []string) {
 	return names
 }
 
-// joinLists are the ways in which people give --join to several nodes. Each returns what the node with number
-// i gets.
+// joinLists are the usual ways to give --join to several nodes. Each returns the list for node i.
 var joinLists = []struct {
-	name string
-	of   func(all []string, i int) []string
-	ring bool // no node is its own first contact, so one node alone cannot begin
+	name  string
+	of    func(all []string, i int) []string
+	cycle bool // the seeds form a cycle, so no node can bootstrap alone
 }{
 	{"the first", func(all []string, _ int) []string { return all[:1] }, false},
 	{"all", func(all []string, _ int) []string { return all }, false},
@@ -59,7 +58,7 @@ func TestBootstrapFormsOneCluster(t *testing.T) {
 			{"each when the last one is ready", []int{0, 1, 2}, 0},
 			{"the first one last", []int{2, 1, 0}, 20 * time.Second},
 		} {
-			if lists.ring && order.Pause == 0 {
+			if lists.cycle && order.Pause == 0 {
 				continue
 			}
 			t.Run(lists.name+", "+order.name, func(t *testing.T) {
@@ -79,7 +78,7 @@ func TestBootstrapFormsOneCluster(t *testing.T) {
 	}
 }
 
-// With many routers, a machine behind them cannot reach its own network by the address that others use.
+// Behind many NAT routers, a machine cannot reach itself at its public address.
 func TestBootstrapWithoutHairpinNAT(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		names := []string{"a", "b", "c"}
@@ -98,7 +97,7 @@ func TestBootstrapWithoutHairpinNAT(t *testing.T) {
 	})
 }
 
-// b alone cannot let a in. But what it has counts more than an empty table.
+// b alone cannot admit a. But b has data, so a must not serve an empty cluster.
 func TestBootstrapWaitsWhileFormerClusterLacksQuorum(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		for _, name := range []string{"a", "b", "c"} {
@@ -121,8 +120,8 @@ func TestBootstrapWaitsWhileFormerClusterLacksQuorum(t *testing.T) {
 	})
 }
 
-// The first node is no longer a peer, so no node looks for it. It comes back by the line with which it began
-// the cluster. The others know of it only by their own lines.
+// The seed is no longer a peer, so no node looks for it. It restarts with the command line with which it has
+// bootstrapped. The others know of it only from their own --join.
 func TestBootstrapIsNotRepeatedByRemovedSeed(t *testing.T) {
 	t.Run("at once, and the others start again", func(t *testing.T) {
 		dirs := map[string]string{"b": memoryDir(t), "c": memoryDir(t)}
@@ -180,7 +179,7 @@ func TestBootstrapStandaloneServesAfterHold(t *testing.T) {
 		c.eventually(500*time.Millisecond, "serving", heldCluster{c.open("a")}.Serving)
 		c.expect("k", "-", "a")
 		if took := time.Since(start); took > holdDuration+500*time.Millisecond {
-			t.Errorf("the first answer came after %v", took)
+			t.Errorf("the first response came after %v", took)
 		}
 		c.put("a", "k", "v")
 		c.expect("k", "v", "a")
@@ -190,7 +189,7 @@ func TestBootstrapStandaloneServesAfterHold(t *testing.T) {
 	})
 }
 
-// The cluster with the lower id, which began earlier, stays where two become one.
+// When two clusters merge, the one with the lower ID survives. That must be the older one.
 func TestBootstrapWithWrongClockDoesNotLookOlder(t *testing.T) {
 	ran := time.Date(2026, time.December, 24, 10, 0, 0, 0, time.UTC)
 	began := func(readings ...time.Time) time.Time {

@@ -121,7 +121,7 @@ type churn struct {
 	joins, leaves, kills int
 	rejoins              int
 	refused              []error
-	refusalsInARow       int               // of refusals, without a change in between
+	refusalsInARow       int
 	own                  map[string]string // what standalone nodes wrote and brought to the cluster
 }
 
@@ -136,8 +136,8 @@ const (
 	maxRefusals = 20 // in a row, before the cluster counts as stuck
 )
 
-// turn makes some nodes join, if they stand alone, or leave, all at once. Sometimes it then ends a node that
-// has no disk.
+// turn makes some standalone nodes join and some members leave, all at once. Sometimes it then kills a node that has
+// no disk.
 func (h *churn) turn() {
 	members := h.c.members(h.w.main)
 	using := slices.Clone(members)
@@ -160,8 +160,8 @@ func (h *churn) turn() {
 		}
 	}
 	for _, name := range joining {
-		// A node that joined one that has left would later bring to the cluster what that one kept, also what
-		// was deleted meanwhile.
+		// The targets are only nodes that stay. Through a leaver, the joiner would later import that node's stale
+		// replicas, and resurrect deleted keys.
 		using = append(using, name)
 		n, targets, keys := h.c.node(name), h.shuffled(staying), []string{h.w.key(h.r), h.w.key(h.r)}
 		wg.Go(func() { h.record(n, h.join(n, targets, keys)) })
@@ -180,7 +180,7 @@ func (h *churn) shuffled(names []string) []string {
 	return names
 }
 
-// record records the result of a join or leave. At a node that was killed, any result is right.
+// record counts the result of a join or leave. At a node that was killed, any result is fine.
 func (h *churn) record(n *Node, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -201,7 +201,7 @@ func (h *churn) record(n *Node, err error) {
 }
 
 // join writes a key to n, and changes two keys of the workload there, which may take effect with the join.
-// Then n joins the first member that answers.
+// Then n joins the first member that responds.
 func (h *churn) join(n *Node, members, registers []string) error {
 	h.mu.Lock()
 	own := fmt.Sprintf("own-%s-%d", n.cfg.Name, h.joins)
@@ -234,10 +234,10 @@ func (h *churn) leave(n *Node) error {
 	return err
 }
 
-// lose ends a member that has no disk, so its data is gone. A new node takes its name some time later. First
-// all partitions get all their copies, so that the last copy is never lost.
+// lose kills a member that has no disk, so its data is gone. A new node takes its name some time later. It first
+// waits until all partitions are fully replicated, so that no last replica is lost.
 //
-// Every other time the node is only restarted, and has to rejoin by itself. No other fault strikes then,
+// Every other time the node is only restarted, and has to rejoin by itself. No other fault is injected then,
 // because a node that no peer reaches may bootstrap a cluster.
 func (h *churn) lose() {
 	over := sync.OnceFunc(h.f.pause())

@@ -20,7 +20,6 @@ const (
 // Simulated time begins in 2000.
 func init() { clock.Earliest = time.Date(1990, time.January, 1, 0, 0, 0, 0, time.UTC) }
 
-// putWithTTL writes a value that lives for so long.
 func (c *cluster) putWithTTL(name, key string, ttl time.Duration) {
 	c.t.Helper()
 	op := partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte("v"), TTL: ttl}
@@ -29,8 +28,8 @@ func (c *cluster) putWithTTL(name, key string, ttl time.Duration) {
 	}
 }
 
-// All nodes lose power for two hours. Their machines start with a wrong clock, which NTP sets a while later.
-// What ended meanwhile is gone, what did not stays, and so it is after the next start.
+// All nodes lose power for two hours. Their machines boot with a wrong clock, which NTP corrects a while later.
+// Values that have expired meanwhile are gone, the others stay, and so it is after the next restart.
 func TestClockWrongAtBootIsNotTrusted(t *testing.T) {
 	for i, w := range []struct {
 		name       string
@@ -55,7 +54,7 @@ func TestClockWrongAtBootIsNotTrusted(t *testing.T) {
 	}
 }
 
-// powerCycle has nodes lose power for so long.
+// powerCycle powers the nodes off for the given time, and waits until they are ready again.
 func (m *machines) powerCycle(names []string, stop time.Duration) {
 	start := m.powerOff(names)
 	time.Sleep(stop)
@@ -67,7 +66,7 @@ func (m *machines) powerCycle(names []string, stop time.Duration) {
 	}
 }
 
-// bootWith has all machines lose power for two hours, and start with a clock that is wrong for so long.
+// bootWith powers all machines off for two hours. They boot with a clock that is off by wrong, until set has passed.
 func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration) {
 	c.t.Helper()
 	const stop = 2 * time.Hour
@@ -107,8 +106,8 @@ func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration)
 	c.expect("a day", "-", names...)
 }
 
-// Versions say which of two writes is the later one, and go on from the highest that there was. A machine
-// whose clock is wrong must neither give low ones nor lift them for years.
+// Timestamps order writes, and never go back. A machine with a wrong clock must neither assign low ones nor push them
+// years ahead.
 func TestTimestampsStayCloseToRealTimeWithWrongClock(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -147,7 +146,7 @@ func TestTimestampsStayCloseToRealTimeWithWrongClock(t *testing.T) {
 // it.
 func TestClockBehindDoesNotOutvoteOthers(t *testing.T) {
 	const day = 24 * time.Hour
-	for _, booted := range []string{"", "a", "b", "c"} { // the machine that runs for seconds; the others ran on
+	for _, booted := range []string{"", "a", "b", "c"} { // the machine that has just booted
 		t.Run("booted="+booted, func(t *testing.T) {
 			dir := memoryDir(t)
 			runSim(t, func(c *cluster) {
@@ -172,7 +171,7 @@ func TestClockBehindDoesNotOutvoteOthers(t *testing.T) {
 	}
 }
 
-// Others set their clocks by a node's answer, and values that they bring get versions up to it.
+// Joiners compare their clocks with Info.Stamp, and their imports get timestamps up to it.
 func TestInfoHasTimestampBeforeReplicasOpen(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		n := c.start("a")
@@ -213,7 +212,7 @@ func TestClockIsNotBlamedOnceCorrected(t *testing.T) {
 	})
 }
 
-// The last release has not stored when its node ran last. Its versions tell.
+// An older release did not store when its node last ran. The timestamps of its records show it.
 func TestClockBehindStoredTimestampsIsNotTrusted(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {

@@ -10,8 +10,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// Again and again two of five nodes are cut off and lose their memory. Some of them begin a second cluster,
-// and take writes. When all hear each other again, they are one cluster with all keys.
+// Repeatedly, two of five nodes are cut off and restart empty. Some of them bootstrap a second cluster, and accept
+// writes. Once the network has healed, all are one cluster with all keys.
 func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
@@ -35,7 +35,7 @@ func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 				}
 				put(names[1], "first")
 				for cut := range 3 {
-					time.Sleep(10 * time.Second) // until as many vote as can
+					time.Sleep(10 * time.Second) // until there are as many voters as possible
 					order := r.Perm(len(names))
 					away, there := order[:2], order[2:]
 					var heal []func()
@@ -77,7 +77,7 @@ func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 	}
 }
 
-// a has lost its memory and cannot reach its cluster, so it begins another one, and d joins it.
+// a has restarted empty and cannot reach its cluster, so it bootstraps another one, and d joins it.
 func TestSecondClusterMergesOnceReachable(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		for _, name := range []string{"a", "b", "c"} {
@@ -106,7 +106,7 @@ func TestSecondClusterMergesOnceReachable(t *testing.T) {
 			}
 			return nil
 		})
-		time.Sleep(2 * discoveryInterval) // until d has heard of it: after its own join it pauses for up to 1.5 of these
+		time.Sleep(2 * discoveryInterval) // until d has the redirect: after its own join it sleeps for up to 1.5 intervals
 		all := []string{"a", "b", "c", "d"}
 		c.awaitOneCluster(all...)
 		c.expect("first", "1", all...)
@@ -116,8 +116,8 @@ func TestSecondClusterMergesOnceReachable(t *testing.T) {
 	})
 }
 
-// a was taken out while no node could reach it, and the others do not remember. So it begins a second
-// cluster, until it hears that they were told to join it.
+// a has left, and restarts while it is cut off. No map has it any more. So it bootstraps a second cluster, until the
+// others' invitation reaches it.
 func TestSecondClusterMergesByInvitation(t *testing.T) {
 	dirs := map[string]string{"b": memoryDir(t), "c": memoryDir(t)}
 	runSim(t, func(c *cluster) {
@@ -154,7 +154,7 @@ func TestSecondClusterMergesByInvitation(t *testing.T) {
 	})
 }
 
-// An operator has taken n to another cluster. It is still told to join m, and does not fetch it.
+// An operator has moved n to another cluster. n still has m in its --join, but must not invite it.
 func TestClusterDoesNotMergeAfterOperatorMovesNode(t *testing.T) {
 	dirs := map[string]string{"m": memoryDir(t), "n": memoryDir(t)}
 	runSim(t, func(c *cluster) {
@@ -180,7 +180,7 @@ func TestClusterDoesNotMergeAfterOperatorMovesNode(t *testing.T) {
 	})
 }
 
-// A founder looks for an older cluster after a restart, too.
+// A node that has bootstrapped keeps looking for an older cluster after a restart.
 func TestSecondClusterOnDiskMergesAfterRestart(t *testing.T) {
 	dirs := map[string]string{"a": memoryDir(t), "d": memoryDir(t)}
 	runSim(t, func(c *cluster) {
@@ -217,7 +217,7 @@ func TestSecondClusterOnDiskMergesAfterRestart(t *testing.T) {
 			}
 			return nil
 		})
-		time.Sleep(2 * discoveryInterval) // until d has heard of it: after its own join it pauses for up to 1.5 of these
+		time.Sleep(2 * discoveryInterval) // until d has the redirect: after its own join it sleeps for up to 1.5 intervals
 		c.awaitOneCluster("a", "b", "c", "d")
 		c.expect("k", "v", "a", "b", "c", "d")
 	})

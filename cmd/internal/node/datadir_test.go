@@ -35,7 +35,7 @@ func TestDataDirOfOtherNodeOrSettingsIsRefused(t *testing.T) {
 	})
 }
 
-// What is gone from a data directory before a start is never taken for a new beginning.
+// A data directory that has lost a part must not be mistaken for a new one.
 func TestDataDirWithMissingPartsIsRefused(t *testing.T) {
 	for what, want := range map[string]error{"store": ErrNoStore, "raft-1": ErrNoRaft} {
 		dir := t.TempDir()
@@ -52,7 +52,7 @@ func TestDataDirWithMissingPartsIsRefused(t *testing.T) {
 			onDisk(&cfg)
 			_, err := Open(context.Background(), cfg)
 			errIs(t, err, want)
-			// The refused start may have begun an empty one.
+			// The refused start may have created an empty one.
 			if err := errors.Join(os.RemoveAll(gone), os.Rename(gone+" away", gone)); err != nil {
 				t.Fatal(err)
 			}

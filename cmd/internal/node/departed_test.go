@@ -9,8 +9,7 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// A machine reboots whose node was told to leave. The node has old values, and lacks most keys. So the load
-// balancer must not take it back.
+// A node that has left reboots. It has stale values and lacks most keys, so the load balancer must not take it back.
 func TestDepartedNodeStaysNotReadyAcrossRestarts(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -22,7 +21,7 @@ func TestDepartedNodeStaysNotReadyAcrossRestarts(t *testing.T) {
 		c.putAll("b", numbered("k", 30), "new")
 		for range 2 {
 			m.powerOff([]string{"a"})("a")
-			c.expectAll(kept, "old", "a") // it serves what it has kept, as the first release did
+			c.expectAll(kept, "old", "a") // it serves what it has kept, as release e3f02f1 did
 			if peers := c.node("a").Peers(); !slices.Equal(peers, []string{"a"}) {
 				t.Errorf("peers: got %v, want a alone", peers)
 			}
@@ -31,7 +30,7 @@ func TestDepartedNodeStaysNotReadyAcrossRestarts(t *testing.T) {
 				t.Errorf("the status of a node that lacks most keys: %s", s.Summary)
 			}
 		}
-		c.leave("a") // which it has done
+		c.leave("a") // a no-op
 		c.expectErrorWithin(0, "ready", c.node("a").Ready, "has left its cluster")
 
 		c.standAlone("a")
@@ -46,7 +45,7 @@ func TestDepartedNodeStaysNotReadyAcrossRestarts(t *testing.T) {
 	})
 }
 
-// becomeStandalone has a node leave its cluster, to be used alone.
+// standAlone runs dht leave --alone.
 func (c *cluster) standAlone(name string) {
 	c.t.Helper()
 	ctx, cancel := timeout(time.Minute)
@@ -56,7 +55,7 @@ func (c *cluster) standAlone(name string) {
 	}
 }
 
-// The end of a leave in a crash, and a leave by the last release, count like any other.
+// A leave that finishes after a crash, and one by release 5222bae, set the mark like any other.
 func TestDepartedAfterKillOrLeaveByOlderRelease(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -124,8 +123,8 @@ func TestLeaveAloneIsReadyAfterKill(t *testing.T) {
 	})
 }
 
-// Three things end it. Another node joins, and brings its data. The node starts with --join. Or it is
-// recovered, which looks like a leave in the store.
+// Three things clear the mark: another node joins, the node starts with --join, or it is recovered, which looks like
+// a leave in the store.
 func TestDepartedNodeBecomesReadyAgain(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -163,16 +162,15 @@ func (c *cluster) startWithJoin(dir string, addresses ...string) (m *machines, j
 	return m, join
 }
 
-// All nodes have the same --join. Two were told to leave, and stand alone. Then the one that is left starts
-// again, and later a new one comes while it is down. Neither may go to the nodes that have left, with their
-// old values.
+// All nodes have the same --join, and two have left. The remaining one restarts, and later a new node starts while it
+// is down. Neither may join the nodes that have left, whose values are stale.
 func TestDiscoverySkipsDepartedNodes(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m, join := c.startWithJoin(dir, "n1:1", "n2:1", "n3:1")
 		c.leave("n2")
 		c.leave("n3")
-		for _, list := range [][]string{{"n2:1", "n3:1", "n1:1"}, {"n3:1", "n1:1", "n2:1"}, {"n1:1", "n2:1", "n3:1"}} { // the first begins a cluster
+		for _, list := range [][]string{{"n2:1", "n3:1", "n1:1"}, {"n3:1", "n1:1", "n2:1"}, {"n1:1", "n2:1", "n3:1"}} { // the first contact is the seed
 			c.stop("n1")
 			m.open("n1", withJoin(list...))
 			c.awaitReady(c.node("n1"))
@@ -190,7 +188,7 @@ func TestDiscoverySkipsDepartedNodes(t *testing.T) {
 	})
 }
 
-// A new node with the address of such a node, and of no other, is to join that.
+// A new node whose only contact has left its cluster is meant to join that contact.
 func TestDiscoveryJoinsDepartedNodeIfOnlyContact(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
@@ -202,8 +200,8 @@ func TestDiscoveryJoinsDepartedNodeIfOnlyContact(t *testing.T) {
 	})
 }
 
-// A node was recovered, because all others are lost for ever. It has the same --join as before, and serves
-// again after a restart. Should another one be recovered later, the two come together.
+// A node was recovered, because all others are lost. It has the same --join as before, and serves again after a
+// restart. If another one is recovered later, the two merge.
 func TestRecoverySurvivesRestartWithLostContacts(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -227,14 +225,14 @@ func TestRecoverySurvivesRestartWithLostContacts(t *testing.T) {
 	})
 }
 
-// Behind a load balancer the clients of a cluster must not get to a node that has left it. Most keys are
-// missing there, and what they write is lost to the others.
+// A load balancer must not send a cluster's clients to a node that has left it. Most keys are missing there, and the
+// cluster would not see their writes.
 func TestDepartedNodeIsNotReady(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b", "c")
 		c.leave("c")
 		c.expectErrorWithin(0, "ready", c.node("c").Ready, "has left its cluster")
-		c.put("c", "k", "v") // it serves, as it always has after a leave
+		c.put("c", "k", "v") // it still serves
 		c.join("c", "a")
 		c.awaitReady(c.node("c"))
 		c.leave("c")

@@ -30,8 +30,7 @@ func TestDiscoveryRefusesWrongAdvertisedAddress(t *testing.T) {
 	})
 }
 
-// Nothing is on a disk, so each node comes back without its memory. That includes the first one, which may
-// begin a cluster.
+// Without data directories each node restarts empty. That includes the seed, which could bootstrap a second cluster.
 func TestRollingRestartInMemoryKeepsAllKeys(t *testing.T) {
 	t.Parallel()
 	names := []string{"a", "b", "c"}
@@ -44,7 +43,7 @@ func TestRollingRestartInMemoryKeepsAllKeys(t *testing.T) {
 			c.net.kill(name + ":1")
 			c.crash(name)
 		}},
-		{"away until others have its copies", func(c *cluster, name string) {
+		{"away until others have its replicas", func(c *cluster, name string) {
 			c.net.kill(name + ":1")
 			c.crash(name)
 			time.Sleep(10 * time.Minute)
@@ -137,7 +136,7 @@ func TestDiscoveryIsSkippedByMemberOnDisk(t *testing.T) {
 	})
 }
 
-// Other clusters may still have a node in their map that was never taken leave of.
+// A former cluster may still have the node in its map, because it never left.
 func TestDiscoveryPrefersContactsToFormerCluster(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "b", "c", "x")
@@ -148,7 +147,7 @@ func TestDiscoveryPrefersContactsToFormerCluster(t *testing.T) {
 		c.start("c", withJoin("x:1"))
 		c.expectPeers("x", "c")
 
-		// Nor does a cluster go where one of its nodes is taken.
+		// Nor does a cluster follow a node that an operator moves.
 		c.start("m", withJoin("m:1", "n:1"))
 		c.start("n", withJoin("m:1", "n:1"))
 		time.Sleep(time.Minute)
@@ -158,7 +157,7 @@ func TestDiscoveryPrefersContactsToFormerCluster(t *testing.T) {
 	})
 }
 
-// A node that waits for others says so. If it waits for somebody to correct its settings, that is a warning.
+// A waiting node logs why. If it waits for an operator to correct its settings, that is a warning.
 func TestDiscoveryWarnsIfOperatorIsNeeded(t *testing.T) {
 	for what, wrong := range map[string]func(*Config){
 		"another secret": func(cfg *Config) { cfg.Secret = "another than that of the others" },

@@ -19,7 +19,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// diskOf has a node keep its data on fs, which is as good as empty.
+// diskOf returns an option that puts a node's store on fs, with plenty of free space.
 func (c *cluster) diskOf(fs *vfs.MemFS) func(*Config) {
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 10 << 30, TotalBytes: 100 << 30})
 	dir := c.t.TempDir()
@@ -102,7 +102,7 @@ func TestDiskFullStandaloneRefusesWritesAtOnce(t *testing.T) {
 		if got := c.get("a", "k"); got != "v" {
 			t.Errorf("a read: %q, want v", got)
 		}
-		for key, want := range map[string]error{"k": nil, "large": partition.ErrNoSpace} { // a lock goes on
+		for key, want := range map[string]error{"k": nil, "large": partition.ErrNoSpace} { // a lock can still be renewed
 			renewal := partition.Op{Kind: partition.OpRenew, Key: []byte(key), TTL: time.Hour}
 			if _, _, err := c.node("a").table.Write(context.Background(), renewal); !errors.Is(err, want) {
 				t.Errorf("renew %s: %v, want %v", key, err, want)
@@ -115,7 +115,7 @@ func TestDiskFullStandaloneRefusesWritesAtOnce(t *testing.T) {
 	})
 }
 
-// hanging returns files that nothing is synced of from the moment hangs is set, until freed is closed.
+// hanging returns a file system whose syncs block once hangs is set, until freed is closed.
 func hanging(files vfs.FS, hangs *atomic.Bool, freed <-chan struct{}) vfs.FS {
 	return errorfs.Wrap(files, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		switch op.Kind {
@@ -128,8 +128,8 @@ func hanging(files vfs.FS, hangs *atomic.Bool, freed <-chan struct{}) vfs.FS {
 	}))
 }
 
-// The disk of one of three nodes takes nothing more, and does not say so. Then the node ends by itself, and
-// no request through the others fails meanwhile.
+// The disk of one of three nodes hangs without an error. The node stops itself, and no request through the others
+// fails meanwhile.
 func TestDiskHangStopsNodeWhileOthersServe(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		var hangs atomic.Bool
@@ -163,7 +163,7 @@ func TestDiskHangStopsNodeWhileOthersServe(t *testing.T) {
 		}
 		for _, o := range c.requestEachPartition("a") {
 			if o.err == nil {
-				t.Errorf("the node that has ended answers: %q", o.value)
+				t.Errorf("the failed node still serves: %q", o.value)
 			}
 		}
 		if c.node("a").Wait() == nil {

@@ -12,20 +12,19 @@ import (
 	"pipelinedht/partition"
 )
 
-// The network between one node and two others is cut, and no connection breaks. The two serve everything
-// within seconds, and no request through them fails. The one refuses everything, and answers again when the
-// network is back.
+// A network partition isolates one of three nodes, and no connection breaks. The other two serve all keys within
+// seconds, and no request through them fails. The isolated one refuses all requests until the network heals.
 func TestFailoverWhenOneNodeIsCutOff(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name   string
 		leader bool // Raft's
-		most   time.Duration
+		limit  time.Duration
 	}{
-		// The promise to it is 1.6 s.
+		// The takeover delay is 1.6 s.
 		{"that follows", false, 2 * time.Second},
-		// An election takes 1.8 s, and up to 1.6 s more each time that the others stand for it at one moment.
-		// That happens seldom, and here no more than twice in a row.
+		// An election takes 1.8 s, and up to 1.6 s more for each split vote. Those are rare, and here at most two in
+		// a row.
 		{"that leads Raft", true, 5 * time.Second},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -46,16 +45,16 @@ func TestFailoverWhenOneNodeIsCutOff(t *testing.T) {
 					times = append(times, c.cutOne(names[victim], slices.Delete(slices.Clone(names), victim, victim+1)))
 				}
 				expectMedian(t, "served", times, 2*time.Second)
-				if longest := slices.Max(times); longest > tt.most {
-					t.Errorf("served after %v, want within %v", longest, tt.most)
+				if longest := slices.Max(times); longest > tt.limit {
+					t.Errorf("served after %v, want within %v", longest, tt.limit)
 				}
 			})
 		})
 	}
 }
 
-// cutOne cuts one node off from the rest, and checks what each side answers. It returns how long it took
-// until the rest had answered everything.
+// cutOne cuts one node off from the rest, and checks the responses of both sides. It returns how long the rest took
+// to serve all requests.
 func (c *cluster) cutOne(victim string, rest []string) (served time.Duration) {
 	c.t.Helper()
 	var heals []func()
@@ -103,7 +102,7 @@ func (c *cluster) requestEachPartition(names ...string) []outcome {
 
 const (
 	twoLostLatency = 2 * time.Millisecond // of a write to a connection, at most
-	// longRunning is how long a leader waits for a peer that it has never heard, before the peer is down.
+	// longRunning is how long a leader waits for a peer that it has never heard from, before it marks it down.
 	longRunning = 11 * time.Second
 )
 
@@ -120,8 +119,8 @@ func (c *cluster) keyOfEach() []string {
 	return keys
 }
 
-// timeUntilServed returns how long it takes until a key of every partition is read, and until one is written, through
-// these nodes in turn.
+// timeUntilServed returns how long it takes until a key of every partition is read, and until one is written,
+// through these nodes in turn.
 func (c *cluster) timeUntilServed(names []string) (read, written time.Duration) {
 	start := time.Now()
 	until := func(kind kind) (longest time.Duration) {
@@ -149,7 +148,7 @@ func (c *cluster) timeUntilServed(names []string) (read, written time.Duration) 
 }
 
 // Two of five nodes are lost at the same moment, and no connection breaks. Soon everything can be read and
-// written again, though some partitions have one copy left and need a second one first.
+// written again, though some partitions have one replica left and need a second one first.
 func TestFailoverWhenTwoNodesAreLostAtOnce(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
@@ -157,11 +156,11 @@ func TestFailoverWhenTwoNodesAreLostAtOnce(t *testing.T) {
 		leader         bool // Raft's, among the two
 		reads, written time.Duration
 	}{
-		// The promise is 1.6 s, and looked at every 100 ms. Then the map changes, and the new primary asks
-		// the others.
+		// The takeover delay is 1.6 s, and is checked every 100 ms. Then the map changes, and the new primary calls
+		// its followers.
 		{"Raft's leader stays", false, 1900 * time.Millisecond, 2 * time.Second},
-		// An election, and a second in which the new leader does not hear them. The last replica of a partition
-		// waits for that word, also for reads.
+		// An election, and a second until the new leader marks them down. The last replica of a partition waits for
+		// that, even for reads.
 		{"Raft's leader goes", true, 2600 * time.Millisecond, 3 * time.Second},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -258,8 +257,8 @@ const (
 	maxLatency        = 50 * time.Millisecond // a request takes up to six hops, some behind another
 )
 
-// clusterStatus writes and reads through the nodes until stop is closed. The test fails if a request fails or takes
-// long. It returns the number of requests.
+// requestUntil writes and reads through the nodes until stop is closed. The test fails if a request fails or is slow.
+// It returns the number of requests.
 func (c *cluster) requestUntil(names []string, stop <-chan struct{}) (requests int) {
 	var total atomic.Int64
 	var clients sync.WaitGroup
@@ -287,8 +286,8 @@ func (c *cluster) requestUntil(names []string, stop <-chan struct{}) (requests i
 	return int(total.Load())
 }
 
-// Raft's streams, and nothing else, are taken from one leader after another. Time is simulated, so a request
-// takes as long as the network, unless it waits for Raft.
+// Raft's streams, and nothing else, are cut at one leader after another. Time is simulated, so a request takes only
+// the network's latency, unless it waits for Raft.
 func TestRaftLeaderLossDelaysNoRequest(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
@@ -352,7 +351,7 @@ func TestDownPeerIsReplacedAndRebalancedOnReturn(t *testing.T) {
 			}
 			return nil
 		})
-		// It is counted from when the leader heard of it last.
+		// The downtime counts from the last heartbeat.
 		if took := time.Since(cut); took < replaceAfter-time.Second {
 			t.Errorf("replaced after %v, want no sooner than %v: no partition was below its minimum", took, replaceAfter)
 		}
@@ -387,7 +386,7 @@ func TestDownPeerIsReplacedAndRebalancedOnReturn(t *testing.T) {
 			}
 		}
 		if want := c.partitions * 3 / 4; replicas != want || primaries != c.partitions/4 {
-			t.Errorf("n4 is back with %d copies, %d primaries; want %d, %d", replicas, primaries, want, c.partitions/4)
+			t.Errorf("n4 is back with %d replicas, %d primaries; want %d, %d", replicas, primaries, want, c.partitions/4)
 		}
 		c.expectAll(all, "new", names...)
 	})
@@ -419,7 +418,7 @@ func TestDownPeersAreReplacedAtOnceBelowMinInSync(t *testing.T) {
 	})
 }
 
-// With two replicas each failover waits for the word of Raft's leader, which may have to be elected first.
+// With two replicas, a failover waits until the Raft leader marks the primary down, which may need an election.
 func TestFailoverToLastFollowerIsAsFast(t *testing.T) {
 	t.Parallel()
 	for leads, limit := range map[bool]time.Duration{false: 2 * time.Second, true: 4 * time.Second} {

@@ -11,9 +11,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestLongPlantedFaultsAreCaught leaves out one rule at a time on which expiry, feeds or waiting rest.
-// Clients must notice. Package replica has such a test for all rules of the copy protocol.
-func TestLongPlantedFaultsAreCaught(t *testing.T) { // alone, because the whole process leaves the rule out
+// TestLongPlantedFaultsAreCaught breaks one rule at a time that expiry, watches or long polls rely on. Clients must
+// notice. Package replica has such a test for all rules of the replication protocol.
+func TestLongPlantedFaultsAreCaught(t *testing.T) { // not parallel: a failpoint affects the whole process
 	const maxRuns = 60 // the test ends at the first run that catches the fault, so a high bound costs nothing
 	for _, rule := range []string{"own time", "give closed", "wake nobody"} {
 		t.Run(rule, func(t *testing.T) {
@@ -29,12 +29,12 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) { // alone, because the whole 
 	}
 }
 
-// runWithout returns what clients find wrong while nodes are killed, join and leave, and leave a rule out.
+// runWithout returns the violations that clients find while a rule is broken, and nodes are killed, join and leave.
 func runWithout(t *testing.T, rule string, seed uint64) (wrong []string) {
 	dir := memoryDir(t)
 	violations := runSimUnchecked(t, func(c *cluster) {
 		c.maxClockOffset = 5 * time.Minute
-		c.clockOffsets["n4"] = 2 * c.maxClockOffset // it joins while clients use the others, and by its own time their values have ended
+		c.clockOffsets["n4"] = 2 * c.maxClockOffset // it joins under load, and by its clock all values have expired
 		names := numbered("n", 4)
 		m := startMachines(c, dir, names...)
 		for _, name := range names[1:3] {

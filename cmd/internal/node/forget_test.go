@@ -86,7 +86,7 @@ func TestForgetOfLastReplicaNeedsLoseData(t *testing.T) {
 	})
 }
 
-// A node that joins again has a new id. So the forgotten peer knows no node by its id, only by its address.
+// A node that joins again has a new ID. So the forgotten peer knows the others only by their addresses.
 func TestForgottenPeerLearnsOfRemovalFromNewIDs(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		others := []string{"a", "b", "d"}
@@ -104,8 +104,7 @@ func TestForgottenPeerLearnsOfRemovalFromNewIDs(t *testing.T) {
 	})
 }
 
-// A peer that is heard again at once learns from Raft's log what was given up with it. It still has this
-// data.
+// A peer that reconnects at once learns from the Raft log that its partitions were reset. It must keep their data.
 func TestForgottenPeerKeepsItsData(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startUnreplicated()
@@ -226,7 +225,7 @@ func TestForgetResetsPartitionOnlyWithoutStaleReplicas(t *testing.T) {
 	})
 }
 
-// The node turns up after all. Whether it still hears of its removal from Raft depends on the moment.
+// The forgotten node returns. Whether Raft still replicates the removal to it depends on timing.
 func TestForgottenPeerImportsRolledBackWrites(t *testing.T) {
 	t.Parallel()
 	for _, hearsOfIt := range []bool{false, true} {

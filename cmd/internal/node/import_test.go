@@ -17,8 +17,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// What is written to a node that has yet to import something, and then joins others, is newer than what those
-// wrote before, however long that import takes.
+// A write to a node whose join waits for an earlier import wins over the cluster's earlier writes, however long that
+// import takes.
 func TestImportFinishesBeforeNextJoinTimestamp(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "b")
@@ -38,8 +38,7 @@ func TestImportFinishesBeforeNextJoinTimestamp(t *testing.T) {
 	})
 }
 
-// blockImport gives a node that stands alone a key that it has yet to import into its own cluster, and holds
-// that up until resume.
+// blockImport gives a standalone node an unfinished import of key, and blocks it until resume is called.
 func (c *cluster) blockImport(name, key string) (resume func()) {
 	c.t.Helper()
 	n := c.node(name)
@@ -78,7 +77,7 @@ func (c *cluster) blockImport(name, key string) (resume func()) {
 	return func() { close(held) }
 }
 
-// A node that stands alone has a damaged value, and joins others. It brings all other partitions.
+// A standalone node with a damaged value joins a cluster. It imports all other partitions.
 func TestImportSkipsDamagedReplica(t *testing.T) {
 	const keys = 64
 	runSim(t, func(c *cluster) {
@@ -86,14 +85,14 @@ func TestImportSkipsDamagedReplica(t *testing.T) {
 		disk := c.diskOf(files)
 		c.start("a")
 		dir := storeDir(c.start("b", disk).cfg.DataDir)
-		value := make([]byte, 4000) // a block each, beside its key, and not to be compressed
+		value := make([]byte, 4000) // incompressible, and large enough for a block of its own
 		random := rand.NewChaCha8([32]byte{})
 		for i := range keys {
 			random.Read(value)
 			c.put("b", fmt.Sprint("key", i), string(value))
 		}
 		c.stop("b")
-		c.start("b", disk) // makes a table of the log
+		c.start("b", disk) // flushes the WAL into a table
 		c.stop("b")
 		damageLargestTable(t, files, dir)
 		c.start("b", disk)
@@ -158,8 +157,8 @@ func TestListingIncludesKeysBeingImported(t *testing.T) {
 	})
 }
 
-// A node that has left keeps values that end while it stands alone. That does not count as a later write.
-// What the cluster has done with these keys since stays when the node comes back.
+// Values expire on a node that has left. That must not count as a later write: what the cluster has done with these
+// keys since stays when the node joins again.
 func TestImportOfExpiredValuesDeletesNothing(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
@@ -188,7 +187,7 @@ func TestImportOfExpiredValuesDeletesNothing(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute)
 		if left := c.keys("b"); len(left) > 0 {
-			t.Fatalf("%q have not ended", left)
+			t.Fatalf("%q have not expired", left)
 		}
 		c.join("b", "a")
 		for i, key := range keys {
@@ -197,9 +196,9 @@ func TestImportOfExpiredValuesDeletesNothing(t *testing.T) {
 	})
 }
 
-// No two values of a key may have the same version. Otherwise a client replaces a value that it has never
-// seen. The clock of a is behind the clock of a node that was in the cluster before, so all versions that a
-// gives are just above the map's stamp.
+// No two values of a key may have the same version, or a conditional write could replace a value that its client has
+// never seen. a's clock is behind that of a former peer, so all versions that a assigns are just above the closed
+// timestamp.
 func TestImportNeverReusesAVersion(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
@@ -237,8 +236,8 @@ func (c *cluster) stamp(name, key string) partition.Stamp {
 	return r.Record.Stamp
 }
 
-// A node that has left and its former cluster give versions of their own, though both go on from the same
-// one. The clocks of both are behind the clock of a node that was there before.
+// A node that has left and its former cluster must assign different versions, though both continue from the same
+// one. Their clocks are behind that of a former peer.
 func TestVersionsDifferBetweenLeaverAndFormerCluster(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
@@ -302,11 +301,10 @@ func TestImportInterruptedByRemovalLosesNothing(t *testing.T) {
 	})
 }
 
-// What the cluster and the node wrote after the node was removed counts when it joins again, and not what the
-// first import had brought.
+// When the node joins again, the writes on either side since its removal win over those of the first import.
 func TestImportInterruptedByRemovalKeepsLaterWrites(t *testing.T) {
 	runSim(t, func(c *cluster) {
-		few := func(cfg *Config) { cfg.Replicas = 2 } // so that c has no copy of most partitions
+		few := func(cfg *Config) { cfg.Replicas = 2 } // so that c has no replica of most partitions
 		for _, name := range []string{"a", "b", "d", "c"} {
 			c.start(name, few)
 		}
@@ -354,8 +352,7 @@ func TestImportInterruptedByRemovalKeepsLaterWrites(t *testing.T) {
 	})
 }
 
-// removeHalfway has c join a, b and d, which lose it when they have a part of what it brings, and drop it. It
-// can reach them again in the end.
+// removeHalfway has c join a, b and d. Partway through the import c is cut off and removed. Then the network heals.
 func removeHalfway(c *cluster) {
 	c.t.Helper()
 	joined, heal := c.cutOffInImport(0, "a", "b", "d")
@@ -364,8 +361,8 @@ func removeHalfway(c *cluster) {
 	errIs(c.t, <-joined, partition.ErrUnavailable)
 }
 
-// cutOffInImport has c join others, and cuts it off from them once it has brought more than so many keys.
-// joined gets the end of the join.
+// cutOffInImport has c join others, and cuts it off once it has imported more than brought keys. joined gets the
+// result of the join.
 func (c *cluster) cutOffInImport(brought int, others ...string) (joined <-chan error, heal func()) {
 	joiner := c.node("c")
 	var once sync.Once
@@ -379,8 +376,7 @@ func (c *cluster) cutOffInImport(brought int, others ...string) (joined <-chan e
 	return end, <-cut
 }
 
-// The log of the only copy is damaged, so it is not known whether the copy is whole. What it has comes along
-// when the node joins others.
+// The log of the only replica is damaged, so the replica may be incomplete. A join still imports what it has.
 func TestImportOfOnlyReplicaWithDamagedLog(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		files := vfs.NewMem()
@@ -396,10 +392,10 @@ func TestImportOfOnlyReplicaWithDamagedLog(t *testing.T) {
 		}
 		replicas, err := store.Replicas(1)
 		if err != nil || len(replicas) != 2 {
-			t.Fatalf("%d copies, %v", len(replicas), err)
+			t.Fatalf("%d replicas, %v", len(replicas), err)
 		}
 		b := store.NewBatch()
-		b.SetMissing(replicas[0].Slot, &partition.Missing{Everything: true}) // which is how a copy with such a log is listed
+		b.SetMissing(replicas[0].Slot, &partition.Missing{Everything: true}) // that is how a replica with a damaged log is listed
 		if err := errors.Join(b.Commit(), store.Close()); err != nil {
 			t.Fatal(err)
 		}

@@ -26,23 +26,23 @@ func TestAdmissionHandlesResponses(t *testing.T) {
 		events  []event
 		decided bool
 		want    error
-		ask     joinrpc.Kind // next, if nothing is known
+		next    joinrpc.Kind // the next request, if undecided
 	}{
 		{name: "added", events: []event{{result: joinrpc.Done}}, decided: true},
-		{name: "added after silence", events: []event{{err: lost}, {result: joinrpc.Done}}, decided: true},
+		{name: "added after a lost response", events: []event{{err: lost}, {result: joinrpc.Done}}, decided: true},
 		{name: "refused at once", events: []event{{result: joinrpc.Refused}}, decided: true, want: admin.ErrConflict},
 		{name: "refused before anything was sent", events: []event{{err: notSent}, {result: joinrpc.Refused}}, decided: true, want: admin.ErrConflict},
 		{name: "departing", events: []event{{result: joinrpc.Departing}}, decided: true, want: errClusterChanged},
-		{name: "one contact has moved", events: []event{{result: joinrpc.Moved}}, ask: joinrpc.Add},
+		{name: "one contact has moved", events: []event{{result: joinrpc.Moved}}, next: joinrpc.Add},
 		{name: "all contacts have moved", events: []event{{result: joinrpc.Moved}, {result: joinrpc.Moved, contact: "b"}}, decided: true, want: errClusterChanged},
-		{name: "silence", events: []event{{err: lost}}, ask: joinrpc.Add},
-		{name: "silence for long", events: []event{{err: lost, after: addTimeout + 1}}, ask: joinrpc.Abort},
-		{name: "nobody reached for long", events: []event{{err: notSent, after: addTimeout + 1}}, ask: joinrpc.Add},
-		{name: "refused with an earlier question open", events: []event{{err: lost}, {result: joinrpc.Refused}}, ask: joinrpc.Abort},
+		{name: "no response", events: []event{{err: lost}}, next: joinrpc.Add},
+		{name: "no response for long", events: []event{{err: lost, after: addTimeout + 1}}, next: joinrpc.Abort},
+		{name: "nobody reached for long", events: []event{{err: notSent, after: addTimeout + 1}}, next: joinrpc.Add},
+		{name: "refused with an earlier Add pending", events: []event{{err: lost}, {result: joinrpc.Refused}}, next: joinrpc.Abort},
 		{name: "aborted", events: []event{{err: lost}, {result: joinrpc.Refused}, {result: joinrpc.Done}}, decided: true, want: admin.ErrConflict},
 		{name: "too late to abort", events: []event{{err: lost}, {result: joinrpc.Refused}, {result: joinrpc.Added}}, decided: true},
 		{name: "aborted by a former start", events: []event{{result: joinrpc.Aborted}}, decided: true, want: errRemovedByTarget},
-		{name: "abort unknown", events: []event{{err: lost}, {result: joinrpc.Departing}, {result: joinrpc.Unknown}}, ask: joinrpc.Abort},
+		{name: "abort unknown", events: []event{{err: lost}, {result: joinrpc.Departing}, {result: joinrpc.Unknown}}, next: joinrpc.Abort},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -59,9 +59,9 @@ func TestAdmissionHandlesResponses(t *testing.T) {
 				}
 				switch {
 				case decided != tt.decided, decided && !errors.Is(result, tt.want):
-					t.Errorf("verdict: got %v, %v, want %v, %v", decided, result, tt.decided, tt.want)
-				case !decided && adm.nextRequest().Kind != tt.ask:
-					t.Errorf("next question: got %s, want %s", adm.nextRequest().Kind, tt.ask)
+					t.Errorf("result: got %v, %v, want %v, %v", decided, result, tt.decided, tt.want)
+				case !decided && adm.nextRequest().Kind != tt.next:
+					t.Errorf("next request: got %s, want %s", adm.nextRequest().Kind, tt.next)
 				}
 			})
 		})

@@ -21,10 +21,10 @@ func TestJoinCycleEndsInOneCluster(t *testing.T) {
 	for _, tt := range []struct{ name, nodes, targets string }{
 		{"two", "ab", "ba"},
 		{"two, and others that join them", "abcde", "baabd"},
-		{"a ring of three", "abc", "bca"},
-		{"a ring of four", "abcd", "bcda"},
-		{"a ring of nine", "abcdefghi", "bcdefghia"},
-		{"a ring, and others that join it", "abcdefg", "bcdaaef"},
+		{"a cycle of three", "abc", "bca"},
+		{"a cycle of four", "abcd", "bcda"},
+		{"a cycle of nine", "abcdefghi", "bcdefghia"},
+		{"a cycle, and others that join it", "abcdefg", "bcdaaef"},
 		{"a row", "abcde", "bcde-"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -62,8 +62,8 @@ func (c *cluster) joinAtOnce(names, targets []string) {
 	joins.Wait()
 }
 
-// When many nodes join each other at random, the number of clusters in the end depends on who is first. But
-// every node is in one, and nothing is lost.
+// When many nodes join each other at random, the final number of clusters depends on timing. But every node is in
+// one, and nothing is lost.
 func TestConcurrentJoinsLoseNothing(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
@@ -100,8 +100,8 @@ func TestConcurrentJoinsLoseNothing(t *testing.T) {
 	}
 }
 
-// Two nodes join each other. One has added the other, which takes long to come. The first one must wait,
-// because if it left, the other would be alone.
+// Two nodes join each other. One has added the other, which is slow to come up. The first must wait: if it left, the
+// other would be alone.
 func TestJoinCycleWaitsForAddedPeer(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		cut := &raftCut{open: make(map[*raftCutConn]bool)}

@@ -33,7 +33,7 @@ func TestJoinLeavesCurrentClusterFirst(t *testing.T) {
 	})
 }
 
-// A flag that the cluster does not go by must not be passed over in silence.
+// A flag that differs from the cluster's settings must not be silently ignored.
 func TestJoinWithOtherSettingsIsRefused(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.start("a", func(cfg *Config) { cfg.Cluster, cfg.Replicas = "production", 2 })
@@ -64,7 +64,7 @@ func TestJoinWithOtherSettingsIsRefused(t *testing.T) {
 	})
 }
 
-// A joiner whose address is wrong used to become a peer that no node could talk to.
+// A joiner with a wrong advertised address would become a peer that no node can reach.
 func TestJoinOfUnreachableNodeIsRefused(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "c")
@@ -143,7 +143,7 @@ func TestJoinAndLeaveWhileANodeIsDown(t *testing.T) {
 func TestJoinTriesAllAddressesOfAName(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		names := numberedAddresses(c, 3)
-		c.startAll(names[0], names[2]) // the other one does not answer
+		c.startAll(names[0], names[2]) // the other address is unreachable
 		c.join(names[0], "dht")
 		c.expectPeers(names[0], names[2])
 	})
@@ -158,7 +158,7 @@ func TestJoinRollsBackIfTargetIsUnreachable(t *testing.T) {
 		heal := func() {}
 		var once sync.Once
 		c.net.onSend(func(from string) {
-			// The moment at which a has bound itself and is about to ask.
+			// a has stored its intent, and is about to send Add.
 			if from == "a:1" && a.state.get().Join != nil {
 				once.Do(func() { heal = c.net.partition("a:1", "b:1") })
 			}

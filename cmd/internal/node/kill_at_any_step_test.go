@@ -43,7 +43,7 @@ func TestJoinSurvivesKillAtAnyStep(t *testing.T) {
 				c.expect(key, own[key], all...)
 			}
 		},
-	}.run(t, is("the joiner", "d"), is("its contact", "b"), theLeader(members...), is("a majority", "b", "c"),
+	}.run(t, is("the joiner", "d"), is("its contact", "b"), theLeader(members...), is("a quorum", "b", "c"),
 		is("all members", members...), is("everybody", all...))
 }
 
@@ -82,7 +82,7 @@ func TestLeaveSurvivesKillAtAnyStep(t *testing.T) {
 		},
 		change: func(m *machines) { m.leave("d") },
 		after:  func(m *machines) { m.expectLeftOrStayed("d", data, all...) },
-	}.run(t, is("the leaver", "d"), theLeader(all[:3]...), is("another", "b"), is("a majority", "b", "c", "d"), is("everybody", all...))
+	}.run(t, is("the leaver", "d"), theLeader(all[:3]...), is("another", "b"), is("a quorum", "b", "c", "d"), is("everybody", all...))
 }
 
 func TestLeaveOfTwoSurvivesKillAtAnyStep(t *testing.T) {
@@ -106,8 +106,8 @@ func (m *machines) leave(name string) {
 	m.c.node(name).Leave(ctx, false)
 }
 
-// expectLeftOrStayed checks that a node has left its cluster whole, or is a peer still; and that what it has kept does
-// not come back with it.
+// expectLeftOrStayed checks that a node has either left completely or is still a peer, and that its kept replicas
+// resurrect nothing when it joins again.
 func (m *machines) expectLeftOrStayed(leaver string, data map[string]string, all ...string) {
 	c := m.c
 	c.t.Helper()
@@ -147,7 +147,7 @@ func TestFailoverSurvivesKillAtAnyStep(t *testing.T) {
 			start("e")
 		},
 		after: func(m *machines) { m.expectCluster(data, all...) },
-	}.run(t, is("a backup", "a"), is("another backup", "b"), theLeader(all[:4]...), is("two", "a", "b"))
+	}.run(t, is("a follower", "a"), is("another follower", "b"), theLeader(all[:4]...), is("two", "a", "b"))
 }
 
 // serveAll waits until every key can be written through a node that runs.
@@ -176,13 +176,13 @@ func TestShutdownSurvivesKillAtAnyStep(t *testing.T) {
 		change: func(m *machines) {
 			ctx, cancel := timeout(stopTimeout)
 			defer cancel()
-			m.c.take("d").Close(ctx) // what a dead one says is of no matter
+			m.c.take("d").Close(ctx) // it may be killed meanwhile, so any error is fine
 		},
 		after: func(m *machines) { m.expectCluster(data, all...) },
-	}.run(t, is("the node", "d"), theLeader(all[:3]...), is("a backup", "a"), is("everybody", all...))
+	}.run(t, is("the node", "d"), theLeader(all[:3]...), is("a follower", "a"), is("everybody", all...))
 }
 
-// Most of a cluster goes away while a node joins it, until the node gives the join up.
+// A quorum is killed during a join, and stays down until the joiner gives up.
 func TestJoinSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 	members, all := []string{"a", "b", "c"}, []string{"a", "b", "c", "d"}
 	own, theirs := make(map[string]string), make(map[string]string)
@@ -211,10 +211,10 @@ func TestJoinSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 			m.expectCluster(theirs, all...)
 			m.expectCluster(own, all...)
 		},
-	}.run(t, is("a majority", "a", "b"), is("all members", members...))
+	}.run(t, is("a quorum", "a", "b"), is("all members", members...))
 }
 
-// The others go away while a node leaves, for longer than they are waited for.
+// The others are killed during a leave, and stay down for longer than the leaver waits for them.
 func TestLeaveSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 	all := []string{"a", "b", "c", "d"}
 	data := make(map[string]string)
@@ -231,7 +231,7 @@ func TestLeaveSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 	}.run(t, is("two", "b", "c"), is("all others", "a", "b", "c"))
 }
 
-// The leaver leads Raft, and the other one is away from before it could.
+// The leaver is the Raft leader, and the other node is killed before it can take over.
 func TestLeaveOfTwoSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 	data := make(map[string]string)
 	scenario{

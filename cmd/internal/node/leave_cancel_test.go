@@ -10,7 +10,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// beginLeave asks a node to leave, and returns where the result will be.
+// beginLeave starts a leave in the background, and returns the channel for its result.
 func (c *cluster) beginLeave(name string) <-chan error {
 	n, done := c.node(name), make(chan error, 1)
 	go func() {
@@ -27,8 +27,7 @@ func cancelLeave(n *Node) error {
 	return n.CancelLeave(ctx)
 }
 
-// awaitLeaveStep waits until a leave has stored its intention and the ring version has risen to at least that
-// version, or until the leave has ended.
+// awaitLeaveStep waits until a leave has stored its intent and the ring has reached version, or the leave has ended.
 func awaitLeaveStep(n *Node, version partition.Version, left <-chan error) {
 	for len(left) == 0 && (n.state.get().Leave == nil || n.Ring() != nil && n.Ring().Version < version) {
 		time.Sleep(time.Millisecond)
@@ -85,7 +84,7 @@ func TestCancelLeaveAtEachStepUntilTooLate(t *testing.T) {
 	})
 }
 
-// A leaver keeps some replicas that it has handed off. After a cancel, the plan need not give them back to it.
+// A leaver keeps some replicas that it has handed over. After a cancel, placement need not give them back to it.
 func TestCancelLeaveDeletesKeptReplicas(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.partitions = 4

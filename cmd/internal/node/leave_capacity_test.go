@@ -20,7 +20,7 @@ const (
 
 func withRepairReserve(cfg *Config) { cfg.RepairReserve = DefaultDiskReserve }
 
-// startWithDisks starts a cluster with data, and returns its keys and what sets the free space of all disks.
+// startWithDisks starts a cluster with data. It returns the keys, and a function to set the free space of all disks.
 func (c *cluster) startWithDisks(names ...string) (m *machines, keys []string, setFree func(bytes uint64)) {
 	m = newMachines(c, memoryDir(c.t), names...)
 	setFree = func(bytes uint64) {
@@ -96,7 +96,7 @@ func TestForgetSucceedsWithoutSpace(t *testing.T) {
 	})
 }
 
-// The leave has begun when there was room. All nodes restart in the middle of it.
+// The leave has started while there was space. All nodes restart in the middle of it.
 func TestLeaveStallIsReportedAndCanBeCancelled(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		m, keys, setFree := c.startWithDisks("a", "b", "c", "d")
@@ -119,7 +119,7 @@ func TestLeaveStallIsReportedAndCanBeCancelled(t *testing.T) {
 			return nil
 		})
 		c.putAll("a", keys, "new")
-		setFree(roomyDisk) // the estimate finds room at once, and the plan only when the nodes raise their limits
+		setFree(roomyDisk) // the estimate sees the space at once, placement only after the nodes raise their limits
 		c.awaitNotReady("d", "lack room for")
 		setFree(tightDisk)
 		waiting := c.beginLeave("d")

@@ -78,7 +78,7 @@ func TestLeaverDoesNotImportRecordsTwice(t *testing.T) {
 	})
 }
 
-// What another node or a backup has brought to a node that has left is older than its leave, and still news.
+// Records that a leaver gets from a joiner or a backup may be older than its leave, but are new to its former cluster.
 func TestLeaverImportsWhatWasImportedOrRestoredSince(t *testing.T) {
 	keys, restored := numbered("k", 60), numbered("r", 60)
 	runSim(t, func(c *cluster) {
@@ -114,8 +114,7 @@ func TestLeaverImportsWhatWasImportedOrRestoredSince(t *testing.T) {
 	})
 }
 
-// A node has left, and its former cluster was put back to a time before it came. Only this node has what was
-// written since.
+// A node has left, and its former cluster was restored to a time before it joined. Only this node has the writes since.
 func TestLeaverImportsWhatRolledBackClusterLacks(t *testing.T) {
 	dir, image := memoryDir(t), memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -138,8 +137,8 @@ func TestLeaverImportsWhatRolledBackClusterLacks(t *testing.T) {
 	})
 }
 
-// A node has left, and what it kept was deleted in its former cluster since. It joins again while the only
-// node that knows of that is down.
+// A node has left, and the keys that it kept were since deleted in its former cluster. It joins again while the only
+// replica of some of them is down.
 func TestLeaverResurrectsNothingWhileReplicaIsDown(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startUnreplicated()
@@ -163,8 +162,7 @@ func TestLeaverResurrectsNothingWhileReplicaIsDown(t *testing.T) {
 	})
 }
 
-// A node that has left remembers what is deleted there, for its return. Once others have joined it, that
-// would be for ever.
+// A node that has left keeps tombstones for its return. Once others have joined it, they would pile up forever.
 func TestLeaverDropsTombstonesOnceJoined(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
@@ -186,7 +184,7 @@ func TestLeaverDropsTombstonesOnceJoined(t *testing.T) {
 			}))
 		}
 		if err != nil || len(replicas) == 0 {
-			t.Errorf("b has %d copies, %v", len(replicas), err)
+			t.Errorf("b has %d replicas, %v", len(replicas), err)
 		}
 	})
 }

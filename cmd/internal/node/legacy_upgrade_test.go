@@ -21,7 +21,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// unpackLegacy returns the data directory of a node of the first release that stood alone.
+// unpackLegacy returns the data directory of a standalone node of release e3f02f1.
 func unpackLegacy(t *testing.T) string {
 	t.Helper()
 	return filepath.Join(harness.Unpack(t, "../../../tests/testdata/e3f02f1.tar.gz"), "alone")
@@ -46,7 +46,7 @@ func (fullDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: 100_000, TotalBytes: 1 << 40}, nil
 }
 
-// countRecords returns how many records the node's present copies have.
+// countRecords returns the number of records in the node's current generation.
 func countRecords(t *testing.T, dir string) (records int) {
 	t.Helper()
 	store, err := storage.Open(storage.Options{Dir: storeDir(dir)})
@@ -63,13 +63,13 @@ func countRecords(t *testing.T, dir string) (records int) {
 	return records
 }
 
-// A crash after any step of the conversion, which a rename ends, loses nothing, and the next start goes on.
+// Each step of the conversion ends with a rename. A crash after any of them loses nothing, and a restart resumes.
 func TestLegacyUpgradeResumesAfterKillAtAnyStep(t *testing.T) {
 	t.Parallel()
 	template := unpackLegacy(t)
 	harness.Must(t, writeConverted(template, storage.Options{FS: vfs.Default, Logger: slog.New(slog.DiscardHandler), Fatal: func(error) {}}))
 	steps := []struct{ from, to string }{
-		{"", ""}, // all is made, and nothing moved
+		{"", ""}, // all is written, and nothing moved
 		{"store", "first-release/store"},
 		{"raft-1", "first-release/raft-1"},
 		{"converted", "in-place"},
@@ -128,8 +128,8 @@ func TestLegacyUpgradeFailureChangesNothing(t *testing.T) {
 	}
 }
 
-// Such a store must not be called damaged, or users would delete it. The release after the first one did
-// that, and told users to delete it. A user who has tried that release can go on all the same.
+// A legacy store must not be reported as damaged, or users would delete it. Release 5222bae did that. A user who has
+// tried that release can still upgrade.
 func TestLegacyStoreIsNotReportedAsDamaged(t *testing.T) {
 	t.Parallel()
 	dir := unpackLegacy(t)
@@ -153,19 +153,18 @@ func TestLegacyDirWithoutRaftCanBeRecovered(t *testing.T) {
 	for _, isHalfConverted := range []bool{false, true} {
 		dir := unpackLegacy(t)
 		harness.Must(t, os.RemoveAll(filepath.Join(dir, "raft-1")))
-		if isHalfConverted { // a crash has ended the conversion when the old store was moved away
+		if isHalfConverted { // a crash just after the old store was moved away
 			harness.Must(t, writeConverted(dir, storage.Options{FS: vfs.Default, Logger: slog.New(slog.DiscardHandler), Fatal: func(error) {}}))
 			harness.Must(t, os.Mkdir(filepath.Join(dir, oldFilesName), 0o700))
 			harness.Must(t, os.Rename(storeDir(dir), filepath.Join(dir, oldFilesName, storeName)))
 		}
 		kept, err := RecoverDirectory(dir, slog.New(slog.DiscardHandler))
 		if err != nil || kept != 8 {
-			t.Errorf("half converted: %v: got %d copies, %v, want 8", isHalfConverted, kept, err)
+			t.Errorf("half converted: %v: got %d replicas, %v, want 8", isHalfConverted, kept, err)
 		}
 	}
 }
 
-// The path of a data directory is no pattern.
 func TestLegacyUpgradeAllowsGlobCharactersInPath(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(harness.Dir(t, "odd"), "x[1]*?", "alone")
@@ -191,14 +190,12 @@ func TestLegacyUpgradeSkipsOldRaftDirs(t *testing.T) {
 	}
 }
 
-// nopPebbleLogger is a pebble.Logger.
 type nopPebbleLogger struct{ *testing.T }
 
 func (nopPebbleLogger) Infof(string, ...any)  {}
 func (nopPebbleLogger) Errorf(string, ...any) {}
 
-// makeTable makes a table of all that a store of the first release has. It returns the table's path and
-// content.
+// makeTable compacts a legacy store into tables, and returns the path and content of the largest.
 func makeTable(t *testing.T, dir string) (path string, largest []byte) {
 	t.Helper()
 	db, err := pebble.Open(storeDir(dir), &pebble.Options{Logger: nopPebbleLogger{t}})
@@ -260,11 +257,11 @@ func convertDamaged(t *testing.T, damage func(*testing.T, string) vfs.FS) {
 		if c.Position.Missing != nil && c.Position.Missing.Everything {
 			damaged++
 		} else if c.Position.Last.Seq == 0 {
-			t.Errorf("the copy of partition %d is empty", c.Partition)
+			t.Errorf("the replica of partition %d is empty", c.Partition)
 		}
 	}
 	if damaged == 0 || damaged > 4 || len(replicas) != 8 {
-		t.Errorf("%d of %d copies are incomplete, want 1 to 4 of 8", damaged, len(replicas))
+		t.Errorf("%d of %d replicas are incomplete, want 1 to 4 of 8", damaged, len(replicas))
 	}
 }
 
@@ -282,7 +279,7 @@ func TestLegacyUpgradeRefusesDamagedOnlyReplica(t *testing.T) {
 	}
 }
 
-// Pebble takes damage in its newest log for the end that a crash left, and forgets the writes behind it.
+// Pebble takes damage in its newest WAL for a torn tail, and drops the writes behind it.
 func TestLegacyUpgradeDetectsDamagedWAL(t *testing.T) {
 	t.Parallel()
 	flip := func(at int) func([]byte) []byte {
@@ -319,7 +316,7 @@ func TestLegacyUpgradeDetectsDamagedWAL(t *testing.T) {
 	}
 }
 
-// readOnlyDisk cannot make a file to be locked.
+// readOnlyDisk cannot create a lock file.
 type readOnlyDisk struct{ vfs.FS }
 
 func (readOnlyDisk) Lock(name string) (io.Closer, error) {

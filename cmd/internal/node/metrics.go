@@ -161,10 +161,10 @@ func (c collector) collectHost(s metricSink) {
 }
 
 // collect reports invalid files and the expiry of certificates.
-func (d *security) collect(s metricSink) {
-	invalid := d.invalidFiles()
+func (sec *security) collect(s metricSink) {
+	invalid := sec.invalidFiles()
 	kinds := []string{"tokens", "secret"}
-	if d.certificate != nil {
+	if sec.certificate != nil {
 		kinds = append(kinds, "certificate")
 	}
 	for _, kind := range kinds {
@@ -179,10 +179,10 @@ func (d *security) collect(s metricSink) {
 		s.send(prometheus.GaugeValue, "dht_certificate_days_left", "Days until the certificate for clients, or the one for nodes, expires.",
 			time.Until(expiry).Hours()/24, prometheus.Labels{"for": of})
 	}
-	if expiry := d.credentials.Expires(); !expiry.IsZero() {
+	if expiry := sec.credentials.Expires(); !expiry.IsZero() {
 		expires("nodes", expiry)
 	}
-	if d.certificate != nil {
-		expires("clients", d.certificate.Expires())
+	if sec.certificate != nil {
+		expires("clients", sec.certificate.Expires())
 	}
 }

@@ -22,7 +22,7 @@ func (c *cluster) tryGet(name, key string) error {
 	return err
 }
 
-// remedies are in every answer of a that has lost b and c.
+// remedies are in every error of a once it has lost b and c.
 var remedies = []string{"b (b:1)", "c (c:1)", "start them again", "dht raft recover --addr a:1"}
 
 func TestQuorumLossFailsRequestsFast(t *testing.T) {
@@ -65,8 +65,8 @@ func TestQuorumLossFailsRequestsFast(t *testing.T) {
 	})
 }
 
-// The cluster goes on without a node that its leader does not reach. Others still answer that node, so it has
-// not lost its majority.
+// The cluster continues without a node that its leader cannot reach. Others still respond to that node, so it must
+// not report quorum loss.
 func TestCutOffNodeReportsWhy(t *testing.T) {
 	expect := func(c *cluster, name string, words ...string) {
 		c.t.Helper()
@@ -156,13 +156,13 @@ func TestClonedNodeDoesNotReportQuorumLoss(t *testing.T) {
 	})
 }
 
-// The partitions whose copies are all at nodes that are left need no decision.
+// Partitions whose replicas are all on surviving nodes need no quorum.
 func TestQuorumLossStillServesIntactPartitions(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		all := c.startUnreplicated()
 		own := c.keys("a")
 		c.kill("b", "c")
-		c.eventually(10*time.Second, "sure that the majority is lost", func() error {
+		c.eventually(10*time.Second, "aware of the quorum loss", func() error {
 			if c.nodes["a"].Ready() == nil {
 				return errors.New("it is ready")
 			}
@@ -176,7 +176,7 @@ func TestQuorumLossStillServesIntactPartitions(t *testing.T) {
 			c.put("a", k, "new")
 		}
 		if err := c.nodes["a"].Serving(); err != nil {
-			t.Errorf("a answers for some keys, and says: %v", err)
+			t.Errorf("a serves some keys, and says: %v", err)
 		}
 	})
 }
@@ -190,7 +190,7 @@ func TestQuorumReturns(t *testing.T) {
 		c.put("a", "k", "v")
 		start := m.kill([]string{"b", "c"})
 		c.expectErrorWithin(7*time.Second, "PUT", func() error { return c.tryPut("a", "k") }, remedies...)
-		// A node that starts again without a majority does not keep its clients waiting either.
+		// A node that restarts without a quorum also fails requests fast.
 		restart := m.kill([]string{"a"})
 		restart("a")
 		time.Sleep(20 * time.Second)
@@ -208,7 +208,7 @@ func TestQuorumReturns(t *testing.T) {
 	})
 }
 
-// With a majority, who has the only copies of a partition is named just as soon.
+// With a quorum, errors just as quickly name the node that has the only replica of a partition.
 func TestUnservedPartitionNamesItsNodes(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startUnreplicated()
@@ -227,7 +227,7 @@ func TestUnservedPartitionNamesItsNodes(t *testing.T) {
 	})
 }
 
-// A load balancer must not send clients to nodes that can answer for no key at all.
+// A load balancer must not send clients to nodes that can serve no key at all.
 func TestQuorumWithoutDataIsNotReady(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.partitions = 1
@@ -256,7 +256,7 @@ func TestStatusShowsMissingReplicaAfterReplacement(t *testing.T) {
 		})
 		time.Sleep(time.Minute)
 		if s := c.status("a"); s.Settled || s.Health != Degraded || s.Lacking[1] != 16 || s.Unserved != 0 {
-			t.Errorf("status: %+v, want one that says that each partition lacks a copy", s)
+			t.Errorf("status: %+v, want one that says that each partition lacks a replica", s)
 		}
 		if err := c.nodes["a"].Ready(); err != nil {
 			t.Errorf("a serves all keys, but: %v", err)
@@ -264,8 +264,8 @@ func TestStatusShowsMissingReplicaAfterReplacement(t *testing.T) {
 	})
 }
 
-// Who has asked for a leave is answered also if the majority was lost just before. Where a leader may have
-// the request, the answer says that the node may yet leave.
+// A leave returns even if the quorum was lost just before. If a leader may have received the proposal, the error says
+// that the node may yet leave.
 func TestQuorumLossFailsLeaveAndForget(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startThree()
@@ -285,8 +285,7 @@ func TestQuorumLossFailsLeaveAndForget(t *testing.T) {
 	})
 }
 
-// A node that starts again without a majority answers that it is there, but it cannot come up, because the
-// map cannot say so.
+// A node that restarts without a quorum is reachable, but cannot come up, because the map cannot change.
 func TestQuorumLossFailsFastIfPrimaryCannotStart(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {

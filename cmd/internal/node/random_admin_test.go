@@ -16,10 +16,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// randomAdmin are nodes with disks that operators send from one cluster to the next, forget and recover, in any
-// order and several at once, while some are down or cut off. No disk is lost. So once all are in one cluster,
-// each key has the value that was written last, wherever that was. Nothing is deleted here, because what was
-// deleted in one cluster may come back from another.
+// randomAdmin joins, leaves, forgets and recovers nodes at random, several at once, while some are killed or cut off.
+// No disk is lost. So once all nodes are in one cluster, each key has the value that was written last, wherever that
+// was. Nothing is deleted here, because a key deleted in one cluster may come back from another.
 type randomAdmin struct {
 	c     *cluster
 	m     *machines
@@ -30,10 +29,10 @@ type randomAdmin struct {
 	// allowed are the values that a key may have. These are the last acknowledged one, and later ones whose
 	// outcome is unknown.
 	allowed map[string][]string
-	changes sync.WaitGroup // of memberships, under way
+	changes sync.WaitGroup // running changes of membership
 
 	mu      sync.Mutex
-	history []string // for the reader of a failure
+	history []string // logged on failure
 }
 
 func TestRandomAdminLosesNothing(t *testing.T) {
@@ -53,7 +52,7 @@ func TestRandomAdminLosesNothing(t *testing.T) {
 			}
 			defer func() {
 				if t.Failed() || c.t.Failed() {
-					t.Logf("round %d, %d copies:\n%s", round, replicas, strings.Join(w.history, "\n"))
+					t.Logf("round %d, %d replicas:\n%s", round, replicas, strings.Join(w.history, "\n"))
 				}
 			}()
 			for _, name := range w.names {
@@ -117,7 +116,7 @@ func (w *randomAdmin) write(key string) {
 	}
 }
 
-// step does one thing to one node. A change of its membership goes on beside the next steps.
+// step does one thing to one node. A change of membership continues in the background.
 func (w *randomAdmin) step() {
 	order := w.r.Perm(len(w.names))
 	name, other := w.names[order[0]], w.names[order[1]]

@@ -51,7 +51,7 @@ func TestRecoveredNodeReportsMissingPartitions(t *testing.T) {
 	})
 }
 
-// beginJoin puts a node that stands alone into the middle of a join. No node of the other cluster answers.
+// beginJoin puts a standalone node into the middle of a join with a cluster that is unreachable.
 func beginJoin(t *testing.T, n *Node) {
 	t.Helper()
 	ctx, cancel := timeout(time.Minute)
@@ -71,8 +71,7 @@ func beginJoin(t *testing.T, n *Node) {
 	}
 }
 
-// Nothing that the node has said under its new id can be found out any more. So the id is given up, and the
-// data stays.
+// The votes under the new ID are lost. So the node gives that ID up, and keeps its data.
 func TestJoinRollsBackIfRaftDirIsDamaged(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -93,7 +92,7 @@ func TestJoinRollsBackIfRaftDirIsDamaged(t *testing.T) {
 	})
 }
 
-// All data are there but the Raft directory, and no other node has them.
+// Only the Raft directory is lost, and no other node has the data.
 func TestRecoverDirectoryKeepsData(t *testing.T) {
 	dir, log := memoryDir(t), slog.New(slog.DiscardHandler)
 	runSim(t, func(c *cluster) {
@@ -118,7 +117,7 @@ func TestRecoverDirectoryKeepsData(t *testing.T) {
 	})
 }
 
-// recover has a node that runs stand alone, after it has said what it would keep.
+// recover checks a running node's recovery plan, and recovers the node.
 func (c *cluster) recover(name string, missing int) {
 	c.t.Helper()
 	plan, err := c.nodes[name].Recovery()
@@ -155,7 +154,7 @@ func TestInMemoryNodeIsRecoveredOnline(t *testing.T) {
 	})
 }
 
-// Old nodes that return, here a majority, learn that the cluster was recovered, and come in by the same way.
+// Old nodes that return, here a quorum, learn that the cluster was recovered. They are recovered and join too.
 func TestReturningNodesAreRecoveredToo(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -185,8 +184,7 @@ func TestReturningNodesAreRecoveredToo(t *testing.T) {
 	})
 }
 
-// The node was removed, and stopped. When it starts again the others are gone, so no peer confirms what it
-// was told.
+// The node was removed, and stopped. When it restarts the others are gone, so no peer confirms the removal.
 func TestRecoveryOfRemovedNode(t *testing.T) {
 	for name, remove := range map[string]func(c *cluster){
 		"while it runs": func(c *cluster) { c.remove("a", c.node("c").membership().Record.Node) },
@@ -213,7 +211,7 @@ func TestRecoveryOfRemovedNode(t *testing.T) {
 				c.awaitQuorumLoss("c")
 				c.recover("c", 0)
 				c.expectAll(all, "v", "c")
-				// The others come back after all. Their cluster has lost nothing, and goes on.
+				// The others come back after all. Their cluster has lost nothing, and continues.
 				for _, name := range []string{"a", "b"} {
 					m.open(name, withJoin("c:1"))
 				}
@@ -224,8 +222,7 @@ func TestRecoveryOfRemovedNode(t *testing.T) {
 	}
 }
 
-// A node is cut off while it brings its data into a cluster. The cluster may be lost then, or go on without
-// it.
+// A node is cut off during its import. The cluster may be lost then, or continue without it.
 func TestRecoveredDuringImportLosesNothing(t *testing.T) {
 	dir := memoryDir(t)
 	disk := func(cfg *Config) { cfg.DataDir = dir }
@@ -265,7 +262,7 @@ func TestRecoveredDuringImportLosesNothing(t *testing.T) {
 				c.start("c", disk)
 			}
 			c.expectAll(all, "v", "c")
-			if heal(); replicas == 3 { // with one copy, what c had there has to be given up first
+			if heal(); replicas == 3 { // with one replica, c's partitions would have to be reset first
 				c.join("c", "a")
 				c.expectAll(all, "v", "a", "b", "c")
 			}
@@ -273,8 +270,8 @@ func TestRecoveredDuringImportLosesNothing(t *testing.T) {
 	}
 }
 
-// An operator has taken a node that was only cut off for one that is left, and has it join the others again.
-// They must not take their cluster for one that was given up, when it has no leader for a moment.
+// An operator has recovered a node that was only cut off, and joins it to the others again. When they later have no
+// leader for a moment, they must not think that their cluster was abandoned.
 func TestRecoveredByMistakeJoinsAgain(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -297,8 +294,8 @@ func TestRecoveredByMistakeJoinsAgain(t *testing.T) {
 	})
 }
 
-// The same, and the others have no copy of what that node has. They give up the node that it was, and get the
-// data from the one that it is.
+// The same, but the others have no replica of that node's data. They forget its old ID, and import the data from its
+// new one.
 func TestRecoveredByMistakeImportsOnlyReplicas(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		all := c.startUnreplicated()
@@ -322,7 +319,7 @@ func TestRecoveredByMistakeImportsOnlyReplicas(t *testing.T) {
 	})
 }
 
-// A node that starts without a majority waits for it, but can be recovered.
+// A node that starts without a quorum waits for it, but can be recovered.
 func TestRecoveredAfterStartWithoutQuorum(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {

@@ -32,7 +32,7 @@ func (c *cluster) putKeys(name string) {
 	harness.Must(c.t, c.client(name).Put("h", "by HTTP"))
 }
 
-// expectRejoin asks a node that has just started everything at once. Each answer must come from its cluster.
+// expectRejoin sends all kinds of requests to a node that has just started. Each response must come from its cluster.
 func (c *cluster) expectRejoin(name string, all ...string) {
 	c.t.Helper()
 	other := slices.DeleteFunc(slices.Clone(all), func(n string) bool { return n == name })[0]

@@ -91,10 +91,10 @@ func (c *cluster) awaitStatus(words ...string) (s *Status) {
 	return s
 }
 
-// expectStableMap checks that the map comes to rest, and that every partition takes writes then.
+// expectStableMap checks that the map stops changing, and that every partition then accepts writes.
 func (c *cluster) expectStableMap() {
 	c.t.Helper()
-	// A raise of a limit that proves wrong is tried again, at first after limitDelay, and then less and less often.
+	// A raise of a limit that proves wrong is retried with a backoff, which starts at limitDelay.
 	version, since := c.node("a").Ring().Version, time.Now()
 	for began := since; time.Since(since) < 5*limitDelay/2; time.Sleep(time.Second) {
 		if now := c.node("a").Ring().Version; now != version {

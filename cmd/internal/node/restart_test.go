@@ -15,11 +15,11 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// shutdownModes are ways in which all nodes of a cluster end. Each returns what starts one of them again.
+// shutdownModes are ways to stop all nodes of a cluster. Each returns a function that restarts one of them.
 var shutdownModes = []struct {
 	name string
 	end  func(m *machines, names []string) (start func(name string))
-	// together is true if they end at one moment, so that every partition has all its copies in sync.
+	// together is true if they stop at the same moment, so that all replicas stay in sync.
 	together bool
 }{
 	{"all are stopped, as a loop in a shell does", inTurn(20*time.Millisecond, (*machines).stop), true},
@@ -29,7 +29,7 @@ var shutdownModes = []struct {
 	{"some are stopped, the others killed", inTurn(4*time.Second, (*machines).stop, (*machines).kill), false},
 }
 
-// inTurn begins to end one node after the other with a pause between them, in each of these ways in turn.
+// inTurn stops one node after the other, with a pause between them, cycling through ways.
 func inTurn(pause time.Duration, ways ...func(*machines, []string) func(string)) func(*machines, []string) func(string) {
 	return func(m *machines, names []string) func(name string) {
 		starts := make([]func(string), len(names))
@@ -49,7 +49,7 @@ func inTurn(pause time.Duration, ways ...func(*machines, []string) func(string))
 	}
 }
 
-// quorums returns every smallest majority of the names.
+// quorums returns every minimal quorum of the names.
 func quorums(names []string) (all [][]string) {
 	for bits := range 1 << len(names) {
 		var some []string
@@ -65,7 +65,7 @@ func quorums(names []string) (all [][]string) {
 	return all
 }
 
-// All nodes have ended, in any way. Whichever majority comes back, it serves.
+// All nodes have stopped, in any way. Whichever quorum comes back, it serves.
 func TestRestartOfAnyQuorumServesAgain(t *testing.T) {
 	for _, count := range []int{2, 3, 5} {
 		for _, how := range shutdownModes {
@@ -107,15 +107,14 @@ func TestRestartOfAnyQuorumServesAgain(t *testing.T) {
 	}
 }
 
-// All nodes start again at new addresses, as containers do. If no node is where another one was, they have to
-// be told.
+// All nodes restart at new addresses, as containers do. Unless one has another's old address, they need contacts.
 func TestRestartOfAllNodesAtNewAddresses(t *testing.T) {
 	const three, five = "10.0.0.1:1 10.0.0.2:1 10.0.0.3:1", "10.0.0.1:1 10.0.0.2:1 10.0.0.3:1 10.0.0.4:1 10.0.0.5:1"
 	tests := []struct {
-		name     string
-		old, now string // addresses of n1, n2, ...
-		join     string // contacts that each node is started with
-		told     string // contacts that n1 is told with dht join, later
+		name      string
+		old, now  string // addresses of n1, n2, ...
+		join      string // contacts that each node is started with
+		laterJoin string // contacts that n1 later gets with dht join
 	}{
 		{"each is told of all", "a:1 b:1 c:1", three, three, ""},
 		{"each is told of one, which lacks the end of the log", "a:1 b:1 c:1 d:1 e:1", five, "10.0.0.1:1", ""},
@@ -156,9 +155,9 @@ func TestRestartOfAllNodesAtNewAddresses(t *testing.T) {
 				for i, name := range names {
 					m.open(name, c.at(now[i]), func(cfg *Config) { cfg.Join = contactsAt(tt.join) })
 				}
-				if tt.told != "" {
+				if tt.laterJoin != "" {
 					c.awaitQuorumLoss("n1") // no operator thinks of it earlier
-					report, err := c.node("n1").Join(ctx, contactsAt(tt.told))
+					report, err := c.node("n1").Join(ctx, contactsAt(tt.laterJoin))
 					if err != nil || !report.AlreadyMember {
 						c.t.Fatalf("join: got %+v, %v, want a member", report, err)
 					}
@@ -182,7 +181,7 @@ func contactsAt(addresses string) (contacts []admin.Contact) {
 	return contacts
 }
 
-// expectServed waits until these nodes serve every partition, or only those that have a copy there in sync.
+// expectServed waits until these nodes serve every partition, or only those with an in-sync replica on them.
 func (c *cluster) expectServed(names []string, value string, all bool) {
 	c.t.Helper()
 	for _, name := range names {
@@ -220,7 +219,7 @@ func (c *cluster) expectServed(names []string, value string, all bool) {
 	wg.Wait()
 }
 
-// Releases may be mixed while nodes get a newer one in turn. Once all have it there is no way back.
+// Releases may be mixed during a rolling upgrade. Once all nodes have the new one, there is no downgrade.
 func TestRollingUpgradeRaisesFeatureLevel(t *testing.T) {
 	t.Parallel()
 	dirs := map[string]string{"p1": t.TempDir(), "p2": t.TempDir()}

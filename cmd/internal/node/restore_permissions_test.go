@@ -13,18 +13,16 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// restored is the value that restorers bring back, as a table has what comes by HTTP: with a last byte for
-// its fields.
+// restored is the restored value as the table has it: a value written by HTTP ends with a byte for its fields.
 const restored = "restored\x00"
 
-// restoreResponse is what a client is told.
 type restoreResponse struct {
 	Status  int
 	Version uint64 `json:"etag,string"`
 }
 
-// restorers returns what gives node a two clients, web and admin. web may read and write users/, and admin
-// may do everything. restore restores a value as one of them, with the version that belongs to the time at.
+// restorers returns an option that gives node a two clients. web may read and write users/, and admin may do
+// everything. restore restores a value as one of them, with the timestamp at.
 func (c *cluster) restorers() (with func(*Config), restore func(client, key string, at time.Time) restoreResponse) {
 	tokens := make(map[string]string)
 	var file strings.Builder
@@ -55,8 +53,8 @@ func (c *cluster) restorers() (with func(*Config), restore func(client, key stri
 	}
 }
 
-// A client that may write a few keys restores values with versions of tomorrow. If other keys got such
-// versions by that, a node that joins, or a backup, would lose later values against them.
+// A client that may write only a prefix restores values with tomorrow's timestamps. If that raised the timestamps of
+// other keys, later values from a joiner or a backup would lose to them.
 func TestRestoreWithPrefixPermissionRaisesNoOtherVersions(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		with, restore := c.restorers()
@@ -88,7 +86,7 @@ func TestRestoreWithPrefixPermissionRaisesNoOtherVersions(t *testing.T) {
 		// A backup of a cluster whose clock was ahead keeps its versions. They are replaced if they are too
 		// far ahead.
 		if a := restore("admin", "k", tomorrow); a.Version != uint64(tomorrow.UnixMicro()) {
-			t.Errorf("with all rights: %+v, want that the version stays", a)
+			t.Errorf("with all permissions: %+v, want that the version stays", a)
 		}
 		if a := restore("admin", "far", tomorrow.AddDate(9, 0, 0)); a.Status != 200 || time.UnixMicro(int64(a.Version)).After(tomorrow.Add(time.Hour)) {
 			t.Errorf("nine years ahead: %+v, want a new version", a)
@@ -96,8 +94,8 @@ func TestRestoreWithPrefixPermissionRaisesNoOtherVersions(t *testing.T) {
 	})
 }
 
-// What was deleted while a node stood alone comes back with no client's restore, unless the client may write
-// all keys.
+// Keys that the cluster has deleted while a node was standalone must not be resurrected by a restore on that node,
+// unless the client may write all keys.
 func TestRestoreWithPrefixPermissionResurrectsNoOtherKeys(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		with, restore := c.restorers()

@@ -15,7 +15,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// A secret that is replaced while the node runs may be readable to all, though the old one was not.
+// A rotated secret may be world-readable, though the old one was not.
 func TestWorldReadableSecretIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		secret := filepath.Join(t.TempDir(), "secret")
@@ -42,7 +42,7 @@ func TestWorldReadableSecretIsLogged(t *testing.T) {
 	})
 }
 
-// The log tells of it even if the certificate is the only such file, and no client asks for anything.
+// It is logged even if the certificate is the only reloaded file, and the node is idle.
 func TestInvalidCertificateIsLogged(t *testing.T) {
 	var log strings.Builder
 	runSim(t, func(c *cluster) {
@@ -77,8 +77,7 @@ func TestJoinWithWrongSecretIsRefused(t *testing.T) {
 	})
 }
 
-// TestSecretRotationUnderLoad takes a cluster from no secret to a first one, and then to a
-// second one.
+// A cluster goes from no secret to a first one, and then to a second one.
 func TestSecretRotationUnderLoad(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
@@ -113,7 +112,7 @@ func TestSecretRotationUnderLoad(t *testing.T) {
 		for _, text := range []string{first + "\n" + second, second + "\n" + first, second} {
 			for _, name := range names {
 				write(name, text)
-				time.Sleep(3 * time.Second) // then no connection is left that was made with a secret that is gone
+				time.Sleep(3 * time.Second) // until connections made with a removed secret are closed
 				for _, name := range names {
 					c.awaitReady(c.node(name))
 				}
@@ -128,7 +127,7 @@ func TestSecretRotationUnderLoad(t *testing.T) {
 	})
 }
 
-// The nodes first trust the new authority, too, then show its certificates, and then trust no other one.
+// The nodes first add the new CA, then present its certificates, and then drop the old CA.
 func TestCARotationUnderLoad(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
@@ -157,7 +156,7 @@ func TestCARotationUnderLoad(t *testing.T) {
 		for _, step := range [][]*harness.CA{{before, before, after}, {after, before, after}, {after, after}} {
 			for _, name := range names {
 				give(name, step[0], step[1:]...)
-				time.Sleep(3 * time.Second) // then no connection is left that was made with what counts no more
+				time.Sleep(3 * time.Second) // until connections that are no longer trusted are closed
 			}
 		}
 		w.end()

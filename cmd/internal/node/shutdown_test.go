@@ -13,8 +13,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// All nodes are told to stop while clients write. Some end first, and the others must not wait for the copies
-// there.
+// All nodes are stopped while clients write. Some finish first, and the others must not wait for the replicas there.
 func TestShutdownOfAllNodesUnderLoadIsFast(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {

@@ -25,7 +25,6 @@ func (c *cluster) expectAddresses(name string, want map[string]string) {
 	}
 }
 
-// awaitReady waits until the node serves.
 func (c *cluster) awaitReady(n *Node) {
 	c.t.Helper()
 	c.eventually(time.Minute, "ready", func() error { return n.Ready() })
@@ -61,7 +60,7 @@ func (c *cluster) expectAll(keys []string, want string, names ...string) {
 	}
 }
 
-// expectPeers checks that these nodes are one cluster, by the word of each.
+// expectPeers checks that each of these nodes has exactly these peers.
 func (c *cluster) expectPeers(names ...string) {
 	c.t.Helper()
 	for _, name := range names {
@@ -131,16 +130,15 @@ func (c *cluster) awaitVoters(names []string) {
 
 func (c *cluster) awaitNotReady(name, what string) {
 	c.t.Helper()
-	c.eventually(time.Minute, "told that it was "+what, func() error {
+	c.eventually(time.Minute, "unready with "+what, func() error {
 		if err := c.nodes[name].Ready(); err == nil || !strings.Contains(err.Error(), what) {
-			return errors.New("it is not told")
+			return errors.New("it is ready, or gives another reason")
 		}
 		return nil
 	})
 }
 
-// expectErrorWithin fails the test if f takes longer, in simulated time, or does not return an error with all of these
-// words.
+// expectErrorWithin checks that f returns within limit, with an error that has all of these words.
 func (c *cluster) expectErrorWithin(limit time.Duration, what string, f func() error, words ...string) {
 	c.t.Helper()
 	start := time.Now()
@@ -161,7 +159,7 @@ func (c *cluster) expectErrorWithin(limit time.Duration, what string, f func() e
 
 func (c *cluster) awaitQuorumLoss(name string) {
 	c.t.Helper()
-	c.eventually(10*time.Second, "sure that the majority is lost", func() error {
+	c.eventually(10*time.Second, "aware of the quorum loss", func() error {
 		if c.nodes[name].membership().Quorum.Err() == nil {
 			return errors.New("it is not")
 		}
@@ -169,8 +167,8 @@ func (c *cluster) awaitQuorumLoss(name string) {
 	})
 }
 
-// awaitOneCluster waits until all nodes are ready in one settled cluster. On the way there, no two nodes may
-// be ready in different clusters. Otherwise clients behind a load balancer would see two tables.
+// awaitOneCluster waits until all nodes are ready in one settled cluster. Meanwhile no two may be ready in different
+// clusters: that would be a split brain for clients behind a load balancer.
 func (c *cluster) awaitOneCluster(names ...string) {
 	c.t.Helper()
 	c.eventually(5*time.Minute, "one cluster", func() error {
@@ -204,7 +202,7 @@ func expectWords(t *testing.T, got any, words ...string) {
 	}
 }
 
-// logBuffer is what a node has logged.
+// logBuffer collects a node's log.
 type logBuffer struct {
 	mu   sync.Mutex
 	text string

@@ -30,7 +30,7 @@ type cluster struct {
 	log       *slog.Logger
 	mu        sync.Mutex // guards nodes, where goroutines of the test use it
 	nodes     map[string]*Node
-	// partitions is the number that new nodes begin with.
+	// partitions is Config.Partitions of new nodes.
 	partitions int
 	// zones has the names of the nodes in each zone. Other nodes have none.
 	zones [][]string
@@ -40,20 +40,19 @@ type cluster struct {
 	ctx     context.Context
 	tasks   sync.WaitGroup
 	clients map[string]*harness.Client // by the name of the node that they use; guarded by mu
-	// justBooted is true if the machine of a node was switched on just before. Otherwise the machine may run for
-	// long.
+	// justBooted makes the machine of a starting node look as if it had booted seconds ago.
 	justBooted bool
 	// drift is how much faster or slower a node's clock may run: 0.05 is 5 %.
 	drift float64
-	// maxClockOffset is how far the times of day of two machines may be from each other.
+	// maxClockOffset is how far the wall clocks of two machines may differ.
 	maxClockOffset time.Duration
-	clockOffsets   map[string]time.Duration // by how much the time of each node's machine is wrong; guarded by mu
+	clockOffsets   map[string]time.Duration // the error of each machine's wall clock; guarded by mu
 	// histories of workloads that have ended.
 	histories []*lincheck.History
 }
 
 // runSim runs f with a cluster that has no nodes yet, in simulated time. Then it closes all nodes and
-// judges the histories of the workloads.
+// checks the histories of the workloads for linearizability.
 func runSim(t *testing.T, f func(c *cluster)) {
 	t.Helper()
 	for _, violation := range runSimUnchecked(t, f) {
@@ -61,7 +60,7 @@ func runSim(t *testing.T, f func(c *cluster)) {
 	}
 }
 
-// runSimUnchecked is runSim for a test that may expect histories to be wrong.
+// runSimUnchecked is like runSim, but returns the violations instead of failing the test.
 func runSimUnchecked(t *testing.T, f func(c *cluster)) (violations []lincheck.Violation) {
 	t.Helper()
 	var histories []*lincheck.History
@@ -99,7 +98,7 @@ func runSimUnchecked(t *testing.T, f func(c *cluster)) (violations []lincheck.Vi
 	return violations
 }
 
-// client returns a client of a node, whichever process that is.
+// client returns an HTTP client for a node. It stays valid across the node's restarts.
 func (c *cluster) client(of string) *harness.Client {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -111,8 +110,8 @@ func (c *cluster) client(of string) *harness.Client {
 	return c.clients[of]
 }
 
-// lifetime is what clients see of a TTL where clocks run fast or slow. A node hears the others' time once a
-// minute at least.
+// lifetime returns the bounds of a TTL as clients see it under clock drift. A node gets the others' time at least
+// once a minute.
 func (c *cluster) lifetime(ttl time.Duration) (shortest, longest time.Duration) {
 	wrong := time.Duration(c.drift * float64(ttl))
 	return ttl - 2*wrong - time.Duration(c.drift*float64(time.Minute)), ttl + 2*wrong + 20*time.Second
@@ -153,7 +152,7 @@ func (c *cluster) config(name string) Config {
 	}
 }
 
-// monotonicClock returns a clock that shows any time, and runs at its own speed.
+// monotonicClock returns a clock with a random origin and drift.
 func (c *cluster) monotonicClock() func() time.Duration {
 	boot := time.Now().Add(-bootingTime - rand.N(time.Hour))
 	if c.justBooted {
@@ -163,7 +162,7 @@ func (c *cluster) monotonicClock() func() time.Duration {
 	return func() time.Duration { return time.Duration(float64(time.Since(boot)) * speed) }
 }
 
-// rawWallClock returns the clock of the node's machine. It may be wrong by up to c.apart, until a test sets it.
+// wallClock returns the machine's raw wall clock. It is off by up to c.maxClockOffset, until a test sets it.
 func (c *cluster) wallClock(name string) func() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -177,7 +176,7 @@ func (c *cluster) wallClock(name string) func() time.Time {
 	}
 }
 
-// setClock has the machine's time of day be wrong by so much from now on.
+// setClock sets the offset of the machine's wall clock.
 func (c *cluster) setClock(name string, wrong time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -192,7 +191,7 @@ func (c *cluster) start(name string, options ...func(*Config)) *Node {
 	return n
 }
 
-// open starts a node.
+// open starts a node, and does not wait until it is ready.
 func (c *cluster) open(name string, options ...func(*Config)) *Node {
 	c.t.Helper()
 	cfg := c.config(name)
@@ -218,7 +217,6 @@ func (c *cluster) at(address string) func(*Config) {
 	}
 }
 
-// startAll starts nodes.
 func (c *cluster) startAll(names ...string) {
 	for _, name := range names {
 		c.start(name)
@@ -267,15 +265,15 @@ func (c *cluster) stop(name string) {
 	}
 }
 
-// crash ends a node whose disk and network have failed.
+// crash closes a node without a handover.
 func (c *cluster) crash(name string) {
 	n := c.take(name)
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	n.Close(ctx) // what it could not close is of no matter
+	n.Close(ctx) // errors are expected
 }
 
-// join has a node join the first of others that answers.
+// join has a node join the first of others that responds.
 func (c *cluster) join(name string, others ...string) admin.JoinReport {
 	c.t.Helper()
 	report, err := c.tryJoin(name, others...)
@@ -368,7 +366,7 @@ type outcome struct {
 	err   error
 }
 
-// run sends a request through n.
+// execute sends a request through n.
 func execute(n *Node, s request) outcome {
 	if s.kind == get {
 		value, err := read(context.Background(), n, s.key)
@@ -444,7 +442,7 @@ func (c *cluster) forget(by, name string, loseData bool) (admin.ForgetReport, er
 	return c.nodes[by].Forget(ctx, name, loseData)
 }
 
-// cutOff parts a node from others, and returns what mends that.
+// cutOff partitions a node from others, until heal is called.
 func (c *cluster) cutOff(name string, others ...string) (heal func()) {
 	var heals []func()
 	for _, other := range others {
@@ -457,8 +455,7 @@ func (c *cluster) cutOff(name string, others ...string) (heal func()) {
 	}
 }
 
-// startUnreplicated starts a, b and c as one cluster with one copy of everything, and returns its keys, whose
-// value is v.
+// startUnreplicated starts a cluster of a, b and c with one replica. It returns its keys, whose value is v.
 func (c *cluster) startUnreplicated() []string {
 	c.t.Helper()
 	c.start("a", func(cfg *Config) { cfg.Replicas = 1 })
@@ -470,8 +467,7 @@ func (c *cluster) startUnreplicated() []string {
 	return all
 }
 
-// startThree starts a, b and c as one cluster with three copies of everything, and returns its keys, whose
-// value is v.
+// startThree starts a cluster of a, b and c with three replicas. It returns its keys, whose value is v.
 func (c *cluster) startThree() []string {
 	c.t.Helper()
 	c.startCluster("a", "b", "c")

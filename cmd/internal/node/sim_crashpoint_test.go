@@ -16,8 +16,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// crashPoint ends some machines at the n-th thing that one of them stores or sends, as kill -9 would. Their
-// disks have what was synced, and what they have sent arrives.
+// crashPoint kills some machines, like kill -9, at the n-th step of any of them. Their disks keep what was synced,
+// and what they have sent arrives.
 type crashPoint struct {
 	machines *machines
 
@@ -39,7 +39,7 @@ func newCrashPoint(m *machines) *crashPoint {
 	return p
 }
 
-// watch counts the steps of all machines from now on, and ends the victims at one of theirs; never with 0.
+// watch starts to count steps, and kills the victims at their step at. With 0 it only counts.
 func (p *crashPoint) watch(victims []string, at int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -62,7 +62,7 @@ func (p *crashPoint) countLocked(names []string) int {
 	return sum
 }
 
-// disarm ends the watching, and reports whether the victims are dead.
+// disarm prevents a later kill, and reports whether the victims are dead.
 func (p *crashPoint) disarm() (crashed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -75,7 +75,7 @@ func (p *crashPoint) disarm() (crashed bool) {
 	}
 }
 
-// step is called before a node stores or sends something. Who is dead already does neither.
+// step is called before a node stores or sends something.
 func (p *crashPoint) step(name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -94,15 +94,15 @@ func (p *crashPoint) step(name string) {
 
 var everyStepFlag = flag.Bool("every-step", false, "crash at every step of joins, leaves and take-overs, not only at some")
 
-// someSteps is at how many steps of each role a scenario has a crash, without -every-step.
+// someSteps is the number of steps at which each role is killed, without -every-step.
 const someSteps = 2
 
-// scenario is a change of a cluster of nodes with disks, each called by one letter. It is carried out again
-// and again, and each time some nodes crash at another step. A step is anything that a node stores or sends.
+// scenario is a change to a cluster of nodes with disks, each named by one letter. It runs many times, and each time
+// some nodes are killed at another step. A step is anything that a node stores or sends.
 type scenario struct {
 	nodes string
-	actor string        // the node that carries out change
-	down  time.Duration // how long dead nodes stay away while the others go on; downTime
+	actor string        // the node that runs change
+	down  time.Duration // how long killed nodes stay down; downTime
 	// replaceAfter is Config.ReplaceAfter of all nodes. A join is given up after this time.
 	replaceAfter time.Duration
 	before       func(*machines)
@@ -165,8 +165,8 @@ func (s scenario) run(t *testing.T, roles ...role) {
 	}
 }
 
-// once carries the scenario out, with a crash of the first role at that step, if the change gets there; 0:
-// none. It returns how many steps each role has taken during the change.
+// once runs the scenario, and kills the first role at step at, if the change gets that far; 0 kills none. It returns
+// how many steps each role has taken during the change.
 func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -224,7 +224,7 @@ func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 	return steps
 }
 
-// startAgain starts nodes again that have crashed. The change of a dead actor ends first.
+// restart restarts the killed nodes. If the actor is among them, it first waits for its change to return.
 func (m *machines) restart(dead []string, actor string, done <-chan struct{}) {
 	for _, name := range dead {
 		if m.c.node(name) != nil { // else the change closes it

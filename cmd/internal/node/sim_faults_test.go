@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// faults happen to one cluster until end is called, up to maxConcurrentFaults at a time.
+// faults injects random faults into one cluster until end is called, up to maxConcurrentFaults at a time.
 type faults struct {
 	c        *cluster
 	main     partition.ClusterID
@@ -27,10 +27,9 @@ type faults struct {
 	counts map[string]int // keyed by fault.name
 }
 
-// maxConcurrentFaults is how many faults there may be at a time.
 const maxConcurrentFaults = 2
 
-// fault is a kind of fault. strike returns when the fault is over, and reports whether there was one.
+// fault is a kind of fault. inject returns when the fault is over, and reports whether there was one.
 type fault struct {
 	name   string
 	share  int // of all faults

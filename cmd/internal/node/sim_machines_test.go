@@ -15,7 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// machines are nodes with disks, which end in different ways and start again with what their disks have.
+// machines are nodes with simulated disks. They can be stopped, killed or powered off, and restarted.
 type machines struct {
 	c     *cluster
 	names []string
@@ -26,7 +26,7 @@ type machines struct {
 	mu    sync.Mutex
 	disks map[string]*disk
 	down  map[string]bool // nodes that a task has ended, and is about to start again
-	// storing, if set, is called before a node makes something durable.
+	// beforeSync, if set, is called before a node makes something durable.
 	beforeSync func(name string)
 }
 
@@ -34,7 +34,7 @@ type machines struct {
 type disk struct {
 	files      *vfs.MemFS
 	failed     atomic.Bool
-	beforeSync func() // machines.storing
+	beforeSync func() // machines.beforeSync
 }
 
 var errKilled = errors.New("killed")
@@ -151,7 +151,7 @@ func (m *machines) stop(names []string) (start func(name string)) {
 	}
 }
 
-// killOrPowerOff returns one of these two.
+// killOrPowerOff returns kill or powerOff at random.
 func (m *machines) killOrPowerOff(random *rand.Rand) func(names []string) (start func(name string)) {
 	if random.IntN(2) == 0 {
 		return m.powerOff
@@ -167,7 +167,7 @@ func (m *machines) kill(names []string) (start func(name string)) {
 	})
 }
 
-// powerOff is kill, as a power loss would do it.
+// powerOff is like kill, but the peers get no connection errors.
 func (m *machines) powerOff(names []string) (start func(name string)) {
 	return m.end(names, m.c.net.powerOff)
 }

@@ -21,7 +21,7 @@ type network struct {
 	held      map[route]int           // how many faults hold what goes that way
 	moved     chan struct{}           // closed, and replaced, when something in held is healed
 	delays    map[route]time.Duration // the longest that bytes are on their way
-	latency   time.Duration           // where delays say nothing
+	latency   time.Duration           // for routes without a delay
 	// sending, if set, is called before a node writes to a connection.
 	sending func(from string)
 }
@@ -46,8 +46,7 @@ func newNetwork() *network {
 	}
 }
 
-// endpoint is one process on the network. When it is killed it is silent for ever, whatever its goroutines
-// still do.
+// endpoint is one process on the network. Once killed it sends nothing, whatever its goroutines still do.
 type endpoint struct {
 	nw      *network
 	address string
@@ -269,7 +268,6 @@ func (s *endpoint) link(to string) (*link, *endpoint) {
 	return k, target
 }
 
-// Accept is net.Listener's.
 func (s *endpoint) Accept() (net.Conn, error) {
 	select {
 	case c := <-s.arrived:
@@ -294,7 +292,6 @@ func (s *endpoint) Close() error {
 	return err
 }
 
-// Addr is net.Listener's.
 func (s *endpoint) Addr() net.Addr { return address(s.address) }
 
 type address string
@@ -361,7 +358,6 @@ func newConn(nw *network, s *endpoint, k *link, in, out *flow) *conn {
 	return &conn{nw: nw, endpoint: s, link: k, in: in, out: out}
 }
 
-// Read is net.Conn's.
 func (c *conn) Read(b []byte) (int, error) {
 	for {
 		c.nw.mu.Lock()
@@ -407,7 +403,6 @@ func (c *conn) takeLocked(b []byte) (n int, due time.Time, err error) {
 	return n, due, nil
 }
 
-// Write is net.Conn's.
 func (c *conn) Write(b []byte) (n int, err error) {
 	c.nw.mu.Lock()
 	sending := c.nw.sending
@@ -477,7 +472,6 @@ func wait(changed <-chan struct{}, times ...time.Time) {
 
 func expired(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().Before(deadline) }
 
-// Close is net.Conn's.
 func (c *conn) Close() error {
 	c.nw.mu.Lock()
 	defer c.nw.mu.Unlock()
@@ -492,21 +486,16 @@ func (c *conn) Close() error {
 	return nil
 }
 
-// LocalAddr is net.Conn's.
 func (c *conn) LocalAddr() net.Addr { return address(c.out.route.from) }
 
-// RemoteAddr is net.Conn's.
 func (c *conn) RemoteAddr() net.Addr { return address(c.out.route.to) }
 
-// SetDeadline is net.Conn's.
 func (c *conn) SetDeadline(t time.Time) error {
 	return c.setDeadlines(&t, &t)
 }
 
-// SetReadDeadline is net.Conn's.
 func (c *conn) SetReadDeadline(t time.Time) error { return c.setDeadlines(&t, nil) }
 
-// SetWriteDeadline is net.Conn's.
 func (c *conn) SetWriteDeadline(t time.Time) error { return c.setDeadlines(nil, &t) }
 
 func (c *conn) setDeadlines(read, write *time.Time) error {

@@ -19,9 +19,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// workload is clients that use a cluster by HTTP, as all clients do. They use all its nodes, also the ones
-// that are joining or leaving. They read and write registers, share a lock, wait for keys and watch. One more
-// client writes each key only once, and all of these keys must be there in the end.
+// workload runs HTTP clients against all nodes of a cluster, including those that are joining or leaving. They read
+// and write registers, share a lock, long-poll and watch. One more client writes each key only once, and all of these
+// keys must be there in the end.
 type workload struct {
 	c     *cluster
 	main  partition.ClusterID
@@ -30,12 +30,12 @@ type workload struct {
 	stop  context.CancelFunc
 	wg    sync.WaitGroup
 	start time.Time
-	// history is judged when the bubble has ended, since the judge has a time-out in real time.
+	// history is checked outside the bubble, because the checker has a timeout in real time.
 	history *lincheck.History
 	lock    clients.Lock
 	waits   clients.Waits
 	mirrors []*harness.Mirror // of the registers, and of the keys that are written once
-	// rejoining has the names of nodes that have restarted empty. They must never answer for another cluster.
+	// rejoining has the names of nodes that have restarted empty. They must never serve another cluster.
 	rejoining sync.Map
 
 	mu     sync.Mutex
@@ -61,10 +61,9 @@ const (
 	workInterval = 100 * time.Millisecond
 	// onceInterval is the longest pause between keys that are written only once.
 	onceInterval = 2 * time.Second
-	// slowdown is how many times longer values live, and answers wait, than with clients of real processes,
-	// because requests are rarer.
+	// slowdown multiplies the TTLs and waits that clients of real processes use, because requests are rarer here.
 	slowdown = 10
-	// notifyTimeout is how long after a change those who wait for it must know.
+	// notifyTimeout is how soon after a change a long poll must return.
 	notifyTimeout = 5 * time.Minute
 	// maxWatchDuration is how long a client watches before it hangs up.
 	maxWatchDuration = time.Minute
@@ -83,8 +82,8 @@ func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string
 		mirrors: []*harness.Mirror{harness.NewMirror("w"), harness.NewMirror("once-")},
 	}
 	w.history.Lifetime = c.lifetime
-	// No time is sure for an owner (Lock.MinTTL). A node that joins may bring a lock that was taken there
-	// while it stood alone, and this lock replaces an older one. The key's history knows that.
+	// Lock.MinTTL is not set, because no holder is sure of any time. A joiner may import a lock that was taken
+	// while it was standalone, and that replaces an older one. The key's history models this.
 	w.ctx, w.stop = context.WithCancel(c.ctx)
 	w.use(nodes)
 	next := uint64(0)
@@ -111,7 +110,7 @@ func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string
 	return w
 }
 
-// use sets the nodes which the clients use from now on. Who waits at another one hangs up.
+// use sets the nodes that the clients use from now on. Requests that wait at any other node are cancelled.
 func (w *workload) use(names []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -168,8 +167,8 @@ func (w *workload) send(ctx context.Context, c *clients.Client, in lincheck.Inpu
 	return out, v
 }
 
-// do sends a request through n, and has the history note the answer. If n was not in the cluster then, that
-// counts as none.
+// do sends a request through n, and records the response in the history. If n was not in the cluster then, the
+// outcome is unknown.
 func (w *workload) do(ctx context.Context, n *Node, client int, in lincheck.Input) (lincheck.Output, harness.Outcome) {
 	v := w.record(n)
 	reply, result, err := harness.SendContext(ctx, v, client, w.c.client(n.cfg.Name), in)
@@ -191,7 +190,7 @@ func (w *workload) do(ctx context.Context, n *Node, client int, in lincheck.Inpu
 type recorded struct {
 	w          *workload
 	n          *Node
-	membership *member.Member // nil if the node must answer for the workload's cluster, whichever it is in
+	membership *member.Member // nil if the node must serve the workload's cluster, whichever it is in
 }
 
 func (w *workload) record(n *Node) *recorded {
@@ -218,10 +217,9 @@ func (v *recorded) Record(client int, in lincheck.Input, out lincheck.Output, ca
 	}
 }
 
-// fromElsewhere returns what the history has of a request to a node that was not in the workload's cluster.
-// The request read and changed other registers. But when it joins, it may bring what was written there. So
-// such a write is open. It takes effect at any later time, without its condition, or never. ok is false where
-// the answer says nothing about the registers.
+// fromElsewhere returns the history's entry for a request to a node outside the workload's cluster. The request used
+// other registers, but a later join may import its write. So that write stays open: it takes effect at any later
+// time, without its condition, or never. ok is false if the response says nothing about the registers.
 func fromElsewhere(in lincheck.Input, out lincheck.Output) (_ lincheck.Input, _ lincheck.Output, ok bool) {
 	if in.Kind == lincheck.Read || out.Refused {
 		return in, out, false
@@ -306,8 +304,7 @@ func (w *workload) writeOnce(_ context.Context, c *clients.Client) {
 	}
 }
 
-// watch has a copy follow one feed after another, each from another node. Between two of them it hears
-// nothing for a while.
+// watch keeps a mirror up to date by one watch after another, each at a random node, with a gap between them.
 func (w *workload) watch(ctx context.Context, c *clients.Client, mirror *harness.Mirror) {
 	for ctx.Err() == nil {
 		if n, stay := w.pick(c.Rand); n != nil {
@@ -321,7 +318,7 @@ func (w *workload) watch(ctx context.Context, c *clients.Client, mirror *harness
 	}
 }
 
-// end stops the clients. What they saw of single keys is judged after the bubble.
+// end stops the clients. The history is checked after the bubble.
 func (w *workload) end() {
 	w.c.t.Helper()
 	for _, text := range w.finish() {
@@ -329,7 +326,7 @@ func (w *workload) end() {
 	}
 }
 
-// finish is end for a test that expects something wrong, and gets it.
+// finish is like end, but returns the violations instead of failing the test.
 func (w *workload) finish() (wrong []string) {
 	w.c.t.Helper()
 	w.stop()
@@ -339,10 +336,10 @@ func (w *workload) finish() (wrong []string) {
 	w.c.histories = append(w.c.histories, w.history)
 	for _, mirror := range w.mirrors {
 		if err := w.awaitMirror(mirror); err != nil {
-			wrong = append(wrong, fmt.Sprintf("those who watch do not know what a reader sees: %v", err))
+			wrong = append(wrong, fmt.Sprintf("the mirror differs from what a reader sees: %v", err))
 		}
 		events, resets, problems := mirror.Received()
-		w.c.t.Logf("a feed has told %d events, %d of them resets", events, resets)
+		w.c.t.Logf("a watch has received %d events, %d of them resets", events, resets)
 		wrong = append(wrong, problems...)
 	}
 	for _, check := range []func() ([]string, string){w.lock.Check, w.waits.Check} {
@@ -353,7 +350,7 @@ func (w *workload) finish() (wrong []string) {
 	return wrong
 }
 
-// awaitMirror waits until those who watch know what a reader sees.
+// awaitMirror waits until the mirror equals what a reader sees.
 func (w *workload) awaitMirror(mirror *harness.Mirror) error {
 	ctx, cancel := context.WithCancel(w.c.ctx)
 	one := &clients.Client{Rand: rand.New(rand.NewPCG(0, 0))}
@@ -427,8 +424,8 @@ func TestHistoryModelsImportedWrites(t *testing.T) {
 	}
 }
 
-// restartEmpty kills a node in memory, or its machine, and starts it again while clients go on using it. All
-// that it answers counts for the history. restartEmpty returns when the node has rejoined.
+// restartEmpty kills or powers off a node in memory, and restarts it while clients keep using it. All its responses
+// count for the history. restartEmpty returns when the node has rejoined.
 func (w *workload) restartEmpty(r *rand.Rand, name string) {
 	w.c.t.Helper()
 	back := func() {}

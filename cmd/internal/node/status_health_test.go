@@ -11,8 +11,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// healthOf returns the status of a cluster with 1,200 partitions in two copies, of which each node has its
-// share. change makes it worse.
+// healthOf returns the status of a balanced cluster with 1,200 partitions and two replicas, after change.
 func healthOf(names []string, problem string, change func(m *partition.Map, s *Status)) *Status {
 	m := &partition.Map{Settings: partition.Settings{Partitions: 1200, Replicas: 2}, Table: make([]partition.Row, 1200)}
 	s := &Status{Partitions: 1200, AnsweredBy: names[0], Lacking: make(map[int]int)}
@@ -33,7 +32,7 @@ func healthOf(names []string, problem string, change func(m *partition.Map, s *S
 	return s
 }
 
-// takeDown makes the last nodes of a cluster silent. Their partitions have no other primary yet.
+// takeDown marks the last nodes of a cluster down. Their partitions have no other primary yet.
 func takeDown(nodes int, since time.Duration) func(m *partition.Map, s *Status) {
 	return func(m *partition.Map, s *Status) {
 		for i := len(m.Peers) - nodes; i < len(m.Peers); i++ {
@@ -45,7 +44,7 @@ func takeDown(nodes int, since time.Duration) func(m *partition.Map, s *Status) 
 	}
 }
 
-// takeOver gives the partitions of silent nodes to the first one.
+// takeOver gives the partitions of down nodes to the first one.
 func takeOver(m *partition.Map, s *Status) {
 	for i := range m.Table {
 		if row := &m.Table[i]; m.IsSilent(row.Primary) {
@@ -84,15 +83,15 @@ func TestHealthSummaryAndReasons(t *testing.T) {
 			takeOver(m, s)
 		}), Degraded, "all keys can be read and written, but 400 of 1,200 partitions have too few replicas\n" +
 			"c has been down for 4 minutes; the others rebuild its replicas if it is not back in 60 seconds"},
-		{"too few copies", healthOf(three, "", func(m *partition.Map, s *Status) {
+		{"too few replicas", healthOf(three, "", func(m *partition.Map, s *Status) {
 			m.Table[7].MinInSync = 3
 			s.Lacking[1] = 1
 		}), Failing, "all keys can be read, but 1 of 1,200 partitions takes no writes until another replica is in sync"},
 		{"a full disk", healthOf(three, "", func(_ *partition.Map, s *Status) { s.Nodes[1].Disk = &limits.Space{ReadOnly: true} }), Failing,
 			"all keys can be read, but 400 of 1,200 partitions take no new values, because there is no space"},
-		{"copies are on their way", healthOf(three, "", func(_ *partition.Map, s *Status) { s.Lacking[1] = 1 }), Degraded,
+		{"replicas are on their way", healthOf(three, "", func(_ *partition.Map, s *Status) { s.Lacking[1] = 1 }), Degraded,
 			"all keys can be read and written, but 1 of 1,200 partitions has too few replicas\nthe nodes are rebuilding the missing replicas"},
-		{"the only copies are gone", healthOf(three, "only c has them", func(m *partition.Map, s *Status) {
+		{"the only replicas are gone", healthOf(three, "only c has them", func(m *partition.Map, s *Status) {
 			takeDown(1, time.Hour)(m, s)
 			s.Unserved = 400
 		}), Failing, "400 of 1,200 partitions cannot be read or written\nonly c has them\nc has been down for 60 minutes"},
@@ -138,9 +137,9 @@ func TestHealthIgnoresJoiningNode(t *testing.T) {
 	}
 }
 
-// What a zone is worth is worth knowing, but no fault.
+// The risk of losing a zone is a note, and does not degrade the cluster.
 func TestHealthNotesRiskOfZoneLoss(t *testing.T) {
-	// inZones puts each node into the zone of that letter. The nodes in votes are voters.
+	// inZones puts each node into the zone of that letter. The first votes nodes are voters.
 	inZones := func(zones string, votes int) func(m *partition.Map, s *Status) {
 		return func(m *partition.Map, s *Status) {
 			s.Settled = true
@@ -172,11 +171,11 @@ func TestHealthNotesRiskOfZoneLoss(t *testing.T) {
 		{"most voters are in one of three zones", healthOf(nodes[:5], "", inZones("abaca", 5)),
 			"if zone a fails, keys cannot be read or written, because Raft would lose its quorum; start a node in another zone\n" +
 				"240 of 1,200 partitions have all replicas in one zone: if it fails, they cannot be read or written; start more nodes in zone b"},
-		{"copies are on their way", healthOf(nodes, "", func(m *partition.Map, s *Status) {
+		{"replicas are on their way", healthOf(nodes, "", func(m *partition.Map, s *Status) {
 			inZones("aabbcc", 5)(m, s)
 			s.Settled = false
 		}), "600 of 1,200 partitions have all replicas in one zone: if it fails, they cannot be read or written; the nodes are rebalancing"},
-		{"one copy", healthOf(nodes, "", func(m *partition.Map, s *Status) {
+		{"one replica", healthOf(nodes, "", func(m *partition.Map, s *Status) {
 			m.Settings.Replicas, s.Replicas = 1, 1
 			for i := range m.Table {
 				m.Table[i].InSync, m.Table[i].MinInSync = m.Table[i].InSync[:1], 1
@@ -194,7 +193,7 @@ func TestHealthNotesRiskOfZoneLoss(t *testing.T) {
 	}
 }
 
-// After the loss of a data centre, the operator reads so, and not each node's name in a line of its own.
+// After the loss of a data centre, the status names the zone, and not each node in a line of its own.
 func TestHealthNamesAZoneThatIsDown(t *testing.T) {
 	const soon = "; the others rebuild its replicas if it is not back in 5 minutes"
 	nodes := []string{"t has been down for 1 second" + soon, "u has been down for 1 second" + soon}

@@ -33,7 +33,7 @@ func TestAwaitRingWaitsForFirstMap(t *testing.T) {
 	})
 }
 
-// Many consoles cost the nodes as much as one. But an answer from before a change is not used again.
+// Many consoles cost the nodes as much as one. But a report from before a change is not reused.
 func TestStatusRequestsShareReports(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startThree()
@@ -62,12 +62,12 @@ func TestStatusRequestsShareReports(t *testing.T) {
 		c.kill("c")
 		time.Sleep(time.Second)
 		if s := c.status("a"); s.Nodes[2].Answers || len(s.Lacking) == 0 || s.Replicating != nil {
-			t.Errorf("c is dead: it answers (%v), or copies are on their way to it: %+v", s.Nodes[2].Answers, s.Replicating)
+			t.Errorf("c is dead: it answers (%v), or replicas are on their way to it: %+v", s.Nodes[2].Answers, s.Replicating)
 		}
 	})
 }
 
-// A console asks every two seconds. In a large cluster it must not cause a report of every node each time.
+// A console polls every two seconds. In a large cluster that must not fetch a report from every node each time.
 func TestLongStatusCachesReportsLongerInLargeCluster(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
@@ -90,7 +90,7 @@ func TestLongStatusCachesReportsLongerInLargeCluster(t *testing.T) {
 	})
 }
 
-// A node that joins has yet to get its copies, but no key has fewer of them than before.
+// A joiner has yet to get its replicas, but no key has fewer of them than before.
 func TestStatusStaysHealthyDuringJoin(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "b", "c", "d")
@@ -174,8 +174,8 @@ func TestStatusShowsDowntime(t *testing.T) {
 	})
 }
 
-// A node has caught up, and no one has asked for it. Then another one is short of space, and gives its copies
-// up. The first one is ready all the same.
+// A node has caught up while nobody checked its readiness. Then its peer runs out of space, and drops out of sync.
+// The first one is still ready.
 func TestReadinessRemembersCatchUp(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		full := vfs.NewMem()
@@ -191,7 +191,7 @@ func TestReadinessRemembersCatchUp(t *testing.T) {
 	})
 }
 
-// All nodes know what has happened to each of them, and who has asked for it, also after a stop of all.
+// All nodes know the membership events, and who has requested each, even after a full restart.
 func TestStatusListsEvents(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {

@@ -66,7 +66,7 @@ func (c *cluster) expectAccurateEstimates(what string) {
 		samples = append(samples, *s.Replicating)
 	}
 	if len(samples) < 8 {
-		c.t.Fatalf("%s: too quick to judge the estimates: %v", what, samples)
+		c.t.Fatalf("%s: too quick to check the estimates: %v", what, samples)
 	}
 	var estimated, actual float64 // sums, because few partitions of unequal size make a single estimate noisy
 	for i := 3; i < len(samples); i++ {

@@ -18,7 +18,7 @@ func inZone(zone string) func(*Config) { return func(cfg *Config) { cfg.Zone = z
 // expectZones waits until all nodes have these zones in their maps: "a=z1 b=".
 func (c *cluster) expectZones(want string) {
 	c.t.Helper()
-	c.eventually(time.Minute, "told", func() error {
+	c.eventually(time.Minute, "reported", func() error {
 		for name, n := range c.nodes {
 			var zones []string
 			for _, p := range n.Ring().Peers {
@@ -33,7 +33,7 @@ func (c *cluster) expectZones(want string) {
 	})
 }
 
-// A node that restarts need not come from the old release: the level may rise long after its start.
+// The feature level may rise long after a node's start. The node must publish its zone then.
 func TestZonesArePublishedAtZoneLevel(t *testing.T) {
 	t.Parallel()
 	dirs := map[string]string{"a": t.TempDir(), "b": t.TempDir()}
@@ -71,7 +71,7 @@ func TestZoneChangesOnRestartOnlyIfGiven(t *testing.T) {
 	})
 }
 
-// A single node without a zone would end the spreading of all copies.
+// A single node without a zone would stop all replicas from being spread over zones.
 func TestZonedClusterRefusesNodeWithoutZone(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
@@ -133,8 +133,8 @@ func (c *cluster) withRole(leads bool, names []string) (name string, others []st
 	return names[i], slices.Delete(slices.Clone(names), i, i+1)
 }
 
-// awaitSoleReplica waits until the other node's map has the victim alone in sync, which is the worst moment for its
-// death, or for half a second.
+// awaitSoleReplica waits, for half a second at most, until other's map has the victim as the only in-sync replica of
+// a partition. That is the worst moment for it to die.
 func (c *cluster) awaitSoleReplica(victim, other string) {
 	ctx, cancel := timeout(500 * time.Millisecond)
 	defer cancel()
@@ -142,8 +142,8 @@ func (c *cluster) awaitSoleReplica(victim, other string) {
 	_, _ = c.node(other).membership().Raft.WaitFor(ctx, func(m *partition.Map) bool { return len(m.OnlyCopyOn(id)) > 0 })
 }
 
-// A zone that is cut off for a moment finds the others silent. What it proposes meanwhile reaches Raft when the
-// line is back, just before the zone dies.
+// A zone that is cut off for a moment suspects the others. Its proposals reach Raft when the network heals, just
+// before the zone dies.
 func TestZoneThatFlapsAndDiesLosesNoKey(t *testing.T) {
 	t.Parallel()
 	for _, replicas := range []int{3, 2} {
@@ -182,7 +182,7 @@ func TestStatusReportsSingleZoneWrites(t *testing.T) {
 		c.startZones(3, "a1", "a2", "b1")
 		c.crash("b1")
 		c.putAll("a1", numbered("k", 60), "v")
-		c.eventually(time.Minute, "told", func() error {
+		c.eventually(time.Minute, "reported", func() error {
 			const want = "partitions acknowledge writes in one zone alone"
 			if s := c.status("a1"); !strings.Contains(strings.Join(s.Reasons, "\n"), want) {
 				return fmt.Errorf("the reasons are %q, want %q", s.Reasons, want)
