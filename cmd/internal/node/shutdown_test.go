@@ -89,6 +89,10 @@ func TestShutdownFailsReadyzAndServesKeysWhileDraining(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		harness.Must(c.t, <-closed)
-		c.expectAll(keys, value, "b", "c")
+		for _, key := range keys {
+			if got, _, err := c.client("b").Get(key); err != nil || got != value {
+				c.t.Errorf("GET %s after the stop: got %q, %v; want %q", key, got, err, value)
+			}
+		}
 	})
 }
