@@ -111,7 +111,7 @@ func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration)
 func TestTimestampsStayCloseToRealTimeWithWrongClock(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
-		right := func(what string, keys []string, names ...string) {
+		expectAccurate := func(what string, keys []string, names ...string) {
 			t.Helper()
 			c.putAll(names[0], keys, "v")
 			for _, key := range keys {
@@ -128,7 +128,7 @@ func TestTimestampsStayCloseToRealTimeWithWrongClock(t *testing.T) {
 		start("a")
 		time.Sleep(bootingTime)
 		c.awaitReady(c.node("a"))
-		right("behind at boot", numbered("behind", 32), "a")
+		expectAccurate("behind at boot", numbered("behind", 32), "a")
 		c.setClock("a", 0)
 
 		c.justBooted = false
@@ -136,9 +136,9 @@ func TestTimestampsStayCloseToRealTimeWithWrongClock(t *testing.T) {
 		c.start("b")
 		c.join("b", "a")
 		time.Sleep(time.Second)
-		right("a node that joins is ahead", numbered("ahead", 64), "b", "a")
+		expectAccurate("a node that joins is ahead", numbered("ahead", 64), "b", "a")
 		c.setClock("b", 0)
-		right("and is set right", numbered("right", 64), "b", "a")
+		expectAccurate("and is set right", numbered("right", 64), "b", "a")
 	})
 }
 

@@ -309,13 +309,13 @@ func TestRaftLeaderLossDelaysNoRequest(t *testing.T) {
 				t.Errorf("got %d requests, want 1000 or more", n)
 			}
 		}()
-		for _, silence := range []time.Duration{0, time.Second, 10 * time.Second} {
+		for _, outage := range []time.Duration{0, time.Second, 10 * time.Second} {
 			c.awaitLeader("")
 			old := c.leader("")
-			cut.silence(old + ":1")
+			cut.isolate(old + ":1")
 			c.awaitLeader(old)
-			time.Sleep(silence)
-			cut.silence("")
+			time.Sleep(outage)
+			cut.isolate("")
 			c.awaitOneMap(names)
 		}
 	})

@@ -127,9 +127,9 @@ func TestJoinCycleWaitsForAddedPeer(t *testing.T) {
 			}
 			return errors.New("both stand alone")
 		})
-		cut.silence("a:1")
+		cut.isolate("a:1")
 		time.Sleep(longRunning) // until it is down
-		cut.silence("")
+		cut.isolate("")
 		joins.Wait()
 		c.awaitOneMap(names)
 		for _, name := range names {

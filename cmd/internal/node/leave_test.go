@@ -177,8 +177,8 @@ func TestLeaverDropsTombstonesOnceJoined(t *testing.T) {
 		time.Sleep(time.Minute)
 		n := c.node("b")
 		replicas, err := n.store.Replicas(n.membership().Record.Generation)
-		for _, copy := range replicas {
-			err = errors.Join(err, n.store.Tombstones(copy.Slot, nil, func(key []byte) bool {
+		for _, r := range replicas {
+			err = errors.Join(err, n.store.Tombstones(r.Slot, nil, func(key []byte) bool {
 				t.Errorf("b still remembers that %s was deleted", key)
 				return true
 			}))

@@ -40,8 +40,8 @@ func (r *raftCut) option(cfg *Config) {
 	}
 }
 
-// silence breaks the streams of the node at address, and heals the streams of the node before.
-func (r *raftCut) silence(address string) {
+// isolate breaks the streams of the node at address, and heals those of the previous one. "" heals all.
+func (r *raftCut) isolate(address string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.cut = address
