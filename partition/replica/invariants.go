@@ -7,7 +7,7 @@ import "pipelinedht/partition"
 //
 // No input may be able to trigger an assertion: not a message, a map, or what the disk holds. A restored disk image,
 // for one, takes logs and terms back. So the invariants that span nodes are checked by the simulation instead
-// (sim_check_test.go).
+// (sim_invariants_test.go).
 func assert(holds bool, invariant string) {
 	if !holds {
 		panic("replica: invariant violated: " + invariant)
