@@ -5,11 +5,11 @@ import "context"
 // WhileMember returns a context that is also cancelled when the membership ends or is closed, with the cause
 // ErrRemoved, ErrRecovered or ErrClosed. With ctx alone, a caller could wait forever for a cluster that it is not in.
 func (mb *Member) WhileMember(ctx context.Context) (context.Context, context.CancelFunc) {
-	return WhileAll(ctx, mb.ended, mb.ctx)
+	return MergeContexts(ctx, mb.ended, mb.ctx)
 }
 
 // MergeContexts returns a child of ctx that is also cancelled when one of the others is, with the same cause.
-func WhileAll(ctx context.Context, others ...context.Context) (context.Context, context.CancelFunc) {
+func MergeContexts(ctx context.Context, others ...context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var stops []func() bool
 	for _, other := range others {

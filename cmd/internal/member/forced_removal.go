@@ -29,10 +29,10 @@ var (
 // watchRemoval waits until the cluster has removed this node or was recovered without it, and ends the membership.
 func (mb *Member) watchRemoval() {
 	err := mb.waitForRemoval()
-	if mb.ctx.Err() != nil || mb.IsOver() || errors.Is(err, fsm.ErrClosed) { // the node knows already
+	if mb.ctx.Err() != nil || mb.HasEnded() || errors.Is(err, fsm.ErrClosed) { // the node knows already
 		return
 	}
-	mb.cfg.Over(mb, err)
+	mb.cfg.OnEnd(mb, err)
 	mb.end(err)
 	if !errors.Is(err, ErrRecovered) {
 		return
@@ -61,7 +61,7 @@ func (mb *Member) waitForRemoval() error {
 	ctx, cancel := context.WithCancelCause(mb.ctx)
 	defer cancel(nil)
 	mb.wg.Go(func() { mb.Quorum.watch(ctx, func() { cancel(ErrRecovered) }) })
-	memberCtx, stop := WhileAll(ctx, mb.ended) // Abandon ends it
+	memberCtx, stop := MergeContexts(ctx, mb.ended) // Abandon ends it
 	defer stop()
 	mb.wg.Go(func() { pingMissing(memberCtx, mb) })
 	var last partition.Version // of the newest map that was checked
@@ -102,10 +102,10 @@ func (mb *Member) WasRemoved(ctx context.Context) bool {
 }
 
 // HasEnded reports whether the node is known to have been removed, or its cluster to have been recovered.
-func (mb *Member) IsOver() bool { return mb.ended.Err() != nil }
+func (mb *Member) HasEnded() bool { return mb.ended.Err() != nil }
 
 // IsRecovered reports whether the cluster is known to have been recovered without this node.
 func (mb *Member) IsRecovered() bool { return errors.Is(context.Cause(mb.ended), ErrRecovered) }
 
 // Abandon ends the membership of a node that is being recovered, and cancels all that waits for its cluster.
-func (mb *Member) GiveUp() { mb.end(ErrRecovered) }
+func (mb *Member) Abandon() { mb.end(ErrRecovered) }

@@ -40,7 +40,7 @@ func (h handler) dispatchJoinRPC(ctx context.Context, from transport.Identity, r
 	defer cancel()
 	switch {
 	case req.Kind == joinrpc.GetInfo:
-	case req.Cluster != h.Record.Cluster || h.IsOver():
+	case req.Cluster != h.Record.Cluster || h.HasEnded():
 		return joinrpc.Response{Result: joinrpc.Moved, Text: "the node is in another cluster now"}
 	case !h.isUp():
 		return joinrpc.Response{Result: joinrpc.Unknown, Text: "the node is starting"}
@@ -54,7 +54,7 @@ func (h handler) isUp() bool {
 }
 
 // HandleJoin serves joinrpc.Add and joinrpc.Abort, by proposing the command on the joiner's behalf.
-func (mb *Member) Admit(ctx context.Context, from transport.Identity, req joinrpc.Request) joinrpc.Response {
+func (mb *Member) HandleJoin(ctx context.Context, from transport.Identity, req joinrpc.Request) joinrpc.Response {
 	switch {
 	case req.Kind == joinrpc.Abort:
 		return joinResponse(mb.Raft.Propose(ctx, &fsm.AbortJoin{JoinID: req.JoinID}))

@@ -27,7 +27,7 @@ const (
 // RequestRemoval proposes that this node leaves. Any error other than ctx's means that the proposal was not committed
 // and never will be. It is partition.ErrUnavailable or admin.ErrConflict.
 func (mb *Member) RequestRemoval(ctx, clientCtx context.Context) error {
-	attemptCtx, cancel := WhileAll(ctx, clientCtx)
+	attemptCtx, cancel := MergeContexts(ctx, clientCtx)
 	err := mb.proposeRemoval(attemptCtx)
 	cancel()
 	for errors.Is(err, partition.ErrUnknown) && ctx.Err() == nil {
@@ -52,7 +52,7 @@ func (mb *Member) proposeRemoval(ctx context.Context) error {
 	switch {
 	case mb.IsRecovered():
 		return fmt.Errorf("%w: %s", admin.ErrConflict, recoveredText)
-	case mb.IsOver(), errors.Is(err, fsm.ErrUnknownPeer):
+	case mb.HasEnded(), errors.Is(err, fsm.ErrUnknownPeer):
 		return nil
 	case errors.As(err, &refusal):
 		return fmt.Errorf("%w: this node cannot leave now: %w", admin.ErrConflict, err)
@@ -63,13 +63,13 @@ func (mb *Member) proposeRemoval(ctx context.Context) error {
 // WaitUntilRemoved waits, after a successful RequestRemoval, until the node's replicas have moved and its own map or
 // another peer's has dropped it. The node keeps serving meanwhile. The error is ctx's, ErrRecovered or ErrCancelled.
 func (mb *Member) WaitUntilRemoved(ctx context.Context) error {
-	memberCtx, cancel := WhileAll(ctx, mb.ended)
+	memberCtx, cancel := MergeContexts(ctx, mb.ended)
 	defer cancel()
 	for {
 		waitCtx, cancel := context.WithTimeout(memberCtx, removalPollInterval)
 		m, err := mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool {
 			// Once the membership has ended, its map may be from before the removal.
-			return !m.HasPeer(mb.Record.Node) || IsStaying(m, mb.Record.Node) && !mb.IsOver()
+			return !m.HasPeer(mb.Record.Node) || IsStaying(m, mb.Record.Node) && !mb.HasEnded()
 		})
 		cancel()
 		switch {
@@ -79,7 +79,7 @@ func (mb *Member) WaitUntilRemoved(ctx context.Context) error {
 			return ctx.Err()
 		case err != nil && mb.IsRecovered():
 			return ErrRecovered
-		case err == nil, mb.IsOver(), mb.WasRemoved(ctx):
+		case err == nil, mb.HasEnded(), mb.WasRemoved(ctx):
 			mb.hasLeft.Store(true)
 			return nil
 		}
@@ -174,4 +174,4 @@ func (mb *Member) KeepOnly(list []partition.ID) {
 }
 
 // ClearKeepOnly undoes KeepOnly, for a node that does not leave after all.
-func (mb *Member) Stay() { mb.keep.Store(nil) }
+func (mb *Member) ClearKeepOnly() { mb.keep.Store(nil) }

@@ -32,9 +32,9 @@ type Config struct {
 	Contacts func(context.Context) []string
 	// OnQuorumChange is called with the error for users when the quorum is lost, and after each roll call that confirms
 	// the loss. It is called with nil when there is a quorum, or an election may still succeed.
-	Stalled func(error)
+	OnQuorumChange func(error)
 	// OnEnd is called when the membership ends, with ErrRemoved or ErrRecovered.
-	Over func(m *Member, reason error)
+	OnEnd func(m *Member, reason error)
 }
 
 // Member is a running membership. It goes through these states:
@@ -102,7 +102,7 @@ func Open(cfg Config) (*Member, error) {
 		return nil, errors.Join(fmt.Errorf("open Raft for cluster %s: %w", r.Cluster, err), mb.net.Close())
 	}
 	mb.Raft = raft
-	mb.Quorum = &Quorum{self: self, raft: raft, runRollCall: mb.runRollCall, report: cfg.Stalled, log: mb.Log}
+	mb.Quorum = &Quorum{self: self, raft: raft, runRollCall: mb.runRollCall, report: cfg.OnQuorumChange, log: mb.Log}
 	if recorded := raft.Recorded(); recorded != nil {
 		mb.Peers.add(recorded.Peers)
 	}
@@ -190,7 +190,7 @@ func (mb *Member) Close() error {
 
 // HostMap returns the map that the replicas and the router use, which may lag a little behind Raft's. The caller must
 // know that there is a map.
-func (mb *Member) UsedMap() *partition.Map {
+func (mb *Member) HostMap() *partition.Map {
 	if h := mb.host.Load(); h != nil {
 		if m := h.Map(); m != nil {
 			return m

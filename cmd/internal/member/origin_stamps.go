@@ -20,7 +20,7 @@ import (
 //
 // A client without permission for all keys must not resurrect the deleted keys of others in this way. Its operations
 // have Condition.IfAbsent. On a node that has left a cluster, they become puts, which are new wherever the node joins.
-func (mb *Member) AdmitRestores(requests []*partition.Request) error {
+func (mb *Member) PrepareRestores(requests []*partition.Request) error {
 	hasLeft := mb.Record.Bootstrap != nil && mb.Record.Bootstrap.Left
 	hasOldVersions := false
 	for _, req := range requests {
@@ -47,7 +47,7 @@ func (mb *Member) AdmitRestores(requests []*partition.Request) error {
 //   - The partition is unserved and waits for this node's former ID, because this node was recovered while it was cut
 //     off. It can import the data once the partition is served again, or given up. If a partition waits only for other
 //     nodes, they may have later deletes, so the import waits for the outcome: see importer.Fate.
-func (mb *Member) AdmitLost(m *partition.Map) error {
+func (mb *Member) PrepareRejoin(m *partition.Map) error {
 	b := mb.Record.Bootstrap
 	if b == nil || !b.Left {
 		return nil

@@ -27,7 +27,7 @@ type Record struct {
 // RaiseIncarnation picks the incarnation for a new start. It follows the raw wall clock, because the data directory may
 // have been rolled back, and the node may have used higher incarnations since. If it reused one, its new operations
 // would be taken for retries of old ones, and would not be executed.
-func (r *Record) StartAgain() {
+func (r *Record) RaiseIncarnation() {
 	r.Incarnation = max(r.Incarnation+1, partition.Incarnation(time.Now().UnixMilli()))
 }
 

@@ -8,7 +8,7 @@ import (
 )
 
 // CountMissingReplicas counts the replicas that are still to be built on available peers, and have a live source.
-func CountMissing(v health.View) (count int) {
+func CountMissingReplicas(v health.View) (count int) {
 	for i := range v.Map.Table {
 		row := &v.Map.Table[i]
 		for _, id := range row.Target {
@@ -21,7 +21,7 @@ func CountMissing(v health.View) (count int) {
 }
 
 // CountUnderReplicated counts the under-replicated partitions, by how many live in-sync replicas they lack.
-func CountLacking(v health.View) map[int]int {
+func CountUnderReplicated(v health.View) map[int]int {
 	counts, wanted := make(map[int]int), v.Map.WantedCopies()
 	for i := range v.Map.Table {
 		if missing := wanted - countLive(v, &v.Map.Table[i]); missing > 0 {

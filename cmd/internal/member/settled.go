@@ -103,7 +103,7 @@ func (mb *Member) IsCaughtUp() bool {
 		return true
 	}
 	// A map from before this incarnation proves nothing, because the node may have no replicas in it.
-	if m := mb.UsedMap(); m != nil && m.IsUpIn(mb.Record.Node, mb.Record.Incarnation) && SettledFor(mb.SettlingView(m), mb.Record.Node) {
+	if m := mb.HostMap(); m != nil && m.IsUpIn(mb.Record.Node, mb.Record.Incarnation) && SettledFor(mb.SettlingView(m), mb.Record.Node) {
 		mb.caughtUp.Store(true)
 	}
 	return mb.caughtUp.Load()
@@ -124,7 +124,7 @@ func (mb *Member) WaitForOthers(ctx context.Context, cluster partition.ClusterID
 
 // othersSettled polls the peers once. Unreachable peers are ignored.
 func (mb *Member) othersSettled(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) bool {
-	if mb.Record.Cluster == cluster && !settledAt(mb.SettlingView(mb.UsedMap()), version) {
+	if mb.Record.Cluster == cluster && !settledAt(mb.SettlingView(mb.HostMap()), version) {
 		return false
 	}
 	for _, p := range peers {

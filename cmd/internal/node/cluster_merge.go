@@ -54,7 +54,7 @@ func (d *discovery) inviteContacts(ctx context.Context) {
 
 // redirectPeers tells the other peers to join the cluster at address. It reports whether any live peer remains.
 func redirectPeers(ctx context.Context, mbr *member.Member, address string) bool {
-	if mbr.IsOver() {
+	if mbr.HasEnded() {
 		return false // the peers no longer listen to this node
 	}
 	remaining := false

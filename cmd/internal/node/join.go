@@ -121,7 +121,7 @@ func (j *joinRequest) run(ctx, client context.Context) (admin.JoinReport, error)
 func (j *joinRequest) changeCluster(ctx, client context.Context) error {
 	j.node.discovery.target.Store(&joinTarget{since: time.Now()})
 	defer j.node.discovery.target.Store(nil)
-	waitCtx, cancel := member.WhileAll(ctx, client)
+	waitCtx, cancel := member.MergeContexts(ctx, client)
 	defer cancel()
 	for {
 		c, err := j.prepare(ctx, waitCtx)

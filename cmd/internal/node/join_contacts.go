@@ -119,7 +119,7 @@ func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
 		case info.Node == mbr.Record.Node && mbr.IsStandalone():
 			self = true
 			continue
-		case info.Cluster == mbr.Record.Cluster && mbr.IsOver():
+		case info.Cluster == mbr.Record.Cluster && mbr.HasEnded():
 			// The node was removed, and must leave first. Otherwise the data that it has kept would not be imported.
 			return nil, false, fmt.Errorf("%w: %s", admin.ErrConflict, j.node.gate.closedReason())
 		case info.Cluster == mbr.Record.Cluster:

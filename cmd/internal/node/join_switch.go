@@ -77,7 +77,7 @@ func admitJoiners(ctx context.Context, mbr *member.Member) error {
 // switchOver runs steps 7 and 8.
 func (sw *joinSwitch) switchOver(ctx context.Context) error {
 	joined := sw.next.Raft.Map()
-	if err := sw.old.AdmitLost(joined); err != nil {
+	if err := sw.old.PrepareRejoin(joined); err != nil {
 		sw.node.fail(err)
 		return err
 	}

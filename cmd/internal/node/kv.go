@@ -58,7 +58,7 @@ func (t *table) Batch(ctx context.Context, requests []*partition.Request) {
 			}
 			err = group.Wait()
 		}
-		err = errors.Join(err, mbr.AdmitRestores(requests))
+		err = errors.Join(err, mbr.PrepareRestores(requests))
 	}
 	if err == nil {
 		mbr.Host().Batch(ctx, requests)

@@ -87,7 +87,7 @@ func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) 
 func chooseReplicas(store *storage.Store, mbr *member.Member) ([]partition.ID, error) {
 	var keep []partition.ID
 	m := mbr.Raft.Map()
-	if mbr.IsOver() || m != nil && !member.IsStaying(m, mbr.Record.Node) {
+	if mbr.HasEnded() || m != nil && !member.IsStaying(m, mbr.Record.Node) {
 		replicas, err := store.Replicas(mbr.Record.Generation)
 		if err != nil {
 			return nil, fmt.Errorf("list the replicas: %w", err)
@@ -154,7 +154,7 @@ func (n *Node) abortLeave(mbr *member.Member, cause error) error {
 	if err := n.state.update(func(s *state) { s.Leave = nil }); err != nil {
 		return err
 	}
-	mbr.Stay()
+	mbr.ClearKeepOnly()
 	return cause
 }
 

@@ -98,7 +98,7 @@ func TestCancelLeaveDeletesKeptReplicas(t *testing.T) {
 		if replicas, err := b.store.Replicas(b.membership().Record.Generation); err != nil || len(replicas) != 4 {
 			t.Fatalf("b has kept %d replicas, want 4: %v", len(replicas), err)
 		}
-		b.membership().Stay()
+		b.membership().ClearKeepOnly()
 		c.awaitNoStrayReplicas("b")
 		c.expectAll(keys, "v", "b")
 	})

@@ -26,7 +26,7 @@ const stallPollInterval = 5 * time.Second
 // leaveShortfall returns how many bytes the other nodes lack to take over this node's replicas; 0 if they fit.
 func (n *Node) leaveShortfall(ctx context.Context, mbr *member.Member) int64 {
 	m := mbr.Raft.Map()
-	if m == nil || mbr.IsOver() || !m.HasPeer(mbr.Record.Node) {
+	if m == nil || mbr.HasEnded() || !m.HasPeer(mbr.Record.Node) {
 		return 0
 	}
 	return partition.Shortfall(m, n.fetchSpaces(ctx, mbr, health.View{Map: m}), mbr.Record.Node)

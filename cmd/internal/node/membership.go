@@ -24,13 +24,13 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 			Store: n.store, MonotonicClock: n.cfg.MonotonicClock, TrustedWallClock: n.clock.Now, RawWallClock: n.cfg.RawWallClock, Timeout: requestTimeout,
 			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, Admits: n.space.admits(r.Node), Fatal: n.fail,
 		},
-		Net:           transport.Config{Credentials: n.security.credentials, Dial: n.cfg.Dial},
-		Logger:        n.log,
-		Stopping:      n.ctx,
-		HandleJoinRPC: n.handleJoinRPC,
-		Contacts:      n.discovery.contactAddresses,
-		Stalled:       n.onQuorumChange,
-		Over:          n.onMembershipOver,
+		Net:            transport.Config{Credentials: n.security.credentials, Dial: n.cfg.Dial},
+		Logger:         n.log,
+		Stopping:       n.ctx,
+		HandleJoinRPC:  n.handleJoinRPC,
+		Contacts:       n.discovery.contactAddresses,
+		OnQuorumChange: n.onQuorumChange,
+		OnEnd:          n.onMembershipOver,
 	})
 	if err != nil {
 		return nil, err

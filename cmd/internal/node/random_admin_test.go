@@ -197,7 +197,7 @@ func (w *randomAdmin) converge(name string) error {
 	switch {
 	case mbr.IsRecovered(), mbr.Quorum.Err() != nil:
 		return fmt.Errorf("recovered: %v", n.Recover(ctx))
-	case mbr.IsOver():
+	case mbr.HasEnded():
 		return fmt.Errorf("left: %v", n.Leave(ctx, false))
 	}
 	for _, p := range m.Peers {

@@ -148,7 +148,7 @@ func (n *Node) Recover(client context.Context) error {
 		return err
 	}
 	// Cancel whatever waits for the cluster and holds the change lock, such as a leave or the node's own start.
-	old.GiveUp()
+	old.Abandon()
 	return n.changes.runWithoutQuorum(context.WithoutCancel(client), func(ctx, _ context.Context) error {
 		if n.membership() != old {
 			return fmt.Errorf("%w: the node has changed its cluster meanwhile: see dht status", admin.ErrConflict)

@@ -38,7 +38,7 @@ func (n *Node) handleJoinRPC(ctx context.Context, mbr *member.Member, from trans
 		}
 		return joinrpc.Response{Result: joinrpc.Done}
 	}
-	return mbr.Admit(ctx, from, req)
+	return mbr.HandleJoin(ctx, from, req)
 }
 
 // infoResponse describes this node and its cluster, for discovery and joins.
@@ -47,7 +47,7 @@ func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
 	if m == nil {
 		return joinrpc.Response{Result: joinrpc.Unknown, Text: "it is starting", Info: &joinrpc.Info{Cluster: mbr.Record.Cluster, Peers: mbr.Peers.All()}}
 	}
-	used := mbr.UsedMap()
+	used := mbr.HostMap()
 	_, hasLeader := mbr.Raft.Leader()
 	discovering := n.discovery.refusalReason(mbr) != ""
 	info := &joinrpc.Info{

@@ -112,10 +112,10 @@ func (n *Node) loadState(s state, found bool) error {
 	}
 	n.state.set(s)
 	return n.state.update(func(s *state) {
-		s.Membership.StartAgain()
+		s.Membership.RaiseIncarnation()
 		if s.Join != nil {
 			join := *s.Join
-			join.Membership.StartAgain()
+			join.Membership.RaiseIncarnation()
 			join.Address = n.port.address
 			s.Join = &join
 		}

@@ -95,14 +95,14 @@ func (n *Node) clusterStatus(ctx context.Context) *Status {
 		Latencies: kv.LatencyBuckets}
 	view := mbr.Quorum.View()
 	m := view.Map
-	if m == nil || mbr.IsOver() || !m.HasPeer(mbr.Record.Node) {
+	if m == nil || mbr.HasEnded() || !m.HasPeer(mbr.Record.Node) {
 		s.Summary, s.Reasons = noKeysSummary+" through "+n.cfg.Name, append(s.Reasons, n.cfg.Name+": "+own.NotReady)
 		s.Nodes = []NodeStatus{{Name: n.cfg.Name, ID: mbr.Record.Node, Address: n.port.address, State: NodeAlone, Weight: n.cfg.Weight, Answers: true, NodeReport: own}}
 		return s
 	}
 	s.Name, s.Version, s.Level = m.Settings.Name, m.Version, m.Level
 	s.Partitions, s.Replicas = m.Settings.Partitions, m.Settings.Replicas
-	s.Unserved, s.Lacking, s.NoRoom = mbr.Quorum.CountUnserved(m), member.CountLacking(view), countWaitingForSpace(m)
+	s.Unserved, s.Lacking, s.NoRoom = mbr.Quorum.CountUnserved(m), member.CountUnderReplicated(view), countWaitingForSpace(m)
 	s.Settled = m.Settled() && len(s.Lacking) == 0
 	s.Nodes, s.Events = nodeStatuses(view, mbr.Raft.Status()), mbr.Raft.History()
 	reports, down := fetchReports(ctx, mbr, view)

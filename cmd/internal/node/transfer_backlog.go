@@ -133,7 +133,7 @@ type Replicating struct {
 
 // replicatingOf sums the backlogs. It returns nil if no responding node is waiting for a replica.
 func replicatingOf(v health.View, reports map[partition.NodeID]*NodeReport) *Replicating {
-	c := &Replicating{Replicas: member.CountMissing(v)}
+	c := &Replicating{Replicas: member.CountMissingReplicas(v)}
 	if c.Replicas == 0 || !slices.ContainsFunc(v.Map.Table, func(row partition.Row) bool {
 		return slices.ContainsFunc(row.Target, func(id partition.NodeID) bool { return reports[id] != nil && !slices.Contains(row.InSync, id) })
 	}) {
