@@ -71,7 +71,7 @@ var errDiskHung = errors.New("a write to the store has taken over 10 s: the disk
 
 func newCommitter(cfg *Config, core *lockedCore, rs *replicas, fail func(error)) *committer {
 	return &committer{
-		core: core, store: cfg.Store, generation: cfg.Generation, replicas: rs, keep: cfg.Keep,
+		core: core, store: cfg.Store, generation: cfg.Generation, replicas: rs, keep: cfg.KeepReplica,
 		fail: fail, woken: make(chan struct{}, 1), batch: cfg.Store.NewBatch(),
 		dropped: make(map[partition.ID]bool), kept: make(map[partition.ID]storage.Slot),
 	}

@@ -149,7 +149,7 @@ func TestKeepRetainsDetachedReplica(t *testing.T) {
 		defer w.close()
 		kept := func(p partition.ID) bool { return p%2 == 0 }
 		w.stop(w.node(1))
-		w.edit = func(c *Config) { c.Keep = kept }
+		w.edit = func(c *Config) { c.KeepReplica = kept }
 		w.start(1, newDiskInMemory(), 2)
 		for i := range 40 {
 			w.put(1, fmt.Sprint("key", i), "v")

@@ -47,17 +47,17 @@ type Config struct {
 
 	// KeepReplica reports whether a replica stays in the store when the map no longer places it on this node. A node
 	// that leaves keeps those of which it was primary. Nil: none stays. It is called from any goroutine.
-	Keep func(partition.ID) bool
+	KeepReplica func(partition.ID) bool
 	// AdmitChunk reports whether a chunk of that size may be stored in a partition's replica. A refused chunk is
 	// dropped, as if the network had lost it. Nil: all are admitted. It is called from any goroutine.
-	Admits func(m *partition.Map, p partition.ID, bytes int) bool
+	AdmitChunk func(m *partition.Map, p partition.ID, bytes int) bool
 	// KeepTombstonesUpTo is the number of peers up to which every delete leaves a tombstone and none is swept. A
 	// standalone node that has left a cluster needs the tombstones when it rejoins.
-	Tombstones int
+	KeepTombstonesUpTo int
 	// UnservedErr returns an error if no node can serve a partition until an operator acts, such as by starting a
 	// node. elapsed is how long the operation has been tried. With an error it fails at once, without waiting for
 	// Timeout. Nil: a retry may always help. It is called from any goroutine.
-	WhyUnserved func(p partition.ID, elapsed time.Duration) error
+	UnservedErr func(p partition.ID, elapsed time.Duration) error
 	// Timeout limits every operation; its context may end it earlier. 0: DefaultTimeout.
 	Timeout time.Duration
 	// ReplyBytes limits the memory for large values that are being sent to other nodes or renewed. A single value is
@@ -88,8 +88,8 @@ func (c Config) withDefaults() Config {
 	if c.ReplyBytes == 0 {
 		c.ReplyBytes = 64 << 20
 	}
-	if c.WhyUnserved == nil {
-		c.WhyUnserved = func(partition.ID, time.Duration) error { return nil }
+	if c.UnservedErr == nil {
+		c.UnservedErr = func(partition.ID, time.Duration) error { return nil }
 	}
 	if c.MonotonicClock == nil {
 		c.MonotonicClock = BootTime

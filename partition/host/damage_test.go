@@ -97,7 +97,7 @@ func TestDamagedReplicaIsReplacedAndReadsSucceed(t *testing.T) {
 				w.start(2, fs, 3)
 				w.waitUntilPlaced(20 * time.Second)
 				read(w)
-				w.wait(10*time.Second, "the damage is found", func() bool { return w.node(2).Status().Damages > 0 })
+				w.wait(10*time.Second, "the damage is found", func() bool { return w.node(2).Status().DamagedTotal > 0 })
 				w.wait(20*time.Second, "the replica is replaced", func() bool { return w.node(2).Status().Damaged == 0 })
 				w.waitUntilPlaced(20 * time.Second)
 				for i := range keys {
@@ -185,7 +185,7 @@ func TestScrubFindsUnreadDamage(t *testing.T) {
 		for i := range keys {
 			w.expect(1, fmt.Sprint("key", i), incompressibleValue(i))
 		}
-		w.wait(30*time.Second, "both replicas are found damaged", func() bool { return w.node(2).Status().Damages == 2 })
+		w.wait(30*time.Second, "both replicas are found damaged", func() bool { return w.node(2).Status().DamagedTotal == 2 })
 		w.wait(20*time.Second, "both are replaced", func() bool { return w.node(2).Status().Damaged == 0 })
 		w.waitUntilPlaced(20 * time.Second)
 		w.waitUntilEqual(1, 2)

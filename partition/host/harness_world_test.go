@@ -54,7 +54,7 @@ func newWorld(t testing.TB, partitions, replicas int, ids ...id) *world {
 // standaloneWithTombstones starts a standalone node whose deletes always leave tombstones. The caller closes it.
 func standaloneWithTombstones(t testing.TB) *world {
 	w := &world{t: t, shared: newSharedMap(4, 1, 1), net: newNetwork(7), nodes: make(map[id]*node)}
-	w.edit = func(c *Config) { c.Tombstones = 1 }
+	w.edit = func(c *Config) { c.KeepTombstonesUpTo = 1 }
 	w.start(1, newDiskInMemory(), 1)
 	return w
 }

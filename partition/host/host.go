@@ -73,7 +73,7 @@ func Open(cfg Config) (*Host, error) {
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.Router = router.New(h.ctx, router.Config{
 		Self: cfg.Self, Incarnation: cfg.Incarnation, Net: cfg.Net, Local: h, CloseStamp: h.closeStamp,
-		WhyUnserved: cfg.WhyUnserved, Timeout: cfg.Timeout, TrustedWallClock: cfg.TrustedWallClock, Logger: cfg.Logger,
+		UnservedErr: cfg.UnservedErr, Timeout: cfg.Timeout, TrustedWallClock: cfg.TrustedWallClock, Logger: cfg.Logger,
 	})
 	h.core = newLockedCore(&cfg, found, ttlOffset, h.dispatch)
 	h.ttlClock = &ttlClock{core: h.core, store: cfg.Store, trustedWall: cfg.TrustedWallClock, savedOffset: ttlOffset}
@@ -83,7 +83,7 @@ func Open(cfg Config) (*Host, error) {
 		routes: h.Routes, writeNow: h.Router.WriteNow, logger: cfg.Logger,
 	}
 	h.sweeper = &sweeper{
-		self: cfg.Self, maxPeers: cfg.Tombstones, store: cfg.Store, replicas: h.replicas,
+		self: cfg.Self, maxPeers: cfg.KeepTombstonesUpTo, store: cfg.Store, replicas: h.replicas,
 		routes: h.Routes, write: h.Router.Write, logger: cfg.Logger,
 	}
 	h.initHandlers()
@@ -98,7 +98,7 @@ func (h *Host) initHandlers() {
 	h.replies = &replyMemory{limit: cfg.ReplyBytes, timeout: cfg.Timeout, free: semaphore.NewWeighted(cfg.ReplyBytes)}
 	h.primary = &primary{
 		core: h.core, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
-		expirer: h.expirer, replies: h.replies, unservedErr: cfg.WhyUnserved,
+		expirer: h.expirer, replies: h.replies, unservedErr: cfg.UnservedErr,
 	}
 	h.keyWaits = &keyWaits{primary: h.primary, core: h.core}
 	h.listings = &listings{
@@ -130,7 +130,7 @@ func (h *Host) initWorkers() {
 		chunked: newQueue[replica.Job](), recovery: newQueue[replica.Job](),
 	}
 	h.admission = &chunkAdmission{
-		core: h.core, admits: cfg.Admits, currentMap: h.Map,
+		core: h.core, admits: cfg.AdmitChunk, currentMap: h.Map,
 		debt: cfg.Store.CompactionDebt, queue: newQueue[receivedChunk](),
 	}
 	h.rescuer = &rescuer{
@@ -189,7 +189,7 @@ func (h *Host) tick(context.Context) {
 	h.Tick()
 	h.core.abandonWaits(func(w *inflightOp) bool {
 		elapsed := time.Since(w.caller.Start)
-		return elapsed >= h.cfg.Timeout || w.caller.Client.Err() != nil || h.cfg.WhyUnserved(w.partition, elapsed) != nil
+		return elapsed >= h.cfg.Timeout || w.caller.Client.Err() != nil || h.cfg.UnservedErr(w.partition, elapsed) != nil
 	})
 	h.changefeeds.unwatchIfIdle()
 	if err := h.snapshots.closeIdle(viewIdleTimeout); err != nil {
@@ -224,7 +224,7 @@ func (h *Host) SetFull(full bool) {
 }
 
 // TTLOffset returns how many microseconds the TTL clock is ahead of the trusted wall clock, as far as this node knows.
-func (h *Host) TimeAhead() int64 { return h.ttlClock.offset() }
+func (h *Host) TTLOffset() int64 { return h.ttlClock.offset() }
 
 // dispatch hands the core's output to the parts that do the work. It is called under the core's lock, so the queues
 // have the core's order, and it must not block.

@@ -41,7 +41,7 @@ func newLockedCore(cfg *Config, found []storage.Replica, offset int64, deliver f
 		positions[c.Partition] = c.Position
 	}
 	protocol := replica.DefaultConfig(cfg.Self, cfg.Incarnation)
-	protocol.Tombstones = cfg.Tombstones
+	protocol.Tombstones = cfg.KeepTombstonesUpTo
 	timeAtStart := func() partition.Time {
 		return partition.Time(cfg.TrustedWallClock().UnixMicro() + offset - ttlOffsetTolerance)
 	}

@@ -15,7 +15,7 @@ type Status struct {
 	Up           bool             // the map shows this incarnation of the node
 	Serving      int              // partitions that this node serves as primary
 	Damaged      int              // replicas that are damaged or incomplete, and not being replaced yet
-	Damages      uint64           // replicas found damaged since Open
+	DamagedTotal uint64           // replicas found damaged since Open
 	Transfers    []TransferStatus // outgoing, in progress
 	Waiting      int              // in-flight operations, which wait for other replicas
 	WaitingBytes int64            // their bytes
@@ -39,7 +39,7 @@ type TransferStatus struct {
 // Status is cheap enough to be called often.
 func (h *Host) Status() Status {
 	routes := h.Routes()
-	s := Status{Up: routes.Up, Damages: h.replicas.damages.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
+	s := Status{Up: routes.Up, DamagedTotal: h.replicas.damages.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
 	h.core.mu.Lock()
 	defer h.core.mu.Unlock()
 	core := h.core.node.Status()

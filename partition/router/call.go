@@ -124,7 +124,7 @@ func (r *Router) Tick() {
 	defer r.inflight.mu.Unlock()
 	for c := range r.inflight.open {
 		row := &routes.Table[c.partition]
-		if row.Term == c.term && r.cfg.WhyUnserved(c.partition, time.Since(c.start)) == nil {
+		if row.Term == c.term && r.cfg.UnservedErr(c.partition, time.Since(c.start)) == nil {
 			continue
 		}
 		if c.staleTicks++; c.staleTicks > handoverGraceTicks || !slices.Contains(row.InSync, c.to) {

@@ -240,7 +240,7 @@ func (f *changefeed) handleResponse(routes *Routes, resp *openPoll) error {
 		p.poll = nil
 		if resp.err != nil || part.State == rpc.Refused {
 			f.needsBackoff[resp.to] = true
-			if reason := f.r.cfg.WhyUnserved(part.Partition, time.Since(f.start)); reason != nil && !f.synced {
+			if reason := f.r.cfg.UnservedErr(part.Partition, time.Since(f.start)); reason != nil && !f.synced {
 				return fmt.Errorf("%w: %w", partition.ErrUnavailable, reason)
 			}
 		}

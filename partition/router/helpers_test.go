@@ -93,7 +93,7 @@ func startRouter(net Net, m *partition.Map) (r *Router, stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	r = New(ctx, Config{
 		Self: 1, Incarnation: 1, Net: net, Timeout: 2 * time.Second, TrustedWallClock: time.Now, Logger: slog.New(slog.DiscardHandler),
-		WhyUnserved: func(partition.ID, time.Duration) error { return nil },
+		UnservedErr: func(partition.ID, time.Duration) error { return nil },
 	})
 	if m != nil {
 		r.Adopt(m, true)

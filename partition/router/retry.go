@@ -22,7 +22,7 @@ type retrier struct {
 	r        *Router
 	backoff  Backoff
 	lastErr  error // of the latest attempt
-	unserved error // set if retrying is pointless; see Config.WhyUnserved
+	unserved error // set if retrying is pointless; see Config.UnservedErr
 	hadOldID bool  // an attempt was refused with partition.ErrOldID
 }
 
@@ -55,7 +55,7 @@ func (rt *retrier) shouldRetry(routes *Routes, p partition.ID, err error) bool {
 		rt.hadOldID = true // no backoff: all that the retry needs is a new ID
 		return true
 	}
-	if rt.unserved = rt.r.cfg.WhyUnserved(p, time.Since(rt.Start)); rt.unserved != nil {
+	if rt.unserved = rt.r.cfg.UnservedErr(p, time.Since(rt.Start)); rt.unserved != nil {
 		return false
 	}
 	ctx, cancel := rt.WithTimeout(rt.r.cfg.Timeout)

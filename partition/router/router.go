@@ -44,7 +44,7 @@ type Config struct {
 	// CloseStamp advances the map's closed timestamp (partition.Map.Stamp) to s. It returns after Adopt has been
 	// called with that map.
 	CloseStamp       func(ctx context.Context, s partition.Stamp) error
-	WhyUnserved      func(p partition.ID, tried time.Duration) error // as in host.Config
+	UnservedErr      func(p partition.ID, tried time.Duration) error // as in host.Config
 	Timeout          time.Duration                                   // limits each operation; ctx may end earlier
 	TrustedWallClock func() time.Time
 	Logger           *slog.Logger

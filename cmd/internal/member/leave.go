@@ -151,7 +151,7 @@ func (mb *Member) isForgotten(ctx context.Context) bool {
 	return responses > 0
 }
 
-// KeepsReplica is host.Config.Keep: it reports whether a detached replica stays in the store.
+// KeepsReplica is host.Config.KeepReplica: it reports whether a detached replica stays in the store.
 //
 // A node that is forcibly removed keeps everything. It may be the only one with the data, and its operator is told
 // that the data is kept. A leaving node keeps what was passed to KeepOnly and, for the same reason, any stale replica

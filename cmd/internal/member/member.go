@@ -159,9 +159,9 @@ func (mb *Member) openHost(ctx context.Context) error {
 	c, r := mb.cfg.Host, &mb.Record
 	c.Self, c.Incarnation, c.Generation = r.Node, r.Incarnation, r.Generation
 	c.Net, c.Cluster, c.Logger = mb.net, mb.Raft, mb.Log
-	c.Keep, c.WhyUnserved = mb.KeepsReplica, mb.whyUnserved
+	c.KeepReplica, c.UnservedErr = mb.KeepsReplica, mb.whyUnserved
 	if r.Bootstrap != nil && r.Bootstrap.Left {
-		c.Tombstones = 1 // while the node is standalone
+		c.KeepTombstonesUpTo = 1 // while the node is standalone
 	}
 	h, err := host.Open(c)
 	if err != nil {

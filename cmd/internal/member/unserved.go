@@ -19,7 +19,7 @@ const shutdownRequestTimeout = 5 * time.Second
 // errStopping is the error of a request that has exceeded shutdownRequestTimeout.
 var errStopping = errors.New("this node is stopping, and other nodes that the request needs do not answer")
 
-// whyUnserved is host.Config.WhyUnserved. When all nodes stop together, Raft commits nothing more, as without a quorum.
+// whyUnserved is host.Config.UnservedErr. When all nodes stop together, Raft commits nothing more, as without a quorum.
 // A write would then wait forever for a replica whose node has exited.
 func (mb *Member) whyUnserved(p partition.ID, elapsed time.Duration) error {
 	if elapsed > shutdownRequestTimeout && mb.cfg.Stopping.Err() != nil {

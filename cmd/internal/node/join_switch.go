@@ -85,7 +85,7 @@ func (sw *joinSwitch) switchOver(ctx context.Context) error {
 		From:       sw.old.Record.Generation,
 		Partitions: sw.old.Raft.Map().Settings.Partitions,
 		Stamp:      sw.intent.Stamp,
-		TimeAhead:  sw.old.Host().TimeAhead(),
+		TimeAhead:  sw.old.Host().TTLOffset(),
 		Cluster:    sw.intent.Membership.Cluster,
 		Announced:  true,
 		Version:    joined.Version,

@@ -153,7 +153,7 @@ func (c collector) collectHost(s metricSink) {
 		s.flag("dht_slow", "1 if this node is degraded by a slow disk, a bad network or a jumping clock.",
 			slow == reason, prometheus.Labels{"why": reason.SlowComponent()})
 	}
-	s.counter("dht_copies_found_damaged_total", "Replicas on this node that were found damaged.", int64(replicas.Damages))
+	s.counter("dht_copies_found_damaged_total", "Replicas on this node that were found damaged.", int64(replicas.DamagedTotal))
 	s.counter("dht_entries_sent_total", "Log entries sent to followers.", replicas.Totals.EntriesSent)
 	s.counter("dht_primaries_taken_over_total", "Failovers: partitions taken over from an unreachable primary.", replicas.Totals.TakenOver)
 	s.counter("dht_transfer_keys_total", "Keys sent to new or lagging replicas in transfers.", replicas.Totals.TransferKeys)

@@ -84,7 +84,7 @@ func (sm *spaceManager) headroom() (bytes int64, bounded bool) {
 	return int64(min(free, math.MaxInt64/2)) - int64(s.Reserve) - sm.repairReserve.Load(), true
 }
 
-// admits returns host.Config.Admits for the membership with this id. A replica that has been in sync always
+// admits returns host.Config.AdmitChunk for the membership with this id. A replica that has been in sync always
 // catches up.
 func (sm *spaceManager) admits(self partition.NodeID) func(*partition.Map, partition.ID, int) bool {
 	return func(m *partition.Map, p partition.ID, bytes int) bool {
