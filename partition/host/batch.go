@@ -105,7 +105,7 @@ func (pr *primary) writeBatch(
 	if len(writes) == 0 {
 		return
 	}
-	seen := make([]replica.Seen, len(writes))
+	seen := make([]replica.Lookup, len(writes))
 	read := func(first int) {
 		for i := first; i < len(writes); i += readers {
 			req := writes[i]

@@ -153,7 +153,7 @@ func (cf *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
 	core, now := cf.core, cf.core.clock()
 	return core.query(func(node *replica.Node) error {
 		for p, t := range core.watched {
-			_, closed, err := node.Closed(p, t.term, now)
+			_, closed, err := node.ClosedTimestamp(p, t.term, now)
 			if err != nil {
 				return err
 			}

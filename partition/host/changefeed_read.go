@@ -33,7 +33,7 @@ func (cf *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWa
 				s.err = core.watchLocked(p, routes.Table[p].Term, cf)
 			}
 			if s.err == nil {
-				s.log, s.closed, s.err = node.Closed(p, routes.Table[p].Term, now)
+				s.log, s.closed, s.err = node.ClosedTimestamp(p, routes.Table[p].Term, now)
 			}
 			if w != nil && !w.readAll {
 				s.unchangedUpTo = s.log.Commit

@@ -107,7 +107,7 @@ func (c *committer) probe() error {
 	start := time.Now()
 	err := c.monitored(c.store.Probe)
 	took := time.Since(start)
-	c.core.do(func(core *replica.Node, now health.Instant) { core.StoreProbed(took, now) })
+	c.core.do(func(core *replica.Node, now health.Instant) { core.ReportDiskLatency(took, now) })
 	return err
 }
 

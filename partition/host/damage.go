@@ -21,7 +21,7 @@ func (rs *replicas) reportDamage(p partition.ID, slot storage.Slot, err error) {
 		return
 	}
 	isNew := false
-	rs.core.do(func(core *replica.Node, _ health.Instant) { isNew = core.Damaged(p) })
+	rs.core.do(func(core *replica.Node, _ health.Instant) { isNew = core.ReportDamage(p) })
 	if isNew {
 		rs.damages.Add(1)
 		rs.logger.Error("a replica is damaged: it is fetched again from another node, unless it is the only one in sync",

@@ -203,11 +203,11 @@ func (h *Host) tick(context.Context) {
 // Withdraw drains this node before it stops: it hands over its primaries and leaves the in-sync sets, so that no
 // operation has to wait for it. It returns when it can do no more, or with ctx's error. The Host keeps serving.
 func (h *Host) Withdraw(ctx context.Context) error {
-	h.core.do(func(core *replica.Node, now health.Instant) { core.Withdraw(now) })
+	h.core.do(func(core *replica.Node, now health.Instant) { core.Drain(now) })
 	var backoff router.Backoff
 	for {
 		done := false
-		running := h.core.do(func(core *replica.Node, now health.Instant) { done = core.Withdrawn(now) })
+		running := h.core.do(func(core *replica.Node, now health.Instant) { done = core.IsDrained(now) })
 		if done || !running {
 			return nil
 		}

@@ -77,7 +77,7 @@ func (c *lockedCore) checkClockStallLocked() {
 		c.seenStalls = stops
 		now := c.leaseClock.monotonic()
 		c.stalls.Record(now)
-		c.node.LoseLeases(c.initialTTLTime(), now)
+		c.node.ReportClockStall(c.initialTTLTime(), now)
 	}
 }
 
@@ -187,7 +187,7 @@ func (c *lockedCore) awaitRead(caller rpc.Caller, routes *router.Routes, p parti
 
 // propose passes a write to the core. If the core accepts it, propose returns the in-flight operation to wait for.
 // Otherwise nothing took effect, and the outcome or the error is the core's response.
-func (c *lockedCore) propose(caller rpc.Caller, p partition.ID, op *partition.Op, seen replica.Seen) (*inflightOp, partition.Outcome, error) {
+func (c *lockedCore) propose(caller rpc.Caller, p partition.ID, op *partition.Op, seen replica.Lookup) (*inflightOp, partition.Outcome, error) {
 	var now health.Instant // zero stands for the last tick, which is enough if the outcome needs no lease
 	if op.NeedsRecord() || op.TTL != 0 {
 		now = c.clock()
@@ -207,7 +207,7 @@ func (c *lockedCore) wallStamp() partition.Stamp {
 
 // proposeLocked is propose without dispatchLocked, which the caller must call. An accepted operation is added to done.
 func (c *lockedCore) proposeLocked(
-	caller rpc.Caller, p partition.ID, op *partition.Op, seen replica.Seen, now health.Instant, wall partition.Stamp, done *sync.WaitGroup,
+	caller rpc.Caller, p partition.ID, op *partition.Op, seen replica.Lookup, now health.Instant, wall partition.Stamp, done *sync.WaitGroup,
 ) (*inflightOp, partition.Outcome, error) {
 	if c.stopErr != nil {
 		return nil, partition.Outcome{}, c.stopErr

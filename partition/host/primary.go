@@ -99,7 +99,7 @@ func (pr *primary) write(caller rpc.Caller, routes *router.Routes, op *partition
 	var renewed renewedValue
 	defer renewed.release(pr.replies)
 	for range maxAttempts {
-		var seen replica.Seen
+		var seen replica.Lookup
 		if op.NeedsRecord() || op.TTL != 0 { // a write with a TTL reads the old expiry, for Entry.Ended
 			var err error
 			if seen, err = pr.readForWrite(p, op); err == nil && seen.Record.LeftOut != 0 && op.Kind == partition.OpRenew {
@@ -138,7 +138,7 @@ func (pr *primary) writeAtOnce(caller rpc.Caller, routes *router.Routes, op *par
 	wall := pr.core.wallStamp()
 	pr.core.mu.Lock()
 	defer pr.core.mu.Unlock()
-	w, _, _ := pr.core.proposeLocked(caller, p, op, replica.Seen{}, 0, wall, new(sync.WaitGroup)) // write will report the error
+	w, _, _ := pr.core.proposeLocked(caller, p, op, replica.Lookup{}, 0, wall, new(sync.WaitGroup)) // write will report the error
 	if w != nil {
 		w.onResponse = onResponse
 	}
@@ -156,10 +156,10 @@ func (pr *primary) checkServed(p partition.ID) error {
 
 // readForWrite reads the current record, which the core needs to evaluate an operation. It keeps the value only for a
 // renewal, which writes it again, and for an add. A large value is left out.
-func (pr *primary) readForWrite(p partition.ID, op *partition.Op) (replica.Seen, error) {
-	seen := replica.Seen{Read: true}
+func (pr *primary) readForWrite(p partition.ID, op *partition.Op) (replica.Lookup, error) {
+	seen := replica.Lookup{Read: true}
 	err := pr.core.query(func(core *replica.Node) error {
-		seen.At = core.Applied(p) // before the read, so the read reflects at least this entry
+		seen.Applied = core.Applied(p) // before the read, so the read reflects at least this entry
 		return nil
 	})
 	slot := pr.replicas.slot(p)

@@ -33,10 +33,10 @@ func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane pa
 
 // Refused reports that a peer's address refused a connection, so its process is gone.
 func (h *Host) Refused(peer partition.NodeID) {
-	h.core.do(func(core *replica.Node, now health.Instant) { core.Refused(peer, now) })
+	h.core.do(func(core *replica.Node, now health.Instant) { core.ReportUnreachable(peer, now) })
 }
 
 // Lost reports that a connection to a peer broke, so messages may have been lost.
 func (h *Host) Lost(peer partition.NodeID) {
-	h.core.do(func(core *replica.Node, now health.Instant) { core.Lost(peer, now) })
+	h.core.do(func(core *replica.Node, now health.Instant) { core.ReportMessageLoss(peer, now) })
 }

@@ -41,7 +41,7 @@ type transfers struct {
 
 // add queues a job of the core. The core limits their number: a few transfers a node, and a few jobs a partition.
 func (ts *transfers) add(job replica.Job) {
-	if job.Whole || job.Kind == replica.JobKeys || job.Kind == replica.JobLog {
+	if job.SingleChunk || job.Kind == replica.JobKeys || job.Kind == replica.JobLog {
 		ts.recovery.push(job)
 	} else {
 		ts.chunked.push(job)

@@ -31,7 +31,7 @@ func buildChunks(t *testing.T, h *Host, job replica.Job) []*replica.Chunk {
 	defer tr.view.Close()
 	var chunks []*replica.Chunk
 	limit := chunkBytes
-	if job.Whole {
+	if job.SingleChunk {
 		limit = math.MaxInt
 	}
 	for {
@@ -56,7 +56,7 @@ func TestSnapshotTransferHasEachRecordOnceInBoundedChunks(t *testing.T) {
 	}
 	h.do(t, partition.OpPut, "huge", make([]byte, 2*chunkBytes))
 	h.do(t, partition.OpDelete, "key07", nil)
-	chunks := buildChunks(t, h, replica.Job{Partition: 0, Term: 1, Transfer: 9, Reset: true})
+	chunks := buildChunks(t, h, replica.Job{Partition: 0, Term: 1, Transfer: 9, Snapshot: true})
 	if len(chunks) < 5 {
 		t.Errorf("%d chunks", len(chunks))
 	}
@@ -104,7 +104,7 @@ func TestDeltaHasCurrentStateOfChangedKeys(t *testing.T) {
 	h.do(t, partition.OpPut, "e", []byte("fresh"))
 	for _, whole := range []bool{false, true} {
 		chunks := buildChunks(t, h, replica.Job{
-			Term: 1, Transfer: 2, After: after, Whole: whole, Keys: [][]byte{[]byte("x"), []byte("a"), []byte("c")},
+			Term: 1, Transfer: 2, After: after, SingleChunk: whole, Keys: [][]byte{[]byte("x"), []byte("a"), []byte("c")},
 		})
 		if len(chunks) != 1 {
 			t.Fatalf("%d chunks", len(chunks))
@@ -131,7 +131,7 @@ func TestDeltaForRecoveryIsOneChunk(t *testing.T) {
 	for i := range 10 {
 		h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, chunkBytes/2))
 	}
-	if chunks := buildChunks(t, h, replica.Job{Term: 1, Whole: true}); len(chunks) != 1 || len(chunks[0].Values) != 10 {
+	if chunks := buildChunks(t, h, replica.Job{Term: 1, SingleChunk: true}); len(chunks) != 1 || len(chunks[0].Values) != 10 {
 		t.Errorf("%d chunks", len(chunks))
 	}
 	if chunks := buildChunks(t, h, replica.Job{Term: 1}); len(chunks) < 4 {
@@ -145,18 +145,18 @@ func TestFirstChunkWithManyLogRecordsHasNoValues(t *testing.T) {
 	for i := range 5 {
 		h.do(t, partition.OpPut, fmt.Sprint("key", i, strings.Repeat("k", chunkBytes/4)), nil)
 	}
-	for _, job := range []replica.Job{{Term: 1, Reset: true}, {Term: 1}} {
+	for _, job := range []replica.Job{{Term: 1, Snapshot: true}, {Term: 1}} {
 		chunks := buildChunks(t, h, job)
 		if first := chunks[0]; len(first.Head.Records) != 6 || len(first.Values) > 0 || first.Last {
 			t.Errorf("reset %t: the first of %d chunks has %d log records and %d values",
-				job.Reset, len(chunks), len(first.Head.Records), len(first.Values))
+				job.Snapshot, len(chunks), len(first.Head.Records), len(first.Values))
 		}
 		values := 0
 		for _, c := range chunks {
 			values += len(c.Values)
 		}
 		if values != 6 {
-			t.Errorf("reset %t: got %d values, want 6", job.Reset, values)
+			t.Errorf("reset %t: got %d values, want 6", job.Snapshot, values)
 		}
 	}
 }
@@ -166,7 +166,7 @@ func TestTransferIsPointInTime(t *testing.T) {
 	for i := range 6 {
 		h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, chunkBytes))
 	}
-	tr := &transfer{job: replica.Job{Term: 1, Reset: true}}
+	tr := &transfer{job: replica.Job{Term: 1, Snapshot: true}}
 	defer tr.view.Close()
 	first, err := tr.next(h.replicas, chunkBytes)
 	if err != nil || len(first.Values) != 1 {
@@ -186,7 +186,7 @@ func TestTransferIsPointInTime(t *testing.T) {
 func TestTransferOfEmptyReplicaIsOneEmptyChunk(t *testing.T) {
 	h := openTransferSource(t)
 	for _, reset := range []bool{false, true} {
-		chunks := buildChunks(t, h, replica.Job{Term: 1, Reset: reset})
+		chunks := buildChunks(t, h, replica.Job{Term: 1, Snapshot: reset})
 		if len(chunks) != 1 || len(chunks[0].Values) > 0 || chunks[0].Head.Position.LogStart != 1 || chunks[0].Head.After.Seq != 0 {
 			t.Errorf("reset %t: %+v", reset, chunks[0])
 		}

@@ -28,16 +28,16 @@ func TestTransferIsClosedWhenCancelled(t *testing.T) {
 	}
 	open := func() string { return fmt.Sprint(slices.Sorted(maps.Keys(h.openTransfers()))) }
 	h.queueJobs([]replica.Job{
-		{Kind: replica.JobTransfer, Term: 99, Transfer: 1, Reset: true},
+		{Kind: replica.JobTransfer, Term: 99, Transfer: 1, Snapshot: true},
 		{Kind: replica.JobCancel, Transfer: 1},
-		{Kind: replica.JobTransfer, Term: 99, Transfer: 2, Reset: true},
+		{Kind: replica.JobTransfer, Term: 99, Transfer: 2, Snapshot: true},
 	})
 	await(t, "transfer 2 is under way, 1 closed", func() bool { return open() == "[2]" })
 	h.queueJobs([]replica.Job{{Kind: replica.JobNextChunk, Transfer: 2}, {Kind: replica.JobCancel, Transfer: 2}})
 	await(t, "no transfer is open", func() bool { return open() == "[]" })
 	h.queueJobs([]replica.Job{
 		{Kind: replica.JobNextChunk, Transfer: 2}, {Kind: replica.JobCancel, Transfer: 77},
-		{Kind: replica.JobTransfer, Term: 99, Transfer: 3, Reset: true},
+		{Kind: replica.JobTransfer, Term: 99, Transfer: 3, Snapshot: true},
 	})
 	await(t, "transfer 3 is under way", func() bool { return open() == "[3]" })
 	// Close must end it, or the store would report an open view.
@@ -71,9 +71,9 @@ func TestTransferIgnoresCapIfUrgent(t *testing.T) {
 			{"a move", replica.Job{}, replica.Job{}, 1},
 			{"a second move", replica.Job{}, replica.Job{}, 0},
 			{"a transfer that writes wait for", replica.Job{Urgent: true}, replica.Job{}, 2},
-			{"a transfer in recovery", replica.Job{Whole: true}, replica.Job{Whole: true}, 3},
+			{"a transfer in recovery", replica.Job{SingleChunk: true}, replica.Job{SingleChunk: true}, 3},
 		} {
-			c.first.Kind, c.first.Transfer, c.first.Reset = replica.JobTransfer, uint64(i+1), !c.first.Whole
+			c.first.Kind, c.first.Transfer, c.first.Snapshot = replica.JobTransfer, uint64(i+1), !c.first.SingleChunk
 			c.next.Kind, c.next.Transfer = replica.JobNextChunk, uint64(i+1)
 			before := h.Status().Totals.TransferKeys
 			h.queueJobs([]replica.Job{c.first, c.next})
@@ -92,7 +92,7 @@ func TestTransferStatusReportsSnapshotProgress(t *testing.T) {
 		for i := range 4 {
 			h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, chunkBytes))
 		}
-		h.queueJobs([]replica.Job{{Kind: replica.JobTransfer, Transfer: 1, Reset: true}})
+		h.queueJobs([]replica.Job{{Kind: replica.JobTransfer, Transfer: 1, Snapshot: true}})
 		synctest.Wait()
 		if all := h.Status().Transfers; len(all) != 1 || all[0].Bytes/chunkBytes != 1 || all[0].Total/chunkBytes != 4 {
 			t.Errorf("got %+v, want one chunk of four", all)

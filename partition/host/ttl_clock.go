@@ -85,7 +85,7 @@ func (c *ttlClock) save(now partition.Time) {
 	}
 	accepted := false
 	c.core.do(func(core *replica.Node, now health.Instant) {
-		accepted = core.WallClockSet(partition.Time(wall+c.savedOffset-ttlOffsetTolerance), now)
+		accepted = core.ReportWallClockStep(partition.Time(wall+c.savedOffset-ttlOffsetTolerance), now)
 	})
 	if accepted {
 		return

@@ -20,7 +20,7 @@ type renewedValue struct {
 }
 
 // load puts the value into seen, whose record lacks it.
-func (v *renewedValue) load(pr *primary, caller rpc.Caller, p partition.ID, key []byte, seen *replica.Seen) error {
+func (v *renewedValue) load(pr *primary, caller rpc.Caller, p partition.ID, key []byte, seen *replica.Lookup) error {
 	size := seen.Record.LeftOut
 	if v.stamp != seen.Record.Stamp {
 		v.release(pr.replies)

@@ -25,7 +25,7 @@ func (n *Node) Unwatch(id partition.ID) {
 
 // ClosedTimestamp returns the position of a partition's log and a closed timestamp, for a changefeed. Every entry after
 // log.Commit has a later timestamp, or is an import. term and the errors are as in CheckRead.
-func (n *Node) Closed(
+func (n *Node) ClosedTimestamp(
 	id partition.ID, term partition.Term, now health.Instant,
 ) (log partition.Position, closed partition.Stamp, err error) {
 	n.setTime(now)

@@ -13,7 +13,7 @@ import (
 // storeUncommitted has the primary accept and store a put with ticket 1, which no follower acknowledges.
 func storeUncommitted(t *testing.T, n *Node) {
 	t.Helper()
-	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
+	if accepted, _, err := n.Propose(1, putOp(1), Lookup{}, start, 1000); !accepted {
 		t.Fatal(err)
 	}
 	n.Stored(n.Writes(start), start)
@@ -43,7 +43,7 @@ func putIfAbsent(counter uint64) *partition.Op {
 // A condition that fails writes nothing, so it is a read. Without a lease, a new primary may have deleted the key.
 func TestFailedConditionNeedsLease(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
-	seen, end := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 5}}, start.Add(n.cfg.LeaseDuration)
+	seen, end := Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 5}}, start.Add(n.cfg.LeaseDuration)
 	if _, out, err := n.Propose(1, putIfAbsent(1), seen, end-1, 1000); err != nil || !out.Failed {
 		t.Errorf("while the lease runs: got %+v, %v, want that the condition fails", out, err)
 	}
@@ -56,7 +56,7 @@ func TestFailedConditionNeedsLease(t *testing.T) {
 func TestReadAfterPendingWriteNeedsLease(t *testing.T) {
 	for name, wait := range map[string]func(n *Node) bool{
 		"a failed condition": func(n *Node) bool {
-			accepted, _, _ := n.Propose(2, putIfAbsent(2), Seen{}, start, 1000)
+			accepted, _, _ := n.Propose(2, putIfAbsent(2), Lookup{}, start, 1000)
 			return accepted
 		},
 		"a read": func(n *Node) bool { return n.AwaitRead(2, 0, 10, []byte("k"), start) == nil },
@@ -115,7 +115,7 @@ func TestPersistCommitsBatchesPartitions(t *testing.T) {
 			for i := 0; partition.Of(op.Key, partitions) != partition.ID(tick); i++ {
 				op.Key = fmt.Appendf(nil, "%d", i)
 			}
-			if accepted, _, err := n.Propose(1, op, Seen{}, now, 1000); !accepted {
+			if accepted, _, err := n.Propose(1, op, Lookup{}, now, 1000); !accepted {
 				t.Fatal(err)
 			}
 			n.Stored(n.Writes(0), now)
@@ -137,7 +137,7 @@ func TestPersistCommitsBatchesPartitions(t *testing.T) {
 func TestPersistCommitIsRetriedAfterMessageLoss(t *testing.T) {
 	n := newServingPrimary(onePartition(1, 2))
 	now := start
-	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, now, 1000); !accepted {
+	if accepted, _, err := n.Propose(1, putOp(1), Lookup{}, now, 1000); !accepted {
 		t.Fatal(err)
 	}
 	n.Stored(n.Writes(0), now)
@@ -154,7 +154,7 @@ func TestPersistCommitIsRetriedAfterMessageLoss(t *testing.T) {
 	if got := persists(15); got != 1 {
 		t.Fatalf("the commit was persisted %d times, want once", got)
 	}
-	n.Lost(2, now)
+	n.ReportMessageLoss(2, now)
 	if got := persists(15); got != 1 {
 		t.Errorf("after the connection broke, the commit was persisted %d times, want once", got)
 	}

@@ -11,7 +11,7 @@ import "pipelinedht/partition"
 
 // ReportDamage records that a read has found this node's replica of a partition corrupt. It returns whether that is
 // news.
-func (n *Node) Damaged(id partition.ID) bool {
+func (n *Node) ReportDamage(id partition.ID) bool {
 	r := n.replica(id)
 	if r == nil || r.isUnusable() || !n.up {
 		return false

@@ -15,7 +15,7 @@ func TestDamagedPrimaryStepsDown(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.Ready()
-	if !n.Damaged(0) || n.Damaged(0) {
+	if !n.ReportDamage(0) || n.ReportDamage(0) {
 		t.Error("Damaged reports no news the first time, or news twice")
 	}
 	if err := n.CheckRead(0, 10, []byte("k"), start); err == nil {
@@ -39,7 +39,7 @@ func TestDamagedPrimaryStepsDown(t *testing.T) {
 
 func TestDamagedLastReplicaKeepsServing(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
-	n.Damaged(0)
+	n.ReportDamage(0)
 	n.Tick(start.Add(time.Second))
 	if err := n.CheckRead(0, 10, []byte("k"), start.Add(time.Second)); err != nil {
 		t.Errorf("a read: %v", err)
@@ -50,7 +50,7 @@ func TestDamagedLastReplicaKeepsServing(t *testing.T) {
 func TestDamagedReplicaServesAgainWhenLeftAlone(t *testing.T) {
 	m := inSync(1, 2)
 	n := newServingPrimary(m)
-	n.Damaged(0)
+	n.ReportDamage(0)
 	alone := *m
 	alone.Version, alone.Table = 11, []partition.Row{m.Table[0]}
 	alone.Table[0].InSync, alone.Table[0].Epoch = m.Table[0].Target[:1], 11
@@ -83,7 +83,7 @@ func TestDamagedFollowerIsDroppedAndGetsSnapshot(t *testing.T) {
 	n.Resolved(start)
 	n.Tick(start.Add(time.Second))
 	for _, job := range n.Ready().Jobs {
-		if job.Kind == JobTransfer && job.To == 2 && job.Reset {
+		if job.Kind == JobTransfer && job.To == 2 && job.Snapshot {
 			return
 		}
 	}
@@ -95,7 +95,7 @@ func TestDamagedReplicaIsDeletedBeforeSnapshot(t *testing.T) {
 	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: terms}
 	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
 	n.SetMap(onePartition(1, 2), start)
-	n.Damaged(0)
+	n.ReportDamage(0)
 	n.Writes(0)
 	whole := &partition.TransferHead{Reset: true, Position: partition.Position{LogStart: 1}}
 	n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Last: true, Head: whole}, start)
@@ -118,7 +118,7 @@ func TestDamagedReplicaIsDeletedBeforeSnapshot(t *testing.T) {
 // An Ack may arrive late over a broken connection. So the snapshot must have every entry that it may acknowledge.
 func TestDamagedReplicaSnapshotCoversAllSentEntries(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
-	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
+	if accepted, _, err := n.Propose(1, putOp(1), Lookup{}, start, 1000); !accepted {
 		t.Fatal(err)
 	}
 	n.Messages()

@@ -14,7 +14,7 @@ func TestDedupeRejectsOldIDAndAcceptsNewOne(t *testing.T) {
 	n := newSuccessorPrimary()
 	op := putOp(1)
 	op.MadeAfter = 149
-	accepted, out, err := n.Propose(1, op, Seen{}, start, 1000)
+	accepted, out, err := n.Propose(1, op, Lookup{}, start, 1000)
 	if accepted || !errors.Is(err, partition.ErrOldID) || out.Commit != 400 {
 		t.Errorf("made after 149, the log begins at 151: accepted %v, %v, commit %d; want ErrOldID, 400", accepted, err, out.Commit)
 	}
@@ -22,7 +22,7 @@ func TestDedupeRejectsOldIDAndAcceptsNewOne(t *testing.T) {
 		t.Errorf("the log is read for it, which changes nothing: %v", jobs)
 	}
 	op.ID.Counter, op.MadeAfter = 2, out.Commit
-	if accepted, _, err := n.Propose(2, op, Seen{}, start, 1000); !accepted {
+	if accepted, _, err := n.Propose(2, op, Lookup{}, start, 1000); !accepted {
 		t.Errorf("with a new ID: %v, want accepted", err)
 	}
 }
@@ -34,13 +34,13 @@ func TestDedupeAcceptsLaggingNodeOnHotPartition(t *testing.T) {
 	f.write(1500, now)
 	op := putOp(1)
 	op.MadeAfter = 500
-	if accepted, _, err := n.Propose(1, op, Seen{}, now, 1000); !accepted {
+	if accepted, _, err := n.Propose(1, op, Lookup{}, now, 1000); !accepted {
 		t.Fatalf("made 1,000 entries ago: %v, want it accepted", err)
 	}
 	n.Stored(n.Writes(0), now)
 	f.write(1000, now)
 	op.Attempt = 2
-	if accepted, out, err := n.Propose(1, op, Seen{}, now, 1000); accepted || err != nil || out.Stamp == 0 {
+	if accepted, out, err := n.Propose(1, op, Lookup{}, now, 1000); accepted || err != nil || out.Stamp == 0 {
 		t.Errorf("retried: %t, %+v, %v, want the first outcome", accepted, out, err)
 	}
 	for range 2 {
@@ -48,7 +48,7 @@ func TestDedupeAcceptsLaggingNodeOnHotPartition(t *testing.T) {
 		f.write(1000, now)
 	}
 	op.ID.Counter, op.Attempt = 3, 1
-	if _, _, err := n.Propose(1, op, Seen{}, now, 1000); !errors.Is(err, partition.ErrOldID) {
+	if _, _, err := n.Propose(1, op, Lookup{}, now, 1000); !errors.Is(err, partition.ErrOldID) {
 		t.Errorf("4 s later: %v, want ErrOldID", err)
 	}
 }
@@ -63,7 +63,7 @@ func TestDedupeFindsWriteOfPreviousPrimary(t *testing.T) {
 		return op
 	}
 	f.write(1000, now)
-	if _, _, err := n.Propose(1, repeated(1), Seen{}, now, 1000); !errors.Is(err, partition.ErrUnavailable) {
+	if _, _, err := n.Propose(1, repeated(1), Lookup{}, now, 1000); !errors.Is(err, partition.ErrUnavailable) {
 		t.Fatalf("retried: %v, want ErrUnavailable until the log is read", err)
 	}
 	jobs := n.Ready().Jobs
@@ -79,10 +79,10 @@ func TestDedupeFindsWriteOfPreviousPrimary(t *testing.T) {
 		records = append(records, r)
 	}
 	n.JobDone(jobs[0], JobResult{Records: records}, now)
-	if accepted, out, err := n.Propose(2, repeated(1), Seen{}, now, 1000); accepted || err != nil || out.Stamp != 300 {
+	if accepted, out, err := n.Propose(2, repeated(1), Lookup{}, now, 1000); accepted || err != nil || out.Stamp != 300 {
 		t.Errorf("retried: %t, %+v, %v, want the first outcome", accepted, out, err)
 	}
-	if accepted, _, err := n.Propose(3, repeated(2), Seen{}, now, 1000); !accepted {
+	if accepted, _, err := n.Propose(3, repeated(2), Lookup{}, now, 1000); !accepted {
 		t.Errorf("retried, of one that was lost: %v, want it executed", err)
 	}
 }
@@ -91,14 +91,14 @@ func TestDedupeRejectsAttemptOvertakenByRetry(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	op := putOp(1)
 	op.Kind, op.Attempt = partition.OpDelete, 2
-	if accepted, out, err := n.Propose(1, op, Seen{Read: true}, start, 1000); accepted || err != nil || out.Existed {
+	if accepted, out, err := n.Propose(1, op, Lookup{Read: true}, start, 1000); accepted || err != nil || out.Existed {
 		t.Fatalf("second attempt to delete a missing key: %v, %+v, %v, want that nothing was there", accepted, out, err)
 	}
-	if accepted, _, err := n.Propose(2, putOp(2), Seen{}, start, 1000); !accepted {
+	if accepted, _, err := n.Propose(2, putOp(2), Lookup{}, start, 1000); !accepted {
 		t.Fatal(err)
 	}
 	op.Attempt = 1
-	if accepted, out, err := n.Propose(3, op, Seen{}, start, 1000); accepted || err == nil {
+	if accepted, out, err := n.Propose(3, op, Lookup{}, start, 1000); accepted || err == nil {
 		t.Errorf("its first attempt, come late: %v, %+v, %v, want a rejection", accepted, out, err)
 	}
 }
@@ -178,7 +178,7 @@ func TestCommitBroadcastReachesAllPeers(t *testing.T) {
 	}{{15, false, 0}, {1, false, 16}, {0, false, 0}, {15, false, 0}, {200, false, 231}, {1, true, 232}} {
 		f.write(c.entries, now)
 		if c.lost {
-			n.Lost(5, now)
+			n.ReportMessageLoss(5, now)
 		}
 		now = now.Add(n.cfg.HeartbeatInterval)
 		n.Tick(now)
@@ -202,7 +202,7 @@ func TestCommitBroadcastOmitsUncommittedEntries(t *testing.T) {
 	m.Peers = append(m.Peers, partition.Peer{ID: 4})
 	n, now := newServingPrimary(m), start
 	for counter := range uint64(100) {
-		if accepted, _, err := n.Propose(Ticket(counter), putOp(counter+1), Seen{}, now, 1000); !accepted {
+		if accepted, _, err := n.Propose(Ticket(counter), putOp(counter+1), Lookup{}, now, 1000); !accepted {
 			t.Fatal(err)
 		}
 	}

@@ -20,14 +20,14 @@ import (
 
 // Drain starts to shed this node's roles, because it is about to stop. The node keeps serving meanwhile, and stays in
 // the in-sync sets that would be too small without it.
-func (n *Node) Withdraw(now health.Instant) {
+func (n *Node) Drain(now health.Instant) {
 	n.setTime(now)
 	n.stopping = true
 	n.shedRoles()
 }
 
 // IsDrained reports whether the node can stop now, because waiting longer would help no partition.
-func (n *Node) Withdrawn(now health.Instant) bool {
+func (n *Node) IsDrained(now health.Instant) bool {
 	n.setTime(now)
 	return !n.up || !slices.ContainsFunc(n.replicas, func(r *localReplica) bool {
 		return r != nil && r.inSync() && !r.isDrained()

@@ -16,7 +16,7 @@ func TestDrainFullPrimaryHandsOver(t *testing.T) {
 	if len(r.Changes) != 1 || r.Changes[0].Primary != 2 || len(r.Changes[0].InSync) != 2 {
 		t.Fatalf("proposed %+v, want node 2 as primary", r.Changes)
 	}
-	_, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000)
+	_, _, err := n.Propose(1, putOp(1), Lookup{}, start, 1000)
 	if !errors.Is(err, partition.ErrUnavailable) || errors.Is(err, partition.ErrNoSpace) {
 		t.Errorf("a put meanwhile: %v, want it tried again", err)
 	}
@@ -30,7 +30,7 @@ func TestDrainFullFollowerIsDroppedDownToMinInSync(t *testing.T) {
 		n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9, Full: true}, start)
 		n.Tick(start.Add(50 * time.Millisecond))
 		r := n.Ready()
-		accepted, _, err := n.Propose(1, putOp(1), Seen{}, start.Add(50*time.Millisecond), 1000)
+		accepted, _, err := n.Propose(1, putOp(1), Lookup{}, start.Add(50*time.Millisecond), 1000)
 		if want == nil {
 			if len(r.Changes) > 0 || accepted || !errors.Is(err, partition.ErrNoSpace) {
 				t.Errorf("minimum %d: proposed %+v, a put %t, %v; want nothing and ErrNoSpace", minimum, r.Changes, accepted, err)
@@ -48,8 +48,8 @@ func TestDrainHandsEverythingOver(t *testing.T) {
 		w := faultFreeWorld(1000 + seed)
 		for _, n := range w.nodes {
 			w.waitUntil(t, "settled", w.settled)
-			n.input(n.core.Withdraw)
-			w.waitUntil(t, "drained", func() bool { return n.core.Withdrawn(n.clock()) })
+			n.input(n.core.Drain)
+			w.waitUntil(t, "drained", func() bool { return n.core.IsDrained(n.clock()) })
 			m := w.raft.latest()
 			for i := range m.Table {
 				row := &m.Table[i]
@@ -72,11 +72,11 @@ func TestDrainOfAllNodesDoesNotDeadlock(t *testing.T) {
 		w := faultFreeWorld(2000 + seed)
 		w.waitUntil(t, "settled", w.settled)
 		for _, n := range w.nodes {
-			n.input(n.core.Withdraw)
+			n.input(n.core.Drain)
 		}
 		begun := w.now
 		w.waitUntil(t, "drained", func() bool {
-			return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return !n.core.Withdrawn(n.clock()) })
+			return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return !n.core.IsDrained(n.clock()) })
 		})
 		if took := w.now - begun; took > 2*DefaultConfig(1, 1).HeartbeatInterval {
 			t.Errorf("seed %d: all are drained after %v, want within two heartbeats", w.seed, took)
@@ -96,8 +96,8 @@ func TestDrainKeepsMinInSync(t *testing.T) {
 	w.waitUntil(t, "without the first", func() bool {
 		return !slices.ContainsFunc(w.raft.latest().Table, func(row partition.Row) bool { return slices.Contains(row.InSync, first.id) })
 	})
-	second.input(second.core.Withdraw)
-	w.waitUntil(t, "drained", func() bool { return second.core.Withdrawn(second.clock()) })
+	second.input(second.core.Drain)
+	w.waitUntil(t, "drained", func() bool { return second.core.IsDrained(second.clock()) })
 	for i, row := range w.raft.latest().Table {
 		if row.Primary != w.nodes[2].id || len(row.InSync) != row.MinInSync {
 			t.Errorf("partition %d: got %+v, want primary %d and the minimum in sync", i, row, w.nodes[2].id)

@@ -44,7 +44,7 @@ func TestFollowerIsNotDroppedAfterPrimaryPause(t *testing.T) {
 		"a heartbeat":       func(n *Node, now health.Instant) { n.Receive(3, 1, &Heartbeat{Version: 10}, now) },
 		"a finished write":  func(n *Node, now health.Instant) { n.Stored(nil, now) },
 		"a read":            func(n *Node, now health.Instant) { n.CheckRead(0, 10, nil, now) },
-		"a lost connection": func(n *Node, now health.Instant) { n.Lost(4, now) },
+		"a lost connection": func(n *Node, now health.Instant) { n.ReportMessageLoss(4, now) },
 	}
 	for first, input := range inputs {
 		t.Run(first, func(t *testing.T) {
@@ -92,7 +92,7 @@ func TestDroppedFollowerDoesNotRejoinOnItsLastGrants(t *testing.T) {
 		dropped := make(map[partition.ID]bool)
 		for end := w.now + 2*DefaultConfig(1, 1).LeaseDuration; w.now < end; {
 			for _, n := range w.nodes[1:] {
-				n.input(func(now health.Instant) { n.core.Refused(victim.id, now) })
+				n.input(func(now health.Instant) { n.core.ReportUnreachable(victim.id, now) })
 			}
 			if err := w.runUntil(w.now + 10*time.Millisecond); err != nil {
 				t.Fatal(err)

@@ -8,10 +8,10 @@ import (
 
 // evaluate decides what an operation does, given the key's latest record. It returns the entry to append, or a zero
 // entry and the outcome if the operation changes nothing.
-func (p *primary) evaluate(op *partition.Op, seen *Seen, wall partition.Stamp) (partition.Entry, partition.Outcome) {
-	out := partition.Outcome{Existed: seen.live()}
+func (p *primary) evaluate(op *partition.Op, lookup *Lookup, wall partition.Stamp) (partition.Entry, partition.Outcome) {
+	out := partition.Outcome{Existed: lookup.live()}
 	if out.Existed {
-		out.Stamp = seen.Record.Stamp
+		out.Stamp = lookup.Record.Stamp
 	}
 	e := partition.Entry{LogRecord: partition.LogRecord{
 		Op: op.ID, Key: op.Key, Existed: out.Existed, Stamp: max(wall, p.log.Stamp+1, p.node.m.Stamp+1),
@@ -26,31 +26,31 @@ func (p *primary) evaluate(op *partition.Op, seen *Seen, wall partition.Stamp) (
 	if p.node.m.KeepsTombstones(p.node.cfg.Tombstones) {
 		removal = partition.EntryTombstone
 	}
-	switch holds := op.Condition.Holds(out.Existed, seen.Record.Stamp); {
+	switch holds := op.Condition.Holds(out.Existed, lookup.Record.Stamp); {
 	case op.Kind == partition.OpImport || op.Kind == partition.OpImportDelete || op.Kind == partition.OpRestore:
-		p.evaluateImport(op, seen, &e, &out)
+		p.evaluateImport(op, lookup, &e, &out)
 	case op.Kind == partition.OpExpire:
-		if out.Existed && seen.Record.Expires != 0 && seen.Record.Expires <= p.node.Time(p.node.now) {
+		if out.Existed && lookup.Record.Expires != 0 && lookup.Record.Expires <= p.node.Time(p.node.now) {
 			// An expiry is no new write, so it keeps the value's timestamp. If a joining node imports the tombstone, it
 			// deletes only that value, and nothing that was written since.
-			e.Kind, e.Import, e.Stamp = removal, true, seen.Record.Stamp
+			e.Kind, e.Import, e.Stamp = removal, true, lookup.Record.Stamp
 		}
 	case op.Kind == partition.OpSweep:
-		if seen.Found && seen.Record.Tombstone && removal == partition.EntryDelete {
+		if lookup.Found && lookup.Record.Tombstone && removal == partition.EntryDelete {
 			e.Kind = removal
 		}
 	case op.Kind == partition.OpAdd:
-		evaluateAdd(op, seen, holds, &e, &out)
+		evaluateAdd(op, lookup, holds, &e, &out)
 	case !holds || op.Kind == partition.OpRenew && !out.Existed:
 		out.Failed = true
 	case op.Kind == partition.OpPut:
 		e.Kind, e.Value = partition.EntryPut, op.Value
 		if op.KeepEnd && out.Existed {
-			e.Expires = seen.Record.Expires
+			e.Expires = lookup.Record.Expires
 		}
 	case op.Kind == partition.OpRenew:
-		e.Kind, e.Value, e.Import, e.Stamp = partition.EntryPut, seen.Record.Value, true, seen.Record.Stamp
-	case seen.Found || removal == partition.EntryTombstone: // a delete
+		e.Kind, e.Value, e.Import, e.Stamp = partition.EntryPut, lookup.Record.Value, true, lookup.Record.Stamp
+	case lookup.Found || removal == partition.EntryTombstone: // a delete
 		e.Kind = removal
 	}
 	if e.Kind == 0 {
@@ -60,18 +60,18 @@ func (p *primary) evaluate(op *partition.Op, seen *Seen, wall partition.Stamp) (
 }
 
 // evaluateImport evaluates an import or a restore, which brings a record with its original timestamp.
-func (p *primary) evaluateImport(op *partition.Op, seen *Seen, e *partition.Entry, out *partition.Outcome) {
+func (p *primary) evaluateImport(op *partition.Op, lookup *Lookup, e *partition.Entry, out *partition.Outcome) {
 	// A restore brings back values that were deleted since the backup. If the delete left a tombstone, other nodes may
 	// still import older values of the key. So the restored value becomes a new write: with its original timestamp it
 	// would lose to them.
 	isAhead := op.Condition.IfAbsent && op.Stamp > e.Stamp
 	switch {
-	case op.Kind == partition.OpRestore && (isAhead && !out.Existed || seen.Found && seen.Record.Tombstone):
+	case op.Kind == partition.OpRestore && (isAhead && !out.Existed || lookup.Found && lookup.Record.Tombstone):
 		e.Kind, e.Value = partition.EntryPut, op.Value
 	case isAhead:
 		out.Failed = true
-	case seen.Found && seen.Record.Stamp >= op.Stamp:
-		out.Failed = seen.Record.Stamp > op.Stamp
+	case lookup.Found && lookup.Record.Stamp >= op.Stamp:
+		out.Failed = lookup.Record.Stamp > op.Stamp
 		out.Existed = out.Failed // a record with the same timestamp is this one, imported before
 	default:
 		// Above the closed timestamp it counts as an ordinary write, so later timestamps must exceed it.
@@ -84,10 +84,10 @@ func (p *primary) evaluateImport(op *partition.Op, seen *Seen, e *partition.Entr
 
 // evaluateAdd evaluates an OpAdd. It parses the number even if the condition does not hold, because the client gets it
 // either way. The value keeps its expiry and its fields, including those of a later release.
-func evaluateAdd(op *partition.Op, seen *Seen, holds bool, e *partition.Entry, out *partition.Outcome) {
+func evaluateAdd(op *partition.Op, lookup *Lookup, holds bool, e *partition.Entry, out *partition.Outcome) {
 	value := partition.Content{}.Value()
 	if out.Existed {
-		value, e.Expires = seen.Record.Value, seen.Record.Expires
+		value, e.Expires = lookup.Record.Value, lookup.Record.Expires
 	}
 	c, err := partition.ContentOf(value)
 	if err == nil {

@@ -11,13 +11,13 @@ import (
 // timestamps of other keys more than a put does, unless the client may write all keys.
 func TestPartialRestoreDoesNotRaiseTimestamps(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
-	restore := func(ticket Ticket, ifAbsent bool, seen Seen) (partition.Entry, partition.Outcome) {
+	restore := func(ticket Ticket, ifAbsent bool, seen Lookup) (partition.Entry, partition.Outcome) {
 		op := putOp(uint64(ticket))
 		op.Kind, op.Stamp, op.Value, op.Condition.IfAbsent = partition.OpRestore, 5000, []byte("v"), ifAbsent
 		return n.replicas[0].primary.evaluate(op, &seen, 1000)
 	}
-	old := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 900}}
-	if e, _ := restore(1, true, Seen{Read: true}); e.Kind != partition.EntryPut || e.Stamp != 1000 || e.Import {
+	old := Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 900}}
+	if e, _ := restore(1, true, Lookup{Read: true}); e.Kind != partition.EntryPut || e.Stamp != 1000 || e.Import {
 		t.Errorf("over nothing: got %+v, want a put with version 1000", e)
 	}
 	if e, out := restore(2, true, old); e.Kind != 0 || !out.Failed || out.Stamp != 900 {
@@ -34,21 +34,21 @@ func TestEvaluateAdd(t *testing.T) {
 	value := func(text string) []byte {
 		return partition.Content{Bytes: []byte(text), MediaType: "text/plain"}.Value()
 	}
-	stored := func(value []byte) Seen {
-		return Seen{Read: true, Found: true, Record: partition.Record{Stamp: 900, Expires: 1 << 60, Value: value}}
+	stored := func(value []byte) Lookup {
+		return Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 900, Expires: 1 << 60, Value: value}}
 	}
 	limit := func(n int64) *int64 { return &n }
-	none := Seen{Read: true}
+	none := Lookup{Read: true}
 	for _, c := range []struct {
 		name  string
-		seen  Seen
+		seen  Lookup
 		add   partition.Add
 		when  partition.Condition
 		want  partition.Outcome
 		value string // "": nothing is written
 	}{
 		{name: "to nothing", seen: none, add: partition.Add{By: 7}, value: "7\x00"},
-		{name: "to a deleted key", seen: Seen{Read: true, Found: true, Record: partition.Record{Stamp: 1, Tombstone: true}},
+		{name: "to a deleted key", seen: Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 1, Tombstone: true}},
 			add: partition.Add{By: -7}, value: "-7\x00"},
 		{name: "to a number", seen: stored(value(" 5\n")), add: partition.Add{By: -7}, value: string(value("-2"))},
 		{name: "up to the limit", seen: stored(value("5")), add: partition.Add{By: 2, Max: limit(7)}, value: string(value("7"))},

@@ -129,7 +129,7 @@ func TestWritesNeedTwoZonesUntilOneIsDown(t *testing.T) {
 	for name, fail := range map[string]func(w *world, n *simNode){
 		"cut off":  func(w *world, n *simNode) { w.cut(n.id, 1, 2) },
 		"slow":     func(w *world, n *simNode) { n.lag = 700 * time.Millisecond },
-		"stopping": func(w *world, n *simNode) { n.input(n.core.Withdraw) },
+		"stopping": func(w *world, n *simNode) { n.input(n.core.Drain) },
 		"full":     func(w *world, n *simNode) { n.input(func(now health.Instant) { n.core.SetFull(true, now) }) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -151,7 +151,7 @@ func TestPutNeedsSpaceInTwoZones(t *testing.T) {
 	m.Peers[0].Zone, m.Peers[1].Zone, m.Peers[2].Zone = "a", "a", "b"
 	n := newServingPrimary(m)
 	n.Receive(3, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9, Full: true}, start)
-	if _, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !errors.Is(err, partition.ErrNoSpace) {
+	if _, _, err := n.Propose(1, putOp(1), Lookup{}, start, 1000); !errors.Is(err, partition.ErrNoSpace) {
 		t.Errorf("a put while the only replica in zone b is full: %v, want ErrNoSpace", err)
 	}
 }

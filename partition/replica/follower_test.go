@@ -10,7 +10,7 @@ import (
 // node acknowledges meanwhile.
 func highestAck(n *Node) (highest partition.Seq) {
 	n.Stored(n.Writes(start), start)
-	n.Lost(1, start)
+	n.ReportMessageLoss(1, start)
 	for _, out := range n.Messages() {
 		if batch, ok := out.Message.(*AckBatch); ok {
 			for _, a := range batch.Acks {

@@ -66,7 +66,7 @@ func (f *filler) write(entries int, now health.Instant) (trimmed partition.Seq) 
 			ID: partition.OpID{Node: 1, Incarnation: 1, Counter: f.written}, Attempt: 1,
 			MadeAfter: f.n.replicas[0].log.Commit, Term: 10, Kind: partition.OpPut, Key: []byte("k"),
 		}
-		if accepted, _, err := f.n.Propose(Ticket(f.written), op, Seen{}, now, 1000); !accepted {
+		if accepted, _, err := f.n.Propose(Ticket(f.written), op, Lookup{}, now, 1000); !accepted {
 			f.Fatal(err)
 		}
 		writes := f.n.Writes(0)

@@ -30,18 +30,18 @@ const (
 // Job asks the caller to read from the store, because a Node does no I/O. A job sees at least every Write
 // that was stored before it was issued. Its result goes to Node.JobDone.
 type Job struct {
-	Kind      JobKind
-	Partition partition.ID
-	Term      partition.Term
-	Transfer  uint64 // number of the transfer; JobKeys: number of the Query
-	To        partition.NodeID
-	Reset     bool              // JobTransfer, JobRescue: all of the data
-	Whole     bool              // JobTransfer: everything in one chunk
-	Urgent    bool              // JobTransfer, JobNextChunk: it must not be throttled; see transfer.isUrgent
-	After     partition.EntryID // JobTransfer, JobKeys, JobRescue
-	Keys      [][]byte          // JobTransfer: keys to send in addition to those of the records
-	Tail      partition.Seq     // JobTransfer: if the receiver starts a new log, it needs the records after this one
-	Snapshots int               // JobTransfer: how many were started for that replica since it was last in sync
+	Kind        JobKind
+	Partition   partition.ID
+	Term        partition.Term
+	Transfer    uint64 // number of the transfer; JobKeys: number of the Query
+	To          partition.NodeID
+	Snapshot    bool              // JobTransfer, JobRescue: all of the data
+	SingleChunk bool              // JobTransfer: everything in one chunk
+	Urgent      bool              // JobTransfer, JobNextChunk: it must not be throttled; see transfer.isUrgent
+	After       partition.EntryID // JobTransfer, JobKeys, JobRescue
+	Keys        [][]byte          // JobTransfer: keys to send in addition to those of the records
+	Tail        partition.Seq     // JobTransfer: if the receiver starts a new log, it needs the records after this one
+	Snapshots   int               // JobTransfer: how many were started for that replica since it was last in sync
 }
 
 // errLogCut fails a recovery transfer, which cannot fall back to a snapshot. The primary then starts another one.
@@ -52,11 +52,11 @@ var errLogCut = errors.New("the log has been cut meanwhile")
 func (j *Job) Head(pos partition.Position) (*partition.TransferHead, error) {
 	h := &partition.TransferHead{After: j.After, Position: pos}
 	switch {
-	case !j.Reset && j.After.Seq+1 >= pos.LogStart:
+	case !j.Snapshot && j.After.Seq+1 >= pos.LogStart:
 		return h, nil
-	case j.Whole:
+	case j.SingleChunk:
 		return nil, fmt.Errorf("%w: it starts at %d, %s is wanted", errLogCut, pos.LogStart, j.After)
-	case !j.Reset && j.After.Seq+1 >= pos.History().LogStart:
+	case !j.Snapshot && j.After.Seq+1 >= pos.History().LogStart:
 		h.Since = j.After
 	default:
 		h.Reset = true

@@ -136,7 +136,7 @@ func (p *peer) onGrant(g *LeaseGrant) {
 // ReportClockStall records that the monotonic clock may have stood still, so that any lease may have expired. This node
 // serves no reads until its followers have responded to a new heartbeat. Its own takeover delays are safe, because a
 // stall only lengthens them. t replaces Config.Time, which lacks the lost time.
-func (n *Node) LoseLeases(t partition.Time, now health.Instant) {
+func (n *Node) ReportClockStall(t partition.Time, now health.Instant) {
 	n.cfg.Time, n.cfgTimeAt = t, now
 	for _, p := range n.peers {
 		p.leaseUntil, p.leaseStart = 0, n.now+1 // grants for earlier heartbeats do not count

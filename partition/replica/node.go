@@ -208,7 +208,7 @@ func (n *Node) receive(from partition.NodeID, m partitionMessage) {
 }
 
 // ReportUnreachable records that a peer's address refuses connections, so its process is gone.
-func (n *Node) Refused(peer partition.NodeID, now health.Instant) {
+func (n *Node) ReportUnreachable(peer partition.NodeID, now health.Instant) {
 	n.setTime(now)
 	if n.m.HasPeer(peer) {
 		n.peer(peer).health.OnRefused()
@@ -216,7 +216,7 @@ func (n *Node) Refused(peer partition.NodeID, now health.Instant) {
 }
 
 // ReportMessageLoss records that messages to or from a peer may have been lost, as when a connection breaks.
-func (n *Node) Lost(peer partition.NodeID, now health.Instant) {
+func (n *Node) ReportMessageLoss(peer partition.NodeID, now health.Instant) {
 	n.setTime(now)
 	if n.m.HasPeer(peer) {
 		n.broadcastAll = true
@@ -325,7 +325,7 @@ func batchOf(writes []Write) health.Batch {
 
 // ReportDiskLatency records how long the store took for a probe of the caller's. That way a node without writes knows
 // its disk latency, too.
-func (n *Node) StoreProbed(took time.Duration, now health.Instant) {
+func (n *Node) ReportDiskLatency(took time.Duration, now health.Instant) {
 	n.setTime(now)
 	n.health.OnDiskSample(took, n.now)
 }

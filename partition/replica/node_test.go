@@ -43,7 +43,7 @@ func staleAck() error {
 	n.Receive(2, 1, &Report{Term: 10}, start)
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9}, start)
 	put := &partition.Op{ID: partition.OpID{Node: 7, Incarnation: 1, Counter: 1}, Attempt: 1, Term: 10, Kind: partition.OpPut, Key: []byte("k")}
-	if accepted, _, err := n.Propose(1, put, Seen{}, start, 1000); !accepted {
+	if accepted, _, err := n.Propose(1, put, Lookup{}, start, 1000); !accepted {
 		return fmt.Errorf("the write was not accepted: %w", err)
 	}
 	n.Messages()

@@ -93,7 +93,7 @@ func (r *localReplica) onFetch(from partition.NodeID, m *Fetch) {
 	r.node.transfers.lastNumber++
 	r.node.out.addJob(Job{
 		Kind: JobTransfer, Partition: r.id, Term: m.Term, Transfer: r.node.transfers.lastNumber,
-		To: from, Whole: true, After: m.After,
+		To: from, SingleChunk: true, After: m.After,
 	})
 }
 

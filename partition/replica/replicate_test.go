@@ -50,7 +50,7 @@ func (p *pair) put(bytes int) {
 	p.written++
 	op := putOp(uint64(p.written))
 	op.Key, op.Value = fmt.Append(nil, p.written), make([]byte, bytes)
-	if accepted, _, err := p.primary.Propose(Ticket(p.written), op, Seen{}, p.now, 1000); !accepted {
+	if accepted, _, err := p.primary.Propose(Ticket(p.written), op, Lookup{}, p.now, 1000); !accepted {
 		p.Fatal(err)
 	}
 	p.open++
@@ -193,7 +193,7 @@ func TestResendHappensOncePerLoss(t *testing.T) {
 			p.put(512 << 10)
 		}
 		if isReported {
-			p.primary.Lost(2, p.now)
+			p.primary.ReportMessageLoss(2, p.now)
 		}
 		if p.runFor(10 * time.Second); p.open != 0 || p.sent != 2*p.written {
 			t.Errorf("loss reported: %t; %d of %d writes have no response, and %d entries were sent", isReported, p.open, p.written, p.sent)
@@ -210,7 +210,7 @@ func TestLostAcksAreResent(t *testing.T) {
 	}
 	p.runFor(200 * time.Millisecond)
 	p.muted = false
-	p.follower.Lost(1, p.now)
+	p.follower.ReportMessageLoss(1, p.now)
 	if p.runFor(10 * time.Millisecond); p.open != 0 || p.sent != p.written {
 		t.Errorf("%d of %d writes have no response, and %d entries were sent", p.open, p.written, p.sent)
 	}
@@ -262,7 +262,7 @@ func TestAppendBatchFitsItsLane(t *testing.T) {
 				ID: partition.OpID{Node: 7, Incarnation: 1, Counter: uint64(1000*each + i)}, Attempt: 1, Term: 10,
 				Kind: partition.OpPut, Key: key, Value: make([]byte, value),
 			}
-			if accepted, _, err := n.Propose(Ticket(i), op, Seen{}, start, 1000); !accepted {
+			if accepted, _, err := n.Propose(Ticket(i), op, Lookup{}, start, 1000); !accepted {
 				t.Fatal(err)
 			}
 		}
@@ -283,7 +283,7 @@ func TestResendSkipsSuspectPeer(t *testing.T) {
 	n.SetMap(m, start)
 	n.Receive(2, 1, &Report{Term: 10}, start)
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9}, start)
-	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
+	if accepted, _, err := n.Propose(1, putOp(1), Lookup{}, start, 1000); !accepted {
 		t.Fatal(err)
 	}
 	now := start

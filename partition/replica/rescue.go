@@ -59,7 +59,7 @@ func (r *localReplica) holdForRescue(log *partition.Position) bool {
 		r.rescuing = true
 		n.rescues.running++
 		common, ok := r.log.Common(log)
-		n.out.addJob(Job{Kind: JobRescue, Partition: r.id, Term: r.row.Term, After: common, Reset: !ok})
+		n.out.addJob(Job{Kind: JobRescue, Partition: r.id, Term: r.row.Term, After: common, Snapshot: !ok})
 	}
 	return true
 }

@@ -123,7 +123,7 @@ func TestSnapshotResumesAfterHiccup(t *testing.T) {
 			receiver := w.node(row.Target[2])
 			clear(w.oracle.snapshots)
 			w.damageReplica(receiver, 0)
-			receiver.input(func(health.Instant) { receiver.core.Damaged(0) })
+			receiver.input(func(health.Instant) { receiver.core.ReportDamage(0) })
 			w.waitUntil(t, "the snapshot is under way", func() bool {
 				tr := w.node(row.Primary).core.replica(0).primary.progress(receiver.id).transfer
 				return tr != nil && tr.isInProgress()

@@ -171,7 +171,7 @@ func (k *simCall) attempt() {
 			if k.read {
 				to.get(k.partition, row.Term, k.op.Key, done)
 			} else {
-				to.propose(op, Seen{}, done)
+				to.propose(op, Lookup{}, done)
 			}
 		})
 	})
@@ -240,7 +240,7 @@ func (n *simNode) ticket(done func(partition.Outcome, partition.KeyState, error)
 }
 
 // propose proposes an operation, and reads the store if the core needs the record.
-func (n *simNode) propose(op partition.Op, seen Seen, done func(partition.Outcome, partition.KeyState, error)) {
+func (n *simNode) propose(op partition.Op, seen Lookup, done func(partition.Outcome, partition.KeyState, error)) {
 	t := n.ticket(done)
 	var accepted bool
 	var out partition.Outcome
@@ -257,7 +257,7 @@ func (n *simNode) propose(op partition.Op, seen Seen, done func(partition.Outcom
 			if n.core == nil {
 				done(partition.Outcome{}, partition.KeyState{}, partition.ErrUnavailable)
 			} else {
-				n.propose(op, Seen{}, done)
+				n.propose(op, Lookup{}, done)
 			}
 		})
 		return
@@ -271,7 +271,7 @@ func (n *simNode) propose(op partition.Op, seen Seen, done func(partition.Outcom
 		done(partition.Outcome{}, partition.KeyState{}, partition.ErrUnavailable)
 		return
 	}
-	look := Seen{Read: true, At: n.core.Applied(id)}
+	look := Lookup{Read: true, Applied: n.core.Applied(id)}
 	if d := n.disk[id]; d != nil {
 		look.Record, look.Found = d.data[string(op.Key)]
 	}
@@ -338,7 +338,7 @@ func (n *simNode) expire(id partition.ID, key []byte, done func()) {
 	if c := n.core.replica(id); c != nil {
 		op.MadeAfter = c.log.Commit
 	}
-	n.propose(op, Seen{}, func(partition.Outcome, partition.KeyState, error) { done() })
+	n.propose(op, Lookup{}, func(partition.Outcome, partition.KeyState, error) { done() })
 }
 
 // anyAdd returns a random increment or decrement, often with a bound.

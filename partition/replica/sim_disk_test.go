@@ -218,7 +218,7 @@ func (n *simNode) build(job Job) (*Chunk, error) {
 	v.next++
 	size := 1
 	switch {
-	case job.Whole:
+	case job.SingleChunk:
 		size = len(v.values)
 	case m.Head != nil && job.Transfer%2 == 0:
 		size = 0 // the head was large
@@ -262,7 +262,7 @@ func (n *simNode) unreadable(id partition.ID) bool {
 	if d == nil || !d.damaged {
 		return false
 	}
-	n.input(func(now health.Instant) { n.core.Damaged(id) })
+	n.input(func(now health.Instant) { n.core.ReportDamage(id) })
 	return true
 }
 

@@ -78,7 +78,7 @@ func (w *world) disturb() {
 	case 9:
 		if n.core != nil {
 			peer := w.nodes[w.rng.IntN(len(w.nodes))].id
-			n.input(func(now health.Instant) { n.core.Lost(peer, now) })
+			n.input(func(now health.Instant) { n.core.ReportMessageLoss(peer, now) })
 		}
 	}
 }
@@ -171,6 +171,6 @@ func (w *world) damageAtStart(n *simNode) {
 func (w *world) damageRunning(n *simNode) {
 	if id := partition.ID(w.rng.IntN(simPartitions)); n.core != nil && w.damageReplica(n, id) {
 		w.oracle.damaged++
-		n.input(func(now health.Instant) { n.core.Damaged(id) })
+		n.input(func(now health.Instant) { n.core.ReportDamage(id) })
 	}
 }

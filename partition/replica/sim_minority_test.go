@@ -126,7 +126,7 @@ func (m *minority) breakLink(link [2]partition.NodeID, d time.Duration, holds bo
 		delete(m.cuts, link)
 		for i, id := range link {
 			n := m.node(id)
-			n.whenAwake(func() { n.input(func(now health.Instant) { n.core.Lost(link[1-i], now) }) })
+			n.whenAwake(func() { n.input(func(now health.Instant) { n.core.ReportMessageLoss(link[1-i], now) }) })
 		}
 	})
 }

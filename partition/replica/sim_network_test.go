@@ -19,7 +19,7 @@ func (w *world) breakConnections() {
 	w.broken++
 	for _, n := range w.nodes {
 		for _, m := range w.nodes {
-			n.input(func(now health.Instant) { n.core.Lost(m.id, now) })
+			n.input(func(now health.Instant) { n.core.ReportMessageLoss(m.id, now) })
 		}
 	}
 }
@@ -37,7 +37,7 @@ func (w *world) jams(from *simNode, line simConn, size int) bool {
 	life := from.life
 	w.after(simBreak, func() {
 		if from.life == life {
-			from.whenAwake(func() { from.input(func(now health.Instant) { from.core.Lost(line.to, now) }) })
+			from.whenAwake(func() { from.input(func(now health.Instant) { from.core.ReportMessageLoss(line.to, now) }) })
 		}
 	})
 	return true

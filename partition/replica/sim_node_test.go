@@ -114,7 +114,9 @@ func (n *simNode) startClock() {
 	if n.stoppedAt != 0 {
 		n.offset -= time.Duration(float64(n.w.now-n.stoppedAt) * n.rate)
 		n.stoppedAt = 0
-		n.input(func(now health.Instant) { n.core.LoseLeases(partition.Time(simTime+n.w.now/time.Microsecond), now) })
+		n.input(func(now health.Instant) {
+			n.core.ReportClockStall(partition.Time(simTime+n.w.now/time.Microsecond), now)
+		})
 	}
 }
 
@@ -154,13 +156,13 @@ func (n *simNode) stop(timeout time.Duration) {
 		return
 	}
 	n.w.logf("node %d is to stop", n.id)
-	n.input(n.core.Withdraw)
+	n.input(n.core.Drain)
 	life, until := n.life, n.w.now+timeout
 	var look func()
 	look = func() {
 		switch {
 		case n.life != life:
-		case n.w.now >= until || n.core.Withdrawn(n.clock()):
+		case n.w.now >= until || n.core.IsDrained(n.clock()):
 			n.crash()
 		default:
 			n.w.after(20*time.Millisecond, look)
@@ -186,7 +188,7 @@ func (n *simNode) probeStore(life int) {
 		if n.life != life {
 			return
 		}
-		n.whenAwake(func() { n.input(func(now health.Instant) { n.core.StoreProbed(took, now) }) })
+		n.whenAwake(func() { n.input(func(now health.Instant) { n.core.ReportDiskLatency(took, now) }) })
 		n.w.after(5*time.Second, func() { n.probeStore(life) }) // as package host does
 	})
 }

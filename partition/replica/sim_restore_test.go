@@ -88,7 +88,7 @@ func (n *simNode) rescue(job Job) {
 			keys = append(keys, string(rec.Key))
 		}
 	}
-	if job.Reset {
+	if job.Snapshot {
 		keys = slices.Collect(maps.Keys(d.data))
 	}
 	slices.Sort(keys)
@@ -127,7 +127,7 @@ func (n *simNode) rescue(job Job) {
 			n.w.after(time.Duration(n.w.rng.IntN(10))*time.Millisecond, next)
 		}
 		if to := n.w.node(row.Primary); to.core != nil {
-			to.whenAwake(func() { to.propose(op, Seen{}, respond) })
+			to.whenAwake(func() { to.propose(op, Lookup{}, respond) })
 		}
 		n.w.after(500*time.Millisecond, func() { respond(partition.Outcome{}, partition.KeyState{}, partition.ErrUnknown) })
 	}

@@ -76,7 +76,7 @@ func TestSlowDiskIsNotReportedForFewSlowBatches(t *testing.T) {
 		w.runFor(t, 5*time.Second)
 		n := w.nodes[0].core
 		for range 3 {
-			n.StoreProbed(300*time.Millisecond, n.now)
+			n.ReportDiskLatency(300*time.Millisecond, n.now)
 		}
 		for range 300 {
 			if getsChunks {
@@ -156,7 +156,7 @@ func TestDiskLatencyExcludesTimeSinceLastTick(t *testing.T) {
 		op := partition.Op{Key: []byte(w.oracle.keys[0][0]), Kind: partition.OpPut, Term: row.Term}
 		op.ID = partition.OpID{Node: 77, Incarnation: 1, Counter: i + 1}
 		op.MadeAfter = n.replicas[0].log.Commit
-		if accepted, _, err := n.Propose(Ticket(1000+i), &op, Seen{}, 0, 1); !accepted { // as package host does it
+		if accepted, _, err := n.Propose(Ticket(1000+i), &op, Lookup{}, 0, 1); !accepted { // as package host does it
 			t.Fatal(err)
 		}
 		n.Stored(n.Writes(began), began.Add(time.Millisecond))

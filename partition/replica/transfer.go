@@ -132,7 +132,7 @@ func (t *transfer) start() {
 	t.to.expectResponse()
 	p.node.out.addJob(Job{
 		Kind: JobTransfer, Partition: p.id, Term: p.row.Term, Transfer: t.number, To: t.to.id,
-		Reset: t.snapshot, Whole: t.singleChunk, After: t.after, Keys: t.keys, Urgent: t.isUrgent(),
+		Snapshot: t.snapshot, SingleChunk: t.singleChunk, After: t.after, Keys: t.keys, Urgent: t.isUrgent(),
 		Tail: p.trimPoint(p.node.cfg.newLogRecords()), Snapshots: t.to.snapshots,
 	})
 }
@@ -168,7 +168,7 @@ func (r *localReplica) onChunkBuilt(job Job, m *Chunk, err error) {
 	t := n.transfers.running[job.Transfer]
 	switch {
 	case t == nil:
-		if err == nil && r.primary == nil && job.Whole && job.To == r.row.Primary {
+		if err == nil && r.primary == nil && job.SingleChunk && job.To == r.row.Primary {
 			n.out.send(job.To, partition.Bulk, m) // the response to a Fetch
 		}
 		return
@@ -209,7 +209,7 @@ func (t *transfer) buildNext() {
 	if t.total == 0 && !t.building && len(t.unacked) < maxUnackedChunks && t.unackedBytes() < maxUnackedChunkBytes {
 		t.building = true
 		p.node.out.addJob(Job{
-			Kind: JobNextChunk, Partition: p.id, Term: p.row.Term, Transfer: t.number, To: t.to.id, Whole: t.singleChunk,
+			Kind: JobNextChunk, Partition: p.id, Term: p.row.Term, Transfer: t.number, To: t.to.id, SingleChunk: t.singleChunk,
 			Urgent: t.isUrgent(),
 		})
 	}

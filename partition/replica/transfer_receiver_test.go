@@ -21,7 +21,7 @@ func TestStaleAckNeverFollowsChunkAck(t *testing.T) {
 		if storedBefore { // its Ack waits for the loop that sends
 			n.Stored(old, start)
 		}
-		n.Damaged(0)
+		n.ReportDamage(0)
 		head := &partition.TransferHead{Reset: true, Records: []partition.LogRecord{first.LogRecord}, Position: partition.Position{Last: first.ID}}
 		n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Last: true, Head: head}, start)
 		if !storedBefore {

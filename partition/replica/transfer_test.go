@@ -58,7 +58,7 @@ func TestSnapshotCarriesShortLog(t *testing.T) {
 	n.Ready()
 	n.Receive(2, 1, &Report{Term: 10, Number: n.replicas[0].primary.progress(2).queryNumber}, start.Add(2*n.cfg.LogRetention))
 	jobs := n.Ready().Jobs
-	if len(jobs) != 1 || !jobs[0].Reset || jobs[0].Tail != 200 {
+	if len(jobs) != 1 || !jobs[0].Snapshot || jobs[0].Tail != 200 {
 		t.Errorf("of 235 entries the last 35 are young: started %+v, want a snapshot, with the log after entry 200", jobs)
 	}
 }

@@ -109,7 +109,7 @@ const (
 // ReportWallClockStep records that the wall clock was set ahead since the start, which would make the time t. The step
 // is accepted only if the TTL clock came from this node's wall clock, because no peer knew the time. Without it,
 // values would outlive their TTL by the error of that clock.
-func (n *Node) WallClockSet(t partition.Time, now health.Instant) (accepted bool) {
+func (n *Node) ReportWallClockStep(t partition.Time, now health.Instant) (accepted bool) {
 	n.setTime(now)
 	if !n.clock.fromOwnWall || now.Sub(n.startedAt) > wallStepWindow || t < n.clock.at(now).After(minWallStep) {
 		return false

@@ -32,7 +32,7 @@ func TestTTLClockStepsOnceWhenWallClocksAreSetInTurn(t *testing.T) {
 	saveTime := func() { // as package host does it
 		wall := trueTime(now.Add(-wrong))
 		ahead := time.Duration(int64(n.Time(now))-int64(wall)) * time.Microsecond
-		if (ahead-saved).Abs() > 100*time.Millisecond && !n.WallClockSet(wall.After(saved), now) {
+		if (ahead-saved).Abs() > 100*time.Millisecond && !n.ReportWallClockStep(wall.After(saved), now) {
 			saved = ahead
 		}
 	}
@@ -58,7 +58,7 @@ func TestTTLClockIsNotTrustedAfterClockStall(t *testing.T) {
 	trueTime := func(now health.Instant) partition.Time {
 		return partition.Time(time.Duration(now.Add(paused)) / time.Microsecond)
 	}
-	n.LoseLeases(0, start)
+	n.ReportClockStall(0, start)
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Time: n.clock.at(start)}, start) // it waited for an hour, too
 	if got := n.Time(start); got != 0 {
 		t.Errorf("after the pause the node trusts its time, %d", got)

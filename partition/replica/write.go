@@ -10,15 +10,15 @@ import (
 
 // Lookup is the result of reading an operation's key from the store. Read is false if the caller has not read it.
 // Applied is what Node.Applied returned before the read.
-type Seen struct {
-	Read   bool
-	At     partition.Seq
-	Found  bool             // the key has a record, which may be a tombstone
-	Record partition.Record // without its value, unless the operation is an OpRenew or an OpAdd
+type Lookup struct {
+	Read    bool
+	Applied partition.Seq
+	Found   bool             // the key has a record, which may be a tombstone
+	Record  partition.Record // without its value, unless the operation is an OpRenew or an OpAdd
 }
 
 // live reports whether the key has a value.
-func (s *Seen) live() bool { return s.Found && !s.Record.Tombstone }
+func (s *Lookup) live() bool { return s.Found && !s.Record.Tombstone }
 
 // Applied returns the newest sequence of a partition that the store surely has, for a Lookup.
 func (n *Node) Applied(id partition.ID) partition.Seq {
@@ -34,7 +34,7 @@ func (n *Node) Applied(id partition.ID) partition.Seq {
 // ErrNeedRecord, ErrExpired, partition.ErrNotPrimary, ErrUnavailable, or ErrOldID with the commit sequence for a new ID
 // in out. A retry of a committed write gets its first outcome, or partition.ErrUnknown.
 func (n *Node) Propose(
-	t Ticket, op *partition.Op, seen Seen, now health.Instant, wall partition.Stamp,
+	t Ticket, op *partition.Op, lookup Lookup, now health.Instant, wall partition.Stamp,
 ) (accepted bool, out partition.Outcome, err error) {
 	n.setTime(now)
 	if !n.up {
@@ -44,11 +44,11 @@ func (n *Node) Propose(
 	if err != nil {
 		return false, out, err
 	}
-	return p.propose(t, op, seen, wall)
+	return p.propose(t, op, lookup, wall)
 }
 
 func (p *primary) propose(
-	t Ticket, op *partition.Op, seen Seen, wall partition.Stamp,
+	t Ticket, op *partition.Op, lookup Lookup, wall partition.Stamp,
 ) (accepted bool, out partition.Outcome, err error) {
 	if err := p.checkImport(op); err != nil {
 		return false, out, err
@@ -66,25 +66,25 @@ func (p *primary) propose(
 	if err := p.checkID(op); err != nil {
 		return false, partition.Outcome{Commit: p.log.Commit}, err
 	}
-	if err := p.checkReplicas(op, &seen); err != nil {
+	if err := p.checkReplicas(op, &lookup); err != nil {
 		return false, out, err
 	}
 	latest, isPending := p.pending[string(op.Key)]
 	switch {
 	case isPending:
 		s := p.window.at(latest).State()
-		seen = Seen{Read: true, Found: s.Found, Record: s.Record}
-	case op.NeedsRecord() && (!seen.Read || seen.At < p.log.Commit): // a later commit may have changed the key
+		lookup = Lookup{Read: true, Found: s.Found, Record: s.Record}
+	case op.NeedsRecord() && (!lookup.Read || lookup.Applied < p.log.Commit): // a later commit may have changed the key
 		return false, out, ErrNeedRecord
 	}
-	oldExpiry := seen.Record.Expires
+	oldExpiry := lookup.Record.Expires
 	if !isPending && !op.NeedsRecord() {
-		seen = Seen{} // it may be stale, which is good enough for Entry.Ended only
+		lookup = Lookup{} // it may be stale, which is good enough for Entry.Ended only
 	}
-	if err := p.checkTime(op, &seen); err != nil {
+	if err := p.checkTime(op, &lookup); err != nil {
 		return false, out, err
 	}
-	entry, unchanged := p.evaluate(op, &seen, wall)
+	entry, unchanged := p.evaluate(op, &lookup, wall)
 	switch {
 	case entry.Kind != 0:
 		entry.Ended = oldExpiry
@@ -105,15 +105,15 @@ func (p *primary) propose(
 // A client learns that a value has expired only once its deletion is committed. Otherwise the next primary, whose
 // clock may be a little behind, could show the value again. An import reveals no expiry to any client, so the later
 // record wins, expired or not.
-func (p *primary) checkTime(op *partition.Op, seen *Seen) error {
-	expires := op.NeedsRecord() && !op.Imports() && seen.live() && seen.Record.Expires != 0
+func (p *primary) checkTime(op *partition.Op, lookup *Lookup) error {
+	expires := op.NeedsRecord() && !op.Imports() && lookup.live() && lookup.Record.Expires != 0
 	now := p.node.Time(p.node.now)
 	switch {
 	case !expires && op.TTL == 0:
 		return nil
 	case now == 0:
 		return errNoTime
-	case expires && now >= seen.Record.Expires && op.Kind != partition.OpExpire:
+	case expires && now >= lookup.Record.Expires && op.Kind != partition.OpExpire:
 		return ErrExpired
 	}
 	return nil
@@ -165,7 +165,7 @@ const maxRenewBytesWhenFull = 4 << 10
 
 // checkReplicas returns an error if too few replicas are in sync for a write, or too few have disk space for its value.
 // Counters and small renewals go through, because a full disk must not make locks and sessions expire.
-func (p *primary) checkReplicas(op *partition.Op, seen *Seen) error {
+func (p *primary) checkReplicas(op *partition.Op, lookup *Lookup) error {
 	inSync, minimum := len(p.row.InSync), p.minInSync(op)
 	if inSync < minimum {
 		return fmt.Errorf("%w: partition %d has %d of %d in-sync replicas that a write needs",
@@ -175,11 +175,11 @@ func (p *primary) checkReplicas(op *partition.Op, seen *Seen) error {
 	case partition.OpDelete, partition.OpSweep, partition.OpExpire:
 		return nil
 	case partition.OpRenew:
-		if len(seen.Record.Value) <= maxRenewBytesWhenFull { // also true before the value was read
+		if len(lookup.Record.Value) <= maxRenewBytesWhenFull { // also true before the value was read
 			return nil
 		}
 	case partition.OpAdd:
-		if !seen.Read || seen.live() {
+		if !lookup.Read || lookup.live() {
 			return nil
 		}
 	}

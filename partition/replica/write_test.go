@@ -16,12 +16,12 @@ func TestImportIsRejectedByPrimaryWithOlderMap(t *testing.T) {
 		ID: partition.OpID{Node: 7, Incarnation: 1, Counter: 1}, Attempt: 1, Term: 10, Since: 11,
 		Kind: partition.OpImport, Stamp: 500, Key: []byte("k"), Value: []byte("old"),
 	}
-	accepted, _, err := n.Propose(1, op, Seen{Read: true}, start, 1000)
+	accepted, _, err := n.Propose(1, op, Lookup{Read: true}, start, 1000)
 	if accepted || !errors.Is(err, partition.ErrUnavailable) {
 		t.Errorf("at version 10, Since 11: accepted %v, %v, want ErrUnavailable", accepted, err)
 	}
 	op.Since = 10
-	if accepted, _, err := n.Propose(2, op, Seen{Read: true}, start, 1000); !accepted {
+	if accepted, _, err := n.Propose(2, op, Lookup{Read: true}, start, 1000); !accepted {
 		t.Errorf("at version 10, Since 10: %v, want accepted", err)
 	}
 }
@@ -35,7 +35,7 @@ func TestImportFromRemovedNodeIsRejected(t *testing.T) {
 			ID: partition.OpID{Node: 7, Incarnation: 1, Counter: uint64(kind)}, Attempt: 1, Term: 10, Since: 9,
 			Kind: kind, Stamp: 500, Key: []byte("deleted"),
 		}
-		if accepted, _, err := n.Propose(1, op, Seen{Read: true}, start, 1000); accepted || !errors.Is(err, partition.ErrUnavailable) {
+		if accepted, _, err := n.Propose(1, op, Lookup{Read: true}, start, 1000); accepted || !errors.Is(err, partition.ErrUnavailable) {
 			t.Errorf("kind %d: accepted %v, %v, want ErrUnavailable", kind, accepted, err)
 		}
 	}
@@ -53,7 +53,7 @@ func TestImportDoesNotWaitForExpiry(t *testing.T) {
 		ID: partition.OpID{Node: 7, Incarnation: 1, Counter: 1}, Attempt: 1, Term: 10, Since: 9,
 		Kind: partition.OpImport, Stamp: 500, Key: []byte("k"), Value: []byte("acknowledged"),
 	}
-	seen := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 400, Expires: 1}}
+	seen := Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 400, Expires: 1}}
 	if accepted, _, err := n.Propose(1, op, seen, start, 1000); !accepted {
 		t.Errorf("an import over a value that has expired: %v, want accepted", err)
 	}
@@ -62,11 +62,11 @@ func TestImportDoesNotWaitForExpiry(t *testing.T) {
 func TestFullDiskStillUpdatesCounters(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	n.SetFull(true, start)
-	old := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 1, Value: []byte("5\x00")}}
+	old := Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 1, Value: []byte("5\x00")}}
 	for i, c := range []struct {
-		seen Seen
+		seen Lookup
 		err  error
-	}{{Seen{Read: true}, partition.ErrNoSpace}, {old, nil}} {
+	}{{Lookup{Read: true}, partition.ErrNoSpace}, {old, nil}} {
 		op := putOp(uint64(i + 1))
 		op.Kind, op.Add.By = partition.OpAdd, 1
 		if accepted, _, err := n.Propose(Ticket(i+1), op, c.seen, start, 1000); accepted != (c.err == nil) || !errors.Is(err, c.err) {
@@ -77,21 +77,21 @@ func TestFullDiskStillUpdatesCounters(t *testing.T) {
 
 func TestFullDiskAcceptsDeletesButNoPuts(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
-	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
+	if accepted, _, err := n.Propose(1, putOp(1), Lookup{}, start, 1000); !accepted {
 		t.Fatal(err)
 	}
 	n.SetFull(true, start)
-	accepted, _, err := n.Propose(2, putOp(2), Seen{}, start, 1000)
+	accepted, _, err := n.Propose(2, putOp(2), Lookup{}, start, 1000)
 	if accepted || !errors.Is(err, partition.ErrNoSpace) || !errors.Is(err, partition.ErrUnavailable) {
 		t.Errorf("a put: accepted %t, %v, want ErrNoSpace", accepted, err)
 	}
 	del := putOp(3)
 	del.Kind = partition.OpDelete
-	if accepted, _, err := n.Propose(3, del, Seen{}, start, 1000); !accepted {
+	if accepted, _, err := n.Propose(3, del, Lookup{}, start, 1000); !accepted {
 		t.Errorf("a delete: %v, want it accepted", err)
 	}
 	n.SetFull(false, start)
-	if accepted, _, err := n.Propose(4, putOp(4), Seen{}, start, 1000); !accepted {
+	if accepted, _, err := n.Propose(4, putOp(4), Lookup{}, start, 1000); !accepted {
 		t.Errorf("a put with space again: %v", err)
 	}
 }
