@@ -7,7 +7,7 @@
 # make test-all   both
 # make fuzz       feeds anything to each parser of what comes from outside: FUZZ=…, how many inputs for each
 # make sim        long random histories, and a crash at every step, in simulated time: SEED=… HISTORIES=… SIM=…
-# make chaos      kills, freezes and cuts real nodes under traffic, and judges them: SEED=… TIME=…
+# make chaos      kills, freezes and cuts real nodes under traffic, and checks the history: SEED=… TIME=…
 # make bench      measures clusters on this machine: go run ./tests/bench -h lists its flags
 # make bench-peers   the same beside etcd, NATS and Redis, which it installs first (Redis: Debian, as root)
 # make bench-size    nodes with far more data than memory, and an operator's run; it needs 55 GB in TMPDIR: FLAGS=… (-h lists them)
@@ -74,7 +74,7 @@ lint:
 check = if command -v $(1) >/dev/null || [ -n "$$CI" ]; then echo "$(1) $(2)"; $(1) $(2); else echo "$(1) is not installed, so it checks nothing"; fi
 comma = ,
 
-# These tests leave out rules of the copy protocol. Only programs with this build tag can do that.
+# These tests leave out rules of the replication protocol. Only programs with this build tag can do that.
 FAILPOINTS = -tags=pebblegozstd,failpoints -run 'BrokenRules|PlantedFaults' -vet=off
 
 # The compiler, the linker and the tests collect garbage less often, which saves CPU. The harness keeps this from the nodes.
@@ -112,7 +112,7 @@ long-parts:
 	@$(call longer,$(filter-out $(call directories,./tests/... ./cmd/internal/node),$(call directories,./...)),-p 1)
 
 # The race detector of Go 1.26 breaks off in simulated time if the test has more than one processor (golang/go#78156). It makes tests
-# ten times as slow. So packages without goroutines do without it, such as the copy protocol and the store, and of the tests of whole
+# ten times as slow. So packages without goroutines do without it, such as the replication protocol and the store, and of the tests of whole
 # nodes it sees those where most goes on at once. It needs C. It multiplies the memory too, so garbage is collected as usual.
 RACE = GOGC=100 CGO_ENABLED=1 $(GO) test -race -cpu 1 -parallel 4 -timeout 30m -short -vet=off -skip '^TestLong'
 race-host:
@@ -122,7 +122,7 @@ race-parts:
 	@$(RACE) ./transport ./httpapi ./fsm/... ./cmd/dht ./httpapi/client ./partition/storage/memory ./partition/router
 
 race-nodes:
-	@$(RACE) -run 'AtRandom|ASecretComes|Recovered|SecondCluster|Disk' ./cmd/internal/node
+	@$(RACE) -run 'AtRandom|SecretRotation|Recovered|SecondCluster|Disk' ./cmd/internal/node
 
 # FUZZ is a number of inputs: Go 1.26 sometimes calls it a failure when a time is over (golang/go#75804). By default Go also takes
 # up to a minute to make an input shorter that has found something new.
@@ -139,13 +139,13 @@ fuzz:
 		done; \
 	done
 
-# First the copy protocol alone; then whole nodes with six clients and all faults; then joins, leaves, take-overs and stops
+# First the replication protocol alone; then whole nodes with six clients and all faults; then joins, leaves, failovers and stops
 # with a crash at each of their steps, of which the tests try some. At last, more rounds of nodes that change clusters or restart.
 sim:
 	$(GO) test -run EveryHistory -timeout 0 -v ./partition/replica -seed $(SEED) -histories $(HISTORIES)
 	$(GO) test -count=1 -run AtRandom -timeout 0 -v ./cmd/internal/node -seed $(SEED) -sim $(SIM) -pause 4s
 	$(GO) test -count=1 -run AnyStep -timeout 0 ./cmd/internal/node -every-step
-	$(GO) test -count=16 -run 'WhereverNodesGo|BegunWhileCutOff|KilledNodesComeBack|WhileNodesRestartEmpty' -timeout 0 ./cmd/internal/node
+	$(GO) test -count=16 -run 'RandomAdmin|BootstrappedWhileCutOff|KilledNodesComeBack|WhileNodesRestartEmpty' -timeout 0 ./cmd/internal/node
 
 chaos: build
 	$(GO) test -count=1 -run TestChaos -timeout 0 -v ./tests/chaos -seed $(SEED) -chaos.sizes -chaos.time $(TIME) -chaos.report $(CHAOS_REPORT)
