@@ -80,6 +80,9 @@ func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time
 		bm.from, bm.halfway, bm.best = now, now, now // the time before says nothing about the time to come
 	case now.done > bm.best.done:
 		bm.best = now
+	case now.done < bm.from.done:
+		// Measured across such a setback, the rate would be next to zero just when the loss is made up.
+		bm.from, bm.halfway = now, now
 	}
 	if at.Sub(bm.halfway.at) >= rateWindow {
 		bm.from, bm.halfway = bm.halfway, now

@@ -34,6 +34,7 @@ func TestBacklogEstimateFollowsBytesAndProgress(t *testing.T) {
 		{"within one partition", 10, func(s int) int { return 900 - 10*s }, Replicating{1, 800e6, 81, false}},
 		{"it has slowed down", 300, func(s int) int { return 9000 - s - 50*min(s, 100) }, Replicating{1, 3700e6, 3701, false}},
 		{"it starts again and again", 45, func(s int) int { return 58 - 8*(s%7) }, Replicating{1, 34e6, 0, true}},
+		{"a burst of writes has set it back", 12, func(s int) int { return 900 - 10*s + 100*min(s, 1) }, Replicating{1, 880e6, 89, false}},
 		{"it goes on after an outage", 3610, func(s int) int { return 900 - 10*max(0, s-3600) }, Replicating{1, 800e6, 81, false}},
 	} {
 		if got := replicatingAfter(c.seconds, c.left); *got != c.want {
