@@ -118,11 +118,20 @@ func (p *primary) persistCommit() {
 		return
 	}
 	p.commitDirtyAt, p.commitPersistedAt = 0, p.node.now
+	p.releaseBuffers()
 	p.write(Write{})
 	for _, pr := range p.required {
 		p.node.out.sendAppend(pr.id, partition.Small, Append{
 			Partition: p.id, Term: p.row.Term, Prev: last, Commit: last.Seq,
 		}, 0)
+	}
+}
+
+// releaseBuffers frees what a burst of writes has left allocated: some 30 kB for each partition after a batch.
+func (p *primary) releaseBuffers() {
+	const keep = 16
+	if cap(p.waiters) > keep && len(p.waiters)+len(p.pending) == 0 {
+		p.waiters, p.pending = nil, make(map[string]partition.Seq)
 	}
 }
 

@@ -22,6 +22,7 @@ type localReplica struct {
 	// Which records the log must still keep: see retention.go.
 	dedupeRetention     retention
 	changefeedRetention retention
+	appendedAt          health.Instant // or when the retention was reset
 
 	// damaged is set if a read of the replica failed, or if it was incomplete when the node started. See damage.go.
 	damaged           bool
@@ -129,6 +130,7 @@ func (r *localReplica) tick() {
 		r.announceDamage()
 	}
 	r.releaseCompacted()
+	r.trimIfIdle()
 	switch {
 	case r.primary != nil:
 		r.primary.tick()
@@ -144,6 +146,7 @@ func (r *localReplica) append(entries []partition.Entry) {
 	for i := range entries {
 		r.log.Extend(&entries[i].LogRecord)
 	}
+	r.appendedAt = r.node.now
 	upto, keep := r.trim()
 	r.write(Write{Entries: entries, Trim: upto, Keep: keep})
 }

@@ -17,7 +17,8 @@ import (
 //	records younger than Config.LogRetention          up to maxLogRecords
 //	records younger than Config.ChangefeedRetention   with changefeeds, up to a share of Config.MaxChangefeedRecords
 //
-// At the start of a term, all records of the log count as new.
+// At the start of a term, all records of the log count as new. A log is trimmed when it is appended to, or after it
+// has been idle for a while.
 //
 // A replica may be offline for much longer, and a snapshot may take much longer. So while a partition lacks a replica,
 // older records are compacted by key, not dropped (partition.Compacted). Followers do that too, because any of them
@@ -78,6 +79,7 @@ func (r *retention) reset(log *partition.Position, now health.Instant) {
 }
 
 func (r *localReplica) resetRetention() {
+	r.appendedAt = r.node.now
 	r.dedupeRetention.reset(&r.log, r.node.now)
 	r.changefeedRetention.reset(&r.log, r.node.now)
 }
@@ -116,6 +118,22 @@ func (r *localReplica) trim() (partition.Seq, Keep) {
 		r.primary.dedupe.trim(upto)
 	}
 	return upto, keep
+}
+
+// idleLogFactor times Config.LogRetention is how long a log must be idle before it is trimmed without a write: 40 s.
+// A failover leaves a log idle too, and the retries that follow need its records. They end after 30 s.
+const idleLogFactor = 20
+
+// trimIfIdle trims a log that a burst of writes has left long. Otherwise a bulk load that visits the partitions in
+// turn would leave each with up to maxLogRecords, which is 600 MB of dedupe state for 1,024 partitions.
+func (r *localReplica) trimIfIdle() {
+	if r.node.now.Sub(r.appendedAt) < idleLogFactor*r.node.cfg.LogRetention || !r.inSync() ||
+		r.primary != nil && r.primary.phase != serving {
+		return
+	}
+	if upto, keep := r.trim(); upto > 0 {
+		r.write(Write{Trim: upto, Keep: keep})
+	}
 }
 
 // trimPoint returns the sequence up to which records are no longer needed. The newest minRecords always are.

@@ -19,6 +19,33 @@ func TestRetentionKeepsRecentRecords(t *testing.T) {
 	}
 }
 
+// After a burst of writes a log shrinks without another write, but not while retries may still arrive.
+func TestRetentionTrimsAnIdleLog(t *testing.T) {
+	f := filler{T: t, n: newSuccessorPrimary()}
+	f.write(3000, start)
+	r, now := f.n.replicas[0], start
+	idleUntil := func(d time.Duration) (trimmed partition.Seq) {
+		for ; now < start.Add(d); now = now.Add(tick) {
+			f.n.Tick(now)
+			writes := f.n.Writes(now)
+			for _, w := range writes {
+				trimmed = max(trimmed, w.Trim)
+			}
+			f.n.Stored(writes, now)
+		}
+		return trimmed
+	}
+	if upto := idleUntil(35 * time.Second); upto != 0 {
+		t.Errorf("within 35 s: trimmed up to %d, want all kept", upto)
+	}
+	if upto := idleUntil(time.Minute); upto != 3400-256 {
+		t.Errorf("within a minute: trimmed up to %d, want %d", upto, 3400-256)
+	}
+	if size := cap(r.primary.dedupe.ops); size > 384 {
+		t.Errorf("dedupe has room for %d operations, want at most 384", size)
+	}
+}
+
 // For changefeeds a log keeps the last minutes, within MaxChangefeedRecords.
 func TestRetentionKeepsRecordsForChangefeeds(t *testing.T) {
 	for _, c := range []struct {
