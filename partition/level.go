@@ -11,7 +11,7 @@ type Level int
 // NewestLevel is the level of this release.
 const NewestLevel Level = 4
 
-// AddLevel introduces OpAdd, Op.KeepEnd and LogRecord.Sum.
+// AddLevel introduces OpAdd, Op.KeepEnd, LogRecord.Sum, and the RPC that reports the progress of idle changefeeds.
 const AddLevel Level = 2
 
 // ZoneLevel introduces Peer.Zone.
@@ -21,5 +21,6 @@ const ZoneLevel Level = 3
 // in-sync replicas are given up continues from a stale one (Row.Former).
 const SpreadLevel Level = 4
 
-// CapacityLevel introduces weights, replica limits, changes of settings, and cancelling a leave.
+// CapacityLevel introduces weights, replica limits, changes of settings, cancelling a leave, compacted logs, and
+// the RPC that counts keys.
 const CapacityLevel Level = 4
