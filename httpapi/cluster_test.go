@@ -29,7 +29,7 @@ func TestWrongClusterRequestHasNoEffect(t *testing.T) {
 	f.do(t, "GET", "/db/k.lock", "").expect(t, 200, "")
 }
 
-func TestClusterHeaderTellsTheClusterID(t *testing.T) {
+func TestClusterHeaderReportsTheClusterID(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, target := range []string{"/db/k", "/db"} {
 		f.do(t, "GET", target, "", "DHT-Cluster: *").expectHeader(t, "DHT-Cluster", "00000000000000c1")

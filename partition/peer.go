@@ -9,7 +9,7 @@ import (
 type PeerState uint8
 
 const (
-	// Active: the peer answers heartbeats.
+	// Active: the peer responds to heartbeats.
 	Active PeerState = iota
 	// Down: the Raft leader has missed the peer's heartbeats. It keeps its replicas for a while.
 	Down
@@ -47,7 +47,7 @@ type Peer struct {
 	State       PeerState   `json:"state"`
 	Importing   bool        `json:"importing,omitempty"` // the data that it joined with is still being imported
 	JoinID      uint64      `json:"join_id,omitempty"`   // of the AddPeer that added it; 0 for the first peer
-	UpAt        Version     `json:"up_at"`               // ring version of its last start (PeerUp, AddPeer or bootstrap)
+	UpAt        Version     `json:"up_at"`               // ring version of its last start ("peer up", AddPeer or bootstrap)
 	// Silent marks a Leaving peer as down. If it has the only replica of a partition, the cluster waits until it
 	// returns or an operator gives the data up.
 	Silent bool `json:"silent,omitempty"`

@@ -140,7 +140,7 @@ type outcomes struct {
 	byCall map[pendingCall]error
 }
 
-// call identifies a call by its two nodes and its number.
+// pendingCall identifies a call by its two nodes and its number.
 type pendingCall struct {
 	from, to partition.NodeID
 	number   uint64

@@ -81,7 +81,7 @@ func (c *sharedMap) latest() *partition.Map {
 	return c.m
 }
 
-// join commits the PeerUp of a starting node, and returns its Cluster.
+// join commits the "peer up" of a starting node, and returns its Cluster.
 func (c *sharedMap) join(id partition.NodeID, inc partition.Incarnation, lag time.Duration) *mapOnNode {
 	s := &mapOnNode{c: c, self: id, inc: inc, lag: lag, changed: make(chan struct{})}
 	c.mu.Lock()

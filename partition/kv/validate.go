@@ -10,7 +10,8 @@ import (
 
 const (
 	// MaxKey is how many bytes a new key may have. A replication log holds the keys of its entries, and the first
-	// chunk of a transfer holds the whole log (maxLog in partition/replica). Longer keys would need a shorter log.
+	// chunk of a transfer holds the whole log (maxLogRecords in partition/replica). Longer keys would need a shorter
+	// log.
 	MaxKey = 4 << 10
 	// MaxLegacyKey is the limit for keys that release e3f02f1 has stored. They can be read, deleted and restored.
 	// A log holds only a few of them, so it stays short enough.

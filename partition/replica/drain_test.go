@@ -74,11 +74,11 @@ func TestDrainOfAllNodesDoesNotDeadlock(t *testing.T) {
 		for _, n := range w.nodes {
 			n.input(n.core.Drain)
 		}
-		begun := w.now
+		start := w.now
 		w.waitUntil(t, "drained", func() bool {
 			return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return !n.core.IsDrained(n.clock()) })
 		})
-		if took := w.now - begun; took > 2*DefaultConfig(1, 1).HeartbeatInterval {
+		if took := w.now - start; took > 2*DefaultConfig(1, 1).HeartbeatInterval {
 			t.Errorf("seed %d: all are drained after %v, want within two heartbeats", w.seed, took)
 		}
 	}

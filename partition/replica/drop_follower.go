@@ -14,9 +14,12 @@ import (
 // healthy. Package health gives the reason, and this file decides whether the partition can do without the follower:
 //
 //	state of the follower   dropped by     unless
-//	suspect, or damaged     dropFailed     that takes a second opinion (failure_domains.go)
-//	degraded                dropSlow       too few replicas or zones would remain
+//	damaged                 dropFailed
+//	suspect                 dropFailed     one node or zone would remain, and no second opinion (failure_domains.go)
+//	slow                    dropSlow       too few replicas or zones would remain
 //	draining                dropDraining   the same, or this node drains too
+//
+// The reasons are the values of health.Reason. health.Peer.CheckFollower decides when a follower is suspect.
 
 // DroppedReplica is a replica that leaves the in-sync set because of its health.
 type DroppedReplica struct {
@@ -38,7 +41,8 @@ func (pr *progress) failure() health.Reason {
 
 func (pr *progress) hasFailed() bool { return pr.failure() != health.OK }
 
-// dropFailed proposes the set without the followers that are suspect or damaged and may be dropped.
+// dropFailed proposes the set without the followers that are suspect or damaged and may be dropped. First it
+// cancels the promotion of learners that are no longer healthy, since writes already wait for those too.
 func (p *primary) dropFailed() bool {
 	if p.phase == recovering && p.node.now < p.dropAfter {
 		return false
@@ -100,11 +104,11 @@ func (pr *progress) isTooSlow() bool {
 	if !pr.health.IsSlow() || p.isBlocked() {
 		return false
 	}
-	stay := slices.DeleteFunc(without(p.row.InSync, pr.id), func(id partition.NodeID) bool {
+	remaining := slices.DeleteFunc(without(p.row.InSync, pr.id), func(id partition.NodeID) bool {
 		return !slices.Contains(p.row.Target, id)
 	})
 	// A slow replica is better than none when a disk or a zone fails.
-	return len(stay) >= max(p.row.MinInSync, 2) && spread.Of(p.node.m, stay) >= spread.Of(p.node.m, p.row.Target)
+	return len(remaining) >= max(p.row.MinInSync, 2) && spread.Of(p.node.m, remaining) >= spread.Of(p.node.m, p.row.Target)
 }
 
 // dropDraining proposes the set without draining followers, as far as the minimum allows.
@@ -116,9 +120,9 @@ func (p *primary) dropDraining() bool {
 	var drops []DroppedReplica
 	for _, pr := range p.others {
 		reason := pr.health.Draining()
-		// The whole cluster may be shutting down, this node included.
-		waits := reason == health.Stopping && n.now.Sub(pr.health.StoppingSince()) < n.cfg.HeartbeatInterval
-		if reason != health.OK && !waits && pr.inSync() && p.worksWithout(append(peersOf(drops), pr.id)...) {
+		// Give a stopping follower one heartbeat interval: the whole cluster may be shutting down, this node included.
+		inGrace := reason == health.Stopping && n.now.Sub(pr.health.StoppingSince()) < n.cfg.HeartbeatInterval
+		if reason != health.OK && !inGrace && pr.inSync() && p.worksWithout(append(peersOf(drops), pr.id)...) {
 			drops = append(drops, DroppedReplica{Peer: pr.id, Reason: reason})
 		}
 	}
@@ -144,7 +148,8 @@ func (p *primary) proposeWithout(drops []DroppedReplica, prop proposal) {
 	p.proposeChange(p.node.cfg.Self, without(p.row.InSync, peersOf(drops)...), prop)
 }
 
-// reportDrops adds the drops of a resolved proposal to Ready, if the map shows them. It may have lost to another one.
+// reportDrops adds the drops of a resolved proposal to Ready, if the map shows them. The proposal may
+// have lost to another one.
 func (p *proposal) reportDrops(n *Node) {
 	row := &n.m.Table[p.change.Partition]
 	for _, d := range p.drops {

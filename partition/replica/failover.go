@@ -16,7 +16,7 @@ import (
 // the last heartbeat arrived:
 //
 //	0.475  one or two heartbeats are missing: the follower sends heartbeats to the others, to see which are gone
-//	1.6    the takeover delay is over: the first follower in the succession proposes itself, the second 0.2 s later
+//	1.6    the takeover delay is over: the first follower (takeoverRank) proposes itself, the second 0.2 s later
 //	1.61   the map has changed; the new primary recovers (recovery.go) and serves
 //
 // Of two proposals only one wins, since each is a compare-and-swap on the epoch. A follower that would be left alone
@@ -29,7 +29,7 @@ func (r *localReplica) maybeTakeOver() {
 	old := n.peer(r.row.Primary)
 	due := r.earliestTakeover(old)
 	if r.steppedDownTerm == r.row.Term {
-		due = 0
+		due = 0 // a primary that has stepped down needs no takeover delay
 	}
 	if n.now < due {
 		r.blockedSince = 0
@@ -67,8 +67,9 @@ func (r *localReplica) takeoverReason(old *peer) health.Reason {
 	return old.health.TakeoverReason(r.node.now)
 }
 
-// earliestTakeover returns when the takeover delay for the replica's primary runs out. In a new term, the primary has
-// one takeover delay to ask for a lease.
+// earliestTakeover returns when the takeover delay for the replica's primary runs out. It counts from the last lease
+// grant, or from when this node saw the term if it has granted none in it. It also counts from this node's start,
+// because its previous incarnation may have granted a lease.
 func (r *localReplica) earliestTakeover(old *peer) health.Instant {
 	n := r.node
 	until := old.noTakeoverUntil
@@ -97,7 +98,8 @@ func (r *localReplica) heartbeatFollowers() {
 }
 
 // takeoverRank returns how many followers get to take over before this one. Those in the target come first, in the
-// order of succession, then the others by ID. Suspect ones do not count. A node that is full, slow or down goes last.
+// order of succession, then the others by ID. Suspect ones do not count. This node goes last if it is full or slow,
+// or if the map shows it as down.
 func (r *localReplica) takeoverRank() int {
 	n := r.node
 	rank := 0

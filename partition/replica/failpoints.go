@@ -10,7 +10,7 @@ const (
 	ackAcrossTerms   failpoint = "ack across terms"   // count an acknowledgement of another term
 	forgetUnknown    failpoint = "forget unknown"     // forget a proposal whose outcome is unknown
 	growUnrequired   failpoint = "grow uncounted"     // propose a larger set before the learner is required
-	grantBeforeUp    failpoint = "grant before up"    // grant a lease before this node's PeerUp is applied
+	grantBeforeUp    failpoint = "grant before up"    // grant a lease before this node's "peer up" is applied
 	takeOverEarly    failpoint = "take early"         // take over after half of the takeover delay
 	forgetCommitted  failpoint = "forget committed"   // discard committed entries that the primary lacks
 	ownTime          failpoint = "own time"           // after a start, use the wall clock without asking peers

@@ -66,7 +66,7 @@ type LeaseGrant struct {
 	Version partition.Version // of the Heartbeat; 0 if the lease is denied
 	Sent    health.Instant    // of the Heartbeat
 	// MinVersion is the last ring version at which the sender took a partition over from the receiver, or that of the
-	// sender's PeerUp if it is later. The grant counts only if the receiver's map is at least that new. With an older
+	// sender's "peer up" if it is later. The grant counts only if the receiver's map is at least that new. With an older
 	// one it might not know yet that it has lost a partition.
 	MinVersion  partition.Version
 	Time        partition.Time       // as in Heartbeat

@@ -22,7 +22,7 @@ type Node struct {
 	// are any.
 	changefeedSeenAt health.Instant
 
-	// up is set once the map shows this incarnation's PeerUp, at ring version upAt. Until then the node may have
+	// up is set once the map shows this incarnation's "peer up", at ring version upAt. Until then the node may have
 	// forgotten a later map, so it grants, acknowledges, serves, proposes and deletes nothing.
 	up   bool
 	upAt partition.Version
@@ -55,7 +55,7 @@ type Node struct {
 }
 
 // New returns the Node of a process that starts now, with the given replicas in its store. It does nothing until
-// SetMap shows its PeerUp.
+// SetMap shows its "peer up", the Raft command by which a node announces each start.
 func New(cfg Config, stored map[partition.ID]partition.Position, now health.Instant) *Node {
 	hadEntries := false
 	for _, r := range stored {

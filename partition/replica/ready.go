@@ -49,7 +49,7 @@ type Write struct {
 	Keep Keep
 
 	replica *localReplica    // nil for a Drop
-	resets  int              // replica.resets when the write was made
+	resets  int              // localReplica.resets when the write was made
 	last    partition.Seq    // where the log ends after the write
 	from    partition.NodeID // the node that gets the ChunkAck, or 0
 }

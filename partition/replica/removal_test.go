@@ -68,9 +68,9 @@ func TestRemovalKeepsFormerReplica(t *testing.T) {
 		n := New(DefaultConfig(3, 1), map[partition.ID]partition.Position{0: {LogStart: 1}}, start)
 		n.SetMap(m, start)
 		n.Tick(start.Add(tick))
-		asks := slices.ContainsFunc(n.Messages(), func(out Outbound) bool { _, ok := out.Message.(*Detached); return ok })
-		if asks != (former == nil) {
-			t.Errorf("former replicas %v: node 3 asks whether it may delete its replica: %v", former, asks)
+		requested := slices.ContainsFunc(n.Messages(), func(out Outbound) bool { _, ok := out.Message.(*Detached); return ok })
+		if requested != (former == nil) {
+			t.Errorf("former replicas %v: node 3 asks whether it may delete its replica: %v", former, requested)
 		}
 	}
 }

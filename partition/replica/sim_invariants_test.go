@@ -19,7 +19,7 @@ import (
 //	 7  The data of a complete replica are the replay of its log's history.
 //	 8  When a primary finishes recovery, every in-sync replica has its log.
 //	 9  No incomplete or deleted replica is in sync.
-//	10  A node does nothing before it has applied its own PeerUp.
+//	10  A node does nothing before it has applied its own "peer up".
 //	11  An operation is in W at most once, and never if its client learned that it had no effect.
 //	14  A read returns the key's last value in W at some instant during the call.
 //	15  After the faults, every in-sync set reaches its target, replicas are equal, and no proposal stays open.

@@ -120,7 +120,7 @@ func (n *simNode) startClock() {
 	}
 }
 
-// proposeUp retries PeerUp until Raft has applied it.
+// proposeUp retries "peer up" until Raft has applied it.
 func (n *simNode) proposeUp(life int) {
 	n.w.after(time.Duration(1+n.w.rng.IntN(100))*time.Millisecond, func() {
 		if n.life != life || n.core == nil {

@@ -12,7 +12,7 @@ import (
 )
 
 // Removing a file revokes its content. A transient read error must not.
-func TestReloadTellsRemovedFileFromReadError(t *testing.T) {
+func TestReloadDistinguishesRemovedFileFromReadError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "file")
 		must := func(err error) {

@@ -15,12 +15,12 @@ import (
 const (
 	// maxReserveDivisor caps the reserve at an eighth of the disk.
 	maxReserveDivisor = 8
-	// diskInterval is how often the node polls the free space, which takes microseconds. fillingInterval applies below
-	// four times the reserve, because disks and memory can fill by hundreds of MiB a second.
-	diskInterval, fillingInterval = 250 * time.Millisecond, 25 * time.Millisecond
-	// reclaimInterval is how often the store is told to reclaim the space of deleted data.
+	// pollInterval is how often the node polls the free space, which takes microseconds. fastPollInterval applies once
+	// less than four times the reserve is free, because disks and memory can fill by hundreds of MiB a second.
+	pollInterval, fastPollInterval = 250 * time.Millisecond, 25 * time.Millisecond
+	// reclaimInterval is how often the space of deleted data is reclaimed.
 	reclaimInterval = 2 * time.Second
-	// After reclaiming, the store is left alone for reclaimBackoff times as long, so that it takes 2 % of the time.
+	// A reclaim is followed by a backoff of reclaimBackoff times its duration, so reclaiming takes 2 % of the time.
 	// maxReclaimBackoff keeps a long compaction from delaying the next one for hours. A full node does not back off.
 	reclaimBackoff    = 50
 	maxReclaimBackoff = time.Minute
@@ -33,13 +33,13 @@ const (
 // An in-memory node whose process has a memory limit is monitored in the same way, with the memory for records as
 // its disk.
 type Disk struct {
-	store    *storage.Store
-	reserve  int64  // below 0 means none
-	where    string // the data are, for messages
-	memory   Memory
-	log      *slog.Logger
-	space    atomic.Pointer[Space] // nil if there is no disk, and no limit
-	outdated atomic.Bool           // the node is full of data that others have deleted; see Reclaim
+	store          *storage.Store
+	reserve        int64  // in bytes, before the cap; 0 or less means none
+	location       string // the data directory, or words for the memory; for messages
+	memory         Memory
+	log            *slog.Logger
+	space          atomic.Pointer[Space] // nil if there is no disk, and no limit
+	fullOfOutdated atomic.Bool           // the node is full of data that others have deleted; see Reclaim
 }
 
 // Space is the result of the last poll, in bytes.
@@ -50,12 +50,12 @@ type Space struct {
 	ReadOnly bool   `json:"read_only"` // the node is full
 }
 
-// OpenDisk polls the space of the store, which is in dir or in memory, for the first time. reserve is how many bytes
-// must stay free on a disk.
+// OpenDisk returns a Disk for the store, which is in dir or in memory, and polls its space once. reserve is how many
+// bytes must stay free on a disk.
 func OpenDisk(store *storage.Store, dir string, reserve int, memory Memory, log *slog.Logger) (*Disk, error) {
-	d := &Disk{store: store, reserve: int64(reserve), where: dir, memory: memory, log: log}
+	d := &Disk{store: store, reserve: int64(reserve), location: dir, memory: memory, log: log}
 	if store.InMemory() {
-		d.reserve, d.where = math.MaxInt64, "the memory for records" // the flag is not about memory
+		d.reserve, d.location = math.MaxInt64, "the memory for records" // always the cap: --disk-reserve is for disks only
 	}
 	_, err := d.update()
 	if s := d.Space(); s != nil && !store.InMemory() && d.reserve > int64(s.Reserve) {
@@ -87,11 +87,11 @@ func (d *Disk) update() (changed bool, err error) {
 		s.Reserve = min(uint64(d.reserve), total/maxReserveDivisor)
 	}
 	wasFull := d.isFull()
-	wanted := s.Reserve
+	minFree := s.Reserve
 	if wasFull {
-		wanted = s.resumeAt()
+		minFree = s.resumeAt()
 	}
-	s.ReadOnly = free < wanted
+	s.ReadOnly = free < minFree
 	d.space.Store(&s)
 	return s.ReadOnly != wasFull, nil
 }
@@ -109,20 +109,21 @@ func (d *Disk) isFull() bool {
 // reserve is enough. Memory is freed at once, so an in-memory node needs none.
 func (d *Disk) acceptsReplicas() bool {
 	s := d.space.Load()
-	return s == nil || !s.ReadOnly || d.outdated.Load() && (d.store.InMemory() || s.Free > s.Reserve/2)
+	return s == nil || !s.ReadOnly || d.fullOfOutdated.Load() && (d.store.InMemory() || s.Free > s.Reserve/2)
 }
 
-// Watch polls the free space until ctx is done, and calls setFull with whether the replicas must refuse new data.
-func (d *Disk) Watch(ctx context.Context, setFull func(bool)) {
+// Monitor polls the free space until ctx is done, and calls setFull with whether the replicas must refuse new data.
+// For an in-memory node it also lowers the garbage collector's limit by what the records take outside Go's heap.
+func (d *Disk) Monitor(ctx context.Context, setFull func(bool)) {
 	failing := false
 	for s := d.Space(); s != nil; s = d.Space() {
 		setFull(!d.acceptsReplicas())
-		interval := diskInterval
+		interval := pollInterval
 		if d.store.InMemory() {
 			d.memory.LimitGo(s.Total - s.Free)
 		}
 		if s.Free < 4*s.Reserve && !s.ReadOnly {
-			interval = fillingInterval
+			interval = fastPollInterval
 		}
 		select {
 		case <-ctx.Done():
@@ -138,9 +139,9 @@ func (d *Disk) Watch(ctx context.Context, setFull func(bool)) {
 		case !changed:
 		case s.ReadOnly:
 			d.log.Error("nearly full: this node takes no new values until there is more space",
-				"where", d.where, "free", s.Free, "reserve", s.Reserve)
+				"where", d.location, "free", s.Free, "reserve", s.Reserve)
 		default:
-			d.log.Info("there is space again", "where", d.where, "free", s.Free)
+			d.log.Info("there is space again", "where", d.location, "free", s.Free)
 		}
 	}
 }
@@ -160,7 +161,7 @@ func (d *Disk) Reclaim(ctx context.Context, isOutdated func(stored uint64) bool)
 		}
 		start := time.Now()
 		if start.Before(next) && !d.isFull() {
-			d.outdated.Store(false)
+			d.fullOfOutdated.Store(false)
 			continue
 		}
 		err := d.store.Reclaim(ctx, d.isFull())
@@ -171,7 +172,7 @@ func (d *Disk) Reclaim(ctx context.Context, isOutdated func(stored uint64) bool)
 			d.log.Warn("the space of deleted data is not reclaimed yet: retrying", "error", err)
 		}
 		failing = err != nil
-		d.outdated.Store(d.isFull() && isOutdated(d.Stored()))
+		d.fullOfOutdated.Store(d.isFull() && isOutdated(d.Stored()))
 	}
 }
 
@@ -186,5 +187,5 @@ func (d *Disk) Err() error {
 		remedy = "delete keys, or start it with a higher memory limit, of which half is for records (GOMEMLIMIT, or the limit of its container)"
 	}
 	return fmt.Errorf("%w: this node takes no new values until %d MiB are free in %s, and now there are %d; %s",
-		partition.ErrUnavailable, (s.resumeAt()+1<<20-1)>>20, d.where, s.Free>>20, remedy)
+		partition.ErrUnavailable, (s.resumeAt()+1<<20-1)>>20, d.location, s.Free>>20, remedy)
 }

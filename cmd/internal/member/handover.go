@@ -30,7 +30,7 @@ func (mb *Member) HandOver(ctx context.Context) {
 }
 
 // whileLeaderKnown returns a context that is also cancelled when there has been no leader for raftStopTimeout. No
-// handover is possible then, as when a majority of the voters has stopped before this node.
+// handover is possible then, as when a quorum of the voters has stopped before this node.
 func (mb *Member) whileLeaderKnown(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	mb.wg.Go(func() {

@@ -159,7 +159,7 @@ func (mb *Member) openHost(ctx context.Context) error {
 	c, r := mb.cfg.Host, &mb.Record
 	c.Self, c.Incarnation, c.Generation = r.Node, r.Incarnation, r.Generation
 	c.Net, c.Cluster, c.Logger = mb.net, mb.Raft, mb.Log
-	c.KeepReplica, c.UnservedErr = mb.KeepsReplica, mb.whyUnserved
+	c.KeepReplica, c.UnservedErr = mb.KeepsReplica, mb.unservedErr
 	if r.Bootstrap != nil && r.Bootstrap.Left {
 		c.KeepTombstonesUpTo = 1 // while the node is standalone
 	}

@@ -19,21 +19,21 @@ const shutdownRequestTimeout = 5 * time.Second
 // errStopping is the error of a request that has exceeded shutdownRequestTimeout.
 var errStopping = errors.New("this node is stopping, and other nodes that the request needs do not answer")
 
-// whyUnserved is host.Config.UnservedErr. When all nodes stop together, Raft commits nothing more, as without a quorum.
+// unservedErr is host.Config.UnservedErr. When all nodes stop together, Raft commits nothing more, as without a quorum.
 // A write would then wait forever for a replica whose node has exited.
-func (mb *Member) whyUnserved(p partition.ID, elapsed time.Duration) error {
+func (mb *Member) unservedErr(p partition.ID, elapsed time.Duration) error {
 	if elapsed > shutdownRequestTimeout && mb.cfg.Stopping.Err() != nil {
 		return errStopping
 	}
-	return mb.Quorum.whyUnserved(p, elapsed)
+	return mb.Quorum.unservedErr(p, elapsed)
 }
 
-// whyUnserved returns why a partition cannot be served until an operator starts a node or gives up its data; nil if
+// unservedErr returns why a partition cannot be served until an operator starts a node or gives up its data; nil if
 // it is served, or soon will be.
 //
 // elapsed is how long a request has been retried. Without a quorum, a request that takes longer than an election must
 // be waiting for a change of the map. Example: the primary has restarted, and cannot commit its new incarnation.
-func (q *Quorum) whyUnserved(p partition.ID, elapsed time.Duration) error {
+func (q *Quorum) unservedErr(p partition.ID, elapsed time.Duration) error {
 	m, l := q.raft.Map(), q.loss()
 	switch {
 	case m == nil:

@@ -50,7 +50,7 @@
 //	goroutine                          started by                     awaited by
 //	HTTP server                        Open                           Node.Close
 //	finishStart, then discovery.run    Open                           Node.Close
-//	Disk.Watch, Disk.Reclaim           Open                           Node.Close
+//	Disk.Monitor, Disk.Reclaim         Open                           Node.Close
 //	security.watch                     Open                           Node.Close
 //	Clock.SavePeriodically             Open                           Node.Close
 //	a join, leave or recovery          changeLock.runWithoutQuorum    Node.Close

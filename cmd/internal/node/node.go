@@ -114,7 +114,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	})
 	n.changes.lock() // for finishStart
 	n.wg.Go(func() { n.finishStart(n.ctx) })
-	n.wg.Go(func() { n.disk.Watch(n.ctx, n.memberships.setFull) })
+	n.wg.Go(func() { n.disk.Monitor(n.ctx, n.memberships.setFull) })
 	n.wg.Go(func() {
 		n.disk.Reclaim(n.ctx, func(stored uint64) bool { return hasMissedDeletes(n.ctx, n.membership(), stored) })
 	})

@@ -11,7 +11,7 @@ import (
 // Serving returns nil if this node serves keys, and otherwise the reason. While nodes are down, it may serve only
 // some keys.
 func (n *Node) Serving() error {
-	if reason := n.whyNotServing(); reason != "" {
+	if reason := n.notServingReason(); reason != "" {
 		return fmt.Errorf("%w: %s", partition.ErrUnavailable, reason)
 	}
 	mbr := n.membership()
@@ -21,7 +21,7 @@ func (n *Node) Serving() error {
 	return nil
 }
 
-func (n *Node) whyNotServing() string {
+func (n *Node) notServingReason() string {
 	return cmp.Or(n.gate.closedReason(), n.discovery.refusalReason(n.membership()))
 }
 

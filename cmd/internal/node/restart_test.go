@@ -186,8 +186,8 @@ func (c *cluster) expectServed(names []string, value string, all bool) {
 	c.t.Helper()
 	for _, name := range names {
 		c.eventually(time.Minute, "in the cluster", func() error {
-			if why := c.node(name).whyNotServing(); why != "" {
-				return errors.New(why)
+			if reason := c.node(name).notServingReason(); reason != "" {
+				return errors.New(reason)
 			}
 			return nil
 		})

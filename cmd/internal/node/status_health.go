@@ -31,7 +31,8 @@ const noKeysSummary = "no key can be read or written"
 // evaluate sets Health, Summary, Reasons and Notes. dht status and the console show them in this order: the impact
 // on clients, what is missing, what to do. Each "; " starts a new line there.
 //
-// problem is member.Quorum.Problem. noLeader is true if this node has no Raft leader.
+// problem describes a quorum loss or unserved partitions, with advice, or is "" (member.Quorum.Problem).
+// noLeader is true if this node has no Raft leader.
 func (s *Status) evaluate(m *partition.Map, problem string, noLeader bool, replaceAfter time.Duration) {
 	s.Reasons = []string{}
 	s.evaluateKeys(m, noLeader)
@@ -73,22 +74,22 @@ func (s *Status) evaluate(m *partition.Map, problem string, noLeader bool, repla
 // the operator cannot do better: of two zones, one always has at least half of the voters.
 func (s *Status) evaluateZones(m *partition.Map) {
 	addNote := func(format string, args ...any) { s.Notes = append(s.Notes, fmt.Sprintf(format, args...)) }
-	nodes, voters, all := make(map[string][]NodeStatus), make(map[string]int), 0
+	nodes, voters, totalVoters := make(map[string][]NodeStatus), make(map[string]int), 0
 	for _, n := range s.Nodes {
 		if n.State != NodeLeaving {
 			nodes[n.Zone] = append(nodes[n.Zone], n)
 		}
 		if n.Voter {
 			voters[n.Zone]++
-			all++
+			totalVoters++
 		}
 	}
 	zones := slices.SortedFunc(maps.Keys(nodes), func(a, b string) int {
 		return cmp.Or(cmp.Compare(len(nodes[a]), len(nodes[b])), cmp.Compare(a, b))
 	})
-	if outside := nodes[""]; len(outside) > 0 {
+	if zoneless := nodes[""]; len(zoneless) > 0 {
 		if len(zones) > 1 {
-			addNote("replicas are not spread over the zones yet, because these nodes have no zone: %s; start them again with --zone", formatNames(outside))
+			addNote("replicas are not spread over the zones yet, because these nodes have no zone: %s; start them again with --zone", formatNames(zoneless))
 		}
 		return
 	}
@@ -96,28 +97,28 @@ func (s *Status) evaluateZones(m *partition.Map) {
 		addNote("if zone %s fails, no key can be read or written, because all nodes are there; start nodes in other zones", zones[0])
 		return
 	}
-	needed := slices.DeleteFunc(slices.Clone(zones), func(zone string) bool { return 2*(all-voters[zone]) > all })
-	if len(needed) > 0 {
+	critical := slices.DeleteFunc(slices.Clone(zones), func(zone string) bool { return 2*(totalVoters-voters[zone]) > totalVoters })
+	if len(critical) > 0 {
 		where := "another zone"
 		if len(zones) == 2 {
 			where = "a third zone"
 		}
 		addNote("if zone %s fails, keys cannot be read or written, because Raft would lose its quorum; start a node in %s",
-			strings.Join(needed, " or "), where)
+			strings.Join(critical, " or "), where)
 	}
 	remedy := "start more nodes in zone " + zones[0] // the smallest one
 	if !s.Settled {
 		remedy = "the nodes are rebalancing"
 	}
-	inOne := 0
+	singleZone := 0
 	for _, count := range m.UnservedWithout() {
-		inOne += count
+		singleZone += count
 	}
 	switch lacking := m.LackingZones(); {
 	case m.WantedCopies() == 1:
 		addNote("if any zone fails, some keys cannot be read or written, because each key has only one replica")
-	case inOne > 0:
-		addNote("%s all replicas in one zone: if it fails, they cannot be read or written; %s", s.partitionsPhrase(inOne, "has", "have"), remedy)
+	case singleZone > 0:
+		addNote("%s all replicas in one zone: if it fails, they cannot be read or written; %s", s.partitionsPhrase(singleZone, "has", "have"), remedy)
 	case lacking > 0:
 		addNote("%s replicas in fewer zones than possible, because the zones differ too much in size; %s", s.partitionsPhrase(lacking, "has", "have"), remedy)
 	}
@@ -129,11 +130,11 @@ func (s *Status) reportSingleZoneWrites(m *partition.Map) {
 	if !m.HasZones() || m.WantedCopies() == 1 || !slices.ContainsFunc(m.Peers, isOther) {
 		return
 	}
-	inOne := member.CountRows(m, func(row *partition.Row) bool {
+	singleZone := member.CountRows(m, func(row *partition.Row) bool {
 		return !row.IsShort() && !m.IsSilent(row.Primary) && spread.Of(m, row.InSync) < spread.TwoZones
 	})
-	if inOne > 0 {
-		s.addReason("%s writes in one zone alone; if that zone is lost too, so are these writes", s.partitionsPhrase(inOne, "acknowledges", "acknowledge"))
+	if singleZone > 0 {
+		s.addReason("%s writes in one zone alone; if that zone is lost too, so are these writes", s.partitionsPhrase(singleZone, "acknowledges", "acknowledge"))
 	}
 }
 
@@ -154,15 +155,15 @@ func (s *Status) isWholeZone(down []NodeStatus) bool {
 
 // reportZoneDown says that a whole zone is down, and what becomes of it.
 func (s *Status) reportZoneDown(down []NodeStatus, m *partition.Map, problem string, replaceAfter time.Duration) {
-	zone := down[0]
+	zone := down[0] // stands in for the zone, to reuse the phrases for a node
 	zone.Name = "zone " + zone.Zone
-	since := zone.downPhrase()
-	zone.Name = "NAME" // in a command for each of its nodes
+	downFor := zone.downPhrase()
+	zone.Name = "NAME" // the placeholder in "dht forget NAME"
 	remedy := zone.downRemedy(m, problem, replaceAfter, s.shortfallPhrase("", zone.Zone))
 	if problem != "" { // problem says what to do if its data is lost
 		remedy = "; if only the network to it is cut, mend that: its data is not lost"
 	}
-	s.addReason("%s, with %s%s", since, formatNames(down), remedy)
+	s.addReason("%s, with %s%s", downFor, formatNames(down), remedy)
 }
 
 // reportManyDown says that many nodes are down, then what to do, and last which ones they are.
@@ -178,19 +179,19 @@ func (s *Status) reportManyDown(down []NodeStatus, problem string) {
 	s.addReason("%s", who)
 }
 
-// evaluateKeys finds out which keys can be read and written.
+// evaluateKeys sets Health and Summary by which keys can be read and written.
 func (s *Status) evaluateKeys(m *partition.Map, noLeader bool) {
-	waiting, isHanging := 0, false // partitions whose primary does not respond
+	waiting, failoverOverdue := 0, false // waiting counts the partitions whose primary does not respond
 	for _, n := range s.Nodes {
 		if !n.Answers {
 			waiting += n.Primaries
-			isHanging = isHanging || n.State == NodeDown && n.Primaries > 0 // failover usually comes before a node is marked down
+			failoverOverdue = failoverOverdue || n.State == NodeDown && n.Primaries > 0 // failover usually comes before a node is marked down
 		}
 	}
-	short, unwritable, full := 0, member.CountUnwritable(health.View{Map: m}), s.countFull(m)
+	underReplicated, unwritable, full := 0, member.CountUnwritable(health.View{Map: m}), s.countFull(m)
 	for missing, count := range s.Lacking {
 		if missing < m.WantedCopies() { // the others are unserved
-			short += count
+			underReplicated += count
 		}
 	}
 	isServing := func(n NodeStatus) bool { return n.NodeReport != nil && n.Serving }
@@ -202,7 +203,7 @@ func (s *Status) evaluateKeys(m *partition.Map, noLeader bool) {
 		s.Summary = s.partitionsPhrase(s.Unserved, "cannot", "cannot") + " be read or written"
 	case waiting > 0:
 		s.Summary = "requests for " + s.partitionsPhrase(waiting, "may wait", "may wait") + " until another node takes over"
-		if !isHanging {
+		if !failoverOverdue {
 			s.Health = Degraded
 		}
 	case unwritable > 0:
@@ -211,8 +212,8 @@ func (s *Status) evaluateKeys(m *partition.Map, noLeader bool) {
 		s.Summary = "all keys can be read, but " + s.partitionsPhrase(full, "takes", "take") + " no new values, because there is no space"
 	default:
 		s.Health, s.Summary = Healthy, "all keys can be read and written"
-		if short > 0 {
-			s.Health, s.Summary = Degraded, s.Summary+", but "+s.partitionsPhrase(short, "has", "have")+" too few replicas"
+		if underReplicated > 0 {
+			s.Health, s.Summary = Degraded, s.Summary+", but "+s.partitionsPhrase(underReplicated, "has", "have")+" too few replicas"
 		}
 		return
 	}
@@ -309,8 +310,8 @@ func (s *NodeStatus) downPhrase() string {
 }
 
 // downRemedy says what will happen to a down node, or what to do. It is "" if problem covers that for all nodes.
-// short is from Status.shortfallPhrase.
-func (s *NodeStatus) downRemedy(m *partition.Map, problem string, replaceAfter time.Duration, short string) string {
+// shortfall is from Status.shortfallPhrase.
+func (s *NodeStatus) downRemedy(m *partition.Map, problem string, replaceAfter time.Duration, shortfall string) string {
 	up := 0
 	for _, p := range m.Peers {
 		if p.State == partition.Active {
@@ -324,7 +325,7 @@ func (s *NodeStatus) downRemedy(m *partition.Map, problem string, replaceAfter t
 	case up < m.WantedCopies():
 		return "; start it again, or let another node join"
 	case p.State == partition.Down && s.Since != nil:
-		return fmt.Sprintf("; the others rebuild its replicas if it is not back in %s%s", formatDuration(replaceAfter-time.Since(*s.Since)), short)
+		return fmt.Sprintf("; the others rebuild its replicas if it is not back in %s%s", formatDuration(replaceAfter-time.Since(*s.Since)), shortfall)
 	}
 	return ""
 }

@@ -157,7 +157,7 @@ func replicatingOf(v health.View, reports map[partition.NodeID]*NodeReport) *Rep
 		c.BytesLeft = c.BytesLeft / int64(counted) * int64(c.Replicas)
 	}
 	if fastest > 0 && !c.Stalled {
-		// No primary can send for another, so the last one to finish decides. One without a rate has just begun.
+		// No primary can send for another, so the last one to finish decides. One without a rate has just started.
 		for _, b := range backlogs {
 			c.SecondsLeft = max(c.SecondsLeft, math.Ceil(float64(b.work())/cmp.Or(b.Rate, fastest)))
 		}

@@ -48,12 +48,12 @@ func main() {
 		if err := json.Unmarshal(lines.Bytes(), r); err != nil {
 			panic(err)
 		}
-		go answer(r)
+		go execute(r)
 	}
 }
 
-// answer carries out a call and says how it has ended.
-func answer(r *request) {
+// execute runs a call and reports its outcome.
+func execute(r *request) {
 	ctx, cancel := context.WithCancel(context.Background())
 	if r.Table.Timeout > 0 {
 		ctx, cancel = context.WithTimeout(ctx, seconds(r.Table.Timeout))
@@ -70,7 +70,7 @@ func answer(r *request) {
 	case err != nil:
 		end = "TableError: " + err.Error()
 	}
-	tell(r.ID, "end", end)
+	report(r.ID, "end", end)
 }
 
 func clientOf(r *request) *client.Client {
@@ -85,7 +85,7 @@ func clientOf(r *request) *client.Client {
 
 func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
 
-func tell(id int, name string, value any) {
+func report(id int, name string, value any) {
 	mu.Lock()
 	defer mu.Unlock()
 	if err := output.Encode(map[string]any{"id": id, name: value}); err != nil {
@@ -93,7 +93,7 @@ func tell(id int, name string, value any) {
 	}
 }
 
-// run carries out a call and tells its results.
+// run makes a call and reports its results.
 func run(ctx context.Context, c *client.Client, r *request) error {
 	a := &r.Args
 	condition := client.Condition{IfAbsent: a.Absent, IfVersion: a.Version}
@@ -129,19 +129,19 @@ func run(ctx context.Context, c *client.Client, r *request) error {
 		panic(r.Call)
 	}
 	if err == nil {
-		tell(r.ID, "value", result)
+		report(r.ID, "value", result)
 	}
 	return err
 }
 
-// follow tells each state of a prefix that has one key.
+// follow reports each state of a prefix that has one key.
 func follow(ctx context.Context, c *client.Client, r *request) error {
 	for event, err := range c.Watch(ctx, client.Watching{Prefix: r.Args.Prefix}) {
 		if err != nil {
 			return err
 		}
 		if event.Kind == record.EventPut {
-			tell(r.ID, "value", map[string]string{event.Key: string(event.Value)})
+			report(r.ID, "value", map[string]string{event.Key: string(event.Value)})
 		}
 	}
 	return nil
@@ -153,7 +153,7 @@ func lock(ctx context.Context, c *client.Client, r *request) error {
 	mu.Unlock()
 	switch r.Call {
 	case "held":
-		tell(r.ID, "value", l.Context().Err() == nil)
+		report(r.ID, "value", l.Context().Err() == nil)
 	case "unlock":
 		_ = l.Unlock(ctx) // the call "lock" tells whether the lock was lost
 	default:
@@ -164,7 +164,7 @@ func lock(ctx context.Context, c *client.Client, r *request) error {
 		mu.Lock()
 		locks[r.ID] = l
 		mu.Unlock()
-		tell(r.ID, "value", l.Token())
+		report(r.ID, "value", l.Token())
 		<-l.Context().Done()
 		if cause := context.Cause(l.Context()); !errors.Is(cause, context.Canceled) {
 			return cause

@@ -30,12 +30,13 @@ import (
 // Each partition is a point-in-time snapshot, and partitions may come in any order. If reading one breaks off, it
 // is written again from its start, and readers ignore the incomplete attempt.
 //
-// A backup of a key prefix has it in "prefix64" on the first line. Releases that do not know this member still
+// A backup of a key prefix has it in "prefix64" on the first line. Releases that do not know this field still
 // restore such a file correctly, because a restore never deletes a key.
 //
-// The node appends a space to the last line of a snapshot, and announces that in "end". So the file itself proves
-// that each partition is complete, even if a proxy has passed off a broken connection as the end of a response.
-// Older releases announce no end, and their snapshots are assumed to be complete.
+// The field "end" of a snapshot marker is a terminator, one space, which the node appends to the snapshot's last
+// line. (The event "end" is the file's trailer.) So the file itself proves that each partition is complete, even if
+// a proxy has passed off a broken connection as the end of a response. Older releases send no terminator, and their
+// snapshots are assumed to be complete.
 //
 // POST /db ignores the marker lines, so in an emergency it accepts a backup as it is:
 //
@@ -54,11 +55,11 @@ type marker struct {
 	Keys       *int       `json:"keys,omitempty"`
 	SHA256     string     `json:"sha256,omitempty"`
 	Time       *time.Time `json:"time,omitempty"`
-	End        string     `json:"end,omitempty"` // the suffix of the snapshot's last line
+	End        string     `json:"end,omitempty"` // the terminator of the snapshot's last line
 }
 
-// endsWith reports whether line may be the last one of the snapshot that m starts.
-func (m *marker) endsWith(line []byte) bool {
+// isLastLine reports whether line may be the last one of the snapshot that m starts.
+func (m *marker) isLastLine(line []byte) bool {
 	return m.Event == "snapshot" && bytes.HasSuffix(line, []byte(m.End+"\n"))
 }
 
@@ -67,10 +68,10 @@ const markerPrefix = `{"event":`
 
 // backupWriter checksums and compresses a backup file. Its first error is sticky.
 type backupWriter struct {
-	zstd   *zstd.Encoder
-	sum    hash.Hash
-	inLine bool // the last byte written was not a newline
-	err    error
+	zstd    *zstd.Encoder
+	sum     hash.Hash
+	midLine bool // the last byte written was not a newline
+	err     error
 }
 
 func newBackupWriter(w io.Writer) (*backupWriter, error) {
@@ -86,14 +87,14 @@ func (b *backupWriter) Write(text []byte) (int, error) {
 	if b.err == nil && len(text) > 0 {
 		b.sum.Write(text)
 		_, b.err = b.zstd.Write(text)
-		b.inLine = text[len(text)-1] != '\n'
+		b.midLine = text[len(text)-1] != '\n'
 	}
 	return len(text), b.err
 }
 
 // endLine terminates a line that has broken off.
 func (b *backupWriter) endLine() {
-	if b.inLine {
+	if b.midLine {
 		_, _ = b.Write([]byte("\n")) // b.err has the error
 	}
 }
@@ -129,23 +130,23 @@ var ErrDamaged = errors.New("the file is not a complete backup")
 func OpenBackup(file io.ReadSeeker) (*OpenedBackup, error) {
 	b := &OpenedBackup{file: file}
 	var snapshot marker // of the current partition
-	last := 0           // the current partition
-	var keys []int
-	var complete []bool
-	end, err := b.read(func(line []byte, m *marker) error {
+	current := 0        // the partition being read
+	var keys []int      // by partition
+	var complete []bool // by partition
+	trailer, err := b.read(func(line []byte, m *marker) error {
 		switch {
 		case m.Event == "backup":
 			b.Cluster, b.Time, b.Prefix, b.attempts = m.Cluster, *m.Time, string(m.Prefix), make([]int, m.Partitions)
 			keys, complete = make([]int, m.Partitions), make([]bool, m.Partitions)
 			return nil
 		case m.Event == "snapshot":
-			snapshot, last = *m, *m.Partition
-			b.attempts[last]++
-			keys[last] = 0
+			snapshot, current = *m, *m.Partition
+			b.attempts[current]++
+			keys[current] = 0
 		default:
-			keys[last]++
+			keys[current]++
 		}
-		complete[last] = snapshot.endsWith(line)
+		complete[current] = snapshot.isLastLine(line)
 		return nil
 	})
 	if err != nil {
@@ -154,21 +155,21 @@ func OpenBackup(file io.ReadSeeker) (*OpenedBackup, error) {
 	for _, n := range keys {
 		b.Keys += n
 	}
-	if end.Keys == nil || *end.Keys != b.Keys || slices.Contains(complete, false) {
+	if trailer.Keys == nil || *trailer.Keys != b.Keys || slices.Contains(complete, false) {
 		return nil, fmt.Errorf("%w: it lacks keys", ErrDamaged)
 	}
 	return b, nil
 }
 
 // read calls fn with each line but the trailer, which it verifies and returns. m is empty for a record.
-func (b *OpenedBackup) read(fn func(line []byte, m *marker) error) (end marker, err error) {
+func (b *OpenedBackup) read(fn func(line []byte, m *marker) error) (trailer marker, err error) {
 	if _, err := b.file.Seek(0, io.SeekStart); err != nil {
-		return end, err
+		return trailer, err
 	}
 	const window = 8 << 20 // limits the memory even if the frame header is corrupt
 	z, err := zstd.NewReader(b.file, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(window))
 	if err != nil {
-		return end, err
+		return trailer, err
 	}
 	defer z.Close()
 	in, sum := bufio.NewReaderSize(z, 64<<10), sha256.New()
@@ -176,29 +177,29 @@ func (b *OpenedBackup) read(fn func(line []byte, m *marker) error) (end marker, 
 		line, err := lines.Read(in)
 		switch {
 		case err == io.EOF, errors.Is(err, io.ErrUnexpectedEOF):
-			return end, fmt.Errorf("%w: it is truncated", ErrDamaged)
+			return trailer, fmt.Errorf("%w: it is truncated", ErrDamaged)
 		case errors.Is(err, zstd.ErrMagicMismatch):
-			return end, fmt.Errorf("%w: dht backup did not write it; for the output of dht export, use dht import", ErrDamaged)
+			return trailer, fmt.Errorf("%w: dht backup did not write it; for the output of dht export, use dht import", ErrDamaged)
 		case err != nil:
-			return end, fmt.Errorf("%w: %w", ErrDamaged, err)
+			return trailer, fmt.Errorf("%w: %w", ErrDamaged, err)
 		}
 		m, err := parseMarker(line, partitions)
 		if err != nil {
-			return end, err
+			return trailer, err
 		}
 		partitions = max(partitions, m.Partitions)
 		if m.Event == "end" {
 			if m.SHA256 != hex.EncodeToString(sum.Sum(nil)) {
-				return end, fmt.Errorf("%w: its checksum is wrong", ErrDamaged)
+				return trailer, fmt.Errorf("%w: its checksum is wrong", ErrDamaged)
 			}
 			if _, err := in.ReadByte(); err != io.EOF {
-				return end, fmt.Errorf("%w: there is data after its end", ErrDamaged)
+				return trailer, fmt.Errorf("%w: there is data after its end", ErrDamaged)
 			}
 			return m, nil
 		}
 		sum.Write(line)
 		if err := fn(line, &m); err != nil {
-			return end, err
+			return trailer, err
 		}
 	}
 }
