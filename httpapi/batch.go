@@ -274,9 +274,9 @@ func (b *batch) respond(line *batchLine) {
 // respondLarge reads a large value and writes it as the result.
 func (b *batch) respondLarge(line *batchLine) {
 	value, err := b.ops.ReadLarge(b.ctx, &line.BatchOp)
-	defer value.Close()
 	a := record.Answer{Status: http.StatusOK}
 	if err == nil {
+		defer value.Close()
 		err = b.fillGet(&a, &value.Result)
 	}
 	b.results.throttle(func() { b.writeResult(line, &a, err) })

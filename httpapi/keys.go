@@ -275,9 +275,12 @@ func (k *keyHandler) renewAndRead(w http.ResponseWriter, r *http.Request, key *k
 // sendRenewed responds with the key's value, if it still has the version that was renewed.
 func sendRenewed(w http.ResponseWriter, r *http.Request, key *kv.Key, renewed partition.Stamp) (sent bool, err error) {
 	value, err := key.Get(r.Context(), func(stamp partition.Stamp) bool { return stamp == renewed })
-	defer value.Close()
-	if err != nil || value.Record.Stamp != renewed {
+	if err != nil {
 		return false, err
+	}
+	defer value.Close()
+	if value.Record.Stamp != renewed {
+		return false, nil
 	}
 	w.Header().Add("Preference-Applied", "return=representation")
 	return true, sendRecord(w, r, &value.Record)

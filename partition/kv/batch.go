@@ -126,7 +126,7 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 	return nil
 }
 
-// ReadLarge reads the value that Execute has left out. The caller closes it, even after an error.
+// ReadLarge reads the value that Execute has left out. The caller closes it.
 func (b *Batch) ReadLarge(ctx context.Context, op *BatchOp) (Value, error) {
 	if op.Result.Record.LeftOut == 0 { // so Execute has checked the permission
 		return Value{}, errorf(Invalid, "no value was left out")
@@ -160,6 +160,7 @@ func (b *Batch) prepare(op *BatchOp) *partition.Request {
 	op.Op.Key, op.Background = []byte(op.Key), b.opts.Background || isRestore
 	if op.Op.Kind == partition.OpPut || isRestore {
 		op.Op.Value = op.Content.Value()
+		op.Content = partition.Content{} // Value may have copied it, and only one of the two is reserved
 	}
 	if isRestore {
 		b.limitRestore(&op.Op)

@@ -47,7 +47,7 @@ func (k *Key) check(need Permission, mayCreate bool) error {
 	return cmp.Or(k.Authorize(need), CheckKey(k.name, mayCreate))
 }
 
-// Get reads the key. The caller closes the Value, even after an error.
+// Get reads the key. The caller closes the Value.
 //
 // wanted reports whether the client needs the value of a version; nil means that it always does. If it does not, as
 // in a conditional read, a large value is left out.
@@ -69,6 +69,9 @@ func (k *Key) GetWhen(ctx context.Context, state partition.Wait, poll *LongPoll,
 		v, err = k.service.read(ctx, k.name, wanted)
 		return v.Record.Stamp, false, err
 	})
+	if err != nil {
+		v.Close()
+	}
 	return v, err
 }
 

@@ -6,7 +6,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// Value is the result of a read. A large one counts towards Limits.LargeBytes until it is closed.
+// Value is the result of a read. A large one counts towards Limits.LargeBytes until it is closed. After an
+// error it holds nothing but Info, and need not be closed.
 type Value struct {
 	partition.Result
 	memory Reservation
@@ -34,6 +35,9 @@ func (s *Service) read(ctx context.Context, key string, wanted func(partition.St
 		}
 		v.Result, err = s.readOnce(ctx, key, size)
 		minSize = min(2*size, s.limits.ValueBytes+partition.MaxFields)
+	}
+	if err != nil {
+		v.Close()
 	}
 	return v, err
 }

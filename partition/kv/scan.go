@@ -147,9 +147,12 @@ func (l Loader) Load(ctx context.Context, item *partition.Listed, f func(Entry) 
 		return f(Entry{Key: item.Key, Record: item.Record, TTL: item.TTL})
 	}
 	v, err := l.service.read(ctx, string(item.Key), nil)
-	defer v.Close()
-	if err != nil || !v.Found {
+	if err != nil {
 		return err
+	}
+	defer v.Close()
+	if !v.Found {
+		return nil
 	}
 	return f(Entry{Key: item.Key, Record: v.Record, TTL: v.TTL, Large: true})
 }
