@@ -55,7 +55,7 @@ func (s *sizeBench) startPebble(d dataset) *barePebble {
 // pebbleRow returns a row that runs w on bare Pebble, with fsync. Its CPU time and memory are those of this whole
 // process.
 func (s *sizeBench) pebbleRow(w workload, p *barePebble) *row {
-	run := s.workloadRunner(w, p.data, s.connections, func(_ context.Context, _ int, key string, value []byte) error {
+	run := s.workloadRunner(w, p.data, s.clientsFor(w), func(_ context.Context, _ int, key string, value []byte) error {
 		switch {
 		case value != nil:
 			return p.Set([]byte(key), value, pebble.Sync)

@@ -26,6 +26,15 @@ type workload struct {
 // maxScanLength is the length of the longest scan. All lengths from 1 are equally likely.
 const maxScanLength = 100
 
+// clientsFor returns how many clients run a workload. A scan takes as much CPU as a thousand GETs, so a few clients
+// saturate a node, and its admission control would reject the requests of 64.
+func (s *sizeBench) clientsFor(w workload) int {
+	if w.scans {
+		return min(s.connections, 8)
+	}
+	return s.connections
+}
+
 // workloads returns A, B, C and E, each with Zipfian and with uniform keys. Those that write least come first.
 func workloads() (all []workload) {
 	for _, w := range []workload{{name: "C", reads: 1}, {name: "B", reads: 0.95}, {name: "E", reads: 0.95, scans: true}, {name: "A", reads: 0.5}} {
@@ -94,7 +103,7 @@ func (s *sizeBench) ycsbRow(name string, w workload, f fixture) *row {
 	all := servers(f.nodes...)
 	r := &row{name: name, load: s.ycsbLoad(w, randomValueProtocol{}, f.data, all), servers: all}
 	if w.scans {
-		r.run = s.workloadRunner(w, f.data, s.connections, func(ctx context.Context, client int, key string, value []byte) error {
+		r.run = s.workloadRunner(w, f.data, s.clientsFor(w), func(ctx context.Context, client int, key string, value []byte) error {
 			n := f.nodes[client%len(f.nodes)]
 			if value != nil {
 				return n.Put(key, string(value))
