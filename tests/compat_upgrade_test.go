@@ -30,7 +30,7 @@ var nextRelease = []edit{
 	{"partition/entry.go", "Expires: e.Expires,", "Expires: e.Expires, Author: e.Author,"},
 	{"partition/storage/format.go", "n := dataHeaderLen", "n := dataHeaderLen\nif rec.Author != 0 { n += 8 }"},
 	{"partition/storage/format.go", "rec.LeftOut != 0, isSummed(rec))", "rec.LeftOut != 0, isSummed(rec), rec.Author != 0)"},
-	{"partition/storage/format.go", "length := dataHeaderLen + sumLen", "length := dataHeaderLen + sumLen\nif buf[12]&16 != 0 { length += 8 }"},
+	{"partition/storage/format.go", "length := dataHeaderLen + checksumLen", "length := dataHeaderLen + checksumLen\nif buf[12]&16 != 0 { length += 8 }"},
 	{"partition/storage/format.go", "segmented, summed)", "segmented, summed, rec.Author != 0)"},
 	{"partition/storage/format.go", "rest := buf[dataHeaderLen:]",
 		"rest := buf[dataHeaderLen:]\nif rec.Author != 0 { binary.BigEndian.PutUint64(rest, uint64(rec.Author)); rest = rest[8:] }"},
