@@ -119,7 +119,7 @@ race-host:
 	@$(RACE) ./partition/host
 
 race-parts:
-	@$(RACE) ./transport ./httpapi ./fsm/... ./cmd/dht ./httpapi/client ./partition/storage/memory ./partition/router
+	@$(RACE) ./transport ./httpapi ./fsm/... ./cmd/dht ./httpapi/client ./partition/storage/memory ./partition/router ./partition/kv
 
 race-nodes:
 	@$(RACE) -run 'AtRandom|SecretRotation|Recovered|SecondCluster|Disk' ./cmd/internal/node
