@@ -97,7 +97,7 @@ type Violation struct {
 
 func (f Violation) String() string {
 	if f.Unsure {
-		return f.Key + ": its history is too hard to judge"
+		return f.Key + ": the check of its history timed out"
 	}
 	return fmt.Sprintf("%s: no register can have this history:\n%s", f.Key, f.history.Explain(f.Key))
 }
