@@ -26,8 +26,12 @@ type (
 		Address() string
 		At(address string) *client.Client
 		Backup(ctx context.Context, w io.Writer, progress func(partitions, of, keys int)) (keys int, err error)
+		BackupWith(ctx context.Context, w io.Writer, options client.BackupOptions) (keys int, err error)
 		Batch(ctx context.Context, operations iter.Seq[record.Operation]) iter.Seq2[record.Answer, error]
+		CancelLeave(ctx context.Context) error
 		Close()
+		Configure(ctx context.Context, change client.SettingsChange) (*client.Settings, error)
+		Count(ctx context.Context, prefix string) (int64, error)
 		Delete(ctx context.Context, key string, condition client.Condition) (existed bool, err error)
 		Forget(ctx context.Context, name string, loseData bool) (client.ForgetReport, error)
 		Get(ctx context.Context, key string) (client.Value, error)
@@ -46,6 +50,7 @@ type (
 		Renew(ctx context.Context, key string, ttl time.Duration, condition client.Condition) error
 		Restore(ctx context.Context, b *client.OpenedBackup, what client.Restoring) iter.Seq2[record.Answer, error]
 		Ring(ctx context.Context) (*client.Ring, error)
+		Settings(ctx context.Context) (*client.Settings, error)
 		Status(ctx context.Context) (json.RawMessage, error)
 		TLS() *tls.Config
 		Wait(ctx context.Context, key string, version client.Version) (client.Value, error)
@@ -111,22 +116,25 @@ var (
 var _ = []any{
 	callReleased,
 	client.AddOptions{Min: new(int64), Max: new(int64), TTL: time.Second},
+	client.BackupOptions{Prefix: text, TempDir: text, Progress: func(partitions, of, keys int) {}},
 	client.Condition{IfAbsent: yes, IfPresent: yes, IfVersion: client.Version(large), Wait: time.Second},
 	client.Error{Request: text, Status: number, Detail: text, Unknown: yes, Version: client.Version(large), Err: io.EOF},
-	client.ForgetReport{Lost: number, Gone: yes},
+	client.ForgetReport{Lost: number, Gone: yes, RolledBack: number, Shortfall: int64(number)},
 	client.JoinReport{AlreadyMember: yes, Imported: number, Replaced: number, Lost: number, Waiting: number},
 	client.Listing{Prefix: text, After: text, Delimiter: text, Values: yes},
-	client.OpenedBackup{Cluster: text, Time: time.Time{}, Keys: number},
+	client.OpenedBackup{Cluster: text, Time: time.Time{}, Keys: number, Prefix: text},
 	client.Peer{ID: text, Name: text, Address: text, Zone: text, State: text, Silent: yes, Importing: yes},
 	client.Place{Version: large, Partition: number, Epoch: large, Term: large, Primary: client.Peer{}, InSync: []client.Peer{},
 		Target: []client.Peer{}},
 	client.PutOptions{Condition: client.Condition{}, MediaType: text, TTL: time.Second, KeepTTL: yes},
-	client.Restoring{Prefix: text, Overwrite: yes, DryRun: yes},
+	client.Restoring{Prefix: text, Overwrite: yes, DryRun: yes, Parallel: yes},
 	client.Ring{Cluster: text, Version: large, Peers: []client.Peer{}, Table: []client.Row{}},
 	func(r *client.Ring) (name string, partitions, replicas int, hash string) {
 		return r.Settings.Name, r.Settings.Partitions, r.Settings.Replicas, r.Settings.Hash
 	},
 	client.Row{Epoch: large, Term: large, Primary: text, InSync: []string{}, Target: []string{}},
+	client.Settings{Cluster: text, Partitions: number, Replicas: number, Missing: number, Notes: []string{}},
+	client.SettingsChange{Replicas: number, Missing: number},
 	client.Value{Found: yes, Bytes: []byte{}, MediaType: text, Version: client.Version(large), TTL: time.Second},
 	client.Watching{Prefix: text, Since: text},
 	record.Answer{Status: number, Unknown: yes, Missing: yes, Line: number, Detail: text, Ended: yes, Record: record.Record{}},

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Stores what released_test.go expects every later release to open: one node, and a cluster of three.
+# Stores what compat_datadir_test.go expects every later release to open: one node, and a cluster of three.
 #
 #     sh tests/testdata/store.sh PROGRAM RELEASE [FLAG...]
 #
@@ -9,6 +9,7 @@
 #     sh tests/testdata/store.sh dht-5222bae 5222bae
 #     sh tests/testdata/store.sh dht-43ef908 43ef908
 #     sh tests/testdata/store.sh dht-329308d 329308d
+#     sh tests/testdata/store.sh dht-8aea768 8aea768
 #
 # alone.txt and cluster.txt have a line for each key: its path, its ETag and the SHA-256 of its value. A key that was deleted
 # has neither. If the program knows zones, the node peerN is in the zone zoneN.
