@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"pipelinedht/cmd/internal/build"
 	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
@@ -52,6 +53,8 @@ func (s metricSink) flag(name, help string, value bool, labels prometheus.Labels
 func (c collector) Collect(to chan<- prometheus.Metric) {
 	n, s := c.n, metricSink(to)
 	s.flag("dht_ready", "1 if /readyz answers 200.", n.Ready() == nil, nil)
+	s.send(prometheus.GaugeValue, "dht_build_info", "Always 1. The labels name the node's release.", 1,
+		prometheus.Labels{"version": build.Current().Version, "commit": build.Current().Commit})
 	c.collectCluster(s)
 	c.collectHost(s)
 	c.collectReplicas(s)

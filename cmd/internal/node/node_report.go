@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"pipelinedht/cmd/internal/build"
 	"pipelinedht/cmd/internal/importer"
 	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/cmd/internal/member"
@@ -20,6 +21,7 @@ import (
 type NodeReport struct {
 	At          time.Time             `json:"at"` // by its own clock
 	Started     time.Time             `json:"started"`
+	Version     string                `json:"version,omitempty"`     // of its release; absent in older ones
 	Serving     bool                  `json:"serving"`               // it serves at least some keys
 	NotReady    string                `json:"not_ready,omitempty"`   // why /readyz returns 503
 	CatchingUp  bool                  `json:"catching_up,omitempty"` // it is not ready only because its replicas are catching up
@@ -68,7 +70,7 @@ func fetchReports(ctx context.Context, mbr *member.Member, v health.View) (
 
 func (n *Node) report() *NodeReport {
 	r := &NodeReport{
-		At: time.Now(), Started: n.started, Serving: true,
+		At: time.Now(), Started: n.started, Version: build.Current().Version, Serving: true,
 		Storage: onDisk, Stored: n.disk.Stored(), Disk: n.disk.Space(), Memory: n.memory.Use(), Requests: n.server.Load(),
 		Unusable: n.security.invalidFiles(), Replicas: n.space.report(n.membership()),
 	}

@@ -1,4 +1,4 @@
-package main
+package build
 
 import (
 	"runtime/debug"
@@ -7,7 +7,7 @@ import (
 
 func TestVersionFromBuildInfo(t *testing.T) {
 	const hash = "a3f2710f1de5"
-	commit := []debug.BuildSetting{{Key: "vcs.revision", Value: hash}}
+	commit := []debug.BuildSetting{{Key: "vcs.revision", Value: hash + "0123456789012345678901234567"}}
 	for _, c := range []struct {
 		how, release, commit string
 		info                 debug.BuildInfo
@@ -19,9 +19,13 @@ func TestVersionFromBuildInfo(t *testing.T) {
 			Version: "v0.0.0-00010101000000-000000000000",
 			Replace: &debug.Module{Path: "git.example.com/table.git", Version: "v0.0.0-20261224094922-" + hash},
 		}}},
+		{"embedded in another program", "v1.2.0", "unknown", debug.BuildInfo{
+			Main: debug.Module{Path: "example.com/shop", Version: "v7.0.0"}, Settings: commit,
+			Deps: []*debug.Module{{Path: modulePath, Version: "v1.2.0"}},
+		}},
 	} {
-		if release, commit := releaseAndCommit(&c.info); release != c.release || commit != c.commit {
-			t.Errorf("%s: got %s, %s; want %s, %s", c.how, release, commit, c.release, c.commit)
+		if got, want := parse(&c.info), (Info{c.release, c.commit}); got != want {
+			t.Errorf("%s: got %v, want %v", c.how, got, want)
 		}
 	}
 }
