@@ -117,7 +117,7 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) int {
 		return status
 	case http.StatusServiceUnavailable:
 		h.Set("Retry-After", "1") // seconds
-		if r.Method == http.MethodGet && r.URL.Path == "/db" && wantsEvents(r.Header) && r.URL.Query().Has(watchQuery) {
+		if r.Method == http.MethodGet && r.URL.Path == "/db" && wantsEvents(r.Header) && isWatch(r) {
 			refuseEventSource(w, status, detail)
 			return status
 		}

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 
 	"pipelinedht/partition"
 )
@@ -28,12 +29,16 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 	}
 	l.Own = query == "" || len(given) == 1 && given.Has(cacheBuster)
 	delete(given, cacheBuster)
+	// A switch that is off counts as absent. Only values can be on by default.
+	maps.DeleteFunc(given, func(name string, texts []string) bool {
+		return slices.Contains(modeSwitches, name) && len(texts) == 1 && isOff(texts[0])
+	})
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		text := given[name][0]
 		if len(given[name]) > 1 {
 			return l, httpErrorf(http.StatusBadRequest, "the parameter %s is given %d times", shorten(name), len(given[name]))
 		}
-		if given.Has("count") && slices.Contains(notWithCount, name) {
+		if given.Has("count") && slices.Contains(notWithCount, name) && !(name == "values" && isOff(text)) {
 			return l, httpErrorf(http.StatusBadRequest, "a count takes no %s: beside it give only prefix, after and partition", name)
 		}
 		ok := true
@@ -45,21 +50,14 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 		case "delimiter":
 			l.Delimiter = []byte(text)
 		case "values":
-			if text != "" {
-				l.Values, err = strconv.ParseBool(text)
-			} else {
-				l.Values = true
-			}
-			ok = err == nil
+			l.Values, ok = parseSwitch(text)
 		case watchQuery:
-			l.watch = text == "" || text == "true"
-			ok = l.watch
+			l.watch, ok = parseSwitch(text)
 		case "snapshot":
-			l.snapshot = true
-			ok = text == "" && given.Has("partition") && (len(given) == 2 || len(given) == 3 && given.Has("prefix"))
+			l.snapshot, ok = parseSwitch(text)
+			ok = ok && given.Has("partition") && (len(given) == 2 || len(given) == 3 && given.Has("prefix"))
 		case "count":
-			l.count = true
-			ok = text == "" || text == "true"
+			l.count, ok = parseSwitch(text)
 		case "since":
 			l.since = text
 			ok = text != "" && given[watchQuery] != nil
@@ -81,6 +79,32 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 	}
 	l.Values = l.Values || l.watch && given["values"] == nil
 	return l, nil
+}
+
+// modeSwitches are the parameters that turn a listing into something else.
+var modeSwitches = []string{"count", "snapshot", watchQuery}
+
+// parseSwitch parses a boolean parameter whose name alone means true.
+func parseSwitch(text string) (on, ok bool) {
+	if text == "" {
+		return true, true
+	}
+	on, err := strconv.ParseBool(text)
+	return on, err == nil
+}
+
+func isOff(text string) bool {
+	on, ok := parseSwitch(text)
+	return ok && !on
+}
+
+// isWatch reports whether a request asks for a watch.
+func isWatch(r *http.Request) bool {
+	if !strings.Contains(r.URL.RawQuery, watchQuery) { // most requests need not be parsed
+		return false
+	}
+	texts := r.URL.Query()[watchQuery]
+	return texts != nil && !isOff(texts[0])
 }
 
 // listParameters are the parameters that the header Link of a page may have, and those of watches and snapshots.
@@ -112,7 +136,7 @@ var listingHelp = map[string]string{
 	"limit":     "give an integer of at least 1",
 	"partition": "give the number of a partition; /dht/ring lists them, from 0",
 	"snapshot":  "write partition=N&snapshot, and nothing else but a prefix",
-	"count":     "write &count without a value",
+	"count":     "write &count to get the number of keys, or leave it out",
 	watchQuery:  "write &watch to stream changes, or leave it out",
 	"since":     `give now, or the last "id" of a watch, together with &watch`,
 }

@@ -91,6 +91,8 @@ func TestListingErrorsNameTheBadParameter(t *testing.T) {
 		"snapshot":                     {"snapshot", "partition=N"},
 		"partition=1&snapshot&after=a": {"snapshot", "nothing else"},
 		"watch=5":                      {"watch=5"},
+		"watch=false&since=now":        {"since=now", "&watch"},
+		"watch=false&watch=true":       {"watch", "2 times"},
 		"since=now":                    {"since=now", "&watch"},
 		"watch&since":                  {"since=", "now"},
 		"watch&since=yesterday":        {"since=yesterday", `"id"`},
@@ -104,6 +106,32 @@ func TestListingErrorsNameTheBadParameter(t *testing.T) {
 	f.do(t, "PUT", "/db/session?tll=5", "v").expectLine(t, 400, `"tll"`)
 	if _, found := f.table.get("session"); found || len(f.table.listings) > 0 {
 		t.Error("a refused request reached the table")
+	}
+}
+
+// Generated clients write a boolean as true or false, and Python's requests as True or False.
+func TestListingSwitchesTakeBooleans(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	f.table.set("a", "v", 1)
+	f.table.set("b", "v", 1)
+	for query, same := range map[string]string{
+		"watch=false":    "prefix=",
+		"count=false":    "prefix=",
+		"snapshot=false": "prefix=",
+		"limit=1&watch=False&count=0&snapshot=false&values=false": "limit=1",
+		"count=True&watch=false&snapshot=false&values=false":      "count",
+		"values=1&count=false":                                    "values",
+	} {
+		f.do(t, "GET", "/db?"+query, "").expect(t, 200, f.do(t, "GET", "/db?"+same, "").body)
+	}
+	for _, l := range f.table.listings {
+		if l.Own {
+			t.Errorf("only the node's own keys were listed: %+v", l)
+		}
+	}
+	f.do(t, "HEAD", "/db?watch=True&count=false", "").expectHeader(t, "X-Accel-Buffering", "no")
+	if a := f.do(t, "GET", "/db?partition=0&snapshot=true&watch=false", ""); !strings.HasPrefix(a.body, `{"event":"snapshot"`) {
+		t.Errorf("snapshot=true: got %d %q", a.status, a.body)
 	}
 }
 

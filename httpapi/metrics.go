@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -71,7 +70,7 @@ func (m *metrics) record(route string, r *http.Request, status int, took time.Du
 
 // isLongRunning reports whether a request is a long poll or a watch.
 func isLongRunning(r *http.Request) bool {
-	return preferredWait(r.Header) > 0 || strings.Contains(r.URL.RawQuery, watchQuery) && r.URL.Query().Has(watchQuery)
+	return preferredWait(r.Header) > 0 || isWatch(r)
 }
 
 // statusClientClosed is the status in metrics, as in nginx, for a request whose client disconnected although
