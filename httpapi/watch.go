@@ -16,11 +16,17 @@ import (
 
 const watchQuery = "watch"
 
+// allPartitions is the partition of a reset that names none.
+const allPartitions = -1
+
 // watchWriter formats the events of a watch. It is a kv.WatchSink.
 type watchWriter struct {
 	listingWriter
 	sse     bool // as server-sent events
 	started bool // a line was written
+	// resetFirst makes a reset the first event. An EventSource that breaks before its first id reconnects like a new
+	// one, and does not tell its page. The page would keep the keys that were deleted in between.
+	resetFirst bool
 }
 
 // watchHandler handles GET /db?watch.
@@ -55,6 +61,7 @@ func (s *watchHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuer
 		listingWriter: listingWriter{format: formatLines, values: q.Values, client: streamWriter{w: w}},
 		sse:           wantsEvents(r.Header),
 	}
+	o.resetFirst = o.sse && q.since == ""
 	o.buf = bufio.NewWriterSize(&o.client, listingBuffer)
 	w.Header().Add("Vary", "Accept, Last-Event-ID")
 	// Otherwise nginx holds the first lines back until there are 4 KiB.
@@ -89,7 +96,7 @@ func (o *watchWriter) Delete(p partition.ID, key []byte) {
 func (o *watchWriter) Reset(p partition.ID, all bool) {
 	e := record.Event{Kind: record.EventReset, Partition: int(p)}
 	if all {
-		e.Partition = -1
+		e.Partition = allPartitions
 	}
 	o.writeLine(&e)
 }
@@ -123,6 +130,9 @@ func writeEvent(out *bufio.Writer, e *record.Event) {
 
 // writeLine writes one event. An error sticks in the buffer until Flush.
 func (o *watchWriter) writeLine(e *record.Event) {
+	if o.resetFirst && !o.started {
+		writeEvent(o.buf, &record.Event{Kind: record.EventReset, Partition: allPartitions})
+	}
 	o.started = true
 	if o.sse {
 		writeEvent(o.buf, e)

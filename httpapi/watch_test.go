@@ -61,6 +61,7 @@ func TestWatchTellsEventSourceToRetry(t *testing.T) {
 	f.do(t, "GET", "/db?watch&limit=1", "", acceptSSE).expectLine(t, 400, "limit") // it would be wrong the next time, too
 	// Some programs accept events with every request. A listing that failed must not look like a success.
 	f.do(t, "GET", "/db?prefix=k", "", acceptSSE).expectLine(t, 503, "try again")
+	f.do(t, "GET", "/db?watch=false", "", acceptSSE).expectLine(t, 503, "try again")
 }
 
 // A thousand clients who read nothing must not take all memory.
@@ -140,6 +141,26 @@ func TestWatchAsSSEResumesFromLastEventID(t *testing.T) {
 	head := f.do(t, "HEAD", "/db?watch", "", acceptSSE)
 	head.expect(t, 200, "")
 	head.expectHeader(t, "Content-Type", "text/event-stream")
+}
+
+// A node cannot tell a new EventSource from one that broke before its first id, whose page has keys already.
+func TestWatchAsSSEBeginsWithReset(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	go func() {
+		f.table.events <- []partition.Event{{Kind: partition.EventReset, All: true}, syncedEvent(7), syncedEvent(9)}
+	}()
+	expectLines(t, f.dial(t).watch(t, "/db?watch", acceptSSE),
+		`data: {"event":"reset"}`, "",
+		"id: 00000000000000c1-7", `data: {"event":"synced","id":"00000000000000c1-7"}`, "",
+		"id: 00000000000000c1-9",
+	)
+}
+
+// No keys would follow the reset, so the page would drop those that it has.
+func TestWatchAsSSESinceNowHasNoReset(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	go func() { f.table.events <- []partition.Event{syncedEvent(7)} }()
+	expectLines(t, f.dial(t).watch(t, "/db?watch&since=now", acceptSSE), "id: 00000000000000c1-7")
 }
 
 func TestWatchThatCannotStartIsAnError(t *testing.T) {
