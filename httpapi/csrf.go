@@ -142,5 +142,12 @@ func fromBrowser(h http.Header) bool {
 	}
 	// Node.js sends Accept-Language too, but with Sec-Fetch-Mode and without Sec-Fetch-Site. Browsers send
 	// both or none.
-	return h["Accept-Language"] != nil && h["Sec-Fetch-Mode"] == nil
+	return h["Accept-Language"] != nil && h["Sec-Fetch-Mode"] == nil && !fromDeno(h)
+}
+
+// fromDeno recognizes the fetch of Deno, which sends Accept-Language and no Sec- header. Its User-Agent proves
+// nothing, since a page can copy it. But no page can set Accept-Encoding, and a browser that offers br also offers
+// deflate.
+func fromDeno(h http.Header) bool {
+	return h.Get("Accept-Language") == "*" && strings.ReplaceAll(h.Get("Accept-Encoding"), " ", "") == "gzip,br"
 }

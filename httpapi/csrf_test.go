@@ -95,6 +95,10 @@ func TestDNSRebindingIsRefused(t *testing.T) {
 			do("GET", path, host, chromium, english).expectLine(t, 403, "start it with --browser-host")
 			// Pages can change these headers in Firefox.
 			do("GET", path, host, "User-Agent: curl/8.7.1", "Accept: */*", "Accept-Language: *").expectLine(t, 403, "start it with --browser-host")
+			for _, codings := range []string{"gzip, deflate", "gzip, deflate, br, zstd", "identity"} { // but not this one
+				do("GET", path, host, "User-Agent: Deno/2.8.0", "Accept: */*", "Accept-Language: *", "Accept-Encoding: "+codings).
+					expectLine(t, 403, "start it with --browser-host")
+			}
 		}
 		do("PUT", "/db/k", host, chromium, english, origin).expectLine(t, 403, "--browser-host")
 		do("DELETE", "/db/k", host, "User-Agent: curl/8.7.1", origin).expectLine(t, 403, "--browser-host")
@@ -122,6 +126,8 @@ func TestBrowserChecksSpareOtherClients(t *testing.T) {
 		"requests":   {"User-Agent: python-requests/2.32.3", "Accept-Encoding: gzip, deflate", "Accept: */*"},
 		"Go":         {"User-Agent: Go-http-client/1.1", "Accept-Encoding: gzip"},
 		"Node.js":    {"accept: */*", "accept-language: *", "sec-fetch-mode: cors", "user-agent: node", "accept-encoding: gzip, deflate"},
+		"Deno 1":     {"accept: */*", "accept-language: *", "user-agent: Deno/1.46.3", "accept-encoding: gzip, br"},
+		"Deno 2":     {"accept: */*", "accept-language: *", "user-agent: Deno/2.8.0", "accept-encoding: gzip,br"},
 		"PowerShell": {"User-Agent: Mozilla/5.0 (Windows NT 10.0; Microsoft Windows 10.0.19045; en-US) PowerShell/7.4.1"},
 		"Java":       {"User-Agent: Java/17.0.9", "Accept: text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2", "Connection: keep-alive"},
 		"Kubernetes": {"User-Agent: kube-probe/1.31", "Accept: */*"},
