@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
@@ -28,7 +29,7 @@ func parseMediaType(h http.Header) (string, error) {
 		return "", httpErrorf(http.StatusUnsupportedMediaType,
 			"Content-Encoding is not supported, because values are stored as sent: leave it out, and name the format in Content-Type")
 	}
-	mediaType := h.Get("Content-Type")
+	mediaType := headerText(h.Get("Content-Type"))
 	switch {
 	case strings.HasPrefix(mediaType, "application/x-www-form-urlencoded"):
 		return "", nil
@@ -36,6 +37,18 @@ func parseMediaType(h http.Header) (string, error) {
 		return "", httpErrorf(http.StatusUnsupportedMediaType, "multipart forms are not supported: send the value as the body, with curl -T FILE or --data-binary @FILE")
 	}
 	return replaceC1(mediaType), kv.CheckMediaType(mediaType)
+}
+
+// headerText returns a header's value as UTF-8. curl and Go send UTF-8, but fetch and Python send Latin-1.
+func headerText(value string) string {
+	if utf8.ValidString(value) {
+		return value
+	}
+	letters := make([]rune, len(value))
+	for i := range len(value) {
+		letters[i] = rune(value[i])
+	}
+	return string(letters)
 }
 
 // replaceC1 replaces the control characters U+0080 to U+009F, which some terminals execute. HTTP allows them

@@ -18,6 +18,8 @@ func TestValuesKeepTheirContentType(t *testing.T) {
 		"":                                  "application/octet-stream",
 		"text/plain; charset=utf-8":         "text/plain; charset=utf-8",
 		"application/x-www-form-urlencoded": "application/octet-stream", // curl's default
+		"text/csv; name=café":               "text/csv; name=café",
+		"text/csv; name=caf\xe9\x9b":        "text/csv; name=café?", // Latin-1, as from fetch and Python
 		long:                                long,
 	} {
 		var headers []string
@@ -33,8 +35,7 @@ func TestValuesKeepTheirContentType(t *testing.T) {
 		}
 	}
 	f.do(t, "PUT", "/db/k", "new", "Content-Type: "+long+"x").expectLine(t, 400, "Content-Type of 256 bytes: at most 255")
-	f.do(t, "PUT", "/db/k", "new", "Content-Type: text/\xff").expectLine(t, 400, "not UTF-8")
-	f.do(t, "PUT", "/db/k", "new", "Content-Type: text/\xff").expectLine(t, 400, "control characters")
+	f.do(t, "PUT", "/db/k", "new", "Content-Type: "+long[1:]+"\xe9").expectLine(t, 400, "Content-Type of 256 bytes")
 	f.do(t, "PUT", "/db/k", "new", "Content-Encoding: gzip").expectLine(t, 415, "Content-Encoding")
 	f.do(t, "POST", "/db/k", "new", "Content-Type: multipart/form-data; boundary=x").expectLine(t, 415, "multipart forms")
 	if value, _ := f.table.get("k"); strings.HasPrefix(value, "new") {
