@@ -19,7 +19,8 @@ import (
 //	|<--------------- replicas --------------->|<-- repair reserve -->|<-- disk reserve -->|
 //
 // Clients are refused when only the disk reserve is free (limits.Disk). New replicas stop earlier, at the
-// repair reserve, so a repair never takes the space that clients need. A node in memory has both, too.
+// repair reserve, so a repair never takes the space that clients need. A node in memory has both, too. Only
+// a replica that writes wait for may use the repair reserve (urgent_repair.go).
 //
 // The node enforces this itself, chunk by chunk (admits). It also tells the cluster how many replicas fit
 // (replica_limit.go), so that placement puts the others elsewhere, or lets them wait.
@@ -45,6 +46,7 @@ type spaceManager struct {
 	backlog       atomic.Pointer[Backlog] // nil if there is none
 	repairReserve atomic.Int64            // as of the last updateRepairReserve
 	refused       atomic.Bool             // a chunk of a new replica did not fit, and the limit has yet to follow
+	refusedUrgent atomic.Bool             // the same for an urgent replica
 }
 
 // maxRepairReserve is half of the disk, or of the memory for records.
@@ -91,8 +93,13 @@ func (sm *spaceManager) admits(self partition.NodeID) func(*partition.Map, parti
 		if m == nil || m.Level < partition.CapacityLevel || int(p) >= len(m.Table) || m.Table[p].HasData(self) {
 			return true
 		}
-		if headroom, bounded := sm.headroom(); bounded && headroom < int64(bytes) {
-			sm.refused.Store(true)
+		room, bounded := sm.headroom()
+		refused := &sm.refused
+		if isUrgent(m, &m.Table[p], self) {
+			room, refused = room+urgentReserve(sm.repairReserve.Load()), &sm.refusedUrgent
+		}
+		if bounded && room < int64(bytes) {
+			refused.Store(true)
 			return false
 		}
 		return true

@@ -40,7 +40,8 @@ const (
 //
 // Half of the repair reserve lies between the last two. This hysteresis keeps compactions from moving the limit.
 //
-// A node that stays full, because no other has space, discards stale replicas: see fsm.LimitReplicas.
+// Replicas that writes wait for come before these rules: see urgent_repair.go. A node that stays full, because no other
+// has space, discards stale replicas: see fsm.LimitReplicas.
 type replicaLimiter struct {
 	headroomSince time.Time // since when more than the limit would fit; zero: it would not
 	fullSince     time.Time // zero: it is not full
@@ -51,7 +52,12 @@ type replicaLimiter struct {
 	raisedTo   int
 	raisedAt   time.Time
 	retryDelay time.Duration
+
+	urgent urgentLimiter
 }
+
+// longerDelay returns the next step of a backoff that starts from 0.
+func longerDelay(d time.Duration) time.Duration { return min(max(2*d, limitDelay), maxRetryDelay) }
 
 // occupancy is the input of a replicaLimiter.
 type occupancy struct {
@@ -60,6 +66,8 @@ type occupancy struct {
 	repairReserve int64
 	full          bool // it refuses new values
 	refused       bool // a chunk of a new replica did not fit
+	refusedUrgent bool // even one of an urgent replica
+	urgent        urgentDemand
 }
 
 // capacity returns how many replicas of the typical size fit on the node.
@@ -82,6 +90,9 @@ func (l *replicaLimiter) next(limit int, o occupancy, now time.Time) int {
 	} else if l.headroomSince.IsZero() {
 		l.headroomSince = now
 	}
+	if needed, ok := l.urgent.limit(o, now); ok && (needed > limit || o.refused || o.headroom < 0) {
+		return needed
+	}
 	switch {
 	case expected.headroom < -o.repairReserve/2 && now.Sub(l.shedAt) >= limitDelay:
 		if now.Sub(l.shedAt) >= reclaimTimeout {
@@ -90,7 +101,7 @@ func (l *replicaLimiter) next(limit int, o occupancy, now time.Time) int {
 		return min(limit, expected.capacity())
 	case o.pending > 0 && (o.refused || o.headroom < 0):
 		if o.placed < limit {
-			l.retryDelay = min(max(2*l.retryDelay, limitDelay), maxRetryDelay)
+			l.retryDelay = longerDelay(l.retryDelay)
 		}
 		return min(limit, o.placed)
 	case l.headroomSince.IsZero() || now.Sub(l.headroomSince) < limitDelay:
@@ -149,13 +160,15 @@ func (sm *spaceManager) adjustLimit(ctx context.Context, mbr *member.Member, h *
 		return
 	}
 	headroom, bounded := sm.headroom()
-	o := occupancy{headroom: headroom, repairReserve: sm.repairReserve.Load(), refused: sm.refused.Swap(false)}
+	o := occupancy{headroom: headroom, repairReserve: sm.repairReserve.Load(), refusedUrgent: sm.refusedUrgent.Swap(false)}
+	o.refused = sm.refused.Swap(false) || o.refusedUrgent
 	if !self.Limited && headroom >= 0 && !o.refused {
 		return
 	}
 	was, next := m.LimitOf(self), fsm.LimitReplicas{Limit: len(m.Table)} // it may have had a bound before its restart
 	if bounded {
-		o.replicaUsage, o.full = sm.measureReplicas(h, m, self.ID), sm.disk.Space().ReadOnly
+		o.replicaUsage, o.urgent = sm.measureReplicas(h, m, self.ID), urgentDemandOn(m, self.ID)
+		o.full = sm.disk.Space().ReadOnly
 		next.Limit = min(next.Limit, l.next(was, o, time.Now()))
 		if next.Discard = l.shouldDiscard(o, time.Now()); next.Discard {
 			next.Limit = o.capacity()
@@ -175,6 +188,9 @@ func (sm *spaceManager) adjustLimit(ctx context.Context, mbr *member.Member, h *
 	case !self.Limited:
 		mbr.Log.Warn("this node has reached its repair reserve: other nodes take its further replicas if they have room",
 			"replica_limit", next.Limit, "replicas", o.placed, "repair_reserve", o.repairReserve)
+	case next.Limit > max(was, o.capacity()):
+		mbr.Log.Warn("partitions have too few replicas for writes: this node offers them its repair reserve",
+			"partitions", o.urgent.short, "replica_limit", next.Limit, "replicas", o.placed)
 	default:
 		mbr.Log.Info("this node's replica limit has changed", "from", was, "to", next.Limit)
 	}
