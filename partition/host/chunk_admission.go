@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"pipelinedht/partition"
@@ -18,6 +19,10 @@ type chunkAdmission struct {
 	currentMap func() *partition.Map
 	debt       func() float64 // Store.CompactionDebt
 	queue      *queue[receivedChunk]
+
+	// mu is held from the check of a chunk until the core counts it. First chunks arrive in their connections'
+	// goroutines, and would otherwise all be given the same free space.
+	mu sync.Mutex
 }
 
 type receivedChunk struct {
@@ -48,6 +53,8 @@ func (ca *chunkAdmission) add(a receivedChunk) {
 // Otherwise it drops the chunk.
 func (ca *chunkAdmission) admit(a receivedChunk) {
 	if ca.admits != nil {
+		ca.mu.Lock()
+		defer ca.mu.Unlock()
 		bytes := chunkSize(a.chunk)
 		ca.core.do(func(core *replica.Node, _ health.Instant) { bytes += core.UnstoredChunkBytes() })
 		if !ca.admits(ca.currentMap(), a.chunk.Partition, bytes) {

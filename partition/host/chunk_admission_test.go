@@ -1,12 +1,42 @@
 package host
 
 import (
+	"runtime"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/replica"
 )
+
+// Chunks that are checked at the same time would all count on the same free space.
+func TestChunksOfSeveralSendersAreCheckedOneAtATime(t *testing.T) {
+	var checking atomic.Int32
+	ca := &chunkAdmission{
+		core:       &lockedCore{stopErr: partition.ErrUnavailable},
+		currentMap: func() *partition.Map { return nil },
+		admits: func(*partition.Map, partition.ID, int) bool {
+			defer checking.Add(-1)
+			if checking.Add(1) > 1 {
+				t.Error("two chunks are checked at once")
+			}
+			for range 100 {
+				runtime.Gosched()
+			}
+			return true
+		},
+	}
+	var senders sync.WaitGroup
+	for range 8 {
+		senders.Go(func() { ca.admit(receivedChunk{chunk: new(replica.Chunk)}) })
+	}
+	senders.Wait()
+}
 
 func TestLongChunkAdmissionSlowsTransferUnderCompactionDebt(t *testing.T) {
 	const size = 3 << 20
