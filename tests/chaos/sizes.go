@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"pipelinedht/tests/harness"
@@ -20,9 +21,14 @@ const (
 const (
 	// largePartitionBytes is about the size of each partition in a cluster of 60 GB.
 	largePartitionBytes = 58 << 20
-	// targetUsage is the fraction of its space that each node of a full cluster uses. Its space is half its memory limit.
-	targetUsage     = 0.7
+	// A node of a full cluster has half of its memory limit as its space.
 	fullMemoryLimit = "GOMEMLIMIT=256MiB"
+	fullSpace       = 128 << 20
+	// targetUsage is the fraction of its space that each such node uses. The repair reserve begins at 0.77.
+	targetUsage    = 0.7
+	usageTolerance = 0.05
+	// maxFillRounds is over twice as many rounds of fillEvenly as five nodes need.
+	maxFillRounds = 100
 	// replaceAfter is how long a full cluster waits for a dead node before it repairs.
 	replaceAfter = 5 * time.Second
 )
@@ -33,47 +39,63 @@ func isFull(c *cluster) bool  { return c.size == full }
 // fill writes ballast until the cluster has its size.
 func (r *run) fill() error {
 	c := r.cluster
-	if isLarge(c) {
-		hotPartition := harness.PartitionOf(hotCounter, c.partitions)
-		return r.workload.putAll(ballastKeys(largePartitionBytes, func(key string) bool { return harness.PartitionOf(key, c.partitions) == hotPartition }))
+	switch {
+	case isLarge(c):
+		b := newBallast(c.partitions)
+		return r.workload.putAll(b.take(harness.PartitionOf(hotCounter, c.partitions), largePartitionBytes/ballastValueBytes))
+	case isFull(c):
+		return r.fillEvenly()
 	}
-	if !isFull(c) {
-		return nil
-	}
-	stored, space, err := c.members[0].space()
-	if err != nil {
-		return err
-	}
-	missing := (targetUsage*space - stored) * float64(len(c.members)) / replicas
-	if err := r.workload.putAll(ballastKeys(int(missing), func(string) bool { return true })); err != nil {
-		return err
-	}
-	return harness.Concurrently(c.members, func(m *member) error {
-		return harness.PollEvery(retryInterval, mapChangeTimeout, func() error { // the metrics lag
-			stored, space, err := m.space()
-			if used := stored / space; err == nil && (used < targetUsage-0.07 || used > targetUsage+0.07) {
-				err = fmt.Errorf("rejected: %s uses %.2f of its space, want %.2f", m.Name, used, targetUsage)
-			}
-			return err
-		})
-	})
+	return nil
 }
 
-// ballastKeys returns keys that pass accept and whose values add up to about this many bytes.
-func ballastKeys(bytes int, accept func(key string) bool) (keys []string) {
-	for n := 0; len(keys) < bytes/ballastValueBytes; n++ {
-		if key := fmt.Sprint(ballastPrefix, n); accept(key) {
-			keys = append(keys, key)
+// fillEvenly adds one value to each partition until the nodes use targetUsage on average. It measures the usage,
+// because a record takes up to an eighth more than its value. With so few values, hashing alone would fill the nodes
+// unevenly.
+func (r *run) fillEvenly() error {
+	c, b := r.cluster, newBallast(r.cluster.partitions)
+	for range maxFillRounds {
+		usages, mean := make([]float64, len(c.members)), 0.0
+		for i, m := range c.members {
+			stored, err := m.Metric("dht_stored_bytes")
+			if err != nil {
+				return err
+			}
+			usages[i] = stored / fullSpace
+			mean += usages[i] / float64(len(usages))
+		}
+		if mean >= targetUsage {
+			if slices.Min(usages) < targetUsage-usageTolerance || slices.Max(usages) > targetUsage+usageTolerance {
+				return fmt.Errorf("rejected: the nodes use %.2f of their space, want %.2f", usages, targetUsage)
+			}
+			r.log("the nodes use %.2f of their space", usages)
+			return nil
+		}
+		var keys []string
+		for p := range c.partitions {
+			keys = append(keys, b.take(p, 1)...)
+		}
+		if err := r.workload.putAll(keys); err != nil {
+			return err
 		}
 	}
-	return keys
+	return fmt.Errorf("rejected: the nodes are not full after %d values in each partition", maxFillRounds)
 }
 
-// space returns the bytes that a node has stored, and its capacity.
-func (m *member) space() (stored, all float64, err error) {
-	if stored, err = m.Metric("dht_stored_bytes"); err != nil {
-		return 0, 0, err
+// ballast hands out keys by partition, each once.
+type ballast struct {
+	unused [][]string // by partition
+	next   int
+}
+
+func newBallast(partitions int) *ballast { return &ballast{unused: make([][]string, partitions)} }
+
+func (b *ballast) take(p, count int) (keys []string) {
+	for ; len(b.unused[p]) < count; b.next++ {
+		key := fmt.Sprint(ballastPrefix, b.next)
+		of := harness.PartitionOf(key, len(b.unused))
+		b.unused[of] = append(b.unused[of], key)
 	}
-	free, err := m.Metric("dht_disk_free_bytes")
-	return stored, stored + free, err
+	keys, b.unused[p] = b.unused[p][:count:count], b.unused[p][count:]
+	return keys
 }
