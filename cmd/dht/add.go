@@ -46,10 +46,13 @@ dht add limit/anna --max 100 --ttl 60s   # rate limit: 100 a minute`,
 			options.Max = &high
 		}
 		sum, _, err := c.Add(ctx, key, delta, options)
-		if err == nil {
-			_, err = fmt.Fprintln(p.stdout, sum)
+		if err != nil {
+			return err
 		}
-		return err
+		if _, err := fmt.Fprintln(p.stdout, sum); err != nil {
+			return fmt.Errorf("the counter is now %d, but %w", sum, err)
+		}
+		return nil
 	})
 }
 
@@ -61,7 +64,7 @@ func escapeNegativeNumber(root *cobra.Command, args []string) []string {
 	}
 	words := 0 // seen so far, of "add" and KEY
 	for i, arg := range args {
-		_, parseErr := strconv.Atoi(arg)
+		_, parseErr := strconv.ParseFloat(arg, 64) // the command says why it is no whole number
 		switch {
 		case arg == "--":
 			return args

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io"
 	"strings"
 	"testing"
 )
@@ -31,5 +32,17 @@ func TestAddUpdatesCounterWithinBounds(t *testing.T) {
 	}
 	if got := n.run(t, "", "add", "hits", "101", "--max", "100").stderr; !strings.Contains(got, "the counter stays 0") {
 		t.Errorf("beyond the limit: got %q", got)
+	}
+}
+
+// After status 1 without a word about the sum, a script would add again.
+func TestAddNamesSumThatItCannotPrint(t *testing.T) {
+	n := startNode(t, nil, "--name", "peer1")
+	reader, closed := io.Pipe()
+	reader.Close()
+	var stderr strings.Builder
+	p := &program{stdout: closed, stderr: &stderr, lookupEnv: fakeEnv([]string{"DHT_ADDR=" + n.address})}
+	if status := p.run(t.Context(), []string{"add", "k", "5"}); status != exitError || !strings.Contains(stderr.String(), "the counter is now 5") {
+		t.Errorf("got exit status %d and %q", status, &stderr)
 	}
 }

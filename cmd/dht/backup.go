@@ -15,10 +15,9 @@ import (
 )
 
 func backupCommand(p *program) *cobra.Command {
-	var prefix string
 	var encoded encodedFlag
 	f := newFlagGroup("Flags")
-	f.StringVar(&prefix, "prefix", "", "back up only the keys that start with `PREFIX`")
+	prefix := f.prefixFlag("back up only the keys that start with `PREFIX`")
 	encoded.addTo(f, "PREFIX")
 	return p.clientCommand(&cobra.Command{
 		Use:   "backup FILE",
@@ -40,7 +39,7 @@ dht restore --check today.dht`,
 				count.show(formatKeyCount(keys))
 			}
 		}}
-		if options.Prefix, err = encoded.decode(prefix); err != nil {
+		if options.Prefix, err = prefix.decode(nil, encoded); err != nil {
 			return err
 		}
 		c.Waits = p.retryReporter(count.progress)
@@ -48,7 +47,7 @@ dht restore --check today.dht`,
 			keys, err = c.BackupWith(ctx, w, options)
 			count.progress.clear()
 			if err == nil && keys == 0 {
-				p.hintGlob(options.Prefix, "backup FILE --prefix")
+				p.hintGlob(options.Prefix, "backup FILE")
 			}
 			return err
 		}
@@ -68,8 +67,8 @@ dht restore --check today.dht`,
 	}, f)
 }
 
-// writeFileAtomic calls write to fill a temporary file, syncs it and renames it to name. Only the owner can read
-// the file.
+// writeFileAtomic calls write to fill a temporary file, syncs it and renames it to name. On Unix only the owner
+// can read the file.
 func writeFileAtomic(name string, write func(io.Writer) error) (size int64, err error) {
 	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
 		return 0, fmt.Errorf("%w: %s is not a regular file: give another name, or - for standard output", errUsage, name)
@@ -94,9 +93,5 @@ func writeFileAtomic(name string, write func(io.Writer) error) (size int64, err 
 	if err := os.Rename(f.Name(), name); err != nil {
 		return 0, err
 	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return 0, err
-	}
-	return size, errors.Join(d.Sync(), d.Close())
+	return size, syncDir(dir)
 }

@@ -22,7 +22,7 @@ import (
 )
 
 const benchHelp = `Generate load on a running cluster, and report throughput and latency. Each connection sends its next
-request after the response to the last one (closed loop).
+request after the response to the last one (closed loop). The connections are spread over the nodes of --addr.
 
 The keys have a random prefix, which is printed first. They are deleted at the end, also after Ctrl-C. A
 second Ctrl-C leaves them there. Then --remove deletes them later.
@@ -76,7 +76,7 @@ func benchCommand(p *program) *cobra.Command {
 		if !cmd.Flags().Changed("progress") {
 			b.progress = isTerminal(p.stderr)
 		}
-		if err := b.node.withClient(cmd.Context(), b.findNodes); err != nil {
+		if err := p.connect(cmd, &b.node, b.findNodes); err != nil {
 			return err
 		}
 		ctx, stop := interruptible(cmd.Context())
@@ -93,7 +93,7 @@ func benchCommand(p *program) *cobra.Command {
 
 func (b *bench) group() flagGroup {
 	g := newFlagGroup("Flags")
-	g.DurationVarP(&b.duration, "time", "t", 10*time.Second, "`TIME` how long to send requests")
+	g.durationVar(&b.duration, "time", "t", 10*time.Second, "`TIME` how long to send requests")
 	g.IntVarP(&b.connections, "connections", "c", 64, "`N` connections, each with one request at a time")
 	g.IntVar(&b.readPercent, "reads", 95, "`PERCENT` share of GETs; the other requests are PUTs")
 	g.Var(&b.valueSize, "value", "`SIZE` size of each value")
@@ -138,8 +138,12 @@ func (b *bench) validate(flags *pflag.FlagSet) error {
 	return nil
 }
 
-// cleanupTimeout bounds the removal of the keys after a run.
-const cleanupTimeout = 2 * time.Minute
+const (
+	// cleanupTimeout bounds the removal of the keys after a run.
+	cleanupTimeout = 2 * time.Minute
+	// benchProbeTimeout is how long a further node of --addr may take to name its cluster.
+	benchProbeTimeout = 5 * time.Second
+)
 
 // findNodes fetches the partition map and chooses the nodes that get requests.
 func (b *bench) findNodes(ctx context.Context, c *client.Client) (err error) {
@@ -147,8 +151,12 @@ func (b *bench) findNodes(ctx context.Context, c *client.Client) (err error) {
 		return fmt.Errorf("%w: --addr: dht bench needs the address of a node itself, without the path of a proxy", errUsage)
 	}
 	b.client, b.addresses = c, []string{c.Address()}
-	if b.ring, err = c.Ring(ctx); err != nil || !b.allNodes {
+	if b.ring, err = c.Ring(ctx); err != nil {
 		return err
+	}
+	if !b.allNodes {
+		b.addNamedNodes(ctx)
+		return nil
 	}
 	b.addresses = nil
 	for _, peer := range b.ring.Peers {
@@ -159,6 +167,31 @@ func (b *bench) findNodes(ctx context.Context, c *client.Client) (err error) {
 		b.addresses = append(b.addresses, peer.Address)
 	}
 	return nil
+}
+
+// addNamedNodes adds the other nodes of --addr to those that get requests. It leaves out a node of another cluster,
+// where keys would stay behind.
+func (b *bench) addNamedNodes(ctx context.Context) {
+	named, _ := b.node.addresses() // withClient has checked them
+	for _, url := range named {
+		_, address := client.SplitAddress(url)
+		if slices.Contains(b.addresses, address) {
+			continue
+		}
+		nodeCtx, cancel := context.WithTimeout(ctx, benchProbeTimeout)
+		ring, err := b.client.At(address).Ring(nodeCtx)
+		cancel()
+		switch {
+		case err != nil:
+			b.noticef("%s gets no load: %s", address, describeError(err, false))
+		case strings.Contains(address, "/"):
+			b.noticef("%s gets no load: it has the path of a proxy", address)
+		case ring.Cluster != b.ring.Cluster:
+			b.noticef("%s gets no load: it is in another cluster than %s", address, b.client.Address())
+		default:
+			b.addresses = append(b.addresses, address)
+		}
+	}
 }
 
 // run preloads the keys, generates the load, prints the results and removes the keys.
@@ -274,10 +307,10 @@ func (b *bench) printPlan() {
 		distribution = fmt.Sprintf("Zipf %v", b.zipf)
 	}
 	b.noticef("%d keys of %v bytes, %s, %d %% GET, %d connections to %d of %d nodes, %d replicas, for %v",
-		b.keys, int(b.valueSize), distribution, b.readPercent, b.connections, len(b.addresses), len(b.ring.Peers),
+		b.keys, int(b.valueSize), distribution, b.readPercent, b.connections, min(len(b.addresses), b.connections), len(b.ring.Peers),
 		min(b.ring.Settings.Replicas, len(b.ring.Peers)), b.duration)
 	if !b.allNodes && len(b.ring.Peers) > 1 {
-		b.noticef("the node forwards requests for other nodes' keys; --all-nodes sends each request straight to its primary")
+		b.noticef("a node forwards requests for other nodes' keys; --all-nodes sends each request straight to its primary")
 	}
 	b.noticef("the keys start with %s-, and are deleted at the end; if some are left: %s", b.prefix, b.cleanupCommand())
 }

@@ -97,7 +97,7 @@ func TestBenchReportsFailedPreload(t *testing.T) {
 	if got.status != exitError || got.stdout != "" || !strings.Contains(got.stderr, "413") {
 		t.Errorf("got exit status %d, %q, %q, want an error with status 413", got.status, got.stdout, got.stderr)
 	}
-	n = &testNode{address: "localhost:1"}
+	n = &testNode{address: deadAddress(t)}
 	if got := n.run(t, "", "bench"); got.status != exitError || got.stdout != "" {
 		t.Errorf("unreachable node: got exit status %d, %q", got.status, got.stdout)
 	}

@@ -42,37 +42,53 @@ func setupCompletion(root *cobra.Command) {
 }
 
 // completers maps the name of a command's first operand to the function that completes it.
-var completers = map[string]func(ctx context.Context, c *client.Client, typed string) []string{
+var completers = map[string]completer{
 	"KEY": completeKeys, "PREFIX": completeKeys, "NAME": completePeers,
 }
 
-// registerCompletion completes the operands of cmd by querying the node.
+// completer returns the words that may complete what was typed.
+type completer func(ctx context.Context, c *client.Client, typed string) []string
+
+// registerCompletion completes the operands of cmd, and its --prefix, by querying the node.
 func (p *program) registerCompletion(cmd *cobra.Command, node *remote) {
+	if cmd.Flags().Lookup("prefix") != nil {
+		_ = cmd.RegisterFlagCompletionFunc("prefix", func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
+			return p.complete(cmd, node, completeKeys, typed)
+		}) // fails only for a flag that does not exist
+	}
 	_, operand, _ := strings.Cut(cmd.Use, " ")
 	operand, _, _ = strings.Cut(operand, " ")
 	candidates, several := completers[strings.Trim(operand, "[].")], strings.HasSuffix(operand, "...")
 	if candidates == nil {
 		return
 	}
-	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) (found []string, directive cobra.ShellCompDirective) {
-		directive = cobra.ShellCompDirectiveNoFileComp
-		if len(args) > 0 && !several || p.readEnvironment(cmd.Flags()) != nil {
-			return nil, directive
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+		if len(args) > 0 && !several {
+			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		node.timeout = completionTimeout
-		node.address = os.Expand(node.address, func(name string) string { // the scripts expand nothing
-			value, _ := p.lookupEnv(name)
-			return value
-		})
-		_ = node.withClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-			found = candidates(ctx, c, typed)
-			return nil
-		}) // on an error there are no candidates
-		if slices.ContainsFunc(found, func(word string) bool { return strings.HasSuffix(word, keyDelimiter) }) {
-			directive |= cobra.ShellCompDirectiveNoSpace
-		}
-		return p.safeCandidates(found), directive
+		return p.complete(cmd, node, candidates, typed)
 	}
+}
+
+// complete queries the node for candidates. On an error there are none.
+func (p *program) complete(cmd *cobra.Command, node *remote, candidates completer, typed string) (found []string, directive cobra.ShellCompDirective) {
+	directive = cobra.ShellCompDirectiveNoFileComp
+	if p.readEnvironment(cmd.Flags()) != nil {
+		return nil, directive
+	}
+	node.timeout = completionTimeout
+	node.address = os.Expand(node.address, func(name string) string { // the scripts expand nothing
+		value, _ := p.lookupEnv(name)
+		return value
+	})
+	_ = node.withClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		found = candidates(ctx, c, typed)
+		return nil
+	})
+	if slices.ContainsFunc(found, func(word string) bool { return strings.HasSuffix(word, keyDelimiter) }) {
+		directive |= cobra.ShellCompDirectiveNoSpace
+	}
+	return p.safeCandidates(found), directive
 }
 
 // safeCandidates returns the candidates that are safe to offer to a shell. Keys and node names are untrusted:

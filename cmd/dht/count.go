@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -10,10 +9,9 @@ import (
 )
 
 func countCommand(p *program) *cobra.Command {
-	var prefix string
 	var encoded encodedFlag
 	f := newFlagGroup("Flags")
-	f.StringVar(&prefix, "prefix", "", "another way to give `PREFIX`")
+	prefixFlag := f.prefixFlag(prefixOperandUsage)
 	encoded.addTo(f, "PREFIX")
 	outFormat := f.outputFlag()
 	return p.clientCommand(&cobra.Command{
@@ -21,16 +19,11 @@ func countCommand(p *program) *cobra.Command {
 		Short: "Count the keys of the cluster, or those with a prefix",
 		Long: `Print how many keys start with PREFIX, or how many the cluster has. The nodes count their keys and send
 none. A key that is written or deleted meanwhile may or may not be counted.`,
-		Example: `dht count users/`,
-		Args:    operands(0, 1),
-	}, 0, func(ctx context.Context, c *client.Client, args []string) (err error) {
-		if len(args) > 0 {
-			if f.Changed("prefix") {
-				return fmt.Errorf("%w: give either PREFIX or --prefix", errUsage)
-			}
-			prefix = args[0]
-		}
-		if prefix, err = encoded.decode(prefix); err != nil {
+		Example: `dht count --prefix users/`,
+		Args:    prefixFlag.insteadOf("PREFIX", operands(0, 1)),
+	}, 0, func(ctx context.Context, c *client.Client, args []string) error {
+		prefix, err := prefixFlag.decode(args, encoded)
+		if err != nil {
 			return err
 		}
 		keys, err := c.Count(ctx, prefix)

@@ -2,12 +2,12 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 
 	"github.com/spf13/cobra"
 
+	"pipelinedht/cmd/internal/english"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
 )
@@ -17,50 +17,50 @@ type del struct {
 	*program
 	flags     *keyFlags
 	strict    bool
+	prefix    *prefixFlag
 	recursive bool
 	all       bool
 	yes       bool
+
+	deleted int // keys so far
 }
 
 func delCommand(p *program) *cobra.Command {
 	d := del{program: p, flags: newKeyFlags(true)}
 	d.flags.BoolVar(&d.strict, "strict", false, "exit with status 3 if a key had no value")
-	d.flags.BoolVarP(&d.recursive, "recursive", "r", false, "delete all keys with the prefix KEY")
+	d.prefix = d.flags.prefixFlag("delete all keys that start with `PREFIX`")
+	d.flags.BoolVarP(&d.recursive, "recursive", "r", false, "take each KEY as a prefix")
 	d.flags.BoolVar(&d.all, "all", false, "delete all keys of the cluster")
-	d.flags.BoolVar(&d.yes, "yes", false, "with --recursive or --all: do not ask")
+	d.flags.BoolVar(&d.yes, "yes", false, "with a prefix or --all: do not ask")
 	cmd := &cobra.Command{
 		Use:     "del KEY...",
 		Aliases: []string{"delete", "rm"},
 		Short:   "Delete keys, or all keys with a prefix",
 		Long: `Delete keys. A key without a value is not an error.
 
-With --recursive or --all, the command counts the keys and asks for confirmation. Without a terminal it needs --yes.`,
+With a prefix or --all, the command counts the keys and asks for confirmation. Without a terminal it needs --yes.`,
 		Example: `dht del users/7
-dht del -r users/`,
+dht del --prefix users/`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if d.all {
 				return operands(0, 0)(cmd, args)
 			}
-			return operands(1, -1)(cmd, args)
+			return d.prefix.insteadOf("KEY", operands(1, -1))(cmd, args)
 		},
 	}
 	d.flags.addTo(cmd, p)
-	for _, many := range []string{"recursive", "all"} {
+	for _, many := range []string{"prefix", "recursive", "all"} {
 		for _, other := range []string{"if-absent", "if-present", "if-version"} {
 			cmd.MarkFlagsMutuallyExclusive(many, other)
 		}
 	}
-	cmd.RunE = p.runE(func(cmd *cobra.Command, args []string) error {
-		if (d.recursive || d.all) && !cmd.Flags().Changed("timeout") {
-			d.flags.node.timeout = 0 // there may be many keys
-		}
-		return d.run(cmd.Context(), args)
-	})
+	cmd.MarkFlagsMutuallyExclusive("prefix", "all")
+	cmd.RunE = p.runE(d.run)
 	return cmd
 }
 
-func (d *del) run(ctx context.Context, args []string) error {
-	keys, err := d.flags.keys(args)
+func (d *del) run(cmd *cobra.Command, args []string) error {
+	keys, err := d.flags.keys(d.prefix.orOperands(args))
 	switch {
 	case err != nil:
 		return err
@@ -69,28 +69,48 @@ func (d *del) run(ctx context.Context, args []string) error {
 	case len(keys) > 1 && d.flags.ifVersion != 0:
 		return fmt.Errorf("%w: --if-version is for one key", errUsage)
 	}
-	return d.flags.node.withClient(ctx, func(ctx context.Context, c *client.Client) (missing error) {
+	remove, byPrefix := d.deleteKey, d.recursive || d.all || d.prefix.isSet()
+	if byPrefix {
+		remove = d.deletePrefix
+		if !cmd.Flags().Changed("timeout") {
+			d.flags.node.timeout = 0 // there may be many keys
+		}
+	}
+	return d.connect(cmd, &d.flags.node, func(ctx context.Context, c *client.Client) (missing error) {
 		for _, key := range keys {
-			existed := true
-			if d.recursive || d.all {
-				existed, err = d.deletePrefix(ctx, c, key)
-			} else {
-				existed, err = c.Delete(ctx, key, d.flags.condition())
-			}
-			if err != nil {
-				return err
+			existed, err := remove(ctx, c, key)
+			if err != nil && len(keys) > 1 {
+				err = fmt.Errorf("stopped at %q: %w", truncate(key), err)
 			}
 			switch {
+			case err != nil && d.deleted > 0:
+				return fmt.Errorf("%s deleted, but then: %w", english.Count(d.deleted, "key was", "keys were"), err)
+			case err != nil:
+				return err
 			case existed:
+			case d.strict && byPrefix:
+				d.warnf("no key starts with %q", truncate(key))
+				d.hintGlob(key, "del")
+				missing = exitStatus(exitNotFound)
 			case d.strict:
-				missing = d.reportMissing(key)
+				missing = d.reportMissing(key, "del")
+			case byPrefix:
+				d.noticef("nothing to delete: no key starts with %q", truncate(key))
+				d.hintGlob(key, "del")
 			default:
 				d.noticef("nothing to delete: %q", truncate(key))
-				d.hintGlob(key, "del -r")
+				d.hintPrefix(key, "del")
 			}
 		}
 		return missing
 	})
+}
+
+func (d *del) deleteKey(ctx context.Context, c *client.Client, key string) (existed bool, err error) {
+	if existed, err = c.Delete(ctx, key, d.flags.condition()); existed {
+		d.deleted++
+	}
+	return existed, err
 }
 
 // deletePrefix deletes all keys with a prefix, after confirmation. It reports whether there were any.
@@ -121,16 +141,26 @@ func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string)
 	}
 	for result, err := range c.Batch(ctx, deletes) {
 		if err != nil {
-			return true, fmt.Errorf("%w; %s deleted: run this again for the rest", err, formatKeyCount(count.keys))
+			return true, fmt.Errorf("%w; run this again for the rest", err)
 		}
-		if count.add(); result.Status != http.StatusOK {
+		if count.add(); result.Status == http.StatusOK {
+			d.deleted++
+		} else {
 			count.failKey(&result)
 		}
 	}
-	if count.keys == 0 {
+	switch count.progress.clear(); {
+	case count.keys == 0:
 		return false, listErr
+	case count.failed == 0 && listErr != nil:
+		return true, fmt.Errorf("%w; run this again for the rest", listErr)
+	case count.failed > 0: // the error is only an exit status, which prints nothing
+		if listErr != nil {
+			d.warnf("%s", describeError(listErr, false))
+		}
+		d.warnf("%s deleted, %d failed: run this again for the rest", formatKeyCount(d.deleted), count.failed)
+	default:
+		d.noticef("%s deleted", formatKeyCount(count.keys))
 	}
-	count.progress.clear()
-	d.noticef("%s deleted", formatKeyCount(count.keys-count.failed))
-	return true, errors.Join(listErr, count.err())
+	return true, count.err()
 }

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"syscall"
 
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/client"
@@ -79,7 +78,7 @@ func describeConnError(err error) string {
 	var untrusted *tls.CertificateVerificationError
 	var dial *net.OpError
 	switch {
-	case errors.Is(err, syscall.ECONNREFUSED) && errors.As(err, &dial) && dial.Addr != nil:
+	case errors.Is(err, errConnRefused) && errors.As(err, &dial) && dial.Addr != nil:
 		return fmt.Sprintf("no node responds at %s. If your cluster has other nodes, name one: --addr HOST:PORT. "+
 			"If there was a node, restart it. To bootstrap a new, empty cluster: dht serve", dial.Addr)
 	case errors.As(err, &unknownHost) && unknownHost.IsNotFound:
@@ -94,6 +93,12 @@ func describeConnError(err error) string {
 		return "interrupted"
 	}
 	return err.Error()
+}
+
+// isBadTLS reports whether a request has failed because the node and this program disagree about TLS.
+func isBadTLS(err error) bool {
+	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	return untrusted || errors.Is(err, http.ErrSchemeMismatch)
 }
 
 // httpStatus returns the HTTP status that a request failed with, or 0 if err is not an error response.

@@ -16,7 +16,7 @@ func TestErrorsSuggestNextStep(t *testing.T) {
 	defer tls.Close()
 	n.run(t, "", "put", "k", "v").expect(t, "put", exitOK, "")
 	for _, c := range []struct{ line, says string }{
-		{"get k --addr localhost:1", "If there was a node, restart it"},
+		{"get k --addr " + deadAddress(t), "If there was a node, restart it"},
 		{"get k --addr https://" + n.address, "this node speaks http, not https"},
 		{"get k --addr " + tls.Listener.Addr().String(), "this node speaks https"},
 		{"get k --addr https://" + tls.Listener.Addr().String(), "DHT_CA"},
@@ -35,7 +35,7 @@ func TestErrorsSuggestNextStep(t *testing.T) {
 }
 
 func TestFileErrorsNameThePath(t *testing.T) {
-	n := testNode{address: "localhost:1"}
+	n := testNode{address: deadAddress(t)}
 	dir := t.TempDir()
 	for line, want := range map[string]string{
 		"import DIR/none":      "there is no file or directory DIR/none",

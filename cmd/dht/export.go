@@ -11,6 +11,7 @@ import (
 func exportCommand(p *program) *cobra.Command {
 	var encoded encodedFlag
 	f := newFlagGroup("Flags")
+	prefixFlag := f.prefixFlag(prefixOperandUsage)
 	encoded.addTo(f, "PREFIX")
 	return p.clientCommand(&cobra.Command{
 		Use:   "export [PREFIX]",
@@ -20,10 +21,14 @@ value, its media type and its remaining TTL. If a key changes meanwhile, you get
 or the new value.
 
 To save a whole cluster, use dht backup. It is smaller, and keeps versions.`,
-		Example: `dht export users/ > users.ndjson
+		Example: `dht export --prefix users/ > users.ndjson
 dht import users.ndjson --addr other:9876`,
-		Args: operands(0, 1),
+		Args: prefixFlag.insteadOf("PREFIX", operands(0, 1)),
 	}, 0, func(ctx context.Context, c *client.Client, args []string) error {
-		return p.list(ctx, c, "export", args, encoded, outputJSON)
+		prefix, err := prefixFlag.decode(args, encoded)
+		if err != nil {
+			return err
+		}
+		return p.list(ctx, c, listing{command: "export", prefix: prefix, values: true, format: outputJSON})
 	}, f)
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/spf13/pflag"
+
 	"pipelinedht/httpapi"
 )
 
@@ -84,6 +86,92 @@ func (t *ttlFlag) Set(text string) error {
 
 // Type implements pflag.Value.
 func (t *ttlFlag) Type() string { return "time" }
+
+// durationFlag is a duration that may also be written like a TTL: as a number of seconds, or in days.
+type durationFlag time.Duration
+
+// durationVar adds a durationFlag to the group.
+func (g flagGroup) durationVar(d *time.Duration, name, shorthand string, value time.Duration, usage string) {
+	*d = value
+	g.VarP((*durationFlag)(d), name, shorthand, usage)
+}
+
+// String implements pflag.Value.
+func (d *durationFlag) String() string { return time.Duration(*d).String() }
+
+// Set implements pflag.Value.
+func (d *durationFlag) Set(text string) error {
+	duration, err := time.ParseDuration(text)
+	if err != nil {
+		duration, err = httpapi.ParseTTL(text)
+	}
+	*d = durationFlag(duration)
+	return err
+}
+
+// Type implements pflag.Value.
+func (d *durationFlag) Type() string { return "duration" }
+
+// decimalFlag wraps an integer flag of pflag, which would read 010 as octal. A number with leading zeros usually
+// comes from date(1) or printf.
+type decimalFlag struct{ pflag.Value }
+
+var leadingZeros = regexp.MustCompile(`^([+-]?)0+(\d)`)
+
+// Set implements pflag.Value.
+func (d decimalFlag) Set(text string) error {
+	return d.Value.Set(leadingZeros.ReplaceAllString(text, "$1$2"))
+}
+
+// limitFlag is the flag --limit: how many keys a listing prints, or 0 for all.
+type limitFlag int
+
+// limitFlag adds --limit to the group.
+func (g flagGroup) limitFlag(usage string) *limitFlag {
+	l := new(limitFlag)
+	g.Var(l, "limit", usage)
+	return l
+}
+
+// String implements pflag.Value.
+func (l *limitFlag) String() string { return strconv.Itoa(int(*l)) }
+
+// Set implements pflag.Value.
+func (l *limitFlag) Set(text string) error {
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 1 {
+		return errors.New("give 1 or more, or leave the flag out for all keys")
+	}
+	*l = limitFlag(n)
+	return nil
+}
+
+// Type implements pflag.Value.
+func (l *limitFlag) Type() string { return "limit" }
+
+// separatorFlag is the text between two values. It has escapes, because a newline is hard to type in a shell, and an
+// argument cannot contain NUL.
+type separatorFlag string
+
+var separatorEscapes = strings.NewReplacer(`\\`, `\`, `\n`, "\n", `\r`, "\r", `\t`, "\t", `\0`, "\x00")
+
+// String implements pflag.Value.
+func (s *separatorFlag) String() string { return string(*s) }
+
+// Set implements pflag.Value.
+func (s *separatorFlag) Set(text string) error {
+	*s = separatorFlag(separatorEscapes.Replace(text))
+	return nil
+}
+
+// Type implements pflag.Value.
+func (s *separatorFlag) Type() string { return "string" }
+
+// endsRecords reports whether the separator must follow the last value too. A shell's read would drop that value
+// otherwise.
+func (s *separatorFlag) endsRecords() bool {
+	return strings.HasSuffix(string(*s), "\n") || *s == "\x00"
+}
 
 // encodedFlag is the flag --encoded: keys and prefixes on the command line are percent-encoded.
 type encodedFlag bool

@@ -33,3 +33,23 @@ func TestSizeFlag(t *testing.T) {
 		}
 	}
 }
+
+func TestTimesNeedNoUnit(t *testing.T) {
+	for text, want := range map[string]time.Duration{"5": 5 * time.Second, "0": 0, "0.5": time.Second / 2, "2m": 2 * time.Minute, "1d": 24 * time.Hour} {
+		for command, flag := range map[string]string{"lock": "ttl", "get": "wait", "put": "timeout", "bench": "time", "verify": "time"} {
+			cmd, _, _ := (&program{}).root().Find([]string{command})
+			if err := cmd.Flags().Set(flag, text); err != nil || cmd.Flags().Lookup(flag).Value.String() != want.String() {
+				t.Errorf("dht %s --%s %s: got %v, %v, want %v", command, flag, text, cmd.Flags().Lookup(flag).Value, err, want)
+			}
+		}
+	}
+}
+
+func TestLeadingZeroIsNotOctal(t *testing.T) {
+	for text, want := range map[string]string{"010": "10", "09": "9", "-010": "-10", "0": "0", "00": "0", "100": "100", "0x10": "16"} {
+		flags := addCommand(&program{}).Flags()
+		if err := flags.Set("max", text); err != nil || flags.Lookup("max").Value.String() != want {
+			t.Errorf("--max %s: got %v, %v, want %s", text, flags.Lookup("max").Value, err, want)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -22,6 +23,11 @@ func newFlagGroup(title string) flagGroup {
 // addFlagGroups adds the groups' flags to cmd. Its help shows the groups in this order.
 func addFlagGroups(cmd *cobra.Command, groups ...flagGroup) {
 	for _, g := range groups {
+		g.VisitAll(func(f *pflag.Flag) {
+			if slices.Contains([]string{"int", "int64", "uint64"}, f.Value.Type()) {
+				f.Value = decimalFlag{f.Value}
+			}
+		})
 		cmd.Flags().AddFlagSet(g.FlagSet)
 	}
 	if cmd.Flags().Lookup("output") != nil {

@@ -19,7 +19,10 @@ type get struct {
 	flags        *keyFlags
 	file         string
 	printVersion bool
+	prefix       *prefixFlag
 	recursive    bool
+	limit        *limitFlag
+	separator    separatorFlag
 	wait         time.Duration
 	format       *outputFormat
 }
@@ -28,68 +31,91 @@ func getCommand(p *program) *cobra.Command {
 	g := get{program: p, flags: newKeyFlags(false)}
 	g.flags.StringVarP(&g.file, "file", "f", "", "`FILE` write the value to this file instead of standard output")
 	g.flags.BoolVar(&g.printVersion, "print-version", false, "print the value's version on standard error, for --if-version")
-	g.flags.DurationVar(&g.wait, "wait", 0, "`TIME` how long to wait for a value if there is none")
-	g.flags.BoolVarP(&g.recursive, "recursive", "r", false, "print all keys with the prefix KEY, and their values")
+	g.flags.durationVar(&g.wait, "wait", "", 0, "`TIME` how long to wait for a value if there is none")
+	g.flags.Var(&g.separator, "separator", "`TEXT` print this between the values; \\n, \\t and \\0 are a newline, a tab and NUL")
+	g.prefix = g.flags.prefixFlag("print all keys that start with `PREFIX`, and their values")
+	g.flags.BoolVarP(&g.recursive, "recursive", "r", false, "take each KEY as a prefix")
+	g.limit = g.flags.limitFlag("`N` print only the first N keys of a prefix")
 	g.format = g.flags.outputFlag()
 	cmd := &cobra.Command{
 		Use:     "get KEY...",
 		Aliases: []string{"cat"},
 		Short:   "Print the value of a key, or all values with a prefix",
-		Long: `Print the value of a key, byte for byte. The values of several keys follow each other.
+		Long: `Print the value of a key, byte for byte. The values of several keys follow each other. With
+--separator, a missing key leaves its place empty, and a newline or NUL also follows the last value.
 
-With --recursive, each line has a key, a tab and its value. Control characters and '%' are percent-encoded there.`,
+With --prefix, each line has a key, a tab and its value. Control characters and '%' are percent-encoded there.`,
 		Example: `dht get users/7
-dht get -r users/
+dht get users/7 users/8 --separator '\n'
+dht get --prefix users/
 dht get job/1/result --wait 5m`,
-		Args: operands(1, -1),
+		Args: g.prefix.insteadOf("KEY", operands(1, -1)),
 	}
 	g.flags.addTo(cmd, p)
-	for _, other := range []string{"file", "print-version", "wait"} {
+	for _, other := range []string{"file", "print-version", "wait", "separator"} {
+		cmd.MarkFlagsMutuallyExclusive("prefix", other)
 		cmd.MarkFlagsMutuallyExclusive("recursive", other)
 	}
+	cmd.MarkFlagsMutuallyExclusive("separator", "file")
 	cmd.RunE = p.runE(func(cmd *cobra.Command, args []string) error {
-		if g.recursive && !cmd.Flags().Changed("timeout") {
-			g.flags.node.timeout = 0 // a listing may be long
+		if g.recursive || g.prefix.isSet() {
+			return g.printPrefixes(cmd, g.prefix.orOperands(args))
 		}
-		return g.run(cmd.Context(), args)
+		return g.printKeys(cmd, args)
 	})
 	return cmd
 }
 
-func (g *get) run(ctx context.Context, args []string) error {
-	if g.recursive {
-		return g.flags.node.withClient(ctx, func(ctx context.Context, c *client.Client) error {
-			for _, arg := range args {
-				if err := g.list(ctx, c, "get -r", []string{arg}, g.flags.encoded, *g.format); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
+// printPrefixes prints the keys with these prefixes, and their values.
+func (g *get) printPrefixes(cmd *cobra.Command, args []string) error {
+	if !cmd.Flags().Changed("timeout") {
+		g.flags.node.timeout = 0 // a listing may be long
 	}
+	return g.connect(cmd, &g.flags.node, func(ctx context.Context, c *client.Client) error {
+		for _, arg := range args {
+			prefix, err := g.flags.encoded.decode(arg)
+			if err == nil {
+				err = g.list(ctx, c, listing{command: "get", prefix: prefix, values: true, limit: int(*g.limit), format: *g.format})
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// printKeys prints the values of single keys.
+func (g *get) printKeys(cmd *cobra.Command, args []string) error {
 	keys, err := g.flags.keys(args)
 	switch {
 	case err != nil:
 		return err
 	case len(keys) > 1 && g.file != "":
 		return fmt.Errorf("%w: --file takes the value of one key", errUsage)
+	case *g.limit != 0:
+		return fmt.Errorf("%w: %w--limit needs --prefix", errUsage, errFlag)
+	case g.separator != "" && *g.format == outputJSON:
+		return fmt.Errorf("%w: %wwith -o json each value has a line: leave --separator out", errUsage, errFlag)
 	}
 	if g.flags.node.timeout > 0 {
 		g.flags.node.timeout += time.Duration(len(keys)) * max(g.wait, 0)
 	}
-	return g.flags.node.withClient(ctx, func(ctx context.Context, c *client.Client) (missing error) {
-		for _, key := range keys {
+	return g.connect(cmd, &g.flags.node, func(ctx context.Context, c *client.Client) (missing error) {
+		for i, key := range keys {
 			value, err := g.read(ctx, c, key)
 			switch {
 			case err != nil:
 				return err
 			case !value.Found:
-				missing = g.reportMissing(key)
-				continue
+				missing = g.reportMissing(key, "get")
 			case g.printVersion:
 				fmt.Fprintln(g.stderr, value.Version)
 			}
-			if err := g.print(key, &value); err != nil {
+			if !value.Found && g.separator == "" {
+				continue
+			}
+			if err := g.print(key, &value, i == len(keys)-1); err != nil {
 				return err
 			}
 		}
@@ -97,8 +123,8 @@ func (g *get) run(ctx context.Context, args []string) error {
 	})
 }
 
-// print writes a value to standard output or to --file.
-func (g *get) print(key string, value *client.Value) (err error) {
+// print writes a value to --file, or with its separator to standard output.
+func (g *get) print(key string, value *client.Value, isLast bool) (err error) {
 	text := value.Bytes
 	if *g.format == outputJSON {
 		text = jsonLine(&record.Record{
@@ -108,8 +134,12 @@ func (g *get) print(key string, value *client.Value) (err error) {
 	if g.file != "" && g.file != "-" {
 		return os.WriteFile(g.file, text, 0o666)
 	}
+	if !isLast || g.separator.endsRecords() {
+		text = append(text, g.separator...)
+	}
 	_, err = g.stdout.Write(text)
-	if terminal, ok := g.stdout.(*terminalWriter); ok && terminal.last != '\n' { // start the prompt on a new line
+	endsLine := isLast || g.separator == ""
+	if terminal, ok := g.stdout.(*terminalWriter); ok && endsLine && terminal.last != '\n' { // start the prompt on a new line
 		_, newlineErr := terminal.Write([]byte("\n"))
 		err = errors.Join(err, newlineErr)
 	}

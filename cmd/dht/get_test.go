@@ -45,3 +45,15 @@ func TestGetWaitsForValue(t *testing.T) {
 	n.run(t, "", "put", "k", "v").expect(t, "put", exitOK, "")
 	(<-result).expect(t, "a value that comes", exitOK, "v")
 }
+
+func TestGetSeparatesValues(t *testing.T) {
+	n := startNode(t, nil, "--name", "peer1")
+	n.run(t, "", "put", "a", "1").expect(t, "put", exitOK, "")
+	n.run(t, "", "put", "b", "2").expect(t, "put", exitOK, "")
+	n.run(t, "", "get", "a", "b").expect(t, "no separator", exitOK, "12")
+	for separator, want := range map[string]string{",": "1,2", `\t`: "1\t2", `\n`: "1\n2\n", "\n": "1\n2\n", `\0`: "1\x002\x00", `\\n`: `1\n2`} {
+		n.run(t, "", "get", "a", "b", "--separator", separator).expect(t, separator, exitOK, want)
+	}
+	n.run(t, "", "get", "a", "none", "b", "--separator", ",").expect(t, "a missing key keeps its place", exitNotFound, "1,,2")
+	n.runOnTerminal(t, "", "get", "a", "b", "--separator", ",").expect(t, "on a terminal", exitOK, "1,2\n")
+}

@@ -6,7 +6,7 @@ import (
 )
 
 func TestHelpFitsTerminalWidth(t *testing.T) {
-	n := testNode{address: "localhost:1"}
+	n := testNode{address: deadAddress(t)}
 	for _, line := range []string{"", "serve", "get", "lock", "token", "raft recover", "forget", "verify", "config", "leave"} {
 		got := n.runOnTerminal(t, "", append(strings.Fields(line), "--help")...)
 		for text := range strings.Lines(got.stdout) {
@@ -21,7 +21,7 @@ func TestHelpFitsTerminalWidth(t *testing.T) {
 }
 
 func TestHelpSearchesByWord(t *testing.T) {
-	n := testNode{address: "localhost:1"}
+	n := testNode{address: deadAddress(t)}
 	if got := n.run(t, "", "help", "locks"); got.status != exitOK || !strings.Contains(got.stdout, "dht lock ") {
 		t.Errorf("dht help locks: got %+v", got)
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"net"
 	"regexp"
 	"strings"
 	"sync"
@@ -103,6 +104,39 @@ func (n *testNode) runOnTerminal(t *testing.T, stdin string, args ...string) cli
 	}
 	status := p.run(t.Context(), args)
 	return cliResult{status, stdout.String(), stderr.String()}
+}
+
+// runUntil runs a command that does not end by itself, and interrupts it when it has printed want on either stream.
+func (n *testNode) runUntil(t *testing.T, want string, args ...string) (shown string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var out harness.Buffer
+	p := &program{stdout: &out, stderr: &out, lookupEnv: fakeEnv([]string{"DHT_ADDR=" + n.address})}
+	var running sync.WaitGroup
+	running.Go(func() {
+		p.run(ctx, args)
+		cancel()
+	})
+	for !strings.Contains(out.String(), want) && ctx.Err() == nil {
+		time.Sleep(5 * time.Millisecond)
+	}
+	cancel()
+	if running.Wait(); !strings.Contains(out.String(), want) {
+		t.Errorf("%s: got %q, want %q", commandLine(args), out.String(), want)
+	}
+	return out.String()
+}
+
+// deadAddress returns an address where a listener has just closed.
+func deadAddress(t *testing.T) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "localhost:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	return l.Addr().String()
 }
 
 // commandLine returns a command line for messages.

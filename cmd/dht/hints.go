@@ -27,13 +27,13 @@ var foreignCommands = map[string]string{
 	"mset":      "dht put KEY VALUE, once for each key",
 	"hset":      "dht put KEY/FIELD VALUE",
 	"hget":      "dht get KEY/FIELD",
-	"hgetall":   "dht get -r KEY/",
+	"hgetall":   "dht get --prefix KEY/",
 	"incrby":    "dht add KEY N",
 	"decr":      "dht add KEY -1",
 	"decrby":    "dht add KEY -N",
 	"exists":    "dht get KEY: the exit status is 3 if the key has no value",
-	"scan":      "dht keys PREFIX",
-	"dbsize":    "dht keys | wc -l",
+	"scan":      "dht keys --prefix PREFIX",
+	"dbsize":    "dht count",
 	"flushall":  "dht del --all",
 	"flushdb":   "dht del --all",
 	"ping":      "dht ready",
@@ -84,28 +84,41 @@ func closestName(typed string, names []string) string {
 	return ""
 }
 
-// emptyPrefixCommands maps a command that takes a prefix to its form for all keys, where that differs.
-var emptyPrefixCommands = map[string]string{
-	"del -r": "del --all", "get -r": "get -r ''", "watch --prefix": "watch",
-	"backup FILE --prefix": "backup FILE", "restore FILE --prefix": "restore FILE",
+// allKeysCommands maps a command to its form for all keys, where that is not the command alone.
+var allKeysCommands = map[string]string{"del": "del --all", "get": "get -r ''"}
+
+// withPrefix returns the command line that applies command to the keys with a prefix.
+func withPrefix(command, prefix string) string {
+	if prefix == "" {
+		return "dht " + cmp.Or(allKeysCommands[command], command)
+	}
+	return "dht " + command + " --prefix " + shell.Quote(prefix)
 }
 
-// hintGlob suggests command, which takes a prefix, if typed looks like a glob pattern as in Redis. A star is legal
-// in keys, so call it only after nothing was found.
+// hintGlob suggests command with a prefix if typed looks like a glob pattern as in Redis. A star is legal in keys,
+// so call it only after nothing was found.
 func (p *program) hintGlob(typed, command string) {
-	prefix, _, hasStar := strings.Cut(typed, "*")
-	if !hasStar {
-		return
+	if prefix, _, hasStar := strings.Cut(typed, "*"); hasStar {
+		p.warnf("a star is an ordinary character here. Type: %s", withPrefix(command, prefix))
 	}
-	switch {
-	case prefix == "":
-		command = cmp.Or(emptyPrefixCommands[command], command)
-	case strings.HasSuffix(command, "--prefix"): // the value of a flag
-		command += " " + shell.Quote(prefix)
-	default:
-		command += " " + shell.Operand(prefix)
+}
+
+// hintPrefix suggests command with a prefix if a key without a value looks like a pattern or a folder.
+func (p *program) hintPrefix(key, command string) {
+	if looksLikeFolder(key) {
+		p.hintOneKey(key, command)
 	}
-	fmt.Fprintf(&terminalWriter{to: p.stderr}, "dht: a star is an ordinary character here. Type: dht %s\n", command)
+	p.hintGlob(key, command)
+}
+
+// looksLikeFolder reports whether key ends with a usual delimiter, and is no glob pattern.
+func looksLikeFolder(key string) bool {
+	return !strings.Contains(key, "*") && (strings.HasSuffix(key, "/") || strings.HasSuffix(key, ":"))
+}
+
+// hintOneKey says that command has not taken key for a prefix.
+func (p *program) hintOneKey(key, command string) {
+	p.warnf("%q is one key here. For all keys that start with it, type: %s", truncate(key), withPrefix(command, key))
 }
 
 // hintDashes explains "--" if an argument starts with '-' and may have been meant as an operand.

@@ -61,6 +61,9 @@ func parseJoinContact(entry string) (httpapi.Contact, error) {
 	}
 	contacts, err := httpapi.ParseContacts(entry)
 	if err != nil || len(contacts) != 1 {
+		if mayHoldToken(entry) {
+			return httpapi.Contact{}, errTokenInAddress
+		}
 		return httpapi.Contact{}, fmt.Errorf("%q is not host:port", strings.ToValidUTF8(entry, "?"))
 	}
 	return contacts[0], nil

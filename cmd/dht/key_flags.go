@@ -83,9 +83,10 @@ func (f *keyFlags) condition() client.Condition {
 	return client.Condition{IfAbsent: f.ifAbsent, IfPresent: f.ifPresent, IfVersion: client.Version(f.ifVersion)}
 }
 
-// reportMissing reports that key has no value, with the exit status for it.
-func (p *program) reportMissing(key string) error {
+// reportMissing reports that key has no value, with the exit status for it. command is the one to suggest if key
+// looks like a prefix.
+func (p *program) reportMissing(key, command string) error {
 	fmt.Fprintf(p.stderr, "dht: the key %q has no value\n", truncate(key))
-	p.hintGlob(key, "get -r")
+	p.hintPrefix(key, command)
 	return exitStatus(exitNotFound)
 }

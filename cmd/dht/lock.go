@@ -4,16 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"net/http"
 	"os"
 	"os/exec"
-	"os/signal"
-	"slices"
 	"sync"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi/client"
 )
 
@@ -22,7 +23,7 @@ const (
 	exitNotStarted  = 127 // COMMAND cannot be started, as in a shell
 	exitSignalled   = 128 // plus the number of the signal that ended COMMAND
 
-	// killDelay is the time between SIGTERM and SIGKILL for COMMAND after the lock is lost.
+	// killDelay is the time between SIGTERM and SIGKILL for COMMAND and its children.
 	killDelay = 5 * time.Second
 	// unlockTimeout bounds the release of the lock. If that fails, the lock expires.
 	unlockTimeout = 5 * time.Second
@@ -31,12 +32,11 @@ const (
 func lockCommand(p *program) *cobra.Command {
 	f := newKeyFlags(false)
 	var ttl time.Duration
-	f.DurationVar(&ttl, "ttl", 30*time.Second, "`TIME` lease: the lock expires this long after this machine fails")
+	f.durationVar(&ttl, "ttl", "", 30*time.Second, "`TIME` lease: the lock expires this long after this machine fails")
 	cmd := &cobra.Command{
 		Use:   "lock KEY -- COMMAND [ARG...]",
 		Short: "Run a command under a distributed lock",
-		Long: `Acquire the lock KEY, waiting if it is held, and run COMMAND. The lock is renewed until COMMAND ends. If it is
-lost, COMMAND gets SIGTERM, and is killed 5 seconds later. All other signals are passed on to COMMAND.
+		Long: `Acquire the lock KEY, waiting if it is held, and run COMMAND. The lock is renewed until COMMAND ends. ` + lockStopHelp + `
 
 A paused holder can lose the lock without noticing. So DHT_LOCK_TOKEN has a fencing token, which increases with each
 holder. Pass it to the protected resource, which must reject tokens lower than the highest it has seen.
@@ -66,7 +66,7 @@ dht lock nightly --timeout 1s -- ./report.sh   # on several machines: one runs i
 		if timeout > 0 {
 			f.node.timeout = 0 // --timeout limits the wait for the lock, not COMMAND
 		}
-		return f.node.withClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return p.connect(cmd, &f.node, func(ctx context.Context, c *client.Client) error {
 			waiter := lockWaiter{program: p, client: c, key: key}
 			lock, err := waiter.acquire(ctx, ttl, timeout)
 			if err != nil {
@@ -87,6 +87,8 @@ type lockWaiter struct {
 	client *client.Client
 	key    string
 	held   bool // a poll has seen the lock held
+	stuck  bool // the last poll found a value without a TTL, which never expires
+	warned bool // of that
 }
 
 const (
@@ -98,20 +100,30 @@ const (
 // which the first signal cancels: once the lock is held, signals are for COMMAND.
 func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration) (*client.Lock, error) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(waitCtx))
-	stop := context.AfterFunc(waitCtx, cancel)
-	defer stop()
+	limitCtx := waitCtx
 	if timeout > 0 {
-		timer := time.AfterFunc(timeout, cancel)
-		defer timer.Stop()
+		var release context.CancelFunc
+		limitCtx, release = context.WithTimeout(waitCtx, timeout)
+		defer release()
 	}
+	stop := context.AfterFunc(limitCtx, cancel)
 	pollCtx, stopPolling := context.WithCancel(ctx)
 	var polling sync.WaitGroup
 	polling.Go(func() { w.reportWait(pollCtx) })
 	lock, err := w.client.Lock(ctx, w.key, ttl)
 	stopPolling()
 	polling.Wait()
-	if err == nil || ctx.Err() == nil {
-		return lock, err
+	switch inTime := stop(); {
+	case inTime && err == nil:
+		return lock, nil
+	case inTime && isBadTLS(err): // no node has responded, nor will one
+		w.warnf("cannot request the lock %q: %s", w.key, describeError(err, false))
+		return nil, exitStatus(exitUnavailable)
+	case inTime:
+		return nil, err
+	case err == nil: // granted, but its context is cancelled, so it is not renewed
+		_ = unlock(lock) // otherwise it expires
+		err = context.Canceled
 	}
 	if waitCtx.Err() != nil {
 		fmt.Fprintf(w.stderr, "dht: interrupted. If this process acquired the lock %q just then, it expires after %v\n", w.key, ttl)
@@ -126,6 +138,7 @@ func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration
 		return nil, exitStatus(exitUnavailable)
 	}
 	fmt.Fprintf(w.stderr, "dht: others held the lock %q for %v\n", w.key, timeout)
+	w.warnIfStuck()
 	return nil, exitStatus(exitConditionFailed)
 }
 
@@ -149,16 +162,35 @@ func (w *lockWaiter) reportWait(ctx context.Context) {
 		}
 		if isHeld && !wasHeld {
 			w.noticef("waiting for the lock %q: it is held", w.key)
+			w.warnIfStuck()
 		}
 		wasHeld, wasFailing = isHeld, isFailing
 	}
 }
 
-// poll reads the key and records whether the lock is held.
+// warnIfStuck says, once, that the wait may never end.
+func (w *lockWaiter) warnIfStuck() {
+	if w.stuck && !w.warned {
+		w.warned = true
+		w.warnf("the key %q has no TTL, so it never expires. If nobody uses it: dht del %s", truncate(w.key), shell.Operand(w.key))
+	}
+}
+
+// poll records whether the lock is held.
 func (w *lockWaiter) poll(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, lockPollTimeout)
 	defer cancel()
 	value, err := w.client.Get(ctx, w.key)
+	w.stuck = value.Found && value.TTL == 0
+	if httpStatus(err) == http.StatusForbidden {
+		// A lock needs only the permission to write. A renewal of a version that no value has changes nothing, and
+		// its error names the current one.
+		const impossible = math.MaxUint64
+		renewErr, ok := errors.AsType[*client.Error](w.client.Renew(ctx, w.key, time.Second, client.Condition{IfVersion: impossible}))
+		if ok && renewErr.Is(client.ErrCondition) {
+			value.Found, err = renewErr.Version != 0, nil
+		}
+	}
 	if err == nil {
 		w.held = w.held || value.Found
 	}
@@ -167,20 +199,17 @@ func (w *lockWaiter) poll(ctx context.Context) error {
 
 // runLocked runs a command until it exits or the lock is lost, and releases the lock.
 func (p *program) runLocked(lock *client.Lock, argv []string) error {
-	cmd := exec.CommandContext(lock.Context(), argv[0], argv[1:]...)
+	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = p.stdin, unfiltered(p.stdout), unfiltered(p.stderr)
 	if terminal, ok := p.stdin.(*terminalReader); ok {
 		cmd.Stdin = terminal.Reader
 	}
 	cmd.Env = append(os.Environ(), fmt.Sprintf("DHT_LOCK_TOKEN=%d", lock.Token()))
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = killDelay
 
-	err := runWithSignals(cmd)
+	err := supervise(lock.Context(), cmd)
 	lost := errors.Is(context.Cause(lock.Context()), client.ErrLockLost)
-	ctx, cancel := context.WithTimeout(context.Background(), unlockTimeout)
-	defer cancel()
-	unlockErr := lock.Unlock(ctx)
+	unlockErr := unlock(lock)
 	switch {
 	case lost || errors.Is(unlockErr, client.ErrCondition):
 		return fmt.Errorf("%w: others may have held it before %s ended", client.ErrLockLost, argv[0])
@@ -188,7 +217,7 @@ func (p *program) runLocked(lock *client.Lock, argv []string) error {
 		fmt.Fprintln(p.stderr, "dht:", err)
 		return exitStatus(exitNotStarted)
 	case unlockErr != nil:
-		fmt.Fprintln(&terminalWriter{to: p.stderr}, "dht: cannot release the lock, so it is held until it expires:", unlockErr)
+		p.warnf("cannot release the lock, so it is held until it expires: %s", describeError(unlockErr, false))
 	}
 	status := cmd.ProcessState.ExitCode()
 	if waitStatus, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && waitStatus.Signaled() {
@@ -200,33 +229,8 @@ func (p *program) runLocked(lock *client.Lock, argv []string) error {
 	return exitStatus(status)
 }
 
-// runWithSignals runs a command and forwards signals to it. With a terminal, Ctrl-C and Ctrl-\ are not forwarded:
-// the command gets them directly, and many commands take a second one as a demand to quit at once.
-func runWithSignals(cmd *exec.Cmd) error {
-	fromTerminal := []os.Signal{syscall.SIGINT, syscall.SIGQUIT}
-	signals, done := make(chan os.Signal, 8), make(chan struct{})
-	signal.Notify(signals, append(fromTerminal, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2)...)
-	defer signal.Stop(signals)
-	tty, err := os.Open("/dev/tty")
-	hasTerminal := err == nil
-	if hasTerminal {
-		tty.Close()
-	}
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	defer close(done)
-	go func() {
-		for {
-			select {
-			case s := <-signals:
-				if !hasTerminal || !slices.Contains(fromTerminal, s) {
-					_ = cmd.Process.Signal(s) // it may have exited
-				}
-			case <-done:
-				return
-			}
-		}
-	}()
-	return cmd.Wait()
+func unlock(lock *client.Lock) error {
+	ctx, cancel := context.WithTimeout(context.Background(), unlockTimeout)
+	defer cancel()
+	return lock.Unlock(ctx)
 }

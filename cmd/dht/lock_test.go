@@ -1,3 +1,5 @@
+//go:build unix
+
 package main
 
 import (
@@ -34,7 +36,7 @@ func TestLockDistinguishesUnreachableFromHeld(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer hung.Close()
-	for what, address := range map[string]string{"no node runs": "localhost:1", "the node hangs": hung.Addr().String()} {
+	for what, address := range map[string]string{"no node runs": deadAddress(t), "the node hangs": hung.Addr().String()} {
 		n := &testNode{address: address}
 		got := n.run(t, "", "lock", "--timeout", "100ms", "k", "--", "true")
 		got.expect(t, what, exitUnavailable, "")
@@ -47,7 +49,7 @@ func TestLockDistinguishesUnreachableFromHeld(t *testing.T) {
 func TestLockReportsWhyItWaits(t *testing.T) {
 	n := startNode(t, nil, "--name", "peer1")
 	n.run(t, "", "put", "k", "somebody else's").expect(t, "put", exitOK, "")
-	for address, want := range map[string]string{n.address: "it is held\n", "localhost:1": "cannot request the lock"} {
+	for address, want := range map[string]string{n.address: "it is held\n", deadAddress(t): "cannot request the lock"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		var shown harness.Buffer
@@ -99,4 +101,32 @@ func TestLockForwardsSignals(t *testing.T) {
 		t.Fatal(err)
 	}
 	(<-result).expect(t, "a command that got SIGUSR1", 3, "signalled\n")
+}
+
+// childScript runs a child as scripts do, without exec. The child writes "$1" when it starts, and says when it ends.
+const childScript = `sh -c 'trap "echo child stopped; exit" TERM; touch "$1"; for i in $(seq 600); do sleep 0.1; done' sh "$1" 2>/dev/null; true`
+
+func TestLockStopsChildrenOfCommand(t *testing.T) {
+	n := startNode(t, nil, "--name", "peer1")
+	result := n.startLocked(t, childScript)
+	n.run(t, "", "del", "k").expect(t, "del", exitOK, "")
+	(<-result).expect(t, "the lock is lost", exitError, "child stopped\n")
+}
+
+func TestLockWithOnlyWritePermissionSeesThatItIsHeld(t *testing.T) {
+	token := runCLI(t, "", nil, "token", "job", "write:")
+	tokens := filepath.Join(t.TempDir(), "tokens")
+	if err := os.WriteFile(tokens, []byte(token.stdout), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("DHT_TOKEN", token.stderr)
+	n := startNode(t, nil, "--name", "peer1", "--tokens", tokens)
+	n.run(t, "", "put", "k", "somebody else's", "--ttl", "1h").expect(t, "put", exitOK, "")
+	n.run(t, "", "lock", "--timeout", "100ms", "k", "--", "true").expect(t, "a lock that others hold", exitConditionFailed, "")
+}
+
+func TestLockSaysWhenItCanNeverCome(t *testing.T) {
+	n := startNode(t, nil, "--name", "peer1")
+	n.run(t, "", "put", "k", "a value").expect(t, "put", exitOK, "")
+	n.runUntil(t, `the key "k" has no TTL, so it never expires`, "lock", "k", "--", "true")
 }

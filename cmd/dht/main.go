@@ -3,15 +3,18 @@
 // Each command is in the file of its name: get.go, put.go, join.go, raft_recover.go. They share:
 //
 //	main                                the command tree and the exit statuses
-//	flags, flag_types, key_flags        flag groups, flag values, and the flags of the commands for keys
+//	flags, flag_types                   flag groups and flag values
+//	key_flags, prefix_flag              the flags of the commands for keys
 //	environment                         DHT_* variables
-//	remote                              --addr, --timeout, and the client for them
+//	remote, node_choice                 --addr, --timeout, the client for them, and which node it asks
 //	errors, usage, hints                error messages, and suggestions of what to type instead
 //	output, list, status_view           results as text or JSON
 //	terminal, progress                  escaping, prompts and progress bars
 //	help, completion, suggest, shells/  help and shell completion
+//	platform_unix, platform_windows     what differs between operating systems
 //
 // The process of a node is set up by serve_flags, deprecated_flags, signals, crash, async_output and systemd.
+// dht lock runs its command by supervise_* and process_tree_*.
 // Package loadgen is the engine of dht bench, and package lincheck that of dht verify.
 package main
 
@@ -21,9 +24,7 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"strings"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -55,7 +56,7 @@ type program struct {
 
 func main() {
 	abortOnCrash()
-	signal.Ignore(syscall.SIGXFSZ) // a write beyond the file size limit then returns an error
+	setUpProcess()
 	p := &program{stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, lookupEnv: os.LookupEnv}
 	if isTerminal(os.Stdin) {
 		p.stdin = &terminalReader{os.Stdin}
@@ -130,6 +131,9 @@ func (p *program) exitCode(err error) int {
 
 func init() { cobra.EnableCommandSorting = false } // the help lists commands as root adds them, the common ones first
 
+// keysGroup is the title and ID of the commands that read or write keys.
+const keysGroup = "Keys"
+
 // root builds the command tree.
 func (p *program) root() *cobra.Command {
 	root := &cobra.Command{
@@ -156,7 +160,7 @@ Start with: dht serve --data-dir data`,
 		title    string
 		commands []*cobra.Command
 	}{
-		{"Keys", []*cobra.Command{getCommand(p), putCommand(p), addCommand(p), expireCommand(p), delCommand(p), keysCommand(p), countCommand(p),
+		{keysGroup, []*cobra.Command{getCommand(p), putCommand(p), addCommand(p), expireCommand(p), delCommand(p), keysCommand(p), countCommand(p),
 			watchCommand(p), lockCommand(p), exportCommand(p), importCommand(p)}},
 		{"Cluster", []*cobra.Command{serve, statusCommand(p), topCommand(p), joinCommand(p), leaveCommand(p), forgetCommand(p),
 			configCommand(p), peersCommand(p), whereCommand(p), readyCommand(p), tokenCommand(p), backupCommand(p), restoreCommand(p),
@@ -185,6 +189,7 @@ func (p *program) runE(body func(cmd *cobra.Command, args []string) error) func(
 		}
 		p.parsed = true
 		p.warnDeprecatedFlags(cmd.Flags())
+		p.warnRepeatedPrefix(cmd)
 		return body(cmd, args)
 	}
 }

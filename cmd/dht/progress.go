@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -43,6 +44,7 @@ type keyCounter struct {
 	progress *progress
 	keys     int
 	failed   int            // included in keys
+	unknown  bool           // a key that has failed may have been written
 	total    int            // 0 if unknown
 	fraction func() float64 // of the work done, from 0 to 1; used if total is unknown; may be nil
 
@@ -138,13 +140,22 @@ func (c *keyCounter) fail(what, detail string) {
 
 // failKey calls fail for a result of a batch.
 func (c *keyCounter) failKey(result *record.Answer) {
+	c.unknown = c.unknown || isUnknownOutcome(result)
 	c.fail(truncate(string(httpapi.AppendLine(nil, []byte(result.Key)))), result.Detail)
+}
+
+// isUnknownOutcome reports whether an operation of a batch may have taken effect, though it has failed.
+func isUnknownOutcome(result *record.Answer) bool {
+	return result.Status >= http.StatusInternalServerError && result.Status != http.StatusServiceUnavailable
 }
 
 // err returns an exitStatus if anything has failed, and otherwise nil.
 func (c *keyCounter) err() error {
-	if c.failed == 0 {
-		return nil
+	switch {
+	case c.unknown:
+		return exitStatus(exitUnknownOutcome)
+	case c.failed > 0:
+		return exitStatus(exitError)
 	}
-	return exitStatus(exitError)
+	return nil
 }

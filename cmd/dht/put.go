@@ -7,6 +7,7 @@ import (
 	"io"
 	"mime"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -57,7 +58,7 @@ dht put session/7 anna --ttl 30m`,
 		if err != nil {
 			return err
 		}
-		return f.node.withClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return p.connect(cmd, &f.node, func(ctx context.Context, c *client.Client) error {
 			v, err := c.Put(ctx, key, value, client.PutOptions{Condition: f.condition(), MediaType: mediaType, TTL: time.Duration(ttl)})
 			if err == nil && version {
 				fmt.Fprintln(p.stderr, v)
@@ -86,6 +87,9 @@ func rejectFlagAsValue(root *cobra.Command, args []string) (*cobra.Command, erro
 	escaped := value == "--" && flags.NArg() > 2 // the value follows "--"
 	if len(value) < 2 || value[0] != '-' || escaped || takesValue(flags, value) {
 		return cmd, nil
+	}
+	if name, _, hasValue := strings.Cut(value, "="); hasValue {
+		value = name + "=..." // it may be a token
 	}
 	return cmd, fmt.Errorf("VALUE %q looks like a flag: put flags before KEY", truncate(value))
 }

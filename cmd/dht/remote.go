@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -33,7 +34,7 @@ func (r *remote) flags(timeout time.Duration) flagGroup {
 	}
 	g := newFlagGroup("Node to talk to (or " + variables + " in the environment; DHT_TOKEN is your token)")
 	g.StringVar(&r.address, "addr", client.DefaultAddress, "`ADDRESS` host:port or https://host/path; separate several with commas")
-	g.DurationVar(&r.timeout, "timeout", timeout, "`TIME` how long to wait for the response; 0s: no limit")
+	g.durationVar(&r.timeout, "timeout", "", timeout, "`TIME` how long to wait for the response; 0s: no limit")
 	g.bindEnv()
 	g.BoolVar(&r.verbose, "verbose", false, "show the request behind an error")
 	if timeout == 0 {
@@ -43,7 +44,21 @@ func (r *remote) flags(timeout time.Duration) flagGroup {
 }
 
 // addresses returns the entries of --addr as URLs for client.New.
-func (r *remote) addresses() (all []string, err error) {
+func (r *remote) addresses() ([]string, error) {
+	all, err := r.parseAddresses()
+	if err != nil && mayHoldToken(r.address) {
+		err = fmt.Errorf("%w: %w--addr: %w", errUsage, errFlag, errTokenInAddress)
+	}
+	return all, err
+}
+
+// mayHoldToken reports whether an invalid address has a URL's user information or query, so that no message may
+// quote it.
+func mayHoldToken(address string) bool { return strings.ContainsAny(address, "@?") }
+
+var errTokenInAddress = errors.New("an address has no user, password or query: give host:port, and put a token into DHT_TOKEN")
+
+func (r *remote) parseAddresses() (all []string, err error) {
 	for _, entry := range splitList(r.address) {
 		scheme, rest := client.SplitAddress(entry)
 		host, path, _ := strings.Cut(rest, "/") // a proxy may serve a node under a path
@@ -114,7 +129,7 @@ func (p *program) clientCommand(
 	addFlagGroups(cmd, append(own, node.flags(timeout))...)
 	p.registerCompletion(cmd, &node)
 	cmd.RunE = p.runE(func(cmd *cobra.Command, args []string) error {
-		return node.withClient(cmd.Context(), func(ctx context.Context, c *client.Client) error { return body(ctx, c, args) })
+		return p.connect(cmd, &node, func(ctx context.Context, c *client.Client) error { return body(ctx, c, args) })
 	})
 	return cmd
 }
@@ -123,6 +138,6 @@ func (p *program) clientCommand(
 func (p *program) retryReporter(progress *progress) func(error) {
 	return func(err error) {
 		progress.clear()
-		fmt.Fprintln(&terminalWriter{to: p.stderr}, "dht: retrying for up to a minute:", describeError(err, false))
+		p.warnf("retrying for up to a minute: %s", describeError(err, false))
 	}
 }

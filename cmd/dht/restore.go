@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,7 +37,7 @@ func restoreCommand(p *program) *cobra.Command {
 	r := restore{program: p, options: client.Restoring{Parallel: true}}
 	var encoded encodedFlag
 	f := newFlagGroup("Flags")
-	f.StringVar(&r.options.Prefix, "prefix", "", "restore only the keys that start with `PREFIX`")
+	prefix := f.prefixFlag("restore only the keys that start with `PREFIX`")
 	encoded.addTo(f, "PREFIX")
 	f.BoolVar(&r.options.Overwrite, "overwrite", false, "also replace values that are newer than the backup")
 	f.BoolVar(&r.options.DryRun, "dry-run", false, "only report what would be written")
@@ -55,19 +56,20 @@ dht restore today.dht --prefix users/`,
 		Args: operands(1, 1),
 	}
 	addFlagGroups(cmd, f, r.node.flags(0))
+	p.registerCompletion(cmd, &r.node)
 	for _, other := range []string{"prefix", "overwrite", "dry-run"} {
 		cmd.MarkFlagsMutuallyExclusive("check", other)
 	}
 	cmd.RunE = p.runE(func(cmd *cobra.Command, args []string) (err error) {
-		if r.options.Prefix, err = encoded.decode(r.options.Prefix); err != nil {
+		if r.options.Prefix, err = prefix.decode(nil, encoded); err != nil {
 			return err
 		}
-		return r.run(cmd.Context(), args[0])
+		return r.run(cmd, args[0])
 	})
 	return cmd
 }
 
-func (r *restore) run(ctx context.Context, name string) error {
+func (r *restore) run(cmd *cobra.Command, name string) error {
 	file, err := r.openSpooled(name)
 	if err != nil {
 		return err
@@ -95,7 +97,7 @@ func (r *restore) run(ctx context.Context, name string) error {
 	} else { // the number of keys with the prefix is unknown
 		r.count.fraction = fractionRead(file.file)
 	}
-	err = r.node.withClient(ctx, func(ctx context.Context, c *client.Client) error {
+	err = r.connect(cmd, &r.node, func(ctx context.Context, c *client.Client) error {
 		c.Waits = r.retryReporter(r.count.progress)
 		return r.tally(c.Restore(ctx, b, r.options))
 	})
@@ -104,9 +106,9 @@ func (r *restore) run(ctx context.Context, name string) error {
 		return fmt.Errorf("%w; %s done: run this again for the rest", err, english.Count(r.count.keys, "key is", "keys are"))
 	}
 	if r.count.keys == 0 {
-		r.hintGlob(r.options.Prefix, "restore FILE --prefix")
+		r.hintGlob(r.options.Prefix, "restore FILE")
 	}
-	return errors.Join(r.printCounts(), r.count.err())
+	return cmp.Or(r.printCounts(), r.count.err())
 }
 
 // verify reads the whole backup and checks it, so that nothing is written from a damaged one.
@@ -148,11 +150,11 @@ func (r *restore) openSpooled(name string) (*spooledFile, error) {
 			return &spooledFile{file: file}, nil
 		}
 	}
-	spool, err := os.CreateTemp("", "dht-restore-")
+	spool, err := createUnnamedFile("dht-restore-")
 	if err != nil {
 		return nil, errors.Join(err, in.Close())
 	}
-	return &spooledFile{file: spool, pipe: in}, os.Remove(spool.Name()) // the file lives on while it is open
+	return &spooledFile{file: spool, pipe: in}, nil
 }
 
 // tally counts the results by outcome.

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,8 +12,6 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
-
-	"golang.org/x/sys/unix"
 )
 
 // terminalWriter escapes untrusted text, such as values and nodes' responses, on its way to a terminal. Control
@@ -79,14 +78,9 @@ func terminalWidth(stream any) int {
 	case *terminalReader:
 		return cmp.Or(terminalWidth(stream.Reader), defaultWidth)
 	case *os.File:
-		size, err := unix.IoctlGetWinsize(int(stream.Fd()), unix.TIOCGWINSZ)
-		if err != nil {
-			return 0
+		if columns, ok := terminalColumns(stream); ok {
+			return cmp.Or(columns, defaultWidth)
 		}
-		if size.Col > 0 {
-			return int(size.Col)
-		}
-		return defaultWidth
 	}
 	return 0
 }
@@ -109,13 +103,18 @@ func (p *program) noticef(format string, args ...any) {
 	}
 }
 
+// warnf prints a line on standard error, also for scripts.
+func (p *program) warnf(format string, args ...any) {
+	fmt.Fprintf(&terminalWriter{to: p.stderr}, "dht: "+format+"\n", args...)
+}
+
 // openInput opens a file, or standard input if name is "-". On a terminal it prompts the user to type what.
 func (p *program) openInput(name, what string) (io.ReadCloser, error) {
 	if name != "-" {
 		return os.Open(name)
 	}
 	if isTerminal(p.stdin) {
-		p.noticef("type %s, and end with Ctrl-D", what)
+		p.noticef("type %s, and end with %s", what, endOfInputKeys)
 	}
 	return io.NopCloser(p.stdin), nil
 }
@@ -125,13 +124,49 @@ func (p *program) confirm(prompt, want string) error {
 	if !isTerminal(p.stdin) {
 		return errors.New("nothing was changed: add --yes to do it")
 	}
-	fmt.Fprint(p.stdout, prompt)
-	line, err := bufio.NewReader(p.stdin).ReadString('\n')
-	if strings.TrimSpace(line) != want {
-		if err != nil && line == "" {
-			fmt.Fprintln(p.stdout)
-		}
+	screen := p.stdout
+	if !isTerminal(screen) { // the question must not vanish in a file
+		screen = p.stderr
+	}
+	ctx, stop := interruptible(context.Background())
+	defer stop()
+	fmt.Fprint(screen, prompt)
+	line, err := bufio.NewReader(interruptibleReader{ctx, p.stdin}).ReadString('\n')
+	if err != nil {
+		fmt.Fprintln(screen)
+	}
+	switch {
+	case ctx.Err() != nil:
+		return errors.New("nothing was changed: interrupted")
+	case strings.TrimSpace(line) != want:
 		return fmt.Errorf("nothing was changed: that is not %q", want)
 	}
 	return nil
+}
+
+// interruptibleReader is a reader whose Read returns as soon as ctx is done. A command that catches signals needs it
+// for standard input, where a signal does not end a read.
+type interruptibleReader struct {
+	ctx  context.Context
+	from io.Reader
+}
+
+// Read implements io.Reader.
+func (r interruptibleReader) Read(p []byte) (int, error) {
+	if err := r.ctx.Err(); err != nil {
+		return 0, err
+	}
+	var n int
+	buf, done := make([]byte, len(p)), make(chan error, 1) // an abandoned read must not write to p
+	go func() {
+		var err error
+		n, err = r.from.Read(buf)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return copy(p, buf[:n]), err
+	case <-r.ctx.Done():
+		return 0, r.ctx.Err()
+	}
 }

@@ -51,6 +51,12 @@ var singleWordOperands = []string{"NAME", "SETTING"}
 // foreignAddressFlags are what the clients of other stores have instead of --addr.
 var foreignAddressFlags = []string{"host", "port", "p", "endpoints", "http-addr"}
 
+// foreignTokenFlags are what they have instead of DHT_TOKEN.
+var foreignTokenFlags = []string{"token", "password", "pass", "user"}
+
+// foreignPrefixFlags are what they, and some commands here, have beside --prefix.
+var foreignPrefixFlags = []string{"r", "recursive", "recurse", "pattern", "match"}
+
 // describeFlagError rewrites an error of pflag for users, with a hint where there is one.
 func describeFlagError(cmd *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
@@ -59,10 +65,11 @@ func describeFlagError(cmd *cobra.Command, err error) error {
 	switch {
 	case errors.As(err, &unknown) && cmd.Flags().Lookup("addr") != nil && slices.Contains(foreignAddressFlags, unknown.GetSpecifiedName()):
 		return fmt.Errorf("%wthe address of a node is one flag here: --addr HOST:PORT", errFlag)
-	case errors.As(err, &unknown) && cmd.Flags().Lookup("recursive") != nil && unknown.GetSpecifiedName() == "prefix":
-		return fmt.Errorf("%w--prefix is -r here: %s -r PREFIX", errFlag, cmd.CommandPath())
-	case errors.As(err, &unknown) && strings.HasSuffix(cmd.Use, " [PREFIX]") && unknown.GetSpecifiedName() == "prefix":
-		return fmt.Errorf("%wthe prefix needs no flag here: %s PREFIX", errFlag, cmd.CommandPath())
+	case errors.As(err, &unknown) && cmd.Flags().Lookup("addr") != nil && slices.Contains(foreignTokenFlags, unknown.GetSpecifiedName()):
+		return fmt.Errorf("%wput your token into the variable DHT_TOKEN: other users of a machine can see a command line", errFlag)
+	case errors.As(err, &unknown) && cmd.Flags().Lookup("prefix") != nil && slices.Contains(foreignPrefixFlags, unknown.GetSpecifiedName()),
+		errors.As(err, &empty) && empty.GetFlag().Name == "prefix": // in etcd it is a switch
+		return fmt.Errorf("%wname a prefix like this: %s --prefix PREFIX", errFlag, cmd.CommandPath())
 	case errors.As(err, &unknown) && cmd.Flags().Lookup("output") != nil && unknown.GetSpecifiedName() == "json":
 		return fmt.Errorf("%w--json is -o json here", errFlag)
 	case errors.As(err, &unknown) && len(unknown.GetSpecifiedShortnames()) == 0:
@@ -110,8 +117,21 @@ func describeUsageError(root *cobra.Command, args []string, err error) error {
 		return fmt.Errorf("%wgive only one of --%s", errFlag, strings.ReplaceAll(names[1], " ", " and --"))
 	}
 	if _, _, unknown := root.Find(args); unknown != nil {
-		isName := func(arg string) bool { return !strings.HasPrefix(arg, "-") }
-		return unknownCommand(root, args[slices.IndexFunc(args, isName)])
+		return unknownCommand(root, commandName(args))
 	}
 	return err
+}
+
+// commandName returns the argument that cobra takes for the command: the first that is neither a flag nor a flag's
+// value, which may be a token.
+func commandName(args []string) string {
+	for i := 0; i < len(args); i++ {
+		switch arg := args[i]; {
+		case arg != "" && arg[0] != '-':
+			return arg
+		case !strings.Contains(arg, "=") && (strings.HasPrefix(arg, "--") || len(arg) == 2):
+			i++
+		}
+	}
+	return ""
 }

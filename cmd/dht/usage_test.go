@@ -1,11 +1,15 @@
 package main
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 )
 
 func TestUsageErrors(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Errorf("a request: %s", r.URL) }))
+	defer node.Close()
 	for _, c := range []struct {
 		name, line, words string
 		environment       []string
@@ -13,7 +17,17 @@ func TestUsageErrors(t *testing.T) {
 		{"an unknown command", "frobnicate", "frobnicate", nil},
 		{"an unknown flag", "get k --frobnicate", "there is no flag --frobnicate", nil},
 		{"the port as in Redis", "get k -p 6379", "--addr HOST:PORT", nil},
-		{"a prefix as in etcd", "get --prefix k", "dht get -r PREFIX", nil},
+		{"a prefix as in etcd", "get k --prefix", "dht get --prefix PREFIX", nil},
+		{"a prefix as in get", "watch -r k", "dht watch --prefix PREFIX", nil},
+		{"a key and a prefix", "del k --prefix --yes", "give either KEY or --prefix", nil},
+		{"a prefix from a variable that is not set", "del --prefix '' --yes", "--prefix is empty", nil},
+		{"a prefix and all keys", "del --all --prefix a", "give only one of", nil},
+		{"a condition for a prefix", "del --prefix a --if-version 5", "give only one of", nil},
+		{"a watch of a variable that is not set", "watch ''", "the key is empty", nil},
+		{"a limit of no keys", "keys --limit 0", "give 1 or more", nil},
+		{"a limit for single keys", "get a b --limit 1", "--limit needs --prefix", nil},
+		{"a separator in JSON", "get a b --separator , -o json", "leave --separator out", nil},
+		{"a time that is none", "lock --ttl soon k -- true", `--ttl "soon": give a duration`, nil},
 		{"a mistyped flag", "get k --adr a:1", "do you mean --addr?", nil},
 		{"a mistyped command", "gte k", "do you mean dht get?", nil},
 		{"a command in capitals", "SET k v", "do you mean dht set?", nil},
@@ -69,7 +83,7 @@ func TestUsageErrors(t *testing.T) {
 		{"a verb in front of a setting", "config set replicas 2", `leave "set" out: dht config replicas 2`, nil},
 		{"two nodes to leave", "leave a b", `unexpected argument "b": dht leave takes only [NAME]`, nil},
 		{"two prefixes to count", "count a --prefix b", "give either PREFIX or --prefix", nil},
-		{"a flag for the prefix of a listing", "keys --prefix a", "dht keys PREFIX", nil},
+		{"a prefix of one node's keys", "keys --local --prefix a", "leave PREFIX out", nil},
 		{"another flag for JSON", "count --json", "--json is -o json here", nil},
 		{"a bad variable of serve", "serve --name a", `DHT_PORT "http": give a whole number`, []string{"DHT_PORT=http"}},
 		{"a good variable of Kubernetes", "serve --name a --log-level loud", "--log-level", []string{"DHT_PORT=tcp://10.96.0.1:9876"}},
@@ -98,7 +112,7 @@ func TestUsageErrors(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			args := splitArgs(c.line)
-			got := runCLI(t, "", c.environment, args...)
+			got := runCLI(t, "", append(c.environment, "DHT_ADDR="+node.URL), args...)
 			if got.status != exitUsage || got.stdout != "" {
 				t.Errorf("%s: got exit status %d and %q, want %d and nothing", commandLine(args), got.status, got.stdout, exitUsage)
 			}
@@ -106,5 +120,19 @@ func TestUsageErrors(t *testing.T) {
 				t.Errorf("%s: got %q, want %q and where to find help", commandLine(args), got.stderr, c.words)
 			}
 		})
+	}
+}
+
+// Messages end up in logs and bug reports.
+func TestUsageErrorsNeverShowToken(t *testing.T) {
+	address := deadAddress(t)
+	for _, line := range []string{
+		"get k --addr http://:TOKEN@HOST", "get k --addr web:TOKEN@HOST", "get k --addr HOST,https://HOST,:TOKEN@HOST", "get k --addr HOST?token=TOKEN",
+		"join http://web:TOKEN@HOST", "get k --token TOKEN", "put k --token=TOKEN", "--token TOKEN gte k",
+	} {
+		got := runCLI(t, "", []string{"DHT_ADDR=" + address}, splitArgs(strings.NewReplacer("HOST", address, "TOKEN", "s3cret").Replace(line))...)
+		if got.status != exitUsage || strings.Contains(got.stderr, "s3cret") {
+			t.Errorf("dht %s: got %+v", line, got)
+		}
 	}
 }

@@ -45,7 +45,7 @@ const (
 func verifyCommand(p *program) *cobra.Command {
 	duration := time.Minute
 	f := newFlagGroup("Flags")
-	f.DurationVarP(&duration, "time", "t", duration, "`TIME` how long to send requests")
+	f.durationVar(&duration, "time", "t", duration, "`TIME` how long to send requests")
 	outFormat := f.outputFlag()
 	return p.clientCommand(&cobra.Command{
 		Use:     "verify",

@@ -2,7 +2,7 @@ package main
 
 import (
 	"context"
-	"fmt"
+	"errors"
 
 	"github.com/spf13/cobra"
 
@@ -15,7 +15,7 @@ func watchCommand(p *program) *cobra.Command {
 	var watch client.Watching
 	var encoded encodedFlag
 	f := newFlagGroup("Flags")
-	f.StringVar(&watch.Prefix, "prefix", "", "watch all keys that start with `PREFIX`")
+	prefix := f.prefixFlag("watch all keys that start with `PREFIX`")
 	f.StringVar(&watch.Since, "since", "", "`ID` resume after this synced event; now: print only new changes")
 	encoded.addTo(f, "KEY or PREFIX")
 	outFormat := f.outputFlag()
@@ -29,19 +29,19 @@ Each line has the word put, the key and its value, or the word delete and the ke
 -o json, each line is an event as the node sends it. Then there are also synced and reset events.`,
 		Example: `dht watch flags/beta
 dht watch --prefix users/ --since now`,
-		Args: operands(0, 1),
+		Args: prefix.insteadOf("KEY", func(cmd *cobra.Command, args []string) error {
+			if len(args) == 1 && args[0] == "" {
+				return errors.New("the key is empty. To watch all keys, leave KEY out")
+			}
+			return operands(0, 1)(cmd, args)
+		}),
 	}, 0, func(ctx context.Context, c *client.Client, args []string) (err error) {
-		if len(args) == 1 && f.Changed("prefix") {
-			return fmt.Errorf("%w: give either KEY or --prefix", errUsage)
-		}
-		if len(args) == 1 {
-			watch.Prefix = args[0]
-		}
-		if watch.Prefix, err = encoded.decode(watch.Prefix); err != nil {
+		if watch.Prefix, err = prefix.decode(args, encoded); err != nil {
 			return err
 		}
+		isOneKey := len(args) == 1
 		c.Waits = p.retryReporter(newProgress(p.stderr))
-		printed := false
+		printed, sawLongerKeys := false, false
 		for e, err := range c.Watch(ctx, watch) {
 			switch {
 			case ctx.Err() != nil:
@@ -49,12 +49,17 @@ dht watch --prefix users/ --since now`,
 			case err != nil:
 				return err
 			}
-			if isAboutKey := e.Kind == record.EventPut || e.Kind == record.EventDelete; isAboutKey && len(args) == 1 && e.Key != watch.Prefix {
+			if isAboutKey := e.Kind == record.EventPut || e.Kind == record.EventDelete; isAboutKey && isOneKey && e.Key != watch.Prefix {
+				sawLongerKeys = true
 				continue
 			}
 			if e.Kind == record.EventSynced && !printed {
+				if isOneKey && (sawLongerKeys || looksLikeFolder(watch.Prefix)) {
+					p.hintOneKey(watch.Prefix, "watch")
+				} else {
+					p.hintGlob(watch.Prefix, "watch")
+				}
 				p.noticef("waiting for changes, until Ctrl-C")
-				p.hintGlob(watch.Prefix, "watch --prefix")
 			}
 			printed = true
 			if _, err := p.stdout.Write(eventLine(&e, *outFormat)); err != nil {
