@@ -34,7 +34,8 @@ func newAsyncOutput() *asyncOutput {
 // asyncWriter queues writes to one stream. Each Write must consist of whole lines.
 type asyncWriter struct {
 	*asyncOutput
-	to io.Writer
+	to      io.Writer
+	notices io.Writer // leads there too; for the number of dropped lines
 }
 
 // Write never fails and never blocks.
@@ -43,7 +44,7 @@ func (w asyncWriter) Write(line []byte) (int, error) {
 	select {
 	case w.writes <- func() {
 		if n := w.dropped.Swap(0); n > 0 {
-			fmt.Fprintf(w.to, "dht: %d lines were dropped here, because the output was not read in time\n", n)
+			fmt.Fprintf(w.notices, "dht: %d lines were dropped here, because the output was not read in time\n", n)
 		}
 		_, _ = w.to.Write(line) // there is nowhere to report the error
 	}:

@@ -9,8 +9,6 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
-
-	"pipelinedht/cmd/internal/node"
 )
 
 // envAnnotation marks a flag that is also read from the environment.
@@ -28,6 +26,7 @@ func (g flagGroup) bindEnv() {
 
 // readEnvironment sets the flags that the command line left unset. An empty variable counts as unset.
 func (p *program) readEnvironment(flags *pflag.FlagSet) error {
+	p.warnUnknownVariables(flags, os.Environ())
 	var firstErr error
 	flags.VisitAll(func(f *pflag.Flag) {
 		_, bound := f.Annotations[envAnnotation]
@@ -86,5 +85,5 @@ func (p *program) localNodeAddress() string {
 	if number, err := strconv.ParseUint(port, 10, 16); err != nil || number == 0 {
 		return ""
 	}
-	return net.JoinHostPort(node.DefaultHost, port)
+	return net.JoinHostPort("localhost", port)
 }

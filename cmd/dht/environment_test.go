@@ -18,3 +18,41 @@ func TestEnvironmentToleratesCRLFAndBOM(t *testing.T) {
 	}
 	runCLI(t, "", []string{"DHT_ADDR=" + n.address + "\r", "DHT_TIMEOUT= 9s\r"}, "put", "k", "v").expect(t, "put", exitOK, "")
 }
+
+func TestUnknownVariablesGetWarning(t *testing.T) {
+	for _, c := range []struct{ command, environment, want string }{
+		{"serve", "DHT_DATADIR=hidden", "DHT_DATADIR is unknown, and has no effect: do you mean DHT_DATA_DIR?"},
+		{"serve", "DHT_DATA=hidden", "DHT_DATA_DIR?"},
+		{"serve", "DHT_SECERT=hidden", "DHT_SECRET?"},
+		{"serve", "DHT_TOKENS_FILE=hidden", "DHT_TOKENS?"},
+		{"serve", "DHT_data_dir=hidden", "DHT_DATA_DIR?"},
+		{"serve", "DHT_WALLPAPER=hidden", "DHT_WALLPAPER is unknown, and has no effect\n"},
+		{"serve", "DHT_DATADIR= DHTX=1 DHT_ADDR=a:1 DHT_TOKEN=t DHT_CA=f DHT_STALL=1s DHT_LOG_FORMAT=text DHT_LOCK_TOKEN=7", ""},
+		{"serve", "DHT_SERVICE_HOST=10.96.0.1 DHT_SERVICE_PORT=9876 DHT_SERVICE_PORT_HTTP=9876 DHT_PORT=tcp://10.96.0.1:9876 " +
+			"DHT_PORT_9876_TCP=tcp://10.96.0.1:9876 DHT_PORT_9876_TCP_ADDR=10.96.0.1 " +
+			"DHT_PEERS_SERVICE_HOST=10.96.0.2 DHT_PEERS_PORT=tcp://10.96.0.2:9876 DHT_PEERS_PORT_9876_TCP_PROTO=tcp", ""},
+		{"put", "DHT_ADDRESS=hidden", "DHT_ADDR?"},
+		{"put", "DHT_ADDRESS=a:1 DHT_ADDR=a:1", ""},
+		{"put", "DHT_WALLPAPER=blue DHT_DATADIR=d DHT_TOKENS=f", ""},
+	} {
+		var stderr strings.Builder
+		environment := strings.Fields(c.environment)
+		p := &program{stderr: &stderr, lookupEnv: fakeEnv(environment)}
+		cmd, _, err := p.root().Find([]string{c.command})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.warnUnknownVariables(cmd.Flags(), environment)
+		if got := stderr.String(); !strings.Contains(got, c.want) || (got == "") != (c.want == "") || strings.Contains(got, "hidden") {
+			t.Errorf("%s dht %s: got %q, want %q", c.environment, c.command, got, c.want)
+		}
+	}
+}
+
+func TestServeWarnsOfMistypedVariable(t *testing.T) {
+	t.Setenv("DHT_DATADIR", "d")
+	n := startNode(t, []string{"DHT_DATADIR=d"}, "--partitions", "8")
+	if got := n.stderr.String(); !strings.Contains(got, "do you mean DHT_DATA_DIR?") {
+		t.Errorf("the node says %q", got)
+	}
+}

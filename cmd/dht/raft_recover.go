@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pipelinedht/cmd/internal/english"
-	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/partition"
 )
@@ -69,7 +69,7 @@ func recoverCommand(p *program) *cobra.Command {
 	addFlagGroups(cmd, flags, r.flags(defaultTimeout))
 	cmd.RunE = p.runE(func(cmd *cobra.Command, _ []string) error {
 		if dir != "" {
-			kept, err := node.RecoverDirectory(dir, slog.New(slog.NewTextHandler(p.stderr, nil)))
+			kept, err := recoverDirectory(dir, slog.New(slog.NewTextHandler(p.stderr, nil)))
 			if err == nil {
 				_, err = fmt.Fprintf(p.stdout, "done: the data of %s is kept, and may be old. Start the node: it runs standalone.\n",
 					english.Count(kept, "partition", "partitions"))
@@ -87,7 +87,7 @@ func (p *program) recover(ctx context.Context, c *client.Client, yes bool) error
 	if err != nil {
 		return err
 	}
-	var r node.Recovery
+	var r status.Recovery
 	if err := json.Unmarshal(plan, &r); err != nil {
 		return fmt.Errorf("cannot parse the node's response: %w", err)
 	}
@@ -104,7 +104,7 @@ func (p *program) recover(ctx context.Context, c *client.Client, yes bool) error
 	return nil
 }
 
-func printRecovery(w io.Writer, r *node.Recovery) {
+func printRecovery(w io.Writer, r *status.Recovery) {
 	var others []string
 	for _, peer := range r.Peers {
 		if peer.Name != r.Name {

@@ -1,9 +1,13 @@
+//go:build unix
+
 package main
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"log/slog"
 	"runtime"
 	"runtime/debug"
 	"time"
@@ -24,10 +28,8 @@ dht serve --name peer2 --port 9877 --data-dir data2 --join localhost:9876`,
 		Args: operands(0, 0),
 	}
 	addFlagGroups(cmd, f.groups()...)
-	cmd.RunE = p.runE(func(cmd *cobra.Command, _ []string) error {
-		p.output = newAsyncOutput()
-		p.stdout, p.stderr = asyncWriter{p.output, p.stdout}, asyncWriter{p.output, p.stderr}
-		cfg, err := f.config(p.stderr)
+	p.runWithLog(cmd, func(log io.Writer) error {
+		cfg, err := f.config(log)
 		if err != nil {
 			return err
 		}
@@ -59,9 +61,10 @@ func (p *program) serve(ctx context.Context, cfg node.Config, shutdownTimeout ti
 	if _, isSet := p.lookupEnv("GOGC"); !isSet {
 		debug.SetGCPercent(gcPercent)
 	}
+	cfg.OwnsProcess = true
 	n, err := node.Open(ctx, cfg)
 	if err != nil {
-		return err
+		return markUsageError(err)
 	}
 	where := "in memory: all data is lost when it stops (--data-dir keeps it)"
 	if cfg.DataDir != "" {
@@ -74,47 +77,23 @@ func (p *program) serve(ctx context.Context, cfg node.Config, shutdownTimeout ti
 	fmt.Fprintf(p.stdout, "dht: %s serves %s://%s, %s\n", n.Name(), scheme, n.Address(), where)
 	service := p.systemdService()
 	go service.notifyReady(ctx, n.Ready)
-	return waitAndClose(ctx, n, shutdownTimeout, func() {
+	return node.WaitAndClose(ctx, n, shutdownTimeout, func() {
 		fmt.Fprintf(p.stdout, "dht: %s stops\n", n.Name())
 		service.notifyStopping(shutdownTimeout)
 	})
 }
 
-// failedCloseTimeout bounds the close of a failed node. Its peers take its open connections as a sign of life, so
-// the process must exit soon.
-const failedCloseTimeout = 3 * time.Second
-
-// runningNode is what waitAndClose needs of a node.Node.
-type runningNode interface {
-	Done() <-chan struct{}
-	Wait() error
-	Close(ctx context.Context) error
+// markUsageError gives exitUsage to those errors of a node that only other settings can mend, so that a supervisor
+// does not restart it.
+func markUsageError(err error) error {
+	if errors.Is(err, node.ErrConfig) || errors.Is(err, node.ErrOtherName) || errors.Is(err, node.ErrOtherSettings) {
+		return fmt.Errorf("%w: %w", errUsage, err)
+	}
+	return err
 }
 
-// waitAndClose waits until ctx is done or the node fails, and then closes the node. In the first case it calls
-// stopping before. It returns when the node is closed, or failedCloseTimeout after a failure, with the cause of
-// the failure.
-func waitAndClose(ctx context.Context, n runningNode, shutdownTimeout time.Duration, stopping func()) error {
-	select {
-	case <-ctx.Done():
-		stopping()
-	case <-n.Done():
-		shutdownTimeout = min(shutdownTimeout, failedCloseTimeout)
-	}
-	closeCtx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
-	defer cancel()
-	closed := make(chan error, 1)
-	go func() { closed <- n.Close(closeCtx) }()
-	select {
-	case err := <-closed:
-		return errors.Join(err, n.Wait())
-	case <-n.Done():
-	}
-	// A failed node may hang in a system call on a stuck disk. Do not wait for that.
-	select {
-	case err := <-closed:
-		return errors.Join(err, n.Wait())
-	case <-time.After(failedCloseTimeout):
-		return n.Wait()
-	}
+// recoverDirectory is dht raft recover --data-dir. It returns how many partitions were kept.
+func recoverDirectory(dir string, log *slog.Logger) (int, error) {
+	kept, err := node.RecoverDirectory(dir, log)
+	return kept, markUsageError(err)
 }

@@ -1,3 +1,5 @@
+//go:build unix
+
 package main
 
 import (
@@ -33,6 +35,7 @@ type serveFlags struct {
 	join            listFlag
 	browserHosts    listFlag
 	logLevel        string
+	logFormat       string
 	shutdownTimeout time.Duration
 }
 
@@ -88,9 +91,11 @@ func (f *serveFlags) groups() []flagGroup {
 	limits := newFlagGroup("Limits and logs")
 	c.Limits = c.Limits.WithDefaults()
 	limits.Var((*sizeFlag)(&c.Limits.ValueBytes), "max-value", "`SIZE` maximum size of a value, up to 32MiB")
-	limits.DurationVar(&f.shutdownTimeout, "shutdown-timeout", 30*time.Second,
+	limits.DurationVar(&f.shutdownTimeout, "shutdown-timeout", node.DefaultShutdownTimeout,
 		"`TIME` time to hand off to other nodes at shutdown")
-	limits.StringVar(&f.logLevel, "log-level", "info", "`LEVEL` debug, info, warn or error")
+	limits.StringVar(&f.logLevel, "log-level", "info", "`LEVEL` debug, info, warn or error; as JSON: --log-format json")
+	limits.StringVar(&f.logFormat, logFormatFlag, logText, "`FORMAT` text or json")
+	limits.Lookup(logFormatFlag).Hidden = true // the help of --log-level mentions it
 
 	groups := []flagGroup{identity, data, cluster, limits}
 	for _, g := range groups {
@@ -148,6 +153,9 @@ func (f *serveFlags) config(log io.Writer) (node.Config, error) {
 		errs = append(errs, fmt.Errorf("--log-level %q: give debug, info, warn or error", f.logLevel))
 	}
 	c.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: level}))
+	if f.logFormat == logJSON {
+		c.Logger = slog.New(newJSONHandler(log, level))
+	}
 	if len(errs) > 0 {
 		return c, fmt.Errorf("%w: %w", errUsage, errors.Join(errs...))
 	}
@@ -210,6 +218,7 @@ func (f *serveFlags) validate() (errs []error) {
 	checkRange("replicas", c.Replicas, 1, partition.MaxReplicas)
 	checkRange("partitions", c.Partitions, 1, partition.MaxPartitions)
 	check(c.Missing == http.StatusOK || c.Missing == http.StatusNotFound, "--missing %d: give 200 or 404", c.Missing)
+	check(f.logFormat == logText || f.logFormat == logJSON, "--log-format %q: give text or json", f.logFormat)
 	checkDuration("replace-after", c.ReplaceAfter)
 	checkDuration("shutdown-timeout", f.shutdownTimeout)
 	check(c.Limits.ValueBytes >= 1 && c.Limits.ValueBytes <= maxValueBytes,

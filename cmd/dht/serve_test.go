@@ -1,67 +1,19 @@
+//go:build unix
+
 package main
 
 import (
 	"bytes"
-	"context"
-	"errors"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 )
-
-// hungNode is a node that cannot be closed: it hangs in a system call.
-type hungNode struct {
-	failed  chan struct{} // closed when it fails
-	err     error
-	release chan struct{} // closed to let Close return
-}
-
-func (n *hungNode) Done() <-chan struct{} { return n.failed }
-
-func (n *hungNode) Wait() error {
-	<-n.failed
-	return n.err
-}
-
-func (n *hungNode) Close(context.Context) error {
-	<-n.release
-	return nil
-}
-
-func TestServeExitsAfterFailureIfCloseHangs(t *testing.T) {
-	const never = time.Duration(1<<63 - 1)
-	for _, tt := range []struct {
-		name            string
-		stopped, failed time.Duration // when it gets the signal, and when it fails
-		want            time.Duration // when the process exits
-		stdout          string
-	}{
-		{"while it serves", never, time.Minute, time.Minute + failedCloseTimeout, ""},
-		{"while it stops", time.Minute, 2 * time.Minute, 2*time.Minute + failedCloseTimeout, "stops\n"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				n := &hungNode{failed: make(chan struct{}), err: errors.New("the disk hangs"), release: make(chan struct{})}
-				defer close(n.release)
-				time.AfterFunc(tt.failed, func() { close(n.failed) })
-				ctx, stop := context.WithTimeout(t.Context(), tt.stopped)
-				defer stop()
-
-				var stdout bytes.Buffer
-				start := time.Now()
-				err := waitAndClose(ctx, n, time.Hour, func() { stdout.WriteString("stops\n") })
-				if took := time.Since(start); !errors.Is(err, n.err) || took != tt.want {
-					t.Errorf("got error %v after %v, want %v after %v", err, took, n.err, tt.want)
-				}
-				if stdout.String() != tt.stdout {
-					t.Errorf("printed %q, want %q", stdout.String(), tt.stdout)
-				}
-			})
-		})
-	}
-}
 
 func TestServeReportsDataLocationAndStopsCleanly(t *testing.T) {
 	n := startNode(t, nil, "--name", "peer1", "--cache-size", "1T", "--background-rate", "50MiB/s")
@@ -85,4 +37,84 @@ func TestServeReportsDataLocationAndStopsCleanly(t *testing.T) {
 	n = startNode(t, nil, "--name", "peer1", "--data-dir", dir)
 	awaitReady(t, n)
 	n.run(t, "", "get", "k").expect(t, "get after a restart", exitOK, "v")
+}
+
+// parseLog returns the lines of a JSON log. It fails the test for one that is no JSON object, or lacks a standard field.
+func parseLog(t *testing.T, log string) (lines []map[string]any) {
+	t.Helper()
+	for text := range strings.Lines(log) {
+		var line map[string]any
+		if err := json.Unmarshal([]byte(text), &line); err != nil {
+			t.Fatalf("%v: %s", err, text)
+		}
+		if _, err := time.Parse(time.RFC3339, fmt.Sprint(line["time"])); err != nil || line["level"] == nil || line["msg"] == nil {
+			t.Errorf("no time, level or message: %s", text)
+		}
+		lines = append(lines, line)
+	}
+	return lines
+}
+
+func TestServeLogsOnlyJSON(t *testing.T) {
+	n := startNode(t, []string{"DHT_LOG_FORMAT=json\r", "DHT_NAME='peer1'", "DHT_STALL=1s"},
+		"--data-dir", t.TempDir(), "--partitions", "8", "--log-level", "debug")
+	awaitReady(t, n)
+	n.stop()
+	log := n.stdout.String() + n.stderr.String()
+	parseLog(t, log)
+	for _, want := range []string{"serves http://", " stops", "around DHT_NAME", "(DHT_STALL) has no effect", "entering leader state"} {
+		if !strings.Contains(log, want) {
+			t.Errorf("no %q in\n%s", want, log)
+		}
+	}
+}
+
+func TestServeLogsStartupErrorsAsJSON(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		args, variable, want string
+		status               int
+	}{
+		{"--log-format json --prot 1", "", "--port", exitUsage},
+		{"--prot 1", "DHT_LOG_FORMAT=json", "--port", exitUsage},
+		{"--log-format json data", "", "unexpected argument", exitUsage},
+		{"--log-format json", "DHT_WEIGHT=heavy", "DHT_WEIGHT", exitUsage},
+		{"--log-format json --weight 0 --replicas 9", "", "--replicas 9", exitUsage},
+		{"--log-format json --port 0 --tls-key key", "", "--tls-cert", exitUsage},
+		{"--log-format json --port 0 --log-level error --data-dir " + file, "", file, exitError},
+	} {
+		got := runCLI(t, "", []string{c.variable}, append([]string{"serve"}, strings.Fields(c.args)...)...)
+		lines := parseLog(t, got.stdout+got.stderr)
+		if got.status != c.status || len(lines) != 1 || lines[0]["level"] != "ERROR" || !strings.Contains(got.stderr, c.want) {
+			t.Errorf("%s dht serve %s: got %+v, want exit status %d and one error with %q", c.variable, c.args, got, c.status, c.want)
+		}
+	}
+	if got := runCLI(t, "", nil, "serve", "--log-format", "xml"); got.status != exitUsage || !strings.Contains(got.stderr, "text or json") {
+		t.Errorf("an unknown format: got %+v", got)
+	}
+}
+
+func TestJSONLogHasValuesAsInText(t *testing.T) {
+	var log bytes.Buffer
+	slog.New(newJSONHandler(&log, nil)).Warn("failed to contact", "time", 1500*time.Millisecond, "error", io.EOF, "peers", 2)
+	line := parseLog(t, log.String())[0]
+	if line["duration"] != "1.5s" || line["error"] != "EOF" || line["peers"] != 2.0 || line["level"] != "WARN" {
+		t.Errorf("got %s", &log)
+	}
+}
+
+// The port and the secrets are opened before the store, which has the node's name.
+func TestServeLogsResolvedName(t *testing.T) {
+	dir := t.TempDir()
+	startNode(t, nil, "--name", "stored", "--data-dir", dir, "--partitions", "8").stop()
+	n := startNode(t, nil, "--name", "%l", "--data-dir", dir, "--secret", "a secret of the tests", "--plain-nodes", "--log-level", "debug")
+	awaitReady(t, n)
+	n.stop()
+	lines := strings.Split(strings.TrimSpace(n.stderr.String()), "\n")
+	if log := n.stderr.String(); strings.Contains(log, "%l") || !strings.Contains(log, "--plain-nodes") || !strings.Contains(lines[len(lines)-1], "name=stored") {
+		t.Errorf("got\n%s", log)
+	}
 }

@@ -97,3 +97,28 @@ func TestStatusShowsZones(t *testing.T) {
 		t.Errorf("the status of a cluster without zones mentions them:\n%s", got)
 	}
 }
+
+func TestStatusShowsVersions(t *testing.T) {
+	show := func(a, b string) string {
+		s := &node.Status{Nodes: []node.NodeStatus{
+			{Name: "a", Address: "a:1", NodeReport: &node.NodeReport{Version: a}},
+			{Name: "b", Address: "b:1", NodeReport: &node.NodeReport{Version: b}},
+			{Name: "c", Address: "c:1", State: node.NodeDown},
+		}}
+		v := (&program{lookupEnv: fakeEnv(nil)}).newStatusView()
+		v.addSummary(s)
+		v.addNodes(s, nil)
+		return v.buf.String()
+	}
+	if got := show("v1.1.0", "v1.1.0"); !strings.Contains(got, "\n  version v1.1.0\n") || !strings.Contains(got, "ADDRESS\n") {
+		t.Errorf("one version: want a line, and no column:\n%s", got)
+	}
+	for _, want := range []string{"ADDRESS  VERSION\n", "a:1      v1.1.0\n", "b:1      older\n", "c:1      -\n"} {
+		if got := show("v1.1.0", ""); !strings.Contains(got, want) {
+			t.Errorf("during an upgrade: no %q in\n%s", want, got)
+		}
+	}
+	if got := show("", ""); strings.Contains(strings.ToLower(got), "version") {
+		t.Errorf("older releases report no version:\n%s", got)
+	}
+}

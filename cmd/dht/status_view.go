@@ -97,6 +97,9 @@ func (v *statusView) addSummary(s *node.Status) {
 	if s.Keys != nil && *s.Keys > 0 {
 		fmt.Fprintf(v.text, "  about %s\n", english.Count(int(*s.Keys), "key", "keys"))
 	}
+	if versions := versionsOf(s); len(versions) == 1 && versions[0] != "" {
+		fmt.Fprintf(v.text, "  version %s\n", versions[0])
+	}
 	for _, note := range s.Notes {
 		io.WriteString(v.text, "  ")
 		v.addWrapped(2, note)
@@ -110,6 +113,16 @@ func zonesOf(s *node.Status) map[string]bool {
 		zones[s.Nodes[i].Zone] = true
 	}
 	return zones
+}
+
+// versionsOf returns the different versions of the nodes that respond. That of an older release is "".
+func versionsOf(s *node.Status) (versions []string) {
+	for _, n := range s.Nodes {
+		if n.NodeReport != nil && !slices.Contains(versions, n.Version) {
+			versions = append(versions, n.Version)
+		}
+	}
+	return versions
 }
 
 // addWrapped adds word-wrapped text that starts at column. Each "; " starts a new, indented line.
@@ -139,6 +152,10 @@ func (v *statusView) addNodes(s, before *node.Status) {
 	if hasWeights {
 		columns += "\tWEIGHT" // last, so that the other columns keep their places
 	}
+	hasVersions := len(versionsOf(s)) > 1 // otherwise the summary has it
+	if hasVersions {
+		columns += "\tVERSION"
+	}
 	if before != nil {
 		columns = "READS/S\tP99\tWRITES/S\tP99\tFAILED/S\tMEMORY" // instead of the others, to fit a terminal
 	}
@@ -162,6 +179,9 @@ func (v *statusView) addNodes(s, before *node.Status) {
 			fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s", n.Primaries, formatReplicas(n), data, free, memory, n.Address)
 			if hasWeights {
 				fmt.Fprintf(table, "\t%d", n.Weight)
+			}
+			if hasVersions {
+				fmt.Fprintf(table, "\t%s", formatVersion(n))
 			}
 			fmt.Fprintln(table)
 		}
@@ -220,6 +240,13 @@ func formatReplicas(n *node.NodeStatus) string {
 		return fmt.Sprint(n.ReplicaCount)
 	}
 	return fmt.Sprintf("%d/%d", n.ReplicaCount, n.Target)
+}
+
+func formatVersion(n *node.NodeStatus) string {
+	if n.NodeReport == nil {
+		return "-"
+	}
+	return cmp.Or(n.Version, "older")
 }
 
 func formatUsage(n *node.NodeStatus) (data, free, memory string) {

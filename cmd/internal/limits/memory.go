@@ -28,10 +28,16 @@ import (
 type Memory struct {
 	limit                 int64 // of the process; math.MaxInt64: there is none
 	Store, Clients, Peers int64 // 0: no limit
+	ownsProcess           bool
 }
 
-// NewMemory divides what this process may take. inMemory says that the node has no data directory.
-func NewMemory(inMemory bool) Memory { return divide(memoryLimit(), machineMemory(), inMemory) }
+// NewMemory divides what this process may take. inMemory says that the node has no data directory. Unless
+// it owns the process, it leaves Go's memory limit to the program that embeds it.
+func NewMemory(inMemory, ownsProcess bool) Memory {
+	m := divide(memoryLimit(), machineMemory(), inMemory)
+	m.ownsProcess = ownsProcess
+	return m
+}
 
 const (
 	// maxLargeValueBytes caps each of the three parts for large values.
@@ -74,7 +80,7 @@ func (m Memory) Check(log *slog.Logger, largest int) {
 			"smaller --max-value", "limit", m.limit, "least", required, "largest_value", largest)
 	}
 	info, _ := debug.ReadBuildInfo()
-	if m.limit != math.MaxInt64 && info != nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "CGO_ENABLED", Value: "1"}) {
+	if m.ownsProcess && m.limit != math.MaxInt64 && info != nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "CGO_ENABLED", Value: "1"}) {
 		log.Warn("this program was built with cgo, whose allocations ignore the memory limit: build it with make, or with CGO_ENABLED=0")
 	}
 }
@@ -93,7 +99,7 @@ func (m Memory) ForStore(o storage.Options, cache int) storage.Options {
 // LimitGo sets the soft limit of Go's garbage collector, so that the process stays below its own limit. outside is
 // how many bytes of the process Go does not manage. A tenth is left for the binary's pages and for socket buffers.
 func (m Memory) LimitGo(outside uint64) {
-	if m.limit == math.MaxInt64 {
+	if !m.ownsProcess || m.limit == math.MaxInt64 {
 		return
 	}
 	wanted := max(m.limit-m.limit/10-int64(outside), m.limit/4) // with less it would do nothing but collect

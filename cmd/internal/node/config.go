@@ -39,12 +39,15 @@ const requestTimeout = 30 * time.Second
 
 // Config configures a Node. A zero field means the default, where there is one.
 type Config struct {
-	Name string // required; see admin.CheckName
+	Name string // see admin.CheckName and MachineName; "": that of the data directory, or else nameOfAddress
 	Host string // to listen on; DefaultHost
 	Port int    // 0: any free one
 	// Advertise is the host:port at which others reach this node, if it differs from the listen address. It is needed
 	// behind a forwarded port, and if Host is a wildcard address.
 	Advertise string
+	// NewAddress says that no cluster can have a peer at this address, as on a port that was picked at random. An empty
+	// node then serves at once, instead of listening for its former cluster first: see rejoin.go.
+	NewAddress bool
 	// Zone is the node's failure domain, such as a data centre or a rack. "": the one that the cluster has for this
 	// node, if any.
 	Zone string
@@ -92,6 +95,9 @@ type Config struct {
 	// BackgroundRate caps what the node sends for transfers and backups and takes in for restores, in bytes a
 	// second. 0: no cap.
 	BackgroundRate int
+
+	// OwnsProcess says that the process runs nothing but this node, which may then set Go's memory limit.
+	OwnsProcess bool
 
 	Limits kv.Limits    // on clients
 	Logger *slog.Logger // slog.Default()
@@ -180,4 +186,11 @@ func (c Config) resolveName(stored string) (string, error) {
 		return "", fmt.Errorf("%w: the host name is not a valid node name: give one with --name: %w", ErrConfig, err)
 	}
 	return name, nil
+}
+
+// nameOfAddress returns a name such as localhost-9876, which is as unique in a cluster as the address is.
+func nameOfAddress(address string) string {
+	host, port, _ := net.SplitHostPort(address)
+	host = strings.ToValidUTF8(host[:min(len(host), admin.MaxName-len("-")-len(port))], "")
+	return strings.ReplaceAll(host, ":", "-") + "-" + port
 }

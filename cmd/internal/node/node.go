@@ -26,6 +26,7 @@ type Node struct {
 	cfg     Config
 	memory  limits.Memory
 	log     *slog.Logger
+	allLogs logSwitch // of cfg.Logger; closeParts turns it off
 	started time.Time
 
 	security security
@@ -79,6 +80,16 @@ func (n *Node) Wait() error {
 	return n.failure
 }
 
+// Started is like Ready, but returns nil as well if the node serves and only an operator can make it ready: it has
+// left its cluster, or it is full.
+func (n *Node) Started() error {
+	err := n.Ready()
+	if errors.Is(err, ErrLeft) || n.disk.Err() != nil && n.Serving() == nil {
+		return nil
+	}
+	return err
+}
+
 // startingReason is why requests wait before the node serves.
 const startingReason = "the node is starting"
 
@@ -89,11 +100,13 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
+	allLogs := newLogSwitch(cfg.Logger.Handler())
+	cfg.Logger = slog.New(allLogs)
 	n := &Node{
 		cfg:     cfg,
 		started: time.Now(),
-		memory:  limits.NewMemory(cfg.DataDir == ""),
-		log:     cfg.Logger.With("name", cfg.Name),
+		memory:  limits.NewMemory(cfg.DataDir == "", cfg.OwnsProcess),
+		allLogs: allLogs,
 		gate:    newGate(startingReason),
 		clock:   clock.New(cfg.RawWallClock, cfg.MonotonicClock),
 		done:    make(chan struct{}),
@@ -127,6 +140,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 
 // open opens the parts in order. After an error, the caller must call closeParts.
 func (n *Node) open(ctx context.Context) error {
+	earlyLog := n.cfg.provisionalLog()
+	n.log = slog.New(earlyLog)
 	var err error
 	if n.security, err = openSecurity(&n.cfg, n.log); err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
@@ -144,10 +159,11 @@ func (n *Node) open(ctx context.Context) error {
 	if err := errors.Join(n.departed.open(n.store, s), n.clock.Open(n.store, s.Membership.Generation)); err != nil {
 		return err
 	}
+	n.cfg.Name = cmp.Or(n.cfg.Name, s.Name, nameOfAddress(n.port.address))
 	if err := n.loadState(s, found); err != nil {
 		return err
 	}
-	// After loadState, which may change the name in n.log.
+	earlyLog.set(n.log.Handler()) // loadState has settled the name
 	if n.disk, err = limits.OpenDisk(n.store, n.cfg.DataDir, n.cfg.DiskReserve, n.memory, n.log); err != nil {
 		return err
 	}
@@ -163,7 +179,10 @@ func (n *Node) open(ctx context.Context) error {
 			return newJoinRequest(n, []admin.Contact{{Address: address}}, false).run
 		},
 	})
-	if err := cmp.Or(n.discovery.holdIfEmpty(n.ctx, n.store), ctx.Err()); err != nil {
+	if !n.cfg.NewAddress {
+		err = n.discovery.holdIfEmpty(n.ctx, n.store)
+	}
+	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return err
 	}
 	s = n.state.get()
@@ -298,6 +317,8 @@ func (n *Node) Close(ctx context.Context) error {
 
 // closeParts closes what open has opened, in reverse.
 func (n *Node) closeParts() error {
+	// A rate-limited logger writes its count seconds later. By then the destination may be gone, such as a test.
+	defer n.allLogs.set(slog.DiscardHandler)
 	if im := n.imports.Load(); im != nil {
 		im.Wait()
 	}
