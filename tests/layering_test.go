@@ -97,6 +97,8 @@ var layers = []layer{
 		"partition/notify", "partition/replica", "partition/spread", "partition/storage", "partition/wire",
 		"transport", "transport/reload"},
 		"node wires the parts: it needs no command and no client"},
+	{"cmd/embedded", []string{"cmd/internal/node", "cmd/internal/status", "httpapi/client", "partition/admin"},
+		"embedded translates its Config and calls cmd/internal/node: put the rest there"},
 	{"cmd/dht/loadgen", nil,
 		"the load generator must be cheap and know nothing of the server: repeat the few names of the contract"},
 	{"cmd/dht/lincheck", nil,

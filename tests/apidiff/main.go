@@ -28,7 +28,10 @@ const (
 )
 
 // offered lists the public packages, which other programs may import.
-var offered = []string{"./fsm", "./httpapi", "./httpapi/client", "./httpapi/record", "./partition", "./transport"}
+var offered = []string{
+	"./cmd/embedded", "./cmd/embedded/embeddedtest", "./fsm", "./httpapi", "./httpapi/client", "./httpapi/record",
+	"./partition", "./transport",
+}
 
 func main() {
 	if len(os.Args) != 2 {
@@ -55,7 +58,7 @@ func check(commit string) error {
 	if out, err := exec.Command("tar", "-xf", archive, "-C", released).CombinedOutput(); err != nil {
 		return fmt.Errorf("tar: %w: %s", err, out)
 	}
-	before, err := load(released, offered...)
+	before, err := load(released, existingIn(released, offered)...)
 	if err != nil {
 		return err
 	}
@@ -67,6 +70,14 @@ func check(commit string) error {
 		return fmt.Errorf("these changes break programs that were written for %.7s:\n\t%s", commit, strings.Join(found, "\n\t"))
 	}
 	return nil
+}
+
+// existingIn leaves out the packages that are newer than the release in dir.
+func existingIn(dir string, patterns []string) []string {
+	return slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
+		_, err := os.Stat(filepath.Join(dir, pattern))
+		return errors.Is(err, os.ErrNotExist)
+	})
 }
 
 // load returns packages of the module in dir, by import path.
@@ -88,7 +99,7 @@ func load(dir string, patterns ...string) (map[string]*types.Package, error) {
 	return byPath, err
 }
 
-// breaks returns a line for each incompatible change. Both maps have the same packages.
+// breaks returns a line for each incompatible change. after has all packages of before.
 func breaks(before, after map[string]*types.Package) (found []string) {
 	paths := slices.Sorted(maps.Keys(before))
 	for _, path := range paths {

@@ -1,0 +1,219 @@
+//go:build unix
+
+package embedded_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"runtime/debug"
+	"runtime/pprof"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/embedded"
+	"pipelinedht/cmd/embedded/embeddedtest"
+	"pipelinedht/httpapi/client"
+	"pipelinedht/tests/harness"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func start(t *testing.T, cfg embedded.Config) *embedded.Node {
+	t.Helper()
+	cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel() // which must not stop the node
+	n, err := embedded.Start(ctx, cfg)
+	must(t, err)
+	t.Cleanup(func() { must(t, n.Close()) })
+	return n
+}
+
+func put(t *testing.T, n *embedded.Node, key, value string) {
+	t.Helper()
+	c := client.New(n.Addr())
+	defer c.Close()
+	_, err := c.Put(t.Context(), key, []byte(value), client.PutOptions{})
+	must(t, err)
+}
+
+func expectValue(t *testing.T, n *embedded.Node, key, want string) {
+	t.Helper()
+	c := client.New(n.Addr())
+	defer c.Close()
+	if got, err := c.Get(t.Context(), key); err != nil || string(got.Bytes) != want {
+		t.Errorf("%s: got %q, %v, want %q", key, got.Bytes, err, want)
+	}
+}
+
+func fetch(t *testing.T, n *embedded.Node, path string) []byte {
+	t.Helper()
+	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	resp, err := c.Get("http://" + n.Addr() + path)
+	must(t, err)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	must(t, err)
+	return body
+}
+
+// expectNoLeak fails the test if it ends with more goroutines or open files than it has now. Such a test must not be
+// parallel.
+func expectNoLeak(t *testing.T) {
+	ln, err := net.Listen("tcp", "127.0.0.1:0") // Go's poller opens its own files at the first use
+	must(t, err)
+	ln.Close()
+	gcPercent := debug.SetGCPercent(-1) // a finalizer would close a forgotten file
+	count := func() (goroutines, files int) {
+		open, err := os.ReadDir("/dev/fd")
+		must(t, err)
+		return runtime.NumGoroutine(), len(open)
+	}
+	goroutines, files := count()
+	t.Cleanup(func() {
+		defer debug.SetGCPercent(gcPercent)
+		err := harness.Poll(20*time.Second, func() error { // a goroutine counts until it has returned
+			if g, f := count(); g > goroutines || f > files {
+				return fmt.Errorf("%d goroutines and %d files are left", g-goroutines, f-files)
+			}
+			return nil
+		})
+		if err != nil {
+			t.Error(err)
+			pprof.Lookup("goroutine").WriteTo(t.Output(), 1)
+		}
+	})
+}
+
+func TestNodeKeepsDataAndNameAcrossRestart(t *testing.T) {
+	expectNoLeak(t)
+	cfg := embedded.Config{DataDir: filepath.Join(t.TempDir(), "data")}
+	first := start(t, cfg)
+	put(t, first, "k", "v")
+	if _, err := embedded.Start(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), cfg.DataDir) {
+		t.Errorf("a second node in the directory: got %v", err)
+	}
+	must(t, first.Close())
+	select {
+	case <-first.Done():
+	default:
+		t.Error("Done is open after Close")
+	}
+
+	second := start(t, cfg)
+	expectValue(t, second, "k", "v")
+	if got, want := strings.TrimSpace(string(fetch(t, second, "/dht/peers"))), strings.ReplaceAll(first.Addr(), ":", "-"); got != want {
+		t.Errorf("name after the restart: got %q, want %q", got, want)
+	}
+}
+
+func TestClusterSurvivesOneNode(t *testing.T) {
+	expectNoLeak(t)
+	nodes := embeddedtest.Cluster(t)
+	var s struct{ Nodes []struct{ Version string } }
+	must(t, json.Unmarshal(fetch(t, nodes[1], "/dht/status"), &s))
+	if len(s.Nodes) != 3 {
+		t.Fatalf("got %d nodes", len(s.Nodes))
+	}
+	for i, n := range s.Nodes {
+		if label := fmt.Sprintf("version=%q} 1", n.Version); n.Version == "" || !strings.Contains(string(fetch(t, nodes[i], "/metrics")), label) {
+			t.Errorf("peer%d has the version %q in the status, and another in its metrics", i+1, n.Version)
+		}
+	}
+	put(t, nodes[0], "k", "v")
+	must(t, nodes[0].Close())
+	expectValue(t, nodes[1], "k", "v")
+	put(t, nodes[2], "k", "w")
+	expectValue(t, nodes[1], "k", "w")
+}
+
+func TestStartSaysWhyNodeIsNotReady(t *testing.T) {
+	expectNoLeak(t)
+	seed := start(t, embedded.Config{Secret: "the secret of this test"})
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	_, err := embedded.Start(ctx, embedded.Config{
+		Join: []string{seed.Addr()}, Secret: "another secret altogether",
+		Logger: slog.New(slog.NewTextHandler(cancelAt{"not ready yet", cancel}, &slog.HandlerOptions{Level: slog.LevelWarn})),
+	})
+	if !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "secret") {
+		t.Errorf("got %v, want the context's error and the reason", err)
+	}
+}
+
+// cancelAt is a log that cancels a context at the first line with a text.
+type cancelAt struct {
+	text   string
+	cancel context.CancelFunc
+}
+
+func (c cancelAt) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), c.text) {
+		c.cancel()
+	}
+	return len(line), nil
+}
+
+func TestStartRejectsBadConfig(t *testing.T) {
+	expectNoLeak(t)
+	taken := start(t, embedded.Config{})
+	for want, cfg := range map[string]embedded.Config{
+		"Config.Name":      {Name: "two words"},
+		"Config.Listen":    {Listen: "9876"},
+		"Config.Advertise": {Advertise: "localhost"},
+		"Config.Join":      {Join: []string{"http://" + taken.Addr()}},
+		"--tokens":         {Listen: ":0"}, // refused before it listens
+		"at least 16":      {Secret: "short"},
+		"no-such-file":     {TokensFile: "no-such-file"},
+		"is in use":        {Listen: taken.Addr()},
+	} {
+		if n, err := embedded.Start(t.Context(), cfg); n != nil || err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%+v: got %v, want an error with %q", cfg, err, want)
+		}
+	}
+}
+
+// A node reads the memory limit once for each process, so the test runs in one of its own.
+func TestNodeLeavesProcessAlone(t *testing.T) {
+	const variable = "DHTTEST_EMBEDS"
+	if os.Getenv(variable) == "" {
+		cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), variable+"=1", "GOMEMLIMIT=1GiB")
+		out, err := cmd.CombinedOutput()
+		if cmd.ProcessState == nil || cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM || len(out) > 0 {
+			t.Fatalf("got %v and %q, want a silent process that SIGTERM ends", err, out)
+		}
+		return
+	}
+	settings := func() string {
+		var core, files syscall.Rlimit
+		must(t, errors.Join(syscall.Getrlimit(syscall.RLIMIT_CORE, &core), syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files)))
+		gcPercent := debug.SetGCPercent(100)
+		debug.SetGCPercent(gcPercent)
+		return fmt.Sprint(debug.SetMemoryLimit(-1), gcPercent, core, files)
+	}
+	before := settings()
+	put(t, start(t, embedded.Config{}), "k", "v")
+	if after := settings(); after != before {
+		t.Fatalf("memory limit, GOGC and rlimits: got %s, want %s", after, before)
+	}
+	must(t, syscall.Kill(os.Getpid(), syscall.SIGTERM))
+	time.Sleep(time.Minute)
+}
