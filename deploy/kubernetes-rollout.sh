@@ -1,30 +1,32 @@
 #!/bin/sh
-# Replaces the outdated pods of deploy/kubernetes.yaml one at a time, and only while the cluster can spare
-# one. Run it after "kubectl apply" or "kubectl rollout restart". It is safe to interrupt and to run again.
+# Replaces the outdated pods of a StatefulSet one at a time, and only while the cluster can spare one. Run it after
+# "helm upgrade", "kubectl apply" or "kubectl rollout restart". It is safe to interrupt and to run again.
 #
 #   deploy/kubernetes-rollout.sh [KUBECTL FLAGS, such as -n NAMESPACE]
 #
-# It gives up with status 1 after ROLLOUT_TIMEOUT seconds without progress (default 900).
+# ROLLOUT_STATEFULSET names the StatefulSet (default dht). The script gives up with status 1 after ROLLOUT_TIMEOUT
+# seconds without progress (default 900).
 set -eu
 
+name=${ROLLOUT_STATEFULSET:-dht}
 timeout=${ROLLOUT_TIMEOUT:-900}
-namespace=$(kubectl "$@" get statefulset dht -o 'jsonpath={.metadata.namespace}')
+namespace=$(kubectl "$@" get statefulset "$name" -o 'jsonpath={.metadata.namespace}')
 deadline=$(($(date +%s) + timeout))
 reported=
 
 while :; do
-	state=$(kubectl "$@" get statefulset dht \
+	state=$(kubectl "$@" get statefulset "$name" \
 		-o 'jsonpath={.metadata.generation} {.status.observedGeneration} {.spec.replicas} {.status.updateRevision}')
 	read -r generation observed replicas revision <<-END
 		$state
 	END
 	# Each line is: name, UID, revision, and a time if the pod is terminating.
-	pods=$(kubectl "$@" get pods -l app=dht -o 'jsonpath={range .items[*]}{.metadata.name} {.metadata.uid} {.metadata.labels.controller-revision-hash} {.metadata.deletionTimestamp}{"\n"}{end}')
+	pods=$(kubectl "$@" get pods -l "app=$name" -o 'jsonpath={range .items[*]}{.metadata.name} {.metadata.uid} {.metadata.labels.controller-revision-hash} {.metadata.deletionTimestamp}{"\n"}{end}')
 
 	# Each node is asked itself, because Kubernetes calls a pod ready for almost a minute after its machine died.
 	unready='' next='' next_uid='' ordinal=0
 	while [ "$ordinal" -lt "$replicas" ]; do
-		pod=dht-$ordinal ordinal=$((ordinal + 1))
+		pod=$name-$ordinal ordinal=$((ordinal + 1))
 		read -r _ uid pod_revision terminating <<-END
 			$(echo "$pods" | grep "^$pod " || true)
 		END

@@ -1,10 +1,14 @@
 package tests
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -13,40 +17,118 @@ import (
 	"pipelinedht/tests/harness"
 )
 
+const manifestFile = "deploy/kubernetes.yaml"
+
+func plainManifest(t *testing.T) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(moduleRoot, manifestFile))
+	must(t, err)
+	return string(text)
+}
+
+// manifest holds Kubernetes objects by "Kind/name".
+type manifest map[string]any
+
+func parseManifest(t *testing.T, text string) manifest {
+	t.Helper()
+	objects := make(manifest)
+	for documents := yaml.NewDecoder(strings.NewReader(text)); ; {
+		var object any
+		err := documents.Decode(&object)
+		if errors.Is(err, io.EOF) {
+			return objects
+		}
+		must(t, err)
+		if object != nil {
+			objects[fmt.Sprint(fieldAt(object, "kind"), "/", fieldAt(object, "metadata.name"))] = object
+		}
+	}
+}
+
+// fieldAt follows a path of keys and indexes, such as "spec.ports.0". It returns nil if nothing is there.
+func fieldAt(value any, path string) any {
+	for step := range strings.SplitSeq(path, ".") {
+		switch v := value.(type) {
+		case map[string]any:
+			value = v[step]
+		case []any:
+			i, err := strconv.Atoi(step)
+			if err != nil || i >= len(v) {
+				return nil
+			}
+			value = v[i]
+		default:
+			return nil
+		}
+	}
+	return value
+}
+
+func (m manifest) text(object, path string) string { return fmt.Sprint(fieldAt(m[object], path)) }
+
+func (m manifest) list(object, path string) []any {
+	items, _ := fieldAt(m[object], path).([]any)
+	return items
+}
+
+// Paths in a StatefulSet or a Job.
+const (
+	podSpec      = "spec.template.spec."
+	podContainer = podSpec + "containers.0."
+)
+
+// TestLongKubernetesManifestAppliesOverEachRelease is quick. It counts as long because it needs the releases' commits.
+func TestLongKubernetesManifestAppliesOverEachRelease(t *testing.T) {
+	t.Parallel()
+	now := parseManifest(t, plainManifest(t))
+	for _, commit := range releases(t) {
+		released := parseManifest(t, harness.FileOfCommit(t, commit, manifestFile))
+		for object := range released {
+			if now[object] == nil {
+				t.Errorf("%.7s has %s, which an apply would leave behind", commit, object)
+			}
+		}
+		for _, path := range []string{
+			"spec.selector", "spec.serviceName", "spec.podManagementPolicy", "spec.volumeClaimTemplates", // immutable
+			podContainer + "volumeMounts", podSpec + "volumes", podSpec + "securityContext.runAsUser", // the way to data and secrets
+		} {
+			if got, want := now.text("StatefulSet/dht", path), released.text("StatefulSet/dht", path); got != want || want == "<nil>" {
+				t.Errorf("%s: got %s, but %.7s has %s", path, got, commit, want)
+			}
+		}
+		for _, arg := range released.list("StatefulSet/dht", podContainer+"args") {
+			flag, _, _ := strings.Cut(fmt.Sprint(arg), "=")
+			if (flag == "--name" || flag == "--data-dir") && !slices.Contains(now.list("StatefulSet/dht", podContainer+"args"), arg) {
+				t.Errorf("nodes of %.7s find their data only with %s", commit, arg)
+			}
+		}
+	}
+}
+
 func TestKubernetesManifestDisablesAutomaticRollout(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile(filepath.Join(moduleRoot, "deploy/kubernetes.yaml"))
-	must(t, err)
-	specs := make(map[string]map[string]any)
-	for document := range strings.SplitSeq(string(text), "\n---\n") {
-		var object struct {
-			Kind string
-			Spec map[string]any
-		}
-		must(t, yaml.Unmarshal([]byte(document), &object))
-		specs[object.Kind] = object.Spec
-	}
+	objects := parseManifest(t, plainManifest(t))
 	for _, c := range []struct{ kind, field, want, why string }{
 		{"StatefulSet", "updateStrategy", "map[rollingUpdate:<nil> type:OnDelete]", "a RollingUpdate stops a pod while another is down"},
 		{"StatefulSet", "podManagementPolicy", "Parallel", "a cold start needs it, and it cannot be changed by an apply"},
 		{"PodDisruptionBudget", "maxUnavailable", "1", "evictions must leave a quorum"},
-		{"PodDisruptionBudget", "selector", fmt.Sprint(specs["StatefulSet"]["selector"]), "it must cover the pods"},
+		{"PodDisruptionBudget", "selector", objects.text("StatefulSet/dht", "spec.selector"), "it must cover the pods"},
 	} {
-		if got := fmt.Sprint(specs[c.kind][c.field]); got != c.want {
+		if got := objects.text(c.kind+"/dht", "spec."+c.field); got != c.want {
 			t.Errorf("%s of the %s: got %s, want %s: %s", c.field, c.kind, got, c.want, c.why)
 		}
 	}
 }
 
 // fakeKubectl keeps each pod in a file, as "REVISION up" or "REVISION down". An evicted pod comes back at once,
-// with the revision "new" and the state in $COMES_BACK. Evictions fail if $BUDGET is "none".
+// with the revision "new" and the state in $COMES_BACK. Evictions fail if $BUDGET is "none". The StatefulSet is $NAME.
 const fakeKubectl = `
 [ "$1 $2" = "-n test" ] || exit 2
 shift 2
 case "$*" in
-"get statefulset"*namespace*) echo test ;;
-"get statefulset"*) echo 2 2 3 new ;;
-"get pods"*) for pod in dht-*; do echo "$pod uid $(cut -d' ' -f1 "$pod")"; done ;;
+"get statefulset $NAME "*namespace*) echo test ;;
+"get statefulset $NAME "*) echo 2 2 3 new ;;
+"get pods -l app=$NAME "*) for pod in "$NAME"-*; do echo "$pod uid $(cut -d' ' -f1 "$pod")"; done ;;
 exec*) grep -q up "$2" ;;
 "create --raw /api/v1/namespaces/test/pods/"*/eviction*)
 	cat >/dev/null
@@ -72,19 +154,24 @@ func TestKubernetesRolloutEvictsOnlyWhenSafe(t *testing.T) {
 		"it is rolled back":      {"new up,new up,broken down", "", "dht-2", "up to date"},
 		"the budget is used up":  {"old up,old up,old up", "BUDGET=none", "", "disruption budget"},
 		"the last one is broken": {"old up,new up,new up", "COMES_BACK=down", "dht-0", "not ready: dht-0"},
+		"it has another name":    {"old up,new up,old up", "ROLLOUT_STATEFULSET=kv", "kv-2 kv-0", "up to date"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
+			statefulSet, renamed := strings.CutPrefix(c.env, "ROLLOUT_STATEFULSET=")
+			if !renamed {
+				statefulSet = "dht"
+			}
 			must(t, os.WriteFile(filepath.Join(dir, "fake"), []byte(fakeKubectl), 0o600))
 			must(t, os.WriteFile(filepath.Join(dir, "evicted"), nil, 0o600))
 			for i, pod := range strings.Split(c.pods, ",") {
 				if pod != "" {
-					must(t, os.WriteFile(filepath.Join(dir, fmt.Sprint("dht-", i)), []byte(pod+"\n"), 0o600))
+					must(t, os.WriteFile(filepath.Join(dir, fmt.Sprint(statefulSet, "-", i)), []byte(pod+"\n"), 0o600))
 				}
 			}
 			rollout := exec.Command("sh", "-c", `kubectl() { sh fake "$@"; }; . "$0"`, script, "-n", "test")
 			rollout.Dir = dir
-			rollout.Env = append(append(os.Environ(), "ROLLOUT_TIMEOUT=0", "COMES_BACK=up"), strings.Fields(c.env)...)
+			rollout.Env = append(append(os.Environ(), "ROLLOUT_TIMEOUT=0", "COMES_BACK=up", "NAME="+statefulSet), strings.Fields(c.env)...)
 			output, failure := rollout.CombinedOutput()
 			evicted, err := os.ReadFile(filepath.Join(dir, "evicted"))
 			must(t, err)
@@ -98,7 +185,7 @@ func TestKubernetesRolloutEvictsOnlyWhenSafe(t *testing.T) {
 // The container image has no sleep(1), and Kubernetes cannot wait by itself before version 1.30.
 func TestKubernetesPreStopHookRuns(t *testing.T) {
 	t.Parallel()
-	hook := matchIn(t, "deploy/kubernetes.yaml", `preStop: {exec: {command: \[/usr/bin/dht, (\w+), 5s\]}}`)
+	hook := matchIn(t, manifestFile, `preStop: {exec: {command: \[/usr/bin/dht, (\w+), 5s\]}}`)
 	if r := harness.Exec(t, "", hook, "10ms"); r.Exit != 0 {
 		t.Errorf("dht %s: got %+v", hook, r)
 	}

@@ -1,0 +1,162 @@
+{{- $name := include "dht.name" . -}}
+{{- $selector := include "dht.selector" . -}}
+{{- /* The Secrets of a pod, by their directory in /etc. None is mounted by subPath, so changes reach running nodes. */ -}}
+{{- $secrets := dict
+  "dht" (include "dht.secretName" .)
+  "dht-node-certs" .Values.auth.nodeCertsSecretName
+  "dht-tls" .Values.tls.secretName
+  "dht-client-ca" .Values.tls.clientCASecretName
+-}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "dht.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ $name }}-nodes
+  replicas: {{ int .Values.replicas }}
+  # All pods start at once. With OrderedReady a cold start would hang, because one node alone has no quorum and
+  # never becomes ready.
+  podManagementPolicy: Parallel
+  # With Parallel, a RollingUpdate stops the last pod even while the first is down, and ignores the PodDisruptionBudget.
+  # That loses the quorum. So Kubernetes replaces no pod by itself: deploy/kubernetes-rollout.sh does.
+  updateStrategy:
+    type: OnDelete
+    # The null removes the default from an existing StatefulSet, which would make the apply fail. A server-side
+    # apply needs this once before it:
+    #   kubectl patch statefulset {{ $name }} --type merge -p '{"spec":{"updateStrategy":{"type":"OnDelete","rollingUpdate":null}}}'
+    rollingUpdate: null
+  selector: {matchLabels: {{ $selector }}}
+  template:
+    metadata:
+      labels:
+        app: {{ $name | quote }}
+        {{- merge (include "dht.labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      # The pause below, and up to 30 s in which a node hands its primaries over.
+      terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
+      {{- include "dht.podSettings" . | trim | nindent 6 }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      {{- with .Values.affinity }}
+      affinity:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      topologySpreadConstraints:
+        - topologyKey: {{ .Values.zones.label }}
+          maxSkew: 1
+          {{- if .Values.zones.required }}
+          minDomains: 3
+          whenUnsatisfiable: DoNotSchedule
+          {{- else }}
+          whenUnsatisfiable: ScheduleAnyway
+          {{- end }}
+          labelSelector: {matchLabels: {{ $selector }}}
+        {{- if ne .Values.zones.label "kubernetes.io/hostname" }}
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {matchLabels: {{ $selector }}}
+        {{- end }}
+      containers:
+        - name: dht
+          image: {{ include "dht.image" . | quote }}
+          {{- with .Values.image.pullPolicy }}
+          imagePullPolicy: {{ . }}
+          {{- end }}
+          args:
+            - serve
+            - --name=$(POD_NAME)
+            - --host=0.0.0.0
+            - --advertise=[$(POD_IP)]:9876 # IPv6 needs the brackets, IPv4 may have them
+            - --join={{ $name }}-nodes:9876
+            {{- if .Values.auth.nodeCertsSecretName }}
+            - --node-certs=/etc/dht-node-certs
+            {{- else }}
+            - --secret-file=/etc/dht/secret
+            {{- end }}
+            - --tokens=/etc/dht/tokens
+            - --data-dir=/data
+            {{- if .Values.tls.secretName }}
+            - --tls-cert=/etc/dht-tls/tls.crt
+            - --tls-key=/etc/dht-tls/tls.key
+            {{- end }}
+            {{- if .Values.tls.clientCASecretName }}
+            - --tls-ca=/etc/dht-client-ca/ca.crt
+            {{- end }}
+            {{- if .Values.tls.allowPlain }}
+            - --plain
+            {{- end }}
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            # From version 1.35 on, Kubernetes copies the zone's label from the machine to the pod. In older versions the
+            # node has no zone.
+            - {name: DHT_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ .Values.zones.label }}']"}}}
+            {{- /* A variable, unlike a flag, does not stop an older image that lacks the setting. */}}
+            {{- if ne .Values.log.format "text" }}
+            - {name: DHT_LOG_FORMAT, value: {{ .Values.log.format }}}
+            {{- end }}
+            {{- if ne .Values.log.level "info" }}
+            - {name: DHT_LOG_LEVEL, value: {{ .Values.log.level }}}
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          ports: [{name: http, containerPort: 9876}]
+          {{- /* A node with TLS still serves its health checks by plain HTTP. */}}
+          startupProbe: # reading a large store takes a while
+            httpGet: {path: /healthz, port: http}
+            periodSeconds: 2
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /healthz, port: http}
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+            failureThreshold: 2
+          lifecycle:
+            preStop: {exec: {command: [/usr/bin/dht, pause, 5s]}} # until no new requests are sent here
+          {{- with .Values.resources }}
+          resources: # the node detects the memory limit
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+          {{- include "dht.containerSecurity" . | nindent 10 }}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            {{- range $volume, $secret := $secrets }}
+            {{- if $secret }}
+            - {name: {{ $volume }}, mountPath: /etc/{{ $volume }}, readOnly: true}
+            {{- end }}
+            {{- end }}
+      volumes:
+        {{- range $volume, $secret := $secrets }}
+        {{- if $secret }}
+        - name: {{ $volume }}
+          secret:
+            secretName: {{ quote $secret }}
+            defaultMode: 0440
+            {{- if eq $volume "dht-client-ca" }}
+            items: [{key: ca.crt, path: ca.crt}] # the Secret may hold the CA's key, too
+            {{- end }}
+        {{- end }}
+        {{- end }}
+  {{- /* This is immutable, so it has no labels. The volumes outlive a scale-down and "helm uninstall". */}}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources: {requests: {storage: {{ .Values.storage.size }}}}

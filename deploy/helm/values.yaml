@@ -1,0 +1,96 @@
+# docs/operations/kubernetes.md has the procedures. A change of the pods takes effect only with a rollout.
+
+# The name of the StatefulSet and the Service. By default the release's name, with "-dht" unless it contains "dht".
+# Nodes and volumes are named after it, so never change it.
+fullnameOverride: ""
+
+# The number of nodes. Before you lower it, run "dht leave" for the last pod. This is not the replication factor,
+# which "dht config replicas" sets.
+replicas: 3
+
+image:
+  repository: pipelinedht
+  tag: "" # by default the version of a packaged chart; "v1.2.3@sha256:…" pins a digest
+  pullPolicy: ""
+  pullSecrets: [] # names of Secrets
+
+# Each node's volume. Kubernetes refuses to change these in an existing StatefulSet.
+storage:
+  size: 10Gi
+  className: "" # by default the default class
+
+# A node detects its memory limit, and sizes its cache by it.
+resources:
+  requests: {cpu: 500m, memory: 512Mi}
+  limits: {memory: 1Gi}
+
+zones:
+  # The label of machines over whose values the pods are spread. A node takes its zone from the same label of its pod.
+  label: topology.kubernetes.io/zone
+  # Leave a pod pending rather than use fewer than three zones, or use them unevenly. Needs Kubernetes 1.28.
+  required: false
+
+auth:
+  # The Secret with the keys "secret" (the cluster secret) and "tokens" (the tokens file). By default it is named like
+  # the StatefulSet.
+  secretName: ""
+  # Let "helm install" create that Secret if it is missing, and NAME-tokens with the tokens "admin" and "metrics".
+  # Leave it off with "helm template" and Argo CD: they cannot see the Secret, and would replace it every time.
+  generate: false
+  # A Secret with tls.crt, tls.key and ca.crt, for mTLS between nodes instead of the cluster secret. Choose this when
+  # you install.
+  nodeCertsSecretName: ""
+
+# TLS for clients.
+tls:
+  secretName: "" # a Secret with tls.crt and tls.key, for NAME.NAMESPACE.svc
+  clientCASecretName: "" # a Secret with ca.crt, whose client certificates replace tokens
+  allowPlain: false # serve plain HTTP too, while clients switch
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+log:
+  format: text # or json
+  level: info
+
+monitoring:
+  podMonitor: false # scrape the nodes; needs the Prometheus Operator
+  alerts: false # a PrometheusRule with the alerts of deploy/alerts.yml
+  dashboard: false # a ConfigMap with deploy/grafana.json, for Grafana's sidecar
+  labels: {} # by which your Prometheus selects these objects
+  interval: 30s
+  # A token with the permission "metrics". The default name is NAME-tokens.
+  tokenSecret: {name: "", key: metrics}
+  # The PodMonitor's tlsConfig. By default it trusts ca.crt in tls.secretName, and expects NAME.NAMESPACE.svc.
+  tlsConfig: {}
+
+rollout:
+  # An image with kubectl, sh, date, grep and sleep. With one, a Job runs deploy/kubernetes-rollout.sh after each
+  # "helm upgrade" and "helm rollback". Without, you run it.
+  image: ""
+  timeoutSeconds: 900 # without progress
+
+# More flags and variables of "dht serve", such as --partitions=256. See docs/reference/configuration.md.
+extraArgs: []
+extraEnv: []
+
+# It must exceed --shutdown-timeout (30 s), in which a node hands its primaries over, plus a pause of 5 s before that.
+terminationGracePeriodSeconds: 50
+
+# On OpenShift, set runAsUser, runAsGroup and fsGroup to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+podLabels: {}
+podAnnotations: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+affinity: {}
