@@ -14,3 +14,143 @@
 #
 # What follows is generated from the Helm chart in deploy/helm, with its default values.
 ---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: dht
+  labels:
+    app.kubernetes.io/name: pipelinedht
+    app.kubernetes.io/instance: "dht"
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {app: "dht"}}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: dht
+  labels:
+    app.kubernetes.io/name: pipelinedht
+    app.kubernetes.io/instance: "dht"
+spec:
+  selector: {app: "dht"}
+  ports: [{name: http, port: 9876}]
+---
+# The nodes discover each other through this headless service.
+apiVersion: v1
+kind: Service
+metadata:
+  name: dht-nodes
+  labels:
+    app.kubernetes.io/name: pipelinedht
+    app.kubernetes.io/instance: "dht"
+spec:
+  clusterIP: None
+  # A node is ready only when it has a quorum, so discovery must include pods that are not ready.
+  publishNotReadyAddresses: true
+  selector: {app: "dht"}
+  ports: [{name: http, port: 9876}]
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: dht
+  labels:
+    app.kubernetes.io/name: pipelinedht
+    app.kubernetes.io/instance: "dht"
+spec:
+  serviceName: dht-nodes
+  replicas: 3
+  # All pods start at once. With OrderedReady a cold start would hang, because one node alone has no quorum and
+  # never becomes ready.
+  podManagementPolicy: Parallel
+  # With Parallel, a RollingUpdate stops the last pod even while the first is down, and ignores the PodDisruptionBudget.
+  # That loses the quorum. So Kubernetes replaces no pod by itself: deploy/kubernetes-rollout.sh does.
+  updateStrategy:
+    type: OnDelete
+    # The null removes the default from an existing StatefulSet, which would make the apply fail. A server-side
+    # apply needs this once before it:
+    #   kubectl patch statefulset dht --type merge -p '{"spec":{"updateStrategy":{"type":"OnDelete","rollingUpdate":null}}}'
+    rollingUpdate: null
+  selector: {matchLabels: {app: "dht"}}
+  template:
+    metadata:
+      labels:
+        app: "dht"
+        app.kubernetes.io/instance: dht
+        app.kubernetes.io/name: pipelinedht
+    spec:
+      # The pause below, and up to 30 s in which a node hands its primaries over.
+      terminationGracePeriodSeconds: 50
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {matchLabels: {app: "dht"}}
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {matchLabels: {app: "dht"}}
+      containers:
+        - name: dht
+          image: "pipelinedht"
+          args:
+            - serve
+            - --name=$(POD_NAME)
+            - --host=0.0.0.0
+            - --advertise=[$(POD_IP)]:9876 # IPv6 needs the brackets, IPv4 may have them
+            - --join=dht-nodes:9876
+            - --secret-file=/etc/dht/secret
+            - --tokens=/etc/dht/tokens
+            - --data-dir=/data
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            # From version 1.35 on, Kubernetes copies the zone's label from the machine to the pod. In older versions the
+            # node has no zone.
+            - {name: DHT_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
+          ports: [{name: http, containerPort: 9876}]
+          startupProbe: # reading a large store takes a while
+            httpGet: {path: /healthz, port: http}
+            periodSeconds: 2
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /healthz, port: http}
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+            failureThreshold: 2
+          lifecycle:
+            preStop: {exec: {command: [/usr/bin/dht, pause, 5s]}} # until no new requests are sent here
+          resources: # the node detects the memory limit
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 500m
+              memory: 512Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: dht, mountPath: /etc/dht, readOnly: true}
+      volumes:
+        - name: dht
+          secret:
+            secretName: "dht"
+            defaultMode: 0440
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: 10Gi}}

@@ -259,12 +259,11 @@ func startChartPod(t *testing.T, objects manifest, secrets map[string]map[string
 	t.Helper()
 	const set = "StatefulSet/dht"
 	port := harness.FreePort(t)
-	replace := []string{
-		"$(POD_NAME)", "dht-0", "[$(POD_IP)]:9876", fmt.Sprint("[127.0.0.1]:", port), "dht-nodes:9876", fmt.Sprint("127.0.0.1:", port),
-		"0.0.0.0", "localhost", "=/data", "=" + t.TempDir(),
-	}
 	root := t.TempDir()
-	replace = append(replace, "=/etc/", "="+root+"/etc/")
+	local := strings.NewReplacer(
+		"$(POD_NAME)", "dht-0", "[$(POD_IP)]:9876", fmt.Sprint("[127.0.0.1]:", port), "dht-nodes:9876", fmt.Sprint("127.0.0.1:", port),
+		"0.0.0.0", "localhost", "=/data", "="+t.TempDir(), "=/etc/", "="+root+"/etc/",
+	)
 	for _, mount := range objects.list(set, podContainer+"volumeMounts") {
 		for _, volume := range objects.list(set, podSpec+"volumes") {
 			if fieldAt(volume, "name") != fieldAt(mount, "name") {
@@ -282,7 +281,7 @@ func startChartPod(t *testing.T, objects manifest, secrets map[string]map[string
 
 	spec := harness.Spec{Name: "dht-0", Token: string(objects.secretFiles(t, "dht-tokens")["admin"])}
 	for _, arg := range objects.list(set, podContainer+"args")[1:] {
-		spec.Args = append(spec.Args, strings.NewReplacer(replace...).Replace(fmt.Sprint(arg)))
+		spec.Args = append(spec.Args, local.Replace(fmt.Sprint(arg)))
 	}
 	help := harness.Exec(t, "", "serve", "--help").Stdout
 	for _, variable := range objects.list(set, podContainer+"env") {

@@ -14,7 +14,7 @@ metadata:
   annotations: {helm.sh/hook: pre-install}
 data:
   secret: {{ printf "%s\n" (randAlphaNum 32) | b64enc }}
-  tokens: {{ printf "admin %s\nprometheus %s metrics\n" (sha256sum $admin) (sha256sum $metrics) | b64enc }}
+  tokens: {{ printf "admin %s read: write: membership metrics\nprometheus %s metrics\n" (sha256sum $admin) (sha256sum $metrics) | b64enc }}
 ---
 # The tokens themselves are for clients. The nodes have only their hashes.
 apiVersion: v1
