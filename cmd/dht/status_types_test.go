@@ -5,6 +5,7 @@ package main
 import (
 	"encoding/json"
 	"reflect"
+	"strings"
 	"testing"
 
 	"pipelinedht/cmd/internal/node"
@@ -30,6 +31,9 @@ func TestStatusTypesMatchNode(t *testing.T) {
 	want := []string{string(node.Healthy), string(node.Degraded), string(node.NodeUp), string(node.NodeDown), node.LeaveStalled}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("constants: got %q, want %q", got, want)
+	}
+	if !strings.HasSuffix(node.ErrLeft.Error(), ": "+status.Left) {
+		t.Errorf("status.Left is not the reason in %q", node.ErrLeft)
 	}
 }
 
