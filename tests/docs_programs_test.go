@@ -1,6 +1,7 @@
 package tests
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -54,10 +55,16 @@ func startExample(t *testing.T, c exampleCluster, setting string, line ...string
 	output, err := os.CreateTemp(harness.Dir(t, "example"), "output-")
 	must(t, err)
 	defer output.Close()
-	e := &example{exec.Command(filepath.Join("../docs/examples", line[0]), line[1:]...), output.Name()}
-	client, err := filepath.Abs("../httpapi/files")
+	program, err := filepath.Abs(filepath.Join("../docs/examples", line[0]))
 	must(t, err)
-	e.Env = append(os.Environ(), "PYTHONPATH="+client, "DHT_ADDR="+strings.Join(addresses(c.nodes), ","), "DHT_TOKEN="+c.token, setting)
+	e := &example{exec.Command(program, line[1:]...), output.Name()}
+	e.Dir = filepath.Dir(output.Name())
+	if strings.HasSuffix(program, ".py") { // get the client as the example says
+		download := exec.Command("curl", "-fsSO", c.nodes[0].Address()+"/client/dht.py")
+		download.Dir = e.Dir
+		must(t, download.Run())
+	}
+	e.Env = append(os.Environ(), "DHT_ADDR="+strings.Join(addresses(c.nodes), ","), "DHT_TOKEN="+c.token, setting)
 	e.Stdout, e.Stderr = output, os.Stderr
 	must(t, e.Start())
 	t.Cleanup(func() { e.Process.Kill() })
@@ -90,7 +97,7 @@ func TestExamplesPrintUsage(t *testing.T) {
 		cmd := exec.Command("../docs/examples/"+words[0], words[1:]...)
 		cmd.Env = append(os.Environ(), "PYTHONPATH=../httpapi/files", "DHT_ADDR="+deadAddress(t))
 		out, err := cmd.CombinedOutput()
-		if name := words[0]; err == nil || !strings.Contains(string(out), name+" ") && !strings.Contains(string(out), "give begin") {
+		if name := words[0]; err == nil || !strings.Contains(string(out), name+" ") {
 			t.Errorf("%s: got %v, %s, want how to use it", line, err, out)
 		}
 	}
@@ -108,6 +115,51 @@ func TestExampleCronLockClosesItsOutput(t *testing.T) {
 	if out, err := cmd.CombinedOutput(); err != nil || string(out) != "done\n" {
 		t.Errorf("got %v, %s", err, out)
 	}
+}
+
+// TestExamplesSurviveADeadNode gives the examples two addresses, and then only the one where no node runs.
+func TestExamplesSurviveADeadNode(t *testing.T) {
+	t.Parallel()
+	c := exampleCluster{nodes: harness.Cluster(t, 1)}
+	dead := "DHT_ADDR=" + deadAddress(t)
+	both := dead + ",http://" + c.nodes[0].Address()
+	expect := func(setting string, status int, want string, line ...string) {
+		t.Helper()
+		e := startExample(t, c, setting, line...)
+		_ = e.Wait() // the status tells
+		if got := strings.Join(e.printed(), " "); e.ProcessState.ExitCode() != status || got != want {
+			t.Errorf("%s %q: got %v and %q, want status %d and %q", setting, line, e.ProcessState, got, status, want)
+		}
+	}
+	id, err := runExample(t, c, both, "sessions.sh", "begin", "@anna")
+	must(t, err)
+	const over, cannotTell = 1, 3
+	expect(both, 0, "@anna", "sessions.sh", "user", id)
+	expect(dead, cannotTell, "", "sessions.sh", "user", id)
+	expect(both, over, "", "sessions.sh", "user", "../sessions/"+id)
+	expect(both, 0, "", "sessions.sh", "end", id)
+	expect(both, over, "", "sessions.sh", "user", id)
+	expect(both, 0, "done", "cron-lock.sh", "backup", "echo", "done")
+	expect(dead, 1, "", "cron-lock.sh", "backup", "echo", "done")
+	expect("HOLD=30s", exitUsage, "", "cron-lock.sh", "backup", "echo", "done")
+	expect(both, 0, "rain", "cache.py", "weather", "echo", "rain")
+}
+
+func TestLongExampleCronLockStopsJobWhenNodeHangs(t *testing.T) {
+	t.Parallel()
+	c := exampleCluster{nodes: harness.Cluster(t, 1)}
+	e := startExample(t, c, "HOLD=9", "cron-lock.sh", "backup", "sh", "-c", "echo started; exec sleep 120")
+	harness.Await(t, time.Minute, "the job has started", func() error {
+		if len(e.printed()) == 0 {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+	must(t, c.nodes[0].Freeze())
+	if err := e.Wait(); err == nil {
+		t.Error("the job ran to its end without the lock")
+	}
+	must(t, c.nodes[0].Thaw())
 }
 
 func TestLongExampleSessions(t *testing.T) {
@@ -132,11 +184,11 @@ func TestLongExampleCronLock(t *testing.T) {
 	withAndWithoutTokens(t, 1, "write:locks/", func(t *testing.T, c exampleCluster) {
 		// The job outlasts the TTL, and then runs on until the other machines have given up, however late they start.
 		release := filepath.Join(t.TempDir(), "release")
-		const job = `echo done; sleep 4; while test -d "${0%/*}" && ! test -e "$0"; do sleep 0.05; done`
+		const job = `echo done; sleep 10; while test -d "${0%/*}" && ! test -e "$0"; do sleep 0.05; done`
 		var machines []*example
 		exits := make(chan error, 3)
 		for range 3 {
-			m := startExample(t, c, "HOLD=3", "cron-lock.sh", "backup", "sh", "-c", job, release)
+			m := startExample(t, c, "HOLD=9", "cron-lock.sh", "backup", "sh", "-c", job, release)
 			machines = append(machines, m)
 			go func() { exits <- m.Wait() }()
 		}

@@ -9,7 +9,8 @@ token with the rights to read and write cache/ and filling/.
 import subprocess
 import sys
 
-import dht
+sys.path.append(".")  # Python looks beside this file, but curl -O saves into the current directory.
+import dht  # noqa: E402
 
 
 def cached(table, key, make):

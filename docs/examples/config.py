@@ -5,8 +5,10 @@ Get the client from any node: curl -O localhost:9876/client/dht.py. DHT_ADDR has
 token with the right to read config/. If a node fails, the next one goes on.
 """
 import json
+import sys
 
-import dht
+sys.path.append(".")  # Python looks beside this file, but curl -O saves into the current directory.
+import dht  # noqa: E402
 
 for settings in dht.Table().follow("config/"):
     print(json.dumps({key: value.decode() for key, value in sorted(settings.items())}), flush=True)

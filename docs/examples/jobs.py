@@ -14,7 +14,8 @@ import sys
 import time
 import uuid
 
-import dht
+sys.path.append(".")  # Python looks beside this file, but curl -O saves into the current directory.
+import dht  # noqa: E402
 
 
 def work(table):
