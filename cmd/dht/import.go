@@ -1,185 +1,204 @@
 package main
 
 import (
-	"bufio"
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"regexp"
-	"unicode"
-	"unicode/utf8"
+	"os"
 
 	"github.com/spf13/cobra"
 
+	"pipelinedht/cmd/dht/importfile"
 	"pipelinedht/cmd/internal/english"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
-	"pipelinedht/httpapi/record/lines"
 )
 
 // importer is a run of dht import.
 type importer struct {
-	in    *bufio.Reader
-	count *keyCounter // counts results, and lines that cannot be sent
+	p          *program
+	source     *importfile.Source
+	count      *keyCounter // counts results, and rows that cannot be sent
+	duplicates *importfile.Duplicates
+	example    string // the first duplicate that was noticed
 
-	linesRead  int
-	pending    []int // numbers of the lines that were sent and have no result yet
-	lastAcked  int   // number of the last line with a result
-	sawInvalid bool  // a line was not a record
-	readErr    error
+	singular, plural string              // what the summary counts
+	lastAcked        importfile.Position // of the last row with a result
 }
 
 // maxKeyBytes is the longest key that any release has stored.
 const maxKeyBytes = 64 << 10
 
-// lookaheadBytes is how far an import searches for a record if the first line is not one.
-const lookaheadBytes = 64 << 10
-
-// These commands convert users' own JSON and CSV files to records. The help and the errors suggest them.
-const (
-	convertArrayCommand = `jq -c '.[] | {key: "people/\(.id)", value: tojson}' FILE | dht import -`
-	convertLinesCommand = `jq -c '{key: "people/\(.id)", value: tojson}' FILE | dht import -`
-	convertCSVCommand   = `python3 -c 'import csv,json;[print(json.dumps({"key": "people/"+row["id"], "value": json.dumps(row)})) ` +
-		`for row in csv.DictReader(open("FILE", encoding="utf-8-sig", newline=""))]' | dht import -`
-)
-
 func importCommand(p *program) *cobra.Command {
-	f := newFlagGroup("Flags")
-	outFormat := f.outputFlag()
+	f := newImportFlags()
 	return p.clientCommand(&cobra.Command{
 		Use:   "import FILE",
-		Short: "Write keys from JSON lines, as dht export prints them",
-		Long: `Write the keys in FILE into the cluster. If FILE is '-', they come from standard input. Each line is a JSON
-object, as dht export prints it. With "op":"delete" it deletes the key.
+		Short: "Write keys from CSV, JSON, a .env file, a folder, or dht export",
+		Long: `Write the keys in FILE into the cluster. If FILE is '-', they come from standard input. The content decides the
+format. The file may be compressed (gzip, zstd, bzip2, xz, zip), and may be UTF-16.
 
-If a line fails, the command says why and continues. A JSON array, indented JSON and CSV are refused whole. A line has
-at most 193 MiB. You can run an interrupted import again.`,
-		Example: "dht import users.ndjson\n" +
-			"# an array of your own objects, with the field id as the key:\n" + convertArrayCommand + "\n" +
-			"# a table (CSV) with the column id:\n" + convertCSVCommand,
+A table (CSV, TSV) and JSON objects need --key, and each row is stored as a JSON object. These name their keys
+themselves: the records that dht export prints, a table with the columns key and value, a JSON map, and a .env file.
+In a folder each file is a value, and its path is the key.
+
+If a row fails, the command says why and continues. If a key comes twice, the later row wins, and the command says so.
+You can run an interrupted import again.`,
+		Example: `dht import people.csv --key id --key-prefix people/ --dry-run
+dht import people.json.gz --key id --key-prefix people/
+dht import .env --key-prefix config/
+dht export --addr other:9876 | dht import -`,
 		Args: operands(1, 1),
 	}, 0, func(ctx context.Context, c *client.Client, args []string) error {
+		options, err := f.options()
+		if err != nil {
+			return err
+		}
+		i := &importer{p: p, count: p.newKeyCounter(), duplicates: importfile.NewDuplicates()}
+		defer i.duplicates.Close()
 		in, err := p.openInput(args[0], "a record on each line")
 		if err != nil {
 			return err
 		}
 		defer in.Close()
-		i := &importer{in: bufio.NewReaderSize(in, lookaheadBytes), count: p.newKeyCounter()}
 		if i.count.fraction = fractionRead(in); args[0] == "-" {
 			i.count.fraction = fractionRead(p.stdin)
 		}
-		if err := i.rejectCompressed(); err != nil {
+		if err := i.open(in, options); err != nil {
+			return fmt.Errorf("nothing was written: %w", err)
+		}
+		defer i.source.Close()
+		if f.dryRun {
+			err = i.dryRun(ctx, *f.output)
+		} else {
+			err = i.write(ctx, c)
+		}
+		if i.count.progress.clear(); err != nil {
 			return err
 		}
-		err = i.run(ctx, c)
-		i.count.progress.clear()
-		switch {
-		case errors.Is(err, record.ErrNotLines):
-			return fmt.Errorf("nothing was written: line %d: %w", i.linesRead, err)
-		case errors.Is(err, lines.ErrTooLong):
-			return fmt.Errorf("line %d: %w. Each record needs a line of its own. %s before it done, %d failed; "+
-				"to resume after it: tail -n +%d FILE | dht import -", i.linesRead+1, err,
-				english.Count(i.count.keys-i.count.failed, "line", "lines"), i.count.failed, i.linesRead+2)
-		case err != nil:
-			return fmt.Errorf("%w; all lines up to %d are done: run this again, or resume after them with tail -n +%d",
-				err, i.lastAcked, i.lastAcked+1)
-		}
-		if i.lastAcked == 0 && i.sawInvalid {
-			fmt.Fprintf(p.stderr, "dht: to import objects of your own, say what the key is:\n  %s\n", convertLinesCommand)
-		}
-		done := i.count.keys - i.count.failed
-		err = p.print(*outFormat, map[string]int{"done": done, "failed": i.count.failed},
-			"%s done, %d failed\n", english.Count(done, "line", "lines"), i.count.failed)
-		return errors.Join(err, i.count.err())
-	}, f)
+		return errors.Join(i.summarize(*f.output, f.dryRun), i.count.err())
+	}, f.flagGroup)
 }
 
-// rejectCompressed returns an error, with the command to use instead, if the input is compressed.
-func (i *importer) rejectCompressed() error {
-	for magic, command := range map[string]string{
-		"\x28\xb5\x2f\xfd": "dht restore FILE, if dht backup has written it, or zstd -dc FILE | dht import -",
-		"\x1f\x8b":         "gzip -dc FILE | dht import -",
-	} {
-		if start, _ := i.in.Peek(len(magic)); string(start) == magic { // an error means a short file, or recurs on the first read
-			return fmt.Errorf("nothing was written: the file is compressed. Use %s", command)
-		}
+func (i *importer) open(in io.Reader, o importfile.Options) (err error) {
+	o.Note = i.note
+	if file, isFile := in.(*os.File); isFile && isFolder(file) {
+		i.source = importfile.OpenFolder(file.Name(), o)
+	} else if i.source, err = importfile.Open(in, o); err != nil {
+		return err
+	}
+	switch format := i.source.Format; {
+	case format == importfile.Records:
+		i.singular, i.plural = "line", "lines"
+	case format == importfile.Folder && o.Key == "" && o.Format == "":
+		i.singular, i.plural = "file", "files"
+	default:
+		i.singular, i.plural = "row", "rows"
 	}
 	return nil
 }
 
-// rejectOtherFormat is called if the first line is not a record. If the whole file has another format, it returns
-// an error that says how to convert it. For a mere title or comment line it returns nil.
-func (i *importer) rejectOtherFormat(line []byte, parseErr error) error {
-	start, _ := utf8.DecodeRune(bytes.TrimLeft(line, "\uFEFF \t\""))
-	switch {
-	case errors.Is(parseErr, record.ErrNotLines) && start == '[':
-		return fmt.Errorf("%w\nIf its objects have no \"key\" and \"value\", say what the key is:\n  %s", parseErr, convertArrayCommand)
-	case errors.Is(parseErr, record.ErrNotLines):
-		return parseErr
-	case unicode.IsLetter(start) || unicode.IsDigit(start):
-		if rest, _ := i.in.Peek(lookaheadBytes); !recordStart.Match(rest) { // a short peek at the end of the file is fine
-			return fmt.Errorf("%w\nIf this is a table (CSV), say which column is the key:\n  %s", record.ErrNotLines, convertCSVCommand)
-		}
-	}
-	return nil
+func isFolder(file *os.File) bool {
+	info, err := file.Stat()
+	return err == nil && info.IsDir()
 }
 
-var recordStart = regexp.MustCompile(`(?m)^[\s\x{FEFF}]*\{`)
+func (i *importer) note(text string) {
+	i.count.progress.clear()
+	i.p.warnf("%s", text)
+}
 
-// run sends all lines. After an error, the lines after lastAcked were not sent or have an unknown outcome.
-func (i *importer) run(ctx context.Context, c *client.Client) error {
-	for result, err := range c.Batch(ctx, i.operations) {
+// eachRow calls use for the rows that can be sent, and counts the others as failures.
+func (i *importer) eachRow(ctx context.Context, use func(*importfile.Row) error) error {
+	return i.source.Each(func(row importfile.Row) error {
+		op := &row.Op
+		if len(op.Key) > maxKeyBytes || len(op.Value) > importfile.MaxValueBytes { // encoding it would take several times its size in memory
+			row.Err = cmp.Or(row.Err, fmt.Errorf("key of %d bytes, value of %d bytes: no node accepts a record that large", len(op.Key), len(op.Value)))
+		}
+		if row.Err != nil {
+			i.countResult(row.Position, row.Err)
+			return ctx.Err()
+		}
+		// Several adds, deletes or conditional writes of a key are intended, and replace no row.
+		replaces := (op.Op == "" || op.Op == "put") && op.IfMatch == "" && op.IfNoneMatch == "" && op.Value != nil
+		if replaces && i.duplicates.Add(op.Key) && i.example == "" {
+			i.example = fmt.Sprintf(", such as %q in %v", truncate(op.Key), row.Position)
+		}
+		return use(&row)
+	})
+}
+
+func (i *importer) countResult(at importfile.Position, err error) {
+	if i.count.add(); err != nil {
+		i.count.fail(at.String(), err.Error())
+	}
+}
+
+// write sends all rows. The batches go one after another, and a node keeps the order of the lines for one key, so the
+// later of two rows wins.
+func (i *importer) write(ctx context.Context, c *client.Client) error {
+	var pending []importfile.Position // of the rows that were sent and have no result yet
+	var readErr error
+	operations := func(yield func(record.Operation) bool) {
+		readErr = i.eachRow(ctx, func(row *importfile.Row) error {
+			if pending = append(pending, row.Position); !yield(row.Op) {
+				return context.Canceled // the batch has failed, and reports why
+			}
+			return nil
+		})
+	}
+	for result, err := range c.Batch(ctx, operations) {
 		if err != nil {
-			return err
+			return i.interrupted(err)
 		}
-		i.lastAcked, i.pending = i.pending[0], i.pending[1:]
-		i.count.add()
 		if result.Status != http.StatusOK {
-			i.count.fail(fmt.Sprint("line ", i.lastAcked), result.Detail)
+			err = errors.New(result.Detail)
 		}
+		i.lastAcked, pending = pending[0], pending[1:]
+		i.countResult(i.lastAcked, err)
 	}
-	return i.readErr
+	long, isLong := errors.AsType[*importfile.LongLineError](readErr)
+	switch {
+	case readErr == nil:
+		return nil
+	case isLong && i.source.Plain:
+		return fmt.Errorf("%w. %s before it done, %d failed; to resume after it: tail -n +%d FILE | dht import -",
+			readErr, i.done(), i.count.failed, long.Line+1)
+	case i.count.keys == 0:
+		return fmt.Errorf("nothing was written: %w", readErr)
+	}
+	return fmt.Errorf("%w; %s before it done, %d failed, and the rest was not read", readErr, i.done(), i.count.failed)
 }
 
-// operations parses the input and yields an operation for each record. It counts invalid lines as failures.
-func (i *importer) operations(yield func(record.Operation) bool) {
-	for i.readErr == nil {
-		line, err := lines.Read(i.in)
-		if err != nil && err != io.EOF {
-			i.readErr = err
-			return
-		}
-		if i.linesRead++; len(bytes.TrimSpace(line)) > 0 {
-			op, parseErr := record.ParseOperation(line)
-			if isFirst := i.count.keys == 0 && i.lastAcked == 0 && len(i.pending) == 0; isFirst && parseErr != nil {
-				i.readErr = i.rejectOtherFormat(line, parseErr)
-			}
-			switch {
-			case i.readErr != nil:
-				return
-			case len(op.Key) > maxKeyBytes || len(op.Value) > maxValueBytes: // encoding it would take several times its size in memory
-				i.count.add()
-				i.count.fail(fmt.Sprint("line ", i.linesRead),
-					fmt.Sprintf("key of %d bytes, value of %d bytes: no node accepts a record that large", len(op.Key), len(op.Value)))
-			case parseErr != nil:
-				i.sawInvalid = true
-				i.count.add()
-				i.count.fail(fmt.Sprint("line ", i.linesRead), parseErr.Error())
-			case !op.IsOfNoKey():
-				if op.Op == "" && op.Event == "delete" {
-					op.Op = "delete"
-				}
-				i.pending = append(i.pending, i.linesRead)
-				if !yield(op) {
-					return
-				}
-			}
-		}
-		if err == io.EOF {
-			return
-		}
+// interrupted says how to go on after a request has failed. The rows after lastAcked may or may not be written.
+func (i *importer) interrupted(err error) error {
+	if i.source.Format == importfile.Records && i.source.Plain {
+		return fmt.Errorf("%w; all lines up to %d are done: run this again, or resume after them with tail -n +%d",
+			err, i.lastAcked.Line, i.lastAcked.Line+1)
 	}
+	return fmt.Errorf("%w; %s done, %d failed: run this again", err, i.done(), i.count.failed)
+}
+
+func (i *importer) done() string {
+	return english.Count(i.count.keys-i.count.failed, i.singular, i.plural)
+}
+
+func (i *importer) summarize(output outputFormat, dryRun bool) error {
+	duplicates, err := i.duplicates.Count()
+	repeat := english.Count(duplicates, i.singular+" repeats", i.plural+" repeat")
+	result := map[string]any{"done": i.count.keys - i.count.failed, "failed": i.count.failed, "duplicates": duplicates}
+	switch {
+	case err != nil:
+		result["duplicates"] = nil
+		i.note(fmt.Sprintf("at least %s an earlier key%s. To count all, set TMPDIR to a directory with room: %v", repeat, i.example, err))
+	case duplicates > 0:
+		i.note(fmt.Sprintf("%s an earlier key%s: the later one wins", repeat, i.example))
+	}
+	if dryRun {
+		result["format"] = i.source.Format
+		return i.p.print(output, result, "dry run, format %s: %s would be written, %d failed\n", i.source.Format, i.done(), i.count.failed)
+	}
+	return i.p.print(output, result, "%s done, %d failed\n", i.done(), i.count.failed)
 }

@@ -1,9 +1,12 @@
 package main
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -15,35 +18,79 @@ func TestImportContinuesAfterTitleLine(t *testing.T) {
 	}
 }
 
-// Users import files that editors, spreadsheets and other programs have saved.
-func TestImportAcceptsOrRejectsWholeFileByFormat(t *testing.T) {
-	const clean = "{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"2\"}\n"
+// convertLinesCommand is the advice for objects that are not records.
+const convertLinesCommand = "--key id"
+
+// The readers have their own tests. This one follows each format into a node.
+func TestImportWritesEachFormat(t *testing.T) {
 	n := startNode(t, nil, "--name", "peer1")
-	for what, c := range map[string]struct{ text, command string }{
-		"as it is":         {clean, ""},
-		"from Windows":     {"\uFEFF" + strings.ReplaceAll(clean, "\n", "\r\n"), ""},
-		"empty lines":      {"\n \n" + clean + "\n", ""},
-		"no end":           {strings.TrimSpace(clean), ""},
-		"two files in one": {clean[:len(clean)/2] + "\uFEFF" + clean[len(clean)/2:], ""},
-		"an array":         {"[" + strings.Replace(strings.TrimSpace(clean), "\n", ",\n", 1) + "]", "jq -c '.[]' FILE"},
-		"on many lines":    {strings.ReplaceAll(clean, ",", ",\n  "), "jq -c . FILE"},
-		"own objects":      {`[{"id":1}]`, convertArrayCommand},
-		"a table":          {"id,name\n1,Ada\n", convertCSVCommand},
-		"from PowerShell":  {"\xff\xfe" + strings.Join(strings.Split(clean, ""), "\x00") + "\x00", "iconv -f UTF-16 -t UTF-8 FILE"},
-		"compressed":       {"\x1f\x8b\x08\x00", "gzip -dc FILE | dht import -"},
+	folder := t.TempDir()
+	if err := os.WriteFile(filepath.Join(folder, "a"), []byte("1"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for prefix, c := range map[string]struct{ text, args, summary, value string }{
+		"records/": {`{"key":"a","value":5,"ttl":"1h"}`, "-", "1 line", "5"},
+		"array/":   {`[{"ID":"a", "n":12345678901234567890}]`, "- --key id", "1 row", `{"ID":"a","n":12345678901234567890}`},
+		"table/":   {"id;n\r\na;007\r\n", "- --key id", "1 row", `{"id":"a","n":"007"}`},
+		"column/":  {"id:n\na:\xe9\n", "- --key id --value n --separator : --encoding cp1252", "1 row", "é"},
+		"map/":     {`{"a":{"id":1}}`, "- --format map", "1 row", `{"id":1}`},
+		"env/":     {"a=\n", "-", "1 row", ""},
+		"folder/":  {"", "'" + folder + "'", "1 file", "1"},
 	} {
-		got := n.run(t, c.text, "import", "-")
-		if c.command == "" {
-			got.expect(t, what, exitOK, "2 lines done, 0 failed\n")
-			n.run(t, "", "get", "-r", "", "--encoded").expect(t, what, exitOK, "a\t1\nb\t2\n")
-		} else if got.status != exitError || !strings.Contains(got.stderr, c.command) || !strings.Contains(got.stderr, "nothing was written") {
-			t.Errorf("%s: got %+v, want an error that names %s", what, got, c.command)
+		n.run(t, c.text, splitArgs("import --key-prefix "+prefix+" "+c.args)...).expect(t, prefix, exitOK, c.summary+" done, 0 failed\n")
+		n.run(t, "", "get", prefix+"a").expect(t, prefix, exitOK, c.value)
+	}
+	if got := n.run(t, "", "export", "table/").stdout; !strings.Contains(got, `"type":"application/json"`) {
+		t.Errorf("a row has no media type: %s", got)
+	}
+
+	t.Run("the later row wins", func(t *testing.T) {
+		text, padding := "id,n\n", strings.Repeat("x", 4000) // so that there are several batches
+		for i := range 300 {
+			text += fmt.Sprintf("%d,%d%s\n", i%2, i, padding)
 		}
-		for _, key := range []string{"a", "b"} {
-			if existed := n.run(t, "", "del", "--strict", key).status == exitOK; existed != (c.command == "") {
-				t.Errorf("%s: %s is there: %t", what, key, existed)
-			}
+		got := n.run(t, text, splitArgs("import - --key id --value n")...)
+		if got.status != exitOK || !strings.Contains(got.stderr, `298 rows repeat an earlier key, such as "0" in line 4`) {
+			t.Errorf("got %+v", got)
 		}
+		n.run(t, "", "get", "1").expect(t, "get", exitOK, "299"+padding)
+	})
+	t.Run("a broken file writes nothing", func(t *testing.T) {
+		got := n.run(t, "id,n\nbroken,1\nb,\"2\n", "import", "-", "--key", "id")
+		if got.status != exitError || !strings.Contains(got.stderr, "nothing was written: line 3") {
+			t.Errorf("got %+v", got)
+		}
+		n.run(t, "", "get", "broken").expect(t, "get", exitNotFound, "")
+	})
+	t.Run("a late break says what is done", func(t *testing.T) {
+		got := n.run(t, `[{"id":"early"},`+strings.Repeat(" ", 300<<10)+`{"id":"la`, "import", "-", "--key", "id")
+		if got.status != exitError || !strings.Contains(got.stderr, "truncated") || !strings.Contains(got.stderr, "1 row before it done") {
+			t.Errorf("got %+v", got)
+		}
+		n.run(t, "", "get", "early").expect(t, "get", exitOK, `{"id":"early"}`)
+	})
+}
+
+func TestImportDryRunWritesNothing(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet {
+			t.Errorf("got %s %s", r.Method, r.URL)
+		}
+	}))
+	defer node.Close()
+	n := testNode{address: strings.TrimPrefix(node.URL, "http://")}
+	const text = `{"key":"a","value":"\u001b[2J"}
+{"key":"a","value":"2"}
+{"key":"b"}
+{"key":"","value":"v"}
+{"key":"a","op":"add","by":1}`
+	n.run(t, text, "import", "-", "--dry-run").expect(t, "text", exitError,
+		"a\t\"\\x1b[2J\"\na\t2\na\t(add)\ndry run, format records: 3 lines would be written, 2 failed\n")
+	n.run(t, text, "import", "-", "--dry-run", "-o", "json").expect(t, "JSON", exitError,
+		"{\n  \"done\": 3,\n  \"duplicates\": 1,\n  \"failed\": 2,\n  \"format\": \"records\"\n}\n")
+
+	for _, flags := range []string{"--format xml", "--encoding klingon", "--separator ab", "--value n", "--separator : --format env"} {
+		n.run(t, text, splitArgs("import - "+flags)...).expect(t, flags, exitUsage, "")
 	}
 }
 

@@ -65,10 +65,10 @@ func diagnose(text []byte, err error) error {
 		return fmt.Errorf("%w, and not UTF-16, which Windows writes: iconv -f UTF-16 -t UTF-8 FILE converts it", ErrNotLines)
 	case arrayStart.Match(text), bytes.HasPrefix(text, []byte("[")) && json.Valid(text):
 		return fmt.Errorf("%w, and not an array: jq -c '.[]' FILE makes lines of it. "+
-			"If its objects have other fields: jq -c '.[] | {key: \"people/\\(.id)\", value: tojson}' FILE", ErrNotLines)
+			"dht import takes it as it is, also if its objects have other fields", ErrNotLines)
 	case !bytes.HasPrefix(text, []byte("{")):
 		return fmt.Errorf("%s, and not start with %.20q: remove titles and comments, "+
-			"or make a record of each row, if this is a table (CSV)", notARecord, text)
+			"or use dht import --key COLUMN, if this is a table (CSV)", notARecord, text)
 	}
 	first := json.NewDecoder(bytes.NewReader(text))
 	var syntax *json.SyntaxError

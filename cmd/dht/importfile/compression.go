@@ -1,0 +1,127 @@
+package importfile
+
+import (
+	"archive/zip"
+	"bufio"
+	"bytes"
+	"compress/bzip2"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/zstd"
+	"github.com/ulikunitz/xz"
+)
+
+// unpacked is the content of a file that may be compressed.
+type unpacked struct {
+	io.Reader
+	compressed bool
+	close      func()
+}
+
+// decompress recognizes compression by its magic number. No text starts with one of them.
+func decompress(file io.Reader) (unpacked, error) {
+	const magicBytes = 10
+	magic, in, err := peek(file, magicBytes)
+	if err != nil {
+		return unpacked{}, err
+	}
+	u := unpacked{compressed: true, close: func() {}}
+	switch magic := string(magic); {
+	case strings.HasPrefix(magic, "\x1f\x8b"):
+		u.Reader, err = gzip.NewReader(in)
+	case strings.HasPrefix(magic, "\x28\xb5\x2f\xfd"), strings.HasPrefix(magic, "\x50\x2a\x4d\x18"): // the second is pzstd's
+		const maxWindow = 128 << 20 // as in the zstd program
+		var z *zstd.Decoder
+		z, err = zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow))
+		u.Reader, u.close = z, z.Close
+	case strings.HasPrefix(magic, "BZh") && strings.HasSuffix(magic, "1AY&SY"):
+		u.Reader = bzip2.NewReader(in)
+	case strings.HasPrefix(magic, "\xfd7zXZ\x00"):
+		u.Reader, err = xz.NewReader(bufio.NewReader(in))
+	case strings.HasPrefix(magic, "PK\x03\x04"):
+		if u.Reader, err = unzip(file); err != nil {
+			return unpacked{}, err
+		}
+	default:
+		u.Reader, u.compressed = in, false
+		return u, nil
+	}
+	if err != nil {
+		return unpacked{}, damaged(err)
+	}
+	u.Reader = damageReporter{u.Reader}
+	return u, nil
+}
+
+var errWorkbook = errors.New(`the file is a workbook or another office document: save the sheet as "CSV UTF-8", and import that`)
+
+// unzip opens the only file of a zip archive.
+func unzip(in io.Reader) (io.Reader, error) {
+	var size int64
+	file, isFile := in.(*os.File)
+	if isFile {
+		size, _ = file.Seek(0, io.SeekEnd) // 0 for a pipe
+	}
+	if size == 0 {
+		return nil, errors.New("a zip archive or a workbook cannot be read from standard input or a pipe: name the file")
+	}
+	archive, err := zip.NewReader(file, size)
+	if err != nil {
+		return nil, damaged(err)
+	}
+	var files []*zip.File
+	for _, f := range archive.File {
+		switch {
+		case f.Name == "[Content_Types].xml", f.Name == "mimetype", strings.HasPrefix(f.Name, "xl/"):
+			return nil, errWorkbook
+		case !f.FileInfo().IsDir() && !strings.HasPrefix(f.Name, "__MACOSX/"):
+			files = append(files, f)
+		}
+	}
+	if len(files) != 1 {
+		return nil, fmt.Errorf("the zip archive has %d files: unpack it, and import the folder or one file", len(files))
+	}
+	if isEncrypted := files[0].Flags&1 != 0; isEncrypted {
+		return nil, errors.New("the zip archive has a password: unpack it first")
+	}
+	content, err := files[0].Open()
+	if err != nil {
+		return nil, fmt.Errorf("%w: unpack the archive first", err)
+	}
+	return content, nil
+}
+
+// damageReporter explains the errors of a decompressor.
+type damageReporter struct{ io.Reader }
+
+// Read implements io.Reader.
+func (r damageReporter) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	if err != nil && err != io.EOF {
+		err = damaged(err)
+	}
+	return n, err
+}
+
+func damaged(err error) error {
+	return fmt.Errorf("the compressed file is truncated or damaged (%w)", err)
+}
+
+// rejectBinary returns an error if the file is not text.
+func rejectBinary(text []byte) error {
+	const tarMagicOffset = 257
+	switch {
+	case bytes.HasPrefix(text, []byte("\xd0\xcf\x11\xe0")):
+		return errWorkbook
+	case bytes.HasPrefix(text[min(tarMagicOffset, len(text)):], []byte("ustar")) && bytes.IndexByte(text[:tarMagicOffset], 0) >= 0:
+		return errors.New("the file is a tar archive: unpack it, and import the folder or one file")
+	case bytes.IndexByte(firstLine(text), 0) >= 0:
+		return errors.New("the file is not text. If it is UTF-16, add --encoding utf-16le; to store it as one value, use dht put KEY --file FILE")
+	}
+	return nil
+}

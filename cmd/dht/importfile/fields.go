@@ -1,0 +1,60 @@
+package importfile
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"pipelinedht/cmd/internal/english"
+)
+
+// This file has what JSON objects and the rows of a table share: finding a field, and making a key of it.
+
+const jsonType = "application/json"
+
+// findName returns the index of name, or -1. Letter case matters only if several names differ by it alone.
+func findName(names []string, name string) int {
+	if i := slices.Index(names, name); i >= 0 {
+		return i
+	}
+	matches := func(other string) bool { return strings.EqualFold(other, name) }
+	i := slices.IndexFunc(names, matches)
+	if slices.ContainsFunc(names[i+1:], matches) {
+		return -1
+	}
+	return i
+}
+
+// listNames returns names for a message.
+func listNames(names []string) string {
+	if len(names) == 0 {
+		return "no fields"
+	}
+	return english.List(names, func(name string) string { return fmt.Sprintf("%.40q", name) })
+}
+
+func isID(name string) bool { return strings.EqualFold(name, "id") || name == "_id" }
+
+// keyAdvice says how to import rows with these fields.
+func keyAdvice(names []string) string {
+	const advice = "name the field that has the key with --key FIELD"
+	if i := slices.IndexFunc(names, isID); i >= 0 {
+		return advice + ", such as --key " + names[i]
+	}
+	return advice
+}
+
+// roundedNumber is how spreadsheets and jq write an ID that is too long for a float.
+var roundedNumber = regexp.MustCompile(`^-?\d([.,]\d+)?[eE]\+\d+$`)
+
+// checkKey rejects the content of a key field if it would merge rows.
+func checkKey(field, key string) error {
+	switch {
+	case key == "":
+		return fmt.Errorf("%.80q is empty, so the row has no key", field)
+	case strings.Contains(key, "+") && roundedNumber.MatchString(key):
+		return fmt.Errorf("%.80q is %.80s, a number that has lost its last digits: export the field as text", field, key)
+	}
+	return nil
+}

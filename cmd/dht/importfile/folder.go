@@ -1,0 +1,101 @@
+package importfile
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"pipelinedht/cmd/internal/english"
+)
+
+// OpenFolder reads the files below root, in the order of their names. Each file is a value, and its path the key.
+// With o.Key or o.Format, each is instead read for its rows.
+func OpenFolder(root string, o Options) *Source {
+	s := &Source{Format: Folder, prefix: o.KeyPrefix, close: func() {}}
+	o.KeyPrefix = ""
+	s.rows = func(emit func(Row) error) error { return readFolder(root, &o, emit) }
+	return s
+}
+
+func readFolder(root string, o *Options, emit func(Row) error) error {
+	var hidden []string
+	root += string(filepath.Separator) // so that WalkDir follows a root that is a symbolic link
+	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+		if path == root {
+			return err
+		}
+		name, _ := filepath.Rel(root, path) // cannot fail, because path is below root
+		name = filepath.ToSlash(name)
+		switch {
+		case err != nil:
+			return emit(Row{Position: Position{File: name}, Err: err})
+		case isHidden(entry.Name()):
+			if hidden = append(hidden, name); entry.IsDir() {
+				return filepath.SkipDir
+			}
+			return nil
+		case entry.IsDir():
+			return nil
+		}
+		return readFile(path, name, o, emit)
+	})
+	if hidden != nil {
+		o.notef("%s not imported: %s", english.Count(len(hidden), "hidden file or folder is", "hidden files or folders are"), listNames(hidden))
+	}
+	return err
+}
+
+// isHidden reports whether a file manager hides the name. Such files are version control, secrets and thumbnails.
+func isHidden(name string) bool {
+	return strings.HasPrefix(name, ".") || name == "Thumbs.db" || name == "desktop.ini" || name == "__MACOSX"
+}
+
+// readFile emits one file of a folder. A file that cannot be read is a failed row, so that the others are imported.
+func readFile(path, name string, o *Options, emit func(Row) error) error {
+	row := Row{Position: Position{File: name}}
+	file, err := openRegular(path)
+	if row.Err = err; err != nil {
+		return emit(row)
+	}
+	defer file.Close()
+	if o.Key == "" && o.Format == "" {
+		row.Op.Key = name
+		if row.Op.Value, row.Err = io.ReadAll(io.LimitReader(file, MaxValueBytes+1)); len(row.Op.Value) > MaxValueBytes {
+			row.Err = fmt.Errorf("the file is larger than %d MiB, which no node accepts", MaxValueBytes>>20)
+		}
+		return emit(row)
+	}
+	own := *o
+	own.Note = func(text string) { o.notef("%q: %s", name, text) }
+	s, err := Open(file, own)
+	if row.Err = err; err != nil {
+		return emit(row)
+	}
+	defer s.Close()
+	var emitErr error
+	row.Err = s.Each(func(r Row) error {
+		r.File = name
+		emitErr = emit(r)
+		return emitErr
+	})
+	if row.Err == nil || emitErr != nil {
+		return emitErr
+	}
+	return emit(row)
+}
+
+// openRegular opens a file or a link to one. Opening a named pipe would block, and links to folders can form loops.
+func openRegular(path string) (*os.File, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() {
+		return nil, errors.New("not a regular file: links to folders, devices and pipes are not read")
+	}
+	return os.Open(path)
+}

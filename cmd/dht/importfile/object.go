@@ -1,0 +1,190 @@
+package importfile
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"pipelinedht/httpapi/record"
+)
+
+// object is a JSON object with its members in order. Values stay text, so no number passes through a float.
+type object struct {
+	text   []byte
+	names  []string
+	values [][]byte // parts of text
+}
+
+// objectRow makes a row of a JSON object: by its field o.Key, or else as a record.
+func objectRow(line int, text []byte, o *Options) Row {
+	row := Row{Position: Position{Line: line}}
+	if o.Key == "" {
+		row.Op, row.Err = parseRecord(text)
+	} else {
+		row.Op.Record, row.Err = keyedRecord(text, o)
+	}
+	return row
+}
+
+func keyedRecord(text []byte, o *Options) (r record.Record, err error) {
+	obj, err := parseObject(text)
+	if err != nil {
+		return r, err
+	}
+	raw, err := obj.field(o.Key)
+	if err != nil {
+		return r, err
+	}
+	if r.Key, err = keyOf(o.Key, raw); err != nil {
+		return r, err
+	}
+	if raw = obj.text; o.Value != "" {
+		if raw, err = obj.field(o.Value); err != nil {
+			return r, err
+		}
+	}
+	r.Value, r.Type, err = valueOf(raw)
+	return r, err
+}
+
+func parseObject(text []byte) (object, error) {
+	text = bytes.TrimSpace(bytes.TrimPrefix(text, []byte(byteOrderMark)))
+	if err := checkJSON(text); err != nil {
+		return object{}, err
+	}
+	switch {
+	case !utf8.Valid(text):
+		return object{}, errNotUTF8
+	case text[0] != '{':
+		return object{}, fmt.Errorf("%.40q is not a JSON object", text)
+	}
+	obj := object{text: text}
+	for rest := trimJSON(text[1:]); rest[0] != '}'; {
+		var name, value []byte
+		name, rest = cutValue(rest)
+		value, rest = cutValue(rest)
+		decoded, err := unquote(name)
+		if err != nil {
+			return object{}, err
+		}
+		obj.names, obj.values = append(obj.names, string(decoded)), append(obj.values, value)
+	}
+	return obj, nil
+}
+
+// cutValue cuts a name or a value, and the punctuation after it, off the inside of a valid object.
+func cutValue(text []byte) (value, rest []byte) {
+	var end valueEnd
+	n, _ := end.find(text)
+	return text[:n], trimJSON(text[n:])
+}
+
+func trimJSON(text []byte) []byte { return bytes.TrimLeft(text, " \t\r\n:,") }
+
+// checkJSON returns an error that shows where text stops being JSON.
+func checkJSON(text []byte) error {
+	if json.Valid(text) {
+		return nil
+	}
+	err := json.Unmarshal(text, new(json.RawMessage))
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return fmt.Errorf("not JSON from %.20q on: %w", text[max(syntax.Offset-1, 0):], err)
+	}
+	return err
+}
+
+// field returns a member. If none has that name, a path such as user.id leads into nested objects.
+func (obj object) field(name string) ([]byte, error) {
+	if i := findName(obj.names, name); i >= 0 {
+		if slices.Contains(obj.names[i+1:], obj.names[i]) {
+			return nil, fmt.Errorf("the object has the field %.80q twice", name)
+		}
+		return obj.values[i], nil
+	}
+	outer, rest, _ := strings.Cut(name, ".")
+	if i := findName(obj.names, outer); i >= 0 {
+		if inner, err := parseObject(obj.values[i]); err == nil {
+			return inner.field(rest)
+		}
+	}
+	return nil, fmt.Errorf("the object has no field %.80q, but %s", name, listNames(obj.names))
+}
+
+// wholeFloat is how pandas writes an integer of a column that has gaps. Longer ones may have been rounded.
+var wholeFloat = regexp.MustCompile(`^-?\d{1,15}\.0+$`)
+
+// keyOf returns the key that a field's JSON value stands for.
+func keyOf(field string, raw []byte) (string, error) {
+	switch c := raw[0]; {
+	case c == '"':
+		key, err := unquote(raw)
+		if err != nil {
+			return "", err
+		}
+		return string(key), checkKey(field, string(key))
+	case c != '-' && (c < '0' || c > '9'):
+		return "", fmt.Errorf("%.80q is %.40s, but a key must be a string or a number", field, compact(raw))
+	case bytes.IndexByte(raw, '.') >= 0 && wholeFloat.Match(raw):
+		raw, _, _ = bytes.Cut(raw, []byte("."))
+	}
+	return string(raw), checkKey(field, string(raw))
+}
+
+// valueOf returns what to store for a JSON value: the text of a string, and the JSON of anything else.
+func valueOf(raw []byte) (value []byte, mediaType string, err error) {
+	if raw[0] == '"' {
+		value, err = unquote(raw)
+		return value, "", err
+	}
+	if isComposite(raw) {
+		mediaType = jsonType
+	}
+	return compact(raw), mediaType, nil
+}
+
+func isComposite(raw []byte) bool { return raw[0] == '{' || raw[0] == '[' }
+
+// compact removes the white space from valid JSON.
+func compact(raw []byte) []byte {
+	var out bytes.Buffer
+	_ = json.Compact(&out, raw) // fails only for invalid JSON
+	return out.Bytes()
+}
+
+// unquote decodes a valid JSON string.
+func unquote(raw []byte) ([]byte, error) {
+	if !utf8.Valid(raw) {
+		return nil, errNotUTF8
+	}
+	if bytes.IndexByte(raw, '\\') < 0 {
+		return raw[1 : len(raw)-1], nil
+	}
+	// Package record rejects unpaired surrogates, which encoding/json would silently replace.
+	r, err := record.Parse(slices.Concat([]byte(`{"key":"","value":`), raw, []byte("}")))
+	return r.Value, err
+}
+
+// appendString appends UTF-8 text as a JSON string. Unlike encoding/json it escapes only what it must.
+func appendString(to []byte, text string) []byte {
+	to = append(to, '"')
+	for i := range len(text) {
+		switch c := text[i]; {
+		case c == '"', c == '\\':
+			to = append(to, '\\', c)
+		case c == '\n':
+			to = append(to, `\n`...)
+		case c == '\t':
+			to = append(to, `\t`...)
+		case c < ' ':
+			to = fmt.Appendf(to, `\u%04x`, c)
+		default:
+			to = append(to, c)
+		}
+	}
+	return append(to, '"')
+}
