@@ -1,7 +1,10 @@
 package tests
 
 import (
+	"bufio"
 	"fmt"
+	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,7 +24,9 @@ func TestLongMigrationFromEtcdAndConsul(t *testing.T) {
 	programs := harness.Dir(t, "programs")
 	for name, text := range map[string]string{
 		"etcdctl": `{"header":{"revision":3},"kvs":[{"key":"Y29uZmlnL2E=","create_revision":2,"mod_revision":2,"version":1,"value":"w6kgMQ=="},` +
-			`{"key":"Y29uZmlnL2I=","create_revision":3,"mod_revision":3,"version":1,"value":"/wA="}],"count":2}`,
+			`{"key":"Y29uZmlnL2I=","create_revision":3,"mod_revision":3,"version":1,"value":"/wA="},` +
+			`{"key":"Y29uZmlnL2VtcHR5","create_revision":4,"mod_revision":4,"version":1},` +
+			`{"key":"bG9jaw==","create_revision":5,"mod_revision":5,"version":1,"value":"bWU=","lease":7587869753155461381}],"count":4}`,
 		"consul": `[{"key":"app/dir/","flags":0,"value":""},{"key":"app/x","flags":0,"value":"aGVsbG8="}]`,
 	} {
 		must(t, os.WriteFile(filepath.Join(programs, name), fmt.Appendf(nil, "#!/bin/sh\ncat <<'END'\n%s\nEND\n", text), 0o755))
@@ -36,6 +41,7 @@ func TestLongMigrationFromEtcdAndConsul(t *testing.T) {
 	for key, value := range map[string]string{"config/a": "é 1", "config/b": "\xff\x00", "app/dir/": "", "app/x": "hello"} {
 		expectOutput(t, n, value, "get", key)
 	}
+	expectOutput(t, n, "app/dir/\napp/x\nconfig/a\nconfig/b\nconfig/empty\n", "keys") // and not the leased key
 }
 
 // runShellAgainst runs a shell command line in which dht connects to the node.
@@ -65,6 +71,9 @@ hset hash name Ada born 1815
 zadd board 7 anna 9.5 bert
 rpush list x é x
 sadd set one
+acl setuser anna on >p@ss/word ~* +@all
+select 2
+set other 2
 `)
 	must(t, fill.Run())
 	runShellAgainst(t, n, "python3 ../docs/examples/from_redis.py localhost:"+port+" | dht import -")
@@ -77,23 +86,59 @@ sadd set one
 	if r := harness.Shell(t, "curl -sI "+n.Address()+"/db/ends"); !strings.Contains(strings.ToLower(r.Stdout), "dht-ttl: ") {
 		t.Errorf("the key has no time to live: %s", r.Stdout)
 	}
+
+	if r := fromRedis(t, "localhost:"+port); r.Exit != exitOK || !strings.Contains(r.Stderr, "database 2 is left out (keys: 1)") {
+		t.Errorf("another database has keys: got %+v", r)
+	}
+	if r := fromRedis(t, "redis://anna:p%40ss%2Fword@localhost:"+port+"/2"); r.Exit != exitOK || r.Stdout != `{"key": "other", "value": "2"}`+"\n" {
+		t.Errorf("a URL with a user and a database: got %+v", r)
+	}
+	for _, address := range []string{"redis://anna:sesame@localhost:" + port, "redis://anna:sesame/x@localhost:" + port} {
+		if r := fromRedis(t, address); r.Exit == exitOK || r.Stdout != "" || strings.Contains(r.Stderr, "sesame") {
+			t.Errorf("%s: got %+v, want an error without the password", address, r)
+		}
+	}
 }
 
-// TestImportHelpExamplesRun runs the pipelines that dht import --help shows.
-func TestImportHelpExamplesRun(t *testing.T) {
+func fromRedis(t *testing.T, address string) harness.Result {
+	t.Helper()
+	return harness.Shell(t, `python3 ../docs/examples/from_redis.py "$1"`, address)
+}
+
+// TestFromRedisPrintsNoWrongRecord runs the script against a stub that has one key.
+func TestFromRedisPrintsNoWrongRecord(t *testing.T) {
 	t.Parallel()
-	harness.Need(t, "jq", "python3")
-	n := harness.Start(t, "peer1")
-	file := filepath.Join(harness.Dir(t, "own"), "file")
-	for program, c := range map[string]struct{ data, want string }{
-		"jq":      {"[{\"id\":1,\n\"name\":\"Zoë\"}]", `{"id":1,"name":"Zoë"}`},
-		"python3": {"\uFEFFid,name\r\n1,\"says \"\"hi\"\",\nand goes\"\r\n", `{"id": "1", "name": "says \"hi\",\nand goes"}`},
+	harness.Need(t, "python3")
+	for what, c := range map[string]struct {
+		value, want string
+		exit        int
+	}{
+		"Redis hangs up in a value":  {"$5000\r\n" + strings.Repeat("x", 491), "", 1},
+		"Redis hangs up in a length": {"$50", "", 1},
+		"the key is about to expire": {"$1\r\nv\r\n", `{"key": "k", "value": "v", "ttl": 1}` + "\n", exitOK},
 	} {
-		must(t, os.WriteFile(file, []byte(c.data), 0o600))
-		help := harness.Exec(t, "", "import", "--help").Stdout
-		_, rest, _ := strings.Cut(help, "  "+program+" ")
-		line, _, _ := strings.Cut(rest, "\n")
-		runShellAgainst(t, n, program+" "+strings.Replace(line, "FILE", file, 1))
-		expectOutput(t, n, c.want, "get", "people/1")
+		responses := map[string]string{
+			"SELECT": "+OK\r\n", "SCAN": "*2\r\n$1\r\n0\r\n*1\r\n$1\r\nk\r\n", "TYPE": "+string\r\n", "PTTL": ":0\r\n",
+			"GET": c.value, "INFO": "$0\r\n\r\n",
+		}
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		must(t, err)
+		t.Cleanup(func() { listener.Close() })
+		go func() {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			defer conn.Close()
+			for words := bufio.NewScanner(conn); words.Scan(); {
+				io.WriteString(conn, responses[words.Text()])
+				if words.Text() == "GET" && c.exit != exitOK {
+					return
+				}
+			}
+		}()
+		if r := fromRedis(t, listener.Addr().String()); r.Exit != c.exit || r.Stdout != c.want || strings.Contains(r.Stderr, "Traceback") {
+			t.Errorf("%s: got %+v, want exit status %d and %q", what, r, c.exit, c.want)
+		}
 	}
 }

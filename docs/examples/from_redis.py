@@ -1,29 +1,66 @@
 #!/usr/bin/env python3
 """Prints the keys of a Redis database as lines that `dht import` reads.
 
-    from_redis.py localhost:6379 | dht import -
+    from_redis.py localhost:6379 > redis.ndjson && dht import redis.ndjson
+
+The address is HOST:PORT, or a URL: redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss:// for TLS.
+REDIS_USER, REDIS_PASSWORD and REDIS_DB give what the address leaves out, and SSL_CERT_FILE a private CA.
 
 Strings stay as they are, also binary ones. A hash becomes a JSON object, and a sorted set one with the
 scores. Lists and sets become JSON arrays. Times to live stay. First stop the programs that write to Redis.
 
-REDIS_PASSWORD has the password, if Redis wants one, and REDIS_DB the number of the database.
+The exit status is 1 if a key of the database was left out, or if the connection broke.
 """
 from __future__ import annotations
 
 import base64
 import json
 import os
+import re
 import socket
+import ssl
 import sys
 from typing import Any, Iterator
+from urllib.parse import parse_qs, unquote, urlsplit
+
+TIMEOUT_SECONDS = 60
+
+
+class Refused(Exception):
+    """Refused is an error response of Redis."""
+
+
+class Address:
+    """Address says where Redis is, and how to log in."""
+
+    def __init__(self, text: str) -> None:
+        url = urlsplit(text if "://" in text else "redis://" + text)
+        query = parse_qs(url.query)
+        self.database = url.path[1:] or query.pop("db", [""])[0] or os.environ.get("REDIS_DB", "0")
+        if ":" not in text or url.scheme not in ("redis", "rediss") or not url.hostname or query:
+            raise ValueError("not an address")
+        self.database = str(int(self.database))
+        self.host, self.port, self.tls = url.hostname, url.port or 6379, url.scheme == "rediss"
+        self.user = unquote(url.username or "") or os.environ.get("REDIS_USER", "")
+        self.password = unquote(url.password or "") or os.environ.get("REDIS_PASSWORD", "")
 
 
 class Redis:
     """Redis speaks just enough of the protocol to read."""
 
-    def __init__(self, address: str) -> None:
-        host, _, port = address.rpartition(":")
-        self.stream = socket.create_connection((host, int(port))).makefile("rwb")
+    def __init__(self, address: Address) -> None:
+        connection = socket.create_connection((address.host, address.port), TIMEOUT_SECONDS)
+        if address.tls:
+            connection = ssl.create_default_context().wrap_socket(connection, server_hostname=address.host)
+        self.stream = connection.makefile("rwb")
+        if address.user or address.password:
+            user = [address.user.encode()] if address.user else []
+            try:
+                self.ask(b"AUTH", *user, address.password.encode())
+            except Refused as reason:  # Its text may repeat the password.
+                raise Refused(f"{str(reason).partition(' ')[0]}: check the user name and the password")
+        if address.database != "0":
+            self.ask(b"SELECT", address.database.encode())
 
     def ask(self, *words: bytes) -> Any:
         lengths = b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
@@ -34,13 +71,23 @@ class Redis:
     def answer(self) -> Any:
         line = self.stream.readline()
         kind, rest = line[:1], line[1:-2]
+        if not line.endswith(b"\r\n"):
+            raise ConnectionError("it has closed the connection")
         if kind == b"*":
             return [self.answer() for _ in range(int(rest))]
         if kind == b"$":
-            return None if rest == b"-1" else self.stream.read(int(rest) + 2)[:-2]
+            return None if rest == b"-1" else self.read(int(rest))
+        if kind == b"-":
+            raise Refused(rest.decode(errors="replace"))
         if kind not in (b"+", b":"):
-            sys.exit("from_redis.py: Redis says: " + (rest.decode() or "nothing"))
+            raise ConnectionError("it does not speak the protocol of Redis")
         return rest
+
+    def read(self, length: int) -> bytes:
+        data = self.stream.read(length + 2)
+        if len(data) < length + 2:
+            raise ConnectionError("it has closed the connection in the middle of a value")
+        return data[:length]
 
     def keys(self) -> Iterator[bytes]:
         place, seen = b"0", set()
@@ -66,6 +113,8 @@ class Redis:
         if kind not in reads:
             raise ValueError(f"a {kind} has no form here")
         parts = [part.decode() for part in self.ask(*reads[kind])]
+        if not parts:  # Redis keeps no empty collection.
+            return None
         pairs = kind in ("hash", "zset")
         return json.dumps(dict(zip(parts[::2], parts[1::2])) if pairs else parts, ensure_ascii=False).encode()
 
@@ -78,29 +127,60 @@ def member(name: str, data: bytes) -> dict[str, str]:
         return {name + "64": base64.b64encode(data).decode()}
 
 
-def main() -> int:
-    if len(sys.argv) != 2 or ":" not in sys.argv[1]:
-        print(__doc__, file=sys.stderr)
-        return 2
+def warn(text: str) -> None:
+    print("from_redis.py: " + text, file=sys.stderr)
+
+
+def warn_of_other_keys(redis: Redis, database: str) -> None:
+    """Says which keys a scan of this database does not see."""
     try:
-        redis = Redis(sys.argv[1])
-    except OSError as reason:
-        sys.exit(f"from_redis.py: no Redis answers at {sys.argv[1]}: {reason}")
-    if "REDIS_PASSWORD" in os.environ:
-        redis.ask(b"AUTH", os.environ["REDIS_PASSWORD"].encode())
-    redis.ask(b"SELECT", os.environ.get("REDIS_DB", "0").encode())
+        info = redis.ask(b"INFO").decode(errors="replace")
+    except Refused:
+        warn(f"this user may not run INFO, so check yourself that all keys are in database {database}")
+        return
+    for other, keys in re.findall(r"^db(\d+):keys=(\d+)", info, re.MULTILINE):
+        if other != database:
+            warn(f"database {other} is left out (keys: {keys}): export it with redis://HOST:PORT/{other}")
+    if "cluster_enabled:1" in info:
+        warn("this is one node of a Redis Cluster: export each of its primaries")
+
+
+def export(redis: Redis) -> int:
+    """Prints the records, and returns how many keys it has left out."""
     left_out = 0
     for key in redis.keys():
-        left: int = int(redis.ask(b"PTTL", key))
         try:
             value = redis.value(key)
-        except ValueError as reason:  # Also text that is not UTF-8 within a hash, a list or a set.
-            print(f"left out {key!r}: {reason}", file=sys.stderr)
+            left = int(redis.ask(b"PTTL", key))
+        except (ValueError, Refused) as reason:  # Also text that is not UTF-8 within a hash, a list or a set.
+            warn(f"left out {key!r}: {reason}")
             left_out += 1
             continue
         if value is not None and left != -2:
-            end = {"ttl": -(-left // 1000)} if left >= 0 else {}
-            print(json.dumps(member("key", key) | member("value", value) | end))
+            expiry = {"ttl": max(1, -(-left // 1000))} if left >= 0 else {}  # 0 would mean no expiry.
+            print(json.dumps(member("key", key) | member("value", value) | expiry))
+    return left_out
+
+
+def main() -> int:
+    try:
+        [text] = sys.argv[1:]
+        address = Address(text)
+    except ValueError:  # Its text may have a part of the password.
+        print(__doc__, file=sys.stderr)
+        return 2
+    where = f"{address.host}:{address.port}"
+    try:
+        redis = Redis(address)
+    except OSError as reason:
+        sys.exit(f"from_redis.py: no Redis answers at {where}: {reason}")
+    except Refused as reason:
+        sys.exit(f"from_redis.py: Redis says: {reason}")
+    try:
+        left_out = export(redis)
+        warn_of_other_keys(redis, address.database)
+    except (OSError, Refused) as reason:
+        sys.exit(f"from_redis.py: the export from {where} is incomplete: {reason}")
     return 1 if left_out else 0
 
 
