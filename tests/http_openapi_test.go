@@ -1,0 +1,35 @@
+package tests
+
+import (
+	"fmt"
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
+
+// TestLongGeneratedClientKeepsBytes generates a TypeScript client from a node's /openapi.json, and uses it.
+func TestLongGeneratedClientKeepsBytes(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "node", "tsc", "openapi-ts")
+	n := harness.Start(t, "peer1")
+	url := "http://" + n.Address()
+	p := newProject(t, "generated.mts")
+	p.run("openapi-ts", "--input", url+"/openapi.json", "--output", "generated")
+	p.compile("generated.mts")
+
+	allBytes := make([]byte, 256)
+	for i := range allBytes {
+		allBytes[i] = byte(i)
+	}
+	const want = `get %x
+renew %[1]x
+empty ""
+add 2
+list {"keys":["files/é 50%%"],"prefixes":[]}
+count 1
+`
+	p.expect(fmt.Sprintf(want, allBytes), "node", "generated.mjs", url)
+	if stored, _, err := n.Get("files/é 50%"); err != nil || stored != string(allBytes) {
+		t.Errorf("the node has %q, %v, want each byte once", stored, err)
+	}
+}
