@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/httpapi/client"
 )
 
@@ -89,7 +89,7 @@ func TestTokenIsNotSentInCleartextToDiscoveredNodes(t *testing.T) {
 func TestTokenIsNotSentInCleartextByTop(t *testing.T) {
 	t.Setenv("DHT_TOKEN", "a token of the tests")
 	n := newTwoNodes(t, func() {})
-	last := &node.Status{Nodes: []node.NodeStatus{{Address: n.seed, Answers: true}, {Address: n.discovered, Answers: true}}}
+	last := &status.Status{Nodes: []status.NodeStatus{{Address: n.seed, Answers: true}, {Address: n.discovered, Answers: true}}}
 	if _, err := fetchStatusFromAny(t.Context(), client.New(n.seed), last); err == nil || n.leaked.Load() > 0 {
 		t.Errorf("%d requests leaked the token, error %v", n.leaked.Load(), err)
 	}

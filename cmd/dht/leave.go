@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pipelinedht/cmd/internal/node"
 	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/httpapi/client"
 )
 
@@ -88,9 +88,9 @@ func (p *program) reportStalls(ctx context.Context, c *client.Client) (stop func
 			if !ok || notReady.Status == 0 {
 				continue
 			}
-			_, reason, stalled := strings.Cut(strings.TrimSuffix(notReady.Detail, "; try again"), node.LeaveStalled)
+			_, reason, stalled := strings.Cut(strings.TrimSuffix(notReady.Detail, "; try again"), status.LeaveStalled)
 			if stalled && !wasStalled {
-				fmt.Fprintln(&terminalWriter{to: p.stderr}, "dht:", node.LeaveStalled+reason)
+				fmt.Fprintln(&terminalWriter{to: p.stderr}, "dht:", status.LeaveStalled+reason)
 			}
 			wasStalled = stalled
 		}

@@ -6,12 +6,12 @@ import (
 	"strings"
 	"testing"
 
-	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/status"
 )
 
 func TestLeaveReportsStallOnce(t *testing.T) {
 	t.Parallel()
-	const stall = node.LeaveStalled + ": take it back: dht leave --cancel peer1"
+	const stall = status.LeaveStalled + ": take it back: dht leave --cancel peer1"
 	polled := make(chan struct{}, 10)
 	leaver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/readyz" {

@@ -28,7 +28,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pipelinedht/cmd/internal/node"
 	"pipelinedht/httpapi/client"
 )
 
@@ -118,8 +117,7 @@ func (e exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(e)
 
 func (p *program) exitCode(err error) int {
 	switch {
-	case !p.parsed, errors.Is(err, node.ErrConfig), errors.Is(err, errUsage),
-		errors.Is(err, node.ErrOtherName), errors.Is(err, node.ErrOtherSettings):
+	case !p.parsed, errors.Is(err, errUsage):
 		return exitUsage
 	case errors.Is(err, client.ErrCondition):
 		return exitConditionFailed

@@ -9,9 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/httpapi/client"
-	"pipelinedht/partition"
 )
 
 // The client fails over between the nodes of --addr only for keys. So the choice of a node depends on what a command
@@ -73,8 +72,7 @@ func probe(ctx context.Context, c *client.Client) *client.Error {
 // warnIfLeft warns if the node has left its cluster. It still serves requests, but the cluster sees no write and no
 // lock there. Only /readyz tells, which costs a round trip on the connection that the command uses next.
 func (p *program) warnIfLeft(ctx context.Context, c *client.Client) {
-	reason := strings.TrimPrefix(node.ErrLeft.Error(), partition.ErrUnavailable.Error()+": ")
-	if notReady := probe(ctx, c); notReady != nil && strings.Contains(notReady.Detail, reason) {
+	if notReady := probe(ctx, c); notReady != nil && strings.Contains(notReady.Detail, status.Left) {
 		p.warnf("warning: %s has left its cluster, so its keys are its own. Name another node with --addr. "+
 			"To use this one alone: dht leave --alone", c.Address())
 	}

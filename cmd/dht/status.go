@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/httpapi/client"
 )
 
@@ -43,7 +43,7 @@ The exit status is 0 if the cluster is healthy, and 1 if it is not, or if no nod
 			v.addEvents(s)
 			err = v.flushTo(p.stdout)
 		}
-		if err == nil && s.Health != node.Healthy {
+		if err == nil && s.Health != status.Healthy {
 			err = exitStatus(exitError)
 		}
 		return err
@@ -51,12 +51,12 @@ The exit status is 0 if the cluster is healthy, and 1 if it is not, or if no nod
 }
 
 // fetchStatus returns the cluster's status, both raw and parsed.
-func fetchStatus(ctx context.Context, c *client.Client) (json.RawMessage, *node.Status, error) {
+func fetchStatus(ctx context.Context, c *client.Client) (json.RawMessage, *status.Status, error) {
 	text, err := c.Status(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	s := new(node.Status)
+	s := new(status.Status)
 	if err := json.Unmarshal(text, s); err != nil {
 		return nil, nil, fmt.Errorf("read the response: %w", err)
 	}

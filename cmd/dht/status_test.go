@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/status"
 )
 
 func TestStatusAsTextAndJSON(t *testing.T) {
@@ -75,8 +75,8 @@ func TestStatusOfDegradedCluster(t *testing.T) {
 }
 
 func TestStatusShowsZones(t *testing.T) {
-	s := &node.Status{Health: node.Healthy, Name: "prod", Notes: []string{"zone a is needed; start a node in a third zone"},
-		Nodes: []node.NodeStatus{{Name: "p", Zone: "a", State: node.NodeDown}, {Name: "q", Zone: "b", State: node.NodeDown}}}
+	s := &status.Status{Health: status.Healthy, Name: "prod", Notes: []string{"zone a is needed; start a node in a third zone"},
+		Nodes: []status.NodeStatus{{Name: "p", Zone: "a", State: status.NodeDown}, {Name: "q", Zone: "b", State: status.NodeDown}}}
 	show := func() string {
 		v := (&program{lookupEnv: fakeEnv(nil)}).newStatusView()
 		v.addSummary(s)
@@ -100,10 +100,10 @@ func TestStatusShowsZones(t *testing.T) {
 
 func TestStatusShowsVersions(t *testing.T) {
 	show := func(a, b string) string {
-		s := &node.Status{Nodes: []node.NodeStatus{
-			{Name: "a", Address: "a:1", NodeReport: &node.NodeReport{Version: a}},
-			{Name: "b", Address: "b:1", NodeReport: &node.NodeReport{Version: b}},
-			{Name: "c", Address: "c:1", State: node.NodeDown},
+		s := &status.Status{Nodes: []status.NodeStatus{
+			{Name: "a", Address: "a:1", NodeReport: &status.NodeReport{Version: a}},
+			{Name: "b", Address: "b:1", NodeReport: &status.NodeReport{Version: b}},
+			{Name: "c", Address: "c:1", State: status.NodeDown},
 		}}
 		v := (&program{lookupEnv: fakeEnv(nil)}).newStatusView()
 		v.addSummary(s)

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/english"
-	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/status"
 )
 
 // statusView renders a cluster's status as text, for dht status and dht top.
@@ -57,8 +57,8 @@ func (v *statusView) paint(colour, text string) {
 }
 
 // addSummary adds the cluster's health with its reasons, the progress of re-replication, and its size.
-func (v *statusView) addSummary(s *node.Status) {
-	colour := map[node.Health]string{node.Healthy: green, node.Degraded: yellow}[s.Health]
+func (v *statusView) addSummary(s *status.Status) {
+	colour := map[status.Health]string{status.Healthy: green, status.Degraded: yellow}[s.Health]
 	v.paint(cmp.Or(colour, red), string(s.Health))
 	if s.Summary != "" { // older releases send none
 		io.WriteString(v.text, ": ")
@@ -107,7 +107,7 @@ func (v *statusView) addSummary(s *node.Status) {
 }
 
 // zonesOf returns the zones of all nodes. "" is among them if a node has none.
-func zonesOf(s *node.Status) map[string]bool {
+func zonesOf(s *status.Status) map[string]bool {
 	zones := make(map[string]bool)
 	for i := range s.Nodes {
 		zones[s.Nodes[i].Zone] = true
@@ -116,7 +116,7 @@ func zonesOf(s *node.Status) map[string]bool {
 }
 
 // versionsOf returns the different versions of the nodes that respond. That of an older release is "".
-func versionsOf(s *node.Status) (versions []string) {
+func versionsOf(s *status.Status) (versions []string) {
 	for _, n := range s.Nodes {
 		if n.NodeReport != nil && !slices.Contains(versions, n.Version) {
 			versions = append(versions, n.Version)
@@ -138,8 +138,8 @@ func (v *statusView) addWrapped(column int, text string) {
 
 // addNodes adds the table of nodes. For dht top, before is an earlier status: the columns then show the load since
 // that status, and a last row has the total.
-func (v *statusView) addNodes(s, before *node.Status) {
-	nodes := slices.SortedFunc(slices.Values(s.Nodes), func(a, b node.NodeStatus) int { return compareNames(a.Name, b.Name) })
+func (v *statusView) addNodes(s, before *status.Status) {
+	nodes := slices.SortedFunc(slices.Values(s.Nodes), func(a, b status.NodeStatus) int { return compareNames(a.Name, b.Name) })
 	var text bytes.Buffer
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	zones := zonesOf(s)
@@ -148,7 +148,7 @@ func (v *statusView) addNodes(s, before *node.Status) {
 	if hasZones {
 		title = "NODE\tZONE"
 	}
-	hasWeights := slices.ContainsFunc(nodes, func(n node.NodeStatus) bool { return n.Weight > 1 })
+	hasWeights := slices.ContainsFunc(nodes, func(n status.NodeStatus) bool { return n.Weight > 1 })
 	if hasWeights {
 		columns += "\tWEIGHT" // last, so that the other columns keep their places
 	}
@@ -205,7 +205,7 @@ func (v *statusView) addNodes(s, before *node.Status) {
 }
 
 // addEvents adds the latest membership events.
-func (v *statusView) addEvents(s *node.Status) {
+func (v *statusView) addEvents(s *status.Status) {
 	const shown = 5
 	for _, e := range s.Events[max(0, len(s.Events)-shown):] {
 		fmt.Fprintf(v.text, "%s  %s %s", e.At.Local().Format("2 Jan 15:04"), e.Name, e.What)
@@ -223,33 +223,33 @@ func compareNames(a, b string) int {
 	return cmp.Or(cmp.Compare(nameA, nameB), cmp.Compare(len(a), len(b)), cmp.Compare(a, b))
 }
 
-func formatState(n *node.NodeStatus) string {
+func formatState(n *status.NodeStatus) string {
 	switch {
-	case n.State == node.NodeUp && !n.Answers:
+	case n.State == status.NodeUp && !n.Answers:
 		return "no answer"
-	case n.State == node.NodeUp && n.CatchingUp:
+	case n.State == status.NodeUp && n.CatchingUp:
 		return "catching up"
-	case n.State == node.NodeUp && n.NotReady != "":
+	case n.State == status.NodeUp && n.NotReady != "":
 		return "not ready"
 	}
 	return string(n.State)
 }
 
-func formatReplicas(n *node.NodeStatus) string {
+func formatReplicas(n *status.NodeStatus) string {
 	if n.ReplicaCount >= n.Target { // any surplus is about to be dropped
 		return fmt.Sprint(n.ReplicaCount)
 	}
 	return fmt.Sprintf("%d/%d", n.ReplicaCount, n.Target)
 }
 
-func formatVersion(n *node.NodeStatus) string {
+func formatVersion(n *status.NodeStatus) string {
 	if n.NodeReport == nil {
 		return "-"
 	}
 	return cmp.Or(n.Version, "older")
 }
 
-func formatUsage(n *node.NodeStatus) (data, free, memory string) {
+func formatUsage(n *status.NodeStatus) (data, free, memory string) {
 	if n.NodeReport == nil {
 		return "-", "-", "-"
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/partition"
@@ -55,20 +55,20 @@ requests, and the clients with the most connections.`,
 
 // baselineReports returns the reports to compute the rates of s against, normally those in last. In a large
 // cluster a node's report may be unchanged since last. It then keeps its baseline in before, and so its rates.
-func baselineReports(s, last, before *node.Status) *node.Status {
-	earlier := new(node.Status)
+func baselineReports(s, last, before *status.Status) *status.Status {
+	earlier := new(status.Status)
 	for _, n := range s.Nodes {
 		prev := findReport(last, n.ID)
 		if prev != nil && n.NodeReport != nil && prev.At.Equal(n.At) {
 			prev = findReport(before, n.ID)
 		}
-		earlier.Nodes = append(earlier.Nodes, node.NodeStatus{ID: n.ID, NodeReport: prev})
+		earlier.Nodes = append(earlier.Nodes, status.NodeStatus{ID: n.ID, NodeReport: prev})
 	}
 	return earlier
 }
 
 // findReport returns a node's own report in s, or nil.
-func findReport(s *node.Status, id partition.NodeID) *node.NodeReport {
+func findReport(s *status.Status, id partition.NodeID) *status.NodeReport {
 	for _, n := range s.Nodes {
 		if n.ID == id {
 			return n.NodeReport
@@ -78,7 +78,7 @@ func findReport(s *node.Status, id partition.NodeID) *node.NodeReport {
 }
 
 // fetchStatusFromAny fetches the status through c. If that fails, it tries the nodes that responded in last.
-func fetchStatusFromAny(ctx context.Context, c *client.Client, last *node.Status) (s *node.Status, err error) {
+func fetchStatusFromAny(ctx context.Context, c *client.Client, last *status.Status) (s *status.Status, err error) {
 	clients := []*client.Client{c}
 	for _, n := range last.Nodes {
 		if other := c.At(n.Address); n.Answers && other != nil {
@@ -98,7 +98,7 @@ func fetchStatusFromAny(ctx context.Context, c *client.Client, last *node.Status
 
 // printTopFrame prints one frame, with the load since before. On a terminal it replaces the previous frame.
 // staleErr is set if s is an old status, because no new one could be fetched.
-func (p *program) printTopFrame(s, before *node.Status, staleErr error) error {
+func (p *program) printTopFrame(s, before *status.Status, staleErr error) error {
 	v := p.newStatusView()
 	if staleErr != nil {
 		v.paint(red, fmt.Sprintf("no node responds, so this status is stale: %s\n", describeError(staleErr, false)))
@@ -152,11 +152,11 @@ type workload struct {
 
 type requestLoad struct {
 	rate, failed float64  // per second
-	buckets      []uint64 // request counts, for the bounds in node.Status.Latencies
+	buckets      []uint64 // request counts, for the bounds in status.Status.Latencies
 }
 
 // loadSince returns a node's load since an earlier status. It is unknown after a restart or without a new report.
-func loadSince(before *node.Status, n *node.NodeStatus) workload {
+func loadSince(before *status.Status, n *status.NodeStatus) workload {
 	prev := findReport(before, n.ID)
 	if n.NodeReport == nil || prev == nil || !prev.Started.Equal(n.Started) || !n.At.After(prev.At) {
 		return workload{}

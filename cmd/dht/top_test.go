@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/httpapi"
 )
 
@@ -19,8 +19,8 @@ const statusEarlier = `{"nodes":[{"name":"a","id":"0000000000000001","started":"
 	"requests":{"read":{"requests":100,"buckets":[100,0,0]}}}]}`
 
 func TestTopShowsLoadSinceLastFrame(t *testing.T) {
-	now, last := new(node.Status), new(node.Status)
-	for text, into := range map[string]*node.Status{statusOneDown: now, statusEarlier: last} {
+	now, last := new(status.Status), new(status.Status)
+	for text, into := range map[string]*status.Status{statusOneDown: now, statusEarlier: last} {
 		if err := json.Unmarshal([]byte(text), into); err != nil {
 			t.Fatal(err)
 		}
@@ -46,16 +46,16 @@ func TestTopShowsLoadSinceLastFrame(t *testing.T) {
 
 // In a large cluster a node caches the others' reports for some seconds. Their load must not vanish meanwhile.
 func TestTopKeepsLoadWhileReportIsCached(t *testing.T) {
-	status := func(second int64, requests uint64) *node.Status {
-		report := &node.NodeReport{At: time.Unix(second, 0), Requests: map[string]*httpapi.Load{"read": {Requests: requests}}}
-		return &node.Status{Nodes: []node.NodeStatus{{ID: 1, NodeReport: report}}}
+	statusAt := func(second int64, requests uint64) *status.Status {
+		report := &status.NodeReport{At: time.Unix(second, 0), Requests: map[string]*httpapi.Load{"read": {Requests: requests}}}
+		return &status.Status{Nodes: []status.NodeStatus{{ID: 1, NodeReport: report}}}
 	}
-	last := status(0, 0)
+	last := statusAt(0, 0)
 	before := last
 	for i, c := range []struct {
-		s    *node.Status
+		s    *status.Status
 		rate float64
-	}{{status(6, 600), 100}, {status(6, 600), 100}, {status(6, 600), 100}, {status(12, 900), 50}} {
+	}{{statusAt(6, 600), 100}, {statusAt(6, 600), 100}, {statusAt(6, 600), 100}, {statusAt(12, 900), 50}} {
 		before, last = baselineReports(c.s, last, before), c.s
 		if got := loadSince(before, &c.s.Nodes[0]).reads.rate; got != c.rate {
 			t.Errorf("frame %d: got %v reads a second, want %v", i+1, got, c.rate)
@@ -65,14 +65,14 @@ func TestTopKeepsLoadWhileReportIsCached(t *testing.T) {
 
 // The first frames of a large cluster have only the load of the queried node. That must not pass for the total.
 func TestTopOmitsPartialTotal(t *testing.T) {
-	status := func(second int64) *node.Status {
-		return &node.Status{Nodes: []node.NodeStatus{
-			{Name: "a", ID: 1, NodeReport: &node.NodeReport{At: time.Unix(second, 0)}},
-			{Name: "b", ID: 2, NodeReport: &node.NodeReport{At: time.Unix(0, 0)}},
+	statusAt := func(second int64) *status.Status {
+		return &status.Status{Nodes: []status.NodeStatus{
+			{Name: "a", ID: 1, NodeReport: &status.NodeReport{At: time.Unix(second, 0)}},
+			{Name: "b", ID: 2, NodeReport: &status.NodeReport{At: time.Unix(0, 0)}},
 		}}
 	}
 	v := (&program{lookupEnv: fakeEnv(nil)}).newStatusView()
-	v.addNodes(status(2), status(0))
+	v.addNodes(statusAt(2), statusAt(0))
 	if got := strings.Join(strings.Fields(strings.Split(v.buf.String(), "\n")[3]), " "); got != "all - - - - -" {
 		t.Errorf("got %q, want no sum", got)
 	}
