@@ -15,6 +15,10 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
+// maxValueBytes is the upper limit of a node's --max-value. A primary buffers up to 32 MiB of unreplicated writes, and
+// must be able to send them in one message (host.maxPartitionBytes).
+const maxValueBytes = 32 << 20
+
 func putCommand(p *program) *cobra.Command {
 	f := newKeyFlags(true)
 	var file, mediaType string

@@ -18,10 +18,6 @@ import (
 	"pipelinedht/partition"
 )
 
-// maxValueBytes is the upper limit of --max-value. A primary buffers up to 32 MiB of unreplicated writes, and must
-// be able to send them in one message (host.maxPartitionBytes).
-const maxValueBytes = 32 << 20
-
 // The lower limits of --cache-size and --background-rate. A smaller number probably lacks its unit.
 const (
 	minCacheBytes     = 1 << 20
