@@ -17,7 +17,8 @@ import (
 const maxBatchBytes, maxBatchLines = 512 << 10, 10_000
 
 // Batch executes operations, many per request, and yields the result of each in order. An operation without Op is
-// a put. A batch is not atomic: each operation succeeds or fails on its own, as its record.Answer reports.
+// a put. A batch is not atomic: each operation succeeds or fails on its own, as its record.Answer reports. A TTL is
+// rounded up to whole seconds.
 //
 // An error ends the sequence. With ErrUnknown, the operations that Batch had consumed but not yet yielded a result
 // for may have taken effect. With ErrNotDone, none of them has.
@@ -35,6 +36,10 @@ func (c *Client) Batch(ctx context.Context, operations iter.Seq[record.Operation
 		}
 		out := bufio.NewWriter(&body)
 		for o := range operations {
+			// Write rounds to the nearest second. That is right for a copy of a stored value, but a new one would expire early.
+			if part := o.TTL % time.Second; part > 0 && o.Version == 0 {
+				o.TTL += time.Second - part
+			}
 			o.Write(out)
 			out.WriteByte('\n')
 			out.Flush() // to memory, which cannot fail

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
@@ -76,5 +77,15 @@ func TestBatchEndingEarlyReportsWhatIsKnown(t *testing.T) {
 		if results != 1 {
 			t.Errorf("%s: got %d results, want 1", name, results)
 		}
+	}
+}
+
+func TestBatchRoundsTTLUp(t *testing.T) {
+	var got recordedRequest
+	c := fakeNodeClient(t, recordRequest(&got, func(_ http.Header, w io.Writer) { io.WriteString(w, "{\"status\":200}\n") }))
+	for range c.Batch(t.Context(), slices.Values([]record.Operation{{Record: record.Record{Key: "k", TTL: 1400 * time.Millisecond}}})) {
+	}
+	if want := `{"key":"k","ttl":2}` + "\n"; got.body != want {
+		t.Errorf("sent %q, want %q", got.body, want)
 	}
 }

@@ -5,7 +5,8 @@
 //	version, err := c.Put(ctx, "greeting", []byte("hello"), client.PutOptions{})
 //	value, err := c.Get(ctx, "greeting")
 //
-// Reads and writes are linearizable per key. A [Condition] makes a write conditional, as in compare-and-swap.
+// Reads and writes are linearizable per key. A [Condition] makes a write conditional; for compare-and-swap,
+// take it from [Value.IfUnchanged].
 //
 // # Failover
 //
@@ -49,6 +50,7 @@ type Client struct {
 	*failover
 	tlsErr     error // why the TLS settings could not be loaded
 	background bool  // send requests with low priority
+	wallClock  func() time.Time
 }
 
 // New returns a Client for the node at address, which is host:port or a URL such as https://host:port. It does not
@@ -81,12 +83,13 @@ func New(address string, more ...string) *Client {
 	}
 	tlsCfg, err := tlsConfig()
 	return &Client{
-		failover: multi,
-		Token:    getenv("DHT_TOKEN"),
-		scheme:   scheme,
-		address:  host,
-		seeds:    seeds,
-		tlsErr:   err,
+		failover:  multi,
+		Token:     getenv("DHT_TOKEN"),
+		scheme:    scheme,
+		address:   host,
+		seeds:     seeds,
+		tlsErr:    err,
+		wallClock: time.Now,
 		http: &http.Client{
 			Transport: &http.Transport{
 				TLSClientConfig:       tlsCfg,
@@ -142,6 +145,18 @@ func (c *Client) At(address string) *Client {
 
 // Address returns the host:port of the Client's node, or of the first one if it has several.
 func (c *Client) Address() string { return c.address }
+
+// String names the Client's nodes. Without it, printing a Client would show its token.
+func (c Client) String() string {
+	urls := make([]string, len(c.seeds))
+	for i, address := range c.seeds {
+		urls[i] = c.scheme + "://" + address[strings.LastIndex(address, "@")+1:] // a password is a token, too
+	}
+	return "client.Client(" + strings.Join(urls, ", ") + ")"
+}
+
+// GoString is String, for the verb %#v.
+func (c Client) GoString() string { return c.String() }
 
 // isLoopback reports whether traffic to address stays on this machine.
 func isLoopback(address string) bool {

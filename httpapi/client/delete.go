@@ -22,7 +22,7 @@ func (c *Client) Delete(ctx context.Context, key string, condition Condition) (e
 	if !isWrongRoute(err) {
 		return existed, err
 	}
-	_, h, err := c.fetch(ctx, call{method: http.MethodDelete, path: keyPath + key, header: condition.header(), wait: condition.Wait})
+	h, err := c.write(ctx, call{method: http.MethodDelete, path: keyPath + key, header: condition.header(), wait: condition.Wait}, condition)
 	if err != nil {
 		return false, err
 	}
@@ -39,11 +39,10 @@ func isWrongRoute(err error) bool {
 // deleteByPost deletes a key once its condition holds. A batch cannot wait, so Condition.Wait is done by long polls.
 func (c *Client) deleteByPost(ctx context.Context, key string, condition Condition) (existed bool, err error) {
 	deadline := time.Now().Add(condition.Wait.Truncate(time.Second))
-	mayWait := condition.IfAbsent != condition.IfPresent && condition.IfVersion == 0
 	for {
 		existed, err = c.deleteNow(ctx, key, condition)
 		reqErr, ok := errors.AsType[*Error](err)
-		if !ok || !reqErr.Is(ErrCondition) || !mayWait || !time.Now().Before(deadline) {
+		if !ok || !reqErr.Is(ErrCondition) || !condition.canWait() || !time.Now().Before(deadline) {
 			return existed, err
 		}
 		waitCtx, cancel := context.WithDeadline(ctx, deadline)

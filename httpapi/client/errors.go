@@ -1,12 +1,14 @@
 package client
 
 import (
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strings"
+	"time"
 )
 
 // A failed request returns an *Error. Use errors.Is to classify it: it matches either ErrNotDone or ErrUnknown.
@@ -22,12 +24,13 @@ var (
 
 // Error describes a request that failed.
 type Error struct {
-	Request string  // method and path
-	Status  int     // HTTP status; 0 if there was no response
-	Detail  string  // the node's error message
-	Unknown bool    // the request may have taken effect
-	Version Version // with ErrCondition, the key's current version; 0 if it does not exist
-	Err     error   // the cause, if there was no usable response
+	Request string        // method and path
+	Status  int           // HTTP status; 0 if there was no response
+	Detail  string        // the node's error message
+	Unknown bool          // the request may have taken effect
+	Version Version       // with ErrCondition, the key's current version; 0 if it does not exist
+	TTL     time.Duration // with ErrCondition from Add, the time until the counter expires, if the node sends it
+	Err     error         // the cause, if there was no usable response
 
 	fromProxy bool   // the response came from a proxy, not from a node
 	cluster   string // the node's cluster ID, if it sent one
@@ -66,6 +69,16 @@ func (e *Error) Is(target error) bool {
 // errNoNode means that a proxy or another server has responded with content of its own.
 var errNoNode = errors.New("the response is not from a node, but from a proxy or another server: check the address")
 
+// invalidRequest is why a request could not be sent to any node, such as a CA file that cannot be read.
+type invalidRequest struct{ error }
+
+func (e invalidRequest) Unwrap() error { return e.error }
+
+func isInvalidRequest(err error) bool {
+	_, ok := errors.AsType[invalidRequest](err)
+	return ok
+}
+
 // fail returns the Error for a call that got no usable response. unknown says that the request may have reached
 // a node.
 func (c *call) fail(err error, unknown bool) error {
@@ -94,7 +107,7 @@ func (c *call) responseError(resp *http.Response) error {
 	unknown := resp.StatusCode >= 500 && !isRetryLater(resp)
 	return &Error{
 		Request: c.name(), Status: resp.StatusCode, Detail: detail, Unknown: unknown && c.isWrite(),
-		Version: versionOf(resp.Header), fromProxy: fromProxy, cluster: resp.Header.Get("DHT-Cluster"),
+		Version: versionOf(resp.Header), TTL: ttlOf(resp.Header), fromProxy: fromProxy, cluster: resp.Header.Get("DHT-Cluster"),
 	}
 }
 
@@ -108,6 +121,9 @@ func isRetryLater(resp *http.Response) bool {
 
 // isPermanent reports whether retrying after err is pointless.
 func isPermanent(err error) bool {
+	if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted || isInvalidRequest(err) {
+		return true
+	}
 	var reqErr *Error
 	return errors.Is(err, errWrongCluster) || errors.As(err, &reqErr) && reqErr.Status/100 == 4 && reqErr.Status != http.StatusMisdirectedRequest && !errors.Is(err, ErrCondition)
 }

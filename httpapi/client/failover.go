@@ -105,7 +105,7 @@ type retryState struct {
 // keep using this one.
 func (state *retryState) evaluate(ctx context.Context, err error) (retry, healthy bool) {
 	var reqErr *Error
-	if !errors.As(err, &reqErr) || errors.Is(err, errWrongCluster) || errors.Is(err, lines.ErrTooLong) {
+	if !errors.As(err, &reqErr) || errors.Is(err, errWrongCluster) || errors.Is(err, lines.ErrTooLong) || isInvalidRequest(err) {
 		return false, true
 	}
 	if reqErr.Status == http.StatusPreconditionFailed && state.mayHaveArrived && !state.isRetryable() {

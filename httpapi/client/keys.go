@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -50,6 +51,9 @@ func versionOf(h http.Header) Version {
 	return Version(v)
 }
 
+// ttlOf returns the remaining time to live in a response, or 0.
+func ttlOf(h http.Header) time.Duration { return time.Duration(headerInt(h, "DHT-TTL")) * time.Second }
+
 // Value is the result of a read. Found is false if the key does not exist.
 type Value struct {
 	Found     bool
@@ -59,12 +63,22 @@ type Value struct {
 	TTL       time.Duration // remaining time to live, in whole seconds; 0 means no expiry
 }
 
+// IfUnchanged returns the condition for a compare-and-swap: the key still has this value, or is still missing.
+func (v Value) IfUnchanged() Condition {
+	if !v.Found {
+		return Condition{IfAbsent: true}
+	}
+	return Condition{IfVersion: cmp.Or(v.Version, noVersion)}
+}
+
 // Condition makes a write conditional. The primary checks it atomically with the write, which fails with
 // ErrCondition if it does not hold. The zero Condition always holds.
 type Condition struct {
-	IfAbsent  bool    // the key must not exist
-	IfPresent bool    // the key must exist
-	IfVersion Version // if not 0, the key must have this version (compare-and-swap)
+	IfAbsent  bool // the key must not exist
+	IfPresent bool // the key must exist
+	// IfVersion, if not 0, is the version that the key must have. A missing key is read with the version 0, which is
+	// no condition here. So after a read, use Value.IfUnchanged.
+	IfVersion Version
 	// Wait is how long to block until IfAbsent or IfPresent holds, in whole seconds.
 	Wait time.Duration
 }
@@ -83,6 +97,21 @@ func (c Condition) header() http.Header {
 	return h
 }
 
+// canWait reports whether a node blocks for Wait.
+func (c Condition) canWait() bool { return c.IfAbsent != c.IfPresent && c.IfVersion == 0 }
+
+// write sends a write with this condition. A Wait beyond maxWait takes several requests.
+func (c *Client) write(ctx context.Context, call call, condition Condition) (http.Header, error) {
+	start := time.Now()
+	for {
+		_, h, err := c.fetch(ctx, call)
+		if !errors.Is(err, ErrCondition) || !condition.canWait() || call.wait <= maxWait || !sleep(ctx, failoverBackoff) {
+			return h, err
+		}
+		call.wait = condition.Wait - time.Since(start)
+	}
+}
+
 // Get reads a key. A missing key is not an error: Value.Found is false.
 func (c *Client) Get(ctx context.Context, key string) (Value, error) { return c.get(ctx, key, nil, 0) }
 
@@ -95,10 +124,9 @@ func (c *Client) get(ctx context.Context, key string, header http.Header, wait t
 	if h.Get("DHT-Found") == "false" {
 		return Value{}, nil
 	}
-	seconds, _ := strconv.Atoi(h.Get("DHT-TTL")) // 0 without one
 	return Value{
 		Found: true, Bytes: body, MediaType: h.Get("Content-Type"), Version: cmp.Or(versionOf(h), noVersion),
-		TTL: time.Duration(seconds) * time.Second,
+		TTL: ttlOf(h),
 	}, nil
 }
 
@@ -122,7 +150,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options PutO
 		header.Set("DHT-TTL", options.TTL.String())
 	}
 	// Not PUT, which proxies retry; see delete.go.
-	_, h, err := c.fetch(ctx, call{method: http.MethodPost, path: keyPath + key, header: header, body: value, wait: options.Wait})
+	h, err := c.write(ctx, call{method: http.MethodPost, path: keyPath + key, header: header, body: value, wait: options.Wait}, options.Condition)
 	if err != nil {
 		return 0, err
 	}
@@ -139,8 +167,8 @@ func (c *Client) Renew(ctx context.Context, key string, ttl time.Duration, condi
 	if ttl == 0 {
 		header.Set("DHT-TTL", "none")
 	}
-	_, _, err := c.fetch(ctx, call{
+	_, err := c.write(ctx, call{
 		method: http.MethodPatch, path: keyPath + key, header: header, wait: condition.Wait, idempotent: condition.IfVersion != 0,
-	})
+	}, condition)
 	return err
 }

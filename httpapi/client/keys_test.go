@@ -109,3 +109,15 @@ func TestRenewRequiresExistingKey(t *testing.T) {
 		t.Errorf("without a condition: got %v by %+v", err, got)
 	}
 }
+
+func TestOnlyOneCreatorWinsIfUnchanged(t *testing.T) {
+	c := fakeNodeClient(t, new(lockNode).ServeHTTP)
+	for _, read := range []client.Value{{}, {Found: true, Version: 1}} {
+		options := client.PutOptions{Condition: read.IfUnchanged()}
+		if _, err := c.Put(t.Context(), "k", []byte("first"), options); err != nil {
+			t.Fatal(err)
+		}
+		_, err := c.Put(t.Context(), "k", []byte("second"), options)
+		expectKind(t, "second put", err, client.ErrCondition)
+	}
+}

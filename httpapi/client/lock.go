@@ -19,11 +19,11 @@ var ErrLockLost = errors.New("the lock is lost")
 // A holder that is paused can lose the lock without noticing. So pass Token to the resource that the lock protects,
 // which must reject tokens lower than the highest it has seen.
 type Lock struct {
-	client     *Client
-	key        string
-	ttl        time.Duration
-	token      Version
-	validUntil time.Time // no other client can acquire the lock before then
+	client  *Client
+	key     string
+	ttl     time.Duration
+	token   Version
+	renewed stopwatch // since the last successful request was sent; nobody else gets the lock before it shows ttl
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -39,13 +39,23 @@ func (l *Lock) Context() context.Context { return l.ctx }
 
 // Lock blocks until key does not exist, and acquires the lock. Waiters are served in order of arrival. The lock is
 // renewed until Unlock is called or ctx is done, and expires if it is not renewed for ttl. While the cluster is
-// unavailable, Lock retries until ctx is done.
-func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock, error) {
+// unavailable, Lock retries until ctx is done. It fails at once if retrying cannot help, as with a wrong token or an
+// untrusted certificate.
+func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (_ *Lock, err error) {
+	put := call{method: http.MethodPost, path: keyPath + key}
+	if ttl <= 0 {
+		return nil, put.fail(fmt.Errorf("the ttl is %v, but a lock must expire if its holder dies: give a time such as 30s", ttl), false)
+	}
 	// The value is unique, so that this caller recognizes its lock if the response is lost. It also shows
 	// operators who holds the lock.
 	host, _ := os.Hostname()
 	owner := fmt.Sprintf("%s %d %s", host, os.Getpid(), rand.Text())
 	l := &Lock{key: key, ttl: ttl, done: make(chan struct{})}
+	defer func() {
+		if err != nil && ctx.Err() != nil && l.client != nil {
+			go l.abandon(context.WithoutCancel(ctx), owner)
+		}
+	}()
 	options := PutOptions{TTL: ttl, Condition: Condition{IfAbsent: true, Wait: longPollTimeout}}
 	for {
 		// A lock means nothing in another cluster, where another client may hold it.
@@ -57,16 +67,15 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock
 			continue
 		}
 		l.client = pinned
-		start := time.Now()
+		sent := c.startStopwatch()
 		token, err := pinned.Put(ctx, key, []byte(owner), options)
 		switch {
 		case err == nil:
-		case errors.Is(err, ErrCondition) && time.Since(start) >= retryInterval:
+		case errors.Is(err, ErrCondition) && sent.elapsed() >= retryInterval:
 			continue // another client held it throughout the long poll
 		case isPermanent(err) || !sleep(ctx, retryInterval):
 			return nil, err
 		default:
-			start = time.Now()
 			if value, err := pinned.Get(ctx, key); err == nil && string(value.Bytes) == owner {
 				token = value.Version
 			}
@@ -75,13 +84,12 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock
 		case 0:
 			continue
 		case noVersion: // as a fencing token, it would be higher than all later ones
-			put := call{method: http.MethodPost, path: keyPath + key}
 			return nil, put.fail(errors.New("a lock needs the ETag as its fencing token, but a proxy removes it"), true)
 		}
 		// The TTL may have started as early as the request, which may have waited long, or even earlier if a
 		// response was lost. Unless the lock is certainly fresh, renew it before returning it.
-		l.token, l.validUntil = token, start.Add(ttl)
-		if (err == nil && time.Since(start) < ttl/4) || l.renew(ctx, time.Now().Add(ttl)) == nil {
+		l.token, l.renewed = token, sent
+		if (err == nil && sent.elapsed() < ttl/4) || l.renew(ctx, ttl) == nil {
 			l.ctx, l.cancel = context.WithCancelCause(ctx)
 			go l.keepAlive()
 			return l, nil
@@ -97,41 +105,54 @@ func (l *Lock) Unlock(ctx context.Context) error {
 	return err
 }
 
-// renew extends the lock to ttl from now. It gives up at the deadline.
-func (l *Lock) renew(ctx context.Context, deadline time.Time) error {
-	start := time.Now()
-	ctx, cancel := context.WithDeadline(ctx, deadline)
+// abandon releases the lock if the node has granted it just when the caller gave up. If that fails, the lock expires.
+func (l *Lock) abandon(ctx context.Context, owner string) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	if value, err := l.client.Get(ctx, l.key); err == nil && string(value.Bytes) == owner {
+		_, _ = l.client.Delete(ctx, l.key, value.IfUnchanged())
+	}
+}
+
+// renew extends the lock to ttl from now. It gives up after timeout.
+func (l *Lock) renew(ctx context.Context, timeout time.Duration) error {
+	sent := l.client.startStopwatch()
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := l.client.Renew(ctx, l.key, l.ttl, Condition{IfVersion: l.token})
 	if err == nil {
-		l.validUntil = start.Add(l.ttl)
+		l.renewed = sent
 	}
 	return err
 }
 
 // keepAlive renews the lock until its context is done. If renewals fail, it cancels the context a tenth of the TTL
-// before another client can acquire the lock.
+// before another client can acquire the lock. It looks each second, since timers stop while the machine sleeps.
 func (l *Lock) keepAlive() {
 	defer close(l.done)
-	next := l.ttl / 3
-	for {
-		select {
-		case <-time.After(next):
-		case <-l.ctx.Done():
-			return
+	left := func() time.Duration { return l.ttl - l.ttl/10 - l.renewed.elapsed() }
+	for sleep(l.ctx, min(time.Second, left(), max(l.ttl/3-l.renewed.elapsed(), l.ttl/20))) {
+		if l.renewed.elapsed() < l.ttl/3 {
+			continue
 		}
-		deadline := l.validUntil.Add(-l.ttl / 10)
-		err := l.renew(l.ctx, deadline)
-		switch {
-		case l.ctx.Err() != nil:
-			return
-		case err == nil:
-			next = l.ttl / 3
-		case errors.Is(err, ErrCondition) || !time.Now().Before(deadline):
+		err := l.renew(l.ctx, left())
+		if err != nil && l.ctx.Err() == nil && (errors.Is(err, ErrCondition) || left() <= 0) {
 			l.cancel(fmt.Errorf("%w: %w", ErrLockLost, err))
-			return
-		default:
-			next = min(l.ttl/20, time.Until(deadline))
 		}
 	}
+}
+
+// stopwatch measures the age of a lock. The monotonic clock stops while the machine sleeps, and the wall clock can
+// be set back, so it reads both.
+type stopwatch struct {
+	monotonic, wall time.Time
+	wallClock       func() time.Time
+}
+
+func (c *Client) startStopwatch() stopwatch {
+	return stopwatch{time.Now(), c.wallClock().Round(0), c.wallClock} // Round removes the monotonic reading
+}
+
+func (s stopwatch) elapsed() time.Duration {
+	return max(time.Since(s.monotonic), s.wallClock().Sub(s.wall))
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -113,5 +114,35 @@ func TestLockFailsWithoutFencingToken(t *testing.T) {
 	c := fakeNodeClient(t, func(http.ResponseWriter, *http.Request) {})
 	if lock, err := c.Lock(t.Context(), "lock", time.Minute); err == nil {
 		t.Errorf("got a lock with the token %d", lock.Token())
+	}
+}
+
+func TestLockRefusesToLastForEver(t *testing.T) {
+	n := &lockNode{}
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	defer cancel()
+	_, err := fakeNodeClient(t, n.ServeHTTP).Lock(ctx, "lock", 0)
+	expectKind(t, "lock", err, client.ErrNotDone)
+	if value, _ := n.read(); value != "" {
+		t.Errorf("the key has the value %q", value)
+	}
+}
+
+// While a machine sleeps, only its wall clock advances.
+func TestLockIsLostWhileMachineSleeps(t *testing.T) {
+	c := fakeNodeClient(t, new(lockNode).ServeHTTP)
+	var slept atomic.Int64
+	c.SetWallClock(func() time.Time { return time.Now().Add(time.Duration(slept.Load())) })
+	lock, err := c.Lock(t.Context(), "lock", time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	slept.Store(int64(time.Hour))
+	select {
+	case <-lock.Context().Done():
+	case <-time.After(time.Minute):
+	}
+	if cause := context.Cause(lock.Context()); !errors.Is(cause, client.ErrLockLost) {
+		t.Errorf("the context says %v", cause)
 	}
 }

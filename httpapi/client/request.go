@@ -71,7 +71,7 @@ func (c *call) isFromNode(h http.Header) bool {
 // do sends a request once, to c's own node, and returns the response if it is a 2xx. The caller closes its body.
 func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if c.tlsErr != nil && c.scheme == "https" {
-		return nil, call.fail(c.tlsErr, false)
+		return nil, call.fail(invalidRequest{c.tlsErr}, false)
 	}
 	target := c.scheme + "://" + strings.Replace(c.address, "%", urlZone, 1) + call.target()
 	if call.query != "" {
@@ -80,8 +80,8 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	var sent bool
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent = true }}
 	req, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), call.method, target, bytes.NewReader(call.body))
-	if err != nil {
-		return nil, call.fail(err, false)
+	if err != nil { // it quotes the URL, which may have a token as its password
+		return nil, call.fail(fmt.Errorf("%v has an invalid address: give host:port or https://host:port", c), false)
 	}
 	if call.header != nil {
 		req.Header = call.header.Clone()
@@ -100,6 +100,11 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	}
 	// Get 200 for a missing key, even if the cluster's --missing is 404.
 	req.Header.Add("Prefer", "handling=lenient")
+	for name, values := range req.Header {
+		if strings.ContainsFunc(values[0], func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }) {
+			return nil, call.fail(invalidRequest{fmt.Errorf("the header %s has a line break or another control character", name)}, false)
+		}
+	}
 	const largeBody = 1 << 20
 	if len(call.body) >= largeBody {
 		req.Header.Set("Expect", "100-continue") // lets the node reject the value before it is sent
@@ -125,7 +130,7 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 
 // fetch sends a request, with failover, and returns the body and header of a successful response.
 func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http.Header, err error) {
-	call.wait = min(call.wait, time.Hour) // a node waits no longer, and ignores a number that is too large
+	call.wait = min(call.wait, maxWait)
 	err = c.withFailover(ctx, &call, func(node *Client, timeout time.Duration) error {
 		ctx, idle := withIdleTimeout(ctx, timeout)
 		defer idle.stop()

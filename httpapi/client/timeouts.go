@@ -15,6 +15,8 @@ const (
 	// idleTimeout is how long a node may send nothing in the middle of a response. It is needed because a hung
 	// node does not close its connections.
 	idleTimeout = 15 * time.Second
+	// maxWait is how long a node lets a request wait at most. It ignores a number that is far larger.
+	maxWait = time.Hour
 )
 
 // retryInterval is the wait after a long poll that has failed or returned at once. It prevents a busy loop.
