@@ -98,6 +98,42 @@ func (b *balancer) await(t *testing.T, text string) (events []string) {
 	return events
 }
 
+// openDriver opens driverPage, which b serves at this URL.
+func (b *balancer) openDriver(t *testing.T, url string) *driver {
+	t.Helper()
+	d := new(driver)
+	b.onDriverLine = d.deliver
+	p := openPage(t, url+"/driver")
+	d.send = func(line []byte) error {
+		p.do(chromedp.Evaluate[chromedp.Void](fmt.Sprintf("say(%s); undefined", line)))
+		return nil
+	}
+	return d
+}
+
+// TestLongBrowserSDKSharesSixConnections has more watches and lock waiters than a browser opens connections.
+func TestLongBrowserSDKSharesSixConnections(t *testing.T) {
+	t.Parallel()
+	var front balancer
+	front.node.Store(harness.Start(t, "peer1", "--partitions", "4"))
+	address := httptest.NewServer(&front)
+	t.Cleanup(address.Close)
+	d, dst := front.openDriver(t, address.URL), target{Nodes: []string{}}
+
+	holder := d.start(t, dst, "lock", args{"key": "lock"})
+	holder.next(t)
+	var watches []*call
+	for i := range 7 {
+		d.start(t, dst, "count-under-lock", args{"key": "lock", "prefix": "counter"})
+		watches = append(watches, d.start(t, dst, "follow", args{"prefix": "counter"}))
+		watches[i].await(t, "{}")
+	}
+	d.expect(t, dst, "unlock", args{"id": holder.id}, "")
+	for _, watch := range watches {
+		awaitCounter(t, watch, 7)
+	}
+}
+
 // TestLongBrowserWatchResumesAfterKill kills the node that a page's EventSource is connected to. The browser
 // reconnects to another node and resumes from its Last-Event-ID.
 func TestLongBrowserWatchResumesAfterKill(t *testing.T) {
@@ -119,7 +155,7 @@ func TestLongBrowserWatchResumesAfterKill(t *testing.T) {
 	front.node.Store(nodes[1])
 	must(t, nodes[2].Put("config/colour", "blue"))
 	events := front.await(t, `"value":"blue"`)
-	if all := strings.Join(events, "\n"); strings.Contains(all, `"event":"reset"`) || strings.Count(all, `"red"`) != 1 {
+	if all := strings.Join(events, "\n"); strings.Count(all, `"event":"reset"`) != 1 || strings.Count(all, `"red"`) != 1 {
 		t.Errorf("the watch started over: the page received\n%s", all)
 	}
 	front.mu.Lock()
@@ -148,13 +184,7 @@ func TestLongBrowserSDKFailsOver(t *testing.T) {
 			front.directNodes = addresses(nodes[:c.nodes])
 			dst := target{Nodes: append([]string{}, front.directNodes...)}
 
-			d := new(driver)
-			front.onDriverLine = d.deliver
-			p := openPage(t, address.URL+"/driver")
-			d.send = func(line []byte) error {
-				p.do(chromedp.Evaluate[chromedp.Void](fmt.Sprintf("say(%s); undefined", line)))
-				return nil
-			}
+			d := front.openDriver(t, address.URL)
 			watch := d.start(t, dst, "follow", args{"prefix": "counter"})
 			incrementUnderLock(t, d, dst, 1)
 			nodes[0].Kill()

@@ -98,10 +98,10 @@ func TestLongSDKCompatCheckDetectsBreakingChanges(t *testing.T) {
 			{"self.token", "self.fence", "no longer true: Lock.token can be read"},
 		}},
 		{javaScriptClient, [][3]string{
-			{`"min max ttl"`, `"min max ttl new"`, ""},
-			{`"min max ttl"`, `"min ttl"`, "no longer true: Table.add takes options.max"},
+			{`"min max ttl signal"`, `"min max ttl signal new"`, ""},
+			{`"min max ttl signal"`, `"min ttl signal"`, "no longer true: Table.add takes options.max"},
 			{`"token timeout"`, `"token"`, "no longer true: Table takes options.timeout"},
-			{"add(key, by = 1,", "add(key, by,", "new: Table.add requires by"},
+			{"add(key, by = undefined,", "add(key, by,", "new: Table.add requires by"},
 			{"get held()", "held()", "no longer true: Lock.held can be read"},
 			{"export class LockLost", "class LockLost", "no longer true: LockLost is a Error"},
 			{"this.bytes = ", "this.value = ", "no longer true: Record.bytes can be read"},

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -18,8 +19,9 @@ import (
 // driver is a program from testdata/clients that calls the client of one language on behalf of a test. They exchange
 // lines of JSON. A driver is safe for concurrent use.
 type driver struct {
-	send   func(line []byte) error
-	exited chan struct{}
+	language string
+	send     func(line []byte) error
+	exited   chan struct{}
 
 	mu    sync.Mutex
 	calls []*call // by id
@@ -51,32 +53,52 @@ type driverLine struct {
 }
 
 // The Go client has a different API for some features, and tests of its own for those.
-const allLanguages, scriptLanguages = "go python3 node", "python3 node"
+// "asyncio" is Python's AsyncTable.
+const allLanguages, scriptLanguages = "go python3 asyncio node", "python3 asyncio node"
+
+// clusterLanguages is allLanguages for tests that start a cluster for each. Both Python tables run the same code for
+// failover, so the short tests take one.
+func clusterLanguages() string {
+	if testing.Short() {
+		return "go python3 node"
+	}
+	return allLanguages
+}
 
 // inEachLanguage runs a test with each client. A language that is not installed is skipped, except in CI.
 func inEachLanguage(t *testing.T, languages string, env []string, test func(t *testing.T, d *driver)) {
 	t.Helper()
-	folder := harness.Dir(t, "clients") // as if a user had downloaded them
-	for from, to := range map[string]string{"dht.py": "dht.py", "dht.js": "dht.mjs"} {
-		text, err := os.ReadFile(filepath.Join("../httpapi/files", from))
-		must(t, err)
-		must(t, os.WriteFile(filepath.Join(folder, to), text, 0o600))
-	}
+	folder := downloadClients(t)
 	programs := map[string][]string{
 		"go":      {"go", "run", "./testdata/clients/driver.go"},
 		"python3": {"python3", "-W", "error", "testdata/clients/driver.py"},
+		"asyncio": {"python3", "-W", "error", "testdata/clients/driver.py", "asyncio"},
 		"node":    {"node", "testdata/clients/driver.mjs", filepath.Join(folder, "dht.mjs")},
 	}
 	for language := range strings.FieldsSeq(languages) {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
-			harness.Need(t, language)
+			harness.Need(t, programs[language][0])
 			if language == "go" {
 				must(t, compileGoDriver())
 			}
-			test(t, startDriver(t, programs[language], append(env, "PYTHONPATH="+folder)))
+			d := startDriver(t, programs[language], slices.Concat(env, []string{"PYTHONPATH=" + folder}))
+			d.language = language
+			test(t, d)
 		})
 	}
+}
+
+// downloadClients returns a folder with the Python and JavaScript clients, named as their users name them.
+func downloadClients(t *testing.T) string {
+	t.Helper()
+	folder := harness.Dir(t, "clients")
+	for from, to := range map[string]string{"dht.py": "dht.py", "dht.js": "dht.mjs"} {
+		text, err := os.ReadFile(filepath.Join("../httpapi/files", from))
+		must(t, err)
+		must(t, os.WriteFile(filepath.Join(folder, to), text, 0o600))
+	}
+	return folder
 }
 
 // compileGoDriver warms the build cache once. Otherwise all parallel tests would compile the driver at once.
@@ -177,6 +199,17 @@ func (d *driver) expect(t *testing.T, dst target, name string, with args, want s
 	result, end := d.do(t, dst, name, with)
 	if kind, _, _ := strings.Cut(end, ":"); result+kind != want {
 		t.Errorf("%s %v: got %s %s, want %s", name, with, result, end, want)
+	}
+}
+
+// await waits until a watch shows this state.
+func (c *call) await(t *testing.T, want string) {
+	t.Helper()
+	for state := ""; state != want; {
+		var end string
+		if state, end = c.next(t); state == "" {
+			t.Fatalf("%s has ended before it showed %s: %s", c.name, want, end)
+		}
 	}
 }
 

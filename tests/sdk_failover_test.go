@@ -19,7 +19,7 @@ import (
 // docs/reference/clients.md must hold.
 func TestSDKFailsOverWhenNodesAreKilled(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+	inEachLanguage(t, clusterLanguages(), nil, func(t *testing.T, d *driver) {
 		nodes := harness.DurableCluster(t, 3)
 		harness.AwaitSettled(t, nodes)
 		dst := target{Nodes: addresses(nodes)}
@@ -44,7 +44,7 @@ func TestSDKFailsOverWhenNodesAreKilled(t *testing.T) {
 // cluster, not to that node.
 func TestSDKFailsOverWhenNodeLeaves(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+	inEachLanguage(t, clusterLanguages(), nil, func(t *testing.T, d *driver) {
 		nodes := harness.Cluster(t, 3)
 		harness.AwaitSettled(t, nodes)
 		dst := target{Nodes: addresses(nodes)}

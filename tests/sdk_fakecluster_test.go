@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"pipelinedht/tests/harness"
 )
 
 // fakeCluster is two fake nodes, a and b, that respond from a script and record the requests that they receive.
@@ -139,6 +141,9 @@ func (f *fakeCluster) respond(w http.ResponseWriter, r *http.Request, line strin
 		if !isOfProxy && status != "298" {
 			w.Header().Set("ETag", `W/"7-gzip"`)
 		}
+		if status == "412" {
+			w.Header().Set("DHT-TTL", "42")
+		}
 		if breaks { // nodes send a length, so the client can detect the truncation
 			w.Header().Set("Content-Length", strconv.Itoa(len(body)+1))
 		}
@@ -169,6 +174,17 @@ func (f *fakeCluster) methods() string {
 		all = append(all, strings.Join(strings.Fields(request)[:2], " "))
 	}
 	return strings.Join(all, ", ")
+}
+
+// awaitMethods waits until methods returns want.
+func (f *fakeCluster) awaitMethods(t *testing.T, want string) {
+	t.Helper()
+	harness.Await(t, time.Minute, "the nodes get "+want, func() error {
+		if got := f.methods(); got != want {
+			return fmt.Errorf("they got %q", got)
+		}
+		return nil
+	})
 }
 
 // requests returns all requests in full.

@@ -1,9 +1,12 @@
 package tests
 
 import (
+	"crypto/tls"
 	"fmt"
-	"os"
-	"os/exec"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
 	"strconv"
 	"strings"
 	"testing"
@@ -122,13 +125,62 @@ func TestSDKLockIsRenewedAfterLongWait(t *testing.T) {
 	})
 }
 
-// TestSDKLockIsReusableInPython delays a renewal until after its with block. It must not count for the next block.
-func TestSDKLockIsReusableInPython(t *testing.T) {
+// TestSDKLockFailsOnUntrustedCertificate would otherwise retry in silence for ever.
+func TestSDKLockFailsOnUntrustedCertificate(t *testing.T) {
 	t.Parallel()
-	harness.Need(t, "python3")
-	cmd := exec.Command("python3", "-B", "testdata/clients/lockagain.py")
-	cmd.Env = append(os.Environ(), "PYTHONPATH=../httpapi/files")
-	if out, err := cmd.CombinedOutput(); err != nil || string(out) != "False 2\n" {
-		t.Errorf("held between the blocks, and token of the second one: got %s %v, want False 2", out, err)
-	}
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	server := httptest.NewUnstartedServer(http.NotFoundHandler())
+	server.TLS = &tls.Config{Certificates: ca.TLS("node").Certificates}
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
+	server.StartTLS()
+	t.Cleanup(server.Close)
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		for name, with := range map[string]args{"put": {"key": "k", "value": "v"}, "lock": {"key": "k", "ttl": 30}} {
+			_, end := d.do(t, target{Nodes: []string{server.URL}}, name, with)
+			if !strings.HasPrefix(end, "TableError") || !strings.Contains(end, "certificate") {
+				t.Errorf("%s: got %s, want a TableError about the certificate", name, end)
+			}
+		}
+	})
+}
+
+// TestSDKLockIsReleasedIfGrantedDuringCancel cancels a wait whose write has taken effect without a response. For
+// Ctrl-C in Python, see testdata/clients/python_test.py.
+func TestSDKLockIsReleasedIfGrantedDuringCancel(t *testing.T) {
+	t.Parallel()
+	inEachLanguage(t, "go asyncio node", nil, func(t *testing.T, d *driver) {
+		retryIfInconclusive(t, func(t *testing.T) {
+			nodes := newFakeCluster(t, "HANG", "200 WRITTEN", "200")
+			dst := target{Nodes: nodes.nodes[:1]}
+			lock := d.start(t, dst, "lock", args{"key": "k", "ttl": 30})
+			nodes.awaitMethods(t, "a POST")
+			start := time.Now()
+			d.expect(t, dst, "cancel", args{"id": lock.id}, "")
+			if _, end := lock.next(t); !strings.HasPrefix(end, "Cancelled") {
+				t.Errorf("the wait ended with %q", end)
+			}
+			if stall := time.Since(start); stall > 4*time.Second {
+				t.Skipf("the release has a timeout, and the client stalled for %v", stall)
+			}
+			nodes.awaitMethods(t, "a POST, a GET, a delete")
+		})
+	})
+}
+
+// TestSDKLockIsLostWhileMachineSleeps moves the driver's wall clock alone, as the sleep of a laptop does.
+func TestSDKLockIsLostWhileMachineSleeps(t *testing.T) {
+	t.Parallel()
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		dst := target{Nodes: newFakeCluster(t, "200").nodes}
+		lock := d.start(t, dst, "lock", args{"key": "k", "ttl": 3600})
+		lock.next(t)
+		d.expect(t, dst, "held", args{"id": lock.id}, "true")
+		d.expect(t, dst, "sleep", args{"seconds": 3600}, "")
+		d.expect(t, dst, "held", args{"id": lock.id}, "false")
+		d.expect(t, dst, "unlock", args{"id": lock.id}, "")
+		if _, end := lock.next(t); !strings.HasPrefix(end, "LockLost") {
+			t.Errorf("the block ended with %q, want LockLost", end)
+		}
+	})
 }

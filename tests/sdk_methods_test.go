@@ -1,6 +1,7 @@
 package tests
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -118,17 +119,6 @@ func TestSDKMethods(t *testing.T) {
 	})
 }
 
-// In a batch line, 0 means no expiry. The clients express that by omitting the TTL, so their 0 must not be sent.
-func TestSDKRejectsZeroTTLInBatch(t *testing.T) {
-	t.Parallel()
-	n := harness.Start(t, "peer1", "--partitions", "4")
-	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
-		dst := target{Nodes: []string{n.Address()}}
-		d.expect(t, dst, "batch", args{"operations": []args{{"op": "put", "key": "k", "value": "v", "ttl": 0}}}, `["TableError"]`)
-		d.expect(t, dst, "get", args{"key": "k"}, "null")
-	})
-}
-
 // TestSDKSendsNoTokenWithoutTLS sets DHT_CA, which implies TLS as it does for the dht command.
 func TestSDKSendsNoTokenWithoutTLS(t *testing.T) {
 	t.Parallel()
@@ -152,38 +142,25 @@ func TestSDKTimeoutDoesNotOverflow(t *testing.T) {
 	})
 }
 
-// JavaScript would turn any value into a string, such as "[object Object]", and ignore unknown options.
-func TestSDKRejectsInvalidArgumentsInJavaScript(t *testing.T) {
-	harness.Need(t, "node")
-	client := filepath.Join(t.TempDir(), "dht.mjs")
-	text, err := os.ReadFile(filepath.Join(moduleRoot, "httpapi/files/dht.js"))
-	must(t, err)
-	must(t, os.WriteFile(client, text, 0o600))
-	program := fmt.Sprintf("import { Table } from %q; const table = new Table(%q)\n", client, deadAddress(t))
-	calls := []struct{ call, want string }{
-		{"put('k', {a: 1})", "JSON.stringify"},
-		{"put('k', Promise.resolve(1))", "JSON.stringify"},
-		{"put('k', null)", "JSON.stringify"},
-		{"put('k', 7)", "JSON.stringify"},
-		{"put('k', 'v', 30)", "30 is not an option"},
-		{"put('k', 'v', {TTL: 30})", "TTL is not an option"},
-		{"delete('k', 7)", "7 is not an option"},
-		{"renew('k', 30, {versoin: 7})", "versoin is not an option"},
-		{"wait('k', null, 5)", "5 is not an option"},
-		{"lock('k', () => 1, 60)", "60 is not an option"},
-		{"keys('k', 10).next()", "10 is not an option"},
-		{"records('k', {delimiter: '/'}).next()", "delimiter is not an option"},
-		{"follow('k', {ttl: 1}).next()", "ttl is not an option"},
-		{"batch([{op: 'put', key: 'k', value: '', tll: 3}])", "tll is not an option"},
-	}
-	for _, c := range calls {
-		program += fmt.Sprintf("try { await table.%s } catch (error) { console.log(error.message) }\n", c.call)
-	}
-	out, err := exec.Command("node", "--input-type=module", "-e", program).CombinedOutput()
-	lines := strings.Split(string(out), "\n")
-	for i, c := range calls {
-		if err != nil || len(lines) != len(calls)+1 || !strings.Contains(lines[i], c.want) {
-			t.Errorf("%s: got %v, %s, want %q in it", c.call, err, lines[min(i, len(lines)-1)], c.want)
-		}
+// TestSDKHabitsOfEachLanguage runs the tests of what only one language has, such as fork, pickle, BigInt and URL.
+func TestSDKHabitsOfEachLanguage(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	folder := downloadClients(t)
+	for _, program := range [][]string{
+		{"python3", "-B", "-W", "error", "testdata/clients/python_test.py"},
+		{"node", "testdata/clients/javascript_test.mjs", filepath.Join(folder, "dht.mjs")},
+	} {
+		t.Run(program[0], func(t *testing.T) {
+			t.Parallel()
+			harness.Need(t, program[0])
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+			defer cancel()
+			cmd := exec.CommandContext(ctx, program[0], program[1:]...)
+			cmd.Env = append(os.Environ(), "PYTHONPATH="+folder, "DHT_ADDR="+n.Address())
+			if out, err := cmd.CombinedOutput(); err != nil {
+				t.Errorf("%v\n%s", err, out)
+			}
+		})
 	}
 }

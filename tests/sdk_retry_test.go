@@ -42,7 +42,9 @@ func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 			{"put", put, "413|200", "TableError", "a"},
 			{"put", absent, "412|200", "ConditionFailed", "a"},
 			{"put", absent, "503|412", "Unknown", "ab"},
+			{"put", args{"key": "k", "value": "v", "absent": true, "wait": 7200}, "412|200", "7", "aa"}, // longer than one request
 			{"add", hits, "200 42", "42", "a"},
+			{"retry-after", hits, "412 100", "42", "a"},
 			{"add", hits, "503|200 42", "42", "ab"},
 			{"add", hits, "PROXY503|200 42", "Unknown", "a"},
 			{"add", hits, "412 42", "ConditionFailed", "a"},
@@ -145,6 +147,24 @@ func TestSDKRetriesBatchThatNodeRejected(t *testing.T) {
 		all := args{"operations": []args{{"op": "put", "key": "a"}}}
 		for first, want := range map[string]string{"503": "[5]", "PROXY503": "Unknown"} {
 			nodes := newFakeCluster(t, first, `200 {"status":200,"etag":"5"}`+"\n")
+			d.expect(t, target{Nodes: nodes.nodes}, "batch", all, want)
+		}
+	})
+}
+
+// Once a part of a batch has taken effect, a TableError would be a lie, and would lose the results.
+func TestSDKReportsEachOperationWhenBatchBreaksOff(t *testing.T) {
+	t.Parallel()
+	const written = `200 {"status":200,"etag":"5"}` + "\n"
+	put := args{"op": "put", "key": "a"} // each starts a new request, since they have the same key
+	all := args{"operations": []args{put, put, {"op": "get", "key": "b"}, put}}
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		for then, want := range map[string]string{
+			"401":                   `[5,"TableError","TableError","TableError"]`,
+			"BREAK":                 `[5,"Unknown","TableError","TableError"]`,
+			"200 Bad Gateway\n|401": `[5,"Unknown","TableError","TableError"]`,
+		} {
+			nodes := newFakeCluster(t, strings.Split(written+"|"+then, "|")...)
 			d.expect(t, target{Nodes: nodes.nodes}, "batch", all, want)
 		}
 	})

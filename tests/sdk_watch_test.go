@@ -2,6 +2,7 @@ package tests
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 )
 
@@ -18,17 +19,10 @@ func TestSDKWatchResumesAndAppliesResets(t *testing.T) {
 				`{"status":503,"detail":"the node stops"}`+"\n",
 			`200 {"event":"reset","partition":1}`+"\n"+put(1, "e")+`{"event":"synced","id":"X-2"}`+"\nHANG")
 		watch := d.start(t, target{Nodes: nodes.nodes}, "follow", args{"prefix": ""})
-		for _, want := range []string{
-			`{"a":"v"}`, // b was deleted before the initial sync completed
-			`{"a":"v","c":"v"}`,
-			`{"a":"v"}`,
-			`{"a":"v","d":"v"}`,
-			`{"d":"v","e":"v"}`, // a was in the partition that was reset
-		} {
-			if got, end := watch.next(t); got != want {
-				t.Fatalf("got %s %s, want %s", got, end, want)
-			}
-		}
+		// Which states show depends on what has arrived. b was deleted before the first one was complete, and a was in
+		// the partition that was reset.
+		states := []string{`{"a":"v"}`, `{"a":"v","c":"v"}`, `{"a":"v"}`, `{"a":"v","d":"v"}`, `{"d":"v","e":"v"}`}
+		expectStates(t, watch, states)
 		if want := "a GET /db?watch=true, b GET /db?watch=true, a GET /db?watch=true&since=X-1"; nodes.requests() != want {
 			t.Errorf("got the requests %s, want %s", nodes.requests(), want)
 		}
@@ -46,9 +40,36 @@ func TestSDKWatchKeepsKeysAfterInterruptedReset(t *testing.T) {
 			"200 "+put("a")+put("b")+`{"event":"synced","id":"X-1"}`+"\n"+`{"event":"reset","partition":1}`+"\n"+put("a")+"BREAK",
 			"200 "+put("c")+`{"event":"synced","id":"X-2"}`+"\nHANG")
 		watch := d.start(t, target{Nodes: nodes.nodes}, "follow", args{"prefix": ""})
-		for _, want := range []string{`{"a":"v","b":"v"}`, `{"a":"v","b":"v","c":"v"}`} {
-			if got, end := watch.next(t); got != want {
-				t.Fatalf("got %s %s, want %s", got, end, want)
+		expectStates(t, watch, []string{`{"a":"v","b":"v"}`, `{"a":"v","b":"v","c":"v"}`})
+	})
+}
+
+// expectStates expects some of these states in order, and at least the last one.
+func expectStates(t *testing.T, watch *call, states []string) {
+	t.Helper()
+	for len(states) > 0 {
+		got, end := watch.next(t)
+		i := slices.Index(states, got)
+		if i < 0 {
+			t.Fatalf("got %s %s, want one of %s", got, end, states)
+		}
+		states = states[i+1:]
+	}
+}
+
+// TestSDKWatchAppliesAllThatHasArrived sends a hundred changes in one write.
+func TestSDKWatchAppliesAllThatHasArrived(t *testing.T) {
+	t.Parallel()
+	feed := `200 {"event":"synced","id":"X-1"}` + "\n"
+	for i := range 100 {
+		feed += fmt.Sprintf(`{"event":"put","partition":1,"key":"k","value":"%d","etag":"%[1]d"}`+"\n", i+1)
+	}
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		watch := d.start(t, target{Nodes: newFakeCluster(t, feed+"HANG").nodes}, "follow", args{"prefix": ""})
+		// net/http may split the write in two, or three.
+		for turns, state := 1, ""; state != `{"k":"100"}`; turns++ {
+			if state, _ = watch.next(t); turns > 3 {
+				t.Fatalf("turn %d shows %s", turns, state)
 			}
 		}
 	})

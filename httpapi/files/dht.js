@@ -9,27 +9,28 @@
  *     await table.add("hits")
  *     console.log((await table.get("users/7"))?.text)
  *     await table.lock("nightly", async lock => { ... })
- *     for await (const flags of table.follow("flags/")) { ... }      // a Map that stays true
+ *     for await (const flags of table.follow("flags/")) { ... }      // a Map that stays up to date
  *
- * What it promises:
+ * It guarantees:
  *
- *  1. If a node fails, the next one goes on. Only the nodes that you name are asked. A node that has left the
- *     cluster is left out.
- *  2. Reads, waits, lists and feeds go on by themselves. They fail if no node has helped for a minute
- *     (timeout).
- *  3. A write is sent again only if it surely had no effect. If that is not sure, you get Unknown: read the
- *     key before you try again. After any other TableError, nothing took effect.
- *  4. A condition and its write are one step. If the condition does not hold, you get ConditionFailed.
- *  5. A list has each key that exists all the while exactly once. It is complete if it ends without an error.
- *  6. While a lock is held, no other client has it. Its token is higher than the token of any earlier owner.
+ *  1. If a node fails, the client fails over to the next one that you named. A node that has left the cluster
+ *     is skipped.
+ *  2. Reads, waits, listings and watches are retried. They fail after a minute without success (timeout).
+ *  3. A write is retried only if it certainly had no effect. Otherwise you get Unknown: read the key before you
+ *     retry. After any other TableError, nothing took effect.
+ *  4. A condition and its write are atomic. If the condition does not hold, you get ConditionFailed.
+ *  5. A listing has each key that exists throughout exactly once. It is complete if it ends without an error.
+ *  6. While a lock is held, nobody else has it. Its token is higher than that of any earlier holder.
  *  7. The Map of follow() has all keys, each with its latest value, also after a node has failed.
  *
  * In a page there is one exception. If a connection breaks, the browser itself may send a write again.
  * Without a condition, the write may then take effect twice. With a condition it takes effect once at most,
  * but you may get ConditionFailed although it did.
  *
- * Keys are strings. A byte in a key that is not UTF-8 is a character from U+DC80 to U+DCFF. Times are in
- * seconds.
+ * Every method takes the option `signal`. When it aborts, the call throws its reason. An aborted write may have
+ * taken effect.
+ *
+ * Keys are strings. A byte in a key that is not UTF-8 is a character from U+DC80 to U+DCFF.
  *
  * @module
  */
@@ -51,7 +52,13 @@ export class TableError extends Error {
 export class Unknown extends TableError {}
 
 /** The condition of a write did not hold. Nothing took effect. */
-export class ConditionFailed extends TableError {}
+export class ConditionFailed extends TableError {
+	/**
+	 * After an add: seconds until the counter expires, if the node sends them.
+	 * @type {number | undefined}
+	 */
+	ttl
+}
 
 /** Another client may have the lock. */
 export class LockLost extends Error {
@@ -77,45 +84,68 @@ export class Record {
 
 	/** The value as text. */
 	get text() {
-		return new TextDecoder().decode(this.bytes)
+		return utf8.decode(this.bytes)
 	}
 }
 
 /**
- * What a put may say. After ttl the value is deleted; with "keep", when the one before it would have been.
- * Two conditions are possible: the key has this version, or it is absent. The node waits up to `wait` seconds
- * until the key is absent.
- * @typedef {{ttl?: number | "keep", version?: number, absent?: boolean, wait?: number, mediaType?: string}} PutOptions
+ * Seconds, or a text with units, such as "500ms", "30s", "1h30m" or "7d".
+ * @typedef {number | string} Duration
  */
 
 /**
- * An operation for Table.batch, with the arguments of put, delete or get.
- * @typedef {{
- *     op: "put" | "delete" | "get", key: string, value?: string | Uint8Array,
- *     ttl?: number, version?: number, absent?: boolean, mediaType?: string,
- * }} Op
+ * @typedef {object} PutOptions
+ * @property {Duration} [ttl] The value is deleted after this time; with "keep", when the one before it would
+ *     have been.
+ * @property {number} [version] Write only if the key has this version.
+ * @property {boolean} [absent] Write only if the key has no value.
+ * @property {Duration} [wait] How long to wait until the key is absent.
+ * @property {string} [mediaType]
+ * @property {AbortSignal} [signal]
  */
 
-/** @typedef {Record | number | boolean | null | TableError} Result */
+/**
+ * @typedef {object} AddOptions
+ * @property {number | bigint} [min] If the sum would be lower, you get ConditionFailed, and nothing changes.
+ * @property {number | bigint} [max] The same, if it would be higher.
+ * @property {Duration} [ttl] Counts only if the key has no value yet.
+ * @property {AbortSignal} [signal]
+ */
+
+/**
+ * An operation for Table.batch, with the arguments of put, add, delete or get.
+ * @typedef {object} Op
+ * @property {"put" | "add" | "delete" | "get"} op
+ * @property {string} key
+ * @property {string | Uint8Array} [value]
+ * @property {Duration} [ttl] It is rounded up to whole seconds.
+ * @property {number} [version]
+ * @property {boolean} [absent]
+ * @property {string} [mediaType]
+ * @property {number | bigint} [by]
+ * @property {number | bigint} [min]
+ * @property {number | bigint} [max]
+ */
+
+/** @typedef {Record | number | bigint | boolean | null | TableError} Result */
 
 /** The table of a cluster. */
 export class Table {
 	#nodes
 
 	/**
-	 * Each node is host:port or https://host:port. Without any, it is the server that a page came from, and
-	 * elsewhere DHT_ADDR, or else localhost:9876. DHT_TOKEN is used if you give no token. If an authority of
-	 * your own signs the nodes' certificates, start Node with NODE_EXTRA_CA_CERTS=ca.pem. With DHT_CA,
-	 * host:port stands for https://host:port.
-	 * @param {string | string[]} [nodes]
-	 * @param {{token?: string, timeout?: number}} [options]
+	 * Each node is host:port, https://host:port or a URL. Without any, it is the server that a page came from,
+	 * and elsewhere DHT_ADDR, or else localhost:9876. DHT_TOKEN is used if you give no token. If a private CA
+	 * signs the nodes' certificates, start Node with NODE_EXTRA_CA_CERTS=ca.pem. With DHT_CA, host:port stands
+	 * for https://host:port.
+	 * @param {string | URL | Iterable<string | URL>} [nodes]
+	 * @param {{token?: string, timeout?: Duration}} [options]
 	 */
 	constructor(nodes = [], options = {}) {
 		const { token = environment.DHT_TOKEN ?? "", timeout = 60 } = known(options, "token timeout")
-		const usual = globalThis.location?.origin ?? (environment.DHT_ADDR?.trim() || "localhost:9876")
-		const addresses = nodes.length > 0 ? [nodes].flat() : usual.split(/[\s,]+/).filter(Boolean)
 		// trim removes what a saved file leaves around a token: a byte-order mark, CR, white space.
-		this.#nodes = new Nodes(addresses, String(token || "").trim(), timeout)
+		const header = headerOf("the token", String(token || "").trim())
+		this.#nodes = new Nodes(urlsOf(nodes), header, secondsOf("timeout", timeout))
 	}
 
 	// One key
@@ -123,74 +153,94 @@ export class Table {
 	/**
 	 * Returns what a key holds, or null if it has no value.
 	 * @param {string} key
+	 * @param {{signal?: AbortSignal}} [options]
+	 * @returns {Promise<Record | null>}
 	 */
-	async get(key) {
-		return (await this.#nodes.ask({ method: "GET", path: pathOf(key) })).record(key)
+	async get(key, options = {}) {
+		return (await this.#nodes.ask({ method: "GET", path: pathOf(key), signal: options?.signal })).record(key)
 	}
 
 	/**
-	 * Sets the value of a key, and returns its version.
+	 * Sets the value of a key, and returns its version. A string is stored as UTF-8.
 	 * @param {string} key
 	 * @param {string | Uint8Array} value
 	 * @param {PutOptions} [options]
+	 * @returns {Promise<number>}
 	 */
 	async put(key, value, options = {}) {
-		const { ttl, version, absent, wait, mediaType } = known(options, "ttl version absent wait mediaType")
+		const { ttl, version, absent, wait, mediaType, signal } = known(options, "ttl version absent wait mediaType signal")
 		const headers = conditionOf(version, absent)
-		if (ttl !== undefined) headers["DHT-TTL"] = String(ttl)
-		if (mediaType) headers["Content-Type"] = mediaType
+		if (ttl !== undefined) headers["DHT-TTL"] = ttl === "keep" ? ttl : ttlOf(ttl)
+		if (mediaType) headers["Content-Type"] = headerOf("mediaType", mediaType)
 		// POST does the same as PUT here, but proxies do not send it a second time.
-		const request = { method: "POST", path: pathOf(key), headers, body: bytesOf(value), wait }
-		return (await this.#nodes.ask(request)).version
+		const request = { method: "POST", path: pathOf(key), headers, body: bytesOf(value), signal }
+		const until = now() + secondsOf("wait", wait ?? 0)
+		for (;;) {
+			const begun = now()
+			try {
+				return (await this.#nodes.ask({ ...request, wait: secondsUntil(until, longestFetch) })).version
+			} catch (error) {
+				// The request was shorter than the wait if that is long, or if a page is short of connections.
+				const waits = absent && version === undefined && now() < until
+				if (!(error instanceof ConditionFailed && waits)) throw error
+			}
+			await pauseSince(begun, signal)
+		}
 	}
 
 	/**
 	 * Adds to the number that a key has, and returns the sum. A key without a value counts as 0.
 	 *
-	 * If the sum would be beyond a limit, you get ConditionFailed, and nothing changes. ttl counts only if the
-	 * key has no value yet.
+	 * A sum beyond Number.MAX_SAFE_INTEGER comes as a bigint. If a counter can get so large, pass a bigint,
+	 * and the type of the result says so.
+	 * @template {number | bigint} [N=number]
 	 * @param {string} key
-	 * @param {number} [by]
-	 * @param {{min?: number, max?: number, ttl?: number}} [options]
+	 * @param {N} [by] 1 by default
+	 * @param {AddOptions} [options]
+	 * @returns {Promise<N extends bigint ? number | bigint : number>}
 	 */
-	async add(key, by = 1, options = {}) {
-		const { min, max, ttl } = known(options, "min max ttl")
-		const numbers = Object.entries({ add: by, min, max, ttl }).filter(([, number]) => number !== undefined)
-		const path = `${pathOf(key)}?${numbers.map(([name, number]) => `${name}=${number}`).join("&")}`
-		return Number((await this.#nodes.ask({ method: "POST", path })).text)
+	async add(key, by = undefined, options = {}) {
+		const { min, max, ttl, signal } = known(options, "min max ttl signal")
+		const query = new URLSearchParams({ add: by === undefined ? "1" : integerOf("by", by), ...boundsOf(min, max) })
+		if (ttl !== undefined) query.set("ttl", ttlOf(ttl))
+		const path = `${pathOf(key)}?${query}`
+		return /** @type {any} */ (sumOf((await this.#nodes.ask({ method: "POST", path, signal })).text))
 	}
 
 	/**
 	 * Deletes a key, if it has this version, and returns whether it had a value.
 	 * @param {string} key
-	 * @param {{version?: number}} [options]
+	 * @param {{version?: number, signal?: AbortSignal}} [options]
+	 * @returns {Promise<boolean>}
 	 */
 	async delete(key, options = {}) {
-		const { version } = known(options, "version")
+		const { version, signal } = known(options, "version signal")
 		// A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
 		const body = bytesOf(lineOf({ op: "delete", key, version }))
 		try {
 			const headers = { "Content-Type": ndjson }
-			return (await this.#nodes.ask({ method: "POST", path: "/db", headers, body, deletes: `/db/${escapeKey(key)}` })).found
+			const deletes = `/db/${escapeKey(key)}`
+			return (await this.#nodes.ask({ method: "POST", path: "/db", headers, body, deletes, signal })).found
 		} catch (error) {
 			const status = error instanceof TableError ? error.status : 0
 			if (Math.floor(status / 100) !== 3 && ![403, 404, 405].includes(status)) throw error
 		}
 		// The node has no batches, or a proxy passes on only the paths of keys.
-		return (await this.#nodes.ask({ method: "DELETE", path: pathOf(key), headers: conditionOf(version) })).found
+		return (await this.#nodes.ask({ method: "DELETE", path: pathOf(key), headers: conditionOf(version), signal })).found
 	}
 
 	/**
-	 * Gives the value of a key a new time to live. The key must have a value, and this version of it.
+	 * Gives a value a new time to live, or "none". The key must have a value, and this version of it.
 	 * @param {string} key
-	 * @param {number} ttl
-	 * @param {{version?: number, timeout?: number, signal?: AbortSignal}} [options]
+	 * @param {Duration} ttl
+	 * @param {{version?: number, timeout?: Duration, signal?: AbortSignal}} [options]
+	 * @returns {Promise<void>}
 	 */
 	async renew(key, ttl, options = {}) {
-		const { version, ...limits } = known(options, "version timeout signal")
-		const headers = { "If-Match": "*", ...conditionOf(version), "DHT-TTL": String(ttl) }
-		const idempotent = version !== undefined
-		await this.#nodes.ask({ method: "PATCH", path: pathOf(key), headers, idempotent, ...limits })
+		const { version, timeout = this.#nodes.timeout, signal } = known(options, "version timeout signal")
+		const headers = { "If-Match": "*", ...conditionOf(version), "DHT-TTL": ttl === "none" ? ttl : ttlOf(ttl) }
+		const limits = { timeout: secondsOf("timeout", timeout), signal }
+		await this.#nodes.ask({ method: "PATCH", path: pathOf(key), headers, idempotent: version !== undefined, ...limits })
 	}
 
 	/**
@@ -198,13 +248,14 @@ export class Table {
 	 * without a value. If nothing changes before the timeout, you get seen again.
 	 * @param {string} key
 	 * @param {Record | null} [seen]
-	 * @param {{timeout?: number, signal?: AbortSignal}} [options]
+	 * @param {{timeout?: Duration, signal?: AbortSignal}} [options]
+	 * @returns {Promise<Record | null>}
 	 */
 	async wait(key, seen = null, options = {}) {
 		const { timeout = Infinity, signal } = known(options, "timeout signal")
-		const until = now() + timeout
+		const until = now() + secondsOf("timeout", timeout)
 		/** @type {{[name: string]: string}} */
-		const headers = seen ? { "If-None-Match": `"${seen.version}"` } : {}
+		const headers = seen ? { "If-None-Match": `"${integerOf("the version of seen", seen.version)}"` } : {}
 		for (;;) {
 			const begun = now()
 			/** @type {Record | null} */
@@ -214,11 +265,11 @@ export class Table {
 				const answer = await this.#nodes.ask({ method: "GET", path: pathOf(key), headers, wait, signal })
 				if (answer.status !== 304) found = answer.record(key)
 			} catch (error) {
-				// A proxy may have less patience.
+				// A proxy may have a shorter timeout.
 				if (!(error instanceof TableError && error.status === 504)) throw error
 			}
 			if (!isSame(found, seen) || secondsUntil(until) === 0) return found
-			await pauseSince(begun)
+			await pauseSince(begun, signal)
 		}
 	}
 
@@ -227,18 +278,20 @@ export class Table {
 	 * lock before the task ended, you get LockLost.
 	 *
 	 * If it takes longer than `wait` to get the lock, you get ConditionFailed. If this program dies, the lock
-	 * ends after ttl.
+	 * expires after ttl. The signal ends only the wait for the lock.
 	 * @template T
 	 * @param {string} key
 	 * @param {(lock: Lock) => T | Promise<T>} task
-	 * @param {{ttl?: number, wait?: number}} [options]
+	 * @param {{ttl?: Duration, wait?: Duration, signal?: AbortSignal}} [options]
+	 * @returns {Promise<T>}
 	 */
 	async lock(key, task, options = {}) {
-		const { ttl = 30, wait = Infinity } = known(options, "ttl wait")
-		const table = new Table() // Another client may have the lock in another cluster.
+		const { ttl = 30, wait = Infinity, signal } = known(options, "ttl wait signal")
+		if (typeof task !== "function") throw new TypeError("a lock needs a task: lock(key, async lock => { ... }, options)")
+		const table = new Table("localhost", { token: "" }) // Another client may have the lock in another cluster.
 		table.#nodes = this.#nodes.inOneCluster()
-		const lock = new Lock(table, key, ttl)
-		await lock.take(now() + wait)
+		const lock = new Lock(table, key, secondsOf("ttl", ttl))
+		await lock.take(now() + secondsOf("wait", wait), signal)
 		let result
 		try {
 			result = await task(lock)
@@ -258,11 +311,12 @@ export class Table {
 	 * For pages, give a limit, and the last key of one page as `after` for the next. Keys with the delimiter
 	 * behind the prefix come as one text that ends with it, as directories do.
 	 * @param {string} [prefix]
-	 * @param {{after?: string, delimiter?: string, limit?: number}} [options]
+	 * @param {{after?: string, delimiter?: string, limit?: number, signal?: AbortSignal}} [options]
+	 * @returns {AsyncGenerator<string, void, void>}
 	 */
 	async *keys(prefix = "", options = {}) {
-		const { limit, ...query } = known(options, "after delimiter limit")
-		for await (const line of this.#list(limit, { prefix, ...query })) {
+		const { limit, signal, ...query } = known(options, "after delimiter limit signal")
+		for await (const line of this.#list({ prefix, ...query }, limit, signal)) {
 			yield textOf(line, "prefix" in line || "prefix64" in line ? "prefix" : "key")
 		}
 	}
@@ -270,33 +324,38 @@ export class Table {
 	/**
 	 * Yields the same keys together with what they hold.
 	 * @param {string} [prefix]
-	 * @param {{after?: string, limit?: number}} [options]
+	 * @param {{after?: string, limit?: number, signal?: AbortSignal}} [options]
+	 * @returns {AsyncGenerator<Record, void, void>}
 	 */
 	async *records(prefix = "", options = {}) {
-		const { limit, ...query } = known(options, "after limit")
-		for await (const line of this.#list(limit, { prefix, ...query, values: "true" })) yield recordOf(line)
+		const { limit, signal, ...query } = known(options, "after limit signal")
+		for await (const line of this.#list({ prefix, ...query, values: "true" }, limit, signal)) yield recordOf(line)
 	}
 
 	/**
 	 * Returns how many keys begin with prefix. The nodes count them, and send no keys.
 	 * @param {string} [prefix]
+	 * @param {{signal?: AbortSignal}} [options]
 	 * @returns {Promise<number>}
 	 */
-	async count(prefix = "") {
+	async count(prefix = "", options = {}) {
+		const signal = options?.signal
 		const path = queryOf({ prefix, count: "true" })
-		return JSON.parse((await this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson } })).text)
+		return JSON.parse((await this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, signal })).text)
 	}
 
 	/**
-	 * @param {number | undefined} limit
 	 * @param {{[name: string]: string}} query
+	 * @param {number} [limit]
+	 * @param {AbortSignal} [signal]
 	 */
-	async *#list(limit = Infinity, query) {
-		let path = queryOf({ ...query, limit: String(Math.min(limit, 1000)) })
-		for (let left = limit; path;) {
-			const page = await this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson } })
+	async *#list(query, limit = Infinity, signal) {
+		let left = limit === Infinity ? limit : Number(integerOf("limit", limit))
+		for (let path = left && queryOf({ ...query, limit: String(Math.min(left, 1000)) }); path;) {
+			const page = await this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, signal })
 			for (const line of page.text.split("\n").slice(0, -1)) {
 				if (left-- <= 0) return
+				signal?.throwIfAborted()
 				yield JSON.parse(line)
 			}
 			const next = /\?(.*)>/.exec(page.headers.get("Link") ?? "")
@@ -305,90 +364,49 @@ export class Table {
 	}
 
 	/**
-	 * Carries out many operations with few requests, and returns their results in order.
+	 * Runs many operations with few requests, and returns their results in order.
 	 *
-	 * The result is what put, delete or get would return, or the error that it would throw. Some operations
+	 * The result is what put, add, delete or get would return, or the error that it would throw. Some operations
 	 * may fail while others do not. Operations of one key take effect in their order.
 	 * @param {Iterable<Op>} operations
+	 * @param {{signal?: AbortSignal}} [options]
+	 * @returns {Promise<Result[]>}
 	 */
-	async batch(operations) {
-		/** @type {Result[]} */
-		const results = []
-		/** @type {Map<string, Op>} */
-		let part = new Map()
-		let size = 0
-		/** @type {Set<string>} */
-		const unclear = new Set()
+	async batch(operations, options = {}) {
+		const signal = options?.signal
+		/** @param {Op} operation */
+		const check = operation => fieldsOf(known(operation, "op key value ttl version absent mediaType by min max"))
+		if (Array.isArray(operations)) operations.forEach(check) // throws before anything is sent
+		const batch = new Batch(this, this.#nodes, signal)
 		for (const operation of operations) {
-			known(operation, "op key value ttl version absent mediaType")
-			if (part.has(operation.key) || part.size === 1000 || size > 512 << 10) {
-				results.push(...(await this.#batch(part, unclear)))
-				part = new Map()
-				size = 0
+			try {
+				check(operation)
+			} catch (error) {
+				batch.refuse(error)
+				continue
 			}
-			part.set(operation.key, operation)
-			size += operation.value?.length ?? 0
+			await batch.append(operation)
 		}
-		return results.concat(await this.#batch(part, unclear))
+		await batch.flush()
+		return batch.results
 	}
 
 	/**
-	 * Carries out operations of different keys. Those that surely had no effect are sent again.
-	 * @param {Map<string, Op>} operations
-	 * @param {Set<string>} unclear keys with an Unknown write, which may still take effect. So no other may
-	 *     follow it.
-	 */
-	async #batch(operations, unclear) {
-		const reason = "not tried: an earlier write of this key may still take effect: read the key first"
-		const notTried = new TableError(reason, 424)
-		/** @type {Map<string, Result>} */
-		const results = new Map([...operations.keys()].map(key => [key, notTried])) // in their order
-		const until = now() + this.#nodes.timeout
-		for (let rest = [...operations.values()].filter(({ key }) => !unclear.has(key)); rest.length > 0;) {
-			const body = bytesOf(rest.map(lineOf).join(""))
-			const headers = { "Content-Type": ndjson }
-			const batch = await this.#nodes.ask({ method: "POST", path: "/db", headers, body, stream: true })
-			const lines = batch.lines()
-			let noAnswer = { status: 0, detail: "no response" }
-			const again = []
-			for (const operation of rest) {
-				const line = (await lines.next()).value ?? noAnswer
-				if (line.ended) noAnswer = line // Neither this operation nor those behind it were tried.
-				const request = { method: operation.op, path: escapeKey(operation.key) }
-				const answer = new Answer(request, batch.node, line.status, bytesOf(line.detail ?? ""), batch)
-				if (answer.isSuccess) results.set(operation.key, resultOf(operation, line))
-				else if (answer.allowsAnother && now() < until) again.push(operation)
-				else {
-					results.set(operation.key, answer.error)
-					if (answer.error instanceof Unknown) unclear.add(operation.key)
-				}
-			}
-			await lines.return()
-			rest = again
-			if (rest.length > 0) await this.#nodes.leave(batch.node)
-		}
-		return [...results.values()]
-	}
-
-	/**
-	 * Yields all keys that begin with prefix, with what they hold: first at once, then after each change.
+	 * Yields all keys that begin with prefix, with what they hold: first at once, then after changes.
 	 *
-	 * It is the same Map each time, so do not change it, and copy it if you want to keep it.
+	 * Each turn has all changes that have arrived, so a slow loop skips states and does not fall behind. It is
+	 * the same Map each time: do not change it, and copy it if you want to keep it.
 	 * @param {string} [prefix]
 	 * @param {{signal?: AbortSignal}} [options]
+	 * @returns {AsyncGenerator<Map<string, Record>, never, void>}
 	 */
 	async *follow(prefix = "", options = {}) {
 		const { signal } = known(options, "signal")
-		const view = new View()
-		for (;;) {
-			const path = queryOf({ watch: "true", prefix, since: view.resume() })
-			const headers = { Accept: ndjson }
-			const feed = await this.#nodes.ask({ method: "GET", path, headers, stream: true, signal })
-			for await (const event of feed.lines()) {
-				if (event === tooLong) throw new TableError(`watch at ${feed.node}: ${event.detail}`)
-				if (view.take(event)) yield view.records
-			}
-			await this.#nodes.leave(feed.node)
+		const watch = new Watch(this.#nodes, prefix, signal)
+		try {
+			for (;;) yield await watch.nextState()
+		} finally {
+			watch.close()
 		}
 	}
 }
@@ -404,7 +422,7 @@ export class Lock {
 	#table
 	#key
 	#ttl
-	#until = 0 // Before this moment, no other client gets the lock.
+	#age = () => Infinity // seconds since the last successful request was sent
 	#left = new AbortController() // The task has ended.
 	#lost = new AbortController()
 	/** @type {ReturnType<typeof setTimeout> | undefined} */
@@ -421,9 +439,9 @@ export class Lock {
 		this.#ttl = ttl
 	}
 
-	/** Whether it is sure that no other client has the lock. */
+	/** Whether it is certain that no other client has the lock. */
 	get held() {
-		return now() < this.#until
+		return this.#age() < this.#ttl
 	}
 
 	/** Aborts when the lock is lost. Pass it to what you do under the lock, such as fetch. */
@@ -434,74 +452,126 @@ export class Lock {
 	/**
 	 * Table.lock calls this before the task.
 	 * @param {number} until
+	 * @param {AbortSignal} [signal]
+	 * @returns {Promise<void>}
 	 */
-	async take(until) {
-		// No other client writes this value. So if an answer gets lost, the value shows whose lock it is.
+	async take(until, signal = undefined) {
+		// No other client writes this value. So if a response is lost, the value shows whose lock it is.
 		// (A page has crypto.randomUUID only by https://.)
 		const owner = `${environment.HOSTNAME ?? "javascript"} ${Date.now()} ${Math.random()} ${Math.random()}`
-		while (!this.held) {
-			const begun = now()
-			const wait = secondsUntil(until)
-			try {
-				this.token = await this.#table.put(this.#key, owner, { ttl: this.#ttl, absent: true, wait })
-				if (!this.token) throw new Unknown(`${this.#key}: a proxy removes the ETag, which a lock needs as its token`)
-				// The node may have waited, or not. So the lock may be nearly over.
-				if (now() < begun + this.#ttl / 4) this.#hold(begun)
-				else await this.#renew(this.#ttl)
-			} catch (error) {
-				if (!(error instanceof Unknown || error instanceof ConditionFailed)) throw error
-				// The token may have no right to read.
-				const found = await this.#table.get(this.#key).catch(() => null)
-				if (found?.text === owner) {
-					if (!found.version) throw error
-					this.token = found.version
-					await this.#renew(this.#ttl)
-				} else if (wait === 0) {
-					throw error
-				}
-				await pauseSince(begun)
-			}
+		signal?.throwIfAborted()
+		try {
+			while (!this.held) await this.#attempt(owner, until, signal)
+		} catch (error) {
+			if (signal?.aborted) void this.#abandon(owner).catch(() => {}) // Otherwise it expires.
+			throw error
 		}
 		this.#lost = new AbortController() // An earlier lock may have been lost before the task began.
 		void this.#keep()
 	}
 
-	/** Table.lock calls this after the task. It returns whether the lock was held all the while. */
+	/**
+	 * Table.lock calls this after the task. It returns whether the lock was held all the while.
+	 * @returns {Promise<boolean>}
+	 */
 	async leave() {
 		this.#left.abort()
 		clearTimeout(this.#alarm)
 		const held = this.held
-		this.#until = 0
+		this.#age = () => Infinity
 		try {
 			await this.#table.delete(this.#key, { version: this.token })
 		} catch (error) {
-			return held && !(error instanceof ConditionFailed) // After any other error, the lock ends by itself.
+			return held && !(error instanceof ConditionFailed) // After any other error, the lock expires.
 		}
 		return held
 	}
 
-	/** @param {number} begun when it was taken or renewed */
-	#hold(begun) {
-		if (this.#left.signal.aborted) return // This is the answer to the last renewal.
-		this.#until = begun + this.#ttl
+	/**
+	 * @param {string} owner
+	 * @param {number} until
+	 * @param {AbortSignal} [signal]
+	 */
+	async #attempt(owner, until, signal) {
+		const begun = now()
+		const age = stopwatch()
+		const wait = secondsUntil(until)
+		try {
+			this.token = await this.#table.put(this.#key, owner, { ttl: this.#ttl, absent: true, wait, signal })
+			if (!this.token) throw new Unknown(`${this.#key}: a proxy removes the ETag, which a lock needs as its token`)
+			// The node may have waited, or not. So the lock may have nearly expired.
+			if (age() < this.#ttl / 4) this.#hold(age)
+			else await this.#renew(this.#ttl, signal)
+		} catch (error) {
+			// ConditionFailed, too: a browser may have sent the write twice.
+			if (!(error instanceof Unknown || error instanceof ConditionFailed)) throw error
+			const found = await this.#find(owner, signal).catch(failure => {
+				signal?.throwIfAborted()
+				throw error instanceof Unknown || wait === 0 ? error : failure
+			})
+			if (found?.version) {
+				this.token = found.version
+				return await this.#renew(this.#ttl, signal)
+			}
+			if (found || wait === 0) throw error
+			await pauseSince(begun, signal)
+		}
+	}
+
+	/**
+	 * Returns the key's record if this owner has written it.
+	 * @param {string} owner
+	 * @param {AbortSignal} [signal]
+	 */
+	async #find(owner, signal) {
+		try {
+			const found = await this.#table.get(this.#key, { signal })
+			return found?.text === owner ? found : null
+		} catch (error) {
+			if (error instanceof TableError && error.status === 403) return null // The token may only write.
+			throw error
+		}
+	}
+
+	/**
+	 * Releases the lock if the node has granted it just when the caller gave up.
+	 * @param {string} owner
+	 */
+	async #abandon(owner) {
+		const signal = AbortSignal.timeout(5000)
+		const found = await this.#find(owner, signal)
+		if (found) await this.#table.delete(this.#key, { version: found.version, signal })
+	}
+
+	/** @param {() => number} age of the request that has taken or renewed the lock */
+	#hold(age) {
+		if (this.#left.signal.aborted) return // This is the response to the last renewal.
+		this.#age = age
+		this.#setAlarm()
+	}
+
+	/** Aborts the signal when the lock runs out. It looks each second, since timers stop while a machine sleeps. */
+	#setAlarm() {
 		clearTimeout(this.#alarm)
-		this.#alarm = after(this.#until - now(), () => this.#lose())
+		if (this.held) this.#alarm = after(Math.min(1, this.#ttl - this.#age()), () => this.#setAlarm())
+		else this.#lose()
 	}
 
 	#lose() {
-		this.#until = 0
+		this.#age = () => Infinity
 		this.#lost.abort(new LockLost(`${this.#key}: another client may hold the lock`))
 	}
 
 	/**
 	 * Makes the lock last for another ttl, or notes that it is lost.
 	 * @param {number} timeout
+	 * @param {AbortSignal} [signal]
 	 */
-	async #renew(timeout) {
-		const begun = now()
+	async #renew(timeout, signal) {
+		const age = stopwatch()
 		try {
-			await this.#table.renew(this.#key, this.#ttl, { version: this.token, timeout, signal: this.#left.signal })
-			this.#hold(begun)
+			await this.#table.renew(this.#key, this.#ttl, { version: this.token, timeout, signal })
+			this.#hold(age)
 		} catch (error) {
 			if (!(error instanceof ConditionFailed)) throw error
 			this.#lose()
@@ -510,74 +580,227 @@ export class Lock {
 
 	/** Renews the lock until the task ends or the lock is lost. */
 	async #keep() {
-		const often = Math.min(this.#ttl, day) // The alarm rings after 24 days at the latest.
-		let pause = often / 3
-		for (;;) {
-			await sleep(pause, this.#left.signal)
-			if (!this.held) return
-			try {
-				await this.#renew(this.#until - now())
-				pause = often / 3
-			} catch {
-				pause = often / 20 // There may be time for another attempt.
-			}
+		while (this.held) {
+			await sleep(Math.min(1, Math.max(this.#ttl / 3 - this.#age(), this.#ttl / 20)), this.#left.signal)
+			if (!this.held || this.#age() < this.#ttl / 3) continue
+			await this.#renew(this.#ttl - this.#age(), this.#left.signal).catch(() => {}) // There may be time to retry.
 		}
 	}
 }
 
-/** All keys with a prefix, as the events of feeds tell them. docs/guides/watch.md has the rules. */
-class View {
-	/** @type {Map<string, Record>} */
-	records = new Map()
-	/** @type {Map<string, number>} */
-	#partitions = new Map() // of the keys
+/** One call of Table.batch. It sends the operations in parts, whose keys are distinct. */
+class Batch {
+	/** @type {Result[]} */
+	results = []
+	#table
+	#nodes
+	#signal
+	/** @type {Map<string, {index: number, operation: Op, line: string}>} */
+	#part = new Map() // by key
+	#size = 0 // of its lines
 	/** @type {Set<string>} */
-	#doubtful = new Set() // keys that are gone if the feed does not name them before "synced"
-	#isTrue = false // No key is doubtful or missing.
-	#isNew = true // Something has changed since the last time that it was shown.
-	#id = "" // where the next feed goes on
+	#unknown = new Set() // Writes of these keys may still take effect, so none may follow.
+	#started = false // Something may have taken effect, so no plain TableError may be thrown.
+	/** @type {TableError | undefined} */
+	#failure // the result of all operations after a failed request
 
 	/**
-	 * Returns where the next feed goes on. Without a place, it begins with all keys. With a place, it tells all
-	 * changes since then. So keys that the last feed had not sent again are no longer doubtful.
+	 * @param {Table} table
+	 * @param {Nodes} nodes
+	 * @param {AbortSignal} [signal]
 	 */
-	resume() {
-		this.#doubtful = new Set(this.#id ? [] : this.records.keys())
-		return this.#id
+	constructor(table, nodes, signal) {
+		this.#table = table
+		this.#nodes = nodes
+		this.#signal = signal
+	}
+
+	/** @param {any} error why the next operation is invalid */
+	refuse(error) {
+		if (!this.#started) throw error
+		this.results.push(new TableError(error.message, 400))
+	}
+
+	/** @param {Op} operation */
+	async append(operation) {
+		operation = { ...operation } // An iterator may reuse its object.
+		const alone = keepsTTL(operation)
+		if (alone || this.#part.has(operation.key) || this.#part.size === 1000 || this.#size > 512 << 10) await this.flush()
+		const index = this.results.push(this.#failure ?? null) - 1
+		if (this.#failure) return
+		if (this.#unknown.has(operation.key)) {
+			const reason = "not tried: an earlier write of this key may still take effect: read the key first"
+			this.results[index] = new TableError(reason, 424)
+			return
+		}
+		const line = lineOf(operation)
+		this.#part.set(operation.key, { index, operation, line })
+		this.#size += line.length
+		if (alone) await this.flush()
+	}
+
+	/** Sends the part until each of its operations has a result. */
+	async flush() {
+		const until = now() + this.#nodes.timeout
+		this.#size = 0
+		while (this.#part.size > 0) {
+			const [first] = this.#part.values()
+			const alone = keepsTTL(first.operation)
+			try {
+				await (alone ? this.#put(first.index, first.operation) : this.#send(until))
+			} catch (error) {
+				if (!(error instanceof TableError)) throw error
+				const isAboutKey = alone && Math.floor(error.status / 100) === 4
+				if (!this.#started && !isAboutKey) throw error
+				for (const { index, operation } of this.#part.values()) {
+					this.results[index] = operation.op === "get" ? new TableError(error.message, error.status) : error
+				}
+				this.#part.clear()
+				if (error instanceof Unknown || !isAboutKey) this.#failure = new TableError(`not tried, after: ${error.message}`, 424)
+			}
+		}
 	}
 
 	/**
-	 * Takes an event, and reports whether there is something new to show.
-	 * @param {any} event
+	 * @param {number} index
+	 * @param {Op} operation
 	 */
-	take(event) {
+	async #put(index, { key, value = "", ttl, version, absent, mediaType }) {
+		this.results[index] = await this.#table.put(key, value, { ttl, version, absent, mediaType, signal: this.#signal })
+		this.#started = true
+		this.#part.clear()
+	}
+
+	/**
+	 * Sends the part once. Operations that may be retried stay in it.
+	 * @param {number} until
+	 */
+	async #send(until) {
+		const part = [...this.#part.values()]
+		const body = bytesOf(part.map(({ line }) => line).join(""))
+		const headers = { "Content-Type": ndjson }
+		const batch = await this.#nodes.ask({ method: "POST", path: "/db", headers, body, stream: true, signal: this.#signal })
+		this.#started = true
+		const lines = []
+		for (let more; lines.length < part.length && (more = await batch.stream?.next());) lines.push(...more)
+		await batch.stream?.finish()
+		// After a line with "ended", no operation was tried.
+		const rest = lines.at(-1)?.ended ? lines.at(-1) : { status: 0, detail: "no response" }
+		for (const [i, { index, operation }] of part.entries()) {
+			const line = lines[i] ?? rest
+			const request = { method: operation.op, path: escapeKey(operation.key) }
+			const answer = new Answer(request, batch.node, line.status ?? 0, bytesOf(line.detail ?? ""), batch)
+			if (!answer.isSuccess && answer.allowsAnother && now() < until) continue
+			this.results[index] = answer.isSuccess ? resultOf(operation, line) : answer.error
+			if (this.results[index] instanceof Unknown) this.#unknown.add(operation.key)
+			this.#part.delete(operation.key)
+		}
+		if (this.#part.size > 0) await this.#nodes.leave(batch.node, true, this.#signal)
+	}
+}
+
+/** A local copy of all keys with a prefix. docs/guides/watch.md has the rules. */
+class Watch {
+	#nodes
+	#prefix
+	#signal
+	/** @type {Answer | undefined} */
+	#feed
+	#id = "" // where the next feed resumes
+	#polled = -Infinity // when the last feed was closed to free its connection
+	/** @type {Map<string, Record>} */
+	#records = new Map()
+	/** @type {Map<string, number>} */
+	#partitions = new Map() // of the keys
+	/** @type {Set<string>} */
+	#marked = new Set() // keys that are gone if the feed does not name them before "synced"
+	#isComplete = false // No key is marked or missing.
+	#hasChanged = true // since the caller last got the records
+
+	/**
+	 * @param {Nodes} nodes
+	 * @param {string} prefix
+	 * @param {AbortSignal} [signal]
+	 */
+	constructor(nodes, prefix, signal) {
+		this.#nodes = nodes
+		this.#prefix = prefix
+		this.#signal = signal
+	}
+
+	async nextState() {
+		while (!(this.#isComplete && this.#hasChanged)) {
+			this.#feed ??= await this.#open()
+			await this.#receive(this.#feed, true)
+			const until = now() + 1 // A feed that never pauses must not starve the caller.
+			while (this.#feed && now() < until && (await this.#receive(this.#feed, Boolean(this.#feed.isBrief))));
+		}
+		this.#hasChanged = false
+		return this.#records
+	}
+
+	close() {
+		this.#feed?.stream?.close()
+		this.#feed = undefined
+	}
+
+	async #open() {
+		if (now() < this.#polled + 1) await sleep(this.#polled + 1 - now(), this.#signal)
+		// With an id, the feed has all changes since then. Without one, it begins with all keys.
+		this.#marked = new Set(this.#id ? [] : this.#records.keys())
+		const path = queryOf({ watch: "true", prefix: this.#prefix, since: this.#id })
+		return this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, stream: true, signal: this.#signal })
+	}
+
+	/**
+	 * Applies the next events, and reports whether anything has arrived.
+	 * @param {Answer} feed
+	 * @param {boolean} blocks
+	 */
+	async #receive({ node, stream, isBrief }, blocks) {
+		const events = await stream?.next(blocks)
+		for (const event of events ?? []) {
+			if (event === tooLong) throw new TableError(`watch at ${node}: ${event.detail}`)
+			this.#apply(event)
+			if (isBrief && event.event === "synced") {
+				this.close()
+				this.#polled = now()
+				return true
+			}
+		}
+		if (!stream || stream.ended) {
+			this.close()
+			await this.#nodes.leave(node, true, this.#signal)
+		}
+		return events !== undefined
+	}
+
+	/** @param {any} event */
+	#apply(event) {
 		if (event.event === "put") {
 			const record = recordOf(event)
-			this.#isNew ||= this.records.get(record.key)?.version !== record.version
-			this.records.set(record.key, record)
+			this.#hasChanged ||= this.#records.get(record.key)?.version !== record.version
+			this.#records.set(record.key, record)
 			this.#partitions.set(record.key, event.partition)
-			this.#doubtful.delete(record.key)
+			this.#marked.delete(record.key)
 		} else if (event.event === "delete") {
 			this.#remove(textOf(event, "key"))
 		} else if (event.event === "reset") {
 			for (const [key, partition] of this.#partitions) {
-				if (event.partition === undefined || event.partition === partition) this.#doubtful.add(key)
+				if (event.partition === undefined || event.partition === partition) this.#marked.add(key)
 			}
-			this.#isTrue = false
+			this.#isComplete = false
 		} else if (event.event === "synced") {
-			this.#doubtful.forEach(key => this.#remove(key))
-			this.#doubtful.clear()
-			this.#isTrue = true
+			this.#marked.forEach(key => this.#remove(key))
+			this.#marked.clear()
+			this.#isComplete = true
 			this.#id = event.id
 		}
-		const show = this.#isTrue && this.#isNew
-		this.#isNew &&= !show
-		return show
 	}
 
 	/** @param {string} key */
 	#remove(key) {
-		this.#isNew = this.records.delete(key) || this.#isNew
+		this.#hasChanged = this.#records.delete(key) || this.#hasChanged
 		this.#partitions.delete(key)
 	}
 }
@@ -593,9 +816,10 @@ class View {
  * answer line by line. deletes is the path of the key, for a batch of one delete.
  */
 
-/** @typedef {AsyncGenerator<Uint8Array, void, void>} Chunks */
-
+/** The outcome of one attempt. */
 class Answer {
+	isBrief = false // The page is short of connections, so the caller must not keep the stream open.
+
 	/**
 	 * A status of 0 means that no answer came. Then the body is the reason. The request may have got to the
 	 * node if it was sent, and so may an earlier attempt if it was repeated.
@@ -603,7 +827,7 @@ class Answer {
 	 * @param {string} node
 	 * @param {number} status
 	 * @param {Uint8Array} body
-	 * @param {{headers?: Headers, stream?: Chunks, sent?: boolean, repeated?: boolean}} more
+	 * @param {{headers?: Headers, stream?: Lines, sent?: boolean, repeated?: boolean}} more
 	 */
 	constructor(request, node, status, body, { headers = new Headers(), stream, sent = true, repeated = false }) {
 		this.request = request
@@ -634,7 +858,7 @@ class Answer {
 	}
 
 	get text() {
-		return new TextDecoder().decode(this.body)
+		return utf8.decode(this.body)
 	}
 
 	get error() {
@@ -644,7 +868,9 @@ class Answer {
 		if (/^-?\d+$/.test(reason)) reason = `the sum would pass its limit, so the counter stays ${reason}`
 		const name = deletes ? `delete ${deletes}` : `${method} ${path}`
 		const text = `${name.slice(0, 200)} at ${this.node}: ${reason}${status}`
-		if (this.status === 412 && (!this.repeated || mayRepeat(this.request))) return new ConditionFailed(text, 412)
+		if (this.status === 412 && (!this.repeated || mayRepeat(this.request))) {
+			return Object.assign(new ConditionFailed(text, 412), { ttl: this.ttl })
+		}
 		if (this.status === 412 || (!this.hadNoEffect && !isRead(this.request))) {
 			return new Unknown(`${text}: it may have taken effect, so read the key before you retry`, this.status)
 		}
@@ -665,12 +891,16 @@ class Answer {
 		return Number(/\d+/.exec(this.headers.get("ETag") ?? "")?.[0] ?? 0)
 	}
 
+	get ttl() {
+		return Number(this.headers.get("DHT-TTL")) || undefined
+	}
+
 	/** @param {string} key */
 	record(key) {
 		if (!this.found) return null
-		const ttl = this.headers.get("DHT-TTL")
-		const mediaType = this.headers.get("Content-Type") ?? bytesType
-		return new Record(key, this.body, this.version, ttl ? Number(ttl) : undefined, mediaType)
+		// fetch decodes headers as Latin-1.
+		const mediaType = utf8.decode(bytesOfLatin1(this.headers.get("Content-Type") ?? bytesType))
+		return new Record(key, this.body, this.version, this.ttl, mediaType)
 	}
 
 	/** The answer to the line of a batch that has only one. */
@@ -680,25 +910,72 @@ class Answer {
 		if (found === false) headers.set("DHT-Found", "false")
 		return new Answer(this.request, this.node, found === false ? 200 : status, bytesOf(detail), { headers, repeated: this.repeated })
 	}
+}
+
+/** Reads a response line by line. */
+class Lines {
+	ended = false // by its end, or because the connection broke
+	#chunks
+	#control
+	#signal
+	/** @type {Promise<Uint8Array | void> | undefined} */
+	#reading
+	#decoder = new TextDecoder()
+	#unfinished = "" // the start of a line
+	#size = 0 // its bytes
 
 	/**
-	 * Yields the lines of a stream until it ends or breaks.
-	 * @returns {AsyncGenerator<any, void, void>}
+	 * @param {Response} response
+	 * @param {AbortController} control
+	 * @param {AbortSignal} [signal]
 	 */
-	async *lines() {
-		const decoder = new TextDecoder()
-		let rest = "" // the start of a line
-		let size = 0 // its bytes
-		for await (const chunk of this.stream ?? []) {
-			const end = chunk.indexOf(10) + 1 // of the line; 0 if it goes on
-			size += end || chunk.length
-			if (size > maxBytes) return yield tooLong
-			if (end) size = chunk.length - chunk.lastIndexOf(10) - 1
-			const lines = decoder.decode(chunk, { stream: true }).split("\n")
-			lines[0] = rest + lines[0]
-			rest = lines.pop() ?? ""
-			yield* lines.map(line => JSON.parse(line))
+	constructor(response, control, signal) {
+		this.#chunks = chunksOf(response, control, silence)
+		this.#control = control
+		this.#signal = signal
+	}
+
+	/**
+	 * Reads once, and returns the lines of JSON that this completes; undefined if nothing has arrived.
+	 * @returns {Promise<any[] | undefined>}
+	 */
+	async next(blocks = true) {
+		if (this.ended) return
+		this.#reading ??= this.#chunks.next().then(({ value }) => value, () => {})
+		// What has reached this machine comes within a turn of the event loop.
+		const chunk = await (blocks ? this.#reading : Promise.race([this.#reading, sleep(0.001).then(() => null)]))
+		this.#signal?.throwIfAborted()
+		if (chunk === null) return
+		this.#reading = undefined
+		if (!chunk) return void this.close()
+		const end = chunk.indexOf(10) + 1 // of the line; 0 if it goes on
+		this.#size += end || chunk.length
+		if (this.#size > maxBytes) {
+			this.close()
+			return [tooLong]
 		}
+		if (end) this.#size = chunk.length - chunk.lastIndexOf(10) - 1
+		const texts = this.#decoder.decode(chunk, { stream: true }).split("\n")
+		texts[0] = this.#unfinished + texts[0]
+		this.#unfinished = texts.pop() ?? ""
+		const lines = []
+		try {
+			for (const text of texts) lines.push(JSON.parse(text))
+		} catch {
+			this.close() // A proxy has put its error page into the stream.
+		}
+		return lines
+	}
+
+	/** Closes the stream. If its end has arrived, the connection can be used again. */
+	async finish() {
+		await this.next(false)
+		this.close()
+	}
+
+	close() {
+		this.ended = true
+		this.#control.abort()
 	}
 }
 
@@ -719,16 +996,12 @@ class Nodes {
 	#looking // for the cluster
 
 	/**
-	 * @param {string[]} addresses
+	 * @param {string[]} urls
 	 * @param {string} token
 	 * @param {number} timeout
 	 */
-	constructor(addresses, token, timeout) {
-		const usual = environment.DHT_CA?.trim() ? "https://" : "http://"
-		const urls = addresses.map(address => (address.includes("://") ? address : usual + complete(address)))
-		// If one address has https://, no node gets the token without TLS.
-		const scheme = urls.some(url => url.startsWith("https://")) ? "https://" : "http://"
-		this.#urls = [...new Set(urls.map(url => scheme + url.replace(/^https?:\/\/|\/$/g, "")))]
+	constructor(urls, token, timeout) {
+		this.#urls = urls
 		this.#token = token
 		this.timeout = timeout
 		// The first one of several nodes may have left. Pages of other sites cannot look whether it is ready.
@@ -755,6 +1028,7 @@ class Nodes {
 		const others = new Map() // nodes that are in other clusters
 		for (let attempts = 1, repeated = false; ; attempts++) {
 			let answer
+			request.signal?.throwIfAborted()
 			if (!this.#cluster) answer = await (this.#looking ??= this.#findCluster().finally(() => (this.#looking = undefined)))
 			if (!answer || isRead(request)) { // Any node may have the value, also if none is ready.
 				answer = await this.#attempt(this.#urls[this.#turn], request, until, repeated)
@@ -770,7 +1044,7 @@ class Nodes {
 			const askedAll = attempts % this.#urls.length === 0
 			const areWrong = askedAll && !this.#reached // the addresses
 			const isLast = areWrong || now() > until || !answer.allowsAnother
-			await this.leave(answer.node, askedAll && !isLast)
+			await this.leave(answer.node, askedAll && !isLast, request.signal)
 			if (isLast) throw answer.error
 		}
 	}
@@ -778,10 +1052,12 @@ class Nodes {
 	/**
 	 * Makes the next request go to the next node, unless another request has done so.
 	 * @param {string} node
+	 * @param {boolean} pause
+	 * @param {AbortSignal} [signal]
 	 */
-	async leave(node, pause = true) {
+	async leave(node, pause, signal) {
 		if (this.#urls[this.#turn] === node) this.#turn = (this.#turn + 1) % this.#urls.length
-		if (pause) await sleep(0.1 + Math.random() / 5) // Clients that lose a node together come back one by one.
+		if (pause) await sleep(0.1 + Math.random() / 5, signal) // Clients that lose a node together come back one by one.
 	}
 
 	/**
@@ -827,14 +1103,14 @@ class Nodes {
 	 * @param {Request} request
 	 * @param {number} until when the last attempt has to end
 	 * @param {boolean} repeated
+	 * @returns {Promise<Answer>}
 	 */
 	async #attempt(node, request, until, repeated) {
 		const { method, path, headers = {}, body, wait = 0, timeout = this.timeout, signal } = request
 		// If a node hangs, there must be time for the others.
-		const patience = Math.max(0.1, Math.min(until - now(), wait + timeout / (mayRepeat(request) ? 4 : 1)))
+		const limit = Math.max(0.1, Math.min(until - now(), wait + timeout / (mayRepeat(request) ? 4 : 1)))
 		const sent = new Headers(headers)
 		sent.set("Prefer", "handling=lenient") // A missing key is no error.
-		if (wait > 0) sent.append("Prefer", `wait=${Math.ceil(Math.min(wait, 3600))}`)
 		// A compressed answer does not say how long it is, and then Node may not notice that its end is missing.
 		sent.set("Accept-Encoding", "identity")
 		if (this.#cluster) sent.set("DHT-Cluster", this.#cluster)
@@ -842,8 +1118,11 @@ class Nodes {
 		const control = new AbortController()
 		signal?.throwIfAborted()
 		signal?.addEventListener("abort", () => control.abort(signal.reason), { signal: control.signal })
+		const isLong = wait > 0 || (request.stream === true && method === "GET")
+		const isBrief = isLong && !reserveConnection(node, control.signal)
+		if (wait > 0 && !isBrief) sent.append("Prefer", `wait=${Math.ceil(wait)}`)
 		try {
-			const response = await within(patience, control, fetch(node + path, {
+			const response = await within(limit, control, fetch(node + path, {
 				method, headers: sent, body: /** @type {BodyInit | undefined} */ (body), signal: control.signal,
 				cache: "no-store", redirect: "manual", // A page to log in is no success.
 			}))
@@ -858,12 +1137,12 @@ class Nodes {
 			}
 			const more = { headers: response.headers, repeated }
 			if (request.stream && response.ok) {
-				const stream = untilBroken(chunksOf(response, control, silence), signal)
-				return new Answer(request, node, status, nothing, { ...more, stream })
+				const stream = new Lines(response, control, signal)
+				return Object.assign(new Answer(request, node, status, nothing, { ...more, stream }), { isBrief })
 			}
 			const chunks = []
 			let size = 0
-			for await (const chunk of chunksOf(response, control, patience)) {
+			for await (const chunk of chunksOf(response, control, limit)) {
 				if ((size += chunk.length) > maxBytes) throw new Error(tooLong.detail)
 				chunks.push(chunk)
 			}
@@ -873,13 +1152,21 @@ class Nodes {
 			control.abort()
 			signal?.throwIfAborted()
 			const cause = /** @type {any} */ (error).cause ?? error
-			const reason = bytesOf(`no response: ${cause.message || cause.code || cause}`)
+			if (cause.code === "UND_ERR_REQ_CONTENT_LENGTH_MISMATCH") {
+				// After a 421, fetch sends the request again. Node 18 fails at that, because it has used up the body.
+				const { status, headers } = await this.#attempt(node, { method: "GET", path: "/readyz", signal }, until, false)
+				const reason = bytesOf("the node is in another cluster")
+				return new Answer(request, node, status && elsewhere, reason, { headers, sent: false, repeated })
+			}
+			const hint = untrusted.test(cause.code) ? ": for a private CA, start Node with NODE_EXTRA_CA_CERTS=FILE" : ""
+			const reason = bytesOf(`no response: ${cause.message || cause.code || cause}${hint}`)
 			return new Answer(request, node, 0, reason, { sent: !isOfConnecting(cause), repeated })
 		}
 	}
 }
 
-const longestWait = 50 // seconds; many proxies end a request after 60
+const longPoll = 50 // seconds; many proxies end a request after 60
+const longestFetch = 240 // seconds; Node and browsers end a request after 300
 const elsewhere = 421 // status of a node that is in another cluster, and has done nothing
 const silence = 45 // seconds that a feed may be silent; a node sends a line every 15
 const maxBytes = 193 << 20 // of a line or a whole body; no node sends more
@@ -888,6 +1175,8 @@ const tooLong = { status: 0, ended: true, detail: `the response is longer than t
 const ndjson = "application/x-ndjson"
 const bytesType = "application/octet-stream"
 const nothing = new Uint8Array()
+const utf8 = new TextDecoder("utf-8", { ignoreBOM: true }) // keeps a byte-order mark, which is part of a value
+const untrusted = /UNABLE_TO_(VERIFY|GET_ISSUER)|SELF_SIGNED/ // codes of Node's errors
 
 /** @type {{[name: string]: string | undefined}} */
 const environment = /** @type {any} */ (globalThis).process?.env ?? {} // of Node
@@ -907,7 +1196,28 @@ const mayRepeat = request => isRead(request) || request.idempotent === true
  */
 function isOfConnecting(error) {
 	const { syscall, code } = error.errors?.[0] ?? error // Node tries several addresses of a name.
-	return syscall === "connect" || syscall === "getaddrinfo" || /CERT|CONNECT_TIMEOUT/.test(code)
+	const handshake = /CERT|CONNECT_TIMEOUT|INVALID_CA|INVALID_PURPOSE|WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG/
+	const isBlocked = error.message === "bad port" // fetch refuses the ports of some other protocols
+	return syscall === "connect" || syscall === "getaddrinfo" || handshake.test(code) || untrusted.test(code) || isBlocked
+}
+
+/** @type {Map<string, number>} */
+const reserved = new Map() // connections of long polls and watches, by origin
+
+/**
+ * Reports whether a request may keep a connection until `done` aborts. A browser opens six to each server. If
+ * long polls and watches had them all, not even a lock could be released. So from the fourth on, they poll.
+ * @param {string} node
+ * @param {AbortSignal} done
+ */
+function reserveConnection(node, done) {
+	if (!globalThis.location) return true
+	const { origin } = new URL(node)
+	const count = () => reserved.get(origin) ?? 0
+	if (count() >= 3) return false
+	reserved.set(origin, count() + 1)
+	done.addEventListener("abort", () => reserved.set(origin, count() - 1))
+	return true
 }
 
 /**
@@ -927,29 +1237,16 @@ async function within(seconds, control, promise) {
 }
 
 /**
- * Yields the chunks of a stream. If the connection breaks, the stream ends.
- * @param {Chunks} chunks
- * @param {AbortSignal} [signal]
- */
-async function* untilBroken(chunks, signal) {
-	try {
-		yield* chunks
-	} catch {
-		signal?.throwIfAborted()
-	}
-}
-
-/**
  * Yields a body as it comes.
  * @param {Response} response
  * @param {AbortController} control
- * @param {number} patience
+ * @param {number} limit
  */
-async function* chunksOf(response, control, patience) {
+async function* chunksOf(response, control, limit) {
 	const reader = response.body?.getReader()
 	try {
 		for (;;) {
-			const { done, value } = (await (reader && within(patience, control, reader.read()))) ?? { done: true }
+			const { done, value } = (await (reader && within(limit, control, reader.read()))) ?? { done: true }
 			if (done || !value) return
 			yield value
 		}
@@ -971,10 +1268,19 @@ const after = (seconds, callBack) => setTimeout(callBack, Math.min(seconds, 24 *
 const now = () => performance.now() / 1000
 
 /**
+ * Returns a function that tells the seconds since this call. The monotonic clock stops while a machine sleeps, and
+ * the wall clock can be set back, so it reads both.
+ */
+function stopwatch() {
+	const [monotonic, wall] = [now(), Date.now()]
+	return () => Math.max(now() - monotonic, (Date.now() - wall) / 1000)
+}
+
+/**
  * Returns how long one request may wait.
  * @param {number} moment
  */
-const secondsUntil = moment => Math.max(0, Math.min(longestWait, Math.ceil(moment - now())))
+const secondsUntil = (moment, longest = longPoll) => Math.max(0, Math.min(longest, Math.ceil(moment - now())))
 
 /**
  * Waits for some seconds, or until the signal aborts.
@@ -996,17 +1302,9 @@ function sleep(seconds, signal) {
 /**
  * Keeps a loop from spinning if a proxy answers at once instead of letting the request wait.
  * @param {number} begun
+ * @param {AbortSignal} [signal]
  */
-const pauseSince = begun => sleep(Math.max(0, begun + 0.2 - now()))
-
-/**
- * Returns host:port for an address that may have only one of them.
- * @param {string} address
- */
-function complete(address) {
-	if (address.includes(":")) return address
-	return /^\d+$/.test(address) ? `localhost:${address}` : `${address}:9876`
-}
+const pauseSince = (begun, signal) => sleep(Math.max(0, begun + 0.2 - now()), signal)
 
 /**
  * Reports whether two records of a key are the same. If a proxy has removed their versions, the values tell.
@@ -1014,6 +1312,97 @@ function complete(address) {
  * @param {Record | null} b
  */
 const isSame = (a, b) => a?.version === b?.version && (a?.version !== 0 || String(a.bytes) === String(b?.bytes))
+
+// Arguments. What could be taken for something else is refused before a request is sent.
+
+/**
+ * Returns the URLs of the nodes that were given to a Table.
+ * @param {any} nodes
+ */
+function urlsOf(nodes) {
+	/** @type {unknown[]} */
+	let given = typeof nodes === "string" || !nodes?.[Symbol.iterator] ? [nodes] : [...nodes]
+	if (nodes === "" || given.length === 0) {
+		const usual = globalThis.location?.origin ?? (environment.DHT_ADDR?.trim() || "localhost:9876")
+		given = usual.split(/[\s,]+/).filter(Boolean)
+	}
+	const addresses = given.map(node => {
+		if (typeof node === "string" || node instanceof URL) return String(node)
+		throw new TypeError('the nodes are strings or URLs, and options follow them: new Table(["a:9876"], options)')
+	})
+	// If one address has https://, no node gets the token without TLS.
+	const hasCA = Boolean(environment.DHT_CA?.trim())
+	const isSecure = addresses.some(address => (address.includes("://") ? /^https:/i.test(address) : hasCA))
+	return [...new Set(addresses.map(address => {
+		if (/^(\w+:\/\/)?[^/]*@/.test(address)) {
+			throw new TypeError("an address has a user or a password: pass the token as the option token or in DHT_TOKEN")
+		}
+		const complete = address.includes(":") ? address : /^\d+$/.test(address) ? `localhost:${address}` : `${address}:9876`
+		const url = (isSecure ? "https://" : "http://") + complete.replace(/^https?:\/\/|\/$/gi, "")
+		try {
+			new URL(url)
+		} catch {
+			throw new TypeError(`"${address}" is not an address: give host:port or https://host:port`)
+		}
+		return url
+	}))]
+}
+
+/** @type {{[unit: string]: number}} */
+const units = { ns: 1e-9, us: 1e-6, "\u00b5s": 1e-6, ms: 0.001, s: 1, m: 60, h: 3600, d: day }
+
+/**
+ * @param {string} name
+ * @param {unknown} duration
+ */
+function secondsOf(name, duration) {
+	let seconds = typeof duration === "number" || typeof duration === "bigint" ? Number(duration) : NaN
+	if (typeof duration === "string" && duration.trim()) {
+		const parts = [...duration.trim().matchAll(/([\d.]+)(\D+)/gy)]
+		const hasUnits = parts.map(([text]) => text).join("") === duration.trim()
+		seconds = hasUnits ? parts.reduce((sum, [, number, unit]) => sum + Number(number) * units[unit], 0) : Number(duration)
+	}
+	if (Number.isNaN(seconds)) throw new TypeError(`${name} is ${shown(duration)}: give seconds, or a text such as "30s" or "15m"`)
+	return seconds
+}
+
+/** @param {unknown} ttl */
+const ttlOf = ttl => String(secondsOf("ttl", ttl))
+
+/**
+ * Returns the digits of an integer. A number beyond 2^53 is refused, because it has been rounded.
+ * @param {string} name
+ * @param {unknown} number
+ */
+function integerOf(name, number) {
+	const isExact = typeof number === "string" ? /^\s*[+-]?\d+\s*$/.test(number) : typeof number === "bigint" || Number.isSafeInteger(number)
+	if (!isExact) throw new TypeError(`${name} is ${shown(number)}: give an integer, and beyond 2^53 a bigint`)
+	return String(BigInt(/** @type {string | number | bigint} */ (number)))
+}
+
+/**
+ * @param {unknown} min
+ * @param {unknown} max
+ * @returns {{[name: string]: string}}
+ */
+const boundsOf = (min, max) => ({
+	...(min !== undefined && { min: integerOf("min", min) }),
+	...(max !== undefined && { max: integerOf("max", max) }),
+})
+
+/**
+ * Returns a text as fetch needs it to send UTF-8.
+ * @param {string} name
+ * @param {string} text
+ */
+function headerOf(name, text) {
+	// The error of fetch would quote the text, which may be a secret.
+	if (/[\0-\x08\n-\x1f\x7f]/.test(text)) throw new TypeError(`${name} has a line break or another control character`)
+	return latin1Of(bytesOf(text))
+}
+
+/** @param {unknown} argument */
+const shown = argument => (typeof argument === "string" ? JSON.stringify(argument) : String(argument))
 
 /**
  * Returns the options of a call. It refuses what is none, because a value with a mistyped ttl would stay for
@@ -1025,14 +1414,25 @@ const isSame = (a, b) => a?.version === b?.version && (a?.version !== 0 || Strin
 function known(options, names) {
 	const unknown = Object(options) === options ? Object.keys(options).find(name => !names.split(" ").includes(name)) : options
 	if (unknown === undefined) return options
-	throw new TypeError(`${unknown} is not an option: give an object with any of ${names.replaceAll(" ", ", ")}`)
+	const name = typeof options === "string" ? "a string" : String(unknown) // It may be a token.
+	throw new TypeError(`${name} is not an option: give an object with any of ${names.replaceAll(" ", ", ")}`)
 }
 
-/** @param {string | Uint8Array} value */
-const bytesOf = value => {
-	if (typeof value === "string") return new TextEncoder().encode(value)
-	if (value instanceof Uint8Array) return value
-	throw new TypeError("a value is a string or a Uint8Array: use JSON.stringify for anything else")
+/** @param {unknown} value */
+function checkValue(value) {
+	if (typeof value !== "string" && !(value instanceof Uint8Array)) {
+		throw new TypeError("a value is a string or a Uint8Array: use JSON.stringify for anything else")
+	}
+	if (typeof value === "string" && /\p{Surrogate}/u.test(value)) {
+		throw new TypeError("a value has half of a surrogate pair, which UTF-8 cannot store: use toWellFormed()")
+	}
+	return value
+}
+
+/** @param {unknown} value */
+function bytesOf(value) {
+	const checked = checkValue(value)
+	return typeof checked === "string" ? new TextEncoder().encode(checked) : checked
 }
 
 /**
@@ -1040,6 +1440,7 @@ const bytesOf = value => {
  * @param {string} key
  */
 function escapeKey(key) {
+	if (typeof key !== "string") throw new TypeError(`a key or prefix is ${shown(key)}: give a string`)
 	return key.replace(/[\udc80-\udcff]|[^\udc80-\udcff]+/gu, text => {
 		const byte = text.charCodeAt(0) - 0xdc00
 		return byte >= 0x80 && byte <= 0xff ? "%" + byte.toString(16) : encodeURIComponent(text)
@@ -1051,12 +1452,12 @@ function pathOf(key) {
 	if (key === "." || key === "..") throw new TypeError(`fetch cannot ask for the key ${key}: use a batch`)
 	// Some proxies refuse %2F. But without it, a path is shortened if a part is empty, "." or "..".
 	const isOdd = /(^|\/)(\.{0,2}\/|\.{1,2}$)/.test(key)
-	return "/db/" + (isOdd ? escapeKey(key) : key.split("/").map(escapeKey).join("/"))
+	return "/db/" + (isOdd ? escapeKey(key) : escapeKey(key).replaceAll("%2F", "/"))
 }
 
 /** @param {{[name: string]: string | undefined}} parameters */
 const queryOf = parameters =>
-	"/db?" + Object.entries(parameters).flatMap(([name, text]) => (text ? `${name}=${escapeKey(text)}` : [])).join("&")
+	"/db?" + Object.entries(parameters).flatMap(([name, text]) => ((text ?? "") === "" ? [] : `${name}=${escapeKey(text ?? "")}`)).join("&")
 
 /**
  * @param {number} [version]
@@ -1064,18 +1465,24 @@ const queryOf = parameters =>
  * @returns {{[name: string]: string}}
  */
 const conditionOf = (version, absent) => ({
-	...(version !== undefined && { "If-Match": `"${version}"` }),
+	...(version !== undefined && { "If-Match": `"${integerOf("version", version)}"` }),
 	...(absent && { "If-None-Match": "*" }),
 })
 
-/** @param {string} base64 */
-const bytesOfBase64 = base64 => Uint8Array.from(atob(base64), character => character.charCodeAt(0))
+// The lines of listings, watches and batches.
+
+/** @param {string} text has a character for each byte */
+function bytesOfLatin1(text) {
+	const bytes = new Uint8Array(text.length)
+	for (let i = 0; i < bytes.length; i++) bytes[i] = text.charCodeAt(i)
+	return bytes
+}
 
 /** @param {Uint8Array} bytes */
-function base64Of(bytes) {
+function latin1Of(bytes) {
 	let text = ""
-	for (const byte of bytes) text += String.fromCharCode(byte)
-	return btoa(text)
+	for (let i = 0; i < bytes.length; i += 4096) text += Reflect.apply(String.fromCharCode, null, bytes.subarray(i, i + 4096))
+	return text
 }
 
 /**
@@ -1086,8 +1493,8 @@ function base64Of(bytes) {
  */
 function textOf(line, name) {
 	if (name in line) return line[name]
-	const utf8 = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[\x80-\xff]/g
-	return atob(line[name + "64"]).replace(utf8, character => {
+	const sequence = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[\x80-\xff]/g
+	return atob(line[name + "64"]).replace(sequence, character => {
 		const bytes = [...character].map(byte => byte.charCodeAt(0))
 		try {
 			return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(Uint8Array.from(bytes))
@@ -1099,34 +1506,67 @@ function textOf(line, name) {
 
 /** @param {any} line */
 function recordOf(line) {
-	const value = "value" in line ? bytesOf(line.value) : bytesOfBase64(line.value64)
+	const value = "value" in line ? bytesOf(line.value) : bytesOfLatin1(atob(line.value64))
 	return new Record(textOf(line, "key"), value, Number(line.etag), line.ttl, line.type ?? bytesType)
 }
 
 /**
- * Returns the line of a batch for an operation.
+ * Reports whether this is a put with the ttl "keep". No line can say that, so it is sent alone.
  * @param {Op} operation
  */
-function lineOf({ op, key, value = "", ttl, version, absent, mediaType }) {
-	const bytes = escapeKey(key).replace(/%(..)/g, (_, hex) => String.fromCharCode(parseInt(hex, 16)))
-	return JSON.stringify({
-		op,
-		key64: btoa(bytes),
-		...(op === "put" && { value64: base64Of(bytesOf(value)) }),
-		...(ttl !== undefined && { ttl: Math.ceil(ttl) || -1 }), // 0 would never expire. -1 is refused.
-		...(mediaType && { type: mediaType }),
-		...(version !== undefined && { "if-match": String(version) }),
-		...(absent && { "if-none-match": "*" }),
-	}) + "\n"
+const keepsTTL = ({ op, ttl }) => op === "put" && ttl === "keep"
+
+/**
+ * Checks an operation, and returns the members of its line as JSON, except for the value.
+ * @param {Op} operation
+ * @returns {{[name: string]: string}}
+ */
+function fieldsOf(operation) {
+	const { op, key, ttl, version, absent, mediaType, by = 1, min, max } = operation
+	if (op === "put" && "value" in operation) checkValue(operation.value)
+	if (op !== "add" && ["by", "min", "max"].some(name => Reflect.get(operation, name) !== undefined)) {
+		throw new TypeError('by, min and max need op: "add"')
+	}
+	if (op === "add" && operation.value !== undefined) throw new TypeError("an add takes no value: give by")
+	if (mediaType) headerOf("mediaType", mediaType)
+	if (keepsTTL(operation)) pathOf(key)
+	const seconds = ttl === undefined || keepsTTL(operation) ? undefined : secondsOf("ttl", ttl)
+	const keyBytes = escapeKey(key).replace(/%(..)/g, (_, hex) => String.fromCharCode(parseInt(hex, 16)))
+	// A line takes tags, too, as the header does.
+	const isTags = typeof version === "string" && /^\*$|"\d/.test(version) && !keepsTTL(operation)
+	return {
+		op: JSON.stringify(String(op)),
+		key64: `"${btoa(keyBytes)}"`,
+		...(op === "add" && { by: integerOf("by", by), ...boundsOf(min, max) }),
+		// 0 would never expire. -1 is refused.
+		...(seconds !== undefined && { ttl: String(seconds > 0 && seconds < Infinity ? Math.ceil(seconds) : -1) }),
+		...(mediaType && { type: JSON.stringify(mediaType) }),
+		...(version !== undefined && { "if-match": JSON.stringify(isTags ? version : integerOf("version", version)) }),
+		...(absent && { "if-none-match": '"*"' }),
+	}
 }
 
 /**
- * Returns the result of an operation that a batch has carried out.
+ * Returns the line of a batch. JSON.stringify cannot write the integers of an add.
+ * @param {Op} operation
+ */
+function lineOf(operation) {
+	const fields = fieldsOf(operation)
+	if (operation.op === "put") fields.value64 = `"${btoa(latin1Of(bytesOf(operation.value ?? "")))}"`
+	return `{${Object.entries(fields).map(([name, json]) => `"${name}":${json}`).join(",")}}\n`
+}
+
+/** @param {string} digits */
+const sumOf = digits => (Number.isSafeInteger(Number(digits)) ? Number(digits) : BigInt(digits))
+
+/**
+ * Returns the result of an operation that has succeeded.
  * @param {Op} operation
  * @param {any} line
  */
 function resultOf({ op, key }, line) {
 	const found = line.found !== false
 	if (op === "get") return found ? recordOf({ ...line, key }) : null
+	if (op === "add") return sumOf(line.value)
 	return op === "put" ? Number(line.etag) : found
 }

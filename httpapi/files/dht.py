@@ -3,35 +3,43 @@
     import dht
 
     table = dht.Table("a:9876", "b:9876")       # nodes of one cluster: one is enough, more are safer
-    table["users/7"] = b"Ada"
+    table["users/7"] = "Ada"
     table.add("hits")
     print(table["users/7"], list(table.keys("users/")))
     with table.lock("nightly") as lock: ...
-    for flags in table.follow("flags/"): ...    # a dict that stays true
+    for flags in table.follow("flags/"): ...    # a dict that stays up to date
 
-What it promises:
+AsyncTable has the same methods for asyncio. Both guarantee:
 
- 1. If a node fails, the next one goes on. Only the nodes that you name are asked. A node that has left the
-    cluster is left out.
- 2. Reads, waits, lists and feeds go on by themselves. They fail if no node has helped for a minute (timeout).
- 3. A write is sent again only if it surely had no effect. If that is not sure, you get Unknown: read the key
-    before you try again. After any other TableError, nothing took effect.
- 4. A condition and its write are one step. If the condition does not hold, you get ConditionFailed.
- 5. A list has each key that exists all the while exactly once. It is complete if it ends without an error.
- 6. While a lock is held, no other client has it. Its token is higher than the token of any earlier owner.
+ 1. If a node fails, the client fails over to the next one that you named. A node that has left the cluster
+    is skipped.
+ 2. Reads, waits, listings and watches are retried. They fail after a minute without success (timeout).
+ 3. A write is retried only if it certainly had no effect. Otherwise you get Unknown: read the key before you
+    retry. After any other TableError, nothing took effect.
+ 4. A condition and its write are atomic. If the condition does not hold, you get ConditionFailed.
+ 5. A listing has each key that exists throughout exactly once. It is complete if it ends without an error.
+ 6. While a lock is held, nobody else has it. Its token is higher than that of any earlier holder.
  7. The dict of follow() has all keys, each with its latest value, also after a node has failed.
 
-Keys are str. Bytes in a key that are not UTF-8 come as with os.fsdecode. Values are bytes, times are seconds.
-Any number of threads may use a Table. So may a process that was forked.
+Keys are str. Bytes in a key that are not UTF-8 come as with os.fsdecode. Values are bytes; a str is stored as
+UTF-8. Times are seconds or a timedelta.
 """
+
+# Each operation is written once, as a coroutine. AsyncTable runs it on the event loop. Table runs it on
+# blocking sockets, where it never suspends (_run). From the top down:
+#
+#   Table, AsyncTable, Lock, AsyncLock    the API
+#   _Lease, _Batch, _Listing, _Watch      operations that take several requests
+#   _Nodes                                the path of every request: retries and failover
+#   _Response, _Network                   HTTP/1.1, for which the standard library has only a blocking client
 
 from __future__ import annotations
 
+import abc
+import asyncio
 import base64
 import contextlib
 import copy
-import email.message
-import http.client
 import itertools
 import json
 import math
@@ -42,10 +50,19 @@ import socket
 import ssl
 import threading
 import time
-import types
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from typing import Any, Literal, NamedTuple, Optional, Union
-from urllib.parse import quote, urlencode
+from collections.abc import (AsyncGenerator, Awaitable, Callable, Coroutine, Hashable, Iterable, Iterator,
+                             Mapping, Sequence)
+from datetime import timedelta
+from http import HTTPStatus
+from typing import Any, Literal, NamedTuple, Optional, TypeVar, Union, cast, overload
+from urllib.parse import quote, urlencode, urlsplit
+
+__version__ = "0.0.0"
+
+_T = TypeVar("_T")
+_Self = TypeVar("_Self", bound="Union[Table, AsyncTable]")
+_Time = Union[float, timedelta]
+_Value = Union[bytes, bytearray, memoryview, str]
 
 
 class TableError(Exception):
@@ -53,7 +70,7 @@ class TableError(Exception):
 
     def __init__(self, message: str, status: int = 0) -> None:
         super().__init__(message)
-        self.status = status  # of HTTP; 0 if no answer came
+        self.status = status  # of HTTP; 0 if there was no response
 
 
 class Unknown(TableError):
@@ -62,6 +79,8 @@ class Unknown(TableError):
 
 class ConditionFailed(TableError):
     """The condition of a write did not hold. Nothing took effect."""
+
+    ttl: Optional[int] = None  # after an add: seconds until the counter expires, if the node sends them
 
 
 class LockLost(Exception):
@@ -74,8 +93,13 @@ class Record(NamedTuple):
     key: str
     value: bytes
     version: int  # Later values of the key have higher versions.
-    ttl: Optional[int] = None  # seconds that the value has left to live; None: it stays
+    ttl: Optional[int] = None  # seconds that the value has left to live; None: no expiry
     media_type: str = "application/octet-stream"
+
+    @property
+    def text(self) -> str:
+        """The value, decoded as UTF-8."""
+        return self.value.decode()
 
 
 class Op(NamedTuple):
@@ -83,34 +107,54 @@ class Op(NamedTuple):
 
     op: str  # "put", "delete" or "get"
     key: str
-    value: bytes = b""
-    ttl: Optional[float] = None
+    value: _Value = b""
+    ttl: Union[_Time, Literal["keep"], None] = None
     version: Optional[int] = None
     absent: bool = False
     media_type: str = ""
 
 
-Result = Union[Record, int, None, TableError]
+class Add(NamedTuple):
+    """An operation for Table.batch. The fields are the arguments of add."""
 
-_NOT_TRIED = TableError("not tried: an earlier write of this key may still take effect: read the key first",
-                        http.client.FAILED_DEPENDENCY)
+    key: str
+    by: int = 1
+    min: Optional[int] = None
+    max: Optional[int] = None
+    ttl: Optional[_Time] = None
+
+
+Result = Union[Record, int, None, TableError]
 
 
 class Table:
-    """The table of a cluster. It works like a dict, and has methods for what a dict cannot do."""
+    """The table of a cluster. It works like a dict, and has methods for what a dict cannot do.
 
-    def __init__(self, *nodes: str, token: str = "", ca: str = "", timeout: float = 60) -> None:
+    Any number of threads may use it, and so may a forked process. It can be pickled, with its token.
+    """
+
+    def __init__(self, *nodes: str, token: str = "", ca: Union[str, os.PathLike[str]] = "",
+                 timeout: _Time = 60) -> None:
         """Each node is host:port or https://host:port. Without any, it is DHT_ADDR, or else localhost:9876.
 
-        ca is a file with the authority that signs the nodes' certificates. With it, host:port stands for
-        https://host:port. DHT_TOKEN and DHT_CA are used if you give no token or ca. If nodes want a
-        certificate from their clients, DHT_CERT and DHT_KEY are its files.
+        ca is a file with the CA that signs the nodes' certificates. With it, host:port stands for
+        https://host:port. DHT_TOKEN and DHT_CA are used if you give no token or ca. For mutual TLS, DHT_CERT
+        and DHT_KEY are the client's files.
         """
-        if not all(isinstance(node, str) for node in nodes):
-            raise TypeError('each node is an argument of its own: Table("a:9876", "b:9876")')
-        addresses = nodes or (_setting("DHT_ADDR") or "localhost:9876").replace(",", " ").split()
-        token = _trimmed(token) if token else _setting("DHT_TOKEN")
-        self._nodes = _Nodes(addresses, token, ca or _setting("DHT_CA"), timeout)
+        self._core: AsyncTable = _BlockingTable(*nodes, token=token, ca=ca, timeout=timeout)
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self._core._nodes})"
+
+    def __enter__(self: _Self) -> _Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the idle connections. The table remains usable."""
+        _run(self._core.close())
 
     # One key
 
@@ -120,7 +164,7 @@ class Table:
             raise KeyError(key)
         return record.value
 
-    def __setitem__(self, key: str, value: bytes) -> None:
+    def __setitem__(self, key: str, value: _Value) -> None:
         self.put(key, value)
 
     def __delitem__(self, key: str) -> None:
@@ -128,105 +172,78 @@ class Table:
             raise KeyError(key)
 
     def __contains__(self, key: str) -> bool:
-        return self._nodes.ask(_Request("HEAD", _path(key))).found()
+        return _run(self._core.contains(key))
 
     __iter__ = None  # Otherwise Python would ask for the keys 0, 1, 2 and so on. Use keys().
 
-    def get(self, key: str, default: Optional[bytes] = None) -> Optional[bytes]:
+    @overload
+    def get(self, key: str) -> Optional[bytes]: ...
+
+    @overload
+    def get(self, key: str, default: _T) -> Union[bytes, _T]: ...
+
+    def get(self, key: str, default: object = None) -> object:
         """Returns the value of a key, or default if it has none."""
         record = self.read(key)
         return default if record is None else record.value
 
     def read(self, key: str) -> Optional[Record]:
         """Returns the value of a key together with its version and more, or None if it has none."""
-        return self._nodes.ask(_Request("GET", _path(key))).record(key)
+        return _run(self._core.read(key))
 
-    def put(self, key: str, value: bytes, *, ttl: Union[float, Literal["keep"], None] = None,
-            version: Optional[int] = None, absent: bool = False, wait: float = 0,
+    def put(self, key: str, value: _Value, *, ttl: Union[_Time, Literal["keep"], None] = None,
+            version: Optional[int] = None, absent: bool = False, wait: _Time = 0,
             media_type: str = "") -> int:
         """Sets the value of a key, and returns its version. After ttl the value is deleted.
 
         With ttl="keep", it is deleted when the value before it would have been.
 
         Two conditions are possible: the key has this version, or it is absent. The node waits up to `wait`
-        seconds until the key is absent.
+        until the key is absent.
         """
-        if not isinstance(value, (bytes, bytearray, memoryview)):
-            raise TypeError(f"the value is of type {type(value).__name__}: encode it as bytes")
-        headers = _condition(version, absent)
-        if ttl is not None:
-            headers["DHT-TTL"] = ttl if ttl == "keep" else f"{ttl:f}"
-        if media_type:
-            headers["Content-Type"] = media_type
-        # POST does the same as PUT here, but proxies do not send it a second time.
-        return self._nodes.ask(_Request("POST", _path(key), headers, bytes(value), wait=wait)).version()
+        return _run(self._core.put(key, value, ttl=ttl, version=version, absent=absent, wait=wait,
+                                   media_type=media_type))
 
     def add(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
-            ttl: Optional[float] = None) -> int:
+            ttl: Optional[_Time] = None) -> int:
         """Adds to the number that a key has, and returns the sum. A key without a value counts as 0.
 
         If the sum would be beyond a limit, you get ConditionFailed, and nothing changes. ttl counts only if
         the key has no value yet.
         """
-        numbers = {"add": by, "min": min, "max": max, "ttl": None if ttl is None else f"{ttl:f}"}
-        query = urlencode({name: number for name, number in numbers.items() if number is not None})
-        return int(self._nodes.ask(_Request("POST", f"{_path(key)}?{query}")).body)
+        return _run(self._core.add(key, by, min=min, max=max, ttl=ttl))
 
     def delete(self, key: str, *, version: Optional[int] = None) -> bool:
         """Deletes a key, if it has this version, and returns whether it had a value."""
-        # A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
-        line = _line(Op("delete", key, version=version))
-        try:
-            headers = {"Content-Type": "application/x-ndjson"}
-            return self._nodes.ask(_Request("POST", "/db", headers, line, deletes=_path(key))).found()
-        except TableError as error:
-            if error.status // 100 != 3 and error.status not in (403, 404, 405):
-                raise
-        # The node has no batches, or a proxy passes on only the paths of keys.
-        return self._nodes.ask(_Request("DELETE", _path(key), _condition(version))).found()
+        return _run(self._core.delete(key, version=version))
 
-    def renew(self, key: str, ttl: float, *, version: Optional[int] = None, timeout: float = 0) -> None:
-        """Gives the value of a key a new time to live. The key must have a value, and this version of it.
+    def renew(self, key: str, ttl: Union[_Time, Literal["none"], None], *, version: Optional[int] = None,
+              timeout: _Time = 0) -> None:
+        """Gives a value a new time to live, or none. The key must have a value, and this version of it.
 
-        With timeout, this request is tried for another time than the others of the Table.
+        timeout replaces that of the table for this request.
         """
-        headers = {"If-Match": "*", **_condition(version), "DHT-TTL": f"{ttl:f}"}
-        self._nodes.ask(_Request("PATCH", _path(key), headers, idempotent=version is not None), timeout)
+        _run(self._core.renew(key, ttl, version=version, timeout=timeout))
 
     def wait(self, key: str, seen: Optional[Record] = None, *,
-             timeout: Optional[float] = None) -> Optional[Record]:
+             timeout: Optional[_Time] = None) -> Optional[Record]:
         """Waits until a key is not as you have seen it, and returns what it holds then.
 
         None stands for a key without a value. If nothing changes before the timeout, you get seen again.
         """
-        until = None if timeout is None else time.monotonic() + timeout
-        headers = {} if seen is None else {"If-None-Match": f'"{seen.version}"'}
-        while True:
-            begun = time.monotonic()
-            now = seen
-            try:
-                answer = self._nodes.ask(_Request("GET", _path(key), headers, wait=_seconds_until(until)))
-                if answer.status != http.client.NOT_MODIFIED:
-                    now = answer.record(key)
-            except TableError as error:
-                if error.status != http.client.GATEWAY_TIMEOUT:  # A proxy may have less patience.
-                    raise
-            # The value tells, too, because a proxy may have removed the versions.
-            if (now and now[:3]) != (seen and seen[:3]) or _seconds_until(until) == 0:
-                return now
-            _pause_since(begun)
+        return _run(self._core.wait(key, seen, timeout=timeout))
 
     def in_one_cluster(self) -> Table:
-        """Returns a Table for requests that must all be carried out in the same cluster, as for a lock."""
+        """Returns a table for requests that must all run in the same cluster, as those of a lock."""
         table = copy.copy(self)
-        table._nodes = self._nodes.in_one_cluster()
+        table._core = self._core.in_one_cluster()
         return table
 
-    def lock(self, key: str, *, ttl: float = 30, wait: Optional[float] = None) -> Lock:
+    def lock(self, key: str, *, ttl: _Time = 30, wait: Optional[_Time] = None) -> Lock:
         """Returns a lock for a `with` block, which begins when this client has the lock.
 
         If that takes longer than `wait`, you get ConditionFailed. None means for ever. If this process dies,
-        the lock ends after ttl.
+        the lock expires after ttl.
         """
         return Lock(self, key, ttl, wait)
 
@@ -239,229 +256,636 @@ class Table:
         For pages, give a limit, and the last key of one page as `after` for the next. Keys with the delimiter
         behind the prefix come as one text that ends with it, as directories do.
         """
-        for line in self._list(limit, prefix=prefix, after=after, delimiter=delimiter):
-            yield _text(line, "prefix" if "prefix" in line or "prefix64" in line else "key")
+        listing = _Listing(self._core._nodes, limit, prefix=prefix, after=after, delimiter=delimiter)
+        while listing.has_more():
+            yield from map(_key_or_prefix, _run(listing.next_page()))
 
     def records(self, prefix: str = "", *, after: str = "", limit: Optional[int] = None) -> Iterator[Record]:
         """Yields the same keys together with what they hold."""
-        return map(_record, self._list(limit, prefix=prefix, after=after, values="true"))
+        listing = _Listing(self._core._nodes, limit, prefix=prefix, after=after, values="true")
+        while listing.has_more():
+            yield from map(_record, _run(listing.next_page()))
 
     def count(self, prefix: str = "") -> int:
         """Returns how many keys begin with prefix. The nodes count them, and send no keys."""
-        path = "/db?" + _query(prefix=prefix, count="true")
-        return int(self._nodes.ask(_Request("GET", path, {"Accept": "application/x-ndjson"})).body)
+        return _run(self._core.count(prefix))
 
-    def _list(self, limit: Optional[int], **query: str) -> Iterator[dict[str, Any]]:
-        def lines() -> Iterator[dict[str, Any]]:
-            path = "/db?" + _query(limit=str(min(limit or 1000, 1000)), **query)
-            while path:
-                page = self._nodes.ask(_Request("GET", path, {"Accept": "application/x-ndjson"}))
-                yield from map(json.loads, page.body.splitlines())
-                _, more, following = page.headers.get("Link", "").partition(">")[0].partition("?")
-                path = more and "/db?" + following
-        return itertools.islice(lines(), limit)
+    def batch(self, operations: Iterable[Union[Op, Add]]) -> list[Result]:
+        """Runs many operations with few requests, and returns their results in order.
 
-    def batch(self, operations: Iterable[Op]) -> list[Result]:
-        """Carries out many operations with few requests, and returns their results in order.
-
-        The result is what put, delete or read would return, or the error that it would raise. Some operations
-        may fail while others do not. Operations of one key take effect in their order.
+        The result is what put, add, delete or read would return, or the error that it would raise. Some
+        operations may fail while others do not. Operations of one key take effect in their order. A ttl is
+        rounded up to whole seconds.
         """
-        results: list[Result] = []
-        part: dict[str, Op] = {}
-        size = 0
-        unclear: set[str] = set()
-        for operation in operations:
-            if operation.key in part or len(part) == 1000 or size > 512 << 10:
-                results += self._batch(part, unclear)
-                part, size = {}, 0
-            part[operation.key] = operation
-            size += len(operation.value)
-        return results + self._batch(part, unclear)
-
-    def _batch(self, operations: Mapping[str, Op], unclear: set[str]) -> list[Result]:
-        """Carries out operations of different keys. Those that surely had no effect are sent again.
-
-        unclear has the keys with an Unknown write, which may still take effect. So no other may follow it.
-        """
-        results: dict[str, Result] = dict.fromkeys(operations, _NOT_TRIED)  # in their order
-        rest = [operation for operation in operations.values() if operation.key not in unclear]
-        until = time.monotonic() + self._nodes.timeout
-        while rest:
-            body = b"".join(map(_line, rest))
-            headers = {"Content-Type": "application/x-ndjson"}
-            batch = self._nodes.ask(_Request("POST", "/db", headers, body, stream=True))
-            again = []
-            no_answer: dict[str, Any] = {"status": 0, "detail": "no response"}
-            with contextlib.closing(batch.lines()) as lines:
-                for operation in rest:
-                    line = next(lines, no_answer)
-                    if "ended" in line:
-                        no_answer = line  # Neither this operation nor those behind it were tried.
-                    answer = batch._replace(status=line["status"], body=line.get("detail", "").encode())
-                    request = _Request(operation.op, _path(operation.key))
-                    if answer.is_success():
-                        results[operation.key] = _result(operation, line)
-                    elif answer.allows_another(request) and time.monotonic() < until:
-                        again.append(operation)
-                    else:
-                        error = results[operation.key] = answer.error(request)
-                        if isinstance(error, Unknown):
-                            unclear.add(operation.key)
-            rest = again
-            if rest:
-                self._nodes.leave(batch.node)
-        return list(results.values())
+        return _run(self._core.batch(operations))
 
     def follow(self, prefix: str = "") -> Iterator[dict[str, bytes]]:
-        """Yields all keys that begin with prefix, with their values: first at once, then after each change.
+        """Yields all keys that begin with prefix, with their values: first at once, then after changes.
 
-        It is the same dict each time, so do not change it, and copy it if you want to keep it.
+        Each turn has all changes that have arrived, so a slow loop skips states and does not fall behind. It
+        is the same dict each time: do not change it, and copy it if you want to keep it.
         """
-        view = _View()
+        with contextlib.closing(_Watch(self._core._nodes, prefix)) as watch:
+            while True:
+                yield _run(watch.next_state())
+
+
+class AsyncTable:
+    """A Table for asyncio, with the same methods and arguments.
+
+        async with dht.AsyncTable("a:9876", "b:9876") as table:
+            await table.put("users/7", "Ada")
+            async with table.lock("nightly") as lock: ...
+            async for flags in table.follow("flags/"): ...
+
+    A cancelled call closes its connection, so a node stops waiting for it. A cancelled write may have taken
+    effect.
+    """
+
+    def __init__(self, *nodes: str, token: str = "", ca: Union[str, os.PathLike[str]] = "",
+                 timeout: _Time = 60) -> None:
+        if not all(isinstance(node, str) for node in nodes):
+            raise TypeError('each node is an argument of its own: Table("a:9876", "b:9876")')
+        addresses = nodes or (_setting("DHT_ADDR") or "localhost:9876").replace(",", " ").split()
+        token = _header("the token", _trimmed(token) if token else _setting("DHT_TOKEN"))
+        ca = os.fspath(ca) if ca else _setting("DHT_CA")
+        self._nodes = _Nodes(addresses, token, ca, _seconds("timeout", timeout), self._network_type())
+
+    def _network_type(self) -> type[_Network]:
+        return _AsyncNetwork
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self._nodes})"
+
+    async def __aenter__(self: _Self) -> _Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Closes the idle connections. The table remains usable."""
+        await self._nodes.network.close()
+
+    # One key
+
+    async def contains(self, key: str) -> bool:
+        """Returns whether a key has a value, as `key in table` does for a Table."""
+        return (await self._nodes.ask(_Request("HEAD", _path(key)))).found()
+
+    @overload
+    async def get(self, key: str) -> Optional[bytes]: ...
+
+    @overload
+    async def get(self, key: str, default: _T) -> Union[bytes, _T]: ...
+
+    async def get(self, key: str, default: object = None) -> object:
+        """See Table.get."""
+        record = await self.read(key)
+        return default if record is None else record.value
+
+    async def read(self, key: str) -> Optional[Record]:
+        """See Table.read."""
+        return (await self._nodes.ask(_Request("GET", _path(key)))).record(key)
+
+    async def put(self, key: str, value: _Value, *, ttl: Union[_Time, Literal["keep"], None] = None,
+                  version: Optional[int] = None, absent: bool = False, wait: _Time = 0,
+                  media_type: str = "") -> int:
+        """See Table.put."""
+        headers = _condition(version, absent)
+        if ttl is not None:
+            headers["DHT-TTL"] = "keep" if ttl == "keep" else f"{_seconds('ttl', ttl):f}"
+        if media_type:
+            headers["Content-Type"] = _header("media_type", media_type)
+        # POST does the same as PUT here, but proxies do not send it a second time.
+        request = _Request("POST", _path(key), headers, _bytes(value))
+        left = _seconds("wait", wait or 0)
+        until = time.monotonic() + left
+        while absent and version is None and left > _NODE_MAX_WAIT:
+            begun = time.monotonic()
+            with contextlib.suppress(ConditionFailed):
+                return (await self._nodes.ask(request._replace(wait=_NODE_MAX_WAIT))).version()
+            await self._nodes.pause_since(begun)
+            left = until - time.monotonic()
+        return (await self._nodes.ask(request._replace(wait=max(0, min(left, _NODE_MAX_WAIT))))).version()
+
+    async def add(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
+                  ttl: Optional[_Time] = None) -> int:
+        """See Table.add."""
+        query: dict[str, object] = {"add": _integer("by", by), **_bounds(min, max)}
+        if ttl is not None:
+            query["ttl"] = f"{_seconds('ttl', ttl):f}"
+        return int((await self._nodes.ask(_Request("POST", f"{_path(key)}?{urlencode(query)}"))).body)
+
+    async def delete(self, key: str, *, version: Optional[int] = None) -> bool:
+        """See Table.delete."""
+        # A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
+        line = _line(Op("delete", key, version=version))
+        try:
+            request = _Request("POST", "/db", {"Content-Type": _NDJSON}, line, deletes=_path(key))
+            return (await self._nodes.ask(request)).found()
+        except TableError as error:
+            if error.status // 100 != 3 and error.status not in (403, 404, 405):
+                raise
+        # The node has no batches, or a proxy passes on only the paths of keys.
+        return (await self._nodes.ask(_Request("DELETE", _path(key), _condition(version)))).found()
+
+    async def renew(self, key: str, ttl: Union[_Time, Literal["none"], None], *,
+                    version: Optional[int] = None, timeout: _Time = 0) -> None:
+        """See Table.renew."""
+        text = "none" if ttl in (None, "none") else f"{_seconds('ttl', ttl):f}"
+        headers = {"If-Match": "*", **_condition(version), "DHT-TTL": text}
+        request = _Request("PATCH", _path(key), headers, idempotent=version is not None)
+        await self._nodes.ask(request, _seconds("timeout", timeout or 0))
+
+    async def wait(self, key: str, seen: Optional[Record] = None, *,
+                   timeout: Optional[_Time] = None) -> Optional[Record]:
+        """See Table.wait."""
+        until = _deadline("timeout", timeout)
+        headers = {} if seen is None else {"If-None-Match": f'"{_integer("version", seen.version)}"'}
         while True:
-            path = "/db?" + _query(watch="true", prefix=prefix, since=view.resume())
-            feed = self._nodes.ask(_Request("GET", path, {"Accept": "application/x-ndjson"}, stream=True))
-            with contextlib.closing(feed.lines()) as events:
-                for event in events:
-                    if event is _TOO_LONG:
-                        raise TableError(f"watch at {feed.node}: {event['detail']}")
-                    if view.take(event):
-                        yield view.values
-            self._nodes.leave(feed.node)
+            begun = time.monotonic()
+            now = seen
+            try:
+                request = _Request("GET", _path(key), headers, wait=_seconds_until(until))
+                answer = await self._nodes.ask(request)
+                if answer.status != HTTPStatus.NOT_MODIFIED:
+                    now = answer.record(key)
+            except TableError as error:
+                if error.status != HTTPStatus.GATEWAY_TIMEOUT:  # A proxy may have a shorter timeout.
+                    raise
+            # Values are compared, too, because a proxy may have removed the versions.
+            if (now and now[:3]) != (seen and seen[:3]) or _seconds_until(until) == 0:
+                return now
+            await self._nodes.pause_since(begun)
+
+    def in_one_cluster(self) -> AsyncTable:
+        """See Table.in_one_cluster."""
+        table = copy.copy(self)
+        table._nodes = self._nodes.in_one_cluster()
+        return table
+
+    def lock(self, key: str, *, ttl: _Time = 30, wait: Optional[_Time] = None) -> AsyncLock:
+        """Returns a lock for an `async with` block. See Table.lock."""
+        return AsyncLock(self, key, ttl, wait)
+
+    # Many keys
+
+    async def keys(self, prefix: str = "", *, after: str = "", delimiter: str = "",
+                   limit: Optional[int] = None) -> AsyncGenerator[str, None]:
+        """See Table.keys."""
+        listing = _Listing(self._nodes, limit, prefix=prefix, after=after, delimiter=delimiter)
+        while listing.has_more():
+            for line in await listing.next_page():
+                yield _key_or_prefix(line)
+
+    async def records(self, prefix: str = "", *, after: str = "",
+                      limit: Optional[int] = None) -> AsyncGenerator[Record, None]:
+        """See Table.records."""
+        listing = _Listing(self._nodes, limit, prefix=prefix, after=after, values="true")
+        while listing.has_more():
+            for line in await listing.next_page():
+                yield _record(line)
+
+    async def count(self, prefix: str = "") -> int:
+        """See Table.count."""
+        path = "/db?" + _query(prefix=prefix, count="true")
+        return int((await self._nodes.ask(_Request("GET", path, {"Accept": _NDJSON}))).body)
+
+    async def batch(self, operations: Iterable[Union[Op, Add]]) -> list[Result]:
+        """See Table.batch."""
+        return await _Batch(self).run(operations)
+
+    async def follow(self, prefix: str = "") -> AsyncGenerator[dict[str, bytes], None]:
+        """See Table.follow."""
+        with contextlib.closing(_Watch(self._nodes, prefix)) as watch:
+            while True:
+                yield await watch.next_state()
+
+
+class _BlockingTable(AsyncTable):
+    """The core of a Table. Its coroutines block instead of suspending."""
+
+    def _network_type(self) -> type[_Network]:
+        return _BlockingNetwork
+
+
+def _run(coroutine: Coroutine[Any, Any, _T]) -> _T:
+    """Runs a coroutine that never suspends, so it needs no event loop."""
+    try:
+        coroutine.send(None)
+    except StopIteration as done:
+        return cast(_T, done.value)
+    raise AssertionError("a blocking call was suspended")
 
 
 class Lock:
-    """A lock that this client has during a `with` block. It is renewed all the while.
+    """A lock that this client has during a `with` block. A thread renews it meanwhile.
 
-    If this process stands still for longer than ttl, another client gets the lock. So send the token along
+    Threads that share a Lock exclude each other. It is not reentrant. A process that is forked in the block
+    neither holds nor releases it.
+
+    If this process is paused for longer than ttl, another client gets the lock. So send the fencing token
     with what you do under the lock, and let the receiver refuse a token lower than one that it has seen.
     """
 
-    def __init__(self, table: Table, key: str, ttl: float, wait: Optional[float]) -> None:
+    def __init__(self, table: Table, key: str, ttl: _Time, wait: Optional[_Time]) -> None:
         self.token = 0
-        self._all, self._key, self._ttl, self._wait = table, key, ttl, wait
-        self._until = 0.0  # Before this moment, no other client gets the lock.
+        self._table, self._key, self._ttl, self._wait = table, key, ttl, wait
+        self._lease: Optional[_Lease] = None
         self._left = threading.Event()  # the block has ended
-        self._keeper: Optional[threading.Thread] = None  # renews the lock
+        self._mutexes: dict[int, threading.Lock] = {}  # by process, since a fork copies a locked one
 
     @property
     def held(self) -> bool:
-        """Whether it is sure that no other client has the lock."""
-        return not self._left.is_set() and time.monotonic() < self._until
+        """Whether it is certain that no other client has the lock."""
+        return self._lease is not None and self._lease.held()
 
     def __enter__(self) -> Lock:
-        if self._keeper is not None:
-            self._keeper.join()  # Otherwise the last renewal for an earlier block could count for this one.
-        self._left, self._until = threading.Event(), 0.0
-        self._table = self._all.in_one_cluster()  # Another client may have the lock in another one.
-        # No other client writes this value. So if an answer gets lost, the value shows whose lock it is.
-        owner = f"{socket.gethostname()} {os.getpid()} {os.urandom(8).hex()}".encode()
-        until = None if self._wait is None else time.monotonic() + self._wait
-        while not self.held:
-            begun = time.monotonic()
-            wait = _seconds_until(until)
-            try:
-                self.token = self._table.put(self._key, owner, ttl=self._ttl, absent=True, wait=wait)
-                if not self.token:
-                    raise Unknown(f"{self._key}: a proxy removes the ETag, which a lock needs as its token")
-                if time.monotonic() < begun + self._ttl / 4:
-                    self._until = begun + self._ttl
-                else:  # The node may have waited, or not. So the lock may be nearly over.
-                    self._renew(self._ttl)
-            except ConditionFailed:
-                if wait == 0:
-                    raise
-                _pause_since(begun)
-            except Unknown:
-                found = self._table.read(self._key)
-                if found is not None and found.value == owner:
-                    if not found.version:
-                        raise
-                    self.token = found.version
-                    self._renew(self._ttl)
-        self._keeper = threading.Thread(target=self._keep, name=f"lock {self._key}", daemon=True)
-        self._keeper.start()
+        lease = _Lease(self._table._core, self._key, self._ttl, self._wait)
+        mutex = self._mutexes.setdefault(os.getpid(), threading.Lock())
+        if not mutex.acquire(timeout=min(lease.wait_left(), threading.TIMEOUT_MAX)):
+            raise lease.in_use()
+        left = threading.Event()
+
+        async def pause(seconds: float) -> None:
+            left.wait(seconds)
+
+        try:
+            _run(lease.acquire())
+            self._lease, self._left, self.token = lease, left, lease.token
+            name = f"lock {self._key}"
+            threading.Thread(target=lambda: _run(lease.keep_alive(pause)), name=name, daemon=True).start()
+        except BaseException:
+            lease.end()
+            mutex.release()
+            raise
         return self
 
-    def __exit__(self, kind: Optional[type[BaseException]], error: Optional[BaseException],
-                 trace: Optional[types.TracebackType]) -> None:
-        lost = not self.held
-        self._left.set()
+    def __exit__(self, kind: Optional[type[BaseException]], error: object, trace: object) -> None:
+        lease = self._lease
+        if lease is None or lease.pid != os.getpid():
+            return
         try:
-            self._table.delete(self._key, version=self.token)
+            _run(lease.release(self._left.set, report_loss=kind is None))
+        finally:
+            self._lease = None
+            self._mutexes[lease.pid].release()
+
+
+class AsyncLock:
+    """A Lock for an `async with` block. A task renews it, so do not block the event loop for long."""
+
+    def __init__(self, table: AsyncTable, key: str, ttl: _Time, wait: Optional[_Time]) -> None:
+        self.token = 0
+        self._table, self._key, self._ttl, self._wait = table, key, ttl, wait
+        self._lease: Optional[_Lease] = None
+        self._mutex: Optional[asyncio.Lock] = None  # Python 3.9 can create it only in the event loop.
+
+    @property
+    def held(self) -> bool:
+        """Whether it is certain that no other client has the lock."""
+        return self._lease is not None and self._lease.held()
+
+    async def __aenter__(self) -> AsyncLock:
+        lease = _Lease(self._table, self._key, self._ttl, self._wait)
+        mutex = self._mutex = self._mutex or asyncio.Lock()
+        timeout = lease.wait_left() if mutex.locked() and self._wait is not None else None
+        try:
+            await asyncio.wait_for(mutex.acquire(), timeout)
+        except asyncio.TimeoutError:
+            raise lease.in_use() from None
+        try:
+            await lease.acquire()
+        except BaseException:
+            mutex.release()
+            raise
+        self._lease, self.token = lease, lease.token
+        self._renewals = asyncio.create_task(lease.keep_alive(asyncio.sleep))
+        return self
+
+    async def __aexit__(self, kind: Optional[type[BaseException]], error: object, trace: object) -> None:
+        lease = self._lease
+        if lease is None or self._mutex is None or lease.pid != os.getpid():
+            return
+        try:
+            await lease.release(self._renewals.cancel, report_loss=kind is None)
+        finally:
+            self._lease = None
+            self._mutex.release()
+
+
+class _Lease:
+    """One acquisition of a lock. A late response to its renewal cannot count for the next one."""
+
+    def __init__(self, table: AsyncTable, key: str, ttl: _Time, wait: Optional[_Time]) -> None:
+        self.token = 0
+        self.pid = os.getpid()
+        self._table = table.in_one_cluster()  # Another client may have the lock in another one.
+        self._key, self._ttl, self._until = key, _seconds("ttl", ttl), _deadline("wait", wait)
+        # No other client writes this value. So if a response is lost, the value shows whose lock it is.
+        self._owner = f"{socket.gethostname()} {self.pid} {os.urandom(8).hex()}".encode()
+        self._renewed: Optional[_Stopwatch] = None  # since the last successful request was sent
+        self._ended = False
+
+    def wait_left(self) -> float:
+        return max(0, self._until - time.monotonic())
+
+    def in_use(self) -> ConditionFailed:
+        return ConditionFailed(f"{self._key}: this process holds the lock", HTTPStatus.PRECONDITION_FAILED)
+
+    def held(self) -> bool:
+        return not self._ended and self.pid == os.getpid() and self._age() < self._ttl
+
+    def _age(self) -> float:
+        renewed = self._renewed
+        return math.inf if renewed is None else renewed.elapsed()
+
+    async def acquire(self) -> None:
+        try:
+            while not self.held():
+                await self._attempt()
+        except (TableError, GeneratorExit):
+            raise
+        except BaseException:  # Ctrl-C or a cancellation. The node may have granted the lock just then.
+            self._table._nodes.timeout = 5
+            with contextlib.suppress(Exception):
+                if found := await self._find():
+                    await self._table.delete(self._key, version=found.version)
+            raise
+
+    async def _attempt(self) -> None:
+        begun, sent = time.monotonic(), _Stopwatch()
+        wait = _seconds_until(self._until)
+        try:
+            self.token = await self._table.put(self._key, self._owner, ttl=self._ttl, absent=True, wait=wait)
+            if not self.token:
+                raise Unknown(f"{self._key}: a proxy removes the ETag, which a lock needs as its token")
+            if sent.elapsed() < self._ttl / 4:
+                self._renewed = sent
+            else:  # The node may have waited, or not. So the lock may have nearly expired.
+                await self._renew(self._ttl)
+            return
+        except ConditionFailed:
+            if wait == 0:
+                raise
+        except Unknown as unknown:
+            try:
+                found = await self._find()
+            except TableError as error:
+                raise unknown from error
+            if found and found.version:
+                self.token = found.version
+                return await self._renew(self._ttl)
+            if found or wait == 0:
+                raise
+        await self._table._nodes.pause_since(begun)
+
+    async def _find(self) -> Optional[Record]:
+        """Returns the key's record if this lease has written it."""
+        try:
+            found = await self._table.read(self._key)
+        except TableError as error:
+            if error.status == HTTPStatus.FORBIDDEN:  # The token may only write.
+                return None
+            raise
+        return found if found and found.value == self._owner else None
+
+    async def _renew(self, timeout: float) -> None:
+        """Makes the lock last for another ttl, or notes that it is lost."""
+        sent = _Stopwatch()
+        try:
+            await self._table.renew(self._key, self._ttl, version=self.token, timeout=timeout)
+            self._renewed = sent
+        except ConditionFailed:
+            self._renewed = None
+
+    async def keep_alive(self, pause: Callable[[float], Awaitable[None]]) -> None:
+        """Renews the lock until it is released or lost. It looks each second, since timers stop in sleep."""
+        while self.held():
+            await pause(min(1, max(self._ttl / 3 - self._age(), self._ttl / 20)))
+            if self.held() and self._age() >= self._ttl / 3:
+                with contextlib.suppress(TableError):  # There may be time for another attempt.
+                    await self._renew(self._ttl - self._age())
+
+    def end(self) -> None:
+        self._ended = True
+
+    async def release(self, stop_renewals: Callable[[], object], report_loss: bool) -> None:
+        lost = not self.held()
+        self.end()
+        stop_renewals()
+        try:
+            await self._table.delete(self._key, version=self.token)
         except ConditionFailed:
             lost = True
         except TableError:
-            pass  # The lock ends by itself.
-        if lost and kind is None:
+            pass  # The lock expires.
+        if lost and report_loss:
             raise LockLost(f"{self._key}: another client may have held the lock before the block ended")
 
-    def _renew(self, timeout: float) -> None:
-        """Makes the lock last for another ttl, or notes that it is lost."""
-        begun = time.monotonic()
-        try:
-            self._table.renew(self._key, self._ttl, version=self.token, timeout=timeout)
-            self._until = begun + self._ttl
-        except ConditionFailed:
-            self._until = 0
 
-    def _keep(self) -> None:
-        """Renews the lock until the block ends or the lock is lost."""
-        pause = self._ttl / 3
-        while self.held and not self._left.wait(pause):
-            pause = self._ttl / 20
-            with contextlib.suppress(TableError):  # There may be time for another attempt.
-                self._renew(self._until - time.monotonic())
-                pause = self._ttl / 3
-
-
-class _View:
-    """All keys with a prefix, as the events of feeds tell them. docs/guides/watch.md has the rules."""
+class _Stopwatch:
+    """The monotonic clock stops while a machine sleeps, and the wall clock can be set back. This has both."""
 
     def __init__(self) -> None:
-        self.values: dict[str, bytes] = {}
+        self._monotonic, self._wall = time.monotonic(), time.time()
+
+    def elapsed(self) -> float:
+        return max(time.monotonic() - self._monotonic, time.time() - self._wall)
+
+
+class _Batch:
+    """One call of batch. It sends the operations in parts, whose keys are distinct."""
+
+    def __init__(self, table: AsyncTable) -> None:
+        self._table, self._nodes = table, table._nodes
+        self._results: list[Result] = []
+        self._part: dict[str, tuple[int, Union[Op, Add], bytes]] = {}  # by key: index, operation and line
+        self._size = 0  # of these lines
+        self._unknown: set[str] = set()  # Writes of these keys may still take effect, so none may follow.
+        self._started = False  # Something may have taken effect, so no plain TableError may be raised.
+        self._failure: Optional[TableError] = None  # The result of all operations after a failed request.
+
+    async def run(self, operations: Iterable[Union[Op, Add]]) -> list[Result]:
+        if isinstance(operations, Sequence):
+            for operation in operations:
+                _fields(operation)  # raises for a bad argument before anything is sent
+        try:
+            for operation in operations:
+                await self._append(operation)
+            await self._flush()
+        except TableError as error:  # of the first request, or of the caller's iterator
+            if not self._started:
+                raise
+            raise Unknown(f"the batch broke off, and earlier operations took effect: {error}") from error
+        return self._results
+
+    async def _append(self, operation: Union[Op, Add]) -> None:
+        try:
+            line = _line(operation)
+        except (TypeError, ValueError) as error:
+            if not self._started:
+                raise
+            self._results.append(TableError(str(error), HTTPStatus.BAD_REQUEST))
+            return
+        alone = _keeps_ttl(operation)
+        if alone or operation.key in self._part or len(self._part) == 1000 or self._size > 512 << 10:
+            await self._flush()
+        self._results.append(self._failure or _NOT_TRIED)
+        if not self._failure and operation.key not in self._unknown:
+            self._part[operation.key] = len(self._results) - 1, operation, line
+            self._size += len(line)
+        if alone:
+            await self._flush()
+
+    async def _flush(self) -> None:
+        """Sends the part until each of its operations has a result."""
+        until = time.monotonic() + self._nodes.timeout
+        self._size = 0
+        while self._part:
+            index, first, _ = next(iter(self._part.values()))
+            try:
+                if isinstance(first, Op) and _keeps_ttl(first):
+                    self._results[index] = await self._table.put(
+                        first.key, first.value, ttl="keep", version=first.version, absent=first.absent,
+                        media_type=first.media_type)
+                    self._part, self._started = {}, True
+                else:
+                    await self._send(until)
+            except TableError as error:
+                is_about_key = _keeps_ttl(first) and error.status // 100 == 4
+                if not self._started and not is_about_key:
+                    raise
+                for index, operation, _ in self._part.values():
+                    is_read = _kind(operation) == "get"
+                    self._results[index] = TableError(str(error), error.status) if is_read else error
+                self._part = {}
+                if isinstance(error, Unknown) or not is_about_key:
+                    self._failure = TableError(f"not tried, after: {error}", HTTPStatus.FAILED_DEPENDENCY)
+
+    async def _send(self, until: float) -> None:
+        """Sends the part once. Operations that may be retried stay in it."""
+        body = b"".join(line for _, _, line in self._part.values())
+        batch = await self._nodes.ask(_Request("POST", "/db", {"Content-Type": _NDJSON}, body, stream=True))
+        assert batch.stream is not None
+        self._started = True
+        lines: list[dict[str, Any]] = []
+        with contextlib.closing(batch.stream):
+            while len(lines) < len(self._part) and (more := await batch.stream.lines(_SILENCE)) is not None:
+                lines += more
+        # After a line with "ended", no operation was tried.
+        rest = lines[-1] if lines and "ended" in lines[-1] else {"status": 0, "detail": "no response"}
+        for (index, operation, _), line in zip(list(self._part.values()),
+                                               itertools.chain(lines, itertools.repeat(rest))):
+            answer = batch._replace(status=line.get("status", 0), body=line.get("detail", "").encode())
+            request = _Request(_kind(operation), _path(operation.key))
+            if answer.is_success():
+                self._results[index] = _result(operation, line)
+            elif answer.allows_another(request) and time.monotonic() < until:
+                continue
+            else:
+                error = self._results[index] = answer.error(request)
+                if isinstance(error, Unknown):
+                    self._unknown.add(operation.key)
+            del self._part[operation.key]
+        if self._part:
+            await self._nodes.leave(batch.node)
+
+
+class _Listing:
+    """The pages of a listing."""
+
+    def __init__(self, nodes: _Nodes, limit: Optional[int], **query: str) -> None:
+        self._nodes = nodes
+        self._left = math.inf if limit is None else _integer("limit", limit)
+        if self._left < 0:
+            raise ValueError(f"limit is {limit}: leave it out for all keys")
+        self._path = "/db?" + _query(limit=str(min(self._left, 1000)), **query)
+
+    def has_more(self) -> bool:
+        return bool(self._path) and self._left > 0
+
+    async def next_page(self) -> Iterator[dict[str, Any]]:
+        page = await self._nodes.ask(_Request("GET", self._path, {"Accept": _NDJSON}))
+        _, more, following = page.headers.get("link", "").partition(">")[0].partition("?")
+        self._path = more and "/db?" + following
+        lines = page.body.splitlines()
+        lines = lines[:int(min(self._left, len(lines)))]
+        self._left -= len(lines)
+        return map(json.loads, lines)
+
+
+class _Watch:
+    """A local copy of all keys with a prefix. docs/guides/watch.md has the rules."""
+
+    def __init__(self, nodes: _Nodes, prefix: str) -> None:
+        self._nodes, self._prefix = nodes, prefix
+        self._feed: Optional[_Answer] = None
+        self._id = ""  # where the next feed resumes
+        self._values: dict[str, bytes] = {}
         self._partitions: dict[str, int] = {}  # of the keys
-        self._doubtful: set[str] = set()  # keys that are gone if the feed does not name them before "synced"
-        self._is_true = False  # no key is doubtful or missing
-        self._is_new = True  # something has changed since the last time that it was shown
-        self._id = ""  # where the next feed goes on
+        self._marked: set[str] = set()  # keys that are gone if the feed does not name them before "synced"
+        self._is_complete = False  # no key is marked or missing
+        self._has_changed = True  # since the caller last got the values
 
-    def resume(self) -> str:
-        """Returns where the next feed goes on. Without a place, it begins with all keys.
+    async def next_state(self) -> dict[str, bytes]:
+        while not self._has_news():
+            if self._feed is None:
+                # With an id, the feed has all changes since then. Without one, it begins with all keys.
+                self._marked = set() if self._id else set(self._values)
+                path = "/db?" + _query(watch="true", prefix=self._prefix, since=self._id)
+                self._feed = await self._nodes.ask(_Request("GET", path, {"Accept": _NDJSON}, stream=True))
+            await self._receive(self._feed, _SILENCE)
+            until = time.monotonic() + 1  # A feed that never pauses must not starve the caller.
+            while self._feed and time.monotonic() < until and await self._receive(self._feed, 0):
+                pass
+        self._has_changed = False
+        return self._values
 
-        With a place, it tells all changes since then. So keys that the last feed had not sent again are no
-        longer doubtful.
-        """
-        self._doubtful = set() if self._id else set(self.values)
-        return self._id
+    def close(self) -> None:
+        if self._feed and self._feed.stream:
+            self._feed.stream.close()
+        self._feed = None
 
-    def take(self, event: Mapping[str, Any]) -> bool:
-        """Takes an event, and reports whether there is something new to show."""
+    def _has_news(self) -> bool:
+        return self._is_complete and self._has_changed
+
+    async def _receive(self, feed: _Answer, timeout: float) -> bool:
+        """Applies the next events, and reports whether anything has arrived."""
+        assert feed.stream is not None
+        events = await feed.stream.lines(timeout)
+        for event in events or []:
+            if event is _TOO_LONG:
+                raise TableError(f"watch at {feed.node}: {event['detail']}")
+            self._apply(event)
+        if feed.stream.ended:
+            self.close()
+            await self._nodes.leave(feed.node)
+        return events is not None
+
+    def _apply(self, event: Mapping[str, Any]) -> None:
         kind = event.get("event")
         if kind == "put":
             record = _record(event)
-            self._is_new = self._is_new or self.values.get(record.key) != record.value
-            self.values[record.key] = record.value
+            self._has_changed = self._has_changed or self._values.get(record.key) != record.value
+            self._values[record.key] = record.value
             self._partitions[record.key] = event["partition"]
-            self._doubtful.discard(record.key)
+            self._marked.discard(record.key)
         elif kind == "delete":
             self._remove(_text(event, "key"))
         elif kind == "reset":
             of = event.get("partition")
-            self._doubtful.update(key for key in self.values if of in (None, self._partitions[key]))
-            self._is_true = False
+            self._marked.update(key for key in self._values if of in (None, self._partitions[key]))
+            self._is_complete = False
         elif kind == "synced":
-            for key in self._doubtful:
+            for key in self._marked:
                 self._remove(key)
-            self._doubtful.clear()
-            self._is_true, self._id = True, event["id"]
-        show = self._is_true and self._is_new
-        self._is_new = self._is_new and not show
-        return show
+            self._marked.clear()
+            self._is_complete, self._id = True, event["id"]
 
     def _remove(self, key: str) -> None:
-        self._is_new = self.values.pop(key, None) is not None or self._is_new
+        self._has_changed = self._values.pop(key, None) is not None or self._has_changed
         self._partitions.pop(key, None)
 
 
@@ -469,10 +893,10 @@ class _Request(NamedTuple):
     method: str  # of HTTP, or the operation of a batch
     path: str
     headers: Mapping[str, str] = {}
-    body: Optional[bytes] = None
-    wait: float = 0  # how long the node may wait before it answers
+    body: bytes = b""
+    wait: float = 0  # how long the node may wait before it responds
     idempotent: bool = False  # Sent twice, this write has the same effect as once.
-    stream: bool = False  # The caller reads the answer line by line.
+    stream: bool = False  # The caller reads the response line by line.
     deletes: str = ""  # path of the key, for a batch of one delete
 
     def is_read(self) -> bool:
@@ -484,22 +908,24 @@ class _Request(NamedTuple):
 
 
 class _Answer(NamedTuple):
+    """The outcome of one attempt."""
+
     node: str
-    status: int  # 0: none came
-    body: bytes = b""  # or the reason why none came
-    headers: email.message.Message = email.message.Message()
-    stream: Optional[http.client.HTTPResponse] = None
-    sent: bool = True  # The request may have got to the node.
+    status: int  # 0: there was no response
+    body: bytes = b""  # or the reason why there was none
+    headers: Mapping[str, str] = {}  # with names in lower case
+    stream: Optional[_Response] = None
+    sent: bool = True  # The request may have reached the node.
     repeated: bool = False  # So may an earlier attempt.
 
     def is_success(self) -> bool:
-        return self.status // 100 == 2 or self.status == http.client.NOT_MODIFIED
+        return self.status // 100 == 2 or self.status == HTTPStatus.NOT_MODIFIED
 
     def is_refusal(self) -> bool:
         return 300 <= self.status < 500 and self.status != _ELSEWHERE
 
     def had_no_effect(self) -> bool:
-        not_now = self.status in (_ELSEWHERE, http.client.SERVICE_UNAVAILABLE)
+        not_now = self.status in (_ELSEWHERE, HTTPStatus.SERVICE_UNAVAILABLE)
         return not self.sent or self.is_refusal() or not_now
 
     def allows_another(self, request: _Request) -> bool:
@@ -508,110 +934,111 @@ class _Answer(NamedTuple):
 
     def error(self, request: _Request) -> TableError:
         reason = self.body.decode(errors="replace").strip()[:500]  # A proxy may have sent a page.
-        if re.fullmatch(r"-?\d+", reason):  # the answer to an add
+        if re.fullmatch(r"-?\d+", reason):  # the response to an add
             reason = f"the sum would pass its limit, so the counter stays {reason}"
         name = f"delete {request.deletes}" if request.deletes else f"{request.method} {request.path}"
         text = f"{name[:200]} at {self.node}: {reason}"
         if self.status:
             text += f" (status {self.status})"
-        condition_failed = self.status == http.client.PRECONDITION_FAILED
+        condition_failed = self.status == HTTPStatus.PRECONDITION_FAILED
         if condition_failed and (not self.repeated or request.may_repeat()):
-            return ConditionFailed(text, self.status)
+            error = ConditionFailed(text, self.status)
+            error.ttl = self.ttl()
+            return error
         if condition_failed or not self.had_no_effect() and not request.is_read():
             text += ": it may have taken effect, so read the key before you retry"
             return Unknown(text, self.status)
         return TableError(text, self.status)
 
     def cluster(self) -> str:
-        """Returns the ID of the cluster, or "*" if the node or a proxy does not tell it."""
-        return str(self.headers.get("DHT-Cluster", "*"))
+        """Returns the ID of the cluster, or "*" if the node or a proxy does not send it."""
+        return self.headers.get("dht-cluster", "*")
 
     def found(self) -> bool:
-        return bool(self.headers.get("DHT-Found") != "false")
+        return self.headers.get("dht-found") != "false"
 
     def is_of_node(self) -> bool:
         """Reports whether this came from a node, and not from a proxy that wants the user to log in."""
-        kind = self.headers.get_content_type()
-        is_busy = kind == "text/plain" and "Retry-After" in self.headers
-        return is_busy or kind == "application/x-ndjson" or "DHT-Served-By" in self.headers
+        kind = self.headers.get("content-type", "text/plain")
+        is_busy = kind.startswith("text/plain") and "retry-after" in self.headers
+        return is_busy or kind.startswith(_NDJSON) or "dht-served-by" in self.headers
 
     def version(self) -> int:
         # Proxies that compress put something around the number, or remove it. No value has the version 0.
-        tag = re.search(r"\d+", self.headers.get("ETag", ""))
+        tag = re.search(r"\d+", self.headers.get("etag", ""))
         return int(tag[0]) if tag else 0
+
+    def ttl(self) -> Optional[int]:
+        return int(self.headers["dht-ttl"]) if "dht-ttl" in self.headers else None
 
     def record(self, key: str) -> Optional[Record]:
         if not self.found():
             return None
-        ttl = self.headers.get("DHT-TTL")
-        return Record(key, self.body, self.version(), int(ttl) if ttl else None, self.headers["Content-Type"])
+        media_type = self.headers.get("content-type", "application/octet-stream")
+        return Record(key, self.body, self.version(), self.ttl(), media_type)
 
     def only_line(self) -> _Answer:
         """Returns the answer to the line of a batch that has only one."""
         try:
             line = json.loads(self.body)
             if line.get("found") is False:
-                self.headers["DHT-Found"] = "false"
-                return self
+                return self._replace(headers={**self.headers, "dht-found": "false"})
             return self._replace(status=line["status"], body=line.get("detail", "").encode())
         except (ValueError, KeyError, AttributeError):
-            return _Answer(self.node, 0, b"the response is from a proxy, not from a node")
-
-    def lines(self) -> Generator[dict[str, Any], None, None]:
-        """Yields the lines of a stream until it ends or breaks."""
-        assert self.stream is not None
-        with self.stream, contextlib.suppress(OSError, http.client.HTTPException):
-            while (line := _read(self.stream.readline, b"\n")) is not None:
-                if not line.endswith(b"\n"):  # It is incomplete.
-                    return
-                yield json.loads(line)
-            yield _TOO_LONG
+            return _Answer(self.node, 0, _FROM_PROXY)
 
 
 class _Nodes:
-    """The nodes of a cluster. One is asked until it fails, then the next one.
+    """The nodes of a cluster. One is used until it fails, then the next one.
 
-    Each request names the cluster. A node that has left this cluster answers 421 and does nothing. Otherwise
-    it would carry the request out alone, and the cluster would never know.
+    Each request names the cluster. A node that has left this cluster responds with 421 and does nothing.
+    Otherwise it would run the request alone, and the cluster would never know.
     """
 
-    def __init__(self, addresses: Iterable[str], token: str, ca: str, timeout: float) -> None:
-        usual = "https://" if ca else "http://"
-        urls = [address if "://" in address else usual + _complete(address) for address in addresses]
-        tls: Optional[ssl.SSLContext] = None
-        if any(url.startswith("https://") for url in urls):  # Then no node gets the token without TLS.
-            tls = ssl.create_default_context(cafile=ca or None)
-            if _setting("DHT_CERT"):
-                tls.load_cert_chain(_setting("DHT_CERT"), _setting("DHT_KEY") or None)
+    def __init__(self, addresses: Iterable[str], token: str, ca: str, timeout: float,
+                 network: type[_Network]) -> None:
+        urls = [_url(address, "https" if ca else "http") for address in addresses]
         self.timeout = timeout
+        # If one address has https://, no node gets the token without TLS.
+        self.network = network(any(url.startswith("https://") for url in urls), ca)
         self._addresses = list(dict.fromkeys(url.partition("://")[2].rstrip("/") for url in urls))
         self._token = token
-        self._connections = _Connections(tls)
-        self._turn = 0  # index of the node that is asked
-        self._reached = False  # A node has answered.
-        # The ID of the cluster. An answer to "*" tells it. But the first one of several nodes may have left.
+        self._turn = 0  # index of the node in use
+        self._reached = False  # A node has responded.
+        # The ID of the cluster. A response to "*" has it. But the first one of several nodes may have left.
         self._cluster = "" if len(self._addresses) > 1 else "*"
         self._may_move = True  # If all nodes are in another cluster, requests go there.
 
+    def __str__(self) -> str:
+        scheme = "https" if self.network.tls else "http"
+        return ", ".join(repr(f"{scheme}://{address}") for address in self._addresses)
+
     def in_one_cluster(self) -> _Nodes:
-        """Returns the same nodes for requests that must all be carried out in the same cluster."""
+        """Returns the same nodes for requests that must all run in the same cluster."""
         nodes = copy.copy(self)
         nodes._may_move = False
         return nodes
 
-    def ask(self, request: _Request, timeout: float = 0) -> _Answer:
-        """Sends a request to one node after another until one of them has carried it out or refused it."""
-        timeout = timeout or self.timeout
+    async def ask(self, request: _Request, timeout: float = 0) -> _Answer:
+        """Sends a request to one node after another until one of them has run or refused it."""
+        # A long poll would hold its slot for long, and the renewal of a lock must not queue.
+        slots = None if request.wait or request.idempotent else self.network.slots()
+        if slots is None:
+            return await self._retry(request, timeout or self.timeout)
+        async with slots:
+            return await self._retry(request, timeout or self.timeout)
+
+    async def _retry(self, request: _Request, timeout: float) -> _Answer:
         until = time.monotonic() + timeout + request.wait
         # If a node hangs, there must be time for the others.
-        patience = request.wait + (timeout / 4 if request.may_repeat() else timeout)
+        per_attempt = request.wait + (timeout / 4 if request.may_repeat() else timeout)
         repeated = False
         elsewhere: dict[str, str] = {}  # nodes that are in other clusters
         for attempts in itertools.count(1):
-            answer = None if self._cluster else self._find_cluster()
+            answer = None if self._cluster else await self._find_cluster()
             if answer is None or request.is_read():  # Any node may have the value, also if none is ready.
-                node = self._addresses[self._turn]
-                answer = self._attempt(node, request, max(0.1, min(patience, until - time.monotonic())))
+                limit = max(0.1, min(per_attempt, until - time.monotonic(), _MAX_TIMEOUT))
+                answer = await self._attempt(self._addresses[self._turn], request, limit)
             answer = answer._replace(repeated=repeated)
             repeated = repeated or answer.sent
             self._reached = self._reached or answer.sent or answer.status > 0
@@ -627,31 +1054,35 @@ class _Nodes:
             asked_all = attempts % len(self._addresses) == 0
             are_wrong = asked_all and not self._reached  # the addresses
             is_last = are_wrong or time.monotonic() > until or not answer.allows_another(request)
-            self.leave(answer.node, pause=asked_all and not is_last)
+            await self.leave(answer.node, pause=asked_all and not is_last)
             if is_last:
                 raise answer.error(request)
         raise AssertionError("the loop has no end")
 
-    def leave(self, node: str, pause: bool = True) -> None:
-        """Makes the next request go to the next node, unless another thread has done so."""
+    async def leave(self, node: str, pause: bool = True) -> None:
+        """Makes the next request go to the next node, unless another request has done so."""
         if self._addresses[self._turn] == node:
             self._turn = (self._turn + 1) % len(self._addresses)
-        if pause:
-            time.sleep(random.uniform(0.1, 0.3))  # Clients that lose a node together come back one by one.
+        if pause:  # Clients that lose a node together come back one by one.
+            await self.network.sleep(random.uniform(0.1, 0.3))
 
-    def _find_cluster(self) -> Optional[_Answer]:
+    async def pause_since(self, begun: float) -> None:
+        """Keeps a loop from spinning if a proxy responds at once instead of letting the request wait."""
+        await self.network.sleep(max(0, begun + 0.2 - time.monotonic()))
+
+    async def _find_cluster(self) -> Optional[_Answer]:
         """Learns the cluster from a node that is ready. If none is, the answer of one says why.
 
         A node that has left its cluster is not ready.
         """
         clusters = set()
         for _ in self._addresses:
-            answer = self._attempt(self._addresses[self._turn], _Request("GET", "/readyz"), 1)
+            answer = await self._attempt(self._addresses[self._turn], _Request("GET", "/readyz"), 1)
             if answer.is_success() or answer.is_refusal():  # A proxy may refuse this path.
                 self._cluster = answer.cluster()
                 return None
             clusters.add(answer.cluster() if answer.status else "")
-            self.leave(answer.node, pause=False)
+            await self.leave(answer.node, pause=False)
         if len(clusters) > 1 or "" in clusters:
             return answer._replace(sent=False)  # The caller's request was not sent.
         self._cluster = clusters.pop()
@@ -667,101 +1098,412 @@ class _Nodes:
             raise TableError(reason, _ELSEWHERE)
         self._cluster = clusters.pop()
 
-    def _attempt(self, node: str, request: _Request, patience: float) -> _Answer:
+    async def _attempt(self, node: str, request: _Request, timeout: float) -> _Answer:
         """Sends a request to one node."""
-        headers = {**request.headers, "Prefer": "handling=lenient"}  # A missing key is no error.
+        host = node.partition("/")[0]
+        try:
+            connection = await self.network.take(host, min(timeout, 5))
+        except OSError as error:
+            return _Answer(node, 0, f"cannot connect: {error}".encode(), sent=False)
+        with contextlib.ExitStack() as cleanup:
+            # Also after Ctrl-C or a cancellation: a node drops a waiting write when its connection closes.
+            cleanup.callback(connection.close)
+            try:
+                with contextlib.suppress(BrokenPipeError, ConnectionResetError):
+                    # If the node refuses a large value before it has all of it, its response is there.
+                    connection.send(self._head(node, request), request.body, timeout)
+                response = _Response(connection)
+                await response.read_head(request.method, timeout)
+                answer = _Answer(node, response.status, headers=response.headers)
+                # Some proxies send 503 if a node breaks the connection, which may be after a write.
+                is_clear = answer.is_success() or answer.status == HTTPStatus.SERVICE_UNAVAILABLE
+                if is_clear and not answer.is_of_node() and request.path != "/readyz":
+                    return _Answer(node, 0, _FROM_PROXY)
+                if request.stream and answer.is_success():
+                    cleanup.pop_all()
+                    return answer._replace(stream=response)
+                answer = answer._replace(body=await response.read_all(timeout))
+            except (OSError, ValueError) as error:
+                return _Answer(node, 0, f"no response: {error}".encode())
+            if response.keeps_connection and answer.status != HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
+                cleanup.pop_all()
+                self.network.put_back(host, connection)
+        return answer.only_line() if request.deletes and answer.is_success() else answer
+
+    def _head(self, node: str, request: _Request) -> bytes:
+        host, slash, folder = node.partition("/")  # A proxy may have the nodes in a folder.
+        headers = {
+            "Host": re.sub(r"%.*]", "]", host if host.isascii() else host.encode("idna").decode()),  # no zone
+            "Accept-Encoding": "identity",
+            "Prefer": "handling=lenient",  # A missing key is no error.
+            **request.headers,
+        }
+        if request.method in ("POST", "PATCH"):
+            headers["Content-Length"] = str(len(request.body))
         if request.wait:
-            headers["Prefer"] += f", wait={math.ceil(min(request.wait, 3600))}"
+            headers["Prefer"] += f", wait={math.ceil(request.wait)}"
         if self._cluster:
             headers["DHT-Cluster"] = self._cluster
         if self._token:
             headers["Authorization"] = "Bearer " + self._token
-        if request.stream:
-            headers["Connection"] = "close"  # so the connection ends together with the answer
-        host, slash, folder = node.partition("/")  # A proxy may have the nodes in a folder.
+        fields = "".join(f"{name}: {text}\r\n" for name, text in headers.items())
+        line = f"{request.method} {slash}{folder}{request.path} HTTP/1.1\r\n"
+        return f"{line}{fields}\r\n".encode(errors="surrogateescape")
+
+
+class _Response:
+    """Reads a response of HTTP/1.1 (RFC 9112). A truncated one raises OSError, a malformed one ValueError."""
+
+    def __init__(self, connection: _Connection) -> None:
+        self.status = 0
+        self.headers: dict[str, str] = {}
+        self.keeps_connection = False
+        self.ended = False  # lines has nothing more
+        self._connection = connection
+        self._buffer = bytearray()
+        self._left: float = 0  # bytes of the body or the chunk; inf: until the connection closes
+        self._is_chunked = False  # and the body has not ended
+        self._in_trailer = False
+        self._unfinished = bytearray()  # the start of the body's next line
+
+    def close(self) -> None:
+        self._connection.close()
+
+    async def read_head(self, method: str, timeout: float) -> None:
+        while self.status < 200:  # skips interim responses
+            start = re.match(r"HTTP/1\.(\d) (\d{3})", await self._read_line(timeout))
+            if not start:
+                raise ValueError("the server does not speak HTTP: check the address, and https://")
+            self.status, self.headers = int(start[2]), {}
+            while line := await self._read_line(timeout):
+                name, _, text = line.partition(":")
+                self.headers.setdefault(name.lower(), text.strip(" \t"))
+                if len(self.headers) > 200:
+                    raise ValueError("too many headers")
+        if method != "HEAD" and self.status not in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED):
+            self._is_chunked = self.headers.get("transfer-encoding", "").lower() == "chunked"
+            if not self._is_chunked:
+                length = self.headers.get("content-length", "")
+                self._left = int(length) if length.isdecimal() else math.inf
+        closes = "close" in self.headers.get("connection", "").lower() or self._left == math.inf
+        self.keeps_connection = start is not None and start[1] == "1" and not closes
+
+    async def read_all(self, timeout: float) -> bytes:
+        pieces, size = [], 0
+        while piece := await self._read(timeout):
+            pieces.append(piece)
+            size += len(piece)
+            if size > _MAX_BYTES:
+                raise ValueError(_TOO_LONG["detail"])
+        return b"".join(pieces)
+
+    async def lines(self, timeout: float) -> Optional[list[dict[str, Any]]]:
+        """Reads once, and returns the lines of JSON that this completes.
+
+        It returns None if nothing has arrived. That ends the stream, unless the timeout is 0.
+        """
+        if self.ended:
+            return None
+        piece = b""
         try:
-            connection = self._connections.take(host, min(patience, 5))
-        except OSError as error:
-            return _Answer(node, 0, f"cannot connect: {error}".encode(), sent=False)
-        plug = connection.sock
-        plug.settimeout(min(patience, 24 * 3600))  # A socket takes 24 days at most.
+            piece = await self._read(timeout)
+        except (OSError, ValueError) as error:
+            if timeout == 0 and isinstance(error, socket.timeout):
+                return None
+        if not piece:
+            self.ended = True
+            return None
+        *complete, rest = piece.split(b"\n")
+        self._unfinished += complete[0] if complete else rest
+        if len(self._unfinished) > _MAX_BYTES:
+            self.ended = True
+            return [_TOO_LONG]
+        lines = []
+        if complete:
+            complete[0], self._unfinished = bytes(self._unfinished), bytearray(rest)
         try:
-            with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-                # If the node refuses a large value before it has all of it, its answer is there.
-                connection.request(request.method, slash + folder + request.path, request.body, headers)
-            response = connection.getresponse()
-            answer = _Answer(node, response.status, headers=response.headers)
-            # Some proxies answer 503 if a node breaks the connection, which may be after a write.
-            is_clear = answer.is_success() or answer.status == http.client.SERVICE_UNAVAILABLE
-            if is_clear and not answer.is_of_node() and request.path != "/readyz":
-                connection.close()
-                return _Answer(node, 0, b"the response is from a proxy, not from a node")
-            if request.stream and answer.is_success():
-                plug.settimeout(_SILENCE)
-                return answer._replace(stream=response)
-            body = _read(response.read)
-            if body is None:
-                connection.close()
-                return _Answer(node, 0, _TOO_LONG["detail"].encode())
-            if response.length:  # read(size) does not report this itself.
-                raise http.client.IncompleteRead(b"", response.length)
-            answer = answer._replace(body=body)
-        except (OSError, http.client.HTTPException) as error:
-            connection.close()
-            return _Answer(node, 0, f"no response: {error!r}".encode())
-        if connection.sock is not None:  # The node keeps it open.
-            self._connections.idle[os.getpid(), host].append(connection)
-        return answer.only_line() if request.deletes and answer.is_success() else answer
+            for line in complete:
+                lines.append(json.loads(line))
+        except ValueError:  # A proxy has put its error page into the stream.
+            self.ended = True
+        return lines
+
+    async def _read(self, timeout: float) -> bytes:
+        """Returns the next piece of the body, or nothing at its end. It may be called after a timeout."""
+        while self._is_chunked and self._left == 0:
+            line = await self._read_line(timeout)
+            if self._in_trailer:
+                self._is_chunked = bool(line)
+            elif line:  # not the line break after a chunk
+                self._left = int(line.partition(";")[0], 16)
+                self._in_trailer = self._left == 0
+        if self._left < 0:
+            raise ValueError("a chunk has a negative size")
+        if self._left > 0 and not self._buffer:
+            self._buffer += await self._connection.receive(timeout)
+            if not self._buffer and self._left != math.inf:
+                raise ConnectionError("the connection closed before the end of the response")
+        piece = bytes(self._buffer[:int(min(self._left, len(self._buffer)))])
+        del self._buffer[:len(piece)]
+        self._left -= len(piece)
+        return piece
+
+    async def _read_line(self, timeout: float) -> str:
+        while (end := self._buffer.find(b"\n")) < 0:
+            if len(self._buffer) > 64 << 10:
+                raise ValueError("a header is too long")
+            data = await self._connection.receive(timeout)
+            if not data:
+                raise ConnectionError("the connection closed")
+            self._buffer += data
+        line = self._buffer[:end].rstrip(b"\r").decode(errors="replace")
+        del self._buffer[:end + 1]
+        return line
 
 
-class _Connections:
-    """Connections to nodes that can be used again."""
+class _Connection(abc.ABC):
+    @abc.abstractmethod
+    def send(self, head: bytes, body: bytes, timeout: float) -> None: ...
 
-    def __init__(self, tls: Optional[ssl.SSLContext]) -> None:
-        self._tls = tls
-        self.idle: dict[tuple[int, str], list[http.client.HTTPConnection]] = {}  # by process and host:port
+    @abc.abstractmethod
+    async def receive(self, timeout: float) -> bytes:
+        """Returns what has arrived, or nothing if the peer has closed. It may raise socket.timeout."""
 
-    def __del__(self) -> None:
-        for connection in itertools.chain.from_iterable(self.idle.values()):
-            connection.close()
+    @abc.abstractmethod
+    def close(self) -> None: ...
 
-    def take(self, host: str, patience: float) -> http.client.HTTPConnection:
-        """Returns an idle connection, or a new one."""
-        idle = self.idle.setdefault((os.getpid(), host), [])
+
+class _Network(abc.ABC):
+    """A pool of connections, and all else that differs between blocking calls and asyncio."""
+
+    def __init__(self, tls: bool, ca: str) -> None:
+        self._idle: dict[Hashable, dict[str, list[_Connection]]] = {}  # by owner and host:port
+        self._ca = ca and os.path.abspath(ca)
+        self.tls = ssl.create_default_context(cafile=ca or None) if tls else None
+        if self.tls and _setting("DHT_CERT"):
+            self.tls.load_cert_chain(_setting("DHT_CERT"), _setting("DHT_KEY") or None)
+
+    def __reduce__(self) -> tuple[type[_Network], tuple[bool, str]]:
+        return type(self), (self.tls is not None, self._ca)  # Sockets and TLS contexts cannot be pickled.
+
+    async def take(self, host: str, timeout: float) -> _Connection:
+        """Returns an idle connection that the node has not closed, or a new one."""
+        idle = self._idle.get(self._owner(), {}).get(host, [])
         with contextlib.suppress(IndexError):  # when none is left
             while True:
-                connection = idle.pop()
-                if _is_open(connection.sock):
-                    return connection
-                connection.close()
-        if self._tls is None:
-            connection = http.client.HTTPConnection(host, timeout=patience)
-        else:
-            connection = http.client.HTTPSConnection(host, timeout=patience, context=self._tls)
-        connection.connect()
-        return connection
+                with contextlib.ExitStack() as cleanup, contextlib.suppress(OSError):
+                    connection = idle.pop()
+                    cleanup.callback(connection.close)
+                    try:
+                        await connection.receive(0)
+                    except socket.timeout:
+                        cleanup.pop_all()
+                        return connection
+        url = urlsplit("//" + host)
+        return await self._connect(url.hostname or "", url.port or (443 if self.tls else 80), timeout)
+
+    def put_back(self, host: str, connection: _Connection) -> None:
+        self._idle.setdefault(self._owner(), {}).setdefault(host, []).append(connection)
+
+    async def close(self) -> None:
+        self._close_idle(self._owner())
+        await self.sleep(0)  # An event loop closes sockets in its next turn.
+
+    def _close_idle(self, owner: Hashable) -> None:
+        for idle in list(self._idle.pop(owner, {}).values()):
+            with contextlib.suppress(IndexError):
+                while True:
+                    idle.pop().close()
+
+    @abc.abstractmethod
+    def _owner(self) -> Hashable:
+        """Identifies the callers that can share connections."""
+
+    @abc.abstractmethod
+    async def _connect(self, host: str, port: int, timeout: float) -> _Connection: ...
+
+    @abc.abstractmethod
+    async def sleep(self, seconds: float) -> None: ...
+
+    def slots(self) -> Optional[asyncio.Semaphore]:
+        """Returns the limit on concurrent requests, if there is one."""
+        return None
 
 
-_ELSEWHERE = http.HTTPStatus.MISDIRECTED_REQUEST  # The node is in another cluster, and has done nothing.
-_LONGEST_WAIT = 50  # seconds; many proxies end a request after 60
-_SILENCE = 45  # seconds that a feed may be silent; a node sends a line every 15
+class _BlockingNetwork(_Network):
+    def __del__(self) -> None:
+        for owner in list(self._idle):
+            self._close_idle(owner)
+
+    def _owner(self) -> Hashable:
+        return os.getpid()
+
+    async def _connect(self, host: str, port: int, timeout: float) -> _Connection:
+        plain = socket.create_connection((host, port), timeout)
+        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return _BlockingConnection(self.tls.wrap_socket(plain, server_hostname=host) if self.tls else plain)
+
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+
+class _BlockingConnection(_Connection):
+    def __init__(self, connected: socket.socket) -> None:
+        self._socket = connected
+
+    def send(self, head: bytes, body: bytes, timeout: float) -> None:
+        self._socket.settimeout(timeout)
+        for data in [head + body] if len(body) < 64 << 10 else [head, body]:  # one packet, or no copy
+            self._socket.sendall(data)
+
+    async def receive(self, timeout: float) -> bytes:
+        self._socket.settimeout(timeout)
+        try:
+            return self._socket.recv(64 << 10)
+        except (BlockingIOError, ssl.SSLWantReadError):  # with a timeout of 0
+            raise socket.timeout("timed out") from None
+
+    def close(self) -> None:
+        self._socket.close()
+
+
+class _AsyncNetwork(_Network):
+    def __init__(self, tls: bool, ca: str) -> None:
+        super().__init__(tls, ca)
+        self._slots: dict[asyncio.AbstractEventLoop, asyncio.Semaphore] = {}
+
+    def _owner(self) -> Hashable:
+        return asyncio.get_running_loop()
+
+    async def _connect(self, host: str, port: int, timeout: float) -> _Connection:
+        connecting = asyncio.get_running_loop().create_connection(_AsyncConnection, host, port, ssl=self.tls)
+        try:
+            return (await asyncio.wait_for(connecting, timeout))[1]
+        except asyncio.TimeoutError:
+            raise socket.timeout("timed out") from None
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    def slots(self) -> asyncio.Semaphore:
+        # Without a limit, gather() of ten thousand calls would open as many connections.
+        loop = asyncio.get_running_loop()
+        if loop not in self._slots:
+            for closed in [other for other in list(self._slots) if other.is_closed()]:
+                self._slots.pop(closed, None)
+                self._idle.pop(closed, None)
+            self._slots[loop] = asyncio.Semaphore(64)
+        return self._slots[loop]
+
+
+class _AsyncConnection(_Connection, asyncio.Protocol):
+    """A protocol and not a stream, whose reads cannot return only what has arrived."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._received: list[bytes] = []
+        self._closed = False
+        self._error: Optional[Exception] = None
+        self._changed = asyncio.Event()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+
+    def data_received(self, data: bytes) -> None:
+        if self._received:  # The reader is behind.
+            self._transport.pause_reading()
+        self._received.append(data)
+        self._changed.set()
+
+    def connection_lost(self, exc: Optional[Exception]) -> None:
+        self._closed, self._error = True, exc
+        self._changed.set()
+
+    def send(self, head: bytes, body: bytes, timeout: float) -> None:
+        self._transport.write(head + body)  # The timeout of the response covers the rest of the write.
+
+    async def receive(self, timeout: float) -> bytes:
+        if not self._received and not self._closed:
+            self._changed.clear()
+            self._transport.resume_reading()
+            timer = self._loop.call_later(timeout, self._changed.set)
+            try:
+                await self._changed.wait()
+            finally:
+                timer.cancel()
+        data, self._received = b"".join(self._received), []
+        if not data and self._error:
+            raise ConnectionError(self._error)
+        if not data and not self._closed:
+            raise socket.timeout("timed out")
+        return data
+
+    def close(self) -> None:
+        if not self._closed and not self._loop.is_closed():
+            self._transport.abort()
+
+
+_NDJSON = "application/x-ndjson"
+_ELSEWHERE = HTTPStatus.MISDIRECTED_REQUEST  # The node is in another cluster, and has done nothing.
+_LONG_POLL = 50  # seconds; many proxies end a request after 60
+_NODE_MAX_WAIT = 3600  # seconds; a node lets no request wait longer
+_MAX_TIMEOUT = 24 * 3600  # seconds; a socket takes 24 days at most
+_SILENCE = 45  # seconds that a stream may be silent; a watch gets a line every 15
 _MAX_BYTES = 193 << 20  # of a line or a whole body; no node sends more
 _TOO_LONG: dict[str, Any] = {  # takes the place of such a line, and of all after it
     "status": 0, "ended": True, "detail": f"the response is longer than the limit of {_MAX_BYTES >> 20} MiB",
 }
+_FROM_PROXY = b"the response is from a proxy, not from a node"
+_NOT_TRIED = TableError("not tried: an earlier write of this key may still take effect: read the key first",
+                        HTTPStatus.FAILED_DEPENDENCY)
 
 
-def _read(read: Callable[[int], bytes], end: Optional[bytes] = None) -> Optional[bytes]:
-    """Reads chunks until there are no more, or one has this end. Returns None beyond _MAX_BYTES."""
-    chunks, size = [], 0
-    while chunk := read(1 << 20):
-        chunks.append(chunk)
-        size += len(chunk)
-        if size > _MAX_BYTES:
-            return None
-        if end and chunk.endswith(end):
-            break
-    return b"".join(chunks)
+# Arguments. What could be taken for something else is refused before a request is sent.
+
+def _seconds(name: str, duration: Any) -> float:
+    if isinstance(duration, timedelta):
+        return duration.total_seconds()
+    if isinstance(duration, bool) or not hasattr(duration, "__float__") or math.isnan(duration):
+        raise TypeError(f"{name} is {duration!r}: give seconds or a timedelta")
+    return float(duration)
+
+
+def _deadline(name: str, duration: Optional[_Time]) -> float:
+    return math.inf if duration is None else time.monotonic() + _seconds(name, duration)
+
+
+def _seconds_until(moment: float) -> int:
+    """Returns how long one long poll may wait."""
+    return math.ceil(max(0, min(_LONG_POLL, moment - time.monotonic())))
+
+
+def _integer(name: str, number: object) -> int:
+    if not re.fullmatch(r"\s*[+-]?[0-9]+\s*", f"{number}"):
+        raise TypeError(f"{name} is {number!r}: give an integer")
+    return int(f"{number}")
+
+
+def _bounds(low: Optional[int], high: Optional[int]) -> dict[str, int]:
+    return {name: _integer(name, bound) for name, bound in (("min", low), ("max", high)) if bound is not None}
+
+
+def _bytes(value: object) -> bytes:
+    if isinstance(value, str):
+        return value.encode()
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return bytes(value)
+    raise TypeError(f"the value is of type {type(value).__name__}: encode it as bytes or str")
+
+
+def _header(name: str, text: str) -> str:
+    if re.search(r"[\x00-\x08\x0a-\x1f\x7f]", text):
+        raise ValueError(f"{name} has a line break or another control character")  # It may be a secret.
+    return text
+
+
+def _condition(version: Optional[int], absent: bool = False) -> dict[str, str]:
+    headers = {} if version is None else {"If-Match": f'"{_integer("version", version)}"'}
+    return {**headers, "If-None-Match": "*"} if absent else headers
 
 
 def _trimmed(text: str) -> str:
@@ -773,34 +1515,18 @@ def _setting(name: str) -> str:
     return _trimmed(os.environ.get(name, ""))
 
 
-def _complete(address: str) -> str:
-    """Returns host:port for an address that may have only one of them."""
-    if ":" in address:
-        return address
-    return f"localhost:{address}" if address.isdecimal() else f"{address}:9876"
-
-
-def _is_open(plug: socket.socket) -> bool:
-    """Reports whether the node has not closed an idle connection."""
-    plug.settimeout(0)
-    try:
-        plug.recv(1)
-    except (BlockingIOError, ssl.SSLWantReadError):
-        return True
-    except OSError:
-        pass
-    return False
-
-
-def _seconds_until(moment: Optional[float]) -> int:
-    """Returns how long one request may wait. None is a moment that never comes."""
-    left = _LONGEST_WAIT if moment is None else min(_LONGEST_WAIT, moment - time.monotonic())
-    return max(0, math.ceil(left))
-
-
-def _pause_since(begun: float) -> None:
-    """Keeps a loop from spinning if a proxy answers at once instead of letting the request wait."""
-    time.sleep(max(0, begun + 0.2 - time.monotonic()))
+def _url(address: str, scheme: str) -> str:
+    """Returns the URL of an address, which may lack the scheme, the host or the port."""
+    if re.match(r"(\w+://)?[^/]*@", address):
+        raise ValueError("an address has a user or a password: pass the token as token= or in DHT_TOKEN")
+    if ":" not in address:
+        address = f"localhost:{address}" if address.isdecimal() else f"{address}:9876"
+    given, _, rest = address.rpartition("://")
+    url = f"{given.lower() or scheme}://{rest}"
+    with contextlib.suppress(ValueError):  # for a bad port
+        if urlsplit(url).port != 0 and urlsplit(url).hostname and not re.search(r"[\x00-\x20]", url):
+            return url
+    raise ValueError(f"{address!r} is not an address: give host:port or https://host:port")
 
 
 def _path(key: str) -> str:
@@ -810,13 +1536,11 @@ def _path(key: str) -> str:
 
 
 def _query(**parameters: str) -> str:
-    return urlencode({name: text for name, text in parameters.items() if text}, errors="surrogateescape")
+    given = {name: text for name, text in parameters.items() if text not in ("", None)}
+    return urlencode(given, errors="surrogateescape")
 
 
-def _condition(version: Optional[int], absent: bool = False) -> dict[str, str]:
-    headers = {} if version is None else {"If-Match": f'"{version}"'}
-    return {**headers, "If-None-Match": "*"} if absent else headers
-
+# The lines of listings, watches and batches.
 
 def _text(line: Mapping[str, Any], name: str) -> str:
     """Returns a text from a line of JSON. What is not UTF-8 is in base64 there."""
@@ -825,30 +1549,58 @@ def _text(line: Mapping[str, Any], name: str) -> str:
     return base64.b64decode(line[name + "64"]).decode(errors="surrogateescape")
 
 
+def _key_or_prefix(line: Mapping[str, Any]) -> str:
+    return _text(line, "prefix" if "prefix" in line or "prefix64" in line else "key")
+
+
 def _record(line: Mapping[str, Any]) -> Record:
     value = line["value"].encode() if "value" in line else base64.b64decode(line["value64"])
     record = Record(_text(line, "key"), value, int(line["etag"]), line.get("ttl"))
     return record._replace(media_type=line["type"]) if "type" in line else record
 
 
-def _line(operation: Op) -> bytes:
-    """Returns the line of a batch for an operation."""
-    key = operation.key.encode(errors="surrogateescape")
-    line: dict[str, Any] = {"op": operation.op, "key64": base64.b64encode(key).decode()}
+def _kind(operation: Union[Op, Add]) -> str:
+    return "add" if isinstance(operation, Add) else operation.op
+
+
+def _keeps_ttl(operation: Union[Op, Add]) -> bool:
+    """Reports whether this is a put with ttl="keep". No line can say that, so it is sent alone."""
+    return _kind(operation) == "put" and operation.ttl == "keep"
+
+
+def _fields(operation: Union[Op, Add]) -> dict[str, Any]:
+    """Checks an operation, and returns the fields of its line. Bytes are not yet in base64."""
+    if not isinstance(operation.key, str):
+        raise TypeError(f"a key is of type {type(operation.key).__name__}: give a str")
+    fields: dict[str, Any] = {"op": _kind(operation), "key64": operation.key.encode(errors="surrogateescape")}
+    if operation.ttl is not None and not _keeps_ttl(operation):
+        seconds = _seconds("ttl", operation.ttl)
+        fields["ttl"] = math.ceil(seconds) if 0 < seconds < math.inf else -1  # 0 would never expire.
+    if isinstance(operation, Add):
+        return {**fields, "by": _integer("by", operation.by), **_bounds(operation.min, operation.max)}
+    if operation.op == "add":
+        raise TypeError("an add in a batch is dht.Add(key, by)")
     if operation.op == "put":
-        line["value64"] = base64.b64encode(operation.value).decode()
-    if operation.ttl is not None:
-        line["ttl"] = math.ceil(operation.ttl) or -1  # 0 would never expire. -1 is refused.
+        fields["value64"] = _bytes(operation.value)
     if operation.media_type:
-        line["type"] = operation.media_type
+        fields["type"] = _header("media_type", operation.media_type)
     for name, condition in _condition(operation.version, operation.absent).items():
-        line[name.lower()] = condition
-    return json.dumps(line).encode() + b"\n"
+        fields[name.lower()] = condition
+    return fields
 
 
-def _result(operation: Op, line: Mapping[str, Any]) -> Result:
-    """Returns the result of an operation that a batch has carried out."""
+def _line(operation: Union[Op, Add]) -> bytes:
+    fields = _fields(operation)
+    for name in fields.keys() & {"key64", "value64"}:
+        fields[name] = base64.b64encode(fields[name]).decode()
+    return json.dumps(fields).encode() + b"\n"
+
+
+def _result(operation: Union[Op, Add], line: Mapping[str, Any]) -> Result:
+    """Returns the result of an operation that has succeeded."""
     found = line.get("found", True)
+    if isinstance(operation, Add):
+        return int(line["value"])
     if operation.op == "get":
         return _record({**line, "key": operation.key}) if found else None
     return int(line["etag"]) if operation.op == "put" else bool(found)

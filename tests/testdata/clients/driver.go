@@ -8,7 +8,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,23 +24,35 @@ type request struct {
 	Call  string
 	Table struct {
 		Nodes   []string
+		Token   string
 		Timeout float64
 	}
-	Args struct {
-		ID                 int
-		Key, Value, Prefix string
-		TTL                float64
-		Version            client.Version
-		Absent             bool
-		By                 int64
-		Min, Max           *int64
-	}
+	Args arguments
+}
+
+// arguments are those of a call, or of an operation in a batch.
+type arguments struct {
+	ID                                int
+	Op, Key, Value, Prefix, MediaType string
+	TTL                               any // seconds, "keep" or "none"
+	Wait                              float64
+	Version                           client.Version
+	Absent                            bool
+	By                                int64
+	Min, Max                          *int64
+	Operations                        []arguments
+}
+
+func (a *arguments) ttl() time.Duration {
+	s, _ := a.TTL.(float64)
+	return seconds(s)
 }
 
 var (
 	mu      sync.Mutex // for all below
 	clients = make(map[string]*client.Client)
 	locks   = make(map[int]*client.Lock) // by the id of the call
+	waits   = make(map[int]func())       // the same; each cancels the wait for a lock
 	output  = json.NewEncoder(os.Stdout)
 )
 
@@ -63,6 +77,8 @@ func execute(r *request) {
 	switch err := run(ctx, clientOf(r), r); {
 	case errors.Is(err, client.ErrLockLost):
 		end = "LockLost"
+	case errors.Is(err, context.Canceled):
+		end = "Cancelled"
 	case errors.Is(err, client.ErrCondition):
 		end = "ConditionFailed"
 	case errors.Is(err, client.ErrUnknown):
@@ -79,6 +95,7 @@ func clientOf(r *request) *client.Client {
 	name := fmt.Sprint(r.Table)
 	if clients[name] == nil {
 		clients[name] = client.New(r.Table.Nodes[0], r.Table.Nodes[1:]...)
+		clients[name].Token = r.Table.Token
 	}
 	return clients[name]
 }
@@ -96,23 +113,34 @@ func report(id int, name string, value any) {
 // run makes a call and reports its results.
 func run(ctx context.Context, c *client.Client, r *request) error {
 	a := &r.Args
-	condition := client.Condition{IfAbsent: a.Absent, IfVersion: a.Version}
+	condition := client.Condition{IfAbsent: a.Absent, IfVersion: a.Version, Wait: seconds(a.Wait)}
 	var result any
 	var err error
 	switch r.Call {
 	case "get":
 		var v client.Value
 		if v, err = c.Get(ctx, a.Key); v.Found {
-			result = json.RawMessage(fmt.Sprintf(`{"key":%q,"value":%q,"version":%d,"ttl":null}`, a.Key, v.Bytes, v.Version))
+			result = json.RawMessage(fmt.Sprintf(`{"key":%q,"value":%s,"version":%d,"ttl":null}`, a.Key, quoted(v.Bytes), v.Version))
 		}
 	case "put":
-		result, err = c.Put(ctx, a.Key, []byte(a.Value), client.PutOptions{Condition: condition})
+		result, err = c.Put(ctx, a.Key, []byte(a.Value), client.PutOptions{Condition: condition, TTL: a.ttl(), KeepTTL: a.TTL == "keep", MediaType: a.MediaType})
+	case "media-type":
+		var v client.Value
+		v, err = c.Get(ctx, a.Key)
+		result = v.MediaType
+	case "retry-after":
+		_, _, refusal := c.Add(ctx, a.Key, a.By, client.AddOptions{Max: a.Max})
+		result = refusal.(*client.Error).TTL.Seconds()
+	case "print":
+		result = fmt.Sprintf("%v %+[1]v %#[1]v %v %#[2]v", c, *c)
+	case "batch":
+		result, err = batch(ctx, c, a.Operations)
 	case "add":
-		result, _, err = c.Add(ctx, a.Key, a.By, client.AddOptions{Min: a.Min, Max: a.Max, TTL: seconds(a.TTL)})
+		result, _, err = c.Add(ctx, a.Key, a.By, client.AddOptions{Min: a.Min, Max: a.Max, TTL: a.ttl()})
 	case "delete":
 		result, err = c.Delete(ctx, a.Key, condition)
 	case "renew":
-		err = c.Renew(ctx, a.Key, seconds(a.TTL), condition)
+		err = c.Renew(ctx, a.Key, a.ttl(), condition)
 	case "keys":
 		keys := []string{}
 		for one, failure := range c.List(ctx, client.Listing{Prefix: a.Prefix}) {
@@ -123,7 +151,7 @@ func run(ctx context.Context, c *client.Client, r *request) error {
 		result, err = c.Count(ctx, a.Prefix)
 	case "follow":
 		return follow(ctx, c, r)
-	case "lock", "held", "unlock":
+	case "lock", "held", "unlock", "cancel":
 		return lock(ctx, c, r)
 	default:
 		panic(r.Call)
@@ -132,6 +160,40 @@ func run(ctx context.Context, c *client.Client, r *request) error {
 		report(r.ID, "value", result)
 	}
 	return err
+}
+
+func quoted(text []byte) []byte {
+	quoted, _ := json.Marshal(string(text))
+	return quoted
+}
+
+// batch returns the results of puts and adds.
+func batch(ctx context.Context, c *client.Client, all []arguments) (results []any, err error) {
+	var operations []record.Operation
+	for _, a := range all {
+		o := record.Operation{Op: a.Op, Record: record.Record{Key: a.Key, TTL: a.ttl(), Type: a.MediaType}, Min: a.Min, Max: a.Max}
+		if a.Op == "add" {
+			o.By = &a.By
+		} else {
+			o.Value = []byte(a.Value)
+		}
+		operations = append(operations, o)
+	}
+	for a, err := range c.Batch(ctx, slices.Values(operations)) {
+		switch {
+		case err != nil:
+			return nil, err
+		case a.Status == http.StatusPreconditionFailed:
+			results = append(results, "ConditionFailed")
+		case a.Status != http.StatusOK:
+			results = append(results, "TableError")
+		case a.Value != nil:
+			results = append(results, json.RawMessage(a.Value))
+		default:
+			results = append(results, a.Version)
+		}
+	}
+	return results, nil
 }
 
 // follow reports each state of a prefix that has one key.
@@ -149,15 +211,21 @@ func follow(ctx context.Context, c *client.Client, r *request) error {
 
 func lock(ctx context.Context, c *client.Client, r *request) error {
 	mu.Lock()
-	l := locks[r.Args.ID]
+	l, cancel := locks[r.Args.ID], waits[r.Args.ID]
 	mu.Unlock()
 	switch r.Call {
 	case "held":
 		report(r.ID, "value", l.Context().Err() == nil)
 	case "unlock":
 		_ = l.Unlock(ctx) // the call "lock" tells whether the lock was lost
+	case "cancel":
+		cancel()
 	default:
-		l, err := c.Lock(context.Background(), r.Args.Key, seconds(r.Args.TTL))
+		ctx, cancel := context.WithCancel(context.Background())
+		mu.Lock()
+		waits[r.ID] = cancel
+		mu.Unlock()
+		l, err := c.Lock(ctx, r.Args.Key, r.Args.ttl())
 		if err != nil {
 			return err
 		}

@@ -2,8 +2,10 @@
 
 const tables = {}
 const locks = {} // id of the call -> the lock, and a function that ends its task
+const waits = {} // id of the call -> what aborts its wait for a lock
 
 const shown = result => {
+	if (typeof result === "bigint") return `BIGINT${result}`
 	if (result instanceof Error) return result.name
 	return result?.bytes ? { key: result.key, value: result.text, version: result.version, ttl: result.ttl ?? null } : result
 }
@@ -18,7 +20,15 @@ async function* run(table, id, call, args, tell) {
 	const { key, value, by, ttl, prefix, seen, ...options } = args
 	if (call === "put") yield await table.put(key, value, { ttl, ...options })
 	else if (call === "add") yield await table.add(key, by, { ttl, ...options })
-	else if (call === "renew") yield await table.renew(key, ttl, options)
+	else if (call === "retry-after") yield await table.add(key, by, { ttl, ...options }).catch(error => error.ttl)
+	else if (call === "media-type") yield (await table.get(key)).mediaType
+	else if (call === "print") yield (await import("node:util")).inspect(table, { showHidden: true, depth: null })
+	else if (call === "count-under-lock") await table.lock(key, () => table.add(prefix))
+	else if (call === "cancel") waits[options.id].abort(Object.assign(new Error(), { name: "Cancelled" }))
+	else if (call === "sleep") {
+		const awake = Date.now
+		Date.now = () => awake() + options.seconds * 1000
+	} else if (call === "renew") yield await table.renew(key, ttl, options)
 	else if (call === "wait") {
 		const record = seen && { ...seen, text: seen.value, bytes: new TextEncoder().encode(seen.value) }
 		yield await table.wait(key, record, options)
@@ -30,10 +40,11 @@ async function* run(table, id, call, args, tell) {
 			yield Object.fromEntries([...records].map(([key, record]) => [key, record.text]))
 		}
 	} else if (call === "lock") {
+		const { signal } = waits[id] = new AbortController()
 		await table.lock(key, lock => new Promise(unlock => {
 			locks[id] = { lock, unlock }
 			tell({ id, value: lock.token })
-		}), { ttl, ...options })
+		}), { ttl, signal, ...options })
 	} else if (call === "held") yield locks[options.id].lock.held
 	else if (call === "unlock") locks[options.id].unlock()
 	else yield await table[call](key, options) // get, delete
@@ -56,6 +67,6 @@ export async function answer(Table, { id, table, call, args }, tell) {
 if (globalThis.process) {
 	const { Table } = await import(process.argv[2])
 	const { createInterface } = await import("node:readline")
-	const tell = line => process.stdout.write(JSON.stringify(line) + "\n")
+	const tell = line => process.stdout.write(JSON.stringify(line).replace(/"BIGINT(-?\d+)"/g, "$1") + "\n")
 	for await (const line of createInterface({ input: process.stdin })) answer(Table, JSON.parse(line), tell)
 }

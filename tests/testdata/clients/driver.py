@@ -3,15 +3,67 @@
     {"id":1,"table":{"nodes":["localhost:9876"],"timeout":60},"call":"put","args":{"key":"k","value":"v"}}
 
 Each result is a line {"id":1,"value":…}, and the last line of a call is {"id":1,"end":"the error, if any"}.
+With the argument "asyncio", it calls an AsyncTable.
 """
+import asyncio
+import concurrent.futures
+import inspect
 import json
 import sys
 import threading
+import time
 
 import dht
 
 tables = {}
 locks = {}  # id of the call -> the lock, and an event that ends its block
+pending = {}  # id of the call -> its task in the event loop
+current = threading.local()  # has the id of the call
+loop = asyncio.new_event_loop()
+
+
+class Awaited:
+    """An AsyncTable or AsyncLock that the threads of the calls use as a Table or Lock."""
+
+    def __init__(self, inner):
+        self.inner = inner
+
+    def __getattr__(self, name):
+        member = getattr(self.inner, name)
+        return (lambda *a, **k: self.adapt(member(*a, **k))) if callable(member) else member
+
+    def __enter__(self):
+        return self.adapt(self.inner.__aenter__())
+
+    def __exit__(self, *error):
+        return self.adapt(self.inner.__aexit__(*error))
+
+    def adapt(self, result):
+        if isinstance(result, dht.AsyncLock):
+            return Awaited(result)
+        if inspect.isasyncgen(result):
+            return self.iterate(result)
+        id = current.id
+
+        async def wait():
+            pending[id] = asyncio.current_task()
+            return await result
+        return asyncio.run_coroutine_threadsafe(wait(), loop).result()
+
+    def iterate(self, results):
+        try:
+            while True:
+                yield self.adapt(results.__anext__())
+        except StopAsyncIteration:
+            pass
+
+
+def operation(op, **fields):
+    return dht.Add(**fields) if op == "add" else dht.Op(op, **renamed(fields))
+
+
+def renamed(args):
+    return {"media_type" if name == "mediaType" else name: value for name, value in args.items()}
 
 
 def shown(result):
@@ -23,17 +75,30 @@ def shown(result):
 
 def run(table, id, call, args):
     if call == "put":
-        yield table.put(args.pop("key"), args.pop("value").encode(), **args)
+        yield table.put(**renamed(args))
     elif call == "get":
         yield table.read(**args)
+    elif call == "media-type":
+        yield table.read(**args).media_type
+    elif call == "retry-after":
+        try:
+            table.add(**args)
+        except dht.ConditionFailed as error:
+            yield error.ttl
+    elif call == "print":
+        yield repr(getattr(table, "inner", table))
+    elif call == "cancel":
+        loop.call_soon_threadsafe(pending[args["id"]].cancel)
+    elif call == "sleep":
+        awake = time.time
+        time.time = lambda: awake() + args["seconds"]
     elif call == "wait":
         seen = args.pop("seen")
         yield table.wait(seen=seen and dht.Record(**{**seen, "value": seen["value"].encode()}), **args)
     elif call in ("keys", "records"):
         yield [shown(one) for one in getattr(table, call)(**args)]
     elif call == "batch":
-        operations = [dht.Op(**{**one, "value": one.get("value", "").encode()}) for one in args["operations"]]
-        yield [shown(result) for result in table.batch(operations)]
+        yield [shown(result) for result in table.batch([operation(**one) for one in args["operations"]])]
     elif call == "follow":
         for values in table.follow(**args):
             yield {key: value.decode() for key, value in values.items()}
@@ -46,7 +111,7 @@ def run(table, id, call, args):
         yield locks[args["id"]][0].held
     elif call == "unlock":
         locks[args["id"]][1].set()
-    else:  # count, delete, renew
+    else:  # add, count, delete, renew
         yield getattr(table, call)(**args)
 
 
@@ -56,18 +121,24 @@ def tell(**line):
 
 
 def answer(id, table, call, args):
-    end = ""
+    current.id, end = id, ""
     try:
         name = json.dumps(table)
         if name not in tables:
-            tables[name] = dht.Table(*table.pop("nodes"), **table)
+            nodes = table.pop("nodes")
+            is_async = "asyncio" in sys.argv
+            new = Awaited(dht.AsyncTable(*nodes, **table)) if is_async else dht.Table(*nodes, **table)
+            tables.setdefault(name, new)
         for result in run(tables[name], id, call, args):
             tell(id=id, value=shown(result))
+    except concurrent.futures.CancelledError:
+        end = "Cancelled"
     except Exception as error:
         end = f"{type(error).__name__}: {error}"
     tell(id=id, end=end)
 
 
 if __name__ == "__main__":
+    threading.Thread(target=loop.run_forever, daemon=True).start()
     for line in sys.stdin:
         threading.Thread(target=answer, kwargs=json.loads(line), daemon=True).start()

@@ -1,0 +1,112 @@
+// Tests what only the JavaScript client has, against the node in DHT_ADDR. See sdk_methods_test.go.
+
+import assert from "node:assert/strict"
+import { once } from "node:events"
+import { createServer } from "node:http"
+import { test } from "node:test"
+
+const { Table, TableError } = await import(process.argv[2])
+const table = new Table()
+
+/** Starts a server that the test closes, and returns its URL. */
+async function serve(t, handler) {
+	const server = createServer(handler).listen(0, "127.0.0.1")
+	t.after(() => server.close().closeAllConnections())
+	await once(server, "listening")
+	return new URL(`http://127.0.0.1:${server.address().port}`)
+}
+
+// JavaScript would turn any value into a string, such as "[object Object]", and ignore unknown options.
+test("refuses what it would take for something else", async () => {
+	for (const [call, message] of [
+		[() => table.put("k", { a: 1 }), /JSON.stringify/],
+		[() => table.put("k", Promise.resolve(1)), /JSON.stringify/],
+		[() => table.put("k", 7), /JSON.stringify/],
+		[() => table.put("k", "v", 30), /30 is not an option/],
+		[() => table.put("k", "v", { TTL: 30 }), /TTL is not an option/],
+		[() => table.put("k", "v", { ttl: new Date() }), /give seconds/],
+		[() => table.put("k", "v", { ttl: "30s later" }), /give seconds/],
+		[() => table.put("k", "v", { ttl: "" }), /give seconds/],
+		[() => table.add("k", 2 ** 60), /bigint/],
+		[() => table.delete("k", 7), /7 is not an option/],
+		[() => table.renew("k", 30, { versoin: 7 }), /versoin is not an option/],
+		[() => table.renew("k"), /give seconds/],
+		[() => table.wait("k", null, 5), /5 is not an option/],
+		[() => table.wait("k", "old value"), /version of seen/],
+		[() => table.lock("k", () => 1, 60), /60 is not an option/],
+		[() => table.lock("k", { ttl: 60 }), /needs a task/],
+		[() => table.keys("k", 10).next(), /10 is not an option/],
+		[() => table.keys(0).next(), /give a string/],
+		[() => table.records("k", { delimiter: "/" }).next(), /delimiter is not an option/],
+		[() => table.follow("k", { ttl: 1 }).next(), /ttl is not an option/],
+		[() => table.batch([{ op: "put", key: "k", value: "", tll: 3 }]), /tll is not an option/],
+		[() => table.batch([{ op: "put", key: "k", value: undefined }]), /JSON.stringify/],
+		[() => table.batch([{ op: "add", key: "k", value: "5" }]), /give by/],
+		[() => new Table({ token: "s3cret" }), /options follow them/],
+		[() => new Table("localhost", "s3cret"), /^a string is not an option/],
+	]) await assert.rejects(async () => call(), { name: "TypeError", message }, String(call))
+	assert.equal(await table.get("k"), null)
+})
+
+test("checks an array before it sends any of it", async t => {
+	const operations = [{ op: "add", key: t.name }, { op: "add", key: t.name }, { op: "put", key: t.name, value: 7 }]
+	await assert.rejects(table.batch(operations), TypeError)
+	const [first, second, third] = await table.batch(operations.values())
+	assert.deepEqual([first, second, third.constructor], [1, 2, TableError])
+})
+
+test("takes nodes as URLs", async t => {
+	const url = await serve(t, (_, response) => response.writeHead(200, { "DHT-Served-By": "b" }).end("from b"))
+	for (const nodes of [url, [url], new Set([url.host])]) assert.equal((await new Table(nodes).get("k"))?.text, "from b")
+})
+
+test("takes times as text", async t => {
+	assert.equal(await table.lock(t.name, lock => lock.held, { ttl: "30", wait: "1m" }), true)
+	await table.put(t.name, "v", { ttl: "2d" })
+	assert.equal(Math.round((await table.get(t.name)).ttl / 86400), 2)
+})
+
+test("adds bigints", async t => {
+	assert.equal(await table.add(t.name, 2n ** 62n + 1n, { max: 2n ** 62n + 1n }), 2n ** 62n + 1n)
+	assert.deepEqual(await table.batch([{ op: "add", key: t.name, by: -(2n ** 62n) }]), [1])
+})
+
+test("asks for no longer a wait than fetch lasts", async t => {
+	let prefer
+	const url = await serve(t, (request, response) => {
+		prefer = request.headers.prefer
+		response.writeHead(200, { "DHT-Served-By": "b" }).end()
+	})
+	await new Table(url).put("k", "v", { absent: true, wait: 330 })
+	assert.match(prefer, /wait=240$/)
+})
+
+test("aborts every method", async t => {
+	let control
+	const hanging = new Table(await serve(t, () => control.abort("enough")))
+	for (const call of [
+		signal => hanging.get("k", { signal }),
+		signal => hanging.put("k", "v", { signal }),
+		signal => hanging.add("k", 1, { signal }),
+		signal => hanging.delete("k", { signal }),
+		signal => hanging.renew("k", 5, { signal }),
+		signal => hanging.wait("k", null, { signal }),
+		signal => hanging.keys("", { signal }).next(),
+		signal => hanging.records("", { signal }).next(),
+		signal => hanging.count("", { signal }),
+		signal => hanging.batch([{ op: "get", key: "k" }], { signal }),
+		signal => hanging.follow("", { signal }).next(),
+		signal => hanging.lock("k", () => {}, { signal }),
+	]) {
+		control = new AbortController()
+		await assert.rejects(call(control.signal), reason => reason === "enough", String(call))
+	}
+})
+
+test("follows large values", async t => {
+	const value = Uint8Array.from({ length: 3 << 20 }, (_, i) => i)
+	for await (const records of table.follow(t.name)) {
+		if (records.size === 0) await table.batch([{ op: "put", key: t.name, value }])
+		else return assert.ok(Buffer.from(value).equals(records.get(t.name).bytes))
+	}
+})

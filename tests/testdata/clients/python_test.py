@@ -1,0 +1,187 @@
+"""Tests what only the Python client has, against the node in DHT_ADDR. See sdk_methods_test.go."""
+
+import asyncio
+import contextlib
+import os
+import pickle
+import signal
+import socket
+import sys
+import threading
+import time
+import unittest
+import warnings
+from datetime import timedelta
+
+import dht
+
+
+class Server:
+    """Sends one of these responses on each connection, a byte at a time, and closes it."""
+
+    def __init__(self, *responses):
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
+        threading.Thread(target=self.serve, args=responses, daemon=True).start()
+
+    def serve(self, *responses):
+        with self.listener:
+            for response in responses:
+                with self.listener.accept()[0] as connection, contextlib.suppress(OSError):
+                    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    connection.recv(1 << 16)
+                    for i in range(len(response)):
+                        connection.send(response[i:i + 1])
+
+
+class TableTest(unittest.TestCase):
+    def setUp(self):
+        self.table, self.key = dht.Table(), self.id()
+        self.addCleanup(self.table.close)
+
+    def test_takes_text_and_timedelta(self):
+        with dht.Table(timeout=timedelta(minutes=1)) as table:
+            table.put(self.key, "é", ttl=timedelta(days=2))
+            record = table.read(self.key)
+            self.assertEqual((record.text, round(record.ttl / 86400)), ("é", 2))
+            table.renew(self.key, None)
+        self.assertIsNone(table.read(self.key).ttl)
+        self.assertEqual((self.key in table, "nobody" in table), (True, False))
+
+    def test_is_pickled_with_open_connections(self):
+        self.table[self.key] = b"v"
+        self.assertEqual(pickle.loads(pickle.dumps(self.table))[self.key], b"v")
+        secure = pickle.loads(pickle.dumps(dht.Table("https://localhost:1", token="s3cret")))
+        self.assertEqual(repr(secure), "Table('https://localhost:1')")
+        error = pickle.loads(pickle.dumps(dht.Unknown("why", 504)))
+        self.assertEqual((type(error), str(error), error.status), (dht.Unknown, "why", 504))
+
+    def test_blocks_also_inside_an_event_loop(self):
+        async def main():
+            self.table[self.key] = b"v"
+            return list(self.table.keys(self.key))
+        self.assertEqual(asyncio.run(main()), [self.key])
+
+    def test_reads_each_framing(self):
+        head = b"HTTP/1.1 200 OK\r\nConnection: close\r\nDHT-Served-By: a\r\n"
+        chunked = head + b"Transfer-Encoding: chunked\r\n\r\n2;x=y\r\nab\r\n1\r\nc\r\n"
+        whole = head + b"Content-Length: 3\r\n\r\nabc"
+        for responses in [
+            [whole], [head + b"\r\nabc"], [chunked + b"0\r\nA: b\r\n\r\n"],
+            [b"HTTP/1.1 103 Early Hints\r\nLink: <a>\r\n\r\n" + whole],
+            [chunked.replace(b"ab", b"xx"), whole[:-1], b"SSH-2.0\r\n", whole],  # The first three are retried.
+        ]:
+            self.assertEqual(dht.Table(Server(*responses).address).get("k"), b"abc")
+            self.assertEqual(asyncio.run(dht.AsyncTable(Server(*responses).address).get("k")), b"abc")
+
+    def test_checks_a_list_before_it_sends_any_of_it(self):
+        operations = [dht.Add(self.key), dht.Add(self.key), dht.Op("put", self.key, None)]
+        self.assertRaises(TypeError, self.table.batch, operations)
+        self.assertIsNone(self.table.get(self.key))
+        first, second, third = self.table.batch(iter(operations))
+        self.assertEqual((first, second, type(third)), (1, 2, dht.TableError))
+
+    def test_reports_writes_if_the_source_of_a_batch_fails(self):
+        def operations():
+            yield from [dht.Add(self.key), dht.Add(self.key)]
+            raise dht.TableError("a listing has failed")
+        self.assertRaises(dht.Unknown, self.table.batch, operations())
+
+    def test_lock_excludes_threads_that_share_it(self):
+        lock, outcomes = self.table.lock(self.key, wait=0.1), []
+
+        def enter():
+            try:
+                with lock:
+                    outcomes.append(lock.token)
+            except dht.ConditionFailed:
+                outcomes.append("busy")
+
+        with lock:
+            token = lock.token
+            other = threading.Thread(target=enter, daemon=True)
+            other.start()
+            other.join(60)
+            self.assertEqual((outcomes, lock.held, lock.token), (["busy"], True, token))
+        self.assertFalse(lock.held)
+        enter()
+        self.assertGreater(outcomes[1], token)
+
+    def test_forked_child_does_not_release_lock(self):
+        child = None
+        try:
+            with self.table.lock(self.key) as lock, warnings.catch_warnings():
+                warnings.simplefilter("ignore", DeprecationWarning)  # of a fork with threads
+                child = os.fork()
+                if child == 0:
+                    sys.exit(int(lock.held))
+                self.assertEqual(os.waitpid(child, 0)[1], 0)
+                self.assertEqual(self.table.read(self.key).version, lock.token)
+        except SystemExit as exit:
+            os._exit(exit.code)
+        finally:
+            if child == 0:
+                os._exit(2)
+
+    def test_interrupted_wait_closes_its_connection(self):
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            rest = []
+
+            def node():
+                with listener.accept()[0] as connection:
+                    listener.close()
+                    connection.recv(1 << 16)
+                    signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+                    connection.settimeout(30)
+                    rest.append(connection.recv(1))
+
+            signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell may have made it ignored.
+            table = dht.Table(f"127.0.0.1:{listener.getsockname()[1]}")
+            thread = threading.Thread(target=node)
+            try:
+                thread.start()
+                with table.lock(self.key):
+                    pass
+            except KeyboardInterrupt:
+                thread.join()  # while the exception keeps the frames alive, as in a notebook
+        self.assertEqual(rest, [b""])
+
+
+class AsyncTableTest(unittest.TestCase):
+    def test_many_calls_share_few_connections(self):
+        async def main():
+            async with dht.AsyncTable() as table:
+                files = len(os.listdir("/dev/fd"))
+                sums = await asyncio.gather(*(table.add(self.id()) for _ in range(300)))
+                self.assertLessEqual(len(os.listdir("/dev/fd")), files + 64)
+                self.assertEqual(sorted(sums), list(range(1, 301)))
+            self.assertLessEqual(len(os.listdir("/dev/fd")), files)
+        asyncio.run(main())
+
+    def test_lock_excludes_tasks_that_share_it(self):
+        async def increment(table, lock):
+            async with lock:
+                await table.put(self.id(), await table.get(self.id(), b"") + b"x")
+
+        async def main():
+            async with dht.AsyncTable() as table:
+                lock = table.lock(self.id() + "/lock")
+                await asyncio.gather(*(increment(table, lock) for _ in range(5)))
+                return await table.get(self.id())
+        self.assertEqual(asyncio.run(main()), b"xxxxx")
+
+    def test_follows_large_values(self):
+        value = os.urandom(3 << 20)
+
+        async def main():
+            async with dht.AsyncTable() as table:
+                states = table.follow(self.id())
+                self.assertEqual(await states.__anext__(), {})
+                await table.put(self.id(), value)
+                time.sleep(0.05)  # The watch's connection fills up.
+                self.assertTrue(await states.__anext__() == {self.id(): value})
+                await states.aclose()
+        asyncio.run(main())
+
+
+unittest.main()
