@@ -9,7 +9,7 @@ package partition
 type Level int
 
 // NewestLevel is the level of this release.
-const NewestLevel Level = 4
+const NewestLevel Level = 5
 
 // AddLevel introduces OpAdd, Op.KeepEnd, LogRecord.Sum, and the RPC that reports the progress of idle changefeeds.
 const AddLevel Level = 2
@@ -24,3 +24,6 @@ const SpreadLevel Level = 4
 // CapacityLevel introduces weights, replica limits, changes of settings, cancelling a leave, compacted logs, and
 // the RPC that counts keys.
 const CapacityLevel Level = 4
+
+// TxnLevel introduces transactions and idempotency keys (package txn), consistent backups, and Outcome.TTL.
+const TxnLevel Level = 5

@@ -42,9 +42,9 @@ func (pr *primary) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.Ba
 	inMemory := pr.store.InMemory()
 	for _, req := range batch.Requests {
 		switch {
-		case req.Read:
+		case req.Read && pr.isClear(routes, routes.PartitionOf(req.Op.Key)):
 			reads = append(reads, req)
-		case req.Op.Kind == partition.OpRenew:
+		case req.Read, req.Op.Kind == partition.OpRenew:
 			runSingly(req)
 		case !inMemory && req.Op.NeedsRecord():
 			afterReading = append(afterReading, req)

@@ -11,6 +11,7 @@ import (
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/txn"
 )
 
 // logState is the state of one partition's log, as a poll sees it.
@@ -104,7 +105,7 @@ func (cf *changefeeds) readPart(
 			part.State = rpc.Partial
 			return size
 		}
-		res, err := cf.primary.read(caller, routes, k.Key, maxValue)
+		res, err := cf.primary.readCommitted(caller, routes, part.Partition, k.Key, maxValue)
 		if err != nil {
 			part.State = rpc.Refused
 			return size
@@ -152,7 +153,7 @@ func (cf *changefeeds) changedKeys(
 		case part.At.Kind == rpc.AfterStamp && !rec.Import && rec.Stamp <= part.At.Stamp: // the client has this
 			// After a rollback the client may have been sent later entries, which the log no longer has.
 			records, covered = records[:0], rec.ID.Term >= partition.Term(routes.Table[part.Partition].LostAt())
-		case !bytes.HasPrefix(rec.Key, prefix):
+		case !bytes.HasPrefix(rec.Key, prefix), txn.IsHidden(rec.Key):
 		case rec.Kind != partition.EntryPut && !rec.Existed: // no change, for example a swept tombstone
 		default:
 			rec.Key = bytes.Clone(rec.Key)

@@ -12,6 +12,7 @@ import (
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/storage"
+	"pipelinedht/partition/txn"
 )
 
 // committer stores the core's writes by group commit.
@@ -37,6 +38,7 @@ type committer struct {
 	keep       func(partition.ID) bool // Config.KeepReplica
 	fail       func(error)             // stops the Host
 	woken      chan struct{}           // the core has writes
+	chores     chan func()             // see betweenCommits
 
 	// Only run uses these fields.
 	batch    *storage.Batch
@@ -72,7 +74,7 @@ var errDiskHung = errors.New("a write to the store has taken over 10 s: the disk
 func newCommitter(cfg *Config, core *lockedCore, rs *replicas, fail func(error)) *committer {
 	return &committer{
 		core: core, store: cfg.Store, generation: cfg.Generation, replicas: rs, keep: cfg.KeepReplica,
-		fail: fail, woken: make(chan struct{}, 1), batch: cfg.Store.NewBatch(),
+		fail: fail, woken: make(chan struct{}, 1), chores: make(chan func()), batch: cfg.Store.NewBatch(),
 		dropped: make(map[partition.ID]bool), kept: make(map[partition.ID]storage.Slot),
 	}
 }
@@ -89,6 +91,8 @@ func (c *committer) run(ctx context.Context) {
 			if err = c.probe(); err == nil {
 				err = c.dropUnkept()
 			}
+		case chore := <-c.chores:
+			chore()
 		case <-c.woken:
 			// Let runnable goroutines add their writes first: 15% more small writes a second.
 			runtime.Gosched()
@@ -99,6 +103,18 @@ func (c *committer) run(ctx context.Context) {
 		if err != nil {
 			c.fail(fmt.Errorf("store: %w", err))
 		}
+	}
+}
+
+// betweenCommits calls f while no batch is being built or stored. It returns false, without the call, if ctx is done.
+func (c *committer) betweenCommits(ctx context.Context, f func()) bool {
+	done := make(chan struct{})
+	select {
+	case c.chores <- func() { f(); close(done) }:
+		<-done
+		return true
+	case <-ctx.Done():
+		return false
 	}
 }
 
@@ -185,13 +201,13 @@ func (c *committer) add(w *replica.Write) error {
 		}
 		for _, s := range w.Chunk.Values {
 			c.batch.Put(slot, s)
-			c.addExpiry(state, s.Expires)
+			c.addExpiry(state, s.Key, s.Expires)
 		}
 		c.batch.SetMissing(slot, w.Missing)
 	}
 	for i := range w.Entries {
 		c.batch.Append(slot, &w.Entries[i], w.Commit)
-		c.addExpiry(state, w.Entries[i].Expires)
+		c.addExpiry(state, w.Entries[i].Key, w.Entries[i].Expires)
 	}
 	if w.Chunk == nil && len(w.Entries) == 0 {
 		c.batch.SetCommit(slot, w.Commit)
@@ -212,8 +228,12 @@ type batchedExpiry struct {
 }
 
 // addExpiry records the expiry of a value in the batch; 0: never.
-func (c *committer) addExpiry(state *replicaState, expiry partition.Time) {
-	if expiry != 0 {
+func (c *committer) addExpiry(state *replicaState, key []byte, expiry partition.Time) {
+	switch {
+	case expiry == 0:
+	case txn.IsHidden(key):
+		c.expiries = append(c.expiries, batchedExpiry{&state.nextReceipt, expiry})
+	default:
 		c.expiries = append(c.expiries, batchedExpiry{&state.nextExpiry, expiry})
 	}
 }

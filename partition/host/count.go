@@ -25,6 +25,7 @@ func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Cou
 	}
 	ctx, cancel := caller.WithTimeout(ls.timeout)
 	defer cancel()
+	blocked := ls.primary.awaitIntents(caller, routes, req.Partitions, keyRange{req.Prefix, (&partition.Listing{Prefix: req.Prefix}).End()})
 	if ls.workers.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: too many listings", partition.ErrUnavailable)
 	}
@@ -35,7 +36,10 @@ func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Cou
 		if len(req.Resume) == 0 {
 			s.After = req.After
 		}
-		records, err := ls.readPartition(caller, routes, &l, &s)
+		records, err := 0, blocked[s.Partition]
+		if err == nil {
+			records, err = ls.readPartition(caller, routes, &l, &s)
+		}
 		switch {
 		case err != nil && scanned == 0:
 			return err

@@ -19,6 +19,11 @@
 //	listing.go          pages of keys; count.go counts keys; readahead.go caches ranges for both
 //	snapshot.go         point-in-time reads of a partition, for backups
 //
+// Transactions (package txn has the protocol):
+//
+//	txn_steps.go        executes their steps; txn_barrier.go makes reads wait for intents
+//	txn_settle.go       finishes those whose coordinators are gone; txn_receipts.go deletes expired receipts
+//
 // Replication:
 //
 //	locked_core.go      the core and its lock
@@ -50,11 +55,12 @@
 //
 //	sender.run, committer.run, pacer.run, rescuer.run, expirer.run, chunkAdmission.run
 //	transfers.runChunked    starts a goroutine for each transfer
+//	settler.run             starts a goroutine for each transaction that it settles
 //	transfers.runRecovery   reads for recoveries; two goroutines
 //	Host.watchMap, Host.proposeChanges
 //	Host.logOwnHealth, Host.logDrops
 //	Host.tick               10 times a second: drives the core's timers, and enforces timeouts
-//	expirer.pruneIndex, sweeper.sweep, replicas.scrub, replicas.boundCompactedLogs    on timers of their own
+//	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, replicas.scrub, replicas.boundCompactedLogs    on timers
 //
 // Close stops them and waits. Each request from another node runs in its own goroutine (Host.Serve). Only small
 // reads in memory and blind writes start in the goroutine that reads the connection (Host.ServeAtOnce).

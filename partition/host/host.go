@@ -31,6 +31,8 @@ type Host struct {
 	degraded degradedNodes
 	expirer  *expirer
 	sweeper  *sweeper
+	settler  *settler
+	receipts *receiptSweeper
 
 	// These execute requests for the partitions of which this node is the primary.
 	primary     *primary
@@ -74,6 +76,7 @@ func Open(cfg Config) (*Host, error) {
 	h.Router = router.New(h.ctx, router.Config{
 		Self: cfg.Self, Incarnation: cfg.Incarnation, Net: cfg.Net, Local: h, CloseStamp: h.closeStamp,
 		UnservedErr: cfg.UnservedErr, Timeout: cfg.Timeout, TrustedWallClock: cfg.TrustedWallClock, Logger: cfg.Logger,
+		TTLClock: func() (partition.Time, error) { return h.ttlClock.now() },
 	})
 	h.core = newLockedCore(&cfg, found, ttlOffset, h.dispatch)
 	h.ttlClock = &ttlClock{core: h.core, store: cfg.Store, trustedWall: cfg.TrustedWallClock, savedOffset: ttlOffset}
@@ -133,6 +136,11 @@ func (h *Host) initWorkers() {
 		core: h.core, admits: cfg.AdmitChunk, currentMap: h.Map,
 		debt: cfg.Store.CompactionDebt, queue: newQueue[receivedChunk](),
 	}
+	h.settler = &settler{settle: h.Router.Settle, overdue: newQueue[[]replica.OverdueIntent](), logger: cfg.Logger}
+	h.receipts = &receiptSweeper{
+		store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock, routes: h.Routes,
+		oldestIntents: h.Router.OldestIntents, betweenCommits: h.committer.betweenCommits,
+	}
 	h.rescuer = &rescuer{
 		replicas: h.replicas, ttlNow: h.ttlClock.now, write: h.Router.Write, jobDone: h.core.jobDone,
 		logger: cfg.Logger, jobs: newQueue[replica.Job](),
@@ -144,10 +152,11 @@ func (h *Host) start() {
 	for _, run := range []func(context.Context){
 		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.pacer.run, h.rescuer.run, h.expirer.run,
 		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery, h.admission.run,
-		h.logOwnHealth, h.logDrops,
+		h.logOwnHealth, h.logDrops, h.settler.run,
 		every(tickInterval, h.tick),
 		every(pruneInterval, h.expirer.pruneIndex),
 		every(sweepInterval, h.sweeper.sweep),
+		every(receiptSweepInterval, h.receipts.sweep),
 		every(scrubInterval, h.replicas.scrub),
 		every(logBoundInterval, h.replicas.boundCompactedLogs),
 	} {
@@ -184,6 +193,9 @@ func (h *Host) tick(context.Context) {
 	h.core.do(func(core *replica.Node, now health.Instant) {
 		h.totals.countTick(now)
 		core.Tick(now)
+		if overdue := core.OverdueIntents(now); len(overdue) > 0 {
+			h.settler.overdue.push(overdue)
+		}
 		h.degraded.update(h.core.degradedLocked(now))
 	})
 	h.Tick()

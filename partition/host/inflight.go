@@ -74,8 +74,13 @@ func (ops *inflightOps) admit(caller rpc.Caller, p partition.ID, bytes int, writ
 	case ops.bytes > 0 && ops.bytes+size > maxInflightBytes:
 		return nil, errNodeFull
 	}
+	return ops.newOp(caller, p, size, write), nil
+}
+
+// newOp is admit without the limits.
+func (ops *inflightOps) newOp(caller rpc.Caller, p partition.ID, size int64, write bool) *inflightOp {
 	ops.lastTicket++
-	return &inflightOp{ticket: ops.lastTicket, partition: p, bytes: size, write: write, caller: caller}, nil
+	return &inflightOp{ticket: ops.lastTicket, partition: p, bytes: size, write: write, caller: caller}
 }
 
 // add registers w for the response to its ticket.
@@ -114,6 +119,10 @@ func (c *lockedCore) abandonWaits(shouldAbandon func(*inflightOp) bool) {
 			err = fmt.Errorf("%w: not all replicas have stored the write yet", partition.ErrUnknown)
 		}
 		c.mu.Lock()
+		if !w.finished { // if it only waits for a locked key, it leaves the queue, and is sure to have had no effect
+			c.node.Cancel(w.ticket, w.partition)
+			c.dispatchLocked()
+		}
 		w.finish(replica.Response{Err: err})
 		c.mu.Unlock()
 	}

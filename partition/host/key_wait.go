@@ -47,7 +47,7 @@ func (kw *keyWaits) await(caller rpc.Caller, routes *router.Routes, w *partition
 	defer kw.leave(pw, waiter)
 	if !known {
 		caller.Start = time.Now() // the client may have waited elsewhere for hours
-		res, err := kw.primary.read(caller, routes, w.Key, 0)
+		res, err := kw.primary.readCommitted(caller, routes, p, w.Key, 0)
 		stamp := res.Record.Stamp
 		res.Close()
 		if err != nil {

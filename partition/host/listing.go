@@ -60,6 +60,8 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 	}
 	ctx, cancel := caller.WithTimeout(ls.timeout)
 	defer cancel()
+	from, _ := l.Start(l.After)
+	blocked := ls.primary.awaitIntents(caller, routes, l.Partitions, keyRange{from, l.End()})
 	if ls.workers.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: too many listings", partition.ErrUnavailable)
 	}
@@ -84,7 +86,11 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 	// Read the clock once for all partitions. For a partition without matching keys it would be half of the cost.
 	now := ls.core.clock()
 	for i, p := range l.Partitions {
-		if err := ls.confirm(caller, routes, l, &streams[i], reads[i], now); err != nil {
+		err := blocked[p]
+		if err == nil {
+			err = ls.confirm(caller, routes, l, &streams[i], reads[i], now)
+		}
+		if err != nil {
 			req.Refused, req.RefusedErr = append(req.Refused, p), err
 			continue
 		}
@@ -134,7 +140,7 @@ func listedOf(key []byte, rec partition.Record, ttl time.Duration, maxBytes int)
 
 // readListed fetches a value that was left out, unless it is too large. It returns false if the key is gone.
 func (ls *listings) readListed(caller rpc.Caller, routes *router.Routes, item *partition.Listed) bool {
-	res, err := ls.primary.read(caller, routes, item.Key, maxListedValue)
+	res, err := ls.primary.readCommitted(caller, routes, routes.PartitionOf(item.Key), item.Key, maxListedValue)
 	if err != nil {
 		return true
 	}
@@ -238,7 +244,7 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) rangeRead {
 func (ls *listings) applyPending(
 	caller rpc.Caller, routes *router.Routes, l *partition.Listing, items []partition.Listed, key []byte,
 ) ([]partition.Listed, error) {
-	res, err := ls.primary.read(caller, routes, key, maxEagerValue)
+	res, err := ls.primary.readCommitted(caller, routes, routes.PartitionOf(key), key, maxEagerValue)
 	if err != nil {
 		return nil, err
 	}

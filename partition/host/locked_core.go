@@ -10,6 +10,7 @@ import (
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/storage"
+	"pipelinedht/partition/txn"
 )
 
 // lockedCore is the protocol core (replica.Node) with its lock. Most inputs go through do, and most queries through
@@ -223,4 +224,29 @@ func (c *lockedCore) proposeLocked(
 	}
 	c.inflight.add(w, done)
 	return w, out, err
+}
+
+// step passes a step of a transaction to the core, and adds it to done. After an error nothing took effect.
+func (c *lockedCore) step(
+	caller rpc.Caller, s *txn.Step, lookups replica.StepLookups, clear *clearTerm, done *sync.WaitGroup,
+) (w *inflightOp, err error) {
+	now, wall := c.clock(), c.wallStamp()
+	err = c.query(func(core *replica.Node) error {
+		if s.Kind == txn.Resolve || s.Kind == txn.Abort { // they free a key, whose queue may be what fills the limits
+			w = c.inflight.newOp(caller, s.Partition, 0, true)
+		} else if w, err = c.inflight.admit(caller, s.Partition, s.Size()+len(lookups.Key.Record.Value), true); err != nil {
+			return err
+		}
+		if s.Kind == txn.Prepare {
+			clear.Store(0)
+		}
+		if err := core.Step(w.ticket, s, lookups, now, wall); err != nil {
+			w = nil
+			return err
+		}
+		c.inflight.add(w, done)
+		c.dispatchLocked()
+		return nil
+	})
+	return w, err
 }

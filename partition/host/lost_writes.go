@@ -3,11 +3,13 @@ package host
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
+	"pipelinedht/partition/txn"
 )
 
 const rescueConcurrency = 16
@@ -80,6 +82,8 @@ func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 				ops = append(ops, partition.ImportOf(s.Key, &s.Record, now))
 			}
 		}
+		// An old intent would lock its key again, and a receipt has no version to import.
+		ops = slices.DeleteFunc(ops, func(op partition.Op) bool { return txn.IsHidden(op.Key) })
 		if err := forEachParallel(ctx, rescueConcurrency, ops, r.writeWithRetry); err != nil {
 			return err
 		}

@@ -35,6 +35,16 @@ type primary struct {
 // write's result. If the value has expired, it deletes it first. A value above maxBytes is left out.
 func (pr *primary) read(caller rpc.Caller, routes *router.Routes, key []byte, maxBytes int) (partition.Result, error) {
 	p := routes.PartitionOf(key)
+	if err := pr.awaitIntent(caller, routes, p, key); err != nil {
+		return partition.Result{}, err
+	}
+	return pr.readCommitted(caller, routes, p, key, maxBytes)
+}
+
+// readCommitted is read without the barrier of transactions, for callers that have passed it or need none.
+func (pr *primary) readCommitted(
+	caller rpc.Caller, routes *router.Routes, p partition.ID, key []byte, maxBytes int,
+) (partition.Result, error) {
 	for range maxAttempts {
 		res, err := pr.tryRead(routes, p, key, maxBytes)
 		if errors.Is(err, replica.ErrPending) {

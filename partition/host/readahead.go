@@ -8,6 +8,7 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/storage"
+	"pipelinedht/partition/txn"
 )
 
 // readAhead caches the key ranges that listings have read from one replica.
@@ -244,6 +245,9 @@ func (ra *readAhead) stored(write *replica.Write) {
 	}
 	for i := range write.Entries {
 		e := &write.Entries[i]
+		if txn.IsHidden(e.Key) {
+			continue
+		}
 		for _, w := range ra.windows {
 			if e.Kind == partition.EntryDelete {
 				w.remove(e.Key)

@@ -27,9 +27,11 @@ type replicas struct {
 
 // replicaState is the in-memory state of one replica.
 type replicaState struct {
-	slot       atomic.Uint64 // storage.Slot; 0: no replica. After init only the committer changes it
-	nextExpiry nextExpiry
-	readAhead  readAhead
+	slot        atomic.Uint64 // storage.Slot; 0: no replica. After init only the committer changes it
+	nextExpiry  nextExpiry
+	nextReceipt nextExpiry // the same for receipts
+	clearTerm   clearTerm
+	readAhead   readAhead
 }
 
 // init creates the states, once the first map has revealed the number of partitions.

@@ -33,6 +33,15 @@ func (h *Host) Execute(caller rpc.Caller, req rpc.Call) (err error) {
 			}
 		}
 		h.primary.batch(caller, routes, req)
+	case *rpc.Steps:
+		for _, s := range req.Steps {
+			h.pacer.wrote(opBytes(&s.Line.Op))
+		}
+		err = h.primary.steps(caller, routes, req.Steps)
+	case *rpc.Running:
+		req.Running = h.IsRunning(req.Attempt)
+	case *rpc.OldestIntents:
+		err = h.primary.oldestIntents(routes, req)
 	case *rpc.List:
 		err = h.listings.list(caller, routes, req)
 	case *rpc.Count:
@@ -109,7 +118,7 @@ func (h *Host) logInvalid(from partition.NodeID, err error) {
 // ServeAtOnce is the fast path of Serve. The goroutine that reads the connection calls it, so that requests which need
 // not wait for the store need no goroutine of their own:
 //
-//   - reads of small values in memory, unless the key has a pending write. It returns the reply.
+//   - reads of small values in memory, unless the key has a pending write or the partition an intent. It returns the reply.
 //   - blind writes, unless respond is nil. It passes the reply to respond later, from any goroutine.
 //
 // If taken is false, nothing has happened, and the request must go to Serve.
@@ -133,7 +142,11 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply 
 	if !ok || !h.cfg.Store.InMemory() {
 		return nil, false
 	}
-	res, err := h.primary.tryRead(routes, routes.PartitionOf(req.Key), req.Key, 0)
+	p := routes.PartitionOf(req.Key)
+	if !h.primary.isClear(routes, p) {
+		return nil, false
+	}
+	res, err := h.primary.tryRead(routes, p, req.Key, 0)
 	if err != nil {
 		return nil, false
 	}

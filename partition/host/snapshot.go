@@ -91,15 +91,19 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 // open opens a view of a partition's keys with a prefix. The view may contain uncommitted writes, which a failover
 // would undo, so open waits until they are committed.
 func (ss *snapshots) open(caller rpc.Caller, routes *router.Routes, p partition.ID, prefix []byte) (*openView, error) {
+	keys := keyRange{prefix, (&partition.Listing{Prefix: prefix}).End()}
+	if err := ss.primary.awaitIntents(caller, routes, []partition.ID{p}, keys)[p]; err != nil {
+		return nil, err
+	}
 	v := &openView{replicaView: ss.replicas.view(p), idleBudget: viewGracePeriod}
-	v.from, v.to = prefix, (&partition.Listing{Prefix: prefix}).End()
+	v.from, v.to = keys.from, keys.to
 	pending, err := ss.core.pending(routes, p, nil, nil, ss.core.clock())
 	for _, key := range pending {
 		if err != nil {
 			break
 		}
 		var res partition.Result
-		if res, err = ss.primary.read(caller, routes, key, 0); err == nil {
+		if res, err = ss.primary.readCommitted(caller, routes, p, key, 0); err == nil {
 			err = res.Close()
 		}
 	}

@@ -19,6 +19,7 @@ type Status struct {
 	Transfers    []TransferStatus // outgoing, in progress
 	Waiting      int              // in-flight operations, which wait for other replicas
 	WaitingBytes int64            // their bytes
+	Intents      int              // keys that transactions have locked at this node's primaries
 	LongestBatch time.Duration    // the slowest commit of a batch of writes
 	Totals       Totals           // since Open
 }
@@ -40,10 +41,11 @@ type TransferStatus struct {
 func (h *Host) Status() Status {
 	routes := h.Routes()
 	s := Status{Up: routes.Up, DamagedTotal: h.replicas.damages.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
+	s.Totals.TransactionRetries, s.Totals.TransactionsSettled = h.TransactionRetries(), h.settler.settled.Load()
 	h.core.mu.Lock()
 	defer h.core.mu.Unlock()
 	core := h.core.node.Status()
-	s.Serving, s.Damaged, s.LongestBatch = core.Serving, core.Damaged, core.LongestBatch
+	s.Serving, s.Damaged, s.Intents, s.LongestBatch = core.Serving, core.Damaged, core.Intents, core.LongestBatch
 	s.Waiting, s.WaitingBytes = len(h.core.inflight.byTicket), h.core.inflight.bytes
 	return s
 }
@@ -55,6 +57,9 @@ type Totals struct {
 	TransferBytes int64 // their size, with values
 	TakenOver     int64 // partitions that this node took over from a failed primary
 	LongestStall  int64 // the longest gap between ticks, in milliseconds; above 100, the process could not run
+
+	TransactionRetries  int64 // failed steps that this node has retried as coordinator
+	TransactionsSettled int64 // attempts that this node has finished in place of their coordinators
 }
 
 // totals are the running counters for Totals.

@@ -14,6 +14,7 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/storage"
+	"pipelinedht/partition/txn"
 )
 
 // chunkBytes is the usual size of a chunk.
@@ -41,7 +42,7 @@ type transfers struct {
 
 // add queues a job of the core. The core limits their number: a few transfers a node, and a few jobs a partition.
 func (ts *transfers) add(job replica.Job) {
-	if job.SingleChunk || job.Kind == replica.JobKeys || job.Kind == replica.JobLog {
+	if job.SingleChunk || job.Kind == replica.JobKeys || job.Kind == replica.JobLog || job.Kind == replica.JobIntents {
 		ts.recovery.push(job)
 	} else {
 		ts.chunked.push(job)
@@ -62,6 +63,9 @@ func (ts *transfers) runRecovery(ctx context.Context) {
 		case replica.JobLog:
 			records, err := ts.readLog(&job)
 			ts.jobDone(job, replica.JobResult{Records: records, Err: err})
+		case replica.JobIntents:
+			intents, err := ts.readIntents(job.Partition)
+			ts.jobDone(job, replica.JobResult{Intents: intents, Err: err})
 		}
 	}
 }
@@ -122,6 +126,18 @@ func (ts *transfers) readLog(job *replica.Job) ([]partition.LogRecord, error) {
 		ts.logger.Error("cannot read the log of a replica", "partition", job.Partition, "error", err)
 	}
 	return records, err
+}
+
+// readIntents reads the intents of a replica.
+func (ts *transfers) readIntents(p partition.ID) ([]partition.KeyState, error) {
+	view := ts.replicas.view(p)
+	view.hidden, view.from, view.to = true, []byte(txn.IntentPrefix), []byte(txn.ReceiptPrefix)
+	intents, _, err := view.next(nil, func(int, int) bool { return true })
+	if err = errors.Join(err, view.Close()); err != nil {
+		ts.replicas.reportDamage(p, view.slot, err)
+		ts.logger.Error("cannot read the intents of a replica", "partition", p, "error", err)
+	}
+	return intents, err
 }
 
 // sendNext builds the next chunk of a transfer and gives it to the core, which sends it. It returns the chunk's size,

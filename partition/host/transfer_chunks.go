@@ -58,11 +58,25 @@ func (t *transfer) next(from *replicas, limit int) (*replica.Chunk, error) {
 		chunk.Values, chunk.Last, err = t.nextDeltaValues(limit)
 		return chunk, err
 	}
-	chunk.Values, chunk.Last, err = t.view.next(t.after, func(size, _ int) bool { return size < limit })
-	if n := len(chunk.Values); n > 0 {
-		t.after = chunk.Values[n-1].Key
-	}
+	chunk.Values, chunk.Last, err = t.nextSnapshotValues(limit)
 	return chunk, err
+}
+
+// nextSnapshotValues reads the next records of a snapshot: first the users' keys, then the hidden ones.
+func (t *transfer) nextSnapshotValues(limit int) (values []partition.KeyState, last bool, err error) {
+	values, last, err = t.view.next(t.after, func(size, _ int) bool { return size < limit })
+	if n := len(values); n > 0 {
+		t.after = values[n-1].Key
+	}
+	if err != nil || !last || t.view.hidden {
+		return values, last, err
+	}
+	for i := range values {
+		limit -= stateSize(&values[i])
+	}
+	t.view.hidden, t.after = true, nil
+	hidden, last, err := t.nextSnapshotValues(limit)
+	return append(values, hidden...), last, err
 }
 
 // head reads the replica's log position and the log records that the receiver lacks, and sets up the cursor.

@@ -16,6 +16,7 @@ type replicaView struct {
 	*storage.View              // nil if slot is 0
 	slot          storage.Slot // 0: there is no replica, which reads like an empty one
 	from, to      []byte       // next reads only the keys in this range; nil: no bound
+	hidden        bool         // next reads intents and receipts, in place of users' keys
 }
 
 // view opens a view of a partition's replica. The caller closes it.
@@ -39,7 +40,11 @@ func (v *replicaView) next(after []byte, fits func(size, value int) bool) (state
 	if bytes.Compare(from, v.from) < 0 {
 		from = v.from
 	}
-	err = v.KeysBetween(v.slot, from, v.to, func(key []byte, rec partition.Record) bool {
+	scan := v.KeysBetween
+	if v.hidden {
+		scan = v.Hidden
+	}
+	err = scan(v.slot, from, v.to, func(key []byte, rec partition.Record) bool {
 		if !fits(size, len(rec.Value)+rec.LeftOut) {
 			last = false
 			return false

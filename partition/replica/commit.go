@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 )
 
 // waiter is a client request that waits for an entry to commit.
@@ -12,7 +13,8 @@ type waiter struct {
 	seq     partition.Seq // of the entry
 	ticket  Ticket
 	kind    waitKind
-	outcome partition.Outcome // for waitUnchanged
+	outcome partition.Outcome // for waitUnchanged; of a waitWrite only the TTL, which its entry lacks
+	reply   *txn.Reply        // for a step of a transaction
 }
 
 type waitKind uint8
@@ -35,6 +37,7 @@ func (p *primary) failWaiters() {
 		p.node.out.respond(Response{Ticket: w.ticket, Err: err})
 	}
 	p.waiters = nil
+	p.dropLocks()
 }
 
 // advanceCommit commits the entries that are durable at all required replicas, and responds to their waiters.
@@ -59,9 +62,12 @@ func (p *primary) advanceCommit() {
 		if p.pending[string(e.Key)] == seq {
 			delete(p.pending, string(e.Key))
 		}
-		if p.watched {
+		if p.watched && !txn.IsHidden(e.Key) {
 			p.node.out.ready.Committed = append(p.node.out.ready.Committed, CommittedEntry{p.id, e})
 		}
+	}
+	for len(p.resolving) > 0 && p.resolving[0].seq <= upto {
+		p.resolving = p.resolving[1:]
 	}
 	p.waiters = slices.DeleteFunc(p.waiters, func(w waiter) bool {
 		if w.seq > upto {
@@ -75,19 +81,20 @@ func (p *primary) advanceCommit() {
 
 // respondCommitted responds to a waiter whose entry has been committed.
 func (p *primary) respondCommitted(e *partition.Entry, w waiter) {
-	resp := Response{Ticket: w.ticket}
+	resp := Response{Ticket: w.ticket, Reply: w.reply}
 	switch {
 	case w.kind != waitWrite && !p.hasLeases(): // a response without an entry of its own is a read
 		resp.Err = ErrRetry
 	case w.kind == waitRead:
 		resp.Record = e.State()
-	case w.kind == waitUnchanged:
+	case w.kind == waitUnchanged && (w.reply == nil || !p.row.IsShort()):
 		resp.Outcome = w.outcome
 		resp.Outcome.Commit = p.log.Commit
 	case p.row.IsShort(): // the in-sync set has shrunk below the minimum meanwhile
 		resp.Err = partition.ErrUnknown
 	default:
 		resp.Outcome = outcomeOf(&e.LogRecord, p.log.Commit)
+		resp.Outcome.TTL = w.outcome.TTL
 	}
 	p.node.out.respond(resp)
 }

@@ -13,19 +13,11 @@ func (p *primary) evaluate(op *partition.Op, lookup *Lookup, wall partition.Stam
 	if out.Existed {
 		out.Stamp = lookup.Record.Stamp
 	}
-	e := partition.Entry{LogRecord: partition.LogRecord{
-		Op: op.ID, Key: op.Key, Existed: out.Existed, Stamp: max(wall, p.log.Stamp+1, p.node.m.Stamp+1),
-	}}
-	if Failpoint(assignClosed) {
-		e.Stamp = max(wall, p.log.Stamp+1)
-	}
+	e := partition.Entry{LogRecord: partition.LogRecord{Op: op.ID, Key: op.Key, Existed: out.Existed, Stamp: p.nextStamp(wall)}}
 	if op.TTL != 0 {
 		e.Expires = p.node.clock.expiry(op.TTL, p.node.now)
 	}
-	removal := partition.EntryDelete
-	if p.node.m.KeepsTombstones(p.node.cfg.Tombstones) {
-		removal = partition.EntryTombstone
-	}
+	removal := p.removalKind()
 	switch holds := op.Condition.Holds(out.Existed, lookup.Record.Stamp); {
 	case op.Kind == partition.OpImport || op.Kind == partition.OpImportDelete || op.Kind == partition.OpRestore:
 		p.evaluateImport(op, lookup, &e, &out)
@@ -57,6 +49,22 @@ func (p *primary) evaluate(op *partition.Op, lookup *Lookup, wall partition.Stam
 		return partition.Entry{}, out
 	}
 	return e, out
+}
+
+// nextStamp returns the timestamp of the next entry.
+func (p *primary) nextStamp(wall partition.Stamp) partition.Stamp {
+	if Failpoint(assignClosed) {
+		return max(wall, p.log.Stamp+1)
+	}
+	return max(wall, p.log.Stamp+1, p.node.m.Stamp+1)
+}
+
+// removalKind returns the kind of entry that deletes a key now.
+func (p *primary) removalKind() partition.EntryKind {
+	if p.node.m.KeepsTombstones(p.node.cfg.Tombstones) {
+		return partition.EntryTombstone
+	}
+	return partition.EntryDelete
 }
 
 // evaluateImport evaluates an import or a restore, which brings a record with its original timestamp.

@@ -19,6 +19,19 @@ const (
 	dropAnyone       failpoint = "drop anyone"        // shrink the in-sync set to one node without a second opinion
 	keepNothing      failpoint = "keep nothing"       // trim a log although a replica is offline
 
-	// WakeNobody belongs to package host, which the simulation here does not cover.
-	WakeNobody failpoint = "wake nobody" // wake no waiters when a key changes
+	// The rules of transactions, with their invariants in package txn.
+	ignoreLocks    failpoint = "ignore locks"    // T1: execute a single write although its key is locked
+	checkUnlocked  failpoint = "check unlocked"  // T1: take no lock for a check or a get
+	forgetIntents  failpoint = "forget intents"  // T2: serve without loading the intents
+	skipBarrier    failpoint = "skip barrier"    // T3: read without waiting for an intent
+	forgetAborts   failpoint = "forget aborts"   // T4: decide an attempt that was aborted
+	decideAnyTerm  failpoint = "decide any term" // T4: decide an attempt of an earlier term
+	ignoreReceipts failpoint = "ignore receipts" // T4: decide a request again
+	ignoreDeadline failpoint = "ignore deadline" // T5: decide an attempt after its deadline
+	splitPairs     failpoint = "split pairs"     // T8: send the entries of a pair apart
+	resolveAsNew   failpoint = "resolve as new"  // T9: append an intent's write as if its timestamp were new
+
+	// These belong to package host, which the simulation here does not cover.
+	WakeNobody     failpoint = "wake nobody"     // wake no waiters when a key changes
+	SweepUnsettled failpoint = "sweep unsettled" // T6: delete an expired receipt although an intent needs it
 )

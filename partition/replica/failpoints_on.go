@@ -2,11 +2,20 @@
 
 package replica
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 var failpoints = []failpoint{
 	readWithoutCheck, readWithoutLease, ackAcrossTerms, forgetUnknown, growUnrequired, grantBeforeUp,
 	takeOverEarly, forgetCommitted, ownTime, assignClosed, forgetSums,
+}
+
+// txnFailpoints show only in histories with transactions.
+var txnFailpoints = []failpoint{
+	ignoreLocks, checkUnlocked, forgetIntents, skipBarrier, forgetAborts, decideAnyTerm, ignoreReceipts, ignoreDeadline,
+	splitPairs, resolveAsNew,
 }
 
 // enabledFailpoint is empty if there is none. Tests set it before anything runs.
@@ -17,7 +26,7 @@ func Failpoint(b failpoint) bool { return enabledFailpoint == b }
 
 // EnableFailpoint enables a failpoint for the whole process, or none with "". It is for tests of whole nodes.
 func EnableFailpoint(rule string) error {
-	for _, b := range append([]failpoint{"", WakeNobody, dropAnyone, keepNothing}, failpoints...) {
+	for _, b := range slices.Concat([]failpoint{"", WakeNobody, SweepUnsettled, dropAnyone, keepNothing}, failpoints, txnFailpoints) {
 		if string(b) == rule {
 			enabledFailpoint = b
 			return nil

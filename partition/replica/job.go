@@ -25,6 +25,8 @@ const (
 	// JobRescue imports this replica's records after After, or with Snapshot all of them, into the partition. It
 	// ends when all are written. No result.
 	JobRescue
+	// JobIntents reads all intents, with their values. Result: Intents.
+	JobIntents
 )
 
 // Job asks the caller to read from the store, because a Node does no I/O. A job sees at least every Write
@@ -38,7 +40,7 @@ type Job struct {
 	Snapshot    bool              // JobTransfer, JobRescue: all of the data
 	SingleChunk bool              // JobTransfer: everything in one chunk
 	Urgent      bool              // JobTransfer, JobNextChunk: it must not be throttled; see transfer.isUrgent
-	After       partition.EntryID // JobTransfer, JobKeys, JobRescue
+	After       partition.EntryID // JobTransfer, JobKeys, JobRescue; JobIntents: the end of the log
 	Keys        [][]byte          // JobTransfer: keys to send in addition to those of the records
 	Tail        partition.Seq     // JobTransfer: if the receiver starts a new log, it needs the records after this one
 	Snapshots   int               // JobTransfer: how many were started for that replica since it was last in sync
@@ -70,6 +72,7 @@ type JobResult struct {
 	Chunk   *Chunk
 	Keys    [][]byte
 	Records []partition.LogRecord
+	Intents []partition.KeyState
 	Err     error
 }
 
@@ -94,6 +97,10 @@ func (n *Node) JobDone(job Job, result JobResult, now health.Instant) {
 	case JobLog:
 		if r.primary != nil && r.primary.dedupe.loading {
 			r.primary.dedupe.load(result.Records)
+		}
+	case JobIntents:
+		if r.primary != nil && r.primary.phase == recovering {
+			r.primary.onIntentsRead(job, result)
 		}
 	}
 }

@@ -48,6 +48,10 @@ type Node struct {
 	chunkBytes int
 	rescues    rescues
 
+	intents          int            // in all partitions that this node leads
+	pausedUntil      health.Instant // see PauseTransactions
+	receiptsWhenFull receiptQuota
+
 	nextHeartbeat      health.Instant
 	busyAt             health.Instant // when there was last work other than heartbeats, or an overdue peer; see isIdle
 	commitsPersistedAt health.Instant // when persistCommits last ran

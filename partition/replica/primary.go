@@ -34,6 +34,12 @@ type primary struct {
 	unsent  bool // it is in Node.unsent
 	watched bool // see Node.Watch
 
+	// Transactions: see intents.go and decision.go.
+	locks     map[string]*keyLock
+	resolving []resolvingIntent // ascending by sequence
+	aborted   abortedAttempts
+	stored    storedIntents // while it recovers
+
 	fetchSentAt       health.Instant
 	stepDownSentAt    health.Instant
 	broadcastCommit   partition.Seq  // the last commit sequence sent by broadcastCommits
@@ -140,6 +146,7 @@ func (p *primary) tick() {
 		pr.tick()
 	}
 	p.dedupeRetention.mark(n.cfg.LogRetention, n.now, p.log.Last.Seq) // there may be no write before the next transfer
+	p.aborted.prune(n.Time(n.now))
 	p.advanceRecovery()
 	if p.proposed != nil && Failpoint(forgetUnknown) && n.now.Sub(p.proposed.madeAt) > n.cfg.ResendInterval {
 		p.proposed = nil

@@ -3,6 +3,7 @@ package replica
 import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/txn"
 )
 
 // CheckRead reports whether the caller may respond with a value that it has just read from the store. term is the
@@ -12,10 +13,10 @@ import (
 //   - partition.ErrNotPrimary: this node is not the primary of term.
 //   - partition.ErrUnavailable: it is not serving, or a lease has expired.
 //
-// This is the only check that a linearizable read needs, and it must come after the read. If the key has no
-// uncommitted write now, the value that was read is committed. If this node serves term now, with leases, no other
-// term was served in between. A term that began after the read says nothing about the value, which is why the caller
-// passes the term.
+// A linearizable read needs this check after it reads the store, and the barrier of transactions before (barrier.go). If
+// the key has no uncommitted write now, the value that was read is committed. If this node serves term now, with
+// leases, no other term was served in between. A term that began after the read says nothing about the value, which is
+// why the caller passes the term.
 func (n *Node) CheckRead(id partition.ID, term partition.Term, key []byte, now health.Instant) error {
 	n.setTime(now)
 	p, err := n.servingPrimary(id, term)
@@ -49,7 +50,7 @@ func (n *Node) Pending(id partition.ID, from, upto []byte) (keys [][]byte) {
 		return nil
 	}
 	for key := range r.primary.pending {
-		if key >= string(from) && (len(upto) == 0 || key <= string(upto)) {
+		if key >= string(from) && (len(upto) == 0 || key <= string(upto)) && !txn.IsHidden(key) {
 			keys = append(keys, []byte(key))
 		}
 	}

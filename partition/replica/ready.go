@@ -1,6 +1,9 @@
 package replica
 
-import "pipelinedht/partition"
+import (
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
 
 // Ready is the work that the caller of a Node should do at once: send the Control messages, deliver the Responses,
 // start the Jobs, and propose the Changes to Raft. When their outcome is known, it calls Node.Resolved.
@@ -9,7 +12,7 @@ type Ready struct {
 	Responses []Response
 	Jobs      []Job
 	Changes   []partition.Change
-	// Committed has the newly committed entries of watched partitions (Node.Watch), in log order.
+	// Committed has the newly committed entries of users' keys in watched partitions (Node.Watch), in log order.
 	Committed []CommittedEntry
 	// Dropped has the replicas that this node's proposals have removed from in-sync sets, once for each partition. It
 	// is only for logging.
@@ -62,6 +65,7 @@ type Response struct {
 	Ticket  Ticket
 	Outcome partition.Outcome
 	Record  partition.KeyState // of a read that waited for a write
+	Reply   *txn.Reply         // of a step
 	// Err is nil, one of package partition's errors, or ErrRetry.
 	Err error
 }

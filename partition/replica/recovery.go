@@ -48,7 +48,7 @@ func (p *primary) advanceRecovery() {
 			}
 		}
 	}
-	if equal {
+	if equal && p.hasIntents() {
 		p.finishRecovery()
 	}
 }
@@ -74,6 +74,7 @@ func (p *primary) finishRecovery() {
 	}
 	p.window = window{base: p.log.Last}
 	p.dedupe = newDedupe(p.log.Last.Seq)
+	p.adoptIntents()
 	for _, pr := range p.others {
 		if slices.Contains(p.required, pr) {
 			assert(pr.last == p.log.Last, "after recovery every in-sync replica has the primary's log")

@@ -46,7 +46,8 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 		return
 	}
 	for pr.sent < p.window.last() && pr.canSend() {
-		isLarge := p.window.at(pr.sent+1).Size() >= p.node.cfg.LargeEntry
+		_, size := p.window.unit(pr.sent)
+		isLarge := size >= p.node.cfg.LargeEntry
 		if !pr.chooseLane(isLarge) {
 			return // onAck continues
 		}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 )
 
 // window holds a primary's newest entries in memory: all uncommitted ones, and those that another replica may still
@@ -21,16 +22,29 @@ func (w *window) last() partition.Seq { return w.base.Seq + partition.Seq(len(w.
 // at returns an entry that the window holds.
 func (w *window) at(seq partition.Seq) *partition.Entry { return &w.entries[seq-w.base.Seq-1] }
 
-// push appends an entry, and returns it as a slice of one.
-func (w *window) push(e partition.Entry) []partition.Entry {
-	w.bytes += e.Size()
-	w.entries = append(w.entries, e)
+// push appends entries, and returns the window's own copies.
+func (w *window) push(entries ...partition.Entry) []partition.Entry {
+	for i := range entries {
+		w.bytes += entries[i].Size()
+	}
+	w.entries = append(w.entries, entries...)
 	n := len(w.entries)
-	return w.entries[n-1 : n : n]
+	return w.entries[n-len(entries) : n : n]
+}
+
+// unit returns how many entries after the sequence after must travel in one message, and their size. A replica stores
+// a message atomically, so no log ends inside a pair. A user's key that a hidden one follows by chance counts as a pair
+// too, which does no harm.
+func (w *window) unit(after partition.Seq) (entries, bytes int) {
+	rest := w.entries[after-w.base.Seq:]
+	if len(rest) > 1 && txn.IsHidden(rest[1].Key) && !txn.IsHidden(rest[0].Key) && !Failpoint(splitPairs) {
+		return 2, rest[0].Size() + rest[1].Size()
+	}
+	return 1, rest[0].Size()
 }
 
 // next returns the entries for one message, starting after the sequence after, with the ID of the preceding entry and
-// their size. An entry of largeBytes or more travels alone. Smaller ones fill an AppendBatch.
+// their size. A unit of largeBytes or more travels alone. Smaller ones fill an AppendBatch.
 func (w *window) next(after partition.Seq, largeBytes int) (prev partition.EntryID, entries []partition.Entry, bytes int) {
 	prev = w.base
 	if after > w.base.Seq {
@@ -39,12 +53,12 @@ func (w *window) next(after partition.Seq, largeBytes int) (prev partition.Entry
 	rest := w.entries[after-w.base.Seq:]
 	n := 0
 	for n < len(rest) && bytes < maxAppendBytes {
-		size := rest[n].Size()
+		count, size := w.unit(after + partition.Seq(n))
 		if size >= largeBytes && n > 0 {
 			break
 		}
 		bytes += size
-		if n++; size >= largeBytes {
+		if n += count; size >= largeBytes {
 			break
 		}
 	}

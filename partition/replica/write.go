@@ -3,9 +3,11 @@ package replica
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/txn"
 )
 
 // Lookup is the result of reading an operation's key from the store. Read is false if the caller has not read it.
@@ -30,9 +32,10 @@ func (n *Node) Applied(id partition.ID) partition.Seq {
 
 // Propose executes a write on this node as primary. wall is the trusted wall clock. Propose retains op's slices.
 //
-// If accepted is true, a Response for t will follow. Otherwise nothing took effect, and out or err is the result:
-// ErrNeedRecord, ErrExpired, partition.ErrNotPrimary, ErrUnavailable, or ErrOldID with the commit sequence for a new ID
-// in out. A retry of a committed write gets its first outcome, or partition.ErrUnknown.
+// If accepted is true, a Response for t will follow; a write of a locked key first waits in its queue. Otherwise nothing
+// took effect, and out or err is the result: ErrNeedRecord, ErrExpired, partition.ErrNotPrimary, ErrUnavailable, or
+// ErrOldID with the commit sequence for a new ID in out. A retry of a committed write gets its first outcome, or
+// partition.ErrUnknown.
 func (n *Node) Propose(
 	t Ticket, op *partition.Op, lookup Lookup, now health.Instant, wall partition.Stamp,
 ) (accepted bool, out partition.Outcome, err error) {
@@ -50,6 +53,9 @@ func (n *Node) Propose(
 func (p *primary) propose(
 	t Ticket, op *partition.Op, lookup Lookup, wall partition.Stamp,
 ) (accepted bool, out partition.Outcome, err error) {
+	if txn.IsHidden(op.Key) {
+		return false, out, errHiddenKey
+	}
 	if err := p.checkImport(op); err != nil {
 		return false, out, err
 	}
@@ -69,15 +75,15 @@ func (p *primary) propose(
 	if err := p.checkReplicas(op, &lookup); err != nil {
 		return false, out, err
 	}
-	latest, isPending := p.pending[string(op.Key)]
-	switch {
-	case isPending:
-		s := p.window.at(latest).State()
-		lookup = Lookup{Read: true, Found: s.Found, Record: s.Record}
-	case op.NeedsRecord() && (!lookup.Read || lookup.Applied < p.log.Commit): // a later commit may have changed the key
-		return false, out, ErrNeedRecord
+	latest, err := p.refresh(op.Key, &lookup, op.NeedsRecord())
+	if err != nil {
+		return false, out, err
 	}
-	oldExpiry := lookup.Record.Expires
+	if l := p.locks[string(op.Key)]; l != nil && !Failpoint(ignoreLocks) {
+		l.queue = append(l.queue, &queuedWrite{ticket: t, op: *op, lookups: StepLookups{Key: lookup}})
+		return true, out, nil
+	}
+	isPending, oldExpiry := latest != 0, lookup.Record.Expires
 	if !isPending && !op.NeedsRecord() {
 		lookup = Lookup{} // it may be stale, which is good enough for Entry.Ended only
 	}
@@ -85,10 +91,13 @@ func (p *primary) propose(
 		return false, out, err
 	}
 	entry, unchanged := p.evaluate(op, &lookup, wall)
+	if op.Kind == partition.OpAdd {
+		unchanged.TTL = p.counterTTL(&entry, &lookup)
+	}
 	switch {
 	case entry.Kind != 0:
 		entry.Ended = oldExpiry
-		p.accept(entry, t)
+		p.accept(waiter{ticket: t, outcome: unchanged}, entry)
 		return true, out, nil
 	case isPending: // the outcome depends on an uncommitted entry
 		p.wait(waiter{seq: latest, ticket: t, kind: waitUnchanged, outcome: unchanged})
@@ -98,6 +107,32 @@ func (p *primary) propose(
 	p.dedupe.recordUnchanged(op, p.log.Last.Seq)
 	unchanged.Commit = p.log.Commit
 	return isPending, unchanged, nil
+}
+
+// refresh replaces a lookup by the key's newest uncommitted entry, if it has one, and returns that entry's sequence.
+// Otherwise it returns 0, and ErrNeedRecord if the lookup is needed and may be stale.
+func (p *primary) refresh(key []byte, lookup *Lookup, needed bool) (partition.Seq, error) {
+	latest, isPending := p.pending[string(key)]
+	switch {
+	case isPending:
+		s := p.window.at(latest).State()
+		*lookup = Lookup{Read: true, Found: s.Found, Record: s.Record}
+	case needed && (!lookup.Read || lookup.Applied < p.log.Commit): // a later commit may have changed the key
+		return 0, ErrNeedRecord
+	}
+	return latest, nil
+}
+
+// counterTTL returns the remaining TTL of a counter after an add, whose entry is zero if it failed.
+func (p *primary) counterTTL(e *partition.Entry, lookup *Lookup) time.Duration {
+	expires := e.Expires
+	if e.Kind == 0 && lookup.live() {
+		expires = lookup.Record.Expires
+	}
+	if expires == 0 || p.node.m.Level < partition.TxnLevel {
+		return 0
+	}
+	return p.node.Time(p.node.now).Until(expires)
 }
 
 // checkTime returns an error if the operation finds an expired value, or needs the TTL clock while that is unknown.
@@ -207,13 +242,17 @@ func (p *primary) checkReplicas(op *partition.Op, lookup *Lookup) error {
 	return nil
 }
 
-// accept assigns the entry its ID, appends it to the log and starts to replicate it.
-func (p *primary) accept(e partition.Entry, t Ticket) {
-	e.ID = partition.EntryID{Term: p.row.Term, Seq: p.log.Last.Seq + 1}
+// accept assigns entries their IDs, appends them to the log and starts to replicate them. w waits for the last one. Two
+// entries are a pair: a user's key and then a hidden one, which every replica stores atomically (see window.unit).
+func (p *primary) accept(w waiter, entries ...partition.Entry) {
+	for i := range entries {
+		e := &entries[i]
+		e.ID = partition.EntryID{Term: p.row.Term, Seq: p.log.Last.Seq + 1 + partition.Seq(i)}
+		p.pending[string(e.Key)], w.seq = e.ID.Seq, e.ID.Seq
+		p.dedupe.add(&e.LogRecord)
+	}
 	p.commitDirtyAt = p.node.now
-	p.pending[string(e.Key)] = e.ID.Seq
-	p.dedupe.add(&e.LogRecord)
-	p.wait(waiter{seq: e.ID.Seq, ticket: t, kind: waitWrite})
-	p.append(p.window.push(e))
+	p.wait(w)
+	p.append(p.window.push(entries...))
 	p.scheduleSend()
 }

@@ -47,6 +47,7 @@ type Config struct {
 	UnservedErr      func(p partition.ID, tried time.Duration) error // as in host.Config
 	Timeout          time.Duration                                   // limits each operation; ctx may end earlier
 	TrustedWallClock func() time.Time
+	TTLClock         func() (partition.Time, error)
 	Logger           *slog.Logger
 }
 
@@ -59,6 +60,7 @@ type Router struct {
 	longPolls   callSet                // calls that may take hours; cancelled when the term changes
 	lastOpID    atomic.Uint64          // OpID.Counter of the latest write
 	awaiters    atomic.Int64           // running calls of Await
+	attempts    attempts               // of transactions
 	closed      closedStamp
 	checkpoints checkpoints
 }
@@ -66,6 +68,7 @@ type Router struct {
 // New returns a Router. Operations fail once ctx is done.
 func New(ctx context.Context, cfg Config) *Router {
 	r := &Router{cfg: cfg, ctx: ctx}
+	r.attempts.running = make(map[partition.OpID]bool)
 	r.routes.Store(&Routes{next: make(chan struct{})})
 	return r
 }

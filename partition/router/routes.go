@@ -81,7 +81,15 @@ func (routes *Routes) CheckPartitions(partitions ...partition.ID) error {
 // checkLevel fails if some node is too old to know the operation. The feature level never falls, so in that case
 // no earlier attempt has been sent either.
 func (routes *Routes) checkLevel(op *partition.Op) error {
-	if op.Kind != partition.OpAdd && !op.KeepEnd || routes.Level >= partition.AddLevel {
+	if op.Kind != partition.OpAdd && !op.KeepEnd {
+		return nil
+	}
+	return routes.needLevel(partition.AddLevel)
+}
+
+// needLevel fails below a feature level, and names a node that holds the cluster back.
+func (routes *Routes) needLevel(level partition.Level) error {
+	if routes.Level >= level {
 		return nil
 	}
 	oldest := slices.MinFunc(routes.Peers, func(a, b partition.Peer) int { return cmp.Compare(a.Level, b.Level) })

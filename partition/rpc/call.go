@@ -64,6 +64,12 @@ func newCall(opcode byte) Call {
 		return new(Poll)
 	case 'q':
 		return new(Progress)
+	case 't':
+		return new(Steps)
+	case 'u':
+		return new(Running)
+	case 'o':
+		return new(OldestIntents)
 	}
 	return nil
 }

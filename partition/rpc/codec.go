@@ -78,6 +78,10 @@ func sizeHint(call Call, response bool) int {
 				bytes += len(r.Op.Key) + len(r.Op.Value)
 			}
 		}
+	case *Steps:
+		if !response {
+			bytes += call.size()
+		}
 	case *List:
 		if response {
 			bytes += listedSizeHint(call.Page.Items)

@@ -66,11 +66,15 @@ func codeLimit(c *wire.Coder, present bool, limit **int64) {
 }
 
 func codeOutcome(c *wire.Coder, kind partition.OpKind, out *partition.Outcome) {
-	c.Flags(&out.Failed, &out.Existed, &out.NoNumber)
+	hasTTL := out.TTL > 0 // only from partition.TxnLevel on
+	c.Flags(&out.Failed, &out.Existed, &out.NoNumber, &hasTTL)
 	wire.Number(c, &out.Stamp)
 	wire.Number(c, &out.Commit)
 	if kind == partition.OpAdd {
 		c.Int(&out.Sum)
+	}
+	if hasTTL {
+		wire.Number(c, &out.TTL)
 	}
 }
 

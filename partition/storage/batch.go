@@ -6,6 +6,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 	"pipelinedht/partition/wire"
 )
 
@@ -293,7 +294,7 @@ func (b *Batch) putData(s Slot, key []byte, rec *partition.Record) {
 		head.Value, head.LeftOut = nil, len(rec.Value)
 		rec = &head
 	}
-	b.key = appendKey(b.key[:0], s, kindData, key)
+	b.key = appendRecordKey(b.key[:0], s, key)
 	add := b.b.SetDeferred
 	if isSummed(rec) {
 		add = b.b.MergeDeferred
@@ -307,15 +308,16 @@ func (b *Batch) putData(s Slot, key []byte, rec *partition.Record) {
 		b.store.positions.hasTombstones.Store(s, true)
 		b.set(appendKey(b.key[:0], s, kindTombstones, key), nil)
 	}
-	if rec.Expires != 0 {
+	if rec.Expires != 0 && !txn.IsHidden(key) {
 		b.set(appendExpiryKey(b.key[:0], s, rec.Expires, key), nil)
 	}
 }
 
 // deleteData deletes a key's record, live or tombstone.
 func (b *Batch) deleteData(s Slot, key []byte) {
-	b.deleteSampled(appendKey(b.key[:0], s, kindData, key))
-	if b.store.mayHaveTombstones(s) {
+	if b.key = appendRecordKey(b.key[:0], s, key); txn.IsHidden(key) {
+		b.deleteSized(b.key, hiddenRecordBytes)
+	} else if b.deleteSampled(b.key); b.store.mayHaveTombstones(s) {
 		b.deleteSized(appendKey(b.key[:0], s, kindTombstones, key), 0)
 	}
 	b.putSegments(s, key, new(partition.Record))

@@ -54,7 +54,7 @@ func (r reader) Verify(s Slot) error {
 	return r.scan(appendPrefix(nil, s, 0), appendPrefix(nil, s, kindEnd), func(k, v []byte) (bool, error) {
 		var err error
 		switch k[prefixLen-1] {
-		case kindData:
+		case kindData, kindHidden:
 			_, err = decodeData(v, maxValueBytes)
 		case kindSegments:
 			err = verifyChecksum(v, segmentHeaderLen)

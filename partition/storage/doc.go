@@ -57,6 +57,7 @@
 //	kind 5  tombstones key                        -> nothing
 //	kind 6  expiries   time 8, key                -> nothing
 //	kind 7  segments   key, index 4               -> see below
+//	kind 8  hidden     key without its prefix     -> a data record; from feature level 5 on (hidden.go)
 //
 // Kinds 5 and 6 are indexes, and both may have stale entries. The tombstone index lists the keys that got a tombstone
 // and whose record was not deleted since; some may have a value again. The expiry index lists the keys that had a

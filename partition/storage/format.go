@@ -39,7 +39,8 @@ const (
 	kindTombstones = 5
 	kindExpiries   = 6
 	kindSegments   = 7
-	kindEnd        = 8 // exclusive upper bound of all kinds
+	kindHidden     = 8
+	kindEnd        = 9 // exclusive upper bound of all kinds
 )
 
 const (

@@ -67,7 +67,7 @@ func (r reader) getRecord(s Slot, key []byte, maxValueLen int) (rec partition.Re
 		return partition.Record{}, false, noCloser{}, err
 	}
 	buf := keyBuffers.Get().(*[]byte)
-	*buf = appendKey((*buf)[:0], s, kindData, key)
+	*buf = appendRecordKey((*buf)[:0], s, key)
 	val, closer, found, err := r.from.get(*buf)
 	keyBuffers.Put(buf)
 	if err == nil && found {

@@ -31,6 +31,10 @@ type joinSwitch struct {
 // run runs steps 5 to 8. Requests are held until it is known which membership they are for.
 func (sw *joinSwitch) run(ctx context.Context) error {
 	sw.node.gate.holdRequests(ctx, "the node is joining another cluster")
+	// The import reads records, so it would miss the writes that a crash has left in intents.
+	if err := sw.old.Host().AwaitSettled(ctx); err != nil && ctx.Err() == nil {
+		sw.node.log.Warn("the join goes on although a transaction is not finished: it may take effect in part")
+	}
 	var err error
 	if sw.next, err = sw.node.openMembership(sw.intent.Membership); err != nil {
 		return sw.rollBack(ctx, err)

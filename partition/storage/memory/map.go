@@ -5,7 +5,7 @@
 // On the heap, ten million records would be ten million objects for the garbage collector to walk, and the runtime
 // would hold as much memory again in reserve.
 //
-//	Map       8 shards, chosen by the first byte of the key
+//	Map       9 shards, chosen by the first byte of the key
 //	shard     copy-on-write B+tree; its nodes are on Go's heap, one for about 40 records
 //	Arena     slab allocator on mapped memory, shared by many maps; holds the records, key and value together
 //	Snapshot  shares the tree nodes with its map, which from then on copies a node before it modifies it
@@ -56,7 +56,7 @@ func New(a *Arena) *Map {
 // shards are the trees of a map, in key order: one for the keys that start with 0, one for 1, and so on, and the last
 // for all others. The store's keys start with their kind. With all kinds in one tree, its upper nodes could not
 // distinguish keys by their heads, and a write would take 4 to 8 % longer.
-type shards [8]tree
+type shards [9]tree
 
 // shardOf returns the index of a key's tree. It is monotonic in the key.
 func shardOf(key []byte) int {
@@ -153,7 +153,7 @@ func (m *Map) Empty() bool {
 	return !slices.ContainsFunc(m.shards[:], func(t tree) bool { return t.root != nil })
 }
 
-// Size returns the number of keys that start with the byte first, which must be below 7, and the bytes of these keys
+// Size returns the number of keys that start with the byte first, which must be below 8, and the bytes of these keys
 // and their values.
 func (m *Map) Size(first byte) (records, bytes int64) {
 	m.mu.RLock()

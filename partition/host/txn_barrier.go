@@ -1,0 +1,80 @@
+package host
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/replica"
+	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
+)
+
+// Before a read of the store, a reader waits for the intents on its keys: see barrier.go in package replica.
+
+// clearTerm is the term in which the core has last found a partition without intents, or 0 if there was a Prepare since.
+// It changes under lockedCore.mu. So where no transaction is at work, the barrier costs a read one atomic load.
+type clearTerm struct{ atomic.Uint64 }
+
+// isClear reports whether reads of a partition need no barrier.
+func (pr *primary) isClear(routes *router.Routes, p partition.ID) bool {
+	return pr.replicas.states[p].clearTerm.Load() == uint64(routes.Table[p].Term)
+}
+
+// awaitIntent is the barrier for one key.
+func (pr *primary) awaitIntent(caller rpc.Caller, routes *router.Routes, p partition.ID, key []byte) error {
+	if pr.isClear(routes, p) {
+		return nil
+	}
+	return pr.awaitIntents(caller, routes, []partition.ID{p}, keyRange{key, append(key[:len(key):len(key)], 0)})[p]
+}
+
+// awaitIntents is the barrier for a range of keys in some partitions. It returns the errors by partition.
+func (pr *primary) awaitIntents(caller rpc.Caller, routes *router.Routes, partitions []partition.ID, keys keyRange) (errs map[partition.ID]error) {
+	fail := func(p partition.ID, err error) {
+		if errs == nil {
+			errs = make(map[partition.ID]error)
+		}
+		errs[p] = err
+	}
+	var done sync.WaitGroup
+	var waiters []*inflightOp
+	for _, p := range partitions {
+		if pr.isClear(routes, p) {
+			continue
+		}
+		if err := pr.core.query(func(core *replica.Node) error {
+			term := routes.Table[p].Term
+			isClear, err := core.IsClear(p, term)
+			if isClear {
+				pr.replicas.states[p].clearTerm.Store(uint64(term))
+			}
+			if isClear || err != nil {
+				return err
+			}
+			for _, key := range core.Locked(p, keys.from, keys.to) {
+				w, err := pr.core.inflight.admit(caller, p, len(key), false)
+				if err != nil {
+					return err
+				}
+				if core.AwaitIntent(w.ticket, p, key) {
+					pr.core.inflight.add(w, &done)
+					waiters = append(waiters, w)
+				}
+			}
+			return nil
+		}); err != nil {
+			fail(p, err)
+		}
+	}
+	done.Wait()
+	for _, w := range waiters {
+		if errors.Is(w.resp.Err, replica.ErrRetry) {
+			fail(w.partition, errStepRetry)
+		} else if w.resp.Err != nil {
+			fail(w.partition, w.resp.Err)
+		}
+	}
+	return errs
+}

@@ -1,0 +1,123 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/replica"
+	"pipelinedht/partition/router"
+	"pipelinedht/partition/storage"
+	"pipelinedht/partition/txn"
+)
+
+const (
+	// receiptSweepInterval is how often expired receipts are deleted. Each pass reads all receipts of a replica that has
+	// an expired one, so a shorter interval would save space and cost CPU.
+	receiptSweepInterval = time.Minute
+	// receiptsPerStep is how many receipts are read at a time. Commits wait meanwhile.
+	receiptsPerStep = 512
+)
+
+// receiptSweeper deletes the receipts of transactions and idempotent writes when they have expired.
+//
+// Each replica does that by itself. A replicated delete, as for users' values, would cost as much as the write did. It
+// is safe because no reader can tell whether an expired receipt is still there, but for one case: a partition that
+// was away for days may still have an intent that needs it (T6 in package txn). So the sweeper first asks all primaries
+// for their oldest intents.
+type receiptSweeper struct {
+	store         *storage.Store
+	replicas      *replicas
+	ttlClock      *ttlClock
+	routes        func() *router.Routes
+	oldestIntents func(context.Context) []partition.Time
+	// betweenCommits runs a step while nothing else changes the store. Otherwise the step could delete a new receipt that
+	// has replaced the expired one since it was read.
+	betweenCommits func(context.Context, func()) bool
+}
+
+func (rs *receiptSweeper) sweep(ctx context.Context) {
+	routes := rs.routes()
+	if !routes.Up || routes.Level < partition.TxnLevel {
+		return
+	}
+	now, err := rs.ttlClock.now()
+	if err != nil {
+		return
+	}
+	var oldest []partition.Time
+	for i := range rs.replicas.states {
+		p, next := partition.ID(i), &rs.replicas.states[i].nextReceipt
+		if next.load() > now || ctx.Err() != nil {
+			continue
+		}
+		if oldest == nil {
+			oldest = rs.oldestIntents(ctx)
+		}
+		next.take()
+		pass := receiptPass{receiptSweeper: rs, p: p, now: now, oldest: oldest, from: []byte(txn.ReceiptPrefix)}
+		for pass.from != nil && rs.betweenCommits(ctx, pass.step) {
+		}
+	}
+}
+
+// receiptPass is one pass over the receipts of a replica.
+type receiptPass struct {
+	*receiptSweeper
+	p      partition.ID
+	now    partition.Time
+	oldest []partition.Time // asked for after now
+	from   []byte           // the next key; nil at the end
+}
+
+func (rp *receiptPass) step() {
+	slot, next, from := rp.replicas.slot(rp.p), &rp.replicas.states[rp.p].nextReceipt, rp.from
+	if rp.from = nil; slot == 0 {
+		return
+	}
+	var garbage [][]byte
+	var readErr error
+	count := 0
+	err := rp.store.Hidden(slot, from, nil, func(key []byte, rec partition.Record) bool {
+		if count++; count > receiptsPerStep {
+			rp.from = bytes.Clone(key)
+			return false
+		}
+		isGarbage := false
+		if rec.Expires <= rp.now {
+			isGarbage, readErr = rp.isSettled(slot, key, rec)
+		}
+		if isGarbage {
+			garbage = append(garbage, bytes.Clone(key))
+		} else {
+			next.lower(rec.Expires)
+		}
+		return readErr == nil
+	})
+	if err = errors.Join(err, readErr, rp.store.DeleteHidden(slot, garbage)); err != nil {
+		next.lower(0)
+		rp.replicas.reportDamage(rp.p, slot, err)
+	}
+}
+
+// isSettled reports whether no intent needs an expired receipt.
+func (rp *receiptPass) isSettled(slot storage.Slot, key []byte, rec partition.Record) (bool, error) {
+	value, err := wholeValue(rp.store, slot, key, rec)
+	if err != nil {
+		return false, err
+	}
+	receipt, err := txn.ReceiptOf(value)
+	return err != nil || receipt.IsSettled(rec.Expires, rp.oldest) || replica.Failpoint(replica.SweepUnsettled), nil
+}
+
+// wholeValue returns the value of a scanned record, which it reads if the scan has left it out.
+func wholeValue(store *storage.Store, slot storage.Slot, key []byte, rec partition.Record) ([]byte, error) {
+	if rec.LeftOut == 0 {
+		return rec.Value, nil
+	}
+	rec, _, closer, err := store.Get(slot, key, math.MaxInt)
+	return bytes.Clone(rec.Value), errors.Join(err, closer.Close())
+}

@@ -1,0 +1,130 @@
+package host
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math"
+	"sync"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/replica"
+	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/txn"
+)
+
+var errStepRetry = fmt.Errorf("%w: the primary has lost its lease or its role", partition.ErrUnavailable)
+
+// steps executes steps of a transaction. It starts all before it waits for any, so they share an fsync.
+func (pr *primary) steps(caller rpc.Caller, routes *router.Routes, steps []*txn.Step) error {
+	for _, s := range steps {
+		if err := routes.CheckPartitions(s.Partition); err != nil {
+			return err
+		}
+	}
+	var done sync.WaitGroup
+	waiters, budget := make([]*inflightOp, len(steps)), steps[0].MaxBytes
+	for i, s := range steps {
+		waiters[i], s.Err = pr.startStep(caller, s, &budget, &done)
+	}
+	done.Wait()
+	budget = steps[0].MaxBytes
+	for i, s := range steps {
+		switch w := waiters[i]; {
+		case w == nil:
+		case errors.Is(w.resp.Err, replica.ErrRetry):
+			s.Err = errStepRetry
+		case w.resp.Err != nil:
+			s.Err = w.resp.Err
+		default:
+			s.Reply = *w.resp.Reply
+			if budget -= len(s.Reply.Result.Value); budget < 0 { // values of uncommitted writes were not counted above
+				s.Reply = txn.Reply{Status: txn.TooLarge}
+			}
+		}
+	}
+	return nil
+}
+
+// startStep reads what a step depends on, and passes it to the core. A get reads at most budget bytes, and reduces it.
+func (pr *primary) startStep(caller rpc.Caller, s *txn.Step, budget *int, done *sync.WaitGroup) (*inflightOp, error) {
+	if err := pr.checkServed(s.Partition); err != nil {
+		return nil, err
+	}
+	if s.Line.Get {
+		s.MaxBytes = *budget
+	}
+	for range maxAttempts {
+		lookups, err := pr.readForStep(s)
+		if err != nil {
+			return nil, err
+		}
+		w, err := pr.core.step(caller, s, lookups, &pr.replicas.states[s.Partition].clearTerm, done)
+		switch {
+		case errors.Is(err, replica.ErrNeedRecord): // the partition was written meanwhile
+		case errors.Is(err, replica.ErrExpired):
+			if err := pr.expirer.remove(caller.Client, s.Line.Op.Key); err != nil {
+				return nil, err
+			}
+		default:
+			if s.Line.Get {
+				*budget -= len(lookups.Key.Record.Value)
+			}
+			return w, err
+		}
+	}
+	return nil, errBusyKey
+}
+
+// readForStep is readForWrite for a step.
+func (pr *primary) readForStep(s *txn.Step) (lookups replica.StepLookups, err error) {
+	if s.Kind == txn.Resolve {
+		return lookups, nil
+	}
+	op := &s.Line.Op
+	switch {
+	case s.Kind == txn.Abort:
+	case s.Line.Get:
+		lookups.Key, err = pr.readValue(s.Partition, op.Key, s.MaxBytes)
+	case op.NeedsRecord() || op.TTL != 0:
+		lookups.Key, err = pr.readForWrite(s.Partition, op)
+	}
+	if err == nil && s.Kind != txn.Prepare {
+		lookups.Receipt, err = pr.readValue(s.Partition, s.Attempt.Receipt.ReceiptKey(), math.MaxInt)
+	}
+	return lookups, err
+}
+
+// readValue is readForWrite with a copy of the value, unless that is longer than maxBytes.
+func (pr *primary) readValue(p partition.ID, key []byte, maxBytes int) (replica.Lookup, error) {
+	seen := replica.Lookup{Read: true}
+	if err := pr.core.query(func(core *replica.Node) error {
+		seen.Applied = core.Applied(p)
+		return nil
+	}); err != nil {
+		return seen, err
+	}
+	res, err := pr.replicas.get(p, key, maxBytes) // a tombstone reads as no record, which is the same to a get
+	if err == nil {
+		err = res.LeaveOut(maxBytes)
+	}
+	seen.Found, seen.Record = res.Found, res.Record
+	seen.Record.Value = bytes.Clone(res.Record.Value)
+	return seen, errors.Join(err, res.Close())
+}
+
+// oldestIntents responds to an rpc.OldestIntents.
+func (pr *primary) oldestIntents(routes *router.Routes, req *rpc.OldestIntents) error {
+	if err := routes.CheckPartitions(req.Partitions...); err != nil {
+		return err
+	}
+	req.Deadlines = make([]partition.Time, len(req.Partitions))
+	now := pr.core.clock()
+	return pr.core.query(func(core *replica.Node) error {
+		for i, p := range req.Partitions {
+			req.Deadlines[i], _ = core.OldestIntent(p, routes.Table[p].Term, now) // 0 with an error
+		}
+		return nil
+	})
+}

@@ -1,0 +1,178 @@
+package replica
+
+import (
+	"fmt"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/txn"
+)
+
+// This file is the anchor's side of a transaction: it decides attempts, or aborts them. See package txn.
+
+// decide evaluates the last line of an attempt, and appends its write and the receipt as a pair.
+func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partition.Stamp) error {
+	key, receiptKey := s.Line.Op.Key, s.Attempt.Receipt.ReceiptKey()
+	if found, err := p.findReceipt(t, s, receiptKey, &lookups.Receipt); found || err != nil {
+		return err
+	}
+	status, err := p.statusOf(&s.Attempt)
+	switch {
+	case err != nil:
+		return err
+	case status != txn.Done:
+		return p.replyAfter(0, t, &txn.Reply{Status: status})
+	case len(s.Receipt.Partitions) > 0 && p.node.now < p.node.pausedUntil:
+		return errPaused
+	}
+	after, err := p.refresh(key, &lookups.Key, s.Receipt.Committed && s.Line.Op.NeedsRecord())
+	if err != nil {
+		return err
+	}
+	if l := p.locks[string(key)]; l != nil {
+		l.queue = append(l.queue, &queuedWrite{ticket: t, step: s, lookups: lookups})
+		return nil
+	}
+	if err := p.checkReceiptSpace(s, &lookups.Key); err != nil {
+		return err
+	}
+	write, reply := partition.Entry{}, &txn.Reply{}
+	if s.Receipt.Committed {
+		if write, reply, err = p.evaluateLine(s, &lookups.Key, wall); err != nil {
+			return err
+		}
+	}
+	receipt := s.Receipt
+	receipt.Anchor, receipt.Committed = reply.Result, receipt.Committed && !reply.Result.Failed
+	if reply.Status != txn.Done || !receipt.Committed && receipt.Fingerprint == 0 { // no retry will ask
+		return p.replyAfter(after, t, reply)
+	}
+	record := hiddenEntry(partition.EntryPut, receiptKey, p.nextStamp(wall), receipt.Value())
+	record.Expires = receipt.Expiry(s.Attempt.Deadline)
+	if write.Kind == 0 {
+		p.accept(waiter{ticket: t, reply: reply}, record)
+	} else {
+		record.Stamp++
+		p.accept(waiter{ticket: t, reply: reply}, write, record)
+	}
+	return nil
+}
+
+// abort makes sure that an attempt is not decided from now on, and responds with the receipt if there is one. That may
+// be of another attempt, and expire before this one's deadline, so the abort is recorded in any case.
+func (p *primary) abort(t Ticket, s *txn.Step, lookups StepLookups) error {
+	status, err := p.statusOf(&s.Attempt)
+	if err != nil {
+		return err
+	}
+	if status == txn.Done {
+		status = txn.Aborted
+		if !Failpoint(forgetAborts) {
+			p.aborted.add(&s.Attempt)
+		}
+	}
+	if found, err := p.findReceipt(t, s, s.Attempt.Receipt.ReceiptKey(), &lookups.Receipt); found || err != nil {
+		return err
+	}
+	return p.replyAfter(0, t, &txn.Reply{Status: status})
+}
+
+// findReceipt responds to a step with the request's receipt, if there is one.
+func (p *primary) findReceipt(t Ticket, s *txn.Step, key []byte, lookup *Lookup) (found bool, err error) {
+	after, err := p.refresh(key, lookup, true)
+	if err != nil || !lookup.live() || s.Kind == txn.Decide && Failpoint(ignoreReceipts) {
+		return false, err
+	}
+	receipt, err := txn.ReceiptOf(lookup.Record.Value)
+	switch {
+	case err != nil:
+		return true, fmt.Errorf("%w: a receipt in partition %d: %v", partition.ErrUnknown, p.id, err)
+	case p.row.IsShort(): // as in respondCommitted
+		return true, fmt.Errorf("%w: too few replicas of partition %d have the decision", partition.ErrUnknown, p.id)
+	case receipt.Fingerprint != s.Receipt.Fingerprint || s.MaxBytes == 0 && len(lookup.Record.Value) > maxSmallReceipt:
+		// The sender has no use for the results, and has not chosen a lane that they fit.
+		receipt.Prepared, receipt.Anchor = nil, txn.Result{}
+	}
+	return true, p.replyAfter(after, t, &txn.Reply{Status: txn.Found, Receipt: receipt})
+}
+
+// maxSmallReceipt is above the size of any receipt without values, and far below that of a message on the Small lane.
+const maxSmallReceipt = 64 << 10
+
+// statusOf returns Done if this primary may still decide an attempt, and otherwise Aborted or TooLate.
+func (p *primary) statusOf(a *txn.Attempt) (txn.Status, error) {
+	now, isOurs := p.node.Time(p.node.now), a.Cluster == p.node.m.Cluster
+	switch {
+	case a.Home != p.id:
+		return 0, errMisdirected
+	case isOurs && a.Term > p.row.Term:
+		return 0, partition.ErrNotPrimary
+	case now == 0:
+		return 0, errNoTime
+	case now >= a.Deadline && !Failpoint(ignoreDeadline):
+		return txn.TooLate, nil
+	case !isOurs, a.Term < p.row.Term && !Failpoint(decideAnyTerm), p.aborted.ids[a.ID]:
+		return txn.Aborted, nil
+	}
+	return txn.Done, nil
+}
+
+// abortedAttempts has the attempts that were aborted in this term, until their deadlines.
+type abortedAttempts struct {
+	ids   map[partition.OpID]bool
+	order []abortedAttempt // about by deadline
+}
+
+type abortedAttempt struct {
+	id       partition.OpID
+	deadline partition.Time
+}
+
+func (as *abortedAttempts) add(a *txn.Attempt) {
+	if as.ids == nil {
+		as.ids = make(map[partition.OpID]bool)
+	}
+	as.ids[a.ID], as.order = true, append(as.order, abortedAttempt{a.ID, a.Deadline})
+}
+
+func (as *abortedAttempts) prune(now partition.Time) {
+	for len(as.order) > 0 && as.order[0].deadline <= now {
+		delete(as.ids, as.order[0].id)
+		if as.order = as.order[1:]; len(as.order) == 0 {
+			*as = abortedAttempts{}
+		}
+	}
+}
+
+// maxReceiptsWhenFull is how many receipts a node makes within a txn.RetryWindow in partitions without space: about
+// 10 MB. A full disk must not stop counters and deletes (see checkReplicas), but receipts must not use up its reserve.
+const maxReceiptsWhenFull = 100_000
+
+// receiptQuota counts those receipts.
+type receiptQuota struct {
+	since health.Instant
+	used  int
+}
+
+// checkReceiptSpace is checkReplicas for a Decide.
+func (p *primary) checkReceiptSpace(s *txn.Step, lookup *Lookup) error {
+	noSpace := p.checkReplicas(&partition.Op{Kind: partition.OpPut}, lookup)
+	if noSpace == nil || len(s.Receipt.Partitions) > 0 || s.Line.Get {
+		return noSpace
+	}
+	op := &s.Line.Op
+	if !s.Line.Writes() {
+		op = &partition.Op{Kind: partition.OpDelete}
+	}
+	if err := p.checkReplicas(op, lookup); err != nil {
+		return err
+	}
+	quota := &p.node.receiptsWhenFull
+	if p.node.now.Sub(quota.since) >= txn.RetryWindow {
+		*quota = receiptQuota{since: p.node.now}
+	}
+	if quota.used++; quota.used > maxReceiptsWhenFull {
+		return fmt.Errorf("%w; without an idempotency key this write would need none", noSpace)
+	}
+	return nil
+}

@@ -1,0 +1,414 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/txn"
+)
+
+// Intents
+//
+// An intent is a transaction's lock on one key: see package txn for the protocol and its invariants. It is a record
+// under a hidden key, which the primary also has in memory, with the writes that wait for it.
+//
+// A lock ends when its Resolve is appended, not when that commits. The next write of the key follows it in the log, and
+// so cannot commit without it. A hot key thus passes from one transaction to the next within one fsync.
+
+// keyLock is an intent, and what waits for it.
+type keyLock struct {
+	txn.Intent
+	stamp   partition.Stamp // of the intent's record
+	dueAt   health.Instant  // when OverdueIntents returns it next
+	queue   []*queuedWrite  // oldest first
+	readers []Ticket
+}
+
+// queuedWrite is an operation or a step that waits for a locked key. Its lookups are kept current meanwhile.
+type queuedWrite struct {
+	ticket  Ticket
+	op      partition.Op // unless step is set
+	step    *txn.Step
+	lookups StepLookups
+}
+
+// StepLookups are the records that a step depends on.
+type StepLookups struct {
+	Key     Lookup // for Prepare and Decide; with the value for a get or an add
+	Receipt Lookup // for Decide and Abort; with the value
+}
+
+const (
+	// intentOverdue is the age at which a primary asks whether an intent's coordinator is still at work. Most intents
+	// live for milliseconds.
+	intentOverdue = 500 * time.Millisecond
+	// intentRecheck is how often it asks from then on.
+	intentRecheck = 200 * time.Millisecond
+)
+
+var (
+	errHiddenKey    = fmt.Errorf("%w: the key is reserved", partition.ErrUnavailable)
+	errMisdirected  = fmt.Errorf("%w: the step is not for this partition", partition.ErrUnavailable)
+	errPaused       = fmt.Errorf("%w: transactions pause for the start of a backup", partition.ErrUnavailable)
+	errExpiredLater = fmt.Errorf("%w: the value has expired while the key was locked", partition.ErrUnavailable)
+	errOrphaned     = fmt.Errorf("%w: the coordinator did not respond", partition.ErrUnavailable)
+	errStillLocked  = fmt.Errorf("%w: a transaction has locked the key, and is not decided yet", partition.ErrUnavailable)
+)
+
+// Step executes a step of a transaction on this node as primary. If it returns nil, a Response for t will follow.
+// Otherwise nothing took effect, and the errors are those of Propose. Step retains s.
+func (n *Node) Step(t Ticket, s *txn.Step, lookups StepLookups, now health.Instant, wall partition.Stamp) error {
+	n.setTime(now)
+	p, err := n.servingPrimary(s.Partition, s.Term)
+	switch key := s.Line.Op.Key; {
+	case err != nil:
+		return err
+	case n.m.Level < partition.TxnLevel:
+		return fmt.Errorf("%w: this node has yet to learn of feature level %d", partition.ErrUnavailable, partition.TxnLevel)
+	case s.Kind != txn.Abort && (txn.IsHidden(key) || partition.Of(key, len(n.replicas)) != p.id):
+		return errMisdirected
+	}
+	return p.step(t, s, lookups, wall)
+}
+
+func (p *primary) step(t Ticket, s *txn.Step, lookups StepLookups, wall partition.Stamp) error {
+	switch s.Kind {
+	case txn.Prepare:
+		return p.prepare(t, s, lookups, wall)
+	case txn.Resolve:
+		return p.resolve(t, s, wall)
+	case txn.Decide:
+		return p.decide(t, s, lookups, wall)
+	}
+	return p.abort(t, s, lookups)
+}
+
+// prepare evaluates a line, and stores the result as an intent.
+func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall partition.Stamp) error {
+	key := s.Line.Op.Key
+	if p.node.now < p.node.pausedUntil {
+		return errPaused
+	}
+	if err := p.checkReplicas(&partition.Op{Kind: partition.OpPut}, &Lookup{}); err != nil {
+		return err
+	}
+	after, err := p.refresh(key, &lookups.Key, s.Line.Op.NeedsRecord())
+	if err != nil {
+		return err
+	}
+	if l := p.locks[string(key)]; l != nil && s.Wait {
+		l.queue = append(l.queue, &queuedWrite{ticket: t, step: s, lookups: lookups})
+		return nil
+	} else if l != nil {
+		p.node.out.respond(Response{Ticket: t, Reply: &txn.Reply{Status: txn.Busy}})
+		return nil
+	}
+	write, reply, err := p.evaluateLine(s, &lookups.Key, wall)
+	switch {
+	case err != nil:
+		return err
+	case reply.Status != txn.Done || reply.Result.Failed:
+		return p.replyAfter(after, t, reply)
+	case !s.Line.Writes() && Failpoint(checkUnlocked):
+		return p.replyAfter(after, t, reply)
+	}
+	l := &keyLock{Intent: txn.Intent{Attempt: s.Attempt, Write: write}, stamp: p.nextStamp(wall), dueAt: p.node.now.Add(intentOverdue)}
+	p.lock(string(key), l)
+	p.accept(waiter{ticket: t, reply: reply}, hiddenEntry(partition.EntryPut, txn.IntentKey(key), l.stamp, l.Value()))
+	return nil
+}
+
+// evaluateLine is evaluate for a line of a transaction.
+func (p *primary) evaluateLine(s *txn.Step, lookup *Lookup, wall partition.Stamp) (partition.Entry, *txn.Reply, error) {
+	op, rec := &s.Line.Op, &lookup.Record
+	if !op.NeedsRecord() { // as in propose: the old value does not matter, even if it has expired
+		lookup = &Lookup{}
+	}
+	if err := p.checkTime(op, lookup); err != nil {
+		return partition.Entry{}, nil, err
+	}
+	var write partition.Entry
+	var res txn.Result
+	if s.Line.Writes() {
+		write, res.Outcome = p.evaluate(op, lookup, wall)
+	} else if res.Existed = lookup.live(); res.Existed {
+		res.Stamp = rec.Stamp
+	}
+	switch {
+	case write.Kind != 0:
+		write.Ended = rec.Expires
+		res = txn.Result{Outcome: outcomeOf(&write.LogRecord, 0), Expires: write.Expires}
+	case s.Line.Writes():
+		if res.Existed {
+			res.Expires = rec.Expires
+		}
+	case !op.Condition.Holds(res.Existed, res.Stamp):
+		res.Failed = true
+	case s.Line.Get && res.Existed && len(rec.Value)+rec.LeftOut > s.MaxBytes:
+		return write, &txn.Reply{Status: txn.TooLarge}, nil
+	case s.Line.Get && res.Existed:
+		res.Value, res.Expires = rec.Value, rec.Expires
+	}
+	return write, &txn.Reply{Result: res}, nil
+}
+
+// resolve removes an intent, with its write or without, and executes the writes that have waited for it. It needs no
+// disk space, because a full disk must not keep keys locked.
+func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
+	key := s.Line.Op.Key
+	if err := p.checkReplicas(&partition.Op{Kind: partition.OpDelete}, &Lookup{}); err != nil {
+		return err
+	}
+	l := p.locks[string(key)]
+	if l == nil || l.Attempt.ID != s.Attempt.ID {
+		return p.replyAfter(p.lastResolve(key), t, &txn.Reply{}) // another Resolve may still be uncommitted
+	}
+	p.unlock(string(key))
+	done, removal := waiter{ticket: t, reply: &txn.Reply{}}, hiddenEntry(partition.EntryDelete, txn.IntentKey(key), p.nextStamp(wall), nil)
+	if write := l.Write; s.Commit && write.Kind != 0 {
+		write.Key, write.Stamp, write.Import = key, l.stamp, !Failpoint(resolveAsNew)
+		if write.Kind != partition.EntryPut {
+			write.Kind = p.removalKind() // a node may have started to import since the Prepare
+		}
+		p.accept(done, write, removal)
+	} else {
+		p.accept(done, removal)
+	}
+	p.resolving = append(p.resolving, resolvingIntent{p.log.Last.Seq, key, l.Attempt.Deadline})
+	for _, reader := range l.readers {
+		p.wait(waiter{seq: p.log.Last.Seq, ticket: reader, kind: waitUnchanged})
+	}
+	if s.Orphaned {
+		l.queue = slices.DeleteFunc(l.queue, func(q *queuedWrite) bool {
+			orphan := q.step != nil && q.step.Attempt.ID.Node == s.Attempt.ID.Node
+			if orphan {
+				p.node.out.respond(Response{Ticket: q.ticket, Err: errOrphaned})
+			}
+			return orphan
+		})
+	}
+	p.runQueue(key, l.queue, wall)
+	return nil
+}
+
+// runQueue executes the writes that have waited for a key, until one locks it again.
+func (p *primary) runQueue(key []byte, queue []*queuedWrite, wall partition.Stamp) {
+	for len(queue) > 0 && p.locks[string(key)] == nil {
+		p.runQueued(queue[0], wall)
+		queue[0], queue = nil, queue[1:]
+	}
+	// Whatever was written here is still uncommitted, so this catches every change that the rest has waited through.
+	for _, q := range queue {
+		p.refresh(key, &q.lookups.Key, false)
+		if q.step != nil && q.step.Kind == txn.Decide {
+			p.refresh(q.step.Attempt.Receipt.ReceiptKey(), &q.lookups.Receipt, false)
+		}
+	}
+	if len(queue) > 0 {
+		p.locks[string(key)].queue = queue
+	}
+}
+
+func (p *primary) runQueued(q *queuedWrite, wall partition.Stamp) {
+	q.lookups.Key.Applied, q.lookups.Receipt.Applied = p.log.Commit, p.log.Commit
+	resp, accepted := Response{Ticket: q.ticket}, false
+	if q.step != nil {
+		resp.Err = p.step(q.ticket, q.step, q.lookups, wall)
+		accepted = resp.Err == nil
+	} else {
+		accepted, resp.Outcome, resp.Err = p.propose(q.ticket, &q.op, q.lookups.Key, wall)
+	}
+	if errors.Is(resp.Err, ErrExpired) {
+		resp.Err = errExpiredLater
+	}
+	if !accepted {
+		p.node.out.respond(resp)
+	}
+}
+
+// replyAfter responds to a step that has made no entry, once the entry on which the reply depends is committed. Such a
+// reply is a read, so it needs leases.
+func (p *primary) replyAfter(seq partition.Seq, t Ticket, reply *txn.Reply) error {
+	switch {
+	case seq > p.log.Commit:
+		p.wait(waiter{seq: seq, ticket: t, kind: waitUnchanged, reply: reply})
+	case !p.hasLeases():
+		return errNoLease
+	default:
+		p.node.out.respond(Response{Ticket: t, Reply: reply})
+	}
+	return nil
+}
+
+func hiddenEntry(kind partition.EntryKind, key []byte, stamp partition.Stamp, value []byte) partition.Entry {
+	return partition.Entry{LogRecord: partition.LogRecord{Kind: kind, Key: key, Stamp: stamp}, Value: value}
+}
+
+func (p *primary) lock(key string, l *keyLock) {
+	if p.locks == nil {
+		p.locks = make(map[string]*keyLock)
+	}
+	assert(p.locks[key] == nil, "a key has at most one intent")
+	p.locks[key] = l
+	p.node.intents++
+}
+
+func (p *primary) unlock(key string) {
+	delete(p.locks, key)
+	p.node.intents--
+}
+
+// dropLocks forgets the intents at the end of the term, and fails what waits for them. None of that took effect.
+func (p *primary) dropLocks() {
+	for _, key := range slices.Sorted(maps.Keys(p.locks)) {
+		for _, q := range p.locks[key].queue {
+			p.node.out.respond(Response{Ticket: q.ticket, Err: partition.ErrNotPrimary})
+		}
+		for _, t := range p.locks[key].readers {
+			p.node.out.respond(Response{Ticket: t, Err: partition.ErrNotPrimary})
+		}
+		p.unlock(key)
+	}
+}
+
+// Cancel fails a request that waits for a locked key in a partition, with partition.ErrUnavailable. It does nothing to
+// any other request.
+func (n *Node) Cancel(t Ticket, id partition.ID) {
+	r := n.replica(id)
+	if r == nil || r.primary == nil {
+		return
+	}
+	for _, l := range r.primary.locks {
+		waiting := len(l.queue) + len(l.readers)
+		l.queue = slices.DeleteFunc(l.queue, func(q *queuedWrite) bool { return q.ticket == t })
+		l.readers = slices.DeleteFunc(l.readers, func(reader Ticket) bool { return reader == t })
+		if len(l.queue)+len(l.readers) < waiting {
+			n.out.respond(Response{Ticket: t, Err: errStillLocked})
+		}
+	}
+}
+
+// storedIntents is the progress of loading the intents, the last step of recovery (T2).
+type storedIntents struct {
+	loading bool
+	loaded  bool
+	at      partition.EntryID // where the log ended when they were read
+	records []partition.KeyState
+}
+
+// hasIntents reports whether the intents of the log are in memory. If not, it has them read.
+func (p *primary) hasIntents() bool {
+	s := &p.stored
+	if p.node.m.Level < partition.TxnLevel || p.log.Last.Seq == 0 || s.loaded && s.at == p.log.Last || Failpoint(forgetIntents) {
+		return true
+	}
+	if !s.loading {
+		*s = storedIntents{loading: true}
+		p.node.out.addJob(Job{Kind: JobIntents, Partition: p.id, Term: p.row.Term, After: p.log.Last})
+	}
+	return false
+}
+
+// onIntentsRead handles the result of a JobIntents. After an error, the next tick tries again.
+func (p *primary) onIntentsRead(job Job, result JobResult) {
+	p.stored = storedIntents{loaded: result.Err == nil, at: job.After, records: result.Intents}
+	if result.Err == nil {
+		p.advanceRecovery()
+	}
+}
+
+// adoptIntents locks the keys of the loaded intents. They are overdue at once, since a failover has taken seconds.
+func (p *primary) adoptIntents() {
+	for _, rec := range p.stored.records {
+		key, _ := txn.LockedKey(rec.Key)
+		if intent, err := txn.IntentOf(rec.Value); err == nil {
+			p.lock(string(key), &keyLock{Intent: intent, stamp: rec.Stamp, dueAt: p.node.now})
+		}
+	}
+	p.stored = storedIntents{}
+}
+
+// OverdueIntent is an attempt that has held keys on this node for long.
+type OverdueIntent struct {
+	Attempt txn.Attempt
+	Keys    [][]byte
+}
+
+// OverdueIntents returns the attempts that the caller should settle (txn.Settle), unless their coordinators are still
+// at work. It returns them again for as long as their intents exist.
+func (n *Node) OverdueIntents(now health.Instant) (overdue []OverdueIntent) {
+	if n.setTime(now); n.intents == 0 {
+		return nil
+	}
+	index := make(map[partition.OpID]int)
+	for _, r := range n.replicas {
+		if r == nil || r.primary == nil || len(r.primary.locks) == 0 {
+			continue
+		}
+		for _, key := range slices.Sorted(maps.Keys(r.primary.locks)) {
+			l := r.primary.locks[key]
+			if n.now < l.dueAt {
+				continue
+			}
+			l.dueAt = n.now.Add(intentRecheck)
+			i, ok := index[l.Attempt.ID]
+			if !ok {
+				i, index[l.Attempt.ID] = len(overdue), len(overdue)
+				overdue = append(overdue, OverdueIntent{Attempt: l.Attempt})
+			}
+			overdue[i].Keys = append(overdue[i].Keys, []byte(key))
+		}
+	}
+	return overdue
+}
+
+// NoIntent is later than the deadline of any intent.
+const NoIntent = ^partition.Time(0)
+
+// OldestIntent returns the earliest deadline among the intents of a partition, or NoIntent. An intent counts until its
+// Resolve is committed. term and the errors are as in CheckRead.
+func (n *Node) OldestIntent(id partition.ID, term partition.Term, now health.Instant) (partition.Time, error) {
+	n.setTime(now)
+	p, err := n.servingPrimary(id, term)
+	switch {
+	case err != nil:
+		return 0, err
+	case !p.hasLeases():
+		return 0, errNoLease
+	}
+	oldest := NoIntent
+	for _, r := range p.resolving {
+		oldest = min(oldest, r.deadline)
+	}
+	for _, l := range p.locks {
+		oldest = min(oldest, l.Attempt.Deadline)
+	}
+	return oldest, nil
+}
+
+// resolvingIntent is an intent whose Resolve is not committed yet.
+type resolvingIntent struct {
+	seq      partition.Seq // of the entry that removes it
+	key      []byte
+	deadline partition.Time
+}
+
+// lastResolve returns the sequence of the newest uncommitted Resolve of a key, or 0.
+func (p *primary) lastResolve(key []byte) partition.Seq {
+	for _, r := range slices.Backward(p.resolving) {
+		if string(r.key) == string(key) {
+			return r.seq
+		}
+	}
+	return 0
+}
+
+// PauseTransactions refuses new intents, and the decisions of attempts that have some, until the given instant. So all
+// intents soon go, and no transaction is in part on this node and in part still to come. An instant that has passed
+// ends the pause.
+func (n *Node) PauseTransactions(until health.Instant) { n.pausedUntil = until }

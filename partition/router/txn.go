@@ -1,0 +1,185 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/txn"
+)
+
+// runningTimeout is how long a primary waits for a coordinator to say that it is still at work.
+const runningTimeout = time.Second
+
+// attempts has the attempts that this node coordinates now.
+type attempts struct {
+	mu      sync.Mutex
+	running map[partition.OpID]bool
+	retries atomic.Int64
+}
+
+// Transact coordinates a transaction: see txn.Execute. Below partition.TxnLevel its error wraps errors.ErrUnsupported.
+func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
+	s := &session{r: r, retry: r.newRetrier(ctx)}
+	routes, err := s.retry.routes()
+	if err != nil {
+		return txn.Response{}, err
+	}
+	if err := routes.needLevel(partition.TxnLevel); err != nil {
+		return txn.Response{}, &unsupportedError{err}
+	}
+	if s.caller, s.routes = s.retry.Caller, routes; len(req.Lines) > 1 {
+		// A step that is cut short would leave intents to their primaries, which settle them only after half a second.
+		s.caller.Client = context.WithoutCancel(ctx)
+	}
+	resp, err := txn.Execute(s, req)
+	if resp.Info = s.routes.info(s.home); err == nil {
+		resp.Info.ServedBy = s.routes.primaryName(s.home)
+	}
+	return resp, err
+}
+
+// unsupportedError also is errors.ErrUnsupported, without saying so in its text.
+type unsupportedError struct{ error }
+
+func (e *unsupportedError) Unwrap() []error { return []error{e.error, errors.ErrUnsupported} }
+
+// session implements txn.Cluster for one request.
+type session struct {
+	r      *Router
+	retry  retrier
+	caller rpc.Caller // of the steps
+	routes *Routes    // of the latest step
+	home   partition.ID
+}
+
+func (s *session) PartitionOf(key []byte) partition.ID { return s.routes.PartitionOf(key) }
+
+func (s *session) Now() (partition.Time, error) { return s.r.cfg.TTLClock() }
+
+func (s *session) Begin(home partition.ID) txn.Attempt {
+	r := s.r
+	s.routes, s.home = r.Routes(), home
+	id := partition.OpID{Node: r.cfg.Self, Incarnation: r.cfg.Incarnation, Counter: r.lastOpID.Add(1)}
+	r.attempts.mu.Lock()
+	defer r.attempts.mu.Unlock()
+	r.attempts.running[id] = true
+	return txn.Attempt{ID: id, Cluster: s.routes.Cluster, Home: home, Term: s.routes.Table[home].Term}
+}
+
+func (s *session) End(id partition.OpID) {
+	s.r.attempts.mu.Lock()
+	defer s.r.attempts.mu.Unlock()
+	delete(s.r.attempts.running, id)
+}
+
+func (s *session) Retry(p partition.ID, cause, outcome error) error {
+	if !s.retry.shouldRetry(s.routes, p, cause) {
+		return s.retry.finalError(outcome)
+	}
+	s.r.attempts.retries.Add(1)
+	return nil
+}
+
+// Send sends one frame to each primary.
+func (s *session) Send(steps ...*txn.Step) {
+	s.routes = s.r.Routes()
+	if len(steps) == 1 {
+		s.send(steps)
+		return
+	}
+	byPrimary := make(map[partition.NodeID][]*txn.Step)
+	for _, step := range steps {
+		primary := s.routes.Table[step.Partition].Primary
+		byPrimary[primary] = append(byPrimary[primary], step)
+	}
+	var wg sync.WaitGroup
+	for _, group := range byPrimary {
+		wg.Go(func() { s.send(group) })
+	}
+	wg.Wait()
+}
+
+func (s *session) send(steps []*txn.Step) {
+	for _, step := range steps {
+		step.Term, step.Reply, step.Err = s.routes.Table[step.Partition].Term, txn.Reply{}, nil
+	}
+	err := s.r.call(s.caller, s.routes, steps[0].Partition, &rpc.Steps{Steps: steps})
+	for _, step := range steps {
+		if err != nil {
+			step.Err = err
+		}
+		if step.Err != nil && !hadNoEffect(step.Err) && !errors.Is(step.Err, partition.ErrUnknown) {
+			step.Err = fmt.Errorf("%w: %w", partition.ErrUnknown, step.Err)
+		}
+	}
+}
+
+// IsRunning reports whether this node is at work on an attempt.
+func (r *Router) IsRunning(id partition.OpID) bool {
+	r.attempts.mu.Lock()
+	defer r.attempts.mu.Unlock()
+	return r.attempts.running[id]
+}
+
+// TransactionRetries counts how often a transaction has had to retry after a failed step.
+func (r *Router) TransactionRetries() int64 { return r.attempts.retries.Load() }
+
+// Settle finishes an attempt that has intents on keys, unless its coordinator is still at work: see txn.Settle.
+func (r *Router) Settle(ctx context.Context, a txn.Attempt, keys [][]byte) (settled bool, err error) {
+	routes := r.Routes()
+	if err := routes.CheckPartitions(a.Home); err != nil {
+		return false, err
+	}
+	running, err := r.askRunning(ctx, routes, a.ID)
+	if running {
+		return false, nil
+	}
+	_, err = txn.Settle(&session{r: r, caller: rpc.NewCaller(ctx), routes: routes}, a, keys, err != nil)
+	return err == nil, err
+}
+
+// askRunning is IsRunning at the attempt's coordinator.
+func (r *Router) askRunning(ctx context.Context, routes *Routes, id partition.OpID) (bool, error) {
+	if id.Node == r.cfg.Self {
+		return r.IsRunning(id), nil
+	}
+	if !routes.HasPeer(id.Node) {
+		return false, partition.ErrUnavailable
+	}
+	ctx, cancel := context.WithTimeout(ctx, runningTimeout)
+	defer cancel()
+	req := &rpc.Running{Attempt: id}
+	resp, err := r.send(ctx, id.Node, req)
+	if err == nil {
+		err = rpc.DecodeResponse(req, resp)
+	}
+	return req.Running && err == nil, err
+}
+
+// OldestIntents returns the earliest deadline among the intents of each partition, or 0 where its primary does not say.
+func (r *Router) OldestIntents(ctx context.Context) []partition.Time {
+	routes := r.Routes()
+	oldest, all := make([]partition.Time, len(routes.Table)), make([]partition.ID, len(routes.Table))
+	for i := range all {
+		all[i] = partition.ID(i)
+	}
+	var wg sync.WaitGroup
+	for _, partitions := range routes.byPrimary(all) {
+		wg.Go(func() {
+			req := &rpc.OldestIntents{Partitions: partitions}
+			if r.call(rpc.NewCaller(ctx), routes, partitions[0], req) == nil {
+				for i, p := range partitions {
+					oldest[p] = req.Deadlines[i]
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return oldest
+}

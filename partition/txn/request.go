@@ -1,0 +1,125 @@
+package txn
+
+import (
+	"errors"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/wire"
+)
+
+const (
+	// MaxLines limits the lines of a transaction.
+	MaxLines = 128
+	// MaxReadBytes limits the values that a transaction reads. Its receipt may have to hold them.
+	MaxReadBytes = 1 << 20
+
+	// Timeout is how long after its start a request can be decided.
+	Timeout = 30 * time.Second
+	// RetryWindow is how long after the first send a retry with the same idempotency key finds the receipt.
+	RetryWindow = 5 * time.Minute
+	// clockMargin lengthens the life of a receipt, because the TTL clocks of two nodes differ by a message delay.
+	clockMargin = 30 * time.Second
+)
+
+// Refusals of a request. Nothing took effect.
+var (
+	ErrKeyReused    = errors.New("this idempotency key was used for another request: nothing was changed; make a new key for each request")
+	ErrReadTooLarge = errors.New("the transaction reads more than 1 MiB of values: nothing was changed; check their versions instead")
+)
+
+// Request is a transaction.
+type Request struct {
+	Lines []Line // at least one, with distinct keys
+	// IdempotencyKey makes a retry return the first response; it is empty if there is none. Its scope is the Client
+	// and the request's lowest key.
+	IdempotencyKey string
+	Client         string
+}
+
+// Line is one operation of a transaction.
+type Line struct {
+	// Op has the Key and the Condition. For a write it also has the Kind, which is OpPut, OpDelete or OpAdd, and the
+	// arguments. A line without a Kind is a check or a get.
+	Op  partition.Op
+	Get bool
+}
+
+// Writes reports whether the line is a put, a delete or an add.
+func (l *Line) Writes() bool { return l.Op.Kind != 0 }
+
+// Response is the result of a transaction that was decided.
+type Response struct {
+	Committed bool           // otherwise a line has failed, and nothing took effect
+	Repeated  bool           // an earlier request with the same idempotency key got this response
+	Results   []Result       // for each line
+	Info      partition.Info // of the lowest key, as far as it is known, even with an error
+}
+
+// Result is the result of one line. In a transaction that was not committed, only lines that failed have one.
+type Result struct {
+	partition.Outcome                // without Commit; for a get, Existed and Stamp describe the value
+	Expires           partition.Time // of the key's value afterwards; the coordinator derives Outcome.TTL from it
+	Value             []byte         // of a get
+}
+
+// fingerprint hashes the lines, to detect that an idempotency key is used for another request. It is never 0.
+func fingerprint(lines []Line) uint64 {
+	c := wire.Borrow(wire.Encoder(256))
+	defer c.Return()
+	var hash xxhash.Digest
+	hash.Reset()
+	for i := range lines {
+		c.Reset()
+		lines[i].codeHead(c)
+		size := len(lines[i].Op.Value)
+		wire.Number(c, &size)
+		hash.Write(c.Whole())
+		hash.Write(lines[i].Op.Value)
+	}
+	return hash.Sum64() | 1
+}
+
+// codeHead codes a line without its value. Receipts store a hash of these bytes, so a new field must not change the
+// encoding of a line that lacks it.
+func (l *Line) codeHead(c *wire.Coder) {
+	op := &l.Op
+	hasStamps, hasMin, hasMax := op.Condition.IfStamp != nil, op.Add.Min != nil, op.Add.Max != nil
+	wire.Byte(c, &op.Kind)
+	c.Flags(&l.Get, &op.KeepEnd, &op.Condition.IfAbsent, &op.Condition.IfPresent, &hasStamps, &hasMin, &hasMax)
+	c.Bytes(&op.Key)
+	wire.Number(c, &op.TTL)
+	c.Int(&op.Add.By)
+	codeBound(c, hasMin, &op.Add.Min)
+	codeBound(c, hasMax, &op.Add.Max)
+	if hasStamps {
+		wire.List(c, &op.Condition.IfStamp, 1)
+		for i := range op.Condition.IfStamp {
+			wire.Number(c, &op.Condition.IfStamp[i])
+		}
+	}
+	c.Check(!l.Writes() || op.Kind == partition.OpPut || op.Kind == partition.OpDelete || op.Kind == partition.OpAdd)
+}
+
+func codeBound(c *wire.Coder, present bool, bound **int64) {
+	if !present {
+		return
+	}
+	if c.Reading() {
+		*bound = new(int64)
+	}
+	c.Int(*bound)
+}
+
+// minResultBytes is the size of the smallest encoded Result.
+const minResultBytes = 5
+
+func (r *Result) code(c *wire.Coder) {
+	c.Flags(&r.Failed, &r.NoNumber, &r.Existed)
+	wire.Number(c, &r.Stamp)
+	c.Int(&r.Sum)
+	wire.Number(c, &r.Expires)
+	c.Bytes(&r.Value)
+}

@@ -1,0 +1,102 @@
+package txn
+
+import (
+	"pipelinedht/partition"
+	"pipelinedht/partition/wire"
+)
+
+// StepKind says what a primary is to do for an attempt.
+type StepKind uint8
+
+const (
+	// Prepare evaluates Line, and locks its key with an intent unless the line fails.
+	Prepare StepKind = iota + 1
+	// Decide evaluates Line, and stores its write together with Receipt, unless there is a receipt already. It is sent
+	// at most once for each attempt.
+	Decide
+	// Resolve removes the attempt's intent on the key of Line, if there is one. Anybody may repeat it.
+	Resolve
+	// Abort returns the receipt if there is one, and makes sure that the attempt is not decided afterwards.
+	Abort
+)
+
+// Step is a message to a primary, with its response.
+type Step struct {
+	Kind      StepKind
+	Partition partition.ID
+	Term      partition.Term // in the sender's map, as in partition.Op
+	Attempt   Attempt
+	Line      Line
+	// MaxBytes limits the value of a get. It is above 0 in all steps of a request with gets, because the response may be
+	// a receipt with their values.
+	MaxBytes int
+
+	Wait bool // Prepare: queue for a locked key, instead of responding Busy
+	// Receipt is for Decide, which fills in Anchor. If it is not Committed, Line is not evaluated. An Abort has only the
+	// Fingerprint.
+	Receipt Receipt
+	Commit  bool // Resolve: execute the intent's write
+	// Orphaned is set in a Resolve if the coordinator does not respond. Its other attempts then lose their places in
+	// the key's queue, or each would block the key in its turn.
+	Orphaned bool
+
+	Reply Reply
+	// Err wraps partition.ErrUnknown if the step may have taken effect, or may still do so.
+	Err error
+}
+
+// Status classifies a Reply.
+type Status uint8
+
+const (
+	Done     Status = iota // Prepare and Decide have a Result
+	Busy                   // the key is locked
+	TooLarge               // the value of a get exceeds MaxBytes
+	Found                  // there is a Receipt already, of this attempt or another
+	Aborted                // there is no receipt, and this attempt will never make one
+	TooLate                // the same, but the deadline has passed, so a receipt may have expired
+)
+
+// Reply is a primary's response to a Step.
+type Reply struct {
+	Status Status
+	Result Result
+	// Receipt lacks its results unless it has the Fingerprint of the step.
+	Receipt Receipt
+}
+
+// Size estimates the encoded size of the request.
+func (s *Step) Size() int {
+	size := 128 + len(s.Line.Op.Key) + len(s.Line.Op.Value) + 10*len(s.Line.Op.Condition.IfStamp)
+	for i := range s.Receipt.Prepared {
+		size += 32 + len(s.Receipt.Prepared[i].Value)
+	}
+	return size
+}
+
+// Code codes the request.
+func (s *Step) Code(c *wire.Coder) {
+	wire.Byte(c, &s.Kind)
+	c.Flags(&s.Wait, &s.Commit, &s.Orphaned)
+	wire.Number(c, &s.Partition)
+	wire.Number(c, &s.Term)
+	wire.Number(c, &s.MaxBytes)
+	s.Attempt.code(c)
+	s.Line.codeHead(c)
+	c.Bytes(&s.Line.Op.Value)
+	if s.Kind == Decide || s.Kind == Abort {
+		s.Receipt.code(c)
+	}
+	c.Check(s.Kind >= Prepare && s.Kind <= Abort && s.Term != 0)
+}
+
+// Code codes the response.
+func (r *Reply) Code(c *wire.Coder) {
+	switch wire.Byte(c, &r.Status); r.Status {
+	case Done:
+		r.Result.code(c)
+	case Found:
+		r.Receipt.code(c)
+	}
+	c.Check(r.Status <= TooLate)
+}
