@@ -1,18 +1,13 @@
 package httpapi
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"mime"
 	"net/http"
-	"strconv"
-	"strings"
 
 	"pipelinedht/httpapi/record"
-	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
 )
 
@@ -38,23 +33,25 @@ type batch struct {
 	service *kv.Service
 	ops     *kv.Batch
 	ctx     context.Context
-	op      string // of lines that do not name one
-	minimal bool   // only gets and failures have a result line
-	strict  bool   // a missing key is a failure
+	minimal bool // only gets and failures have a result line
+	strict  bool // a missing key is a failure
 
 	lines        *batchReader
 	results      *batchWriter
 	lastExecuted int // number of the last line that was executed
 }
 
-// batchLine is one line of a batch. It is not executed if Err or ignored is set.
-type batchLine struct {
-	kv.BatchOp
-	number  int  // from 1
-	ignored bool // the line asks for nothing, like the first line of a snapshot
-}
-
 func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
+	parser, err := s.newParser(r)
+	switch {
+	case err != nil:
+		return err
+	case parser.atomic:
+		return s.serveAtomic(w, r, parser)
+	}
+	if err := ignoreIdempotency(w, r, "a batch that is not atomic"); err != nil {
+		return err
+	}
 	opts := kv.BatchOptions{
 		Background: r.Header.Get("Priority") == "u=7", // RFC 9218 reserves this urgency for background tasks
 		Reserved:   true,                              // by batchReader
@@ -62,10 +59,6 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	b := &batch{
 		service: s.service, ops: s.service.NewBatch(callerOf(s.service, r), opts), ctx: r.Context(),
 		minimal: preference(r.Header, "return") == "minimal", strict: s.keys.missingIsError(preference(r.Header, "handling")),
-	}
-	var err error
-	if b.op, err = defaultOp(r); err != nil {
-		return err
 	}
 	_ = http.NewResponseController(w).EnableFullDuplex() // fails only for the ResponseWriters of tests
 	w.Header().Set("Content-Type", ndjson)
@@ -75,7 +68,7 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	b.results = newBatchWriter(s.service, w)
 	defer b.results.close()
 	body := &batchBody{body: r.Body, control: http.NewResponseController(w), draining: s.service.Draining()}
-	b.lines = newBatchReader(s.service, body, r, b.parse)
+	b.lines = newBatchReader(s.service, body, r, parser.parse)
 	defer b.lines.memory.Release()
 	for {
 		group, err := b.lines.next(b.results.holdsMemory())
@@ -94,135 +87,30 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	}
 }
 
-// defaultOp checks the headers and the query of a batch, and returns the operation of lines that do not name one.
-func defaultOp(r *http.Request) (string, error) {
+// newParser checks the headers and the query of a POST /db, and returns the parser for its lines.
+func (s *batchHandler) newParser(r *http.Request) (p lineParser, err error) {
 	if mediaType, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || mediaType != ndjson {
 		// Against CSRF: some other types can be sent cross-origin without a preflight.
-		return "", httpErrorf(http.StatusUnsupportedMediaType, "a batch has the Content-Type %s: one JSON record per line", ndjson)
+		return p, httpErrorf(http.StatusUnsupportedMediaType, "a batch has the Content-Type %s: one JSON record per line", ndjson)
 	}
 	if isEncoded(r.Header) {
-		return "", httpErrorf(http.StatusUnsupportedMediaType, "Content-Encoding: send the lines uncompressed")
+		return p, httpErrorf(http.StatusUnsupportedMediaType, "Content-Encoding: send the lines uncompressed")
 	}
-	query, err := parseQuery(r, "op")
-	if err != nil || !query.Has("op") {
-		return opPut, err
+	query, err := parseQuery(r, "op", atomicQuery)
+	if err != nil {
+		return p, err
 	}
-	return query.Get("op"), checkOp(query.Get("op"))
-}
-
-// The operations of a batch.
-const (
-	opPut     = "put"
-	opAdd     = "add"
-	opDelete  = "delete"
-	opGet     = "get"
-	opRestore = "restore"
-)
-
-func checkOp(op string) error {
-	switch op {
-	case opPut, opAdd, opDelete, opGet, opRestore:
-		return nil
-	}
-	return httpErrorf(http.StatusBadRequest, "unknown op %q: use put, add, delete, get or restore", shorten(op))
-}
-
-func (b *batch) parse(text []byte) (line batchLine) {
-	o, err := record.ParseOperation(text)
-	line.ignored = o.IsOfNoKey()
-	if err == nil && !line.ignored {
-		err = b.fillOp(&o, &line.BatchOp)
-	}
-	if line.Err = err; err != nil && !hasStatus(err) {
-		line.Err = &httpError{status: http.StatusBadRequest, err: err}
-	}
-	return line
-}
-
-// opOf returns the operation of a line. A delete event from a watch is replayed as a delete.
-func (b *batch) opOf(o *record.Operation) string {
-	if o.Op == "" && o.Event == "delete" && b.op != opGet {
-		return opDelete
-	}
-	return cmp.Or(o.Op, b.op)
-}
-
-// fillOp fills in q from a parsed line. It checks the service's limits as it goes, so that a line with several
-// errors always reports the same one.
-func (b *batch) fillOp(o *record.Operation, req *kv.BatchOp) (err error) {
-	op := b.opOf(o)
-	req.Existing = o.Version != 0
-	badKey := kv.CheckKey(o.Key, op == opAdd || op == opPut && !req.Existing)
-	if len(o.Key) > kv.MaxLegacyKey {
-		return badKey // without the key, which the result would repeat
-	}
-	req.Key = o.Key
-	switch err := checkOp(op); {
-	case err != nil:
-		return err
-	case o.IsPrefix:
-		return errors.New("a prefix stands for many keys: list them without a delimiter")
-	case o.Key != "" && op != opAdd && (o.By != nil || o.Min != nil || o.Max != nil):
-		return errors.New(`by, min and max are for an add, which needs "op":"add"`)
-	case badKey != nil:
-		return badKey
-	}
-	if o.IfMatch != "" || o.IfNoneMatch != "" {
-		if op == opGet || op == opRestore {
-			return fmt.Errorf("a %s takes no condition", op)
-		}
-		if req.Op.Condition, err = parseWriteCondition(conditionHeader(o)); err != nil {
-			return err
+	p = lineParser{service: s.service, defaultOp: opPut}
+	if query.Has(atomicQuery) {
+		var ok bool
+		if p.atomic, ok = parseSwitch(query.Get(atomicQuery)); !ok {
+			return p, httpErrorf(http.StatusBadRequest, "%s=%s: write %[1]s alone, or leave it out", atomicQuery, shorten(query.Get(atomicQuery)))
 		}
 	}
-	switch op {
-	case opGet:
-		req.Read = true
-		return nil
-	case opDelete:
-		req.Op.Kind = partition.OpDelete
-		return nil
-	case opAdd:
-		return fillAdd(o, &req.Op)
-	case opPut:
-		req.Op.Kind = partition.OpPut
-	case opRestore:
-		req.Op.Kind, req.Op.Stamp = partition.OpRestore, partition.Stamp(o.Version)
-		if o.Version == 0 {
-			return errors.New(`a restore needs the "etag" that the value had`)
-		}
+	if query.Has("op") {
+		p.defaultOp = query.Get("op")
 	}
-	if o.Value == nil {
-		return errors.New(`the line has no "value": list with &values, or delete with "op":"delete"`)
-	}
-	req.Content, req.Op.TTL = partition.Content{Bytes: o.Value, MediaType: replaceC1(o.Type)}, o.TTL
-	return cmp.Or(b.service.CheckValueSize(len(o.Value)), kv.CheckTTL(o.TTL), kv.CheckMediaType(o.Type))
-}
-
-// fillAdd fills in the operation for a line with an add.
-func fillAdd(o *record.Operation, op *partition.Op) error {
-	switch {
-	case o.By == nil:
-		return errors.New(`an add needs the number that it adds, such as "by":1`)
-	case o.Value != nil || o.Type != "":
-		return errors.New("an add takes no value and no type")
-	}
-	op.Kind, op.TTL, op.Add = partition.OpAdd, o.TTL, partition.Add{By: *o.By, Min: o.Min, Max: o.Max}
-	return cmp.Or(kv.CheckTTL(op.TTL), kv.CheckBounds(op.Add))
-}
-
-// conditionHeader returns the conditions of a line as the headers of a single request, in which ETags are quoted.
-func conditionHeader(o *record.Operation) http.Header {
-	h := make(http.Header)
-	for name, text := range map[string]string{"If-Match": o.IfMatch, "If-None-Match": o.IfNoneMatch} {
-		if text != "" && text != "*" && !strings.Contains(text, `"`) {
-			text = `"` + text + `"`
-		}
-		if text != "" {
-			h[name] = []string{text}
-		}
-	}
-	return h
+	return p, p.checkOp(p.defaultOp)
 }
 
 // execute executes a group of lines and writes their results. If it returns an error, it has executed none.
@@ -261,12 +149,12 @@ func (b *batch) respond(line *batchLine) {
 	switch {
 	case err != nil || line.ignored:
 	case !line.Read:
-		err = b.fillWrite(&a, &line.Request)
+		err = fillWrite(&a, line.Op.Kind, &line.Outcome)
 	case line.Result.Record.LeftOut > 0:
 		b.respondLarge(line)
 		return
 	default:
-		err = b.fillGet(&a, &line.Result)
+		err = fillGet(&a, &line.Result)
 	}
 	b.writeResult(line, &a, err)
 }
@@ -277,66 +165,20 @@ func (b *batch) respondLarge(line *batchLine) {
 	a := record.Answer{Status: http.StatusOK}
 	if err == nil {
 		defer value.Close()
-		err = b.fillGet(&a, &value.Result)
+		err = fillGet(&a, &value.Result)
 	}
 	b.results.throttle(func() { b.writeResult(line, &a, err) })
 }
 
-// fillGet fills in the result of a get.
-func (b *batch) fillGet(a *record.Answer, result *partition.Result) error {
-	if !result.Found {
-		return b.fillMissing(a)
-	}
-	c, err := partition.ContentOf(result.Record.Value)
-	a.Value, a.Type, a.TTL = c.Bytes, c.MediaType, result.TTL
-	a.Version, a.Modified = uint64(result.Record.Stamp), lastModified(result.Record.Stamp)
-	return err
-}
-
-// fillWrite fills in the result of a write.
-func (b *batch) fillWrite(a *record.Answer, req *partition.Request) error {
-	out := &req.Outcome
-	deleted := req.Op.Kind == partition.OpDelete && !out.Failed
-	if !deleted {
-		a.Version = uint64(out.Stamp)
-	}
-	switch {
-	case req.Op.Kind == partition.OpAdd:
-		if !out.NoNumber {
-			a.Value = strconv.AppendInt(nil, out.Sum, 10)
-		}
-		return addError(out)
-	case out.Failed && req.Op.Kind == partition.OpRestore:
-		return httpErrorf(http.StatusPreconditionFailed, "the key has a later write: nothing was changed")
-	case out.Failed:
-		return conditionFailed(out.Stamp)
-	case deleted && !out.Existed:
-		return b.fillMissing(a)
-	}
-	return nil
-}
-
-// fillMissing fills in the result of a get or delete of a key without a value.
-func (b *batch) fillMissing(a *record.Answer) error {
-	a.Missing = true
-	if b.strict {
-		return errNoValue
-	}
-	return nil
-}
-
 // writeResult writes a, with err in it if there is one.
 func (b *batch) writeResult(line *batchLine, a *record.Answer, err error) {
-	if err != nil {
-		a.Status, a.Detail = statusOf(err)
-		a.Line = line.number
-		a.Unknown = a.Status == http.StatusGatewayTimeout
+	if err == errNoValue && !b.strict {
+		err = nil
 	}
-	if err != nil || line.Read {
-		a.Key = line.Key
-	} else if b.minimal {
+	if err == nil && !line.Read && b.minimal {
 		return
 	}
+	line.describe(a, err)
 	a.Write(b.results.out)
 	b.results.out.WriteByte('\n')
 }

@@ -33,7 +33,10 @@ func (k *keyHandler) add(w http.ResponseWriter, r *http.Request, key *kv.Key, qu
 		return httpErrorf(http.StatusBadRequest, "an add takes no body: leave the body out, or the parameter %s", addQuery)
 	}
 	var add partition.Add
-	opts := kv.WriteOptions{LockID: lockIDOf(r), Poll: k.longPoll(w, r)}
+	opts, err := k.writeOptions(w, r)
+	if err != nil {
+		return err
+	}
 	by, err := intParam(query, addQuery)
 	if err == nil {
 		add.Min, err = intParam(query, minQuery)
@@ -47,17 +50,16 @@ func (k *keyHandler) add(w http.ResponseWriter, r *http.Request, key *kv.Key, qu
 	if err == nil {
 		opts.TTL, _, err = parseRequestTTL(r, "")
 	}
-	if err == nil {
-		opts.Condition, err = parseWriteCondition(r.Header)
-	}
 	if err != nil {
 		return err
 	}
+	opts.Poll = k.longPoll(w, r)
 	result, err := key.Add(r.Context(), add, opts)
 	k.setServedBy(w, key.Name(), result.Info)
-	if err != nil {
+	if err := k.reportIdempotency(w, &opts, &result, err); err != nil {
 		return err
 	}
+	setTTL(w, result.TTL)
 	if result.Stamp != 0 {
 		setHeader(w, "ETag", formatETag(uint64(result.Stamp)))
 	}

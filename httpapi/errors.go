@@ -53,6 +53,7 @@ var codeStatuses = map[kv.Code]int{
 	kv.Skipped:          http.StatusFailedDependency,
 	kv.SlowReader:       http.StatusRequestTimeout,
 	kv.Unsupported:      http.StatusNotImplemented,
+	kv.KeyReused:        http.StatusUnprocessableEntity,
 }
 
 // statuses maps all other errors to statuses. The first match is used, and its advice is appended to the text.

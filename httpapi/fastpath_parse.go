@@ -31,7 +31,7 @@ var (
 	// plainHeaders affect neither a request's framing nor its connection, except for those that parseHead checks.
 	plainHeaders = []string{
 		"Host", "User-Agent", "Accept", "Accept-Encoding", "Content-Length", "Content-Type", "Connection", "Authorization",
-		"If-Match", "If-None-Match", "Dht-Ttl", "Dht-Cluster", "Prefer",
+		"If-Match", "If-None-Match", "Dht-Ttl", "Dht-Cluster", "Prefer", "Idempotency-Key", "Dht-Idempotency",
 	}
 )
 

@@ -18,6 +18,7 @@ type keyHandler struct {
 	cluster Cluster
 	limiter *limiter
 	conns   *connections
+	metrics *metrics
 }
 
 // keyPrefix is in front of every key in a path.
@@ -70,10 +71,15 @@ func (k *keyHandler) serveMethod(w http.ResponseWriter, r *http.Request, key *kv
 			return httpErrorf(http.StatusBadRequest, "%s and %s are for an add, as in ?%s=1&%[2]s=100", minQuery, maxQuery, addQuery)
 		}
 		return k.put(w, r, key)
-	case http.MethodPatch:
-		return k.renew(w, r, key)
 	case http.MethodDelete:
 		return k.delete(w, r, key)
+	}
+	if err := ignoreIdempotency(w, r, shorten(r.Method)); err != nil {
+		return err
+	}
+	switch r.Method {
+	case http.MethodPatch:
+		return k.renew(w, r, key)
 	case methodLock:
 		return k.lock(w, r, key)
 	case methodUnlock:
@@ -195,8 +201,10 @@ func (k *keyHandler) put(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 		// RFC 9110, section 14.5. Otherwise a part of a value would be stored as the whole value.
 		return httpErrorf(http.StatusBadRequest, "Content-Range: a value is written whole, not in parts")
 	}
-	opts := kv.WriteOptions{LockID: lockIDOf(r), Reserved: true}
-	var err error
+	opts, err := k.writeOptions(w, r)
+	if err != nil {
+		return err
+	}
 	if opts.TTL, opts.KeepTTL, err = parseRequestTTL(r, keepTTL); err != nil {
 		return err
 	}
@@ -204,17 +212,23 @@ func (k *keyHandler) put(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	if err != nil {
 		return err
 	}
-	if opts.Condition, err = parseWriteCondition(r.Header); err != nil {
-		return err
-	}
 	body, release, err := k.limiter.readBody(w, r, k.service.Limits().ValueBytes, "value")
 	defer release()
 	if err != nil {
 		return err
 	}
-	opts.Poll = k.longPoll(w, r)
+	opts.Reserved, opts.Poll = true, k.longPoll(w, r)
 	result, err := key.Put(r.Context(), partition.Content{Bytes: body, MediaType: mediaType}, opts)
-	return k.respondWrite(w, key.Name(), &result, err)
+	return k.respondWrite(w, key.Name(), &result, k.reportIdempotency(w, &opts, &result, err))
+}
+
+// writeOptions returns the options that puts, adds and deletes have in common, but for the long poll.
+func (k *keyHandler) writeOptions(w http.ResponseWriter, r *http.Request) (opts kv.WriteOptions, err error) {
+	opts.LockID = lockIDOf(r)
+	if opts.Condition, err = parseWriteCondition(r.Header); err == nil {
+		opts.Idempotency, err = parseIdempotency(w, r)
+	}
+	return opts, err
 }
 
 // renew handles PATCH, which sets or removes the TTL. The value and its ETag stay the same.
@@ -288,12 +302,13 @@ func sendRenewed(w http.ResponseWriter, r *http.Request, key *kv.Key, renewed pa
 
 // delete handles DELETE. A body is ignored.
 func (k *keyHandler) delete(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
-	condition, err := parseWriteCondition(r.Header)
+	opts, err := k.writeOptions(w, r)
 	if err != nil {
 		return err
 	}
-	result, err := key.Delete(r.Context(), kv.WriteOptions{Condition: condition, LockID: lockIDOf(r), Poll: k.longPoll(w, r)})
-	if err != nil || result.Failed {
+	opts.Poll = k.longPoll(w, r)
+	result, err := key.Delete(r.Context(), opts)
+	if err = k.reportIdempotency(w, &opts, &result, err); err != nil || result.Failed {
 		return k.respondWrite(w, key.Name(), &result, err)
 	}
 	k.setServedBy(w, key.Name(), result.Info) // and no ETag, since there is no value

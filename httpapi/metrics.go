@@ -9,6 +9,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 )
 
 // metrics are the Server's own collectors.
@@ -17,6 +20,8 @@ type metrics struct {
 	requests        *prometheus.CounterVec
 	seconds         *prometheus.HistogramVec
 	watches         prometheus.Gauge
+	transactions    *prometheus.CounterVec
+	repeats         prometheus.Counter
 }
 
 func newMetrics(registry *prometheus.Registry, conns *connections) *metrics {
@@ -35,10 +40,21 @@ func newMetrics(registry *prometheus.Registry, conns *connections) *metrics {
 			Name: "dht_http_feeds",
 			Help: "Open watches.",
 		}),
+		transactions: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "dht_transactions_total",
+			Help: "Transactions that this node has coordinated, by outcome: committed, failed (a condition), refused or unknown.",
+		}, []string{"outcome"}),
+		repeats: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "dht_idempotent_repeats_total",
+			Help: "Retries with an Idempotency-Key that got the first response, and had no effect.",
+		}),
+	}
+	for _, outcome := range []string{"committed", "failed", "refused", "unknown"} {
+		m.transactions.WithLabelValues(outcome) // so that rate() sees the first one
 	}
 	m.requestRegistry.MustRegister(m.requests, m.seconds)
 	registry.MustRegister(
-		m.requests, m.seconds, m.watches,
+		m.requests, m.seconds, m.watches, m.transactions, m.repeats,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "dht_http_connections",
 			Help: "Open client connections.",
@@ -66,6 +82,21 @@ func (m *metrics) record(route string, r *http.Request, status int, took time.Du
 	if !isLongRunning(r) { // otherwise this node would look slow
 		m.seconds.WithLabelValues(route, method).Observe(took.Seconds())
 	}
+}
+
+func (m *metrics) recordTransaction(resp *txn.Response, err error) {
+	outcome := "failed"
+	switch {
+	case resp.Repeated:
+		return
+	case errors.Is(err, partition.ErrUnknown):
+		outcome = "unknown"
+	case err != nil:
+		outcome = "refused"
+	case resp.Committed:
+		outcome = "committed"
+	}
+	m.transactions.WithLabelValues(outcome).Inc()
 }
 
 // isLongRunning reports whether a request is a long poll or a watch.

@@ -102,7 +102,7 @@ func New(cfg Config) *Server {
 	s.metrics = newMetrics(cfg.Registry, s.conns)
 	s.base, s.cancel = context.WithCancelCause(context.Background())
 
-	s.keys = &keyHandler{cfg.Name, s.service, cfg.Cluster, s.limiter, s.conns}
+	s.keys = &keyHandler{cfg.Name, s.service, cfg.Cluster, s.limiter, s.conns, s.metrics}
 	s.lists = &listHandler{s.service}
 	s.watches = &watchHandler{s.service, s.metrics.watches}
 	s.batches = &batchHandler{s.service, s.keys}

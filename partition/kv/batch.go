@@ -44,7 +44,7 @@ type BatchOptions struct {
 	Reserved   bool // the protocol holds a Reservation for large values; otherwise Execute takes one
 }
 
-// BatchOp is one operation of a Batch: a read, put, add, delete or restore.
+// BatchOp is one operation of a Batch or a Transaction: a read, put, add, delete or restore.
 type BatchOp struct {
 	Key     string
 	Content partition.Content // of a put or restore
@@ -107,7 +107,7 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 		}
 	}
 	if len(requests) > 0 {
-		slots := min(1+len(requests)/opsPerSlot, s.limits.Requests)
+		slots := s.slotsFor(len(requests))
 		if err := admitStream(ctx, s.requests, slots, b.started); err != nil {
 			return err
 		}
@@ -125,6 +125,9 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 	}
 	return nil
 }
+
+// slotsFor returns as how many requests some operations count.
+func (s *Service) slotsFor(ops int) int { return min(1+ops/opsPerSlot, s.limits.Requests) }
 
 // ReadLarge reads the value that Execute has left out. The caller closes it.
 func (b *Batch) ReadLarge(ctx context.Context, op *BatchOp) (Value, error) {
@@ -146,12 +149,13 @@ func (b *Batch) check(op *BatchOp) error {
 	}
 	return cmp.Or(
 		CheckKey(op.Key, kind == partition.OpAdd || kind == partition.OpPut && !op.Existing),
-		s.CheckValueSize(len(op.Content.Bytes)),
-		CheckMediaType(op.Content.MediaType),
-		CheckTTL(op.Op.TTL),
-		CheckBounds(op.Op.Add),
+		s.checkArguments(op),
 		s.Authorize(b.caller, WriteKeys, op.Key),
 	)
+}
+
+func (s *Service) checkArguments(op *BatchOp) error {
+	return cmp.Or(s.CheckValueSize(len(op.Content.Bytes)), CheckMediaType(op.Content.MediaType), CheckTTL(op.Op.TTL), CheckBounds(op.Op.Add))
 }
 
 // prepare completes the request of an operation for the Table.

@@ -21,6 +21,7 @@
 //	lock, unlock                    the same
 //	wait                            the same, with a LongPoll
 //	batch                           Service.NewBatch
+//	transaction                     Service.NewTransaction
 //	list, count, snapshot           Service.Scan, Service.Count, Service.Snapshot
 //	watch                           Service.Watch
 //

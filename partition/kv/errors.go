@@ -31,6 +31,7 @@ const (
 	Skipped       // an earlier operation of the batch on the same key has an unknown outcome
 	SlowReader    // the client of a watch does not keep up
 	Unsupported   // the Table lacks an optional interface
+	KeyReused     // the idempotency key belongs to another request
 )
 
 func errorf(code Code, format string, args ...any) error {

@@ -81,6 +81,7 @@ type WriteOptions struct {
 	TTL       time.Duration // 0: no expiry
 	KeepTTL   bool          // for Put without a TTL: the new value expires when the current one would
 
+	Idempotency Idempotency // for Put, Add and Delete
 	// LockID, if not empty, refuses the write while the key's lock is held under another ID; see writeAsHolder.
 	LockID string
 	// Poll, if not nil, makes a write with IfAbsent or IfPresent wait until its condition holds.
@@ -91,9 +92,10 @@ type WriteOptions struct {
 
 // WriteResult is the result of a write. A condition that does not hold is no error, but Outcome.Failed.
 type WriteResult struct {
-	partition.Outcome
-	Info partition.Info // as far as it is known, even with an error
-	TTL  time.Duration  // what is left of the TTL that the write has set; 0 if it has set none
+	partition.Outcome                // its TTL is what is left of the one that the write has set, or after an add of the counter's
+	Info              partition.Info // as far as it is known, even with an error
+	Repeated          bool           // this is the result of an earlier write with the same idempotency key
+	KeyIgnored        bool           // the write was executed without its idempotency key
 }
 
 // Put sets the value. It may append to content.Bytes, which the caller does not change afterwards.
@@ -136,12 +138,26 @@ func (k *Key) Delete(ctx context.Context, opts WriteOptions) (WriteResult, error
 	return k.write(ctx, partition.Op{Kind: partition.OpDelete, Key: []byte(k.name)}, opts)
 }
 
-// write executes op, which is on the key or on its lock, as a long poll if opts ask for one.
-func (k *Key) write(ctx context.Context, op partition.Op, opts WriteOptions) (result WriteResult, err error) {
+// write executes op, which is on the key or on its lock.
+func (k *Key) write(ctx context.Context, op partition.Op, opts WriteOptions) (WriteResult, error) {
 	if err := CheckTTL(opts.TTL); err != nil {
-		return result, err
+		return WriteResult{}, err
 	}
 	op.Condition, op.TTL = opts.Condition, opts.TTL
+	if opts.Idempotency.Key != "" {
+		start := time.Now()
+		if result, honoured, err := k.writeIdempotent(ctx, &op, &opts); honoured || opts.Idempotency.Required {
+			result.setTTL(&op, start, err)
+			return result, err
+		}
+	}
+	result, err := k.writeWhenReady(ctx, op, &opts)
+	result.KeyIgnored = opts.Idempotency.Key != ""
+	return result, err
+}
+
+// writeWhenReady executes op, as a long poll if opts ask for one.
+func (k *Key) writeWhenReady(ctx context.Context, op partition.Op, opts *WriteOptions) (result WriteResult, err error) {
 	var wait *partition.Wait
 	if opts.Poll != nil {
 		wait = writeWait(&op)
@@ -163,11 +179,21 @@ func (s *Service) write(ctx context.Context, op partition.Op, lockID string) (re
 	} else {
 		result, err = s.writeOnce(ctx, op)
 	}
-	if err == nil && !result.Failed && op.TTL > 0 && op.Kind != partition.OpAdd { // an add may have kept the old expiry
-		// The write may have been executed at once and acknowledged late, so the whole call counts against the TTL.
-		result.TTL = max(op.TTL-time.Since(start), 1)
-	}
+	result.setTTL(&op, start, err)
 	return result, err
+}
+
+// setTTL sets the TTL of a write that began at start. It errs on the short side, because lock holders rely on it.
+func (r *WriteResult) setTTL(op *partition.Op, start time.Time, err error) {
+	switch {
+	case op.Kind == partition.OpAdd: // it may have kept the old expiry, so only the primary knows
+	case err != nil || r.Failed || op.TTL == 0:
+		r.TTL = 0
+	case r.Repeated:
+		r.TTL = min(r.TTL, op.TTL)
+	default: // it may have been executed at once and acknowledged late, so the whole call counts
+		r.TTL = max(op.TTL-time.Since(start), 1)
+	}
 }
 
 // writeOnce is Table.Write within Limits.Requests.

@@ -16,6 +16,7 @@ import (
 // partition.ErrUnavailable, and comes before anything has taken effect.
 //
 //	requests          Limits.Requests      one more waits
+//	transactions      a quarter of these   one more waits; they may wait for each other's locks, so they must not take all
 //	large values      Limits.LargeBytes    one more waits
 //	long polls        Limits.Waiting       one more is refused at once
 //	watches           Limits.LargeBytes    one more is refused at once

@@ -5,9 +5,11 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 )
 
 // These are the advisory locks that Terraform and OpenTofu use. The lock of a key K is another key, K.lock, whose
@@ -118,13 +120,34 @@ func checkOwner(owner []byte) error {
 	return nil
 }
 
-// writeAsHolder executes a write unless the key's lock is held under another ID.
-//
-// The key and its lock may be in different partitions, so no single operation can check one and write the other.
-// Instead the write is a compare-and-swap on the version that the key had before the lock was checked. So however
-// late it arrives, it never replaces what a later holder has written. It can still arrive after the next holder
-// has acquired the lock, and before that holder's first write.
+// writeAsHolder executes a write unless the key's lock is held under another ID. It reads the lock, and then writes in
+// a transaction that checks that the lock is unchanged.
 func (s *Service) writeAsHolder(ctx context.Context, op partition.Op, id string) (WriteResult, error) {
+	lockKey := string(op.Key) + LockSuffix
+	for len(lockKey) <= MaxKey { // no transaction takes a longer one, and neither does Lock
+		held, err := s.readLock(ctx, lockKey)
+		if err == nil && held.Found && !held.isHeldBy(id) {
+			err = errLockLost
+		}
+		if err != nil {
+			return WriteResult{}, err
+		}
+		check := partition.Op{Key: []byte(lockKey), Condition: held.unchanged()}
+		resp, err := s.transact(ctx, &txn.Request{Lines: []txn.Line{{Op: op}, {Op: check}}})
+		if isUnsupported(err) || errors.Is(err, partition.ErrNoSpace) { // a delete must work on a full disk too
+			break
+		}
+		if err != nil || !resp.Results[1].Failed {
+			return writeResultOf(&resp, err), err
+		}
+	}
+	return s.writeAfterLockCheck(ctx, op, id)
+}
+
+// writeAfterLockCheck is writeAsHolder without a transaction. The write is a compare-and-swap on the version that the key
+// had before the lock was checked. So however late it arrives, it never replaces what a later holder has written. It can
+// still arrive after the next holder has acquired the lock, and before that holder's first write.
+func (s *Service) writeAfterLockCheck(ctx context.Context, op partition.Op, id string) (WriteResult, error) {
 	requested := op.Condition
 	for {
 		before, err := s.readOnce(ctx, string(op.Key), 0)
@@ -178,8 +201,11 @@ func (l *HeldLock) isHeldBy(id string) bool {
 	return id == lockIDOf(l.Owner.Bytes) || id == string(l.Owner.Bytes)
 }
 
-// unchanged is the condition that the lock is still the one that was read.
+// unchanged is the condition that the lock is still the one that was read, or still absent.
 func (l *HeldLock) unchanged() partition.Condition {
+	if !l.Found {
+		return partition.Condition{IfAbsent: true}
+	}
 	return partition.Condition{IfStamp: []partition.Stamp{l.Record.Stamp}}
 }
 

@@ -32,14 +32,15 @@ type Service struct {
 	hot     hotKeys
 
 	// What all clients share; see limits.go.
-	requests    *semaphore.Weighted // calls of the Table for single keys and batches
-	memory      *semaphore.Weighted // bytes of large values that are being received or sent
-	pollMemory  *semaphore.Weighted // bytes of long polls
-	woken       *semaphore.Weighted // long polls that have been woken, while they execute
-	pages       *semaphore.Weighted // pages that the Table is working on
-	largeScans  *semaphore.Weighted // scans with large pages, and snapshots
-	counts      *semaphore.Weighted // counts in progress
-	watchMemory *semaphore.Weighted // bytes of watches
+	requests     *semaphore.Weighted // calls of the Table for single keys and batches
+	transactions *semaphore.Weighted // transactions in flight; they count as requests too
+	memory       *semaphore.Weighted // bytes of large values that are being received or sent
+	pollMemory   *semaphore.Weighted // bytes of long polls
+	woken        *semaphore.Weighted // long polls that have been woken, while they execute
+	pages        *semaphore.Weighted // pages that the Table is working on
+	largeScans   *semaphore.Weighted // scans with large pages, and snapshots
+	counts       *semaphore.Weighted // counts in progress
+	watchMemory  *semaphore.Weighted // bytes of watches
 
 	draining context.Context
 	drain    context.CancelFunc
@@ -54,14 +55,15 @@ func New(cfg Config) *Service {
 		access:  cfg.Access,
 		limits:  limits,
 
-		requests:    semaphore.NewWeighted(int64(limits.Requests)),
-		memory:      semaphore.NewWeighted(int64(limits.LargeBytes + partition.MaxFields)), // so that the largest value fits
-		pollMemory:  semaphore.NewWeighted(int64(limits.Waiting) * minPollBytes),
-		woken:       semaphore.NewWeighted(maxWoken),
-		pages:       semaphore.NewWeighted(maxPages),
-		largeScans:  semaphore.NewWeighted(maxLargeScans),
-		counts:      semaphore.NewWeighted(maxCounts),
-		watchMemory: semaphore.NewWeighted(int64(limits.LargeBytes)),
+		requests:     semaphore.NewWeighted(int64(limits.Requests)),
+		transactions: semaphore.NewWeighted(int64(max(limits.Requests/4, 1))),
+		memory:       semaphore.NewWeighted(int64(limits.LargeBytes + partition.MaxFields)), // so that the largest value fits
+		pollMemory:   semaphore.NewWeighted(int64(limits.Waiting) * minPollBytes),
+		woken:        semaphore.NewWeighted(maxWoken),
+		pages:        semaphore.NewWeighted(maxPages),
+		largeScans:   semaphore.NewWeighted(maxLargeScans),
+		counts:       semaphore.NewWeighted(maxCounts),
+		watchMemory:  semaphore.NewWeighted(int64(limits.LargeBytes)),
 	}
 	s.draining, s.drain = context.WithCancel(context.Background())
 	return s

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 )
 
 // Table is the key space of the whole cluster, whichever node is called. It checks no permissions and admits
@@ -61,6 +62,13 @@ type KeyCounter interface {
 	// Count counts the keys of a listing, and passes each partial count to add, one call at a time. If it cannot
 	// count in this cluster, it returns errors.ErrUnsupported before the first call.
 	Count(ctx context.Context, l partition.Listing, add func(keys int) error) error
+}
+
+// Transactor is a Table that has transactions.
+type Transactor interface {
+	// Transact executes a transaction. Its errors are those of Table.Write, and the refusals of package txn. If the
+	// cluster has no transactions yet, the error also wraps errors.ErrUnsupported.
+	Transact(ctx context.Context, req *txn.Request) (txn.Response, error)
 }
 
 // PrefixSnapshotter is a Table that can take a snapshot of a part of a partition.

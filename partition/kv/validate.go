@@ -6,6 +6,7 @@ import (
 	"unicode/utf8"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 
 var errEmptyKey = errorf(Invalid, "empty key")
 
-// CheckKey refuses a key that is empty or too long. mayCreate says that the operation may create the key.
+// CheckKey refuses a key that is empty, too long or reserved. mayCreate says that the operation may create the key.
 func CheckKey(key string, mayCreate bool) error {
 	limit := MaxLegacyKey
 	if mayCreate {
@@ -33,6 +34,8 @@ func CheckKey(key string, mayCreate bool) error {
 		return errEmptyKey
 	case len(key) > limit:
 		return errorf(KeyTooLong, "key of %d bytes: at most %d are allowed", len(key), limit)
+	case txn.IsHidden(key):
+		return errorf(Invalid, "the first %d bytes of this key are reserved for the records of transactions", len(txn.HiddenPrefix))
 	}
 	return nil
 }

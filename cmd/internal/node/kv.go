@@ -11,6 +11,7 @@ import (
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
+	"pipelinedht/partition/txn"
 )
 
 // table implements kv.Table. It passes requests through the gate to the current membership. While the node is
@@ -27,6 +28,7 @@ var _ interface {
 	kv.Table
 	kv.KeyCounter
 	kv.PrefixSnapshotter
+	kv.Transactor
 } = (*table)(nil)
 
 func (t *table) Get(ctx context.Context, key []byte, maxBytes int) (partition.Result, error) {
@@ -51,13 +53,7 @@ func (t *table) Batch(ctx context.Context, requests []*partition.Request) {
 	mbr, err := t.enter(ctx, nil)
 	if err == nil {
 		defer t.gate.leave()
-		if imports := t.importer(); imports != nil {
-			group, ctx := errgroup.WithContext(ctx)
-			for _, req := range requests {
-				group.Go(func() error { return imports.ImportKey(ctx, req.Op.Key) })
-			}
-			err = group.Wait()
-		}
+		err = t.importKeys(ctx, len(requests), func(i int) []byte { return requests[i].Op.Key })
 		err = errors.Join(err, mbr.PrepareRestores(requests))
 	}
 	if err == nil {
@@ -67,6 +63,32 @@ func (t *table) Batch(ctx context.Context, requests []*partition.Request) {
 	for _, req := range requests {
 		req.Err = err
 	}
+}
+
+func (t *table) Transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
+	mbr, err := t.enter(ctx, nil)
+	if err != nil {
+		return txn.Response{}, err
+	}
+	defer t.gate.leave()
+	if err := t.importKeys(ctx, len(req.Lines), func(i int) []byte { return req.Lines[i].Op.Key }); err != nil {
+		return txn.Response{}, err
+	}
+	return mbr.Host().Transact(ctx, req)
+}
+
+// importKeys imports those of n keys that are still pending, concurrently.
+func (t *table) importKeys(ctx context.Context, n int, key func(i int) []byte) error {
+	imports := t.importer()
+	if imports == nil {
+		return nil
+	}
+	group, groupCtx := errgroup.WithContext(ctx)
+	for i := range n {
+		k := key(i)
+		group.Go(func() error { return imports.ImportKey(groupCtx, k) })
+	}
+	return group.Wait()
 }
 
 // Await does not stay inside the gate, so that a join or leave need not wait for a long poll. After such a change

@@ -161,6 +161,11 @@ func (c collector) collectHost(s metricSink) {
 	s.counter("dht_primaries_taken_over_total", "Failovers: partitions taken over from an unreachable primary.", replicas.Totals.TakenOver)
 	s.counter("dht_transfer_keys_total", "Keys sent to new or lagging replicas in transfers.", replicas.Totals.TransferKeys)
 	s.counter("dht_transfer_bytes_total", "Bytes of the keys and values sent in transfers.", replicas.Totals.TransferBytes)
+	s.gauge("dht_transaction_locks", "Keys that transactions have locked, at the partitions for which this node is primary.", float64(replicas.Intents))
+	s.counter("dht_transaction_retries_total", "Failed steps of transactions and idempotent writes that this node has retried.",
+		replicas.Totals.TransactionRetries)
+	s.counter("dht_transactions_settled_total", "Transactions that this node has finished because their coordinator did not.",
+		replicas.Totals.TransactionsSettled)
 }
 
 // collect reports invalid files and the expiry of certificates.

@@ -1,0 +1,152 @@
+package httpapi
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"pipelinedht/httpapi/record"
+	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
+	"pipelinedht/partition/txn"
+)
+
+// POST /db?atomic executes the lines of a batch as one transaction. Unlike a batch, it reads the whole body first, and
+// one bad line refuses the request. The response has one result for each line if the transaction was decided, and is an
+// ordinary error otherwise.
+
+const (
+	atomicQuery = "atomic"
+	// maxAtomicBody bounds the intents of one transaction, which primaries hold in memory.
+	maxAtomicBody = 1 << 20
+)
+
+var errOtherLineFailed = httpErrorf(http.StatusFailedDependency, "another line has failed: nothing was changed")
+
+// serveAtomic handles a transaction.
+func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parser lineParser) error {
+	key, err := parseIdempotencyKey(r.Header) // no earlier release took ?atomic, so a bad key can be refused
+	if err == nil {
+		_, err = parseIdempotency(w, r)
+	}
+	if err != nil {
+		return err
+	}
+	body, release, err := s.keys.limiter.readBody(w, r, maxAtomicBody, "transaction")
+	defer release()
+	if err != nil {
+		return err
+	}
+	t := s.service.NewTransaction(callerOf(s.service, r))
+	lines, err := parser.parseTransaction(body, t)
+	if err != nil {
+		return err
+	}
+	memory := s.service.NewReservation()
+	defer memory.Release()
+	resp, err := t.Commit(r.Context(), key, &memory)
+	s.keys.metrics.recordTransaction(&resp, err)
+	switch {
+	case err != nil && key != "":
+		return adviseRetry(err)
+	case err != nil:
+		return err
+	case resp.Repeated:
+		s.keys.metrics.markRepeated(w)
+	}
+	return respondAtomic(w, r, lines, &resp)
+}
+
+// parseTransaction adds the lines of a body to t, and returns them. Its error names the first line that is refused.
+func (p *lineParser) parseTransaction(body []byte, t *kv.Transaction) ([]batchLine, error) {
+	var lines []batchLine
+	number := 0
+	for text := range bytes.Lines(body) {
+		number++
+		if text = bytes.TrimSpace(text); len(text) == 0 {
+			continue
+		}
+		line := p.parse(text)
+		line.number = number
+		switch {
+		case line.Err != nil:
+		case line.ignored:
+			line.Err = httpErrorf(http.StatusBadRequest, "an event without a key is not an operation")
+		case hasEmptyCondition(text, &line.Op.Condition):
+			line.Err = httpErrorf(http.StatusBadRequest, "the condition is empty: give a version or *, or leave it out")
+		default:
+			line.Err = t.Add(&line.BatchOp)
+		}
+		if line.Err != nil {
+			status, detail := statusOf(line.Err)
+			return nil, httpErrorf(status, "line %d: %s; nothing was changed", number, detail)
+		}
+		lines = append(lines, line)
+	}
+	return lines, nil
+}
+
+// hasEmptyCondition reports whether a line names a condition that has no effect, as a script with an unset variable
+// does. A batch has always executed such a line without one.
+func hasEmptyCondition(text []byte, parsed *partition.Condition) bool {
+	if !parsed.Always() || !bytes.Contains(bytes.ToLower(text), []byte(`match"`)) {
+		return false
+	}
+	var line struct {
+		IfMatch     json.RawMessage `json:"if-match"`
+		IfNoneMatch json.RawMessage `json:"if-none-match"`
+	}
+	return json.Unmarshal(text, &line) == nil && (line.IfMatch != nil || line.IfNoneMatch != nil)
+}
+
+// respondAtomic writes the results of a transaction. If lines have failed, the first one gives the response its status.
+func respondAtomic(w http.ResponseWriter, r *http.Request, lines []batchLine, resp *txn.Response) error {
+	var body bytes.Buffer
+	var failure *httpError
+	out := bufio.NewWriterSize(&body, 512)
+	for i := range lines {
+		line, result, a := &lines[i], &resp.Results[i], record.Answer{Status: http.StatusOK}
+		err := errOtherLineFailed
+		if resp.Committed || result.Failed {
+			err = fillAtomic(&a, line, result)
+		}
+		line.describe(&a, err)
+		if result.Failed {
+			failure = cmp.Or(failure, &httpError{status: a.Status, err: fmt.Errorf("line %d: %w", line.number, err)})
+		}
+		a.Write(out)
+		out.WriteByte('\n')
+	}
+	if err := out.Flush(); err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", ndjson)
+	if failure != nil {
+		failure.body = body.Bytes()
+		return failure
+	}
+	writeValue(w, r, body.Bytes())
+	return nil
+}
+
+// fillAtomic fills in the result of a line. A missing key is never an error, because the transaction has taken effect.
+func fillAtomic(a *record.Answer, line *batchLine, result *txn.Result) (err error) {
+	switch {
+	case line.Op.Kind != 0:
+		err = fillWrite(a, line.Op.Kind, &result.Outcome)
+	case result.Failed:
+		a.Version = uint64(result.Stamp)
+		err = conditionFailed(result.Stamp)
+	case line.Read:
+		rec := partition.Record{Value: result.Value, Stamp: result.Stamp}
+		err = fillGet(a, &partition.Result{Found: result.Existed, Record: rec, TTL: result.TTL})
+	}
+	if errors.Is(err, errNoValue) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,201 @@
+package httpapi
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"pipelinedht/httpapi/record"
+	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
+)
+
+// Batches and transactions have the same lines and results. This file translates them to and from the service layer.
+
+// batchLine is one line of a batch. It is not executed if Err or ignored is set.
+type batchLine struct {
+	kv.BatchOp
+	number  int  // from 1
+	ignored bool // the line asks for nothing, like the first line of a snapshot
+}
+
+// The operations of a batch.
+const (
+	opPut     = "put"
+	opAdd     = "add"
+	opDelete  = "delete"
+	opGet     = "get"
+	opRestore = "restore" // not in a transaction
+	opCheck   = "check"   // only there
+)
+
+// lineParser parses the lines of one request.
+type lineParser struct {
+	service   *kv.Service
+	defaultOp string // of lines that do not name one
+	atomic    bool   // the request is a transaction
+}
+
+func (p *lineParser) checkOp(op string) error {
+	switch {
+	case op == opPut, op == opAdd, op == opDelete, op == opGet, op == opRestore && !p.atomic, op == opCheck && p.atomic:
+		return nil
+	case p.atomic:
+		return httpErrorf(http.StatusBadRequest, "unknown op %q: a transaction takes check, get, put, add and delete", shorten(op))
+	case op == opCheck:
+		return httpErrorf(http.StatusBadRequest, "a check is for transactions: POST /db?%s", atomicQuery)
+	}
+	return httpErrorf(http.StatusBadRequest, "unknown op %q: use put, add, delete, get or restore", shorten(op))
+}
+
+func (p *lineParser) parse(text []byte) (line batchLine) {
+	o, err := record.ParseOperation(text)
+	line.ignored = o.IsOfNoKey()
+	if err == nil && !line.ignored {
+		err = p.fillOp(&o, &line.BatchOp)
+	}
+	if line.Err = err; err != nil && !hasStatus(err) {
+		line.Err = &httpError{status: http.StatusBadRequest, err: err}
+	}
+	return line
+}
+
+// opOf returns the operation of a line. A delete event from a watch is replayed as a delete.
+func (p *lineParser) opOf(o *record.Operation) string {
+	if o.Op == "" && o.Event == "delete" && p.defaultOp != opGet {
+		return opDelete
+	}
+	return cmp.Or(o.Op, p.defaultOp)
+}
+
+// fillOp fills in req from a parsed line. It checks the service's limits as it goes, so that a line with several
+// errors always reports the same one.
+func (p *lineParser) fillOp(o *record.Operation, req *kv.BatchOp) (err error) {
+	op := p.opOf(o)
+	req.Existing = o.Version != 0
+	badKey := kv.CheckKey(o.Key, op == opAdd || op == opPut && !req.Existing)
+	if len(o.Key) > kv.MaxLegacyKey {
+		return badKey // without the key, which the result would repeat
+	}
+	req.Key = o.Key
+	switch err := p.checkOp(op); {
+	case err != nil:
+		return err
+	case o.IsPrefix:
+		return errors.New("a prefix stands for many keys: list them without a delimiter")
+	case o.Key != "" && op != opAdd && (o.By != nil || o.Min != nil || o.Max != nil):
+		return errors.New(`by, min and max are for an add, which needs "op":"add"`)
+	case badKey != nil:
+		return badKey
+	}
+	if o.IfMatch != "" || o.IfNoneMatch != "" {
+		if op == opGet && !p.atomic || op == opRestore {
+			return fmt.Errorf("a %s takes no condition", op)
+		}
+		if req.Op.Condition, err = parseWriteCondition(conditionHeader(o)); err != nil {
+			return err
+		}
+	}
+	switch op {
+	case opCheck:
+		if o.Value != nil {
+			return errors.New(`a check compares versions, not values: give the key's "etag" in "if-match"`)
+		}
+		return nil
+	case opGet:
+		req.Read = true
+		return nil
+	case opDelete:
+		req.Op.Kind = partition.OpDelete
+		return nil
+	case opAdd:
+		return fillAdd(o, &req.Op)
+	case opPut:
+		req.Op.Kind = partition.OpPut
+	case opRestore:
+		req.Op.Kind, req.Op.Stamp = partition.OpRestore, partition.Stamp(o.Version)
+		if o.Version == 0 {
+			return errors.New(`a restore needs the "etag" that the value had`)
+		}
+	}
+	if o.Value == nil {
+		return errors.New(`the line has no "value": list with &values, or delete with "op":"delete"`)
+	}
+	req.Content, req.Op.TTL = partition.Content{Bytes: o.Value, MediaType: replaceC1(o.Type)}, o.TTL
+	return cmp.Or(p.service.CheckValueSize(len(o.Value)), kv.CheckTTL(o.TTL), kv.CheckMediaType(o.Type))
+}
+
+// fillAdd fills in the operation for a line with an add.
+func fillAdd(o *record.Operation, op *partition.Op) error {
+	switch {
+	case o.By == nil:
+		return errors.New(`an add needs the number that it adds, such as "by":1`)
+	case o.Value != nil || o.Type != "":
+		return errors.New("an add takes no value and no type")
+	}
+	op.Kind, op.TTL, op.Add = partition.OpAdd, o.TTL, partition.Add{By: *o.By, Min: o.Min, Max: o.Max}
+	return cmp.Or(kv.CheckTTL(op.TTL), kv.CheckBounds(op.Add))
+}
+
+// conditionHeader returns the conditions of a line as the headers of a single request, in which ETags are quoted.
+func conditionHeader(o *record.Operation) http.Header {
+	h := make(http.Header)
+	for name, text := range map[string]string{"If-Match": o.IfMatch, "If-None-Match": o.IfNoneMatch} {
+		if text != "" && text != "*" && !strings.Contains(text, `"`) {
+			text = `"` + text + `"`
+		}
+		if text != "" {
+			h[name] = []string{text}
+		}
+	}
+	return h
+}
+
+// fillGet fills in the result of a get. Like fillWrite, it returns errNoValue for a missing key.
+func fillGet(a *record.Answer, result *partition.Result) error {
+	if a.Missing = !result.Found; a.Missing {
+		return errNoValue
+	}
+	c, err := partition.ContentOf(result.Record.Value)
+	a.Value, a.Type, a.TTL = c.Bytes, c.MediaType, result.TTL
+	a.Version, a.Modified = uint64(result.Record.Stamp), lastModified(result.Record.Stamp)
+	return err
+}
+
+// fillWrite fills in the result of a write.
+func fillWrite(a *record.Answer, kind partition.OpKind, out *partition.Outcome) error {
+	deleted := kind == partition.OpDelete && !out.Failed
+	if !deleted {
+		a.Version = uint64(out.Stamp)
+	}
+	switch {
+	case kind == partition.OpAdd:
+		if a.TTL = out.TTL; !out.NoNumber {
+			a.Value = strconv.AppendInt(nil, out.Sum, 10)
+		}
+		return addError(out)
+	case out.Failed && kind == partition.OpRestore:
+		return httpErrorf(http.StatusPreconditionFailed, "the key has a later write: nothing was changed")
+	case out.Failed:
+		return conditionFailed(out.Stamp)
+	case deleted && !out.Existed:
+		a.Missing = true
+		return errNoValue
+	}
+	return nil
+}
+
+// describe adds to a line's result its error, if it has one, and what identifies the line.
+func (l *batchLine) describe(a *record.Answer, err error) {
+	if err != nil {
+		a.Status, a.Detail = statusOf(err)
+		a.Line = l.number
+		a.Unknown = a.Status == http.StatusGatewayTimeout
+	}
+	if err != nil || l.Read {
+		a.Key = l.Key
+	}
+}

@@ -1,0 +1,97 @@
+package httpapi
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
+)
+
+// A write with the header Idempotency-Key takes effect once, however often and to whichever nodes it is sent.
+//
+// Earlier releases ignore that header, so clients may send it with any request and in any form. Such a request is still
+// served, and the response says "DHT-Idempotency: ignored". That comes too late for a client that retries after a lost
+// response. Such a client sends "DHT-Idempotency: required", and gets a refusal instead.
+
+const (
+	idempotencyKeyHeader = "Idempotency-Key"
+	idempotencyHeader    = "DHT-Idempotency"
+	repeatedHeader       = "DHT-Repeated"
+	maxIdempotencyKey    = 255
+)
+
+// parseIdempotency returns the idempotency key of a write. An invalid key is an error only if it is required.
+func parseIdempotency(w http.ResponseWriter, r *http.Request) (kv.Idempotency, error) {
+	mode := r.Header["Dht-Idempotency"]
+	required := mode != nil
+	if required && (len(mode) > 1 || !strings.EqualFold(mode[0], "required")) {
+		return kv.Idempotency{}, httpErrorf(http.StatusBadRequest, `%s: write "required", or leave the header out`, idempotencyHeader)
+	}
+	key, err := parseIdempotencyKey(r.Header)
+	switch {
+	case required && key == "" && err == nil:
+		err = httpErrorf(http.StatusBadRequest, "%s is required, but the request has no %s", idempotencyHeader, idempotencyKeyHeader)
+	case !required && err != nil:
+		setHeader(w, idempotencyHeader, "ignored")
+		err = nil
+	}
+	return kv.Idempotency{Key: key, Required: required}, err
+}
+
+// parseIdempotencyKey returns the value of Idempotency-Key, or "" if there is none.
+func parseIdempotencyKey(h http.Header) (string, error) {
+	keys := h[idempotencyKeyHeader]
+	if keys == nil {
+		return "", nil
+	}
+	key := keys[0]
+	if len(keys) > 1 || key == "" || len(key) > maxIdempotencyKey || strings.ContainsFunc(key, func(c rune) bool { return c < ' ' || c > '~' }) {
+		return "", httpErrorf(http.StatusBadRequest, "%s: send one key of 1 to %d printable ASCII characters, such as a UUID",
+			idempotencyKeyHeader, maxIdempotencyKey)
+	}
+	return key, nil
+}
+
+// ignoreIdempotency is parseIdempotency for the kinds of writes that take no key. what names the kind.
+func ignoreIdempotency(w http.ResponseWriter, r *http.Request, what string) error {
+	idempotency, err := parseIdempotency(w, r)
+	switch {
+	case err != nil:
+		return err
+	case idempotency.Required:
+		return httpErrorf(http.StatusBadRequest, "%s takes no %s: nothing was changed", what, idempotencyKeyHeader)
+	case idempotency.Key != "":
+		setHeader(w, idempotencyHeader, "ignored")
+	}
+	return nil
+}
+
+// reportIdempotency tells the client of a write what has become of its key, and returns the write's error.
+func (k *keyHandler) reportIdempotency(w http.ResponseWriter, opts *kv.WriteOptions, result *kv.WriteResult, err error) error {
+	switch {
+	case opts.Idempotency.Key == "":
+		return err
+	case result.KeyIgnored:
+		setHeader(w, idempotencyHeader, "ignored")
+		return err
+	case result.Repeated:
+		k.metrics.markRepeated(w)
+	}
+	return adviseRetry(err)
+}
+
+// markRepeated says that a response is that of an earlier request.
+func (m *metrics) markRepeated(w http.ResponseWriter) {
+	setHeader(w, repeatedHeader, "true")
+	m.repeats.Inc()
+}
+
+// adviseRetry replaces the advice for an unknown outcome, for a request whose idempotency key was honoured.
+func adviseRetry(err error) error {
+	if errors.Is(err, partition.ErrUnknown) {
+		return httpErrorf(http.StatusGatewayTimeout, "%w; send the request again with the same %s", err, idempotencyKeyHeader)
+	}
+	return err
+}

@@ -1,0 +1,140 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
+
+// Idempotency makes a write safe to retry: a retry with the same key has no effect, and gets the first response.
+type Idempotency struct {
+	Key string // empty: none
+	// Required refuses a write for which the key cannot be honoured. Otherwise the write is executed without it, as by
+	// releases that did not know such keys.
+	Required bool
+}
+
+// Transaction is a set of operations on distinct keys that take effect together, or not at all. A protocol adds them one
+// by one, so that an error belongs to one of them.
+type Transaction struct {
+	service *Service
+	caller  Caller
+	lines   []txn.Line
+	keys    map[string]bool
+}
+
+// NewTransaction returns an empty Transaction.
+func (s *Service) NewTransaction(c Caller) *Transaction {
+	return &Transaction{service: s, caller: c, keys: make(map[string]bool)}
+}
+
+// Add adds a put, add, delete or read, which may have a condition too. An operation that has neither a Kind nor Read
+// is a check of its condition. The protocol holds a Reservation for large values.
+func (t *Transaction) Add(op *BatchOp) error {
+	s, need := t.service, WriteKeys
+	switch kind := op.Op.Kind; {
+	case len(t.lines) == txn.MaxLines:
+		return errorf(ValueTooLarge, "a transaction has at most %d operations", txn.MaxLines)
+	case t.keys[op.Key]:
+		return errorf(Invalid, "the key %q occurs twice: put its condition into its other operation", shorten(op.Key))
+	case kind == 0 && !op.Read && op.Op.Condition.Always():
+		return errorf(Invalid, "a check needs a condition: if-match or if-none-match")
+	case kind == 0:
+		need = ReadKeys
+	case kind != partition.OpPut && kind != partition.OpAdd && kind != partition.OpDelete:
+		return errorf(Invalid, "a transaction can check, get, put, add and delete")
+	}
+	// Even a read writes an intent, so the limit of new keys applies to all.
+	if err := cmp.Or(CheckKey(op.Key, true), s.checkArguments(op), s.Authorize(t.caller, need, op.Key)); err != nil {
+		return err
+	}
+	line := txn.Line{Op: op.Op, Get: op.Read}
+	if line.Op.Key = []byte(op.Key); op.Op.Kind == partition.OpPut {
+		line.Op.Value = op.Content.Value()
+	}
+	t.lines, t.keys[op.Key] = append(t.lines, line), true
+	return nil
+}
+
+// Commit executes the operations. A condition that does not hold is no error, but a response that is not Committed.
+// idempotencyKey may be empty. The values in the response count towards memory, which the caller releases.
+func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory *Reservation) (txn.Response, error) {
+	s, reads := t.service, false
+	if len(t.lines) == 0 {
+		return txn.Response{}, errorf(Invalid, "the transaction has no operations")
+	}
+	for _, line := range t.lines {
+		s.hot.record(string(line.Op.Key))
+		reads = reads || line.Get
+	}
+	if err := Admit(ctx, s.transactions, 1); err != nil {
+		return txn.Response{}, err
+	}
+	defer s.transactions.Release(1)
+	if reads {
+		if err := memory.Grow(ctx, min(txn.MaxReadBytes, s.limits.LargeBytes/2)); err != nil {
+			return txn.Response{}, err
+		}
+	}
+	return s.transact(ctx, &txn.Request{Lines: t.lines, IdempotencyKey: idempotencyKey, Client: s.NameOf(t.caller)})
+}
+
+var errNoTransactor = errorf(Unsupported, "this server has no transactions and no idempotency keys")
+
+// isUnsupported reports whether transact has failed because the cluster, or the Table, has no transactions.
+func isUnsupported(err error) bool {
+	return err == errNoTransactor || errors.Is(err, errors.ErrUnsupported)
+}
+
+// transact is Transactor.Transact within Limits.Requests.
+func (s *Service) transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
+	table, ok := s.table.(Transactor)
+	if !ok {
+		return txn.Response{}, errNoTransactor
+	}
+	slots := s.slotsFor(len(req.Lines))
+	if err := Admit(ctx, s.requests, slots); err != nil {
+		return txn.Response{}, err
+	}
+	defer s.requests.Release(int64(slots))
+	resp, err := table.Transact(ctx, req)
+	switch {
+	case errors.Is(err, txn.ErrKeyReused):
+		err = &Error{KeyReused, err}
+	case errors.Is(err, txn.ErrReadTooLarge):
+		err = &Error{ValueTooLarge, err}
+	case err != nil:
+		err = writeError(err)
+	}
+	return resp, err
+}
+
+// writeIdempotent executes a write as a transaction of one operation. honoured is false if nothing was tried.
+func (k *Key) writeIdempotent(ctx context.Context, op *partition.Op, opts *WriteOptions) (result WriteResult, honoured bool, err error) {
+	switch {
+	case opts.LockID != "":
+		return result, false, cannotHonour("a write that names a lock")
+	case opts.Poll != nil && writeWait(op) != nil:
+		return result, false, cannotHonour("a write that waits")
+	}
+	s := k.service
+	resp, err := s.transact(ctx, &txn.Request{Lines: []txn.Line{{Op: *op}}, IdempotencyKey: opts.Idempotency.Key, Client: s.NameOf(k.caller)})
+	return writeResultOf(&resp, err), !isUnsupported(err), err
+}
+
+func cannotHonour(what string) error {
+	return &Error{Invalid, fmt.Errorf("%s takes no idempotency key: nothing was changed", what)}
+}
+
+// writeResultOf returns the result of a transaction's first line, which has its lowest key.
+func writeResultOf(resp *txn.Response, err error) WriteResult {
+	result := WriteResult{Info: resp.Info, Repeated: resp.Repeated}
+	if err == nil {
+		result.Outcome = resp.Results[0].Outcome
+	}
+	return result
+}
