@@ -42,7 +42,7 @@ func TestFileErrorsNameThePath(t *testing.T) {
 		"restore DIR/none":     "there is no file or directory DIR/none",
 		"put k -f DIR/none":    "there is no file or directory DIR/none",
 		"backup DIR/none/file": "there is no file or directory DIR/none",
-		"import DIR":           "cannot read DIR: is a directory",
+		"put k -f DIR":         "cannot read DIR: is a directory",
 	} {
 		if got := n.run(t, "", strings.Fields(strings.ReplaceAll(line, "DIR", dir))...); !strings.Contains(got.stderr, strings.ReplaceAll(want, "DIR", dir)) {
 			t.Errorf("dht %s: got %q, want %q", line, got.stderr, want)
