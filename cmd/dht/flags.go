@@ -48,7 +48,7 @@ func rejectEmptyFlags(flags *pflag.FlagSet) error {
 		}
 	})
 	if empty != nil {
-		return fmt.Errorf("%w: %w", errUsage, errors.Join(empty...))
+		return fmt.Errorf("%w: %w%w", errUsage, errFlag, errors.Join(empty...))
 	}
 	return nil
 }

@@ -125,7 +125,11 @@ func (p *program) hintOneKey(key, command string) {
 func (p *program) hintDashes(cmd *cobra.Command, args []string) {
 	_, operands, _ := strings.Cut(cmd.Use, " ")
 	dashed := slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") && arg != "-" })
-	if dashed && operands != "" && operands[0] != '-' {
-		fmt.Fprintf(p.stderr, "put an argument that starts with '-' after '--': %s -- %s\n", cmd.CommandPath(), operands)
+	if !dashed || operands == "" || operands[0] == '-' {
+		return
 	}
+	if !strings.Contains(operands, " -- ") {
+		operands = "-- " + operands
+	}
+	fmt.Fprintf(p.stderr, "put an argument that starts with '-' after '--': %s %s\n", cmd.CommandPath(), operands)
 }

@@ -50,3 +50,15 @@ func TestHintForFolderAsKey(t *testing.T) {
 		t.Errorf("a watch of a key with a value: got %q", shown)
 	}
 }
+
+func TestHintForDashes(t *testing.T) {
+	for line, want := range map[string]string{
+		"get -k": "dht get -- KEY...\n", "lock k ls -l": "dht lock KEY -- COMMAND [ARG...]\n",
+		"lock k --ttl 0 -- ls": "", "del --prefix ''": "", "import - --format xml": "",
+	} {
+		got := runCLI(t, "", []string{"DHT_ADDR=" + deadAddress(t)}, splitArgs(line)...)
+		if _, hint, _ := strings.Cut(got.stderr, "after '--': "); !strings.HasPrefix(hint, want) || want == "" && hint != "" {
+			t.Errorf("dht %s: got %q, want the hint %q", line, got.stderr, want)
+		}
+	}
+}

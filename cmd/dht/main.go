@@ -102,7 +102,7 @@ func (p *program) run(ctx context.Context, args []string) int {
 		if cmd.Runnable() {
 			fmt.Fprintln(p.stderr, "usage:", cmd.UseLine())
 		}
-		if !errors.Is(err, errFlag) {
+		if isAboutFlag := errors.Is(err, errFlag) || p.parsed && strings.HasPrefix(text, "--"); !isAboutFlag {
 			p.hintDashes(cmd, args)
 		}
 		fmt.Fprintf(p.stderr, "try '%s --help'\n", cmd.CommandPath())
