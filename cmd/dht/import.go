@@ -172,13 +172,14 @@ func (i *importer) write(ctx context.Context, c *client.Client) error {
 	return fmt.Errorf("%w; %s before it done, %d failed, and the rest was not read", readErr, i.done(), i.count.failed)
 }
 
-// interrupted says how to go on after a request has failed. The rows after lastAcked may or may not be written.
+// interrupted says how to go on after a request has failed. The rows after lastAcked may or may not be written. The
+// cause comes last, because it may end in a command to type.
 func (i *importer) interrupted(err error) error {
-	if i.source.Format == importfile.Records && i.source.Plain {
-		return fmt.Errorf("%w; all lines up to %d are done: run this again, or resume after them with tail -n +%d",
-			err, i.lastAcked.Line, i.lastAcked.Line+1)
+	if i.source.Format == importfile.Records && i.source.Plain && i.lastAcked.Line > 0 {
+		return fmt.Errorf("all lines up to %d are done: run this again, or resume after them with tail -n +%d; the import stopped: %w",
+			i.lastAcked.Line, i.lastAcked.Line+1, err)
 	}
-	return fmt.Errorf("%w; %s done, %d failed: run this again", err, i.done(), i.count.failed)
+	return fmt.Errorf("%s done, %d failed, and you can run this again; the import stopped: %w", i.done(), i.count.failed, err)
 }
 
 func (i *importer) done() string {

@@ -70,6 +70,8 @@ func describeFlagError(cmd *cobra.Command, err error) error {
 	case errors.As(err, &unknown) && cmd.Flags().Lookup("prefix") != nil && slices.Contains(foreignPrefixFlags, unknown.GetSpecifiedName()),
 		errors.As(err, &empty) && empty.GetFlag().Name == "prefix": // in etcd it is a switch
 		return fmt.Errorf("%wname a prefix like this: %s --prefix PREFIX", errFlag, cmd.CommandPath())
+	case errors.As(err, &unknown) && cmd.Flags().Lookup("key-prefix") != nil && unknown.GetSpecifiedName() == "prefix":
+		return fmt.Errorf("%w--prefix selects keys, which this command does not. To put text in front of each key: --key-prefix PREFIX", errFlag)
 	case errors.As(err, &unknown) && cmd.Flags().Lookup("output") != nil && unknown.GetSpecifiedName() == "json":
 		return fmt.Errorf("%w--json is -o json here", errFlag)
 	case errors.As(err, &unknown) && len(unknown.GetSpecifiedShortnames()) == 0:

@@ -19,6 +19,7 @@ func TestUsageErrors(t *testing.T) {
 		{"the port as in Redis", "get k -p 6379", "--addr HOST:PORT", nil},
 		{"a prefix as in etcd", "get k --prefix", "dht get --prefix PREFIX", nil},
 		{"a prefix as in get", "watch -r k", "dht watch --prefix PREFIX", nil},
+		{"a prefix for an import", "import f --prefix a/", "--key-prefix PREFIX", nil},
 		{"a key and a prefix", "del k --prefix --yes", "give either KEY or --prefix", nil},
 		{"a prefix from a variable that is not set", "del --prefix '' --yes", "--prefix is empty", nil},
 		{"a prefix and all keys", "del --all --prefix a", "give only one of", nil},

@@ -39,7 +39,7 @@ func encodingNamed(name string) (encoding.Encoding, error) {
 }
 
 // decode returns the text of in as UTF-8, without a byte-order mark. A mark overrides the named encoding.
-func decode(in io.Reader, name string) (text io.Reader, transcoded bool, err error) {
+func decode(in io.Reader, o *Options) (text io.Reader, transcoded bool, err error) {
 	start, in, err := peek(in, 4)
 	if err != nil {
 		return nil, false, err
@@ -53,8 +53,8 @@ func decode(in io.Reader, name string) (text io.Reader, transcoded bool, err err
 		e = utf32.UTF32(utf32.LittleEndian, utf32.ExpectBOM)
 	case strings.HasPrefix(start, "\xff\xfe"), strings.HasPrefix(start, "\xfe\xff"):
 		e = unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM)
-	case name != "":
-		return decodeNamed(in, name)
+	case o.Encoding != "":
+		return decodeNamed(in, o)
 	// Without a mark, UTF-16 shows by the zero byte of each Latin letter.
 	case len(start) == 4 && start[0] != 0 && start[1] == 0 && start[2] != 0 && start[3] == 0:
 		e = unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM)
@@ -66,12 +66,27 @@ func decode(in io.Reader, name string) (text io.Reader, transcoded bool, err err
 	return e.NewDecoder().Reader(in), true, nil
 }
 
-func decodeNamed(in io.Reader, name string) (text io.Reader, transcoded bool, err error) {
+func decodeNamed(in io.Reader, o *Options) (text io.Reader, transcoded bool, err error) {
+	name := o.Encoding
 	e, err := encodingNamed(name)
 	if err != nil || e == unicode.UTF8 {
 		return in, false, err
 	}
+	start, in, err := peek(in, headBytes)
+	if err != nil {
+		return nil, false, err
+	}
+	if looksLikeUTF8(start) {
+		o.notef("the file looks like UTF-8, but is read as %s: if its text comes out garbled, leave --encoding out", name)
+	}
 	return transform.NewReader(in, transform.Chain(e.NewDecoder(), strictDecoding{name: name})), true, nil
+}
+
+// looksLikeUTF8 reports whether text has characters beyond ASCII, and all are valid UTF-8. In other encodings that
+// is rare. The last character may be cut off.
+func looksLikeUTF8(text []byte) bool {
+	text = text[:bytes.LastIndexFunc(text, func(r rune) bool { return r < utf8.RuneSelf })+1]
+	return utf8.Valid(text) && utf8.RuneCount(text) < len(text)
 }
 
 // strictDecoding fails at U+FFFD, which a decoder silently writes for bytes that its encoding does not have.

@@ -48,13 +48,15 @@ func keyAdvice(names []string) string {
 // roundedNumber is how spreadsheets and jq write an ID that is too long for a float.
 var roundedNumber = regexp.MustCompile(`^-?\d([.,]\d+)?[eE]\+\d+$`)
 
-// checkKey rejects the content of a key field if it would merge rows.
+// checkKey rejects the content of a key field if it would merge rows, or is not the key that was meant.
 func checkKey(field, key string) error {
 	switch {
 	case key == "":
 		return fmt.Errorf("%.80q is empty, so the row has no key", field)
 	case strings.Contains(key, "+") && roundedNumber.MatchString(key):
 		return fmt.Errorf("%.80q is %.80s, a number that has lost its last digits: export the field as text", field, key)
+	case strings.HasPrefix(key, `="`) && strings.HasSuffix(key, `"`): // how exports keep Excel from dropping leading zeros
+		return fmt.Errorf("%.80q is the formula %.80q: open the file in a spreadsheet, and save it as CSV", field, key)
 	}
 	return nil
 }

@@ -18,6 +18,8 @@ var (
 	separators = []byte(",;\t|")
 	// separatorLine tells Excel the separator.
 	separatorLine = regexp.MustCompile(`^"?[sS][eE][pP]=([\t -~])"?$`)
+	// ruleLine is the line below the header of a table that is drawn in text, such as |---|:--| or ----+----.
+	ruleLine = regexp.MustCompile(`\A(?:.*\n){1,5}[| :]*---+[ :]*[|+][-|+ :]+\r?\n`)
 
 	errUnknownFormat = errors.New("the file is not JSON, a table or a .env file. If it is a table of one column, add --key NAME; " +
 		"for another separator than comma, semicolon, tab or |, add --separator")
@@ -58,6 +60,11 @@ func detectTable(h head, o *Options) (Format, reader, error) {
 		}
 	}
 	switch {
+	case len(found.names) == 1 && len(guessed.names) > 1 && strings.IndexByte(o.Key, guessed.separator) >= 0:
+		// By another separator the whole header would be one column of this name.
+		return "", nil, fmt.Errorf("--key takes one column, and the table has %s", listNames(guessed.names))
+	case found.separator == '|' && ruleLine.Match(h.text):
+		return "", nil, errors.New("the table is drawn for reading, as in Markdown or by psql, and its cells are padded: export it as CSV")
 	case found.names != nil:
 	case guessed.names == nil:
 		return "", nil, cmp.Or(scanErr, errors.New("the table has no header"))
@@ -79,7 +86,11 @@ func detectTable(h head, o *Options) (Format, reader, error) {
 }
 
 func errNeedsKey(names []string) error {
-	return fmt.Errorf("the file is a table with the columns %s: %s", listNames(names), keyAdvice(names))
+	advice := keyAdvice(names)
+	if findName(names, "key") >= 0 && findName(names, "value") >= 0 {
+		advice = "to store only the values, add --key key --value value; to store whole rows, --key key"
+	}
+	return fmt.Errorf("the file is a table with the columns %s: %s", listNames(names), advice)
 }
 
 // firstRows returns the first rows that are not empty, as far as they can be read with the separator.

@@ -128,7 +128,7 @@ func Open(in io.Reader, o Options) (_ *Source, err error) {
 			unpacked.close()
 		}
 	}()
-	decoded, transcoded, err := decode(unpacked.Reader, o.Encoding)
+	decoded, transcoded, err := decode(unpacked.Reader, &o)
 	if err != nil {
 		return nil, err
 	}

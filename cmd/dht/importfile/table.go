@@ -21,6 +21,9 @@ type table struct {
 	object []byte // the last row's JSON
 }
 
+// endOfFileMark is Ctrl-Z, which Windows appends when it joins files by "copy *.csv all.csv".
+const endOfFileMark = "\x1a"
+
 // newTable checks a header. Without o.Key, the columns must be those of a record.
 func newTable(h header, o *Options) (*table, error) {
 	t := &table{header: h, key: findName(h.names, cmp.Or(o.Key, "key")), value: -1, ttl: -1, mediaType: -1}
@@ -76,7 +79,7 @@ func (t *table) read(in *bufio.Reader, o *Options, emit func(Row) error) error {
 			return nil
 		case err != nil && err != errAfterQuote:
 			return err
-		case line <= t.line, filledWidth(cells) == 0:
+		case line <= t.line, filledWidth(cells) == 0, len(cells) == 1 && cells[0] == endOfFileMark:
 			continue
 		case t.isHeader(cells):
 			o.notef("line %d repeats the header, and is not imported", line)

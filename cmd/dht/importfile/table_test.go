@@ -52,6 +52,7 @@ func TestTableGivesTheSameRowsHoweverItIsSaved(t *testing.T) {
 		"from PowerShell":   "#TYPE System.Object\nH\n1\n2\n3\n",
 		"an empty column":   "H_\n1_\n2_\n3_\n",
 		"two files in one":  "H\n1\nH\n2\n3\n",
+		"joined by copy":    "H\n1\nH\n2\n3\n\x1a",
 		"Excel's first row": "sep=~\nH\n1\n2\n3\n",
 	}
 	encodings := map[string]encoding.Encoding{
@@ -104,10 +105,15 @@ func TestTable(t *testing.T) {
 		"an appended file":      {"id,n\r\n\uFEFF\"id\",n\r\n", byID, "note: line 2 repeats the header…"},
 		"a title":               {"People\nid,n\n", byID, "note: the header is line 2…"},
 		"totals":                {"id,n\nTotal,1\n", byID, "Total=…\nnote: line 2 has the key \"Total\"…"},
+		"a needless encoding":   {"id\né\n", Options{Key: "id", Encoding: "windows-1252"}, "note: the file looks like UTF-8…\nÃ©=…"},
 		"floats":                {"id,n\n1.0,a\n2.0,b\n", byID, "note: line 2 has the key \"1.0\"…\n1.0=…\n2.0=…"},
 
 		"no --key":         {"People\nID;name\n1;Ada\n", Options{}, `refused: …columns "ID", "name": …--key ID`},
-		"more than a map":  {"key,value,n\na,1,2\n", Options{}, "refused: …--key FIELD"},
+		"more than a map":  {"key,value,n\na,1,2\n", Options{}, "refused: …--key key --value value…"},
+		"two keys":         {"id,n\n1,a\n", Options{Key: "id,n"}, `refused: --key takes one column, and the table has "id", "n"`},
+		"Markdown":         {"| id | n |\n|---|:--|\n| 1 | a |\n", byID, "refused: …export it as CSV"},
+		"psql":             {" id | n \n----+---\n  1 | a\n(1 row)\n", byID, "refused: …export it as CSV"},
+		"a formula":        {"id,n\n=\"007\",a\n", byID, `failed: line 2: "id" is the formula…`},
 		"a wrong --key":    {"no;name\n1;Ada\n", byID, `refused: the table has no column "id": line 1 has "no", "name"…`},
 		"a wrong --value":  {"id,n\n", Options{Key: "id", Value: "m"}, `refused: the table has no column "m"…`},
 		"equal columns":    {"id,n,n\n1,2,3\n", byID, `refused: line 1: two columns are called "n"…`},
