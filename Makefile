@@ -1,6 +1,6 @@
 # make            builds bin/dht
 # make run        starts a cluster of three on this machine and prints curl lines to try
-# make dist       binaries, packages and their checksums in dist/, for a release: PLATFORMS=…
+# make dist       binaries, packages of them and of the clients, and their checksums in dist/, for a release: PLATFORMS=…
 # make lint       gofmt, vet, staticcheck, go mod tidy, apidiff; mypy, flake8 and tsc if they are installed
 # make test       all tests in their short form; what a change needs to pass first
 # make test-long  what make test leaves out: long tests and long forms, the race detector, some fuzzing
@@ -56,7 +56,9 @@ dist:
 		export VERSION=$$($(GO) version -m $$binary | awk '$$1 == "mod" {print $$3}'); \
 		[ $$os = linux ] || continue; \
 		for format in deb rpm; do $(GO) run $(NFPM) package --config deploy/nfpm.yaml --packager $$format --target dist; done; \
-	done
+	done; \
+	echo "build the packages of the Python and JavaScript clients"; \
+	sh deploy/package-clients.sh "$$VERSION" dist
 	@cd dist && sha256sum * >SHA256SUMS
 
 lint:
@@ -66,9 +68,10 @@ lint:
 	$(GO) mod tidy -diff
 	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(GO) test .
 	$(GO) -C tests/apidiff run . $(LAST_RELEASE)
-	@$(call check,mypy,--strict --python-version 3.9 httpapi/files/dht.py)
-	@$(call check,flake8,--max-line-length 110 httpapi/files docs/examples tests/testdata/clients)
+	@$(call check,mypy,--strict --python-version 3.9 httpapi/files/dht.py tests/testdata/packages/app.py)
+	@$(call check,flake8,--max-line-length 110 setup.py httpapi/files docs/examples tests/testdata)
 	@$(call check,tsc,--strict --noUnusedLocals --checkJs --noEmit --target es2022 --lib es2022$(comma)dom httpapi/files/dht.js)
+	@$(call check,tsc,--noEmit --project tests/testdata/packages)
 
 # check runs a tool for the clients of other languages. Only CI insists on it.
 check = if command -v $(1) >/dev/null || [ -n "$$CI" ]; then echo "$(1) $(2)"; $(1) $(2); else echo "$(1) is not installed, so it checks nothing"; fi

@@ -63,7 +63,7 @@ func runPackageScript(t *testing.T, name, args string) string {
 // TestLongMakeDistBuildsPackages runs make dist on a tagged copy of the source, for this architecture only.
 func TestLongMakeDistBuildsPackages(t *testing.T) {
 	t.Parallel()
-	harness.Need(t, "git", "make", "dpkg-deb")
+	harness.Need(t, "git", "make", "dpkg-deb", debianPython, "npm", "tsc")
 	run := func(dir, name string, args ...string) string {
 		t.Helper()
 		cmd := exec.Command(name, args...)
@@ -84,7 +84,7 @@ func TestLongMakeDistBuildsPackages(t *testing.T) {
 	run(checkout, "make", "dist", "PLATFORMS=linux/"+runtime.GOARCH)
 	dist := filepath.Join(checkout, "dist")
 	files := run(dist, "sha256sum", "--check", "SHA256SUMS")
-	for _, kind := range []string{"dht-linux-", "dht_1.8.7_", "dht-1.8.7-1."} { // the program, deb and rpm
+	for _, kind := range []string{"dht-linux-", "dht_1.8.7_", "dht-1.8.7-1.", "pipelinedht-1.8.7-py3-none-any.whl", "dht-js-1.8.7.tgz"} {
 		if !strings.Contains(files, kind) {
 			t.Errorf("no %s… in %q", kind, files)
 		}

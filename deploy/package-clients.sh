@@ -1,0 +1,43 @@
+#!/bin/sh
+# Builds the wheel of the Python client and the npm tarball of the JavaScript client. "make dist" runs it:
+#
+#   sh deploy/package-clients.sh v1.2.3 dist
+set -eu
+[ $# = 2 ] || { echo "usage: $0 VERSION DIRECTORY" >&2; exit 2; }
+for program in python3 npm tsc; do
+	command -v $program >/dev/null || { echo "$0 needs $program: see docs/operations/install.md" >&2; exit 1; }
+done
+version=${1#v}
+mkdir -p "$2"
+out=$(cd "$2" && pwd)
+
+# Between releases Go's version is like 1.2.4-0.20270102150405-0123456789ab. npm takes that, but Python (PEP 440)
+# needs 1.2.4.dev20270102150405+0123456789ab. After 1.3.0-rc1 it must sort behind it, and +dirty may follow.
+python_version=$(echo "$version" | sed -E '
+	s/-(0\.)?([0-9]{14})-/.dev\2+/
+	s/\.0\.([0-9]{14})-/.post0.dev\1+/
+	s/(\+.*)\+/\1./')
+
+# The build runs in a copy, because it writes the version into the sources and leaves files behind.
+copy=$(mktemp -d)
+trap 'rm -rf "$copy"' EXIT
+cd "$(dirname "$0")/.."
+mkdir -p "$copy/httpapi/files"
+cp LICENSE README.md package.json pyproject.toml setup.py "$copy"
+cp httpapi/files/dht.js "$copy/httpapi/files"
+sed "s/^__version__ = .*/__version__ = \"$python_version\"/" httpapi/files/dht.py >"$copy/httpapi/files/dht.py"
+cd "$copy"
+
+# A Python that has the build tools needs no network. Otherwise pip downloads them.
+pip_wheel="python3 -m pip wheel"
+for python in python3 /usr/bin/python3; do
+	if $python -c 'import setuptools, wheel, pip' 2>/dev/null; then
+		pip_wheel="$python -m pip wheel --no-build-isolation --no-index"
+		break
+	fi
+done
+$pip_wheel --quiet --no-deps --wheel-dir "$out" .
+
+npm pkg set version="$version"
+npm pack --loglevel=error >pack.log || { cat pack.log >&2; exit 1; }
+mv pipelinedht-*.tgz "$out/dht-js-$version.tgz" # npm's name for it is that of the Helm chart
