@@ -1,7 +1,8 @@
 # make            builds bin/dht
 # make run        starts a cluster of three on this machine and prints curl lines to try
-# make dist       binaries, packages of them and of the clients, and their checksums in dist/, for a release: PLATFORMS=…
-# make lint       gofmt, vet, staticcheck, go mod tidy, apidiff; mypy, flake8 and tsc if they are installed
+# make dist       binaries, deb and rpm, the clients' packages, the Helm chart and checksums in dist/, for a release: PLATFORMS=…
+# make manifest   generates deploy/kubernetes.yaml from the Helm chart
+# make lint       gofmt, vet, staticcheck, go mod tidy, apidiff, a build for Windows; mypy, flake8 and tsc if they are installed
 # make test       all tests in their short form; what a change needs to pass first
 # make test-long  what make test leaves out: long tests and long forms, the race detector, some fuzzing
 # make test-all   both
@@ -19,7 +20,7 @@ HISTORIES ?= 100000
 SIM ?= 24h
 TIME ?= 10m
 FUZZ ?= 2000000x
-PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
+PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 NFPM = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.46.3
 LAST_RELEASE = $(shell tail -n 1 tests/testdata/releases.txt | cut -d " " -f 1)
 CHAOS_REPORT ?= $(CURDIR)/bin/chaos.jsonl
@@ -34,7 +35,7 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -tags=pebblegozstd -trimpath
 # The tests of whole nodes run this binary. They build their own without it.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
 
-.PHONY: build run dist lint test test-all test-long long-processes long-nodes long-parts race-host race-parts race-nodes fuzz sim chaos bench bench-peers bench-size
+.PHONY: build run dist manifest lint test test-all test-long long-processes long-nodes long-parts race-host race-parts race-nodes fuzz sim chaos bench bench-peers bench-size
 build: bin/dht
 
 bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.go')
@@ -50,21 +51,28 @@ dist:
 	@rm -rf dist && mkdir dist
 	@$(GO) run ./cmd/dht manual >dist/dht.1 && gzip -9n dist/dht.1
 	@set -e; export SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) MAINTAINER="$$(git log -1 --format='%an <%ae>')"; for platform in $(PLATFORMS); do \
-		os=$${platform%/*}; export ARCH=$${platform#*/}; binary=dist/dht-$$os-$$ARCH; \
+		os=$${platform%/*}; export ARCH=$${platform#*/}; binary=dist/dht-$$os-$$ARCH$$(GOOS=$$os $(GO) env GOEXE); \
 		echo "build $$binary"; \
 		GOOS=$$os GOARCH=$$ARCH $(GO) build -buildvcs=true -ldflags='-s -w' -o $$binary ./cmd/dht; \
 		export VERSION=$$($(GO) version -m $$binary | awk '$$1 == "mod" {print $$3}'); \
 		[ $$os = linux ] || continue; \
 		for format in deb rpm; do $(GO) run $(NFPM) package --config deploy/nfpm.yaml --packager $$format --target dist; done; \
 	done; \
-	echo "build the packages of the Python and JavaScript clients"; \
-	sh deploy/package-clients.sh "$$VERSION" dist
+	sh deploy/package-clients.sh "$$VERSION" dist; \
+	if command -v helm >/dev/null; then helm package deploy/helm --version "$${VERSION#v}" --app-version "$$VERSION" --destination dist; \
+	else echo "no Helm chart: it needs helm"; fi
 	@cd dist && sha256sum * >SHA256SUMS
+
+# The comment at the top of the manifest stays. Versions of Helm differ in blank lines.
+manifest:
+	@header=$$(sed '/^---$$/,$$d' deploy/kubernetes.yaml) && objects=$$(helm template dht deploy/helm) && \
+		printf '%s\n' "$$header" "$$objects" | grep -Ev '^(# Source: .*)?$$' >deploy/kubernetes.yaml
 
 lint:
 	@test -z "$$(gofmt -l .)" || { gofmt -l .; echo "gofmt: run 'gofmt -w .' on the files above"; exit 1; }
 	$(GO) vet ./...
 	$(GO) tool staticcheck ./...
+	GOOS=windows $(GO) build -o /dev/null ./cmd/dht
 	$(GO) mod tidy -diff
 	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(GO) test .
 	$(GO) -C tests/apidiff run . $(LAST_RELEASE)

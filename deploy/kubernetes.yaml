@@ -12,7 +12,7 @@
 #   kubectl apply -f deploy/kubernetes.yaml
 #   deploy/kubernetes-rollout.sh
 #
-# What follows is generated from the Helm chart in deploy/helm, with its default values.
+# "make manifest" generates what follows from the Helm chart in deploy/helm, with its default values.
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

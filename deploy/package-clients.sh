@@ -2,11 +2,10 @@
 # Builds the wheel of the Python client and the npm tarball of the JavaScript client. "make dist" runs it:
 #
 #   sh deploy/package-clients.sh v1.2.3 dist
+#
+# It leaves out a package whose tools are missing, and says so: "make dist" needs only Go for binaries and images.
 set -eu
 [ $# = 2 ] || { echo "usage: $0 VERSION DIRECTORY" >&2; exit 2; }
-for program in python3 npm tsc; do
-	command -v $program >/dev/null || { echo "$0 needs $program: see docs/operations/install.md" >&2; exit 1; }
-done
 version=${1#v}
 mkdir -p "$2"
 out=$(cd "$2" && pwd)
@@ -28,16 +27,27 @@ cp httpapi/files/dht.js "$copy/httpapi/files"
 sed "s/^__version__ = .*/__version__ = \"$python_version\"/" httpapi/files/dht.py >"$copy/httpapi/files/dht.py"
 cd "$copy"
 
-# A Python that has the build tools needs no network. Otherwise pip downloads them.
-pip_wheel="python3 -m pip wheel"
-for python in python3 /usr/bin/python3; do
-	if $python -c 'import setuptools, wheel, pip' 2>/dev/null; then
-		pip_wheel="$python -m pip wheel --no-build-isolation --no-index"
-		break
-	fi
-done
-$pip_wheel --quiet --no-deps --wheel-dir "$out" .
+works() { "$@" >/dev/null 2>&1; }
 
-npm pkg set version="$version"
-npm pack --loglevel=error >pack.log || { cat pack.log >&2; exit 1; }
-mv pipelinedht-*.tgz "$out/dht-js-$version.tgz" # npm's name for it is that of the Helm chart
+build_wheel() {
+	echo "build the Python package"
+	# A Python that has the build tools needs no network. Otherwise pip downloads them.
+	pip_wheel="python3 -m pip wheel"
+	for python in python3 /usr/bin/python3; do
+		if works $python -c 'import setuptools, wheel, pip'; then
+			pip_wheel="$python -m pip wheel --no-build-isolation --no-index"
+			break
+		fi
+	done
+	$pip_wheel --quiet --no-deps --wheel-dir "$out" .
+}
+
+build_tarball() {
+	echo "build the JavaScript package"
+	npm pkg set version="$version"
+	npm pack --loglevel=error >pack.log || { cat pack.log >&2; exit 1; }
+	mv pipelinedht-*.tgz "$out/dht-js-$version.tgz" # npm's name for it is that of the Helm chart
+}
+
+if works python3 -c 'import pip'; then build_wheel; else echo "no Python package: it needs python3 with pip"; fi
+if works npm --version && works tsc --version; then build_tarball; else echo "no JavaScript package: it needs npm and tsc"; fi

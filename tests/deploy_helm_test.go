@@ -3,7 +3,6 @@ package tests
 import (
 	"bytes"
 	"encoding/base64"
-	"flag"
 	"fmt"
 	"maps"
 	"os"
@@ -20,8 +19,6 @@ import (
 
 	"pipelinedht/tests/harness"
 )
-
-var writeManifestFlag = flag.Bool("write-manifest", false, "generate "+manifestFile+" from the Helm chart")
 
 var chartDir = filepath.Join(moduleRoot, "deploy/helm")
 
@@ -68,10 +65,8 @@ func TestKubernetesManifestComesFromChart(t *testing.T) {
 	rendered = regexp.MustCompile(`(?m)^(# Source: .*)?\n`).ReplaceAllString(rendered, "")
 	got := plainManifest(t)
 	header, _, _ := strings.Cut(got, "---\n")
-	if want := header + rendered; *writeManifestFlag {
-		must(t, os.WriteFile(filepath.Join(moduleRoot, manifestFile), []byte(want), 0o644))
-	} else if got != want {
-		t.Errorf("%s differs from the chart. Make your change in deploy/helm, then run:\n\tgo test ./tests -run %s -write-manifest", manifestFile, t.Name())
+	if got != header+rendered {
+		t.Errorf("%s differs from the chart. Make your change in deploy/helm, then run: make manifest", manifestFile)
 	}
 }
 

@@ -1,6 +1,8 @@
 package tests
 
 import (
+	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -9,6 +11,19 @@ import (
 
 // debianPython has the setuptools, wheel and venv that .ci/run installs. The first python3 in PATH may be another.
 const debianPython = "/usr/bin/python3"
+
+// needPythonBuildTools is harness.Need for the modules that build and install a wheel without a network.
+func needPythonBuildTools(t *testing.T) {
+	t.Helper()
+	harness.Need(t, debianPython)
+	if exec.Command(debianPython, "-c", "import pip, setuptools, venv, wheel").Run() == nil {
+		return
+	}
+	if os.Getenv("CI") != "" {
+		t.Fatalf("%s lacks pip, setuptools, venv or wheel: CI must install them, see .ci/run", debianPython)
+	}
+	t.Skipf("%s lacks pip, setuptools, venv or wheel: install them to run this test", debianPython)
+}
 
 // commitSource commits the checkout as it is now to a new repository, and returns its URL for pip and npm.
 func commitSource(t *testing.T, root string) string {
@@ -25,7 +40,8 @@ func commitSource(t *testing.T, root string) string {
 // writes, counts, locks and follows.
 func TestLongClientPackagesInstall(t *testing.T) {
 	t.Parallel()
-	harness.Need(t, "git", debianPython, "mypy", "node", "npm", "tsc")
+	harness.Need(t, "git", "mypy", "node", "npm", "tsc")
+	needPythonBuildTools(t)
 	root, err := filepath.Abs(moduleRoot)
 	must(t, err)
 	dist := newProject(t)
@@ -59,4 +75,17 @@ func TestLongClientPackagesInstall(t *testing.T) {
 			p.expect("locked true\nhits 2 keys 3\nAda\nGrace\n", "node", "app.mjs", n.Address(), name+"/")
 		})
 	}
+}
+
+// Whoever runs make dist for a binary or an image may have nothing but Go.
+func TestClientPackagesAreLeftOutWithoutTheirTools(t *testing.T) {
+	t.Parallel()
+	script, err := filepath.Abs(filepath.Join(moduleRoot, "deploy", "package-clients.sh"))
+	must(t, err)
+	p := newProject(t)
+	for _, program := range []string{"python3", "npm"} {
+		must(t, os.WriteFile(filepath.Join(p.dir, program), []byte("#!/bin/sh\nexit 127\n"), 0o700))
+	}
+	p.expect("no Python package: it needs python3 with pip\nno JavaScript package: it needs npm and tsc\n",
+		"env", "PATH="+p.dir+":"+os.Getenv("PATH"), "sh", script, "v1.2.3", "dist")
 }

@@ -60,10 +60,11 @@ func runPackageScript(t *testing.T, name, args string) string {
 	return string(reported)
 }
 
-// TestLongMakeDistBuildsPackages runs make dist on a tagged copy of the source, for this architecture only.
+// TestLongMakeDistBuildsPackages runs make dist on a tagged copy of the source, for this architecture and Windows only.
 func TestLongMakeDistBuildsPackages(t *testing.T) {
 	t.Parallel()
-	harness.Need(t, "git", "make", "dpkg-deb", debianPython, "npm", "tsc")
+	harness.Need(t, "git", "make", "dpkg-deb", "npm", "tsc", "helm")
+	needPythonBuildTools(t)
 	run := func(dir, name string, args ...string) string {
 		t.Helper()
 		cmd := exec.Command(name, args...)
@@ -81,10 +82,13 @@ func TestLongMakeDistBuildsPackages(t *testing.T) {
 	run(moduleRoot, "git", append(here, "commit", "--quiet", "--message=all")...)
 	run(checkout, "git", "reset", "--quiet", "--hard")
 	run(checkout, "git", "tag", "v1.8.7")
-	run(checkout, "make", "dist", "PLATFORMS=linux/"+runtime.GOARCH)
+	run(checkout, "make", "dist", "PLATFORMS=windows/amd64 linux/"+runtime.GOARCH)
 	dist := filepath.Join(checkout, "dist")
 	files := run(dist, "sha256sum", "--check", "SHA256SUMS")
-	for _, kind := range []string{"dht-linux-", "dht_1.8.7_", "dht-1.8.7-1.", "pipelinedht-1.8.7-py3-none-any.whl", "dht-js-1.8.7.tgz"} {
+	for _, kind := range []string{
+		"dht-linux-", "dht-windows-amd64.exe", "dht_1.8.7_", "dht-1.8.7-1.", // the programs, deb and rpm
+		"pipelinedht-1.8.7-py3-none-any.whl", "dht-js-1.8.7.tgz", "pipelinedht-1.8.7.tgz", // the clients and the chart
+	} {
 		if !strings.Contains(files, kind) {
 			t.Errorf("no %s… in %q", kind, files)
 		}
