@@ -2,7 +2,7 @@
 # make run        starts a cluster of three on this machine and prints curl lines to try
 # make dist       binaries, deb and rpm, the clients' packages, the Helm chart and checksums in dist/, for a release: PLATFORMS=…
 # make manifest   generates deploy/kubernetes.yaml from the Helm chart
-# make lint       gofmt, vet, staticcheck, go mod tidy, apidiff, a build for Windows; mypy, flake8 and tsc if they are installed
+# make lint       gofmt, vet, staticcheck, go mod tidy, apidiff, a build for Windows; mypy, flake8, tsc and oxlint if they are installed
 # make test       all tests in their short form; what a change needs to pass first
 # make test-long  what make test leaves out: long tests and long forms, the race detector, some fuzzing
 # make test-all   both
@@ -76,14 +76,16 @@ lint:
 	$(GO) mod tidy -diff
 	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(GO) test .
 	$(GO) -C tests/apidiff run . $(LAST_RELEASE)
-	@$(call check,mypy,--strict --python-version 3.9 httpapi/files/dht.py tests/testdata/packages/app.py)
+	@$(call check,mypy,--strict --python-version 3.9 httpapi/files/dht.py docs/examples/from_redis.py tests/testdata/packages/app.py)
+	@$(call check,mypy,--strict --no-site-packages --ignore-missing-imports --allow-subclassing-any setup.py)
 	@$(call check,flake8,--max-line-length 110 setup.py httpapi/files docs/examples tests/testdata)
-	@$(call check,tsc,--strict --noUnusedLocals --checkJs --noEmit --target es2022 --lib es2022$(comma)dom httpapi/files/dht.js)
+	@$(call check,tsc,$(CHECK_JS) httpapi/files/dht.js)
 	@$(call check,tsc,--noEmit --project tests/testdata/packages)
+	@$(call check,oxlint,--deny-warnings tests/testdata)
 
-# check runs a tool for the clients of other languages. Only CI insists on it.
+# check runs a tool for Python or JavaScript. Only CI insists on it.
 check = if command -v $(1) >/dev/null || [ -n "$$CI" ]; then echo "$(1) $(2)"; $(1) $(2); else echo "$(1) is not installed, so it checks nothing"; fi
-comma = ,
+CHECK_JS = --strict --noUnusedLocals --checkJs --noEmit --target es2022 --lib es2022,dom
 
 # These tests leave out rules of the replication protocol. Only programs with this build tag can do that.
 FAILPOINTS = -tags=pebblegozstd,failpoints -run 'BrokenRules|PlantedFaults' -vet=off

@@ -16,7 +16,8 @@ const debianPython = "/usr/bin/python3"
 func needPythonBuildTools(t *testing.T) {
 	t.Helper()
 	harness.Need(t, debianPython)
-	if exec.Command(debianPython, "-c", "import pip, setuptools, venv, wheel").Run() == nil {
+	// An import of setuptools fails after one of pip.
+	if exec.Command(debianPython, "-c", "import setuptools, wheel, venv, pip").Run() == nil {
 		return
 	}
 	if os.Getenv("CI") != "" {
