@@ -19,6 +19,31 @@ import (
 	"pipelinedht/tests/harness"
 )
 
+// peerRows is a JavaScript expression for the rows of the nodes' table: each name, and whether it is a link or down.
+const peerRows = `Array.from(byID("peers").rows, row =>
+	row.querySelector("a").innerText + (row.querySelector("[href]") ? ":link" : "") + (row.matches(".down") ? ":down" : "")).join(" ")`
+
+// awaitDownNodeStandsOut checks the ring while one of three nodes is down.
+func awaitDownNodeStandsOut(p *page) {
+	p.t.Helper()
+	p.awaitTrue(`document.querySelectorAll("#ring .cross").length === 1 && document.querySelectorAll("#ring .short").length === 2`)
+
+	// Its squares have the most vivid colour, in both themes.
+	p.run(`chroma = squares => {
+		const channels = getComputedStyle(squares).fill.match(/\d+/g)
+		return Math.max(...channels) - Math.min(...channels)
+	}`)
+	for _, scheme := range []string{"dark", "light"} {
+		p.run(fmt.Sprintf("document.documentElement.style.colorScheme = %q", scheme))
+		p.awaitTrue(`Array.from(document.querySelectorAll("#ring > path:not(.away, .short, .shade, [d=''])"))
+			.every(squares => chroma(squares) < chroma(document.querySelector("#ring path.away")))`)
+	}
+
+	// It reports no data, but a comparison by data does not make it pale.
+	p.run(`byID("shade").value = "data"; byID("shade").dispatchEvent(new Event("change"))`)
+	p.awaitTrue(`document.querySelectorAll(".shade")[2].style.opacity === "0"`)
+}
+
 // TestLongConsoleReportsNodeDown kills nodes while the page is open, at last the one that served the page.
 func TestLongConsoleReportsNodeDown(t *testing.T) {
 	t.Parallel()
@@ -27,12 +52,20 @@ func TestLongConsoleReportsNodeDown(t *testing.T) {
 	p := openPage(t, "http://"+nodes[0].Address())
 	p.await("#verdict", "Healthy: all keys can be read and written, and have 3 replicas on disk")
 	p.await("#middle", "1,024 partitions")
+	p.awaitTrue(peerRows + ` === "peer1:link peer2:link peer3:link" && !document.querySelector("#ring :is(.down, .short)")`)
+	p.await("#peers tr:last-child .address", nodes[2].Address())
+	p.awaitTrue(`/^34[12]$/.test(document.querySelector("#peers .primaries").innerText)`)
+	p.awaitTrue(`/^\d+ (s|min)$/.test(document.querySelector("#peers .uptime").innerText)`)
+	p.awaitTrue(`document.querySelector("#peers .version").innerText === status.nodes[0].version`)
 
 	nodes[2].Kill()
 	p.await("#verdict", "Degraded: all keys can be read and written, but")
 	p.await("#more-health", "peer3 has been down for")
-	p.await("#peers tr:last-child", "down since")
+	p.await("#peers tr:first-child", "down since")
 	p.await("#legend", "1,024 on nodes that are down")
+	p.await("#legend", "1,024 under-replicated partitions")
+	p.awaitTrue(peerRows + ` === "peer3:down peer1:link peer2:link"`)
+	awaitDownNodeStandsOut(p)
 	nodes[1].Kill()
 	p.await("#more-health", "without a quorum there is no failover")
 	p.await("#legend", "2,048 on nodes that are down")
@@ -53,6 +86,7 @@ func TestLongConsoleReportsNodeDown(t *testing.T) {
 	nodes[0].Kill()
 	p.await("#verdict", "No answer from peer1")
 	p.await("#more-health", "http://"+nodes[1].Address()+"/ui")
+	p.awaitTrue(peerRows + `.startsWith("peer1:down peer2:link")`)
 	nodes[0].Restart()
 	p.await("#verdict", "Healthy")
 }
@@ -100,17 +134,20 @@ func TestLongConsoleEditsKeysAndDetectsConflicts(t *testing.T) {
 		harness.Verify(t, pairs, n)
 	}
 	p := openPage(t, startConsoleProxy(t, n)+"#keys/many%2F")
-	p.await("#list", "199")
+	p.await("#listed", "Showing 200 of 300 names")
 	p.click("#more")
-	p.await("#list", "299")
+	p.await("#list tr:last-child a", "299")
 	p.click("#list .up")
 	p.await("#list", markup)
 	p.await("#list", "z%00%FF")
-	p.click("#list li:nth-child(3) a")
-	p.await("#list", "2")
-	p.click("#list li:nth-child(2) a")
+	p.click("#list tr:nth-child(2) a")
+	p.awaitTrue(listRows + ` === "Uptoallkeys 1 2"`)
+	p.click("#list tr:nth-child(2) a")
 	p.await("#text", "Ada")
 	p.await("#key:focus", "users/1")
+	stored, err := n.Do("GET", "/db/users/1", nil)
+	must(t, err)
+	p.await("#facts", "ETag (version)\n"+stored.Header.Get("ETag")) // without the proxy's additions
 
 	p.click("#change")
 	p.fill("[name=text]", "Ada Lovelace")
@@ -139,7 +176,8 @@ func TestLongConsoleEditsKeysAndDetectsConflicts(t *testing.T) {
 	p.fill("[name=ttl]", "1h")
 	p.click("[name=save]")
 	p.await("#facts", "expires in")
-	p.await("#list", "3")
+	p.awaitTrue(listRows + ` === "Uptoallkeys 1 2 3"`)
+	p.await("#list tr:last-child .expires", "minutes")
 	p.do(chromedp.Evaluate[chromedp.Void]("confirm = () => true"))
 	p.click("#delete")
 	p.await("#told", "This key has no value")
@@ -155,12 +193,14 @@ func TestLongConsolePromptsForToken(t *testing.T) {
 	must(t, n.Put("web/colour", "red"))
 	p := openPage(t, "http://"+n.Address()+"/ui")
 	p.await("#ask-token", "This node requires a token")
+	p.run(`byID("ring").dispatchEvent(new PointerEvent("pointerleave", {pointerType: "mouse"}))`) // there is no ring yet
 	p.fill("[name=token]", "wrong")
 	p.click("#ask-token button")
 	p.await("#ask-token", "This node does not know that token")
 	p.fill("[name=token]", tokens.byName["web"])
 	p.click("#ask-token button")
 	p.await("#limits", "it needs metrics")
+	p.await("#peers", n.Address())
 
 	p.click("nav a:last-child")
 	p.await("#listed", "it needs read:")
@@ -174,8 +214,8 @@ func TestLongConsolePromptsForToken(t *testing.T) {
 	harness.Verify(t, harness.Pairs{"web/colour": "red"}, n)
 }
 
-// listRows is a JavaScript expression for the text of the key list, with a space between rows.
-const listRows = `Array.from(list.children, row => row.innerText.replace(/\s/g, "")).join(" ")`
+// listRows is a JavaScript expression for the names in the key list, with a space between rows.
+const listRows = `Array.from(list.querySelectorAll("a"), link => link.innerText.replace(/\s/g, "")).join(" ")`
 
 // TestLongConsoleListsKeysAsTheyChange filters the list, and lets another client write meanwhile.
 func TestLongConsoleListsKeysAsTheyChange(t *testing.T) {
@@ -183,22 +223,22 @@ func TestLongConsoleListsKeysAsTheyChange(t *testing.T) {
 	n := harness.Start(t, "peer1")
 	harness.Load(t, harness.Pairs{"usage": "1", "users/7": "Ada", "users/7/cart": "3", "users/7-b": "b", "users/8": "Bob", "zoo/1": "x"}, n)
 	p := openPage(t, "http://"+n.Address()+"/ui#keys/")
-	p.awaitTrue(listRows + ` === "usage users/› zoo/›"`)
+	p.awaitTrue(listRows + ` === "users/ zoo/ usage"`)
 
-	// The list is filtered while typing, and shows whole names. A key and its folder share a row.
+	// The list is filtered while typing, and shows whole names.
 	p.fill("[name=prefix]", "us")
-	p.awaitTrue(listRows + ` === "Uptoallkeys usage users/›"`)
+	p.awaitTrue(listRows + ` === "Uptoallkeys users/ usage"`)
 	p.click("#list .folder")
-	p.awaitTrue(listRows + ` === "Uptoallkeys 7› 7-b 8"`)
+	p.awaitTrue(listRows + ` === "Uptoallkeys 7/ 7 7-b 8"`)
 	p.fill("[name=prefix]", "users/7")
-	p.awaitTrue(listRows + ` === "Uptousers/ 7› 7-b"`)
-	p.click("#list li:nth-child(2) .key")
+	p.awaitTrue(listRows + ` === "Uptousers/ 7/ 7 7-b"`)
+	p.click("#list .key")
 	p.await("#text", "Ada")
 
 	// Rows that stay keep the focus.
-	p.run("list.querySelector('li:last-child a').focus()")
+	p.run("list.querySelector('tr:last-child a').focus()")
 	must(t, n.Put("users/7-a", "new"))
-	p.awaitTrue(listRows + ` === "Uptousers/ 7› 7-a 7-b"`)
+	p.awaitTrue(listRows + ` === "Uptousers/ 7/ 7 7-a 7-b"`)
 	p.awaitTrue(`document.activeElement.innerText.trim() === "7-b"`)
 	must(t, n.Put("users/7", "Ada Lovelace"))
 	p.await("#text", "Ada Lovelace")
@@ -209,8 +249,8 @@ func TestLongConsoleListsKeysAsTheyChange(t *testing.T) {
 
 	// The arrow keys move through the list, and Enter opens a folder.
 	p.fill("[name=prefix]", "")
-	p.awaitTrue(listRows + ` === "usage users/› zoo/›"`)
-	p.do(chromedp.SendKeys(chromedp.CSS("[name=prefix]"), kb.ArrowDown+kb.ArrowDown+kb.Enter))
+	p.awaitTrue(listRows + ` === "users/ zoo/ usage"`)
+	p.do(chromedp.SendKeys(chromedp.CSS("[name=prefix]"), kb.ArrowDown+kb.Enter))
 	p.awaitTrue(listRows + ` === "Uptoallkeys 7-a 7-b 8"`)
 	p.awaitTrue(`list.contains(document.activeElement)`)
 
@@ -270,10 +310,11 @@ func TestLongConsoleDeletesFolder(t *testing.T) {
 	harness.Verify(t, pairs, n)
 	p.stubConfirm(true)
 	p.click("#delete-all")
-	p.awaitTrue(listRows + ` === "old's/› older"`)
+	p.awaitTrue(listRows + ` === "old's/ older"`)
 	harness.Verify(t, harness.Pairs{"old's/7": "kept", "older": "kept"}, n)
 
 	p.click("#list .folder")
+	p.awaitTrue(listRows + ` === "Uptoallkeys 7"`)
 	p.click("#list .key")
 	p.run("DataTransfer.prototype.setData = (type, text) => { copied = text }")
 	p.click("#copy")
@@ -315,7 +356,7 @@ func TestLongConsoleShowsNodesAndRing(t *testing.T) {
 	p.await("#peers", "peer4")
 	awaitFit := func() {
 		t.Helper()
-		for _, width := range []int64{1920, 1280, 1210, 1024, 730, 390} {
+		for _, width := range []int64{1920, 1280, 1255, 1024, 730, 390} {
 			p.do(chromedp.EmulateViewport(width, 900))
 			p.awaitTrue(fmt.Sprintf(`innerWidth === %d && document.documentElement.scrollWidth <= innerWidth`, width))
 			p.awaitTrue(`Array.from(document.querySelectorAll("#peers :is(a, small)")).every(name => name.getClientRects().length <= 1)`)
@@ -323,6 +364,14 @@ func TestLongConsoleShowsNodesAndRing(t *testing.T) {
 		}
 	}
 	awaitFit()
+	p.awaitTrue(`byID("peers").getBoundingClientRect().bottom + scrollY <= 667`) // the first screen of a small phone
+
+	// A chart has a gap for a missing value. Its axes end at round numbers.
+	p.run(`chart = element("div"); drawChart(chart, [{at: 0, value: 30}, {at: 30, value: null}, {at: 60, value: 340}, {at: 90, value: 100}], String, 10)`)
+	p.awaitTrue(`Array.from(chart.querySelectorAll("span"), tick => tick.textContent).join() === "400,200,0,−2 min,−1 min,now"`)
+	p.awaitTrue(`chart.querySelector(".line").getAttribute("d") === "M25.00 92.50h0M75.00 15.00h0L100.00 75.00"`)
+	p.await("#plots figure:last-child .y-axis", "s\n0")
+	p.await("#plots figure:last-child .x-axis", "now")
 
 	// In a large cluster two responses may carry the same counters for a node. Its load must not drop to zero.
 	p.awaitTrue(`[[0, 0], [6, 600], [6, 600], [12, 900]].map(([second, requests]) => countLoad({latencies: [1], nodes: [{
@@ -354,7 +403,7 @@ func TestLongConsoleShowsNodesAndRing(t *testing.T) {
 	p.await("#more-health", "3 of 4 nodes are down")
 	p.await("#more-health", "recover what is left")
 	p.click("nav a:first-child")
-	p.await("#peers tr:last-child", "down since")
+	p.await("#peers tr:nth-child(3)", "down since")
 	awaitFit()
 }
 

@@ -5,7 +5,7 @@ function drawActivity() {
 	const {usage = {}, events = []} = status ?? {}, {hot_keys = [], clients = []} = usage
 	fill("hot-keys", hot_keys.map(({key, key64, rate}) => {
 		const name = keyOf(key, key64)
-		return [readable(name), `${inFigures(+rate.toPrecision(2))}/s`, linkTo(folderOf(name, encodeURIComponent(browse.delimiter.value)), name)]
+		return [readable(name), `${inFigures(+rate.toPrecision(2))}/s`, linkTo(folderOf(name, delimiters()), name)]
 	}))
 	fill("clients", clients.map(({name, address, connections}) => [name ? `${name}, ${address}` : address, count(connections, "connection")]))
 	fill("events", events.slice(-10).reverse().map(({at, name, what, by}) =>

@@ -52,16 +52,12 @@ async function takeChanges(url, signal) {
 	}
 }
 
-// takeChange renews what shows a key. A write to a key that is in the list, or in a folder of it, does not
-// change the list.
+// takeChange renews what shows a key. A write to a key in a folder of the list does not change the list.
 function takeChange(event, key) {
 	if (key === opened) renewValue()
 	if (listed === null || !key.startsWith(listed)) return
 	countSoon()
-	const delimiter = encodeURIComponent(browse.delimiter.value), end = delimiter ? key.indexOf(delimiter, listed.length) : -1
-	const link = end < 0 ? linkTo(listed, key) : linkTo(key.slice(0, end + delimiter.length))
-	const row = document.getElementById("row-" + (end < 0 ? key : key.slice(0, end)))
-	if (event === "delete" || !row?.links.split(" ").includes(link)) renewList()
+	if (event === "delete" || !level.folders.has(folderBelow(listed, key, delimiters()))) renewList()
 }
 
 // renewer returns a function that calls read soon, but at most once a second.
@@ -82,7 +78,10 @@ function renewer(read) {
 
 const renewList = renewer(async () => {
 	while (performance.now() - movedAt < 600) await sleep(200) // no row moves away from a pointer that is on its way to it
-	if (listed !== null && !byID("keys").hidden) await listKeys(listed, Math.max(200, lines.length))
+	if (listed === null || byID("keys").hidden) return
+	const prefix = listed
+	await listKeys(prefix)
+	for (let i = 1; i < level.requests && prefix === listed; i++) await sleep(1000) // one page a second on average
 })
 
 // What the user is changing stays. The node says on saving if another client was faster.

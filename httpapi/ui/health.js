@@ -19,6 +19,7 @@ async function watchHealth() {
 			silentSince ??= new Date()
 		}
 		drawHealth()
+		if (ring) drawPeers()
 		await sleep(pause)
 	}
 }
@@ -26,12 +27,11 @@ async function watchHealth() {
 async function refresh() {
 	const answer = await ask("dht/status")
 	status = answer.ok ? await answered(answer.json()) : null
-	setText(byID("limits"), answer.ok ? "" : "Only the ring is shown: " + await refusal(answer))
-	byID("figures").className = answer.ok ? "" : "none"
+	setText(byID("limits"), answer.ok ? "" : "Only the nodes and the ring are shown: " + await refusal(answer))
+	byID("all-nodes").className = answer.ok ? "" : "none"
 	if (status?.version !== 0) await loadRing(status && [status.version, ...status.nodes.map(node => node.state)].join())
 	if (!ring) return
 	loads = status ? countLoad(status) : new Map()
-	drawPeers()
 	drawPlots()
 	drawActivity()
 	shadeRing()
@@ -41,7 +41,7 @@ async function refresh() {
 function describeHealth() {
 	const here = status?.answered_by ?? "the node"
 	if (silentSince) {
-		const others = ring?.peers.filter(peer => peer.name !== here && !isAway(peer)) ?? []
+		const others = ring?.peers.filter(peer => !isUnreachable(peer)) ?? []
 		return ["failing", `No answer from ${here} since ${clock(silentSince)}. This page resumes when the node is back`,
 			others.map(peer => element("li", {}, element("a", {href: consoleOf(peer)}, `Go to ${peer.name}: ${consoleOf(peer)}`)))]
 	}
@@ -88,33 +88,56 @@ function drawHealth() {
 	document.body.classList.toggle("stale", silentSince !== null)
 }
 
-// drawPeers fills the table of nodes. It makes new rows only if the table has other nodes than before.
+const statusOf = peer => status?.nodes.find(node => node.id === peer.id)
+
+// isUnreachable reports whether a node is down, or gives no answer to its peer or to this page.
+function isUnreachable(peer) {
+	const isSilentHere = silentSince !== null && (status ? peer.name === status.answered_by : peer.address === location.host)
+	return isAway(peer) || statusOf(peer)?.answers === false || isSilentHere
+}
+
+// drawPeers fills the table of nodes, the unreachable ones first. It makes new rows only if the table has other
+// nodes than before, or another order.
 function drawPeers() {
-	const {peers} = ring, {rows} = byID("peers")
+	const peers = [...ring.peers].sort((a, b) => isUnreachable(b) - isUnreachable(a)), {rows} = byID("peers")
 	if (peers.length !== rows.length || peers.some((peer, i) => peer.id !== rows[i].id)) {
 		byID("peers").replaceChildren(...peers.map(newRow))
 	}
 	peers.forEach((peer, i) => {
-		const node = status?.nodes.find(node => node.id === peer.id), load = loads.get(peer.id)
+		const node = statusOf(peer), load = loads.get(peer.id), isDown = isUnreachable(peer)
 		const {copies, target, disk, memory, stored} = node ?? {}
 		const texts = {
-			state: [peer.zone && "zone " + peer.zone, peer.weight && "weight " + peer.weight, peer.limited && "low on space",
-				describeState(peer, node)].filter(Boolean).join(" · "),
+			traits: [peer.zone && "zone " + peer.zone, peer.weight && "weight " + peer.weight, peer.limited && "low on space"].filter(Boolean).join(" · "),
+			state: describeState(peer, node), address: peer.address,
+			version: node?.version ?? (node?.started && node.level ? `level ${node.level}` : "–"), // older releases report no version
+			uptime: node?.started && !isDown ? inUptime((Date.parse(node.at) - Date.parse(node.started)) / 1000) : "–",
+			primaries: node ? inFigures(node.primaries) : "–",
 			copies: node ? inFigures(copies) + (copies < target ? ` of ${inFigures(target)}` : "") : "–",
 			rate: load ? inFigures(load.rate) : "–", p99: load?.p99 ? inTime(load.p99) : "–", data: inBytes(stored),
 			memory: inBytes(memory?.used) + (memory?.limit ? ` of ${inBytes(memory.limit)}` : ""),
 			disk: disk?.read_only ? "full" : inBytes(disk?.free) + (disk?.total ? ` (${Math.floor(100 * disk.free / disk.total)}%)` : ""),
 		}
-		for (const [name, text] of Object.entries(texts)) setText(rows[i].querySelector("." + name), text)
-		rows[i].className = isAway(peer) || node?.answers === false ? "down" : node?.not_ready ? "unready" : ""
+		for (const [name, text] of Object.entries(texts)) {
+			const cell = rows[i].querySelector("." + name)
+			setText(cell.firstElementChild ?? cell, text)
+			cell.classList.toggle("unknown", text === "–")
+		}
+		const link = rows[i].querySelector("a")
+		if (isDown) link.removeAttribute("href")
+		else link.href = consoleOf(peer)
+		rows[i].className = isDown ? "down" : node?.not_ready ? "unready" : ""
 		rows[i].classList.toggle("pointed", peer === pointed)
 	})
 }
 
 function newRow(peer) {
-	const cells = Object.entries({copies: "Replicas", rate: "Requests/s", p99: "p99", data: "Data", memory: "Memory", disk: "Free"})
+	const cells = Object.entries({
+		version: "Version", uptime: "Uptime", primaries: "Primaries", copies: "Replicas", rate: "Requests/s", p99: "p99",
+		data: "Data", memory: "Memory", disk: "Free",
+	})
 	return element("tr", {id: peer.id},
-		element("th", {scope: "row"}, element("a", {href: consoleOf(peer)}, peer.name), " ", element("small", {className: "state"})),
+		element("th", {scope: "row"}, element("a", {}, peer.name), " ", element("small", {className: "traits"})),
+		element("td", {className: "state"}, element("span")), element("td", {className: "address"}),
 		...cells.map(([name, title]) => {
 			const cell = element("td", {className: name})
 			cell.dataset.name = title // phones show it in the cell
@@ -124,12 +147,12 @@ function newRow(peer) {
 
 // describeState uses the same words as dht status.
 function describeState(peer, node) {
-	if (node?.since) return `down since ${clock(new Date(node.since))}`
+	if (node?.since) return `down since ${inDays(new Date(node.since))}`
 	if (isAway(peer)) return "down"
-	if (!node || node.state !== "up") return node?.state ?? ""
-	if (!node.answers) return "no answer"
-	if (node.not_ready) return node.catching_up ? "catching up" : "not ready"
-	return node.leader ? "leader" : node.voter ? "voter" : ""
+	if (node && node.state !== "up") return node.state
+	if (isUnreachable(peer)) return "no answer"
+	if (node?.not_ready) return node.catching_up ? "catching up" : "not ready"
+	return node?.leader ? "up, leader" : node?.voter ? "up, voter" : "up"
 }
 
 const count = (number, one, many = one + "s") => `${number.toLocaleString("en")} ${number === 1 ? one : many}`
@@ -146,5 +169,11 @@ function inBytes(bytes) {
 
 function inWords(seconds) {
 	if (seconds < 90) return count(Math.ceil(seconds), "second")
-	return seconds < 5400 ? count(Math.round(seconds / 60), "minute") : count(Math.round(seconds / 3600), "hour")
+	if (seconds < 5400) return count(Math.round(seconds / 60), "minute")
+	return seconds < 2 * 86400 ? count(Math.round(seconds / 3600), "hour") : count(Math.round(seconds / 86400), "day")
+}
+
+function inUptime(seconds) {
+	const [size, unit] = [[86400, "d"], [3600, "h"], [60, "min"]].find(([size]) => seconds >= 2 * size) ?? [1, "s"]
+	return `${Math.max(0, Math.floor(seconds / size))} ${unit}`
 }

@@ -5,12 +5,15 @@
 
 let listed = null // the prefix whose keys are listed
 let listings = 0 // number of listings that were requested
-let lines = [] // the records of the list, as the node sends them
-let nextPage = null // URL of the records after them; undefined if there are no more
+let level = null // the folders and keys below the prefix, as readLevel returns them
+let maxRows = 0 // how many of them the list shows
+let maxRequests = 0 // how many pages a listing may read
 let opened = null // the key whose value is shown; "" for a new key; null for none
 let unanswered = false // the node did not answer the request for the present view
 
 const browse = byID("browse"), list = byID("list")
+const rowsPerStep = 200, requestsPerStep = 10 // at first, and for each "Show more"
+const delimiters = () => Array.from(browse.delimiter.value, encodeURIComponent)
 const linkTo = (prefix, key = null) => `#keys/${prefix}${key === null ? "" : "/" + key}`
 
 // keyOf returns a key or prefix in the form of this page. The node sends keys that are not UTF-8 in base64.
@@ -32,7 +35,7 @@ function readable(key) {
 }
 
 async function showView() {
-	const [view, prefix = "", key = null] = location.hash.slice(1).split("/")
+	const [view, prefix = "", key = null] = location.hash.slice(1).split("/").map(canonicalKey)
 	byID("all-nodes").hidden = view === "keys"
 	byID("keys").hidden = view !== "keys"
 	for (const link of document.querySelectorAll("nav a")) {
@@ -81,23 +84,32 @@ async function readList(page, enough) {
 	return {lines, next: page}
 }
 
+// entryOf converts a line of a listing for readLevel.
+function entryOf(line) {
+	const {key, key64, prefix, prefix64, etag, modified, ttl} = JSON.parse(line)
+	return {name: keyOf(key ?? prefix, key64 ?? prefix64), etag, modified, ttl}
+}
+
 // listKeys lists the keys with a prefix. If they are listed already, it only changes what is different. If the
 // user opens another prefix meanwhile, it changes nothing.
-async function listKeys(prefix, enough = 200) {
+async function listKeys(prefix) {
 	const isRenewal = prefix === listed, asked = isRenewal ? listings : ++listings
-	const delimiter = encodeURIComponent(browse.delimiter.value)
-	const page = `db?prefix=${prefix}&limit=${Math.min(enough, 10000)}` + (delimiter && `&delimiter=${delimiter}`)
-	const {refused, lines: found, next} = await readList(page, enough)
-	if (asked !== listings || isRenewal && prefix !== listed) return // the user has opened another view
-	countSoon(prefix !== listed)
+	const isOutdated = () => asked !== listings || isRenewal && prefix !== listed // the user has opened another view
+	const found = await readLevel(prefix, delimiters(), isRenewal ? maxRequests : requestsPerStep, async url => {
+		if (isOutdated()) return {entries: []}
+		const {refused, lines, next} = await readList(url, 0)
+		return {refused, entries: lines.map(entryOf), next}
+	})
+	if (isOutdated()) return
+	countSoon(!isRenewal)
 	listed = prefix
-	lines = found
-	nextPage = next
-	drawList(refused)
+	level = found
+	if (!isRenewal) [maxRows, maxRequests] = [rowsPerStep, requestsPerStep]
+	drawList()
 	if (!isRenewal && document.activeElement !== browse.prefix) browse.prefix.value = readable(prefix)
 	byID("new").href = linkTo(prefix, "")
 	byID("back").href = linkTo(prefix)
-	byID("delete-all").hidden = !prefix || found.length === 0
+	byID("delete-all").hidden = !prefix || levelSize() === 0
 }
 
 // countSoon counts the keys of a folder that the user has opened, and then at most every 10 seconds.
@@ -133,56 +145,67 @@ async function estimateKeys(prefix) {
 	return Number((keys * partitions / counted).toPrecision(2))
 }
 
+const levelSize = () => level.folders.size + level.keys.length
+
 byID("more").onclick = async () => {
-	const asked = ++listings, {refused, lines: found, next} = await readList(nextPage, 1)
-	if (asked !== listings) return
-	if (refused) return setText(byID("listed"), refused)
-	lines.push(...found)
-	nextPage = next
-	listings++ // a renewal under way would not have this page
-	drawList()
-	renewList()
+	if (listed === null) return // another list is on its way
+	maxRows = Math.min(maxRows, levelSize()) + rowsPerStep
+	if (level.isComplete || maxRows <= levelSize()) return drawList()
+	maxRequests = level.requests + requestsPerStep
+	listings++ // a renewal under way would not have these pages
+	await listKeys(listed)
 }
 
-// drawList shows the records. A key and the folder of the same name have one row.
-function drawList(refused = "") {
-	const delimiter = encodeURIComponent(browse.delimiter.value), folder = folderOf(listed, delimiter), rows = new Map()
-	const row = name => rows.get(name) ?? rows.set(name, {text: readable(name.slice(folder.length) || name)}).get(name)
-	if (listed) {
-		const parent = parentOf(listed, delimiter)
-		rows.set("", {up: linkTo(parent), text: `Up to ${readable(parent) || "all keys"}`})
-	}
-	for (const line of lines) {
-		const {key, key64, prefix, prefix64, ttl} = JSON.parse(line)
-		if (key === undefined && key64 === undefined) {
-			const name = keyOf(prefix, prefix64)
-			row(name.slice(0, -delimiter.length)).folder = linkTo(name)
-		} else {
-			const name = keyOf(key, key64)
-			Object.assign(row(name), {key: linkTo(listed, name), note: ttl ? `expires in ${inWords(ttl)}` : ""})
-		}
-	}
+// drawList shows the folders, and then the keys.
+function drawList() {
+	const {folders, keys, isComplete, refused = ""} = level, start = folderOf(listed, delimiters()).length
+	const textOf = name => readable(name.slice(start) || name)
+	const rows = [
+		...Array.from(folders, name => ({kind: "folder", name})), ...keys.map(key => ({kind: "key", ...key})),
+	].slice(0, maxRows).map(row => ({...row, text: textOf(row.name), href: row.kind === "key" ? linkTo(listed, row.name) : linkTo(row.name)}))
 	for (const [, allowed] of refused.matchAll(/(?<= has .*)read:(\S*)/g)) { // prefixes that the token may read
-		rows.set(allowed, {folder: linkTo(encodeURIComponent(decodeURIComponent(allowed))), text: allowed, isWhole: true})
+		rows.push({kind: "folder", name: allowed, href: linkTo(encodeURIComponent(decodeURIComponent(allowed))), text: allowed})
 	}
-	replaceRows([...rows].map(([name, row]) => ({name, end: row.isWhole ? "" : browse.delimiter.value, ...row})))
+	if (listed) {
+		const parent = parentOf(listed, delimiters())
+		rows.unshift({kind: "up", name: "", href: linkTo(parent), text: `Up to ${readable(parent) || "all keys"}`})
+	}
+	replaceRows(rows)
 	markOpened(opened)
-	byID("more").hidden = !nextPage
-	const empty = listed ? "No key has this prefix." : "There are no keys yet."
-	setText(byID("listed"), refused || (lines.length > 0 ? "" : empty))
+	byID("more").hidden = isComplete && levelSize() <= maxRows
+	setText(byID("listed"), refused || describeLevel())
 }
+
+// describeLevel says what the list leaves out.
+function describeLevel() {
+	const size = levelSize(), shown = Math.min(size, maxRows)
+	if (!level.isComplete) return `Showing ${inFigures(shown)} of the first ${count(size, "name")}. More folders may follow them: type a prefix to jump there.`
+	if (size === 0) return listed ? "No key has this prefix." : "There are no keys yet."
+	return shown < size ? `Showing ${inFigures(shown)} of ${count(size, "name")}.` : ""
+}
+
+const metadata = new MetadataLoader(
+	key => quietly(ask(pathOf(key), {method: "HEAD", headers: {Prefer: "handling=strict"}})),
+	(row, size, type) => {
+		setText(row.querySelector(".size"), inBytes(size))
+		setText(row.querySelector(".type"), type === "application/octet-stream" ? "–" : type.split(";")[0])
+	})
 
 // replaceRows shows these rows. Rows that are shown already stay in the page, so the focus stays, too.
 function replaceRows(rows) {
 	const before = new Map(Array.from(list.children, row => [row.id, row]))
 	const wanted = rows.map(row => {
-		const made = listRow(row), old = before.get(made.id), nameOf = row => row.querySelector("bdi").textContent
-		if (old?.links !== made.links || nameOf(old) !== nameOf(made)) return made
-		setText(old.querySelector("small"), row.note ?? "")
-		return old
+		const old = before.get("row-" + row.name), link = old?.querySelector("a")
+		const shown = link?.getAttribute("href") === row.href && link.textContent === row.text ? old : listRow(row)
+		if (row.kind === "key") describeKey(shown, row)
+		return shown
 	})
 	const stays = new Set(wanted)
-	for (const row of before.values()) if (!stays.has(row)) row.remove()
+	for (const row of before.values()) {
+		if (stays.has(row)) continue
+		metadata.forget(row)
+		row.remove()
+	}
 	let at = list.firstChild
 	for (const row of wanted) {
 		if (row === at) at = at.nextSibling
@@ -190,24 +213,20 @@ function replaceRows(rows) {
 	}
 }
 
-function listRow({name, up, key, folder, text, end, note = ""}) {
-	const links = [up, key, folder].join(" "), arrow = element("span", {className: "arrow", ariaHidden: "true"}, "›")
-	const first = up ? element("a", {href: up, className: "up"}, element("bdi", {}, text), element("small")) :
-		key ? element("a", {href: key, className: "key"}, element("bdi", {}, text), element("small", {}, note)) :
-		element("a", {href: folder, className: "folder"}, element("bdi", {}, text + end), element("small"), arrow)
-	const more = key && folder ? [element("a", {href: folder, className: "folder", ariaLabel: `Folder ${text}${end}`}, arrow)] : []
-	return element("li", {id: "row-" + name, links}, first, ...more)
+function listRow({kind, name, href, text}) {
+	return element("tr", {id: "row-" + name},
+		element("th", {scope: "row"}, element("a", {href, className: kind}, element("bdi", {}, text))),
+		...["size", "type", "etag", "modified", "expires"].map(className =>
+			element("td", {className}, kind === "folder" && className === "type" ? "folder" : "")))
 }
 
-// folderOf returns the beginning of a prefix up to its last delimiter.
-function folderOf(prefix, delimiter) {
-	const end = delimiter ? prefix.lastIndexOf(delimiter) : -1
-	return end < 0 ? "" : prefix.slice(0, end + delimiter.length)
-}
+const dateAndTime = new Intl.DateTimeFormat([], {dateStyle: "medium", timeStyle: "short"})
 
-// parentOf returns the prefix of the folder around a prefix.
-function parentOf(prefix, delimiter) {
-	return folderOf(delimiter && prefix.endsWith(delimiter) ? prefix.slice(0, -delimiter.length) : prefix, delimiter)
+function describeKey(row, {name, etag, modified, ttl}) {
+	setText(row.querySelector(".etag"), etag)
+	setText(row.querySelector(".modified"), modified ? dateAndTime.format(new Date(modified)) : "")
+	setText(row.querySelector(".expires"), ttl ? inWords(ttl) : "")
+	if (name !== "." && name !== "..") metadata.track(row, name, etag) // browsers cannot request these two
 }
 
 function markOpened(key) {
@@ -266,7 +285,7 @@ byID("delete-all").onclick = async event => {
 		if (!confirm(`Delete ${count(keys, "key")} that begin${keys === 1 ? "s" : ""} with ${readable(prefix)}? This cannot be undone.`)) return
 		const failed = []
 		for (const body of pages) failed.push(...await deleteKeys(body))
-		if (failed.length === 0) return reload(linkTo(parentOf(prefix, encodeURIComponent(browse.delimiter.value))))
+		if (failed.length === 0) return reload(linkTo(parentOf(prefix, delimiters())))
 		await listKeys(prefix)
 		say(`Not deleted: ${count(failed.length, "key")}. ${failed[0]}`)
 	} finally {

@@ -55,26 +55,15 @@ function quantile(part, buckets, bounds) {
 
 function drawPlots() {
 	const failed = samples.at(-1)?.failed
-	drawPlot("rate", inFigures, failed ? `${inFigures(failed)} failed` : "")
-	drawPlot("p50", inTime)
-	drawPlot("p99", inTime)
+	setText(byID("plots").querySelector(".fault"), failed ? `${inFigures(failed)} failed` : "")
+	drawPlot("rate", inFigures, 10)
+	drawPlot("p50", inTime, .001)
+	drawPlot("p99", inTime, .001)
 }
 
 // drawPlot draws one value of the samples over time. If the value is missing, the line has a gap.
-function drawPlot(name, format, fault = "") {
-	const figure = byID(name).closest("figure"), note = figure.querySelector("small"), last = samples.at(-1)
-	const top = Math.max(...samples.map(sample => sample[name] ?? 0))
-	let path = "", drawing = false
-	for (const sample of samples) {
-		if (sample[name] !== null) {
-			const x = plotted + sample.at - last.at, y = 49 - 47 * sample[name] / (top || 1)
-			path += `${drawing ? "L" : "M"}${x.toFixed(1)} ${y.toFixed(1)}`
-		}
-		drawing = sample[name] !== null
-	}
-	figure.querySelector("path").setAttribute("d", path)
-	const value = last?.[name] ?? null
+function drawPlot(name, format, minTop) {
+	const points = samples.map(sample => ({at: sample.at, value: sample[name]})), value = points.at(-1)?.value ?? null
+	drawChart(byID(name).closest("figure").querySelector(".chart"), points, format, minTop)
 	setText(byID(name), value === null ? "–" : format(value))
-	setText(note, fault || (top > 0 ? `up to ${format(top)}` : ""))
-	note.className = fault && "fault"
 }

@@ -1,12 +1,12 @@
 "use strict"
 // This file draws the ring. Each node has an equal part of the circle. In it is a square for each copy that
 // the node has or should have, first its primaries, then its backups. So a healthy cluster is a round ring,
-// and missing copies are gaps in it.
+// and missing copies are gaps in it. Only a node that is down changes its colour. The others get a thin arc on the
+// rim, whose length is the share of their replicas that are under-replicated.
 
 // The kinds of squares, from the middle to the rim, and their text in the legend.
 const legend = {
-	"primary": "primaries", "backup": "followers", "short primary": "under-replicated primaries",
-	"short backup": "under-replicated followers", "lost": "only on nodes that are down",
+	"primary": "primaries", "backup": "followers", "lost": "only on nodes that are down",
 	"extra": "no longer needed here", "away": "on nodes that are down", "awaited": "still to be created",
 }
 const kinds = Object.keys(legend)
@@ -15,6 +15,7 @@ const inner = 120, outer = 190 // radius
 let ring = null // the answer of /dht/ring
 let ringOf = null // version of the ring and states of the nodes when the ring was loaded
 let copies = new Map() // the partitions of each node, by its id, with a list for each kind
+let underReplicated = new Set() // the partitions that are served, but lack a replica
 let marked = null // the partition whose copies the user sees
 let pointed = null // the node whose part of the ring is below the pointer
 
@@ -36,15 +37,16 @@ const isAway = peer => peer.state === "down" || peer.state === "replaced" || pee
 function sortCopies() {
 	const away = new Set(ring.peers.filter(isAway).map(peer => peer.id))
 	const copies = new Map(ring.peers.map(peer => [peer.id, kinds.map(() => [])]))
+	underReplicated = new Set()
 	ring.table.forEach((row, partition) => {
 		const live = row.in_sync.filter(id => !away.has(id)).length
+		if (live > 0 && live < row.target.length) underReplicated.add(partition)
 		for (const id of new Set([...row.in_sync, ...row.target])) {
 			let kind = id === row.primary ? "primary" : "backup"
 			if (live === 0 && row.in_sync.includes(id)) kind = "lost"
 			else if (away.has(id)) kind = "away"
 			else if (!row.in_sync.includes(id)) kind = "awaited"
-			else if (live < row.target.length) kind = "short " + kind
-			else if (!row.target.includes(id)) kind = "extra"
+			else if (!row.target.includes(id) && !underReplicated.has(partition)) kind = "extra"
 			copies.get(id)?.[kinds.indexOf(kind)].push(partition)
 		}
 	})
@@ -99,27 +101,53 @@ function drawRing() {
 		// These lines separate the squares of a column.
 		...Array.from({length: size.rows}, (_, row) => shape("circle", {r: inner + row * height, "stroke-width": .14 * height})),
 		...ring.peers.map((_, node) => shape("path", {class: "shade", d: wedge(node, size)})),
+		...ring.peers.map((peer, node) => isAway(peer) ? downMark(node, size) : shortArc(peer, node, size)),
 		shape("path", {class: "marked", d: paths.marked}),
 		...ring.peers.map(nameOnRim))
 	byID("legend").replaceChildren(...kinds.filter(kind => counts[kind] > 0).map(kind =>
 		element("li", {}, element("i", {className: kind}), ` ${counts[kind].toLocaleString("en")} ${legend[kind]}`)))
+	if (underReplicated.size > 0) {
+		byID("legend").append(element("li", {}, element("i", {className: "short"}), " " + count(underReplicated.size, "under-replicated partition")))
+	}
 	describeMarked()
 	shadeRing()
 }
 
+const pointAt = (angle, radius) => `${(radius * Math.sin(angle)).toFixed(2)} ${(-radius * Math.cos(angle)).toFixed(2)}`
+
+// anglesOf returns where a node's part of the ring begins and ends.
+const anglesOf = (node, {columns, share}) => [node, node + columns / share].map(turn => 2 * Math.PI * turn / copies.size)
+
 // wedge returns the outline of a node's part of the ring.
-function wedge(node, {columns, share}) {
-	const [from, to] = [node, node + columns / share].map(turn => 2 * Math.PI * turn / copies.size)
-	const at = (angle, radius) => `${(radius * Math.sin(angle)).toFixed(2)} ${(-radius * Math.cos(angle)).toFixed(2)}`
+function wedge(node, size) {
+	const [from, to] = anglesOf(node, size)
 	const arc = (radius, way) => `A${radius} ${radius} 0 ${to - from > Math.PI ? 1 : 0} ${way} `
-	return `M${at(from, inner)}L${at(from, outer)}${arc(outer, 1)}${at(to, outer)}L${at(to, inner)}${arc(inner, 0)}${at(from, inner)}Z`
+	return `M${pointAt(from, inner)}L${pointAt(from, outer)}${arc(outer, 1)}${pointAt(to, outer)}L${pointAt(to, inner)}${arc(inner, 0)}${pointAt(from, inner)}Z`
 }
 
-// shadeRing makes nodes pale that have less than others of what the user has chosen.
+// downMark frames the part of a node that is down, and puts a cross on it. So it stands out without colour, and
+// also after its replicas have been rebuilt elsewhere.
+function downMark(node, size) {
+	const [from, to] = anglesOf(node, size), radius = (inner + outer) / 2, scale = Math.min(1, (to - from) * radius / 44)
+	const mark = shape("g", {class: "down"}), place = `translate(${pointAt((from + to) / 2, radius)}) scale(${scale})`
+	mark.append(shape("path", {d: wedge(node, size)}), shape("circle", {r: 18, transform: place}),
+		shape("path", {class: "cross", d: "M-7-7 7 7M7-7-7 7", transform: place}))
+	return mark
+}
+
+function shortArc(peer, node, size) {
+	const held = copies.get(peer.id).filter((_, i) => kinds[i] !== "awaited").flat()
+	const short = held.filter(partition => underReplicated.has(partition)).length
+	if (short === 0) return ""
+	const [from, to] = anglesOf(node, size), angle = (to - from) * short / held.length, radius = outer + 5
+	return shape("path", {class: "short", d: `M${pointAt(from, radius)}A${radius} ${radius} 0 ${angle > Math.PI ? 1 : 0} 1 ${pointAt(from + angle, radius)}`})
+}
+
+// shadeRing makes nodes pale that have less than others of what the user has chosen, unless they are down.
 function shadeRing() {
 	const amounts = ring.peers.map(peer => amountOf(peer)[byID("shade").value] ?? 0), most = Math.max(...amounts)
 	byID("ring").querySelectorAll(".shade").forEach((wedge, i) => {
-		wedge.style.opacity = most > 0 ? .85 * (1 - amounts[i] / most) : 0
+		wedge.style.opacity = most > 0 && !isAway(ring.peers[i]) ? .85 * (1 - amounts[i] / most) : 0
 	})
 }
 
@@ -139,7 +167,7 @@ function nameOnRim(peer, node) {
 	const angle = 2 * Math.PI * (node + .5) / ring.peers.length, x = Math.sin(angle), y = -Math.cos(angle)
 	const name = peer.name.slice(commonStart(ring.peers.map(peer => peer.name))) || peer.name
 	return shape("text", {
-		x: 197 * x, y: 204 * y + 4, "text-anchor": Math.abs(x) < .1 ? "middle" : x > 0 ? "start" : "end",
+		x: 204 * x, y: 211 * y + 5, "text-anchor": Math.abs(x) < .1 ? "middle" : x > 0 ? "start" : "end",
 		class: isAway(peer) ? "away" : "",
 	}, name.length > 7 ? name.slice(0, 6) + "…" : name)
 }
@@ -167,7 +195,7 @@ function describeMarked() {
 }
 
 function mark(partition, node = null) {
-	if (partition === marked && node === pointed) return
+	if (!ring || partition === marked && node === pointed) return
 	marked = partition
 	pointed = node
 	drawRing()
@@ -197,6 +225,6 @@ byID("find").onsubmit = async event => {
 	const {partition} = await answered(response.json())
 	mark(partition)
 	const {status} = await ask(pathOf(name), {method: "HEAD", headers: {Prefer: "handling=strict"}})
-	const open = element("a", {href: linkTo(folderOf(name, encodeURIComponent(browse.delimiter.value)), name)}, `Open ${key}`)
+	const open = element("a", {href: linkTo(folderOf(name, delimiters()), name)}, `Open ${key}`)
 	byID("found").replaceChildren(`Partition ${partition}. `, status === 200 ? open : status === 404 ? "The key has no value yet." : "")
 }

@@ -34,11 +34,15 @@ async function showValue() {
 	byID("reading").hidden = !value
 	tell(refused)
 	if (!value) return
-	const {size, type, modified, ends, primary} = value
-	setText(byID("facts"), [
-		inBytes(size), type || "no content type", `written ${modified.toLocaleString()}`,
-		ends && `expires in ${inWords(secondsUntil(ends))}`, primary.replace(/(.*); partition=(\d+).*/, "partition $2, primary $1"),
-	].filter(Boolean).join(" · "))
+	const {size, type, etag, modified, ends, primary} = value
+	const facts = Object.entries({
+		"Size": inBytes(size), "Type": type || "none",
+		"ETag (version)": etag.replace(/^\D*(\d+).*/, '"$1"'), // without what a compressing proxy adds
+		"Written": modified.toLocaleString([], {dateStyle: "medium", timeStyle: "medium"}),
+		"TTL": ends ? `expires in ${inWords(secondsUntil(ends))}` : "none",
+		"Partition": primary.replace(/(.*); partition=(\d+).*/, "$2, primary $1"),
+	})
+	byID("facts").replaceChildren(...facts.map(([name, text]) => element("div", {}, element("dt", {}, name), element("dd", {}, text))))
 	const text = textOf(value), isPicture = type.startsWith("image/") && value.whole
 	byID("picture").hidden = !isPicture
 	byID("text").hidden = isPicture
@@ -156,7 +160,7 @@ editor.file.onchange = () => {
 	const [file] = editor.file.files
 	if (!file) return
 	if (!value && editor.key.value === editor.key.defaultValue) {
-		editor.key.value = editor.key.defaultValue = readable(folderOf(listed, encodeURIComponent(browse.delimiter.value))) + file.name
+		editor.key.value = editor.key.defaultValue = readable(folderOf(listed, delimiters())) + file.name
 	}
 	editor.type.value = file.type || editor.type.value
 }
@@ -186,7 +190,7 @@ editor.onsubmit = async event => {
 	editor.save.disabled = editor.replace.disabled = true // so that a double click sends one request
 	if (!await change(key, {method: "POST", headers, body: new Blob([file.files[0] ?? typedText()])})) return
 	editor.hidden = true
-	reload(linkTo(key.startsWith(listed) ? listed : folderOf(key, encodeURIComponent(browse.delimiter.value)), key))
+	reload(linkTo(key.startsWith(listed) ? listed : folderOf(key, delimiters()), key))
 }
 
 // Ctrl+Enter saves, and Escape cancels.
