@@ -178,6 +178,11 @@ func TestLongConsoleEditsKeysAndDetectsConflicts(t *testing.T) {
 	p.await("#facts", "expires in")
 	p.awaitTrue(listRows + ` === "Uptoallkeys 1 2 3"`)
 	p.await("#list tr:last-child .expires", "minutes")
+
+	// The time that is left counts down, although nothing is written.
+	p.run(`{ const now = Date.now, start = now(); Date.now = () => start + (now() - start) * 3600 }`) // an hour per second
+	p.await("#facts", "second")
+	p.await("#list tr:last-child .expires", "second")
 	p.do(chromedp.Evaluate[chromedp.Void]("confirm = () => true"))
 	p.click("#delete")
 	p.await("#told", "This key has no value")

@@ -6,7 +6,7 @@
 
 /**
  * A line of a listing: a key, or a common prefix, which has only a name.
- * @typedef {{name: string, etag?: string, modified?: string, ttl?: number}} Entry
+ * @typedef {{name: string, etag?: string, modified?: string, expiry?: number}} Entry
  */
 
 /**

@@ -159,7 +159,7 @@ const count = (number, one, many = one + "s") => `${number.toLocaleString("en")}
 const clock = time => time.toLocaleTimeString([], {timeStyle: "short"})
 const inFigures = number => number < 10 ? String(+number.toFixed(1)) : Math.round(number).toLocaleString("en")
 
-const inTime = seconds => seconds < 1 ? `${+(seconds * 1000).toPrecision(2)} ms` : `${seconds.toPrecision(2)} s`
+const inTime = seconds => seconds < 1 ? `${+(seconds * 1000).toPrecision(2)} ms` : `${+seconds.toPrecision(2)} s`
 
 function inBytes(bytes) {
 	if (bytes === undefined) return "–"

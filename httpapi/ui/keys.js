@@ -87,7 +87,7 @@ async function readList(page, enough) {
 // entryOf converts a line of a listing for readLevel.
 function entryOf(line) {
 	const {key, key64, prefix, prefix64, etag, modified, ttl} = JSON.parse(line)
-	return {name: keyOf(key ?? prefix, key64 ?? prefix64), etag, modified, ttl}
+	return {name: keyOf(key ?? prefix, key64 ?? prefix64), etag, modified, expiry: ttl && Date.now() + ttl * 1000}
 }
 
 // listKeys lists the keys with a prefix. If they are listed already, it only changes what is different. If the
@@ -222,12 +222,22 @@ function listRow({kind, name, href, text}) {
 
 const dateAndTime = new Intl.DateTimeFormat([], {dateStyle: "medium", timeStyle: "short"})
 
-function describeKey(row, {name, etag, modified, ttl}) {
+function describeKey(row, {name, etag, modified, expiry}) {
 	setText(row.querySelector(".etag"), etag)
 	setText(row.querySelector(".modified"), modified ? dateAndTime.format(new Date(modified)) : "")
-	setText(row.querySelector(".expires"), ttl ? inWords(ttl) : "")
+	countDown(row.querySelector(".expires"), expiry)
 	if (name !== "." && name !== "..") metadata.track(row, name, etag) // browsers cannot request these two
 }
+
+// countDown shows the time until an expiry, if there is one, and keeps it current. No event reports that time passes.
+function countDown(cell, expiry) {
+	if (expiry) cell.dataset.expiry = expiry
+	else delete cell.dataset.expiry
+	setText(cell, expiry ? inWords(secondsUntil(expiry)) : "")
+	return cell
+}
+
+setInterval(() => document.querySelectorAll("[data-expiry]").forEach(cell => countDown(cell, cell.dataset.expiry)), 1000)
 
 function markOpened(key) {
 	for (const link of list.querySelectorAll(".key")) {
@@ -257,7 +267,7 @@ browse.onsubmit = event => {
 }
 
 // The arrow keys lead from the field into the list, and through it.
-browse.parentElement.onkeydown = event => {
+browse.closest("section").onkeydown = event => {
 	const step = {ArrowDown: 1, ArrowUp: -1}[event.key], stops = [browse.prefix, ...list.querySelectorAll("a")]
 	const at = stops.indexOf(document.activeElement)
 	if (!step || at < 0) return

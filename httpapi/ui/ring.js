@@ -167,7 +167,7 @@ function nameOnRim(peer, node) {
 	const angle = 2 * Math.PI * (node + .5) / ring.peers.length, x = Math.sin(angle), y = -Math.cos(angle)
 	const name = peer.name.slice(commonStart(ring.peers.map(peer => peer.name))) || peer.name
 	return shape("text", {
-		x: 204 * x, y: 211 * y + 5, "text-anchor": Math.abs(x) < .1 ? "middle" : x > 0 ? "start" : "end",
+		x: 209 * x, y: 213 * y + 5, "text-anchor": Math.abs(x) < .1 ? "middle" : x > 0 ? "start" : "end",
 		class: isAway(peer) ? "away" : "",
 	}, name.length > 7 ? name.slice(0, 6) + "…" : name)
 }

@@ -39,7 +39,7 @@ async function showValue() {
 		"Size": inBytes(size), "Type": type || "none",
 		"ETag (version)": etag.replace(/^\D*(\d+).*/, '"$1"'), // without what a compressing proxy adds
 		"Written": modified.toLocaleString([], {dateStyle: "medium", timeStyle: "medium"}),
-		"TTL": ends ? `expires in ${inWords(secondsUntil(ends))}` : "none",
+		"TTL": ends ? element("span", {}, "expires in ", countDown(element("span"), ends)) : "none",
 		"Partition": primary.replace(/(.*); partition=(\d+).*/, "$2, primary $1"),
 	})
 	byID("facts").replaceChildren(...facts.map(([name, text]) => element("div", {}, element("dt", {}, name), element("dd", {}, text))))
