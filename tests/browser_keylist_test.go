@@ -40,7 +40,12 @@ func TestLongConsoleBrowsesManyKeys(t *testing.T) {
 	p.run(`{
 		const send = fetch
 		requests = []
-		fetch = (url, options) => { requests.push((options.method ?? "GET") + " " + url); return send(url, options) }
+		held = null // a promise that requests wait for
+		fetch = async (url, options) => {
+			requests.push((options.method ?? "GET") + " " + url)
+			await held
+			return send(url, options)
+		}
 	}`)
 	p.click("#to-keys")
 	p.awaitTrue(listRows + `.startsWith("flat/ session: users/ zone: archive item000 ")`)
@@ -71,6 +76,16 @@ func TestLongConsoleBrowsesManyKeys(t *testing.T) {
 	p.awaitTrue(listRows + ` === "Uptozone: 0 1"`)
 	p.fill("[name=prefix]", "users/")
 	p.awaitTrue(listRows + ` === "Uptoallkeys 0: 1:"`)
+
+	// A slow listing neither takes the focus from a user who types, nor replaces a view that was opened after it.
+	const hold = `held = new Promise(resolve => { release = resolve }); requests = []; `
+	p.run(hold + `list.querySelector("a").focus(); location.hash = "#keys/zone:"`)
+	p.awaitTrue(`requests.some(request => request.includes("prefix=zone"))`)
+	p.run(`browse.prefix.focus(); release()`)
+	p.awaitTrue(listRows + ` === "Uptoallkeys eu/" && document.activeElement === browse.prefix`)
+	p.run(hold + `history.replaceState(null, "", "#keys/users%2F"); isDone = false; void showView().then(() => { isDone = true })`)
+	p.run(`history.replaceState(null, "", "#keys/zone:"); showView(); release()`)
+	p.awaitTrue(`isDone && ` + listRows + ` === "Uptoallkeys eu/"`)
 
 	// The list says that it has not seen all folders, and reads on when its rows run out.
 	p.fill("[name=prefix]", "flat/")

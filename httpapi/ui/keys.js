@@ -4,6 +4,7 @@
 // page keeps them percent-encoded, and decodes them only to show them.
 
 let listed = null // the prefix whose keys are listed
+let viewed = null // the prefix in the URL; it is listed once the node has answered
 let listings = 0 // number of listings that were requested
 let level = null // the folders and keys below the prefix, as readLevel returns them
 let maxRows = 0 // how many of them the list shows
@@ -45,13 +46,15 @@ async function showView() {
 	if (key !== opened && isEdited() && !confirm("Discard your unsaved changes?")) return history.back()
 	byID("to-keys").href = location.hash // so that a look at the nodes loses nothing
 	document.body.ariaBusy = "true"
+	viewed = prefix
 	try {
 		const last = listed, isInList = list.contains(document.activeElement)
 		if (prefix !== listed) await listKeys(prefix)
+		if (prefix !== viewed) return // a later call shows another view
 		const before = list.querySelector("[aria-current]")
 		markOpened(key)
 		if (key !== opened) await openKey(key)
-		if (key === null) (before ?? (isInList && last !== prefix ? linkIn(last) : null))?.focus()
+		if (key === null && document.activeElement !== browse.prefix) (before ?? (isInList && last !== prefix ? linkIn(last) : null))?.focus()
 	} catch (error) {
 		if (!(error instanceof NoAnswer)) throw error
 		unanswered = true
@@ -94,7 +97,7 @@ function entryOf(line) {
 // user opens another prefix meanwhile, it changes nothing.
 async function listKeys(prefix) {
 	const isRenewal = prefix === listed, asked = isRenewal ? listings : ++listings
-	const isOutdated = () => asked !== listings || isRenewal && prefix !== listed // the user has opened another view
+	const isOutdated = () => asked !== listings || prefix !== (isRenewal ? listed : viewed) // the user has opened another view
 	const found = await readLevel(prefix, delimiters(), isRenewal ? maxRequests : requestsPerStep, async url => {
 		if (isOutdated()) return {entries: []}
 		const {refused, lines, next} = await readList(url, 0)
