@@ -28,11 +28,14 @@ func (r *run) check() {
 		r.recordResult(lock.Check())
 	}
 	r.recordResult(r.workload.waits.Check())
+	r.checkUnlocked()
 	r.checkMirrors()
 	listed := r.listKeys()
 	r.checkWriteOnce(listed)
 	r.checkHotKeys()
 	r.checkRegisters(listed)
+	r.checkTransactions(listed)
+	r.checkHiddenKeys(listed)
 	for _, text := range r.workload.invalid {
 		r.violation("a response violates the API contract: %s", text)
 	}

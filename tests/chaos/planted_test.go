@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
@@ -50,6 +51,41 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) {
 			t.Errorf("not caught by %d faults", maxInjections)
 		})
 	}
+}
+
+// TestLongPlantedTransactionFaultsAreCaught runs nodes with one rule of the transaction protocol disabled. The ordinary
+// workloads must show a violation.
+func TestLongPlantedTransactionFaultsAreCaught(t *testing.T) {
+	seed, program := harness.Seed(t), harness.Build(t, "failpoints")
+	for rule, symptom := range map[string]string{
+		"skip barrier":    "groups of keys: no order",
+		"check unlocked":  "and no overdraft",
+		"ignore receipts": "a repeat of it",
+	} {
+		t.Run(rule, func(t *testing.T) {
+			s := shape{nodes: 3, partitions: 64, durable: true, startTogether: true, program: program, env: []string{"DHT_FAILPOINT=" + rule}}
+			for i := range uint64(maxInjections) {
+				violations := txnViolations(t, seed+i, s)
+				if n := slices.IndexFunc(violations, func(v string) bool { return strings.Contains(v, symptom) }); n >= 0 {
+					t.Logf("caught by run %d: %s", i+1, violations[n])
+					return
+				}
+			}
+			t.Errorf("not caught by %d runs", maxInjections)
+		})
+	}
+}
+
+// txnViolations returns what the transactional workloads find in a short run.
+func txnViolations(t *testing.T, seed uint64, s shape) []string {
+	fake := &fakeTest{T: t}
+	defer fake.runCleanups()
+	r := newRun(fake, &report{Seed: seed}, s)
+	t.Cleanup(func() { os.RemoveAll(r.dir) })
+	r.injectFaults(10*time.Second, "kill one")
+	r.workload.stop()
+	r.checkTxnHistories()
+	return r.Violations
 }
 
 // TestLongPlantedDropByMinorityIsCaught runs nodes that drop followers on their own suspicion alone. The history stays

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"pipelinedht/cmd/dht/lincheck"
 )
 
 // report is the result of one run. make chaos appends it to bin/chaos.jsonl, with the field names as JSON keys.
@@ -28,6 +30,9 @@ type report struct {
 	Registers  int // keys whose history was checked
 	Once       int // keys that were written once and acknowledged
 	Violations []string
+
+	Transactions lincheck.TxnCounts // the requests that were transactions
+	Repeats      int                // responses that were those of an earlier request with the same Idempotency-Key
 }
 
 type faultReport struct {
@@ -100,8 +105,9 @@ func readReports(path string) ([]*report, error) {
 // summaryTables returns two Markdown tables: the runs by kind of cluster, and the faults by name.
 func summaryTables(all []*report) string {
 	var w strings.Builder
-	fmt.Fprintln(&w, "| cluster | runs | time | faults | requests | failed | unknown | registers | written once | violations |")
-	fmt.Fprintln(&w, "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |")
+	fmt.Fprintln(&w, "| cluster | runs | time | faults | requests | failed | unknown | registers | written once | "+
+		"transactions: committed, refused, failed, unknown | repeats | violations |")
+	fmt.Fprintln(&w, "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |")
 	byCluster := make(map[string][]*report)
 	byFault := make(map[string][]faultReport)
 	for _, r := range all {
@@ -132,10 +138,17 @@ func writeSum(w *strings.Builder, name string, all []*report) {
 		sum.Unknown += r.Unknown
 		sum.Registers += r.Registers
 		sum.Once += r.Once
+		sum.Transactions.Committed += r.Transactions.Committed
+		sum.Transactions.Refused += r.Transactions.Refused
+		sum.Transactions.Failed += r.Transactions.Failed
+		sum.Transactions.Unknown += r.Transactions.Unknown
+		sum.Repeats += r.Repeats
 		sum.Violations = append(sum.Violations, r.Violations...)
 	}
-	fmt.Fprintf(w, "| %s | %d | %v | %d | %d | %d | %d | %d | %d | %d |\n", name, len(all), sum.Took.Round(time.Second),
-		len(sum.Faults), sum.Done+sum.Failed+sum.Unknown, sum.Failed, sum.Unknown, sum.Registers, sum.Once, len(sum.Violations))
+	txns := sum.Transactions
+	fmt.Fprintf(w, "| %s | %d | %v | %d | %d | %d | %d | %d | %d | %d, %d, %d, %d | %d | %d |\n", name, len(all), sum.Took.Round(time.Second),
+		len(sum.Faults), sum.Done+sum.Failed+sum.Unknown, sum.Failed, sum.Unknown, sum.Registers, sum.Once,
+		txns.Committed, txns.Refused, txns.Failed, txns.Unknown, sum.Repeats, len(sum.Violations))
 }
 
 // writeFault writes one row of the fault table. Failed requests count only if the cluster was settled beforehand.

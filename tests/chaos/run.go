@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -46,8 +47,8 @@ func newRun(t harness.T, rep *report, s shape) *run {
 		r.workload.mirrors = nil // nodes keep longer logs for watchers, which would hide a bad catch-up
 	}
 	r.cluster = startCluster(t, s, r.dir, r.workload.add)
-	r.workload.start()
 	t.Cleanup(r.workload.stop)
+	harness.Must(t, r.workload.start(r.cluster.members[0]))
 	return r
 }
 
@@ -188,12 +189,15 @@ func runDir(t harness.T, seed uint64) string {
 
 // saveArtifacts writes the history of a failed run and the status of its nodes to files.
 func (r *run) saveArtifacts() {
-	f, err := os.Create(filepath.Join(r.dir, "history.json"))
-	if err == nil {
-		err = r.workload.history.Dump(f)
-		f.Close()
+	save := func(name string, dump func(io.Writer) error) error {
+		f, err := os.Create(filepath.Join(r.dir, name))
+		if err != nil {
+			return err
+		}
+		return errors.Join(dump(f), f.Close())
 	}
-	if err = errors.Join(err, r.cluster.dump()); err != nil {
+	err := errors.Join(save("history.json", r.workload.history.Dump), save("transactions.json", r.workload.dumpTransactions), r.cluster.dump())
+	if err != nil {
 		r.log("save the artifacts: %v", err)
 	}
 }

@@ -37,6 +37,13 @@ type workload struct {
 	waits   *clients.Waits
 	mirrors []*harness.Mirror
 
+	bank     *bank
+	lists    *lincheck.Lists
+	groups   *lincheck.Groups
+	counters *idempotentCounters
+	hidden   *hiddenKeys
+
+	clusterID       string // for DHT-Cluster
 	seed            uint64
 	smallValuesOnly bool // large values would fill a nearly full cluster
 	ctx             context.Context
@@ -53,19 +60,25 @@ type workload struct {
 // counts tallies requests by outcome.
 type counts struct {
 	done, failed, unknown int
-	failedHealthy         int // the part of failed and unknown that went through healthy nodes
+	failedHealthy         int                // the part of failed and unknown that went through healthy nodes
+	txns                  lincheck.TxnCounts // the requests that were transactions
 }
 
 func newWorkload(seed uint64) *workload {
 	w := &workload{
-		history: lincheck.NewHistory(),
-		once:    &writeOnceKeys{outcomes: make(map[string]writeOutcome)},
-		hot:     newHotKeys(),
-		locks:   []*clients.Lock{{Key: "lock-1", TTL: lockTTL, MinTTL: lockTTL}, {Key: "lock-2", TTL: lockTTL, MinTTL: lockTTL}},
-		waits:   &clients.Waits{NotifyTimeout: notifyTimeout},
-		mirrors: []*harness.Mirror{harness.NewMirror(oncePrefix), harness.NewMirror(registerPrefix)},
-		seed:    seed,
+		history:  lincheck.NewHistory(),
+		once:     &writeOnceKeys{outcomes: make(map[string]writeOutcome)},
+		hot:      newHotKeys(),
+		locks:    []*clients.Lock{{Key: "lock-1", TTL: lockTTL, MinTTL: lockTTL}, {Key: "lock-2", TTL: lockTTL, MinTTL: lockTTL}},
+		waits:    &clients.Waits{NotifyTimeout: notifyTimeout},
+		bank:     newBank(),
+		lists:    lincheck.NewLists(txnPrefix+"list-", listKeys),
+		groups:   lincheck.NewGroups(txnPrefix + "group-"),
+		counters: newIdempotentCounters(),
+		hidden:   &hiddenKeys{mirror: harness.NewMirror(hiddenPrefix)},
+		seed:     seed,
 	}
+	w.mirrors = []*harness.Mirror{harness.NewMirror(oncePrefix), harness.NewMirror(registerPrefix), harness.NewMirror(txnPrefix), w.hidden.mirror}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	return w
 }
@@ -81,8 +94,16 @@ func (w *workload) add(m *member) {
 	w.members = append(w.members, m)
 }
 
-// start starts the clients that pick a random node. At least one member must have been added.
-func (w *workload) start() {
+// start opens the bank through a member, and starts the clients that pick a random node.
+func (w *workload) start(through *member) error {
+	ring, err := through.Ring()
+	if err != nil {
+		return err
+	}
+	w.clusterID = ring.Cluster
+	if err := w.transact(through, openAccounts()); err != nil {
+		return fmt.Errorf("open the bank: %w", err)
+	}
 	var next uint64
 	run := func(count int, use func(context.Context, *clients.Client)) {
 		for range count {
@@ -101,6 +122,12 @@ func (w *workload) start() {
 	}
 	run(adders, w.addToCounter)
 	run(1, w.writeSkewed)
+	run(bankClients, w.transacting(w.bank.step))
+	run(listClients, w.transacting(w.lists.Step))
+	run(groupClients, w.transacting(w.groups.Step))
+	run(counterClients, w.runCounterClient)
+	run(1, w.lookForHiddenKeys)
+	return nil
 }
 
 // stop stops the clients and waits for them. It is idempotent.

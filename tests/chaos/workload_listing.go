@@ -68,6 +68,9 @@ func (s *scene) checkComplete(r *reader, called time.Duration, written map[strin
 	byKey := make(map[string]harness.Record)
 	var violations []string
 	for _, rec := range records {
+		if isHidden(rec.Key) {
+			violations = append(violations, "it has a hidden key")
+		}
 		if _, duplicates := byKey[rec.Key]; duplicates {
 			violations = append(violations, rec.Key+" is there twice")
 		}
@@ -88,7 +91,7 @@ func (s *scene) checkComplete(r *reader, called time.Duration, written map[strin
 	}
 	for key, rec := range byKey {
 		if !isRegister(key) {
-			continue // hot, or written meanwhile
+			continue // of another workload, or written meanwhile
 		}
 		out := lincheck.Output{Found: rec.ETag != "", Value: rec.Value}
 		if out.Found {

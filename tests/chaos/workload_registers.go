@@ -20,7 +20,9 @@ const (
 )
 
 // isRegister reports whether a key's operations are recorded in the history.
-func isRegister(key string) bool { return !isWrittenOnce(key) && !strings.HasPrefix(key, hotPrefix) }
+func isRegister(key string) bool {
+	return !isWrittenOnce(key) && !strings.HasPrefix(key, hotPrefix) && !strings.HasPrefix(key, txnPrefix)
+}
 
 // registerAt returns a random register of the current window. One register in each window is a counter.
 func registerAt(now time.Duration, rng *rand.Rand) string {

@@ -4,13 +4,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"strconv"
 	"strings"
 )
 
 // Record is one key in a listing, a watch or a backup.
 type Record struct{ Key, Value, ETag string }
 
-// CorruptError reports a listing or backup that appeared to succeed, but cannot be parsed.
+// CorruptError reports a listing, backup or transaction that appeared to succeed, but cannot be parsed.
 type CorruptError struct{ error }
 
 // List returns all keys with a prefix and their values, in the order of the response.
@@ -28,4 +29,13 @@ func (c *Client) List(prefix string) ([]Record, error) {
 		all = append(all, r)
 	}
 	return all, nil
+}
+
+// Count returns the number of keys with a prefix.
+func (c *Client) Count(prefix string) (int, error) {
+	resp, err := c.Do("GET", "/db?count&prefix="+url.QueryEscape(prefix), nil)
+	if err != nil {
+		return 0, err
+	}
+	return strconv.Atoi(strings.TrimSpace(resp.Body))
 }

@@ -29,6 +29,7 @@ type Mirror struct {
 	mu         sync.Mutex // guards the following
 	keys       map[string]mirrorEntry
 	events     int
+	changes    int // the events that are a put or a delete
 	resets     int
 	violations []string
 }
@@ -109,11 +110,13 @@ func (m *Mirror) apply(e *event) {
 	before := m.keys[e.Key]
 	switch e.Event {
 	case "put":
+		m.changes++
 		if !before.stale && parseVersion(e.ETag) < parseVersion(before.ETag) && !m.AllowOlderVersions {
 			m.violations = append(m.violations, fmt.Sprintf("%s: received version %s after %s", e.Key, e.ETag, before.ETag))
 		}
 		m.keys[e.Key] = mirrorEntry{Record: e.Record, partition: *e.Partition}
 	case "delete":
+		m.changes++
 		m.keys[e.Key] = mirrorEntry{Record: Record{Key: e.Key, ETag: before.ETag}, partition: *e.Partition, deleted: true}
 	case "reset":
 		m.resets++
@@ -139,6 +142,13 @@ func (m *Mirror) Received() (events, resets int, violations []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.events, m.resets, m.violations
+}
+
+// Changes returns the number of puts and deletes that the mirror has received.
+func (m *Mirror) Changes() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.changes
 }
 
 // CheckContains returns an error unless the mirror has all these keys.

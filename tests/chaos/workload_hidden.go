@@ -1,0 +1,79 @@
+package chaos
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"pipelinedht/tests/clients"
+	"pipelinedht/tests/harness"
+)
+
+const (
+	// hiddenPrefix is the first byte of the keys under which nodes store intents and receipts. No client writes such a key.
+	hiddenPrefix = "\xff"
+	// hiddenInterval is how often a client looks for them, while transactions are under way.
+	hiddenInterval = 3 * time.Second
+)
+
+// isHidden reports whether the key of a listing or backup is an intent or a receipt. Such a key is not UTF-8, so a
+// harness.Record has "" for it.
+func isHidden(key string) bool { return key == "" || strings.HasPrefix(key, hiddenPrefix) }
+
+// hiddenKeys checks that no watch, listing or count shows an intent or a receipt. It is safe for concurrent use.
+type hiddenKeys struct {
+	mirror *harness.Mirror // of hiddenPrefix
+
+	mu         sync.Mutex
+	looks      int
+	violations findings
+}
+
+// look lists and counts the hidden keys. Requests that fail show nothing.
+func (h *hiddenKeys) look(through *harness.Client) {
+	records, listErr := through.List(hiddenPrefix)
+	count, countErr := through.Count(hiddenPrefix)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if len(records) > 0 || count > 0 {
+		h.violations.addf("%s lists %d hidden keys, and counts %d", through.Address(), len(records), count)
+	}
+	if listErr == nil && countErr == nil {
+		h.looks++
+	}
+}
+
+func (h *hiddenKeys) check() (violations []string, summary string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if changes := h.mirror.Changes(); changes > 0 {
+		h.violations.addf("a watch has shown %d changes of hidden keys", changes)
+	}
+	return h.violations, fmt.Sprintf("%d listings and counts looked for hidden keys", h.looks)
+}
+
+// lookForHiddenKeys looks through random nodes until ctx is done.
+func (w *workload) lookForHiddenKeys(ctx context.Context, c *clients.Client) {
+	for sleep(ctx, hiddenInterval) {
+		w.withRandomMember(c.Rand, func(_ context.Context, m *member) { w.hidden.look(m.sharedClient) })
+	}
+}
+
+// checkHiddenKeys checks that a count and a backup have no more keys than the listings, whose keys other checks
+// account for. The nodes still have the receipts of the last minutes.
+func (r *run) checkHiddenKeys(listed map[string]string) {
+	m := r.cluster.members[0]
+	r.workload.hidden.look(m.Client)
+	r.recordResult(r.workload.hidden.check())
+	if count, err := m.Count(""); err != nil || count != len(listed) {
+		r.violation("the nodes list %d keys, and count %d: %v", len(listed), count, err)
+	}
+	if r.cluster.size != "" {
+		return // its backup would take long
+	}
+	if records, err := harness.Backup(m.Address(), r.dir); err != nil || len(records) != len(listed) {
+		r.violation("the nodes list %d keys, and a backup has %d: %v", len(listed), len(records), err)
+	}
+}

@@ -1,0 +1,209 @@
+package chaos
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/tests/clients"
+	"pipelinedht/tests/harness"
+)
+
+// Idempotent counters
+//
+// Each request adds 1 to one counter, or to both in a transaction, and has its own Idempotency-Key. It is repeated in
+// three ways: a proxy abandons attempts and retries at other nodes, the client retries until it has a response, and it
+// sends the request again later, perhaps after a failover or a move of the partition.
+
+const (
+	counterClients = 2
+	// repeatWindow is how long after its first send a request is repeated. A node remembers it for five minutes.
+	repeatWindow = 2 * time.Minute
+	// abandonOneIn of the proxy's attempts get less than maxAbandonTimeout, which is about what a transaction takes.
+	abandonOneIn      = 3
+	maxAbandonTimeout = 10 * time.Millisecond
+)
+
+var counterKeys = []string{txnPrefix + "counter-a", txnPrefix + "counter-b"}
+
+// increment is one request, which may be sent many times. One goroutine uses it.
+type increment struct {
+	id       string // the Idempotency-Key
+	counters []string
+	sent     time.Time // first
+	response string    // the first one: its ETag and body; "": none yet
+	original bool      // a response came without DHT-Repeated
+}
+
+// idempotentCounters checks that each request takes effect once, and always gets the same response. It is safe for
+// concurrent use.
+type idempotentCounters struct {
+	mu         sync.Mutex
+	sent       map[string]int            // requests for each counter
+	sums       map[string]map[int]string // for each counter, the request that has returned a sum
+	repeats    int                       // responses with DHT-Repeated
+	violations findings
+}
+
+func newIdempotentCounters() *idempotentCounters {
+	c := &idempotentCounters{sent: make(map[string]int), sums: make(map[string]map[int]string)}
+	for _, key := range counterKeys {
+		c.sums[key] = make(map[int]string)
+	}
+	return c
+}
+
+// begin returns a new request.
+func (c *idempotentCounters) begin(id string, counters ...string) *increment {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, key := range counters {
+		c.sent[key]++
+	}
+	return &increment{id: id, counters: counters, sent: time.Now()}
+}
+
+// record checks a successful response.
+func (c *idempotentCounters) record(inc *increment, resp harness.Response) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case resp.Header.Get("DHT-Repeated") == "true":
+		c.repeats++
+	case inc.original:
+		c.violations.addf("the request %s got two responses without DHT-Repeated", inc.id)
+	default:
+		inc.original = true
+	}
+	switch response := resp.Header.Get("ETag") + " " + resp.Body; inc.response {
+	case response:
+	case "":
+		inc.response = response
+		c.recordSums(inc, resp.Body)
+	default:
+		c.violations.addf("the request %s got %q, and a repeat of it %q", inc.id, inc.response, response)
+	}
+}
+
+func (c *idempotentCounters) recordSums(inc *increment, body string) {
+	results := []lincheck.Value{{Text: body}}
+	if len(inc.counters) > 1 {
+		var err error
+		if results, err = harness.AtomicResults(body, len(inc.counters)); err != nil {
+			c.violations.addf("the request %s: %v", inc.id, err)
+		}
+	}
+	for i, result := range results {
+		key := inc.counters[i]
+		sum, _ := strconv.Atoi(result.Text)
+		if other, taken := c.sums[key][sum]; taken {
+			c.violations.addf("%s returned %d to the requests %s and %s", key, sum, other, inc.id)
+		} else if sum < 1 || sum > c.sent[key] {
+			c.violations.addf("%s is %q after %d requests", key, result.Text, c.sent[key])
+		}
+		c.sums[key][sum] = inc.id
+	}
+}
+
+// checkFinal checks that the counters have one step for each request with a response, and at most one for each other.
+func (c *idempotentCounters) checkFinal(execute lincheck.Executor) {
+	t := lincheck.ReadAll(counterKeys...)
+	execute(t)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i, result := range t.Results {
+		key := counterKeys[i]
+		if sum, _ := strconv.Atoi(result.Text); sum < len(c.sums[key]) || sum > c.sent[key] {
+			c.violations.addf("%s ends with %q after %d requests, of which %d got a response", key, result.Text, c.sent[key], len(c.sums[key]))
+		}
+	}
+}
+
+func (c *idempotentCounters) check() (violations []string, summary string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if violations = slices.Clone(c.violations); c.repeats == 0 {
+		violations = append(violations, "rejected: no response had DHT-Repeated")
+	}
+	a, b := counterKeys[0], counterKeys[1]
+	return violations, fmt.Sprintf("the idempotent counters took %d of %d steps with a response; %d responses were repeats",
+		len(c.sums[a])+len(c.sums[b]), c.sent[a]+c.sent[b], c.repeats)
+}
+
+// runCounterClient increments the counters through its own proxy until ctx is done.
+func (w *workload) runCounterClient(ctx context.Context, c *clients.Client) {
+	proxy := w.newRepeatingProxy(c.Rand.Uint64())
+	defer proxy.Close()
+	client := harness.NewClient(proxy.Address())
+	defer client.Close()
+	var recent []*increment
+	inBursts(func(rng *rand.Rand) {
+		recent = slices.DeleteFunc(recent, func(inc *increment) bool { return time.Since(inc.sent) > repeatWindow })
+		if len(recent) > 0 && rng.IntN(3) == 0 {
+			w.sendIncrement(client, recent[rng.IntN(len(recent))])
+			return
+		}
+		counters := [][]string{counterKeys[:1], counterKeys[1:], counterKeys}[rng.IntN(3)]
+		inc := w.counters.begin(fmt.Sprintf("%016x", rng.Uint64()), counters...)
+		recent = append(recent, inc)
+		for !w.sendIncrement(client, inc) && time.Since(inc.sent) < repeatWindow {
+			if !sleep(ctx, failureBackoff) {
+				return
+			}
+		}
+	})(ctx, c)
+}
+
+// sendIncrement sends a request once, and reports whether it got a response that ends it.
+func (w *workload) sendIncrement(to *harness.Client, inc *increment) bool {
+	path, body := harness.KeyPath(inc.counters[0])+"?add=1", []byte(nil)
+	headers := []string{"Idempotency-Key", inc.id, "DHT-Idempotency", "required", "DHT-Cluster", w.clusterID}
+	if len(inc.counters) > 1 {
+		var ops []lincheck.Op
+		for _, key := range inc.counters {
+			ops = append(ops, lincheck.Op{Kind: lincheck.Add, Key: key, By: 1})
+		}
+		path, body, headers = harness.AtomicPath, harness.AtomicBody(ops), append(headers, "Content-Type", "application/x-ndjson")
+	}
+	resp, err := to.Do("POST", path, body, headers...)
+	if err == nil {
+		w.counters.record(inc, resp)
+		return true
+	}
+	invalid := harness.OutcomeOf(resp, err) == harness.Invalid || resp.Status == http.StatusPreconditionFailed
+	if invalid {
+		w.counters.mu.Lock()
+		defer w.counters.mu.Unlock()
+		w.counters.violations.addf("the request %s: %v", inc.id, err)
+	}
+	return invalid
+}
+
+// newRepeatingProxy returns a proxy that sends each attempt to a random node, and abandons many of them early. An
+// abandoned attempt may outlast its node's membership, so requests need DHT-Cluster.
+func (w *workload) newRepeatingProxy(seed uint64) *harness.Proxy {
+	var mu sync.Mutex // a request whose client has given up may overlap with the next
+	rng := harness.Rand(seed, 0)
+	proxy := harness.NewProxy(func() (address string) { // "" makes the attempt fail
+		mu.Lock()
+		defer mu.Unlock()
+		w.withRandomMember(rng, func(_ context.Context, m *member) { address = *m.listenAddr.Load() })
+		return address
+	})
+	proxy.MaxAttempts = maxAttempts
+	proxy.BeforeAttempt = func(attempt int, body []byte) ([]byte, time.Duration) {
+		mu.Lock()
+		defer mu.Unlock()
+		if attempt < maxAttempts && rng.IntN(abandonOneIn) == 0 {
+			return body, time.Duration(rng.Int64N(int64(maxAbandonTimeout)))
+		}
+		return body, attemptTimeout
+	}
+	return proxy
+}

@@ -1,0 +1,160 @@
+package chaos
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/tests/clients"
+	"pipelinedht/tests/harness"
+)
+
+const (
+	// txnPrefix starts the keys of the bank, the lists, the groups and the idempotent counters.
+	txnPrefix = "txn-"
+	listKeys  = 6
+
+	bankClients, listClients, groupClients = 2, 2, 3
+
+	// A transaction costs as much as several writes. So its clients are mostly idle, and then all send a burst at the
+	// same moment. That gives many conflicts for little load.
+	burstInterval = 300 * time.Millisecond
+	burstSteps    = 3
+
+	// unlockTimeout is how long intents may remain in a settled cluster without clients.
+	unlockTimeout = 60 * time.Second
+)
+
+// inBursts returns a client that calls step until ctx is done.
+func inBursts(step func(*rand.Rand)) func(context.Context, *clients.Client) {
+	return func(ctx context.Context, c *clients.Client) {
+		for sleep(ctx, time.Until(time.Now().Truncate(burstInterval).Add(burstInterval))) {
+			for i := 0; i < burstSteps && ctx.Err() == nil; i++ {
+				step(c.Rand)
+			}
+		}
+	}
+}
+
+// sleep reports whether d has passed before ctx was done.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// transacting returns a client that takes the steps of a workload, with each request through a random node.
+func (w *workload) transacting(step func(*rand.Rand, lincheck.Executor)) func(context.Context, *clients.Client) {
+	return inBursts(func(rng *rand.Rand) {
+		step(rng, func(t *lincheck.Txn) {
+			t.Status = lincheck.Failed
+			w.withRandomMember(rng, func(_ context.Context, m *member) { w.transact(m, t) })
+		})
+	})
+}
+
+// transact sends a transaction through a node, and counts its outcome. The error is that of harness.Client.Transact.
+func (w *workload) transact(m *member, t *lincheck.Txn) error {
+	stayedHealthy := m.trackHealth()
+	outcome, err := m.sharedClient.Transact(w.clusterID, t)
+	t.Node = m.Name
+	w.record(m, stayedHealthy(), outcome, err)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.count.txns.Count(t)
+	return err
+}
+
+// checkTransactions reads the keys of all transactional workloads a last time, and checks their histories.
+func (r *run) checkTransactions(listed map[string]string) {
+	w := r.workload
+	through := func(m *member) lincheck.Executor {
+		return func(t *lincheck.Txn) {
+			if err := w.transact(m, t); err != nil {
+				r.violation("a transaction through %s in the end: %v", m.Name, err)
+			}
+		}
+	}
+	groups, members := w.groups.Keys(), r.cluster.members
+	for _, m := range members {
+		w.bank.checkFinal(through(m))
+		w.counters.checkFinal(through(m))
+		w.lists.Execute(lincheck.ReadAll(w.lists.Keys()...), through(m))
+	}
+	for n := range groups {
+		w.groups.Read(n, through(members[n%len(members)]))
+	}
+	known := slices.Concat(slices.Concat(groups...), w.lists.Keys(), accounts, counterKeys)
+	var phantom []string
+	for key := range listed {
+		if strings.HasPrefix(key, txnPrefix) && !slices.Contains(known, key) {
+			phantom = append(phantom, key)
+		}
+	}
+	r.keysViolation("listed but never written", phantom)
+	r.checkTxnHistories()
+}
+
+// checkTxnHistories checks the responses that the transactional workloads have got. They must have stopped.
+func (r *run) checkTxnHistories() {
+	w := r.workload
+	r.recordResult(w.bank.check())
+	r.recordResult(w.counters.check())
+	r.checkTxnHistory("list-append", w.lists.History(), w.lists.Check())
+	r.checkTxnHistory("groups of keys", w.groups.History(), w.groups.Check())
+	r.Transactions, r.Repeats = w.totals().txns, w.counters.repeats
+	r.log("transactions: %v", r.Transactions)
+}
+
+func (r *run) checkTxnHistory(name string, history []*lincheck.Txn, anomaly error) {
+	if anomaly != nil {
+		r.violation("%s: %v", name, anomaly)
+	}
+	if !slices.ContainsFunc(history, func(t *lincheck.Txn) bool { return t.Status == lincheck.Committed && !t.Plain && t.Writes() }) {
+		r.violation("rejected: %s: no transaction has written anything", name)
+	}
+	r.log("%s: %d requests were checked", name, len(history))
+}
+
+// checkUnlocked checks that no intent remains. The workload must have stopped.
+func (r *run) checkUnlocked() {
+	err := harness.PollEvery(retryInterval, unlockTimeout, func() error {
+		return harness.Concurrently(r.cluster.members, func(m *member) error {
+			locks, err := m.Metric("dht_transaction_locks")
+			if locks > 0 {
+				return fmt.Errorf("%s has %.0f", m.Name, locks)
+			}
+			return err
+		})
+	})
+	if err != nil {
+		r.violation("intents remain: %v", err)
+	}
+}
+
+// dumpTransactions writes the histories of the lists and the groups as lines of JSON.
+func (w *workload) dumpTransactions(to io.Writer) (err error) {
+	out := json.NewEncoder(to)
+	for _, t := range slices.Concat(w.lists.History(), w.groups.History()) {
+		err = errors.Join(err, out.Encode(t))
+	}
+	return err
+}
+
+// findings collects the first violations of a workload. Its owner's mutex guards it.
+type findings []string
+
+func (f *findings) addf(format string, args ...any) {
+	if len(*f) < 5 {
+		*f = append(*f, logTime()+": "+fmt.Sprintf(format, args...))
+	}
+}
