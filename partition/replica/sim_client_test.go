@@ -18,6 +18,7 @@ type simClient struct {
 	committed [simPartitions]partition.Seq
 	seen      map[string]partition.Stamp
 	call      *simCall
+	isRetired bool // it begins no operation
 }
 
 // simCall is one operation, from invocation to completion.
@@ -33,11 +34,16 @@ type simCall struct {
 	ids       []partition.OpID // all IDs with which it was ever sent
 	// version is the ring version that the latest attempt used. A retry never goes back to an older map.
 	version partition.Version
+
+	then        func() // if set, it is called at the end, in place of the client's next operation
+	hasResponse bool
+	outcome     partition.Outcome // of a read: only its Stamp
+	record      partition.Record
 }
 
 func (c *simClient) next() {
 	w := c.w
-	if w.quiet {
+	if w.quiet || c.isRetired {
 		return
 	}
 	if w.now < w.quietUntil {
@@ -191,7 +197,10 @@ func (k *simCall) onResponse(out partition.Outcome, rec partition.KeyState, err 
 	}
 	switch {
 	case err == nil:
-		k.done = true
+		k.done, k.hasResponse, k.outcome = true, true, out
+		if rec.Found && !rec.Tombstone {
+			k.record, k.outcome.Stamp = rec.Record, rec.Stamp
+		}
 		if w.restore.done {
 			w.restore.recordWrite(&k.op, out)
 			k.scheduleNext()
@@ -230,12 +239,21 @@ func (k *simCall) giveUp() {
 }
 
 func (k *simCall) scheduleNext() {
+	if k.then != nil {
+		k.then()
+		return
+	}
 	k.client.w.after(time.Duration(k.client.w.rng.IntN(60))*time.Millisecond, k.client.next)
 }
 
 func (n *simNode) ticket(done func(partition.Outcome, partition.KeyState, error)) Ticket {
+	return n.await(func(a Response) { done(a.Outcome, a.Record, a.Err) })
+}
+
+// await returns a new ticket, whose response goes to done.
+func (n *simNode) await(done func(Response)) Ticket {
 	n.lastTicket++
-	n.waiting[n.lastTicket] = func(a Response) { done(a.Outcome, a.Record, a.Err) }
+	n.waiting[n.lastTicket] = done
 	return n.lastTicket
 }
 
@@ -246,14 +264,16 @@ func (n *simNode) propose(op partition.Op, seen Lookup, done func(partition.Outc
 	var out partition.Outcome
 	var err error
 	n.input(func(now health.Instant) {
-		accepted, out, err = n.core.Propose(t, &op, seen, now, partition.Stamp(time.Duration(n.clock())/time.Microsecond))
+		accepted, out, err = n.core.Propose(t, &op, seen, now, n.wall())
 	})
+	id := partition.Of(op.Key, simPartitions)
 	if accepted {
+		n.mayCancel(t, id)
 		return
 	}
 	delete(n.waiting, t)
 	if errors.Is(err, ErrExpired) {
-		n.expire(partition.Of(op.Key, simPartitions), op.Key, func() {
+		n.expire(id, op.Key, func() {
 			if n.core == nil {
 				done(partition.Outcome{}, partition.KeyState{}, partition.ErrUnavailable)
 			} else {
@@ -266,29 +286,35 @@ func (n *simNode) propose(op partition.Op, seen Lookup, done func(partition.Outc
 		done(out, partition.KeyState{}, err)
 		return
 	}
-	id := partition.Of(op.Key, simPartitions)
 	if n.unreadable(id) {
 		done(partition.Outcome{}, partition.KeyState{}, partition.ErrUnavailable)
 		return
 	}
-	look := Lookup{Read: true, Applied: n.core.Applied(id)}
-	if d := n.disk[id]; d != nil {
-		look.Record, look.Found = d.data[string(op.Key)]
-	}
-	life := n.life
-	n.w.after(time.Duration(n.w.rng.IntN(3000))*time.Microsecond, func() {
-		if n.life == life {
-			n.whenAwake(func() { n.propose(op, look, done) })
-		}
-	})
+	look := n.lookup(id, op.Key)
+	n.after(time.Duration(n.w.rng.IntN(3000))*time.Microsecond, func() { n.propose(op, look, done) })
 }
 
-// get reads the store and then calls CheckRead.
+// get is a linearizable read.
 func (n *simNode) get(id partition.ID, term partition.Term, key []byte, done func(partition.Outcome, partition.KeyState, error)) {
 	if n.core.m == nil || n.core.m.Table[id].Primary != n.id || n.core.m.Table[id].Term != term {
 		done(partition.Outcome{}, partition.KeyState{}, partition.ErrNotPrimary)
 		return
 	}
+	if n.w.txns == nil {
+		n.readStore(id, term, key, done)
+		return
+	}
+	n.passBarrier(id, term, key, func(err error) {
+		if err != nil {
+			done(partition.Outcome{}, partition.KeyState{}, err)
+		} else {
+			n.readStore(id, term, key, done)
+		}
+	})
+}
+
+// readStore reads the store and then calls CheckRead.
+func (n *simNode) readStore(id partition.ID, term partition.Term, key []byte, done func(partition.Outcome, partition.KeyState, error)) {
 	if n.unreadable(id) {
 		done(partition.Outcome{}, partition.KeyState{}, partition.ErrUnavailable)
 		return

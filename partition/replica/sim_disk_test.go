@@ -145,6 +145,9 @@ func (n *simNode) commit(ws []Write) {
 		}
 		d.commit = max(d.commit, wr.Commit)
 		d.trim(&wr, n.w.maxCompacted)
+		if n.w.txns != nil {
+			n.w.txns.oracle.checkLogEnd(n, wr.Partition, d.last())
+		}
 		if wr.Chunk != nil && d.missing == nil && !d.damaged {
 			n.w.checkReplay(n, wr.Partition, d)
 		}
@@ -173,12 +176,16 @@ func (n *simNode) runJob(job Job) {
 		}
 		n.rescue(job)
 		return
-	case JobKeys, JobLog:
+	case JobKeys, JobLog, JobIntents:
 		if n.unreadable(job.Partition) {
 			r.Err = errors.New("damaged")
 			break
 		}
 		if d == nil {
+			break
+		}
+		if job.Kind == JobIntents {
+			r.Intents = d.intents()
 			break
 		}
 		r.Records = slices.Clone(d.log)

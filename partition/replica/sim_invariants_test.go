@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"pipelinedht/partition"
@@ -23,6 +24,8 @@ import (
 //	11  An operation is in W at most once, and never if its client learned that it had no effect.
 //	14  A read returns the key's last value in W at some instant during the call.
 //	15  After the faults, every in-sync set reaches its target, replicas are equal, and no proposal stays open.
+//
+// T1 to T11 are those of package txn: see sim_txn_oracle_test.go.
 
 // check verifies the invariants that must hold after every event.
 func (w *world) check() {
@@ -77,6 +80,9 @@ func (w *world) checkNode(n *simNode) {
 		if r == nil || r.primary == nil || r.primary.phase != serving || n.w.now < n.pausedUntil {
 			continue
 		}
+		if w.txns != nil {
+			w.txns.oracle.checkPrimary(n, r.primary)
+		}
 		n.core.now = now
 		if !r.primary.hasLeases() {
 			continue
@@ -119,7 +125,7 @@ func (w *world) checkReplay(n *simNode, id partition.ID, d *diskReplica) {
 	want, ok := w.oracle.replay(id, d.last())
 	if !ok {
 		w.oracle.fail("invariant 7: node %d has %v of partition %d, whose history nobody knows", n.id, d.last(), id)
-	} else if !sameData(want, d.data) {
+	} else if !w.oracle.isReplay(d.data, want) {
 		w.oracle.fail("invariant 7: node %d, partition %d at %v: has %v, the replay gives %v", n.id, id, d.last(), d.data, want)
 	}
 }
@@ -149,7 +155,7 @@ func (w *world) checkEnd() error {
 			if d.last().Compare(last) < 0 || d.missing != nil {
 				return fmt.Errorf("invariant 15: node %d, partition %d ends at %v missing %v, W at %v", nid, id, d.last(), d.missing, last)
 			}
-			if d.last() == last && !sameData(d.data, want) {
+			if d.last() == last && !w.oracle.isReplay(d.data, maps.Clone(want)) {
 				return fmt.Errorf("invariant 7: node %d, partition %d at %v: has %v, the replay gives %v", nid, id, last, d.data, want)
 			}
 			if d.commit < last.Seq {

@@ -8,6 +8,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/txn"
 )
 
 // simTime is the TTL clock's time at the start, in microseconds.
@@ -43,6 +44,10 @@ type simNode struct {
 	views        map[uint64]*simView
 	waiting      map[Ticket]func(Response)
 	lastTicket   Ticket
+
+	sessions  []*simSession           // the coordinators that run here
+	settling  map[partition.OpID]bool // attempts
+	nextSweep time.Duration
 }
 
 // clock returns the node's monotonic clock. Clocks differ by hours, and run up to 2 % fast or slow.
@@ -54,10 +59,15 @@ func (n *simNode) clock() health.Instant {
 	return health.Instant(n.offset + time.Duration(float64(now)*n.rate))
 }
 
+// wall returns the node's wall clock, which differs from the others as much as its monotonic one.
+func (n *simNode) wall() partition.Stamp {
+	return partition.Stamp(time.Duration(n.clock()) / time.Microsecond)
+}
+
 func (n *simNode) config() Config {
 	cfg := DefaultConfig(n.id, n.inc)
 	cfg.LogRecords, cfg.WindowBytes, cfg.MaxTransfers, cfg.MaxInflightBytes = 8, n.w.windowBytes, 2, 200
-	cfg.Time = partition.Time(simTime + n.w.now/time.Microsecond)
+	cfg.Time = partition.Time(simTime + n.w.elapsed()/time.Microsecond)
 	if n.w.restore.node != nil {
 		cfg.Tombstones = math.MaxInt // so that the end shows every delete
 	}
@@ -87,7 +97,7 @@ func (n *simNode) start() {
 	}
 	n.core = New(n.config(), positions, n.clock())
 	n.views = map[uint64]*simView{}
-	n.waiting = map[Ticket]func(Response){}
+	n.waiting, n.settling = map[Ticket]func(Response){}, map[partition.OpID]bool{}
 	n.sending, n.storing, n.polling, n.hasWrites = false, false, false, false
 	n.mapIndex = n.w.rng.IntN(n.mapIndex + 1) // Raft may replay from a snapshot
 	life := n.life
@@ -115,7 +125,7 @@ func (n *simNode) startClock() {
 		n.offset -= time.Duration(float64(n.w.now-n.stoppedAt) * n.rate)
 		n.stoppedAt = 0
 		n.input(func(now health.Instant) {
-			n.core.ReportClockStall(partition.Time(simTime+n.w.now/time.Microsecond), now)
+			n.core.ReportClockStall(partition.Time(simTime+n.w.elapsed()/time.Microsecond), now)
 		})
 	}
 }
@@ -143,6 +153,9 @@ func (n *simNode) crash() {
 		n.waiting[t](Response{Err: partition.ErrUnknown})
 	}
 	n.waiting = nil
+	for len(n.sessions) > 0 {
+		n.sessions[0].kill()
+	}
 	n.w.after(time.Duration(n.w.rng.IntN(5000))*time.Millisecond, func() {
 		if n.core == nil && !n.dead {
 			n.start()
@@ -176,7 +189,9 @@ func (n *simNode) tick(life int) {
 		return
 	}
 	n.whenAwake(func() {
-		n.input(n.core.Tick)
+		if n.input(n.core.Tick); n.w.txns != nil {
+			n.tickTransactions()
+		}
 	})
 	n.w.after(50*time.Millisecond, func() { n.tick(life) })
 }
@@ -206,7 +221,7 @@ func (n *simNode) expireAll(life int) {
 				continue
 			}
 			for _, key := range slices.Sorted(maps.Keys(d.data)) {
-				if end := d.data[key].Expires; end != 0 && end <= now {
+				if end := d.data[key].Expires; end != 0 && end <= now && !txn.IsHidden(key) {
 					n.expire(id, []byte(key), func() {})
 				}
 			}
@@ -232,6 +247,16 @@ func (n *simNode) whenAwake(fn func()) {
 	fn()
 }
 
+// after runs fn later, when the node is awake, unless it crashes before.
+func (n *simNode) after(d time.Duration, fn func()) {
+	life := n.life
+	n.w.after(d, func() {
+		if n.life == life {
+			n.whenAwake(fn)
+		}
+	})
+}
+
 // input gives the core an input, and does the work that is Ready afterwards.
 func (n *simNode) input(step func(now health.Instant)) {
 	if n.core == nil {
@@ -250,6 +275,9 @@ func (n *simNode) handleReady() {
 	}
 	if !n.core.up && len(r.Control)+len(r.Responses)+len(r.Changes) > 0 {
 		w.oracle.fail("invariant 10: node %d acted before it was up: %+v", n.id, r)
+	}
+	if w.txns != nil {
+		w.txns.oracle.checkWatched(r.Committed)
 	}
 	for _, out := range r.Control {
 		w.transmit(n, out)

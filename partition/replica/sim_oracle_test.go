@@ -21,6 +21,7 @@ type oracle struct {
 	lifetimes   map[partition.OpID]lifetime   // of the values that have a TTL
 	addends     map[partition.OpID]int64      // of the adds
 	keepsExpiry map[partition.OpID]bool       // the write keeps the previous value's expiry
+	swept       map[string]bool               // the receipts that some replica has deleted
 	expired     int                           // values
 	served      [simPartitions]partition.Term // the latest term that was served
 	closed      [simPartitions]closedTimestamp
@@ -81,6 +82,7 @@ func newOracle() *oracle {
 		lifetimes:   map[partition.OpID]lifetime{},
 		addends:     map[partition.OpID]int64{},
 		keepsExpiry: map[partition.OpID]bool{},
+		swept:       map[string]bool{},
 
 		snapshots: map[snapshotTo]int{},
 	}
@@ -141,8 +143,14 @@ func (t *oracle) replay(id partition.ID, at partition.EntryID) (map[string]parti
 	return d.data, true
 }
 
-func sameData(a, b map[string]partition.Record) bool {
-	return maps.EqualFunc(a, b, func(x, y partition.Record) bool {
+// isReplay reports whether data are the result of a replay, but for swept receipts. It changes replayed.
+func (t *oracle) isReplay(data, replayed map[string]partition.Record) bool {
+	for key := range t.swept {
+		if _, ok := data[key]; !ok {
+			delete(replayed, key)
+		}
+	}
+	return maps.EqualFunc(data, replayed, func(x, y partition.Record) bool {
 		return x.Stamp == y.Stamp && x.Tombstone == y.Tombstone && x.Expires == y.Expires && string(x.Value) == string(y.Value)
 	})
 }
@@ -206,6 +214,9 @@ func (w *world) recordCommit(n *simNode, r *localReplica, seq partition.Seq) {
 	}
 	t.history[r.id] = append(t.history[r.id], committedEntry{l, w.now})
 	t.commits++
+	if w.txns != nil {
+		w.txns.oracle.recordCommit(t.history[r.id])
+	}
 }
 
 // checkKeptExpiry verifies that an entry has the expiry of the key's previous one. For an add it also verifies the

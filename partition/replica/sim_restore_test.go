@@ -9,6 +9,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/txn"
 )
 
 // restore is the disk rollback of some histories: all nodes are killed, and one restarts from an old image of its disk.
@@ -91,6 +92,7 @@ func (n *simNode) rescue(job Job) {
 	if job.Snapshot {
 		keys = slices.Collect(maps.Keys(d.data))
 	}
+	keys = slices.DeleteFunc(keys, txn.IsHidden)
 	slices.Sort(keys)
 	n.w.logf("node %d writes %d keys of partition %d again, after %v", n.id, len(keys), job.Partition, job.After)
 	life, committed := n.life, partition.Seq(0)

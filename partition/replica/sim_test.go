@@ -4,6 +4,7 @@ import (
 	"flag"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -98,9 +99,16 @@ func playHistories(t *testing.T, every int64, play func(seed uint64) (*world, er
 // -seed N -histories 1 -events.
 func TestEveryHistoryKeepsTheInvariants(t *testing.T) {
 	var reads, writes, commits, adds, refused, transfers, skipping, damaged, expired atomic.Int64
+	var mu sync.Mutex
+	var txns txnCounts
 	histories := playHistories(t, 1, func(seed uint64) (*world, error) {
-		w := newWorld(seed)
+		w := newMixedWorld(seed)
 		err := w.run(simFaults, simCalm)
+		if w.txns != nil {
+			mu.Lock()
+			txns.add(&w.txns.counts)
+			mu.Unlock()
+		}
 		reads.Add(int64(w.oracle.reads))
 		writes.Add(int64(w.oracle.writes))
 		commits.Add(int64(w.oracle.commits))
@@ -114,7 +122,9 @@ func TestEveryHistoryKeepsTheInvariants(t *testing.T) {
 	})
 	t.Logf("%d reads, %d writes acknowledged, %d entries committed (%d of adds, %d adds failed), %d transfers (%d from compacted logs), %d replicas found damaged, %d values expired",
 		reads.Load(), writes.Load(), commits.Load(), adds.Load(), refused.Load(), transfers.Load(), skipping.Load(), damaged.Load(), expired.Load())
-	if histories >= 100 && (writes.Load() == 0 || adds.Load() == 0 || refused.Load() == 0 || reads.Load() == 0 || skipping.Load() == 0 || damaged.Load() == 0 || expired.Load() == 0) {
+	t.Log(&txns)
+	isZero := func(n *int) bool { return *n == 0 }
+	if histories >= 100 && (slices.ContainsFunc(txns.all(), isZero) || writes.Load() == 0 || adds.Load() == 0 || refused.Load() == 0 || reads.Load() == 0 || skipping.Load() == 0 || damaged.Load() == 0 || expired.Load() == 0) {
 		t.Error("the histories did too little to show anything")
 	}
 }

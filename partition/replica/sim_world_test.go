@@ -37,6 +37,7 @@ type world struct {
 	lastArrival map[simConn]time.Duration             // when the last message on it arrives
 	faulty      faults
 	restore     restore
+	skipped     time.Duration // see skipTime
 
 	chunkTime    time.Duration // that a chunk waits before it is read, unless it is urgent
 	maxCompacted int           // entries in the compacted part of a log, unless it is pinned
@@ -44,6 +45,7 @@ type world struct {
 
 	oracle   *oracle
 	clients  []*simClient
+	txns     *simTxns // nil in a history without transactions
 	nextOp   uint64
 	timedOut int // operations without a response in time
 	trace    []string
@@ -125,6 +127,7 @@ func (w *world) logf(format string, args ...any) {
 
 // run plays the history: faults for a while, then calm until all is settled.
 func (w *world) run(faultTime, calmTime time.Duration) error {
+	defer w.stopSessions()
 	if err := w.runUntil(faultTime); err != nil {
 		return err
 	}
@@ -181,6 +184,11 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 
 // runQuiet stops the clients, loses the messages in flight, and lets the nodes finish.
 func (w *world) runQuiet() error {
+	if w.txns != nil && !w.txns.isOver {
+		if err := w.txns.finish(); err != nil {
+			return err
+		}
+	}
 	w.quiet = true
 	w.breakConnections()
 	return w.runUntil(w.now + simQuiet)

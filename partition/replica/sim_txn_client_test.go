@@ -1,0 +1,192 @@
+package replica
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
+
+// simRequest is a transaction as its client sees it, and as the oracle does.
+type simRequest struct {
+	txn.Request
+	start, end  time.Duration
+	skipped     time.Duration // world.skipped at the start
+	sends       []*simSend
+	response    *txn.Response // the first; nil if no send has got one
+	then        func(*simRequest)
+	wasAnswered bool // the response came before the client gave up
+	reuses      bool // it has the idempotency key of another request
+
+	// From W:
+	isDecided   bool
+	committedBy partition.OpID
+	committedAt time.Duration
+	results     []txn.Result
+}
+
+// simSend is one send of a request to a node.
+type simSend struct {
+	request     *simRequest
+	isOver      bool
+	hadNoEffect bool // so the node has said
+	wasFirst    bool // it has got a response that was no repeat
+}
+
+func (r *simRequest) String() string {
+	text := fmt.Sprintf("the request of %v with the key %q:", r.start, r.IdempotencyKey)
+	for _, l := range r.Lines {
+		text += fmt.Sprintf(" [%s kind %d get %v if %+v]", l.Op.Key, l.Op.Kind, l.Get, l.Op.Condition)
+	}
+	return text
+}
+
+func (r *simRequest) isCommitted() bool { return r.committedBy != partition.OpID{} }
+
+// succeeded reports whether the client knows that the request was committed.
+func (r *simRequest) succeeded() bool { return r.response != nil && r.response.Committed }
+
+// isUnknown reports whether the client cannot tell if the request was committed.
+func (r *simRequest) isUnknown() bool {
+	return r.response == nil && slices.ContainsFunc(r.sends, func(s *simSend) bool { return !s.hadNoEffect })
+}
+
+func (r *simRequest) anchor() []byte {
+	return slices.MinFunc(r.Lines, func(a, b txn.Line) int { return bytes.Compare(a.Op.Key, b.Op.Key) }).Op.Key
+}
+
+func (r *simRequest) line(key []byte) *txn.Line {
+	return &r.Lines[slices.IndexFunc(r.Lines, func(l txn.Line) bool { return bytes.Equal(l.Op.Key, key) })]
+}
+
+// newRequest returns a request that is not sent yet. then is called when it has its response, or its client gives up.
+func (x *simTxns) newRequest(lines []txn.Line, hasKey bool, then func(*simRequest)) *simRequest {
+	r := &simRequest{Request: txn.Request{Lines: lines}, start: x.w.now, skipped: x.w.skipped, then: then}
+	if x.requests = append(x.requests, r); hasKey {
+		r.IdempotencyKey = fmt.Sprint(len(x.requests))
+	}
+	return r
+}
+
+// transact sends a new request. One with an idempotency key is repeated after an error, and often without one.
+func (x *simTxns) transact(lines []txn.Line, hasKey bool, then func(*simRequest)) {
+	w, r := x.w, x.newRequest(lines, hasKey, then)
+	x.send(r)
+	for hasKey && w.rng.IntN(3) == 0 {
+		delay := []time.Duration{time.Millisecond, 30 * time.Millisecond, 3 * time.Second}[w.rng.IntN(3)]
+		w.after(time.Duration(w.rng.Int64N(int64(delay))), func() {
+			if !x.isDraining {
+				x.send(r)
+			}
+		})
+	}
+}
+
+// send sends a request to any node, whose coordinator may be doomed.
+func (x *simTxns) send(r *simRequest) {
+	w := x.w
+	s := &simSession{n: w.nodes[w.rng.IntN(len(w.nodes))]}
+	if !w.calm && w.rng.IntN(12) == 0 {
+		s.diesAfter, s.nodeDies = 1+w.rng.IntN(4*len(r.Lines)-1), w.rng.IntN(8) == 0
+	}
+	if !w.calm && r.IdempotencyKey == "" && w.rng.IntN(3) == 0 {
+		s.early = txn.Timeout - time.Duration(w.rng.IntN(1000))*time.Millisecond
+	}
+	x.sendTo(s, r)
+}
+
+// sendTo has a session coordinate a request.
+func (x *simTxns) sendTo(s *simSession, r *simRequest) {
+	w, n := x.w, s.n
+	s.send = &simSend{request: r}
+	r.sends = append(r.sends, s.send)
+	x.open++
+	resp, err := txn.Response{}, partition.ErrUnavailable
+	finished := func() { x.onResponse(s.send, &resp, err) }
+	if n.core == nil || !n.core.up || n.core.m.Level < partition.TxnLevel || w.now < n.pausedUntil || !x.mayRepeat(r) {
+		w.after(time.Millisecond, finished)
+		return
+	}
+	s.run(func() { resp, err = txn.Execute(s, &r.Request) }, finished, func() {
+		err = partition.ErrUnknown
+		w.after(0, finished)
+	})
+}
+
+// mayRepeat reports whether a request is still within its txn.RetryWindow.
+func (x *simTxns) mayRepeat(r *simRequest) bool {
+	return x.w.elapsed()-r.start-r.skipped <= txn.RetryWindow
+}
+
+// onResponse handles the end of one send.
+func (x *simTxns) onResponse(send *simSend, resp *txn.Response, err error) {
+	w, r := x.w, send.request
+	x.open--
+	send.isOver, send.hadNoEffect = true, err != nil && !errors.Is(err, partition.ErrUnknown)
+	if w.logf("%v got %+v, %v", r, resp, err); !w.restore.done {
+		x.checkSend(send, resp, err)
+	}
+	if err == nil && r.response == nil {
+		r.response = resp
+	}
+	switch {
+	case r.then == nil:
+	case r.response == nil && slices.ContainsFunc(r.sends, func(s *simSend) bool { return !s.isOver }):
+	case r.response == nil && r.IdempotencyKey != "" && !r.reuses && len(r.sends) < 5 && !x.isDraining:
+		x.open++
+		w.after(time.Duration(w.rng.IntN(100))*time.Millisecond, func() {
+			x.open--
+			x.send(r)
+		})
+	default:
+		then := r.then
+		r.then, r.end, r.wasAnswered = nil, w.now, r.response != nil
+		then(r)
+	}
+	if err != nil && !errors.Is(err, txn.ErrKeyReused) {
+		x.lastErr = err
+	}
+}
+
+func (x *simTxns) checkSend(send *simSend, resp *txn.Response, err error) {
+	r, fail := send.request, x.w.oracle.fail
+	switch {
+	case errors.Is(err, txn.ErrKeyReused) && r.reuses:
+		x.counts.reused++
+	case err != nil && !errors.Is(err, partition.ErrUnavailable) && !errors.Is(err, partition.ErrUnknown):
+		fail("%v got the error %v", r, err)
+	case send.hadNoEffect && r.isCommitted() && x.oracle.attempts[r.committedBy] == send:
+		x.oracle.fail("T4: %v is committed, but its client got %v", r, err)
+	case err != nil:
+	case r.reuses:
+		fail("%v has the idempotency key of another, and got %+v", r, resp)
+	case r.response != nil && (resp.Committed != r.response.Committed || !sameResults(resp.Results, r.response.Results)):
+		fail("%v got %+v, and then %+v", r, r.response, resp)
+	case !resp.Repeated && slices.ContainsFunc(r.sends, func(s *simSend) bool { return s.wasFirst }):
+		fail("%v got two responses that are no repeats", r)
+	default:
+		if send.wasFirst = !resp.Repeated; resp.Repeated {
+			x.counts.repeats++
+		} else if !resp.Committed {
+			x.counts.refused++
+		}
+		x.oracle.checkResponse(r, resp)
+	}
+}
+
+// single runs a read or a write of one key outside of any transaction.
+func (x *simTxns) single(c *simClient, op partition.Op, then func(*simCall)) {
+	w, id := x.w, partition.Of(op.Key, simPartitions)
+	k := &simCall{client: c, op: op, read: op.Kind == 0, partition: id, start: w.now, deadline: w.now + simTimeout}
+	x.open++
+	k.then = func() {
+		x.open--
+		then(k)
+	}
+	k.newID(c.committed[id])
+	k.attempt()
+}

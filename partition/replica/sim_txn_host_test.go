@@ -1,0 +1,170 @@
+package replica
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/txn"
+)
+
+// This file does for transactions what package host does (txn_*.go there).
+
+// maxSimLookups limits how often a step reads the store.
+const maxSimLookups = 16
+
+// step reads what a step depends on, and passes it to the core.
+func (n *simNode) step(s *txn.Step, lookupsLeft int, respond func(*txn.Reply, error)) {
+	if lookupsLeft == 0 || s.Kind != txn.Resolve && n.unreadable(s.Partition) {
+		respond(nil, partition.ErrUnavailable)
+		return
+	}
+	var lookups StepLookups
+	op := &s.Line.Op
+	if s.Kind == txn.Decide || s.Kind == txn.Abort {
+		lookups.Receipt = n.lookup(s.Partition, s.Attempt.Receipt.ReceiptKey())
+	}
+	if (s.Kind == txn.Prepare || s.Kind == txn.Decide) && (op.NeedsRecord() || op.TTL != 0) {
+		if lookups.Key = n.lookup(s.Partition, op.Key); !s.Line.Get && op.Kind != partition.OpAdd {
+			lookups.Key.Record.Value = nil
+		}
+	}
+	n.after(time.Duration(n.w.rng.IntN(1000))*time.Microsecond, func() {
+		t := n.await(func(resp Response) { respond(resp.Reply, unlessRetry(resp.Err)) })
+		var err error
+		n.input(func(now health.Instant) { err = n.core.Step(t, s, lookups, now, n.wall()) })
+		if err == nil {
+			n.mayCancel(t, s.Partition)
+			return
+		}
+		delete(n.waiting, t)
+		switch life := n.life; {
+		case errors.Is(err, ErrNeedRecord):
+			n.step(s, lookupsLeft-1, respond)
+		case errors.Is(err, ErrExpired):
+			n.w.txns.oracle.expiresFor[n.w.nextOp+1] = s
+			n.expire(s.Partition, op.Key, func() {
+				if n.life == life {
+					n.step(s, lookupsLeft-1, respond)
+				}
+			})
+		default:
+			respond(nil, err)
+		}
+	})
+}
+
+func (n *simNode) lookup(id partition.ID, key []byte) Lookup {
+	look := Lookup{Read: true, Applied: n.core.Applied(id)}
+	if d := n.disk[id]; d != nil {
+		look.Record, look.Found = d.data[string(key)]
+	}
+	return look
+}
+
+// unlessRetry turns ErrRetry, which never leaves a node, into partition.ErrUnavailable.
+func unlessRetry(err error) error {
+	if errors.Is(err, ErrRetry) {
+		return partition.ErrUnavailable
+	}
+	return err
+}
+
+// mayCancel cancels some of the requests that may be waiting for a key, as when their callers give up.
+func (n *simNode) mayCancel(t Ticket, id partition.ID) {
+	if !n.w.calm && n.core.intents > 0 && n.w.rng.IntN(4) == 0 {
+		n.after(time.Duration(n.w.rng.ExpFloat64()*float64(100*time.Millisecond)), func() {
+			n.input(func(health.Instant) { n.core.Cancel(t, id) })
+		})
+	}
+}
+
+// passBarrier waits for the intent on a key, as a read must before it reads the store.
+func (n *simNode) passBarrier(id partition.ID, term partition.Term, key []byte, then func(error)) {
+	isClear, err := n.core.IsClear(id, term)
+	if isClear || err != nil || len(n.core.Locked(id, key, append(slices.Clip(key), 0))) == 0 {
+		then(err)
+		return
+	}
+	t := n.await(func(resp Response) { then(unlessRetry(resp.Err)) })
+	if !n.core.AwaitIntent(t, id, key) {
+		delete(n.waiting, t)
+		then(nil)
+		return
+	}
+	n.w.txns.counts.readsWaited++
+	n.mayCancel(t, id)
+}
+
+// tickTransactions is the periodic work for transactions. It also watches all partitions, to see what a watch would.
+func (n *simNode) tickTransactions() {
+	for _, o := range n.core.OverdueIntents(n.clock()) {
+		n.settle(o)
+	}
+	for id := range partition.ID(simPartitions) {
+		_ = n.core.Watch(id, 0) // it fails where the node is not the primary
+	}
+	if n.w.skipped > 0 && n.w.now >= n.nextSweep { // no receipt expires otherwise
+		n.nextSweep = n.w.now + time.Second
+		n.sweepReceipts()
+	}
+}
+
+// sweepReceipts asks all primaries for their oldest intents, and then deletes the expired receipts that none needs.
+func (n *simNode) sweepReceipts() {
+	now := n.core.Time(n.clock())
+	if len(n.expiredReceipts(now)) == 0 {
+		return
+	}
+	oldest, open := make([]partition.Time, simPartitions), simPartitions
+	for id := range partition.ID(simPartitions) {
+		row := n.core.m.Table[id]
+		to := n.w.node(row.Primary)
+		call(n, to, 0, func(respond func(partition.Time, error)) { respond(to.core.OldestIntent(id, row.Term, to.clock())) },
+			func(deadline partition.Time, _ error) {
+				if oldest[id], open = deadline, open-1; open == 0 {
+					n.deleteSettled(now, oldest)
+				}
+			})
+	}
+}
+
+func (n *simNode) deleteSettled(now partition.Time, oldest []partition.Time) {
+	expired := n.expiredReceipts(now)
+	for _, key := range slices.Sorted(maps.Keys(expired)) {
+		rec := expired[key].data[key]
+		if receipt, err := txn.ReceiptOf(rec.Value); err != nil {
+			n.w.oracle.fail("node %d has the receipt %x: %v", n.id, rec.Value, err)
+		} else if receipt.IsSettled(rec.Expires, oldest) {
+			n.w.txns.oracle.recordSwept(key, &receipt)
+			delete(expired[key].data, key)
+		}
+	}
+}
+
+// expiredReceipts returns the keys of the receipts that have expired by now, with their replicas.
+func (n *simNode) expiredReceipts(now partition.Time) map[string]*diskReplica {
+	expired := map[string]*diskReplica{}
+	for _, d := range n.disk {
+		for key, rec := range d.data {
+			if strings.HasPrefix(key, txn.ReceiptPrefix) && rec.Expires <= now {
+				expired[key] = d
+			}
+		}
+	}
+	return expired
+}
+
+// intents executes a JobIntents.
+func (d *diskReplica) intents() (intents []partition.KeyState) {
+	for key, rec := range d.data {
+		if strings.HasPrefix(key, txn.IntentPrefix) {
+			intents = append(intents, partition.KeyState{Key: []byte(key), Found: true, Record: rec})
+		}
+	}
+	return intents
+}

@@ -1,0 +1,347 @@
+package replica
+
+import (
+	"bytes"
+	"reflect"
+	"slices"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
+
+// txnOracle verifies the invariants T1 to T11 of package txn. It follows W, and executes each transaction by itself at
+// the moment when its receipt is committed. Every response must be the result of that serial execution.
+type txnOracle struct {
+	w *world
+	// isMuted leaves it to the workload to find a bug, from the responses alone.
+	isMuted bool
+
+	attempts   map[partition.OpID]*simSend
+	expiresFor map[uint64]*txn.Step // by the counter of an expiry's ID: the step that waits for it
+
+	// The state after W:
+	records   map[string]partition.Entry // the last entry of each user's key
+	intents   map[string]committedIntent // by the locked key
+	committed map[partition.OpID]bool    // attempts
+
+	checked map[*primary]lockState // when checkLocks last ran
+}
+
+type committedIntent struct {
+	txn.Intent
+	stamp partition.Stamp
+}
+
+type lockState struct {
+	last  partition.Seq
+	locks int
+}
+
+// txnWriter is the node ID in the operation IDs that the oracle gives to the writes of transactions, which have none.
+const txnWriter = 3000
+
+func newTxnOracle(w *world) *txnOracle {
+	return &txnOracle{
+		w: w, attempts: map[partition.OpID]*simSend{}, expiresFor: map[uint64]*txn.Step{},
+		records: map[string]partition.Entry{}, intents: map[string]committedIntent{},
+		committed: map[partition.OpID]bool{}, checked: map[*primary]lockState{},
+	}
+}
+
+func (o *txnOracle) fail(format string, args ...any) {
+	if !o.isMuted && !o.w.restore.done {
+		o.w.oracle.fail(format, args...)
+	}
+}
+
+// startsPair reports whether an entry is the write of a transaction, which a hidden entry must follow.
+func startsPair(e *partition.Entry) bool {
+	return e.Kind != 0 && e.Op == partition.OpID{} && !txn.IsHidden(e.Key)
+}
+
+// recordCommit takes in the last entry of a partition's W.
+func (o *txnOracle) recordCommit(history []committedEntry) {
+	e := &history[len(history)-1].entry
+	var write *partition.Entry // the first entry of the pair that e ends
+	if len(history) > 1 && startsPair(&history[len(history)-2].entry) {
+		write = &history[len(history)-2].entry
+	}
+	switch key, isIntent := txn.LockedKey(e.Key); {
+	case !txn.IsHidden(e.Key) && write != nil:
+		o.fail("T8: no hidden entry follows %v", write.ID)
+	case startsPair(e):
+	case e.Op != partition.OpID{}:
+		if txn.IsHidden(e.Key) {
+			o.fail("T11: operation %v has written the hidden key %q", e.Op, e.Key)
+		}
+		o.checkUnlocked(e.Key)
+		o.records[string(e.Key)] = *e
+	case isIntent && e.Kind == partition.EntryPut:
+		o.checkUnlocked(key)
+		intent, _ := txn.IntentOf(e.Value)
+		o.intents[string(key)] = committedIntent{intent, e.Stamp}
+	case isIntent:
+		o.recordResolve(key, write)
+	default:
+		o.recordReceipt(e, write)
+	}
+}
+
+func (o *txnOracle) checkUnlocked(key []byte) {
+	if in, ok := o.intents[string(key)]; ok {
+		o.fail("T1: %s is written or locked although %v has locked it", key, in.Attempt.ID)
+	}
+}
+
+// recordResolve verifies that an intent's write takes effect if, and only if, its attempt is committed.
+func (o *txnOracle) recordResolve(key []byte, write *partition.Entry) {
+	in, ok := o.intents[string(key)]
+	delete(o.intents, string(key))
+	switch id := in.Attempt.ID; {
+	case !ok:
+		o.fail("T2: %s has no intent to resolve", key)
+	case (write != nil) != (o.committed[id] && in.Write.Kind != 0):
+		o.fail("T4: the intent of %v on %s is resolved with the write %+v; committed: %v", id, key, write, o.committed[id])
+	case write == nil:
+	case write.Stamp != in.stamp:
+		o.fail("T9: %s gets the version %d from an intent at %d", key, write.Stamp, in.stamp)
+	case !bytes.Equal(write.Key, key) || !bytes.Equal(write.Value, in.Write.Value) || write.Expires != in.Write.Expires ||
+		(write.Kind == partition.EntryPut) != (in.Write.Kind == partition.EntryPut):
+		o.fail("T4: the intent %+v on %s is resolved with the write %+v", in.Write, key, write)
+	}
+	if ok && write != nil {
+		o.recordWrite(o.attempts[in.Attempt.ID].request, write)
+	}
+}
+
+// recordWrite applies a write of a transaction. It gives the entry in W an ID, by which the oracle of single operations
+// finds the value's lifetime.
+func (o *txnOracle) recordWrite(r *simRequest, write *partition.Entry) {
+	w, before := o.w, o.records[string(write.Key)]
+	w.nextOp++
+	write.Op = partition.OpID{Node: txnWriter, Counter: w.nextOp}
+	if line := r.line(write.Key); keepsExpiry(&line.Op, &before) && before.Expires != 0 {
+		w.oracle.lifetimes[write.Op] = w.oracle.lifetimes[before.Op]
+	} else if write.Expires != 0 {
+		w.oracle.lifetimes[write.Op] = lifetime{r.start - (w.skipped - r.skipped), line.Op.TTL}
+	}
+	o.records[string(write.Key)] = *write
+}
+
+func keepsExpiry(op *partition.Op, before *partition.Entry) bool {
+	return (op.KeepEnd || op.Kind == partition.OpAdd) && before.Kind == partition.EntryPut
+}
+
+// recordReceipt is the commit point of a transaction. anchorWrite is nil if its anchor stays as it is.
+func (o *txnOracle) recordReceipt(e, anchorWrite *partition.Entry) {
+	receipt, _ := txn.ReceiptOf(e.Value)
+	send := o.attempts[receipt.Attempt]
+	r := send.request
+	if r.isDecided {
+		o.fail("T4: %v is decided a second time, by %v", r, receipt.Attempt)
+	}
+	if r.isDecided = true; !receipt.Committed {
+		if anchorWrite != nil {
+			o.fail("T4: %v is refused, but writes %s", r, anchorWrite.Key)
+		}
+		return
+	}
+	if send.hadNoEffect {
+		o.fail("T4: %v commits %v after its client has learned that it had no effect", receipt.Attempt, r)
+	}
+	o.w.txns.counts.committed++
+	o.committed[receipt.Attempt] = true
+	r.committedBy, r.committedAt, r.results = receipt.Attempt, o.w.now, nil
+	for i := range r.Lines {
+		line, write := &r.Lines[i], anchorWrite
+		if in := o.intents[string(line.Op.Key)]; bytes.Equal(line.Op.Key, r.anchor()) {
+			o.checkUnlocked(line.Op.Key)
+		} else if write, in.Write.Stamp = &in.Write, in.stamp; in.Attempt.ID != receipt.Attempt {
+			o.fail("T4: %v commits %v without an intent on %s", receipt.Attempt, r, line.Op.Key)
+		}
+		if write == nil {
+			write = new(partition.Entry)
+		}
+		r.results = append(r.results, o.execute(r, line, write))
+	}
+	if anchorWrite != nil {
+		o.recordWrite(r, anchorWrite)
+	}
+}
+
+// execute returns the result of a line in the state after W, and verifies the write that the line has made.
+func (o *txnOracle) execute(r *simRequest, line *txn.Line, write *partition.Entry) (res txn.Result) {
+	op, before := &line.Op, o.records[string(line.Op.Key)]
+	if res.Existed = before.Kind == partition.EntryPut; !res.Existed {
+		before = partition.Entry{}
+	}
+	isRight := op.Condition.Holds(res.Existed, before.Stamp)
+	switch op.Kind {
+	case 0:
+		if res.Stamp = before.Stamp; line.Get {
+			res.Value, res.Expires = before.Value, before.Expires
+		}
+		isRight = isRight && write.Kind == 0
+	case partition.OpDelete:
+		isRight = isRight && write.Kind != partition.EntryPut && (write.Kind != 0 || !res.Existed)
+	case partition.OpAdd:
+		sum, inBounds := op.Add.To(numberOf(before.Value))
+		res.Sum, isRight = sum, isRight && inBounds && numberOf(write.Value) == sum
+	case partition.OpPut:
+		res.Existed = res.Existed && op.NeedsRecord()
+		isRight = isRight && bytes.Equal(write.Value, op.Value)
+	}
+	if op.Kind == partition.OpPut || op.Kind == partition.OpAdd {
+		res.Stamp, res.Expires = write.Stamp, write.Expires
+		hasRightExpiry := (write.Expires != 0) == (op.TTL != 0)
+		if keepsExpiry(op, &before) {
+			hasRightExpiry = write.Expires == before.Expires
+		}
+		isRight = isRight && write.Kind == partition.EntryPut && write.Stamp > before.Stamp && hasRightExpiry
+	}
+	if !isRight {
+		o.fail("not serializable: %v commits with the write %+v of %s, which has %+v", r, write, op.Key, before)
+	}
+	return res
+}
+
+// checkResponse verifies the response to one send of a request.
+func (o *txnOracle) checkResponse(r *simRequest, resp *txn.Response) {
+	if resp.Committed != r.isCommitted() {
+		o.fail("T4: %v got %+v; committed in W: %v", r, resp, r.isCommitted())
+		return
+	}
+	if !resp.Committed {
+		o.checkRefusal(r, resp)
+		return
+	}
+	if !sameResults(resp.Results, r.results) {
+		o.fail("not serializable: %v got %+v; at its commit point the results were %+v", r, resp.Results, r.results)
+	}
+	for key, in := range o.intents {
+		if in.Attempt.ID == r.committedBy {
+			o.fail("T10: %v got its response, and still has an intent on %s", r, key)
+		}
+	}
+}
+
+// checkRefusal verifies that a line has failed, and that each one that did was a linearizable read.
+func (o *txnOracle) checkRefusal(r *simRequest, resp *txn.Response) {
+	if !slices.ContainsFunc(resp.Results, func(res txn.Result) bool { return res.Failed }) {
+		o.fail("%v is refused, but no line has failed: %+v", r, resp)
+	}
+	for i, res := range resp.Results {
+		op := r.Lines[i].Op
+		if !res.Failed || o.isMuted {
+			continue
+		}
+		read := &simCall{op: op, partition: partition.Of(op.Key, simPartitions), start: r.start}
+		o.w.oracle.checkRead(o.w, read, res.Existed, res.Stamp)
+		isExplained := !op.Condition.Holds(res.Existed, res.Stamp)
+		if op.Kind == partition.OpAdd {
+			o.w.oracle.checkFailedAdd(read, res.Outcome)
+			_, inBounds := op.Add.To(res.Sum)
+			isExplained = isExplained || res.NoNumber || !inBounds
+		}
+		if !isExplained {
+			o.fail("line %d of %v has failed for no reason: %+v", i, r, res)
+		}
+	}
+}
+
+// sameResults ignores the remaining TTL, which depends on when a response is made.
+func sameResults(a, b []txn.Result) bool {
+	return slices.EqualFunc(a, b, func(x, y txn.Result) bool {
+		isSameValue := bytes.Equal(x.Value, y.Value)
+		x.TTL, y.TTL, x.Value, y.Value = 0, 0, nil, nil
+		return isSameValue && reflect.DeepEqual(x, y)
+	})
+}
+
+// recordSwept verifies T6 for a receipt that a replica deletes.
+func (o *txnOracle) recordSwept(key string, receipt *txn.Receipt) {
+	o.w.txns.counts.swept++
+	o.w.oracle.swept[key] = true
+	for locked, in := range o.intents {
+		if receipt.Committed && in.Attempt.ID == receipt.Attempt {
+			o.fail("T6: the receipt of %v is deleted before its intent on %s is resolved", receipt.Attempt, locked)
+		}
+	}
+}
+
+// checkLogEnd verifies T8 for a log that has just been stored. It also holds after a disk rollback.
+func (o *txnOracle) checkLogEnd(n *simNode, id partition.ID, last partition.EntryID) {
+	if l := o.w.oracle.entries[id][last]; startsPair(&l.entry) && !o.isMuted {
+		o.w.oracle.fail("T8: the log of node %d, partition %d, ends inside a pair, at %v", n.id, id, last)
+	}
+}
+
+// checkWatched verifies T11 for what watches get.
+func (o *txnOracle) checkWatched(committed []CommittedEntry) {
+	for _, c := range committed {
+		if txn.IsHidden(c.Entry.Key) {
+			o.fail("T11: a watch of partition %d gets the hidden key %q", c.Partition, c.Entry.Key)
+		}
+	}
+}
+
+// checkPrimary verifies what must hold at a serving primary after every event.
+func (o *txnOracle) checkPrimary(n *simNode, p *primary) {
+	if state := (lockState{p.log.Last.Seq, len(p.locks)}); o.checked[p] != state {
+		o.checked[p] = state
+		o.checkLocks(n, p)
+		if slices.ContainsFunc(n.core.Pending(p.id, nil, nil), txn.IsHidden) {
+			o.fail("T11: a listing of partition %d gets a hidden key", p.id)
+		}
+	}
+	if len(p.locks) == 0 {
+		return
+	}
+	for _, key := range o.w.txns.keys {
+		if l := p.locks[key]; l != nil {
+			o.checkQueue(key, l.queue)
+		}
+	}
+}
+
+// checkLocks verifies that a primary has locked exactly the keys that have an intent at the end of its log (T1, T2).
+func (o *txnOracle) checkLocks(n *simNode, p *primary) {
+	d := n.disk[p.id]
+	if d == nil {
+		d = new(diskReplica)
+	}
+	if d.damaged {
+		return
+	}
+	var buf [64]byte
+	for _, key := range o.w.txns.keys {
+		hidden := append(append(buf[:0], txn.IntentPrefix...), key...)
+		stamp := d.data[string(hidden)].Stamp
+		for seq := d.last().Seq + 1; seq <= p.log.Last.Seq; seq++ {
+			if e := p.window.at(seq); bytes.Equal(e.Key, hidden) {
+				stamp = e.State().Stamp
+			}
+		}
+		if l := p.locks[key]; l == nil && stamp != 0 || l != nil && l.stamp != stamp {
+			o.fail("T2: node %d has the lock %+v on %s, and its log the intent of timestamp %d", n.id, l, key, stamp)
+		}
+	}
+}
+
+// checkQueue verifies T7 for the attempts that wait for a key, also for those that wait for its expiry.
+func (o *txnOracle) checkQueue(key string, queue []*queuedWrite) {
+	for _, q := range queue {
+		s := q.step
+		if s == nil {
+			s = o.expiresFor[q.op.ID.Counter]
+		}
+		if s == nil || !o.w.node(s.Attempt.ID.Node).isRunning(s.Attempt.ID) {
+			continue
+		}
+		for _, held := range o.w.txns.keys {
+			if held < key && o.intents[held].Attempt.ID == s.Attempt.ID {
+				o.fail("T7: %v waits for %s while it holds %s", s.Attempt.ID, key, held)
+			}
+		}
+	}
+}

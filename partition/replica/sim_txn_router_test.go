@@ -1,0 +1,246 @@
+package replica
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+	"pipelinedht/partition/wire"
+)
+
+// simTimeout is how long a node works on one request.
+const simTimeout = 4 * time.Second
+
+// simSession implements txn.Cluster, as package router does. It runs txn.Execute or txn.Settle as a coroutine, which
+// only events resume, so the history stays deterministic.
+type simSession struct {
+	n       *simNode
+	start   time.Duration // on world.elapsed
+	backoff time.Duration
+	send    *simSend       // nil while it settles
+	attempt partition.OpID // that it is at work on; zero between attempts
+
+	early time.Duration // brings the request's deadline forward, so that it passes within the history
+	// The session dies when it has passed that many crash points; 0: never. There is one before and one after each step
+	// is sent. With nodeDies its node crashes. Otherwise it is like a coordinator on a node without replicas.
+	diesAfter int
+	nodeDies  bool
+
+	next   func() (struct{}, bool)
+	stop   func()
+	yield  func(struct{}) bool
+	killed func()
+}
+
+// sessionKilled is the panic that unwinds the coroutine of a session.
+type sessionKilled struct{}
+
+// run starts body as the session's coroutine. finished is called outside of it, unless the session is killed.
+func (s *simSession) run(body, finished, killed func()) {
+	n := s.n
+	s.start, s.killed = n.w.elapsed(), killed
+	s.next, s.stop = iter.Pull(func(yield func(struct{}) bool) {
+		defer func() {
+			if r := recover(); r != nil && r != (sessionKilled{}) {
+				panic(r)
+			}
+		}()
+		s.yield = yield
+		body()
+		s.remove()
+		n.w.after(0, finished)
+	})
+	n.sessions = append(n.sessions, s)
+	s.next()
+}
+
+func (s *simSession) remove() {
+	s.n.sessions = slices.DeleteFunc(s.n.sessions, func(other *simSession) bool { return other == s })
+}
+
+// suspend waits until an event calls next.
+func (s *simSession) suspend() {
+	if !s.yield(struct{}{}) {
+		panic(sessionKilled{})
+	}
+}
+
+func (s *simSession) kill() {
+	if slices.Contains(s.n.sessions, s) {
+		s.stop()
+		s.remove()
+		s.killed()
+	}
+}
+
+func (s *simSession) crashPoint() {
+	if s.diesAfter--; s.diesAfter != 0 {
+		return
+	}
+	w, life := s.n.w, s.n.life
+	w.after(0, func() {
+		w.logf("the coordinator of %v dies", s.attempt)
+		w.txns.counts.died++
+		if s.kill(); s.nodeDies && s.n.life == life {
+			s.n.crash()
+		}
+		if !w.calm && w.rng.IntN(8) == 0 {
+			w.after(time.Duration(w.rng.IntN(500))*time.Millisecond, w.skipTime) // while its intents are still there
+		}
+	})
+	for {
+		s.suspend()
+	}
+}
+
+func (s *simSession) PartitionOf(key []byte) partition.ID { return partition.Of(key, simPartitions) }
+
+func (s *simSession) Now() (partition.Time, error) {
+	now := s.n.core.Time(s.n.clock())
+	if now == 0 {
+		return 0, errNoTime
+	}
+	now, s.early = now-partition.Time(s.early/time.Microsecond), 0
+	return now, nil
+}
+
+func (s *simSession) Begin(home partition.ID) txn.Attempt {
+	n := s.n
+	n.w.nextOp++
+	s.attempt = partition.OpID{Node: n.id, Incarnation: n.inc, Counter: n.w.nextOp}
+	n.w.txns.oracle.attempts[s.attempt] = s.send
+	return txn.Attempt{ID: s.attempt, Cluster: n.core.m.Cluster, Home: home, Term: n.core.m.Table[home].Term}
+}
+
+func (s *simSession) End(partition.OpID) { s.attempt = partition.OpID{} }
+
+func (s *simSession) Retry(_ partition.ID, cause, outcome error) error {
+	s.backoff = min(max(2*s.backoff, 20*time.Millisecond), 300*time.Millisecond)
+	s.n.after(s.backoff, func() { s.next() })
+	if s.suspend(); s.n.w.elapsed()-s.start >= simTimeout {
+		return fmt.Errorf("%w; at last: %v", outcome, cause)
+	}
+	return nil
+}
+
+// Send sends each step by itself, so that faults hit them one by one.
+func (s *simSession) Send(steps ...*txn.Step) {
+	w, open := s.n.w, len(steps)
+	for _, step := range steps {
+		s.crashPoint()
+		row := &s.n.core.m.Table[step.Partition]
+		step.Term, step.Reply, step.Err = row.Term, txn.Reply{}, nil
+		sent, size := overTheWire(w, step)
+		to := w.node(row.Primary)
+		call(s.n, to, size, func(respond func(*txn.Reply, error)) { to.step(sent, maxSimLookups, respond) },
+			func(reply *txn.Reply, err error) {
+				if step.Err = err; err == nil {
+					reply, _ = overTheWire(w, reply)
+					step.Reply = *reply
+				}
+				if *simTrace {
+					w.logf("step %d of %v on %q (wait %v, commit %v) at node %d: %+v, %v",
+						step.Kind, step.Attempt.ID, step.Line.Op.Key, step.Wait, step.Commit, to.id, step.Reply, err)
+				}
+				if open--; open == 0 {
+					s.next()
+				}
+			})
+		s.crashPoint()
+	}
+	if len(steps) > 0 {
+		s.suspend()
+	}
+}
+
+// overTheWire returns a message as its receiver decodes it, and its size.
+func overTheWire[M any, P interface {
+	*M
+	Code(*wire.Coder)
+}](w *world, sent P) (P, int) {
+	out, received := wire.Encoder(128), P(new(M))
+	sent.Code(&out)
+	in := wire.Decoder(out.Whole())
+	if received.Code(&in); in.End() != nil {
+		w.oracle.fail("%+v did not survive the wire", sent)
+	}
+	return received, len(out.Whole())
+}
+
+// call is an RPC with a request of size bytes. done is called once, unless from crashes. A request may still be
+// executed after its caller has given up, but never twice.
+func call[R any](from, to *simNode, size int, serve func(respond func(R, error)), done func(R, error)) {
+	w, life, isOver := from.w, from.life, false
+	finish := func(resp R, err error) {
+		if !isOver && from.life == life {
+			isOver = true
+			done(resp, err)
+		}
+	}
+	var none R
+	if to.core == nil && w.rng.IntN(2) == 0 {
+		from.after(time.Millisecond, func() { finish(none, fmt.Errorf("%w: connection refused", partition.ErrUnavailable)) })
+		return
+	}
+	timeout := simTimeout // a shorter one would hide deadlocks
+	if !w.calm {
+		timeout = time.Duration(100+w.rng.IntN(900)) * time.Millisecond
+	}
+	from.after(timeout, func() {
+		w.idle = isOver
+		finish(none, partition.ErrUnknown)
+	})
+	w.carry(from, to, size, func() {
+		serve(func(resp R, err error) { w.carry(to, from, 0, func() { finish(resp, err) }) })
+	})
+}
+
+// carry delivers a request or a response, or loses it.
+func (w *world) carry(from, to *simNode, size int, arrive func()) {
+	delay, path := time.Duration(20+w.rng.IntN(1000))*time.Microsecond, [2]partition.NodeID{from.id, to.id}
+	if from != to && !w.calm {
+		if w.cuts[path] || size >= simLarge && w.blackholed[path] || w.rng.Float64() < w.faulty.drop/3 {
+			return
+		}
+		if w.rng.Float64() < w.faulty.slow/3 {
+			delay += time.Duration(w.rng.IntN(2500)) * time.Millisecond
+		}
+	}
+	to.after(delay, arrive)
+}
+
+// isRunning reports whether the node is at work on an attempt.
+func (n *simNode) isRunning(id partition.OpID) bool {
+	return slices.ContainsFunc(n.sessions, func(s *simSession) bool { return s.attempt == id })
+}
+
+// settle finishes an attempt, unless its coordinator says that it is still at work.
+func (n *simNode) settle(o OverdueIntent) {
+	id := o.Attempt.ID
+	if n.settling[id] {
+		return
+	}
+	settling, coordinator := n.settling, n.w.node(id.Node)
+	settling[id] = true
+	end := func() { delete(settling, id) }
+	call(n, coordinator, 0, func(respond func(bool, error)) { respond(coordinator.isRunning(id), nil) },
+		func(isRunning bool, askErr error) {
+			if isRunning {
+				end()
+				return
+			}
+			s := &simSession{n: n}
+			s.run(func() {
+				switch committed, err := txn.Settle(s, o.Attempt, o.Keys, askErr != nil); {
+				case err != nil:
+				case committed:
+					n.w.txns.counts.settledCommits++
+				default:
+					n.w.txns.counts.settledAborts++
+				}
+			}, end, end)
+		})
+}

@@ -1,0 +1,332 @@
+package replica
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
+
+// simTxns is the part of a world that runs transactions. Its other files are:
+//
+//	sim_txn_client_test.go      requests, their repeats and their responses
+//	sim_txn_router_test.go      the real coordinator, on a simulated network
+//	sim_txn_host_test.go        what a node does around its core
+//	sim_txn_oracle_test.go      the invariants, as seen from inside
+//	sim_txn_workload_test.go    what clients do, and how they verify it from outside
+type simTxns struct {
+	w        *world
+	oracle   *txnOracle
+	workload workload
+	keys     []string // ascending
+	requests []*simRequest
+	counts   txnCounts
+
+	open       int  // sends and single operations under way
+	isDraining bool // clients send nothing more of their own accord
+	isOver     bool
+	lastErr    error // of a send
+}
+
+// txnCounts says how much of the protocol some histories have exercised.
+type txnCounts struct {
+	histories, committed, refused, repeats, reused, died, settledCommits, settledAborts, readsWaited, swept int
+}
+
+func (c *txnCounts) all() []*int {
+	return []*int{
+		&c.histories, &c.committed, &c.refused, &c.repeats, &c.reused, &c.died, &c.settledCommits, &c.settledAborts,
+		&c.readsWaited, &c.swept,
+	}
+}
+
+func (c *txnCounts) add(other *txnCounts) {
+	for i, n := range other.all() {
+		*c.all()[i] += *n
+	}
+}
+
+func (c *txnCounts) String() string {
+	return fmt.Sprintf("%d histories with transactions: %d committed, %d refused, %d repeats got the first response, "+
+		"%d reused keys refused, %d coordinators killed at a step, %d attempts settled as committed and %d as aborted, "+
+		"%d reads waited for an intent, %d receipts swept",
+		c.histories, c.committed, c.refused, c.repeats, c.reused, c.died, c.settledCommits, c.settledAborts,
+		c.readsWaited, c.swept)
+}
+
+// newMixedWorld returns a world that has transactions in half of the cases.
+func newMixedWorld(seed uint64) *world {
+	w := newWorld(seed)
+	if w.rng.IntN(2) == 0 {
+		w.addTransactions(workloads[w.rng.IntN(len(workloads))])
+	}
+	return w
+}
+
+// enableTransactions gives a new world all that transactions need, but no clients for them.
+func (w *world) enableTransactions() *simTxns {
+	x := &simTxns{w: w, oracle: newTxnOracle(w), counts: txnCounts{histories: 1}}
+	for i := 0; len(x.keys) < txnKeys; i++ { // in lock order, the partitions take turns
+		if key := fmt.Sprintf("t%02d", i); int(partition.Of([]byte(key), simPartitions)) == len(x.keys)%simPartitions {
+			x.keys = append(x.keys, key)
+		}
+	}
+	w.txns = x
+	if m := w.raft.latest(); m.Level != 0 || w.calm {
+		m.Level = partition.TxnLevel
+		return x
+	}
+	w.after(time.Duration(w.rng.IntN(2000))*time.Millisecond, func() { // the upgrade ends
+		m := w.raft.next()
+		m.Level = partition.TxnLevel
+		w.raft.maps = append(w.raft.maps, m)
+	})
+	return x
+}
+
+// txnKeys is the number of keys that a workload has to itself. They are few, so that transactions meet.
+const txnKeys = 4
+
+// addTransactions replaces most clients of a new world by clients with a workload.
+func (w *world) addTransactions(kind workloadKind) {
+	x := w.enableTransactions()
+	x.workload = kind.start(x)
+	for _, c := range w.clients[1:] {
+		c.isRetired = true
+	}
+	w.clients = w.clients[:1]
+	for i := range 2 + w.rng.IntN(3) {
+		x.schedule(&simClient{w: w, id: 100 + i, seen: map[string]partition.Stamp{}})
+	}
+	if w.rng.IntN(3) == 0 {
+		w.after(time.Duration(w.rng.Int64N(int64(simFaults))), w.skipTime)
+	}
+}
+
+// schedule starts a client's next operation. All clients start on the same beat, so that they meet often although they
+// do little.
+func (x *simTxns) schedule(c *simClient) {
+	w, beat := x.w, 200*time.Millisecond
+	if w.calm {
+		beat = time.Second
+	}
+	start := max(w.now, w.quietUntil).Truncate(beat) + beat + time.Duration(w.rng.IntN(15000))*time.Microsecond
+	w.after(start-w.now, func() {
+		if !x.isDraining {
+			x.workload.next(c, func() { x.schedule(c) })
+		}
+	})
+}
+
+// elapsed is the time that has passed for the TTL clock.
+func (w *world) elapsed() time.Duration { return w.now + w.skipped }
+
+// skipTime sets all TTL clocks ahead, as if the whole cluster had slept. Otherwise no receipt would expire in a history.
+// It skips beyond the life of receipts without an idempotency key, to the end of the retry window, or beyond all.
+func (w *world) skipTime() {
+	if w.calm || slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.core != nil && !n.core.clock.known }) {
+		return // such a node may yet adopt a time from before
+	}
+	d := []time.Duration{3 * txn.Timeout, txn.RetryWindow - simQuiet, 2 * txn.RetryWindow}[w.rng.IntN(3)]
+	w.logf("%v pass", d)
+	w.skipped += d
+	for _, n := range w.nodes {
+		if n.core != nil {
+			n.core.clock.offset += d
+		}
+	}
+	for id, l := range w.oracle.lifetimes {
+		w.oracle.lifetimes[id] = lifetime{l.start - d, l.ttl}
+	}
+}
+
+// finish ends the transactions of a history whose faults are over, and verifies them.
+func (x *simTxns) finish() error {
+	w := x.w
+	x.isDraining, x.isOver = true, true
+	if err := x.drain(); err != nil {
+		return err
+	}
+	if err := x.contend(); err != nil {
+		return err
+	}
+	final, err := x.readAll()
+	if err != nil || w.restore.done { // the rollback of a disk may undo part of a transaction
+		return err
+	}
+	return x.workload.check(final)
+}
+
+// drain waits until no request is under way and no intent is left.
+func (x *simTxns) drain() error {
+	w := x.w
+	for end := w.now + 3*simTimeout; x.open > 0 || x.hasIntents(); {
+		if w.now > end {
+			return fmt.Errorf("T7: long after the faults %d requests are under way; intents are left: %v", x.open, x.hasIntents())
+		}
+		if err := w.runUntil(w.now + 20*time.Millisecond); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasIntents reports whether any in-sync replica has stored an intent, or any primary has a lock.
+func (x *simTxns) hasIntents() bool {
+	for id, row := range x.w.raft.latest().Table {
+		for _, member := range row.InSync {
+			n := x.w.node(member)
+			if d := n.disk[partition.ID(id)]; d != nil && len(d.intents()) > 0 || n.core != nil && n.core.intents > 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// contend starts many operations at the same instant. Unless the map changes meanwhile, each must get its response: so
+// there is no deadlock, and none starves (T7).
+func (x *simTxns) contend() error {
+	const clients = 6
+	w := x.w
+	version, wasSettled := w.raft.latest().Version, w.settled()
+	x.lastErr = nil
+	for i := range clients {
+		x.workload.next(&simClient{w: w, id: 200 + i, seen: map[string]partition.Stamp{}}, func() {})
+	}
+	if err := x.drain(); err != nil {
+		return err
+	}
+	if x.lastErr != nil && wasSettled && w.raft.latest().Version == version {
+		return fmt.Errorf("T7: a transaction has failed without any fault: %w", x.lastErr)
+	}
+	return nil
+}
+
+// readAll reads all keys in one transaction, and returns their values.
+func (x *simTxns) readAll() (values []string, err error) {
+	for tries := 0; values == nil && err == nil; tries++ {
+		if tries == 5 {
+			return nil, fmt.Errorf("the keys cannot be read after the faults: %w", x.lastErr)
+		}
+		x.transact(gets(x.keys), false, func(r *simRequest) {
+			if r.succeeded() {
+				for _, res := range r.response.Results {
+					values = append(values, textOf(res.Value))
+				}
+			}
+		})
+		err = x.drain()
+	}
+	return values, err
+}
+
+// stopSessions frees the coroutines of a world that has ended.
+func (w *world) stopSessions() {
+	for _, n := range w.nodes {
+		for _, s := range n.sessions {
+			s.stop()
+		}
+	}
+}
+
+// calmTxnWorld is a settled world without faults and without clients, in which a test can run transactions.
+func calmTxnWorld(t *testing.T, seed uint64) (*world, *simTxns) {
+	w := faultFreeWorld(seed)
+	w.quiet = true
+	x := w.enableTransactions()
+	x.isDraining = true
+	t.Cleanup(w.stopSessions)
+	w.waitUntil(t, "settled", w.settled)
+	w.runFor(t, 500*time.Millisecond) // for the leases and the TTL clock
+	return w, x
+}
+
+// The coordinator dies before and after each of its steps, alone or with its node. The transaction must take effect
+// wholly or not at all, leave no intent, and with an idempotency key take effect exactly once when it is repeated.
+func TestCoordinatorDiesAtEachStep(t *testing.T) {
+	for _, c := range []struct {
+		name             string
+		lines            int
+		hasKey, isLocked bool // isLocked: another transaction holds the highest key at first
+	}{
+		{"one line with a key", 1, true, false},
+		{"two lines", 2, false, false},
+		{"four lines", 4, false, false},
+		{"three lines with a key", 3, true, false},
+		{"four lines that have to wait", 4, true, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			outcomes := map[bool]int{}
+			for point, hasDied := 1, true; hasDied; point++ {
+				for _, nodeDies := range []bool{false, true} {
+					w, x := calmTxnWorld(t, uint64(point))
+					if c.isLocked {
+						holder := x.newRequest(gets([]string{x.keys[0], x.keys[txnKeys-1]}), false, nil)
+						x.sendTo(&simSession{n: w.nodes[0], diesAfter: 2}, holder)
+						w.runFor(t, 50*time.Millisecond)
+					}
+					r := x.newRequest(adds(x.keys[:c.lines], 1), c.hasKey, nil)
+					s := &simSession{n: w.nodes[point%len(w.nodes)], diesAfter: point, nodeDies: nodeDies}
+					x.sendTo(s, r)
+					wantSums(t, x, r, fmt.Sprintf("after death at point %d, with its node: %v", point, nodeDies))
+					if hasDied = s.diesAfter <= 0; hasDied {
+						outcomes[r.isCommitted()]++
+					} else if !r.succeeded() {
+						t.Fatalf("without a death: %v", x.lastErr)
+					}
+					if !c.hasKey {
+						continue
+					}
+					wasCommitted := r.isCommitted()
+					x.send(r)
+					wantSums(t, x, r, fmt.Sprintf("after a repeat, after death at point %d", point))
+					if !r.succeeded() || hasDied && r.response.Repeated != wasCommitted {
+						t.Fatalf("after death at point %d (committed: %v), a repeat got %+v, %v", point, wasCommitted, r.response, x.lastErr)
+					}
+				}
+			}
+			if len(outcomes) != 2 {
+				t.Errorf("every death had the same outcome: %v", slices.Collect(maps.Keys(outcomes)))
+			}
+		})
+	}
+}
+
+// wantSums waits until the cluster is at rest, and verifies that the keys of r are all 1 if it was committed, and
+// otherwise all missing.
+func wantSums(t *testing.T, x *simTxns, r *simRequest, when string) {
+	t.Helper()
+	x.w.runFor(t, 50*time.Millisecond) // steps may be in flight
+	x.w.waitUntil(t, "at rest "+when, func() bool { return x.open == 0 && x.w.settled() && !x.hasIntents() })
+	values, err := x.readAll()
+	if err != nil {
+		t.Fatalf("%s: %v", when, err)
+	}
+	want := make([]string, txnKeys)
+	if r.isCommitted() {
+		copy(want, slices.Repeat([]string{"1"}, len(r.Lines)))
+	}
+	if !slices.Equal(values, want) {
+		t.Fatalf("%s: the keys have %q, want %q", when, values, want)
+	}
+}
+
+// A failure is of use only if its seed plays it again.
+func TestSameSeedGivesSameHistory(t *testing.T) {
+	for i, kind := range workloads {
+		play := func() string {
+			w := newWorld(uint64(i))
+			w.addTransactions(kind)
+			err := w.run(simFaults, simCalm)
+			return fmt.Sprint(w.steps, w.now, w.rng.Uint64(), &w.txns.counts, err)
+		}
+		if first, second := play(), play(); first != second {
+			t.Errorf("%s: first %s, then %s", kind.name, first, second)
+		}
+	}
+}
