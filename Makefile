@@ -59,8 +59,7 @@ dist:
 		for format in deb rpm; do $(GO) run $(NFPM) package --config deploy/nfpm.yaml --packager $$format --target dist; done; \
 	done; \
 	sh deploy/package-clients.sh "$$VERSION" dist; \
-	if command -v helm >/dev/null; then helm package deploy/helm --version "$${VERSION#v}" --app-version "$$VERSION" --destination dist; \
-	else echo "no Helm chart: it needs helm"; fi
+	sh deploy/package-chart.sh "$$VERSION" dist
 	@cd dist && sha256sum * >SHA256SUMS
 
 # The comment at the top of the manifest stays. Versions of Helm differ in blank lines.

@@ -159,10 +159,12 @@ func TestHelmValuesReachTheirObjects(t *testing.T) {
 // A package cannot link to files outside it.
 func TestHelmPackageHasVersionAndLinkedFiles(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	_, err := runHelm(t, "package", chartDir, "--destination", dir, "--version", "1.2.3", "--app-version", "v1.2.3")
+	harness.Need(t, "helm")
+	script, err := filepath.Abs(filepath.Join(moduleRoot, "deploy", "package-chart.sh"))
 	must(t, err)
-	text, err := runHelm(t, "template", "dht", filepath.Join(dir, "pipelinedht-1.2.3.tgz"), "--set", "monitoring.dashboard=true,rollout.image=kubectl")
+	p := newProject(t)
+	p.run("sh", script, "v1.2.3", ".")
+	text, err := runHelm(t, "template", "dht", filepath.Join(p.dir, "pipelinedht-1.2.3.tgz"), "--set", "monitoring.dashboard=true,rollout.image=kubectl")
 	must(t, err)
 	objects := parseManifest(t, text)
 	if got := objects.text("StatefulSet/dht", podContainer+"image"); got != "pipelinedht:v1.2.3" {
