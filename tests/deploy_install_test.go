@@ -99,13 +99,13 @@ func (m *freshMachine) run(name string, args ...string) string {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		m.t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, &stderr)
+		m.t.Fatalf("%s %s: %v\n%s%s", name, strings.Join(args, " "), err, out, &stderr)
 	}
 	return string(out)
 }
 
 // TestLongInstallFromGitAddress runs the commands of docs/operations/install.md. Users need only the address of the
-// repository to install the program and to use the Go client.
+// repository to install the program, to use the Go client, and to embed a cluster in a test.
 func TestLongInstallFromGitAddress(t *testing.T) {
 	t.Parallel()
 	m := newFreshMachine(t)
@@ -121,5 +121,13 @@ func TestLongInstallFromGitAddress(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(m.dir, "x", "main.go"), []byte(clientProgram), 0o644))
 	if got, want := m.run("go", "run", ".", n.Address()), fmt.Sprintln("v", nil, nil); got != want {
 		t.Errorf("a program with the Go client: printed %q, want %q", got, want)
+	}
+
+	// Inside this module, a package may import internal ones. Only another module shows that a user needs none.
+	shop := newProject(t, "shop_test.go")
+	lines = matchIn(t, "docs/guides/embedding.md", "(?s)\n(go mod edit .*?)\n```")
+	script := `cd "$1"; go mod init shop` + "\n" + strings.ReplaceAll(lines, "HOST/REPO", gitAddress) + "\ngo test -vet=off -v"
+	if got := m.run("sh", "-ec", script, "sh", shop.dir); !strings.Contains(got, "--- PASS: TestWriteCountLockAndFollow") {
+		t.Errorf("a test with an embedded cluster: printed %q", got)
 	}
 }

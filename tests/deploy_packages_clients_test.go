@@ -60,7 +60,7 @@ func TestLongClientPackagesInstall(t *testing.T) {
 			p.run(debianPython, "-m", "venv", "--system-site-packages", "--without-pip", "venv")
 			p.run(python, "-m", "pip", "install", "--no-index", "--no-build-isolation", source)
 			p.run("mypy", "--strict", "--python-executable", python, "app.py")
-			p.expect("locked True hits 2 keys 3\nAda\nGrace\n", python, "app.py", n.Address(), name+"/")
+			p.expect("locked True hits 2 keys 3\nAda\nGrace\nhits 3\n", python, "app.py", n.Address(), name+"/")
 			if source == wheel {
 				p.expect(pythonVersion+"\n", python, "-c", "import dht; print(dht.__version__)")
 			}
