@@ -79,6 +79,7 @@ lint:
 	@$(call check,mypy,--strict --no-site-packages --ignore-missing-imports --allow-subclassing-any setup.py)
 	@$(call check,flake8,--max-line-length 110 setup.py httpapi/files docs/examples tests/testdata)
 	@$(call check,tsc,$(CHECK_JS) httpapi/files/dht.js)
+	@$(call check,tsc,$(CHECK_JS) $(addprefix httpapi/ui/,chart.js folders.js metadata.js))
 	@$(call check,tsc,--noEmit --project tests/testdata/packages)
 	@$(call check,oxlint,--deny-warnings tests/testdata)
 
