@@ -17,10 +17,24 @@ type AddOptions struct {
 	TTL      time.Duration // applies only if Add creates the key; 0 means no expiry
 }
 
+// Counter is the state of a counter.
+type Counter struct {
+	Sum     int64
+	Version Version
+	TTL     time.Duration // until it expires, in whole seconds; 0 means no expiry, or a feature level below 5
+}
+
 // Add atomically adds delta to the counter at key, and returns the sum and the new version. A missing key counts
 // as 0. If the sum would be out of bounds, nothing changes, and Add returns the current count with ErrCondition.
 // The other errors are ErrNotDone and ErrUnknown.
 func (c *Client) Add(ctx context.Context, key string, delta int64, options AddOptions) (sum int64, version Version, err error) {
+	counter, err := c.Increment(ctx, key, delta, options)
+	return counter.Sum, counter.Version, err
+}
+
+// Increment is Add with the counter's TTL in its result, also with ErrCondition. For a rate limiter that is the
+// time until the window ends.
+func (c *Client) Increment(ctx context.Context, key string, delta int64, options AddOptions) (Counter, error) {
 	query := "add=" + strconv.FormatInt(delta, 10)
 	if options.Min != nil {
 		query += "&min=" + strconv.FormatInt(*options.Min, 10)
@@ -32,19 +46,23 @@ func (c *Client) Add(ctx context.Context, key string, delta int64, options AddOp
 		query += "&ttl=" + options.TTL.String()
 	}
 	add := call{method: http.MethodPost, path: keyPath + key, query: query}
-	body, h, err := c.fetch(ctx, add)
+	var sum int64
+	add.parseOutcome = func(body []byte) (err error) {
+		if sum, err = strconv.ParseInt(string(bytes.TrimSpace(body)), 10, 64); err != nil {
+			return add.fail(fmt.Errorf("read the sum: %w", err), true)
+		}
+		return nil
+	}
+	_, h, err := c.fetchOnce(ctx, add)
 	var reqErr *Error
 	if errors.Is(err, ErrCondition) && errors.As(err, &reqErr) {
 		if sum, numberErr := strconv.ParseInt(reqErr.Detail, 10, 64); numberErr == nil {
 			reqErr.Detail = fmt.Sprintf("the sum would pass its limit, so the counter stays %d", sum)
-			return sum, reqErr.Version, err
+			return Counter{sum, reqErr.Version, reqErr.TTL}, err
 		}
 	}
 	if err != nil {
-		return 0, 0, err
+		return Counter{}, err
 	}
-	if sum, err = strconv.ParseInt(string(bytes.TrimSpace(body)), 10, 64); err != nil {
-		return 0, 0, add.fail(fmt.Errorf("read the sum: %w", err), true)
-	}
-	return sum, cmp.Or(versionOf(h), noVersion), nil
+	return Counter{sum, cmp.Or(versionOf(h), noVersion), ttlOf(h)}, nil
 }

@@ -36,13 +36,7 @@ func (c *Client) Batch(ctx context.Context, operations iter.Seq[record.Operation
 		}
 		out := bufio.NewWriter(&body)
 		for o := range operations {
-			// Write rounds to the nearest second. That is right for a copy of a stored value, but a new one would expire early.
-			if part := o.TTL % time.Second; part > 0 && o.Version == 0 {
-				o.TTL += time.Second - part
-			}
-			o.Write(out)
-			out.WriteByte('\n')
-			out.Flush() // to memory, which cannot fail
+			writeLine(out, o)
 			keys = append(keys, o.Key)
 			if (body.Len() >= maxBatchBytes || len(keys) == maxBatchLines) && !send() {
 				return
@@ -54,10 +48,21 @@ func (c *Client) Batch(ctx context.Context, operations iter.Seq[record.Operation
 	}
 }
 
+// writeLine writes an operation to out, which must write to memory, and flushes it.
+func writeLine(out *bufio.Writer, o record.Operation) {
+	// Write rounds to the nearest second. That is right for a copy of a stored value, but a new one would expire early.
+	if part := o.TTL % time.Second; part > 0 && o.Version == 0 {
+		o.TTL += time.Second - part
+	}
+	o.Write(out)
+	out.WriteByte('\n')
+	out.Flush()
+}
+
 // sendBatch sends one request, whose lines have these keys, and yields the results. before is the number of lines
 // in earlier requests. It returns false if the sequence must end.
 func (c *Client) sendBatch(ctx context.Context, body []byte, keys []string, before int, yield func(record.Answer, error) bool) bool {
-	batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {"application/x-ndjson"}}, body: body}
+	batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {ndjson}}, body: body}
 	var resp *http.Response
 	err := c.withFailover(ctx, &batch, func(node *Client, _ time.Duration) (err error) {
 		resp, err = node.do(ctx, batch)

@@ -6,7 +6,7 @@
 //	value, err := c.Get(ctx, "greeting")
 //
 // Reads and writes are linearizable per key. A [Condition] makes a write conditional; for compare-and-swap,
-// take it from [Value.IfUnchanged].
+// take it from [Value.IfUnchanged]. [Client.Atomic] and [Client.Update] change several keys in one transaction.
 //
 // # Failover
 //
@@ -17,8 +17,14 @@
 //
 // A failed request returns an [*Error] that says whether it may have taken effect: see [ErrNotDone] and
 // [ErrUnknown]. A Client retries a write only if it certainly had no effect, or is idempotent. Otherwise it returns
-// ErrUnknown and leaves the decision to its caller. With a single address, only the long-running methods retry:
-// Wait, Lock, Watch, Backup and Restore.
+// ErrUnknown and leaves the decision to its caller.
+//
+// Transactions, adds and conditional writes are made idempotent by a random Idempotency-Key, and so are all puts and
+// deletes with [Client.RetryAllWrites]. They are retried for a minute and take effect once, so the failure of a node
+// is only a pause. This needs feature level 5, and does not cover Batch or a write with [Condition.Wait].
+//
+// With a single address, a Client retries only a write with such a key whose outcome is unknown, and in the
+// long-running methods: Wait, Lock, Watch, Backup and Restore.
 package client
 
 import (
@@ -40,6 +46,9 @@ type Client struct {
 	// Waits, if not nil, is called when Watch, Backup or Restore is held up, with the reason: a node's error, or
 	// that no node responds. They keep retrying for a minute.
 	Waits func(error)
+	// RetryAllWrites gives an idempotency key to puts and deletes without a condition, too, so that they are retried
+	// when their outcome is unknown. The cluster stores a receipt for each for some minutes, so they cost more.
+	RetryAllWrites bool
 
 	scheme    string   // http or https
 	address   string   // host:port
@@ -51,6 +60,7 @@ type Client struct {
 	tlsErr     error // why the TLS settings could not be loaded
 	background bool  // send requests with low priority
 	wallClock  func() time.Time
+	levels     *levelCache
 }
 
 // New returns a Client for the node at address, which is host:port or a URL such as https://host:port. It does not
@@ -90,6 +100,7 @@ func New(address string, more ...string) *Client {
 		seeds:     seeds,
 		tlsErr:    err,
 		wallClock: time.Now,
+		levels:    newLevelCache(),
 		http: &http.Client{
 			Transport: &http.Transport{
 				TLSClientConfig:       tlsCfg,

@@ -1,8 +1,6 @@
 package client
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"net/http"
@@ -13,15 +11,26 @@ import (
 
 // Proxies such as nginx retry a PUT or DELETE if a node breaks the connection. The retry could undo another
 // client's write, or report a failed condition although the first attempt took effect. They do not retry a POST.
-// So a put is a POST, and a delete is a batch of one line, which all releases since 5222bae understand.
+// So a put is a POST, and a delete is a batch of one line, which all releases since 5222bae understand. A batch cannot
+// have an idempotency key, though. With one, a delete is a DELETE, which a proxy may then retry.
 
 // Delete removes a key if condition holds, and reports whether the key existed. A missing key is not an error. The
 // errors are ErrCondition, ErrNotDone and ErrUnknown.
 func (c *Client) Delete(ctx context.Context, key string, condition Condition) (existed bool, err error) {
-	existed, err = c.deleteByPost(ctx, key, condition)
-	if !isWrongRoute(err) {
-		return existed, err
+	if _, given := keyOfCaller(ctx); given {
+		return c.deleteByMethod(ctx, key, condition)
 	}
+	first, second := c.deleteByPost, c.deleteByMethod
+	if c.needsKey(ctx, condition) && condition.Wait < time.Second && c.level(ctx).honoursKeys() {
+		first, second = second, first
+	}
+	if existed, err = first(ctx, key, condition); isWrongRoute(err) {
+		return second(ctx, key, condition)
+	}
+	return existed, err
+}
+
+func (c *Client) deleteByMethod(ctx context.Context, key string, condition Condition) (existed bool, err error) {
 	h, err := c.write(ctx, call{method: http.MethodDelete, path: keyPath + key, header: condition.header(), wait: condition.Wait}, condition)
 	if err != nil {
 		return false, err
@@ -29,11 +38,11 @@ func (c *Client) Delete(ctx context.Context, key string, condition Condition) (e
 	return h.Get("DHT-Found") != "false", nil
 }
 
-// isWrongRoute reports whether a batch was rejected where a plain DELETE may work: the node has no batches, a proxy
-// forwards only the paths of keys, or the token has no read permission.
+// isWrongRoute reports whether one form of a delete was rejected where the other may work: the node has no batches,
+// a proxy forwards only some paths or methods, or the token has no read permission.
 func isWrongRoute(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && (e.Status/100 == 3 || e.Status >= http.StatusForbidden && e.Status <= http.StatusMethodNotAllowed)
+	return ok && !e.Unknown && (e.Status/100 == 3 || e.Status >= http.StatusForbidden && e.Status <= http.StatusMethodNotAllowed)
 }
 
 // deleteByPost deletes a key once its condition holds. A batch cannot wait, so Condition.Wait is done by long polls.
@@ -57,14 +66,10 @@ func (c *Client) deleteByPost(ctx context.Context, key string, condition Conditi
 
 // deleteNow makes one attempt, as a batch of one line.
 func (c *Client) deleteNow(ctx context.Context, key string, condition Condition) (existed bool, err error) {
-	h := condition.header()
-	o := record.Operation{Op: "delete", Record: record.Record{Key: key}, IfMatch: h.Get("If-Match"), IfNoneMatch: h.Get("If-None-Match")}
-	var line bytes.Buffer
-	out := bufio.NewWriterSize(&line, 128)
-	o.Write(out)
-	out.WriteByte('\n')
-	out.Flush() // to memory, which cannot fail
-	batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {"application/x-ndjson"}}, body: line.Bytes(), deleteKey: key}
+	o := record.Operation{Op: "delete", Record: record.Record{Key: key}}
+	o.IfMatch, o.IfNoneMatch = condition.members()
+	batch := linesCall([]record.Operation{o})
+	batch.deleteKey = key
 	batch.parseOutcome = func(body []byte) error {
 		a, err := record.ParseAnswer(body)
 		switch {

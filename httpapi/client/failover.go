@@ -19,6 +19,7 @@ import (
 //
 //	request                       no response, or 5xx    never sent, or a node's 503 or 421    other status
 //	read, or renewal by version   retry                  retry                                 fail
+//	write with an idempotency key retry                  retry                                 fail
 //	any other write               fail: ErrUnknown       retry                                 fail
 //
 // A proxy that returns a 503 may have delivered the request to another node before. So if a retried write fails
@@ -45,15 +46,18 @@ const noTimeout = time.Duration(math.MaxInt64)
 
 // isForAnyNode reports whether every node would give the same response.
 func (c *call) isForAnyNode() bool {
-	return strings.HasPrefix(c.path, keyPath) || c.path == "/db" && (c.query != "" || c.isWrite())
+	return strings.HasPrefix(c.path, keyPath) || c.path == "/db" && (c.query != "" || c.method == http.MethodPost)
 }
 
 // isRetryable reports whether the call may be sent again even if it may have taken effect.
-func (c *call) isRetryable() bool { return c.idempotent || !c.isWrite() }
+func (c *call) isRetryable() bool { return c.idempotent || c.idempotencyKey != "" || !c.isWrite() }
+
+// attemptFunc sends a call to one node. It should give up when the node sends nothing for timeout.
+type attemptFunc func(node *Client, timeout time.Duration) error
 
 // withFailover calls attempt for one node after another, until one succeeds or a retry is ruled out. It starts at
-// the key's primary if that is known. attempt should give up when the node sends nothing for timeout.
-func (c *Client) withFailover(ctx context.Context, call *call, attempt func(node *Client, timeout time.Duration) error) error {
+// the key's primary if that is known.
+func (c *Client) withFailover(ctx context.Context, call *call, attempt attemptFunc) error {
 	if c.failover == nil || !call.isForAnyNode() {
 		return attempt(c, noTimeout)
 	}
@@ -114,7 +118,7 @@ func (state *retryState) evaluate(ctx context.Context, err error) (retry, health
 	}
 	if reqErr.Status == http.StatusMisdirectedRequest {
 		state.misdirected++
-	} else if reqErr.Status/100 == 3 || reqErr.Status/100 == 4 {
+	} else if reqErr.Status/100 == 3 || reqErr.Status/100 == 4 || reqErr.Status == http.StatusServiceUnavailable && state.needsUpgrade {
 		return false, true
 	}
 	wasSent := reqErr.Request == state.name() // otherwise only the probe, GET /readyz, has failed
@@ -222,9 +226,10 @@ func (c *Client) probeReady(ctx context.Context) (cluster string, err error) {
 }
 
 // attemptTimeout returns the idle timeout of one attempt. A retryable call leaves time to try every node before
-// the deadline of ctx. Any other call waits long, because giving up would make its outcome unknown.
+// the deadline of ctx. Any other call waits long, because giving up would make its outcome unknown, and so does
+// a large one, which may take long to send.
 func (c *Client) attemptTimeout(ctx context.Context, call *call) time.Duration {
-	if !call.isRetryable() {
+	if !call.isRetryable() || len(call.body) >= largeBody {
 		return retryTimeout + call.wait
 	}
 	timeout := idleTimeout

@@ -14,7 +14,7 @@ import (
 // Some proxies send 503 when a node breaks the connection, possibly after the write took effect.
 func TestWriteIsNotRetriedAfterProxy503(t *testing.T) {
 	var added atomic.Int32
-	c := fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
+	c := fakeRingClient(t, 4, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/readyz" {
 			return
 		}

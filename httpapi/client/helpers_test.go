@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -16,6 +17,18 @@ func fakeNodeClient(t *testing.T, h http.HandlerFunc) *client.Client {
 	t.Helper()
 	return fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("DHT-Served-By", "peer1")
+		h(w, r)
+	})
+}
+
+// fakeRingClient is fakeServerClient for a server whose ring shows a feature level. h gets all other requests.
+func fakeRingClient(t *testing.T, level int, h http.HandlerFunc) *client.Client {
+	t.Helper()
+	return fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/dht/ring" {
+			fmt.Fprintf(w, `{"cluster":"c","level":%d}`, level)
+			return
+		}
 		h(w, r)
 	})
 }

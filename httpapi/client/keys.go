@@ -97,14 +97,23 @@ func (c Condition) header() http.Header {
 	return h
 }
 
+// members returns the condition for a line of a batch.
+func (c Condition) members() (ifMatch, ifNoneMatch string) {
+	h := c.header()
+	return h.Get("If-Match"), h.Get("If-None-Match")
+}
+
 // canWait reports whether a node blocks for Wait.
 func (c Condition) canWait() bool { return c.IfAbsent != c.IfPresent && c.IfVersion == 0 }
 
 // write sends a write with this condition. A Wait beyond maxWait takes several requests.
 func (c *Client) write(ctx context.Context, call call, condition Condition) (http.Header, error) {
-	start := time.Now()
+	start, fetch := time.Now(), c.fetch
+	if call.method != http.MethodPatch && c.needsKey(ctx, condition) {
+		fetch = c.fetchOnce
+	}
 	for {
-		_, h, err := c.fetch(ctx, call)
+		_, h, err := fetch(ctx, call)
 		if !errors.Is(err, ErrCondition) || !condition.canWait() || call.wait <= maxWait || !sleep(ctx, failoverBackoff) {
 			return h, err
 		}

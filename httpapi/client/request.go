@@ -16,6 +16,11 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
+const (
+	ndjson    = "application/x-ndjson"
+	largeBody = 1 << 20
+)
+
 // call describes one HTTP request.
 type call struct {
 	method string
@@ -26,9 +31,14 @@ type call struct {
 
 	wait       time.Duration // how long the node may hold the response (long poll), in whole seconds
 	idempotent bool          // sending this write twice has the same effect as once
+	readOnly   bool          // a POST that changes nothing
 
-	// Only for a delete that is sent as a batch: its key, and how to get its outcome from a 2xx response.
-	deleteKey    string
+	idempotencyKey string // see idempotency.go
+	needsUpgrade   bool   // the cluster's feature level is too low, so a 503 will last
+
+	deleteKey string // of a delete that is sent as a batch
+	// parseOutcome, if not nil, gets the outcome from the body of a response that do has accepted. Its error counts
+	// as that of the attempt.
 	parseOutcome func(body []byte) error
 }
 
@@ -36,6 +46,9 @@ type call struct {
 func (c *call) name() string {
 	if c.deleteKey != "" {
 		return c.method + " " + c.target() + " (delete " + KeyPath(c.deleteKey) + ")"
+	}
+	if c.isAtomic() {
+		return c.method + " " + c.target() + "?" + c.query
 	}
 	return c.method + " " + c.target()
 }
@@ -49,7 +62,7 @@ func (c *call) key() string {
 }
 
 // isWrite reports whether the call may change something, so that its outcome can be unknown.
-func (c *call) isWrite() bool { return c.method != http.MethodGet }
+func (c *call) isWrite() bool { return c.method != http.MethodGet && !c.readOnly }
 
 // target returns the escaped path.
 func (c *call) target() string {
@@ -68,7 +81,8 @@ func (c *call) isFromNode(h http.Header) bool {
 	return !strings.HasPrefix(h.Get("Content-Type"), "text/html")
 }
 
-// do sends a request once, to c's own node, and returns the response if it is a 2xx. The caller closes its body.
+// do sends a request once, to c's own node, and returns the response if it is a 2xx, or has the results of an
+// aborted transaction. The caller closes its body.
 func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if c.tlsErr != nil && c.scheme == "https" {
 		return nil, call.fail(invalidRequest{c.tlsErr}, false)
@@ -92,6 +106,9 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if c.clusterID != "" {
 		req.Header.Set("DHT-Cluster", c.clusterID)
 	}
+	if call.idempotencyKey != "" {
+		setKey(req.Header, call.idempotencyKey)
+	}
 	if c.background {
 		req.Header.Set("Priority", "u=7") // the lowest urgency of RFC 9218
 	}
@@ -105,7 +122,6 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 			return nil, call.fail(invalidRequest{fmt.Errorf("the header %s has a line break or another control character", name)}, false)
 		}
 	}
-	const largeBody = 1 << 20
 	if len(call.body) >= largeBody {
 		req.Header.Set("Expect", "100-continue") // lets the node reject the value before it is sent
 	}
@@ -118,7 +134,7 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 		}
 		return nil, call.fail(err, sent)
 	}
-	if resp.StatusCode/100 == 2 && call.isFromNode(resp.Header) {
+	if (resp.StatusCode/100 == 2 || call.isAborted(resp)) && call.isFromNode(resp.Header) {
 		return resp, nil
 	}
 	defer resp.Body.Close()
@@ -131,7 +147,11 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 // fetch sends a request, with failover, and returns the body and header of a successful response.
 func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http.Header, err error) {
 	call.wait = min(call.wait, maxWait)
-	err = c.withFailover(ctx, &call, func(node *Client, timeout time.Duration) error {
+	retrying := c.withFailover
+	if call.idempotencyKey != "" {
+		retrying = c.withKey
+	}
+	err = retrying(ctx, &call, func(node *Client, timeout time.Duration) error {
 		ctx, idle := withIdleTimeout(ctx, timeout)
 		defer idle.stop()
 		resp, err := node.do(ctx, call)

@@ -1,0 +1,113 @@
+package client
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"pipelinedht/httpapi/record"
+	"pipelinedht/partition"
+)
+
+const atomicQuery = "atomic"
+
+// CheckError says which operation of a transaction failed its condition or bound. Nothing took effect. It matches
+// ErrCondition, and wraps an *Error.
+type CheckError struct {
+	Line    int // the position of the operation, from 1
+	Key     string
+	Version Version // the key's current version; 0 if it does not exist
+
+	err *Error
+}
+
+func (e *CheckError) Error() string { return e.err.Error() }
+
+// Unwrap returns the *Error of the request.
+func (e *CheckError) Unwrap() error { return e.err }
+
+// Atomic executes up to 128 operations on distinct keys as one transaction: all take effect, or none. It returns the
+// result of each. Op is "put" (the default), "delete", "add", "get" or "check", which only tests its condition.
+// A TTL is rounded up to whole seconds.
+//
+// If a condition or bound fails, the error is a *CheckError. Then, and if an add finds no number, the results are
+// returned, too: operations that did not fail have the status 424. The other errors are ErrNotDone and ErrUnknown.
+func (c *Client) Atomic(ctx context.Context, operations []record.Operation) ([]record.Answer, error) {
+	if len(operations) == 0 {
+		return nil, nil
+	}
+	var answers []record.Answer
+	txn := linesCall(operations)
+	txn.query = atomicQuery
+	txn.parseOutcome = func(body []byte) (err error) {
+		if answers, err = parseAnswers(body, operations); err != nil {
+			return txn.fail(err, true)
+		}
+		return txn.failedLine(answers)
+	}
+	_, _, err := c.fetchOnce(ctx, txn)
+	if reqErr, ok := errors.AsType[*Error](err); ok && reqErr.Status == http.StatusBadRequest && c.level(ctx).isTooLow() {
+		reqErr.Detail += fmt.Sprintf("; transactions need feature level %d: upgrade all nodes", partition.TxnLevel)
+	}
+	return answers, err
+}
+
+// isAtomic reports whether the call is a transaction.
+func (c *call) isAtomic() bool { return c.query == atomicQuery }
+
+// isAborted reports whether resp is that of a transaction in which a line has failed.
+func (c *call) isAborted(resp *http.Response) bool {
+	return c.isAtomic() && (resp.StatusCode == http.StatusPreconditionFailed || resp.StatusCode == http.StatusConflict)
+}
+
+// linesCall returns the request for operations that are sent at once.
+func linesCall(operations []record.Operation) call {
+	var body bytes.Buffer
+	out := bufio.NewWriterSize(&body, 128)
+	for _, o := range operations {
+		writeLine(out, o)
+	}
+	return call{
+		method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {ndjson}}, body: body.Bytes(),
+		readOnly: !slices.ContainsFunc(operations, func(o record.Operation) bool { return o.Op != "get" && o.Op != "check" }),
+	}
+}
+
+// parseAnswers parses a whole response, which must have a line for each operation.
+func parseAnswers(body []byte, operations []record.Operation) ([]record.Answer, error) {
+	texts := slices.Collect(bytes.Lines(body))
+	if len(texts) != len(operations) {
+		return nil, fmt.Errorf("read the response: it has %d lines for %d operations", len(texts), len(operations))
+	}
+	answers := make([]record.Answer, len(texts))
+	for i, text := range texts {
+		var err error
+		if answers[i], err = record.ParseAnswer(text); err != nil {
+			return nil, fmt.Errorf("read the response: %w", err)
+		}
+		answers[i].Key = operations[i].Key
+	}
+	return answers, nil
+}
+
+// failedLine returns the error of the first operation that has failed, or nil.
+func (c *call) failedLine(answers []record.Answer) error {
+	for i, a := range answers {
+		if a.Status == http.StatusOK || a.Missing && a.Status == http.StatusNotFound || a.Status == http.StatusFailedDependency {
+			continue
+		}
+		err := &Error{
+			Request: c.name(), Status: a.Status, Detail: fmt.Sprintf("line %d, key %.200q: %s", i+1, a.Key, a.Detail),
+			Version: Version(a.Version), TTL: a.TTL,
+		}
+		if a.Status == http.StatusPreconditionFailed {
+			return &CheckError{Line: i + 1, Key: a.Key, Version: err.Version, err: err}
+		}
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,83 @@
+package client_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+)
+
+// The tests in ../../tests/sdk_*_test.go hold all clients to the same rules. These are for what only Go has.
+
+// keyedNodeClient is fakeNodeClient for a node that honours idempotency keys. h gets the number of the request.
+func keyedNodeClient(t *testing.T, h func(w http.ResponseWriter, request int32)) *client.Client {
+	var requests atomic.Int32
+	return fakeRingClient(t, 5, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("DHT-Served-By", "peer1")
+		h(w, requests.Add(1))
+	})
+}
+
+// If net/http resent the write on a new connection, the Client would see only the refusal.
+func TestTransportDoesNotHideFirstAttempt(t *testing.T) {
+	c := keyedNodeClient(t, func(w http.ResponseWriter, request int32) {
+		if request == 1 {
+			panic(http.ErrAbortHandler)
+		}
+		w.WriteHeader(http.StatusUnauthorized)
+	})
+	_, _, err := c.Add(t.Context(), "k", 1, client.AddOptions{})
+	expectKind(t, "add", err, client.ErrUnknown)
+}
+
+func TestWriteIsNotRetriedAfterMachineHasSlept(t *testing.T) {
+	var slept atomic.Int64
+	c := keyedNodeClient(t, func(w http.ResponseWriter, request int32) {
+		if request == 1 {
+			slept.Store(int64(5 * time.Minute))
+			w.WriteHeader(http.StatusGatewayTimeout)
+		}
+		io.WriteString(w, "2")
+	})
+	c.SetWallClock(func() time.Time { return time.Now().Add(time.Duration(slept.Load())) })
+	_, _, err := c.Add(t.Context(), "k", 1, client.AddOptions{})
+	expectKind(t, "add", err, client.ErrUnknown)
+}
+
+func TestUpdateDoesNotReplaceCondition(t *testing.T) {
+	c := keyedNodeClient(t, func(w http.ResponseWriter, _ int32) { io.WriteString(w, `{"status":200,"value":"v","etag":"7"}`+"\n") })
+	err := c.Update(t.Context(), []string{"k"}, func(map[string]client.Value) ([]record.Operation, error) {
+		return []record.Operation{{Op: "delete", Record: record.Record{Key: "k"}, IfMatch: "5"}}, nil
+	})
+	expectKind(t, "update", err, client.ErrNotDone)
+}
+
+func TestKeyOfCallerIsSentOrNothingIs(t *testing.T) {
+	ctx := client.WithIdempotencyKey(t.Context(), "order 7")
+	for level, want := range map[int]string{4: "[]", 5: "[POST order 7 DELETE order 7 POST order 7 POST order 7]"} {
+		got := make(chan string, 10)
+		c := fakeRingClient(t, level, func(w http.ResponseWriter, r *http.Request) {
+			got <- r.Method + " " + r.Header.Get("Idempotency-Key")
+			w.WriteHeader(http.StatusForbidden)
+		})
+		expectRefusal := func(_ any, err error) { expectKind(t, "write", err, client.ErrNotDone) }
+		expectRefusal(c.Put(ctx, "k", nil, client.PutOptions{}))
+		expectRefusal(c.Delete(ctx, "k", client.Condition{}))
+		expectRefusal(c.Increment(ctx, "k", 1, client.AddOptions{}))
+		expectRefusal(c.Atomic(ctx, []record.Operation{{Op: "delete", Record: record.Record{Key: "k"}}}))
+		expectRefusal(c.Delete(ctx, "k", client.Condition{IfPresent: true, Wait: time.Minute}))
+		expectRefusal(nil, c.Update(ctx, []string{"k"}, nil))
+		var requests []string
+		for len(got) > 0 {
+			requests = append(requests, <-got)
+		}
+		if fmt.Sprint(requests) != want {
+			t.Errorf("at level %d: got the requests %v, want %s", level, requests, want)
+		}
+	}
+}

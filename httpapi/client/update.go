@@ -1,0 +1,110 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"pipelinedht/httpapi/record"
+)
+
+// After a conflict, Update pauses for a random time below a limit that doubles from the first of these to the second.
+const minConflictBackoff, maxConflictBackoff = 4 * time.Millisecond, 250 * time.Millisecond
+
+// Update is an optimistic read-modify-write of several keys. It reads them, calls f with their values, and executes
+// the operations that f returns as one transaction, provided that none of the keys has changed. Otherwise it starts
+// again, so f may run several times and should have no side effects. After a minute of conflicts, or when ctx is done,
+// Update returns the last *CheckError.
+//
+// Operations on the keys that were read take no condition: Update sets it. A put replaces the TTL and the media type,
+// as Put does. Operations on other keys are sent as they are.
+//
+// f may see values of different moments. So Update returns an error of f only if all values were current together.
+func (c *Client) Update(ctx context.Context, keys []string, f func(values map[string]Value) ([]record.Operation, error)) error {
+	if _, given := keyOfCaller(ctx); given {
+		return &Error{Request: "Update", Err: errors.New("an idempotency key is for one request, and an update may take several")}
+	}
+	start := time.Now()
+	for backoff := minConflictBackoff; ; backoff = min(2*backoff, maxConflictBackoff) {
+		conflict, err := c.tryUpdate(ctx, keys, f)
+		if !conflict || time.Since(start) > retryTimeout || !sleep(ctx, rand.N(backoff)) {
+			return err
+		}
+	}
+}
+
+// tryUpdate makes one attempt, and reports whether it has failed because a key was changed.
+func (c *Client) tryUpdate(ctx context.Context, keys []string, f func(map[string]Value) ([]record.Operation, error)) (conflict bool, err error) {
+	read, err := c.readAll(ctx, keys)
+	if err != nil {
+		return false, err
+	}
+	changes, err := f(maps.Clone(read))
+	if err == nil {
+		for _, o := range changes {
+			if _, wasRead := read[o.Key]; wasRead && o.IfMatch+o.IfNoneMatch != "" {
+				return false, &Error{Request: "Update", Err: fmt.Errorf("the operation on %q has a condition, but Update sets that for the keys it reads", o.Key)}
+			}
+		}
+		_, err = c.Atomic(ctx, read.guard(changes))
+		failed, ok := errors.AsType[*CheckError](err)
+		if !ok {
+			return false, err
+		}
+		if value, wasRead := read[failed.Key]; wasRead && value.Version != failed.Version {
+			return true, err
+		}
+	}
+	// f has failed, or a bound or condition of its own. That counts only if it saw a consistent state.
+	_, checkErr := c.Atomic(ctx, read.guard(nil))
+	return errors.Is(checkErr, ErrCondition), cmp.Or(checkErr, err)
+}
+
+// readSet is the values that an attempt of Update has read.
+type readSet map[string]Value
+
+// readAll reads keys by one batch.
+func (c *Client) readAll(ctx context.Context, keys []string) (readSet, error) {
+	read := make(readSet)
+	if len(keys) == 0 {
+		return read, nil
+	}
+	gets := make([]record.Operation, len(keys))
+	for i, key := range keys {
+		gets[i] = record.Operation{Op: "get", Record: record.Record{Key: key}}
+	}
+	batch := linesCall(gets)
+	batch.parseOutcome = func(body []byte) error {
+		answers, err := parseAnswers(body, gets)
+		if err != nil {
+			return batch.fail(err, false)
+		}
+		for _, a := range answers {
+			read[a.Key] = Value{}
+			if !a.Missing {
+				read[a.Key] = Value{Found: true, Bytes: a.Value, MediaType: cmp.Or(a.Type, "application/octet-stream"), Version: Version(a.Version), TTL: a.TTL}
+			}
+		}
+		return batch.failedLine(answers)
+	}
+	_, _, err := c.fetch(ctx, batch)
+	return read, err
+}
+
+// guard returns changes as a transaction that fails if any value of the set is no longer current.
+func (read readSet) guard(changes []record.Operation) []record.Operation {
+	all := slices.Clone(changes)
+	for _, key := range slices.Sorted(maps.Keys(read)) {
+		i := slices.IndexFunc(all, func(o record.Operation) bool { return o.Key == key })
+		if i < 0 {
+			i, all = len(all), append(all, record.Operation{Op: "check", Record: record.Record{Key: key}})
+		}
+		all[i].IfMatch, all[i].IfNoneMatch = read[key].IfUnchanged().members()
+	}
+	return all
+}
