@@ -194,6 +194,27 @@ func TestLongBrowserSDKFailsOver(t *testing.T) {
 	}
 }
 
+// TestLongBrowserSDKRetriesAcrossOrigins loses a response to a page that may not read the ring.
+func TestLongBrowserSDKRetriesAcrossOrigins(t *testing.T) {
+	t.Parallel()
+	var front balancer
+	address := httptest.NewServer(&front)
+	t.Cleanup(address.Close)
+	n := harness.Start(t, "peer1", "--partitions", "4", "--allow-origin", address.URL)
+	dst, lose := loseResponse(t, n)
+	front.node.Store(n)
+	front.directNodes = dst.Nodes
+	d := front.openDriver(t, address.URL)
+
+	lose.Store(false)
+	d.expect(t, dst, "add", args{"key": "a", "by": 5}, "5")
+	lose.Store(true)
+	d.expect(t, dst, "add", args{"key": "a", "by": 5}, "10")
+	lose.Store(true)
+	d.expect(t, dst, "transfer", args{"key": "a", "to": "b", "by": 10}, "null")
+	d.expect(t, dst, "add", args{"key": "b", "by": 1}, "11")
+}
+
 // TestLongBrowserWatchRetriesAfterQuorumLoss opens a page during quorum loss, so the watch fails with 503. The
 // browser must keep retrying.
 func TestLongBrowserWatchRetriesAfterQuorumLoss(t *testing.T) {

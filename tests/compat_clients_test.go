@@ -100,7 +100,7 @@ func TestLongSDKCompatCheckDetectsBreakingChanges(t *testing.T) {
 		{javaScriptClient, [][3]string{
 			{`"min max ttl signal"`, `"min max ttl signal new"`, ""},
 			{`"min max ttl signal"`, `"min ttl signal"`, "no longer true: Table.add takes options.max"},
-			{`"token timeout"`, `"token"`, "no longer true: Table takes options.timeout"},
+			{`"token timeout retryAllWrites"`, `"token retryAllWrites"`, "no longer true: Table takes options.timeout"},
 			{"add(key, by = undefined,", "add(key, by,", "new: Table.add requires by"},
 			{"get held()", "held()", "no longer true: Lock.held can be read"},
 			{"export class LockLost", "class LockLost", "no longer true: LockLost is a Error"},

@@ -18,15 +18,16 @@ type behaviour struct {
 	name      string
 	languages string // empty: all. Go's types rule some calls out
 	expires   bool   // the key has a TTL before the call
-	call      string // "batch put" is a batch of this one operation
+	call      string // "batch put" is a batch of this one operation, and "atomic put" a transaction
 	args      args
 	result    string // a regular expression for the result, or for the kind of error
 	stored    string // the value afterwards, with " expires" if it has a TTL
 }
 
 const (
-	anyVersion = `\d{16}`
-	unchanged  = "41"
+	anyVersion  = `\d{16}`
+	unchanged   = "41"
+	checkFailed = `CheckFailed 1 \w+ \d{16}` // its line, key and version
 )
 
 var behaviours = []behaviour{
@@ -70,6 +71,22 @@ var behaviours = []behaviour{
 	{name: "a fraction is no integer", languages: scriptLanguages, call: "add", args: args{"by": 1.5}, result: "TypeError", stored: unchanged},
 	{name: "a number is no query", languages: scriptLanguages, call: "add", args: args{"by": "1&ttl=5"}, result: "TypeError", stored: unchanged},
 	{name: "a media type is no header", call: "put", args: args{"value": "v", "mediaType": "a\r\nDHT-TTL: 5"}, result: "TypeError|ValueError|TableError", stored: unchanged},
+	{name: "the rest of the window", expires: true, call: "window", args: args{"by": 1}, result: `500|4\d\d`, stored: "42 expires"},
+	{name: "the rest of the window", expires: true, call: "retry-after", args: args{"by": 1, "max": 41}, result: `500|4\d\d`, stored: "41 expires"},
+
+	{name: "seconds", call: "atomic put", args: args{"value": "v", "ttl": 499.5}, result: anyVersion, stored: "v expires"},
+	{name: "a sum beyond 2^53 is exact", call: "atomic add", args: args{"by": 1<<53 - 40}, result: "9007199254740993", stored: "9007199254740993"},
+	{name: "a condition", call: "atomic put", args: args{"value": "v", "absent": true}, result: checkFailed, stored: unchanged},
+	{name: "a condition", call: "atomic add", args: args{"by": 1, "version": 7}, result: checkFailed, stored: unchanged},
+	{name: "a condition", call: "atomic check", args: args{"version": 7}, result: checkFailed, stored: unchanged},
+	{name: "a bound", call: "atomic add", args: args{"by": 1, "max": 41}, result: checkFailed, stored: unchanged},
+	{name: "a check needs a condition", call: "atomic check", result: "TableError", stored: unchanged},
+	{name: "an empty version is no condition", languages: scriptLanguages, call: "atomic delete", args: args{"version": ""}, result: "TypeError", stored: unchanged},
+	{name: "keep is not for ever", languages: scriptLanguages, expires: true, call: "atomic put", args: args{"value": "v", "ttl": "keep"},
+		result: "TypeError|ValueError", stored: "41 expires"},
+	{name: "0 is not for ever", languages: scriptLanguages, call: "atomic put", args: args{"value": "v", "ttl": 0}, result: "TableError", stored: unchanged},
+	{name: "an error of the function", call: "transfer", args: args{"to": "nobody", "by": 42}, result: "Overdrawn", stored: unchanged},
+	{name: "read, modify, write", call: "transfer", args: args{"to": "somebody", "by": 1}, result: "null", stored: "40"},
 }
 
 // TestSDKsBehaveAlike runs one table against every client, so that they cannot drift apart.

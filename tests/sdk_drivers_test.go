@@ -32,6 +32,8 @@ type target struct {
 	Nodes   []string `json:"nodes"`
 	Token   string   `json:"token,omitempty"`
 	Timeout float64  `json:"timeout,omitempty"` // seconds
+
+	RetryAllWrites bool `json:"retryAllWrites,omitempty"`
 }
 
 // args are the arguments of a call.

@@ -25,14 +25,22 @@ type fakeCluster struct {
 	lastWritten string   // replaces WRITTEN in a response
 	left        string   // the nodes that have left the cluster
 	joined      string   // the cluster that those have joined; "": each is standalone
+	level       int      // the feature level that the ring shows; 0: a proxy refuses to show it
+	keys        []string // the idempotency key of each request received
 	closed      chan struct{}
 }
 
 const lateDelay = 1200 * time.Millisecond
 
+// newFakeCluster returns a cluster whose feature level has no idempotency keys.
 func newFakeCluster(t *testing.T, script ...string) *fakeCluster {
 	t.Helper()
-	f := &fakeCluster{script: script, closed: make(chan struct{})}
+	return newFakeClusterAt(t, 4, script...)
+}
+
+func newFakeClusterAt(t *testing.T, level int, script ...string) *fakeCluster {
+	t.Helper()
+	f := &fakeCluster{script: script, level: level, closed: make(chan struct{})}
 	for _, name := range []string{"a", "b"} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			own, ready := f.clusterOf(name)
@@ -41,6 +49,12 @@ func newFakeCluster(t *testing.T, script ...string) *fakeCluster {
 			switch {
 			case r.URL.Path == "/readyz":
 				w.WriteHeader(ready)
+				return
+			case strings.HasSuffix(r.URL.Path, "/dht/ring") && f.level == 0:
+				w.WriteHeader(http.StatusForbidden)
+				return
+			case strings.HasSuffix(r.URL.Path, "/dht/ring"):
+				fmt.Fprintf(w, `{"cluster":%q,"level":%d}`, own, f.level)
 				return
 			case wanted != "" && wanted != "*" && wanted != own:
 				w.WriteHeader(http.StatusMisdirectedRequest)
@@ -92,13 +106,18 @@ func (f *fakeCluster) next(name string, r *http.Request, body string) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	method, resp := r.Method, f.script[0]
-	if singleDeleteBatch.MatchString(body) && !strings.Contains(resp, "{") {
+	if singleDeleteBatch.MatchString(body) && r.URL.RawQuery == "" && !strings.Contains(resp, "{") {
 		method, body = "delete", ""
 		if resp == "200" {
 			resp = `200 {"status":200}`
 		}
 	}
 	f.received = append(f.received, strings.TrimSpace(fmt.Sprintf("%s %s %s %s", name, method, r.URL, body)))
+	key := r.Header.Get("Idempotency-Key")
+	if key != "" && (r.Header.Get("DHT-Idempotency") != "required" || !strings.HasPrefix(r.Header.Get("DHT-Cluster"), "c")) {
+		return "400 a key must be required, and pinned to its cluster"
+	}
+	f.keys = append(f.keys, key)
 	if method == http.MethodPost {
 		f.lastWritten = body
 	}
@@ -174,6 +193,21 @@ func (f *fakeCluster) methods() string {
 		all = append(all, strings.Join(strings.Fields(request)[:2], " "))
 	}
 	return strings.Join(all, ", ")
+}
+
+// attempts returns the node of each request, with a number for each distinct idempotency key: "a1 b1 b".
+func (f *fakeCluster) attempts() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	numbers := map[string]string{"": ""}
+	var all []string
+	for i, key := range f.keys {
+		if _, seen := numbers[key]; !seen {
+			numbers[key] = strconv.Itoa(len(numbers))
+		}
+		all = append(all, f.received[i][:1]+numbers[key])
+	}
+	return strings.Join(all, " ")
 }
 
 // awaitMethods waits until methods returns want.

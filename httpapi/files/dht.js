@@ -16,14 +16,15 @@
  *  1. If a node fails, the client fails over to the next one that you named. A node that has left the cluster
  *     is skipped.
  *  2. Reads, waits, listings and watches are retried. They fail after a minute without success (timeout).
- *  3. A write is retried only if it certainly had no effect. Otherwise you get Unknown: read the key before you
- *     retry. After any other TableError, nothing took effect.
+ *  3. No write takes effect twice. Transactions, adds and conditional writes have an idempotency key, so they are
+ *     retried for a minute (from feature level 5). Other writes are retried only if they certainly had no effect.
+ *     After Unknown, read the key before you retry. After any other TableError, nothing took effect.
  *  4. A condition and its write are atomic. If the condition does not hold, you get ConditionFailed.
  *  5. A listing has each key that exists throughout exactly once. It is complete if it ends without an error.
  *  6. While a lock is held, nobody else has it. Its token is higher than that of any earlier holder.
  *  7. The Map of follow() has all keys, each with its latest value, also after a node has failed.
  *
- * In a page there is one exception. If a connection breaks, the browser itself may send a write again.
+ * In a page there is one exception, for writes without a key. If a connection breaks, the browser may resend them.
  * Without a condition, the write may then take effect twice. With a condition it takes effect once at most,
  * but you may get ConditionFailed although it did.
  *
@@ -58,6 +59,18 @@ export class ConditionFailed extends TableError {
 	 * @type {number | undefined}
 	 */
 	ttl
+}
+
+/** A condition or bound in a transaction did not hold. Nothing took effect. */
+export class CheckFailed extends ConditionFailed {
+	/** The position of the operation, from 1. */
+	line = 0
+	key = ""
+	/**
+	 * The version that the key has; undefined if it has no value.
+	 * @type {number | undefined}
+	 */
+	version
 }
 
 /** Another client may have the lock. */
@@ -113,9 +126,9 @@ export class Record {
  */
 
 /**
- * An operation for Table.batch, with the arguments of put, add, delete or get.
+ * An operation for Table.batch or Table.atomic, with the arguments of put, add, delete or get.
  * @typedef {object} Op
- * @property {"put" | "add" | "delete" | "get"} op
+ * @property {"put" | "add" | "delete" | "get" | "check"} op A check only tests its condition, in a transaction.
  * @property {string} key
  * @property {string | Uint8Array} [value]
  * @property {Duration} [ttl] It is rounded up to whole seconds.
@@ -129,20 +142,30 @@ export class Record {
 
 /** @typedef {Record | number | bigint | boolean | null | TableError} Result */
 
+/**
+ * What the function of Table.update returns: new values by key, of which null deletes the key, or operations.
+ * @typedef {{[key: string]: string | Uint8Array | null} | Map<string, string | Uint8Array | null> | Op[]} Changes
+ */
+
 /** The table of a cluster. */
 export class Table {
 	#nodes
+	#retryAllWrites
 
 	/**
 	 * Each node is host:port, https://host:port or a URL. Without any, it is the server that a page came from,
 	 * and elsewhere DHT_ADDR, or else localhost:9876. DHT_TOKEN is used if you give no token. If a private CA
 	 * signs the nodes' certificates, start Node with NODE_EXTRA_CA_CERTS=ca.pem. With DHT_CA, host:port stands
 	 * for https://host:port.
+	 *
+	 * retryAllWrites gives an idempotency key to puts and deletes without a condition, too. The cluster stores a
+	 * receipt for each for some minutes, so they cost more.
 	 * @param {string | URL | Iterable<string | URL>} [nodes]
-	 * @param {{token?: string, timeout?: Duration}} [options]
+	 * @param {{token?: string, timeout?: Duration, retryAllWrites?: boolean}} [options]
 	 */
 	constructor(nodes = [], options = {}) {
-		const { token = environment.DHT_TOKEN ?? "", timeout = 60 } = known(options, "token timeout")
+		const { token = environment.DHT_TOKEN ?? "", timeout = 60, retryAllWrites } = known(options, "token timeout retryAllWrites")
+		this.#retryAllWrites = Boolean(retryAllWrites)
 		// trim removes what a saved file leaves around a token: a byte-order mark, CR, white space.
 		const header = headerOf("the token", String(token || "").trim())
 		this.#nodes = new Nodes(urlsOf(nodes), header, secondsOf("timeout", timeout))
@@ -178,7 +201,9 @@ export class Table {
 		for (;;) {
 			const begun = now()
 			try {
-				return (await this.#nodes.ask({ ...request, wait: secondsUntil(until, longestFetch) })).version
+				const attempt = { ...request, wait: secondsUntil(until, longestFetch) }
+				const needsKey = absent || version !== undefined || this.#retryAllWrites
+				return (await (needsKey ? this.#nodes.askOnce(attempt, key) : this.#nodes.ask(attempt))).version
 			} catch (error) {
 				// The request was shorter than the wait if that is long, or if a page is short of connections.
 				const waits = absent && version === undefined && now() < until
@@ -200,11 +225,24 @@ export class Table {
 	 * @returns {Promise<N extends bigint ? number | bigint : number>}
 	 */
 	async add(key, by = undefined, options = {}) {
+		return /** @type {any} */ ((await this.increment(key, by, known(options, "min max ttl signal"))).sum)
+	}
+
+	/**
+	 * Does the same as add, and returns the counter's version and the seconds until it expires, too. ttl is undefined
+	 * if it does not expire, and below feature level 5.
+	 * @template {number | bigint} [N=number]
+	 * @param {string} key
+	 * @param {N} [by]
+	 * @param {AddOptions} [options]
+	 * @returns {Promise<{sum: N extends bigint ? number | bigint : number, version: number, ttl: number | undefined}>}
+	 */
+	async increment(key, by = undefined, options = {}) {
 		const { min, max, ttl, signal } = known(options, "min max ttl signal")
 		const query = new URLSearchParams({ add: by === undefined ? "1" : integerOf("by", by), ...boundsOf(min, max) })
 		if (ttl !== undefined) query.set("ttl", ttlOf(ttl))
-		const path = `${pathOf(key)}?${query}`
-		return /** @type {any} */ (sumOf((await this.#nodes.ask({ method: "POST", path, signal })).text))
+		const answer = await this.#nodes.askOnce({ method: "POST", path: `${pathOf(key)}?${query}`, signal }, key)
+		return { sum: /** @type {any} */ (sumOf(answer.text)), version: answer.version, ttl: answer.ttl }
 	}
 
 	/**
@@ -217,16 +255,18 @@ export class Table {
 		const { version, signal } = known(options, "version signal")
 		// A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
 		const body = bytesOf(lineOf({ op: "delete", key, version }))
+		const batch = { method: "POST", path: "/db", headers: { "Content-Type": ndjson }, body, deletes: `/db/${escapeKey(key)}`, signal }
+		const plain = () => ({ method: "DELETE", path: pathOf(key), headers: conditionOf(version), signal })
+		const needsKey = (version !== undefined || this.#retryAllWrites) && key !== "." && key !== ".."
+		const hasKey = needsKey && honoursKeys(await this.#nodes.level(key, signal)) // A batch cannot have one.
 		try {
-			const headers = { "Content-Type": ndjson }
-			const deletes = `/db/${escapeKey(key)}`
-			return (await this.#nodes.ask({ method: "POST", path: "/db", headers, body, deletes, signal })).found
+			return (await (hasKey ? this.#nodes.askOnce(plain(), key) : this.#nodes.ask(batch))).found
 		} catch (error) {
-			const status = error instanceof TableError ? error.status : 0
+			const status = error instanceof TableError && !(error instanceof Unknown) ? error.status : 0
 			if (Math.floor(status / 100) !== 3 && ![403, 404, 405].includes(status)) throw error
 		}
-		// The node has no batches, or a proxy passes on only the paths of keys.
-		return (await this.#nodes.ask({ method: "DELETE", path: pathOf(key), headers: conditionOf(version), signal })).found
+		// The node has no batches, or a proxy passes on only some paths or methods.
+		return (await this.#nodes.ask(hasKey ? batch : plain())).found
 	}
 
 	/**
@@ -389,6 +429,57 @@ export class Table {
 		}
 		await batch.flush()
 		return batch.results
+	}
+
+	/**
+	 * Runs up to 128 operations on distinct keys as a transaction: all take effect, or none.
+	 *
+	 * It returns their results as batch does, and true for a check. If a condition or bound does not hold, you get
+	 * CheckFailed.
+	 * @param {Iterable<Op>} operations
+	 * @param {{signal?: AbortSignal}} [options]
+	 * @returns {Promise<Exclude<Result, TableError>[]>}
+	 */
+	async atomic(operations, options = {}) {
+		const { signal } = known(options, "signal")
+		const all = [...operations].map(operation => ({ ...known(operation, "op key value ttl version absent mediaType by min max") }))
+		if (all.length === 0) return []
+		try {
+			const { lines } = await this.#nodes.askOnce(linesRequest(atomicPath, all, signal), all[0].key)
+			return all.map((operation, i) => resultOf(operation, lines[i]))
+		} catch (error) {
+			if (error instanceof TableError && error.status === 400 && isTooLow(await this.#nodes.level(all[0].key, signal))) {
+				error.message += `: transactions need feature level ${keysLevel}: upgrade all nodes`
+			}
+			throw error
+		}
+	}
+
+	/**
+	 * Reads keys, calls change, and writes what it returns, provided that none of the keys has changed.
+	 *
+	 * change gets a Record or null for each key. It returns an object or Map of new values, in which null deletes a key,
+	 * or an array of operations as for atomic. A put replaces the ttl and the media type.
+	 *
+	 * After a conflict it all begins again, so change should have no side effects. When the table's timeout is over,
+	 * you get CheckFailed. change may see values of different moments, so its error is thrown only if all of them were
+	 * current together.
+	 * @param {Iterable<string>} keys
+	 * @param {(records: Map<string, Record | null>) => Changes | Promise<Changes>} change
+	 * @param {{signal?: AbortSignal}} [options]
+	 * @returns {Promise<void>}
+	 */
+	async update(keys, change, options = {}) {
+		const { signal } = known(options, "signal")
+		if (typeof keys === "string" || typeof change !== "function") {
+			throw new TypeError("an update needs an array of keys and a function: update([key], records => ({ [key]: value }))")
+		}
+		const update = new Update(this, this.#nodes, [...keys], signal)
+		const until = now() + this.#nodes.timeout
+		for (let backoff = 0.004, conflict; (conflict = await update.attempt(change)); backoff = Math.min(2 * backoff, 0.25)) {
+			if (now() > until) throw conflict
+			await sleep(Math.random() * backoff, signal)
+		}
 	}
 
 	/**
@@ -588,6 +679,77 @@ export class Lock {
 	}
 }
 
+/** One call of Table.update: optimistic concurrency control. */
+class Update {
+	#table
+	#nodes
+	#keys
+	#signal
+	/** @type {Map<string, Record | null>} */
+	#read = new Map()
+
+	/**
+	 * @param {Table} table
+	 * @param {Nodes} nodes
+	 * @param {string[]} keys
+	 * @param {AbortSignal} [signal]
+	 */
+	constructor(table, nodes, keys, signal) {
+		this.#table = table
+		this.#nodes = nodes
+		this.#keys = keys
+		this.#signal = signal
+	}
+
+	/**
+	 * Returns the conflict, if a key was changed meanwhile.
+	 * @param {(records: Map<string, Record | null>) => Changes | Promise<Changes>} change
+	 */
+	async attempt(change) {
+		const gets = linesRequest("/db", this.#keys.map(key => ({ op: "get", key })), this.#signal)
+		const lines = this.#keys.length > 0 ? (await this.#nodes.ask(gets)).lines : []
+		this.#read = new Map(this.#keys.map((key, i) => [key, foundOf(key, lines[i])]))
+		let operations
+		try {
+			operations = operationsOf(await change(new Map(this.#read)))
+		} catch (error) {
+			return this.#throwUnlessStale(error)
+		}
+		const failed = await this.#commit(operations)
+		if (!failed || (this.#read.has(failed.key) && failed.version !== this.#read.get(failed.key)?.version)) return failed
+		return this.#throwUnlessStale(failed) // a bound or condition of the caller
+	}
+
+	/** @param {unknown} error */
+	async #throwUnlessStale(error) {
+		const conflict = await this.#commit([])
+		if (conflict) return conflict
+		throw error
+	}
+
+	/**
+	 * Runs changes as a transaction that fails if anything that was read is no longer current, and returns that failure.
+	 * @param {Op[]} changes
+	 */
+	async #commit(changes) {
+		const operations = [...changes]
+		for (const [key, record] of this.#read) {
+			let i = operations.findIndex(operation => operation.key === key)
+			if (i < 0) i = operations.push({ op: "check", key }) - 1
+			if (operations[i].version !== undefined || operations[i].absent) {
+				throw new TypeError(`${shown(key)} has a condition, but update sets that for its keys`)
+			}
+			operations[i] = { ...operations[i], version: record?.version, absent: !record }
+		}
+		try {
+			await this.#table.atomic(operations, { signal: this.#signal })
+		} catch (error) {
+			if (error instanceof CheckFailed) return error
+			throw error
+		}
+	}
+}
+
 /** One call of Table.batch. It sends the operations in parts, whose keys are distinct. */
 class Batch {
 	/** @type {Result[]} */
@@ -689,7 +851,7 @@ class Batch {
 		for (const [i, { index, operation }] of part.entries()) {
 			const line = lines[i] ?? rest
 			const request = { method: operation.op, path: escapeKey(operation.key) }
-			const answer = new Answer(request, batch.node, line.status ?? 0, bytesOf(line.detail ?? ""), batch)
+			const answer = new Answer(request, batch.node, line.status ?? 0, bytesOf(line.detail ?? ""), { ...batch, lines: [line] })
 			if (!answer.isSuccess && answer.allowsAnother && now() < until) continue
 			this.results[index] = answer.isSuccess ? resultOf(operation, line) : answer.error
 			if (this.results[index] instanceof Unknown) this.#unknown.add(operation.key)
@@ -809,11 +971,18 @@ class Watch {
  * @typedef {{
  *     method: string, path: string, headers?: {[name: string]: string}, body?: Uint8Array,
  *     wait?: number, idempotent?: boolean, stream?: boolean, timeout?: number, signal?: AbortSignal,
- *     deletes?: string,
+ *     deletes?: string, operations?: Op[], idempotencyKey?: string, cluster?: string, needsUpgrade?: boolean,
  * }} Request
  * method is a method of HTTP, or the operation of a batch. wait is how long the node may wait before it
  * answers. An idempotent write has the same effect if it is sent twice. With stream, the caller reads the
- * answer line by line. deletes is the path of the key, for a batch of one delete.
+ * answer line by line. deletes is the path of the key, for a batch of one delete. operations are those of a body
+ * whose lines succeed or fail together. cluster is the only one that knows the idempotencyKey. needsUpgrade says
+ * that the cluster's feature level is too low, so a 503 will last.
+ */
+
+/**
+ * What is known about a cluster. Both are missing if no node has told.
+ * @typedef {{cluster?: string, level?: number}} Level
  */
 
 /** The outcome of one attempt. */
@@ -822,14 +991,15 @@ class Answer {
 
 	/**
 	 * A status of 0 means that no answer came. Then the body is the reason. The request may have got to the
-	 * node if it was sent, and so may an earlier attempt if it was repeated.
+	 * node if it was sent, and so may an earlier attempt if it was repeated. lines are the results of operations;
+	 * after a failure, only that one.
 	 * @param {Request} request
 	 * @param {string} node
 	 * @param {number} status
 	 * @param {Uint8Array} body
-	 * @param {{headers?: Headers, stream?: Lines, sent?: boolean, repeated?: boolean}} more
+	 * @param {{headers?: Headers, stream?: Lines, sent?: boolean, repeated?: boolean, lines?: any[]}} more
 	 */
-	constructor(request, node, status, body, { headers = new Headers(), stream, sent = true, repeated = false }) {
+	constructor(request, node, status, body, { headers = new Headers(), stream, sent = true, repeated = false, lines = [] }) {
 		this.request = request
 		this.node = node
 		this.status = status
@@ -838,6 +1008,7 @@ class Answer {
 		this.stream = stream
 		this.sent = sent
 		this.repeated = repeated
+		this.lines = lines
 	}
 
 	get isSuccess() {
@@ -854,6 +1025,7 @@ class Answer {
 
 	/** Whether the request may be sent again after this answer, which is no success. */
 	get allowsAnother() {
+		if (this.request.needsUpgrade && this.status === 503) return false
 		return !this.isRefusal && (this.hadNoEffect || mayRepeat(this.request))
 	}
 
@@ -869,9 +1041,13 @@ class Answer {
 		const name = deletes ? `delete ${deletes}` : `${method} ${path}`
 		const text = `${name.slice(0, 200)} at ${this.node}: ${reason}${status}`
 		if (this.status === 412 && (!this.repeated || mayRepeat(this.request))) {
-			return Object.assign(new ConditionFailed(text, 412), { ttl: this.ttl })
+			const { line, key, etag, ttl = this.ttl } = this.lines[0] ?? {}
+			if (!this.request.operations || !line) return Object.assign(new ConditionFailed(text, 412), { ttl })
+			return Object.assign(new CheckFailed(text, 412), { ttl, line, key, version: etag && Number(etag) })
 		}
-		if (this.status === 412 || (!this.hadNoEffect && !isRead(this.request))) {
+		// The cluster remembers a success, 412 and 409 for a key. Nothing else settles an earlier attempt.
+		const isOpen = this.request.idempotencyKey && this.repeated && this.status !== 409
+		if (this.status === 412 || isOpen || (!this.hadNoEffect && !isRead(this.request))) {
 			return new Unknown(`${text}: it may have taken effect, so read the key before you retry`, this.status)
 		}
 		return new TableError(text, this.status)
@@ -909,6 +1085,20 @@ class Answer {
 		const headers = new Headers(this.headers)
 		if (found === false) headers.set("DHT-Found", "false")
 		return new Answer(this.request, this.node, found === false ? 200 : status, bytesOf(detail), { headers, repeated: this.repeated })
+	}
+
+	/**
+	 * Returns the answer with the result of each operation, or that of the first one that has failed.
+	 * @param {Op[]} operations
+	 */
+	withLines(operations) {
+		const lines = this.text.split("\n").slice(0, -1).map(text => JSON.parse(text))
+		const i = lines.findIndex(({ status }) => ![200, 404, 424].includes(status))
+		if (i < 0 && lines.length === operations.length) return Object.assign(this, { lines })
+		if (i < 0) throw new Error("the response does not have a result for each operation")
+		const failed = { ...lines[i], line: i + 1, key: operations[i].key }
+		const reason = bytesOf(`line ${failed.line}, key ${shown(failed.key.slice(0, 200))}: ${failed.detail ?? ""}`)
+		return new Answer(this.request, this.node, failed.status ?? 0, reason, { ...this, lines: [failed] })
 	}
 }
 
@@ -994,6 +1184,10 @@ class Nodes {
 	#mayMove = true // If all nodes are in another cluster, requests go there.
 	/** @type {Promise<Answer | undefined> | undefined} */
 	#looking // for the cluster
+	/** @type {Map<string, Level & {age: () => number}>} */
+	#levels = new Map() // by cluster; copies share them
+	/** @type {Promise<Level> | undefined} */
+	#readingLevel
 
 	/**
 	 * @param {string[]} urls
@@ -1013,6 +1207,7 @@ class Nodes {
 		const nodes = new Nodes(this.#urls, this.#token, this.timeout)
 		nodes.#turn = this.#turn
 		nodes.#cluster = this.#cluster
+		nodes.#levels = this.#levels
 		nodes.#mayMove = false
 		return nodes
 	}
@@ -1026,26 +1221,100 @@ class Nodes {
 		const until = now() + timeout + wait
 		/** @type {Map<string, string>} */
 		const others = new Map() // nodes that are in other clusters
+		const age = stopwatch()
 		for (let attempts = 1, repeated = false; ; attempts++) {
 			let answer
 			request.signal?.throwIfAborted()
-			if (!this.#cluster) answer = await (this.#looking ??= this.#findCluster().finally(() => (this.#looking = undefined)))
+			if (!this.#cluster) answer = await unlessAborted(request.signal, this.#lookForCluster())
 			if (!answer || isRead(request)) { // Any node may have the value, also if none is ready.
 				answer = await this.#attempt(this.#urls[this.#turn], request, until, repeated)
 			}
-			repeated ||= answer.sent
+			repeated ||= request.idempotencyKey ? !answer.hadNoEffect : answer.sent
 			this.#reached ||= answer.status > 0
 			if (answer.isSuccess) {
 				if (this.#cluster === "*") this.#cluster = answer.cluster
 				return answer
 			}
-			if (answer.status === elsewhere) this.#follow(others.set(answer.node, answer.cluster))
-			if (answer.isRefusal) throw answer.error
+			if (answer.status === elsewhere) others.set(answer.node, answer.cluster)
+			if (answer.status === elsewhere && !request.cluster) this.#follow(others)
+			if (answer.isRefusal || (request.cluster && others.size === this.#urls.length)) throw answer.error
 			const askedAll = attempts % this.#urls.length === 0
 			const areWrong = askedAll && !this.#reached // the addresses
 			const isLast = areWrong || now() > until || !answer.allowsAnother
 			await this.leave(answer.node, askedAll && !isLast, request.signal)
-			if (isLast) throw answer.error
+			if (isLast || (request.idempotencyKey && repeated && age() > maxKeyAge)) throw answer.error
+		}
+	}
+
+	/**
+	 * Sends a write with an idempotency key, so that it can be retried, if the cluster honours keys. Older releases
+	 * ignore the key, and would apply the write twice. A write that waits cannot have one.
+	 * @param {Request} request
+	 * @param {string} key one that the request is about
+	 */
+	async askOnce(request, key) {
+		const level = request.wait ? {} : await this.level(key, request.signal)
+		if (!honoursKeys(level)) return this.ask({ ...request, needsUpgrade: request.path === atomicPath && isTooLow(level) })
+		try {
+			return await this.ask({ ...request, cluster: level.cluster, idempotencyKey: isRead(request) ? "" : randomKey() })
+		} catch (error) {
+			if (!(error instanceof TableError) || error instanceof Unknown || error.status !== elsewhere) throw error
+		}
+		return this.ask(request) // which follows the nodes into their new cluster, if it may
+	}
+
+	/**
+	 * Returns the feature level of the cluster. It asks each node at most once.
+	 * @param {string} key one that the caller is going to use
+	 * @param {AbortSignal} [signal]
+	 * @returns {Promise<Level>}
+	 */
+	async level(key, signal) {
+		signal?.throwIfAborted()
+		return this.#knownLevel ?? unlessAborted(signal, this.#readingLevel ??= this.#readLevel(key).finally(() => (this.#readingLevel = undefined)))
+	}
+
+	get #knownLevel() {
+		const known = this.#levels.get(this.#cluster)
+		return known && (honoursKeys(known) || known.age() < 10) ? known : undefined // It never falls, but rises with an upgrade.
+	}
+
+	/** @param {string} key */
+	async #readLevel(key) {
+		if (!this.#cluster && (await this.#lookForCluster())) return {}
+		for (let left = this.#urls.length; left > 0 && !this.#knownLevel; left--) {
+			const node = this.#urls[this.#turn]
+			const level = await this.#levelAt(node, key)
+			if (level?.cluster && this.#cluster === "*") this.#cluster = level.cluster
+			if (level) this.#levels.set(level.cluster ?? this.#cluster, { ...level, age: stopwatch() })
+			this.#reached ||= Boolean(level)
+			if (!this.#knownLevel) await this.leave(node, false)
+		}
+		return this.#knownLevel ?? {}
+	}
+
+	/**
+	 * Asks one node for the feature level. It returns undefined if another node may do better.
+	 * @param {string} node
+	 * @param {string} key
+	 * @returns {Promise<Level | undefined>}
+	 */
+	async #levelAt(node, key) {
+		const until = now() + Math.min(this.timeout, 5)
+		if (globalThis.location && new URL(node).origin !== globalThis.location.origin) {
+			// A page of another origin may not read the ring. But any transaction that is decided proves the level.
+			const check = linesRequest(atomicPath, [{ op: "check", key, absent: true }])
+			const { status, cluster } = await this.#attempt(node, check, until, false)
+			if (status === 0 || status === elsewhere) return
+			return [200, 412].includes(status) && cluster !== "*" ? { cluster, level: keysLevel } : {}
+		}
+		const answer = await this.#attempt(node, { method: "GET", path: ringPath, headers: { Accept: "application/json" } }, until, false)
+		if (!answer.isSuccess && !answer.isRefusal) return
+		try {
+			const { cluster, level } = JSON.parse(answer.text)
+			return { cluster, level }
+		} catch {
+			return {} // A proxy may refuse this path.
 		}
 	}
 
@@ -1058,6 +1327,11 @@ class Nodes {
 	async leave(node, pause, signal) {
 		if (this.#urls[this.#turn] === node) this.#turn = (this.#turn + 1) % this.#urls.length
 		if (pause) await sleep(0.1 + Math.random() / 5, signal) // Clients that lose a node together come back one by one.
+	}
+
+	/** Runs findCluster once for all who need it now. */
+	#lookForCluster() {
+		return (this.#looking ??= this.#findCluster().finally(() => (this.#looking = undefined)))
 	}
 
 	/**
@@ -1107,13 +1381,18 @@ class Nodes {
 	 */
 	async #attempt(node, request, until, repeated) {
 		const { method, path, headers = {}, body, wait = 0, timeout = this.timeout, signal } = request
-		// If a node hangs, there must be time for the others.
-		const limit = Math.max(0.1, Math.min(until - now(), wait + timeout / (mayRepeat(request) ? 4 : 1)))
+		// If a node hangs, there must be time for the others. But a large value may take long to send.
+		const isQuick = mayRepeat(request) && (body?.length ?? 0) < 1 << 20
+		const limit = Math.max(0.1, Math.min(until - now(), wait + timeout / (isQuick ? 4 : 1)))
 		const sent = new Headers(headers)
 		sent.set("Prefer", "handling=lenient") // A missing key is no error.
 		// A compressed answer does not say how long it is, and then Node may not notice that its end is missing.
 		sent.set("Accept-Encoding", "identity")
-		if (this.#cluster) sent.set("DHT-Cluster", this.#cluster)
+		if (request.cluster || this.#cluster) sent.set("DHT-Cluster", request.cluster || this.#cluster)
+		if (request.idempotencyKey) {
+			sent.set("Idempotency-Key", request.idempotencyKey)
+			sent.set("DHT-Idempotency", "required") // A node that cannot honour the key refuses the request.
+		}
 		if (this.#token) sent.set("Authorization", `Bearer ${this.#token}`)
 		const control = new AbortController()
 		signal?.throwIfAborted()
@@ -1129,7 +1408,7 @@ class Nodes {
 			const status = response.type === "opaqueredirect" ? 303 : response.status
 			const kind = response.headers.get("Content-Type") ?? ""
 			const isBusy = kind.startsWith("text/plain") && response.headers.has("Retry-After")
-			const isOfNode = isBusy || kind.startsWith(ndjson) || response.headers.has("DHT-Served-By") || path === "/readyz"
+			const isOfNode = isBusy || kind.startsWith(ndjson) || response.headers.has("DHT-Served-By") || ["/readyz", ringPath].includes(path)
 			// Some proxies answer 503 if a node breaks the connection, which may be after a write.
 			const isClear = response.ok || status === 304 || status === 503
 			if (isClear && !isOfNode) {
@@ -1147,6 +1426,7 @@ class Nodes {
 				chunks.push(chunk)
 			}
 			const answer = new Answer(request, node, status, new Uint8Array(await new Blob(chunks).arrayBuffer()), more)
+			if (request.operations && (response.ok || status === 412 || status === 409)) return answer.withLines(request.operations)
 			return request.deletes && response.ok ? answer.onlyLine : answer
 		} catch (error) {
 			control.abort()
@@ -1168,6 +1448,10 @@ class Nodes {
 const longPoll = 50 // seconds; many proxies end a request after 60
 const longestFetch = 240 // seconds; Node and browsers end a request after 300
 const elsewhere = 421 // status of a node that is in another cluster, and has done nothing
+const atomicPath = "/db?atomic"
+const ringPath = "/dht/ring"
+const keysLevel = 5 // the feature level that brings transactions and idempotency keys
+const maxKeyAge = 120 // seconds; no retry may come when the cluster has forgotten the key, after 300
 const silence = 45 // seconds that a feed may be silent; a node sends a line every 15
 const maxBytes = 193 << 20 // of a line or a whole body; no node sends more
 // Takes the place of a longer line, and of all after it.
@@ -1181,14 +1465,27 @@ const untrusted = /UNABLE_TO_(VERIFY|GET_ISSUER)|SELF_SIGNED/ // codes of Node's
 /** @type {{[name: string]: string | undefined}} */
 const environment = /** @type {any} */ (globalThis).process?.env ?? {} // of Node
 
-/** @param {{method: string}} request */
-const isRead = request => request.method === "GET" || request.method === "get"
+/** @param {Request} request */
+const isRead = ({ method, operations }) =>
+	operations?.every(({ op }) => op === "get" || op === "check") ?? (method === "GET" || method === "get")
 
 /**
  * Reports whether a request may be sent again although it may have taken effect.
  * @param {Request} request
  */
-const mayRepeat = request => isRead(request) || request.idempotent === true
+const mayRepeat = request => isRead(request) || request.idempotent === true || Boolean(request.idempotencyKey)
+
+/** @param {Level} known */
+const honoursKeys = ({ level = 0 }) => level >= keysLevel
+
+/** @param {Level} known */
+const isTooLow = known => Boolean(known.cluster) && !honoursKeys(known)
+
+/** Returns a new idempotency key. It must be unique, but need not be secret, so Math.random will do for Node 18. */
+function randomKey() {
+	const parts = globalThis.crypto?.getRandomValues(new Uint32Array(4)) ?? [Date.now(), Math.random(), Math.random()]
+	return [...parts].map(part => part.toString(36)).join("-")
+}
 
 /**
  * Reports whether a request has failed before it was sent. Browsers do not tell.
@@ -1234,6 +1531,21 @@ async function within(seconds, control, promise) {
 	} finally {
 		clearTimeout(timer)
 	}
+}
+
+/**
+ * Waits for a promise that others share, or throws when the signal aborts.
+ * @template T
+ * @param {AbortSignal | undefined} signal
+ * @param {Promise<T>} promise
+ * @returns {Promise<T>}
+ */
+function unlessAborted(signal, promise) {
+	return new Promise((resolve, reject) => {
+		const abort = () => reject(signal?.reason)
+		signal?.addEventListener("abort", abort)
+		promise.then(resolve, reject).finally(() => signal?.removeEventListener("abort", abort))
+	})
 }
 
 /**
@@ -1556,6 +1868,39 @@ function lineOf(operation) {
 	return `{${Object.entries(fields).map(([name, json]) => `"${name}":${json}`).join(",")}}\n`
 }
 
+/**
+ * Returns the request for operations that succeed or fail together.
+ * @param {string} path
+ * @param {Op[]} operations
+ * @param {AbortSignal} [signal]
+ * @returns {Request}
+ */
+function linesRequest(path, operations, signal) {
+	if (operations.some(keepsTTL)) throw new TypeError('a transaction cannot have the ttl "keep": give the ttl of the record')
+	const body = bytesOf(operations.map(lineOf).join(""))
+	return { method: "POST", path, headers: { "Content-Type": ndjson }, body, operations, signal }
+}
+
+/**
+ * Returns the operations for what the function of an update has returned.
+ * @param {Changes} changes
+ * @returns {Op[]}
+ */
+function operationsOf(changes) {
+	if (Array.isArray(changes)) return changes
+	if (Object(changes) !== changes || (!(changes instanceof Map) && Symbol.iterator in changes)) {
+		throw new TypeError("the function of an update returns an object or Map of new values, or an array of operations")
+	}
+	const entries = changes instanceof Map ? [...changes] : Object.entries(changes)
+	return entries.map(([key, value]) => (value === null ? { op: "delete", key } : { op: "put", key, value }))
+}
+
+/**
+ * @param {string} key
+ * @param {any} line
+ */
+const foundOf = (key, line) => (line.found === false ? null : recordOf({ ...line, key }))
+
 /** @param {string} digits */
 const sumOf = digits => (Number.isSafeInteger(Number(digits)) ? Number(digits) : BigInt(digits))
 
@@ -1565,8 +1910,7 @@ const sumOf = digits => (Number.isSafeInteger(Number(digits)) ? Number(digits) :
  * @param {any} line
  */
 function resultOf({ op, key }, line) {
-	const found = line.found !== false
-	if (op === "get") return found ? recordOf({ ...line, key }) : null
+	if (op === "get") return foundOf(key, line)
 	if (op === "add") return sumOf(line.value)
-	return op === "put" ? Number(line.etag) : found
+	return op === "put" ? Number(line.etag) : op === "check" || line.found !== false
 }

@@ -14,8 +14,9 @@ AsyncTable has the same methods for asyncio. Both guarantee:
  1. If a node fails, the client fails over to the next one that you named. A node that has left the cluster
     is skipped.
  2. Reads, waits, listings and watches are retried. They fail after a minute without success (timeout).
- 3. A write is retried only if it certainly had no effect. Otherwise you get Unknown: read the key before you
-    retry. After any other TableError, nothing took effect.
+ 3. No write takes effect twice. Transactions, adds and conditional writes have an idempotency key, so they
+    are retried for a minute (from feature level 5). Other writes are retried only if they certainly had no
+    effect. After Unknown, read the key before you retry. After any other TableError, nothing took effect.
  4. A condition and its write are atomic. If the condition does not hold, you get ConditionFailed.
  5. A listing has each key that exists throughout exactly once. It is complete if it ends without an error.
  6. While a lock is held, nobody else has it. Its token is higher than that of any earlier holder.
@@ -29,7 +30,7 @@ UTF-8. Times are seconds or a timedelta.
 # blocking sockets, where it never suspends (_run). From the top down:
 #
 #   Table, AsyncTable, Lock, AsyncLock    the API
-#   _Lease, _Batch, _Listing, _Watch      operations that take several requests
+#   _Lease, _Update, _Batch, ...          operations that take several requests
 #   _Nodes                                the path of every request: retries and failover
 #   _Response, _Network                   HTTP/1.1, for which the standard library has only a blocking client
 
@@ -40,6 +41,7 @@ import asyncio
 import base64
 import contextlib
 import copy
+import inspect
 import itertools
 import json
 import math
@@ -83,6 +85,14 @@ class ConditionFailed(TableError):
     ttl: Optional[int] = None  # after an add: seconds until the counter expires, if the node sends them
 
 
+class CheckFailed(ConditionFailed):
+    """A condition or bound in a transaction did not hold. Nothing took effect."""
+
+    line = 0  # the position of the operation, from 1
+    key = ""
+    version: Optional[int] = None  # that the key has; None if it has no value
+
+
 class LockLost(Exception):
     """Another client may have the lock."""
 
@@ -102,10 +112,18 @@ class Record(NamedTuple):
         return self.value.decode()
 
 
-class Op(NamedTuple):
-    """An operation for Table.batch. The fields are the arguments of put, delete and read."""
+class Counter(NamedTuple):
+    """The state of a counter after an add."""
 
-    op: str  # "put", "delete" or "get"
+    sum: int
+    version: int
+    ttl: Optional[int]  # seconds until it expires; None: no expiry, or a feature level below 5
+
+
+class Op(NamedTuple):
+    """An operation for Table.batch or Table.atomic. The fields are the arguments of put, delete and read."""
+
+    op: str  # "put", "delete" or "get"; in a transaction also "check", which only tests its condition
     key: str
     value: _Value = b""
     ttl: Union[_Time, Literal["keep"], None] = None
@@ -115,16 +133,20 @@ class Op(NamedTuple):
 
 
 class Add(NamedTuple):
-    """An operation for Table.batch. The fields are the arguments of add."""
+    """An operation for Table.batch or Table.atomic. The fields are the arguments of add."""
 
     key: str
     by: int = 1
     min: Optional[int] = None
     max: Optional[int] = None
     ttl: Optional[_Time] = None
+    version: Optional[int] = None  # conditions, as for put
+    absent: bool = False
 
 
 Result = Union[Record, int, None, TableError]
+Records = dict[str, Optional[Record]]
+Changes = Union[Mapping[str, Optional[_Value]], Iterable[Union[Op, Add]]]
 
 
 class Table:
@@ -134,14 +156,18 @@ class Table:
     """
 
     def __init__(self, *nodes: str, token: str = "", ca: Union[str, os.PathLike[str]] = "",
-                 timeout: _Time = 60) -> None:
+                 timeout: _Time = 60, retry_all_writes: bool = False) -> None:
         """Each node is host:port or https://host:port. Without any, it is DHT_ADDR, or else localhost:9876.
 
         ca is a file with the CA that signs the nodes' certificates. With it, host:port stands for
         https://host:port. DHT_TOKEN and DHT_CA are used if you give no token or ca. For mutual TLS, DHT_CERT
         and DHT_KEY are the client's files.
+
+        retry_all_writes gives an idempotency key to puts and deletes without a condition, too. The cluster
+        stores a receipt for each for some minutes, so they cost more.
         """
-        self._core: AsyncTable = _BlockingTable(*nodes, token=token, ca=ca, timeout=timeout)
+        self._core: AsyncTable = _BlockingTable(*nodes, token=token, ca=ca, timeout=timeout,
+                                                retry_all_writes=retry_all_writes)
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self._core._nodes})"
@@ -213,6 +239,11 @@ class Table:
         """
         return _run(self._core.add(key, by, min=min, max=max, ttl=ttl))
 
+    def increment(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
+                  ttl: Optional[_Time] = None) -> Counter:
+        """Does the same as add, and returns the counter's version and time to live, too."""
+        return _run(self._core.increment(key, by, min=min, max=max, ttl=ttl))
+
     def delete(self, key: str, *, version: Optional[int] = None) -> bool:
         """Deletes a key, if it has this version, and returns whether it had a value."""
         return _run(self._core.delete(key, version=version))
@@ -279,6 +310,26 @@ class Table:
         """
         return _run(self._core.batch(operations))
 
+    def atomic(self, operations: Iterable[Union[Op, Add]]) -> list[Union[Record, int, None]]:
+        """Runs up to 128 operations on distinct keys as a transaction: all take effect, or none.
+
+        It returns their results as batch does, and True for a check. If a condition or bound does not hold,
+        you get CheckFailed.
+        """
+        return _run(self._core.atomic(operations))
+
+    def update(self, keys: Iterable[str], change: Callable[[Records], Changes]) -> None:
+        """Reads keys, calls change, and writes what it returns, provided that none of the keys has changed.
+
+        change gets a Record or None for each key. It returns a dict of new values, in which None deletes a
+        key, or operations as for atomic. A put replaces the ttl and the media type.
+
+        After a conflict it all begins again, so change should have no side effects. When the table's timeout
+        is over, you get CheckFailed. change may see values of different moments, so its exception is raised
+        only if all of them were current together.
+        """
+        _run(_Update(self._core, keys, change, may_await=False).run())
+
     def follow(self, prefix: str = "") -> Iterator[dict[str, bytes]]:
         """Yields all keys that begin with prefix, with their values: first at once, then after changes.
 
@@ -303,13 +354,14 @@ class AsyncTable:
     """
 
     def __init__(self, *nodes: str, token: str = "", ca: Union[str, os.PathLike[str]] = "",
-                 timeout: _Time = 60) -> None:
+                 timeout: _Time = 60, retry_all_writes: bool = False) -> None:
         if not all(isinstance(node, str) for node in nodes):
             raise TypeError('each node is an argument of its own: Table("a:9876", "b:9876")')
         addresses = nodes or (_setting("DHT_ADDR") or "localhost:9876").replace(",", " ").split()
         token = _header("the token", _trimmed(token) if token else _setting("DHT_TOKEN"))
         ca = os.fspath(ca) if ca else _setting("DHT_CA")
         self._nodes = _Nodes(addresses, token, ca, _seconds("timeout", timeout), self._network_type())
+        self._retry_all_writes = retry_all_writes
 
     def _network_type(self) -> type[_Network]:
         return _AsyncNetwork
@@ -353,6 +405,7 @@ class AsyncTable:
                   media_type: str = "") -> int:
         """See Table.put."""
         headers = _condition(version, absent)
+        ask = self._nodes.ask_once if headers or self._retry_all_writes else self._nodes.ask
         if ttl is not None:
             headers["DHT-TTL"] = "keep" if ttl == "keep" else f"{_seconds('ttl', ttl):f}"
         if media_type:
@@ -364,31 +417,41 @@ class AsyncTable:
         while absent and version is None and left > _NODE_MAX_WAIT:
             begun = time.monotonic()
             with contextlib.suppress(ConditionFailed):
-                return (await self._nodes.ask(request._replace(wait=_NODE_MAX_WAIT))).version()
+                return (await ask(request._replace(wait=_NODE_MAX_WAIT))).version()
             await self._nodes.pause_since(begun)
             left = until - time.monotonic()
-        return (await self._nodes.ask(request._replace(wait=max(0, min(left, _NODE_MAX_WAIT))))).version()
+        return (await ask(request._replace(wait=max(0, min(left, _NODE_MAX_WAIT))))).version()
 
     async def add(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
                   ttl: Optional[_Time] = None) -> int:
         """See Table.add."""
+        return (await self.increment(key, by, min=min, max=max, ttl=ttl)).sum
+
+    async def increment(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
+                        ttl: Optional[_Time] = None) -> Counter:
+        """See Table.increment."""
         query: dict[str, object] = {"add": _integer("by", by), **_bounds(min, max)}
         if ttl is not None:
             query["ttl"] = f"{_seconds('ttl', ttl):f}"
-        return int((await self._nodes.ask(_Request("POST", f"{_path(key)}?{urlencode(query)}"))).body)
+        answer = await self._nodes.ask_once(_Request("POST", f"{_path(key)}?{urlencode(query)}"))
+        return Counter(int(answer.body), answer.version(), answer.ttl())
 
     async def delete(self, key: str, *, version: Optional[int] = None) -> bool:
         """See Table.delete."""
         # A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
         line = _line(Op("delete", key, version=version))
+        first = _Request("POST", "/db", {"Content-Type": _NDJSON}, line, deletes=_path(key))
+        second = _Request("DELETE", _path(key), _condition(version))
+        ask = self._nodes.ask
+        if (version is not None or self._retry_all_writes) and (await self._nodes.level()).honours_keys():
+            ask, first, second = self._nodes.ask_once, second, first  # A batch cannot have a key.
         try:
-            request = _Request("POST", "/db", {"Content-Type": _NDJSON}, line, deletes=_path(key))
-            return (await self._nodes.ask(request)).found()
+            return (await ask(first)).found()
         except TableError as error:
-            if error.status // 100 != 3 and error.status not in (403, 404, 405):
+            if isinstance(error, Unknown) or error.status // 100 != 3 and error.status not in (403, 404, 405):
                 raise
-        # The node has no batches, or a proxy passes on only the paths of keys.
-        return (await self._nodes.ask(_Request("DELETE", _path(key), _condition(version)))).found()
+        # The node has no batches, or a proxy passes on only some paths or methods.
+        return (await self._nodes.ask(second)).found()
 
     async def renew(self, key: str, ttl: Union[_Time, Literal["none"], None], *,
                     version: Optional[int] = None, timeout: _Time = 0) -> None:
@@ -455,6 +518,24 @@ class AsyncTable:
     async def batch(self, operations: Iterable[Union[Op, Add]]) -> list[Result]:
         """See Table.batch."""
         return await _Batch(self).run(operations)
+
+    async def atomic(self, operations: Iterable[Union[Op, Add]]) -> list[Union[Record, int, None]]:
+        """See Table.atomic."""
+        operations = list(operations)
+        if not operations:
+            return []
+        try:
+            answer = await self._nodes.ask_once(_lines_request(_ATOMIC, operations))
+        except TableError as error:
+            if error.status == HTTPStatus.BAD_REQUEST and (await self._nodes.level()).is_too_low():
+                error.args = (f"{error}: transactions need feature level {_KEYS_LEVEL}: upgrade all nodes",)
+            raise
+        return list(map(_result, operations, answer.lines))
+
+    async def update(self, keys: Iterable[str],
+                     change: Callable[[Records], Union[Changes, Awaitable[Changes]]]) -> None:
+        """See Table.update. change may be a coroutine function."""
+        await _Update(self, keys, change, may_await=True).run()
 
     async def follow(self, prefix: str = "") -> AsyncGenerator[dict[str, bytes], None]:
         """See Table.follow."""
@@ -695,6 +776,70 @@ class _Stopwatch:
         return max(time.monotonic() - self._monotonic, time.time() - self._wall)
 
 
+class _Update:
+    """One call of update: optimistic concurrency control."""
+
+    def __init__(self, table: AsyncTable, keys: Iterable[str], change: Callable[[Records], Any],
+                 may_await: bool) -> None:
+        if isinstance(keys, str):
+            raise TypeError("keys is one str: give a list of keys")
+        self._table, self._change, self._may_await = table, change, may_await
+        self._gets = [Op("get", key) for key in keys]
+        self._read: Records = {}
+
+    async def run(self) -> None:
+        nodes = self._table._nodes
+        until, backoff = time.monotonic() + nodes.timeout, 0.004
+        while conflict := await self._attempt():
+            if time.monotonic() > until:
+                raise conflict
+            await nodes.network.sleep(random.uniform(0, backoff))
+            backoff = min(2 * backoff, 0.25)
+
+    async def _attempt(self) -> Optional[CheckFailed]:
+        """Returns the conflict, if a key was changed meanwhile."""
+        lines = (await self._table._nodes.ask(_lines_request("/db", self._gets))).lines if self._gets else []
+        self._read = {get.key: _found(get.key, line) for get, line in zip(self._gets, lines)}
+        try:
+            changes = self._change(dict(self._read))
+            if self._may_await and inspect.isawaitable(changes):
+                changes = await changes
+            operations = _operations(changes)
+        except Exception as error:
+            return await self._raise_unless_stale(error)
+        try:
+            await self._table.atomic(self._guard(operations))
+        except CheckFailed as failed:
+            if failed.key in self._read and failed.version != self._version(failed.key):
+                return failed
+            return await self._raise_unless_stale(failed)  # a bound or condition of the caller
+        return None
+
+    async def _raise_unless_stale(self, error: Exception) -> CheckFailed:
+        try:
+            await self._table.atomic(self._guard([]))
+        except CheckFailed as conflict:
+            return conflict
+        raise error
+
+    def _version(self, key: str) -> Optional[int]:
+        record = self._read[key]
+        return record.version if record else None
+
+    def _guard(self, changes: list[Union[Op, Add]]) -> list[Union[Op, Add]]:
+        """Returns changes as a transaction that fails if anything that was read is no longer current."""
+        changed = {operation.key for operation in changes}
+        operations = changes + [Op("check", key) for key in self._read if key not in changed]
+        for i, operation in enumerate(operations):
+            if operation.key not in self._read:
+                continue
+            if operation.version is not None or operation.absent:
+                raise ValueError(f"{operation.key!r} has a condition, but update sets that for its keys")
+            version = self._version(operation.key)
+            operations[i] = operation._replace(version=version, absent=version is None)
+        return operations
+
+
 class _Batch:
     """One call of batch. It sends the operations in parts, whose keys are distinct."""
 
@@ -778,7 +923,8 @@ class _Batch:
         rest = lines[-1] if lines and "ended" in lines[-1] else {"status": 0, "detail": "no response"}
         for (index, operation, _), line in zip(list(self._part.values()),
                                                itertools.chain(lines, itertools.repeat(rest))):
-            answer = batch._replace(status=line.get("status", 0), body=line.get("detail", "").encode())
+            answer = batch._replace(status=line.get("status", 0), body=line.get("detail", "").encode(),
+                                    lines=[line])
             request = _Request(_kind(operation), _path(operation.key))
             if answer.is_success():
                 self._results[index] = _result(operation, line)
@@ -898,13 +1044,19 @@ class _Request(NamedTuple):
     idempotent: bool = False  # Sent twice, this write has the same effect as once.
     stream: bool = False  # The caller reads the response line by line.
     deletes: str = ""  # path of the key, for a batch of one delete
+    operations: Sequence[Union[Op, Add]] = ()  # of a body whose lines succeed or fail together
+    idempotency_key: str = ""
+    cluster: str = ""  # the only one that knows this key
+    needs_upgrade: bool = False  # The cluster's feature level is too low, so a 503 will last.
 
     def is_read(self) -> bool:
+        if self.operations:
+            return all(_kind(operation) in ("get", "check") for operation in self.operations)
         return self.method in ("GET", "HEAD", "get")
 
     def may_repeat(self) -> bool:
         """Reports whether it may be sent again although it may have taken effect."""
-        return self.is_read() or self.idempotent
+        return self.is_read() or self.idempotent or bool(self.idempotency_key)
 
 
 class _Answer(NamedTuple):
@@ -917,6 +1069,7 @@ class _Answer(NamedTuple):
     stream: Optional[_Response] = None
     sent: bool = True  # The request may have reached the node.
     repeated: bool = False  # So may an earlier attempt.
+    lines: Sequence[Mapping[str, Any]] = ()  # the results of operations; after a failure, only that one
 
     def is_success(self) -> bool:
         return self.status // 100 == 2 or self.status == HTTPStatus.NOT_MODIFIED
@@ -930,6 +1083,8 @@ class _Answer(NamedTuple):
 
     def allows_another(self, request: _Request) -> bool:
         """Reports whether the request may be sent again after this answer, which is no success."""
+        if request.needs_upgrade and self.status == HTTPStatus.SERVICE_UNAVAILABLE:
+            return False
         return not self.is_refusal() and (self.had_no_effect() or request.may_repeat())
 
     def error(self, request: _Request) -> TableError:
@@ -942,13 +1097,23 @@ class _Answer(NamedTuple):
             text += f" (status {self.status})"
         condition_failed = self.status == HTTPStatus.PRECONDITION_FAILED
         if condition_failed and (not self.repeated or request.may_repeat()):
-            error = ConditionFailed(text, self.status)
-            error.ttl = self.ttl()
-            return error
-        if condition_failed or not self.had_no_effect() and not request.is_read():
+            return self._condition_failed(request, text)
+        # The cluster remembers a success, 412 and 409 for a key. Nothing else settles an earlier attempt.
+        is_open = request.idempotency_key and self.repeated and self.status != HTTPStatus.CONFLICT
+        if condition_failed or is_open or not self.had_no_effect() and not request.is_read():
             text += ": it may have taken effect, so read the key before you retry"
             return Unknown(text, self.status)
         return TableError(text, self.status)
+
+    def _condition_failed(self, request: _Request, text: str) -> ConditionFailed:
+        error = ConditionFailed(text, self.status)
+        line = self.lines[0] if self.lines else {}
+        if request.operations and line:
+            error = CheckFailed(text, self.status)
+            error.line, error.key = line["line"], line["key"]
+            error.version = int(line["etag"]) if "etag" in line else None
+        error.ttl = line.get("ttl", self.ttl())
+        return error
 
     def cluster(self) -> str:
         """Returns the ID of the cluster, or "*" if the node or a proxy does not send it."""
@@ -987,6 +1152,34 @@ class _Answer(NamedTuple):
         except (ValueError, KeyError, AttributeError):
             return _Answer(self.node, 0, _FROM_PROXY)
 
+    def with_lines(self, operations: Sequence[Union[Op, Add]]) -> _Answer:
+        """Returns the answer with the result of each operation, or that of the first one that has failed."""
+        try:
+            lines = [json.loads(line) for line in self.body.splitlines()]
+            for number, (operation, line) in enumerate(zip(operations, lines), 1):
+                if line["status"] not in (HTTPStatus.OK, HTTPStatus.NOT_FOUND, HTTPStatus.FAILED_DEPENDENCY):
+                    reason = f"line {number}, key {operation.key[:200]!r}: {line.get('detail', '')}"
+                    failed = {**line, "line": number, "key": operation.key}
+                    return self._replace(status=line["status"], body=reason.encode(), lines=[failed])
+            if len(lines) == len(operations):
+                return self._replace(lines=lines)
+        except (ValueError, KeyError, TypeError):
+            pass
+        return _Answer(self.node, 0, b"the response does not have a result for each operation")
+
+
+class _Level(NamedTuple):
+    """What a ring says about its cluster. The defaults stand for a ring that no node has shown."""
+
+    cluster: str = ""
+    number: int = 0  # the feature level
+
+    def honours_keys(self) -> bool:
+        return self.number >= _KEYS_LEVEL
+
+    def is_too_low(self) -> bool:
+        return bool(self.cluster) and not self.honours_keys()
+
 
 class _Nodes:
     """The nodes of a cluster. One is used until it fails, then the next one.
@@ -1008,6 +1201,7 @@ class _Nodes:
         # The ID of the cluster. A response to "*" has it. But the first one of several nodes may have left.
         self._cluster = "" if len(self._addresses) > 1 else "*"
         self._may_move = True  # If all nodes are in another cluster, requests go there.
+        self._levels: dict[str, tuple[_Level, _Stopwatch]] = {}  # by cluster; copies share them
 
     def __str__(self) -> str:
         scheme = "https" if self.network.tls else "http"
@@ -1022,17 +1216,67 @@ class _Nodes:
     async def ask(self, request: _Request, timeout: float = 0) -> _Answer:
         """Sends a request to one node after another until one of them has run or refused it."""
         # A long poll would hold its slot for long, and the renewal of a lock must not queue.
-        slots = None if request.wait or request.idempotent else self.network.slots()
-        if slots is None:
+        if request.wait or request.idempotent:
             return await self._retry(request, timeout or self.timeout)
-        async with slots:
-            return await self._retry(request, timeout or self.timeout)
+        return await self.network.in_slot(lambda: self._retry(request, timeout or self.timeout))
+
+    async def ask_once(self, request: _Request, timeout: float = 0) -> _Answer:
+        """Sends a write with an idempotency key, so that it can be retried, if the cluster honours keys.
+
+        Older releases ignore the key, and would apply the write twice. A write that waits cannot have one.
+        """
+        level = _Level() if request.wait else await self.level()
+        if not level.honours_keys():
+            needs_upgrade = request.path == _ATOMIC and level.is_too_low()
+            return await self.ask(request._replace(needs_upgrade=needs_upgrade), timeout)
+        try:
+            key = "" if request.is_read() else os.urandom(16).hex()
+            return await self.ask(request._replace(idempotency_key=key, cluster=level.cluster), timeout)
+        except TableError as error:
+            if isinstance(error, Unknown) or error.status != _ELSEWHERE:
+                raise
+        return await self.ask(request, timeout)  # which follows the nodes into their new cluster, if it may
+
+    async def level(self) -> _Level:
+        """Returns the feature level of the cluster. It asks each node at most once."""
+        if known := self._known_level():
+            return known
+        return await self.network.in_slot(self._read_level)
+
+    def _known_level(self) -> Optional[_Level]:
+        level, age = self._levels.get(self._cluster, (None, None))
+        # A level never falls, but it rises with an upgrade.
+        return level if level and age and (level.honours_keys() or age.elapsed() < 10) else None
+
+    async def _read_level(self) -> _Level:
+        if not self._cluster and await self._find_cluster():
+            return _Level()
+        for _ in self._addresses:
+            if self._known_level():
+                break
+            request = _Request("GET", _RING, {"Accept": "application/json"})
+            answer = await self._attempt(self._addresses[self._turn], request, min(self.timeout, 5))
+            if not answer.is_success() and not answer.is_refusal():
+                await self.leave(answer.node, pause=False)
+                continue
+            level = _Level()
+            with contextlib.suppress(ValueError, KeyError, TypeError):  # A proxy may refuse this path.
+                ring = json.loads(answer.body)
+                level = _Level(ring["cluster"], ring.get("level", 0))
+            self._reached = True
+            if self._cluster == "*" and level.cluster:
+                self._cluster = level.cluster
+            self._levels[level.cluster or self._cluster] = level, _Stopwatch()
+            if not self._known_level():  # The node is in another cluster.
+                await self.leave(answer.node, pause=False)
+        return self._known_level() or _Level()
 
     async def _retry(self, request: _Request, timeout: float) -> _Answer:
         until = time.monotonic() + timeout + request.wait
-        # If a node hangs, there must be time for the others.
-        per_attempt = request.wait + (timeout / 4 if request.may_repeat() else timeout)
-        repeated = False
+        # If a node hangs, there must be time for the others. But a large value may take long to send.
+        is_quick = request.may_repeat() and len(request.body) < 1 << 20
+        per_attempt = request.wait + (timeout / 4 if is_quick else timeout)
+        repeated, age = False, _Stopwatch()
         elsewhere: dict[str, str] = {}  # nodes that are in other clusters
         for attempts in itertools.count(1):
             answer = None if self._cluster else await self._find_cluster()
@@ -1040,7 +1284,7 @@ class _Nodes:
                 limit = max(0.1, min(per_attempt, until - time.monotonic(), _MAX_TIMEOUT))
                 answer = await self._attempt(self._addresses[self._turn], request, limit)
             answer = answer._replace(repeated=repeated)
-            repeated = repeated or answer.sent
+            repeated = repeated or (not answer.had_no_effect() if request.idempotency_key else answer.sent)
             self._reached = self._reached or answer.sent or answer.status > 0
             if answer.is_success():
                 if self._cluster == "*":
@@ -1048,14 +1292,15 @@ class _Nodes:
                 return answer
             if answer.status == _ELSEWHERE:
                 elsewhere[answer.node] = answer.cluster()
-                self._follow(elsewhere)
-            if answer.is_refusal():
+                if not request.cluster:
+                    self._follow(elsewhere)
+            if answer.is_refusal() or request.cluster and len(elsewhere) == len(self._addresses):
                 raise answer.error(request)
             asked_all = attempts % len(self._addresses) == 0
             are_wrong = asked_all and not self._reached  # the addresses
             is_last = are_wrong or time.monotonic() > until or not answer.allows_another(request)
             await self.leave(answer.node, pause=asked_all and not is_last)
-            if is_last:
+            if is_last or request.idempotency_key and repeated and age.elapsed() > _MAX_KEY_AGE:
                 raise answer.error(request)
         raise AssertionError("the loop has no end")
 
@@ -1117,7 +1362,7 @@ class _Nodes:
                 answer = _Answer(node, response.status, headers=response.headers)
                 # Some proxies send 503 if a node breaks the connection, which may be after a write.
                 is_clear = answer.is_success() or answer.status == HTTPStatus.SERVICE_UNAVAILABLE
-                if is_clear and not answer.is_of_node() and request.path != "/readyz":
+                if is_clear and not answer.is_of_node() and request.path not in ("/readyz", _RING):
                     return _Answer(node, 0, _FROM_PROXY)
                 if request.stream and answer.is_success():
                     cleanup.pop_all()
@@ -1128,6 +1373,8 @@ class _Nodes:
             if response.keeps_connection and answer.status != HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
                 cleanup.pop_all()
                 self.network.put_back(host, connection)
+        if request.operations and (answer.is_success() or answer.status in _ABORTED):
+            return answer.with_lines(request.operations)
         return answer.only_line() if request.deletes and answer.is_success() else answer
 
     def _head(self, node: str, request: _Request) -> bytes:
@@ -1142,8 +1389,10 @@ class _Nodes:
             headers["Content-Length"] = str(len(request.body))
         if request.wait:
             headers["Prefer"] += f", wait={math.ceil(request.wait)}"
-        if self._cluster:
-            headers["DHT-Cluster"] = self._cluster
+        if request.cluster or self._cluster:
+            headers["DHT-Cluster"] = request.cluster or self._cluster
+        if request.idempotency_key:  # "required" makes a node refuse a key that it cannot honour.
+            headers["Idempotency-Key"], headers["DHT-Idempotency"] = request.idempotency_key, "required"
         if self._token:
             headers["Authorization"] = "Bearer " + self._token
         fields = "".join(f"{name}: {text}\r\n" for name, text in headers.items())
@@ -1325,9 +1574,9 @@ class _Network(abc.ABC):
     @abc.abstractmethod
     async def sleep(self, seconds: float) -> None: ...
 
-    def slots(self) -> Optional[asyncio.Semaphore]:
-        """Returns the limit on concurrent requests, if there is one."""
-        return None
+    async def in_slot(self, send: Callable[[], Awaitable[_T]]) -> _T:
+        """Sends requests within the limit on concurrent ones, if there is one."""
+        return await send()
 
 
 class _BlockingNetwork(_Network):
@@ -1385,7 +1634,7 @@ class _AsyncNetwork(_Network):
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    def slots(self) -> asyncio.Semaphore:
+    async def in_slot(self, send: Callable[[], Awaitable[_T]]) -> _T:
         # Without a limit, gather() of ten thousand calls would open as many connections.
         loop = asyncio.get_running_loop()
         if loop not in self._slots:
@@ -1393,7 +1642,8 @@ class _AsyncNetwork(_Network):
                 self._slots.pop(closed, None)
                 self._idle.pop(closed, None)
             self._slots[loop] = asyncio.Semaphore(64)
-        return self._slots[loop]
+        async with self._slots[loop]:
+            return await send()
 
 
 class _AsyncConnection(_Connection, asyncio.Protocol):
@@ -1445,6 +1695,10 @@ class _AsyncConnection(_Connection, asyncio.Protocol):
 
 _NDJSON = "application/x-ndjson"
 _ELSEWHERE = HTTPStatus.MISDIRECTED_REQUEST  # The node is in another cluster, and has done nothing.
+_ATOMIC, _RING = "/db?atomic", "/dht/ring"
+_ABORTED = HTTPStatus.PRECONDITION_FAILED, HTTPStatus.CONFLICT  # A line of a transaction has failed.
+_KEYS_LEVEL = 5  # the feature level that brings transactions and idempotency keys
+_MAX_KEY_AGE = 120  # seconds; no retry may come when the cluster has forgotten the key, after 300
 _LONG_POLL = 50  # seconds; many proxies end a request after 60
 _NODE_MAX_WAIT = 3600  # seconds; a node lets no request wait longer
 _MAX_TIMEOUT = 24 * 3600  # seconds; a socket takes 24 days at most
@@ -1576,6 +1830,8 @@ def _fields(operation: Union[Op, Add]) -> dict[str, Any]:
     if operation.ttl is not None and not _keeps_ttl(operation):
         seconds = _seconds("ttl", operation.ttl)
         fields["ttl"] = math.ceil(seconds) if 0 < seconds < math.inf else -1  # 0 would never expire.
+    for name, condition in _condition(operation.version, operation.absent).items():
+        fields[name.lower()] = condition
     if isinstance(operation, Add):
         return {**fields, "by": _integer("by", operation.by), **_bounds(operation.min, operation.max)}
     if operation.op == "add":
@@ -1584,8 +1840,6 @@ def _fields(operation: Union[Op, Add]) -> dict[str, Any]:
         fields["value64"] = _bytes(operation.value)
     if operation.media_type:
         fields["type"] = _header("media_type", operation.media_type)
-    for name, condition in _condition(operation.version, operation.absent).items():
-        fields[name.lower()] = condition
     return fields
 
 
@@ -1596,11 +1850,32 @@ def _line(operation: Union[Op, Add]) -> bytes:
     return json.dumps(fields).encode() + b"\n"
 
 
-def _result(operation: Union[Op, Add], line: Mapping[str, Any]) -> Result:
+def _lines_request(path: str, operations: Sequence[Union[Op, Add]]) -> _Request:
+    """Returns the request for operations that succeed or fail together."""
+    if any(map(_keeps_ttl, operations)):
+        raise ValueError('a transaction cannot have ttl="keep": give the ttl of the record')
+    body = b"".join(map(_line, operations))
+    return _Request("POST", path, {"Content-Type": _NDJSON}, body, operations=operations)
+
+
+def _operations(changes: Any) -> list[Union[Op, Add]]:
+    """Returns the operations for what the function of an update has returned."""
+    if isinstance(changes, Mapping):
+        return [Op("delete", key) if new is None else Op("put", key, new) for key, new in changes.items()]
+    operations = list(changes) if isinstance(changes, Iterable) else [changes]
+    if not all(isinstance(operation, (Op, Add)) for operation in operations):
+        raise TypeError("the function of an update returns a dict of new values, or a list of Op and Add")
+    return operations
+
+
+def _found(key: str, line: Mapping[str, Any]) -> Optional[Record]:
+    return _record({**line, "key": key}) if line.get("found", True) else None
+
+
+def _result(operation: Union[Op, Add], line: Mapping[str, Any]) -> Union[Record, int, None]:
     """Returns the result of an operation that has succeeded."""
-    found = line.get("found", True)
     if isinstance(operation, Add):
         return int(line["value"])
     if operation.op == "get":
-        return _record({**line, "key": operation.key}) if found else None
-    return int(line["etag"]) if operation.op == "put" else bool(found)
+        return _found(operation.key, line)
+    return int(line["etag"]) if operation.op == "put" else operation.op == "check" or line.get("found", True)

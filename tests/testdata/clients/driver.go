@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -23,24 +24,25 @@ type request struct {
 	ID    int
 	Call  string
 	Table struct {
-		Nodes   []string
-		Token   string
-		Timeout float64
+		Nodes          []string
+		Token          string
+		Timeout        float64
+		RetryAllWrites bool
 	}
 	Args arguments
 }
 
 // arguments are those of a call, or of an operation in a batch.
 type arguments struct {
-	ID                                int
-	Op, Key, Value, Prefix, MediaType string
-	TTL                               any // seconds, "keep" or "none"
-	Wait                              float64
-	Version                           client.Version
-	Absent                            bool
-	By                                int64
-	Min, Max                          *int64
-	Operations                        []arguments
+	ID                                    int
+	Op, Key, To, Value, Prefix, MediaType string
+	TTL                                   any // seconds, "keep" or "none"
+	Wait                                  float64
+	Version                               client.Version
+	Absent                                bool
+	By                                    int64
+	Min, Max                              *int64
+	Operations                            []arguments
 }
 
 func (a *arguments) ttl() time.Duration {
@@ -74,7 +76,12 @@ func execute(r *request) {
 	}
 	defer cancel()
 	end := ""
-	switch err := run(ctx, clientOf(r), r); {
+	err := run(ctx, clientOf(r), r)
+	switch failed, isCheck := errors.AsType[*client.CheckError](err); {
+	case isCheck && errors.Is(err, client.ErrCondition):
+		end = fmt.Sprintf("CheckFailed %d %s %d: %v", failed.Line, failed.Key, failed.Version, err)
+	case errors.Is(err, errOverdrawn):
+		end = err.Error()
 	case errors.Is(err, client.ErrLockLost):
 		end = "LockLost"
 	case errors.Is(err, context.Canceled):
@@ -96,6 +103,7 @@ func clientOf(r *request) *client.Client {
 	if clients[name] == nil {
 		clients[name] = client.New(r.Table.Nodes[0], r.Table.Nodes[1:]...)
 		clients[name].Token = r.Table.Token
+		clients[name].RetryAllWrites = r.Table.RetryAllWrites
 	}
 	return clients[name]
 }
@@ -120,7 +128,7 @@ func run(ctx context.Context, c *client.Client, r *request) error {
 	case "get":
 		var v client.Value
 		if v, err = c.Get(ctx, a.Key); v.Found {
-			result = json.RawMessage(fmt.Sprintf(`{"key":%q,"value":%s,"version":%d,"ttl":null}`, a.Key, quoted(v.Bytes), v.Version))
+			result = shown(a.Key, v.Bytes, uint64(v.Version))
 		}
 	case "put":
 		result, err = c.Put(ctx, a.Key, []byte(a.Value), client.PutOptions{Condition: condition, TTL: a.ttl(), KeepTTL: a.TTL == "keep", MediaType: a.MediaType})
@@ -135,6 +143,29 @@ func run(ctx context.Context, c *client.Client, r *request) error {
 		result = fmt.Sprintf("%v %+[1]v %#[1]v %v %#[2]v", c, *c)
 	case "batch":
 		result, err = batch(ctx, c, a.Operations)
+	case "atomic":
+		var answers []record.Answer
+		if answers, err = c.Atomic(ctx, operationsOf(a.Operations)); err == nil {
+			results := []any{}
+			for i, answer := range answers {
+				results = append(results, resultOf(a.Operations[i].Op, answer))
+			}
+			result = results
+		}
+	case "window":
+		var counter client.Counter
+		counter, err = c.Increment(ctx, a.Key, a.By, client.AddOptions{TTL: a.ttl()})
+		result = counter.TTL.Seconds()
+	case "count-up":
+		for range a.By {
+			if result, _, err = c.Add(ctx, a.Key, 1, client.AddOptions{}); err != nil {
+				return err
+			}
+			report(r.ID, "value", result)
+		}
+		return nil
+	case "transfer":
+		err = c.Update(ctx, []string{a.Key, a.To}, a.transfer)
 	case "add":
 		result, _, err = c.Add(ctx, a.Key, a.By, client.AddOptions{Min: a.Min, Max: a.Max, TTL: a.ttl()})
 	case "delete":
@@ -162,36 +193,75 @@ func run(ctx context.Context, c *client.Client, r *request) error {
 	return err
 }
 
-func quoted(text []byte) []byte {
-	quoted, _ := json.Marshal(string(text))
-	return quoted
+// shown returns a record as the other drivers show it.
+func shown(key string, value []byte, version uint64) json.RawMessage {
+	quoted, _ := json.Marshal(string(value))
+	return fmt.Appendf(nil, `{"key":%q,"value":%s,"version":%d,"ttl":null}`, key, quoted, version)
 }
 
-// batch returns the results of puts and adds.
-func batch(ctx context.Context, c *client.Client, all []arguments) (results []any, err error) {
-	var operations []record.Operation
+var errOverdrawn = errors.New("Overdrawn")
+
+// transfer returns the new balances. An account without money has no key.
+func (a *arguments) transfer(values map[string]client.Value) (changes []record.Operation, _ error) {
+	for key, by := range map[string]int64{a.Key: -a.By, a.To: a.By} {
+		balance, _ := strconv.ParseInt(string(values[key].Bytes), 10, 64)
+		switch balance += by; {
+		case balance < 0:
+			return nil, errOverdrawn
+		case balance == 0:
+			changes = append(changes, record.Operation{Op: "delete", Record: record.Record{Key: key}})
+		default:
+			changes = append(changes, record.Operation{Record: record.Record{Key: key, Value: fmt.Append(nil, balance)}})
+		}
+	}
+	return changes, nil
+}
+
+func operationsOf(all []arguments) (operations []record.Operation) {
 	for _, a := range all {
 		o := record.Operation{Op: a.Op, Record: record.Record{Key: a.Key, TTL: a.ttl(), Type: a.MediaType}, Min: a.Min, Max: a.Max}
-		if a.Op == "add" {
+		switch a.Op {
+		case "add":
 			o.By = &a.By
-		} else {
+		case "put":
 			o.Value = []byte(a.Value)
+		}
+		if a.Version != 0 {
+			o.IfMatch = fmt.Sprint(uint64(a.Version))
+		}
+		if a.Absent {
+			o.IfNoneMatch = "*"
 		}
 		operations = append(operations, o)
 	}
-	for a, err := range c.Batch(ctx, slices.Values(operations)) {
-		switch {
-		case err != nil:
+	return operations
+}
+
+// resultOf returns what the other clients return for an operation.
+func resultOf(op string, a record.Answer) any {
+	switch {
+	case a.Status == http.StatusPreconditionFailed:
+		return "ConditionFailed"
+	case a.Status != http.StatusOK:
+		return "TableError"
+	case op == "add":
+		return json.RawMessage(a.Value)
+	case op == "put":
+		return a.Version
+	case op != "get":
+		return !a.Missing
+	case a.Missing:
+		return nil
+	}
+	return shown(a.Key, a.Value, a.Version)
+}
+
+func batch(ctx context.Context, c *client.Client, all []arguments) (results []any, err error) {
+	for a, err := range c.Batch(ctx, slices.Values(operationsOf(all))) {
+		if err != nil {
 			return nil, err
-		case a.Status == http.StatusPreconditionFailed:
-			results = append(results, "ConditionFailed")
-		case a.Status != http.StatusOK:
-			results = append(results, "TableError")
-		case a.Value != nil:
-			results = append(results, json.RawMessage(a.Value))
-		default:
-			results = append(results, a.Version)
 		}
+		results = append(results, resultOf(all[len(results)].Op, a))
 	}
 	return results, nil
 }

@@ -16,6 +16,13 @@ async function all(results) {
 	return list
 }
 
+/** Returns the new balances. An account without money has no key. */
+async function transfer(records, from, to, amount) {
+	const balance = key => Number(records.get(key)?.text ?? 0)
+	if (balance(from) < amount) throw Object.assign(new Error(), { name: "Overdrawn" })
+	return { [from]: balance(from) === amount ? null : String(balance(from) - amount), [to]: String(balance(to) + amount) }
+}
+
 async function* run(table, id, call, args, tell) {
 	const { key, value, by, ttl, prefix, seen, ...options } = args
 	if (call === "put") yield await table.put(key, value, { ttl, ...options })
@@ -35,6 +42,10 @@ async function* run(table, id, call, args, tell) {
 	} else if (call === "keys" || call === "records") yield await all(table[call](prefix, options))
 	else if (call === "count") yield await table.count(prefix)
 	else if (call === "batch") yield (await table.batch(options.operations)).map(shown)
+	else if (call === "atomic") yield (await table.atomic(options.operations)).map(shown)
+	else if (call === "window") yield (await table.increment(key, by, { ttl })).ttl
+	else if (call === "count-up") for (let i = 0; i < by; i++) yield await table.add(key)
+	else if (call === "transfer") yield await table.update([key, options.to], records => transfer(records, key, options.to, by))
 	else if (call === "follow") {
 		for await (const records of table.follow(prefix)) {
 			yield Object.fromEntries([...records].map(([key, record]) => [key, record.text]))
@@ -60,6 +71,7 @@ export async function answer(Table, { id, table, call, args }, tell) {
 		}
 	} catch (error) {
 		end = `${error.name}: ${error.message}`
+		if (error.name === "CheckFailed") end = `CheckFailed ${error.line} ${error.key} ${error.version ?? 0}: ${error.message}`
 	}
 	tell({ id, end })
 }

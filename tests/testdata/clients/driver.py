@@ -19,6 +19,7 @@ tables = {}
 locks = {}  # id of the call -> the lock, and an event that ends its block
 pending = {}  # id of the call -> its task in the event loop
 current = threading.local()  # has the id of the call
+output = threading.Lock()
 loop = asyncio.new_event_loop()
 
 
@@ -63,7 +64,20 @@ def operation(op, **fields):
 
 
 def renamed(args):
-    return {"media_type" if name == "mediaType" else name: value for name, value in args.items()}
+    names = {"mediaType": "media_type", "retryAllWrites": "retry_all_writes"}
+    return {names.get(name, name): value for name, value in args.items()}
+
+
+class Overdrawn(Exception):
+    pass
+
+
+def transfer(records, key, to, by):
+    """Returns the new balances. An account without money has no key."""
+    balance = {key: int(record.value) if record else 0 for key, record in records.items()}
+    if balance[key] < by:
+        raise Overdrawn()
+    return {key: None if balance[key] == by else str(balance[key] - by), to: str(balance[to] + by)}
 
 
 def shown(result):
@@ -97,8 +111,14 @@ def run(table, id, call, args):
         yield table.wait(seen=seen and dht.Record(**{**seen, "value": seen["value"].encode()}), **args)
     elif call in ("keys", "records"):
         yield [shown(one) for one in getattr(table, call)(**args)]
-    elif call == "batch":
-        yield [shown(result) for result in table.batch([operation(**one) for one in args["operations"]])]
+    elif call in ("batch", "atomic"):
+        yield [shown(one) for one in getattr(table, call)([operation(**one) for one in args["operations"]])]
+    elif call == "window":
+        yield table.increment(**args).ttl
+    elif call == "count-up":
+        yield from (table.add(args["key"]) for _ in range(args["by"]))
+    elif call == "transfer":
+        yield table.update([args["key"], args["to"]], lambda records: transfer(records, **args))
     elif call == "follow":
         for values in table.follow(**args):
             yield {key: value.decode() for key, value in values.items()}
@@ -116,8 +136,9 @@ def run(table, id, call, args):
 
 
 def tell(**line):
-    sys.stdout.write(json.dumps(line, separators=(",", ":")) + "\n")
-    sys.stdout.flush()
+    with output:
+        sys.stdout.write(json.dumps(line, separators=(",", ":")) + "\n")
+        sys.stdout.flush()
 
 
 def answer(id, table, call, args):
@@ -125,7 +146,7 @@ def answer(id, table, call, args):
     try:
         name = json.dumps(table)
         if name not in tables:
-            nodes = table.pop("nodes")
+            nodes, table = table.pop("nodes"), renamed(table)
             is_async = "asyncio" in sys.argv
             new = Awaited(dht.AsyncTable(*nodes, **table)) if is_async else dht.Table(*nodes, **table)
             tables.setdefault(name, new)
@@ -133,6 +154,8 @@ def answer(id, table, call, args):
             tell(id=id, value=shown(result))
     except concurrent.futures.CancelledError:
         end = "Cancelled"
+    except dht.CheckFailed as error:
+        end = f"CheckFailed {error.line} {error.key} {error.version or 0}: {error}"
     except Exception as error:
         end = f"{type(error).__name__}: {error}"
     tell(id=id, end=end)

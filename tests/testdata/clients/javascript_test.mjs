@@ -42,6 +42,11 @@ test("refuses what it would take for something else", async () => {
 		[() => table.batch([{ op: "put", key: "k", value: "", tll: 3 }]), /tll is not an option/],
 		[() => table.batch([{ op: "put", key: "k", value: undefined }]), /JSON.stringify/],
 		[() => table.batch([{ op: "add", key: "k", value: "5" }]), /give by/],
+		[() => table.atomic([{ op: "put", key: "k", value: "", tll: 3 }]), /tll is not an option/],
+		[() => table.update("k", () => ({})), /array of keys/],
+		[() => table.update(["k"], () => {}), /returns an object/],
+		[() => table.update(["k"], () => ({ k: undefined })), /JSON.stringify/],
+		[() => table.update(["k"], () => [{ op: "add", key: "k", version: 7 }]), /has a condition/],
 		[() => new Table({ token: "s3cret" }), /options follow them/],
 		[() => new Table("localhost", "s3cret"), /^a string is not an option/],
 	]) await assert.rejects(async () => call(), { name: "TypeError", message }, String(call))
@@ -53,6 +58,14 @@ test("checks an array before it sends any of it", async t => {
 	await assert.rejects(table.batch(operations), TypeError)
 	const [first, second, third] = await table.batch(operations.values())
 	assert.deepEqual([first, second, third.constructor], [1, 2, TableError])
+})
+
+test("updates by a Map or by operations", async t => {
+	await table.update([t.name], () => new Map([[t.name, "5"]]))
+	await table.update([t.name], () => [{ op: "add", key: t.name }, { op: "put", key: t.name + "2", value: "v" }])
+	assert.deepEqual([(await table.get(t.name)).text, (await table.get(t.name + "2")).text], ["6", "v"])
+	const beyondBound = new Table([], { timeout: 3600 }).update([t.name], () => [{ op: "add", key: t.name, by: -7, min: 0 }])
+	await assert.rejects(beyondBound, { name: "CheckFailed", line: 1, key: t.name }) // at once, since it is no conflict
 })
 
 test("takes nodes as URLs", async t => {
@@ -95,6 +108,8 @@ test("aborts every method", async t => {
 		signal => hanging.records("", { signal }).next(),
 		signal => hanging.count("", { signal }),
 		signal => hanging.batch([{ op: "get", key: "k" }], { signal }),
+		signal => hanging.atomic([{ op: "get", key: "k" }], { signal }),
+		signal => hanging.update(["k"], () => ({}), { signal }),
 		signal => hanging.follow("", { signal }).next(),
 		signal => hanging.lock("k", () => {}, { signal }),
 	]) {

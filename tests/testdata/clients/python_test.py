@@ -69,7 +69,7 @@ class TableTest(unittest.TestCase):
         for responses in [
             [whole], [head + b"\r\nabc"], [chunked + b"0\r\nA: b\r\n\r\n"],
             [b"HTTP/1.1 103 Early Hints\r\nLink: <a>\r\n\r\n" + whole],
-            [chunked.replace(b"ab", b"xx"), whole[:-1], b"SSH-2.0\r\n", whole],  # The first three are retried.
+            [chunked.replace(b"ab", b"xx"), whole[:-1], b"SSH-2.0\r\n", whole],  # Three are retried.
         ]:
             self.assertEqual(dht.Table(Server(*responses).address).get("k"), b"abc")
             self.assertEqual(asyncio.run(dht.AsyncTable(Server(*responses).address).get("k")), b"abc")
@@ -86,6 +86,30 @@ class TableTest(unittest.TestCase):
             yield from [dht.Add(self.key), dht.Add(self.key)]
             raise dht.TableError("a listing has failed")
         self.assertRaises(dht.Unknown, self.table.batch, operations())
+
+    def test_update_takes_operations(self):
+        self.table.update([self.key], lambda _: [dht.Add(self.key, 5), dht.Op("put", self.key + "2")])
+        self.assertEqual(self.table.increment(self.key).sum, 6)
+        self.assertEqual(self.table[self.key + "2"], b"")
+        with self.assertRaises(dht.CheckFailed) as raised:  # at once, since it is no conflict
+            dht.Table(timeout=3600).update([self.key], lambda _: [dht.Add(self.key, -7, min=0)])
+        failed = pickle.loads(pickle.dumps(raised.exception))
+        self.assertEqual((failed.line, failed.key), (1, self.key))
+
+    def test_update_refuses_what_it_would_take_for_something_else(self):
+        for change in [lambda _: None, lambda _: "text", lambda _: {self.key: 7}]:
+            self.assertRaises(TypeError, self.table.update, [self.key], change)
+        self.assertRaises(TypeError, self.table.update, self.key, lambda _: {})
+        self.assertRaises(ValueError, self.table.update, [self.key], lambda _: [dht.Add(self.key, version=7)])
+        self.assertIsNone(self.table.get(self.key))
+
+    def test_update_gives_up_after_timeout(self):
+        def interfere(_):
+            self.table.add(self.key)
+            time.sleep(5)
+            return {self.key: "lost"}
+        self.assertRaises(dht.CheckFailed, dht.Table(timeout=5).update, [self.key], interfere)
+        self.assertEqual(self.table[self.key], b"1")
 
     def test_lock_excludes_threads_that_share_it(self):
         lock, outcomes = self.table.lock(self.key, wait=0.1), []
@@ -167,6 +191,17 @@ class AsyncTableTest(unittest.TestCase):
             async with dht.AsyncTable() as table:
                 lock = table.lock(self.id() + "/lock")
                 await asyncio.gather(*(increment(table, lock) for _ in range(5)))
+                return await table.get(self.id())
+        self.assertEqual(asyncio.run(main()), b"xxxxx")
+
+    def test_update_awaits_its_function(self):
+        async def append(records):
+            await asyncio.sleep(0)
+            return {key: (record.text if record else "") + "x" for key, record in records.items()}
+
+        async def main():
+            async with dht.AsyncTable() as table:
+                await asyncio.gather(*(table.update([self.id()], append) for _ in range(5)))
                 return await table.get(self.id())
         self.assertEqual(asyncio.run(main()), b"xxxxx")
 
