@@ -30,6 +30,7 @@ var isNumber = regexp.MustCompile(`^\d+$`)
 func collectFields(into map[string]bool, path string, value any) {
 	switch v := value.(type) {
 	case map[string]any:
+		delete(v, "backlog") // only during a transfer, so whether a run sees it is chance
 		for name, member := range v {
 			if isNumber.MatchString(name) {
 				name = "N" // a replica count

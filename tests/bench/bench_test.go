@@ -32,11 +32,13 @@ func TestPartsPrintTheirTables(t *testing.T) {
 		"feed":     {`until the event arrives +[1-9]`, `events meanwhile +[1-9]`, `client that resumes +[1-9]`},
 		"quiet":    {`PUT beside 2 quiet watches +[1-9].* PUT without watches`, `2 quiet watches, 4 nodes +-?\d`},
 		"expiry":   {`while the keys expire +[1-9]`, `[1-9]\d* keys were read after their expiry: 0 were found`, `memory: \d+ MB`},
+		"txn":      {`PUT with Idempotency-Key +[1-9].* PUT\n`, `transfer, 10,000 accounts +[1-9]`, `ten accounts: [1-9]\d* transfers/s, 0 failed`, `under transfers: the slowest took \d`},
+		"receipts": {`\n +1 +[1-9]\d* +[\d.]+ +0 +[1-9]`},
 		"builds":   {`GET at the primary +[1-9].*  \d\.\d\d, \d`, `a join, for each key +[1-9]`},
 		"idle":     {`peer5 +\d+\.\d\d % of a core`},
 		"growth":   {`\| 3 \| \d+\.\d % \| .* MB \| [1-9]`},
 	}
-	only := []string{"idle", "growth", "wait", "requests", "mixed", "secured", "client", "add", "list", "backup", "join", "failover", "feed", "quiet", "expiry", "builds"}
+	only := []string{"idle", "growth", "wait", "requests", "mixed", "secured", "client", "add", "list", "backup", "join", "failover", "feed", "quiet", "expiry", "builds", "txn", "receipts"}
 	if testing.Short() {
 		only = only[:1]
 	}
@@ -52,7 +54,7 @@ func TestPartsPrintTheirTables(t *testing.T) {
 				ran++
 				t.Run(name, func(t *testing.T) {
 					s, err := parseFlags([]string{"-rounds", "1", "-time", "200ms", "-keys", "1000", "-list-keys", "1000", "-join-keys", "1000", "-failovers", "1", "-idle", "100ms", "-connections", "8", "-waiting", "100", "-feeds", "2", "-feed-nodes", "4", "-nodes", "3",
-						"-expire-keys", "1000", "-expire-within", "3s", "-pairs", "1", "-partitions", "16"})
+						"-expire-keys", "1000", "-expire-within", "3s", "-pairs", "1", "-receipt-time", "1s", "-partitions", "16"})
 					harness.Must(t, err)
 					var out bytes.Buffer
 					p.run(&bench{T: t, settings: s, ctx: t.Context(), out: &out})

@@ -29,6 +29,7 @@ type settings struct {
 	partitions   int
 	expireKeys   int
 	expireWithin time.Duration
+	receiptTime  time.Duration
 	otherProgram string // a build to compare with
 	pairs        int    // of runs, for the part builds
 }
@@ -40,7 +41,7 @@ func parseFlags(args []string) (settings, error) {
 		names = append(names, p.name)
 	}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
-	only := flags.String("only", strings.Join(names[:len(names)-2], ","), "parts to run, separated by commas; there are also builds and peers")
+	only := flags.String("only", strings.Join(names[:len(names)-optionalParts], ","), "parts to run, separated by commas; there are also builds, peers and receipts")
 	flags.IntVar(&s.rounds, "rounds", 3, "rounds of each row; its figures are their medians")
 	flags.DurationVar(&s.roundTime, "time", time.Second, "length of one round of one row")
 	flags.IntVar(&s.connections, "connections", 64, "connections, each with one request in flight")
@@ -57,6 +58,7 @@ func parseFlags(args []string) (settings, error) {
 	flags.IntVar(&s.partitions, "partitions", 1024, "partitions of every cluster")
 	flags.IntVar(&s.expireKeys, "expire-keys", 300_000, "keys with a time to live")
 	flags.DurationVar(&s.expireWithin, "expire-within", 20*time.Second, "time in which all of them expire")
+	flags.DurationVar(&s.receiptTime, "receipt-time", 10*time.Minute, "how long the part receipts writes")
 	flags.StringVar(&s.otherProgram, "other", "", "program that builds compares this one with; none: with itself")
 	flags.IntVar(&s.pairs, "pairs", 20, "pairs of runs in builds")
 	if err := flags.Parse(args); err != nil {
@@ -68,7 +70,7 @@ func parseFlags(args []string) (settings, error) {
 			return s, fmt.Errorf("-only %s: choose from %s", name, strings.Join(names, ","))
 		}
 	}
-	if flags.NArg() > 0 || min(s.rounds, s.connections, s.failovers, s.waiters, s.partitions, s.pairs) < 1 || min(s.roundTime, s.idleTime, s.expireWithin) <= 0 ||
+	if flags.NArg() > 0 || min(s.rounds, s.connections, s.failovers, s.waiters, s.partitions, s.pairs) < 1 || min(s.roundTime, s.idleTime, s.expireWithin, s.receiptTime) <= 0 ||
 		s.maxNodes < growthSizes[0] || min(s.keys, s.listKeys, s.joinKeys, s.expireKeys) < 1000 || s.valueBytes < loadgen.NonceBytes {
 		return s, fmt.Errorf("there are flags only; numbers and times are positive, with at least 1000 keys and %d bytes in a value", loadgen.NonceBytes)
 	}

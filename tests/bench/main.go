@@ -7,8 +7,8 @@
 // cores, whose speed drifts. So the rows of a table take turns in short rounds, and the ratio of two rows is the
 // median of their per-round ratios (table.go). Ratios carry over to other machines much better than absolute figures.
 //
-// Without -only all parts run, except builds and peers. The part builds compares this build with another one.
-// The part peers compares it with etcd, NATS and Redis, which make bench-peers installs.
+// Without -only all parts run, except three. The part builds compares this build with another one. The part peers
+// compares it with etcd, NATS and Redis, which make bench-peers installs. The part receipts takes ten minutes.
 //
 //	go run ./tests/bench size [-only ycsb,operator] [-data 2.7GB] ...
 //
@@ -42,8 +42,12 @@ var parts = []struct {
 	{"client", measureClient}, {"add", measureAdd}, {"batch", measureBatch}, {"list", measureList}, {"backup", measureBackup},
 	{"join", measureJoin}, {"failover", measureFailover}, {"idle", measureIdle}, {"growth", measureGrowth},
 	{"wait", measureLongPoll}, {"feed", measureWatch}, {"quiet", measureQuietWatches}, {"expiry", measureExpiry},
-	{"builds", measureBuilds}, {"peers", measurePeers}, // these two run only if -only names them
+	{"txn", measureTransactions},
+	{"builds", measureBuilds}, {"peers", measurePeers}, {"receipts", measureReceipts},
 }
+
+// optionalParts is how many parts, at the end, run only if -only names them.
+const optionalParts = 3
 
 func main() {
 	if len(os.Args) > 1 && os.Args[1] == bareCommand {

@@ -51,6 +51,11 @@ func measureEtcd(b *bench) {
 	put, get := b.putGetRows(nodes)
 	b.compare("three members, three replicas, fsynced", "etcd", etcdProtocol{}, etcd, put, get)
 
+	txns := b.transferRow("etcd Txn", etcdTxn, manyAccounts, etcd)
+	transfers := b.transferRow("etcd read and Txn", etcdTransfer, manyAccounts, etcd)
+	b.report("the same, two of 10,000 accounts", txns, transfers,
+		b.transferRow("transfer", atomicTransfer, manyAccounts, put.servers, txns, transfers))
+
 	const allKeys = `{"create_request":{"key":"AA==","range_end":"AA=="}}`
 	ours := b.startWatcher("GET", watchURL(nodes[0], "now"), "")
 	ours.awaitSynced(b)
