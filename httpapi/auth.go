@@ -28,8 +28,9 @@ var routePermissions = map[string]struct{ get, change kv.Permission }{
 	"/dht/config":   {kv.AnyToken, kv.Membership},   // /dht/ring shows the settings, too
 	"/dht/forget":   {kv.Membership, kv.Membership},
 	"/dht/recover":  {kv.Membership, kv.Membership},
-	PeerPath:        {kv.Public, kv.Public}, // nodes authenticate each other in the transport
-	otherRoute:      {kv.Public, kv.Public}, // always an error
+	"/dht/backup":   {kv.ReadKeys, kv.ReadKeys}, // of all keys: see kv.Service.Cuts
+	PeerPath:        {kv.Public, kv.Public},     // nodes authenticate each other in the transport
+	otherRoute:      {kv.Public, kv.Public},     // always an error
 }
 
 func permissionFor(route, method string) kv.Permission {

@@ -119,7 +119,9 @@ var routeCases = []struct{ route, method, path, body, good string }{
 	{"/db", "GET", "/db?after=a/&limit=1", "", ""},
 	{"/db", "GET", "/db?partition=1", "", ""},
 	{"/db", "GET", "/db", "", ""},
-	{"/db", "POST", "/db", "", anyToken}, // each line needs a permission of its own
+	{"/db", "POST", "/db", "", anyToken},           // each line needs a permission of its own
+	{"/dht/backup", "POST", "/dht/backup", "", ""}, // it needs read: for all keys
+	{"/dht/backup", "DELETE", "/dht/backup?id=0000000000000001", "", ""},
 	{"/dht/peers", "GET", "/dht/peers", "", anyToken},
 	{"/dht/ring", "GET", "/dht/ring", "", anyToken},
 	{"/dht/ring", "GET", "/dht/ring?key=b", "", anyToken},

@@ -13,6 +13,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
+	"pipelinedht/partition/txn"
 )
 
 // httpError is an error with the status of its response.
@@ -68,6 +69,7 @@ var statuses = []struct {
 	{partition.ErrUnavailable, http.StatusServiceUnavailable, "; try again"},
 	{partition.ErrNotPrimary, http.StatusServiceUnavailable, "; try again"},
 	{partition.ErrOldID, http.StatusServiceUnavailable, "; try again"},
+	{txn.ErrViewLost, http.StatusGone, ""},
 	{ErrJoin, http.StatusBadRequest, ""},
 	{ErrConflict, http.StatusConflict, ""},
 	{ErrNoPeer, http.StatusNotFound, ""},

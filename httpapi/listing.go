@@ -37,7 +37,7 @@ type listHandler struct{ service *kv.Service }
 func (s *listHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery) error {
 	l := q.Listing
 	if q.snapshot {
-		return s.serveSnapshot(w, r, &l)
+		return s.serveSnapshot(w, r, q)
 	}
 	format, err := parseListFormat(r.Header, l.Values)
 	if err != nil {

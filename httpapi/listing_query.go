@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 )
 
 // listQuery has the parameters of GET /db: a listing, count, snapshot or watch.
@@ -18,7 +19,8 @@ type listQuery struct {
 	since string // where a watch resumes; empty if it starts with all existing keys
 	// snapshot asks for all records of one partition at one moment.
 	snapshot bool
-	count    bool // the client wants only the number of keys
+	view     txn.View // of a snapshot that is part of a consistent backup
+	count    bool     // the client wants only the number of keys
 }
 
 // parseListQuery parses the query of GET /db. ring is nil if the node has no partition map yet.
@@ -55,7 +57,10 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			l.watch, ok = parseSwitch(text)
 		case "snapshot":
 			l.snapshot, ok = parseSwitch(text)
-			ok = ok && given.Has("partition") && (len(given) == 2 || len(given) == 3 && given.Has("prefix"))
+			ok = ok && given.Has("partition") && hasOnly(given, "snapshot", "partition", "prefix", "view")
+		case "view":
+			l.view, ok = parseView(text)
+			ok = ok && given.Has("snapshot")
 		case "count":
 			l.count, ok = parseSwitch(text)
 		case "since":
@@ -79,6 +84,16 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 	}
 	l.Values = l.Values || l.watch && given["values"] == nil
 	return l, nil
+}
+
+// hasOnly reports whether a query has no other parameters than these.
+func hasOnly(given url.Values, names ...string) bool {
+	for name := range given {
+		if !slices.Contains(names, name) {
+			return false
+		}
+	}
+	return true
 }
 
 // modeSwitches are the parameters that turn a listing into something else.
@@ -135,7 +150,8 @@ var listingHelp = map[string]string{
 	"values":    "write &values to include values, or leave it out",
 	"limit":     "give an integer of at least 1",
 	"partition": "give the number of a partition; /dht/ring lists them, from 0",
-	"snapshot":  "write partition=N&snapshot, and nothing else but a prefix",
+	"snapshot":  "write partition=N&snapshot, and nothing else but a prefix and a view",
+	"view":      `give one of the "views" of POST /dht/backup, together with partition=N&snapshot`,
 	"count":     "write &count to get the number of keys, or leave it out",
 	watchQuery:  "write &watch to stream changes, or leave it out",
 	"since":     `give now, or the last "id" of a watch, together with &watch`,

@@ -41,7 +41,13 @@ type Page struct {
 	// page may have a successor.
 	Next    []byte
 	Cluster ClusterID // whose keys these are
+	// TxnAge, in a snapshot, is how long ago its node last took part in a transaction of several keys, or NoTxn. It is
+	// 0 if the cluster has no transactions yet.
+	TxnAge time.Duration
 }
+
+// NoTxn is the Page.TxnAge of a node that has seen no transaction since it started.
+const NoTxn time.Duration = 1<<63 - 1
 
 // CommonPrefix returns the common prefix that stands for key; nil: key is listed as it is.
 func (l *Listing) CommonPrefix(key []byte) []byte {

@@ -19,6 +19,8 @@ func backupCommand(p *program) *cobra.Command {
 	f := newFlagGroup("Flags")
 	prefix := f.prefixFlag("back up only the keys that start with `PREFIX`")
 	encoded.addTo(f, "PREFIX")
+	var consistent bool
+	f.BoolVar(&consistent, "consistent", false, "save each transaction whole or not at all")
 	return p.clientCommand(&cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up the whole cluster to a file",
@@ -26,8 +28,13 @@ func backupCommand(p *program) *cobra.Command {
 backup goes to standard output. It is compressed and has a checksum.
 
 Clients can keep writing, and nodes may join or fail meanwhile. FILE appears when the backup is complete.
-Large partitions wait in temporary files beside FILE, or with '-' in TMPDIR.`,
+Large partitions wait in temporary files beside FILE, or with '-' in TMPDIR.
+
+Each partition is saved as of its own moment, so a backup may have half a transaction. With --consistent it has
+none: transactions pause while it starts, and it needs the permission to read all keys. If a node fails
+meanwhile, it begins anew, or with '-' it fails.`,
 		Example: `dht backup today.dht
+dht backup bank.dht --consistent
 dht backup users.dht --prefix users/
 dht restore --check today.dht`,
 		Args: operands(1, 1),
@@ -41,6 +48,10 @@ dht restore --check today.dht`,
 		}}
 		if options.Prefix, err = prefix.decode(nil, encoded); err != nil {
 			return err
+		}
+		options.Consistent, options.SawTransactions = consistent, func() {
+			count.progress.clear()
+			p.warnf("transactions ran meanwhile, so this backup may have parts of some: --consistent prevents that")
 		}
 		c.Waits = p.retryReporter(count.progress)
 		write := func(w io.Writer) (err error) {
@@ -58,7 +69,15 @@ dht restore --check today.dht`,
 			return write(p.stdout)
 		}
 		options.TempDir = filepath.Dir(args[0]) // it has space for a backup, while TMPDIR may be a tmpfs
-		size, err := writeFileAtomic(args[0], write)
+		size, err := writeFileAtomic(args[0], func(file *os.File) error {
+			options.Rewind = func(cause error) error {
+				count.progress.clear()
+				p.warnf("beginning anew: %s", describeError(cause, false))
+				_, err := file.Seek(0, io.SeekStart)
+				return errors.Join(err, file.Truncate(0))
+			}
+			return write(file)
+		})
 		if err != nil {
 			return err
 		}
@@ -69,7 +88,7 @@ dht restore --check today.dht`,
 
 // writeFileAtomic calls write to fill a temporary file, syncs it and renames it to name. On Unix only the owner
 // can read the file.
-func writeFileAtomic(name string, write func(io.Writer) error) (size int64, err error) {
+func writeFileAtomic(name string, write func(*os.File) error) (size int64, err error) {
 	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
 		return 0, fmt.Errorf("%w: %s is not a regular file: give another name, or - for standard output", errUsage, name)
 	}

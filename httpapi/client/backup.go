@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strconv"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -33,6 +35,15 @@ type BackupOptions struct {
 	TempDir string
 	// Progress, if not nil, is called after each partition with the partitions done, their total, and the keys so far.
 	Progress func(partitions, of, keys int)
+	// Consistent makes a backup that has each transaction whole or not at all. Transactions pause while it starts,
+	// usually for milliseconds. It needs the permission to read all keys, also with a Prefix. If a node fails before its
+	// partitions are read, the backup begins anew after Rewind, or fails with ErrViewLost.
+	Consistent bool
+	// Rewind, if not nil, discards all that has been written, so that a Consistent backup can begin anew after cause.
+	// It is called at most three times.
+	Rewind func(cause error) error
+	// SawTransactions, if not nil, is called at the end of a backup that is not Consistent, if transactions ran meanwhile.
+	SawTransactions func()
 }
 
 // Backup writes all data of the cluster to w, in the format that OpenBackup reads, and returns the number of keys.
@@ -44,10 +55,23 @@ func (c *Client) Backup(ctx context.Context, w io.Writer, progress func(partitio
 
 // BackupWith is Backup with options.
 func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOptions) (keys int, err error) {
+	if options.Consistent {
+		return c.backUpConsistently(ctx, w, options)
+	}
 	cluster, err := c.findPrimaries(ctx)
 	if err != nil {
 		return 0, err
 	}
+	b := &backup{BackupOptions: options, cluster: cluster}
+	if keys, err = b.writeTo(ctx, w); err == nil && b.sawTransactions.Load() && options.SawTransactions != nil {
+		options.SawTransactions()
+	}
+	return keys, err
+}
+
+// writeTo reads all partitions, and writes the file.
+func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error) {
+	cluster, options := b.cluster, &b.BackupOptions
 	out, err := newBackupWriter(w)
 	if err != nil {
 		return 0, err
@@ -59,7 +83,7 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	b := backup{BackupOptions: options, cluster: cluster, budget: newSpoolBudget(options.TempDir), jobs: make(chan writeJob)}
+	b.start, b.budget, b.jobs = time.Now(), newSpoolBudget(options.TempDir), make(chan writeJob)
 	go func() {
 		err = b.readAll(ctx)
 		close(b.jobs)
@@ -87,12 +111,16 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 	return keys, out.finish(keys)
 }
 
-// backup is the reading side of BackupWith.
+// backup is one pass over all partitions.
 type backup struct {
 	BackupOptions
 	cluster *primaries
-	budget  *spoolBudget
-	jobs    chan writeJob
+	views   []string // by partition; nil: each is read as it is at that time
+
+	start           time.Time
+	budget          *spoolBudget
+	jobs            chan writeJob
+	sawTransactions atomic.Bool
 }
 
 // writeJob is a stream's request to write one partition to the file.
@@ -128,6 +156,8 @@ func (b *backup) readEach(ctx context.Context, nodes *rotation, partitions <-cha
 		for err := read(ctx, nodes, p); err != nil; err = read(ctx, nodes, p) {
 			if err == errSpoolFull {
 				read = b.readDirectly
+			} else if err == errLevelRose {
+				return err
 			} else if err = nodes.advance(ctx, err); err != nil {
 				return err
 			}
@@ -183,15 +213,28 @@ func (b *backup) readDirectly(ctx context.Context, nodes *rotation, p int) error
 
 // open requests a partition's snapshot from the current node. The caller closes the response.
 func (b *backup) open(ctx context.Context, nodes *rotation, p int) (*snapshotResponse, error) {
-	resp, err := nodes.pick(ctx).snapshot(ctx, p, b.Prefix)
-	if err == nil && (resp.marker.Event != "snapshot" || resp.marker.Cluster != b.cluster.cluster) {
+	view := ""
+	if b.views != nil {
+		view = b.views[p]
+	}
+	resp, err := nodes.pick(ctx).snapshot(ctx, p, b.Prefix, view)
+	switch {
+	case err != nil:
+		return nil, err
+	case resp.marker.Event != "snapshot" || resp.marker.Cluster != b.cluster.cluster:
 		resp.close()
 		return nil, resp.request.fail(errors.New("the node has joined or left a cluster"), false)
+	case b.Consistent && view == "" && resp.lastTxn != "":
+		resp.close()
+		return nil, errLevelRose
 	}
-	return resp, err
+	if age, err := strconv.ParseInt(resp.lastTxn, 10, 64); err == nil && age <= time.Since(b.start).Milliseconds() {
+		b.sawTransactions.Store(true)
+	}
+	return resp, nil
 }
 
-// writeSerially runs write on the goroutine of BackupWith, which owns the file, and returns its error.
+// writeSerially runs write on the goroutine of writeTo, which owns the file, and returns its error.
 func (b *backup) writeSerially(nodes *rotation, write func(io.Writer) (keys int, err error)) error {
 	job, start := writeJob{write, make(chan error)}, time.Now()
 	b.jobs <- job

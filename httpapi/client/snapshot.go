@@ -22,6 +22,9 @@ type snapshotResponse struct {
 	head      []byte // the first line
 	marker    marker // head, parsed
 	keys      int    // records read so far
+	// lastTxn is how many milliseconds ago the primary last took part in a transaction, or "none". It is empty in a
+	// cluster that has no transactions yet, and for a view.
+	lastTxn string
 
 	body      io.Closer
 	in        *bufio.Reader
@@ -31,11 +34,15 @@ type snapshotResponse struct {
 	err       error  // of the last Read
 }
 
-// snapshot requests a point-in-time snapshot of a partition. The caller closes the response.
-func (c *Client) snapshot(ctx context.Context, p int, prefix string) (*snapshotResponse, error) {
+// snapshot requests a point-in-time snapshot of a partition: of the present, or of a view if that is not empty. The caller
+// closes the response.
+func (c *Client) snapshot(ctx context.Context, p int, prefix, view string) (*snapshotResponse, error) {
 	s := &snapshotResponse{partition: p, request: call{method: http.MethodGet, path: "/db", query: "snapshot&partition=" + strconv.Itoa(p)}}
 	if prefix != "" {
 		s.request.query += "&prefix=" + url.QueryEscape(prefix)
+	}
+	if view != "" {
+		s.request.query += "&view=" + url.QueryEscape(view)
 	}
 	ctx, s.idle = withIdleTimeout(ctx, idleTimeout)
 	resp, err := c.do(ctx, s.request)
@@ -46,7 +53,7 @@ func (c *Client) snapshot(ctx context.Context, p int, prefix string) (*snapshotR
 		}
 		return nil, err
 	}
-	s.body, s.in = resp.Body, bufio.NewReader(resp.Body)
+	s.body, s.in, s.lastTxn = resp.Body, bufio.NewReader(resp.Body), resp.Header.Get("DHT-Last-Transaction")
 	head, err := lines.Read(s.in)
 	if s.head = bytes.Clone(head); err == nil {
 		err = json.Unmarshal(s.head, &s.marker)

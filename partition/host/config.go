@@ -51,6 +51,9 @@ type Config struct {
 	// AdmitChunk reports whether a chunk of that size may be stored in a partition's replica. A refused chunk is
 	// dropped, as if the network had lost it. Nil: all are admitted. It is called from any goroutine.
 	AdmitChunk func(m *partition.Map, p partition.ID, bytes int) bool
+	// HasSpareSpace reports whether more is free than clients and repairs may need. Only then does the node keep views
+	// for consistent backups. Nil: always. It is called from any goroutine.
+	HasSpareSpace func() bool
 	// KeepTombstonesUpTo is the number of peers up to which every delete leaves a tombstone and none is swept. A
 	// standalone node that has left a cluster needs the tombstones when it rejoins.
 	KeepTombstonesUpTo int
@@ -90,6 +93,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.UnservedErr == nil {
 		c.UnservedErr = func(partition.ID, time.Duration) error { return nil }
+	}
+	if c.HasSpareSpace == nil {
+		c.HasSpareSpace = func() bool { return true }
 	}
 	if c.MonotonicClock == nil {
 		c.MonotonicClock = BootTime

@@ -17,7 +17,7 @@
 //	key_wait.go         long polls for a key, and the queue for a lock
 //	changefeed.go       long polls for changes under a prefix; changefeed_read.go reads them from the log
 //	listing.go          pages of keys; count.go counts keys; readahead.go caches ranges for both
-//	snapshot.go         point-in-time reads of a partition, for backups
+//	snapshot.go         point-in-time reads of a partition, for backups; snapshot_cut.go: of all, for consistent ones
 //
 // Transactions (package txn has the protocol):
 //
@@ -60,7 +60,7 @@
 //	Host.watchMap, Host.proposeChanges
 //	Host.logOwnHealth, Host.logDrops
 //	Host.tick               10 times a second: drives the core's timers, and enforces timeouts
-//	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, replicas.scrub, replicas.boundCompactedLogs    on timers
+//	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, cuts.sweep, replicas.scrub, replicas.boundCompactedLogs    on timers
 //
 // Close stops them and waits. Each request from another node runs in its own goroutine (Host.Serve). Only small
 // reads in memory and blind writes start in the goroutine that reads the connection (Host.ServeAtOnce).

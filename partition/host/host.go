@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"runtime"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
+	"pipelinedht/partition/txn"
 )
 
 // Host runs one node's replicas in one cluster. Its methods may be called from any goroutine.
@@ -39,6 +41,7 @@ type Host struct {
 	keyWaits    *keyWaits
 	listings    *listings
 	snapshots   *snapshots
+	cuts        *cuts
 	changefeeds *changefeeds
 	replies     *replyMemory
 
@@ -113,6 +116,10 @@ func (h *Host) initHandlers() {
 		primary: h.primary, core: h.core, replicas: h.replicas, ttlClock: h.ttlClock,
 		timeout: cfg.Timeout, pacer: h.pacer, views: make(map[uint64]*openView),
 	}
+	h.cuts = &cuts{
+		snapshots: h.snapshots, core: h.core, replicas: h.replicas,
+		hasSpace: cfg.HasSpareSpace, logger: cfg.Logger, open: make(map[txn.CutID]*cut),
+	}
 	h.changefeeds = &changefeeds{
 		primary: h.primary, core: h.core, store: cfg.Store, replicas: h.replicas,
 		routes: h.Routes, waitForRoutes: h.WaitFor, timeout: cfg.Timeout,
@@ -157,6 +164,7 @@ func (h *Host) start() {
 		every(pruneInterval, h.expirer.pruneIndex),
 		every(sweepInterval, h.sweeper.sweep),
 		every(receiptSweepInterval, h.receipts.sweep),
+		every(cutSweepInterval, h.cuts.sweep),
 		every(scrubInterval, h.replicas.scrub),
 		every(logBoundInterval, h.replicas.boundCompactedLogs),
 	} {
@@ -170,7 +178,7 @@ func (h *Host) start() {
 func (h *Host) Close() error {
 	h.stop("the node stops")
 	h.wg.Wait()
-	return h.snapshots.close()
+	return errors.Join(h.snapshots.close(), h.cuts.close())
 }
 
 // stop makes the Host refuse all new input, and fails all waiting operations.

@@ -39,6 +39,8 @@ func maxResponseBytes(req rpc.Call) (maxBytes int) {
 	switch req := req.(type) {
 	case *rpc.Read:
 		maxBytes = req.MaxBytes
+	case *rpc.CutPage:
+		maxBytes = req.MaxBytes
 	case *rpc.SnapshotPage:
 		maxBytes = req.MaxBytes
 	}

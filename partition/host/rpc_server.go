@@ -37,6 +37,7 @@ func (h *Host) Execute(caller rpc.Caller, req rpc.Call) (err error) {
 		for _, s := range req.Steps {
 			h.pacer.wrote(opBytes(&s.Line.Op))
 		}
+		h.snapshots.recordSteps(req.Steps)
 		err = h.primary.steps(caller, routes, req.Steps)
 	case *rpc.Running:
 		req.Running = h.IsRunning(req.Attempt)
@@ -48,6 +49,10 @@ func (h *Host) Execute(caller rpc.Caller, req rpc.Call) (err error) {
 		err = h.listings.count(caller, routes, req)
 	case *rpc.SnapshotPage:
 		err = h.snapshots.servePage(caller, routes, req)
+	case *rpc.CutStep:
+		err = h.cuts.step(caller, routes, req)
+	case *rpc.CutPage:
+		err = h.cuts.servePage(caller, req)
 	case *rpc.Poll:
 		err = h.changefeeds.poll(caller, routes, req)
 	case *rpc.Progress:

@@ -5,12 +5,15 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/txn"
 )
 
 const (
@@ -38,8 +41,7 @@ var errNoView = fmt.Errorf("%w: the primary has changed, or the backup has not r
 //	                        "partition 7, view 81, after K"       ->
 //	                        <-  the last records                      and closes it
 //
-// This is the only state that a node keeps for another node between two requests. A new primary does not know the view.
-// Then the read fails, and the client must start the partition again.
+// A new primary does not know the view. Then the read fails, and the client must start the partition again.
 type snapshots struct {
 	primary  *primary
 	core     *lockedCore
@@ -47,6 +49,7 @@ type snapshots struct {
 	ttlClock *ttlClock
 	timeout  time.Duration // Config.Timeout
 	pacer    *pacer
+	lastTxn  atomic.Int64 // a health.Instant, or 0: see recordSteps
 
 	mu    sync.Mutex           // guards views
 	views map[uint64]*openView // those that wait for the next page, by ID; nil: closed
@@ -80,7 +83,7 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 		ss.replicas.reportDamage(req.Partition, v.slot, err)
 		return errors.Join(fmt.Errorf("%w: %v", partition.ErrUnavailable, err), v.Close())
 	}
-	if last {
+	if req.TxnAge = ss.txnAge(); last {
 		req.View = 0
 		return v.Close()
 	}
@@ -98,19 +101,46 @@ func (ss *snapshots) open(caller rpc.Caller, routes *router.Routes, p partition.
 	v := &openView{replicaView: ss.replicas.view(p), idleBudget: viewGracePeriod}
 	v.from, v.to = keys.from, keys.to
 	pending, err := ss.core.pending(routes, p, nil, nil, ss.core.clock())
-	for _, key := range pending {
-		if err != nil {
-			break
-		}
-		var res partition.Result
-		if res, err = ss.primary.readCommitted(caller, routes, p, key, 0); err == nil {
-			err = res.Close()
-		}
+	if err == nil {
+		err = ss.awaitCommits(caller, routes, p, pending)
 	}
 	if err != nil {
 		return nil, errors.Join(err, v.Close())
 	}
 	return v, nil
+}
+
+// awaitCommits waits until the pending writes of some keys are committed.
+func (ss *snapshots) awaitCommits(caller rpc.Caller, routes *router.Routes, p partition.ID, keys [][]byte) error {
+	for _, key := range keys {
+		res, err := ss.primary.readCommitted(caller, routes, p, key, 0)
+		if err == nil {
+			err = res.Close()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// recordSteps notes the time if steps belong to a transaction of several keys, which plain snapshots may tear.
+func (ss *snapshots) recordSteps(steps []*txn.Step) {
+	if s := steps[0]; s.Kind == txn.Prepare || s.Kind == txn.Resolve || len(s.Receipt.Partitions) > 0 {
+		ss.lastTxn.Store(int64(ss.core.clock()))
+	}
+}
+
+// txnAge returns partition.Page.TxnAge.
+func (ss *snapshots) txnAge() time.Duration {
+	last := health.Instant(ss.lastTxn.Load())
+	switch {
+	case ss.replicas.currentMap().Level < partition.TxnLevel:
+		return 0
+	case last == 0:
+		return partition.NoTxn
+	}
+	return max(ss.core.clock().Sub(last), 1)
 }
 
 // read reads the next records of a view into req. It skips expired values, because a read of the key would delete them.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 )
 
 // Snapshot reads the records that one partition had at one moment. Backups are made of these.
@@ -12,6 +13,8 @@ type Snapshot struct {
 	Loader
 	partition partition.ID
 	prefix    []byte
+	// View, if it is set before Read, selects the moment of a consistent cut (Service.Cuts) in place of the present.
+	View txn.View
 }
 
 // Snapshot admits a snapshot of the keys with a prefix in one partition. The caller closes it, once.
@@ -22,7 +25,7 @@ func (s *Service) Snapshot(c Caller, p partition.ID, prefix []byte) (*Snapshot, 
 	if !s.largeScans.TryAcquire(1) {
 		return nil, fmt.Errorf("%w: this node has reached its limit of large listings", partition.ErrUnavailable)
 	}
-	return &Snapshot{Loader{s}, p, prefix}, nil
+	return &Snapshot{Loader: Loader{s}, partition: p, prefix: prefix}, nil
 }
 
 // Read calls f with all records, a few at a time, and at least once. After an error, f has not received all.
@@ -41,6 +44,12 @@ func (sn *Snapshot) Read(ctx context.Context, onLarge func(bool), f func(partiti
 			onLarge(false)
 			s.memory.Release(size)
 		}, nil
+	}
+	if sn.View != (txn.View{}) {
+		if table, ok := s.table.(Cutter); ok {
+			return table.ReadCut(ctx, sn.View, sn.partition, sn.prefix, reserve, f)
+		}
+		return errNoCutter
 	}
 	if len(sn.prefix) == 0 {
 		return s.table.Snapshot(ctx, sn.partition, reserve, f)

@@ -27,15 +27,28 @@ const snapshotPrefixLevel partition.Level = 4
 func (r *Router) SnapshotOf(
 	ctx context.Context, p partition.ID, prefix []byte, reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
 ) error {
-	req := rpc.SnapshotPage{Partition: p, MaxBytes: rpc.SnapshotPageBytes}
+	req := rpc.SnapshotPage{Partition: p}
 	if m := r.Map(); m != nil && m.Level >= snapshotPrefixLevel {
 		req.Prefix = prefix
 	}
 	isUnwanted := func(item partition.Listed) bool { return !bytes.HasPrefix(item.Key, prefix) } // older primaries send all keys
+	fetch := func() (partition.ClusterID, error) {
+		cluster, err := r.readSnapshotPage(ctx, &req)
+		req.Items = slices.DeleteFunc(req.Items, isUnwanted)
+		return cluster, err
+	}
+	return readPages(&req, fetch, reserve, f)
+}
+
+// readPages passes all pages of a view to f. fetch reads the next one into req.
+func readPages(
+	req *rpc.SnapshotPage, fetch func() (partition.ClusterID, error),
+	reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
+) error {
 	release := func() {}
 	defer func() { release() }()
-	for {
-		cluster, err := r.readSnapshotPage(ctx, &req)
+	for req.MaxBytes = rpc.SnapshotPageBytes; ; {
+		cluster, err := fetch()
 		if err != nil {
 			return err
 		}
@@ -46,7 +59,7 @@ func (r *Router) SnapshotOf(
 			req.MaxBytes = req.NeededBytes
 			continue
 		}
-		if err := f(partition.Page{Items: slices.DeleteFunc(req.Items, isUnwanted), Cluster: cluster}); err != nil || req.View == 0 {
+		if err := f(partition.Page{Items: req.Items, Cluster: cluster, TxnAge: req.TxnAge}); err != nil || req.View == 0 {
 			return err
 		}
 		release()

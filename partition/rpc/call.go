@@ -70,6 +70,10 @@ func newCall(opcode byte) Call {
 		return new(Running)
 	case 'o':
 		return new(OldestIntents)
+	case 'k':
+		return new(CutStep)
+	case 'v':
+		return new(CutPage)
 	}
 	return nil
 }

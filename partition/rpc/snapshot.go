@@ -1,6 +1,8 @@
 package rpc
 
 import (
+	"time"
+
 	"pipelinedht/partition"
 	"pipelinedht/partition/wire"
 )
@@ -21,6 +23,7 @@ type SnapshotPage struct {
 	// Response only:
 	NeededBytes int // if not 0, the size of the next value, which exceeds MaxBytes: retry with this as MaxBytes
 	Items       []partition.Listed
+	TxnAge      time.Duration // as in partition.Page; not 0 only from partition.TxnLevel on
 }
 
 func (q *SnapshotPage) opcode() byte { return 's' }
@@ -47,5 +50,8 @@ func (q *SnapshotPage) response(c *wire.Coder) {
 	for i := range q.Items {
 		var unused bool
 		codeListed(c, &unused, &q.Items[i])
+	}
+	if c.Optional(q.TxnAge != 0) {
+		wire.Number(c, &q.TxnAge)
 	}
 }

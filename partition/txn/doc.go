@@ -49,4 +49,5 @@
 //	coordinator.go    executes a request; settle.go finishes one whose coordinator is gone
 //	step.go           the messages to primaries
 //	keys.go           the hidden keys of intents and receipts; records.go: their values
+//	cut.go            views of all partitions without half a transaction, for backups
 package txn

@@ -23,6 +23,7 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 		Host: host.Config{
 			Store: n.store, MonotonicClock: n.cfg.MonotonicClock, TrustedWallClock: n.clock.Now, RawWallClock: n.cfg.RawWallClock, Timeout: requestTimeout,
 			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, AdmitChunk: n.space.admits(r.Node), Fatal: n.fail,
+			HasSpareSpace: n.space.hasHeadroom,
 		},
 		Net:            transport.Config{Credentials: n.security.credentials, Dial: n.cfg.Dial},
 		Logger:         n.log,

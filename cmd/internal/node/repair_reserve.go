@@ -86,6 +86,12 @@ func (sm *spaceManager) headroom() (bytes int64, bounded bool) {
 	return int64(min(free, math.MaxInt64/2)) - int64(s.Reserve) - sm.repairReserve.Load(), true
 }
 
+// hasHeadroom is host.Config.HasSpareSpace.
+func (sm *spaceManager) hasHeadroom() bool {
+	room, bounded := sm.headroom()
+	return !bounded || room > 0
+}
+
 // admits returns host.Config.AdmitChunk for the membership with this id. A replica that has been in sync always
 // catches up.
 func (sm *spaceManager) admits(self partition.NodeID) func(*partition.Map, partition.ID, int) bool {

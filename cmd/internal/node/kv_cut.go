@@ -1,0 +1,49 @@
+package node
+
+import (
+	"context"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
+	"pipelinedht/partition/txn"
+)
+
+// A join or leave does not wait for a consistent backup, which loses its views then.
+var _ kv.Cutter = (*table)(nil)
+
+func (t *table) OpenCut(ctx context.Context) (txn.Cut, error) {
+	mbr, err := t.enterImported(ctx)
+	if err != nil {
+		return txn.Cut{}, err
+	}
+	return mbr.Host().OpenCut(ctx)
+}
+
+func (t *table) RenewCut(ctx context.Context, id txn.CutID) error {
+	mbr, err := t.enter(ctx, nil)
+	if err == nil {
+		t.gate.leave()
+		mbr.Host().RenewCut(ctx, id)
+	}
+	return err
+}
+
+func (t *table) ReleaseCut(ctx context.Context, id txn.CutID) error {
+	mbr, err := t.enter(ctx, nil)
+	if err == nil {
+		t.gate.leave()
+		mbr.Host().ReleaseCut(ctx, id)
+	}
+	return err
+}
+
+func (t *table) ReadCut(
+	ctx context.Context, view txn.View, p partition.ID, prefix []byte, reserve func(bytes int) (func(), error), f func(partition.Page) error,
+) error {
+	mbr, err := t.enter(ctx, nil)
+	if err != nil {
+		return err
+	}
+	t.gate.leave()
+	return mbr.Host().ReadCut(ctx, view, p, prefix, reserve, f)
+}

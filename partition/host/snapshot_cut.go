@@ -1,0 +1,359 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/replica"
+	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/txn"
+)
+
+// This file is a primary's side of a consistent cut. cut.go in package txn has the protocol, and why it is right.
+
+const (
+	// maxPause ends a pause, or a reservation, whose coordinator is gone. It is half of DefaultTimeout, so transactions
+	// wait and do not fail. An intent of a dead coordinator takes about 1.5 s to settle.
+	maxPause = 5 * time.Second
+	// After a pause, a node takes no other for restFactor times as long, and at least for minRest. So whatever clients
+	// request, transactions have three quarters of the time, in stretches that are long enough to finish.
+	restFactor = 3
+	minRest    = time.Second
+	// drainInterval is how often a paused node looks for intents.
+	drainInterval = 2 * time.Millisecond
+
+	// maxCuts limits the cuts of a node. A further one evicts one that has been idle for cutEvictableAfter, or is refused.
+	maxCuts           = 4
+	cutEvictableAfter = time.Minute
+	// cutIdleTimeout is how long a cut stays open without being read or renewed.
+	cutIdleTimeout = 10 * time.Minute
+	// cutSweepInterval is how often cuts are checked against these timeouts, and against the free space.
+	cutSweepInterval = 100 * time.Millisecond
+)
+
+// Why a node does not have a cut. Each follows the node's name in an error.
+const (
+	lostUnknown  = "does not have it: it has restarted, or the backup has ended"
+	lostIdle     = "has closed it, because the backup has not read on for too long"
+	lostForSpace = "has closed it, because it is low on space"
+)
+
+var (
+	errCutStarting = fmt.Errorf("%w: another consistent backup is starting", partition.ErrUnavailable)
+	errCutResting  = fmt.Errorf("%w: transactions have just paused for a consistent backup", partition.ErrUnavailable)
+	errTooManyCuts = fmt.Errorf("%w: %d consistent backups are running already", partition.ErrUnavailable, maxCuts)
+	errCutNoSpace  = fmt.Errorf("%w: a consistent backup keeps overwritten values, and only the reserves are free; "+
+		"make space, or take a plain backup", partition.ErrNoSpace)
+	errCutTooLate = fmt.Errorf("%w: the consistent backup could not start within %v", partition.ErrUnavailable, maxPause)
+	errIntents    = fmt.Errorf("%w: a transaction is not decided yet", partition.ErrUnavailable)
+)
+
+// cuts holds this node's parts of consistent cuts.
+//
+// A view on disk pins all that is overwritten in the whole store, which in a long backup may be more than is free. So
+// the views go as soon as the free space is down to the reserves, before a repair or a client would be refused.
+type cuts struct {
+	snapshots *snapshots
+	core      *lockedCore
+	replicas  *replicas
+	hasSpace  func() bool // Config.HasSpareSpace
+	logger    *slog.Logger
+
+	mu        sync.Mutex // guards the fields below, and cut.lastUsed; taken before lockedCore.mu
+	starting  *startingCut
+	restUntil time.Time
+	open      map[txn.CutID]*cut // nil: closed
+	dropped   []droppedCut       // the last maxCuts that this node has closed by itself
+}
+
+// startingCut is a cut between Reserve and Open. A node has at most one.
+type startingCut struct {
+	id         txn.CutID
+	routes     *router.Routes // has the terms that must last
+	partitions []partition.ID
+	since      time.Time      // of the reservation, and then of the pause
+	pauseEnd   health.Instant // 0 before the pause
+}
+
+// cut is the views of an open cut.
+type cut struct {
+	lastUsed time.Time
+
+	mu    sync.RWMutex                 // held for reading while a page is read
+	views map[partition.ID]replicaView // nil: closed
+}
+
+type droppedCut struct {
+	id  txn.CutID
+	why string
+}
+
+// step executes an rpc.CutStep. After an error the coordinator releases the cut.
+func (cs *cuts) step(caller rpc.Caller, routes *router.Routes, req *rpc.CutStep) error {
+	switch req.Kind {
+	case rpc.ReserveCut:
+		return cs.reserve(routes, req)
+	case rpc.PauseCut:
+		return cs.pause(caller.Client, req.Cut)
+	case rpc.OpenCut:
+		return cs.openViews(caller, req.Cut)
+	case rpc.RenewCut:
+		cs.use(req.Cut)
+		return nil
+	}
+	return cs.release(req.Cut)
+}
+
+func (cs *cuts) reserve(routes *router.Routes, req *rpc.CutStep) error {
+	if err := routes.CheckPartitions(req.Partitions...); err != nil {
+		return err
+	}
+	s := &startingCut{id: req.Cut, routes: routes, partitions: req.Partitions, since: time.Now()}
+	if err := cs.checkDrained(s); err != nil && err != errIntents {
+		return err
+	}
+	if !cs.hasSpace() {
+		return errCutNoSpace
+	}
+	cs.dropWhere(lostIdle, func(c *cut) bool { return len(cs.open) >= maxCuts && time.Since(c.lastUsed) >= cutEvictableAfter })
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	switch {
+	case cs.starting != nil:
+		return errCutStarting
+	case len(cs.open) >= maxCuts:
+		return errTooManyCuts
+	case time.Now().Before(cs.restUntil):
+		return errCutResting
+	}
+	cs.starting = s
+	return nil
+}
+
+// checkDrained returns nil if this node serves the partitions in their terms, with leases, and they have no intents.
+func (cs *cuts) checkDrained(s *startingCut) error {
+	now := cs.core.clock()
+	return cs.core.query(func(core *replica.Node) (result error) {
+		for _, p := range s.partitions {
+			oldest, err := core.OldestIntent(p, s.routes.Table[p].Term, now)
+			if err != nil {
+				return err
+			}
+			if oldest != replica.NoIntent {
+				result = errIntents
+			}
+		}
+		return result
+	})
+}
+
+// pause pauses transactions, and waits until the intents are gone.
+func (cs *cuts) pause(ctx context.Context, id txn.CutID) error {
+	cs.mu.Lock()
+	s := cs.startingLocked(id)
+	if s != nil && s.pauseEnd == 0 {
+		s.since = time.Now()
+		cs.core.do(func(core *replica.Node, now health.Instant) {
+			s.pauseEnd = now.Add(maxPause)
+			core.PauseTransactions(s.pauseEnd)
+		})
+	}
+	cs.mu.Unlock()
+	if s == nil {
+		return errCutTooLate
+	}
+	for {
+		err := cs.checkDrained(s)
+		if err != errIntents || ctx.Err() != nil || !cs.isStarting(id) {
+			return err
+		}
+		sleep(ctx, drainInterval)
+	}
+}
+
+func (cs *cuts) isStarting(id txn.CutID) bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return cs.startingLocked(id) != nil
+}
+
+func (cs *cuts) startingLocked(id txn.CutID) *startingCut {
+	if cs.starting == nil || cs.starting.id != id {
+		return nil
+	}
+	return cs.starting
+}
+
+// resumeLocked ends the reservation, and the pause if there is one.
+func (cs *cuts) resumeLocked() {
+	if s := cs.starting; s.pauseEnd != 0 {
+		cs.core.do(func(core *replica.Node, _ health.Instant) { core.PauseTransactions(0) })
+		cs.restUntil = time.Now().Add(max(restFactor*min(time.Since(s.since), maxPause), minRest))
+	}
+	cs.starting = nil
+}
+
+// openViews opens the views and ends the pause. Then it waits for the uncommitted writes that they may contain, which a
+// failover would undo.
+func (cs *cuts) openViews(caller rpc.Caller, id txn.CutID) error {
+	s, err := cs.openAndResume(id)
+	if err != nil {
+		return err
+	}
+	pending, now := make([][][]byte, len(s.partitions)), cs.core.clock()
+	for i, p := range s.partitions { // all at once, so that they commit while the first is waited for
+		if pending[i], err = cs.core.pending(s.routes, p, nil, nil, now); err != nil {
+			return err
+		}
+	}
+	for i, p := range s.partitions {
+		if err := cs.snapshots.awaitCommits(caller, s.routes, p, pending[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (cs *cuts) openAndResume(id txn.CutID) (*startingCut, error) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	s := cs.startingLocked(id)
+	if s == nil || cs.open == nil {
+		return nil, errCutTooLate
+	}
+	defer cs.resumeLocked()
+	c := &cut{lastUsed: time.Now(), views: make(map[partition.ID]replicaView, len(s.partitions))}
+	for _, p := range s.partitions {
+		c.views[p] = cs.replicas.view(p)
+	}
+	err := cs.checkDrained(s)
+	if err == nil && cs.core.clock() >= s.pauseEnd { // by the clock with which the core has refused steps
+		err = errCutTooLate
+	}
+	if err != nil {
+		return nil, errors.Join(err, c.close())
+	}
+	cs.open[id] = c
+	return s, nil
+}
+
+// use returns an open cut, which is then not idle, or else why there is none.
+func (cs *cuts) use(id txn.CutID) (c *cut, lost string) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if c = cs.open[id]; c != nil {
+		c.lastUsed = time.Now()
+		return c, ""
+	}
+	if i := slices.IndexFunc(cs.dropped, func(d droppedCut) bool { return d.id == id }); i >= 0 {
+		return nil, cs.dropped[i].why
+	}
+	return nil, lostUnknown
+}
+
+// servePage waits for the pacer, and reads the next page into req.
+func (cs *cuts) servePage(caller rpc.Caller, req *rpc.CutPage) error {
+	ss := cs.snapshots
+	pace(ss.pacer, caller, ss.timeout)
+	c, lost := cs.use(req.Cut)
+	if c == nil {
+		req.Lost = []byte(lost)
+		return nil
+	}
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	view, ok := c.views[req.Partition]
+	if !ok {
+		req.Lost = []byte(lostUnknown)
+		return nil
+	}
+	view.from, view.to = req.Prefix, (&partition.Listing{Prefix: req.Prefix}).End()
+	last, err := ss.read(&openView{replicaView: view}, &req.SnapshotPage)
+	if err != nil {
+		cs.replicas.reportDamage(req.Partition, view.slot, err)
+		return fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
+	}
+	if req.View = uint64(req.Cut); last {
+		req.View = 0
+	}
+	return nil
+}
+
+func (cs *cuts) release(id txn.CutID) error {
+	cs.mu.Lock()
+	if cs.startingLocked(id) != nil {
+		cs.resumeLocked()
+	}
+	c := cs.open[id]
+	delete(cs.open, id)
+	cs.mu.Unlock()
+	if c == nil {
+		return nil
+	}
+	return c.close()
+}
+
+// sweep ends what coordinators and readers have abandoned, and closes all cuts if space is low.
+func (cs *cuts) sweep(context.Context) {
+	cs.mu.Lock()
+	if cs.starting != nil && time.Since(cs.starting.since) >= maxPause {
+		cs.resumeLocked()
+	}
+	anyOpen := len(cs.open) > 0
+	cs.mu.Unlock()
+	if anyOpen && !cs.hasSpace() {
+		cs.dropWhere(lostForSpace, func(*cut) bool { return true })
+	}
+	cs.dropWhere(lostIdle, func(c *cut) bool { return time.Since(c.lastUsed) >= cutIdleTimeout })
+}
+
+// dropWhere closes the cuts that match, and remembers why. It calls match under cs.mu.
+func (cs *cuts) dropWhere(why string, match func(*cut) bool) {
+	var matched []*cut
+	cs.mu.Lock()
+	for id, c := range cs.open {
+		if match(c) {
+			delete(cs.open, id)
+			matched = append(matched, c)
+			cs.dropped = append(cs.dropped[max(len(cs.dropped)+1-maxCuts, 0):], droppedCut{id, why})
+		}
+	}
+	cs.mu.Unlock()
+	for _, c := range matched {
+		cs.logger.Warn("a consistent backup has lost its view: this node " + why)
+		if err := c.close(); err != nil {
+			cs.logger.Error("cannot close a view", "error", err)
+		}
+	}
+}
+
+// close closes all cuts, and refuses new ones.
+func (cs *cuts) close() (err error) {
+	cs.mu.Lock()
+	open := cs.open
+	cs.open = nil
+	cs.mu.Unlock()
+	for _, c := range open {
+		err = errors.Join(err, c.close())
+	}
+	return err
+}
+
+// close waits for the pages that are being read.
+func (c *cut) close() (err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, view := range c.views {
+		err = errors.Join(err, view.Close())
+	}
+	c.views = nil
+	return err
+}

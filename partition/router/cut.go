@@ -1,0 +1,170 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/txn"
+)
+
+// This file is the coordinator's side of a consistent cut: see cut.go in package txn.
+
+const (
+	// notifyTimeout is how long a node may take to renew or release a cut. One that misses it has timeouts of its own.
+	notifyTimeout = 2 * time.Second
+	// maxCutJitter spreads the attempts of backups that start together, each of which would reserve some of the nodes.
+	maxCutJitter = 100 * time.Millisecond
+)
+
+// OpenCut opens a consistent cut. The caller renews it while it reads, and then releases it.
+func (r *Router) OpenCut(ctx context.Context) (txn.Cut, error) {
+	retry := r.newRetrier(ctx)
+	for {
+		routes, err := retry.routes()
+		if err != nil {
+			return txn.Cut{}, err
+		}
+		if err := routes.needLevel(partition.TxnLevel); err != nil {
+			return txn.Cut{}, err
+		}
+		cut, failedAt, err := r.tryCut(ctx, routes)
+		if err == nil || errors.Is(err, partition.ErrNoSpace) {
+			return cut, err
+		}
+		if !retry.shouldRetry(routes, failedAt, err) {
+			return txn.Cut{}, retry.finalError(partition.ErrUnavailable)
+		}
+		time.Sleep(rand.N(maxCutJitter))
+	}
+}
+
+// tryCut makes one attempt. After an error no transaction waits for it, except at nodes that cannot be reached.
+func (r *Router) tryCut(ctx context.Context, routes *Routes) (cut txn.Cut, failedAt partition.ID, err error) {
+	for _, peer := range routes.Peers {
+		if peer.Importing { // an import brings the keys of the node's earlier transactions one by one
+			return cut, 0, fmt.Errorf("%w: node %s still imports the data that it has joined with", partition.ErrUnavailable, peer.Name)
+		}
+	}
+	cut.ID = txn.CutID(rand.Uint64() | 1)
+	all := make([]partition.ID, len(routes.Table))
+	for p, row := range routes.Table {
+		all[p], cut.Holders = partition.ID(p), append(cut.Holders, row.Primary)
+	}
+	byPrimary := routes.byPrimary(all)
+	for _, kind := range []rpc.CutStepKind{rpc.ReserveCut, rpc.PauseCut, rpc.OpenCut} {
+		var first sync.Once
+		round, roundCtx := errgroup.WithContext(ctx)
+		for _, partitions := range byPrimary {
+			// After an error the other calls are cancelled, to end the pause. A reservation delays no transaction, and if
+			// the release overtook it, it would block the next attempt.
+			step, caller := &rpc.CutStep{Kind: kind, Cut: cut.ID}, rpc.NewCaller(roundCtx)
+			if kind == rpc.ReserveCut {
+				step.Partitions, caller.Client = partitions, ctx
+			}
+			round.Go(func() error {
+				p := partitions[0]
+				callErr := r.call(caller, routes, p, step)
+				if callErr != nil {
+					first.Do(func() { failedAt, err = p, fmt.Errorf("node %s: %w", routes.primaryName(p), callErr) })
+				}
+				return callErr
+			})
+		}
+		if round.Wait() != nil {
+			r.ReleaseCut(ctx, cut.ID)
+			return txn.Cut{}, failedAt, err
+		}
+	}
+	return cut, 0, nil
+}
+
+// RenewCut tells all nodes that a cut is still being read.
+func (r *Router) RenewCut(ctx context.Context, id txn.CutID) { r.notifyAll(ctx, rpc.RenewCut, id) }
+
+// ReleaseCut closes the views of a cut, even if ctx is done.
+func (r *Router) ReleaseCut(ctx context.Context, id txn.CutID) {
+	r.notifyAll(context.WithoutCancel(ctx), rpc.ReleaseCut, id)
+}
+
+// notifyAll sends a step to all nodes, since those that were primaries at the cut may be so no longer. It ignores
+// errors: whether a view is still there shows when it is read.
+func (r *Router) notifyAll(ctx context.Context, kind rpc.CutStepKind, id txn.CutID) {
+	routes := r.Routes()
+	if routes.Map == nil || routes.Level < partition.TxnLevel {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, peer := range routes.Peers {
+		wg.Go(func() { _ = r.callNode(rpc.NewCaller(ctx), peer.ID, &rpc.CutStep{Kind: kind, Cut: id}) })
+	}
+	wg.Wait()
+}
+
+// callNode makes one attempt at a request for a certain node, whatever its role.
+func (r *Router) callNode(caller rpc.Caller, to partition.NodeID, req rpc.Call) error {
+	if to == r.cfg.Self {
+		return r.cfg.Local.Execute(caller, req)
+	}
+	ctx, cancel := caller.WithTimeout(r.cfg.Timeout)
+	defer cancel()
+	resp, err := r.send(ctx, to, req)
+	if err != nil {
+		return err
+	}
+	return rpc.DecodeResponse(req, resp)
+}
+
+// ReadCut is SnapshotOf for a partition's view in a cut. It may be repeated, unless it has returned txn.ErrViewLost.
+func (r *Router) ReadCut(
+	ctx context.Context, view txn.View, p partition.ID, prefix []byte,
+	reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
+) error {
+	req := rpc.SnapshotPage{Partition: p, Prefix: prefix}
+	return readPages(&req, func() (partition.ClusterID, error) { return r.readCutPage(ctx, view, &req) }, reserve, f)
+}
+
+// readCutPage fetches the next page from the holder of a view.
+func (r *Router) readCutPage(ctx context.Context, view txn.View, req *rpc.SnapshotPage) (partition.ClusterID, error) {
+	retry := r.newRetrier(ctx)
+	for {
+		routes, err := retry.routes()
+		if err != nil {
+			return 0, err
+		}
+		if err := routes.needLevel(partition.TxnLevel); err != nil {
+			return 0, err
+		}
+		holder, ok := routes.Peer(view.Holder)
+		if !ok {
+			return 0, fmt.Errorf("%w: the node that had it is not in this cluster", txn.ErrViewLost)
+		}
+		resp := rpc.CutPage{SnapshotPage: *req, Cut: view.Cut}
+		switch err = r.callNode(retry.Caller, holder.ID, &resp); {
+		case err == nil && len(resp.Lost) > 0:
+			return 0, fmt.Errorf("%w: node %s %s", txn.ErrViewLost, holder.Name, resp.Lost)
+		case err == nil:
+			*req = resp.SnapshotPage
+			return routes.Cluster, nil
+		case ctx.Err() == nil && r.isDown(holder.ID):
+			return 0, fmt.Errorf("%w: node %s is down", txn.ErrViewLost, holder.Name)
+		case !retry.shouldRetry(routes, req.Partition, fmt.Errorf("node %s: %w", holder.Name, err)):
+			return 0, retry.finalError(partition.ErrUnavailable)
+		}
+	}
+}
+
+// isDown reports whether the latest map shows a node as failed.
+func (r *Router) isDown(id partition.NodeID) bool {
+	peer, _ := r.Map().Peer(id)
+	return peer.State == partition.Down || peer.State == partition.Replaced || peer.Silent
+}

@@ -1,0 +1,65 @@
+package rpc
+
+import (
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+	"pipelinedht/partition/wire"
+)
+
+// The RPCs of consistent backups: see cut.go in package txn. They need partition.TxnLevel.
+
+// CutStepKind says what a CutStep does.
+type CutStepKind uint8
+
+const (
+	ReserveCut CutStepKind = iota + 1
+	PauseCut
+	OpenCut
+	RenewCut   // keeps the views from being closed as idle
+	ReleaseCut // ends the pause, or closes the views
+)
+
+// CutStep takes a node's part of a cut one step further.
+type CutStep struct {
+	Kind       CutStepKind
+	Cut        txn.CutID
+	Partitions []partition.ID // for ReserveCut: those that the node is to hold, ascending
+}
+
+func (q *CutStep) opcode() byte { return 'k' }
+
+// Lane implements Call. Transactions wait for a CutStep, so it must not queue behind transfers.
+func (q *CutStep) Lane() (lane partition.Lane, longPoll bool) { return partition.Small, false }
+
+func (q *CutStep) request(c *wire.Coder) {
+	wire.Byte(c, &q.Kind)
+	c.Check(q.Kind >= ReserveCut && q.Kind <= ReleaseCut)
+	wire.Number(c, &q.Cut)
+	codePartitions(c, &q.Partitions)
+}
+
+func (q *CutStep) response(*wire.Coder) {}
+
+// CutPage is SnapshotPage for a view of a cut. That is open already, and has no state of its reader. So every request
+// has Prefix and After, and may be retried. View is only in the response, where 0 marks the last page.
+type CutPage struct {
+	SnapshotPage
+	Cut txn.CutID
+
+	Lost []byte // if not empty, why the node does not have the view
+}
+
+func (q *CutPage) opcode() byte { return 'v' }
+
+func (q *CutPage) request(c *wire.Coder) {
+	wire.Number(c, &q.Cut)
+	wire.Number(c, &q.Partition)
+	wire.Number(c, &q.MaxBytes)
+	c.Bytes(&q.Prefix)
+	c.Rest(&q.After)
+}
+
+func (q *CutPage) response(c *wire.Coder) {
+	c.Bytes(&q.Lost)
+	q.SnapshotPage.response(c)
+}

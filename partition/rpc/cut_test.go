@@ -1,0 +1,39 @@
+package rpc
+
+import (
+	"reflect"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+func TestCutRequestsKeepEveryField(t *testing.T) {
+	for _, want := range []Call{
+		&CutStep{Kind: ReserveCut, Cut: 1<<63 | 1, Partitions: []partition.ID{0, 3, 1023}},
+		&CutPage{Cut: 7, SnapshotPage: SnapshotPage{Partition: 700, Prefix: []byte("a/"), After: []byte("a/\xff"), MaxBytes: 1 << 16}},
+	} {
+		got, err := DecodeRequest(concatParts(EncodeRequest(want)))
+		if err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v, %v, want %+v", got, err, want)
+		}
+	}
+}
+
+func TestUnknownCutStepIsRefused(t *testing.T) {
+	for _, kind := range []CutStepKind{0, ReleaseCut + 1} {
+		if got, err := DecodeRequest(concatParts(EncodeRequest(&CutStep{Kind: kind, Cut: 1}))); err == nil {
+			t.Errorf("got %+v", got)
+		}
+	}
+}
+
+func TestCutResponsesKeepEveryField(t *testing.T) {
+	item := partition.Listed{Key: []byte("key"), TTL: 1, Record: partition.Record{Stamp: 5, Value: []byte("v")}}
+	page := SnapshotPage{View: 7, NeededBytes: 9, After: item.Key, Items: []partition.Listed{item}}
+	checkResponseRoundTrip(t, new(CutStep), new(CutStep))
+	checkResponseRoundTrip(t, new(CutPage), &CutPage{SnapshotPage: page, Lost: []byte("is gone")})
+	for _, page.TxnAge = range []time.Duration{0, time.Second, partition.NoTxn} {
+		checkResponseRoundTrip(t, new(SnapshotPage), &page)
+	}
+}
