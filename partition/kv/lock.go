@@ -124,7 +124,8 @@ func checkOwner(owner []byte) error {
 // a transaction that checks that the lock is unchanged.
 func (s *Service) writeAsHolder(ctx context.Context, op partition.Op, id string) (WriteResult, error) {
 	lockKey := string(op.Key) + LockSuffix
-	for len(lockKey) <= MaxKey { // no transaction takes a longer one, and neither does Lock
+	_, hasTransactions := s.table.(Transactor)
+	for hasTransactions && len(lockKey) <= MaxKey { // no transaction takes a longer key, and neither does Lock
 		held, err := s.readLock(ctx, lockKey)
 		if err == nil && held.Found && !held.isHeldBy(id) {
 			err = errLockLost
@@ -134,7 +135,7 @@ func (s *Service) writeAsHolder(ctx context.Context, op partition.Op, id string)
 		}
 		check := partition.Op{Key: []byte(lockKey), Condition: held.unchanged()}
 		resp, err := s.transact(ctx, &txn.Request{Lines: []txn.Line{{Op: op}, {Op: check}}})
-		if isUnsupported(err) || errors.Is(err, partition.ErrNoSpace) { // a delete must work on a full disk too
+		if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, partition.ErrNoSpace) { // a delete must work on a full disk too
 			break
 		}
 		if err != nil || !resp.Results[1].Failed {

@@ -85,11 +85,6 @@ func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory 
 
 var errNoTransactor = errorf(Unsupported, "this server has no transactions and no idempotency keys")
 
-// isUnsupported reports whether transact has failed because the cluster, or the Table, has no transactions.
-func isUnsupported(err error) bool {
-	return err == errNoTransactor || errors.Is(err, errors.ErrUnsupported)
-}
-
 // transact is Transactor.Transact within Limits.Requests.
 func (s *Service) transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
 	table, ok := s.table.(Transactor)
@@ -123,7 +118,7 @@ func (k *Key) writeIdempotent(ctx context.Context, op *partition.Op, opts *Write
 	}
 	s := k.service
 	resp, err := s.transact(ctx, &txn.Request{Lines: []txn.Line{{Op: *op}}, IdempotencyKey: opts.Idempotency.Key, Client: s.NameOf(k.caller)})
-	return writeResultOf(&resp, err), !isUnsupported(err), err
+	return writeResultOf(&resp, err), err != errNoTransactor && !errors.Is(err, errors.ErrUnsupported), err
 }
 
 func cannotHonour(what string) error {
