@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// fastPath serves plain requests for keys without net/http. Most of the cost of a GET is in parsing the request and
-// writing the response, and net/http does more than these requests need.
+// fastPath serves plain requests for keys, and transactions, without net/http. Most of the cost of a GET is in parsing
+// the request and writing the response, and net/http does more than these requests need.
 //
 // Each connection starts in the fast path (see clientConn.ConnectionState), which parses the few forms that most
 // clients use. At the first request with anything else in it, the fast path hands the connection to net/http for

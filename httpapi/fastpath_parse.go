@@ -80,7 +80,8 @@ func (f *fastPath) parseTarget(line []byte) form {
 	method, line, _ := bytes.Cut(line, []byte(" "))
 	target, proto, _ := bytes.Cut(line, []byte(" "))
 	known := slices.IndexFunc(plainMethods, func(m string) bool { return m == string(method) })
-	if known < 0 || string(proto) != "HTTP/1.1" || !bytes.HasPrefix(target, []byte(keyPrefix)) || bytes.IndexByte(target, '#') >= 0 {
+	isPlainTarget := bytes.HasPrefix(target, []byte(keyPrefix)) || string(target) == "/db?"+atomicQuery
+	if known < 0 || string(proto) != "HTTP/1.1" || !isPlainTarget || bytes.IndexByte(target, '#') >= 0 {
 		return unsupported
 	}
 	r := f.request

@@ -74,6 +74,8 @@ func oneByOne(serve func(f *fixture, ln net.Listener)) func(text []byte, size in
 // the second to net/http.
 var plainRequests = []string{
 	"GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n",
+	"POST /db?atomic HTTP/1.1\r\nHost: x\r\nContent-Type: application/x-ndjson\r\nIdempotency-Key: 7\r\nContent-Length: 22\r\n\r\n" + `{"op":"get","key":"k"}`,
+	"PUT /db/k HTTP/1.1\r\nHost: x\r\nIdempotency-Key: 7\r\nDHT-Idempotency: required\r\nContent-Length: 1\r\n\r\nv",
 	"HEAD /db/k HTTP/1.1\r\nhost: x\r\n\r\n",
 	"GET /db/odd HTTP/1.1\r\nHost: x\r\n\r\n",
 	"GET /db/none HTTP/1.1\r\nHost: x:80\r\nUser-Agent: curl/8.1\r\nAccept: */*\r\n\r\n",

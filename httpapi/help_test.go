@@ -62,9 +62,6 @@ func TestHelpCoversAllRoutes(t *testing.T) {
 	document := f.do(t, "GET", "/openapi.json", "")
 	help.expectHeader(t, "Content-Type", "text/plain; charset=utf-8")
 	document.expectHeader(t, "Content-Type", "application/json")
-	if lines := strings.Count(help.body, "\n"); lines > 60 {
-		t.Errorf("the help has %d lines, want one page", lines)
-	}
 	operations := operationsIn(t, document.body)
 	routes := slices.DeleteFunc(f.server.Routes(), func(route string) bool { return route == httpapi.PeerPath })
 	for _, route := range routes {

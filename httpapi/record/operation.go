@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 )
@@ -133,40 +134,29 @@ func members(text []byte) iter.Seq[string] {
 	}
 }
 
-// parsePlain is the fast path for the most common lines: only strings without escapes, and no white space between
-// them. It takes a fifth of the time of encoding/json, which parses all other lines. FuzzPlainOperations checks that
-// the two agree.
+// parsePlain is the fast path for the most common lines: only integers and strings without escapes, with no white
+// space between them. It takes a fifth of the time of encoding/json, which parses all other lines.
+// FuzzPlainOperations checks that the two agree.
 func parsePlain(text []byte) (o Operation, ok bool) {
 	rest, ok := bytes.CutPrefix(text, []byte("{"))
 	for ok {
-		var name, value []byte
+		var name []byte
 		if name, rest, ok = cutString(rest); !ok || len(rest) == 0 || rest[0] != ':' {
 			return o, false
 		}
-		if value, rest, ok = cutString(rest[1:]); !ok {
-			return o, false
-		}
-		switch string(name) {
-		case "key":
-			o.Key = string(value)
-		case "value":
-			o.Value = value
-		case "value64":
-			decoded := make([]byte, base64.StdEncoding.DecodedLen(len(value)))
-			n, err := base64.StdEncoding.Decode(decoded, value)
-			if err != nil || o.Value != nil { // the slow path has the error message, and knows which of two values wins
-				return o, false
-			}
-			o.Value = decoded[:n]
-		case "op":
-			o.Op = string(value)
-		case "type":
-			o.Type = string(value)
-		case "etag":
-			l := line{ETag: value}
-			o.Version, _ = l.version() // 0 if it is not a version
-		case "modified":
+		switch rest = rest[1:]; string(name) {
+		case "by":
+			o.By, rest, ok = cutInteger(rest)
+		case "min":
+			o.Min, rest, ok = cutInteger(rest)
+		case "max":
+			o.Max, rest, ok = cutInteger(rest)
 		default:
+			var value []byte
+			value, rest, ok = cutString(rest)
+			ok = ok && o.setPlain(name, value)
+		}
+		if !ok {
 			return o, false
 		}
 		if string(rest) == "}" {
@@ -175,6 +165,45 @@ func parsePlain(text []byte) (o Operation, ok bool) {
 		rest, ok = bytes.CutPrefix(rest, []byte(","))
 	}
 	return o, false
+}
+
+// setPlain sets a member that is a string. It returns false if that is left to encoding/json.
+func (o *Operation) setPlain(name, value []byte) bool {
+	switch string(name) {
+	case "key":
+		o.Key = string(value)
+	case "value":
+		o.Value = value
+	case "value64":
+		decoded := make([]byte, base64.StdEncoding.DecodedLen(len(value)))
+		n, err := base64.StdEncoding.Decode(decoded, value)
+		if err != nil || o.Value != nil { // the slow path has the error message, and knows which of two values wins
+			return false
+		}
+		o.Value = decoded[:n]
+	case "op":
+		o.Op = string(value)
+	case "type":
+		o.Type = string(value)
+	case "if-match":
+		o.IfMatch = string(value)
+	case "if-none-match":
+		o.IfNoneMatch = string(value)
+	case "etag":
+		l := line{ETag: value}
+		o.Version, _ = l.version() // 0 if it is not a version
+	case "modified":
+	default:
+		return false
+	}
+	return true
+}
+
+// cutInteger cuts an integer off the start of text, if it is written as strconv writes it.
+func cutInteger(text []byte) (n *int64, rest []byte, ok bool) {
+	end := max(bytes.IndexAny(text, ",}"), 0)
+	number, err := strconv.ParseInt(string(text[:end]), 10, 64)
+	return &number, text[end:], err == nil && strconv.FormatInt(number, 10) == string(text[:end])
 }
 
 // cutString cuts a JSON string without escapes off the start of text.

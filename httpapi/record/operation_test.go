@@ -43,6 +43,9 @@ func FuzzPlainOperations(f *testing.F) {
 		"{\"key\":\"k\",\"value\":\"\x01\"}", "{\"key\":\"\xff\"}", `{"key":"k",}`, `{"key":"k"}}`, `{"key":"k","ttl":7}`, `{}`, `{"event":"put","key":"k"}`,
 		`{"key":"k","value64":"/w=="}`, `{"key":"k","value64":""}`, `{"key":"k","value64":"/w"}`, `{"key":"k","value":"","value64":"/w=="}`,
 		`{"key":"k","value64":"/w==","value":"v"}`, `{"key":"k","value64":"/w==","value64":"AA=="}`,
+		`{"op":"add","key":"k","by":-1,"min":0,"max":9223372036854775807}`, `{"key":"k","by":9223372036854775808}`, `{"key":"k","by":+1}`,
+		`{"key":"k","by":01}`, `{"key":"k","by":1.0}`, `{"key":"k","by":"1"}`, `{"key":"k","by":1`, `{"key":"k","by":null}`,
+		`{"key":"k","if-match":"7","if-none-match":"*"}`,
 	} {
 		f.Add(text)
 	}
