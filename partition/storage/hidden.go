@@ -9,7 +9,7 @@ import (
 // any other record, but lie under a kind of their own. So no scan, count or estimate of users' keys meets them, or the
 // many deletes that they leave behind. They are not in the expiry index: see DeleteHidden.
 
-// hiddenRecordBytes is the usual size of a hidden record. Its delete does not read it to learn the real one.
+// hiddenRecordBytes is the usual size of a hidden record without its key. Its delete does not read it to learn the real one.
 const hiddenRecordBytes = 64
 
 // appendRecordKey appends the engine's key for the record of a key.

@@ -17,9 +17,9 @@ type inventory struct {
 
 // tableContent summarizes one table, from its properties.
 type tableContent struct {
-	entries           int64
-	tallies           []tally
-	records, segments entryCount // of all slots
+	entries                   int64
+	tallies                   []tally
+	records, segments, hidden entryCount // of all slots
 	// rawBytes is the size of the table's keys and values before compression. recordBytes and segmentBytes are the
 	// average size of one record and of one segment.
 	rawBytes, recordBytes, segmentBytes int64
@@ -65,12 +65,12 @@ const otherEntryBytes = 48
 func contentOf(t *pebble.SSTableInfo, p *sstable.Properties) *tableContent {
 	c := &tableContent{entries: int64(p.NumEntries), tallies: talliesOf(t, p), rawBytes: int64(p.RawKeySize + p.RawValueSize)}
 	for _, t := range c.tallies {
-		c.records, c.segments = c.records.plus(t.records), c.segments.plus(t.segments)
+		c.records, c.segments, c.hidden = c.records.plus(t.records), c.segments.plus(t.segments), c.hidden.plus(t.hidden)
 	}
 	records, segments := c.records.sets, c.segments.sets
 	// Pebble does not show values to the collector, so the split between records and segments is a guess. The sum is
 	// right in any case, and since keys are hashed to partitions, all slots have much the same mix.
-	data := max(c.rawBytes-(int64(p.NumEntries)-records-segments)*otherEntryBytes, 0)
+	data := max(c.rawBytes-(int64(p.NumEntries)-records-segments)*otherEntryBytes-c.hidden.sets*hiddenRecordBytes, 0)
 	inSegments := min(segments*SegmentBytes, max(data-records*otherEntryBytes, 0))
 	c.recordBytes, c.segmentBytes = (data-inSegments)/max(records, 1), inSegments/max(segments, 1)
 	return c

@@ -201,7 +201,8 @@ func (v *inventory) deletedBy(c *tableContent) int64 {
 	below := func(in entryCount, all usage) int64 {
 		return in.sizedBytes + (in.deletes-in.sized)*(all.bytes/max(all.keys, 1))
 	}
-	return below(c.records, v.records) + below(c.segments, v.segments) + c.records.deletes*deleteWeight
+	hidden := c.hidden.deletes * (otherEntryBytes + hiddenRecordBytes)
+	return below(c.records, v.records) + below(c.segments, v.segments) + c.records.deletes*deleteWeight + hidden
 }
 
 // compression returns the compression ratio of all tables, at least 1.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
@@ -23,6 +24,7 @@ type tally struct {
 	slot       Slot
 	records    entryCount // of kindData
 	segments   entryCount
+	hidden     entryCount
 	tombstones int64 // entries of kindTombstones
 }
 
@@ -37,10 +39,13 @@ type entryCount struct {
 func (t *tally) code(c *wire.Coder) {
 	wire.Number(c, &t.slot)
 	wire.Number(c, &t.tombstones)
-	for _, e := range []*entryCount{&t.records, &t.segments} {
-		for _, n := range []*int64{&e.sets, &e.deletes, &e.sized, &e.sizedBytes} {
-			wire.Number(c, n)
-		}
+	t.records.code(c)
+	t.segments.code(c)
+}
+
+func (e *entryCount) code(c *wire.Coder) {
+	for _, n := range []*int64{&e.sets, &e.deletes, &e.sized, &e.sizedBytes} {
+		wire.Number(c, n)
 	}
 }
 
@@ -48,6 +53,12 @@ func codeTallies(c *wire.Coder, tallies *[]tally) {
 	wire.List(c, tallies, 1)
 	for i := range *tallies {
 		(*tallies)[i].code(c)
+	}
+	// Only from partition.TxnLevel on, so that an earlier release can read all tables until then.
+	if c.Optional(slices.ContainsFunc(*tallies, func(t tally) bool { return t.hidden != entryCount{} })) {
+		for i := range *tallies {
+			(*tallies)[i].hidden.code(c)
+		}
 	}
 }
 
@@ -89,6 +100,8 @@ func (c *tallyCollector) AddPointKey(key pebble.InternalKey, value []byte) error
 		t.records.add(key.Kind(), value)
 	case kindSegments:
 		t.segments.add(key.Kind(), value)
+	case kindHidden:
+		t.hidden.add(key.Kind(), value)
 	case kindTombstones:
 		if key.Kind() == pebble.InternalKeyKindSet || key.Kind() == pebble.InternalKeyKindSetWithDelete {
 			t.tombstones++
