@@ -128,13 +128,19 @@ func (ts *transfers) readLog(job *replica.Job) ([]partition.LogRecord, error) {
 	return records, err
 }
 
-// readIntents reads the intents of a replica.
+// readIntents reads the intents of a replica. Damage is no error: it makes the primary step down, unless it has the only
+// in-sync replica. That one must go on with what it can read, or all its intact keys would be unavailable.
 func (ts *transfers) readIntents(p partition.ID) ([]partition.KeyState, error) {
 	view := ts.replicas.view(p)
 	view.hidden, view.from, view.to = true, []byte(txn.IntentPrefix), []byte(txn.ReceiptPrefix)
 	intents, _, err := view.next(nil, func(int, int) bool { return true })
-	if err = errors.Join(err, view.Close()); err != nil {
+	switch err = errors.Join(err, view.Close()); {
+	case errors.Is(err, storage.ErrCorrupt):
 		ts.replicas.reportDamage(p, view.slot, err)
+		ts.logger.Error("the intents of a replica are damaged: without another replica, an unfinished transaction may take effect in part",
+			"partition", p, "error", err)
+		return intents, nil
+	case err != nil:
 		ts.logger.Error("cannot read the intents of a replica", "partition", p, "error", err)
 	}
 	return intents, err

@@ -168,21 +168,6 @@ func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 	if l == nil || l.Attempt.ID != s.Attempt.ID {
 		return p.replyAfter(p.lastResolve(key), t, &txn.Reply{}) // another Resolve may still be uncommitted
 	}
-	p.unlock(string(key))
-	done, removal := waiter{ticket: t, reply: &txn.Reply{}}, hiddenEntry(partition.EntryDelete, txn.IntentKey(key), p.nextStamp(wall), nil)
-	if write := l.Write; s.Commit && write.Kind != 0 {
-		write.Key, write.Stamp, write.Import = key, l.stamp, !Failpoint(resolveAsNew)
-		if write.Kind != partition.EntryPut {
-			write.Kind = p.removalKind() // a node may have started to import since the Prepare
-		}
-		p.accept(done, write, removal)
-	} else {
-		p.accept(done, removal)
-	}
-	p.resolving = append(p.resolving, resolvingIntent{p.log.Last.Seq, key, l.Attempt.Deadline})
-	for _, reader := range l.readers {
-		p.wait(waiter{seq: p.log.Last.Seq, ticket: reader, kind: waitUnchanged})
-	}
 	if s.Orphaned {
 		l.queue = slices.DeleteFunc(l.queue, func(q *queuedWrite) bool {
 			orphan := q.step != nil && q.step.Attempt.ID.Node == s.Attempt.ID.Node
@@ -192,8 +177,33 @@ func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 			return orphan
 		})
 	}
-	p.runQueue(key, l.queue, wall)
+	var write partition.Entry
+	if s.Commit && l.Write.Kind != 0 {
+		write = l.Write
+		write.Key, write.Stamp, write.Import = key, l.stamp, !Failpoint(resolveAsNew)
+		if write.Kind != partition.EntryPut {
+			write.Kind = p.removalKind() // a node may have started to import since the Prepare
+		}
+	}
+	p.removeIntent(waiter{ticket: t, reply: &txn.Reply{}}, key, write, wall)
 	return nil
+}
+
+// removeIntent unlocks a key. It appends the removal of the intent, as a pair with write unless that has no Kind.
+func (p *primary) removeIntent(done waiter, key []byte, write partition.Entry, wall partition.Stamp) {
+	l := p.locks[string(key)]
+	p.unlock(string(key))
+	removal := hiddenEntry(partition.EntryDelete, txn.IntentKey(key), max(p.nextStamp(wall), write.Stamp+1), nil)
+	if write.Kind != 0 {
+		p.accept(done, write, removal)
+	} else {
+		p.accept(done, removal)
+	}
+	p.resolving = append(p.resolving, resolvingIntent{p.log.Last.Seq, key, l.Attempt.Deadline})
+	for _, reader := range l.readers {
+		p.wait(waiter{seq: p.log.Last.Seq, ticket: reader, kind: waitUnchanged})
+	}
+	p.runQueue(key, l.queue, wall)
 }
 
 // runQueue executes the writes that have waited for a key, until one locks it again.

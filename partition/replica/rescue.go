@@ -64,6 +64,17 @@ func (r *localReplica) holdForRescue(log *partition.Position) bool {
 	return true
 }
 
+// passesLock reports whether a write is a rescue that need not wait for its key's intent. It must not: the old image may
+// have intents, and they cannot be resolved before a rescued replica is in sync again.
+//
+// A record that is as new as the intent proves that this was resolved in the lost history, and replaces it. An older
+// record that the key has already changes nothing.
+func (p *primary) passesLock(op *partition.Op, lookup *Lookup, l *keyLock) bool {
+	from := p.progress(op.ID.Node)
+	isRescue := op.Imports() && op.Since == 0 && from != nil && !from.inSync()
+	return isRescue && (op.Stamp >= l.stamp || lookup.Found && lookup.Record.Stamp >= op.Stamp)
+}
+
 // onRescued is called when all lost records of a replica are back in the partition.
 func (n *Node) onRescued(id partition.ID) {
 	n.rescues.running--

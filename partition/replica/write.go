@@ -79,8 +79,14 @@ func (p *primary) propose(
 	if err != nil {
 		return false, out, err
 	}
-	if l := p.locks[string(op.Key)]; l != nil && !Failpoint(ignoreLocks) {
-		l.queue = append(l.queue, &queuedWrite{ticket: t, op: *op, lookups: StepLookups{Key: lookup}})
+	lock := p.locks[string(op.Key)]
+	switch {
+	case lock == nil || Failpoint(ignoreLocks):
+		lock = nil
+	case op.Kind == partition.OpExpire: // whoever asks for it holds other locks, or a worker, and must not wait
+		return false, out, errStillLocked
+	case !p.passesLock(op, &lookup, lock):
+		lock.queue = append(lock.queue, &queuedWrite{ticket: t, op: *op, lookups: StepLookups{Key: lookup}})
 		return true, out, nil
 	}
 	isPending, oldExpiry := latest != 0, lookup.Record.Expires
@@ -95,6 +101,10 @@ func (p *primary) propose(
 		unchanged.TTL = p.counterTTL(&entry, &lookup)
 	}
 	switch {
+	case entry.Kind != 0 && lock != nil:
+		entry.Ended = oldExpiry
+		p.removeIntent(waiter{ticket: t}, op.Key, entry, wall)
+		return true, out, nil
 	case entry.Kind != 0:
 		entry.Ended = oldExpiry
 		p.accept(waiter{ticket: t, outcome: unchanged}, entry)

@@ -25,15 +25,11 @@ type attempts struct {
 
 // Transact coordinates a transaction: see txn.Execute. Below partition.TxnLevel its error wraps errors.ErrUnsupported.
 func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
-	s := &session{r: r, retry: r.newRetrier(ctx)}
-	routes, err := s.retry.routes()
+	s, err := r.NewSession(ctx)
 	if err != nil {
 		return txn.Response{}, err
 	}
-	if err := routes.needLevel(partition.TxnLevel); err != nil {
-		return txn.Response{}, &unsupportedError{err}
-	}
-	if s.caller, s.routes = s.retry.Caller, routes; len(req.Lines) > 1 {
+	if len(req.Lines) > 1 {
 		// A step that is cut short would leave intents to their primaries, which settle them only after half a second.
 		s.caller.Client = context.WithoutCancel(ctx)
 	}
@@ -49,8 +45,8 @@ type unsupportedError struct{ error }
 
 func (e *unsupportedError) Unwrap() []error { return []error{e.error, errors.ErrUnsupported} }
 
-// session implements txn.Cluster for one request.
-type session struct {
+// Session implements txn.Cluster for one request.
+type Session struct {
 	r      *Router
 	retry  retrier
 	caller rpc.Caller // of the steps
@@ -58,11 +54,27 @@ type session struct {
 	home   partition.ID
 }
 
-func (s *session) PartitionOf(key []byte) partition.ID { return s.routes.PartitionOf(key) }
+// NewSession starts a request, whose timeout runs from now.
+func (r *Router) NewSession(ctx context.Context) (*Session, error) {
+	retry := r.newRetrier(ctx)
+	routes, err := retry.routes()
+	if err != nil {
+		return nil, err
+	}
+	if err := routes.needLevel(partition.TxnLevel); err != nil {
+		return nil, &unsupportedError{err}
+	}
+	return &Session{r: r, retry: retry, caller: retry.Caller, routes: routes}, nil
+}
 
-func (s *session) Now() (partition.Time, error) { return s.r.cfg.TTLClock() }
+// PartitionOf implements txn.Cluster.
+func (s *Session) PartitionOf(key []byte) partition.ID { return s.routes.PartitionOf(key) }
 
-func (s *session) Begin(home partition.ID) txn.Attempt {
+// Now implements txn.Cluster.
+func (s *Session) Now() (partition.Time, error) { return s.r.cfg.TTLClock() }
+
+// Begin implements txn.Cluster.
+func (s *Session) Begin(home partition.ID) txn.Attempt {
 	r := s.r
 	s.routes, s.home = r.Routes(), home
 	id := partition.OpID{Node: r.cfg.Self, Incarnation: r.cfg.Incarnation, Counter: r.lastOpID.Add(1)}
@@ -72,13 +84,15 @@ func (s *session) Begin(home partition.ID) txn.Attempt {
 	return txn.Attempt{ID: id, Cluster: s.routes.Cluster, Home: home, Term: s.routes.Table[home].Term}
 }
 
-func (s *session) End(id partition.OpID) {
+// End implements txn.Cluster.
+func (s *Session) End(id partition.OpID) {
 	s.r.attempts.mu.Lock()
 	defer s.r.attempts.mu.Unlock()
 	delete(s.r.attempts.running, id)
 }
 
-func (s *session) Retry(p partition.ID, cause, outcome error) error {
+// Retry implements txn.Cluster.
+func (s *Session) Retry(p partition.ID, cause, outcome error) error {
 	if !s.retry.shouldRetry(s.routes, p, cause) {
 		return s.retry.finalError(outcome)
 	}
@@ -87,7 +101,7 @@ func (s *session) Retry(p partition.ID, cause, outcome error) error {
 }
 
 // Send sends one frame to each primary.
-func (s *session) Send(steps ...*txn.Step) {
+func (s *Session) Send(steps ...*txn.Step) {
 	s.routes = s.r.Routes()
 	if len(steps) == 1 {
 		s.send(steps)
@@ -105,7 +119,7 @@ func (s *session) Send(steps ...*txn.Step) {
 	wg.Wait()
 }
 
-func (s *session) send(steps []*txn.Step) {
+func (s *Session) send(steps []*txn.Step) {
 	for _, step := range steps {
 		step.Term, step.Reply, step.Err = s.routes.Table[step.Partition].Term, txn.Reply{}, nil
 	}
@@ -140,7 +154,7 @@ func (r *Router) Settle(ctx context.Context, a txn.Attempt, keys [][]byte) (sett
 	if running {
 		return false, nil
 	}
-	_, err = txn.Settle(&session{r: r, caller: rpc.NewCaller(ctx), routes: routes}, a, keys, err != nil)
+	_, err = txn.Settle(&Session{r: r, caller: rpc.NewCaller(ctx), routes: routes}, a, keys, err != nil)
 	return err == nil, err
 }
 

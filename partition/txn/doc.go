@@ -31,7 +31,8 @@
 //
 // # Invariants
 //
-//	T1  A key has at most one intent. Meanwhile all other writes of the key wait in a FIFO queue, expiry included.
+//	T1  A key has at most one intent. Meanwhile all other writes of the key wait in a FIFO queue. Its expiry is
+//	    refused, and retried.
 //	T2  A primary knows all intents of its log. It loads them before it serves.
 //	T3  A read waits for the writing intents that exist when it starts, and does so before it reads the store.
 //	T4  An intent is committed if and only if the receipt names its attempt. An aborted attempt is never decided.
