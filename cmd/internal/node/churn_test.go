@@ -31,6 +31,7 @@ func TestChurnFailsNoRequest(t *testing.T) {
 		c.join("n2", "n1")
 		c.join("n3", "n1")
 		w := startWorkload(c, s, workInterval, "n1", "n2", "n3")
+		b := startBank(w, s)
 		for _, change := range []struct {
 			name  string
 			joins bool
@@ -53,6 +54,10 @@ func TestChurnFailsNoRequest(t *testing.T) {
 			t.Errorf("failed: %v", err)
 		}
 		c.expectPeers(names...)
+		b.check(names)
+		for _, err := range b.failed {
+			t.Errorf("failed: %v", err)
+		}
 	})
 }
 
@@ -71,6 +76,7 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 		}
 		c.net.slow(*latencyFlag)
 		w := startWorkload(c, s, *pauseFlag, names[:5]...)
+		b := startBank(w, s)
 		f := startFaults(c, s, w.main, m)
 		h := &churn{c: c, w: w, f: f, names: names, r: rand.New(rand.NewPCG(s, 100)), own: make(map[string]string)}
 		length := *simFlag
@@ -101,6 +107,8 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 			c.expect(key, value, members...)
 		}
 		w.expectOnce(members...)
+		b.check(members)
+		c.awaitNoIntents(names...)
 		ring := c.node(members[0]).Ring()
 		if slices.ContainsFunc(ring.Table, func(row partition.Row) bool { return row.ResetAt > 0 }) {
 			t.Error("a partition was given up, and nobody has said so")
@@ -290,6 +298,7 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 		c.joinFirst(names)
 		c.net.slow(3 * time.Millisecond)
 		w := startWorkload(c, s, workInterval, names...)
+		b := startBank(w, s)
 		random := rand.New(rand.NewPCG(s, 300))
 		kills := 0
 		for range rounds(5, 10) {
@@ -312,6 +321,7 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 		w.end()
 		c.awaitOneMap(names)
 		w.expectOnce(names...)
+		b.check(names)
 	})
 }
 

@@ -29,6 +29,16 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) { // not parallel: a failpoint
 	}
 }
 
+func TestLongPlantedFaultsInReceiptSweepAreCaught(t *testing.T) {
+	if err := replica.EnableFailpoint(string(replica.SweepUnsettled)); err != nil {
+		t.Fatal(err)
+	}
+	defer replica.EnableFailpoint("")
+	if got, half := balancesAfterAbsence(t), "98 101 100"; got != half {
+		t.Errorf("balances: got %q, want %q", got, half)
+	}
+}
+
 // runWithout returns the violations that clients find while a rule is broken, and nodes are killed, join and leave.
 func runWithout(t *testing.T, rule string, seed uint64) (wrong []string) {
 	dir := memoryDir(t)

@@ -1,0 +1,160 @@
+package node
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"pipelinedht/partition/txn"
+	"pipelinedht/tests/harness"
+)
+
+// bank adds transactions and idempotency keys to a workload.
+//
+// Tellers move money between accounts, and an auditor checks that the sum stays 0. Each request of a teller also adds 1
+// to the teller's own counter, and is sent again, to any node, until it has a response. So the counter must be the
+// number of requests. The last teller only counts, by single writes.
+type bank struct {
+	w        *workload
+	accounts []string
+	counts   [3]int // of each teller
+
+	mu              sync.Mutex
+	audits, repeats int
+	failed          []error // sends without a response from a node of the cluster
+}
+
+// bankInterval is the longest pause between two requests of a client.
+const bankInterval = time.Second
+
+func startBank(w *workload, seed uint64) *bank {
+	b := &bank{w: w, accounts: numbered("bank/account", 4)}
+	for i := range len(b.counts) + 1 {
+		w.wg.Add(1)
+		w.c.tasks.Go(func() {
+			defer w.wg.Done()
+			for r := rand.New(rand.NewPCG(seed, 800+uint64(i))); w.next(r, bankInterval) && !w.c.t.Failed(); {
+				if i < len(b.counts) {
+					b.transfer(r, i)
+				} else {
+					b.audit(r)
+				}
+			}
+		})
+	}
+	return b
+}
+
+// counter returns the key of a teller's counter. It is the anchor of the first teller's transactions, and an intent of
+// the second one's.
+func (b *bank) counter(teller int) string { return "bank/" + []string{"a", "y", "z"}[teller] }
+
+// transfer sends a teller's next request. Sometimes it sends it once more after the response.
+func (b *bank) transfer(r *rand.Rand, teller int) {
+	b.counts[teller]++
+	headers := []string{"Idempotency-Key", fmt.Sprint(teller, "-", b.counts[teller]), "DHT-Idempotency", "required"}
+	path, lines := "/db/"+b.counter(teller)+"?add=1", []string(nil)
+	if teller < len(b.counts)-1 {
+		pick, amount := r.Perm(len(b.accounts)), 1+r.IntN(100)
+		path, headers = "/db?atomic", append(headers, "Content-Type", "application/x-ndjson")
+		lines = []string{addLine(b.counter(teller), 1), addLine(b.accounts[pick[0]], -amount), addLine(b.accounts[pick[1]], amount)}
+	}
+	start := time.Now()
+	for sends := 1 + r.IntN(5)/4; sends > 0 && b.w.c.ctx.Err() == nil; time.Sleep(workInterval) {
+		resp, ok := b.send(r, path, lines, headers...)
+		if time.Since(start) > txn.RetryWindow {
+			b.w.c.t.Errorf("teller %d has had no response for %v", teller, time.Since(start))
+			return
+		}
+		if !ok {
+			continue
+		}
+		if sends--; b.numbers(resp.Body)[0] != b.counts[teller] {
+			b.w.c.t.Errorf("request %d of teller %d: got %q, %v", b.counts[teller], teller, resp.Body, resp.Header)
+		}
+	}
+}
+
+// audit reads all accounts in one transaction.
+func (b *bank) audit(r *rand.Rand) {
+	var lines []string
+	for _, key := range b.accounts {
+		lines = append(lines, getLine(key))
+	}
+	if resp, ok := b.send(r, "/db?atomic", lines, "Content-Type", "application/x-ndjson"); ok {
+		b.checkSum(b.numbers(resp.Body))
+		b.audits++
+	}
+}
+
+func (b *bank) checkSum(balances []int) {
+	sum := 0
+	for _, n := range balances {
+		sum += n
+	}
+	if sum != 0 || len(balances) != len(b.accounts) {
+		b.w.c.t.Errorf("at %v the balances are %v, want a sum of 0", b.w.history.Now(), balances)
+	}
+}
+
+// send sends a request to a random node, which refuses it unless it is in the workload's cluster.
+func (b *bank) send(r *rand.Rand, path string, lines []string, headers ...string) (_ harness.Response, ok bool) {
+	n, _ := b.w.pick(r)
+	if n == nil {
+		return harness.Response{}, false
+	}
+	v := b.w.record(n)
+	resp, err := b.w.c.client(n.cfg.Name).Do("POST", path, []byte(strings.Join(lines, "\n")), append(headers, "DHT-Cluster", b.w.main.String())...)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case resp.Header.Get("DHT-Repeated") != "":
+		b.repeats++
+	case err == nil, v.away():
+	case resp.Status == 0, resp.Status == http.StatusServiceUnavailable, resp.Status == http.StatusGatewayTimeout:
+		b.failed = append(b.failed, fmt.Errorf("at %v through %s: %w", b.w.history.Now(), n.cfg.Name, err))
+	default:
+		b.w.c.t.Errorf("through %s: %v", n.cfg.Name, err)
+	}
+	return resp, err == nil
+}
+
+// numbers returns the values in a response, which is one number or has a result on each line. A missing value is 0.
+func (b *bank) numbers(body string) (all []int) {
+	for line := range strings.Lines(body) {
+		n, err := strconv.Atoi(line)
+		if err != nil {
+			var result struct {
+				Value int `json:",string"`
+			}
+			if err := json.Unmarshal([]byte(line), &result); err != nil {
+				b.w.c.t.Errorf("the result %q: %v", line, err)
+			}
+			n = result.Value
+		}
+		all = append(all, n)
+	}
+	return all
+}
+
+// check checks the final state. The workload must have ended.
+func (b *bank) check(members []string) {
+	c := b.w.c
+	c.t.Helper()
+	c.t.Logf("the bank has had %v requests, %d repeats and %d audits; %d sends failed", b.counts, b.repeats, b.audits, len(b.failed))
+	c.awaitNoIntents(members...)
+	var balances []int
+	for _, key := range b.accounts {
+		n, _ := strconv.Atoi(c.send(members[0], "GET", "/db/"+key, "").Body) // 0 if it was never used
+		balances = append(balances, n)
+	}
+	b.checkSum(balances)
+	for teller, count := range b.counts {
+		c.expectBalances([]string{b.counter(teller)}, strconv.Itoa(count), members...)
+	}
+}
