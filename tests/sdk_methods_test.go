@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -116,6 +117,24 @@ func TestSDKMethods(t *testing.T) {
 		expect(`["many/10","many/100"]`, "keys", args{"prefix": "many/", "after": "many/1", "limit": 2})
 		last := put(args{"key": "many/1999", "value": "last"})
 		expect("["+record("many/1999", "last", last, "null")+"]", "records", args{"prefix": "many/1999"})
+	})
+}
+
+// TestSDKsAcceptCAOfManual runs the openssl commands of the manual. Python 3.13 verifies as -x509_strict does.
+func TestSDKsAcceptCAOfManual(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "openssl")
+	blocks := readPage(t, "docs/reference/clients.md").blocks
+	block := blocks[slices.IndexFunc(blocks, func(b codeBlock) bool { return strings.HasPrefix(b.text, "openssl") })]
+	cmd := exec.Command("sh", "-ec", block.text+"\nopenssl verify -x509_strict -CAfile ca.crt node.crt")
+	cmd.Dir = harness.Dir(t, "ca")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	file := func(name string) string { return filepath.Join(cmd.Dir, name) }
+	n := harness.Start(t, "peer1", "--partitions", "4", "--tls-cert", file("node.crt"), "--tls-key", file("node.key"))
+	inEachLanguage(t, allLanguages, []string{"DHT_CA=" + file("ca.crt"), "NODE_EXTRA_CA_CERTS=" + file("ca.crt")}, func(t *testing.T, d *driver) {
+		d.expect(t, target{Nodes: []string{"https://" + n.Address()}}, "add", args{"key": d.language, "by": 1}, "1")
 	})
 }
 
