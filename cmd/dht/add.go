@@ -20,13 +20,15 @@ func addCommand(p *program) *cobra.Command {
 	f.Int64Var(&low, "min", 0, "`N` change nothing if the sum would be lower")
 	f.Int64Var(&high, "max", 0, "`N` change nothing if the sum would be higher")
 	f.Var(&ttl, "ttl", "`TIME` time to live, such as 60s; applies only if the key has no value yet")
+	f.retry.addKeyFlag(f.flagGroup)
 	return f.keyCommand(p, &cobra.Command{
 		Use:     "add KEY [N]",
 		Aliases: []string{"incr"},
 		Short:   "Increment or decrement a counter",
 		Long: `Atomically add N, or 1, to the counter at KEY, and print the sum. A key without a value counts as 0.
 
-If the sum would pass --min or --max, nothing changes, and the exit status is 4.`,
+If the sum would pass --min or --max, nothing changes, and the exit status is 4. If a node fails, the command
+retries, and N is added once.`,
 		Example: `dht add hits
 dht add stock/shoe -2 --min 0
 dht add limit/anna --max 100 --ttl 60s   # rate limit: 100 a minute`,
@@ -45,7 +47,7 @@ dht add limit/anna --max 100 --ttl 60s   # rate limit: 100 a minute`,
 		if f.Changed("max") {
 			options.Max = &high
 		}
-		sum, _, err := c.Add(ctx, key, delta, options)
+		sum, _, err := c.Add(f.retry.apply(ctx, c), key, delta, options)
 		if err != nil {
 			return err
 		}

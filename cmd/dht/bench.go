@@ -166,6 +166,23 @@ func (b *bench) findNodes(ctx context.Context, c *client.Client) (err error) {
 		}
 		b.addresses = append(b.addresses, peer.Address)
 	}
+	return b.checkCertificates(ctx)
+}
+
+// checkCertificates fails before any key is written if a node's certificate is not valid for its address in the
+// partition map. It may have only the name that clients use.
+func (b *bench) checkCertificates(ctx context.Context) error {
+	if b.client.TLS() == nil {
+		return nil
+	}
+	for _, address := range b.addresses {
+		nodeCtx, cancel := context.WithTimeout(ctx, benchProbeTimeout)
+		err := b.client.At(address).Ready(nodeCtx)
+		if cancel(); isBadTLS(err) {
+			return fmt.Errorf("--all-nodes connects to %s, as the cluster calls that node: %w. Or leave the flag out, and name the nodes in --addr",
+				address, err)
+		}
+	}
 	return nil
 }
 

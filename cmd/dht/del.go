@@ -50,7 +50,7 @@ dht del --prefix users/`,
 	}
 	d.flags.addTo(cmd, p)
 	for _, many := range []string{"prefix", "recursive", "all"} {
-		for _, other := range []string{"if-absent", "if-present", "if-version"} {
+		for _, other := range []string{"if-absent", "if-present", "if-version", "retry", "idempotency-key"} {
 			cmd.MarkFlagsMutuallyExclusive(many, other)
 		}
 	}
@@ -77,6 +77,7 @@ func (d *del) run(cmd *cobra.Command, args []string) error {
 		}
 	}
 	return d.connect(cmd, &d.flags.node, func(ctx context.Context, c *client.Client) (missing error) {
+		ctx = d.flags.retry.apply(ctx, c)
 		for _, key := range keys {
 			existed, err := remove(ctx, c, key)
 			if err != nil && len(keys) > 1 {

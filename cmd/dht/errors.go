@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -49,6 +50,8 @@ func describeFileError(e *fs.PathError) string {
 	return fmt.Sprintf("cannot %s %s: %v", e.Op, e.Path, e.Err)
 }
 
+const readFirstAdvice = ": read before you retry"
+
 // describeRequestError says why a request failed. It drops the error kinds that a node prepends for programs.
 func describeRequestError(e *client.Error) string {
 	text := strings.TrimPrefix(e.Detail, httpapi.ErrConflict.Error()+": ")
@@ -67,7 +70,7 @@ func describeRequestError(e *client.Error) string {
 		text += ". For larger values, start all nodes with --max-value SIZE, up to 32MiB"
 	}
 	if e.Unknown && !strings.Contains(text, "may have taken effect") {
-		text = fmt.Sprintf("%s. The request may have taken effect: read before you retry", strings.TrimSuffix(text, "."))
+		text = fmt.Sprintf("%s. The request may have taken effect%s", strings.TrimSuffix(text, "."), readFirstAdvice)
 	}
 	return text
 }
@@ -76,6 +79,7 @@ func describeRequestError(e *client.Error) string {
 func describeConnError(err error) string {
 	var unknownHost *net.DNSError
 	var untrusted *tls.CertificateVerificationError
+	var wrongName x509.HostnameError
 	var dial *net.OpError
 	switch {
 	case errors.Is(err, errConnRefused) && errors.As(err, &dial) && dial.Addr != nil:
@@ -85,6 +89,8 @@ func describeConnError(err error) string {
 		return fmt.Sprintf("there is no host named %q: check --addr", unknownHost.Name)
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return "this node speaks http, not https: write --addr http://HOST:PORT"
+	case errors.As(err, &wrongName):
+		return fmt.Sprintf("the node's certificate is not valid for %q: use a name or address that it has, or add this one to it", wrongName.Host)
 	case errors.As(err, &untrusted):
 		return fmt.Sprintf("the node's certificate is not trusted: %v. Set DHT_CA to the file of the CA that signed it", untrusted.Err)
 	case errors.Is(err, context.DeadlineExceeded):

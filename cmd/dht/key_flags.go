@@ -14,6 +14,7 @@ type keyFlags struct {
 	flagGroup
 	node    remote
 	encoded encodedFlag
+	retry   retryFlags
 	// Conditions of a conditional write.
 	ifAbsent, ifPresent bool
 	ifVersion           uint64
@@ -27,6 +28,7 @@ func newKeyFlags(writes bool) *keyFlags {
 		f.BoolVar(&f.ifPresent, "if-present", false, "only if the key has a value")
 		f.Uint64Var(&f.ifVersion, "if-version", 0,
 			"`VERSION` compare-and-swap: only if the value has this version; see --print-version")
+		f.retry.addTo(f.flagGroup)
 	}
 	return f
 }

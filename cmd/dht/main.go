@@ -4,7 +4,7 @@
 //
 //	main                                the command tree and the exit statuses
 //	flags, flag_types                   flag groups and flag values
-//	key_flags, prefix_flag              the flags of the commands for keys
+//	key_flags, prefix_flag, retry_flags the flags of the commands for keys
 //	environment                         DHT_* variables
 //	remote, node_choice                 --addr, --timeout, the client for them, and which node it asks
 //	errors, usage, hints                error messages, and suggestions of what to type instead
@@ -93,6 +93,9 @@ func (p *program) run(ctx context.Context, args []string) int {
 	}
 	verbose, _ := cmd.Flags().GetBool("verbose") // not every command has it
 	text := describeError(err, verbose)
+	if errors.Is(err, client.ErrUnknown) {
+		text = adviseRerun(cmd, text)
+	}
 	if isTerminal(p.stderr) && len(text) > 2*helpWidth { // a long message that lists several remedies
 		text = strings.ReplaceAll(text, "; ", "\n  ")
 	}
@@ -159,7 +162,7 @@ Start with: dht serve --data-dir data`,
 		commands []*cobra.Command
 	}{
 		{keysGroup, []*cobra.Command{getCommand(p), putCommand(p), addCommand(p), expireCommand(p), delCommand(p), keysCommand(p), countCommand(p),
-			watchCommand(p), lockCommand(p), exportCommand(p), importCommand(p)}},
+			atomicCommand(p), watchCommand(p), lockCommand(p), exportCommand(p), importCommand(p)}},
 		{"Cluster", []*cobra.Command{serve, statusCommand(p), topCommand(p), joinCommand(p), leaveCommand(p), forgetCommand(p),
 			configCommand(p), peersCommand(p), whereCommand(p), readyCommand(p), tokenCommand(p), backupCommand(p), restoreCommand(p),
 			raftCommand(p), ringCommand(p)}},

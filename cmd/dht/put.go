@@ -63,6 +63,7 @@ dht put session/7 anna --ttl 30m`,
 			return err
 		}
 		return p.connect(cmd, &f.node, func(ctx context.Context, c *client.Client) error {
+			ctx = f.retry.apply(ctx, c)
 			v, err := c.Put(ctx, key, value, client.PutOptions{Condition: f.condition(), MediaType: mediaType, TTL: time.Duration(ttl)})
 			if err == nil && version {
 				fmt.Fprintln(p.stderr, v)
