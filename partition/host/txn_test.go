@@ -16,7 +16,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// Transactions on disks that go wrong. The tests of whole nodes have all other faults.
+// The tests of whole nodes have most cases of transactions. These need a disk or a map that the test controls.
 
 // lock prepares a line for a transaction that is never decided. Its intent stays until release, or until the
 // coordinator stops.
@@ -153,4 +153,22 @@ func flushWAL(t *testing.T, fs *vfs.MemFS) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// A node that has just started fails each try before the first step, until it has learned the TTL clock.
+func TestTransactionBacksOffAfterNewMap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, 1, 1)
+		defer w.close()
+		s, err := w.node(1).NewSession(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.shared.change(func(*partition.Map) {})
+		for retries := 0; s.Retry(0, partition.ErrUnavailable, partition.ErrUnavailable) == nil; retries++ {
+			if retries > 1000 {
+				t.Fatal("it retries without a pause")
+			}
+		}
+	})
 }

@@ -96,6 +96,7 @@ func (s *Session) Retry(p partition.ID, cause, outcome error) error {
 	if !s.retry.shouldRetry(s.routes, p, cause) {
 		return s.retry.finalError(outcome)
 	}
+	s.routes = s.r.Routes() // the next try may fail before it sends a step, and an old map would cut each wait short
 	s.r.attempts.retries.Add(1)
 	return nil
 }
