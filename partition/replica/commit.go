@@ -62,7 +62,7 @@ func (p *primary) advanceCommit() {
 		if p.pending[string(e.Key)] == seq {
 			delete(p.pending, string(e.Key))
 		}
-		if p.watched && !txn.IsHidden(e.Key) {
+		if p.watched && (!txn.IsHidden(e.Key) || Failpoint(watchHidden)) {
 			p.node.out.ready.Committed = append(p.node.out.ready.Committed, CommittedEntry{p.id, e})
 		}
 	}

@@ -19,7 +19,7 @@ const (
 	dropAnyone       failpoint = "drop anyone"        // shrink the in-sync set to one node without a second opinion
 	keepNothing      failpoint = "keep nothing"       // trim a log although a replica is offline
 
-	// The rules of transactions, with their invariants in package txn.
+	// The rules of transactions, with their invariants in package txn. That has those of the coordinator.
 	ignoreLocks    failpoint = "ignore locks"    // T1: execute a single write although its key is locked
 	checkUnlocked  failpoint = "check unlocked"  // T1: take no lock for a check or a get
 	forgetIntents  failpoint = "forget intents"  // T2: serve without loading the intents
@@ -28,8 +28,12 @@ const (
 	decideAnyTerm  failpoint = "decide any term" // T4: decide an attempt of an earlier term
 	ignoreReceipts failpoint = "ignore receipts" // T4: decide a request again
 	ignoreDeadline failpoint = "ignore deadline" // T5: decide an attempt after its deadline
+	hideIntents    failpoint = "hide intents"    // T6: tell a sweeper of receipts that there is no intent
 	splitPairs     failpoint = "split pairs"     // T8: send the entries of a pair apart
 	resolveAsNew   failpoint = "resolve as new"  // T9: append an intent's write as if its timestamp were new
+	watchHidden    failpoint = "watch hidden"    // T11: give hidden keys to watches
+	listHidden     failpoint = "list hidden"     // T11: give hidden keys to listings
+	writeHidden    failpoint = "write hidden"    // T11: let a client write a hidden key
 
 	// These belong to package host, which the simulation here does not cover.
 	WakeNobody     failpoint = "wake nobody"     // wake no waiters when a key changes

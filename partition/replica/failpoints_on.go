@@ -5,6 +5,8 @@ package replica
 import (
 	"fmt"
 	"slices"
+
+	"pipelinedht/partition/txn"
 )
 
 var failpoints = []failpoint{
@@ -15,7 +17,8 @@ var failpoints = []failpoint{
 // txnFailpoints show only in histories with transactions.
 var txnFailpoints = []failpoint{
 	ignoreLocks, checkUnlocked, forgetIntents, skipBarrier, forgetAborts, decideAnyTerm, ignoreReceipts, ignoreDeadline,
-	splitPairs, resolveAsNew,
+	hideIntents, failpoint(txn.HoldAndWait), splitPairs, resolveAsNew, failpoint(txn.RespondEarly), watchHidden, listHidden,
+	writeHidden,
 }
 
 // enabledFailpoint is empty if there is none. Tests set it before anything runs.
@@ -28,7 +31,7 @@ func Failpoint(b failpoint) bool { return enabledFailpoint == b }
 func EnableFailpoint(rule string) error {
 	for _, b := range slices.Concat([]failpoint{"", WakeNobody, SweepUnsettled, dropAnyone, keepNothing}, failpoints, txnFailpoints) {
 		if string(b) == rule {
-			enabledFailpoint = b
+			enabledFailpoint, txn.EnabledFailpoint = b, txn.Failpoint(b)
 			return nil
 		}
 	}

@@ -5,6 +5,8 @@ package replica
 import (
 	"cmp"
 	"errors"
+	"slices"
+	"strings"
 	"testing"
 )
 
@@ -34,6 +36,53 @@ func TestBrokenRulesAreCaught(t *testing.T) {
 			t.Errorf("not caught in %d histories, from seed %d", maxHistories, first)
 		})
 	}
+}
+
+// Each invariant of transactions has a failpoint, which the histories with transactions must notice.
+func TestBrokenRulesOfTransactionsAreCaught(t *testing.T) {
+	for _, rule := range txnFailpoints {
+		t.Run(string(rule), func(t *testing.T) {
+			catchTxnFailpoint(t, rule, func(w *world) { w.addTransactions(workloads[w.seed%uint64(len(workloads))]) })
+		})
+	}
+}
+
+// The oracle sees a bug before any workload does. Without it, each workload must notice one from the responses alone.
+func TestBrokenRulesAreCaughtByWorkloads(t *testing.T) {
+	for _, c := range []struct {
+		workload string
+		rule     failpoint
+	}{
+		{"bank", checkUnlocked}, {"bank", forgetIntents}, {"lists", checkUnlocked}, {"lists", skipBarrier},
+		{"registers", ignoreLocks}, {"registers", skipBarrier}, {"counters", forgetIntents},
+	} {
+		t.Run(c.workload+"/"+string(c.rule), func(t *testing.T) {
+			kind := workloads[slices.IndexFunc(workloads, func(k workloadKind) bool { return k.name == c.workload })]
+			catchTxnFailpoint(t, c.rule, func(w *world) {
+				w.addTransactions(kind)
+				w.txns.oracle.isMuted = true
+			}, c.workload+": ")
+		})
+	}
+}
+
+// catchTxnFailpoint plays histories until one fails, with an error that has the prefix if there is one.
+func catchTxnFailpoint(t *testing.T, rule failpoint, prepare func(*world), prefix ...string) {
+	if err := EnableFailpoint(string(rule)); err != nil {
+		t.Fatal(err)
+	}
+	defer EnableFailpoint("")
+	const maxHistories = 2000 // most are caught within 100
+	first := failpointSeed()
+	for i := range uint64(maxHistories) {
+		w := newWorld(first + i)
+		prepare(w)
+		if err := w.run(2*simFaults, simCalm); err != nil && strings.HasPrefix(err.Error(), strings.Join(prefix, "")) {
+			t.Logf("caught by history %d (seed %d): %v", i, w.seed, err)
+			return
+		}
+	}
+	t.Errorf("not caught in %d histories, from seed %d", maxHistories, first)
 }
 
 // A log that is trimmed while a replica is away loses no write, but the replica needs snapshot after snapshot.

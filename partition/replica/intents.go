@@ -390,6 +390,8 @@ func (n *Node) OldestIntent(id partition.ID, term partition.Term, now health.Ins
 		return 0, err
 	case !p.hasLeases():
 		return 0, errNoLease
+	case Failpoint(hideIntents):
+		return NoIntent, nil
 	}
 	oldest := NoIntent
 	for _, r := range p.resolving {

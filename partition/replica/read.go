@@ -50,7 +50,7 @@ func (n *Node) Pending(id partition.ID, from, upto []byte) (keys [][]byte) {
 		return nil
 	}
 	for key := range r.primary.pending {
-		if key >= string(from) && (len(upto) == 0 || key <= string(upto)) && !txn.IsHidden(key) {
+		if key >= string(from) && (len(upto) == 0 || key <= string(upto)) && (!txn.IsHidden(key) || Failpoint(listHidden)) {
 			keys = append(keys, []byte(key))
 		}
 	}

@@ -90,7 +90,7 @@ func (x *simTxns) transact(lines []txn.Line, hasKey bool, then func(*simRequest)
 func (x *simTxns) send(r *simRequest) {
 	w := x.w
 	s := &simSession{n: w.nodes[w.rng.IntN(len(w.nodes))]}
-	if !w.calm && w.rng.IntN(12) == 0 {
+	if !w.calm && w.rng.IntN(16) == 0 {
 		s.diesAfter, s.nodeDies = 1+w.rng.IntN(4*len(r.Lines)-1), w.rng.IntN(8) == 0
 	}
 	if !w.calm && r.IdempotencyKey == "" && w.rng.IntN(3) == 0 {

@@ -74,13 +74,21 @@ func unlessRetry(err error) error {
 	return err
 }
 
-// mayCancel cancels some of the requests that may be waiting for a key, as when their callers give up.
+// mayCancel cancels a request that may be waiting for a key: at its timeout, or early as when its connection breaks. A
+// primary does not learn otherwise that the caller has given up.
 func (n *simNode) mayCancel(t Ticket, id partition.ID) {
-	if !n.w.calm && n.core.intents > 0 && n.w.rng.IntN(4) == 0 {
-		n.after(time.Duration(n.w.rng.ExpFloat64()*float64(100*time.Millisecond)), func() {
-			n.input(func(health.Instant) { n.core.Cancel(t, id) })
-		})
+	if n.core.intents == 0 {
+		return
 	}
+	wait := simTimeout
+	if !n.w.calm && n.w.rng.IntN(4) == 0 {
+		wait = time.Duration(n.w.rng.ExpFloat64() * float64(100*time.Millisecond))
+	}
+	n.after(wait, func() {
+		if n.w.idle = n.waiting[t] == nil; !n.w.idle {
+			n.input(func(health.Instant) { n.core.Cancel(t, id) })
+		}
+	})
 }
 
 // passBarrier waits for the intent on a key, as a read must before it reads the store.

@@ -110,9 +110,9 @@ func (w *world) addTransactions(kind workloadKind) {
 // schedule starts a client's next operation. All clients start on the same beat, so that they meet often although they
 // do little.
 func (x *simTxns) schedule(c *simClient) {
-	w, beat := x.w, 200*time.Millisecond
+	w, beat := x.w, 100*time.Millisecond
 	if w.calm {
-		beat = time.Second
+		beat = 500 * time.Millisecond
 	}
 	start := max(w.now, w.quietUntil).Truncate(beat) + beat + time.Duration(w.rng.IntN(15000))*time.Microsecond
 	w.after(start-w.now, func() {

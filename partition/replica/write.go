@@ -53,7 +53,7 @@ func (n *Node) Propose(
 func (p *primary) propose(
 	t Ticket, op *partition.Op, lookup Lookup, wall partition.Stamp,
 ) (accepted bool, out partition.Outcome, err error) {
-	if txn.IsHidden(op.Key) {
+	if txn.IsHidden(op.Key) && !Failpoint(writeHidden) {
 		return false, out, errHiddenKey
 	}
 	if err := p.checkImport(op); err != nil {

@@ -169,10 +169,12 @@ func (co *coordinator) prepare() error {
 			return err
 		}
 		if next, wait = end, busy >= 0; wait {
+			if next = busy; HoldAndWait.isEnabled() {
+				continue
+			}
 			if err := co.release(busy); err != nil {
 				return err
 			}
-			next = busy
 		}
 	}
 	return nil
@@ -336,7 +338,7 @@ func (co *coordinator) commit(id partition.OpID) error {
 	for len(steps) > 0 {
 		co.cluster.Send(steps...)
 		steps = slices.DeleteFunc(steps, func(s *Step) bool { return s.Err == nil })
-		if len(steps) == 0 {
+		if len(steps) == 0 || RespondEarly.isEnabled() {
 			break
 		}
 		if err := co.cluster.Retry(steps[0].Partition, co.stepFailed(steps[0]), partition.ErrUnknown); err != nil {

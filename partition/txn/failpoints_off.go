@@ -1,0 +1,5 @@
+//go:build !failpoints
+
+package txn
+
+func (Failpoint) isEnabled() bool { return false }
