@@ -1,0 +1,35 @@
+package node
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestConsistentBackupGivesWayBeforeClientsAreRefused(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		disk := c.startSized("a", testDisk)
+		request := func(method, path string, status int, text string) (body string) {
+			resp, err := c.client("a").Do(method, path, nil)
+			if resp.Status != status || !strings.Contains(resp.Body, text) {
+				c.t.Fatalf("%s %s: got %d %q, %v, want %d and %q", method, path, resp.Status, resp.Body, err, status, text)
+			}
+			return resp.Body
+		}
+		var opened struct{ Views []string }
+		if err := json.Unmarshal([]byte(request("POST", "/dht/backup", http.StatusOK, "")), &opened); err != nil {
+			c.t.Fatal(err)
+		}
+		snapshot := "/db?snapshot&prefix=k&partition=0&view=" + opened.Views[0]
+		request("GET", snapshot, http.StatusOK, "")
+
+		c.fill(numbered("large", int((disk.size.Load()-2*testReserve)/testValue)+2), 10*time.Millisecond) // into the repair reserve
+		time.Sleep(time.Second)
+		request("GET", snapshot, http.StatusGone, "low on space")
+		request("POST", "/dht/backup", http.StatusServiceUnavailable, "take a plain backup")
+		request("GET", "/db?snapshot&prefix=k&partition=0", http.StatusOK, "")
+		c.put("a", "small", "still taken")
+	})
+}
