@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/partition"
 	"pipelinedht/tests/harness"
 )
 
@@ -89,6 +90,7 @@ func TestLongRollingUpgradeToNextRelease(t *testing.T) {
 	next := buildNextRelease(t)
 	nodes := harness.DurableCluster(t, 3)
 	w := startMixedWorkload(t, nodes)
+	checkTransfers := w.startTransfers()
 	w.roll([]upgradeStep{{0, next}, {1, next}, {1, ""}, {1, next}, {2, next}}, func(i int) {
 		if having, _ := countAuthors(t, fmt.Sprint("before step ", i, ": "), nodes); having > 0 {
 			t.Fatalf("before step %d: %d keys have the new field, though an old node is there", i, having)
@@ -104,6 +106,7 @@ func TestLongRollingUpgradeToNextRelease(t *testing.T) {
 		t.Errorf("a node of the old release joins: got %v, want %q", err, refusal)
 	}
 	w.verify()
+	checkTransfers()
 	old := nodes[2]
 	must(t, old.Stop())
 	old.SetProgram("")
@@ -171,6 +174,7 @@ func TestLongRollingUpgradeFromEachRelease(t *testing.T) {
 			}
 			first := featureLevel(t, nodes[0])
 			w := startMixedWorkload(t, harness.JoinAll(t, nodes))
+			isOld := []bool{true, true, true}
 			steps := []upgradeStep{{0, ""}, {1, ""}, {1, old}, {1, ""}, {2, ""}}
 			if last {
 				steps = slices.Insert(steps, 3, upgradeStep{0, old}, upgradeStep{0, ""})
@@ -179,6 +183,10 @@ func TestLongRollingUpgradeFromEachRelease(t *testing.T) {
 				if now := featureLevel(t, nodes[i%3]); now != first {
 					t.Fatalf("before step %d the cluster uses level %d, and a node has only %d", i, now, first)
 				}
+				if first < int(partition.TxnLevel) {
+					checkNoTransactions(t, nodes, isOld)
+				}
+				isOld[steps[i].node] = steps[i].program == old
 			})
 			harness.Await(t, time.Minute, "the cluster uses what is new", func() error {
 				if now := featureLevel(t, nodes[0]); now != newest {
@@ -186,6 +194,7 @@ func TestLongRollingUpgradeFromEachRelease(t *testing.T) {
 				}
 				return nil
 			})
+			checkFirstTransaction(t, nodes)
 			w.verify()
 		})
 	}
