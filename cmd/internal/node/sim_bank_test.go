@@ -22,15 +22,20 @@ import (
 type bank struct {
 	w        *workload
 	accounts []string
-	counts   [3]int // of each teller
+	counts   [3]int  // of each teller
+	gaveUp   [3]bool // the teller has stopped, and its last request may or may not have taken effect
 
 	mu              sync.Mutex
 	audits, repeats int
 	failed          []error // sends without a response from a node of the cluster
 }
 
-// bankInterval is the longest pause between two requests of a client.
-const bankInterval = time.Second
+const (
+	// bankInterval is the longest pause between two requests of a client.
+	bankInterval = time.Second
+	// bankRetryLimit leaves room in the retry window for a slow send, and for clock drift.
+	bankRetryLimit = txn.RetryWindow - time.Minute
+)
 
 func startBank(w *workload, seed uint64) *bank {
 	b := &bank{w: w, accounts: numbered("bank/account", 4)}
@@ -39,10 +44,10 @@ func startBank(w *workload, seed uint64) *bank {
 		w.c.tasks.Go(func() {
 			defer w.wg.Done()
 			for r := rand.New(rand.NewPCG(seed, 800+uint64(i))); w.next(r, bankInterval) && !w.c.t.Failed(); {
-				if i < len(b.counts) {
-					b.transfer(r, i)
-				} else {
+				if i == len(b.counts) {
 					b.audit(r)
+				} else if !b.gaveUp[i] {
+					b.transfer(r, i)
 				}
 			}
 		})
@@ -66,11 +71,11 @@ func (b *bank) transfer(r *rand.Rand, teller int) {
 	}
 	start := time.Now()
 	for sends := 1 + r.IntN(5)/4; sends > 0 && b.w.c.ctx.Err() == nil; time.Sleep(workInterval) {
-		resp, ok := b.send(r, path, lines, headers...)
-		if time.Since(start) > txn.RetryWindow {
-			b.w.c.t.Errorf("teller %d has had no response for %v", teller, time.Since(start))
+		if b.gaveUp[teller] = time.Since(start) > bankRetryLimit; b.gaveUp[teller] {
+			b.w.c.t.Logf("teller %d has had no response for %v", teller, time.Since(start))
 			return
 		}
+		resp, ok := b.send(r, path, lines, headers...)
 		if !ok {
 			continue
 		}
@@ -148,13 +153,18 @@ func (b *bank) check(members []string) {
 	c.t.Helper()
 	c.t.Logf("the bank has had %v requests, %d repeats and %d audits; %d sends failed", b.counts, b.repeats, b.audits, len(b.failed))
 	c.awaitNoIntents(members...)
+	read := func(key string) int {
+		n, _ := strconv.Atoi(c.send(members[0], "GET", "/db/"+key, "").Body) // 0 if it was never used
+		return n
+	}
 	var balances []int
 	for _, key := range b.accounts {
-		n, _ := strconv.Atoi(c.send(members[0], "GET", "/db/"+key, "").Body) // 0 if it was never used
-		balances = append(balances, n)
+		balances = append(balances, read(key))
 	}
 	b.checkSum(balances)
 	for teller, count := range b.counts {
-		c.expectBalances([]string{b.counter(teller)}, strconv.Itoa(count), members...)
+		if got := read(b.counter(teller)); got != count && (!b.gaveUp[teller] || got != count-1) {
+			c.t.Errorf("the counter of teller %d is %d after %d requests", teller, got, count)
+		}
 	}
 }
