@@ -40,10 +40,8 @@ object, and each gets a line with its result. A transaction has up to 128 lines,
 If a condition or bound fails, nothing changes, the command names the line, and the exit status is 4. If a node fails,
 the command retries, and the transaction takes effect once.`,
 		Example: `dht atomic transfer.jsonl
-dht atomic <<END
-{"op":"add","key":"accounts/anna","by":-30,"min":0}
-{"op":"add","key":"accounts/bert","by":30}
-END`,
+echo '{"op":"add","key":"anna","by":-30,"min":0}
+      {"op":"add","key":"bert","by":30}' | dht atomic`,
 		Args: operands(0, 1),
 	}
 	addFlagGroups(cmd, flags, node.flags(defaultTimeout))

@@ -63,7 +63,7 @@ func detectTable(h head, o *Options) (Format, reader, error) {
 	case len(found.names) == 1 && len(guessed.names) > 1 && strings.IndexByte(o.Key, guessed.separator) >= 0:
 		// By another separator the whole header would be one column of this name.
 		return "", nil, fmt.Errorf("--key takes one column, and the table has %s", listNames(guessed.names))
-	case found.separator == '|' && ruleLine.Match(h.text):
+	case found.separator == '|' && o.Separator == 0 && ruleLine.Match(h.text):
 		return "", nil, errors.New("the table is drawn for reading, as in Markdown or by psql, and its cells are padded: export it as CSV")
 	case found.names != nil:
 	case guessed.names == nil:
