@@ -17,6 +17,9 @@ func FuzzDecodeRequest(f *testing.F) {
 	for _, q := range sampleRequests() {
 		f.Add(join(EncodeRequest(q)))
 	}
+	for _, s := range txnSamples {
+		f.Add(join(EncodeRequest(s.new())))
+	}
 	f.Add(join(EncodeRequest(&Write{Op: partition.Op{Kind: partition.OpPut, Attempt: 1, Term: 7, Key: []byte("k"), KeepEnd: true}})))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		q, err := DecodeRequest(body)

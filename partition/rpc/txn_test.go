@@ -1,0 +1,170 @@
+package rpc
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+	"pipelinedht/tests/golden"
+)
+
+// txnSample is an RPC of transactions with its bytes at partition.TxnLevel, which later releases must keep.
+type txnSample struct {
+	new               func() Call // the request
+	respond           func(Call)
+	request, response string
+}
+
+func sampleSteps() Call {
+	attempt := txn.Attempt{ID: partition.OpID{Node: 3, Incarnation: 2, Counter: 900}, Deadline: 300, Cluster: 7, Home: 5, Term: 38}
+	line := func(op partition.Op) txn.Line {
+		op.Key, op.Value = []byte("k"), append([]byte{}, op.Value...)
+		return txn.Line{Op: op}
+	}
+	return &Steps{Steps: []*txn.Step{
+		{Kind: txn.Prepare, Partition: 700, Term: 9, Attempt: attempt, Wait: true, Line: line(partition.Op{Kind: partition.OpPut, Value: []byte("v")})},
+		{Kind: txn.Decide, Partition: 5, Term: 38, Attempt: attempt, MaxBytes: 64, Line: line(partition.Op{}), Receipt: sampleReceipt()},
+		{Kind: txn.Resolve, Partition: 700, Term: 9, Attempt: attempt, Commit: true, Orphaned: true, Line: line(partition.Op{})},
+		{Kind: txn.Abort, Partition: 5, Term: 38, Attempt: attempt, Line: line(partition.Op{}), Receipt: sampleReceipt()},
+	}}
+}
+
+func sampleReceipt() txn.Receipt {
+	result := txn.Result{Outcome: partition.Outcome{Existed: true, Stamp: 9, Sum: -1}, Expires: 300, Value: []byte("v")}
+	return txn.Receipt{Committed: true, Fingerprint: 1, Partitions: []partition.ID{700}, Prepared: []txn.Result{result}, Anchor: result}
+}
+
+var txnSamples = map[string]txnSample{
+	"steps": {
+		new: sampleSteps,
+		respond: func(q Call) {
+			steps := q.(*Steps).Steps
+			steps[0].Reply.Result = sampleReceipt().Anchor
+			steps[1].Reply = txn.Reply{Status: txn.Found, Receipt: sampleReceipt()}
+			steps[2].Err = &remoteError{partition.ErrNotPrimary, "no"}
+			steps[3].Reply.Status = txn.TooLate
+		},
+		request: "74040101bc050900030284071000000000000000000000000000000000ac020705260100016b00000176" +
+			"0200052640030284071000000000000000000000000000000000ac020705260000016b000000000000010101bc0501040901ac020176040901ac020176" +
+			"0306bc050900030284071000000000000000000000000000000000ac020705260000016b000000" +
+			"0400052600030284071000000000000000000000000000000000ac020705260000016b000000000000010101bc0501040901ac020176040901ac020176",
+		response: "00" + "090000040901ac020176" + "190003000000010101bc0501040901ac020176040901ac020176" + "0404006e6f" + "020005",
+	},
+	"running": {
+		new:     func() Call { return &Running{Attempt: partition.OpID{Node: 3, Incarnation: 2, Counter: 900}} },
+		respond: func(q Call) { q.(*Running).Running = true },
+		request: "7503028407", response: "0001",
+	},
+	"oldest intents": {
+		new:     func() Call { return &OldestIntents{Partitions: []partition.ID{3, 700}} },
+		respond: func(q Call) { q.(*OldestIntents).Deadlines = []partition.Time{0, 300} },
+		request: "6f0203b905", response: "000200ac02",
+	},
+}
+
+func (s txnSample) responded() Call {
+	q := s.new()
+	s.respond(q)
+	return q
+}
+
+func TestTxnWireFormat(t *testing.T) {
+	for name, s := range txnSamples {
+		request, response := join(EncodeRequest(s.new())), join(EncodeResponse(s.responded(), nil))
+		if got := hex.EncodeToString(request); got != s.request {
+			t.Errorf("%s request: got %s, want %s", name, got, s.request)
+		}
+		if got := hex.EncodeToString(response); got != s.response {
+			t.Errorf("%s response: got %s, want %s", name, got, s.response)
+		}
+		if got, err := DecodeRequest(request); err != nil || !reflect.DeepEqual(got, s.new()) {
+			t.Errorf("%s: the request decodes as %+v, %v", name, got, err)
+		}
+		checkResponseRoundTrip(t, s.new(), s.responded())
+		for n := range response {
+			if err := DecodeResponse(s.new(), response[:n]); !errors.Is(err, errMalformedResponse) {
+				t.Errorf("%s: the first %d bytes of the response give %v", name, n, err)
+			}
+		}
+	}
+}
+
+// A field that an attempt, a line or a receipt gains later must be sent too, or be listed here.
+func TestStepsKeepEveryField(t *testing.T) {
+	s := txn.Step{
+		Kind: txn.Decide, Term: 1,
+		Attempt: golden.Filled[txn.Attempt](), Line: golden.Filled[txn.Line](), Receipt: golden.Filled[txn.Receipt](),
+	}
+	op := &s.Line.Op
+	op.ID, op.Term, op.Attempt, op.MadeAfter, op.Stamp, op.Since = partition.OpID{}, 0, 0, 0, 0, 0 // only for single writes
+	op.Kind = partition.OpAdd
+	s.Receipt.Anchor.Commit, s.Receipt.Anchor.TTL = 0, 0
+	s.Receipt.Prepared = []txn.Result{s.Receipt.Anchor}
+	want := &Steps{Steps: []*txn.Step{&s}}
+	if got, err := DecodeRequest(join(EncodeRequest(want))); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("%+v does not survive: %v", s, err)
+	}
+}
+
+func TestMalformedStepsAreRefused(t *testing.T) {
+	for name, change := range map[string]func(*Steps){
+		"too many":          func(q *Steps) { q.Steps = slices.Repeat(q.Steps[:1], txn.MaxLines+1) },
+		"none":              func(q *Steps) { q.Steps = nil },
+		"of no kind":        func(q *Steps) { q.Steps[0].Kind = txn.Abort + 1 },
+		"without a term":    func(q *Steps) { q.Steps[0].Term = 0 },
+		"with an import in": func(q *Steps) { q.Steps[0].Line.Op.Kind = partition.OpImport },
+	} {
+		q := sampleSteps().(*Steps)
+		change(q)
+		if _, err := DecodeRequest(join(EncodeRequest(q))); err == nil {
+			t.Errorf("steps %s are accepted", name)
+		}
+	}
+}
+
+func TestLargeStepsTakeTheBulkLane(t *testing.T) {
+	large := make([]byte, minBulkBytes)
+	for i, change := range []func(*txn.Step){
+		func(s *txn.Step) { s.Line.Op.Value = large },
+		func(s *txn.Step) { s.MaxBytes = len(large) },
+		func(s *txn.Step) { s.Receipt.Prepared = []txn.Result{{Value: large}} },
+	} {
+		q := sampleSteps().(*Steps)
+		before, _ := q.Lane()
+		change(q.Steps[0])
+		if after, _ := q.Lane(); before != partition.Small || after != partition.Bulk {
+			t.Errorf("case %d: the lanes are %v and %v", i, before, after)
+		}
+	}
+}
+
+func TestAddResponseHasTheTTL(t *testing.T) {
+	add := partition.Op{Kind: partition.OpAdd}
+	checkResponseRoundTrip(t, &Write{Op: add}, &Write{Op: add, Outcome: partition.Outcome{Sum: 1, TTL: time.Minute}})
+}
+
+func FuzzDecodeTxnResponse(f *testing.F) {
+	for _, s := range txnSamples {
+		f.Add(join(EncodeResponse(s.responded(), nil)))
+	}
+	f.Fuzz(func(t *testing.T, body []byte) {
+		for name, s := range txnSamples {
+			q, again := s.new(), s.new()
+			err := DecodeResponse(q, body)
+			if errors.Is(err, errMalformedResponse) {
+				continue
+			}
+			encoded := join(EncodeResponse(q, err))
+			if second := DecodeResponse(again, encoded); fmt.Sprint(second) != fmt.Sprint(err) || !bytes.Equal(join(EncodeResponse(again, second)), encoded) {
+				t.Errorf("%s: %x decodes as %+v, %v, and that as %+v, %v", name, body, q, err, again, second)
+			}
+		}
+	})
+}
