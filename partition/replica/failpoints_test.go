@@ -42,7 +42,7 @@ func TestBrokenRulesAreCaught(t *testing.T) {
 func TestBrokenRulesOfTransactionsAreCaught(t *testing.T) {
 	for _, rule := range txnFailpoints {
 		t.Run(string(rule), func(t *testing.T) {
-			catchTxnFailpoint(t, rule, func(w *world) { w.addTransactions(workloads[w.seed%uint64(len(workloads))]) })
+			catchTxnFailpoint(t, rule, "", func(w *world) { w.addTransactions(workloads[w.seed%uint64(len(workloads))]) })
 		})
 	}
 }
@@ -58,16 +58,16 @@ func TestBrokenRulesAreCaughtByWorkloads(t *testing.T) {
 	} {
 		t.Run(c.workload+"/"+string(c.rule), func(t *testing.T) {
 			kind := workloads[slices.IndexFunc(workloads, func(k workloadKind) bool { return k.name == c.workload })]
-			catchTxnFailpoint(t, c.rule, func(w *world) {
+			catchTxnFailpoint(t, c.rule, c.workload+": ", func(w *world) {
 				w.addTransactions(kind)
 				w.txns.oracle.isMuted = true
-			}, c.workload+": ")
+			})
 		})
 	}
 }
 
-// catchTxnFailpoint plays histories until one fails, with an error that has the prefix if there is one.
-func catchTxnFailpoint(t *testing.T, rule failpoint, prepare func(*world), prefix ...string) {
+// catchTxnFailpoint plays histories until one fails, with an error that has the prefix.
+func catchTxnFailpoint(t *testing.T, rule failpoint, prefix string, prepare func(*world)) {
 	if err := EnableFailpoint(string(rule)); err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func catchTxnFailpoint(t *testing.T, rule failpoint, prepare func(*world), prefi
 	for i := range uint64(maxHistories) {
 		w := newWorld(first + i)
 		prepare(w)
-		if err := w.run(2*simFaults, simCalm); err != nil && strings.HasPrefix(err.Error(), strings.Join(prefix, "")) {
+		if err := w.run(2*simFaults, simCalm); err != nil && strings.HasPrefix(err.Error(), prefix) {
 			t.Logf("caught by history %d (seed %d): %v", i, w.seed, err)
 			return
 		}

@@ -35,6 +35,9 @@ type queuedWrite struct {
 	op      partition.Op // unless step is set
 	step    *txn.Step
 	lookups StepLookups
+	// dueAt is for the lock that a Prepare takes. Its time in the queue counts, because its coordinator may have timed
+	// out meanwhile. A queue of such attempts would otherwise block the key for intentOverdue each.
+	dueAt health.Instant
 }
 
 // StepLookups are the records that a step depends on.
@@ -57,6 +60,7 @@ var (
 	errPaused       = fmt.Errorf("%w: transactions pause for the start of a backup", partition.ErrUnavailable)
 	errExpiredLater = fmt.Errorf("%w: the value has expired while the key was locked", partition.ErrUnavailable)
 	errOrphaned     = fmt.Errorf("%w: the coordinator did not respond", partition.ErrUnavailable)
+	errReleased     = fmt.Errorf("%w: the attempt was given up while it waited", partition.ErrUnavailable)
 	errStillLocked  = fmt.Errorf("%w: a transaction has locked the key, and is not decided yet", partition.ErrUnavailable)
 )
 
@@ -102,7 +106,7 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 		return err
 	}
 	if l := p.locks[string(key)]; l != nil && s.Wait {
-		l.queue = append(l.queue, &queuedWrite{ticket: t, step: s, lookups: lookups})
+		l.queue = append(l.queue, &queuedWrite{ticket: t, step: s, lookups: lookups, dueAt: p.node.now.Add(intentOverdue)})
 		return nil
 	} else if l != nil {
 		p.node.out.respond(Response{Ticket: t, Reply: &txn.Reply{Status: txn.Busy}})
@@ -165,17 +169,14 @@ func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 		return err
 	}
 	l := p.locks[string(key)]
+	if l != nil && l.Attempt.ID != s.Attempt.ID { // its Prepare may still be waiting
+		p.dropQueued(l, errReleased, func(id partition.OpID) bool { return id == s.Attempt.ID })
+	}
 	if l == nil || l.Attempt.ID != s.Attempt.ID {
 		return p.replyAfter(p.lastResolve(key), t, &txn.Reply{}) // another Resolve may still be uncommitted
 	}
 	if s.Orphaned {
-		l.queue = slices.DeleteFunc(l.queue, func(q *queuedWrite) bool {
-			orphan := q.step != nil && q.step.Attempt.ID.Node == s.Attempt.ID.Node
-			if orphan {
-				p.node.out.respond(Response{Ticket: q.ticket, Err: errOrphaned})
-			}
-			return orphan
-		})
+		p.dropQueued(l, errOrphaned, func(id partition.OpID) bool { return id.Node == s.Attempt.ID.Node })
 	}
 	var write partition.Entry
 	if s.Commit && l.Write.Kind != 0 {
@@ -187,6 +188,17 @@ func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 	}
 	p.removeIntent(waiter{ticket: t, reply: &txn.Reply{}}, key, write, wall)
 	return nil
+}
+
+// dropQueued fails the steps of some attempts that wait for a lock.
+func (p *primary) dropQueued(l *keyLock, err error, matches func(attempt partition.OpID) bool) {
+	l.queue = slices.DeleteFunc(l.queue, func(q *queuedWrite) bool {
+		drop := q.step != nil && matches(q.step.Attempt.ID)
+		if drop {
+			p.node.out.respond(Response{Ticket: q.ticket, Err: err})
+		}
+		return drop
+	})
 }
 
 // removeIntent unlocks a key. It appends the removal of the intent, as a pair with write unless that has no Kind.
@@ -210,6 +222,9 @@ func (p *primary) removeIntent(done waiter, key []byte, write partition.Entry, w
 func (p *primary) runQueue(key []byte, queue []*queuedWrite, wall partition.Stamp) {
 	for len(queue) > 0 && p.locks[string(key)] == nil {
 		p.runQueued(queue[0], wall)
+		if l := p.locks[string(key)]; l != nil {
+			l.dueAt = queue[0].dueAt
+		}
 		queue[0], queue = nil, queue[1:]
 	}
 	// Whatever was written here is still uncommitted, so this catches every change that the rest has waited through.

@@ -273,7 +273,7 @@ func (n *simNode) propose(op partition.Op, seen Lookup, done func(partition.Outc
 	}
 	delete(n.waiting, t)
 	if errors.Is(err, ErrExpired) {
-		n.expire(id, op.Key, func() {
+		n.expire(id, op.Key, func(error) {
 			if n.core == nil {
 				done(partition.Outcome{}, partition.KeyState{}, partition.ErrUnavailable)
 			} else {
@@ -349,7 +349,7 @@ func (n *simNode) finishRead(id partition.ID, state partition.KeyState, err erro
 		if now == 0 {
 			err = partition.ErrUnavailable
 		} else if now >= state.Expires {
-			n.expire(id, state.Key, func() { done(partition.Outcome{}, state, partition.ErrUnavailable) })
+			n.expire(id, state.Key, func(error) { done(partition.Outcome{}, state, partition.ErrUnavailable) })
 			return
 		}
 	}
@@ -357,14 +357,14 @@ func (n *simNode) finishRead(id partition.ID, state partition.KeyState, err erro
 }
 
 // expire removes a key whose value has expired, and then calls done.
-func (n *simNode) expire(id partition.ID, key []byte, done func()) {
+func (n *simNode) expire(id partition.ID, key []byte, done func(error)) {
 	n.w.nextOp++
 	op := partition.Op{Kind: partition.OpExpire, Key: key, Attempt: 1, Term: n.core.m.Table[id].Term}
 	op.ID = partition.OpID{Node: expirer, Incarnation: 1, Counter: n.w.nextOp}
 	if c := n.core.replica(id); c != nil {
 		op.MadeAfter = c.log.Commit
 	}
-	n.propose(op, Lookup{}, func(partition.Outcome, partition.KeyState, error) { done() })
+	n.propose(op, Lookup{}, func(_ partition.Outcome, _ partition.KeyState, err error) { done(err) })
 }
 
 // anyAdd returns a random increment or decrement, often with a bound.

@@ -222,7 +222,7 @@ func (n *simNode) expireAll(life int) {
 			}
 			for _, key := range slices.Sorted(maps.Keys(d.data)) {
 				if end := d.data[key].Expires; end != 0 && end <= now && !txn.IsHidden(key) {
-					n.expire(id, []byte(key), func() {})
+					n.expire(id, []byte(key), func(error) {})
 				}
 			}
 		}

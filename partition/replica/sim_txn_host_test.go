@@ -42,13 +42,15 @@ func (n *simNode) step(s *txn.Step, lookupsLeft int, respond func(*txn.Reply, er
 			return
 		}
 		delete(n.waiting, t)
-		switch life := n.life; {
+		switch {
 		case errors.Is(err, ErrNeedRecord):
 			n.step(s, lookupsLeft-1, respond)
 		case errors.Is(err, ErrExpired):
 			n.w.txns.oracle.expiresFor[n.w.nextOp+1] = s
-			n.expire(s.Partition, op.Key, func() {
-				if n.life == life {
+			n.expire(s.Partition, op.Key, func(err error) {
+				if err != nil {
+					respond(nil, partition.ErrUnavailable)
+				} else {
 					n.step(s, lookupsLeft-1, respond)
 				}
 			})
