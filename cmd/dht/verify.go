@@ -22,6 +22,9 @@ const verifyHelp = `Check linearizability: every read returns the latest write, 
 then upgrade a node, restart it or pull its cable. Clients read, write and delete a few keys through all nodes. In
 the end, the command looks for one order of the requests that explains all responses.
 
+Once the cluster has transactions, more clients append to lists in several keys at once, and the order must explain
+their responses too (strict serializability).
+
 The keys have a random prefix. They are deleted at the end, or expire a few minutes later.
 
 Exit status:
@@ -47,25 +50,31 @@ func verifyCommand(p *program) *cobra.Command {
 	f := newFlagGroup("Flags")
 	f.durationVar(&duration, "time", "t", duration, "`TIME` how long to send requests")
 	outFormat := f.outputFlag()
-	return p.clientCommand(&cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "verify",
 		Short:   "Check linearizability, during an upgrade for example",
 		Long:    verifyHelp,
 		Example: `dht verify --time 10m`,
 		Args:    operands(0, 0),
-	}, 0, func(ctx context.Context, c *client.Client, _ []string) error {
+	}
+	return p.clientCommand(cmd, 0, func(ctx context.Context, c *client.Client, _ []string) error {
 		if duration <= 0 {
 			return fmt.Errorf("%w: --time %v: give a duration, such as 1m", errUsage, duration)
 		}
-		v, err := newVerification(ctx, c, duration)
+		addresses, _ := (&remote{address: cmd.Flag("addr").Value.String()}).addresses() // clientCommand has checked them
+		v, err := newVerification(ctx, c, hostsOf(addresses), duration)
 		if err != nil {
 			return err
 		}
 		fmt.Fprintf(p.stderr, "dht verify: %d clients use %d keys that start with %s through %s, for %v; Ctrl-C ends it early\n",
 			verifyKeys*verifyClients, verifyKeys, v.prefix, strings.Join(v.names(), ", "), duration)
-		if n := v.skipped.Load(); n > 0 {
+		if n := v.nodes.Load().cleartext; n > 0 {
 			fmt.Fprintf(p.stderr, "dht verify: %d other nodes are not asked, since without TLS your token could be read on the way: "+
 				"name them, too, as in --addr HOST:PORT,HOST:PORT, or use https://\n", n)
+		}
+		if n := v.nodes.Load().uncertified; n > 0 {
+			fmt.Fprintf(p.stderr, "dht verify: %d other nodes are not asked, since their certificate is not for their address: "+
+				"give their host names, too, as in --addr https://HOST:PORT,https://HOST:PORT\n", n)
 		}
 		progress := newProgress(p.stderr)
 		v.run(ctx, duration, progress)
@@ -79,10 +88,12 @@ type verification struct {
 	prefix  string
 	keyTTL  time.Duration
 	history *lincheck.History
+	txns    txnVerification
 
-	seed    *client.Client // for --addr
-	nodes   atomic.Pointer[[]verifiedNode]
-	skipped atomic.Int64 // nodes that get no requests, because the token would travel in cleartext
+	seed      *client.Client // for --addr
+	hosts     []string       // of --addr
+	nodes     atomic.Pointer[verifiedNodes]
+	certified sync.Map // the results of certifiedAddress, by the peer's own address
 
 	mu              sync.Mutex
 	failed          int                       // requests that certainly had no effect
@@ -92,19 +103,16 @@ type verification struct {
 	longestGapStart time.Duration
 }
 
-type verifiedNode struct {
-	name string
-	*client.Client
-}
-
 // newVerification discovers the nodes, and checks that the client has the permission to write.
-func newVerification(ctx context.Context, c *client.Client, duration time.Duration) (*verification, error) {
+func newVerification(ctx context.Context, c *client.Client, hosts []string, duration time.Duration) (*verification, error) {
 	v := &verification{
 		prefix:  fmt.Sprintf("verify-%08x-", rand.Uint32()),
 		keyTTL:  (duration + verifyTTLMargin).Truncate(time.Second),
 		history: lincheck.NewHistory(),
 		seed:    c,
+		hosts:   hosts,
 	}
+	v.txns.lists, v.txns.keyTTL = lincheck.NewLists(v.prefix+"list-", verifyLists), v.keyTTL
 	v.history.Lifetime = func(ttl time.Duration) (minLife, maxLife time.Duration) {
 		const driftDivisor = 100 // the clock rates of two machines may differ by 1 %
 		return ttl - ttl/driftDivisor, ttl + ttl/driftDivisor + 5*time.Second
@@ -116,38 +124,13 @@ func newVerification(ctx context.Context, c *client.Client, duration time.Durati
 	return v, err
 }
 
-// findNodes fetches the addresses of all nodes. The address in --addr is always used too, because it may be a load
-// balancer.
-func (v *verification) findNodes(ctx context.Context, from *client.Client) error {
-	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
-	defer cancel()
-	ring, err := from.Ring(ctx)
-	if err != nil {
-		return err
-	}
-	nodes, skipped := []verifiedNode{{v.seed.Address(), v.seed}}, int64(0)
-	for _, peer := range ring.Peers {
-		switch other := v.seed.At(peer.Address); {
-		case strings.EqualFold(peer.Address, v.seed.Address()):
-			nodes[0].name = peer.Name
-		case other == nil:
-			skipped++
-		default:
-			nodes = append(nodes, verifiedNode{peer.Name, other})
-		}
-	}
-	v.skipped.Store(skipped)
-	v.nodes.Store(&nodes)
-	return nil
-}
-
 func (v *verification) randomNode() verifiedNode {
-	nodes := *v.nodes.Load()
+	nodes := v.nodes.Load().usable
 	return nodes[rand.IntN(len(nodes))]
 }
 
 func (v *verification) names() (names []string) {
-	for _, n := range *v.nodes.Load() {
+	for _, n := range v.nodes.Load().usable {
 		names = append(names, n.name)
 	}
 	return names
@@ -159,10 +142,11 @@ func (v *verification) key(i int) string { return v.prefix + strconv.Itoa(i) }
 func (v *verification) run(ctx context.Context, duration time.Duration, progress *progress) {
 	ctx, cancel := context.WithTimeout(ctx, duration)
 	defer cancel()
-	var clients sync.WaitGroup
+	var clients, txns sync.WaitGroup
 	for i := range verifyKeys * verifyClients {
 		clients.Go(func() { v.runClient(ctx, i%verifyKeys, i/verifyKeys) })
 	}
+	txns.Go(func() { v.txns.run(ctx, v.randomNode) })
 	refresh, show := time.NewTicker(verifyRefreshInterval), time.NewTicker(time.Second)
 	defer refresh.Stop()
 	defer show.Stop()
@@ -178,12 +162,18 @@ func (v *verification) run(ctx context.Context, duration time.Duration, progress
 		}
 	}
 	clients.Wait()
-	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), verifyTimeout)
-	defer cancel()
 	for i := range verifyKeys {
 		v.recordResponse(i) // count a gap that is still open
-		node := v.randomNode()
-		_, _ = node.Delete(cleanupCtx, v.key(i), client.Condition{}) // on an error the key expires
+	}
+	txns.Wait()
+	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), verifyTimeout)
+	defer cancel()
+	keys := v.txns.lists.Keys()
+	for i := range verifyKeys {
+		keys = append(keys, v.key(i))
+	}
+	for _, key := range keys {
+		_, _ = v.randomNode().Delete(cleanupCtx, key, client.Condition{}) // on an error the key expires
 	}
 }
 
@@ -209,7 +199,7 @@ func (v *verification) runClient(ctx context.Context, key, client int) {
 		if in.TTL == 0 && in.Kind.Unconditional() == lincheck.Write {
 			in.TTL = v.keyTTL
 		}
-		nodes := *v.nodes.Load()
+		nodes := v.nodes.Load().usable
 		node := nodes[(key+client)%len(nodes)]
 		in.Node = node.name
 		called := v.history.Now()
@@ -223,10 +213,7 @@ func (v *verification) runClient(ctx context.Context, key, client int) {
 		} else {
 			v.recordFailure(err, out.Unknown)
 		}
-		select {
-		case <-time.After(time.Duration(rng.Int64N(int64(maxVerifyThinkTime)))):
-		case <-ctx.Done():
-		}
+		sleepUnlessDone(ctx, rand.N(maxVerifyThinkTime))
 	}
 }
 
@@ -275,10 +262,7 @@ func executeOperation(ctx context.Context, c *client.Client, in lincheck.Input) 
 	if errors.Is(err, client.ErrCondition) && errors.As(err, &clientErr) {
 		out, version, err = lincheck.Output{Refused: true}, clientErr.Version, nil
 	}
-	if version != 0 {
-		out.Tag = strconv.Quote(strconv.FormatUint(uint64(version), 10))
-	}
-	out.Unknown = errors.Is(err, client.ErrUnknown)
+	out.Tag, out.Unknown = versionTag(uint64(version)), errors.Is(err, client.ErrUnknown)
 	return out, err
 }
 
@@ -300,12 +284,17 @@ func (v *verification) printVerdict(p *program, outFormat outputFormat) error {
 			verdict, status = "not sure", exitUnknownOutcome
 		}
 	}
+	anomaly := v.txns.lists.Check()
+	if anomaly != nil {
+		verdict, status = "not linearizable", exitError
+	}
 	if outFormat == outputJSON {
 		err = p.printJSON(map[string]any{
 			"verdict": verdict, "answers": all - unknown, "failed": v.failed, "unknown": unknown, "longest_pause_seconds": v.longestGap.Seconds(),
+			"transactions": v.txns.asJSON(anomaly),
 		})
 	} else {
-		v.printVerdictText(p, verdict, violations)
+		v.printVerdictText(p, verdict, violations, anomaly)
 	}
 	if err != nil || status == exitOK {
 		return err
@@ -313,7 +302,7 @@ func (v *verification) printVerdict(p *program, outFormat outputFormat) error {
 	return exitStatus(status)
 }
 
-func (v *verification) printVerdictText(p *program, verdict string, violations []lincheck.Violation) {
+func (v *verification) printVerdictText(p *program, verdict string, violations []lincheck.Violation, anomaly error) {
 	all, unknown := v.history.Size()
 	out := p.stdout
 	switch verdict {
@@ -324,13 +313,19 @@ func (v *verification) printVerdictText(p *program, verdict string, violations [
 			len(violations), verifyKeys)
 	default:
 		proven := slices.DeleteFunc(slices.Clone(violations), func(f lincheck.Violation) bool { return f.Unsure })
-		fmt.Fprintf(out, "NOT LINEARIZABLE: %d of %d keys had responses that cannot all be true, such as %s:\n%s\n\n",
-			len(proven), verifyKeys, proven[0].Key, v.history.Explain(proven[0].Key))
+		if len(proven) > 0 {
+			fmt.Fprintf(out, "NOT LINEARIZABLE: %d of %d keys had responses that cannot all be true, such as %s:\n%s\n\n",
+				len(proven), verifyKeys, proven[0].Key, v.history.Explain(proven[0].Key))
+		}
+		if anomaly != nil {
+			fmt.Fprintf(out, "NOT LINEARIZABLE: transactions had responses that cannot all be true: %v\n\n", anomaly)
+		}
 	}
 	fmt.Fprintf(out, "%d requests failed and changed nothing, %d had an unknown outcome\n", v.failed, unknown)
 	if v.lastErr != nil {
 		fmt.Fprintf(out, "the last one that failed: %s\n", v.lastErr)
 	}
+	v.txns.print(out, anomaly)
 	fmt.Fprintf(out, "the longest time that a key was unavailable: %.1f s, starting at %.1f s\n",
 		v.longestGap.Seconds(), v.longestGapStart.Seconds())
 }
