@@ -6,7 +6,7 @@
 //	shape.go, sizes.go        the kinds of clusters, among them large and nearly full ones
 //	cluster.go, member.go     the nodes, and which of them clients may use
 //	network*.go               proxies between the nodes that cut, hold and delay traffic
-//	workload*.go              the clients, each kind with its checker; package clients has two more
+//	workload*.go              the clients, each kind with its checker; packages clients and lincheck have more
 //	faults*.go                the faults; scene.go and target.go have the helpers that they share
 //	report.go                 the results, as JSON and as tables
 //	planted_test.go           shows that the checks catch planted bugs
