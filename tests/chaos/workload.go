@@ -125,6 +125,7 @@ func (w *workload) start(through *member) error {
 	run(bankClients, w.transacting(w.bank.step))
 	run(listClients, w.transacting(w.lists.Step))
 	run(groupClients, w.transacting(w.groups.Step))
+	run(1, w.transacting(w.groups.Chase))
 	run(counterClients, w.runCounterClient)
 	run(1, w.lookForHiddenKeys)
 	return nil

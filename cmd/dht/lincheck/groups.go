@@ -63,6 +63,27 @@ func (gs *Groups) Step(rng *rand.Rand, execute Executor) {
 	}
 }
 
+// Chase polls the lowest key of a group, which a transaction writes first. When that changes, it reads the other keys at
+// once, to catch the transaction half done.
+func (gs *Groups) Chase(_ *rand.Rand, execute Executor) {
+	const maxPolls = 8
+	gs.mu.Lock()
+	g := gs.current()
+	last := g.latest[g.keys[0]]
+	gs.mu.Unlock()
+	for range maxPolls {
+		poll := Get(g.keys[0])
+		if gs.execute(g, poll, execute); poll.Status != Committed {
+			return
+		}
+		if poll.Results[0] != last {
+			gs.execute(g, Get(g.keys[1]), execute)
+			gs.execute(g, Get(g.keys[2]), execute)
+			return
+		}
+	}
+}
+
 // Read reads the nth group of Keys in one transaction.
 func (gs *Groups) Read(n int, execute Executor) *Txn {
 	gs.mu.Lock()
@@ -78,12 +99,12 @@ func (gs *Groups) plan(rng *rand.Rand) (g *group, txns []*Txn) {
 	defer gs.mu.Unlock()
 	g = gs.current()
 	switch dice := rng.IntN(10); {
-	case dice < 4: // the lowest key is written first, so this order can show half of a transaction
+	case dice < 2:
 		for _, key := range g.keys {
 			txns = append(txns, Get(key))
 		}
 		return g, txns
-	case dice < 5:
+	case dice < 4:
 		op := gs.randomOp(rng, g, g.keys[rng.IntN(groupSize)])
 		if op.Kind == Read {
 			op.If = nil
