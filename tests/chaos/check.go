@@ -34,6 +34,7 @@ func (r *run) check() {
 	r.checkWriteOnce(listed)
 	r.checkHotKeys()
 	r.checkRegisters(listed)
+	r.checkBackup()
 	r.checkTransactions(listed)
 	r.checkHiddenKeys(listed)
 	for _, text := range r.workload.invalid {

@@ -45,7 +45,9 @@ type workload struct {
 
 	clusterID       string // for DHT-Cluster
 	seed            uint64
-	smallValuesOnly bool // large values would fill a nearly full cluster
+	dir             string // for backups
+	muchData        bool   // a backup of all keys would take long
+	smallValuesOnly bool   // large values would fill a nearly full cluster
 	ctx             context.Context
 	cancel          context.CancelFunc
 	running         sync.WaitGroup
@@ -127,6 +129,7 @@ func (w *workload) start(through *member) error {
 	run(groupClients, w.transacting(w.groups.Step))
 	run(1, w.transacting(w.groups.Chase))
 	run(counterClients, w.runCounterClient)
+	run(1, w.backUpBank)
 	run(1, w.lookForHiddenKeys)
 	return nil
 }

@@ -31,6 +31,7 @@ type bank struct {
 	// low and high bound what the transfers have added to each account. They differ by those of unknown outcome.
 	low, high                 map[string]int64
 	transfers, reads, backups int
+	failedBackups             int
 	violations                findings
 }
 
@@ -129,6 +130,6 @@ func (b *bank) check() (violations []string, summary string) {
 	if violations = slices.Clone(b.violations); b.transfers == 0 {
 		violations = append(violations, "rejected: the bank has made no transfer")
 	}
-	return violations, fmt.Sprintf("the bank made %d transfers; its total was checked in %d transactions and %d consistent backups",
-		b.transfers, b.reads, b.backups)
+	return violations, fmt.Sprintf("the bank made %d transfers; its total was checked in %d transactions and %d consistent backups; %d backups failed",
+		b.transfers, b.reads, b.backups, b.failedBackups)
 }

@@ -70,8 +70,8 @@ func (r *run) checkHiddenKeys(listed map[string]string) {
 	if count, err := m.Count(""); err != nil || count != len(listed) {
 		r.violation("the nodes list %d keys, and count %d: %v", len(listed), count, err)
 	}
-	if r.cluster.size != "" {
-		return // its backup would take long
+	if r.workload.muchData {
+		return
 	}
 	if records, err := harness.Backup(m.Address(), r.dir); err != nil || len(records) != len(listed) {
 		r.violation("the nodes list %d keys, and a backup has %d: %v", len(listed), len(records), err)

@@ -54,6 +54,26 @@ func TestBankDetectsPartialAndLostTransfers(t *testing.T) {
 	}
 }
 
+func TestBankDetectsAnInconsistentBackup(t *testing.T) {
+	for want, change := range map[string]func([]harness.Record) []harness.Record{
+		"": func(all []harness.Record) []harness.Record {
+			return append(all, harness.Record{Key: "other", Value: "1"})
+		},
+		"a hidden key": func(all []harness.Record) []harness.Record { return append(all, harness.Record{Value: "an intent"}) },
+		"the bank has 790": func(all []harness.Record) []harness.Record {
+			return append(all[1:], harness.Record{Key: accounts[0], Value: "90"})
+		},
+	} {
+		var records []harness.Record
+		for _, key := range accounts {
+			records = append(records, harness.Record{Key: key, Value: fmt.Sprint(openingBalance)})
+		}
+		b := newBank()
+		b.recordBackup(change(records), nil)
+		expectViolation(t, b.violations, want)
+	}
+}
+
 func TestIdempotentCountersDetectASecondEffect(t *testing.T) {
 	type response struct {
 		request       int

@@ -2,6 +2,7 @@ package harness
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +20,11 @@ const backupTimeout = 3 * time.Minute
 // Backup runs dht backup against the node at address (host:port), and returns the records that it wrote. The file
 // is created below dir and removed afterwards.
 func Backup(address, dir string) ([]Record, error) {
+	return BackupContext(context.Background(), address, dir)
+}
+
+// BackupContext is Backup with more arguments. When ctx is done, it interrupts the command as Ctrl-C does.
+func BackupContext(ctx context.Context, address, dir string, args ...string) ([]Record, error) {
 	work, err := os.MkdirTemp(dir, "backup-")
 	if err != nil {
 		return nil, err
@@ -30,10 +36,11 @@ func Backup(address, dir string) ([]Record, error) {
 	}
 	defer output.Close()
 	name := filepath.Join(work, "backup.zst")
-	p, err := StartProcess([]string{program, "backup", "--addr", address, name}, nil, output)
+	p, err := StartProcess(append([]string{program, "backup", "--addr", address, name}, args...), nil, output)
 	if err != nil {
 		return nil, err
 	}
+	defer context.AfterFunc(ctx, func() { _ = p.signal(os.Interrupt) })() // otherwise the timeout ends it
 	if !p.waitFor(backupTimeout) {
 		p.Kill()
 		return nil, fmt.Errorf("dht backup: still running after %v", backupTimeout)

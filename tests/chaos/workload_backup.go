@@ -1,0 +1,74 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"pipelinedht/tests/clients"
+	"pipelinedht/tests/harness"
+)
+
+// maxBackupPause bounds the random pause between two consistent backups.
+const maxBackupPause = 8 * time.Second
+
+// backUpBank takes consistent backups through random nodes until ctx is done. A fault may make one fail. Most have only
+// the accounts, because that is quick. The others could also show hidden keys.
+func (w *workload) backUpBank(ctx context.Context, c *clients.Client) {
+	for sleep(ctx, time.Duration(c.Rand.Int64N(int64(maxBackupPause)))) {
+		prefix := accountPrefix
+		if !w.muchData && c.Rand.IntN(4) == 0 {
+			prefix = ""
+		}
+		w.withRandomMember(c.Rand, func(allowed context.Context, m *member) {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			defer context.AfterFunc(allowed, cancel)()
+			_ = w.backUp(ctx, m, prefix)
+		})
+	}
+}
+
+// backUp takes a consistent backup, and checks the bank in it.
+func (w *workload) backUp(ctx context.Context, through *member, prefix string) error {
+	args := []string{"--consistent"}
+	if prefix != "" {
+		args = append(args, "--prefix", prefix)
+	}
+	records, err := harness.BackupContext(ctx, *through.listenAddr.Load(), w.dir, args...)
+	w.bank.recordBackup(records, err)
+	return err
+}
+
+func (b *bank) recordBackup(records []harness.Record, err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if err != nil {
+		if b.failedBackups++; errors.As(err, new(harness.CorruptError)) {
+			b.violations.addf("%v", err)
+		}
+		return
+	}
+	var balances []string
+	for _, rec := range records {
+		if isHidden(rec.Key) {
+			b.violations.addf("a consistent backup has a hidden key")
+		} else if strings.HasPrefix(rec.Key, accountPrefix) {
+			balances = append(balances, rec.Value)
+		}
+	}
+	b.backups++
+	b.checkSnapshot("a consistent backup", balances)
+}
+
+// checkBackup checks that a consistent backup succeeds after the faults. One that they have interrupted may hold its
+// place for a minute.
+func (r *run) checkBackup() {
+	err := harness.PollEvery(time.Second, fullReadTimeout, func() error {
+		return r.workload.backUp(context.Background(), r.cluster.members[0], accountPrefix)
+	})
+	if err != nil {
+		r.violation("a consistent backup in the end: %v", err)
+	}
+}
