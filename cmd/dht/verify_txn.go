@@ -32,7 +32,7 @@ type txnVerification struct {
 // during the run.
 func (v *txnVerification) run(ctx context.Context, randomNode func() verifiedNode) {
 	for !v.probe(ctx, randomNode()) {
-		if !sleepUnlessDone(ctx, time.Second) {
+		if !sleepUnlessDone(ctx, maxVerifyThinkTime) {
 			return
 		}
 	}
