@@ -63,10 +63,15 @@ func (b *bank) recordBackup(records []harness.Record, err error) {
 }
 
 // checkBackup checks that a consistent backup succeeds after the faults. One that they have interrupted may hold its
-// place for a minute.
+// place for a minute. A nearly full cluster may refuse it, because repairs can leave a node only its reserves.
 func (r *run) checkBackup() {
 	err := harness.PollEvery(time.Second, fullReadTimeout, func() error {
-		return r.workload.backUp(context.Background(), r.cluster.members[0], accountPrefix)
+		err := r.workload.backUp(context.Background(), r.cluster.members[0], accountPrefix)
+		if err != nil && isFull(r.cluster) && strings.Contains(err.Error(), "out of space") {
+			r.log("the last consistent backup was refused for lack of space")
+			return nil
+		}
+		return err
 	})
 	if err != nil {
 		r.violation("a consistent backup in the end: %v", err)
