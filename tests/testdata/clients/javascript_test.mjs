@@ -11,7 +11,10 @@ const table = new Table()
 /** Starts a server that the test closes, and returns its URL. */
 async function serve(t, handler) {
 	const server = createServer(handler).listen(0, "127.0.0.1")
-	t.after(() => server.close().closeAllConnections())
+	t.after(() => {
+		server.close()
+		server.closeAllConnections()
+	})
 	await once(server, "listening")
 	return new URL(`http://127.0.0.1:${server.address().port}`)
 }
