@@ -75,10 +75,16 @@ func catchTxnFailpoint(t *testing.T, rule failpoint, prefix string, prepare func
 	const maxHistories = 2000 // most are caught within 100
 	first := failpointSeed()
 	for i := range uint64(maxHistories) {
-		w := newWorld(first + i)
-		prepare(w)
-		if err := w.run(2*simFaults, simCalm); err != nil && strings.HasPrefix(err.Error(), prefix) {
-			t.Logf("caught by history %d (seed %d): %v", i, w.seed, err)
+		play := func() error {
+			w := newWorld(first + i)
+			prepare(w)
+			return w.run(2*simFaults, simCalm)
+		}
+		if err := play(); err != nil && strings.HasPrefix(err.Error(), prefix) {
+			t.Logf("caught by history %d (seed %d): %v", i, first+i, err)
+			if err := errors.Join(EnableFailpoint(""), play()); err != nil {
+				t.Errorf("that history also fails without the failpoint: %v", err)
+			}
 			return
 		}
 	}

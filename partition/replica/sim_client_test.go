@@ -120,6 +120,7 @@ func (k *simCall) newID(committed partition.Seq) {
 	k.op.ID = partition.OpID{Node: partition.NodeID(1000 + k.client.id), Incarnation: 1, Counter: k.client.w.nextOp}
 	if k.op.Kind == partition.OpImport || k.op.Kind == partition.OpImportDelete {
 		k.op.ID.Node = k.client.w.raft.latest().Peers[0].ID // only peers may import
+		k.op.Since = 1                                      // as after a join; without it, it is a rescue
 	}
 	k.op.Attempt, k.op.MadeAfter = 0, committed
 	if k.op.TTL != 0 {

@@ -90,8 +90,9 @@ func (d *diskReplica) begin(h *partition.TransferHead) {
 		d.log = d.log[:len(d.log)-1]
 	}
 	if h.After != d.last() && (h.Since.Seq > 0 || d.missing != nil) {
-		d.base, d.log, d.compacted, d.commit = h.After, nil, nil, min(d.commit, h.After.Seq)
+		d.base, d.log, d.compacted = h.After, nil, nil
 	}
+	d.commit = min(d.commit, h.After.Seq) // as Position.Cut does; it matters after a disk rollback
 	if h.After != d.last() || len(h.Records) > 0 && h.Records[0].ID.Seq != h.After.Seq+1 {
 		panic(fmt.Sprintf("a transfer after %v with %d records begins on a log that ends at %v", h.After, len(h.Records), d.last()))
 	}

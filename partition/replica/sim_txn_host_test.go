@@ -96,13 +96,15 @@ func (n *simNode) mayCancel(t Ticket, id partition.ID) {
 // passBarrier waits for the intent on a key, as a read must before it reads the store.
 func (n *simNode) passBarrier(id partition.ID, term partition.Term, key []byte, then func(error)) {
 	isClear, err := n.core.IsClear(id, term)
-	if isClear || err != nil || len(n.core.Locked(id, key, append(slices.Clip(key), 0))) == 0 {
+	if err != nil {
 		then(err)
 		return
 	}
 	t := n.await(func(resp Response) { then(unlessRetry(resp.Err)) })
-	if !n.core.AwaitIntent(t, id, key) {
+	if isClear || len(n.core.Locked(id, key, append(slices.Clip(key), 0))) == 0 || !n.core.AwaitIntent(t, id, key) {
 		delete(n.waiting, t)
+		n.core.setTime(n.clock())
+		n.w.txns.oracle.checkBarrier(n.core.replica(id).primary, key)
 		then(nil)
 		return
 	}

@@ -276,6 +276,13 @@ func (o *txnOracle) checkLogEnd(n *simNode, id partition.ID, last partition.Entr
 	}
 }
 
+// checkBarrier verifies T3 for a read that passes the barrier without waiting. Only a primary with leases serves it.
+func (o *txnOracle) checkBarrier(p *primary, key []byte) {
+	if in := o.intents[string(key)]; in.Write.Kind != 0 && p.hasLeases() {
+		o.fail("T3: a read of %s does not wait for the intent of %v", key, in.Attempt.ID)
+	}
+}
+
 // checkWatched verifies T11 for what watches get.
 func (o *txnOracle) checkWatched(committed []CommittedEntry) {
 	for _, c := range committed {

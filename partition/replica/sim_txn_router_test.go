@@ -28,6 +28,7 @@ type simSession struct {
 	// is sent. With nodeDies its node crashes. Otherwise it is like a coordinator on a node without replicas.
 	diesAfter int
 	nodeDies  bool
+	isStalled bool
 
 	next   func() (struct{}, bool)
 	stop   func()
@@ -96,6 +97,23 @@ func (s *simSession) crashPoint() {
 	}
 }
 
+// stall makes the coordinator seem gone for long enough to have its attempt settled. Often the primary that has aborted
+// the attempt then fails, and the next one gets the Decide.
+func (s *simSession) stall(home partition.ID) {
+	w := s.n.w
+	if w.rng.IntN(3) == 0 {
+		w.after(2*intentOverdue, func() {
+			if !w.calm {
+				w.node(w.raft.latest().Table[home].Primary).stop(time.Second)
+			}
+		})
+	}
+	s.isStalled = true
+	s.n.after(time.Duration(w.rng.IntN(3000))*time.Millisecond, func() { s.next() })
+	s.suspend()
+	s.isStalled = false
+}
+
 func (s *simSession) PartitionOf(key []byte) partition.ID { return partition.Of(key, simPartitions) }
 
 func (s *simSession) Now() (partition.Time, error) {
@@ -130,6 +148,9 @@ func (s *simSession) Retry(_ partition.ID, cause, outcome error) error {
 func (s *simSession) Send(steps ...*txn.Step) {
 	w, open := s.n.w, len(steps)
 	for _, step := range steps {
+		if step.Kind == txn.Decide && !w.calm && w.rng.IntN(20) == 0 {
+			s.stall(step.Partition)
+		}
 		s.crashPoint()
 		row := &s.n.core.m.Table[step.Partition]
 		step.Term, step.Reply, step.Err = row.Term, txn.Reply{}, nil
@@ -214,7 +235,7 @@ func (w *world) carry(from, to *simNode, size int, arrive func()) {
 
 // isRunning reports whether the node is at work on an attempt.
 func (n *simNode) isRunning(id partition.OpID) bool {
-	return slices.ContainsFunc(n.sessions, func(s *simSession) bool { return s.attempt == id })
+	return slices.ContainsFunc(n.sessions, func(s *simSession) bool { return s.attempt == id && !s.isStalled })
 }
 
 // settle finishes an attempt, unless its coordinator says that it is still at work.
