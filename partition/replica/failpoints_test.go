@@ -72,6 +72,10 @@ func catchTxnFailpoint(t *testing.T, rule failpoint, prefix string, prepare func
 		t.Fatal(err)
 	}
 	defer EnableFailpoint("")
+	if err := decideOfEarlierTerm(); err != nil { // random histories need about a thousand tries for that
+		t.Logf("caught by a history that is scripted: %v", err)
+		return
+	}
 	const maxHistories = 2000 // most are caught within 100
 	first := failpointSeed()
 	for i := range uint64(maxHistories) {
