@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/partition"
 	"pipelinedht/tests/harness"
 )
 
@@ -183,7 +182,8 @@ func TestLongRollingUpgradeFromEachRelease(t *testing.T) {
 				if now := featureLevel(t, nodes[i%3]); now != first {
 					t.Fatalf("before step %d the cluster uses level %d, and a node has only %d", i, now, first)
 				}
-				if first < int(partition.TxnLevel) {
+				const txnLevel = 5
+				if first < txnLevel {
 					checkNoTransactions(t, nodes, isOld)
 				}
 				isOld[steps[i].node] = steps[i].program == old
