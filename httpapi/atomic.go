@@ -36,6 +36,11 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 	if err != nil {
 		return err
 	}
+	for _, name := range []string{"If-Match", "If-None-Match", "Dht-Ttl"} {
+		if r.Header[name] != nil { // to ignore it would write without the condition, or for ever
+			return httpErrorf(http.StatusBadRequest, `the header %s is for one key: in a transaction, a line has its "if-match", "if-none-match" and "ttl"`, name)
+		}
+	}
 	body, release, err := s.keys.limiter.readBody(w, r, maxAtomicBody, "transaction")
 	defer release()
 	if err != nil {
@@ -78,6 +83,8 @@ func (p *lineParser) parseTransaction(body []byte, t *kv.Transaction) ([]batchLi
 			line.Err = httpErrorf(http.StatusBadRequest, "an event without a key is not an operation")
 		case hasEmptyCondition(text, &line.Op.Condition):
 			line.Err = httpErrorf(http.StatusBadRequest, "the condition is empty: give a version or *, or leave it out")
+		case line.Existing && line.Op.Kind != 0 && line.Op.Condition.Always():
+			line.Err = httpErrorf(http.StatusBadRequest, `"etag" is no condition: put the version into "if-match", or leave it out`)
 		default:
 			line.Err = t.Add(&line.BatchOp)
 		}

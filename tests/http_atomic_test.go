@@ -88,6 +88,7 @@ $`, `{"op":"check","key":"lock","if-match":`+etag+`}`, `{"op":"add","key":"a","b
 		{400, `{"op":"check","key":"a","if-none-match":"7"}`, `line 2: If-None-Match`},
 		{400, `{"key":"a","value":"0","if-match":""}`, `line 2: the condition is empty`},
 		{400, `{"key":"a","value":"0","If-Match":null}`, `line 2: the condition is empty`},
+		{400, `{"key":"a","value":"0","etag":"5"}`, `line 2: "etag" is no condition`},
 		{400, `{"key":"a","value":"0","if_match":"1"}`, `line 2: unknown field`},
 		{400, `{"op":"restore","key":"a","value":"0","etag":"5"}`, `line 2: unknown op "restore"`},
 		{400, `{"event":"synced"}`, `line 2: an event`},
@@ -100,6 +101,7 @@ $`, `{"op":"check","key":"lock","if-match":`+etag+`}`, `{"op":"add","key":"a","b
 		atomically(t, nodes[0].Client, c.status, c.text, write, c.line)
 	}
 	atomically(t, c, 400, "no operations")
+	exchange(t, c, 400, "If-Match is for one key", "POST", "/db?atomic", write, "If-Match", `"5"`)
 	exchange(t, c, 400, "write atomic alone", "POST", "/db?atomic=maybe", write)
 	exchange(t, c, 400, "Idempotency-Key: send one key", "POST", "/db?atomic", write, "Idempotency-Key", strings.Repeat("k", 256))
 	exchange(t, c, 200, `"status":400.*a check is for transactions`, "POST", "/db?atomic=false", `{"op":"check","key":"a","if-match":"*"}`)

@@ -1814,7 +1814,11 @@ def _record(line: Mapping[str, Any]) -> Record:
 
 
 def _kind(operation: Union[Op, Add]) -> str:
-    return "add" if isinstance(operation, Add) else operation.op
+    if isinstance(operation, Add):
+        return "add"
+    if not hasattr(operation, "op"):
+        raise TypeError(f"an operation is of type {type(operation).__name__}: give a dht.Op or dht.Add")
+    return operation.op
 
 
 def _keeps_ttl(operation: Union[Op, Add]) -> bool:

@@ -48,6 +48,10 @@ class TableTest(unittest.TestCase):
         self.assertIsNone(table.read(self.key).ttl)
         self.assertEqual((self.key in table, "nobody" in table), (True, False))
 
+    def test_names_the_type_of_an_operation(self):
+        with self.assertRaisesRegex(TypeError, "dht.Op"):
+            self.table.atomic([{"op": "put", "key": self.key, "value": "v"}])
+
     def test_is_pickled_with_open_connections(self):
         self.table[self.key] = b"v"
         self.assertEqual(pickle.loads(pickle.dumps(self.table))[self.key], b"v")
