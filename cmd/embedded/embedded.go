@@ -129,7 +129,7 @@ func (c Config) forNode() (node.Config, error) {
 	var errs []error
 	check := func(field string, err error) {
 		if err != nil {
-			errs = append(errs, fmt.Errorf("Config.%s: %w", field, err))
+			errs = append(errs, fmt.Errorf("embedded.Config.%s: %w", field, err))
 		}
 	}
 	host, port, err := splitListen(cmp.Or(c.Listen, "127.0.0.1:0"))
