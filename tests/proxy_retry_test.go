@@ -15,12 +15,18 @@ import (
 
 // startLossyProxy starts nginx with its defaults and two upstreams. Both lead to the node, and break the connection
 // after the node has executed a write. It returns the address of nginx and the count of those writes.
+//
+// They hide the feature level, so clients send no idempotency keys, with which a retry would be harmless.
 func startLossyProxy(t *testing.T, n *harness.Node) (address string, writes *atomic.Int32) {
 	t.Helper()
 	harness.Need(t, "nginx")
 	writes = new(atomic.Int32)
 	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address()})
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/dht/ring" {
+			http.NotFound(w, r)
+			return
+		}
 		if r.Method == http.MethodGet {
 			forward.ServeHTTP(w, r)
 			return
