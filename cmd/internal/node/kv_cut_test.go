@@ -10,7 +10,7 @@ import (
 
 func TestConsistentBackupGivesWayBeforeClientsAreRefused(t *testing.T) {
 	runSim(t, func(c *cluster) {
-		disk := c.startSized("a", testDisk)
+		c.startSized("a", testDisk)
 		request := func(method, path string, status int, text string) (body string) {
 			resp, err := c.client("a").Do(method, path, nil)
 			if resp.Status != status || !strings.Contains(resp.Body, text) {
@@ -25,7 +25,12 @@ func TestConsistentBackupGivesWayBeforeClientsAreRefused(t *testing.T) {
 		snapshot := "/db?snapshot&prefix=k&partition=0&view=" + opened.Views[0]
 		request("GET", snapshot, http.StatusOK, "")
 
-		c.fill(numbered("large", int((disk.size.Load()-2*testReserve)/testValue)+2), 10*time.Millisecond) // into the repair reserve
+		// Fill the disk to the middle of the repair reserve, by measurement, since the bytes of a value on disk vary.
+		for _, key := range numbered("large", 2*testDisk/testValue) {
+			if room, _ := c.node("a").space.headroom(); room > -testReserve/2 {
+				c.fill([]string{key}, 10*time.Millisecond)
+			}
+		}
 		time.Sleep(time.Second)
 		request("GET", snapshot, http.StatusGone, "low on space")
 		request("POST", "/dht/backup", http.StatusServiceUnavailable, "take a plain backup")
