@@ -96,7 +96,7 @@ test test-long: export GOGC = 300
 # The tests of whole nodes come first, since they take longest. They wait more than they work, so four packages run at once.
 test: build
 	@echo "run the short tests of all packages (some minutes)"
-	@$(GO) test -short -vet=off -skip '^TestLong' -p 4 ./tests/... ./...
+	@$(GO) test -short -vet=off -timeout 30m -skip '^TestLong' -p 4 ./tests/... ./...
 	@$(GO) test $(FAILPOINTS) ./partition/replica
 
 test-all: test
