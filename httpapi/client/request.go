@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
@@ -40,6 +41,8 @@ type call struct {
 	// parseOutcome, if not nil, gets the outcome from the body of a response that do has accepted. Its error counts
 	// as that of the attempt.
 	parseOutcome func(body []byte) error
+
+	statusOnly bool // the body of a success does not matter
 }
 
 // name identifies the request in errors.
@@ -159,7 +162,11 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 			return err
 		}
 		defer resp.Body.Close()
-		body, err = lines.ReadAll(idleReader{resp.Body, idle, timeout})
+		var in io.Reader = idleReader{resp.Body, idle, timeout}
+		if call.statusOnly {
+			in = io.LimitReader(in, 4<<10) // enough to reach the end of a node's response, and so to reuse the connection
+		}
+		body, err = lines.ReadAll(in)
 		header = resp.Header
 		// A 2xx proves that a write took effect, so failing to read its body, which is usually empty, is no error.
 		// A partial body is one, though: the truncated sum of an Add would be a wrong number.

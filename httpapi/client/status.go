@@ -8,7 +8,7 @@ import (
 
 // Ready returns nil if the node is ready for clients (GET /readyz), and otherwise the reason.
 func (c *Client) Ready(ctx context.Context) error {
-	_, _, err := c.fetch(ctx, call{method: http.MethodGet, path: "/readyz"})
+	_, _, err := c.fetch(ctx, call{method: http.MethodGet, path: "/readyz", statusOnly: true})
 	return err
 }
 
