@@ -308,7 +308,7 @@ func (co *coordinator) abort(outcome error) (Reply, error) {
 	}
 }
 
-// finish carries out a receipt, which is of this attempt or of an earlier send of the request.
+// finish executes the decision of a receipt, which is of this attempt or of an earlier send of the request.
 func (co *coordinator) finish(r *Receipt) (Response, error) {
 	repeated := r.Attempt != co.attempt.ID
 	if repeated || !r.Committed {
