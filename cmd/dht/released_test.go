@@ -26,8 +26,8 @@ var release = flag.Bool("release", false, "add the commands and flags of today t
 
 // sampleValues has a value for each type of flag. All releases accepted it.
 var sampleValues = map[string]string{
-	"bool": "true", "duration": "30s", "float64": "0.5", "form": "json", "int": "200", "int64": "-5", "limit": "10",
-	"size": "1MiB", "string": "text", "stringSlice": "a:1,b:2", "time": "7d", "uint64": "1798104018612117",
+	"bool": "true", "duration": "30s", "float64": "0.5", "form": "json", "int": "200", "int64": "-5", "key": "order-4711",
+	"limit": "10", "size": "1MiB", "string": "text", "stringSlice": "a:1,b:2", "time": "7d", "uint64": "1798104018612117",
 }
 
 // surfaceLines returns the lines of releasedFile for cmd and its subcommands.

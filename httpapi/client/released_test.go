@@ -25,6 +25,7 @@ type (
 		Add(ctx context.Context, key string, by int64, options client.AddOptions) (sum int64, version client.Version, err error)
 		Address() string
 		At(address string) *client.Client
+		Atomic(ctx context.Context, operations []record.Operation) ([]record.Answer, error)
 		Backup(ctx context.Context, w io.Writer, progress func(partitions, of, keys int)) (keys int, err error)
 		BackupWith(ctx context.Context, w io.Writer, options client.BackupOptions) (keys int, err error)
 		Batch(ctx context.Context, operations iter.Seq[record.Operation]) iter.Seq2[record.Answer, error]
@@ -35,6 +36,7 @@ type (
 		Delete(ctx context.Context, key string, condition client.Condition) (existed bool, err error)
 		Forget(ctx context.Context, name string, loseData bool) (client.ForgetReport, error)
 		Get(ctx context.Context, key string) (client.Value, error)
+		Increment(ctx context.Context, key string, delta int64, options client.AddOptions) (client.Counter, error)
 		Join(ctx context.Context, contacts []string) (client.JoinReport, error)
 		Keys(ctx context.Context) iter.Seq2[string, error]
 		Leave(ctx context.Context) error
@@ -53,6 +55,7 @@ type (
 		Settings(ctx context.Context) (*client.Settings, error)
 		Status(ctx context.Context) (json.RawMessage, error)
 		TLS() *tls.Config
+		Update(ctx context.Context, keys []string, f func(map[string]client.Value) ([]record.Operation, error)) error
 		Wait(ctx context.Context, key string, version client.Version) (client.Value, error)
 		Watch(ctx context.Context, w client.Watching) iter.Seq2[record.Event, error]
 	}
@@ -92,6 +95,10 @@ func callReleased(text []byte, file io.ReadSeeker, w *bufio.Writer) {
 	c = client.New(client.DefaultAddress, "localhost:9877")
 	var _ string = client.KeyPath("a/b")
 	c.Token, c.Waits = "token", func(error) {}
+	c.RetryAllWrites = true
+	var _ context.Context = client.WithIdempotencyKey(context.Background(), "order-4711")
+	var _ client.Condition = client.Value{}.IfUnchanged()
+	var _ error = (&client.CheckError{}).Unwrap()
 	var scheme, host string = client.SplitAddress("https://localhost:9876")
 	var _, _ = client.OpenBackup(file)
 	record.WriteMember(w, scheme, host)
@@ -117,7 +124,11 @@ var _ = []any{
 	callReleased,
 	client.AddOptions{Min: new(int64), Max: new(int64), TTL: time.Second},
 	client.BackupOptions{Prefix: text, TempDir: text, Progress: func(partitions, of, keys int) {}},
+	client.BackupOptions{Consistent: yes, Rewind: func(error) error { return nil }, SawTransactions: func() {}},
+	client.CheckError{Line: number, Key: text, Version: client.Version(large)},
 	client.Condition{IfAbsent: yes, IfPresent: yes, IfVersion: client.Version(large), Wait: time.Second},
+	client.Counter{Sum: int64(number), Version: client.Version(large), TTL: time.Second},
+	client.Error{TTL: time.Second},
 	client.Error{Request: text, Status: number, Detail: text, Unknown: yes, Version: client.Version(large), Err: io.EOF},
 	client.ForgetReport{Lost: number, Gone: yes, RolledBack: number, Shortfall: int64(number)},
 	client.JoinReport{AlreadyMember: yes, Imported: number, Replaced: number, Lost: number, Waiting: number},
@@ -140,12 +151,14 @@ var _ = []any{
 	record.Answer{Status: number, Unknown: yes, Missing: yes, Line: number, Detail: text, Ended: yes, Record: record.Record{}},
 	record.Event{Kind: record.EventKind(text), Partition: number, ID: text, Record: record.Record{}, Status: number, Detail: text},
 	record.Operation{Record: record.Record{}, Op: text, IfMatch: text, IfNoneMatch: text, Event: text},
+	record.Operation{By: new(int64), Min: new(int64), Max: new(int64)},
 	record.Record{Key: text, IsPrefix: yes, Value: []byte{}, Version: large, Modified: time.Time{}, Type: text, TTL: time.Second},
 }
 
 // Programs compare with these.
 func TestWhatWasReleasedStaysAsItWas(t *testing.T) {
-	all := []error{client.ErrNotDone, client.ErrUnknown, client.ErrCondition, client.ErrDamaged, client.ErrLockLost, record.ErrNotLines}
+	all := []error{client.ErrNotDone, client.ErrUnknown, client.ErrCondition, client.ErrDamaged, client.ErrLockLost, client.ErrViewLost,
+		record.ErrNotLines}
 	for i, err := range all {
 		for _, other := range all[:i] {
 			if errors.Is(err, other) || errors.Is(other, err) {

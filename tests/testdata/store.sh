@@ -10,6 +10,7 @@
 #     sh tests/testdata/store.sh dht-43ef908 43ef908
 #     sh tests/testdata/store.sh dht-329308d 329308d
 #     sh tests/testdata/store.sh dht-8aea768 8aea768
+#     sh tests/testdata/store.sh dht-9655c15 9655c15
 #
 # alone.txt and cluster.txt have a line for each key: its path, its ETag and the SHA-256 of its value. A key that was deleted
 # has neither. If the program knows zones, the node peerN is in the zone zoneN.
@@ -37,13 +38,17 @@ start() { # NAME PORT [FLAG...]: until the node is ready
 put() { curl -sf --path-as-is -X PUT --data-binary @- "http://localhost:$1/db/$2"; }
 delete() { curl -sf --path-as-is -X DELETE "http://localhost:$1/db/$2"; }
 add() { curl -sf -X POST "http://localhost:$1/db/$2?add=5" >sum.txt || true; } # 5222bae refuses it
+transfer() { # PORT IDEMPOTENCY-KEY: it leaves a receipt; releases before 9655c15 refuse it
+    printf '{"op":"add","key":"%s","by":%d}\n' debit -5 credit 5 |
+        curl -sf -H 'Content-Type: application/x-ndjson' -H "Idempotency-Key: $2" --data-binary @- "http://localhost:$1/db?atomic" >sum.txt || true
+}
 text() { yes "$1" | head -c "$2"; }
 
 write() { # PORT: keys of all kinds
     for i in $(seq 40); do text "value $i" $((i * 7)) | put "$1" "key-$i"; done
     for key in a/b//c/ %20 . .. %00 %FF%FE%01 %252F %0D%0A %C3%A9 "$(text k 4096 | tr "\n" k)"; do echo odd | put "$1" "$key"; done
     for size in 0 65535 65536 65537 300000; do text large "$size" | put "$1" "size-$size"; done
-    for i in 1 2 3; do add "$1" counter; done
+    for i in 1 2 3; do add "$1" counter && transfer "$1" "transfer-$i"; done
 }
 note() { # PORT FILE PATH...
     port=$1 file=$2
@@ -55,7 +60,7 @@ note() { # PORT FILE PATH...
     done
 }
 all="$(seq -f key-%g 40) a/b//c/ %20 . .. %00 %FF%FE%01 %252F %0D%0A %C3%A9 $(text k 4096 | tr "\n" k)"
-all="$all size-0 size-65535 size-65536 size-65537 size-300000 counter"
+all="$all size-0 size-65535 size-65536 size-65537 size-300000 counter debit credit"
 
 start alone 19871 "$@"
 write 19871
@@ -81,6 +86,7 @@ until delete 19872 key-1; do sleep 0.1; done
 for i in 2 4 6 8 10 12 14 16; do delete 19872 "key-$i"; done
 for i in 1 3 5 7 9 11 13 15; do echo later | put 19873 "key-$i"; done
 add 19873 counter
+transfer 19873 later
 note 19872 cluster.txt $all
 kill -9 "$(cat peer1.pid)" "$(cat peer2.pid)"
 tar -czf "$here/$release.tar.gz" alone.txt cluster.txt alone peer1 peer2 peer3
