@@ -7,6 +7,7 @@ import (
 
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
+	"pipelinedht/partition/notify"
 )
 
 // gate stands between requests for keys and the node's current membership.
@@ -29,11 +30,11 @@ type gate struct {
 	reason     string        // why the gate is not open, for users
 	refusing   bool          // requests fail at once while current is nil
 	stalled    error         // if set, a holding gate fails requests with it
-	changed    chan struct{} // closed and replaced when the state changes, or the last request leaves a holding gate
+	changed    notify.Signal // fires when the state changes, or the last request leaves a holding gate
 }
 
 func newGate(reason string) *gate {
-	return &gate{reason: reason, changed: make(chan struct{})}
+	return &gate{reason: reason}
 }
 
 // enter waits until the gate is open, for requestTimeout at most, and returns the current membership. The caller
@@ -69,7 +70,7 @@ func (g *gate) tryEnter() (*member.Member, <-chan struct{}, error) {
 	case g.stalled != nil:
 		return nil, nil, fmt.Errorf("%w: %s: %w", partition.ErrUnavailable, g.reason, g.stalled)
 	}
-	return nil, g.changed, nil
+	return nil, g.changed.Next(), nil
 }
 
 func (g *gate) leave() {
@@ -77,7 +78,7 @@ func (g *gate) leave() {
 	defer g.mu.Unlock()
 	g.inflight--
 	if g.inflight == 0 && g.current == nil {
-		g.wakeLocked()
+		g.changed.Fire()
 	}
 }
 
@@ -91,7 +92,7 @@ func (g *gate) hold(ctx context.Context, reason string) {
 	g.set(nil, reason, false)
 	for {
 		g.mu.Lock()
-		inside, changed := g.inflight, g.changed
+		inside, changed := g.inflight, g.changed.Next()
 		g.mu.Unlock()
 		if inside == 0 {
 			return
@@ -124,7 +125,7 @@ func (g *gate) stall(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.stalled = err
-	g.wakeLocked()
+	g.changed.Fire()
 }
 
 func (g *gate) set(mbr *member.Member, reason string, refusing bool) {
@@ -137,12 +138,7 @@ func (g *gate) set(mbr *member.Member, reason string, refusing bool) {
 		g.openCtx, g.cancelOpen = context.WithCancel(context.Background())
 	}
 	g.current, g.reason, g.refusing = mbr, reason, refusing
-	g.wakeLocked()
-}
-
-func (g *gate) wakeLocked() {
-	close(g.changed)
-	g.changed = make(chan struct{})
+	g.changed.Fire()
 }
 
 // closedReason returns why requests wait or are refused, or "" if the gate is open.
