@@ -82,6 +82,9 @@ func TestConsistentBackupOfBankHasTheRightSum(t *testing.T) {
 		if got.Exit != 0 {
 			t.Fatalf("backup %q: %+v", args, got)
 		}
+		if check := harness.Exec(t, "", "restore", "--check", file); strings.Contains(check.Stdout, "consistent") != (len(args) > 0) {
+			t.Errorf("backup %q: --check says %+v", args, check)
+		}
 		return restoredBalance(t, file), got.Stderr
 	}
 	for _, args := range [][]string{{"--consistent"}, {"--consistent", "--prefix", "bank/"}} {

@@ -129,14 +129,17 @@ func (r *restore) verify(file *spooledFile) (*client.OpenedBackup, error) {
 
 // printSummary prints the result of --check.
 func (r *restore) printSummary(b *client.OpenedBackup) error {
-	summary := map[string]any{"cluster": b.Cluster, "time": b.Time, "keys": b.Keys}
-	scope := "cluster"
+	summary := map[string]any{"cluster": b.Cluster, "time": b.Time, "keys": b.Keys, "consistent": b.Consistent}
+	kind, scope := "complete", "cluster"
+	if b.Consistent {
+		kind = "complete, consistent"
+	}
 	if b.Prefix != "" {
 		summary["prefix"] = strings.ReplaceAll(url.PathEscape(b.Prefix), "%2F", "/") // as --encoded takes it
 		scope = "the keys" + prefixPhrase(b.Prefix) + " in cluster"
 	}
-	return r.print(*r.format, summary, "a complete backup of %s %s, started at %s: %s\n",
-		scope, truncate(b.Cluster), b.Time.Format(time.RFC3339), formatKeyCount(b.Keys))
+	return r.print(*r.format, summary, "a %s backup of %s %s, started at %s: %s\n",
+		kind, scope, truncate(b.Cluster), b.Time.Format(time.RFC3339), formatKeyCount(b.Keys))
 }
 
 // openSpooled opens the backup so that it can be read twice. A pipe is spooled to a temporary file.
@@ -180,11 +183,12 @@ func (r *restore) tally(results iter.Seq2[record.Answer, error]) error {
 func (r *restore) printCounts() error {
 	done := r.count.keys - r.unchanged - r.newer - r.count.failed
 	counts := map[string]int{"restored": done, "later": r.newer, "failed": r.count.failed}
-	text := fmt.Sprintf("%s as in the backup, %d have a later value, %d failed\n", english.Count(done, "key is now", "keys are now"), r.newer, r.count.failed)
+	newer := english.Count(r.newer, "has", "have")
+	text := fmt.Sprintf("%s as in the backup, %s a later value, %d failed\n", english.Count(done, "key is now", "keys are now"), newer, r.count.failed)
 	if r.options.DryRun {
 		counts = map[string]int{"to_restore": done, "there": r.unchanged, "later": r.newer, "failed": r.count.failed}
-		text = fmt.Sprintf("%s would be written; of the others %d are as in the backup, %d have a later value, %d failed\n",
-			formatKeyCount(done), r.unchanged, r.newer, r.count.failed)
+		text = fmt.Sprintf("%s would be written; of the others %s as in the backup, %s a later value, %d failed\n",
+			formatKeyCount(done), english.Count(r.unchanged, "is", "are"), newer, r.count.failed)
 	}
 	return r.print(*r.format, counts, "%s", text)
 }

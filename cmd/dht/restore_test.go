@@ -37,12 +37,12 @@ func TestRestoreHonoursPrefixOverwriteAndDryRun(t *testing.T) {
 		t.Helper()
 		n.run(t, "", append([]string{"restore", "--dry-run", file}, args...)...).expect(t, "dry run", exitOK, want+" failed\n")
 	}
-	dryRun("2 keys would be written; of the others 0 are as in the backup, 1 have a later value, 0")
+	dryRun("2 keys would be written; of the others 0 are as in the backup, 1 has a later value, 0")
 	dryRun("3 keys would be written; of the others 0 are as in the backup, 0 have a later value, 0", "--overwrite")
 	expect("new", "", "")
-	n.run(t, "", "restore", "--encoded", "--prefix", "%61/", file).expect(t, "restore", exitOK, "1 key is now as in the backup, 1 have a later value, 0 failed\n")
+	n.run(t, "", "restore", "--encoded", "--prefix", "%61/", file).expect(t, "restore", exitOK, "1 key is now as in the backup, 1 has a later value, 0 failed\n")
 	expect("new", "old", "")
-	dryRun("1 key would be written; of the others 1 are as in the backup, 1 have a later value, 0")
+	dryRun("1 key would be written; of the others 1 is as in the backup, 1 has a later value, 0")
 	n.run(t, "", "restore", "--overwrite", file).expect(t, "restore", exitOK, "3 keys are now as in the backup, 0 have a later value, 0 failed\n")
 	expect("old", "old", "old")
 

@@ -78,7 +78,8 @@ func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error)
 	}
 	now := time.Now().UTC().Truncate(time.Second)
 	out.writeMarker(&marker{
-		Event: "backup", Format: backupFormat, Cluster: cluster.cluster, Partitions: len(cluster.byPartition), Prefix: []byte(options.Prefix), Time: &now,
+		Event: "backup", Format: backupFormat, Cluster: cluster.cluster, Partitions: len(cluster.byPartition), Time: &now,
+		Prefix: []byte(options.Prefix), Consistent: options.Consistent,
 	})
 
 	ctx, cancel := context.WithCancel(ctx)

@@ -31,7 +31,8 @@ import (
 // is written again from its start, and readers ignore the incomplete attempt.
 //
 // A backup of a key prefix has it in "prefix64" on the first line. Releases that do not know this field still
-// restore such a file correctly, because a restore never deletes a key.
+// restore such a file correctly, because a restore never deletes a key. A consistent backup has "consistent":true
+// there.
 //
 // The field "end" of a snapshot marker is a terminator, one space, which the node appends to the snapshot's last
 // line. (The event "end" is the file's trailer.) So the file itself proves that each partition is complete, even if
@@ -52,6 +53,7 @@ type marker struct {
 	Cluster    string     `json:"cluster,omitempty"`
 	Partitions int        `json:"partitions,omitempty"`
 	Prefix     []byte     `json:"prefix64,omitempty"`
+	Consistent bool       `json:"consistent,omitempty"`
 	Keys       *int       `json:"keys,omitempty"`
 	SHA256     string     `json:"sha256,omitempty"`
 	Time       *time.Time `json:"time,omitempty"`
@@ -117,6 +119,8 @@ type OpenedBackup struct {
 	Time    time.Time // when the backup started
 	Keys    int
 	Prefix  string // the BackupOptions.Prefix; empty for a full backup
+	// Consistent is true if the backup was made with BackupOptions.Consistent, by a release after 9655c15.
+	Consistent bool
 
 	file     io.ReadSeeker
 	attempts []int // how many snapshots the file has of each partition; only the last one counts
@@ -137,6 +141,7 @@ func OpenBackup(file io.ReadSeeker) (*OpenedBackup, error) {
 		switch {
 		case m.Event == "backup":
 			b.Cluster, b.Time, b.Prefix, b.attempts = m.Cluster, *m.Time, string(m.Prefix), make([]int, m.Partitions)
+			b.Consistent = m.Consistent
 			keys, complete = make([]int, m.Partitions), make([]bool, m.Partitions)
 			return nil
 		case m.Event == "snapshot":
