@@ -29,13 +29,11 @@ var errOtherLineFailed = httpErrorf(http.StatusFailedDependency, "another line h
 
 // serveAtomic handles a transaction.
 func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parser lineParser) error {
-	key, err := parseIdempotencyKey(r.Header) // no earlier release took ?atomic, so a bad key can be refused
-	if err == nil {
-		_, err = parseIdempotency(w, r)
-	}
+	idempotency, err := parseIdempotency(r.Header) // ?atomic never ignored the header, so a bad key can be refused
 	if err != nil {
 		return err
 	}
+	key := idempotency.Key
 	for _, name := range []string{"If-Match", "If-None-Match", "Dht-Ttl"} {
 		if r.Header[name] != nil { // to ignore it would write without the condition, or for ever
 			return httpErrorf(http.StatusBadRequest, `the header %s is for one key: in a transaction, a line has its "if-match", "if-none-match" and "ttl"`, name)
@@ -144,7 +142,7 @@ func respondAtomic(w http.ResponseWriter, r *http.Request, lines []batchLine, re
 func fillAtomic(a *record.Answer, line *batchLine, result *txn.Result) (err error) {
 	switch {
 	case line.Op.Kind != 0:
-		err = fillWrite(a, line.Op.Kind, &result.Outcome)
+		err = fillWrite(a, &line.Op, &result.Outcome)
 	case result.Failed:
 		a.Version = uint64(result.Stamp)
 		err = conditionFailed(result.Stamp)

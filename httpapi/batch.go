@@ -149,7 +149,7 @@ func (b *batch) respond(line *batchLine) {
 	switch {
 	case err != nil || line.ignored:
 	case !line.Read:
-		err = fillWrite(&a, line.Op.Kind, &line.Outcome)
+		err = fillWrite(&a, &line.Op, &line.Outcome)
 	case line.Result.Record.LeftOut > 0:
 		b.respondLarge(line)
 		return

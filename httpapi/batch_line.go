@@ -166,18 +166,18 @@ func fillGet(a *record.Answer, result *partition.Result) error {
 }
 
 // fillWrite fills in the result of a write.
-func fillWrite(a *record.Answer, kind partition.OpKind, out *partition.Outcome) error {
-	deleted := kind == partition.OpDelete && !out.Failed
+func fillWrite(a *record.Answer, op *partition.Op, out *partition.Outcome) error {
+	deleted := op.Kind == partition.OpDelete && !out.Failed
 	if !deleted {
 		a.Version = uint64(out.Stamp)
 	}
 	switch {
-	case kind == partition.OpAdd:
+	case op.Kind == partition.OpAdd:
 		if a.TTL = out.TTL; !out.NoNumber {
 			a.Value = strconv.AppendInt(nil, out.Sum, 10)
 		}
-		return addError(out)
-	case out.Failed && kind == partition.OpRestore:
+		return addError(op.Condition, out)
+	case out.Failed && op.Kind == partition.OpRestore:
 		return httpErrorf(http.StatusPreconditionFailed, "the key has a later write: nothing was changed")
 	case out.Failed:
 		return conditionFailed(out.Stamp)

@@ -1,7 +1,7 @@
 package httpapi
 
 import (
-	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -63,7 +63,7 @@ func (k *keyHandler) add(w http.ResponseWriter, r *http.Request, key *kv.Key, qu
 	if result.Stamp != 0 {
 		setHeader(w, "ETag", formatETag(uint64(result.Stamp)))
 	}
-	if err := addError(&result.Outcome); err != nil {
+	if err := addError(opts.Condition, &result.Outcome); err != nil {
 		return err
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -85,14 +85,16 @@ func intParam(query url.Values, name string) (*int64, error) {
 }
 
 // addError returns why an add was refused, or nil if it succeeded.
-func addError(out *partition.Outcome) error {
+func addError(condition partition.Condition, out *partition.Outcome) error {
 	switch {
 	case !out.Failed:
 		return nil
 	case out.NoNumber:
 		return httpErrorf(http.StatusConflict, "%w: nothing was changed; a PUT writes a number", partition.ErrNoNumber)
 	}
-	return &httpError{status: http.StatusPreconditionFailed, number: &out.Sum, err: errAddRefused}
+	cause := fmt.Errorf("the number is %d, and the sum would be out of bounds: nothing was changed", out.Sum)
+	if !condition.Holds(out.Existed, out.Stamp) {
+		cause = conditionFailed(out.Stamp)
+	}
+	return &httpError{status: http.StatusPreconditionFailed, number: &out.Sum, err: cause}
 }
-
-var errAddRefused = errors.New("the sum would be out of bounds, or a precondition failed: nothing was changed")

@@ -22,22 +22,28 @@ const (
 	maxIdempotencyKey    = 255
 )
 
-// parseIdempotency returns the idempotency key of a write. An invalid key is an error only if it is required.
-func parseIdempotency(w http.ResponseWriter, r *http.Request) (kv.Idempotency, error) {
-	mode := r.Header["Dht-Idempotency"]
+// parseIdempotency parses both headers. Required is set even after an error.
+func parseIdempotency(h http.Header) (kv.Idempotency, error) {
+	mode := h["Dht-Idempotency"]
 	required := mode != nil
-	if required && (len(mode) > 1 || !strings.EqualFold(mode[0], "required")) {
-		return kv.Idempotency{}, httpErrorf(http.StatusBadRequest, `%s: write "required", or leave the header out`, idempotencyHeader)
-	}
-	key, err := parseIdempotencyKey(r.Header)
+	key, err := parseIdempotencyKey(h)
 	switch {
+	case required && (len(mode) > 1 || !strings.EqualFold(mode[0], "required")):
+		err = httpErrorf(http.StatusBadRequest, `%s: write "required", or leave the header out`, idempotencyHeader)
 	case required && key == "" && err == nil:
 		err = httpErrorf(http.StatusBadRequest, "%s is required, but the request has no %s", idempotencyHeader, idempotencyKeyHeader)
-	case !required && err != nil:
+	}
+	return kv.Idempotency{Key: key, Required: required}, err
+}
+
+// optionalIdempotency is parseIdempotency for the writes of earlier releases: it ignores an invalid key unless one is required.
+func optionalIdempotency(w http.ResponseWriter, r *http.Request) (kv.Idempotency, error) {
+	idempotency, err := parseIdempotency(r.Header)
+	if err != nil && !idempotency.Required {
 		setHeader(w, idempotencyHeader, "ignored")
 		err = nil
 	}
-	return kv.Idempotency{Key: key, Required: required}, err
+	return idempotency, err
 }
 
 // parseIdempotencyKey returns the value of Idempotency-Key, or "" if there is none.
@@ -54,9 +60,9 @@ func parseIdempotencyKey(h http.Header) (string, error) {
 	return key, nil
 }
 
-// ignoreIdempotency is parseIdempotency for the kinds of writes that take no key. what names the kind.
+// ignoreIdempotency is optionalIdempotency for the kinds of writes that take no key. what names the kind.
 func ignoreIdempotency(w http.ResponseWriter, r *http.Request, what string) error {
-	idempotency, err := parseIdempotency(w, r)
+	idempotency, err := optionalIdempotency(w, r)
 	switch {
 	case err != nil:
 		return err

@@ -226,7 +226,7 @@ func (k *keyHandler) put(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 func (k *keyHandler) writeOptions(w http.ResponseWriter, r *http.Request) (opts kv.WriteOptions, err error) {
 	opts.LockID = lockIDOf(r)
 	if opts.Condition, err = parseWriteCondition(r.Header); err == nil {
-		opts.Idempotency, err = parseIdempotency(w, r)
+		opts.Idempotency, err = optionalIdempotency(w, r)
 	}
 	return opts, err
 }
