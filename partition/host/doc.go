@@ -60,7 +60,7 @@
 //	Host.watchMap, Host.proposeChanges
 //	Host.logOwnHealth, Host.logDrops
 //	Host.tick               10 times a second: drives the core's timers, and enforces timeouts
-//	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, cuts.sweep, replicas.scrub, replicas.boundCompactedLogs    on timers
+//	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, cuts.sweep, replicas.scrub, replicas.keepUpStore    on timers
 //
 // Close stops them and waits. Each request from another node runs in its own goroutine (Host.Serve). Only small
 // reads in memory and blind writes start in the goroutine that reads the connection (Host.ServeAtOnce).

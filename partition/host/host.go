@@ -166,7 +166,7 @@ func (h *Host) start() {
 		every(receiptSweepInterval, h.receipts.sweep),
 		every(cutSweepInterval, h.cuts.sweep),
 		every(scrubInterval, h.replicas.scrub),
-		every(logBoundInterval, h.replicas.boundCompactedLogs),
+		every(storeUpkeepInterval, h.replicas.keepUpStore),
 	} {
 		h.wg.Go(func() { run(h.ctx) })
 	}

@@ -87,10 +87,14 @@ func (rs *replicas) forEach(ctx context.Context, f func(slot storage.Slot) error
 	}
 }
 
-// logBoundInterval is how often the compacted logs are checked against their size limits.
-const logBoundInterval = 2 * time.Second
+// storeUpkeepInterval is how often keepUpStore runs.
+const storeUpkeepInterval = 2 * time.Second
 
-func (rs *replicas) boundCompactedLogs(context.Context) { rs.store.BoundCompacted() }
+// keepUpStore bounds the compacted logs, and refreshes the filter of receipts.
+func (rs *replicas) keepUpStore(ctx context.Context) {
+	rs.store.BoundCompacted()
+	_ = rs.store.RefreshReceiptFilter(ctx) // lookups then go to the disk, and report the damage that they meet
+}
 
 // Usage estimates the live keys of this node's replica of a partition, and the bytes of these keys and their
 // values. Both are 0 if the store has no replica. It may read the disk. Call it only when Map is not nil.

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/batchrepr"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
@@ -22,10 +22,11 @@ import (
 // diskEngine is the engine on Pebble.
 type diskEngine struct {
 	pebbleSource
-	db    *pebble.DB
-	cache recordCache
-	dir   string
-	fs    vfs.FS
+	db       *pebble.DB
+	cache    recordCache
+	receipts receiptFilter
+	dir      string
+	fs       vfs.FS
 
 	// Inputs of reclaim: bytes written since its last call, and garbage created since its last flush.
 	written, unflushedGarbage atomic.Int64
@@ -105,11 +106,27 @@ func checkDirectory(fsys vfs.FS, dir string) (exists bool, err error) {
 
 func (d *diskEngine) newBatch() *pebble.Batch { return d.db.NewBatch() }
 
-// get serves data records through the record cache.
 func (d *diskEngine) get(key []byte) (val []byte, closer io.Closer, found bool, err error) {
-	if key[slotLen] != kindData {
-		return d.pebbleSource.get(key)
+	switch {
+	case key[slotLen] == kindData:
+		return d.getCached(key)
+	case isReceipt(key):
+		return d.getReceipt(key)
 	}
+	return d.pebbleSource.get(key)
+}
+
+func (d *diskEngine) getReceipt(key []byte) (val []byte, closer io.Closer, found bool, err error) {
+	if !d.receipts.mayHave(key) {
+		return nil, noCloser{}, false, nil
+	}
+	if val, closer, found, err = d.pebbleSource.get(key); !found {
+		d.receipts.missed()
+	}
+	return val, closer, found, err
+}
+
+func (d *diskEngine) getCached(key []byte) (val []byte, closer io.Closer, found bool, err error) {
 	val, closer, miss := d.cache.get(key)
 	if closer != nil {
 		return val, closer, true, nil
@@ -122,21 +139,10 @@ func (d *diskEngine) get(key []byte) (val []byte, closer io.Closer, found bool, 
 
 func (d *diskEngine) apply(b *pebble.Batch, _ [][]byte, durable bool) error {
 	d.written.Add(int64(b.Len()))
-	changed := changesIn(b) // before the commit, because Pebble takes over the buffer of a large batch
+	ops := b.Reader() // before the commit, because a large batch gives its buffer away
 	err := b.Commit(&pebble.WriteOptions{Sync: durable})
-	d.cache.invalidate(changed.records)
-	d.usageCache.record(changed.slots)
-	d.unflushedGarbage.Add(changed.garbage)
+	d.afterCommit(ops)
 	return err
-}
-
-// changes summarizes a batch for the record cache, the usage cache and reclaim.
-type changes struct {
-	// records has the hashes of the changed data keys. It omits dropped replicas, because their slots are never read
-	// again.
-	records []uint64
-	slots   []slotChange // a slot may appear more than once
-	garbage int64        // see garbageOf
 }
 
 type slotChange struct {
@@ -145,25 +151,32 @@ type slotChange struct {
 	dropped bool
 }
 
-func changesIn(b *pebble.Batch) (c changes) {
-	for r := b.Reader(); len(r) > 0; {
-		op, key, value, ok, err := r.Next()
+// afterCommit updates the caches, the filter and the estimates. The keys of a dropped replica stay in the first two,
+// because its slot is never read again.
+func (d *diskEngine) afterCommit(ops batchrepr.Reader) {
+	var slots []slotChange // a slot may appear more than once
+	var garbage int64
+	for len(ops) > 0 {
+		op, key, value, ok, err := ops.Next()
 		if !ok || err != nil {
-			break // the commit fails as well
+			break // the commit has failed as well
 		}
 		slot, kind := slotOf(key), key[slotLen]
-		if kind == kindData {
-			c.records = append(c.records, xxhash.Sum64(key))
+		switch isSet := op == pebble.InternalKeyKindSet; {
+		case kind == kindData:
+			d.cache.update(key, value, isSet)
+		case isSet && isReceipt(key):
+			d.receipts.add(key)
 		}
-		c.garbage += garbageOf(op, key, value)
+		garbage += garbageOf(op, key, value)
 		dropped := op == pebble.InternalKeyKindRangeDelete && value[slotLen] == kindEnd
 		if slot == nodeSlot || kind != kindData && kind != kindSegments && !dropped {
 			continue
 		}
-		if len(c.slots) == 0 || c.slots[len(c.slots)-1].slot != slot {
-			c.slots = append(c.slots, slotChange{slot: slot})
+		if len(slots) == 0 || slots[len(slots)-1].slot != slot {
+			slots = append(slots, slotChange{slot: slot})
 		}
-		change := &c.slots[len(c.slots)-1]
+		change := &slots[len(slots)-1]
 		change.dropped = change.dropped || dropped
 		if kind == kindData {
 			change.keys++
@@ -175,7 +188,8 @@ func changesIn(b *pebble.Batch) (c changes) {
 			change.bytes += int64(len(value))
 		}
 	}
-	return c
+	d.usageCache.record(slots)
+	d.unflushedGarbage.Add(garbage)
 }
 
 func (d *diskEngine) view(Slot) (source, io.Closer) {

@@ -19,14 +19,14 @@ import (
 //
 //	reader                      committer
 //	reads "old" from Pebble
-//	                            writes "new" to Pebble, invalidates the key, acknowledges
+//	                            writes "new" to Pebble, updates the cache, acknowledges
 //	puts "old" into the cache
 //
 // So each set counts the commits that have changed one of its keys. A reader takes that count at its cache miss, before
 // it reads from Pebble, and fills the cache only if the count is still the same.
 type recordCache struct {
 	// sets is allocated by the first get, so a store that is never read does not pay for it. An earlier commit has
-	// nothing to invalidate, because its writes are already in Pebble.
+	// nothing to update, because its writes are already in Pebble.
 	sets atomic.Pointer[[1 << cacheSetBits]cacheSet]
 }
 
@@ -47,6 +47,10 @@ type cachedRecord struct {
 	keyLen   uint8  // 0 if the entry is empty
 	valueLen uint8
 	bytes    [maxCachedRecordBytes]byte
+}
+
+func (r *cachedRecord) has(hash uint64, key []byte) bool {
+	return r.hash == hash && string(r.bytes[:r.keyLen]) == string(key)
 }
 
 // cacheMiss remembers a set's commit count at a miss, so that put can detect a commit since then.
@@ -71,7 +75,7 @@ func (c *recordCache) get(key []byte) (val []byte, closer io.Closer, miss cacheM
 	defer set.mu.Unlock()
 	for i := range set.records {
 		r := &set.records[i]
-		if r.hash == hash && string(r.bytes[:r.keyLen]) == string(key) {
+		if r.has(hash, key) {
 			v := cachedValuePool.Get().(*cachedValue)
 			n := copy(v.bytes[:], r.bytes[r.keyLen:int(r.keyLen)+int(r.valueLen)])
 			return v.bytes[:n], v, miss
@@ -96,22 +100,26 @@ func (m cacheMiss) put(key, val []byte) {
 	copy(r.bytes[copy(r.bytes[:], key):], val)
 }
 
-// invalidate evicts the keys that a commit has changed, given by their hashes. Call it after the write to Pebble.
-func (c *recordCache) invalidate(changed []uint64) {
+// update replaces the cached value of a key that a commit has set, or evicts the key. Call it after the write to Pebble.
+// A key that is read and written in turn, such as a counter, thus stays cached. One that is only written never enters.
+func (c *recordCache) update(key, val []byte, isSet bool) {
 	sets := c.sets.Load()
 	if sets == nil {
 		return
 	}
-	for _, hash := range changed {
-		set := &sets[cacheSetIndex(hash)]
-		set.mu.Lock()
-		set.commits++
-		for i := range set.records {
-			if r := &set.records[i]; r.hash == hash {
-				r.keyLen = 0
-			}
+	hash := xxhash.Sum64(key)
+	set := &sets[cacheSetIndex(hash)]
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	set.commits++
+	for i := range set.records {
+		switch r := &set.records[i]; {
+		case !r.has(hash, key):
+		case isSet && len(key)+len(val) <= maxCachedRecordBytes:
+			r.valueLen = uint8(copy(r.bytes[r.keyLen:], val))
+		default:
+			r.keyLen = 0
 		}
-		set.mu.Unlock()
 	}
 }
 

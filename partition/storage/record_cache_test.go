@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
 )
@@ -91,7 +93,7 @@ func TestReadsSeeTransferredData(t *testing.T) {
 	})
 }
 
-// Pebble takes over the buffer of a large batch, so the keys to invalidate must be collected before the commit.
+// Pebble takes over the buffer of a large batch, so the changed keys must be taken from it before the commit.
 func TestReadsSeeLargeCommit(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot := create(t, s, 1, 0)
@@ -116,4 +118,31 @@ func TestReadsSeeLargeCommit(t *testing.T) {
 			t.Errorf("grows: got %d bytes, want %d", len(got), len(large))
 		}
 	})
+}
+
+func TestRecordThatIsReadAndWrittenStaysCached(t *testing.T) {
+	s := open(t, vfs.NewMem())
+	slot, seq := create(t, s, 1, 0), partition.Seq(0)
+	write := func(values ...string) {
+		commit(t, s, func(b *storage.Batch) {
+			for _, value := range values {
+				seq++
+				b.Append(slot, put(1, seq, "counter", value), 0)
+			}
+		})
+	}
+	if write("0"); s.IsCached(slot, "counter") {
+		t.Error("a key is cached that was only written")
+	}
+	valueOf(t, s, slot, "counter")
+	for _, values := range [][]string{{"longer"}, {""}, {"first", "second"}} {
+		write(values...)
+		if cached, got := s.IsCached(slot, "counter"), valueOf(t, s, slot, "counter"); !cached || got != values[len(values)-1] {
+			t.Errorf("after %q: got %q; cached: %v", values, got, cached)
+		}
+	}
+	tooLarge := strings.Repeat("x", 300)
+	if write(tooLarge); valueOf(t, s, slot, "counter") != tooLarge {
+		t.Error("a value that is too large for the cache has not replaced the cached one")
+	}
 }
