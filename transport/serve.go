@@ -14,7 +14,7 @@ const requestCost = 4 << 10
 // maxWaits limits the open long polls of a connection. Each takes a few KB.
 const maxWaits = 1 << 16
 
-// handle executes an inbound request: on the fast path if the handler takes it, otherwise in a new goroutine. Over
+// handle executes an inbound request: on the fast path if the handler takes it, otherwise in another goroutine. Over
 // Config.RequestBytes it rejects what cannot be replied to immediately.
 func (c *conn) handle(f frame) {
 	t, cost := c.t, int64(len(f.body)+requestCost)
@@ -28,7 +28,7 @@ func (c *conn) handle(f frame) {
 		c.queueRejection(frame{kind: frameBusy, callID: f.callID})
 		return
 	}
-	t.wg.Go(func() {
+	t.workers.run(func() {
 		defer t.requestBytes.Add(-cost)
 		var body [][]byte
 		var sent func()

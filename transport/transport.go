@@ -115,6 +115,7 @@ type Transport struct {
 	ctx          context.Context // cancelled by Close
 	cancel       context.CancelCauseFunc
 	wg           sync.WaitGroup // all goroutines
+	workers      workers
 	streams      *streamLayer
 	lastSerial   atomic.Uint64       // see hello.Serial
 	requestBytes atomic.Int64        // limited by Config.RequestBytes
@@ -144,6 +145,7 @@ func New(cfg Config) *Transport {
 		conns:       make(map[*conn]bool),
 	}
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
+	t.workers = workers{ctx: t.ctx, wg: &t.wg, jobs: make(chan func())}
 	t.streams = &streamLayer{t: t, accepted: make(chan net.Conn), closed: make(chan struct{})}
 	return t
 }

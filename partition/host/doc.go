@@ -62,6 +62,6 @@
 //	Host.tick               10 times a second: drives the core's timers, and enforces timeouts
 //	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, cuts.sweep, replicas.scrub, replicas.keepUpStore    on timers
 //
-// Close stops them and waits. Each request from another node runs in its own goroutine (Host.Serve). Only small
+// Close stops them and waits. Each request from another node has a goroutine to itself (Host.Serve). Only small
 // reads in memory and blind writes start in the goroutine that reads the connection (Host.ServeAtOnce).
 package host

@@ -154,7 +154,7 @@ type slotChange struct {
 // afterCommit updates the caches, the filter and the estimates. The keys of a dropped replica stay in the first two,
 // because its slot is never read again.
 func (d *diskEngine) afterCommit(ops batchrepr.Reader) {
-	var slots []slotChange // a slot may appear more than once
+	slots := make([]slotChange, 0, 32) // a slot may appear more than once
 	var garbage int64
 	for len(ops) > 0 {
 		op, key, value, ok, err := ops.Next()
