@@ -91,7 +91,7 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 func (s *batchHandler) newParser(r *http.Request) (p lineParser, err error) {
 	if mediaType, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || mediaType != ndjson {
 		// Against CSRF: some other types can be sent cross-origin without a preflight.
-		return p, httpErrorf(http.StatusUnsupportedMediaType, "a batch has the Content-Type %s: one JSON record per line", ndjson)
+		return p, httpErrorf(http.StatusUnsupportedMediaType, "a batch or transaction has the Content-Type %s: one JSON record per line", ndjson)
 	}
 	if isEncoded(r.Header) {
 		return p, httpErrorf(http.StatusUnsupportedMediaType, "Content-Encoding: send the lines uncompressed")

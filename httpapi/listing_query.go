@@ -74,6 +74,8 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			p, err = strconv.ParseUint(text, 10, 32)
 			l.Partitions = []partition.ID{partition.ID(p)}
 			ok = err == nil && (ring == nil || int(p) < len(ring.Table))
+		case atomicQuery:
+			return l, httpErrorf(http.StatusBadRequest, "a transaction needs POST, with one operation per line in its body")
 		default:
 			return l, httpErrorf(http.StatusBadRequest, "unknown parameter %q: a listing takes prefix, after, limit, delimiter, values, "+
 				"partition, count and snapshot; a watch also takes watch and since", shorten(name))

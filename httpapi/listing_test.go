@@ -78,6 +78,7 @@ func TestListingErrorsNameTheBadParameter(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for query, words := range map[string][]string{
 		"ttl=5":                        {`unknown parameter "ttl"`, "prefix, after"},
+		"atomic":                       {"a transaction needs POST"},
 		"prefix=a&Prefix=b":            {`unknown parameter "Prefix"`},
 		"prefix=a&prefix=b":            {"prefix", "2 times"},
 		"limit=0":                      {"limit=0", "at least 1"},

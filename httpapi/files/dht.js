@@ -114,6 +114,7 @@ export class Record {
  * @property {boolean} [absent] Write only if the key has no value.
  * @property {Duration} [wait] How long to wait until the key is absent.
  * @property {string} [mediaType]
+ * @property {string} [idempotencyKey] With the same one, any process can repeat the write for 5 minutes.
  * @property {AbortSignal} [signal]
  */
 
@@ -122,6 +123,7 @@ export class Record {
  * @property {number | bigint} [min] If the sum would be lower, you get ConditionFailed, and nothing changes.
  * @property {number | bigint} [max] The same, if it would be higher.
  * @property {Duration} [ttl] Counts only if the key has no value yet.
+ * @property {string} [idempotencyKey] As for put.
  * @property {AbortSignal} [signal]
  */
 
@@ -191,18 +193,20 @@ export class Table {
 	 * @returns {Promise<number>}
 	 */
 	async put(key, value, options = {}) {
-		const { ttl, version, absent, wait, mediaType, signal } = known(options, "ttl version absent wait mediaType signal")
+		const { ttl, version, absent, wait, mediaType, signal } = known(options, "ttl version absent wait mediaType idempotencyKey signal")
+		const idempotencyKey = ownKeyOf(options)
+		if (idempotencyKey && wait) throw new TypeError("a write that waits cannot have an idempotencyKey")
 		const headers = conditionOf(version, absent)
 		if (ttl !== undefined) headers["DHT-TTL"] = ttl === "keep" ? ttl : ttlOf(ttl)
 		if (mediaType) headers["Content-Type"] = headerOf("mediaType", mediaType)
 		// POST does the same as PUT here, but proxies do not send it a second time.
-		const request = { method: "POST", path: pathOf(key), headers, body: bytesOf(value), signal }
+		const request = { method: "POST", path: pathOf(key), headers, body: bytesOf(value), idempotencyKey, signal }
 		const until = now() + secondsOf("wait", wait ?? 0)
 		for (;;) {
 			const begun = now()
 			try {
 				const attempt = { ...request, wait: secondsUntil(until, longestFetch) }
-				const needsKey = absent || version !== undefined || this.#retryAllWrites
+				const needsKey = absent || version !== undefined || idempotencyKey || this.#retryAllWrites
 				return (await (needsKey ? this.#nodes.askOnce(attempt, key) : this.#nodes.ask(attempt))).version
 			} catch (error) {
 				// The request was shorter than the wait if that is long, or if a page is short of connections.
@@ -225,7 +229,7 @@ export class Table {
 	 * @returns {Promise<N extends bigint ? number | bigint : number>}
 	 */
 	async add(key, by = undefined, options = {}) {
-		return /** @type {any} */ ((await this.increment(key, by, known(options, "min max ttl signal"))).sum)
+		return /** @type {any} */ ((await this.increment(key, by, known(options, "min max ttl idempotencyKey signal"))).sum)
 	}
 
 	/**
@@ -238,25 +242,28 @@ export class Table {
 	 * @returns {Promise<{sum: N extends bigint ? number | bigint : number, version: number, ttl: number | undefined}>}
 	 */
 	async increment(key, by = undefined, options = {}) {
-		const { min, max, ttl, signal } = known(options, "min max ttl signal")
+		const { min, max, ttl, signal } = known(options, "min max ttl idempotencyKey signal")
 		const query = new URLSearchParams({ add: by === undefined ? "1" : integerOf("by", by), ...boundsOf(min, max) })
 		if (ttl !== undefined) query.set("ttl", ttlOf(ttl))
-		const answer = await this.#nodes.askOnce({ method: "POST", path: `${pathOf(key)}?${query}`, signal }, key)
+		const request = { method: "POST", path: `${pathOf(key)}?${query}`, idempotencyKey: ownKeyOf(options), signal }
+		const answer = await this.#nodes.askOnce(request, key)
 		return { sum: /** @type {any} */ (sumOf(answer.text)), version: answer.version, ttl: answer.ttl }
 	}
 
 	/**
 	 * Deletes a key, if it has this version, and returns whether it had a value.
 	 * @param {string} key
-	 * @param {{version?: number, signal?: AbortSignal}} [options]
+	 * @param {{version?: number, idempotencyKey?: string, signal?: AbortSignal}} [options]
 	 * @returns {Promise<boolean>}
 	 */
 	async delete(key, options = {}) {
-		const { version, signal } = known(options, "version signal")
+		const { version, signal } = known(options, "version idempotencyKey signal")
 		// A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
 		const body = bytesOf(lineOf({ op: "delete", key, version }))
 		const batch = { method: "POST", path: "/db", headers: { "Content-Type": ndjson }, body, deletes: `/db/${escapeKey(key)}`, signal }
 		const plain = () => ({ method: "DELETE", path: pathOf(key), headers: conditionOf(version), signal })
+		const idempotencyKey = ownKeyOf(options)
+		if (idempotencyKey) return (await this.#nodes.askOnce({ ...plain(), idempotencyKey }, key)).found
 		const needsKey = (version !== undefined || this.#retryAllWrites) && key !== "." && key !== ".."
 		const hasKey = needsKey && honoursKeys(await this.#nodes.level(key, signal)) // A batch cannot have one.
 		try {
@@ -437,15 +444,16 @@ export class Table {
 	 * It returns their results as batch does, and true for a check. If a condition or bound does not hold, you get
 	 * CheckFailed.
 	 * @param {Iterable<Op>} operations
-	 * @param {{signal?: AbortSignal}} [options]
+	 * @param {{idempotencyKey?: string, signal?: AbortSignal}} [options]
 	 * @returns {Promise<Exclude<Result, TableError>[]>}
 	 */
 	async atomic(operations, options = {}) {
-		const { signal } = known(options, "signal")
+		const { signal } = known(options, "idempotencyKey signal")
 		const all = [...operations].map(operation => ({ ...known(operation, "op key value ttl version absent mediaType by min max") }))
 		if (all.length === 0) return []
 		try {
-			const { lines } = await this.#nodes.askOnce(linesRequest(atomicPath, all, signal), all[0].key)
+			const request = { ...linesRequest(atomicPath, all, signal), idempotencyKey: ownKeyOf(options) }
+			const { lines } = await this.#nodes.askOnce(request, all[0].key)
 			return all.map((operation, i) => resultOf(operation, lines[i]))
 		} catch (error) {
 			if (error instanceof TableError && error.status === 400 && isTooLow(await this.#nodes.level(all[0].key, signal))) {
@@ -711,7 +719,7 @@ class Update {
 		this.#read = new Map(this.#keys.map((key, i) => [key, foundOf(key, lines[i])]))
 		let operations
 		try {
-			operations = operationsOf(await change(new Map(this.#read)))
+			operations = operationsOf(await change(new Map(this.#read)), this.#keys)
 		} catch (error) {
 			return this.#throwUnlessStale(error)
 		}
@@ -1254,11 +1262,13 @@ class Nodes {
 	 */
 	async askOnce(request, key) {
 		const level = request.wait ? {} : await this.level(key, request.signal)
+		const ownKey = request.idempotencyKey // The request is never sent without it.
+		if (ownKey && !honoursKeys(level)) throw new TableError(`an idempotency key needs feature level ${keysLevel}: no node shows it`)
 		if (!honoursKeys(level)) return this.ask({ ...request, needsUpgrade: request.path === atomicPath && isTooLow(level) })
 		try {
-			return await this.ask({ ...request, cluster: level.cluster, idempotencyKey: isRead(request) ? "" : randomKey() })
+			return await this.ask({ ...request, cluster: level.cluster, idempotencyKey: ownKey || (isRead(request) ? "" : randomKey()) })
 		} catch (error) {
-			if (!(error instanceof TableError) || error instanceof Unknown || error.status !== elsewhere) throw error
+			if (!(error instanceof TableError) || error instanceof Unknown || error.status !== elsewhere || ownKey) throw error
 		}
 		return this.ask(request) // which follows the nodes into their new cluster, if it may
 	}
@@ -1864,8 +1874,31 @@ function fieldsOf(operation) {
  */
 function lineOf(operation) {
 	const fields = fieldsOf(operation)
-	if (operation.op === "put") fields.value64 = `"${btoa(latin1Of(bytesOf(operation.value ?? "")))}"`
+	if (operation.op === "put") Object.assign(fields, valueFieldOf(bytesOf(operation.value ?? "")))
 	return `{${Object.entries(fields).map(([name, json]) => `"${name}":${json}`).join(",")}}\n`
+}
+
+/**
+ * Returns a value as text or in base64, whichever is shorter, since a transaction's body has a limit.
+ * @param {Uint8Array} bytes
+ */
+function valueFieldOf(bytes) {
+	if (bytes.length <= 1 << 20) { // No transaction has more, and escapes can make text six times as long.
+		const text = utf8.decode(bytes) // It has U+FFFD for what is not UTF-8.
+		const value = JSON.stringify(text)
+		if (!text.includes("\ufffd") && value.length - text.length <= bytes.length / 3) return { value }
+	}
+	return { value64: `"${btoa(latin1Of(bytes))}"` }
+}
+
+/**
+ * Checks a caller's idempotency key. HTTP would drop space at its ends, so that two keys became one.
+ * @param {{idempotencyKey?: string} | undefined} options
+ */
+function ownKeyOf(options) {
+	const key = options?.idempotencyKey
+	if (key === undefined || (typeof key === "string" && /^[!-~]([ -~]{0,253}[!-~])?$/.test(key))) return key
+	throw new TypeError("idempotencyKey: give a string of 1 to 255 printable ASCII characters, such as a UUID")
 }
 
 /**
@@ -1884,12 +1917,16 @@ function linesRequest(path, operations, signal) {
 /**
  * Returns the operations for what the function of an update has returned.
  * @param {Changes} changes
+ * @param {string[]} keys that it has read
  * @returns {Op[]}
  */
-function operationsOf(changes) {
+function operationsOf(changes, keys) {
 	if (Array.isArray(changes)) return changes
 	if (Object(changes) !== changes || (!(changes instanceof Map) && Symbol.iterator in changes)) {
 		throw new TypeError("the function of an update returns an object or Map of new values, or an array of operations")
+	}
+	if ("key" in changes && "op" in changes && !keys.includes("op") && /^(put|add|delete|get|check)$/.test(String(changes.op))) {
+		throw new TypeError("the function of an update has returned one operation: put it into an array")
 	}
 	const entries = changes instanceof Map ? [...changes] : Object.entries(changes)
 	return entries.map(([key, value]) => (value === null ? { op: "delete", key } : { op: "put", key, value }))

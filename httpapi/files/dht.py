@@ -17,6 +17,7 @@ AsyncTable has the same methods for asyncio. Both guarantee:
  3. No write takes effect twice. Transactions, adds and conditional writes have an idempotency key, so they
     are retried for a minute (from feature level 5). Other writes are retried only if they certainly had no
     effect. After Unknown, read the key before you retry. After any other TableError, nothing took effect.
+    With an idempotency_key of your own, any process can repeat a write for 5 minutes.
  4. A condition and its write are atomic. If the condition does not hold, you get ConditionFailed.
  5. A listing has each key that exists throughout exactly once. It is complete if it ends without an error.
  6. While a lock is held, nobody else has it. Its token is higher than that of any earlier holder.
@@ -219,7 +220,7 @@ class Table:
 
     def put(self, key: str, value: _Value, *, ttl: Union[_Time, Literal["keep"], None] = None,
             version: Optional[int] = None, absent: bool = False, wait: _Time = 0,
-            media_type: str = "") -> int:
+            media_type: str = "", idempotency_key: Optional[str] = None) -> int:
         """Sets the value of a key, and returns its version. After ttl the value is deleted.
 
         With ttl="keep", it is deleted when the value before it would have been.
@@ -228,25 +229,26 @@ class Table:
         until the key is absent.
         """
         return _run(self._core.put(key, value, ttl=ttl, version=version, absent=absent, wait=wait,
-                                   media_type=media_type))
+                                   media_type=media_type, idempotency_key=idempotency_key))
 
     def add(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
-            ttl: Optional[_Time] = None) -> int:
+            ttl: Optional[_Time] = None, idempotency_key: Optional[str] = None) -> int:
         """Adds to the number that a key has, and returns the sum. A key without a value counts as 0.
 
         If the sum would be beyond a limit, you get ConditionFailed, and nothing changes. ttl counts only if
         the key has no value yet.
         """
-        return _run(self._core.add(key, by, min=min, max=max, ttl=ttl))
+        return _run(self._core.add(key, by, min=min, max=max, ttl=ttl, idempotency_key=idempotency_key))
 
     def increment(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
-                  ttl: Optional[_Time] = None) -> Counter:
+                  ttl: Optional[_Time] = None, idempotency_key: Optional[str] = None) -> Counter:
         """Does the same as add, and returns the counter's version and time to live, too."""
-        return _run(self._core.increment(key, by, min=min, max=max, ttl=ttl))
+        return _run(self._core.increment(key, by, min=min, max=max, ttl=ttl, idempotency_key=idempotency_key))
 
-    def delete(self, key: str, *, version: Optional[int] = None) -> bool:
+    def delete(self, key: str, *, version: Optional[int] = None,
+               idempotency_key: Optional[str] = None) -> bool:
         """Deletes a key, if it has this version, and returns whether it had a value."""
-        return _run(self._core.delete(key, version=version))
+        return _run(self._core.delete(key, version=version, idempotency_key=idempotency_key))
 
     def renew(self, key: str, ttl: Union[_Time, Literal["none"], None], *, version: Optional[int] = None,
               timeout: _Time = 0) -> None:
@@ -310,13 +312,14 @@ class Table:
         """
         return _run(self._core.batch(operations))
 
-    def atomic(self, operations: Iterable[Union[Op, Add]]) -> list[Union[Record, int, None]]:
+    def atomic(self, operations: Iterable[Union[Op, Add]], *,
+               idempotency_key: Optional[str] = None) -> list[Union[Record, int, None]]:
         """Runs up to 128 operations on distinct keys as a transaction: all take effect, or none.
 
         It returns their results as batch does, and True for a check. If a condition or bound does not hold,
         you get CheckFailed.
         """
-        return _run(self._core.atomic(operations))
+        return _run(self._core.atomic(operations, idempotency_key=idempotency_key))
 
     def update(self, keys: Iterable[str], change: Callable[[Records], Changes]) -> None:
         """Reads keys, calls change, and writes what it returns, provided that none of the keys has changed.
@@ -402,16 +405,18 @@ class AsyncTable:
 
     async def put(self, key: str, value: _Value, *, ttl: Union[_Time, Literal["keep"], None] = None,
                   version: Optional[int] = None, absent: bool = False, wait: _Time = 0,
-                  media_type: str = "") -> int:
+                  media_type: str = "", idempotency_key: Optional[str] = None) -> int:
         """See Table.put."""
-        headers = _condition(version, absent)
-        ask = self._nodes.ask_once if headers or self._retry_all_writes else self._nodes.ask
+        headers, own_key = _condition(version, absent), _own_key(idempotency_key)
+        if own_key and wait:
+            raise ValueError("a write that waits cannot have an idempotency_key")
+        ask = self._nodes.ask_once if headers or own_key or self._retry_all_writes else self._nodes.ask
         if ttl is not None:
             headers["DHT-TTL"] = "keep" if ttl == "keep" else f"{_seconds('ttl', ttl):f}"
         if media_type:
             headers["Content-Type"] = _header("media_type", media_type)
         # POST does the same as PUT here, but proxies do not send it a second time.
-        request = _Request("POST", _path(key), headers, _bytes(value))
+        request = _Request("POST", _path(key), headers, _bytes(value), idempotency_key=own_key)
         left = _seconds("wait", wait or 0)
         until = time.monotonic() + left
         while absent and version is None and left > _NODE_MAX_WAIT:
@@ -423,25 +428,29 @@ class AsyncTable:
         return (await ask(request._replace(wait=max(0, min(left, _NODE_MAX_WAIT))))).version()
 
     async def add(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
-                  ttl: Optional[_Time] = None) -> int:
+                  ttl: Optional[_Time] = None, idempotency_key: Optional[str] = None) -> int:
         """See Table.add."""
-        return (await self.increment(key, by, min=min, max=max, ttl=ttl)).sum
+        return (await self.increment(key, by, min=min, max=max, ttl=ttl, idempotency_key=idempotency_key)).sum
 
     async def increment(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
-                        ttl: Optional[_Time] = None) -> Counter:
+                        ttl: Optional[_Time] = None, idempotency_key: Optional[str] = None) -> Counter:
         """See Table.increment."""
         query: dict[str, object] = {"add": _integer("by", by), **_bounds(min, max)}
         if ttl is not None:
             query["ttl"] = f"{_seconds('ttl', ttl):f}"
-        answer = await self._nodes.ask_once(_Request("POST", f"{_path(key)}?{urlencode(query)}"))
+        path = f"{_path(key)}?{urlencode(query)}"
+        answer = await self._nodes.ask_once(_Request("POST", path, idempotency_key=_own_key(idempotency_key)))
         return Counter(int(answer.body), answer.version(), answer.ttl())
 
-    async def delete(self, key: str, *, version: Optional[int] = None) -> bool:
+    async def delete(self, key: str, *, version: Optional[int] = None,
+                     idempotency_key: Optional[str] = None) -> bool:
         """See Table.delete."""
         # A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
         line = _line(Op("delete", key, version=version))
         first = _Request("POST", "/db", {"Content-Type": _NDJSON}, line, deletes=_path(key))
         second = _Request("DELETE", _path(key), _condition(version))
+        if own_key := _own_key(idempotency_key):
+            return (await self._nodes.ask_once(second._replace(idempotency_key=own_key))).found()
         ask = self._nodes.ask
         if (version is not None or self._retry_all_writes) and (await self._nodes.level()).honours_keys():
             ask, first, second = self._nodes.ask_once, second, first  # A batch cannot have a key.
@@ -519,13 +528,15 @@ class AsyncTable:
         """See Table.batch."""
         return await _Batch(self).run(operations)
 
-    async def atomic(self, operations: Iterable[Union[Op, Add]]) -> list[Union[Record, int, None]]:
+    async def atomic(self, operations: Iterable[Union[Op, Add]], *,
+                     idempotency_key: Optional[str] = None) -> list[Union[Record, int, None]]:
         """See Table.atomic."""
         operations = list(operations)
         if not operations:
             return []
+        request = _lines_request(_ATOMIC, operations)._replace(idempotency_key=_own_key(idempotency_key))
         try:
-            answer = await self._nodes.ask_once(_lines_request(_ATOMIC, operations))
+            answer = await self._nodes.ask_once(request)
         except TableError as error:
             if error.status == HTTPStatus.BAD_REQUEST and (await self._nodes.level()).is_too_low():
                 error.args = (f"{error}: transactions need feature level {_KEYS_LEVEL}: upgrade all nodes",)
@@ -1224,16 +1235,19 @@ class _Nodes:
         """Sends a write with an idempotency key, so that it can be retried, if the cluster honours keys.
 
         Older releases ignore the key, and would apply the write twice. A write that waits cannot have one.
+        A request that already has a key, the caller's, is never sent without it.
         """
         level = _Level() if request.wait else await self.level()
         if not level.honours_keys():
+            if request.idempotency_key:
+                raise TableError(f"an idempotency key needs feature level {_KEYS_LEVEL}: no node shows it")
             needs_upgrade = request.path == _ATOMIC and level.is_too_low()
             return await self.ask(request._replace(needs_upgrade=needs_upgrade), timeout)
         try:
-            key = "" if request.is_read() else os.urandom(16).hex()
+            key = request.idempotency_key or ("" if request.is_read() else os.urandom(16).hex())
             return await self.ask(request._replace(idempotency_key=key, cluster=level.cluster), timeout)
         except TableError as error:
-            if isinstance(error, Unknown) or error.status != _ELSEWHERE:
+            if isinstance(error, Unknown) or error.status != _ELSEWHERE or request.idempotency_key:
                 raise
         return await self.ask(request, timeout)  # which follows the nodes into their new cluster, if it may
 
@@ -1755,6 +1769,13 @@ def _header(name: str, text: str) -> str:
     return text
 
 
+def _own_key(key: Optional[str]) -> str:
+    """Checks a caller's idempotency key. HTTP would drop space at its ends, so that two keys became one."""
+    if key is not None and not (isinstance(key, str) and re.fullmatch(r"[!-~]([ -~]{0,253}[!-~])?", key)):
+        raise ValueError("idempotency_key: give a str of 1 to 255 printable ASCII characters, such as a UUID")
+    return key or ""
+
+
 def _condition(version: Optional[int], absent: bool = False) -> dict[str, str]:
     headers = {} if version is None else {"If-Match": f'"{_integer("version", version)}"'}
     return {**headers, "If-None-Match": "*"} if absent else headers
@@ -1849,9 +1870,18 @@ def _fields(operation: Union[Op, Add]) -> dict[str, Any]:
 
 def _line(operation: Union[Op, Add]) -> bytes:
     fields = _fields(operation)
-    for name in fields.keys() & {"key64", "value64"}:
-        fields[name] = base64.b64encode(fields[name]).decode()
-    return json.dumps(fields).encode() + b"\n"
+    fields["key64"] = base64.b64encode(fields["key64"]).decode()
+    value = b", " + _value_member(fields.pop("value64")) if "value64" in fields else b""
+    return json.dumps(fields).encode()[:-1] + value + b"}\n"
+
+
+def _value_member(value: bytes) -> bytes:
+    """Returns a value as text or in base64, whichever is shorter, since a transaction's body has a limit."""
+    forms = [b'"value64": "%b"' % base64.b64encode(value)]
+    if len(value) <= 1 << 20:  # No transaction has more, and escapes can make text six times as long.
+        with contextlib.suppress(UnicodeDecodeError):
+            forms.append(b'"value": ' + json.dumps(value.decode(), ensure_ascii=False).encode())
+    return min(forms, key=len)
 
 
 def _lines_request(path: str, operations: Sequence[Union[Op, Add]]) -> _Request:

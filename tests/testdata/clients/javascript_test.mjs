@@ -48,6 +48,12 @@ test("refuses what it would take for something else", async () => {
 		[() => table.atomic([{ op: "put", key: "k", value: "", tll: 3 }]), /tll is not an option/],
 		[() => table.update("k", () => ({})), /array of keys/],
 		[() => table.update(["k"], () => {}), /returns an object/],
+		[() => table.update(["k"], () => ({ op: "delete", key: "k" })), /put it into an array/],
+		[() => table.put("k", "v", { idempotencyKey: " a" }), /printable ASCII/],
+		[() => table.put("k", "v", { absent: true, wait: 1, idempotencyKey: "a" }), /waits/],
+		[() => table.add("k", 1, { idempotencyKey: 7 }), /printable ASCII/],
+		[() => table.delete("k", { idempotencyKey: "" }), /printable ASCII/],
+		[() => table.atomic([{ op: "add", key: "k" }], { idempotencyKey: "é" }), /printable ASCII/],
 		[() => table.update(["k"], () => ({ k: undefined })), /JSON.stringify/],
 		[() => table.update(["k"], () => [{ op: "add", key: "k", version: 7 }]), /has a condition/],
 		[() => new Table({ token: "s3cret" }), /options follow them/],
@@ -69,6 +75,29 @@ test("updates by a Map or by operations", async t => {
 	assert.deepEqual([(await table.get(t.name)).text, (await table.get(t.name + "2")).text], ["6", "v"])
 	const beyondBound = new Table([], { timeout: 3600 }).update([t.name], () => [{ op: "add", key: t.name, by: -7, min: 0 }])
 	await assert.rejects(beyondBound, { name: "CheckFailed", line: 1, key: t.name }) // at once, since it is no conflict
+})
+
+test("repeats a write by its own idempotency key", async t => {
+	for (const [idempotencyKey, write] of Object.entries({
+		put: (table, own) => table.put(t.name, "1", own),
+		add: (table, own) => table.add(t.name, 1, own),
+		atomic: (table, own) => table.atomic([{ op: "add", key: t.name }, { op: "add", key: t.name + "2" }], own),
+		delete: (table, own) => table.delete(t.name, own),
+	})) assert.deepEqual(await write(table, { idempotencyKey }), await write(new Table(), { idempotencyKey }), idempotencyKey)
+	await assert.rejects(table.add(t.name, 2, { idempotencyKey: "add" }), { status: 422 })
+	assert.equal(await table.get(t.name), null)
+})
+
+test("sends no write without its own idempotency key", async t => {
+	const url = await serve(t, (_, response) => response.writeHead(200).end('{"cluster":"1f","level":4}'))
+	await assert.rejects(new Table(url).add("k", 1, { idempotencyKey: "a" }), /needs feature level 5/)
+})
+
+test("fills a transaction with text", async t => {
+	for (const value of ["x".repeat(1e6), "я".repeat(5e5), '"'.repeat(78e4), Buffer.alloc(78e4, 255), "\ufeff\x85\0\n" + "x".repeat(99)]) {
+		await table.atomic([{ op: "put", key: t.name, value }])
+		assert.ok(Buffer.from(value).equals((await table.get(t.name)).bytes), value.slice(0, 4))
+	}
 })
 
 test("takes nodes as URLs", async t => {

@@ -91,6 +91,35 @@ class TableTest(unittest.TestCase):
             raise dht.TableError("a listing has failed")
         self.assertRaises(dht.Unknown, self.table.batch, operations())
 
+    def test_repeats_a_write_by_its_own_idempotency_key(self):
+        other = dht.Table()
+        self.addCleanup(other.close)
+        for name, write in {
+            "put": lambda table, **own: table.put(self.key, "1", **own),
+            "add": lambda table, **own: table.add(self.key, **own),
+            "atomic": lambda table, **own: table.atomic([dht.Add(self.key), dht.Add(self.key + "2")], **own),
+            "delete": lambda table, **own: table.delete(self.key, **own),
+        }.items():
+            first = write(self.table, idempotency_key=name)
+            self.assertEqual(write(other, idempotency_key=name), first, name)
+            for invalid in ["", " a", "a\n", "é", "a" * 256, 7]:
+                self.assertRaises(ValueError, write, self.table, idempotency_key=invalid)
+        self.assertRaises(ValueError, self.table.put, self.key, "1", absent=True, wait=1, idempotency_key="a")
+        with self.assertRaises(dht.TableError) as raised:
+            self.table.add(self.key, 2, idempotency_key="add")
+        self.assertEqual((raised.exception.status, self.table.get(self.key)), (422, None))
+
+    def test_sends_no_write_without_its_own_idempotency_key(self):
+        ring = b'HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{"cluster":"1f","level":4}'
+        with self.assertRaisesRegex(dht.TableError, "needs feature level 5"):
+            dht.Table(Server(ring).address).add(self.key, idempotency_key="a")
+
+    def test_fills_a_transaction_with_text(self):
+        texts = ["x" * 1_000_000, "я" * 500_000, '"' * 780_000, "\ufeff\x85\0\n" + "x" * 99]
+        for value in [*map(str.encode, texts), b"\xff" * 780_000]:
+            self.table.atomic([dht.Op("put", self.key, value)])
+            self.assertTrue(self.table[self.key] == value, value[:4])
+
     def test_update_takes_operations(self):
         self.table.update([self.key], lambda _: [dht.Add(self.key, 5), dht.Op("put", self.key + "2")])
         self.assertEqual(self.table.increment(self.key).sum, 6)
