@@ -55,7 +55,7 @@ func (c *ttlClock) set(t partition.Time, now health.Instant) {
 }
 
 // timeRequestTimeout is how long a node that lacks the time waits for a suspect peer before it uses its own wall clock.
-// That clock may be ahead. The others would adopt its time, and all locks would expire.
+// That clock may be ahead. The others would adopt its time, and all locks would expire. A stalled node waits as long.
 const timeRequestTimeout = 5 * time.Second
 
 // requestTime requests the time from all peers if it is unknown, or after a clock stall. Otherwise every path probe
@@ -87,16 +87,27 @@ func (n *Node) requestTime() {
 	}
 }
 
-// maybeEndStall trusts the time again once every peer has confirmed it since the stall, lacks it, or is suspect.
+// maybeEndStall trusts the time again once every peer has responded since the stall, lacks the time, or is suspect. The
+// last two may be news from before the stall. So unless a peer has confirmed the time, such peers get timeRequestTimeout
+// to respond.
 func (n *Node) maybeEndStall() {
+	isConfirmed, mayRespond := false, false
 	for i := range n.m.Peers {
-		if id := n.m.Peers[i].ID; id != n.cfg.Self {
-			if p := n.peer(id); p.timeConfirmedAt <= n.clock.stalledAt && !p.lacksTime && !p.health.IsSuspect(n.now) {
-				return
-			}
+		if n.m.Peers[i].ID == n.cfg.Self {
+			continue
+		}
+		switch p := n.peer(n.m.Peers[i].ID); {
+		case p.timeConfirmedAt > n.clock.stalledAt:
+			isConfirmed = isConfirmed || !p.lacksTime
+		case p.lacksTime || p.health.IsSuspect(n.now):
+			mayRespond = mayRespond || !p.health.IsUnreachable()
+		default:
+			return
 		}
 	}
-	n.clock.stalledAt = 0
+	if isConfirmed || !mayRespond || n.now.Sub(n.clock.stalledAt) >= timeRequestTimeout {
+		n.clock.stalledAt = 0
+	}
 }
 
 const (

@@ -71,6 +71,51 @@ func TestTTLClockIsNotTrustedAfterClockStall(t *testing.T) {
 	}
 }
 
+// A peer that was silent before a stall, or lacked the time, may well have it afterwards.
+func TestTTLClockWaitsForNewsFromPeersAfterClockStall(t *testing.T) {
+	for name, c := range map[string]struct {
+		event func(n *Node, now health.Instant)
+		wait  time.Duration
+	}{
+		"all stay silent": {func(*Node, health.Instant) {}, timeRequestTimeout},
+		"one confirms": {func(n *Node, now health.Instant) {
+			n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Time: n.clock.at(now)}, now)
+		}, 0},
+		"one lacks the time, too": {func(n *Node, now health.Instant) {
+			n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now}, now)
+		}, timeRequestTimeout},
+		"all lack the time": {func(n *Node, now health.Instant) {
+			n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now}, now)
+			n.Receive(3, 1, &LeaseGrant{Version: 10, Sent: now}, now)
+		}, 0},
+		"all lacked the time before": {func(n *Node, now health.Instant) {
+			n.Receive(2, 1, &Heartbeat{}, now)
+			n.Receive(3, 1, &Heartbeat{}, now)
+		}, timeRequestTimeout},
+		"all processes are gone": {func(n *Node, now health.Instant) {
+			n.ReportUnreachable(2, now)
+			n.ReportUnreachable(3, now)
+		}, 0},
+	} {
+		n, now := New(DefaultConfig(1, 1), nil, start), start
+		n.SetMap(inSync(1, 2, 3), now)
+		n.clock.set(1, now)
+		for ; now.Sub(start) < 2*timeRequestTimeout; now = now.Add(tick) {
+			n.Tick(now)
+		}
+		n.ReportClockStall(0, now)
+		stalledAt := now
+		c.event(n, now.Add(1))
+		for n.Time(now) == 0 && now.Sub(stalledAt) < time.Minute {
+			now = now.Add(tick)
+			n.Tick(now)
+		}
+		if waited := now.Sub(stalledAt); waited < c.wait || waited > c.wait+tick {
+			t.Errorf("%s: the node trusts its time after %v, want %v", name, waited, c.wait)
+		}
+	}
+}
+
 // The first response with the time was slow, so the clock may still jump ahead by as much. A fast response from the
 // same peer settles that. Otherwise all values would outlive their TTL for as long as the node runs.
 func TestTTLClockUncertaintyShrinksWithFastResponse(t *testing.T) {
