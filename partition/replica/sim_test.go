@@ -21,6 +21,9 @@ const (
 	simFaults = 6 * time.Second
 	simCalm   = 17 * time.Second
 	simQuiet  = 3 * time.Second // of simCalm, at the end
+	// maxSerialChunks lengthens simCalm by the delays that a history gives its transfers. One node may have to send eight
+	// snapshots of some 50 chunks, two at a time.
+	maxSerialChunks = 200
 )
 
 // describe prints the state of every replica.

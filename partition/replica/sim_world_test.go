@@ -149,7 +149,7 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 	}
 	// A cluster at rest shows nothing new, and would take most of the time of a history. So it may end early, unless
 	// the map changes once more, as it does for a node that is found slow.
-	end := faultTime + calmTime
+	end := faultTime + calmTime + maxSerialChunks*w.chunkTime
 	for w.now < end-3*simQuiet {
 		before, version := w.now, w.raft.latest().Version
 		if err := w.runUntil(w.now + time.Second); err != nil {
