@@ -16,7 +16,9 @@ import (
 //
 // When all nodes stop together, the in-sync sets must stay as they are. Otherwise only the last node to stop could
 // serve a partition again. So a primary waits a moment before it drops a stopping follower, in case it is stopped
-// too. And a stopping primary does not drop suspect followers.
+// too. And a stopping primary does not drop suspect followers: it hands over, and leaves that to a successor that
+// keeps running. It makes an exception if it has such a successor but is still recovering, because it can neither finish
+// that beside a dead follower, nor hand over before.
 
 // Drain starts to shed this node's roles, because it is about to stop. The node keeps serving meanwhile, and stays in
 // the in-sync sets that would be too small without it.
@@ -58,7 +60,7 @@ func (n *Node) shedRoles() {
 // isDrained is Node.IsDrained for one in-sync replica.
 func (r *localReplica) isDrained() bool {
 	if r.primary != nil {
-		return !slices.ContainsFunc(r.primary.others, (*progress).canLead)
+		return !r.primary.hasSuccessor() || r.primary.isBlocked() // a blocked primary cannot hand over
 	}
 	n := r.node
 	p := n.peer(r.row.Primary)
@@ -66,6 +68,8 @@ func (r *localReplica) isDrained() bool {
 	primaryStops := p.health.StoppingSince() != 0 && now.Incarnation <= p.inc // and has not restarted since
 	return primaryStops || p.health.IsUnreachable() || n.m.IsSilent(p.id) || !r.worksWithout(n.cfg.Self)
 }
+
+func (p *primary) hasSuccessor() bool { return slices.ContainsFunc(p.others, (*progress).canLead) }
 
 // isDraining reports whether the peer must get no new role and lose its current ones.
 func (p *peer) isDraining() bool { return p.health.Draining() != health.OK }

@@ -84,6 +84,28 @@ func TestDrainOfAllNodesDoesNotDeadlock(t *testing.T) {
 	}
 }
 
+// The new primary is still recovering when the old one is gone, and when it is asked to stop itself.
+func TestDrainEndsDuringRecoveryWithDeadFollower(t *testing.T) {
+	for seed := range uint64(40) {
+		w := faultFreeWorld(4000 + seed)
+		w.waitUntil(t, "settled", w.settled)
+		first := w.node(w.raft.latest().Table[0].Primary)
+		first.input(first.core.Drain)
+		for end := w.now + time.Second; w.raft.latest().Table[0].Primary == first.id && w.now < end; {
+			w.runFor(t, 10*time.Microsecond)
+		}
+		first.dead = true
+		first.crash()
+		second := w.node(w.raft.latest().Table[0].Primary)
+		w.waitUntil(t, "it knows its role", func() bool { return second.core.replica(0).primary != nil })
+		second.input(second.core.Drain)
+		w.runFor(t, 5*time.Second)
+		if row := w.raft.latest().Table[0]; !second.core.IsDrained(second.clock()) || row.Primary == second.id {
+			t.Errorf("seed %d: node %d is not drained: %+v", w.seed, second.id, row)
+		}
+	}
+}
+
 func TestDrainKeepsMinInSync(t *testing.T) {
 	w := faultFreeWorld(3000)
 	for seed := w.seed; len(w.nodes) > simReplicas; seed++ {

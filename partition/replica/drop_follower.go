@@ -60,9 +60,10 @@ func (p *primary) dropFailed() bool {
 }
 
 // droppable returns the failed followers that may be dropped now. If others have failed that may not, it marks the
-// primary as blocked. A stopping node drops only damaged followers: see drain.go.
+// primary as blocked. For a stopping node, see drain.go.
 func (p *primary) droppable() []DroppedReplica {
 	var damaged, failed []DroppedReplica
+	dropsSuspects := !p.node.stopping || p.phase == recovering && p.hasSuccessor()
 	selfReported := true // all of them report a stuck disk, which is a second opinion
 	for _, pr := range p.others {
 		switch {
@@ -70,7 +71,7 @@ func (p *primary) droppable() []DroppedReplica {
 		case pr.state == reported && pr.needsSnapshot:
 			d := DroppedReplica{Peer: pr.id, Reason: health.Damaged}
 			damaged, failed = append(damaged, d), append(failed, d)
-		case !p.node.stopping:
+		case dropsSuspects:
 			if reason := pr.failure(); reason != health.OK {
 				failed = append(failed, DroppedReplica{Peer: pr.id, Reason: reason})
 				selfReported = selfReported && pr.health.IsDiskStuck()

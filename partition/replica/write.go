@@ -2,7 +2,6 @@ package replica
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"pipelinedht/partition"
@@ -229,7 +228,7 @@ func (p *primary) checkReplicas(op *partition.Op, lookup *Lookup) error {
 		}
 	}
 	if p.node.full {
-		if slices.ContainsFunc(p.others, (*progress).canLead) {
+		if p.hasSuccessor() {
 			return fmt.Errorf("%w: partition %d moves off a full node", partition.ErrUnavailable, p.id)
 		}
 		return fmt.Errorf("%w at the primary: delete keys there, or give it more space or another node", partition.ErrNoSpace)
