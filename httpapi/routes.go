@@ -32,7 +32,7 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 			s.dispatch(w, r, path, prefix, allowMethods(methods, h))
 		})
 	}
-	route("/db", s.serveDB, get, head, post) // first, because the router tries each pattern in turn
+	route("/db", s.serveDB, get, head, post)          // first, because the router tries each pattern in turn
 	route("/", s.home, get, head, http.MethodOptions) // HAProxy checks with OPTIONS whether a node is up
 	route("/help", staticPage("text/plain; charset=utf-8", helpPage), get, head)
 	route("/openapi.json", staticPage("application/json", openAPI), get, head)
