@@ -98,8 +98,8 @@ func TestLongSDKCompatCheckDetectsBreakingChanges(t *testing.T) {
 			{"self.token", "self.fence", "no longer true: Lock.token can be read"},
 		}},
 		{javaScriptClient, [][3]string{
-			{`"min max ttl signal"`, `"min max ttl signal new"`, ""},
-			{`"min max ttl signal"`, `"min ttl signal"`, "no longer true: Table.add takes options.max"},
+			{`"min max ttl idempotencyKey signal"`, `"min max ttl idempotencyKey signal new"`, ""},
+			{`"min max ttl idempotencyKey signal"`, `"min ttl idempotencyKey signal"`, "no longer true: Table.add takes options.max"},
 			{`"token timeout retryAllWrites"`, `"token retryAllWrites"`, "no longer true: Table takes options.timeout"},
 			{"add(key, by = undefined,", "add(key, by,", "new: Table.add requires by"},
 			{"get held()", "held()", "no longer true: Lock.held can be read"},
