@@ -34,7 +34,9 @@ func (m machine) run(t *testing.T, maxRate int) (rate float64, latency time.Dura
 		var mu sync.Mutex
 		var recent, total, requests int
 		var running sync.WaitGroup
-		running.Go(func() { p.run(ctx) })
+		// Timers that are due together fire in any order. So the pacer ticks just after the clients' samples, and the work
+		// starts just after that.
+		running.Go(func() { time.Sleep(time.Microsecond); p.run(ctx) })
 		running.Go(func() {
 			every(paceInterval, func(context.Context) {
 				mu.Lock()
@@ -54,7 +56,7 @@ func (m machine) run(t *testing.T, maxRate int) (rate float64, latency time.Dura
 		if m.isCatchUp {
 			wait, charge = p.waitToCatchUp, p.chargeCatchUp
 		}
-		for time.Sleep(idle); ctx.Err() == nil; wait(ctx) {
+		for time.Sleep(idle + 2*time.Microsecond); ctx.Err() == nil; wait(ctx) {
 			time.Sleep(time.Second * chunkBytes / fullSpeed)
 			charge(chunkBytes)
 			mu.Lock()
