@@ -9,7 +9,7 @@ package partition
 type Level int
 
 // NewestLevel is the level of this release.
-const NewestLevel Level = 5
+const NewestLevel Level = 6
 
 // AddLevel introduces OpAdd, Op.KeepEnd, LogRecord.Sum, and the RPC that reports the progress of idle changefeeds.
 const AddLevel Level = 2
@@ -27,3 +27,10 @@ const CapacityLevel Level = 4
 
 // TxnLevel introduces transactions and idempotency keys (package txn), consistent backups, and Outcome.TTL.
 const TxnLevel Level = 5
+
+// HalfInSyncLevel lowers Row.MinInSync to half the replication factor, rounded up.
+const HalfInSyncLevel Level = 6
+
+// ReceiptLevel introduces receipts that depend neither on the order of a request's lines, nor on the quotes around its
+// idempotency key.
+const ReceiptLevel Level = 6
