@@ -45,7 +45,7 @@ func (n *Node) AwaitIntent(t Ticket, id partition.ID, key []byte) (waits bool) {
 	if Failpoint(skipBarrier) {
 		return false
 	}
-	if l := p.locks[string(key)]; l != nil && l.Write.Kind != 0 {
+	if l := p.locks[string(key)]; l != nil && l.Write.Kind != 0 && !l.isReleased {
 		l.readers = append(l.readers, t)
 		return true
 	}

@@ -30,11 +30,14 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 		return err
 	}
 	if l := p.locks[string(key)]; l != nil {
-		l.queue = append(l.queue, &queuedWrite{ticket: t, step: s, lookups: lookups})
-		return nil
+		return p.enqueueStep(l, &queuedWrite{ticket: t, step: s, lookups: lookups})
 	}
-	if err := p.checkReceiptSpace(s, &lookups.Key); err != nil {
-		return err
+	// Nobody will ask for the decision of a mere read, whose receipt would hold the value for a minute or two.
+	onlyReads := s.Receipt.Fingerprint == 0 && len(s.Receipt.Partitions) == 0 && !s.Line.Writes()
+	if !onlyReads {
+		if err := p.checkReceiptSpace(s, &lookups.Key); err != nil {
+			return err
+		}
 	}
 	write, reply := partition.Entry{}, &txn.Reply{}
 	if s.Receipt.Committed {
@@ -44,7 +47,8 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 	}
 	receipt := s.Receipt
 	receipt.Anchor, receipt.Committed = reply.Result, receipt.Committed && !reply.Result.Failed
-	if reply.Status != txn.Done || !receipt.Committed && receipt.Fingerprint == 0 { // no retry will ask
+	isAnonymousRefusal := !receipt.Committed && receipt.Fingerprint == 0 // no retry will ask
+	if reply.Status != txn.Done || onlyReads || isAnonymousRefusal {
 		return p.replyAfter(after, t, reply)
 	}
 	record := hiddenEntry(partition.EntryPut, receiptKey, p.nextStamp(wall), receipt.Value())

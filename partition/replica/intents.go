@@ -27,6 +27,8 @@ type keyLock struct {
 	dueAt   health.Instant  // when OverdueIntents returns it next
 	queue   []*queuedWrite  // oldest first
 	readers []Ticket
+	// isReleased is set if the attempt is aborted, but too few replicas are in sync to remove its intent.
+	isReleased bool
 }
 
 // queuedWrite is an operation or a step that waits for a locked key. Its lookups are kept current meanwhile.
@@ -106,8 +108,7 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 		return err
 	}
 	if l := p.locks[string(key)]; l != nil && s.Wait {
-		l.queue = append(l.queue, &queuedWrite{ticket: t, step: s, lookups: lookups, dueAt: p.node.now.Add(intentOverdue)})
-		return nil
+		return p.enqueueStep(l, &queuedWrite{ticket: t, step: s, lookups: lookups, dueAt: p.node.now.Add(intentOverdue)})
 	} else if l != nil {
 		p.node.out.respond(Response{Ticket: t, Reply: &txn.Reply{Status: txn.Busy}})
 		return nil
@@ -165,18 +166,21 @@ func (p *primary) evaluateLine(s *txn.Step, lookup *Lookup, wall partition.Stamp
 // disk space, because a full disk must not keep keys locked.
 func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 	key := s.Line.Op.Key
+	l := p.locks[string(key)]
 	if err := p.checkReplicas(&partition.Op{Kind: partition.OpDelete}, &Lookup{}); err != nil {
+		if l != nil && l.Attempt.ID == s.Attempt.ID && !s.Commit {
+			p.admitReaders(key, l)
+		}
 		return err
 	}
-	l := p.locks[string(key)]
 	if l != nil && l.Attempt.ID != s.Attempt.ID { // its Prepare may still be waiting
-		p.dropQueued(l, errReleased, func(id partition.OpID) bool { return id == s.Attempt.ID })
+		p.dropQueued(l, errReleased, func(q *txn.Step) bool { return q.Attempt.ID == s.Attempt.ID })
 	}
 	if l == nil || l.Attempt.ID != s.Attempt.ID {
 		return p.replyAfter(p.lastResolve(key), t, &txn.Reply{}) // another Resolve may still be uncommitted
 	}
 	if s.Orphaned {
-		p.dropQueued(l, errOrphaned, func(id partition.OpID) bool { return id.Node == s.Attempt.ID.Node })
+		p.dropQueued(l, errOrphaned, func(q *txn.Step) bool { return q.Attempt.ID.Node == s.Attempt.ID.Node })
 	}
 	var write partition.Entry
 	if s.Commit && l.Write.Kind != 0 {
@@ -191,9 +195,9 @@ func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 }
 
 // dropQueued fails the steps of some attempts that wait for a lock.
-func (p *primary) dropQueued(l *keyLock, err error, matches func(attempt partition.OpID) bool) {
+func (p *primary) dropQueued(l *keyLock, err error, matches func(*txn.Step) bool) {
 	l.queue = slices.DeleteFunc(l.queue, func(q *queuedWrite) bool {
-		drop := q.step != nil && matches(q.step.Attempt.ID)
+		drop := q.step != nil && matches(q.step)
 		if drop {
 			p.node.out.respond(Response{Ticket: q.ticket, Err: err})
 		}
@@ -308,12 +312,12 @@ func (n *Node) Cancel(t Ticket, id partition.ID) {
 	if r == nil || r.primary == nil {
 		return
 	}
-	for _, l := range r.primary.locks {
+	for key, l := range r.primary.locks {
 		waiting := len(l.queue) + len(l.readers)
 		l.queue = slices.DeleteFunc(l.queue, func(q *queuedWrite) bool { return q.ticket == t })
 		l.readers = slices.DeleteFunc(l.readers, func(reader Ticket) bool { return reader == t })
 		if len(l.queue)+len(l.readers) < waiting {
-			n.out.respond(Response{Ticket: t, Err: errStillLocked})
+			n.out.respond(Response{Ticket: t, Err: l.blockedError([]byte(key))})
 		}
 	}
 }
@@ -381,6 +385,9 @@ func (n *Node) OverdueIntents(now health.Instant) (overdue []OverdueIntent) {
 				continue
 			}
 			l.dueAt = n.now.Add(intentRecheck)
+			if n.isStuck(l) {
+				r.primary.dropQueued(l, l.blockedError([]byte(key)), mayHoldLocks)
+			}
 			i, ok := index[l.Attempt.ID]
 			if !ok {
 				i, index[l.Attempt.ID] = len(overdue), len(overdue)

@@ -22,7 +22,10 @@ type simRequest struct {
 	wasAnswered bool // the response came before the client gave up
 	reuses      bool // it has the idempotency key of another request
 
+	wasSettled bool // a primary has aborted one of its attempts
+
 	// From W:
+	startedAt   int // txnOracle.commits
 	isDecided   bool
 	committedBy partition.OpID
 	committedAt time.Duration
@@ -65,7 +68,7 @@ func (r *simRequest) line(key []byte) *txn.Line {
 
 // newRequest returns a request that is not sent yet. then is called when it has its response, or its client gives up.
 func (x *simTxns) newRequest(lines []txn.Line, hasKey bool, then func(*simRequest)) *simRequest {
-	r := &simRequest{Request: txn.Request{Lines: lines}, start: x.w.now, skipped: x.w.skipped, then: then}
+	r := &simRequest{Request: txn.Request{Lines: lines}, start: x.w.now, skipped: x.w.skipped, then: then, startedAt: x.oracle.commits}
 	if x.requests = append(x.requests, r); hasKey {
 		r.IdempotencyKey = fmt.Sprint(len(x.requests))
 	}

@@ -24,6 +24,10 @@ type txnOracle struct {
 	intents   map[string]committedIntent // by the locked key
 	committed map[partition.OpID]bool    // attempts
 
+	commits  int                     // the length of W, over all partitions
+	versions map[string][]keyVersion // of each user's key, oldest first
+	passed   map[partition.OpID]bool // the attempts whose writing intents a reader has passed
+
 	checked map[*primary]lockState // when checkLocks last ran
 }
 
@@ -45,6 +49,7 @@ func newTxnOracle(w *world) *txnOracle {
 		w: w, attempts: map[partition.OpID]*simSend{}, expiresFor: map[uint64]*txn.Step{},
 		records: map[string]partition.Entry{}, intents: map[string]committedIntent{},
 		committed: map[partition.OpID]bool{}, checked: map[*primary]lockState{},
+		versions: map[string][]keyVersion{}, passed: map[partition.OpID]bool{},
 	}
 }
 
@@ -61,6 +66,7 @@ func startsPair(e *partition.Entry) bool {
 
 // recordCommit takes in the last entry of a partition's W.
 func (o *txnOracle) recordCommit(history []committedEntry) {
+	o.commits++
 	e := &history[len(history)-1].entry
 	var write *partition.Entry // the first entry of the pair that e ends
 	if len(history) > 1 && startsPair(&history[len(history)-2].entry) {
@@ -76,6 +82,7 @@ func (o *txnOracle) recordCommit(history []committedEntry) {
 		}
 		o.checkUnlocked(e.Key)
 		o.records[string(e.Key)] = *e
+		o.recordVersion(e.Key, e)
 	case isIntent && e.Kind == partition.EntryPut:
 		o.checkUnlocked(key)
 		intent, _ := txn.IntentOf(e.Value)
@@ -149,6 +156,9 @@ func (o *txnOracle) recordReceipt(e, anchorWrite *partition.Entry) {
 	if send.hadNoEffect {
 		o.fail("T4: %v commits %v after its client has learned that it had no effect", receipt.Attempt, r)
 	}
+	if o.passed[receipt.Attempt] {
+		o.fail("T3: %v commits %v after a read has passed its intent", receipt.Attempt, r)
+	}
 	o.w.txns.counts.committed++
 	o.committed[receipt.Attempt] = true
 	r.committedBy, r.committedAt, r.results = receipt.Attempt, o.w.now, nil
@@ -163,6 +173,7 @@ func (o *txnOracle) recordReceipt(e, anchorWrite *partition.Entry) {
 			write = new(partition.Entry)
 		}
 		r.results = append(r.results, o.execute(r, line, write))
+		o.recordVersion(line.Op.Key, write)
 	}
 	if anchorWrite != nil {
 		o.recordWrite(r, anchorWrite)
@@ -207,6 +218,10 @@ func (o *txnOracle) execute(r *simRequest, line *txn.Line, write *partition.Entr
 
 // checkResponse verifies the response to one send of a request.
 func (o *txnOracle) checkResponse(r *simRequest, resp *txn.Response) {
+	if resp.Committed && r.onlyReads() {
+		o.checkSnapshot(r, resp)
+		return
+	}
 	if resp.Committed != r.isCommitted() {
 		o.fail("T4: %v got %+v; committed in W: %v", r, resp, r.isCommitted())
 		return
@@ -278,9 +293,14 @@ func (o *txnOracle) checkLogEnd(n *simNode, id partition.ID, last partition.Entr
 
 // checkBarrier verifies T3 for a read that passes the barrier without waiting. Only a primary with leases serves it.
 func (o *txnOracle) checkBarrier(p *primary, key []byte) {
-	if in := o.intents[string(key)]; in.Write.Kind != 0 && p.hasLeases() {
+	in, l := o.intents[string(key)], p.locks[string(key)]
+	if in.Write.Kind == 0 || !p.hasLeases() {
+		return
+	}
+	if l == nil || !l.isReleased || o.committed[in.Attempt.ID] {
 		o.fail("T3: a read of %s does not wait for the intent of %v", key, in.Attempt.ID)
 	}
+	o.passed[in.Attempt.ID] = true
 }
 
 // checkWatched verifies T11 for what watches get.

@@ -116,6 +116,11 @@ func (s *simSession) stall(home partition.ID) {
 
 func (s *simSession) PartitionOf(key []byte) partition.ID { return partition.Of(key, simPartitions) }
 
+// Level is either level at random, as while the news of a rise spreads.
+func (s *simSession) Level() partition.Level {
+	return partition.TxnLevel + partition.Level(s.n.w.rng.IntN(2))
+}
+
 func (s *simSession) Now() (partition.Time, error) {
 	now := s.n.core.Time(s.n.clock())
 	if now == 0 {
@@ -150,6 +155,9 @@ func (s *simSession) Send(steps ...*txn.Step) {
 	for _, step := range steps {
 		if step.Kind == txn.Decide && !w.calm && w.rng.IntN(20) == 0 {
 			s.stall(step.Partition)
+		}
+		if step.Kind == txn.Abort && s.send == nil {
+			w.txns.oracle.attempts[step.Attempt.ID].request.wasSettled = true
 		}
 		s.crashPoint()
 		row := &s.n.core.m.Table[step.Partition]

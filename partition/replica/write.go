@@ -83,7 +83,7 @@ func (p *primary) propose(
 	case lock == nil || Failpoint(ignoreLocks):
 		lock = nil
 	case op.Kind == partition.OpExpire: // whoever asks for it holds other locks, or a worker, and must not wait
-		return false, out, errStillLocked
+		return false, out, lock.blockedError(op.Key)
 	case !p.passesLock(op, &lookup, lock):
 		lock.queue = append(lock.queue, &queuedWrite{ticket: t, op: *op, lookups: StepLookups{Key: lookup}})
 		return true, out, nil

@@ -70,6 +70,9 @@ func (r *Router) NewSession(ctx context.Context) (*Session, error) {
 // PartitionOf implements txn.Cluster.
 func (s *Session) PartitionOf(key []byte) partition.ID { return s.routes.PartitionOf(key) }
 
+// Level implements txn.Cluster.
+func (s *Session) Level() partition.Level { return s.routes.Level }
+
 // Now implements txn.Cluster.
 func (s *Session) Now() (partition.Time, error) { return s.r.cfg.TTLClock() }
 

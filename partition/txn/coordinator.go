@@ -20,6 +20,8 @@ type Sender interface {
 // Cluster is the coordinator's view of the cluster, for one request.
 type Cluster interface {
 	Sender
+	// Level returns the feature level in this node's map.
+	Level() partition.Level
 	// Now reads the TTL clock.
 	Now() (partition.Time, error)
 	// Begin returns a new attempt with ID, Cluster, Home and Term. The attempt counts as running until End.
@@ -95,7 +97,8 @@ func newCoordinator(c Cluster, req *Request) *coordinator {
 	co.home = c.PartitionOf(key)
 	co.failedAt = co.home
 	if req.IdempotencyKey != "" {
-		co.name, co.fingerprint = nameOf([]byte(req.Client), []byte(req.IdempotencyKey), key), fingerprint(req.Lines)
+		co.name = nameOf([]byte(req.Client), []byte(req.IdempotencyKey), key)
+		co.fingerprint = fingerprintAt(c.Level(), req.Lines)
 	}
 	return co
 }
@@ -119,9 +122,12 @@ func (co *coordinator) try() (Response, error) {
 	case err == nil || failed:
 		reply, err = co.decide(!failed)
 	case co.fingerprint != 0 && isFinal(err):
-		if found, abortErr := co.abort(partition.ErrUnavailable); abortErr != nil || found.Status == Found {
+		if found, abortErr := co.abort(co.fingerprint, partition.ErrUnavailable); abortErr != nil || found.Status == Found {
 			reply, err = found, abortErr
 		}
+	}
+	if err == nil && co.isOfOtherLevel(&reply.Receipt) {
+		reply.Receipt, err = co.fetchResults(reply.Receipt.Fingerprint)
 	}
 	switch {
 	case errors.Is(err, partition.ErrUnknown):
@@ -262,7 +268,7 @@ func (co *coordinator) decide(commit bool) (Reply, error) {
 	co.failedAt = co.home
 	reply, err := s.Reply, s.Err
 	if errors.Is(err, partition.ErrUnknown) {
-		if reply, err = co.abort(partition.ErrUnknown); err == nil && reply.Status == TooLate {
+		if reply, err = co.abort(co.fingerprint, partition.ErrUnknown); err == nil && reply.Status == TooLate {
 			err = fmt.Errorf("%w: the primary has not responded within %v", partition.ErrUnknown, Timeout)
 		}
 	}
@@ -284,8 +290,12 @@ func (co *coordinator) decide(commit bool) (Reply, error) {
 	return reply, err
 }
 
-// participants returns the partitions in which the attempt has intents.
+// participants returns the partitions in which the attempt has intents that depend on its decision. Those of a request
+// that only reads do not: to commit them is to release them.
 func (co *coordinator) participants() []partition.ID {
+	if co.fingerprint == 0 && !slices.ContainsFunc(co.req.Lines, func(l Line) bool { return l.Writes() }) {
+		return nil
+	}
 	var ids []partition.ID
 	for _, i := range co.prepared {
 		ids = append(ids, co.cluster.PartitionOf(co.req.Lines[i].Op.Key))
@@ -294,11 +304,12 @@ func (co *coordinator) participants() []partition.ID {
 	return slices.Compact(ids)
 }
 
-// abort retries an Abort until it has a reply. Otherwise its error wraps outcome.
-func (co *coordinator) abort(outcome error) (Reply, error) {
+// abort retries an Abort until it has a reply. Otherwise its error wraps outcome. A receipt in the reply has its
+// results if it has that fingerprint.
+func (co *coordinator) abort(fingerprint uint64, outcome error) (Reply, error) {
 	for {
 		s := abortStep(co.attempt)
-		s.MaxBytes, s.Receipt.Fingerprint = co.maxBytes, co.fingerprint
+		s.MaxBytes, s.Receipt.Fingerprint = co.maxBytes, fingerprint
 		if co.cluster.Send(s); s.Err == nil {
 			return s.Reply, nil
 		}
@@ -306,6 +317,29 @@ func (co *coordinator) abort(outcome error) (Reply, error) {
 			return Reply{}, err
 		}
 	}
+}
+
+// isOfOtherLevel reports whether a receipt is of this request, but has the fingerprint of another feature level. That
+// may also be a later one, since nodes learn of a new level at different times.
+func (co *coordinator) isOfOtherLevel(r *Receipt) bool {
+	if r.Fingerprint == co.fingerprint {
+		return false
+	}
+	return r.Fingerprint == fingerprintAt(partition.TxnLevel, co.req.Lines) ||
+		r.Fingerprint == fingerprintAt(partition.ReceiptLevel, co.req.Lines)
+}
+
+// fetchResults asks for a receipt again by its own fingerprint, because the primary has left its results out.
+func (co *coordinator) fetchResults(fingerprint uint64) (Receipt, error) {
+	reply, err := co.abort(fingerprint, partition.ErrUnavailable)
+	if err != nil {
+		return Receipt{}, err
+	}
+	if reply.Status != Found || reply.Receipt.Fingerprint != fingerprint {
+		return Receipt{}, errTooLate // the receipt has just expired, and another attempt would apply the request again
+	}
+	reply.Receipt.Fingerprint = co.fingerprint
+	return reply.Receipt, nil
 }
 
 // finish executes the decision of a receipt, which is of this attempt or of an earlier send of the request.

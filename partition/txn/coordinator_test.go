@@ -55,11 +55,14 @@ type script struct {
 	rounds   []round
 	sent     []Step
 	now      partition.Time
+	level    partition.Level
 	attempts uint64
 	running  int
 }
 
 func (c *script) PartitionOf(key []byte) partition.ID { return partition.ID(key[0] - 'a') }
+
+func (c *script) Level() partition.Level { return c.level }
 
 func (c *script) Now() (partition.Time, error) { return c.now, nil }
 
@@ -251,8 +254,67 @@ func TestWhatAttemptsShare(t *testing.T) {
 // The sweeper relies on the receipt to name all partitions with intents (T6).
 func TestDecideNamesTheParticipants(t *testing.T) {
 	c := &script{T: t, now: 1, rounds: []round{expect("try d1, try b1"), expect("decide a1"), expect("commit d1, commit b1")}}
-	if _, err := c.execute("dab", ""); err != nil || !slices.Equal(c.sent[2].Receipt.Partitions, []partition.ID{1, 3}) {
+	if _, err := c.execute("dab", "k"); err != nil || !slices.Equal(c.sent[2].Receipt.Partitions, []partition.ID{1, 3}) {
 		t.Errorf("got the partitions %v, %v, want 1 and 3", c.sent[2].Receipt.Partitions, err)
+	}
+}
+
+func TestAnonymousReadNamesNoParticipants(t *testing.T) {
+	c := &script{T: t, now: 1, rounds: []round{expect("lock b1"), expect("decide a1"), expect("commit b1")}}
+	_, err := c.execute("ab", "")
+	if got := c.sent[1].Receipt.Partitions; err != nil || len(got) > 0 {
+		t.Errorf("got the partitions %v, %v, want none", got, err)
+	}
+}
+
+func TestRepeatIsRecognizedAcrossLevelsAndOrders(t *testing.T) {
+	const before, after = partition.TxnLevel, partition.ReceiptLevel
+	for _, c := range []struct {
+		name          string
+		first, second partition.Level
+		keys, want    string
+	}{
+		{"in another order", after, after, "ab", "committed before 7 8"},
+		{"after the level has risen", before, after, "ba", "committed before 8 7"},
+		{"at a node that has yet to learn of the level", after, before, "ba", "committed before 8 7"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			first := &script{T: t, now: 1, level: c.first, rounds: []round{expect("lock b1"), expect("decide a1"), expect("commit b1")}}
+			if _, err := first.execute("ba", "k"); err != nil {
+				t.Fatal(err)
+			}
+			stored := first.sent[1].Receipt.Fingerprint
+			if c.first == before && stored != fingerprint([]Line{first.sent[0].Line, first.sent[1].Line}) {
+				t.Error("an older node would not recognize the receipt")
+			}
+			receipt := func(s *Step) {
+				found(9)(s)
+				s.Reply.Receipt.Fingerprint = stored
+				if s.Receipt.Fingerprint != stored {
+					s.Reply.Receipt.Prepared, s.Reply.Receipt.Anchor = nil, Result{}
+				}
+			}
+			rounds := []round{expect("lock b1"), expect("decide a1", receipt)}
+			if c.first != c.second {
+				rounds = append(rounds, expect("abort 1", receipt))
+			}
+			rounds = append(rounds, expect("release b1"), expect("commit b9"))
+			resp, err := (&script{T: t, now: 1, level: c.second, rounds: rounds}).execute(c.keys, "k")
+			if err != nil || summary(resp) != c.want {
+				t.Errorf("got %q, %v, want %q", summary(resp), err, c.want)
+			}
+		})
+	}
+}
+
+// One token must not get the response of another by using the same idempotency key.
+func TestClientsDoNotShareReceipts(t *testing.T) {
+	name := func(client string) Name {
+		req := &Request{Lines: []Line{{Op: partition.Op{Key: []byte("a")}}}, IdempotencyKey: "k", Client: client}
+		return newCoordinator(&script{T: t}, req).name
+	}
+	if name("alice") == name("bob") {
+		t.Error("the name of a receipt does not depend on the client")
 	}
 }
 

@@ -18,7 +18,8 @@
 //
 // So a transfer between two accounts takes three rounds and five entries. A single write with an idempotency key is
 // a transaction without intents: one round, two entries. The receipt is named after the idempotency key, so a
-// retry finds it at the Decide step, releases its own intents, and returns the first response.
+// retry finds it at the Decide step, releases its own intents, and returns the first response. A request that only
+// reads, and has no idempotency key, leaves no receipt: if the reply to its Decide is lost, it reads again.
 //
 // # Failures
 //
@@ -35,10 +36,12 @@
 //	    refused, and retried.
 //	T2  A primary knows all intents of its log. It loads them before it serves.
 //	T3  A read waits for the writing intents that exist when it starts, and does so before it reads the store.
-//	T4  An intent is committed if and only if the receipt names its attempt. An aborted attempt is never decided.
+//	    It passes those that their attempts have released.
+//	T4  A write is committed if and only if the receipt names its attempt. An aborted attempt is never decided.
 //	T5  No attempt is decided after its deadline, and receipts and aborts are remembered beyond that.
 //	T6  A receipt is deleted only after all its intents have been resolved.
 //	T7  An attempt waits for a key only while it holds no lower one. With T1: no deadlock, and no starvation.
+//	    It does not wait for a lock whose decision is in an unavailable partition, but releases its own and retries.
 //	T8  No replica's log ends inside a pair.
 //	T9  A value's version is the timestamp of its intent. Its entry is an import, so closed timestamps stay true.
 //	T10 When a client gets a success, all its writes are ordinary committed records.

@@ -75,7 +75,7 @@ type Receipt struct {
 	Attempt     partition.OpID
 	Committed   bool
 	Fingerprint uint64         // 0 without an idempotency key
-	Partitions  []partition.ID // where the attempt has intents
+	Partitions  []partition.ID // where the attempt has intents that depend on the decision
 	// Prepared has the results of all lines but the anchor's, in lock order. Without an idempotency key nobody but
 	// the coordinator asks for them, so they are not stored.
 	Prepared []Result

@@ -1,7 +1,9 @@
 package txn
 
 import (
+	"bytes"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -63,6 +65,16 @@ type Result struct {
 	partition.Outcome                // without Commit; for a get, Existed and Stamp describe the value
 	Expires           partition.Time // of the key's value afterwards; the coordinator derives Outcome.TTL from it
 	Value             []byte         // of a get
+}
+
+// fingerprintAt returns the fingerprint that a new receipt gets at a feature level. From partition.ReceiptLevel on it
+// does not depend on the order of the lines.
+func fingerprintAt(level partition.Level, lines []Line) uint64 {
+	if level >= partition.ReceiptLevel && len(lines) > 1 {
+		lines = slices.Clone(lines)
+		slices.SortFunc(lines, func(a, b Line) int { return bytes.Compare(a.Op.Key, b.Op.Key) })
+	}
+	return fingerprint(lines)
 }
 
 // fingerprint hashes the lines, to detect that an idempotency key is used for another request. It is never 0.

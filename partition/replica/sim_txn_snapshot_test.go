@@ -1,0 +1,72 @@
+package replica
+
+import (
+	"bytes"
+	"slices"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
+
+// A request that only reads leaves no receipt, so W does not show its commit point. The oracle looks for one instead.
+
+// keyVersion is a write, with the length of W at which it took effect. In a transaction that is the commit point.
+type keyVersion struct {
+	at    int
+	write partition.Entry
+}
+
+func (r *simRequest) onlyReads() bool {
+	return r.IdempotencyKey == "" && !slices.ContainsFunc(r.Lines, func(l txn.Line) bool { return l.Writes() })
+}
+
+func (o *txnOracle) recordVersion(key []byte, write *partition.Entry) {
+	if write.Kind != 0 {
+		o.versions[string(key)] = append(o.versions[string(key)], keyVersion{o.commits, *write})
+	}
+}
+
+// checkSnapshot verifies that all results were true at one moment between the request and its response.
+func (o *txnOracle) checkSnapshot(r *simRequest, resp *txn.Response) {
+	for at := r.startedAt; at <= o.commits; at++ {
+		if o.isSnapshot(r, resp, at) {
+			return
+		}
+	}
+	o.fail("not serializable: %v got %+v, which was true at no moment", r, resp.Results)
+}
+
+func (o *txnOracle) isSnapshot(r *simRequest, resp *txn.Response, at int) bool {
+	for i := range r.Lines {
+		line, res := &r.Lines[i], &resp.Results[i]
+		isTrue := o.isResultAt(line, res, at)
+		// The anchor may be read from an uncommitted entry, which no other read can miss from then on. If the other keys
+		// are released before that entry commits, W has it later than it took effect.
+		if r.wasSettled && bytes.Equal(line.Op.Key, r.anchor()) {
+			for later := at; !isTrue && later <= o.commits; later++ {
+				isTrue = o.isResultAt(line, res, later)
+			}
+		}
+		if !isTrue {
+			return false
+		}
+	}
+	return true
+}
+
+func (o *txnOracle) isResultAt(line *txn.Line, res *txn.Result, at int) bool {
+	var want txn.Result
+	for _, v := range slices.Backward(o.versions[string(line.Op.Key)]) {
+		if v.at > at {
+			continue
+		}
+		if v.write.Kind == partition.EntryPut {
+			want.Existed, want.Stamp = true, v.write.Stamp
+		}
+		if want.Existed && line.Get {
+			want.Value, want.Expires = v.write.Value, v.write.Expires
+		}
+		break
+	}
+	return line.Op.Condition.Holds(want.Existed, want.Stamp) && sameResults([]txn.Result{*res}, []txn.Result{want})
+}
