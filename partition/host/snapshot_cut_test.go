@@ -189,6 +189,8 @@ func (c *dyingCoordinator) PartitionOf(key []byte) partition.ID { return c.w.par
 func (c *dyingCoordinator) Now() (partition.Time, error)        { return c.w.node(1).ttlClock.now() }
 func (c *dyingCoordinator) End(partition.OpID)                  {}
 
+func (c *dyingCoordinator) Level() partition.Level { return c.w.node(1).Routes().Level }
+
 func (c *dyingCoordinator) Retry(_ partition.ID, _, outcome error) error { return outcome }
 
 func (c *dyingCoordinator) Begin(home partition.ID) txn.Attempt {

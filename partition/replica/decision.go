@@ -22,6 +22,8 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 		return err
 	case status != txn.Done:
 		return p.replyAfter(0, t, &txn.Reply{Status: status})
+	case s.Receipt.Fingerprint != 0 && s.AtReceiptLevel != p.isAtReceiptLevel():
+		return errLevelRises
 	case len(s.Receipt.Partitions) > 0 && p.node.now < p.node.pausedUntil:
 		return errPaused
 	}
@@ -65,6 +67,9 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 // abort makes sure that an attempt is not decided from now on, and responds with the receipt if there is one. That may
 // be of another attempt, and expire before this one's deadline, so the abort is recorded in any case.
 func (p *primary) abort(t Ticket, s *txn.Step, lookups StepLookups) error {
+	if s.AtReceiptLevel && !p.isAtReceiptLevel() {
+		return errLevelRises
+	}
 	status, err := p.statusOf(&s.Attempt)
 	if err != nil {
 		return err
@@ -80,6 +85,9 @@ func (p *primary) abort(t Ticket, s *txn.Step, lookups StepLookups) error {
 	}
 	return p.replyAfter(0, t, &txn.Reply{Status: status})
 }
+
+// isAtReceiptLevel says by which rule this primary has new receipts named: see identity.go in package txn.
+func (p *primary) isAtReceiptLevel() bool { return p.node.m.Level >= partition.ReceiptLevel }
 
 // findReceipt responds to a step with the request's receipt, if there is one.
 func (p *primary) findReceipt(t Ticket, s *txn.Step, key []byte, lookup *Lookup) (found bool, err error) {

@@ -59,6 +59,7 @@ const (
 var (
 	errHiddenKey    = fmt.Errorf("%w: the key is reserved", partition.ErrUnavailable)
 	errMisdirected  = fmt.Errorf("%w: the step is not for this partition", partition.ErrUnavailable)
+	errLevelRises   = fmt.Errorf("%w: not all nodes know of the new feature level yet", partition.ErrUnavailable)
 	errPaused       = fmt.Errorf("%w: transactions pause for the start of a backup", partition.ErrUnavailable)
 	errExpiredLater = fmt.Errorf("%w: the value has expired while the key was locked", partition.ErrUnavailable)
 	errOrphaned     = fmt.Errorf("%w: the coordinator did not respond", partition.ErrUnavailable)

@@ -78,6 +78,9 @@ func (x *simTxns) newRequest(lines []txn.Line, hasKey bool, then func(*simReques
 // transact sends a new request. One with an idempotency key is repeated after an error, and often without one.
 func (x *simTxns) transact(lines []txn.Line, hasKey bool, then func(*simRequest)) {
 	w, r := x.w, x.newRequest(lines, hasKey, then)
+	if hasKey && w.rng.IntN(2) == 0 {
+		r.IdempotencyKey = `"` + r.IdempotencyKey + `"`
+	}
 	x.send(r)
 	for hasKey && w.rng.IntN(3) == 0 {
 		delay := []time.Duration{time.Millisecond, 30 * time.Millisecond, 3 * time.Second}[w.rng.IntN(3)]

@@ -116,10 +116,7 @@ func (s *simSession) stall(home partition.ID) {
 
 func (s *simSession) PartitionOf(key []byte) partition.ID { return partition.Of(key, simPartitions) }
 
-// Level is either level at random, as while the news of a rise spreads.
-func (s *simSession) Level() partition.Level {
-	return partition.TxnLevel + partition.Level(s.n.w.rng.IntN(2))
-}
+func (s *simSession) Level() partition.Level { return s.n.core.m.Level }
 
 func (s *simSession) Now() (partition.Time, error) {
 	now := s.n.core.Time(s.n.clock())

@@ -76,6 +76,13 @@ func (w *world) enableTransactions() *simTxns {
 		}
 	}
 	w.txns = x
+	if !w.calm {
+		w.after(time.Duration(2000+w.rng.IntN(4000))*time.Millisecond, func() { // the next upgrade ends
+			m := w.raft.next()
+			m.Level = partition.ReceiptLevel
+			w.raft.maps = append(w.raft.maps, m)
+		})
+	}
 	if m := w.raft.latest(); m.Level != 0 || w.calm {
 		m.Level = partition.TxnLevel
 		return x

@@ -73,7 +73,7 @@ func TestQueuedDecideSeesNewReceipt(t *testing.T) {
 	s := newStepper(t)
 	keyed := func(attempt uint64) *txn.Step {
 		step := stepOf(txn.Decide, attempt, partition.OpPut)
-		step.Receipt.Fingerprint = 1
+		step.Receipt.Fingerprint, step.AtReceiptLevel = 1, true
 		return step
 	}
 	s.start(stepOf(txn.Prepare, 1, partition.OpPut), partition.Record{})
@@ -99,6 +99,22 @@ func TestResolvedDeleteLeavesTombstone(t *testing.T) {
 	s.start(stepOf(txn.Resolve, 1, 0), partition.Record{})
 	if got := s.written().Kind; got != partition.EntryTombstone {
 		t.Errorf("the entry has the kind %v, want a tombstone", got)
+	}
+}
+
+// Otherwise a request and its retry could each make a receipt, under the names of two levels.
+func TestStepsOfAnotherLevelAreRefused(t *testing.T) {
+	for _, c := range []struct {
+		kind    txn.StepKind
+		primary partition.Level
+	}{{txn.Decide, partition.ReceiptLevel}, {txn.Decide, partition.TxnLevel}, {txn.Abort, partition.TxnLevel}} {
+		s := newStepper(t)
+		s.n.m.Level = c.primary
+		step := stepOf(c.kind, 1, partition.OpPut)
+		step.Receipt.Fingerprint, step.AtReceiptLevel = 1, c.primary != partition.ReceiptLevel
+		if err := s.try(step, partition.Record{}); !errors.Is(err, errLevelRises) {
+			t.Errorf("%+v: got %v, want %v", c, err, errLevelRises)
+		}
 	}
 }
 

@@ -71,9 +71,10 @@ type coordinator struct {
 	prepared    []int
 	anchor      int
 	home        partition.ID
-	name        Name   // with an idempotency key
-	fingerprint uint64 // 0 without one
-	maxBytes    int    // see Step.MaxBytes
+	level       partition.Level // for which name and fingerprint were made
+	name        Name            // with an idempotency key
+	fingerprint uint64          // 0 without one
+	maxBytes    int             // see Step.MaxBytes
 	deadline    partition.Time
 	failedAt    partition.ID // the partition of the last step that failed
 
@@ -96,10 +97,6 @@ func newCoordinator(c Cluster, req *Request) *coordinator {
 	key := req.Lines[co.anchor].Op.Key
 	co.home = c.PartitionOf(key)
 	co.failedAt = co.home
-	if req.IdempotencyKey != "" {
-		co.name = nameOf([]byte(req.Client), []byte(req.IdempotencyKey), key)
-		co.fingerprint = fingerprintAt(c.Level(), req.Lines)
-	}
 	return co
 }
 
@@ -146,6 +143,9 @@ func (co *coordinator) begin() error {
 			return err
 		}
 		co.deadline = now.After(Timeout)
+	}
+	if err := co.identify(); err != nil {
+		return err
 	}
 	co.attempt = co.cluster.Begin(co.home)
 	co.attempt.Deadline, co.attempt.Receipt = co.deadline, co.name
@@ -262,7 +262,7 @@ func (co *coordinator) decide(commit bool) (Reply, error) {
 		dropSuccesses(co.results)
 	}
 	if co.fingerprint != 0 {
-		s.Receipt.Prepared = co.results
+		s.Receipt.Prepared, s.AtReceiptLevel = co.results, co.level >= partition.ReceiptLevel
 	}
 	co.cluster.Send(s)
 	co.failedAt = co.home

@@ -311,7 +311,7 @@ func TestRepeatIsRecognizedAcrossLevelsAndOrders(t *testing.T) {
 func TestClientsDoNotShareReceipts(t *testing.T) {
 	name := func(client string) Name {
 		req := &Request{Lines: []Line{{Op: partition.Op{Key: []byte("a")}}}, IdempotencyKey: "k", Client: client}
-		return newCoordinator(&script{T: t}, req).name
+		return newCoordinator(&script{T: t}, req).nameFor("k")
 	}
 	if name("alice") == name("bob") {
 		t.Error("the name of a receipt does not depend on the client")

@@ -51,6 +51,7 @@
 //
 //	request.go        what a client asks for, and gets
 //	coordinator.go    executes a request; settle.go finishes one whose coordinator is gone
+//	identity.go       the name of a request's receipt, also while the feature level rises
 //	step.go           the messages to primaries
 //	keys.go           the hidden keys of intents and receipts; records.go: their values
 //	cut.go            views of all partitions without half a transaction, for backups

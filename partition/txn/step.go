@@ -39,6 +39,8 @@ type Step struct {
 	// Orphaned is set in a Resolve if the coordinator does not respond. Its other attempts then lose their places in
 	// the key's queue, or each would block the key in its turn.
 	Orphaned bool
+	// AtReceiptLevel is set in a Decide or an Abort whose sender names receipts as partition.ReceiptLevel does.
+	AtReceiptLevel bool
 
 	Reply Reply
 	// Err wraps partition.ErrUnknown if the step may have taken effect, or may still do so.
@@ -77,7 +79,7 @@ func (s *Step) Size() int {
 // Code codes the request.
 func (s *Step) Code(c *wire.Coder) {
 	wire.Byte(c, &s.Kind)
-	c.Flags(&s.Wait, &s.Commit, &s.Orphaned)
+	c.Flags(&s.Wait, &s.Commit, &s.Orphaned, &s.AtReceiptLevel)
 	wire.Number(c, &s.Partition)
 	wire.Number(c, &s.Term)
 	wire.Number(c, &s.MaxBytes)
