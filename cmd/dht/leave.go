@@ -27,9 +27,9 @@ func leaveCommand(p *program) *cobra.Command {
 If they lack the space for it, the leave is refused, and nothing moves. A leave goes on if you interrupt the
 command. --cancel takes it back, until the node has handed off its last replica.
 
-The node keeps the keys for which it was primary. It is not ready then, even after a restart, so load
-balancers send it no clients. It can join a cluster again. To use it standalone instead, add --alone. You can also
-do this later.`,
+The node keeps the keys for which it was primary. It is not ready then, so load balancers send it no clients.
+If it restarts with --join, it joins the cluster again; without, it stays unready. To use it standalone instead,
+add --alone. You can also do this later.`,
 		Example: `dht leave peer3
 dht leave --addr 10.0.0.3:9876
 dht leave --cancel peer3`,

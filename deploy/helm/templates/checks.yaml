@@ -49,7 +49,7 @@ left is not ready. lookup finds nothing in "helm template".
     {{- $pod := printf "%s-%d" $name . }}
     {{- range dig "status" "conditions" list (lookup "v1" "Pod" $.Release.Namespace $pod) }}
       {{- if and (eq .type "Ready") (eq .status "True") }}
-        {{- fail (printf "replicas=%d would remove %s, which is still a member: keep the number of replicas, or run \"dht leave %s\" and wait until the pod is not ready" (int $.Values.replicas) $pod $pod) }}
+        {{- fail (printf "replicas=%d would remove %s, which is still a member: keep the number of replicas, or run \"dht leave %s\" to its end and wait until the pod is not ready" (int $.Values.replicas) $pod $pod) }}
       {{- end }}
     {{- end }}
   {{- end }}
