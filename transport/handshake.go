@@ -53,12 +53,13 @@ type hello struct {
 	Target partition.NodeID `json:"target"` // the node to connect to; 0 for any node, in visits only
 	// Serial numbers a node's dials, so that an abandoned dial that arrives late cannot replace a newer connection.
 	Serial uint64 `json:"serial"`
+	Label  string `json:"label,omitempty"` // see Config.Label
 }
 
 // Refusal is the response of a node that rejects a handshake. Errors of Call and Visit may wrap it.
 type Refusal struct {
-	// Status is an HTTP status: 400 malformed, 401 wrong or missing credentials, 409 another cluster or a stale
-	// incarnation, 421 not the target node, 426 another protocol version, 503 too many connections or closing.
+	// Status is an HTTP status: 400 malformed, 401 wrong or missing credentials, 403 another label, 409 another cluster
+	// or a stale incarnation, 421 not the target node, 426 another protocol version, 503 too many connections or closing.
 	Status int
 	Reason string // one sentence that says what is wrong and what to do
 }
@@ -96,7 +97,9 @@ func (t *Transport) dial(c *conn, address string) error {
 	}
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
 	in := bufio.NewReader(io.LimitReader(nc, maxHandshakeBytes))
-	remote, err := t.clientHandshake(nc, in, address, hello{t.cfg.Self, c.kind, c.peer, t.lastSerial.Add(1)})
+	remote, err := t.clientHandshake(nc, in, address, hello{
+		From: t.cfg.Self, Kind: c.kind, Target: c.peer, Serial: t.lastSerial.Add(1), Label: t.cfg.Label,
+	})
 	if !stop() {
 		err = context.Cause(ctx)
 	}
@@ -199,6 +202,9 @@ func (t *Transport) readHello(r *http.Request) (h hello, refusal *Refusal) {
 	h, err := parseHello(r)
 	if err != nil {
 		return h, refuse(http.StatusBadRequest, "malformed handshake: %v", err)
+	}
+	if h.Label != "" && t.cfg.Label != "" && h.Label != t.cfg.Label {
+		return h, refuse(http.StatusForbidden, "this node has the cluster label %q, not %q", t.cfg.Label, h.Label)
 	}
 	if h.Target != t.cfg.Self.Node && h.Target != 0 {
 		return h, refuse(http.StatusMisdirectedRequest, "this is node %v, not %v", t.cfg.Self.Node, h.Target)

@@ -64,6 +64,9 @@ type Config struct {
 	Self Identity
 	// Credentials enable mutual TLS. If they are nil, anyone who reaches the port may connect.
 	Credentials *Credentials
+	// Label names the deployment. Nodes with different labels refuse each other, even if one runs on a copy of the
+	// other's data. A node without a label works with all, so that a running cluster can get one node by node.
+	Label string
 	// Dial opens a connection to host:port. Nil means TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Resolve returns a peer's address in the partition map, and the incarnation that advertised it. It must not

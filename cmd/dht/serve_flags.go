@@ -29,6 +29,7 @@ type serveFlags struct {
 	node            node.Config
 	cluster         flagGroup
 	join            listFlag
+	bootstrapExpect string
 	browserHosts    listFlag
 	logLevel        string
 	logFormat       string
@@ -60,7 +61,9 @@ func (f *serveFlags) groups() []flagGroup {
 	data.Var(rateFlag{(*sizeFlag)(&c.BackgroundRate)}, "background-rate", "`SIZE` cap on transfers, backups and restores, in bytes a second")
 
 	cluster := newFlagGroup("Cluster")
-	cluster.Var(&f.join, "join", "`ADDRESS` host:port of a node of the cluster to join; may be repeated")
+	cluster.Var(&f.join, "join", "`ADDRESS` nodes to join, as host:port; founders: --bootstrap-expect N")
+	cluster.StringVar(&f.bootstrapExpect, "bootstrap-expect", "", "`N` nodes that a new cluster waits for: a number, or their names")
+	cluster.Lookup("bootstrap-expect").Hidden = true // the help of --join mentions it
 	cluster.StringVar(&c.SecretFile, "secret-file", "", "`FILE` cluster secret, which all nodes share; or DHT_SECRET")
 	cluster.StringVar(&c.Secret, "secret", "", "`TEXT` the secret itself")
 	cluster.Lookup("secret").Hidden = true // a secret on the command line shows in ps
@@ -75,7 +78,9 @@ func (f *serveFlags) groups() []flagGroup {
 	cluster.BoolVar(&c.Insecure, "insecure", false, "listen beyond this machine without secret or tokens")
 	cluster.DurationVar(&c.ReplaceAfter, "replace-after", node.DefaultReplaceAfter,
 		"`TIME` downtime after which a node's data is re-replicated")
-	cluster.StringVar(&c.Cluster, "cluster", "", "`NAME` name of the cluster; nodes of another one cannot join")
+	cluster.StringVar(&c.Cluster, "cluster", "", "`NAME` name of the cluster; of the deployment: --cluster-label TEXT")
+	cluster.StringVar(&c.ClusterLabel, "cluster-label", "", "`TEXT` name of the deployment; nodes with another are refused")
+	cluster.Lookup("cluster-label").Hidden = true // the help of --cluster mentions it
 	cluster.IntVar(&c.Replicas, "replicas", node.DefaultReplicas,
 		"`N` replicas of each partition; later: dht config")
 	cluster.IntVar(&c.Partitions, "partitions", node.DefaultPartitions,
@@ -144,6 +149,11 @@ func (f *serveFlags) config(log io.Writer) (node.Config, error) {
 		}
 		c.Join = append(c.Join, contact)
 	}
+	founders, err := node.ParseFounders(f.bootstrapExpect)
+	if err != nil {
+		errs = append(errs, fmt.Errorf("--bootstrap-expect: %w", err))
+	}
+	c.Founders = founders
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(f.logLevel)); err != nil {
 		errs = append(errs, fmt.Errorf("--log-level %q: give debug, info, warn or error", f.logLevel))
@@ -202,6 +212,7 @@ func (f *serveFlags) validate() (errs []error) {
 	check(c.BackgroundRate == 0 || c.BackgroundRate >= minBackgroundRate,
 		"--background-rate %v: give 64KiB or more (bytes a second), or 0 for no cap", (*sizeFlag)(&c.BackgroundRate))
 	checkName("cluster", c.Cluster)
+	checkName("cluster-label", c.ClusterLabel)
 	for _, name := range f.browserHosts.entries {
 		check(!strings.ContainsAny(name, ":/") && httpapi.CheckAddress(name+":1") == nil,
 			"--browser-host %q: give a name without http:// and port, such as dht.example.com", name)

@@ -67,6 +67,10 @@ type Config struct {
 	Missing    int    // HTTP status for a missing key, 200 or 404; 0: what the cluster has, and 200 in a new one
 
 	Join []admin.Contact // contacts for discovery
+	// Founders must all be among the contacts, and have no cluster, before this node bootstraps one.
+	Founders Founders
+	// ClusterLabel names the deployment, and is never stored. See transport.Config.Label.
+	ClusterLabel string
 
 	// Authentication between nodes; set at most one. See transport.CredentialsConfig.
 	Secret     string // shared by all nodes
@@ -142,6 +146,8 @@ func (c Config) validate() error {
 	switch {
 	case c.credentialSources() > 1:
 		return fmt.Errorf("%w: give one of --secret-file, --node-certs and DHT_SECRET", ErrConfig)
+	case c.Founders.Count > 0 && len(c.Join) == 0:
+		return fmt.Errorf("%w: --bootstrap-expect needs --join, with the addresses of all founders", ErrConfig)
 	case (c.TLSCert == "") != (c.TLSKey == "") || c.TLSCA != "" && c.TLSCert == "":
 		return fmt.Errorf("%w: give --tls-cert and --tls-key together, and --tls-ca only with them", ErrConfig)
 	}

@@ -63,6 +63,7 @@ type discoveryStatus struct {
 	latestContacts []admin.Contact // of --join, or of the last join request; peers may have moved there
 	seed           string          // address of the node that this one defers to; "" if not known yet
 	bootstraps     bool            // this node will bootstrap if it finds no cluster
+	knowsCluster   bool            // the last poll has found a cluster
 }
 
 // discoveryNode is what discovery needs of its node.
@@ -75,6 +76,7 @@ type discoveryNode struct {
 	membership    func() *member.Member // the current one
 	state         func() state
 	clearDeparted func() error
+	hasDeparted   func(partition.ClusterID) bool
 	// newJoin prepares a join of the cluster at an address. The caller runs it under the change lock.
 	newJoin func(address string) joinFunc
 }
@@ -199,6 +201,7 @@ func (d *discovery) run(ctx context.Context) {
 	for d.status().state != stateDone {
 		mbr := d.node.membership()
 		found := d.poll(ctx, mbr)
+		d.update(func(st *discoveryStatus) { st.knowsCluster = found.seesCluster || found.claimed })
 		switch {
 		case ctx.Err() != nil:
 			return

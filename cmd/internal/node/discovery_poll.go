@@ -20,6 +20,7 @@ type pollResult struct {
 	blocker       string        // why this node must not bootstrap; "" if nothing prevents it
 	needsOperator bool          // blocker will not clear by itself, as with a wrong secret
 	claimed       bool          // another cluster has this node as a peer, so it must not serve alone
+	seesCluster   bool          // there is a cluster to join, if only one without a leader
 }
 
 // poll calls each contact and each recent caller once. It finds the cluster that this node should join, or else a
@@ -43,7 +44,8 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	results := mbr.JoinRPC.InfoAll(ctx, slices.Concat(append(contacts, slices.Collect(maps.Keys(callers)))...), req)
 
 	var found pollResult
-	if waiting {
+	founders := d.founders(mbr)
+	if waiting && founders.Names == nil { // named founders need no seed: the first of them bootstraps
 		found.blocker = d.bootstrapBlocker(ctx, mbr, contacts, results)
 	}
 	for _, address := range slices.Concat(contacts...) {
@@ -88,6 +90,9 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 		})
 	}
 	d.addCallers(&found, mbr, callers, results)
+	if waiting && found.blocker == "" {
+		found.blocker = founders.blocker(d.node.cfg.Name, results)
+	}
 	return found
 }
 
@@ -103,6 +108,7 @@ func targetsDepartedNodes(mbr *member.Member, list []string, results map[string]
 
 // addCandidate records a cluster that this node should join. The oldest one wins. One without a leader blocks.
 func (r *pollResult) addCandidate(address string, info *joinrpc.Info) {
+	r.seesCluster = true
 	switch {
 	case !info.HasLeader:
 		// A node that is starting reports neither its name nor quorum loss.

@@ -25,7 +25,7 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, AdmitChunk: n.space.admits(r.Node), Fatal: n.fail,
 			HasSpareSpace: n.space.hasHeadroom,
 		},
-		Net:            transport.Config{Credentials: n.security.credentials, Dial: n.cfg.Dial},
+		Net:            transport.Config{Credentials: n.security.credentials, Dial: n.cfg.Dial, Label: n.cfg.ClusterLabel},
 		Logger:         n.log,
 		Stopping:       n.ctx,
 		HandleJoinRPC:  n.handleJoinRPC,

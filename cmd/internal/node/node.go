@@ -174,7 +174,7 @@ func (n *Node) open(ctx context.Context) error {
 	}
 	n.discovery = newDiscovery(discoveryNode{
 		cfg: &n.cfg, address: n.port.address, log: n.log, changes: &n.changes,
-		membership: n.membership, state: n.state.get, clearDeparted: n.departed.clear,
+		membership: n.membership, state: n.state.get, clearDeparted: n.departed.clear, hasDeparted: n.departed.appliesTo,
 		newJoin: func(address string) joinFunc {
 			return newJoinRequest(n, []admin.Contact{{Address: address}}, false).run
 		},

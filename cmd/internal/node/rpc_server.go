@@ -59,6 +59,7 @@ func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
 		Settled:       member.SettledExceptDown(mbr.SettlingView(used)),
 		Departing:     m.Departing != 0 || n.discovery.refusesJoiners(mbr),
 		Discovering:   discovering,
+		KnowsCluster:  discovering && n.discovery.status().knowsCluster,
 		Left:          n.departed.appliesTo(mbr.Record.Cluster) && !discovering,
 		Follows:       !mbr.Record.Ordered,
 		HasLeader:     hasLeader,
