@@ -117,6 +117,8 @@ spec:
             # From version 1.35 on, Kubernetes copies the zone's label from the machine to the pod. In older versions the
             # node has no zone.
             - {name: DHT_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
+            # A new cluster needs all of these pods, so one that has lost its volume cannot found a second cluster.
+            - {name: DHT_BOOTSTRAP_EXPECT, value: "dht-0,dht-1,dht-2"}
           ports: [{name: http, containerPort: 9876}]
           startupProbe: # reading a large store takes a while
             httpGet: {path: /healthz, port: http}

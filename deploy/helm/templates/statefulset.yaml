@@ -7,6 +7,11 @@
   "dht-tls" .Values.tls.secretName
   "dht-client-ca" .Values.tls.clientCASecretName
 -}}
+{{- /* At most three pods found a cluster, so that scaling a larger one leaves the pods' template as it is. */ -}}
+{{- $founders := list -}}
+{{- range until (int (max 1 (min 3 (int .Values.replicas)))) -}}
+  {{- $founders = append $founders (printf "%s-%d" $name .) -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -103,6 +108,8 @@ spec:
             # node has no zone.
             - {name: DHT_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ .Values.zones.label }}']"}}}
             {{- /* A variable, unlike a flag, does not stop an older image that lacks the setting. */}}
+            # A new cluster needs all of these pods, so one that has lost its volume cannot found a second cluster.
+            - {name: DHT_BOOTSTRAP_EXPECT, value: {{ join "," $founders | quote }}}
             {{- if ne .Values.log.format "text" }}
             - {name: DHT_LOG_FORMAT, value: {{ .Values.log.format }}}
             {{- end }}
