@@ -81,7 +81,7 @@ func (p *lineParser) parseTransaction(body []byte, t *kv.Transaction) ([]batchLi
 			line.Err = httpErrorf(http.StatusBadRequest, "an event without a key is not an operation")
 		case hasEmptyCondition(text, &line.Op.Condition):
 			line.Err = httpErrorf(http.StatusBadRequest, "the condition is empty: give a version or *, or leave it out")
-		case line.Existing && line.Op.Kind != 0 && line.Op.Condition.Always():
+		case line.Op.Kind != 0 && line.Op.Condition.Always() && record.HasETag(text):
 			line.Err = httpErrorf(http.StatusBadRequest, `"etag" is no condition: put the version into "if-match", or leave it out`)
 		default:
 			line.Err = t.Add(&line.BatchOp)

@@ -118,6 +118,11 @@ func parseTransactionLine(line []byte) (record.Operation, error) {
 	if given.IfMatch != nil && op.IfMatch == "" || given.IfNoneMatch != nil && op.IfNoneMatch == "" { // from an unset variable
 		return op, errors.New("the condition is empty: give a version or *, or leave it out")
 	}
+	// The node would not see an etag that is no plain number, because the line is encoded anew.
+	isBlindWrite := op.Op != "get" && op.Op != "check" && op.IfMatch == "" && op.IfNoneMatch == ""
+	if isBlindWrite && op.Version == 0 && record.HasETag(line) {
+		return op, errors.New(`"etag" is no condition: put the version into "if-match", or leave it out`)
+	}
 	return op, nil
 }
 

@@ -91,6 +91,17 @@ func ParseOperation(text []byte) (Operation, error) {
 	return o, err
 }
 
+// HasETag reports whether a line has the member "etag", whatever its value. Operation.Version does not tell, since
+// it is 0 for an etag that is no plain number. text must be a line that ParseOperation accepts.
+func HasETag(text []byte) bool {
+	for name := range members(text) {
+		if strings.EqualFold(name, "etag") { // encoding/json ignores case
+			return true
+		}
+	}
+	return false
+}
+
 // checkMembers rejects a line with an unknown member, such as "if_match" for "if-match", which would otherwise be
 // executed without its condition. It allows the members of events and batch results. text must be a JSON object.
 func checkMembers(text []byte) error {

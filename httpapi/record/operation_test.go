@@ -35,6 +35,23 @@ func TestOperationWithExpiredTTLIsRejected(t *testing.T) {
 	}
 }
 
+func TestHasETagWhateverItsValue(t *testing.T) {
+	for text, want := range map[string]bool{
+		`{"key":"k","etag":"7"}`:        true,
+		`{"key":"k","etag":"\"7\""}`:    true,
+		`{"key":"k","ETag":"W/\"7\""}`:  true,
+		`{"key":"k","etag":""}`:         true,
+		`{"key":"k","etag":0}`:          true,
+		`{"key":"k","etag":null}`:       true,
+		`{"key":"etag","value":"etag"}`: false,
+		`{"key":"k","id":{"etag":"7"}}`: false,
+	} {
+		if got := record.HasETag([]byte(text)); got != want {
+			t.Errorf("%s: got %v, want %v", text, got, want)
+		}
+	}
+}
+
 // The fast path must agree with encoding/json, which parses the line once it has a space in it.
 func FuzzPlainOperations(f *testing.F) {
 	for _, text := range []string{
