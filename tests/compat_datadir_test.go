@@ -15,7 +15,7 @@ import (
 
 // storedReleases are the releases that have data directories in testdata, written with their own binaries by
 // testdata/store.sh. Every later release must be able to open them.
-var storedReleases = []string{"e3f02f1", "5222bae", "43ef908", "329308d", "8aea768", "9655c15"}
+var storedReleases = []string{"e3f02f1", "5222bae", "43ef908", "329308d", "8aea768", "9655c15", "1b4f7b5d"}
 
 // firstWithZones is the first of them whose stored cluster has zones.
 const firstWithZones = "329308d"

@@ -11,6 +11,7 @@
 #     sh tests/testdata/store.sh dht-329308d 329308d
 #     sh tests/testdata/store.sh dht-8aea768 8aea768
 #     sh tests/testdata/store.sh dht-9655c15 9655c15
+#     sh tests/testdata/store.sh dht-1b4f7b5d 1b4f7b5d
 #
 # alone.txt and cluster.txt have a line for each key: its path, its ETag and the SHA-256 of its value. A key that was deleted
 # has neither. If the program knows zones, the node peerN is in the zone zoneN.
