@@ -119,6 +119,9 @@ spec:
             - {name: DHT_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
             # A new cluster needs all of these pods, so one that has lost its volume cannot found a second cluster.
             - {name: DHT_BOOTSTRAP_EXPECT, value: "dht-0,dht-1,dht-2"}
+            # Nodes with different labels refuse each other, so copies of the volumes in another namespace stay apart.
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: DHT_CLUSTER_LABEL, value: "$(POD_NAMESPACE).dht"}
           ports: [{name: http, containerPort: 9876}]
           startupProbe: # reading a large store takes a while
             httpGet: {path: /healthz, port: http}

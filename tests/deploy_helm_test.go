@@ -260,6 +260,7 @@ func startChartPod(t *testing.T, objects manifest, secrets map[string]map[string
 	local := strings.NewReplacer(
 		"$(POD_NAME)", "dht-0", "[$(POD_IP)]:9876", fmt.Sprint("[127.0.0.1]:", port), "dht-nodes:9876", fmt.Sprint("127.0.0.1:", port),
 		"0.0.0.0", "localhost", "=/data", "="+t.TempDir(), "=/etc/", "="+root+"/etc/",
+		"$(POD_NAMESPACE)", "default", "dht-0,dht-1,dht-2", "dht-0", // only one pod runs here, so it is the only founder
 	)
 	for _, mount := range objects.list(set, podContainer+"volumeMounts") {
 		for _, volume := range objects.list(set, podSpec+"volumes") {
@@ -294,7 +295,7 @@ func startChartPod(t *testing.T, objects manifest, secrets map[string]map[string
 		if value == nil {
 			value = "from-a-label"
 		}
-		spec.Env = append(spec.Env, fmt.Sprint(name, "=", value))
+		spec.Env = append(spec.Env, name+"="+local.Replace(fmt.Sprint(value)))
 	}
 	n := harness.NewNode(t, spec)
 	n.Launch(port)

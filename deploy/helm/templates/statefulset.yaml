@@ -12,6 +12,14 @@
 {{- range until (int (max 1 (min 3 (int .Values.replicas)))) -}}
   {{- $founders = append $founders (printf "%s-%d" $name .) -}}
 {{- end -}}
+{{- /* A release with a --join of its own may be a part of a cluster in another namespace, which a label would split. */ -}}
+{{- $hasDefaultLabel := true -}}
+{{- range .Values.extraArgs -}}
+  {{- if regexMatch "^(--join(=|$)|-j)" . }}{{ $hasDefaultLabel = false }}{{ end -}}
+{{- end -}}
+{{- range .Values.extraEnv -}}
+  {{- if eq .name "DHT_CLUSTER_LABEL" }}{{ $hasDefaultLabel = false }}{{ end -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -110,6 +118,11 @@ spec:
             {{- /* A variable, unlike a flag, does not stop an older image that lacks the setting. */}}
             # A new cluster needs all of these pods, so one that has lost its volume cannot found a second cluster.
             - {name: DHT_BOOTSTRAP_EXPECT, value: {{ join "," $founders | quote }}}
+            {{- if $hasDefaultLabel }}
+            # Nodes with different labels refuse each other, so copies of the volumes in another namespace stay apart.
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: DHT_CLUSTER_LABEL, value: "$(POD_NAMESPACE).{{ $name }}"}
+            {{- end }}
             {{- if ne .Values.log.format "text" }}
             - {name: DHT_LOG_FORMAT, value: {{ .Values.log.format }}}
             {{- end }}
