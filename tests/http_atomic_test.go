@@ -89,6 +89,8 @@ $`, `{"op":"check","key":"lock","if-match":`+etag+`}`, `{"op":"add","key":"a","b
 		{400, `{"key":"a","value":"0","if-match":""}`, `line 2: the condition is empty`},
 		{400, `{"key":"a","value":"0","If-Match":null}`, `line 2: the condition is empty`},
 		{400, `{"key":"a","value":"0","etag":"5"}`, `line 2: "etag" is no condition`},
+		{400, `{"key":"a","value":"0","etag":"\"5\""}`, `line 2: "etag" is no condition`},
+		{400, `{"key":"a","value":"0","etag":""}`, `line 2: "etag" is no condition`},
 		{400, `{"key":"a","value":"0","if_match":"1"}`, `line 2: unknown field`},
 		{400, `{"op":"restore","key":"a","value":"0","etag":"5"}`, `line 2: unknown op "restore"`},
 		{400, `{"event":"synced"}`, `line 2: an event`},
