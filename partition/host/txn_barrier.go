@@ -58,7 +58,11 @@ func (pr *primary) awaitIntents(caller rpc.Caller, routes *router.Routes, partit
 				if err != nil {
 					return err
 				}
-				if core.AwaitIntent(w.ticket, p, key) {
+				waits, err := core.AwaitIntent(w.ticket, p, key)
+				if err != nil {
+					return err
+				}
+				if waits {
 					pr.core.inflight.add(w, &done)
 					waiters = append(waiters, w)
 				}

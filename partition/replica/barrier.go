@@ -39,19 +39,22 @@ func (n *Node) Locked(id partition.ID, from, to []byte) (keys [][]byte) {
 }
 
 // AwaitIntent is the barrier for one key. If it returns true, the caller waits for a Response for t before it reads.
-// After ErrRetry it starts over. IsClear must have returned no error.
-func (n *Node) AwaitIntent(t Ticket, id partition.ID, key []byte) (waits bool) {
+// After ErrRetry it starts over. A stuck lock is an error at once. IsClear must have returned no error.
+func (n *Node) AwaitIntent(t Ticket, id partition.ID, key []byte) (waits bool, err error) {
 	p := n.replicas[id].primary
 	if Failpoint(skipBarrier) {
-		return false
+		return false, nil
 	}
 	if l := p.locks[string(key)]; l != nil && l.Write.Kind != 0 && !l.isReleased {
+		if l.isStuck(n.now) {
+			return false, l.blockedError(key)
+		}
 		l.readers = append(l.readers, t)
-		return true
+		return true, nil
 	}
 	seq := p.lastResolve(key)
 	if seq != 0 {
 		p.wait(waiter{seq: seq, ticket: t, kind: waitUnchanged})
 	}
-	return seq != 0
+	return seq != 0, nil
 }

@@ -32,7 +32,7 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 		return err
 	}
 	if l := p.locks[string(key)]; l != nil {
-		return p.enqueueStep(l, &queuedWrite{ticket: t, step: s, lookups: lookups})
+		return p.enqueue(key, l, &queuedWrite{ticket: t, step: s, lookups: lookups})
 	}
 	// Nobody will ask for the decision of a mere read, whose receipt would hold the value for a minute or two.
 	onlyReads := s.Receipt.Fingerprint == 0 && len(s.Receipt.Partitions) == 0 && !s.Line.Writes()

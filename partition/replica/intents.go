@@ -24,6 +24,7 @@ import (
 type keyLock struct {
 	txn.Intent
 	stamp   partition.Stamp // of the intent's record
+	since   health.Instant  // when the intent was made, or adopted
 	dueAt   health.Instant  // when OverdueIntents returns it next
 	queue   []*queuedWrite  // oldest first
 	readers []Ticket
@@ -64,7 +65,6 @@ var (
 	errExpiredLater = fmt.Errorf("%w: the value has expired while the key was locked", partition.ErrUnavailable)
 	errOrphaned     = fmt.Errorf("%w: the coordinator did not respond", partition.ErrUnavailable)
 	errReleased     = fmt.Errorf("%w: the attempt was given up while it waited", partition.ErrUnavailable)
-	errStillLocked  = fmt.Errorf("%w: a transaction has locked the key, and is not decided yet", partition.ErrUnavailable)
 )
 
 // Step executes a step of a transaction on this node as primary. If it returns nil, a Response for t will follow.
@@ -109,7 +109,7 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 		return err
 	}
 	if l := p.locks[string(key)]; l != nil && s.Wait {
-		return p.enqueueStep(l, &queuedWrite{ticket: t, step: s, lookups: lookups, dueAt: p.node.now.Add(intentOverdue)})
+		return p.enqueue(key, l, &queuedWrite{ticket: t, step: s, lookups: lookups, dueAt: p.node.now.Add(intentOverdue)})
 	} else if l != nil {
 		p.node.out.respond(Response{Ticket: t, Reply: &txn.Reply{Status: txn.Busy}})
 		return nil
@@ -175,13 +175,13 @@ func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 		return err
 	}
 	if l != nil && l.Attempt.ID != s.Attempt.ID { // its Prepare may still be waiting
-		p.dropQueued(l, errReleased, func(q *txn.Step) bool { return q.Attempt.ID == s.Attempt.ID })
+		p.dropQueued(l, errReleased, func(id partition.OpID) bool { return id == s.Attempt.ID })
 	}
 	if l == nil || l.Attempt.ID != s.Attempt.ID {
 		return p.replyAfter(p.lastResolve(key), t, &txn.Reply{}) // another Resolve may still be uncommitted
 	}
 	if s.Orphaned {
-		p.dropQueued(l, errOrphaned, func(q *txn.Step) bool { return q.Attempt.ID.Node == s.Attempt.ID.Node })
+		p.dropQueued(l, errOrphaned, func(id partition.OpID) bool { return id.Node == s.Attempt.ID.Node })
 	}
 	var write partition.Entry
 	if s.Commit && l.Write.Kind != 0 {
@@ -196,9 +196,9 @@ func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 }
 
 // dropQueued fails the steps of some attempts that wait for a lock.
-func (p *primary) dropQueued(l *keyLock, err error, matches func(*txn.Step) bool) {
+func (p *primary) dropQueued(l *keyLock, err error, matches func(attempt partition.OpID) bool) {
 	l.queue = slices.DeleteFunc(l.queue, func(q *queuedWrite) bool {
-		drop := q.step != nil && matches(q.step)
+		drop := q.step != nil && matches(q.step.Attempt.ID)
 		if drop {
 			p.node.out.respond(Response{Ticket: q.ticket, Err: err})
 		}
@@ -284,6 +284,7 @@ func (p *primary) lock(key string, l *keyLock) {
 		p.locks = make(map[string]*keyLock)
 	}
 	assert(p.locks[key] == nil, "a key has at most one intent")
+	l.since = p.node.now
 	p.locks[key] = l
 	p.node.intents++
 }
@@ -296,14 +297,20 @@ func (p *primary) unlock(key string) {
 // dropLocks forgets the intents at the end of the term, and fails what waits for them. None of that took effect.
 func (p *primary) dropLocks() {
 	for _, key := range slices.Sorted(maps.Keys(p.locks)) {
-		for _, q := range p.locks[key].queue {
-			p.node.out.respond(Response{Ticket: q.ticket, Err: partition.ErrNotPrimary})
-		}
-		for _, t := range p.locks[key].readers {
-			p.node.out.respond(Response{Ticket: t, Err: partition.ErrNotPrimary})
-		}
+		p.failQueue(p.locks[key], partition.ErrNotPrimary)
 		p.unlock(key)
 	}
+}
+
+// failQueue fails all that waits for a lock.
+func (p *primary) failQueue(l *keyLock, err error) {
+	for _, q := range l.queue {
+		p.node.out.respond(Response{Ticket: q.ticket, Err: err})
+	}
+	for _, t := range l.readers {
+		p.node.out.respond(Response{Ticket: t, Err: err})
+	}
+	l.queue, l.readers = nil, nil
 }
 
 // Cancel fails a request that waits for a locked key in a partition, with partition.ErrUnavailable. It does nothing to
@@ -370,7 +377,8 @@ type OverdueIntent struct {
 }
 
 // OverdueIntents returns the attempts that the caller should settle (txn.Settle), unless their coordinators are still
-// at work. It returns them again for as long as their intents exist.
+// at work. It returns them again for as long as their intents exist. It also fails what waits for a stuck lock, so call it
+// at every tick.
 func (n *Node) OverdueIntents(now health.Instant) (overdue []OverdueIntent) {
 	if n.setTime(now); n.intents == 0 {
 		return nil
@@ -382,13 +390,13 @@ func (n *Node) OverdueIntents(now health.Instant) (overdue []OverdueIntent) {
 		}
 		for _, key := range slices.Sorted(maps.Keys(r.primary.locks)) {
 			l := r.primary.locks[key]
+			if l.isStuck(n.now) {
+				r.primary.failQueue(l, l.blockedError([]byte(key)))
+			}
 			if n.now < l.dueAt {
 				continue
 			}
 			l.dueAt = n.now.Add(intentRecheck)
-			if n.isStuck(l) {
-				r.primary.dropQueued(l, l.blockedError([]byte(key)), mayHoldLocks)
-			}
 			i, ok := index[l.Attempt.ID]
 			if !ok {
 				i, index[l.Attempt.ID] = len(overdue), len(overdue)

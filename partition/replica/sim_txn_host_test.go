@@ -101,7 +101,16 @@ func (n *simNode) passBarrier(id partition.ID, term partition.Term, key []byte, 
 		return
 	}
 	t := n.await(func(resp Response) { then(unlessRetry(resp.Err)) })
-	if isClear || len(n.core.Locked(id, key, append(slices.Clip(key), 0))) == 0 || !n.core.AwaitIntent(t, id, key) {
+	waits := false
+	if !isClear && len(n.core.Locked(id, key, append(slices.Clip(key), 0))) > 0 {
+		waits, err = n.core.AwaitIntent(t, id, key)
+	}
+	if err != nil {
+		delete(n.waiting, t)
+		then(err)
+		return
+	}
+	if !waits {
 		delete(n.waiting, t)
 		n.core.setTime(n.clock())
 		n.w.txns.oracle.checkBarrier(n.core.replica(id).primary, key)

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
 	"pipelinedht/partition"
@@ -10,6 +11,19 @@ import (
 // DegradedNodes returns the nodes with a slow disk or network, this one included; nil if there are none.
 func (n *Node) DegradedNodes() map[partition.NodeID]health.Reason {
 	return n.health.DegradedNodes(n.m, n.now)
+}
+
+// Suspects returns the peers that seem to have failed, in ascending order; nil if there are none. It covers only the
+// peers of the map. Those all get path probes, whose responses end a suspicion.
+func (n *Node) Suspects(now health.Instant) (suspects []partition.NodeID) {
+	n.setTime(now)
+	for id, p := range n.peers {
+		if p.health.IsSuspect(n.now) && n.m.HasPeer(id) {
+			suspects = append(suspects, id)
+		}
+	}
+	slices.Sort(suspects)
+	return suspects
 }
 
 // Status summarizes the replicas of a node.

@@ -2,35 +2,28 @@ package replica
 
 import (
 	"fmt"
+	"time"
 
-	"pipelinedht/partition/txn"
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // A lock lasts for as long as the partition that decides its attempt is unavailable, or its own has too few replicas to
 // remove it. This file keeps such a lock from blocking more than it must.
 
-// isStuck reports whether the partition that decides a lock's attempt seems unavailable. A wrong guess costs a retry.
-func (n *Node) isStuck(l *keyLock) bool {
-	if l.Attempt.Cluster != n.m.Cluster || int(l.Attempt.Home) >= len(n.m.Table) {
-		return false
-	}
-	home := &n.m.Table[l.Attempt.Home]
-	if home.IsShort() {
-		return true
-	}
-	return home.Primary != n.cfg.Self && n.peer(home.Primary).health.IsSuspect(n.now)
-}
+// stuckAfter is the age from which nothing waits for a lock at its primary. Most locks last for milliseconds.
+const stuckAfter = time.Second
 
-// mayHoldLocks reports whether the attempt of a step may have intents. Only a write of a single key surely has none.
-func mayHoldLocks(s *txn.Step) bool {
-	return s.Kind == txn.Prepare || len(s.Receipt.Partitions) > 0 || !s.Line.Writes()
-}
+// isStuck reports whether one intent has held its key for long. The reason does not matter, and a queue whose lock
+// passes from one attempt to the next is never stuck, however long it is.
+func (l *keyLock) isStuck(now health.Instant) bool { return now.Sub(l.since) >= stuckAfter }
 
-// enqueueStep has a step wait for a lock. If that is stuck, the step fails instead, so that its coordinator releases
-// its other keys before it retries. Otherwise they would be stuck too, and then the keys of those who wait for them.
-func (p *primary) enqueueStep(l *keyLock, q *queuedWrite) error {
-	if mayHoldLocks(q.step) && p.node.isStuck(l) {
-		return l.blockedError(q.step.Line.Op.Key)
+// enqueue has a write or a step wait for the lock on a key, unless that is stuck. A request that is refused waits at the
+// node that took it, and so uses up nothing that this primary needs for other keys. A transaction also releases its
+// other keys before it retries. Otherwise they would be stuck too, and then the keys of those who wait for them.
+func (p *primary) enqueue(key []byte, l *keyLock, q *queuedWrite) error {
+	if l.isStuck(p.node.now) {
+		return l.blockedError(key)
 	}
 	l.queue = append(l.queue, q)
 	return nil
@@ -53,5 +46,6 @@ func (p *primary) admitReaders(key []byte, l *keyLock) {
 
 // blockedError names the lock on a key, for a request that gives up on it.
 func (l *keyLock) blockedError(key []byte) error {
-	return fmt.Errorf("%w: the lock on %.100q waits for partition %d", errStillLocked, key, l.Attempt.Home)
+	return fmt.Errorf("%w: %.100q is still locked by a transaction that partition %d decides",
+		partition.ErrUnavailable, key, l.Attempt.Home)
 }

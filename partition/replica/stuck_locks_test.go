@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,7 +15,7 @@ func TestReadersPassReleasedIntentBelowMinInSync(t *testing.T) {
 		s := newStepper(t)
 		s.start(stepOf(txn.Prepare, 1, partition.OpPut), partition.Record{})
 		s.commit()
-		s.n.AwaitIntent(8, 0, []byte("k"))
+		_, _ = s.n.AwaitIntent(8, 0, []byte("k"))
 		s.n.m.Table[0].MinInSync = 2
 		resolve := stepOf(txn.Resolve, 1, 0)
 		resolve.Commit = commit
@@ -22,33 +23,54 @@ func TestReadersPassReleasedIntentBelowMinInSync(t *testing.T) {
 			t.Fatalf("the Resolve got %v", err)
 		}
 		woken := len(s.n.Ready().Responses) == 1
-		waits := s.n.AwaitIntent(9, 0, []byte("k"))
+		waits, _ := s.n.AwaitIntent(9, 0, []byte("k"))
 		if woken == commit || waits != commit {
 			t.Errorf("committed: %v; the old reader goes on: %v; a new one waits: %v", commit, woken, waits)
 		}
 	}
 }
 
-func TestTransactionsDoNotWaitForStuckLock(t *testing.T) {
-	s := newStepper(t)
-	holder := stepOf(txn.Prepare, 1, partition.OpPut)
-	holder.Attempt.Home = 1
-	s.n.m.Table = append(s.n.m.Table, s.n.m.Table[0])
-	s.start(holder, partition.Record{})
-	s.start(stepOf(txn.Prepare, 2, partition.OpPut), partition.Record{})
-	s.start(stepOf(txn.Decide, 3, partition.OpPut), partition.Record{}) // holds nothing, so it keeps its place
-	s.commit()
+func namesLock(err error) bool {
+	return errors.Is(err, partition.ErrUnavailable) && strings.Contains(err.Error(), `"k" is still locked`)
+}
 
-	s.n.m.Table[1].MinInSync = 2
-	decide := stepOf(txn.Decide, 4, partition.OpPut)
-	decide.Receipt.Partitions = []partition.ID{0}
-	err := s.try(decide, partition.Record{})
-	if !errors.Is(err, partition.ErrUnavailable) || !strings.Contains(err.Error(), `"k" waits for partition 1`) {
-		t.Errorf("a new step got %v, want an error that names the lock", err)
+func TestNothingWaitsForStuckLock(t *testing.T) {
+	s := newStepper(t)
+	s.start(stepOf(txn.Prepare, 1, partition.OpPut), partition.Record{})
+	s.commit()
+	requests := func(first uint64) []error {
+		put := &partition.Op{Kind: partition.OpPut, Key: []byte("k")}
+		_, _, writeErr := s.n.Propose(Ticket(first), put, Lookup{}, start, 1000)
+		_, readErr := s.n.AwaitIntent(Ticket(first+1), 0, put.Key)
+		prepareErr := s.try(stepOf(txn.Prepare, first+2, partition.OpPut), partition.Record{})
+		decideErr := s.try(stepOf(txn.Decide, first+3, partition.OpPut), partition.Record{})
+		return []error{writeErr, readErr, prepareErr, decideErr}
 	}
-	s.n.OverdueIntents(start.Add(intentOverdue))
-	got := s.n.Ready().Responses
-	if len(got) != 1 || got[0].Ticket != 2 || !errors.Is(got[0].Err, errStillLocked) {
-		t.Errorf("the responses are %+v, want an error for the waiting Prepare", got)
+	if err := errors.Join(requests(10)...); err != nil {
+		t.Fatal(err)
+	}
+	s.n.OverdueIntents(start.Add(stuckAfter - 1))
+	if got := s.commit(); len(got) > 0 {
+		t.Fatalf("behind a young lock the responses are %+v, want none", got)
+	}
+	s.n.OverdueIntents(start.Add(stuckAfter))
+	errs := requests(20)
+	for _, r := range s.commit() {
+		errs = append(errs, r.Err)
+	}
+	if len(errs) != 8 || slices.ContainsFunc(errs, func(err error) bool { return !namesLock(err) }) {
+		t.Errorf("four new and four waiting requests got %v, want errors that name the lock", errs)
+	}
+}
+
+func TestQueueThatMovesIsNotStuck(t *testing.T) {
+	k := newLockedKey(t)
+	k.step(10, txn.Resolve, 1, start.Add(stuckAfter-1))
+	later := start.Add(stuckAfter * 3 / 2)
+	k.n.OverdueIntents(later)
+	k.step(4, txn.Prepare, 4, later)
+	k.step(11, txn.Resolve, 2, later)
+	if got := k.holder(later); got != 3 {
+		t.Errorf("attempt %d has the lock, want 3", got)
 	}
 }

@@ -85,8 +85,8 @@ func (p *primary) propose(
 	case op.Kind == partition.OpExpire: // whoever asks for it holds other locks, or a worker, and must not wait
 		return false, out, lock.blockedError(op.Key)
 	case !p.passesLock(op, &lookup, lock):
-		lock.queue = append(lock.queue, &queuedWrite{ticket: t, op: *op, lookups: StepLookups{Key: lookup}})
-		return true, out, nil
+		err := p.enqueue(op.Key, lock, &queuedWrite{ticket: t, op: *op, lookups: StepLookups{Key: lookup}})
+		return err == nil, out, err
 	}
 	isPending, oldExpiry := latest != 0, lookup.Record.Expires
 	if !isPending && !op.NeedsRecord() {

@@ -33,7 +33,7 @@
 // # Invariants
 //
 //	T1  A key has at most one intent. Meanwhile all other writes of the key wait in a FIFO queue. Its expiry is
-//	    refused, and retried.
+//	    refused, and retried. So is all that would wait for a stuck lock: an intent that is older than a second.
 //	T2  A primary knows all intents of its log. It loads them before it serves.
 //	T3  A read waits for the writing intents that exist when it starts, and does so before it reads the store.
 //	    It passes those that their attempts have released.
@@ -41,7 +41,7 @@
 //	T5  No attempt is decided after its deadline, and receipts and aborts are remembered beyond that.
 //	T6  A receipt is deleted only after all its intents have been resolved.
 //	T7  An attempt waits for a key only while it holds no lower one. With T1: no deadlock, and no starvation.
-//	    It does not wait for a lock whose decision is in an unavailable partition, but releases its own and retries.
+//	    Behind a stuck lock it releases its own, and retries.
 //	T8  No replica's log ends inside a pair.
 //	T9  A value's version is the timestamp of its intent. Its entry is an import, so closed timestamps stay true.
 //	T10 When a client gets a success, all its writes are ordinary committed records.
