@@ -28,7 +28,8 @@ func backupCommand(p *program) *cobra.Command {
 backup goes to standard output. It is compressed and has a checksum.
 
 Clients can keep writing, and nodes may join or fail meanwhile. FILE appears when the backup is complete.
-Large partitions wait in temporary files beside FILE, or with '-' in TMPDIR.
+Large partitions wait in temporary files beside FILE, or with '-' in TMPDIR. The backup of a node that has left
+its cluster never replaces that of another cluster.
 
 Each partition is saved as of its own moment, so a backup may have half a transaction. With --consistent it has
 none: transactions pause while it starts, and it needs the permission to read all keys. If a node fails
@@ -69,6 +70,7 @@ dht restore --check today.dht`,
 			return write(p.stdout)
 		}
 		options.TempDir = filepath.Dir(args[0]) // it has space for a backup, while TMPDIR may be a tmpfs
+		options.Check = func(cluster string, left bool) error { return p.checkReplacement(args[0], cluster, left) }
 		size, err := writeFileAtomic(args[0], func(file *os.File) error {
 			options.Rewind = func(cause error) error {
 				count.progress.clear()
@@ -86,31 +88,30 @@ dht restore --check today.dht`,
 	}, f)
 }
 
-// writeFileAtomic calls write to fill a temporary file, syncs it and renames it to name. On Unix only the owner
-// can read the file.
-func writeFileAtomic(name string, write func(*os.File) error) (size int64, err error) {
-	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
-		return 0, fmt.Errorf("%w: %s is not a regular file: give another name, or - for standard output", errUsage, name)
+// checkReplacement decides whether a backup of cluster may replace the file name. A node that has left has only a part of
+// its former cluster's keys, so its backup replaces none of another cluster. Otherwise a new cluster ID may be right, as after
+// a recovery, and causes a warning.
+func (p *program) checkReplacement(name, cluster string, left bool) error {
+	former, err := clusterOfBackup(name)
+	switch {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, client.ErrDamaged), former == cluster:
+		return nil
+	case left && err != nil:
+		return fmt.Errorf("this node has left its cluster, and %s may be a backup of that cluster: %w", name, err)
+	case left:
+		return fmt.Errorf("%s is a backup of cluster %s, and stays as it is: this node has left its cluster, and has only the keys that it kept. "+
+			"Name a member with --addr, or give another FILE", name, truncate(former))
+	case err == nil:
+		p.warnf("warning: this backup of cluster %s replaces one of cluster %s in %s", truncate(cluster), truncate(former), name)
 	}
-	dir := filepath.Dir(name)
-	f, err := os.CreateTemp(dir, "."+filepath.Base(name)+"-")
-	if pathErr := new(fs.PathError); errors.As(err, &pathErr) {
-		pathErr.Path = dir // the temporary name means nothing to the user
-	}
+	return nil
+}
+
+func clusterOfBackup(name string) (string, error) {
+	file, err := os.Open(name)
 	if err != nil {
-		return 0, err
+		return "", err
 	}
-	defer os.Remove(f.Name()) // no effect after the rename
-	defer f.Close()
-	if err := write(f); err != nil {
-		return 0, err
-	}
-	size, err = f.Seek(0, io.SeekCurrent)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return 0, err
-	}
-	if err := os.Rename(f.Name(), name); err != nil {
-		return 0, err
-	}
-	return size, syncDir(dir)
+	defer file.Close()
+	return client.BackupCluster(file)
 }

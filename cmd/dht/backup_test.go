@@ -44,3 +44,37 @@ func TestBackupAndRestoreOfPrefixWithScopedToken(t *testing.T) {
 	says(outFormat("users", "restore", file), exitOK, `this backup has only the keys with the prefix "users/"`)
 	outFormat("all", "keys").expect(t, "keys", exitOK, "users\nusers/1\nusers/2\nz\n")
 }
+
+func TestBackupOfNodeThatHasLeftKeepsThatOfAnotherCluster(t *testing.T) {
+	member := startNode(t, nil, "--name", "peer1", "--partitions", "4")
+	n := startNode(t, nil, "--name", "peer2", "--partitions", "4")
+	awaitReady(t, member)
+	awaitReady(t, n)
+	says := func(got cliResult, status int, text string) {
+		t.Helper()
+		if got.status != status || !strings.Contains(got.stdout+got.stderr, text) {
+			t.Errorf("got %+v, want exit status %d and %q", got, status, text)
+		}
+	}
+	says(n.run(t, "", "join", member.address), exitOK, "")
+	for i := range 20 {
+		says(member.run(t, "", "put", fmt.Sprint("k", i), "v"), exitOK, "")
+	}
+	nightly, own := filepath.Join(t.TempDir(), "nightly"), filepath.Join(t.TempDir(), "own")
+	says(n.run(t, "", "backup", nightly), exitOK, "20 keys")
+	says(n.run(t, "", "leave"), exitOK, "")
+
+	says(n.run(t, "", "backup", nightly), exitError, "stays as it is")
+	says(n.run(t, "", "backup", nightly, "--consistent"), exitError, "stays as it is")
+	says(n.run(t, "", "backup", nightly, "--addr", n.address+","+n.address), exitError, "stays as it is")
+	says(n.run(t, "", "restore", "--check", nightly), exitOK, ": 20 keys")
+
+	says(n.run(t, "", "backup", own), exitOK, "")
+	says(n.run(t, "", "backup", own), exitOK, "")
+	says(n.run(t, "", "restore", "--check", own), exitOK, "backup of a node that had left its cluster")
+	piped := n.run(t, "", "backup", "-").stdout
+	says(member.run(t, piped, "restore", "-"), exitOK, "has only the keys that this node kept")
+
+	says(n.run(t, "", "leave", "--alone"), exitOK, "")
+	says(n.run(t, "", "backup", nightly), exitOK, "replaces one of cluster")
+}

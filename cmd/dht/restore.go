@@ -82,6 +82,9 @@ func (r *restore) run(cmd *cobra.Command, name string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w; nothing was written", name, err)
 	}
+	if b.Left {
+		r.warnf("warning: this backup is of a node that had left its cluster, so it has only the keys that this node kept")
+	}
 	if r.check {
 		return r.printSummary(b)
 	}
@@ -137,6 +140,10 @@ func (r *restore) printSummary(b *client.OpenedBackup) error {
 	if b.Prefix != "" {
 		summary["prefix"] = strings.ReplaceAll(url.PathEscape(b.Prefix), "%2F", "/") // as --encoded takes it
 		scope = "the keys" + prefixPhrase(b.Prefix) + " in cluster"
+	}
+	if b.Left {
+		summary["left"] = true
+		scope = strings.TrimSuffix(scope, "cluster") + "a node that had left its cluster, alone in cluster"
 	}
 	return r.print(*r.format, summary, "a %s backup of %s %s, started at %s: %s\n",
 		kind, scope, truncate(b.Cluster), b.Time.Format(time.RFC3339), formatKeyCount(b.Keys))

@@ -44,6 +44,9 @@ type BackupOptions struct {
 	Rewind func(cause error) error
 	// SawTransactions, if not nil, is called at the end of a backup that is not Consistent, if transactions ran meanwhile.
 	SawTransactions func()
+	// Check, if not nil, is called before anything is written, with the ID of the cluster that is about to be backed up.
+	// left is as in OpenedBackup. If Check returns an error, the backup fails with it.
+	Check func(cluster string, left bool) error
 }
 
 // Backup writes all data of the cluster to w, in the format that OpenBackup reads, and returns the number of keys.
@@ -72,6 +75,13 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 // writeTo reads all partitions, and writes the file.
 func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error) {
 	cluster, options := b.cluster, &b.BackupOptions
+	left, err := cluster.hasLeft(ctx)
+	if err == nil && options.Check != nil {
+		err = options.Check(cluster.cluster, left)
+	}
+	if err != nil {
+		return 0, err
+	}
 	out, err := newBackupWriter(w)
 	if err != nil {
 		return 0, err
@@ -79,7 +89,7 @@ func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error)
 	now := time.Now().UTC().Truncate(time.Second)
 	out.writeMarker(&marker{
 		Event: "backup", Format: backupFormat, Cluster: cluster.cluster, Partitions: len(cluster.byPartition), Time: &now,
-		Prefix: []byte(options.Prefix), Consistent: options.Consistent,
+		Prefix: []byte(options.Prefix), Consistent: options.Consistent, Left: left,
 	})
 
 	ctx, cancel := context.WithCancel(ctx)

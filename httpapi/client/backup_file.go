@@ -32,7 +32,7 @@ import (
 //
 // A backup of a key prefix has it in "prefix64" on the first line. Releases that do not know this field still
 // restore such a file correctly, because a restore never deletes a key. A consistent backup has "consistent":true
-// there.
+// there, and that of a node that has left its cluster "left":true.
 //
 // The field "end" of a snapshot marker is a terminator, one space, which the node appends to the snapshot's last
 // line. (The event "end" is the file's trailer.) So the file itself proves that each partition is complete, even if
@@ -54,6 +54,7 @@ type marker struct {
 	Partitions int        `json:"partitions,omitempty"`
 	Prefix     []byte     `json:"prefix64,omitempty"`
 	Consistent bool       `json:"consistent,omitempty"`
+	Left       bool       `json:"left,omitempty"`
 	Keys       *int       `json:"keys,omitempty"`
 	SHA256     string     `json:"sha256,omitempty"`
 	Time       *time.Time `json:"time,omitempty"`
@@ -121,6 +122,9 @@ type OpenedBackup struct {
 	Prefix  string // the BackupOptions.Prefix; empty for a full backup
 	// Consistent is true if the backup was made with BackupOptions.Consistent, by a release after 9655c15.
 	Consistent bool
+	// Left is true if the backup is of a node that had left its cluster, and so has only the keys that this node kept.
+	// Releases up to 1b4f7b5d did not record that.
+	Left bool
 
 	file     io.ReadSeeker
 	attempts []int // how many snapshots the file has of each partition; only the last one counts
@@ -141,7 +145,7 @@ func OpenBackup(file io.ReadSeeker) (*OpenedBackup, error) {
 		switch {
 		case m.Event == "backup":
 			b.Cluster, b.Time, b.Prefix, b.attempts = m.Cluster, *m.Time, string(m.Prefix), make([]int, m.Partitions)
-			b.Consistent = m.Consistent
+			b.Consistent, b.Left = m.Consistent, m.Left
 			keys, complete = make([]int, m.Partitions), make([]bool, m.Partitions)
 			return nil
 		case m.Event == "snapshot":
@@ -164,6 +168,20 @@ func OpenBackup(file io.ReadSeeker) (*OpenedBackup, error) {
 		return nil, fmt.Errorf("%w: it lacks keys", ErrDamaged)
 	}
 	return b, nil
+}
+
+// BackupCluster returns the ID of the cluster that a backup is of. It reads only the start of file, so the rest may be
+// damaged.
+func BackupCluster(file io.ReadSeeker) (cluster string, err error) {
+	errFound := errors.New("found")
+	_, err = (&OpenedBackup{file: file}).read(func(_ []byte, first *marker) error {
+		cluster = first.Cluster
+		return errFound
+	})
+	if err != errFound {
+		return "", err
+	}
+	return cluster, nil
 }
 
 // read calls fn with each line but the trailer, which it verifies and returns. m is empty for a record.
