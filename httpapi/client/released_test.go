@@ -133,7 +133,7 @@ var _ = []any{
 	client.ForgetReport{Lost: number, Gone: yes, RolledBack: number, Shortfall: int64(number)},
 	client.JoinReport{AlreadyMember: yes, Imported: number, Replaced: number, Lost: number, Waiting: number},
 	client.Listing{Prefix: text, After: text, Delimiter: text, Values: yes},
-	client.OpenedBackup{Cluster: text, Time: time.Time{}, Keys: number, Prefix: text},
+	client.OpenedBackup{Cluster: text, Time: time.Time{}, Keys: number, Prefix: text, Consistent: yes},
 	client.Peer{ID: text, Name: text, Address: text, Zone: text, State: text, Silent: yes, Importing: yes},
 	client.Place{Version: large, Partition: number, Epoch: large, Term: large, Primary: client.Peer{}, InSync: []client.Peer{},
 		Target: []client.Peer{}},
