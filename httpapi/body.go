@@ -13,20 +13,19 @@ import (
 	"strconv"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
 	"pipelinedht/partition/kv"
 )
 
 // limiter buffers request and response bodies within the service's memory for large values.
 type limiter struct {
 	service  *kv.Service
-	encoding *semaphore.Weighted // see writeEncoded
+	encoding *admission.Budget // see writeEncoded
 }
 
 func newLimiter(service *kv.Service) *limiter {
-	return &limiter{service, semaphore.NewWeighted(maxEncoding)}
+	return &limiter{service, admission.NewBudget(maxEncoding)}
 }
 
 func noRelease() {}
@@ -155,7 +154,8 @@ func writeLarge(w http.ResponseWriter, value []byte) {
 // are many partitions: a map of 1,024 partitions has 200 KB. So the response counts as a large value until the
 // client has read it.
 func (l *limiter) writeEncoded(w http.ResponseWriter, r *http.Request, encode func() ([]byte, error)) error {
-	if err := kv.Admit(r.Context(), l.encoding, 1); err != nil {
+	slot, err := l.encoding.Admit(r.Context(), 1)
+	if err != nil {
 		return err
 	}
 	body, err := encode()
@@ -164,7 +164,7 @@ func (l *limiter) writeEncoded(w http.ResponseWriter, r *http.Request, encode fu
 	if size := min(len(body), l.service.Limits().LargeBytes); err == nil && size > kv.SmallValue {
 		err = memory.Grow(r.Context(), size)
 	}
-	l.encoding.Release(1)
+	slot.Release()
 	if err != nil {
 		return err
 	}

@@ -14,12 +14,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pipelinedht/partition/admission"
 	"pipelinedht/partition/kv"
 )
 
 // clientConn is the connection of a client. First the fast path reads from it, and then perhaps net/http.
 type clientConn struct {
 	net.Conn
+	admission.Client
 	server *Server
 
 	// state is an http.ConnState: StateNew before the first request, StateActive while one is in flight, and
@@ -27,7 +29,7 @@ type clientConn struct {
 	state     atomic.Int32
 	idleSince atomic.Int64 // when it became new or idle, in Unix nanoseconds
 	// Since when a request has been blocked on its client, to read the response or to send more; 0 if it is not.
-	// Eviction uses these.
+	// Eviction and admission control use these.
 	writingSince, readingSince atomic.Int64
 
 	identity kv.Identity
@@ -58,6 +60,21 @@ func (c *clientConn) setState(state http.ConnState) {
 }
 
 func (c *clientConn) inState(state http.ConnState) bool { return c.state.Load() == int32(state) }
+
+// WaitsForClient implements admission.Conn.
+func (c *clientConn) WaitsForClient() bool {
+	return c.readingSince.Load() != 0 || c.writingSince.Load() != 0
+}
+
+// Interrupt implements admission.Conn. After a read it leaves the writes alone, so that the client gets its 408.
+func (c *clientConn) Interrupt() {
+	if c.readingSince.Load() != 0 {
+		_ = c.SetReadDeadline(time.Now())
+	}
+	if c.writingSince.Load() != 0 {
+		_ = c.SetWriteDeadline(time.Now())
+	}
+}
 
 // ConnectionState looks like a getter, but its first call runs the whole fast path, and returns only when the
 // connection has ended or a request needs net/http.
@@ -225,4 +242,6 @@ func (w peerWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 }
 
 // connKey is the context key of a request's *clientConn.
-type connKey struct{}
+type connKey = admission.ConnKey
+
+var _ admission.Conn = (*clientConn)(nil)

@@ -57,7 +57,7 @@ func (s *listHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery
 	if paged {
 		l.Limit = cmp.Or(l.Limit, defaultLimit)
 	}
-	scan, err := s.service.Scan(callerOf(s.service, r), l)
+	scan, err := s.service.Scan(r.Context(), callerOf(s.service, r), l)
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 // serveSnapshot streams all records that a partition had at one moment. The first line has the number of the
 // partition and the time.
 func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *listQuery) error {
-	snapshot, err := s.service.Snapshot(callerOf(s.service, r), l.Partitions[0], l.Prefix)
+	snapshot, err := s.service.Snapshot(r.Context(), callerOf(s.service, r), l.Partitions[0], l.Prefix)
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 
+	"pipelinedht/partition"
 	"pipelinedht/partition/wire"
 )
 
@@ -14,8 +15,18 @@ const requestCost = 4 << 10
 // maxWaits limits the open long polls of a connection. Each takes a few KB.
 const maxWaits = 1 << 16
 
+// urgentReserve is how far urgent requests may exceed Config.RequestBytes. A single other request is accepted however
+// large it is, so the reserve is larger than that.
+var urgentReserve = int64(partition.Bulk.MaxBody())
+
+// UrgentHandler is a Handler with requests that others wait for. Those in flight must not keep them out (P14).
+type UrgentHandler interface {
+	// IsUrgent is called only for a request that would be rejected otherwise. It must not block.
+	IsUrgent(lane partition.Lane, body []byte) bool
+}
+
 // handle executes an inbound request: on the fast path if the handler takes it, otherwise in another goroutine. Over
-// Config.RequestBytes it rejects what cannot be replied to immediately.
+// Config.RequestBytes it rejects what is not urgent, and cannot be replied to immediately.
 func (c *conn) handle(f frame) {
 	t, cost := c.t, int64(len(f.body)+requestCost)
 	total := t.requestBytes.Add(cost)
@@ -23,7 +34,7 @@ func (c *conn) handle(f frame) {
 	if c.kind != kindVisit && c.handleAtOnce(f, cost, isFull) {
 		return
 	}
-	if isFull {
+	if isFull && !c.fitsReserve(f, total) {
 		t.requestBytes.Add(-cost)
 		c.queueRejection(frame{kind: frameBusy, callID: f.callID})
 		return
@@ -40,6 +51,12 @@ func (c *conn) handle(f frame) {
 		c.queueReply(f.callID, sent, body...)
 		c.flush()
 	})
+}
+
+// fitsReserve reports whether a request is urgent, and total bytes in flight are within urgentReserve.
+func (c *conn) fitsReserve(f frame, total int64) bool {
+	handler, ok := c.t.cfg.Handler.(UrgentHandler)
+	return ok && c.kind != kindVisit && total <= c.t.cfg.RequestBytes+urgentReserve && handler.IsUrgent(c.lane, f.body)
 }
 
 // handleAtOnce offers a request to Handler.CallAtOnce, which saves a goroutine, and reports whether it was taken. If

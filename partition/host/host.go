@@ -204,6 +204,7 @@ func (h *Host) tick(context.Context) {
 		if overdue := core.OverdueIntents(now); len(overdue) > 0 {
 			h.settler.overdue.push(overdue)
 		}
+		h.SetSuspects(core.Suspects(now))
 		h.degraded.update(h.core.degradedLocked(now))
 	})
 	h.Tick()

@@ -50,6 +50,8 @@ const (
 	readLatency latencyKind = iota
 	writeLatency
 	batchLatency
+	transactionLatency // also of writes with an idempotency key
+	stepLatency        // of one round of a transaction that another node coordinates
 	// schedulerLatency is how late the pacer's own timer fires. A request waits as long for a processor before it can
 	// be timed here.
 	schedulerLatency

@@ -82,12 +82,7 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 	if err = h.Execute(caller, req); errors.Is(err, router.ErrNoPartition) {
 		h.logInvalid(from, err)
 	}
-	switch req := req.(type) {
-	case *rpc.Read:
-		h.observe(readLatency, caller.Start, len(req.Result.Record.Value), err)
-	case *rpc.Write:
-		h.observe(writeLatency, caller.Start, len(req.Op.Value), err)
-	}
+	h.observeRPC(caller.Start, req, err)
 	read, ok := req.(*rpc.Read)
 	switch {
 	case reserved > 0: // the value is sent from the store's memory, without a copy

@@ -68,7 +68,7 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 		return err
 	}
 	v := ss.take(req.View)
-	pace(ss.pacer, caller, ss.timeout)
+	pacePage(ss.pacer, caller, req.MaxBytes, ss.timeout)
 	if req.View == 0 {
 		var err error
 		if v, err = ss.open(caller, routes, req.Partition, req.Prefix); err != nil {

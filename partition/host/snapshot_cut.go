@@ -262,7 +262,7 @@ func (cs *cuts) use(id txn.CutID) (c *cut, lost string) {
 // servePage waits for the pacer, and reads the next page into req.
 func (cs *cuts) servePage(caller rpc.Caller, req *rpc.CutPage) error {
 	ss := cs.snapshots
-	pace(ss.pacer, caller, ss.timeout)
+	pacePage(ss.pacer, caller, req.MaxBytes, ss.timeout)
 	c, lost := cs.use(req.Cut)
 	if c == nil {
 		req.Lost = []byte(lost)

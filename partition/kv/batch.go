@@ -107,12 +107,12 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 		}
 	}
 	if len(requests) > 0 {
-		slots := s.slotsFor(len(requests))
-		if err := admitStream(ctx, s.requests, slots, b.started); err != nil {
+		slots, err := admitStream(ctx, s.requests, s.slotsFor(len(requests)), b.started)
+		if err != nil {
 			return err
 		}
 		s.table.Batch(ctx, requests)
-		s.requests.Release(int64(slots))
+		slots.Release()
 	}
 	b.started = true
 	for _, req := range requests {

@@ -6,7 +6,8 @@
 // It owns all that must hold whichever protocol a client speaks:
 //
 //	permissions                     Access, by token or client certificate
-//	admission control               Limits: requests, memory for large values, long polls, listings, watches
+//	admission control               Limits: requests, memory for large values, long polls, listings, watches;
+//	                                package admission has the rule for requests that wait
 //	limits on keys and values       validate.go
 //	the read of a large value       Service.read
 //	the expected cluster            ExpectCluster

@@ -198,10 +198,11 @@ func (r *WriteResult) setTTL(op *partition.Op, start time.Time, err error) {
 
 // writeOnce is Table.Write within Limits.Requests.
 func (s *Service) writeOnce(ctx context.Context, op partition.Op) (WriteResult, error) {
-	if err := Admit(ctx, s.requests, 1); err != nil {
+	slot, err := s.requests.Admit(ctx, 1)
+	if err != nil {
 		return WriteResult{}, err
 	}
-	defer s.requests.Release(1)
+	defer slot.Release()
 	outcome, info, err := s.table.Write(ctx, op)
 	if err != nil {
 		err = writeError(err)

@@ -3,17 +3,15 @@ package kv
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
-	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
 )
 
 // Admission control. A node must serve well-behaved clients even if many others ask for too much, so everything
-// that clients can use up has a limit. A request that waits does so for up to admissionTimeout. A refusal is
-// partition.ErrUnavailable, and comes before anything has taken effect.
+// that clients can use up has a limit. A request queues for up to admission.Timeout. A refusal is
+// partition.ErrUnavailable, and comes before anything has taken effect. Each limit with a queue is an admission.Budget,
+// so requests that wait cannot fill it.
 //
 //	requests          Limits.Requests      one more waits
 //	transactions      a quarter of these   one more waits; they may wait for each other's locks, so they must not take all
@@ -21,7 +19,7 @@ import (
 //	long polls        Limits.Waiting       one more is refused at once
 //	watches           Limits.LargeBytes    one more is refused at once
 //	pages, counts     maxPages, maxCounts  one more waits
-//	large scans       maxLargeScans        one more gets small pages; a snapshot is refused at once
+//	large scans       maxLargeScans        one more gets small pages; a snapshot waits
 //
 // Small values need no limit of their own, because each connection holds at most one.
 
@@ -37,8 +35,8 @@ type Limits struct {
 
 	// Requests is how many requests the Table may have in flight. The default is 512. More would be dangerous,
 	// because Go schedules goroutines in turn: heartbeats to other nodes would queue behind all runnable requests,
-	// and a node that is silent for 1 s is suspected. Far fewer are not enough: while a partition has no primary,
-	// its requests wait for seconds, and those for other partitions must still find a slot.
+	// and a node that is silent for 1 s is suspected. Far fewer are not enough: only half of them are sure to
+	// outlast a failover.
 	Requests int
 
 	// Waiting is how many long polls there may be. The default is 32,768, and fewer if they hold large values.
@@ -67,39 +65,23 @@ func (l Limits) WithDefaults() Limits {
 // SmallValue is the size up to which a value does not count towards Limits.LargeBytes.
 const SmallValue = 64 << 10
 
-// admissionTimeout is how long a request waits for a slot or for memory. Clients do not notice a short burst, and
-// learn soon if a node is overloaded.
-const admissionTimeout = 2 * time.Second
+// ErrBusy refuses a request that has queued for admission.Timeout.
+var ErrBusy = admission.ErrBusy
 
-// ErrBusy refuses a request that has waited for admissionTimeout.
-var ErrBusy = fmt.Errorf("%w: this node is busy with other requests", partition.ErrUnavailable)
-
-// Admit acquires n units of sem, or returns ErrBusy after admissionTimeout. Waiters are served in order.
-func Admit(ctx context.Context, sem *semaphore.Weighted, n int) error {
-	if sem.TryAcquire(int64(n)) {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, admissionTimeout)
-	defer cancel()
-	if err := sem.Acquire(ctx, int64(n)); err != nil {
-		return ErrBusy
-	}
-	return nil
-}
-
-// admitStream is Admit for one step of a batch, scan or watch. A stream that has not started is refused like any
+// admitStream admits one step of a batch, scan or watch. A stream that has not started is refused like any
 // other request. One that has started waits without a timeout, because its client would lose the work so far.
-func admitStream(ctx context.Context, sem *semaphore.Weighted, n int, started bool) error {
+func admitStream(ctx context.Context, budget *admission.Budget, n int, started bool) (*admission.Hold, error) {
 	if started {
-		return sem.Acquire(ctx, int64(n))
+		return budget.Acquire(ctx, n)
 	}
-	return Admit(ctx, sem, n)
+	return budget.Admit(ctx, n)
 }
 
 // Reservation is a share of Limits.LargeBytes. It is not safe for concurrent use. The zero value can only be
 // released.
 type Reservation struct {
-	memory *semaphore.Weighted
+	memory *admission.Budget
+	holds  []*admission.Hold
 	bytes  int
 }
 
@@ -109,11 +91,13 @@ func (s *Service) NewReservation() Reservation { return Reservation{memory: s.me
 
 // Grow adds n bytes, or returns ErrBusy.
 func (r *Reservation) Grow(ctx context.Context, n int) error {
-	err := Admit(ctx, r.memory, n)
-	if err == nil {
-		r.bytes += n
+	hold, err := r.memory.Admit(ctx, n)
+	if err != nil {
+		return err
 	}
-	return err
+	r.holds = append(r.holds, hold)
+	r.bytes += n
+	return nil
 }
 
 // Bytes returns the size of the Reservation.
@@ -121,8 +105,8 @@ func (r *Reservation) Bytes() int { return r.bytes }
 
 // Release gives all bytes back. The Reservation can grow again afterwards.
 func (r *Reservation) Release() {
-	if r.bytes > 0 {
-		r.memory.Release(int64(r.bytes))
-		r.bytes = 0
+	for _, hold := range r.holds {
+		hold.Release()
 	}
+	r.holds, r.bytes = nil, 0
 }

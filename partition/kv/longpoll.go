@@ -74,11 +74,12 @@ func (k *Key) longPoll(
 		if err != nil {
 			return err
 		}
-		if err := s.woken.Acquire(ctx, 1); err != nil {
+		turn, err := s.woken.Acquire(ctx, 1)
+		if err != nil {
 			return fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
 		}
 		found, done, err := execute()
-		s.woken.Release(1)
+		turn.Release()
 		if err != nil || done || timedOut || wait.Holds(found) {
 			return err
 		}

@@ -56,7 +56,7 @@ var operations = map[string]operation{
 	"batch restore": inBatch(kv.WriteKeys, partition.Request{Op: partition.Op{Kind: partition.OpRestore, Stamp: 7}}),
 
 	"list": {kv.ReadKeys, func(c call) error {
-		scan, err := c.service.Scan(c.caller, partition.Listing{Prefix: []byte(c.key)})
+		scan, err := c.service.Scan(c.ctx, c.caller, partition.Listing{Prefix: []byte(c.key)})
 		if err != nil {
 			return err
 		}
@@ -67,7 +67,7 @@ var operations = map[string]operation{
 		return c.service.Count(c.ctx, c.caller, partition.Listing{Prefix: []byte(c.key)}, func(int) error { return nil })
 	}},
 	"snapshot": {kv.ReadKeys, func(c call) error {
-		snapshot, err := c.service.Snapshot(c.caller, 0, []byte(c.key))
+		snapshot, err := c.service.Snapshot(c.ctx, c.caller, 0, []byte(c.key))
 		if err != nil {
 			return err
 		}

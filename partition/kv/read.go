@@ -44,9 +44,10 @@ func (s *Service) read(ctx context.Context, key string, wanted func(partition.St
 
 // readOnce is Table.Get within Limits.Requests.
 func (s *Service) readOnce(ctx context.Context, key string, maxBytes int) (partition.Result, error) {
-	if err := Admit(ctx, s.requests, 1); err != nil {
+	slot, err := s.requests.Admit(ctx, 1)
+	if err != nil {
 		return partition.Result{}, err
 	}
-	defer s.requests.Release(1)
+	defer slot.Release()
 	return s.table.Get(ctx, []byte(key), maxBytes)
 }

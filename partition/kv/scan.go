@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
 )
 
 const (
@@ -35,27 +36,28 @@ type Scan struct {
 	Loader
 	listing   partition.Listing // of the next page
 	pageBytes int
-	large     bool                // it holds one of Service.largeScans
+	large     *admission.Hold     // of Service.largeScans; nil if it has small pages
 	started   bool                // a page has been read
 	cluster   partition.ClusterID // of that page
 }
 
 // Scan starts a listing, and chooses l.Bytes. The caller closes the Scan.
-func (s *Service) Scan(c Caller, l partition.Listing) (*Scan, error) {
+func (s *Service) Scan(ctx context.Context, c Caller, l partition.Listing) (*Scan, error) {
 	if err := s.Authorize(c, ReadKeys, string(l.Prefix)); err != nil {
 		return nil, err
 	}
-	sc := s.newScan(l)
+	sc := s.newScan(ctx, l)
 	sc.listing.Limit = min(l.Limit, MaxPageKeys)
 	sc.listing.Bytes = max(sc.pageBytes/EncodedPageFactor, SmallValue)
 	return sc, nil
 }
 
 // newScan returns a Scan with large pages if there are not too many of those.
-func (s *Service) newScan(l partition.Listing) *Scan {
+func (s *Service) newScan(ctx context.Context, l partition.Listing) *Scan {
 	sc := &Scan{Loader: Loader{s}, listing: l, pageBytes: SmallValue}
-	if s.largeScans.TryAcquire(1) {
-		sc.large, sc.pageBytes = true, largePageBytes
+	sc.large = s.largeScans.TryAcquire(ctx, 1)
+	if sc.large != nil {
+		sc.pageBytes = largePageBytes
 	}
 	sc.listing.Bytes = sc.pageBytes
 	return sc
@@ -80,18 +82,17 @@ func (sc *Scan) Next(ctx context.Context) (partition.Page, error) {
 
 // Close ends the Scan.
 func (sc *Scan) Close() {
-	if sc.large {
-		sc.large = false
-		sc.service.largeScans.Release(1)
-	}
+	sc.large.Release()
+	sc.large = nil
 }
 
 // readPage is Table.List within maxPages. started is as for admitStream.
 func (s *Service) readPage(ctx context.Context, l partition.Listing, started bool) (partition.Page, error) {
-	if err := admitStream(ctx, s.pages, 1, started); err != nil {
+	slot, err := admitStream(ctx, s.pages, 1, started)
+	if err != nil {
 		return partition.Page{}, err
 	}
-	defer s.pages.Release(1)
+	defer slot.Release()
 	return s.table.List(ctx, l)
 }
 
@@ -100,10 +101,11 @@ func (s *Service) Count(ctx context.Context, c Caller, l partition.Listing, add 
 	if err := s.Authorize(c, ReadKeys, string(l.Prefix)); err != nil {
 		return err
 	}
-	if err := Admit(ctx, s.counts, 1); err != nil {
+	slot, err := s.counts.Admit(ctx, 1)
+	if err != nil {
 		return err
 	}
-	defer s.counts.Release(1)
+	defer slot.Release()
 	// A count holds no page while its client reads, and maxCounts limits it. So it is not one of largeScans.
 	l.Bytes = largePageBytes / EncodedPageFactor
 	if counter, ok := s.table.(KeyCounter); ok {

@@ -7,6 +7,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
+	"pipelinedht/partition/txn"
 )
 
 // Config of a Service.
@@ -32,15 +34,18 @@ type Service struct {
 	hot     hotKeys
 
 	// What all clients share; see limits.go.
-	requests     *semaphore.Weighted // calls of the Table for single keys and batches
-	transactions *semaphore.Weighted // transactions in flight; they count as requests too
-	memory       *semaphore.Weighted // bytes of large values that are being received or sent
-	pollMemory   *semaphore.Weighted // bytes of long polls
-	woken        *semaphore.Weighted // long polls that have been woken, while they execute
-	pages        *semaphore.Weighted // pages that the Table is working on
-	largeScans   *semaphore.Weighted // scans with large pages, and snapshots
-	counts       *semaphore.Weighted // counts in progress
-	watchMemory  *semaphore.Weighted // bytes of watches
+	requests     *admission.Budget // calls of the Table for single keys, batches and transactions
+	transactions *admission.Budget // transactions in flight
+	readers      *admission.Budget // those of them that have gets
+	memory       *admission.Budget // bytes of large values that are being received or sent
+	woken        *admission.Budget // long polls that have been woken, while they execute
+	pages        *admission.Budget // pages that the Table is working on
+	largeScans   *admission.Budget // scans with large pages, and snapshots
+	counts       *admission.Budget // counts in progress
+
+	// What only requests hold that are meant to wait.
+	pollMemory  *semaphore.Weighted // bytes of long polls
+	watchMemory *semaphore.Weighted // bytes of watches
 
 	draining context.Context
 	drain    context.CancelFunc
@@ -55,15 +60,17 @@ func New(cfg Config) *Service {
 		access:  cfg.Access,
 		limits:  limits,
 
-		requests:     semaphore.NewWeighted(int64(limits.Requests)),
-		transactions: semaphore.NewWeighted(int64(max(limits.Requests/4, 1))),
-		memory:       semaphore.NewWeighted(int64(limits.LargeBytes + partition.MaxFields)), // so that the largest value fits
-		pollMemory:   semaphore.NewWeighted(int64(limits.Waiting) * minPollBytes),
-		woken:        semaphore.NewWeighted(maxWoken),
-		pages:        semaphore.NewWeighted(maxPages),
-		largeScans:   semaphore.NewWeighted(maxLargeScans),
-		counts:       semaphore.NewWeighted(maxCounts),
-		watchMemory:  semaphore.NewWeighted(int64(limits.LargeBytes)),
+		requests:     admission.NewBudget(limits.Requests),
+		transactions: admission.NewBudget(max(limits.Requests/4, 1)),
+		readers:      admission.NewBudget(max(limits.LargeBytes/2/txn.MaxReadBytes, 1)),
+		memory:       admission.NewBudget(limits.LargeBytes + partition.MaxFields), // so that the largest value fits
+		woken:        admission.NewBudget(maxWoken),
+		pages:        admission.NewBudget(maxPages),
+		largeScans:   admission.NewBudget(maxLargeScans),
+		counts:       admission.NewBudget(maxCounts),
+
+		pollMemory:  semaphore.NewWeighted(int64(limits.Waiting) * minPollBytes),
+		watchMemory: semaphore.NewWeighted(int64(limits.LargeBytes)),
 	}
 	s.draining, s.drain = context.WithCancel(context.Background())
 	return s

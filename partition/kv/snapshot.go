@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
 	"pipelinedht/partition/txn"
 )
 
@@ -13,19 +14,21 @@ type Snapshot struct {
 	Loader
 	partition partition.ID
 	prefix    []byte
+	slot      *admission.Hold // of Service.largeScans
 	// View, if it is set before Read, selects the moment of a consistent cut (Service.Cuts) in place of the present.
 	View txn.View
 }
 
 // Snapshot admits a snapshot of the keys with a prefix in one partition. The caller closes it, once.
-func (s *Service) Snapshot(c Caller, p partition.ID, prefix []byte) (*Snapshot, error) {
+func (s *Service) Snapshot(ctx context.Context, c Caller, p partition.ID, prefix []byte) (*Snapshot, error) {
 	if err := s.Authorize(c, ReadKeys, string(prefix)); err != nil {
 		return nil, err
 	}
-	if !s.largeScans.TryAcquire(1) {
+	slot, err := s.largeScans.Admit(ctx, 1)
+	if err != nil {
 		return nil, fmt.Errorf("%w: this node has reached its limit of large listings", partition.ErrUnavailable)
 	}
-	return &Snapshot{Loader: Loader{s}, partition: p, prefix: prefix}, nil
+	return &Snapshot{Loader: Loader{s}, partition: p, prefix: prefix, slot: slot}, nil
 }
 
 // Read calls f with all records, a few at a time, and at least once. After an error, f has not received all.
@@ -35,14 +38,14 @@ func (s *Service) Snapshot(c Caller, p partition.ID, prefix []byte) (*Snapshot, 
 func (sn *Snapshot) Read(ctx context.Context, onLarge func(bool), f func(partition.Page) error) error {
 	s := sn.service
 	reserve := func(bytes int) (release func(), err error) {
-		size := int64(min(bytes, s.limits.LargeBytes))
-		if err := s.memory.Acquire(ctx, size); err != nil {
+		memory, err := s.memory.Acquire(ctx, min(bytes, s.limits.LargeBytes))
+		if err != nil {
 			return func() {}, err
 		}
 		onLarge(true)
 		return func() {
 			onLarge(false)
-			s.memory.Release(size)
+			memory.Release()
 		}, nil
 	}
 	if sn.View != (txn.View{}) {
@@ -61,4 +64,4 @@ func (sn *Snapshot) Read(ctx context.Context, onLarge func(bool), f func(partiti
 }
 
 // Close ends the Snapshot.
-func (sn *Snapshot) Close() { sn.service.largeScans.Release(1) }
+func (sn *Snapshot) Close() { sn.slot.Release() }

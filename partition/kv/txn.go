@@ -10,6 +10,10 @@ import (
 	"pipelinedht/partition/txn"
 )
 
+// Transactions queue for a hot key at its primary, where no Budget sees them wait. So all of them together take at most
+// half of Limits.Requests, by maxTransactionSlots, and their gets half of Limits.LargeBytes, by Service.readers.
+const maxTransactionSlots = 2
+
 // Idempotency makes a write safe to retry: a retry with the same key has no effect, and gets the first response.
 type Idempotency struct {
 	Key string // empty: none
@@ -71,11 +75,17 @@ func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory 
 		s.hot.record(string(line.Op.Key))
 		reads = reads || line.Get
 	}
-	if err := Admit(ctx, s.transactions, 1); err != nil {
+	slot, err := s.transactions.Admit(ctx, 1)
+	if err != nil {
 		return txn.Response{}, err
 	}
-	defer s.transactions.Release(1)
+	defer slot.Release()
 	if reads {
+		reader, err := s.readers.Admit(ctx, 1)
+		if err != nil {
+			return txn.Response{}, err
+		}
+		defer reader.Release()
 		if err := memory.Grow(ctx, min(txn.MaxReadBytes, s.limits.LargeBytes/2)); err != nil {
 			return txn.Response{}, err
 		}
@@ -91,11 +101,11 @@ func (s *Service) transact(ctx context.Context, req *txn.Request) (txn.Response,
 	if !ok {
 		return txn.Response{}, errNoTransactor
 	}
-	slots := s.slotsFor(len(req.Lines))
-	if err := Admit(ctx, s.requests, slots); err != nil {
+	slots, err := s.requests.Admit(ctx, min(s.slotsFor(len(req.Lines)), maxTransactionSlots))
+	if err != nil {
 		return txn.Response{}, err
 	}
-	defer s.requests.Release(int64(slots))
+	defer slots.Release()
 	resp, err := table.Transact(ctx, req)
 	switch {
 	case errors.Is(err, txn.ErrKeyReused):

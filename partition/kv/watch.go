@@ -130,7 +130,7 @@ func (w *Watch) reset(ctx context.Context, e *partition.Event) error {
 	if m == nil {
 		return errClusterChanged // the node is in a new cluster, which has no partition map yet
 	}
-	sc := w.service.newScan(l)
+	sc := w.service.newScan(ctx, l)
 	defer sc.Close()
 	for l = sc.listing; ; {
 		page, err := w.service.readPage(ctx, l, w.started)

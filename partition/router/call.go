@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
 	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/wire"
 )
@@ -28,7 +29,9 @@ type inflightCall struct {
 	partition  partition.ID
 	term       partition.Term
 	to         partition.NodeID
+	ctx        context.Context
 	cancel     context.CancelFunc
+	endWait    func()    // nil unless it counts as waiting; callSet.mu guards it
 	start      time.Time // of the operation, not of this attempt
 	staleTicks int       // ticks since the term changed or the partition became unserved
 }
@@ -55,6 +58,10 @@ func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc
 		}
 	default:
 		caller.Client, c.cancel = caller.WithTimeout(r.cfg.Timeout)
+		c.ctx = caller.Client
+		if r.isSuspect(c.to) {
+			c.beginWait() // before it is sent, so that it has no effect if it is shed at once
+		}
 		r.inflight.add(c)
 		defer r.inflight.finish(c)
 	}
@@ -103,7 +110,25 @@ func (cs *callSet) finish(c *inflightCall) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	delete(cs.open, c)
+	if c.endWait != nil {
+		c.endWait()
+	}
 }
+
+// beginWait counts a call to a primary that has fallen silent as waiting, until the call returns.
+func (c *inflightCall) beginWait() {
+	if c.endWait == nil {
+		c.endWait = admission.BeginWait(c.ctx, c.cancel)
+	}
+}
+
+func (r *Router) isSuspect(node partition.NodeID) bool {
+	suspects := r.suspects.Load()
+	return suspects != nil && slices.Contains(*suspects, node)
+}
+
+// SetSuspects sets the peers that have fallen silent. The next Tick counts the calls to them as waiting.
+func (r *Router) SetSuspects(nodes []partition.NodeID) { r.suspects.Store(&nodes) }
 
 // cancelStale cancels the calls whose partition has a different term in m.
 func (cs *callSet) cancelStale(m *partition.Map) {
@@ -123,6 +148,9 @@ func (r *Router) Tick() {
 	r.inflight.mu.Lock()
 	defer r.inflight.mu.Unlock()
 	for c := range r.inflight.open {
+		if r.isSuspect(c.to) {
+			c.beginWait()
+		}
 		row := &routes.Table[c.partition]
 		if row.Term == c.term && r.cfg.UnservedErr(c.partition, time.Since(c.start)) == nil {
 			continue

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
 	"pipelinedht/partition/rpc"
 )
 
@@ -14,6 +15,8 @@ import (
 const (
 	minBackoff = 5 * time.Millisecond
 	maxBackoff = 100 * time.Millisecond
+	// maxLargeBackoff is for a request with a large value, which each attempt sends again.
+	maxLargeBackoff = time.Second
 )
 
 // retrier decides when to retry one operation, and when to give up.
@@ -22,7 +25,7 @@ type retrier struct {
 	r        *Router
 	backoff  Backoff
 	lastErr  error // of the latest attempt
-	unserved error // set if retrying is pointless; see Config.UnservedErr
+	stopErr  error // why it gives up before the timeout: see Config.UnservedErr and admission.ErrShed
 	hadOldID bool  // an attempt was refused with partition.ErrOldID
 }
 
@@ -55,20 +58,36 @@ func (rt *retrier) shouldRetry(routes *Routes, p partition.ID, err error) bool {
 		rt.hadOldID = true // no backoff: all that the retry needs is a new ID
 		return true
 	}
-	if rt.unserved = rt.r.cfg.UnservedErr(p, time.Since(rt.Start)); rt.unserved != nil {
+	rt.stopErr = rt.r.cfg.UnservedErr(p, time.Since(rt.Start))
+	if rt.stopErr != nil {
 		return false
 	}
 	ctx, cancel := rt.WithTimeout(rt.r.cfg.Timeout)
 	defer cancel()
-	return rt.backoff.Wait(ctx, routes.next) && rt.r.ctx.Err() == nil
+	ctx, endWait := admission.Waiting(ctx)
+	defer endWait()
+	if rt.backoff.Wait(ctx, routes.next) {
+		return rt.r.ctx.Err() == nil
+	}
+	if errors.Is(context.Cause(ctx), admission.ErrShed) {
+		rt.stopErr = fmt.Errorf("%w; at last: %v", admission.ErrShed, err)
+	}
+	return false
+}
+
+// carries tells the retrier of a value that each attempt sends.
+func (rt *retrier) carries(value []byte) {
+	if len(value) > rpc.MaxBatchedValue {
+		rt.backoff.limit = maxLargeBackoff
+	}
 }
 
 // finalError returns the error with which the operation gives up. kind says what is known about its effect. The
 // last attempt's error adds only its text, since it may promise more than is known about earlier attempts.
 func (rt *retrier) finalError(kind error) error {
 	switch {
-	case rt.unserved != nil:
-		return fmt.Errorf("%w: %w", kind, rt.unserved)
+	case rt.stopErr != nil:
+		return fmt.Errorf("%w: %w", kind, rt.stopErr)
 	case rt.lastErr == nil:
 		return kind
 	case errors.Is(rt.lastErr, kind):
@@ -78,11 +97,14 @@ func (rt *retrier) finalError(kind error) error {
 }
 
 // Backoff is an exponential backoff from 5 to 100 ms. The zero value is ready to use.
-type Backoff struct{ last time.Duration }
+type Backoff struct {
+	last  time.Duration
+	limit time.Duration // 0: maxBackoff
+}
 
 // Wait sleeps for the next interval, or until wake is closed. It returns false if ctx is done first.
 func (b *Backoff) Wait(ctx context.Context, wake <-chan struct{}) bool {
-	b.last = min(max(2*b.last, minBackoff), maxBackoff)
+	b.last = min(max(2*b.last, minBackoff), max(b.limit, maxBackoff))
 	timer := time.NewTimer(b.last)
 	defer timer.Stop()
 	select {

@@ -131,6 +131,9 @@ func (m Memory) Use() (u Use) {
 // busy connections may take a quarter of the memory limit, and all long polls an eighth.
 const connectionBytes, waitingBytes = 64 << 10, 24 << 10
 
+// minRequests is enough slots for a few batches.
+const minRequests = 64
+
 // ForClients lowers limits to what the memory and the open files of the process allow.
 func (m Memory) ForClients(limits kv.Limits, log *slog.Logger) kv.Limits {
 	within := func(wanted int, limit int64) int { return int(max(min(int64(wanted), limit), 1)) } // 0 would stand for the default
@@ -141,6 +144,8 @@ func (m Memory) ForClients(limits kv.Limits, log *slog.Logger) kv.Limits {
 	all := connectionsWithin(openFileLimit(), limits.Connections+limits.Waiting)
 	limits.Waiting = min(limits.Waiting, max(all-limits.Connections, all/4, 1))
 	limits.Connections = min(limits.Connections, max(all-limits.Waiting, 1))
+	// Otherwise requests that wait could hold all connections, and none would queue for a slot and have them shed.
+	limits.Requests = min(limits.Requests, max(limits.Connections/2, minRequests))
 	if limits.Connections < wanted {
 		log.Warn("few clients can connect: raise the limit of open files (ulimit -n)",
 			"clients", limits.Connections, "files", openFileLimit())

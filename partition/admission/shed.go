@@ -1,0 +1,66 @@
+package admission
+
+import "time"
+
+// scheduleSampleLocked keeps the samples going for as long as there is a queue.
+func (b *Budget) scheduleSampleLocked() {
+	if len(b.queue) > 0 && !b.isSampling {
+		b.isSampling = true
+		time.AfterFunc(sampleInterval, b.sample)
+	}
+}
+
+// sample notes which holders wait for their clients, and sheds waiters. Sampling spares each read and write of a
+// connection two readings of the clock.
+func (b *Budget) sample() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for h := b.oldest; h != nil; h = h.newer {
+		if h.conn != nil && h.conn.WaitsForClient() {
+			h.slowFor++
+		} else {
+			h.slowFor = 0
+		}
+	}
+	b.shedLocked()
+	b.isSampling = false
+	b.scheduleSampleLocked()
+}
+
+func (b *Budget) shed() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.shedLocked()
+}
+
+// shedLocked is the rule of the package comment. It only interrupts the waits: each request then ends as after a
+// timeout, and releases what it holds. The oldest waiter is never shed, however much it holds.
+func (b *Budget) shedLocked() {
+	if len(b.queue) == 0 || time.Since(b.queue[0].since) < starvedAfter {
+		return
+	}
+	var oldestWaiter Conn
+	kept := 0
+	for h := b.oldest; h != nil; h = h.newer {
+		if !h.isWaiting() {
+			continue
+		}
+		if oldestWaiter == nil {
+			oldestWaiter = h.conn
+		}
+		if h.conn == oldestWaiter || kept+h.units <= b.capacity/2 {
+			kept += h.units
+			continue
+		}
+		h.conn.client().interruptWaits()
+		if h.isSlow() {
+			h.conn.Interrupt()
+		}
+	}
+}
+
+func (h *Hold) isWaiting() bool {
+	return h.isSlow() || (h.conn != nil && h.conn.client().isWaiting())
+}
+
+func (h *Hold) isSlow() bool { return h.slowFor >= slowSamples }

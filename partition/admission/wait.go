@@ -1,0 +1,96 @@
+package admission
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+)
+
+// ErrShed is why a wait was cut short. It says nothing about the request's effect.
+var ErrShed = errors.New("too many requests wait at this node, so this one has made room for others")
+
+// ConnKey is the context key under which a protocol stores the Conn of a request.
+type ConnKey struct{}
+
+// Conn is a client's connection, which carries one request at a time. An implementation embeds Client. Its methods are
+// called from any goroutine, and must not block.
+type Conn interface {
+	// WaitsForClient reports whether the request is blocked in a read or write of the connection.
+	WaitsForClient() bool
+	// Interrupt makes that read or write time out.
+	Interrupt()
+
+	client() *Client
+}
+
+func connOf(ctx context.Context) Conn {
+	conn, _ := ctx.Value(ConnKey{}).(Conn)
+	return conn
+}
+
+// Client is what this package keeps for a Conn. The zero value is ready to use.
+type Client struct {
+	mu      sync.Mutex
+	budgets []*Budget // that its requests have used; it only grows
+	waits   []*wait   // of the current request; a batch may have many
+}
+
+type wait struct{ interrupt func() }
+
+func (c *Client) client() *Client { return c }
+
+func (c *Client) use(b *Budget) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !slices.Contains(c.budgets, b) {
+		c.budgets = append(c.budgets, b)
+	}
+}
+
+func (c *Client) isWaiting() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.waits) > 0
+}
+
+func (c *Client) interruptWaits() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, w := range c.waits {
+		w.interrupt()
+	}
+}
+
+// BeginWait declares that the request of ctx waits, until end is called. If it is shed, interrupt is called, perhaps
+// before BeginWait returns, and perhaps more than once. interrupt must not block.
+func BeginWait(ctx context.Context, interrupt func()) (end func()) {
+	conn := connOf(ctx)
+	if conn == nil {
+		return func() {}
+	}
+	c, w := conn.client(), &wait{interrupt}
+	c.mu.Lock()
+	c.waits = append(c.waits, w)
+	budgets := c.budgets
+	c.mu.Unlock()
+	// If this were left to the next sample, a flood of waiters would fill the other half again and again.
+	for _, b := range budgets {
+		b.shed()
+	}
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.waits = slices.DeleteFunc(c.waits, func(other *wait) bool { return other == w })
+	}
+}
+
+// Waiting is BeginWait with a context, which is cancelled with the cause ErrShed.
+func Waiting(ctx context.Context) (_ context.Context, end func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	endWait := BeginWait(ctx, func() { cancel(ErrShed) })
+	return ctx, func() {
+		endWait()
+		cancel(nil)
+	}
+}
