@@ -82,7 +82,7 @@ func (e *edit) applyChange(ch *partition.Change, wanted int) {
 		e.beginTerm(row)
 	}
 	if len(row.InSync) >= wanted {
-		markComplete(row, wanted)
+		e.markComplete(row)
 	} else {
 		// A replica that has only moved away is no former replica: it is deleted, to free its space.
 		moved := func(id partition.NodeID) bool { return !slices.Contains(row.Target, id) && !e.Map.IsSilent(id) }
@@ -92,6 +92,6 @@ func (e *edit) applyChange(ch *partition.Change, wanted int) {
 }
 
 // markComplete updates a row whose in-sync set has reached the wanted size.
-func markComplete(row *partition.Row, wanted int) {
-	row.MinInSync, row.Former = max(row.MinInSync, minInSync(wanted)), nil
+func (e *edit) markComplete(row *partition.Row) {
+	row.MinInSync, row.Former = max(row.MinInSync, MinInSync(e.Map)), nil
 }

@@ -33,7 +33,7 @@ func (c *ChangeSettings) apply(e *edit) Refusal {
 	wanted := e.Map.WantedCopies()
 	for i := range e.Map.Table {
 		if row := &e.Map.Table[i]; len(spread.Up(e.Map, row.InSync, 0)) >= wanted && !row.Unclean {
-			markComplete(row, wanted)
+			e.markComplete(row)
 		}
 	}
 	return 0

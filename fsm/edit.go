@@ -57,9 +57,9 @@ func (e *edit) finish() {
 		}
 	}
 	e.restartGivenUp()
-	e.lowerMinInSync()
 	e.dropEmptyLeavers()
 	e.raiseLevel()
+	e.lowerMinInSync() // after raiseLevel, because the minimum depends on the level
 }
 
 // replaceUrgently replaces down peers without waiting for Config.ReplaceAfter, if one of their partitions has fewer
@@ -97,12 +97,23 @@ func (e *edit) replaceUrgently() {
 	}
 }
 
-// minInSync returns Row.MinInSync for a complete in-sync set of the wanted size. It tolerates one failure.
-func minInSync(wanted int) int { return max(1, wanted-1) }
+// MinInSync returns Row.MinInSync for a partition that has had all its replicas: half of them, rounded up. Before
+// partition.HalfInSyncLevel it is all but one.
+//
+// The minimum decides only how many replicas have an acknowledged write. Consistency needs no majority, because a write
+// waits for the whole in-sync set, and only a member of that set can become primary.
+func MinInSync(m *partition.Map) int {
+	wanted := m.WantedCopies()
+	if m.Level < partition.HalfInSyncLevel {
+		return max(1, wanted-1)
+	}
+	return max(1, (wanted+1)/2)
+}
 
-// lowerMinInSync lowers Row.MinInSync at once when fewer replicas are wanted. For how it rises, see applyChange.
+// lowerMinInSync lowers Row.MinInSync at once when fewer replicas are wanted, or the feature level has risen. For how
+// it rises, see applyChange.
 func (e *edit) lowerMinInSync() {
-	limit := minInSync(e.Map.WantedCopies())
+	limit := MinInSync(e.Map)
 	for i := range e.Map.Table {
 		row := &e.Map.Table[i]
 		row.MinInSync = min(row.MinInSync, limit)

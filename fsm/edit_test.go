@@ -79,3 +79,37 @@ func TestFeatureLevelWaitsForLastOldPeer(t *testing.T) {
 	up(2, 4, 3)
 	level(3, "all have the newest release")
 }
+
+// upgrade restarts a peer with a release of that feature level.
+func (l *testLog) upgrade(id partition.NodeID, level partition.Level) {
+	l.t.Helper()
+	p, _ := l.Map.Peer(id)
+	l.number[id] = 1
+	refusal := l.apply(header{id, p.Incarnation + 1, 1}, &peerUp{Address: p.Address, Level: level})
+	if refusal != 0 {
+		l.t.Fatalf("upgrade node %d: %v", id, refusal)
+	}
+}
+
+// Nodes of the earlier release apply the same log, so the rule changes only with the command that raises the level.
+func TestMinInSyncFallsToHalfWhenLevelRises(t *testing.T) {
+	const nodes = partition.MaxReplicas
+	for _, c := range []struct{ replicas, before, after int }{
+		{1, 1, 1}, {2, 1, 1}, {3, 2, 2}, {4, 3, 2}, {5, 4, 3}, {6, 5, 3}, {7, 6, 4},
+	} {
+		l := newSettledLog(t, 7, nodes)
+		l.mustPropose(1, &ChangeSettings{Replicas: c.replicas})
+		l.settle()
+		for id := partition.NodeID(1); id <= nodes; id++ {
+			l.checkRows(c.replicas, c.before)
+			l.upgrade(id, partition.HalfInSyncLevel)
+		}
+		l.checkRows(c.replicas, c.after)
+
+		l.mustPropose(1, &ChangeSettings{Replicas: 1})
+		l.settle()
+		l.mustPropose(1, &ChangeSettings{Replicas: c.replicas})
+		l.settle()
+		l.checkRows(c.replicas, c.after)
+	}
+}

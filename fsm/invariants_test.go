@@ -53,7 +53,7 @@ func (h *history) weight() int { return rapid.IntRange(0, 3).Draw(h.T, "weight")
 
 // level draws a node's feature level. Old levels are rare, because they are refused once the level has risen.
 func (h *history) level() partition.Level {
-	return partition.SpreadLevel - partition.Level(max(0, rapid.IntRange(-7, 2).Draw(h.T, "age")))
+	return partition.NewestLevel - partition.Level(max(0, rapid.IntRange(-11, 4).Draw(h.T, "age")))
 }
 
 // step draws one command and applies it, sometimes under a number out of order.
@@ -187,7 +187,7 @@ func checkState(t rapid.TB, s *State) {
 		}
 	}
 	for i, row := range m.Table {
-		valid := row.MinInSync >= 1 && row.MinInSync <= minInSync(m.WantedCopies()) &&
+		valid := row.MinInSync >= 1 && row.MinInSync <= MinInSync(m) &&
 			slices.Contains(row.InSync, row.Primary) && slices.IsSorted(row.InSync) &&
 			uint64(row.Term) <= uint64(row.Epoch) && uint64(row.Epoch) <= uint64(m.Version)
 		for _, id := range row.InSync {
@@ -294,7 +294,7 @@ func checkRowStep(h *history, prev, next *partition.Row, m *partition.Map, by he
 	if next.MinInSync > prev.MinInSync && (!moved && !configures || len(next.InSync) < m.WantedCopies()) {
 		valid = false
 	}
-	if next.MinInSync < prev.MinInSync && next.MinInSync != minInSync(m.WantedCopies()) {
+	if next.MinInSync < prev.MinInSync && next.MinInSync != MinInSync(m) {
 		valid = false
 	}
 	if !valid {

@@ -213,9 +213,9 @@ func applyChange(m *partition.Map, proposer partition.NodeID, ch partition.Chang
 	row.MinInSync = minInSync(m, row)
 }
 
-// minInSync returns the row's minimum in-sync set: one less than the wanted replicas, once the set has been that large.
+// minInSync returns the row's minimum in-sync set: half of the wanted replicas, once the set has been that large.
 func minInSync(m *partition.Map, row *partition.Row) int {
-	want := max(1, m.WantedCopies()-1)
+	want := (m.WantedCopies() + 1) / 2
 	if len(row.InSync) >= want {
 		return want
 	}

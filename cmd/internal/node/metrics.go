@@ -99,6 +99,8 @@ func (c collector) collectCluster(s metricSink) {
 	s.gauge("dht_partitions_lacking_copies", "Under-replicated partitions.", float64(underReplicated))
 	s.gauge("dht_partitions_unserved", "Partitions that are unavailable because nodes are down.",
 		float64(mbr.Quorum.CountUnserved(m)))
+	s.gauge("dht_partitions_unwritable", "Partitions that can be read, but have too few in-sync replicas for writes.",
+		float64(member.CountUnwritable(view)))
 	s.gauge("dht_copies_to_make", "Replicas that the cluster still has to create or move.", float64(member.CountMissingReplicas(view)))
 	toGet := member.CountRows(m, func(row *partition.Row) bool {
 		return slices.Contains(row.Target, own.ID) && !slices.Contains(row.InSync, own.ID)

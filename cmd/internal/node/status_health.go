@@ -122,6 +122,51 @@ func (s *Status) evaluateZones(m *partition.Map) {
 	case lacking > 0:
 		addNote("%s replicas in fewer zones than possible, because the zones differ too much in size; %s", s.partitionsPhrase(lacking, "has", "have"), remedy)
 	}
+	if s.Settled && len(zones) == 2 {
+		remedy = "start nodes in a third zone"
+	}
+	s.noteZonesThatStopWrites(m, critical, remedy)
+}
+
+// noteZonesThatStopWrites notes the zones whose loss would leave partitions below their minimum in sync. It leaves out
+// the critical ones, whose loss is known to be worse.
+func (s *Status) noteZonesThatStopWrites(m *partition.Map, critical []string, remedy string) {
+	unwritable := unwritableWithout(m)
+	for _, zone := range critical {
+		delete(unwritable, zone)
+	}
+	if len(unwritable) == 0 {
+		return
+	}
+	if m.Level < partition.HalfInSyncLevel && m.WantedCopies() > 3 {
+		remedy = "upgrade all nodes, so that a write needs only half of the replicas"
+	}
+	zones := strings.Join(slices.Sorted(maps.Keys(unwritable)), " or ")
+	worst := slices.Max(slices.Collect(maps.Values(unwritable)))
+	s.Notes = append(s.Notes, fmt.Sprintf("if zone %s fails, up to %s no writes, because too few replicas are in other zones; %s",
+		zones, s.partitionsPhrase(worst, "takes", "take"), remedy))
+}
+
+// unwritableWithout returns, by zone, how many partitions would be served but take no writes if that zone failed.
+// Zones without such partitions have no entry.
+func unwritableWithout(m *partition.Map) map[string]int {
+	unwritable, inZone := make(map[string]int), make(map[string]int)
+	for i := range m.Table {
+		row := &m.Table[i]
+		clear(inZone)
+		for _, id := range row.InSync {
+			p, _ := m.Peer(id)
+			inZone[p.Zone]++
+		}
+		for zone, lost := range inZone {
+			left := len(row.InSync) - lost
+			if left > 0 && left < row.MinInSync {
+				unwritable[zone]++
+			}
+		}
+	}
+	delete(unwritable, "") // only a leaving peer can lack a zone
+	return unwritable
 }
 
 // reportSingleZoneWrites says which partitions acknowledge writes in one zone, although the cluster has more.

@@ -182,6 +182,19 @@ func TestHealthNotesRiskOfZoneLoss(t *testing.T) {
 			}
 			inZones("abcabc", 3)(m, s)
 		}), "if any zone fails, some keys cannot be read or written, because each key has only one replica"},
+		{"two of three replicas in one zone", healthOf(nodes, "", func(m *partition.Map, s *Status) {
+			m.Table[0].InSync, m.Table[0].MinInSync = []partition.NodeID{1, 2, 4}, 2
+			inZones("abcabc", 3)(m, s)
+			s.Settled = false
+		}), "1 of 1,200 partitions has replicas in fewer zones than possible, because the zones differ too much in size; the nodes are rebalancing\n" +
+			"if zone a fails, up to 1 of 1,200 partitions takes no writes, because too few replicas are in other zones; the nodes are rebalancing"},
+		{"three of five replicas in one zone", healthOf(nodes, "", func(m *partition.Map, s *Status) {
+			m.Level, m.Settings.Replicas = partition.HalfInSyncLevel, 5
+			for i := range m.Table {
+				m.Table[i].InSync, m.Table[i].MinInSync = []partition.NodeID{1, 2, 3, 4, 5}, 3
+			}
+			inZones("abcaaa", 3)(m, s)
+		}), "if zone a fails, up to 1,200 of 1,200 partitions take no writes, because too few replicas are in other zones; start more nodes in zone b"},
 		{"not everywhere as many zones as possible", healthOf(nodes, "", func(m *partition.Map, s *Status) {
 			inZones("abcabc", 3)(m, s)
 			m.Table[0].Target = []partition.NodeID{1, 4}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"pipelinedht/fsm"
 	"pipelinedht/partition"
 )
 
@@ -55,7 +56,7 @@ type urgentDemand struct {
 }
 
 func urgentDemandOn(m *partition.Map, self partition.NodeID) (d urgentDemand) {
-	highestMinInSync := m.WantedCopies() - 1
+	highestMinInSync := fsm.MinInSync(m)
 	for i := range m.Table {
 		row := &m.Table[i]
 		if ahead, isNew := replicasAhead(row, self); isNew && ahead < highestMinInSync {

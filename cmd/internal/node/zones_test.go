@@ -191,3 +191,53 @@ func TestStatusReportsSingleZoneWrites(t *testing.T) {
 		})
 	})
 }
+
+// startFiveReplicas starts five nodes of a release in three zones, with a replica of each partition on each.
+func (c *cluster) startFiveReplicas(level partition.Level) {
+	c.t.Helper()
+	names := []string{"c1", "a1", "b1", "a2", "b2"}
+	for _, name := range names {
+		c.start(name, inZone(name[:1]), func(cfg *Config) { cfg.Replicas, cfg.Level = 5, level })
+	}
+	c.joinFirst(names)
+	c.awaitVoters(names)
+	c.awaitOneMap(names)
+}
+
+// expectUnwritable waits until a node's metrics count that many partitions that take no writes.
+func (c *cluster) expectUnwritable(name string, partitions int) {
+	c.t.Helper()
+	want := fmt.Sprintf("\ndht_partitions_unwritable %d\n", partitions)
+	c.eventually(time.Minute, "counted", func() error {
+		if !strings.Contains(c.send(name, "GET", "/metrics", "").Body, want) {
+			return fmt.Errorf("the metrics lack %q", want)
+		}
+		return nil
+	})
+}
+
+func TestFiveReplicasTakeWritesWithoutAZone(t *testing.T) {
+	t.Parallel()
+	runSim(t, func(c *cluster) {
+		c.startFiveReplicas(partition.HalfInSyncLevel)
+		if notes := c.status("c1").Notes; len(notes) > 0 {
+			c.t.Errorf("any zone may fail, but the status notes %q", notes)
+		}
+		c.kill("a1", "a2")
+		keys := numbered("k", 40)
+		c.putAll("c1", keys, "v")
+		c.expectAll(keys, "v", "b1")
+		c.expectUnwritable("c1", 0)
+	})
+}
+
+func TestStatusForetellsThatZoneLossStopsWrites(t *testing.T) {
+	t.Parallel()
+	runSim(t, func(c *cluster) {
+		c.startFiveReplicas(partition.HalfInSyncLevel - 1)
+		s := c.status("c1")
+		expectWords(c.t, s.Notes, "if zone a or b fails", "take no writes", "upgrade all nodes")
+		c.kill("a1", "a2")
+		c.expectUnwritable("c1", s.Partitions)
+	})
+}
