@@ -198,11 +198,15 @@ const tickInterval = 100 * time.Millisecond
 
 // tick drives the core's timers, and enforces the timeouts of all parts.
 func (h *Host) tick(context.Context) {
+	awaited := h.Awaited()
 	h.core.do(func(core *replica.Node, now health.Instant) {
 		h.totals.countTick(now)
 		core.Tick(now)
 		if overdue := core.OverdueIntents(now); len(overdue) > 0 {
 			h.settler.overdue.push(overdue)
+		}
+		for _, node := range awaited {
+			core.Ping(node, now)
 		}
 		h.SetSuspects(core.Suspects(now))
 		h.degraded.update(h.core.degradedLocked(now))

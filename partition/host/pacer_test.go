@@ -12,6 +12,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/txn"
 )
 
 // machine simulates a node whose clients' latency depends on the rate of its background work.
@@ -199,6 +200,7 @@ func TestPacerObservesOnlyClientLatency(t *testing.T) {
 		h, closeAll := openFilled(t, 1, 0)
 		defer closeAll()
 		put := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v")}
+		resolve := &txn.Step{Kind: txn.Resolve, Term: h.Map().Table[0].Term, Line: txn.Line{Op: partition.Op{Key: put.Key}}}
 		serve := func(q rpc.Call) func() {
 			return func() {
 				head, rest := rpc.EncodeRequest(q)
@@ -210,13 +212,15 @@ func TestPacerObservesOnlyClientLatency(t *testing.T) {
 			request func()
 			want    [schedulerLatency]int64
 		}{
-			{"a read", func() { res, _ := h.Get(t.Context(), put.Key, 10); res.Close() }, [...]int64{1, 0, 0}},
-			{"a read of another node", serve(&rpc.Read{Key: put.Key, MaxBytes: 10}), [...]int64{1, 0, 0}},
-			{"a write", func() { h.do(t, put.Kind, "k", put.Value) }, [...]int64{0, 1, 0}},
-			{"a large write", func() { h.do(t, put.Kind, "k", make([]byte, 1<<20)) }, [...]int64{0, 0, 0}},
-			{"a batch", func() { h.Batch(t.Context(), []*partition.Request{{Op: put}}) }, [...]int64{0, 0, 1}},
-			{"a restore", func() { h.Batch(t.Context(), []*partition.Request{{Op: put, Background: true}}) }, [...]int64{0, 0, 0}},
-			{"a backup", serve(&rpc.SnapshotPage{MaxBytes: 10}), [...]int64{0, 0, 0}},
+			{"a read", func() { res, _ := h.Get(t.Context(), put.Key, 10); res.Close() }, [...]int64{1, 0, 0, 0, 0}},
+			{"a read of another node", serve(&rpc.Read{Key: put.Key, MaxBytes: 10}), [...]int64{1, 0, 0, 0, 0}},
+			{"a write", func() { h.do(t, put.Kind, "k", put.Value) }, [...]int64{0, 1, 0, 0, 0}},
+			{"a large write", func() { h.do(t, put.Kind, "k", make([]byte, 1<<20)) }, [...]int64{0, 0, 0, 0, 0}},
+			{"a batch", func() { h.Batch(t.Context(), []*partition.Request{{Op: put}}) }, [...]int64{0, 0, 1, 0, 0}},
+			{"a transaction", func() { h.Transact(t.Context(), &txn.Request{Lines: []txn.Line{{Op: put}}}) }, [...]int64{0, 0, 0, 1, 0}},
+			{"a step of another node", serve(&rpc.Steps{Steps: []*txn.Step{resolve}}), [...]int64{0, 0, 0, 0, 1}},
+			{"a restore", func() { h.Batch(t.Context(), []*partition.Request{{Op: put, Background: true}}) }, [...]int64{0, 0, 0, 0, 0}},
+			{"a backup", serve(&rpc.SnapshotPage{MaxBytes: 10}), [...]int64{0, 0, 0, 0, 0}},
 		} {
 			time.Sleep(time.Second + time.Millisecond) // the pacer forgets the earlier ones
 			c.request()
@@ -225,7 +229,7 @@ func TestPacerObservesOnlyClientLatency(t *testing.T) {
 				got[kind] = h.pacer.latencies[kind].count.Load()
 			}
 			if got != c.want {
-				t.Errorf("%s: counted as %v reads, writes and batches, want %v", c.name, got, c.want)
+				t.Errorf("%s: counted as %v reads, writes, batches, transactions and steps, want %v", c.name, got, c.want)
 			}
 		}
 	})

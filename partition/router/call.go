@@ -127,6 +127,19 @@ func (r *Router) isSuspect(node partition.NodeID) bool {
 	return suspects != nil && slices.Contains(*suspects, node)
 }
 
+// Awaited returns the primaries that have not responded to a call within maxBackoff.
+func (r *Router) Awaited() (nodes []partition.NodeID) {
+	overdue := time.Now().Add(-maxBackoff)
+	r.inflight.mu.Lock()
+	defer r.inflight.mu.Unlock()
+	for c := range r.inflight.open {
+		if c.start.Before(overdue) && !slices.Contains(nodes, c.to) {
+			nodes = append(nodes, c.to)
+		}
+	}
+	return nodes
+}
+
 // SetSuspects sets the peers that have fallen silent. The next Tick counts the calls to them as waiting.
 func (r *Router) SetSuspects(nodes []partition.NodeID) { r.suspects.Store(&nodes) }
 

@@ -83,7 +83,7 @@ func (w *crowd) expectNoHarm(primaries ...string) {
 				w.t.Errorf("got %d bytes from %s, want %d", len(got.Body), primary, len(value))
 			}
 		}
-		if _, err := w.atomic("b", []string{addLine(w.keyAt(primary, "other/count"), 1), getLine(key + "-none")}); err != nil {
+		if _, err := w.atomic("b", []string{addLine(w.keyAt(primary, "other/count"), 1), getLine(w.keyAt(primary, "other/none"))}); err != nil {
 			w.t.Errorf("a transaction: %v", err)
 		}
 	}
@@ -176,6 +176,54 @@ func TestWaitersForLockHarmNobody(t *testing.T) {
 	}
 }
 
+func TestAbandonedTransactionsEnd(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		w := c.startSmall()
+		key, holder := w.lock("c")
+		defer holder.finish()
+		ctx, hangUp := context.WithCancel(c.ctx)
+		w.add(130, func(i int) int {
+			body := addLine(key, 1) + "\n" + addLine(fmt.Sprint("before/", i), 1)
+			resp, _ := c.client("b").DoContext(ctx, "POST", "/db?atomic", []byte(body), "Content-Type", "application/x-ndjson")
+			return resp.Status
+		})
+		hangUp()
+		w.running.Wait()
+		time.Sleep(3 * time.Second)
+		host := c.node("b").membership().Host()
+		before := host.TransactionRetries()
+		if _, err := c.atomic("b", []string{addLine("x", 1), addLine("y", 1)}); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(time.Second)
+		if retries := host.TransactionRetries() - before; retries > 0 {
+			t.Errorf("%d retries for clients that are gone", retries)
+		}
+	})
+}
+
+// The queue of a hot key moves, so its transactions are not shed. They must leave slots and memory all the same.
+func TestLongTransactionsOnHotKeyHarmNobody(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		w := c.startSmall()
+		key := c.keyAt("c", "hot")
+		c.net.slow(20 * time.Millisecond)
+		w.add(120, func(i int) int {
+			lines := []string{addLine(key, 1)}
+			for j := range 119 {
+				lines = append(lines, addLine(fmt.Sprintf("before/%d/%d", i, j), 1))
+			}
+			resp, _ := w.atomic("b", lines)
+			return resp.Status
+		})
+		w.expectNoHarm("b")
+		w.running.Wait()
+		if w.statuses[http.StatusOK] != 120 {
+			t.Errorf("got the statuses %v, want only 200", w.statuses)
+		}
+	})
+}
+
 // The lock is young, so its primary still queues the writes, and they use up its budget for RPCs.
 func TestCommitPassesTheWritesThatWaitForIt(t *testing.T) {
 	runSim(t, func(c *cluster) {
@@ -225,7 +273,7 @@ func TestLongPollsHarmNobody(t *testing.T) {
 			w.add(smallNodeLongPolls/3+10, w.request("GET", "/db/"+key, nil, "Prefer", "wait=60"))
 		}
 		w.expectNoHarm("b", "c")
-		w.expectEnd(func() { c.put("a", key, "v") }, http.StatusServiceUnavailable)
+		w.expectEnd(func() { c.send("a", "PUT", "/db/"+key, "v") }, http.StatusServiceUnavailable)
 	})
 }
 
