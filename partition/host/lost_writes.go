@@ -23,6 +23,7 @@ type rescuer struct {
 	replicas *replicas
 	ttlNow   func() (partition.Time, error)
 	write    func(context.Context, partition.Op) (partition.Outcome, partition.Info, error)
+	session  func(context.Context) (*router.Session, error)
 	jobDone  func(replica.Job, replica.JobResult)
 	logger   *slog.Logger
 	jobs     *queue[replica.Job] // one for each replica

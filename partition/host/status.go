@@ -12,16 +12,18 @@ import (
 
 // Status describes this node's replicas, for operators. It repeats nothing that the map has.
 type Status struct {
-	Up           bool             // the map shows this incarnation of the node
-	Serving      int              // partitions that this node serves as primary
-	Damaged      int              // replicas that are damaged or incomplete, and not being replaced yet
-	DamagedTotal uint64           // replicas found damaged since Open
-	Transfers    []TransferStatus // outgoing, in progress
-	Waiting      int              // in-flight operations, which wait for other replicas
-	WaitingBytes int64            // their bytes
-	Intents      int              // keys that transactions have locked at this node's primaries
-	LongestBatch time.Duration    // the slowest commit of a batch of writes
-	Totals       Totals           // since Open
+	Up           bool              // the map shows this incarnation of the node
+	Serving      int               // partitions that this node serves as primary
+	Damaged      int               // replicas that are damaged or incomplete, and not being replaced yet
+	DamagedTotal uint64            // replicas found damaged since Open
+	Transfers    []TransferStatus  // outgoing, in progress
+	Waiting      int               // in-flight operations, which wait for other replicas
+	WaitingBytes int64             // their bytes
+	Intents      int               // keys that transactions have locked at this node's primaries
+	StuckLocks   int               // of those, the ones that one transaction has held for a second or more
+	OldestLock   replica.StuckLock // of those; zero if there is none
+	LongestBatch time.Duration     // the slowest commit of a batch of writes
+	Totals       Totals            // since Open
 }
 
 // TransferStatus describes an outgoing transfer.
@@ -46,6 +48,7 @@ func (h *Host) Status() Status {
 	defer h.core.mu.Unlock()
 	core := h.core.node.Status()
 	s.Serving, s.Damaged, s.Intents, s.LongestBatch = core.Serving, core.Damaged, core.Intents, core.LongestBatch
+	s.StuckLocks, s.OldestLock = core.StuckLocks, core.OldestLock
 	s.Waiting, s.WaitingBytes = len(h.core.inflight.byTicket), h.core.inflight.bytes
 	return s
 }

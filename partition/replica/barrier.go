@@ -45,7 +45,7 @@ func (n *Node) AwaitIntent(t Ticket, id partition.ID, key []byte) (waits bool, e
 	if Failpoint(skipBarrier) {
 		return false, nil
 	}
-	if l := p.locks[string(key)]; l != nil && l.Write.Kind != 0 && !l.isReleased {
+	if l := p.locks[string(key)]; l != nil && l.blocksReads() {
 		if l.isStuck(n.now) {
 			return false, l.blockedError(key)
 		}
@@ -58,3 +58,6 @@ func (n *Node) AwaitIntent(t Ticket, id partition.ID, key []byte) (waits bool, e
 	}
 	return seq != 0, nil
 }
+
+// blocksReads reports whether the intent has a write that may have taken effect.
+func (l *keyLock) blocksReads() bool { return l.Write.Kind != 0 && !l.isReleased }

@@ -31,6 +31,9 @@ type Status struct {
 	Serving int // partitions that it serves as primary
 	Damaged int // replicas that are damaged and not being replaced yet
 	Intents int // keys that transactions have locked at its primaries
+	// StuckLocks counts those that one transaction has held for a second or more. OldestLock is the oldest of them.
+	StuckLocks int
+	OldestLock StuckLock
 	// LongestBatch is the longest time that its store has taken for one batch of writes.
 	LongestBatch time.Duration
 }
@@ -44,6 +47,7 @@ func (n *Node) Status() (s Status) {
 		}
 		if r != nil && r.primary != nil && r.primary.phase == serving {
 			s.Serving++
+			r.primary.countStuckLocks(&s)
 		}
 	}
 	return s

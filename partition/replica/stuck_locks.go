@@ -49,3 +49,26 @@ func (l *keyLock) blockedError(key []byte) error {
 	return fmt.Errorf("%w: %.100q is still locked by a transaction that partition %d decides",
 		partition.ErrUnavailable, key, l.Attempt.Home)
 }
+
+// StuckLock describes a lock for operators.
+type StuckLock struct {
+	Key         string
+	Partition   partition.ID // of the key
+	DecidedIn   partition.ID // the partition that decides the lock's transaction
+	Age         time.Duration
+	BlocksReads bool // it always blocks writes
+}
+
+// countStuckLocks adds the stuck locks of a partition to a Status.
+func (p *primary) countStuckLocks(s *Status) {
+	for key, l := range p.locks {
+		if !l.isStuck(p.node.now) {
+			continue
+		}
+		s.StuckLocks++
+		age := p.node.now.Sub(l.since)
+		if age > s.OldestLock.Age || age == s.OldestLock.Age && key < s.OldestLock.Key {
+			s.OldestLock = StuckLock{Key: key, Partition: p.id, DecidedIn: l.Attempt.Home, Age: age, BlocksReads: l.blocksReads()}
+		}
+	}
+}

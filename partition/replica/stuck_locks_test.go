@@ -74,3 +74,22 @@ func TestQueueThatMovesIsNotStuck(t *testing.T) {
 		t.Errorf("attempt %d has the lock, want 3", got)
 	}
 }
+
+func TestStatusNamesOldestStuckLock(t *testing.T) {
+	s := newStepper(t)
+	holder := stepOf(txn.Prepare, 1, partition.OpPut)
+	holder.Attempt.Home = 3
+	s.start(holder, partition.Record{})
+	if got := s.n.Status(); got.StuckLocks != 0 || got.OldestLock != (StuckLock{}) {
+		t.Errorf("got %+v, want no stuck lock yet", got)
+	}
+	s.n.Tick(start.Add(stuckAfter))
+	younger := stepOf(txn.Prepare, 2, partition.OpPut)
+	younger.Line.Op.Key = []byte("a")
+	s.start(younger, partition.Record{})
+	s.n.Tick(start.Add(2 * stuckAfter))
+	want := StuckLock{Key: "k", DecidedIn: 3, Age: 2 * stuckAfter, BlocksReads: true}
+	if got := s.n.Status(); got.StuckLocks != 2 || got.OldestLock != want {
+		t.Errorf("got %+v, want two stuck locks, and %+v", got, want)
+	}
+}
