@@ -84,7 +84,7 @@ func (pr *primary) readForStep(s *txn.Step) (lookups replica.StepLookups, err er
 	}
 	op := &s.Line.Op
 	switch {
-	case s.Kind == txn.Abort:
+	case !s.HasKey():
 	case s.Line.Get:
 		lookups.Key, err = pr.readValue(s.Partition, op.Key, s.MaxBytes)
 	case op.NeedsRecord() || op.TTL != 0:

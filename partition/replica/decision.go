@@ -53,6 +53,15 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 	if reply.Status != txn.Done || onlyReads || isAnonymousRefusal {
 		return p.replyAfter(after, t, reply)
 	}
+	if p.isAtReceiptLevel() {
+		if receipt.Committed && len(receipt.Partitions) > 0 {
+			receipt.DecidedAt = p.node.clock.expiry(0, p.node.now) // as for the anchor's own TTL
+			reply.DecidedAt = receipt.DecidedAt
+		}
+		if receipt.Fingerprint == 0 && len(receipt.Anchor.Value) > maxAnonymousValue {
+			receipt.Anchor.Value, receipt.Anchor.LacksValue = nil, true
+		}
+	}
 	record := hiddenEntry(partition.EntryPut, receiptKey, p.nextStamp(wall), receipt.Value())
 	record.Expires = receipt.Expiry(s.Attempt.Deadline)
 	if write.Kind == 0 {
@@ -63,6 +72,10 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 	}
 	return nil
 }
+
+// maxAnonymousValue is the size of the largest value that a receipt without an idempotency key keeps. Only a coordinator
+// that has missed the reply asks for it, and can read the key again.
+const maxAnonymousValue = 1 << 10
 
 // abort makes sure that an attempt is not decided from now on, and responds with the receipt if there is one. That may
 // be of another attempt, and expire before this one's deadline, so the abort is recorded in any case.
@@ -86,7 +99,8 @@ func (p *primary) abort(t Ticket, s *txn.Step, lookups StepLookups) error {
 	return p.replyAfter(0, t, &txn.Reply{Status: status})
 }
 
-// isAtReceiptLevel says by which rule this primary has new receipts named: see identity.go in package txn.
+// isAtReceiptLevel says by which rule this primary has new receipts named (see identity.go in package txn), and whether
+// all nodes can read the fields that records and replies have from that level on.
 func (p *primary) isAtReceiptLevel() bool { return p.node.m.Level >= partition.ReceiptLevel }
 
 // findReceipt responds to a step with the request's receipt, if there is one.

@@ -46,7 +46,7 @@ type queuedWrite struct {
 // StepLookups are the records that a step depends on.
 type StepLookups struct {
 	Key     Lookup // for Prepare and Decide; with the value for a get or an add
-	Receipt Lookup // for Decide and Abort; with the value
+	Receipt Lookup // for Decide, Abort and Rescue; with the value
 }
 
 const (
@@ -77,7 +77,7 @@ func (n *Node) Step(t Ticket, s *txn.Step, lookups StepLookups, now health.Insta
 		return err
 	case n.m.Level < partition.TxnLevel:
 		return fmt.Errorf("%w: this node has yet to learn of feature level %d", partition.ErrUnavailable, partition.TxnLevel)
-	case s.Kind != txn.Abort && (txn.IsHidden(key) || partition.Of(key, len(n.replicas)) != p.id):
+	case s.HasKey() && (txn.IsHidden(key) || partition.Of(key, len(n.replicas)) != p.id):
 		return errMisdirected
 	}
 	return p.step(t, s, lookups, wall)
@@ -91,6 +91,8 @@ func (p *primary) step(t Ticket, s *txn.Step, lookups StepLookups, wall partitio
 		return p.resolve(t, s, wall)
 	case txn.Decide:
 		return p.decide(t, s, lookups, wall)
+	case txn.Rescue:
+		return p.rescueReceipt(t, s, lookups, wall)
 	}
 	return p.abort(t, s, lookups)
 }
@@ -124,9 +126,18 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 		return p.replyAfter(after, t, reply)
 	}
 	l := &keyLock{Intent: txn.Intent{Attempt: s.Attempt, Write: write}, stamp: p.nextStamp(wall), dueAt: p.node.now.Add(intentOverdue)}
+	if p.isAtReceiptLevel() && startsTTL(&s.Line.Op, &write) {
+		l.TTL, reply.Result.AwaitsCommit = s.Line.Op.TTL, true
+	}
 	p.lock(string(key), l)
 	p.accept(waiter{ticket: t, reply: reply}, hiddenEntry(partition.EntryPut, txn.IntentKey(key), l.stamp, l.Value()))
 	return nil
+}
+
+// startsTTL reports whether the entry of an operation has the operation's TTL, and not the expiry of the old value.
+func startsTTL(op *partition.Op, write *partition.Entry) bool {
+	keepsExpiry := write.Existed && (op.KeepEnd || op.Kind == partition.OpAdd)
+	return write.Kind == partition.EntryPut && op.TTL != 0 && !keepsExpiry
 }
 
 // evaluateLine is evaluate for a line of a transaction.
@@ -187,6 +198,7 @@ func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 	if s.Commit && l.Write.Kind != 0 {
 		write = l.Write
 		write.Key, write.Stamp, write.Import = key, l.stamp, !Failpoint(resolveAsNew)
+		write.Expires = l.ExpiresAfter(s.DecidedAt)
 		if write.Kind != partition.EntryPut {
 			write.Kind = p.removalKind() // a node may have started to import since the Prepare
 		}

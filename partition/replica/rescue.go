@@ -5,6 +5,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/txn"
 )
 
 // Rescue of writes after a disk rollback
@@ -18,7 +19,7 @@ import (
 // In any other case a serving primary has all entries that were ever committed. So if node 3 knows that 7/299 was
 // committed, and the primary's log lacks it, that proves a rollback. Node 3 then keeps its replica unchanged, and
 // writes all records after 7/100 to the partition again (JobRescue). They are imports with their original timestamps,
-// so later writes win. Only then does its replica follow the primary.
+// so later writes win. The receipts of those writes come back too. Only then does its replica follow the primary.
 //
 // A replica learns a moment late that its newest entries are committed. After a crash they look like entries that
 // never were, which any crash of a primary may leave behind. So they are rescued only if some replica on this node
@@ -73,6 +74,28 @@ func (p *primary) passesLock(op *partition.Op, lookup *Lookup, l *keyLock) bool 
 	from := p.progress(op.ID.Node)
 	isRescue := op.Imports() && op.Since == 0 && from != nil && !from.inSync()
 	return isRescue && (op.Stamp >= l.stamp || lookup.Found && lookup.Record.Stamp >= op.Stamp)
+}
+
+// rescueReceipt stores a receipt of the lost history, unless a retry has made another meanwhile.
+func (p *primary) rescueReceipt(t Ticket, s *txn.Step, lookups StepLookups, wall partition.Stamp) error {
+	if s.Attempt.Home != p.id {
+		return errMisdirected
+	}
+	key := s.Attempt.Receipt.ReceiptKey()
+	after, err := p.refresh(key, &lookups.Receipt, true)
+	if err != nil {
+		return err
+	}
+	if lookups.Receipt.live() {
+		return p.replyAfter(after, t, &txn.Reply{})
+	}
+	if err := p.checkReplicas(&partition.Op{Kind: partition.OpImport, ID: s.Attempt.ID}, &Lookup{}); err != nil {
+		return err
+	}
+	record := hiddenEntry(partition.EntryPut, key, p.nextStamp(wall), s.Receipt.Value())
+	record.Expires = s.Receipt.Expiry(s.Attempt.Deadline)
+	p.accept(waiter{ticket: t, reply: &txn.Reply{}}, record)
+	return nil
 }
 
 // onRescued is called when all lost records of a replica are back in the partition.

@@ -22,6 +22,7 @@ type simRequest struct {
 	wasAnswered bool // the response came before the client gave up
 	reuses      bool // it has the idempotency key of another request
 
+	mayReorder bool // all nodes knew of partition.ReceiptLevel before its first send
 	wasSettled bool // a primary has aborted one of its attempts
 
 	// From W:
@@ -69,6 +70,9 @@ func (r *simRequest) line(key []byte) *txn.Line {
 // newRequest returns a request that is not sent yet. then is called when it has its response, or its client gives up.
 func (x *simTxns) newRequest(lines []txn.Line, hasKey bool, then func(*simRequest)) *simRequest {
 	r := &simRequest{Request: txn.Request{Lines: lines}, start: x.w.now, skipped: x.w.skipped, then: then, startedAt: x.oracle.commits}
+	r.mayReorder = x.w.raft.latest().Level >= partition.ReceiptLevel && !slices.ContainsFunc(x.w.nodes, func(n *simNode) bool {
+		return n.core != nil && n.core.up && n.core.m.Level < partition.ReceiptLevel
+	})
 	if x.requests = append(x.requests, r); hasKey {
 		r.IdempotencyKey = fmt.Sprint(len(x.requests))
 	}
@@ -117,10 +121,27 @@ func (x *simTxns) sendTo(s *simSession, r *simRequest) {
 		w.after(time.Millisecond, finished)
 		return
 	}
-	s.run(func() { resp, err = txn.Execute(s, &r.Request) }, finished, func() {
+	s.run(func() { resp, err = x.execute(s, r) }, finished, func() {
 		err = partition.ErrUnknown
 		w.after(0, finished)
 	})
+}
+
+// execute sends the lines of a request in a random order if it may, and returns the results in the request's order.
+func (x *simTxns) execute(s *simSession, r *simRequest) (txn.Response, error) {
+	if !r.mayReorder {
+		return txn.Execute(s, &r.Request)
+	}
+	req, order := r.Request, x.w.rng.Perm(len(r.Lines))
+	req.Lines = nil
+	for _, i := range order {
+		req.Lines = append(req.Lines, r.Lines[i])
+	}
+	resp, err := txn.Execute(s, &req)
+	for sent, res := range slices.Clone(resp.Results) {
+		resp.Results[order[sent]] = res
+	}
+	return resp, err
 }
 
 // mayRepeat reports whether a request is still within its txn.RetryWindow.

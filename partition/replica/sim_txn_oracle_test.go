@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// txnOracle verifies the invariants T1 to T11 of package txn. It follows W, and executes each transaction by itself at
+// txnOracle verifies the invariants T1 to T12 of package txn. It follows W, and executes each transaction by itself at
 // the moment when its receipt is committed. Every response must be the result of that serial execution.
 type txnOracle struct {
 	w *world
@@ -166,8 +166,10 @@ func (o *txnOracle) recordReceipt(e, anchorWrite *partition.Entry) {
 		line, write := &r.Lines[i], anchorWrite
 		if in := o.intents[string(line.Op.Key)]; bytes.Equal(line.Op.Key, r.anchor()) {
 			o.checkUnlocked(line.Op.Key)
-		} else if write, in.Write.Stamp = &in.Write, in.stamp; in.Attempt.ID != receipt.Attempt {
+		} else if in.Attempt.ID != receipt.Attempt {
 			o.fail("T4: %v commits %v without an intent on %s", receipt.Attempt, r, line.Op.Key)
+		} else {
+			write = o.commitIntent(line, receipt.DecidedAt)
 		}
 		if write == nil {
 			write = new(partition.Entry)
@@ -178,6 +180,18 @@ func (o *txnOracle) recordReceipt(e, anchorWrite *partition.Entry) {
 	if anchorWrite != nil {
 		o.recordWrite(r, anchorWrite)
 	}
+}
+
+// commitIntent returns the write that the Resolve of a line's intent must make (T9, T12).
+func (o *txnOracle) commitIntent(line *txn.Line, decidedAt partition.Time) *partition.Entry {
+	key := string(line.Op.Key)
+	in, before := o.intents[key], o.records[key]
+	in.Write.Stamp = in.stamp
+	if in.TTL != 0 && decidedAt != 0 && !keepsExpiry(&line.Op, &before) {
+		in.Write.Expires = decidedAt.After(line.Op.TTL)
+	}
+	o.intents[key] = in
+	return &in.Write
 }
 
 // execute returns the result of a line in the state after W, and verifies the write that the line has made.

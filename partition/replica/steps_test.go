@@ -67,6 +67,25 @@ func TestAnonymousReadStoresNothing(t *testing.T) {
 	}
 }
 
+func TestAnonymousReceiptKeepsNoLargeValue(t *testing.T) {
+	value := make([]byte, 100*maxAnonymousValue)
+	for level, wantKept := range map[partition.Level]bool{partition.TxnLevel: true, partition.ReceiptLevel: false} {
+		s := newStepper(t)
+		s.n.m.Level = level
+		get := stepOf(txn.Decide, 1, 0)
+		get.Receipt.Partitions = []partition.ID{0}
+		s.start(get, partition.Record{Value: value})
+		p := s.n.replicas[0].primary
+		receipt, err := txn.ReceiptOf(p.window.at(p.log.Last.Seq).Value)
+		if kept := len(receipt.Anchor.Value) > 0; err != nil || kept != wantKept || receipt.Anchor.LacksValue == kept {
+			t.Errorf("at level %d the receipt keeps the value: %v, %v", level, kept, err)
+		}
+		if got := s.commit(); len(got) != 1 || len(got[0].Reply.Result.Value) != len(value) {
+			t.Errorf("at level %d the reply lacks the value", level)
+		}
+	}
+}
+
 // A retry that waits behind another transaction must see the receipt that the first send has made meanwhile, although
 // that is committed by then.
 func TestQueuedDecideSeesNewReceipt(t *testing.T) {

@@ -278,6 +278,7 @@ func (co *coordinator) decide(commit bool) (Reply, error) {
 	switch reply.Status {
 	case Done:
 		reply.Receipt = s.Receipt
+		reply.Receipt.DecidedAt = reply.DecidedAt
 		reply.Receipt.Anchor, reply.Receipt.Committed = reply.Result, commit && !reply.Result.Failed
 	case Found:
 	case TooLarge:
@@ -319,29 +320,6 @@ func (co *coordinator) abort(fingerprint uint64, outcome error) (Reply, error) {
 	}
 }
 
-// isOfOtherLevel reports whether a receipt is of this request, but has the fingerprint of another feature level. That
-// may also be a later one, since nodes learn of a new level at different times.
-func (co *coordinator) isOfOtherLevel(r *Receipt) bool {
-	if r.Fingerprint == co.fingerprint {
-		return false
-	}
-	return r.Fingerprint == fingerprintAt(partition.TxnLevel, co.req.Lines) ||
-		r.Fingerprint == fingerprintAt(partition.ReceiptLevel, co.req.Lines)
-}
-
-// fetchResults asks for a receipt again by its own fingerprint, because the primary has left its results out.
-func (co *coordinator) fetchResults(fingerprint uint64) (Receipt, error) {
-	reply, err := co.abort(fingerprint, partition.ErrUnavailable)
-	if err != nil {
-		return Receipt{}, err
-	}
-	if reply.Status != Found || reply.Receipt.Fingerprint != fingerprint {
-		return Receipt{}, errTooLate // the receipt has just expired, and another attempt would apply the request again
-	}
-	reply.Receipt.Fingerprint = co.fingerprint
-	return reply.Receipt, nil
-}
-
 // finish executes the decision of a receipt, which is of this attempt or of an earlier send of the request.
 func (co *coordinator) finish(r *Receipt) (Response, error) {
 	repeated := r.Attempt != co.attempt.ID
@@ -351,10 +329,15 @@ func (co *coordinator) finish(r *Receipt) (Response, error) {
 	if !repeated {
 		r.Prepared = co.results
 	} else if r.Fingerprint != co.fingerprint || len(r.Prepared) != len(co.prepared) {
-		return Response{}, ErrKeyReused
+		return Response{}, co.reuseError(r)
 	}
 	if r.Committed {
-		if err := co.commit(r.Attempt); err != nil {
+		if err := co.commit(r); err != nil {
+			return Response{}, err
+		}
+	}
+	if r.Anchor.LacksValue {
+		if err := co.readAnchorAgain(&r.Anchor); err != nil {
 			return Response{}, err
 		}
 	}
@@ -363,11 +346,25 @@ func (co *coordinator) finish(r *Receipt) (Response, error) {
 	return resp, nil
 }
 
+// readAnchorAgain fills in the value of a get, which was lost with the reply to the Decide. A receipt without an
+// idempotency key keeps no large value for so rare a case.
+func (co *coordinator) readAnchorAgain(res *Result) error {
+	key := co.req.Lines[co.anchor].Op.Key
+	again, err := Execute(co.cluster, &Request{Lines: []Line{{Op: partition.Op{Key: key}, Get: true}}})
+	if err != nil || again.Results[0].Stamp != res.Stamp {
+		return fmt.Errorf("%w: the transaction has taken effect, but the value that it read of %.100q is lost; an idempotency key would keep it",
+			partition.ErrUnknown, key)
+	}
+	res.Value, res.LacksValue = again.Results[0].Value, false
+	return nil
+}
+
 // commit resolves the intents of a committed attempt, and retries until all are gone (T10).
-func (co *coordinator) commit(id partition.OpID) error {
+func (co *coordinator) commit(r *Receipt) error {
 	steps := make([]*Step, len(co.prepared))
 	for i, line := range co.prepared {
-		steps[i] = resolveStep(co.cluster, Attempt{ID: id}, co.req.Lines[line].Op.Key, true)
+		steps[i] = resolveStep(co.cluster, Attempt{ID: r.Attempt}, co.req.Lines[line].Op.Key, true)
+		steps[i].DecidedAt = r.DecidedAt
 	}
 	for len(steps) > 0 {
 		co.cluster.Send(steps...)
@@ -386,7 +383,12 @@ func (co *coordinator) commit(id partition.OpID) error {
 func (co *coordinator) respond(r *Receipt) Response {
 	resp := Response{Committed: r.Committed, Results: make([]Result, len(co.req.Lines))}
 	for i, line := range co.prepared {
-		resp.Results[line] = r.Prepared[i]
+		res := r.Prepared[i]
+		if res.AwaitsCommit && r.DecidedAt != 0 {
+			res.Expires = r.DecidedAt.After(co.req.Lines[line].Op.TTL)
+		}
+		res.AwaitsCommit = false
+		resp.Results[line] = res
 	}
 	if resp.Results[co.anchor] = r.Anchor; !r.Committed {
 		dropSuccesses(resp.Results)

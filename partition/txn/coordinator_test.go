@@ -307,6 +307,45 @@ func TestRepeatIsRecognizedAcrossLevelsAndOrders(t *testing.T) {
 	}
 }
 
+// A new idempotency key would apply such a repeat a second time.
+func TestReorderedRepeatOfOlderLevelIsNotToldToChangeItsKey(t *testing.T) {
+	for name, c := range map[string]struct {
+		receipt Receipt
+		want    error
+	}{
+		"of the older level":  {Receipt{Committed: true, Partitions: []partition.ID{1}}, errMayBeReordered},
+		"of the newer level":  {Receipt{Committed: true, Partitions: []partition.ID{1}, DecidedAt: 1}, ErrKeyReused},
+		"of other partitions": {Receipt{Committed: true, Partitions: []partition.ID{2}}, ErrKeyReused},
+		"of a refusal":        {Receipt{}, ErrKeyReused},
+	} {
+		c.receipt.Fingerprint = 3
+		respond := func(s *Step) { s.Reply = Reply{Status: Found, Receipt: c.receipt} }
+		rounds := []round{expect("lock b1"), expect("decide a1", respond), expect("release b1")}
+		_, err := (&script{T: t, now: 1, level: partition.ReceiptLevel, rounds: rounds}).execute("ab", "k")
+		if !errors.Is(err, ErrKeyReused) || err.Error() != c.want.Error() {
+			t.Errorf("with a receipt %s: got %v, want %v", name, err, c.want)
+		}
+	}
+}
+
+func TestValueThatReceiptLacksIsReadAgain(t *testing.T) {
+	withoutValue := func(s *Step) {
+		found(1)(s)
+		s.Reply.Receipt.Anchor.LacksValue = true
+	}
+	for stamp, want := range map[partition.Stamp]error{7: nil, 9: partition.ErrUnknown} {
+		again := Result{Outcome: partition.Outcome{Stamp: stamp}, Value: []byte("large")}
+		c := &script{T: t, now: 1, rounds: []round{
+			expect("lock b1"), expect("decide a1", fails(partition.ErrUnknown)), expect("abort 1", withoutValue),
+			expect("commit b1"), expect("decide a2", result(again)),
+		}}
+		resp, err := c.execute("ab", "")
+		if !errors.Is(err, want) || err == nil && string(resp.Results[0].Value) != "large" {
+			t.Errorf("with the version %d now and 7 then: got %+v, %v, want the error %v", stamp, resp, err, want)
+		}
+	}
+}
+
 // One token must not get the response of another by using the same idempotency key.
 func TestClientsDoNotShareReceipts(t *testing.T) {
 	name := func(client string) Name {

@@ -19,7 +19,8 @@
 // So a transfer between two accounts takes three rounds and five entries. A single write with an idempotency key is
 // a transaction without intents: one round, two entries. The receipt is named after the idempotency key, so a
 // retry finds it at the Decide step, releases its own intents, and returns the first response. A request that only
-// reads, and has no idempotency key, leaves no receipt: if the reply to its Decide is lost, it reads again.
+// reads, and has no idempotency key, leaves no receipt: if the reply to its Decide is lost, it reads again. One
+// that also writes leaves a receipt without large values, and reads only those again.
 //
 // # Failures
 //
@@ -46,12 +47,14 @@
 //	T9  A value's version is the timestamp of its intent. Its entry is an import, so closed timestamps stay true.
 //	T10 When a client gets a success, all its writes are ordinary committed records.
 //	T11 Clients can neither name nor see intents and receipts.
+//	T12 All TTLs that a transaction sets run from its Decide, whose time the receipt has (from partition.ReceiptLevel on).
 //
 // # Files
 //
 //	request.go        what a client asks for, and gets
 //	coordinator.go    executes a request; settle.go finishes one whose coordinator is gone
-//	identity.go       the name of a request's receipt, also while the feature level rises
+//	identity.go       the name and the fingerprint of a request's receipt, also while the feature level rises
+//	rescue.go         stores a receipt again that a disk rollback has lost
 //	step.go           the messages to primaries
 //	keys.go           the hidden keys of intents and receipts; records.go: their values
 //	cut.go            views of all partitions without half a transaction, for backups

@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"slices"
 	"strings"
 
 	"pipelinedht/partition"
@@ -52,6 +53,39 @@ func (co *coordinator) hasReceipt(name Name) (bool, error) {
 		return false, co.stepFailed(s)
 	}
 	return s.Reply.Status == Found, nil
+}
+
+// isOfOtherLevel reports whether a receipt is of this request, but has the fingerprint of another feature level. That
+// may also be a later one, since nodes learn of a new level at different times.
+func (co *coordinator) isOfOtherLevel(r *Receipt) bool {
+	if r.Fingerprint == co.fingerprint {
+		return false
+	}
+	return r.Fingerprint == fingerprintAt(partition.TxnLevel, co.req.Lines) ||
+		r.Fingerprint == fingerprintAt(partition.ReceiptLevel, co.req.Lines)
+}
+
+// fetchResults asks for a receipt again by its own fingerprint, because the primary has left its results out.
+func (co *coordinator) fetchResults(fingerprint uint64) (Receipt, error) {
+	reply, err := co.abort(fingerprint, partition.ErrUnavailable)
+	if err != nil {
+		return Receipt{}, err
+	}
+	if reply.Status != Found || reply.Receipt.Fingerprint != fingerprint {
+		return Receipt{}, errTooLate // the receipt has just expired, and another attempt would apply the request again
+	}
+	reply.Receipt.Fingerprint = co.fingerprint
+	return reply.Receipt, nil
+}
+
+// reuseError returns the error for a receipt with another fingerprint. A transaction that was committed below
+// partition.ReceiptLevel, in the same partitions, may be this one with its lines in another order.
+func (co *coordinator) reuseError(r *Receipt) error {
+	isOrdered := r.Committed && len(r.Partitions) > 0 && r.DecidedAt == 0
+	if isOrdered && slices.Equal(r.Partitions, co.participants()) {
+		return errMayBeReordered
+	}
+	return ErrKeyReused
 }
 
 // unquote returns the content of a string as RFC 8941 writes it. Any other text, and the empty string, stay as they are.

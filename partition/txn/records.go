@@ -2,6 +2,7 @@ package txn
 
 import (
 	"encoding/binary"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/wire"
@@ -44,12 +45,27 @@ type Intent struct {
 	Attempt Attempt
 	// Write has Kind, Existed, Expires, Ended and Value. Kind is 0 if the line changes nothing.
 	Write partition.Entry
+	// TTL is set if the write starts one, from partition.ReceiptLevel on. It runs from the commit: see ExpiresAfter.
+	TTL time.Duration
+}
+
+// ExpiresAfter returns the expiry of the write, given Receipt.DecidedAt. Locks may have been waited for since the
+// Prepare, and that time must not count.
+func (in *Intent) ExpiresAfter(decidedAt partition.Time) partition.Time {
+	if in.TTL == 0 || decidedAt == 0 {
+		return in.Write.Expires
+	}
+	return decidedAt.After(in.TTL)
 }
 
 func (in *Intent) code(c *wire.Coder) {
 	in.Attempt.code(c)
 	wire.Byte(c, &in.Write.Kind)
-	c.Flags(&in.Write.Existed)
+	hasTTL := in.TTL != 0
+	c.Flags(&in.Write.Existed, &hasTTL)
+	if hasTTL {
+		wire.Number(c, &in.TTL)
+	}
 	wire.Number(c, &in.Write.Expires)
 	wire.Number(c, &in.Write.Ended)
 	c.Bytes(&in.Write.Value)
@@ -76,6 +92,8 @@ type Receipt struct {
 	Committed   bool
 	Fingerprint uint64         // 0 without an idempotency key
 	Partitions  []partition.ID // where the attempt has intents that depend on the decision
+	// DecidedAt is when the TTLs of those intents start. It is 0 without any intents, and below partition.ReceiptLevel.
+	DecidedAt partition.Time
 	// Prepared has the results of all lines but the anchor's, in lock order. Without an idempotency key nobody but
 	// the coordinator asks for them, so they are not stored.
 	Prepared []Result
@@ -84,7 +102,11 @@ type Receipt struct {
 
 func (r *Receipt) code(c *wire.Coder) {
 	CodeID(c, &r.Attempt)
-	c.Flags(&r.Committed)
+	hasTime := r.DecidedAt != 0
+	c.Flags(&r.Committed, &hasTime)
+	if hasTime {
+		wire.Number(c, &r.DecidedAt)
+	}
 	wire.Number(c, &r.Fingerprint)
 	wire.List(c, &r.Partitions, 1)
 	for i := range r.Partitions {

@@ -52,6 +52,17 @@ func TestStoredReceipt(t *testing.T) {
 	checkStored(t, storedReceipt, sampleReceipt, sampleReceipt.Value(), ReceiptOf)
 }
 
+func TestStoredFieldsOfReceiptLevel(t *testing.T) {
+	intent := Intent{Attempt: sampleAttempt, Write: sampleIntent.Write, TTL: 7}
+	const attempt = "03028407" + "1030313233343536373839616263646566" + "808080808020" + "4dbc0526"
+	checkStored(t, attempt+"010307ac0205036e6577", intent, intent.Value(), IntentOf)
+	receipt := Receipt{
+		Attempt: sampleID, Committed: true, DecidedAt: 300, Partitions: []partition.ID{4},
+		Prepared: []Result{{AwaitsCommit: true, Value: []byte{}}}, Anchor: Result{LacksValue: true, Value: []byte{}},
+	}
+	checkStored(t, "03028407"+"03ac02"+"00"+"0104"+"01"+"0800000000"+"1000000000", receipt, receipt.Value(), ReceiptOf)
+}
+
 func checkStored[T any](t *testing.T, stored string, want T, encoded []byte, decode func([]byte) (T, error)) {
 	t.Helper()
 	if got := hex.EncodeToString(encoded); got != stored {
@@ -178,7 +189,7 @@ func FuzzDecoders(f *testing.F) {
 	f.Add(sampleReceipt.Value())
 	f.Add(encode((&Reply{Status: Found, Receipt: sampleReceipt}).Code))
 	for i, line := range sampleLines {
-		f.Add(encode((&Step{Kind: StepKind(1 + i%4), Term: 1, Attempt: sampleAttempt, Line: line, Receipt: sampleReceipt}).Code))
+		f.Add(encode((&Step{Kind: StepKind(1 + i), Term: 1, Attempt: sampleAttempt, Line: line, Receipt: sampleReceipt}).Code))
 	}
 	f.Fuzz(func(t *testing.T, input []byte) {
 		checkRoundTrip(t, input, (*Intent).code)

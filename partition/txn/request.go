@@ -32,6 +32,19 @@ var (
 	ErrReadTooLarge = errors.New("the transaction reads more than 1 MiB of values: nothing was changed; check their versions instead")
 )
 
+// errMayBeReordered is ErrKeyReused for a receipt whose fingerprint depends on the order of the lines. It does not advise
+// a new idempotency key outright, with which a repeat would take effect a second time.
+var errMayBeReordered error = reorderedError{}
+
+type reorderedError struct{}
+
+func (reorderedError) Unwrap() error { return ErrKeyReused }
+
+func (reorderedError) Error() string {
+	return "a request with this idempotency key has taken effect, and had other lines or another order: nothing was changed now; " +
+		"if this is a repeat, keep the idempotency key and send the lines in their first order, which matters until all nodes are upgraded"
+}
+
 // Request is a transaction.
 type Request struct {
 	Lines []Line // at least one, with distinct keys
@@ -65,6 +78,10 @@ type Result struct {
 	partition.Outcome                // without Commit; for a get, Existed and Stamp describe the value
 	Expires           partition.Time // of the key's value afterwards; the coordinator derives Outcome.TTL from it
 	Value             []byte         // of a get
+
+	// These never reach a client.
+	AwaitsCommit bool // Expires is provisional, because the intent's TTL will run from the commit
+	LacksValue   bool // a receipt has left the Value out
 }
 
 // fingerprintAt returns the fingerprint that a new receipt gets at a feature level. From partition.ReceiptLevel on it
@@ -129,7 +146,7 @@ func codeBound(c *wire.Coder, present bool, bound **int64) {
 const minResultBytes = 5
 
 func (r *Result) code(c *wire.Coder) {
-	c.Flags(&r.Failed, &r.NoNumber, &r.Existed)
+	c.Flags(&r.Failed, &r.NoNumber, &r.Existed, &r.AwaitsCommit, &r.LacksValue)
 	wire.Number(c, &r.Stamp)
 	c.Int(&r.Sum)
 	wire.Number(c, &r.Expires)

@@ -16,6 +16,9 @@ func Settle(c Sender, a Attempt, keys [][]byte, orphaned bool) (committed bool, 
 	for i, key := range keys {
 		steps[i] = resolveStep(c, a, key, committed)
 		steps[i].Orphaned = orphaned
+		if committed {
+			steps[i].DecidedAt = r.DecidedAt
+		}
 	}
 	c.Send(steps...)
 	for _, s := range steps {

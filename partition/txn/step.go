@@ -18,6 +18,8 @@ const (
 	Resolve
 	// Abort returns the receipt if there is one, and makes sure that the attempt is not decided afterwards.
 	Abort
+	// Rescue stores Receipt under the attempt's name, unless there is one. It needs partition.ReceiptLevel.
+	Rescue
 )
 
 // Step is a message to a primary, with its response.
@@ -36,6 +38,8 @@ type Step struct {
 	// Fingerprint.
 	Receipt Receipt
 	Commit  bool // Resolve: execute the intent's write
+	// DecidedAt is that of the receipt, in a Resolve that commits.
+	DecidedAt partition.Time
 	// Orphaned is set in a Resolve if the coordinator does not respond. Its other attempts then lose their places in
 	// the key's queue, or each would block the key in its turn.
 	Orphaned bool
@@ -63,13 +67,18 @@ const (
 type Reply struct {
 	Status Status
 	Result Result
+	// DecidedAt is that of the receipt which a Decide has made.
+	DecidedAt partition.Time
 	// Receipt lacks its results unless it has the Fingerprint of the step.
 	Receipt Receipt
 }
 
+// HasKey reports whether the step has a Line. Otherwise it is about a receipt alone.
+func (s *Step) HasKey() bool { return s.Kind != Abort && s.Kind != Rescue }
+
 // Size estimates the encoded size of the request.
 func (s *Step) Size() int {
-	size := 128 + len(s.Line.Op.Key) + len(s.Line.Op.Value) + 10*len(s.Line.Op.Condition.IfStamp)
+	size := 128 + len(s.Line.Op.Key) + len(s.Line.Op.Value) + 10*len(s.Line.Op.Condition.IfStamp) + len(s.Receipt.Anchor.Value)
 	for i := range s.Receipt.Prepared {
 		size += 32 + len(s.Receipt.Prepared[i].Value)
 	}
@@ -79,17 +88,21 @@ func (s *Step) Size() int {
 // Code codes the request.
 func (s *Step) Code(c *wire.Coder) {
 	wire.Byte(c, &s.Kind)
-	c.Flags(&s.Wait, &s.Commit, &s.Orphaned, &s.AtReceiptLevel)
+	hasTime := s.DecidedAt != 0
+	c.Flags(&s.Wait, &s.Commit, &s.Orphaned, &s.AtReceiptLevel, &hasTime)
+	if hasTime {
+		wire.Number(c, &s.DecidedAt)
+	}
 	wire.Number(c, &s.Partition)
 	wire.Number(c, &s.Term)
 	wire.Number(c, &s.MaxBytes)
 	s.Attempt.code(c)
 	s.Line.codeHead(c)
 	c.Bytes(&s.Line.Op.Value)
-	if s.Kind == Decide || s.Kind == Abort {
+	if s.Kind != Prepare && s.Kind != Resolve {
 		s.Receipt.code(c)
 	}
-	c.Check(s.Kind >= Prepare && s.Kind <= Abort && s.Term != 0)
+	c.Check(s.Kind >= Prepare && s.Kind <= Rescue && s.Term != 0)
 }
 
 // Code codes the response.
@@ -97,6 +110,9 @@ func (r *Reply) Code(c *wire.Coder) {
 	switch wire.Byte(c, &r.Status); r.Status {
 	case Done:
 		r.Result.code(c)
+		if c.Optional(r.DecidedAt != 0) {
+			wire.Number(c, &r.DecidedAt)
+		}
 	case Found:
 		r.Receipt.code(c)
 	}
