@@ -21,7 +21,7 @@ type Status struct {
 	WaitingBytes int64             // their bytes
 	Intents      int               // keys that transactions have locked at this node's primaries
 	StuckLocks   int               // of those, the ones that one transaction has held for a second or more
-	OldestLock   replica.StuckLock // of those; zero if there is none
+	OldestLock   replica.StuckLock // of those, as in replica.Status; zero if there is none
 	LongestBatch time.Duration     // the slowest commit of a batch of writes
 	Totals       Totals            // since Open
 }

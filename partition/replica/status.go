@@ -31,7 +31,8 @@ type Status struct {
 	Serving int // partitions that it serves as primary
 	Damaged int // replicas that are damaged and not being replaced yet
 	Intents int // keys that transactions have locked at its primaries
-	// StuckLocks counts those that one transaction has held for a second or more. OldestLock is the oldest of them.
+	// StuckLocks counts those that one transaction has held for a second or more. OldestLock is the oldest of them
+	// that blocks reads, or else the oldest.
 	StuckLocks int
 	OldestLock StuckLock
 	// LongestBatch is the longest time that its store has taken for one batch of writes.

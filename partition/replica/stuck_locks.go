@@ -59,6 +59,17 @@ type StuckLock struct {
 	BlocksReads bool // it always blocks writes
 }
 
+// outranks reports whether operators should rather learn of l than of other.
+func (l *StuckLock) outranks(other *StuckLock) bool {
+	switch {
+	case l.BlocksReads != other.BlocksReads:
+		return l.BlocksReads
+	case l.Age != other.Age:
+		return l.Age > other.Age
+	}
+	return l.Key < other.Key
+}
+
 // countStuckLocks adds the stuck locks of a partition to a Status.
 func (p *primary) countStuckLocks(s *Status) {
 	for key, l := range p.locks {
@@ -66,9 +77,9 @@ func (p *primary) countStuckLocks(s *Status) {
 			continue
 		}
 		s.StuckLocks++
-		age := p.node.now.Sub(l.since)
-		if age > s.OldestLock.Age || age == s.OldestLock.Age && key < s.OldestLock.Key {
-			s.OldestLock = StuckLock{Key: key, Partition: p.id, DecidedIn: l.Attempt.Home, Age: age, BlocksReads: l.blocksReads()}
+		lock := StuckLock{Key: key, Partition: p.id, DecidedIn: l.Attempt.Home, Age: p.node.now.Sub(l.since), BlocksReads: l.blocksReads()}
+		if lock.outranks(&s.OldestLock) {
+			s.OldestLock = lock
 		}
 	}
 }

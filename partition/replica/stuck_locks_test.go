@@ -77,6 +77,9 @@ func TestQueueThatMovesIsNotStuck(t *testing.T) {
 
 func TestStatusNamesOldestStuckLock(t *testing.T) {
 	s := newStepper(t)
+	reader := stepOf(txn.Prepare, 9, 0)
+	reader.Line.Op.Key = []byte("b")
+	s.start(reader, partition.Record{})
 	holder := stepOf(txn.Prepare, 1, partition.OpPut)
 	holder.Attempt.Home = 3
 	s.start(holder, partition.Record{})
@@ -89,7 +92,7 @@ func TestStatusNamesOldestStuckLock(t *testing.T) {
 	s.start(younger, partition.Record{})
 	s.n.Tick(start.Add(2 * stuckAfter))
 	want := StuckLock{Key: "k", DecidedIn: 3, Age: 2 * stuckAfter, BlocksReads: true}
-	if got := s.n.Status(); got.StuckLocks != 2 || got.OldestLock != want {
-		t.Errorf("got %+v, want two stuck locks, and %+v", got, want)
+	if got := s.n.Status(); got.StuckLocks != 3 || got.OldestLock != want {
+		t.Errorf("got %+v, want three stuck locks, and %+v", got, want)
 	}
 }

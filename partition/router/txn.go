@@ -33,6 +33,7 @@ func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, 
 		// A step that is cut short would leave intents to their primaries, which settle them only after half a second.
 		s.caller.Client = context.WithoutCancel(ctx)
 	}
+	req.Arrival = txn.ArrivalOf(ctx)
 	resp, err := txn.Execute(s, req)
 	if resp.Info = s.routes.info(s.home); err == nil {
 		resp.Info.ServedBy = s.routes.primaryName(s.home)

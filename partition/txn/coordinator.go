@@ -54,7 +54,7 @@ func Execute(c Cluster, req *Request) (Response, error) {
 
 // isFinal reports whether another attempt is pointless, or not allowed.
 func isFinal(err error) bool {
-	for _, final := range []error{partition.ErrUnknown, partition.ErrNoSpace, errTooLate, ErrKeyReused, ErrReadTooLarge} {
+	for _, final := range []error{partition.ErrUnknown, partition.ErrNoSpace, errTooLate, ErrStale, ErrKeyReused, ErrReadTooLarge} {
 		if errors.Is(err, final) {
 			return true
 		}
@@ -143,6 +143,9 @@ func (co *coordinator) begin() error {
 			return err
 		}
 		co.deadline = now.After(Timeout)
+		if co.req.IdempotencyKey != "" && co.req.Arrival != nil && co.req.Arrival.IsStale() {
+			return ErrStale
+		}
 	}
 	if err := co.identify(); err != nil {
 		return err

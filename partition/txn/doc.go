@@ -54,6 +54,7 @@
 //	request.go        what a client asks for, and gets
 //	coordinator.go    executes a request; settle.go finishes one whose coordinator is gone
 //	identity.go       the name and the fingerprint of a request's receipt, also while the feature level rises
+//	arrival.go        refuses a request that has waited through a long pause of its node
 //	rescue.go         stores a receipt again that a disk rollback has lost
 //	step.go           the messages to primaries
 //	keys.go           the hidden keys of intents and receipts; records.go: their values

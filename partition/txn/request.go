@@ -52,6 +52,7 @@ type Request struct {
 	// and the request's lowest key.
 	IdempotencyKey string
 	Client         string
+	Arrival        Arrival // nil if it is not known
 }
 
 // Line is one operation of a transaction.

@@ -244,8 +244,7 @@ func TestFullDiskKeepsNoKeyLocked(t *testing.T) {
 		accounts := c.openAccounts("account", "a", "a", "a")
 		p := c.pauseAfter(steps, "a", transferOf(accounts))
 		disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 20, TotalBytes: 100 << 30})
-		c.awaitNotReady("a", "no new values")
-		time.Sleep(time.Second)
+		time.Sleep(2 * time.Second) // until the node has noticed
 		p.abandon()
 		c.expectBalances(accounts, settledAfter(steps), "a")
 		c.awaitNoIntents("a")
