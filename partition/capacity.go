@@ -48,6 +48,7 @@ const Unlimited = math.MaxInt64
 //
 // The estimate assumes that all partitions have the mean size. Of the nodes that are not in spaces, those that are
 // down take no further replicas. The others are assumed to have room, so that a missing report refuses nothing.
+// Replicas for which too few nodes are up do not count, because no amount of space would help them.
 func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 	held := make(map[NodeID]int64)
 	for i := range m.Table {
@@ -63,22 +64,26 @@ func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 		return 0
 	}
 	size, partitions := (used+replicas-1)/replicas, int64(len(m.Table))
-	nodes, slots := 0, int64(0)
+	var slots, slotsWithoutBounds int64 // how many replicas the nodes can take
 	for _, id := range eligible(m.Peers) {
 		if slices.Contains(without, id) {
 			continue
 		}
-		nodes++
 		switch s, known := spaces[id]; {
 		case known:
 			slots += min(partitions, max(held[id], s.Capacity/size))
+			slotsWithoutBounds += partitions
 		case m.IsSilent(id):
-			slots += targetsOf(m, id)
+			targets := targetsOf(m, id)
+			slots += targets
+			slotsWithoutBounds += targets
 		default:
 			slots += partitions
+			slotsWithoutBounds += partitions
 		}
 	}
-	return size * max(0, partitions*int64(min(m.Settings.Replicas, nodes))-slots)
+	wanted := min(partitions*int64(m.Settings.Replicas), slotsWithoutBounds)
+	return size * max(0, wanted-slots)
 }
 
 // targetsOf counts the targets that contain the node.

@@ -34,3 +34,23 @@ func TestShortfallPredictsThePlan(t *testing.T) {
 		}
 	})
 }
+
+// Without a quorum, nodes stay down without being replaced. What is lacking then is nodes, not space.
+func TestShortfallDoesNotBlameSpaceForDownNodes(t *testing.T) {
+	const size, partitions = 1000, 100
+	w := newWorld(5, partitions, 3)
+	w.plan()
+	w.settle(every)
+	replicas, _ := w.load()
+	for i := range w.Peers[:3] {
+		w.Peers[i].State = partition.Down
+	}
+	lost, survivor := w.Peers[3].ID, w.Peers[4].ID
+	used := int64(size * replicas[survivor])
+	for capacity, want := range map[int64]int64{70 << 30: 0, used: size*partitions - used} {
+		spaces := map[partition.NodeID]partition.Space{survivor: {Used: used, Capacity: capacity}}
+		if got := partition.Shortfall(&w.Map, spaces, lost); got != want {
+			t.Errorf("with a capacity of %d bytes, %d are lacking, want %d", capacity, got, want)
+		}
+	}
+}
