@@ -36,15 +36,17 @@ func raftCommand(p *program) *cobra.Command {
 const recoverHelp = `Use this if a cluster has lost its Raft quorum for good. Each surviving node then bootstraps a cluster of
 its own, with all its complete replicas. Those that were out of sync may be old.
 
-  1. Run dht raft recover --addr HOST:PORT for each survivor. It shows what it would keep, and asks for
+  1. Stop the clients. Each survivor will be ready with only its own part of the keys.
+  2. Run dht raft recover --addr HOST:PORT for each survivor. It shows what it would keep, and asks for
      confirmation, unless you give --yes.
-  2. Make all of them join one of them with dht join, before clients write again. That merges their data.
+  3. Make all of them join one of them with dht join, before you start the clients. That merges their data.
      If two nodes have the same key, the last write wins.
 
 This is lost:
   - keys of partitions of which no recovered node had a complete replica
   - writes that only lost nodes had, and writes with an unknown outcome
   - deletes that a recovered replica has missed: these keys come back, also if another node has the delete
+  - parts of transactions that were under way: the node's log names each key whose write it gives up
 
 The more up-to-date node has the higher Raft term, or the same term and the higher index. If a node
 of the old cluster comes back later, it serves nothing, and says that the cluster was recovered. Recover it in
@@ -121,6 +123,10 @@ func printRecovery(w io.Writer, r *status.Recovery) {
 	if len(r.Missing) > 0 {
 		fmt.Fprintf(w, "not kept, so they come from other nodes or are lost: %s: %s\n",
 			english.Count(len(r.Missing), "partition", "partitions"), listPartitions(r.Missing))
+	}
+	if r.AbortedWrites > 0 {
+		fmt.Fprintf(w, "given up, so transactions may be left half done: %s; the node's log will name the keys\n",
+			english.Count(r.AbortedWrites, "write whose commit is unknown here", "writes whose commit is unknown here"))
 	}
 	fmt.Fprintf(w, "This node leaves the cluster %s for good. What may be lost: dht raft recover --help\n", r.Cluster)
 }

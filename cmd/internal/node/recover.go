@@ -43,11 +43,15 @@ type Recovery struct {
 	Missing []partition.ID `json:"missing"`
 	// Stale are the partitions whose replica is kept but was out of sync, so it may lack writes and deletes.
 	Stale []partition.ID `json:"stale"`
+	// AbortedWrites counts the writes of transactions that this node gives up, because it does not have their decision.
+	// The log names their keys, which the client may not be allowed to read.
+	AbortedWrites int `json:"aborted_writes,omitempty"`
 
 	settings partition.Settings // the latest that are known
 	kept     map[partition.ID]partition.Origin
 	stamp    partition.Stamp // the highest known timestamp
-	removed  bool            // the cluster had removed this node, and continues without it if the others return
+	inDoubt  inDoubt
+	removed  bool // the cluster had removed this node, and continues without it if the others return
 }
 
 // Recovery returns what Recover would keep.
@@ -82,6 +86,8 @@ func planRecovery(store *storage.Store, mbr *member.Member) (*Recovery, error) {
 		removed: !m.HasPeer(mbr.Record.Node) || string(removedID) == mbr.Record.Node.String(),
 	}
 	r.classify(m, mbr.Record.Node, replicas)
+	r.inDoubt = findInDoubt(store, replicas)
+	r.AbortedWrites = len(r.inDoubt.keys)
 	if r.settings, err = latestSettings(store, mbr.Record, m); err != nil {
 		return nil, err
 	}
@@ -169,6 +175,7 @@ func (n *Node) recoverReplicas(old *member.Member) (state, error) {
 	if err != nil {
 		return state{}, fmt.Errorf("recover the node: %w", err)
 	}
+	r.inDoubt.log(n.log)
 	s := n.state.get().standalone(n.clock, r.settings, r.stamp, r.Version)
 	if !r.removed {
 		s.Recovered = append(slices.Clone(s.Recovered), r.Cluster)
@@ -235,6 +242,7 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	if err != nil {
 		return 0, err
 	}
+	findInDoubt(store, replicas).log(log)
 	stamp := highestStamp(0, replicas)
 	moves := keptOrigins(old.Cluster, nil, stamp, replicas, func(*storage.Replica) bool { return true })
 	s = s.standalone(c, settings, stamp, 0)

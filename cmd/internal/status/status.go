@@ -111,6 +111,8 @@ type Recovery struct {
 	Partitions int                 `json:"partitions"`
 	Missing    []partition.ID      `json:"missing"`
 	Stale      []partition.ID      `json:"stale"`
+
+	AbortedWrites int `json:"aborted_writes"`
 }
 
 // LeaveStalled starts the reason why a node is not ready while its leave waits for space.

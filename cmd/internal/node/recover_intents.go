@@ -1,0 +1,87 @@
+package node
+
+import (
+	"bytes"
+	"errors"
+	"log/slog"
+	"math"
+	"slices"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+	"pipelinedht/partition/txn"
+)
+
+// inDoubt are the writes of transactions whose decision a recovered node does not have.
+//
+// The node settles its intents alone, and aborts each one for which it has no receipt. But another survivor may have the
+// receipt, and keep its own part of the transaction. That can happen even if this node has an in-sync replica of the
+// deciding partition, because the receipt may not have reached all replicas.
+type inDoubt struct {
+	keys []string // ascending
+	err  error    // why there may be more; a damaged replica must not prevent the recovery
+}
+
+// findInDoubt reads the intents of the complete replicas, which are those that a recovery keeps.
+func findInDoubt(store *storage.Store, replicas []storage.Replica) (d inDoubt) {
+	slots := make(map[partition.ID]storage.Slot)
+	for _, r := range replicas {
+		if r.Position.Missing == nil {
+			slots[r.Partition] = r.Slot
+		}
+	}
+	for _, slot := range slots {
+		var locked [][]byte
+		err := store.Hidden(slot, []byte(txn.IntentPrefix), []byte(txn.ReceiptPrefix), func(intentKey []byte, _ partition.Record) bool {
+			key, _ := txn.LockedKey(intentKey)
+			locked = append(locked, bytes.Clone(key))
+			return true
+		})
+		d.err = errors.Join(d.err, err)
+		for _, key := range locked {
+			isKnown, err := isOutcomeKnown(store, slots, slot, key)
+			if !isKnown {
+				d.keys = append(d.keys, string(key))
+			}
+			d.err = errors.Join(d.err, err)
+		}
+	}
+	slices.Sort(d.keys)
+	return d
+}
+
+// isOutcomeKnown reports whether the replicas in slots tell what becomes of a locked key: its intent writes nothing, or
+// they have the receipt of its request.
+func isOutcomeKnown(store *storage.Store, slots map[partition.ID]storage.Slot, slot storage.Slot, key []byte) (bool, error) {
+	rec, found, closer, err := store.Get(slot, txn.IntentKey(key), math.MaxInt)
+	defer closer.Close()
+	if err != nil {
+		return false, err
+	}
+	if !found { // the node still runs while it shows its plan
+		return true, nil
+	}
+	intent, err := txn.IntentOf(rec.Value)
+	if err != nil {
+		return false, err
+	}
+	if intent.Write.Kind == 0 {
+		return true, nil
+	}
+	home, hasHome := slots[intent.Attempt.Home]
+	if !hasHome {
+		return false, nil
+	}
+	_, found, closer, err = store.Get(home, intent.Attempt.Receipt.ReceiptKey(), 0)
+	return found, errors.Join(err, closer.Close())
+}
+
+// log names each key in a line of its own, so that the operator can repair them all.
+func (d inDoubt) log(log *slog.Logger) {
+	for _, key := range d.keys {
+		log.Warn("the recovery gives up a transaction's write of this key: its other keys may have been written", "key", key)
+	}
+	if d.err != nil {
+		log.Warn("the recovery may give up further writes of transactions, whose locks it cannot read", "error", d.err)
+	}
+}
