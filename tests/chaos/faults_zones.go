@@ -28,6 +28,7 @@ var zoneFaults = []fault{
 	}},
 	{"kill a zone", canLoseZone, func(s *scene) { s.killForAWhile(s.randomZone()...) }},
 	{"kill a zone, whose disks are lost", func(c *cluster) bool { return c.durable && canLoseZone(c) }, (*scene).wipeZone},
+	{"five replicas, and a zone dies", func(c *cluster) bool { return c.zonesConfigured && canLoseZone(c) }, (*scene).killZoneOfFiveReplicas},
 	{"freeze a zone", canLoseZone, func(s *scene) { s.freeze(s.randomZone()...) }},
 	{"cut a zone off", canCutZone, func(s *scene) {
 		s.isolate(s.randomZone()...)
@@ -73,6 +74,20 @@ func (s *scene) wipeZone() {
 	s.sleep(0, 4*time.Second)
 	s.must(s.restart(s.rng, victims...))
 	s.must(s.awaitSettled()) // the next fault could destroy the remaining replicas
+}
+
+// killZoneOfFiveReplicas kills a zone while it has up to two replicas of each partition. The other three take writes.
+func (s *scene) killZoneOfFiveReplicas() {
+	s.must(s.awaitSettled())
+	s.setReplicas(5)
+	s.awaitReplicas(5)
+	victims := s.randomZone()
+	s.kill(victims...)
+	s.awaitWrites(s.healthy()...)
+	s.must(s.restart(s.rng, victims...))
+	s.awaitReplicas(5)
+	s.setReplicas(replicas)
+	s.awaitReplicas(replicas)
 }
 
 // checkZoneSpread returns an error if the loss of one zone would cost a partition more replicas than necessary, or
