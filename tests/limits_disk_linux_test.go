@@ -106,9 +106,12 @@ func TestLongDiskBelowReserveMakesNodeReadOnly(t *testing.T) {
 		}
 		return err
 	})
-	if err := full.CheckReady(); err == nil {
-		t.Error("peer1 says that it is ready")
-	}
+	harness.Await(t, 30*time.Second, "peer1 leaves its clients to the nodes with space", func() error {
+		if full.CheckReady() == nil {
+			return errors.New("it is ready")
+		}
+		return nil
+	})
 	w.awaitAcknowledged(t, 200)
 	must(t, os.Remove(d.filler()))
 	w.awaitAcknowledged(t, 200)

@@ -145,8 +145,8 @@ func TestMemoryLimitRejectsWritesBeforeOOM(t *testing.T) {
 	if stored < limit/4 || stored == limit {
 		t.Errorf("%d MiB were taken of a limit of %d, want about half", stored, limit)
 	}
-	if err := n.CheckReady(); err == nil || !strings.Contains(err.Error(), "memory") {
-		t.Errorf("ready: %v, want no, for want of memory", err)
+	if err := n.CheckReady(); err != nil {
+		t.Errorf("no other node is better off, but the full one is not ready: %v", err)
 	}
 	if got, _, err := n.Get("0"); err != nil || got != value {
 		t.Errorf("a value that is there: %d bytes, %v", len(got), err)

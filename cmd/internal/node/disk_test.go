@@ -52,9 +52,7 @@ func TestDiskFullDropsOutOfSyncAndReturns(t *testing.T) {
 			}
 			return nil
 		})
-		if err := c.node("a").Ready(); err == nil {
-			t.Error("the full node says that it is ready")
-		}
+		c.awaitNotReady("a", "no new values")
 		write("without it")
 		for i := range 48 {
 			if got := c.get("a", fmt.Sprint("key", i)); got != "without it" {
@@ -87,13 +85,7 @@ func TestDiskFullStandaloneRefusesWritesAtOnce(t *testing.T) {
 		c.put("a", "k", "v")
 		c.put("a", "large", strings.Repeat("v", 64<<10))
 		full.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 20, TotalBytes: 100 << 30})
-		c.eventually(time.Second, "read-only", func() error {
-			if c.node("a").Ready() == nil {
-				return errors.New("ready")
-			}
-			return nil
-		})
-		time.Sleep(time.Second)
+		time.Sleep(2 * time.Second)
 		began := time.Now()
 		_, _, err := c.node("a").table.Write(context.Background(), partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("w")})
 		if !errors.Is(err, partition.ErrNoSpace) || time.Since(began) > time.Second {

@@ -39,8 +39,14 @@ type NodeReport struct {
 	Usage       *kv.Usage             `json:"usage,omitempty"` // only between nodes; clients get the sum
 	Transfers   []host.TransferStatus `json:"transfers"`       // running transfers to other nodes
 
+	// StuckLocks is sent only between nodes, because it names a key. Clients get a reason in the status.
+	StuckLocks *stuckLocks `json:"stuck_locks,omitempty"`
+
 	seenSlow map[partition.NodeID]health.Reason // host.Host.DegradedNodes
 }
+
+// isFull reports whether the node refuses new values. r may be nil.
+func (r *NodeReport) isFull() bool { return r != nil && r.Disk != nil && r.Disk.ReadOnly }
 
 // Kinds of NodeReport.Storage.
 const (
@@ -92,6 +98,7 @@ func (n *Node) report() *NodeReport {
 		replicas := h.Status()
 		r.Damaged, r.Transfers, r.seenSlow = replicas.Damaged, replicas.Transfers, h.DegradedNodes()
 		r.Slow = r.seenSlow[n.membership().Record.Node].SlowComponent()
+		r.StuckLocks = stuckLocksOf(replicas)
 	}
 	return r
 }

@@ -35,7 +35,7 @@ var (
 
 // Ready is the check behind /readyz. It returns nil if this node serves, has its quorum and disk space, has caught up
 // since its start, and is neither stopping nor leaving. Otherwise it returns the reason. A node that has left its
-// cluster is not ready either: see departed.
+// cluster is not ready either: see departed. A full node is ready if no other is better off: see readyPeers.
 func (n *Node) Ready() error {
 	if err := n.Serving(); err != nil {
 		return err
@@ -54,11 +54,13 @@ func (n *Node) Ready() error {
 	case n.departed.appliesTo(n.membership().Record.Cluster):
 		return ErrLeft
 	}
-	if err := n.disk.Err(); err != nil { // a node that is full does not catch up
-		return err
-	}
-	if !n.membership().IsCaughtUp() {
+	mbr := n.membership()
+	caughtUp, errFull := mbr.IsCaughtUp(), n.disk.Err()
+	switch {
+	case errFull == nil && !caughtUp:
 		return errCatchingUp
+	case errFull != nil && n.space.readyPeers.Load().areBetterOff(caughtUp): // a node that is full does not catch up
+		return errFull
 	}
 	return nil
 }

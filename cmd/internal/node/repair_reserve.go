@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"math"
-	"slices"
 	"sync/atomic"
 
 	"pipelinedht/cmd/internal/limits"
@@ -47,6 +46,8 @@ type spaceManager struct {
 	repairReserve atomic.Int64            // as of the last updateRepairReserve
 	refused       atomic.Bool             // a chunk of a new replica did not fit, and the limit has yet to follow
 	refusedUrgent atomic.Bool             // the same for an urgent replica
+
+	readyPeers atomic.Pointer[readyPeers] // nil unless the node is full, and has asked the others
 }
 
 // maxRepairReserve is half of the disk, or of the memory for records.
@@ -116,9 +117,7 @@ func (sm *spaceManager) admits(self partition.NodeID) func(*partition.Map, parti
 // other node. The others send nothing to a full node, not even deletes, so it would stay full forever.
 func hasMissedDeletes(ctx context.Context, mbr *member.Member, stored uint64) bool {
 	m := mbr.Raft.Map()
-	if m == nil || !slices.ContainsFunc(m.Table, func(row partition.Row) bool {
-		return slices.Contains(row.Target, mbr.Record.Node) && !slices.Contains(row.InSync, mbr.Record.Node)
-	}) {
+	if m == nil || !isBehind(m, mbr.Record.Node) {
 		return false
 	}
 	largest := uint64(0)

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"math"
+	"sync"
 	"time"
 
 	"pipelinedht/cmd/internal/clock"
@@ -139,8 +140,12 @@ func (l *replicaLimiter) shouldDiscard(o occupancy, now time.Time) bool {
 }
 
 // watch keeps the repair reserve up to date until ctx is done. While mbr is the current membership, it does the same
-// for the replica limit and the backlog.
+// for the replica limit, the backlog and the ready peers.
 func (sm *spaceManager) watch(ctx context.Context, mbr *member.Member, current func() *member.Member) {
+	var polling sync.WaitGroup // apart from the loop below, because a peer that hangs delays each poll
+	defer polling.Wait()
+	polling.Go(func() { sm.watchReadyPeers(ctx, mbr, current) })
+
 	var l replicaLimiter
 	var meter backlogMeter
 	for sm.updateRepairReserve(); clock.SleepWithJitter(ctx, spaceInterval) == nil; sm.updateRepairReserve() {

@@ -38,6 +38,8 @@ type Status struct {
 	Events      []fsm.Event         `json:"events,omitempty"` // of membership, the newest last
 	Nodes       []NodeStatus        `json:"nodes"`            // by name
 	Latencies   []float64           `json:"latencies"`        // the bounds of kv.Load.Buckets, in seconds
+
+	locks stuckLocks // of all nodes
 }
 
 // NodeStatus combines what the map has on one node with the node's own report.
@@ -77,7 +79,7 @@ const (
 
 // Status returns the *Status for /dht/status. It takes up to joinrpc.InfoTimeout if a node hangs.
 func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
-	s := n.clusterStatus(ctx)
+	s := n.clusterStatus(ctx, mayRead)
 	for i := range s.Nodes {
 		if r := s.Nodes[i].NodeReport; r != nil && r.Usage != nil {
 			s.Usage.Add(r.Usage)
@@ -89,7 +91,7 @@ func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 }
 
 // clusterStatus collects the reports of all nodes, and evaluates the cluster's health.
-func (n *Node) clusterStatus(ctx context.Context) *Status {
+func (n *Node) clusterStatus(ctx context.Context, mayRead func(key string) bool) *Status {
 	mbr, own := n.membership(), n.report()
 	s := &Status{Cluster: mbr.Record.Cluster, AnsweredBy: n.cfg.Name, Health: Failing, Reasons: []string{}, Lacking: map[int]int{},
 		Latencies: kv.LatencyBuckets}
@@ -98,6 +100,7 @@ func (n *Node) clusterStatus(ctx context.Context) *Status {
 	if m == nil || mbr.HasEnded() || !m.HasPeer(mbr.Record.Node) {
 		s.Summary, s.Reasons = noKeysSummary+" through "+n.cfg.Name, append(s.Reasons, n.cfg.Name+": "+own.NotReady)
 		s.Nodes = []NodeStatus{{Name: n.cfg.Name, ID: mbr.Record.Node, Address: n.port.address, State: NodeAlone, Weight: n.cfg.Weight, Answers: true, NodeReport: own}}
+		s.takeStuckLocks(mayRead)
 		return s
 	}
 	s.Name, s.Version, s.Level = m.Settings.Name, m.Version, m.Level
@@ -122,6 +125,7 @@ func (n *Node) clusterStatus(ctx context.Context) *Status {
 		}
 	}
 	s.Keys, s.NoRoomBytes = estimateKeys(s.Nodes, s.Partitions), s.missingBytes(view, spaces)
+	s.takeStuckLocks(mayRead)
 	s.evaluate(m, mbr.Quorum.Problem(), mbr.Quorum.Err() != nil, n.cfg.ReplaceAfter)
 	if n.departed.appliesTo(mbr.Record.Cluster) {
 		s.Summary = "only the keys that " + n.cfg.Name + " has kept can be read and written"

@@ -57,6 +57,7 @@ func (s *Status) evaluate(m *partition.Map, problem string, noLeader bool, repla
 			s.addReason("%s %s", s.Nodes[i].Name, slowExplanations[slow])
 		}
 	}
+	s.reportStuckLocks()
 	s.evaluateSpace()
 	if s.Health == Degraded && len(s.Reasons) == 0 {
 		s.addReason("the nodes are rebuilding the missing replicas")
@@ -252,9 +253,11 @@ func (s *Status) evaluateKeys(m *partition.Map, noLeader bool) {
 			s.Health = Degraded
 		}
 	case unwritable > 0:
-		s.Summary = "all keys can be read, but " + s.partitionsPhrase(unwritable, "takes", "take") + " no writes until another replica is in sync"
+		s.Summary = s.readsPhrase() + s.partitionsPhrase(unwritable, "takes", "take") + " no writes until another replica is in sync"
 	case full > 0:
-		s.Summary = "all keys can be read, but " + s.partitionsPhrase(full, "takes", "take") + " no new values, because there is no space"
+		s.Summary = s.readsPhrase() + s.partitionsPhrase(full, "takes", "take") + " no new values, because there is no space"
+	case s.locks.Keys > 0:
+		s.Summary = s.locksSummary()
 	default:
 		s.Health, s.Summary = Healthy, "all keys can be read and written"
 		if underReplicated > 0 {
@@ -272,7 +275,7 @@ func (s *Status) evaluateKeys(m *partition.Map, noLeader bool) {
 func (s *Status) countFull(m *partition.Map) int {
 	var full []partition.NodeID
 	for _, n := range s.Nodes {
-		if n.NodeReport != nil && n.Disk != nil && n.Disk.ReadOnly {
+		if n.isFull() {
 			full = append(full, n.ID)
 		}
 	}
@@ -331,9 +334,20 @@ func (s *Status) evaluateNode(node *NodeStatus, m *partition.Map, problem string
 	case node.Damaged > 0:
 		s.addReason("%s has %s on its disk: its log names the file", node.Name, english.Count(node.Damaged, "damaged replica", "damaged replicas"))
 	}
+	if node.isFull() && node.NotReady == "" {
+		s.addReason("%s is full, and stays ready because no other node is better off; %s", node.Name, fullRemedy(node.Storage))
+	}
 	for _, file := range node.Unusable {
 		s.addReason("%s cannot use %v: its log says why", node.Name, file)
 	}
+}
+
+// fullRemedy says what to do about a full node with that NodeReport.Storage.
+func fullRemedy(storage string) string {
+	if storage == inMemory {
+		return "delete keys, add a node, or start it with a higher memory limit"
+	}
+	return "delete keys, add a node, or free space on its disk"
 }
 
 // slowExplanations says for each NodeReport.Slow what it means, and what to do.

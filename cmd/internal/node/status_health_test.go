@@ -88,7 +88,8 @@ func TestHealthSummaryAndReasons(t *testing.T) {
 			s.Lacking[1] = 1
 		}), Failing, "all keys can be read, but 1 of 1,200 partitions takes no writes until another replica is in sync"},
 		{"a full disk", healthOf(three, "", func(_ *partition.Map, s *Status) { s.Nodes[1].Disk = &limits.Space{ReadOnly: true} }), Failing,
-			"all keys can be read, but 400 of 1,200 partitions take no new values, because there is no space"},
+			"all keys can be read, but 400 of 1,200 partitions take no new values, because there is no space\n" +
+				"b is full, and stays ready because no other node is better off; delete keys, add a node, or free space on its disk"},
 		{"replicas are on their way", healthOf(three, "", func(_ *partition.Map, s *Status) { s.Lacking[1] = 1 }), Degraded,
 			"all keys can be read and written, but 1 of 1,200 partitions has too few replicas\nthe nodes are rebuilding the missing replicas"},
 		{"the only replicas are gone", healthOf(three, "only c has them", func(m *partition.Map, s *Status) {
