@@ -33,7 +33,7 @@ type standaloneCluster struct{}
 func (standaloneCluster) Map() *partition.Map {
 	only := []partition.NodeID{1}
 	return &partition.Map{
-		Version: 1, Settings: partition.Settings{Partitions: 1, Replicas: 1},
+		Version: 1, Level: partition.NewestLevel, Settings: partition.Settings{Partitions: 1, Replicas: 1},
 		Peers: []partition.Peer{{ID: 1, Name: "peer1", Incarnation: 1, UpAt: 1}},
 		Table: []partition.Row{{Epoch: 1, Term: 1, Primary: 1, InSync: only, Target: only, MinInSync: 1}},
 	}

@@ -279,17 +279,15 @@ func TestLongPollsHarmNobody(t *testing.T) {
 
 func TestPacedBatchesHarmNobody(t *testing.T) {
 	runSim(t, func(c *cluster) {
-		w := c.startSmall(func(cfg *Config) { cfg.BackgroundRate = 8 << 10 })
+		w := c.startSmall(func(cfg *Config) { cfg.BackgroundRate = 1 << 10 })
 		restore := func(i int) int {
 			var lines []string
-			for j := range 256 {
+			for j := range 240 { // 16 slots
 				lines = append(lines, fmt.Sprintf(`{"key":"restored/%d/%d","value":"v"}`, i, j))
 			}
 			return w.request("POST", "/db", []byte(strings.Join(lines, "\n")), "Content-Type", "application/x-ndjson", "Priority", "u=7")(i)
 		}
-		for i := range 4 { // these put the pacer into debt
-			w.add(1, func(int) int { return restore(100 + i) })
-		}
+		restore(100) // this puts the pacer into debt
 		w.add(32, restore)
 		w.expectNoHarm("b", "c")
 		w.running.Wait()
