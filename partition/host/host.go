@@ -149,7 +149,7 @@ func (h *Host) initWorkers() {
 		oldestIntents: h.Router.OldestIntents, betweenCommits: h.committer.betweenCommits,
 	}
 	h.rescuer = &rescuer{
-		replicas: h.replicas, ttlNow: h.ttlClock.now, write: h.Router.Write, jobDone: h.core.jobDone,
+		replicas: h.replicas, ttlNow: h.ttlClock.now, write: h.Router.Write, session: h.Router.NewSession, jobDone: h.core.jobDone,
 		logger: cfg.Logger, jobs: newQueue[replica.Job](),
 	}
 }
