@@ -42,6 +42,7 @@ dht leave --cancel peer3`,
 			if c, err = clientForNode(ctx, c, args[0], *cancel); err != nil {
 				return err
 			}
+			defer c.Close()
 		}
 		if *cancel {
 			return p.cancelLeave(ctx, c)
@@ -117,13 +118,13 @@ func clientForNode(ctx context.Context, c *client.Client, name string, cancel bo
 		return nil, fmt.Errorf("no node is called %q: dht peers lists their names%s", name, remark)
 	}
 	peer := &ring.Peers[i]
-	other := c.At(peer.Address)
+	other := c.Direct(peer.Address)
 	switch {
 	case peer.Away():
 		return nil, fmt.Errorf("%s is down. Restart it, or remove it for good: dht forget %s", name, shell.Operand(name))
 	case other == nil:
-		return nil, fmt.Errorf("without TLS, others could read your token on the way to %s. If the network is safe: %s --addr %s",
-			name, command, shell.Quote(peer.Address))
+		return nil, fmt.Errorf("without TLS, others could read your token on the way to %s. Run this on its machine or in its pod. "+
+			"If the network is safe: %s --addr %s", name, command, shell.Quote(peer.Address))
 	}
 	return other, nil
 }

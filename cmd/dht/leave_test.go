@@ -1,12 +1,19 @@
 package main
 
 import (
+	"crypto/tls"
+	"fmt"
+	"io"
+	"log"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"pipelinedht/cmd/internal/status"
+	"pipelinedht/tests/harness"
 )
 
 func TestLeaveReportsStallOnce(t *testing.T) {
@@ -41,4 +48,33 @@ func TestLeaveCancelNamesNode(t *testing.T) {
 	defer leaver.Close()
 	got := runCLI(t, "", nil, "leave", "--cancel", "--addr", leaver.Listener.Addr().String())
 	got.expect(t, "a cancel", exitOK, "the leave is cancelled: peer3 stays, and its replicas move back in the background\n")
+}
+
+// A pod's certificate names its Service, and the cluster knows the pod by its IP address.
+func TestLeaveByNameAcceptsCertificateForTheCluster(t *testing.T) {
+	ca := harness.NewCA(t)
+	t.Setenv("DHT_CA", ca.File("ca.crt"))
+	ca.Issue("node", time.Hour) // only for localhost
+	serve := func(handler http.HandlerFunc) (address string) {
+		server := httptest.NewUnstartedServer(handler)
+		server.Config.ErrorLog = log.New(io.Discard, "", 0)
+		server.TLS = &tls.Config{Certificates: ca.TLS("node").Certificates}
+		server.StartTLS()
+		t.Cleanup(server.Close)
+		return server.Listener.Addr().String()
+	}
+	var hasLeft atomic.Bool
+	pod := serve(func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/dht/leave" {
+			hasLeft.Store(true)
+		}
+	})
+	service := serve(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprintf(w, `{"peers":[{"name":"dht-3","address":%q}]}`, pod)
+	})
+	got := runCLI(t, "", nil, "leave", "dht-3", "--addr", strings.Replace(service, "127.0.0.1", "localhost", 1))
+	if got.status != exitOK || !hasLeft.Load() {
+		t.Errorf("got %+v, and the pod has left: %v", got, hasLeft.Load())
+	}
 }

@@ -1,0 +1,85 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"net"
+	"net/http"
+	"slices"
+)
+
+// Direct is like At, for a request that no other node can serve, such as Leave. It also reaches a node that has no
+// certificate for its own address, as is usual for a pod:
+//
+//   - With TLS, the node may have a certificate for the first address passed to New instead.
+//   - Without TLS, a Client for localhost reaches a node at any address of this machine.
+//
+// Close the result after use.
+func (c *Client) Direct(address string) *Client {
+	ownAddresses, _ := net.InterfaceAddrs() // without them, no node counts as local
+	return c.direct(address, ownAddresses)
+}
+
+func (c *Client) direct(address string, ownAddresses []net.Addr) *Client {
+	source := loopbackSource(address, ownAddresses)
+	if c.scheme == "http" && isLoopback(c.seeds[0]) && source != nil {
+		local := *c
+		local.seeds = []string{address}
+		// A node that requires TLS serves plain HTTP only to a client at a loopback address.
+		dialer := net.Dialer{LocalAddr: source}
+		return local.At(address).withTransport(func(t *http.Transport) { t.DialContext = dialer.DialContext })
+	}
+	other := c.At(address)
+	if other == nil || other.scheme != "https" {
+		return other
+	}
+	clusterName, _, _ := net.SplitHostPort(c.seeds[0])
+	dial := dialTLSWithFallback(other.TLS(), clusterName)
+	return other.withTransport(func(t *http.Transport) { t.DialTLSContext = dial })
+}
+
+// withTransport returns a copy of the Client with connections of its own, whose settings change has adjusted.
+func (c *Client) withTransport(change func(*http.Transport)) *Client {
+	transport := c.http.Transport.(*http.Transport).Clone()
+	change(transport)
+	httpClient := *c.http
+	httpClient.Transport = transport
+	other := *c
+	other.http = &httpClient
+	return &other
+}
+
+// loopbackSource returns the loopback address from which to connect to address, or nil if that is not among
+// ownAddresses.
+func loopbackSource(address string, ownAddresses []net.Addr) *net.TCPAddr {
+	host, _, _ := net.SplitHostPort(address)
+	ip := net.ParseIP(host)
+	isOwn := slices.ContainsFunc(ownAddresses, func(own net.Addr) bool {
+		network, ok := own.(*net.IPNet)
+		return ok && network.IP.Equal(ip)
+	})
+	switch {
+	case !isOwn:
+		return nil
+	case ip.To4() == nil:
+		return &net.TCPAddr{IP: net.IPv6loopback}
+	}
+	return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}
+}
+
+// dialTLSWithFallback returns a dial function that accepts a certificate for the address, or else for name. The name
+// must be one that the user has given: whoever has a certificate for it is trusted with the token anyway.
+func dialTLSWithFallback(cfg *tls.Config, name string) func(ctx context.Context, network, address string) (net.Conn, error) {
+	byAddress := &tls.Dialer{Config: cfg}
+	byName := &tls.Dialer{Config: cfg.Clone()}
+	byName.Config.ServerName = name
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := byAddress.DialContext(ctx, network, address)
+		if errors.As(err, new(x509.HostnameError)) {
+			return byName.DialContext(ctx, network, address)
+		}
+		return conn, err
+	}
+}
