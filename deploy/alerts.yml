@@ -25,6 +25,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Some keys are unavailable: {{ $value }} partitions wait for nodes that are down. Start these nodes."
+      - alert: DHTWritesRefused
+        expr: max by (job) (dht_partitions_unwritable and dht_ready == 1) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Some keys cannot be written: {{ $value }} partitions have too few in-sync replicas. Start the nodes that are down."
       - alert: DHTRequestsFail
         # In a quiet hour one failed request is a large share of all requests. So more than five must fail.
         expr: |

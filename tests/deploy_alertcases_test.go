@@ -102,5 +102,9 @@ func diskAndFileCases(t *testing.T) []alertCase {
 		single("DHTCertificateEnds", `dht_certificate_days_left{for="clients"}`, "14x60 13x540"),
 		single("DHTFileUnusable", `dht_file_unusable{file="tokens"}`, "0x60 1x540"),
 		single("DHTKeysUnavailable", "dht_partitions_unserved", "0x60 7x540"),
+		single("DHTWritesRefused", "dht_partitions_unwritable", "0x60 7x540"),
+		{"writes pause during a repair", 2, func(h metricHistory) {
+			h.set(t, "peer3", map[string]string{"dht_partitions_unwritable": "0x60 7 0x539"})
+		}, nil},
 	}
 }
