@@ -9,6 +9,8 @@ USER 65532:65532
 WORKDIR /data
 VOLUME /data
 ENV DHT_DATA_DIR=/data
+# The image has no /tmp, and backups and restores need temporary files.
+ENV TMPDIR=/data
 EXPOSE 9876
 # The health check asks localhost at the port in DHT_PORT, or else at 9876. So set another port with DHT_PORT,
 # not with --port. A node may need more than 10 s for a graceful shutdown. By default Docker kills it

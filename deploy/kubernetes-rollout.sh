@@ -14,6 +14,20 @@ namespace=$(kubectl "$@" get statefulset "$name" -o 'jsonpath={.metadata.namespa
 deadline=$(($(date +%s) + timeout))
 reported=
 
+# replace_next stops the pod $next, unless another has taken its name meanwhile. Its arguments are kubectl's flags.
+replace_next() {
+	path=/api/v1/namespaces/$namespace/pods/$next
+	options=$(printf '{"preconditions":{"uid":"%s"}}' "$next_uid")
+	if [ "$replicas" -eq 1 ] && [ -n "$unready" ]; then
+		# The PodDisruptionBudget allows no eviction while no pod is ready, though there is nothing left to protect.
+		echo "$options" | kubectl "$@" delete --raw "$path" -f -
+	else
+		# Unlike a delete, an eviction obeys the PodDisruptionBudget. So a drain cannot take another pod meanwhile.
+		printf '{"apiVersion":"policy/v1","kind":"Eviction","metadata":{"name":"%s"},"deleteOptions":%s}' "$next" "$options" |
+			kubectl "$@" create --raw "$path/eviction" -f -
+	fi
+}
+
 while :; do
 	state=$(kubectl "$@" get statefulset "$name" \
 		-o 'jsonpath={.metadata.generation} {.status.observedGeneration} {.spec.replicas} {.status.updateRevision}')
@@ -48,9 +62,7 @@ while :; do
 	elif [ -z "$next" ]; then
 		echo 'all pods are up to date and ready'
 		exit 0
-	# Unlike a delete, an eviction obeys the PodDisruptionBudget. So a drain cannot take another pod meanwhile.
-	elif waiting=$(printf '{"apiVersion":"policy/v1","kind":"Eviction","metadata":{"name":"%s"},"deleteOptions":{"preconditions":{"uid":"%s"}}}' "$next" "$next_uid" |
-		kubectl "$@" create --raw "/api/v1/namespaces/$namespace/pods/$next/eviction" -f - 2>&1 >/dev/null); then
+	elif waiting=$(replace_next "$@" 2>&1 >/dev/null); then
 		echo "replacing $next"
 		deadline=$(($(date +%s) + timeout))
 		continue

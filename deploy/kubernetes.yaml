@@ -1,7 +1,8 @@
 # Three nodes for Kubernetes. First create the cluster secret and the tokens file:
 #
 #   openssl rand -hex 16 > secret
-#   dht token admin > tokens
+#   dht token admin > tokens 2> admin
+#   kubectl create secret generic dht-tokens --from-file=admin
 #   kubectl create secret generic dht --from-file=secret --from-file=tokens
 #   kubectl apply -f deploy/kubernetes.yaml
 #
@@ -120,8 +121,13 @@ spec:
             # A new cluster needs all of these pods, so one that has lost its volume cannot found a second cluster.
             - {name: DHT_BOOTSTRAP_EXPECT, value: "dht-0,dht-1,dht-2"}
             # Nodes with different labels refuse each other, so copies of the volumes in another namespace stay apart.
-            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            - {name: DHT_CLUSTER_LABEL, value: "$(POD_NAMESPACE).dht"}
+            - {name: LABEL_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: DHT_CLUSTER_LABEL, value: "$(LABEL_NAMESPACE).dht"}
+            # The token for "kubectl exec POD -- dht status": the image has no shell that could pass one. Whoever may
+            # run commands in the pod has the node's own credentials anyway.
+            - {name: DHT_TOKEN, valueFrom: {secretKeyRef: {name: dht-tokens, key: admin, optional: true}}}
+            # Backups and restores need temporary files, and only the volume is writable. An emptyDir would block drains.
+            - {name: TMPDIR, value: /data}
           ports: [{name: http, containerPort: 9876}]
           startupProbe: # reading a large store takes a while
             httpGet: {path: /healthz, port: http}

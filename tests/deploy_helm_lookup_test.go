@@ -18,7 +18,7 @@ var kubernetesDiscovery = map[string]string{
 	"/apis": `{"kind": "APIGroupList", "groups": [
 		{"name": "apps", "versions": [{"groupVersion": "apps/v1", "version": "v1"}]},
 		{"name": "policy", "versions": [{"groupVersion": "policy/v1", "version": "v1"}]}]}`,
-	"/api/v1":         apiResources("v1", "Pod", "Secret", "Service"),
+	"/api/v1":         apiResources("v1", "PersistentVolumeClaim", "Pod", "Secret", "Service"),
 	"/apis/apps/v1":   apiResources("apps/v1", "StatefulSet"),
 	"/apis/policy/v1": apiResources("policy/v1", "PodDisruptionBudget"),
 }
@@ -50,21 +50,46 @@ func fakeAPIServer(t *testing.T, objects map[string]string) []string {
 	return []string{"--kubeconfig", config, "--dry-run=server", "--disable-openapi-validation", "--take-ownership"}
 }
 
-func TestHelmRefusesToRemoveMembers(t *testing.T) {
+func TestHelmRemovesOnlyPodsThatHaveLeft(t *testing.T) {
 	t.Parallel()
-	objects := map[string]string{
-		"/apis/apps/v1/namespaces/prod/statefulsets/dht": `{"apiVersion": "apps/v1", "kind": "StatefulSet", "spec": {"replicas": 5}}`,
+	pod := func(ready string, restarts int, annotations string) string {
+		return fmt.Sprintf(`{"apiVersion": "v1", "kind": "Pod", "metadata": {"annotations": {%s}}, "status": {
+			"conditions": [{"type": "Ready", "status": %q}, {"type": "Initialized", "status": "True"}],
+			"containerStatuses": [{"name": "dht", "restartCount": %d}, {"name": "sidecar", "restartCount": 9}]}}`, annotations, ready, restarts)
 	}
-	for i, ready := range []string{"True", "True", "True", "False"} { // dht-3 has left, and dht-4 is gone
-		objects[fmt.Sprint("/api/v1/namespaces/prod/pods/dht-", i)] = fmt.Sprintf(`{"apiVersion": "v1", "kind": "Pod",
-			"status": {"conditions": [{"type": "Initialized", "status": "True"}, {"type": "Ready", "status": %q}]}}`, ready)
-	}
-	flags := fakeAPIServer(t, objects)
-	renderChart(t, "dht", "replicas: 3", flags...)
-	renderChart(t, "dht", "replicas: 7", flags...)
-	const want = `run "dht leave dht-2"`
-	if _, err := templateChart(t, "dht", "replicas: 2", flags...); err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("replicas: 2: got %v, want an error with %s", err, want)
+	const mark = `"pipelinedht/left-at-restart": "2"`
+	for name, c := range map[string]struct{ pod, claimPhase, refusal string }{
+		"a member":                        {pod("True", 2, ""), "Bound", "kubectl -n prod exec dht-3 -- dht leave &&"},
+		"an interrupted leave":            {pod("False", 2, ""), "Bound", "pod dht-3 pipelinedht/left-at-restart=2"},
+		"a finished leave":                {pod("False", 2, mark), "Bound", ""},
+		"a restart after the leave":       {pod("False", 3, mark), "Bound", "left-at-restart=3"},
+		"a join after the leave":          {pod("True", 2, mark), "Bound", "would remove dht-3"},
+		"a pod that is being replaced":    {"", "Bound", "would remove dht-3"},
+		"a pod that never had its volume": {`{"apiVersion": "v1", "kind": "Pod"}`, "Pending", ""},
+		"a pod that was never created":    {"", "", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			objects := map[string]string{
+				"/apis/apps/v1/namespaces/prod/statefulsets/dht": `{"apiVersion": "apps/v1", "kind": "StatefulSet", "spec": {"replicas": 4}}`,
+				"/api/v1/namespaces/prod/pods/dht-2":             pod("True", 0, ""),
+			}
+			if c.pod != "" {
+				objects["/api/v1/namespaces/prod/pods/dht-3"] = c.pod
+			}
+			if c.claimPhase != "" {
+				objects["/api/v1/namespaces/prod/persistentvolumeclaims/data-dht-3"] = fmt.Sprintf(
+					`{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "status": {"phase": %q}}`, c.claimPhase)
+			}
+			flags := fakeAPIServer(t, objects)
+			_, err := templateChart(t, "dht", "replicas: 3", flags...)
+			if (err == nil) != (c.refusal == "") || !strings.Contains(fmt.Sprint(err), c.refusal) {
+				t.Errorf("got %v, want the refusal %q", err, c.refusal)
+			}
+			if name == "a member" {
+				renderChart(t, "dht", "replicas: 7", flags...)
+			}
+		})
 	}
 }
 

@@ -156,6 +156,52 @@ func TestHelmValuesReachTheirObjects(t *testing.T) {
 	}
 }
 
+// podEnv returns the variables of a StatefulSet's pods: their values, or where these come from.
+func (m manifest) podEnv(t *testing.T, statefulSet string) map[string]string {
+	t.Helper()
+	env := make(map[string]string)
+	for _, variable := range m.list(statefulSet, podContainer+"env") {
+		name := fmt.Sprint(fieldAt(variable, "name"))
+		if _, isDuplicate := env[name]; isDuplicate {
+			t.Errorf("%s is set twice, which a server-side apply refuses", name)
+		}
+		value := fieldAt(variable, "value")
+		if value == nil {
+			value = fieldAt(variable, "valueFrom")
+		}
+		env[name] = fmt.Sprint(value)
+	}
+	return env
+}
+
+// The manifest is the chart with its default values, so this covers it too.
+func TestHelmPodVariables(t *testing.T) {
+	t.Parallel()
+	const ownValues = `extraEnv: [{name: DHT_BOOTSTRAP_EXPECT, value: a}, {name: DHT_CLUSTER_LABEL, value: b},
+  {name: DHT_TOKEN, value: c}, {name: TMPDIR, value: d}]`
+	for values, want := range map[string]map[string]string{
+		"": {
+			"DHT_BOOTSTRAP_EXPECT": "shop-dht-0,shop-dht-1,shop-dht-2",
+			"DHT_CLUSTER_LABEL":    "$(LABEL_NAMESPACE).shop-dht",
+			"LABEL_NAMESPACE":      "map[fieldRef:map[fieldPath:metadata.namespace]]",
+			"DHT_TOKEN":            "map[secretKeyRef:map[key:admin name:shop-dht-tokens optional:true]]",
+			"TMPDIR":               "/data",
+		},
+		"replicas: 1": {"DHT_BOOTSTRAP_EXPECT": "shop-dht-0"},
+		"replicas: 7": {"DHT_BOOTSTRAP_EXPECT": "shop-dht-0,shop-dht-1,shop-dht-2"},
+		"extraArgs: [--join=dht-nodes.other:9876]":    {"DHT_CLUSTER_LABEL": ""},
+		"extraEnv: [{name: POD_NAMESPACE, value: a}]": {"DHT_CLUSTER_LABEL": "$(LABEL_NAMESPACE).shop-dht"},
+		ownValues: {"DHT_BOOTSTRAP_EXPECT": "a", "DHT_CLUSTER_LABEL": "b", "DHT_TOKEN": "c", "TMPDIR": "d"},
+	} {
+		env := renderChart(t, "shop", values).podEnv(t, "StatefulSet/shop-dht")
+		for name := range want {
+			if env[name] != want[name] {
+				t.Errorf("with %q, %s is %q, want %q", values, name, env[name], want[name])
+			}
+		}
+	}
+}
+
 // A package cannot link to files outside it.
 func TestHelmPackageHasVersionAndLinkedFiles(t *testing.T) {
 	t.Parallel()
@@ -260,7 +306,7 @@ func startChartPod(t *testing.T, objects manifest, secrets map[string]map[string
 	local := strings.NewReplacer(
 		"$(POD_NAME)", "dht-0", "[$(POD_IP)]:9876", fmt.Sprint("[127.0.0.1]:", port), "dht-nodes:9876", fmt.Sprint("127.0.0.1:", port),
 		"0.0.0.0", "localhost", "=/data", "="+t.TempDir(), "=/etc/", "="+root+"/etc/",
-		"$(POD_NAMESPACE)", "default", "dht-0,dht-1,dht-2", "dht-0", // only one pod runs here, so it is the only founder
+		"$(LABEL_NAMESPACE)", "default", "dht-0,dht-1,dht-2", "dht-0", // only one pod runs here, so it is the only founder
 	)
 	for _, mount := range objects.list(set, podContainer+"volumeMounts") {
 		for _, volume := range objects.list(set, podSpec+"volumes") {
@@ -285,7 +331,7 @@ func startChartPod(t *testing.T, objects manifest, secrets map[string]map[string
 	for _, variable := range objects.list(set, podContainer+"env") {
 		name, value := fmt.Sprint(fieldAt(variable, "name")), fieldAt(variable, "value")
 		setting, isOurs := strings.CutPrefix(name, "DHT_")
-		if !isOurs {
+		if !isOurs || name == "DHT_TOKEN" { // the token is for commands, not for the node
 			continue
 		}
 		// The program ignores a variable that it does not know.

@@ -121,21 +121,27 @@ func TestKubernetesManifestDisablesAutomaticRollout(t *testing.T) {
 }
 
 // fakeKubectl keeps each pod in a file, as "REVISION up" or "REVISION down". An evicted pod comes back at once,
-// with the revision "new" and the state in $COMES_BACK. Evictions fail if $BUDGET is "none". The StatefulSet is $NAME.
+// with the revision "new" and the state in $COMES_BACK. Evictions fail if $BUDGET is "none", or if no pod is up. The
+// StatefulSet is $NAME, and has $REPLICAS pods.
 const fakeKubectl = `
 [ "$1 $2" = "-n test" ] || exit 2
 shift 2
 case "$*" in
 "get statefulset $NAME "*namespace*) echo test ;;
-"get statefulset $NAME "*) echo 2 2 3 new ;;
+"get statefulset $NAME "*) echo 2 2 "$REPLICAS" new ;;
 "get pods -l app=$NAME "*) for pod in "$NAME"-*; do echo "$pod uid $(cut -d' ' -f1 "$pod")"; done ;;
 exec*) grep -q up "$2" ;;
 "create --raw /api/v1/namespaces/test/pods/"*/eviction*)
 	cat >/dev/null
-	[ "$BUDGET" != none ] || { echo disruption budget >&2; exit 1; }
+	[ "$BUDGET" != none ] && grep -q up "$NAME"-* || { echo disruption budget >&2; exit 1; }
 	pod=$(basename "$(dirname "$3")")
 	echo "new $COMES_BACK" >"$pod"
 	printf '%s ' "$pod" >>evicted ;;
+"delete --raw /api/v1/namespaces/test/pods/"*)
+	cat >/dev/null
+	pod=$(basename "$3")
+	echo "new $COMES_BACK" >"$pod"
+	printf 'deleted:%s ' "$pod" >>evicted ;;
 *) exit 2 ;;
 esac
 `
@@ -154,6 +160,8 @@ func TestKubernetesRolloutEvictsOnlyWhenSafe(t *testing.T) {
 		"it is rolled back":      {"new up,new up,broken down", "", "dht-2", "up to date"},
 		"the budget is used up":  {"old up,old up,old up", "BUDGET=none", "", "disruption budget"},
 		"the last one is broken": {"old up,new up,new up", "COMES_BACK=down", "dht-0", "not ready: dht-0"},
+		"the only pod is up":     {"old up", "", "dht-0", "up to date"},
+		"the only pod is broken": {"broken down", "", "deleted:dht-0", "up to date"},
 		"it has another name":    {"old up,new up,old up", "ROLLOUT_STATEFULSET=kv", "kv-2 kv-0", "up to date"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -171,7 +179,9 @@ func TestKubernetesRolloutEvictsOnlyWhenSafe(t *testing.T) {
 			}
 			rollout := exec.Command("sh", "-c", `kubectl() { sh fake "$@"; }; . "$0"`, script, "-n", "test")
 			rollout.Dir = dir
-			rollout.Env = append(append(os.Environ(), "ROLLOUT_TIMEOUT=0", "COMES_BACK=up", "NAME="+statefulSet), strings.Fields(c.env)...)
+			replicas := fmt.Sprint("REPLICAS=", 1+strings.Count(c.pods, ","))
+			rollout.Env = append(os.Environ(), "ROLLOUT_TIMEOUT=0", "COMES_BACK=up", "NAME="+statefulSet, replicas)
+			rollout.Env = append(rollout.Env, strings.Fields(c.env)...)
 			output, failure := rollout.CombinedOutput()
 			evicted, err := os.ReadFile(filepath.Join(dir, "evicted"))
 			must(t, err)

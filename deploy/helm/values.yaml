@@ -4,8 +4,8 @@
 # Nodes and volumes are named after it, so never change it.
 fullnameOverride: ""
 
-# The number of nodes. Before you lower it, run "dht leave" for the last pod. This is not the replication factor,
-# which "dht config replicas" sets.
+# The number of nodes. Before you lower it, decommission the last pod as the manual says. This is not the replication
+# factor, which "dht config replicas" sets.
 replicas: 3
 
 image:

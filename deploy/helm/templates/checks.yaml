@@ -41,16 +41,36 @@
 {{- end }}
 
 {{- /*
-A pod that is removed while it is a member counts as down, and two of three take the quorum with them. A node that has
-left is not ready. lookup finds nothing in "helm template".
+A pod that is removed while it is a member counts as down, and may have the only replica of some keys. Kubernetes knows
+only whether it is ready, and a member is unready too while it leaves, starts or fails. So the operator marks a pod
+whose leave has succeeded. A node joins again when it restarts, so the mark is the container's restart count.
+
+A pod that has never had a volume has no data, and needs no mark. lookup finds nothing in "helm template".
 */ -}}
+{{- $mark := "pipelinedht/left-at-restart" }}
+{{- $kubectl := print "kubectl -n " .Release.Namespace }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
   {{- range untilStep (int $.Values.replicas) (int .spec.replicas) 1 }}
-    {{- $pod := printf "%s-%d" $name . }}
-    {{- range dig "status" "conditions" list (lookup "v1" "Pod" $.Release.Namespace $pod) }}
-      {{- if and (eq .type "Ready") (eq .status "True") }}
-        {{- fail (printf "replicas=%d would remove %s, which is still a member: keep the number of replicas, or run \"dht leave %s\" to its end and wait until the pod is not ready" (int $.Values.replicas) $pod $pod) }}
-      {{- end }}
+    {{- $podName := printf "%s-%d" $name . }}
+    {{- $pod := lookup "v1" "Pod" $.Release.Namespace $podName }}
+    {{- $claim := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (print "data-" $podName) }}
+    {{- $hasVolume := ne (dig "status" "phase" "Pending" $claim) "Pending" }}
+    {{- $isReady := false }}
+    {{- range dig "status" "conditions" list $pod }}
+      {{- if eq .type "Ready" }}{{ $isReady = eq .status "True" }}{{ end }}
+    {{- end }}
+    {{- $restarts := "0" }}
+    {{- range dig "status" "containerStatuses" list $pod }}
+      {{- if eq .name "dht" }}{{ $restarts = toString (int .restartCount) }}{{ end }}
+    {{- end }}
+    {{- $isMarked := eq (dig "metadata" "annotations" $mark "" $pod) $restarts }}
+    {{- if or $isReady (and $hasVolume (not $isMarked)) }}
+      {{- $steps := list
+        (printf "%s exec %s -- dht leave" $kubectl $podName)
+        (printf "%s annotate --overwrite pod %s %s=%s" $kubectl $podName $mark $restarts)
+        (printf "%s wait pod %s --for=condition=Ready=false" $kubectl $podName)
+      }}
+      {{- fail (printf "replicas=%d would remove %s, which may still be a member. Keep the number of replicas, or first run: %s" (int $.Values.replicas) $podName (join " && " $steps)) }}
     {{- end }}
   {{- end }}
 {{- end }}

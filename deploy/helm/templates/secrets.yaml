@@ -16,7 +16,7 @@ data:
   secret: {{ printf "%s\n" (randAlphaNum 32) | b64enc }}
   tokens: {{ printf "admin %s read: write: membership metrics\nprometheus %s metrics\n" (sha256sum $admin) (sha256sum $metrics) | b64enc }}
 ---
-# The tokens themselves are for clients. The nodes have only their hashes.
+# The tokens themselves are for clients, and for commands that run in a pod. The nodes check only their hashes.
 apiVersion: v1
 kind: Secret
 metadata:

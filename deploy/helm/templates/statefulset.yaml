@@ -17,9 +17,12 @@
 {{- range .Values.extraArgs -}}
   {{- if regexMatch "^(--join(=|$)|-j)" . }}{{ $hasDefaultLabel = false }}{{ end -}}
 {{- end -}}
+{{- /* A variable in extraEnv replaces the chart's own, because a server-side apply refuses a name that appears twice. */ -}}
+{{- $extraEnv := dict -}}
 {{- range .Values.extraEnv -}}
-  {{- if eq .name "DHT_CLUSTER_LABEL" }}{{ $hasDefaultLabel = false }}{{ end -}}
+  {{- $_ := set $extraEnv .name true -}}
 {{- end -}}
+{{- if $extraEnv.DHT_CLUSTER_LABEL }}{{ $hasDefaultLabel = false }}{{ end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -116,12 +119,24 @@ spec:
             # node has no zone.
             - {name: DHT_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ .Values.zones.label }}']"}}}
             {{- /* A variable, unlike a flag, does not stop an older image that lacks the setting. */}}
+            {{- if not $extraEnv.DHT_BOOTSTRAP_EXPECT }}
             # A new cluster needs all of these pods, so one that has lost its volume cannot found a second cluster.
             - {name: DHT_BOOTSTRAP_EXPECT, value: {{ join "," $founders | quote }}}
+            {{- end }}
             {{- if $hasDefaultLabel }}
             # Nodes with different labels refuse each other, so copies of the volumes in another namespace stay apart.
-            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            - {name: DHT_CLUSTER_LABEL, value: "$(POD_NAMESPACE).{{ $name }}"}
+            {{- /* Not POD_NAMESPACE, which an installed release may have in extraEnv. */}}
+            - {name: LABEL_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: DHT_CLUSTER_LABEL, value: "$(LABEL_NAMESPACE).{{ $name }}"}
+            {{- end }}
+            {{- if not $extraEnv.DHT_TOKEN }}
+            # The token for "kubectl exec POD -- dht status": the image has no shell that could pass one. Whoever may
+            # run commands in the pod has the node's own credentials anyway.
+            - {name: DHT_TOKEN, valueFrom: {secretKeyRef: {name: {{ $name }}-tokens, key: admin, optional: true}}}
+            {{- end }}
+            {{- if not $extraEnv.TMPDIR }}
+            # Backups and restores need temporary files, and only the volume is writable. An emptyDir would block drains.
+            - {name: TMPDIR, value: /data}
             {{- end }}
             {{- if ne .Values.log.format "text" }}
             - {name: DHT_LOG_FORMAT, value: {{ .Values.log.format }}}
