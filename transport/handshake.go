@@ -59,7 +59,8 @@ type hello struct {
 // Refusal is the response of a node that rejects a handshake. Errors of Call and Visit may wrap it.
 type Refusal struct {
 	// Status is an HTTP status: 400 malformed, 401 wrong or missing credentials, 403 another label, 409 another cluster
-	// or a stale incarnation, 421 not the target node, 426 another protocol version, 503 too many connections or closing.
+	// or a stale incarnation, 421 not the target node, 423 a copy of a live node, 426 another protocol version, 503 too
+	// many connections, closing, or not sure yet whether the caller is a copy.
 	Status int
 	Reason string // one sentence that says what is wrong and what to do
 }
@@ -79,6 +80,8 @@ func (r *Refusal) Answer(w http.ResponseWriter) {
 var (
 	errBusy   = refuse(http.StatusServiceUnavailable, "this node has too many connections or is closing: try again later")
 	errSecret = refuse(http.StatusUnauthorized, "wrong cluster secret or certificate: start all nodes with the same one")
+	// errWithdrawn is not a 423, which would tell the caller that it is the copy.
+	errWithdrawn = refuse(http.StatusMisdirectedRequest, "this is only a copy of a node that runs elsewhere")
 	// errNoNode means that the other end is some other server. Its response is not passed on, because it is not meant
 	// for the user who caused the dial.
 	errNoNode = errors.New("no node answers there")
@@ -86,6 +89,9 @@ var (
 
 // dial connects c to the node at an address, which must be c.peer unless that is 0.
 func (t *Transport) dial(c *conn, address string) error {
+	if refusal := t.withdrawn.Load(); refusal != nil {
+		return refusal
+	}
 	ctx, cancel := context.WithTimeout(c.ctx, handshakeTimeout)
 	defer cancel()
 	nc, err := t.cfg.Credentials.dial(ctx, address, t.cfg.Dial)
@@ -103,6 +109,7 @@ func (t *Transport) dial(c *conn, address string) error {
 	if !stop() {
 		err = context.Cause(ctx)
 	}
+	t.withdrawIfCopy(err)
 	if err == nil && c.peer != 0 && (remote.Node != c.peer || remote.Cluster != t.cfg.Self.Cluster) {
 		err = fmt.Errorf("node %v of cluster %v has answered for %v", remote.Node, remote.Cluster, c.peer)
 	}
@@ -203,13 +210,33 @@ func (t *Transport) readHello(r *http.Request) (h hello, refusal *Refusal) {
 	if err != nil {
 		return h, refuse(http.StatusBadRequest, "malformed handshake: %v", err)
 	}
-	if h.Label != "" && t.cfg.Label != "" && h.Label != t.cfg.Label {
-		return h, refuse(http.StatusForbidden, "this node has the cluster label %q, not %q", t.cfg.Label, h.Label)
+	if refusal := checkLabel(t.cfg.Label, h); refusal != nil {
+		return h, refusal
+	}
+	if t.withdrawn.Load() != nil {
+		return h, errWithdrawn
 	}
 	if h.Target != t.cfg.Self.Node && h.Target != 0 {
 		return h, refuse(http.StatusMisdirectedRequest, "this is node %v, not %v", t.cfg.Self.Node, h.Target)
 	}
 	return h, nil
+}
+
+func checkLabel(own string, h hello) *Refusal {
+	if h.Label == "" || own == "" || h.Label == own {
+		return nil
+	}
+	return refuse(http.StatusForbidden, "this node has the cluster label %q, not %q", own, h.Label)
+}
+
+// CheckLabel returns the refusal of a Transport with that label for a handshake from another deployment, and nil for
+// any other request. It is for handshakes whose Target is no Transport of the process.
+func CheckLabel(label string, r *http.Request) *Refusal {
+	h, err := parseHello(r)
+	if err != nil {
+		return nil
+	}
+	return checkLabel(label, h)
 }
 
 func parseHello(r *http.Request) (h hello, err error) {
@@ -282,15 +309,18 @@ func (t *Transport) serveInbound(nc net.Conn, h hello) error {
 	return nil
 }
 
-// admit registers an inbound connection, unless its node belongs to another cluster, is this node itself, or has a
-// later connection or incarnation. It closes an earlier connection of the same peer and lane and waits for it to stop,
-// so that messages stay in order.
+// admit registers an inbound connection, unless its node belongs to another cluster, is this node itself, is a
+// copy of a live node, or has a later connection or incarnation. It closes an earlier connection of the same peer and
+// lane and waits for it to stop, so that messages stay in order.
 func (t *Transport) admit(ctx context.Context, c *conn, h hello) *Refusal {
 	switch self := t.cfg.Self; {
 	case h.Kind != kindVisit && h.From.Cluster != self.Cluster:
 		return refuse(http.StatusConflict, "this node belongs to cluster %v, not %v", self.Cluster, h.From.Cluster)
 	case h.Kind != kindVisit && h.From.Node == self.Node:
 		return refuse(http.StatusConflict, "node %v connects to itself", self.Node)
+	}
+	if refusal := t.checkIncumbent(h.From); refusal != nil {
+		return refusal
 	}
 	superseded := refuse(http.StatusConflict, "a later connection or incarnation of node %v than %d has come: another process "+
 		"runs under this ID", h.From.Node, h.From.Incarnation)

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"slices"
 	"syscall"
 	"time"
 
@@ -25,6 +26,7 @@ var errNoAddress = errors.New("no address is known for the peer")
 // peer is another node of the cluster, with up to one connection for each lane and direction. Transport.mu guards it.
 type peer struct {
 	identity        Identity // from its latest handshake; zero before the first
+	lastCopy        Identity // the last copy of it that was refused, so that it is logged once
 	outbound        [partition.Lanes]*conn
 	inbound         [partition.Lanes]*conn
 	nextDial        [partition.Lanes]time.Time
@@ -56,6 +58,7 @@ func (t *Transport) dialPeer(c *conn, delay time.Duration) error {
 	err := errNoAddress
 	if address, ok := t.address(c.peer); ok {
 		err = t.dial(c, address)
+		t.forgetIfGone(c.peer, address, err)
 	}
 	t.logDialFailure(c.peer, err)
 	return err
@@ -99,11 +102,34 @@ func (t *Transport) Heard(peer partition.NodeID) (address string, inc partition.
 	return p.identity.Address, p.identity.Incarnation, true
 }
 
-// address returns where to dial a peer: at the address from its handshake, unless the map has a later incarnation.
+// isConnected reports whether a lane with that incarnation of a peer is open.
+func (t *Transport) isConnected(peer partition.NodeID, inc partition.Incarnation) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.ContainsFunc(t.connectedLocked(peer), func(id Identity) bool { return id.Incarnation == inc })
+}
+
+// forgetIfGone forgets a peer's handshake if a dial to its address has failed, and the map has another. The handshake
+// may have been that of a copy. A peer that has really moved calls again.
+func (t *Transport) forgetIfGone(peer partition.NodeID, address string, dialErr error) {
+	mapped, _, inMap := t.cfg.Resolve(peer)
+	if dialErr == nil || !inMap || mapped == address {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p := t.peerLocked(peer)
+	if p.identity.Address == address && !slices.Contains(t.connectedLocked(peer), p.identity) {
+		p.identity = Identity{}
+	}
+}
+
+// address returns where to dial a peer: at the address from its handshake, unless that incarnation is no longer
+// connected and the map has a later one.
 func (t *Transport) address(peer partition.NodeID) (string, bool) {
 	advertised, advertisedInc, ok := t.Heard(peer)
 	mapped, mappedInc, inMap := t.cfg.Resolve(peer)
-	if inMap && (!ok || mappedInc > advertisedInc) {
+	if inMap && (!ok || mappedInc > advertisedInc && !t.isConnected(peer, advertisedInc)) {
 		return mapped, true
 	}
 	return advertised, ok

@@ -87,8 +87,8 @@ func TestStaleIncarnationIsRefused(t *testing.T) {
 			t.Errorf("the earlier incarnation lost %d connections, want the one it had", lost.Load())
 		}
 		var refusal *transport.Refusal
-		if _, err := earlier.Call(t.Context(), 1, partition.Small, nil); !errors.As(err, &refusal) || refusal.Status != 409 {
-			t.Errorf("call of the earlier incarnation: error %v, want a refusal with 409", err)
+		if _, err := earlier.Call(t.Context(), 1, partition.Small, nil); !errors.As(err, &refusal) || refusal.Status != 423 {
+			t.Errorf("call of the earlier incarnation: error %v, want a refusal with 423", err)
 		}
 		if _, err := later.Call(t.Context(), 1, partition.Small, nil); err != nil {
 			t.Errorf("call of the later incarnation: %v", err)

@@ -48,6 +48,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/sync/singleflight"
 
 	"pipelinedht/partition"
 )
@@ -72,8 +73,11 @@ type Config struct {
 	// Resolve returns a peer's address in the partition map, and the incarnation that advertised it. It must not
 	// block.
 	Resolve func(partition.NodeID) (address string, inc partition.Incarnation, ok bool)
-	Handler Handler      // required
-	Logger  *slog.Logger // may be nil
+	// HasMoved reports whether this node's data remembers another address than Self.Address. Such a node withdraws if
+	// it is refused as a copy (see incumbent.go). It may be nil, and must not block.
+	HasMoved func() bool
+	Handler  Handler      // required
+	Logger   *slog.Logger // may be nil
 	// RequestBytes limits the memory of inbound requests in flight. Each counts as its body plus 4 KiB. Requests over
 	// the limit are rejected, and their senders get wire.ErrNotSent, but a single request is always accepted.
 	// 0 means 256 MiB.
@@ -120,9 +124,11 @@ type Transport struct {
 	wg           sync.WaitGroup // all goroutines
 	workers      workers
 	streams      *streamLayer
-	lastSerial   atomic.Uint64       // see hello.Serial
-	requestBytes atomic.Int64        // limited by Config.RequestBytes
-	frameMemory  *semaphore.Weighted // limited by Config.FrameBytes
+	lastSerial   atomic.Uint64           // see hello.Serial
+	requestBytes atomic.Int64            // limited by Config.RequestBytes
+	frameMemory  *semaphore.Weighted     // limited by Config.FrameBytes
+	probes       singleflight.Group      // by address
+	withdrawn    atomic.Pointer[Refusal] // why this node has withdrawn as a copy; nil if it has not
 
 	mu      sync.Mutex // acquired before conn.mu
 	closed  bool

@@ -18,8 +18,11 @@ func refusalStatus(err error) int {
 // IsBusy reports whether a node has refused the handshake only temporarily.
 func IsBusy(err error) bool { return refusalStatus(err) == http.StatusServiceUnavailable }
 
-// IsSuperseded reports whether a node of this node's cluster knows a later incarnation of this node.
-func IsSuperseded(err error) bool { return refusalStatus(err) == http.StatusConflict }
+// IsSuperseded reports whether a node of this node's cluster works with another incarnation of this node.
+func IsSuperseded(err error) bool {
+	status := refusalStatus(err)
+	return status == http.StatusConflict || status == http.StatusLocked
+}
 
 // ExplainRefusal explains a permanently refused handshake to the user. It returns "" for any other error.
 func ExplainRefusal(err error) string {
@@ -32,6 +35,10 @@ func ExplainRefusal(err error) string {
 	case http.StatusUpgradeRequired:
 		return "another version of the protocol between nodes, or an HTTP proxy stands in between: run the same release on both, " +
 			"and let nodes reach each other directly"
+	case http.StatusLocked:
+		return "the cluster works with another process that has this node's data, so one of the two runs on a copy: " +
+			"to replace that process, stop it and restart this one; to run a copy of a whole cluster, give it another --cluster-label; " +
+			"to make the copy a node of its own, start it with an empty data directory and another --name"
 	case http.StatusConflict:
 		return "another process runs with a copy of this node's data directory, and the cluster works with that one: stop one of the two; " +
 			"to make the copy a node of its own, start it with an empty data directory and another --name"

@@ -32,12 +32,15 @@ func (b *AddressBook) add(peers []partition.Peer) {
 	}
 }
 
-// syncWithMap adds the peers of the map, and deletes all others.
+// syncWithMap replaces the entries by the peers of a current map. Even a higher incarnation goes, since it may be
+// that of a copy which the cluster has never admitted.
 func (b *AddressBook) syncWithMap(m *partition.Map) {
-	b.add(m.Peers)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	maps.DeleteFunc(b.entries, func(id partition.NodeID, _ partition.Peer) bool { return !m.HasPeer(id) })
+	clear(b.entries)
+	for _, peer := range m.Peers {
+		b.entries[peer.ID] = peer
+	}
 }
 
 // addressOf resolves a peer for the transport. If the map and the book differ, the higher incarnation wins.

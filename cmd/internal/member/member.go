@@ -64,6 +64,7 @@ type Member struct {
 	keep       atomic.Pointer[map[partition.ID]bool] // see KeepOnly; nil unless the node is leaving
 	downtime
 	caughtUp atomic.Bool // see IsCaughtUp
+	hasMoved atomic.Bool // see transport.Config.HasMoved
 	hasLeft  atomic.Bool // WaitUntilRemoved has seen the removal, which the node's own map may never show
 
 	ended context.Context         // cancelled once the node is no longer part of the cluster
@@ -90,6 +91,7 @@ func Open(cfg Config) (*Member, error) {
 	c := cfg.Net
 	c.Self = transport.Identity{Cluster: r.Cluster, Node: r.Node, Incarnation: r.Incarnation, Address: address}
 	c.Resolve, c.Handler, c.Logger = mb.Peers.addressOf, handler{mb}, mb.Log
+	c.HasMoved = mb.hasMoved.Load
 	c.RequestBytes, c.FrameBytes = cfg.Host.ReplyBytes, cfg.Host.ReplyBytes
 	mb.net = transport.New(c)
 	mb.Peers.lastHandshake = mb.net.Heard
@@ -105,6 +107,8 @@ func Open(cfg Config) (*Member, error) {
 	mb.Quorum = &Quorum{self: self, raft: raft, runRollCall: mb.runRollCall, report: cfg.OnQuorumChange, log: mb.Log}
 	if recorded := raft.Recorded(); recorded != nil {
 		mb.Peers.add(recorded.Peers)
+		former, found := recorded.Peer(r.Node)
+		mb.hasMoved.Store(found && former.Address != address)
 	}
 	mb.started.Store(true)
 	mb.wg.Go(mb.followMap)

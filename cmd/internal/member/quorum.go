@@ -36,7 +36,7 @@ import (
 // The cluster continues without a node that is cut off. There are two causes:
 //
 //   - The leader cannot reach the node, while others can: a connection is broken, or --advertise is wrong.
-//   - Another process runs on a copy of the node's data directory. The cluster works with the one that started last.
+//   - Another process runs on a copy of the node's data directory. The cluster works with the one that it had first.
 //
 // A node without a quorum keeps serving the partitions whose in-sync replicas all respond, because their primaries
 // need no decision. But it reports that it is not ready.

@@ -55,7 +55,7 @@ type rollCall struct {
 	unreachable []partition.Peer
 	refusing    []partition.Peer // run, but reject this node
 	refusal     string           // the reason of one of them; "" if none refuses
-	// superseded is true if the others know a higher incarnation of this node, in another process.
+	// superseded is true if the others work with another incarnation of this node, in another process.
 	superseded bool
 	// recovered is true if the cluster was recovered without this node. The other fields are then unset.
 	recovered bool

@@ -1,0 +1,5 @@
+//go:build !failpoints
+
+package transport
+
+const admitCopies = false
