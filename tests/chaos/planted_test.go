@@ -106,6 +106,29 @@ func TestLongPlantedDropByMinorityIsCaught(t *testing.T) {
 	t.Logf("caught by fault %d: %.500s", len(r.Faults), r.Violations[0])
 }
 
+// TestLongPlantedIdentityFaultsAreCaught runs nodes that do not wait for their founders, or that admit copies.
+func TestLongPlantedIdentityFaultsAreCaught(t *testing.T) {
+	seed, program := harness.Seed(t), harness.Build(t, "failpoints")
+	for _, p := range []struct{ rule, fault, symptom string }{
+		{"bootstrap alone", "start one empty and cut off", "a cluster of its own"},
+		{"admit copies", "run a copy of a live node", "a copy has displaced"},
+	} {
+		t.Run(p.rule, func(t *testing.T) {
+			fake := &fakeTest{T: t}
+			defer fake.runCleanups()
+			r := newRun(fake, &report{Seed: seed}, shape{
+				nodes: 3, partitions: 64, durable: true, proxied: true, program: program, env: []string{"DHT_FAILPOINT=" + p.rule},
+			})
+			t.Cleanup(func() { os.RemoveAll(r.dir) })
+			r.workload.stop() // the faults have their own checks
+			r.inject(possibleFaults(r.cluster, p.fault)[0], true)
+			if got := fmt.Sprint(r.Violations); !strings.Contains(got, p.symptom) {
+				t.Errorf("not caught: want %q, got %.500s", p.symptom, got)
+			}
+		})
+	}
+}
+
 // TestLongFaultyEnvironmentIsCaught runs correct nodes with a load balancer that ignores /readyz, a proxy that hides
 // truncation, or an operator who configures no zones. The checks must notice each. Otherwise the faults that involve
 // them would prove nothing.

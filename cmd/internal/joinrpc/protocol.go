@@ -92,7 +92,8 @@ type Info struct {
 	Discovering bool `json:"waiting,omitempty"`
 	// Bootstraps is true if this node bootstraps a cluster when discovery finds none.
 	Bootstraps bool `json:"begins,omitempty"`
-	// KnowsCluster is true if the node is in discovery, and has found a cluster that it cannot join yet.
+	// KnowsCluster is true if the node is in discovery, and has found a cluster that it cannot join yet, or has
+	// one of its own that it is about to serve again.
 	KnowsCluster bool `json:"knows_cluster,omitempty"`
 	// Left is true if the node left its cluster on request, and has stood alone since.
 	Left bool `json:"left,omitempty"`

@@ -58,11 +58,22 @@ func (d *discovery) bootstrap(ctx context.Context) {
 		if d.status().state != stateDone {
 			d.enterState(stateBootstrapped)
 		}
-		return d.node.clearDeparted()
+		return d.node.onBootstrap()
 	})
 	if err != nil {
 		d.node.log.Debug("bootstrap a cluster", "error", err)
 	}
+}
+
+// recordBootstrap stores that the node's cluster of one is in use.
+func (n *Node) recordBootstrap() error {
+	s := n.state.get()
+	if n.cfg.Founders.Count > 0 && s.Founded != s.Membership.Cluster {
+		if err := n.state.update(func(s *state) { s.Founded = s.Membership.Cluster }); err != nil {
+			return err
+		}
+	}
+	return n.departed.clear()
 }
 
 // bootstrapBlocker returns why the node must leave the bootstrap to its seed, or "" if it need not. It also records

@@ -45,39 +45,66 @@ func ParseFounders(text string) (Founders, error) {
 	return Founders{Count: len(names), Names: names}, nil
 }
 
-// blocker returns why the node named self must not bootstrap, or "" if all founders are there and have no cluster.
-func (f Founders) blocker(self string, results map[string]joinrpc.InfoResult) string {
+// blocker returns why the node named self must not bootstrap, or "" if it may. contacts has the addresses behind each
+// entry of --join. Only these count, and all must respond: a silent one may be a member of the cluster, even if it is
+// no founder.
+func (f Founders) blocker(self string, contacts [][]string, results map[string]joinrpc.InfoResult) string {
+	if f.Count == 0 {
+		return ""
+	}
 	present := map[string]bool{self: true} // by name, since a node may respond at several addresses
-	for _, res := range results {
-		if res.Err != nil || !res.Info.Discovering {
+	for _, address := range slices.Concat(contacts...) {
+		res := results[address]
+		if res.Err != nil || !res.Info.Discovering || res.Info.Name == self {
 			continue
 		}
-		if res.Info.KnowsCluster && res.Info.Name != self {
-			return "this node waits for the cluster that another node has found (--bootstrap-expect)"
+		if res.Info.KnowsCluster {
+			return fmt.Sprintf("this node waits for the cluster that %s has or knows (--bootstrap-expect)", res.Info.Name)
 		}
 		present[res.Info.Name] = true
 	}
-	if f.Names == nil && len(present) < f.Count {
-		return fmt.Sprintf("this node waits for its cluster, or for the %d founders of a new one (--bootstrap-expect): it has found %d",
-			f.Count, len(present))
-	}
 	missing := slices.DeleteFunc(slices.Clone(f.Names), func(name string) bool { return present[name] })
-	if len(missing) > 0 {
-		return "this node waits for its cluster, or for these founders of a new one (--bootstrap-expect): " + strings.Join(missing, ", ")
-	}
-	if f.Names != nil && f.Names[0] != self {
-		return fmt.Sprintf("this node waits for its cluster, or for %s to bootstrap one (--bootstrap-expect)", f.Names[0])
+	silent := silentAddresses(contacts, results)
+	const waits = "this node waits for its cluster, or "
+	switch {
+	case len(missing) > 0:
+		return waits + "for these founders of a new one (--bootstrap-expect): " + strings.Join(missing, ", ")
+	case len(present) < f.Count:
+		return fmt.Sprintf(waits+"for the %d founders of a new one (--bootstrap-expect): it has found %d", f.Count, len(present))
+	case f.Names != nil && f.Names[0] != self:
+		return fmt.Sprintf(waits+"for %s to bootstrap one (--bootstrap-expect)", f.Names[0])
+	case len(silent) > 0:
+		return waits + "for these addresses of --join to say that there is none (--bootstrap-expect): " + strings.Join(silent, ", ")
 	}
 	return ""
 }
 
-// founders returns the nodes that this one must find before it bootstraps. There are none if an operator has made it
-// a cluster of its own, by a recovery or by dht leave --alone.
-func (d *discovery) founders(mbr *member.Member) Founders {
-	b := mbr.Record.Bootstrap
-	isAlone := b != nil && b.Left && !d.node.hasDeparted(mbr.Record.Cluster)
-	if isAlone || d.node.state().isRecovered() {
-		return Founders{}
+// silentAddresses returns the addresses that have not responded. If a name has responded in one IP family only, the
+// nodes do not listen on the other, which is left out.
+func silentAddresses(contacts [][]string, results map[string]joinrpc.InfoResult) (silent []string) {
+	isIPv6 := func(address string) bool { return strings.HasPrefix(address, "[") }
+	for _, addresses := range contacts {
+		responding := make(map[bool]bool) // by isIPv6
+		for _, address := range addresses {
+			if results[address].Err == nil {
+				responding[isIPv6(address)] = true
+			}
+		}
+		for _, address := range addresses {
+			if results[address].Err != nil && (len(responding) == 0 || responding[isIPv6(address)]) {
+				silent = append(silent, address)
+			}
+		}
 	}
-	return d.node.cfg.Founders
+	return silent
+}
+
+// isExempt reports whether the node has founders, but need not wait for them, because its cluster of one is no
+// accident: it has bootstrapped it with them, or an operator has made it, by a recovery or by dht leave --alone.
+func (d *discovery) isExempt(mbr *member.Member) bool {
+	r := mbr.Record
+	if d.node.cfg.Founders.Count == 0 || r.Bootstrap == nil || d.node.hasDeparted(r.Cluster) {
+		return false
+	}
+	return r.Bootstrap.Left || r.Ordered || d.node.state().Founded == r.Cluster
 }

@@ -1,11 +1,14 @@
 package node
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"pipelinedht/cmd/internal/joinrpc"
+	"pipelinedht/partition/admin"
 )
 
 func TestBootstrapWaitsForAllFounders(t *testing.T) {
@@ -36,12 +39,141 @@ func TestBootstrapWaitsForAllFounders(t *testing.T) {
 	}
 }
 
-func TestBootstrapWaitsWhileFounderKnowsCluster(t *testing.T) {
-	for _, knows := range []bool{false, true} {
-		results := map[string]joinrpc.InfoResult{"b:1": {Info: &joinrpc.Info{Name: "b", Discovering: true, KnowsCluster: knows}}}
-		blocker := Founders{Count: 2}.blocker("a", results)
-		if (blocker != "") != knows {
-			t.Errorf("b knows a cluster: %v, and the blocker is %q", knows, blocker)
+func TestFoundersBlocker(t *testing.T) {
+	results := map[string]joinrpc.InfoResult{
+		"a:1":     {Info: &joinrpc.Info{Name: "a", Discovering: true}},
+		"b:1":     {Info: &joinrpc.Info{Name: "b", Discovering: true}},
+		"knows:1": {Info: &joinrpc.Info{Name: "knows", Discovering: true, KnowsCluster: true}},
+		"off:1":   {Err: errors.New("timeout")},
+		"[::2]:1": {Err: errors.New("timeout")},
+	}
+	for _, c := range []struct {
+		name, expect string
+		contacts     [][]string
+		want         string // a part of the blocker; "": there is none
+	}{
+		{"all are there", "2", [][]string{{"a:1", "b:1"}}, ""},
+		{"one knows a cluster", "2", [][]string{{"a:1", "knows:1"}}, "that knows has or knows"},
+		{"one is not in --join", "2", [][]string{{"a:1"}}, "it has found 1"},
+		{"new nodes are cut off together", "2", [][]string{{"a:1", "b:1", "off:1"}}, "off:1"},
+		{"the only founder is cut off from later nodes", "a", [][]string{{"a:1", "off:1"}}, "off:1"},
+		{"the name does not resolve", "a", [][]string{{"off:1"}}, "off:1"},
+		{"nobody listens on IPv6", "a,b", [][]string{{"a:1", "b:1", "[::2]:1"}}, ""},
+		{"this node is no founder", "b", [][]string{{"a:1", "b:1"}}, "for b to bootstrap"},
+	} {
+		founders, err := ParseFounders(c.expect)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := founders.blocker("a", c.contacts, results)
+		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%s: the blocker is %q, want %q", c.name, got, c.want)
 		}
 	}
+}
+
+// asOneOf is the option of a node that is deployed as one of these founders.
+func asOneOf(names ...string) func(*Config) {
+	return func(cfg *Config) {
+		cfg.Founders = Founders{Count: len(names), Names: names}
+		for _, name := range names {
+			withJoin(name + ":1")(cfg)
+		}
+	}
+}
+
+func TestLeaveDoesNotMakeWaitingFounderServeAlone(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		n := c.open("a", asOneOf("a", "b", "c"))
+		time.Sleep(time.Second)
+		errIs(t, n.Leave(context.Background(), false), admin.ErrConflict)
+		time.Sleep(3 * bootstrapDelay)
+		c.expectErrorWithin(0, "serving", n.Serving, "--bootstrap-expect")
+	})
+}
+
+// c restarts as a cluster of one, and the other founders come back empty.
+func TestDeliberateClusterOfOneIsExemptFromFounders(t *testing.T) {
+	deployed := asOneOf("a", "b", "c")
+	leaveAlone := func(c *cluster) {
+		if err := c.node("c").Leave(context.Background(), true); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+	for name, isolate := range map[string]func(*cluster, *machines){
+		"it has left with --alone": func(c *cluster, m *machines) {
+			c.open("a", deployed)
+			c.open("b", deployed)
+			m.open("c", deployed)
+			c.awaitOneCluster("a", "b", "c")
+			leaveAlone(c)
+			c.kill("a", "b")
+		},
+		"it was told --alone while it waited": func(c *cluster, m *machines) {
+			m.open("c", deployed)
+			leaveAlone(c)
+		},
+		"it was recovered": func(c *cluster, m *machines) {
+			c.open("a", deployed)
+			c.open("b", deployed)
+			m.open("c", deployed)
+			c.awaitOneCluster("a", "b", "c")
+			c.awaitVoters([]string{"a", "b", "c"})
+			c.kill("a", "b")
+			c.awaitQuorumLoss("c")
+			c.recover("c", 0)
+		},
+		"it has founded the cluster, and the others have left": func(c *cluster, m *machines) {
+			c.open("a", asOneOf("c", "a"))
+			m.open("c", asOneOf("c", "a"))
+			c.awaitOneCluster("a", "c")
+			c.leave("a")
+			c.kill("a")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dir := memoryDir(t)
+			runSim(t, func(c *cluster) {
+				m := newMachines(c, dir, "c")
+				isolate(c, m)
+				c.put("c", "k", "v")
+				own := c.node("c").membership().Record.Cluster
+				m.shutDown("c")
+				m.open("c", deployed)
+				c.awaitReady(c.node("c"))
+
+				m.shutDown("c")
+				c.open("a", deployed)
+				c.open("b", deployed)
+				m.open("c", deployed)
+				c.awaitOneCluster("a", "b", "c")
+				c.expect("k", "v", "a")
+				if got := c.members(own); len(got) != 3 {
+					t.Errorf("the cluster of c has %v", got)
+				}
+			})
+		})
+	}
+}
+
+func TestDepartedNodeOfRecoveredClusterWaitsForFounders(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := startMachines(c, dir, "a")
+		c.start("b")
+		c.join("a", "b")
+		time.Sleep(10 * time.Second)
+		c.kill("b")
+		c.awaitQuorumLoss("a")
+		c.recover("a", 0)
+		c.start("b")
+		c.join("b", "a")
+		c.leave("a")
+		c.kill("b")
+		m.shutDown("a")
+		m.open("a", asOneOf("a", "b"))
+		time.Sleep(3 * bootstrapDelay)
+		c.expectErrorWithin(0, "ready", c.node("a").Ready, "--bootstrap-expect")
+	})
 }

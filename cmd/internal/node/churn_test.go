@@ -125,18 +125,19 @@ type churn struct {
 	names []string
 	r     *rand.Rand
 
-	mu                   sync.Mutex
-	joins, leaves, kills int
-	rejoins              int
-	refused              []error
-	refusalsInARow       int
-	own                  map[string]string // what standalone nodes wrote and brought to the cluster
+	mu                      sync.Mutex
+	joins, leaves, kills    int
+	rejoins, cutOff, copies int
+	refused                 []error
+	refusalsInARow          int
+	own                     map[string]string // what standalone nodes wrote and brought to the cluster
 }
 
 func (h *churn) String() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return fmt.Sprintf("%d joins, %d leaves, %d lost, %d restarted empty, %d refused", h.joins, h.leaves, h.kills, h.rejoins, len(h.refused))
+	return fmt.Sprintf("%d joins, %d leaves, %d lost, %d restarted empty, %d of them cut off, %d copied, %d refused",
+		h.joins, h.leaves, h.kills, h.rejoins, h.cutOff, h.copies, len(h.refused))
 }
 
 const (
@@ -145,7 +146,7 @@ const (
 )
 
 // turn makes some standalone nodes join and some members leave, all at once. Sometimes it then kills a node that has
-// no disk.
+// no disk, or starts a copy of one that has.
 func (h *churn) turn() {
 	members := h.c.members(h.w.main)
 	using := slices.Clone(members)
@@ -176,8 +177,11 @@ func (h *churn) turn() {
 	}
 	h.w.use(using)
 	wg.Wait()
-	if h.r.IntN(3) == 0 {
+	switch h.r.IntN(6) {
+	case 0, 1:
 		h.lose()
+	case 2:
+		h.copyMember()
 	}
 	h.w.use(h.c.members(h.w.main))
 }
@@ -263,8 +267,7 @@ func (h *churn) lose() {
 	h.c.awaitOneMap(members)
 	h.c.awaitVoters(members)
 	if h.rejoins <= h.kills {
-		h.w.restartEmpty(h.r, victim)
-		h.rejoins++
+		h.restartEmpty(victim)
 		return
 	}
 	h.c.net.kill(victim + ":1")
@@ -274,6 +277,42 @@ func (h *churn) lose() {
 	time.Sleep(time.Duration(h.r.IntN(60)) * time.Second)
 	n := h.c.open(victim)
 	h.record(n, h.join(n, h.shuffled(slices.Delete(members, i, i+1)), []string{h.w.key(h.r), h.w.key(h.r)}))
+}
+
+// restartEmpty restarts a member that has no disk, half of the time cut off from the others.
+func (h *churn) restartEmpty(name string) {
+	h.rejoins++
+	if h.r.IntN(2) == 0 {
+		h.w.restartEmpty(h.r, name)
+		return
+	}
+	h.cutOff++
+	if err := h.w.startEmptyAndCutOff(name); err != nil {
+		h.c.t.Error(err)
+	}
+}
+
+// copyMember runs a copy of a member that has a disk. No other fault is injected then, because the copy of a node
+// that does not respond may take its place.
+func (h *churn) copyMember() {
+	defer h.f.pause()()
+	h.c.awaitDone(h.names)
+	members := h.shuffled(h.c.members(h.w.main))
+	i := slices.IndexFunc(members, func(name string) bool { return slices.Contains(h.f.machines.names, name) })
+	if i < 0 {
+		return
+	}
+	original := h.c.node(members[i])
+	h.c.awaitReady(original)
+	if len(original.Ring().Peers) > len(members) {
+		return // a lost node is not replaced yet
+	}
+	h.c.awaitOneMap(members)
+	h.c.awaitVoters(members)
+	h.copies++
+	if err := h.w.runCopy(h.f.machines, members[i]); err != nil {
+		h.c.t.Fatal(err)
+	}
 }
 
 // bringBack lets the nodes join that still have to replace lost ones.

@@ -25,8 +25,8 @@ import (
 //	done           served    invites the contacts that are not in its cluster         it is redirected
 //	redirected     served    joins the cluster that it was redirected to              it has joined
 //
-// The rules are in bootstrap.go (which node creates the cluster), rejoin.go (a node that restarts empty) and
-// cluster_merge.go (two clusters that should be one).
+// The rules are in bootstrap.go and bootstrap_expect.go (which node creates the cluster), rejoin.go (a node that
+// restarts empty) and cluster_merge.go (two clusters that should be one).
 //
 // An operator's join or leave overrides --join, and stops discovery. It also stops the invitations, which would
 // pull the node's former cluster after it.
@@ -63,7 +63,7 @@ type discoveryStatus struct {
 	latestContacts []admin.Contact // of --join, or of the last join request; peers may have moved there
 	seed           string          // address of the node that this one defers to; "" if not known yet
 	bootstraps     bool            // this node will bootstrap if it finds no cluster
-	knowsCluster   bool            // the last poll has found a cluster
+	knowsCluster   bool            // the last poll has found a cluster, or the node's own one counts (see isExempt)
 }
 
 // discoveryNode is what discovery needs of its node.
@@ -73,10 +73,10 @@ type discoveryNode struct {
 	log     *slog.Logger
 	changes *changeLock
 
-	membership    func() *member.Member // the current one
-	state         func() state
-	clearDeparted func() error
-	hasDeparted   func(partition.ClusterID) bool
+	membership  func() *member.Member // the current one
+	state       func() state
+	onBootstrap func() error // called under the change lock
+	hasDeparted func(partition.ClusterID) bool
 	// newJoin prepares a join of the cluster at an address. The caller runs it under the change lock.
 	newJoin func(address string) joinFunc
 }
@@ -201,7 +201,7 @@ func (d *discovery) run(ctx context.Context) {
 	for d.status().state != stateDone {
 		mbr := d.node.membership()
 		found := d.poll(ctx, mbr)
-		d.update(func(st *discoveryStatus) { st.knowsCluster = found.seesCluster || found.claimed })
+		d.update(func(st *discoveryStatus) { st.knowsCluster = found.seesCluster || found.claimed || d.isExempt(mbr) })
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -284,10 +284,6 @@ func (d *discovery) join(ctx context.Context, address string) {
 		report, err := join(ctx, waitCtx)
 		if report.AlreadyMember {
 			d.enterState(stateDone)
-		}
-		if report.Replaced+report.Lost > 0 {
-			d.node.log.Warn("this node and its cluster had different values for some keys, and the later write has won",
-				"replaced_in_cluster", report.Replaced, "dropped_here", report.Lost)
 		}
 		return err
 	})

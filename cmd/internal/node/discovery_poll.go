@@ -44,8 +44,12 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	results := mbr.JoinRPC.InfoAll(ctx, slices.Concat(append(contacts, slices.Collect(maps.Keys(callers)))...), req)
 
 	var found pollResult
-	founders := d.founders(mbr)
-	if waiting && founders.Names == nil { // named founders need no seed: the first of them bootstraps
+	founders, isExempt := d.node.cfg.Founders, d.isExempt(mbr)
+	switch {
+	case !waiting:
+	case isExempt: // its seed may be an empty node, which waits for this one
+		d.update(func(st *discoveryStatus) { st.seed, st.bootstraps = d.node.address, true })
+	case founders.Names == nil: // named founders need no seed: the first of them bootstraps
 		found.blocker = d.bootstrapBlocker(ctx, mbr, contacts, results)
 	}
 	for _, address := range slices.Concat(contacts...) {
@@ -67,7 +71,8 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 			// The contact has left its cluster on request. Joining it would revive its stale values.
 		case res.Info.Discovering:
 			// The contact has no cluster yet. If both nodes would bootstrap, the lower cluster ID goes first.
-			if found.blocker == "" && res.Info.Bootstraps && res.Info.Cluster < mbr.Record.Cluster {
+			isRival := res.Info.Bootstraps && (!isExempt || res.Info.KnowsCluster)
+			if found.blocker == "" && isRival && res.Info.Cluster < mbr.Record.Cluster {
 				found.blocker = fmt.Sprintf("this node waits for %s at %s, which is about to bootstrap the cluster", res.Info.Name, address)
 			}
 		case waiting || res.Info.Cluster < mbr.Record.Cluster:
@@ -90,8 +95,8 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 		})
 	}
 	d.addCallers(&found, mbr, callers, results)
-	if waiting && found.blocker == "" {
-		found.blocker = founders.blocker(d.node.cfg.Name, results)
+	if waiting && found.blocker == "" && !isExempt && !bootstrapAlone {
+		found.blocker = founders.blocker(d.node.cfg.Name, contacts, results)
 	}
 	return found
 }

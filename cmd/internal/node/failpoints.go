@@ -14,6 +14,7 @@ import (
 
 	"pipelinedht/partition/host"
 	"pipelinedht/partition/replica"
+	"pipelinedht/transport"
 )
 
 // DHT_FAILPOINT names a rule of the protocol to break, to show that the tests with real processes notice.
@@ -25,7 +26,7 @@ import (
 // DHT_TEST_DISK names a file. While it exists, each fsync takes longer by the time in it, such as 700ms.
 func init() {
 	if name := os.Getenv("DHT_FAILPOINT"); name != "" {
-		if err := replica.EnableFailpoint(name); err != nil {
+		if err := enableFailpoint(name); err != nil {
 			panic(err)
 		}
 	}
@@ -47,6 +48,20 @@ func init() {
 			return nil
 		}))
 	}
+}
+
+// bootstrapAlone is a planted bug: a node does not wait for its founders.
+var bootstrapAlone bool
+
+// enableFailpoint breaks one rule for the whole process, or none with "".
+func enableFailpoint(rule string) error {
+	bootstrapAlone = rule == "bootstrap alone"
+	admitCopies := rule == "admit copies"
+	transport.SetAdmitCopies(admitCopies)
+	if bootstrapAlone || admitCopies {
+		rule = ""
+	}
+	return replica.EnableFailpoint(rule)
 }
 
 // wrongClock returns the clock that DHT_TEST_CLOCK describes, for a process that started at start.

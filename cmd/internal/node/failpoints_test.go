@@ -29,6 +29,32 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) { // not parallel: a failpoint
 	}
 }
 
+func TestLongPlantedIdentityFaultsAreCaught(t *testing.T) {
+	for rule, inject := range map[string]func(*workload, *machines) error{
+		"bootstrap alone": func(w *workload, _ *machines) error { return w.startEmptyAndCutOff("c") },
+		"admit copies":    func(w *workload, m *machines) error { return w.runCopy(m, "b") },
+	} {
+		t.Run(rule, func(t *testing.T) {
+			seed, dir := harness.Seed(t), memoryDir(t)
+			if err := enableFailpoint(rule); err != nil {
+				t.Fatal(err)
+			}
+			defer enableFailpoint("")
+			runSimUnchecked(t, func(c *cluster) {
+				m := startMachines(c, dir, "a", "b")
+				c.start("c")
+				m.gather("a", "b", "c")
+				w := startWorkload(c, seed, workInterval, "a", "b", "c")
+				violation := inject(w, m)
+				w.finish()
+				if violation == nil {
+					t.Error("not caught")
+				}
+			})
+		})
+	}
+}
+
 func TestLongPlantedFaultsInReceiptSweepAreCaught(t *testing.T) {
 	if err := replica.EnableFailpoint(string(replica.SweepUnsettled)); err != nil {
 		t.Fatal(err)

@@ -226,6 +226,9 @@ func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
 		n.fail(err)
 		return admin.JoinReport{}, err
 	}
+	if !mbr.Record.Ordered {
+		n.recordMerge(im.Progress())
+	}
 	m, err := mbr.WaitUntilSettled(ctx)
 	if err != nil {
 		return admin.JoinReport{}, fmt.Errorf("wait for this node's replicas: %w", context.Cause(ctx))

@@ -31,11 +31,16 @@ import (
 // step 1 (leave_capacity.go). Steps 1 to 3 can be cancelled (leave_cancel.go).
 
 // Leave leaves the current cluster. It returns when the others have settled and this node is standalone. The node
-// is then ready only if alone is set, or if it was still in discovery. See departed.
+// is then ready only if alone is set, or if it was still in discovery and has no founders. See departed.
 func (n *Node) Leave(client context.Context, alone bool) error {
 	cancelled := n.cancelledLeaves.Load()
 	return n.changes.run(client, func(ctx, client context.Context) error {
-		alone = alone || n.discovery.refusalReason(n.membership()) != ""
+		isDiscovering := n.discovery.refusalReason(n.membership()) != ""
+		if isDiscovering && !alone && n.cfg.Founders.Count > 0 {
+			return fmt.Errorf("%w: %s is in no cluster, and waits for one (--bootstrap-expect): stop it, and run dht forget if "+
+				"its cluster still lists it; to use it alone: dht leave --alone", admin.ErrConflict, n.cfg.Name)
+		}
+		alone = alone || isDiscovering
 		switch err := n.leave(ctx, client, alone, cancelled); {
 		case errors.Is(err, member.ErrCancelled):
 			return fmt.Errorf("%w: %s stays in its cluster", err, n.cfg.Name)

@@ -47,9 +47,10 @@ type Node struct {
 	discovery   *discovery
 	imports     atomic.Pointer[importer.Importer] // nil if nothing is left to import
 
-	cancelledLeaves  atomic.Uint64          // count since the start
-	stalledLeave     atomic.Pointer[string] // why the running leave cannot finish; nil if it can
-	warnOutdatedOnce sync.Once              // for the warning about outdated flags
+	cancelledLeaves  atomic.Uint64               // count since the start
+	stalledLeave     atomic.Pointer[string]      // why the running leave cannot finish; nil if it can
+	lastMerge        atomic.Pointer[MergeReport] // nil if no join by discovery has had conflicts
+	warnOutdatedOnce sync.Once                   // for the warning about outdated flags
 
 	ctx    context.Context // of all background work
 	cancel context.CancelFunc
@@ -174,7 +175,7 @@ func (n *Node) open(ctx context.Context) error {
 	}
 	n.discovery = newDiscovery(discoveryNode{
 		cfg: &n.cfg, address: n.port.address, log: n.log, changes: &n.changes,
-		membership: n.membership, state: n.state.get, clearDeparted: n.departed.clear, hasDeparted: n.departed.appliesTo,
+		membership: n.membership, state: n.state.get, onBootstrap: n.recordBootstrap, hasDeparted: n.departed.appliesTo,
 		newJoin: func(address string) joinFunc {
 			return newJoinRequest(n, []admin.Contact{{Address: address}}, false).run
 		},

@@ -128,34 +128,6 @@ func TestCutOffNodeReportsWhy(t *testing.T) {
 	})
 }
 
-// An operator starts a clone of a machine beside the original. The cluster works with the clone, because that
-// has started last, and refuses the original. All nodes run, so nothing is to be recovered.
-func TestClonedNodeDoesNotReportQuorumLoss(t *testing.T) {
-	dir := memoryDir(t)
-	runSim(t, func(c *cluster) {
-		m := startMachines(c, dir, "a", "b", "c")
-		c.joinFirst(m.names)
-		c.awaitReady(m.clone("a", "clone"))
-		time.Sleep(10 * time.Second)
-		a := c.node("a")
-		c.expectErrorWithin(0, "ready", a.Ready, "another process runs with a copy of this node's data directory")
-		reasons := strings.Join(c.status("a").Reasons, "\n")
-		for _, word := range []string{"missing", "recover", "is down", "does not answer"} {
-			if strings.Contains(reasons, word) {
-				t.Errorf("the others run, and status says:\n%s", reasons)
-			}
-		}
-		_, err := a.Recovery()
-		errIs(t, err, ErrNothingLost)
-
-		c.stop("clone")
-		m.kill([]string{"a"})("a")
-		for _, name := range m.names {
-			c.awaitReady(c.node(name))
-		}
-	})
-}
-
 // Partitions whose replicas are all on surviving nodes need no quorum.
 func TestQuorumLossStillServesIntactPartitions(t *testing.T) {
 	runSim(t, func(c *cluster) {

@@ -109,18 +109,19 @@ func (m *machines) open(name string, options ...func(*Config)) {
 	m.c.open(name, append(options, disk)...)
 }
 
-// clone starts another process with a copy of a node's data directory, at another address. The node runs on.
-func (m *machines) clone(name, address string) *Node {
-	m.c.t.Helper()
+// copyDisk copies a node's data directory, for which it restarts the node. The option starts a process on the copy.
+func (m *machines) copyDisk(name string) (option func(*Config)) {
 	start := m.stop([]string{name})
-	from, to, files := filepath.Join(m.dir, name), filepath.Join(m.dir, address), vfs.NewMem()
-	_, err := vfs.Clone(m.disk(name).files, files, storeDir(from), storeDir(to))
+	from, files := filepath.Join(m.dir, name), vfs.NewMem()
+	to, err := os.MkdirTemp(m.dir, "copy")
+	if err == nil {
+		_, err = vfs.Clone(m.disk(name).files, files, storeDir(from), storeDir(to))
+	}
 	if err := errors.Join(err, os.CopyFS(to, os.DirFS(from))); err != nil {
-		m.c.t.Fatal(err)
+		m.c.t.Error(err)
 	}
 	start(name)
-	m.c.awaitReady(m.c.node(name))
-	return m.c.open(address, func(cfg *Config) { cfg.Name, cfg.DataDir, cfg.FS = name, to, files })
+	return func(cfg *Config) { cfg.Name, cfg.DataDir, cfg.FS = name, to, files }
 }
 
 // stopTimeout is how long a node that is stopped may take to hand its roles over.
@@ -132,15 +133,7 @@ func (m *machines) stop(names []string) (start func(name string)) {
 	names = m.take(names)
 	var wg sync.WaitGroup
 	for _, name := range names {
-		wg.Go(func() {
-			ctx, cancel := timeout(stopTimeout)
-			defer cancel()
-			n := m.c.node(name)
-			if err := n.Close(ctx); err != nil && ctx.Err() == nil {
-				m.c.t.Errorf("stop %s: %v", name, err)
-			}
-			m.c.take(name)
-		})
+		wg.Go(func() { m.shutDown(name) })
 	}
 	wg.Wait()
 	return func(name string) {
@@ -149,6 +142,15 @@ func (m *machines) stop(names []string) (start func(name string)) {
 			m.release(name)
 		}
 	}
+}
+
+func (m *machines) shutDown(name string) {
+	ctx, cancel := timeout(stopTimeout)
+	defer cancel()
+	if err := m.c.node(name).Close(ctx); err != nil && ctx.Err() == nil {
+		m.c.t.Errorf("stop %s: %v", name, err)
+	}
+	m.c.take(name)
 }
 
 // killOrPowerOff returns kill or powerOff at random.

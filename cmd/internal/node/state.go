@@ -36,6 +36,8 @@ type state struct {
 	// Recovered are the clusters that a recovery with this node's data has abandoned. If their nodes return later,
 	// they are told so.
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`
+	// Founded is the cluster that this node has bootstrapped under --bootstrap-expect, if any.
+	Founded partition.ClusterID `json:"founded,omitempty"`
 	// Legacy is true if the directory was upgraded from the legacy format. See Config.enforced.
 	Legacy bool `json:"first_release,omitempty"`
 }

@@ -1,0 +1,79 @@
+package chaos
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// identityFaults test P13: no second cluster, and no second process in the place of a node.
+var identityFaults = []fault{
+	{"start one empty and cut off", hasProxies, (*scene).startEmptyAndCutOff},
+	{"run a copy of a live node", isDurable, (*scene).runCopy},
+}
+
+// startEmptyAndCutOff restarts a node without its data, as the first of the founders. It reaches nobody for longer than
+// a bootstrap takes.
+func (s *scene) startEmptyAndCutOff() {
+	s.must(s.awaitSettled()) // so that the victim has no last replica
+	victim := s.randomMember()
+	founders := slices.Concat([]*member{victim}, s.healthy(victim))
+	flags := append(joinFlags(contacts(founders...)...), "--bootstrap-expect", strings.Join(names(founders...), ","))
+	s.kill(victim)
+	s.must(os.RemoveAll(victim.DataDir))
+	s.net.set(s.cutOrHold(), s.routesAround(victim)...)
+	s.must(victim.launch(victim.Port, flags...))
+	s.sleep(10*time.Second, 14*time.Second)
+	if victim.CheckReady() == nil {
+		s.must(fmt.Errorf("%s is ready as a cluster of its own", victim.Name))
+	}
+	s.net.heal()
+	s.must(victim.WaitReady(readyTimeout))
+	victim.endFault()
+}
+
+// runCopy starts a process on a copy of a node's data directory, and then restarts the original.
+func (s *scene) runCopy() {
+	original := s.randomMember()
+	s.must(s.snapshotDataDir(original))
+	s.must(s.awaitSettled()) // the copy of a node that does not respond may take its place
+	dir, err := os.MkdirTemp(s.dir, "copy-")
+	s.must(err)
+	clone := harness.NewNode(s.t, harness.Spec{
+		Name: original.Name, Dir: dir, Durable: true, Program: s.program, Env: s.env, Args: s.args(original, s.zonesConfigured),
+	})
+	s.must(os.Rename(original.DataDir+".copy", clone.DataDir))
+	clone.Launch(harness.FreePort(s.t))
+	defer clone.Kill()
+	s.must(harness.PollEvery(retryInterval, readyTimeout, func() error {
+		if err := s.checkNotDisplaced(original, clone); err != nil {
+			return harness.Permanent(err)
+		}
+		if !strings.Contains(clone.Log(), "stays out of its cluster") {
+			return fmt.Errorf("the copy of %s has not withdrawn", original.Name)
+		}
+		return nil
+	}))
+	s.kill(original)
+	s.sleep(2*time.Second, 5*time.Second)
+	s.must(s.checkNotDisplaced(original, clone))
+	s.must(s.restart(s.rng, original))
+}
+
+// checkNotDisplaced returns an error if another member's map has the copy in the place of the original.
+func (s *scene) checkNotDisplaced(original *member, clone *harness.Node) error {
+	ring, err := s.randomMember(original).Ring()
+	if err != nil {
+		return err
+	}
+	for _, p := range ring.Peers {
+		if strings.HasSuffix(p.Address, fmt.Sprintf(":%d", clone.Port)) {
+			return fmt.Errorf("a copy has displaced %s", original.Name)
+		}
+	}
+	return nil
+}
