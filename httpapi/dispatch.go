@@ -1,13 +1,14 @@
 package httpapi
 
 import (
-	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
+	"pipelinedht/partition/txn"
 )
 
 // Header values that many responses share, allocated once.
@@ -40,7 +41,8 @@ var (
 func (s *Server) serveNetHTTP(w http.ResponseWriter, r *http.Request) {
 	client := r.Context().Value(connKey{}).(*clientConn)
 	if r.Context().Err() != nil && client.connected.Err() == nil {
-		r = r.WithContext(context.WithValue(client.connected, connKey{}, client))
+		fresh := s.connContext(client.connected, client)
+		r = r.WithContext(txn.WithArrival(fresh, txn.ArrivalOf(r.Context()))) // the connection is as old as before
 		w.Header().Set("Connection", "close")
 	}
 	if r.ContentLength != 0 {
@@ -97,7 +99,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 	}()
 	w.Header()["Cache-Control"] = noStore
 	w.Header()["X-Content-Type-Options"] = noSniff
-	if s.service.Draining().Err() != nil || hasAmbiguousFraming(r) {
+	if s.service.Draining().Err() != nil || hasAmbiguousFraming(r) || isOfEarlierEpoch(r.Context()) {
 		w.Header().Set("Connection", "close")
 	}
 	need := permissionFor(route, r.Method)
@@ -127,6 +129,9 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 	}
 	if err == nil {
 		err = h(w, r)
+	}
+	if errors.Is(err, txn.ErrStale) {
+		w.Header().Set("Connection", "close") // a retry on this connection would be refused again
 	}
 	if err != nil {
 		status = writeError(w, r, err)

@@ -73,7 +73,7 @@ func serveFast(c *clientConn) (rest []byte, closed bool) {
 	s := c.server
 	f := &fastPath{server: s, conn: c, buffer: make([]byte, fastBuffer)}
 	f.out = bufio.NewWriterSize(fastWriter{f}, fastBuffer)
-	ctx, cancel := context.WithCancel(context.WithValue(s.base, connKey{}, c))
+	ctx, cancel := context.WithCancel(s.connContext(s.base, c))
 	defer cancel()
 	f.cancel, f.detectorDone = cancel, make(chan struct{}, 1)
 	f.detector = time.AfterFunc(time.Hour, f.detectDisconnect)

@@ -40,6 +40,7 @@ type Config struct {
 	AllowOrigins []string
 	Access       *Access // nil allows everything to all clients
 	Limits       Limits
+	Pauses       Pauses // nil: the node is never paused
 	// Registry gets the Server's metrics, and /metrics shows it. If it is nil, the Server makes its own.
 	Registry *prometheus.Registry
 	Logger   *slog.Logger // nil means slog.Default()
@@ -52,6 +53,7 @@ type Server struct {
 	browserHosts []string
 	origins      origins
 	service      *kv.Service
+	pauses       Pauses
 
 	http    *http.Server
 	router  *mux.Router // every route but /db/{key}
@@ -95,6 +97,7 @@ func New(cfg Config) *Server {
 		browserHosts: cfg.BrowserHosts,
 		origins:      newOrigins(cfg.AllowOrigins),
 		service:      cfg.Service,
+		pauses:       cfg.Pauses,
 		conns:        newConnections(cfg.Service.Limits().Connections),
 		limiter:      newLimiter(cfg.Service),
 		audit:        newAuditor(cfg.Service, cfg.Logger),
@@ -117,10 +120,15 @@ func New(cfg Config) *Server {
 		MaxHeaderBytes:    maxHeaderBytes,
 		ConnState:         s.conns.onConnState,
 		BaseContext:       func(net.Listener) context.Context { return s.base },
-		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		ConnContext:       s.connContext,
 		ErrorLog:          newErrorLog(cfg.Logger),
 	}
 	return s
+}
+
+// connContext returns the context of the requests on a connection that has just been accepted.
+func (s *Server) connContext(ctx context.Context, c net.Conn) context.Context {
+	return context.WithValue(s.withArrival(ctx), connKey{}, c)
 }
 
 // Serve serves requests from ln until Shutdown or Close, and then returns nil. It closes ln. Call it at most once.

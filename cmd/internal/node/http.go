@@ -28,6 +28,7 @@ func (n *Node) newHTTPServer() *httpapi.Server {
 		Peer:         http.HandlerFunc(n.servePeer),
 		BrowserHosts: n.cfg.BrowserHosts,
 		AllowOrigins: n.cfg.AllowOrigins,
+		Pauses:       n.watchPauses(),
 		Registry:     newRegistry(n),
 		Logger:       n.log,
 	})

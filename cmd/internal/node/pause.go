@@ -1,0 +1,50 @@
+package node
+
+import (
+	"time"
+
+	"pipelinedht/cmd/internal/clock"
+	"pipelinedht/partition/host"
+)
+
+// pauseClocks returns the clocks in which a node looks for pauses. Only a build with the tag failpoints replaces it.
+var pauseClocks = (*Node).allClocks
+
+func (n *Node) allClocks() []func() time.Duration {
+	wall := func() time.Duration { return time.Duration(n.cfg.RawWallClock().UnixNano()) }
+	ttl := &ttlStopwatch{node: n}
+	return []func() time.Duration{n.cfg.MonotonicClock, wall, ttl.read}
+}
+
+// watchPauses starts to watch for long pauses, until the node stops.
+func (n *Node) watchPauses() *clock.PauseWatch {
+	watch := clock.NewPauseWatch(n.log, pauseClocks(n)...)
+	n.wg.Go(func() { watch.Run(n.ctx) })
+	return watch
+}
+
+// ttlStopwatch measures time by the TTL clock. Each cluster has its own, so the step from one to another at a join or
+// leave does not count.
+type ttlStopwatch struct {
+	node    *Node
+	host    *host.Host // of the last reading
+	last    time.Duration
+	elapsed time.Duration
+}
+
+func (s *ttlStopwatch) read() time.Duration {
+	h := s.node.membership().Host()
+	if h == nil {
+		return s.elapsed
+	}
+	micros, err := h.TTLTime()
+	if err != nil {
+		return s.elapsed
+	}
+	now := time.Duration(micros) * time.Microsecond
+	if h == s.host {
+		s.elapsed += now - s.last
+	}
+	s.host, s.last = h, now
+	return s.elapsed
+}

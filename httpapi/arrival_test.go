@@ -1,0 +1,35 @@
+package httpapi_test
+
+import (
+	"sync/atomic"
+	"testing"
+
+	"pipelinedht/httpapi"
+)
+
+type fakePauses struct{ epoch atomic.Uint64 }
+
+func (p *fakePauses) Epoch() uint64               { return p.epoch.Load() }
+func (p *fakePauses) IsCurrent(epoch uint64) bool { return epoch == p.Epoch() }
+
+// Otherwise a busy connection would last, and its next write with an idempotency key would be refused hours later.
+func TestConnectionFromBeforeAPauseEndsAfterItsNextResponse(t *testing.T) {
+	for _, path := range []string{"/db/k", "/healthz"} { // the fast path, and net/http
+		pauses := new(fakePauses)
+		simulatedWith(t, func() httpapi.Config { return httpapi.Config{Pauses: pauses} }, func(t *testing.T, f *fixture) {
+			old := f.dial(t)
+			old.get(path)
+			old.receive("GET")
+			pauses.epoch.Add(1)
+			fresh := f.dial(t)
+			for _, c := range []*client{old, fresh, fresh} {
+				c.get(path)
+				if got := c.receive("GET").status; got != 200 {
+					t.Errorf("GET %s: got status %d, want 200", path, got)
+				}
+			}
+			old.send("GET " + path + " HTTP/1.1\r\nHost: x\r\n\r\n")
+			old.expectEnd()
+		})
+	}
+}
