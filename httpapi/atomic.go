@@ -34,7 +34,7 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 		return err
 	}
 	key := idempotency.Key
-	for _, name := range []string{"If-Match", "If-None-Match", "Dht-Ttl"} {
+	for _, name := range []string{"If-Match", "If-None-Match", "If-Unmodified-Since", "Dht-Ttl"} {
 		if r.Header[name] != nil { // to ignore it would write without the condition, or for ever
 			return httpErrorf(http.StatusBadRequest, `the header %s is for one key: in a transaction, a line has its "if-match", "if-none-match" and "ttl"`, name)
 		}

@@ -88,6 +88,8 @@ func (p *lineParser) fillOp(o *record.Operation, req *kv.BatchOp) (err error) {
 		return errors.New("a prefix stands for many keys: list them without a delimiter")
 	case o.Key != "" && op != opAdd && (o.By != nil || o.Min != nil || o.Max != nil):
 		return errors.New(`by, min and max are for an add, which needs "op":"add"`)
+	case o.KeepTTL && op != opPut:
+		return errors.New(`"ttl":"keep" is for a put: leave it out; an add keeps its counter's expiry anyway`)
 	case badKey != nil:
 		return badKey
 	}
@@ -125,6 +127,7 @@ func (p *lineParser) fillOp(o *record.Operation, req *kv.BatchOp) (err error) {
 		return errors.New(`the line has no "value": list with &values, or delete with "op":"delete"`)
 	}
 	req.Content, req.Op.TTL = partition.Content{Bytes: o.Value, MediaType: replaceC1(o.Type)}, o.TTL
+	req.Op.KeepEnd = o.KeepTTL
 	return cmp.Or(p.service.CheckValueSize(len(o.Value)), kv.CheckTTL(o.TTL), kv.CheckMediaType(o.Type))
 }
 

@@ -93,6 +93,7 @@ $`, `{"op":"check","key":"lock","if-match":`+etag+`}`, `{"op":"add","key":"a","b
 		{400, `{"key":"a","value":"0","etag":""}`, `line 2: "etag" is no condition`},
 		{400, `{"key":"a","value":"0","if_match":"1"}`, `line 2: unknown field`},
 		{400, `{"op":"restore","key":"a","value":"0","etag":"5"}`, `line 2: unknown op "restore"`},
+		{400, `{"op":"add","key":"a","by":1,"ttl":"keep"}`, `line 2: "ttl":"keep" is for a put`},
 		{400, `{"event":"synced"}`, `line 2: an event`},
 		{400, `{"key":"a","value":`, `line 2: the line is not a record`},
 		{400, `{"op":"get","key64":"/5xB5wvSaLUeg/o3yVStBmk="}`, `line 2: the first 16 bytes of this key are reserved`},
@@ -104,6 +105,7 @@ $`, `{"op":"check","key":"lock","if-match":`+etag+`}`, `{"op":"add","key":"a","b
 	}
 	atomically(t, c, 400, "no operations")
 	exchange(t, c, 400, "If-Match is for one key", "POST", "/db?atomic", write, "If-Match", `"5"`)
+	exchange(t, c, 400, "If-Unmodified-Since is for one key", "POST", "/db?atomic", write, "If-Unmodified-Since", "Thu, 01 Jan 2026 00:00:00 GMT")
 	exchange(t, c, 400, "write atomic alone", "POST", "/db?atomic=maybe", write)
 	exchange(t, c, 400, "Idempotency-Key: send one key", "POST", "/db?atomic", write, "Idempotency-Key", strings.Repeat("k", 256))
 	exchange(t, c, 200, `"status":400.*a check is for transactions`, "POST", "/db?atomic=false", `{"op":"check","key":"a","if-match":"*"}`)
@@ -235,4 +237,30 @@ func TestTransactionNeedsThePermissionOfEachLine(t *testing.T) {
 	exchange(t, n.Client, 200, "^2$", "POST", "/db/accounts/a?add=1", "", "Idempotency-Key", "shared")
 	exchange(t, teller, 200, "^3$", "POST", "/db/accounts/a?add=1", "", "Idempotency-Key", "shared")
 	exchange(t, n.Client, 200, "^2$", "POST", "/db/accounts/a?add=1", "", "Idempotency-Key", "shared")
+}
+
+func TestRetryMayQuoteItsIdempotencyKeyAndReorderItsLines(t *testing.T) {
+	t.Parallel()
+	c := harness.Start(t, "peer1", "--partitions", "4").Client
+	const a, b = `{"op":"add","key":"a","by":1}`, `{"op":"add","key":"b","by":2}`
+	exchange(t, c, 200, `"value":"1".*\n.*"value":"2"`, "POST", "/db?atomic", a+"\n"+b, "Idempotency-Key", `"order-4711"`)
+	retry := exchange(t, c, 200, `"value":"2".*\n.*"value":"1"`, "POST", "/db?atomic", b+"\n"+a, "Idempotency-Key", "order-4711")
+	if retry.Header.Get("DHT-Repeated") != "true" {
+		t.Errorf("the retry was executed: %+v", retry)
+	}
+}
+
+// The lowest key is written by the decision, and the other through an intent.
+func TestTransactionKeepsExpiries(t *testing.T) {
+	t.Parallel()
+	c := harness.Start(t, "peer1", "--partitions", "4").Client
+	atomically(t, c, 200, "", `{"key":"a","value":"old","ttl":3600}`, `{"key":"b","value":"old","ttl":7200}`)
+	lines := `{"key":"a","value":"new","ttl":"keep"}` + "\n" + `{"key":"b","value":"new","ttl":"keep"}`
+	if r := harness.Exec(t, lines, "atomic", "--addr", c.Address()); r.Exit != 0 {
+		t.Fatalf("dht atomic: %+v", r)
+	}
+	if r := harness.Exec(t, `{"key":"b","value":7,"ttl":"keep"}`, "import", "-", "--addr", c.Address()); r.Exit != 0 {
+		t.Fatalf("dht import: %+v", r)
+	}
+	atomically(t, c, 200, `"value":"new".*"ttl":3[56]\d\d.*\n.*"value":"7".*"ttl":7[12]\d\d`, `{"op":"get","key":"a"}`, `{"op":"get","key":"b"}`)
 }

@@ -43,7 +43,11 @@ func TestSDKRetriesWithIdempotencyKey(t *testing.T) {
 			{current, "add", add, "BREAK|412 42", "ConditionFailed", "a1 b1"},
 			{current, "add", add, "BREAK|409", "TableError", "a1 b1"},
 			{current, "add", add, "BREAK|401", "Unknown", "a1 b1"},
-			{current, "add", add, "503|401", "TableError", "a1 b1"},
+			{current, "add", add, "503|401", "Unknown", "a1 b1"}, // a proxy may have sent it twice, and got the 503 the second time
+			{current, "delete", version, "503|403|200", "Unknown", "a1 b1"},
+			{current, "alone delete", version, "503|200", "true", "a1 a1"},
+			{current, "atomic", write, "503|413", "Unknown", "a1 b1"},
+			{current, "atomic", read, "503|413", "TableError", "a b"},
 			{current, "alone add", add, "504|503|200 42", "42", "a1 a1 a1"},
 			{current, "put", absent, "BREAK|200", "7", "a1 b1"},
 			{current, "put", absent, "503|412", "ConditionFailed", "a1 b1"},

@@ -35,7 +35,7 @@ object, and each gets a line with its result. A transaction has up to 128 lines,
   if-match       the condition that the key has this version, or with "*" any value
   if-none-match  with "*", the condition that the key has no value
   by, min, max   for add: the increment, and the bounds of the sum
-  ttl, type      time to live in seconds, and media type
+  ttl, type      time to live in seconds, or "keep" to leave the expiry as it is; and media type
 
 If a condition or bound fails, nothing changes, the command names the line, and the exit status is 4. If a node fails,
 the command retries, and the transaction takes effect once.`,

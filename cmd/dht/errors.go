@@ -61,7 +61,10 @@ func describeRequestError(e *client.Error) string {
 		text = describeConnError(e.Err)
 	case e.Status == http.StatusUnauthorized && strings.HasPrefix(text, "send a token"): // the node's own advice is for curl
 		_, permission, _ := strings.Cut(text, ": this needs ")
-		text = fmt.Sprintf("this cluster requires a token. Set DHT_TOKEN to one with the permission %s", permission)
+		text = "this cluster requires a token. Set DHT_TOKEN"
+		if permission != "" && permission != "a token" { // otherwise any token will do
+			text += " to one with the permission " + permission
+		}
 	case strings.HasPrefix(text, "<"): // an HTML error page
 		text = fmt.Sprintf("a proxy responds with %q: give the address of the node itself with --addr", http.StatusText(e.Status))
 	case strings.Contains(text, "HTTP request to an HTTPS server"): // the text of net/http

@@ -86,7 +86,7 @@ func (c *call) fail(err error, unknown bool) error {
 }
 
 // responseError returns the Error for a response other than 2xx. After a 5xx the outcome of a write is unknown,
-// unless it is a node's own 503.
+// unless it is a node's own 503 for a write without an idempotency key.
 func (c *call) responseError(resp *http.Response) error {
 	const maxDetail = 4 << 10
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxDetail))
@@ -105,14 +105,19 @@ func (c *call) responseError(resp *http.Response) error {
 		detail = "a proxy responds: " + http.StatusText(resp.StatusCode)
 	}
 	unknown := resp.StatusCode >= 500 && !isRetryLater(resp)
+	if c.idempotencyKey != "" && isRetryLater(resp) {
+		// Proxies repeat such a write when a connection breaks, and pass on only the last response.
+		unknown = true
+		detail += "; a proxy may have delivered the request before"
+	}
 	return &Error{
 		Request: c.name(), Status: resp.StatusCode, Detail: detail, Unknown: unknown && c.isWrite(),
 		Version: versionOf(resp.Header), TTL: ttlOf(resp.Header), fromProxy: fromProxy, cluster: resp.Header.Get("DHT-Cluster"),
 	}
 }
 
-// isRetryLater reports whether resp is a node's own 503, which guarantees that nothing took effect. Some proxies
-// also send 503 when a node breaks the connection, possibly after the write. Theirs is HTML or has no Retry-After.
+// isRetryLater reports whether resp is a node's own 503, which guarantees that this send had no effect. Some
+// proxies also send 503 when a node breaks the connection, possibly after the write. Theirs is HTML or has no Retry-After.
 func isRetryLater(resp *http.Response) bool {
 	h := resp.Header
 	isFromNode := h.Get("DHT-Served-By") != "" || h.Get("Retry-After") != "" && !strings.HasPrefix(h.Get("Content-Type"), "text/html")

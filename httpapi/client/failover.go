@@ -23,7 +23,8 @@ import (
 //	any other write               fail: ErrUnknown       retry                                 fail
 //
 // A proxy that returns a 503 may have delivered the request to another node before. So if a retried write fails
-// its condition, the first attempt may have changed the key. That is ErrUnknown, too.
+// its condition, the first attempt may have changed the key. That is ErrUnknown, too. Proxies feel free to repeat a
+// write with an idempotency key, so for such a write even a node's own 503 leaves the outcome unknown.
 //
 // Each request names its cluster. A node that has left that cluster responds with 421 and does nothing. Otherwise
 // it would execute the request on its own, and the cluster would never know.

@@ -35,6 +35,19 @@ func TestTransportDoesNotHideFirstAttempt(t *testing.T) {
 	expectKind(t, "add", err, client.ErrUnknown)
 }
 
+// A proxy may have sent the write twice, and passed on the response to the second send.
+func TestNodes503DoesNotSettleWriteWithIdempotencyKey(t *testing.T) {
+	c := keyedNodeClient(t, func(w http.ResponseWriter, request int32) {
+		if request == 1 {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		w.WriteHeader(http.StatusUnauthorized)
+	})
+	_, err := c.Delete(t.Context(), "k", client.Condition{IfPresent: true})
+	expectKind(t, "delete", err, client.ErrUnknown)
+}
+
 func TestWriteIsNotRetriedAfterMachineHasSlept(t *testing.T) {
 	var slept atomic.Int64
 	c := keyedNodeClient(t, func(w http.ResponseWriter, request int32) {

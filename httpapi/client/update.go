@@ -21,8 +21,8 @@ const minConflictBackoff, maxConflictBackoff = 4 * time.Millisecond, 250 * time.
 // again, so f may run several times and should have no side effects. After a minute of conflicts, or when ctx is done,
 // Update returns the last *CheckError.
 //
-// Operations on the keys that were read take no condition: Update sets it. A put replaces the TTL and the media type,
-// as Put does. Operations on other keys are sent as they are.
+// Operations on the keys that were read take no condition: Update sets it. A put replaces the media type and the TTL,
+// as Put does, unless it has KeepTTL. Operations on other keys are sent as they are.
 //
 // f may see values of different moments. So Update returns an error of f only if all values were current together.
 func (c *Client) Update(ctx context.Context, keys []string, f func(values map[string]Value) ([]record.Operation, error)) error {

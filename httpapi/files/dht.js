@@ -422,7 +422,10 @@ export class Table {
 	async batch(operations, options = {}) {
 		const signal = options?.signal
 		/** @param {Op} operation */
-		const check = operation => fieldsOf(known(operation, "op key value ttl version absent mediaType by min max"))
+		const check = operation => {
+			fieldsOf(known(operation, "op key value ttl version absent mediaType by min max"))
+			if (keepsTTL(operation)) pathOf(operation.key)
+		}
 		if (Array.isArray(operations)) operations.forEach(check) // throws before anything is sent
 		const batch = new Batch(this, this.#nodes, signal)
 		for (const operation of operations) {
@@ -467,7 +470,8 @@ export class Table {
 	 * Reads keys, calls change, and writes what it returns, provided that none of the keys has changed.
 	 *
 	 * change gets a Record or null for each key. It returns an object or Map of new values, in which null deletes a key,
-	 * or an array of operations as for atomic. A put replaces the ttl and the media type.
+	 * or an array of operations as for atomic. A put replaces the media type and the ttl. To leave the expiry as it is,
+	 * return an operation with the ttl "keep".
 	 *
 	 * After a conflict it all begins again, so change should have no side effects. When the table's timeout is over,
 	 * you get CheckFailed. change may see values of different moments, so its error is thrown only if all of them were
@@ -1028,7 +1032,9 @@ class Answer {
 	}
 
 	get hadNoEffect() {
-		return !this.sent || this.isRefusal || this.status === 503 || this.status === elsewhere
+		// Proxies repeat a write with an idempotency key, and pass on only the last response.
+		const notNow = this.status === 503 && !this.request.idempotencyKey
+		return !this.sent || this.isRefusal || notNow || this.status === elsewhere
 	}
 
 	/** Whether the request may be sent again after this answer, which is no success. */
@@ -1833,7 +1839,7 @@ function recordOf(line) {
 }
 
 /**
- * Reports whether this is a put with the ttl "keep". No line can say that, so it is sent alone.
+ * Reports whether this is a put with the ttl "keep". A batch sends it alone, for the sake of older nodes.
  * @param {Op} operation
  */
 const keepsTTL = ({ op, ttl }) => op === "put" && ttl === "keep"
@@ -1851,7 +1857,6 @@ function fieldsOf(operation) {
 	}
 	if (op === "add" && operation.value !== undefined) throw new TypeError("an add takes no value: give by")
 	if (mediaType) headerOf("mediaType", mediaType)
-	if (keepsTTL(operation)) pathOf(key)
 	const seconds = ttl === undefined || keepsTTL(operation) ? undefined : secondsOf("ttl", ttl)
 	const keyBytes = escapeKey(key).replace(/%(..)/g, (_, hex) => String.fromCharCode(parseInt(hex, 16)))
 	// A line takes tags, too, as the header does.
@@ -1862,6 +1867,7 @@ function fieldsOf(operation) {
 		...(op === "add" && { by: integerOf("by", by), ...boundsOf(min, max) }),
 		// 0 would never expire. -1 is refused.
 		...(seconds !== undefined && { ttl: String(seconds > 0 && seconds < Infinity ? Math.ceil(seconds) : -1) }),
+		...(keepsTTL(operation) && { ttl: '"keep"' }),
 		...(mediaType && { type: JSON.stringify(mediaType) }),
 		...(version !== undefined && { "if-match": JSON.stringify(isTags ? version : integerOf("version", version)) }),
 		...(absent && { "if-none-match": '"*"' }),
@@ -1909,7 +1915,6 @@ function ownKeyOf(options) {
  * @returns {Request}
  */
 function linesRequest(path, operations, signal) {
-	if (operations.some(keepsTTL)) throw new TypeError('a transaction cannot have the ttl "keep": give the ttl of the record')
 	const body = bytesOf(operations.map(lineOf).join(""))
 	return { method: "POST", path, headers: { "Content-Type": ndjson }, body, operations, signal }
 }

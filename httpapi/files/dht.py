@@ -325,7 +325,8 @@ class Table:
         """Reads keys, calls change, and writes what it returns, provided that none of the keys has changed.
 
         change gets a Record or None for each key. It returns a dict of new values, in which None deletes a
-        key, or operations as for atomic. A put replaces the ttl and the media type.
+        key, or operations as for atomic. A put replaces the media type and the ttl. To leave the expiry as
+        it is, return Op("put", key, value, ttl="keep").
 
         After a conflict it all begins again, so change should have no side effects. When the table's timeout
         is over, you get CheckFailed. change may see values of different moments, so its exception is raised
@@ -1088,15 +1089,16 @@ class _Answer(NamedTuple):
     def is_refusal(self) -> bool:
         return 300 <= self.status < 500 and self.status != _ELSEWHERE
 
-    def had_no_effect(self) -> bool:
-        not_now = self.status in (_ELSEWHERE, HTTPStatus.SERVICE_UNAVAILABLE)
-        return not self.sent or self.is_refusal() or not_now
+    def had_no_effect(self, request: _Request) -> bool:
+        # Proxies repeat a write with an idempotency key, and pass on only the last response.
+        not_now = self.status == HTTPStatus.SERVICE_UNAVAILABLE and not request.idempotency_key
+        return not self.sent or self.is_refusal() or not_now or self.status == _ELSEWHERE
 
     def allows_another(self, request: _Request) -> bool:
         """Reports whether the request may be sent again after this answer, which is no success."""
         if request.needs_upgrade and self.status == HTTPStatus.SERVICE_UNAVAILABLE:
             return False
-        return not self.is_refusal() and (self.had_no_effect() or request.may_repeat())
+        return not self.is_refusal() and (self.had_no_effect(request) or request.may_repeat())
 
     def error(self, request: _Request) -> TableError:
         reason = self.body.decode(errors="replace").strip()[:500]  # A proxy may have sent a page.
@@ -1111,7 +1113,7 @@ class _Answer(NamedTuple):
             return self._condition_failed(request, text)
         # The cluster remembers a success, 412 and 409 for a key. Nothing else settles an earlier attempt.
         is_open = request.idempotency_key and self.repeated and self.status != HTTPStatus.CONFLICT
-        if condition_failed or is_open or not self.had_no_effect() and not request.is_read():
+        if condition_failed or is_open or not self.had_no_effect(request) and not request.is_read():
             text += ": it may have taken effect, so read the key before you retry"
             return Unknown(text, self.status)
         return TableError(text, self.status)
@@ -1298,7 +1300,8 @@ class _Nodes:
                 limit = max(0.1, min(per_attempt, until - time.monotonic(), _MAX_TIMEOUT))
                 answer = await self._attempt(self._addresses[self._turn], request, limit)
             answer = answer._replace(repeated=repeated)
-            repeated = repeated or (not answer.had_no_effect() if request.idempotency_key else answer.sent)
+            is_open = not answer.had_no_effect(request) if request.idempotency_key else answer.sent
+            repeated = repeated or is_open
             self._reached = self._reached or answer.sent or answer.status > 0
             if answer.is_success():
                 if self._cluster == "*":
@@ -1843,7 +1846,7 @@ def _kind(operation: Union[Op, Add]) -> str:
 
 
 def _keeps_ttl(operation: Union[Op, Add]) -> bool:
-    """Reports whether this is a put with ttl="keep". No line can say that, so it is sent alone."""
+    """Reports whether this is a put with ttl="keep". A batch sends it alone, for the sake of older nodes."""
     return _kind(operation) == "put" and operation.ttl == "keep"
 
 
@@ -1852,7 +1855,9 @@ def _fields(operation: Union[Op, Add]) -> dict[str, Any]:
     if not isinstance(operation.key, str):
         raise TypeError(f"a key is of type {type(operation.key).__name__}: give a str")
     fields: dict[str, Any] = {"op": _kind(operation), "key64": operation.key.encode(errors="surrogateescape")}
-    if operation.ttl is not None and not _keeps_ttl(operation):
+    if _keeps_ttl(operation):
+        fields["ttl"] = "keep"
+    elif operation.ttl is not None:
         seconds = _seconds("ttl", operation.ttl)
         fields["ttl"] = math.ceil(seconds) if 0 < seconds < math.inf else -1  # 0 would never expire.
     for name, condition in _condition(operation.version, operation.absent).items():
@@ -1886,8 +1891,6 @@ def _value_member(value: bytes) -> bytes:
 
 def _lines_request(path: str, operations: Sequence[Union[Op, Add]]) -> _Request:
     """Returns the request for operations that succeed or fail together."""
-    if any(map(_keeps_ttl, operations)):
-        raise ValueError('a transaction cannot have ttl="keep": give the ttl of the record')
     body = b"".join(map(_line, operations))
     return _Request("POST", path, {"Content-Type": _NDJSON}, body, operations=operations)
 

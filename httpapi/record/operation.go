@@ -24,6 +24,7 @@ type Operation struct {
 	// IfMatch is "*" or versions, as in the HTTP header. A single version needs no quotes.
 	IfMatch     string
 	IfNoneMatch string // "*"
+	KeepTTL     bool   // for "put": the new value expires when the current one would; TTL is ignored
 	Event       string // set if the line comes from a watch or a backup, for example to "put" or "delete"
 }
 
@@ -49,7 +50,11 @@ func (o *Operation) Write(w *bufio.Writer) {
 		}
 	}
 	r := o.Record
-	if r.TTL < 0 { // already expired, so make the node reject the value
+	switch {
+	case o.KeepTTL:
+		w.WriteString(`,"ttl":"keep"`)
+		r.TTL = 0
+	case r.TTL < 0: // already expired, so make the node reject the value
 		w.WriteString(`,"ttl":-1`)
 		r.TTL = 0
 	}
@@ -67,13 +72,14 @@ func ParseOperation(text []byte) (Operation, error) {
 	}
 	var l struct {
 		line
-		Op          string `json:"op"`
-		Event       string `json:"event"`
-		IfMatch     string `json:"if-match"`
-		IfNoneMatch string `json:"if-none-match"`
-		By          *int64 `json:"by"`
-		Min         *int64 `json:"min"`
-		Max         *int64 `json:"max"`
+		Op          string    `json:"op"`
+		Event       string    `json:"event"`
+		IfMatch     string    `json:"if-match"`
+		IfNoneMatch string    `json:"if-none-match"`
+		By          *int64    `json:"by"`
+		Min         *int64    `json:"min"`
+		Max         *int64    `json:"max"`
+		TTL         ttlOrKeep `json:"ttl"` // hides that of line
 	}
 	if err := unmarshal(text, &l); err != nil {
 		return Operation{}, err
@@ -85,10 +91,26 @@ func ParseOperation(text []byte) (Operation, error) {
 	if err := checkMembers(text); err != nil {
 		return Operation{}, err
 	}
+	l.line.TTL, o.KeepTTL = l.TTL.seconds, l.TTL.keep
 	var err error
 	o.Record, err = l.record()
 	o.Version, _ = l.version() // 0 if it is not a version
 	return o, err
+}
+
+// ttlOrKeep is the "ttl" of an operation.
+type ttlOrKeep struct {
+	seconds int64
+	keep    bool
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (t *ttlOrKeep) UnmarshalJSON(text []byte) error {
+	*t = ttlOrKeep{keep: string(text) == `"keep"`}
+	if t.keep {
+		return nil
+	}
+	return json.Unmarshal(text, &t.seconds)
 }
 
 // HasETag reports whether a line has the member "etag", whatever its value. Operation.Version does not tell, since

@@ -35,6 +35,20 @@ func TestOperationWithExpiredTTLIsRejected(t *testing.T) {
 	}
 }
 
+func TestOperationKeepsTTL(t *testing.T) {
+	var text bytes.Buffer
+	w := bufio.NewWriter(&text)
+	o := record.Operation{Record: record.Record{Key: "k", Value: []byte("v"), TTL: time.Minute}, KeepTTL: true}
+	o.Write(w)
+	w.Flush()
+	if got, err := record.ParseOperation(text.Bytes()); err != nil || !got.KeepTTL || got.TTL != 0 {
+		t.Errorf("%s: got %+v, %v", &text, got, err)
+	}
+	if _, err := record.ParseOperation([]byte(`{"key":"k","ttl":"kept"}`)); err == nil || !strings.Contains(err.Error(), `"ttl" must be an integer`) {
+		t.Errorf("another word: got %v", err)
+	}
+}
+
 func TestHasETagWhateverItsValue(t *testing.T) {
 	for text, want := range map[string]bool{
 		`{"key":"k","etag":"7"}`:        true,

@@ -89,7 +89,7 @@ func normalizeRecord(obj object) (op record.Operation, err error) {
 			raw = appendString(nil, key)
 		case name == "value" && raw[0] != '"':
 			value, raw = compact(raw), []byte(`""`)
-		case name == "ttl":
+		case name == "ttl" && string(raw) != `"keep"`:
 			ttl, err := parseTTL(strings.Trim(string(raw), `"`))
 			if err != nil {
 				return op, err

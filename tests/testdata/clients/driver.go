@@ -220,6 +220,7 @@ func (a *arguments) transfer(values map[string]client.Value) (changes []record.O
 func operationsOf(all []arguments) (operations []record.Operation) {
 	for _, a := range all {
 		o := record.Operation{Op: a.Op, Record: record.Record{Key: a.Key, TTL: a.ttl(), Type: a.MediaType}, Min: a.Min, Max: a.Max}
+		o.KeepTTL = a.TTL == "keep"
 		switch a.Op {
 		case "add":
 			o.By = &a.By
