@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"pipelinedht/httpapi/client"
 )
 
 // Errors are for people who know neither HTTP nor Go.
@@ -64,5 +66,12 @@ func TestNodeErrorsOmitKindPrefix(t *testing.T) {
 		if got := n.run(t, "", splitArgs(line)...); got.status != exitError || !strings.HasPrefix(got.stderr, want) {
 			t.Errorf("dht %s: got exit status %d, %q, want %q", line, got.status, got.stderr, want)
 		}
+	}
+}
+
+func TestAdviceWhereAnyTokenWillDo(t *testing.T) {
+	got := describeRequestError(&client.Error{Status: http.StatusUnauthorized, Detail: "send a token: this needs a token"})
+	if want := "this cluster requires a token. Set DHT_TOKEN"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -23,9 +23,9 @@ const pauseLength = 10 * time.Minute
 type pauseKind struct{ monotonic, wall bool }
 
 var pauseKinds = map[string]pauseKind{
-	"a stopped process or a suspend":         {monotonic: true, wall: true},
-	"a virtual machine whose clock is set":   {wall: true},
-	"a virtual machine whose clock stays on": {},
+	"a stopped process or a suspend":           {monotonic: true, wall: true},
+	"a virtual machine whose clock is set":     {wall: true},
+	"a virtual machine whose clock is not set": {},
 }
 
 // pausableClocks are the clocks of one machine.
@@ -204,10 +204,8 @@ func TestLongPlantedIgnoredPauseIsCaught(t *testing.T) { // not parallel: the bu
 	correct := pauseClocks
 	defer func() { pauseClocks = correct }()
 	pauseClocks = func(*Node) []func() time.Duration { return nil }
-	if ways := appliedTwiceAfterPause(t, pauseKind{monotonic: true, wall: true}); len(ways) == 0 {
-		t.Error("not caught")
-	} else {
-		t.Logf("caught: %v", ways)
+	if ways := appliedTwiceAfterPause(t, pauseKind{monotonic: true, wall: true}); len(ways) != 10 {
+		t.Errorf("caught in %v, want in all ten ways of waiting", ways)
 	}
 }
 
