@@ -157,6 +157,13 @@ func (p *pausedTxn) Send(steps ...*txn.Step) {
 	}
 }
 
+// proceed lets the coordinator send more steps, and returns when it stands still again.
+func (p *pausedTxn) proceed(steps int) {
+	p.stepsLeft, p.paused = steps, make(chan struct{})
+	p.goOn <- true
+	<-p.paused
+}
+
 // abandon ends the coordinator where it stands.
 func (p *pausedTxn) abandon() {
 	p.goOn <- false

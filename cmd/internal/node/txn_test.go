@@ -82,6 +82,63 @@ func TestEveryReaderWaitsForIntent(t *testing.T) {
 	}
 }
 
+// The transaction on m and z waits for m, whose lock is stuck. It must not keep z locked meanwhile.
+func TestStuckLockDoesNotSpread(t *testing.T) {
+	t.Parallel()
+	runSim(t, func(c *cluster) {
+		c.startAll("a", "b")
+		c.join("b", "a")
+		m, z := c.keyAt("a", "m"), c.keyAt("b", "z")
+		c.send("a", "PUT", "/db/"+z, "7")
+		stalled := c.pauseAfter(1, "a", &txn.Request{Lines: []txn.Line{putOf("anchor", "1"), putOf(m, "1")}})
+		waiting := background(c, func() string { return describe(c.atomic("b", []string{addLine(m, 1), addLine(z, 1)})) })
+		time.Sleep(2 * time.Second)
+		read := background(c, func() string { return describe(c.client("a").Do("GET", "/db/"+z, nil)) })
+		refused := background(c, func() string { return describe(c.client("b").Do("GET", "/db/"+m, nil)) })
+		time.Sleep(time.Second)
+		if len(read) == 0 {
+			t.Error("a read of the other key waits")
+		}
+		expectWords(t, <-refused, "503", fmt.Sprintf("%q is still locked", m))
+		<-waiting
+		if got := c.node("a").membership().Host().Status().OldestLock; got.Key != m || !got.BlocksReads {
+			t.Errorf("the oldest lock: got %+v, want that on %s", got, m)
+		}
+		stalled.abandon()
+		expectWords(t, <-read, "200 7")
+	})
+}
+
+// The time between a Prepare and the Decide must not count, whoever resolves the intent.
+func TestTTLsRunFromTheCommit(t *testing.T) {
+	t.Parallel()
+	runSim(t, func(c *cluster) {
+		c.startAll("a", "b")
+		c.join("b", "a")
+		const ttl = 12 * time.Second
+		for _, resolver := range []string{"coordinator", "primary"} {
+			keys := []string{c.keyAt("a", resolver+"/m"), c.keyAt("b", resolver+"/z")}
+			req := &txn.Request{Lines: []txn.Line{putOf(keys[0], "1"), putOf(keys[1], "2")}}
+			req.Lines[0].Op.TTL, req.Lines[1].Op.TTL = ttl, ttl
+			p := c.pauseAfter(1, "a", req)
+			time.Sleep(ttl + 2*time.Second)
+			if resolver == "coordinator" {
+				p.finish()
+				if got := p.resp.Results; got[0].Expires != got[1].Expires {
+					t.Errorf("the results have different expiries: %+v", got)
+				}
+			} else {
+				p.proceed(1)
+				p.abandon()
+			}
+			time.Sleep(ttl - time.Second)
+			c.expectBalances(keys, "1 2", "b")
+			time.Sleep(2 * time.Second)
+			c.expectOnlyKeys("b", nil)
+		}
+	})
+}
+
 // watched is what a watch of all keys has received.
 type watched struct {
 	mu         sync.Mutex
