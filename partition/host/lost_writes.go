@@ -2,8 +2,8 @@ package host
 
 import (
 	"context"
+	"errors"
 	"log/slog"
-	"slices"
 	"sync/atomic"
 
 	"pipelinedht/partition"
@@ -78,14 +78,20 @@ func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 		if chunk.Head != nil {
 			ops = deletesOf(chunk.Head.Records)
 		}
-		for i := range chunk.Values {
-			if s := &chunk.Values[i]; s.Found {
+		var hidden []partition.KeyState
+		for _, s := range chunk.Values {
+			switch {
+			case !s.Found:
+			case txn.IsHidden(s.Key):
+				hidden = append(hidden, s)
+			default:
 				ops = append(ops, partition.ImportOf(s.Key, &s.Record, now))
 			}
 		}
-		// An old intent would lock its key again, and a receipt has no version to import.
-		ops = slices.DeleteFunc(ops, func(op partition.Op) bool { return txn.IsHidden(op.Key) })
 		if err := forEachParallel(ctx, rescueConcurrency, ops, r.writeWithRetry); err != nil {
+			return err
+		}
+		if err := r.rescueReceipts(ctx, job.Partition, hidden); err != nil {
 			return err
 		}
 		last = chunk.Last
@@ -93,14 +99,34 @@ func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 	return nil
 }
 
-// deletesOf returns imports for the keys whose last log record is a delete.
+// rescueReceipts stores the receipts among hidden records again. Intents are left out, or they would lock their keys
+// again. It fails only when ctx is done.
+func (r *rescuer) rescueReceipts(ctx context.Context, p partition.ID, hidden []partition.KeyState) error {
+	return forEachParallel(ctx, rescueConcurrency, hidden, func(ctx context.Context, s partition.KeyState) error {
+		var backoff router.Backoff
+		for {
+			session, err := r.session(ctx)
+			if err == nil {
+				err = txn.RescueReceipt(session, p, s.Key, &s.Record)
+			}
+			if err == nil || errors.Is(err, errors.ErrUnsupported) {
+				return nil
+			}
+			if !backoff.Wait(ctx, nil) {
+				return ctx.Err()
+			}
+		}
+	})
+}
+
+// deletesOf returns imports for the users' keys whose last log record is a delete.
 func deletesOf(records []partition.LogRecord) (ops []partition.Op) {
 	last := make(map[string]*partition.LogRecord)
 	for i := range records {
 		last[string(records[i].Key)] = &records[i]
 	}
 	for _, rec := range last {
-		if rec.Kind == partition.EntryDelete {
+		if rec.Kind == partition.EntryDelete && !txn.IsHidden(rec.Key) {
 			ops = append(ops, partition.Op{Kind: partition.OpImportDelete, Key: rec.Key, Stamp: rec.Stamp})
 		}
 	}

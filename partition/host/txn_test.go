@@ -72,6 +72,11 @@ func TestRescuePassesIntentsOfOldDiskImage(t *testing.T) {
 				if _, err := w.node(1).Transact(t.Context(), &txn.Request{Lines: []txn.Line{putLine("a", "new"), putLine("b", "new")}}); err != nil {
 					t.Fatal(err)
 				}
+				add := txn.Line{Op: partition.Op{Kind: partition.OpAdd, Key: []byte("counter"), Add: partition.Add{By: 1}}}
+				keyed := &txn.Request{Lines: []txn.Line{add}, IdempotencyKey: "once"}
+				if _, err := w.node(1).Transact(t.Context(), keyed); err != nil {
+					t.Fatal(err)
+				}
 				for i := range laterWrites { // until the logs are trimmed
 					w.put(1, "other", fmt.Sprint(i))
 					time.Sleep(50 * time.Millisecond)
@@ -90,13 +95,37 @@ func TestRescuePassesIntentsOfOldDiskImage(t *testing.T) {
 				if laterWrites == 0 { // a delete is known only from the log
 					w.expectNone(2, "deleted")
 				}
-				w.wait(5*time.Second, "no intent is left, and no receipt was rescued", func() bool {
-					return w.countHidden(1)+w.countHidden(2)+w.countHidden(3) == 0
+				retry, err := w.node(2).Transact(t.Context(), keyed)
+				if err != nil || !retry.Repeated || retry.Results[0].Sum != 1 {
+					t.Errorf("the retry of a rescued add got %+v, %v, want the first response", retry, err)
+				}
+				w.wait(5*time.Second, "no intent is left, and only the receipt with an idempotency key", func() bool {
+					return w.countHidden(1) == 1 && w.countHidden(2) == 1 && w.countHidden(3) == 1
 				})
 				w.waitUntilEqual(1, 2, 3)
 			})
 		})
 	}
+}
+
+// The intent cannot be removed without a second replica. Its attempt is aborted, so the old value is the right one.
+func TestKeyOfAbortedTransactionIsReadBelowMinInSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, 3, 1, 2, 3)
+		defer w.close()
+		w.shared.place(spread(1, 2, 3))
+		w.waitUntilPlaced(10 * time.Second)
+		w.put(1, "k", "old")
+		w.lock(2, putLine("k", "never decided"))
+		w.kill(2)
+		w.kill(3)
+		w.shared.change(func(m *partition.Map) { m.Table[0].InSync, m.Table[0].Epoch = []id{1}, partition.Epoch(m.Version) })
+		time.Sleep(5 * time.Second)
+		w.expect(1, "k", "old")
+		if got := w.node(1).Status().OldestLock; got.Key != "k" || got.BlocksReads {
+			t.Errorf("the oldest lock is %+v, want that on k, which blocks no read", got)
+		}
+	})
 }
 
 // countHidden counts the intents and receipts in a node's store.

@@ -33,6 +33,9 @@ func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, 
 		// A step that is cut short would leave intents to their primaries, which settle them only after half a second.
 		s.caller.Client = context.WithoutCancel(ctx)
 	}
+	for i := range req.Lines {
+		s.retry.carries(req.Lines[i].Op.Value)
+	}
 	req.Arrival = txn.ArrivalOf(ctx)
 	resp, err := txn.Execute(s, req)
 	if resp.Info = s.routes.info(s.home); err == nil {
@@ -159,7 +162,12 @@ func (r *Router) Settle(ctx context.Context, a txn.Attempt, keys [][]byte) (sett
 	if running {
 		return false, nil
 	}
-	_, err = txn.Settle(&Session{r: r, caller: rpc.NewCaller(ctx), routes: routes}, a, keys, err != nil)
+	committed, err := txn.Settle(&Session{r: r, caller: rpc.NewCaller(ctx), routes: routes}, a, keys, err != nil)
+	mayBeLost := a.Cluster == routes.Cluster && a.Term < partition.Term(routes.Table[a.Home].LostAt())
+	if err == nil && !committed && mayBeLost {
+		r.cfg.Logger.Warn("a transaction is given up, because its decision may have been among the writes that a partition has lost: "+
+			"check these keys, which may lack their part of it", "keys", fmt.Sprintf("%.100q", keys), "decided_in", a.Home)
+	}
 	return err == nil, err
 }
 

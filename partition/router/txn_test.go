@@ -1,0 +1,30 @@
+package router
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/txn"
+)
+
+// The partition may have lost the receipt of a transaction that was committed, so an operator must learn of its keys.
+func TestSettleNamesKeysWhoseDecisionMayBeLost(t *testing.T) {
+	replyOf := func(status txn.Status) reply {
+		return replyWith(&rpc.Steps{Steps: []*txn.Step{{Reply: txn.Reply{Status: status}}}}, nil)
+	}
+	for term, wantWarning := range map[partition.Term]bool{9: true, 10: false} {
+		m := mapWithPrimary(10, 2)
+		m.Table[0].ResetAt = 10
+		r, stop := startRouter(&scriptedNet{replies: []reply{replyOf(txn.Aborted), replyOf(txn.Done)}}, m)
+		var log strings.Builder
+		r.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		settled, err := r.Settle(t.Context(), txn.Attempt{ID: partition.OpID{Node: 1}, Term: term}, [][]byte{[]byte("account")})
+		stop()
+		if !settled || strings.Contains(log.String(), "account") != wantWarning {
+			t.Errorf("an attempt of term %d: got %v, %v, and the log %q", term, settled, err, log.String())
+		}
+	}
+}
