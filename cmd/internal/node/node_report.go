@@ -26,6 +26,7 @@ type NodeReport struct {
 	NotReady    string                `json:"not_ready,omitempty"`   // why /readyz returns 503
 	CatchingUp  bool                  `json:"catching_up,omitempty"` // it is not ready only because its replicas are catching up
 	Import      *importer.Counts      `json:"import,omitempty"`      // of what it brought to the cluster
+	Merge       *MergeReport          `json:"merge,omitempty"`       // the conflicts of its last join by discovery
 	Damaged     int                   `json:"damaged"`               // replicas that are damaged or incomplete, and not being rebuilt yet
 	Slow        string                `json:"slow,omitempty"`        // the cause of a gray failure: disk, network or clock
 	Storage     string                `json:"storage,omitempty"`     // onDisk or inMemory; absent in older releases
@@ -78,7 +79,7 @@ func (n *Node) report() *NodeReport {
 	r := &NodeReport{
 		At: time.Now(), Started: n.started, Version: build.Current().Version, Serving: true,
 		Storage: onDisk, Stored: n.disk.Stored(), Disk: n.disk.Space(), Memory: n.memory.Use(), Requests: n.server.Load(),
-		Unusable: n.security.invalidFiles(), Replicas: n.space.report(n.membership()),
+		Unusable: n.security.invalidFiles(), Replicas: n.space.report(n.membership()), Merge: n.lastMerge.Load(),
 	}
 	usage, connections := n.server.Usage()
 	r.Usage, r.Connections = &usage, connections

@@ -127,10 +127,20 @@ func (n *Node) clusterStatus(ctx context.Context, mayRead func(key string) bool)
 	s.Keys, s.NoRoomBytes = estimateKeys(s.Nodes, s.Partitions), s.missingBytes(view, spaces)
 	s.takeStuckLocks(mayRead)
 	s.evaluate(m, mbr.Quorum.Problem(), mbr.Quorum.Err() != nil, n.cfg.ReplaceAfter)
+	s.noteMerges()
 	if n.departed.appliesTo(mbr.Record.Cluster) {
 		s.Summary = "only the keys that " + n.cfg.Name + " has kept can be read and written"
 	}
 	return s
+}
+
+// noteMerges notes the nodes whose automatic merge has had conflicts.
+func (s *Status) noteMerges() {
+	for _, node := range s.Nodes {
+		if node.Answers && node.Merge != nil {
+			s.Notes = append(s.Notes, node.Merge.note(node.Name))
+		}
+	}
 }
 
 // nodeStatuses lists all peers by name, as the map and Raft have them.
