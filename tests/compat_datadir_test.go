@@ -20,6 +20,9 @@ var storedReleases = []string{"e3f02f1", "5222bae", "43ef908", "329308d", "8aea7
 // firstWithZones is the first of them whose stored cluster has zones.
 const firstWithZones = "329308d"
 
+// firstWithBackup is the first of them that has also stored a backup.
+const firstWithBackup = "1b4f7b5d"
+
 // unpackRelease returns a directory with the data that a release has stored.
 func unpackRelease(t *testing.T, release string) string {
 	t.Helper()
@@ -58,6 +61,16 @@ func TestDataDirOfEachReleaseOpensStandalone(t *testing.T) {
 		checkStoredKeys(t, filepath.Join(dir, "alone.txt"), n)
 		n.Kill()
 		n.Restart()
+		checkStoredKeys(t, filepath.Join(dir, "alone.txt"), n)
+	}
+}
+
+func TestBackupOfEachReleaseRestores(t *testing.T) {
+	t.Parallel()
+	for _, release := range storedReleases[slices.Index(storedReleases, firstWithBackup):] {
+		dir := unpackRelease(t, release)
+		n := harness.Start(t, "restored")
+		runCLI(t, n, exitOK, "restore", filepath.Join(dir, "alone.zst"))
 		checkStoredKeys(t, filepath.Join(dir, "alone.txt"), n)
 	}
 }

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Stores what compat_datadir_test.go expects every later release to open: one node, and a cluster of three.
+# Stores what compat_datadir_test.go expects every later release to open: one node, its backup, and a cluster of three.
 #
 #     sh tests/testdata/store.sh PROGRAM RELEASE [FLAG...]
 #
@@ -14,7 +14,7 @@
 #     sh tests/testdata/store.sh dht-1b4f7b5d 1b4f7b5d
 #
 # alone.txt and cluster.txt have a line for each key: its path, its ETag and the SHA-256 of its value. A key that was deleted
-# has neither. If the program knows zones, the node peerN is in the zone zoneN.
+# has neither. If the program knows zones, the node peerN is in the zone zoneN. The archives before 1b4f7b5d have no backup.
 set -eu
 program=$1 release=$2
 shift 2
@@ -71,6 +71,7 @@ if [ $# -gt 0 ]; then # a key that is too long for others
 fi
 for i in 3 7 20; do delete 19871 "key-$i"; done
 note 19871 alone.txt $all ${long:-}
+"$program" backup alone.zst --addr localhost:19871 >backup.txt
 kill "$(cat alone.pid)"
 wait "$(cat alone.pid)" || true
 
@@ -90,4 +91,4 @@ add 19873 counter
 transfer 19873 later
 note 19872 cluster.txt $all
 kill -9 "$(cat peer1.pid)" "$(cat peer2.pid)"
-tar -czf "$here/$release.tar.gz" alone.txt cluster.txt alone peer1 peer2 peer3
+tar -czf "$here/$release.tar.gz" alone.txt alone.zst cluster.txt alone peer1 peer2 peer3
