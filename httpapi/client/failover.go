@@ -179,9 +179,11 @@ func (c *Client) pinCluster(ctx context.Context) (*Client, error) {
 
 // findCluster probes the nodes for their cluster. At first the Client adopts the cluster of the first ready node,
 // since a node that has left is not ready. Once it knows a cluster, it switches only if all nodes name the same one.
+// If no node is ready, the current one becomes the next that has not left, for a read to try.
 func (c *Client) findCluster(ctx context.Context) (err error) {
 	known := c.cluster.Load()
 	var ids []string
+	var members []uint32 // the nodes that do not say that they have left
 	for i := range uint32(len(c.addresses)) {
 		current := c.current.Load() + i
 		var id string
@@ -192,6 +194,12 @@ func (c *Client) findCluster(ctx context.Context) (err error) {
 			return nil
 		}
 		ids = append(ids, id)
+		if !saysLeft(err) {
+			members = append(members, current)
+		}
+	}
+	if known == nil && len(members) > 0 {
+		c.current.Store(members[0])
 	}
 	slices.Sort(ids)
 	ids = slices.Compact(ids)

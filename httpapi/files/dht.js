@@ -1352,10 +1352,12 @@ class Nodes {
 
 	/**
 	 * Learns the cluster from a node that is ready. If none is, the answer of one says why. A node that has left
-	 * its cluster is not ready.
+	 * its cluster is not ready, and a read that goes on regardless must skip it.
 	 */
 	async #findCluster() {
 		const clusters = new Set()
+		/** @type {string[]} */
+		const members = [] // the nodes that do not say that they have left
 		let answer
 		for (const _ of this.#urls) {
 			answer = await this.#attempt(this.#urls[this.#turn], { method: "GET", path: "/readyz" }, now() + 1, false)
@@ -1364,8 +1366,10 @@ class Nodes {
 				return
 			}
 			clusters.add(answer.status ? answer.cluster : "")
+			if (!answer.text.includes("has left its cluster")) members.push(answer.node)
 			await this.leave(answer.node, false)
 		}
+		if (members.length > 0) this.#turn = this.#urls.indexOf(members[0])
 		if (answer && (clusters.size > 1 || clusters.has(""))) {
 			answer.sent = false // The caller's request was not sent.
 			return answer

@@ -1335,16 +1335,21 @@ class _Nodes:
     async def _find_cluster(self) -> Optional[_Answer]:
         """Learns the cluster from a node that is ready. If none is, the answer of one says why.
 
-        A node that has left its cluster is not ready.
+        A node that has left its cluster is not ready, and a read that goes on regardless must skip it.
         """
         clusters = set()
+        members: list[str] = []  # the nodes that do not say that they have left
         for _ in self._addresses:
             answer = await self._attempt(self._addresses[self._turn], _Request("GET", "/readyz"), 1)
             if answer.is_success() or answer.is_refusal():  # A proxy may refuse this path.
                 self._cluster = answer.cluster()
                 return None
             clusters.add(answer.cluster() if answer.status else "")
+            if b"has left its cluster" not in answer.body:
+                members.append(answer.node)
             await self.leave(answer.node, pause=False)
+        if members:
+            self._turn = self._addresses.index(members[0])
         if len(clusters) > 1 or "" in clusters:
             return answer._replace(sent=False)  # The caller's request was not sent.
         self._cluster = clusters.pop()
