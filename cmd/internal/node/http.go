@@ -48,6 +48,11 @@ func (n *Node) servePeer(w http.ResponseWriter, r *http.Request) {
 	target, from := n.security.credentials.Target(r)
 	mbr := n.memberships.byID(target)
 	if mbr == nil {
+		otherLabel := transport.CheckLabel(n.cfg.ClusterLabel, r)
+		if otherLabel != nil { // another deployment must not hold up a bootstrap
+			otherLabel.Answer(w)
+			return
+		}
 		n.discovery.recordCaller(from.Address, false)
 		refusal := transport.Refusal{Status: http.StatusMisdirectedRequest, Reason: fmt.Sprintf("node %s is not here (any more)", target)}
 		refusal.Answer(w)
