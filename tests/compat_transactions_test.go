@@ -15,10 +15,21 @@ import (
 
 // The transactions and idempotency keys of the rolling upgrades in compat_upgrade_test.go.
 
-// sendUpgradeTransfer moves 1 from the key upgrade/from to upgrade/to.
+// The lines of a transfer.
+const (
+	upgradeDebit  = `{"op":"add","key":"upgrade/from","by":-1}`
+	upgradeCredit = `{"op":"add","key":"upgrade/to","by":1}`
+)
+
+// sendUpgradeTransfer moves 1 from the key upgrade/from to upgrade/to. Its keys descend, so that its fingerprint at
+// level 5 differs from that of later levels, which sort the lines.
 func sendUpgradeTransfer(n *harness.Node, idempotencyKey string) (harness.Response, error) {
-	const lines = `{"op":"add","key":"upgrade/from","by":-1}` + "\n" + `{"op":"add","key":"upgrade/to","by":1}`
-	return n.Do("POST", "/db?atomic", []byte(lines), "Content-Type", "application/x-ndjson", "Idempotency-Key", idempotencyKey)
+	return sendUpgradeLines(n, idempotencyKey, upgradeCredit, upgradeDebit)
+}
+
+func sendUpgradeLines(n *harness.Node, idempotencyKey string, lines ...string) (harness.Response, error) {
+	body := []byte(strings.Join(lines, "\n"))
+	return n.Do("POST", "/db?atomic", body, "Content-Type", "application/x-ndjson", "Idempotency-Key", idempotencyKey)
 }
 
 func checkUpgradeTransfers(t *testing.T, count int, nodes ...*harness.Node) {
@@ -92,4 +103,77 @@ func (w *mixedWorkload) startTransfers() (check func()) {
 		}
 	})
 	return func() { checkUpgradeTransfers(w.t, count, w.nodes...) }
+}
+
+// receiptChecker sends transfers under new idempotency keys, and repeats all of them at every node.
+type receiptChecker struct {
+	*testing.T
+	nodes []*harness.Node
+	first map[string]string // the responses, by idempotency key
+}
+
+func (c *receiptChecker) sendAndRepeat(when string) {
+	c.Helper()
+	for _, n := range c.nodes {
+		for _, format := range []string{`%d`, `"%d"`} {
+			idempotencyKey := fmt.Sprintf(format, len(c.first))
+			resp, err := sendUpgradeTransfer(n, idempotencyKey)
+			must(c.T, err)
+			c.first[idempotencyKey] = resp.Body
+		}
+	}
+	for idempotencyKey, want := range c.first {
+		for _, n := range c.nodes {
+			resp, err := sendUpgradeTransfer(n, idempotencyKey)
+			if err != nil || resp.Header.Get("DHT-Repeated") != "true" || resp.Body != want {
+				c.Errorf("%s, the repeat of %s at %s: got %q, %v; want %q", when, idempotencyKey, n.Name, resp.Body, err, want)
+			}
+		}
+	}
+	checkUpgradeTransfers(c.T, len(c.first), c.nodes...)
+}
+
+// Receipts get other names and fingerprints after the last release of level 5. A retry must find its receipt whichever
+// release has made it, at old and new nodes, also after a rollback and when the level has risen.
+func TestLongRetriesAreRecognizedThroughoutUpgrade(t *testing.T) {
+	t.Parallel()
+	const oldLevel = 5
+	old := harness.BuildCommit(t, releases(t)[oldLevel-1])
+	c := &receiptChecker{T: t, first: make(map[string]string)}
+	for i := range 3 {
+		spec := harness.Spec{Name: fmt.Sprint("peer", i+1), Durable: true, Program: old, Args: []string{"--partitions", "16"}}
+		c.nodes = append(c.nodes, harness.StartSpec(t, spec))
+	}
+	harness.JoinAll(t, c.nodes)
+	for i, step := range []upgradeStep{{0, ""}, {1, ""}, {1, old}, {1, ""}, {2, ""}} {
+		c.sendAndRepeat(fmt.Sprint("before step ", i))
+		n := c.nodes[step.node]
+		must(t, n.Stop())
+		n.SetProgram(step.program)
+		n.Restart()
+		harness.Await(t, time.Minute, n.Name+" has caught up", n.CheckReady)
+	}
+	c.sendAndRepeat("while the level rises")
+	for _, n := range c.nodes {
+		harness.Await(t, time.Minute, n.Name+" knows of the new level", func() error {
+			if level := featureLevel(t, n); level <= oldLevel {
+				return fmt.Errorf("level %d", level)
+			}
+			return nil
+		})
+	}
+	c.sendAndRepeat("at the new level")
+
+	reordered := func(idempotencyKey string) harness.Response {
+		resp, _ := sendUpgradeLines(c.nodes[0], idempotencyKey, upgradeDebit, upgradeCredit) // the status tells
+		return resp
+	}
+	if resp := reordered("0"); resp.Status != http.StatusUnprocessableEntity || !strings.Contains(resp.Body, "first order") {
+		t.Errorf("a reordered repeat of the old level: got %d %q; want 422, and the advice to keep the order", resp.Status, resp.Body)
+	}
+	lastWithoutQuotes := strconv.Itoa(len(c.first) - 1)
+	if resp := reordered(lastWithoutQuotes); resp.Header.Get("DHT-Repeated") != "true" {
+		t.Errorf("a reordered repeat of the new level: got %d %q; want the first response", resp.Status, resp.Body)
+	}
+	checkUpgradeTransfers(t, len(c.first), c.nodes...)
 }
