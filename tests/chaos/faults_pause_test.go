@@ -12,7 +12,7 @@ import (
 // TestLongPlantedIgnoredPauseIsCaught injects the same pause into correct nodes, and into nodes that look for no pauses.
 func TestLongPlantedIgnoredPauseIsCaught(t *testing.T) {
 	seed, program := harness.Seed(t), harness.Build(t, "failpoints")
-	for name, env := range map[string][]string{"correct": nil, "planted": {"DHT_TEST_IGNORE_PAUSES=1"}} {
+	for name, env := range map[string][]string{"correct": nil, "planted": {"DHT_FAILPOINT=ignore pauses"}} {
 		t.Run(name, func(t *testing.T) {
 			fake := &fakeTest{T: t}
 			defer fake.runCleanups()

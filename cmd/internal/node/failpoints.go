@@ -58,7 +58,8 @@ func enableFailpoint(rule string) error {
 	bootstrapAlone = rule == "bootstrap alone"
 	admitCopies := rule == "admit copies"
 	transport.SetAdmitCopies(admitCopies)
-	if bootstrapAlone || admitCopies {
+	ignorePauses = rule == "ignore pauses"
+	if bootstrapAlone || admitCopies || ignorePauses {
 		rule = ""
 	}
 	return replica.EnableFailpoint(rule)

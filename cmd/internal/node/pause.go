@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition/host"
 )
 
-// pauseClocks returns the clocks in which a node looks for pauses. Only a build with the tag failpoints replaces it.
+// pauseClocks returns the clocks in which a node looks for pauses. Only tests and failpoints replace it.
 var pauseClocks = (*Node).allClocks
 
 func (n *Node) allClocks() []func() time.Duration {

@@ -7,13 +7,14 @@ import (
 	"time"
 )
 
+// ignorePauses is the failpoint "ignore pauses": the node looks for none.
+var ignorePauses bool
+
 // DHT_TEST_PAUSE names a file with a duration, such as 10m. The node adds it to a clock in which it looks for pauses,
 // so a test can make a short freeze look long. Leases and TTLs do not see it.
-//
-// DHT_TEST_IGNORE_PAUSES, if it is not empty, plants a bug: the node looks for no pauses.
 func init() {
 	pauseClocks = func(n *Node) []func() time.Duration {
-		if os.Getenv("DHT_TEST_IGNORE_PAUSES") != "" {
+		if ignorePauses {
 			return nil
 		}
 		file := os.Getenv("DHT_TEST_PAUSE")
