@@ -3,6 +3,7 @@ package httpapi
 import (
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 
 	"pipelinedht/partition"
@@ -53,7 +54,8 @@ func parseIdempotencyKey(h http.Header) (string, error) {
 		return "", nil
 	}
 	key := keys[0]
-	if len(keys) > 1 || key == "" || len(key) > maxIdempotencyKey || strings.ContainsFunc(key, func(c rune) bool { return c < ' ' || c > '~' }) {
+	isAmbiguous := slices.ContainsFunc(keys, func(other string) bool { return other != key }) // middleware may repeat the header
+	if isAmbiguous || key == "" || len(key) > maxIdempotencyKey || strings.ContainsFunc(key, func(c rune) bool { return c < ' ' || c > '~' }) {
 		return "", httpErrorf(http.StatusBadRequest, "%s: send one key of 1 to %d printable ASCII characters, such as a UUID",
 			idempotencyKeyHeader, maxIdempotencyKey)
 	}

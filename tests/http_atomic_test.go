@@ -244,7 +244,8 @@ func TestRetryMayQuoteItsIdempotencyKeyAndReorderItsLines(t *testing.T) {
 	c := harness.Start(t, "peer1", "--partitions", "4").Client
 	const a, b = `{"op":"add","key":"a","by":1}`, `{"op":"add","key":"b","by":2}`
 	exchange(t, c, 200, `"value":"1".*\n.*"value":"2"`, "POST", "/db?atomic", a+"\n"+b, "Idempotency-Key", `"order-4711"`)
-	retry := exchange(t, c, 200, `"value":"2".*\n.*"value":"1"`, "POST", "/db?atomic", b+"\n"+a, "Idempotency-Key", "order-4711")
+	retry := exchange(t, c, 200, `"value":"2".*\n.*"value":"1"`, "POST", "/db?atomic", b+"\n"+a,
+		"Idempotency-Key", "order-4711", "Idempotency-Key", "order-4711") // a middleware has added it again
 	if retry.Header.Get("DHT-Repeated") != "true" {
 		t.Errorf("the retry was executed: %+v", retry)
 	}
