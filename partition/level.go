@@ -32,5 +32,6 @@ const TxnLevel Level = 5
 const HalfInSyncLevel Level = 6
 
 // ReceiptLevel introduces receipts that depend neither on the order of a request's lines, nor on the quotes around its
-// idempotency key.
+// idempotency key. It also introduces TTLs that run from a transaction's commit, receipts that leave large values out,
+// and the rescue of receipts.
 const ReceiptLevel Level = 6
