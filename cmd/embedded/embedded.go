@@ -41,6 +41,11 @@ type Config struct {
 	DataDir string
 	// Join has the host:port of nodes of the cluster to join (--join). Without any, a new node starts a cluster.
 	Join []string
+	// BootstrapExpect has the nodes that a new cluster waits for, so that one which starts empty and cut off does not
+	// serve alone: their names with commas between them, or their number (--bootstrap-expect). Start them concurrently.
+	BootstrapExpect string
+	// ClusterLabel names the deployment. Nodes with different labels refuse each other (--cluster-label).
+	ClusterLabel string
 	// Secret authenticates and encrypts the connections between nodes (DHT_SECRET). It has at least 16 bytes, and is
 	// the same on all.
 	Secret string
@@ -145,9 +150,15 @@ func (c Config) forNode() (node.Config, error) {
 		check("Join", admin.CheckAddress(address))
 		contacts = append(contacts, admin.Contact{Address: address})
 	}
+	founders, err := node.ParseFounders(c.BootstrapExpect)
+	check("BootstrapExpect", err)
+	if c.ClusterLabel != "" {
+		check("ClusterLabel", admin.CheckName(c.ClusterLabel))
+	}
 	return node.Config{
 		Name: c.Name, Host: host, Port: port, Advertise: c.Advertise, NewAddress: port == 0 && c.Advertise == "",
 		DataDir: c.DataDir, Join: contacts, Secret: c.Secret, Tokens: c.TokensFile, Logger: c.Logger,
+		Founders: founders, ClusterLabel: c.ClusterLabel,
 	}, errors.Join(errs...)
 }
 

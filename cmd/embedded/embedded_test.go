@@ -175,14 +175,17 @@ func TestStartRejectsBadConfig(t *testing.T) {
 	expectNoLeak(t)
 	taken := start(t, embedded.Config{})
 	for want, cfg := range map[string]embedded.Config{
-		"Config.Name":      {Name: "two words"},
-		"Config.Listen":    {Listen: "9876"},
-		"Config.Advertise": {Advertise: "localhost"},
-		"Config.Join":      {Join: []string{"http://" + taken.Addr()}},
-		"--tokens":         {Listen: ":0"}, // refused before it listens
-		"at least 16":      {Secret: "short"},
-		"no-such-file":     {TokensFile: "no-such-file"},
-		"is in use":        {Listen: taken.Addr()},
+		"Config.Name":                     {Name: "two words"},
+		"Config.Listen":                   {Listen: "9876"},
+		"Config.Advertise":                {Advertise: "localhost"},
+		"Config.BootstrapExpect":          {BootstrapExpect: "0"},
+		"Config.ClusterLabel":             {ClusterLabel: "two words"},
+		"--bootstrap-expect needs --join": {BootstrapExpect: "3"},
+		"Config.Join":                     {Join: []string{"http://" + taken.Addr()}},
+		"--tokens":                        {Listen: ":0"}, // refused before it listens
+		"at least 16":                     {Secret: "short"},
+		"no-such-file":                    {TokensFile: "no-such-file"},
+		"is in use":                       {Listen: taken.Addr()},
 	} {
 		if n, err := embedded.Start(t.Context(), cfg); n != nil || err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: got %v, want an error with %q", cfg, err, want)

@@ -20,7 +20,7 @@ type fault struct {
 func possibleFaults(c *cluster, nameFilter string) []fault {
 	all := slices.Concat(
 		processFaults, zoneFaults, networkFaults, minorityFaults, replicationFaults, membershipFaults, listingFaults, clockFaults,
-		settingFaults, identityFaults, sizeFaults, grayFaults[:])
+		pauseFaults, settingFaults, identityFaults, sizeFaults, grayFaults[:])
 	if isFull(c) { // many of the others need a leave to succeed
 		all = slices.Concat(processFaults, sizeFaults)
 	}

@@ -30,3 +30,15 @@ func TestClusterLabelAdmitsNodesWithoutOne(t *testing.T) {
 		c.awaitOneCluster("a", "b", "c")
 	})
 }
+
+// A copy of a peer calls the address of a node that has since started empty, in another deployment.
+func TestCallerWithAnotherLabelDoesNotHoldUpBootstrap(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.start("a", withLabel("drill"))
+		c.start("b", withLabel("drill"))
+		c.join("b", "a")
+		c.kill("b")
+		c.start("b", withJoin("b:1"), withLabel("production"))
+		c.expectPeers("b")
+	})
+}
