@@ -16,8 +16,8 @@ import (
 // The client fails over between the nodes of --addr only for keys. So the choice of a node depends on what a command
 // is about:
 //
-//	keys           the client chooses. A single node that has left its cluster causes a warning
-//	the cluster    the first node that responds
+//	keys           the client chooses. It causes a warning if all given nodes have left their cluster
+//	the cluster    the first node that responds and has not left
 //	one node       the first node, with a warning if there are more
 
 // connect is remote.withClient for a command. It chooses the node as that command needs it.
@@ -31,7 +31,9 @@ func (p *program) connect(cmd *cobra.Command, r *remote, body func(context.Conte
 			}
 		case isAboutOneNode(cmd):
 			p.warnf("this command is about one node, so it goes to the first address: %s", c.Address())
-		case !isAboutKeys(cmd):
+		case isAboutKeys(cmd):
+			p.warnIfAllLeft(ctx, addresses)
+		default:
 			c = p.firstResponding(ctx, addresses)
 			defer c.Close()
 		}
@@ -72,22 +74,41 @@ func probe(ctx context.Context, c *client.Client) *client.Error {
 // warnIfLeft warns if the node has left its cluster. It still serves requests, but the cluster sees no write and no
 // lock there. Only /readyz tells, which costs a round trip on the connection that the command uses next.
 func (p *program) warnIfLeft(ctx context.Context, c *client.Client) {
-	if notReady := probe(ctx, c); notReady != nil && strings.Contains(notReady.Detail, status.Left) {
-		p.warnf("warning: %s has left its cluster, so its keys are its own. Name another node with --addr. "+
-			"To use this one alone: dht leave --alone", c.Address())
+	if hasLeft(probe(ctx, c)) {
+		p.warnLeft(c.Address())
 	}
 }
 
-// firstResponding returns a client whose first node is the first that responds. If none does, the order stays.
+// warnIfAllLeft is warnIfLeft for several nodes, of which the client skips those that have left as long as there is another.
+func (p *program) warnIfAllLeft(ctx context.Context, addresses []string) {
+	if !slices.ContainsFunc(addresses, func(address string) bool { return !hasLeft(probeAddress(ctx, address)) }) {
+		p.warnLeft("each given node")
+	}
+}
+
+func (p *program) warnLeft(node string) {
+	p.warnf("warning: %s has left its cluster, so its keys are its own. Name another node with --addr. "+
+		"To use this one alone: dht leave --alone", node)
+}
+
+func hasLeft(notReady *client.Error) bool {
+	return notReady != nil && strings.Contains(notReady.Detail, status.Left)
+}
+
+func probeAddress(ctx context.Context, address string) *client.Error {
+	c := client.New(address)
+	defer c.Close()
+	return probe(ctx, c)
+}
+
+// firstResponding returns a client whose first node is the first that responds and has not left. If there is none, the order stays.
 func (p *program) firstResponding(ctx context.Context, addresses []string) *client.Client {
 	first := slices.IndexFunc(addresses, func(address string) bool {
-		c := client.New(address)
-		defer c.Close()
-		notReady := probe(ctx, c)
-		return notReady == nil || notReady.Status != 0
+		notReady := probeAddress(ctx, address)
+		return notReady == nil || (notReady.Status != 0 && !hasLeft(notReady))
 	})
 	if first > 0 {
-		p.warnf("no response from %s, so this goes to %s", strings.Join(addresses[:first], ", "), addresses[first])
+		p.warnf("no response from a member at %s, so this goes to %s", strings.Join(addresses[:first], ", "), addresses[first])
 		addresses = slices.Concat(addresses[first:], addresses[:first])
 	}
 	return client.New(addresses[0], addresses[1:]...)

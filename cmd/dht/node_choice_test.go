@@ -23,6 +23,10 @@ func TestCommandsForKeysWarnAtNodeThatHasLeft(t *testing.T) {
 			t.Errorf("dht %s: got %+v, want success and a warning", line, got)
 		}
 	}
+	if got := n.run(t, "", "export", "--addr", n.address+","+n.address); strings.Count(got.stderr, "has left its cluster") != 1 {
+		t.Errorf("all given nodes have left: got %+v, want a warning", got)
+	}
+	n.run(t, "", "peers", "--addr", n.address+","+first.address).expect(t, "peers", exitOK, "peer1\n")
 	n.run(t, "", "leave", "--alone").expect(t, "leave --alone", exitOK, "")
 	for _, n := range []*testNode{first, n} {
 		if got := n.run(t, "", "put", "k", "v"); got.status != exitOK || got.stderr != "" {
