@@ -21,12 +21,14 @@ import (
 )
 
 // kubernetes runs the pods of deploy/kubernetes.yaml as Kubernetes would. Each pod has its own IP address and the
-// manifest's arguments. A DNS server resolves the name of the headless service to the pods.
+// manifest's arguments and variables. A DNS server resolves the name of the headless service to the pods.
 type kubernetes struct {
-	t        *testing.T
-	ipPrefix string // of the pods' addresses; host 1 is the DNS server
-	args     []string
-	service  struct { // the headless service
+	t         *testing.T
+	namespace string
+	ipPrefix  string // of the pods' addresses; host 1 is the DNS server
+	args      []string
+	env       []variable
+	service   struct { // the headless service
 		name            string
 		publishNotReady bool
 	}
@@ -57,13 +59,28 @@ type object struct {
 		ServiceName              string `yaml:"serviceName"`
 		PublishNotReadyAddresses bool   `yaml:"publishNotReadyAddresses"`
 		Template                 struct {
-			Spec struct{ Containers []struct{ Args []string } }
+			Spec struct {
+				Containers []struct {
+					Args []string
+					Env  []variable
+				}
+			}
 		}
 	}
 }
 
-func newKubernetes(t *testing.T, ipPrefix string) *kubernetes {
-	k := &kubernetes{t: t, ipPrefix: ipPrefix, secrets: t.TempDir()}
+// variable is an environment variable of a container.
+type variable struct {
+	Name, Value string
+	ValueFrom   struct {
+		FieldRef struct {
+			FieldPath string `yaml:"fieldPath"`
+		} `yaml:"fieldRef"`
+	} `yaml:"valueFrom"`
+}
+
+func newKubernetes(t *testing.T, namespace, ipPrefix string) *kubernetes {
+	k := &kubernetes{t: t, namespace: namespace, ipPrefix: ipPrefix, secrets: t.TempDir()}
 	file, err := os.Open("../../deploy/kubernetes.yaml")
 	harness.Must(t, err)
 	defer file.Close()
@@ -77,7 +94,8 @@ func newKubernetes(t *testing.T, ipPrefix string) *kubernetes {
 		case "Service":
 			publishNotReady[o.Metadata.Name] = o.Spec.PublishNotReadyAddresses
 		case "StatefulSet":
-			k.args, k.service.name = o.Spec.Template.Spec.Containers[0].Args, o.Spec.ServiceName
+			container := o.Spec.Template.Spec.Containers[0]
+			k.args, k.env, k.service.name = container.Args, container.Env, o.Spec.ServiceName
 		}
 	}
 	if len(k.args) == 0 || k.args[0] != "serve" {
@@ -112,7 +130,7 @@ func (k *kubernetes) serveDNS(socket net.PacketConn) {
 		m.Header = dnsmessage.Header{ID: m.ID, Response: true, Authoritative: true, RecursionDesired: m.RecursionDesired}
 		m.Additionals = nil
 		q := m.Questions[0]
-		if q.Name.String() != k.service.name+".default.svc.cluster.local." {
+		if q.Name.String() != k.service.name+"."+k.namespace+".svc.cluster.local." {
 			m.RCode = dnsmessage.RCodeNameError
 		} else if q.Type == dnsmessage.TypeA {
 			for _, ip := range k.addresses() {
@@ -155,22 +173,35 @@ func (k *kubernetes) start(number int, volume string) {
 	k.mu.Unlock()
 	p := &pod{ip: netip.MustParseAddr(ip)}
 	resolver := filepath.Join(k.t.TempDir(), "resolv.conf")
-	text := fmt.Sprintf("nameserver %s1\nsearch default.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n", k.ipPrefix)
+	text := fmt.Sprintf("nameserver %s1\nsearch %s.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n", k.ipPrefix, k.namespace)
 	harness.Must(k.t, os.WriteFile(resolver, []byte(text), 0o644))
 	mount := `mount --bind "$0" /etc/resolv.conf && exec "$@"`
-	// The pods share one machine, so none may listen on 0.0.0.0.
-	args := strings.NewReplacer("$(POD_NAME)", name, "$(POD_IP)", ip, "0.0.0.0", ip, "/etc/dht", k.secrets, "=/data", "="+volume)
 	spec := harness.Spec{
 		Name: name, Host: ip, Token: k.token, Prefix: []string{"unshare", "--mount", "sh", "-c", mount, resolver},
 	}
-	for _, arg := range k.args[1:] {
-		spec.Args = append(spec.Args, args.Replace(arg))
-	}
+	spec.Args, spec.Env = k.commandLine(name, ip, volume)
 	p.Node = harness.NewNode(k.t, spec)
 	k.mu.Lock()
 	k.pods = append(k.pods, p)
 	k.mu.Unlock()
 	p.Launch(9876)
+}
+
+// commandLine returns the arguments and variables of a pod. Both may refer to earlier variables as $(NAME).
+func (k *kubernetes) commandLine(name, ip, volume string) (args, env []string) {
+	fields := map[string]string{"metadata.name": name, "metadata.namespace": k.namespace, "status.podIP": ip}
+	// The pods share one machine, so none may listen on 0.0.0.0.
+	replacements := []string{"0.0.0.0", ip, "/etc/dht", k.secrets, "/data", volume}
+	expand := func(text string) string { return strings.NewReplacer(replacements...).Replace(text) }
+	for _, v := range k.env {
+		value := expand(v.Value) + fields[v.ValueFrom.FieldRef.FieldPath]
+		env = append(env, v.Name+"="+value)
+		replacements = append(replacements, "$("+v.Name+")", value)
+	}
+	for _, arg := range k.args[1:] {
+		args = append(args, expand(arg))
+	}
+	return args, env
 }
 
 // awaitReady probes the pods until all are ready. Two pods that are ready in different clusters are a split brain.
@@ -208,40 +239,90 @@ func (k *kubernetes) nodes() (all []*harness.Node) {
 	return all
 }
 
-// The test starts the pods under each of a StatefulSet's pod management policies. With Parallel it then restarts all
-// of them at once. Last comes a rolling update.
-func TestLongKubernetesPodsBootstrapByHeadlessService(t *testing.T) {
+// startAll starts a pod for each volume, all at once as the manifest's policy Parallel does.
+func (k *kubernetes) startAll(volumes []string) {
+	k.t.Helper()
+	for i, volume := range volumes {
+		k.start(i, volume)
+	}
+	k.awaitReady()
+	harness.CheckPeers(k.t, k.nodes()...)
+}
+
+func (k *kubernetes) stopAll() {
+	k.t.Helper()
+	harness.Must(k.t, harness.Concurrently(k.nodes(), (*harness.Node).Stop))
+}
+
+func needPods(t *testing.T) {
+	t.Helper()
 	harness.Need(t, "mount")
 	harness.NeedPermission(t, "make mounts of its own", "unshare", "--mount", "true")
-	for i, policy := range []string{"Parallel", "OrderedReady"} {
-		t.Run(policy, func(t *testing.T) {
-			t.Parallel()
-			k := newKubernetes(t, fmt.Sprintf("127.77.%d.", i))
-			volumes := []string{t.TempDir(), t.TempDir(), t.TempDir()}
-			startAll := func() {
-				for i, volume := range volumes {
-					k.start(i, volume)
-					if policy == "OrderedReady" {
-						k.awaitReady()
-					}
-				}
-				k.awaitReady()
-				harness.CheckPeers(t, k.nodes()...)
-			}
-			startAll()
-			pairs := harness.NumberedPairs("key", 100)
-			harness.Load(t, pairs, k.nodes()...)
-			if policy == "Parallel" {
-				harness.Must(t, harness.Concurrently(k.nodes(), (*harness.Node).Stop))
-				startAll()
-			}
-			for i := len(volumes) - 1; i >= 0; i-- {
-				at := slices.IndexFunc(k.pods, func(p *pod) bool { return p.Name == fmt.Sprint("dht-", i) })
-				harness.Must(t, k.pods[at].Stop())
-				k.start(i, volumes[i])
-				k.awaitReady()
-			}
-			harness.Verify(t, pairs, k.nodes()...)
-		})
+}
+
+// The test starts the pods, and restarts all of them at once. Last comes a rolling update.
+func TestLongKubernetesPodsBootstrapByHeadlessService(t *testing.T) {
+	needPods(t)
+	k := newKubernetes(t, "default", "127.77.0.")
+	volumes := []string{t.TempDir(), t.TempDir(), t.TempDir()}
+	k.startAll(volumes)
+	pairs := harness.NumberedPairs("key", 100)
+	harness.Load(t, pairs, k.nodes()...)
+	k.stopAll()
+	k.startAll(volumes)
+	for i := len(volumes) - 1; i >= 0; i-- {
+		at := slices.IndexFunc(k.pods, func(p *pod) bool { return p.Name == fmt.Sprint("dht-", i) })
+		harness.Must(t, k.pods[at].Stop())
+		k.start(i, volumes[i])
+		k.awaitReady()
+	}
+	harness.Verify(t, pairs, k.nodes()...)
+}
+
+// A pod that has lost its volume and reaches no peer cannot tell itself from the first pod of a new cluster.
+func TestLongKubernetesEmptyPodFoundsNoClusterAlone(t *testing.T) {
+	needPods(t)
+	k := newKubernetes(t, "default", "127.77.1.")
+	k.start(0, t.TempDir())
+	// Without founders, a node bootstraps when it has been alone for 5 s.
+	for range 100 {
+		if k.pods[0].CheckReady() == nil {
+			t.Fatal("a lone pod is ready")
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+	k.start(1, t.TempDir())
+	k.start(2, t.TempDir())
+	k.awaitReady()
+	harness.CheckPeers(t, k.nodes()...)
+}
+
+// The copies have production's secret and remember its addresses. They restart once, so that they are the later
+// incarnations.
+func TestLongKubernetesCopiesInAnotherNamespaceStayApart(t *testing.T) {
+	needPods(t)
+	production := newKubernetes(t, "production", "127.77.2.")
+	volumes := []string{t.TempDir(), t.TempDir(), t.TempDir()}
+	production.startAll(volumes)
+	pairs := harness.NumberedPairs("key", 20)
+	harness.Load(t, pairs, production.nodes()...)
+	production.stopAll()
+	copies := []string{t.TempDir(), t.TempDir(), t.TempDir()}
+	for i, volume := range volumes {
+		harness.Must(t, os.CopyFS(copies[i], os.DirFS(volume)))
+	}
+	production.started = 0 // the pods get their former addresses, as if a snapshot had been taken while they ran
+	production.startAll(volumes)
+
+	drill := newKubernetes(t, "drill", "127.77.3.")
+	drill.startAll(copies)
+	drill.stopAll()
+	drill.startAll(copies)
+	harness.Verify(t, pairs, drill.nodes()...)
+	harness.Must(t, drill.pods[0].Put("written in", "drill"))
+	harness.Must(t, production.pods[0].Put("written in", "production"))
+	for _, k := range []*kubernetes{production, drill} {
+		k.awaitReady()
+		harness.VerifyValues(t, harness.Pairs{"written in": k.namespace}, k.nodes()...)
 	}
 }
