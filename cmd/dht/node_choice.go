@@ -79,7 +79,8 @@ func (p *program) warnIfLeft(ctx context.Context, c *client.Client) {
 	}
 }
 
-// warnIfAllLeft is warnIfLeft for several nodes, of which the client skips those that have left as long as there is another.
+// warnIfAllLeft is warnIfLeft for several nodes, of which the client skips those that have left as long as there is
+// another.
 func (p *program) warnIfAllLeft(ctx context.Context, addresses []string) {
 	if !slices.ContainsFunc(addresses, func(address string) bool { return !hasLeft(probeAddress(ctx, address)) }) {
 		p.warnLeft("each given node")
@@ -101,7 +102,8 @@ func probeAddress(ctx context.Context, address string) *client.Error {
 	return probe(ctx, c)
 }
 
-// firstResponding returns a client whose first node is the first that responds and has not left. If there is none, the order stays.
+// firstResponding returns a client whose first node is the first that responds and has not left. If there is none,
+// the order stays.
 func (p *program) firstResponding(ctx context.Context, addresses []string) *client.Client {
 	first := slices.IndexFunc(addresses, func(address string) bool {
 		notReady := probeAddress(ctx, address)
