@@ -7,18 +7,20 @@
 //	state, datadir, legacy_upgrade            what is stored, and where; the upgrade of the legacy format
 //	listener, http, security                  the port, the HTTP server, TLS and authentication
 //	kv, gate                                  requests for keys
+//	pause                                     noticing long pauses, after which waiting requests are refused
 //	membership, membership_set, change_lock   opening and starting memberships; one change at a time
 //	discovery, discovery_poll                 finding the cluster
 //	bootstrap, rejoin, cluster_merge          creating it; returning after an empty restart; merging two
+//	bootstrap_expect, merge_report            waiting for the founders; the conflicts of a merge
 //	join, join_*, import                      joining a cluster
 //	rpc_server                                the other side of discovery and join
 //	leave, leave_*, departed, forget          leaving a cluster; removing a dead peer
-//	recover                                   recovery from permanent quorum loss
+//	recover, recover_intents                  recovery from permanent quorum loss
 //	settings                                  dht config, and the flags that name settings
 //	repair_reserve, replica_*                 how many replicas fit on this node
 //	status, status_*, node_report, format     /dht/status
 //	transfer_backlog                          the progress of rebalancing
-//	readiness, ring, metrics                  /readyz, /dht/ring, /metrics
+//	readiness, readiness_full, ring, metrics  /readyz, /dht/ring, /metrics
 //	failpoints                                injected faults, only with that build tag
 //
 // The tests run whole clusters in simulated time, with the helpers in sim_*_test.go. What does not need a Node is
