@@ -1857,9 +1857,10 @@ def _keeps_ttl(operation: Union[Op, Add]) -> bool:
 
 def _fields(operation: Union[Op, Add]) -> dict[str, Any]:
     """Checks an operation, and returns the fields of its line. Bytes are not yet in base64."""
+    kind = _kind(operation)
     if not isinstance(operation.key, str):
         raise TypeError(f"a key is of type {type(operation.key).__name__}: give a str")
-    fields: dict[str, Any] = {"op": _kind(operation), "key64": operation.key.encode(errors="surrogateescape")}
+    fields: dict[str, Any] = {"op": kind, "key64": operation.key.encode(errors="surrogateescape")}
     if _keeps_ttl(operation):
         fields["ttl"] = "keep"
     elif operation.ttl is not None:
