@@ -116,3 +116,18 @@ func TestCopiesWithAnotherLabelFormTheirOwnCluster(t *testing.T) {
 		c.expect("k", "v", m.names...)
 	})
 }
+
+func TestCopyOfStandaloneNodeThatJoinsItDoesNotBootstrap(t *testing.T) {
+	t.Parallel()
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := startMachines(c, dir, "a")
+		onCopy := m.copyDisk("a")
+		c.awaitReady(c.node("a"))
+		clone := c.open("clone", onCopy, withJoin("clone:1", "a:1"))
+		time.Sleep(2 * bootstrapDelay)
+		m.shutDown("a")
+		time.Sleep(2 * bootstrapDelay)
+		c.expectErrorWithin(0, "serving", clone.Serving, "runs on a copy", "a:1")
+	})
+}

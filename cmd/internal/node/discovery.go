@@ -36,6 +36,9 @@ type discovery struct {
 	// seenInCluster has the addresses of contacts that were in the cluster that this node has bootstrapped. They are
 	// not polled again, so the node does not follow one that an operator moves elsewhere. Only run uses it.
 	seenInCluster map[string]bool
+	// original is the address of the contact whose data this node has a copy of, if any. It is kept, so that the copy
+	// does not bootstrap while the original restarts. Only run uses it.
+	original string
 
 	mu      sync.Mutex // guards current and callers
 	current discoveryStatus

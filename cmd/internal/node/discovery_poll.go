@@ -64,6 +64,8 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 		case res.Err != nil, d.isAbandoned(res.Info):
 			// An unreachable contact blocks only if it is the seed, which bootstrapBlocker has checked. And a cluster
 			// that a recovery has abandoned must not get this node back.
+		case waiting && isOriginal(mbr, res.Info):
+			d.original = address
 		case res.Info.Cluster == mbr.Record.Cluster:
 			// The contact is this node itself, or a peer. A waiting node must keep polling it: it may be its own seed.
 			d.seenInCluster[address] = !waiting
@@ -80,6 +82,10 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 			// clusters never merge into each other.
 			found.addCandidate(address, res.Info)
 		}
+	}
+	if waiting && d.original != "" {
+		return pollResult{needsOperator: true, blocker: fmt.Sprintf("this node runs on a copy of the data of the node at %s: "+
+			"to add it to that node's cluster, start it with an empty data directory and another --name", d.original)}
 	}
 	if found.cluster != nil {
 		return found
@@ -99,6 +105,14 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 		found.blocker = founders.blocker(d.node.cfg.Name, contacts, results)
 	}
 	return found
+}
+
+// isOriginal reports whether info is from another process that serves under this node's ID. A cluster of one has no
+// peer that would refuse its copy.
+func isOriginal(mbr *member.Member, info *joinrpc.Info) bool {
+	m := partition.Map{Peers: info.Peers}
+	p, found := m.Peer(info.Node)
+	return found && !info.Discovering && p.ID == mbr.Record.Node && p.Incarnation != mbr.Record.Incarnation
 }
 
 // targetsDepartedNodes reports whether --join deliberately names nodes that have left their cluster: this is the

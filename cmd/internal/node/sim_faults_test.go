@@ -47,7 +47,6 @@ var everyFault = []fault{
 	{"zones stopped", 2, (*faults).stopZone},
 	{"all killed", 1, (*faults).killAll},
 	{"members paused for ten minutes", 1, (*faults).pauseForLong},
-	{"members paused for ten minutes", 1, (*faults).pauseForLong},
 }
 
 func startFaults(c *cluster, seed uint64, main partition.ClusterID, m *machines) *faults {
