@@ -1,6 +1,11 @@
 package node
 
-import "pipelinedht/partition"
+import (
+	"net"
+	"slices"
+
+	"pipelinedht/partition"
+)
 
 // servedRing is Ring for clients. It is nil while the node looks for its cluster, because a client that learned the ID
 // of the node's own empty one would expect that from then on.
@@ -11,4 +16,11 @@ func (n *Node) servedRing() *partition.Map {
 		return nil
 	}
 	return m
+}
+
+// browserHosts returns the names by which browsers may call the node, besides those in servedRing. Its own is among
+// them, so that its console opens while there is no ring.
+func (n *Node) browserHosts() []string {
+	host, _, _ := net.SplitHostPort(n.port.address)
+	return append(slices.Clone(n.cfg.BrowserHosts), host)
 }
