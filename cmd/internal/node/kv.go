@@ -188,13 +188,14 @@ func (t *table) enter(ctx context.Context, key []byte) (*member.Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := kv.CheckCluster(ctx, mbr.Record.Cluster); err != nil {
-		t.gate.leave()
-		return nil, err
-	}
+	// The refusal comes first. A node that looks for its cluster must not name its empty one, into which clients would follow.
 	if reason := t.refusalReason(mbr); reason != "" {
 		t.gate.leave()
 		return nil, fmt.Errorf("%w: %s", partition.ErrUnavailable, reason)
+	}
+	if err := kv.CheckCluster(ctx, mbr.Record.Cluster); err != nil {
+		t.gate.leave()
+		return nil, err
 	}
 	if imports := t.importer(); imports != nil && key != nil {
 		if err := imports.ImportKey(ctx, key); err != nil {
