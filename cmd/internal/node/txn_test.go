@@ -357,21 +357,27 @@ func TestIdempotentWriteOfLargestValue(t *testing.T) {
 }
 
 // A holder's write is delayed after its lock was checked. Meanwhile somebody breaks the lock and takes it. The state
-// that the new holder reads must not change under it.
+// that the new holder reads must not change under it. After a short delay the write comes first. During a long one it
+// lets go of the lock's key, and is then refused.
 func TestWriteWithLockIDIsOneStepWithItsCheck(t *testing.T) {
 	t.Parallel()
+	writeAsFormerHolder(t, 600*time.Millisecond, "200 ")
+	writeAsFormerHolder(t, 4*time.Second, "409 ")
+}
+
+func writeAsFormerHolder(t *testing.T, delayedFor time.Duration, want string) {
 	runSim(t, func(c *cluster) {
 		c.start("a")
 		c.send("a", "POST", "/db/state", "old")
 		c.send("a", "LOCK", "/db/state", `{"ID":"first"}`)
 		delay := c.pauseAfter(1, "a", &txn.Request{Lines: []txn.Line{putOf("anchor", "v"), {Op: partition.Op{Key: []byte("state")}, Get: true}}})
 		written := background(c, func() string { return describe(c.client("a").Do("POST", "/db/state?ID=first", []byte("late"))) })
-		time.Sleep(time.Second)
-		time.AfterFunc(3*time.Second, delay.abandon)
+		time.AfterFunc(delayedFor, delay.abandon)
+		time.Sleep(100 * time.Millisecond)
 		c.send("a", "UNLOCK", "/db/state", "")
 		c.send("a", "LOCK", "/db/state", `{"ID":"second"}`)
 		read := c.send("a", "GET", "/db/state", "").Body
-		expectWords(t, <-written, "200 ")
+		expectWords(t, <-written, want)
 		if now := c.send("a", "GET", "/db/state", "").Body; now != read {
 			t.Errorf("the state has changed from %q to %q while another holder had the lock", read, now)
 		}
