@@ -124,7 +124,7 @@ func (h *Hold) Release() {
 func (b *Budget) newHold(ctx context.Context, units int) *Hold {
 	conn := connOf(ctx)
 	if conn != nil {
-		conn.client().use(b)
+		conn.Admission().use(b)
 	}
 	return &Hold{budget: b, units: units, conn: conn}
 }

@@ -52,7 +52,7 @@ func (b *Budget) shedLocked() {
 			kept += h.units
 			continue
 		}
-		h.conn.client().interruptWaits()
+		h.conn.Admission().interruptWaits()
 		if h.isSlow() {
 			h.conn.Interrupt()
 		}
@@ -60,7 +60,7 @@ func (b *Budget) shedLocked() {
 }
 
 func (h *Hold) isWaiting() bool {
-	return h.isSlow() || (h.conn != nil && h.conn.client().isWaiting())
+	return h.isSlow() || (h.conn != nil && h.conn.Admission().isWaiting())
 }
 
 func (h *Hold) isSlow() bool { return h.slowFor >= slowSamples }

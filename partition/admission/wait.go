@@ -21,7 +21,8 @@ type Conn interface {
 	// Interrupt makes that read or write time out.
 	Interrupt()
 
-	client() *Client
+	// Admission is provided by the embedded Client.
+	Admission() *Client
 }
 
 func connOf(ctx context.Context) Conn {
@@ -38,7 +39,8 @@ type Client struct {
 
 type wait struct{ interrupt func() }
 
-func (c *Client) client() *Client { return c }
+// Admission implements Conn.
+func (c *Client) Admission() *Client { return c }
 
 func (c *Client) use(b *Budget) {
 	c.mu.Lock()
@@ -69,7 +71,7 @@ func BeginWait(ctx context.Context, interrupt func()) (end func()) {
 	if conn == nil {
 		return func() {}
 	}
-	c, w := conn.client(), &wait{interrupt}
+	c, w := conn.Admission(), &wait{interrupt}
 	c.mu.Lock()
 	c.waits = append(c.waits, w)
 	budgets := c.budgets
