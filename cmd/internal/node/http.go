@@ -26,7 +26,7 @@ func (n *Node) newHTTPServer() *httpapi.Server {
 		Service:      service,
 		Cluster:      heldCluster{n},
 		Peer:         http.HandlerFunc(n.servePeer),
-		BrowserHosts: n.cfg.BrowserHosts,
+		BrowserHosts: n.browserHosts(),
 		AllowOrigins: n.cfg.AllowOrigins,
 		Pauses:       n.watchPauses(),
 		Registry:     newRegistry(n),
@@ -82,7 +82,7 @@ func (c heldCluster) Ring() *partition.Map {
 	if c.discovery.isHolding() { // cheaper than the receive, and this is on the request path
 		<-c.discovery.hold.Done()
 	}
-	return c.Node.Ring()
+	return c.servedRing()
 }
 
 func (c heldCluster) AwaitRing(ctx context.Context) (*partition.Map, error) {
