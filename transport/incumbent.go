@@ -48,17 +48,18 @@ func (t *Transport) checkIncumbent(newcomer Identity) *Refusal {
 	return refuse(http.StatusServiceUnavailable, "node %v may still run at %s: try again later", incumbent.Node, incumbent.Address)
 }
 
-// incumbent returns another incarnation of the newcomer that is connected. The incarnation in the map has none,
-// because the cluster has admitted it.
+// incumbent returns another process with the newcomer's ID that is connected. If both have started at once, they may
+// differ only by their address. The process in the map has none, because the cluster has admitted it.
 func (t *Transport) incumbent(newcomer Identity) (Identity, bool) {
-	_, mapped, inMap := t.cfg.Resolve(newcomer.Node)
-	if newcomer.Cluster != t.cfg.Self.Cluster || inMap && mapped == newcomer.Incarnation {
+	address, inc, inMap := t.cfg.Resolve(newcomer.Node)
+	isAdmitted := inMap && inc == newcomer.Incarnation && address == newcomer.Address
+	if newcomer.Cluster != t.cfg.Self.Cluster || isAdmitted {
 		return Identity{}, false
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, id := range t.connectedLocked(newcomer.Node) {
-		if id.Incarnation != newcomer.Incarnation {
+		if id != newcomer {
 			return id, true
 		}
 	}

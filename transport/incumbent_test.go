@@ -69,3 +69,18 @@ func TestAddressOfCopyIsForgottenWhenItIsGone(t *testing.T) {
 		}
 	})
 }
+
+func TestCopyWithTheSameIncarnationIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, b := newPipeNet(), newAddressBook()
+		one := startPiped(t, network, b, 1, 1, &handler{})
+		original := startPiped(t, network, b, 2, 9, &handler{})
+		if err := callOne(t, original); err != nil {
+			t.Fatal(err)
+		}
+		err := callOne(t, startCopy(t, network, one, true))
+		if refusal, ok := errors.AsType[*transport.Refusal](err); !ok || refusal.Status != http.StatusLocked {
+			t.Errorf("call of the copy: error %v, want a refusal with 423", err)
+		}
+	})
+}

@@ -123,8 +123,7 @@ func TestCopyOfStandaloneNodeThatJoinsItDoesNotBootstrap(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a")
 		onCopy := m.copyDisk("a")
-		c.awaitReady(c.node("a"))
-		clone := c.open("clone", onCopy, withJoin("clone:1", "a:1"))
+		clone := c.open("clone", onCopy, withJoin("clone:1", "a:1")) // in the same millisecond as a
 		time.Sleep(2 * bootstrapDelay)
 		m.shutDown("a")
 		time.Sleep(2 * bootstrapDelay)

@@ -64,7 +64,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 		case res.Err != nil, d.isAbandoned(res.Info):
 			// An unreachable contact blocks only if it is the seed, which bootstrapBlocker has checked. And a cluster
 			// that a recovery has abandoned must not get this node back.
-		case waiting && isOriginal(mbr, res.Info):
+		case waiting && d.isOriginal(mbr, res.Info):
 			d.original = address
 		case res.Info.Cluster == mbr.Record.Cluster:
 			// The contact is this node itself, or a peer. A waiting node must keep polling it: it may be its own seed.
@@ -109,10 +109,11 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 
 // isOriginal reports whether info is from another process that serves under this node's ID. A cluster of one has no
 // peer that would refuse its copy.
-func isOriginal(mbr *member.Member, info *joinrpc.Info) bool {
+func (d *discovery) isOriginal(mbr *member.Member, info *joinrpc.Info) bool {
 	m := partition.Map{Peers: info.Peers}
 	p, found := m.Peer(info.Node)
-	return found && !info.Discovering && p.ID == mbr.Record.Node && p.Incarnation != mbr.Record.Incarnation
+	isSelf := p.Incarnation == mbr.Record.Incarnation && p.Address == d.node.address // two that start at once may share an incarnation
+	return found && !info.Discovering && p.ID == mbr.Record.Node && !isSelf
 }
 
 // targetsDepartedNodes reports whether --join deliberately names nodes that have left their cluster: this is the
