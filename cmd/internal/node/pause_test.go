@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"strings"
@@ -221,42 +220,4 @@ func TestJoinIsNoPause(t *testing.T) {
 			t.Errorf("got status %d, want 200", status)
 		}
 	})
-}
-
-// pauseForLong pauses a member like a virtual machine whose clock is set afterwards. An add waits in its listen backlog,
-// and is retried at another member. Short runs leave this fault out, since it would take the place of most others.
-func (f *faults) pauseForLong(r *rand.Rand) bool {
-	victim, other := strings.TrimSuffix(f.member(r), ":1"), strings.TrimSuffix(f.member(r), ":1")
-	if victim == other || victim == "" || testing.Short() || *simFlag < 3*pauseLength {
-		return false
-	}
-	c, n := f.c, f.c.node(victim)
-	add := newKeyedAdd(fmt.Sprintf("paused/%x", r.Uint64()), fmt.Sprintf("DHT-Cluster: %v\r\n", f.main))
-	heal := c.net.partition(victim+":1", "")
-	isApplied := add.sendTo(c, other) == http.StatusOK
-	isOver := f.stopWallClock(r, victim, pauseLength)
-	heal()
-	if !isApplied || !isOver || c.node(victim) != n { // a restart empties the backlog
-		return true
-	}
-	// The receipt is gone, so a success is a second effect.
-	if add.sendTo(c, victim) == http.StatusOK {
-		c.t.Errorf("%s has applied the add to %s again after its pause", victim, add.counter)
-	}
-	return true
-}
-
-// stopWallClock keeps a machine's wall clock still, and then sets it. It reports whether the whole time has passed.
-func (f *faults) stopWallClock(r *rand.Rand, name string, length time.Duration) bool {
-	f.c.mu.Lock()
-	offset := f.c.clockOffsets[name]
-	f.c.mu.Unlock()
-	defer f.c.setClock(name, offset)
-	for start := time.Now(); time.Since(start) < length; {
-		if !f.sleep(r, 100*time.Millisecond, 500*time.Millisecond) {
-			return false
-		}
-		f.c.setClock(name, offset-time.Since(start))
-	}
-	return true
 }

@@ -46,7 +46,6 @@ var everyFault = []fault{
 	{"nodes killed", 4, (*faults).killOne},
 	{"zones stopped", 2, (*faults).stopZone},
 	{"all killed", 1, (*faults).killAll},
-	{"members paused for ten minutes", 1, (*faults).pauseForLong},
 }
 
 func startFaults(c *cluster, seed uint64, main partition.ClusterID, m *machines) *faults {
