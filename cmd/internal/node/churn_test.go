@@ -177,6 +177,8 @@ func (h *churn) turn() {
 	}
 	h.w.use(using)
 	wg.Wait()
+	// A node whose join was refused is no longer used. Each write there stays open, and hundreds overwhelm the checker.
+	h.w.use(h.c.members(h.w.main))
 	switch h.r.IntN(6) {
 	case 0, 1:
 		h.lose()
