@@ -221,7 +221,7 @@ func (c *Client) findCluster(ctx context.Context) (err error) {
 func (c *Client) probeReady(ctx context.Context) (cluster string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_, header, err := c.fetch(ctx, call{method: http.MethodGet, path: "/readyz"})
+	_, header, err := c.fetch(ctx, call{method: http.MethodGet, path: "/readyz", statusOnly: true})
 	var reqErr *Error
 	switch {
 	case err == nil:
