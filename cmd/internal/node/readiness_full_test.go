@@ -1,6 +1,7 @@
 package node
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -35,6 +36,13 @@ func TestFullNodesStayReadyUntilAnotherIsBetterOff(t *testing.T) {
 
 		for _, disk := range disks {
 			disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 20, TotalBytes: 100 << 30})
+		}
+		// The nodes notice at different times, and meanwhile one may yield to another that still seems to have space.
+		for range 100 {
+			if !slices.ContainsFunc(names, func(name string) bool { return c.node(name).Ready() == nil }) {
+				t.Fatal("no node is ready")
+			}
+			time.Sleep(100 * time.Millisecond)
 		}
 		staysReady(names...)
 		c.expect("k", "v", names...)
