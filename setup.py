@@ -8,7 +8,7 @@ from setuptools.command.build_py import build_py
 
 class BuildAsPackage(build_py):
     def find_modules(self) -> list[tuple[str, str, str]]:
-        return [("dht", "__init__", "httpapi/files/dht.py")]
+        return [("dht", "__init__", "httpapi/client/python/dht.py")]
 
     def run(self) -> None:
         super().run()

@@ -21,10 +21,10 @@ python_version=$(echo "$version" | sed -E '
 copy=$(mktemp -d)
 trap 'rm -rf "$copy"' EXIT
 cd "$(dirname "$0")/.."
-mkdir -p "$copy/httpapi/files"
+mkdir -p "$copy/httpapi/client/javascript" "$copy/httpapi/client/python"
 cp LICENSE README.md package.json pyproject.toml setup.py "$copy"
-cp httpapi/files/dht.js "$copy/httpapi/files"
-sed "s/^__version__ = .*/__version__ = \"$python_version\"/" httpapi/files/dht.py >"$copy/httpapi/files/dht.py"
+cp httpapi/client/javascript/dht.js "$copy/httpapi/client/javascript"
+sed "s/^__version__ = .*/__version__ = \"$python_version\"/" httpapi/client/python/dht.py >"$copy/httpapi/client/python/dht.py"
 cd "$copy"
 
 works() { "$@" >/dev/null 2>&1; }

@@ -1,7 +1,7 @@
 package httpapi
 
 import (
-	"embed"
+	_ "embed"
 	"net/http"
 	"strings"
 
@@ -60,23 +60,30 @@ func staticPage(mediaType, text string) handler {
 // curl -O localhost:9876/client/dht.py. They have no secrets, so they need no token.
 const fileRoute = "/client/{file}"
 
-//go:embed files/dht.py files/dht.js
-var clientFiles embed.FS
+var (
+	//go:embed client/python/dht.py
+	pythonClient []byte
+	//go:embed client/javascript/dht.js
+	javaScriptClient []byte
+)
 
-// clientFileTypes lets browsers show dht.py as text, and run dht.js, for which they insist on this type.
-var clientFileTypes = map[string]string{
-	"dht.py": "text/plain; charset=utf-8",
-	"dht.js": "text/javascript; charset=utf-8",
+// clientFiles has the clients by their names. The types let browsers show dht.py as text, and run dht.js, for which
+// they insist on this type.
+var clientFiles = map[string]struct {
+	contentType string
+	text        []byte
+}{
+	"dht.py": {"text/plain; charset=utf-8", pythonClient},
+	"dht.js": {"text/javascript; charset=utf-8", javaScriptClient},
 }
 
 func sendClientFile(w http.ResponseWriter, r *http.Request) error {
-	name := mux.Vars(r)["file"]
-	text, err := clientFiles.ReadFile("files/" + name)
-	if err != nil {
+	file, found := clientFiles[mux.Vars(r)["file"]]
+	if !found {
 		return notFound(w, r)
 	}
-	w.Header().Set("Content-Type", clientFileTypes[name])
-	writeValue(w, r, text)
+	w.Header().Set("Content-Type", file.contentType)
+	writeValue(w, r, file.text)
 	return nil
 }
 

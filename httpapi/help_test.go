@@ -3,6 +3,7 @@ package httpapi_test
 import (
 	"encoding/json"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -116,10 +117,11 @@ func checkReferences(t *testing.T, document string) {
 
 func TestClientFilesAreServed(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	for name, mediaType := range map[string]string{
-		"dht.py": "text/plain; charset=utf-8", "dht.js": "text/javascript; charset=utf-8",
+	for source, mediaType := range map[string]string{
+		"client/python/dht.py": "text/plain; charset=utf-8", "client/javascript/dht.js": "text/javascript; charset=utf-8",
 	} {
-		text, err := os.ReadFile("files/" + name)
+		name := path.Base(source)
+		text, err := os.ReadFile(source)
 		if err != nil {
 			t.Fatal(err)
 		}

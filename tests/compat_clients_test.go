@@ -20,8 +20,8 @@ type scriptClient struct {
 }
 
 var (
-	pythonClient     = scriptClient{"httpapi/files/dht.py", []string{"python3", "-B", "testdata/clients/surface.py"}, "dht.py"}
-	javaScriptClient = scriptClient{"httpapi/files/dht.js", []string{"node", "testdata/clients/surface.mjs"}, "dht.mjs"}
+	pythonClient     = scriptClient{"httpapi/client/python/dht.py", []string{"python3", "-B", "testdata/clients/surface.py"}, "dht.py"}
+	javaScriptClient = scriptClient{"httpapi/client/javascript/dht.js", []string{"node", "testdata/clients/surface.mjs"}, "dht.mjs"}
 )
 
 // facts returns the public API of a client with this source, in lines such as these:

@@ -95,7 +95,7 @@ func TestExamplesPrintUsage(t *testing.T) {
 	for _, line := range []string{"cache.py", "cache.py key", "jobs.py", "jobs.py add", "jobs.py wrk", "cron-lock.sh", "cron-lock.sh name", "sessions.sh", "sessions.sh x y"} {
 		words := strings.Fields(line)
 		cmd := exec.Command("../docs/examples/"+words[0], words[1:]...)
-		cmd.Env = append(os.Environ(), "PYTHONPATH=../httpapi/files", "DHT_ADDR="+deadAddress(t))
+		cmd.Env = append(os.Environ(), "PYTHONPATH=../httpapi/client/python", "DHT_ADDR="+deadAddress(t))
 		out, err := cmd.CombinedOutput()
 		if name := words[0]; err == nil || !strings.Contains(string(out), name+" ") {
 			t.Errorf("%s: got %v, %s, want how to use it", line, err, out)

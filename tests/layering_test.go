@@ -105,9 +105,9 @@ var layers = []layer{
 		"embedded translates its Config and calls cmd/internal/node: put the rest there"},
 	{"cmd/dht/loadgen", nil,
 		"the load generator must be cheap and know nothing of the server: repeat the few names of the contract"},
-	{"cmd/dht/lincheck", nil,
+	{"partition/lincheck", nil,
 		"the checker knows no protocol: let its caller turn responses into a history"},
-	{"cmd/dht", []string{"cmd/dht/lincheck", "cmd/dht/loadgen", "cmd/internal/build", "cmd/internal/english", "cmd/internal/node",
+	{"cmd/dht", []string{"partition/lincheck", "cmd/dht/loadgen", "cmd/internal/build", "cmd/internal/english", "cmd/internal/node",
 		"cmd/internal/shell", "cmd/internal/status", "httpapi", "httpapi/client", "httpapi/record", "httpapi/record/lines",
 		"partition", "partition/admin", "partition/kv"},
 		"a command parses flags and calls cmd/internal/node or httpapi/client: put the rest there"},
@@ -117,15 +117,15 @@ var layers = []layer{
 		"pipenet only carries bytes between the Raft nodes of a test"},
 	{"tests/golden", nil,
 		"golden works on any type, by reflection"},
-	{"tests/clients", []string{"cmd/dht/lincheck", "tests/harness"},
+	{"tests/clients", []string{"partition/lincheck", "tests/harness"},
 		"the clients know no cluster: let the test pass in what they need"},
-	{"tests", []string{"cmd/dht/lincheck", "tests/clients", "tests/harness"},
+	{"tests", []string{"partition/lincheck", "tests/clients", "tests/harness"},
 		"tests see what a user sees: use the node over HTTP, or test the package beside its code"},
 }
 
 // forTests is what the tests of any layer may import.
 var forTests = []string{
-	"cmd/dht/lincheck", "partition/storage/storagetest", "tests/clients", "tests/golden", "tests/harness", "tests/pipenet",
+	"partition/lincheck", "partition/storage/storagetest", "tests/clients", "tests/golden", "tests/harness", "tests/pipenet",
 }
 
 // library is a dependency that only some packages may import.

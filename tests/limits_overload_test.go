@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
 )
 

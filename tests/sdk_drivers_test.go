@@ -95,8 +95,8 @@ func inEachLanguage(t *testing.T, languages string, env []string, test func(t *t
 func downloadClients(t *testing.T) string {
 	t.Helper()
 	folder := harness.Dir(t, "clients")
-	for from, to := range map[string]string{"dht.py": "dht.py", "dht.js": "dht.mjs"} {
-		text, err := os.ReadFile(filepath.Join("../httpapi/files", from))
+	for from, to := range map[string]string{"python/dht.py": "dht.py", "javascript/dht.js": "dht.mjs"} {
+		text, err := os.ReadFile(filepath.Join("../httpapi/client", from))
 		must(t, err)
 		must(t, os.WriteFile(filepath.Join(folder, to), text, 0o600))
 	}

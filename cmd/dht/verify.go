@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/partition/lincheck"
 )
 
 const verifyHelp = `Check linearizability: every read returns the latest write, through any node, under any fault. Start this command, and

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/partition/lincheck"
 )
 
 func TestVerifyDoesNotCountATimedOutCheckAsAViolation(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
+	"pipelinedht/partition/lincheck"
 )
 
 // verifyLists are few enough that the transactions of verifyTxnClients clients conflict.

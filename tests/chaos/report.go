@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 )
 
 // report is the result of one run. make chaos appends it to bin/chaos.jsonl, with the field names as JSON keys.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 )
 
 func TestReportSummarizesSavedRuns(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"sync"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )

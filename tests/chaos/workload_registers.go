@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
 )
 

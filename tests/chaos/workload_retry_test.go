@@ -9,7 +9,7 @@ import (
 	"slices"
 	"testing"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )

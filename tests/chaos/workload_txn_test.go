@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )

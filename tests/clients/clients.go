@@ -12,7 +12,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
 )
 

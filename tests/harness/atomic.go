@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"strings"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 )
 
 // AtomicPath is where transactions are sent.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 )
 
 // SendBatch sends the operations as one batch and classifies each result. Every input must pass CanBatch. The

@@ -8,7 +8,7 @@
 //	status.go, ring.go     a node's metrics, Raft state and partition map
 //	pairs.go               load keys and verify them
 //	send.go, batch.go      operations on registers, and their outcomes
-//	history.go             record those for the linearizability checker, cmd/dht/lincheck
+//	history.go             record those for the linearizability checker, partition/lincheck
 //	listing.go, backup.go  read all keys
 //	mirror.go              a client-side cache that is maintained by watches
 //	proxy.go               a reverse proxy between clients and nodes

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 )
 
 // Send executes an operation for the numbered client and records it in h, unless it certainly had no effect. Every

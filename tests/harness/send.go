@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 )
 
 // Outcome classifies the result of a request, like Jepsen's ok, fail and info.

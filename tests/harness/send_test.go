@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/partition/lincheck"
 )
 
 // A caller of Send cannot know whether its request goes alone or in a batch, so both must fail alike.

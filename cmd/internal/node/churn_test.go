@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
+	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
 )
 

@@ -15,10 +15,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
+	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
 )
 

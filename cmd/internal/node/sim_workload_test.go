@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
+	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )
