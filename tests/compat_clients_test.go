@@ -71,7 +71,7 @@ func TestLongSDKsOfferWhatWasReleased(t *testing.T) {
 	last := all[len(all)-1]
 	for _, c := range []scriptClient{pythonClient, javaScriptClient} {
 		t.Run(filepath.Base(c.file), func(t *testing.T) {
-			before := c.facts(t, harness.FileOfCommit(t, last, c.file))
+			before := c.facts(t, harness.FileOfCommit(t, last, filepath.Base(c.file)))
 			if !slices.Contains(before, "Table.put can be called") {
 				t.Fatalf("the release has no Table.put: %q", before)
 			}

@@ -82,7 +82,7 @@ func TestLongKubernetesManifestAppliesOverEachRelease(t *testing.T) {
 	t.Parallel()
 	now := parseManifest(t, plainManifest(t))
 	for _, commit := range releases(t) {
-		released := parseManifest(t, harness.FileOfCommit(t, commit, manifestFile))
+		released := parseManifest(t, harness.FileOfCommit(t, commit, filepath.Base(manifestFile)))
 		for object := range released {
 			if now[object] == nil {
 				t.Errorf("%.7s has %s, which an apply would leave behind", commit, object)

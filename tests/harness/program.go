@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -71,10 +72,20 @@ func BuildCommit(t T, commit string) string {
 	return to
 }
 
-// FileOfCommit returns a file as it was in an earlier commit. The path is relative to the module root.
-func FileOfCommit(t T, commit, path string) string {
+// FileOfCommit returns the only file of an earlier commit with this base name. Its folder may differ between releases.
+func FileOfCommit(t T, commit, name string) string {
 	t.Helper()
-	out, err := exec.Command("git", "-C", requireCommit(t, commit), "show", commit+":"+path).CombinedOutput()
+	root := requireCommit(t, commit)
+	listing, err := exec.Command("git", "-C", root, "ls-tree", "-r", "--name-only", commit).Output()
+	Must(t, err)
+	paths := slices.DeleteFunc(strings.Split(string(listing), "\n"), func(path string) bool {
+		return filepath.Base(path) != name
+	})
+	if len(paths) != 1 {
+		t.Fatalf("files named %s in %s: got %q, want one", name, commit, paths)
+	}
+	path := paths[0]
+	out, err := exec.Command("git", "-C", root, "show", commit+":"+path).CombinedOutput()
 	if err != nil {
 		t.Fatalf("git show %s:%s: %v\n%s", commit, path, err, out)
 	}
