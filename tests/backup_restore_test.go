@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // TestBackupSurvivesKillAndRestoresIntoAnotherCluster stalls a backup halfway, kills the node that it reads
@@ -23,7 +24,7 @@ func TestBackupSurvivesKillAndRestoresIntoAnotherCluster(t *testing.T) {
 	t.Parallel()
 	const partitions = 8
 	nodes := harness.Cluster(t, 3, "--partitions", strconv.Itoa(partitions))
-	rng := harness.Rand(harness.Seed(t), 0)
+	rng := harness.Rand(soak.Seed(t), 0)
 	pairs := harness.Pairs{"\x00\xff/%41": "\x00\xff\r\n", "ü": "", "large": string(randomBytes(rng, 2<<20))}
 	for key := range harness.NumberedPairs("key", 300) {
 		pairs[key] = string(randomBytes(rng, 20<<10))

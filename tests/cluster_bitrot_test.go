@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // TestLongBitRotInSSTablesLosesNoData flips bits in the SSTables of a stopped node. Either it restarts and repairs
 // the damage from other replicas, or it exits with instructions, which the test follows. It never serves wrong data.
 func TestLongBitRotInSSTablesLosesNoData(t *testing.T) {
 	t.Parallel()
-	rng := harness.Rand(harness.Seed(t), 0)
+	rng := harness.Rand(soak.Seed(t), 0)
 	nodes := harness.DurableCluster(t, 3)
 	pairs := harness.NumberedPairs("key", 300)
 	harness.Load(t, pairs, nodes...)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // TestCrashOfAllNodesLosesNoAcknowledgedWrite kills all nodes while clients write; one round uses SIGTERM instead.
@@ -15,7 +16,7 @@ func TestCrashOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 	for _, count := range []int{1, size(4, 3)} {
 		t.Run(fmt.Sprint(count, " nodes"), func(t *testing.T) {
 			t.Parallel()
-			rng := harness.Rand(harness.Seed(t), 0)
+			rng := harness.Rand(soak.Seed(t), 0)
 			nodes := harness.DurableCluster(t, count)
 			pairs := harness.NumberedPairs("key", 300)
 			harness.Load(t, pairs, nodes...)

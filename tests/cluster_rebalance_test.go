@@ -11,13 +11,14 @@ import (
 	"testing"
 
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // TestLongRebalanceKeepsGoSourceTreeReadable loads Go's standard library, some 7,000 files. It reads files
 // continuously while two nodes join and two leave, and compares all of them afterwards.
 func TestLongRebalanceKeepsGoSourceTreeReadable(t *testing.T) {
 	t.Parallel()
-	seed := harness.Seed(t)
+	seed := soak.Seed(t)
 	files := goSource(t)
 	paths := files.Keys()
 	all := harness.StartAll(t, 7)

@@ -11,6 +11,7 @@ import (
 
 	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // TestRejoinAfterEmptyRestartIsLinearizable keeps clients on every port, so a restarted node gets requests from
@@ -47,7 +48,7 @@ func TestRejoinAfterEmptyRestartIsLinearizable(t *testing.T) {
 
 // startRegisterClients runs two clients against each node's address, up or not, until stop is called.
 func startRegisterClients(t *testing.T, history *lincheck.History, nodes []*harness.Node) (stop func()) {
-	seed := harness.Seed(t)
+	seed := soak.Seed(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	for id := range 2 * len(nodes) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // The transactions and idempotency keys of the rolling upgrades in compat_upgrade_test.go.
@@ -91,7 +92,7 @@ func checkFirstTransaction(t *testing.T, nodes []*harness.Node) {
 
 // startTransfers adds a client that sends each transfer twice. Call check when the workload has stopped.
 func (w *mixedWorkload) startTransfers() (check func()) {
-	count, rng := 0, harness.Rand(harness.Seed(w.t), 300)
+	count, rng := 0, harness.Rand(soak.Seed(w.t), 300)
 	w.running.Go(func() {
 		for ; w.stopped.Err() == nil; count++ {
 			for range 2 {

@@ -10,6 +10,7 @@ import (
 
 	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // TestBatchLinesAreLinearizableAcrossKills sends batches while nodes are killed and restarted. Each line must take
@@ -17,7 +18,7 @@ import (
 func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
-	history, seed := lincheck.NewHistory(), harness.Seed(t)
+	history, seed := lincheck.NewHistory(), soak.Seed(t)
 	var stopped atomic.Bool
 	var clients sync.WaitGroup
 	for id := range 6 {

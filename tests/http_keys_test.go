@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // maxValueSize is the default of --max-value.
@@ -222,7 +223,7 @@ func TestKeysAndValuesRoundTripThroughEveryNode(t *testing.T) {
 	pairs := oddKeys()
 	harness.Load(t, pairs, nodes...)
 	harness.Verify(t, pairs, nodes...)
-	rng := harness.Rand(harness.Seed(t), 0)
+	rng := harness.Rand(soak.Seed(t), 0)
 	sizes := []int{maxValueSize, 0, 65535, 1, 1 << 20, 2, maxValueSize - 1}
 	for i, bytes := range sizes[:size(len(sizes), 4)] {
 		value := randomBytes(rng, bytes)

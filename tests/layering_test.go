@@ -126,6 +126,7 @@ var layers = []layer{
 // forTests is what the tests of any layer may import.
 var forTests = []string{
 	"partition/lincheck", "partition/storage/storagetest", "tests/clients", "tests/golden", "tests/harness", "tests/pipenet",
+	"tests/soak",
 }
 
 // library is a dependency that only some packages may import.

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // smallDisk is a tmpfs whose free space the test controls. Without permission to mount, it falls back to a limit on
@@ -180,7 +181,7 @@ func dirSize(dir string) (bytes int64, err error) {
 // putValues writes up to count incompressible values of 1 MiB, and stops at the first error.
 func putValues(t *testing.T, n *harness.Node, count int) (pairs harness.Pairs, refused error) {
 	t.Helper()
-	random := harness.Rand(harness.Seed(t), 0)
+	random := harness.Rand(soak.Seed(t), 0)
 	pairs = make(harness.Pairs)
 	value := make([]byte, 1<<20)
 	for i := range count {

@@ -14,6 +14,7 @@ import (
 
 	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // TestOverloadCausesNoFailover runs far more clients than the nodes can serve, each on its own connection, without
@@ -25,7 +26,7 @@ func TestOverloadCausesNoFailover(t *testing.T) {
 }
 
 func runOverload(t *testing.T) {
-	seed := harness.Seed(t)
+	seed := soak.Seed(t)
 	nodes := harness.DurableCluster(t, 3)
 	before := harness.AwaitSettled(t, nodes)
 	padding := strings.Repeat("v", 512<<10)

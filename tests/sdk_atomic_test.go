@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 func TestSDKAtomic(t *testing.T) {
@@ -108,7 +109,7 @@ func TestSDKBankKeepsItsSum(t *testing.T) {
 
 		var mu sync.Mutex // for want
 		var running sync.WaitGroup
-		underWay, seed := make(chan struct{}, tellers), harness.Seed(t)
+		underWay, seed := make(chan struct{}, tellers), soak.Seed(t)
 		for teller := range tellers {
 			rng := harness.Rand(seed, uint64(teller))
 			running.Go(func() {

@@ -12,6 +12,7 @@ import (
 
 	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // TestSDKFailsOverWhenNodesAreKilled kills the node that a client uses, and then the next one. Meanwhile the client
@@ -81,7 +82,7 @@ func startSDKWorkload(t *testing.T, d *driver, dst target) *sdkWorkload {
 			t.Fatalf("put: %s", end)
 		}
 	}
-	seed := harness.Seed(t)
+	seed := soak.Seed(t)
 	for id := range 4 {
 		rng := harness.Rand(seed, uint64(id))
 		w.running.Go(func() {

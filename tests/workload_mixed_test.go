@@ -12,6 +12,7 @@ import (
 	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // mixedWorkload extends registerWorkload with listings, batches, a watch and a lock, for tests of rolling restarts.
@@ -35,7 +36,7 @@ func startMixedWorkload(t *testing.T, nodes []*harness.Node) *mixedWorkload {
 	harness.Load(t, w.stable, nodes...)
 	w.registerWorkload = startRegisterWorkload(t, slices.Clone(nodes), nil)
 	startWatch(t, w.mirror, nodes...)
-	seed := harness.Seed(t)
+	seed := soak.Seed(t)
 	for i, job := range []func(*rand.Rand){w.list, w.batch, w.useLock, w.useLock} {
 		rng := harness.Rand(seed, uint64(i)+100)
 		w.running.Go(func() { job(rng) })

@@ -13,6 +13,7 @@ import (
 
 	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // registerWorkload runs clients that read and write registers through the current members of a cluster, and records
@@ -53,7 +54,7 @@ type member struct {
 // startRegisterWorkload starts clients against the nodes in. The nodes out may join later.
 func startRegisterWorkload(t *testing.T, in, out []*harness.Node) *registerWorkload {
 	t.Helper()
-	seed := harness.Seed(t)
+	seed := soak.Seed(t)
 	w := &registerWorkload{t: t, rng: harness.Rand(seed, 0), history: lincheck.NewHistory(), outsiders: out}
 	for _, n := range in {
 		w.members = append(w.members, &member{Node: n})

@@ -12,14 +12,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"pipelinedht/partition/storage"
-	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 var historiesFlag = flag.Int("histories", 8, "random histories in crash and fault tests; 2 at most with -short")
 
 // forEachSeed runs f with consecutive seeds, and logs the one that fails.
 func forEachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
-	first, runs := harness.Seed(t), *historiesFlag
+	first, runs := soak.Seed(t), *historiesFlag
 	if testing.Short() && runs > 2 {
 		runs = 2
 	}

@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 var (
@@ -40,7 +41,7 @@ func TestMain(m *testing.M) { harness.Main(m) }
 
 // TestChaos executes runs with consecutive seeds, until -chaos.time has passed or five have failed.
 func TestChaos(t *testing.T) {
-	seed, duration := harness.Seed(t), *runFlag
+	seed, duration := soak.Seed(t), *runFlag
 	failpointProgram := ""
 	if testing.Short() {
 		duration = 10 * time.Second

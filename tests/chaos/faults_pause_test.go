@@ -7,11 +7,12 @@ import (
 	"testing"
 
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // TestLongPlantedIgnoredPauseIsCaught injects the same pause into correct nodes, and into nodes that look for no pauses.
 func TestLongPlantedIgnoredPauseIsCaught(t *testing.T) {
-	seed, program := harness.Seed(t), harness.Build(t, "failpoints")
+	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
 	for name, env := range map[string][]string{"correct": nil, "planted": {"DHT_FAILPOINT=ignore pauses"}} {
 		t.Run(name, func(t *testing.T) {
 			fake := &fakeTest{T: t}

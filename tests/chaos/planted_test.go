@@ -10,6 +10,7 @@ import (
 
 	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // maxInjections is how often a test injects its fault before it gives up on seeing a violation. The first injection
@@ -19,7 +20,7 @@ const maxInjections = 30
 // TestLongPlantedFaultsAreCaught runs nodes with one rule of the replication protocol disabled. The history of the
 // matching fault must show a violation. docs/testing.md says why the other rules are not here.
 func TestLongPlantedFaultsAreCaught(t *testing.T) {
-	seed := harness.Seed(t)
+	seed := soak.Seed(t)
 	program := harness.Build(t, "failpoints")
 	for _, p := range []struct {
 		rule  string
@@ -56,7 +57,7 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) {
 // TestLongPlantedTransactionFaultsAreCaught runs nodes with one rule of the transaction protocol disabled. The ordinary
 // workloads must show a violation.
 func TestLongPlantedTransactionFaultsAreCaught(t *testing.T) {
-	seed, program := harness.Seed(t), harness.Build(t, "failpoints")
+	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
 	for rule, symptom := range map[string]string{
 		"skip barrier":    "groups of keys: no order",
 		"check unlocked":  "and no overdraft",
@@ -91,7 +92,7 @@ func txnViolations(t *testing.T, seed uint64, s shape) []string {
 // TestLongPlantedDropByMinorityIsCaught runs nodes that drop followers on their own suspicion alone. The history stays
 // linearizable, but a node that flaps and dies leaves its partitions unavailable.
 func TestLongPlantedDropByMinorityIsCaught(t *testing.T) {
-	seed, fake := harness.Seed(t), &fakeTest{T: t}
+	seed, fake := soak.Seed(t), &fakeTest{T: t}
 	defer fake.runCleanups()
 	r := newRun(fake, &report{Seed: seed}, shape{
 		nodes: 3, partitions: 64, durable: true, proxied: true, startTogether: true, zoned: true, zonesConfigured: true, failOnDataLoss: true,
@@ -108,7 +109,7 @@ func TestLongPlantedDropByMinorityIsCaught(t *testing.T) {
 
 // TestLongPlantedIdentityFaultsAreCaught runs nodes that do not wait for their founders, or that admit copies.
 func TestLongPlantedIdentityFaultsAreCaught(t *testing.T) {
-	seed, program := harness.Seed(t), harness.Build(t, "failpoints")
+	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
 	for _, p := range []struct{ rule, fault, symptom string }{
 		{"bootstrap alone", "start one empty and cut off", "a cluster of its own"},
 		{"admit copies", "run a copy of a live node", "a copy has displaced"},
@@ -133,7 +134,7 @@ func TestLongPlantedIdentityFaultsAreCaught(t *testing.T) {
 // truncation, or an operator who configures no zones. The checks must notice each. Otherwise the faults that involve
 // them would prove nothing.
 func TestLongFaultyEnvironmentIsCaught(t *testing.T) {
-	seed := harness.Seed(t)
+	seed := soak.Seed(t)
 	for _, p := range []struct {
 		fault     string
 		remaining int

@@ -27,7 +27,6 @@
 //	CI              if not empty, a test that lacks a program fails, and is not skipped
 //	DHTTEST_BINARY  a dht binary to test, instead of building one
 //	DHTTEST_RACE    if not empty, the binary is built with the race detector
-//	DHTTEST_SEED    the seed of random tests, like the flag -seed
 //	DHTTEST_KEEP    a directory for logs and data, which stay there
 package harness
 

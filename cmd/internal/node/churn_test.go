@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/lincheck"
-	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 var (
@@ -24,7 +24,7 @@ var (
 
 func TestChurnFailsNoRequest(t *testing.T) {
 	t.Parallel()
-	s := harness.Seed(t)
+	s := soak.Seed(t)
 	runSim(t, func(c *cluster) {
 		names := numbered("n", 5)
 		c.startAll(names...)
@@ -63,7 +63,7 @@ func TestChurnFailsNoRequest(t *testing.T) {
 
 func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 	t.Parallel()
-	s := harness.Seed(t)
+	s := soak.Seed(t)
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		c.drift, c.maxClockOffset = 0.05, 5*time.Minute
@@ -331,7 +331,7 @@ func (h *churn) bringBack() {
 
 func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 	t.Parallel()
-	s := harness.Seed(t)
+	s := soak.Seed(t)
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		names := numbered("n", 4)
@@ -368,7 +368,7 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 
 func TestChurnOfTenJoinsAndLeavesAtOnce(t *testing.T) {
 	t.Parallel()
-	s := harness.Seed(t)
+	s := soak.Seed(t)
 	runSim(t, func(c *cluster) {
 		names := numbered("n", 11)
 		c.startAll(names...)

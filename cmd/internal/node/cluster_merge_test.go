@@ -7,14 +7,14 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // Repeatedly, two of five nodes are cut off and restart empty. Some of them bootstrap a second cluster, and accept
 // writes. Once the network has healed, all are one cluster with all keys.
 func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 	t.Parallel()
-	s := harness.Seed(t)
+	s := soak.Seed(t)
 	for round := range uint64(rounds(2, 4)) {
 		r := rand.New(rand.NewPCG(s, round))
 		lists := joinLists[r.IntN(len(joinLists))]

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition/replica"
-	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // TestLongPlantedFaultsAreCaught breaks one rule at a time that expiry, watches or long polls rely on. Clients must
@@ -17,7 +17,7 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) { // not parallel: a failpoint
 	const maxRuns = 60 // the test ends at the first run that catches the fault, so a high bound costs nothing
 	for _, rule := range []string{"own time", "give closed", "wake nobody"} {
 		t.Run(rule, func(t *testing.T) {
-			s := harness.Seed(t)
+			s := soak.Seed(t)
 			for i := range uint64(maxRuns) {
 				if wrong := runWithout(t, rule, s+i); len(wrong) > 0 {
 					t.Logf("caught by run %d: %s", i+1, wrong[0])
@@ -35,7 +35,7 @@ func TestLongPlantedIdentityFaultsAreCaught(t *testing.T) {
 		"admit copies":    func(w *workload, m *machines) error { return w.runCopy(m, "b") },
 	} {
 		t.Run(rule, func(t *testing.T) {
-			seed, dir := harness.Seed(t), memoryDir(t)
+			seed, dir := soak.Seed(t), memoryDir(t)
 			if err := enableFailpoint(rule); err != nil {
 				t.Fatal(err)
 			}

@@ -12,7 +12,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
-	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // Each node joins the one with the same index in targets; with "-" it joins none.
@@ -66,7 +66,7 @@ func (c *cluster) joinAtOnce(names, targets []string) {
 // one, and nothing is lost.
 func TestConcurrentJoinsLoseNothing(t *testing.T) {
 	t.Parallel()
-	s := harness.Seed(t)
+	s := soak.Seed(t)
 	for round := range uint64(rounds(2, 8)) {
 		t.Run(fmt.Sprint(round), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(s, round))

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
-	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // beginLeave starts a leave in the background, and returns the channel for its result.
@@ -42,7 +42,7 @@ func TestCancelLeaveAtEachStepUntilTooLate(t *testing.T) {
 		c.startCluster(names...)
 		c.putAll("a", keys, "v")
 		c.net.slow(5 * time.Millisecond)
-		w := startWorkload(c, harness.Seed(t), 5*workInterval, names[:3]...)
+		w := startWorkload(c, soak.Seed(t), 5*workInterval, names[:3]...)
 		d, step := c.node("d"), partition.Version(0)
 		errIs(t, cancelLeave(d), errNotLeaving)
 		for ; ; step++ {

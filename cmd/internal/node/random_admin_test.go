@@ -13,7 +13,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
-	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // randomAdmin joins, leaves, forgets and recovers nodes at random, several at once, while some are killed or cut off.
@@ -37,7 +37,7 @@ type randomAdmin struct {
 
 func TestRandomAdminLosesNothing(t *testing.T) {
 	t.Parallel()
-	s := harness.Seed(t)
+	s := soak.Seed(t)
 	for round := range uint64(rounds(2, 6)) {
 		dir := memoryDir(t)
 		runSim(t, func(c *cluster) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // startMembers starts a cluster that survives the loss of any node, with the keys of putKeys.
@@ -402,7 +403,7 @@ func TestRejoinThroughCallerIfSeedIsDown(t *testing.T) {
 
 func TestLinearizableWhileNodesRestartEmpty(t *testing.T) {
 	t.Parallel()
-	s := harness.Seed(t)
+	s := soak.Seed(t)
 	runSim(t, func(c *cluster) {
 		names := numbered("n", 4)
 		c.startMembers(names)

@@ -13,6 +13,7 @@ import (
 
 	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // A rotated secret may be world-readable, though the old one was not.
@@ -80,7 +81,7 @@ func TestJoinWithWrongSecretIsRefused(t *testing.T) {
 // A cluster goes from no secret to a first one, and then to a second one.
 func TestSecretRotationUnderLoad(t *testing.T) {
 	t.Parallel()
-	s := harness.Seed(t)
+	s := soak.Seed(t)
 	dir := memoryDir(t)
 	const first, second = "the first secret of all", "the one that comes after it"
 	runSim(t, func(c *cluster) {
@@ -130,7 +131,7 @@ func TestSecretRotationUnderLoad(t *testing.T) {
 // The nodes first add the new CA, then present its certificates, and then drop the old CA.
 func TestCARotationUnderLoad(t *testing.T) {
 	t.Parallel()
-	s := harness.Seed(t)
+	s := soak.Seed(t)
 	runSim(t, func(c *cluster) {
 		names, before, after := numbered("n", 3), harness.NewCA(t), harness.NewCA(t)
 		dirs := make(map[string]string)

@@ -15,6 +15,7 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 func (c *cluster) tryConfigure(name string, change admin.SettingsChange) (admin.SettingsReport, error) {
@@ -85,7 +86,7 @@ func TestReplicationFactorChangesUnderLoad(t *testing.T) {
 		names := numbered("n", 6)
 		c.startCluster(names...)
 		c.putAll("n1", numbered("k", 60), "v")
-		w := startWorkload(c, harness.Seed(t), workInterval, names...)
+		w := startWorkload(c, soak.Seed(t), workInterval, names...)
 		time.Sleep(2 * time.Second)
 		expectWords(t, c.configure("n2", admin.SettingsChange{Replicas: 5}), "gets 2 more replicas")
 		c.awaitReplicas("n1", 5)

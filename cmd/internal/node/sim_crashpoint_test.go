@@ -13,7 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // crashPoint kills some machines, like kill -9, at the n-th step of any of them. Their disks keep what was synced,
@@ -141,7 +141,7 @@ func theLeader(members ...string) role {
 // seed decides which one, so all of them have their turn.
 func (s scenario) run(t *testing.T, roles ...role) {
 	t.Parallel()
-	random := rand.New(rand.NewPCG(harness.Seed(t), 500))
+	random := rand.New(rand.NewPCG(soak.Seed(t), 500))
 	steps := s.once(t, 0, roles...)
 	if testing.Short() {
 		i := random.IntN(len(roles))

@@ -14,6 +14,7 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/txn"
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // How transactions and idempotency keys work together with everything else, while no node fails.
@@ -296,7 +297,7 @@ func TestReceiptsAreKeptForRetriesAndThenDeletedOnAllReplicas(t *testing.T) {
 func TestHotAccountsStarveNoClient(t *testing.T) {
 	const share = 4
 	t.Parallel()
-	seed := harness.Seed(t)
+	seed := soak.Seed(t)
 	runSim(t, func(c *cluster) {
 		names, accounts := []string{"a", "b", "c"}, numbered("account", 10)
 		c.startCluster(names...)
