@@ -21,6 +21,14 @@ var (
 	ErrNoPeer = errors.New("unknown peer")
 )
 
+// These are the reasons for which a node is not ready that clients act on. Older clients look for their text.
+var (
+	// ErrLeft means that the node has left its cluster on request, and serves only the keys that it has kept.
+	ErrLeft = errors.New("this node has left its cluster")
+	// ErrLeaveStalled means that the node's leave waits until the other nodes have space for its replicas.
+	ErrLeaveStalled = errors.New("the leave cannot finish")
+)
+
 // JoinReport is the result of a join.
 type JoinReport struct {
 	AlreadyMember bool // a contact is a peer already, and nothing changed
