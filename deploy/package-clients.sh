@@ -10,7 +10,7 @@ version=${1#v}
 mkdir -p "$2"
 out=$(cd "$2" && pwd)
 
-# Between releases Go's version is like 1.2.4-0.20270102150405-0123456789ab. npm takes that, but Python (PEP 440)
+# After a git tag the version can be like 1.2.4-0.20270102150405-0123456789ab. npm takes that, but Python (PEP 440)
 # needs 1.2.4.dev20270102150405+0123456789ab. After 1.3.0-rc1 it must sort behind it, and +dirty may follow.
 python_version=$(echo "$version" | sed -E '
 	s/-(0\.)?([0-9]{14})-/.dev\2+/

@@ -1,31 +1,37 @@
-// Package build tells which release of this module a program contains, from Go's build information.
+// Package build tells which release of this module a program contains, and from which commit it was built.
 package build
 
 import (
 	"cmp"
+	"regexp"
 	"runtime/debug"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 )
+
+// Release is the version number of this source. After you have raised it, "go test ./cmd/internal/build -update"
+// copies it into the files that pip, npm and Helm read.
+const Release = "0.9.0"
 
 const modulePath = "pipelinedht"
 
 // Info names a release.
 type Info struct {
-	// Version is a tag such as v1.0.0, or between releases a pseudo-version: v1.0.1-0.20270102150405-0123456789ab.
-	// It is "development" if Go knows neither.
-	Version string
+	Version string // "v" and Release, unless a git tag overrides it; "+dirty" follows if there were uncommitted changes
 	Commit  string // 12 hex digits, or "unknown"
 }
 
-var unknown = Info{Version: "development", Commit: "unknown"}
+// withoutGit describes a build of which Go knows neither tag nor commit.
+var withoutGit = Info{Version: "v" + Release, Commit: "unknown"}
 
 // Current returns the release in this program.
 var Current = sync.OnceValue(func() Info {
 	if info, ok := debug.ReadBuildInfo(); ok {
 		return parse(info)
 	}
-	return unknown
+	return withoutGit
 })
 
 // parse finds this module in info. In a program that embeds a node it is a dependency, and the main module's version
@@ -47,16 +53,34 @@ func parse(info *debug.BuildInfo) Info {
 
 const hashLength = 12
 
-// ofModule reads a module's version. One that was installed from a git address has it in Replace, and its commit
-// only as the last part of that: v0.0.0-20261224094922-a3f2710f1de5.
+// pseudoVersion matches what Go calls a commit without a tag: v0.0.0-20261224094922-a3f2710f1de5, or
+// v1.2.4-0.20261224094922-a3f2710f1de5 if an ancestor has the tag v1.2.3.
+var pseudoVersion = regexp.MustCompile(`^v(\d+\.\d+\.\d+)-(?:.*\.)?\d{14}-([0-9a-f]{12})(\+dirty)?$`)
+
+// ofModule reads a module's version. One that was installed from a git address has it in Replace.
 func ofModule(m *debug.Module) Info {
-	found := unknown
-	if v := cmp.Or(m.Replace, m).Version; v != "" && v != "(devel)" {
-		found.Version = v
+	version := cmp.Or(m.Replace, m).Version
+	if version == "" || version == "(devel)" {
+		return withoutGit
 	}
-	// A pre-release such as v1.1.0-rc1 has no commit there.
-	if hash := strings.LastIndexByte(found.Version, '-') + 1; hash > 0 && len(found.Version)-hash == hashLength {
-		found.Commit = found.Version[hash:]
+	parts := pseudoVersion.FindStringSubmatch(version)
+	if parts == nil { // a tag
+		return Info{Version: version, Commit: withoutGit.Commit}
 	}
-	return found
+	number, commit, dirty := parts[1], parts[2], parts[3]
+	if isHigher(number, Release) {
+		// Release would be a downgrade for those who have installed the ancestor's tag.
+		return Info{Version: version, Commit: commit}
+	}
+	return Info{Version: "v" + Release + dirty, Commit: commit}
+}
+
+// isHigher reports whether a is a later version than b. Both have the form MAJOR.MINOR.PATCH.
+func isHigher(a, b string) bool {
+	byValue := func(x, y string) int {
+		m, _ := strconv.Atoi(x)
+		n, _ := strconv.Atoi(y)
+		return cmp.Compare(m, n)
+	}
+	return slices.CompareFunc(strings.Split(a, "."), strings.Split(b, "."), byValue) > 0
 }

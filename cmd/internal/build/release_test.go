@@ -1,0 +1,69 @@
+package build
+
+import (
+	"flag"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var update = flag.Bool("update", false, "write the release number into the packages' files")
+
+const moduleRoot = "../../.."
+
+func readFile(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(moduleRoot, name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// pip, npm and Helm also install straight from the repository, where no build step could fill the number in.
+func TestPackagesHaveTheReleaseNumber(t *testing.T) {
+	for name, field := range map[string]string{
+		"httpapi/client/python/dht.py": `__version__ = "`,
+		"package.json":                 `"version": "`,
+		"deploy/helm/Chart.yaml":       "\nversion: ",
+	} {
+		text := readFile(t, name)
+		got := regexp.MustCompile(field + `[^"\s]+`).FindString(text)
+		want := field + Release
+		switch {
+		case got == "":
+			t.Errorf("%s lacks %q", name, field)
+		case *update:
+			updated := strings.Replace(text, got, want, 1)
+			if err := os.WriteFile(filepath.Join(moduleRoot, name), []byte(updated), 0o644); err != nil {
+				t.Error(err)
+			}
+		case got != want:
+			t.Errorf("%s has %q, want %q: run go test ./cmd/internal/build -update", name, got, want)
+		}
+	}
+}
+
+// A package manager keeps what is installed unless the new number is higher.
+func TestReleaseNumberIsAboveAllEarlierOnes(t *testing.T) {
+	const page = "docs/operations/old-releases.md"
+	row := regexp.MustCompile(`(?m)^\| (\d+\.\d+\.\d+) \| ([0-9a-f]{7,}) \|`)
+	later := Release
+	var commits []string
+	for _, cells := range row.FindAllStringSubmatch(readFile(t, page), -1) {
+		earlier, commit := cells[1], cells[2]
+		if !isHigher(later, earlier) {
+			t.Errorf("%s is not above %s, which %s lists as the release before it", later, earlier, page)
+		}
+		later = earlier
+		commits = append(commits, commit)
+	}
+	for line := range strings.Lines(readFile(t, "tests/testdata/releases.txt")) {
+		if !slices.ContainsFunc(commits, func(commit string) bool { return strings.HasPrefix(line, commit) }) {
+			t.Errorf("%s gives no number to the release %s", page, line)
+		}
+	}
+}
