@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 // history draws random commands, mostly valid ones, and checks the invariants after each.
@@ -25,7 +26,7 @@ const historyNodes = 7
 
 // Random histories are applied to two replicas of the State, one of which is sometimes restored from a snapshot.
 func TestInvariantsHoldInRandomHistories(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		h := &history{
 			T: t, a: &State{}, b: &State{},
 			number: make(map[partition.NodeID]uint64), inc: make(map[partition.NodeID]partition.Incarnation),

@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 // parseGroup parses a configuration in which node 1 leads. Each word is a node: its number; V for a voter, N for a
@@ -204,7 +205,7 @@ func (g *group) checkOtherLeaders(t *rapid.T, text string) {
 
 // From any configuration with a live quorum, the steps must end, and each must keep the quorum.
 func TestVoterChangesKeepQuorum(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		words := []string{"1V" + rapid.SampledFrom([]string{"", "", "s", "l", "g"}).Draw(t, "leader")}
 		nodes := rapid.IntRange(1, 9).Draw(t, "nodes")
 		zones := rapid.SampledFrom([][]string{{""}, {"@a", "@b"}, {"@a", "@a", "@a", "@b", "@c"}, {"@a", "@b", "@c", "@d", "@e", "@f"}}).Draw(t, "zones")

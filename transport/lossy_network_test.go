@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -14,18 +13,13 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/wire"
+	"pipelinedht/tests/soak"
 )
-
-var seed = flag.Uint64("seed", 0, "of random tests; 0: a new one")
 
 func newRand(t *testing.T) *rand.Rand {
 	t.Helper()
-	s := *seed
-	if s == 0 {
-		s = rand.Uint64()
-	}
-	t.Logf("-seed=%d reproduces the random choices", s)
-	return rand.New(rand.NewPCG(s, s))
+	seed := soak.Seed(t)
+	return rand.New(rand.NewPCG(seed, seed))
 }
 
 // deliveryChecker checks that the messages of each sender and lane arrive at a node in order, and counts how often each

@@ -2,9 +2,7 @@ package raftfix
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"log/slog"
@@ -15,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"pipelinedht/tests/soak"
 
 	"github.com/hashicorp/raft"
 )
@@ -548,18 +548,11 @@ func TestSoleVoterIsElectedImmediately(t *testing.T) {
 	})
 }
 
-var seed = flag.Uint64("seed", 0, "of the test of short logs; 0: a new one each time")
-
 // The nodes write, are partitioned alone or in pairs, take snapshots and restart. They keep no entry that a snapshot
 // covers.
 func TestNodesConvergeWithoutTrailingLogs(t *testing.T) {
-	seed := cmp.Or(*seed, rand.Uint64())
-	t.Logf("-seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 600))
-	steps := 2000
-	if testing.Short() {
-		steps = 300
-	}
+	random := rand.New(rand.NewPCG(soak.Seed(t), 600))
+	steps := soak.Size(300, 2000)
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 5)
 		pick := func() *node { return c.up[raft.ServerID(rune('a'+random.IntN(5)))] }

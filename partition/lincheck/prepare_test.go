@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/tests/soak"
+
 	"github.com/anishathalye/porcupine"
 )
 
@@ -112,11 +114,8 @@ func execute(s register, in Input, out Output, tag string) (register, Output) {
 
 // The search must reach the same verdict with and without classifyOpen.
 func TestPruningOpenOperationsKeepsVerdict(t *testing.T) {
-	histories := 10000
-	if testing.Short() {
-		histories = 2000
-	}
-	seed := rand.Uint64()
+	histories := soak.Size(2000, 10000)
+	seed := soak.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	verdicts := make(map[bool]int)
 	for i := range histories {

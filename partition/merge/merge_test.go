@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 // model holds the sorted keys of each partition.
@@ -73,7 +74,7 @@ func (m model) list(l partition.Listing) []string {
 
 func TestPagesCoverWholeListing(t *testing.T) {
 	text := rapid.StringOfN(rapid.SampledFrom([]rune("ab/\x00ÿ")), 0, 5, -1)
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		keys := make(model, rapid.IntRange(1, 6).Draw(t, "partitions"))
 		for _, key := range rapid.SliceOfNDistinct(text, 0, 60, rapid.ID).Draw(t, "keys") {
 			if key != "" {

@@ -53,8 +53,13 @@ func (s *Store) catalogEntry(g Generation, p partition.ID) (r Replica, found boo
 
 // catalogEntries returns a generation's replicas from a partition on, ascending, without their Positions.
 func (s *Store) catalogEntries(g Generation, from partition.ID) ([]Replica, error) {
+	return s.scanCatalog(appendCatalogKey(nil, g, from), appendCatalogKey(nil, g+1, 0))
+}
+
+// scanCatalog returns the replicas whose catalog keys lie in [start, end), without their Positions.
+func (s *Store) scanCatalog(start, end []byte) ([]Replica, error) {
 	var all []Replica
-	err := s.scan(appendCatalogKey(nil, g, from), appendCatalogKey(nil, g+1, 0), func(k, v []byte) (bool, error) {
+	err := s.scan(start, end, func(k, v []byte) (bool, error) {
 		if len(k) != catalogKeyLen {
 			return false, corruptStoreError("directory key %x", k)
 		}

@@ -15,14 +15,11 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-var historiesFlag = flag.Int("histories", 8, "random histories in crash and fault tests; 2 at most with -short")
+var historiesFlag = flag.Int("histories", soak.Size(2, 8), "random histories in crash and fault tests")
 
 // forEachSeed runs f with consecutive seeds, and logs the one that fails.
 func forEachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
 	first, runs := soak.Seed(t), *historiesFlag
-	if testing.Short() && runs > 2 {
-		runs = 2
-	}
 	for seed := first; seed < first+uint64(runs) && !t.Failed(); seed++ {
 		f(t, rand.New(rand.NewPCG(seed, 0)))
 		if t.Failed() {

@@ -14,6 +14,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
+	"pipelinedht/tests/soak"
 )
 
 // model is the reference implementation of a store, on Go's maps.
@@ -247,7 +248,7 @@ func catalogs(t rapid.TB, s *storage.Store) map[storage.Generation][]storage.Rep
 // After any sequence of changes and restarts the store equals the model, and each view equals the model as of its
 // creation.
 func TestStoreMatchesModel(t *testing.T) {
-	rapid.Check(t, func(r *rapid.T) {
+	soak.Check(t, func(r *rapid.T) {
 		o := options(vfs.NewMem())
 		onDisk := rapid.Bool().Draw(r, "on disk")
 		if !onDisk {

@@ -93,23 +93,21 @@ func (f *receiptFilter) beginRebuild() bool {
 
 // scanReceipts calls f with the engine's keys of the receipts in all generations.
 func (s *Store) scanReceipts(ctx context.Context, f func(key []byte)) error {
-	var slots []Slot
-	err := s.scan(appendPrefix(nil, nodeSlot, kindCatalog), appendPrefix(nil, nodeSlot, kindCatalog+1), func(_, v []byte) (bool, error) {
-		r, err := decodeCatalogEntry(0, v)
-		slots = append(slots, r.Slot)
-		return true, err
-	})
-	for _, slot := range slots {
-		if err != nil {
-			break
-		}
-		first := appendRecordKey(nil, slot, []byte(txn.ReceiptPrefix))
-		err = s.scan(first, appendPrefix(nil, slot, kindHidden+1), func(key, _ []byte) (bool, error) {
+	replicas, err := s.scanCatalog(appendPrefix(nil, nodeSlot, kindCatalog), appendPrefix(nil, nodeSlot, kindCatalog+1))
+	if err != nil {
+		return err
+	}
+	for _, r := range replicas {
+		first := appendRecordKey(nil, r.Slot, []byte(txn.ReceiptPrefix))
+		err := s.scan(first, appendPrefix(nil, r.Slot, kindHidden+1), func(key, _ []byte) (bool, error) {
 			f(key)
 			return true, ctx.Err()
 		})
+		if err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // bloomWords is a blocked Bloom filter of 4 MiB: a key sets four bits of one word. By calculation about 1 % of the lookups

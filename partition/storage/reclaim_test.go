@@ -129,9 +129,6 @@ func (f onCreate) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 
 // 30 % of the disk are free. Clients are refused once less than the reserve is left, an eighth of the disk.
 func TestReclaimStaysOutOfReserveOnDisk70PercentFull(t *testing.T) {
-	if testing.Short() {
-		t.Skip("writes 90 MiB several times")
-	}
 	const disk, values, size = 128 << 20, 90, 1 << 20
 	const available = disk - values*size - disk/8
 	m := newMeasured(t)

@@ -1,9 +1,13 @@
+//go:build e2e
+
 package main
 
 import (
 	"bytes"
 	"os"
 	"regexp"
+	"slices"
+	"strings"
 	"testing"
 
 	"pipelinedht/tests/harness"
@@ -38,30 +42,20 @@ func TestPartsPrintTheirTables(t *testing.T) {
 		"idle":     {`peer5 +\d+\.\d\d % of a core`},
 		"growth":   {`\| 3 \| \d+\.\d % \| .* MB \| [1-9]`},
 	}
-	only := []string{"idle", "growth", "wait", "requests", "mixed", "secured", "client", "add", "list", "backup", "join", "failover", "feed", "quiet", "expiry", "builds", "txn", "receipts"}
-	if testing.Short() {
-		only = only[:1]
-	}
-	ran := 0
-	defer func() {
-		if ran != len(only) {
-			t.Errorf("only %d of the parts %q exist", ran, only)
-		}
-	}()
-	for _, p := range parts {
-		for _, name := range only {
-			if p.name == name {
-				ran++
-				t.Run(name, func(t *testing.T) {
-					s, err := parseFlags([]string{"-rounds", "1", "-time", "200ms", "-keys", "1000", "-list-keys", "1000", "-join-keys", "1000", "-failovers", "1", "-idle", "100ms", "-connections", "8", "-waiting", "100", "-feeds", "2", "-feed-nodes", "4", "-nodes", "3",
-						"-expire-keys", "1000", "-expire-within", "3s", "-pairs", "1", "-receipt-time", "1s", "-partitions", "16"})
-					harness.Must(t, err)
-					var out bytes.Buffer
-					p.run(&bench{T: t, settings: s, ctx: t.Context(), out: &out})
-					expectRows(t, out.String(), patterns[name])
-				})
+	for name, rows := range patterns {
+		t.Run(name, func(t *testing.T) {
+			i := slices.IndexFunc(parts, func(p part) bool { return p.name == name })
+			if i < 0 {
+				t.Fatal("there is no such part")
 			}
-		}
+			s, err := parseFlags(strings.Fields("-rounds 1 -time 200ms -keys 1000 -list-keys 1000 -join-keys 1000 -failovers 1 " +
+				"-idle 100ms -connections 8 -waiting 100 -feeds 2 -feed-nodes 4 -nodes 3 -expire-keys 1000 -expire-within 3s " +
+				"-pairs 1 -receipt-time 1s -partitions 16"))
+			harness.Must(t, err)
+			var out bytes.Buffer
+			parts[i].run(&bench{T: t, settings: s, ctx: t.Context(), out: &out})
+			expectRows(t, out.String(), rows)
+		})
 	}
 }
 

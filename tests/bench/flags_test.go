@@ -1,6 +1,12 @@
 package main
 
-import "testing"
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
 
 func TestFlagsRejectInvalidArguments(t *testing.T) {
 	for _, args := range [][]string{
@@ -11,5 +17,16 @@ func TestFlagsRejectInvalidArguments(t *testing.T) {
 		if _, _, err := parseCommand(args); err == nil {
 			t.Errorf("%q: got no error", args)
 		}
+	}
+}
+
+func TestCheckDiskRejectsOversizedPart(t *testing.T) {
+	s, ss, err := parseSizeFlags(nil)
+	harness.Must(t, err)
+	if err := ss.checkDisk(s.only, 20*gigabyte); !strings.Contains(fmt.Sprint(err), "get needs 30GB of disk") {
+		t.Errorf("all parts: got %v", err)
+	}
+	if err := ss.checkDisk([]string{"ycsb", "space"}, 20*gigabyte); err != nil {
+		t.Errorf("two small parts: got %v", err)
 	}
 }

@@ -1,9 +1,10 @@
+//go:build e2e
+
 package main
 
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"io"
 	"os"
 	"strings"
@@ -26,9 +27,6 @@ func newTinyBench(t *testing.T, args ...string) (*sizeBench, *bytes.Buffer) {
 
 // The parts etcd and nats are omitted, because those programs need not be installed.
 func TestSizePartsPrintTheirTables(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts many nodes")
-	}
 	for only, patterns := range map[string][]string{
 		"get,single": {`CPU of a GET, 2MB / 1MB: \d`, `other build: 1MB +[1-9]`, `YCSB E, uniform.*\nbare Pebble +[1-9].*\none node +[1-9]`},
 		"backup,ycsb,rebuild": {
@@ -96,16 +94,5 @@ func TestScopeCleansUpAfterFailureOrInterrupt(t *testing.T) {
 				t.Errorf("interrupted %t: %s is left: %v", interrupted, dir, err)
 			}
 		}
-	}
-}
-
-func TestCheckDiskRejectsOversizedPart(t *testing.T) {
-	s, ss, err := parseSizeFlags(nil)
-	harness.Must(t, err)
-	if err := ss.checkDisk(s.only, 20*gigabyte); !strings.Contains(fmt.Sprint(err), "get needs 30GB of disk") {
-		t.Errorf("all parts: got %v", err)
-	}
-	if err := ss.checkDisk([]string{"ycsb", "space"}, 20*gigabyte); err != nil {
-		t.Errorf("two small parts: got %v", err)
 	}
 }

@@ -1,19 +1,5 @@
-// Package chaos tests clusters of real processes in the style of Jepsen: it injects faults under client load, and then
-// checks the recorded history. A fault is what the test injects; a violation is what the checker finds.
-//
-//	run.go                    one run: start a cluster and its clients, inject one fault after another
-//	check.go                  the checks at the end of a run
-//	shape.go, sizes.go        the kinds of clusters, among them large and nearly full ones
-//	cluster.go, member.go     the nodes, and which of them clients may use
-//	network*.go               proxies between the nodes that cut, hold and delay traffic
-//	workload*.go              the clients, each kind with its checker; packages clients and lincheck have more
-//	faults*.go                the faults; scene.go and target.go have the helpers that they share
-//	report.go                 the results, as JSON and as tables
-//	planted_test.go           shows that the checks catch planted bugs
-//	kubernetes_linux_test.go  runs the pods of deploy/kubernetes.yaml
-//
-// The seed determines everything in a run except the scheduling of the processes. docs/testing.md says how to use
-// this package.
+//go:build e2e
+
 package chaos
 
 import (
@@ -42,12 +28,7 @@ func TestMain(m *testing.M) { harness.Main(m) }
 // TestChaos executes runs with consecutive seeds, until -chaos.time has passed or five have failed.
 func TestChaos(t *testing.T) {
 	seed, duration := soak.Seed(t), *runFlag
-	failpointProgram := ""
-	if testing.Short() {
-		duration = 10 * time.Second
-	} else {
-		failpointProgram = harness.Build(t, "failpoints")
-	}
+	failpointProgram := harness.Build(t, "failpoints")
 	var all []*report
 	start, failures, last := time.Now(), 0, seed
 	for i := uint64(0); i == 0 || time.Since(start) < *timeFlag && failures < 5; i++ {
@@ -100,9 +81,6 @@ func executeRun(t *testing.T, rep *report, s shape, duration time.Duration) {
 // shapesOf returns the shapes of the runs for a seed, adjusted for the flags.
 func shapesOf(seed uint64) []shape {
 	s := shapeOf(seed)
-	if testing.Short() {
-		s.nodes, s.partitions, s.lastFault = 3, 64, nil // settling after a gray fault can take a minute
-	}
 	if *faultFlag != "" {
 		s.lastFault = nil
 	}

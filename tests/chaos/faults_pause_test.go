@@ -1,3 +1,5 @@
+//go:build e2e
+
 package chaos
 
 import (
@@ -10,8 +12,8 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// TestLongPlantedIgnoredPauseIsCaught injects the same pause into correct nodes, and into nodes that look for no pauses.
-func TestLongPlantedIgnoredPauseIsCaught(t *testing.T) {
+// TestPlantedIgnoredPauseIsCaught injects the same pause into correct nodes, and into nodes that look for no pauses.
+func TestPlantedIgnoredPauseIsCaught(t *testing.T) {
 	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
 	for name, env := range map[string][]string{"correct": nil, "planted": {"DHT_FAILPOINT=ignore pauses"}} {
 		t.Run(name, func(t *testing.T) {

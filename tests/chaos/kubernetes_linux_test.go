@@ -1,3 +1,5 @@
+//go:build e2e
+
 package chaos
 
 import (
@@ -261,7 +263,7 @@ func needPods(t *testing.T) {
 }
 
 // The test starts the pods, and restarts all of them at once. Last comes a rolling update.
-func TestLongKubernetesPodsBootstrapByHeadlessService(t *testing.T) {
+func TestKubernetesPodsBootstrapByHeadlessService(t *testing.T) {
 	needPods(t)
 	k := newKubernetes(t, "default", "127.77.0.")
 	volumes := []string{t.TempDir(), t.TempDir(), t.TempDir()}
@@ -280,7 +282,7 @@ func TestLongKubernetesPodsBootstrapByHeadlessService(t *testing.T) {
 }
 
 // A pod that has lost its volume and reaches no peer cannot tell itself from the first pod of a new cluster.
-func TestLongKubernetesEmptyPodFoundsNoClusterAlone(t *testing.T) {
+func TestKubernetesEmptyPodFoundsNoClusterAlone(t *testing.T) {
 	needPods(t)
 	k := newKubernetes(t, "default", "127.77.1.")
 	k.start(0, t.TempDir())
@@ -299,7 +301,7 @@ func TestLongKubernetesEmptyPodFoundsNoClusterAlone(t *testing.T) {
 
 // The copies have production's secret and remember its addresses. They restart once, so that they are the later
 // incarnations.
-func TestLongKubernetesCopiesInAnotherNamespaceStayApart(t *testing.T) {
+func TestKubernetesCopiesInAnotherNamespaceStayApart(t *testing.T) {
 	needPods(t)
 	production := newKubernetes(t, "production", "127.77.2.")
 	volumes := []string{t.TempDir(), t.TempDir(), t.TempDir()}

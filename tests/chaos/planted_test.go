@@ -1,3 +1,5 @@
+//go:build e2e
+
 package chaos
 
 import (
@@ -17,9 +19,9 @@ import (
 // usually shows one. Even at one in three, a test would fail by chance less than once in 100,000 runs.
 const maxInjections = 30
 
-// TestLongPlantedFaultsAreCaught runs nodes with one rule of the replication protocol disabled. The history of the
+// TestPlantedFaultsAreCaught runs nodes with one rule of the replication protocol disabled. The history of the
 // matching fault must show a violation. docs/testing.md says why the other rules are not here.
-func TestLongPlantedFaultsAreCaught(t *testing.T) {
+func TestPlantedFaultsAreCaught(t *testing.T) {
 	seed := soak.Seed(t)
 	program := harness.Build(t, "failpoints")
 	for _, p := range []struct {
@@ -54,9 +56,9 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) {
 	}
 }
 
-// TestLongPlantedTransactionFaultsAreCaught runs nodes with one rule of the transaction protocol disabled. The ordinary
+// TestPlantedTransactionFaultsAreCaught runs nodes with one rule of the transaction protocol disabled. The ordinary
 // workloads must show a violation.
-func TestLongPlantedTransactionFaultsAreCaught(t *testing.T) {
+func TestPlantedTransactionFaultsAreCaught(t *testing.T) {
 	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
 	for rule, symptom := range map[string]string{
 		"skip barrier":    "groups of keys: no order",
@@ -89,9 +91,9 @@ func txnViolations(t *testing.T, seed uint64, s shape) []string {
 	return r.Violations
 }
 
-// TestLongPlantedDropByMinorityIsCaught runs nodes that drop followers on their own suspicion alone. The history stays
+// TestPlantedDropByMinorityIsCaught runs nodes that drop followers on their own suspicion alone. The history stays
 // linearizable, but a node that flaps and dies leaves its partitions unavailable.
-func TestLongPlantedDropByMinorityIsCaught(t *testing.T) {
+func TestPlantedDropByMinorityIsCaught(t *testing.T) {
 	seed, fake := soak.Seed(t), &fakeTest{T: t}
 	defer fake.runCleanups()
 	r := newRun(fake, &report{Seed: seed}, shape{
@@ -107,8 +109,8 @@ func TestLongPlantedDropByMinorityIsCaught(t *testing.T) {
 	t.Logf("caught by fault %d: %.500s", len(r.Faults), r.Violations[0])
 }
 
-// TestLongPlantedIdentityFaultsAreCaught runs nodes that do not wait for their founders, or that admit copies.
-func TestLongPlantedIdentityFaultsAreCaught(t *testing.T) {
+// TestPlantedIdentityFaultsAreCaught runs nodes that do not wait for their founders, or that admit copies.
+func TestPlantedIdentityFaultsAreCaught(t *testing.T) {
 	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
 	for _, p := range []struct{ rule, fault, symptom string }{
 		{"bootstrap alone", "start one empty and cut off", "a cluster of its own"},
@@ -130,10 +132,10 @@ func TestLongPlantedIdentityFaultsAreCaught(t *testing.T) {
 	}
 }
 
-// TestLongFaultyEnvironmentIsCaught runs correct nodes with a load balancer that ignores /readyz, a proxy that hides
+// TestFaultyEnvironmentIsCaught runs correct nodes with a load balancer that ignores /readyz, a proxy that hides
 // truncation, or an operator who configures no zones. The checks must notice each. Otherwise the faults that involve
 // them would prove nothing.
-func TestLongFaultyEnvironmentIsCaught(t *testing.T) {
+func TestFaultyEnvironmentIsCaught(t *testing.T) {
 	seed := soak.Seed(t)
 	for _, p := range []struct {
 		fault     string

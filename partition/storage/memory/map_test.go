@@ -8,13 +8,15 @@ import (
 	"strings"
 	"testing"
 
+	"pipelinedht/tests/soak"
+
 	"pgregory.net/rapid"
 )
 
 // After any sequence of operations a map equals Go's own map, its snapshots are unchanged, and its trees keep their
 // invariants.
 func TestMapMatchesModel(t *testing.T) {
-	rapid.Check(t, func(r *rapid.T) {
+	soak.Check(t, func(r *rapid.T) {
 		w := &mapMachine{arena: new(Arena), model: map[string]string{}, keys: rapid.SampledFrom([]int{10, 300, 5000}).Draw(r, "keys")}
 		w.m = New(w.arena)
 		r.Repeat(rapid.StateMachineActions(w))

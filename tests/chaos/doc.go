@@ -1,0 +1,17 @@
+// Package chaos tests clusters of real processes in the style of Jepsen: it injects faults under client load, and then
+// checks the recorded history. A fault is what the test injects; a violation is what the checker finds.
+//
+//	run.go                    one run: start a cluster and its clients, inject one fault after another
+//	check.go                  the checks at the end of a run
+//	shape.go, sizes.go        the kinds of clusters, among them large and nearly full ones
+//	cluster.go, member.go     the nodes, and which of them clients may use
+//	network*.go               proxies between the nodes that cut, hold and delay traffic
+//	workload*.go              the clients, each kind with its checker; packages clients and lincheck have more
+//	faults*.go                the faults; scene.go and target.go have the helpers that they share
+//	report.go                 the results, as JSON and as tables
+//	planted_test.go           shows that the checks catch planted bugs
+//	kubernetes_linux_test.go  runs the pods of deploy/kubernetes.yaml
+//
+// The seed determines everything in a run except the scheduling of the processes. docs/testing.md says how to use
+// this package.
+package chaos
