@@ -103,12 +103,12 @@ func (l *Lists) History() []*Txn {
 
 // Check returns an error that explains the first anomaly, or nil if the history is strictly serializable. It takes
 // O(n log n) time. No transaction may be in flight.
-func (l *Lists) Check() error { return checkLists(l.History()) }
+func (l *Lists) Check() error { return CheckLists(l.History()) }
 
 // listVersion is one state of one list.
 type listVersion struct{ key, text string }
 
-func checkLists(history []*Txn) error {
+func CheckLists(history []*Txn) error {
 	txns, err := effective(history)
 	if err != nil {
 		return err

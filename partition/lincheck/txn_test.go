@@ -36,7 +36,7 @@ func TestListsAndGroupsDetectAnomalies(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		history []*Txn
-		want    []string // in the error of checkLists; nil: the history is correct
+		want    []string // in the error of CheckLists; nil: the history is correct
 	}{
 		{"serial", []*Txn{txnOf(0, 1, ok, "a:>1 b:>1"), txnOf(2, 3, ok, "a:1>2 b?1"), txnOf(4, 5, ok, "a=2 b=1")}, nil},
 		{"a read overlaps a write", []*Txn{txnOf(0, 3, ok, "a:>1"), txnOf(1, 4, ok, "a="), txnOf(1, 2, ok, "a=1")}, nil},
@@ -54,7 +54,7 @@ func TestListsAndGroupsDetectAnomalies(t *testing.T) {
 			[]string{"these 3 ", "wr:", "real time:", "rw:"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			err := checkLists(c.history)
+			err := CheckLists(c.history)
 			if (err == nil) != (c.want == nil) {
 				t.Fatalf("lists: got %v, want %q", err, c.want)
 			}

@@ -29,8 +29,8 @@ const (
 
 // offered lists the public packages, which other programs may import.
 var offered = []string{
-	"./cmd/embedded", "./cmd/embedded/embeddedtest", "./fsm", "./httpapi", "./httpapi/client", "./httpapi/record",
-	"./partition", "./transport",
+	"./cmd/embedded", "./cmd/embedded/embeddedtest", "./fsm", "./httpapi", "./httpapi/client", "./httpapi/errcode",
+	"./httpapi/record", "./partition", "./transport",
 }
 
 func main() {
