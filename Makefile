@@ -3,9 +3,11 @@
 # make dist       binaries, deb and rpm, the clients' packages, the Helm chart and checksums in dist/, for a release: PLATFORMS=…
 # make manifest   generates deploy/kubernetes.yaml from the Helm chart
 # make lint       gofmt, vet, staticcheck, go mod tidy, apidiff, a build for Windows; mypy, flake8, tsc and oxlint if they are installed
-# make test       all tests in their short form; what a change needs to pass first
-# make test-long  what make test leaves out: long tests and long forms, the race detector, some fuzzing
-# make test-all   both
+# make test       the gate, which every change must pass: go test ./..., and the tests with failpoints
+# make e2e        end-to-end tests, with real processes and other programs: E2E=./tests/e2e/cli for one folder
+# make soak       the random tests in full and with new seeds, the race detector, and some fuzzing
+# make test-long  make e2e, and then make soak
+# make test-all   all three
 # make fuzz       feeds anything to each parser of what comes from outside: FUZZ=…, how many inputs for each
 # make sim        long random histories, and a crash at every step, in simulated time: SEED=… HISTORIES=… SIM=…
 # make chaos      kills, freezes and cuts real nodes under traffic, and checks the history: SEED=… TIME=…
@@ -20,22 +22,24 @@ HISTORIES ?= 100000
 SIM ?= 24h
 TIME ?= 10m
 FUZZ ?= 2000000x
+E2E ?= ./tests/chaos ./tests/bench ./tests/e2e/...
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 NFPM = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.46.3
+GOTESTSUM = gotest.tools/gotestsum@v1.13.0
 LAST_RELEASE = $(shell tail -n 1 tests/testdata/releases.txt | cut -d " " -f 1)
 CHAOS_REPORT ?= $(CURDIR)/bin/chaos.jsonl
 
 # All is built in one way, so that it is compiled once: the program, its tests, and what make dist makes.
 # Without C, all memory of the store on disk belongs to Go, which keeps to the limit of the process.
 # C's allocator keeps hundreds of MiB.
-# The tag has Pebble take zstd, which we do not use, in Go. Without paths in it, the same commit gives the same bytes anywhere.
+# Without paths in it, the same commit gives the same bytes anywhere.
 export CGO_ENABLED = 0
-export GOFLAGS := $(shell $(GO) env GOFLAGS) -tags=pebblegozstd -trimpath
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
 
 # The tests of whole nodes run this binary. They build their own without it.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
 
-.PHONY: build run dist manifest lint test test-all test-long long-processes long-nodes long-parts race-host race-parts race-nodes fuzz sim chaos bench bench-peers bench-size
+.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim chaos bench bench-peers bench-size
 build: bin/dht
 
 bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.go')
@@ -45,16 +49,18 @@ bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f 
 run: build
 	@sh tests/local/cluster.sh bin/dht
 
-# The same commit gives the same bytes. Go notes version and commit in each binary, from the tags of the git checkout.
+# The same commit gives the same bytes. All packages get the version that the program prints.
 dist:
-	@[ -d .git ] || { echo "make dist needs a git clone, no worktree and no archive: Go finds the version there"; exit 1; }
+	@[ -d .git ] || { echo "make dist needs a git clone, no worktree and no archive: Go finds the commit there"; exit 1; }
 	@rm -rf dist && mkdir dist
-	@$(GO) run ./cmd/dht manual >dist/dht.1 && gzip -9n dist/dht.1
-	@set -e; export SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) MAINTAINER="$$(git log -1 --format='%an <%ae>')"; for platform in $(PLATFORMS); do \
+	@set -e; export SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) MAINTAINER="$$(git log -1 --format='%an <%ae>')"; \
+	$(GO) build -buildvcs=true -ldflags='-s -w' -o dist/dht ./cmd/dht; \
+	export VERSION=$$(dist/dht version | cut -d " " -f 2); \
+	dist/dht manual >dist/dht.1; gzip -9n dist/dht.1; rm dist/dht; \
+	for platform in $(PLATFORMS); do \
 		os=$${platform%/*}; export ARCH=$${platform#*/}; binary=dist/dht-$$os-$$ARCH$$(GOOS=$$os $(GO) env GOEXE); \
 		echo "build $$binary"; \
 		GOOS=$$os GOARCH=$$ARCH $(GO) build -buildvcs=true -ldflags='-s -w' -o $$binary ./cmd/dht; \
-		export VERSION=$$($(GO) version -m $$binary | awk '$$1 == "mod" {print $$3}'); \
 		[ $$os = linux ] || continue; \
 		for format in deb rpm; do $(GO) run $(NFPM) package --config deploy/nfpm.yaml --packager $$format --target dist; done; \
 	done; \
@@ -67,10 +73,11 @@ manifest:
 	@header=$$(sed '/^---$$/,$$d' deploy/kubernetes.yaml) && objects=$$(helm template dht deploy/helm) && \
 		printf '%s\n' "$$header" "$$objects" | grep -Ev '^(# Source: .*)?$$' >deploy/kubernetes.yaml
 
+ALL_TAGS = e2e,soak,failpoints
 lint:
 	@test -z "$$(gofmt -l .)" || { gofmt -l .; echo "gofmt: run 'gofmt -w .' on the files above"; exit 1; }
-	$(GO) vet ./...
-	$(GO) tool staticcheck ./...
+	$(GO) vet -tags=$(ALL_TAGS) ./...
+	$(GO) tool staticcheck -tags=$(ALL_TAGS) ./...
 	GOOS=windows $(GO) build -o /dev/null ./cmd/dht
 	$(GO) mod tidy -diff
 	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(GO) test .
@@ -87,55 +94,44 @@ lint:
 check = if command -v $(1) >/dev/null || [ -n "$$CI" ]; then echo "$(1) $(2)"; $(1) $(2); else echo "$(1) is not installed, so it checks nothing"; fi
 CHECK_JS = --strict --noUnusedLocals --checkJs --noEmit --target es2022 --lib es2022,dom
 
-# These tests leave out rules of the replication protocol. Only programs with this build tag can do that.
-FAILPOINTS = -tags=pebblegozstd,failpoints -run 'BrokenRules|PlantedFaults' -vet=off
+# Real nodes suspect a peer after a second, so no two targets run beside each other, even with make -j.
+.NOTPARALLEL:
 
 # The compiler, the linker and the tests collect garbage less often, which saves CPU. The harness keeps this from the nodes.
-test test-long: export GOGC = 300
+test e2e soak: export GOGC = 300
 
-# The tests of whole nodes come first, since they take longest. They wait more than they work, so four packages run at once.
+# These tests disable one rule of a protocol each, and expect a violation. They need the build tag failpoints.
+PLANTED = -run 'BrokenRules|Planted' ./partition/replica ./cmd/internal/node
+
+# make lint runs go vet.
 test: build
-	@echo "run the short tests of all packages (some minutes)"
-	@$(GO) test -short -vet=off -timeout 30m -skip '^TestLong' -p 4 ./tests/... ./...
-	@$(GO) test $(FAILPOINTS) ./partition/replica
+	$(GO) test -vet=off ./...
+	$(GO) test -vet=off -tags=failpoints $(PLANTED)
 
-test-all: test
-	@$(MAKE) --no-print-directory test-long
+# This is go test, but it ends with the tests that failed or were skipped, and why.
+LONG_TEST = $(GO) run $(GOTESTSUM) --format standard-quiet -- -count=1 -vet=off -timeout 30m
 
-# Three jobs run at a time, the longest first, so that no core is idle at the end. Beside the real processes run two jobs in
-# simulated time, which a busy machine cannot disturb.
-test-long: build
-	@echo "run the long tests, the short ones under the race detector, and fuzz"
-	@$(MAKE) --no-print-directory -j 3 long-processes race-host long-nodes race-nodes long-parts race-parts fuzz \
-		FUZZ=2000x GUIDANCE='-gcflags=pipelinedht/...=-d=libfuzzer'
+# These tests wait more than they work.
+e2e: build
+	$(LONG_TEST) -tags=e2e -p 3 -parallel 3 $(E2E)
 
-# longer runs those tests in some directories that make test has not run in full, with some flags.
-longer = selection=$$($(GO) run ./tests/longer $(1)) && $(GO) test -vet=off -parallel 4 -timeout 30m $(2) $$selection
-directories = $(shell $(GO) list -f '{{.Dir}}' $(1))
+# Only the packages whose tests import tests/soak behave differently with its tag.
+SOAKED = $(shell $(GO) list -tags=soak -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/\[.*tests\/soak/ {print $$1}')
+soak: build
+	$(LONG_TEST) -tags=soak,failpoints $(SOAKED)
+	@$(MAKE) --no-print-directory race fuzz FUZZ=2000x GUIDANCE='-gcflags=pipelinedht/...=-d=libfuzzer'
 
-long-processes: build
-	@$(call longer,$(call directories,./tests/...),-p 2)
+# The race detector makes tests ten times as slow, so it sees only those in which most goes on at once. It multiplies the
+# memory too, so garbage is collected as usual. With more than one processor it breaks off in simulated time
+# (golang/go#78156). It needs C, and the tag keeps Pebble from compiling a C library for zstd.
+RACE = GOGC=100 CGO_ENABLED=1 $(GO) test -race -tags=pebblegozstd -cpu 1 -parallel 4 -vet=off
+race:
+	$(RACE) ./transport ./httpapi ./fsm/... ./cmd/dht/... ./httpapi/client ./partition/storage/memory ./partition/router ./partition/kv
+	$(RACE) -run 'AtRandom|SecretRotation|Recovered|SecondCluster|Disk' ./cmd/internal/node ./partition/host
 
-# In simulated time a second processor adds more CPU time than speed. make test and make sim run these tests with all processors.
-long-nodes:
-	@$(call longer,./cmd/internal/node,-cpu 1)
-	@$(GO) test $(FAILPOINTS) -cpu 1 ./cmd/internal/node
+test-long: e2e soak
 
-long-parts:
-	@$(call longer,$(filter-out $(call directories,./tests/... ./cmd/internal/node),$(call directories,./...)),-p 1)
-
-# The race detector of Go 1.26 breaks off in simulated time if the test has more than one processor (golang/go#78156). It makes tests
-# ten times as slow. So packages without goroutines do without it, such as the replication protocol and the store, and of the tests of whole
-# nodes it sees those where most goes on at once. It needs C. It multiplies the memory too, so garbage is collected as usual.
-RACE = GOGC=100 CGO_ENABLED=1 $(GO) test -race -cpu 1 -parallel 4 -timeout 30m -short -vet=off -skip '^TestLong'
-race-host:
-	@$(RACE) ./partition/host
-
-race-parts:
-	@$(RACE) ./transport ./httpapi ./fsm/... ./cmd/dht ./httpapi/client ./partition/storage/memory ./partition/router ./partition/kv
-
-race-nodes:
-	@$(RACE) -run 'AtRandom|SecretRotation|Recovered|SecondCluster|Disk' ./cmd/internal/node
+test-all: test test-long
 
 # FUZZ is a number of inputs: Go 1.26 sometimes calls it a failure when a time is over (golang/go#75804). By default Go also takes
 # up to a minute to make an input shorter that has found something new.
@@ -155,13 +151,13 @@ fuzz:
 # First the replication protocol alone; then whole nodes with six clients and all faults; then joins, leaves, failovers and stops
 # with a crash at each of their steps, of which the tests try some. At last, more rounds of nodes that change clusters or restart.
 sim:
-	$(GO) test -run EveryHistory -timeout 0 -v ./partition/replica -seed $(SEED) -histories $(HISTORIES)
-	$(GO) test -count=1 -run AtRandom -timeout 0 -v ./cmd/internal/node -seed $(SEED) -sim $(SIM) -pause 4s
-	$(GO) test -count=1 -run AnyStep -timeout 0 ./cmd/internal/node -every-step
-	$(GO) test -count=16 -run 'RandomAdmin|BootstrappedWhileCutOff|KilledNodesComeBack|WhileNodesRestartEmpty' -timeout 0 ./cmd/internal/node
+	$(GO) test -tags=soak -run EveryHistory -timeout 0 -v ./partition/replica -seed $(SEED) -histories $(HISTORIES)
+	$(GO) test -tags=soak -count=1 -run AtRandom -timeout 0 -v ./cmd/internal/node -seed $(SEED) -sim $(SIM) -pause 4s
+	$(GO) test -tags=soak -count=1 -run AnyStep -timeout 0 ./cmd/internal/node -every-step
+	$(GO) test -tags=soak -count=16 -run 'RandomAdmin|BootstrappedWhileCutOff|KilledNodesComeBack|WhileNodesRestartEmpty' -timeout 0 ./cmd/internal/node
 
 chaos: build
-	$(GO) test -count=1 -run TestChaos -timeout 0 -v ./tests/chaos -seed $(SEED) -chaos.sizes -chaos.time $(TIME) -chaos.report $(CHAOS_REPORT)
+	$(GO) test -tags=e2e,soak -count=1 -run TestChaos -timeout 0 -v ./tests/chaos -seed $(SEED) -chaos.sizes -chaos.time $(TIME) -chaos.report $(CHAOS_REPORT)
 
 bench: build
 	$(GO) run ./tests/bench
