@@ -108,6 +108,7 @@ func (l *Lists) Check() error { return CheckLists(l.History()) }
 // listVersion is one state of one list.
 type listVersion struct{ key, text string }
 
+// CheckLists returns an error unless a history of list-append transactions is strictly serializable.
 func CheckLists(history []*Txn) error {
 	txns, err := effective(history)
 	if err != nil {
