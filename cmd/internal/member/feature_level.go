@@ -1,11 +1,17 @@
 package member
 
 import (
-	"fmt"
+	"errors"
 	"strings"
 
 	"pipelinedht/partition"
 )
+
+// levelError is a partition.ErrUnavailable that is an errors.ErrUnsupported as well.
+type levelError string
+
+func (e levelError) Error() string   { return partition.ErrUnavailable.Error() + ": " + string(e) }
+func (e levelError) Unwrap() []error { return []error{partition.ErrUnavailable, errors.ErrUnsupported} }
 
 // CheckLevel returns partition.ErrUnavailable if the cluster has not reached a feature level. The error names
 // the nodes that hold it back.
@@ -20,10 +26,9 @@ func CheckLevel(m *partition.Map, level partition.Level) error {
 		}
 	}
 	if len(older) == 1 {
-		return fmt.Errorf("%w: node %s has an older release, which cannot do this: upgrade it first", partition.ErrUnavailable, older[0])
+		return levelError("node " + older[0] + " has an older release, which cannot do this: upgrade it first")
 	}
-	return fmt.Errorf("%w: the nodes %s have an older release, which cannot do this: upgrade them first",
-		partition.ErrUnavailable, strings.Join(older, ", "))
+	return levelError("the nodes " + strings.Join(older, ", ") + " have an older release, which cannot do this: upgrade them first")
 }
 
 // reportAfterUpgrade reports the node's zone and weight again when the cluster reaches the feature levels that have

@@ -77,7 +77,7 @@ type Config struct {
 	SecretFile string // file with one or more secrets
 	NodeCerts  string // directory with the node's certificate
 
-	// Files for TLS and authentication of clients; "": none. See kv.OpenCertificate and kv.Access.
+	// Files for TLS and authentication of clients; "": none. See httpapi.OpenCertificate and httpapi.Access.
 	TLSCert, TLSKey string // the node's certificate
 	TLSCA           string // the CA of client certificates
 	Tokens          string // tokens and their permissions

@@ -55,10 +55,10 @@ func (n *Node) watchLeave(ctx context.Context, mbr *member.Member) {
 			n.stalledLeave.Store(nil)
 			continue
 		}
-		reason := fmt.Sprintf("%s: the other nodes lack %s; add a node, free space, or take it back: dht leave --cancel %s",
-			LeaveStalled, lacking, shell.Operand(n.cfg.Name))
+		reason := fmt.Errorf("%w: the other nodes lack %s; add a node, free space, or take it back: dht leave --cancel %s",
+			admin.ErrLeaveStalled, lacking, shell.Operand(n.cfg.Name))
 		if n.stalledLeave.Swap(&reason) == nil {
-			n.log.Warn(reason)
+			n.log.Warn(reason.Error())
 		}
 	}
 }
@@ -83,7 +83,7 @@ func (n *Node) describeLeaveShortfall(ctx context.Context, mbr *member.Member) s
 // leavingErr returns why a leaving node is not ready.
 func (n *Node) leavingErr() error {
 	if reason := n.stalledLeave.Load(); reason != nil {
-		return fmt.Errorf("%w: %s", errLeaving, *reason)
+		return fmt.Errorf("%w: %w", errLeaving, *reason)
 	}
 	return errLeaving
 }

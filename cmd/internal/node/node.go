@@ -48,7 +48,7 @@ type Node struct {
 	imports     atomic.Pointer[importer.Importer] // nil if nothing is left to import
 
 	cancelledLeaves  atomic.Uint64               // count since the start
-	stalledLeave     atomic.Pointer[string]      // why the running leave cannot finish; nil if it can
+	stalledLeave     atomic.Pointer[error]       // why the running leave cannot finish; nil if it can
 	lastMerge        atomic.Pointer[MergeReport] // nil if no join by discovery has had conflicts
 	warnOutdatedOnce sync.Once                   // for the warning about outdated flags
 

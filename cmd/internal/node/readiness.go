@@ -6,6 +6,7 @@ import (
 
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // Serving returns nil if this node serves keys, and otherwise the reason. While nodes are down, it may serve only
@@ -29,8 +30,8 @@ var (
 	errCatchingUp = fmt.Errorf("%w: its replicas are still catching up", partition.ErrUnavailable)
 	errLeaving    = fmt.Errorf("%w: this node is leaving its cluster", partition.ErrUnavailable)
 	// ErrLeft is why a node that has left its cluster is not ready. See departed.
-	ErrLeft = fmt.Errorf("%w: this node has left its cluster: stop it, or have it join again; to use it alone: dht leave --alone",
-		partition.ErrUnavailable)
+	ErrLeft = fmt.Errorf("%w: %w: stop it, or have it join again; to use it alone: dht leave --alone",
+		partition.ErrUnavailable, admin.ErrLeft)
 )
 
 // Ready is the check behind /readyz. It returns nil if this node serves, has its quorum and disk space, has caught up

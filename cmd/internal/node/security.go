@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/clock"
-	"pipelinedht/partition/kv"
+	"pipelinedht/httpapi"
 	"pipelinedht/transport"
 	"pipelinedht/transport/reload"
 )
@@ -20,8 +20,8 @@ import (
 // flags. Only --insecure concerns both: it allows either to go without.
 type security struct {
 	credentials *transport.Credentials // authenticate nodes; nil if any program may act as one
-	certificate *kv.Certificate        // for clients; nil without TLS
-	access      *kv.Access             // the permissions of clients
+	certificate *httpapi.Certificate   // for clients; nil without TLS
+	access      *httpapi.Access        // the permissions of clients
 
 	log           *slog.Logger
 	worldReadable map[string]bool // by path of each secret file: whether it was at the last check
@@ -51,15 +51,15 @@ func openSecurity(c *Config, log *slog.Logger) (s security, err error) {
 	c.warnIfUnprotected(log)
 	s.warnIfWorldReadable()
 	if c.TLSCert != "" {
-		if s.certificate, err = kv.OpenCertificate(c.TLSCert, c.TLSKey, c.TLSCA, s.credentials.IsNodes, log); err != nil {
+		if s.certificate, err = httpapi.OpenCertificate(c.TLSCert, c.TLSKey, c.TLSCA, s.credentials.IsNodes, log); err != nil {
 			return s, fmt.Errorf("TLS for clients: %w", err)
 		}
 	}
-	access := kv.AccessConfig{Tokens: c.Tokens, TLSOnly: c.TLSCert != "" && !c.Plain, Logger: log}
+	access := httpapi.AccessConfig{Tokens: c.Tokens, TLSOnly: c.TLSCert != "" && !c.Plain, Logger: log}
 	if c.TLSCA != "" {
 		access.Certificate = s.certificate
 	}
-	if s.access, err = kv.OpenAccess(access); err != nil {
+	if s.access, err = httpapi.OpenAccess(access); err != nil {
 		return s, fmt.Errorf("tokens: %w", err)
 	}
 	return s, nil

@@ -191,12 +191,12 @@ func TestAbandonedTransactionsEnd(t *testing.T) {
 		w.running.Wait()
 		time.Sleep(3 * time.Second)
 		host := c.node("b").membership().Host()
-		before := host.TransactionRetries()
+		before := host.Status().Totals.TransactionRetries
 		if _, err := c.atomic("b", []string{addLine("x", 1), addLine("y", 1)}); err != nil {
 			t.Error(err)
 		}
 		time.Sleep(time.Second)
-		if retries := host.TransactionRetries() - before; retries > 0 {
+		if retries := host.Status().Totals.TransactionRetries - before; retries > 0 {
 			t.Errorf("%d retries for clients that are gone", retries)
 		}
 	})
