@@ -3,12 +3,14 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"pipelinedht/cmd/dht/cli"
 )
 
 func TestCompletionOfKeysPeersAndSettings(t *testing.T) {
-	n := startNode(t, nil, "--name", "peer1")
+	n := dht.StartNode(t, nil, "--name", "peer1")
 	for _, key := range []string{"users/7", "users/8", "user", "other"} {
-		n.run(t, "", "put", key, "v").expect(t, "put", exitOK, "")
+		n.Run(t, "", "put", key, "v").Expect(t, "put", cli.ExitOK, "")
 	}
 	for line, want := range map[string]string{
 		"get u": "user users/ :6", "del users/7 users/": "users/7 users/8 :4", "put o": "other :4", "put other ": ":4", "forget ": "peer1 :4",
@@ -17,7 +19,7 @@ func TestCompletionOfKeysPeersAndSettings(t *testing.T) {
 		"config ": "replicas missing partitions cluster :4", "config missing ": "200 404 :4", "config missing 404 ": ":4",
 	} {
 		args := strings.Split("__complete "+line, " ")
-		if got := strings.Join(strings.Fields(n.run(t, "", args...).stdout), " "); got != want {
+		if got := strings.Join(strings.Fields(n.Run(t, "", args...).Stdout), " "); got != want {
 			t.Errorf("dht %s: got %q, want %q", line, got, want)
 		}
 	}

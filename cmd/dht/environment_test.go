@@ -5,6 +5,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/clitest"
 )
 
 func TestEnvironmentToleratesCRLFAndBOM(t *testing.T) {
@@ -12,11 +15,11 @@ func TestEnvironmentToleratesCRLFAndBOM(t *testing.T) {
 	if err := os.WriteFile(secret, []byte("\uFEFF\r\nthe secret of this cluster\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	n := startNode(t, []string{"DHT_PARTITIONS=8\r", "DHT_LOG_LEVEL=info\r", "DHT_ZONE=a\r", "DHT_SECRET_FILE=" + secret + "\r", "DHT_NAME=\"peer1\""})
-	if got := n.stderr.String(); !strings.Contains(got, "quotes or spaces around DHT_NAME count") {
+	n := dht.StartNode(t, []string{"DHT_PARTITIONS=8\r", "DHT_LOG_LEVEL=info\r", "DHT_ZONE=a\r", "DHT_SECRET_FILE=" + secret + "\r", "DHT_NAME=\"peer1\""})
+	if got := n.Stderr.String(); !strings.Contains(got, "quotes or spaces around DHT_NAME count") {
 		t.Errorf("a name with quotes: the node says %q", got)
 	}
-	runCLI(t, "", []string{"DHT_ADDR=" + n.address + "\r", "DHT_TIMEOUT= 9s\r"}, "put", "k", "v").expect(t, "put", exitOK, "")
+	dht.Run(t, "", []string{"DHT_ADDR=" + n.Address + "\r", "DHT_TIMEOUT= 9s\r"}, "put", "k", "v").Expect(t, "put", cli.ExitOK, "")
 }
 
 func TestUnknownVariablesGetWarning(t *testing.T) {
@@ -35,24 +38,19 @@ func TestUnknownVariablesGetWarning(t *testing.T) {
 		{"put", "DHT_ADDRESS=a:1 DHT_ADDR=a:1", ""},
 		{"put", "DHT_WALLPAPER=blue DHT_DATADIR=d DHT_TOKENS=f", ""},
 	} {
-		var stderr strings.Builder
-		environment := strings.Fields(c.environment)
-		p := &program{stderr: &stderr, lookupEnv: fakeEnv(environment)}
-		cmd, _, err := p.root().Find([]string{c.command})
-		if err != nil {
-			t.Fatal(err)
-		}
-		p.warnUnknownVariables(cmd.Flags(), environment)
-		if got := stderr.String(); !strings.Contains(got, c.want) || (got == "") != (c.want == "") || strings.Contains(got, "hidden") {
-			t.Errorf("%s dht %s: got %q, want %q", c.environment, c.command, got, c.want)
-		}
-	}
-}
-
-func TestServeWarnsOfMistypedVariable(t *testing.T) {
-	t.Setenv("DHT_DATADIR", "d")
-	n := startNode(t, []string{"DHT_DATADIR=d"}, "--partitions", "8")
-	if got := n.stderr.String(); !strings.Contains(got, "do you mean DHT_DATA_DIR?") {
-		t.Errorf("the node says %q", got)
+		t.Run(c.command, func(t *testing.T) {
+			environment := strings.Fields(c.environment)
+			for _, entry := range environment {
+				name, value, _ := strings.Cut(entry, "=")
+				t.Setenv(name, value)
+			}
+			// These fail just after they have read the environment.
+			line := map[string]string{"serve": "serve --weight 0", "put": "put '' v"}[c.command]
+			got := dht.Run(t, "", environment, clitest.SplitArgs(line)...).Stderr
+			hasWarned := strings.Contains(got, "is unknown")
+			if !strings.Contains(got, c.want) || hasWarned != (c.want != "") || strings.Contains(got, "hidden") {
+				t.Errorf("%s dht %s: got %q, want %q", c.environment, c.command, got, c.want)
+			}
+		})
 	}
 }

@@ -3,36 +3,39 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/clitest"
 )
 
 func TestHelpFitsTerminalWidth(t *testing.T) {
-	n := testNode{address: deadAddress(t)}
+	n := dht.At(clitest.DeadAddress(t))
 	for _, line := range []string{"", "serve", "get", "lock", "token", "raft recover", "forget", "verify", "config", "leave"} {
-		got := n.runOnTerminal(t, "", append(strings.Fields(line), "--help")...)
-		for text := range strings.Lines(got.stdout) {
+		got := n.RunOnTerminal(t, "", append(strings.Fields(line), "--help")...)
+		for text := range strings.Lines(got.Stdout) {
 			if len(text) > 80 && !strings.Contains(text, "  dht ") && !strings.HasPrefix(text, "Node to talk to") { // examples are not wrapped
 				t.Errorf("dht %s --help: %d columns: %s", line, len(text), text)
 			}
 		}
-		if got.status != exitOK || got.stdout == "" {
+		if got.Status != cli.ExitOK || got.Stdout == "" {
 			t.Errorf("dht %s --help: got %+v", line, got)
 		}
 	}
 }
 
 func TestHelpSearchesByWord(t *testing.T) {
-	n := testNode{address: deadAddress(t)}
-	if got := n.run(t, "", "help", "locks"); got.status != exitOK || !strings.Contains(got.stdout, "dht lock ") {
+	n := dht.At(clitest.DeadAddress(t))
+	if got := n.Run(t, "", "help", "locks"); got.Status != cli.ExitOK || !strings.Contains(got.Stdout, "dht lock ") {
 		t.Errorf("dht help locks: got %+v", got)
 	}
-	n.run(t, "", "help", "put").expect(t, "dht help put", exitOK, n.run(t, "", "put", "--help").stdout)
-	if got := n.run(t, "", "help", "nothing of that"); got.status != exitUsage {
+	n.Run(t, "", "help", "put").Expect(t, "dht help put", cli.ExitOK, n.Run(t, "", "put", "--help").Stdout)
+	if got := n.Run(t, "", "help", "nothing of that"); got.Status != cli.ExitUsage {
 		t.Errorf("a word that is nowhere: got %+v", got)
 	}
 }
 
 func TestHelpOfServeFitsOneScreen(t *testing.T) {
-	help := runCLI(t, "", nil, "serve", "--help").stdout
+	help := dht.Run(t, "", nil, "serve", "--help").Stdout
 	lines := strings.Split(strings.TrimSpace(help), "\n")
 	if len(lines) > 50 {
 		t.Errorf("%d lines, want at most 50", len(lines))
@@ -62,22 +65,22 @@ func TestHelpNamesFlagsAndExitStatuses(t *testing.T) {
 		"bench":        "(default 10000, or as many as make 256MiB)",
 		"version":      "dht version",
 	} {
-		got := runCLI(t, "", nil, append(strings.Fields(line), "--help")...)
-		if got.status != exitOK || !strings.Contains(got.stdout, words) || !strings.Contains(strings.Join(strings.Fields(got.stdout), " "), exitHelp) {
-			t.Errorf("dht %s --help: got exit status %d, no %q or no exit statuses in\n%s", line, got.status, words, got.stdout)
+		got := dht.Run(t, "", nil, append(strings.Fields(line), "--help")...)
+		if got.Status != cli.ExitOK || !strings.Contains(got.Stdout, words) || !strings.Contains(strings.Join(strings.Fields(got.Stdout), " "), cli.ExitHelp) {
+			t.Errorf("dht %s --help: got exit status %d, no %q or no exit statuses in\n%s", line, got.Status, words, got.Stdout)
 		}
 	}
 	for _, line := range []string{"backup", "verify", "lock"} { // they outlast a single request
-		if got := runCLI(t, "", nil, line, "--help"); strings.Contains(got.stdout, "DHT_TIMEOUT") {
+		if got := dht.Run(t, "", nil, line, "--help"); strings.Contains(got.Stdout, "DHT_TIMEOUT") {
 			t.Errorf("dht %s --help names DHT_TIMEOUT", line)
 		}
-		got := runCLI(t, "", []string{"DHT_TIMEOUT=soon", "DHT_ADDR=a:b"}, line, "x", "--", "true")
-		if strings.Contains(got.stderr, "DHT_TIMEOUT") {
-			t.Errorf("dht %s heeds DHT_TIMEOUT: %s", line, got.stderr)
+		got := dht.Run(t, "", []string{"DHT_TIMEOUT=soon", "DHT_ADDR=a:b"}, line, "x", "--", "true")
+		if strings.Contains(got.Stderr, "DHT_TIMEOUT") {
+			t.Errorf("dht %s heeds DHT_TIMEOUT: %s", line, got.Stderr)
 		}
 	}
 	for _, line := range []string{"version", "--version"} {
-		if got := runCLI(t, "", nil, line); got.status != exitOK || got.stdout != "dht "+version()+"\n" {
+		if got := dht.Run(t, "", nil, line); got.Status != cli.ExitOK || got.Stdout != "dht "+cli.Version()+"\n" {
 			t.Errorf("dht %s: got %+v", line, got)
 		}
 	}

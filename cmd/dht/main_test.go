@@ -3,34 +3,39 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/clitest"
 )
 
+var dht = clitest.CLI(commands)
+
 func TestExitStatuses(t *testing.T) {
-	n := startNode(t, nil, "--name", "peer1")
+	n := dht.StartNode(t, nil, "--name", "peer1")
 	for _, step := range []struct {
 		line   string
 		status int
 	}{
-		{"get k", exitNotFound},
-		{"del k", exitOK},
-		{"del k --strict", exitNotFound},
-		{"put k v --if-present", exitConditionFailed},
-		{"put k v --if-version 1", exitConditionFailed},
-		{"put k v --if-absent", exitOK},
-		{"put k v --if-absent", exitConditionFailed},
-		{"get k", exitOK},
-		{"del k --if-version 1", exitConditionFailed},
-		{"del k --strict --if-present", exitOK},
-		{"get k", exitNotFound},
-		{"put " + strings.Repeat("k", 5000) + " v", exitError},
-		{"get k --addr localhost:1", exitError},
-		{"put k v --addr localhost:1", exitError},
+		{"get k", cli.ExitNotFound},
+		{"del k", cli.ExitOK},
+		{"del k --strict", cli.ExitNotFound},
+		{"put k v --if-present", cli.ExitConditionFailed},
+		{"put k v --if-version 1", cli.ExitConditionFailed},
+		{"put k v --if-absent", cli.ExitOK},
+		{"put k v --if-absent", cli.ExitConditionFailed},
+		{"get k", cli.ExitOK},
+		{"del k --if-version 1", cli.ExitConditionFailed},
+		{"del k --strict --if-present", cli.ExitOK},
+		{"get k", cli.ExitNotFound},
+		{"put " + strings.Repeat("k", 5000) + " v", cli.ExitError},
+		{"get k --addr localhost:1", cli.ExitError},
+		{"put k v --addr localhost:1", cli.ExitError},
 	} {
-		if got := n.run(t, "", splitArgs(step.line)...); got.status != step.status {
-			t.Fatalf("dht %.50s: got exit status %d (%s), want %d", step.line, got.status, got.stderr, step.status)
+		if got := n.Run(t, "", clitest.SplitArgs(step.line)...); got.Status != step.status {
+			t.Fatalf("dht %.50s: got exit status %d (%s), want %d", step.line, got.Status, got.Stderr, step.status)
 		}
 	}
-	if got := n.run(t, "", "status", "--addr", "localhost:1"); !strings.Contains(got.stderr, "dht serve") {
-		t.Errorf("dht status where no node runs: got %q, want how to start one", got.stderr)
+	if got := n.Run(t, "", "status", "--addr", "localhost:1"); !strings.Contains(got.Stderr, "dht serve") {
+		t.Errorf("dht status where no node runs: got %q, want how to start one", got.Stderr)
 	}
 }

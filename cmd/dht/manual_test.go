@@ -3,15 +3,17 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"pipelinedht/cmd/dht/cli"
 )
 
 func TestManualHasAllCommands(t *testing.T) {
-	n := testNode{address: "localhost:1"}
-	got := n.run(t, "", "manual")
+	n := dht.At("localhost:1")
+	got := n.Run(t, "", "manual")
 	for _, want := range []string{".TH DHT 1", ".SH DHT GET", ".SH DHT RAFT RECOVER", `\-\-if\-version VERSION`, ".SH EXIT STATUS",
 		".SH DHT CONFIG", `\-\-cancel`, `\-\-weight N`} {
-		if got.status != exitOK || !strings.Contains(got.stdout, want) {
-			t.Errorf("dht manual: exit status %d, no %q in %.2000s", got.status, want, got.stdout)
+		if got.Status != cli.ExitOK || !strings.Contains(got.Stdout, want) {
+			t.Errorf("dht manual: exit status %d, no %q in %.2000s", got.Status, want, got.Stdout)
 		}
 	}
 }

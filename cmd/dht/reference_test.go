@@ -10,6 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/serve"
 )
 
 // These tests compare the names and defaults in docs/reference with the program. Descriptions are not compared.
@@ -65,12 +68,15 @@ func TestConfigurationReferenceHasEveryFlag(t *testing.T) {
 		documented[code[0]] = code[1:]
 	}
 	actual := make(map[string][]string)
-	serveCommand(&program{}).Flags().VisitAll(func(f *pflag.Flag) {
+	serve.Command(&cli.Program{Commands: dht}).Flags().VisitAll(func(f *pflag.Flag) {
+		if _, ok := f.Annotations[cli.DeprecatedAnnotation]; ok {
+			return
+		}
 		var facts []string
 		if f.Shorthand != "" {
 			facts = append(facts, "-"+f.Shorthand)
 		}
-		if value, ok := strings.CutPrefix(defaultSuffix(f), " (default "); ok {
+		if value, ok := strings.CutPrefix(cli.DefaultSuffix(f), " (default "); ok {
 			facts = append(facts, strings.TrimSuffix(value, ")"))
 		}
 		actual["--"+f.Name] = facts
@@ -110,6 +116,6 @@ func TestCommandReferenceHasEveryCommand(t *testing.T) {
 			actual[cmd.CommandPath()] = facts
 		}
 	}
-	add((&program{}).root())
+	add((&cli.Program{Commands: dht}).Root())
 	compareWithPage(t, page, documented, actual)
 }

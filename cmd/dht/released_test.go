@@ -12,6 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/clitest"
 )
 
 // releasedFile is a file with a line for each command and flag that a release had:
@@ -42,8 +45,8 @@ func surfaceLines(cmd *cobra.Command, name string) []string {
 				line += " -" + f.Shorthand
 			}
 			line += " " + f.Value.Type()
-			if _, ok := f.Annotations[envAnnotation]; ok {
-				line += " " + envName(f.Name)
+			if _, ok := f.Annotations[cli.EnvAnnotation]; ok {
+				line += " " + cli.EnvName(f.Name)
 			}
 			lines = append(lines, line)
 		})
@@ -63,7 +66,7 @@ func TestWhatWasReleasedIsStillAccepted(t *testing.T) {
 	}
 	released := strings.Split(strings.TrimSpace(string(text)), "\n")
 	if *release {
-		released = append(released, surfaceLines((&program{}).root(), "")...)
+		released = append(released, surfaceLines((&cli.Program{Commands: dht}).Root(), "")...)
 		slices.Sort(released)
 		released = slices.Compact(released)
 		if err := os.WriteFile(releasedFile, []byte(strings.Join(released, "\n")+"\n"), 0o644); err != nil {
@@ -79,8 +82,8 @@ func TestWhatWasReleasedIsStillAccepted(t *testing.T) {
 
 // These command lines are from the docs of earlier releases, with the addresses and directories of this test.
 func TestExamplesOfEarlierReleasesStillWork(t *testing.T) {
-	first := startNode(t, nil, "--name", "peer1", "--data-dir", t.TempDir())
-	var others []*testNode
+	first := dht.StartNode(t, nil, "--name", "peer1", "--data-dir", t.TempDir())
+	var others []*clitest.Node
 	for _, line := range []string{
 		"--name peer2 --data-dir DIR --join HOST:PORT",
 		"--name peer3 --host localhost --data-dir DIR --join HOST:PORT,localhost:1,localhost:2",
@@ -91,13 +94,13 @@ func TestExamplesOfEarlierReleasesStillWork(t *testing.T) {
 		if err := os.WriteFile(secret, []byte("0123456789abcdef0123456789abcdef\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		line = strings.NewReplacer("HOST:PORT", first.address, "DIR", t.TempDir(), "FILE", secret).Replace(line)
-		others = append(others, startNode(t, nil, strings.Fields(line)...))
+		line = strings.NewReplacer("HOST:PORT", first.Address, "DIR", t.TempDir(), "FILE", secret).Replace(line)
+		others = append(others, dht.StartNode(t, nil, strings.Fields(line)...))
 	}
 	for _, n := range others {
-		awaitReady(t, n)
+		clitest.AwaitReady(t, n)
 	}
-	first.run(t, "", "peers").expect(t, "peers", exitOK, "peer1\npeer2\npeer3\npeer4\n")
+	first.Run(t, "", "peers").Expect(t, "peers", cli.ExitOK, "peer1\npeer2\npeer3\npeer4\n")
 
 	const place = `^partition 383 \(ring version \d+\)\nprimary peer\d \(localhost:\d+\)\nin sync peer\d .*\ntarget peer\d .*\n$`
 	const ring = `^cluster [0-9a-f]{16}, ring version \d+, 1024 partitions in 3 copies, \d+ of them on the move\n` +
@@ -109,9 +112,9 @@ func TestExamplesOfEarlierReleasesStillWork(t *testing.T) {
 		"ring --key greeting --json": `"partition": 383,\n`,
 		"status --json":              `^\{"cluster":.*\}\n$`,
 	} {
-		got := first.run(t, "", strings.Fields(line)...)
-		if got.status != exitOK || !regexp.MustCompile(want).MatchString(got.stdout) {
-			t.Errorf("dht %s: got exit status %d and %q, want %s", line, got.status, got.stdout+got.stderr, want)
+		got := first.Run(t, "", strings.Fields(line)...)
+		if got.Status != cli.ExitOK || !regexp.MustCompile(want).MatchString(got.Stdout) {
+			t.Errorf("dht %s: got exit status %d and %q, want %s", line, got.Status, got.Stdout+got.Stderr, want)
 		}
 	}
 }
@@ -119,7 +122,7 @@ func TestExamplesOfEarlierReleasesStillWork(t *testing.T) {
 // checkAccepted returns an error if the program does not accept a line of releasedFile today.
 func checkAccepted(line string) error {
 	path, rest, hasFlag := strings.Cut(line, " --")
-	cmd, args, err := (&program{}).root().Find(strings.Fields(path)[1:])
+	cmd, args, err := (&cli.Program{Commands: dht}).Root().Find(strings.Fields(path)[1:])
 	if err != nil || len(args) > 0 {
 		return fmt.Errorf("there is no such command: %v", err)
 	}
@@ -132,14 +135,14 @@ func checkAccepted(line string) error {
 		return fmt.Errorf("there is no such flag: give it a row in deprecatedFlags")
 	}
 	for _, word := range words[1:] {
-		_, inEnv := f.Annotations[envAnnotation]
+		_, inEnv := f.Annotations[cli.EnvAnnotation]
 		switch {
 		case strings.HasPrefix(word, "-"):
 			if word != "-"+f.Shorthand {
 				return fmt.Errorf("its short form is %q now", f.Shorthand)
 			}
 		case strings.HasPrefix(word, "DHT_"):
-			if !inEnv || word != envName(f.Name) {
+			if !inEnv || word != cli.EnvName(f.Name) {
 				return fmt.Errorf("%s is not read", word)
 			}
 		case (word == "bool") != (f.NoOptDefVal != ""):

@@ -5,6 +5,9 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/clitest"
 )
 
 func TestUsageErrors(t *testing.T) {
@@ -117,13 +120,13 @@ func TestUsageErrors(t *testing.T) {
 		{"arguments for serve", "serve a", `unexpected argument "a"`, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			args := splitArgs(c.line)
-			got := runCLI(t, "", append(c.environment, "DHT_ADDR="+node.URL), args...)
-			if got.status != exitUsage || got.stdout != "" {
-				t.Errorf("%s: got exit status %d and %q, want %d and nothing", commandLine(args), got.status, got.stdout, exitUsage)
+			args := clitest.SplitArgs(c.line)
+			got := dht.Run(t, "", append(c.environment, "DHT_ADDR="+node.URL), args...)
+			if got.Status != cli.ExitUsage || got.Stdout != "" {
+				t.Errorf("%s: got exit status %d and %q, want %d and nothing", clitest.CommandLine(args), got.Status, got.Stdout, cli.ExitUsage)
 			}
-			if !strings.Contains(got.stderr, c.words) || !strings.Contains(got.stderr, "--help") {
-				t.Errorf("%s: got %q, want %q and where to find help", commandLine(args), got.stderr, c.words)
+			if !strings.Contains(got.Stderr, c.words) || !strings.Contains(got.Stderr, "--help") {
+				t.Errorf("%s: got %q, want %q and where to find help", clitest.CommandLine(args), got.Stderr, c.words)
 			}
 		})
 	}
@@ -131,13 +134,13 @@ func TestUsageErrors(t *testing.T) {
 
 // Messages end up in logs and bug reports.
 func TestUsageErrorsNeverShowToken(t *testing.T) {
-	address := deadAddress(t)
+	address := clitest.DeadAddress(t)
 	for _, line := range []string{
 		"get k --addr http://:TOKEN@HOST", "get k --addr web:TOKEN@HOST", "get k --addr HOST,https://HOST,:TOKEN@HOST", "get k --addr HOST?token=TOKEN",
 		"join http://web:TOKEN@HOST", "get k --token TOKEN", "put k --token=TOKEN", "--token TOKEN gte k",
 	} {
-		got := runCLI(t, "", []string{"DHT_ADDR=" + address}, splitArgs(strings.NewReplacer("HOST", address, "TOKEN", "s3cret").Replace(line))...)
-		if got.status != exitUsage || strings.Contains(got.stderr, "s3cret") {
+		got := dht.Run(t, "", []string{"DHT_ADDR=" + address}, clitest.SplitArgs(strings.NewReplacer("HOST", address, "TOKEN", "s3cret").Replace(line))...)
+		if got.Status != cli.ExitUsage || strings.Contains(got.Stderr, "s3cret") {
 			t.Errorf("dht %s: got %+v", line, got)
 		}
 	}

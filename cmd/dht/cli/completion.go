@@ -1,0 +1,131 @@
+package cli
+
+import (
+	"context"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/term"
+	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/httpapi"
+	"pipelinedht/httpapi/client"
+)
+
+const (
+	// completionTimeout bounds how long a shell waits for the node.
+	completionTimeout = time.Second
+	// maxCompletions limits the keys that are offered.
+	maxCompletions = 100
+)
+
+// loadCommands has, for each shell, the command that loads its completion script.
+var loadCommands = map[string]string{
+	"bash": "source <(dht completion bash)", "zsh": "source <(dht completion zsh)", "fish": "dht completion fish | source",
+	"powershell": "dht completion powershell | Out-String | Invoke-Expression",
+}
+
+// setupCompletion adds cobra's completion commands, with our help texts and scripts.
+func setupCompletion(root *cobra.Command) {
+	root.InitDefaultCompletionCmd()
+	all, _, _ := root.Find([]string{"completion"})
+	all.Short = "Print a script for shell completion"
+	all.Long = all.Short + " of commands, keys and node names. The packages install it. Otherwise add the line below to ~/.bashrc."
+	all.Example = loadCommands["bash"]
+	for _, cmd := range all.Commands() {
+		cmd.Short, cmd.Long, cmd.Example = "Print the completion script for "+cmd.Name(), "", loadCommands[cmd.Name()]
+		useOwnScript(cmd)
+	}
+}
+
+// completers maps the name of a command's first operand to the function that completes it.
+var completers = map[string]completer{
+	"KEY": completeKeys, "PREFIX": completeKeys, "NAME": completePeers,
+}
+
+// completer returns the words that may complete what was typed.
+type completer func(ctx context.Context, c *client.Client, typed string) []string
+
+// RegisterCompletion completes the operands of cmd, and its --prefix, by querying the node.
+func (p *Program) RegisterCompletion(cmd *cobra.Command, node *Remote) {
+	if cmd.Flags().Lookup("prefix") != nil {
+		_ = cmd.RegisterFlagCompletionFunc("prefix", func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
+			return p.complete(cmd, node, completeKeys, typed)
+		}) // fails only for a flag that does not exist
+	}
+	_, operand, _ := strings.Cut(cmd.Use, " ")
+	operand, _, _ = strings.Cut(operand, " ")
+	candidates, several := completers[strings.Trim(operand, "[].")], strings.HasSuffix(operand, "...")
+	if candidates == nil {
+		return
+	}
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+		if len(args) > 0 && !several {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		return p.complete(cmd, node, candidates, typed)
+	}
+}
+
+// complete queries the node for candidates. On an error there are none.
+func (p *Program) complete(cmd *cobra.Command, node *Remote, candidates completer, typed string) (found []string, directive cobra.ShellCompDirective) {
+	directive = cobra.ShellCompDirectiveNoFileComp
+	if p.readEnvironment(cmd) != nil {
+		return nil, directive
+	}
+	node.Timeout = completionTimeout
+	node.Address = os.Expand(node.Address, func(name string) string { // the scripts expand nothing
+		value, _ := p.LookupEnv(name)
+		return value
+	})
+	_ = node.WithClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		found = candidates(ctx, c, typed)
+		return nil
+	})
+	if slices.ContainsFunc(found, func(word string) bool { return strings.HasSuffix(word, keyDelimiter) }) {
+		directive |= cobra.ShellCompDirectiveNoSpace
+	}
+	return p.safeCandidates(found), directive
+}
+
+// safeCandidates returns the candidates that are safe to offer to a shell. Keys and node names are untrusted:
+// other people chose them.
+func (p *Program) safeCandidates(candidates []string) (safe []string) {
+	for _, word := range candidates {
+		switch {
+		case strings.HasPrefix(word, "-"): // it would be a flag, such as --all or --addr=HOST
+		case !term.IsSafe(word): // the shell would pass it on to the terminal
+		case p.quotesCandidates:
+			safe = append(safe, url.PathEscape(word)) // suggest decodes it; cobra would trim spaces
+		case shell.IsPlain(word): // for cobra's scripts: PowerShell's, and those saved from earlier releases
+			safe = append(safe, word)
+		}
+	}
+	return safe
+}
+
+// keyDelimiter separates the levels of a key, as in a file path.
+const keyDelimiter = "/"
+
+// completeKeys returns the keys that start with typed, each cut after its next delimiter.
+func completeKeys(ctx context.Context, c *client.Client, typed string) (keys []string) {
+	for r, err := range c.List(ctx, client.Listing{Prefix: typed, Delimiter: keyDelimiter}) {
+		if err != nil || len(keys) == maxCompletions {
+			break
+		}
+		if string(httpapi.AppendLine(nil, []byte(r.Key))) == r.Key { // others have to be typed with --encoded
+			keys = append(keys, r.Key)
+		}
+	}
+	return keys
+}
+
+// completePeers returns the names of the cluster's nodes.
+func completePeers(ctx context.Context, c *client.Client, _ string) []string {
+	names, _ := c.Peers(ctx) // on an error there are no candidates
+	return names
+}

@@ -1,0 +1,97 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// EnvAnnotation marks a flag that is also read from the environment.
+const EnvAnnotation = "environment"
+
+// DeprecatedAnnotation marks a deprecated flag. Its value says what applies instead.
+const DeprecatedAnnotation = "deprecated"
+
+// OwnsEnvironment annotates a command for which all DHT_* variables are meant, so that it warns of each unknown one.
+const OwnsEnvironment = "owns-environment"
+
+// EnvName returns the environment variable of a flag: DHT_DATA_DIR for data-dir.
+func EnvName(flag string) string {
+	return "DHT_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+}
+
+// BindEnv makes the flags that the group has so far readable from the environment.
+func (g FlagGroup) BindEnv() {
+	g.VisitAll(func(f *pflag.Flag) { f.Annotations = map[string][]string{EnvAnnotation: nil} })
+}
+
+// readEnvironment sets the flags that the command line left unset. An empty variable counts as unset.
+func (p *Program) readEnvironment(cmd *cobra.Command) error {
+	p.warnUnknownVariables(cmd, os.Environ())
+	flags := cmd.Flags()
+	var firstErr error
+	flags.VisitAll(func(f *pflag.Flag) {
+		_, bound := f.Annotations[EnvAnnotation]
+		if !bound || f.Changed || firstErr != nil {
+			return
+		}
+		value, _ := p.LookupEnv(EnvName(f.Name))
+		if f.Name == "addr" && value == "" {
+			value = p.localNodeAddress()
+		}
+		if value == "" || f.Name == "port" && strings.HasPrefix(value, "tcp://") {
+			return // Kubernetes injects DHT_PORT=tcp://10.96.0.1:9876 if there is a service named dht
+		}
+		if value = p.trimEnvValue(f, value); value == "" {
+			return
+		}
+		if err := flags.Set(f.Name, value); err != nil {
+			var invalid *pflag.InvalidValueError
+			errors.As(err, &invalid)
+			firstErr = fmt.Errorf("%w%s %w", ErrFlag, EnvName(f.Name), invalidValue(invalid))
+		}
+	})
+	return firstErr
+}
+
+// trimEnvValue strips what an environment file may leave around a value: a carriage return, spaces and a
+// byte-order mark (BOM).
+//
+// Earlier releases used paths verbatim, and kept the quotes that "docker run --env-file" passes on. Such values
+// keep their meaning, with a warning.
+func (p *Program) trimEnvValue(f *pflag.Flag, value string) string {
+	trimmed := strings.TrimSpace(value)
+	if f.Value.Type() != "string" || f.Name == "addr" || trimmed == "" {
+		return strings.TrimPrefix(trimmed, "\uFEFF")
+	}
+	// A BOM stays, because it may already be part of a name or a secret.
+	if f.Name == "secret" || f.Name != "data-dir" && !exists(value) {
+		value = trimmed
+	}
+	if trimmed != value || len(value) > 1 && strings.ContainsRune(`"'`, rune(value[0])) && value[0] == value[len(value)-1] {
+		fmt.Fprintf(p.Stderr, "dht: the quotes or spaces around %s count as part of its value: remove them if that is a mistake\n", EnvName(f.Name))
+	}
+	return value
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// localNodeAddress derives the default of --addr from DHT_PORT, for a command that shares a node's environment.
+// The container image's health check relies on it. It returns "" if DHT_PORT is unset, invalid or 0 (any free port).
+func (p *Program) localNodeAddress() string {
+	port, _ := p.LookupEnv(EnvName("port"))
+	port = strings.TrimSpace(port)
+	if number, err := strconv.ParseUint(port, 10, 16); err != nil || number == 0 {
+		return ""
+	}
+	return net.JoinHostPort("localhost", port)
+}

@@ -1,0 +1,97 @@
+package cli
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// otherVariables matches the known DHT_* variables that belong to no flag: those of the client, the one that dht lock
+// sets, and those of a build with failpoints.
+var otherVariables = regexp.MustCompile(`^DHT_(TOKEN|CA|CERT|KEY|LOCK_TOKEN|FAILPOINT|TEST_CLOCK|TEST_DISK)$`)
+
+// serviceLink matches the NAME=value entries that Kubernetes injects for a service named dht, or dht-something.
+var serviceLink = regexp.MustCompile(`^DHT(_\w+)?_(SERVICE_HOST=|SERVICE_PORT(_\w+)?=|PORT_\d+_(TCP|UDP|SCTP)(_\w+)?=|PORT=\w+://)`)
+
+// warnUnknownVariables warns of the DHT_* variables in environ that nothing reads. With DHT_DATADIR a node would run
+// in memory, and with DHT_ADDRESS a command would write to the default node.
+//
+// A node warns of each. Other commands run in scripts that may have variables of their own, so they warn only of one
+// that resembles a setting of theirs which is not set. Values are never shown: one may be a secret.
+func (p *Program) warnUnknownVariables(cmd *cobra.Command, environ []string) {
+	own := boundFlags(cmd.Flags())
+	_, ownsAll := cmd.Annotations[OwnsEnvironment]
+	var known []string
+	for _, entry := range environ {
+		name, _, _ := strings.Cut(entry, "=")
+		if !strings.HasPrefix(name, "DHT_") || !p.isSet(name) || otherVariables.MatchString(name) || serviceLink.MatchString(entry) {
+			continue
+		}
+		if known == nil {
+			known = variablesOf(cmd.Root())
+		}
+		if slices.Contains(known, name) {
+			continue
+		}
+		meant := closestFlag(name, own)
+		isMissing := meant != nil && !meant.Changed && !p.isSet(EnvName(meant.Name))
+		switch {
+		case isMissing, ownsAll && meant != nil:
+			p.Warnf("the variable %s is unknown, and has no effect: do you mean %s?", name, EnvName(meant.Name))
+		case ownsAll:
+			p.Warnf("the variable %s is unknown, and has no effect", name)
+		}
+	}
+}
+
+func (p *Program) isSet(variable string) bool {
+	value, _ := p.LookupEnv(variable)
+	return value != ""
+}
+
+// boundFlags returns the flags that are also read from the environment.
+func boundFlags(flags *pflag.FlagSet) (bound []*pflag.Flag) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		if _, ok := f.Annotations[EnvAnnotation]; ok {
+			bound = append(bound, f)
+		}
+	})
+	return bound
+}
+
+// variablesOf returns the variables of the flags of cmd and of all its subcommands.
+func variablesOf(cmd *cobra.Command) (names []string) {
+	for _, f := range boundFlags(cmd.Flags()) {
+		names = append(names, EnvName(f.Name))
+	}
+	for _, sub := range cmd.Commands() {
+		names = append(names, variablesOf(sub)...)
+	}
+	return names
+}
+
+// closestFlag returns the flag that a mistyped variable was probably meant for, or nil. Case and underscores do not
+// count.
+func closestFlag(variable string, flags []*pflag.Flag) *pflag.Flag {
+	typed := strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(variable, "DHT_"), "_", ""))
+	byName := make(map[string]*pflag.Flag)
+	var names []string
+	extended := "" // the longest name that typed starts with, as addr in DHT_ADDRESS
+	for _, f := range flags {
+		if _, deprecated := f.Annotations[DeprecatedAnnotation]; deprecated {
+			continue
+		}
+		name := strings.ReplaceAll(f.Name, "-", "")
+		byName[name], names = f, append(names, name)
+		if strings.HasPrefix(typed, name) && len(name) > len(extended) {
+			extended = name
+		}
+	}
+	if near := closestName(typed, names); near != "" {
+		return byName[near]
+	}
+	return byName[extended]
+}

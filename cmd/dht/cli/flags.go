@@ -1,0 +1,66 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// FlagGroup is a subset of a command's flags with its own heading in the help.
+type FlagGroup struct {
+	title string
+	*pflag.FlagSet
+}
+
+// NewFlagGroup returns an empty group with that heading.
+func NewFlagGroup(title string) FlagGroup {
+	return FlagGroup{title, pflag.NewFlagSet(title, pflag.ContinueOnError)}
+}
+
+// AddFlagGroups adds the groups' flags to cmd. Its help shows the groups in this order.
+func AddFlagGroups(cmd *cobra.Command, groups ...FlagGroup) {
+	for _, g := range groups {
+		g.VisitAll(func(f *pflag.Flag) {
+			if slices.Contains([]string{"int", "int64", "uint64"}, f.Value.Type()) {
+				f.Value = decimalFlag{f.Value}
+			}
+		})
+		cmd.Flags().AddFlagSet(g.FlagSet)
+	}
+	if cmd.Flags().Lookup("output") != nil {
+		forms := cobra.FixedCompletions([]string{string(OutputText), string(OutputJSON)}, cobra.ShellCompDirectiveNoFileComp)
+		_ = cmd.RegisterFlagCompletionFunc("output", forms) // fails only for a flag that does not exist
+	}
+	cmd.SetHelpFunc(func(cmd *cobra.Command, _ []string) { printHelp(cmd, groups) })
+}
+
+// rejectEmptyFlags rejects flags with an empty value, which usually comes from an unset shell variable. Treating
+// them as absent would be dangerous: with --data-dir "$DIR" the node would keep its data in memory, with --join it
+// would bootstrap a cluster of its own, and with --file dht put would read standard input.
+func rejectEmptyFlags(flags *pflag.FlagSet) error {
+	var empty []error
+	flags.Visit(func(f *pflag.Flag) {
+		if value := f.Value.String(); value == "" || value == "[]" {
+			empty = append(empty, fmt.Errorf("--%s is empty: give a value, or leave the flag out", f.Name))
+		}
+	})
+	if empty != nil {
+		return fmt.Errorf("%w: %w%w", ErrUsage, ErrFlag, errors.Join(empty...))
+	}
+	return nil
+}
+
+// TakesValue reports whether arg is a flag that takes the next argument as its value.
+func TakesValue(flags *pflag.FlagSet, arg string) bool {
+	var f *pflag.Flag
+	if name, isLong := strings.CutPrefix(arg, "--"); isLong {
+		f = flags.Lookup(name)
+	} else if len(arg) == 2 && arg[0] == '-' {
+		f = flags.ShorthandLookup(arg[1:])
+	}
+	return f != nil && f.NoOptDefVal == ""
+}

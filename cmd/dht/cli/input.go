@@ -1,0 +1,19 @@
+package cli
+
+import (
+	"io"
+	"os"
+
+	"pipelinedht/cmd/dht/term"
+)
+
+// OpenInput opens a file, or standard input if name is "-". On a terminal it prompts the user to type what.
+func (p *Program) OpenInput(name, what string) (io.ReadCloser, error) {
+	if name != "-" {
+		return os.Open(name)
+	}
+	if term.IsTerminal(p.Stdin) {
+		p.Noticef("type %s, and end with %s", what, endOfInputKeys)
+	}
+	return io.NopCloser(p.Stdin), nil
+}

@@ -1,0 +1,139 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"pipelinedht/cmd/dht/term"
+	"pipelinedht/httpapi"
+	"pipelinedht/httpapi/record"
+)
+
+// KeyCounter counts processed keys and failures. On a terminal it shows the count once a second, with a bar and
+// the time left if total or fraction is set.
+type KeyCounter struct {
+	Progress *term.Progress
+	Keys     int
+	Failed   int            // included in keys
+	unknown  bool           // a key that has failed may have been written
+	Total    int            // 0 if unknown
+	Fraction func() float64 // of the work done, from 0 to 1; used if total is unknown; may be nil
+
+	start, lastShown time.Time
+}
+
+// NewKeyCounter returns a counter that shows its progress on standard error.
+func (p *Program) NewKeyCounter() *KeyCounter {
+	now := time.Now()
+	return &KeyCounter{Progress: term.NewProgress(p.Stderr), start: now, lastShown: now}
+}
+
+// Add counts a key, whether or not it has failed.
+func (c *KeyCounter) Add() {
+	c.Keys++
+	if c.IsDue() {
+		c.Show(FormatKeyCount(c.Keys))
+	}
+}
+
+// IsDue reports whether the line should be updated.
+func (c *KeyCounter) IsDue() bool {
+	return c.Progress.Terminal && time.Since(c.lastShown) >= time.Second
+}
+
+// Show updates the line, with text after the bar.
+func (c *KeyCounter) Show(text string) {
+	c.lastShown = time.Now()
+	columns := term.Width(c.Progress.To) - 1 // some terminals wrap at the last column, which defeats \r
+	switch elapsed := c.lastShown.Sub(c.start); {
+	case c.Total > 0:
+		text = progressBar(float64(c.Keys)/float64(c.Total), elapsed, text, columns)
+	case c.Fraction != nil:
+		text = progressBar(c.Fraction(), elapsed, text, columns)
+	}
+	c.Progress.Show(text[:max(min(len(text), columns), 0)])
+}
+
+// progressBar returns a line such as
+//
+//	[========>           ]  42 %, 2m18s left, 840000 keys
+//
+// It is ASCII, whatever the locale. A narrow terminal gets it without the bar.
+func progressBar(fraction float64, elapsed time.Duration, text string, columns int) string {
+	const width, widest = 20, len("100 %, 10h59m left, 1000000000 keys")
+	fraction = min(fraction, 1)
+	line := fmt.Sprintf("%3d %%, ", int(100*fraction))
+	if fraction >= 0.001 { // below that an estimate is meaningless
+		line += formatTimeLeft(time.Duration(float64(elapsed)*(1-fraction)/fraction)) + " left, "
+	}
+	if line += text; columns < width+len("[] ")+widest {
+		return line
+	}
+	done := int(fraction * width)
+	bar := strings.Repeat("=", done) + ">" + strings.Repeat(" ", width-done)
+	return "[" + bar[:width] + "] " + line
+}
+
+// formatTimeLeft rounds an estimate to seconds, or from ten minutes on to minutes.
+func formatTimeLeft(d time.Duration) string {
+	if d < 10*time.Minute {
+		return max(d.Round(time.Second), time.Second).String()
+	}
+	return strings.TrimSuffix(d.Round(time.Minute).String(), "0s")
+}
+
+// FractionRead returns a KeyCounter.fraction that follows the offset of a regular file. It returns nil for other
+// streams, whose length is unknown.
+func FractionRead(stream io.Reader) func() float64 {
+	file, isFile := stream.(*os.File)
+	if !isFile {
+		return nil
+	}
+	info, err := file.Stat()
+	if err != nil || !info.Mode().IsRegular() || info.Size() == 0 {
+		return nil
+	}
+	return func() float64 {
+		offset, _ := file.Seek(0, io.SeekCurrent) // 0 after an error
+		return float64(offset) / float64(info.Size())
+	}
+}
+
+// Fail counts a failure, and prints it if it is one of the first few.
+func (c *KeyCounter) Fail(what, detail string) {
+	const maxShown = 10
+	if c.Failed <= maxShown {
+		c.Progress.Clear()
+	}
+	if c.Failed++; c.Failed <= maxShown {
+		fmt.Fprintf(&term.Writer{To: c.Progress.To}, "dht: %s: %s\n", what, detail)
+	} else if c.Failed == maxShown+1 {
+		fmt.Fprintln(c.Progress.To, "dht: further failures are not shown")
+	}
+}
+
+// FailKey calls fail for a result of a batch.
+func (c *KeyCounter) FailKey(result *record.Answer) {
+	c.unknown = c.unknown || isUnknownOutcome(result)
+	c.Fail(Truncate(string(httpapi.AppendLine(nil, []byte(result.Key)))), result.Detail)
+}
+
+// isUnknownOutcome reports whether an operation of a batch may have taken effect, though it has failed.
+func isUnknownOutcome(result *record.Answer) bool {
+	return result.Status >= http.StatusInternalServerError && result.Status != http.StatusServiceUnavailable
+}
+
+// Err returns an ExitStatus if anything has failed, and otherwise nil.
+func (c *KeyCounter) Err() error {
+	switch {
+	case c.unknown:
+		return ExitStatus(ExitUnknownOutcome)
+	case c.Failed > 0:
+		return ExitStatus(ExitError)
+	}
+	return nil
+}

@@ -1,0 +1,71 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"iter"
+	"net/http"
+
+	"pipelinedht/cmd/dht/term"
+	"pipelinedht/httpapi"
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+)
+
+// Listing is what dht keys, get --prefix or export prints.
+type Listing struct {
+	Command string // its name, for hints
+	Prefix  string
+	Values  bool
+	Limit   int // 0: none
+	Format  OutputFormat
+}
+
+// List prints the keys of the cluster that l selects.
+func (p *Program) List(ctx context.Context, c *client.Client, l Listing) error {
+	printed, err := p.PrintRecords(l, c.List(ctx, client.Listing{Prefix: l.Prefix, Values: l.Values}))
+	if err == nil && printed == 0 {
+		p.Noticef("no key starts with %q", Truncate(l.Prefix))
+		p.HintGlob(l.Prefix, l.Command)
+	}
+	return WithPrefixHint(err, l.Prefix, l.Command)
+}
+
+// WithPrefixHint suggests a prefix if the token lacks the permission to read all keys.
+func WithPrefixHint(err error, prefix, command string) error {
+	if HTTPStatus(err) == http.StatusForbidden && prefix == "" {
+		return fmt.Errorf("%w. Give a prefix that you may read, as in: dht %s --prefix users/", err, command)
+	}
+	return err
+}
+
+// PrintRecords prints a line for each record, up to the limit, and returns how many there were.
+func (p *Program) PrintRecords(l Listing, records iter.Seq2[record.Record, error]) (printed int, err error) {
+	count := p.NewKeyCounter()
+	count.Progress.Terminal = count.Progress.Terminal && !term.IsTerminal(p.Stdout) // the records show the progress
+	defer count.Progress.Clear()
+	out := bufio.NewWriter(p.Stdout)
+	for r, err := range records {
+		if err != nil {
+			out.Flush() // the listing's error is the one to report
+			return count.Keys, err
+		}
+		if l.Format == OutputJSON {
+			r.Write(out)
+		} else {
+			line := httpapi.AppendLine(out.AvailableBuffer(), []byte(r.Key))
+			if r.Value != nil {
+				line = httpapi.AppendLine(append(line, '\t'), r.Value)
+			}
+			out.Write(line)
+		}
+		if err := out.WriteByte('\n'); err != nil { // bufio's errors are sticky, so this covers the writes above
+			return count.Keys, err
+		}
+		if count.Add(); count.Keys == l.Limit {
+			break
+		}
+	}
+	return count.Keys, out.Flush()
+}

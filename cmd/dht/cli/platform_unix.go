@@ -1,0 +1,19 @@
+//go:build unix
+
+package cli
+
+import (
+	"os/signal"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// endOfInputKeys is what ends standard input at a terminal.
+	endOfInputKeys = "Ctrl-D"
+	// errConnRefused is the error of a connection to a port where nothing listens.
+	errConnRefused = unix.ECONNREFUSED
+)
+
+// setUpProcess makes a write beyond the file size limit return an error, instead of killing the process.
+func setUpProcess() { signal.Ignore(unix.SIGXFSZ) }

@@ -1,0 +1,13 @@
+package cli
+
+import "golang.org/x/sys/windows"
+
+const (
+	// endOfInputKeys is what ends standard input at a console.
+	endOfInputKeys = "Ctrl-Z and Enter"
+	// errConnRefused is the error of a connection to a port where nothing listens.
+	errConnRefused = windows.WSAECONNREFUSED
+)
+
+// setUpProcess does nothing: Windows has no signal for a file that is too large.
+func setUpProcess() {}

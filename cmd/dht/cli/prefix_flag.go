@@ -1,0 +1,85 @@
+package cli
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+)
+
+// PrefixFlag is --prefix, which selects keys in the same way in every command that works on many. Some commands
+// also take the prefix as an operand, or as KEY with --recursive.
+type PrefixFlag struct {
+	given []string // each value on the command line; the last one counts
+}
+
+// PrefixFlag adds --prefix to the group. usage has `PREFIX` in backquotes.
+func (g FlagGroup) PrefixFlag(usage string) *PrefixFlag {
+	f := new(PrefixFlag)
+	g.Var(f, "prefix", usage)
+	return f
+}
+
+// PrefixOperandUsage is the usage of --prefix in a command whose operand is the prefix.
+const PrefixOperandUsage = "`PREFIX` the same as the argument"
+
+// String implements pflag.Value.
+func (f *PrefixFlag) String() string {
+	if !f.IsSet() {
+		return ""
+	}
+	return f.given[len(f.given)-1]
+}
+
+// Set implements pflag.Value.
+func (f *PrefixFlag) Set(text string) error {
+	f.given = append(f.given, text)
+	return nil
+}
+
+// Type implements pflag.Value.
+func (f *PrefixFlag) Type() string { return "string" }
+
+// IsSet reports whether the flag was given.
+func (f *PrefixFlag) IsSet() bool { return f.given != nil }
+
+// InsteadOf returns a check of the operands: none with --prefix, and otherwise what check allows. name is the
+// operand that the flag replaces.
+func (f *PrefixFlag) InsteadOf(name string, check cobra.PositionalArgs) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		switch {
+		case !f.IsSet():
+			return check(cmd, args)
+		case len(args) > 0:
+			return fmt.Errorf("%wgive either %s or --prefix PREFIX", ErrFlag, name)
+		}
+		return nil
+	}
+}
+
+// OrOperands returns the prefix as the only operand if the flag was given, and otherwise args.
+func (f *PrefixFlag) OrOperands(args []string) []string {
+	if f.IsSet() {
+		return []string{f.String()}
+	}
+	return args
+}
+
+// Decode returns the prefix from the flag or the first operand, or "" for all keys.
+func (f *PrefixFlag) Decode(args []string, encoded EncodedFlag) (string, error) {
+	if args = f.OrOperands(args); len(args) == 0 {
+		return "", nil
+	}
+	return encoded.Decode(args[0])
+}
+
+// warnRepeatedPrefix says that only the last --prefix counts. Otherwise a backup would lack keys without a word.
+func (p *Program) warnRepeatedPrefix(cmd *cobra.Command) {
+	flag := cmd.Flags().Lookup("prefix")
+	if flag == nil {
+		return
+	}
+	if f, ok := flag.Value.(*PrefixFlag); ok && slices.ContainsFunc(f.given, func(text string) bool { return text != f.String() }) {
+		p.Warnf("only the last --prefix counts, which is %q: run the command once for each prefix", Truncate(f.String()))
+	}
+}

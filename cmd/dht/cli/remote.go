@@ -1,0 +1,160 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/term"
+	"pipelinedht/httpapi"
+	"pipelinedht/httpapi/client"
+)
+
+// Remote is the node that a command talks to.
+type Remote struct {
+	Address string        // --addr: one address or a list
+	Timeout time.Duration // 0: none
+	verbose bool          // errors show the request
+}
+
+// DefaultTimeout is the default of --timeout. It is longer than a node lets a request wait. Commands that move
+// data have no timeout by default.
+const DefaultTimeout = time.Minute
+
+// Flags returns the flags that select the node, with timeout as the default of --timeout. If that is 0, the command
+// ignores DHT_TIMEOUT: the variable is meant for single requests, and must not cut a backup or a lock short.
+func (r *Remote) Flags(timeout time.Duration) FlagGroup {
+	variables := "DHT_ADDR, DHT_TIMEOUT"
+	if timeout == 0 {
+		variables = "DHT_ADDR"
+	}
+	g := NewFlagGroup("Node to talk to (or " + variables + " in the environment; DHT_TOKEN is your token)")
+	g.StringVar(&r.Address, "addr", client.DefaultAddress, "`ADDRESS` host:port or https://host/path; separate several with commas")
+	g.TimeVar(&r.Timeout, "timeout", "", timeout, "`TIME` how long to wait for the response; 0s: no limit")
+	g.BindEnv()
+	g.BoolVar(&r.verbose, "verbose", false, "show the request behind an error")
+	if timeout == 0 {
+		g.Lookup("timeout").Annotations = nil
+	}
+	return g
+}
+
+// Addresses returns the entries of --addr as URLs for client.New.
+func (r *Remote) Addresses() ([]string, error) {
+	all, err := r.parseAddresses()
+	if err != nil && mayHoldToken(r.Address) {
+		err = fmt.Errorf("%w: %w--addr: %w", ErrUsage, ErrFlag, errTokenInAddress)
+	}
+	return all, err
+}
+
+// mayHoldToken reports whether an invalid address has a URL's user information or query, so that no message may
+// quote it.
+func mayHoldToken(address string) bool { return strings.ContainsAny(address, "@?") }
+
+var errTokenInAddress = errors.New("an address has no user, password or query: give host:port, and put a token into DHT_TOKEN")
+
+func (r *Remote) parseAddresses() (all []string, err error) {
+	for _, entry := range SplitList(r.Address) {
+		scheme, rest := client.SplitAddress(entry)
+		host, path, _ := strings.Cut(rest, "/") // a proxy may serve a node under a path
+		if isURL := path != "" || strings.Contains(entry, "://"); isURL {
+			host = withDefaultHostPort(host, urlPorts[scheme])
+		} else {
+			host = withDefaultHostPort(host, defaultPort)
+		}
+		if err := httpapi.CheckAddress(host); err != nil {
+			return nil, fmt.Errorf("%w: %w--addr: %w", ErrUsage, ErrFlag, err)
+		}
+		all = append(all, strings.TrimSuffix(scheme+"://"+host+"/"+path, "/"))
+		if first, _ := client.SplitAddress(all[0]); scheme != first || urlPorts[scheme] == "" {
+			return nil, fmt.Errorf("%w: %w--addr %s: give host:port, or https://host:port for each node", ErrUsage, ErrFlag, r.Address)
+		}
+	}
+	if all == nil {
+		return nil, fmt.Errorf("%w: %w--addr %q names no node: give host:port", ErrUsage, ErrFlag, r.Address)
+	}
+	return all, nil
+}
+
+var (
+	defaultHost, defaultPort, _ = net.SplitHostPort(client.DefaultAddress)
+	urlPorts                    = map[string]string{"http": "80", "https": "443"}
+)
+
+// withDefaultHostPort completes an address that is only a port or only a host.
+func withDefaultHostPort(address, port string) string {
+	switch {
+	case httpapi.CheckAddress(net.JoinHostPort(defaultHost, address)) == nil:
+		return net.JoinHostPort(defaultHost, address)
+	case httpapi.CheckAddress(address+":"+port) == nil:
+		return address + ":" + port
+	case strings.HasPrefix(address, ":"):
+		return defaultHost + address
+	}
+	return address
+}
+
+// WithClient calls body with a client for the node, and a context that --timeout or a signal cancels.
+func (r *Remote) WithClient(ctx context.Context, body func(context.Context, *client.Client) error) error {
+	addresses, err := r.Addresses()
+	if err != nil {
+		return err
+	}
+	if r.Timeout < 0 {
+		return fmt.Errorf("%w: %w--timeout %v: give a duration, such as 30s, or 0s for no limit", ErrUsage, ErrFlag, r.Timeout)
+	}
+	ctx, stop := Interruptible(ctx)
+	defer stop()
+	if r.Timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, r.Timeout)
+		defer cancel()
+	}
+	c := client.New(addresses[0], addresses[1:]...)
+	defer c.Close()
+	return body(ctx, c)
+}
+
+// ClientCommand sets cmd up as a command that talks to a node, and returns it. It adds the flag groups in own, the
+// flags of remote and shell completion, and makes body the command's action.
+func (p *Program) ClientCommand(
+	cmd *cobra.Command, scope Scope, timeout time.Duration,
+	body func(context.Context, *client.Client, []string) error, own ...FlagGroup,
+) *cobra.Command {
+	var node Remote
+	AddFlagGroups(cmd, append(own, node.Flags(timeout))...)
+	p.RegisterCompletion(cmd, &node)
+	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
+		return p.Connect(cmd, &node, scope, func(ctx context.Context, c *client.Client) error { return body(ctx, c, args) })
+	})
+	return cmd
+}
+
+// RetryReporter returns a callback for Client.Waits that prints why a command is retrying.
+func (p *Program) RetryReporter(progress *term.Progress) func(error) {
+	return func(err error) {
+		progress.Clear()
+		p.Warnf("retrying for up to a minute: %s", DescribeError(err, false))
+	}
+}
+
+// ParseJoinContact parses an entry of --join or an operand of dht join: host:port or name:host:port.
+func ParseJoinContact(entry string) (httpapi.Contact, error) {
+	if err := httpapi.CheckAddress(entry); err == nil {
+		return httpapi.Contact{Address: entry}, nil
+	}
+	contacts, err := httpapi.ParseContacts(entry)
+	if err != nil || len(contacts) != 1 {
+		if mayHoldToken(entry) {
+			return httpapi.Contact{}, errTokenInAddress
+		}
+		return httpapi.Contact{}, fmt.Errorf("%q is not host:port", strings.ToValidUTF8(entry, "?"))
+	}
+	return contacts[0], nil
+}

@@ -1,0 +1,24 @@
+package cli
+
+import (
+	"context"
+	"os/signal"
+	"syscall"
+	"time"
+)
+
+// Interruptible returns a context that SIGINT or SIGTERM cancels. Another signal, after ForceExitDelay, kills the
+// process without cleanup.
+func Interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
+	context.AfterFunc(ctx, func() { time.AfterFunc(ForceExitDelay, cancel) })
+	return ctx, func() {
+		if ctx.Err() == nil { // after a signal keep the handler, since a duplicate may arrive during cleanup
+			cancel()
+		}
+	}
+}
+
+// ForceExitDelay is how long after the first signal a second one kills the process. An earlier one is taken for a
+// duplicate: Ctrl-C goes to the whole process group, and some of its processes forward it.
+const ForceExitDelay = time.Second

@@ -1,0 +1,139 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"pipelinedht/cmd/internal/shell"
+)
+
+// ErrUsage marks usage errors that are detected after parsing, in the body of a command.
+var ErrUsage = errors.New("wrong usage")
+
+// ErrFlag marks errors that are certainly about a flag, not about a key that starts with '-'. They get no hint
+// about "--". Its text is empty, so it does not show in the message.
+var ErrFlag = errors.New("")
+
+// Operands returns a check of the number of operands. A maxArgs of -1 means no limit. Errors name the operands as
+// cmd.Use does.
+func Operands(minArgs, maxArgs int) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		names := slices.DeleteFunc(strings.Fields(cmd.Use)[1:], func(word string) bool { return word == "--" })
+		switch {
+		case len(args) < minArgs:
+			return fmt.Errorf("%s is missing", strings.TrimSuffix(names[len(args)], "..."))
+		case maxArgs == 0 && len(args) > 0:
+			return fmt.Errorf("unexpected argument %q: %s takes only flags", Truncate(args[0]), cmd.CommandPath())
+		case maxArgs > 0 && len(args) > maxArgs && redisOptions[strings.ToUpper(args[maxArgs])] != "":
+			return fmt.Errorf("%q is from Redis. Here it is: %s %s %s", args[maxArgs], cmd.CommandPath(), strings.Join(names, " "),
+				redisOptions[strings.ToUpper(args[maxArgs])])
+		case maxArgs > 0 && len(args) > maxArgs && names[0] == "FILE" && cmd.Flags().Lookup("prefix") != nil:
+			return fmt.Errorf("unexpected argument %q: a prefix is a flag here: %s FILE --prefix %s",
+				Truncate(args[maxArgs]), cmd.CommandPath(), shell.Quote(Truncate(args[maxArgs])))
+		case maxArgs > 0 && len(args) > maxArgs && slices.Contains(singleWordOperands, strings.Trim(names[0], "[]")):
+			return fmt.Errorf("unexpected argument %q: %s takes only %s", Truncate(args[maxArgs]), cmd.CommandPath(), strings.Join(names, " "))
+		case maxArgs > 0 && len(args) > maxArgs:
+			return fmt.Errorf("unexpected argument %q: put quotes around text with spaces", Truncate(args[maxArgs]))
+		}
+		return nil
+	}
+}
+
+// singleWordOperands are first operands that never contain spaces, so quoting is not suggested for them.
+var singleWordOperands = []string{"NAME", "SETTING"}
+
+// foreignAddressFlags are what the clients of other stores have instead of --addr.
+var foreignAddressFlags = []string{"host", "port", "p", "endpoints", "http-addr"}
+
+// foreignTokenFlags are what they have instead of DHT_TOKEN.
+var foreignTokenFlags = []string{"token", "password", "pass", "user"}
+
+// foreignPrefixFlags are what they, and some commands here, have beside --prefix.
+var foreignPrefixFlags = []string{"r", "recursive", "recurse", "pattern", "match"}
+
+// DescribeFlagError rewrites an error of pflag for users, with a hint where there is one.
+func DescribeFlagError(cmd *cobra.Command, err error) error {
+	var unknown *pflag.NotExistError
+	var empty *pflag.ValueRequiredError
+	var invalid *pflag.InvalidValueError
+	switch {
+	case errors.As(err, &unknown) && cmd.Flags().Lookup("addr") != nil && slices.Contains(foreignAddressFlags, unknown.GetSpecifiedName()):
+		return fmt.Errorf("%wthe address of a node is one flag here: --addr HOST:PORT", ErrFlag)
+	case errors.As(err, &unknown) && cmd.Flags().Lookup("addr") != nil && slices.Contains(foreignTokenFlags, unknown.GetSpecifiedName()):
+		return fmt.Errorf("%wput your token into the variable DHT_TOKEN: other users of a machine can see a command line", ErrFlag)
+	case errors.As(err, &unknown) && cmd.Flags().Lookup("prefix") != nil && slices.Contains(foreignPrefixFlags, unknown.GetSpecifiedName()),
+		errors.As(err, &empty) && empty.GetFlag().Name == "prefix": // in etcd it is a switch
+		return fmt.Errorf("%wname a prefix like this: %s --prefix PREFIX", ErrFlag, cmd.CommandPath())
+	case errors.As(err, &unknown) && cmd.Flags().Lookup("key-prefix") != nil && unknown.GetSpecifiedName() == "prefix":
+		return fmt.Errorf("%w--prefix selects keys, which this command does not. To put text in front of each key: --key-prefix PREFIX", ErrFlag)
+	case errors.As(err, &unknown) && cmd.Flags().Lookup("output") != nil && unknown.GetSpecifiedName() == "json":
+		return fmt.Errorf("%w--json is -o json here", ErrFlag)
+	case errors.As(err, &unknown) && len(unknown.GetSpecifiedShortnames()) == 0:
+		if name := closestName(unknown.GetSpecifiedName(), flagNames(cmd)); name != "" {
+			return fmt.Errorf("%wthere is no flag --%s: do you mean --%s?", ErrFlag, unknown.GetSpecifiedName(), name)
+		}
+		return fmt.Errorf("there is no flag --%s", Truncate(unknown.GetSpecifiedName()))
+	case errors.As(err, &unknown):
+		return fmt.Errorf("there is no flag -%s", unknown.GetSpecifiedName())
+	case errors.As(err, &empty):
+		value, _ := pflag.UnquoteUsage(empty.GetFlag())
+		return fmt.Errorf("--%s needs a value: --%[1]s %s", empty.GetFlag().Name, value)
+	case errors.As(err, &invalid):
+		return fmt.Errorf("%w--%s %w", ErrFlag, invalid.GetFlag().Name, invalidValue(invalid))
+	}
+	return err
+}
+
+// invalidValue returns an error that says what the flag expects.
+func invalidValue(e *pflag.InvalidValueError) error {
+	wanted := map[string]string{
+		"int": "a whole number", "int64": "a whole number", "uint64": "a whole number", "float64": "a number", "bool": "true or false", "duration": "a duration, such as 30s or 5m",
+	}[e.GetFlag().Value.Type()]
+	if wanted == "" { // our own flag types return readable errors
+		return fmt.Errorf("%q: %.200s", Truncate(e.GetValue()), e.Unwrap())
+	}
+	return fmt.Errorf("%q: give %s", Truncate(e.GetValue()), wanted)
+}
+
+func flagNames(cmd *cobra.Command) (names []string) {
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			names = append(names, f.Name)
+		}
+	})
+	return names
+}
+
+// exclusiveFlags matches cobra's error for mutually exclusive flags, and captures those that were given.
+var exclusiveFlags = regexp.MustCompile(`none of the others can be; \[(.*)\] were all set`)
+
+// describeUsageError rewrites cobra's errors for mutually exclusive flags and unknown commands.
+func describeUsageError(root *cobra.Command, args []string, err error) error {
+	if names := exclusiveFlags.FindStringSubmatch(err.Error()); names != nil {
+		return fmt.Errorf("%wgive only one of --%s", ErrFlag, strings.ReplaceAll(names[1], " ", " and --"))
+	}
+	if _, _, unknown := root.Find(args); unknown != nil {
+		return UnknownCommand(root, commandName(args))
+	}
+	return err
+}
+
+// commandName returns the argument that cobra takes for the command: the first that is neither a flag nor a flag's
+// value, which may be a token.
+func commandName(args []string) string {
+	for i := 0; i < len(args); i++ {
+		switch arg := args[i]; {
+		case arg != "" && arg[0] != '-':
+			return arg
+		case !strings.Contains(arg, "=") && (strings.HasPrefix(arg, "--") || len(arg) == 2):
+			i++
+		}
+	}
+	return ""
+}

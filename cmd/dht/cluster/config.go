@@ -1,0 +1,136 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/httpapi/client"
+	"pipelinedht/partition"
+)
+
+const configHelp = `Show the settings of the cluster, or change one while the cluster runs. A change needs the permission membership.
+
+  replicas  replicas of each partition, 1 to 7. They are added or deleted in the background: see dht status. A raise
+            is refused if the nodes lack the space.
+  missing   HTTP status for a missing key: 200 (with an empty body) or 404
+
+The cluster's name and the number of partitions are fixed at bootstrap. Nodes need no restart after a change, and
+may keep a --replicas or --missing with a value that the cluster once had.`
+
+// Config builds dht config.
+func Config(p *cli.Program) *cobra.Command {
+	flags := cli.NewFlagGroup("Flags")
+	outFormat := flags.OutputFlag()
+	asJSON := flags.Bool("json", false, "same as -o json")
+	return p.ClientCommand(&cobra.Command{
+		Use:   "config [SETTING] [VALUE]",
+		Short: "Show or change the cluster's settings",
+		Long:  configHelp,
+		Example: `dht config
+dht config replicas 5
+dht config missing 404`,
+		Args:              configOperands,
+		ValidArgsFunction: completeSetting,
+	}, cli.ClusterScope, cli.DefaultTimeout, func(ctx context.Context, c *client.Client, args []string) error {
+		change, err := parseSetting(args)
+		if err != nil {
+			return fmt.Errorf("%w: %w", cli.ErrUsage, err)
+		}
+		var s *client.Settings
+		if len(args) == 2 {
+			s, err = c.Configure(ctx, change)
+		} else {
+			s, err = c.Settings(ctx)
+		}
+		switch {
+		case err != nil:
+			return err
+		case *asJSON || *outFormat == cli.OutputJSON:
+			return p.PrintJSON(s)
+		}
+		return printSettings(p, s, args)
+	}, flags)
+}
+
+// configOperands checks the number of operands, with a hint for the "config set" and "config get" of other programs.
+func configOperands(cmd *cobra.Command, args []string) error {
+	if len(args) > 1 && (args[0] == "set" || args[0] == "get") {
+		if _, err := parseSetting(args[1:]); err != nil {
+			return err
+		}
+		return fmt.Errorf("leave %q out: dht config %s", args[0], strings.Join(args[1:min(len(args), 3)], " "))
+	}
+	return cli.Operands(0, 2)(cmd, args)
+}
+
+// parseSetting validates the operands of dht config, and returns the requested change, if any.
+func parseSetting(args []string) (change client.SettingsChange, err error) {
+	if len(args) == 0 {
+		return change, nil
+	}
+	name := args[0]
+	switch _, known := settingValues(new(client.Settings))[name]; {
+	case !known:
+		return change, fmt.Errorf("no setting is called %q: give replicas, missing, partitions or cluster", cli.Truncate(name))
+	case len(args) == 1:
+		return change, nil
+	}
+	value, _ := strconv.Atoi(args[1]) // 0 on an error, which is out of range too
+	switch name {
+	case "replicas":
+		if value < 1 || value > partition.MaxReplicas {
+			return change, fmt.Errorf("replicas %q: give 1 to %d", cli.Truncate(args[1]), partition.MaxReplicas)
+		}
+		return client.SettingsChange{Replicas: value}, nil
+	case "missing":
+		if value != http.StatusOK && value != http.StatusNotFound {
+			return change, fmt.Errorf("missing %q: give 200 or 404", cli.Truncate(args[1]))
+		}
+		return client.SettingsChange{Missing: value}, nil
+	}
+	return change, fmt.Errorf("%s is fixed at bootstrap: to change it, back the cluster up and restore into a new one", name)
+}
+
+func settingValues(s *client.Settings) map[string]any {
+	return map[string]any{"cluster": s.Cluster, "partitions": s.Partitions, "replicas": s.Replicas, "missing": s.Missing}
+}
+
+// printSettings prints all settings, the value of one, or the result of a change, by the number of operands.
+func printSettings(p *cli.Program, s *client.Settings, args []string) (err error) {
+	switch len(args) {
+	case 0:
+		_, err = fmt.Fprintf(p.Stdout, "cluster     %s\npartitions  %d\nreplicas    %d\nmissing     %d\n",
+			cmp.Or(s.Cluster, "-"), s.Partitions, s.Replicas, s.Missing)
+	case 1:
+		_, err = fmt.Fprintln(p.Stdout, settingValues(s)[args[0]])
+	default:
+		text := fmt.Sprintf("%s is %v\n", args[0], settingValues(s)[args[0]])
+		for _, note := range s.Notes {
+			text += note + "\n"
+		}
+		_, err = fmt.Fprint(p.Stdout, text)
+	}
+	return err
+}
+
+// completeSetting completes the operands of dht config.
+func completeSetting(_ *cobra.Command, args []string, _ string) (words []string, _ cobra.ShellCompDirective) {
+	switch {
+	case len(args) == 0:
+		words = []string{"replicas", "missing", "partitions", "cluster"}
+	case len(args) == 1 && args[0] == "missing":
+		words = []string{"200", "404"}
+	case len(args) == 1 && args[0] == "replicas":
+		for n := 1; n <= partition.MaxReplicas; n++ {
+			words = append(words, strconv.Itoa(n))
+		}
+	}
+	return words, cobra.ShellCompDirectiveNoFileComp
+}

@@ -1,0 +1,28 @@
+package cluster
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"pipelinedht/cmd/dht/cli"
+)
+
+func TestConfigAndLeaveCancelDetectOlderRelease(t *testing.T) {
+	t.Parallel()
+	older := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/dht/leave" {
+			http.Error(w, "DELETE is not possible here: use GET, POST", http.StatusMethodNotAllowed)
+		} else {
+			http.Error(w, "there is no /dht/config here", http.StatusNotFound)
+		}
+	}))
+	defer older.Close()
+	for _, line := range []string{"config", "config replicas 5", "leave --cancel"} {
+		got := dht.Run(t, "", nil, append(strings.Fields(line), "--addr", older.Listener.Addr().String())...)
+		if got.Status != cli.ExitError || !strings.Contains(got.Stderr, "has an older release") {
+			t.Errorf("dht %s: got %+v", line, got)
+		}
+	}
+}

@@ -1,0 +1,144 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/term"
+	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/httpapi/client"
+)
+
+// Leave builds dht leave.
+func Leave(p *cli.Program) *cobra.Command {
+	flags := cli.NewFlagGroup("Flags")
+	alone := flags.Bool("alone", false, "keep using the node standalone: it becomes ready for clients")
+	cancel := flags.Bool("cancel", false, "take back a leave that is under way")
+	var node cli.Remote
+	cmd := &cobra.Command{
+		Use:   "leave [NAME]",
+		Short: "Decommission a node: it hands off its data and leaves",
+		Long: `Decommission the node called NAME, or the node at --addr. The command returns when the other nodes have all data.
+If they lack the space for it, the leave is refused, and nothing moves. A leave goes on if you interrupt the
+command. --cancel takes it back, until the node has handed off its last replica.
+
+The node keeps the keys for which it was primary. It is not ready then, so load balancers send it no clients.
+If it restarts with --join, it joins the cluster again; without, it stays unready. To use it standalone instead,
+add --alone. You can also do this later.`,
+		Example: `dht leave peer3
+dht leave --addr 10.0.0.3:9876
+dht leave --cancel peer3`,
+		Args: cli.Operands(0, 1),
+	}
+	cli.AddFlagGroups(cmd, flags, node.Flags(0))
+	p.RegisterCompletion(cmd, &node)
+	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
+		scope := cli.NodeScope
+		if len(args) > 0 {
+			scope = cli.ClusterScope // any member knows the address
+		}
+		return p.Connect(cmd, &node, scope, func(ctx context.Context, c *client.Client) (err error) {
+			if *cancel && *alone {
+				return fmt.Errorf("%w: give --cancel or --alone, not both", cli.ErrUsage)
+			}
+			if len(args) > 0 {
+				if c, err = clientForNode(ctx, c, args[0], *cancel); err != nil {
+					return err
+				}
+				defer c.Close()
+			}
+			if *cancel {
+				return cancelLeave(ctx, p, c)
+			}
+			p.Noticef("waiting until the other nodes have all data")
+			defer reportStalls(ctx, p, c)()
+			if *alone {
+				return c.StandAlone(ctx)
+			}
+			return c.Leave(ctx)
+		})
+	})
+	return cmd
+}
+
+// cancelLeave cancels the leave of the node that c talks to.
+func cancelLeave(ctx context.Context, p *cli.Program, c *client.Client) error {
+	if err := c.CancelLeave(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, cli.DefaultTimeout)
+	defer cancel()
+	name := "the node" // the cancel has worked, even if the next request fails
+	if names, err := c.Peers(ctx); err == nil && len(names) > 0 {
+		name = names[0]
+	}
+	_, err := fmt.Fprintf(p.Stdout, "the leave is cancelled: %s stays, and its replicas move back in the background\n", name)
+	return err
+}
+
+// stallPollInterval is how often dht leave checks whether the leave has stalled.
+const stallPollInterval = time.Second
+
+// reportStalls prints a message each time the node's leave stalls for lack of space, until stop is called.
+func reportStalls(ctx context.Context, p *cli.Program, c *client.Client) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var polling sync.WaitGroup
+	polling.Go(func() {
+		for wasStalled := false; ; {
+			select {
+			case <-time.After(stallPollInterval):
+			case <-ctx.Done():
+				return
+			}
+			notReady, ok := errors.AsType[*client.Error](c.Ready(ctx))
+			if !ok || notReady.Status == 0 {
+				continue
+			}
+			_, reason, stalled := strings.Cut(strings.TrimSuffix(notReady.Detail, "; try again"), status.LeaveStalled)
+			if stalled && !wasStalled {
+				fmt.Fprintln(&term.Writer{To: p.Stderr}, "dht:", status.LeaveStalled+reason)
+			}
+			wasStalled = stalled
+		}
+	})
+	return func() {
+		cancel()
+		polling.Wait()
+	}
+}
+
+// clientForNode returns a client for the cluster member with that name. cancel is the flag --cancel, which changes
+// the advice in errors.
+func clientForNode(ctx context.Context, c *client.Client, name string, cancel bool) (*client.Client, error) {
+	ring, err := c.Ring(ctx)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(ring.Peers, func(p client.Peer) bool { return p.Name == name })
+	command, remark := "dht leave", ""
+	if cancel {
+		command, remark = "dht leave --cancel", ". If it has left already, it is too late to cancel: dht join brings it back"
+	}
+	if i < 0 {
+		return nil, fmt.Errorf("no node is called %q: dht peers lists their names%s", name, remark)
+	}
+	peer := &ring.Peers[i]
+	other := c.Direct(peer.Address)
+	switch {
+	case peer.Away():
+		return nil, fmt.Errorf("%s is down. Restart it, or remove it for good: dht forget %s", name, shell.Operand(name))
+	case other == nil:
+		return nil, fmt.Errorf("without TLS, others could read your token on the way to %s. Run this on its machine or in its pod. "+
+			"If the network is safe: %s --addr %s", name, command, shell.Quote(peer.Address))
+	}
+	return other, nil
+}

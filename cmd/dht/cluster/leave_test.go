@@ -1,0 +1,81 @@
+package cluster
+
+import (
+	"crypto/tls"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/tests/harness"
+)
+
+func TestLeaveReportsStallOnce(t *testing.T) {
+	t.Parallel()
+	const stall = status.LeaveStalled + ": take it back: dht leave --cancel peer1"
+	polled := make(chan struct{}, 10)
+	leaver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/readyz" {
+			http.Error(w, "unavailable: this node is leaving its cluster: "+stall+"; try again", http.StatusServiceUnavailable)
+			polled <- struct{}{}
+			return
+		}
+		<-polled
+		<-polled // so the first response has been handled
+		http.Error(w, "conflict: the leave was cancelled", http.StatusConflict)
+	}))
+	defer leaver.Close()
+	got := dht.Run(t, "", nil, "leave", "--addr", leaver.Listener.Addr().String())
+	if got.Status != cli.ExitError || strings.Count(got.Stderr, "dht: "+stall+"\n") != 1 || !strings.Contains(got.Stderr, "was cancelled") {
+		t.Errorf("got %+v, want the stall once, and then the cancel", got)
+	}
+}
+
+func TestLeaveCancelNamesNode(t *testing.T) {
+	t.Parallel()
+	leaver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/dht/peers" {
+			w.Header().Set("Content-Type", "application/json")
+			w.Write([]byte(`["peer3","peer1"]`))
+		}
+	}))
+	defer leaver.Close()
+	got := dht.Run(t, "", nil, "leave", "--cancel", "--addr", leaver.Listener.Addr().String())
+	got.Expect(t, "a cancel", cli.ExitOK, "the leave is cancelled: peer3 stays, and its replicas move back in the background\n")
+}
+
+// A pod's certificate names its Service, and the cluster knows the pod by its IP address.
+func TestLeaveByNameAcceptsCertificateForTheCluster(t *testing.T) {
+	ca := harness.NewCA(t)
+	t.Setenv("DHT_CA", ca.File("ca.crt"))
+	ca.Issue("node", time.Hour) // only for localhost
+	serve := func(handler http.HandlerFunc) (address string) {
+		server := httptest.NewUnstartedServer(handler)
+		server.Config.ErrorLog = log.New(io.Discard, "", 0)
+		server.TLS = &tls.Config{Certificates: ca.TLS("node").Certificates}
+		server.StartTLS()
+		t.Cleanup(server.Close)
+		return server.Listener.Addr().String()
+	}
+	var hasLeft atomic.Bool
+	pod := serve(func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/dht/leave" {
+			hasLeft.Store(true)
+		}
+	})
+	service := serve(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprintf(w, `{"peers":[{"name":"dht-3","address":%q}]}`, pod)
+	})
+	got := dht.Run(t, "", nil, "leave", "dht-3", "--addr", strings.Replace(service, "127.0.0.1", "localhost", 1))
+	if got.Status != cli.ExitOK || !hasLeft.Load() {
+		t.Errorf("got %+v, and the pod has left: %v", got, hasLeft.Load())
+	}
+}

@@ -1,0 +1,66 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/httpapi/client"
+)
+
+// Status builds dht status.
+func Status(p *cli.Program) *cobra.Command {
+	flags := cli.NewFlagGroup("Flags")
+	outFormat := flags.OutputFlag()
+	raw := flags.Bool("json", false, "print the node's response on one line; exit status 0 if there is one")
+	flags.Lookup("json").Hidden = true // a flag of an earlier release; -o json has replaced it
+	return p.ClientCommand(&cobra.Command{
+		Use:     "status",
+		Aliases: []string{"info"},
+		Short:   "Show the health of the cluster and of its nodes",
+		Long: `Show the health of the cluster and of its nodes. You can ask any node. PRIMARY counts the partitions for which a node is
+primary, and COPIES counts its replicas.
+
+The exit status is 0 if the cluster is healthy, and 1 if it is not, or if no node responds.`,
+		Args: cli.Operands(0, 0),
+	}, cli.ClusterScope, cli.DefaultTimeout, func(ctx context.Context, c *client.Client, _ []string) error {
+		text, s, err := fetchStatus(ctx, c)
+		if err != nil {
+			return err
+		}
+		if *raw {
+			_, err = fmt.Fprintf(p.Stdout, "%s\n", text)
+			return err
+		}
+		if *outFormat == cli.OutputJSON {
+			err = p.PrintJSON(text)
+		} else {
+			v := newStatusView(p)
+			v.addSummary(s)
+			v.addNodes(s, nil)
+			v.addEvents(s)
+			err = v.flushTo(p.Stdout)
+		}
+		if err == nil && s.Health != status.Healthy {
+			err = cli.ExitStatus(cli.ExitError)
+		}
+		return err
+	}, flags)
+}
+
+// fetchStatus returns the cluster's status, both raw and parsed.
+func fetchStatus(ctx context.Context, c *client.Client) (json.RawMessage, *status.Status, error) {
+	text, err := c.Status(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	s := new(status.Status)
+	if err := json.Unmarshal(text, s); err != nil {
+		return nil, nil, fmt.Errorf("read the response: %w", err)
+	}
+	return text, s, nil
+}

@@ -1,0 +1,48 @@
+package cluster
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/term"
+	"pipelinedht/httpapi"
+)
+
+// Token builds dht token.
+func Token(p *cli.Program) *cobra.Command {
+	return &cobra.Command{
+		Use:   "token NAME [PERMISSION...]",
+		Short: "Create a token for a client",
+		Long: `Create a token for a client. You get two lines:
+
+  - on standard output, the line for the nodes' tokens file (dht serve --tokens FILE). It does not reveal
+    the token. Nodes reload the file when it changes.
+  - on standard error, the token itself. Give it to the client only.
+
+The client passes it in DHT_TOKEN, or with curl -u :TOKEN.
+
+Permissions:
+  read:PREFIX, write:PREFIX  for keys that start with PREFIX, percent-encoded; read: and write: for all keys
+  membership                 to join, leave and forget nodes
+  metrics                    for /metrics and /dht/status
+A token without any listed permission has all of them.`,
+		Example: `dht token web read:users/ write:users/ >> tokens
+DHT_TOKEN=... dht get users/7`,
+		Args: cli.Operands(1, -1),
+		RunE: p.RunE(func(_ *cobra.Command, args []string) error {
+			token, line, err := httpapi.NewToken(args[0], args[1:])
+			if err != nil {
+				return fmt.Errorf("%w: %w", cli.ErrUsage, err)
+			}
+			if term.IsTerminal(p.Stdout) {
+				p.Noticef("add this line to the nodes' tokens file:")
+			}
+			fmt.Fprintln(p.Stdout, line)
+			p.Noticef("this is the token, which only the client may know:")
+			fmt.Fprintln(p.Stderr, token)
+			return nil
+		}),
+	}
+}

@@ -1,0 +1,122 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/cmd/dht/term"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/httpapi"
+	"pipelinedht/httpapi/client"
+)
+
+const statusEarlier = `{"nodes":[{"name":"a","id":"0000000000000001","started":"2026-01-01T00:00:00Z","at":"2026-01-02T00:00:00Z",
+	"requests":{"read":{"requests":100,"buckets":[100,0,0]}}}]}`
+
+func TestTopShowsLoadSinceLastFrame(t *testing.T) {
+	now, last := new(status.Status), new(status.Status)
+	for text, into := range map[string]*status.Status{statusOneDown: now, statusEarlier: last} {
+		if err := json.Unmarshal([]byte(text), into); err != nil {
+			t.Fatal(err)
+		}
+	}
+	v := newStatusView(&cli.Program{LookupEnv: clitest.FakeEnv(nil)})
+	v.addNodes(now, last)
+	shown := v.buf.String()
+	for line := range strings.Lines(shown) {
+		if len(line) > 80 {
+			t.Errorf("too wide for a terminal: %s", line)
+		}
+	}
+	v.width = 40
+	v.addUsage(&now.Usage)
+	if got := strings.TrimPrefix(v.buf.String(), shown); got != "hot keys: users/7 120/s, %00 80/s\nclients: web 10.0.0.5 (12)\n" {
+		t.Errorf("hot keys and clients:got %q", got)
+	}
+	a := strings.Fields(strings.Split(shown, "\n")[1])
+	if got := strings.Join(a[2:], " "); got != "200 <10ms 7 longer 7 2.0M/1.0G" {
+		t.Errorf("got %s in\n%s, want 200 reads a second, 7 writes, and how long they took", got, shown)
+	}
+}
+
+// In a large cluster a node caches the others' reports for some seconds. Their load must not vanish meanwhile.
+func TestTopKeepsLoadWhileReportIsCached(t *testing.T) {
+	statusAt := func(second int64, requests uint64) *status.Status {
+		report := &status.NodeReport{At: time.Unix(second, 0), Requests: map[string]*httpapi.Load{"read": {Requests: requests}}}
+		return &status.Status{Nodes: []status.NodeStatus{{ID: 1, NodeReport: report}}}
+	}
+	last := statusAt(0, 0)
+	before := last
+	for i, c := range []struct {
+		s    *status.Status
+		rate float64
+	}{{statusAt(6, 600), 100}, {statusAt(6, 600), 100}, {statusAt(6, 600), 100}, {statusAt(12, 900), 50}} {
+		before, last = baselineReports(c.s, last, before), c.s
+		if got := loadSince(before, &c.s.Nodes[0]).reads.rate; got != c.rate {
+			t.Errorf("frame %d: got %v reads a second, want %v", i+1, got, c.rate)
+		}
+	}
+}
+
+// The first frames of a large cluster have only the load of the queried node. That must not pass for the total.
+func TestTopOmitsPartialTotal(t *testing.T) {
+	statusAt := func(second int64) *status.Status {
+		return &status.Status{Nodes: []status.NodeStatus{
+			{Name: "a", ID: 1, NodeReport: &status.NodeReport{At: time.Unix(second, 0)}},
+			{Name: "b", ID: 2, NodeReport: &status.NodeReport{At: time.Unix(0, 0)}},
+		}}
+	}
+	v := newStatusView(&cli.Program{LookupEnv: clitest.FakeEnv(nil)})
+	v.addNodes(statusAt(2), statusAt(0))
+	if got := strings.Join(strings.Fields(strings.Split(v.buf.String(), "\n")[3]), " "); got != "all - - - - -" {
+		t.Errorf("got %q, want no sum", got)
+	}
+}
+
+// The node at --addr fails after its first response, which had the address of another node.
+func TestTopFailsOverToAnotherNode(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	second := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		io.WriteString(w, strings.Replace(statusOneDown, "b is down", "the first node is down", 1))
+		time.AfterFunc(100*time.Millisecond, cancel)
+	}))
+	defer second.Close()
+	gone := false
+	first := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if gone {
+			panic(http.ErrAbortHandler)
+		}
+		gone = true
+		io.WriteString(w, strings.Replace(statusOneDown, "10.0.0.1:9876", strings.TrimPrefix(second.URL, "http://"), 1))
+	}))
+	defer first.Close()
+	var shown bytes.Buffer
+	p := &cli.Program{Commands: dht, Stdout: &term.Writer{To: &shown}, Stderr: &shown, LookupEnv: clitest.FakeEnv(nil)}
+	status := p.Run(ctx, []string{"top", "--addr", strings.TrimPrefix(first.URL, "http://")})
+	frames := strings.Split(shown.String(), "\x1b[H")[1:]
+	if status != cli.ExitOK || len(frames) != 2 || !strings.Contains(frames[1], "the first node is down") {
+		t.Errorf("got exit status %d and %d frames:\n%s", status, len(frames), &shown)
+	}
+}
+
+func TestTokenIsNotSentInCleartextByTop(t *testing.T) {
+	t.Setenv("DHT_TOKEN", "a token of the tests")
+	n := clitest.NewTwoNodes(t, func() {})
+	last := &status.Status{Nodes: []status.NodeStatus{{Address: n.Seed, Answers: true}, {Address: n.Discovered, Answers: true}}}
+	if _, err := fetchStatusFromAny(t.Context(), client.New(n.Seed), last); err == nil || n.Leaked.Load() > 0 {
+		t.Errorf("%d requests leaked the token, error %v", n.Leaked.Load(), err)
+	}
+	if _, _ = fetchStatusFromAny(t.Context(), client.New(n.Seed, n.Discovered), last); n.Leaked.Load() == 0 {
+		t.Error("the second node got no request, though the client was given its address")
+	}
+}

@@ -1,0 +1,207 @@
+package data
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/importfile"
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+)
+
+// importer is a run of dht import.
+type importer struct {
+	p          *cli.Program
+	source     *importfile.Source
+	count      *cli.KeyCounter // counts results, and rows that cannot be sent
+	duplicates *importfile.Duplicates
+	example    string // the first duplicate that was noticed
+
+	singular, plural string              // what the summary counts
+	lastAcked        importfile.Position // of the last row with a result
+}
+
+// maxKeyBytes is the longest key that any release has stored.
+const maxKeyBytes = 64 << 10
+
+// Import builds dht import.
+func Import(p *cli.Program) *cobra.Command {
+	f := newImportFlags()
+	return p.ClientCommand(&cobra.Command{
+		Use:   "import FILE",
+		Short: "Write keys from CSV, JSON, a .env file, a folder, or dht export",
+		Long: `Write the keys in FILE into the cluster. If FILE is '-', they come from standard input. The content decides the
+format. The file may be compressed (gzip, zstd, bzip2, xz, zip), and may be UTF-16.
+
+A table (CSV, TSV) and JSON objects need --key, and each row is stored as a JSON object. These name their keys
+themselves: the records that dht export prints, a table with the columns key and value, a JSON map, and a .env file.
+In a folder each file is a value, and its path is the key.
+
+If a row fails, the command says why and continues. If a key comes twice, the later row wins, and the command says so.
+You can run an interrupted import again.`,
+		Example: `dht import people.csv --key id --key-prefix people/ --dry-run
+dht import people.json.gz --key id --key-prefix people/
+dht import .env --key-prefix config/
+dht export --addr other:9876 | dht import -`,
+		Args: cli.Operands(1, 1),
+	}, cli.KeysScope, 0, func(ctx context.Context, c *client.Client, args []string) error {
+		options, err := f.options()
+		if err != nil {
+			return err
+		}
+		i := &importer{p: p, count: p.NewKeyCounter(), duplicates: importfile.NewDuplicates()}
+		defer i.duplicates.Close()
+		in, err := p.OpenInput(args[0], "a record on each line")
+		if err != nil {
+			return err
+		}
+		defer in.Close()
+		if i.count.Fraction = cli.FractionRead(in); args[0] == "-" {
+			i.count.Fraction = cli.FractionRead(p.Stdin)
+		}
+		if err := i.open(in, options); err != nil {
+			return fmt.Errorf("nothing was written: %w", err)
+		}
+		defer i.source.Close()
+		if f.dryRun {
+			err = i.dryRun(ctx, *f.output)
+		} else {
+			err = i.write(ctx, c)
+		}
+		if i.count.Progress.Clear(); err != nil {
+			return err
+		}
+		return errors.Join(i.summarize(*f.output, f.dryRun), i.count.Err())
+	}, f.FlagGroup)
+}
+
+func (i *importer) open(in io.Reader, o importfile.Options) (err error) {
+	o.Note = i.note
+	if file, isFile := in.(*os.File); isFile && isFolder(file) {
+		i.source = importfile.OpenFolder(file.Name(), o)
+	} else if i.source, err = importfile.Open(in, o); err != nil {
+		return err
+	}
+	switch format := i.source.Format; {
+	case format == importfile.Records:
+		i.singular, i.plural = "line", "lines"
+	case format == importfile.Folder && o.Key == "" && o.Format == "":
+		i.singular, i.plural = "file", "files"
+	default:
+		i.singular, i.plural = "row", "rows"
+	}
+	return nil
+}
+
+func isFolder(file *os.File) bool {
+	info, err := file.Stat()
+	return err == nil && info.IsDir()
+}
+
+func (i *importer) note(text string) {
+	i.count.Progress.Clear()
+	i.p.Warnf("%s", text)
+}
+
+// eachRow calls use for the rows that can be sent, and counts the others as failures.
+func (i *importer) eachRow(ctx context.Context, use func(*importfile.Row) error) error {
+	return i.source.Each(func(row importfile.Row) error {
+		op := &row.Op
+		if len(op.Key) > maxKeyBytes || len(op.Value) > importfile.MaxValueBytes { // encoding it would take several times its size in memory
+			row.Err = cmp.Or(row.Err, fmt.Errorf("key of %d bytes, value of %d bytes: no node accepts a record that large", len(op.Key), len(op.Value)))
+		}
+		if row.Err != nil {
+			i.countResult(row.Position, row.Err)
+			return ctx.Err()
+		}
+		// Several adds, deletes or conditional writes of a key are intended, and replace no row.
+		replaces := (op.Op == "" || op.Op == "put") && op.IfMatch == "" && op.IfNoneMatch == "" && op.Value != nil
+		if replaces && i.duplicates.Add(op.Key) && i.example == "" {
+			i.example = fmt.Sprintf(", such as %q in %v", cli.Truncate(op.Key), row.Position)
+		}
+		return use(&row)
+	})
+}
+
+func (i *importer) countResult(at importfile.Position, err error) {
+	if i.count.Add(); err != nil {
+		i.count.Fail(at.String(), err.Error())
+	}
+}
+
+// write sends all rows. The batches go one after another, and a node keeps the order of the lines for one key, so the
+// later of two rows wins.
+func (i *importer) write(ctx context.Context, c *client.Client) error {
+	var pending []importfile.Position // of the rows that were sent and have no result yet
+	var readErr error
+	operations := func(yield func(record.Operation) bool) {
+		readErr = i.eachRow(ctx, func(row *importfile.Row) error {
+			if pending = append(pending, row.Position); !yield(row.Op) {
+				return context.Canceled // the batch has failed, and reports why
+			}
+			return nil
+		})
+	}
+	for result, err := range c.Batch(ctx, operations) {
+		if err != nil {
+			return i.interrupted(err)
+		}
+		if result.Status != http.StatusOK {
+			err = errors.New(result.Detail)
+		}
+		i.lastAcked, pending = pending[0], pending[1:]
+		i.countResult(i.lastAcked, err)
+	}
+	long, isLong := errors.AsType[*importfile.LongLineError](readErr)
+	switch {
+	case readErr == nil:
+		return nil
+	case isLong && i.source.Plain:
+		return fmt.Errorf("%w. %s before it done, %d failed; to resume after it: tail -n +%d FILE | dht import -",
+			readErr, i.done(), i.count.Failed, long.Line+1)
+	case i.count.Keys == 0:
+		return fmt.Errorf("nothing was written: %w", readErr)
+	}
+	return fmt.Errorf("%w; %s before it done, %d failed, and the rest was not read", readErr, i.done(), i.count.Failed)
+}
+
+// interrupted says how to go on after a request has failed. The rows after lastAcked may or may not be written. The
+// cause comes last, because it may end in a command to type.
+func (i *importer) interrupted(err error) error {
+	if i.source.Format == importfile.Records && i.source.Plain && i.lastAcked.Line > 0 {
+		return fmt.Errorf("all lines up to %d are done: run this again, or resume after them with tail -n +%d; the import stopped: %w",
+			i.lastAcked.Line, i.lastAcked.Line+1, err)
+	}
+	return fmt.Errorf("%s done, %d failed, and you can run this again; the import stopped: %w", i.done(), i.count.Failed, err)
+}
+
+func (i *importer) done() string {
+	return english.Count(i.count.Keys-i.count.Failed, i.singular, i.plural)
+}
+
+func (i *importer) summarize(output cli.OutputFormat, dryRun bool) error {
+	duplicates, err := i.duplicates.Count()
+	repeat := english.Count(duplicates, i.singular+" repeats", i.plural+" repeat")
+	result := map[string]any{"done": i.count.Keys - i.count.Failed, "failed": i.count.Failed, "duplicates": duplicates}
+	switch {
+	case err != nil:
+		result["duplicates"] = nil
+		i.note(fmt.Sprintf("at least %s an earlier key%s. To count all, set TMPDIR to a directory with room: %v", repeat, i.example, err))
+	case duplicates > 0:
+		i.note(fmt.Sprintf("%s an earlier key%s: the later one wins", repeat, i.example))
+	}
+	if dryRun {
+		result["format"] = i.source.Format
+		return i.p.Print(output, result, "dry run, format %s: %s would be written, %d failed\n", i.source.Format, i.done(), i.count.Failed)
+	}
+	return i.p.Print(output, result, "%s done, %d failed\n", i.done(), i.count.Failed)
+}

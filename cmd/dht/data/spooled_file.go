@@ -1,0 +1,44 @@
+package data
+
+import (
+	"io"
+	"os"
+)
+
+// spooledFile is a seekable reader of a regular file, or of a pipe that it appends to a temporary file. The pipe is
+// read only on demand, so input that is not a backup is rejected before it fills the disk.
+type spooledFile struct {
+	file     *os.File
+	pipe     io.ReadCloser // nil if file has everything
+	spoolErr error         // of the last append to file
+
+	onRead func() // called before each read, for progress; may be nil
+}
+
+// Read implements io.Reader.
+func (r *spooledFile) Read(p []byte) (int, error) {
+	if r.onRead != nil {
+		r.onRead()
+	}
+	n, err := r.file.Read(p)
+	if err != io.EOF || r.pipe == nil {
+		return n, err
+	}
+	n, err = r.pipe.Read(p)
+	if _, r.spoolErr = r.file.Write(p[:n]); r.spoolErr != nil {
+		return 0, r.spoolErr
+	}
+	return n, err
+}
+
+// Seek implements io.Seeker, within what was read.
+func (r *spooledFile) Seek(offset int64, whence int) (int64, error) {
+	return r.file.Seek(offset, whence)
+}
+
+func (r *spooledFile) close() {
+	r.file.Close()
+	if r.pipe != nil {
+		r.pipe.Close()
+	}
+}

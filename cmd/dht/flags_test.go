@@ -1,0 +1,66 @@
+package main
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/cmd/dht/keys"
+)
+
+func TestTimesNeedNoUnit(t *testing.T) {
+	for text, want := range map[string]time.Duration{"5": 5 * time.Second, "0": 0, "0.5": time.Second / 2, "2m": 2 * time.Minute, "1d": 24 * time.Hour} {
+		for command, flag := range map[string]string{"lock": "ttl", "get": "wait", "put": "timeout", "bench": "time", "verify": "time"} {
+			cmd, _, _ := (&cli.Program{Commands: dht}).Root().Find([]string{command})
+			if err := cmd.Flags().Set(flag, text); err != nil || cmd.Flags().Lookup(flag).Value.String() != want.String() {
+				t.Errorf("dht %s --%s %s: got %v, %v, want %v", command, flag, text, cmd.Flags().Lookup(flag).Value, err, want)
+			}
+		}
+	}
+}
+
+func TestLeadingZeroIsNotOctal(t *testing.T) {
+	for text, want := range map[string]string{"010": "10", "09": "9", "-010": "-10", "0": "0", "00": "0", "100": "100", "0x10": "16"} {
+		flags := keys.Add(&cli.Program{Commands: dht}).Flags()
+		if err := flags.Set("max", text); err != nil || flags.Lookup("max").Value.String() != want {
+			t.Errorf("--max %s: got %v, %v, want %s", text, flags.Lookup("max").Value, err, want)
+		}
+	}
+}
+
+func TestPrefixFlagSelectsKeysInEveryCommand(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	for _, key := range []string{"a/1", "a/2", "b"} {
+		n.Run(t, "", "put", key, "v").Expect(t, "put", cli.ExitOK, "")
+	}
+	file := filepath.Join(t.TempDir(), "backup")
+	for _, c := range []struct{ line, want string }{
+		{"keys", "a/1\na/2\n"},
+		{"keys --limit 1", "a/1\n"},
+		{"count", "2\n"},
+		{"get", "a/1\tv\na/2\tv\n"},
+		{"get --limit 1", "a/1\tv\n"},
+		{"export", n.Run(t, "", "export", "a/").Stdout},
+		{"backup " + file, `2 keys with the prefix "a/"`},
+		{"del --yes", ""},
+		{"count", "0\n"},
+		{"restore " + file, "2 keys are now"},
+	} {
+		got := n.Run(t, "", append(clitest.SplitArgs(c.line), "--prefix", "%61/", "--encoded")...)
+		isWhole := strings.HasSuffix(c.want, "\n")
+		if got.Status != cli.ExitOK || !strings.HasPrefix(got.Stdout, c.want) || isWhole && got.Stdout != c.want {
+			t.Errorf("dht %s --prefix a/: got %+v, want %q", c.line, got, c.want)
+		}
+	}
+	n.RunUntil(t, "put\ta/2\tv\n", "watch", "--prefix", "a/")
+	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "a/1\na/2\nb\n")
+	if got := n.Run(t, "", "keys", "--local", "--limit", "2"); strings.Count(got.Stdout, "\n") != 2 {
+		t.Errorf("keys --local --limit 2: got %+v", got)
+	}
+	if got := n.Run(t, "", "backup", file, "--prefix", "a/", "--prefix", "b"); !strings.Contains(got.Stderr, `only the last --prefix counts, which is "b"`) {
+		t.Errorf("two prefixes: got %+v", got)
+	}
+}

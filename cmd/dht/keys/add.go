@@ -1,0 +1,81 @@
+package keys
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/httpapi/client"
+)
+
+// Add builds dht add.
+func Add(p *cli.Program) *cobra.Command {
+	f := newKeyFlags(false)
+	var low, high int64
+	var ttl ttlFlag
+	f.Int64Var(&low, "min", 0, "`N` change nothing if the sum would be lower")
+	f.Int64Var(&high, "max", 0, "`N` change nothing if the sum would be higher")
+	f.Var(&ttl, "ttl", "`TIME` time to live, such as 60s; applies only if the key has no value yet")
+	f.retry.addKeyFlag(f.FlagGroup)
+	cmd := f.keyCommand(p, &cobra.Command{
+		Use:     "add KEY [N]",
+		Aliases: []string{"incr"},
+		Short:   "Increment or decrement a counter",
+		Long: `Atomically add N, or 1, to the counter at KEY, and print the sum. A key without a value counts as 0.
+
+If the sum would pass --min or --max, nothing changes, and the exit status is 4. If a node fails, the command
+retries, and N is added once.`,
+		Example: `dht add hits
+dht add stock/shoe -2 --min 0
+dht add limit/anna --max 100 --ttl 60s   # rate limit: 100 a minute`,
+		Args: cli.Operands(1, 2),
+	}, func(ctx context.Context, c *client.Client, key string, rest []string) error {
+		delta, options := int64(1), client.AddOptions{TTL: time.Duration(ttl)}
+		if len(rest) > 0 {
+			var err error
+			if delta, err = strconv.ParseInt(rest[0], 10, 64); err != nil {
+				return fmt.Errorf("%w: %q: give a whole number", cli.ErrUsage, cli.Truncate(rest[0]))
+			}
+		}
+		if f.Changed("min") {
+			options.Min = &low
+		}
+		if f.Changed("max") {
+			options.Max = &high
+		}
+		sum, _, err := c.Add(f.retry.apply(ctx, c), key, delta, options)
+		if err != nil {
+			return err
+		}
+		if _, err := fmt.Fprintln(p.Stdout, sum); err != nil {
+			return fmt.Errorf("the counter is now %d, but %w", sum, err)
+		}
+		return nil
+	})
+	p.SetArgFilter(cmd, escapeNegativeNumber)
+	return cmd
+}
+
+// escapeNegativeNumber moves the number in "dht add KEY -2" behind "--", so that it is not parsed as a flag.
+func escapeNegativeNumber(cmd *cobra.Command, args []string) ([]string, error) {
+	words := 0 // seen so far, of "add" and KEY
+	for i, arg := range args {
+		_, parseErr := strconv.ParseFloat(arg, 64) // the command says why it is no whole number
+		switch {
+		case arg == "--":
+			return args, nil
+		case i > 0 && cli.TakesValue(cmd.Flags(), args[i-1]): // the value of a flag
+		case !strings.HasPrefix(arg, "-"):
+			words++
+		case words == 2 && parseErr == nil:
+			return append(slices.Delete(slices.Clone(args), i, i+1), "--", arg), nil
+		}
+	}
+	return args, nil
+}

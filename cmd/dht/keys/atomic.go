@@ -1,0 +1,158 @@
+package keys
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+)
+
+// maxTransactionBytes is the largest transaction that a node accepts.
+const maxTransactionBytes = 1 << 20
+
+// Atomic builds dht atomic.
+func Atomic(p *cli.Program) *cobra.Command {
+	var node cli.Remote
+	var retry retryFlags
+	flags := cli.NewFlagGroup("Flags")
+	retry.addKeyFlag(flags)
+	cmd := &cobra.Command{
+		Use:   "atomic [FILE]",
+		Short: "Run a transaction on several keys",
+		Long: `Run the operations in FILE, or on standard input, as one transaction: all take effect, or none. Each line is a JSON
+object, and each gets a line with its result. A transaction has up to 128 lines, and each key occurs once.
+
+  op             put (the default), delete, add, get, or check, which only tests its condition
+  key, value     or key64 and value64, in base64
+  if-match       the condition that the key has this version, or with "*" any value
+  if-none-match  with "*", the condition that the key has no value
+  by, min, max   for add: the increment, and the bounds of the sum
+  ttl, type      time to live in seconds, or "keep" to leave the expiry as it is; and media type
+
+If a condition or bound fails, nothing changes, the command names the line, and the exit status is 4. If a node fails,
+the command retries, and the transaction takes effect once.`,
+		Example: `dht atomic transfer.jsonl
+echo '{"op":"add","key":"anna","by":-30,"min":0}
+      {"op":"add","key":"bert","by":30}' | dht atomic`,
+		Args: cli.Operands(0, 1),
+	}
+	cli.AddFlagGroups(cmd, flags, node.Flags(cli.DefaultTimeout))
+	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
+		file := "-"
+		if len(args) > 0 {
+			file = args[0]
+		}
+		t, err := readTransaction(p, file) // before --timeout starts, because somebody may be typing
+		if err != nil {
+			return fmt.Errorf("nothing was changed: %w", err)
+		}
+		return p.Connect(cmd, &node, cli.KeysScope, func(ctx context.Context, c *client.Client) error {
+			return t.commit(retry.apply(ctx, c), c, p.Stdout)
+		})
+	})
+	return cmd
+}
+
+// transaction is the input of dht atomic.
+type transaction struct {
+	operations []record.Operation
+	lines      []int // of each operation in the file. A node counts differently, because it gets no empty lines
+}
+
+func readTransaction(p *cli.Program, file string) (*transaction, error) {
+	in, err := p.OpenInput(file, "an operation on each line")
+	if err != nil {
+		return nil, err
+	}
+	defer in.Close()
+	text, err := io.ReadAll(io.LimitReader(in, maxTransactionBytes+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(text) > maxTransactionBytes {
+		return nil, fmt.Errorf("a transaction has at most %d MiB: dht import writes more, but not atomically", maxTransactionBytes>>20)
+	}
+	var t transaction
+	for i, line := range bytes.Split(text, []byte("\n")) {
+		if len(bytes.TrimSpace(line)) == 0 {
+			continue
+		}
+		op, err := parseTransactionLine(line)
+		if err != nil {
+			return nil, fmt.Errorf("line %d: %w", i+1, err)
+		}
+		t.operations, t.lines = append(t.operations, op), append(t.lines, i+1)
+	}
+	if len(t.operations) == 0 { // the program in front of the pipe may have failed
+		return nil, errors.New(`the transaction is empty: give lines such as {"key":"k","value":"v"}`)
+	}
+	return &t, nil
+}
+
+// parseTransactionLine parses a line. It rejects what a node would, but cannot see in the operation that it is sent.
+func parseTransactionLine(line []byte) (record.Operation, error) {
+	op, err := record.ParseOperation(line)
+	switch {
+	case err != nil:
+		return op, err
+	case op.IsOfNoKey(), op.IsPrefix:
+		return op, errors.New(`the line has no "key"`)
+	case op.Op == "" && op.Event == "delete":
+		op.Op = "delete"
+	}
+	var given struct {
+		IfMatch     json.RawMessage `json:"if-match"`
+		IfNoneMatch json.RawMessage `json:"if-none-match"`
+	}
+	if err := json.Unmarshal(bytes.TrimPrefix(line, []byte("\uFEFF")), &given); err != nil {
+		return op, err
+	}
+	if given.IfMatch != nil && op.IfMatch == "" || given.IfNoneMatch != nil && op.IfNoneMatch == "" { // from an unset variable
+		return op, errors.New("the condition is empty: give a version or *, or leave it out")
+	}
+	// The node would not see an etag that is no plain number, because the line is encoded anew.
+	isBlindWrite := op.Op != "get" && op.Op != "check" && op.IfMatch == "" && op.IfNoneMatch == ""
+	if isBlindWrite && op.Version == 0 && record.HasETag(line) {
+		return op, errors.New(`"etag" is no condition: put the version into "if-match", or leave it out`)
+	}
+	return op, nil
+}
+
+// commit runs the transaction. It prints the results if there are any, as there are after a failed condition, too.
+func (t *transaction) commit(ctx context.Context, c *client.Client, stdout io.Writer) error {
+	results, err := c.Atomic(ctx, t.operations)
+	if reqErr, ok := errors.AsType[*client.Error](err); ok {
+		reqErr.Detail = t.renumber(reqErr.Detail)
+	}
+	out := bufio.NewWriter(stdout)
+	for i, result := range results {
+		if result.Line != 0 {
+			result.Line = t.lines[i]
+		}
+		result.Write(out)
+		out.WriteByte('\n')
+	}
+	if printErr := out.Flush(); printErr != nil && err == nil {
+		return fmt.Errorf("the transaction has taken effect, but %w", printErr)
+	}
+	return err
+}
+
+// renumber makes a message that starts with the position of an operation name its line in the file.
+func (t *transaction) renumber(message string) string {
+	var position int
+	if _, err := fmt.Sscanf(message, "line %d", &position); err != nil || position < 1 || position > len(t.lines) {
+		return message
+	}
+	return strings.Replace(message, fmt.Sprint(position), fmt.Sprint(t.lines[position-1]), 1)
+}

@@ -1,0 +1,40 @@
+package keys
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/httpapi/client"
+)
+
+// Count builds dht count.
+func Count(p *cli.Program) *cobra.Command {
+	var encoded cli.EncodedFlag
+	f := cli.NewFlagGroup("Flags")
+	prefixFlag := f.PrefixFlag(cli.PrefixOperandUsage)
+	encoded.AddTo(f, "PREFIX")
+	outFormat := f.OutputFlag()
+	return p.ClientCommand(&cobra.Command{
+		Use:   "count [PREFIX]",
+		Short: "Count the keys of the cluster, or those with a prefix",
+		Long: `Print how many keys start with PREFIX, or how many the cluster has. The nodes count their keys and send
+none. A key that is written or deleted meanwhile may or may not be counted.`,
+		Example: `dht count --prefix users/`,
+		Args:    prefixFlag.InsteadOf("PREFIX", cli.Operands(0, 1)),
+	}, cli.KeysScope, 0, func(ctx context.Context, c *client.Client, args []string) error {
+		prefix, err := prefixFlag.Decode(args, encoded)
+		if err != nil {
+			return err
+		}
+		keys, err := c.Count(ctx, prefix)
+		if err != nil {
+			return cli.WithPrefixHint(err, prefix, "count")
+		}
+		if keys == 0 {
+			p.HintGlob(prefix, "count")
+		}
+		return p.Print(*outFormat, map[string]int64{"count": keys}, "%d\n", keys)
+	}, f)
+}

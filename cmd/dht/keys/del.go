@@ -1,0 +1,169 @@
+package keys
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+)
+
+// del is a run of dht del.
+type del struct {
+	*cli.Program
+	flags     *keyFlags
+	strict    bool
+	prefix    *cli.PrefixFlag
+	recursive bool
+	all       bool
+	yes       bool
+
+	deleted int // keys so far
+}
+
+// Del builds dht del.
+func Del(p *cli.Program) *cobra.Command {
+	d := del{Program: p, flags: newKeyFlags(true)}
+	d.flags.BoolVar(&d.strict, "strict", false, "exit with status 3 if a key had no value")
+	d.prefix = d.flags.PrefixFlag("delete all keys that start with `PREFIX`")
+	d.flags.BoolVarP(&d.recursive, "recursive", "r", false, "take each KEY as a prefix")
+	d.flags.BoolVar(&d.all, "all", false, "delete all keys of the cluster")
+	d.flags.BoolVar(&d.yes, "yes", false, "with a prefix or --all: do not ask")
+	cmd := &cobra.Command{
+		Use:     "del KEY...",
+		Aliases: []string{"delete", "rm"},
+		Short:   "Delete keys, or all keys with a prefix",
+		Long: `Delete keys. A key without a value is not an error.
+
+With a prefix or --all, the command counts the keys and asks for confirmation. Without a terminal it needs --yes.`,
+		Example: `dht del users/7
+dht del --prefix users/`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if d.all {
+				return cli.Operands(0, 0)(cmd, args)
+			}
+			return d.prefix.InsteadOf("KEY", cli.Operands(1, -1))(cmd, args)
+		},
+	}
+	d.flags.addTo(cmd, p)
+	for _, many := range []string{"prefix", "recursive", "all"} {
+		for _, other := range []string{"if-absent", "if-present", "if-version", "retry", "idempotency-key"} {
+			cmd.MarkFlagsMutuallyExclusive(many, other)
+		}
+	}
+	cmd.MarkFlagsMutuallyExclusive("prefix", "all")
+	cmd.RunE = p.RunE(d.run)
+	return cmd
+}
+
+func (d *del) run(cmd *cobra.Command, args []string) error {
+	keys, err := d.flags.keys(d.prefix.OrOperands(args))
+	switch {
+	case err != nil:
+		return err
+	case d.all:
+		keys = []string{""}
+	case len(keys) > 1 && d.flags.ifVersion != 0:
+		return fmt.Errorf("%w: --if-version is for one key", cli.ErrUsage)
+	}
+	remove, byPrefix := d.deleteKey, d.recursive || d.all || d.prefix.IsSet()
+	if byPrefix {
+		remove = d.deletePrefix
+		if !cmd.Flags().Changed("timeout") {
+			d.flags.node.Timeout = 0 // there may be many keys
+		}
+	}
+	return d.Connect(cmd, &d.flags.node, cli.KeysScope, func(ctx context.Context, c *client.Client) (missing error) {
+		ctx = d.flags.retry.apply(ctx, c)
+		for _, key := range keys {
+			existed, err := remove(ctx, c, key)
+			if err != nil && len(keys) > 1 {
+				err = fmt.Errorf("stopped at %q: %w", cli.Truncate(key), err)
+			}
+			switch {
+			case err != nil && d.deleted > 0:
+				return fmt.Errorf("%s deleted, but then: %w", english.Count(d.deleted, "key was", "keys were"), err)
+			case err != nil:
+				return err
+			case existed:
+			case d.strict && byPrefix:
+				d.Warnf("no key starts with %q", cli.Truncate(key))
+				d.HintGlob(key, "del")
+				missing = cli.ExitStatus(cli.ExitNotFound)
+			case d.strict:
+				missing = reportMissing(d.Program, key, "del")
+			case byPrefix:
+				d.Noticef("nothing to delete: no key starts with %q", cli.Truncate(key))
+				d.HintGlob(key, "del")
+			default:
+				d.Noticef("nothing to delete: %q", cli.Truncate(key))
+				d.HintPrefix(key, "del")
+			}
+		}
+		return missing
+	})
+}
+
+func (d *del) deleteKey(ctx context.Context, c *client.Client, key string) (existed bool, err error) {
+	if existed, err = c.Delete(ctx, key, d.flags.condition()); existed {
+		d.deleted++
+	}
+	return existed, err
+}
+
+// deletePrefix deletes all keys with a prefix, after confirmation. It reports whether there were any.
+func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string) (existed bool, err error) {
+	count := d.NewKeyCounter()
+	defer count.Progress.Clear()
+	if !d.yes {
+		found, err := c.Count(ctx, prefix)
+		if err != nil || found == 0 {
+			return false, err
+		}
+		count.Total = int(found)
+		what := fmt.Sprintf("%s with the prefix %q", cli.FormatKeyCount(count.Total), cli.Truncate(prefix))
+		if prefix == "" {
+			what = "all " + cli.FormatKeyCount(count.Total) + " of the cluster"
+		}
+		if err := d.Confirm(fmt.Sprintf("Delete %s? Type yes to continue: ", what), "yes"); err != nil {
+			return false, err
+		}
+	}
+	var listErr error
+	deletes := func(yield func(record.Operation) bool) {
+		for r, err := range c.List(ctx, client.Listing{Prefix: prefix}) {
+			if listErr = err; err != nil || !yield(record.Operation{Op: "delete", Record: record.Record{Key: r.Key}}) {
+				return
+			}
+		}
+	}
+	for result, err := range c.Batch(ctx, deletes) {
+		if err != nil {
+			return true, fmt.Errorf("%w; run this again for the rest", err)
+		}
+		if count.Add(); result.Status == http.StatusOK {
+			d.deleted++
+		} else {
+			count.FailKey(&result)
+		}
+	}
+	switch count.Progress.Clear(); {
+	case count.Keys == 0:
+		return false, listErr
+	case count.Failed == 0 && listErr != nil:
+		return true, fmt.Errorf("%w; run this again for the rest", listErr)
+	case count.Failed > 0: // the error is only an exit status, which prints nothing
+		if listErr != nil {
+			d.Warnf("%s", cli.DescribeError(listErr, false))
+		}
+		d.Warnf("%s deleted, %d failed: run this again for the rest", cli.FormatKeyCount(d.deleted), count.Failed)
+	default:
+		d.Noticef("%s deleted", cli.FormatKeyCount(count.Keys))
+	}
+	return true, count.Err()
+}

@@ -1,0 +1,73 @@
+package keys
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"pipelinedht/cmd/dht/cli"
+)
+
+func TestDelRecursiveNeedsConfirmation(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	for _, key := range []string{"a/1", "a/2", "b"} {
+		n.Run(t, "v", "put", key).Expect(t, "put", cli.ExitOK, "")
+	}
+	if got := n.Run(t, "yes\n", "del", "-r", "a/"); got.Status != cli.ExitError || !strings.Contains(got.Stderr, "add --yes") {
+		t.Errorf("del -r without a terminal: got %+v", got)
+	}
+	if got := n.RunOnTerminal(t, "no\n", "del", "-r", "a/"); got.Status != cli.ExitError || !strings.Contains(got.Stdout, `Delete 2 keys with the prefix "a/"?`) {
+		t.Errorf("del -r, and no: got %+v", got)
+	}
+	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "a/1\na/2\nb\n")
+	if got := n.RunOnTerminal(t, "yes\n", "del", "-r", "a/"); got.Status != cli.ExitOK || !strings.Contains(got.Stderr, "2 keys deleted") {
+		t.Errorf("del -r, and yes: got %+v", got)
+	}
+	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "b\n")
+	n.Run(t, "", "del", "-r", "a/", "--strict", "--yes").Expect(t, "del -r of nothing", cli.ExitNotFound, "")
+	n.Run(t, "", "del", "--all", "--yes").Expect(t, "del --all", cli.ExitOK, "")
+	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "")
+}
+
+func TestDelNamesWhatItDeletedBeforeAnError(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	n.Run(t, "", "put", "a", "v").Expect(t, "put", cli.ExitOK, "")
+	got := n.Run(t, "", "del", "a", "b", "--if-present")
+	if got.Status != cli.ExitConditionFailed || !strings.Contains(got.Stderr, `1 key was deleted, but then: stopped at "b"`) {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestDelPrefixReportsPartialOutcome(t *testing.T) {
+	for _, c := range []struct {
+		name, results string
+		listingBreaks bool
+		status        int
+		says          string
+	}{
+		{"an unknown outcome", `{"status":200}` + "\n" + `{"status":504}`, false, cli.ExitUnknownOutcome, "1 key deleted, 1 failed"},
+		{"a refusal", `{"status":200}` + "\n" + `{"status":503}`, false, cli.ExitError, "1 key deleted, 1 failed"},
+		{"a listing that breaks off", `{"status":200}` + "\n" + `{"status":200}`, true, cli.ExitError, "2 keys were deleted, but then: no page"},
+		{"both", `{"status":200}` + "\n" + `{"status":504}`, true, cli.ExitUnknownOutcome, "no page"},
+	} {
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.Method == http.MethodPost:
+				fmt.Fprintln(w, c.results)
+			case r.URL.Query().Has("after"):
+				http.Error(w, "no page", http.StatusInternalServerError)
+			default:
+				if c.listingBreaks {
+					w.Header().Set("Link", `</db?after=a2>; rel="next"`)
+				}
+				fmt.Fprintln(w, `{"key":"a1"}`+"\n"+`{"key":"a2"}`)
+			}
+		}))
+		defer node.Close()
+		if got := dht.Run(t, "", nil, "del", "-r", "a", "--yes", "--addr", node.URL); got.Status != c.status || !strings.Contains(got.Stderr, c.says) {
+			t.Errorf("%s: got %+v, want status %d and %q", c.name, got, c.status, c.says)
+		}
+	}
+}

@@ -1,0 +1,91 @@
+package keys
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/httpapi/client"
+)
+
+// keyFlags are the flags of the commands that get, put or delete keys.
+type keyFlags struct {
+	cli.FlagGroup
+	node    cli.Remote
+	encoded cli.EncodedFlag
+	retry   retryFlags
+	// Conditions of a conditional write.
+	ifAbsent, ifPresent bool
+	ifVersion           uint64
+}
+
+func newKeyFlags(writes bool) *keyFlags {
+	f := &keyFlags{FlagGroup: cli.NewFlagGroup("Flags")}
+	f.encoded.AddTo(f.FlagGroup, "KEY")
+	if writes {
+		f.BoolVar(&f.ifAbsent, "if-absent", false, "only if the key has no value")
+		f.BoolVar(&f.ifPresent, "if-present", false, "only if the key has a value")
+		f.Uint64Var(&f.ifVersion, "if-version", 0,
+			"`VERSION` compare-and-swap: only if the value has this version; see --print-version")
+		f.retry.addTo(f.FlagGroup)
+	}
+	return f
+}
+
+// AddTo adds the flags to cmd. Call it after defining the command's own.
+func (f *keyFlags) addTo(cmd *cobra.Command, p *cli.Program) {
+	cli.AddFlagGroups(cmd, f.FlagGroup, f.node.Flags(cli.DefaultTimeout))
+	p.RegisterCompletion(cmd, &f.node)
+	if f.Lookup("if-absent") != nil {
+		cmd.MarkFlagsMutuallyExclusive("if-absent", "if-present", "if-version")
+	}
+}
+
+// keyCommand is ClientCommand for a command whose first operand is a key. body gets the decoded key and the
+// remaining operands.
+func (f *keyFlags) keyCommand(
+	p *cli.Program, cmd *cobra.Command, body func(ctx context.Context, c *client.Client, key string, rest []string) error,
+) *cobra.Command {
+	return p.ClientCommand(cmd, cli.KeysScope, cli.DefaultTimeout, func(ctx context.Context, c *client.Client, args []string) error {
+		key, err := f.key(args[0])
+		if err != nil {
+			return err
+		}
+		return body(ctx, c, key, args[1:])
+	}, f.FlagGroup)
+}
+
+// key decodes and validates a key operand. It also validates --if-version.
+func (f *keyFlags) key(arg string) (string, error) {
+	if version := f.Lookup("if-version"); version != nil && version.Changed && f.ifVersion == 0 {
+		return "", fmt.Errorf("%w: --if-version 0: no value has this version; for a key without a value, use --if-absent", cli.ErrUsage)
+	}
+	return f.encoded.DecodeKey(arg)
+}
+
+// keys calls key for each operand.
+func (f *keyFlags) keys(args []string) ([]string, error) {
+	var keys []string
+	for _, arg := range args {
+		key, err := f.key(arg)
+		if err != nil {
+			return nil, err
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
+}
+
+func (f *keyFlags) condition() client.Condition {
+	return client.Condition{IfAbsent: f.ifAbsent, IfPresent: f.ifPresent, IfVersion: client.Version(f.ifVersion)}
+}
+
+// reportMissing reports that key has no value, with the exit status for it. command is the one to suggest if key
+// looks like a prefix.
+func reportMissing(p *cli.Program, key, command string) error {
+	fmt.Fprintf(p.Stderr, "dht: the key %q has no value\n", cli.Truncate(key))
+	p.HintPrefix(key, command)
+	return cli.ExitStatus(cli.ExitNotFound)
+}

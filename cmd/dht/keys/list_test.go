@@ -1,0 +1,35 @@
+package keys
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/clitest"
+)
+
+func TestListAndCountByPrefixAsTextAndJSON(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	for key, value := range map[string]string{"a/1": "one\n", "a/2": "", "b": "%"} {
+		n.Run(t, value, "put", key).Expect(t, "put", cli.ExitOK, "")
+	}
+	n.Run(t, "", "get", "-r", "a/").Expect(t, "get -r", cli.ExitOK, "a/1\tone%0A\na/2\t\n")
+	n.Run(t, "", "get", "-r", "", "--encoded").Expect(t, "get -r of all", cli.ExitOK, "a/1\tone%0A\na/2\t\nb\t%25\n")
+	n.Run(t, "", "get", "-r", "nobody").Expect(t, "get -r of nothing", cli.ExitOK, "")
+	n.Run(t, "", "count").Expect(t, "count", cli.ExitOK, "3\n")
+	n.Run(t, "", "count", "%61/", "--encoded").Expect(t, "count of a prefix", cli.ExitOK, "2\n")
+	n.Run(t, "", "count", "nobody").Expect(t, "count of nothing", cli.ExitOK, "0\n")
+	n.Run(t, "", "keys", "%62", "--encoded").Expect(t, "keys", cli.ExitOK, "b\n")
+	n.Run(t, "", "keys", "--local", "-o", "json", "--timeout", "9s").Expect(t, "keys --local", cli.ExitOK, n.Run(t, "", "keys", "--local", "-o", "json").Stdout)
+	for line, want := range map[string]string{
+		"get a/1 -o json":    `{"key":"a/1","value":"one\n","etag":"`,
+		"get -r a/1 -o json": `{"key":"a/1","value":"one\n","etag":"`,
+		"keys b -o json":     `{"key":"b","etag":"`,
+	} {
+		got := n.Run(t, "", clitest.SplitArgs(line)...)
+		if got.Status != cli.ExitOK || !strings.HasPrefix(got.Stdout, want) || !json.Valid([]byte(got.Stdout)) {
+			t.Errorf("dht %s: got %+v, want %s...", line, got, want)
+		}
+	}
+}

@@ -1,0 +1,129 @@
+package keys
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"mime"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/httpapi/client"
+)
+
+// Put builds dht put.
+func Put(p *cli.Program) *cobra.Command {
+	f := newKeyFlags(true)
+	var file, mediaType string
+	var ttl ttlFlag
+	var version bool
+	f.StringVarP(&file, "file", "f", "", "`FILE` read the value from this file; -: standard input")
+	f.Var(&ttl, "ttl", "`TIME` time to live, such as 30s, 24h or 7d; without it, the value does not expire")
+	f.StringVar(&mediaType, "type", "", "`TYPE` media type of the value, such as text/plain; readers get it as Content-Type")
+	f.BoolVar(&version, "print-version", false, "print the value's new version on standard error, for --if-version")
+	cmd := &cobra.Command{
+		Use:     "put KEY [VALUE]",
+		Aliases: []string{"set"},
+		Short:   "Set the value of a key",
+		Long: `Set the value of a key to VALUE, or to the content of --file. With neither, the value is standard input, byte for
+byte.
+
+With --file, KEY defaults to the file's name, and the file's extension sets the media type. For compare-and-swap, use
+--if-version.`,
+		Example: `dht put users/7 Ada
+dht put photos/7 -f ada.png
+dht put session/7 anna --ttl 30m`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 && file != "" && file != "-" {
+				args = []string{filepath.Base(file)}
+			}
+			return cli.Operands(1, 2)(cmd, args)
+		},
+	}
+	f.addTo(cmd, p)
+	p.SetArgFilter(cmd, rejectFlagAsValue)
+	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			args, f.encoded = []string{filepath.Base(file)}, false
+			p.Noticef("the key is %q", args[0])
+		}
+		key, err := f.key(args[0])
+		if err != nil {
+			return err
+		}
+		mediaType = cmp.Or(mediaType, mime.TypeByExtension(filepath.Ext(file)))
+		value, err := readValue(p, args[1:], file)
+		if err != nil {
+			return err
+		}
+		return p.Connect(cmd, &f.node, cli.KeysScope, func(ctx context.Context, c *client.Client) error {
+			ctx = f.retry.apply(ctx, c)
+			v, err := c.Put(ctx, key, value, client.PutOptions{Condition: f.condition(), MediaType: mediaType, TTL: time.Duration(ttl)})
+			if err == nil && version {
+				fmt.Fprintln(p.Stderr, v)
+			}
+			return err
+		})
+	})
+	return cmd
+}
+
+// rejectFlagAsValue rejects a put with a flag in the place of VALUE. In
+// "dht put k $V", a V of -f/etc/hostname would store that file, and -h would store nothing. A flag that takes the
+// next argument is allowed there, as in "dht put k --file f", because a value is never two arguments.
+func rejectFlagAsValue(cmd *cobra.Command, args []string) ([]string, error) {
+	_, ownArgs, _ := cmd.Root().Find(args) // without the command's name
+	flags := cmd.Flags()
+	flags.SetInterspersed(false) // stop parsing at KEY
+	defer flags.SetInterspersed(true)
+	value := ""
+	if err := flags.Parse(ownArgs); err == nil && flags.ArgsLenAtDash() < 0 {
+		value = flags.Arg(1)
+	}
+	escaped := value == "--" && flags.NArg() > 2 // the value follows "--"
+	if len(value) < 2 || value[0] != '-' || escaped || cli.TakesValue(flags, value) {
+		return args, nil
+	}
+	if name, _, hasValue := strings.Cut(value, "="); hasValue {
+		value = name + "=..." // it may be a token
+	}
+	return nil, fmt.Errorf("VALUE %q looks like a flag: put flags before KEY", cli.Truncate(value))
+}
+
+// readValue returns the value to put: the operand if there is one, else the content of file or standard input.
+func readValue(p *cli.Program, arg []string, file string) ([]byte, error) {
+	switch {
+	case len(arg) > 0 && file != "":
+		return nil, fmt.Errorf("%w: give the value as an argument or with --file, not both", cli.ErrUsage)
+	case len(arg) > 0:
+		if arg[0] == "-" && isPipe(p.Stdin) {
+			fmt.Fprintln(p.Stderr, "dht: the value is '-', and the pipe is not read: to store standard input, leave VALUE out")
+		}
+		return []byte(arg[0]), nil
+	}
+	in, err := p.OpenInput(cmp.Or(file, "-"), "the value")
+	if err != nil {
+		return nil, err
+	}
+	defer in.Close()
+	value, err := io.ReadAll(io.LimitReader(in, cli.MaxValueBytes+1)) // the input may be endless, or larger than memory
+	if err == nil && len(value) > cli.MaxValueBytes {
+		err = fmt.Errorf("the value is larger than %d MiB, which no node accepts", cli.MaxValueBytes>>20)
+	}
+	return value, err
+}
+
+func isPipe(stream any) bool {
+	file, isFile := stream.(*os.File)
+	if !isFile {
+		return false
+	}
+	info, err := file.Stat()
+	return err == nil && info.Mode()&os.ModeNamedPipe != 0
+}

@@ -1,0 +1,89 @@
+package keys
+
+import (
+	"context"
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/term"
+	"pipelinedht/httpapi"
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+)
+
+// Watch builds dht watch.
+func Watch(p *cli.Program) *cobra.Command {
+	var watch client.Watching
+	var encoded cli.EncodedFlag
+	f := cli.NewFlagGroup("Flags")
+	prefix := f.PrefixFlag("watch all keys that start with `PREFIX`")
+	f.StringVar(&watch.Since, "since", "", "`ID` resume after this synced event; now: print only new changes")
+	encoded.AddTo(f, "KEY or PREFIX")
+	outFormat := f.OutputFlag()
+	return p.ClientCommand(&cobra.Command{
+		Use:   "watch [KEY]",
+		Short: "Watch a key or a prefix, and print each change",
+		Long: `Print the value of KEY, and print it again after each change, until Ctrl-C. Without KEY and --prefix, watch all
+keys. If the node stops, the watch resumes on another node.
+
+Each line has the word put, the key and its value, or the word delete and the key, with tabs between them. With
+-o json, each line is an event as the node sends it. Then there are also synced and reset events.`,
+		Example: `dht watch flags/beta
+dht watch --prefix users/ --since now`,
+		Args: prefix.InsteadOf("KEY", func(cmd *cobra.Command, args []string) error {
+			if len(args) == 1 && args[0] == "" {
+				return errors.New("the key is empty. To watch all keys, leave KEY out")
+			}
+			return cli.Operands(0, 1)(cmd, args)
+		}),
+	}, cli.KeysScope, 0, func(ctx context.Context, c *client.Client, args []string) (err error) {
+		if watch.Prefix, err = prefix.Decode(args, encoded); err != nil {
+			return err
+		}
+		isOneKey := len(args) == 1
+		c.Waits = p.RetryReporter(term.NewProgress(p.Stderr))
+		printed, sawLongerKeys := false, false
+		for e, err := range c.Watch(ctx, watch) {
+			switch {
+			case ctx.Err() != nil:
+				return nil // Ctrl-C is the normal way to stop
+			case err != nil:
+				return err
+			}
+			if isAboutKey := e.Kind == record.EventPut || e.Kind == record.EventDelete; isAboutKey && isOneKey && e.Key != watch.Prefix {
+				sawLongerKeys = true
+				continue
+			}
+			if e.Kind == record.EventSynced && !printed {
+				if isOneKey && (sawLongerKeys || cli.LooksLikeFolder(watch.Prefix)) {
+					p.HintOneKey(watch.Prefix, "watch")
+				} else {
+					p.HintGlob(watch.Prefix, "watch")
+				}
+				p.Noticef("waiting for changes, until Ctrl-C")
+			}
+			printed = true
+			if _, err := p.Stdout.Write(eventLine(&e, *outFormat)); err != nil {
+				return err
+			}
+		}
+		return nil
+	}, f)
+}
+
+// eventLine formats an event. As text, only puts and deletes have a line.
+func eventLine(e *record.Event, outFormat cli.OutputFormat) []byte {
+	if outFormat == cli.OutputJSON {
+		return cli.JSONLine(e)
+	}
+	switch e.Kind {
+	case record.EventPut:
+		line := httpapi.AppendLine([]byte("put\t"), []byte(e.Key))
+		return append(httpapi.AppendLine(append(line, '\t'), e.Value), '\n')
+	case record.EventDelete:
+		return append(httpapi.AppendLine([]byte("delete\t"), []byte(e.Key)), '\n')
+	}
+	return nil
+}

@@ -1,0 +1,119 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/term"
+	"pipelinedht/httpapi/client"
+)
+
+const (
+	exitUnavailable = 125 // no node responded; timeout(1) and env(1) also use 125 for their own failures
+	exitNotStarted  = 127 // COMMAND cannot be started, as in a shell
+	exitSignalled   = 128 // plus the number of the signal that ended COMMAND
+
+	// killDelay is the time between SIGTERM and SIGKILL for COMMAND and its children.
+	killDelay = 5 * time.Second
+	// unlockTimeout bounds the release of the lock. If that fails, the lock expires.
+	unlockTimeout = 5 * time.Second
+)
+
+// Command builds dht lock.
+func Command(p *cli.Program) *cobra.Command {
+	var node cli.Remote
+	var encoded cli.EncodedFlag
+	var ttl time.Duration
+	f := cli.NewFlagGroup("Flags")
+	encoded.AddTo(f, "KEY")
+	f.TimeVar(&ttl, "ttl", "", 30*time.Second, "`TIME` lease: the lock expires this long after this machine fails")
+	cmd := &cobra.Command{
+		Use:   "lock KEY -- COMMAND [ARG...]",
+		Short: "Run a command under a distributed lock",
+		Long: `Acquire the lock KEY, waiting if it is held, and run COMMAND. The lock is renewed until COMMAND ends. ` + lockStopHelp + `
+
+A paused holder can lose the lock without noticing. So DHT_LOCK_TOKEN has a fencing token, which increases with each
+holder. Pass it to the protected resource, which must reject tokens lower than the highest it has seen.
+
+The exit status is that of COMMAND, or
+  1    the lock was lost
+  4    others held the lock for the whole --timeout
+  125  no node responded within --timeout`,
+		Example: `dht lock nightly -- ./report.sh
+dht lock nightly --timeout 1s -- ./report.sh   # on several machines: one runs it`,
+		Args:                  cli.Operands(2, -1),
+		DisableFlagsInUseLine: true, // flags must not follow COMMAND
+	}
+	cli.AddFlagGroups(cmd, f, node.Flags(0))
+	p.RegisterCompletion(cmd, &node)
+	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
+		key, err := encoded.DecodeKey(args[0])
+		switch {
+		case err != nil:
+			return err
+		case cmd.ArgsLenAtDash() != 1:
+			return fmt.Errorf("%w: put -- between KEY and COMMAND", cli.ErrUsage)
+		case ttl < time.Second:
+			return fmt.Errorf("%w: --ttl %v: the minimum is 1s", cli.ErrUsage, ttl)
+		}
+		timeout := node.Timeout
+		if timeout > 0 {
+			node.Timeout = 0 // --timeout limits the wait for the lock, not COMMAND
+		}
+		return p.Connect(cmd, &node, cli.KeysScope, func(ctx context.Context, c *client.Client) error {
+			waiter := lockWaiter{Program: p, client: c, key: key}
+			lock, err := waiter.acquire(ctx, ttl, timeout)
+			if err != nil {
+				return err
+			}
+			return runLocked(p, lock, args[1:])
+		})
+	})
+	return cmd
+}
+
+// runLocked runs a command until it exits or the lock is lost, and releases the lock.
+func runLocked(p *cli.Program, lock *client.Lock, argv []string) error {
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = p.Stdin, term.Unfiltered(p.Stdout), term.Unfiltered(p.Stderr)
+	if terminal, ok := p.Stdin.(*term.Reader); ok {
+		cmd.Stdin = terminal.Reader
+	}
+	cmd.Env = append(os.Environ(), fmt.Sprintf("DHT_LOCK_TOKEN=%d", lock.Token()))
+	cmd.WaitDelay = killDelay
+
+	err := supervise(lock.Context(), cmd)
+	lost := errors.Is(context.Cause(lock.Context()), client.ErrLockLost)
+	unlockErr := unlock(lock)
+	switch {
+	case lost || errors.Is(unlockErr, client.ErrCondition):
+		return fmt.Errorf("%w: others may have held it before %s ended", client.ErrLockLost, argv[0])
+	case cmd.ProcessState == nil:
+		fmt.Fprintln(p.Stderr, "dht:", err)
+		return cli.ExitStatus(exitNotStarted)
+	case unlockErr != nil:
+		p.Warnf("cannot release the lock, so it is held until it expires: %s", cli.DescribeError(unlockErr, false))
+	}
+	status := cmd.ProcessState.ExitCode()
+	if waitStatus, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && waitStatus.Signaled() {
+		status = exitSignalled + int(waitStatus.Signal())
+	}
+	if status == cli.ExitOK {
+		return nil
+	}
+	return cli.ExitStatus(status)
+}
+
+func unlock(lock *client.Lock) error {
+	ctx, cancel := context.WithTimeout(context.Background(), unlockTimeout)
+	defer cancel()
+	return lock.Unlock(ctx)
+}

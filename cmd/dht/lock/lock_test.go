@@ -1,0 +1,134 @@
+//go:build unix
+
+package lock
+
+import (
+	"context"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/cmd/dht/term"
+)
+
+func TestLockRunsCommandAndReturnsItsStatus(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	got := n.Run(t, "input", "lock", "k", "--", "sh", "-c", `cat; test "$DHT_LOCK_TOKEN" -gt 1000 && exit 7`)
+	got.Expect(t, "a command with a status of its own", 7, "input")
+	n.Run(t, "", "get", "k").Expect(t, "the lock afterwards", cli.ExitNotFound, "")
+	n.Run(t, "", "lock", "k", "--", "sh", "-c", "kill -9 $$").Expect(t, "a command that is killed", exitSignalled+9, "")
+	n.Run(t, "", "lock", "k", "--", "/no/such/command").Expect(t, "a command that is not there", exitNotStarted, "")
+	n.Run(t, "", "lock", "k", "true").Expect(t, "a command without --", cli.ExitUsage, "")
+
+	n.Run(t, "", "put", "k", "somebody else's").Expect(t, "put", cli.ExitOK, "")
+	n.Run(t, "", "lock", "--timeout", "100ms", "k", "--", "true").Expect(t, "a lock that others hold", cli.ExitConditionFailed, "")
+	n.Run(t, "", "get", "k").Expect(t, "the others' lock", cli.ExitOK, "somebody else's")
+}
+
+// In a crontab, status 4 means that another machine does the work. If no node responds, none does.
+func TestLockDistinguishesUnreachableFromHeld(t *testing.T) {
+	hung, err := net.Listen("tcp", "localhost:0") // accepts connections and never responds
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer hung.Close()
+	for what, address := range map[string]string{"no node runs": clitest.DeadAddress(t), "the node hangs": hung.Addr().String()} {
+		n := dht.At(address)
+		got := n.Run(t, "", "lock", "--timeout", "100ms", "k", "--", "true")
+		got.Expect(t, what, exitUnavailable, "")
+		if !strings.Contains(got.Stderr, `cannot read the lock "k"`) {
+			t.Errorf("%s: it printed %q", what, got.Stderr)
+		}
+	}
+}
+
+func TestLockReportsWhyItWaits(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	n.Run(t, "", "put", "k", "somebody else's").Expect(t, "put", cli.ExitOK, "")
+	for address, want := range map[string]string{n.Address: "it is held\n", clitest.DeadAddress(t): "cannot request the lock"} {
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		var shown clitest.Buffer
+		p := &cli.Program{Commands: dht, Stdout: &shown, Stderr: &term.Writer{To: &shown}, LookupEnv: clitest.FakeEnv([]string{"DHT_ADDR=" + address})}
+		ended := make(chan int)
+		go func() { ended <- p.Run(ctx, []string{"lock", "k", "--", "true"}) }()
+		for !strings.Contains(shown.String(), want) && ctx.Err() == nil {
+			time.Sleep(5 * time.Millisecond)
+		}
+		cancel()
+		if status := <-ended; status == cli.ExitOK || strings.Count(shown.String(), want) != 1 {
+			t.Errorf("at %s: got exit status %d and %q, want an error and %q once", address, status, shown.String(), want)
+		}
+	}
+}
+
+// startLocked runs script under dht lock, and waits until it has created the file "$1". The channel gets the result.
+func startLocked(t *testing.T, n *clitest.Node, script string) <-chan clitest.Result {
+	t.Helper()
+	file, result := filepath.Join(t.TempDir(), "runs"), make(chan clitest.Result, 1)
+	go func() {
+		result <- n.Run(t, "", "lock", "--ttl", "1s", "k", "--", "sh", "-c", script, "sh", file)
+	}()
+	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+		if _, err := os.Stat(file); err == nil {
+			return result
+		}
+		if time.Now().After(deadline) {
+			t.Fatal("the command did not start")
+		}
+	}
+}
+
+func TestLockLossTerminatesCommand(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	result := startLocked(t, n, `trap 'echo signalled; exit 0' TERM; touch "$1"; while :; do sleep 0.01; done`)
+	n.Run(t, "", "del", "k").Expect(t, "del", cli.ExitOK, "")
+	got := <-result
+	got.Expect(t, "the command whose lock was lost", cli.ExitError, "signalled\n")
+	if !strings.Contains(got.Stderr, "the lock is lost") {
+		t.Errorf("it printed %q", got.Stderr)
+	}
+}
+
+func TestLockForwardsSignals(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	result := startLocked(t, n, `trap 'echo signalled; exit 3' USR1; touch "$1"; while :; do sleep 0.01; done`)
+	if err := syscall.Kill(os.Getpid(), syscall.SIGUSR1); err != nil {
+		t.Fatal(err)
+	}
+	(<-result).Expect(t, "a command that got SIGUSR1", 3, "signalled\n")
+}
+
+// childScript runs a child as scripts do, without exec. The child writes "$1" when it starts, and says when it ends.
+const childScript = `sh -c 'trap "echo child stopped; exit" TERM; touch "$1"; for i in $(seq 600); do sleep 0.1; done' sh "$1" 2>/dev/null; true`
+
+func TestLockStopsChildrenOfCommand(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	result := startLocked(t, n, childScript)
+	n.Run(t, "", "del", "k").Expect(t, "del", cli.ExitOK, "")
+	(<-result).Expect(t, "the lock is lost", cli.ExitError, "child stopped\n")
+}
+
+func TestLockWithOnlyWritePermissionSeesThatItIsHeld(t *testing.T) {
+	token := dht.Run(t, "", nil, "token", "job", "write:")
+	tokens := filepath.Join(t.TempDir(), "tokens")
+	if err := os.WriteFile(tokens, []byte(token.Stdout), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("DHT_TOKEN", token.Stderr)
+	n := dht.StartNode(t, nil, "--name", "peer1", "--tokens", tokens)
+	n.Run(t, "", "put", "k", "somebody else's", "--ttl", "1h").Expect(t, "put", cli.ExitOK, "")
+	n.Run(t, "", "lock", "--timeout", "100ms", "k", "--", "true").Expect(t, "a lock that others hold", cli.ExitConditionFailed, "")
+}
+
+func TestLockSaysWhenItCanNeverCome(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	n.Run(t, "", "put", "k", "a value").Expect(t, "put", cli.ExitOK, "")
+	n.RunUntil(t, `the key "k" has no TTL, so it never expires`, "lock", "k", "--", "true")
+}

@@ -1,0 +1,64 @@
+//go:build unix
+
+package lock
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"os/signal"
+	"runtime"
+	"slices"
+	"syscall"
+)
+
+// lockStopHelp is the part of dht lock's help that describes supervise.
+const lockStopHelp = `If it is
+lost, COMMAND and its child processes get SIGTERM, and are killed 5 seconds later. Signals are passed on to COMMAND.
+If SIGTERM ends it, the children that it leaves are stopped in the same way, before the lock is released.`
+
+// supervise runs a command, and stops it when ctx is done. It also stops the command's descendants: a shell script
+// that is terminated leaves its current program running, which would go on without the lock.
+//
+// Signals are forwarded to the command. With a terminal, Ctrl-C and Ctrl-\ are not: the command gets them directly,
+// and many commands take a second one as a demand to quit at once.
+func supervise(ctx context.Context, cmd *exec.Cmd) error {
+	fromTerminal := []os.Signal{syscall.SIGINT, syscall.SIGQUIT}
+	signals := make(chan os.Signal, 8)
+	signal.Notify(signals, append(fromTerminal, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2)...)
+	defer signal.Stop(signals)
+	tty, err := os.Open("/dev/tty")
+	hasTerminal := err == nil
+	if hasTerminal {
+		tty.Close()
+	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	runtime.LockOSThread() // the command's life is tied to the thread that starts it
+	defer runtime.UnlockOSThread()
+	cmd.SysProcAttr = terminateWithParent()
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	tree := processTree{cmd.Process.Pid: cmd.Process}
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+	for {
+		select {
+		case s := <-signals:
+			if s == syscall.SIGTERM {
+				tree.scan() // once the command has exited, nothing links its children to it
+			}
+			if !hasTerminal || !slices.Contains(fromTerminal, s) {
+				_ = cmd.Process.Signal(s) // it may have exited
+			}
+		case <-ctx.Done():
+			tree.stop()
+			return <-exited
+		case err := <-exited:
+			tree.stop()
+			return err
+		}
+	}
+}

@@ -1,0 +1,135 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"sync"
+	"time"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/term"
+	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/httpapi/client"
+)
+
+// lockWaiter waits for a lock, and finds out why it is not granted: others hold it, or no node responds.
+//
+// Client.Lock cannot distinguish the two, because it long-polls until the lock is free. So the waiter also polls
+// the key, which has a value while the lock is held.
+type lockWaiter struct {
+	*cli.Program
+	client *client.Client
+	key    string
+	held   bool // a poll has seen the lock held
+	stuck  bool // the last poll found a value without a TTL, which never expires
+	warned bool // of that
+}
+
+const (
+	lockPollInterval = 5 * time.Second
+	lockPollTimeout  = 3 * time.Second
+)
+
+// acquire waits for the lock until waitCtx is done or timeout has passed (0: no limit). The lock outlives waitCtx,
+// which the first signal cancels: once the lock is held, signals are for COMMAND.
+func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration) (*client.Lock, error) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(waitCtx))
+	limitCtx := waitCtx
+	if timeout > 0 {
+		var release context.CancelFunc
+		limitCtx, release = context.WithTimeout(waitCtx, timeout)
+		defer release()
+	}
+	stop := context.AfterFunc(limitCtx, cancel)
+	pollCtx, stopPolling := context.WithCancel(ctx)
+	var polling sync.WaitGroup
+	polling.Go(func() { w.reportWait(pollCtx) })
+	lock, err := w.client.Lock(ctx, w.key, ttl)
+	stopPolling()
+	polling.Wait()
+	switch inTime := stop(); {
+	case inTime && err == nil:
+		return lock, nil
+	case inTime && cli.IsBadTLS(err): // no node has responded, nor will one
+		w.Warnf("cannot request the lock %q: %s", w.key, cli.DescribeError(err, false))
+		return nil, cli.ExitStatus(exitUnavailable)
+	case inTime:
+		return nil, err
+	case err == nil: // granted, but its context is cancelled, so it is not renewed
+		_ = unlock(lock) // otherwise it expires
+		err = context.Canceled
+	}
+	if waitCtx.Err() != nil {
+		fmt.Fprintf(w.Stderr, "dht: interrupted. If this process acquired the lock %q just then, it expires after %v\n", w.key, ttl)
+		return nil, cli.ExitStatus(w.ExitCode(err))
+	}
+	if err := w.poll(waitCtx); err != nil {
+		fmt.Fprintf(&term.Writer{To: w.Stderr}, "dht: cannot read the lock %q: %s\n", w.key, cli.DescribeError(err, false))
+		return nil, cli.ExitStatus(exitUnavailable)
+	}
+	if !w.held {
+		fmt.Fprintf(w.Stderr, "dht: no node granted the lock %q within %v, though it is free: try again\n", w.key, timeout)
+		return nil, cli.ExitStatus(exitUnavailable)
+	}
+	fmt.Fprintf(w.Stderr, "dht: others held the lock %q for %v\n", w.key, timeout)
+	w.warnIfStuck()
+	return nil, cli.ExitStatus(cli.ExitConditionFailed)
+}
+
+// reportWait prints why the lock is not granted, each time the reason changes. It prints nothing during the first
+// second.
+func (w *lockWaiter) reportWait(ctx context.Context) {
+	wasHeld, wasFailing := false, false
+	for wait := time.Second; ; wait = lockPollInterval {
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return
+		}
+		err := w.poll(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		isHeld, isFailing := err == nil && w.held, err != nil
+		if isFailing && !wasFailing {
+			fmt.Fprintf(&term.Writer{To: w.Stderr}, "dht: cannot request the lock %q, retrying: %s\n", w.key, cli.DescribeError(err, false))
+		}
+		if isHeld && !wasHeld {
+			w.Noticef("waiting for the lock %q: it is held", w.key)
+			w.warnIfStuck()
+		}
+		wasHeld, wasFailing = isHeld, isFailing
+	}
+}
+
+// warnIfStuck says, once, that the wait may never end.
+func (w *lockWaiter) warnIfStuck() {
+	if w.stuck && !w.warned {
+		w.warned = true
+		w.Warnf("the key %q has no TTL, so it never expires. If nobody uses it: dht del %s", cli.Truncate(w.key), shell.Operand(w.key))
+	}
+}
+
+// poll records whether the lock is held.
+func (w *lockWaiter) poll(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, lockPollTimeout)
+	defer cancel()
+	value, err := w.client.Get(ctx, w.key)
+	w.stuck = value.Found && value.TTL == 0
+	if cli.HTTPStatus(err) == http.StatusForbidden {
+		// A lock needs only the permission to write. A renewal of a version that no value has changes nothing, and
+		// its error names the current one.
+		const impossible = math.MaxUint64
+		renewErr, ok := errors.AsType[*client.Error](w.client.Renew(ctx, w.key, time.Second, client.Condition{IfVersion: impossible}))
+		if ok && renewErr.Is(client.ErrCondition) {
+			value.Found, err = renewErr.Version != 0, nil
+		}
+	}
+	if err == nil {
+		w.held = w.held || value.Found
+	}
+	return err
+}

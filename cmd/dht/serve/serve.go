@@ -1,0 +1,104 @@
+//go:build unix
+
+package serve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"runtime"
+	"runtime/debug"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/internal/node"
+)
+
+// Command builds dht serve.
+func Command(p *cli.Program) *cobra.Command {
+	f := new(serveFlags)
+	cmd := &cobra.Command{
+		Use:   "serve",
+		Short: "Run a node",
+		Long:  `Run a node until SIGTERM or Ctrl-C. Each flag can also be set in the environment: --data-dir as DHT_DATA_DIR.`,
+		Example: `dht serve --data-dir data
+dht serve --name peer2 --port 9877 --data-dir data2 --join localhost:9876`,
+		Args:        cli.Operands(0, 0),
+		Annotations: map[string]string{cli.OwnsEnvironment: ""},
+	}
+	cli.AddFlagGroups(cmd, f.groups()...)
+	addDeprecatedFlags(cmd.Flags())
+	runWithLog(p, cmd, func(log io.Writer) error {
+		warnDeprecatedFlags(p, cmd.Flags())
+		cfg, err := f.config(log)
+		if err != nil {
+			return err
+		}
+		warnEmptyAuthVariables(p, cfg)
+		warnUTF16Secret(cfg)
+		if cfg.CacheSize > 0 && cfg.DataDir == "" {
+			cfg.Logger.Warn("--cache-size has no effect without --data-dir: a node in memory has no block cache")
+			cfg.CacheSize = 0
+		}
+		return serve(shutdownContext(cmd.Context()), p, cfg, f.shutdownTimeout)
+	})
+	return cmd
+}
+
+// GC tuning. Go's default, GOGC=100, lets the heap double between collections. A node's heap is mostly long-lived
+// caches and indexes that are cheap to scan, so a lower gcPercent saves much memory for little CPU.
+//
+// A node with little data would then collect constantly, so a ballast inflates the heap. It is never touched, and
+// so takes no physical memory.
+const (
+	gcPercent    = 40
+	ballastBytes = 32 << 20
+)
+
+// serve runs a node until ctx is done or the node fails.
+func serve(ctx context.Context, p *cli.Program, cfg node.Config, shutdownTimeout time.Duration) error {
+	disableCoreDumps(p)
+	defer runtime.KeepAlive(make([]byte, ballastBytes))
+	if _, isSet := p.LookupEnv("GOGC"); !isSet {
+		debug.SetGCPercent(gcPercent)
+	}
+	cfg.OwnsProcess = true
+	n, err := node.Open(ctx, cfg)
+	if err != nil {
+		return markUsageError(err)
+	}
+	where := "in memory: all data is lost when it stops (--data-dir keeps it)"
+	if cfg.DataDir != "" {
+		where = "data in " + cfg.DataDir
+	}
+	scheme := "http"
+	if cfg.TLSCert != "" {
+		scheme = "https"
+	}
+	fmt.Fprintf(p.Stdout, "dht: %s serves %s://%s, %s\n", n.Name(), scheme, n.Address(), where)
+	service := newSystemdService(p)
+	go service.notifyReady(ctx, n.Ready)
+	return node.WaitAndClose(ctx, n, shutdownTimeout, func() {
+		fmt.Fprintf(p.Stdout, "dht: %s stops\n", n.Name())
+		service.notifyStopping(shutdownTimeout)
+	})
+}
+
+// markUsageError gives ExitUsage to those errors of a node that only other settings can mend, so that a supervisor
+// does not restart it.
+func markUsageError(err error) error {
+	if errors.Is(err, node.ErrConfig) || errors.Is(err, node.ErrOtherName) || errors.Is(err, node.ErrOtherSettings) {
+		return fmt.Errorf("%w: %w", cli.ErrUsage, err)
+	}
+	return err
+}
+
+// RecoverDirectory is dht raft recover --data-dir. It returns how many partitions were kept.
+func RecoverDirectory(dir string, log *slog.Logger) (int, error) {
+	kept, err := node.RecoverDirectory(dir, log)
+	return kept, markUsageError(err)
+}

@@ -1,0 +1,153 @@
+package tools
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"time"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+	"pipelinedht/partition/lincheck"
+)
+
+// verifyLists are few enough that the transactions of verifyTxnClients clients conflict.
+const verifyLists, verifyTxnClients = 6, 4
+
+// txnVerification is the part of dht verify that checks transactions, by list-append.
+type txnVerification struct {
+	lists  *lincheck.Lists
+	keyTTL time.Duration
+
+	mu      sync.Mutex
+	counts  lincheck.TxnCounts
+	lastErr error
+}
+
+// run runs the clients until ctx is done. They begin once the cluster has transactions, which may be after an upgrade
+// during the run.
+func (v *txnVerification) run(ctx context.Context, randomNode func() verifiedNode) {
+	for !v.probe(ctx, randomNode()) {
+		if !sleepUnlessDone(ctx, maxVerifyThinkTime) {
+			return
+		}
+	}
+	execute := func(t *lincheck.Txn) {
+		err := v.execute(context.WithoutCancel(ctx), randomNode(), t)
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		if v.counts.Count(t); err != nil && !t.Plain {
+			v.lastErr = err
+		}
+	}
+	var clients sync.WaitGroup
+	for range verifyTxnClients {
+		clients.Go(func() {
+			rng := rand.New(rand.NewPCG(rand.Uint64(), 0))
+			for more := true; more; more = sleepUnlessDone(ctx, rand.N(maxVerifyThinkTime)) {
+				v.lists.Step(rng, execute)
+			}
+		})
+	}
+	clients.Wait()
+	v.lists.Execute(lincheck.ReadAll(v.lists.Keys()...), execute) // shows whether the last writes were whole
+}
+
+// probe reports whether a node executes a transaction that only reads.
+func (v *txnVerification) probe(ctx context.Context, node verifiedNode) bool {
+	err := v.execute(context.WithoutCancel(ctx), node, lincheck.ReadAll(v.lists.Keys()...))
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.lastErr = err
+	return err == nil
+}
+
+// execute sends a transaction to a node, and sets its outcome. A condition that does not hold is no error.
+func (v *txnVerification) execute(ctx context.Context, node verifiedNode, t *lincheck.Txn) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
+	defer cancel()
+	var answers []record.Answer
+	if t.Node = node.name; t.Plain { // list-append has no plain writes
+		var value client.Value
+		value, err = node.Get(ctx, t.Ops[0].Key)
+		answers = []record.Answer{{Record: record.Record{Value: value.Bytes, Version: uint64(value.Version)}}}
+	} else {
+		answers, err = node.Atomic(ctx, v.operations(t.Ops))
+	}
+	switch {
+	case err == nil:
+		t.Status = lincheck.Committed
+		for _, a := range answers {
+			t.Results = append(t.Results, lincheck.Value{Text: string(a.Value), Tag: versionTag(a.Version)})
+		}
+	case errors.Is(err, client.ErrCondition):
+		t.Status, err = lincheck.Refused, nil
+	case errors.Is(err, client.ErrUnknown):
+		t.Status = lincheck.Unknown
+	default:
+		t.Status = lincheck.Failed
+	}
+	return err
+}
+
+func (v *txnVerification) operations(ops []lincheck.Op) []record.Operation {
+	lines := make([]record.Operation, len(ops))
+	for i, op := range ops {
+		line := record.Operation{Op: "get", Record: record.Record{Key: op.Key}}
+		if op.If != nil {
+			if line.Op, line.IfMatch = "check", op.If.Tag; op.If.Tag == "" {
+				line.IfNoneMatch = "*"
+			}
+		}
+		if op.Kind == lincheck.Write {
+			line.Op, line.Value, line.TTL = "put", []byte(op.Value), v.keyTTL
+		}
+		lines[i] = line
+	}
+	return lines
+}
+
+// versionTag returns the ETag of a version, or "" for 0.
+func versionTag(version uint64) string {
+	if version == 0 {
+		return ""
+	}
+	return strconv.Quote(strconv.FormatUint(version, 10))
+}
+
+// verdict sums up the check, which has found anomaly.
+func (v *txnVerification) verdict(anomaly error) string {
+	switch {
+	case anomaly != nil:
+		return "not strictly serializable"
+	case v.counts.Committed == 0:
+		return "not checked"
+	}
+	return "strictly serializable"
+}
+
+func (v *txnVerification) asJSON(anomaly error) map[string]any {
+	c := v.counts
+	return map[string]any{"verdict": v.verdict(anomaly), "committed": c.Committed, "refused": c.Refused, "failed": c.Failed, "unknown": c.Unknown}
+}
+
+func (v *txnVerification) print(out io.Writer, anomaly error) {
+	if anomaly == nil && v.counts.Committed == 0 {
+		fmt.Fprintf(out, "transactions were not checked, because none succeeded: %v\n", v.lastErr)
+		return
+	}
+	fmt.Fprintf(out, "transactions on %d more keys are %s: %v\n", verifyLists, v.verdict(anomaly), v.counts)
+}
+
+// sleepUnlessDone reports whether d has passed before ctx was done.
+func sleepUnlessDone(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
