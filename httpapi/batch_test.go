@@ -13,6 +13,7 @@ import (
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
 )
 
 const asBatch = "Content-Type: application/x-ndjson"
@@ -474,6 +475,47 @@ func TestBatchRestoresAndLowestPriorityRunInBackground(t *testing.T) {
 		httpapi.New(httpapi.Config{Name: "peer3", Table: table, Cluster: newFakeCluster()}).ServeHTTP(httptest.NewRecorder(), r)
 		if table.background != c.want {
 			t.Errorf("%s with priority %q: background work %v, want %v", c.op, c.priority, table.background, c.want)
+		}
+	}
+}
+
+// An audit log has a member "event" too. Its lines must be neither skipped nor replayed as deletes.
+func TestBatchTakesOnlyEventsOfAWatchOrBackup(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	f.table.set("a", "old", 5)
+	for _, line := range []string{
+		`{"key":"a","value":"1","event":"created"}`,
+		`{"key":"a","value":"1","event":"delete"}`,
+		`{"key":"a","value64":"","event":"delete"}`,
+		`{"key":"a","value":"1","event":"reset"}`,
+		`{"event":"login"}`,
+		`{"event":"end","user":"anna"}`,
+	} {
+		got := f.batchResults(t, "", line+"\n"+`{"op":"get","key":"a"}`+"\n")
+		if got[0].Status != 400 || !strings.Contains(got[0].Detail, `"event"`) || string(got[1].Value) != "old" {
+			t.Errorf("%s: got %+v", line, got)
+		}
+	}
+}
+
+// A value that was stored for the longest TTL is listed with a little more.
+func TestBatchTakesTheLongestTTLOfABackup(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	longest := record.Seconds(kv.MaxTTL)
+	for _, c := range []struct {
+		members string
+		ttl     int64
+		status  int
+	}{
+		{`"op":"restore","etag":"7"`, longest + longest/500, 200},
+		{`"op":"put","etag":"7"`, longest + 1, 200},
+		{`"op":"put","etag":"7"`, 2 * longest, 400},
+		{`"op":"put"`, longest + 1, 400},
+	} {
+		line := fmt.Sprintf(`{%s,"key":"k","value":"v","ttl":%d}`, c.members, c.ttl)
+		got := f.batchResults(t, "", line+"\n")
+		if got[0].Status != c.status {
+			t.Errorf("%s: got %+v", line, got)
 		}
 	}
 }

@@ -14,6 +14,7 @@ type Answer struct {
 	Missing bool   // a get or delete found no such key
 	Line    int    // the operation's line in the request, from 1; 0 on success
 	Detail  string // the error message
+	Code    string // the kind of error, from package errcode; older nodes send none
 	// Ended means that the batch was aborted: neither this operation nor any later one was attempted.
 	Ended bool
 	// Record is the result of a get. Other operations set only Version: the new one, or on failure the key's
@@ -38,6 +39,10 @@ func (a *Answer) Write(w *bufio.Writer) {
 		w.WriteString(`,"line":`)
 		w.WriteString(strconv.Itoa(a.Line))
 	}
+	if a.Code != "" {
+		w.WriteByte(',')
+		WriteMember(w, "code", a.Code)
+	}
 	if a.Detail != "" {
 		w.WriteString(`,"detail":`)
 		WriteString(w, strings.ToValidUTF8(a.Detail, "?"))
@@ -59,6 +64,7 @@ func ParseAnswer(text []byte) (Answer, error) {
 		Found   *bool  `json:"found"`
 		Line    int    `json:"line"`
 		Detail  string `json:"detail"`
+		Code    string `json:"code"`
 		Ended   bool   `json:"ended"`
 	}
 	if err := unmarshal(text, &l); err != nil {
@@ -69,7 +75,7 @@ func ParseAnswer(text []byte) (Answer, error) {
 	}
 	a := Answer{
 		Status: l.Status, Unknown: l.Outcome == "unknown", Missing: l.Found != nil && !*l.Found, Line: l.Line, Detail: l.Detail,
-		Ended: l.Ended,
+		Code: l.Code, Ended: l.Ended,
 	}
 	a.Record, _ = l.record() // a missing key is normal here
 	var err error

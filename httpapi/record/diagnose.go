@@ -64,11 +64,9 @@ func diagnose(text []byte, err error) error {
 	case isUTF16(text):
 		return fmt.Errorf("%w, and not UTF-16, which Windows writes: iconv -f UTF-16 -t UTF-8 FILE converts it", ErrNotLines)
 	case arrayStart.Match(text), bytes.HasPrefix(text, []byte("[")) && json.Valid(text):
-		return fmt.Errorf("%w, and not an array: jq -c '.[]' FILE makes lines of it. "+
-			"dht import takes it as it is, also if its objects have other fields", ErrNotLines)
-	case !bytes.HasPrefix(text, []byte("{")):
-		return fmt.Errorf("%s, and not start with %.20q: remove titles and comments, "+
-			"or use dht import --key COLUMN, if this is a table (CSV)", notARecord, text)
+		return fmt.Errorf("%w, and not an array: jq -c '.[]' FILE makes lines of it", ErrNotLines)
+	case !bytes.HasPrefix(text, []byte("{")): // the line is not quoted, because it may be a password from a .env file
+		return errors.New(notARecord + ": remove titles and comments, and convert a table (CSV) to such lines")
 	}
 	first := json.NewDecoder(bytes.NewReader(text))
 	var syntax *json.SyntaxError

@@ -66,3 +66,13 @@ func TestParseRejectsUnpairedSurrogates(t *testing.T) {
 		}
 	}
 }
+
+// The same errors serve a transaction, which dht import would apply in part. A line that is not JSON may be a password.
+func TestErrorsNeitherAdviseAnImportNorQuoteOtherFormats(t *testing.T) {
+	for _, text := range []string{`[{"key":"k"}]`, "key,value", "PASSWORD=sesame"} {
+		_, err := record.ParseOperation([]byte(text))
+		if err == nil || strings.Contains(err.Error(), "dht import") || strings.Contains(err.Error(), "sesame") {
+			t.Errorf("%s: got %v", text, err)
+		}
+	}
+}

@@ -23,6 +23,7 @@ type Event struct {
 	Record           // for EventPut; EventDelete has only Key
 	Status    int    // for EventEnd, the HTTP status
 	Detail    string // for EventEnd, the reason
+	Code      string // for EventEnd, the kind of error, from package errcode; older nodes send none
 }
 
 // EventKind is the kind of an Event:
@@ -48,6 +49,10 @@ func (e *Event) Write(w *bufio.Writer) {
 	if e.Kind == EventEnd {
 		w.WriteString(`{"status":`)
 		w.WriteString(strconv.Itoa(e.Status))
+		if e.Code != "" {
+			w.WriteByte(',')
+			WriteMember(w, "code", e.Code)
+		}
 		w.WriteByte(',')
 		WriteMember(w, "detail", e.Detail)
 		w.WriteByte('}')
@@ -79,11 +84,12 @@ func ParseEvent(text []byte) (Event, error) {
 		ID        string    `json:"id"`
 		Status    int       `json:"status"`
 		Detail    string    `json:"detail"`
+		Code      string    `json:"code"`
 	}
 	if err := json.Unmarshal(text, &l); err != nil {
 		return Event{}, err
 	}
-	e := Event{Kind: l.Event, Partition: -1, ID: l.ID, Status: l.Status, Detail: l.Detail}
+	e := Event{Kind: l.Event, Partition: -1, ID: l.ID, Status: l.Status, Detail: l.Detail, Code: l.Code}
 	if l.Partition != nil {
 		e.Partition = *l.Partition
 	}

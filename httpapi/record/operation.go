@@ -5,10 +5,13 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 )
 
@@ -72,30 +75,63 @@ func ParseOperation(text []byte) (Operation, error) {
 	}
 	var l struct {
 		line
-		Op          string    `json:"op"`
-		Event       string    `json:"event"`
-		IfMatch     string    `json:"if-match"`
-		IfNoneMatch string    `json:"if-none-match"`
-		By          *int64    `json:"by"`
-		Min         *int64    `json:"min"`
-		Max         *int64    `json:"max"`
-		TTL         ttlOrKeep `json:"ttl"` // hides that of line
+		Op          string          `json:"op"`
+		Event       string          `json:"event"`
+		IfMatch     string          `json:"if-match"`
+		IfNoneMatch string          `json:"if-none-match"`
+		By          *int64          `json:"by"`
+		Min         *int64          `json:"min"`
+		Max         *int64          `json:"max"`
+		TTL         ttlOrKeep       `json:"ttl"` // hides that of line
+		Status      json.RawMessage `json:"status"`
 	}
 	if err := unmarshal(text, &l); err != nil {
 		return Operation{}, err
 	}
 	o := Operation{Op: l.Op, IfMatch: l.IfMatch, IfNoneMatch: l.IfNoneMatch, Event: l.Event, By: l.By, Min: l.Min, Max: l.Max}
 	if o.IsOfNoKey() {
+		if !isMarker(o.Event, text) {
+			return Operation{}, fmt.Errorf(`the line has the "event" %.40q, but is not from a watch or a backup: leave "event" out`, o.Event)
+		}
 		return o, nil
 	}
-	if err := checkMembers(text); err != nil {
+	hasValue := l.Value != nil || l.Value64 != nil
+	if o.Event == "delete" && o.Op == "" && hasValue {
+		return Operation{}, errors.New(`the line has the "event" "delete" and a value, which no watch sends: ` +
+			`add "op":"put" to store the value, or "op":"delete" to delete the key`)
+	}
+	if err := checkMembers(text, l.Status != nil); err != nil {
 		return Operation{}, err
 	}
 	l.line.TTL, o.KeepTTL = l.TTL.seconds, l.TTL.keep
 	var err error
 	o.Record, err = l.record()
 	o.Version, _ = l.version() // 0 if it is not a version
+	if o.Version != 0 && o.TTL <= maxListedTTL {
+		o.TTL = min(o.TTL, maxTTL)
+	}
 	return o, err
+}
+
+const (
+	// maxTTL is the longest TTL that a write may ask for.
+	maxTTL = 100 * 365 * 24 * time.Hour
+	// maxListedTTL is the longest in an export or a backup. Nodes have lengthened each TTL a little to allow for clock
+	// drift, and such a record must still restore.
+	maxListedTTL = maxTTL + maxTTL/50
+)
+
+// isMarker reports whether a line is one of the events without a key that a watch or a backup has. Other programs'
+// logs have a member "event" too, and to skip their lines would lose data.
+func isMarker(event string, text []byte) bool {
+	for name := range members(text) {
+		switch name {
+		case "event", "id", "partition", "partitions", "format", "cluster", "time", "prefix64", "consistent", "left", "end", "keys", "sha256":
+		default:
+			return false
+		}
+	}
+	return slices.Contains([]string{"reset", "synced", "backup", "snapshot", "end"}, event)
 }
 
 // ttlOrKeep is the "ttl" of an operation.
@@ -115,9 +151,25 @@ func (t *ttlOrKeep) UnmarshalJSON(text []byte) error {
 
 // HasETag reports whether a line has the member "etag", whatever its value. Operation.Version does not tell, since
 // it is 0 for an etag that is no plain number. text must be a line that ParseOperation accepts.
-func HasETag(text []byte) bool {
+func HasETag(text []byte) bool { return hasMember(text, "etag") }
+
+// HasEmptyCondition reports whether a line has an "if-match" or "if-none-match" that is empty or null, as a script
+// with an unset variable writes it. text must be a line that ParseOperation accepts.
+func HasEmptyCondition(text []byte) bool {
+	if !bytes.Contains(bytes.ToLower(text), []byte(`match"`)) { // saves decoding most lines again
+		return false
+	}
+	var l struct {
+		IfMatch     json.RawMessage `json:"if-match"`
+		IfNoneMatch json.RawMessage `json:"if-none-match"`
+	}
+	isEmpty := func(raw []byte) bool { return string(raw) == `""` || string(raw) == "null" }
+	return unmarshal(text, &l) == nil && (isEmpty(l.IfMatch) || isEmpty(l.IfNoneMatch))
+}
+
+func hasMember(text []byte, want string) bool {
 	for name := range members(text) {
-		if strings.EqualFold(name, "etag") { // encoding/json ignores case
+		if strings.EqualFold(name, want) { // encoding/json ignores case
 			return true
 		}
 	}
@@ -126,8 +178,11 @@ func HasETag(text []byte) bool {
 
 // checkMembers rejects a line with an unknown member, such as "if_match" for "if-match", which would otherwise be
 // executed without its condition. It allows the members of events and batch results. text must be a JSON object.
-func checkMembers(text []byte) error {
+func checkMembers(text []byte, isResult bool) error {
 	for name := range members(text) {
+		if name == "code" && isResult { // elsewhere it is the user's data, which would be lost
+			continue
+		}
 		switch strings.ToLower(name) { // encoding/json ignores case
 		case "key", "key64", "value", "value64", "op", "type", "ttl", "if-match", "if-none-match", "by", "min", "max",
 			"prefix", "prefix64", "etag", "modified",

@@ -88,3 +88,32 @@ func FuzzPlainOperations(f *testing.F) {
 		}
 	})
 }
+
+func TestHasEmptyCondition(t *testing.T) {
+	for text, want := range map[string]bool{
+		`{"key":"k","if-match":""}`:                    true,
+		"\uFEFF" + `{"key":"k","If-None-Match": null}`: true,
+		`{"key":"k","if-match":"7"}`:                   false,
+		`{"key":"if-match","value":""}`:                false,
+	} {
+		if got := record.HasEmptyCondition([]byte(text)); got != want {
+			t.Errorf("%s: got %v, want %v", text, got, want)
+		}
+	}
+}
+
+func TestOnlyAResultMayHaveACode(t *testing.T) {
+	if _, err := record.ParseOperation([]byte(`{"status":503,"code":"unavailable","key":"k"}`)); err != nil {
+		t.Errorf("a result that is sent again: got %v", err)
+	}
+	if _, err := record.ParseOperation([]byte(`{"key":"k","value":"v","code":"DE"}`)); err == nil {
+		t.Error("the code of a record was dropped")
+	}
+}
+
+func TestListedTTLIsCutToTheLongest(t *testing.T) {
+	got, err := record.ParseOperation([]byte(`{"key":"k","value":"v","etag":"7","ttl":3160000000}`))
+	if err != nil || got.TTL != 36500*24*time.Hour {
+		t.Errorf("got %v, %v", got.TTL, err)
+	}
+}
