@@ -133,3 +133,28 @@ func CheckPeers(t T, nodes ...*Node) {
 func Without(nodes []*Node, excluded ...*Node) []*Node {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return slices.Contains(excluded, n) })
 }
+
+// CheckCluster fails the test unless the nodes are one settled cluster with these pairs.
+func CheckCluster(t T, pairs Pairs, nodes ...*Node) *Ring {
+	t.Helper()
+	ring := AwaitSettled(t, nodes)
+	CheckPeers(t, nodes...)
+	Verify(t, pairs, nodes...)
+	return ring
+}
+
+// PrimaryOf returns the index of the node that is the primary of a key.
+func PrimaryOf(t T, key string, nodes []*Node) int {
+	t.Helper()
+	place, err := nodes[0].Placement(key)
+	Must(t, err)
+	return slices.IndexFunc(nodes, func(n *Node) bool { return n.Name == place.Primary.Name })
+}
+
+// Addresses returns where clients reach these nodes.
+func Addresses(nodes []*Node) (all []string) {
+	for _, n := range nodes {
+		all = append(all, n.Address())
+	}
+	return all
+}

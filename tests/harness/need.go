@@ -12,7 +12,7 @@ type Skipper interface {
 	Skipf(format string, args ...any)
 }
 
-// Need skips the test unless all these programs are installed. In CI it fails the test instead: .ci/run installs
+// Need skips the test unless all these programs are installed. In CI it fails the test instead: .ci/install installs
 // every program that a test needs, so a skip there would hide that the test never runs.
 func Need(t Skipper, programs ...string) {
 	t.Helper()
@@ -21,7 +21,7 @@ func Need(t Skipper, programs ...string) {
 		switch {
 		case err == nil:
 		case os.Getenv("CI") != "":
-			t.Fatalf("%v: CI must install it, see .ci/run", err)
+			t.Fatalf("%v: CI must install it, see .ci/install", err)
 		default:
 			t.Skipf("%v: install it to run this test", err)
 		}

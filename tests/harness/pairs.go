@@ -1,9 +1,11 @@
 package harness
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 )
 
 const (
@@ -137,4 +139,26 @@ func VerifyListed(t T, want []string, nodes ...*Node) {
 		t.Fatalf("keys listed by %v: %d missing: %.200q; %d unwanted or listed twice: %.200q",
 			Names(nodes), len(missing), missing[:min(len(missing), maxShownKeys)], len(extra), extra[:min(len(extra), maxShownKeys)])
 	}
+}
+
+// ClearKeys deletes all keys of a node, for a test that shares it.
+func ClearKeys(t T, n *Node) {
+	t.Helper()
+	keys, err := n.Keys()
+	Must(t, err)
+	for _, key := range keys {
+		Must(t, n.Delete(key))
+	}
+}
+
+// LoadLongKeys writes keys of 4 kB. Choose their number so that a listing is several times larger than what the
+// node and the kernel can buffer of an unread response.
+func LoadLongKeys(t T, n *Node, keys int) {
+	t.Helper()
+	var lines bytes.Buffer
+	for i := range keys {
+		fmt.Fprintf(&lines, `{"key":"%04d%s","value":"v"}`+"\n", i, strings.Repeat("k", 4000))
+	}
+	_, err := n.Do("POST", "/db", lines.Bytes(), "Content-Type", "application/x-ndjson")
+	Must(t, err)
 }

@@ -35,3 +35,9 @@ func FreePort(t T) int {
 	t.Fatalf("no free port between %d and %d in %d tries", minPort, maxPort, maxAttempts)
 	return 0
 }
+
+// DeadAddress returns a host:port without a listener.
+func DeadAddress(t T) string {
+	t.Helper()
+	return fmt.Sprintf("localhost:%d", FreePort(t))
+}

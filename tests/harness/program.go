@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 )
 
@@ -56,53 +55,6 @@ func Build(t T, tags ...string) string {
 	return to
 }
 
-// BuildCommit builds the binary of an earlier commit, without touching the working tree.
-func BuildCommit(t T, commit string) string {
-	t.Helper()
-	root := requireCommit(t, commit)
-	dir := Dir(t, "commit")
-	archive := filepath.Join(dir, "source.tar")
-	for _, line := range [][]string{{"git", "-C", root, "archive", "-o", archive, commit}, {"tar", "-xf", archive, "-C", dir}} {
-		if out, err := exec.Command(line[0], line[1:]...).CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s", strings.Join(line, " "), err, out)
-		}
-	}
-	to := filepath.Join(dir, "dht")
-	Must(t, build(to, dir, ""))
-	return to
-}
-
-// FileOfCommit returns the only file of an earlier commit with this base name. Its folder may differ between releases.
-func FileOfCommit(t T, commit, name string) string {
-	t.Helper()
-	root := requireCommit(t, commit)
-	listing, err := exec.Command("git", "-C", root, "ls-tree", "-r", "--name-only", commit).Output()
-	Must(t, err)
-	paths := slices.DeleteFunc(strings.Split(string(listing), "\n"), func(path string) bool {
-		return filepath.Base(path) != name
-	})
-	if len(paths) != 1 {
-		t.Fatalf("files named %s in %s: got %q, want one", name, commit, paths)
-	}
-	path := paths[0]
-	out, err := exec.Command("git", "-C", root, "show", commit+":"+path).CombinedOutput()
-	if err != nil {
-		t.Fatalf("git show %s:%s: %v\n%s", commit, path, err, out)
-	}
-	return string(out)
-}
-
-// requireCommit fails the test if the clone lacks the commit. It returns the module root.
-func requireCommit(t T, commit string) string {
-	t.Helper()
-	root, err := ModuleRoot()
-	Must(t, err)
-	if out, err := exec.Command("git", "-C", root, "cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
-		t.Fatalf("this clone lacks the commit of a release: git fetch --depth=1 origin %s\n%s", commit, out)
-	}
-	return root
-}
-
 // BuildOverlay is Build with some source files replaced. overlay is the file for -overlay; see "go help build".
 func BuildOverlay(t T, overlay string) string {
 	t.Helper()
@@ -147,13 +99,4 @@ func trackSources() error {
 		}
 		return err
 	})
-}
-
-// ModuleRoot returns the directory of go.mod.
-func ModuleRoot() (string, error) {
-	out, err := exec.Command("go", "env", "GOMOD").Output()
-	if err != nil {
-		return "", fmt.Errorf("find the module: %w", err)
-	}
-	return filepath.Dir(strings.TrimSpace(string(out))), nil
 }

@@ -2,7 +2,9 @@ package harness
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net/http"
 	"strconv"
 	"strings"
 	"time"
@@ -87,4 +89,26 @@ func (n *Node) describe() string {
 		fmt.Fprintf(&text, "\nunsettled: %v", err)
 	}
 	return text.String()
+}
+
+// AwaitUnready waits until /readyz returns 503 with these words.
+func AwaitUnready(t T, n *Node, words string) {
+	t.Helper()
+	Await(t, 30*time.Second, n.Name+" says "+words, func() error {
+		var statusErr *StatusError
+		err := n.CheckReady()
+		if !errors.As(err, &statusErr) || statusErr.Status != http.StatusServiceUnavailable || !strings.Contains(statusErr.Body, words) {
+			return fmt.Errorf("it says: %v", err)
+		}
+		return nil
+	})
+}
+
+// AwaitReadyz waits until /readyz returns 200, as a rolling restart does between two nodes.
+func AwaitReadyz(t T, n *Node) {
+	t.Helper()
+	Must(t, Poll(time.Minute, func() error {
+		_, err := n.Do("GET", "/readyz", nil)
+		return err
+	}))
 }

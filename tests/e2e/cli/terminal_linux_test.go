@@ -1,0 +1,48 @@
+//go:build e2e
+
+package cli_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+func TestCLIQuestionEndsAtFirstInterrupt(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	must(t, n.Put("users/7", "Ada"))
+	s := startSession(t, "bash", n)
+	_, err := s.keyboard.WriteString("dht del --prefix users/ >log; show $?\n") // the question must not go into the file
+	must(t, err)
+	harness.Await(t, time.Minute, "the question is there", func() error {
+		if !strings.Contains(s.screen.String(), "Type yes to continue") {
+			return fmt.Errorf("got %s", s.screen)
+		}
+		return nil
+	})
+	if status := s.words("\x03"); status != "<1>" {
+		t.Errorf("got the exit status %s, and %s", status, s.screen)
+	}
+	harness.ExpectOutput(t, n, "Ada", "get", "users/7")
+}
+
+// The lock is released or expires when dht is gone, so nothing that it has started may go on.
+func TestCLILockLeavesNothingRunning(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	// The job signals dht, whose process ID it gets, and then reports SIGTERM. It ends by itself after a minute.
+	const job = `trap "echo stopped; exit" TERM; kill -$1 $2; for i in $(seq 600); do sleep 0.1; done`
+	for signal, command := range map[string]string{
+		"TERM": `sh -c "$0" job TERM $PPID; true`, // a script's child
+		"KILL": `exec sh -c "$0" job KILL $PPID`,
+	} {
+		r := harness.Shell(t, `"$0" lock --addr "$1" "$2" -- sh -c "$3" "$4" | cat`, n.Address(), signal, command, job)
+		if r.Stdout != "stopped\n" {
+			t.Errorf("after SIG%s: got %+v", signal, r)
+		}
+	}
+}

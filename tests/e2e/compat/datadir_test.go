@@ -1,0 +1,149 @@
+//go:build e2e
+
+package compat_test
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
+
+// storedReleases are the releases that have data directories in testdata, written with their own binaries by
+// testdata/store.sh. Every later release must be able to open them.
+var storedReleases = []string{"e3f02f1", "5222bae", "43ef908", "329308d", "8aea768", "9655c15", "1b4f7b5d"}
+
+// firstWithZones is the first of them whose stored cluster has zones.
+const firstWithZones = "329308d"
+
+// firstWithBackup is the first of them that has also stored a backup.
+const firstWithBackup = "1b4f7b5d"
+
+// unpackRelease returns a directory with the data that a release has stored.
+func unpackRelease(t *testing.T, release string) string {
+	t.Helper()
+	return harness.Unpack(t, harness.Path(t, "tests/testdata/"+release+".tar.gz"))
+}
+
+// checkStoredKeys checks every key in a list that testdata/store.sh has written: its value and its ETag, or
+// that it is still deleted.
+func checkStoredKeys(t *testing.T, list string, nodes ...*harness.Node) {
+	t.Helper()
+	text, err := os.ReadFile(list)
+	must(t, err)
+	for i, line := range strings.Split(strings.TrimSuffix(string(text), "\n"), "\n") {
+		path, want, _ := strings.Cut(line, " ")
+		n := nodes[i%len(nodes)]
+		resp, err := n.Do("GET", "/db/"+path, nil)
+		if err != nil {
+			t.Errorf("%s: key %.40s: %v", n.Name, path, err)
+			continue
+		}
+		got := ""
+		if tag := resp.Header.Get("ETag"); tag != "" {
+			got = fmt.Sprintf("%s %x", strings.Trim(tag, `"`), sha256.Sum256([]byte(resp.Body)))
+		}
+		if got != want {
+			t.Errorf("%s: key %.40s: got ETag and SHA-256 %q, want %q", n.Name, path, got, want)
+		}
+	}
+}
+
+func TestDataDirOfEachReleaseOpensStandalone(t *testing.T) {
+	t.Parallel()
+	for _, release := range storedReleases {
+		dir := unpackRelease(t, release)
+		n := harness.StartSpec(t, harness.Spec{Name: "alone", Dir: dir, Durable: true})
+		checkStoredKeys(t, filepath.Join(dir, "alone.txt"), n)
+		n.Kill()
+		n.Restart()
+		checkStoredKeys(t, filepath.Join(dir, "alone.txt"), n)
+	}
+}
+
+func TestBackupOfEachReleaseRestores(t *testing.T) {
+	t.Parallel()
+	for _, release := range storedReleases[slices.Index(storedReleases, firstWithBackup):] {
+		dir := unpackRelease(t, release)
+		n := harness.Start(t, "restored")
+		harness.RunCLI(t, n, harness.ExitOK, "restore", filepath.Join(dir, "alone.zst"))
+		checkStoredKeys(t, filepath.Join(dir, "alone.txt"), n)
+	}
+}
+
+// In release e3f02f1 these flags mattered only on the node that bootstrapped a cluster. So other members may be
+// started with any values.
+func TestLegacyDataDirToleratesMismatchedFlags(t *testing.T) {
+	t.Parallel()
+	n := harness.StartSpec(t, harness.Spec{
+		Name: "alone", Dir: unpackRelease(t, "e3f02f1"), Durable: true, Args: []string{"--partitions", "16", "--replicas", "2"},
+	})
+	n.AwaitLog("the cluster has 8 partitions, not 16")
+}
+
+// Release e3f02f1 accepted keys of up to 64 KiB.
+func TestLegacyOversizedKeysCanBeReadAndDeleted(t *testing.T) {
+	t.Parallel()
+	n := harness.StartSpec(t, harness.Spec{Name: "alone", Dir: unpackRelease(t, "e3f02f1"), Durable: true})
+	long := strings.Repeat("l", 10000)
+	for _, listing := range []string{"/db", "/db?prefix=ll"} {
+		resp, err := n.Do("GET", listing, nil)
+		must(t, err)
+		if !strings.Contains(resp.Body, long) {
+			t.Errorf("GET %s: the key of 10,000 bytes is missing", listing)
+		}
+	}
+	resp, err := n.Do("PUT", "/db/"+long, []byte("again"))
+	harness.ExpectRejection(t, "a write of a key of 10,000 bytes", resp, err, 414)
+	must(t, n.Delete(long))
+	if _, found, err := n.Get(long); err != nil || found {
+		t.Errorf("the key after its deletion: found %v, error %v", found, err)
+	}
+}
+
+// One of the three nodes was down while keys were deleted and overwritten. It is started first, and all nodes have
+// new ports. None gets --zone, so each keeps its stored zone.
+func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
+	t.Parallel()
+	for i, release := range storedReleases {
+		dir := unpackRelease(t, release)
+		var nodes []*harness.Node
+		var contacts []string
+		for _, name := range []string{"peer3", "peer2", "peer1"} {
+			n := harness.NewNode(t, harness.Spec{Name: name, Dir: dir, Durable: true})
+			n.Port = harness.FreePort(t)
+			nodes = append(nodes, n)
+			contacts = append(contacts, fmt.Sprintf("localhost:%d", n.Port))
+		}
+		for _, n := range nodes {
+			n.Launch(n.Port, "--join", strings.Join(contacts, ","))
+		}
+		for _, n := range nodes {
+			harness.AwaitReadyz(t, n)
+		}
+		harness.CheckPeers(t, nodes...)
+		checkStoredKeys(t, filepath.Join(dir, "cluster.txt"), nodes...)
+
+		var ring struct{ Peers []struct{ Name, Zone string } }
+		must(t, nodes[0].JSON("/dht/ring", &ring))
+		zones, want := make(map[string]string), map[string]string{"peer1": "", "peer2": "", "peer3": ""}
+		for _, p := range ring.Peers {
+			zones[p.Name] = p.Zone
+		}
+		if i >= slices.Index(storedReleases, firstWithZones) {
+			want = map[string]string{"peer1": "zone1", "peer2": "zone2", "peer3": "zone3"}
+		}
+		if !maps.Equal(zones, want) {
+			t.Errorf("%s: zones: got %v, want %v", release, zones, want)
+		}
+		for _, n := range nodes {
+			n.Kill()
+		}
+	}
+}

@@ -1,0 +1,16 @@
+//go:build e2e
+
+// Package compat_test tests this release against earlier ones: their data, fields and metrics, and rolling upgrades.
+package compat_test
+
+import (
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
+
+const moduleRoot = "../../.." // seen from this directory
+
+var must = harness.Must
+
+func TestMain(m *testing.M) { harness.Main(m) }

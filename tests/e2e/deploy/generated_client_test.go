@@ -1,0 +1,37 @@
+//go:build e2e
+
+package deploy_test
+
+import (
+	"fmt"
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
+
+// TestGeneratedClientKeepsBytes generates a TypeScript client from a node's /openapi.json, and uses it.
+func TestGeneratedClientKeepsBytes(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "node", "tsc", "openapi-ts")
+	n := harness.Start(t, "peer1")
+	url := "http://" + n.Address()
+	p := newProject(t, "generated.mts")
+	p.run("openapi-ts", "--input", url+"/openapi.json", "--output", "generated")
+	p.compile("generated.mts")
+
+	allBytes := make([]byte, 256)
+	for i := range allBytes {
+		allBytes[i] = byte(i)
+	}
+	const want = `get %x
+renew %[1]x
+empty ""
+add 2
+list {"keys":["files/é 50%%"],"prefixes":[]}
+count 1
+`
+	p.expect(fmt.Sprintf(want, allBytes), "node", "generated.mjs", url)
+	if stored, _, err := n.Get("files/é 50%"); err != nil || stored != string(allBytes) {
+		t.Errorf("the node has %q, %v, want each byte once", stored, err)
+	}
+}

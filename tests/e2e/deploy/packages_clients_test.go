@@ -1,0 +1,94 @@
+//go:build e2e
+
+package deploy_test
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
+
+// debianPython has the setuptools, wheel and venv that .ci/run installs. The first python3 in PATH may be another.
+const debianPython = "/usr/bin/python3"
+
+// needPythonBuildTools is harness.Need for the modules that build and install a wheel without a network.
+func needPythonBuildTools(t *testing.T) {
+	t.Helper()
+	harness.Need(t, debianPython)
+	// An import of setuptools fails after one of pip.
+	if exec.Command(debianPython, "-c", "import setuptools, wheel, venv, pip").Run() == nil {
+		return
+	}
+	if os.Getenv("CI") != "" {
+		t.Fatalf("%s lacks pip, setuptools, venv or wheel: CI must install them, see .ci/run", debianPython)
+	}
+	t.Skipf("%s lacks pip, setuptools, venv or wheel: install them to run this test", debianPython)
+}
+
+// commitSource commits the checkout as it is now to a new repository, and returns its URL for pip and npm.
+func commitSource(t *testing.T, root string) string {
+	t.Helper()
+	p := newProject(t)
+	git := []string{"--git-dir", p.dir, "--work-tree", root, "-c", "user.name=a test", "-c", "user.email=test@localhost"}
+	p.run("git", "init", "--quiet", "--bare", p.dir)
+	p.run("git", append(git, "add", "--all")...)
+	p.run("git", append(git, "commit", "--quiet", "--message=source")...)
+	return "git+file://" + p.dir
+}
+
+// TestClientPackagesInstall installs each client from its package and from a git URL. A type-checked program then
+// writes, counts, locks and follows.
+func TestClientPackagesInstall(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "git", "mypy", "node", "npm", "tsc")
+	needPythonBuildTools(t)
+	root, err := filepath.Abs(moduleRoot)
+	must(t, err)
+	dist := newProject(t)
+	dist.run("sh", filepath.Join(root, "deploy", "package-clients.sh"), "v1.8.8-0.20270102150405-a123456789ab+dirty", ".")
+	const pythonVersion = "1.8.8.dev20270102150405+a123456789ab.dirty"
+	wheel := filepath.Join(dist.dir, "pipelinedht-"+pythonVersion+"-py3-none-any.whl")
+	tarball := filepath.Join(dist.dir, "dht-js-1.8.8-0.20270102150405-a123456789ab+dirty.tgz")
+	gitURL := commitSource(t, root)
+	n := harness.Start(t, "peer1")
+
+	for name, source := range map[string]string{"wheel": wheel, "pip from git": gitURL} {
+		t.Run(name, func(t *testing.T) {
+			p := newProject(t, "app.py")
+			const python = "venv/bin/python"
+			p.run(debianPython, "-m", "venv", "--system-site-packages", "--without-pip", "venv")
+			p.run(python, "-m", "pip", "install", "--no-index", "--no-build-isolation", source)
+			p.run("mypy", "--strict", "--python-executable", python, "app.py")
+			p.expect("locked True hits 2 keys 3\nAda\nGrace\nhits 3\n", python, "app.py", n.Address(), name+"/")
+			if source == wheel {
+				p.expect(pythonVersion+"\n", python, "-c", "import dht; print(dht.__version__)")
+			}
+		})
+	}
+	for name, source := range map[string]string{"tarball": tarball, "npm from git": gitURL} {
+		t.Run(name, func(t *testing.T) {
+			p := newProject(t, "app.mts")
+			p.run("npm", "init", "--yes")
+			// From git, npm installs TypeScript to generate the declarations. .ci/run has put it into npm's cache.
+			p.run("npm", "install", "--prefer-offline", "--no-audit", source)
+			p.compile("app.mts")
+			p.expect("locked true\nhits 2 keys 3\nAda\nGrace\n", "node", "app.mjs", n.Address(), name+"/")
+		})
+	}
+}
+
+// Whoever runs make dist for a binary or an image may have nothing but Go.
+func TestClientPackagesAreLeftOutWithoutTheirTools(t *testing.T) {
+	t.Parallel()
+	script, err := filepath.Abs(filepath.Join(moduleRoot, "deploy", "package-clients.sh"))
+	must(t, err)
+	p := newProject(t)
+	for _, program := range []string{"python3", "npm"} {
+		must(t, os.WriteFile(filepath.Join(p.dir, program), []byte("#!/bin/sh\nexit 127\n"), 0o700))
+	}
+	p.expect("no Python package: it needs python3 with pip\nno JavaScript package: it needs npm and tsc\n",
+		"env", "PATH="+p.dir+":"+os.Getenv("PATH"), "sh", script, "v1.2.3", "dist")
+}

@@ -1,0 +1,93 @@
+//go:build e2e
+
+package docs_test
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
+
+// runnable reports whether the tests run a block. Commands that need a reader's own machines are "sh".
+func runnable(b harness.CodeBlock) bool {
+	return slices.Contains([]string{"console", "python", "js", "go"}, b.Language)
+}
+
+// TestManualExamplesRun follows each page from top to bottom, with only the ports changed.
+func TestManualExamplesRun(t *testing.T) {
+	t.Parallel()
+	for _, name := range harness.MarkdownFiles(t) {
+		blocks := slices.DeleteFunc(harness.ReadPage(t, name).Blocks, func(b harness.CodeBlock) bool { return !runnable(b) })
+		if len(blocks) == 0 {
+			if strings.HasPrefix(name, "docs/guides/") {
+				t.Errorf("%s has no example that runs", name)
+			}
+			continue
+		}
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := shellFor(t, name)
+			for _, block := range blocks {
+				runBlock(t, s, block)
+			}
+		})
+	}
+}
+
+// shellFor returns a shell with the nodes that a page expects.
+func shellFor(t *testing.T, name string) *readerShell {
+	t.Helper()
+	switch name {
+	case "docs/quickstart.md": // starts its own
+		return newReaderShell(t, consecutivePorts(t))
+	case "README.md":
+		s := newReaderShell(t, consecutivePorts(t))
+		script, err := filepath.Abs("../../local/cluster.sh") // of make run
+		must(t, err)
+		must(t, os.Symlink(script, filepath.Join(s.dir, "cluster.sh")))
+		printed := s.run("sh cluster.sh bin/dht 9876 &")
+		harness.Await(t, commandTimeout, "make run has started its nodes", func() error {
+			if !strings.Contains(printed(), "curl") {
+				return fmt.Errorf("it has printed %q", printed())
+			}
+			return nil
+		})
+		return s
+	}
+	port := harness.Start(t, "peer1").Port
+	return newReaderShell(t, [3]int{port, port, port})
+}
+
+func runBlock(t *testing.T, s *readerShell, block harness.CodeBlock) {
+	t.Helper()
+	switch block.Language {
+	case "console":
+		for _, program := range []string{"jq", "python3"} {
+			if strings.Contains(block.Text, "$ "+program+" ") {
+				harness.Need(t, program)
+			}
+		}
+		s.replay(block.Text)
+	case "python":
+		harness.Need(t, "python3")
+		s.write("example.py", block.Text)
+		s.run("curl -fO localhost:9876/client/dht.py && python3 example.py")
+	case "js":
+		harness.Need(t, "node")
+		s.write("example.mjs", block.Text)
+		s.run("curl -fo dht.mjs localhost:9876/client/dht.js && node example.mjs")
+	case "go":
+		s.write("example.go", block.Text)
+		build := exec.Command("go", "build", "-o", filepath.Join(s.dir, "example"), filepath.Join(s.dir, "example.go"))
+		if out, err := build.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		s.run("./example")
+	}
+}

@@ -1,0 +1,288 @@
+//go:build e2e
+
+package docs_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// exampleCluster is the cluster that a program of docs/examples runs against.
+type exampleCluster struct {
+	nodes []*harness.Node
+	token string // for the example; "": the nodes require none
+}
+
+// withAndWithoutTokens runs a test twice: against open nodes, and with a token that has only these permissions.
+func withAndWithoutTokens(t *testing.T, size int, permissions string, test func(t *testing.T, c exampleCluster)) {
+	t.Parallel()
+	t.Run("without tokens", func(t *testing.T) {
+		t.Parallel()
+		test(t, exampleCluster{nodes: harness.Cluster(t, size)})
+	})
+	t.Run("with tokens", func(t *testing.T) {
+		t.Parallel()
+		tokens := harness.NewTokenFile(t)
+		tokens.Add(t, "example", strings.Fields(permissions)...)
+		c := exampleCluster{token: tokens.ByName["example"]}
+		for i := range size {
+			n := harness.StartSpec(t, harness.Spec{Name: fmt.Sprintf("peer%d", i+1), Token: tokens.ByName["admin"], Args: []string{"--tokens", tokens.Path}})
+			if c.nodes = append(c.nodes, n); i > 0 {
+				must(t, n.Join(c.nodes[0].Contact()))
+			}
+		}
+		test(t, c)
+	})
+}
+
+// example is a running program of docs/examples.
+type example struct {
+	*exec.Cmd
+	output string // path of the file that receives its stdout
+}
+
+// startExample starts an example against a cluster. setting is an extra environment variable.
+func startExample(t *testing.T, c exampleCluster, setting string, line ...string) *example {
+	t.Helper()
+	harness.Need(t, "curl", "python3")
+	output, err := os.CreateTemp(harness.Dir(t, "example"), "output-")
+	must(t, err)
+	defer output.Close()
+	program, err := filepath.Abs(filepath.Join("../../../docs/examples", line[0]))
+	must(t, err)
+	e := &example{exec.Command(program, line[1:]...), output.Name()}
+	e.Dir = filepath.Dir(output.Name())
+	if strings.HasSuffix(program, ".py") { // get the client as the example says
+		download := exec.Command("curl", "-fsSO", c.nodes[0].Address()+"/client/dht.py")
+		download.Dir = e.Dir
+		must(t, download.Run())
+	}
+	e.Env = append(os.Environ(), "DHT_ADDR="+strings.Join(harness.Addresses(c.nodes), ","), "DHT_TOKEN="+c.token, setting)
+	e.Stdout, e.Stderr = output, os.Stderr
+	must(t, e.Start())
+	t.Cleanup(func() { e.Process.Kill() })
+	return e
+}
+
+// printed returns the words that the example has printed so far.
+func (e *example) printed() []string {
+	text, err := os.ReadFile(e.output)
+	if err != nil {
+		return []string{err.Error()}
+	}
+	return strings.Fields(string(text))
+}
+
+// runExample runs an example to completion and returns its output.
+func runExample(t *testing.T, c exampleCluster, setting string, line ...string) (string, error) {
+	t.Helper()
+	e := startExample(t, c, setting, line...)
+	err := e.Wait()
+	return strings.Join(e.printed(), " "), err
+}
+
+// TestExamplesPrintUsage calls the examples with missing or invalid arguments.
+func TestExamplesPrintUsage(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "curl", "python3")
+	for _, line := range []string{"cache.py", "cache.py key", "jobs.py", "jobs.py add", "jobs.py wrk", "cron-lock.sh", "cron-lock.sh name", "sessions.sh", "sessions.sh x y"} {
+		words := strings.Fields(line)
+		cmd := exec.Command("../../../docs/examples/"+words[0], words[1:]...)
+		cmd.Env = append(os.Environ(), "PYTHONPATH=../../../httpapi/client/python", "DHT_ADDR="+harness.DeadAddress(t))
+		out, err := cmd.CombinedOutput()
+		if name := words[0]; err == nil || !strings.Contains(string(out), name+" ") {
+			t.Errorf("%s: got %v, %s, want how to use it", line, err, out)
+		}
+	}
+}
+
+// TestExampleCronLockClosesItsOutput reads the output through a pipe, as cron and $(...) do. The renewal loop
+// sleeps for 20 s, and must not keep the pipe open.
+func TestExampleCronLockClosesItsOutput(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "curl")
+	node := harness.Start(t, "peer1", "--partitions", "4").Address()
+	cmd := exec.Command("../../../docs/examples/cron-lock.sh", "backup", "echo", "done")
+	cmd.Env = append(os.Environ(), "DHT_ADDR="+node)
+	cmd.WaitDelay = 10 * time.Second // after the end of the script
+	if out, err := cmd.CombinedOutput(); err != nil || string(out) != "done\n" {
+		t.Errorf("got %v, %s", err, out)
+	}
+}
+
+// TestExamplesSurviveADeadNode gives the examples two addresses, and then only the one where no node runs.
+func TestExamplesSurviveADeadNode(t *testing.T) {
+	t.Parallel()
+	c := exampleCluster{nodes: harness.Cluster(t, 1)}
+	dead := "DHT_ADDR=" + harness.DeadAddress(t)
+	both := dead + ",http://" + c.nodes[0].Address()
+	expect := func(setting string, status int, want string, line ...string) {
+		t.Helper()
+		e := startExample(t, c, setting, line...)
+		_ = e.Wait() // the status tells
+		if got := strings.Join(e.printed(), " "); e.ProcessState.ExitCode() != status || got != want {
+			t.Errorf("%s %q: got %v and %q, want status %d and %q", setting, line, e.ProcessState, got, status, want)
+		}
+	}
+	id, err := runExample(t, c, both, "sessions.sh", "begin", "@anna")
+	must(t, err)
+	const over, cannotTell = 1, 3
+	expect(both, 0, "@anna", "sessions.sh", "user", id)
+	expect(dead, cannotTell, "", "sessions.sh", "user", id)
+	expect(both, over, "", "sessions.sh", "user", "../sessions/"+id)
+	expect(both, 0, "", "sessions.sh", "end", id)
+	expect(both, over, "", "sessions.sh", "user", id)
+	expect(both, 0, "done", "cron-lock.sh", "backup", "echo", "done")
+	expect(dead, 1, "", "cron-lock.sh", "backup", "echo", "done")
+	expect("HOLD=30s", harness.ExitUsage, "", "cron-lock.sh", "backup", "echo", "done")
+	expect(both, 0, "rain", "cache.py", "weather", "echo", "rain")
+}
+
+func TestExampleCronLockStopsJobWhenNodeHangs(t *testing.T) {
+	t.Parallel()
+	c := exampleCluster{nodes: harness.Cluster(t, 1)}
+	e := startExample(t, c, "HOLD=9", "cron-lock.sh", "backup", "sh", "-c", "echo started; exec sleep 120")
+	harness.Await(t, time.Minute, "the job has started", func() error {
+		if len(e.printed()) == 0 {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+	must(t, c.nodes[0].Freeze())
+	if err := e.Wait(); err == nil {
+		t.Error("the job ran to its end without the lock")
+	}
+	must(t, c.nodes[0].Thaw())
+}
+
+func TestExampleSessions(t *testing.T) {
+	withAndWithoutTokens(t, 1, "read:sessions/ write:sessions/", func(t *testing.T, c exampleCluster) {
+		const idle = "IDLE=4s" // a busy machine takes a second to start a program
+		id, err := runExample(t, c, idle, "sessions.sh", "begin", "anna")
+		must(t, err)
+		for range 3 { // each use renews the TTL
+			if user, err := runExample(t, c, idle, "sessions.sh", "user", id); err != nil || user != "anna" {
+				t.Errorf("got %q, %v, want anna", user, err)
+			}
+			time.Sleep(1500 * time.Millisecond)
+		}
+		time.Sleep(4 * time.Second)
+		if user, err := runExample(t, c, idle, "sessions.sh", "user", id); err == nil {
+			t.Errorf("a session that nobody used belongs to %q", user)
+		}
+	})
+}
+
+func TestExampleCronLock(t *testing.T) {
+	withAndWithoutTokens(t, 1, "write:locks/", func(t *testing.T, c exampleCluster) {
+		// The job outlasts the TTL, and then runs on until the other machines have given up, however late they start.
+		release := filepath.Join(t.TempDir(), "release")
+		const job = `echo done; sleep 10; while test -d "${0%/*}" && ! test -e "$0"; do sleep 0.05; done`
+		var machines []*example
+		exits := make(chan error, 3)
+		for range 3 {
+			m := startExample(t, c, "HOLD=9", "cron-lock.sh", "backup", "sh", "-c", job, release)
+			machines = append(machines, m)
+			go func() { exits <- m.Wait() }()
+		}
+		jobs := func() (started int) {
+			for _, m := range machines {
+				started += len(m.printed())
+			}
+			return started
+		}
+		harness.Await(t, time.Minute, "each machine has given up or runs the job", func() error {
+			if exited, started := len(exits), jobs(); exited+started < len(machines) {
+				return fmt.Errorf("%d have exited, %d run the job", exited, started)
+			}
+			return nil
+		})
+		must(t, os.WriteFile(release, nil, 0o600))
+		for range machines {
+			must(t, <-exits)
+		}
+		if got := jobs(); got != 1 {
+			t.Errorf("the job ran on %d machines, want one", got)
+		}
+		if after, err := runExample(t, c, "", "cron-lock.sh", "backup", "echo", "done"); err != nil || after != "done" {
+			t.Errorf("the next time: got %q, %v", after, err)
+		}
+		c.nodes[0].Kill()
+		if _, err := runExample(t, c, "", "cron-lock.sh", "backup", "echo", "done"); err == nil {
+			t.Error("without a node it looks as if another machine did the job")
+		}
+	})
+}
+
+func TestExampleCacheIsFilledOnce(t *testing.T) {
+	withAndWithoutTokens(t, 1, "read:cache/ write:cache/ read:filling/ write:filling/", func(t *testing.T, c exampleCluster) {
+		calls := filepath.Join(harness.Dir(t, "example"), "calls")
+		var clients []*example
+		for range 3 {
+			clients = append(clients, startExample(t, c, "", "cache.py", "weather", "sh", "-c", "echo 1 >>"+calls+"; sleep 1; echo rain"))
+		}
+		for _, client := range clients {
+			must(t, client.Wait())
+			if got := client.printed(); !slices.Equal(got, []string{"rain"}) {
+				t.Errorf("a client got %q, want rain", got)
+			}
+		}
+		if times, err := os.ReadFile(calls); err != nil || string(times) != "1\n" {
+			t.Errorf("the value was computed %d times, %v, want once", len(times)/2, err)
+		}
+	})
+}
+
+func TestExampleJobQueue(t *testing.T) {
+	withAndWithoutTokens(t, 1, "read:queue/ write:queue/", func(t *testing.T, c exampleCluster) {
+		add := func(job string) {
+			if _, err := runExample(t, c, "", "jobs.py", "add", job); err != nil {
+				t.Errorf("add a job: %v", err)
+			}
+		}
+		add("first")
+		workers := []*example{startExample(t, c, "", "jobs.py", "work"), startExample(t, c, "", "jobs.py", "work")}
+		add("second")
+		add("third")
+		harness.Await(t, time.Minute, "the jobs are done", func() error {
+			all := slices.Sorted(slices.Values(append(workers[0].printed(), workers[1].printed()...)))
+			if !slices.Equal(all, []string{"first", "second", "third"}) {
+				return fmt.Errorf("done: %q", all)
+			}
+			return nil
+		})
+	})
+}
+
+func TestExampleConfigWatch(t *testing.T) {
+	withAndWithoutTokens(t, 3, "read:config/", func(t *testing.T, c exampleCluster) {
+		nodes := c.nodes
+		must(t, nodes[0].Put("config/color", "red"))
+		e := startExample(t, c, "", "config.py")
+		expect := func(want string) {
+			t.Helper()
+			harness.Await(t, time.Minute, "the new configuration is printed", func() error {
+				if got := strings.Join(e.printed(), " "); !strings.HasSuffix(got, want) {
+					return fmt.Errorf("it has printed %q, want %q at last", got, want)
+				}
+				return nil
+			})
+		}
+		expect(`{"config/color": "red"}`)
+		nodes[0].Kill() // the node that it watches
+		must(t, harness.Poll(time.Minute, func() error { return nodes[1].Put("config/color", "blue") }))
+		must(t, harness.Poll(time.Minute, func() error { return nodes[1].Put("config/size", "9") }))
+		expect(`{"config/color": "blue", "config/size": "9"}`)
+		must(t, harness.Poll(time.Minute, func() error { return nodes[1].Delete("config/color") }))
+		expect(`{"config/size": "9"}`)
+	})
+}

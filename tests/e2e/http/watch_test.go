@@ -1,0 +1,78 @@
+//go:build e2e
+
+package http_test
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/clients"
+	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
+)
+
+// TestWatchResumesOnAnotherNode mirrors the table by a watch alone, while clients write and the watch's node is
+// killed. The long form also has a join, a restart and a leave. In the end the mirror must equal the table.
+func TestWatchResumesOnAnotherNode(t *testing.T) {
+	t.Parallel()
+	nodes := harness.DurableCluster(t, 3)
+	harness.Load(t, harness.NumberedPairs("key", 500), nodes...)
+	mirror := harness.NewMirror("key")
+	clients.StartWatch(t, mirror, nodes[2], nodes[0], nodes[1])
+	harness.Await(t, time.Minute, "the mirror has all keys", func() error { return mirror.Compare(nodes[0].Client) })
+	awaitEvents := func(what string, more int) {
+		t.Helper()
+		from, _, _ := mirror.Received()
+		harness.Await(t, time.Minute, what, func() error {
+			if now, _, _ := mirror.Received(); now < from+more {
+				return fmt.Errorf("%d events, want %d", now-from, more)
+			}
+			return nil
+		})
+	}
+
+	var stopped atomic.Bool
+	var writers sync.WaitGroup
+	for w := range 4 {
+		writers.Go(func() {
+			for i := w; !stopped.Load(); i += 4 {
+				key := fmt.Sprintf("key-%04d", i%700)
+				if i%5 == 0 {
+					_ = nodes[i%2].Delete(key) // failures are harmless here
+				} else {
+					_ = nodes[i%2].Put(key, fmt.Sprint("new ", i))
+				}
+			}
+		})
+	}
+	t.Cleanup(func() { stopped.Store(true); writers.Wait() })
+	awaitEvents("changes arrive", 100)
+	nodes[2].Kill()
+	awaitEvents("changes arrive through another node", 200)
+	checkNoResets := func() {
+		if _, resets, _ := mirror.Received(); resets > 0 {
+			t.Errorf("%d partitions were sent again after a moment", resets)
+		}
+	}
+	if !soak.Enabled {
+		defer checkNoResets()
+	} else {
+		checkNoResets() // now, because partitions that move may be resent
+		fourth := harness.Start(t, "peer4")
+		must(t, fourth.Join(nodes[0].Contact()))
+		nodes[2].Restart()
+		harness.AwaitSettled(t, append(slices.Clone(nodes), fourth))
+		must(t, fourth.Leave())
+	}
+	stopped.Store(true)
+	writers.Wait()
+	harness.Await(t, time.Minute, "the mirror equals the table", func() error { return mirror.Compare(nodes[0].Client) })
+	_, _, wrong := mirror.Received()
+	for _, text := range wrong {
+		t.Error(text)
+	}
+}

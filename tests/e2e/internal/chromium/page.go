@@ -1,0 +1,114 @@
+//go:build e2e
+
+// Package chromium drives pages in a real browser.
+package chromium
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"pipelinedht/tests/harness"
+)
+
+// Page is a page in a real browser.
+type Page struct {
+	t       *testing.T
+	browser context.Context
+}
+
+// OpenBrowser opens a blank page in Chromium, which runs until the test ends.
+func OpenBrowser(t *testing.T) *Page {
+	t.Helper()
+	harness.Need(t, "chromium")
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, // required when running as root
+		chromedp.ExecPath("chromium"), chromedp.UserDataDir(harness.Dir(t, "browser")))
+	program, stop := chromedp.NewExecAllocator(t.Context(), options...)
+	t.Cleanup(stop)
+	browser, closePage := chromedp.NewContext(program)
+	t.Cleanup(closePage)
+	if err := chromedp.Do(browser, chromedp.Navigate("about:blank")); err != nil {
+		t.Fatalf("start Chromium: %v", err)
+	}
+	return &Page{t, browser}
+}
+
+// Navigate opens an address.
+func (p *Page) Navigate(address string) { p.t.Helper(); p.Do(chromedp.Navigate(address)) }
+
+// OpenPage opens an address in a new browser. The test fails if the page throws an exception or violates its
+// Content-Security-Policy.
+func OpenPage(t *testing.T, address string) *Page {
+	t.Helper()
+	p := OpenBrowser(t)
+	messages := chromedp.Console(p.browser)
+	go func() {
+		for message, err := range messages {
+			if err == nil && (message.IsException() || message.Source == "security") {
+				t.Errorf("the page: %s", message)
+			}
+		}
+	}()
+	p.Navigate(address)
+	return p
+}
+
+// Do executes user actions. Each waits until its element exists.
+func (p *Page) Do(steps ...chromedp.Action[chromedp.Void]) {
+	p.t.Helper()
+	ctx, cancel := context.WithTimeout(p.browser, time.Minute)
+	defer cancel()
+	if err := chromedp.Do(ctx, steps...); err != nil {
+		shown, _ := chromedp.Run(p.browser, chromedp.Evaluate[string]("location + '\\n' + document.body.innerText"))
+		p.t.Fatalf("%v; the page shows %s", err, shown)
+	}
+}
+
+// Click clicks on an element.
+func (p *Page) Click(on chromedp.CSS) { p.t.Helper(); p.Do(chromedp.Click(on)) }
+
+// Fill replaces the text of a field.
+func (p *Page) Fill(field chromedp.CSS, text string) {
+	p.t.Helper()
+	p.Do(chromedp.Clear(field), chromedp.SendKeys(field, text))
+}
+
+// Await waits until the user can read a text in an element.
+func (p *Page) Await(element, text string) {
+	p.t.Helper()
+	harness.Await(p.t, time.Minute, fmt.Sprintf("the page says %q", text), func() error {
+		got, err := chromedp.Run(p.browser, chromedp.Evaluate[string](fmt.Sprintf("document.querySelector(%q)?.innerText ?? ''", element)))
+		if err != nil || !strings.Contains(got, text) {
+			return fmt.Errorf("%s: got %q, %v", element, got, err)
+		}
+		return nil
+	})
+}
+
+// Run evaluates a script in the page.
+func (p *Page) Run(script string) {
+	p.t.Helper()
+	p.Do(chromedp.Evaluate[chromedp.Void](script))
+}
+
+// AwaitTrue waits until an expression is true in the page.
+func (p *Page) AwaitTrue(expression string) {
+	p.t.Helper()
+	harness.Await(p.t, time.Minute, expression, func() error {
+		got, err := chromedp.Run(p.browser, chromedp.Evaluate[bool]("Boolean("+expression+")"))
+		if err != nil || !got {
+			return fmt.Errorf("got %v, %v", got, err)
+		}
+		return nil
+	})
+}
+
+// StubConfirm makes confirm() return accept. The page's variable "asked" holds the last prompt.
+func (p *Page) StubConfirm(accept bool) {
+	p.t.Helper()
+	p.Run(fmt.Sprintf("asked = ''; confirm = text => { asked = text; return %v }", accept))
+}

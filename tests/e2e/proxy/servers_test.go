@@ -1,0 +1,191 @@
+//go:build e2e
+
+package proxy_test
+
+import (
+	"bytes"
+	"io"
+	"net"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/e2e/internal/webserver"
+	"pipelinedht/tests/harness"
+)
+
+// proxy describes what a reverse proxy supports.
+type proxy struct {
+	webserver.Server
+	defaults    string // minimal settings, as at the start of its manual
+	defaultPath string // where those settings serve the node
+	// failsByDefault are the use cases that need the settings of docs/operations/proxies.md. unsupported are those
+	// that fail even then.
+	failsByDefault, unsupported []string
+}
+
+var proxies = []proxy{
+	{
+		Server:         webserver.Nginx,
+		defaults:       `server { listen 80; location /store/ { proxy_pass http://10.0.0.1:9876/; } }`,
+		defaultPath:    "/store",
+		failsByDefault: []string{"large value", "long key", "odd keys", "streamed batch", "console"},
+	}, {
+		Server: webserver.HAProxy,
+		defaults: `
+			defaults
+				mode http
+				timeout connect 5s
+				timeout client 50s
+				timeout server 50s
+			frontend web
+				bind :80
+				default_backend nodes
+			backend nodes
+				server one 10.0.0.1:9876 check`,
+		failsByDefault: []string{"hang up"},
+	}, {
+		Server:         webserver.Apache,
+		defaults:       `ProxyPass "/store/" "http://10.0.0.1:9876/"`,
+		defaultPath:    "/store",
+		failsByDefault: []string{"long key", "odd keys", "console"},
+		unsupported:    []string{"hang up", "streamed batch"},
+	}, {
+		Server:         webserver.Varnish,
+		defaults:       `vcl 4.1; backend default { .host = "10.0.0.1"; .port = "9876"; }`,
+		failsByDefault: []string{"long poll", "hang up", "streamed batch", "no retry"},
+	},
+}
+
+// documented returns the settings in docs/operations/proxies.md.
+func (p *proxy) documented(t *testing.T) string {
+	t.Helper()
+	return harness.MatchIn(t, "docs/operations/proxies.md", "(?s)\n## "+regexp.QuoteMeta(p.Name)+"\n.*?```\\w+\n(.*?)```")
+}
+
+// tcpRelay sits between a proxy and a node. On a request for /db/cut it closes the connection instead of forwarding,
+// as if the node had died before it responded.
+type tcpRelay struct {
+	net.Listener
+	node string
+	cuts atomic.Int32 // count of requests for /db/cut
+}
+
+func startRelay(t *testing.T, node string) *tcpRelay {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	t.Cleanup(func() { listener.Close() })
+	l := &tcpRelay{Listener: listener, node: node}
+	go func() {
+		for {
+			c, err := l.Accept()
+			if err != nil {
+				return
+			}
+			go l.relay(c)
+		}
+	}()
+	return l
+}
+
+func (l *tcpRelay) relay(c net.Conn) {
+	defer c.Close()
+	node, err := net.Dial("tcp", l.node)
+	if err != nil {
+		return
+	}
+	defer node.Close()
+	go func() {
+		_, _ = io.Copy(c, node)
+		c.Close()
+	}()
+	buffer := make([]byte, 64<<10)
+	for {
+		n, err := c.Read(buffer)
+		if bytes.Contains(buffer[:n], []byte(" /db/cut ")) {
+			l.cuts.Add(1)
+			return
+		}
+		if _, failed := node.Write(buffer[:n]); err != nil || failed != nil {
+			return
+		}
+	}
+}
+
+// TestProxiesSupportClientUseCases runs all use cases through each proxy, with minimal settings and with those
+// of docs/operations/proxies.md.
+func TestProxiesSupportClientUseCases(t *testing.T) {
+	t.Parallel()
+	for _, p := range proxies {
+		t.Run(p.Name, func(t *testing.T) {
+			t.Parallel()
+			n := harness.Start(t, "peer1", "--partitions", "4")
+			l := startRelay(t, n.Address())
+			for _, c := range []struct {
+				name, settings, path string
+				failing              []string
+			}{
+				{"plain", p.defaults, p.defaultPath, slices.Concat(p.failsByDefault, p.unsupported)},
+				{"documented", p.documented(t), "/store", p.unsupported},
+			} {
+				w := &proxyClient{harness.NewClient(p.Start(t, c.settings, l.Addr().String()) + c.path), n, l}
+				defer w.Close()
+				harness.Await(t, 20*time.Second, "the proxy responds", func() error { _, err := w.Do("GET", "/healthz", nil); return err })
+				for _, use := range useCases {
+					if slices.Contains(c.failing, use.name) {
+						continue
+					}
+					if err := use.try(w); err != nil {
+						t.Errorf("%s settings: %s: %v", c.name, use.name, err)
+					}
+				}
+			}
+		})
+	}
+}
+
+// TestNginxDetectsTruncatedSnapshot kills a node while nginx relays a snapshot: either the node that nginx is
+// connected to, or the primary behind it. By default nginx uses HTTP/1.0 upstream. One case is left out because nginx
+// cannot detect it: HTTP/1.0 over TLS when the connected node is killed.
+func TestNginxDetectsTruncatedSnapshot(t *testing.T) {
+	t.Parallel()
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	for _, c := range []struct {
+		settings        string
+		killsThePrimary bool
+	}{
+		{"proxy_pass http://NODE;", false},
+		{"proxy_pass http://NODE;", true},
+		{"proxy_pass https://NODE;", true},
+		{"proxy_pass https://NODE; proxy_http_version 1.1;", false},
+	} {
+		nodes := harness.Cluster(t, 3, "--partitions", "1", "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"))
+		harness.LoadLongKeys(t, nodes[0], 6000)
+		primary := harness.PrimaryOf(t, "k", nodes)
+		gateway := nodes[(primary+1)%len(nodes)]
+		location := strings.ReplaceAll(c.settings, "NODE", gateway.Address())
+		address := webserver.Nginx.Start(t, "server { listen 80; proxy_max_temp_file_size 0; location / { "+location+" } }", gateway.Address())
+		var resp *http.Response
+		harness.Await(t, time.Minute, "nginx responds", func() (err error) {
+			resp, err = http.Get("http://" + address + "/db?partition=0&snapshot")
+			return err
+		})
+		defer resp.Body.Close()
+		_, err := io.CopyN(io.Discard, resp.Body, 1<<20)
+		must(t, err)
+		if c.killsThePrimary {
+			nodes[primary].Kill()
+		} else {
+			gateway.Kill()
+		}
+		if more, err := io.Copy(io.Discard, resp.Body); err == nil {
+			t.Errorf("%s (the primary was killed: %t): %d more bytes end as if that were all", c.settings, c.killsThePrimary, more)
+		}
+	}
+}

@@ -1,0 +1,186 @@
+//go:build e2e
+
+package sdk_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
+
+// behaviour is one call to a key that has the value 41, and what must come of it in every client.
+type behaviour struct {
+	name      string
+	languages string // empty: all. Go's types rule some calls out
+	expires   bool   // the key has a TTL before the call
+	call      string // "batch put" is a batch of this one operation, and "atomic put" a transaction
+	args      args
+	result    string // a regular expression for the result, or for the kind of error
+	stored    string // the value afterwards, with " expires" if it has a TTL
+}
+
+const (
+	anyVersion  = `\d{16}`
+	unchanged   = "41"
+	checkFailed = `CheckFailed 1 \w+ \d{16}` // its line, key and version
+)
+
+var behaviours = []behaviour{
+	{name: "text is UTF-8", call: "put", args: args{"value": "é"}, result: anyVersion, stored: "é"},
+	{name: "a value must be given", languages: scriptLanguages, call: "put", args: args{"value": nil}, result: "TypeError", stored: unchanged},
+	{name: "a value must be given", languages: scriptLanguages, call: "batch put", args: args{"value": nil}, result: "TypeError", stored: unchanged},
+	{name: "a number is no value", languages: scriptLanguages, call: "batch put", args: args{"value": 7}, result: "TypeError", stored: unchanged},
+	{name: "half a character is no text", languages: scriptLanguages, call: "put", args: args{"value": json.RawMessage(`"\ud83d"`)},
+		result: "TypeError|UnicodeEncodeError", stored: unchanged},
+
+	{name: "an empty version is no condition", languages: scriptLanguages, call: "put", args: args{"value": "v", "version": ""}, result: "TypeError", stored: unchanged},
+	{name: "an empty version is no condition", languages: scriptLanguages, call: "batch put", args: args{"value": "v", "version": ""}, result: "TypeError", stored: unchanged},
+	{name: "an empty version is no condition", languages: scriptLanguages, call: "delete", args: args{"version": ""}, result: "TypeError", stored: unchanged},
+	{name: "no value has the version 0", languages: scriptLanguages, call: "delete", args: args{"version": 0}, result: "ConditionFailed", stored: unchanged},
+
+	{name: "seconds", call: "put", args: args{"value": "v", "ttl": 500}, result: anyVersion, stored: "v expires"},
+	{name: "seconds", call: "batch put", args: args{"value": "v", "ttl": 499.5}, result: anyVersion, stored: "v expires"},
+	{name: "no ttl removes the expiry", expires: true, call: "put", args: args{"value": "v"}, result: anyVersion, stored: "v"},
+	{name: "keep", expires: true, call: "put", args: args{"value": "v", "ttl": "keep"}, result: anyVersion, stored: "v expires"},
+	{name: "keep", expires: true, call: "batch put", args: args{"value": "v", "ttl": "keep"}, result: anyVersion, stored: "v expires"},
+	{name: "keep with a condition", call: "batch put", args: args{"value": "v", "ttl": "keep", "absent": true}, result: `"ConditionFailed"`, stored: unchanged},
+	{name: "none", expires: true, call: "renew", args: args{"ttl": "none"}, result: "null", stored: "41"},
+	{name: "units", languages: "node", call: "put", args: args{"value": "v", "ttl": "1h30m"}, result: anyVersion, stored: "v expires"},
+	{name: "units", languages: "node", call: "batch put", args: args{"value": "v", "ttl": "500s"}, result: anyVersion, stored: "v expires"},
+	{name: "a word is no ttl", languages: scriptLanguages, call: "put", args: args{"value": "v", "ttl": "soon"}, result: "TypeError", stored: unchanged},
+	{name: "a word is no ttl", languages: scriptLanguages, call: "batch put", args: args{"value": "v", "ttl": "soon"}, result: "TypeError", stored: unchanged},
+	{name: "a word is no ttl", languages: scriptLanguages, call: "lock", args: args{"ttl": "soon"}, result: "TypeError", stored: unchanged},
+	{name: "true is no ttl", languages: scriptLanguages, call: "batch put", args: args{"value": "v", "ttl": true}, result: "TypeError", stored: unchanged},
+	{name: "0 is not for ever", languages: scriptLanguages, call: "put", args: args{"value": "v", "ttl": 0}, result: "TableError", stored: unchanged},
+	{name: "0 is not for ever", languages: scriptLanguages, call: "batch put", args: args{"value": "v", "ttl": 0}, result: `"TableError"`, stored: unchanged},
+	{name: "0 is not for ever", call: "lock", args: args{"ttl": 0}, result: "TableError", stored: unchanged},
+	{name: "the past is not for ever", call: "batch put", args: args{"value": "v", "ttl": -0.5}, result: `"TableError"`, stored: unchanged},
+	{name: "a word is no wait", languages: scriptLanguages, call: "lock", args: args{"wait": "long"}, result: "TypeError", stored: unchanged},
+
+	{name: "add", call: "batch add", args: args{"by": 1}, result: "42", stored: "42"},
+	{name: "add beyond a limit", call: "batch add", args: args{"by": 1, "max": 41}, result: `"ConditionFailed"`, stored: unchanged},
+	{name: "a sum beyond 2^53 is exact", call: "add", args: args{"by": 1<<53 - 40}, result: "9007199254740993", stored: "9007199254740993"},
+	{name: "a sum beyond 2^53 is exact", call: "batch add", args: args{"by": 1<<53 - 40}, result: "9007199254740993", stored: "9007199254740993"},
+	{name: "null is no number", languages: scriptLanguages, call: "add", args: args{"by": nil}, result: "TypeError", stored: unchanged},
+	{name: "null is no number", languages: scriptLanguages, call: "batch add", args: args{"by": nil}, result: "TypeError", stored: unchanged},
+	{name: "a fraction is no integer", languages: scriptLanguages, call: "add", args: args{"by": 1.5}, result: "TypeError", stored: unchanged},
+	{name: "a number is no query", languages: scriptLanguages, call: "add", args: args{"by": "1&ttl=5"}, result: "TypeError", stored: unchanged},
+	{name: "a media type is no header", call: "put", args: args{"value": "v", "mediaType": "a\r\nDHT-TTL: 5"}, result: "TypeError|ValueError|TableError", stored: unchanged},
+	{name: "the rest of the window", expires: true, call: "window", args: args{"by": 1}, result: `500|4\d\d`, stored: "42 expires"},
+	{name: "the rest of the window", expires: true, call: "retry-after", args: args{"by": 1, "max": 41}, result: `500|4\d\d`, stored: "41 expires"},
+
+	{name: "seconds", call: "atomic put", args: args{"value": "v", "ttl": 499.5}, result: anyVersion, stored: "v expires"},
+	{name: "a sum beyond 2^53 is exact", call: "atomic add", args: args{"by": 1<<53 - 40}, result: "9007199254740993", stored: "9007199254740993"},
+	{name: "a condition", call: "atomic put", args: args{"value": "v", "absent": true}, result: checkFailed, stored: unchanged},
+	{name: "a condition", call: "atomic add", args: args{"by": 1, "version": 7}, result: checkFailed, stored: unchanged},
+	{name: "a condition", call: "atomic check", args: args{"version": 7}, result: checkFailed, stored: unchanged},
+	{name: "a bound", call: "atomic add", args: args{"by": 1, "max": 41}, result: checkFailed, stored: unchanged},
+	{name: "a check needs a condition", call: "atomic check", result: "TableError", stored: unchanged},
+	{name: "an empty version is no condition", languages: scriptLanguages, call: "atomic delete", args: args{"version": ""}, result: "TypeError", stored: unchanged},
+	{name: "keep", expires: true, call: "atomic put", args: args{"value": "v", "ttl": "keep"}, result: anyVersion, stored: "v expires"},
+	{name: "keep without an expiry", call: "atomic put", args: args{"value": "v", "ttl": "keep"}, result: anyVersion, stored: "v"},
+	{name: "keep is for a put", call: "atomic add", args: args{"by": 1, "ttl": "keep"}, result: "TypeError|ValueError|TableError", stored: unchanged},
+	{name: "0 is not for ever", languages: scriptLanguages, call: "atomic put", args: args{"value": "v", "ttl": 0}, result: "TableError", stored: unchanged},
+	{name: "an error of the function", call: "transfer", args: args{"to": "nobody", "by": 42}, result: "Overdrawn", stored: unchanged},
+	{name: "read, modify, write", call: "transfer", args: args{"to": "somebody", "by": 1}, result: "null", stored: "40"},
+}
+
+// TestSDKsBehaveAlike runs one table against every client, so that they cannot drift apart.
+func TestSDKsBehaveAlike(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	dst := target{Nodes: []string{n.Address()}}
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		for i, b := range behaviours {
+			if b.languages == "" || slices.Contains(strings.Fields(b.languages), d.language) {
+				t.Run(b.call+": "+b.name, func(t *testing.T) { b.run(t, d, dst, fmt.Sprint(d.language, i)) })
+			}
+		}
+		t.Run("what was written is read", func(t *testing.T) { expectRoundTrips(t, d, dst) })
+		t.Run("no token shows", func(t *testing.T) { expectNoToken(t, d) })
+	})
+}
+
+func (b behaviour) run(t *testing.T, d *driver, dst target, key string) {
+	before := args{"key": key, "value": unchanged}
+	if b.expires {
+		before["ttl"] = 500
+	}
+	if _, end := d.do(t, dst, "put", before); end != "" {
+		t.Fatal(end)
+	}
+	with := args{"key": key}
+	for name, value := range b.args {
+		with[name] = value
+	}
+	call, op, isBatch := strings.Cut(b.call, " ")
+	if isBatch {
+		with["op"] = op
+		with = args{"operations": []args{with}}
+	}
+	result, end := d.do(t, dst, call, with)
+	kind, _, _ := strings.Cut(end, ":")
+	if !regexp.MustCompile("^(" + b.result + ")$").MatchString(strings.Trim(result, "[]") + kind) {
+		t.Errorf("got %s %s, want %s", result, end, b.result)
+	}
+
+	resp, err := http.Get("http://" + dst.Nodes[0] + "/db/" + key)
+	must(t, err)
+	defer resp.Body.Close()
+	stored, err := io.ReadAll(resp.Body)
+	must(t, err)
+	if resp.Header.Get("DHT-TTL") != "" {
+		stored = append(stored, " expires"...)
+	}
+	if string(stored) != b.stored {
+		t.Errorf("the key has %q, want %q", stored, b.stored)
+	}
+}
+
+func expectRoundTrips(t *testing.T, d *driver, dst target) {
+	const value, mediaType = "\uFEFFa,b", `text/csv; name="é€"`
+	for _, call := range []string{"put", "batch"} {
+		key := d.language + "/" + call
+		with := args{"key": key, "value": value, "mediaType": mediaType}
+		if call == "batch" {
+			with["op"] = "put"
+			with = args{"operations": []args{with}}
+		}
+		if _, end := d.do(t, dst, call, with); end != "" {
+			t.Fatalf("%s: %s", call, end)
+		}
+		var got struct{ Value, Type string }
+		record, _ := d.do(t, dst, "get", args{"key": key})
+		must(t, json.Unmarshal([]byte(record), &got))
+		text, _ := d.do(t, dst, "media-type", args{"key": key})
+		must(t, json.Unmarshal([]byte(text), &got.Type))
+		if got.Value != value || got.Type != mediaType {
+			t.Errorf("after %s: got %q, want %q and %q", call, got, value, mediaType)
+		}
+	}
+}
+
+func expectNoToken(t *testing.T, d *driver) {
+	const token = "s3cret"
+	dead := harness.DeadAddress(t)
+	for _, dst := range []target{
+		{Nodes: []string{dead}, Token: token},
+		{Nodes: []string{dead}, Token: token + "\nsecond line"},
+		{Nodes: []string{"http://:" + token + "@" + dead}},
+		{Nodes: []string{"http://:" + token + "@" + dead + "x"}},
+	} {
+		for call, with := range map[string]args{"print": {}, "put": {"key": "k", "value": "v"}} {
+			result, end := d.do(t, dst, call, with)
+			if strings.Contains(result+end, token) || strings.HasPrefix(end, "Unknown") || result+end == "" {
+				t.Errorf("%s with %+v: got %s %s", call, dst, result, end)
+			}
+		}
+	}
+}

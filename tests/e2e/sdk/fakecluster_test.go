@@ -1,0 +1,231 @@
+//go:build e2e
+
+package sdk_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// fakeCluster is two fake nodes, a and b, that respond from a script and record the requests that they receive.
+type fakeCluster struct {
+	nodes []string
+
+	mu          sync.Mutex
+	script      []string // see respond; the last line repeats
+	received    []string // "a POST /db/k", ...
+	lastWritten string   // replaces WRITTEN in a response
+	left        string   // the nodes that have left the cluster
+	joined      string   // the cluster that those have joined; "": each is standalone
+	level       int      // the feature level that the ring shows; 0: a proxy refuses to show it
+	keys        []string // the idempotency key of each request received
+	closed      chan struct{}
+}
+
+const lateDelay = 1200 * time.Millisecond
+
+// newFakeCluster returns a cluster whose feature level has no idempotency keys.
+func newFakeCluster(t *testing.T, script ...string) *fakeCluster {
+	t.Helper()
+	return newFakeClusterAt(t, 4, script...)
+}
+
+func newFakeClusterAt(t *testing.T, level int, script ...string) *fakeCluster {
+	t.Helper()
+	f := &fakeCluster{script: script, level: level, closed: make(chan struct{})}
+	for _, name := range []string{"a", "b"} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			own, ready := f.clusterOf(name)
+			w.Header().Set("DHT-Cluster", own)
+			wanted := r.Header.Get("DHT-Cluster")
+			switch {
+			case r.URL.Path == "/readyz":
+				w.WriteHeader(ready)
+				return
+			case strings.HasSuffix(r.URL.Path, "/dht/ring") && f.level == 0:
+				w.WriteHeader(http.StatusForbidden)
+				return
+			case strings.HasSuffix(r.URL.Path, "/dht/ring"):
+				fmt.Fprintf(w, `{"cluster":%q,"level":%d}`, own, f.level)
+				return
+			case wanted != "" && wanted != "*" && wanted != own:
+				w.WriteHeader(http.StatusMisdirectedRequest)
+				return
+			}
+			body, _ := io.ReadAll(r.Body)
+			f.respond(w, r, f.next(name, r, string(body)))
+		}))
+		server.Config.SetKeepAlivesEnabled(false) // or Go's transport would itself retry reads on a reused connection
+		t.Cleanup(server.Close)
+		f.nodes = append(f.nodes, server.Listener.Addr().String())
+	}
+	t.Cleanup(func() { close(f.closed) })
+	return f
+}
+
+// clusterOf returns the cluster ID of a node, and its status at /readyz.
+func (f *fakeCluster) clusterOf(name string) (id string, ready int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case !strings.Contains(f.left, name):
+		return "c1", http.StatusOK
+	case f.joined != "":
+		return f.joined, http.StatusOK
+	}
+	return "of " + name, http.StatusServiceUnavailable
+}
+
+// move makes nodes leave the cluster and join another one, or stay standalone if joined is "".
+func (f *fakeCluster) move(nodes, joined string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.left, f.joined = nodes, joined
+}
+
+// setScript replaces the responses that are still to come.
+func (f *fakeCluster) setScript(script ...string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.script = script
+}
+
+// singleDeleteBatch matches the batch by which clients delete a key.
+var singleDeleteBatch = regexp.MustCompile(`^\{"op": ?"delete".*\n$`)
+
+// next records a request and returns the script's line for it.
+func (f *fakeCluster) next(name string, r *http.Request, body string) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	method, resp := r.Method, f.script[0]
+	if singleDeleteBatch.MatchString(body) && r.URL.RawQuery == "" && !strings.Contains(resp, "{") {
+		method, body = "delete", ""
+		if resp == "200" {
+			resp = `200 {"status":200}`
+		}
+	}
+	f.received = append(f.received, strings.TrimSpace(fmt.Sprintf("%s %s %s %s", name, method, r.URL, body)))
+	key := r.Header.Get("Idempotency-Key")
+	if key != "" && (r.Header.Get("DHT-Idempotency") != "required" || !strings.HasPrefix(r.Header.Get("DHT-Cluster"), "c")) {
+		return "400 a key must be required, and pinned to its cluster"
+	}
+	f.keys = append(f.keys, key)
+	if method == http.MethodPost {
+		f.lastWritten = body
+	}
+	resp = strings.ReplaceAll(resp, "WRITTEN", f.lastWritten)
+	if len(f.script) > 1 {
+		f.script = f.script[1:]
+	}
+	return resp
+}
+
+// respond executes one line of the script, such as "200 body". The body may start with the <path> of the next page.
+// Status 298 is a success whose ETag a proxy has removed. Markers modify the response:
+//
+//	LATE   prefix: it comes after lateDelay
+//	PROXY  prefix: it comes from a proxy, not from a node
+//	BREAK  suffix: then the connection breaks
+//	HANG   suffix: then nothing more is sent
+func (f *fakeCluster) respond(w http.ResponseWriter, r *http.Request, line string) {
+	line, isLate := strings.CutPrefix(line, "LATE")
+	if isLate {
+		time.Sleep(lateDelay)
+	}
+	line, isOfProxy := strings.CutPrefix(line, "PROXY")
+	line, breaks := strings.CutSuffix(line, "BREAK")
+	line, hangs := strings.CutSuffix(line, "HANG")
+	if line != "" {
+		status, body, _ := strings.Cut(line, " ")
+		if next, rest, ok := strings.Cut(body, ">"); ok {
+			w.Header().Set("Link", next+`>; rel="next"`)
+			body = rest
+		}
+		switch {
+		case isOfProxy:
+		case status == "503" && r.URL.Path == "/db": // as nodes reject a batch
+			w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+			w.Header().Set("Retry-After", "1")
+		default:
+			w.Header().Set("DHT-Served-By", "peer1")
+		}
+		if !isOfProxy && status != "298" {
+			w.Header().Set("ETag", `W/"7-gzip"`)
+		}
+		if status == "412" {
+			w.Header().Set("DHT-TTL", "42")
+		}
+		if breaks { // nodes send a length, so the client can detect the truncation
+			w.Header().Set("Content-Length", strconv.Itoa(len(body)+1))
+		}
+		code, _ := strconv.Atoi(status)
+		w.WriteHeader(code)
+		_, _ = io.WriteString(w, body)
+		if breaks || hangs {
+			_ = http.NewResponseController(w).Flush()
+		}
+	}
+	if hangs {
+		select {
+		case <-f.closed:
+		case <-r.Context().Done():
+		}
+	}
+	if breaks {
+		panic(http.ErrAbortHandler)
+	}
+}
+
+// methods returns the methods of all requests: "a POST, b GET".
+func (f *fakeCluster) methods() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	var all []string
+	for _, request := range f.received {
+		all = append(all, strings.Join(strings.Fields(request)[:2], " "))
+	}
+	return strings.Join(all, ", ")
+}
+
+// attempts returns the node of each request, with a number for each distinct idempotency key: "a1 b1 b".
+func (f *fakeCluster) attempts() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	numbers := map[string]string{"": ""}
+	var all []string
+	for i, key := range f.keys {
+		if _, seen := numbers[key]; !seen {
+			numbers[key] = strconv.Itoa(len(numbers))
+		}
+		all = append(all, f.received[i][:1]+numbers[key])
+	}
+	return strings.Join(all, " ")
+}
+
+// awaitMethods waits until methods returns want.
+func (f *fakeCluster) awaitMethods(t *testing.T, want string) {
+	t.Helper()
+	harness.Await(t, time.Minute, "the nodes get "+want, func() error {
+		if got := f.methods(); got != want {
+			return fmt.Errorf("they got %q", got)
+		}
+		return nil
+	})
+}
+
+// requests returns all requests in full.
+func (f *fakeCluster) requests() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return strings.Join(f.received, ", ")
+}

@@ -1,0 +1,245 @@
+//go:build e2e
+
+package sdk_test
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
+)
+
+// TestSDKRetriesWithIdempotencyKey combines the kinds of writes with the ways in which they fail, at each level.
+func TestSDKRetriesWithIdempotencyKey(t *testing.T) {
+	t.Parallel()
+	const refused, old, current = 0, 4, 5
+	const committed, aborted = `200 {"status":200,"etag":"7"}` + "\n", `412 {"status":412,"line":1,"key":"k","etag":"8"}` + "\n"
+	add, put, absent := args{"key": "k", "by": 1}, args{"key": "k", "value": "v"}, args{"key": "k", "value": "v", "absent": true}
+	key, version := args{"key": "k"}, args{"key": "k", "version": 7}
+	write := args{"operations": []args{{"op": "put", "key": "k", "value": "v"}}}
+	read := args{"operations": []args{{"op": "check", "key": "k", "version": 7}}}
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		for _, c := range []struct {
+			level    int
+			call     string // with "all ": the option that retries all writes; with "alone ": one address
+			args     args
+			script   string // separated by "|"
+			want     string
+			attempts string
+		}{
+			{current, "add", add, "BREAK|200 42", "42", "a1 b1"},
+			{current, "add", add, "504|PROXY503|503|200 4BREAK|200 42", "42", "a1 b1 a1 b1 a1"},
+			{current, "add", add, "HANG|200 42", "42", "a1 b1"},
+			{current, "add", add, "BREAK|412 42", "ConditionFailed", "a1 b1"},
+			{current, "add", add, "BREAK|409", "TableError", "a1 b1"},
+			{current, "add", add, "BREAK|401", "Unknown", "a1 b1"},
+			{current, "add", add, "503|401", "Unknown", "a1 b1"}, // a proxy may have sent it twice, and got the 503 the second time
+			{current, "delete", version, "503|403|200", "Unknown", "a1 b1"},
+			{current, "alone delete", version, "503|200", "true", "a1 a1"},
+			{current, "atomic", write, "503|413", "Unknown", "a1 b1"},
+			{current, "atomic", read, "503|413", "TableError", "a b"},
+			{current, "alone add", add, "504|503|200 42", "42", "a1 a1 a1"},
+			{current, "put", absent, "BREAK|200", "7", "a1 b1"},
+			{current, "put", absent, "503|412", "ConditionFailed", "a1 b1"},
+			{current, "put", args{"key": "k", "value": "v", "absent": true, "wait": 5}, "BREAK|200", "Unknown", "a"},
+			{current, "put", put, "BREAK|200", "Unknown", "a"},
+			{current, "all put", put, "BREAK|200", "7", "a1 b1"},
+			{current, "delete", version, "BREAK|200", "true", "a1 b1"},
+			{current, "delete", version, "BREAK|403|200", "Unknown", "a1 b1"},
+			{current, "delete", version, "PROXY405|200", "true", "a1 a"},
+			{current, "delete", key, "BREAK|200", "Unknown", "a"},
+			{current, "all delete", key, "BREAK|200", "true", "a1 b1"},
+			{current, "atomic", write, "504|200 |" + committed, "[7]", "a1 b1 a1"},
+			{current, "atomic", write, "BREAK|" + aborted, "CheckFailed 1 k 8", "a1 b1"},
+			{current, "atomic", write, "BREAK|413", "Unknown", "a1 b1"},
+			{current, "atomic", read, "BREAK|" + committed, "[true]", "a b"},
+			{current, "atomic", read, "BREAK|413", "TableError", "a b"},
+
+			{old, "add", add, "BREAK|200 42", "Unknown", "a"},
+			{old, "all put", absent, "BREAK|200", "Unknown", "a"},
+			{old, "all delete", version, "BREAK|200", "Unknown", "a"},
+			{old, "atomic", write, "503|" + committed, "TableError", "a"},
+			{refused, "add", add, "BREAK|200 42", "Unknown", "a"},
+			{refused, "atomic", write, "503|" + committed, "[7]", "a b"},
+		} {
+			nodes := newFakeClusterAt(t, c.level, strings.Split(c.script, "|")...)
+			dst := target{Nodes: nodes.nodes, Timeout: 8}
+			how, name, _ := strings.Cut(c.call, " ")
+			switch how {
+			case "all":
+				dst.RetryAllWrites = true
+			case "alone":
+				dst.Nodes = dst.Nodes[:1]
+			default:
+				name = how
+			}
+			d.expect(t, dst, name, c.args, c.want)
+			if got := nodes.attempts(); got != c.attempts {
+				t.Errorf("%s at level %d after %q: got the attempts %s, want %s", c.call, c.level, c.script, got, c.attempts)
+			}
+		}
+	})
+}
+
+// Another cluster does not know the key, so a retry there would be a second write.
+func TestSDKRetriesNoWriteInAnotherCluster(t *testing.T) {
+	t.Parallel()
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeClusterAt(t, 5, "200 1", "200 2", "504")
+		dst, add := target{Nodes: nodes.nodes}, args{"key": "k", "by": 1}
+		d.expect(t, dst, "add", add, "1")
+		d.expect(t, dst, "add", add, "2")
+		if got, want := nodes.attempts(), "a1 a2"; got != want {
+			t.Errorf("got the attempts %s, want %s", got, want)
+		}
+
+		uncertain := d.start(t, dst, "add", add)
+		nodes.awaitAttempt(t, "b3")
+		nodes.move("ab", "c2")
+		if result, end := uncertain.next(t); !strings.HasPrefix(end, "Unknown") {
+			t.Errorf("got %s %s, want Unknown", result, end)
+		}
+		nodes.setScript("200 3", "BREAK", "200 4")
+		d.expect(t, dst, "add", add, "3") // a new write follows the nodes
+		d.expect(t, dst, "add", add, "4") // and has keys again
+	})
+}
+
+// A cluster forgets a key after five minutes.
+func TestSDKRetriesNoWriteAfterMachineHasSlept(t *testing.T) {
+	t.Parallel()
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeClusterAt(t, 5, "504")
+		dst := target{Nodes: nodes.nodes, Timeout: 3600}
+		add := d.start(t, dst, "add", args{"key": "k", "by": 1})
+		nodes.awaitAttempt(t, "b1")
+		d.expect(t, dst, "sleep", args{"seconds": 300}, "")
+		if result, end := add.next(t); !strings.HasPrefix(end, "Unknown") {
+			t.Errorf("got %s %s, want Unknown", result, end)
+		}
+	})
+}
+
+func (f *fakeCluster) awaitAttempt(t *testing.T, want string) {
+	t.Helper()
+	harness.Await(t, time.Minute, "the attempt "+want+" arrives", func() error {
+		if got := f.attempts(); !strings.Contains(got, want) {
+			return fmt.Errorf("there were %q", got)
+		}
+		return nil
+	})
+}
+
+// TestSDKCountsExactlyWhileNodesAreKilled has 20 workers count to 10,000 (400 with -short). Each sum must come once,
+// and no call may fail.
+func TestSDKCountsExactlyWhileNodesAreKilled(t *testing.T) {
+	t.Parallel()
+	const workers = 20
+	rounds, addsPerRound := soak.Size(1, 5), soak.Size(20, 100)
+	inEachLanguage(t, clusterLanguages(), nil, func(t *testing.T, d *driver) {
+		nodes := harness.DurableCluster(t, 3)
+		dst := target{Nodes: harness.Addresses(nodes)}
+		var sums []int
+		collect := func(worker *call, count int) {
+			for range count {
+				result, end := worker.next(t)
+				sum, err := strconv.Atoi(result)
+				if err != nil {
+					t.Fatalf("after %d adds: %s %s", len(sums), result, end)
+				}
+				sums = append(sums, sum)
+			}
+		}
+		for round := range rounds {
+			harness.AwaitSettled(t, nodes)
+			var calls []*call
+			for range workers {
+				calls = append(calls, d.start(t, dst, "count-up", args{"key": "counter", "by": addsPerRound}))
+			}
+			collect(calls[0], 2)
+			nodes[round%len(nodes)].Kill()
+			collect(calls[0], addsPerRound-2)
+			nodes[round%len(nodes)].Restart()
+			for _, worker := range calls[1:] {
+				collect(worker, addsPerRound)
+			}
+		}
+		slices.Sort(sums)
+		total := rounds * workers * addsPerRound
+		if distinct := slices.Compact(sums); len(distinct) != total || distinct[0] != 1 || distinct[total-1] != total {
+			t.Errorf("got %d distinct sums from %d to %d, want 1 to %d", len(distinct), distinct[0], distinct[len(distinct)-1], total)
+		}
+		if got, _, err := nodes[0].Get("counter"); err != nil || got != strconv.Itoa(total) {
+			t.Errorf("the counter is %s, %v, want %d", got, err, total)
+		}
+	})
+}
+
+// TestSDKRetriesOnlyOnceAllNodesAreUpgraded puts a proxy that loses one response before a cluster with a node of
+// an older release. That node would apply a retry a second time.
+func TestSDKRetriesOnlyOnceAllNodesAreUpgraded(t *testing.T) {
+	t.Parallel()
+	const level4 = "329308d1a48a61e9252433f7f655deb6b75d5aa1"
+	old := harness.BuildCommit(t, level4)
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		var nodes []*harness.Node
+		for i, program := range []string{old, "", ""} {
+			spec := harness.Spec{Name: fmt.Sprint("peer", i+1), Durable: true, Program: program, Args: []string{"--partitions", "4"}}
+			nodes = append(nodes, harness.StartSpec(t, spec))
+		}
+		harness.AwaitSettled(t, harness.JoinAll(t, nodes))
+		write := args{"operations": []args{{"op": "put", "key": "k", "value": "v"}}}
+		for i, reason := range []string{"upgrade all nodes", "peer1"} {
+			lossy, _ := loseResponse(t, nodes[i])
+			d.expect(t, lossy, "add", args{"key": "counter", "by": 1}, "Unknown")
+			if _, end := d.do(t, lossy, "atomic", write); !strings.HasPrefix(end, "TableError") || !strings.Contains(end, reason) {
+				t.Errorf("a transaction at %s: got %q, want an error with %q", nodes[i].Name, end, reason)
+			}
+		}
+
+		lossy, loseNext := loseResponse(t, nodes[1])
+		d.expect(t, lossy, "add", args{"key": "counter", "by": 1}, "Unknown")
+		must(t, nodes[0].Stop())
+		nodes[0].SetProgram("")
+		nodes[0].Restart()
+		harness.Await(t, time.Minute, "the client notices the upgrade", func() error {
+			loseNext.Store(true)
+			if _, end := d.do(t, lossy, "add", args{"key": "probe", "by": 1}); end != "" {
+				return errors.New(end)
+			}
+			return nil
+		})
+		loseNext.Store(true)
+		d.expect(t, lossy, "add", args{"key": "counter", "by": 1}, "4")
+	})
+}
+
+// loseResponse starts a proxy that replaces the response to the first POST by a 502, and again whenever lose is set.
+func loseResponse(t *testing.T, n *harness.Node) (_ target, lose *atomic.Bool) {
+	lose = new(atomic.Bool)
+	lose.Store(true)
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address()})
+	proxy.ErrorLog = log.New(io.Discard, "", 0)
+	proxy.ModifyResponse = func(resp *http.Response) error {
+		if resp.Request.Method == http.MethodPost && lose.Swap(false) {
+			return errors.New("lost")
+		}
+		return nil
+	}
+	server := httptest.NewServer(proxy)
+	t.Cleanup(server.Close)
+	return target{Nodes: []string{server.URL}}, lose
+}

@@ -1,0 +1,40 @@
+//go:build e2e
+
+package sdk_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+)
+
+// A read may go to a node that is not ready. But one that has left lacks most keys, and has stale values of the others.
+func TestSDKReadSkipsNodeThatLeftIfNoneIsReady(t *testing.T) {
+	t.Parallel()
+	unready := func(t *testing.T, cluster, reason string, status int) string {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("DHT-Cluster", cluster)
+			if r.URL.Path == "/readyz" {
+				http.Error(w, "not ready: "+reason, http.StatusServiceUnavailable)
+				return
+			}
+			if cluster != "c1" {
+				t.Errorf("the node that has left got %s %s", r.Method, r.URL)
+			}
+			w.Header().Set("DHT-Served-By", "peer1")
+			w.Header().Set("ETag", `"7"`)
+			w.WriteHeader(status)
+		}))
+		t.Cleanup(server.Close)
+		return server.Listener.Addr().String()
+	}
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := []string{
+			unready(t, "own", "this node has left its cluster: stop it", http.StatusOK),
+			unready(t, "c1", "it has no quorum", http.StatusServiceUnavailable),
+			unready(t, "own too", "this node has left its cluster: stop it", http.StatusOK),
+			unready(t, "c1", "its disk is full", http.StatusOK),
+		}
+		d.expect(t, target{Nodes: nodes}, "get", args{"key": "k"}, `{"key":"k","value":"","version":7,"ttl":null}`)
+	})
+}

@@ -1,0 +1,209 @@
+//go:build e2e
+
+package sdk_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// TestSDKMethods calls every method against a node that requires a token and TLS.
+func TestSDKMethods(t *testing.T) {
+	t.Parallel()
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	tokens := harness.NewTokenFile(t)
+	tokens.Add(t, "web", "read:", "write:")
+	env := []string{"DHT_CA=" + ca.File("ca.crt"), "NODE_EXTRA_CA_CERTS=" + ca.File("ca.crt"), "DHT_TOKEN=" + tokens.ByName["web"]}
+	inEachLanguage(t, scriptLanguages, env, func(t *testing.T, d *driver) {
+		n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: []string{
+			"--tokens", tokens.Path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
+		dst := target{Nodes: []string{"https://" + n.Address()}}
+		d.expect(t, target{Nodes: dst.Nodes, Token: "wrong"}, "get", args{"key": "k"}, "TableError")
+		expect := func(want, name string, with args) {
+			t.Helper()
+			d.expect(t, dst, name, with, want)
+		}
+		put := func(with args) (version json.RawMessage) {
+			t.Helper()
+			result, end := d.do(t, dst, "put", with)
+			if end != "" {
+				t.Fatalf("put %v: %s", with, end)
+			}
+			return json.RawMessage(result)
+		}
+		record := func(key, value string, version json.RawMessage, ttl string) string {
+			return fmt.Sprintf(`{"key":%q,"value":%q,"version":%s,"ttl":%s}`, key, value, version, ttl)
+		}
+
+		// expectTTL calls a method that returns k with the value v2. Its TTL has counted down since setAt.
+		expectTTL := func(version json.RawMessage, ttl int, setAt time.Time, name string, with args) {
+			t.Helper()
+			got, end := d.do(t, dst, name, with)
+			for elapsed := range int(time.Since(setAt).Seconds()) + 1 {
+				if got == record("k", "v2", version, strconv.Itoa(ttl-elapsed)) {
+					return
+				}
+			}
+			t.Errorf("%s %v: got %s %s, want version %s with the rest of %d s", name, with, got, end, version, ttl)
+		}
+
+		expect("null", "get", args{"key": "k"})
+		first := put(args{"key": "k", "value": "v1", "absent": true})
+		expect("ConditionFailed", "put", args{"key": "k", "value": "v2", "absent": true})
+		setAt := time.Now()
+		second := put(args{"key": "k", "value": "v2", "version": first, "ttl": 500})
+		expect("ConditionFailed", "put", args{"key": "k", "value": "v3", "version": first})
+		expectTTL(second, 500, setAt, "get", args{"key": "k"})
+		setAt = time.Now()
+		expect("null", "renew", args{"key": "k", "ttl": 900, "version": second})
+		expectTTL(second, 900, setAt, "get", args{"key": "k"})
+		expect("ConditionFailed", "delete", args{"key": "k", "version": first})
+
+		seen := json.RawMessage(record("k", "v2", second, "900"))
+		expectTTL(second, 900, setAt, "wait", args{"key": "k", "seen": seen, "timeout": 0})
+		waiting := d.start(t, dst, "wait", args{"key": "k", "seen": seen})
+		expect("true", "delete", args{"key": "k", "version": second})
+		if got, end := waiting.next(t); got != "null" {
+			t.Errorf("wait for a delete: got %s %s, want null", got, end)
+		}
+		expect("false", "delete", args{"key": "k"})
+		expect("ConditionFailed", "renew", args{"key": "k", "ttl": 900})
+
+		expect("2", "add", args{"key": "hits", "by": 2, "max": 2, "ttl": 500})
+		expect("ConditionFailed", "add", args{"key": "hits", "by": 1, "max": 2})
+		if _, end := d.do(t, dst, "add", args{"key": "hits", "by": -3, "min": 0}); !strings.Contains(end, "stays 2") {
+			t.Errorf("add beyond a limit: got %s, want the number", end)
+		}
+		put(args{"key": "hits", "value": "many", "ttl": "keep"})
+		if got, end := d.do(t, dst, "get", args{"key": "hits"}); !strings.Contains(got, "many") || strings.Contains(got, "null") {
+			t.Errorf("a value that keeps the time to live: got %s %s", got, end)
+		}
+		expect("TableError", "add", args{"key": "hits", "by": 1})
+
+		odd := json.RawMessage(`"a?&+ %\udcff"`) // a lone surrogate stands for the byte 0xff
+		put(args{"key": odd, "value": "v"})
+		put(args{"key": "💀", "value": "v"})
+		for _, key := range []string{"a?&+ %\xff", "💀"} {
+			if got, _, err := n.Get(key); err != nil || got != "v" {
+				t.Errorf("the node has %q for the key %q, %v, want v", got, key, err)
+			}
+		}
+		expect(fmt.Sprintf("[%s]", odd), "keys", args{"prefix": "a?&+ %"})
+		expect("[]", "keys", args{"prefix": "a", "after": odd})
+		expect("1", "count", args{"prefix": "a?&+ %"})
+		expect("0", "count", args{"prefix": "nobody"})
+
+		var operations []args // more than fit into one request
+		for i := range 2500 {
+			operations = append(operations, args{"op": "put", "key": fmt.Sprintf("many/%d", i%2000), "value": strconv.Itoa(i)})
+		}
+		if results, end := d.do(t, dst, "batch", args{"operations": operations}); strings.Count(results, ",") != 2499 || strings.Contains(results, `"`) {
+			t.Errorf("batch: got %.200s %s, want 2500 versions", results, end)
+		}
+		if keys, end := d.do(t, dst, "keys", args{"prefix": "many/"}); strings.Count(keys, ",") != 1999 {
+			t.Errorf("got %d keys %s, want 2000", strings.Count(keys, ",")+1, end)
+		}
+		expect(`["many/"]`, "keys", args{"prefix": "m", "delimiter": "/"})
+		expect(`["many/10","many/100"]`, "keys", args{"prefix": "many/", "after": "many/1", "limit": 2})
+		last := put(args{"key": "many/1999", "value": "last"})
+		expect("["+record("many/1999", "last", last, "null")+"]", "records", args{"prefix": "many/1999"})
+	})
+}
+
+// TestSDKsAcceptCAOfManual runs the openssl commands of the manual. Python 3.13 verifies as -x509_strict does.
+func TestSDKsAcceptCAOfManual(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "openssl")
+	blocks := harness.ReadPage(t, "docs/reference/clients.md").Blocks
+	block := blocks[slices.IndexFunc(blocks, func(b harness.CodeBlock) bool { return strings.HasPrefix(b.Text, "openssl") })]
+	cmd := exec.Command("sh", "-ec", block.Text+"\nopenssl verify -x509_strict -CAfile ca.crt node.crt")
+	cmd.Dir = harness.Dir(t, "ca")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	file := func(name string) string { return filepath.Join(cmd.Dir, name) }
+	n := harness.Start(t, "peer1", "--partitions", "4", "--tls-cert", file("node.crt"), "--tls-key", file("node.key"))
+	inEachLanguage(t, allLanguages, []string{"DHT_CA=" + file("ca.crt"), "NODE_EXTRA_CA_CERTS=" + file("ca.crt")}, func(t *testing.T, d *driver) {
+		d.expect(t, target{Nodes: []string{"https://" + n.Address()}}, "add", args{"key": d.language, "by": 1}, "1")
+	})
+}
+
+// TestSDKSendsNoTokenWithoutTLS sets DHT_CA, which implies TLS as it does for the dht command.
+func TestSDKSendsNoTokenWithoutTLS(t *testing.T) {
+	t.Parallel()
+	env := []string{"DHT_TOKEN=secret", "DHT_CA=testdata/no.crt"}
+	inEachLanguage(t, "node", env, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t, "200 v")
+		d.expect(t, target{Nodes: nodes.nodes[:1], Timeout: 1}, "get", args{"key": "k"}, "TableError")
+		if got := nodes.requests(); got != "" {
+			t.Errorf("a node got %s without TLS", got)
+		}
+	})
+}
+
+// TestSDKTimeoutDoesNotOverflow uses 50 days. JavaScript timers and Python sockets support at most 24 days, and
+// truncate larger numbers of milliseconds to 32 bits.
+func TestSDKTimeoutDoesNotOverflow(t *testing.T) {
+	t.Parallel()
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		dst := target{Nodes: newFakeCluster(t, "LATE200").nodes, Timeout: float64(1<<32)/1000 + 0.5}
+		d.expect(t, dst, "put", args{"key": "k", "value": "v"}, "7")
+	})
+}
+
+// TestSDKHabitsOfEachLanguage runs the tests of what only one language has, such as fork, pickle, BigInt and URL.
+func TestSDKHabitsOfEachLanguage(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	folder := downloadClients(t)
+	for _, program := range [][]string{
+		{"python3", "-B", "-W", "error", "testdata/python_test.py"},
+		{"node", "testdata/javascript_test.mjs", filepath.Join(folder, "dht.mjs")},
+	} {
+		t.Run(program[0], func(t *testing.T) {
+			t.Parallel()
+			harness.Need(t, program[0])
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+			defer cancel()
+			cmd := exec.CommandContext(ctx, program[0], program[1:]...)
+			cmd.Env = append(os.Environ(), "PYTHONPATH="+folder, "DHT_ADDR="+n.Address())
+			if out, err := cmd.CombinedOutput(); err != nil {
+				t.Errorf("%v\n%s", err, out)
+			}
+		})
+	}
+}
+
+// Editors on Windows save a token with a byte order mark (BOM) and CR LF.
+func TestSDKTokenIgnoresBOMAndCarriageReturn(t *testing.T) {
+	t.Parallel()
+	tokens := harness.NewTokenFile(t)
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: []string{"--tokens", tokens.Path, "--partitions", "4"}})
+	saved := "\uFEFF" + tokens.ByName["admin"] + "\r"
+	inEachLanguage(t, allLanguages, []string{"DHT_TOKEN=" + saved, "DHT_CA=\r", "DHT_CERT=\r"}, func(t *testing.T, d *driver) {
+		d.expect(t, target{Nodes: []string{n.Address()}, Token: saved + "\n"}, "delete", args{"key": "none"}, "false")
+	})
+}
+
+func TestSDKRejectsUnboundedResponse(t *testing.T) {
+	t.Parallel()
+	address := harness.ServeLongLines(t)
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		dst := target{Nodes: []string{address}, Timeout: 5}
+		d.expect(t, dst, "get", args{"key": "k"}, "TableError")
+		d.expect(t, dst, "follow", args{"prefix": ""}, "TableError")
+		d.expect(t, dst, "delete", args{"key": "k"}, "Unknown")
+	})
+}

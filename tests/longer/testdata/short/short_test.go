@@ -1,5 +1,0 @@
-package short
-
-import "testing"
-
-func TestHasOneForm(t *testing.T) {}

@@ -1,0 +1,278 @@
+package structure_test
+
+import (
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// These tests hold the import graph to the picture in ARCHITECTURE.md: imports point down only.
+
+const (
+	module     = "pipelinedht"
+	moduleRoot = "../.." // seen from this directory
+)
+
+// layer is a package, together with those below its directory that have no row of their own.
+type layer struct {
+	path    string
+	may     []string // what it may import of this module, besides itself
+	instead string   // what to do instead of any other import
+}
+
+var layers = []layer{
+	{"partition", nil,
+		"partition is values and pure functions: put what needs the import where it is used"},
+	{"partition/wire", nil,
+		"wire encodes numbers and bytes: what they mean is for its callers"},
+	{"partition/notify", nil,
+		"notify wakes goroutines: what has changed is for its callers"},
+	{"partition/admission", []string{"partition"},
+		"admission counts units and waits: what they stand for is for its callers"},
+	{"partition/admin", []string{"partition"},
+		"admin has arguments, results and errors: the operations are in cmd/internal/node"},
+	{"partition/spread", []string{"partition"},
+		"spread measures a set of replicas: what follows from that is for its callers"},
+	{"partition/merge", []string{"partition"},
+		"merge builds a page of keys: let its callers read them"},
+	{"partition/health", []string{"partition", "partition/spread"},
+		"health only decides: let its callers observe and act"},
+	{"partition/legacy", []string{"partition", "partition/wire"},
+		"legacy decodes bytes: open files where those of this release are opened"},
+	{"partition/txn", []string{"partition", "partition/wire"},
+		"txn has no clock, network or store: reach them through its Cluster"},
+	{"partition/rpc", []string{"partition", "partition/txn", "partition/wire"},
+		"rpc has requests and responses: the caller is partition/router, the server partition/host"},
+	{"partition/storage", []string{"partition", "partition/legacy", "partition/txn", "partition/wire"},
+		"storage knows only bytes on disk: let partition/host pass in what it needs"},
+	{"partition/router", []string{"partition", "partition/admission", "partition/merge", "partition/rpc", "partition/txn", "partition/wire"},
+		"the router has no store: let partition/host execute its requests"},
+	{"partition/replica", []string{"partition", "partition/health", "partition/spread", "partition/txn", "partition/wire"},
+		"the protocol is pure: put the work into a Ready, and let partition/host do it"},
+	{"partition/host", []string{"partition", "partition/admission", "partition/health", "partition/merge", "partition/notify", "partition/replica",
+		"partition/router", "partition/rpc", "partition/storage", "partition/txn", "partition/wire"},
+		"declare the interface that host needs in host, and let cmd/internal/node pass in its implementation"},
+	{"partition/kv", []string{"partition", "partition/admin", "partition/admission", "partition/txn", "transport/reload"},
+		"the service layer knows neither protocols nor replicas: use its Table"},
+	{"fsm", []string{"partition", "partition/health", "partition/legacy", "partition/notify", "partition/spread"},
+		"declare the interface that fsm needs in fsm, and let cmd/internal/node pass in its implementation"},
+	{"transport/reload", nil,
+		"reload reads files: what they mean is for its callers"},
+	{"transport", []string{"partition", "partition/wire", "transport/reload"},
+		"transport carries bytes: let its Handler give them a meaning"},
+	{"httpapi", []string{"httpapi/record", "httpapi/record/lines", "httpapi/ui", "partition", "partition/admin",
+		"partition/admission", "partition/kv", "partition/txn"},
+		"httpapi parses and formats: put operations on keys into partition/kv"},
+	{"httpapi/client", []string{"httpapi/record", "httpapi/record/lines", "partition"},
+		"the client speaks HTTP to a node like any other program: repeat the few names of the contract"},
+	{"httpapi/record", nil,
+		"record reads and writes lines of JSON: what they mean is for its callers"},
+	{"httpapi/ui", nil,
+		"the console is static files: its data comes over HTTP"},
+	{"cmd/internal/english", nil,
+		"english formats text and knows nothing of the product"},
+	{"cmd/internal/build", nil,
+		"build reads Go's build information and knows nothing of the product"},
+	{"cmd/internal/status", []string{"partition", "partition/kv"},
+		"status is for the command line, which must build without the node: repeat the few names of the contract"},
+	{"cmd/internal/shell", nil,
+		"shell quotes and splits text: what the words mean is for its callers"},
+	{"cmd/internal/clock", []string{"partition", "partition/storage"},
+		"clock tells the time: what depends on it is in cmd/internal/node"},
+	{"cmd/internal/limits", []string{"partition", "partition/kv", "partition/storage"},
+		"limits divides the machine's resources: let cmd/internal/node pass the shares on"},
+	{"cmd/internal/importer", []string{"cmd/internal/clock", "partition", "partition/storage"},
+		"the importer knows the node only through its Config"},
+	{"cmd/internal/joinrpc", []string{"partition", "transport"},
+		"joinrpc has requests and responses: their handlers are in cmd/internal/node"},
+	{"cmd/internal/member", []string{"cmd/internal/clock", "cmd/internal/english", "cmd/internal/joinrpc", "cmd/internal/shell", "fsm",
+		"partition", "partition/admin", "partition/health", "partition/host", "partition/notify",
+		"partition/rpc", "partition/storage", "transport"},
+		"a member decides nothing for its node: let cmd/internal/node pass in what it needs"},
+	{"cmd/internal/node", []string{"cmd/internal/build", "cmd/internal/clock", "cmd/internal/english", "cmd/internal/importer", "cmd/internal/joinrpc",
+		"cmd/internal/limits", "cmd/internal/member", "cmd/internal/shell", "fsm", "httpapi", "partition",
+		"partition/admin", "partition/health", "partition/host", "partition/kv", "partition/legacy",
+		"partition/notify", "partition/replica", "partition/spread", "partition/storage", "partition/txn", "partition/wire",
+		"transport", "transport/reload"},
+		"node wires the parts: it needs no command and no client"},
+	{"cmd/embedded", []string{"cmd/internal/node", "cmd/internal/status", "httpapi/client", "partition/admin"},
+		"embedded translates its Config and calls cmd/internal/node: put the rest there"},
+	{"cmd/dht/loadgen", nil,
+		"the load generator must be cheap and know nothing of the server: repeat the few names of the contract"},
+	{"partition/lincheck", nil,
+		"the checker knows no protocol: let its caller turn responses into a history"},
+	{"cmd/dht", []string{"partition/lincheck", "cmd/dht/loadgen", "cmd/internal/build", "cmd/internal/english", "cmd/internal/node",
+		"cmd/internal/shell", "cmd/internal/status", "httpapi", "httpapi/client", "httpapi/record", "httpapi/record/lines",
+		"partition", "partition/admin", "partition/kv"},
+		"a command parses flags and calls cmd/internal/node or httpapi/client: put the rest there"},
+	{"tests/bench", []string{"cmd/dht/loadgen", "httpapi/client", "tests/harness"},
+		"bench starts the built binary and sees what a user sees"},
+	{"tests/pipenet", nil,
+		"pipenet only carries bytes between the Raft nodes of a test"},
+	{"tests/golden", nil,
+		"golden works on any type, by reflection"},
+	{"tests/clients", []string{"partition/lincheck", "tests/harness", "tests/soak"},
+		"the clients know no cluster: let the test pass in what they need"},
+	{"tests", []string{"partition/lincheck", "tests/clients", "tests/harness"},
+		"tests see what a user sees: use the node over HTTP, or test the package beside its code"},
+}
+
+// forTests is what the tests of any layer may import.
+var forTests = []string{
+	"partition/lincheck", "partition/storage/storagetest", "tests/clients", "tests/golden", "tests/harness", "tests/pipenet",
+	"tests/soak",
+}
+
+// library is a dependency that only some packages may import.
+type library struct {
+	path    string // exactly this package
+	homes   []string
+	instead string
+}
+
+var libraries = []library{
+	{"github.com/cockroachdb/pebble/v2", []string{"partition/storage", "tests/bench"}, "use partition/storage"},
+	{"github.com/hashicorp/raft", []string{"fsm", "transport", "tests/pipenet"}, "use fsm"},
+	{"github.com/hashicorp/raft-boltdb/v2", []string{"fsm"}, "use fsm"},
+	{"github.com/gorilla/mux", []string{"httpapi", "tests/bench"}, "add the route in httpapi"},
+	{"github.com/spf13/cobra", []string{"cmd/dht"}, "parse flags in cmd/dht and pass a Config on"},
+	{"net/http", []string{"httpapi", "httpapi/client", "transport", "cmd", "tests"}, "let httpapi speak HTTP"},
+}
+
+// impure is what the pure packages may not touch: the caller brings time, disk
+// and network.
+var (
+	pure   = []string{"partition", "partition/health", "partition/legacy", "partition/replica"}
+	impure = []string{"os", "net", "net/http", "sync", "sync/atomic", "log", "log/slog", "syscall", "os/signal", "math/rand"}
+)
+
+func TestImportsPointDown(t *testing.T) {
+	t.Parallel()
+	for name, imports := range readImports(t) {
+		l, ok := layerOf(name)
+		if !ok {
+			t.Errorf("%s is in no layer: add it to layers with what it may import, or put its files where they belong", name)
+			continue
+		}
+		tests := slices.DeleteFunc(slices.Clone(imports.tests), func(i string) bool {
+			return slices.Contains(forTests, strings.TrimPrefix(i, module+"/"))
+		})
+		for _, imported := range slices.Concat(imports.program, tests) {
+			if other, ours := strings.CutPrefix(imported, module+"/"); ours && other != name && !l.allows(other) {
+				t.Errorf("%s imports %s: %s", name, other, l.instead)
+			}
+		}
+	}
+}
+
+func TestLibrariesAreImportedOnlyByTheirOwners(t *testing.T) {
+	t.Parallel()
+	for name, imports := range readImports(t) {
+		for _, lib := range libraries {
+			home := slices.ContainsFunc(lib.homes, func(h string) bool { return within(name, h) })
+			if !home && slices.Contains(imports.program, lib.path) {
+				t.Errorf("%s imports %s: %s", name, lib.path, lib.instead)
+			}
+		}
+	}
+}
+
+func TestPurePackagesTouchNoClockDiskOrNetwork(t *testing.T) {
+	t.Parallel()
+	for name, imports := range readImports(t) {
+		for _, bad := range impure {
+			if slices.Contains(pure, name) && slices.Contains(imports.program, bad) {
+				t.Errorf("%s imports %s: let the caller pass in what comes from there, and do the work outside", name, bad)
+			}
+		}
+	}
+}
+
+// allows reports whether a package of the layer may import other. Below a layer
+// without a row belongs to the layer.
+func (l layer) allows(other string) bool {
+	if slices.Contains(l.may, other) {
+		return true
+	}
+	home, ok := layerOf(other)
+	return ok && home.path == l.path
+}
+
+// layerOf returns the layer that a package is in, which is its own or the one of the
+// nearest package above it.
+func layerOf(name string) (layer, bool) {
+	for ; name != "." && name != ""; name = path.Dir(name) {
+		if i := slices.IndexFunc(layers, func(l layer) bool { return l.path == name }); i >= 0 {
+			return layers[i], true
+		}
+	}
+	return layer{}, false
+}
+
+// within reports whether a package is another one or below it.
+func within(name, top string) bool { return name == top || strings.HasPrefix(name, top+"/") }
+
+// imports are what the files of one package import, whatever their build tags.
+type imports struct {
+	program []string
+	tests   []string // of its test files, of the external test package too
+}
+
+// readImports returns the imports of every package of the module, by its path in the module. It reads the
+// files itself: so no build tag hides one, and the go command runs this test again when one of them has
+// changed.
+func readImports(t *testing.T) map[string]*imports {
+	t.Helper()
+	packages := make(map[string]*imports)
+	err := fs.WalkDir(os.DirFS(moduleRoot), ".", func(name string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && name != "." && (strings.HasPrefix(entry.Name(), ".") || entry.Name() == "testdata"):
+			return fs.SkipDir
+		case entry.IsDir() || !strings.HasSuffix(name, ".go"):
+			return nil
+		}
+		p := packages[path.Dir(name)]
+		if p == nil {
+			p = new(imports)
+			packages[path.Dir(name)] = p
+		}
+		list := &p.program
+		if strings.HasSuffix(name, "_test.go") {
+			list = &p.tests
+		}
+		return readFile(name, list)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(packages) < 5 {
+		t.Fatalf("packages in %s: got %d, want those of the module", moduleRoot, len(packages))
+	}
+	return packages
+}
+
+// readFile adds the imports of one file to list.
+func readFile(name string, list *[]string) error {
+	file, err := parser.ParseFile(token.NewFileSet(), path.Join(moduleRoot, name), nil, parser.ImportsOnly)
+	if err != nil {
+		return err
+	}
+	for _, spec := range file.Imports {
+		imported, err := strconv.Unquote(spec.Path.Value)
+		if err != nil {
+			return err
+		}
+		if !slices.Contains(*list, imported) {
+			*list = append(*list, imported)
+		}
+	}
+	return nil
+}
