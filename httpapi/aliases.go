@@ -8,6 +8,7 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/kv"
+	"pipelinedht/partition/logsample"
 )
 
 // These names were released in this package. What they stand for is in the layers below, and documented there.
@@ -91,3 +92,7 @@ func CheckAddress(address string) error { return admin.CheckAddress(address) }
 
 // MissingStatus returns the HTTP status for a missing key in a cluster with these settings.
 func MissingStatus(s partition.Settings) int { return admin.MissingStatus(s) }
+
+// Sparse returns a rate-limited Logger. It logs one line, suppresses all others for ten seconds, and then logs how
+// many they were.
+func Sparse(logger *slog.Logger) *slog.Logger { return logsample.Logger(logger) }

@@ -29,11 +29,10 @@ var errOtherLineFailed = httpErrorf(http.StatusFailedDependency, "another line h
 
 // serveAtomic handles a transaction.
 func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parser lineParser) error {
-	idempotency, err := parseIdempotency(r.Header) // ?atomic never ignored the header, so a bad key can be refused
+	idempotency, err := parseIdempotency(r.Header) // ?atomic never ignored the header, so a bad one can be refused
 	if err != nil {
 		return err
 	}
-	key := idempotency.Key
 	for _, name := range []string{"If-Match", "If-None-Match", "If-Unmodified-Since", "Dht-Ttl"} {
 		if r.Header[name] != nil { // to ignore it would write without the condition, or for ever
 			return httpErrorf(http.StatusBadRequest, `the header %s is for one key: in a transaction, a line has its "if-match", "if-none-match" and "ttl"`, name)
@@ -51,10 +50,10 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 	}
 	memory := s.service.NewReservation()
 	defer memory.Release()
-	resp, err := t.Commit(r.Context(), key, &memory)
+	resp, err := t.Commit(r.Context(), idempotency.Key, &memory)
 	s.keys.metrics.recordTransaction(&resp, err)
 	switch {
-	case err != nil && key != "":
+	case err != nil && idempotency.Key != "":
 		return adviseRetry(err)
 	case err != nil:
 		return err
@@ -87,8 +86,7 @@ func (p *lineParser) parseTransaction(body []byte, t *kv.Transaction) ([]batchLi
 			line.Err = t.Add(&line.BatchOp)
 		}
 		if line.Err != nil {
-			status, detail := statusOf(line.Err)
-			return nil, httpErrorf(status, "line %d: %s; nothing was changed", number, detail)
+			return nil, lineError(number, line.Err, "; nothing was changed")
 		}
 		lines = append(lines, line)
 	}
@@ -108,6 +106,12 @@ func hasEmptyCondition(text []byte, parsed *partition.Condition) bool {
 	return json.Unmarshal(text, &line) == nil && (line.IfMatch != nil || line.IfNoneMatch != nil)
 }
 
+// lineError makes the error of one line that of its whole transaction. suffix ends its text.
+func lineError(number int, err error, suffix string) *httpError {
+	p := problemOf(err)
+	return &httpError{status: p.Status, code: p.Code, line: number, err: fmt.Errorf("line %d: %w%s", number, err, suffix)}
+}
+
 // respondAtomic writes the results of a transaction. If lines have failed, the first one gives the response its status.
 func respondAtomic(w http.ResponseWriter, r *http.Request, lines []batchLine, resp *txn.Response) error {
 	var body bytes.Buffer
@@ -121,7 +125,7 @@ func respondAtomic(w http.ResponseWriter, r *http.Request, lines []batchLine, re
 		}
 		line.describe(&a, err)
 		if result.Failed {
-			failure = cmp.Or(failure, &httpError{status: a.Status, err: fmt.Errorf("line %d: %w", line.number, err)})
+			failure = cmp.Or(failure, lineError(line.number, err, ""))
 		}
 		a.Write(out)
 		out.WriteByte('\n')

@@ -1,13 +1,14 @@
 package httpapi
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
 
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/kv"
+	"pipelinedht/partition/logsample"
 )
 
 // auditor writes the audit log: all requests that need the permission kv.Membership.
@@ -18,7 +19,7 @@ type auditor struct {
 }
 
 func newAuditor(service *kv.Service, logger *slog.Logger) *auditor {
-	return &auditor{service, logger, Sparse(logger)}
+	return &auditor{service, logger, logsample.Logger(logger)}
 }
 
 // record logs a request with its client and outcome. body has the names of the nodes that it is about.
@@ -31,11 +32,11 @@ func (a *auditor) record(r *http.Request, body string, err error) {
 	if !mayHaveChanged(r, err) {
 		to = a.sampled
 		if client != "" { // several machines may have the same token
-			ctx = context.WithValue(ctx, sampleKey{}, client+" "+hostOf(r.RemoteAddr))
+			ctx = logsample.WithGroup(ctx, client+" "+hostOf(r.RemoteAddr))
 		}
 	}
 	to.Log(ctx, level, "membership request",
-		"request", shorten(r.Method+" "+r.URL.RequestURI()), "body", body, "client", client, "from", r.RemoteAddr, "outcome", outcome)
+		"request", excerpt.Of(r.Method+" "+r.URL.RequestURI()), "body", body, "client", client, "from", r.RemoteAddr, "outcome", outcome)
 }
 
 // describeClient returns a client's name and address, as far as they are known.
@@ -56,7 +57,7 @@ func mayHaveChanged(r *http.Request, err error) bool {
 	if err == nil {
 		return true
 	}
-	status, _ := statusOf(err)
+	status := problemOf(err).Status
 	return status != http.StatusUnauthorized && status != http.StatusForbidden && status != http.StatusMethodNotAllowed
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/txn"
 )
 
@@ -59,7 +60,7 @@ func parseBackupID(r *http.Request) (txn.CutID, error) {
 	}
 	id, ok := parseHexID(query.Get("id"))
 	if !ok {
-		return 0, httpErrorf(http.StatusBadRequest, `id=%s: give the "id" that POST /dht/backup has returned`, shorten(query.Get("id")))
+		return 0, httpErrorf(http.StatusBadRequest, `id=%s: give the "id" that POST /dht/backup has returned`, excerpt.Of(query.Get("id")))
 	}
 	return txn.CutID(id), nil
 }

@@ -8,6 +8,7 @@ import (
 	"net/http"
 
 	"pipelinedht/httpapi/record"
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/kv"
 )
 
@@ -104,7 +105,7 @@ func (s *batchHandler) newParser(r *http.Request) (p lineParser, err error) {
 	if query.Has(atomicQuery) {
 		var ok bool
 		if p.atomic, ok = parseSwitch(query.Get(atomicQuery)); !ok {
-			return p, httpErrorf(http.StatusBadRequest, "%s=%s: write %[1]s alone, or leave it out", atomicQuery, shorten(query.Get(atomicQuery)))
+			return p, httpErrorf(http.StatusBadRequest, "%s=%s: write %[1]s alone, or leave it out", atomicQuery, excerpt.Of(query.Get(atomicQuery)))
 		}
 	}
 	if query.Has("op") {
@@ -190,8 +191,9 @@ func (b *batch) abort(err error) error {
 		return err
 	}
 	a := record.Answer{Line: b.lastExecuted + 1, Ended: true}
-	a.Status, a.Detail = statusOf(err)
-	a.Detail = "the batch ends here, and neither this line nor any later one was tried: " + a.Detail
+	p := problemOf(err)
+	a.Status, a.Code = p.Status, p.Code
+	a.Detail = "the batch ends here, and neither this line nor any later one was tried: " + p.Detail
 	a.Write(b.results.out)
 	b.results.out.WriteByte('\n')
 	if b.results.out.Flush() == nil {

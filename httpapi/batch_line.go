@@ -10,6 +10,7 @@ import (
 
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/kv"
 )
 
@@ -44,11 +45,11 @@ func (p *lineParser) checkOp(op string) error {
 	case op == opPut, op == opAdd, op == opDelete, op == opGet, op == opRestore && !p.atomic, op == opCheck && p.atomic:
 		return nil
 	case p.atomic:
-		return httpErrorf(http.StatusBadRequest, "unknown op %q: a transaction takes check, get, put, add and delete", shorten(op))
+		return httpErrorf(http.StatusBadRequest, "unknown op %q: a transaction takes check, get, put, add and delete", excerpt.Of(op))
 	case op == opCheck:
 		return httpErrorf(http.StatusBadRequest, "a check is for transactions: POST /db?%s", atomicQuery)
 	}
-	return httpErrorf(http.StatusBadRequest, "unknown op %q: use put, add, delete, get or restore", shorten(op))
+	return httpErrorf(http.StatusBadRequest, "unknown op %q: use put, add, delete, get or restore", excerpt.Of(op))
 }
 
 func (p *lineParser) parse(text []byte) (line batchLine) {
@@ -194,7 +195,8 @@ func fillWrite(a *record.Answer, op *partition.Op, out *partition.Outcome) error
 // describe adds to a line's result its error, if it has one, and what identifies the line.
 func (l *batchLine) describe(a *record.Answer, err error) {
 	if err != nil {
-		a.Status, a.Detail = statusOf(err)
+		p := problemOf(err)
+		a.Status, a.Code, a.Detail = p.Status, p.Code, p.Detail
 		a.Line = l.number
 		a.Unknown = a.Status == http.StatusGatewayTimeout
 	}

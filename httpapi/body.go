@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"time"
 
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admission"
 	"pipelinedht/partition/kv"
@@ -30,6 +31,17 @@ func newLimiter(service *kv.Service) *limiter {
 
 func noRelease() {}
 
+// valueBody is what errors call the body of a put.
+const valueBody = "value"
+
+// tooLargeCode returns the code for a body beyond its limit. That of values has its own, because users can raise it.
+func tooLargeCode(what string) string {
+	if what == valueBody {
+		return errcode.ValueTooLarge
+	}
+	return errcode.TooLarge
+}
+
 // readBody reads a request's body of at most limit bytes. what names the body in errors, such as "value". The
 // caller calls release when it no longer needs the body, even after an error.
 //
@@ -39,7 +51,7 @@ func (l *limiter) readBody(w http.ResponseWriter, r *http.Request, limit int, wh
 	length := r.ContentLength // -1 if unknown
 	switch {
 	case length > int64(limit):
-		return nil, noRelease, httpErrorf(http.StatusRequestEntityTooLarge, "%s of %d bytes: at most %d are allowed", what, length, limit)
+		return nil, noRelease, codedErrorf(http.StatusRequestEntityTooLarge, tooLargeCode(what), "%s of %d bytes: at most %d are allowed", what, length, limit)
 	case length > kv.SmallValue:
 		return l.readLarge(w, r, nil, limit, what)
 	case length >= 0:
@@ -91,7 +103,7 @@ func (l *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte
 		err = nil
 	}
 	if len(body) > limit {
-		err = httpErrorf(http.StatusRequestEntityTooLarge, "%s of more than %d bytes: no more are allowed", what, limit)
+		err = codedErrorf(http.StatusRequestEntityTooLarge, tooLargeCode(what), "%s of more than %d bytes: no more are allowed", what, limit)
 		return nil, release, err
 	}
 	return body, release, bodyError(err, what, len(body))

@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"pipelinedht/partition/excerpt"
 )
 
 // CORS. The operator can allow pages of other origins, such as https://app.example.com, to use a node. Browsers
@@ -47,12 +49,12 @@ func parseOrigin(text string) (string, error) {
 	u, err := url.Parse(strings.ToLower(strings.TrimSuffix(text, "/")))
 	switch {
 	case err == nil && strings.Contains(u.Host, allOrigins):
-		return "", fmt.Errorf("%q has a wildcard in its host name: list each origin in full, or give * alone for all origins", shorten(text))
+		return "", fmt.Errorf("%q has a wildcard in its host name: list each origin in full, or give * alone for all origins", excerpt.Of(text))
 	case err == nil && strings.ContainsFunc(u.Host, func(c rune) bool { return c > '~' }):
-		return "", fmt.Errorf("%q is not ASCII: write the host name in Punycode (xn--), as browsers send it", shorten(text))
+		return "", fmt.Errorf("%q is not ASCII: write the host name in Punycode (xn--), as browsers send it", excerpt.Of(text))
 	case err != nil || u.Scheme+"://"+u.Host != u.String() || CheckAddress(net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "80"))) != nil ||
 		strings.HasSuffix(u.Host, ":"):
-		return "", fmt.Errorf("%q is not an origin: give one such as https://app.example.com, or * for all origins", shorten(text))
+		return "", fmt.Errorf("%q is not an origin: give one such as https://app.example.com, or * for all origins", excerpt.Of(text))
 	}
 	defaultPort := map[string]string{"http": ":80", "https": ":443"}[u.Scheme]
 	return u.Scheme + "://" + strings.TrimSuffix(u.Host, defaultPort), nil

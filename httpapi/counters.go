@@ -7,7 +7,9 @@ import (
 	"strconv"
 	"strings"
 
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition"
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/kv"
 )
 
@@ -79,7 +81,7 @@ func intParam(query url.Values, name string) (*int64, error) {
 	text := query.Get(name)
 	n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64) // a '+' in a query is a space
 	if err != nil {
-		return nil, httpErrorf(http.StatusBadRequest, "%s=%s: give a 64-bit integer, such as %[1]s=1 or %[1]s=-1", name, shorten(text))
+		return nil, httpErrorf(http.StatusBadRequest, "%s=%s: give a 64-bit integer, such as %[1]s=1 or %[1]s=-1", name, excerpt.Of(text))
 	}
 	return &n, nil
 }
@@ -90,11 +92,12 @@ func addError(condition partition.Condition, out *partition.Outcome) error {
 	case !out.Failed:
 		return nil
 	case out.NoNumber:
-		return httpErrorf(http.StatusConflict, "%w: nothing was changed; a PUT writes a number", partition.ErrNoNumber)
+		return codedErrorf(http.StatusConflict, errcode.NotANumber, "%w: nothing was changed; a PUT writes a number", partition.ErrNoNumber)
 	}
+	code := errcode.OutOfBounds
 	cause := fmt.Errorf("the number is %d, and the sum would be out of bounds: nothing was changed", out.Sum)
 	if !condition.Holds(out.Existed, out.Stamp) {
-		cause = conditionFailed(out.Stamp)
+		code, cause = errcode.ConditionFailed, conditionFailed(out.Stamp)
 	}
-	return &httpError{status: http.StatusPreconditionFailed, number: &out.Sum, err: cause}
+	return &httpError{status: http.StatusPreconditionFailed, code: code, number: &out.Sum, err: cause}
 }

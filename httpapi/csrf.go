@@ -6,6 +6,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"pipelinedht/partition/excerpt"
 )
 
 // A browser sends requests that its user never asked for (CSRF). Any page can make it post a form to a node, or
@@ -38,7 +40,7 @@ func (s *Server) checkBrowser(r *http.Request, corsAllowed bool) error {
 	}
 	if name := hostOf(r.Host); !s.isOwnName(name) && !isHealthPath(r.URL.Path) {
 		return httpErrorf(http.StatusForbidden, "browsers may not use this node as %s: use its address, "+
-			"or start it with --browser-host %[1]s ("+proxyHostHint+")", shorten(name))
+			"or start it with --browser-host %[1]s ("+proxyHostHint+")", excerpt.Of(name))
 	}
 	return nil
 }

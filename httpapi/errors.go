@@ -1,8 +1,6 @@
 package httpapi
 
 import (
-	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,14 +9,14 @@ import (
 	"strings"
 	"unicode"
 
-	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
-	"pipelinedht/partition/txn"
 )
 
 // httpError is an error with the status of its response.
 type httpError struct {
 	status int
+	code   string // empty: the default of its status
+	line   int    // of a transaction, from 1; 0 if the error is about none
 	err    error
 	footer string // further lines of a plain-text response
 	body   []byte // if not nil, it replaces the text of err, and the handler has set its headers
@@ -32,6 +30,11 @@ func httpErrorf(status int, format string, args ...any) error {
 	return &httpError{status: status, err: fmt.Errorf(format, args...)}
 }
 
+// codedErrorf is httpErrorf for an error whose code is not the default of its status.
+func codedErrorf(status int, code, format string, args ...any) error {
+	return &httpError{status: status, code: code, err: fmt.Errorf(format, args...)}
+}
+
 // errNotModified makes writeError respond 304, without a body.
 var errNotModified = httpErrorf(http.StatusNotModified, "not modified")
 
@@ -41,59 +44,6 @@ var errSeeConsole = httpErrorf(http.StatusSeeOther, "see the console")
 // errNoValue is for a key without a value, if that is an error.
 var errNoValue = httpErrorf(http.StatusNotFound, "the key has no value")
 
-// codeStatuses maps the refusals of the service layer to statuses.
-var codeStatuses = map[kv.Code]int{
-	kv.Invalid:          http.StatusBadRequest,
-	kv.Unauthenticated:  http.StatusUnauthorized,
-	kv.PermissionDenied: http.StatusForbidden,
-	kv.KeyTooLong:       http.StatusRequestURITooLong,
-	kv.ValueTooLarge:    http.StatusRequestEntityTooLarge,
-	kv.WrongCluster:     http.StatusMisdirectedRequest,
-	kv.Locked:           http.StatusLocked,
-	kv.NotLockHolder:    http.StatusConflict,
-	kv.Skipped:          http.StatusFailedDependency,
-	kv.SlowReader:       http.StatusRequestTimeout,
-	kv.Unsupported:      http.StatusNotImplemented,
-	kv.KeyReused:        http.StatusUnprocessableEntity,
-}
-
-// statuses maps all other errors to statuses. The first match is used, and its advice is appended to the text.
-var statuses = []struct {
-	err    error
-	status int
-	advice string
-}{
-	{partition.ErrUnknown, http.StatusGatewayTimeout, "; read before you try again"},
-	{partition.ErrNoSpace, http.StatusServiceUnavailable, ""},
-	{partition.ErrNodesMissing, http.StatusServiceUnavailable, ""},
-	{partition.ErrUnavailable, http.StatusServiceUnavailable, "; try again"},
-	{partition.ErrNotPrimary, http.StatusServiceUnavailable, "; try again"},
-	{partition.ErrOldID, http.StatusServiceUnavailable, "; try again"},
-	{txn.ErrViewLost, http.StatusGone, ""},
-	{ErrJoin, http.StatusBadRequest, ""},
-	{ErrConflict, http.StatusConflict, ""},
-	{ErrNoPeer, http.StatusNotFound, ""},
-	{context.DeadlineExceeded, http.StatusServiceUnavailable, ": timed out; try again"},
-	{context.Canceled, http.StatusServiceUnavailable, ": the client disconnected"},
-}
-
-// statusOf returns the status for err, and the text for the user.
-func statusOf(err error) (status int, detail string) {
-	var e *httpError
-	if errors.As(err, &e) {
-		return e.status, e.Error()
-	}
-	if refusal, ok := errors.AsType[*kv.Error](err); ok {
-		return cmp.Or(codeStatuses[refusal.Code], http.StatusInternalServerError), refusal.Error()
-	}
-	for _, s := range statuses {
-		if errors.Is(err, s.err) {
-			return s.status, err.Error() + s.advice
-		}
-	}
-	return http.StatusInternalServerError, err.Error()
-}
-
 // hasStatus reports whether err says with which status it is to be reported.
 func hasStatus(err error) bool {
 	_, isHTTP := errors.AsType[*httpError](err)
@@ -101,27 +51,21 @@ func hasStatus(err error) bool {
 	return isHTTP || isRefusal
 }
 
-// problem is the body of an error in JSON (RFC 9457).
-type problem struct {
-	Type   string `json:"type"`
-	Title  string `json:"title"`
-	Status int    `json:"status"`
-	Detail string `json:"detail"`
-	Value  *int64 `json:"value,omitempty"` // the current number, if an add was refused
-}
-
 // writeError responds with err, as one line of text or as a problem in JSON, and returns the status.
 func writeError(w http.ResponseWriter, r *http.Request, err error) int {
-	status, detail := statusOf(err)
+	p := problemOf(err)
+	status := p.Status
 	h := w.Header()
-	switch status {
-	case http.StatusNotModified, http.StatusSeeOther:
+	if status == http.StatusNotModified || status == http.StatusSeeOther {
 		w.WriteHeader(status)
 		return status
+	}
+	p.setHeaders(w)
+	switch status {
 	case http.StatusServiceUnavailable:
 		h.Set("Retry-After", "1") // seconds
 		if r.Method == http.MethodGet && r.URL.Path == "/db" && wantsEvents(r.Header) && isWatch(r) {
-			refuseEventSource(w, status, detail)
+			refuseEventSource(w, err)
 			return status
 		}
 	case http.StatusGatewayTimeout:
@@ -148,7 +92,7 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) int {
 	}
 	body := e.body
 	if body == nil {
-		body = e.format(h, wantsJSON(r.Header), status, detail)
+		body = e.format(h, wantsJSON(r.Header), p)
 	}
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
@@ -157,11 +101,11 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) int {
 }
 
 // format returns the body of an error, and sets its Content-Type.
-func (e *httpError) format(h http.Header, asJSON bool, status int, detail string) []byte {
+func (e *httpError) format(h http.Header, asJSON bool, p problem) []byte {
 	if asJSON {
 		h.Set("Content-Type", "application/problem+json")
-		// A struct of strings and a number can always be encoded.
-		body, _ := json.Marshal(problem{"about:blank", http.StatusText(status), status, detail, e.number})
+		p.Value = e.number
+		body, _ := json.Marshal(p) // strings and numbers can always be encoded
 		return append(body, '\n')
 	}
 	h.Set("Content-Type", "text/plain; charset=utf-8")
@@ -173,15 +117,6 @@ func (e *httpError) format(h http.Header, asJSON bool, status int, detail string
 			return ' '
 		}
 		return c
-	}, detail)
+	}, p.Detail)
 	return []byte(line + "\n" + e.footer)
-}
-
-// shorten truncates a client's text so that it fits into an error message.
-func shorten(s string) string {
-	const maxLen = 80
-	if len(s) > maxLen {
-		return s[:maxLen] + "..."
-	}
-	return s
 }

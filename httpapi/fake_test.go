@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi"
+	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
 )
 
@@ -31,6 +32,9 @@ type fakeTable struct {
 	listings  []partition.Listing // the arguments of List
 	large     int                 // Results with a value of more than 64 KiB
 
+	receipts map[receiptName]receipt
+	isOld    bool // the cluster has no transactions yet
+
 	feeds  []partition.Feed       // the arguments of Feed
 	events chan []partition.Event // for Feed to pass on; it returns fail when this is closed
 
@@ -43,7 +47,9 @@ type fakeTable struct {
 }
 
 func newFakeTable() *fakeTable {
-	return &fakeTable{records: make(map[string]partition.Record), ttls: make(map[string]time.Duration), stamp: 1000, events: make(chan []partition.Event, 100)}
+	f := &fakeTable{events: make(chan []partition.Event, 100)}
+	f.reset()
+	return f
 }
 
 func fakeInfo(key []byte) partition.Info {
@@ -123,33 +129,41 @@ func (f *fakeTable) Write(ctx context.Context, op partition.Op) (partition.Outco
 	if err := cmp.Or(f.failures[string(op.Key)], f.fail); err != nil {
 		return partition.Outcome{}, info, err
 	}
+	return f.applyLocked(op), info, nil
+}
+
+func (f *fakeTable) applyLocked(op partition.Op) partition.Outcome {
 	record, found := f.records[string(op.Key)]
 	if op.Kind == partition.OpRestore {
 		if record.Stamp < op.Stamp {
 			f.records[string(op.Key)] = partition.Record{Stamp: op.Stamp, Value: op.Value}
-			return partition.Outcome{Existed: found, Stamp: op.Stamp}, info, nil
+			return partition.Outcome{Existed: found, Stamp: op.Stamp}
 		}
-		return partition.Outcome{Failed: record.Stamp > op.Stamp, Stamp: record.Stamp}, info, nil
+		return partition.Outcome{Failed: record.Stamp > op.Stamp, Stamp: record.Stamp}
 	}
 	if op.Kind == partition.OpAdd {
-		return f.addLocked(&op, record, found), info, nil
+		return f.addLocked(&op, record, found)
 	}
 	if !op.Condition.Holds(found, record.Stamp) {
-		return partition.Outcome{Failed: true, Existed: found, Stamp: record.Stamp}, info, nil
+		return partition.Outcome{Failed: true, Existed: found, Stamp: record.Stamp}
 	}
 	if !op.KeepEnd {
 		f.ttls[string(op.Key)] = op.TTL
 	}
 	if op.Kind == partition.OpRenew {
-		return partition.Outcome{Failed: !found, Existed: found, Stamp: record.Stamp}, info, nil
+		return partition.Outcome{Failed: !found, Existed: found, Stamp: record.Stamp}
 	}
 	if op.Kind == partition.OpDelete {
 		delete(f.records, string(op.Key))
-		return partition.Outcome{Existed: found}, info, nil
+		return partition.Outcome{Existed: found}
 	}
 	f.stamp++
 	f.records[string(op.Key)] = partition.Record{Stamp: f.stamp, Value: op.Value}
-	return partition.Outcome{Existed: found, Stamp: f.stamp}, info, nil
+	out := partition.Outcome{Existed: found, Stamp: f.stamp}
+	if op.KeepEnd {
+		out.TTL = f.ttls[string(op.Key)]
+	}
+	return out
 }
 
 func (f *fakeTable) addLocked(op *partition.Op, record partition.Record, found bool) partition.Outcome {
@@ -286,6 +300,7 @@ func (f *fakeTable) reset() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.records, f.ttls, f.stamp = make(map[string]partition.Record), make(map[string]time.Duration), 1000
+	f.receipts = make(map[receiptName]receipt)
 }
 
 func (f *fakeTable) get(key string) (string, bool) {

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition/kv"
 )
 
@@ -23,7 +24,8 @@ const (
 
 // badEscape is the response to an invalidEscape. That of net/http is a bare "400 Bad Request", which does not
 // explain the '%'.
-const badEscape = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\nContent-Length: 84\r\n\r\n" +
+const badEscape = "HTTP/1.1 400 Bad Request\r\n" + errcode.Header + ": " + errcode.BadRequest + "\r\n" +
+	"Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\nContent-Length: 84\r\n\r\n" +
 	"the key has a '%' that is not followed by two hexadecimal digits: write %25 for '%'\n"
 
 var (

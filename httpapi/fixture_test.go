@@ -23,10 +23,11 @@ type fixture struct {
 	server  *httpapi.Server
 	connect func() (net.Conn, error)
 	served  chan error
+	timeout time.Duration // of each connection
 }
 
 func newFixture(cfg httpapi.Config) *fixture {
-	f := &fixture{table: newFakeTable(), cluster: newFakeCluster(), served: make(chan error, 1)}
+	f := &fixture{table: newFakeTable(), cluster: newFakeCluster(), served: make(chan error, 1), timeout: time.Minute}
 	cfg.Name, cfg.Table, cfg.Cluster = "peer3", f.table, f.cluster
 	cfg.BrowserHosts = []string{"Node"} // the Host that do sends
 	f.server = httpapi.New(cfg)
@@ -61,6 +62,7 @@ func simulatedWith(t *testing.T, cfg func() httpapi.Config, test func(t *testing
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(cfg())
+		f.timeout = time.Hour
 		ln := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
 		f.connect = func() (net.Conn, error) {
 			client, server := net.Pipe()
@@ -125,7 +127,7 @@ func (f *fixture) dial(t *testing.T) *client {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	conn.SetDeadline(time.Now().Add(time.Hour))
+	conn.SetDeadline(time.Now().Add(f.timeout))
 	return &client{conn, t, bufio.NewReader(conn)}
 }
 
@@ -146,7 +148,9 @@ func (c *client) receive(method string) response {
 	if err != nil {
 		c.t.Fatalf("response: %v", err)
 	}
-	return response{resp.StatusCode, resp.Header, string(body)}
+	a := response{resp.StatusCode, resp.Header, string(body)}
+	a.expectDocumentedCode(c.t)
+	return a
 }
 
 // expectEnd waits until the server has closed the connection.

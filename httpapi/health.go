@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strings"
 
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
 )
@@ -22,6 +23,11 @@ func (s *Server) health(check func() error) handler {
 			return httpErrorf(http.StatusServiceUnavailable, "not ready: use the address of the node itself to learn why")
 		}
 		reason := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
-		return httpErrorf(http.StatusServiceUnavailable, "not ready: %s", reason)
+		code := errcode.Unavailable
+		p := problemOf(err)
+		if p.Status == http.StatusServiceUnavailable {
+			code = p.Code
+		}
+		return codedErrorf(http.StatusServiceUnavailable, code, "not ready: %s", reason)
 	}
 }

@@ -36,8 +36,8 @@ func (s *Server) home(w http.ResponseWriter, r *http.Request) error {
 		w.Header().Set("Refresh", "0; url=ui")
 		return err
 	case err != nil:
-		status, _ := statusOf(err)
-		return &httpError{status: status, err: err, footer: hints}
+		p := problemOf(err)
+		return &httpError{status: p.Status, code: p.Code, err: err, footer: hints}
 	case isPerson:
 		w.Header().Set("Location", "ui") // relative, because a proxy may have this node below a path of its own
 		return errSeeConsole

@@ -2,6 +2,7 @@ package httpapi_test
 
 import (
 	"encoding/json"
+	"net/url"
 	"os"
 	"path"
 	"slices"
@@ -159,5 +160,17 @@ func TestHomeRedirectsBrowsersToConsole(t *testing.T) {
 	policy := a.header.Get("Content-Security-Policy")
 	if a.status != 200 || strings.Contains(a.body, ` src="`) || strings.Contains(policy, "unsafe") || !strings.Contains(policy, "default-src 'none'") {
 		t.Errorf("the console: got %d with the policy %q, want one strict page without other files:\n%s", a.status, policy, a.body)
+	}
+}
+
+func TestOpenAPIServerWorksBelowThePathOfAProxy(t *testing.T) {
+	var document struct{ Servers []struct{ URL string } }
+	if err := json.Unmarshal([]byte(start(t, httpapi.Limits{}).do(t, "GET", "/openapi.json", "").body), &document); err != nil {
+		t.Fatal(err)
+	}
+	location := url.URL{Path: "/store/openapi.json"}
+	server, err := location.Parse(document.Servers[0].URL)
+	if err != nil || server.Path != "/store/" {
+		t.Errorf("got the server %v, %v, want /store/", server, err)
 	}
 }

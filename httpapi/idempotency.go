@@ -81,7 +81,7 @@ func (k *keyHandler) reportIdempotency(w http.ResponseWriter, opts *kv.WriteOpti
 	switch {
 	case opts.Idempotency.Key == "":
 		return err
-	case result.KeyIgnored:
+	case result.IdempotencyIgnored:
 		setHeader(w, idempotencyHeader, "ignored")
 		return err
 	case result.Repeated:

@@ -3,6 +3,8 @@ package httpapi
 import (
 	"fmt"
 	"strings"
+
+	"pipelinedht/partition/excerpt"
 )
 
 // ParseContacts parses a join list. Its entries are name:host:port, separated by CR LF, LF, commas or spaces. An
@@ -31,7 +33,7 @@ func ParseContacts(list string) ([]Contact, error) {
 func parseContact(entry string) (Contact, error) {
 	name, address, _ := strings.Cut(entry, ":")
 	if name == "" || !strings.Contains(address, ":") {
-		return Contact{}, fmt.Errorf("%q is not name:host:port", shorten(entry))
+		return Contact{}, fmt.Errorf("%q is not name:host:port", excerpt.Of(entry))
 	}
 	if err := CheckName(name); err != nil {
 		return Contact{}, err

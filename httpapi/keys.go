@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/kv"
 )
 
@@ -74,7 +75,7 @@ func (k *keyHandler) serveMethod(w http.ResponseWriter, r *http.Request, key *kv
 	case http.MethodDelete:
 		return k.delete(w, r, key)
 	}
-	if err := ignoreIdempotency(w, r, shorten(r.Method)); err != nil {
+	if err := ignoreIdempotency(w, r, excerpt.Of(r.Method)); err != nil {
 		return err
 	}
 	switch r.Method {
@@ -212,7 +213,7 @@ func (k *keyHandler) put(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	if err != nil {
 		return err
 	}
-	body, release, err := k.limiter.readBody(w, r, k.service.Limits().ValueBytes, "value")
+	body, release, err := k.limiter.readBody(w, r, k.service.Limits().ValueBytes, valueBody)
 	defer release()
 	if err != nil {
 		return err
@@ -248,12 +249,12 @@ func (k *keyHandler) renew(w http.ResponseWriter, r *http.Request, key *kv.Key) 
 	if preference(r.Header, "return") == "representation" {
 		return k.renewAndRead(w, r, key, opts)
 	}
-	_, err = k.renewOnce(w, r, key, opts)
+	_, err = k.renewValue(w, r, key, opts)
 	return err
 }
 
-// renewOnce renews a value, sets the response's headers, and returns the value's version.
-func (k *keyHandler) renewOnce(w http.ResponseWriter, r *http.Request, key *kv.Key, opts kv.WriteOptions) (partition.Stamp, error) {
+// renewValue renews a value, sets the response's headers, and returns the value's version.
+func (k *keyHandler) renewValue(w http.ResponseWriter, r *http.Request, key *kv.Key, opts kv.WriteOptions) (partition.Stamp, error) {
 	result, refused := key.Renew(r.Context(), opts)
 	err := k.respondWrite(w, key.Name(), &result, refused)
 	if refused == nil && result.Failed && opts.Condition.Always() {
@@ -269,7 +270,7 @@ func (k *keyHandler) renewAndRead(w http.ResponseWriter, r *http.Request, key *k
 		return err
 	}
 	for {
-		renewed, err := k.renewOnce(w, r, key, opts)
+		renewed, err := k.renewValue(w, r, key, opts)
 		if err != nil {
 			return err
 		}

@@ -215,3 +215,8 @@ func TestHeadMirrorsGet(t *testing.T) {
 		}
 	}
 }
+
+// /db alone lists only the keys that one node is the primary of.
+func TestEmptyKeyPointsToListingOfWholeCluster(t *testing.T) {
+	start(t, httpapi.Limits{}).do(t, "GET", "/db/", "").expectLine(t, 400, "/db?prefix= lists")
+}

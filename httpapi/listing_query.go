@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/txn"
 )
 
@@ -38,7 +39,7 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		text := given[name][0]
 		if len(given[name]) > 1 {
-			return l, httpErrorf(http.StatusBadRequest, "the parameter %s is given %d times", shorten(name), len(given[name]))
+			return l, httpErrorf(http.StatusBadRequest, "the parameter %s is given %d times", excerpt.Of(name), len(given[name]))
 		}
 		if given.Has("count") && slices.Contains(notWithCount, name) && !(name == "values" && isOff(text)) {
 			return l, httpErrorf(http.StatusBadRequest, "a count takes no %s: beside it give only prefix, after and partition", name)
@@ -78,10 +79,10 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			return l, httpErrorf(http.StatusBadRequest, "a transaction needs POST, with one operation per line in its body")
 		default:
 			return l, httpErrorf(http.StatusBadRequest, "unknown parameter %q: a listing takes prefix, after, limit, delimiter, values, "+
-				"partition, count and snapshot; a watch also takes watch and since", shorten(name))
+				"partition, count and snapshot; a watch also takes watch and since", excerpt.Of(name))
 		}
 		if !ok {
-			return l, httpErrorf(http.StatusBadRequest, "%s=%s: %s", name, shorten(text), listingHelp[name])
+			return l, httpErrorf(http.StatusBadRequest, "%s=%s: %s", name, excerpt.Of(text), listingHelp[name])
 		}
 	}
 	l.Values = l.Values || l.watch && given["values"] == nil

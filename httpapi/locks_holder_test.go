@@ -16,54 +16,76 @@ func (f *fixture) expectValue(t *testing.T, key, want string) {
 	}
 }
 
+func withAndWithoutTransactions(t *testing.T, test func(*testing.T, *fixture)) {
+	for name, isOld := range map[string]bool{"with transactions": false, "without": true} {
+		t.Run(name, func(t *testing.T) {
+			f := start(t, httpapi.Limits{})
+			f.table.isOld = isOld
+			test(t, f)
+		})
+	}
+}
+
 func TestWriteWithLostLockIsRefused(t *testing.T) {
-	f := start(t, httpapi.Limits{})
-	f.do(t, "LOCK", "/db/k", annsLock).expect(t, 200, "")
-	f.do(t, "POST", "/db/k?ID=ann", "2").expect(t, 200, "")
-	f.do(t, "UNLOCK", "/db/k", "").expect(t, 200, "")
-	f.do(t, "LOCK", "/db/k", bertsLock).expect(t, 200, "")
-	f.do(t, "POST", "/db/k?ID=bert", "3").expect(t, 200, "")
+	withAndWithoutTransactions(t, func(t *testing.T, f *fixture) {
+		f.do(t, "LOCK", "/db/k", annsLock).expect(t, 200, "")
+		f.do(t, "POST", "/db/k?ID=ann", "2").expect(t, 200, "")
+		f.do(t, "UNLOCK", "/db/k", "").expect(t, 200, "")
+		f.do(t, "LOCK", "/db/k", bertsLock).expect(t, 200, "")
+		f.do(t, "POST", "/db/k?ID=bert", "3").expect(t, 200, "")
 
-	f.do(t, "POST", "/db/k?ID=ann", "2").expectLine(t, 409, "another client", "nothing was changed")
-	f.raw(t, "POST /db/k?ID=ann HTTP/1.1\r\nHost: node\r\nContent-Length: 1\r\n\r\n2", false).expectLine(t, 409, "another client")
-	f.do(t, "PUT", "/db/k?ID=ann", "2").expectLine(t, 409, "another client")
-	f.do(t, "PUT", "/db/k?ID=ann", "2", "If-Match: *", "Prefer: wait=60").expectLine(t, 409, "another client")
-	f.do(t, "POST", "/db/k?ID=ann&add=1", "").expectLine(t, 409, "another client")
-	f.do(t, "DELETE", "/db/k?ID=ann", "").expectLine(t, 409, "another client")
-	f.do(t, "UNLOCK", "/db/k", annsLock).expectLine(t, 409, "nothing was changed")
-	f.expectValue(t, "k", "3")
-	f.expectLock(t, bertsLock)
+		f.do(t, "POST", "/db/k?ID=ann", "2").expectLine(t, 409, "another client", "nothing was changed")
+		f.raw(t, "POST /db/k?ID=ann HTTP/1.1\r\nHost: node\r\nContent-Length: 1\r\n\r\n2", false).expectLine(t, 409, "another client")
+		f.do(t, "PUT", "/db/k?ID=ann", "2").expectLine(t, 409, "another client")
+		f.do(t, "PUT", "/db/k?ID=ann", "2", "If-Match: *", "Prefer: wait=60").expectLine(t, 409, "another client")
+		f.do(t, "POST", "/db/k?ID=ann&add=1", "").expectLine(t, 409, "another client")
+		f.do(t, "DELETE", "/db/k?ID=ann", "").expectLine(t, 409, "another client")
+		f.do(t, "UNLOCK", "/db/k", annsLock).expectLine(t, 409, "nothing was changed")
+		f.expectValue(t, "k", "3")
+		f.expectLock(t, bertsLock)
 
-	f.do(t, "DELETE", "/db/k?ID=bert", "").expect(t, 200, "")
-	f.expectValue(t, "k", "")
-	f.do(t, "POST", "/db/k", "without an ID").expect(t, 200, "")
-	f.do(t, "POST", "/db/k?ID=", "with an empty one").expect(t, 200, "")
-	f.do(t, "UNLOCK", "/db/k", bertsLock).expect(t, 200, "")
-	f.do(t, "POST", "/db/k?ID=ann", "without a lock").expect(t, 200, "")
-	f.expectValue(t, "k", "without a lock")
+		f.do(t, "DELETE", "/db/k?ID=bert", "").expect(t, 200, "")
+		f.expectValue(t, "k", "")
+		f.do(t, "POST", "/db/k", "without an ID").expect(t, 200, "")
+		f.do(t, "POST", "/db/k?ID=", "with an empty one").expect(t, 200, "")
+		f.do(t, "UNLOCK", "/db/k", bertsLock).expect(t, 200, "")
+		f.do(t, "POST", "/db/k?ID=ann", "without a lock").expect(t, 200, "")
+		f.expectValue(t, "k", "without a lock")
 
-	f.do(t, "LOCK", "/db/k", "carl").expect(t, 200, "")
-	f.do(t, "POST", "/db/k?ID=ann", "4").expectLine(t, 409, "another client")
-	f.do(t, "POST", "/db/k?ID=carl", "4").expect(t, 200, "")
+		f.do(t, "LOCK", "/db/k", "carl").expect(t, 200, "")
+		f.do(t, "POST", "/db/k?ID=ann", "4").expectLine(t, 409, "another client")
+		f.do(t, "POST", "/db/k?ID=carl", "4").expect(t, 200, "")
+	})
 }
 
 func TestWriteWithLockKeepsItsOwnConditions(t *testing.T) {
-	f := start(t, httpapi.Limits{})
-	f.table.set("k.lock", annsLock, 4)
-	f.do(t, "PUT", "/db/k?ID=ann", "1", "If-Match: *").expectLine(t, 412, "no value")
-	f.table.set("k", "1", 5)
-	f.do(t, "PUT", "/db/k?ID=ann", "2", "If-None-Match: *").expectLine(t, 412, `"5"`)
-	f.do(t, "DELETE", "/db/k?ID=ann", "", `If-Match: "6"`).expectLine(t, 412, `"5"`)
-	f.do(t, "POST", "/db/k?ID=ann&add=1&max=1", "").expect(t, 412, "1")
-	f.do(t, "PUT", "/db/k?ID=ann", "2", `If-Match: "5"`).expect(t, 200, "")
-	f.expectValue(t, "k", "2")
+	withAndWithoutTransactions(t, func(t *testing.T, f *fixture) {
+		f.table.set("k.lock", annsLock, 4)
+		f.do(t, "PUT", "/db/k?ID=ann", "1", "If-Match: *").expectLine(t, 412, "no value")
+		f.table.set("k", "1", 5)
+		f.do(t, "PUT", "/db/k?ID=ann", "2", "If-None-Match: *").expectLine(t, 412, `"5"`)
+		f.do(t, "DELETE", "/db/k?ID=ann", "", `If-Match: "6"`).expectLine(t, 412, `"5"`)
+		f.do(t, "POST", "/db/k?ID=ann&add=1&max=1", "").expect(t, 412, "1")
+		f.do(t, "PUT", "/db/k?ID=ann", "2", `If-Match: "5"`).expect(t, 200, "")
+		f.expectValue(t, "k", "2")
+	})
 }
 
-// The lock changes hands after it was checked, and before the write arrives.
+// The lock changes hands after it was read, and before the transaction checks it.
+func TestWriteWithLockChecksItAtomically(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	f.table.set("k.lock", annsLock, 4)
+	nothing, bertLocks := func() {}, func() { f.table.set("k.lock", bertsLock, 6) }
+	f.whileRequesting(t, "POST", "/db/k?ID=ann", "2", nothing, bertLocks, nothing).expectLine(t, 409, "another client")
+	f.expectValue(t, "k", "")
+}
+
+// Without transactions, the lock changes hands after it was checked, and before the write arrives.
 func TestWriteWithLockDoesNotOverwriteNextHolder(t *testing.T) {
 	nothing := func() {}
 	for _, exists := range []bool{false, true} {
 		f := start(t, httpapi.Limits{})
+		f.table.isOld = true
 		f.table.set("k.lock", annsLock, 4)
 		if exists {
 			f.table.set("k", "1", 5)
@@ -80,6 +102,7 @@ func TestWriteWithLockDoesNotOverwriteNextHolder(t *testing.T) {
 
 func TestWriteWithLockRetriesAfterConcurrentWrites(t *testing.T) {
 	f := start(t, httpapi.Limits{})
+	f.table.isOld = true
 	f.table.set("k.lock", annsLock, 4)
 	nothing, otherWrite := func() {}, func() { f.table.set("k", "1", 5) }
 	f.whileRequesting(t, "POST", "/db/k?ID=ann", "2", nothing, nothing, otherWrite, nothing, nothing, nothing).expect(t, 200, "")
@@ -87,8 +110,9 @@ func TestWriteWithLockRetriesAfterConcurrentWrites(t *testing.T) {
 }
 
 func TestWriteWithLockFailsIfLockIsUnreadable(t *testing.T) {
-	f := start(t, httpapi.Limits{})
-	f.table.failures = map[string]error{"k.lock": partition.ErrUnavailable}
-	f.do(t, "POST", "/db/k?ID=ann", "2").expectLine(t, 503, "try again")
-	f.expectValue(t, "k", "")
+	withAndWithoutTransactions(t, func(t *testing.T, f *fixture) {
+		f.table.failures = map[string]error{"k.lock": partition.ErrUnavailable}
+		f.do(t, "POST", "/db/k?ID=ann", "2").expectLine(t, 503, "try again")
+		f.expectValue(t, "k", "")
+	})
 }

@@ -92,17 +92,29 @@ func TestLockRefusesInvalidRequests(t *testing.T) {
 // whileRequesting sends a request, and runs one step before each call that the request makes to the table.
 func (f *fixture) whileRequesting(t *testing.T, method, target, body string, steps ...func()) response {
 	t.Helper()
-	f.table.entered, f.table.block = make(chan struct{}), make(chan struct{})
-	responded := make(chan response)
-	go func() { responded <- f.do(t, method, target, body, "Prefer: return=representation") }()
-	for _, step := range steps {
-		<-f.table.entered
-		step()
-		f.table.block <- struct{}{}
+	entered, block := make(chan struct{}, 1), make(chan struct{})
+	f.table.hold(entered, block)
+	defer f.table.hold(nil, nil)
+	defer close(block)
+	responded := make(chan response, 1)
+	go func() {
+		defer close(responded) // also when the connection's deadline has failed the test
+		responded <- f.do(t, method, target, body, "Prefer: return=representation")
+	}()
+	for calls := 0; ; calls++ {
+		select {
+		case <-entered:
+			if calls < len(steps) {
+				steps[calls]()
+			}
+			block <- struct{}{}
+		case a := <-responded:
+			if calls != len(steps) {
+				t.Errorf("%s %s has called the table %d times, want %d", method, target, calls, len(steps))
+			}
+			return a
+		}
 	}
-	a := <-responded
-	f.table.hold(nil, nil)
-	return a
 }
 
 func TestLockSurvivesConcurrentChanges(t *testing.T) {

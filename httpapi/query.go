@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"pipelinedht/partition/excerpt"
 )
 
 // cacheBuster is a parameter that every route ignores. Some libraries add it, with a timestamp, to bypass caches.
@@ -27,7 +29,7 @@ func parseQuery(r *http.Request, known ...string) (url.Values, error) {
 		switch values := query[name]; {
 		case !slices.Contains(known, name):
 			takes := cmp.Or(strings.Join(known, ", "), "none")
-			return nil, httpErrorf(http.StatusBadRequest, "unknown parameter %q: this request takes %s; a '?' in a path is %%3F", shorten(name), takes)
+			return nil, httpErrorf(http.StatusBadRequest, "unknown parameter %q: this request takes %s; a '?' in a path is %%3F", excerpt.Of(name), takes)
 		case name == "op" && slices.Min(values) == slices.Max(values): // batches have always allowed the repetition
 		case len(values) > 1:
 			return nil, httpErrorf(http.StatusBadRequest, "the parameter %s is given %d times", name, len(values))
@@ -41,7 +43,7 @@ func boolParam(r *http.Request, name string) (on bool, err error) {
 	query, err := parseQuery(r, name)
 	if err == nil && query.Has(name) {
 		if on, err = strconv.ParseBool(query.Get(name)); err != nil {
-			err = httpErrorf(http.StatusBadRequest, "%s=%s: write %[1]s=true, or leave it out", name, shorten(query.Get(name)))
+			err = httpErrorf(http.StatusBadRequest, "%s=%s: write %[1]s=true, or leave it out", name, excerpt.Of(query.Get(name)))
 		}
 	}
 	return on, err

@@ -7,6 +7,9 @@ import (
 	"github.com/gorilla/mux"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"pipelinedht/httpapi/errcode"
+	"pipelinedht/partition/excerpt"
 )
 
 // handler handles a request. It returns an error instead of writing it; nil counts as status 200.
@@ -120,7 +123,7 @@ func withoutQuery(h handler) handler {
 
 func methodNotAllowed(w http.ResponseWriter, r *http.Request, allowed string) error {
 	w.Header().Set("Allow", allowed)
-	return httpErrorf(http.StatusMethodNotAllowed, "%s is not allowed here: use %s", shorten(r.Method), allowed)
+	return httpErrorf(http.StatusMethodNotAllowed, "%s is not allowed here: use %s", excerpt.Of(r.Method), allowed)
 }
 
 func notFound(w http.ResponseWriter, r *http.Request) error {
@@ -128,5 +131,6 @@ func notFound(w http.ResponseWriter, r *http.Request) error {
 		w.Header().Set("Location", "../ui")
 		return errSeeConsole
 	}
-	return httpErrorf(http.StatusNotFound, "there is no %s here: values are at /db/{key}, and /help names the other paths", shorten(r.URL.EscapedPath()))
+	return codedErrorf(http.StatusNotFound, errcode.NoRoute,
+		"there is no %s here: values are at /db/{key}, and /help names the other paths", excerpt.Of(r.URL.EscapedPath()))
 }

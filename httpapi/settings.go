@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/excerpt"
 )
 
 // Configurer is a Cluster whose settings can be changed while it runs.
@@ -79,12 +80,12 @@ func parseSettingsChange(r *http.Request) (change SettingsChange, err error) {
 	}
 	if text := query.Get("replicas"); query.Has("replicas") {
 		if change.Replicas, err = strconv.Atoi(text); err != nil || change.Replicas < 1 || change.Replicas > partition.MaxReplicas {
-			return change, httpErrorf(http.StatusBadRequest, "replicas=%q: give 1 to %d", shorten(text), partition.MaxReplicas)
+			return change, httpErrorf(http.StatusBadRequest, "replicas=%q: give 1 to %d", excerpt.Of(text), partition.MaxReplicas)
 		}
 	}
 	if text := query.Get("missing"); query.Has("missing") {
 		if change.Missing, err = strconv.Atoi(text); err != nil || change.Missing != http.StatusOK && change.Missing != http.StatusNotFound {
-			return change, httpErrorf(http.StatusBadRequest, "missing=%q: give 200 or 404", shorten(text))
+			return change, httpErrorf(http.StatusBadRequest, "missing=%q: give 200 or 404", excerpt.Of(text))
 		}
 	}
 	return change, nil

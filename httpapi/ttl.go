@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/record"
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/kv"
 )
 
@@ -40,7 +41,7 @@ func parseRequestTTL(r *http.Request, keyword string) (ttl time.Duration, isKeyw
 		return 0, true, nil
 	}
 	if ttl, err = ParseTTL(text); err != nil {
-		err = httpErrorf(http.StatusBadRequest, "%s %s: %w", ttlHeader, shorten(text), err)
+		err = httpErrorf(http.StatusBadRequest, "%s %s: %w", ttlHeader, excerpt.Of(text), err)
 	}
 	return ttl, false, err
 }

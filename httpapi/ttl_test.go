@@ -69,7 +69,8 @@ func TestPatchRenews(t *testing.T) {
 	f.do(t, "PUT", "/db/k", "w", "DHT-TTL: none").expectLine(t, 400, "DHT-TTL")
 
 	f.do(t, "PUT", "/db/k", "w", "DHT-TTL: 30").expect(t, 200, "")
-	f.do(t, "PUT", "/db/k", "x", "DHT-TTL: keep").expectHeader(t, "DHT-TTL", "")
+	f.do(t, "PUT", "/db/k", "x", "DHT-TTL: keep").expectHeader(t, "DHT-TTL", "30")
+	f.do(t, "PUT", "/db/k", "x", "DHT-TTL: keep", idempotencyKey).expectHeader(t, "DHT-TTL", "30")
 	a = f.do(t, "GET", "/db/k", "")
 	a.expect(t, 200, "x")
 	a.expectHeader(t, "DHT-TTL", "30")

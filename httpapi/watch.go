@@ -8,6 +8,7 @@ import (
 
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/kv"
 )
 
@@ -46,7 +47,7 @@ func (s *watchHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuer
 	if q.since != "" && !of.FromNow {
 		var err error
 		if of.Since, err = partition.ParseCheckpoint(q.since); err != nil {
-			return httpErrorf(http.StatusBadRequest, `since=%s: give now, or the last "id" of a watch`, shorten(q.since))
+			return httpErrorf(http.StatusBadRequest, `since=%s: give now, or the last "id" of a watch`, excerpt.Of(q.since))
 		}
 	}
 	watch, err := s.service.Watch(callerOf(s.service, r), of, q.Values)
@@ -77,8 +78,7 @@ func (s *watchHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuer
 	if !o.started {
 		return err
 	}
-	status, detail := statusOf(err)
-	o.writeLine(&record.Event{Kind: record.EventEnd, Status: status, Detail: detail})
+	o.writeLine(endEvent(err))
 	_ = o.Flush() // an error does not matter, because the client may be gone
 	return nil
 }
@@ -105,13 +105,19 @@ func (o *watchWriter) Synced(c partition.Checkpoint) {
 	o.writeLine(&record.Event{Kind: record.EventSynced, ID: c.String()})
 }
 
+// endEvent returns the last line of a watch that ends with err.
+func endEvent(err error) *record.Event {
+	p := problemOf(err)
+	return &record.Event{Kind: record.EventEnd, Status: p.Status, Code: p.Code, Detail: p.Detail}
+}
+
 // refuseEventSource tells a browser's EventSource that no watch is possible now, and when to retry. The status is
 // 200, because after any other status an EventSource never reconnects.
-func refuseEventSource(w http.ResponseWriter, status int, detail string) {
+func refuseEventSource(w http.ResponseWriter, err error) {
 	w.Header().Set("Content-Type", eventStream)
 	out := bufio.NewWriter(w)
 	out.WriteString("retry: 1000\n") // milliseconds
-	writeEvent(out, &record.Event{Kind: record.EventEnd, Status: status, Detail: detail})
+	writeEvent(out, endEvent(err))
 	_ = out.Flush() // an error does not matter, because the client is gone then
 }
 

@@ -100,10 +100,9 @@ func (c *call) failedLine(answers []record.Answer) error {
 		if a.Status == http.StatusOK || a.Missing && a.Status == http.StatusNotFound || a.Status == http.StatusFailedDependency {
 			continue
 		}
-		err := &Error{
-			Request: c.name(), Status: a.Status, Detail: fmt.Sprintf("line %d, key %.200q: %s", i+1, a.Key, a.Detail),
-			Version: Version(a.Version), TTL: a.TTL,
-		}
+		err := lineError(c.name(), &a)
+		err.Line = i + 1
+		err.Detail = fmt.Sprintf("line %d, key %.200q: %s", err.Line, a.Key, a.Detail)
 		if a.Status == http.StatusPreconditionFailed {
 			return &CheckError{Line: i + 1, Key: a.Key, Version: err.Version, err: err}
 		}

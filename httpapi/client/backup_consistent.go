@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition"
 )
 
@@ -73,7 +74,7 @@ func (c *Client) tryConsistently(ctx context.Context, w io.Writer, options Backu
 		views.notify(context.WithoutCancel(ctx), http.MethodDelete, releaseTimeout)
 	}()
 	keys, err = b.writeTo(ctx, w)
-	if reqErr, ok := errors.AsType[*Error](err); ok && reqErr.Status == http.StatusGone {
+	if hasCode(err, errcode.ViewLost) {
 		err = fmt.Errorf("%w: %w", ErrViewLost, err)
 	}
 	return keys, err

@@ -85,7 +85,7 @@ func (c *Client) sendBatch(ctx context.Context, body []byte, keys []string, befo
 			return false
 		}
 		if a.Ended {
-			yield(record.Answer{}, &Error{Request: "POST /db", Status: a.Status, Detail: a.Detail})
+			yield(record.Answer{}, lineError("POST /db", &a))
 			return false
 		}
 		if a.Line != 0 {

@@ -79,10 +79,9 @@ func (c *Client) deleteNow(ctx context.Context, key string, condition Condition)
 			existed = !a.Missing
 			return nil
 		}
-		return &Error{
-			Request: batch.name(), Status: a.Status, Detail: a.Detail, Version: Version(a.Version),
-			Unknown: a.Status >= http.StatusInternalServerError && a.Status != http.StatusServiceUnavailable,
-		}
+		failure := lineError(batch.name(), &a)
+		failure.Unknown = a.Status >= http.StatusInternalServerError && a.Status != http.StatusServiceUnavailable
+		return failure
 	}
 	_, _, err = c.fetch(ctx, batch)
 	return existed, err

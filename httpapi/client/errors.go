@@ -9,6 +9,9 @@ import (
 	"net/http"
 	"strings"
 	"time"
+
+	"pipelinedht/httpapi/errcode"
+	"pipelinedht/httpapi/record"
 )
 
 // A failed request returns an *Error. Use errors.Is to classify it: it matches either ErrNotDone or ErrUnknown.
@@ -31,6 +34,12 @@ type Error struct {
 	Version Version       // with ErrCondition, the key's current version; 0 if it does not exist
 	TTL     time.Duration // with ErrCondition from Add, the time until the counter expires, if the node sends it
 	Err     error         // the cause, if there was no usable response
+
+	// Code is one of package errcode. It is empty if no node has responded. Releases before 0.9.0 send none: for them the
+	// Client derives it where it can.
+	Code       string
+	Line       int    // the operation of a transaction that the error is about, from 1; otherwise 0
+	Permission string // with status 401 or 403, what the token lacks; empty if any token will do
 
 	fromProxy bool   // the response came from a proxy, not from a node
 	cluster   string // the node's cluster ID, if it sent one
@@ -100,7 +109,7 @@ func (c *call) responseError(resp *http.Response) error {
 	if err != nil || detail == "" {
 		detail = http.StatusText(resp.StatusCode)
 	}
-	fromProxy := resp.StatusCode >= 500 && !c.isFromNode(resp.Header)
+	fromProxy := resp.StatusCode >= 500 && resp.Header.Get(errcode.Header) == "" && !c.isFromNode(resp.Header)
 	if fromProxy && strings.HasPrefix(detail, "<") {
 		detail = "a proxy responds: " + http.StatusText(resp.StatusCode)
 	}
@@ -110,10 +119,27 @@ func (c *call) responseError(resp *http.Response) error {
 		unknown = true
 		detail += "; a proxy may have delivered the request before"
 	}
-	return &Error{
+	e := &Error{
 		Request: c.name(), Status: resp.StatusCode, Detail: detail, Unknown: unknown && c.isWrite(),
 		Version: versionOf(resp.Header), TTL: ttlOf(resp.Header), fromProxy: fromProxy, cluster: resp.Header.Get("DHT-Cluster"),
+		Code: resp.Header.Get(errcode.Header), Line: headerInt(resp.Header, errcode.LineHeader),
+		Permission: resp.Header.Get(errcode.PermissionHeader),
 	}
+	e.deriveCode()
+	return e
+}
+
+// lineError returns the Error for a line of a batch or transaction that has failed.
+func lineError(request string, a *record.Answer) *Error {
+	e := &Error{Request: request, Status: a.Status, Code: a.Code, Detail: a.Detail, Version: Version(a.Version), TTL: a.TTL}
+	e.deriveCode()
+	return e
+}
+
+// hasCode reports whether err is a node's error with that code.
+func hasCode(err error, code string) bool {
+	reqErr, ok := errors.AsType[*Error](err)
+	return ok && reqErr.Code == code
 }
 
 // isRetryLater reports whether resp is a node's own 503, which guarantees that this send had no effect. Some
@@ -137,8 +163,7 @@ func isPermanent(err error) bool {
 // would mislead: for DELETE /dht/leave it recommends the methods that start a leave.
 func explainOlderRelease(err error) error {
 	reqErr, ok := errors.AsType[*Error](err)
-	// A proxy may send the same statuses, so the text decides.
-	if ok && (strings.HasPrefix(reqErr.Detail, "there is no /dht/") || strings.HasPrefix(reqErr.Detail, "DELETE is not ")) {
+	if ok && reqErr.Code == errcode.NoRoute {
 		reqErr.Detail = "this node has an older release, which cannot do this: upgrade it first"
 	}
 	return err

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/record/lines"
 )
 
@@ -194,7 +195,7 @@ func (c *Client) findCluster(ctx context.Context) (err error) {
 			return nil
 		}
 		ids = append(ids, id)
-		if !saysLeft(err) {
+		if !hasCode(err, errcode.LeftCluster) {
 			members = append(members, current)
 		}
 	}

@@ -189,7 +189,7 @@ func (r *restoreStream) attempt(ctx context.Context, results []record.Answer) (_
 		o := r.pending[received]
 		received++
 		if a.Status >= http.StatusInternalServerError || a.Status == http.StatusMisdirectedRequest {
-			lastErr = &Error{Request: "POST /db", Status: a.Status, Detail: a.Detail}
+			lastErr = lineError("POST /db", &a)
 			retries = append(retries, o)
 		} else {
 			results = append(results, r.interpret(ctx, &o, a))
@@ -217,7 +217,7 @@ func (r *restoreStream) interpret(ctx context.Context, o *record.Operation, a re
 		// version. If the value is ours, report success.
 		v, err := r.nodes.pick(ctx).Get(ctx, o.Key)
 		if err == nil && v.Found && bytes.Equal(v.Bytes, o.Value) {
-			a.Status, a.Detail = http.StatusOK, ""
+			a.Status, a.Code, a.Detail = http.StatusOK, "", ""
 		}
 	}
 	return a

@@ -89,7 +89,7 @@ func (wt *watcher) stream(ctx context.Context, prefix string, yield func(record.
 		case err != nil:
 			return true, request.fail(fmt.Errorf("read the watch: %w", err), false)
 		case e.Kind == record.EventEnd:
-			return true, request.fail(errors.New(e.Detail), false)
+			return true, &Error{Request: request.name(), Code: e.Code, Err: errors.New(e.Detail)}
 		case e.Kind == record.EventReset:
 			// The caller will drop the keys that are not sent again. If the connection breaks before all have come,
 			// only starting over delivers the rest.

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"pipelinedht/partition/excerpt"
 )
 
 // MaxName is the longest name of a node, in bytes.
@@ -21,7 +23,7 @@ func CheckName(name string) error {
 	case name == "":
 		return errors.New("a node needs a name, unique in its cluster")
 	case len(name) > MaxName:
-		return fmt.Errorf("name %q has %d bytes: at most %d are allowed", shorten(name), len(name), MaxName)
+		return fmt.Errorf("name %q has %d bytes: at most %d are allowed", excerpt.Of(name), len(name), MaxName)
 	case !utf8.ValidString(name):
 		return fmt.Errorf("name %q is not UTF-8", name)
 	}
@@ -39,35 +41,26 @@ func CheckAddress(address string) error {
 	if err != nil {
 		var detail *net.AddrError
 		if errors.As(err, &detail) && detail.Err == "too many colons in address" {
-			return fmt.Errorf("address %q has too many colons: give host:port, an IPv6 host in brackets as in [::1]:9876", shorten(address))
+			return fmt.Errorf("address %q has too many colons: give host:port, an IPv6 host in brackets as in [::1]:9876", excerpt.Of(address))
 		}
-		return fmt.Errorf("address %q is not host:port", shorten(address))
+		return fmt.Errorf("address %q is not host:port", excerpt.Of(address))
 	}
 	if number, err := strconv.ParseUint(port, 10, 16); err != nil || number == 0 {
-		return fmt.Errorf("address %q has the port %q: give a number from 1 to 65535", shorten(address), shorten(port))
+		return fmt.Errorf("address %q has the port %q: give a number from 1 to 65535", excerpt.Of(address), excerpt.Of(port))
 	}
 	if host == "" {
-		return fmt.Errorf("address %q has no host: give host:port", shorten(address))
+		return fmt.Errorf("address %q has no host: give host:port", excerpt.Of(address))
 	}
 	if strings.Contains(host, ":") {
 		if _, err := netip.ParseAddr(host); err != nil {
-			return fmt.Errorf("address %q has no valid IPv6 host in its brackets", shorten(address))
+			return fmt.Errorf("address %q has no valid IPv6 host in its brackets", excerpt.Of(address))
 		}
 		return nil
 	}
 	for _, r := range host {
 		if !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '.' && r != '-' && r != '_' {
-			return fmt.Errorf("address %q has a %q in its host: give host:port, no URL", shorten(address), r)
+			return fmt.Errorf("address %q has a %q in its host: give host:port, no URL", excerpt.Of(address), r)
 		}
 	}
 	return nil
-}
-
-// shorten truncates a user's text so that it fits into an error message.
-func shorten(s string) string {
-	const maxLen = 80
-	if len(s) > maxLen {
-		return s[:maxLen] + "..."
-	}
-	return s
 }

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/transport/reload"
 )
 
@@ -148,7 +149,11 @@ func (a *Access) authorize(c Caller, need Permission, key string) error {
 	}
 	t, err := a.authenticate(list, c)
 	if err != nil {
-		return errorf(Unauthenticated, "%w: this needs %s", err, need.describe(key))
+		code := Unauthenticated
+		if errors.Is(err, errNoToken) {
+			code = NoToken
+		}
+		return denial(code, need, key, fmt.Errorf("%w: this needs %s", err, need.describe(key)))
 	}
 	if c.Identity != nil {
 		c.Identity.token.Store(t)
@@ -156,7 +161,18 @@ func (a *Access) authorize(c Caller, need Permission, key string) error {
 	if t.allows(need, key) {
 		return nil
 	}
-	return errorf(PermissionDenied, "%s lacks the permission: it needs %s%s", t.name, need.describe(key), t.denialHint(need, key))
+	err = fmt.Errorf("%s lacks the permission: it needs %s%s", t.name, need.describe(key), t.denialHint(need, key))
+	return denial(PermissionDenied, need, key, err)
+}
+
+// denial returns the refusal of a caller that lacks a permission for key.
+func denial(code Code, need Permission, key string, reason error) error {
+	const maxNamed = 256 // bytes; the permission goes into a header, and one for a prefix of the key is enough
+	name := permissionNames[need]
+	if need == ReadKeys || need == WriteKeys {
+		name += escapePrefix(key[:min(len(key), maxNamed)])
+	}
+	return &Error{Code: code, Err: reason, Permission: name}
 }
 
 func (a *Access) nameOf(c Caller) string {
@@ -203,7 +219,7 @@ func (a *Access) authenticateByCertificate(list *acl, conn *tls.ConnectionState)
 	case list.certificates[name] != nil:
 		return list.certificates[name], nil
 	case name != "":
-		return nil, fmt.Errorf("the certificate is valid, but the node's tokens file has no line for its common name %q", shorten(name))
+		return nil, fmt.Errorf("the certificate is valid, but the node's tokens file has no line for its common name %q", excerpt.Of(name))
 	}
 	return nil, errNoToken
 }

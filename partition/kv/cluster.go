@@ -41,7 +41,7 @@ func CheckCluster(ctx context.Context, current partition.ClusterID) error {
 	if !ok || expected == current {
 		return nil
 	}
-	return &Error{WrongCluster, &WrongClusterError{expected, current}}
+	return &Error{Code: WrongCluster, Err: &WrongClusterError{expected, current}}
 }
 
 // WrongClusterError has the details of WrongCluster.

@@ -11,6 +11,8 @@ import (
 type Error struct {
 	Code Code
 	Err  error
+	// Permission is what the caller lacks, as in the tokens file. It is empty if any token would do, and for other refusals.
+	Permission string
 }
 
 func (e *Error) Error() string { return e.Err.Error() }
@@ -20,22 +22,24 @@ func (e *Error) Unwrap() error { return e.Err }
 type Code uint8
 
 const (
-	Invalid          Code = iota + 1 // the request is malformed
-	Unauthenticated                  // the caller has no valid token or certificate
-	PermissionDenied                 // the caller lacks a permission, or TLS
-	KeyTooLong
-	ValueTooLarge
-	WrongCluster  // Err is a *WrongClusterError
-	Locked        // another client holds the lock that the caller wants
-	NotLockHolder // the caller acts as the holder of a lock that another client holds
-	Skipped       // an earlier operation of the batch on the same key has an unknown outcome
-	SlowReader    // the client of a watch does not keep up
-	Unsupported   // the Table lacks an optional interface
-	KeyReused     // the idempotency key belongs to another request
+	Invalid              Code = iota + 1 // the request is malformed
+	NoToken                              // the caller needs a token, and has sent none
+	Unauthenticated                      // its token or certificate is not valid
+	PermissionDenied                     // the caller lacks a permission, or TLS
+	KeyTooLong                           // see CheckKey
+	ValueTooLarge                        // beyond Limits.ValueBytes
+	TooLarge                             // beyond another limit
+	WrongCluster                         // Err is a *WrongClusterError
+	Locked                               // another client holds the lock that the caller wants
+	NotLockHolder                        // the caller acts as the holder of a lock that another client holds
+	Skipped                              // an earlier operation of the batch on the same key has an unknown outcome
+	SlowReader                           // the client of a watch does not keep up
+	Unsupported                          // the Table lacks an optional interface
+	IdempotencyKeyReused                 // the idempotency key belongs to another request
 )
 
 func errorf(code Code, format string, args ...any) error {
-	return &Error{code, fmt.Errorf(format, args...)}
+	return &Error{Code: code, Err: fmt.Errorf(format, args...)}
 }
 
 // writeError returns err unchanged if it says that nothing took effect, or that the outcome is unknown. All other
@@ -47,13 +51,4 @@ func writeError(err error) error {
 		}
 	}
 	return fmt.Errorf("%w: %w", partition.ErrUnknown, err)
-}
-
-// shorten truncates a client's text so that it fits into an error message.
-func shorten(s string) string {
-	const maxLen = 80
-	if len(s) > maxLen {
-		return s[:maxLen] + "..."
-	}
-	return s
 }

@@ -92,10 +92,10 @@ type WriteOptions struct {
 
 // WriteResult is the result of a write. A condition that does not hold is no error, but Outcome.Failed.
 type WriteResult struct {
-	partition.Outcome                // its TTL is what is left of the one that the write has set, or after an add of the counter's
-	Info              partition.Info // as far as it is known, even with an error
-	Repeated          bool           // this is the result of an earlier write with the same idempotency key
-	KeyIgnored        bool           // the write was executed without its idempotency key
+	partition.Outcome                 // its TTL is what is left of the one that the write has set, or after an add of the counter's
+	Info               partition.Info // as far as it is known, even with an error
+	Repeated           bool           // this is the result of an earlier write with the same idempotency key
+	IdempotencyIgnored bool           // the write was executed without its idempotency key
 }
 
 // Put sets the value. It may append to content.Bytes, which the caller does not change afterwards.
@@ -152,7 +152,7 @@ func (k *Key) write(ctx context.Context, op partition.Op, opts WriteOptions) (Wr
 		}
 	}
 	result, err := k.writeWhenReady(ctx, op, &opts)
-	result.KeyIgnored = opts.Idempotency.Key != ""
+	result.IdempotencyIgnored = opts.Idempotency.Key != ""
 	return result, err
 }
 
@@ -177,7 +177,7 @@ func (s *Service) write(ctx context.Context, op partition.Op, lockID string) (re
 	if lockID != "" {
 		result, err = s.writeAsHolder(ctx, op, lockID)
 	} else {
-		result, err = s.writeOnce(ctx, op)
+		result, err = s.writeTable(ctx, op)
 	}
 	result.setTTL(&op, start, err)
 	return result, err
@@ -196,8 +196,8 @@ func (r *WriteResult) setTTL(op *partition.Op, start time.Time, err error) {
 	}
 }
 
-// writeOnce is Table.Write within Limits.Requests.
-func (s *Service) writeOnce(ctx context.Context, op partition.Op) (WriteResult, error) {
+// writeTable is Table.Write within Limits.Requests.
+func (s *Service) writeTable(ctx context.Context, op partition.Op) (WriteResult, error) {
 	slot, err := s.requests.Admit(ctx, 1)
 	if err != nil {
 		return WriteResult{}, err

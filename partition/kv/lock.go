@@ -106,7 +106,7 @@ func (k *Key) Unlock(ctx context.Context, owner []byte) (WriteResult, error) {
 			}
 			op.Condition = held.unchanged()
 		}
-		result, err := k.service.writeOnce(ctx, op)
+		result, err := k.service.writeTable(ctx, op)
 		if err != nil || !result.Failed { // otherwise the lock was written since it was read
 			return result, err
 		}
@@ -115,7 +115,7 @@ func (k *Key) Unlock(ctx context.Context, owner []byte) (WriteResult, error) {
 
 func checkOwner(owner []byte) error {
 	if len(owner) > MaxLockOwner {
-		return errorf(ValueTooLarge, "lock of %d bytes: at most %d are allowed", len(owner), MaxLockOwner)
+		return errorf(TooLarge, "lock of %d bytes: at most %d are allowed", len(owner), MaxLockOwner)
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func (s *Service) writeAsHolder(ctx context.Context, op partition.Op, id string)
 func (s *Service) writeAfterLockCheck(ctx context.Context, op partition.Op, id string) (WriteResult, error) {
 	requested := op.Condition
 	for {
-		before, err := s.readOnce(ctx, string(op.Key), 0)
+		before, err := s.readTable(ctx, string(op.Key), 0)
 		found, stamp := before.Found, before.Record.Stamp
 		before.Close()
 		if err != nil {
@@ -173,7 +173,7 @@ func (s *Service) writeAfterLockCheck(ctx context.Context, op partition.Op, id s
 		default:
 			op.Condition = partition.Condition{IfAbsent: true}
 		}
-		result, err := s.writeOnce(ctx, op)
+		result, err := s.writeTable(ctx, op)
 		if err != nil || !result.Failed || result.Stamp == stamp { // otherwise the key was written since it was read
 			return result, err
 		}
@@ -182,7 +182,7 @@ func (s *Service) writeAfterLockCheck(ctx context.Context, op partition.Op, id s
 
 // readLock reads a lock. If the key has a larger value than Lock can write, Owner is empty.
 func (s *Service) readLock(ctx context.Context, lockKey string) (l HeldLock, err error) {
-	l.Result, err = s.readOnce(ctx, lockKey, MaxLockOwner+partition.MaxFields)
+	l.Result, err = s.readTable(ctx, lockKey, MaxLockOwner+partition.MaxFields)
 	defer l.Close()
 	if err == nil && l.Found && l.Record.LeftOut == 0 {
 		l.Owner, err = partition.ContentOf(bytes.Clone(l.Record.Value))

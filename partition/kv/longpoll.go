@@ -58,7 +58,7 @@ func (k *Key) longPoll(
 ) error {
 	s := k.service
 	if valueBytes > SmallValue+partition.MaxFields {
-		return errorf(ValueTooLarge, "a write that waits may have a value of at most %d bytes: "+
+		return errorf(TooLarge, "a write that waits may have a value of at most %d bytes: "+
 			"wait with a small one, or for the key with GET", SmallValue)
 	}
 	cost := int64(max(minPollBytes, valueBytes+poll.RequestBytes))

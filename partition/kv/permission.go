@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
+
+	"pipelinedht/partition/excerpt"
 )
 
 // Permission is something that a client may do.
@@ -28,7 +30,7 @@ var permissionNames = map[Permission]string{ReadKeys: "read:", WriteKeys: "write
 func (p Permission) describe(prefix string) string {
 	switch p {
 	case ReadKeys, WriteKeys:
-		return permissionNames[p] + escapePrefix(shorten(prefix))
+		return permissionNames[p] + escapePrefix(excerpt.Of(prefix))
 	case AnyToken:
 		return "a token"
 	case nobody:

@@ -26,14 +26,14 @@ func (v *Value) Close() {
 // reservation, up to the size of the largest value. So it terminates even if the value keeps growing.
 func (s *Service) read(ctx context.Context, key string, wanted func(partition.Stamp) bool) (v Value, err error) {
 	v.memory = s.NewReservation()
-	v.Result, err = s.readOnce(ctx, key, SmallValue)
+	v.Result, err = s.readTable(ctx, key, SmallValue)
 	for minSize := 0; err == nil && v.Record.LeftOut != 0 && (wanted == nil || wanted(v.Record.Stamp)); {
 		size := max(v.Record.LeftOut, minSize)
 		v.Close()
 		if err := v.memory.Grow(ctx, size); err != nil {
 			return Value{Result: partition.Result{Info: v.Info}}, err
 		}
-		v.Result, err = s.readOnce(ctx, key, size)
+		v.Result, err = s.readTable(ctx, key, size)
 		minSize = min(2*size, s.limits.ValueBytes+partition.MaxFields)
 	}
 	if err != nil {
@@ -42,8 +42,8 @@ func (s *Service) read(ctx context.Context, key string, wanted func(partition.St
 	return v, err
 }
 
-// readOnce is Table.Get within Limits.Requests.
-func (s *Service) readOnce(ctx context.Context, key string, maxBytes int) (partition.Result, error) {
+// readTable is Table.Get within Limits.Requests.
+func (s *Service) readTable(ctx context.Context, key string, maxBytes int) (partition.Result, error) {
 	slot, err := s.requests.Admit(ctx, 1)
 	if err != nil {
 		return partition.Result{}, err

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/txn"
 )
 
@@ -42,9 +43,9 @@ func (t *Transaction) Add(op *BatchOp) error {
 	s, need := t.service, WriteKeys
 	switch kind := op.Op.Kind; {
 	case len(t.lines) == txn.MaxLines:
-		return errorf(ValueTooLarge, "a transaction has at most %d operations", txn.MaxLines)
+		return errorf(TooLarge, "a transaction has at most %d operations", txn.MaxLines)
 	case t.keys[op.Key]:
-		return errorf(Invalid, "the key %q occurs twice: put its condition into its other operation", shorten(op.Key))
+		return errorf(Invalid, "the key %q occurs twice: put its condition into its other operation", excerpt.Of(op.Key))
 	case kind == 0 && !op.Read && op.Op.Condition.Always():
 		return errorf(Invalid, "a check needs a condition: if-match or if-none-match")
 	case kind == 0:
@@ -109,9 +110,9 @@ func (s *Service) transact(ctx context.Context, req *txn.Request) (txn.Response,
 	resp, err := table.Transact(ctx, req)
 	switch {
 	case errors.Is(err, txn.ErrKeyReused):
-		err = &Error{KeyReused, err}
+		err = &Error{Code: IdempotencyKeyReused, Err: err}
 	case errors.Is(err, txn.ErrReadTooLarge):
-		err = &Error{ValueTooLarge, err}
+		err = &Error{Code: TooLarge, Err: err}
 	case err != nil:
 		err = writeError(err)
 	}
@@ -132,7 +133,7 @@ func (k *Key) writeIdempotent(ctx context.Context, op *partition.Op, opts *Write
 }
 
 func cannotHonour(what string) error {
-	return &Error{Invalid, fmt.Errorf("%s takes no idempotency key: nothing was changed", what)}
+	return &Error{Code: Invalid, Err: fmt.Errorf("%s takes no idempotency key: nothing was changed", what)}
 }
 
 // writeResultOf returns the result of a transaction's first line, which has its lowest key.

@@ -35,7 +35,11 @@ func TestEveryOperationOnAKeyChecksItsLength(t *testing.T) {
 
 func TestEveryWriteChecksTheSizeOfItsValue(t *testing.T) {
 	for name, limit := range map[string]int{"put": 100, "batch put": 100, "batch restore": 100, "lock": kv.MaxLockOwner} {
-		for size, want := range map[int]kv.Code{limit: 0, limit + 1: kv.ValueTooLarge} {
+		refusal := kv.ValueTooLarge
+		if name == "lock" { // Limits.ValueBytes does not raise its limit
+			refusal = kv.TooLarge
+		}
+		for size, want := range map[int]kv.Code{limit: 0, limit + 1: refusal} {
 			s, _ := newService(kv.Config{Limits: kv.Limits{ValueBytes: 100}})
 			if err := operations[name].run(call{t.Context(), s, kv.Caller{}, "k", make([]byte, size)}); codeOf(err) != want {
 				t.Errorf("%s of %d bytes: got %v, want code %d", name, size, err, want)

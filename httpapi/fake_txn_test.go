@@ -1,0 +1,68 @@
+package httpapi_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
+
+type receiptName struct{ client, idempotencyKey string }
+
+type receipt struct {
+	lines    []txn.Line
+	response txn.Response
+}
+
+// Transact implements kv.Transactor.
+func (f *fakeTable) Transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
+	if f.isOld {
+		return txn.Response{}, fmt.Errorf("%w: %w", partition.ErrUnavailable, errors.ErrUnsupported)
+	}
+	if err := f.wait(ctx); err != nil {
+		return txn.Response{}, err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	name := receiptName{req.Client, req.IdempotencyKey}
+	first, isRepeat := f.receipts[name]
+	switch {
+	case f.fail != nil:
+		return txn.Response{}, f.fail
+	case isRepeat && !reflect.DeepEqual(first.lines, req.Lines):
+		return txn.Response{}, txn.ErrKeyReused
+	case isRepeat:
+		first.response.Repeated = true
+		return first.response, nil
+	}
+	resp := f.decideLocked(req.Lines)
+	if req.IdempotencyKey != "" {
+		f.receipts[name] = receipt{req.Lines, resp}
+	}
+	return resp, nil
+}
+
+// decideLocked executes all lines, and undoes them if one has failed.
+func (f *fakeTable) decideLocked(lines []txn.Line) txn.Response {
+	records, ttls := maps.Clone(f.records), maps.Clone(f.ttls)
+	resp := txn.Response{Committed: true, Results: make([]txn.Result, len(lines)), Info: fakeInfo(lines[0].Op.Key)}
+	for i, line := range lines {
+		result := &resp.Results[i]
+		if line.Writes() {
+			result.Outcome = f.applyLocked(line.Op)
+		} else {
+			stored, found := records[string(line.Op.Key)]
+			result.Existed, result.Stamp, result.Value = found, stored.Stamp, stored.Value
+			result.Failed = !line.Op.Condition.Holds(found, stored.Stamp)
+		}
+		resp.Committed = resp.Committed && !result.Failed
+	}
+	if !resp.Committed {
+		f.records, f.ttls = records, ttls
+	}
+	return resp
+}

@@ -1,0 +1,14 @@
+// Package excerpt shortens a user's text so that it fits into an error message.
+//
+// It is implementation, not a public API.
+package excerpt
+
+const maxBytes = 80
+
+// Of returns text, or if that is long, its start and "...".
+func Of(text string) string {
+	if len(text) > maxBytes {
+		return text[:maxBytes] + "..."
+	}
+	return text
+}

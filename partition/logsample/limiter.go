@@ -1,0 +1,41 @@
+// Package logsample keeps a line that recurs from flooding the log.
+//
+// It is implementation, not a public API.
+package logsample
+
+import (
+	"sync"
+	"time"
+)
+
+// Limiter allows one line per interval for each key. The zero value is ready, and safe for concurrent use.
+type Limiter[K comparable] struct {
+	mu         sync.Mutex
+	suppressed map[K]int // has a key while its interval runs
+}
+
+// Allow reports whether a line may be logged now. If so, it allows no other with this key for interval.
+func (l *Limiter[K]) Allow(key K, interval time.Duration) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.allowLocked(key, interval, func(int) {})
+}
+
+// allowLocked is Allow. If it starts an interval, it calls ended at its end.
+func (l *Limiter[K]) allowLocked(key K, interval time.Duration, ended func(suppressed int)) bool {
+	if _, ok := l.suppressed[key]; ok {
+		l.suppressed[key]++
+		return false
+	}
+	if l.suppressed == nil {
+		l.suppressed = make(map[K]int)
+	}
+	l.suppressed[key] = 0
+	time.AfterFunc(interval, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		ended(l.suppressed[key])
+		delete(l.suppressed, key)
+	})
+	return true
+}
