@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -78,7 +77,7 @@ func (p *lineParser) parseTransaction(body []byte, t *kv.Transaction) ([]batchLi
 		case line.Err != nil:
 		case line.ignored:
 			line.Err = httpErrorf(http.StatusBadRequest, "an event without a key is not an operation")
-		case hasEmptyCondition(text, &line.Op.Condition):
+		case line.Op.Condition.Always() && record.HasEmptyCondition(text): // a batch has always executed such a line
 			line.Err = httpErrorf(http.StatusBadRequest, "the condition is empty: give a version or *, or leave it out")
 		case line.Op.Kind != 0 && line.Op.Condition.Always() && record.HasETag(text):
 			line.Err = httpErrorf(http.StatusBadRequest, `"etag" is no condition: put the version into "if-match", or leave it out`)
@@ -91,19 +90,6 @@ func (p *lineParser) parseTransaction(body []byte, t *kv.Transaction) ([]batchLi
 		lines = append(lines, line)
 	}
 	return lines, nil
-}
-
-// hasEmptyCondition reports whether a line names a condition that has no effect, as a script with an unset variable
-// does. A batch has always executed such a line without one.
-func hasEmptyCondition(text []byte, parsed *partition.Condition) bool {
-	if !parsed.Always() || !bytes.Contains(bytes.ToLower(text), []byte(`match"`)) {
-		return false
-	}
-	var line struct {
-		IfMatch     json.RawMessage `json:"if-match"`
-		IfNoneMatch json.RawMessage `json:"if-none-match"`
-	}
-	return json.Unmarshal(text, &line) == nil && (line.IfMatch != nil || line.IfNoneMatch != nil)
 }
 
 // lineError makes the error of one line that of its whole transaction. suffix ends its text.

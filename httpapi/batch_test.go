@@ -60,20 +60,20 @@ func TestBatchResultsKeepLineOrder(t *testing.T) {
 	for _, c := range []struct{ line, result string }{
 		{`{"key":"new","value":"a","type":"text/plain","ttl":9,"etag":"not read","modified":7,"partition":3,"status":[{"a":1}],"ended":true}`, `{"status":200,"etag":"1001"}`},
 		{`{"op":"get","key":"new"}`, `{"status":200,"key":"new","value":"a","etag":"1001","type":"text/plain","ttl":9,"modified":"1970-01-01T00:00:00Z"}`},
-		{`{"op":"delete","key":"old","if-match":"4"}`, `{"status":412,"line":3,"detail":"the key's value has the version \"5\": ` + condition + `","key":"old","etag":"5"}`},
+		{`{"op":"delete","key":"old","if-match":"4"}`, `{"status":412,"line":3,"code":"condition_failed","detail":"the key's value has the version \"5\": ` + condition + `","key":"old","etag":"5"}`},
 		{`{"op":"delete","key":"old","if-match":"\"4\", W/\"5-gzip\""}`, `{"status":200}`},
 		{`{"op":"delete","key":"old"}`, `{"status":200,"found":false}`},
 		{`{"op":"get","key":"old"}`, `{"status":200,"found":false,"key":"old"}`},
 		{`{"key64":"/w==","value64":"AP8="}`, `{"status":200,"etag":"1002"}`},
 		{`{"op":"get","key64":"/w=="}`, `{"status":200,"key64":"/w==","value64":"AP8=","etag":"1002","modified":"1970-01-01T00:00:00Z"}`},
-		{`{"key":"other","value":"b","if-none-match":"*"}`, `{"status":412,"line":9,"detail":"the key's value has the version \"6\": ` + condition + `","key":"other","etag":"6"}`},
+		{`{"key":"other","value":"b","if-none-match":"*"}`, `{"status":412,"line":9,"code":"condition_failed","detail":"the key's value has the version \"6\": ` + condition + `","key":"other","etag":"6"}`},
 		{`{"event":"delete","key":"gone","etag":"8"}`, `{"status":200}`},
 		{`{"event":"synced","id":"8"}`, `{"status":200}`},
 		{`{"event":"reset","partition":7}`, `{"status":200}`},
 		{`{"event":"end","keys":7,"sha256":"of a backup"}`, `{"status":200}`},
 		{`{"event":"put","key":"gone","value":""}`, `{"status":200,"etag":"1003"}`},
 		{`{"op":"restore","key":"back","value":"v","etag":"77"}`, `{"status":200,"etag":"77"}`},
-		{`{"op":"restore","key":"back","value":"v","etag":"76"}`, `{"status":412,"line":16,"detail":"the key has a later write: nothing was changed","key":"back","etag":"77"}`},
+		{`{"op":"restore","key":"back","value":"v","etag":"76"}`, `{"status":412,"line":16,"code":"condition_failed","detail":"the key has a later write: nothing was changed","key":"back","etag":"77"}`},
 	} {
 		lines.WriteString(c.line + "\r\n")
 		want.WriteString(c.result + "\n")

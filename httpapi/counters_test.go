@@ -43,14 +43,14 @@ func TestAddInBatch(t *testing.T) {
 	for _, c := range []struct{ line, result string }{
 		{`{"op":"add","key":"hits","by":5,"ttl":60}`, `{"status":200,"value":"5","etag":"1001"}`},
 		{`{"op":"add","key":"hits","by":-3,"min":0,"max":9}`, `{"status":200,"value":"2","etag":"1002"}`},
-		{`{"op":"add","key":"hits","by":-3,"min":0}`, `{"status":412,"line":3,"detail":"the number is 2, and the sum would be out of bounds: ` +
+		{`{"op":"add","key":"hits","by":-3,"min":0}`, `{"status":412,"line":3,"code":"out_of_bounds","detail":"the number is 2, and the sum would be out of bounds: ` +
 			`nothing was changed","key":"hits","value":"2","etag":"1002"}`},
-		{`{"op":"add","key":"text","by":1}`, `{"status":409,"line":4,"detail":"the key's value is not a whole number of 64 bits: nothing was changed; ` +
+		{`{"op":"add","key":"text","by":1}`, `{"status":409,"line":4,"code":"not_a_number","detail":"the key's value is not a whole number of 64 bits: nothing was changed; ` +
 			`a PUT writes a number","key":"text","etag":"5"}`},
-		{`{"op":"add","key":"a"}`, `{"status":400,"line":5,"detail":"an add needs the number that it adds, such as \"by\":1","key":"a"}`},
-		{`{"op":"add","key":"b","by":1,"value":"1"}`, `{"status":400,"line":6,"detail":"an add takes no value and no type","key":"b"}`},
-		{`{"key":"c","value":"1","max":5}`, `{"status":400,"line":7,"detail":"by, min and max are for an add, which needs \"op\":\"add\"","key":"c"}`},
-		{`{"op":"add","key":"hits","by":1,"max":9,"if-match":"7"}`, `{"status":412,"line":8,"detail":"the key's value has the version \"1002\": ` +
+		{`{"op":"add","key":"a"}`, `{"status":400,"line":5,"code":"bad_request","detail":"an add needs the number that it adds, such as \"by\":1","key":"a"}`},
+		{`{"op":"add","key":"b","by":1,"value":"1"}`, `{"status":400,"line":6,"code":"bad_request","detail":"an add takes no value and no type","key":"b"}`},
+		{`{"key":"c","value":"1","max":5}`, `{"status":400,"line":7,"code":"bad_request","detail":"by, min and max are for an add, which needs \"op\":\"add\"","key":"c"}`},
+		{`{"op":"add","key":"hits","by":1,"max":9,"if-match":"7"}`, `{"status":412,"line":8,"code":"condition_failed","detail":"the key's value has the version \"1002\": ` +
 			`the precondition failed, nothing was changed","key":"hits","value":"2","etag":"1002"}`},
 	} {
 		lines.WriteString(c.line + "\n")

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"pipelinedht/httpapi"
-	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
 )
 

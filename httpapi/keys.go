@@ -41,7 +41,7 @@ func (k *keyHandler) serve(w http.ResponseWriter, r *http.Request, name string) 
 		return err
 	}
 	if name == "" {
-		return httpErrorf(http.StatusBadRequest, "empty key: write it after %s, percent-encoded; /db alone lists the keys", keyPrefix)
+		return httpErrorf(http.StatusBadRequest, "empty key: write it after %s, percent-encoded; /db?prefix= lists the keys", keyPrefix)
 	}
 	if r, err = expectCluster(w, r, k.service); err == nil {
 		err = k.serveMethod(w, r, &key)

@@ -94,8 +94,8 @@ func TestWriteWithLockDoesNotOverwriteNextHolder(t *testing.T) {
 			f.table.set("k.lock", bertsLock, 6)
 			f.table.set("k", "3", 7)
 		}
-		// The calls are: read the key, read the lock, write, and both reads again.
-		f.whileRequesting(t, "POST", "/db/k?ID=ann", "2", nothing, nothing, bertSaves, nothing, nothing).expectLine(t, 409, "another client")
+		// The calls are: read the lock for a transaction, which is refused; read the key, read the lock, write, and both reads again.
+		f.whileRequesting(t, "POST", "/db/k?ID=ann", "2", nothing, nothing, nothing, bertSaves, nothing, nothing).expectLine(t, 409, "another client")
 		f.expectValue(t, "k", "3")
 	}
 }
@@ -105,7 +105,7 @@ func TestWriteWithLockRetriesAfterConcurrentWrites(t *testing.T) {
 	f.table.isOld = true
 	f.table.set("k.lock", annsLock, 4)
 	nothing, otherWrite := func() {}, func() { f.table.set("k", "1", 5) }
-	f.whileRequesting(t, "POST", "/db/k?ID=ann", "2", nothing, nothing, otherWrite, nothing, nothing, nothing).expect(t, 200, "")
+	f.whileRequesting(t, "POST", "/db/k?ID=ann", "2", nothing, nothing, nothing, otherWrite, nothing, nothing, nothing).expect(t, 200, "")
 	f.expectValue(t, "k", "2")
 }
 

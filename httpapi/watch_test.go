@@ -56,7 +56,7 @@ func TestWatchTellsEventSourceToRetry(t *testing.T) {
 	close(f.table.events)
 	f.do(t, "GET", "/db?watch", "").expectLine(t, 503, "try again")
 	a := f.do(t, "GET", "/db?watch", "", acceptSSE)
-	a.expect(t, 200, "retry: 1000\ndata: {\"status\":503,\"detail\":\"unavailable, nothing took effect; try again\"}\n\n")
+	a.expect(t, 200, "retry: 1000\ndata: {\"status\":503,\"code\":\"unavailable\",\"detail\":\"unavailable, nothing took effect; try again\"}\n\n")
 	a.expectHeader(t, "Content-Type", "text/event-stream")
 	f.do(t, "GET", "/db?watch&limit=1", "", acceptSSE).expectLine(t, 400, "limit") // it would be wrong the next time, too
 	// Some programs accept events with every request. A listing that failed must not look like a success.
@@ -116,7 +116,7 @@ func TestWatchStartsWithExistingKeys(t *testing.T) {
 	}
 
 	f.server.Drain()
-	expectLines(t, lines, `{"status":503,"detail":"unavailable, nothing took effect: the node is shutting down; try again"}`)
+	expectLines(t, lines, `{"status":503,"code":"unavailable","detail":"unavailable, nothing took effect: the node is shutting down; try again"}`)
 	if rest, err := io.ReadAll(lines); err != nil || len(rest) > 0 {
 		t.Errorf("then %q, %v", rest, err)
 	}

@@ -92,7 +92,7 @@ type WriteOptions struct {
 
 // WriteResult is the result of a write. A condition that does not hold is no error, but Outcome.Failed.
 type WriteResult struct {
-	partition.Outcome                 // its TTL is what is left of the one that the write has set, or after an add of the counter's
+	partition.Outcome                 // its TTL is what is left of the one that the write has set or kept
 	Info               partition.Info // as far as it is known, even with an error
 	Repeated           bool           // this is the result of an earlier write with the same idempotency key
 	IdempotencyIgnored bool           // the write was executed without its idempotency key
@@ -187,6 +187,7 @@ func (s *Service) write(ctx context.Context, op partition.Op, lockID string) (re
 func (r *WriteResult) setTTL(op *partition.Op, start time.Time, err error) {
 	switch {
 	case op.Kind == partition.OpAdd: // it may have kept the old expiry, so only the primary knows
+	case op.KeepEnd && !r.Failed: // likewise
 	case err != nil || r.Failed || op.TTL == 0:
 		r.TTL = 0
 	case r.Repeated:
