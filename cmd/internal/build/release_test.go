@@ -47,6 +47,13 @@ func TestPackagesHaveTheReleaseNumber(t *testing.T) {
 	}
 }
 
+func TestChangelogBeginsWithTheRelease(t *testing.T) {
+	got := regexp.MustCompile(`(?m)^## \S+`).FindString(readFile(t, "CHANGELOG.md"))
+	if want := "## " + Release; got != want {
+		t.Errorf("the first section of CHANGELOG.md is %q, want %q", got, want)
+	}
+}
+
 // A package manager keeps what is installed unless the new number is higher.
 func TestReleaseNumberIsAboveAllEarlierOnes(t *testing.T) {
 	const page = "docs/operations/old-releases.md"

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -114,8 +113,10 @@ func TestInstallFromGitAddress(t *testing.T) {
 	lines := harness.MatchIn(t, "docs/operations/install.md", "(?s)\n(mkdir x && .*?)\n```")
 	m.run("sh", "-ec", strings.ReplaceAll(lines, "HOST/REPO", gitAddress))
 	program := filepath.Join(m.dir, "bin", "dht")
-	if got := m.run(program, "version"); !regexp.MustCompile(`^dht v\S+-([0-9a-f]{12}) \(commit [0-9a-f]{12}, `).MatchString(got) {
-		t.Errorf("dht version: got %q, want the commit", got)
+	commit := m.run("git", "--git-dir", filepath.Join(m.dir, "table.git"), "rev-parse", "HEAD")
+	version := fmt.Sprintf("dht v%s (commit %.12s, ", releaseNumber(t), commit)
+	if got := m.run(program, "version"); !strings.HasPrefix(got, version) {
+		t.Errorf("dht version: got %q, want %q…", got, version)
 	}
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Program: program})
 

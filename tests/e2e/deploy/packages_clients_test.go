@@ -80,6 +80,27 @@ func TestClientPackagesInstall(t *testing.T) {
 	}
 }
 
+// pip keeps the installed client, and reports success, if the one at a git address has the same version.
+func TestPipUpgradesFromLastRelease(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "git")
+	needPythonBuildTools(t)
+	root, err := filepath.Abs(moduleRoot)
+	must(t, err)
+	releases := harness.Releases(t)
+	p := newProject(t)
+	archive := filepath.Join(p.dir, "last.tar")
+	p.run("git", "-C", root, "archive", "--prefix=last/", "--output", archive, releases[len(releases)-1])
+
+	const python = "venv/bin/python"
+	p.run(debianPython, "-m", "venv", "--system-site-packages", "--without-pip", "venv")
+	for _, source := range []string{archive, commitSource(t, root)} {
+		p.run(python, "-m", "pip", "install", "--upgrade", "--no-index", "--no-build-isolation", source)
+	}
+	installed := p.run(python, "-c", "import dht; print(dht.__file__, end='')")
+	p.run("cmp", installed, filepath.Join(root, "httpapi/client/python/dht.py"))
+}
+
 // Whoever runs make dist for a binary or an image may have nothing but Go.
 func TestClientPackagesAreLeftOutWithoutTheirTools(t *testing.T) {
 	t.Parallel()

@@ -5,13 +5,13 @@ package deploy_test
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
 
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // A package manager also calls the scripts of a package after an upgrade or a removal has failed.
@@ -62,44 +62,40 @@ func runPackageScript(t *testing.T, name, args string) string {
 	return string(reported)
 }
 
-// TestMakeDistBuildsPackages runs make dist on a tagged copy of the source, for this architecture and Windows only.
+// TestMakeDistBuildsPackages runs make dist on a copy of the source. The soak run gives that a git tag, and also builds
+// for Windows.
 func TestMakeDistBuildsPackages(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "git", "make", "dpkg-deb", "npm", "tsc", "helm")
 	needPythonBuildTools(t)
-	run := func(dir, name string, args ...string) string {
-		t.Helper()
-		cmd := exec.Command(name, args...)
-		cmd.Dir = dir
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			t.Fatalf("%s %q: %v\n%s", name, args, err, out)
-		}
-		return strings.TrimSpace(string(out))
+	root, err := filepath.Abs(moduleRoot)
+	must(t, err)
+	checkout := newProject(t)
+	checkout.run("git", "clone", "--quiet", strings.TrimPrefix(commitSource(t, root), "git+file://"), ".")
+	version, platforms := releaseNumber(t), "linux/"+runtime.GOARCH
+	wanted := []string{
+		"dht-linux-", "dht_VERSION_", "dht-VERSION-1.", // the program, deb and rpm
+		"pipelinedht-VERSION-py3-none-any.whl", "dht-js-VERSION.tgz", "pipelinedht-VERSION.tgz", // the clients and the chart
 	}
-	checkout := filepath.Join(t.TempDir(), "checkout")
-	run(moduleRoot, "git", "init", "--quiet", checkout)
-	here := []string{"--git-dir", checkout + "/.git", "--work-tree", ".", "-c", "user.name=a test", "-c", "user.email=test@localhost"}
-	run(moduleRoot, "git", append(here, "add", "--all")...)
-	run(moduleRoot, "git", append(here, "commit", "--quiet", "--message=all")...)
-	run(checkout, "git", "reset", "--quiet", "--hard")
-	run(checkout, "git", "tag", "v1.8.7")
-	run(checkout, "make", "dist", "PLATFORMS=windows/amd64 linux/"+runtime.GOARCH)
-	dist := filepath.Join(checkout, "dist")
-	files := run(dist, "sha256sum", "--check", "SHA256SUMS")
-	for _, kind := range []string{
-		"dht-linux-", "dht-windows-amd64.exe", "dht_1.8.7_", "dht-1.8.7-1.", // the programs, deb and rpm
-		"pipelinedht-1.8.7-py3-none-any.whl", "dht-js-1.8.7.tgz", "pipelinedht-1.8.7.tgz", // the clients and the chart
-	} {
-		if !strings.Contains(files, kind) {
-			t.Errorf("no %s… in %q", kind, files)
+	if soak.Enabled {
+		version = "1.8.7"
+		checkout.run("git", "tag", "v"+version)
+		platforms += " windows/amd64"
+		wanted = append(wanted, "dht-windows-amd64.exe")
+	}
+
+	checkout.run("make", "dist", "PLATFORMS="+platforms)
+	dist := project{t, filepath.Join(checkout.dir, "dist")}
+	files := dist.run("sha256sum", "--check", "SHA256SUMS")
+	for _, name := range wanted {
+		name = strings.ReplaceAll(name, "VERSION", version)
+		if !strings.Contains(files, name) {
+			t.Errorf("no %s… in %q", name, files)
 		}
 	}
-	if got := run(dist, "sh", "-c", "dpkg-deb --field *.deb Maintainer"); got != "a test <test@localhost>" {
-		t.Errorf("the package's maintainer is %q", got)
-	}
-	want := fmt.Sprintf("dht v1.8.7 (commit %.12s, ", run(checkout, "git", "rev-parse", "HEAD"))
-	if got := run(dist, "./dht-linux-"+runtime.GOARCH, "version"); !strings.HasPrefix(got, want) {
+	dist.expect("a test <test@localhost>\n", "sh", "-c", "dpkg-deb --field *.deb Maintainer")
+	want := fmt.Sprintf("dht v%s (commit %.12s, ", version, checkout.run("git", "rev-parse", "HEAD"))
+	if got := dist.run("./dht-linux-"+runtime.GOARCH, "version"); !strings.HasPrefix(got, want) {
 		t.Errorf("version: got %q, want %q…", got, want)
 	}
 }

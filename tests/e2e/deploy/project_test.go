@@ -4,6 +4,7 @@ package deploy_test
 
 import (
 	"context"
+	"encoding/json"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,6 +12,16 @@ import (
 	"testing"
 	"time"
 )
+
+// releaseNumber returns the version of the source, such as 0.9.0.
+func releaseNumber(t *testing.T) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(moduleRoot, "package.json"))
+	must(t, err)
+	var fields struct{ Version string }
+	must(t, json.Unmarshal(text, &fields))
+	return fields.Version
+}
 
 // project is a user's directory, outside the checkout.
 type project struct {

@@ -33,11 +33,22 @@ func TestManualExamplesRun(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := shellFor(t, name)
+			if isSelfContained(name) {
+				s.enterClone()
+			} else {
+				s.run("curl -fO localhost:9876/client/dht.py && curl -fo dht.mjs localhost:9876/client/dht.js")
+			}
 			for _, block := range blocks {
 				runBlock(t, s, block)
 			}
 		})
 	}
+}
+
+// isSelfContained reports whether a page must bring its own setup. The reference and the pages for operators assume
+// that dht and the clients are installed.
+func isSelfContained(name string) bool {
+	return name == "README.md" || name == "docs/quickstart.md" || strings.HasPrefix(name, "docs/guides/")
 }
 
 // shellFor returns a shell with the nodes that a page expects.
@@ -77,17 +88,17 @@ func runBlock(t *testing.T, s *readerShell, block harness.CodeBlock) {
 	case "python":
 		harness.Need(t, "python3")
 		s.write("example.py", block.Text)
-		s.run("curl -fO localhost:9876/client/dht.py && python3 example.py")
+		s.run(fmt.Sprintf("python3 <%q/example.py", s.dir)) // so it imports from the current directory
 	case "js":
 		harness.Need(t, "node")
 		s.write("example.mjs", block.Text)
-		s.run("curl -fo dht.mjs localhost:9876/client/dht.js && node example.mjs")
+		s.run(fmt.Sprintf("node --input-type=module <%q/example.mjs", s.dir))
 	case "go":
 		s.write("example.go", block.Text)
-		build := exec.Command("go", "build", "-o", filepath.Join(s.dir, "example"), filepath.Join(s.dir, "example.go"))
+		build := exec.Command("go", "build", "-ldflags=-w", "-o", filepath.Join(s.dir, "example"), filepath.Join(s.dir, "example.go"))
 		if out, err := build.CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
-		s.run("./example")
+		s.run(fmt.Sprintf("(cd %q && ./example)", s.dir)) // as in the reader's own module
 	}
 }

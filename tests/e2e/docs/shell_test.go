@@ -68,6 +68,19 @@ func newReaderShell(t *testing.T, ports [3]int) *readerShell {
 	return s
 }
 
+// enterClone moves the shell to a directory that stands for a clone after make: it has bin/dht, which is not in PATH.
+// The test fails if it leaves other files there.
+func (s *readerShell) enterClone() {
+	s.t.Helper()
+	s.run(`export PATH=${PATH#*:} TMPDIR=$PWD && mkdir clone && cd clone && ln -s ../bin bin`)
+	s.t.Cleanup(func() {
+		entries, err := os.ReadDir(filepath.Join(s.dir, "clone"))
+		if err != nil || len(entries) != 1 {
+			s.t.Errorf("the clone has %v, %v, want only bin", entries, err)
+		}
+	})
+}
+
 // write creates a file in the shell's directory.
 func (s *readerShell) write(name, text string) {
 	s.t.Helper()
