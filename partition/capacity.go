@@ -69,7 +69,8 @@ func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 		if slices.Contains(without, id) {
 			continue
 		}
-		switch s, known := spaces[id]; {
+		s, known := spaces[id]
+		switch {
 		case known:
 			slots += min(partitions, max(held[id], s.Capacity/size))
 			slotsWithoutBounds += partitions

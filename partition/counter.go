@@ -16,7 +16,8 @@ var ErrNoNumber = errors.New("the key's value is not a whole number of 64 bits")
 // error is ErrNoNumber.
 func (c Content) Number() (int64, error) {
 	digits := bytes.Trim(c.Bytes, " \t\r\n")
-	if len(c.Bytes) > MaxNumber || len(digits) > 0 && digits[0] == '+' {
+	hasPlus := len(digits) > 0 && digits[0] == '+'
+	if len(c.Bytes) > MaxNumber || hasPlus {
 		return 0, ErrNoNumber
 	}
 	if len(digits) == 0 {
@@ -39,7 +40,9 @@ type Add struct {
 // To returns number + a.By. ok is false if the sum is out of bounds or overflows.
 func (a *Add) To(number int64) (sum int64, ok bool) {
 	sum = number + a.By // may wrap around
-	above := a.By > 0 && (sum < number || a.Max != nil && sum > *a.Max)
-	below := a.By < 0 && (sum > number || a.Min != nil && sum < *a.Min)
+	exceedsMax := a.Max != nil && sum > *a.Max
+	exceedsMin := a.Min != nil && sum < *a.Min
+	above := a.By > 0 && (sum < number || exceedsMax)
+	below := a.By < 0 && (sum > number || exceedsMin)
 	return sum, !above && !below
 }

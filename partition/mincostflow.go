@@ -89,12 +89,15 @@ func (f *flow) hasExcess(n int) bool {
 	if n == unassigned {
 		return f.count[n] > 0
 	}
-	return f.count[n] > f.floor[n]+1 || f.count[n] == f.floor[n]+1 && f.above > f.extra
+	return f.count[n] > f.floor[n]+1 || (f.count[n] == f.floor[n]+1 && f.above > f.extra)
 }
 
 // hasDeficit reports whether the node must get another slot.
 func (f *flow) hasDeficit(n int) bool {
-	return n != unassigned && (f.count[n] < f.floor[n] || f.count[n] == f.floor[n] && f.above < f.extra)
+	if n == unassigned {
+		return false
+	}
+	return f.count[n] < f.floor[n] || (f.count[n] == f.floor[n] && f.above < f.extra)
 }
 
 // balanced reports whether every slot is assigned and every node has its share.
@@ -263,11 +266,11 @@ func (s *pathSearch) cheapestDonor(p int) (node, cost int) {
 
 // relax records a path to node n, unless one that is as cheap is known, or the node is in the partition already.
 func (s *pathSearch) relax(n int, last arc, cost int) {
-	if cost >= s.cost[n] || last.p != swap && slices.Contains(s.slots[last.p], n) {
+	if cost >= s.cost[n] || (last.p != swap && slices.Contains(s.slots[last.p], n)) {
 		return
 	}
 	s.cost[n], s.last[n], s.improved = cost, last, true
-	s.found = s.found || cost <= s.flow.cost && s.hasDeficit(n)
+	s.found = s.found || (cost <= s.flow.cost && s.hasDeficit(n))
 }
 
 // swapShares continues the paths to nodes that have floor slots and may not have more. One of them may get a

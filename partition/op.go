@@ -40,7 +40,8 @@ func (o *Op) Imports() bool { return o.Kind == OpImport || o.Kind == OpImportDel
 // ImportOf returns the operation that imports a record, unless the partition has a later one. now is on the TTL
 // clock that the record's expiry refers to. An expired value is imported as a delete.
 func ImportOf(key []byte, rec *Record, now Time) Op {
-	if rec.Tombstone || rec.Expires != 0 && rec.Expires <= now {
+	hasExpired := rec.Expires != 0 && rec.Expires <= now
+	if rec.Tombstone || hasExpired {
 		return Op{Kind: OpImportDelete, Key: key, Stamp: rec.Stamp}
 	}
 	op := Op{Kind: OpImport, Key: key, Stamp: rec.Stamp, Value: rec.Value}
@@ -83,10 +84,11 @@ func (c Condition) Always() bool { return !c.IfAbsent && !c.IfPresent && c.IfSta
 
 // Holds evaluates the condition. found says whether the key has a value, and stamp is that value's version.
 func (c Condition) Holds(found bool, stamp Stamp) bool {
-	if c.IfAbsent && found || c.IfPresent && !found {
-		return false
+	if !found {
+		return !c.IfPresent && c.IfStamp == nil
 	}
-	return c.IfStamp == nil || found && slices.Contains(c.IfStamp, stamp)
+	hasVersion := c.IfStamp == nil || slices.Contains(c.IfStamp, stamp)
+	return !c.IfAbsent && hasVersion
 }
 
 // Request is one read or write of a batch, with its response.

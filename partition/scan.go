@@ -65,7 +65,8 @@ func (l *Listing) CommonPrefix(key []byte) []byte {
 // follow.
 func (l *Listing) Start(after []byte) (from []byte, ok bool) {
 	if common := l.CommonPrefix(after); common != nil && len(common) == len(after) {
-		if from = prefixEnd(after); from == nil {
+		from = prefixEnd(after)
+		if from == nil {
 			return nil, false
 		}
 	} else if len(after) > 0 {

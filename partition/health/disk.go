@@ -55,7 +55,8 @@ func (m *Monitor) OnDiskSample(took time.Duration, now Instant) {
 	if d.chunkAt != 0 && now.Sub(d.chunkAt) <= m.thresholds.SuspectTimeout {
 		return
 	}
-	if d.batches.add(took); bucketOf(took) >= minSlowDisk {
+	d.batches.add(took)
+	if bucketOf(took) >= minSlowDisk {
 		d.lastSlowAt = now
 	}
 }

@@ -171,7 +171,8 @@ func (p *Peer) evaluatePath(all histogram, now Instant) {
 	}
 	latency := p.pathLatency(now)
 	all[latency]--
-	isWorse := latency >= minSlowPath && all.mostAreTenfoldFaster(latency) || m.responding == 1 && p.isBlackholed(now)
+	isOutlier := latency >= minSlowPath && all.mostAreTenfoldFaster(latency)
+	isWorse := isOutlier || (m.responding == 1 && p.isBlackholed(now))
 	switch {
 	case !isWorse:
 		path.worseSince = 0

@@ -66,7 +66,8 @@ func (p *Peer) OnReport(r Report, now Instant) {
 
 // OnHeartbeatSent records a heartbeat to the peer. It reports whether an earlier one still has no response.
 func (p *Peer) OnHeartbeatSent(now Instant) (overdue bool) {
-	if overdue = p.noResponseSince != 0 && p.getsHeartbeats(now); !overdue {
+	overdue = p.noResponseSince != 0 && p.getsHeartbeats(now)
+	if !overdue {
 		p.noResponseSince = now
 	}
 	if p.path.ungrantedSince == 0 {

@@ -71,7 +71,10 @@ func (c Contact) IsBack() bool { return c.HeardWithin(BackWithin) }
 // IsDown reports whether peer id must be marked down. silent are all peers that have been silent for
 // UrgentDownTimeout.
 func (c Contact) IsDown(m *partition.Map, id partition.NodeID, silent []partition.NodeID) bool {
-	return c.SilentFor(DownTimeout) || c.SilentFor(UrgentDownTimeout) && (blocksRepair(m, id) || blocksDrop(m, id, silent))
+	if c.SilentFor(DownTimeout) {
+		return true
+	}
+	return c.SilentFor(UrgentDownTimeout) && (blocksRepair(m, id) || blocksDrop(m, id, silent))
 }
 
 // blocksRepair reports whether a partition is below its minimum in sync, and the peer is in its target but not in

@@ -87,18 +87,21 @@ func (m *Monitor) comparePeers(now Instant) (disks histogram, badNetwork bool) {
 		}
 		m.responding++
 		if !p.isLocal() {
-			if remote++; p.losesProbes(now) {
+			remote++
+			if p.losesProbes(now) {
 				unreached++
 			}
 		}
 		disks[p.speed.disk]++
 		paths[p.pathLatency(now)]++
-		complaint = complaint || p.speed.complains && now.Sub(p.speed.at) <= 2*m.thresholds.ProbeInterval
+		complains := p.speed.complains && now.Sub(p.speed.at) <= 2*m.thresholds.ProbeInterval
+		complaint = complaint || complains
 	}
 	for _, p := range m.peers {
 		p.evaluatePath(paths, now)
 	}
-	return disks, complaint || unreached > 1 && unreached == remote
+	reachesNone := unreached > 1 && unreached == remote
+	return disks, complaint || reachesNone
 }
 
 // evaluateDisk reports whether this node's disk is slow compared with the others.
@@ -149,7 +152,7 @@ func (m *Monitor) DegradedNodes(agreed *partition.Map, now Instant) (degraded ma
 		case !agreed.HasPeer(p.id) || now.Sub(p.speed.at) > 3*m.thresholds.ProbeInterval:
 		case p.IsSlow():
 			add(p.id, p.SlowReason())
-		case p.path.bad || p.downSince != 0 && now.Sub(p.downSince) > m.thresholds.SlowTimeout:
+		case p.path.bad, p.downSince != 0 && now.Sub(p.downSince) > m.thresholds.SlowTimeout:
 			// The path is bad, or the peer is down although its heartbeats arrive.
 			add(p.id, SlowNetwork)
 		}

@@ -80,7 +80,8 @@ func (pr *primary) readBatch(routes *router.Routes, reads []*partition.Request, 
 	now := pr.core.clock() // as in checkRead
 	closedErr := pr.core.query(func(core *replica.Node) error {
 		for _, req := range reads {
-			if p := routes.PartitionOf(req.Op.Key); req.Err == nil {
+			if req.Err == nil {
+				p := routes.PartitionOf(req.Op.Key)
 				req.Err = core.CheckRead(p, routes.Table[p].Term, req.Op.Key, now)
 			}
 		}
@@ -110,7 +111,8 @@ func (pr *primary) writeBatch(
 		for i := first; i < len(writes); i += readers {
 			req := writes[i]
 			p := routes.PartitionOf(req.Op.Key)
-			if req.Err = pr.checkServed(p); req.Err == nil && (req.Op.NeedsRecord() || req.Op.TTL != 0) { // see write
+			req.Err = pr.checkServed(p)
+			if req.Err == nil && (req.Op.NeedsRecord() || req.Op.TTL != 0) { // see write
 				seen[i], req.Err = pr.readForWrite(p, &req.Op)
 			}
 		}
@@ -123,7 +125,8 @@ func (pr *primary) writeBatch(
 	reading.Wait()
 	var done sync.WaitGroup
 	waiters := make([]*inflightOp, len(writes))
-	now, wall := pr.core.clock(), pr.core.wallStamp()
+	now := pr.core.clock()
+	wall := pr.core.wallStamp()
 	pr.core.mu.Lock()
 	for i, req := range writes {
 		if req.Err == nil {
@@ -140,7 +143,8 @@ func (pr *primary) writeBatch(
 	}
 	done.Wait()
 	for i, req := range writes {
-		if w := waiters[i]; w != nil {
+		w := waiters[i]
+		if w != nil {
 			req.Outcome, req.Err = w.resp.Outcome, w.resp.Err
 		}
 	}

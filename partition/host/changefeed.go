@@ -149,8 +149,10 @@ func (cf *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
 	for _, id := range req.Polls {
 		requested[id] = true
 	}
-	req.Polls, req.Closed = nil, ^partition.Stamp(0)
-	core, now := cf.core, cf.core.clock()
+	req.Polls = nil
+	req.Closed = ^partition.Stamp(0)
+	core := cf.core
+	now := cf.core.clock()
 	return core.query(func(node *replica.Node) error {
 		for p, t := range core.watched {
 			_, closed, err := node.ClosedTimestamp(p, t.term, now)
@@ -174,10 +176,12 @@ func (cf *changefeeds) unregister(w *pollWaiter) {
 	cf.core.mu.Lock()
 	defer cf.core.mu.Unlock()
 	others := slices.DeleteFunc(cf.waiting[w.prefix], func(other *pollWaiter) bool { return other == w })
-	if cf.waiting[w.prefix] = others; len(others) == 0 {
+	cf.waiting[w.prefix] = others
+	if len(others) == 0 {
 		delete(cf.waiting, w.prefix)
 	}
-	if cf.prefixLengths[len(w.prefix)]--; cf.prefixLengths[len(w.prefix)] == 0 {
+	cf.prefixLengths[len(w.prefix)]--
+	if cf.prefixLengths[len(w.prefix)] == 0 {
 		delete(cf.prefixLengths, len(w.prefix))
 	}
 	cf.lastPollEnd = time.Now()

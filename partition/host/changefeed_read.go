@@ -25,11 +25,13 @@ type logState struct {
 // logStates returns the state of each partition of a poll, and subscribes w, unless nil, to all later changes. Both
 // happen under one lock, so no change is missed.
 func (cf *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWaiter) ([]logState, error) {
-	core, all := cf.core, make([]logState, len(req.Parts))
+	core := cf.core
+	all := make([]logState, len(req.Parts))
 	now := core.clock()
 	err := core.query(func(node *replica.Node) error {
 		for i := range req.Parts {
-			s, p := &all[i], req.Parts[i].Partition
+			s := &all[i]
+			p := req.Parts[i].Partition
 			if w != nil {
 				s.err = core.watchLocked(p, routes.Table[p].Term, cf)
 			}
@@ -44,7 +46,9 @@ func (cf *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWa
 			}
 		}
 		if w != nil {
-			w.changed, w.readAll, w.idle = nil, false, false
+			w.changed = nil
+			w.readAll = false
+			w.idle = false
 		}
 		return nil
 	})
@@ -56,10 +60,12 @@ func (cf *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWa
 func (cf *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req *rpc.Poll, w *pollWaiter) {
 	states, closedErr := cf.logStates(routes, req, w)
 	req.Closed = ^partition.Stamp(0)
-	first, size := rand.IntN(len(req.Parts)), 0 // a random start, or the byte limit would starve the last parts
+	first := rand.IntN(len(req.Parts)) // a random start, or the byte limit would starve the last parts
+	size := 0
 	for i := range req.Parts {
 		i = (first + i) % len(req.Parts)
-		part, s := &req.Parts[i], &states[i]
+		part := &req.Parts[i]
+		s := &states[i]
 		switch {
 		case closedErr != nil || s.err != nil:
 			part.State = rpc.Refused
@@ -152,7 +158,8 @@ func (cf *changefeeds) changedKeys(
 		switch {
 		case part.At.Kind == rpc.AfterStamp && !rec.Import && rec.Stamp <= part.At.Stamp: // the client has this
 			// After a rollback the client may have been sent later entries, which the log no longer has.
-			records, covered = records[:0], rec.ID.Term >= partition.Term(routes.Table[part.Partition].LostAt())
+			records = records[:0]
+			covered = rec.ID.Term >= partition.Term(routes.Table[part.Partition].LostAt())
 		case !bytes.HasPrefix(rec.Key, prefix), txn.IsHidden(rec.Key):
 		case rec.Kind != partition.EntryPut && !rec.Existed: // no change, for example a swept tombstone
 		default:

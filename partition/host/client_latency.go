@@ -36,7 +36,8 @@ func (h *Host) Batch(ctx context.Context, requests []*partition.Request) {
 	if len(requests) == 0 {
 		return
 	}
-	caller, bytes := rpc.NewCaller(ctx), bytesOf(requests)
+	caller := rpc.NewCaller(ctx)
+	bytes := bytesOf(requests)
 	if requests[0].Background {
 		if err := h.paceBatch(caller); err != nil {
 			for _, req := range requests {

@@ -88,7 +88,8 @@ func (c *committer) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-probe.C:
-			if err = c.probe(); err == nil {
+			err = c.probe()
+			if err == nil {
 				err = c.dropUnkept()
 			}
 		case chore := <-c.chores:
@@ -96,9 +97,7 @@ func (c *committer) run(ctx context.Context) {
 		case <-c.woken:
 			// Let runnable goroutines add their writes first: 15% more small writes a second.
 			runtime.Gosched()
-			for more := true; more && err == nil && ctx.Err() == nil; more = len(c.queue) > 0 {
-				err = c.round()
-			}
+			err = c.storeAll(ctx)
 		}
 		if err != nil {
 			c.fail(fmt.Errorf("store: %w", err))
@@ -137,12 +136,30 @@ func (c *committer) monitored(f func() error) error {
 // isHung reports whether the disk has stopped taking writes. A write stall with compactions making progress does not
 // count, because a restart would find them just as far behind. It is called once a tick.
 func (c *committer) isHung() bool {
-	if n, stall := c.commits.Load(), c.store.StallProgress(); n%2 == 0 || n != c.lastCommits || stall != c.lastStallProgress {
-		c.lastCommits, c.lastStallProgress, c.hungTicks = n, stall, 0
+	commits := c.commits.Load()
+	stallProgress := c.store.StallProgress()
+	isInSameCommit := commits%2 == 1 && commits == c.lastCommits
+	if !isInSameCommit || stallProgress != c.lastStallProgress {
+		c.lastCommits = commits
+		c.lastStallProgress = stallProgress
+		c.hungTicks = 0
 		return false
 	}
 	c.hungTicks++
 	return c.hungTicks >= maxHungTicks
+}
+
+// storeAll runs rounds until the queue is empty, or ctx is done.
+func (c *committer) storeAll(ctx context.Context) error {
+	for ctx.Err() == nil {
+		if err := c.round(); err != nil {
+			return err
+		}
+		if len(c.queue) == 0 {
+			break
+		}
+	}
+	return nil
 }
 
 // round stores the core's writes, as many as fit in one batch.
@@ -164,7 +181,8 @@ func (c *committer) round() error {
 	c.replicas.updateReadAhead(c.queue[:n])
 	c.core.do(func(core *replica.Node, now health.Instant) { core.Stored(c.queue[:n], now) })
 	clear(c.queue[:n]) // so that their values can be freed
-	if c.queue = c.queue[n:]; len(c.queue) == 0 {
+	c.queue = c.queue[n:]
+	if len(c.queue) == 0 {
 		c.queue = nil
 	}
 	return nil
@@ -269,8 +287,9 @@ func (c *committer) dropUnkept() error {
 // slotFor returns the slot of a partition's replica, and creates an empty replica if there is none. The deletion of
 // an earlier replica of that partition must be committed first.
 func (c *committer) slotFor(id partition.ID, state *replicaState) (storage.Slot, error) {
-	if slot := state.slot.Load(); slot != 0 {
-		return storage.Slot(slot), nil
+	existing := storage.Slot(state.slot.Load())
+	if existing != 0 {
+		return existing, nil
 	}
 	if old, ok := c.kept[id]; ok {
 		delete(c.kept, id)

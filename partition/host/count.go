@@ -30,13 +30,16 @@ func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Cou
 		return fmt.Errorf("%w: too many listings", partition.ErrUnavailable)
 	}
 	defer ls.workers.Release(1)
-	for scanned, start := 0, time.Now(); req.Finished < len(req.Partitions) && scanned < maxCountScanned && time.Since(start) < pageTimeout; {
+	scanned := 0
+	start := time.Now()
+	for req.Finished < len(req.Partitions) && scanned < maxCountScanned && time.Since(start) < pageTimeout {
 		l := partition.Listing{Partitions: req.Partitions[req.Finished:][:1], Prefix: req.Prefix, Bytes: countReadBytes}
 		s := merge.Stream{Partition: l.Partitions[0], After: req.Resume, ReadAhead: countReadKeys}
 		if len(req.Resume) == 0 {
 			s.After = req.After
 		}
-		records, err := 0, blocked[s.Partition]
+		records := 0
+		err := blocked[s.Partition]
 		if err == nil {
 			records, err = ls.readPartition(caller, routes, &l, &s)
 		}
@@ -48,7 +51,8 @@ func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Cou
 		case s.Done:
 			req.Finished++
 		}
-		req.Keys, req.Resume = req.Keys+len(s.Items), s.After
+		req.Keys += len(s.Items)
+		req.Resume = s.After
 		scanned += seekCost + records
 	}
 	return nil

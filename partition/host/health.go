@@ -49,7 +49,8 @@ func (c *lockedCore) degradedLocked(now health.Instant) map[partition.NodeID]hea
 
 // logOwnHealth logs when this node becomes degraded and when it recovers, until ctx is done.
 func (h *Host) logOwnHealth(ctx context.Context) {
-	for logged := health.OK; ; {
+	logged := health.OK
+	for {
 		changed := h.DegradedChanged()
 		reason := h.DegradedNodes()[h.cfg.Self]
 		switch reason {

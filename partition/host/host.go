@@ -202,7 +202,8 @@ func (h *Host) tick(context.Context) {
 	h.core.do(func(core *replica.Node, now health.Instant) {
 		h.totals.countTick(now)
 		core.Tick(now)
-		if overdue := core.OverdueIntents(now); len(overdue) > 0 {
+		overdue := core.OverdueIntents(now)
+		if len(overdue) > 0 {
 			h.settler.overdue.push(overdue)
 		}
 		for _, node := range awaited {

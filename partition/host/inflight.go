@@ -48,7 +48,8 @@ func (w *inflightOp) wait() (replica.Response, error) {
 // finish releases the caller with a response. Only the first call has an effect.
 func (w *inflightOp) finish(resp replica.Response) {
 	if !w.finished {
-		w.finished, w.resp = true, resp
+		w.finished = true
+		w.resp = resp
 		w.done.Done()
 		if w.onResponse != nil {
 			w.onResponse(resp)

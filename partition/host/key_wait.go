@@ -88,7 +88,8 @@ func (kw *keyWaits) join(routes *router.Routes, p partition.ID, w *keyWaiter) (p
 	core := kw.core
 	core.mu.Lock()
 	defer core.mu.Unlock()
-	if pw = core.watched.keyWaiters(p); pw == nil {
+	pw = core.watched.keyWaiters(p)
+	if pw == nil {
 		pw = &partitionWaiters{core: core, keys: make(map[string]*awaitedKey)}
 		if err := core.watchLocked(p, routes.Table[p].Term, pw); err != nil {
 			return nil, false, err
@@ -117,8 +118,10 @@ func (kw *keyWaits) join(routes *router.Routes, p partition.ID, w *keyWaiter) (p
 func (kw *keyWaits) leave(pw *partitionWaiters, w *keyWaiter) {
 	pw.core.mu.Lock()
 	defer pw.core.mu.Unlock()
-	if k := pw.keys[string(w.wait.Key)]; k != nil {
-		if i := slices.Index(k.waiters, w); i >= 0 {
+	k := pw.keys[string(w.wait.Key)]
+	if k != nil {
+		i := slices.Index(k.waiters, w)
+		if i >= 0 {
 			k.waiters = slices.Delete(k.waiters, i, i+1)
 		}
 		pw.deleteIfUnused(string(w.wait.Key))
@@ -130,15 +133,18 @@ func (kw *keyWaits) leave(pw *partitionWaiters, w *keyWaiter) {
 func (kw *keyWaits) recordRead(pw *partitionWaiters, w *keyWaiter, stamp partition.Stamp) {
 	pw.core.mu.Lock()
 	defer pw.core.mu.Unlock()
-	if k := pw.keys[string(w.wait.Key)]; k != nil && !k.known && slices.Contains(k.waiters, w) {
-		k.known, k.stamp = true, stamp
+	k := pw.keys[string(w.wait.Key)]
+	if k != nil && !k.known && slices.Contains(k.waiters, w) {
+		k.known = true
+		k.stamp = stamp
 		pw.wake(k)
 	}
 }
 
 // keyWaiters returns the waiters for keys of a partition, or nil.
 func (ws watched) keyWaiters(p partition.ID) *partitionWaiters {
-	if t := ws[p]; t != nil {
+	t := ws[p]
+	if t != nil {
 		for _, w := range t.watchers {
 			if pw, ok := w.(*partitionWaiters); ok {
 				return pw
@@ -162,7 +168,8 @@ func (pw *partitionWaiters) committed(c replica.CommittedEntry) {
 	if k.known && k.stamp == stamp {
 		return // only its TTL has changed, or a tombstone was swept
 	}
-	k.known, k.stamp = true, stamp
+	k.known = true
+	k.stamp = stamp
 	k.endTurn()
 	if !replica.Failpoint(replica.WakeNobody) {
 		pw.wake(k)
@@ -184,7 +191,8 @@ func (pw *partitionWaiters) termEnded() {
 // wake wakes the waiters whose condition holds: all readers, and the first writer unless another writer has its turn.
 func (pw *partitionWaiters) wake(k *awaitedKey) {
 	k.waiters = slices.DeleteFunc(k.waiters, func(w *keyWaiter) bool {
-		if !w.wait.Holds(k.stamp) || w.wait.Writes && k.turn != nil {
+		awaitsTurn := w.wait.Writes && k.turn != nil
+		if !w.wait.Holds(k.stamp) || awaitsTurn {
 			return false
 		}
 		if w.wait.Writes {
@@ -219,7 +227,8 @@ func (k *awaitedKey) endTurn() {
 
 // deleteIfUnused deletes a key that has no waiters. It stays during a writer's turn, which also binds later waiters.
 func (pw *partitionWaiters) deleteIfUnused(key string) {
-	if k := pw.keys[key]; k != nil && len(k.waiters) == 0 && k.turn == nil {
+	k := pw.keys[key]
+	if k != nil && len(k.waiters) == 0 && k.turn == nil {
 		delete(pw.keys, key)
 	}
 }

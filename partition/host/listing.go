@@ -72,7 +72,8 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 	}
 	maxKeys := max(2, min(maxKeysPerRead, maxReadAhead/len(l.Partitions)))
 	first := min(maxKeys, 1+3*expected/2/len(l.Partitions))
-	streams, reads := make([]merge.Stream, len(l.Partitions)), make([]rangeRead, len(l.Partitions))
+	streams := make([]merge.Stream, len(l.Partitions))
+	reads := make([]rangeRead, len(l.Partitions))
 	var expired [][]byte
 	for i, p := range l.Partitions {
 		streams[i] = merge.Stream{Partition: p, After: l.After, ReadAhead: first}
@@ -91,13 +92,15 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 			err = ls.confirm(caller, routes, l, &streams[i], reads[i], now)
 		}
 		if err != nil {
-			req.Refused, req.RefusedErr = append(req.Refused, p), err
+			req.Refused = append(req.Refused, p)
+			req.RefusedErr = err
 			continue
 		}
 		served = append(served, &streams[i])
 	}
 	// The limits count only from here, or a page whose first reads hit a slow disk would end after one key.
-	scanned, start := 0, time.Now()
+	scanned := 0
+	start := time.Now()
 	readMore := func(from *merge.Stream) error {
 		if scanned >= maxPageScanned || time.Since(start) >= pageTimeout {
 			return errPageLimit
@@ -176,7 +179,8 @@ type rangeRead struct {
 // store must have been read before now.
 func (ls *listings) confirm(caller rpc.Caller, routes *router.Routes, l *partition.Listing, s *merge.Stream, read rangeRead, now health.Instant) error {
 	if read.exhausted {
-		s.Items, s.Done = nil, true
+		s.Items = nil
+		s.Done = true
 		return nil
 	}
 	if read.err != nil {
@@ -189,12 +193,15 @@ func (ls *listings) confirm(caller rpc.Caller, routes *router.Routes, l *partiti
 	items := read.items
 	for _, key := range append(pending, read.expired...) {
 		if bytes.HasPrefix(key, l.Prefix) {
-			if items, err = ls.applyPending(caller, routes, l, items, key); err != nil {
+			items, err = ls.applyPending(caller, routes, l, items, key)
+			if err != nil {
 				return err
 			}
 		}
 	}
-	s.Items, s.After, s.Done = items, read.last, read.last == nil
+	s.Items = items
+	s.After = read.last
+	s.Done = read.last == nil
 	return nil
 }
 
@@ -205,19 +212,24 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) rangeRead {
 	if slot == 0 || !ok {
 		return rangeRead{from: from, exhausted: !ok}
 	}
-	read, maxValue, budget := rangeRead{from: from}, eagerValueLimit(l), l.Bytes/len(l.Partitions)
+	read := rangeRead{from: from}
+	maxValue := eagerValueLimit(l)
+	budget := l.Bytes / len(l.Partitions)
 	var folder []byte // the common prefix of the last key
 	take := func(r cachedRecord) (more bool) {
-		read.records, read.last = read.records+1, r.key
+		read.records++
+		read.last = r.key
 		if !r.Tombstone {
 			res := partition.Result{Record: r.Record}
 			if err := ls.ttlClock.setTTL(&res); errors.Is(err, replica.ErrExpired) {
 				read.expired = append(read.expired, r.key)
-			} else if read.err = err; err != nil {
+			} else if err != nil {
+				read.err = err
 				return false
 			}
 			read.items = append(read.items, listedOf(r.key, r.Record, res.TTL, maxValue))
-			if budget -= len(r.key); l.Values {
+			budget -= len(r.key)
+			if l.Values {
 				budget -= len(r.Value) + r.LeftOut
 			}
 			// The merge drops the rest of a folder, and continues after it.
@@ -233,7 +245,8 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) rangeRead {
 		maxValue: max(maxValue, 0), take: take,
 	})
 	ls.replicas.reportDamage(s.Partition, slot, err)
-	if read.err = errors.Join(read.err, err); done {
+	read.err = errors.Join(read.err, err)
+	if done {
 		read.last = nil
 	}
 	return read

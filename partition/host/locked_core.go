@@ -74,8 +74,9 @@ func (c *lockedCore) do(input func(core *replica.Node, now health.Instant)) bool
 // checkClockStallLocked makes the core give up its leases if there was a clock stall. Call it after reading the clock,
 // and before the core relies on a lease.
 func (c *lockedCore) checkClockStallLocked() {
-	if stops := c.leaseClock.stalls.Load(); stops != c.seenStalls {
-		c.seenStalls = stops
+	stalls := c.leaseClock.stalls.Load()
+	if stalls != c.seenStalls {
+		c.seenStalls = stalls
 		now := c.leaseClock.monotonic()
 		c.stalls.Record(now)
 		c.node.ReportClockStall(c.initialTTLTime(), now)
@@ -174,7 +175,8 @@ func (c *lockedCore) pending(routes *router.Routes, p partition.ID, from, last [
 func (c *lockedCore) awaitRead(caller rpc.Caller, routes *router.Routes, p partition.ID, key []byte) (w *inflightOp, err error) {
 	now := c.clock()
 	err = c.query(func(core *replica.Node) error {
-		if w, err = c.inflight.admit(caller, p, len(key), false); err != nil {
+		w, err = c.inflight.admit(caller, p, len(key), false)
+		if err != nil {
 			return err
 		}
 		if err := core.AwaitRead(w.ticket, p, routes.Table[p].Term, key, now); err != nil {
@@ -230,12 +232,16 @@ func (c *lockedCore) proposeLocked(
 func (c *lockedCore) step(
 	caller rpc.Caller, s *txn.Step, lookups replica.StepLookups, clear *clearTerm, done *sync.WaitGroup,
 ) (w *inflightOp, err error) {
-	now, wall := c.clock(), c.wallStamp()
+	now := c.clock()
+	wall := c.wallStamp()
 	err = c.query(func(core *replica.Node) error {
 		if s.Kind == txn.Resolve || s.Kind == txn.Abort { // they free a key, whose queue may be what fills the limits
 			w = c.inflight.newOp(caller, s.Partition, 0, true)
-		} else if w, err = c.inflight.admit(caller, s.Partition, s.Size()+len(lookups.Key.Record.Value), true); err != nil {
-			return err
+		} else {
+			w, err = c.inflight.admit(caller, s.Partition, s.Size()+len(lookups.Key.Record.Value), true)
+			if err != nil {
+				return err
+			}
 		}
 		if s.Kind == txn.Prepare {
 			clear.Store(0)

@@ -64,12 +64,13 @@ func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 	defer t.view.Close() // the view was only read
 	var backoff router.Backoff
 	now, err := r.ttlNow()
-	for ; err != nil; now, err = r.ttlNow() {
+	for err != nil {
 		if !backoff.Wait(ctx, nil) {
 			return err
 		}
+		now, err = r.ttlNow()
 	}
-	for last := false; !last; {
+	for {
 		chunk, err := t.next(r.replicas, chunkBytes)
 		if err != nil {
 			return err
@@ -94,9 +95,10 @@ func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 		if err := r.rescueReceipts(ctx, job.Partition, hidden); err != nil {
 			return err
 		}
-		last = chunk.Last
+		if chunk.Last {
+			return nil
+		}
 	}
-	return nil
 }
 
 // rescueReceipts stores the receipts among hidden records again. Intents are left out, or they would lock their keys
@@ -137,10 +139,11 @@ func deletesOf(records []partition.LogRecord) (ops []partition.Op) {
 func (r *rescuer) writeWithRetry(ctx context.Context, op partition.Op) error {
 	var backoff router.Backoff
 	out, _, err := r.write(ctx, op)
-	for ; err != nil; out, _, err = r.write(ctx, op) {
+	for err != nil {
 		if !backoff.Wait(ctx, nil) {
 			return ctx.Err()
 		}
+		out, _, err = r.write(ctx, op)
 	}
 	r.keys.Add(1)
 	if out.Failed {

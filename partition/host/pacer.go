@@ -87,7 +87,10 @@ func (p *pacer) waitFor(ctx context.Context, isCatchUp bool) {
 	fixed, adaptive := p.fixed.paidAt, p.adaptive.paidAt
 	p.mu.Unlock()
 	sleep(ctx, time.Until(fixed))
-	for ctx.Err() == nil && time.Until(adaptive) > 0 && !(isCatchUp && p.hasCredit()) {
+	for ctx.Err() == nil && time.Until(adaptive) > 0 {
+		if isCatchUp && p.hasCredit() {
+			return
+		}
 		sleep(ctx, min(time.Until(adaptive), paceInterval))
 	}
 }
@@ -119,7 +122,8 @@ func (p *pacer) chargeLocked(bytes, adaptiveBytes int) {
 	p.charged += bytes
 	p.fixed.add(bytes, now)
 	p.adaptive.add(adaptiveBytes, now)
-	if latest := now.Add(maxAdaptiveDebt); p.adaptive.paidAt.After(latest) {
+	latest := now.Add(maxAdaptiveDebt)
+	if p.adaptive.paidAt.After(latest) {
 		p.adaptive.paidAt = latest
 	}
 }
@@ -143,7 +147,8 @@ func (p *pacer) adjust(late time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.rate += (float64(p.charged)/paceInterval.Seconds() - p.rate) / 4
-	p.charged, p.credit = 0, catchUpFactor*int(p.written.Swap(0))
+	p.charged = 0
+	p.credit = catchUpFactor * int(p.written.Swap(0))
 
 	hasClients := false
 	for kind := range schedulerLatency {
@@ -154,8 +159,11 @@ func (p *pacer) adjust(late time.Duration) {
 	}
 	isIdle := p.rate < minBackgroundRate/2
 	degraded := false
+	learn := isIdle || p.adaptive.rate <= minBackgroundRate
 	for kind := range p.latencies {
-		degraded = p.latencies[kind].endInterval(isIdle || p.adaptive.rate <= minBackgroundRate) || degraded
+		if p.latencies[kind].endInterval(learn) {
+			degraded = true
+		}
 	}
 	switch {
 	case isIdle && p.adaptive.rate > 2*minBackgroundRate:
@@ -198,7 +206,8 @@ type leakyBucket struct {
 
 func (b *leakyBucket) add(bytes int, now time.Time) {
 	const burst = 20 * time.Millisecond // so that the time of a step and late timers do not lower the rate
-	if earliest := now.Add(-burst); b.paidAt.Before(earliest) {
+	earliest := now.Add(-burst)
+	if b.paidAt.Before(earliest) {
 		b.paidAt = earliest
 	}
 	b.paidAt = b.paidAt.Add(time.Duration(float64(bytes) / b.rate * float64(time.Second)))

@@ -13,7 +13,11 @@ import (
 func (h *Host) watchMap(ctx context.Context) {
 	var seen partition.Version
 	isNew := func(m *partition.Map) bool { return m.Version > seen }
-	for m, err := h.cfg.Cluster.WaitFor(ctx, isNew); err == nil; m, err = h.cfg.Cluster.WaitFor(ctx, isNew) {
+	for {
+		m, err := h.cfg.Cluster.WaitFor(ctx, isNew)
+		if err != nil {
+			return
+		}
 		seen = m.Version
 		h.adoptMap()
 	}
@@ -40,7 +44,8 @@ func (h *Host) adoptMap() {
 		// A node that has left the map still routes operations. It is no longer a primary, but operations that it
 		// accepted earlier may still be in flight.
 		self, ok := m.Peer(h.cfg.Self)
-		h.Adopt(m, old.Up || ok && self.Incarnation == h.cfg.Incarnation)
+		showsThisIncarnation := ok && self.Incarnation == h.cfg.Incarnation
+		h.Adopt(m, old.Up || showsThisIncarnation)
 	})
 }
 
@@ -50,7 +55,11 @@ func (h *Host) adoptMap() {
 func (h *Host) proposeChanges(ctx context.Context) {
 	for changes := range h.changes.all(ctx) {
 		var backoff router.Backoff
-		for err := h.cfg.Cluster.ChangeCopies(ctx, changes); err != nil; err = h.cfg.Cluster.ChangeCopies(ctx, changes) {
+		for {
+			err := h.cfg.Cluster.ChangeCopies(ctx, changes)
+			if err == nil {
+				break
+			}
 			if ctx.Err() != nil {
 				return
 			}

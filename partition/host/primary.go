@@ -48,7 +48,8 @@ func (pr *primary) readCommitted(
 	for range maxAttempts {
 		res, err := pr.tryRead(routes, p, key, maxBytes)
 		if errors.Is(err, replica.ErrPending) {
-			if res, err = pr.awaitWrite(caller, routes, p, key); err == nil {
+			res, err = pr.awaitWrite(caller, routes, p, key)
+			if err == nil {
 				err = pr.ttlClock.setTTL(&res)
 			}
 		}
@@ -112,7 +113,8 @@ func (pr *primary) write(caller rpc.Caller, routes *router.Routes, op *partition
 		var seen replica.Lookup
 		if op.NeedsRecord() || op.TTL != 0 { // a write with a TTL reads the old expiry, for Entry.Ended
 			var err error
-			if seen, err = pr.readForWrite(p, op); err == nil && seen.Record.LeftOut != 0 && op.Kind == partition.OpRenew {
+			seen, err = pr.readForWrite(p, op)
+			if err == nil && seen.Record.LeftOut != 0 && op.Kind == partition.OpRenew {
 				err = renewed.load(pr, caller, p, op.Key, &seen)
 			}
 			if err != nil && op.NeedsRecord() {
@@ -177,7 +179,8 @@ func (pr *primary) readForWrite(p partition.ID, op *partition.Op) (replica.Looku
 		return seen, err
 	}
 	if op.Kind == partition.OpDelete {
-		if rec, found, known := pr.replicas.states[p].readAhead.get(slot, op.Key); known {
+		rec, found, known := pr.replicas.states[p].readAhead.get(slot, op.Key)
+		if known {
 			rec.Value, rec.LeftOut = nil, 0
 			seen.Found, seen.Record = found, rec
 			return seen, nil
@@ -190,7 +193,8 @@ func (pr *primary) readForWrite(p partition.ID, op *partition.Op) (replica.Looku
 	default:
 		rec.Value, rec.LeftOut = nil, 0
 	}
-	if closeErr := closer.Close(); err == nil {
+	closeErr := closer.Close()
+	if err == nil {
 		err = closeErr
 	}
 	if err != nil {

@@ -27,7 +27,8 @@ func (q *queue[T]) push(item T) {
 func (q *queue[T]) all(ctx context.Context) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		for ctx.Err() == nil {
-			if item, ok := q.take(); !ok {
+			item, ok := q.take()
+			if !ok {
 				select {
 				case <-q.nonEmpty:
 				case <-ctx.Done():
@@ -48,7 +49,8 @@ func (q *queue[T]) take() (item T, ok bool) {
 	}
 	item = q.items[0]
 	clear(q.items[:1]) // so that the item can be freed
-	if q.items = q.items[1:]; len(q.items) > 0 {
+	q.items = q.items[1:]
+	if len(q.items) > 0 {
 		wake(q.nonEmpty) // for another consumer
 	}
 	return item, true

@@ -48,7 +48,10 @@ func (r keyRange) contains(key []byte) bool {
 
 // reaches reports whether the range ends at to or later.
 func (r keyRange) reaches(to []byte) bool {
-	return r.to == nil || to != nil && bytes.Compare(r.to, to) >= 0
+	if r.to == nil {
+		return true
+	}
+	return to != nil && bytes.Compare(r.to, to) >= 0
 }
 
 // cachedRecord is a record of the store, live or tombstone. Its value may be left out. It never changes.
@@ -106,7 +109,9 @@ func (ra *readAhead) read(s *scan) (done bool, err error) {
 	ra.mu.Lock()
 	old := ra.find(s.slot, s.from)
 	if old != nil {
-		if records, whole := old.within(s.keyRange), old.reaches(s.to); len(records) > 0 || whole {
+		records := old.within(s.keyRange)
+		whole := old.reaches(s.to)
+		if len(records) > 0 || whole {
 			ra.mu.Unlock()
 			for i, r := range records {
 				if !s.take(r) {
@@ -117,9 +122,13 @@ func (ra *readAhead) read(s *scan) (done bool, err error) {
 		}
 	}
 	// The new window is registered before the store is read, so that it misses no write.
-	w, from := &window{keyRange: keyRange{bytes.Clone(s.from), s.to}, slot: s.slot}, s.from
+	w := &window{keyRange: keyRange{bytes.Clone(s.from), s.to}, slot: s.slot}
+	from := s.from
 	if old != nil {
-		w.from, w.records, w.prefetch, from = old.from, old.records, min(max(2*old.prefetch, 1), maxPrefetch), old.to
+		w.from = old.from
+		w.records = old.records
+		w.prefetch = min(max(2*old.prefetch, 1), maxPrefetch)
+		from = old.to
 	}
 	ra.filling = append(ra.filling, w)
 	ahead := w.prefetch
@@ -145,9 +154,11 @@ func (s *scan) windowBytes() int { return readAheadBytes / s.partitions / maxWin
 // in half a window. The other half is for the records before them: the node that merges the pages of all primaries
 // drops their tails, and requests these again. done is as in readAhead.read.
 func (s *scan) readStore(from []byte, ahead int) (read window, done bool, err error) {
-	read.to, done = s.to, true
+	read.to = s.to
+	done = true
 	read.records = make([]cachedRecord, 0, ahead)
-	wanted, budget := true, s.windowBytes()/2
+	wanted := true
+	budget := s.windowBytes() / 2
 	err = s.store.KeysBetween(s.slot, from, s.to, func(key []byte, rec partition.Record) bool {
 		if len(rec.Value) > s.maxValue {
 			rec.Value, rec.LeftOut = nil, len(rec.Value)
@@ -162,10 +173,12 @@ func (s *scan) readStore(from []byte, ahead int) (read window, done bool, err er
 		} else {
 			done = false
 		}
-		if wanted || len(read.records) < ahead && budget > 0 {
+		prefetches := len(read.records) < ahead && budget > 0
+		if wanted || prefetches {
 			return true
 		}
-		read.to, done = storage.KeyAfter(key), false
+		read.to = storage.KeyAfter(key)
+		done = false
 		return false
 	})
 	return read, done, err
@@ -184,8 +197,11 @@ func (w *window) extend(read window) {
 func (ra *readAhead) find(slot storage.Slot, from []byte) *window {
 	best := -1
 	for i, w := range ra.windows {
-		if w.slot == slot && bytes.Compare(w.from, from) <= 0 && (w.contains(from) || bytes.Equal(w.to, from)) &&
-			(best < 0 || w.reaches(ra.windows[best].to)) {
+		if w.slot != slot || bytes.Compare(w.from, from) > 0 {
+			continue
+		}
+		touches := w.contains(from) || bytes.Equal(w.to, from)
+		if touches && (best < 0 || w.reaches(ra.windows[best].to)) {
 			best = i
 		}
 	}
@@ -201,8 +217,10 @@ func (ra *readAhead) find(slot storage.Slot, from []byte) *window {
 func (ra *readAhead) add(w *window, limit int) {
 	budget := limit - len(w.from) - len(w.to)
 	for i, r := range slices.Backward(w.records) {
-		if budget -= r.size(); budget < 0 || len(w.records)-i > maxWindowRecords {
-			w.from, w.records = storage.KeyAfter(r.key), slices.Clone(w.records[i+1:])
+		budget -= r.size()
+		if budget < 0 || len(w.records)-i > maxWindowRecords {
+			w.from = storage.KeyAfter(r.key)
+			w.records = slices.Clone(w.records[i+1:])
 			break
 		}
 	}
@@ -264,7 +282,9 @@ func (ra *readAhead) stored(write *replica.Write) {
 // cut truncates the window at key, if it contains it.
 func (w *window) cut(key []byte) {
 	if w.contains(key) {
-		w.to, w.records, w.prefetch = bytes.Clone(key), slices.Clone(w.records[:w.index(key)]), 0
+		w.to = bytes.Clone(key)
+		w.records = slices.Clone(w.records[:w.index(key)])
+		w.prefetch = 0
 	}
 }
 
@@ -272,7 +292,8 @@ func (w *window) remove(key []byte) {
 	if !w.contains(key) {
 		return
 	}
-	switch i, found := w.search(key); {
+	i, found := w.search(key)
+	switch {
 	case found && i == 0:
 		w.records = w.records[1:]
 	case found:

@@ -11,7 +11,8 @@ import (
 // Message receives a message that another node's Host has sent with Net.Send. It takes ownership of body, and does not
 // block.
 func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane partition.Lane, body []byte) {
-	if m := h.Map(); m != nil && !m.IsUpIn(from, inc) { // as in replica.Node.Receive
+	current := h.Map()
+	if current != nil && !current.IsUpIn(from, inc) { // as in replica.Node.Receive
 		return
 	}
 	m, err := replica.DecodeMessage(body)

@@ -81,7 +81,8 @@ func (rs *replicas) forEach(ctx context.Context, f func(slot storage.Slot) error
 	}
 	for i := range rs.states {
 		p := partition.ID(i)
-		if slot := rs.slot(p); slot != 0 && ctx.Err() == nil {
+		slot := rs.slot(p)
+		if slot != 0 && ctx.Err() == nil {
 			rs.reportDamage(p, slot, f(slot))
 		}
 	}
@@ -99,7 +100,8 @@ func (rs *replicas) keepUpStore(ctx context.Context) {
 // Usage estimates the live keys of this node's replica of a partition, and the bytes of these keys and their
 // values. Both are 0 if the store has no replica. It may read the disk. Call it only when Map is not nil.
 func (h *Host) Usage(p partition.ID) (keys, bytes int64) {
-	if slot := h.replicas.slot(p); slot != 0 {
+	slot := h.replicas.slot(p)
+	if slot != 0 {
 		return h.cfg.Store.Usage(slot)
 	}
 	return 0, 0

@@ -73,13 +73,17 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 		h.logInvalid(from, err)
 		return encodeResponse(new(rpc.Read), err), nil
 	}
-	caller, reserved := rpc.NewCaller(ctx), int64(0)
-	if size := maxResponseBytes(req); size > 0 {
-		if reserved, err = h.replies.reserve(caller, size); err != nil {
+	caller := rpc.NewCaller(ctx)
+	var reserved int64
+	size := maxResponseBytes(req)
+	if size > 0 {
+		reserved, err = h.replies.reserve(caller, size)
+		if err != nil {
 			return encodeResponse(req, err), nil
 		}
 	}
-	if err = h.Execute(caller, req); errors.Is(err, router.ErrNoPartition) {
+	err = h.Execute(caller, req)
+	if errors.Is(err, router.ErrNoPartition) {
 		h.logInvalid(from, err)
 	}
 	h.observeRPC(caller.Start, req, err)
@@ -130,8 +134,11 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply 
 		return nil, false
 	}
 	if write, ok := rpc.DecodeWrite(body); ok {
+		if respond == nil {
+			return nil, false
+		}
 		caller := rpc.NewCaller(ctx)
-		return nil, respond != nil && h.primary.writeAtOnce(caller, routes, &write.Op, func(resp replica.Response) {
+		return nil, h.primary.writeAtOnce(caller, routes, &write.Op, func(resp replica.Response) {
 			h.pacer.wrote(opBytes(&write.Op))
 			h.observe(writeLatency, caller.Start, len(write.Op.Value), resp.Err)
 			write.Outcome = resp.Outcome
@@ -151,7 +158,10 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply 
 		return nil, false
 	}
 	defer res.Close()
-	if res.LeaveOut(req.MaxBytes) != nil || res.Record.LeftOut > 0 && res.Record.LeftOut <= req.MaxBytes {
+	if err := res.LeaveOut(req.MaxBytes); err != nil {
+		return nil, false
+	}
+	if 0 < res.Record.LeftOut && res.Record.LeftOut <= req.MaxBytes {
 		return nil, false // the caller wants a large value, which needs replyMemory
 	}
 	h.pacer.observe(readLatency, 0) // it has waited for nothing but a processor

@@ -71,7 +71,8 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 	pacePage(ss.pacer, caller, req.MaxBytes, ss.timeout)
 	if req.View == 0 {
 		var err error
-		if v, err = ss.open(caller, routes, req.Partition, req.Prefix); err != nil {
+		v, err = ss.open(caller, routes, req.Partition, req.Prefix)
+		if err != nil {
 			return err
 		}
 	}
@@ -83,7 +84,8 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 		ss.replicas.reportDamage(req.Partition, v.slot, err)
 		return errors.Join(fmt.Errorf("%w: %v", partition.ErrUnavailable, err), v.Close())
 	}
-	if req.TxnAge = ss.txnAge(); last {
+	req.TxnAge = ss.txnAge()
+	if last {
 		req.View = 0
 		return v.Close()
 	}
@@ -126,7 +128,8 @@ func (ss *snapshots) awaitCommits(caller rpc.Caller, routes *router.Routes, p pa
 
 // recordSteps notes the time if steps belong to a transaction of several keys, which plain snapshots may tear.
 func (ss *snapshots) recordSteps(steps []*txn.Step) {
-	if s := steps[0]; s.Kind == txn.Prepare || s.Kind == txn.Resolve || len(s.Receipt.Partitions) > 0 {
+	s := steps[0]
+	if s.Kind == txn.Prepare || s.Kind == txn.Resolve || len(s.Receipt.Partitions) > 0 {
 		ss.lastTxn.Store(int64(ss.core.clock()))
 	}
 }
@@ -145,7 +148,8 @@ func (ss *snapshots) txnAge() time.Duration {
 
 // read reads the next records of a view into req. It skips expired values, because a read of the key would delete them.
 func (ss *snapshots) read(v *openView, req *rpc.SnapshotPage) (last bool, err error) {
-	req.NeededBytes, req.Items = 0, nil
+	req.NeededBytes = 0
+	req.Items = nil
 	states, last, err := v.next(req.After, func(size, value int) bool {
 		if size == 0 && value > req.MaxBytes {
 			req.NeededBytes = value

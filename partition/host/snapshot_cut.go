@@ -194,7 +194,8 @@ func (cs *cuts) startingLocked(id txn.CutID) *startingCut {
 
 // resumeLocked ends the reservation, and the pause if there is one.
 func (cs *cuts) resumeLocked() {
-	if s := cs.starting; s.pauseEnd != 0 {
+	s := cs.starting
+	if s.pauseEnd != 0 {
 		cs.core.do(func(core *replica.Node, _ health.Instant) { core.PauseTransactions(0) })
 		cs.restUntil = time.Now().Add(max(restFactor*min(time.Since(s.since), maxPause), minRest))
 	}
@@ -208,9 +209,11 @@ func (cs *cuts) openViews(caller rpc.Caller, id txn.CutID) error {
 	if err != nil {
 		return err
 	}
-	pending, now := make([][][]byte, len(s.partitions)), cs.core.clock()
+	pending := make([][][]byte, len(s.partitions))
+	now := cs.core.clock()
 	for i, p := range s.partitions { // all at once, so that they commit while the first is waited for
-		if pending[i], err = cs.core.pending(s.routes, p, nil, nil, now); err != nil {
+		pending[i], err = cs.core.pending(s.routes, p, nil, nil, now)
+		if err != nil {
 			return err
 		}
 	}
@@ -249,11 +252,13 @@ func (cs *cuts) openAndResume(id txn.CutID) (*startingCut, error) {
 func (cs *cuts) use(id txn.CutID) (c *cut, lost string) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if c = cs.open[id]; c != nil {
+	c = cs.open[id]
+	if c != nil {
 		c.lastUsed = time.Now()
 		return c, ""
 	}
-	if i := slices.IndexFunc(cs.dropped, func(d droppedCut) bool { return d.id == id }); i >= 0 {
+	i := slices.IndexFunc(cs.dropped, func(d droppedCut) bool { return d.id == id })
+	if i >= 0 {
 		return nil, cs.dropped[i].why
 	}
 	return nil, lostUnknown
@@ -275,13 +280,15 @@ func (cs *cuts) servePage(caller rpc.Caller, req *rpc.CutPage) error {
 		req.Lost = []byte(lostUnknown)
 		return nil
 	}
-	view.from, view.to = req.Prefix, (&partition.Listing{Prefix: req.Prefix}).End()
+	view.from = req.Prefix
+	view.to = (&partition.Listing{Prefix: req.Prefix}).End()
 	last, err := ss.read(&openView{replicaView: view}, &req.SnapshotPage)
 	if err != nil {
 		cs.replicas.reportDamage(req.Partition, view.slot, err)
 		return fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
 	}
-	if req.View = uint64(req.Cut); last {
+	req.View = uint64(req.Cut)
+	if last {
 		req.View = 0
 	}
 	return nil

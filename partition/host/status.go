@@ -43,13 +43,19 @@ type TransferStatus struct {
 func (h *Host) Status() Status {
 	routes := h.Routes()
 	s := Status{Up: routes.Up, DamagedTotal: h.replicas.damages.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
-	s.Totals.TransactionRetries, s.Totals.TransactionsSettled = h.TransactionRetries(), h.settler.settled.Load()
+	s.Totals.TransactionRetries = h.TransactionRetries()
+	s.Totals.TransactionsSettled = h.settler.settled.Load()
 	h.core.mu.Lock()
 	defer h.core.mu.Unlock()
 	core := h.core.node.Status()
-	s.Serving, s.Damaged, s.Intents, s.LongestBatch = core.Serving, core.Damaged, core.Intents, core.LongestBatch
-	s.StuckLocks, s.OldestLock = core.StuckLocks, core.OldestLock
-	s.Waiting, s.WaitingBytes = len(h.core.inflight.byTicket), h.core.inflight.bytes
+	s.Serving = core.Serving
+	s.Damaged = core.Damaged
+	s.Intents = core.Intents
+	s.LongestBatch = core.LongestBatch
+	s.StuckLocks = core.StuckLocks
+	s.OldestLock = core.OldestLock
+	s.Waiting = len(h.core.inflight.byTicket)
+	s.WaitingBytes = h.core.inflight.bytes
 	return s
 }
 

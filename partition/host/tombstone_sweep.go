@@ -34,7 +34,8 @@ type sweeper struct {
 
 // sweep removes the remaining tombstones, if the map has changed since the last complete sweep.
 func (s *sweeper) sweep(ctx context.Context) {
-	routes, clean := s.routes(), true
+	routes := s.routes()
+	clean := true
 	if !routes.Up || routes.Version == s.swept {
 		return
 	}

@@ -84,7 +84,8 @@ func (ts *transfers) runChunked(ctx context.Context) {
 			ts.mu.Unlock()
 			running.Go(func() { ts.send(ctx, t) })
 		}
-		switch t := ts.find(job.Transfer); {
+		t := ts.find(job.Transfer)
+		switch {
 		case t == nil:
 		case job.Kind == replica.JobCancel:
 			t.cancel()
@@ -132,9 +133,12 @@ func (ts *transfers) readLog(job *replica.Job) ([]partition.LogRecord, error) {
 // in-sync replica. That one must go on with what it can read, or all its intact keys would be unavailable.
 func (ts *transfers) readIntents(p partition.ID) ([]partition.KeyState, error) {
 	view := ts.replicas.view(p)
-	view.hidden, view.from, view.to = true, []byte(txn.IntentPrefix), []byte(txn.ReceiptPrefix)
+	view.hidden = true
+	view.from = []byte(txn.IntentPrefix)
+	view.to = []byte(txn.ReceiptPrefix)
 	intents, _, err := view.next(nil, func(int, int) bool { return true })
-	switch err = errors.Join(err, view.Close()); {
+	err = errors.Join(err, view.Close())
+	switch {
 	case errors.Is(err, storage.ErrCorrupt):
 		ts.replicas.reportDamage(p, view.slot, err)
 		ts.logger.Error("the intents of a replica are damaged: without another replica, an unfinished transaction may take effect in part",
@@ -155,7 +159,8 @@ func (ts *transfers) sendNext(t *transfer, limit int) (bytes int, more bool) {
 		err = fmt.Errorf("transfer of partition %d: %w", t.job.Partition, err)
 		ts.logger.Warn("cannot build a transfer", "partition", t.job.Partition, "to", t.job.To, "error", err)
 	} else {
-		bytes, more = chunkSize(chunk), !chunk.Last
+		bytes = chunkSize(chunk)
+		more = !chunk.Last
 		ts.count(t, len(chunk.Values), bytes)
 	}
 	ts.jobDone(t.job, replica.JobResult{Chunk: chunk, Err: err})
@@ -208,7 +213,9 @@ func (ts *transfers) status(m *partition.Map) []TransferStatus {
 		t := ts.open[id]
 		s := t.sent
 		peer, _ := m.Peer(t.job.To)
-		s.Partition, s.To, s.Age = t.job.Partition, peer.Name, time.Since(t.start)
+		s.Partition = t.job.Partition
+		s.To = peer.Name
+		s.Age = time.Since(t.start)
 		list = append(list, s)
 	}
 	return list

@@ -44,7 +44,8 @@ func (t *transfer) next(from *replicas, limit int) (*replica.Chunk, error) {
 		if err != nil {
 			return nil, err
 		}
-		if chunk.Head = head; head.Reset && t.job.Snapshots > 0 {
+		chunk.Head = head
+		if head.Reset && t.job.Snapshots > 0 {
 			from.logger.Warn("a snapshot begins again: the last one was interrupted, or the replica fell behind",
 				"partition", t.job.Partition, "to", t.job.To, "attempt", t.job.Snapshots+1)
 		}
@@ -65,8 +66,8 @@ func (t *transfer) next(from *replicas, limit int) (*replica.Chunk, error) {
 // nextSnapshotValues reads the next records of a snapshot: first the users' keys, then the hidden ones.
 func (t *transfer) nextSnapshotValues(limit int) (values []partition.KeyState, last bool, err error) {
 	values, last, err = t.view.next(t.after, func(size, _ int) bool { return size < limit })
-	if n := len(values); n > 0 {
-		t.after = values[n-1].Key
+	if len(values) > 0 {
+		t.after = values[len(values)-1].Key
 	}
 	if err != nil || !last || t.view.hidden {
 		return values, last, err
@@ -74,7 +75,8 @@ func (t *transfer) nextSnapshotValues(limit int) (values []partition.KeyState, l
 	for i := range values {
 		limit -= stateSize(&values[i])
 	}
-	t.view.hidden, t.after = true, nil
+	t.view.hidden = true
+	t.after = nil
 	hidden, last, err := t.nextSnapshotValues(limit)
 	return append(values, hidden...), last, err
 }
@@ -86,7 +88,9 @@ func (t *transfer) head() (*partition.TransferHead, error) {
 		var err error
 		pos, err = t.view.Position(t.view.slot)
 		if errors.Is(err, storage.ErrNoReplica) { // dropped meanwhile
-			t.view.slot, pos, err = 0, partition.Position{LogStart: 1}, nil
+			t.view.slot = 0
+			pos = partition.Position{LogStart: 1}
+			err = nil
 		}
 		if err != nil {
 			return nil, err
@@ -99,7 +103,9 @@ func (t *transfer) head() (*partition.TransferHead, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t.snapshot, t.since = head.Reset, head.Since.Seq; t.snapshot {
+	t.snapshot = head.Reset
+	t.since = head.Since.Seq
+	if t.snapshot {
 		head.Records, err = t.view.logAfter(head.After.Seq)
 		return head, err
 	}
@@ -127,7 +133,8 @@ func (t *transfer) nextKey() (key []byte, err error) {
 		}
 	}
 	if len(t.compacted) == 0 && t.since > 0 {
-		if t.compacted, err = t.view.Compacted(t.view.slot, t.since, t.after, compactedPageSize); len(t.compacted) < compactedPageSize {
+		t.compacted, err = t.view.Compacted(t.view.slot, t.since, t.after, compactedPageSize)
+		if len(t.compacted) < compactedPageSize {
 			t.since = 0
 		}
 	}
@@ -141,7 +148,8 @@ func (t *transfer) nextKey() (key []byte, err error) {
 
 // nextDeltaValues reads the current state of a delta's next keys. last means that no more follow.
 func (t *transfer) nextDeltaValues(limit int) (values []partition.KeyState, last bool, err error) {
-	for size := 0; ; {
+	size := 0
+	for {
 		key, err := t.nextKey()
 		if err != nil || key == nil || size >= limit {
 			return values, key == nil, err

@@ -123,10 +123,12 @@ func (e *expirer) removeExpired(ctx context.Context, routes *router.Routes, now 
 	defer cancel()
 	var deletes errgroup.Group
 	deletes.SetLimit(expiryConcurrency)
-	next, offset := never, rand.IntN(len(routes.Table))
+	next := never
+	offset := rand.IntN(len(routes.Table))
 	for i := range routes.Table {
 		p := partition.ID((offset + i) % len(routes.Table))
-		row, first := &routes.Table[p], &e.replicas.states[p].nextExpiry
+		row := &routes.Table[p]
+		first := &e.replicas.states[p].nextExpiry
 		// Below the minimum in-sync set, each delete would wait in vain and delay others.
 		if row.Primary != e.self || row.IsShort() {
 			continue
@@ -144,7 +146,8 @@ func (e *expirer) removeExpired(ctx context.Context, routes *router.Routes, now 
 		e.logger.Debug("cannot remove all keys that have expired: trying again", "error", err)
 		return maxExpiryInterval
 	}
-	if now, err = e.ttlClock.now(); err != nil || next > now.After(maxExpiryInterval) {
+	now, err = e.ttlClock.now()
+	if err != nil || next > now.After(maxExpiryInterval) {
 		return maxExpiryInterval
 	}
 	return max(now.Until(next), minExpiryInterval)
@@ -218,7 +221,8 @@ func (e *expirer) pruneReplicaIndex(slot storage.Slot, now partition.Time, stale
 	err := e.store.Expiries(slot, 0, now-min(now, partition.Time(0).After(maxWriteDelay)), func(expiry partition.Time, key []byte) (more bool, err error) {
 		current, err := e.expiresAt(slot, key, expiry)
 		if errors.Is(err, storage.ErrCorrupt) {
-			damage, err, current = err, nil, true
+			damage = err
+			return true, nil
 		}
 		if err != nil || current {
 			return true, err

@@ -25,7 +25,8 @@ func (v *renewedValue) load(pr *primary, caller rpc.Caller, p partition.ID, key 
 	if v.stamp != seen.Record.Stamp {
 		v.release(pr.replies)
 		var err error
-		if v.reserved, err = pr.replies.reserve(caller, size); err != nil {
+		v.reserved, err = pr.replies.reserve(caller, size)
+		if err != nil {
 			return err
 		}
 		res, err := pr.replicas.get(p, key, size)
@@ -36,7 +37,8 @@ func (v *renewedValue) load(pr *primary, caller rpc.Caller, p partition.ID, key 
 		if res.Record.Stamp != seen.Record.Stamp {
 			return errBusyKey
 		}
-		v.stamp, v.bytes = res.Record.Stamp, bytes.Clone(res.Record.Value)
+		v.stamp = res.Record.Stamp
+		v.bytes = bytes.Clone(res.Record.Value)
 	}
 	seen.Record.Value, seen.Record.LeftOut = v.bytes, 0
 	return nil

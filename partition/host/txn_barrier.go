@@ -44,7 +44,7 @@ func (pr *primary) awaitIntents(caller rpc.Caller, routes *router.Routes, partit
 		if pr.isClear(routes, p) {
 			continue
 		}
-		if err := pr.core.query(func(core *replica.Node) error {
+		err := pr.core.query(func(core *replica.Node) error {
 			term := routes.Table[p].Term
 			isClear, err := core.IsClear(p, term)
 			if isClear {
@@ -68,7 +68,8 @@ func (pr *primary) awaitIntents(caller rpc.Caller, routes *router.Routes, partit
 				}
 			}
 			return nil
-		}); err != nil {
+		})
+		if err != nil {
 			fail(p, err)
 		}
 	}

@@ -50,7 +50,8 @@ func (rs *receiptSweeper) sweep(ctx context.Context) {
 	}
 	var oldest []partition.Time
 	for i := range rs.replicas.states {
-		p, next := partition.ID(i), &rs.replicas.states[i].nextReceipt
+		p := partition.ID(i)
+		next := &rs.replicas.states[i].nextReceipt
 		if next.load() > now || ctx.Err() != nil {
 			continue
 		}
@@ -59,7 +60,10 @@ func (rs *receiptSweeper) sweep(ctx context.Context) {
 		}
 		next.take()
 		pass := receiptPass{receiptSweeper: rs, p: p, now: now, oldest: oldest, from: []byte(txn.ReceiptPrefix)}
-		for pass.from != nil && rs.betweenCommits(ctx, pass.step) {
+		for pass.from != nil {
+			if !rs.betweenCommits(ctx, pass.step) {
+				return
+			}
 		}
 	}
 }
@@ -74,15 +78,19 @@ type receiptPass struct {
 }
 
 func (rp *receiptPass) step() {
-	slot, next, from := rp.replicas.slot(rp.p), &rp.replicas.states[rp.p].nextReceipt, rp.from
-	if rp.from = nil; slot == 0 {
+	slot := rp.replicas.slot(rp.p)
+	next := &rp.replicas.states[rp.p].nextReceipt
+	from := rp.from
+	rp.from = nil
+	if slot == 0 {
 		return
 	}
 	var garbage [][]byte
 	var readErr error
 	count := 0
 	err := rp.store.Hidden(slot, from, nil, func(key []byte, rec partition.Record) bool {
-		if count++; count > receiptsPerStep {
+		count++
+		if count > receiptsPerStep {
 			rp.from = bytes.Clone(key)
 			return false
 		}
@@ -97,7 +105,8 @@ func (rp *receiptPass) step() {
 		}
 		return readErr == nil
 	})
-	if err = errors.Join(err, readErr, rp.store.DeleteHidden(slot, garbage)); err != nil {
+	err = errors.Join(err, readErr, rp.store.DeleteHidden(slot, garbage))
+	if err != nil {
 		next.lower(0)
 		rp.replicas.reportDamage(rp.p, slot, err)
 	}

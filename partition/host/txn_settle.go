@@ -30,7 +30,8 @@ func (s *settler) run(ctx context.Context) {
 	defer running.Wait()
 	for all := range s.overdue.all(ctx) {
 		for _, o := range all {
-			if _, isActive := s.active.LoadOrStore(o.Attempt.ID, true); isActive {
+			_, isActive := s.active.LoadOrStore(o.Attempt.ID, true)
+			if isActive {
 				continue
 			}
 			running.Go(func() {

@@ -24,14 +24,16 @@ func (pr *primary) steps(caller rpc.Caller, routes *router.Routes, steps []*txn.
 		}
 	}
 	var done sync.WaitGroup
-	waiters, budget := make([]*inflightOp, len(steps)), steps[0].MaxBytes
+	waiters := make([]*inflightOp, len(steps))
+	budget := steps[0].MaxBytes
 	for i, s := range steps {
 		waiters[i], s.Err = pr.startStep(caller, s, &budget, &done)
 	}
 	done.Wait()
 	budget = steps[0].MaxBytes
 	for i, s := range steps {
-		switch w := waiters[i]; {
+		w := waiters[i]
+		switch {
 		case w == nil:
 		case errors.Is(w.resp.Err, replica.ErrRetry):
 			s.Err = errStepRetry
@@ -39,7 +41,8 @@ func (pr *primary) steps(caller rpc.Caller, routes *router.Routes, steps []*txn.
 			s.Err = w.resp.Err
 		default:
 			s.Reply = *w.resp.Reply
-			if budget -= len(s.Reply.Result.Value); budget < 0 { // values of uncommitted writes were not counted above
+			budget -= len(s.Reply.Result.Value)
+			if budget < 0 { // values of uncommitted writes were not counted above
 				s.Reply = txn.Reply{Status: txn.TooLarge}
 			}
 		}
@@ -99,10 +102,11 @@ func (pr *primary) readForStep(s *txn.Step) (lookups replica.StepLookups, err er
 // readValue is readForWrite with a copy of the value, unless that is longer than maxBytes.
 func (pr *primary) readValue(p partition.ID, key []byte, maxBytes int) (replica.Lookup, error) {
 	seen := replica.Lookup{Read: true}
-	if err := pr.core.query(func(core *replica.Node) error {
+	err := pr.core.query(func(core *replica.Node) error {
 		seen.Applied = core.Applied(p)
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		return seen, err
 	}
 	res, err := pr.replicas.get(p, key, maxBytes) // a tombstone reads as no record, which is the same to a get

@@ -34,7 +34,8 @@ func (v *replicaView) next(after []byte, fits func(size, value int) bool) (state
 	if v.slot == 0 {
 		return nil, true, nil
 	}
-	size, last := 0, true
+	size := 0
+	last = true
 	var valueErr error
 	from := storage.KeyAfter(after)
 	if bytes.Compare(from, v.from) < 0 {

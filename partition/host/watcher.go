@@ -67,7 +67,8 @@ func (c *lockedCore) unwatchLocked(p partition.ID, w watcher) {
 
 // committed passes an entry to the partition's watchers.
 func (ws watched) committed(c replica.CommittedEntry) {
-	if t := ws[c.Partition]; t != nil {
+	t := ws[c.Partition]
+	if t != nil {
 		for _, w := range t.watchers {
 			w.committed(c)
 		}

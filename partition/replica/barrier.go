@@ -45,7 +45,8 @@ func (n *Node) AwaitIntent(t Ticket, id partition.ID, key []byte) (waits bool, e
 	if Failpoint(skipBarrier) {
 		return false, nil
 	}
-	if l := p.locks[string(key)]; l != nil && l.blocksReads() {
+	l := p.locks[string(key)]
+	if l != nil && l.blocksReads() {
 		if l.isStuck(n.now) {
 			return false, l.blockedError(key)
 		}

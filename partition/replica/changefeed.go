@@ -18,7 +18,8 @@ func (n *Node) Watch(id partition.ID, term partition.Term) error {
 
 // Unwatch ends Watch.
 func (n *Node) Unwatch(id partition.ID) {
-	if r := n.replica(id); r != nil && r.primary != nil {
+	r := n.replica(id)
+	if r != nil && r.primary != nil {
 		r.primary.watched = false
 	}
 }
@@ -44,7 +45,8 @@ func (n *Node) ClosedTimestamp(
 func (p *primary) closedTimestamp() partition.Stamp {
 	closed := p.node.m.Stamp
 	for seq := p.log.Commit + 1; seq <= p.window.last(); seq++ {
-		if e := p.window.at(seq); !e.Import {
+		e := p.window.at(seq)
+		if !e.Import {
 			closed = min(closed, e.Stamp-1)
 		}
 	}

@@ -95,7 +95,8 @@ func codeHealth(c *wire.Coder, latency *health.LatencyBucket, bits ...*bool) {
 			b |= 1 << i
 		}
 	}
-	if wire.Byte(c, &b); !c.Reading() {
+	wire.Byte(c, &b)
+	if !c.Reading() {
 		return
 	}
 	*latency = health.LatencyBucket(b >> 5)
@@ -131,8 +132,13 @@ func codeRecord(c *wire.Coder, r *partition.LogRecord) {
 	hasOp := r.Op != partition.OpID{}
 	hasSum := r.Sum != 0 // only from partition.AddLevel on
 	b := byte(r.Kind) | wire.Flags(r.Import, r.Existed, hasOp, hasSum)<<3
-	if wire.Byte(c, &b); c.Reading() {
-		r.Kind, r.Import, r.Existed, hasOp, hasSum = partition.EntryKind(b&7), b&8 != 0, b&16 != 0, b&32 != 0, b&64 != 0
+	wire.Byte(c, &b)
+	if c.Reading() {
+		r.Kind = partition.EntryKind(b & 7)
+		r.Import = b&8 != 0
+		r.Existed = b&16 != 0
+		hasOp = b&32 != 0
+		hasSum = b&64 != 0
 		c.Check(r.Kind >= partition.EntryPut && r.Kind <= partition.EntryTombstone)
 	}
 	if hasOp {

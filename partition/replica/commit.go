@@ -124,7 +124,8 @@ func (p *primary) persistCommit() {
 		p.node.now.Sub(p.commitDirtyAt) < persistCommitInterval {
 		return
 	}
-	p.commitDirtyAt, p.commitPersistedAt = 0, p.node.now
+	p.commitDirtyAt = 0
+	p.commitPersistedAt = p.node.now
 	p.releaseBuffers()
 	p.write(Write{})
 	for _, pr := range p.required {
@@ -138,7 +139,8 @@ func (p *primary) persistCommit() {
 func (p *primary) releaseBuffers() {
 	const keep = 16
 	if cap(p.waiters) > keep && len(p.waiters)+len(p.pending) == 0 {
-		p.waiters, p.pending = nil, make(map[string]partition.Seq)
+		p.waiters = nil
+		p.pending = make(map[string]partition.Seq)
 	}
 }
 

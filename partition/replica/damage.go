@@ -28,7 +28,8 @@ func (r *localReplica) isUnusable() bool { return r.damaged || r.log.Missing != 
 
 // isUnfitToLead reports whether the replica must not be primary.
 func (r *localReplica) isUnfitToLead() bool {
-	return r.log.Missing != nil || r.damaged && len(r.row.InSync) > 1
+	hasReplacement := len(r.row.InSync) > 1
+	return r.log.Missing != nil || (r.damaged && hasReplacement)
 }
 
 // announceDamage makes a damaged primary step down. Any other replica reports the damage to its primary.
@@ -51,7 +52,8 @@ func (r *localReplica) announceDamage() {
 // onDamaged proposes to drop a damaged follower from the in-sync set. As a learner it then gets a snapshot.
 func (pr *progress) onDamaged() {
 	pr.probeLater()
-	pr.state, pr.needsSnapshot = reported, true
+	pr.state = reported
+	pr.needsSnapshot = true
 	pr.primary.updateProgress()
 	pr.primary.reconfigure()
 }

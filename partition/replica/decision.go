@@ -12,7 +12,8 @@ import (
 
 // decide evaluates the last line of an attempt, and appends its write and the receipt as a pair.
 func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partition.Stamp) error {
-	key, receiptKey := s.Line.Op.Key, s.Attempt.Receipt.ReceiptKey()
+	key := s.Line.Op.Key
+	receiptKey := s.Attempt.Receipt.ReceiptKey()
 	if found, err := p.findReceipt(t, s, receiptKey, &lookups.Receipt); found || err != nil {
 		return err
 	}
@@ -31,7 +32,8 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 	if err != nil {
 		return err
 	}
-	if l := p.locks[string(key)]; l != nil {
+	l := p.locks[string(key)]
+	if l != nil {
 		return p.enqueue(key, l, &queuedWrite{ticket: t, step: s, lookups: lookups})
 	}
 	// Nobody will ask for the decision of a mere read, whose receipt would hold the value for a minute or two.
@@ -41,14 +43,17 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 			return err
 		}
 	}
-	write, reply := partition.Entry{}, &txn.Reply{}
+	var write partition.Entry
+	reply := &txn.Reply{}
 	if s.Receipt.Committed {
-		if write, reply, err = p.evaluateLine(s, &lookups.Key, wall); err != nil {
+		write, reply, err = p.evaluateLine(s, &lookups.Key, wall)
+		if err != nil {
 			return err
 		}
 	}
 	receipt := s.Receipt
-	receipt.Anchor, receipt.Committed = reply.Result, receipt.Committed && !reply.Result.Failed
+	receipt.Anchor = reply.Result
+	receipt.Committed = receipt.Committed && !reply.Result.Failed
 	isAnonymousRefusal := !receipt.Committed && receipt.Fingerprint == 0 // no retry will ask
 	if reply.Status != txn.Done || onlyReads || isAnonymousRefusal {
 		return p.replyAfter(after, t, reply)
@@ -59,7 +64,8 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 			reply.DecidedAt = receipt.DecidedAt
 		}
 		if receipt.Fingerprint == 0 && len(receipt.Anchor.Value) > maxAnonymousValue {
-			receipt.Anchor.Value, receipt.Anchor.LacksValue = nil, true
+			receipt.Anchor.Value = nil
+			receipt.Anchor.LacksValue = true
 		}
 	}
 	record := hiddenEntry(partition.EntryPut, receiptKey, p.nextStamp(wall), receipt.Value())
@@ -106,18 +112,24 @@ func (p *primary) isAtReceiptLevel() bool { return p.node.m.Level >= partition.R
 // findReceipt responds to a step with the request's receipt, if there is one.
 func (p *primary) findReceipt(t Ticket, s *txn.Step, key []byte, lookup *Lookup) (found bool, err error) {
 	after, err := p.refresh(key, lookup, true)
-	if err != nil || !lookup.live() || s.Kind == txn.Decide && Failpoint(ignoreReceipts) {
+	if err != nil || !lookup.live() {
 		return false, err
 	}
+	if Failpoint(ignoreReceipts) && s.Kind == txn.Decide {
+		return false, nil
+	}
 	receipt, err := txn.ReceiptOf(lookup.Record.Value)
+	isOfOtherRequest := receipt.Fingerprint != s.Receipt.Fingerprint
+	exceedsLane := s.MaxBytes == 0 && len(lookup.Record.Value) > maxSmallReceipt
 	switch {
 	case err != nil:
 		return true, fmt.Errorf("%w: a receipt in partition %d: %v", partition.ErrUnknown, p.id, err)
 	case p.row.IsShort(): // as in respondCommitted
 		return true, fmt.Errorf("%w: too few replicas of partition %d have the decision", partition.ErrUnknown, p.id)
-	case receipt.Fingerprint != s.Receipt.Fingerprint || s.MaxBytes == 0 && len(lookup.Record.Value) > maxSmallReceipt:
+	case isOfOtherRequest || exceedsLane:
 		// The sender has no use for the results, and has not chosen a lane that they fit.
-		receipt.Prepared, receipt.Anchor = nil, txn.Result{}
+		receipt.Prepared = nil
+		receipt.Anchor = txn.Result{}
 	}
 	return true, p.replyAfter(after, t, &txn.Reply{Status: txn.Found, Receipt: receipt})
 }
@@ -127,7 +139,8 @@ const maxSmallReceipt = 64 << 10
 
 // statusOf returns Done if this primary may still decide an attempt, and otherwise Aborted or TooLate.
 func (p *primary) statusOf(a *txn.Attempt) (txn.Status, error) {
-	now, isOurs := p.node.Time(p.node.now), a.Cluster == p.node.m.Cluster
+	now := p.node.Time(p.node.now)
+	isOurs := a.Cluster == p.node.m.Cluster
 	switch {
 	case a.Home != p.id:
 		return 0, errMisdirected
@@ -158,13 +171,15 @@ func (as *abortedAttempts) add(a *txn.Attempt) {
 	if as.ids == nil {
 		as.ids = make(map[partition.OpID]bool)
 	}
-	as.ids[a.ID], as.order = true, append(as.order, abortedAttempt{a.ID, a.Deadline})
+	as.ids[a.ID] = true
+	as.order = append(as.order, abortedAttempt{a.ID, a.Deadline})
 }
 
 func (as *abortedAttempts) prune(now partition.Time) {
 	for len(as.order) > 0 && as.order[0].deadline <= now {
 		delete(as.ids, as.order[0].id)
-		if as.order = as.order[1:]; len(as.order) == 0 {
+		as.order = as.order[1:]
+		if len(as.order) == 0 {
 			*as = abortedAttempts{}
 		}
 	}
@@ -197,7 +212,8 @@ func (p *primary) checkReceiptSpace(s *txn.Step, lookup *Lookup) error {
 	if p.node.now.Sub(quota.since) >= txn.RetryWindow {
 		*quota = receiptQuota{since: p.node.now}
 	}
-	if quota.used++; quota.used > maxReceiptsWhenFull {
+	quota.used++
+	if quota.used > maxReceiptsWhenFull {
 		return fmt.Errorf("%w; without an idempotency key this write would need none", noSpace)
 	}
 	return nil

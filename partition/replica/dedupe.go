@@ -176,14 +176,18 @@ func outcomeOf(r *partition.LogRecord, commit partition.Seq) partition.Outcome {
 // broadcastCommits sends all peers the commit sequences that have advanced by half of newLogRecords, 16 entries, since
 // they were last sent. If a peer may have missed a message, it sends those of all partitions.
 func (n *Node) broadcastCommits() {
-	all, threshold := n.broadcastAll, max(n.cfg.newLogRecords()/2, 1)
+	all := n.broadcastAll
+	threshold := max(n.cfg.newLogRecords()/2, 1)
 	n.broadcastAll = false
 	var advanced []Committed
 	for _, r := range n.replicas {
 		if r == nil || r.primary == nil || r.primary.phase != serving {
 			continue
 		}
-		if p := r.primary; p.log.Commit-p.broadcastCommit >= threshold || all && p.log.Commit > 0 {
+		p := r.primary
+		hasAdvanced := p.log.Commit-p.broadcastCommit >= threshold
+		mayBeMissed := all && p.log.Commit > 0
+		if hasAdvanced || mayBeMissed {
 			p.broadcastCommit = p.log.Commit
 			advanced = append(advanced, Committed{r.id, p.log.Commit})
 		}
@@ -193,7 +197,8 @@ func (n *Node) broadcastCommits() {
 	}
 	m := &Commits{Version: n.m.Version, Partitions: advanced}
 	for i := range n.m.Peers {
-		if p := &n.m.Peers[i]; p.ID != n.cfg.Self && p.State != partition.Down {
+		p := &n.m.Peers[i]
+		if p.ID != n.cfg.Self && p.State != partition.Down {
 			n.out.send(p.ID, partition.Small, m)
 		}
 	}

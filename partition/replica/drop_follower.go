@@ -50,7 +50,8 @@ func (p *primary) dropFailed() bool {
 	changed := false
 	for _, pr := range p.others {
 		if pr.promoting && (pr.isDraining() || pr.isTooSlow() || pr.hasFailed()) {
-			pr.promoting, changed = false, true
+			pr.promoting = false
+			changed = true
 		}
 	}
 	if changed {
@@ -63,16 +64,18 @@ func (p *primary) dropFailed() bool {
 // primary as blocked. For a stopping node, see drain.go.
 func (p *primary) droppable() []DroppedReplica {
 	var damaged, failed []DroppedReplica
-	dropsSuspects := !p.node.stopping || p.phase == recovering && p.hasSuccessor()
+	dropsSuspects := !p.node.stopping || (p.phase == recovering && p.hasSuccessor())
 	selfReported := true // all of them report a stuck disk, which is a second opinion
 	for _, pr := range p.others {
 		switch {
 		case !pr.inSync():
 		case pr.state == reported && pr.needsSnapshot:
 			d := DroppedReplica{Peer: pr.id, Reason: health.Damaged}
-			damaged, failed = append(damaged, d), append(failed, d)
+			damaged = append(damaged, d)
+			failed = append(failed, d)
 		case dropsSuspects:
-			if reason := pr.failure(); reason != health.OK {
+			reason := pr.failure()
+			if reason != health.OK {
 				failed = append(failed, DroppedReplica{Peer: pr.id, Reason: reason})
 				selfReported = selfReported && pr.health.IsDiskStuck()
 			}
@@ -80,7 +83,8 @@ func (p *primary) droppable() []DroppedReplica {
 	}
 	if len(failed) > len(damaged) {
 		set := without(p.row.InSync, peersOf(failed)...)
-		if !(p.keepsSpread(set) || selfReported && p.keepsZones(set) || p.breaksTie(set)) {
+		isAllowed := p.keepsSpread(set) || (selfReported && p.keepsZones(set))
+		if !isAllowed && !p.breaksTie(set) {
 			return damaged
 		}
 	}

@@ -18,14 +18,18 @@ func (p *primary) evaluate(op *partition.Op, lookup *Lookup, wall partition.Stam
 		e.Expires = p.node.clock.expiry(op.TTL, p.node.now)
 	}
 	removal := p.removalKind()
-	switch holds := op.Condition.Holds(out.Existed, lookup.Record.Stamp); {
+	holds := op.Condition.Holds(out.Existed, lookup.Record.Stamp)
+	renewsNothing := op.Kind == partition.OpRenew && !out.Existed
+	switch {
 	case op.Kind == partition.OpImport || op.Kind == partition.OpImportDelete || op.Kind == partition.OpRestore:
 		p.evaluateImport(op, lookup, &e, &out)
 	case op.Kind == partition.OpExpire:
 		if out.Existed && lookup.Record.Expires != 0 && lookup.Record.Expires <= p.node.Time(p.node.now) {
 			// An expiry is no new write, so it keeps the value's timestamp. If a joining node imports the tombstone, it
 			// deletes only that value, and nothing that was written since.
-			e.Kind, e.Import, e.Stamp = removal, true, lookup.Record.Stamp
+			e.Kind = removal
+			e.Import = true
+			e.Stamp = lookup.Record.Stamp
 		}
 	case op.Kind == partition.OpSweep:
 		if lookup.Found && lookup.Record.Tombstone && removal == partition.EntryDelete {
@@ -33,15 +37,19 @@ func (p *primary) evaluate(op *partition.Op, lookup *Lookup, wall partition.Stam
 		}
 	case op.Kind == partition.OpAdd:
 		evaluateAdd(op, lookup, holds, &e, &out)
-	case !holds || op.Kind == partition.OpRenew && !out.Existed:
+	case !holds || renewsNothing:
 		out.Failed = true
 	case op.Kind == partition.OpPut:
-		e.Kind, e.Value = partition.EntryPut, op.Value
+		e.Kind = partition.EntryPut
+		e.Value = op.Value
 		if op.KeepEnd && out.Existed {
 			e.Expires = lookup.Record.Expires
 		}
 	case op.Kind == partition.OpRenew:
-		e.Kind, e.Value, e.Import, e.Stamp = partition.EntryPut, lookup.Record.Value, true, lookup.Record.Stamp
+		e.Kind = partition.EntryPut
+		e.Value = lookup.Record.Value
+		e.Import = true
+		e.Stamp = lookup.Record.Stamp
 	case lookup.Found || removal == partition.EntryTombstone: // a delete
 		e.Kind = removal
 	}
@@ -73,9 +81,12 @@ func (p *primary) evaluateImport(op *partition.Op, lookup *Lookup, e *partition.
 	// still import older values of the key. So the restored value becomes a new write: with its original timestamp it
 	// would lose to them.
 	isAhead := op.Condition.IfAbsent && op.Stamp > e.Stamp
+	isAheadOfNoValue := isAhead && !out.Existed
+	hasTombstone := lookup.Found && lookup.Record.Tombstone
 	switch {
-	case op.Kind == partition.OpRestore && (isAhead && !out.Existed || lookup.Found && lookup.Record.Tombstone):
-		e.Kind, e.Value = partition.EntryPut, op.Value
+	case op.Kind == partition.OpRestore && (isAheadOfNoValue || hasTombstone):
+		e.Kind = partition.EntryPut
+		e.Value = op.Value
 	case isAhead:
 		out.Failed = true
 	case lookup.Found && lookup.Record.Stamp >= op.Stamp:
@@ -83,9 +94,13 @@ func (p *primary) evaluateImport(op *partition.Op, lookup *Lookup, e *partition.
 		out.Existed = out.Failed // a record with the same timestamp is this one, imported before
 	default:
 		// Above the closed timestamp it counts as an ordinary write, so later timestamps must exceed it.
-		e.Import, e.Stamp = op.Stamp <= p.node.m.Stamp, op.Stamp
-		if e.Kind = partition.EntryTombstone; op.Kind != partition.OpImportDelete {
-			e.Kind, e.Value = partition.EntryPut, op.Value
+		e.Import = op.Stamp <= p.node.m.Stamp
+		e.Stamp = op.Stamp
+		if op.Kind == partition.OpImportDelete {
+			e.Kind = partition.EntryTombstone
+		} else {
+			e.Kind = partition.EntryPut
+			e.Value = op.Value
 		}
 	}
 }
@@ -95,7 +110,8 @@ func (p *primary) evaluateImport(op *partition.Op, lookup *Lookup, e *partition.
 func evaluateAdd(op *partition.Op, lookup *Lookup, holds bool, e *partition.Entry, out *partition.Outcome) {
 	value := partition.Content{}.Value()
 	if out.Existed {
-		value, e.Expires = lookup.Record.Value, lookup.Record.Expires
+		value = lookup.Record.Value
+		e.Expires = lookup.Record.Expires
 	}
 	c, err := partition.ContentOf(value)
 	if err == nil {
@@ -103,7 +119,10 @@ func evaluateAdd(op *partition.Op, lookup *Lookup, holds bool, e *partition.Entr
 	}
 	sum, inBounds := op.Add.To(out.Sum)
 	out.NoNumber = err != nil
-	if out.Failed = out.NoNumber || !holds || !inBounds; !out.Failed {
-		e.Kind, e.Value, e.Sum = partition.EntryPut, append(strconv.AppendInt(nil, sum, 10), value[len(c.Bytes):]...), sum
+	out.Failed = out.NoNumber || !holds || !inBounds
+	if !out.Failed {
+		e.Kind = partition.EntryPut
+		e.Value = append(strconv.AppendInt(nil, sum, 10), value[len(c.Bytes):]...)
+		e.Sum = sum
 	}
 }

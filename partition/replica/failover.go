@@ -44,8 +44,11 @@ func (r *localReplica) maybeTakeOver() {
 		r.heartbeatFollowers()
 		n.busyAt = n.now // tick at the full rate, to take over in time
 	}
-	if r.takingOver || n.now < due || n.now < due.Add(time.Duration(r.takeoverRank())*n.cfg.TakeoverStagger) ||
-		!r.isTakeoverAllowed() {
+	if r.takingOver || n.now < due {
+		return
+	}
+	turn := due.Add(time.Duration(r.takeoverRank()) * n.cfg.TakeoverStagger)
+	if n.now < turn || !r.isTakeoverAllowed() {
 		return
 	}
 	r.takingOver = true
@@ -91,7 +94,8 @@ func (r *localReplica) heartbeatFollowers() {
 		if id == n.cfg.Self || id == r.row.Primary {
 			continue
 		}
-		if p := n.peer(id); n.now.Sub(p.health.LastHeartbeat()) >= n.cfg.HeartbeatInterval {
+		p := n.peer(id)
+		if n.now.Sub(p.health.LastHeartbeat()) >= n.cfg.HeartbeatInterval {
 			p.sendHeartbeat()
 		}
 	}

@@ -31,7 +31,8 @@ func Failpoint(b failpoint) bool { return enabledFailpoint == b }
 func EnableFailpoint(rule string) error {
 	for _, b := range slices.Concat([]failpoint{"", WakeNobody, SweepUnsettled, dropAnyone, keepNothing}, failpoints, txnFailpoints) {
 		if string(b) == rule {
-			enabledFailpoint, txn.EnabledFailpoint = b, txn.Failpoint(b)
+			enabledFailpoint = b
+			txn.EnabledFailpoint = txn.Failpoint(b)
 			return nil
 		}
 	}

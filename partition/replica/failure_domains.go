@@ -73,7 +73,8 @@ func (r *localReplica) breaksTie(set []partition.NodeID) bool {
 	hasOthers := false
 	for _, p := range n.m.Peers {
 		if !slices.Contains(r.row.InSync, p.ID) && !n.m.IsSilent(p.ID) {
-			if hasOthers = true; n.peer(p.ID).health.LastGrant() > r.blockedSince {
+			hasOthers = true
+			if n.peer(p.ID).health.LastGrant() > r.blockedSince {
 				return true
 			}
 		}
@@ -106,7 +107,8 @@ func (r *localReplica) isTakeoverAllowed() bool {
 	n := r.node
 	set := without(r.row.InSync, r.row.Primary)
 	isShort := len(set) < r.row.MinInSync
-	if set = n.responding(set); n.m.IsSilent(r.row.Primary) || r.keepsSpread(set) {
+	set = n.responding(set)
+	if n.m.IsSilent(r.row.Primary) || r.keepsSpread(set) {
 		return true
 	}
 	for id, at := range r.suspects {
@@ -121,7 +123,8 @@ func (r *localReplica) isTakeoverAllowed() bool {
 // suspectPrimary gives the followers a second opinion that the primary has failed.
 func (r *localReplica) suspectPrimary() {
 	n := r.node
-	if n.m.Level < partition.SpreadLevel || r.suspectSentAt != 0 && n.now.Sub(r.suspectSentAt) < n.cfg.ResendInterval {
+	wasJustSent := r.suspectSentAt != 0 && n.now.Sub(r.suspectSentAt) < n.cfg.ResendInterval
+	if n.m.Level < partition.SpreadLevel || wasJustSent {
 		return
 	}
 	r.suspectSentAt = n.now

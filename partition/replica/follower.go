@@ -7,7 +7,8 @@ func (r *localReplica) onAppend(from partition.NodeID, m *Append) {
 	if from != r.row.Primary || r.primary != nil {
 		return
 	}
-	first, last := m.Prev.Seq+1, r.log.Last.Seq
+	first := m.Prev.Seq + 1
+	last := r.log.Last.Seq
 	if r.log.Missing != nil || first > last+1 {
 		r.sendAck(r.durable, true)
 		return

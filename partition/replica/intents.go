@@ -72,7 +72,8 @@ var (
 func (n *Node) Step(t Ticket, s *txn.Step, lookups StepLookups, now health.Instant, wall partition.Stamp) error {
 	n.setTime(now)
 	p, err := n.servingPrimary(s.Partition, s.Term)
-	switch key := s.Line.Op.Key; {
+	key := s.Line.Op.Key
+	switch {
 	case err != nil:
 		return err
 	case n.m.Level < partition.TxnLevel:
@@ -110,9 +111,11 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 	if err != nil {
 		return err
 	}
-	if l := p.locks[string(key)]; l != nil && s.Wait {
-		return p.enqueue(key, l, &queuedWrite{ticket: t, step: s, lookups: lookups, dueAt: p.node.now.Add(intentOverdue)})
-	} else if l != nil {
+	held := p.locks[string(key)]
+	if held != nil {
+		if s.Wait {
+			return p.enqueue(key, held, &queuedWrite{ticket: t, step: s, lookups: lookups, dueAt: p.node.now.Add(intentOverdue)})
+		}
 		p.node.out.respond(Response{Ticket: t, Reply: &txn.Reply{Status: txn.Busy}})
 		return nil
 	}
@@ -127,7 +130,8 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 	}
 	l := &keyLock{Intent: txn.Intent{Attempt: s.Attempt, Write: write}, stamp: p.nextStamp(wall), dueAt: p.node.now.Add(intentOverdue)}
 	if p.isAtReceiptLevel() && startsTTL(&s.Line.Op, &write) {
-		l.TTL, reply.Result.AwaitsCommit = s.Line.Op.TTL, true
+		l.TTL = s.Line.Op.TTL
+		reply.Result.AwaitsCommit = true
 	}
 	p.lock(string(key), l)
 	p.accept(waiter{ticket: t, reply: reply}, hiddenEntry(partition.EntryPut, txn.IntentKey(key), l.stamp, l.Value()))
@@ -142,7 +146,8 @@ func startsTTL(op *partition.Op, write *partition.Entry) bool {
 
 // evaluateLine is evaluate for a line of a transaction.
 func (p *primary) evaluateLine(s *txn.Step, lookup *Lookup, wall partition.Stamp) (partition.Entry, *txn.Reply, error) {
-	op, rec := &s.Line.Op, &lookup.Record
+	op := &s.Line.Op
+	rec := &lookup.Record
 	if !op.NeedsRecord() { // as in propose: the old value does not matter, even if it has expired
 		lookup = &Lookup{}
 	}
@@ -153,7 +158,8 @@ func (p *primary) evaluateLine(s *txn.Step, lookup *Lookup, wall partition.Stamp
 	var res txn.Result
 	if s.Line.Writes() {
 		write, res.Outcome = p.evaluate(op, lookup, wall)
-	} else if res.Existed = lookup.live(); res.Existed {
+	} else if lookup.live() {
+		res.Existed = true
 		res.Stamp = rec.Stamp
 	}
 	switch {
@@ -169,7 +175,8 @@ func (p *primary) evaluateLine(s *txn.Step, lookup *Lookup, wall partition.Stamp
 	case s.Line.Get && res.Existed && len(rec.Value)+rec.LeftOut > s.MaxBytes:
 		return write, &txn.Reply{Status: txn.TooLarge}, nil
 	case s.Line.Get && res.Existed:
-		res.Value, res.Expires = rec.Value, rec.Expires
+		res.Value = rec.Value
+		res.Expires = rec.Expires
 	}
 	return write, &txn.Reply{Result: res}, nil
 }
@@ -197,7 +204,9 @@ func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 	var write partition.Entry
 	if s.Commit && l.Write.Kind != 0 {
 		write = l.Write
-		write.Key, write.Stamp, write.Import = key, l.stamp, !Failpoint(resolveAsNew)
+		write.Key = key
+		write.Stamp = l.stamp
+		write.Import = !Failpoint(resolveAsNew)
 		write.Expires = l.ExpiresAfter(s.DecidedAt)
 		if write.Kind != partition.EntryPut {
 			write.Kind = p.removalKind() // a node may have started to import since the Prepare
@@ -239,10 +248,12 @@ func (p *primary) removeIntent(done waiter, key []byte, write partition.Entry, w
 func (p *primary) runQueue(key []byte, queue []*queuedWrite, wall partition.Stamp) {
 	for len(queue) > 0 && p.locks[string(key)] == nil {
 		p.runQueued(queue[0], wall)
-		if l := p.locks[string(key)]; l != nil {
+		l := p.locks[string(key)]
+		if l != nil {
 			l.dueAt = queue[0].dueAt
 		}
-		queue[0], queue = nil, queue[1:]
+		queue[0] = nil // so that its value can be freed
+		queue = queue[1:]
 	}
 	// Whatever was written here is still uncommitted, so this catches every change that the rest has waited through.
 	for _, q := range queue {
@@ -257,8 +268,10 @@ func (p *primary) runQueue(key []byte, queue []*queuedWrite, wall partition.Stam
 }
 
 func (p *primary) runQueued(q *queuedWrite, wall partition.Stamp) {
-	q.lookups.Key.Applied, q.lookups.Receipt.Applied = p.log.Commit, p.log.Commit
-	resp, accepted := Response{Ticket: q.ticket}, false
+	q.lookups.Key.Applied = p.log.Commit
+	q.lookups.Receipt.Applied = p.log.Commit
+	resp := Response{Ticket: q.ticket}
+	accepted := false
 	if q.step != nil {
 		resp.Err = p.step(q.ticket, q.step, q.lookups, wall)
 		accepted = resp.Err == nil
@@ -353,7 +366,9 @@ type storedIntents struct {
 // hasIntents reports whether the intents of the log are in memory. If not, it has them read.
 func (p *primary) hasIntents() bool {
 	s := &p.stored
-	if p.node.m.Level < partition.TxnLevel || p.log.Last.Seq == 0 || s.loaded && s.at == p.log.Last || Failpoint(forgetIntents) {
+	hasNone := p.node.m.Level < partition.TxnLevel || p.log.Last.Seq == 0
+	areLoaded := s.loaded && s.at == p.log.Last
+	if hasNone || areLoaded || Failpoint(forgetIntents) {
 		return true
 	}
 	if !s.loading {
@@ -392,7 +407,8 @@ type OverdueIntent struct {
 // at work. It returns them again for as long as their intents exist. It also fails what waits for a stuck lock, so call it
 // at every tick.
 func (n *Node) OverdueIntents(now health.Instant) (overdue []OverdueIntent) {
-	if n.setTime(now); n.intents == 0 {
+	n.setTime(now)
+	if n.intents == 0 {
 		return nil
 	}
 	index := make(map[partition.OpID]int)
@@ -411,7 +427,8 @@ func (n *Node) OverdueIntents(now health.Instant) (overdue []OverdueIntent) {
 			l.dueAt = n.now.Add(intentRecheck)
 			i, ok := index[l.Attempt.ID]
 			if !ok {
-				i, index[l.Attempt.ID] = len(overdue), len(overdue)
+				i = len(overdue)
+				index[l.Attempt.ID] = i
 				overdue = append(overdue, OverdueIntent{Attempt: l.Attempt})
 			}
 			overdue[i].Keys = append(overdue[i].Keys, []byte(key))

@@ -66,7 +66,8 @@ func (n *Node) sendHeartbeats() {
 
 func (p *peer) sendHeartbeat() {
 	n := p.node
-	if overdue := p.health.OnHeartbeatSent(n.now); overdue {
+	overdue := p.health.OnHeartbeatSent(n.now)
+	if overdue {
 		n.busyAt = n.now // tick at the full rate, to notice a failure in time
 	}
 	p.heartbeatVersion = n.m.Version
@@ -129,7 +130,9 @@ func (p *peer) onGrant(g *LeaseGrant) {
 	if g.Sent < p.leaseStart || g.Sent > n.now {
 		return
 	}
-	p.leaseStart, p.leaseUntil, p.leaseVersion = g.Sent, g.Sent.Add(n.cfg.LeaseDuration), g.Version
+	p.leaseStart = g.Sent
+	p.leaseUntil = g.Sent.Add(n.cfg.LeaseDuration)
+	p.leaseVersion = g.Version
 	p.health.OnGrant(n.now)
 }
 
@@ -137,9 +140,11 @@ func (p *peer) onGrant(g *LeaseGrant) {
 // serves no reads until its followers have responded to a new heartbeat. Its own takeover delays are safe, because a
 // stall only lengthens them. t replaces Config.Time, which lacks the lost time.
 func (n *Node) ReportClockStall(t partition.Time, now health.Instant) {
-	n.cfg.Time, n.cfgTimeAt = t, now
+	n.cfg.Time = t
+	n.cfgTimeAt = now
 	for _, p := range n.peers {
-		p.leaseUntil, p.leaseStart = 0, n.now+1 // grants for earlier heartbeats do not count
+		p.leaseUntil = 0
+		p.leaseStart = n.now + 1 // grants for earlier heartbeats do not count
 	}
 	if n.clock.known {
 		n.clock.stalledAt = n.now

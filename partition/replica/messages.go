@@ -165,7 +165,8 @@ func (m *Chunk) code(c *wire.Coder) {
 	reset := hasHead && m.Head.Reset
 	skips := hasHead && m.Head.Since.Seq > 0 // only from partition.CapacityLevel on
 	c.Flags(&m.Last, &m.LegacyThrottle, &hasHead, &reset, &skips)
-	c.Check(!skips || hasHead && !reset)
+	isDelta := hasHead && !reset
+	c.Check(!skips || isDelta)
 	if hasHead {
 		if c.Reading() {
 			m.Head = &partition.TransferHead{Reset: reset}

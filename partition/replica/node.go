@@ -98,7 +98,9 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 		if !ok || self.Incarnation != n.cfg.Incarnation {
 			return
 		}
-		n.up, n.upAt, old = true, self.UpAt, nil
+		n.up = true
+		n.upAt = self.UpAt
+		old = nil // no row has been adopted yet
 		n.replicas = make([]*localReplica, len(m.Table))
 	}
 	if old == nil || !slices.Equal(old.Peers, m.Peers) {
@@ -106,11 +108,12 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 		n.health.SetPeers(m)
 	}
 	for i := range m.Table {
-		id, row := partition.ID(i), &m.Table[i]
+		id := partition.ID(i)
+		row := &m.Table[i]
 		if old == nil || !sameRow(&old.Table[i], row) {
 			n.setRow(id, row)
-		} else if r := n.replicas[id]; r != nil {
-			r.row = row
+		} else if n.replicas[id] != nil {
+			n.replicas[id].row = row
 		}
 	}
 	n.foundAtStart = nil
@@ -127,12 +130,15 @@ func sameRow(a, b *partition.Row) bool {
 func (n *Node) setRow(id partition.ID, row *partition.Row) {
 	r := n.replicas[id]
 	log, inStore := n.foundAtStart[id]
-	if r != nil && r.row.ResetAt != row.ResetAt || log.Last.Seq > 0 && log.Last.Term < partition.Term(row.ResetAt) {
+	wasResetWhileRunning := r != nil && r.row.ResetAt != row.ResetAt
+	wasResetBeforeStart := log.Last.Seq > 0 && log.Last.Term < partition.Term(row.ResetAt)
+	if wasResetWhileRunning || wasResetBeforeStart {
 		if r != nil {
 			r.endTerm()
 		}
 		n.deleteStored(id)
-		r, inStore = nil, false
+		r = nil
+		inStore = false
 	}
 	if r == nil && (inStore || row.HasCopy(n.cfg.Self)) {
 		if !inStore {
@@ -141,7 +147,8 @@ func (n *Node) setRow(id partition.ID, row *partition.Row) {
 		r = newLocalReplica(n, id, log)
 		r.unstored = n.pendingDeletes[id]
 	}
-	if n.replicas[id] = r; r != nil {
+	n.replicas[id] = r
+	if r != nil {
 		r.setRow(row)
 	}
 }
@@ -206,7 +213,7 @@ func (n *Node) receive(from partition.NodeID, m partitionMessage) {
 		return
 	}
 	_, isAck := m.(*Ack)
-	if term == r.row.Term || isAck && Failpoint(ackAcrossTerms) {
+	if term == r.row.Term || (Failpoint(ackAcrossTerms) && isAck) {
 		r.receive(from, m)
 	}
 }
@@ -252,7 +259,8 @@ func (n *Node) Tick(now health.Instant) {
 	}
 	n.transfers.startQueued(n.cfg.MaxTransfers) // one may have become urgent
 	n.persistCommits()
-	switch changed := n.health.Evaluate(n.m, n.now); {
+	changed := n.health.Evaluate(n.m, n.now)
+	switch {
 	case changed && n.health.IsSlow():
 		n.shedRoles()
 	case changed:
@@ -272,7 +280,8 @@ func (n *Node) Ready() Ready {
 	r := n.out.ready
 	n.out.ready = Ready{}
 	r.Changes = n.proposals.take()
-	r.Messages, r.Writes = len(n.unsent)+len(n.out.messages) > 0, len(n.out.writes) > 0
+	r.Messages = len(n.unsent)+len(n.out.messages) > 0
+	r.Writes = len(n.out.writes) > 0
 	if r.Messages || r.Writes || len(r.Responses)+len(r.Jobs)+len(r.Changes) > 0 {
 		n.busyAt = n.now
 	}
@@ -353,7 +362,9 @@ func (n *Node) Resolved(now health.Instant) {
 func (n *Node) servingPrimary(id partition.ID, term partition.Term) (*primary, error) {
 	r := n.replica(id)
 	switch {
-	case r == nil || r.primary == nil || term != 0 && term != r.row.Term:
+	case r == nil || r.primary == nil:
+		return nil, partition.ErrNotPrimary
+	case term != 0 && term != r.row.Term:
 		return nil, partition.ErrNotPrimary
 	case r.primary.phase != serving:
 		return nil, fmt.Errorf("%w: partition %d changes its primary", partition.ErrUnavailable, id)

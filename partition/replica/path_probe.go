@@ -7,7 +7,8 @@ func (n *Node) probePaths() {
 		return
 	}
 	for i := range n.m.Peers {
-		if id := n.m.Peers[i].ID; id != n.cfg.Self {
+		id := n.m.Peers[i].ID
+		if id != n.cfg.Self {
 			n.peer(id).probePath()
 		}
 	}

@@ -12,7 +12,8 @@ func (n *Node) Ping(id partition.NodeID, now health.Instant) {
 	if !n.up || id == n.cfg.Self || !n.m.HasPeer(id) {
 		return
 	}
-	if p := n.peer(id); n.now.Sub(p.health.LastHeartbeat()) >= n.cfg.HeartbeatInterval {
+	p := n.peer(id)
+	if n.now.Sub(p.health.LastHeartbeat()) >= n.cfg.HeartbeatInterval {
 		p.sendHeartbeat()
 	}
 }

@@ -93,7 +93,8 @@ func (p *primary) updateProgress() {
 	}
 	slices.SortFunc(p.others, func(a, b *progress) int { return cmp.Compare(a.id, b.id) })
 	p.others = slices.DeleteFunc(p.others, func(pr *progress) bool {
-		gone := !p.row.HasCopy(pr.id) && !(pr.promoting && p.proposed != nil)
+		mayBeProposed := pr.promoting && p.proposed != nil
+		gone := !p.row.HasCopy(pr.id) && !mayBeProposed
 		if gone {
 			pr.stop()
 		}
@@ -102,7 +103,8 @@ func (p *primary) updateProgress() {
 	p.required = nil
 	for _, pr := range p.others {
 		if pr.inSync() {
-			pr.promoting, pr.snapshots = false, 0
+			pr.promoting = false
+			pr.snapshots = 0
 		}
 		if pr.inSync() || pr.promoting || p.proposed.includes(pr.id) {
 			p.required = append(p.required, pr)
@@ -152,8 +154,9 @@ func (p *primary) tick() {
 		p.proposed = nil
 		p.updateProgress()
 	}
-	if p.phase != steppedDown && p.isCutOff() ||
-		p.phase == steppedDown && n.now.Sub(p.stepDownSentAt) >= n.cfg.ResendInterval {
+	mustStepDown := p.phase != steppedDown && p.isCutOff()
+	mustAnnounceAgain := p.phase == steppedDown && n.now.Sub(p.stepDownSentAt) >= n.cfg.ResendInterval
+	if mustStepDown || mustAnnounceAgain {
 		p.stepDown()
 	}
 	p.reconfigure()
@@ -175,7 +178,8 @@ func (p *primary) stepDown() {
 	if p.phase == serving {
 		p.failWaiters()
 	}
-	p.phase, p.stepDownSentAt = steppedDown, p.node.now
+	p.phase = steppedDown
+	p.stepDownSentAt = p.node.now
 	for _, pr := range p.others {
 		// A learner that gets a StepDown supports a takeover. One that this node still hears has no reason to.
 		if pr.inSync() || !pr.health.IsGranting(p.node.now) {

@@ -81,7 +81,10 @@ func (pr *progress) probeLater() {
 	n := pr.primary.node
 	pr.stop()
 	n.transfers.lastNumber++
-	pr.queryNumber, pr.lastLarge, pr.requestSentAt, pr.waitingSince = n.transfers.lastNumber, 0, n.now, 0
+	pr.queryNumber = n.transfers.lastNumber
+	pr.lastLarge = 0
+	pr.requestSentAt = n.now
+	pr.waitingSince = 0
 }
 
 // probe goes back to probing, and sends the Query at once.
@@ -96,7 +99,8 @@ func (p *peer) probeReplicas(restarted bool) {
 		if r == nil || r.primary == nil {
 			continue
 		}
-		switch pr := r.primary.progress(p.id); {
+		pr := r.primary.progress(p.id)
+		switch {
 		case pr == nil:
 		case !restarted && pr.transfer != nil && pr.transfer.isInProgress(): // the transfer resends its chunks
 		case restarted || pr.state != replicating || pr.acked < pr.sent:
@@ -128,18 +132,21 @@ func (pr *progress) expectResponse() {
 }
 
 func (pr *progress) onReport(m *Report) {
-	p, n := pr.primary, pr.primary.node
+	p := pr.primary
+	n := p.node
+	isForOtherQuery := m.Number != 0 && m.Number != pr.queryNumber
 	switch {
 	case m.NeedsSnapshot && pr.inSync():
 		pr.onDamaged()
 		return
 	case m.Number == 0 && (p.phase != recovering || !pr.inSync()):
 		beingReplaced := pr.state == transferring && pr.transfer.snapshot
-		if pr.state == probing || m.NeedsSnapshot && !beingReplaced {
+		isNewlyDamaged := m.NeedsSnapshot && !beingReplaced
+		if pr.state == probing || isNewlyDamaged {
 			pr.probe() // it lacked this map at the last Query, or is damaged
 		}
 		return
-	case pr.state != probing || m.Number != 0 && m.Number != pr.queryNumber:
+	case pr.state != probing || isForOtherQuery:
 		return
 	case pr.inSync() && m.Last.Seq < p.log.Commit:
 		// The replica had these entries, so its disk was rolled back.
@@ -156,8 +163,12 @@ func (pr *progress) onReport(m *Report) {
 
 // continueFrom adopts the replica's reported position, and continues catch-up or recovery from there.
 func (pr *progress) continueFrom(report *Report) {
-	pr.state, pr.waitingSince = reported, 0
-	pr.last, pr.needsSnapshot, pr.common, pr.keys = report.Last, report.NeedsSnapshot, report.Common, report.Keys
+	pr.state = reported
+	pr.waitingSince = 0
+	pr.last = report.Last
+	pr.needsSnapshot = report.NeedsSnapshot
+	pr.common = report.Common
+	pr.keys = report.Keys
 	if pr.primary.phase == serving || pr.isSpare() {
 		pr.catchUp()
 	}
@@ -213,7 +224,10 @@ func (pr *progress) becomeReplicating(seq partition.Seq) {
 	if seq > pr.acked || seq >= pr.primary.log.Last.Seq {
 		pr.unackedSince = 0
 	}
-	pr.state, pr.acked, pr.sent, pr.waitingSince = replicating, seq, seq, 0
+	pr.state = replicating
+	pr.acked = seq
+	pr.sent = seq
+	pr.waitingSince = 0
 }
 
 // isCatchingUp reports whether the replica is a learner that will be in sync after its transfer.
@@ -227,7 +241,9 @@ func (pr *progress) isFullLearner() bool {
 // tick resends messages that may have been lost. It resends no entries to a suspect peer. Otherwise the whole window
 // would be encoded twice a second for nobody.
 func (pr *progress) tick() {
-	p, n, resend := pr.primary, pr.primary.node, pr.primary.node.cfg.ResendInterval
+	p := pr.primary
+	n := p.node
+	resend := n.cfg.ResendInterval
 	if pr.isFullLearner() {
 		pr.probeLater()
 		return
@@ -250,7 +266,8 @@ func (pr *progress) tick() {
 	case probing:
 		pr.sendQuery()
 	case reported:
-		if p.phase == serving && !pr.inSync() || pr.isSpare() {
+		isWaitingLearner := p.phase == serving && !pr.inSync()
+		if isWaitingLearner || pr.isSpare() {
 			pr.catchUp()
 		}
 	case transferring:

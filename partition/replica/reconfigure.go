@@ -66,7 +66,9 @@ func (q *proposalQueue) take() (list []partition.Change) {
 	if !now || len(q.inflight) > 0 || len(q.queued) == 0 {
 		return nil
 	}
-	q.inflight, q.queued, q.urgent = q.queued, nil, false
+	q.inflight = q.queued
+	q.queued = nil
+	q.urgent = false
 	for _, p := range q.inflight {
 		list = append(list, p.change)
 	}
@@ -84,7 +86,8 @@ func (p *proposal) onResolved(n *Node) {
 		p.replica.takingOver = false
 		return
 	}
-	if pri := p.replica.primary; pri != nil && pri.proposed == p {
+	pri := p.replica.primary
+	if pri != nil && pri.proposed == p {
 		pri.proposed = nil
 		pri.updateProgress()
 		pri.advanceRecovery()
@@ -96,8 +99,12 @@ func (p *proposal) onResolved(n *Node) {
 func (p *primary) proposeChange(to partition.NodeID, inSync []partition.NodeID, pr proposal) {
 	p.assertInTerm()
 	assert(p.proposed == nil, "a primary has one open proposal at most")
-	pr.change.Partition, pr.change.Epoch, pr.change.Primary, pr.change.InSync = p.id, p.row.Epoch, to, inSync
-	pr.replica, pr.madeAt = p.localReplica, p.node.now
+	pr.change.Partition = p.id
+	pr.change.Epoch = p.row.Epoch
+	pr.change.Primary = to
+	pr.change.InSync = inSync
+	pr.replica = p.localReplica
+	pr.madeAt = p.node.now
 	pr.urgent = pr.urgent || pr.forced || p.node.stopping || p.node.full || p.needsReplica()
 	p.proposed = &pr
 	p.node.proposals.add(&pr)
@@ -113,14 +120,26 @@ func (p *primary) reconfigure() {
 	case p.isUnfitToLead():
 	case p.phase == steppedDown:
 		// A stranded primary would only keep the followers from taking over.
-		if drops := p.droppable(); len(drops) > 0 || !p.isStranded() {
+		drops := p.droppable()
+		if len(drops) > 0 || !p.isStranded() {
 			p.proposeWithout(drops, proposal{change: partition.Change{NewTerm: true}, urgent: true})
 		}
 	case p.dropFailed():
 	case p.isBlocked():
 		p.grow()
 	case p.phase == serving:
-		_ = p.dropSlow() || p.grow() || p.handOver() || p.dropDraining() || p.shrink()
+		p.proposeNextStep()
+	}
+}
+
+// proposeNextStep proposes the first of these changes that is due. Each reports whether it was.
+func (p *primary) proposeNextStep() {
+	switch {
+	case p.dropSlow():
+	case p.grow():
+	case p.handOver():
+	case p.dropDraining():
+	case p.shrink():
 	}
 }
 
@@ -128,7 +147,9 @@ func (p *primary) reconfigure() {
 // still complete: a transfer may have begun to replace it. A damaged one declines, too, unless it is the last in line.
 func (p *primary) confirmUncleanElection() {
 	if p.unstored == 0 {
-		declines := p.log.Missing != nil || p.log.Last.Seq == 0 || p.damaged && len(p.row.Former) > 0
+		isIncomplete := p.log.Missing != nil || p.log.Last.Seq == 0
+		yieldsToNext := p.damaged && len(p.row.Former) > 0
+		declines := isIncomplete || yieldsToNext
 		p.proposeChange(p.node.cfg.Self, p.row.InSync, proposal{
 			change: partition.Change{NewTerm: true, Decline: declines}, urgent: true,
 		})
@@ -155,7 +176,8 @@ func (p *primary) grow() bool {
 			continue
 		}
 		if !pr.promoting && p.log.Last.Seq-pr.acked <= maxLearnerLag && pr.isResponsive() {
-			pr.promoting, changed = true, true
+			pr.promoting = true
+			changed = true
 		}
 		if pr.promoting && (pr.acked >= p.log.Commit || Failpoint(growUnrequired)) {
 			ids = append(ids, pr.id)
@@ -241,8 +263,11 @@ func (p *primary) shrink() bool {
 	})
 	for _, id := range p.row.Target {
 		peer, ok := p.node.m.Peer(id)
-		awaited := !ok || peer.State == partition.Active &&
-			!(len(stay) >= 2 && p.keepsZones(stay) && p.node.peer(id).health.IsSlow())
+		awaited := !ok
+		if ok && peer.State == partition.Active {
+			isDispensable := len(stay) >= 2 && p.keepsZones(stay) && p.node.peer(id).health.IsSlow()
+			awaited = !isDispensable
+		}
 		if !slices.Contains(stay, id) && (!leaving || awaited || len(stay) < p.row.MinInSync) {
 			return false
 		}

@@ -67,7 +67,8 @@ func (p *primary) fetch(pr *progress) {
 func (p *primary) finishRecovery() {
 	p.assertInTerm()
 	assert(p.unstored == 0, "a primary has stored its log before it serves")
-	p.phase, p.blockedSince = serving, 0
+	p.phase = serving
+	p.blockedSince = 0
 	if p.log.Commit < p.log.Last.Seq {
 		p.commitTo(p.log.Last.Seq)
 		p.commitDirtyAt = p.node.now
@@ -88,7 +89,9 @@ func (p *primary) finishRecovery() {
 
 // onFetch sends entries to a new primary whose log is shorter than this one.
 func (r *localReplica) onFetch(from partition.NodeID, m *Fetch) {
-	if id, ok := r.log.IDAt(m.After.Seq); from != r.row.Primary || r.unstored > 0 || !ok || id != m.After {
+	id, ok := r.log.IDAt(m.After.Seq)
+	hasEntry := ok && id == m.After
+	if from != r.row.Primary || r.unstored > 0 || !hasEntry {
 		return
 	}
 	r.node.transfers.lastNumber++
@@ -101,8 +104,12 @@ func (r *localReplica) onFetch(from partition.NodeID, m *Fetch) {
 // onFetched appends the entries of a follower's response to a Fetch.
 func (p *primary) onFetched(from partition.NodeID, m *Chunk) {
 	h := m.Head
-	if p.phase != recovering || p.unstored > 0 || h == nil || !m.Last || h.Reset || h.After != p.log.Last ||
-		h.After.Seq+partition.Seq(len(h.Records)) != h.Position.Last.Seq || !slices.Contains(p.row.InSync, from) {
+	if p.phase != recovering || p.unstored > 0 || h == nil || !slices.Contains(p.row.InSync, from) {
+		return
+	}
+	continuesLog := !h.Reset && h.After == p.log.Last
+	isWhole := m.Last && h.After.Seq+partition.Seq(len(h.Records)) == h.Position.Last.Seq
+	if !continuesLog || !isWhole {
 		return
 	}
 	for i := range h.Records {

@@ -50,10 +50,12 @@ func (n *Node) deleteStored(id partition.ID) {
 
 // onDeleted is called when a deletion is durable.
 func (n *Node) onDeleted(id partition.ID) {
-	if n.pendingDeletes[id]--; n.pendingDeletes[id] == 0 {
+	n.pendingDeletes[id]--
+	if n.pendingDeletes[id] == 0 {
 		delete(n.pendingDeletes, id)
 	}
-	if r := n.replica(id); r != nil && r.unstored > 0 {
+	r := n.replica(id)
+	if r != nil && r.unstored > 0 {
 		r.writeDone()
 	}
 }

@@ -54,13 +54,15 @@ func newLocalReplica(n *Node, id partition.ID, log partition.Position) *localRep
 
 // setRow adopts a changed row.
 func (r *localReplica) setRow(row *partition.Row) {
-	n, old := r.node, r.row
+	n := r.node
+	old := r.row
 	r.row = row
 	switch {
 	case row.HasCopy(n.cfg.Self):
 		r.detachedAt = 0
 	case r.detachedAt == 0:
-		r.detachedAt, r.dropRequestedAt = n.m.Version, 0
+		r.detachedAt = n.m.Version
+		r.dropRequestedAt = 0
 	}
 	if old != nil && !slices.Contains(row.InSync, old.Primary) {
 		r.deposed.record(n, old.Primary)
@@ -68,7 +70,8 @@ func (r *localReplica) setRow(row *partition.Row) {
 	newTerm := old == nil || old.Term != row.Term
 	if newTerm {
 		r.endTerm()
-		r.receiver, r.secondOpinions = receiver{}, secondOpinions{}
+		r.receiver = receiver{}
+		r.secondOpinions = secondOpinions{}
 		r.termSeenAt = n.now
 		r.resetRetention()
 	}
@@ -153,7 +156,11 @@ func (r *localReplica) append(entries []partition.Entry) {
 
 // write hands a Write to the caller. It must bring the stored log to where r.log ends now.
 func (r *localReplica) write(w Write) {
-	w.Partition, w.replica, w.resets, w.last, w.Commit = r.id, r, r.resets, r.log.Last.Seq, r.log.Commit
+	w.Partition = r.id
+	w.replica = r
+	w.resets = r.resets
+	w.last = r.log.Last.Seq
+	w.Commit = r.log.Commit
 	r.unstored++
 	if w.Chunk != nil {
 		r.node.chunkBytes += w.Chunk.size()
@@ -182,7 +189,8 @@ func (r *localReplica) onStored(w *Write) {
 
 // writeDone counts a finished write. After the last one it resumes what waits for a fully durable log.
 func (r *localReplica) writeDone() {
-	if r.unstored--; r.unstored > 0 {
+	r.unstored--
+	if r.unstored > 0 {
 		return
 	}
 	r.respondToQuery()

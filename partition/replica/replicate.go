@@ -40,7 +40,8 @@ func (p *primary) scheduleSend() {
 // unacknowledged entries to a peer across all partitions. So the peer can acknowledge within the time that it takes to
 // store that much, and a queue does not make it suspect. The remaining entries wait in the windows.
 func (pr *progress) sendEntries(large **AppendBatch) {
-	p, out := pr.primary, &pr.primary.node.out
+	p := pr.primary
+	out := &p.node.out
 	if pr.sent < p.window.base.Seq {
 		pr.probe()
 		return
@@ -58,7 +59,8 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 		pr.inflightBytes += bytes
 		pr.expectResponse()
 		if pr.unackedSince == 0 {
-			pr.unackedSince, pr.bytesAhead = pr.requestSentAt, 0
+			pr.unackedSince = pr.requestSentAt
+			pr.bytesAhead = 0
 		}
 		if len(pr.inflights) == 1 {
 			pr.bytesAhead = max(pr.bytesAhead, pr.inflightBytes)
@@ -123,7 +125,8 @@ func (pr *progress) freeInflights(seq partition.Seq) (largest int) {
 
 // onAck advances acked and the commit sequence, or resends after a gap.
 func (pr *progress) onAck(m *Ack) {
-	p, n := pr.primary, pr.primary.node
+	p := pr.primary
+	n := p.node
 	switch {
 	case pr.state != replicating:
 		return
@@ -141,11 +144,15 @@ func (pr *progress) onAck(m *Ack) {
 		pr.health.OnLargeAck(n.now)
 	}
 	if acked > pr.acked {
-		pr.acked, pr.unackedSince, pr.bytesAhead = acked, n.now, pr.inflightBytes
+		pr.acked = acked
+		pr.unackedSince = n.now
+		pr.bytesAhead = pr.inflightBytes
 	}
 	pr.ackedAt = n.now
-	if pr.waitingSince = n.now; pr.acked >= pr.sent {
-		pr.waitingSince, pr.unackedSince = 0, 0
+	pr.waitingSince = n.now
+	if pr.acked >= pr.sent {
+		pr.waitingSince = 0
+		pr.unackedSince = 0
 	}
 	if len(pr.inflights) == 0 && pr.sent < p.window.last() {
 		p.scheduleSend() // entries may be waiting to switch lanes
@@ -161,7 +168,8 @@ func (pr *progress) onAck(m *Ack) {
 // discardInflights treats all unacknowledged entries as lost. Their bytes may still be on the wire, ahead of what is
 // sent next.
 func (pr *progress) discardInflights() {
-	pr.resendUpTo, pr.bytesAhead = max(pr.resendUpTo, pr.sent), max(pr.bytesAhead, pr.inflightBytes)
+	pr.resendUpTo = max(pr.resendUpTo, pr.sent)
+	pr.bytesAhead = max(pr.bytesAhead, pr.inflightBytes)
 	pr.freeInflights(pr.sent)
 }
 
@@ -177,15 +185,16 @@ func (pr *progress) isOverdue(since health.Instant, timeout, maxTimeout time.Dur
 // other partitions may be ahead of it. They count even after they have arrived, because the entries had to wait for
 // them.
 func (pr *progress) transitTime() time.Duration {
-	bytes, w := pr.inflightBytes, &pr.primary.window
+	bytes := pr.inflightBytes
+	w := &pr.primary.window
 	if pr.unackedSince != 0 {
 		bytes = max(bytes, pr.bytesAhead)
 	}
 	if pr.acked >= w.base.Seq && pr.acked < w.last() {
 		bytes = max(bytes, w.at(pr.acked+1).Size())
 	}
-	if t := pr.transfer; t != nil {
-		bytes += t.unackedBytes()
+	if pr.transfer != nil {
+		bytes += pr.transfer.unackedBytes()
 	}
 	return time.Duration(bytes) * time.Second / time.Duration(pr.primary.node.cfg.MinNetworkRate)
 }
@@ -193,6 +202,7 @@ func (pr *progress) transitTime() time.Duration {
 // resend rewinds to seq, so that the entries after it are sent again.
 func (pr *progress) resend(seq partition.Seq) {
 	pr.discardInflights()
-	pr.sent, pr.resentAt = seq, pr.primary.node.now
+	pr.sent = seq
+	pr.resentAt = pr.primary.node.now
 	pr.primary.scheduleSend()
 }

@@ -73,7 +73,9 @@ func (r *localReplica) holdForRescue(log *partition.Position) bool {
 func (p *primary) passesLock(op *partition.Op, lookup *Lookup, l *keyLock) bool {
 	from := p.progress(op.ID.Node)
 	isRescue := op.Imports() && op.Since == 0 && from != nil && !from.inSync()
-	return isRescue && (op.Stamp >= l.stamp || lookup.Found && lookup.Record.Stamp >= op.Stamp)
+	replacesIntent := op.Stamp >= l.stamp
+	changesNothing := lookup.Found && lookup.Record.Stamp >= op.Stamp
+	return isRescue && (replacesIntent || changesNothing)
 }
 
 // rescueReceipt stores a receipt of the lost history, unless a retry has made another meanwhile.
@@ -101,7 +103,9 @@ func (p *primary) rescueReceipt(t Ticket, s *txn.Step, lookups StepLookups, wall
 // onRescued is called when all lost records of a replica are back in the partition.
 func (n *Node) onRescued(id partition.ID) {
 	n.rescues.running--
-	if r := n.replica(id); r != nil && r.rescuing { // otherwise it was given up meanwhile
-		r.rescuing, r.rescuedUpTo = false, r.log.Last
+	r := n.replica(id)
+	if r != nil && r.rescuing { // otherwise it was given up meanwhile
+		r.rescuing = false
+		r.rescuedUpTo = r.log.Last
 	}
 }

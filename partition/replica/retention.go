@@ -75,7 +75,8 @@ type logMark struct {
 const maxLogRecords = 8192
 
 func (r *retention) reset(log *partition.Position, now health.Instant) {
-	r.older, r.newer = logMark{now, log.LogStart - 1}, logMark{now, log.Last.Seq}
+	r.older = logMark{now, log.LogStart - 1}
+	r.newer = logMark{now, log.Last.Seq}
 }
 
 func (r *localReplica) resetRetention() {
@@ -87,7 +88,8 @@ func (r *localReplica) resetRetention() {
 // mark records that the log now ends at last, unless the newest mark is younger than keep.
 func (r *retention) mark(keep time.Duration, now health.Instant, last partition.Seq) {
 	if now.Sub(r.newer.at) >= keep {
-		r.older, r.newer = r.newer, logMark{now, last}
+		r.older = r.newer
+		r.newer = logMark{now, last}
 	}
 }
 
@@ -127,25 +129,30 @@ const idleLogFactor = 20
 // trimIfIdle trims a log that a burst of writes has left long. Otherwise a bulk load that visits the partitions in
 // turn would leave each with up to maxLogRecords, which is 600 MB of dedupe state for 1,024 partitions.
 func (r *localReplica) trimIfIdle() {
-	if r.node.now.Sub(r.appendedAt) < idleLogFactor*r.node.cfg.LogRetention || !r.inSync() ||
-		r.primary != nil && r.primary.phase != serving {
+	isIdle := r.node.now.Sub(r.appendedAt) >= idleLogFactor*r.node.cfg.LogRetention
+	isChangingPrimary := r.primary != nil && r.primary.phase != serving
+	if !isIdle || isChangingPrimary || !r.inSync() {
 		return
 	}
-	if upto, keep := r.trim(); upto > 0 {
+	upto, keep := r.trim()
+	if upto > 0 {
 		r.write(Write{Trim: upto, Keep: keep})
 	}
 }
 
 // trimPoint returns the sequence up to which records are no longer needed. The newest minRecords always are.
 func (r *localReplica) trimPoint(minRecords partition.Seq) partition.Seq {
-	cfg, now, last := &r.node.cfg, r.node.now, r.log.Last.Seq
+	cfg := &r.node.cfg
+	now := r.node.now
+	last := r.log.Last.Seq
 	upto := r.dedupeRetention.youngAfter(cfg.LogRetention, now, last)
 	if last+1-r.log.LogStart > maxLogRecords {
 		upto = max(upto, last-maxLogRecords/2)
 	}
 	upto = min(upto, r.log.Commit, last-min(last, minRecords))
 	sent := r.changefeedRetention.youngAfter(cfg.ChangefeedRetention, now, last) // changefeeds have it, or start over
-	if seenAt := r.node.changefeedSeenAt; seenAt != 0 && now.Sub(seenAt) < cfg.ChangefeedRetention {
+	seenAt := r.node.changefeedSeenAt
+	if seenAt != 0 && now.Sub(seenAt) < cfg.ChangefeedRetention {
 		share := partition.Seq(min(cfg.MaxChangefeedRecords/len(r.node.replicas), maxLogRecords/2))
 		upto = min(upto, max(sent, last-min(last, share)))
 	}

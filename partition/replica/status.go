@@ -41,7 +41,8 @@ type Status struct {
 
 // Status returns the current state.
 func (n *Node) Status() (s Status) {
-	s.LongestBatch, s.Intents = n.health.LongestBatch(), n.intents
+	s.LongestBatch = n.health.LongestBatch()
+	s.Intents = n.intents
 	for _, r := range n.replicas {
 		if r != nil && r.damaged {
 			s.Damaged++

@@ -24,7 +24,8 @@ func (s *succession) order(m *partition.Map, id partition.ID) []partition.NodeID
 		return target
 	}
 	if s.version != m.Version {
-		s.version, s.heirs = m.Version, heirsOf(m)
+		s.version = m.Version
+		s.heirs = heirsOf(m)
 	}
 	return slices.Concat(target[:1], s.heirs[id:id+1], without(target[1:], s.heirs[id]))
 }
@@ -34,7 +35,8 @@ func heirsOf(m *partition.Map) []partition.NodeID {
 	heirs := make([]partition.NodeID, len(m.Table))
 	inherited := make(map[[2]partition.NodeID]int)
 	for i := range m.Table {
-		target, minLoad := m.Table[i].Target, 0.0
+		target := m.Table[i].Target
+		minLoad := 0.0
 		for _, id := range target[min(1, len(target)):] {
 			peer, _ := m.Peer(id)
 			load := float64(inherited[[2]partition.NodeID{target[0], id}]+1) / float64(peer.Shares())

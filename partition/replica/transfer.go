@@ -51,7 +51,8 @@ type transfer struct {
 // their own writes. During an upgrade no log is compacted yet, so a repeated snapshot has to outrun the window.
 func (t *transfer) isUrgent() bool {
 	p := t.to.primary
-	return t.followUp || p.needsReplica() || t.to.snapshots > 1 && p.node.m.Level < partition.CapacityLevel
+	mustOutrunWindow := t.to.snapshots > 1 && p.node.m.Level < partition.CapacityLevel
+	return t.followUp || p.needsReplica() || mustOutrunWindow
 }
 
 // rank orders the queue, lowest first. A delta is short and restores a replica, so it goes before snapshots.
@@ -100,8 +101,10 @@ func (pr *progress) startTransfer(t transfer) {
 	t.followUp = pr.isReceiving() && !t.snapshot
 	pr.dropTransfer()
 	ts.lastNumber++
-	t.to, t.number = pr, ts.lastNumber
-	pr.state, pr.transfer = transferring, &t
+	t.to = pr
+	t.number = ts.lastNumber
+	pr.state = transferring
+	pr.transfer = &t
 	i := slices.IndexFunc(ts.queue, func(other *transfer) bool { return other.rank() > t.rank() })
 	if i < 0 {
 		i = len(ts.queue)
@@ -117,7 +120,11 @@ func (p *primary) needsReplica() bool { return p.row.IsShort() || p.isBlocked() 
 // wait for it. Urgent transfers have as many slots again, because throttled ones may hold theirs for minutes.
 func (ts *transfers) startQueued(limit int) {
 	ts.queue = slices.DeleteFunc(ts.queue, func(t *transfer) bool {
-		if !t.singleChunk && len(ts.running) >= limit && (!t.isUrgent() || len(ts.running) >= 2*limit) {
+		slots := limit
+		if t.isUrgent() {
+			slots = 2 * limit
+		}
+		if !t.singleChunk && len(ts.running) >= slots {
 			return false
 		}
 		ts.running[t.number] = t
@@ -128,7 +135,9 @@ func (ts *transfers) startQueued(limit int) {
 
 func (t *transfer) start() {
 	p := t.to.primary
-	t.started, t.building, t.startSeq = true, true, p.durable
+	t.started = true
+	t.building = true
+	t.startSeq = p.durable
 	t.to.expectResponse()
 	p.node.out.addJob(Job{
 		Kind: JobTransfer, Partition: p.id, Term: p.row.Term, Transfer: t.number, To: t.to.id,
@@ -139,7 +148,8 @@ func (t *transfer) start() {
 
 // stopTransfer drops the transfer to the replica, if there is one, and gives its slot to the next.
 func (pr *progress) stopTransfer() {
-	if n := pr.primary.node; pr.transfer != nil {
+	n := pr.primary.node
+	if pr.transfer != nil {
 		pr.dropTransfer()
 		n.transfers.startQueued(n.cfg.MaxTransfers)
 	}
@@ -147,7 +157,8 @@ func (pr *progress) stopTransfer() {
 
 // dropTransfer dequeues or cancels the transfer to the replica.
 func (pr *progress) dropTransfer() {
-	t, n := pr.transfer, pr.primary.node
+	t := pr.transfer
+	n := pr.primary.node
 	if t == nil {
 		return
 	}
@@ -179,7 +190,9 @@ func (r *localReplica) onChunkBuilt(job Job, m *Chunk, err error) {
 	t.building = false
 	t.unacked = append(t.unacked, m)
 	if m.Head != nil {
-		if t.viewLast, t.snapshot = m.Head.Position.Last, m.Head.Reset; t.snapshot {
+		t.viewLast = m.Head.Position.Last
+		t.snapshot = m.Head.Reset
+		if t.snapshot {
 			t.to.snapshots++
 		}
 	}
@@ -218,7 +231,8 @@ func (t *transfer) buildNext() {
 // onChunkAck frees the chunks that are durable at the receiver. After the last one the replica becomes replicating, or
 // gets a follow-up with what was written meanwhile.
 func (pr *progress) onChunkAck(m *ChunkAck) {
-	t, n := pr.transfer, pr.primary.node
+	t := pr.transfer
+	n := pr.primary.node
 	if pr.state != transferring || m.Transfer != t.number || m.Index < t.acked || m.Index >= t.acked+len(t.unacked) {
 		return
 	}
@@ -228,7 +242,9 @@ func (pr *progress) onChunkAck(m *ChunkAck) {
 		}
 		t.unacked = slices.Delete(t.unacked, 0, 1)
 	}
-	pr.waitingSince, pr.ackedAt, pr.unackedSince = n.now, n.now, 0
+	pr.waitingSince = n.now
+	pr.ackedAt = n.now
+	pr.unackedSince = 0
 	if t.total == 0 || t.acked < t.total {
 		t.buildNext()
 		return
@@ -253,7 +269,8 @@ func (t *transfer) isInProgress() bool { return t.to.state == transferring && t.
 
 // tick resends chunks that may be lost. A disk that stalls for seconds is no reason to give up.
 func (t *transfer) tick() {
-	pr, cfg := t.to, &t.to.primary.node.cfg
+	pr := t.to
+	cfg := &t.to.primary.node.cfg
 	switch {
 	case len(t.unacked) == 0 || !pr.isOverdue(max(pr.waitingSince, t.resentAt), 2*cfg.ResendInterval, cfg.AckTimeout):
 	case !t.isInProgress() || pr.health.IsSuspect(pr.node.now) ||

@@ -32,7 +32,10 @@ func (r *localReplica) respondToQuery() {
 		return
 	}
 	r.query = nil
-	if r.primary != nil || q.Number > 0 && r.holdForRescue(&q.Log) { // the primary will query again
+	if r.primary != nil {
+		return
+	}
+	if q.Number > 0 && r.holdForRescue(&q.Log) { // the primary will query again
 		return
 	}
 	report := &Report{
@@ -59,10 +62,12 @@ func (r *localReplica) respondToQuery() {
 // complete. If there is none, it needs a snapshot.
 func (r *localReplica) commonWith(log *partition.Position) (common partition.EntryID, none bool) {
 	common, ok := r.log.Common(log)
-	if missing := r.log.Missing; missing != nil && missing.After < common.Seq {
+	missing := r.log.Missing
+	if missing != nil && missing.After < common.Seq {
 		common, ok = log.IDAt(missing.After) // this log lacks that entry if the transfer has skipped records
 	}
-	if !ok || r.damaged || r.log.Missing != nil && r.log.Missing.Everything {
+	lacksEverything := missing != nil && missing.Everything
+	if !ok || r.damaged || lacksEverything {
 		return partition.EntryID{}, true
 	}
 	return common, false
@@ -84,8 +89,11 @@ func (r *localReplica) onKeysListed(number uint64, keys [][]byte) {
 		size += len(k) + 2
 	}
 	report := *r.report
-	if report.Keys = keys; size > maxReportKeyBytes || len(keys) == 0 && report.Common != report.Last {
-		report.NeedsSnapshot, report.Keys = true, nil
+	report.Keys = keys
+	divergesInUnknownKeys := len(keys) == 0 && report.Common != report.Last
+	if size > maxReportKeyBytes || divergesInUnknownKeys {
+		report.NeedsSnapshot = true
+		report.Keys = nil
 	}
 	r.report = &report
 	r.node.out.send(r.row.Primary, partition.Small, &report)
@@ -106,7 +114,8 @@ func (r *localReplica) onChunk(from partition.NodeID, m *Chunk) {
 	if from != r.row.Primary {
 		return
 	}
-	if ack := r.chunkAck; ack != nil && ack.Transfer == m.Transfer && m.Index <= ack.Index {
+	ack := r.chunkAck
+	if ack != nil && ack.Transfer == m.Transfer && m.Index <= ack.Index {
 		r.node.out.sendChunkAck(from, ack) // the ChunkAck was lost
 		return
 	}
@@ -124,7 +133,8 @@ func (r *localReplica) onChunk(from partition.NodeID, m *Chunk) {
 	}
 	in.next++
 	if m.Last {
-		r.incoming, r.log.Missing = nil, nil
+		r.incoming = nil
+		r.log.Missing = nil
 	}
 	r.write(Write{Chunk: m, Missing: r.log.Missing, from: from})
 }
@@ -142,7 +152,8 @@ func (r *localReplica) canAccept(m *Chunk) bool {
 	if r.holdForRescue(&h.Position) {
 		return false
 	}
-	if h.Reset || r.log.Missing == nil && h.Base() == r.log.Last {
+	continuesLog := r.log.Missing == nil && h.Base() == r.log.Last
+	if h.Reset || continuesLog {
 		return true
 	}
 	return r.report != nil && !r.report.NeedsSnapshot && h.Base() == r.report.Common
@@ -178,7 +189,8 @@ func (r *localReplica) reset(h *partition.TransferHead) {
 	r.node.deleteStored(r.id)
 	r.log = partition.Position{Missing: &partition.Missing{Everything: true}}
 	r.restartLog(h)
-	r.durable, r.damaged = 0, false
+	r.durable = 0
+	r.damaged = false
 	r.resets++
 }
 

@@ -51,7 +51,8 @@ func (c *ttlClock) expiry(ttl time.Duration, now health.Instant) partition.Time 
 }
 
 func (c *ttlClock) set(t partition.Time, now health.Instant) {
-	c.known, c.offset = true, time.Duration(t)*time.Microsecond-time.Duration(now)
+	c.known = true
+	c.offset = time.Duration(t)*time.Microsecond - time.Duration(now)
 }
 
 // timeRequestTimeout is how long a node that lacks the time waits for a suspect peer before it uses its own wall clock.
@@ -62,7 +63,8 @@ const timeRequestTimeout = 5 * time.Second
 // brings it. A node without an in-sync replica, such as a joining one, never falls back to its wall clock, because it
 // serves nothing before it has heard from others.
 func (n *Node) requestTime() {
-	if !n.up || n.clock.known && n.clock.stalledAt == 0 {
+	isTrusted := n.clock.known && n.clock.stalledAt == 0
+	if !n.up || isTrusted {
 		return
 	}
 	noPeerKnows := true
@@ -81,7 +83,8 @@ func (n *Node) requestTime() {
 		return
 	}
 	isInSync := func(r *localReplica) bool { return r != nil && r.inSync() }
-	if noPeerKnows && slices.ContainsFunc(n.replicas, isInSync) || Failpoint(ownTime) {
+	needsOwnTime := noPeerKnows && slices.ContainsFunc(n.replicas, isInSync)
+	if needsOwnTime || Failpoint(ownTime) {
 		offset := time.Duration(n.cfg.Time)*time.Microsecond - time.Duration(n.cfgTimeAt)
 		n.clock = ttlClock{known: true, offset: offset, fromOwnWall: n.hadEntries}
 	}
@@ -96,7 +99,8 @@ func (n *Node) maybeEndStall() {
 		if n.m.Peers[i].ID == n.cfg.Self {
 			continue
 		}
-		switch p := n.peer(n.m.Peers[i].ID); {
+		p := n.peer(n.m.Peers[i].ID)
+		switch {
 		case p.timeConfirmedAt > n.clock.stalledAt:
 			isConfirmed = isConfirmed || !p.lacksTime
 		case p.lacksTime || p.health.IsSuspect(n.now):
@@ -133,7 +137,8 @@ func (n *Node) ReportWallClockStep(t partition.Time, now health.Instant) (accept
 // observeTime handles the time t from the peer, which is 0 if the peer lacks it. requestedAt is when this node sent the
 // heartbeat that the peer responds to, or zero if t is unsolicited.
 func (p *peer) observeTime(t partition.Time, requestedAt health.Instant) {
-	c, now := &p.node.clock, p.node.now
+	c := &p.node.clock
+	now := p.node.now
 	p.lacksTime = t == 0
 	p.timeConfirmedAt = max(p.timeConfirmedAt, requestedAt)
 	switch {
@@ -147,7 +152,8 @@ func (p *peer) observeTime(t partition.Time, requestedAt health.Instant) {
 		c.set(t, now)
 		p.setUncertainty(now.Sub(requestedAt))
 	}
-	switch roundTrip := now.Sub(requestedAt); {
+	roundTrip := now.Sub(requestedAt)
+	switch {
 	case c.stalledAt != 0 && requestedAt > c.stalledAt:
 		p.setUncertainty(max(p.uncertainty, roundTrip))
 		p.node.maybeEndStall()
@@ -159,7 +165,8 @@ func (p *peer) observeTime(t partition.Time, requestedAt health.Instant) {
 // setUncertainty records how far the peer's time may be ahead of this node's.
 func (p *peer) setUncertainty(uncertainty time.Duration) {
 	c := &p.node.clock
-	p.uncertainty, c.uncertainty = uncertainty, 0
+	p.uncertainty = uncertainty
+	c.uncertainty = 0
 	for _, other := range p.node.peers {
 		c.uncertainty = max(c.uncertainty, other.uncertainty)
 	}

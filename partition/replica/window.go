@@ -58,7 +58,8 @@ func (w *window) next(after partition.Seq, largeBytes int) (prev partition.Entry
 			break
 		}
 		bytes += size
-		if n += count; size >= largeBytes {
+		n += count
+		if size >= largeBytes {
 			break
 		}
 	}
@@ -77,14 +78,18 @@ func (w *window) drop(upto partition.Seq) {
 	n := int(upto - w.base.Seq)
 	for i := range w.entries[:n] {
 		size := w.entries[i].Size()
-		w.bytes, w.garbage = w.bytes-size, w.garbage+size
+		w.bytes -= size
+		w.garbage += size
 	}
-	w.base, w.entries = w.entries[n-1].ID, w.entries[n:]
+	w.base = w.entries[n-1].ID
+	w.entries = w.entries[n:]
 	switch {
 	case len(w.entries) == 0:
-		w.entries, w.garbage = nil, 0 // an empty slice would still hold the array
+		w.entries = nil // an empty slice would still hold the array
+		w.garbage = 0
 	case w.garbage > max(maxGarbage, w.bytes/2):
-		w.entries, w.garbage = slices.Clone(w.entries), 0
+		w.entries = slices.Clone(w.entries)
+		w.garbage = 0
 	}
 }
 
@@ -96,7 +101,9 @@ const transferWindowFactor = 64
 // shrinkWindow drops the committed entries that no replica waits for. Above Config.WindowBytes it also drops those that
 // only learners need.
 func (p *primary) shrinkWindow() {
-	keep, mustKeep, limit := p.log.Commit, p.log.Commit, p.node.cfg.WindowBytes
+	keep := p.log.Commit
+	mustKeep := p.log.Commit
+	limit := p.node.cfg.WindowBytes
 	for _, pr := range p.others {
 		if pr.isReceiving() {
 			limit = p.node.cfg.WindowBytes * transferWindowFactor

@@ -23,7 +23,8 @@ func (s *Lookup) live() bool { return s.Found && !s.Record.Tombstone }
 
 // Applied returns the newest sequence of a partition that the store surely has, for a Lookup.
 func (n *Node) Applied(id partition.ID) partition.Seq {
-	if r := n.replica(id); r != nil {
+	r := n.replica(id)
+	if r != nil {
 		return r.durable
 	}
 	return 0
@@ -88,7 +89,8 @@ func (p *primary) propose(
 		err := p.enqueue(op.Key, lock, &queuedWrite{ticket: t, op: *op, lookups: StepLookups{Key: lookup}})
 		return err == nil, out, err
 	}
-	isPending, oldExpiry := latest != 0, lookup.Record.Expires
+	isPending := latest != 0
+	oldExpiry := lookup.Record.Expires
 	if !isPending && !op.NeedsRecord() {
 		lookup = Lookup{} // it may be stale, which is good enough for Entry.Ended only
 	}
@@ -210,7 +212,8 @@ const maxRenewBytesWhenFull = 4 << 10
 // checkReplicas returns an error if too few replicas are in sync for a write, or too few have disk space for its value.
 // Counters and small renewals go through, because a full disk must not make locks and sessions expire.
 func (p *primary) checkReplicas(op *partition.Op, lookup *Lookup) error {
-	inSync, minimum := len(p.row.InSync), p.minInSync(op)
+	inSync := len(p.row.InSync)
+	minimum := p.minInSync(op)
 	if inSync < minimum {
 		return fmt.Errorf("%w: partition %d has %d of %d in-sync replicas that a write needs",
 			partition.ErrUnavailable, p.id, inSync, minimum)
@@ -257,7 +260,8 @@ func (p *primary) accept(w waiter, entries ...partition.Entry) {
 	for i := range entries {
 		e := &entries[i]
 		e.ID = partition.EntryID{Term: p.row.Term, Seq: p.log.Last.Seq + 1 + partition.Seq(i)}
-		p.pending[string(e.Key)], w.seq = e.ID.Seq, e.ID.Seq
+		p.pending[string(e.Key)] = e.ID.Seq
+		w.seq = e.ID.Seq
 		p.dedupe.add(&e.LogRecord)
 	}
 	p.commitDirtyAt = p.node.now

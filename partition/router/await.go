@@ -19,8 +19,8 @@ const jitterPerWaiter = 50 * time.Microsecond
 // Await blocks until the key is, or just was, in the state that w describes. It follows the key from primary to
 // primary. It fails with the error of ctx, or with partition.ErrUnavailable if no node can serve the key now.
 func (r *Router) Await(ctx context.Context, w *partition.Wait) error {
-	defer r.awaiters.Add(-1)
 	r.awaiters.Add(1)
+	defer r.awaiters.Add(-1)
 	retry := r.newRetrier(ctx)
 	for {
 		routes, err := retry.routes()
@@ -28,8 +28,10 @@ func (r *Router) Await(ctx context.Context, w *partition.Wait) error {
 			return err
 		}
 		p := routes.PartitionOf(w.Key)
-		if term := routes.Table[p].Term; term != w.Term {
-			w.Place, w.Term = 0, term
+		term := routes.Table[p].Term
+		if term != w.Term {
+			w.Place = 0
+			w.Term = term
 		}
 		start := time.Now()
 		err = r.call(retry.Caller, routes, p, &rpc.Await{Wait: w})

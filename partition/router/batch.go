@@ -24,7 +24,8 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 	budget := new(rpc.ValueBudget)
 	byPrimary := make(map[partition.NodeID][]*partition.Request)
 	for _, req := range requests {
-		if req.Err = routes.checkLevel(&req.Op); req.Err != nil {
+		req.Err = routes.checkLevel(&req.Op)
+		if req.Err != nil {
 			continue
 		}
 		if len(req.Op.Value) > rpc.MaxBatchedValue {
@@ -84,9 +85,11 @@ func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partiti
 // retryOne retries an operation whose attempt in a batch failed with req.Err. retry is a copy of the batch's
 // retrier, so the batch's deadline still applies.
 func (r *Router) retryOne(retry retrier, routes *Routes, req *partition.Request, budget *rpc.ValueBudget) {
-	p, err := routes.PartitionOf(req.Op.Key), req.Err
+	p := routes.PartitionOf(req.Op.Key)
+	err := req.Err
 	if req.Read {
-		if req.Err = nil; retry.shouldRetry(routes, p, err) {
+		req.Err = nil
+		if retry.shouldRetry(routes, p, err) {
 			r.executeOne(retry, req, budget)
 		} else {
 			req.Err = retry.finalError(partition.ErrUnavailable)

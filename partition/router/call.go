@@ -79,7 +79,8 @@ func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc
 // send sends a request to another node and returns the encoded response.
 func (r *Router) send(ctx context.Context, to partition.NodeID, req rpc.Call) ([]byte, error) {
 	head, rest := rpc.EncodeRequest(req)
-	if lane, longPoll := req.Lane(); !longPoll {
+	lane, longPoll := req.Lane()
+	if !longPoll {
 		return r.cfg.Net.Call(ctx, to, lane, head, rest)
 	}
 	return r.cfg.Net.Wait(ctx, to, append(head, rest...))
@@ -168,7 +169,8 @@ func (r *Router) Tick() {
 		if row.Term == c.term && r.cfg.UnservedErr(c.partition, time.Since(c.start)) == nil {
 			continue
 		}
-		if c.staleTicks++; c.staleTicks > handoverGraceTicks || !slices.Contains(row.InSync, c.to) {
+		c.staleTicks++
+		if c.staleTicks > handoverGraceTicks || !slices.Contains(row.InSync, c.to) {
 			c.cancel()
 		}
 	}

@@ -151,7 +151,8 @@ func (f *changefeed) run() error {
 func (f *changefeed) startPolls(routes *Routes) {
 	due := make(map[partition.NodeID]*openPoll)
 	for i := range f.parts {
-		p, primary := &f.parts[i], routes.Table[i].Primary
+		p := &f.parts[i]
+		primary := routes.Table[i].Primary
 		if !f.shouldPoll(p) {
 			continue
 		}
@@ -166,7 +167,8 @@ func (f *changefeed) startPolls(routes *Routes) {
 		return
 	}
 	for to := range due {
-		if old := f.polls[to]; old != nil {
+		old := f.polls[to]
+		if old != nil {
 			old.cancel()
 		}
 		due[to] = &openPoll{to: to, req: rpc.Poll{
@@ -179,7 +181,8 @@ func (f *changefeed) startPolls(routes *Routes) {
 	}
 	for i := range f.parts {
 		p := &f.parts[i]
-		if next := due[routes.Table[i].Primary]; next != nil && f.shouldPoll(p) {
+		next := due[routes.Table[i].Primary]
+		if next != nil && f.shouldPoll(p) {
 			p.poll = next
 			next.req.Parts = append(next.req.Parts, rpc.Part{Partition: partition.ID(i), At: p.cursor})
 		}
@@ -240,7 +243,8 @@ func (f *changefeed) handleResponse(routes *Routes, resp *openPoll) error {
 		p.poll = nil
 		if resp.err != nil || part.State == rpc.Refused {
 			f.needsBackoff[resp.to] = true
-			if reason := f.r.cfg.UnservedErr(part.Partition, time.Since(f.start)); reason != nil && !f.synced {
+			reason := f.r.cfg.UnservedErr(part.Partition, time.Since(f.start))
+			if reason != nil && !f.synced {
 				return fmt.Errorf("%w: %w", partition.ErrUnavailable, reason)
 			}
 		}
@@ -300,8 +304,10 @@ func (f *changefeed) checkpoint(routes *Routes) partition.Event {
 	for i := range f.parts {
 		p := &f.parts[i]
 		if p.poll != nil {
-			if closed := partition.Stamp(p.poll.closed.Load()); closed > p.closed {
-				p.closed, p.cursor = closed, rpc.Cursor{Kind: rpc.AfterStamp, Stamp: closed} // where the next poll starts
+			closed := partition.Stamp(p.poll.closed.Load())
+			if closed > p.closed {
+				p.closed = closed
+				p.cursor = rpc.Cursor{Kind: rpc.AfterStamp, Stamp: closed} // where the next poll starts
 			}
 		}
 		if p.wanted {

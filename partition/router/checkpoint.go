@@ -85,7 +85,8 @@ func (r *Router) requestProgress(ctx context.Context, to partition.NodeID, polls
 		err = r.cfg.Local.Execute(rpc.NewCaller(callCtx), req)
 	} else {
 		var resp []byte
-		if resp, err = r.send(callCtx, to, req); err == nil {
+		resp, err = r.send(callCtx, to, req)
+		if err == nil {
 			err = rpc.DecodeResponse(req, resp)
 		}
 	}

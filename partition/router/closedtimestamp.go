@@ -18,7 +18,8 @@ type closedStamp struct {
 
 // age returns the time since the closed timestamp last advanced, by the monotonic clock.
 func (c *closedStamp) age() time.Duration {
-	if seen := c.advancedAt.Load(); seen != nil {
+	seen := c.advancedAt.Load()
+	if seen != nil {
 		return time.Since(*seen)
 	}
 	return math.MaxInt64
@@ -30,7 +31,8 @@ func (c *closedStamp) age() time.Duration {
 // advances that timestamp by the microseconds since it was closed, up to checkpointInterval. This still covers all
 // timestamps that nodes with lagging clocks have assigned since, because they add only one for each write.
 func (r *Router) NextStamp() partition.Stamp {
-	next, last := partition.Stamp(r.cfg.TrustedWallClock().UnixMicro()), r.Map().Stamp
+	next := partition.Stamp(r.cfg.TrustedWallClock().UnixMicro())
+	last := r.Map().Stamp
 	if next <= last {
 		next = last + 1 + partition.Stamp(min(r.closed.age(), checkpointInterval)/time.Microsecond)
 	}

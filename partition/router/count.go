@@ -33,7 +33,8 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 	group, ctx := errgroup.WithContext(ctx)
 	for _, partitions := range routes.byPrimary(wanted) {
 		group.Go(func() error {
-			for req := (rpc.Count{Partitions: partitions, Prefix: l.Prefix, After: l.After}); len(req.Partitions) > 0; {
+			req := rpc.Count{Partitions: partitions, Prefix: l.Prefix, After: l.After}
+			for len(req.Partitions) > 0 {
 				resp, err := r.countStep(ctx, req)
 				if err == nil {
 					addMu.Lock()
@@ -43,7 +44,8 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 				if err != nil {
 					return err
 				}
-				req.Partitions, req.Resume = req.Partitions[resp.Finished:], resp.Resume
+				req.Partitions = req.Partitions[resp.Finished:]
+				req.Resume = resp.Resume
 			}
 			return nil
 		})
@@ -61,7 +63,8 @@ func (r *Router) countStep(ctx context.Context, req rpc.Count) (rpc.Count, error
 			return req, err
 		}
 		resp := req
-		if err = r.call(retry.Caller, routes, req.Partitions[0], &resp); err == nil {
+		err = r.call(retry.Caller, routes, req.Partitions[0], &resp)
+		if err == nil {
 			return resp, nil
 		}
 		if !retry.shouldRetry(routes, req.Partitions[0], err) {

@@ -56,7 +56,8 @@ func (r *Router) tryCut(ctx context.Context, routes *Routes) (cut txn.Cut, faile
 	cut.ID = txn.CutID(rand.Uint64() | 1)
 	all := make([]partition.ID, len(routes.Table))
 	for p, row := range routes.Table {
-		all[p], cut.Holders = partition.ID(p), append(cut.Holders, row.Primary)
+		all[p] = partition.ID(p)
+		cut.Holders = append(cut.Holders, row.Primary)
 	}
 	byPrimary := routes.byPrimary(all)
 	for _, kind := range []rpc.CutStepKind{rpc.ReserveCut, rpc.PauseCut, rpc.OpenCut} {
@@ -65,15 +66,20 @@ func (r *Router) tryCut(ctx context.Context, routes *Routes) (cut txn.Cut, faile
 		for _, partitions := range byPrimary {
 			// After an error the other calls are cancelled, to end the pause. A reservation delays no transaction, and if
 			// the release overtook it, it would block the next attempt.
-			step, caller := &rpc.CutStep{Kind: kind, Cut: cut.ID}, rpc.NewCaller(roundCtx)
+			step := &rpc.CutStep{Kind: kind, Cut: cut.ID}
+			caller := rpc.NewCaller(roundCtx)
 			if kind == rpc.ReserveCut {
-				step.Partitions, caller.Client = partitions, ctx
+				step.Partitions = partitions
+				caller.Client = ctx
 			}
 			round.Go(func() error {
 				p := partitions[0]
 				callErr := r.call(caller, routes, p, step)
 				if callErr != nil {
-					first.Do(func() { failedAt, err = p, fmt.Errorf("node %s: %w", routes.primaryName(p), callErr) })
+					first.Do(func() {
+						failedAt = p
+						err = fmt.Errorf("node %s: %w", routes.primaryName(p), callErr)
+					})
 				}
 				return callErr
 			})
@@ -149,7 +155,8 @@ func (r *Router) readCutPage(ctx context.Context, view txn.View, req *rpc.Snapsh
 			return 0, fmt.Errorf("%w: the node that had it is not in this cluster", txn.ErrViewLost)
 		}
 		resp := rpc.CutPage{SnapshotPage: *req, Cut: view.Cut}
-		switch err = r.callNode(retry.Caller, holder.ID, &resp); {
+		err = r.callNode(retry.Caller, holder.ID, &resp)
+		switch {
 		case err == nil && len(resp.Lost) > 0:
 			return 0, fmt.Errorf("%w: node %s %s", txn.ErrViewLost, holder.Name, resp.Lost)
 		case err == nil:

@@ -39,7 +39,8 @@ func (k *knownCommit) learn(resetAt partition.Version, seq partition.Seq) {
 	defer k.mu.Unlock()
 	switch {
 	case resetAt > k.resetAt:
-		k.resetAt, k.seq = resetAt, seq
+		k.resetAt = resetAt
+		k.seq = seq
 	case resetAt == k.resetAt:
 		k.seq = max(k.seq, seq)
 	}
@@ -59,7 +60,8 @@ func (r *Router) LearnCommit(p partition.ID, ringVersion partition.Version, seq 
 	if int(p) >= len(routes.commits) {
 		return
 	}
-	if resetAt := routes.Table[p].LostAt(); resetAt <= ringVersion {
+	resetAt := routes.Table[p].LostAt()
+	if resetAt <= ringVersion {
 		routes.commits[p].learn(resetAt, seq)
 	}
 }

@@ -18,14 +18,16 @@ func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page,
 	if err != nil {
 		return partition.Page{}, err
 	}
-	if l.Partitions, err = r.partitionsOf(routes, &l); err != nil {
+	l.Partitions, err = r.partitionsOf(routes, &l)
+	if err != nil {
 		return partition.Page{}, err
 	}
 	if len(l.Partitions) == 0 {
 		return partition.Page{Cluster: routes.Cluster}, nil
 	}
 	var streams []*merge.Stream
-	for missing := l.Partitions; ; {
+	missing := l.Partitions
+	for {
 		var lastErr error
 		responses := r.listFromPrimaries(&retry, routes, &l, missing)
 		missing = nil
@@ -43,7 +45,8 @@ func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page,
 		if !retry.shouldRetry(routes, missing[0], lastErr) {
 			return partition.Page{}, retry.finalError(partition.ErrUnavailable)
 		}
-		if routes, err = retry.routes(); err != nil {
+		routes, err = retry.routes()
+		if err != nil {
 			return partition.Page{}, err
 		}
 	}

@@ -24,7 +24,8 @@ func (r *Router) get(retry *retrier, key []byte, maxBytes int) (partition.Result
 		p := routes.PartitionOf(key)
 		req := &rpc.Read{Key: key, MaxBytes: maxBytes}
 		err = r.call(retry.Caller, routes, p, req)
-		if req.Result.Info = routes.info(p); err == nil {
+		req.Result.Info = routes.info(p)
+		if err == nil {
 			req.Result.ServedBy = routes.primaryName(p)
 			return req.Result, nil
 		}

@@ -35,7 +35,8 @@ func (r *Router) newRetrier(ctx context.Context) retrier {
 
 // routes returns the latest Routes, after waiting until the map shows this node as up.
 func (rt *retrier) routes() (*Routes, error) {
-	if routes := rt.r.routes.Load(); routes.Up {
+	routes := rt.r.routes.Load()
+	if routes.Up {
 		return routes, nil
 	}
 	ctx, cancel := rt.WithTimeout(rt.r.cfg.Timeout)

@@ -28,7 +28,8 @@ func (r *Router) SnapshotOf(
 	ctx context.Context, p partition.ID, prefix []byte, reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
 ) error {
 	req := rpc.SnapshotPage{Partition: p}
-	if m := r.Map(); m != nil && m.Level >= snapshotPrefixLevel {
+	m := r.Map()
+	if m != nil && m.Level >= snapshotPrefixLevel {
 		req.Prefix = prefix
 	}
 	isUnwanted := func(item partition.Listed) bool { return !bytes.HasPrefix(item.Key, prefix) } // older primaries send all keys
@@ -47,13 +48,15 @@ func readPages(
 ) error {
 	release := func() {}
 	defer func() { release() }()
-	for req.MaxBytes = rpc.SnapshotPageBytes; ; {
+	req.MaxBytes = rpc.SnapshotPageBytes
+	for {
 		cluster, err := fetch()
 		if err != nil {
 			return err
 		}
 		if req.NeededBytes > 0 {
-			if release, err = reserve(req.NeededBytes); err != nil {
+			release, err = reserve(req.NeededBytes)
+			if err != nil {
 				return err
 			}
 			req.MaxBytes = req.NeededBytes
@@ -63,7 +66,8 @@ func readPages(
 			return err
 		}
 		release()
-		release, req.MaxBytes = func() {}, rpc.SnapshotPageBytes
+		release = func() {}
+		req.MaxBytes = rpc.SnapshotPageBytes
 	}
 }
 
@@ -80,7 +84,8 @@ func (r *Router) readSnapshotPage(ctx context.Context, req *rpc.SnapshotPage) (p
 			return 0, err
 		}
 		resp := *req
-		if err = r.call(retry.Caller, routes, req.Partition, &resp); err == nil {
+		err = r.call(retry.Caller, routes, req.Partition, &resp)
+		if err == nil {
 			*req = resp
 			return routes.Cluster, nil
 		}

@@ -38,7 +38,8 @@ func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, 
 	}
 	req.Arrival = txn.ArrivalOf(ctx)
 	resp, err := txn.Execute(s, req)
-	if resp.Info = s.routes.info(s.home); err == nil {
+	resp.Info = s.routes.info(s.home)
+	if err == nil {
 		resp.Info.ServedBy = s.routes.primaryName(s.home)
 	}
 	return resp, err
@@ -83,7 +84,8 @@ func (s *Session) Now() (partition.Time, error) { return s.r.cfg.TTLClock() }
 // Begin implements txn.Cluster.
 func (s *Session) Begin(home partition.ID) txn.Attempt {
 	r := s.r
-	s.routes, s.home = r.Routes(), home
+	s.routes = r.Routes()
+	s.home = home
 	id := partition.OpID{Node: r.cfg.Self, Incarnation: r.cfg.Incarnation, Counter: r.lastOpID.Add(1)}
 	r.attempts.mu.Lock()
 	defer r.attempts.mu.Unlock()
@@ -129,7 +131,9 @@ func (s *Session) Send(steps ...*txn.Step) {
 
 func (s *Session) send(steps []*txn.Step) {
 	for _, step := range steps {
-		step.Term, step.Reply, step.Err = s.routes.Table[step.Partition].Term, txn.Reply{}, nil
+		step.Term = s.routes.Table[step.Partition].Term
+		step.Reply = txn.Reply{}
+		step.Err = nil
 	}
 	err := s.r.call(s.caller, s.routes, steps[0].Partition, &rpc.Steps{Steps: steps})
 	for _, step := range steps {
@@ -192,7 +196,8 @@ func (r *Router) askRunning(ctx context.Context, routes *Routes, id partition.Op
 // OldestIntents returns the earliest deadline among the intents of each partition, or 0 where its primary does not say.
 func (r *Router) OldestIntents(ctx context.Context) []partition.Time {
 	routes := r.Routes()
-	oldest, all := make([]partition.Time, len(routes.Table)), make([]partition.ID, len(routes.Table))
+	oldest := make([]partition.Time, len(routes.Table))
+	all := make([]partition.ID, len(routes.Table))
 	for i := range all {
 		all[i] = partition.ID(i)
 	}

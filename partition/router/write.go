@@ -30,7 +30,9 @@ func (r *Router) write(retry *retrier, op partition.Op) (partition.Outcome, part
 // WriteNow is Write, but fails at once if the primary cannot execute the operation now. The Router must have a
 // map. Its callers work on replicas, which exist only after the first map.
 func (r *Router) WriteNow(ctx context.Context, op partition.Op) error {
-	routes, w, caller := r.routes.Load(), writeAttempts{r: r, Write: rpc.Write{Op: op}}, rpc.NewCaller(ctx)
+	routes := r.routes.Load()
+	w := writeAttempts{r: r, Write: rpc.Write{Op: op}}
+	caller := rpc.NewCaller(ctx)
 	for {
 		err := w.attempt(caller, routes, routes.PartitionOf(op.Key))
 		if err == nil || w.recordFailure(err) || !errors.Is(err, partition.ErrOldID) {
@@ -66,10 +68,12 @@ func (w *writeAttempts) run(retry *retrier) (partition.Outcome, partition.Info, 
 		}
 		p := routes.PartitionOf(w.Op.Key)
 		info := routes.info(p)
-		if err = routes.checkLevel(&w.Op); err != nil {
+		err = routes.checkLevel(&w.Op)
+		if err != nil {
 			return partition.Outcome{}, info, err
 		}
-		if err = w.attempt(retry.Caller, routes, p); err == nil {
+		err = w.attempt(retry.Caller, routes, p)
+		if err == nil {
 			info.ServedBy = routes.primaryName(p)
 			return w.Outcome, info, nil
 		}
@@ -89,7 +93,8 @@ func (w *writeAttempts) attempt(caller rpc.Caller, routes *Routes, p partition.I
 
 // prepare sets the fields of the operation for the next attempt.
 func (w *writeAttempts) prepare(routes *Routes, p partition.ID) {
-	op, row := &w.Op, &routes.Table[p]
+	op := &w.Op
+	row := &routes.Table[p]
 	op.Term = row.Term
 	op.Attempt++
 	if op.ID == (partition.OpID{}) {
@@ -99,9 +104,12 @@ func (w *writeAttempts) prepare(routes *Routes, p partition.ID) {
 	}
 	switch {
 	case !w.ambiguous:
-		op.Attempt, op.MadeAfter, w.resetAt = 1, routes.commits[p].get(row.LostAt()), row.LostAt()
+		op.Attempt = 1
+		op.MadeAfter = routes.commits[p].get(row.LostAt())
+		w.resetAt = row.LostAt()
 	case w.resetAt != row.LostAt(): // the log has gone back, so the old sequence is meaningless
-		op.MadeAfter, w.resetAt = 0, row.LostAt()
+		op.MadeAfter = 0
+		w.resetAt = row.LostAt()
 	}
 }
 

@@ -105,13 +105,15 @@ func (q *Poll) request(c *wire.Coder) {
 		}
 		part.At.code(c)
 	}
-	if c.Bytes(&q.Prefix); hasID {
+	c.Bytes(&q.Prefix)
+	if hasID {
 		wire.Number(c, &q.ID)
 	}
 }
 
 func (at *Cursor) code(c *wire.Coder) {
-	switch wire.Byte(c, &at.Kind); at.Kind {
+	wire.Byte(c, &at.Kind)
+	switch at.Kind {
 	case AtEnd:
 	case AfterEntry:
 		codeEntry(c, &at.Entry)
@@ -138,7 +140,8 @@ func (q *Poll) response(c *wire.Coder) {
 	}
 	wire.List(c, &updated, 6)
 	for _, i := range updated {
-		if wire.Number(c, &i); i >= len(q.Parts) {
+		wire.Number(c, &i)
+		if i >= len(q.Parts) {
 			c.Check(false)
 			return
 		}

@@ -26,7 +26,8 @@ func DecodeRequest(body []byte) (Call, error) {
 	if call == nil {
 		return nil, ErrMalformed
 	}
-	if call.request(c); c.End() != nil {
+	call.request(c)
+	if c.End() != nil {
 		return nil, ErrMalformed
 	}
 	return call, nil
@@ -45,7 +46,8 @@ func EncodeResponse(call Call, err error) (head, rest []byte) {
 func DecodeResponse(call Call, body []byte) (err error) {
 	c := wire.Borrow(wire.Decoder(body))
 	defer c.Return()
-	if codeResponse(c, call, &err); c.End() != nil {
+	codeResponse(c, call, &err)
+	if c.End() != nil {
 		return errMalformedResponse
 	}
 	return err
@@ -57,7 +59,8 @@ func codeResponse(c *wire.Coder, call Call, err *error) {
 	if w, ok := call.(*Write); ok {
 		commit = &w.Outcome.Commit
 	}
-	if codeError(c, err, commit); *err == nil {
+	codeError(c, err, commit)
+	if *err == nil {
 		call.response(c)
 	}
 }
@@ -72,7 +75,8 @@ func sizeHint(call Call, response bool) int {
 	switch call := call.(type) {
 	case *Batch:
 		for _, r := range call.Requests {
-			if bytes += overheadBytes; response {
+			bytes += overheadBytes
+			if response {
 				bytes += len(r.Result.Record.Value)
 			} else {
 				bytes += len(r.Op.Key) + len(r.Op.Value)

@@ -45,7 +45,8 @@ func codeError(c *wire.Coder, err *error, commit *partition.Seq) {
 	if *err != nil {
 		kind = kindOf(*err)
 	}
-	if wire.Byte(c, &kind); kind == 0 {
+	wire.Byte(c, &kind)
+	if kind == 0 {
 		*err = nil // a Call that is retried still holds the error of the previous attempt
 		return
 	}

@@ -39,7 +39,8 @@ func codeResult(c *wire.Coder, r *partition.Result) {
 func DecodeRead(body []byte) (q Read, ok bool) {
 	c := wire.Decoder(body)
 	var opcode byte
-	if wire.Byte(&c, &opcode); opcode != q.opcode() {
+	wire.Byte(&c, &opcode)
+	if opcode != q.opcode() {
 		return q, false
 	}
 	codeRead(&c, &q.Key, &q.MaxBytes)

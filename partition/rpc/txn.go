@@ -42,7 +42,8 @@ func (q *Steps) request(c *wire.Coder) {
 func (q *Steps) response(c *wire.Coder) {
 	for _, s := range q.Steps {
 		outer := c.Open()
-		if codeError(c, &s.Err, nil); s.Err == nil {
+		codeError(c, &s.Err, nil)
+		if s.Err == nil {
 			s.Reply.Code(c)
 		}
 		c.Close(outer)

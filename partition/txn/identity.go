@@ -19,12 +19,15 @@ import (
 
 // identify gives a request with an idempotency key the name and the fingerprint of the present feature level.
 func (co *coordinator) identify() error {
-	level, text := co.cluster.Level(), co.req.IdempotencyKey
-	if text == "" || (co.fingerprint != 0 && level == co.level) {
+	level := co.cluster.Level()
+	text := co.req.IdempotencyKey
+	isIdentified := co.fingerprint != 0 && level == co.level
+	if text == "" || isIdentified {
 		return nil
 	}
 	name := co.nameFor(text)
-	if bare := unquote(text); bare != text && level >= partition.ReceiptLevel {
+	bare := unquote(text)
+	if bare != text && level >= partition.ReceiptLevel {
 		found, err := co.hasReceipt(name)
 		if err != nil {
 			return err
@@ -33,7 +36,9 @@ func (co *coordinator) identify() error {
 			name = co.nameFor(bare)
 		}
 	}
-	co.level, co.name, co.fingerprint = level, name, fingerprintAt(level, co.req.Lines)
+	co.level = level
+	co.name = name
+	co.fingerprint = fingerprintAt(level, co.req.Lines)
 	return nil
 }
 
@@ -45,7 +50,8 @@ func (co *coordinator) nameFor(idempotencyKey string) Name {
 func (co *coordinator) hasReceipt(name Name) (bool, error) {
 	attempt := co.cluster.Begin(co.home)
 	defer co.cluster.End(attempt.ID)
-	attempt.Deadline, attempt.Receipt = co.deadline, name
+	attempt.Deadline = co.deadline
+	attempt.Receipt = name
 	s := abortStep(attempt)
 	s.AtReceiptLevel = true
 	co.cluster.Send(s)

@@ -24,7 +24,8 @@ func (a *Attempt) code(c *wire.Coder) {
 	CodeID(c, &a.ID)
 	name := a.Receipt[:]
 	c.Bytes(&name)
-	if c.Check(len(name) == len(a.Receipt)); c.Reading() {
+	c.Check(len(name) == len(a.Receipt))
+	if c.Reading() {
 		copy(a.Receipt[:], name)
 	}
 	wire.Number(c, &a.Deadline)

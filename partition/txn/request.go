@@ -116,7 +116,9 @@ func fingerprint(lines []Line) uint64 {
 // encoding of a line that lacks it.
 func (l *Line) codeHead(c *wire.Coder) {
 	op := &l.Op
-	hasStamps, hasMin, hasMax := op.Condition.IfStamp != nil, op.Add.Min != nil, op.Add.Max != nil
+	hasStamps := op.Condition.IfStamp != nil
+	hasMin := op.Add.Min != nil
+	hasMax := op.Add.Max != nil
 	wire.Byte(c, &op.Kind)
 	c.Flags(&l.Get, &op.KeepEnd, &op.Condition.IfAbsent, &op.Condition.IfPresent, &hasStamps, &hasMin, &hasMax)
 	c.Bytes(&op.Key)

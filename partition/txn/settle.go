@@ -7,7 +7,8 @@ import "errors"
 // also while the coordinator is still at work.
 func Settle(c Sender, a Attempt, keys [][]byte, orphaned bool) (committed bool, err error) {
 	abort := abortStep(a)
-	if c.Send(abort); abort.Err != nil {
+	c.Send(abort)
+	if abort.Err != nil {
 		return false, abort.Err
 	}
 	r := &abort.Reply.Receipt

@@ -107,7 +107,8 @@ func (s *Step) Code(c *wire.Coder) {
 
 // Code codes the response.
 func (r *Reply) Code(c *wire.Coder) {
-	switch wire.Byte(c, &r.Status); r.Status {
+	wire.Byte(c, &r.Status)
+	switch r.Status {
 	case Done:
 		r.Result.code(c)
 		if c.Optional(r.DecidedAt != 0) {
