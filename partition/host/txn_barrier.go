@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// Before a read of the store, a reader waits for the intents on its keys: see barrier.go in package replica.
+// Before a read of the store, a reader waits for the intents on its keys: see txn_barrier.go in package replica.
 
 // clearTerm is the term in which the core has last found a partition without intents, or 0 if there was a Prepare since.
 // It changes under lockedCore.mu. So where no transaction is at work, the barrier costs a read one atomic load.

@@ -34,7 +34,7 @@ type primary struct {
 	unsent  bool // it is in Node.unsent
 	watched bool // see Node.Watch
 
-	// Transactions: see intents.go and decision.go.
+	// Transactions: see txn_intents.go and txn_commit.go.
 	locks     map[string]*keyLock
 	resolving []resolvingIntent // ascending by sequence
 	aborted   abortedAttempts

@@ -174,7 +174,7 @@ func (x *simTxns) onResponse(send *simSend, resp *txn.Response, err error) {
 		r.then, r.end, r.wasAnswered = nil, w.now, r.response != nil
 		then(r)
 	}
-	if err != nil && !errors.Is(err, txn.ErrKeyReused) {
+	if err != nil && !errors.Is(err, txn.ErrIdempotencyKeyReused) {
 		x.lastErr = err
 	}
 }
@@ -182,7 +182,7 @@ func (x *simTxns) onResponse(send *simSend, resp *txn.Response, err error) {
 func (x *simTxns) checkSend(send *simSend, resp *txn.Response, err error) {
 	r, fail := send.request, x.w.oracle.fail
 	switch {
-	case errors.Is(err, txn.ErrKeyReused) && r.reuses:
+	case errors.Is(err, txn.ErrIdempotencyKeyReused) && r.reuses:
 		x.counts.reused++
 	case err != nil && !errors.Is(err, partition.ErrUnavailable) && !errors.Is(err, partition.ErrUnknown):
 		fail("%v got the error %v", r, err)

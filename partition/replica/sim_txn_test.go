@@ -2,7 +2,6 @@ package replica
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -251,76 +250,6 @@ func calmTxnWorld(t *testing.T, seed uint64) (*world, *simTxns) {
 	w.waitUntil(t, "settled", w.settled)
 	w.runFor(t, 500*time.Millisecond) // for the leases and the TTL clock
 	return w, x
-}
-
-// The coordinator dies before and after each of its steps, alone or with its node. The transaction must take effect
-// wholly or not at all, leave no intent, and with an idempotency key take effect exactly once when it is repeated.
-func TestCoordinatorDiesAtEachStep(t *testing.T) {
-	for _, c := range []struct {
-		name             string
-		lines            int
-		hasKey, isLocked bool // isLocked: another transaction holds the highest key at first
-	}{
-		{"one line with a key", 1, true, false},
-		{"two lines", 2, false, false},
-		{"four lines", 4, false, false},
-		{"three lines with a key", 3, true, false},
-		{"four lines that have to wait", 4, true, true},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			outcomes := map[bool]int{}
-			for point, hasDied := 1, true; hasDied; point++ {
-				for _, nodeDies := range []bool{false, true} {
-					w, x := calmTxnWorld(t, uint64(point))
-					if c.isLocked {
-						holder := x.newRequest(gets([]string{x.keys[0], x.keys[txnKeys-1]}), false, nil)
-						x.sendTo(&simSession{n: w.nodes[0], diesAfter: 2}, holder)
-						w.runFor(t, 50*time.Millisecond)
-					}
-					r := x.newRequest(adds(x.keys[:c.lines], 1), c.hasKey, nil)
-					s := &simSession{n: w.nodes[point%len(w.nodes)], diesAfter: point, nodeDies: nodeDies}
-					x.sendTo(s, r)
-					wantSums(t, x, r, fmt.Sprintf("after death at point %d, with its node: %v", point, nodeDies))
-					if hasDied = s.diesAfter <= 0; hasDied {
-						outcomes[r.isCommitted()]++
-					} else if !r.succeeded() {
-						t.Fatalf("without a death: %v", x.lastErr)
-					}
-					if !c.hasKey {
-						continue
-					}
-					wasCommitted := r.isCommitted()
-					x.send(r)
-					wantSums(t, x, r, fmt.Sprintf("after a repeat, after death at point %d", point))
-					if !r.succeeded() || hasDied && r.response.Repeated != wasCommitted {
-						t.Fatalf("after death at point %d (committed: %v), a repeat got %+v, %v", point, wasCommitted, r.response, x.lastErr)
-					}
-				}
-			}
-			if len(outcomes) != 2 {
-				t.Errorf("every death had the same outcome: %v", slices.Collect(maps.Keys(outcomes)))
-			}
-		})
-	}
-}
-
-// wantSums waits until the cluster is at rest, and verifies that the keys of r are all 1 if it was committed, and
-// otherwise all missing.
-func wantSums(t *testing.T, x *simTxns, r *simRequest, when string) {
-	t.Helper()
-	x.w.runFor(t, 50*time.Millisecond) // steps may be in flight
-	x.w.waitUntil(t, "at rest "+when, func() bool { return x.open == 0 && x.w.settled() && !x.hasIntents() })
-	values, err := x.readAll()
-	if err != nil {
-		t.Fatalf("%s: %v", when, err)
-	}
-	want := make([]string, txnKeys)
-	if r.isCommitted() {
-		copy(want, slices.Repeat([]string{"1"}, len(r.Lines)))
-	}
-	if !slices.Equal(values, want) {
-		t.Fatalf("%s: the keys have %q, want %q", when, values, want)
-	}
 }
 
 // A failure is of use only if its seed plays it again.

@@ -1,8 +1,6 @@
 package txn
 
 import (
-	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -54,7 +52,8 @@ func Execute(c Cluster, req *Request) (Response, error) {
 
 // isFinal reports whether another attempt is pointless, or not allowed.
 func isFinal(err error) bool {
-	for _, final := range []error{partition.ErrUnknown, partition.ErrNoSpace, errTooLate, ErrStale, ErrKeyReused, ErrReadTooLarge} {
+	finals := []error{partition.ErrUnknown, partition.ErrNoSpace, errTooLate, ErrStale, ErrIdempotencyKeyReused, ErrReadTooLarge}
+	for _, final := range finals {
 		if errors.Is(err, final) {
 			return true
 		}
@@ -62,41 +61,49 @@ func isFinal(err error) bool {
 	return false
 }
 
-// coordinator is the state of one request.
+// coordinator is the state of one request. A position is an index into prepared, results and held.
 type coordinator struct {
 	cluster Cluster
 	req     *Request
+
 	// prepared has the indexes of all lines but the anchor, in lock order: by descending key. The lowest key comes
 	// last, so a write of K that checks K.lock needs no intent for its value, which may be large.
-	prepared    []int
-	anchor      int
-	home        partition.ID
-	level       partition.Level // for which name and fingerprint were made
-	name        Name            // with an idempotency key
-	fingerprint uint64          // 0 without one
-	maxBytes    int             // see Step.MaxBytes
-	deadline    partition.Time
-	failedAt    partition.ID // the partition of the last step that failed
+	prepared []int
+	anchor   int          // index of the line with the lowest key
+	home     partition.ID // the anchor's partition
+	maxBytes int          // see Step.MaxBytes
 
-	// Of the current attempt:
+	// name and fingerprint identify the request's receipt at the feature level in level: see identity.go.
+	// Invariant: during an attempt, fingerprint is 0 if and only if the request has no idempotency key.
+	name        Name
+	fingerprint uint64
+	level       partition.Level
+
+	// deadline is 0 before the first attempt.
+	// Invariant: all attempts have the same one (T5).
+	deadline partition.Time
+	// failedAt is the partition of the last step that failed, for which a retry waits.
+	failedAt partition.ID
+
+	// The other fields are of the current attempt.
 	attempt Attempt
-	results []Result // in lock order
-	held    []bool   // in lock order: the key may have an intent
+	// results has what each line's last Prepare has returned.
+	// Invariant: len(results) == len(held) == len(prepared).
+	results []Result
+	// held marks the keys that may have an intent which the coordinator has not tried to release.
+	// Invariant: while a Prepare waits at some position, no later position is held (T7).
+	held []bool
 }
 
 func newCoordinator(c Cluster, req *Request) *coordinator {
-	co := &coordinator{cluster: c, req: req}
-	order := make([]int, len(req.Lines))
-	for i := range order {
-		if order[i] = i; req.Lines[i].Get {
-			co.maxBytes = MaxReadBytes + partition.MaxFields
-		}
-	}
-	slices.SortFunc(order, func(a, b int) int { return bytes.Compare(req.Lines[b].Op.Key, req.Lines[a].Op.Key) })
-	co.prepared, co.anchor = order[:len(order)-1], order[len(order)-1]
-	key := req.Lines[co.anchor].Op.Key
-	co.home = c.PartitionOf(key)
+	order := lockOrder(req.Lines)
+	last := len(order) - 1
+	co := &coordinator{cluster: c, req: req, prepared: order[:last], anchor: order[last]}
+	co.home = c.PartitionOf(co.keyOf(co.anchor))
 	co.failedAt = co.home
+	if slices.ContainsFunc(req.Lines, func(l Line) bool { return l.Get }) {
+		co.maxBytes = MaxReadBytes + partition.MaxFields
+	}
 	return co
 }
 
@@ -106,36 +113,19 @@ func (co *coordinator) try() (Response, error) {
 		return Response{}, err
 	}
 	defer co.cluster.End(co.attempt.ID)
-	err := co.prepare()
-	failed := slices.ContainsFunc(co.results, func(r Result) bool { return r.Failed })
-	if err != nil || failed {
-		co.release(0)
+
+	receipt, err := co.reachDecision()
+	if errors.Is(err, partition.ErrUnknown) {
+		return Response{}, err // the intents may be committed, so they stay until their primaries settle them
 	}
-	// With an idempotency key, a refusal may be the effect of an earlier send, whose response then counts.
-	var reply Reply
-	switch {
-	case failed && co.fingerprint == 0:
-		return co.respond(&Receipt{Prepared: co.results}), nil
-	case err == nil || failed:
-		reply, err = co.decide(!failed)
-	case co.fingerprint != 0 && isFinal(err):
-		if found, abortErr := co.abort(co.fingerprint, partition.ErrUnavailable); abortErr != nil || found.Status == Found {
-			reply, err = found, abortErr
-		}
-	}
-	if err == nil && co.isOfOtherLevel(&reply.Receipt) {
-		reply.Receipt, err = co.fetchResults(reply.Receipt.Fingerprint)
-	}
-	switch {
-	case errors.Is(err, partition.ErrUnknown):
-		return Response{}, err // the primaries settle the intents
-	case err != nil:
-		co.release(0)
+	if err != nil {
+		co.releaseAll()
 		return Response{}, err
 	}
-	return co.finish(&reply.Receipt)
+	return co.finish(&receipt)
 }
 
+// begin starts an attempt. The first one also sets the request's deadline.
 func (co *coordinator) begin() error {
 	if co.deadline == 0 {
 		now, err := co.cluster.Now()
@@ -143,7 +133,7 @@ func (co *coordinator) begin() error {
 			return err
 		}
 		co.deadline = now.After(Timeout)
-		if co.req.IdempotencyKey != "" && co.req.Arrival != nil && co.req.Arrival.IsStale() {
+		if co.hasIdempotencyKey() && co.req.Arrival != nil && co.req.Arrival.IsStale() {
 			return ErrStale
 		}
 	}
@@ -151,76 +141,74 @@ func (co *coordinator) begin() error {
 		return err
 	}
 	co.attempt = co.cluster.Begin(co.home)
-	co.attempt.Deadline, co.attempt.Receipt = co.deadline, co.name
-	if co.fingerprint == 0 {
+	co.attempt.Deadline = co.deadline
+	if co.hasIdempotencyKey() {
+		co.attempt.Receipt = co.name
+	} else {
 		co.attempt.Receipt = anonymousName(co.attempt.ID)
 	}
-	co.results, co.held = make([]Result, len(co.prepared)), make([]bool, len(co.prepared))
+	co.results = make([]Result, len(co.prepared))
+	co.held = make([]bool, len(co.prepared))
 	return nil
 }
 
-// prepare locks all keys but the anchor, or stops at a line that fails. It tries all keys at once. If one is busy, it
-// releases those that come later in lock order, waits for that one alone, and tries the rest at once again (T7).
-func (co *coordinator) prepare() error {
-	for next, wait := 0, false; next < len(co.prepared); {
-		end := len(co.prepared)
-		if wait = wait || next == end-1; wait {
-			end = next + 1
-		}
-		steps := make([]*Step, end-next)
-		for i := range steps {
-			steps[i] = co.step(Prepare, co.req.Lines[co.prepared[next+i]])
-			steps[i].Wait = wait
-		}
-		co.cluster.Send(steps...)
-		busy, failed, err := co.record(next, steps)
-		if err != nil || failed {
-			return err
-		}
-		if next, wait = end, busy >= 0; wait {
-			if next = busy; HoldAndWait.isEnabled() {
-				continue
-			}
-			if err := co.release(busy); err != nil {
-				return err
-			}
-		}
+// reachDecision locks the keys (prepare.go), and has the attempt decided (commit.go). It returns the request's receipt,
+// which is of this attempt, or of an earlier send with the same idempotency key.
+func (co *coordinator) reachDecision() (Receipt, error) {
+	err := co.prepare()
+	isRefused := co.hasFailedLine()
+	if err == nil && !isRefused {
+		return co.decide(co.commitStep())
 	}
-	return nil
+
+	// This attempt cannot commit. But with an idempotency key, the cause may be the effect of an earlier send, whose
+	// response then counts. Only the anchor's primary knows.
+	co.releaseAll()
+	switch {
+	case isRefused && co.hasIdempotencyKey():
+		return co.decide(co.refusalStep())
+	case isRefused:
+		return Receipt{Attempt: co.attempt.ID}, nil // no retry will ask for it, so it is not stored
+	case isFinal(err) && co.hasIdempotencyKey():
+		return co.earlierReceiptOr(err)
+	}
+	return Receipt{}, err
 }
 
-// record takes in the replies to the prepares from the position first on. busy is the first position whose key is
-// locked, or -1.
-func (co *coordinator) record(first int, steps []*Step) (busy int, failed bool, err error) {
-	busy = -1
-	for i, s := range slices.Backward(steps) {
-		co.results[first+i] = s.Reply.Result
-		switch {
-		case s.Err != nil:
-			co.held[first+i] = errors.Is(s.Err, partition.ErrUnknown)
-			err = co.stepFailed(s)
-		case s.Reply.Status == Busy:
-			busy = first + i
-		case s.Reply.Result.Failed:
-			failed = true
-		default:
-			co.held[first+i] = true
-			if s.Reply.Status == TooLarge {
-				err = ErrReadTooLarge
-			}
+// finish executes the decision of a receipt, and returns the response (response.go).
+func (co *coordinator) finish(r *Receipt) (Response, error) {
+	isRepeat := r.Attempt != co.attempt.ID
+	if isRepeat || !r.Committed {
+		co.releaseAll()
+	}
+	if isRepeat {
+		isSameRequest := r.Fingerprint == co.fingerprint && len(r.Prepared) == len(co.prepared)
+		if !isSameRequest {
+			return Response{}, co.reuseError(r)
+		}
+	} else {
+		r.Prepared = co.results
+	}
+	if r.Committed {
+		if err := co.commitIntents(r); err != nil {
+			return Response{}, err
 		}
 	}
-	if co.bytesRead() > co.maxBytes {
-		err = ErrReadTooLarge
+	if r.Anchor.LacksValue {
+		if err := co.readAnchorAgain(&r.Anchor); err != nil {
+			return Response{}, err
+		}
 	}
-	return busy, failed, err
+	return Response{Committed: r.Committed, Repeated: isRepeat, Results: co.resultsByLine(r)}, nil
 }
 
-func (co *coordinator) bytesRead() (bytes int) {
-	for i := range co.results {
-		bytes += len(co.results[i].Value)
-	}
-	return bytes
+func (co *coordinator) hasIdempotencyKey() bool { return co.req.IdempotencyKey != "" }
+
+func (co *coordinator) keyOf(line int) []byte { return co.req.Lines[line].Op.Key }
+
+// step returns a step of the current attempt.
+func (co *coordinator) step(kind StepKind, line Line) *Step {
+	return &Step{Kind: kind, Partition: co.cluster.PartitionOf(line.Op.Key), Attempt: co.attempt, Line: line, MaxBytes: co.maxBytes}
 }
 
 // stepFailed returns the error of a step as that of the attempt. Only a Decide can make a request's outcome unknown.
@@ -231,198 +219,3 @@ func (co *coordinator) stepFailed(s *Step) error {
 	}
 	return s.Err
 }
-
-// release releases the intents from a position in lock order on. It tries once: a primary settles what is left.
-func (co *coordinator) release(from int) (err error) {
-	var steps []*Step
-	for i := from; i < len(co.held); i++ {
-		if co.held[i] {
-			co.held[i] = false
-			steps = append(steps, resolveStep(co.cluster, co.attempt, co.req.Lines[co.prepared[i]].Op.Key, false))
-		}
-	}
-	if len(steps) > 0 {
-		co.cluster.Send(steps...)
-	}
-	for _, s := range steps {
-		if s.Err != nil {
-			err = co.stepFailed(s)
-		}
-	}
-	return err
-}
-
-// decide has the anchor's primary decide the attempt, and returns a reply with the request's receipt. Without commit it
-// only records that a line has failed.
-func (co *coordinator) decide(commit bool) (Reply, error) {
-	s := co.step(Decide, co.req.Lines[co.anchor])
-	s.Receipt = Receipt{Attempt: co.attempt.ID, Committed: commit, Fingerprint: co.fingerprint}
-	if commit {
-		s.MaxBytes = max(s.MaxBytes-co.bytesRead(), min(s.MaxBytes, 1))
-		s.Receipt.Partitions = co.participants()
-	} else {
-		s.Line = Line{Op: partition.Op{Key: s.Line.Op.Key}}
-		dropSuccesses(co.results)
-	}
-	if co.fingerprint != 0 {
-		s.Receipt.Prepared, s.AtReceiptLevel = co.results, co.level >= partition.ReceiptLevel
-	}
-	co.cluster.Send(s)
-	co.failedAt = co.home
-	reply, err := s.Reply, s.Err
-	if errors.Is(err, partition.ErrUnknown) {
-		if reply, err = co.abort(co.fingerprint, partition.ErrUnknown); err == nil && reply.Status == TooLate {
-			err = fmt.Errorf("%w: the primary has not responded within %v", partition.ErrUnknown, Timeout)
-		}
-	}
-	if err != nil {
-		return reply, err
-	}
-	switch reply.Status {
-	case Done:
-		reply.Receipt = s.Receipt
-		reply.Receipt.DecidedAt = reply.DecidedAt
-		reply.Receipt.Anchor, reply.Receipt.Committed = reply.Result, commit && !reply.Result.Failed
-	case Found:
-	case TooLarge:
-		err = ErrReadTooLarge
-	case TooLate:
-		err = errTooLate
-	default:
-		err = errAborted
-	}
-	return reply, err
-}
-
-// participants returns the partitions in which the attempt has intents that depend on its decision. Those of a request
-// that only reads do not: to commit them is to release them.
-func (co *coordinator) participants() []partition.ID {
-	if co.fingerprint == 0 && !slices.ContainsFunc(co.req.Lines, func(l Line) bool { return l.Writes() }) {
-		return nil
-	}
-	var ids []partition.ID
-	for _, i := range co.prepared {
-		ids = append(ids, co.cluster.PartitionOf(co.req.Lines[i].Op.Key))
-	}
-	slices.Sort(ids)
-	return slices.Compact(ids)
-}
-
-// abort retries an Abort until it has a reply. Otherwise its error wraps outcome. A receipt in the reply has its
-// results if it has that fingerprint.
-func (co *coordinator) abort(fingerprint uint64, outcome error) (Reply, error) {
-	for {
-		s := abortStep(co.attempt)
-		s.MaxBytes, s.Receipt.Fingerprint = co.maxBytes, fingerprint
-		if co.cluster.Send(s); s.Err == nil {
-			return s.Reply, nil
-		}
-		if err := co.cluster.Retry(co.home, co.stepFailed(s), outcome); err != nil {
-			return Reply{}, err
-		}
-	}
-}
-
-// finish executes the decision of a receipt, which is of this attempt or of an earlier send of the request.
-func (co *coordinator) finish(r *Receipt) (Response, error) {
-	repeated := r.Attempt != co.attempt.ID
-	if repeated || !r.Committed {
-		co.release(0)
-	}
-	if !repeated {
-		r.Prepared = co.results
-	} else if r.Fingerprint != co.fingerprint || len(r.Prepared) != len(co.prepared) {
-		return Response{}, co.reuseError(r)
-	}
-	if r.Committed {
-		if err := co.commit(r); err != nil {
-			return Response{}, err
-		}
-	}
-	if r.Anchor.LacksValue {
-		if err := co.readAnchorAgain(&r.Anchor); err != nil {
-			return Response{}, err
-		}
-	}
-	resp := co.respond(r)
-	resp.Repeated = repeated
-	return resp, nil
-}
-
-// readAnchorAgain fills in the value of a get, which was lost with the reply to the Decide. A receipt without an
-// idempotency key keeps no large value for so rare a case.
-func (co *coordinator) readAnchorAgain(res *Result) error {
-	key := co.req.Lines[co.anchor].Op.Key
-	again, err := Execute(co.cluster, &Request{Lines: []Line{{Op: partition.Op{Key: key}, Get: true}}})
-	if err != nil || again.Results[0].Stamp != res.Stamp {
-		return fmt.Errorf("%w: the transaction has taken effect, but the value that it read of %.100q is lost; an idempotency key would keep it",
-			partition.ErrUnknown, key)
-	}
-	res.Value, res.LacksValue = again.Results[0].Value, false
-	return nil
-}
-
-// commit resolves the intents of a committed attempt, and retries until all are gone (T10).
-func (co *coordinator) commit(r *Receipt) error {
-	steps := make([]*Step, len(co.prepared))
-	for i, line := range co.prepared {
-		steps[i] = resolveStep(co.cluster, Attempt{ID: r.Attempt}, co.req.Lines[line].Op.Key, true)
-		steps[i].DecidedAt = r.DecidedAt
-	}
-	for len(steps) > 0 {
-		co.cluster.Send(steps...)
-		steps = slices.DeleteFunc(steps, func(s *Step) bool { return s.Err == nil })
-		if len(steps) == 0 || RespondEarly.isEnabled() {
-			break
-		}
-		if err := co.cluster.Retry(steps[0].Partition, co.stepFailed(steps[0]), partition.ErrUnknown); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// respond puts the results of a receipt into the order of the request's lines.
-func (co *coordinator) respond(r *Receipt) Response {
-	resp := Response{Committed: r.Committed, Results: make([]Result, len(co.req.Lines))}
-	for i, line := range co.prepared {
-		res := r.Prepared[i]
-		if res.AwaitsCommit && r.DecidedAt != 0 {
-			res.Expires = r.DecidedAt.After(co.req.Lines[line].Op.TTL)
-		}
-		res.AwaitsCommit = false
-		resp.Results[line] = res
-	}
-	if resp.Results[co.anchor] = r.Anchor; !r.Committed {
-		dropSuccesses(resp.Results)
-	}
-	if slices.ContainsFunc(resp.Results, func(r Result) bool { return r.Expires != 0 }) {
-		now, _ := co.cluster.Now()
-		now = cmp.Or(now, co.deadline) // without the clock, rather report too little time than too much
-		for i := range resp.Results {
-			if r := &resp.Results[i]; r.Expires != 0 {
-				r.TTL = max(now.Until(r.Expires), 1)
-			}
-		}
-	}
-	return resp
-}
-
-// dropSuccesses clears the results of the lines that have not failed, in a transaction that takes no effect.
-func dropSuccesses(results []Result) {
-	for i := range results {
-		if !results[i].Failed {
-			results[i] = Result{}
-		}
-	}
-}
-
-func (co *coordinator) step(kind StepKind, line Line) *Step {
-	return &Step{Kind: kind, Partition: co.cluster.PartitionOf(line.Op.Key), Attempt: co.attempt, Line: line, MaxBytes: co.maxBytes}
-}
-
-func resolveStep(c Sender, a Attempt, key []byte, commit bool) *Step {
-	return &Step{Kind: Resolve, Partition: c.PartitionOf(key), Attempt: a, Line: Line{Op: partition.Op{Key: key}}, Commit: commit}
-}
-
-func abortStep(a Attempt) *Step { return &Step{Kind: Abort, Partition: a.Home, Attempt: a} }

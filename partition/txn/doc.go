@@ -1,6 +1,6 @@
 // Package txn is the transaction protocol: two-phase commit with strict two-phase locking, in which the last
 // participant decides. It has the messages, the stored records and the coordinator. The participants' side is in
-// package replica (intents.go, decision.go).
+// package replica (txn_intents.go, txn_commit.go).
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 //
@@ -53,6 +53,8 @@
 //
 //	request.go        what a client asks for, and gets
 //	coordinator.go    executes a request; settle.go finishes one whose coordinator is gone
+//	prepare.go        its first phase, which locks the keys
+//	commit.go         its second phase, which decides and resolves; response.go: the results for the client
 //	identity.go       the name and the fingerprint of a request's receipt, also while the feature level rises
 //	arrival.go        refuses a request that has waited through a long pause of its node
 //	rescue.go         stores a receipt again that a disk rollback has lost

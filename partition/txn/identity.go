@@ -43,7 +43,7 @@ func (co *coordinator) identify() error {
 }
 
 func (co *coordinator) nameFor(idempotencyKey string) Name {
-	return nameOf([]byte(co.req.Client), []byte(idempotencyKey), co.req.Lines[co.anchor].Op.Key)
+	return nameOf([]byte(co.req.Client), []byte(idempotencyKey), co.keyOf(co.anchor))
 }
 
 // hasReceipt looks a former name up, by aborting an attempt that is begun for nothing else.
@@ -71,13 +71,17 @@ func (co *coordinator) isOfOtherLevel(r *Receipt) bool {
 		r.Fingerprint == fingerprintAt(partition.ReceiptLevel, co.req.Lines)
 }
 
-// fetchResults asks for a receipt again by its own fingerprint, because the primary has left its results out.
-func (co *coordinator) fetchResults(fingerprint uint64) (Receipt, error) {
-	reply, err := co.abort(fingerprint, partition.ErrUnavailable)
+// withResults completes a receipt that a primary has found. If it is of another level, the primary has taken it for
+// another request's and left its results out. So it is asked for again, by its own fingerprint.
+func (co *coordinator) withResults(found *Receipt) (Receipt, error) {
+	if !co.isOfOtherLevel(found) {
+		return *found, nil
+	}
+	reply, err := co.abort(found.Fingerprint, partition.ErrUnavailable)
 	if err != nil {
 		return Receipt{}, err
 	}
-	if reply.Status != Found || reply.Receipt.Fingerprint != fingerprint {
+	if reply.Status != Found || reply.Receipt.Fingerprint != found.Fingerprint {
 		return Receipt{}, errTooLate // the receipt has just expired, and another attempt would apply the request again
 	}
 	reply.Receipt.Fingerprint = co.fingerprint
@@ -91,7 +95,7 @@ func (co *coordinator) reuseError(r *Receipt) error {
 	if isOrdered && slices.Equal(r.Partitions, co.participants()) {
 		return errMayBeReordered
 	}
-	return ErrKeyReused
+	return ErrIdempotencyKeyReused
 }
 
 // unquote returns the content of a string as RFC 8941 writes it. Any other text, and the empty string, stay as they are.

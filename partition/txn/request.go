@@ -28,17 +28,20 @@ const (
 
 // Refusals of a request. Nothing took effect.
 var (
-	ErrKeyReused    = errors.New("this idempotency key was used for another request: nothing was changed; make a new key for each request")
-	ErrReadTooLarge = errors.New("the transaction reads more than 1 MiB of values: nothing was changed; check their versions instead")
+	ErrIdempotencyKeyReused = errors.New("this idempotency key was used for another request: nothing was changed; make a new key for each request")
+	ErrReadTooLarge         = errors.New("the transaction reads more than 1 MiB of values: nothing was changed; check their versions instead")
 )
 
-// errMayBeReordered is ErrKeyReused for a receipt whose fingerprint depends on the order of the lines. It does not advise
-// a new idempotency key outright, with which a repeat would take effect a second time.
+// ErrKeyReused is the former name of ErrIdempotencyKeyReused.
+var ErrKeyReused = ErrIdempotencyKeyReused
+
+// errMayBeReordered is ErrIdempotencyKeyReused for a receipt whose fingerprint depends on the order of the lines. It does
+// not advise a new idempotency key outright, with which a repeat would take effect a second time.
 var errMayBeReordered error = reorderedError{}
 
 type reorderedError struct{}
 
-func (reorderedError) Unwrap() error { return ErrKeyReused }
+func (reorderedError) Unwrap() error { return ErrIdempotencyKeyReused }
 
 func (reorderedError) Error() string {
 	return "a request with this idempotency key has taken effect, and had other lines or another order: nothing was changed now; " +

@@ -51,6 +51,12 @@ type Step struct {
 	Err error
 }
 
+func resolveStep(c Sender, a Attempt, key []byte, commit bool) *Step {
+	return &Step{Kind: Resolve, Partition: c.PartitionOf(key), Attempt: a, Line: Line{Op: partition.Op{Key: key}}, Commit: commit}
+}
+
+func abortStep(a Attempt) *Step { return &Step{Kind: Abort, Partition: a.Home, Attempt: a} }
+
 // Status classifies a Reply.
 type Status uint8
 

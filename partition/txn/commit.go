@@ -1,0 +1,140 @@
+package txn
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"pipelinedht/partition"
+)
+
+// This file is the coordinator's second phase: one Decide commits the transaction, and Resolves then turn its intents
+// into writes. The primary's side of a Decide is txn_commit.go in package replica.
+
+// commitStep returns the Decide that commits the attempt, unless the anchor's own line fails.
+func (co *coordinator) commitStep() *Step {
+	s := co.decideStep(co.req.Lines[co.anchor])
+	s.Receipt.Committed = true
+	s.Receipt.Partitions = co.participants()
+	if co.maxBytes > 0 {
+		s.MaxBytes = max(co.maxBytes-co.bytesRead(), 1) // 0 would mean that the request has no gets
+	}
+	return s
+}
+
+// refusalStep returns the Decide that only records that a line has failed.
+func (co *coordinator) refusalStep() *Step {
+	dropSuccesses(co.results)
+	return co.decideStep(Line{Op: partition.Op{Key: co.keyOf(co.anchor)}})
+}
+
+func (co *coordinator) decideStep(line Line) *Step {
+	s := co.step(Decide, line)
+	s.Receipt = Receipt{Attempt: co.attempt.ID, Fingerprint: co.fingerprint}
+	if co.hasIdempotencyKey() {
+		s.Receipt.Prepared = co.results
+		s.AtReceiptLevel = co.level >= partition.ReceiptLevel
+	}
+	return s
+}
+
+// participants returns the partitions in which the attempt has intents that depend on its decision. Those of a request
+// that only reads do not: to commit them is to release them.
+func (co *coordinator) participants() []partition.ID {
+	writes := slices.ContainsFunc(co.req.Lines, func(l Line) bool { return l.Writes() })
+	if !writes && !co.hasIdempotencyKey() {
+		return nil
+	}
+	var ids []partition.ID
+	for _, i := range co.prepared {
+		ids = append(ids, co.cluster.PartitionOf(co.keyOf(i)))
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// decide has the anchor's primary execute a Decide, and returns the request's receipt.
+func (co *coordinator) decide(s *Step) (Receipt, error) {
+	reply, err := co.sendDecide(s)
+	if err != nil {
+		return Receipt{}, err
+	}
+	switch reply.Status {
+	case Done:
+		receipt := s.Receipt
+		receipt.Committed = s.Receipt.Committed && !reply.Result.Failed
+		receipt.Anchor = reply.Result
+		receipt.DecidedAt = reply.DecidedAt
+		return receipt, nil
+	case Found:
+		return co.withResults(&reply.Receipt)
+	case TooLarge:
+		return Receipt{}, ErrReadTooLarge
+	case TooLate:
+		return Receipt{}, errTooLate
+	}
+	return Receipt{}, errAborted
+}
+
+// sendDecide sends a Decide once. If its reply is lost, an Abort finds out what became of it.
+func (co *coordinator) sendDecide(s *Step) (Reply, error) {
+	co.cluster.Send(s)
+	co.failedAt = co.home
+	if !errors.Is(s.Err, partition.ErrUnknown) {
+		return s.Reply, s.Err
+	}
+	reply, err := co.abort(co.fingerprint, partition.ErrUnknown)
+	if err == nil && reply.Status == TooLate { // there may have been a receipt, which has expired
+		return Reply{}, fmt.Errorf("%w: the primary has not responded within %v", partition.ErrUnknown, Timeout)
+	}
+	return reply, err
+}
+
+// earlierReceiptOr returns the receipt of an earlier send of the request, or cause if there is none.
+func (co *coordinator) earlierReceiptOr(cause error) (Receipt, error) {
+	reply, err := co.abort(co.fingerprint, partition.ErrUnavailable)
+	if err != nil {
+		return Receipt{}, err
+	}
+	if reply.Status != Found {
+		return Receipt{}, cause
+	}
+	return co.withResults(&reply.Receipt)
+}
+
+// abort retries an Abort until it has a reply. Otherwise its error wraps outcome. A receipt in the reply has its
+// results if it has that fingerprint.
+func (co *coordinator) abort(fingerprint uint64, outcome error) (Reply, error) {
+	for {
+		s := abortStep(co.attempt)
+		s.MaxBytes = co.maxBytes
+		s.Receipt.Fingerprint = fingerprint
+		co.cluster.Send(s)
+		if s.Err == nil {
+			return s.Reply, nil
+		}
+		if err := co.cluster.Retry(co.home, co.stepFailed(s), outcome); err != nil {
+			return Reply{}, err
+		}
+	}
+}
+
+// commitIntents resolves the intents of a committed attempt, and retries until all are gone (T10).
+func (co *coordinator) commitIntents(r *Receipt) error {
+	steps := make([]*Step, len(co.prepared))
+	for i, line := range co.prepared {
+		steps[i] = resolveStep(co.cluster, Attempt{ID: r.Attempt}, co.keyOf(line), true)
+		steps[i].DecidedAt = r.DecidedAt
+	}
+	for len(steps) > 0 {
+		co.cluster.Send(steps...)
+		steps = slices.DeleteFunc(steps, func(s *Step) bool { return s.Err == nil })
+		if len(steps) == 0 || RespondEarly.isEnabled() {
+			break
+		}
+		if err := co.cluster.Retry(steps[0].Partition, co.stepFailed(steps[0]), partition.ErrUnknown); err != nil {
+			return err
+		}
+	}
+	return nil
+}

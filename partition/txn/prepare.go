@@ -1,0 +1,129 @@
+package txn
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+
+	"pipelinedht/partition"
+)
+
+// This file is the coordinator's first phase: it locks keys by intents, and releases them if the attempt cannot commit.
+
+// lockOrder returns the indexes of lines by descending key.
+func lockOrder(lines []Line) []int {
+	order := make([]int, len(lines))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortFunc(order, func(a, b int) int { return bytes.Compare(lines[b].Op.Key, lines[a].Op.Key) })
+	return order
+}
+
+// noPosition stands for no position in lock order.
+const noPosition = -1
+
+// prepare locks all keys but the anchor, or stops at a line that fails. It tries all keys at once. If one is busy, it
+// releases those that come later in lock order, waits for that one alone, and tries the rest at once again (T7).
+func (co *coordinator) prepare() error {
+	next := 0       // the keys before this position are locked
+	isBusy := false // the key at next has been found locked by another attempt
+	for next < len(co.prepared) {
+		isLast := next == len(co.prepared)-1
+		steps := co.prepareSteps(next, isBusy || isLast)
+		co.cluster.Send(steps...)
+		firstBusy, err := co.recordPrepares(next, steps)
+		if err != nil || co.hasFailedLine() {
+			return err
+		}
+		isBusy = firstBusy != noPosition
+		if !isBusy {
+			next += len(steps)
+			continue
+		}
+		next = firstBusy
+		if HoldAndWait.isEnabled() {
+			continue
+		}
+		if err := co.release(next); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// prepareSteps returns the Prepares from a position on. With wait it returns only the first, which queues for its key.
+func (co *coordinator) prepareSteps(first int, wait bool) []*Step {
+	lines := co.prepared[first:]
+	if wait {
+		lines = lines[:1]
+	}
+	steps := make([]*Step, len(lines))
+	for i, line := range lines {
+		steps[i] = co.step(Prepare, co.req.Lines[line])
+		steps[i].Wait = wait
+	}
+	return steps
+}
+
+// recordPrepares takes in the replies to the Prepares from the position first on. It returns the first position whose
+// key is busy, or noPosition.
+func (co *coordinator) recordPrepares(first int, steps []*Step) (firstBusy int, err error) {
+	firstBusy = noPosition
+	for i, s := range slices.Backward(steps) { // so that the first error and the first busy key remain
+		position := first + i
+		co.results[position] = s.Reply.Result
+		switch {
+		case s.Err != nil:
+			co.held[position] = errors.Is(s.Err, partition.ErrUnknown)
+			err = co.stepFailed(s)
+		case s.Reply.Status == Busy:
+			firstBusy = position
+		case s.Reply.Result.Failed: // it has made no intent
+		default:
+			co.held[position] = true
+			if s.Reply.Status == TooLarge {
+				err = ErrReadTooLarge
+			}
+		}
+	}
+	if co.bytesRead() > co.maxBytes {
+		err = ErrReadTooLarge
+	}
+	return firstBusy, err
+}
+
+// hasFailedLine reports whether a Prepare has found that its line's condition or bound does not hold.
+func (co *coordinator) hasFailedLine() bool {
+	return slices.ContainsFunc(co.results, func(r Result) bool { return r.Failed })
+}
+
+func (co *coordinator) bytesRead() (bytes int) {
+	for i := range co.results {
+		bytes += len(co.results[i].Value)
+	}
+	return bytes
+}
+
+// releaseAll releases the intents of an attempt that will not commit. An error changes nothing about that outcome.
+func (co *coordinator) releaseAll() { _ = co.release(0) }
+
+// release releases the intents from a position in lock order on. It tries once: a primary settles what is left.
+func (co *coordinator) release(from int) (err error) {
+	var steps []*Step
+	for i := from; i < len(co.held); i++ {
+		if co.held[i] {
+			co.held[i] = false
+			steps = append(steps, resolveStep(co.cluster, co.attempt, co.keyOf(co.prepared[i]), false))
+		}
+	}
+	if len(steps) > 0 {
+		co.cluster.Send(steps...)
+	}
+	for _, s := range steps {
+		if s.Err != nil {
+			err = co.stepFailed(s)
+		}
+	}
+	return err
+}
