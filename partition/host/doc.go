@@ -12,12 +12,14 @@
 //
 // Requests:
 //
+//	client_requests.go  the door for this node's clients, to the router
 //	rpc_server.go       dispatches RPCs; reply_memory.go limits the memory of large responses
-//	primary.go          reads and writes of single keys; batch.go: of many keys
+//	executor.go         reads and writes of single keys; batch.go: of many keys
 //	key_wait.go         long polls for a key, and the queue for a lock
 //	changefeed.go       long polls for changes under a prefix; changefeed_read.go reads them from the log
 //	listing.go          pages of keys; count.go counts keys; readahead.go caches ranges for both
 //	snapshot.go         point-in-time reads of a partition, for backups; snapshot_cut.go: of all, for consistent ones
+//	view_registry.go    keeps the views of both open between requests
 //
 // Transactions (package txn has the protocol):
 //
@@ -34,7 +36,7 @@
 //	partition_map.go    adopts new maps, and proposes the core's changes to Raft
 //	transfer.go         reads what replicas on other nodes lack; transfer_chunks.go builds the chunks
 //	chunk_admission.go  delays incoming chunks while compactions are behind
-//	pacer.go            throttles transfers, backups and restores by client latency (client_latency.go)
+//	pacer.go            throttles transfers, backups and restores by client latency
 //	lost_writes.go      rewrites records that the cluster has lost and this node still has
 //	lease_clock.go      the clock of leases (boottime_*.go), and the detection of clock stalls
 //	health.go           publishes degraded nodes, and logs why replicas were dropped

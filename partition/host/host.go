@@ -15,14 +15,15 @@ import (
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
-	"pipelinedht/partition/txn"
 )
 
 // Host runs one node's replicas in one cluster. Its methods may be called from any goroutine.
 //
 // It wires its parts together, and passes them what comes from outside: maps, ticks, RPCs and messages.
 type Host struct {
-	*router.Router // routes client requests; calls Host.Execute if this node is the primary
+	// router sends requests to their primaries, and calls Host.Execute if that is this node. Clients reach it only through
+	// route, in client_requests.go.
+	router *router.Router
 
 	cfg      *Config
 	core     *lockedCore
@@ -76,7 +77,7 @@ func Open(cfg Config) (*Host, error) {
 	}
 	h := &Host{cfg: &cfg, pacer: newPacer(cfg.BackgroundRate)}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
-	h.Router = router.New(h.ctx, router.Config{
+	h.router = router.New(h.ctx, router.Config{
 		Self: cfg.Self, Incarnation: cfg.Incarnation, Net: cfg.Net, Local: h, CloseStamp: h.closeStamp,
 		UnservedErr: cfg.UnservedErr, Timeout: cfg.Timeout, TrustedWallClock: cfg.TrustedWallClock, Logger: cfg.Logger,
 		TTLClock: func() (partition.Time, error) { return h.ttlClock.now() },
@@ -86,11 +87,11 @@ func Open(cfg Config) (*Host, error) {
 	h.replicas = &replicas{store: cfg.Store, core: h.core, currentMap: h.Map, logger: cfg.Logger, found: found}
 	h.expirer = &expirer{
 		self: cfg.Self, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
-		routes: h.Routes, writeNow: h.Router.WriteNow, logger: cfg.Logger,
+		routes: h.router.Routes, writeNow: h.router.WriteNow, logger: cfg.Logger,
 	}
 	h.sweeper = &sweeper{
 		self: cfg.Self, maxPeers: cfg.KeepTombstonesUpTo, store: cfg.Store, replicas: h.replicas,
-		routes: h.Routes, write: h.Router.Write, logger: cfg.Logger,
+		routes: h.router.Routes, write: h.router.Write, logger: cfg.Logger,
 	}
 	h.initHandlers()
 	h.initWorkers()
@@ -114,15 +115,15 @@ func (h *Host) initHandlers() {
 	}
 	h.snapshots = &snapshots{
 		primary: h.primary, core: h.core, replicas: h.replicas, ttlClock: h.ttlClock,
-		timeout: cfg.Timeout, pacer: h.pacer, views: make(map[uint64]*openView),
+		timeout: cfg.Timeout, pacer: h.pacer,
 	}
 	h.cuts = &cuts{
 		snapshots: h.snapshots, core: h.core, replicas: h.replicas,
-		hasSpace: cfg.HasSpareSpace, logger: cfg.Logger, open: make(map[txn.CutID]*cut),
+		hasSpace: cfg.HasSpareSpace, logger: cfg.Logger,
 	}
 	h.changefeeds = &changefeeds{
 		primary: h.primary, core: h.core, store: cfg.Store, replicas: h.replicas,
-		routes: h.Routes, waitForRoutes: h.WaitFor, timeout: cfg.Timeout,
+		routes: h.router.Routes, waitForRoutes: h.router.WaitFor, timeout: cfg.Timeout,
 		waiting: make(map[string][]*pollWaiter), prefixLengths: make(map[int]int),
 	}
 }
@@ -143,13 +144,13 @@ func (h *Host) initWorkers() {
 		core: h.core, admits: cfg.AdmitChunk, currentMap: h.Map,
 		debt: cfg.Store.CompactionDebt, queue: newQueue[receivedChunk](),
 	}
-	h.settler = &settler{settle: h.Router.Settle, overdue: newQueue[[]replica.OverdueIntent](), logger: cfg.Logger}
+	h.settler = &settler{settle: h.router.Settle, overdue: newQueue[[]replica.OverdueIntent](), logger: cfg.Logger}
 	h.receipts = &receiptSweeper{
-		store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock, routes: h.Routes,
-		oldestIntents: h.Router.OldestIntents, betweenCommits: h.committer.betweenCommits,
+		store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock, routes: h.router.Routes,
+		oldestIntents: h.router.OldestIntents, betweenCommits: h.committer.betweenCommits,
 	}
 	h.rescuer = &rescuer{
-		replicas: h.replicas, ttlNow: h.ttlClock.now, write: h.Router.Write, session: h.Router.NewSession, jobDone: h.core.jobDone,
+		replicas: h.replicas, ttlNow: h.ttlClock.now, write: h.router.Write, session: h.router.NewSession, jobDone: h.core.jobDone,
 		logger: cfg.Logger, jobs: newQueue[replica.Job](),
 	}
 }
@@ -178,7 +179,7 @@ func (h *Host) start() {
 func (h *Host) Close() error {
 	h.stop("the node stops")
 	h.wg.Wait()
-	return errors.Join(h.snapshots.close(), h.cuts.close())
+	return errors.Join(h.snapshots.views.close(), h.cuts.views.close())
 }
 
 // stop makes the Host refuse all new input, and fails all waiting operations.
@@ -198,7 +199,7 @@ const tickInterval = 100 * time.Millisecond
 
 // tick drives the core's timers, and enforces the timeouts of all parts.
 func (h *Host) tick(context.Context) {
-	awaited := h.Awaited()
+	awaited := h.router.Awaited()
 	h.core.do(func(core *replica.Node, now health.Instant) {
 		h.totals.countTick(now)
 		core.Tick(now)
@@ -209,16 +210,16 @@ func (h *Host) tick(context.Context) {
 		for _, node := range awaited {
 			core.Ping(node, now)
 		}
-		h.SetSuspects(core.Suspects(now))
+		h.router.SetSuspects(core.Suspects(now))
 		h.degraded.update(h.core.degradedLocked(now))
 	})
-	h.Tick()
+	h.router.Tick()
 	h.core.abandonWaits(func(w *inflightOp) bool {
 		elapsed := time.Since(w.caller.Start)
 		return elapsed >= h.cfg.Timeout || w.caller.Client.Err() != nil || h.cfg.UnservedErr(w.partition, elapsed) != nil
 	})
 	h.changefeeds.unwatchIfIdle()
-	if err := h.snapshots.closeIdle(viewIdleTimeout); err != nil {
+	if err := h.snapshots.closeIdle(); err != nil {
 		h.cfg.Logger.Error("cannot close a view", "error", err)
 	}
 	if h.committer.isHung() {
@@ -248,6 +249,9 @@ func (h *Host) Withdraw(ctx context.Context) error {
 func (h *Host) SetFull(full bool) {
 	h.core.do(func(core *replica.Node, now health.Instant) { core.SetFull(full, now) })
 }
+
+// TTLTime reads the TTL clock. It fails while this node does not know the time.
+func (h *Host) TTLTime() (partition.Time, error) { return h.ttlClock.now() }
 
 // TTLOffset returns how many microseconds the TTL clock is ahead of the trusted wall clock, as far as this node knows.
 func (h *Host) TTLOffset() int64 { return h.ttlClock.offset() }

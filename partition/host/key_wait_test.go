@@ -208,7 +208,7 @@ func TestKeyWaitIgnoresStaleRead(t *testing.T) {
 		h := w.node(1).Host
 		join := func(wait partition.Wait) (*partitionWaiters, *keyWaiter) {
 			waiter := &keyWaiter{wait: &wait, woken: make(chan error, 1)}
-			line, known, err := h.keyWaits.join(h.Routes(), 0, waiter)
+			line, known, err := h.keyWaits.join(h.router.Routes(), 0, waiter)
 			if err != nil || known {
 				t.Fatalf("known %t, %v", known, err)
 			}

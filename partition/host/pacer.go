@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"pipelinedht/partition/rpc"
 )
 
 // pacer is the admission control for a node's background work: the transfers and backups that it reads, and the
@@ -56,6 +58,10 @@ const (
 	// be timed here.
 	schedulerLatency
 	latencyKinds
+
+	// untimed is a request whose duration says nothing about the load: it waits for an event, follows its client's
+	// speed, grows with the data that it covers, or is background work itself.
+	untimed latencyKind = -1
 )
 
 // newPacer returns a pacer with a cap in bytes a second; 0: none.
@@ -73,11 +79,34 @@ func (p *pacer) observe(kind latencyKind, took time.Duration) {
 	p.latencies[kind].count.Add(1)
 }
 
+// observeRequest is observe for a request that has just ended. It skips failures and large values, whose latency says
+// nothing about the load.
+func (p *pacer) observeRequest(kind latencyKind, start time.Time, valueBytes int, err error) {
+	if kind != untimed && err == nil && valueBytes <= rpc.MaxBatchedValue {
+		p.observe(kind, time.Since(start))
+	}
+}
+
 // wrote records a write, which earns transfers credit: see catchUpFactor.
 func (p *pacer) wrote(bytes int) { p.written.Add(int64(bytes)) }
 
 // wait returns when the work charged so far is paid for, or when ctx is done.
 func (p *pacer) wait(ctx context.Context) { p.waitFor(ctx, false) }
+
+// pace waits for the pacer on behalf of a request, for at most half the timeout, so that the caller does not time out.
+func (p *pacer) pace(caller rpc.Caller, timeout time.Duration) {
+	ctx, cancel := caller.WithTimeout(timeout / 2)
+	defer cancel()
+	p.wait(ctx)
+}
+
+// pacePage waits for the pacer before a page of a snapshot. The request for a large value holds memory for it, on both
+// nodes, so it does not wait: the request that has asked for that memory has just done so.
+func (p *pacer) pacePage(caller rpc.Caller, maxBytes int, timeout time.Duration) {
+	if maxBytes <= rpc.SnapshotPageBytes {
+		p.pace(caller, timeout)
+	}
+}
 
 // waitToCatchUp is wait for a transfer, which may also proceed on credit.
 func (p *pacer) waitToCatchUp(ctx context.Context) { p.waitFor(ctx, true) }

@@ -142,7 +142,7 @@ func openFilled(t *testing.T, values, maxRate int) (h *Host, closeAll func()) {
 // backUp reads a snapshot of the only partition, and returns how long that took. It calls meanwhile after each page.
 func (h *Host) backUp(t *testing.T, meanwhile func()) time.Duration {
 	start := time.Now()
-	if err := h.Snapshot(t.Context(), 0, unlimitedMemory, func(partition.Page) error { meanwhile(); return nil }); err != nil {
+	if err := h.SnapshotOf(t.Context(), 0, nil, unlimitedMemory, func(partition.Page) error { meanwhile(); return nil }); err != nil {
 		t.Fatal(err)
 	}
 	return time.Since(start)
@@ -220,6 +220,7 @@ func TestPacerObservesOnlyClientLatency(t *testing.T) {
 			{"a transaction", func() { h.Transact(t.Context(), &txn.Request{Lines: []txn.Line{{Op: put}}}) }, [...]int64{0, 0, 0, 1, 0}},
 			{"a step of another node", serve(&rpc.Steps{Steps: []*txn.Step{resolve}}), [...]int64{0, 0, 0, 0, 1}},
 			{"a restore", func() { h.Batch(t.Context(), []*partition.Request{{Op: put, Background: true}}) }, [...]int64{0, 0, 0, 0, 0}},
+			{"a listing", func() { h.List(t.Context(), partition.Listing{Bytes: 1 << 10}) }, [...]int64{0, 0, 0, 0, 0}},
 			{"a backup", serve(&rpc.SnapshotPage{MaxBytes: 10}), [...]int64{0, 0, 0, 0, 0}},
 		} {
 			time.Sleep(time.Second + time.Millisecond) // the pacer forgets the earlier ones

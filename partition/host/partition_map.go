@@ -9,6 +9,12 @@ import (
 	"pipelinedht/partition/router"
 )
 
+// Map returns the latest partition map that the Host has adopted, or nil before the first one.
+func (h *Host) Map() *partition.Map { return h.router.Map() }
+
+// NextStamp is router.Router.NextStamp. Call it only when Map is not nil.
+func (h *Host) NextStamp() partition.Stamp { return h.router.NextStamp() }
+
 // watchMap adopts every map that the cluster publishes.
 func (h *Host) watchMap(ctx context.Context) {
 	var seen partition.Version
@@ -31,7 +37,7 @@ func (h *Host) adoptMap() {
 		return
 	}
 	h.core.do(func(core *replica.Node, now health.Instant) {
-		old := h.Routes()
+		old := h.router.Routes()
 		if old.Map == nil {
 			h.replicas.init(len(m.Table))
 			h.core.inflight.partitionBytes = make([]int64, len(m.Table))
@@ -45,7 +51,7 @@ func (h *Host) adoptMap() {
 		// accepted earlier may still be in flight.
 		self, ok := m.Peer(h.cfg.Self)
 		showsThisIncarnation := ok && self.Incarnation == h.cfg.Incarnation
-		h.Adopt(m, old.Up || showsThisIncarnation)
+		h.router.Adopt(m, old.Up || showsThisIncarnation)
 	})
 }
 

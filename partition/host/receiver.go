@@ -26,7 +26,7 @@ func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane pa
 	}
 	if m, ok := m.(*replica.Commits); ok {
 		for _, c := range m.Partitions {
-			h.LearnCommit(c.Partition, m.Version, c.Seq)
+			h.router.LearnCommit(c.Partition, m.Version, c.Seq)
 		}
 	}
 	h.core.do(func(core *replica.Node, now health.Instant) { core.Receive(from, inc, m, now) })

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -14,7 +15,7 @@ import (
 // Execute executes a request, from this node or another, and stores the response in req. It returns
 // partition.ErrNotPrimary if this node is not the primary. Its errors are those that package rpc can encode.
 func (h *Host) Execute(caller rpc.Caller, req rpc.Call) (err error) {
-	routes := h.Routes()
+	routes := h.router.Routes()
 	if !routes.Up {
 		return partition.ErrNotPrimary
 	}
@@ -40,7 +41,7 @@ func (h *Host) Execute(caller rpc.Caller, req rpc.Call) (err error) {
 		h.snapshots.recordSteps(req.Steps)
 		err = h.primary.steps(caller, routes, req.Steps)
 	case *rpc.Running:
-		req.Running = h.IsRunning(req.Attempt)
+		req.Running = h.router.IsRunning(req.Attempt)
 	case *rpc.OldestIntents:
 		err = h.primary.oldestIntents(routes, req)
 	case *rpc.List:
@@ -102,6 +103,21 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 	return encodeResponse(req, err), nil
 }
 
+// observeRPC reports the latency of a request that another node has taken. A primary must slow its background work
+// down even if no client is connected to it. Batches do not count, since their RPC does not say if they are background
+// work themselves.
+func (h *Host) observeRPC(start time.Time, req rpc.Call, err error) {
+	switch req := req.(type) {
+	case *rpc.Read:
+		h.pacer.observeRequest(readLatency, start, len(req.Result.Record.Value), err)
+	case *rpc.Write:
+		h.pacer.observeRequest(writeLatency, start, len(req.Op.Value), err)
+	case *rpc.Steps:
+		first := req.Steps[0]
+		h.pacer.observeRequest(stepLatency, start, len(first.Line.Op.Value), cmp.Or(err, first.Err))
+	}
+}
+
 func encodeResponse(req rpc.Call, err error) [][]byte {
 	head, rest := rpc.EncodeResponse(req, err)
 	return [][]byte{head, rest}
@@ -129,7 +145,7 @@ func (h *Host) logInvalid(from partition.NodeID, err error) {
 //
 // Measured in pairs, in memory: without it a forwarded GET costs 1.17x the CPU, and a PUT with three replicas 1.11x.
 func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply [][]byte)) (reply []byte, taken bool) {
-	routes := h.Routes()
+	routes := h.router.Routes()
 	if !routes.Up {
 		return nil, false
 	}
@@ -140,7 +156,7 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply 
 		caller := rpc.NewCaller(ctx)
 		return nil, h.primary.writeAtOnce(caller, routes, &write.Op, func(resp replica.Response) {
 			h.pacer.wrote(opBytes(&write.Op))
-			h.observe(writeLatency, caller.Start, len(write.Op.Value), resp.Err)
+			h.pacer.observeRequest(writeLatency, caller.Start, len(write.Op.Value), resp.Err)
 			write.Outcome = resp.Outcome
 			respond(encodeResponse(write, resp.Err))
 		})

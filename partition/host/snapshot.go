@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,8 +16,7 @@ import (
 )
 
 const (
-	// viewIdleTimeout is how long a view stays open without a reader. An open view keeps the store from reclaiming the
-	// space of overwritten values.
+	// viewIdleTimeout is how long a view stays open without a reader.
 	viewIdleTimeout = time.Minute
 	// A reader that is merely slow must not hold a view for days either. In total, it may leave the view idle for
 	// viewGracePeriod, plus one second for each minReadRate bytes that it has read.
@@ -51,14 +49,12 @@ type snapshots struct {
 	pacer    *pacer
 	lastTxn  atomic.Int64 // a health.Instant, or 0: see recordSteps
 
-	mu    sync.Mutex           // guards views
-	views map[uint64]*openView // those that wait for the next page, by ID; nil: closed
+	views viewRegistry[uint64, *openView] // those that wait for the next page
 }
 
 // openView is the view of one snapshot. It is not in snapshots.views while a page is being read.
 type openView struct {
 	replicaView
-	lastUsed   time.Time
 	idleBudget time.Duration // how much longer, in total, its reader may leave it idle
 }
 
@@ -68,7 +64,7 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 		return err
 	}
 	v := ss.take(req.View)
-	pacePage(ss.pacer, caller, req.MaxBytes, ss.timeout)
+	ss.pacer.pacePage(caller, req.MaxBytes, ss.timeout)
 	if req.View == 0 {
 		var err error
 		v, err = ss.open(caller, routes, req.Partition, req.Prefix)
@@ -184,59 +180,26 @@ func (ss *snapshots) read(v *openView, req *rpc.SnapshotPage) (last bool, err er
 
 // take removes a view and returns it, or nil if there is no such view.
 func (ss *snapshots) take(id uint64) *openView {
-	ss.mu.Lock()
-	defer ss.mu.Unlock()
-	v := ss.views[id]
-	if v != nil {
-		delete(ss.views, id)
-		v.idleBudget -= time.Since(v.lastUsed)
+	v, idle, ok := ss.views.take(id)
+	if !ok {
+		return nil
 	}
+	v.idleBudget -= idle
 	return v
 }
 
 // put adds a view, and returns its ID for take. The ID is never 0.
 func (ss *snapshots) put(v *openView) (uint64, error) {
-	ss.mu.Lock()
-	defer ss.mu.Unlock()
-	if ss.views == nil {
+	id := rand.Uint64() | 1
+	if !ss.views.add(id, v) {
 		return 0, errors.Join(errNoView, v.Close())
 	}
-	var err error
-	for id, other := range ss.views {
-		if len(ss.views) < maxViews {
-			break
-		}
-		delete(ss.views, id)
-		err = other.Close()
-	}
-	id := rand.Uint64() | 1
-	v.lastUsed = time.Now()
-	ss.views[id] = v
-	return id, err
+	isOther := func(other *openView, _ time.Duration) bool { return other != v }
+	return id, closeViews(ss.views.evict(maxViews, isOther))
 }
 
-// closeIdle closes the views that have been idle for that long, or have used up their idleBudget.
-func (ss *snapshots) closeIdle(idle time.Duration) error {
-	ss.mu.Lock()
-	defer ss.mu.Unlock()
-	var errs []error
-	for id, v := range ss.views {
-		if time.Since(v.lastUsed) >= min(idle, v.idleBudget) {
-			delete(ss.views, id)
-			errs = append(errs, v.Close())
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// close closes all views, and makes put refuse new ones.
-func (ss *snapshots) close() error {
-	ss.mu.Lock()
-	defer ss.mu.Unlock()
-	var errs []error
-	for _, v := range ss.views {
-		errs = append(errs, v.Close())
-	}
-	ss.views = nil
-	return errors.Join(errs...)
+// closeIdle closes the views that have been idle for viewIdleTimeout, or have used up their idleBudget.
+func (ss *snapshots) closeIdle() error {
+	isAbandoned := func(v *openView, idle time.Duration) bool { return idle >= min(viewIdleTimeout, v.idleBudget) }
+	return closeViews(ss.views.evict(0, isAbandoned))
 }

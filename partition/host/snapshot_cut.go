@@ -67,11 +67,14 @@ type cuts struct {
 	hasSpace  func() bool // Config.HasSpareSpace
 	logger    *slog.Logger
 
-	mu        sync.Mutex // guards the fields below, and cut.lastUsed; taken before lockedCore.mu
-	starting  *startingCut
-	restUntil time.Time
-	open      map[txn.CutID]*cut // nil: closed
-	dropped   []droppedCut       // the last maxCuts that this node has closed by itself
+	// views has the open cuts. They are added under mu.
+	// Invariant: together with starting they are at most maxCuts.
+	views viewRegistry[txn.CutID, *cut]
+
+	mu        sync.Mutex   // guards the fields below; taken before lockedCore.mu
+	starting  *startingCut // nil if there is none
+	restUntil time.Time    // no cut is reserved before
+	dropped   []droppedCut // the last maxCuts that this node has closed by itself
 }
 
 // startingCut is a cut between Reserve and Open. A node has at most one.
@@ -85,8 +88,6 @@ type startingCut struct {
 
 // cut is the views of an open cut.
 type cut struct {
-	lastUsed time.Time
-
 	mu    sync.RWMutex                 // held for reading while a page is read
 	views map[partition.ID]replicaView // nil: closed
 }
@@ -123,13 +124,13 @@ func (cs *cuts) reserve(routes *router.Routes, req *rpc.CutStep) error {
 	if !cs.hasSpace() {
 		return errCutNoSpace
 	}
-	cs.dropWhere(lostIdle, func(c *cut) bool { return len(cs.open) >= maxCuts && time.Since(c.lastUsed) >= cutEvictableAfter })
+	cs.drop(lostIdle, maxCuts-1, cutEvictableAfter)
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	switch {
 	case cs.starting != nil:
 		return errCutStarting
-	case len(cs.open) >= maxCuts:
+	case cs.views.len() >= maxCuts:
 		return errTooManyCuts
 	case time.Now().Before(cs.restUntil):
 		return errCutResting
@@ -229,11 +230,11 @@ func (cs *cuts) openAndResume(id txn.CutID) (*startingCut, error) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	s := cs.startingLocked(id)
-	if s == nil || cs.open == nil {
+	if s == nil {
 		return nil, errCutTooLate
 	}
 	defer cs.resumeLocked()
-	c := &cut{lastUsed: time.Now(), views: make(map[partition.ID]replicaView, len(s.partitions))}
+	c := &cut{views: make(map[partition.ID]replicaView, len(s.partitions))}
 	for _, p := range s.partitions {
 		c.views[p] = cs.replicas.view(p)
 	}
@@ -242,9 +243,11 @@ func (cs *cuts) openAndResume(id txn.CutID) (*startingCut, error) {
 		err = errCutTooLate
 	}
 	if err != nil {
-		return nil, errors.Join(err, c.close())
+		return nil, errors.Join(err, c.Close())
 	}
-	cs.open[id] = c
+	if !cs.views.add(id, c) {
+		return nil, errors.Join(errCutTooLate, c.Close())
+	}
 	return s, nil
 }
 
@@ -252,9 +255,8 @@ func (cs *cuts) openAndResume(id txn.CutID) (*startingCut, error) {
 func (cs *cuts) use(id txn.CutID) (c *cut, lost string) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	c = cs.open[id]
-	if c != nil {
-		c.lastUsed = time.Now()
+	c, ok := cs.views.use(id)
+	if ok {
 		return c, ""
 	}
 	i := slices.IndexFunc(cs.dropped, func(d droppedCut) bool { return d.id == id })
@@ -267,7 +269,7 @@ func (cs *cuts) use(id txn.CutID) (c *cut, lost string) {
 // servePage waits for the pacer, and reads the next page into req.
 func (cs *cuts) servePage(caller rpc.Caller, req *rpc.CutPage) error {
 	ss := cs.snapshots
-	pacePage(ss.pacer, caller, req.MaxBytes, ss.timeout)
+	ss.pacer.pacePage(caller, req.MaxBytes, ss.timeout)
 	c, lost := cs.use(req.Cut)
 	if c == nil {
 		req.Lost = []byte(lost)
@@ -299,13 +301,12 @@ func (cs *cuts) release(id txn.CutID) error {
 	if cs.startingLocked(id) != nil {
 		cs.resumeLocked()
 	}
-	c := cs.open[id]
-	delete(cs.open, id)
+	c, _, ok := cs.views.take(id)
 	cs.mu.Unlock()
-	if c == nil {
+	if !ok {
 		return nil
 	}
-	return c.close()
+	return c.Close()
 }
 
 // sweep ends what coordinators and readers have abandoned, and closes all cuts if space is low.
@@ -314,48 +315,34 @@ func (cs *cuts) sweep(context.Context) {
 	if cs.starting != nil && time.Since(cs.starting.since) >= maxPause {
 		cs.resumeLocked()
 	}
-	anyOpen := len(cs.open) > 0
 	cs.mu.Unlock()
-	if anyOpen && !cs.hasSpace() {
-		cs.dropWhere(lostForSpace, func(*cut) bool { return true })
+	if cs.views.len() > 0 && !cs.hasSpace() {
+		cs.drop(lostForSpace, 0, 0)
 	}
-	cs.dropWhere(lostIdle, func(c *cut) bool { return time.Since(c.lastUsed) >= cutIdleTimeout })
+	cs.drop(lostIdle, 0, cutIdleTimeout)
 }
 
-// dropWhere closes the cuts that match, and remembers why. It calls match under cs.mu.
-func (cs *cuts) dropWhere(why string, match func(*cut) bool) {
-	var matched []*cut
+// drop closes cuts that have been idle for minIdle, as long as more than keep are open, and remembers why.
+func (cs *cuts) drop(why string, keep int, minIdle time.Duration) {
 	cs.mu.Lock()
-	for id, c := range cs.open {
-		if match(c) {
-			delete(cs.open, id)
-			matched = append(matched, c)
-			cs.dropped = append(cs.dropped[max(len(cs.dropped)+1-maxCuts, 0):], droppedCut{id, why})
+	evicted := cs.views.evict(keep, func(_ *cut, idle time.Duration) bool { return idle >= minIdle })
+	for id := range evicted {
+		cs.dropped = append(cs.dropped, droppedCut{id, why})
+		if len(cs.dropped) > maxCuts {
+			cs.dropped = cs.dropped[1:]
 		}
 	}
 	cs.mu.Unlock()
-	for _, c := range matched {
+	for _, c := range evicted {
 		cs.logger.Warn("a consistent backup has lost its view: this node " + why)
-		if err := c.close(); err != nil {
+		if err := c.Close(); err != nil {
 			cs.logger.Error("cannot close a view", "error", err)
 		}
 	}
 }
 
-// close closes all cuts, and refuses new ones.
-func (cs *cuts) close() (err error) {
-	cs.mu.Lock()
-	open := cs.open
-	cs.open = nil
-	cs.mu.Unlock()
-	for _, c := range open {
-		err = errors.Join(err, c.close())
-	}
-	return err
-}
-
-// close waits for the pages that are being read.
-func (c *cut) close() (err error) {
+// Close waits for the pages that are being read.
+func (c *cut) Close() (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, view := range c.views {

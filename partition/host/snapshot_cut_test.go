@@ -123,9 +123,7 @@ func (w *world) expectLost(through id, cut *txn.Cut, why string) {
 
 func (w *world) openCuts() (count int) {
 	for _, n := range w.nodes {
-		n.cuts.mu.Lock()
-		count += len(n.cuts.open)
-		n.cuts.mu.Unlock()
+		count += n.cuts.views.len()
 	}
 	return count
 }
@@ -189,7 +187,7 @@ func (c *dyingCoordinator) PartitionOf(key []byte) partition.ID { return c.w.par
 func (c *dyingCoordinator) Now() (partition.Time, error)        { return c.w.node(1).ttlClock.now() }
 func (c *dyingCoordinator) End(partition.OpID)                  {}
 
-func (c *dyingCoordinator) Level() partition.Level { return c.w.node(1).Routes().Level }
+func (c *dyingCoordinator) Level() partition.Level { return c.w.node(1).router.Routes().Level }
 
 func (c *dyingCoordinator) Retry(_ partition.ID, _, outcome error) error { return outcome }
 

@@ -70,7 +70,7 @@ func TestSnapshotViewOfSlowReaderIsClosed(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h, closeAll := openFilled(t, pages, 0)
 				defer closeAll()
-				err := h.Snapshot(t.Context(), 0, unlimitedMemory, func(partition.Page) error { time.Sleep(c.pause); return nil })
+				err := h.SnapshotOf(t.Context(), 0, nil, unlimitedMemory, func(partition.Page) error { time.Sleep(c.pause); return nil })
 				if !errors.Is(err, c.want) {
 					t.Errorf("got %v, want %v", err, c.want)
 				}
@@ -88,7 +88,7 @@ func (w *world) snapshot(through id, meanwhile func()) (map[string]string, error
 		return func() { reserved = 0 }, nil
 	}
 	pages := 0
-	err := w.node(through).Snapshot(context.Background(), 0, reserve, func(page partition.Page) error {
+	err := w.node(through).SnapshotOf(context.Background(), 0, nil, reserve, func(page partition.Page) error {
 		for _, item := range page.Items {
 			if size := len(item.Record.Value); size > rpc.SnapshotPageBytes && size != reserved {
 				w.t.Errorf("a value of %d bytes comes, and memory for %d was reserved", size, reserved)

@@ -41,9 +41,9 @@ type TransferStatus struct {
 
 // Status is cheap enough to be called often.
 func (h *Host) Status() Status {
-	routes := h.Routes()
+	routes := h.router.Routes()
 	s := Status{Up: routes.Up, DamagedTotal: h.replicas.damages.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
-	s.Totals.TransactionRetries = h.TransactionRetries()
+	s.Totals.TransactionRetries = h.router.TransactionRetries()
 	s.Totals.TransactionsSettled = h.settler.settled.Load()
 	h.core.mu.Lock()
 	defer h.core.mu.Unlock()

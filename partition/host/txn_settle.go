@@ -51,8 +51,8 @@ func (s *settler) run(ctx context.Context) {
 func (h *Host) AwaitSettled(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.Timeout)
 	defer cancel()
-	routes, _ := h.WaitFor(ctx, func(routes *router.Routes) bool { return routes.Up })
-	for routes.Up && routes.Level >= partition.TxnLevel && !isSettled(h.OldestIntents(ctx)) && ctx.Err() == nil {
+	routes, _ := h.router.WaitFor(ctx, func(routes *router.Routes) bool { return routes.Up })
+	for routes.Up && routes.Level >= partition.TxnLevel && !isSettled(h.router.OldestIntents(ctx)) && ctx.Err() == nil {
 		sleep(ctx, 10*time.Millisecond)
 	}
 	return ctx.Err()

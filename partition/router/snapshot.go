@@ -9,21 +9,14 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// Snapshot passes a point-in-time snapshot of a partition to f, page by page, in key order. It calls f at least
-// once, and each call may take up to a minute. Before it reads a large value it calls reserve to account for the
-// memory, and release once f is done with the value.
-//
-// After an error that wraps partition.ErrUnavailable, f has not received all records.
-func (r *Router) Snapshot(
-	ctx context.Context, p partition.ID, reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
-) error {
-	return r.SnapshotOf(ctx, p, nil, reserve, f)
-}
-
 // snapshotPrefixLevel is the first feature level at which primaries know rpc.SnapshotPage.Prefix.
 const snapshotPrefixLevel partition.Level = 4
 
-// SnapshotOf is Snapshot for the keys with a prefix.
+// SnapshotOf passes a point-in-time snapshot of a partition's keys with a prefix to f, page by page, in key order. It
+// calls f at least once, and each call may take up to a minute. Before it reads a large value it calls reserve to
+// account for the memory, and release once f is done with the value, or reserve has failed.
+//
+// After an error that wraps partition.ErrUnavailable, f has not received all records.
 func (r *Router) SnapshotOf(
 	ctx context.Context, p partition.ID, prefix []byte, reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
 ) error {

@@ -1,0 +1,165 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
+	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/txn"
+)
+
+// This file is the door through which clients' requests enter the Host. Each kind calls route, and so has to say what
+// the pacer is to learn from it. Requests that another node has taken enter through rpc_server.go.
+
+// routed is a client's request on its way through the router.
+type routed struct {
+	*router.Router
+	pacer *pacer
+	kind  latencyKind
+	start time.Time
+}
+
+// route admits a client's request to the router. Unless it is untimed, the caller ends it with done.
+func (h *Host) route(kind latencyKind) routed {
+	return routed{Router: h.router, pacer: h.pacer, kind: kind, start: time.Now()}
+}
+
+// done reports the request's latency to the pacer.
+func (r routed) done(valueBytes int, err error) {
+	r.pacer.observeRequest(r.kind, r.start, valueBytes, err)
+}
+
+// Get is router.Router.Get.
+func (h *Host) Get(ctx context.Context, key []byte, maxBytes int) (partition.Result, error) {
+	r := h.route(readLatency)
+	res, err := r.Get(ctx, key, maxBytes)
+	r.done(len(res.Record.Value), err)
+	return res, err
+}
+
+// Write is router.Router.Write.
+func (h *Host) Write(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
+	r := h.route(writeLatency)
+	out, info, err := r.Write(ctx, op)
+	r.done(len(op.Value), err)
+	return out, info, err
+}
+
+// Transact is router.Router.Transact.
+func (h *Host) Transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
+	r := h.route(transactionLatency)
+	resp, err := r.Transact(ctx, req)
+	bytes := 0
+	for i := range req.Lines {
+		bytes += len(req.Lines[i].Op.Value)
+	}
+	r.done(bytes, err)
+	return resp, err
+}
+
+// Batch is router.Router.Batch. If the first request is a background request, it waits for the pacer first.
+func (h *Host) Batch(ctx context.Context, requests []*partition.Request) {
+	if len(requests) == 0 {
+		return
+	}
+	if requests[0].Background {
+		h.backgroundBatch(ctx, requests)
+		return
+	}
+	meanBytes := bytesOf(requests) / len(requests)
+	r := h.route(batchLatency)
+	r.Batch(ctx, requests)
+	r.done(meanBytes, requests[0].Err)
+}
+
+func (h *Host) backgroundBatch(ctx context.Context, requests []*partition.Request) {
+	if err := h.paceBatch(rpc.NewCaller(ctx)); err != nil {
+		for _, req := range requests {
+			req.Err = err
+		}
+		return
+	}
+	h.pacer.charge(bytesOf(requests))
+	h.route(untimed).Batch(ctx, requests)
+}
+
+// paceBatch waits for the pacer. A batch holds slots meanwhile, so it may be shed.
+func (h *Host) paceBatch(caller rpc.Caller) error {
+	ctx, endWait := admission.Waiting(caller.Client)
+	defer endWait()
+	h.pacer.pace(rpc.Caller{Client: ctx, Start: caller.Start}, h.cfg.Timeout)
+	if errors.Is(context.Cause(ctx), admission.ErrShed) {
+		return fmt.Errorf("%w: %w", partition.ErrUnavailable, admission.ErrShed)
+	}
+	return nil
+}
+
+// Await is router.Router.Await.
+func (h *Host) Await(ctx context.Context, w *partition.Wait) error {
+	return h.route(untimed).Await(ctx, w)
+}
+
+// Feed is router.Router.Feed.
+func (h *Host) Feed(ctx context.Context, spec partition.Feed, f func([]partition.Event) error) error {
+	return h.route(untimed).Feed(ctx, spec, f)
+}
+
+// List is router.Router.List.
+func (h *Host) List(ctx context.Context, l partition.Listing) (partition.Page, error) {
+	return h.route(untimed).List(ctx, l)
+}
+
+// Count is router.Router.Count.
+func (h *Host) Count(ctx context.Context, l partition.Listing, add func(keys int) error) error {
+	return h.route(untimed).Count(ctx, l, add)
+}
+
+// SnapshotOf is router.Router.SnapshotOf. The node that reads a page paces it.
+func (h *Host) SnapshotOf(
+	ctx context.Context, p partition.ID, prefix []byte,
+	reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
+) error {
+	return h.route(untimed).SnapshotOf(ctx, p, prefix, reserve, f)
+}
+
+// OpenCut is router.Router.OpenCut.
+func (h *Host) OpenCut(ctx context.Context) (txn.Cut, error) {
+	return h.route(untimed).OpenCut(ctx)
+}
+
+// ReadCut is router.Router.ReadCut. The node that reads a page paces it.
+func (h *Host) ReadCut(
+	ctx context.Context, view txn.View, p partition.ID, prefix []byte,
+	reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
+) error {
+	return h.route(untimed).ReadCut(ctx, view, p, prefix, reserve, f)
+}
+
+// RenewCut is router.Router.RenewCut.
+func (h *Host) RenewCut(ctx context.Context, id txn.CutID) {
+	h.route(untimed).RenewCut(ctx, id)
+}
+
+// ReleaseCut is router.Router.ReleaseCut.
+func (h *Host) ReleaseCut(ctx context.Context, id txn.CutID) {
+	h.route(untimed).ReleaseCut(ctx, id)
+}
+
+// NewSession is router.Router.NewSession. It is for tests that play a coordinator step by step.
+func (h *Host) NewSession(ctx context.Context) (*router.Session, error) {
+	return h.route(untimed).NewSession(ctx)
+}
+
+func bytesOf(requests []*partition.Request) (bytes int) {
+	for _, req := range requests {
+		bytes += opBytes(&req.Op)
+	}
+	return bytes
+}
+
+func opBytes(op *partition.Op) int { return len(op.Key) + len(op.Value) + recordOverhead }
