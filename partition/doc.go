@@ -52,7 +52,56 @@
 //   - entry ID: term and sequence, such as 7/300. Two logs that both have the entry 7/300 are equal up to it.
 //   - epoch: the ring version at which a partition's primary, term or in-sync set last changed. A change of the
 //     partition is a compare-and-swap on its epoch.
-//   - operation ID: the idempotency key of a write, so that a retry is not executed twice.
+//   - commit sequence: the entries up to it are stored on all in-sync replicas. Only those are visible.
+//   - window: the newest entries of a log, which the primary keeps in memory with their values.
+//   - import: a write of a record that keeps the timestamp which it already has, as when a joining node brings its
+//     keys. "dht import" is another thing: a client that sends the content of a file.
+//   - rescue: a replica imports the acknowledged writes that the cluster has lost in the rollback of a disk.
+//
+// Exactly once. "Key" alone always means the key of a value.
+//
+//   - operation ID: names a write between nodes, so that a node's retry is not executed twice. It is in the log.
+//   - idempotency key: a text by which a client names its request, so that its retry, through any node, gets the first
+//     response. It names a receipt.
+//
+// Transactions (package txn):
+//
+//   - line: one operation of a transaction, on one key.
+//   - coordinator: the node that took the request. It stores nothing.
+//   - attempt: one try of the coordinator. A step is one of its messages to a primary.
+//   - anchor: the transaction's lowest key. The primary of its partition, the home, decides whether it commits.
+//   - intent: a stored lock on a key, with the write that takes effect if its attempt commits. To resolve it is to
+//     execute or discard that write.
+//   - receipt: the stored decision, like CockroachDB's transaction record. With an idempotency key it also has the
+//     response, and a fingerprint: a hash of the lines, which tells a retry from another request.
+//   - hidden key: the key under which an intent or a receipt is stored. Clients can neither name nor see it.
+//   - pair: a write and the change of a hidden key, as two entries that every replica stores atomically.
+//   - barrier: a read's wait for the intent on its key.
+//   - settle: a primary finishes an attempt whose coordinator is gone.
+//
+// Reading many keys:
+//
+//   - listing: keys in order, by pages that are each read at their own moment.
+//   - view: a replica as it was at one moment, which the store keeps readable until it is closed.
+//   - snapshot: all records of a view, for a backup or a transfer. A delta has only the keys that changed after an entry.
+//   - cut: a view of each partition, with every transaction in all of them or in none.
+//   - changefeed: the stream of changed keys. Its checkpoint is the closed timestamp up to which a client has all.
+//
+// Parts of a node:
+//
+//   - core: the replication protocol as a pure state machine (package replica).
+//   - host: runs the core with goroutines, clocks and the store. Its pacer throttles background work.
+//   - router: finds the primary for a request, and retries.
+//   - lane: one of the connections between two nodes, so that small messages do not queue behind large ones.
+//
+// What comes back from a request, from the primary up to the client:
+//
+//   - outcome: what a write did (Outcome). kv.WriteResult is the same in the terms of the service layer.
+//   - result: what a read found (Result), or a line, which may read or write (txn.Result).
+//   - completion: the core's notice to its host that a request has finished waiting (replica.Completion).
+//   - reply: what a primary returns for a step (txn.Reply).
+//   - response: all that comes back for an RPC, a transaction (txn.Response) or an HTTP request. record.Answer is one
+//     line of the HTTP response to a batch.
 //
 // Failures and role changes:
 //
@@ -62,6 +111,8 @@
 //   - lease: a primary's right to serve reads. Each follower grants it for 1.2 s at a time.
 //   - takeover delay: the 1.6 s after each lease grant in which the follower will not take over.
 //   - failover, or takeover: a follower replaces a primary that it suspects.
+//   - recovery: a new primary makes the logs of all in-sync replicas equal, before it serves.
+//   - second opinion: another node's word that a peer has failed. An in-sync set needs one to shrink to one node or zone.
 //   - handover: a primary passes its role to another replica, without a pause.
 //   - draining: a node hands over its primaries, because it is about to stop or its disk is nearly full.
 //
@@ -81,5 +132,6 @@
 //	Copy, Copies, "copies"      replica
 //	Silent                      down
 //	Op.KeepEnd, Entry.Ended     "end" is expiry
+//	Entry.Import                keeps an earlier timestamp: also a renewal, an expiry or a resolved intent
 //	Feed                        changefeed; users call it a watch
 package partition

@@ -84,9 +84,9 @@ type Epoch uint64
 // another term are ignored.
 type Term uint64
 
-// OpID is the idempotency key of a write, by which the primary recognises a retry. The node that received the write
-// from the client makes it from its own ID, its incarnation and a counter that starts at 1. The zero OpID is no
-// operation.
+// OpID is the operation ID of a write, by which the primary recognizes a retry between nodes. The node that received
+// the write from the client makes it from its own ID, its incarnation and a counter that starts at 1. The zero OpID is
+// no operation. Clients never see it: their own retries are recognized by an idempotency key.
 type OpID struct {
 	Node        NodeID
 	Incarnation Incarnation

@@ -25,24 +25,24 @@ import (
 const batchReadConcurrency = 8
 
 // batch makes one attempt at operations for which this node is the primary.
-func (pr *primary) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.Batch) {
+func (ex *executor) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.Batch) {
 	var running sync.WaitGroup
 	budget := new(rpc.ValueBudget)
 	runSingly := func(req *partition.Request) {
 		running.Go(func() {
 			if req.Read {
-				req.Result, req.Err = pr.read(caller, routes, req.Op.Key, rpc.MaxBatchedValue)
+				req.Result, req.Err = ex.read(caller, routes, req.Op.Key, rpc.MaxBatchedValue)
 				budget.Keep(&req.Result)
 			} else {
-				req.Outcome, req.Err = pr.write(caller, routes, &req.Op)
+				req.Outcome, req.Err = ex.write(caller, routes, &req.Op)
 			}
 		})
 	}
 	var reads, writes, afterReading []*partition.Request
-	inMemory := pr.store.InMemory()
+	inMemory := ex.store.InMemory()
 	for _, req := range batch.Requests {
 		switch {
-		case req.Read && pr.isClear(routes, routes.PartitionOf(req.Op.Key)):
+		case req.Read && ex.isClear(routes, routes.PartitionOf(req.Op.Key)):
 			reads = append(reads, req)
 		case req.Read, req.Op.Kind == partition.OpRenew:
 			runSingly(req)
@@ -53,32 +53,32 @@ func (pr *primary) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.Ba
 		}
 	}
 	if inMemory {
-		pr.readBatch(routes, reads, budget, runSingly)
+		ex.readBatch(routes, reads, budget, runSingly)
 	} else {
 		for group := range slices.Chunk(reads, 1+len(reads)/batchReadConcurrency) {
-			running.Go(func() { pr.readBatch(routes, group, budget, runSingly) })
+			running.Go(func() { ex.readBatch(routes, group, budget, runSingly) })
 		}
 	}
 	if len(afterReading) > 0 {
-		running.Go(func() { pr.writeBatch(caller, routes, afterReading, batchReadConcurrency, runSingly) })
+		running.Go(func() { ex.writeBatch(caller, routes, afterReading, batchReadConcurrency, runSingly) })
 	}
-	pr.writeBatch(caller, routes, writes, 1, runSingly)
+	ex.writeBatch(caller, routes, writes, 1, runSingly)
 	running.Wait()
 }
 
 // readBatch is tryRead for many keys, with one lock and one clock reading. Reads that fail go to runSingly.
-func (pr *primary) readBatch(routes *router.Routes, reads []*partition.Request, budget *rpc.ValueBudget, runSingly func(*partition.Request)) {
+func (ex *executor) readBatch(routes *router.Routes, reads []*partition.Request, budget *rpc.ValueBudget, runSingly func(*partition.Request)) {
 	if len(reads) == 0 {
 		return
 	}
 	size := 0
 	for _, req := range reads {
-		req.Result, req.Err = pr.replicas.get(routes.PartitionOf(req.Op.Key), req.Op.Key, rpc.MaxBatchedValue)
+		req.Result, req.Err = ex.replicas.get(routes.PartitionOf(req.Op.Key), req.Op.Key, rpc.MaxBatchedValue)
 		budget.Fit(&req.Result)
 		size += len(req.Result.Record.Value)
 	}
-	now := pr.core.clock() // as in checkRead
-	closedErr := pr.core.query(func(core *replica.Node) error {
+	now := ex.core.clock() // as in checkRead
+	closedErr := ex.core.query(func(core *replica.Node) error {
 		for _, req := range reads {
 			if req.Err == nil {
 				p := routes.PartitionOf(req.Op.Key)
@@ -89,7 +89,7 @@ func (pr *primary) readBatch(routes *router.Routes, reads []*partition.Request, 
 	})
 	values := make([]byte, 0, size)
 	for _, req := range reads {
-		if closedErr == nil && req.Err == nil && pr.ttlClock.setTTL(&req.Result) == nil {
+		if closedErr == nil && req.Err == nil && ex.ttlClock.setTTL(&req.Result) == nil {
 			values = req.Result.Detach(values)
 		} else {
 			req.Result.Close()
@@ -100,7 +100,7 @@ func (pr *primary) readBatch(routes *router.Routes, reads []*partition.Request, 
 
 // writeBatch is write for many operations. It reads their current records with that many readers, and then proposes
 // all of them under one lock. Operations that need a second attempt go to runSingly.
-func (pr *primary) writeBatch(
+func (ex *executor) writeBatch(
 	caller rpc.Caller, routes *router.Routes, writes []*partition.Request, readers int, runSingly func(*partition.Request),
 ) {
 	if len(writes) == 0 {
@@ -111,9 +111,9 @@ func (pr *primary) writeBatch(
 		for i := first; i < len(writes); i += readers {
 			req := writes[i]
 			p := routes.PartitionOf(req.Op.Key)
-			req.Err = pr.checkServed(p)
+			req.Err = ex.checkServed(p)
 			if req.Err == nil && (req.Op.NeedsRecord() || req.Op.TTL != 0) { // see write
-				seen[i], req.Err = pr.readForWrite(p, &req.Op)
+				seen[i], req.Err = ex.readForWrite(p, &req.Op)
 			}
 		}
 	}
@@ -125,17 +125,17 @@ func (pr *primary) writeBatch(
 	reading.Wait()
 	var done sync.WaitGroup
 	waiters := make([]*inflightOp, len(writes))
-	now := pr.core.clock()
-	wall := pr.core.wallStamp()
-	pr.core.mu.Lock()
+	now := ex.core.clock()
+	wall := ex.core.wallStamp()
+	ex.core.mu.Lock()
 	for i, req := range writes {
 		if req.Err == nil {
 			p := routes.PartitionOf(req.Op.Key)
-			waiters[i], req.Outcome, req.Err = pr.core.proposeLocked(caller, p, &req.Op, seen[i], now, wall, &done)
+			waiters[i], req.Outcome, req.Err = ex.core.proposeLocked(caller, p, &req.Op, seen[i], now, wall, &done)
 		}
 	}
-	pr.core.dispatchLocked()
-	pr.core.mu.Unlock()
+	ex.core.dispatchLocked()
+	ex.core.mu.Unlock()
 	for _, req := range writes {
 		if errors.Is(req.Err, replica.ErrNeedRecord) || errors.Is(req.Err, replica.ErrExpired) {
 			runSingly(req)
@@ -145,7 +145,7 @@ func (pr *primary) writeBatch(
 	for i, req := range writes {
 		w := waiters[i]
 		if w != nil {
-			req.Outcome, req.Err = w.resp.Outcome, w.resp.Err
+			req.Outcome, req.Err = w.completion.Outcome, w.completion.Err
 		}
 	}
 }

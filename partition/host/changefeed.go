@@ -30,7 +30,7 @@ const (
 
 // changefeeds serves the polls of changefeeds, and tracks those that wait.
 type changefeeds struct {
-	primary       *primary
+	executor      *executor
 	core          *lockedCore
 	store         *storage.Store
 	replicas      *replicas

@@ -111,7 +111,7 @@ func (cf *changefeeds) readPart(
 			part.State = rpc.Partial
 			return size
 		}
-		res, err := cf.primary.readCommitted(caller, routes, part.Partition, k.Key, maxValue)
+		res, err := cf.executor.readCommitted(caller, routes, part.Partition, k.Key, maxValue)
 		if err != nil {
 			part.State = rpc.Refused
 			return size

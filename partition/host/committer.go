@@ -41,6 +41,7 @@ type committer struct {
 	chores     chan func()             // see betweenCommits
 
 	// Only run uses these fields.
+	// Invariant: between rounds batch, dropped and expiries are empty, unless the store has failed.
 	batch    *storage.Batch
 	queue    []replica.Write               // not stored yet, in the core's order
 	dropped  map[partition.ID]bool         // partitions whose replicas the batch deletes

@@ -25,7 +25,7 @@ func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Cou
 	}
 	ctx, cancel := caller.WithTimeout(ls.timeout)
 	defer cancel()
-	blocked := ls.primary.awaitIntents(caller, routes, req.Partitions, keyRange{req.Prefix, (&partition.Listing{Prefix: req.Prefix}).End()})
+	blocked := ls.executor.awaitIntents(caller, routes, req.Partitions, keyRange{req.Prefix, (&partition.Listing{Prefix: req.Prefix}).End()})
 	if ls.workers.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: too many listings", partition.ErrUnavailable)
 	}

@@ -38,7 +38,7 @@ type Host struct {
 	receipts *receiptSweeper
 
 	// These execute requests for the partitions of which this node is the primary.
-	primary     *primary
+	executor    *executor
 	keyWaits    *keyWaits
 	listings    *listings
 	snapshots   *snapshots
@@ -103,18 +103,18 @@ func Open(cfg Config) (*Host, error) {
 func (h *Host) initHandlers() {
 	cfg := h.cfg
 	h.replies = &replyMemory{limit: cfg.ReplyBytes, timeout: cfg.Timeout, free: semaphore.NewWeighted(cfg.ReplyBytes)}
-	h.primary = &primary{
+	h.executor = &executor{
 		core: h.core, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
 		expirer: h.expirer, replies: h.replies, unservedErr: cfg.UnservedErr,
 	}
-	h.keyWaits = &keyWaits{primary: h.primary, core: h.core}
+	h.keyWaits = &keyWaits{executor: h.executor, core: h.core}
 	h.listings = &listings{
-		primary: h.primary, core: h.core, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
+		executor: h.executor, core: h.core, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
 		removeExpired: h.expirer.removeAll, timeout: cfg.Timeout,
 		workers: semaphore.NewWeighted(int64(max(runtime.GOMAXPROCS(0)/2, 1))),
 	}
 	h.snapshots = &snapshots{
-		primary: h.primary, core: h.core, replicas: h.replicas, ttlClock: h.ttlClock,
+		executor: h.executor, core: h.core, replicas: h.replicas, ttlClock: h.ttlClock,
 		timeout: cfg.Timeout, pacer: h.pacer,
 	}
 	h.cuts = &cuts{
@@ -122,7 +122,7 @@ func (h *Host) initHandlers() {
 		hasSpace: cfg.HasSpareSpace, logger: cfg.Logger,
 	}
 	h.changefeeds = &changefeeds{
-		primary: h.primary, core: h.core, store: cfg.Store, replicas: h.replicas,
+		executor: h.executor, core: h.core, store: cfg.Store, replicas: h.replicas,
 		routes: h.router.Routes, waitForRoutes: h.router.WaitFor, timeout: cfg.Timeout,
 		waiting: make(map[string][]*pollWaiter), prefixLengths: make(map[int]int),
 	}
@@ -137,7 +137,7 @@ func (h *Host) initWorkers() {
 	h.drops = newQueue[[]replica.DroppedReplica]()
 	h.transfers = &transfers{
 		store: cfg.Store, replicas: h.replicas, jobDone: h.core.jobDone, logger: cfg.Logger,
-		pacer: h.pacer, totals: &h.totals, open: make(map[uint64]*transfer),
+		pacer: h.pacer, totals: &h.totals, open: make(map[uint64]*transferReader),
 		chunked: newQueue[replica.Job](), recovery: newQueue[replica.Job](),
 	}
 	h.admission = &chunkAdmission{

@@ -24,7 +24,7 @@ var (
 	errNodeFull      = fmt.Errorf("%w: too many bytes of writes wait at the primary", partition.ErrUnavailable)
 )
 
-// inflightOp is an operation that the core has accepted and will respond to. It counts against the limits until then,
+// inflightOp is an operation that the core has accepted and will complete. It counts against the limits until then,
 // even if its caller has given up, because the core still holds its bytes.
 type inflightOp struct {
 	ticket    replica.Ticket
@@ -35,34 +35,38 @@ type inflightOp struct {
 
 	finished   bool            // lockedCore.mu guards it
 	done       *sync.WaitGroup // released by finish; the operations of a batch share one
-	resp       replica.Response
-	onResponse func(replica.Response) // may be nil; called under lockedCore.mu, so it must not block
+	completion replica.Completion
+	onComplete func(replica.Completion) // may be nil; called under lockedCore.mu, so it must not block
 }
 
-// wait returns the core's response, or an error if the wait is abandoned.
-func (w *inflightOp) wait() (replica.Response, error) {
+// wait returns the core's Completion, or an error if the wait is abandoned.
+func (w *inflightOp) wait() (replica.Completion, error) {
 	w.done.Wait()
-	return w.resp, w.resp.Err
+	return w.completion, w.completion.Err
 }
 
-// finish releases the caller with a response. Only the first call has an effect.
-func (w *inflightOp) finish(resp replica.Response) {
+// finish releases the caller with a Completion. Only the first call has an effect.
+func (w *inflightOp) finish(completion replica.Completion) {
 	if !w.finished {
 		w.finished = true
-		w.resp = resp
+		w.completion = completion
 		w.done.Done()
-		if w.onResponse != nil {
-			w.onResponse(resp)
+		if w.onComplete != nil {
+			w.onComplete(completion)
 		}
 	}
 }
 
-// inflightOps tracks the operations that wait for the core's response. lockedCore.mu guards it.
+// inflightOps tracks the operations that wait for the core's Completion. lockedCore.mu guards it.
 type inflightOps struct {
-	byTicket       map[replica.Ticket]*inflightOp
-	bytes          int64   // of all operations; above maxInflightBytes only with a single one
-	partitionBytes []int64 // the same for each partition, with maxPartitionBytes
-	lastTicket     replica.Ticket
+	byTicket map[replica.Ticket]*inflightOp
+	// bytes is the sum over byTicket.
+	// Invariant: it exceeds maxInflightBytes only if a single operation has all of it.
+	bytes int64
+	// partitionBytes is the same for each partition, with maxPartitionBytes.
+	// Invariant: its sum is bytes.
+	partitionBytes []int64
+	lastTicket     replica.Ticket // only rises, so a ticket is never reused
 }
 
 // admit returns a new operation with that many bytes of key and value, or an error if it would exceed a limit. The
@@ -84,7 +88,7 @@ func (ops *inflightOps) newOp(caller rpc.Caller, p partition.ID, size int64, wri
 	return &inflightOp{ticket: ops.lastTicket, partition: p, bytes: size, write: write, caller: caller}
 }
 
-// add registers w for the response to its ticket.
+// add registers w for the Completion of its ticket.
 func (ops *inflightOps) add(w *inflightOp, done *sync.WaitGroup) {
 	w.done = done
 	done.Add(1)
@@ -93,16 +97,16 @@ func (ops *inflightOps) add(w *inflightOp, done *sync.WaitGroup) {
 	ops.partitionBytes[w.partition] += w.bytes
 }
 
-// complete delivers the core's response, and releases the operation's bytes.
-func (ops *inflightOps) complete(resp replica.Response) {
-	w := ops.byTicket[resp.Ticket]
+// complete delivers the core's Completion, and releases the operation's bytes.
+func (ops *inflightOps) complete(completion replica.Completion) {
+	w := ops.byTicket[completion.Ticket]
 	if w == nil {
 		return
 	}
-	delete(ops.byTicket, resp.Ticket)
+	delete(ops.byTicket, completion.Ticket)
 	ops.bytes -= w.bytes
 	ops.partitionBytes[w.partition] -= w.bytes
-	w.finish(resp)
+	w.finish(completion)
 }
 
 // abandonWaits releases the callers of the operations for which shouldAbandon returns true. It is called once a tick,
@@ -124,7 +128,7 @@ func (c *lockedCore) abandonWaits(shouldAbandon func(*inflightOp) bool) {
 			c.node.Cancel(w.ticket, w.partition)
 			c.dispatchLocked()
 		}
-		w.finish(replica.Response{Err: err})
+		w.finish(replica.Completion{Err: err})
 		c.mu.Unlock()
 	}
 }

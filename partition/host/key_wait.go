@@ -30,7 +30,7 @@ const turnTimeout = time.Second
 
 // keyWaits lets clients wait for keys of which this node is the primary.
 type keyWaits struct {
-	primary      *primary
+	executor     *executor
 	core         *lockedCore
 	lastPosition uint64 // the last queue position assigned (partition.Wait.Place); lockedCore.mu guards it
 }
@@ -47,7 +47,7 @@ func (kw *keyWaits) await(caller rpc.Caller, routes *router.Routes, w *partition
 	defer kw.leave(pw, waiter)
 	if !known {
 		caller.Start = time.Now() // the client may have waited elsewhere for hours
-		res, err := kw.primary.readCommitted(caller, routes, p, w.Key, 0)
+		res, err := kw.executor.readCommitted(caller, routes, p, w.Key, 0)
 		stamp := res.Record.Stamp
 		res.Close()
 		if err != nil {

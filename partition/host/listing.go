@@ -41,7 +41,7 @@ var errPageLimit = errors.New("the page ends here")
 // A page takes milliseconds of CPU, and any client may request a thousand listings. So at most half of the processors
 // work on listings. Otherwise a write, which passes through several goroutines, would queue behind listings at each.
 type listings struct {
-	primary       *primary
+	executor      *executor
 	core          *lockedCore
 	store         *storage.Store
 	replicas      *replicas
@@ -61,7 +61,7 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 	ctx, cancel := caller.WithTimeout(ls.timeout)
 	defer cancel()
 	from, _ := l.Start(l.After)
-	blocked := ls.primary.awaitIntents(caller, routes, l.Partitions, keyRange{from, l.End()})
+	blocked := ls.executor.awaitIntents(caller, routes, l.Partitions, keyRange{from, l.End()})
 	if ls.workers.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: too many listings", partition.ErrUnavailable)
 	}
@@ -143,7 +143,7 @@ func listedOf(key []byte, rec partition.Record, ttl time.Duration, maxBytes int)
 
 // readListed fetches a value that was left out, unless it is too large. It returns false if the key is gone.
 func (ls *listings) readListed(caller rpc.Caller, routes *router.Routes, item *partition.Listed) bool {
-	res, err := ls.primary.readCommitted(caller, routes, routes.PartitionOf(item.Key), item.Key, maxListedValue)
+	res, err := ls.executor.readCommitted(caller, routes, routes.PartitionOf(item.Key), item.Key, maxListedValue)
 	if err != nil {
 		return true
 	}
@@ -155,7 +155,7 @@ func (ls *listings) readListed(caller rpc.Caller, routes *router.Routes, item *p
 // readPartition reads the next keys of a partition into s, and returns how many records it has scanned. It may find
 // no keys although the partition has more.
 //
-// As in primary.tryRead, it reads the store first, and then has the core check the result.
+// As in executor.tryRead, it reads the store first, and then has the core check the result.
 func (ls *listings) readPartition(caller rpc.Caller, routes *router.Routes, l *partition.Listing, s *merge.Stream) (records int, err error) {
 	read := ls.readKeys(l, s)
 	if err := ls.removeExpired(caller.Client, read.expired); err != nil {
@@ -257,7 +257,7 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) rangeRead {
 func (ls *listings) applyPending(
 	caller rpc.Caller, routes *router.Routes, l *partition.Listing, items []partition.Listed, key []byte,
 ) ([]partition.Listed, error) {
-	res, err := ls.primary.readCommitted(caller, routes, routes.PartitionOf(key), key, maxEagerValue)
+	res, err := ls.executor.readCommitted(caller, routes, routes.PartitionOf(key), key, maxEagerValue)
 	if err != nil {
 		return nil, err
 	}

@@ -25,10 +25,12 @@ type lockedCore struct {
 	deliver func(replica.Ready)
 
 	// mu guards the fields below, and the state of all watchers. It is held for microseconds, never across I/O or a
-	// wait. So the callbacks that run under it must not block: deliver, inflightOp.onResponse and the watchers.
-	mu         sync.Mutex
-	node       *replica.Node
-	stopErr    error // why the Host has stopped; nil while it runs
+	// wait. So the callbacks that run under it must not block: deliver, inflightOp.onComplete and the watchers.
+	mu   sync.Mutex
+	node *replica.Node
+	// stopErr is why the Host has stopped; nil while it runs.
+	// Invariant: once it is set it never changes, and inflight and watched stay empty.
+	stopErr    error
 	seenStalls int64 // the value of leaseClock.stalls that was last reported to the core
 	stalls     health.ClockStalls
 	inflight   inflightOps
@@ -97,8 +99,8 @@ func (c *lockedCore) query(f func(core *replica.Node) error) error {
 // dispatchLocked delivers the core's output: responses, commits, and work for the other parts.
 func (c *lockedCore) dispatchLocked() {
 	ready := c.node.Ready()
-	for _, resp := range ready.Responses {
-		c.inflight.complete(resp)
+	for _, completion := range ready.Completions {
+		c.inflight.complete(completion)
 	}
 	for _, e := range ready.Committed {
 		c.watched.committed(e)
@@ -118,7 +120,7 @@ func (c *lockedCore) stop(reason string) {
 		if w.write {
 			err = fmt.Errorf("%w: %s", partition.ErrUnknown, reason)
 		}
-		c.inflight.complete(replica.Response{Ticket: ticket, Err: err})
+		c.inflight.complete(replica.Completion{Ticket: ticket, Err: err})
 	}
 	c.watched.endOldTerms(nil)
 }

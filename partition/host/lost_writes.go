@@ -60,7 +60,7 @@ func (r *rescuer) run(ctx context.Context) {
 
 // rescue rewrites the records of a replica that are newer than job.After, or all of them.
 func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
-	t := &transfer{job: *job}
+	t := &transferReader{job: *job}
 	defer t.view.Close() // the view was only read
 	var backoff router.Backoff
 	now, err := r.ttlNow()

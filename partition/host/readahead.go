@@ -18,23 +18,23 @@ import (
 // it, a page reads the store only where it has used up what was read before. Empty ranges are cached too, so polling a
 // queue does not scan its deleted keys again and again.
 //
-// A window is never older than what the core believes to be stored: the committer calls stored after each commit, and
+// A cached range is never older than what the core believes to be stored: the committer calls stored after each commit, and
 // before it reports to the core. So a listing checks for pending writes exactly as after reading the store.
 type readAhead struct {
 	mu      sync.Mutex
-	windows []*window // the least recently used first
-	filling []*window // being read from the store; writes must shorten these, too
+	ranges  []*cachedRange // the least recently used first
+	filling []*cachedRange // being read from the store; writes must shorten these, too
 }
 
 const (
-	// readAheadBytes limits the windows of all partitions together.
+	// readAheadBytes limits the cached ranges of all partitions together.
 	readAheadBytes = 16 << 20
-	// maxWindows is how many windows a partition has. Each page and each write checks all of them.
-	maxWindows = 4
+	// maxRanges is how many cached ranges a partition has. Each page and each write checks all of them.
+	maxRanges = 4
 	// maxPrefetch is how many records are read ahead of a sequential reader. More would not make a seek cheaper.
 	maxPrefetch = 32
-	// maxWindowRecords limits a window, because a write into it copies its records.
-	maxWindowRecords = 128
+	// maxRangeRecords limits a cached range, because a write into it copies its records.
+	maxRangeRecords = 128
 	// cachedRecordOverhead is the memory of a cachedRecord besides its key and value.
 	cachedRecordOverhead = 96
 )
@@ -62,30 +62,30 @@ type cachedRecord struct {
 
 func (r *cachedRecord) size() int { return cachedRecordOverhead + len(r.key) + len(r.Value) }
 
-// window has all records of a range.
-type window struct {
+// cachedRange has all records of a range.
+type cachedRange struct {
 	keyRange
 	slot     storage.Slot
 	records  []cachedRecord // ascending; readers share the array, so it is replaced and never changed
-	prefetch int            // how many records were read when the window was last extended
+	prefetch int            // how many records were read when the cached range was last extended
 }
 
-func (w *window) search(key []byte) (index int, found bool) {
-	return slices.BinarySearchFunc(w.records, key, func(r cachedRecord, key []byte) int { return bytes.Compare(r.key, key) })
+func (c *cachedRange) search(key []byte) (index int, found bool) {
+	return slices.BinarySearchFunc(c.records, key, func(r cachedRecord, key []byte) int { return bytes.Compare(r.key, key) })
 }
 
 // index returns how many records are below a key.
-func (w *window) index(key []byte) int {
-	i, _ := w.search(key)
+func (c *cachedRange) index(key []byte) int {
+	i, _ := c.search(key)
 	return i
 }
 
 // within returns the records of a range.
-func (w *window) within(r keyRange) []cachedRecord {
+func (c *cachedRange) within(r keyRange) []cachedRecord {
 	if r.to == nil {
-		return w.records[w.index(r.from):]
+		return c.records[c.index(r.from):]
 	}
-	return w.records[w.index(r.from):w.index(r.to)]
+	return c.records[c.index(r.from):c.index(r.to)]
 }
 
 // scan is a request for the first records of a range, which must not be empty.
@@ -121,44 +121,44 @@ func (ra *readAhead) read(s *scan) (done bool, err error) {
 			return whole, nil
 		}
 	}
-	// The new window is registered before the store is read, so that it misses no write.
-	w := &window{keyRange: keyRange{bytes.Clone(s.from), s.to}, slot: s.slot}
+	// The new cached range is registered before the store is read, so that it misses no write.
+	c := &cachedRange{keyRange: keyRange{bytes.Clone(s.from), s.to}, slot: s.slot}
 	from := s.from
 	if old != nil {
-		w.from = old.from
-		w.records = old.records
-		w.prefetch = min(max(2*old.prefetch, 1), maxPrefetch)
+		c.from = old.from
+		c.records = old.records
+		c.prefetch = min(max(2*old.prefetch, 1), maxPrefetch)
 		from = old.to
 	}
-	ra.filling = append(ra.filling, w)
-	ahead := w.prefetch
+	ra.filling = append(ra.filling, c)
+	ahead := c.prefetch
 	ra.mu.Unlock()
 
 	read, done, err := s.readStore(from, ahead)
 
 	ra.mu.Lock()
 	defer ra.mu.Unlock()
-	ra.filling = slices.DeleteFunc(ra.filling, func(other *window) bool { return other == w })
+	ra.filling = slices.DeleteFunc(ra.filling, func(other *cachedRange) bool { return other == c })
 	if err == nil {
-		ra.windows = slices.DeleteFunc(ra.windows, func(other *window) bool { return other == old })
-		w.extend(read)
-		ra.add(w, s.windowBytes())
+		ra.ranges = slices.DeleteFunc(ra.ranges, func(other *cachedRange) bool { return other == old })
+		c.extend(read)
+		ra.add(c, s.rangeBytes())
 	}
 	return done, err
 }
 
-// windowBytes is how many bytes a window may take.
-func (s *scan) windowBytes() int { return readAheadBytes / s.partitions / maxWindows }
+// rangeBytes is how many bytes a cached range may take.
+func (s *scan) rangeBytes() int { return readAheadBytes / s.partitions / maxRanges }
 
 // readStore reads the range from a key on, and returns what it has read. It reads at least ahead records if they fit
-// in half a window. The other half is for the records before them: the node that merges the pages of all primaries
+// in half a cached range. The other half is for the records before them: the node that merges the pages of all primaries
 // drops their tails, and requests these again. done is as in readAhead.read.
-func (s *scan) readStore(from []byte, ahead int) (read window, done bool, err error) {
+func (s *scan) readStore(from []byte, ahead int) (read cachedRange, done bool, err error) {
 	read.to = s.to
 	done = true
 	read.records = make([]cachedRecord, 0, ahead)
 	wanted := true
-	budget := s.windowBytes() / 2
+	budget := s.rangeBytes() / 2
 	err = s.store.KeysBetween(s.slot, from, s.to, func(key []byte, rec partition.Record) bool {
 		if len(rec.Value) > s.maxValue {
 			rec.Value, rec.LeftOut = nil, len(rec.Value)
@@ -184,64 +184,64 @@ func (s *scan) readStore(from []byte, ahead int) (read window, done bool, err er
 	return read, done, err
 }
 
-// extend appends newly read records to the window, up to the first key that was written meanwhile.
-func (w *window) extend(read window) {
-	if w.reaches(read.to) {
-		w.to = read.to
+// extend appends newly read records to the cached range, up to the first key that was written meanwhile.
+func (c *cachedRange) extend(read cachedRange) {
+	if c.reaches(read.to) {
+		c.to = read.to
 	}
-	w.records = slices.Concat(w.records, read.within(w.keyRange))
+	c.records = slices.Concat(c.records, read.within(c.keyRange))
 }
 
-// find returns the window that reaches furthest from a key, or nil. It may end right at that key, if the reader has
+// find returns the cached range that reaches furthest from a key, or nil. It may end right at that key, if the reader has
 // used it up.
-func (ra *readAhead) find(slot storage.Slot, from []byte) *window {
+func (ra *readAhead) find(slot storage.Slot, from []byte) *cachedRange {
 	best := -1
-	for i, w := range ra.windows {
-		if w.slot != slot || bytes.Compare(w.from, from) > 0 {
+	for i, c := range ra.ranges {
+		if c.slot != slot || bytes.Compare(c.from, from) > 0 {
 			continue
 		}
-		touches := w.contains(from) || bytes.Equal(w.to, from)
-		if touches && (best < 0 || w.reaches(ra.windows[best].to)) {
+		touches := c.contains(from) || bytes.Equal(c.to, from)
+		if touches && (best < 0 || c.reaches(ra.ranges[best].to)) {
 			best = i
 		}
 	}
 	if best < 0 {
 		return nil
 	}
-	w := ra.windows[best]
-	ra.windows = append(slices.Delete(ra.windows, best, best+1), w)
-	return w
+	c := ra.ranges[best]
+	ra.ranges = append(slices.Delete(ra.ranges, best, best+1), c)
+	return c
 }
 
-// add caches as much of the window's tail as fits in limit bytes, and evicts the least recently used if needed.
-func (ra *readAhead) add(w *window, limit int) {
-	budget := limit - len(w.from) - len(w.to)
-	for i, r := range slices.Backward(w.records) {
+// add caches as much of the cached range's tail as fits in limit bytes, and evicts the least recently used if needed.
+func (ra *readAhead) add(c *cachedRange, limit int) {
+	budget := limit - len(c.from) - len(c.to)
+	for i, r := range slices.Backward(c.records) {
 		budget -= r.size()
-		if budget < 0 || len(w.records)-i > maxWindowRecords {
-			w.from = storage.KeyAfter(r.key)
-			w.records = slices.Clone(w.records[i+1:])
+		if budget < 0 || len(c.records)-i > maxRangeRecords {
+			c.from = storage.KeyAfter(r.key)
+			c.records = slices.Clone(c.records[i+1:])
 			break
 		}
 	}
-	if len(w.from)+len(w.to) > limit { // very long keys
+	if len(c.from)+len(c.to) > limit { // very long keys
 		return
 	}
-	if len(ra.windows) == maxWindows {
-		ra.windows = slices.Delete(ra.windows, 0, 1)
+	if len(ra.ranges) == maxRanges {
+		ra.ranges = slices.Delete(ra.ranges, 0, 1)
 	}
-	ra.windows = append(ra.windows, w)
+	ra.ranges = append(ra.ranges, c)
 }
 
-// get returns the record of a key, perhaps without its value. known is false if no window has the key. Keys are
+// get returns the record of a key, perhaps without its value. known is false if no cached range has the key. Keys are
 // often listed in order to delete them, and a delete needs the record.
 func (ra *readAhead) get(slot storage.Slot, key []byte) (rec partition.Record, found, known bool) {
 	ra.mu.Lock()
 	defer ra.mu.Unlock()
-	for _, w := range slices.Backward(ra.windows) {
-		if w.slot == slot && w.contains(key) {
-			if i, found := w.search(key); found {
-				return w.records[i].Record, true, true
+	for _, c := range slices.Backward(ra.ranges) {
+		if c.slot == slot && c.contains(key) {
+			if i, found := c.search(key); found {
+				return c.records[i].Record, true, true
 			}
 			return rec, false, true
 		}
@@ -249,15 +249,15 @@ func (ra *readAhead) get(slot storage.Slot, key []byte) (rec partition.Record, f
 	return rec, false, false
 }
 
-// stored applies a committed write to the windows. A delete removes its record. Any other change cuts the window at
-// its key. The part before the key stays, so a queue's window still covers the deleted keys before its head.
+// stored applies a committed write to the cached ranges. A delete removes its record. Any other change cuts the cached range at
+// its key. The part before the key stays, so a queue's cached range still covers the deleted keys before its head.
 func (ra *readAhead) stored(write *replica.Write) {
 	ra.mu.Lock()
 	defer ra.mu.Unlock()
 	if write.Drop || write.Chunk != nil {
-		ra.windows = nil
-		for _, w := range ra.filling {
-			w.slot = 0 // so that it is never found
+		ra.ranges = nil
+		for _, c := range ra.filling {
+			c.slot = 0 // so that it is never found
 		}
 		return
 	}
@@ -266,38 +266,38 @@ func (ra *readAhead) stored(write *replica.Write) {
 		if txn.IsHidden(e.Key) {
 			continue
 		}
-		for _, w := range ra.windows {
+		for _, c := range ra.ranges {
 			if e.Kind == partition.EntryDelete {
-				w.remove(e.Key)
+				c.remove(e.Key)
 			} else {
-				w.cut(e.Key)
+				c.cut(e.Key)
 			}
 		}
-		for _, w := range ra.filling {
-			w.cut(e.Key) // its reader may have the record already
+		for _, c := range ra.filling {
+			c.cut(e.Key) // its reader may have the record already
 		}
 	}
 }
 
-// cut truncates the window at key, if it contains it.
-func (w *window) cut(key []byte) {
-	if w.contains(key) {
-		w.to = bytes.Clone(key)
-		w.records = slices.Clone(w.records[:w.index(key)])
-		w.prefetch = 0
+// cut truncates the cached range at key, if it contains it.
+func (c *cachedRange) cut(key []byte) {
+	if c.contains(key) {
+		c.to = bytes.Clone(key)
+		c.records = slices.Clone(c.records[:c.index(key)])
+		c.prefetch = 0
 	}
 }
 
-func (w *window) remove(key []byte) {
-	if !w.contains(key) {
+func (c *cachedRange) remove(key []byte) {
+	if !c.contains(key) {
 		return
 	}
-	i, found := w.search(key)
+	i, found := c.search(key)
 	switch {
 	case found && i == 0:
-		w.records = w.records[1:]
+		c.records = c.records[1:]
 	case found:
-		w.records = slices.Concat(w.records[:i], w.records[i+1:])
+		c.records = slices.Concat(c.records[:i], c.records[i+1:])
 	}
 }
 

@@ -100,7 +100,7 @@ func TestLongReadAheadScansDeletedKeysOnce(t *testing.T) {
 	})
 }
 
-// Listings with all kinds of parameters leave windows behind, and writes fall into them.
+// Listings with all kinds of parameters leave cached ranges behind, and writes fall into them.
 func TestReadAheadShowsEveryAcknowledgedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 2, 2, 1, 2)

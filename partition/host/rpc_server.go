@@ -21,10 +21,10 @@ func (h *Host) Execute(caller rpc.Caller, req rpc.Call) (err error) {
 	}
 	switch req := req.(type) {
 	case *rpc.Read:
-		req.Result, err = h.primary.read(caller, routes, req.Key, req.MaxBytes)
+		req.Result, err = h.executor.read(caller, routes, req.Key, req.MaxBytes)
 	case *rpc.Write:
 		h.pacer.wrote(opBytes(&req.Op))
-		req.Outcome, err = h.primary.write(caller, routes, &req.Op)
+		req.Outcome, err = h.executor.write(caller, routes, &req.Op)
 	case *rpc.Await:
 		err = h.keyWaits.await(caller, routes, req.Wait)
 	case *rpc.Batch:
@@ -33,17 +33,17 @@ func (h *Host) Execute(caller rpc.Caller, req rpc.Call) (err error) {
 				h.pacer.wrote(opBytes(&r.Op))
 			}
 		}
-		h.primary.batch(caller, routes, req)
+		h.executor.batch(caller, routes, req)
 	case *rpc.Steps:
 		for _, s := range req.Steps {
 			h.pacer.wrote(opBytes(&s.Line.Op))
 		}
 		h.snapshots.recordSteps(req.Steps)
-		err = h.primary.steps(caller, routes, req.Steps)
+		err = h.executor.steps(caller, routes, req.Steps)
 	case *rpc.Running:
 		req.Running = h.router.IsRunning(req.Attempt)
 	case *rpc.OldestIntents:
-		err = h.primary.oldestIntents(routes, req)
+		err = h.executor.oldestIntents(routes, req)
 	case *rpc.List:
 		err = h.listings.list(caller, routes, req)
 	case *rpc.Count:
@@ -154,11 +154,11 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply 
 			return nil, false
 		}
 		caller := rpc.NewCaller(ctx)
-		return nil, h.primary.writeAtOnce(caller, routes, &write.Op, func(resp replica.Response) {
+		return nil, h.executor.writeAtOnce(caller, routes, &write.Op, func(completion replica.Completion) {
 			h.pacer.wrote(opBytes(&write.Op))
-			h.pacer.observeRequest(writeLatency, caller.Start, len(write.Op.Value), resp.Err)
-			write.Outcome = resp.Outcome
-			respond(encodeResponse(write, resp.Err))
+			h.pacer.observeRequest(writeLatency, caller.Start, len(write.Op.Value), completion.Err)
+			write.Outcome = completion.Outcome
+			respond(encodeResponse(write, completion.Err))
 		})
 	}
 	req, ok := rpc.DecodeRead(body)
@@ -166,10 +166,10 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply 
 		return nil, false
 	}
 	p := routes.PartitionOf(req.Key)
-	if !h.primary.isClear(routes, p) {
+	if !h.executor.isClear(routes, p) {
 		return nil, false
 	}
-	res, err := h.primary.tryRead(routes, p, req.Key, 0)
+	res, err := h.executor.tryRead(routes, p, req.Key, 0)
 	if err != nil {
 		return nil, false
 	}

@@ -41,7 +41,7 @@ var errNoView = fmt.Errorf("%w: the primary has changed, or the backup has not r
 //
 // A new primary does not know the view. Then the read fails, and the client must start the partition again.
 type snapshots struct {
-	primary  *primary
+	executor *executor
 	core     *lockedCore
 	replicas *replicas
 	ttlClock *ttlClock
@@ -93,7 +93,7 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 // would undo, so open waits until they are committed.
 func (ss *snapshots) open(caller rpc.Caller, routes *router.Routes, p partition.ID, prefix []byte) (*openView, error) {
 	keys := keyRange{prefix, (&partition.Listing{Prefix: prefix}).End()}
-	if err := ss.primary.awaitIntents(caller, routes, []partition.ID{p}, keys)[p]; err != nil {
+	if err := ss.executor.awaitIntents(caller, routes, []partition.ID{p}, keys)[p]; err != nil {
 		return nil, err
 	}
 	v := &openView{replicaView: ss.replicas.view(p), idleBudget: viewGracePeriod}
@@ -111,7 +111,7 @@ func (ss *snapshots) open(caller rpc.Caller, routes *router.Routes, p partition.
 // awaitCommits waits until the pending writes of some keys are committed.
 func (ss *snapshots) awaitCommits(caller rpc.Caller, routes *router.Routes, p partition.ID, keys [][]byte) error {
 	for _, key := range keys {
-		res, err := ss.primary.readCommitted(caller, routes, p, key, 0)
+		res, err := ss.executor.readCommitted(caller, routes, p, key, 0)
 		if err == nil {
 			err = res.Close()
 		}

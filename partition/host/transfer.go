@@ -36,8 +36,8 @@ type transfers struct {
 	chunked  *queue[replica.Job] // of transfers that take several chunks
 	recovery *queue[replica.Job] // of recoveries, which take one read each
 
-	mu   sync.Mutex           // guards open, and transfer.sent
-	open map[uint64]*transfer // in progress, by ID; only its own goroutine changes a transfer
+	mu   sync.Mutex                 // guards open, and transferReader.sent
+	open map[uint64]*transferReader // in progress, by ID; only its own goroutine changes a transfer
 }
 
 // add queues a job of the core. The core limits their number: a few transfers a node, and a few jobs a partition.
@@ -54,7 +54,7 @@ func (ts *transfers) runRecovery(ctx context.Context) {
 	for job := range ts.recovery.all(ctx) {
 		switch job.Kind {
 		case replica.JobTransfer:
-			t := &transfer{job: job}
+			t := &transferReader{job: job}
 			ts.sendNext(t, math.MaxInt)
 			ts.end(t)
 		case replica.JobKeys:
@@ -78,7 +78,7 @@ func (ts *transfers) runChunked(ctx context.Context) {
 	for job := range ts.chunked.all(ctx) {
 		if job.Kind == replica.JobTransfer {
 			ctx, cancel := context.WithCancel(ctx)
-			t := &transfer{job: job, start: time.Now(), steps: newQueue[replica.Job](), cancel: cancel}
+			t := &transferReader{job: job, start: time.Now(), steps: newQueue[replica.Job](), cancel: cancel}
 			ts.mu.Lock()
 			ts.open[job.Transfer] = t
 			ts.mu.Unlock()
@@ -96,7 +96,7 @@ func (ts *transfers) runChunked(ctx context.Context) {
 }
 
 // send reads a chunk whenever the core requests one, until the transfer completes, fails or is cancelled.
-func (ts *transfers) send(ctx context.Context, t *transfer) {
+func (ts *transfers) send(ctx context.Context, t *transferReader) {
 	defer ts.end(t)
 	defer t.cancel()
 	for step := range t.steps.all(ctx) {
@@ -152,7 +152,7 @@ func (ts *transfers) readIntents(p partition.ID) ([]partition.KeyState, error) {
 
 // sendNext builds the next chunk of a transfer and gives it to the core, which sends it. It returns the chunk's size,
 // and whether more chunks follow.
-func (ts *transfers) sendNext(t *transfer, limit int) (bytes int, more bool) {
+func (ts *transfers) sendNext(t *transferReader, limit int) (bytes int, more bool) {
 	chunk, err := t.next(ts.replicas, limit)
 	if err != nil {
 		ts.replicas.reportDamage(t.job.Partition, t.view.slot, err)
@@ -168,14 +168,14 @@ func (ts *transfers) sendNext(t *transfer, limit int) (bytes int, more bool) {
 }
 
 // find returns an open transfer, or nil.
-func (ts *transfers) find(id uint64) *transfer {
+func (ts *transfers) find(id uint64) *transferReader {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	return ts.open[id]
 }
 
 // count records that t has sent a chunk.
-func (ts *transfers) count(t *transfer, keys, bytes int) {
+func (ts *transfers) count(t *transferReader, keys, bytes int) {
 	ts.totals.transferKeys.Add(int64(keys))
 	ts.totals.transferBytes.Add(int64(bytes))
 	total := t.sent.Total
@@ -195,7 +195,7 @@ func (ts *transfers) count(t *transfer, keys, bytes int) {
 }
 
 // end releases a transfer that has completed, failed or been cancelled.
-func (ts *transfers) end(t *transfer) {
+func (ts *transfers) end(t *transferReader) {
 	ts.mu.Lock()
 	delete(ts.open, t.job.Transfer)
 	ts.mu.Unlock()
@@ -221,9 +221,9 @@ func (ts *transfers) status(m *partition.Map) []TransferStatus {
 	return list
 }
 
-// transfer brings a replica on another node up to date. It sends the whole replica (a snapshot), or only what the
-// receiver lacks (a delta): log records and the current values of their keys. All chunks are read from one view.
-type transfer struct {
+// transferReader reads the chunks of one transfer, all from one view: the whole replica (a snapshot), or only what the
+// receiver lacks (a delta), which is log records and the current values of their keys.
+type transferReader struct {
 	job   replica.Job // the job that started it
 	view  replicaView
 	index int // of the next chunk

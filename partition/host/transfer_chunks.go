@@ -34,7 +34,7 @@ const compactedPageSize = 256
 
 // next builds the next chunk. It stops adding once log records, keys and values reach limit bytes. But the first chunk
 // has all log records that the receiver lacks, whatever their size.
-func (t *transfer) next(from *replicas, limit int) (*replica.Chunk, error) {
+func (t *transferReader) next(from *replicas, limit int) (*replica.Chunk, error) {
 	chunk := &replica.Chunk{
 		Partition: t.job.Partition, Term: t.job.Term, Transfer: t.job.Transfer, Index: t.index,
 	}
@@ -64,7 +64,7 @@ func (t *transfer) next(from *replicas, limit int) (*replica.Chunk, error) {
 }
 
 // nextSnapshotValues reads the next records of a snapshot: first the users' keys, then the hidden ones.
-func (t *transfer) nextSnapshotValues(limit int) (values []partition.KeyState, last bool, err error) {
+func (t *transferReader) nextSnapshotValues(limit int) (values []partition.KeyState, last bool, err error) {
 	values, last, err = t.view.next(t.after, func(size, _ int) bool { return size < limit })
 	if len(values) > 0 {
 		t.after = values[len(values)-1].Key
@@ -82,7 +82,7 @@ func (t *transfer) nextSnapshotValues(limit int) (values []partition.KeyState, l
 }
 
 // head reads the replica's log position and the log records that the receiver lacks, and sets up the cursor.
-func (t *transfer) head() (*partition.TransferHead, error) {
+func (t *transferReader) head() (*partition.TransferHead, error) {
 	pos := partition.Position{LogStart: 1}
 	if t.view.slot != 0 {
 		var err error
@@ -126,7 +126,7 @@ func keysOf(records []partition.LogRecord, extra [][]byte) [][]byte {
 }
 
 // nextKey returns the next key of a delta, without moving the cursor; nil: there is none.
-func (t *transfer) nextKey() (key []byte, err error) {
+func (t *transferReader) nextKey() (key []byte, err error) {
 	for _, keys := range []*[][]byte{&t.logged, &t.compacted} {
 		if len(*keys) > 0 && bytes.Equal((*keys)[0], t.after) {
 			*keys = (*keys)[1:]
@@ -147,7 +147,7 @@ func (t *transfer) nextKey() (key []byte, err error) {
 }
 
 // nextDeltaValues reads the current state of a delta's next keys. last means that no more follow.
-func (t *transfer) nextDeltaValues(limit int) (values []partition.KeyState, last bool, err error) {
+func (t *transferReader) nextDeltaValues(limit int) (values []partition.KeyState, last bool, err error) {
 	size := 0
 	for {
 		key, err := t.nextKey()

@@ -27,7 +27,7 @@ func (h *Host) position(t *testing.T) partition.Position {
 // buildChunks builds all chunks of a transfer.
 func buildChunks(t *testing.T, h *Host, job replica.Job) []*replica.Chunk {
 	t.Helper()
-	tr := &transfer{job: job}
+	tr := &transferReader{job: job}
 	defer tr.view.Close()
 	var chunks []*replica.Chunk
 	limit := chunkBytes
@@ -166,7 +166,7 @@ func TestTransferIsPointInTime(t *testing.T) {
 	for i := range 6 {
 		h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, chunkBytes))
 	}
-	tr := &transfer{job: replica.Job{Term: 1, Snapshot: true}}
+	tr := &transferReader{job: replica.Job{Term: 1, Snapshot: true}}
 	defer tr.view.Close()
 	first, err := tr.next(h.replicas, chunkBytes)
 	if err != nil || len(first.Values) != 1 {

@@ -49,7 +49,7 @@ func (h *Host) queueJobs(jobs []replica.Job) {
 	}
 }
 
-func (h *Host) openTransfers() map[uint64]*transfer {
+func (h *Host) openTransfers() map[uint64]*transferReader {
 	h.transfers.mu.Lock()
 	defer h.transfers.mu.Unlock()
 	return maps.Clone(h.transfers.open)

@@ -16,20 +16,20 @@ import (
 type renewedValue struct {
 	stamp    partition.Stamp // 0: nothing is loaded
 	bytes    []byte
-	reserved int64 // of primary.replies
+	reserved int64 // of executor.replies
 }
 
 // load puts the value into seen, whose record lacks it.
-func (v *renewedValue) load(pr *primary, caller rpc.Caller, p partition.ID, key []byte, seen *replica.Lookup) error {
+func (v *renewedValue) load(ex *executor, caller rpc.Caller, p partition.ID, key []byte, seen *replica.Lookup) error {
 	size := seen.Record.LeftOut
 	if v.stamp != seen.Record.Stamp {
-		v.release(pr.replies)
+		v.release(ex.replies)
 		var err error
-		v.reserved, err = pr.replies.reserve(caller, size)
+		v.reserved, err = ex.replies.reserve(caller, size)
 		if err != nil {
 			return err
 		}
-		res, err := pr.replicas.get(p, key, size)
+		res, err := ex.replicas.get(p, key, size)
 		if err != nil {
 			return err
 		}

@@ -18,20 +18,20 @@ import (
 type clearTerm struct{ atomic.Uint64 }
 
 // isClear reports whether reads of a partition need no barrier.
-func (pr *primary) isClear(routes *router.Routes, p partition.ID) bool {
-	return pr.replicas.states[p].clearTerm.Load() == uint64(routes.Table[p].Term)
+func (ex *executor) isClear(routes *router.Routes, p partition.ID) bool {
+	return ex.replicas.states[p].clearTerm.Load() == uint64(routes.Table[p].Term)
 }
 
 // awaitIntent is the barrier for one key.
-func (pr *primary) awaitIntent(caller rpc.Caller, routes *router.Routes, p partition.ID, key []byte) error {
-	if pr.isClear(routes, p) {
+func (ex *executor) awaitIntent(caller rpc.Caller, routes *router.Routes, p partition.ID, key []byte) error {
+	if ex.isClear(routes, p) {
 		return nil
 	}
-	return pr.awaitIntents(caller, routes, []partition.ID{p}, keyRange{key, append(key[:len(key):len(key)], 0)})[p]
+	return ex.awaitIntents(caller, routes, []partition.ID{p}, keyRange{key, append(key[:len(key):len(key)], 0)})[p]
 }
 
 // awaitIntents is the barrier for a range of keys in some partitions. It returns the errors by partition.
-func (pr *primary) awaitIntents(caller rpc.Caller, routes *router.Routes, partitions []partition.ID, keys keyRange) (errs map[partition.ID]error) {
+func (ex *executor) awaitIntents(caller rpc.Caller, routes *router.Routes, partitions []partition.ID, keys keyRange) (errs map[partition.ID]error) {
 	fail := func(p partition.ID, err error) {
 		if errs == nil {
 			errs = make(map[partition.ID]error)
@@ -41,20 +41,20 @@ func (pr *primary) awaitIntents(caller rpc.Caller, routes *router.Routes, partit
 	var done sync.WaitGroup
 	var waiters []*inflightOp
 	for _, p := range partitions {
-		if pr.isClear(routes, p) {
+		if ex.isClear(routes, p) {
 			continue
 		}
-		err := pr.core.query(func(core *replica.Node) error {
+		err := ex.core.query(func(core *replica.Node) error {
 			term := routes.Table[p].Term
 			isClear, err := core.IsClear(p, term)
 			if isClear {
-				pr.replicas.states[p].clearTerm.Store(uint64(term))
+				ex.replicas.states[p].clearTerm.Store(uint64(term))
 			}
 			if isClear || err != nil {
 				return err
 			}
 			for _, key := range core.Locked(p, keys.from, keys.to) {
-				w, err := pr.core.inflight.admit(caller, p, len(key), false)
+				w, err := ex.core.inflight.admit(caller, p, len(key), false)
 				if err != nil {
 					return err
 				}
@@ -63,7 +63,7 @@ func (pr *primary) awaitIntents(caller rpc.Caller, routes *router.Routes, partit
 					return err
 				}
 				if waits {
-					pr.core.inflight.add(w, &done)
+					ex.core.inflight.add(w, &done)
 					waiters = append(waiters, w)
 				}
 			}
@@ -75,10 +75,10 @@ func (pr *primary) awaitIntents(caller rpc.Caller, routes *router.Routes, partit
 	}
 	done.Wait()
 	for _, w := range waiters {
-		if errors.Is(w.resp.Err, replica.ErrRetry) {
+		if errors.Is(w.completion.Err, replica.ErrRetry) {
 			fail(w.partition, errStepRetry)
-		} else if w.resp.Err != nil {
-			fail(w.partition, w.resp.Err)
+		} else if w.completion.Err != nil {
+			fail(w.partition, w.completion.Err)
 		}
 	}
 	return errs

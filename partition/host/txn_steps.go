@@ -17,7 +17,7 @@ import (
 var errStepRetry = fmt.Errorf("%w: the primary has lost its lease or its role", partition.ErrUnavailable)
 
 // steps executes steps of a transaction. It starts all before it waits for any, so they share an fsync.
-func (pr *primary) steps(caller rpc.Caller, routes *router.Routes, steps []*txn.Step) error {
+func (ex *executor) steps(caller rpc.Caller, routes *router.Routes, steps []*txn.Step) error {
 	for _, s := range steps {
 		if err := routes.CheckPartitions(s.Partition); err != nil {
 			return err
@@ -27,7 +27,7 @@ func (pr *primary) steps(caller rpc.Caller, routes *router.Routes, steps []*txn.
 	waiters := make([]*inflightOp, len(steps))
 	budget := steps[0].MaxBytes
 	for i, s := range steps {
-		waiters[i], s.Err = pr.startStep(caller, s, &budget, &done)
+		waiters[i], s.Err = ex.startStep(caller, s, &budget, &done)
 	}
 	done.Wait()
 	budget = steps[0].MaxBytes
@@ -35,12 +35,12 @@ func (pr *primary) steps(caller rpc.Caller, routes *router.Routes, steps []*txn.
 		w := waiters[i]
 		switch {
 		case w == nil:
-		case errors.Is(w.resp.Err, replica.ErrRetry):
+		case errors.Is(w.completion.Err, replica.ErrRetry):
 			s.Err = errStepRetry
-		case w.resp.Err != nil:
-			s.Err = w.resp.Err
+		case w.completion.Err != nil:
+			s.Err = w.completion.Err
 		default:
-			s.Reply = *w.resp.Reply
+			s.Reply = *w.completion.Reply
 			budget -= len(s.Reply.Result.Value)
 			if budget < 0 { // values of uncommitted writes were not counted above
 				s.Reply = txn.Reply{Status: txn.TooLarge}
@@ -51,23 +51,23 @@ func (pr *primary) steps(caller rpc.Caller, routes *router.Routes, steps []*txn.
 }
 
 // startStep reads what a step depends on, and passes it to the core. A get reads at most budget bytes, and reduces it.
-func (pr *primary) startStep(caller rpc.Caller, s *txn.Step, budget *int, done *sync.WaitGroup) (*inflightOp, error) {
-	if err := pr.checkServed(s.Partition); err != nil {
+func (ex *executor) startStep(caller rpc.Caller, s *txn.Step, budget *int, done *sync.WaitGroup) (*inflightOp, error) {
+	if err := ex.checkServed(s.Partition); err != nil {
 		return nil, err
 	}
 	if s.Line.Get {
 		s.MaxBytes = *budget
 	}
 	for range maxAttempts {
-		lookups, err := pr.readForStep(s)
+		lookups, err := ex.readForStep(s)
 		if err != nil {
 			return nil, err
 		}
-		w, err := pr.core.step(caller, s, lookups, &pr.replicas.states[s.Partition].clearTerm, done)
+		w, err := ex.core.step(caller, s, lookups, &ex.replicas.states[s.Partition].clearTerm, done)
 		switch {
 		case errors.Is(err, replica.ErrNeedRecord): // the partition was written meanwhile
 		case errors.Is(err, replica.ErrExpired):
-			if err := pr.expirer.remove(caller.Client, s.Line.Op.Key); err != nil {
+			if err := ex.expirer.remove(caller.Client, s.Line.Op.Key); err != nil {
 				return nil, err
 			}
 		default:
@@ -81,7 +81,7 @@ func (pr *primary) startStep(caller rpc.Caller, s *txn.Step, budget *int, done *
 }
 
 // readForStep is readForWrite for a step.
-func (pr *primary) readForStep(s *txn.Step) (lookups replica.StepLookups, err error) {
+func (ex *executor) readForStep(s *txn.Step) (lookups replica.StepLookups, err error) {
 	if s.Kind == txn.Resolve {
 		return lookups, nil
 	}
@@ -89,27 +89,27 @@ func (pr *primary) readForStep(s *txn.Step) (lookups replica.StepLookups, err er
 	switch {
 	case !s.HasKey():
 	case s.Line.Get:
-		lookups.Key, err = pr.readValue(s.Partition, op.Key, s.MaxBytes)
+		lookups.Key, err = ex.readValue(s.Partition, op.Key, s.MaxBytes)
 	case op.NeedsRecord() || op.TTL != 0:
-		lookups.Key, err = pr.readForWrite(s.Partition, op)
+		lookups.Key, err = ex.readForWrite(s.Partition, op)
 	}
 	if err == nil && s.Kind != txn.Prepare {
-		lookups.Receipt, err = pr.readValue(s.Partition, s.Attempt.Receipt.ReceiptKey(), math.MaxInt)
+		lookups.Receipt, err = ex.readValue(s.Partition, s.Attempt.Receipt.ReceiptKey(), math.MaxInt)
 	}
 	return lookups, err
 }
 
 // readValue is readForWrite with a copy of the value, unless that is longer than maxBytes.
-func (pr *primary) readValue(p partition.ID, key []byte, maxBytes int) (replica.Lookup, error) {
+func (ex *executor) readValue(p partition.ID, key []byte, maxBytes int) (replica.Lookup, error) {
 	seen := replica.Lookup{Read: true}
-	err := pr.core.query(func(core *replica.Node) error {
+	err := ex.core.query(func(core *replica.Node) error {
 		seen.Applied = core.Applied(p)
 		return nil
 	})
 	if err != nil {
 		return seen, err
 	}
-	res, err := pr.replicas.get(p, key, maxBytes) // a tombstone reads as no record, which is the same to a get
+	res, err := ex.replicas.get(p, key, maxBytes) // a tombstone reads as no record, which is the same to a get
 	if err == nil {
 		err = res.LeaveOut(maxBytes)
 	}
@@ -119,13 +119,13 @@ func (pr *primary) readValue(p partition.ID, key []byte, maxBytes int) (replica.
 }
 
 // oldestIntents responds to an rpc.OldestIntents.
-func (pr *primary) oldestIntents(routes *router.Routes, req *rpc.OldestIntents) error {
+func (ex *executor) oldestIntents(routes *router.Routes, req *rpc.OldestIntents) error {
 	if err := routes.CheckPartitions(req.Partitions...); err != nil {
 		return err
 	}
 	req.Deadlines = make([]partition.Time, len(req.Partitions))
-	now := pr.core.clock()
-	return pr.core.query(func(core *replica.Node) error {
+	now := ex.core.clock()
+	return ex.core.query(func(core *replica.Node) error {
 		for i, p := range req.Partitions {
 			req.Deadlines[i], _ = core.OldestIntent(p, routes.Table[p].Term, now) // 0 with an error
 		}

@@ -34,7 +34,7 @@ func (p *primary) failWaiters() {
 		if w.kind != waitWrite {
 			err = ErrRetry
 		}
-		p.node.out.respond(Response{Ticket: w.ticket, Err: err})
+		p.node.out.complete(Completion{Ticket: w.ticket, Err: err})
 	}
 	p.waiters = nil
 	p.dropLocks()
@@ -73,30 +73,30 @@ func (p *primary) advanceCommit() {
 		if w.seq > upto {
 			return false
 		}
-		p.respondCommitted(p.window.at(w.seq), w)
+		p.completeCommitted(p.window.at(w.seq), w)
 		return true
 	})
 	p.shrinkWindow()
 }
 
-// respondCommitted responds to a waiter whose entry has been committed.
-func (p *primary) respondCommitted(e *partition.Entry, w waiter) {
-	resp := Response{Ticket: w.ticket, Reply: w.reply}
+// completeCommitted completes a waiter whose entry has been committed.
+func (p *primary) completeCommitted(e *partition.Entry, w waiter) {
+	completion := Completion{Ticket: w.ticket, Reply: w.reply}
 	switch {
 	case w.kind != waitWrite && !p.hasLeases(): // a response without an entry of its own is a read
-		resp.Err = ErrRetry
+		completion.Err = ErrRetry
 	case w.kind == waitRead:
-		resp.Record = e.State()
+		completion.Record = e.State()
 	case w.kind == waitUnchanged && (w.reply == nil || !p.row.IsShort()):
-		resp.Outcome = w.outcome
-		resp.Outcome.Commit = p.log.Commit
+		completion.Outcome = w.outcome
+		completion.Outcome.Commit = p.log.Commit
 	case p.row.IsShort(): // the in-sync set has shrunk below the minimum meanwhile
-		resp.Err = partition.ErrUnknown
+		completion.Err = partition.ErrUnknown
 	default:
-		resp.Outcome = outcomeOf(&e.LogRecord, p.log.Commit)
-		resp.Outcome.TTL = w.outcome.TTL
+		completion.Outcome = outcomeOf(&e.LogRecord, p.log.Commit)
+		completion.Outcome.TTL = w.outcome.TTL
 	}
-	p.node.out.respond(resp)
+	p.node.out.complete(completion)
 }
 
 // persistCommitInterval is how long a partition must be quiet before its replicas persist the commit sequence.

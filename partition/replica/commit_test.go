@@ -18,16 +18,16 @@ func storeUncommitted(t *testing.T, n *Node) {
 	}
 	n.Stored(n.Writes(start), start)
 	n.Messages()
-	if responses := n.Ready().Responses; len(responses) > 0 {
+	if responses := n.Ready().Completions; len(responses) > 0 {
 		t.Fatalf("responded without the follower: %+v", responses)
 	}
 }
 
-// responseFor returns the Response that is ready for a ticket.
-func responseFor(t *testing.T, n *Node, ticket Ticket) Response {
+// responseFor returns the Completion that is ready for a ticket.
+func responseFor(t *testing.T, n *Node, ticket Ticket) Completion {
 	t.Helper()
-	responses := n.Ready().Responses
-	i := slices.IndexFunc(responses, func(resp Response) bool { return resp.Ticket == ticket })
+	responses := n.Ready().Completions
+	i := slices.IndexFunc(responses, func(resp Completion) bool { return resp.Ticket == ticket })
 	if i < 0 {
 		t.Fatalf("no response for ticket %d in %+v", ticket, responses)
 	}

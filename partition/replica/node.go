@@ -13,8 +13,8 @@ import (
 // state. After each input the caller does the work that Ready returns.
 type Node struct {
 	cfg       Config
-	m         *partition.Map // nil before SetMap
-	now       health.Instant
+	m         *partition.Map // nil before SetMap; its version only rises
+	now       health.Instant // of the latest input; it never goes back
 	startedAt health.Instant
 	// cfgTimeAt is the instant to which Config.Time refers.
 	cfgTimeAt health.Instant
@@ -48,7 +48,9 @@ type Node struct {
 	chunkBytes int
 	rescues    rescues
 
-	intents          int            // in all partitions that this node leads
+	// intents lets a tick skip the search for overdue ones.
+	// Invariant: it is the sum of len(primary.locks) over all partitions that this node leads.
+	intents          int
 	pausedUntil      health.Instant // see PauseTransactions
 	receiptsWhenFull receiptQuota
 
@@ -282,7 +284,7 @@ func (n *Node) Ready() Ready {
 	r.Changes = n.proposals.take()
 	r.Messages = len(n.unsent)+len(n.out.messages) > 0
 	r.Writes = len(n.out.writes) > 0
-	if r.Messages || r.Writes || len(r.Responses)+len(r.Jobs)+len(r.Changes) > 0 {
+	if r.Messages || r.Writes || len(r.Completions)+len(r.Jobs)+len(r.Changes) > 0 {
 		n.busyAt = n.now
 	}
 	return r

@@ -49,12 +49,12 @@ func staleAck() error {
 	n.Messages()
 	n.Stored(n.Writes(0), start)
 	n.Receive(2, 1, &AckBatch{[]Ack{{Term: 9, Seq: 1}}}, start)
-	if r := n.Ready(); len(r.Responses) > 0 {
-		return fmt.Errorf("invariant 3: responded %+v with an acknowledgement of term 9", r.Responses)
+	if r := n.Ready(); len(r.Completions) > 0 {
+		return fmt.Errorf("invariant 3: responded %+v with an acknowledgement of term 9", r.Completions)
 	}
 	n.Receive(2, 1, &AckBatch{[]Ack{{Term: 10, Seq: 1}}}, start)
-	if r := n.Ready(); len(r.Responses) != 1 || r.Responses[0].Err != nil {
-		return fmt.Errorf("acknowledged in its own term: responses %+v, want one", r.Responses)
+	if r := n.Ready(); len(r.Completions) != 1 || r.Completions[0].Err != nil {
+		return fmt.Errorf("acknowledged in its own term: responses %+v, want one", r.Completions)
 	}
 	return nil
 }

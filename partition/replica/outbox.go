@@ -41,7 +41,7 @@ func (o *outbox) takeMessages() []Outbound {
 	return m
 }
 
-func (o *outbox) respond(a Response) { o.ready.Responses = append(o.ready.Responses, a) }
+func (o *outbox) complete(c Completion) { o.ready.Completions = append(o.ready.Completions, c) }
 
 func (o *outbox) addJob(j Job) { o.ready.Jobs = append(o.ready.Jobs, j) }
 

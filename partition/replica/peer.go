@@ -38,9 +38,11 @@ type peer struct {
 
 	heartbeatVersion partition.Version // the ring version that the last heartbeat named
 
-	ackedAt       health.Instant // when it last acknowledged anything
-	inflightBytes int            // of entries sent to it and not acknowledged
-	throttled     []*progress    // replicas that wait until inflightBytes is below Config.MaxInflightBytes
+	ackedAt health.Instant // when it last acknowledged anything
+	// inflightBytes is the size of the entries sent to it and not acknowledged.
+	// Invariant: it is the sum over progress.inflights of all its replicas.
+	inflightBytes int
+	throttled     []*progress // replicas that wait until inflightBytes is below Config.MaxInflightBytes
 }
 
 // peer returns the state for another node, and creates it on first use.

@@ -27,18 +27,29 @@ type primary struct {
 	required []*progress
 	proposed *proposal // the change whose outcome is unknown, or nil
 
-	window  window
-	waiters []waiter                 // in any order
-	pending map[string]partition.Seq // the newest uncommitted entry of each key
+	// window has the newest entries.
+	// Invariant: while serving, window.base.Seq <= log.Commit <= durable <= window.last() == log.Last.Seq.
+	window window
+	// waiters are the requests that wait for a commit, in any order.
+	// Invariant: log.Commit < seq <= log.Last.Seq for each. There are none unless serving.
+	waiters []waiter
+	// pending has the newest uncommitted entry of each key.
+	// Invariant: log.Commit < seq <= log.Last.Seq for each, so the window has that entry.
+	pending map[string]partition.Seq
+	// dedupe has the operations of the newest entries.
+	// Invariant: while serving, dedupe.from + len(dedupe.ops) == log.Last.Seq.
 	dedupe  dedupe
 	unsent  bool // it is in Node.unsent
 	watched bool // see Node.Watch
 
-	// Transactions: see txn_intents.go and txn_commit.go.
-	locks     map[string]*keyLock
-	resolving []resolvingIntent // ascending by sequence
-	aborted   abortedAttempts
-	stored    storedIntents // while it recovers
+	// locks has the intents of transactions, by the key that they lock: see txn_intents.go.
+	// Invariant: while serving, they are those at the end of the log, committed or not (T2). Otherwise there are none.
+	locks map[string]*keyLock
+	// resolving has the intents whose removal is in the log, ascending by sequence.
+	// Invariant: log.Commit < seq for each.
+	resolving []resolvingIntent
+	aborted   abortedAttempts // see txn_commit.go
+	stored    storedIntents   // while it recovers
 
 	fetchSentAt       health.Instant
 	stepDownSentAt    health.Instant

@@ -20,6 +20,7 @@ type progress struct {
 	state   progressState
 
 	// promoting marks a learner that is about to join the in-sync set, and is therefore required already.
+	// Invariant: it is never set for a replica that is in sync.
 	promoting bool
 
 	// The last Query, and the Report for it. A transfer also advances last.
@@ -31,17 +32,23 @@ type progress struct {
 
 	// transfer is the transfer to the replica. A finished one keeps its slot among Config.MaxTransfers, and with it
 	// the larger window, until the replica has been sent what was written meanwhile.
+	// Invariant: it is not nil while transferring, and nil while probing.
 	transfer  *transfer
 	snapshots int // started since it was last in sync
 
-	acked     partition.Seq // entries up to here are durable at the replica
-	sent      partition.Seq // replicating: entries up to here were sent to it
+	// acked is the sequence up to which entries are durable at the replica. While replicating it only rises. The commit
+	// sequence never advances beyond that of a required replica.
+	// Invariant: acked <= sent.
+	acked partition.Seq
+	// sent is the sequence up to which entries were sent, while replicating. A resend takes it back.
+	// Invariant: sent <= primary.log.Last.Seq.
+	sent      partition.Seq
 	lastLarge partition.Seq // the last large entry that was sent
 	// resendUpTo is the last entry that must be resent. Until it is acknowledged, the primary ignores gaps, because
 	// older messages cause them.
 	resendUpTo partition.Seq
 	// inflights are the unacknowledged messages with entries.
-	// Invariant: all of them travel on lane, so none overtakes another.
+	// Invariant: all of them travel on lane, so none overtakes another. There are none unless replicating.
 	inflights   []inflight
 	lane        partition.Lane
 	isThrottled bool // it is in peer.throttled
@@ -75,7 +82,7 @@ func (pr *progress) stop() {
 	pr.state = probing
 }
 
-// probeLater goes back to probing, and leaves the Query to tick, after Config.ResendInterval. Responses to earlier
+// probeLater goes back to probing, and leaves the Query to tick, after Config.ResendInterval. Completions to earlier
 // messages no longer count.
 func (pr *progress) probeLater() {
 	n := pr.primary.node

@@ -26,7 +26,7 @@ func (n *Node) CheckRead(id partition.ID, term partition.Term, key []byte, now h
 	return p.checkRead(key)
 }
 
-// AwaitRead requests a Response for t, which has the record of the key's newest uncommitted write once that commits,
+// AwaitRead requests a Completion for t, which has the record of the key's newest uncommitted write once that commits,
 // or ErrRetry. AwaitRead itself returns ErrRetry if there is no such write any more, or the errors of CheckRead.
 func (n *Node) AwaitRead(t Ticket, id partition.ID, term partition.Term, key []byte, now health.Instant) error {
 	n.setTime(now)

@@ -5,13 +5,13 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// Ready is the work that the caller of a Node should do at once: send the Control messages, deliver the Responses,
+// Ready is the work that the caller of a Node should do at once: send the Control messages, deliver the Completions,
 // start the Jobs, and propose the Changes to Raft. When their outcome is known, it calls Node.Resolved.
 type Ready struct {
-	Control   []Outbound // heartbeats, lease grants and other messages that must not queue
-	Responses []Response
-	Jobs      []Job
-	Changes   []partition.Change
+	Control     []Outbound // heartbeats, lease grants and other messages that must not queue
+	Completions []Completion
+	Jobs        []Job
+	Changes     []partition.Change
 	// Committed has the newly committed entries of users' keys in watched partitions (Node.Watch), in log order.
 	Committed []CommittedEntry
 	// Dropped has the replicas that this node's proposals have removed from in-sync sets, once for each partition. It
@@ -57,11 +57,11 @@ type Write struct {
 	from    partition.NodeID // the node that gets the ChunkAck, or 0
 }
 
-// Ticket identifies a client request that waits for a Response.
+// Ticket identifies a client request that waits for a Completion.
 type Ticket uint64
 
-// Response completes a client request.
-type Response struct {
+// Completion ends the wait of a client request. It never leaves this node.
+type Completion struct {
 	Ticket  Ticket
 	Outcome partition.Outcome
 	Record  partition.KeyState // of a read that waited for a write

@@ -14,10 +14,14 @@ type localReplica struct {
 	id   partition.ID
 	row  *partition.Row // of the node's map
 
-	log      partition.Position // every in-sync replica has the entries up to log.Commit
-	durable  partition.Seq      // the log is durable up to here
-	unstored int                // writes handed out and not yet durable
-	resets   int                // how often a snapshot has emptied it; see onStored
+	// log includes the entries that are still being stored. Every in-sync replica has those up to log.Commit.
+	// Invariant: log.Commit <= log.Last.Seq.
+	log partition.Position
+	// durable is the sequence up to which the log is stored.
+	// Invariant: durable == log.Last.Seq whenever unstored is 0.
+	durable  partition.Seq
+	unstored int // writes handed out and not yet durable
+	resets   int // how often a snapshot has emptied it; see onStored
 
 	// Which records the log must still keep: see retention.go.
 	dedupeRetention     retention
@@ -41,8 +45,10 @@ type localReplica struct {
 
 	deposed deposed
 	secondOpinions
-	receiver          // while it is not the primary
-	primary  *primary // nil unless the replica is primary
+	receiver // while it is not the primary
+	// primary is the state of the row's term.
+	// Invariant: it is nil unless the row names this node as primary.
+	primary *primary
 }
 
 func newLocalReplica(n *Node, id partition.ID, log partition.Position) *localReplica {

@@ -88,7 +88,7 @@ func (p *pair) work(n *Node, send func(Outbound)) {
 	if len(ready.Changes) > 0 {
 		p.Fatalf("after %v node %d proposes %+v", p.now-start, n.cfg.Self, ready.Changes[0])
 	}
-	p.open -= len(ready.Responses)
+	p.open -= len(ready.Completions)
 	for _, out := range append(ready.Control, n.Messages()...) {
 		send(out)
 	}

@@ -248,11 +248,11 @@ func (k *simCall) scheduleNext() {
 }
 
 func (n *simNode) ticket(done func(partition.Outcome, partition.KeyState, error)) Ticket {
-	return n.await(func(a Response) { done(a.Outcome, a.Record, a.Err) })
+	return n.await(func(a Completion) { done(a.Outcome, a.Record, a.Err) })
 }
 
 // await returns a new ticket, whose response goes to done.
-func (n *simNode) await(done func(Response)) Ticket {
+func (n *simNode) await(done func(Completion)) Ticket {
 	n.lastTicket++
 	n.waiting[n.lastTicket] = done
 	return n.lastTicket

@@ -42,7 +42,7 @@ type simNode struct {
 	hasWrites    bool
 	lag          time.Duration // every batch takes so much longer
 	views        map[uint64]*simView
-	waiting      map[Ticket]func(Response)
+	waiting      map[Ticket]func(Completion)
 	lastTicket   Ticket
 
 	sessions  []*simSession           // the coordinators that run here
@@ -97,7 +97,7 @@ func (n *simNode) start() {
 	}
 	n.core = New(n.config(), positions, n.clock())
 	n.views = map[uint64]*simView{}
-	n.waiting, n.settling = map[Ticket]func(Response){}, map[partition.OpID]bool{}
+	n.waiting, n.settling = map[Ticket]func(Completion){}, map[partition.OpID]bool{}
 	n.sending, n.storing, n.polling, n.hasWrites = false, false, false, false
 	n.mapIndex = n.w.rng.IntN(n.mapIndex + 1) // Raft may replay from a snapshot
 	life := n.life
@@ -150,7 +150,7 @@ func (n *simNode) crash() {
 	n.core = nil
 	n.life++
 	for _, t := range slices.Sorted(maps.Keys(n.waiting)) { // the same seed, the same history
-		n.waiting[t](Response{Err: partition.ErrUnknown})
+		n.waiting[t](Completion{Err: partition.ErrUnknown})
 	}
 	n.waiting = nil
 	for len(n.sessions) > 0 {
@@ -273,7 +273,7 @@ func (n *simNode) handleReady() {
 	if r.Messages {
 		n.send()
 	}
-	if !n.core.up && len(r.Control)+len(r.Responses)+len(r.Changes) > 0 {
+	if !n.core.up && len(r.Control)+len(r.Completions)+len(r.Changes) > 0 {
 		w.oracle.fail("invariant 10: node %d acted before it was up: %+v", n.id, r)
 	}
 	if w.txns != nil {
@@ -282,7 +282,7 @@ func (n *simNode) handleReady() {
 	for _, out := range r.Control {
 		w.transmit(n, out)
 	}
-	for _, a := range r.Responses {
+	for _, a := range r.Completions {
 		if f := n.waiting[a.Ticket]; f != nil {
 			delete(n.waiting, a.Ticket)
 			f(a)

@@ -68,25 +68,25 @@ func (r *simRequest) line(key []byte) *txn.Line {
 }
 
 // newRequest returns a request that is not sent yet. then is called when it has its response, or its client gives up.
-func (x *simTxns) newRequest(lines []txn.Line, hasKey bool, then func(*simRequest)) *simRequest {
+func (x *simTxns) newRequest(lines []txn.Line, hasIdempotencyKey bool, then func(*simRequest)) *simRequest {
 	r := &simRequest{Request: txn.Request{Lines: lines}, start: x.w.now, skipped: x.w.skipped, then: then, startedAt: x.oracle.commits}
 	r.mayReorder = x.w.raft.latest().Level >= partition.ReceiptLevel && !slices.ContainsFunc(x.w.nodes, func(n *simNode) bool {
 		return n.core != nil && n.core.up && n.core.m.Level < partition.ReceiptLevel
 	})
-	if x.requests = append(x.requests, r); hasKey {
+	if x.requests = append(x.requests, r); hasIdempotencyKey {
 		r.IdempotencyKey = fmt.Sprint(len(x.requests))
 	}
 	return r
 }
 
 // transact sends a new request. One with an idempotency key is repeated after an error, and often without one.
-func (x *simTxns) transact(lines []txn.Line, hasKey bool, then func(*simRequest)) {
-	w, r := x.w, x.newRequest(lines, hasKey, then)
-	if hasKey && w.rng.IntN(2) == 0 {
+func (x *simTxns) transact(lines []txn.Line, hasIdempotencyKey bool, then func(*simRequest)) {
+	w, r := x.w, x.newRequest(lines, hasIdempotencyKey, then)
+	if hasIdempotencyKey && w.rng.IntN(2) == 0 {
 		r.IdempotencyKey = `"` + r.IdempotencyKey + `"`
 	}
 	x.send(r)
-	for hasKey && w.rng.IntN(3) == 0 {
+	for hasIdempotencyKey && w.rng.IntN(3) == 0 {
 		delay := []time.Duration{time.Millisecond, 30 * time.Millisecond, 3 * time.Second}[w.rng.IntN(3)]
 		w.after(time.Duration(w.rng.Int64N(int64(delay))), func() {
 			if !x.isDraining {

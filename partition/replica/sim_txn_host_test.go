@@ -34,7 +34,7 @@ func (n *simNode) step(s *txn.Step, lookupsLeft int, respond func(*txn.Reply, er
 		}
 	}
 	n.after(time.Duration(n.w.rng.IntN(1000))*time.Microsecond, func() {
-		t := n.await(func(resp Response) { respond(resp.Reply, unlessRetry(resp.Err)) })
+		t := n.await(func(resp Completion) { respond(resp.Reply, unlessRetry(resp.Err)) })
 		var err error
 		n.input(func(now health.Instant) { err = n.core.Step(t, s, lookups, now, n.wall()) })
 		if err == nil {
@@ -100,7 +100,7 @@ func (n *simNode) passBarrier(id partition.ID, term partition.Term, key []byte, 
 		then(err)
 		return
 	}
-	t := n.await(func(resp Response) { then(unlessRetry(resp.Err)) })
+	t := n.await(func(resp Completion) { then(unlessRetry(resp.Err)) })
 	waits := false
 	if !isClear && len(n.core.Locked(id, key, append(slices.Clip(key), 0))) > 0 {
 		waits, err = n.core.AwaitIntent(t, id, key)

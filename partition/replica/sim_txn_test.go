@@ -51,7 +51,7 @@ func (c *txnCounts) add(other *txnCounts) {
 
 func (c *txnCounts) String() string {
 	return fmt.Sprintf("%d histories with transactions: %d committed, %d refused, %d repeats got the first response, "+
-		"%d reused keys refused, %d coordinators killed at a step, %d attempts settled as committed and %d as aborted, "+
+		"%d reused idempotency keys refused, %d coordinators killed at a step, %d attempts settled as committed and %d as aborted, "+
 		"%d reads waited for an intent, %d receipts swept",
 		c.histories, c.committed, c.refused, c.repeats, c.reused, c.died, c.settledCommits, c.settledAborts,
 		c.readsWaited, c.swept)

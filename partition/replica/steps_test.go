@@ -47,9 +47,9 @@ func (s stepper) start(step *txn.Step, rec partition.Record) {
 }
 
 // commit stores all new entries, and returns the responses.
-func (s stepper) commit() []Response {
+func (s stepper) commit() []Completion {
 	s.n.Stored(s.n.Writes(start), start)
-	return s.n.Ready().Responses
+	return s.n.Ready().Completions
 }
 
 // written returns the uncommitted entry of k.
@@ -62,7 +62,7 @@ func TestAnonymousReadStoresNothing(t *testing.T) {
 	s := newStepper(t)
 	s.start(stepOf(txn.Decide, 1, 0), partition.Record{Value: []byte("value")})
 	r := s.n.Ready()
-	if r.Writes || len(r.Responses) != 1 || string(r.Responses[0].Reply.Result.Value) != "value" {
+	if r.Writes || len(r.Completions) != 1 || string(r.Completions[0].Reply.Result.Value) != "value" {
 		t.Errorf("got %+v, want the value and no entry", r)
 	}
 }
@@ -102,7 +102,7 @@ func TestQueuedDecideSeesNewReceipt(t *testing.T) {
 	s.start(stepOf(txn.Resolve, 1, 0), partition.Record{})
 	s.commit()
 	s.start(stepOf(txn.Resolve, 3, 0), partition.Record{})
-	isRepeat := func(r Response) bool { return r.Ticket == 4 && r.Reply != nil && r.Reply.Status == txn.Found }
+	isRepeat := func(r Completion) bool { return r.Ticket == 4 && r.Reply != nil && r.Reply.Status == txn.Found }
 	if !slices.ContainsFunc(s.commit(), isRepeat) {
 		t.Error("the retry has not found the receipt")
 	}

@@ -37,13 +37,15 @@ type transfer struct {
 
 	to       *progress
 	number   uint64
-	started  bool              // otherwise it is queued
+	started  bool              // it is in transfers.running; otherwise in transfers.queue
 	building bool              // a Job for the next chunk is running
 	startSeq partition.Seq     // the durable sequence at the start; the view has at least that
 	viewLast partition.EntryID // the last entry in the view; known with the first chunk
 	acked    int               // chunks that are durable at the receiver
 	total    int               // number of chunks; 0 until the last one is built
-	unacked  []*Chunk          // sent, and not yet durable
+	// unacked are the chunks that were sent, and are not yet durable.
+	// Invariant: unacked[i].Index == acked + i, and there are at most maxUnackedChunks.
+	unacked  []*Chunk
 	resentAt health.Instant
 }
 

@@ -38,7 +38,7 @@ func (n *Node) Locked(id partition.ID, from, to []byte) (keys [][]byte) {
 	return keys
 }
 
-// AwaitIntent is the barrier for one key. If it returns true, the caller waits for a Response for t before it reads.
+// AwaitIntent is the barrier for one key. If it returns true, the caller waits for a Completion for t before it reads.
 // After ErrRetry it starts over. A stuck lock is an error at once. IsClear must have returned no error.
 func (n *Node) AwaitIntent(t Ticket, id partition.ID, key []byte) (waits bool, err error) {
 	p := n.replicas[id].primary

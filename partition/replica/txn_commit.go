@@ -124,7 +124,7 @@ func (p *primary) findReceipt(t Ticket, s *txn.Step, key []byte, lookup *Lookup)
 	switch {
 	case err != nil:
 		return true, fmt.Errorf("%w: a receipt in partition %d: %v", partition.ErrUnknown, p.id, err)
-	case p.row.IsShort(): // as in respondCommitted
+	case p.row.IsShort(): // as in completeCommitted
 		return true, fmt.Errorf("%w: too few replicas of partition %d have the decision", partition.ErrUnknown, p.id)
 	case isOfOtherRequest || exceedsLane:
 		// The sender has no use for the results, and has not chosen a lane that they fit.

@@ -25,7 +25,7 @@ func decideOfEarlierTerm() error {
 	if err := n.Step(1, s, StepLookups{Receipt: Lookup{Read: true}}, start, 1000); err != nil {
 		return err
 	}
-	if r := n.Ready(); r.Writes || len(r.Responses) != 1 || r.Responses[0].Reply.Status != txn.Aborted {
+	if r := n.Ready(); r.Writes || len(r.Completions) != 1 || r.Completions[0].Reply.Status != txn.Aborted {
 		return fmt.Errorf("T4: an attempt of an earlier term is not aborted: %+v", r)
 	}
 	return nil
@@ -41,14 +41,14 @@ func TestAttemptOfEarlierTermIsAborted(t *testing.T) {
 // wholly or not at all, leave no intent, and with an idempotency key take effect exactly once when it is repeated.
 func TestCoordinatorDiesAtEachStep(t *testing.T) {
 	for _, c := range []struct {
-		name             string
-		lines            int
-		hasKey, isLocked bool // isLocked: another transaction holds the highest key at first
+		name                        string
+		lines                       int
+		hasIdempotencyKey, isLocked bool // isLocked: another transaction holds the highest key at first
 	}{
-		{"one line with a key", 1, true, false},
+		{"one line with an idempotency key", 1, true, false},
 		{"two lines", 2, false, false},
 		{"four lines", 4, false, false},
-		{"three lines with a key", 3, true, false},
+		{"three lines with an idempotency key", 3, true, false},
 		{"four lines that have to wait", 4, true, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -61,7 +61,7 @@ func TestCoordinatorDiesAtEachStep(t *testing.T) {
 						x.sendTo(&simSession{n: w.nodes[0], diesAfter: 2}, holder)
 						w.runFor(t, 50*time.Millisecond)
 					}
-					r := x.newRequest(adds(x.keys[:c.lines], 1), c.hasKey, nil)
+					r := x.newRequest(adds(x.keys[:c.lines], 1), c.hasIdempotencyKey, nil)
 					s := &simSession{n: w.nodes[point%len(w.nodes)], diesAfter: point, nodeDies: nodeDies}
 					x.sendTo(s, r)
 					wantSums(t, x, r, fmt.Sprintf("after death at point %d, with its node: %v", point, nodeDies))
@@ -70,7 +70,7 @@ func TestCoordinatorDiesAtEachStep(t *testing.T) {
 					} else if !r.succeeded() {
 						t.Fatalf("without a death: %v", x.lastErr)
 					}
-					if !c.hasKey {
+					if !c.hasIdempotencyKey {
 						continue
 					}
 					wasCommitted := r.isCommitted()

@@ -67,7 +67,7 @@ var (
 	errReleased     = fmt.Errorf("%w: the attempt was given up while it waited", partition.ErrUnavailable)
 )
 
-// Step executes a step of a transaction on this node as primary. If it returns nil, a Response for t will follow.
+// Step executes a step of a transaction on this node as primary. If it returns nil, a Completion for t will follow.
 // Otherwise nothing took effect, and the errors are those of Propose. Step retains s.
 func (n *Node) Step(t Ticket, s *txn.Step, lookups StepLookups, now health.Instant, wall partition.Stamp) error {
 	n.setTime(now)
@@ -116,7 +116,7 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 		if s.Wait {
 			return p.enqueue(key, held, &queuedWrite{ticket: t, step: s, lookups: lookups, dueAt: p.node.now.Add(intentOverdue)})
 		}
-		p.node.out.respond(Response{Ticket: t, Reply: &txn.Reply{Status: txn.Busy}})
+		p.node.out.complete(Completion{Ticket: t, Reply: &txn.Reply{Status: txn.Busy}})
 		return nil
 	}
 	write, reply, err := p.evaluateLine(s, &lookups.Key, wall)
@@ -221,7 +221,7 @@ func (p *primary) dropQueued(l *keyLock, err error, matches func(attempt partiti
 	l.queue = slices.DeleteFunc(l.queue, func(q *queuedWrite) bool {
 		drop := q.step != nil && matches(q.step.Attempt.ID)
 		if drop {
-			p.node.out.respond(Response{Ticket: q.ticket, Err: err})
+			p.node.out.complete(Completion{Ticket: q.ticket, Err: err})
 		}
 		return drop
 	})
@@ -270,19 +270,19 @@ func (p *primary) runQueue(key []byte, queue []*queuedWrite, wall partition.Stam
 func (p *primary) runQueued(q *queuedWrite, wall partition.Stamp) {
 	q.lookups.Key.Applied = p.log.Commit
 	q.lookups.Receipt.Applied = p.log.Commit
-	resp := Response{Ticket: q.ticket}
+	completion := Completion{Ticket: q.ticket}
 	accepted := false
 	if q.step != nil {
-		resp.Err = p.step(q.ticket, q.step, q.lookups, wall)
-		accepted = resp.Err == nil
+		completion.Err = p.step(q.ticket, q.step, q.lookups, wall)
+		accepted = completion.Err == nil
 	} else {
-		accepted, resp.Outcome, resp.Err = p.propose(q.ticket, &q.op, q.lookups.Key, wall)
+		accepted, completion.Outcome, completion.Err = p.propose(q.ticket, &q.op, q.lookups.Key, wall)
 	}
-	if errors.Is(resp.Err, ErrExpired) {
-		resp.Err = errExpiredLater
+	if errors.Is(completion.Err, ErrExpired) {
+		completion.Err = errExpiredLater
 	}
 	if !accepted {
-		p.node.out.respond(resp)
+		p.node.out.complete(completion)
 	}
 }
 
@@ -295,7 +295,7 @@ func (p *primary) replyAfter(seq partition.Seq, t Ticket, reply *txn.Reply) erro
 	case !p.hasLeases():
 		return errNoLease
 	default:
-		p.node.out.respond(Response{Ticket: t, Reply: reply})
+		p.node.out.complete(Completion{Ticket: t, Reply: reply})
 	}
 	return nil
 }
@@ -330,10 +330,10 @@ func (p *primary) dropLocks() {
 // failQueue fails all that waits for a lock.
 func (p *primary) failQueue(l *keyLock, err error) {
 	for _, q := range l.queue {
-		p.node.out.respond(Response{Ticket: q.ticket, Err: err})
+		p.node.out.complete(Completion{Ticket: q.ticket, Err: err})
 	}
 	for _, t := range l.readers {
-		p.node.out.respond(Response{Ticket: t, Err: err})
+		p.node.out.complete(Completion{Ticket: t, Err: err})
 	}
 	l.queue, l.readers = nil, nil
 }
@@ -350,7 +350,7 @@ func (n *Node) Cancel(t Ticket, id partition.ID) {
 		l.queue = slices.DeleteFunc(l.queue, func(q *queuedWrite) bool { return q.ticket == t })
 		l.readers = slices.DeleteFunc(l.readers, func(reader Ticket) bool { return reader == t })
 		if len(l.queue)+len(l.readers) < waiting {
-			n.out.respond(Response{Ticket: t, Err: l.blockedError([]byte(key))})
+			n.out.complete(Completion{Ticket: t, Err: l.blockedError([]byte(key))})
 		}
 	}
 }

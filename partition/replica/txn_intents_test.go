@@ -28,7 +28,7 @@ func newLockedKey(t *testing.T) lockedKey {
 }
 
 // step executes a step and stores its entries. It returns the responses that have come of it.
-func (k lockedKey) step(t Ticket, kind txn.StepKind, attempt uint64, now health.Instant) []Response {
+func (k lockedKey) step(t Ticket, kind txn.StepKind, attempt uint64, now health.Instant) []Completion {
 	k.Helper()
 	s := &txn.Step{Kind: kind, Term: 10, Wait: true, Line: txn.Line{Op: partition.Op{Kind: partition.OpPut, Key: []byte("k")}}}
 	s.Attempt.ID = partition.OpID{Node: 7, Incarnation: 1, Counter: attempt}
@@ -36,7 +36,7 @@ func (k lockedKey) step(t Ticket, kind txn.StepKind, attempt uint64, now health.
 		k.Fatal(err)
 	}
 	k.n.Stored(k.n.Writes(now), now)
-	return k.n.Ready().Responses
+	return k.n.Ready().Completions
 }
 
 // holder returns the attempt that has the lock, if that is overdue. Otherwise it returns 0.
@@ -50,7 +50,7 @@ func (k lockedKey) holder(now health.Instant) uint64 {
 // A coordinator that has given up on a Prepare releases the key. The Prepare must not take the lock later.
 func TestReleaseRemovesWaitingPrepare(t *testing.T) {
 	k := newLockedKey(t)
-	isRefused := func(r Response) bool { return r.Ticket == 2 && errors.Is(r.Err, partition.ErrUnavailable) }
+	isRefused := func(r Completion) bool { return r.Ticket == 2 && errors.Is(r.Err, partition.ErrUnavailable) }
 	if responses := k.step(10, txn.Resolve, 2, start); !slices.ContainsFunc(responses, isRefused) {
 		t.Errorf("the responses are %+v, want an error for the Prepare", responses)
 	}

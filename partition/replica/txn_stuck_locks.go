@@ -38,7 +38,7 @@ func (p *primary) admitReaders(key []byte, l *keyLock) {
 		if earlier != 0 {
 			p.wait(waiter{seq: earlier, ticket: reader, kind: waitUnchanged})
 		} else {
-			p.node.out.respond(Response{Ticket: reader})
+			p.node.out.complete(Completion{Ticket: reader})
 		}
 	}
 	l.readers = nil

@@ -22,7 +22,7 @@ func TestReadersPassReleasedIntentBelowMinInSync(t *testing.T) {
 		if err := s.try(resolve, partition.Record{}); !errors.Is(err, partition.ErrUnavailable) {
 			t.Fatalf("the Resolve got %v", err)
 		}
-		woken := len(s.n.Ready().Responses) == 1
+		woken := len(s.n.Ready().Completions) == 1
 		waits, _ := s.n.AwaitIntent(9, 0, []byte("k"))
 		if woken == commit || waits != commit {
 			t.Errorf("committed: %v; the old reader goes on: %v; a new one waits: %v", commit, woken, waits)

@@ -32,7 +32,7 @@ func (n *Node) Applied(id partition.ID) partition.Seq {
 
 // Propose executes a write on this node as primary. wall is the trusted wall clock. Propose retains op's slices.
 //
-// If accepted is true, a Response for t will follow; a write of a locked key first waits in its queue. Otherwise nothing
+// If accepted is true, a Completion for t will follow; a write of a locked key first waits in its queue. Otherwise nothing
 // took effect, and out or err is the result: ErrNeedRecord, ErrExpired, partition.ErrNotPrimary, ErrUnavailable, or
 // ErrOldID with the commit sequence for a new ID in out. A retry of a committed write gets its first outcome, or
 // partition.ErrUnknown.
@@ -64,7 +64,7 @@ func (p *primary) propose(
 			p.wait(waiter{seq: seq, ticket: t, kind: waitWrite})
 			return true, out, nil
 		}
-		if len(p.row.InSync) < p.minInSync(op) { // as in respondCommitted
+		if len(p.row.InSync) < p.minInSync(op) { // as in completeCommitted
 			return false, out, partition.ErrUnknown
 		}
 		return false, done, nil

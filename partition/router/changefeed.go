@@ -96,8 +96,10 @@ type changefeed struct {
 type partitionState struct {
 	wanted bool
 	cursor rpc.Cursor
-	closed partition.Stamp // all changes up to here were sent; 0 until the primary first responds
-	poll   *openPoll       // the poll that covers the partition, or nil
+	// closed is the timestamp up to which all changes were sent; 0 until the primary first responds.
+	// Invariant: it never falls, and no checkpoint exceeds that of a wanted partition.
+	closed partition.Stamp
+	poll   *openPoll // the poll that covers the partition, or nil
 }
 
 // openPoll is a poll in flight, and then its result.

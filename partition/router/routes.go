@@ -16,10 +16,14 @@ var ErrNoPartition = fmt.Errorf("%w: there is no partition", partition.ErrUnavai
 // Routes is a partition map together with what this node has learned about its partitions. Each new map replaces
 // the Routes as a whole, so readers need no lock.
 type Routes struct {
-	*partition.Map               // nil before the first map
-	Up             bool          // this map or an earlier one shows this node's current incarnation
-	commits        []knownCommit // by partition; shared by all Routes
-	next           chan struct{} // closed when these Routes are replaced
+	// Map is nil before the first map.
+	// Invariant: later Routes have a higher version, and as many partitions.
+	*partition.Map
+	// Up is set if this map or an earlier one shows this node's current incarnation.
+	// Invariant: if it is set, Map is not nil, and it is set in all later Routes.
+	Up      bool
+	commits []knownCommit // by partition; shared by all Routes
+	next    chan struct{} // closed when these Routes are replaced
 }
 
 // Routes returns the latest Routes.

@@ -54,8 +54,10 @@ func (r *Router) WriteNow(ctx context.Context, op partition.Op) error {
 //     unknown.
 type writeAttempts struct {
 	rpc.Write
-	r         *Router
-	ambiguous bool              // some attempt may have been executed
+	r *Router
+	// ambiguous is set once some attempt may have been executed.
+	// Invariant: from then on it stays set, Op.ID does not change, and Op.MadeAfter does not rise.
+	ambiguous bool
 	resetAt   partition.Version // the partition's Row.LostAt when Op.MadeAfter was set
 }
 
