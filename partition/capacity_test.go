@@ -6,12 +6,13 @@ import (
 	"pgregory.net/rapid"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 // Shortfall is 0 exactly if the plan places all replicas. Rationing is greedy, and may place a few less than fit.
 func TestShortfallPredictsThePlan(t *testing.T) {
 	const size = 1000
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		w := newWorld(rapid.IntRange(2, 8).Draw(t, "nodes"), rapid.IntRange(1, 100).Draw(t, "partitions"), rapid.IntRange(1, 4).Draw(t, "replicas"))
 		w.plan()
 		w.settle(every)

@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 // The partition of a key must never change, or nodes would no longer find their data. The sums are from the
@@ -43,7 +44,7 @@ func TestOfSpreadsKeysEvenly(t *testing.T) {
 }
 
 func TestNodeIDRoundTrip(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		id := partition.NodeID(rapid.Uint64().Draw(t, "id"))
 		if got, err := partition.ParseNodeID(id.String()); err != nil || got != id {
 			t.Fatalf("ParseNodeID(%q): got %v, %v, want %v", id.String(), got, err, id)

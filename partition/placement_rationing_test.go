@@ -7,10 +7,11 @@ import (
 	"pgregory.net/rapid"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 func TestPlanRespectsReplicaLimits(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		w := newWorld(rapid.IntRange(2, 8).Draw(t, "nodes"), rapid.IntRange(1, 100).Draw(t, "partitions"), rapid.IntRange(1, 4).Draw(t, "replicas"))
 		w.plan()
 		w.settle(every)

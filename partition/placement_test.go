@@ -10,11 +10,12 @@ import (
 	"pgregory.net/rapid"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 // Any table, even one that no plan produces, is balanced with the fewest moves, as found by brute force.
 func TestPlanMovesFewestReplicas(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		for range 20 { // tables that need a path of several moves are rare
 			w := drawWorld(t, 6, 8)
 			before := w.targets()
@@ -34,7 +35,7 @@ func TestPlanMovesFewestReplicas(t *testing.T) {
 
 // After each change of a cluster, the plan is balanced and moves only as many replicas as it must.
 func TestPlanStaysBalancedThroughAnyHistory(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		nodes := rapid.IntRange(1, 40).Draw(t, "nodes")
 		w := newWorld(nodes, rapid.IntRange(16*nodes, 2048).Draw(t, "partitions"), rapid.IntRange(1, 7).Draw(t, "replicas"))
 		w.plan()
@@ -52,7 +53,7 @@ func TestPlanStaysBalancedThroughAnyHistory(t *testing.T) {
 }
 
 func TestPlanIsDeterministic(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		w := drawWorld(t, 8, 40)
 		want := partition.Plan(&w.Map)
 		w.Peers = rapid.Permutation(w.Peers).Draw(t, "peers")
@@ -67,7 +68,7 @@ func TestPlanIsDeterministic(t *testing.T) {
 }
 
 func TestPlanDoesNotModifyMap(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		w := drawWorld(t, 8, 40)
 		before := fmt.Sprint(w.Map)
 		partition.Plan(&w.Map)
@@ -78,7 +79,7 @@ func TestPlanDoesNotModifyMap(t *testing.T) {
 }
 
 func TestPlanIsIdempotent(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		w := drawWorld(t, 8, 40)
 		if rapid.Bool().Draw(t, "with zones") {
 			w.drawZones(t, 5)
@@ -93,7 +94,7 @@ func TestPlanIsIdempotent(t *testing.T) {
 }
 
 func TestPlanToleratesMalformedTables(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		w := drawWorld(t, 8, 40)
 		zones := rapid.Bool().Draw(t, "with zones")
 		if zones {
@@ -405,7 +406,7 @@ func TestPlanScattersReplicas(t *testing.T) {
 }
 
 // The largest tables go through joins, leaves and returns, many at the same time.
-func TestLongPlanOfLargestTables(t *testing.T) {
+func TestPlanOfLargestTables(t *testing.T) {
 	for _, replicas := range []int{2, 3} {
 		t.Run(fmt.Sprintf("%d replicas", replicas), func(t *testing.T) {
 			w := newWorld(1000, 65536, replicas)

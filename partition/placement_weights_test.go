@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 func (w *world) drawWeights(t *rapid.T) {
@@ -96,7 +97,7 @@ func (w *world) checkStable(t failer) {
 }
 
 func TestPlanFollowsWeightsThroughAnyHistory(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		nodes := rapid.IntRange(1, 8).Draw(t, "nodes")
 		w := newWorld(nodes, rapid.IntRange(16*nodes, 300).Draw(t, "partitions"), rapid.IntRange(1, 5).Draw(t, "replicas"))
 		for range 4 {
@@ -115,7 +116,7 @@ func TestPlanFollowsWeightsThroughAnyHistory(t *testing.T) {
 }
 
 func TestPlanIgnoresEqualWeights(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		w := drawWorld(t, 8, 40)
 		w.drawZones(t, 4)
 		want, weight := partition.Plan(&w.Map), rapid.IntRange(1, partition.MaxWeight).Draw(t, "weight")
@@ -142,7 +143,7 @@ func TestPlanMovesOnlyToAHeavyJoiner(t *testing.T) {
 
 // Zones come before weights, and limits before both.
 func TestPlanWithZonesKeepsWeightsAndLimits(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		w := newWorld(rapid.IntRange(1, 10).Draw(t, "nodes"), rapid.IntRange(1, 120).Draw(t, "partitions"), rapid.IntRange(1, 5).Draw(t, "replicas"))
 		w.drawZones(t, 4)
 		for range 3 {

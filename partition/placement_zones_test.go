@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 // setZones assigns the peers to zones in order: sizes[0] peers to the first, and so on.
@@ -118,7 +119,7 @@ func (w *world) checkZones(t failer) {
 // none has a more even number of replicas on the nodes. Of these, hardly any moves fewer replicas.
 func TestPlanSpreadsOverZonesOptimally(t *testing.T) {
 	const pair, square, move = 1_000_000, 1000, 1 // costs
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		w := drawWorld(t, 6, 4)
 		w.drawZones(t, 4)
 		before := w.targets()
@@ -158,7 +159,7 @@ func TestPlanSpreadsOverZonesOptimally(t *testing.T) {
 
 // Peers join, leave, and fail alone or with their whole zone.
 func TestPlanSpreadsOverZonesThroughAnyHistory(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		nodes := rapid.SampledFrom(slices.Collect(count(20))).Draw(t, "nodes")
 		w := newWorld(nodes, 16*nodes, rapid.SampledFrom(slices.Collect(count(5))).Draw(t, "replicas"))
 		w.plan()

@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 // history draws the entry IDs of a log that begins with prefix. The sequences have no gaps, and the terms
@@ -39,7 +40,7 @@ func positionOf(t *rapid.T, log []partition.EntryID, trimmed int) partition.Posi
 
 // Two logs diverge after some entry. The result is compared with a linear search.
 func TestPositionCommonIsLastSharedEntry(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		shared := history(t, "shared", nil, 1)
 		// Two primaries never have the same term, so the terms after the fork differ.
 		logA, logB := history(t, "a", shared, 100), history(t, "b", shared, 200)
@@ -62,7 +63,7 @@ func TestPositionCommonIsLastSharedEntry(t *testing.T) {
 }
 
 func TestPositionIDAtAfterTruncation(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		log := history(t, "log", nil, 1)
 		trimmed := rapid.IntRange(0, len(log)).Draw(t, "trimmed")
 		kept := rapid.IntRange(trimmed, len(log)).Draw(t, "kept")
@@ -110,7 +111,7 @@ func TestPositionExtendDoesNotAliasTerms(t *testing.T) {
 
 // Two logs diverge after some entry. Each entry of one is looked up in the other.
 func TestPositionLacksDetectsDivergedEntries(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		shared := history(t, "shared", nil, 1)
 		log, other := history(t, "log", shared, 100), history(t, "other", shared, 200)
 		trimmed := rapid.IntRange(0, len(log)).Draw(t, "trimmed")

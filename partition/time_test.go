@@ -7,11 +7,12 @@ import (
 	"pgregory.net/rapid"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 // Clients see a TTL rounded to the nearest second, so an expiry must be late by much less than half a second.
 func TestExpiryIsNeverEarlyAndBarelyLate(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	soak.Check(t, func(t *rapid.T) {
 		now := partition.Time(rapid.Uint64Range(1, 1<<52).Draw(t, "now"))
 		ttl := time.Duration(rapid.Int64Range(int64(time.Millisecond), int64(100*365*24*time.Hour)).Draw(t, "ttl"))
 		late := now.Until(now.After(ttl)) - ttl

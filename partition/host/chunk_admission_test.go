@@ -38,7 +38,7 @@ func TestChunksOfSeveralSendersAreCheckedOneAtATime(t *testing.T) {
 	senders.Wait()
 }
 
-func TestLongChunkAdmissionSlowsTransferUnderCompactionDebt(t *testing.T) {
+func TestChunkAdmissionSlowsTransferUnderCompactionDebt(t *testing.T) {
 	const size = 3 << 20
 	var took [2]time.Duration
 	for debt := range took {

@@ -116,7 +116,7 @@ func TestStatusReportsLongestBatch(t *testing.T) {
 	})
 }
 
-func TestLongWriteStallIsNotAHungDisk(t *testing.T) {
+func TestWriteStallIsNotAHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &slowCompactions{FS: vfs.NewMem()}
 		h, closeAll := openOn(t, d, func(c *Config) { c.Timeout = time.Hour })

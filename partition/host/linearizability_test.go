@@ -11,12 +11,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
-var (
-	chaosSeed    = flag.Uint64("seed", 0, "seed of the simulated faults; 0: from the clock")
-	chaosMinutes = flag.Int("minutes", 1, "simulated minutes of faults")
-)
+var chaosMinutes = flag.Int("minutes", soak.Size(1, 4), "simulated minutes of faults")
 
 // chaos injects one fault after another into a cluster of five nodes under load. At most one node is dead or isolated
 // at a time, and one message in fifty is lost, so all operations must still work.
@@ -30,11 +28,7 @@ type chaos struct {
 }
 
 func TestEveryHistoryUnderFaultsIsLinearizable(t *testing.T) {
-	seed := *chaosSeed
-	if seed == 0 {
-		seed = uint64(time.Now().UnixNano())
-	}
-	t.Logf("replay with -seed %d -minutes %d", seed, *chaosMinutes)
+	seed := soak.Seed(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := &chaos{
 			world:  newWorld(t, 16, 3, 1, 2, 3, 4, 5),

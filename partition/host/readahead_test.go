@@ -34,7 +34,7 @@ func (w *world) pages(l partition.Listing) (items []partition.Listed) {
 	}
 }
 
-func TestLongReadAheadBoundsReadAmplificationOfExport(t *testing.T) {
+func TestReadAheadBoundsReadAmplificationOfExport(t *testing.T) {
 	for size, keys := range map[int]int{3000: 4000, 30_000: 800, 100_000: 200} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -61,7 +61,7 @@ func TestLongReadAheadBoundsReadAmplificationOfExport(t *testing.T) {
 	}
 }
 
-func TestLongReadAheadScansDeletedKeysOnce(t *testing.T) {
+func TestReadAheadScansDeletedKeysOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const jobs, left = 4000, 10
 		w, disk := meteredNode(t, 16)

@@ -51,7 +51,7 @@ func (w *world) transferred(from ...id) (bytes int64) {
 }
 
 // The primary changes, and then restarts, while the replica is away. The keys that it has missed fill several pages.
-func TestLongCatchUpSendsOnlyMissedKeys(t *testing.T) {
+func TestCatchUpSendsOnlyMissedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := largePartition(t, 1<<20, newDiskInMemory, nil)
 		defer w.close()
@@ -82,7 +82,7 @@ func TestLongCatchUpSendsOnlyMissedKeys(t *testing.T) {
 }
 
 // The snapshot takes ten times as long as the log reaches back.
-func TestLongCatchUpSendsOneSnapshotDespiteHotKey(t *testing.T) {
+func TestCatchUpSendsOneSnapshotDespiteHotKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 3 << 20
 		w := largePartition(t, size, vfs.NewMem, func(c *Config) { c.BackgroundRate = size / 30 })

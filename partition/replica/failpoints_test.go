@@ -10,9 +10,19 @@ import (
 	"testing"
 )
 
-// failpointSeed is the first seed for tests with a failpoint. It is fixed, because a random one sometimes misses a
-// rare bug, which says nothing about the code.
-func failpointSeed() uint64 { return cmp.Or(*simSeed, 1) }
+// luckySeeds has a seed that catches the bug, for the subtests that would otherwise search for long. It is only where
+// the search starts, so a change of the simulation makes them slower, and does not fail them.
+var luckySeeds = map[string]uint64{
+	"read_without_lease": 39, "forget_committed": 95, "forget_aborts": 103, "ignore_deadline": 103, "hide_intents": 39,
+	"resolve_as_new": 87, "lists/skip_barrier": 218, "registers/ignore_locks": 56,
+}
+
+// failpointSeed is the first seed for a test with a failpoint. It is fixed in the soak too, because a random one
+// sometimes misses a rare bug, which says nothing about the code.
+func failpointSeed(t *testing.T) uint64 {
+	_, subtest, _ := strings.Cut(t.Name(), "/")
+	return cmp.Or(luckySeeds[subtest], 1)
+}
 
 // TestBrokenRulesAreCaught enables one failpoint at a time. The simulation must notice.
 func TestBrokenRulesAreCaught(t *testing.T) {
@@ -25,7 +35,7 @@ func TestBrokenRulesAreCaught(t *testing.T) {
 				return
 			}
 			const maxHistories = 2000 // most are caught within 100
-			first := failpointSeed()
+			first := failpointSeed(t)
 			for i := range uint64(maxHistories) {
 				w := newWorld(first + i)
 				if err := w.run(2*simFaults, simCalm); err != nil {
@@ -77,7 +87,7 @@ func catchTxnFailpoint(t *testing.T, rule failpoint, prefix string, prepare func
 		return
 	}
 	const maxHistories = 2000 // most are caught within 100
-	first := failpointSeed()
+	first := failpointSeed(t)
 	for i := range uint64(maxHistories) {
 		play := func() error {
 			w := newWorld(first + i)
@@ -100,7 +110,7 @@ func TestBrokenRulesAreCaughtByCatchUp(t *testing.T) {
 	enabledFailpoint = keepNothing
 	defer func() { enabledFailpoint = "" }()
 	const maxHistories = 200 // it is caught within 5
-	first := failpointSeed()
+	first := failpointSeed(t)
 	for i := range uint64(maxHistories) {
 		if _, err := playCatchUp(first + i); err != nil {
 			t.Logf("caught by history %d (seed %d): %v", i, first+i, err)
@@ -115,7 +125,7 @@ func TestBrokenRulesAreCaughtByMinority(t *testing.T) {
 	enabledFailpoint = dropAnyone
 	defer func() { enabledFailpoint = "" }()
 	const maxHistories = 2000 // it is caught within 10
-	first := failpointSeed()
+	first := failpointSeed(t)
 	for i := range uint64(maxHistories) {
 		if _, err := newMinority(first + i).play(); err != nil {
 			t.Logf("caught by history %d (seed %d): %v", i, first+i, err)

@@ -129,7 +129,9 @@ func (k *simCall) newID(committed partition.Seq) {
 	if k.op.Kind == partition.OpAdd {
 		k.client.w.oracle.addends[k.op.ID] = k.op.Add.By
 	}
-	k.client.w.oracle.keepsExpiry[k.op.ID] = k.op.KeepEnd || k.op.Kind == partition.OpAdd
+	if k.op.KeepEnd || k.op.Kind == partition.OpAdd {
+		k.client.w.oracle.keepsExpiry[k.op.ID] = true
+	}
 	k.ids = append(k.ids, k.op.ID)
 }
 
@@ -183,6 +185,7 @@ func (k *simCall) attempt() {
 		})
 	})
 	w.after(time.Duration(300+w.rng.IntN(500))*time.Millisecond, func() {
+		w.idle = responded
 		if !responded {
 			responded = true
 			k.onResponse(partition.Outcome{}, partition.KeyState{}, partition.ErrUnknown, op.ID)

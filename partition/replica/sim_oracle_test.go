@@ -125,20 +125,20 @@ func (t *oracle) recordStored(id partition.ID, prev partition.EntryID, e partiti
 	}
 }
 
-// replay returns the data after an entry.
+// replay returns the data after an entry. It goes backwards, because only the newest entry of each key counts.
 func (t *oracle) replay(id partition.ID, at partition.EntryID) (map[string]partition.Record, bool) {
-	var list []partition.Entry
+	d := &diskReplica{data: map[string]partition.Record{}}
+	isReplayed := map[string]bool{}
 	for at.Seq > 0 {
 		l, ok := t.entries[id][at]
 		if !ok {
 			return nil, false
 		}
-		list = append(list, l.entry)
+		if !isReplayed[string(l.entry.Key)] {
+			isReplayed[string(l.entry.Key)] = true
+			d.append(&l.entry)
+		}
 		at = l.prev
-	}
-	d := &diskReplica{data: map[string]partition.Record{}}
-	for _, e := range slices.Backward(list) {
-		d.append(&e)
 	}
 	return d.data, true
 }
@@ -297,24 +297,28 @@ func (t *oracle) checkRead(w *world, k *simCall, found bool, stamp partition.Sta
 			t.fail("a call at %v on %s got the value of %v, which was to live for %v", k.start, k.op.Key, f.at, l.ttl)
 		}
 	}
-	state, since := partition.KeyState{}, time.Duration(0)
-	matches := func(until time.Duration) bool {
-		alive := state.Found && !state.Tombstone
-		return until >= k.start && since <= w.now && alive == found && (!found || state.Stamp == stamp)
+	if !t.hadStateDuring(k, found, stamp) {
+		last, _ := t.lastCommitted(k.partition, k.op.Key)
+		t.fail("invariant 14: a call from %v to %v on %s got found=%v stamp=%d; the last entry is of %v: %+v",
+			k.start, w.now, k.op.Key, found, stamp, last.at, last.link)
 	}
-	for _, f := range t.history[k.partition] {
+}
+
+// hadStateDuring reports whether the key of a call has had a value with that timestamp, or none, since the call began.
+func (t *oracle) hadStateDuring(k *simCall, found bool, stamp partition.Stamp) bool {
+	for _, f := range slices.Backward(t.history[k.partition]) {
 		if string(f.entry.Key) != string(k.op.Key) {
 			continue
 		}
-		if matches(f.at) {
-			return
+		hasValue := f.entry.Kind == partition.EntryPut
+		if hasValue == found && (!found || f.entry.Stamp == stamp) {
+			return true
 		}
-		state, since = f.entry.State(), f.at
+		if f.at < k.start { // all earlier states had ended by then
+			return false
+		}
 	}
-	if !matches(w.now) {
-		t.fail("invariant 14: a call from %v to %v on %s got found=%v stamp=%d; the last record is found=%v stamp=%d since %v",
-			k.start, w.now, k.op.Key, found, stamp, state.Found, state.Stamp, since)
-	}
+	return !found
 }
 
 // checkMinInSync verifies invariant 3 for a response that reaches its client. One that nobody waits for does not

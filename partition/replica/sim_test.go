@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"flag"
 	"runtime"
 	"runtime/debug"
@@ -9,11 +10,12 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"pipelinedht/tests/soak"
 )
 
 var (
-	simSeed      = flag.Uint64("seed", 0, "first seed of the simulated histories; 0: from the clock")
-	simHistories = flag.Int("histories", 0, "how many histories to simulate; 0: 1000, or 200 with -short")
+	simHistories = flag.Int("histories", 0, "how many histories to simulate; 0: 200, or 1000 with the build tag soak")
 	simTrace     = flag.Bool("events", false, "print the events of a failing history")
 )
 
@@ -52,26 +54,19 @@ func (w *world) describe(logf func(string, ...any)) {
 	}
 }
 
-func firstSeed() uint64 {
-	if *simSeed != 0 {
-		return *simSeed
-	}
-	return uint64(time.Now().UnixNano())
+func TestMain(m *testing.M) {
+	// A history needs little memory, so the garbage collector would run all the time.
+	debug.SetGCPercent(1000)
+	m.Run()
 }
 
 // playHistories plays one history for each seed, on all processors. It plays -histories divided by every, and returns
 // that number.
 func playHistories(t *testing.T, every int64, play func(seed uint64) (*world, error)) int64 {
-	first, histories := firstSeed(), int64(*simHistories)
-	if histories == 0 {
-		if histories = 1000; testing.Short() {
-			histories = 200
-		}
-	}
+	first := soak.Seed(t)
+	histories := int64(cmp.Or(*simHistories, soak.Size(200, 1000)))
 	histories = max(histories/every, 1)
 	t.Logf("%d histories from seed %d", histories, first)
-	// A history needs little memory, so the garbage collector would run all the time.
-	defer debug.SetGCPercent(debug.SetGCPercent(1000))
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {

@@ -7,11 +7,12 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/tests/soak"
 )
 
 // A node with a slow disk leads nothing and is in no in-sync set, for as long as its disk is slow.
 func TestSlowDiskIsExcludedUntilItRecovers(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range soak.Size[uint64](3, 10) {
 		w := withSpareReplicas(t, 3001+2*seed) // odd seeds have the default timeouts, except for SlowCooldown
 		slow := w.node(w.raft.latest().Table[0].Primary)
 		slow.lag = 700 * time.Millisecond

@@ -8,6 +8,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/tests/soak"
 )
 
 // A value that takes 13 s on an ordinary slow link (16 MiB at 10 Mbit/s) makes no node slow. Here it is 200 KiB at
@@ -122,7 +123,7 @@ func TestLargeValueMovesOverSlowLink(t *testing.T) {
 
 // Raft does not respond for 10 s while a follower wants to take over. Meanwhile the follower grants no leases.
 func TestSlowNetworkIsNotReportedWhileTakeoverWaitsForRaft(t *testing.T) {
-	for seed := range uint64(40) {
+	for seed := range soak.Size[uint64](10, 40) {
 		w := withSpareReplicas(t, 7001+2*seed)
 		row := w.raft.latest().Table[0]
 		old := w.node(row.Primary)
@@ -177,7 +178,7 @@ func TestDownNodeLosesItsPrimaries(t *testing.T) {
 // Only the path between two nodes loses large messages. Each of them blames the other one, so both count as slow and
 // lead nothing. That is right: a request from one of them to the other one would need the path.
 func TestBlackholeBetweenTwoNodesIsAvoided(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range soak.Size[uint64](3, 10) {
 		w := withSpareReplicas(t, 5001+2*seed)
 		row := w.raft.latest().Table[0]
 		a, b := row.Target[0], row.Target[1]
@@ -239,7 +240,7 @@ func TestBlackholedNodeDoesNotBlockWrites(t *testing.T) {
 	}
 	for name, blackhole := range paths {
 		t.Run(name, func(t *testing.T) {
-			for seed := range uint64(10) {
+			for seed := range soak.Size[uint64](3, 10) {
 				w := withSpareReplicas(t, 5001+2*seed)
 				bad := w.raft.latest().Table[0].Primary
 				for _, n := range w.nodes {
