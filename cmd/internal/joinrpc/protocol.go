@@ -42,7 +42,7 @@ type Request struct {
 	JoinID          uint64          `json:"join_id,omitempty"` // identifies one join across retries
 	Peer            *partition.Peer `json:"peer,omitempty"`    // Add
 	Contact         string          `json:"contact,omitempty"` // Follow
-	Stamp           partition.Stamp `json:"stamp,omitempty"`   // Add: the joiner imports with this version at most
+	Stamp           partition.Stamp `json:"stamp,omitempty"`   // Add: the joiner merges with this version at most
 	Client          string          `json:"by,omitempty"`      // see partition.ClientOf
 }
 
@@ -107,7 +107,7 @@ type Info struct {
 	CallbackError string `json:"unreached,omitempty"`
 	// Recovered lists the clusters that were abandoned by a recovery with this node's data.
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`
-	// Stamp is the timestamp of router.Router.NextStamp, or an estimate of it until the replicas are open. A joiner imports
+	// Stamp is the timestamp of router.Router.NextStamp, or an estimate of it until the replicas are open. A joiner merges
 	// its records with this version at most. Members compare their clocks with it.
 	Stamp partition.Stamp `json:"stamp"`
 	// AwaitingClock is true while the node waits for its wall clock to be set. Stamp may be old then.

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
 )
@@ -38,16 +39,8 @@ type Disk struct {
 	location       string // the data directory, or words for the memory; for messages
 	memory         Memory
 	log            *slog.Logger
-	space          atomic.Pointer[Space] // nil if there is no disk, and no limit
-	fullOfOutdated atomic.Bool           // the node is full of data that others have deleted; see Reclaim
-}
-
-// Space is the result of the last poll, in bytes.
-type Space struct {
-	Free     uint64 `json:"free"`
-	Total    uint64 `json:"total"`
-	Reserve  uint64 `json:"reserve"`
-	ReadOnly bool   `json:"read_only"` // the node is full
+	space          atomic.Pointer[status.Disk] // nil if there is no disk, and no limit
+	fullOfOutdated atomic.Bool                 // the node is full of data that others have deleted; see Reclaim
 }
 
 // OpenDisk returns a Disk for the store, which is in dir or in memory, and polls its space once. reserve is how many
@@ -65,7 +58,7 @@ func OpenDisk(store *storage.Store, dir string, reserve int, memory Memory, log 
 }
 
 // Space returns the result of the last poll, or nil for an in-memory node without a limit.
-func (d *Disk) Space() *Space { return d.space.Load() }
+func (d *Disk) Space() *status.Disk { return d.space.Load() }
 
 // Stored returns how many bytes the data take, on disk or in memory.
 func (d *Disk) Stored() uint64 {
@@ -82,14 +75,14 @@ func (d *Disk) update() (changed bool, err error) {
 	if err != nil || total == math.MaxUint64 {
 		return false, err
 	}
-	s := Space{Free: free, Total: total}
+	s := status.Disk{Free: free, Total: total}
 	if d.reserve > 0 {
 		s.Reserve = min(uint64(d.reserve), total/maxReserveDivisor)
 	}
 	wasFull := d.isFull()
 	minFree := s.Reserve
 	if wasFull {
-		minFree = s.resumeAt()
+		minFree = resumeAt(&s)
 	}
 	s.ReadOnly = free < minFree
 	d.space.Store(&s)
@@ -97,7 +90,7 @@ func (d *Disk) update() (changed bool, err error) {
 }
 
 // resumeAt is how much must be free for a full node to take new values again.
-func (s *Space) resumeAt() uint64 { return s.Reserve + s.Reserve/4 }
+func resumeAt(s *status.Disk) uint64 { return s.Reserve + s.Reserve/4 }
 
 func (d *Disk) isFull() bool {
 	s := d.space.Load()
@@ -187,5 +180,5 @@ func (d *Disk) Err() error {
 		remedy = "delete keys, or start it with a higher memory limit, of which half is for records (GOMEMLIMIT, or the limit of its container)"
 	}
 	return fmt.Errorf("%w: this node takes no new values until %d MiB are free in %s, and now there are %d; %s",
-		partition.ErrUnavailable, (s.resumeAt()+1<<20-1)>>20, d.location, s.Free>>20, remedy)
+		partition.ErrUnavailable, (resumeAt(s)+1<<20-1)>>20, d.location, s.Free>>20, remedy)
 }

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition/kv"
 	"pipelinedht/partition/storage"
 )
@@ -108,14 +109,8 @@ func (m Memory) LimitGo(outside uint64) {
 	}
 }
 
-// Use is the resident memory of the process and its limit, in bytes.
-type Use struct {
-	Used  uint64 `json:"used,omitempty"`  // absent where the system does not report it
-	Limit int64  `json:"limit,omitempty"` // absent: there is none
-}
-
 // Use returns the current use.
-func (m Memory) Use() (u Use) {
+func (m Memory) Use() (u status.Memory) {
 	if m.limit != math.MaxInt64 {
 		u.Limit = m.limit
 	}

@@ -10,9 +10,9 @@ import (
 // Origin timestamps
 //
 // A replica that a node has kept from a former cluster has an origin timestamp: its records up to that version came
-// from there. When the node rejoins that cluster, the import skips them as known.
+// from there. When the node rejoins that cluster, the merge skips them as known.
 //
-// Imports of joining nodes and restores of backups write records with old versions. These would be skipped too, and
+// Merges of joining nodes and restores of backups write records with old versions. These would be skipped too, and
 // lost. So the origin timestamps are cleared first. The price is that the former cluster then gets everything that this
 // node has, including keys that were deleted there meanwhile.
 
@@ -45,8 +45,8 @@ func (mb *Member) PrepareRestores(requests []*partition.Request) error {
 //   - The partition has restarted empty since this node left, or has given up this very node's writes (dht forget
 //     --lose-data). The node may have learnt of the latter before it left, so its last ring version proves nothing.
 //   - The partition is unserved and waits for this node's former ID, because this node was recovered while it was cut
-//     off. It can import the data once the partition is served again, or given up. If a partition waits only for other
-//     nodes, they may have later deletes, so the import waits for the outcome: see importer.Fate.
+//     off. It can merge the data once the partition is served again, or given up. If a partition waits only for other
+//     nodes, they may have later deletes, so the merge waits for the outcome: see merger.Fate.
 func (mb *Member) PrepareRejoin(m *partition.Map) error {
 	b := mb.Record.Bootstrap
 	if b == nil || !b.Left {

@@ -40,6 +40,6 @@ type Bootstrap struct {
 	// Version is the last ring version of that cluster that the node knows, and Node its ID there. See PrepareRejoin.
 	Version partition.Version `json:"version,omitempty"`
 	Node    partition.NodeID  `json:"node,omitempty"`
-	// HalfImported is the cluster that the node left during its import. Any of its keys may be there.
-	HalfImported partition.ClusterID `json:"half_imported,omitempty"`
+	// HalfMerged is the cluster that the node left during its merge. Any of its keys may be there.
+	HalfMerged partition.ClusterID `json:"half_imported,omitempty"`
 }

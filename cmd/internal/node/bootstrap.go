@@ -10,6 +10,7 @@ import (
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
 )
@@ -67,9 +68,9 @@ func (d *discovery) bootstrap(ctx context.Context) {
 
 // recordBootstrap stores that the node's cluster of one is in use.
 func (n *Node) recordBootstrap() error {
-	s := n.state.get()
+	s := n.state.Get()
 	if n.cfg.Founders.Count > 0 && s.Founded != s.Membership.Cluster {
-		if err := n.state.update(func(s *state) { s.Founded = s.Membership.Cluster }); err != nil {
+		if err := n.state.Update(func(s *datadir.State) { s.Founded = s.Membership.Cluster }); err != nil {
 			return err
 		}
 	}
@@ -86,7 +87,7 @@ func (d *discovery) bootstrapBlocker(ctx context.Context, mbr *member.Member, co
 	}
 	seeds := contacts[at]
 	i := slices.IndexFunc(seeds, func(address string) bool { return results[address].Err == nil })
-	if i < 0 && d.node.state().isRecovered() { // after a recovery the seed may be gone for good
+	if i < 0 && d.node.state().IsRecovered() { // after a recovery the seed may be gone for good
 		d.update(func(st *discoveryStatus) { st.seed, st.bootstraps = d.node.address, true })
 		return ""
 	}
@@ -115,17 +116,17 @@ func bootstrapStamp(highest partition.Stamp, now time.Time) partition.Stamp {
 	return highest + 1 + partition.Stamp(randomID()%uint64(time.Second/time.Microsecond))
 }
 
-// standalone returns the node's state in a new cluster of one, after a leave or a recovery. settings, highest and
-// version are the last known ones of the former cluster. An unfinished import continues into the new cluster.
-func (s state) standalone(c *clock.Clock, settings partition.Settings, highest partition.Stamp, version partition.Version) state {
+// standaloneState returns the node's state in a new cluster of one, after a leave or a recovery. settings, highest and
+// version are the last known ones of the former cluster. An unfinished merge continues into the new cluster.
+func standaloneState(s datadir.State, c *clock.Clock, settings partition.Settings, highest partition.Stamp, version partition.Version) datadir.State {
 	b := member.Bootstrap{Stamp: bootstrapStamp(highest, c.Now()), Left: true, Version: version, Node: s.Membership.Node}
 	s.Leave, s.Join = nil, nil
 	s.LastGeneration++
-	if s.Import != nil {
-		imports := *s.Import
-		imports.Announced = false
-		s.Import = &imports
-		b.HalfImported = imports.Cluster
+	if s.Merge != nil {
+		merge := *s.Merge
+		merge.Announced = false
+		s.Merge = &merge
+		b.HalfMerged = merge.Cluster
 	}
 	s.Membership = newCluster(c, s.LastGeneration, settings, b)
 	return s

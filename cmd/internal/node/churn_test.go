@@ -152,7 +152,7 @@ func (h *churn) turn() {
 	using := slices.Clone(members)
 	staying := slices.DeleteFunc(slices.Clone(members), func(name string) bool {
 		n := h.c.node(name)
-		return n == nil || n.state.get().Leave != nil // a kill has interrupted the last leave
+		return n == nil || n.state.Get().Leave != nil // a kill has interrupted the last leave
 	})
 	var joining []string
 	var wg sync.WaitGroup
@@ -169,7 +169,7 @@ func (h *churn) turn() {
 		}
 	}
 	for _, name := range joining {
-		// The targets are only nodes that stay. Through a leaver, the joiner would later import that node's stale
+		// The targets are only nodes that stay. Through a leaver, the joiner would later merge that node's stale
 		// replicas, and resurrect deleted keys.
 		using = append(using, name)
 		n, targets, keys := h.c.node(name), h.shuffled(staying), []string{h.w.key(h.r), h.w.key(h.r)}

@@ -171,7 +171,7 @@ func TestClockBehindDoesNotOutvoteOthers(t *testing.T) {
 	}
 }
 
-// Joiners compare their clocks with Info.Stamp, and their imports get timestamps up to it.
+// Joiners compare their clocks with Info.Stamp, and their merges get timestamps up to it.
 func TestInfoHasTimestampBeforeReplicasOpen(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		n := c.start("a")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"pipelinedht/cmd/internal/node/security"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/host"
@@ -143,15 +144,22 @@ func (c Config) withDefaults() Config {
 
 // validate checks combinations of fields. dht serve has checked each field on its own.
 func (c Config) validate() error {
-	switch {
-	case c.credentialSources() > 1:
-		return fmt.Errorf("%w: give one of --secret-file, --node-certs and DHT_SECRET", ErrConfig)
-	case c.Founders.Count > 0 && len(c.Join) == 0:
+	if err := c.security().Validate(); err != nil {
+		return fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	if c.Founders.Count > 0 && len(c.Join) == 0 {
 		return fmt.Errorf("%w: --bootstrap-expect needs --join, with the addresses of all founders", ErrConfig)
-	case (c.TLSCert == "") != (c.TLSKey == "") || c.TLSCA != "" && c.TLSCert == "":
-		return fmt.Errorf("%w: give --tls-cert and --tls-key together, and --tls-ca only with them", ErrConfig)
 	}
 	return nil
+}
+
+func (c Config) security() *security.Config {
+	return &security.Config{
+		Host: c.Host, Advertise: c.Advertise,
+		Secret: c.Secret, SecretFile: c.SecretFile, NodeCerts: c.NodeCerts,
+		TLSCert: c.TLSCert, TLSKey: c.TLSKey, TLSCA: c.TLSCA, Tokens: c.Tokens,
+		Plain: c.Plain, PlainNodes: c.PlainNodes, Insecure: c.Insecure,
+	}
 }
 
 // settings returns the settings for a cluster that this node bootstraps.

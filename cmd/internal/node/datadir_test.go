@@ -3,9 +3,14 @@ package node
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"testing"
+
+	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/partition/storage"
+	"pipelinedht/tests/harness"
 )
 
 func TestDataDirOfOtherNodeOrSettingsIsRefused(t *testing.T) {
@@ -37,7 +42,7 @@ func TestDataDirOfOtherNodeOrSettingsIsRefused(t *testing.T) {
 
 // A data directory that has lost a part must not be mistaken for a new one.
 func TestDataDirWithMissingPartsIsRefused(t *testing.T) {
-	for what, want := range map[string]error{"store": ErrNoStore, "raft-1": ErrNoRaft} {
+	for what, want := range map[string]error{"store": datadir.ErrNoStore, "raft-1": datadir.ErrNoRaft} {
 		dir := t.TempDir()
 		runSim(t, func(c *cluster) {
 			onDisk := func(cfg *Config) { cfg.DataDir = dir }
@@ -61,5 +66,23 @@ func TestDataDirWithMissingPartsIsRefused(t *testing.T) {
 				t.Errorf("%s brought back: %q, want v", what, got)
 			}
 		})
+	}
+}
+
+func TestLegacyDirWithoutRaftCanBeRecovered(t *testing.T) {
+	log := slog.New(slog.DiscardHandler)
+	for _, isHalfConverted := range []bool{false, true} {
+		dir := filepath.Join(harness.Unpack(t, "../../../tests/testdata/e3f02f1.tar.gz"), "alone")
+		harness.Must(t, os.RemoveAll(datadir.RaftDir(dir, 1)))
+		if isHalfConverted { // as after a crash when the old store was moved away, and the new one not yet in its place
+			harness.Must(t, datadir.UpgradeLegacy(dir, storage.Options{Logger: log, Fatal: func(err error) { t.Error(err) }}))
+			converted := filepath.Join(dir, "converted")
+			harness.Must(t, os.Mkdir(converted, 0o700))
+			harness.Must(t, os.Rename(datadir.StoreDir(dir), datadir.StoreDir(converted)))
+		}
+		kept, err := RecoverDirectory(dir, log)
+		if err != nil || kept != 8 {
+			t.Errorf("half converted: %v: got %d replicas, %v, want 8", isHalfConverted, kept, err)
+		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
@@ -33,14 +34,14 @@ type departed struct {
 const departedKey = "departed"
 
 // open loads the mark. s is the state before this start has raised the incarnation.
-func (d *departed) open(store *storage.Store, s state) error {
+func (d *departed) open(store *storage.Store, s datadir.State) error {
 	d.store = store
 	text, found, err := store.Meta(departedKey)
 	if err != nil {
 		return fmt.Errorf("read whether the node has left its cluster: %w", err)
 	}
 	if !found {
-		if !s.hasJustLeft() {
+		if !s.HasJustLeft() {
 			return nil
 		}
 		text = standaloneMeta(s, true)[departedKey]
@@ -56,18 +57,10 @@ func (d *departed) open(store *storage.Store, s state) error {
 	return nil
 }
 
-// hasJustLeft infers the mark for release 5222bae, which did not store it. It reports whether the node has left its
-// cluster and has not restarted since. In that release a restart made the node ready, so it may be in use by now.
-// A recovery differs from a leave only by state.Recovered.
-func (s state) hasJustLeft() bool {
-	b := s.Membership.Bootstrap
-	return b != nil && b.Left && b.Version != 0 && s.Membership.Incarnation == 1 && s.Recovered == nil
-}
-
 // standaloneMeta returns the metadata to store when the node becomes standalone with state s. It sets the mark if
 // leaving is true, and clears it otherwise.
-func standaloneMeta(s state, leaving bool) map[string][]byte {
-	meta := s.meta()
+func standaloneMeta(s datadir.State, leaving bool) map[string][]byte {
+	meta := s.Meta()
 	meta[departedKey] = []byte("0")
 	if leaving {
 		meta[departedKey] = strconv.AppendUint(nil, uint64(s.Membership.Cluster), 16)
@@ -76,7 +69,7 @@ func standaloneMeta(s state, leaving bool) map[string][]byte {
 }
 
 // set updates the mark in memory, after standaloneMeta was stored.
-func (d *departed) set(s state) { d.cluster.Store(uint64(s.Membership.Cluster)) }
+func (d *departed) set(s datadir.State) { d.cluster.Store(uint64(s.Membership.Cluster)) }
 
 // appliesTo reports whether c is the cluster of one that a leave has created.
 func (d *departed) appliesTo(c partition.ClusterID) bool { return d.cluster.Load() == uint64(c) }
@@ -93,7 +86,7 @@ func (d *departed) clear() error {
 	return nil
 }
 
-// clearWhenJoined removes the mark once another node has joined this one and finished its import.
+// clearWhenJoined removes the mark once another node has joined this one and finished its merge.
 func (d *departed) clearWhenJoined(ctx context.Context, mbr *member.Member, fatal func(error)) {
 	if !d.appliesTo(mbr.Record.Cluster) {
 		return

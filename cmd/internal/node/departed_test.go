@@ -94,7 +94,7 @@ func (c *cluster) leaveAndCrash(m *machines, name string, alone bool) {
 		c.node(name).Leave(c.ctx, alone)
 	}()
 	c.eventually(time.Minute, "leaving", func() error {
-		if c.node(name).state.get().Leave == nil {
+		if c.node(name).state.Get().Leave == nil {
 			return errAlreadyMember
 		}
 		return nil

@@ -11,11 +11,12 @@ import (
 
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 )
 
-// discovery finds the cluster that a node belongs in. Until then the node refuses clients, because its own empty
+// discovery finds the cluster that a node belongs in. Until then the gate refuses clients, because its own empty
 // store would tell them that their keys do not exist. A node with --join polls its contacts. Any other node only
 // listens for a cluster that claims it as a former peer.
 //
@@ -51,10 +52,6 @@ type discovery struct {
 	redirects chan redirect // from the node that has bootstrapped this node's cluster
 	newCaller chan struct{} // wakes run in stateBootstrapped
 
-	// Clients wait until hold is done. It is done from the start, unless holdIfEmpty replaces it.
-	hold        context.Context
-	releaseHold context.CancelFunc
-
 	target atomic.Pointer[joinTarget] // nil unless a join is running
 }
 
@@ -75,9 +72,10 @@ type discoveryNode struct {
 	address string // advertised
 	log     *slog.Logger
 	changes *changeLock
+	gate    *gate
 
 	membership  func() *member.Member // the current one
-	state       func() state
+	state       func() datadir.State
 	onBootstrap func() error // called under the change lock
 	hasDeparted func(partition.ClusterID) bool
 	// newJoin prepares a join of the cluster at an address. The caller runs it under the change lock.
@@ -113,12 +111,10 @@ func newDiscovery(n discoveryNode) *discovery {
 		redirects:      make(chan redirect, 1),
 		newCaller:      make(chan struct{}, 1),
 	}
-	d.hold, d.releaseHold = context.WithCancel(context.Background())
-	d.releaseHold()
 	if len(n.cfg.Join) == 0 {
 		d.current.state = stateDone
 	} else {
-		d.current.reason = "discovery: this node is looking for the cluster of its --join"
+		d.update(func(st *discoveryStatus) { st.reason = "discovery: this node is looking for the cluster of its --join" })
 	}
 	return d
 }
@@ -127,9 +123,7 @@ func (d *discovery) update(f func(*discoveryStatus)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	f(&d.current)
-	if d.current.reason == "" {
-		d.releaseHold()
-	}
+	d.node.gate.setDiscovering(d.current.reason)
 }
 
 func (d *discovery) contactAddresses(ctx context.Context) (all []string) {
@@ -158,10 +152,11 @@ func (d *discovery) setReason(reason string, needsOperator bool) {
 	defer d.mu.Unlock()
 	if d.current.state != stateDone && d.current.reason != reason {
 		d.current.reason = reason
+		d.node.gate.setDiscovering(reason)
 		level := slog.LevelInfo
 		if needsOperator {
 			level = slog.LevelWarn
-			d.releaseHold()
+			d.node.gate.endRejoinHold()
 		}
 		d.node.log.Log(context.Background(), level, "not ready yet", "reason", reason)
 	}
@@ -198,7 +193,7 @@ func (d *discovery) enterCluster(r member.Record) {
 func (d *discovery) run(ctx context.Context) {
 	select {
 	case <-time.After(holdDuration):
-	case <-d.hold.Done():
+	case <-d.node.gate.rejoinHold.Done():
 	}
 	lastHeard := time.Now() // of a cluster, or of another reason not to bootstrap
 	for d.status().state != stateDone {
@@ -251,7 +246,7 @@ func (d *discovery) run(ctx context.Context) {
 // sleep waits for the next poll. It waits less while clients are held, and a new caller cuts it short.
 func (d *discovery) sleep(ctx context.Context) error {
 	interval := discoveryInterval
-	if d.isHolding() {
+	if d.node.gate.isHoldingForRejoin() {
 		interval = retryInterval
 	}
 	select {
@@ -267,7 +262,7 @@ func (d *discovery) joinDiscovered(ctx context.Context, mbr *member.Member, foun
 	if d.status().state == stateBootstrapped && d.notReadyReason() == "" {
 		d.setReason(fmt.Sprintf("this node had bootstrapped a second cluster: it stops serving, and brings its data to the first one, of %s at %s",
 			found.cluster.Name, found.address), true)
-	} else if d.isHolding() {
+	} else if d.node.gate.isHoldingForRejoin() {
 		d.setReason("this node has restarted empty, and rejoins its cluster at "+found.address, false)
 	}
 	if !redirectPeers(ctx, mbr, found.address) {
@@ -302,13 +297,4 @@ func (d *discovery) status() discoveryStatus {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.current
-}
-
-// refusalReason returns why clients are refused, or "". They are while the node is standalone and should be in a
-// cluster.
-func (d *discovery) refusalReason(mbr *member.Member) string {
-	if reason := d.notReadyReason(); reason != "" && mbr.IsStandalone() {
-		return reason
-	}
-	return ""
 }

@@ -1,30 +1,33 @@
 // Package node assembles one node. It opens the parts in order, closes them in reverse, and moves the node from one
-// cluster to the next: discovery and bootstrap, join, leave, recovery, and the import of the data that it brings.
+// cluster to the next: discovery and bootstrap, join, leave, recovery, and the merge of the data that it brings.
 //
 // # Files
 //
-//	node, config                              Open and Close
-//	state, datadir, legacy_upgrade            what is stored, and where; the upgrade of the legacy format
-//	listener, http, security                  the port, the HTTP server, TLS and authentication
-//	kv, gate                                  requests for keys
+//	node, config, identity, shutdown          Open and Close
+//	listener, http                            the port and the HTTP server
+//	kv, kv_cut, gate                          requests for keys; holding and refusing them
 //	pause                                     noticing long pauses, after which waiting requests are refused
 //	membership, membership_set, change_lock   opening and starting memberships; one change at a time
 //	discovery, discovery_poll                 finding the cluster
-//	bootstrap, rejoin, cluster_merge          creating it; returning after an empty restart; merging two
-//	bootstrap_expect, merge_report            waiting for the founders; the conflicts of a merge
-//	join, join_*, import                      joining a cluster
+//	bootstrap, bootstrap_expect               creating it; waiting for the founders
+//	rejoin, cluster_merge                     returning after an empty restart; merging two clusters
+//	join, join_*                              joining a cluster
 //	rpc_server                                the other side of discovery and join
 //	leave, leave_*, departed, forget          leaving a cluster; removing a dead peer
+//	resume_after_kill                         finishing a join or leave at the next start
 //	recover, recover_intents                  recovery from permanent quorum loss
 //	settings                                  dht config, and the flags that name settings
-//	repair_reserve, replica_*                 how many replicas fit on this node
-//	status, status_*, node_report, format     /dht/status
-//	transfer_backlog                          the progress of rebalancing
-//	readiness, readiness_full, ring, metrics  /readyz, /dht/ring, /metrics
+//	status, readiness, ring, metrics          /dht/status, /readyz, /dht/ring, /metrics
 //	failpoints                                injected faults, only with that build tag
 //
-// The tests run whole clusters in simulated time, with the helpers in sim_*_test.go. What does not need a Node is
-// in the sibling packages member, joinrpc, importer, limits and clock.
+// The tests run whole clusters in simulated time, with the helpers in sim_*_test.go. What does not need a Node is in
+// the sibling packages member, joinrpc, limits and clock, and in these:
+//
+//	capacity    how many replicas fit on this node; the progress of rebalancing
+//	datadir     what is stored, and where; the upgrade of the legacy format
+//	diagnosis   the cluster's status, and the rules of its health
+//	merger      writing a joiner's keys into its new cluster
+//	security    TLS and authentication
 //
 // # Memberships
 //
@@ -44,7 +47,7 @@
 //
 // # Crashes
 //
-// Each step of a join or leave is stored (type state) before the next one starts, and a restart resumes from there.
+// Each step of a join or leave is stored (datadir.State) before the next one starts, and a restart resumes from there.
 // The steps are listed at the top of join.go and leave.go.
 //
 // # Goroutines
@@ -53,12 +56,12 @@
 //	HTTP server                        Open                           Node.Close
 //	finishStart, then discovery.run    Open                           Node.Close
 //	Disk.Monitor, Disk.Reclaim         Open                           Node.Close
-//	security.watch                     Open                           Node.Close
+//	Guard.Watch                        Open                           Node.Close
 //	Clock.SavePeriodically             Open                           Node.Close
 //	a join, leave or recovery          changeLock.runWithoutQuorum    Node.Close
 //	a watcher for quorum loss          changeLock.whileQuorum         Node.Close
-//	the import of a requested key      Importer.ImportKey             Node.Close (Importer.Wait)
-//	spaceManager.watch                 Node.openMembership            Member.Close
+//	the merge of a requested key       Merger.MergeKey                Node.Close (Merger.Wait)
+//	capacity.Manager.Watch             Node.openMembership            Member.Close
 //	Clock.Compare                      Node.startReplicas             Member.Close
 //	departed.clearWhenJoined           Node.startReplicas             Member.Close
 //	Node.followSettings                Node.startReplicas             Member.Close

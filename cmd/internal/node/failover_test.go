@@ -435,3 +435,34 @@ func TestFailoverToLastFollowerIsAsFast(t *testing.T) {
 		})
 	}
 }
+
+func TestFailoverSurvivesKillAtAnyStep(t *testing.T) {
+	all := []string{"a", "b", "c", "d", "e"}
+	data := make(map[string]string)
+	scenario{
+		nodes: "abcde",
+		before: func(m *machines) {
+			m.gather(all...)
+			m.fill("b", data, numbered("k", 16)...)
+		},
+		change: func(m *machines) {
+			start := m.kill([]string{"e"})
+			m.serveAll("c", data)
+			start("e")
+		},
+		after: func(m *machines) { m.expectCluster(data, all...) },
+	}.run(t, is("a follower", "a"), is("another follower", "b"), theLeader(all[:4]...), is("two", "a", "b"))
+}
+
+// serveAll waits until every key can be written through a node that runs.
+func (m *machines) serveAll(name string, data map[string]string) {
+	for key, value := range data {
+		m.c.eventually(time.Minute, "served", func() error {
+			n := m.c.node(name)
+			if n == nil {
+				return errors.New("the node is away")
+			}
+			return execute(n, request{kind: put, key: key, value: value}).err
+		})
+	}
+}

@@ -226,7 +226,7 @@ func TestForgetResetsPartitionOnlyWithoutStaleReplicas(t *testing.T) {
 }
 
 // The forgotten node returns. Whether Raft still replicates the removal to it depends on timing.
-func TestForgottenPeerImportsRolledBackWrites(t *testing.T) {
+func TestForgottenPeerMergesRolledBackWrites(t *testing.T) {
 	t.Parallel()
 	for _, hearsOfIt := range []bool{false, true} {
 		runSim(t, func(c *cluster) {

@@ -10,7 +10,8 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// gate stands between requests for keys and the node's current membership.
+// gate stands between requests for keys and the node's current membership. Nothing else in the node holds or
+// refuses a request because of where the node belongs.
 //
 //	state      requests                                        set by
 //	open       pass                                            open
@@ -21,6 +22,10 @@ import (
 //
 // A join or leave calls hold, switches the membership once the last request has left, and opens the gate again.
 // Clients see a pause of some milliseconds, and no error.
+//
+// Discovery guards the node's own cluster of one, whose empty store would tell clients that their keys do not exist.
+// While it looks for another cluster, an open gate refuses requests for that one (see setDiscovering). For the first
+// moments of a node that has started empty, all requests wait instead (see beginRejoinHold).
 type gate struct {
 	mu         sync.Mutex
 	current    *member.Member  // where requests go; nil unless the gate is open
@@ -31,10 +36,19 @@ type gate struct {
 	refusing   bool          // requests fail at once while current is nil
 	stalled    error         // if set, a holding gate fails requests with it
 	changed    notify.Signal // fires when the state changes, or the last request leaves a holding gate
+
+	discovering string // why the node must not serve a cluster of one; "" if it may
+
+	// Requests wait until rejoinHold is done. Both fields are fixed before the node serves, so they need no lock.
+	rejoinHold    context.Context
+	endRejoinHold context.CancelFunc
 }
 
 func newGate(reason string) *gate {
-	return &gate{reason: reason}
+	g := &gate{reason: reason}
+	g.rejoinHold, g.endRejoinHold = context.WithCancel(context.Background())
+	g.endRejoinHold()
+	return g
 }
 
 // enter waits until the gate is open, for requestTimeout at most, and returns the current membership. The caller
@@ -62,6 +76,10 @@ func (g *gate) tryEnter() (*member.Member, <-chan struct{}, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
+	case g.isHoldingForRejoin():
+		return nil, g.rejoinHold.Done(), nil
+	case g.isDiscoveringLocked(g.current):
+		return nil, nil, fmt.Errorf("%w: %s", partition.ErrUnavailable, g.discovering)
 	case g.current != nil:
 		g.inflight++
 		return g.current, nil, nil
@@ -141,12 +159,64 @@ func (g *gate) set(mbr *member.Member, reason string, refusing bool) {
 	g.changed.Fire()
 }
 
-// closedReason returns why requests wait or are refused, or "" if the gate is open.
+// closedReason returns why requests wait or are refused, or "" if they pass.
 func (g *gate) closedReason() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.isDiscoveringLocked(g.current) {
+		return g.discovering
+	}
 	if g.current == nil && !g.refusing && g.stalled != nil {
 		return fmt.Sprintf("%s: %v", g.reason, g.stalled)
 	}
 	return g.reason
+}
+
+// setDiscovering sets why the node must not serve a cluster of one. "" lets it, and ends the hold for a rejoin.
+func (g *gate) setDiscovering(reason string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.discovering = reason
+	if reason == "" {
+		g.endRejoinHold()
+	}
+}
+
+// isDiscovering reports whether mbr is a cluster of one that the node does not serve, because it looks for another.
+func (g *gate) isDiscovering(mbr *member.Member) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.isDiscoveringLocked(mbr)
+}
+
+func (g *gate) isDiscoveringLocked(mbr *member.Member) bool {
+	return g.discovering != "" && mbr != nil && mbr.IsStandalone()
+}
+
+// beginRejoinHold makes requests wait while the node listens for its former cluster (rejoin.go): until endRejoinHold,
+// holdTimeout or the end of ctx. It must be called before the node serves.
+func (g *gate) beginRejoinHold(ctx context.Context) {
+	g.rejoinHold, g.endRejoinHold = context.WithTimeout(ctx, holdTimeout)
+}
+
+func (g *gate) isHoldingForRejoin() bool { return g.rejoinHold.Err() == nil }
+
+// isOpenButForRejoin reports whether only the hold for a rejoin keeps requests waiting.
+func (g *gate) isOpenButForRejoin() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.current != nil && g.isHoldingForRejoin()
+}
+
+// awaitRejoinHold waits until that hold is over. The error is partition.ErrUnavailable if ctx is done first.
+func (g *gate) awaitRejoinHold(ctx context.Context) error {
+	if !g.isHoldingForRejoin() { // cheaper than the select, and this is on the request path
+		return nil
+	}
+	select {
+	case <-g.rejoinHold.Done():
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %s", partition.ErrUnavailable, g.closedReason())
+	}
 }

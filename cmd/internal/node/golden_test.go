@@ -3,6 +3,8 @@ package node
 import (
 	"testing"
 
+	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/tests/golden"
 )
 
@@ -10,8 +12,8 @@ import (
 // cluster status.
 func TestGoldenFormats(t *testing.T) {
 	golden.Check(t,
-		golden.JSON[state]("state"),
+		golden.JSON[datadir.State]("state"),
 		golden.JSON[storedSettings]("settings"),
-		golden.JSON[NodeReport]("report"),
+		golden.JSON[status.NodeReport]("report"),
 	)
 }

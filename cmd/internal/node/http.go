@@ -3,8 +3,9 @@ package node
 import (
 	"context"
 	"fmt"
-	"log/slog"
+	"net"
 	"net/http"
+	"slices"
 
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
@@ -18,7 +19,7 @@ func (n *Node) newHTTPServer() *httpapi.Server {
 	service := kv.New(kv.Config{
 		Table:   n.table,
 		Cluster: heldCluster{n},
-		Access:  n.security.access,
+		Access:  n.security.Access,
 		Limits:  n.memory.ForClients(n.cfg.Limits, n.log),
 	})
 	return httpapi.New(httpapi.Config{
@@ -40,12 +41,9 @@ var _ interface {
 	httpapi.LeaveCanceler
 } = heldCluster{}
 
-// sampled rate-limits a logger, for lines that anyone who reaches the port can cause.
-func sampled(log *slog.Logger) *slog.Logger { return httpapi.Sparse(log) }
-
 // servePeer passes a connection from another node to the membership that it names. Join RPCs go to the current one.
 func (n *Node) servePeer(w http.ResponseWriter, r *http.Request) {
-	target, from := n.security.credentials.Target(r)
+	target, from := n.security.Credentials.Target(r)
 	mbr := n.memberships.byID(target)
 	if mbr == nil {
 		otherLabel := transport.CheckLabel(n.cfg.ClusterLabel, r)
@@ -67,32 +65,39 @@ type heldCluster struct{ *Node }
 
 // Serving returns nil during the hold, because requests are accepted.
 func (c heldCluster) Serving() error {
-	if c.discovery.isHolding() && c.gate.closedReason() == "" {
+	if c.gate.isOpenButForRejoin() {
 		return nil
 	}
 	return c.Node.Serving()
 }
 
 func (c heldCluster) Ready() error {
-	<-c.discovery.hold.Done()
+	<-c.gate.rejoinHold.Done()
 	return c.Node.Ready()
 }
 
 func (c heldCluster) Ring() *partition.Map {
-	if c.discovery.isHolding() { // cheaper than the receive, and this is on the request path
-		<-c.discovery.hold.Done()
+	if c.gate.isHoldingForRejoin() { // cheaper than the receive, and this is on the request path
+		<-c.gate.rejoinHold.Done()
 	}
 	return c.servedRing()
 }
 
 func (c heldCluster) AwaitRing(ctx context.Context) (*partition.Map, error) {
-	if err := c.discovery.awaitHold(ctx); err != nil {
+	if err := c.gate.awaitRejoinHold(ctx); err != nil {
 		return nil, err
 	}
 	return c.Node.AwaitRing(ctx)
 }
 
 func (c heldCluster) Status(ctx context.Context, mayRead func(key string) bool) any {
-	_ = c.discovery.awaitHold(ctx) // if ctx is done first, the status says why the node is not ready
+	_ = c.gate.awaitRejoinHold(ctx) // if ctx is done first, the status says why the node is not ready
 	return c.Node.Status(ctx, mayRead)
+}
+
+// browserHosts returns the names by which browsers may call the node, besides those in servedRing. Its own is among
+// them, so that its console opens while there is no ring.
+func (n *Node) browserHosts() []string {
+	host, _, _ := net.SplitHostPort(n.port.address)
+	return append(slices.Clone(n.cfg.BrowserHosts), host)
 }

@@ -9,6 +9,7 @@ import (
 
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
@@ -22,13 +23,13 @@ import (
 //	 1 findCluster calls the contacts                     nothing               nothing: there is no join
 //	 2 leave the current cluster, if it has other nodes   see leave.go          nothing: this node is standalone
 //	 3 fsm.Departing: others cannot join this node        own Raft log          admitJoiners: others can join again
-//	 4 choose a new node ID                               state.Join            step 5
+//	 4 choose a new node ID                               State.Join            step 5
 //	 5 openMembership under the new ID                    new Raft directory    step 5
 //	 6 becomePeer: the other cluster adds the new ID      its Raft log          step 5; step 6 finds out
-//	 7 switchOver: the new membership is the current one, state.Membership,     step 8
-//	   the old replicas are still to be imported          state.Import
+//	 7 switchOver: the new membership is the current one, State.Membership,     step 8
+//	   the old replicas are still to be merged            State.Merge
 //	 8 start the replicas, open the gate                  nothing               step 8
-//	 9 importAll writes the old records to the cluster,   no state.Import       nothing: the join is done
+//	 9 mergeAll writes the old records to the cluster,    no State.Merge        nothing: the join is done
 //	   then the old replicas are deleted
 //	10 wait until this node has its share of replicas     nothing               nothing: the join is done
 //
@@ -41,8 +42,8 @@ import (
 // the cluster comes back, it removes the new ID after the same time.
 //
 // If both sides have a key, the last write wins. Versions are timestamps, so the clocks of both sides matter. The
-// join has a timestamp S from the other cluster's clock. Imported records get at most S, and every write after step
-// 6 gets more than S. Example: S is 1000, and this node's clock is ahead. Its record of version 1700 is imported as
+// join has a timestamp S from the other cluster's clock. Merged records get at most S, and every write after step
+// 6 gets more than S. Example: S is 1000, and this node's clock is ahead. Its record of version 1700 is merged as
 // 1000, and loses to a write after the join, which gets 1001 or more.
 
 const (
@@ -140,8 +141,8 @@ func (j *joinRequest) changeCluster(ctx, client context.Context) error {
 // prepare runs steps 1 and 2. It returns a cluster once this node is standalone and can join it.
 func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, error) {
 	mbr := j.node.membership()
-	if j.node.state.get().Import != nil && mbr.IsStandalone() {
-		// Finish the import of an earlier join first. This join takes its timestamp S afterwards, so that no write
+	if j.node.state.Get().Merge != nil && mbr.IsStandalone() {
+		// Finish the merge of an earlier join first. This join takes its timestamp S afterwards, so that no write
 		// made here meanwhile is above S.
 		if _, err := j.node.finishJoin(ctx); err != nil {
 			return nil, err
@@ -181,7 +182,7 @@ func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, err
 // attempt runs steps 3 to 8. After an error, all is as it was before step 3.
 func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 	old := j.node.membership()
-	intent := joinIntent{
+	intent := datadir.JoinIntent{
 		ID:       randomID(),
 		Name:     j.node.cfg.Name,
 		Address:  j.node.port.address,
@@ -189,7 +190,7 @@ func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 		Stamp:    c.Stamp,
 		Contacts: c.addresses,
 		Membership: member.Record{
-			Generation:  j.node.state.get().LastGeneration + 1,
+			Generation:  j.node.state.Get().LastGeneration + 1,
 			Node:        partition.NodeID(randomID()),
 			Cluster:     c.Cluster,
 			Incarnation: 1,
@@ -203,7 +204,7 @@ func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 	case err != nil:
 		return fmt.Errorf("keep others from joining this node: %w", err)
 	}
-	err := j.node.state.update(func(s *state) {
+	err := j.node.state.Update(func(s *datadir.State) {
 		s.Join = &intent
 		s.LastGeneration = intent.Membership.Generation
 	})
@@ -216,10 +217,10 @@ func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 
 // finishJoin runs steps 9 and 10.
 func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
-	mbr, im := n.membership(), n.imports.Load()
+	mbr, mg := n.membership(), n.merger.Load()
 	ctx, cancel := mbr.WhileMember(ctx)
 	defer cancel()
-	if err := n.importAll(ctx, mbr, im); err != nil {
+	if err := n.mergeAll(ctx, mbr, mg); err != nil {
 		if cause := context.Cause(ctx); cause != nil {
 			return admin.JoinReport{}, fmt.Errorf("import this node's data: %w", cause)
 		}
@@ -227,16 +228,16 @@ func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
 		return admin.JoinReport{}, err
 	}
 	if !mbr.Record.Ordered {
-		n.recordMerge(im.Progress())
+		n.recordConflicts(mg.Progress())
 	}
 	m, err := mbr.WaitUntilSettled(ctx)
 	if err != nil {
 		return admin.JoinReport{}, fmt.Errorf("wait for this node's replicas: %w", context.Cause(ctx))
 	}
 	mbr.WaitForOthers(ctx, mbr.Record.Cluster, mbr.Peers.Active(), m.Version)
-	count := im.Progress()
+	count := mg.Progress()
 	report := admin.JoinReport{
-		Imported: count.Imported, Replaced: count.Replaced, Lost: count.Lost, Waiting: mbr.Quorum.CountUnserved(m),
+		Imported: count.Merged, Replaced: count.Replaced, Lost: count.Lost, Waiting: mbr.Quorum.CountUnserved(m),
 	}
 	n.log.Info("joined", "cluster", mbr.Record.Cluster,
 		"imported", report.Imported, "replaced", report.Replaced, "lost", report.Lost)

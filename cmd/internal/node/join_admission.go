@@ -8,6 +8,7 @@ import (
 
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/joinrpc"
+	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/wire"
@@ -25,7 +26,7 @@ var (
 
 // admission is the joiner's state machine for step 6 of a join. It picks each request from the responses so far.
 type admission struct {
-	intent joinIntent
+	intent datadir.JoinIntent
 	level  partition.Level // of this node's release
 	zone   string
 	weight int
@@ -37,7 +38,7 @@ type admission struct {
 	moved   map[string]bool // contacts that have left the cluster
 }
 
-func newAdmission(intent joinIntent, level partition.Level, zone string, weight int) *admission {
+func newAdmission(intent datadir.JoinIntent, level partition.Level, zone string, weight int) *admission {
 	return &admission{
 		intent:  intent,
 		level:   level,

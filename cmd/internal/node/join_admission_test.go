@@ -8,6 +8,7 @@ import (
 
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/wire"
@@ -46,7 +47,7 @@ func TestAdmissionHandlesResponses(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				adm := newAdmission(joinIntent{ID: 7, Membership: member.Record{Incarnation: 1}, Contacts: []string{"a", "b"}}, partition.NewestLevel, "", 1)
+				adm := newAdmission(datadir.JoinIntent{ID: 7, Membership: member.Record{Incarnation: 1}, Contacts: []string{"a", "b"}}, partition.NewestLevel, "", 1)
 				var decided bool
 				var result error
 				for _, e := range tt.events {

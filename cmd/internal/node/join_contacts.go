@@ -120,7 +120,7 @@ func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
 			self = true
 			continue
 		case info.Cluster == mbr.Record.Cluster && mbr.HasEnded():
-			// The node was removed, and must leave first. Otherwise the data that it has kept would not be imported.
+			// The node was removed, and must leave first. Otherwise the data that it has kept would not be merged.
 			return nil, false, fmt.Errorf("%w: %s", admin.ErrConflict, j.node.gate.closedReason())
 		case info.Cluster == mbr.Record.Cluster:
 			return nil, false, errAlreadyMember

@@ -7,8 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"pipelinedht/cmd/internal/importer"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/cmd/internal/node/merger"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 )
@@ -24,14 +25,14 @@ const (
 // joinSwitch moves the node from its old membership to the next one: steps 5 to 8 of a join.
 type joinSwitch struct {
 	node      *Node
-	intent    joinIntent
+	intent    datadir.JoinIntent
 	old, next *member.Member // next is nil before it is open
 }
 
 // run runs steps 5 to 8. Requests are held until it is known which membership they are for.
 func (sw *joinSwitch) run(ctx context.Context) error {
 	sw.node.gate.holdRequests(ctx, "the node is joining another cluster")
-	// The import reads records, so it would miss the writes that a crash has left in intents.
+	// The merge reads records, so it would miss the writes that a crash has left in intents.
 	if err := sw.old.Host().AwaitSettled(ctx); err != nil && ctx.Err() == nil {
 		sw.node.log.Warn("the join goes on although a transaction is not finished: it may take effect in part")
 	}
@@ -55,7 +56,7 @@ func (sw *joinSwitch) rollBack(ctx context.Context, cause error) error {
 			sw.node.log.Warn("stay alone", "error", err)
 		}
 	}
-	if err := sw.node.state.update(func(s *state) { s.Join = nil }); err != nil {
+	if err := sw.node.state.Update(func(s *datadir.State) { s.Join = nil }); err != nil {
 		return err
 	}
 	sw.node.deleteRaft(sw.intent.Membership.Generation)
@@ -85,7 +86,7 @@ func (sw *joinSwitch) switchOver(ctx context.Context) error {
 		sw.node.fail(err)
 		return err
 	}
-	imports := importer.Intent{
+	merge := merger.Intent{
 		From:       sw.old.Record.Generation,
 		Partitions: sw.old.Raft.Map().Settings.Partitions,
 		Stamp:      sw.intent.Stamp,
@@ -93,26 +94,26 @@ func (sw *joinSwitch) switchOver(ctx context.Context) error {
 		Cluster:    sw.intent.Membership.Cluster,
 		Announced:  true,
 		Version:    joined.Version,
-		Deletes:    sw.old.Record.Bootstrap != nil && sw.old.Record.Bootstrap.HalfImported == sw.intent.Membership.Cluster,
+		Deletes:    sw.old.Record.Bootstrap != nil && sw.old.Record.Bootstrap.HalfMerged == sw.intent.Membership.Cluster,
 	}
-	err := sw.node.state.update(func(s *state) {
+	err := sw.node.state.Update(func(s *datadir.State) {
 		s.Membership = sw.intent.Membership
 		s.Membership.HasRaft = true
 		s.Join = nil
-		s.Import = &imports
+		s.Merge = &merge
 		// If this node was recovered from the cluster that it joins, it was only cut off. With the entry in place, it
 		// would tell the other nodes to abandon their cluster.
-		s.Recovered = slices.DeleteFunc(slices.Clone(s.Recovered), func(c partition.ClusterID) bool { return c == imports.Cluster })
+		s.Recovered = slices.DeleteFunc(slices.Clone(s.Recovered), func(c partition.ClusterID) bool { return c == merge.Cluster })
 	})
 	if err != nil {
 		return err
 	}
 	sw.node.memberships.current.Store(sw.next)
-	// Close the old membership before the import reads its replicas, because a stuck write may still change them.
+	// Close the old membership before the merge reads its replicas, because a stuck write may still change them.
 	if err := sw.node.memberships.close(sw.old); err != nil {
 		sw.node.log.Warn("join", "error", err)
 	}
-	if err := sw.node.loadImport(sw.node.state.get()); err != nil {
+	if err := sw.node.loadMerge(sw.node.state.Get()); err != nil {
 		sw.node.fail(err)
 		return err
 	}

@@ -159,7 +159,7 @@ func TestJoinRollsBackIfTargetIsUnreachable(t *testing.T) {
 		var once sync.Once
 		c.net.onSend(func(from string) {
 			// a has stored its intent, and is about to send Add.
-			if from == "a:1" && a.state.get().Join != nil {
+			if from == "a:1" && a.state.Get().Join != nil {
 				once.Do(func() { heal = c.net.partition("a:1", "b:1") })
 			}
 		})
@@ -188,7 +188,7 @@ func TestJoinInterruptedByStopReportsUnknownAndResumes(t *testing.T) {
 		reached := make(chan struct{})
 		var once sync.Once
 		c.net.onSend(func(from string) {
-			if from == "b:1" && b.state.get().Import != nil {
+			if from == "b:1" && b.state.Get().Merge != nil {
 				once.Do(func() { close(reached) })
 			}
 		})

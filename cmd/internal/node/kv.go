@@ -3,24 +3,21 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"golang.org/x/sync/errgroup"
 
-	"pipelinedht/cmd/internal/importer"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/merger"
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
 	"pipelinedht/partition/txn"
 )
 
 // table implements kv.Table. It passes requests through the gate to the current membership. While the node is
-// importing, a request first imports the keys that it touches, so that clients see what the node has brought.
+// merging, a request first merges the keys that it touches, so that clients see what the node has brought.
 type table struct {
-	gate          *gate
-	importer      func() *importer.Importer   // returns nil if nothing is left to import
-	refusalReason func(*member.Member) string // why clients are refused, or ""
-	awaitHold     func(context.Context) error // waits while a node that has started empty listens for its cluster
+	gate   *gate
+	merger func() *merger.Merger // returns nil if nothing is left to merge
 }
 
 // The service layer finds the optional operations by type assertion, so a missing one would go unnoticed.
@@ -53,7 +50,7 @@ func (t *table) Batch(ctx context.Context, requests []*partition.Request) {
 	mbr, err := t.enter(ctx, nil)
 	if err == nil {
 		defer t.gate.leave()
-		err = t.importKeys(ctx, len(requests), func(i int) []byte { return requests[i].Op.Key })
+		err = t.mergeKeys(ctx, len(requests), func(i int) []byte { return requests[i].Op.Key })
 		err = errors.Join(err, mbr.PrepareRestores(requests))
 	}
 	if err == nil {
@@ -71,22 +68,22 @@ func (t *table) Transact(ctx context.Context, req *txn.Request) (txn.Response, e
 		return txn.Response{}, err
 	}
 	defer t.gate.leave()
-	if err := t.importKeys(ctx, len(req.Lines), func(i int) []byte { return req.Lines[i].Op.Key }); err != nil {
+	if err := t.mergeKeys(ctx, len(req.Lines), func(i int) []byte { return req.Lines[i].Op.Key }); err != nil {
 		return txn.Response{}, err
 	}
 	return mbr.Host().Transact(ctx, req)
 }
 
-// importKeys imports those of n keys that are still pending, concurrently.
-func (t *table) importKeys(ctx context.Context, n int, key func(i int) []byte) error {
-	imports := t.importer()
-	if imports == nil {
+// mergeKeys merges those of n keys that are still pending, concurrently.
+func (t *table) mergeKeys(ctx context.Context, n int, key func(i int) []byte) error {
+	mg := t.merger()
+	if mg == nil {
 		return nil
 	}
 	group, groupCtx := errgroup.WithContext(ctx)
 	for i := range n {
 		k := key(i)
-		group.Go(func() error { return imports.ImportKey(groupCtx, k) })
+		group.Go(func() error { return mg.MergeKey(groupCtx, k) })
 	}
 	return group.Wait()
 }
@@ -113,15 +110,15 @@ func (t *table) Await(ctx context.Context, w *partition.Wait) error {
 	}
 }
 
-// List waits for the import to finish. Otherwise a client would take a page that lacks keys for a complete one.
+// List waits for the merge to finish. Otherwise a client would take a page that lacks keys for a complete one.
 func (t *table) List(ctx context.Context, l partition.Listing) (partition.Page, error) {
 	mbr, err := t.enter(ctx, nil)
 	if err != nil {
 		return partition.Page{}, err
 	}
 	defer t.gate.leave()
-	if imports := t.importer(); imports != nil && !l.Own {
-		if err := imports.AwaitAll(ctx); err != nil {
+	if mg := t.merger(); mg != nil && !l.Own {
+		if err := mg.AwaitAll(ctx); err != nil {
 			return partition.Page{}, err
 		}
 	}
@@ -130,22 +127,22 @@ func (t *table) List(ctx context.Context, l partition.Listing) (partition.Page, 
 
 // Count may take minutes, so a join or leave does not wait for it.
 func (t *table) Count(ctx context.Context, l partition.Listing, add func(keys int) error) error {
-	mbr, err := t.enterImported(ctx)
+	mbr, err := t.enterMerged(ctx)
 	if err != nil {
 		return err
 	}
 	return mbr.Host().Count(ctx, l, add)
 }
 
-// enterImported is enter for a long read. It leaves the gate at once, and waits for the import to finish.
-func (t *table) enterImported(ctx context.Context) (*member.Member, error) {
+// enterMerged is enter for a long read. It leaves the gate at once, and waits for the merge to finish.
+func (t *table) enterMerged(ctx context.Context) (*member.Member, error) {
 	mbr, err := t.enter(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
 	t.gate.leave()
-	if imports := t.importer(); imports != nil {
-		err = imports.AwaitAll(ctx)
+	if mg := t.merger(); mg != nil {
+		err = mg.AwaitAll(ctx)
 	}
 	return mbr, err
 }
@@ -161,7 +158,7 @@ func (t *table) Snapshot(
 func (t *table) SnapshotOf(
 	ctx context.Context, p partition.ID, prefix []byte, reserve func(bytes int) (func(), error), f func(partition.Page) error,
 ) error {
-	mbr, err := t.enterImported(ctx)
+	mbr, err := t.enterMerged(ctx)
 	if err != nil {
 		return err
 	}
@@ -178,27 +175,19 @@ func (t *table) Feed(ctx context.Context, feed partition.Feed, f func([]partitio
 	return mbr.Host().Feed(ctx, feed, f)
 }
 
-// enter enters the gate, and imports key if that is still pending. key is nil if the request has no single key.
+// enter enters the gate, and merges key if that is still pending. key is nil if the request has no single key.
 // Unless there is an error, the caller must leave the gate.
 func (t *table) enter(ctx context.Context, key []byte) (*member.Member, error) {
-	if err := t.awaitHold(ctx); err != nil {
-		return nil, err
-	}
 	mbr, err := t.gate.enter(ctx)
 	if err != nil {
 		return nil, err
-	}
-	// The refusal comes first. A node that looks for its cluster must not name its empty one, into which clients would follow.
-	if reason := t.refusalReason(mbr); reason != "" {
-		t.gate.leave()
-		return nil, fmt.Errorf("%w: %s", partition.ErrUnavailable, reason)
 	}
 	if err := kv.CheckCluster(ctx, mbr.Record.Cluster); err != nil {
 		t.gate.leave()
 		return nil, err
 	}
-	if imports := t.importer(); imports != nil && key != nil {
-		if err := imports.ImportKey(ctx, key); err != nil {
+	if mg := t.merger(); mg != nil && key != nil {
+		if err := mg.MergeKey(ctx, key); err != nil {
 			t.gate.leave()
 			return nil, err
 		}

@@ -12,7 +12,7 @@ import (
 var _ kv.Cutter = (*table)(nil)
 
 func (t *table) OpenCut(ctx context.Context) (txn.Cut, error) {
-	mbr, err := t.enterImported(ctx)
+	mbr, err := t.enterMerged(ctx)
 	if err != nil {
 		return txn.Cut{}, err
 	}

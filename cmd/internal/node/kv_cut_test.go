@@ -10,7 +10,7 @@ import (
 
 func TestConsistentBackupGivesWayBeforeClientsAreRefused(t *testing.T) {
 	runSim(t, func(c *cluster) {
-		c.startSized("a", testDisk)
+		disk := c.startSized("a", testDisk)
 		request := func(method, path string, status int, text string) (body string) {
 			resp, err := c.client("a").Do(method, path, nil)
 			if resp.Status != status || !strings.Contains(resp.Body, text) {
@@ -27,7 +27,8 @@ func TestConsistentBackupGivesWayBeforeClientsAreRefused(t *testing.T) {
 
 		// Fill the disk to the middle of the repair reserve, by measurement, since the bytes of a value on disk vary.
 		for _, key := range numbered("large", 2*testDisk/testValue) {
-			if room, _ := c.node("a").space.headroom(); room > -testReserve/2 {
+			usage, _ := disk.GetDiskUsage("")
+			if usage.AvailBytes > testReserve+testReserve/2 {
 				c.fill([]string{key}, 10*time.Millisecond)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/tests/harness"
 )
 
@@ -38,10 +39,10 @@ func TestLargeCluster(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			idle := harness.CPUTime() - cpu
 			cpu = harness.CPUTime()
-			s := c.node(names[0]).Status(t.Context(), func(string) bool { return true }).(*Status)
+			s := c.node(names[0]).Status(t.Context(), func(string) bool { return true }).(*status.Status)
 			t.Logf("%d nodes: a join takes %v, %v of CPU; an idle node %.1f %% of a core; a status %v", size,
 				took.Round(time.Millisecond), used.Round(time.Millisecond), 100*idle.Seconds()/5/float64(size), (harness.CPUTime() - cpu).Round(time.Millisecond))
-			if s.Health != Healthy || slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return !n.Answers }) {
+			if s.Health != status.Healthy || slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool { return !n.Answers }) {
 				t.Errorf("%d nodes: %s, %s %q", size, s.Health, s.Summary, s.Reasons)
 			}
 		}

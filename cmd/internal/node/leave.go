@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/storage"
@@ -16,18 +17,18 @@ import (
 // than a second.
 //
 //	step                                                   what it stores      a restart resumes at
-//	1 chooseReplicas: keep those that it is primary for    state.Leave         step 2
+//	1 chooseReplicas: keep those that it is primary for    State.Leave         step 2
 //	2 RequestRemoval: the map has this node as leaving     the Raft log        step 2, which finds that it is done
 //	3 WaitUntilRemoved: others copy what they lack, then   the Raft log        the same
 //	  the map drops this node
 //	4 WaitUntilForgotten: Raft does not need its vote      nothing             the same
 //	5 close the membership                                 nothing             the same
-//	6 keepReplicas: the kept ones go to a new cluster      state.Membership    step 7
+//	6 keepReplicas: the kept ones go to a new cluster      State.Membership    step 7
 //	7 start the replicas, open the gate                    nothing             step 7
 //	8 wait until the other nodes have settled              nothing             nothing: the leave is done
 //
 // The cluster may refuse in step 2, because this node has the last replica of a partition, or because there is no
-// other node. Then state.Leave is deleted, and nothing has changed. A leave that does not fit is refused before
+// other node. Then State.Leave is deleted, and nothing has changed. A leave that does not fit is refused before
 // step 1 (leave_capacity.go). Steps 1 to 3 can be cancelled (leave_cancel.go).
 
 // Leave leaves the current cluster. It returns when the others have settled and this node is standalone. The node
@@ -35,7 +36,7 @@ import (
 func (n *Node) Leave(client context.Context, alone bool) error {
 	cancelled := n.cancelledLeaves.Load()
 	return n.changes.run(client, func(ctx, client context.Context) error {
-		isDiscovering := n.discovery.refusalReason(n.membership()) != ""
+		isDiscovering := n.gate.isDiscovering(n.membership())
 		if isDiscovering && !alone && n.cfg.Founders.Count > 0 {
 			return fmt.Errorf("%w: %s is in no cluster, and waits for one (--bootstrap-expect): stop it, and run dht forget if "+
 				"its cluster still lists it; to use it alone: dht leave --alone", admin.ErrConflict, n.cfg.Name)
@@ -47,8 +48,8 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 		case err != nil:
 			return err
 		}
-		if isProvisional(n.state.get().Membership) { // so that no cluster can claim it after a restart either
-			if err := n.state.update(func(s *state) { s.Membership.Ordered = true }); err != nil {
+		if isProvisional(n.state.Get().Membership) { // so that no cluster can claim it after a restart either
+			if err := n.state.Update(func(s *datadir.State) { s.Membership.Ordered = true }); err != nil {
 				return err
 			}
 		}
@@ -80,8 +81,8 @@ func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) 
 	if err != nil {
 		return err
 	}
-	intent := leaveIntent{Keep: keep, Alone: alone}
-	if err := n.state.update(func(s *state) { s.Leave = &intent }); err != nil {
+	intent := datadir.LeaveIntent{Keep: keep, Alone: alone}
+	if err := n.state.Update(func(s *datadir.State) { s.Leave = &intent }); err != nil {
 		return err
 	}
 	mbr.KeepOnly(keep)
@@ -137,7 +138,7 @@ func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) erro
 	}
 	mbr.WaitUntilForgotten(ctx)
 	n.gate.holdRequests(ctx, "the node is leaving its cluster")
-	if err := n.becomeStandalone(ctx, mbr, func() (state, error) { return n.keepReplicas(mbr) }); err != nil {
+	if err := n.becomeStandalone(ctx, mbr, func() (datadir.State, error) { return n.keepReplicas(mbr) }); err != nil {
 		return err
 	}
 	n.membership().WaitForOthers(ctx, mbr.Record.Cluster, peers, version)
@@ -156,7 +157,7 @@ func (n *Node) waitUntilRemoved(ctx context.Context, mbr *member.Member) error {
 
 // abortLeave rolls back a leave that was refused or cancelled, and returns cause.
 func (n *Node) abortLeave(mbr *member.Member, cause error) error {
-	if err := n.state.update(func(s *state) { s.Leave = nil }); err != nil {
+	if err := n.state.Update(func(s *datadir.State) { s.Leave = nil }); err != nil {
 		return err
 	}
 	mbr.ClearKeepOnly()
@@ -164,7 +165,7 @@ func (n *Node) abortLeave(mbr *member.Member, cause error) error {
 }
 
 // becomeStandalone runs steps 5 to 7. keep is step 6.
-func (n *Node) becomeStandalone(ctx context.Context, old *member.Member, keep func() (state, error)) error {
+func (n *Node) becomeStandalone(ctx context.Context, old *member.Member, keep func() (datadir.State, error)) error {
 	if err := n.memberships.close(old); err != nil {
 		n.log.Warn("leave", "error", err)
 	}
@@ -176,7 +177,7 @@ func (n *Node) becomeStandalone(ctx context.Context, old *member.Member, keep fu
 	next, err := n.openMembership(s.Membership)
 	if err == nil {
 		n.memberships.current.Store(next)
-		err = n.loadImport(s)
+		err = n.loadMerge(s)
 	}
 	if err != nil {
 		n.fail(err)
@@ -187,20 +188,20 @@ func (n *Node) becomeStandalone(ctx context.Context, old *member.Member, keep fu
 	}
 	n.deleteRaft(old.Record.Generation)
 	n.log.Info("left the cluster; this node is standalone", "former_cluster", old.Record.Cluster)
-	if s.Import != nil {
-		// The node was removed during its import. It imports the rest into its own cluster.
+	if s.Merge != nil {
+		// The node was removed during its merge. It merges the rest into its own cluster.
 		_, err = n.finishJoin(ctx)
 	}
 	return err
 }
 
 // keepReplicas runs step 6, in one batch. Each replica is marked with its origin: the cluster, and the highest
-// timestamp seen there. If the node joins that cluster again, it imports only records above that timestamp.
+// timestamp seen there. If the node joins that cluster again, it merges only records above that timestamp.
 //
-// During an import, the node keeps none of the cluster's replicas. They may have imported records that the cluster
-// never committed, and a later join would skip those. The generation being imported still has all that the node
+// During a merge, the node keeps none of the cluster's replicas. They may have merged records that the cluster
+// never committed, and a later join would skip those. The generation being merged still has all that the node
 // brought.
-func (n *Node) keepReplicas(mbr *member.Member) (state, error) {
+func (n *Node) keepReplicas(mbr *member.Member) (datadir.State, error) {
 	old := mbr.Record
 	var stamp partition.Stamp
 	var version partition.Version
@@ -210,21 +211,21 @@ func (n *Node) keepReplicas(mbr *member.Member) (state, error) {
 	}
 	replicas, err := n.store.Replicas(old.Generation)
 	if err != nil {
-		return state{}, fmt.Errorf("list the replicas to keep: %w", err)
+		return datadir.State{}, fmt.Errorf("list the replicas to keep: %w", err)
 	}
 	settings, err := latestSettings(n.store, old, m)
 	if err != nil {
-		return state{}, err
+		return datadir.State{}, err
 	}
-	s := n.state.get()
+	s := n.state.Get()
 	alone := s.Leave.Alone
 	stamp = highestStamp(stamp, replicas)
-	kept := keptOrigins(old.Cluster, m, stamp, replicas, func(c *storage.Replica) bool { return s.Import == nil && mbr.KeepsReplica(c.Partition) })
-	s = s.standalone(n.clock, settings, stamp, version)
+	kept := keptOrigins(old.Cluster, m, stamp, replicas, func(c *storage.Replica) bool { return s.Merge == nil && mbr.KeepsReplica(c.Partition) })
+	s = standaloneState(s, n.clock, settings, stamp, version)
 	if err := n.store.MoveReplicas(old.Generation, s.LastGeneration, kept, standaloneMeta(s, !alone)); err != nil {
-		return state{}, fmt.Errorf("keep this node's replicas: %w", err)
+		return datadir.State{}, fmt.Errorf("keep this node's replicas: %w", err)
 	}
-	n.state.set(s)
+	n.state.Set(s)
 	if !alone {
 		n.departed.set(s)
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // A leave can be cancelled until the map drops the node, in step 3 of leave.go. CancelLeave proposes fsm.CancelLeave,
-// so Raft decides the race. The leave then sees that the node stays, and deletes state.Leave. Only then is the cancel
+// so Raft decides the race. The leave then sees that the node stays, and deletes State.Leave. Only then is the cancel
 // acknowledged. After a crash before that, the node resumes its leave.
 
 var errNotLeaving = fmt.Errorf("%w: no leave is under way", admin.ErrConflict)
@@ -49,7 +49,7 @@ func otherLeavers(m *partition.Map, self partition.NodeID) (text string) {
 }
 
 func (n *Node) cancelLeave(ctx context.Context, mbr *member.Member) error {
-	switch s := n.state.get(); {
+	switch s := n.state.Get(); {
 	case s.Leave == nil && n.departed.appliesTo(s.Membership.Cluster):
 		return member.ErrTooLate
 	case s.Leave == nil:
@@ -59,7 +59,7 @@ func (n *Node) cancelLeave(ctx context.Context, mbr *member.Member) error {
 	defer cancel()
 	// Loop, because the leave may not have reached the map yet, or may be proposed again after a lost response.
 	for outcome := partition.ErrUnavailable; ; {
-		switch s := n.state.get(); {
+		switch s := n.state.Get(); {
 		case s.Membership.Node != mbr.Record.Node:
 			return member.ErrTooLate
 		case s.Leave == nil:

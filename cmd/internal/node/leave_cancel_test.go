@@ -29,7 +29,7 @@ func cancelLeave(n *Node) error {
 
 // awaitLeaveStep waits until a leave has stored its intent and the ring has reached version, or the leave has ended.
 func awaitLeaveStep(n *Node, version partition.Version, left <-chan error) {
-	for len(left) == 0 && (n.state.get().Leave == nil || n.Ring() != nil && n.Ring().Version < version) {
+	for len(left) == 0 && (n.state.Get().Leave == nil || n.Ring() != nil && n.Ring().Version < version) {
 		time.Sleep(time.Millisecond)
 	}
 }
@@ -53,7 +53,7 @@ func TestCancelLeaveAtEachStepUntilTooLate(t *testing.T) {
 				errIs(t, <-left, nil)
 				break
 			}
-			if d.state.get().Leave != nil {
+			if d.state.Get().Leave != nil {
 				t.Fatalf("step %d: the cancel is acknowledged, and the leave is still stored", step)
 			}
 			aborted := <-left

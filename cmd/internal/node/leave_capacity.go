@@ -17,9 +17,6 @@ import (
 // noSpaceRemedy is what an operator can do about replicas that do not fit.
 const noSpaceRemedy = "add a node, free space or delete keys first"
 
-// LeaveStalled starts the reason why a node is not ready while its leave waits for space.
-const LeaveStalled = "the leave cannot finish"
-
 // stallPollInterval is how often a leaving node checks that its replicas still fit on the others.
 const stallPollInterval = 5 * time.Second
 
@@ -40,7 +37,7 @@ func (n *Node) checkLeaveFits(ctx context.Context, mbr *member.Member) error {
 	}
 	if lacking := n.leaveShortfall(ctx, mbr); lacking > 0 {
 		return fmt.Errorf("%w: %s stays, because the other nodes lack about %s for its replicas; %s, or keep fewer replicas: see dht config",
-			admin.ErrConflict, n.cfg.Name, formatMiB(lacking), noSpaceRemedy)
+			admin.ErrConflict, n.cfg.Name, english.MiB(lacking), noSpaceRemedy)
 	}
 	return nil
 }
@@ -67,7 +64,7 @@ func (n *Node) watchLeave(ctx context.Context, mbr *member.Member) {
 // partitions differ in size, so placement may find no space where the estimate does.
 func (n *Node) describeLeaveShortfall(ctx context.Context, mbr *member.Member) string {
 	if bytes := n.leaveShortfall(ctx, mbr); bytes > 0 {
-		return "about " + formatMiB(bytes)
+		return "about " + english.MiB(bytes)
 	}
 	m := mbr.Raft.Map()
 	if m == nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/partition/admin"
 )
 
@@ -58,7 +59,7 @@ func TestLeaveAndConfigThatDoNotFitAreRefused(t *testing.T) {
 		_, err = c.tryConfigure("a", admin.SettingsChange{Replicas: 4, Missing: 404})
 		errIs(t, err, admin.ErrConflict)
 		expectWords(t, err, "4 replicas do not fit", "stays at 3")
-		if after := c.node("a").Ring(); after.Version != before.Version || c.node("d").state.get().Leave != nil {
+		if after := c.node("a").Ring(); after.Version != before.Version || c.node("d").state.Get().Leave != nil {
 			t.Errorf("something has begun: the ring version went from %d to %d", before.Version, after.Version)
 		}
 		c.putAll("d", keys, "new")
@@ -100,7 +101,7 @@ func TestForgetSucceedsWithoutSpace(t *testing.T) {
 func TestLeaveStallIsReportedAndCanBeCancelled(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		m, keys, setFree := c.startWithDisks("a", "b", "c", "d")
-		if err := c.node("d").state.update(func(s *state) { s.Leave = new(leaveIntent) }); err != nil {
+		if err := c.node("d").state.Update(func(s *datadir.State) { s.Leave = new(datadir.LeaveIntent) }); err != nil {
 			t.Fatal(err)
 		}
 		m.kill(m.names)
@@ -109,7 +110,7 @@ func TestLeaveStallIsReportedAndCanBeCancelled(t *testing.T) {
 			m.open(name, withRepairReserve)
 			m.release(name)
 		}
-		c.awaitNotReady("d", LeaveStalled)
+		c.awaitNotReady("d", admin.ErrLeaveStalled.Error())
 		expectWords(t, c.node("d").Ready(), "lack about", "dht leave --cancel d")
 		expectWords(t, cancelLeave(c.node("a")), "no leave is under way at a; d is leaving: dht leave --cancel d")
 		c.eventually(10*time.Second, "in the status", func() error {

@@ -47,7 +47,7 @@ func TestJoinAfterLeaveResurrectsNothing(t *testing.T) {
 	})
 }
 
-func TestLeaverImportsEverythingIntoAnotherCluster(t *testing.T) {
+func TestLeaverMergesEverythingIntoAnotherCluster(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "b", "x")
 		c.join("b", "a")
@@ -63,7 +63,7 @@ func TestLeaverImportsEverythingIntoAnotherCluster(t *testing.T) {
 	})
 }
 
-func TestLeaverDoesNotImportRecordsTwice(t *testing.T) {
+func TestLeaverDoesNotMergeRecordsTwice(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "b")
 		c.putAll("b", numbered("k", 40), "brought along")
@@ -79,7 +79,7 @@ func TestLeaverDoesNotImportRecordsTwice(t *testing.T) {
 }
 
 // Records that a leaver gets from a joiner or a backup may be older than its leave, but are new to its former cluster.
-func TestLeaverImportsWhatWasImportedOrRestoredSince(t *testing.T) {
+func TestLeaverMergesWhatWasMergedOrRestoredSince(t *testing.T) {
 	keys, restored := numbered("k", 60), numbered("r", 60)
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "b", "x")
@@ -115,7 +115,7 @@ func TestLeaverImportsWhatWasImportedOrRestoredSince(t *testing.T) {
 }
 
 // A node has left, and its former cluster was restored to a time before it joined. Only this node has the writes since.
-func TestLeaverImportsWhatRolledBackClusterLacks(t *testing.T) {
+func TestLeaverMergesWhatRolledBackClusterLacks(t *testing.T) {
 	dir, image := memoryDir(t), memoryDir(t)
 	runSim(t, func(c *cluster) {
 		start := func(dir string) { c.start("a", func(cfg *Config) { cfg.DataDir = dir }) }

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"syscall"
 
+	"pipelinedht/cmd/internal/node/security"
+	"pipelinedht/httpapi"
 	"pipelinedht/transport"
 )
 
@@ -19,13 +21,17 @@ type port struct {
 }
 
 // listen opens the port. If nodes or clients use TLS, it wraps the listener in one that tells them apart.
-func (p *port) listen(ctx context.Context, cfg *Config, sec *security, handshakeLog *slog.Logger) error {
-	if err := p.open(ctx, cfg, sec.log); err != nil || sec.credentials == nil && sec.certificate == nil {
+func (p *port) listen(ctx context.Context, cfg *Config, sec *security.Guard, log *slog.Logger) error {
+	if err := p.open(ctx, cfg, log); err != nil {
 		return err
 	}
-	secured := &transport.Listener{Listener: p.listener, Credentials: sec.credentials, Logger: handshakeLog}
-	if sec.certificate != nil {
-		secured.Clients = sec.certificate.For
+	if sec.Credentials == nil && sec.Certificate == nil {
+		return nil
+	}
+	handshakeLog := httpapi.Sparse(log) // anyone who reaches the port can cause these lines
+	secured := &transport.Listener{Listener: p.listener, Credentials: sec.Credentials, Logger: handshakeLog}
+	if sec.Certificate != nil {
+		secured.Clients = sec.Certificate.For
 	}
 	p.listener = secured
 	return nil
@@ -33,13 +39,14 @@ func (p *port) listen(ctx context.Context, cfg *Config, sec *security, handshake
 
 // open binds the port, and sets the advertised address.
 func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
-	if p.listener = cfg.Listener; p.listener != nil {
+	if cfg.Listener != nil {
+		p.listener = cfg.Listener
 		p.address = cfg.advertised(p.listener.Addr().String())
 		return nil
 	}
 	if ip := net.ParseIP(cfg.Host); ip != nil && ip.IsUnspecified() {
-		if err := cfg.checkExposed(); err != nil {
-			return err
+		if err := cfg.security().CheckExposed(); err != nil {
+			return fmt.Errorf("%w: %w", ErrConfig, err)
 		}
 		if cfg.Advertise == "" {
 			return fmt.Errorf("%w: host %s stands for every address of this machine: say with --advertise HOST:PORT "+
@@ -65,8 +72,8 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 		return fmt.Errorf("open the port: %v is not a TCP address", ln.Addr())
 	}
 	if !tcp.IP.IsLoopback() {
-		if err := cfg.checkExposed(); err != nil {
-			return err
+		if err := cfg.security().CheckExposed(); err != nil {
+			return fmt.Errorf("%w: %w", ErrConfig, err)
 		}
 	}
 	p.listenAtLocalhost(ctx, cfg, log, tcp)

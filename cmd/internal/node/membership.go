@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/host"
+	"pipelinedht/partition/storage"
 	"pipelinedht/transport"
 )
 
@@ -18,14 +21,14 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 		Record: r,
 		Raft: fsm.Config{
 			Name: n.cfg.Name, Address: n.port.address, Level: n.cfg.Level, Zone: n.cfg.Zone, Weight: n.cfg.Weight,
-			Dir: raftDir(n.cfg.DataDir, r.Generation), ReplaceAfter: n.cfg.ReplaceAfter, Fatal: n.fail,
+			Dir: datadir.RaftDir(n.cfg.DataDir, r.Generation), ReplaceAfter: n.cfg.ReplaceAfter, Fatal: n.fail,
 		},
 		Host: host.Config{
 			Store: n.store, MonotonicClock: n.cfg.MonotonicClock, TrustedWallClock: n.clock.Now, RawWallClock: n.cfg.RawWallClock, Timeout: requestTimeout,
-			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, AdmitChunk: n.space.admits(r.Node), Fatal: n.fail,
-			HasSpareSpace: n.space.hasHeadroom,
+			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, AdmitChunk: n.capacity.Admits(r.Node), Fatal: n.fail,
+			HasSpareSpace: n.capacity.HasHeadroom,
 		},
-		Net:            transport.Config{Credentials: n.security.credentials, Dial: n.cfg.Dial, Label: n.cfg.ClusterLabel},
+		Net:            transport.Config{Credentials: n.security.Credentials, Dial: n.cfg.Dial, Label: n.cfg.ClusterLabel},
 		Logger:         n.log,
 		Stopping:       n.ctx,
 		HandleJoinRPC:  n.handleJoinRPC,
@@ -37,7 +40,7 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 		return nil, err
 	}
 	n.memberships.add(mbr)
-	mbr.Go(func(ctx context.Context) { n.space.watch(ctx, mbr, n.membership) })
+	mbr.Go(func(ctx context.Context) { n.capacity.Watch(ctx, mbr, n.membership) })
 	return mbr, nil
 }
 
@@ -53,7 +56,7 @@ func (n *Node) onMembershipOver(mbr *member.Member, cause error) {
 		if err := n.store.SetMeta(map[string][]byte{removedKey: []byte(mbr.Record.Node.String())}); err != nil {
 			n.fail(fmt.Errorf("store that the node was removed: %w", err))
 		}
-		if n.state.get().Leave != nil {
+		if n.state.Get().Leave != nil {
 			return
 		}
 	}
@@ -71,7 +74,7 @@ func (n *Node) startServing(ctx context.Context, mbr *member.Member) error {
 	if err := n.startReplicas(ctx, mbr); err != nil {
 		return err
 	}
-	n.endImportIfDone(mbr)
+	n.endMergeIfDone(mbr)
 	if !mbr.IsStandalone() || mbr.Record.Bootstrap == nil { // the last node of a cluster has all its data
 		n.discovery.enterCluster(mbr.Record)
 	}
@@ -93,8 +96,27 @@ func (n *Node) startReplicas(ctx context.Context, mbr *member.Member) error {
 	mbr.Go(func(ctx context.Context) { n.clock.Compare(ctx, mbr.Log, mbr.LatestTime) })
 	mbr.Go(func(ctx context.Context) { n.departed.clearWhenJoined(ctx, mbr, n.fail) })
 	mbr.Go(func(ctx context.Context) { n.followSettings(ctx, mbr) })
-	if n.state.get().Membership.HasRaft {
+	if n.state.Get().Membership.HasRaft {
 		return nil
 	}
-	return n.state.update(func(s *state) { s.Membership.HasRaft = true })
+	return n.state.Update(func(s *datadir.State) { s.Membership.HasRaft = true })
+}
+
+// deleteOldRaft deletes the Raft directories of former memberships that a crash has left behind.
+func (n *Node) deleteOldRaft() error {
+	all, err := datadir.RaftGenerations(n.cfg.DataDir)
+	for _, g := range all {
+		if s := n.state.Get(); g != s.Membership.Generation && (s.Join == nil || g != s.Join.Membership.Generation) {
+			n.deleteRaft(g)
+		}
+	}
+	return err
+}
+
+// deleteRaft deletes the Raft directory of a former membership. A failure is harmless: generations are never
+// reused, and the next start retries.
+func (n *Node) deleteRaft(g storage.Generation) {
+	if err := os.RemoveAll(datadir.RaftDir(n.cfg.DataDir, g)); err != nil {
+		n.log.Warn("delete an old Raft directory", "error", err)
+	}
 }

@@ -7,8 +7,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"pipelinedht/cmd/internal/build"
-	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/diagnosis"
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/host"
@@ -59,7 +60,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	c.collectHost(s)
 	c.collectReplicas(s)
 
-	var space limits.Space
+	var space status.Disk
 	if known := n.disk.Space(); known != nil {
 		space = *known
 	}
@@ -67,10 +68,10 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 		float64(space.Free))
 	s.gauge("dht_disk_reserve_bytes", "Free bytes below which the node refuses new values.", float64(space.Reserve))
 	s.flag("dht_disk_read_only", "1 if the node refuses new values because it is out of space.", space.ReadOnly, nil)
-	s.gauge("dht_repair_reserve_bytes", "Free bytes above the disk reserve that new replicas leave to clients.", float64(n.space.repairReserve.Load()))
+	s.gauge("dht_repair_reserve_bytes", "Free bytes above the disk reserve that new replicas leave to clients.", float64(n.capacity.RepairReserve()))
 	s.gauge("dht_stored_bytes", "Bytes that the data takes on disk, or in memory without a data directory.", float64(n.disk.Stored()))
 	s.gauge("dht_memory_limit_bytes", "Memory limit of the process in bytes; 0 if there is none.", float64(n.memory.Use().Limit))
-	n.security.collect(s)
+	c.collectSecurity(s)
 }
 
 func (c collector) collectCluster(s metricSink) {
@@ -80,9 +81,9 @@ func (c collector) collectCluster(s metricSink) {
 	if m == nil {
 		return
 	}
-	states := map[NodeState]int{NodeUp: 0, NodeJoining: 0, NodeLeaving: 0, NodeDown: 0}
-	var own NodeStatus
-	for _, node := range nodeStatuses(view, mbr.Raft.Status()) {
+	states := map[status.NodeState]int{status.NodeUp: 0, status.NodeJoining: 0, status.NodeLeaving: 0, status.NodeDown: 0}
+	var own status.NodeStatus
+	for _, node := range diagnosis.Nodes(view, mbr.Raft.Status()) {
 		states[node.State]++
 		if node.ID == mbr.Record.Node {
 			own = node
@@ -108,7 +109,7 @@ func (c collector) collectCluster(s metricSink) {
 	s.gauge("dht_copies_to_get", "Replicas that this node still has to receive.", float64(toGet))
 	s.gauge("dht_primaries", "Partitions for which this node is primary.", float64(own.Primaries))
 	s.gauge("dht_copies", "In-sync replicas on this node, primaries included.", float64(own.ReplicaCount))
-	s.gauge("dht_partitions_without_room", "Partitions for which a replica waits, because no node has room.", float64(countWaitingForSpace(m)))
+	s.gauge("dht_partitions_without_room", "Partitions for which a replica waits, because no node has room.", float64(member.CountRows(m, m.LacksRoom)))
 	if own.Leader {
 		c.collectShortfalls(s, mbr, view)
 	}
@@ -117,7 +118,7 @@ func (c collector) collectCluster(s metricSink) {
 // collectShortfalls calls all nodes, so only the Raft leader runs it.
 func (c collector) collectShortfalls(s metricSink, mbr *member.Member, view health.View) {
 	worst := map[string]int64{"node": 0, "zone": 0}
-	for _, short := range shortfallsOf(view, c.n.fetchSpaces(c.n.ctx, mbr, view)) {
+	for _, short := range diagnosis.Shortfalls(view, c.n.fetchSpaces(c.n.ctx, mbr, view)) {
 		lost := "node"
 		if short.Zone != "" {
 			lost = "zone"
@@ -133,7 +134,7 @@ func (c collector) collectShortfalls(s metricSink, mbr *member.Member, view heal
 
 func (c collector) collectReplicas(s metricSink) {
 	var keys, backlog int64
-	if r := c.n.space.report(c.n.membership()); r != nil {
+	if r := c.n.capacity.Report(c.n.membership()); r != nil {
 		keys = r.Keys
 		if r.Backlog != nil {
 			backlog = r.Backlog.Bytes
@@ -170,16 +171,17 @@ func (c collector) collectHost(s metricSink) {
 		replicas.Totals.TransactionsSettled)
 }
 
-// collect reports invalid files and the expiry of certificates.
-func (sec *security) collect(s metricSink) {
-	invalid := sec.invalidFiles()
+// collectSecurity reports invalid files and the expiry of certificates.
+func (c collector) collectSecurity(s metricSink) {
+	sec := &c.n.security
+	invalid := sec.InvalidFiles()
 	kinds := []string{"tokens", "secret"}
-	if sec.certificate != nil {
+	if sec.Certificate != nil {
 		kinds = append(kinds, "certificate")
 	}
 	for _, kind := range kinds {
 		s.flag("dht_file_unusable", "1 if a reloaded file (tokens, secret or certificate) is invalid, in whole or in part. The log says why.",
-			slices.ContainsFunc(invalid, func(f invalidFile) bool { return f.Kind == kind }), prometheus.Labels{"file": kind})
+			slices.ContainsFunc(invalid, func(f status.InvalidFile) bool { return f.Kind == kind }), prometheus.Labels{"file": kind})
 	}
 	for _, f := range invalid {
 		s.send(prometheus.GaugeValue, "dht_file_fault_line", "Number of the invalid line in a reloaded file; 0 for the whole file. Absent if the file is valid.",
@@ -189,10 +191,10 @@ func (sec *security) collect(s metricSink) {
 		s.send(prometheus.GaugeValue, "dht_certificate_days_left", "Days until the certificate for clients, or the one for nodes, expires.",
 			time.Until(expiry).Hours()/24, prometheus.Labels{"for": of})
 	}
-	if expiry := sec.credentials.Expires(); !expiry.IsZero() {
+	if expiry := sec.Credentials.Expires(); !expiry.IsZero() {
 		expires("nodes", expiry)
 	}
-	if sec.certificate != nil {
-		expires("clients", sec.certificate.Expires())
+	if sec.Certificate != nil {
+		expires("clients", sec.Certificate.Expires())
 	}
 }

@@ -12,9 +12,13 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/clock"
-	"pipelinedht/cmd/internal/importer"
 	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/capacity"
+	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/cmd/internal/node/merger"
+	"pipelinedht/cmd/internal/node/security"
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/storage"
@@ -29,7 +33,7 @@ type Node struct {
 	allLogs logSwitch // of cfg.Logger; closeParts turns it off
 	started time.Time
 
-	security security
+	security security.Guard
 	port     port
 	server   *httpapi.Server
 	table    *table
@@ -38,19 +42,19 @@ type Node struct {
 	clock    *clock.Clock // the trusted wall clock
 	store    *storage.Store
 	disk     *limits.Disk
-	space    *spaceManager
-	state    stateStore
+	capacity *capacity.Manager
+	state    *datadir.StateStore
 	departed departed
 
 	memberships membershipSet
 	changes     changeLock
 	discovery   *discovery
-	imports     atomic.Pointer[importer.Importer] // nil if nothing is left to import
+	merger      atomic.Pointer[merger.Merger] // nil if nothing is left to merge
 
-	cancelledLeaves  atomic.Uint64               // count since the start
-	stalledLeave     atomic.Pointer[error]       // why the running leave cannot finish; nil if it can
-	lastMerge        atomic.Pointer[MergeReport] // nil if no join by discovery has had conflicts
-	warnOutdatedOnce sync.Once                   // for the warning about outdated flags
+	cancelledLeaves  atomic.Uint64                         // count since the start
+	stalledLeave     atomic.Pointer[error]                 // why the running leave cannot finish; nil if it can
+	mergeConflicts   atomic.Pointer[status.MergeConflicts] // nil if no join by discovery has had conflicts
+	warnOutdatedOnce sync.Once                             // for the warning about outdated flags
 
 	ctx    context.Context // of all background work
 	cancel context.CancelFunc
@@ -130,10 +134,10 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.finishStart(n.ctx) })
 	n.wg.Go(func() { n.disk.Monitor(n.ctx, n.memberships.setFull) })
 	n.wg.Go(func() {
-		n.disk.Reclaim(n.ctx, func(stored uint64) bool { return hasMissedDeletes(n.ctx, n.membership(), stored) })
+		n.disk.Reclaim(n.ctx, func(stored uint64) bool { return capacity.HasMissedDeletes(n.ctx, n.membership(), stored) })
 	})
-	if n.security.isEnabled() {
-		n.wg.Go(func() { n.security.watch(n.ctx) })
+	if n.security.IsEnabled() {
+		n.wg.Go(func() { n.security.Watch(n.ctx) })
 	}
 	n.wg.Go(func() { n.clock.SavePeriodically(n.ctx, n.store) })
 	return n, nil
@@ -144,16 +148,16 @@ func (n *Node) open(ctx context.Context) error {
 	earlyLog := n.cfg.provisionalLog()
 	n.log = slog.New(earlyLog)
 	var err error
-	if n.security, err = openSecurity(&n.cfg, n.log); err != nil {
+	if n.security, err = security.Open(n.cfg.security(), n.log); err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	if err := n.port.listen(ctx, &n.cfg, &n.security, sampled(n.log)); err != nil {
+	if err := n.port.listen(ctx, &n.cfg, &n.security, n.log); err != nil {
 		return err
 	}
 	if err := n.openStore(); err != nil {
 		return err
 	}
-	s, found, err := readState(n.store)
+	s, found, err := datadir.ReadState(n.store)
 	if err != nil {
 		return err
 	}
@@ -168,14 +172,13 @@ func (n *Node) open(ctx context.Context) error {
 	if n.disk, err = limits.OpenDisk(n.store, n.cfg.DataDir, n.cfg.DiskReserve, n.memory, n.log); err != nil {
 		return err
 	}
-	n.space = &spaceManager{store: n.store, disk: n.disk, log: n.log, configuredReserve: int64(n.cfg.RepairReserve)}
-	n.space.warnIfReserveCapped(n.disk.Space())
+	n.capacity = capacity.New(n.store, n.disk, int64(n.cfg.RepairReserve), n.log)
 	if err := n.deleteOldRaft(); err != nil {
 		return err
 	}
 	n.discovery = newDiscovery(discoveryNode{
-		cfg: &n.cfg, address: n.port.address, log: n.log, changes: &n.changes,
-		membership: n.membership, state: n.state.get, onBootstrap: n.recordBootstrap, hasDeparted: n.departed.appliesTo,
+		cfg: &n.cfg, address: n.port.address, log: n.log, changes: &n.changes, gate: n.gate,
+		membership: n.membership, state: n.state.Get, onBootstrap: n.recordBootstrap, hasDeparted: n.departed.appliesTo,
 		newJoin: func(address string) joinFunc {
 			return newJoinRequest(n, []admin.Contact{{Address: address}}, false).run
 		},
@@ -186,7 +189,7 @@ func (n *Node) open(ctx context.Context) error {
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return err
 	}
-	s = n.state.get()
+	s = n.state.Get()
 	mbr, err := n.openMembership(s.Membership)
 	if err != nil {
 		return err
@@ -198,29 +201,27 @@ func (n *Node) open(ctx context.Context) error {
 	if s.Leave != nil {
 		mbr.KeepOnly(s.Leave.Keep)
 	}
-	n.table = &table{
-		gate: n.gate, importer: n.imports.Load, refusalReason: n.discovery.refusalReason, awaitHold: n.discovery.awaitHold,
-	}
+	n.table = &table{gate: n.gate, merger: n.merger.Load}
 	n.server = n.newHTTPServer()
 	return nil
 }
 
 func (n *Node) openStore() (err error) {
-	if err := makeDataDir(n.cfg.DataDir); err != nil {
+	if err := datadir.Create(n.cfg.DataDir); err != nil {
 		return err
 	}
 	o := n.memory.ForStore(storage.Options{FS: n.cfg.FS, Logger: n.log, Fatal: n.fail}, n.cfg.CacheSize)
 	if n.cfg.DataDir != "" {
-		if err := upgradeLegacyDir(n.cfg.DataDir, o); err != nil {
+		if err := datadir.UpgradeLegacy(n.cfg.DataDir, o); err != nil {
 			return err
 		}
 	}
-	o.Dir = storeDir(n.cfg.DataDir)
+	o.Dir = datadir.StoreDir(n.cfg.DataDir)
 	n.store, err = storage.Open(o)
 	if err != nil {
 		return fmt.Errorf("open the store: %w", err)
 	}
-	n.state = stateStore{store: n.store, fatal: n.fail}
+	n.state = datadir.NewStateStore(n.store, n.fail)
 	n.memory.LimitGo(0)
 	n.memory.Check(n.log, n.cfg.Limits.ValueBytes)
 	return nil
@@ -243,39 +244,6 @@ func (n *Node) finishStart(ctx context.Context) {
 		n.log.Warn("this node could not finish its start, or the join or leave that it was in", "error", err)
 	}
 	n.discovery.run(ctx)
-}
-
-// resumeChange starts to serve, and finishes the join, leave or import that the last stop has interrupted, if any.
-func (n *Node) resumeChange(ctx context.Context) error {
-	mbr, s := n.membership(), n.state.get()
-	n.clock.AwaitCorrection(ctx, n.log, func(reason string) { n.gate.hold(ctx, reason) })
-	n.gate.hold(ctx, startingReason)
-	if err := n.loadImport(s); err != nil {
-		n.fail(err)
-		return err
-	}
-	var err error
-	switch {
-	case s.Join != nil:
-		if err = n.startReplicas(ctx, mbr); err == nil {
-			err = (&joinSwitch{node: n, old: mbr, intent: *s.Join}).run(ctx)
-		}
-	case s.Leave != nil:
-		if err = n.startServing(ctx, mbr); err == nil || errors.Is(err, member.ErrRemoved) {
-			err = n.finishLeave(ctx, ctx, mbr)
-		}
-		if errors.Is(err, member.ErrCancelled) {
-			err = nil
-		}
-	default:
-		if err = n.startServing(ctx, mbr); err == nil {
-			err = admitJoiners(ctx, mbr)
-		}
-	}
-	if err == nil && n.state.get().Import != nil {
-		_, err = n.finishJoin(ctx)
-	}
-	return err
 }
 
 // fail stops the node, because its data can no longer be written or trusted.
@@ -320,8 +288,8 @@ func (n *Node) Close(ctx context.Context) error {
 func (n *Node) closeParts() error {
 	// A rate-limited logger writes its count seconds later. By then the destination may be gone, such as a test.
 	defer n.allLogs.set(slog.DiscardHandler)
-	if im := n.imports.Load(); im != nil {
-		im.Wait()
+	if mg := n.merger.Load(); mg != nil {
+		mg.Wait()
 	}
 	errs := []error{n.memberships.closeAll()}
 	if n.store != nil {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
 )
 
@@ -54,7 +55,7 @@ func TestQuorumLossFailsRequestsFast(t *testing.T) {
 		}, remedies...)
 		c.expectPeers("d")
 
-		if s := c.status("a"); s.Settled || s.Health != Failing || s.Unserved != 16 || s.Lacking[2] != 16 || !strings.Contains(s.Reasons[0], "b (b:1)") {
+		if s := c.status("a"); s.Settled || s.Health != status.Failing || s.Unserved != 16 || s.Lacking[2] != 16 || !strings.Contains(s.Reasons[0], "b (b:1)") {
 			t.Errorf("status of a: %+v", s)
 		}
 		for _, p := range n.Ring().Peers {
@@ -192,7 +193,7 @@ func TestUnservedPartitionNamesItsNodes(t *testing.T) {
 			c.expectErrorWithin(time.Second, "GET", func() error { return c.tryGet(name, lost[0]) }, "c (c:1)", "dht forget --lose-data c")
 			c.expectErrorWithin(time.Second, "PUT", func() error { return c.tryPut(name, lost[0]) }, "c (c:1)", "dht forget --lose-data c")
 		}
-		if s := c.status("a"); s.Health != Failing || !strings.Contains(s.Reasons[0], "dht forget --lose-data c") ||
+		if s := c.status("a"); s.Health != status.Failing || !strings.Contains(s.Reasons[0], "dht forget --lose-data c") ||
 			strings.Contains(strings.Join(s.Reasons, "\n"), "dht forget c") { // which would be refused
 			t.Errorf("status: %+v", s)
 		}
@@ -227,7 +228,7 @@ func TestStatusShowsMissingReplicaAfterReplacement(t *testing.T) {
 			return nil
 		})
 		time.Sleep(time.Minute)
-		if s := c.status("a"); s.Settled || s.Health != Degraded || s.Lacking[1] != 16 || s.Unserved != 0 {
+		if s := c.status("a"); s.Settled || s.Health != status.Degraded || s.Lacking[1] != 16 || s.Unserved != 0 {
 			t.Errorf("status: %+v, want one that says that each partition lacks a replica", s)
 		}
 		if err := c.nodes["a"].Ready(); err != nil {
@@ -247,7 +248,7 @@ func TestQuorumLossFailsLeaveAndForget(t *testing.T) {
 			err = c.nodes["a"].Leave(context.Background(), false)
 			return err
 		}, remedies...)
-		if left := c.nodes["a"].state.get().Leave != nil; left != errors.Is(err, partition.ErrUnknown) {
+		if left := c.nodes["a"].state.Get().Leave != nil; left != errors.Is(err, partition.ErrUnknown) {
 			t.Errorf("a goes on leaving: %v, but the error is %v", left, err)
 		}
 		c.expectErrorWithin(10*time.Second, "forget", func() error {

@@ -1,8 +1,8 @@
 package node
 
 import (
-	"cmp"
 	"fmt"
+	"strings"
 
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
@@ -12,7 +12,7 @@ import (
 // Serving returns nil if this node serves keys, and otherwise the reason. While nodes are down, it may serve only
 // some keys.
 func (n *Node) Serving() error {
-	if reason := n.notServingReason(); reason != "" {
+	if reason := n.gate.closedReason(); reason != "" {
 		return fmt.Errorf("%w: %s", partition.ErrUnavailable, reason)
 	}
 	mbr := n.membership()
@@ -20,10 +20,6 @@ func (n *Node) Serving() error {
 		return fmt.Errorf("%w: %s", partition.ErrUnavailable, mbr.Quorum.Problem())
 	}
 	return nil
-}
-
-func (n *Node) notServingReason() string {
-	return cmp.Or(n.gate.closedReason(), n.discovery.refusalReason(n.membership()))
 }
 
 var (
@@ -36,7 +32,7 @@ var (
 
 // Ready is the check behind /readyz. It returns nil if this node serves, has its quorum and disk space, has caught up
 // since its start, and is neither stopping nor leaving. Otherwise it returns the reason. A node that has left its
-// cluster is not ready either: see departed. A full node is ready if no other is better off: see readyPeers.
+// cluster is not ready either: see departed. A full node is ready if no other is better off: see package capacity.
 func (n *Node) Ready() error {
 	if err := n.Serving(); err != nil {
 		return err
@@ -50,7 +46,7 @@ func (n *Node) Ready() error {
 	switch {
 	case n.stopping.Load():
 		return member.ErrClosed
-	case n.state.get().Leave != nil:
+	case n.state.Get().Leave != nil:
 		return n.leavingErr()
 	case n.departed.appliesTo(n.membership().Record.Cluster):
 		return ErrLeft
@@ -60,8 +56,14 @@ func (n *Node) Ready() error {
 	switch {
 	case errFull == nil && !caughtUp:
 		return errCatchingUp
-	case errFull != nil && n.space.readyPeers.Load().areBetterOff(caughtUp): // a node that is full does not catch up
+	case errFull != nil && n.capacity.ShouldYield(caughtUp): // a node that is full does not catch up
 		return errFull
 	}
 	return nil
+}
+
+// reasonOf returns the text of err without the prefix that names its kind.
+func reasonOf(err error) string {
+	text := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
+	return strings.TrimPrefix(text, admin.ErrConflict.Error()+": ")
 }

@@ -11,6 +11,8 @@ import (
 
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
@@ -20,32 +22,16 @@ import (
 // ErrNothingLost is returned for a node that needs no recovery, or cannot have one. The text says why.
 var ErrNothingLost = errors.New("nothing to recover")
 
-// Recovery is the plan for recovering a node from permanent quorum loss. The node becomes standalone, with all its
-// complete replicas. The survivors then join each other, and the import merges their data.
+// recoveryPlan is the plan for recovering a node from permanent quorum loss. The node becomes standalone, with all its
+// complete replicas. The survivors then join each other, and the merge merges their data.
 //
 // An out-of-sync replica is kept too, because it may be the last one. In a join the last write of each key wins, so
 // it overwrites nothing newer. But it resurrects keys that were deleted while it was out of sync.
 //
 // The node's newest map says which replicas were in sync. It includes Raft's last entries, which may never have been
 // committed. The node cannot know whether the others have dropped it since.
-type Recovery struct {
-	Name    string              `json:"name"`
-	Cluster partition.ClusterID `json:"cluster"` // the one that is abandoned
-	Peers   []partition.Peer    `json:"peers"`   // including this node, unless it was removed
-	// Version belongs to the newest map that this node knows, and RaftTerm and RaftIndex to its last entry.
-	// Of several nodes, the one with the higher term, then index, knows more.
-	Version   partition.Version `json:"version"`
-	RaftTerm  uint64            `json:"raft_term"`
-	RaftIndex uint64            `json:"raft_index"`
-
-	Partitions int `json:"partitions"`
-	// Missing are the partitions of which nothing is kept: the node has no data, or an incomplete replica.
-	Missing []partition.ID `json:"missing"`
-	// Stale are the partitions whose replica is kept but was out of sync, so it may lack writes and deletes.
-	Stale []partition.ID `json:"stale"`
-	// AbortedWrites counts the writes of transactions that this node gives up, because it does not have their decision.
-	// The log names their keys, which the client may not be allowed to read.
-	AbortedWrites int `json:"aborted_writes,omitempty"`
+type recoveryPlan struct {
+	status.Recovery
 
 	settings partition.Settings // the latest that are known
 	kept     map[partition.ID]partition.Origin
@@ -58,7 +44,7 @@ type Recovery struct {
 func (n *Node) Recovery() (any, error) { return planRecovery(n.store, n.membership()) }
 
 // planRecovery fails if the cluster has its quorum, or if there is nothing to recover.
-func planRecovery(store *storage.Store, mbr *member.Member) (*Recovery, error) {
+func planRecovery(store *storage.Store, mbr *member.Member) (*recoveryPlan, error) {
 	if !mbr.Quorum.IsLost() && !mbr.IsRecovered() {
 		return nil, fmt.Errorf("%w: %w: this node has not lost its quorum: see dht status", admin.ErrConflict, ErrNothingLost)
 	}
@@ -78,11 +64,12 @@ func planRecovery(store *storage.Store, mbr *member.Member) (*Recovery, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read whether the node was removed: %w", err)
 	}
-	r := &Recovery{
-		Name: mbr.Name(), Cluster: mbr.Record.Cluster, Peers: m.Peers,
-		Version: m.Version, RaftTerm: known.Term, RaftIndex: known.Index,
-		Partitions: len(m.Table),
-
+	r := &recoveryPlan{
+		Recovery: status.Recovery{
+			Name: mbr.Name(), Cluster: mbr.Record.Cluster, Peers: m.Peers,
+			Version: m.Version, RaftTerm: known.Term, RaftIndex: known.Index,
+			Partitions: len(m.Table),
+		},
 		removed: !m.HasPeer(mbr.Record.Node) || string(removedID) == mbr.Record.Node.String(),
 	}
 	r.classify(m, mbr.Record.Node, replicas)
@@ -95,7 +82,7 @@ func planRecovery(store *storage.Store, mbr *member.Member) (*Recovery, error) {
 }
 
 // classify keeps all complete replicas, and uses m to find the stale and missing partitions.
-func (r *Recovery) classify(m *partition.Map, self partition.NodeID, replicas []storage.Replica) {
+func (r *recoveryPlan) classify(m *partition.Map, self partition.NodeID, replicas []storage.Replica) {
 	r.stamp = highestStamp(m.Stamp, replicas)
 	r.kept = keptOrigins(r.Cluster, m, r.stamp, replicas, func(*storage.Replica) bool { return true })
 	stored := make([]partition.Position, len(m.Table)) // zero where nothing was ever written
@@ -160,7 +147,7 @@ func (n *Node) Recover(client context.Context) error {
 			return fmt.Errorf("%w: the node has changed its cluster meanwhile: see dht status", admin.ErrConflict)
 		}
 		n.gate.holdRequests(ctx, "the node is being recovered")
-		if err := n.becomeStandalone(ctx, old, func() (state, error) { return n.recoverReplicas(old) }); err != nil {
+		if err := n.becomeStandalone(ctx, old, func() (datadir.State, error) { return n.recoverReplicas(old) }); err != nil {
 			return err
 		}
 		n.discovery.stop() // --join would lead back to where the node was
@@ -170,30 +157,30 @@ func (n *Node) Recover(client context.Context) error {
 
 // recoverReplicas atomically moves the kept replicas to a new cluster, and deletes the others. It returns the new
 // state.
-func (n *Node) recoverReplicas(old *member.Member) (state, error) {
+func (n *Node) recoverReplicas(old *member.Member) (datadir.State, error) {
 	r, err := planRecovery(n.store, old)
 	if err != nil {
-		return state{}, fmt.Errorf("recover the node: %w", err)
+		return datadir.State{}, fmt.Errorf("recover the node: %w", err)
 	}
 	r.inDoubt.log(n.log)
-	s := n.state.get().standalone(n.clock, r.settings, r.stamp, r.Version)
+	s := standaloneState(n.state.Get(), n.clock, r.settings, r.stamp, r.Version)
 	if !r.removed {
 		s.Recovered = append(slices.Clone(s.Recovered), r.Cluster)
 	}
 	if err := moveToNewCluster(n.store, old.Record.Generation, s, r.kept); err != nil {
-		return state{}, fmt.Errorf("keep the node's replicas: %w", err)
+		return datadir.State{}, fmt.Errorf("keep the node's replicas: %w", err)
 	}
-	n.state.set(s)
+	n.state.Set(s)
 	return s, nil
 }
 
 // moveToNewCluster moves the kept replicas of generation old to the new cluster in s, and deletes the others.
 //
-// An unfinished import continues into the new cluster. The old one may be lost, with all that it had. Or it may be
-// alive, and lack imported records that the replicas here have. So no record then counts as known there.
-func moveToNewCluster(store *storage.Store, old storage.Generation, s state, kept map[partition.ID]partition.Origin) error {
-	if s.Import != nil {
-		if err := store.ClearOriginStamps(s.Import.From, func(partition.ID) bool { return true }); err != nil {
+// An unfinished merge continues into the new cluster. The old one may be lost, with all that it had. Or it may be
+// alive, and lack merged records that the replicas here have. So no record then counts as known there.
+func moveToNewCluster(store *storage.Store, old storage.Generation, s datadir.State, kept map[partition.ID]partition.Origin) error {
+	if s.Merge != nil {
+		if err := store.ClearOriginStamps(s.Merge.From, func(partition.ID) bool { return true }); err != nil {
 			return err
 		}
 		for p, origin := range kept {
@@ -208,27 +195,27 @@ func moveToNewCluster(store *storage.Store, old storage.Generation, s state, kep
 // complete ones. RecoverDirectory returns their number.
 func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	o := storage.Options{Logger: log, Fatal: func(err error) { log.Error("disk failure", "error", err) }}
-	if err := upgradeLegacyDir(dir, o); err != nil {
+	if err := datadir.UpgradeLegacy(dir, o); err != nil {
 		return 0, err
 	}
 	// After the upgrade, because the store is elsewhere while one is half done.
-	if _, err := os.Stat(storeDir(dir)); err != nil { // storage.Open would create a new store
+	if _, err := os.Stat(datadir.StoreDir(dir)); err != nil { // storage.Open would create a new store
 		return 0, err
 	}
-	o.Dir = storeDir(dir)
+	o.Dir = datadir.StoreDir(dir)
 	store, err := storage.Open(o)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
-	s, found, err := readState(store)
+	s, found, err := datadir.ReadState(store)
 	if err != nil || !found {
-		return 0, cmp.Or(err, ErrNoStore)
+		return 0, cmp.Or(err, datadir.ErrNoStore)
 	}
 	old := s.Membership
-	if found, err := fsm.Exists(raftDir(dir, old.Generation)); err != nil || found {
+	if found, err := fsm.Exists(datadir.RaftDir(dir, old.Generation)); err != nil || found {
 		return 0, cmp.Or(err, fmt.Errorf("%w: start the node; if it says that %s is damaged, move that away first",
-			ErrNothingLost, raftDir(dir, old.Generation)))
+			ErrNothingLost, datadir.RaftDir(dir, old.Generation)))
 	}
 	replicas, err := store.Replicas(old.Generation)
 	if err != nil {
@@ -245,13 +232,6 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	findInDoubt(store, replicas).log(log)
 	stamp := highestStamp(0, replicas)
 	moves := keptOrigins(old.Cluster, nil, stamp, replicas, func(*storage.Replica) bool { return true })
-	s = s.standalone(c, settings, stamp, 0)
+	s = standaloneState(s, c, settings, stamp, 0)
 	return len(moves), moveToNewCluster(store, old.Generation, s, moves)
-}
-
-// isRecovered reports whether the node's cluster of one was created by a recovery. It is also true after a leave
-// from a cluster that was recovered earlier.
-func (s state) isRecovered() bool {
-	b := s.Membership.Bootstrap
-	return b != nil && b.Left && s.Recovered != nil
 }

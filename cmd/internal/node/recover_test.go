@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
@@ -60,11 +61,11 @@ func beginJoin(t *testing.T, n *Node) {
 	if err := n.membership().Raft.Propose(ctx, &fsm.Departing{JoinID: joinID}); err != nil {
 		t.Fatal(err)
 	}
-	err := n.state.update(func(s *state) {
+	err := n.state.Update(func(s *datadir.State) {
 		s.LastGeneration++
 		record := newCluster(n.clock, s.LastGeneration, s.Membership.Settings, member.Bootstrap{})
 		record.Bootstrap = nil
-		s.Join = &joinIntent{ID: joinID, Membership: record, Name: "a", Address: "a:1", Stamp: 1, Contacts: []string{"b:1"}}
+		s.Join = &datadir.JoinIntent{ID: joinID, Membership: record, Name: "a", Address: "a:1", Stamp: 1, Contacts: []string{"b:1"}}
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +80,7 @@ func TestJoinRollsBackIfRaftDirIsDamaged(t *testing.T) {
 		n := c.start("a", disk)
 		c.put("a", "k", "v")
 		beginJoin(t, n)
-		db := filepath.Join(raftDir(n.cfg.DataDir, n.state.get().Join.Membership.Generation), "raft.db")
+		db := filepath.Join(datadir.RaftDir(n.cfg.DataDir, n.state.Get().Join.Membership.Generation), "raft.db")
 		c.stop("a")
 		if err := errors.Join(os.MkdirAll(filepath.Dir(db), 0o700), os.WriteFile(db, make([]byte, 1<<16), 0o600)); err != nil {
 			t.Fatal(err)
@@ -103,7 +104,7 @@ func TestRecoverDirectoryKeepsData(t *testing.T) {
 		c.stop("a")
 		_, err := RecoverDirectory(dir, log)
 		errIs(t, err, ErrNothingLost)
-		if err := os.RemoveAll(raftDir(dir, 1)); err != nil {
+		if err := os.RemoveAll(datadir.RaftDir(dir, 1)); err != nil {
 			t.Fatal(err)
 		}
 		if kept, err := RecoverDirectory(dir, log); err != nil || kept == 0 {
@@ -124,7 +125,7 @@ func (c *cluster) recover(name string, missing int) {
 	if err != nil {
 		c.t.Fatalf("what %s would keep: %v", name, err)
 	}
-	if r, ok := plan.(*Recovery); !ok || r.Name != name || len(r.Missing) != missing {
+	if r, ok := plan.(*recoveryPlan); !ok || r.Name != name || len(r.Missing) != missing {
 		c.t.Errorf("what %s would keep: %+v, want a plan with %d partitions missing", name, plan, missing)
 	}
 	if err := c.nodes[name].Recover(context.Background()); err != nil {
@@ -222,8 +223,8 @@ func TestRecoveryOfRemovedNode(t *testing.T) {
 	}
 }
 
-// A node is cut off during its import. The cluster may be lost then, or continue without it.
-func TestRecoveredDuringImportLosesNothing(t *testing.T) {
+// A node is cut off during its merge. The cluster may be lost then, or continue without it.
+func TestRecoveredDuringMergeLosesNothing(t *testing.T) {
 	dir := memoryDir(t)
 	disk := func(cfg *Config) { cfg.DataDir = dir }
 	for _, replicas := range []int{3, 1, 0} { // 0: one, and the node has lost its Raft directory
@@ -241,7 +242,7 @@ func TestRecoveredDuringImportLosesNothing(t *testing.T) {
 			all := slices.Concat(c.keys("c"), numbered("k", 3000))
 			c.putAll("c", all[len(all)-3000:], "v")
 			c.net.slow(5 * time.Millisecond)
-			joined, heal := c.cutOffInImport(1500, "a", "b")
+			joined, heal := c.cutOffInMerge(1500, "a", "b")
 			c.awaitQuorumLoss("c")
 			if replicas > 0 {
 				if err := c.node("c").Recover(c.ctx); err != nil {
@@ -249,7 +250,7 @@ func TestRecoveredDuringImportLosesNothing(t *testing.T) {
 				}
 				errIs(t, <-joined, partition.ErrUnavailable)
 			} else {
-				raft := raftDir(dir, c.node("c").membership().Record.Generation)
+				raft := datadir.RaftDir(dir, c.node("c").membership().Record.Generation)
 				c.stop("c")
 				_, err := RecoverDirectory(dir, slog.New(slog.DiscardHandler))
 				errIs(t, err, ErrNothingLost)
@@ -294,9 +295,9 @@ func TestRecoveredByMistakeJoinsAgain(t *testing.T) {
 	})
 }
 
-// The same, but the others have no replica of that node's data. They forget its old ID, and import the data from its
+// The same, but the others have no replica of that node's data. They forget its old ID, and merge the data from its
 // new one.
-func TestRecoveredByMistakeImportsOnlyReplicas(t *testing.T) {
+func TestRecoveredByMistakeMergesOnlyReplicas(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		all := c.startUnreplicated()
 		was := c.node("c").membership().Record.Node

@@ -21,7 +21,7 @@ import (
 //	holdDuration   The node calls back. If that cluster has a peer with its name and address, it claims the node.
 //	                 claimed       the node joins, and that cluster serves the held requests
 //	                 not claimed   the node bootstraps a cluster, and serves them itself
-//	later          A late claim stops the node from serving. It joins, and imports what was written meanwhile.
+//	later          A late claim stops the node from serving. It joins, and merges what was written meanwhile.
 //
 // The node decides only after holdDuration, even if the call comes at once. So an operator who starts it and tells
 // it to join or leave does not race with the call, and two clusters that both claim it are both heard.
@@ -50,7 +50,7 @@ type caller struct {
 }
 
 // holdIfEmpty sets the initial state of a node without --join, and starts the hold if its store is empty. It runs
-// before the node serves, so it takes no lock.
+// before the node serves.
 func (d *discovery) holdIfEmpty(ctx context.Context, store *storage.Store) error {
 	r := d.node.state().Membership
 	if d.hasJoinFlag() || !isProvisional(r) {
@@ -69,8 +69,10 @@ func (d *discovery) holdIfEmpty(ctx context.Context, store *storage.Store) error
 	if cfg := d.node.cfg; cfg.Port == 0 && cfg.Listener == nil && cfg.Advertise == "" {
 		return nil // no cluster knows a port that was just picked
 	}
-	d.current.state, d.current.reason = stateWaiting, "this node has started empty, and listens for a cluster that counts on it"
-	d.hold, d.releaseHold = context.WithTimeout(ctx, holdTimeout)
+	d.update(func(st *discoveryStatus) {
+		st.state, st.reason = stateWaiting, "this node has started empty, and listens for a cluster that counts on it"
+	})
+	d.node.gate.beginRejoinHold(ctx)
 	return nil
 }
 
@@ -80,21 +82,6 @@ func isProvisional(r member.Record) bool {
 }
 
 func (d *discovery) hasJoinFlag() bool { return len(d.node.cfg.Join) > 0 }
-
-func (d *discovery) isHolding() bool { return d.hold.Err() == nil }
-
-// awaitHold waits until the hold is over. The error is partition.ErrUnavailable if ctx is done first.
-func (d *discovery) awaitHold(ctx context.Context) error {
-	if !d.isHolding() {
-		return nil
-	}
-	select {
-	case <-d.hold.Done():
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("%w: %s", partition.ErrUnavailable, d.notReadyReason())
-	}
-}
 
 // recordCaller records a node that is looking for a former peer here, or invites this node. Without --join an
 // invitation is ignored, because it would bring back a node that has left.

@@ -165,7 +165,7 @@ func TestRejoinWithWipedDirSurvivesKill(t *testing.T) {
 	})
 }
 
-func TestRejoinLateImportsWrites(t *testing.T) {
+func TestRejoinLateMergesWrites(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startMembers(abc)
 		c.kill("c")

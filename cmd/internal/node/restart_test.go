@@ -186,7 +186,7 @@ func (c *cluster) expectServed(names []string, value string, all bool) {
 	c.t.Helper()
 	for _, name := range names {
 		c.eventually(time.Minute, "in the cluster", func() error {
-			if reason := c.node(name).notServingReason(); reason != "" {
+			if reason := c.node(name).gate.closedReason(); reason != "" {
 				return errors.New(reason)
 			}
 			return nil

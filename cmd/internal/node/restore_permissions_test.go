@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/partition/kv"
+	"pipelinedht/httpapi"
 )
 
 // restored is the restored value as the table has it: a value written by HTTP ends with a byte for its fields.
@@ -27,7 +27,7 @@ func (c *cluster) restorers() (with func(*Config), restore func(client, key stri
 	tokens := make(map[string]string)
 	var file strings.Builder
 	for name, permissions := range map[string][]string{"web": {"read:users/", "write:users/"}, "admin": nil} {
-		token, line, err := kv.NewToken(name, permissions)
+		token, line, err := httpapi.NewToken(name, permissions)
 		if err != nil {
 			c.t.Fatal(err)
 		}

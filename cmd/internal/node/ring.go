@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"pipelinedht/cmd/internal/node/diagnosis"
 	"pipelinedht/partition"
-	"pipelinedht/partition/health"
 )
 
 // Peers returns the names of all peers: this node's own first, the others sorted.
@@ -26,27 +26,7 @@ func (n *Node) Peers() []string {
 }
 
 // Ring returns the partition map as shown to clients, or nil before there is one.
-func (n *Node) Ring() *partition.Map { return renderMap(n.membership().Quorum.View()) }
-
-// renderMap returns the map with the view's unhealthy peers shown as down. The cluster has not agreed on that, so the
-// result is only for display: nothing may be decided by it.
-func renderMap(v health.View) *partition.Map {
-	if v.Map == nil || len(v.Unhealthy) == 0 {
-		return v.Map
-	}
-	shown := *v.Map
-	shown.Peers = slices.Clone(shown.Peers)
-	for i := range shown.Peers {
-		switch p := &shown.Peers[i]; {
-		case v.Unhealthy[p.ID] == health.OK:
-		case p.State == partition.Leaving:
-			p.Silent = true
-		case p.State == partition.Active:
-			p.State = partition.Down
-		}
-	}
-	return &shown
-}
+func (n *Node) Ring() *partition.Map { return diagnosis.RenderMap(n.membership().Quorum.View()) }
 
 // AwaitRing returns Ring as soon as there is one. It waits as long as requests for keys do.
 func (n *Node) AwaitRing(ctx context.Context) (*partition.Map, error) {
@@ -66,3 +46,14 @@ func (n *Node) AwaitRing(ctx context.Context) (*partition.Map, error) {
 
 // Raft returns what /dht/raft shows.
 func (n *Node) Raft() any { return n.membership().Raft.Status() }
+
+// servedRing is Ring for clients. It is nil while the node looks for its cluster, because a client that learned the ID
+// of the node's own empty one would expect that from then on.
+func (n *Node) servedRing() *partition.Map {
+	m := n.Ring()
+	isAlone := m != nil && len(m.Peers) == 1 // cheaper than the reason, and this is on the request path
+	if isAlone && n.gate.isDiscovering(n.membership()) {
+		return nil
+	}
+	return m
+}

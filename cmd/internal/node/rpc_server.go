@@ -49,7 +49,7 @@ func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
 	}
 	used := mbr.HostMap()
 	_, hasLeader := mbr.Raft.Leader()
-	discovering := n.discovery.refusalReason(mbr) != ""
+	discovering := n.gate.isDiscovering(mbr)
 	info := &joinrpc.Info{
 		Node:          mbr.Record.Node,
 		Name:          n.cfg.Name,
@@ -64,7 +64,7 @@ func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
 		Follows:       !mbr.Record.Ordered,
 		HasLeader:     hasLeader,
 		Peers:         mbr.Peers.Locate(m.Peers),
-		Recovered:     n.state.get().Recovered,
+		Recovered:     n.state.Get().Recovered,
 		Stamp:         max(m.Stamp+1, partition.Stamp(n.clock.Now().UnixMicro())),
 		AwaitingClock: n.clock.IsWaiting(),
 	}

@@ -1,47 +1,18 @@
 package node
 
 import (
-	"context"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
 )
-
-// A rotated secret may be world-readable, though the old one was not.
-func TestWorldReadableSecretIsLogged(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		secret := filepath.Join(t.TempDir(), "secret")
-		harness.Must(t, os.WriteFile(secret, []byte("a secret of the tests"), 0o600))
-		var log strings.Builder
-		d, err := openSecurity(&Config{SecretFile: secret}, slog.New(slog.NewTextHandler(&log, nil)))
-		harness.Must(t, err)
-		expect := func(what string, warnings int) {
-			t.Helper()
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // of the simulated clock
-			defer cancel()
-			d.watch(ctx)
-			if got := strings.Count(log.String(), "chmod o-r"); got != warnings {
-				t.Errorf("%s: got %d warnings, want %d:\n%s", what, got, warnings, log.String())
-			}
-		}
-		expect("only the node can read it", 0)
-		harness.Must(t, os.Chmod(secret, 0o644))
-		expect("all can read it", 1)
-		harness.Must(t, os.Chmod(secret, 0o600))
-		expect("that is mended", 1)
-		harness.Must(t, os.Chmod(secret, 0o644))
-		expect("all can read it again", 2)
-	})
-}
 
 // It is logged even if the certificate is the only reloaded file, and the node is idle.
 func TestInvalidCertificateIsLogged(t *testing.T) {

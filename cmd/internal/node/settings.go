@@ -62,7 +62,7 @@ func (n *Node) checkReplicasFit(ctx context.Context, mbr *member.Member, m *part
 	}
 	if lacking := partition.Shortfall(&raised, n.fetchSpaces(ctx, mbr, health.View{Map: m})); lacking > 0 {
 		return fmt.Errorf("%w: %d replicas do not fit: the nodes lack about %s, so the cluster stays at %d; %s",
-			admin.ErrConflict, replicas, formatMiB(lacking), m.Settings.Replicas, noSpaceRemedy)
+			admin.ErrConflict, replicas, english.MiB(lacking), m.Settings.Replicas, noSpaceRemedy)
 	}
 	return nil
 }
@@ -128,7 +128,7 @@ func (n *Node) confirmSettings(ctx context.Context, mbr *member.Member) error {
 	if err != nil {
 		return err
 	}
-	cfg := n.cfg.enforced(n.state.get())
+	cfg := n.cfg.enforced(n.state.Get())
 	if err = cfg.checkSettings(known); err == nil {
 		return nil
 	}

@@ -11,7 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/fsm"
+	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
@@ -224,7 +225,7 @@ func TestRecoveredNodeKeepsChangedSettings(t *testing.T) {
 		if err := c.node("a").Recover(c.t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		err := os.RemoveAll(raftDir(dir, generation))
+		err := os.RemoveAll(datadir.RaftDir(dir, generation))
 		if _, recovery := RecoverDirectory(dir, c.log); err != nil || recovery != nil {
 			t.Fatal(errors.Join(err, recovery))
 		}
@@ -263,7 +264,7 @@ func TestWeightsAndSettingsNeedFeatureLevel(t *testing.T) {
 		c.awaitWeights("p", 4)
 		c.join("p", "a")
 		c.awaitWeights("a", 1, 1, 2, 4)
-		if i := slices.IndexFunc(c.status("a").Events, func(e fsm.Event) bool { return e.Name == "p" && e.What != "has joined" }); i >= 0 {
+		if i := slices.IndexFunc(c.status("a").Events, func(e status.Event) bool { return e.Name == "p" && e.What != "has joined" }); i >= 0 {
 			t.Errorf("p has joined without its weight, so replicas moved twice: %+v", c.status("a").Events[i])
 		}
 	})

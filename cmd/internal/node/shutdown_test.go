@@ -96,3 +96,22 @@ func TestShutdownFailsReadyzAndServesKeysWhileDraining(t *testing.T) {
 		}
 	})
 }
+
+func TestShutdownSurvivesKillAtAnyStep(t *testing.T) {
+	all := []string{"a", "b", "c", "d"}
+	data := make(map[string]string)
+	scenario{
+		nodes: "abcd",
+		actor: "d",
+		before: func(m *machines) {
+			m.gather(all...)
+			m.fill("b", data, numbered("k", 16)...)
+		},
+		change: func(m *machines) {
+			ctx, cancel := timeout(stopTimeout)
+			defer cancel()
+			m.c.take("d").Close(ctx) // it may be killed meanwhile, so any error is fine
+		},
+		after: func(m *machines) { m.expectCluster(data, all...) },
+	}.run(t, is("the node", "d"), theLeader(all[:3]...), is("a follower", "a"), is("everybody", all...))
+}

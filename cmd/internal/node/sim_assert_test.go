@@ -100,7 +100,7 @@ func (c *cluster) awaitDone(names []string) {
 	c.t.Helper()
 	for _, name := range names {
 		c.eventually(10*time.Minute, "done with joins and leaves", func() error {
-			if s := c.node(name).state.get(); s.Join != nil || s.Import != nil || s.Leave != nil {
+			if s := c.node(name).state.Get(); s.Join != nil || s.Merge != nil || s.Leave != nil {
 				return fmt.Errorf("%s has not: %+v", name, s)
 			}
 			return nil

@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
@@ -494,9 +495,9 @@ func withJoin(addresses ...string) func(*Config) {
 }
 
 // status returns what a node says of its cluster.
-func (c *cluster) status(name string) *Status {
+func (c *cluster) status(name string) *status.Status {
 	c.t.Helper()
-	s, ok := c.node(name).Status(context.Background(), func(string) bool { return true }).(*Status)
+	s, ok := c.node(name).Status(context.Background(), func(string) bool { return true }).(*status.Status)
 	if !ok {
 		c.t.Fatalf("the status of %s is none", name)
 	}

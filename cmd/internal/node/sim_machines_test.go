@@ -13,6 +13,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"pipelinedht/cmd/internal/node/datadir"
 )
 
 // machines are nodes with simulated disks. They can be stopped, killed or powered off, and restarted.
@@ -115,7 +117,7 @@ func (m *machines) copyDisk(name string) (option func(*Config)) {
 	from, files := filepath.Join(m.dir, name), vfs.NewMem()
 	to, err := os.MkdirTemp(m.dir, "copy")
 	if err == nil {
-		_, err = vfs.Clone(m.disk(name).files, files, storeDir(from), storeDir(to))
+		_, err = vfs.Clone(m.disk(name).files, files, datadir.StoreDir(from), datadir.StoreDir(to))
 	}
 	if err := errors.Join(err, os.CopyFS(to, os.DirFS(from))); err != nil {
 		m.c.t.Error(err)

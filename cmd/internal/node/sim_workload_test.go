@@ -82,7 +82,7 @@ func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string
 		mirrors: []*harness.Mirror{harness.NewMirror("w"), harness.NewMirror("once-")},
 	}
 	w.history.Lifetime = c.lifetime
-	// Lock.MinTTL is not set, because no holder is sure of any time. A joiner may import a lock that was taken
+	// Lock.MinTTL is not set, because no holder is sure of any time. A joiner may merge a lock that was taken
 	// while it was standalone, and that replaces an older one. The key's history models this.
 	w.ctx, w.stop = context.WithCancel(c.ctx)
 	w.use(nodes)
@@ -218,7 +218,7 @@ func (v *recorded) Record(client int, in lincheck.Input, out lincheck.Output, ca
 }
 
 // fromElsewhere returns the history's entry for a request to a node outside the workload's cluster. The request used
-// other registers, but a later join may import its write. So that write stays open: it takes effect at any later
+// other registers, but a later join may merge its write. So that write stays open: it takes effect at any later
 // time, without its condition, or never. ok is false if the response says nothing about the registers.
 func fromElsewhere(in lincheck.Input, out lincheck.Output) (_ lincheck.Input, _ lincheck.Output, ok bool) {
 	if in.Kind == lincheck.Read || out.Refused {
@@ -371,7 +371,7 @@ func (w *workload) expectOnce(names ...string) {
 	}
 }
 
-func TestHistoryModelsImportedWrites(t *testing.T) {
+func TestHistoryModelsMergedWrites(t *testing.T) {
 	type one struct {
 		in   lincheck.Input
 		out  lincheck.Output

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/partition"
 )
 
@@ -53,7 +54,7 @@ func TestRecoverDirectoryKeepsStaleReplicas(t *testing.T) {
 		c.putAll("a", keys, "old")
 		c.stop("c")
 		c.kill("a", "b")
-		if err := os.RemoveAll(raftDir(n.cfg.DataDir, n.membership().Record.Generation)); err != nil {
+		if err := os.RemoveAll(datadir.RaftDir(n.cfg.DataDir, n.membership().Record.Generation)); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := RecoverDirectory(n.cfg.DataDir, slog.New(slog.DiscardHandler)); err != nil {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
 )
 
@@ -20,7 +21,7 @@ func (c *cluster) stopWritesDuringTransfer(steps int) []string {
 	c.startFiveReplicas(partition.HalfInSyncLevel - 1) // so that writes stop while Raft has its quorum
 	accounts := c.openAccounts("account", "c1", "c1", "b1")
 	p := c.pauseAfter(steps, "c1", transferOf(accounts))
-	if s := c.status("b2"); s.Health != Healthy {
+	if s := c.status("b2"); s.Health != status.Healthy {
 		c.t.Errorf("a transaction is merely under way, but the status is %s: %q", s.Health, s.Reasons)
 	}
 	c.kill("a1", "a2")

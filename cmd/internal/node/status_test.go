@@ -7,31 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 )
-
-func TestAwaitRingWaitsForFirstMap(t *testing.T) {
-	dir := memoryDir(t)
-	runSim(t, func(c *cluster) {
-		disk := func(cfg *Config) { cfg.DataDir = dir }
-		c.start("a", disk)
-		c.startAll("b", "c")
-		c.join("b", "a")
-		c.join("c", "a")
-		c.stop("a")
-		n := c.open("a", disk)
-		if n.Ring() != nil {
-			t.Fatal("a has a map before it has heard a leader: this test tests nothing")
-		}
-		if m, err := n.AwaitRing(context.Background()); err != nil || len(m.Peers) != 3 {
-			t.Errorf("the first ring: got %+v, %v, want one with 3 peers", m, err)
-		}
-		c.expectPeers("a", "b", "c")
-	})
-}
 
 // Many consoles cost the nodes as much as one. But a report from before a change is not reused.
 func TestStatusRequestsShareReports(t *testing.T) {
@@ -104,7 +83,7 @@ func TestStatusStaysHealthyDuringJoin(t *testing.T) {
 		}()
 		catchingUp := false
 		for s := c.status("a"); len(s.Nodes) < 4 || !catchingUp || s.Nodes[3].NotReady != ""; s = c.status("a") {
-			if s.Health != Healthy {
+			if s.Health != status.Healthy {
 				t.Errorf("while d joins: got %s, %q", s.Health, s.Reasons)
 			}
 			catchingUp = catchingUp || len(s.Nodes) == 4 && s.Nodes[3].NodeReport != nil && s.Nodes[3].CatchingUp
@@ -154,7 +133,7 @@ func TestStatusShowsDowntime(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startThree()
 		time.Sleep(5 * time.Second)
-		if s := c.status("b"); s.Health != Healthy || len(s.Nodes) != 3 || !s.Nodes[2].Answers || s.Nodes[2].Memory.Used == 0 {
+		if s := c.status("b"); s.Health != status.Healthy || len(s.Nodes) != 3 || !s.Nodes[2].Answers || s.Nodes[2].Memory.Used == 0 {
 			t.Errorf("before: %+v", s)
 		}
 		died := time.Now()
@@ -163,30 +142,13 @@ func TestStatusShowsDowntime(t *testing.T) {
 		for _, name := range []string{"a", "b"} {
 			s := c.status(name)
 			gone := s.Nodes[2]
-			if s.Health != Degraded || s.Lacking[1] != 16 || !strings.HasSuffix(s.Summary, "but 16 of 16 partitions have too few replicas") ||
+			if s.Health != status.Degraded || s.Lacking[1] != 16 || !strings.HasSuffix(s.Summary, "but 16 of 16 partitions have too few replicas") ||
 				!strings.HasPrefix(s.Reasons[0], "c has been down for 5") {
 				t.Errorf("%s says %+v", name, s)
 			}
-			if gone.State != NodeDown || gone.Answers || gone.Since == nil || gone.Since.Sub(died) > 5*time.Second {
+			if gone.State != status.NodeDown || gone.Answers || gone.Since == nil || gone.Since.Sub(died) > 5*time.Second {
 				t.Errorf("%s says of c, which died at %v: %+v", name, died, gone)
 			}
-		}
-	})
-}
-
-// A node has caught up while nobody checked its readiness. Then its peer runs out of space, and drops out of sync.
-// The first one is still ready.
-func TestReadinessRemembersCatchUp(t *testing.T) {
-	runSim(t, func(c *cluster) {
-		full := vfs.NewMem()
-		c.start("a", c.diskOf(full))
-		c.start("b")
-		c.join("b", "a")
-		time.Sleep(time.Second)
-		full.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 20, TotalBytes: 100 << 30})
-		time.Sleep(10 * time.Second)
-		if err := c.node("b").Ready(); err != nil {
-			t.Error(err)
 		}
 	})
 }

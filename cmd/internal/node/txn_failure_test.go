@@ -206,7 +206,7 @@ func TestLeaverSettlesIntentsOfKeptReplicas(t *testing.T) {
 	})
 }
 
-func TestJoinerSettlesItsIntentsBeforeTheImport(t *testing.T) {
+func TestJoinerSettlesItsIntentsBeforeTheMerge(t *testing.T) {
 	forEachOutcome(t, func(c *cluster, _ string, steps int) {
 		c.startCluster("a", "b")
 		c.start("c")
@@ -221,7 +221,7 @@ func TestJoinerSettlesItsIntentsBeforeTheImport(t *testing.T) {
 }
 
 // The joiner's value is newer than the account's, and older than the intent's.
-func TestImportWaitsForIntent(t *testing.T) {
+func TestMergeWaitsForIntent(t *testing.T) {
 	forEachOutcome(t, func(c *cluster, _ string, steps int) {
 		c.startCluster("a", "b")
 		c.start("c")

@@ -1,5 +1,5 @@
-// Package status has the parts of a node's responses that the command line shows. Package node writes them, and
-// documents each field. The command line does not use the types there, because it also builds where a node does not.
+// Package status has the types of /dht/status and /dht/recover, which nodes write and the command line reads. It must
+// build without the node, because the command line also runs where a node does not.
 package status
 
 import (
@@ -9,23 +9,31 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// Status is the body of /dht/status.
+// Status is the body of /dht/status. The responding node builds it from the map and from the reports of all nodes.
 type Status struct {
 	Cluster     partition.ClusterID `json:"cluster"`
-	Name        string              `json:"name"`
+	Name        string              `json:"name,omitempty"` // of the cluster
+	AnsweredBy  string              `json:"answered_by"`    // the node whose view this is
+	Version     partition.Version   `json:"version"`
+	Level       partition.Level     `json:"level"`
 	Health      Health              `json:"health"`
-	Summary     string              `json:"summary"`
-	Reasons     []string            `json:"reasons"`
-	Notes       []string            `json:"notes"`
-	Settled     bool                `json:"settled"`
+	Summary     string              `json:"summary"`         // what that means for users of keys
+	Reasons     []string            `json:"reasons"`         // why it is not healthy, and what to do; the worst comes first
+	Notes       []string            `json:"notes,omitempty"` // risks that are not failures
+	Settled     bool                `json:"settled"`         // all replicas are in sync, and on their targets
 	Partitions  int                 `json:"partitions"`
-	Replicas    int                 `json:"replicas"`
-	Keys        *int64              `json:"keys"`
-	Replicating *Replicating        `json:"copying"`
-	Usage       kv.Usage            `json:"usage"`
-	Events      []Event             `json:"events"`
-	Nodes       []NodeStatus        `json:"nodes"`
-	Latencies   []float64           `json:"latencies"`
+	Replicas    int                 `json:"replicas"`                // the replication factor
+	Unserved    int                 `json:"unserved"`                // partitions that wait for nodes which are down
+	Lacking     map[int]int         `json:"lacking"`                 // number of partitions by number of missing replicas
+	NoRoom      int                 `json:"no_room,omitempty"`       // partitions for which a replica waits for space
+	NoRoomBytes int64               `json:"no_room_bytes,omitempty"` // that the nodes lack for all replicas, estimated
+	Shortfalls  []Shortfall         `json:"shortfalls,omitempty"`    // nodes and zones whose loss would not fit
+	Keys        *int64              `json:"keys,omitempty"`          // of the cluster, estimated
+	Replicating *Replicating        `json:"copying,omitempty"`
+	Usage       kv.Usage            `json:"usage"`            // of all nodes
+	Events      []Event             `json:"events,omitempty"` // of membership, the newest last
+	Nodes       []NodeStatus        `json:"nodes"`            // by name
+	Latencies   []float64           `json:"latencies"`        // the bounds of kv.Load.Buckets, in seconds
 }
 
 // Health is a cluster's state in one word.
@@ -33,23 +41,34 @@ type Health string
 
 const (
 	Healthy  Health = "healthy"
-	Degraded Health = "degraded"
+	Degraded Health = "degraded" // all keys are served, but something is missing
+	Failing  Health = "failing"  // some requests cannot be served
 )
+
+// Shortfall says that the replicas of a node or of a zone could not be rebuilt on the other nodes.
+type Shortfall struct {
+	Node  string `json:"node,omitempty"`
+	Zone  string `json:"zone,omitempty"`
+	Bytes int64  `json:"bytes"` // that the others lack
+}
 
 // Replicating is the work that remains until all replicas are on their targets.
 type Replicating struct {
-	Replicas    int     `json:"copies"`
-	BytesLeft   int64   `json:"bytes_left"`
-	SecondsLeft float64 `json:"seconds_left"`
-	Stalled     bool    `json:"stalled"`
+	Replicas    int     `json:"copies"`                 // still to be made
+	BytesLeft   int64   `json:"bytes_left,omitempty"`   // estimated; see Backlog.Bytes
+	SecondsLeft float64 `json:"seconds_left,omitempty"` // estimated; absent if that is not possible
+	Stalled     bool    `json:"stalled,omitempty"`      // some of it has made no progress for a while
 }
 
-// Event is something that has happened to a peer.
+// Event is something that has happened to a peer. An fsm.Event converts to it.
 type Event struct {
-	At   time.Time `json:"at"`
-	Name string    `json:"name"`
-	What string    `json:"what"`
-	By   string    `json:"by"`
+	Version partition.Version `json:"version"`
+	At      time.Time         `json:"at"`
+	ID      partition.NodeID  `json:"id"`
+	Name    string            `json:"name"`
+	Address string            `json:"address"`
+	What    string            `json:"what"`
+	By      string            `json:"by,omitempty"`
 }
 
 // NodeStatus combines what the map has on one node with the node's own report.
@@ -57,66 +76,31 @@ type NodeStatus struct {
 	Name         string           `json:"name"`
 	ID           partition.NodeID `json:"id"`
 	Address      string           `json:"address"`
-	Zone         string           `json:"zone"`
+	Zone         string           `json:"zone,omitempty"`
 	State        NodeState        `json:"state"`
+	Since        *time.Time       `json:"since,omitempty"` // when it went down, if a node was there to see it
 	Answers      bool             `json:"answers"`
+	Leader       bool             `json:"leader"` // of Raft
+	Voter        bool             `json:"voter"`
+	Level        partition.Level  `json:"level"` // of its release
 	Primaries    int              `json:"primaries"`
-	ReplicaCount int              `json:"copies"`
-	Target       int              `json:"target"`
+	ReplicaCount int              `json:"copies"` // in sync, primaries included
+	Target       int              `json:"target"` // replicas that it should have
 	Weight       int              `json:"weight"`
-	*NodeReport                   // nil if the node does not respond
+	Limit        *int             `json:"limit,omitempty"` // its replica limit; absent: it has not reached its repair reserve
+	// Only is for a node that is down. It counts the partitions whose data no other node has. They wait for
+	// this node, or for dht forget.
+	Only        int `json:"only,omitempty"`
+	*NodeReport     // nil if the node does not respond
 }
 
 // NodeState is what a node does, in one word.
 type NodeState string
 
 const (
-	NodeUp   NodeState = "up"
-	NodeDown NodeState = "down"
+	NodeUp      NodeState = "up"
+	NodeJoining NodeState = "joining"
+	NodeLeaving NodeState = "leaving"
+	NodeDown    NodeState = "down"
+	NodeAlone   NodeState = "alone" // in no cluster: starting, in discovery, or removed
 )
-
-// NodeReport is what a node reports about itself.
-type NodeReport struct {
-	At         time.Time           `json:"at"`
-	Started    time.Time           `json:"started"`
-	Version    string              `json:"version"` // "" in older releases
-	NotReady   string              `json:"not_ready"`
-	CatchingUp bool                `json:"catching_up"`
-	Stored     uint64              `json:"stored"`
-	Disk       *Disk               `json:"disk"`
-	Memory     Memory              `json:"memory"`
-	Requests   map[string]*kv.Load `json:"requests"`
-}
-
-// Disk is a node's space for data, in bytes.
-type Disk struct {
-	Free  uint64 `json:"free"`
-	Total uint64 `json:"total"`
-}
-
-// Memory is the resident memory of a node's process and its limit, in bytes.
-type Memory struct {
-	Used  uint64 `json:"used"`
-	Limit int64  `json:"limit"`
-}
-
-// Recovery is the body of GET /dht/recover.
-type Recovery struct {
-	Name       string              `json:"name"`
-	Cluster    partition.ClusterID `json:"cluster"`
-	Peers      []partition.Peer    `json:"peers"`
-	Version    partition.Version   `json:"version"`
-	RaftTerm   uint64              `json:"raft_term"`
-	RaftIndex  uint64              `json:"raft_index"`
-	Partitions int                 `json:"partitions"`
-	Missing    []partition.ID      `json:"missing"`
-	Stale      []partition.ID      `json:"stale"`
-
-	AbortedWrites int `json:"aborted_writes"`
-}
-
-// LeaveStalled starts the reason why a node is not ready while its leave waits for space.
-const LeaveStalled = "the leave cannot finish"
-
-// Left is the reason why a node that has left its cluster is not ready.
-const Left = "this node has left its cluster: stop it, or have it join again; to use it alone: dht leave --alone"

@@ -1,0 +1,32 @@
+package member
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+// FetchReports gets the reports of all other peers that are not down. down has the downtime of the rest: the longest
+// that any node has observed.
+func (mb *Member) FetchReports(ctx context.Context, v health.View) (
+	reports map[partition.NodeID]*status.NodeReport, down map[partition.NodeID]time.Duration) {
+	others := slices.DeleteFunc(mb.Peers.Locate(v.Map.Peers), func(p partition.Peer) bool {
+		return p.ID == mb.Record.Node || v.IsUnavailable(p.ID)
+	})
+	reports, down = make(map[partition.NodeID]*status.NodeReport), mb.DownFor()
+	for _, info := range mb.JoinRPC.Reports(ctx, v.Map, others) {
+		r := new(status.NodeReport)
+		if json.Unmarshal(info.Report, r) == nil {
+			reports[info.Node] = r
+		}
+		for id, d := range info.DownFor {
+			down[id] = max(down[id], d)
+		}
+	}
+	return reports, down
+}

@@ -1,0 +1,61 @@
+// Package capacity keeps replicas from taking the space that clients need (P11). It measures a node's replicas, stops
+// new ones at the repair reserve, tells the cluster how many fit, and estimates what the node has yet to send.
+package capacity
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/cmd/internal/clock"
+	"pipelinedht/cmd/internal/limits"
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/partition/storage"
+)
+
+// Manager measures the space that replicas take, enforces the repair reserve, and proposes the replica limit.
+type Manager struct {
+	store             *storage.Store
+	disk              *limits.Disk
+	log               *slog.Logger
+	configuredReserve int64 // 0: the default
+
+	sizes         sizeCache
+	backlog       atomic.Pointer[status.Backlog] // nil if there is none
+	repairReserve atomic.Int64                   // as of the last updateRepairReserve
+	refused       atomic.Bool                    // a chunk of a new replica did not fit, and the limit has yet to follow
+	refusedUrgent atomic.Bool                    // the same for an urgent replica
+
+	readyPeers atomic.Pointer[readyPeers] // nil unless the node is full, and has asked the others
+}
+
+// New returns a Manager, which Watch keeps up to date. repairReserve is in bytes; 0 stands for the default.
+func New(store *storage.Store, disk *limits.Disk, repairReserve int64, log *slog.Logger) *Manager {
+	mgr := &Manager{store: store, disk: disk, log: log, configuredReserve: repairReserve}
+	mgr.warnIfReserveCapped(disk.Space())
+	return mgr
+}
+
+// RepairReserve returns the repair reserve in effect, in bytes.
+func (mgr *Manager) RepairReserve() int64 { return mgr.repairReserve.Load() }
+
+// Watch keeps the repair reserve up to date until ctx is done. While mbr is the current membership, it does the same
+// for the replica limit, the backlog and the ready peers.
+func (mgr *Manager) Watch(ctx context.Context, mbr *member.Member, current func() *member.Member) {
+	var polling sync.WaitGroup // apart from the loop below, because a peer that hangs delays each poll
+	defer polling.Wait()
+	polling.Go(func() { mgr.watchReadyPeers(ctx, mbr, current) })
+
+	var l replicaLimiter
+	var meter backlogMeter
+	for mgr.updateRepairReserve(); clock.SleepWithJitter(ctx, spaceInterval) == nil; mgr.updateRepairReserve() {
+		if h := mbr.Host(); mbr == current() && h != nil && h.Map() != nil {
+			m := h.Map()
+			mgr.backlog.Store(meter.observe(unsentOf(h, m, mbr.Record.Node), m, time.Now()))
+			mgr.adjustLimit(ctx, mbr, h, &l)
+		}
+	}
+}

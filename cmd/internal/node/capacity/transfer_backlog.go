@@ -1,0 +1,148 @@
+package capacity
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/host"
+)
+
+const (
+	// workPerReplica is the bytes that each replica counts beyond its data, so that an empty cluster shows progress
+	// too. It is small because empty replicas finish first, and their speed says nothing about the others.
+	workPerReplica = 64
+	// minRateSpan is how long progress is observed before it gives a rate.
+	minRateSpan = 2 * time.Second
+	// rateWindow is how far back the rate of progress looks: between one and two of these.
+	rateWindow = time.Minute
+	// stallTimeout is how long a backlog may fail to reach a new low before it counts as stalled.
+	stallTimeout = 30 * time.Second
+)
+
+func workOf(b *status.Backlog) int64 { return b.Bytes + int64(b.Replicas)*workPerReplica }
+
+// replicaKey names the replica of a partition on a node.
+type replicaKey struct {
+	partition partition.ID
+	node      partition.NodeID
+}
+
+// unsentBytes has the bytes that a primary has yet to send to each replica.
+type unsentBytes map[replicaKey]int64
+
+// backlogMeter observes how fast a backlog shrinks.
+type backlogMeter struct {
+	last          unsentBytes
+	stalled       bool
+	done          int64         // work so far; it falls if a transfer starts again, or writes outrun it
+	from, halfway backlogSample // the rate is measured since from
+	best          backlogSample
+}
+
+type backlogSample struct {
+	at   time.Time
+	done int64
+}
+
+// observe returns the current backlog with its rate, or nil if it is empty. Replicas also enter and leave the backlog
+// through a handover or a new placement. That is neither progress nor a setback.
+func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time) *status.Backlog {
+	last := bm.last
+	if bm.last = left; len(left) == 0 {
+		return nil
+	}
+	for r, was := range last {
+		if is, waits := left[r]; waits {
+			bm.done += was - is
+		} else if slices.Contains(m.Table[r.partition].InSync, r.node) {
+			bm.done += was + workPerReplica
+		}
+	}
+	now := backlogSample{at, bm.done}
+	switch {
+	case len(last) == 0, bm.stalled && now.done > bm.best.done:
+		bm.from, bm.halfway, bm.best = now, now, now // the time before says nothing about the time to come
+	case now.done > bm.best.done:
+		bm.best = now
+	case now.done < bm.from.done:
+		// Measured across such a setback, the rate would be next to zero just when the loss is made up.
+		bm.from, bm.halfway = now, now
+	}
+	if at.Sub(bm.halfway.at) >= rateWindow {
+		bm.from, bm.halfway = bm.halfway, now
+	}
+	bm.stalled = at.Sub(bm.best.at) >= stallTimeout
+	b := &status.Backlog{Replicas: len(left), Stalled: bm.stalled}
+	for _, bytes := range left {
+		b.Bytes += bytes
+	}
+	if span := at.Sub(bm.from.at); !b.Stalled && span >= minRateSpan && now.done > bm.from.done {
+		b.Rate = float64(now.done-bm.from.done) / span.Seconds()
+	}
+	return b
+}
+
+// unsentOf returns what a host has yet to send. It reads the sizes from the store, because sizeCache may have
+// refreshed only some of them since the data was written.
+func unsentOf(h *host.Host, m *partition.Map, self partition.NodeID) unsentBytes {
+	left := make(unsentBytes)
+	for p := range m.Table {
+		if row := &m.Table[p]; row.Primary == self {
+			for _, id := range row.Target {
+				if !slices.Contains(row.InSync, id) && !m.IsSilent(id) {
+					keys, bytes := h.Usage(partition.ID(p))
+					left[replicaKey{partition.ID(p), id}] = replicaSize{keys, bytes}.footprint()
+				}
+			}
+		}
+	}
+	if len(left) == 0 {
+		return nil
+	}
+	for _, t := range h.Status().Transfers {
+		for _, id := range m.Table[t.Partition].Target {
+			r := replicaKey{t.Partition, id}
+			if to, _ := m.Peer(id); to.Name == t.To && left[r] > 0 {
+				left[r] = max(left[r]-t.Bytes, 0)
+			}
+		}
+	}
+	return left
+}
+
+// SumBacklogs sums the backlogs. It returns nil if no responding node is waiting for a replica.
+func SumBacklogs(v health.View, reports map[partition.NodeID]*status.NodeReport) *status.Replicating {
+	c := &status.Replicating{Replicas: member.CountMissingReplicas(v)}
+	if c.Replicas == 0 || !slices.ContainsFunc(v.Map.Table, func(row partition.Row) bool {
+		return slices.ContainsFunc(row.Target, func(id partition.NodeID) bool { return reports[id] != nil && !slices.Contains(row.InSync, id) })
+	}) {
+		return nil
+	}
+	var backlogs []*status.Backlog
+	counted, fastest := 0, 0.0
+	for _, r := range reports {
+		if r.Replicas == nil { // an older release
+			return &status.Replicating{Replicas: c.Replicas}
+		}
+		if b := r.Replicas.Backlog; b != nil {
+			c.BytesLeft, c.Stalled = c.BytesLeft+b.Bytes, c.Stalled || b.Stalled
+			backlogs, counted, fastest = append(backlogs, b), counted+b.Replicas, max(fastest, b.Rate)
+		}
+	}
+	if 0 < counted && counted < c.Replicas { // replicas that no primary has reported yet count as the mean
+		c.BytesLeft = c.BytesLeft / int64(counted) * int64(c.Replicas)
+	}
+	if fastest > 0 && !c.Stalled {
+		// No primary can send for another, so the last one to finish decides. One without a rate has just started.
+		for _, b := range backlogs {
+			c.SecondsLeft = max(c.SecondsLeft, math.Ceil(float64(workOf(b))/cmp.Or(b.Rate, fastest)))
+		}
+	}
+	return c
+}

@@ -1,0 +1,238 @@
+package datadir
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/fsm"
+	"pipelinedht/partition"
+	"pipelinedht/partition/legacy"
+	"pipelinedht/partition/storage"
+)
+
+// A data directory in the legacy format (release e3f02f1) is converted when a node starts with it. The node stays
+// the same member of the same cluster, with the same replicas, logs and votes. So the nodes of a cluster need not
+// wait for each other: each catches up in the usual way.
+//
+// The new files are written beside the old ones, which are only read. Then the two are swapped. Each step is one
+// rename, and a restart resumes after the last one:
+//
+//	converting/  the new files, unfinished. A restart starts over.
+//	converted/   the new files, complete. The old ones are being moved to first-release/.
+//	in-place/    the new files, being moved to where the old ones were.
+const (
+	convertingName = "converting"
+	convertedName  = "converted"
+	inPlaceName    = "in-place"
+	oldFilesName   = "first-release"
+	lockName       = "converting.lock"
+)
+
+// errOldFilesExist means that a conversion would overwrite the files that an earlier one has kept for a rollback.
+var errOldFilesExist = errors.New("it has the files that an earlier conversion has kept: move it away; nothing was changed")
+
+// errOnlyReplica means that a damaged replica cannot be rebuilt from another node.
+var errOnlyReplica = errors.New("a part of the data is damaged, and no other node has it; nothing was changed: restore a " +
+	"backup of the data directory, or start the old program with it, which can still read the other keys, and copy " +
+	"them to a new node")
+
+func exists(dir, name string) bool {
+	_, err := os.Stat(filepath.Join(dir, name))
+	return err == nil
+}
+
+// UpgradeLegacy converts dir if it is in the legacy format. o has the store's options, without Dir.
+func UpgradeLegacy(dir string, o storage.Options) error {
+	if o.FS == nil {
+		o.FS = vfs.Default
+	}
+	isLegacy, err := storage.IsLegacy(o.FS, StoreDir(dir))
+	if err != nil || !isLegacy && !exists(dir, convertedName) && !exists(dir, inPlaceName) {
+		return err
+	}
+	lock, err := storage.Lock(o.FS, filepath.Join(dir, lockName))
+	if err != nil {
+		return fmt.Errorf("convert the data of the first release: %w", err)
+	}
+	defer func() {
+		lock.Close()
+		os.Remove(filepath.Join(dir, lockName))
+	}()
+	if isLegacy && exists(dir, convertedName) && !hasMoved(dir) {
+		// The last start ended before it moved anything, so the old release may have run and written since.
+		if err := dropConverted(dir); err != nil {
+			return err
+		}
+	}
+	if !exists(dir, convertedName) && !exists(dir, inPlaceName) {
+		if err := writeConverted(dir, o); err != nil {
+			return errors.Join(fmt.Errorf("convert the data of the first release: %w", err),
+				os.RemoveAll(filepath.Join(dir, convertingName)))
+		}
+	}
+	if err := swapFiles(dir); err != nil {
+		if isLegacy && !hasMoved(dir) {
+			err = errors.Join(err, dropConverted(dir))
+		}
+		return fmt.Errorf("put the converted data in their place: %w", err)
+	}
+	oldFiles := filepath.Join(dir, oldFilesName)
+	o.Logger.Warn("the data directory of the first release was converted, and the old files are kept: delete them when "+
+		"you no longer need them; to go back, stop all nodes, put the old files back where they were, and start the old "+
+		"program (they lack what is written from now on)", "old_files", oldFiles)
+	return nil
+}
+
+// hasMoved reports whether any of the old files are in first-release/.
+func hasMoved(dir string) bool {
+	moved, err := os.ReadDir(filepath.Join(dir, oldFilesName))
+	return len(moved) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
+}
+
+// dropConverted deletes the new files. None of the old ones may have been moved.
+func dropConverted(dir string) error {
+	if err := os.Remove(filepath.Join(dir, oldFilesName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return os.RemoveAll(filepath.Join(dir, convertedName))
+}
+
+func writeConverted(dir string, o storage.Options) error {
+	if exists(dir, oldFilesName) {
+		return fmt.Errorf("%s: %w", filepath.Join(dir, oldFilesName), errOldFilesExist)
+	}
+	newDir := filepath.Join(dir, convertingName)
+	if err := errors.Join(os.RemoveAll(newDir), os.Mkdir(newDir, 0o700)); err != nil {
+		return err
+	}
+	o.Logger.Info("converting the data of the first release", "dir", dir)
+	o.Dir = StoreDir(newDir)
+	var s State
+	damaged, err := storage.ConvertLegacy(StoreDir(dir), o, s.convertMeta)
+	if err != nil {
+		return err
+	}
+	if s.Membership.Generation == 0 { // the first start was cut short, or the state is lost
+		if err := CheckNeverStarted(dir); err != nil {
+			return err
+		}
+	}
+	m, err := convertRaft(dir, newDir, s.Membership.Generation, o.Fatal)
+	if err != nil {
+		return err
+	}
+	if s.Join != nil {
+		if _, err := convertRaft(dir, newDir, s.Join.Membership.Generation, o.Fatal); err != nil {
+			return err
+		}
+	}
+	for _, d := range damaged {
+		if d.Generation != s.Membership.Generation || !hasOtherReplica(m, d.Partition, s.Membership.Node) {
+			return fmt.Errorf("partition %d: %w (%w)", d.Partition, errOnlyReplica, d.Err)
+		}
+		o.Logger.Error("a replica in the old files is damaged: the node gets it again from another node, so keep those running",
+			"partition", d.Partition, "error", d.Err)
+	}
+	if err := fsm.SyncDir(newDir); err != nil {
+		return err
+	}
+	return renameSynced(newDir, filepath.Join(dir, convertedName))
+}
+
+// convertRaft converts the Raft directory of a generation, if there is one, and returns its latest map or nil. It is
+// called only for the generations in the node's state. Other directories are unused, and may be half deleted.
+func convertRaft(dir, newDir string, g storage.Generation, fatal func(error)) (*partition.Map, error) {
+	from := RaftDir(dir, g)
+	if found, err := fsm.Exists(from); err != nil || !found {
+		return nil, err
+	}
+	m, err := fsm.ConvertFirst(from, RaftDir(newDir, g), fatal)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", from, err)
+	}
+	return m, nil
+}
+
+// hasOtherReplica reports whether a node other than self has an in-sync replica of p.
+func hasOtherReplica(m *partition.Map, p partition.ID, self partition.NodeID) bool {
+	return m != nil && int(p) < len(m.Table) &&
+		slices.ContainsFunc(m.Table[p].InSync, func(id partition.NodeID) bool { return id != self })
+}
+
+// renameSynced renames a directory so that the new name survives a power loss.
+func renameSynced(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	return fsm.SyncDir(filepath.Dir(to))
+}
+
+// convertMeta converts the node's state, and sets s to it. It drops all other metadata, because Raft's log
+// has it, too.
+func (s *State) convertMeta(name string, value []byte) ([]byte, error) {
+	if name != stateKey {
+		return nil, nil
+	}
+	if err := json.Unmarshal(legacy.NodeState(value), s); err != nil {
+		return nil, fmt.Errorf("%w: the node's state: %w", legacy.ErrDamaged, err)
+	}
+	s.Legacy = true
+	return s.Meta()[stateKey], nil
+}
+
+// swapFiles moves the old files away, unless that is done, and puts the new ones in their place.
+func swapFiles(dir string) error {
+	oldFiles, inPlace := filepath.Join(dir, oldFilesName), filepath.Join(dir, inPlaceName)
+	if !exists(dir, inPlaceName) {
+		if err := os.Mkdir(oldFiles, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+		if err := moveAll(dir, oldFiles); err != nil {
+			return err
+		}
+		if err := renameSynced(filepath.Join(dir, convertedName), inPlace); err != nil {
+			return err
+		}
+	}
+	if err := moveAll(inPlace, dir); err != nil {
+		return err
+	}
+	return errors.Join(os.Remove(inPlace), fsm.SyncDir(dir))
+}
+
+// moveAll moves the store and the Raft directories. The store comes first: it may be a mount point, which cannot be
+// moved, and then nothing has changed yet.
+func moveAll(from, to string) error {
+	entries, err := os.ReadDir(from)
+	if err != nil {
+		return err
+	}
+	names := []string{storeName}
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), raftPrefix) {
+			names = append(names, e.Name())
+		}
+	}
+	for _, name := range names {
+		if !exists(from, name) {
+			continue // it was moved before a crash
+		}
+		err := os.Rename(filepath.Join(from, name), filepath.Join(to, name))
+		if errors.Is(err, syscall.EBUSY) {
+			err = fmt.Errorf("%w: if %s is a mount point, copy its files into an ordinary directory of that name", err, name)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return errors.Join(fsm.SyncDir(to), fsm.SyncDir(from))
+}

@@ -1,0 +1,133 @@
+package datadir
+
+import (
+	"encoding/json"
+	"fmt"
+	"sync/atomic"
+
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/merger"
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+)
+
+// stateKey is the metadata key of the state, as JSON.
+const stateKey = "node"
+
+// stateFormat is written with the state. It changes when a release cannot read what another one wrote.
+const stateFormat = 3
+
+// State is what a node must know after a crash: its identity, and any unfinished join, merge or leave. It is written
+// whole, in one synced batch, so each step of a join or leave is atomic.
+type State struct {
+	Format int    `json:"format"`
+	Name   string `json:"name"`
+	// LastGeneration is the highest one in use so far; none is ever used twice.
+	LastGeneration storage.Generation `json:"last_generation"`
+	Membership     member.Record      `json:"membership"` // the current one
+	Join           *JoinIntent        `json:"join,omitempty"`
+	Merge          *merger.Intent     `json:"import,omitempty"`
+	Leave          *LeaveIntent       `json:"leave,omitempty"`
+	// Recovered are the clusters that a recovery with this node's data has abandoned. If their nodes return later,
+	// they are told so.
+	Recovered []partition.ClusterID `json:"recovered,omitempty"`
+	// Founded is the cluster that this node has bootstrapped under --bootstrap-expect, if any.
+	Founded partition.ClusterID `json:"founded,omitempty"`
+	// Legacy is true if the directory was upgraded from the legacy format. See node.Config.enforced.
+	Legacy bool `json:"first_release,omitempty"`
+}
+
+// JoinIntent is an unfinished join. The other cluster may already have added the new node ID as a peer.
+type JoinIntent struct {
+	ID         uint64        `json:"id"` // the other cluster adds it once, or never again after an abort
+	Membership member.Record `json:"membership"`
+	Name       string        `json:"name"`
+	Address    string        `json:"address"`
+	Zone       string        `json:"zone,omitempty"` // see node.Config.zoneIn
+	// Stamp is the join's timestamp S, from the other cluster's clock. From AddPeer on, that cluster assigns
+	// timestamps above S, and merged records get at most S. So each write after the join wins over the merge.
+	Stamp    partition.Stamp `json:"stamp"`
+	Contacts []string        `json:"contacts"` // addresses of the other cluster's peers
+}
+
+// LeaveIntent is an unfinished leave.
+type LeaveIntent struct {
+	Keep  []partition.ID `json:"keep"`            // partitions whose replicas the node keeps
+	Alone bool           `json:"alone,omitempty"` // the node will be used alone; see node.departed
+}
+
+// Meta returns the state as metadata of the store, for a batch that changes replicas together with it.
+func (s State) Meta() map[string][]byte {
+	s.Format = stateFormat
+	b, err := json.Marshal(s)
+	if err != nil {
+		panic(fmt.Sprintf("state %+v has no JSON form: %v", s, err))
+	}
+	return map[string][]byte{stateKey: b}
+}
+
+// IsRecovered reports whether the node's cluster of one was created by a recovery. It is also true after a leave
+// from a cluster that was recovered earlier.
+func (s State) IsRecovered() bool {
+	b := s.Membership.Bootstrap
+	return b != nil && b.Left && s.Recovered != nil
+}
+
+// HasJustLeft infers the mark of a departed node for release 5222bae, which did not store it. It reports
+// whether the node has left its cluster and has not restarted since. In that release a restart made the node ready,
+// so it may be in use by now. A recovery differs from a leave only by State.Recovered.
+func (s State) HasJustLeft() bool {
+	b := s.Membership.Bootstrap
+	return b != nil && b.Left && b.Version != 0 && s.Membership.Incarnation == 1 && s.Recovered == nil
+}
+
+// ReadState reads the state. found is false if the store is new.
+func ReadState(store *storage.Store) (s State, found bool, err error) {
+	text, found, err := store.Meta(stateKey)
+	if err == nil && found {
+		err = json.Unmarshal(text, &s)
+	}
+	if err != nil {
+		return s, false, fmt.Errorf("read the node's state: %w", err)
+	}
+	if found && s.Format != stateFormat {
+		return s, false, ErrOtherFormat
+	}
+	return s, found, nil
+}
+
+// StateStore keeps the node's state in the store's metadata, and caches it.
+type StateStore struct {
+	store   *storage.Store
+	fatal   func(error)
+	current atomic.Pointer[State] // nil before there is one
+}
+
+// NewStateStore returns a StateStore that has no state yet. fatal is called if the store fails.
+func NewStateStore(store *storage.Store, fatal func(error)) *StateStore {
+	return &StateStore{store: store, fatal: fatal}
+}
+
+// Update applies change, and stores the result before it becomes visible. If the store fails, so does the node.
+func (st *StateStore) Update(change func(*State)) error {
+	s := st.Get()
+	change(&s)
+	if err := st.store.SetMeta(s.Meta()); err != nil {
+		err = fmt.Errorf("store the node's state: %w", err)
+		st.fatal(err)
+		return err
+	}
+	st.Set(s)
+	return nil
+}
+
+// Set caches a state that is stored already.
+func (st *StateStore) Set(s State) { st.current.Store(&s) }
+
+// Get returns the current state.
+func (st *StateStore) Get() (s State) {
+	if saved := st.current.Load(); saved != nil {
+		s = *saved
+	}
+	return s
+}

@@ -1,0 +1,129 @@
+// Package diagnosis turns what a node has observed of its cluster into the status: the figures, the health, and the
+// sentences that tell an operator what is wrong and what to do. It calls no other node, and no node acts on its verdict.
+package diagnosis
+
+import (
+	"fmt"
+	"time"
+
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/capacity"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/fsm"
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/kv"
+)
+
+// Observation is what one member knows of its cluster at one moment.
+type Observation struct {
+	Cluster partition.ClusterID
+	By      string      // the member's name
+	View    health.View // with a map
+	Raft    fsm.Status
+	Events  []fsm.Event
+
+	Reports  map[partition.NodeID]*status.NodeReport // of all nodes that respond, including the member
+	DownFor  map[partition.NodeID]time.Duration
+	Degraded map[partition.NodeID]health.Reason // the gray failures that the member itself sees
+
+	Unserved     int    // member.Quorum.CountUnserved
+	Problem      string // member.Quorum.Problem
+	NoLeader     bool   // the member has lost its quorum
+	ReplaceAfter time.Duration
+}
+
+// evaluation is a status in the making, with the findings that appear there only as sentences.
+type evaluation struct {
+	*status.Status
+	locks status.StuckLocks           // of all nodes
+	slow  map[partition.NodeID]string // NodeReport.Slow or, failing that, as the observer sees it
+}
+
+func newEvaluation(cluster partition.ClusterID, by string) *evaluation {
+	return &evaluation{
+		Status: &status.Status{
+			Cluster: cluster, AnsweredBy: by, Health: status.Failing, Lacking: map[int]int{}, Latencies: kv.LatencyBuckets,
+		},
+		slow: make(map[partition.NodeID]string),
+	}
+}
+
+// OfCluster returns the status of a cluster, which takes over the reports. It names only keys that mayRead allows.
+func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
+	s, m := newEvaluation(o.Cluster, o.By), o.View.Map
+	s.Name, s.Version, s.Level = m.Settings.Name, m.Version, m.Level
+	s.Partitions, s.Replicas = m.Settings.Partitions, m.Settings.Replicas
+	s.Unserved = o.Unserved
+	s.Lacking = member.CountUnderReplicated(o.View)
+	s.NoRoom = member.CountRows(m, m.LacksRoom)
+	s.Settled = m.Settled() && len(s.Lacking) == 0
+	for _, event := range o.Events {
+		s.Events = append(s.Events, status.Event(event))
+	}
+	s.addNodes(&o)
+	s.Keys = estimateKeys(s.Nodes, s.Partitions)
+	s.Replicating = capacity.SumBacklogs(o.View, o.Reports)
+	spaces := capacity.Spaces(o.Reports)
+	s.Shortfalls = Shortfalls(o.View, spaces)
+	s.NoRoomBytes = s.missingBytes(o.View, spaces)
+
+	s.takeUsage(mayRead)
+	s.takeStuckLocks(mayRead)
+	s.evaluate(m, o.Problem, o.NoLeader, o.ReplaceAfter)
+	s.noteMergeConflicts()
+	return s.Status
+}
+
+// OfLoneNode is OfCluster for a node that has no map, or is not in it.
+func OfLoneNode(cluster partition.ClusterID, node status.NodeStatus, mayRead func(key string) bool) *status.Status {
+	s := newEvaluation(cluster, node.Name)
+	node.State, node.Answers = status.NodeAlone, true
+	s.Nodes = []status.NodeStatus{node}
+	s.Summary = noKeysSummary + " through " + node.Name
+	s.Reasons = []string{node.Name + ": " + node.NotReady}
+	s.takeUsage(mayRead)
+	s.takeStuckLocks(mayRead)
+	return s.Status
+}
+
+// addNodes lists the peers, each with its report.
+func (s *evaluation) addNodes(o *Observation) {
+	s.Nodes = Nodes(o.View, o.Raft)
+	for i := range s.Nodes {
+		node := &s.Nodes[i]
+		node.NodeReport = o.Reports[node.ID]
+		node.Answers = node.NodeReport != nil
+		s.slow[node.ID] = o.Degraded[node.ID].SlowComponent()
+		if node.Answers && node.Slow != "" {
+			s.slow[node.ID] = node.Slow
+		}
+		if downtime, ok := o.DownFor[node.ID]; ok && node.State == status.NodeDown {
+			node.Since = new(time.Now().Add(-downtime).Round(time.Second))
+		}
+	}
+}
+
+// takeUsage moves the usage out of the nodes' reports, and adds it up.
+func (s *evaluation) takeUsage(mayRead func(key string) bool) {
+	for _, node := range s.Nodes {
+		if node.Answers && node.Usage != nil {
+			s.Usage.Add(node.Usage)
+			node.Usage = nil
+		}
+	}
+	s.Usage.KeepKeys(mayRead)
+}
+
+// noteMergeConflicts notes the nodes whose automatic merge has had conflicts.
+func (s *evaluation) noteMergeConflicts() {
+	for _, node := range s.Nodes {
+		if !node.Answers || node.Conflicts == nil {
+			continue
+		}
+		c := node.Conflicts
+		s.Notes = append(s.Notes, fmt.Sprintf("%s merged its own data into the cluster at %s, and the later write of each key won: "+
+			"it replaced %d of the cluster's values, and dropped %d of its own; --bootstrap-expect keeps a node from serving alone",
+			node.Name, c.At.UTC().Format(time.RFC3339), c.Replaced, c.Dropped))
+	}
+}

@@ -1,0 +1,248 @@
+package diagnosis
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/spread"
+)
+
+// noKeysSummary is the worst Status.Summary.
+const noKeysSummary = "no key can be read or written"
+
+// evaluate sets Health, Summary, Reasons and Notes. dht status and the console show them in this order: the impact
+// on clients, what is missing, what to do. Each "; " starts a new line there.
+//
+// problem describes a quorum loss or unserved partitions, with advice, or is "" (member.Quorum.Problem).
+// noLeader is true if this node has no Raft leader.
+func (s *evaluation) evaluate(m *partition.Map, problem string, noLeader bool, replaceAfter time.Duration) {
+	s.Reasons = []string{}
+	s.evaluateKeys(m, noLeader)
+	down := slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool { return n.State != status.NodeDown })
+	wholeZone := s.isWholeZone(down)
+	manyDown := len(down) > 2 && !wholeZone
+	if manyDown {
+		s.reportManyDown(down, problem)
+	} else if problem != "" {
+		s.addReason("%s", problem)
+	}
+	if wholeZone {
+		s.reportZoneDown(down, m, problem, replaceAfter)
+	}
+	for i := range s.Nodes {
+		if s.Nodes[i].State != status.NodeDown {
+			s.evaluateNode(&s.Nodes[i], m, problem, noLeader)
+		} else if !manyDown && !wholeZone {
+			s.addReason("%s%s", downPhrase(&s.Nodes[i]), downRemedy(&s.Nodes[i], m, problem, replaceAfter, s.shortfallPhrase(s.Nodes[i].Name, "")))
+		}
+		slow := s.slow[s.Nodes[i].ID]
+		if slow != "" {
+			s.addReason("%s %s", s.Nodes[i].Name, slowExplanations[slow])
+		}
+	}
+	s.reportStuckLocks()
+	s.evaluateSpace()
+	if s.Health == status.Degraded && len(s.Reasons) == 0 {
+		s.addReason("the nodes are rebuilding the missing replicas")
+	}
+	if s.Health != status.Healthy && !noLeader {
+		s.reportSingleZoneWrites(m)
+	}
+	if s.Health == status.Healthy {
+		s.Summary += fmt.Sprintf(", and have %s%s", english.Count(m.WantedCopies(), "replica", "replicas"), s.storagePhrase())
+		s.evaluateZones(m)
+	}
+}
+
+// addReason adds a reason why the cluster is not healthy.
+func (s *evaluation) addReason(format string, args ...any) {
+	if s.Health == status.Healthy {
+		s.Health = status.Degraded
+	}
+	s.Reasons = append(s.Reasons, fmt.Sprintf(format, args...))
+}
+
+// reportManyDown says that many nodes are down, then what to do, and last which ones they are.
+func (s *evaluation) reportManyDown(down []status.NodeStatus, problem string) {
+	who, remedy, _ := strings.Cut(problem, "; ")
+	if problem == "" {
+		who, remedy = "down: "+formatNames(down), "start them again, or remove them for good: dht forget NAME"
+	}
+	if remedy != "" {
+		remedy = "; " + remedy
+	}
+	s.addReason("%d of %d nodes are down%s", len(down), len(s.Nodes), remedy)
+	s.addReason("%s", who)
+}
+
+// evaluateKeys sets Health and Summary by which keys can be read and written.
+func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
+	waiting, failoverOverdue := 0, false // waiting counts the partitions whose primary does not respond
+	for _, n := range s.Nodes {
+		if !n.Answers {
+			waiting += n.Primaries
+			failoverOverdue = failoverOverdue || n.State == status.NodeDown && n.Primaries > 0 // failover usually comes before a node is marked down
+		}
+	}
+	underReplicated, unwritable, full := 0, member.CountUnwritable(health.View{Map: m}), s.countFull(m)
+	for missing, count := range s.Lacking {
+		if missing < m.WantedCopies() { // the others are unserved
+			underReplicated += count
+		}
+	}
+	isServing := func(n status.NodeStatus) bool { return n.NodeReport != nil && n.Serving }
+	s.Health = status.Failing
+	switch {
+	case s.Unserved > 0 && s.Unserved == s.Partitions, !slices.ContainsFunc(s.Nodes, isServing):
+		s.Summary = noKeysSummary
+	case s.Unserved > 0:
+		s.Summary = s.partitionsPhrase(s.Unserved, "cannot", "cannot") + " be read or written"
+	case waiting > 0:
+		s.Summary = "requests for " + s.partitionsPhrase(waiting, "may wait", "may wait") + " until another node takes over"
+		if !failoverOverdue {
+			s.Health = status.Degraded
+		}
+	case unwritable > 0:
+		s.Summary = s.readsPhrase() + s.partitionsPhrase(unwritable, "takes", "take") + " no writes until another replica is in sync"
+	case full > 0:
+		s.Summary = s.readsPhrase() + s.partitionsPhrase(full, "takes", "take") + " no new values, because there is no space"
+	case s.locks.Keys > 0:
+		s.Summary = s.locksSummary()
+	default:
+		s.Health, s.Summary = status.Healthy, "all keys can be read and written"
+		if underReplicated > 0 {
+			s.Health, s.Summary = status.Degraded, s.Summary+", but "+s.partitionsPhrase(underReplicated, "has", "have")+" too few replicas"
+		}
+		return
+	}
+	if noLeader { // other nodes may know better
+		s.Summary += " through " + s.AnsweredBy
+	}
+}
+
+// countFull counts the partitions that take no new values: their primary is full, or too few replicas or zones
+// have space.
+func (s *evaluation) countFull(m *partition.Map) int {
+	var full []partition.NodeID
+	for _, n := range s.Nodes {
+		if n.IsFull() {
+			full = append(full, n.ID)
+		}
+	}
+	if len(full) == 0 {
+		return 0
+	}
+	return member.CountRows(m, func(row *partition.Row) bool {
+		free := slices.DeleteFunc(slices.Clone(row.InSync), func(id partition.NodeID) bool { return slices.Contains(full, id) })
+		return !slices.Contains(free, row.Primary) || len(free) < row.MinInSync ||
+			spread.Required(m, row, 0) == spread.TwoZones && spread.Of(m, free) < spread.TwoZones
+	})
+}
+
+// partitionsPhrase returns "614 of 1,024 partitions" with a verb.
+func (s *evaluation) partitionsPhrase(partitions int, singular, plural string) string {
+	verb := plural
+	if partitions == 1 {
+		verb = singular
+	}
+	return fmt.Sprintf("%s of %s partitions %s", english.Number(partitions), english.Number(s.Partitions), verb)
+}
+
+// storagePhrase says whether the replicas are on disk or in memory, or "" if an older release does not report it.
+func (s *evaluation) storagePhrase() string {
+	counts := make(map[string]int)
+	for _, node := range s.Nodes {
+		if node.NodeReport != nil {
+			counts[node.Storage]++
+		}
+	}
+	switch {
+	case counts[""] > 0:
+		return ""
+	case counts[status.OnDisk] == 0:
+		return " in memory; they are lost when all nodes stop: to keep them, start nodes with --data-dir"
+	case counts[status.InMemory] > 0:
+		return ", some of them only in memory"
+	}
+	return " on disk"
+}
+
+// evaluateNode says what is wrong with a node that is not down.
+func (s *evaluation) evaluateNode(node *status.NodeStatus, m *partition.Map, problem string, noLeader bool) {
+	p, _ := m.Peer(node.ID)
+	switch {
+	case !node.Answers:
+		// A node that has just joined responds in a moment, or is soon marked down. Without a leader, problem names
+		// the unreachable nodes.
+		if !p.Importing && !noLeader {
+			s.addReason("%s does not answer %s", node.Name, s.AnsweredBy)
+		}
+		return
+	case p.Importing && !node.Serving: // it is in the map already, and serves in a moment
+	case node.NotReady != "" && !node.CatchingUp && problem == "":
+		s.addReason("%s is not ready: %s", node.Name, node.NotReady)
+	case node.Damaged > 0:
+		s.addReason("%s has %s on its disk: its log names the file", node.Name, english.Count(node.Damaged, "damaged replica", "damaged replicas"))
+	}
+	if node.IsFull() && node.NotReady == "" {
+		s.addReason("%s is full, and stays ready because no other node is better off; %s", node.Name, fullRemedy(node.Storage))
+	}
+	for _, file := range node.Unusable {
+		s.addReason("%s cannot use %v: its log says why", node.Name, file)
+	}
+}
+
+// fullRemedy says what to do about a full node with that NodeReport.Storage.
+func fullRemedy(storage string) string {
+	if storage == status.InMemory {
+		return "delete keys, add a node, or start it with a higher memory limit"
+	}
+	return "delete keys, add a node, or free space on its disk"
+}
+
+// slowExplanations says for each NodeReport.Slow what it means, and what to do.
+var slowExplanations = map[string]string{
+	"disk": "has a slow disk: it takes ten times as long as the others, which write without it as far as they can; " +
+		"look at the disk, or replace the node",
+	"network": "has a bad network: large messages get lost, or take ten times as long as elsewhere; the others write " +
+		"without this node as far as they can; look for a wrong MTU first",
+	"clock": "has a clock that jumps again and again, and requests wait each time: its machine is paused, " +
+		"or two programs set its time",
+}
+
+// downPhrase says that a node is down, and for how long if that is known.
+func downPhrase(node *status.NodeStatus) string {
+	if node.Since == nil {
+		return node.Name + " is down"
+	}
+	return fmt.Sprintf("%s has been down for %s", node.Name, english.Duration(time.Since(*node.Since)))
+}
+
+// downRemedy says what will happen to a down node, or what to do. It is "" if problem covers that for all nodes.
+// shortfall is from shortfallPhrase.
+func downRemedy(node *status.NodeStatus, m *partition.Map, problem string, replaceAfter time.Duration, shortfall string) string {
+	up := 0
+	for _, p := range m.Peers {
+		if p.State == partition.Active {
+			up++
+		}
+	}
+	switch p, _ := m.Peer(node.ID); {
+	case problem != "":
+	case p.State == partition.Replaced:
+		return "; start it again, or remove it for good: dht forget " + shell.Operand(node.Name)
+	case up < m.WantedCopies():
+		return "; start it again, or let another node join"
+	case p.State == partition.Down && node.Since != nil:
+		return fmt.Sprintf("; the others rebuild its replicas if it is not back in %s%s", english.Duration(replaceAfter-time.Since(*node.Since)), shortfall)
+	}
+	return ""
+}

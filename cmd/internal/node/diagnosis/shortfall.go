@@ -1,0 +1,123 @@
+package diagnosis
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/cmd/internal/node/capacity"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+// Shortfalls returns the nodes and zones whose loss would not fit, the worst first. A zone of one node is left
+// to that node.
+func Shortfalls(v health.View, spaces map[partition.NodeID]partition.Space) (all []status.Shortfall) {
+	m := RenderMap(v) // the figures go with the states that the status shows
+	add := func(s status.Shortfall, lost ...partition.NodeID) {
+		if s.Bytes = partition.Shortfall(m, spaces, lost...); s.Bytes > 0 {
+			all = append(all, s)
+		}
+	}
+	zones := make(map[string][]partition.NodeID)
+	for _, p := range m.Peers {
+		if p.State == partition.Active || p.State == partition.Down {
+			add(status.Shortfall{Node: p.Name}, p.ID)
+			zones[p.Zone] = append(zones[p.Zone], p.ID)
+		}
+	}
+	for zone, nodes := range zones {
+		if len(nodes) > 1 && m.HasZones() {
+			add(status.Shortfall{Zone: zone}, nodes...)
+		}
+	}
+	slices.SortFunc(all, func(a, b status.Shortfall) int {
+		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Zone, b.Zone), cmp.Compare(a.Node, b.Node))
+	})
+	return all
+}
+
+// missingBytes estimates the space that the nodes lack for the missing replicas. Partitions differ in size, so
+// replicas may wait although partition.Shortfall finds space. They then count with the mean size.
+func (s *evaluation) missingBytes(v health.View, spaces map[partition.NodeID]partition.Space) int64 {
+	if s.NoRoom == 0 && len(s.Lacking) == 0 {
+		return 0
+	}
+	var used, replicas int64
+	for _, n := range s.Nodes {
+		if space, known := spaces[n.ID]; known {
+			used, replicas = used+space.Used, replicas+int64(n.ReplicaCount)
+		}
+	}
+	return max(partition.Shortfall(RenderMap(v), spaces), used/max(replicas, 1)*int64(s.NoRoom))
+}
+
+// spaceRemedy says how to gain space. It points out a repair reserve at its cap, which is most likely a mistake.
+func (s *evaluation) spaceRemedy() string {
+	remedy := "add a node, free space or delete keys"
+	capped := slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool {
+		return n.NodeReport == nil || n.Replicas == nil || n.Disk == nil || n.Replicas.RepairReserve < capacity.MaxRepairReserve(n.Disk)
+	})
+	if len(capped) > 0 {
+		remedy += "; or lower --repair-reserve, which takes half of the space of " + formatNames(capped)
+	}
+	return remedy
+}
+
+// shortfallPhrase qualifies the statement that a node's or zone's replicas will be rebuilt. It is "" if they fit.
+func (s *evaluation) shortfallPhrase(node, zone string) string {
+	i := slices.IndexFunc(s.Shortfalls, func(short status.Shortfall) bool { return short.Node == node && short.Zone == zone })
+	if i < 0 {
+		return ""
+	}
+	return fmt.Sprintf(", but lack about %s for that; %s", english.MiB(s.Shortfalls[i].Bytes), s.spaceRemedy())
+}
+
+// evaluateSpace reports replicas that wait for space, or soon will. If there are none, it notes the nodes and zones
+// whose loss would not fit. That is only a risk, so the cluster stays healthy.
+func (s *evaluation) evaluateSpace() {
+	remedy := s.spaceRemedy()
+	switch {
+	case s.NoRoom > 0:
+		limited := slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool {
+			return n.Limit == nil || n.Target < *n.Limit || n.State == status.NodeLeaving
+		})
+		waiting := s.partitionsPhrase(s.NoRoom, "waits", "wait") + " for room for a replica"
+		if s.NoRoomBytes > 0 {
+			waiting += ": the nodes lack about " + english.MiB(s.NoRoomBytes)
+		}
+		s.addReason("%s; the space left on %s is kept for clients; %s", waiting, formatNames(limited), remedy)
+		return
+	case s.NoRoomBytes > 0:
+		s.addReason("the nodes lack about %s to rebuild all replicas; %s", english.MiB(s.NoRoomBytes), remedy)
+		return
+	}
+	var nodes []status.NodeStatus
+	var zones []string
+	var ofNode, ofZone int64
+	for _, short := range s.Shortfalls {
+		if short.Zone == "" {
+			nodes, ofNode = append(nodes, status.NodeStatus{Name: short.Node}), max(ofNode, short.Bytes)
+		} else {
+			zones, ofZone = append(zones, short.Zone), max(ofZone, short.Bytes)
+		}
+	}
+	addNote := func(lost string, bytes int64) {
+		s.Notes = append(s.Notes, fmt.Sprintf("if %s is lost, the others lack up to %s to rebuild its replicas; %s", lost, english.MiB(bytes), remedy))
+	}
+	switch len(nodes) {
+	case 0:
+	case 1:
+		addNote(nodes[0].Name, ofNode)
+	case len(s.Nodes):
+		addNote("any node", ofNode)
+	default:
+		addNote("one of "+formatNames(nodes), ofNode)
+	}
+	if len(zones) > 0 {
+		addNote("zone "+strings.Join(zones, " or "), ofZone)
+	}
+}

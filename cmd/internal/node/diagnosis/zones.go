@@ -1,0 +1,148 @@
+package diagnosis
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/partition"
+	"pipelinedht/partition/spread"
+)
+
+// evaluateZones notes what a healthy cluster would lose with a whole zone. That does not degrade it, because often
+// the operator cannot do better: of two zones, one always has at least half of the voters.
+func (s *evaluation) evaluateZones(m *partition.Map) {
+	addNote := func(format string, args ...any) { s.Notes = append(s.Notes, fmt.Sprintf(format, args...)) }
+	nodes, voters, totalVoters := make(map[string][]status.NodeStatus), make(map[string]int), 0
+	for _, n := range s.Nodes {
+		if n.State != status.NodeLeaving {
+			nodes[n.Zone] = append(nodes[n.Zone], n)
+		}
+		if n.Voter {
+			voters[n.Zone]++
+			totalVoters++
+		}
+	}
+	zones := slices.SortedFunc(maps.Keys(nodes), func(a, b string) int {
+		return cmp.Or(cmp.Compare(len(nodes[a]), len(nodes[b])), cmp.Compare(a, b))
+	})
+	if zoneless := nodes[""]; len(zoneless) > 0 {
+		if len(zones) > 1 {
+			addNote("replicas are not spread over the zones yet, because these nodes have no zone: %s; start them again with --zone", formatNames(zoneless))
+		}
+		return
+	}
+	if len(zones) == 1 {
+		addNote("if zone %s fails, no key can be read or written, because all nodes are there; start nodes in other zones", zones[0])
+		return
+	}
+	critical := slices.DeleteFunc(slices.Clone(zones), func(zone string) bool { return 2*(totalVoters-voters[zone]) > totalVoters })
+	if len(critical) > 0 {
+		where := "another zone"
+		if len(zones) == 2 {
+			where = "a third zone"
+		}
+		addNote("if zone %s fails, keys cannot be read or written, because Raft would lose its quorum; start a node in %s",
+			strings.Join(critical, " or "), where)
+	}
+	remedy := "start more nodes in zone " + zones[0] // the smallest one
+	if !s.Settled {
+		remedy = "the nodes are rebalancing"
+	}
+	singleZone := 0
+	for _, count := range m.UnservedWithout() {
+		singleZone += count
+	}
+	switch lacking := m.LackingZones(); {
+	case m.WantedCopies() == 1:
+		addNote("if any zone fails, some keys cannot be read or written, because each key has only one replica")
+	case singleZone > 0:
+		addNote("%s all replicas in one zone: if it fails, they cannot be read or written; %s", s.partitionsPhrase(singleZone, "has", "have"), remedy)
+	case lacking > 0:
+		addNote("%s replicas in fewer zones than possible, because the zones differ too much in size; %s", s.partitionsPhrase(lacking, "has", "have"), remedy)
+	}
+	if s.Settled && len(zones) == 2 {
+		remedy = "start nodes in a third zone"
+	}
+	s.noteZonesThatStopWrites(m, critical, remedy)
+}
+
+// noteZonesThatStopWrites notes the zones whose loss would leave partitions below their minimum in sync. It leaves out
+// the critical ones, whose loss is known to be worse.
+func (s *evaluation) noteZonesThatStopWrites(m *partition.Map, critical []string, remedy string) {
+	unwritable := unwritableWithout(m)
+	for _, zone := range critical {
+		delete(unwritable, zone)
+	}
+	if len(unwritable) == 0 {
+		return
+	}
+	if m.Level < partition.HalfInSyncLevel && m.WantedCopies() > 3 {
+		remedy = "upgrade all nodes, so that a write needs only half of the replicas"
+	}
+	zones := strings.Join(slices.Sorted(maps.Keys(unwritable)), " or ")
+	worst := slices.Max(slices.Collect(maps.Values(unwritable)))
+	s.Notes = append(s.Notes, fmt.Sprintf("if zone %s fails, up to %s no writes, because too few replicas are in other zones; %s",
+		zones, s.partitionsPhrase(worst, "takes", "take"), remedy))
+}
+
+// unwritableWithout returns, by zone, how many partitions would be served but take no writes if that zone failed.
+// Zones without such partitions have no entry.
+func unwritableWithout(m *partition.Map) map[string]int {
+	unwritable, inZone := make(map[string]int), make(map[string]int)
+	for i := range m.Table {
+		row := &m.Table[i]
+		clear(inZone)
+		for _, id := range row.InSync {
+			p, _ := m.Peer(id)
+			inZone[p.Zone]++
+		}
+		for zone, lost := range inZone {
+			left := len(row.InSync) - lost
+			if left > 0 && left < row.MinInSync {
+				unwritable[zone]++
+			}
+		}
+	}
+	delete(unwritable, "") // only a leaving peer can lack a zone
+	return unwritable
+}
+
+// reportSingleZoneWrites says which partitions acknowledge writes in one zone, although the cluster has more.
+func (s *evaluation) reportSingleZoneWrites(m *partition.Map) {
+	isOther := func(p partition.Peer) bool { return p.State != partition.Leaving && p.Zone != m.Peers[0].Zone }
+	if !m.HasZones() || m.WantedCopies() == 1 || !slices.ContainsFunc(m.Peers, isOther) {
+		return
+	}
+	singleZone := member.CountRows(m, func(row *partition.Row) bool {
+		return !row.IsShort() && !m.IsSilent(row.Primary) && spread.Of(m, row.InSync) < spread.TwoZones
+	})
+	if singleZone > 0 {
+		s.addReason("%s writes in one zone alone; if that zone is lost too, so are these writes", s.partitionsPhrase(singleZone, "acknowledges", "acknowledge"))
+	}
+}
+
+// isWholeZone reports whether the down nodes are exactly those of one zone. A zone of one node is reported as a node.
+func (s *evaluation) isWholeZone(down []status.NodeStatus) bool {
+	return len(down) > 1 && down[0].Zone != "" && !slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool {
+		return (n.State == status.NodeDown) != (n.Zone == down[0].Zone)
+	})
+}
+
+// reportZoneDown says that a whole zone is down, and what becomes of it.
+func (s *evaluation) reportZoneDown(down []status.NodeStatus, m *partition.Map, problem string, replaceAfter time.Duration) {
+	zone := down[0] // stands in for the zone, to reuse the phrases for a node
+	zone.Name = "zone " + zone.Zone
+	downFor := downPhrase(&zone)
+	zone.Name = "NAME" // the placeholder in "dht forget NAME"
+	remedy := downRemedy(&zone, m, problem, replaceAfter, s.shortfallPhrase("", zone.Zone))
+	if problem != "" { // problem says what to do if its data is lost
+		remedy = "; if only the network to it is cut, mend that: its data is not lost"
+	}
+	s.addReason("%s, with %s%s", downFor, formatNames(down), remedy)
+}

@@ -1,0 +1,92 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/cmd/internal/node/merger"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/fsm"
+	"pipelinedht/partition"
+)
+
+// loadMerge creates the merger if s has an unfinished merge.
+func (n *Node) loadMerge(s datadir.State) error {
+	if s.Merge == nil {
+		return nil
+	}
+	mg, err := merger.New(n.ctx, merger.Config{
+		Store: n.store, Intent: *s.Merge, Write: n.writeMerge, Now: n.clock.Now, Timeout: requestTimeout, Log: n.log,
+		Fate: n.fateOf,
+	})
+	if err == nil {
+		n.merger.Store(mg)
+	}
+	return err
+}
+
+// writeMerge writes a merged record to the current cluster, bypassing the gate. Only a primary whose map has
+// this node may accept it (Op.Since), because others may still assign timestamps below the join's (see join.go).
+func (n *Node) writeMerge(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
+	mbr := n.membership()
+	h, agreed := mbr.Host(), mbr.Raft.Map()
+	if h == nil || agreed == nil {
+		return partition.Outcome{}, partition.Info{}, partition.ErrUnavailable
+	}
+	if self, ok := agreed.Peer(mbr.Record.Node); ok {
+		op.Since = self.UpAt
+	}
+	return h.Write(ctx, op)
+}
+
+// fateOf tells a merge whether the current cluster still has what a partition held at a ring version.
+func (n *Node) fateOf(p partition.ID, since partition.Version) merger.Fate {
+	agreed := n.membership().Raft.Map()
+	switch {
+	case agreed == nil:
+		return merger.Undecided
+	case agreed.Table[p].ResetAt > since:
+		return merger.GivenUp
+	case slices.ContainsFunc(agreed.Table[p].InSync, func(id partition.NodeID) bool { return !agreed.IsSilent(id) }):
+		return merger.Intact
+	}
+	return merger.Undecided
+}
+
+// mergeAll merges all remaining records, and deletes the old generation.
+func (n *Node) mergeAll(ctx context.Context, mbr *member.Member, mg *merger.Merger) error {
+	if !mg.IsFinished() {
+		if err := mg.Run(ctx); err != nil {
+			return err
+		}
+	}
+	if mg.Intent.Announced {
+		if err := mbr.Raft.Propose(ctx, &fsm.ImportDone{}); err != nil && !errors.Is(err, fsm.ErrUnknownPeer) {
+			return err
+		}
+	}
+	s := n.state.Get()
+	s.Merge = nil
+	if err := n.store.DropGeneration(mg.Intent.From, s.Meta()); err != nil {
+		return fmt.Errorf("delete the imported data: %w", err)
+	}
+	n.state.Set(s)
+	n.merger.Store(nil)
+	n.deleteRaft(mg.Intent.From)
+	return nil
+}
+
+// recordConflicts records the conflicts of a join by discovery, if it had any.
+func (n *Node) recordConflicts(counts status.MergeCounts) {
+	if counts.Replaced+counts.Lost == 0 {
+		return
+	}
+	n.mergeConflicts.Store(&status.MergeConflicts{At: time.Now(), Replaced: counts.Replaced, Dropped: counts.Lost})
+	n.log.Warn("this node and its cluster had different values for some keys, and the later write has won",
+		"replaced_in_cluster", counts.Replaced, "dropped_here", counts.Lost)
+}

@@ -1,0 +1,398 @@
+// Package merger merges the data that a node had before a join into the cluster that it has joined. Stored
+// and released names, such as partition.OpImport and partition.Peer.Importing, call that an import.
+package merger
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"sync"
+	"time"
+
+	"pipelinedht/cmd/internal/clock"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+)
+
+const (
+	// writers is how many records are written concurrently.
+	writers = 64
+	// maxBatchKeys and maxBatchBytes limit what is read ahead.
+	maxBatchKeys  = 1024
+	maxBatchBytes = 16 << 20
+	// maxEarlyBytes limits the memory for remembering the keys that were merged on demand. A key over the limit is
+	// merged again in its turn, which can only make the counts wrong.
+	maxEarlyBytes = 64 << 20
+	// retryInterval is the mean wait after a failed write, and between checks of an undecided Fate.
+	retryInterval = 500 * time.Millisecond
+)
+
+// Merger writes the records of an old generation into the current cluster, ordered by partition and key.
+//
+// A client must not read a key as missing only because the merger has not reached it yet. So a request merges its
+// key on demand (MergeKey), and the scan then skips it.
+//
+// Three rules ensure that no record is lost or resurrected:
+//
+//   - Each record is written with its old version, or with S (Intent.Stamp) if that is lower, and replaces only older
+//     records. Whatever clients have written since the join has a version above S, and stays. So writing a record
+//     twice is harmless.
+//   - Until the merge is announced as done, deletes in the cluster leave tombstones with a version. These count as
+//     later writes too.
+//   - The old generation is deleted only when the cluster has every record.
+type Merger struct {
+	Config
+	replicas map[partition.ID]storage.Replica // of the old generation
+
+	ctx context.Context // for the merges on demand
+	wg  sync.WaitGroup  // their goroutines
+
+	mu         sync.Mutex
+	cursor     storage.Cursor           // the cluster has every record up to here
+	finished   chan struct{}            // closed once the cluster has every record
+	early      map[string]bool          // keys beyond cursor that the cluster has
+	earlyBytes int                      // total length of those keys
+	inflight   map[string]chan struct{} // keys being written; each channel is closed when its write returns
+	counts     status.MergeCounts
+}
+
+type record struct {
+	pos    storage.Cursor
+	origin partition.Origin
+	value  partition.Record
+}
+
+// Config configures an Merger, which knows the node only by the three functions here.
+type Config struct {
+	Store  *storage.Store
+	Intent Intent
+	Write  func(context.Context, partition.Op) (partition.Outcome, partition.Info, error) // into the cluster
+	Now    func() time.Time                                                               // the trusted wall clock
+	Fate   func(p partition.ID, since partition.Version) Fate
+	// Timeout is how long a request may wait for the merge of its key, or of all keys.
+	Timeout time.Duration
+	Log     *slog.Logger
+}
+
+// New returns a merger, which Run starts. ctx cancels the merges on demand.
+func New(ctx context.Context, cfg Config) (*Merger, error) {
+	replicas, err := cfg.Store.Replicas(cfg.Intent.From)
+	if err != nil {
+		return nil, fmt.Errorf("read the data to import: %w", err)
+	}
+	mg := &Merger{
+		Config:   cfg,
+		replicas: make(map[partition.ID]storage.Replica, len(replicas)),
+		ctx:      ctx,
+		finished: make(chan struct{}),
+		early:    make(map[string]bool),
+		inflight: make(map[string]chan struct{}),
+	}
+	for _, c := range replicas {
+		mg.replicas[c.Partition] = c
+	}
+	return mg, nil
+}
+
+// Run merges everything. Once it has returned nil, the merger writes nothing more. It returns an error only if ctx
+// is cancelled or the store fails.
+func (mg *Merger) Run(ctx context.Context) error {
+	for {
+		records, err := mg.readBatch()
+		if err != nil {
+			return err
+		}
+		if len(records) == 0 {
+			mg.Finish()
+			mg.wg.Wait()
+			return nil
+		}
+		if err := mg.awaitFates(ctx, records); err != nil {
+			return err
+		}
+		if err := mg.writeAll(ctx, records); err != nil {
+			return err
+		}
+		mg.advance(records)
+	}
+}
+
+// awaitFates waits until it is decided for each record whether the cluster needs it.
+func (mg *Merger) awaitFates(ctx context.Context, records []record) error {
+	for i := range records {
+		for logged := false; !mg.applyFate(&records[i]); logged = true {
+			if !logged {
+				mg.Log.Warn("the join waits: this node has old data of a partition whose in-sync replicas are all down; "+
+					"start those nodes, or run dht forget --lose-data for them to use the old data", "partition", records[i].pos.Partition)
+			}
+			if err := clock.SleepWithJitter(ctx, retryInterval); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// applyFate makes a record that came from this cluster count as new if the cluster has lost its partition. It returns
+// false while the Fate is undecided.
+func (mg *Merger) applyFate(r *record) bool {
+	fromThisCluster := r.origin.Cluster == mg.Intent.Cluster && r.value.Stamp <= r.origin.Stamp
+	if !fromThisCluster || !mg.Intent.Announced || mg.Intent.Version == 0 {
+		return true
+	}
+	fate := mg.Fate(r.pos.Partition, mg.Intent.Version)
+	if fate == GivenUp {
+		r.origin.Stamp = 0
+	}
+	return fate != Undecided
+}
+
+// readBatch returns the next records, or none at the end. It skips the rest of a corrupt replica: no other node has
+// this data, and failing would only stop the node at the same place after each restart.
+func (mg *Merger) readBatch() ([]record, error) {
+	for {
+		records, at, err := mg.scan()
+		_, isReplica := mg.replicas[at]
+		switch isDamaged := errors.Is(err, storage.ErrCorrupt) && isReplica; {
+		case err == nil, isDamaged && len(records) > 0:
+			return records, nil
+		case !isDamaged:
+			return nil, fmt.Errorf("read the data to import: %w", err)
+		}
+		mg.Log.Error("part of this node's old data is damaged: it cannot be imported into the cluster, and is lost",
+			"partition", at, "after", string(mg.cursor.Key), "error", err)
+		mg.mu.Lock()
+		mg.cursor = storage.Cursor{Partition: at + 1}
+		mg.mu.Unlock()
+	}
+}
+
+// scan returns the next records up to the first error, and the partition in which that occurred.
+func (mg *Merger) scan() (records []record, at partition.ID, err error) {
+	size := 0
+	add := func(at storage.Cursor, origin partition.Origin, r partition.Record) bool {
+		at.Key = bytes.Clone(at.Key)
+		r.Value = bytes.Clone(r.Value)
+		records = append(records, record{pos: at, origin: origin, value: r})
+		size += len(at.Key) + len(r.Value)
+		return len(records) < maxBatchKeys && size < maxBatchBytes
+	}
+	at, err = mg.Store.Scan(mg.Intent.From, mg.cursor, add)
+	return records, at, err
+}
+
+func (mg *Merger) writeAll(ctx context.Context, records []record) error {
+	var wg sync.WaitGroup
+	errs := make([]error, min(writers, len(records)))
+	for w := range errs {
+		wg.Go(func() {
+			for i := w; i < len(records) && errs[w] == nil; i += len(errs) {
+				errs[w] = mg.writeIfPending(ctx, records[i])
+			}
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// advance moves the cursor past a batch that has been merged.
+func (mg *Merger) advance(records []record) {
+	mg.mu.Lock()
+	defer mg.mu.Unlock()
+	mg.cursor = records[len(records)-1].pos
+	for _, r := range records {
+		if mg.early[string(r.pos.Key)] {
+			delete(mg.early, string(r.pos.Key))
+			mg.earlyBytes -= len(r.pos.Key)
+		}
+	}
+}
+
+// MergeKey merges a key on demand, ahead of the scan, if it has to be merged at all. The error wraps
+// partition.ErrUnavailable, because the caller's request has not started. If ctx is cancelled, the write continues in
+// the background, since it may have taken effect already.
+func (mg *Merger) MergeKey(ctx context.Context, key []byte) error {
+	p := partition.Of(key, mg.Intent.Partitions)
+	c, ok := mg.replicas[p]
+	if !ok {
+		return nil
+	}
+	mg.mu.Lock()
+	merged := mg.isMergedLocked(storage.Cursor{Partition: p, Key: key})
+	if !merged {
+		mg.wg.Add(1)
+	}
+	mg.mu.Unlock()
+	if merged {
+		return nil
+	}
+	done := make(chan error, 1)
+	key = bytes.Clone(key)
+	go func() {
+		defer mg.wg.Done()
+		done <- mg.writeKey(c, key)
+	}()
+	var err error
+	select {
+	case err = <-done:
+	case <-ctx.Done():
+		err = ctx.Err()
+	case <-time.After(mg.Timeout):
+		err = context.DeadlineExceeded
+	}
+	if err != nil {
+		return fmt.Errorf("%w: this node has not imported the key into the cluster yet: %w",
+			partition.ErrUnavailable, err)
+	}
+	return nil
+}
+
+func (mg *Merger) writeKey(c storage.Replica, key []byte) error {
+	value, found, closer, err := mg.Store.Get(c.Slot, key, math.MaxInt)
+	if err != nil {
+		return fmt.Errorf("read the data to import: %w", err)
+	}
+	value.Value = bytes.Clone(value.Value)
+	if err := closer.Close(); err != nil || !found {
+		return err
+	}
+	r := record{pos: storage.Cursor{Partition: c.Partition, Key: key}, origin: c.Origin, value: value}
+	mg.applyFate(&r) // if it is undecided, the request fails anyway, and names the nodes that are down
+	return mg.writeIfPending(mg.ctx, r)
+}
+
+// writeIfPending writes a record, unless the cluster has it already. It waits for a concurrent write of the same key.
+func (mg *Merger) writeIfPending(ctx context.Context, r record) error {
+	if _, ok := mg.op(r); !ok {
+		return nil
+	}
+	key := string(r.pos.Key)
+	for {
+		mg.mu.Lock()
+		if mg.isMergedLocked(r.pos) {
+			mg.mu.Unlock()
+			return nil
+		}
+		other := mg.inflight[key]
+		if other == nil {
+			mg.inflight[key] = make(chan struct{})
+			mg.mu.Unlock()
+			break
+		}
+		mg.mu.Unlock()
+		select {
+		case <-other:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	op, outcome, err := mg.writeWithRetry(ctx, r)
+	mg.mu.Lock()
+	defer mg.mu.Unlock()
+	close(mg.inflight[key])
+	delete(mg.inflight, key)
+	if err != nil {
+		return err
+	}
+	if !outcome.Failed && outcome.Existed {
+		mg.counts.Replaced++
+	}
+	switch {
+	case op.Kind != partition.OpImport:
+	case outcome.Failed && outcome.Stamp != op.Stamp: // an equal version is from an earlier attempt
+		mg.counts.Lost++
+	default:
+		mg.counts.Merged++
+	}
+	if mg.earlyBytes < maxEarlyBytes {
+		mg.early[key] = true
+		mg.earlyBytes += len(key)
+	}
+	return nil
+}
+
+// isMergedLocked reports whether the cluster has the record at that position.
+func (mg *Merger) isMergedLocked(at storage.Cursor) bool {
+	switch {
+	case mg.IsFinished() || mg.early[string(at.Key)]:
+		return true
+	case at.Partition != mg.cursor.Partition:
+		return at.Partition < mg.cursor.Partition
+	}
+	return mg.cursor.Key != nil && bytes.Compare(at.Key, mg.cursor.Key) <= 0
+}
+
+// op returns the operation that merges r. It returns false if r is to be skipped: either the cluster had r before,
+// or r is a tombstone or expired, and the cluster cannot have its key.
+func (mg *Merger) op(r record) (partition.Op, bool) {
+	now := partition.Time(mg.Now().UnixMicro() + mg.Intent.TimeAhead)
+	op := partition.ImportOf(r.pos.Key, &r.value, now)
+	op.Stamp = min(op.Stamp, mg.Intent.Stamp)
+	if r.origin.Cluster == mg.Intent.Cluster {
+		return op, r.value.Stamp > r.origin.Stamp
+	}
+	return op, op.Kind == partition.OpImport || mg.Intent.Deletes
+}
+
+// writeWithRetry retries until a primary has executed the write and the outcome is known. That may take long, but does
+// not extend the value's life, because each attempt carries the remaining TTL.
+func (mg *Merger) writeWithRetry(ctx context.Context, r record) (partition.Op, partition.Outcome, error) {
+	for {
+		op, ok := mg.op(r)
+		if !ok { // it has expired meanwhile
+			return op, partition.Outcome{Failed: true}, nil
+		}
+		outcome, _, err := mg.Write(ctx, op)
+		if err == nil {
+			return op, outcome, nil
+		}
+		mg.Log.Debug("import a key", "error", err)
+		if err := clock.SleepWithJitter(ctx, retryInterval); err != nil {
+			return op, partition.Outcome{}, err
+		}
+	}
+}
+
+// Finish records that the cluster has everything. From then on requests merge nothing.
+func (mg *Merger) Finish() {
+	mg.mu.Lock()
+	defer mg.mu.Unlock()
+	if !mg.IsFinished() {
+		close(mg.finished)
+	}
+}
+
+func (mg *Merger) IsFinished() bool {
+	select {
+	case <-mg.finished:
+		return true
+	default:
+		return false
+	}
+}
+
+// AwaitAll waits until the cluster has everything. After Config.Timeout it returns partition.ErrUnavailable.
+func (mg *Merger) AwaitAll(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, mg.Timeout)
+	defer cancel()
+	select {
+	case <-mg.finished:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("%w: this node is still importing its keys into the cluster: use another node, or wait for the join to finish",
+			partition.ErrUnavailable)
+	}
+}
+
+func (mg *Merger) Progress() status.MergeCounts {
+	mg.mu.Lock()
+	defer mg.mu.Unlock()
+	return mg.counts
+}
+
+// Wait waits until no merge on demand is in flight.
+func (mg *Merger) Wait() { mg.wg.Wait() }

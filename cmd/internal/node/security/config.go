@@ -1,0 +1,81 @@
+package security
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+)
+
+// Config has the fields of node.Config that concern security. They are documented there.
+type Config struct {
+	Host, Advertise                string
+	Secret, SecretFile, NodeCerts  string // for nodes
+	TLSCert, TLSKey, TLSCA, Tokens string // for clients
+	Plain, PlainNodes, Insecure    bool
+}
+
+// Validate checks combinations of fields.
+func (c *Config) Validate() error {
+	hasCert, hasKey := c.TLSCert != "", c.TLSKey != ""
+	switch {
+	case c.credentialSources() > 1:
+		return errors.New("give one of --secret-file, --node-certs and DHT_SECRET")
+	case hasCert != hasKey, c.TLSCA != "" && !hasCert:
+		return errors.New("give --tls-cert and --tls-key together, and --tls-ca only with them")
+	}
+	return nil
+}
+
+// allowsPlainNodes reports whether nodes may connect without the secret. --plain allows that only if clients have no
+// TLS, because otherwise it refers to theirs. If it meant both, migrating clients to TLS would let any program act
+// as a node.
+func (c *Config) allowsPlainNodes() bool { return c.PlainNodes || (c.Plain && c.TLSCert == "") }
+
+// warnIfUnprotected warns of settings that may be intended, but protect less than they seem to.
+func (c *Config) warnIfUnprotected(log *slog.Logger) {
+	if c.credentialSources() == 0 && c.Insecure && (c.Tokens != "" || c.TLSCA != "") {
+		log.Warn("tokens do not protect this node: without a secret, any program that reaches it can act as a node, with all permissions")
+	}
+	host, _, _ := net.SplitHostPort(c.Advertise)
+	if missing := c.missingAuth(); missing != nil && !c.Insecure && isLoopback(c.Host) && host != "" && !isLoopback(host) {
+		log.Warn("this node listens on this machine only, but advertises an address on the network", "advertised", c.Advertise, "risk", missing)
+	}
+}
+
+func isLoopback(host string) bool {
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}
+
+// CheckExposed is for a listener beyond loopback. It fails if authentication is missing, unless Insecure is set.
+func (c *Config) CheckExposed() error {
+	missing := c.missingAuth()
+	if c.Insecure || missing == nil {
+		return nil
+	}
+	return fmt.Errorf("%w\nor allow it with --insecure", missing)
+}
+
+// missingAuth says which authentication is missing and how to set it up, or returns nil.
+func (c *Config) missingAuth() error {
+	var missing []error
+	if c.credentialSources() == 0 {
+		missing = append(missing, errors.New("anybody on the network could run a node of the cluster: make a secret with "+
+			"\"openssl rand -hex 16 > secret\", and give all nodes --secret-file secret"))
+	}
+	if c.Tokens == "" && c.TLSCA == "" {
+		missing = append(missing, errors.New("anybody on the network could read and change the data: make a token with "+
+			"\"dht token admin >> tokens\", and give --tokens tokens"))
+	}
+	return errors.Join(missing...)
+}
+
+func (c *Config) credentialSources() int {
+	n := 0
+	for _, source := range []string{c.Secret, c.SecretFile, c.NodeCerts} {
+		if source != "" {
+			n++
+		}
+	}
+	return n
+}
