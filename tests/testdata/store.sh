@@ -1,5 +1,5 @@
 #!/bin/sh
-# Stores what compat_datadir_test.go expects every later release to open: one node, its backup, and a cluster of three.
+# Stores what tests/e2e/compat expects every later release to open: one node, its backup, and a cluster of three.
 #
 #     sh tests/testdata/store.sh PROGRAM RELEASE [FLAG...]
 #
@@ -12,6 +12,7 @@
 #     sh tests/testdata/store.sh dht-8aea768 8aea768
 #     sh tests/testdata/store.sh dht-9655c15 9655c15
 #     sh tests/testdata/store.sh dht-1b4f7b5d 1b4f7b5d
+#     sh tests/testdata/store.sh dht-9732c61d 9732c61d
 #
 # alone.txt and cluster.txt have a line for each key: its path, its ETag and the SHA-256 of its value. A key that was deleted
 # has neither. If the program knows zones, the node peerN is in the zone zoneN. The archives before 1b4f7b5d have no backup.
@@ -27,14 +28,16 @@ cd "$work"
 start() { # NAME PORT [FLAG...]: until the node is ready
     name=$1 port=$2
     shift 2
-    touch "$name.pid"
-    until curl -sf -o /dev/null "http://localhost:$port/readyz"; do
-        if ! { [ -s "$name.pid" ] && kill -0 "$(cat "$name.pid")" 2>/dev/null; }; then # also if another process has had the port
-            "$program" serve --name "$name" --port "$port" --data-dir "$name" --partitions 8 "$@" >"$name.log" 2>&1 &
-            echo $! >"$name.pid"
-        fi
-        sleep 0.1
+    "$program" serve --name "$name" --port "$port" --data-dir "$name" --partitions 8 "$@" >"$name.log" 2>&1 &
+    echo $! >"$name.pid"
+    for _ in $(seq 60); do
+        sleep 1 # first, because the node exits if another program has the port, and that one must get no requests
+        kill -0 $! 2>/dev/null || break
+        if curl -sf -m 5 -o /dev/null "http://localhost:$port/readyz"; then return; fi
     done
+    echo "$name did not start on port $port:" >&2
+    cat "$name.log" >&2
+    exit 1
 }
 put() { curl -sf --path-as-is -X PUT --data-binary @- "http://localhost:$1/db/$2"; }
 delete() { curl -sf --path-as-is -X DELETE "http://localhost:$1/db/$2"; }

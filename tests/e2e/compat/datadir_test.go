@@ -15,9 +15,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// storedReleases are the releases that have data directories in testdata, written with their own binaries by
-// testdata/store.sh. Every later release must be able to open them.
-var storedReleases = []string{"e3f02f1", "5222bae", "43ef908", "329308d", "8aea768", "9655c15", "1b4f7b5d"}
+// storedReleases are the releases that have data directories in tests/testdata, written with their own binaries by
+// tests/testdata/store.sh. Every later release must be able to open them.
+var storedReleases = []string{"e3f02f1", "5222bae", "43ef908", "329308d", "8aea768", "9655c15", "1b4f7b5d", "9732c61d"}
 
 // firstWithZones is the first of them whose stored cluster has zones.
 const firstWithZones = "329308d"
@@ -31,7 +31,7 @@ func unpackRelease(t *testing.T, release string) string {
 	return harness.Unpack(t, harness.Path(t, "tests/testdata/"+release+".tar.gz"))
 }
 
-// checkStoredKeys checks every key in a list that testdata/store.sh has written: its value and its ETag, or
+// checkStoredKeys checks every key in a list that tests/testdata/store.sh has written: its value and its ETag, or
 // that it is still deleted.
 func checkStoredKeys(t *testing.T, list string, nodes ...*harness.Node) {
 	t.Helper()
