@@ -1,10 +1,17 @@
-// Package clients has workloads that use the store as applications do, each with its checker. They run under faults,
-// against both real processes (tests/chaos) and simulated nodes (cmd/internal/node).
+// Package clients has workloads that use the store as applications do, each with its checker.
+//
+// These run under faults against both real processes (tests/chaos) and simulated nodes (cmd/internal/node). Every
+// operation also goes into a lincheck.History, which the caller checks for linearizability.
 //
 //	locks.go  clients contend for a lock and update a resource that is guarded by its fencing token
 //	waits.go  clients long-poll for keys that others change
 //
-// Every operation also goes into a lincheck.History, which the caller checks for linearizability.
+// These run in the background of a test with real processes:
+//
+//	registers.go  clients follow the members of a cluster, and no request may fail
+//	mixed.go      the same with listings, batches, a watch and a lock
+//	pinned.go     clients stay with their node while it is killed
+//	writers.go    clients count up, and no acknowledged number may be lost
 package clients
 
 import (

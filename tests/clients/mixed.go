@@ -45,6 +45,7 @@ func StartMixedWorkload(t harness.T, nodes []*harness.Node) *MixedWorkload {
 
 // send sends a request to a random member, and records a failure.
 func (w *MixedWorkload) send(rng *rand.Rand, what string, request func(n *harness.Node) error) {
+	time.Sleep(thinkTime)
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	n := w.members[rng.IntN(len(w.members))].Node
@@ -76,7 +77,7 @@ func (w *MixedWorkload) batch(rng *rand.Rand) {
 	for n := 0; w.stopped.Err() == nil; n++ {
 		var all []lincheck.Input
 		for i := range 5 {
-			key := fmt.Sprintf("register-%02d", (n+i)%RegisterKeys)
+			key := fmt.Sprintf("register-%02d", (n+i)%registerKeys)
 			in := lincheck.Random(rng, key, "", fmt.Sprintf("line %d of batch %d", i, n))
 			if harness.CanBatch(in) {
 				all = append(all, in)

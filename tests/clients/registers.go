@@ -75,7 +75,7 @@ func (w *RegisterWorkload) runClient(id int, rng *rand.Rand) {
 	for n := 0; w.stopped.Err() == nil; n++ {
 		w.mu.RLock()
 		to := w.members[rng.IntN(len(w.members))]
-		key := fmt.Sprintf("register-%02d", rng.IntN(RegisterKeys))
+		key := fmt.Sprintf("register-%02d", rng.IntN(registerKeys))
 		in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
 		if to.leaveVersion.Load() > 0 { // a leaver may evaluate the condition against the keys that it keeps
 			in = in.Unconditional()
@@ -102,11 +102,15 @@ func (w *RegisterWorkload) runClient(id int, rng *rand.Rand) {
 			tags[in.Key] = out.Tag
 		}
 		w.mu.RUnlock()
+		time.Sleep(thinkTime)
 	}
 }
 
-// RegisterKeys is the number of registers.
-const RegisterKeys = 12
+const registerKeys = 12
+
+// thinkTime is a client's pause between two requests. Without one, a test would take all CPU for as long as it waits
+// for a node. The soak does that.
+var thinkTime = soak.Size(5*time.Millisecond, 0)
 
 // AwaitTraffic waits until the clients have completed another round of operations, including a write.
 func (w *RegisterWorkload) AwaitTraffic() {
@@ -131,7 +135,7 @@ func (w *RegisterWorkload) Verify() *harness.Ring {
 	w.AwaitTraffic()
 	w.stop()
 	all, _ := w.history.Size()
-	w.t.Logf("%d operations on %d keys in %v", all, RegisterKeys, w.history.Now().Round(time.Millisecond))
+	w.t.Logf("%d operations on %d keys in %v", all, registerKeys, w.history.Now().Round(time.Millisecond))
 	var nodes []*harness.Node
 	for _, one := range w.members {
 		nodes = append(nodes, one.Node)
@@ -141,11 +145,7 @@ func (w *RegisterWorkload) Verify() *harness.Ring {
 	if len(w.failures) > 0 {
 		w.t.Errorf("%d requests failed, such as %q", len(w.failures), w.failures[:min(10, len(w.failures))])
 	}
-	violations, err := w.history.Check()
-	harness.Must(w.t, err)
-	for _, violation := range violations {
-		w.t.Errorf("%v", violation)
-	}
+	harness.CheckHistory(w.t, w.history)
 	return ring
 }
 

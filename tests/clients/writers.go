@@ -73,8 +73,11 @@ func (w *Writers) Verify(t harness.T, nodes []*harness.Node) harness.Pairs {
 	pairs := make(harness.Pairs)
 	for i := range w.all {
 		one := &w.all[i]
-		value, _, err := nodes[i%len(nodes)].Get(one.key)
+		value, found, err := nodes[i%len(nodes)].Get(one.key)
 		harness.Must(t, err)
+		if !found && one.acknowledged == 0 {
+			continue // the other clients were quicker
+		}
 		got, err := strconv.Atoi(value)
 		if err != nil || got < one.acknowledged || got > one.attempted {
 			t.Errorf("%s: got %q, want a number from %d (acknowledged) to %d (tried)", one.key, value, one.acknowledged, one.attempted)

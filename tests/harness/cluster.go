@@ -19,13 +19,19 @@ func StartAll(t T, count int, args ...string) []*Node {
 // Cluster is StartAll followed by JoinAll.
 func Cluster(t T, count int, args ...string) []*Node {
 	t.Helper()
-	return JoinAll(t, startAll(t, count, Spec{Args: args}))
+	return ClusterOf(t, count, Spec{Args: args})
 }
 
 // DurableCluster is Cluster with data directories.
 func DurableCluster(t T, count int, args ...string) []*Node {
 	t.Helper()
-	return JoinAll(t, startAll(t, count, Spec{Durable: true, Args: args}))
+	return ClusterOf(t, count, Spec{Durable: true, Args: args})
+}
+
+// ClusterOf is Cluster with a full Spec, whose Name is ignored.
+func ClusterOf(t T, count int, spec Spec) []*Node {
+	t.Helper()
+	return JoinAll(t, startAll(t, count, spec))
 }
 
 func startAll(t T, count int, spec Spec) []*Node {
@@ -157,4 +163,25 @@ func Addresses(nodes []*Node) (all []string) {
 		all = append(all, n.Address())
 	}
 	return all
+}
+
+// AwaitAllVoters waits until the cluster has settled and every node lists all nodes as Raft voters. Only then
+// does the cluster survive the loss of any one.
+func AwaitAllVoters(t T, nodes []*Node) {
+	t.Helper()
+	ring := AwaitSettled(t, nodes)
+	Await(t, time.Minute, "all nodes are voters", func() error {
+		for _, n := range nodes {
+			var raft struct{ Voters []string }
+			if err := n.JSON("/dht/raft", &raft); err != nil {
+				return err
+			}
+			for id := range ring.Names() {
+				if len(raft.Voters) != len(nodes) || !strings.Contains(fmt.Sprint(raft.Voters), id) {
+					return fmt.Errorf("%s knows the voters %v", n.Name, raft.Voters)
+				}
+			}
+		}
+		return nil
+	})
 }

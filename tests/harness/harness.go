@@ -2,6 +2,8 @@
 // line, by signal and over HTTP.
 //
 //	program.go, exec.go    build the binary; run its commands
+//	releases.go            the binaries and files of earlier releases
+//	cli.go, response.go    check what a command or a request has returned
 //	node.go, process.go    one node: start, stop, kill, freeze, its log
 //	cluster.go             join nodes and wait until they have settled
 //	client.go              HTTP requests to one node
@@ -12,12 +14,13 @@
 //	listing.go, backup.go  read all keys
 //	mirror.go              a client-side cache that is maintained by watches
 //	proxy.go               a reverse proxy between clients and nodes
-//	ca.go                  certificates
+//	ca.go, tokens.go       certificates and tokens
+//	repository.go          the files of the repository; markdown.go reads its pages
 //	poll.go                wait for a condition
 //	need.go                skip a test that lacks a program or a permission
 //
-// The harness imports nothing of the server, so a test sees only what a user can see. Assertions belong to the tests,
-// with one exception: the harness fails any test in which a node logs a panic, a data race or a fatal error.
+// The harness imports nothing of the server, so a test sees only what a user can see. It fails any test in which
+// a node logs a panic, a data race or a fatal error.
 //
 // Nodes and clients may be used from any goroutine. A function that takes a T may call Fatalf, so only the test's own
 // goroutine may call it.

@@ -35,3 +35,13 @@ func SendContext(
 	}
 	return reply, outcome, err
 }
+
+// CheckHistory fails the test unless the history of every key is linearizable.
+func CheckHistory(t T, h *lincheck.History) {
+	t.Helper()
+	violations, err := h.Check()
+	Must(t, err)
+	for _, violation := range violations {
+		t.Errorf("%v", violation)
+	}
+}

@@ -8,26 +8,31 @@ import (
 )
 
 // Ports are below the kernel's ephemeral range (32768 and up on Linux). So a restarted node finds its port free, and
-// dialing a dead node's port cannot end in a TCP self-connection.
+// dialing a dead node's port cannot end in a TCP self-connection. They are above the ports in the stored data
+// directories of earlier releases, whose nodes call their former peers.
 const (
-	minPort = 12000
+	minPort = 20000
 	maxPort = 32000
 )
 
-// usedPorts are the ports that FreePort has returned.
-var usedPorts sync.Map
+// reservations holds a UDP socket for each port that FreePort has returned, until the process ends. Nodes use only
+// TCP, so the socket is a lock among all test processes: none takes the port of another's node while that is down.
+var reservations sync.Map
 
-// FreePort returns a free port on localhost that it has not returned before. Another process may take the port before
-// it is used; Start then retries with a new one.
+// FreePort returns a free port on localhost that no running test process has got before. Another program may take the
+// port before it is used; Start then retries with a new one.
 func FreePort(t T) int {
 	t.Helper()
 	const maxAttempts = 200
 	for range maxAttempts {
 		port := minPort + rand.IntN(maxPort-minPort)
-		if _, taken := usedPorts.LoadOrStore(port, true); taken {
+		address := fmt.Sprintf("localhost:%d", port)
+		reservation, err := net.ListenPacket("udp", address)
+		if err != nil {
 			continue
 		}
-		if l, err := net.Listen("tcp", fmt.Sprintf("localhost:%d", port)); err == nil {
+		reservations.Store(port, reservation)
+		if l, err := net.Listen("tcp", address); err == nil {
 			l.Close()
 			return port
 		}

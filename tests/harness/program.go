@@ -8,10 +8,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 )
 
-// program is the path of the binary under test. UseProgram sets it before any test runs.
-var program string
+// UseProgram sets these before any test runs.
+var (
+	program  string // the path of the binary under test
+	buildDir string // for all binaries that are built
+)
 
 // Main is the body of a package's TestMain: it builds the binary, runs the tests and exits.
 func Main(m interface{ Run() int }) {
@@ -33,55 +37,57 @@ func run(m interface{ Run() int }) int {
 	return m.Run()
 }
 
-// UseProgram selects the binary under test. If path is empty, it builds one in dir.
+// UseProgram selects the binary under test. If path is empty, it builds one. All builds go into dir.
 func UseProgram(path, dir string) error {
-	if program = path; program != "" {
+	program, buildDir = path, dir
+	if program != "" {
 		// The test cache tracks the files that a test looks at, so this makes a new binary invalidate it.
 		_, err := os.Stat(program)
 		return err
 	}
 	program = filepath.Join(dir, "dht")
-	return build(program, "", "")
+	return build(program, "")
 }
 
 // Program returns the path of the binary under test, for scripts that run it.
 func Program() string { return program }
 
-// Build builds a binary with build tags, for Spec.Program. It is removed with the test.
+// Build returns a binary with build tags, for Spec.Program.
 func Build(t T, tags ...string) string {
 	t.Helper()
-	to := filepath.Join(Dir(t, "binary"), "dht")
-	Must(t, build(to, "", "", tags...))
-	return to
+	list := strings.Join(tags, ",")
+	return buildOnce(t, list, func(to string) error { return build(to, "", "-tags="+list) })
 }
 
-// BuildOverlay is Build with some source files replaced. overlay is the file for -overlay; see "go help build".
-func BuildOverlay(t T, overlay string) string {
+// builds maps the name of a binary to a func() error that builds it at the first call.
+var builds sync.Map
+
+// buildOnce returns the path of a named binary, which all tests of the process share.
+func buildOnce(t T, name string, create func(to string) error) string {
 	t.Helper()
-	to := filepath.Join(Dir(t, "binary"), "dht")
-	Must(t, build(to, "", overlay))
+	to := filepath.Join(buildDir, "dht-"+name)
+	once, _ := builds.LoadOrStore(name, sync.OnceValue(func() error { return create(to) }))
+	Must(t, once.(func() error)())
 	return to
 }
 
-// build builds the module in dir, or this one if dir is "".
-func build(to, dir, overlay string, tags ...string) error {
+// build builds the module in dir, or this one if dir is "". Like a release it has no cgo, whatever the test has.
+func build(to, dir string, flags ...string) error {
 	if err := trackSources(); err != nil {
 		return err
 	}
-	tags = append(tags, "pebblegozstd") // as in the Makefile
 	// Without DWARF the program links faster. Its stack traces are the same.
-	args := []string{"build", "-ldflags=-w", "-o", to, "-tags", strings.Join(tags, ","), "-overlay", overlay}
+	args := append([]string{"build", "-ldflags=-w", "-o", to}, flags...)
+	cgo := "CGO_ENABLED=0"
 	if os.Getenv("DHTTEST_RACE") != "" {
 		args = append(args, "-race")
+		cgo = "CGO_ENABLED=1" // the race detector needs it
 	}
 	cmd := exec.Command("go", append(args, "pipelinedht/cmd/dht")...)
 	cmd.Dir = dir
-	if os.Getenv("DHTTEST_RACE") == "" {
-		cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // as in the Makefile; the race detector needs C
-	}
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("build the binary under test: %w\n%s", err, out)
+	cmd.Env = append(os.Environ(), cgo)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("build %s: %w\n%s", filepath.Base(to), err, out)
 	}
 	return nil
 }

@@ -1,6 +1,8 @@
 package harness
 
 import (
+	"fmt"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -8,7 +10,7 @@ import (
 	"strings"
 )
 
-// Releases returns the commits that a cluster can be upgraded from: the newest release of each feature level.
+// Releases returns the commits that a cluster can be upgraded from: the newest release of each feature level, from 1 on.
 func Releases(t T) (commits []string) {
 	t.Helper()
 	text, err := os.ReadFile(Path(t, "tests/testdata/releases.txt"))
@@ -19,20 +21,24 @@ func Releases(t T) (commits []string) {
 	return commits
 }
 
-// BuildCommit builds the binary of an earlier commit, without touching the working tree.
+// BuildCommit returns the binary of an earlier commit. It does not touch the working tree.
 func BuildCommit(t T, commit string) string {
 	t.Helper()
 	root := requireCommit(t, commit)
-	dir := Dir(t, "commit")
-	archive := filepath.Join(dir, "source.tar")
-	for _, line := range [][]string{{"git", "-C", root, "archive", "-o", archive, commit}, {"tar", "-xf", archive, "-C", dir}} {
-		if out, err := exec.Command(line[0], line[1:]...).CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s", strings.Join(line, " "), err, out)
+	return buildOnce(t, url.PathEscape(commit), func(to string) error {
+		source, archive := to+"-source", to+".tar"
+		for _, line := range [][]string{
+			{"git", "-C", root, "archive", "-o", archive, commit},
+			{"mkdir", source},
+			{"tar", "-xf", archive, "-C", source},
+		} {
+			if out, err := exec.Command(line[0], line[1:]...).CombinedOutput(); err != nil {
+				return fmt.Errorf("%s: %w\n%s", strings.Join(line, " "), err, out)
+			}
 		}
-	}
-	to := filepath.Join(dir, "dht")
-	Must(t, build(to, dir, ""))
-	return to
+		// The directory is new in each run. With its path in the binary, the build cache would never be hit.
+		return build(to, source, "-trimpath")
+	})
 }
 
 // FileOfCommit returns the only file of an earlier commit with this base name. Its folder may differ between releases.

@@ -18,40 +18,21 @@ const (
 	secretWithBOM = "\uFEFFthe secret of this cluster\r\n"
 )
 
-// startWithSecretFile starts a node whose secret file has this text. The program "" is the one under test.
-func startWithSecretFile(t *testing.T, name, program, text string) *harness.Node {
+// startWithSecretFile starts a node whose secret file has this text.
+func startWithSecretFile(t *testing.T, name, text string) *harness.Node {
 	t.Helper()
 	file := filepath.Join(harness.Dir(t, "secret"), "secret")
 	must(t, os.WriteFile(file, []byte(text), 0o600))
-	return harness.StartSpec(t, harness.Spec{Name: name, Program: program, Durable: true, Args: []string{"--secret-file", file, "--partitions", "4"}})
+	return harness.StartSpec(t, harness.Spec{Name: name, Durable: true, Args: []string{"--secret-file", file, "--partitions", "4"}})
 }
 
 func TestSecretFileIgnoresBOM(t *testing.T) {
 	t.Parallel()
-	plain, withBOM := startWithSecretFile(t, "plain", "", plainSecret), startWithSecretFile(t, "marked", "", secretWithBOM)
+	plain, withBOM := startWithSecretFile(t, "plain", plainSecret), startWithSecretFile(t, "marked", secretWithBOM)
 	must(t, withBOM.Join(plain.Contact()))
 	harness.CheckPeers(t, plain, withBOM)
-	if err := startWithSecretFile(t, "other", "", "\uFEFFthe secret of another cluster").Join(plain.Contact()); err == nil {
+	if err := startWithSecretFile(t, "other", "\uFEFFthe secret of another cluster").Join(plain.Contact()); err == nil {
 		t.Error("a node with another secret has joined")
-	}
-}
-
-// TestSecretWithBOMSurvivesUpgrade starts from the last release that treated the BOM as part of the secret.
-func TestSecretWithBOMSurvivesUpgrade(t *testing.T) {
-	t.Parallel()
-	old := harness.BuildCommit(t, "329308d1a48a61e9252433f7f655deb6b75d5aa1")
-	var nodes []*harness.Node
-	for _, name := range []string{"peer1", "peer2", "peer3"} {
-		nodes = append(nodes, startWithSecretFile(t, name, old, secretWithBOM))
-	}
-	harness.JoinAll(t, nodes)
-	for _, n := range nodes {
-		must(t, n.Stop())
-		n.SetProgram(harness.Program())
-		n.Launch(n.Port)
-		n.AwaitReady()
-		harness.AwaitSettled(t, nodes)
-		harness.Load(t, harness.NumberedPairs(n.Name, 20), nodes...)
 	}
 }
 

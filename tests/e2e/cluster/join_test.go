@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"slices"
 	"strings"
 	"testing"
 
 	"pipelinedht/tests/harness"
-	"pipelinedht/tests/soak"
 )
 
 // A kill during a join is tested at every step of the protocol, in simulated time:
@@ -29,36 +27,6 @@ func startWithKeys(t *testing.T, count int) ([]*harness.Node, harness.Pairs) {
 		all = all.Union(mine)
 	}
 	return nodes, all
-}
-
-func TestJoinMergesKeysAndBalancesReplicas(t *testing.T) {
-	t.Parallel()
-	nodes, all := startWithKeys(t, soak.Size(4, 10))
-	for i := range nodes {
-		if i > 0 {
-			must(t, nodes[i].Join(nodes[i-1].Contact()))
-		}
-		// This must hold as soon as the join returns, not only once the cluster has settled.
-		harness.CheckPeers(t, nodes[:i+1]...)
-		harness.Verify(t, all.Subset(keysOf(all, nodes[:i+1])), nodes[:i+1]...)
-	}
-	ring := harness.CheckCluster(t, all, nodes...)
-	for what, counts := range map[string]map[string]int{"primaries": ring.Primaries(), "replicas": ring.Replicas()} {
-		all := make([]int, 0, len(counts))
-		for _, n := range counts {
-			all = append(all, n)
-		}
-		if slices.Max(all)-slices.Min(all) > 1 {
-			t.Errorf("%s: a difference of more than one between two nodes: %v", what, counts)
-		}
-	}
-}
-
-// keysOf returns the keys that startWithKeys gave to these nodes.
-func keysOf(all harness.Pairs, nodes []*harness.Node) []string {
-	return slices.DeleteFunc(all.Keys(), func(key string) bool {
-		return !slices.ContainsFunc(nodes, func(n *harness.Node) bool { return strings.HasPrefix(key, "key-of-"+n.Name+"-") })
-	})
 }
 
 func TestJoinResolvesConflictsByLastWrite(t *testing.T) {

@@ -21,7 +21,7 @@ import (
 //	/dht/status nodes[].memory.used number
 //	/metrics dht_http_requests_total{code,method,route}
 //
-// Before a release, go test ./tests -run FieldsAndMetrics -release adds what is new. Lines are never removed.
+// Before a release, run this test with the flag -release, which adds what is new. Lines are never removed.
 const releasedFieldsFile = "testdata/fields.txt"
 
 var releaseFlag = flag.Bool("release", false, "add today's fields and metrics to the released ones")

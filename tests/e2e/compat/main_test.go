@@ -9,8 +9,6 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-const moduleRoot = "../../.." // seen from this directory
-
 var must = harness.Must
 
 func TestMain(m *testing.M) { harness.Main(m) }

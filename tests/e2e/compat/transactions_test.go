@@ -18,6 +18,9 @@ import (
 
 // The transactions and idempotency keys of the rolling upgrades in upgrade_test.go.
 
+// txnLevel is the feature level that has introduced both.
+const txnLevel = 5
+
 // The lines of a transfer.
 const (
 	upgradeDebit  = `{"op":"add","key":"upgrade/from","by":-1}`
@@ -134,15 +137,10 @@ func (c *receiptChecker) sendAndRepeat(when string) {
 // Receipts get other names and fingerprints after the last release of level 5. A retry must find its receipt whichever
 // release has made it, at old and new nodes, also after a rollback and when the level has risen.
 func TestRetriesAreRecognizedThroughoutUpgrade(t *testing.T) {
+	old := buildRelease(t, txnLevel)
 	t.Parallel()
-	const oldLevel = 5
-	old := harness.BuildCommit(t, harness.Releases(t)[oldLevel-1])
-	c := &receiptChecker{T: t, first: make(map[string]string)}
-	for i := range 3 {
-		spec := harness.Spec{Name: fmt.Sprint("peer", i+1), Durable: true, Program: old, Args: []string{"--partitions", "16"}}
-		c.nodes = append(c.nodes, harness.StartSpec(t, spec))
-	}
-	harness.JoinAll(t, c.nodes)
+	nodes := harness.ClusterOf(t, 3, harness.Spec{Durable: true, Program: old, Args: []string{"--partitions", "16"}})
+	c := &receiptChecker{T: t, nodes: nodes, first: make(map[string]string)}
 	for i, step := range []upgradeStep{{0, ""}, {1, ""}, {1, old}, {1, ""}, {2, ""}} {
 		c.sendAndRepeat(fmt.Sprint("before step ", i))
 		n := c.nodes[step.node]
@@ -152,14 +150,7 @@ func TestRetriesAreRecognizedThroughoutUpgrade(t *testing.T) {
 		harness.Await(t, time.Minute, n.Name+" has caught up", n.CheckReady)
 	}
 	c.sendAndRepeat("while the level rises")
-	for _, n := range c.nodes {
-		harness.Await(t, time.Minute, n.Name+" knows of the new level", func() error {
-			if level := featureLevel(t, n); level <= oldLevel {
-				return fmt.Errorf("level %d", level)
-			}
-			return nil
-		})
-	}
+	awaitLevel(t, txnLevel+1, nodes)
 	c.sendAndRepeat("at the new level")
 
 	reordered := func(idempotencyKey string) harness.Response {
