@@ -41,7 +41,10 @@ var replicationFaults = []fault{
 		defer t.startLoop(primary, t.writeNew)()
 		slow := route{primary.Name, late.Name}
 		s.net.set(rule{delay: 500 * time.Millisecond, filter: allButRaft}, slow)
-		t.reconnect(late, slow)
+		if !t.reconnect(late, slow) {
+			s.net.heal()
+			return
+		}
 		rest := slices.DeleteFunc(slices.Clone(s.members), func(m *member) bool { return m == primary || m == other })
 		s.net.set(rule{cut: true}, routesBetween(names(primary, other), names(rest...))...)
 		t.awaitServed()
@@ -65,7 +68,10 @@ var replicationFaults = []fault{
 			}
 		}
 		s.net.set(rule{delay: 350 * time.Millisecond, filter: onlyRaft}, toReplicas...)
-		t.reconnect(late)
+		if !t.reconnect(late) {
+			s.net.heal()
+			return
+		}
 		s.net.set(rule{hold: true, filter: onlyRaft}, toReplicas...)
 		s.net.set(rule{cut: true}, routesBetween(names(late), names(primary, other))...)
 		defer t.startLoop(primary, t.writeNew)()

@@ -93,11 +93,30 @@ func (t *target) drop(m *member) {
 	t.await(m.Name+" is dropped", func(p *harness.Placement) bool { return !p.InSyncOn(m.Name) })
 }
 
-// reconnect heals a replica's routes other than except, and waits until it is back in the in-sync set.
-func (t *target) reconnect(m *member, except ...route) {
+// reconnect heals a replica's routes other than except, and waits until it is back in the in-sync set. It returns false
+// if the partition has moved meanwhile, so that the fault has lost its aim. That is no violation: a node that is down is
+// replaced at once if any partition needs that, and gets other partitions when it returns. A primary at one end of a slow
+// link hands over.
+func (t *target) reconnect(m *member, except ...route) bool {
 	routes := slices.DeleteFunc(t.routesAround(m), func(rt route) bool { return slices.Contains(except, rt) })
 	t.net.set(rule{}, routes...)
-	t.await(m.Name+" is back", func(p *harness.Placement) bool { return p.InSyncOn(m.Name) })
+	moved := false
+	t.await(m.Name+" is back", func(p *harness.Placement) bool {
+		moved = p.Primary.Name != t.replicas[0].Name || !t.isPlannedOn(m)
+		return moved || p.InSyncOn(m.Name)
+	})
+	if moved {
+		t.log("partition %d has moved while %s was away", t.partition, m.Name)
+	}
+	return !moved
+}
+
+// isPlannedOn reports whether the witness's map wants a replica of the partition on a member.
+func (t *target) isPlannedOn(m *member) bool {
+	ring, err := t.witness.Ring()
+	t.must(err)
+	names := ring.Names()
+	return slices.ContainsFunc(ring.Table[t.partition].Target, func(id string) bool { return names[id] == m.Name })
 }
 
 // startLoop calls f every 2 ms with a client of a node, until stop is called; stop waits for the last call. At this
