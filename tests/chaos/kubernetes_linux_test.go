@@ -264,6 +264,7 @@ func needPods(t *testing.T) {
 
 // The test starts the pods, and restarts all of them at once. Last comes a rolling update.
 func TestKubernetesPodsBootstrapByHeadlessService(t *testing.T) {
+	t.Parallel()
 	needPods(t)
 	k := newKubernetes(t, "default", "127.77.0.")
 	volumes := []string{t.TempDir(), t.TempDir(), t.TempDir()}
@@ -283,6 +284,7 @@ func TestKubernetesPodsBootstrapByHeadlessService(t *testing.T) {
 
 // A pod that has lost its volume and reaches no peer cannot tell itself from the first pod of a new cluster.
 func TestKubernetesEmptyPodFoundsNoClusterAlone(t *testing.T) {
+	t.Parallel()
 	needPods(t)
 	k := newKubernetes(t, "default", "127.77.1.")
 	k.start(0, t.TempDir())
@@ -302,6 +304,7 @@ func TestKubernetesEmptyPodFoundsNoClusterAlone(t *testing.T) {
 // The copies have production's secret and remember its addresses. They restart once, so that they are the later
 // incarnations.
 func TestKubernetesCopiesInAnotherNamespaceStayApart(t *testing.T) {
+	t.Parallel()
 	needPods(t)
 	production := newKubernetes(t, "production", "127.77.2.")
 	volumes := []string{t.TempDir(), t.TempDir(), t.TempDir()}

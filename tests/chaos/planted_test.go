@@ -22,6 +22,7 @@ const maxInjections = 30
 // TestPlantedFaultsAreCaught runs nodes with one rule of the replication protocol disabled. The history of the
 // matching fault must show a violation. docs/testing.md says why the other rules are not here.
 func TestPlantedFaultsAreCaught(t *testing.T) {
+	t.Parallel()
 	seed := soak.Seed(t)
 	program := harness.Build(t, "failpoints")
 	for _, p := range []struct {
@@ -59,6 +60,7 @@ func TestPlantedFaultsAreCaught(t *testing.T) {
 // TestPlantedTransactionFaultsAreCaught runs nodes with one rule of the transaction protocol disabled. The ordinary
 // workloads must show a violation.
 func TestPlantedTransactionFaultsAreCaught(t *testing.T) {
+	t.Parallel()
 	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
 	for rule, symptom := range map[string]string{
 		"skip barrier":    "groups of keys: no order",
@@ -94,15 +96,13 @@ func txnViolations(t *testing.T, seed uint64, s shape) []string {
 // TestPlantedDropByMinorityIsCaught runs nodes that drop followers on their own suspicion alone. The history stays
 // linearizable, but a node that flaps and dies leaves its partitions unavailable.
 func TestPlantedDropByMinorityIsCaught(t *testing.T) {
-	seed, fake := soak.Seed(t), &fakeTest{T: t}
-	defer fake.runCleanups()
-	r := newRun(fake, &report{Seed: seed}, shape{
+	t.Parallel()
+	seed := soak.Seed(t)
+	r := newFailingRun(t, seed, shape{
 		nodes: 3, partitions: 64, durable: true, proxied: true, startTogether: true, zoned: true, zonesConfigured: true, failOnDataLoss: true,
 		program: harness.Build(t, "failpoints"), env: []string{"DHT_FAILPOINT=drop anyone"},
 	})
-	t.Cleanup(func() { os.RemoveAll(r.dir) })
-	for remaining := maxInjections; remaining > 0 && r.settle() && r.inject(possibleFaults(r.cluster, "a zone flaps, then dies")[0], true); remaining-- {
-	}
+	r.injectUntilViolation("a zone flaps, then dies", maxInjections)
 	if got := fmt.Sprint(r.Violations); !strings.Contains(got, dataLossAdvice) {
 		t.Fatalf("not caught by %d faults: want a partition that only the dead node has, got %.500s", len(r.Faults), got)
 	}
@@ -111,18 +111,16 @@ func TestPlantedDropByMinorityIsCaught(t *testing.T) {
 
 // TestPlantedIdentityFaultsAreCaught runs nodes that do not wait for their founders, or that admit copies.
 func TestPlantedIdentityFaultsAreCaught(t *testing.T) {
+	t.Parallel()
 	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
 	for _, p := range []struct{ rule, fault, symptom string }{
 		{"bootstrap alone", "start one empty and cut off", "a cluster of its own"},
 		{"admit copies", "run a copy of a live node", "a copy has displaced"},
 	} {
 		t.Run(p.rule, func(t *testing.T) {
-			fake := &fakeTest{T: t}
-			defer fake.runCleanups()
-			r := newRun(fake, &report{Seed: seed}, shape{
+			r := newFailingRun(t, seed, shape{
 				nodes: 3, partitions: 64, durable: true, proxied: true, program: program, env: []string{"DHT_FAILPOINT=" + p.rule},
 			})
-			t.Cleanup(func() { os.RemoveAll(r.dir) })
 			r.workload.stop() // the faults have their own checks
 			r.inject(possibleFaults(r.cluster, p.fault)[0], true)
 			if got := fmt.Sprint(r.Violations); !strings.Contains(got, p.symptom) {
@@ -136,11 +134,12 @@ func TestPlantedIdentityFaultsAreCaught(t *testing.T) {
 // truncation, or an operator who configures no zones. The checks must notice each. Otherwise the faults that involve
 // them would prove nothing.
 func TestFaultyEnvironmentIsCaught(t *testing.T) {
+	t.Parallel()
 	seed := soak.Seed(t)
 	for _, p := range []struct {
-		fault     string
-		remaining int
-		shape     shape
+		fault      string
+		injections int
+		shape      shape
 	}{
 		{"leave, then restart", 1, shape{nodes: 3, partitions: 64}},
 		{"kill one in the middle of a list", maxInjections, shape{nodes: 3, partitions: 64}},
@@ -148,21 +147,61 @@ func TestFaultyEnvironmentIsCaught(t *testing.T) {
 	} {
 		t.Run(p.fault, func(t *testing.T) {
 			t.Parallel()
-			fake := &fakeTest{T: t}
-			defer fake.runCleanups()
 			p.shape.durable, p.shape.faultyEnv = true, true
-			r := newRun(fake, &report{Seed: seed}, p.shape)
-			t.Cleanup(func() { os.RemoveAll(r.dir) })
+			r := newFailingRun(t, seed, p.shape)
 			harness.Must(t, r.workload.preload(preloadedKeys))
-			for remaining := p.remaining; remaining > 0 && r.settle() && r.inject(possibleFaults(r.cluster, p.fault)[0], true); remaining-- {
-			}
+			r.injectUntilViolation(p.fault, p.injections)
 			r.workload.stop()
 			violations, err := r.workload.history.Check()
 			harness.Must(t, err)
 			if len(violations) == 0 && len(r.Violations) == 0 {
-				t.Fatalf("not caught by %d faults", p.remaining)
+				t.Fatalf("not caught by %d faults", p.injections)
 			}
 			t.Logf("caught: %.500s", fmt.Sprint(r.Violations, violations))
 		})
+	}
+}
+
+// TestPlantedIgnoredPauseIsCaught injects the same pause into correct nodes, and into nodes that look for no pauses.
+func TestPlantedIgnoredPauseIsCaught(t *testing.T) {
+	t.Parallel()
+	seed, program := soak.Seed(t), harness.Build(t, "failpoints")
+	for name, env := range map[string][]string{"correct": nil, "planted": {"DHT_FAILPOINT=ignore pauses"}} {
+		t.Run(name, func(t *testing.T) {
+			r := newFailingRun(t, seed, shape{
+				nodes: 3, partitions: 64, durable: true, startTogether: true, program: program, failpointProgram: program, env: env,
+			})
+			r.workload.stop() // the fault has its own clients
+			if r.settle() {
+				r.inject(pauseFaults[0], true)
+			}
+			got := fmt.Sprint(r.Violations)
+			if (env == nil && len(r.Violations) > 0) || (env != nil && !strings.Contains(got, executedAfterPause)) {
+				t.Errorf("got the violations %.500s", got)
+			}
+		})
+	}
+}
+
+// newFailingRun is newRun for a run whose violations the test expects, so they do not fail it.
+func newFailingRun(t *testing.T, seed uint64, s shape) *run {
+	fake := &fakeTest{T: t}
+	var r *run
+	t.Cleanup(func() {
+		fake.runCleanups()
+		if r != nil {
+			os.RemoveAll(r.dir)
+		}
+	})
+	r = newRun(fake, &report{Seed: seed}, s)
+	return r
+}
+
+// injectUntilViolation injects the fault whose name contains name, at most so many times.
+func (r *run) injectUntilViolation(name string, times int) {
+	for range times {
+		if !r.settle() || !r.inject(possibleFaults(r.cluster, name)[0], true) {
+			return
+		}
 	}
 }
