@@ -7,9 +7,9 @@ import (
 	"log/slog"
 	"net/http"
 	"path/filepath"
-	"sync/atomic"
 	"time"
 
+	"pipelinedht/partition/logsample"
 	"pipelinedht/transport/reload"
 )
 
@@ -31,9 +31,9 @@ import (
 // Files are reloaded when they change, and validated before use. A connection whose peer's certificate is no longer
 // accepted is closed within seconds (tlsConn.Read). The requests in flight on it are retried on a new one.
 type Credentials struct {
-	cfg                 CredentialsConfig
-	keys                *reload.Files[*nodeKeys]
-	refusalLoggedMinute atomic.Int64 // Unix time in minutes; see logRefusal
+	cfg      CredentialsConfig
+	keys     *reload.Files[*nodeKeys]
+	refusals logsample.Limiter[struct{}]
 }
 
 // nodeKeys is one version of a node's credentials.
@@ -101,7 +101,7 @@ func (c *Credentials) isAuthenticated(r *http.Request) bool {
 
 // logRefusal logs that a node without a secret was refused, at most once a minute, since anyone can cause that line.
 func (c *Credentials) logRefusal(from string) {
-	if now := time.Now().Unix() / 60; c.refusalLoggedMinute.Swap(now) != now {
+	if c.refusals.Allow(struct{}{}, time.Minute) {
 		c.cfg.Logger.Warn("a node without the secret was refused: give it the secret; or, while you roll out the first secret, "+
 			"start this node with --plain-nodes", "from", from)
 	}

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"pipelinedht/partition/logsample"
+
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 )
@@ -296,12 +298,12 @@ const logRepeatInterval = 30 * time.Second
 type logger struct {
 	hclog.Logger // a null logger, so methods that are not overridden do nothing
 	out          *slog.Logger
-	lastLogged   *sync.Map // message -> time.Time; stays small, because Raft's messages are constants
+	repeats      *logsample.Limiter[string] // by message
 }
 
 // NewLogger returns a logger for raft.Config that writes to slog.
 func NewLogger(to *slog.Logger) hclog.Logger {
-	return &logger{Logger: hclog.NewNullLogger(), out: to, lastLogged: new(sync.Map)}
+	return &logger{Logger: hclog.NewNullLogger(), out: to, repeats: new(logsample.Limiter[string])}
 }
 
 var levels = map[hclog.Level]slog.Level{
@@ -313,12 +315,9 @@ func (l *logger) Log(level hclog.Level, msg string, args ...any) {
 	if !ok {
 		return
 	}
-	if slices.Contains(args, any("peer")) || slices.Contains(args, any("target")) {
+	isAboutPeer := slices.Contains(args, any("peer")) || slices.Contains(args, any("target"))
+	if isAboutPeer || !l.repeats.Allow(msg, logRepeatInterval) {
 		to = slog.LevelDebug
-	} else if last, ok := l.lastLogged.Load(msg); ok && time.Since(last.(time.Time)) < logRepeatInterval {
-		to = slog.LevelDebug
-	} else {
-		l.lastLogged.Store(msg, time.Now())
 	}
 	if !l.out.Enabled(context.Background(), to) {
 		return
@@ -343,7 +342,7 @@ func (l *logger) Warn(msg string, args ...any)  { l.Log(hclog.Warn, msg, args...
 func (l *logger) Error(msg string, args ...any) { l.Log(hclog.Error, msg, args...) }
 
 func (l *logger) With(args ...any) hclog.Logger {
-	return &logger{l.Logger, l.out.With(args...), l.lastLogged}
+	return &logger{l.Logger, l.out.With(args...), l.repeats}
 }
 func (l *logger) Named(string) hclog.Logger      { return l }
 func (l *logger) ResetNamed(string) hclog.Logger { return l }

@@ -24,8 +24,9 @@ var (
 	ErrLocked = errors.New("in use by another process")
 	// ErrDamaged means that Raft's stored data is corrupt or incomplete. The node may have forgotten a vote, or entries
 	// that it acknowledged, so it must not go on under its ID.
-	ErrDamaged = errors.New("the Raft directory is damaged: where the cluster has other members, start the node " +
-		"under its name with an empty data directory and let it join them, else see dht raft recover --help")
+	ErrDamaged = errors.New("the Raft directory is damaged: where the cluster has other members, move the data directory " +
+		"aside and keep it, start the node under its name with an empty data directory and let it join them, " +
+		"else see dht raft recover --help")
 	// ErrNotFound is returned by Get if the key was never set.
 	ErrNotFound = raftboltdb.ErrKeyNotFound
 

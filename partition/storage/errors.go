@@ -35,8 +35,8 @@ var (
 )
 
 // remedy is the advice to the operator for corruption that makes the whole store unusable.
-const remedy = "start the node under its name with an empty directory; if other nodes have its data, let it join them, " +
-	"else restore a backup (dht restore)"
+const remedy = "move this directory aside and keep it, and start the node under its name with an empty directory; " +
+	"if other nodes have its data, let it join them, else restore a backup (dht restore)"
 
 // corruptStoreError returns an ErrCorrupt for the whole store, with the remedy.
 func corruptStoreError(format string, args ...any) error {
