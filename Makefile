@@ -82,13 +82,13 @@ lint:
 	$(GO) mod tidy -diff
 	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(GO) test .
 	$(GO) -C tests/apidiff run . $(LAST_RELEASE)
-	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht.py docs/examples/from_redis.py tests/testdata/packages/app.py)
+	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht.py docs/examples/from_redis.py tests/e2e/deploy/testdata/app.py)
 	@$(call check,mypy,--strict --no-site-packages --ignore-missing-imports --allow-subclassing-any setup.py)
-	@$(call check,flake8,--max-line-length 110 setup.py httpapi/client/python docs/examples tests/testdata)
+	@$(call check,flake8,--max-line-length 110 setup.py httpapi/client/python docs/examples tests/e2e)
 	@$(call check,tsc,$(CHECK_JS) httpapi/client/javascript/dht.js)
 	@$(call check,tsc,$(CHECK_JS) $(addprefix httpapi/ui/,chart.js folders.js metadata.js))
-	@$(call check,tsc,--noEmit --project tests/testdata/packages)
-	@$(call check,oxlint,--deny-warnings tests/testdata)
+	@$(call check,tsc,--noEmit --project tests/e2e/deploy/testdata)
+	@$(call check,oxlint,--deny-warnings tests/e2e)
 
 # check runs a tool for Python or JavaScript. Only CI insists on it.
 check = if command -v $(1) >/dev/null || [ -n "$$CI" ]; then echo "$(1) $(2)"; $(1) $(2); else echo "$(1) is not installed, so it checks nothing"; fi

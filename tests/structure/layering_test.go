@@ -33,6 +33,12 @@ var layers = []layer{
 		"wire encodes numbers and bytes: what they mean is for its callers"},
 	{"partition/notify", nil,
 		"notify wakes goroutines: what has changed is for its callers"},
+	{"partition/excerpt", nil,
+		"excerpt shortens text and knows nothing of the product"},
+	{"partition/logsample", nil,
+		"logsample counts lines of a log and knows nothing of the product"},
+	{"httpapi/errcode", nil,
+		"errcode names errors: nodes and clients both import it"},
 	{"partition/admission", []string{"partition"},
 		"admission counts units and waits: what they stand for is for its callers"},
 	{"partition/admin", []string{"partition"},
@@ -58,7 +64,7 @@ var layers = []layer{
 	{"partition/host", []string{"partition", "partition/admission", "partition/health", "partition/merge", "partition/notify", "partition/replica",
 		"partition/router", "partition/rpc", "partition/storage", "partition/txn", "partition/wire"},
 		"declare the interface that host needs in host, and let cmd/internal/node pass in its implementation"},
-	{"partition/kv", []string{"partition", "partition/admin", "partition/admission", "partition/txn", "transport/reload"},
+	{"partition/kv", []string{"partition", "partition/admin", "partition/admission", "partition/txn"},
 		"the service layer knows neither protocols nor replicas: use its Table"},
 	{"fsm", []string{"partition", "partition/health", "partition/legacy", "partition/notify", "partition/spread"},
 		"declare the interface that fsm needs in fsm, and let cmd/internal/node pass in its implementation"},
@@ -66,10 +72,10 @@ var layers = []layer{
 		"reload reads files: what they mean is for its callers"},
 	{"transport", []string{"partition", "partition/wire", "transport/reload"},
 		"transport carries bytes: let its Handler give them a meaning"},
-	{"httpapi", []string{"httpapi/record", "httpapi/record/lines", "httpapi/ui", "partition", "partition/admin",
-		"partition/admission", "partition/kv", "partition/txn"},
+	{"httpapi", []string{"httpapi/errcode", "httpapi/record", "httpapi/record/lines", "httpapi/ui", "partition", "partition/admin",
+		"partition/admission", "partition/kv", "partition/txn", "transport/reload"},
 		"httpapi parses and formats: put operations on keys into partition/kv"},
-	{"httpapi/client", []string{"httpapi/record", "httpapi/record/lines", "partition"},
+	{"httpapi/client", []string{"httpapi/errcode", "httpapi/record", "httpapi/record/lines", "partition"},
 		"the client speaks HTTP to a node like any other program: repeat the few names of the contract"},
 	{"httpapi/record", nil,
 		"record reads and writes lines of JSON: what they mean is for its callers"},
@@ -108,7 +114,7 @@ var layers = []layer{
 	{"partition/lincheck", nil,
 		"the checker knows no protocol: let its caller turn responses into a history"},
 	{"cmd/dht", []string{"partition/lincheck", "cmd/dht/loadgen", "cmd/internal/build", "cmd/internal/english", "cmd/internal/node",
-		"cmd/internal/shell", "cmd/internal/status", "httpapi", "httpapi/client", "httpapi/record", "httpapi/record/lines",
+		"cmd/internal/shell", "cmd/internal/status", "httpapi", "httpapi/client", "httpapi/errcode", "httpapi/record", "httpapi/record/lines",
 		"partition", "partition/admin", "partition/kv"},
 		"a command parses flags and calls cmd/internal/node or httpapi/client: put the rest there"},
 	{"tests/bench", []string{"cmd/dht/loadgen", "httpapi/client", "tests/harness"},
@@ -122,6 +128,9 @@ var layers = []layer{
 	{"tests", []string{"partition/lincheck", "tests/clients", "tests/harness"},
 		"tests see what a user sees: use the node over HTTP, or test the package beside its code"},
 }
+
+// forAll is what any layer may import.
+var forAll = []string{"partition/excerpt", "partition/logsample"}
 
 // forTests is what the tests of any layer may import.
 var forTests = []string{
@@ -197,7 +206,7 @@ func TestPurePackagesTouchNoClockDiskOrNetwork(t *testing.T) {
 // allows reports whether a package of the layer may import other. Below a layer
 // without a row belongs to the layer.
 func (l layer) allows(other string) bool {
-	if slices.Contains(l.may, other) {
+	if slices.Contains(l.may, other) || slices.Contains(forAll, other) {
 		return true
 	}
 	home, ok := layerOf(other)
