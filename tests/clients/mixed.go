@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"time"
 
@@ -33,7 +32,7 @@ func StartMixedWorkload(t harness.T, nodes []*harness.Node) *MixedWorkload {
 		lock:   Lock{Key: "lock", TTL: 2 * time.Second, MinTTL: 2 * time.Second},
 	}
 	harness.Load(t, w.stable, nodes...)
-	w.RegisterWorkload = StartRegisterWorkload(t, slices.Clone(nodes), nil)
+	w.RegisterWorkload = StartRegisterWorkload(t, nodes)
 	StartWatch(t, w.mirror, nodes...)
 	seed := soak.Seed(t)
 	for i, job := range []func(*rand.Rand){w.list, w.batch, w.useLock, w.useLock} {
@@ -48,11 +47,9 @@ func (w *MixedWorkload) send(rng *rand.Rand, what string, request func(n *harnes
 	time.Sleep(thinkTime)
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	n := w.members[rng.IntN(len(w.members))].Node
+	n := w.members[rng.IntN(len(w.members))]
 	if err := request(n); err != nil {
-		w.failuresMu.Lock()
-		defer w.failuresMu.Unlock()
-		w.failures = append(w.failures, fmt.Sprintf("%v: %s through %s: %v", w.history.Now(), what, n.Name, err))
+		w.fail(what, n, err)
 	}
 }
 
@@ -115,7 +112,7 @@ func (w *MixedWorkload) useLock(rng *rand.Rand) {
 	}})
 }
 
-// Verify extends RegisterWorkload.verify to the other clients.
+// Verify extends RegisterWorkload.Verify to the other clients.
 func (w *MixedWorkload) Verify() {
 	t := w.t
 	t.Helper()

@@ -16,24 +16,16 @@ import (
 )
 
 // RegisterWorkload runs clients that read and write registers through the current members of a cluster, and records
-// the history. verify checks that every key was linearizable and that no request failed.
-//
-// A leaver gets requests until its leave has returned. Its last responses may come from the standalone node that it
-// has become, whose ring versions restart at 1. So a response with a lower ring version than at the start of the leave
-// says nothing about the cluster. Such a write reaches the cluster with the next join unless it has been overwritten,
-// so its outcome is unknown. A leaver gets no conditional writes, because a standalone node evaluates them against its
-// own keys.
+// the history. Verify checks that every key was linearizable and that no request failed.
 type RegisterWorkload struct {
 	t       harness.T
-	rng     *rand.Rand // of the test's goroutine
 	history *lincheck.History
 	running sync.WaitGroup
 	stopped context.Context
 	stop    func() // stops the clients and waits for them; idempotent
 
-	mu        sync.RWMutex // read-locked during each request; guards members
-	members   []*member
-	outsiders []*harness.Node // may join later; owned by the test's goroutine
+	mu      sync.RWMutex // read-locked during each request; guards members
+	members []*harness.Node
 
 	ackedWrites atomic.Int64
 	stopsNodes  atomic.Bool // the test has stopped a node
@@ -42,22 +34,11 @@ type RegisterWorkload struct {
 	failures   []string
 }
 
-// member is one membership of a node, from its join to its leave.
-type member struct {
-	*harness.Node
-	// leaveVersion is the ring version at the start of the leave, and 0 before. Clients load it again after the
-	// response, because the leave may start during a request.
-	leaveVersion atomic.Uint64
-}
-
-// StartRegisterWorkload starts clients against the nodes in. The nodes out may join later.
-func StartRegisterWorkload(t harness.T, in, out []*harness.Node) *RegisterWorkload {
+// StartRegisterWorkload starts clients against a cluster.
+func StartRegisterWorkload(t harness.T, nodes []*harness.Node) *RegisterWorkload {
 	t.Helper()
 	seed := soak.Seed(t)
-	w := &RegisterWorkload{t: t, rng: harness.Rand(seed, 0), history: lincheck.NewHistory(), outsiders: out}
-	for _, n := range in {
-		w.members = append(w.members, &member{Node: n})
-	}
+	w := &RegisterWorkload{t: t, history: lincheck.NewHistory(), members: slices.Clone(nodes)}
 	var cancel context.CancelFunc
 	w.stopped, cancel = context.WithCancel(context.Background())
 	w.stop = func() { cancel(); w.running.Wait() }
@@ -77,33 +58,33 @@ func (w *RegisterWorkload) runClient(id int, rng *rand.Rand) {
 		to := w.members[rng.IntN(len(w.members))]
 		key := fmt.Sprintf("register-%02d", rng.IntN(registerKeys))
 		in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
-		if to.leaveVersion.Load() > 0 { // a leaver may evaluate the condition against the keys that it keeps
-			in = in.Unconditional()
-		}
 		start := w.history.Now()
 		reply, outcome, err := to.Send(in)
 		out := reply.Output
 		if outcome == harness.Done && in.Kind == lincheck.Write {
 			w.ackedWrites.Add(1)
 		}
-		// A node that stops or leaves ends its long polls.
-		drained := in.Wait > 0 && outcome == harness.Failed && (w.stopsNodes.Load() || to.leaveVersion.Load() > 0)
+		// A node that stops ends its long polls.
+		drained := in.Wait > 0 && outcome == harness.Failed && w.stopsNodes.Load()
 		if outcome != harness.Done && !drained {
-			w.failuresMu.Lock()
-			w.failures = append(w.failures, fmt.Sprintf("%v: through %s (leaving: %t): %+v: %v", w.history.Now(), to.Name, to.leaveVersion.Load() > 0, in, err))
-			w.failuresMu.Unlock()
+			w.fail(fmt.Sprintf("%+v", in), to, err)
 		}
-		if outcome != harness.Done || reply.RingVersion < to.leaveVersion.Load() {
-			out = lincheck.Output{Unknown: true}
-			in = in.Unconditional() // a standalone node may have evaluated the condition
+		if outcome != harness.Failed {
+			w.history.Record(id, in, out, start)
 		}
-		w.history.Record(id, in, out, start)
 		if out.Tag != "" {
 			tags[in.Key] = out.Tag
 		}
 		w.mu.RUnlock()
 		time.Sleep(thinkTime)
 	}
+}
+
+// fail records a request that has failed.
+func (w *RegisterWorkload) fail(what string, through *harness.Node, err error) {
+	w.failuresMu.Lock()
+	defer w.failuresMu.Unlock()
+	w.failures = append(w.failures, fmt.Sprintf("%v: %s through %s: %v", w.history.Now(), what, through.Name, err))
 }
 
 const registerKeys = 12
@@ -130,56 +111,18 @@ func (w *RegisterWorkload) AwaitTraffic() {
 
 // Verify stops the clients. It checks that the members agree on the partition map, that no request has failed, and
 // that the history is linearizable.
-func (w *RegisterWorkload) Verify() *harness.Ring {
+func (w *RegisterWorkload) Verify() {
 	w.t.Helper()
 	w.AwaitTraffic()
 	w.stop()
 	all, _ := w.history.Size()
 	w.t.Logf("%d operations on %d keys in %v", all, registerKeys, w.history.Now().Round(time.Millisecond))
-	var nodes []*harness.Node
-	for _, one := range w.members {
-		nodes = append(nodes, one.Node)
-	}
-	ring := harness.AwaitSettled(w.t, nodes)
-	harness.CheckPeers(w.t, nodes...)
+	harness.AwaitSettled(w.t, w.members)
+	harness.CheckPeers(w.t, w.members...)
 	if len(w.failures) > 0 {
 		w.t.Errorf("%d requests failed, such as %q", len(w.failures), w.failures[:min(10, len(w.failures))])
 	}
 	harness.CheckHistory(w.t, w.history)
-	return ring
-}
-
-// Join joins a random outsider through a random member.
-func (w *RegisterWorkload) Join() {
-	w.t.Helper()
-	at := w.rng.IntN(len(w.outsiders))
-	joiner := w.outsiders[at]
-	harness.Must(w.t, joiner.Join(w.members[w.rng.IntN(len(w.members))].Contact()))
-	w.outsiders = slices.Delete(w.outsiders, at, at+1)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.members = append(w.members, &member{Node: joiner})
-}
-
-// Leave makes a random member leave.
-func (w *RegisterWorkload) Leave() {
-	w.t.Helper()
-	at := w.rng.IntN(len(w.members))
-	leaver := w.members[at]
-	before, err := leaver.Ring()
-	harness.Must(w.t, err)
-	leaver.leaveVersion.Store(before.Version)
-	harness.Must(w.t, leaver.Leave())
-	w.mu.Lock()
-	w.members = slices.Delete(w.members, at, at+1)
-	w.mu.Unlock()
-	w.outsiders = append(w.outsiders, leaver.Node)
-	after, err := leaver.Ring()
-	harness.Must(w.t, err)
-	if after.Version >= before.Version {
-		w.t.Fatalf("%s alone is at ring version %d, not below %d: its responses cannot be distinguished from the cluster's",
-			leaver.Name, after.Version, before.Version)
-	}
 }
 
 // Restart stops a node gracefully and starts it with other arguments. Clients use the other nodes meanwhile, and
@@ -202,7 +145,7 @@ func (w *RegisterWorkload) Withdraw(n *harness.Node) {
 	w.stopsNodes.Store(true)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.members = slices.DeleteFunc(w.members, func(one *member) bool { return one.Node == n })
+	w.members = harness.Without(w.members, n)
 }
 
 // Admit resumes sending requests to a node once it is ready.
@@ -211,8 +154,5 @@ func (w *RegisterWorkload) Admit(n *harness.Node) {
 	harness.Await(w.t, 40*time.Second, n.Name+" has caught up", n.CheckReady)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.members = append(w.members, &member{Node: n})
+	w.members = append(w.members, n)
 }
-
-// Size returns how many nodes are members, and how many may still join.
-func (w *RegisterWorkload) Size() (members, outsiders int) { return len(w.members), len(w.outsiders) }

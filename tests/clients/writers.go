@@ -18,7 +18,7 @@ type Writers struct {
 	running sync.WaitGroup
 }
 
-// writer is one of them. Its fields belong to its goroutine until stop returns.
+// writer is one of them. Its fields belong to its goroutine until Stop returns.
 type writer struct {
 	key          string
 	acknowledged int // the last number that was acknowledged

@@ -17,8 +17,8 @@ import (
 // nodes, as behind a load balancer, and no request may fail.
 func TestTLSBetweenNodesIsEnabledByRollingRestart(t *testing.T) {
 	t.Parallel()
-	nodes := harness.DurableCluster(t, soak.Size(3, 5))
-	w := clients.StartRegisterWorkload(t, slices.Clone(nodes), nil)
+	nodes := harness.DurableCluster(t, soak.Size(3, 5), "--partitions", "32")
+	w := clients.StartRegisterWorkload(t, nodes)
 	ca := harness.NewCA(t)
 	ca.Issue("node", time.Hour)
 	ca.Write("secret", []byte("a secret of the tests"))

@@ -18,7 +18,7 @@ import (
 func TestBitRotInSSTablesLosesNoData(t *testing.T) {
 	t.Parallel()
 	rng := harness.Rand(soak.Seed(t), 0)
-	nodes := harness.DurableCluster(t, 3)
+	nodes := harness.DurableCluster(t, 3, "--partitions", "32")
 	pairs := harness.NumberedPairs("key", 300)
 	harness.Load(t, pairs, nodes...)
 	harness.AwaitSettled(t, nodes)

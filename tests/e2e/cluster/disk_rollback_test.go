@@ -14,7 +14,7 @@ import (
 // node, which starts last. They must be readable once it is back.
 func TestDiskRollbackLosesNoAcknowledgedWrite(t *testing.T) {
 	t.Parallel()
-	nodes := harness.DurableCluster(t, 3, "--replicas", "2")
+	nodes := harness.DurableCluster(t, 3, "--replicas", "2", "--partitions", "32")
 	before := harness.NumberedPairs("key", 300)
 	harness.Load(t, before, nodes...)
 	harness.AwaitSettled(t, nodes)

@@ -26,17 +26,17 @@ func TestFailoverAfterKillOrFreezeFailsNoRequest(t *testing.T) {
 		{"Raft's leader of 5 nodes is frozen", 5, true, true},
 		{"a follower of 5 nodes is killed", 5, false, false},
 	}
-	for _, loss := range cases[:soak.Size(1, 4)] {
+	for _, loss := range cases {
 		t.Run(loss.name, func(t *testing.T) {
 			t.Parallel()
-			nodes := harness.DurableCluster(t, loss.nodes)
+			nodes := harness.DurableCluster(t, loss.nodes, "--partitions", "32")
 			harness.AwaitSettled(t, nodes)
 			victim, err := harness.Leader(nodes)
 			must(t, err)
 			if !loss.leader {
 				victim = harness.Without(nodes, victim)[0]
 			}
-			w := clients.StartRegisterWorkload(t, nodes, nil)
+			w := clients.StartRegisterWorkload(t, nodes)
 			w.AwaitTraffic()
 			w.Withdraw(victim)
 			if loss.freeze {
@@ -61,7 +61,7 @@ func TestCatchUpSendsOnlyTheDelta(t *testing.T) {
 	stored := soak.Size(1000, 3000)
 	missed := stored / 20
 	value := strings.Repeat("v", 1000)
-	nodes := harness.DurableCluster(t, 3)
+	nodes := harness.DurableCluster(t, 3, "--partitions", "32")
 	pairs := make(harness.Pairs)
 	for i := range stored {
 		pairs[fmt.Sprintf("key-%d", i)] = value

@@ -17,7 +17,7 @@ import (
 // in the cluster, and after the leave the node responds with 421.
 func TestLeaverRejectsWritesForFormerCluster(t *testing.T) {
 	t.Parallel()
-	nodes := harness.Cluster(t, 3)
+	nodes := harness.Cluster(t, 3, "--partitions", "32")
 	harness.AwaitSettled(t, nodes)
 	leaver, rest := nodes[2], nodes[:2]
 	resp, err := leaver.Do("GET", "/readyz", nil)

@@ -14,7 +14,7 @@ import (
 
 func TestLossOfLastReplicaWaitsForOperator(t *testing.T) {
 	t.Parallel()
-	nodes := harness.DurableCluster(t, 3, "--replicas", "1")
+	nodes := harness.DurableCluster(t, 3, "--replicas", "1", "--partitions", "32")
 	pairs := harness.NumberedPairs("key", 200)
 	harness.Load(t, pairs, nodes...)
 	harness.AwaitSettled(t, nodes)
@@ -47,7 +47,7 @@ func TestLossOfLastReplicaWaitsForOperator(t *testing.T) {
 // the remedies, and runs standalone after dht raft recover.
 func TestQuorumLossIsReportedAndRecovered(t *testing.T) {
 	t.Parallel()
-	nodes := harness.Cluster(t, 3)
+	nodes := harness.Cluster(t, 3, "--partitions", "32")
 	pairs := harness.NumberedPairs("key", 200)
 	harness.Load(t, pairs, nodes...)
 	harness.AwaitSettled(t, nodes)
@@ -82,7 +82,7 @@ func recoverNode(t *testing.T, n *harness.Node, args ...string) harness.Result {
 // can join the recovered cluster.
 func TestRecoveredClusterFencesOldQuorum(t *testing.T) {
 	t.Parallel()
-	nodes := harness.DurableCluster(t, 5)
+	nodes := harness.DurableCluster(t, 5, "--partitions", "32")
 	pairs := harness.NumberedPairs("key", 300)
 	harness.Load(t, pairs, nodes...)
 	deleted := pairs.Keys()[:50]

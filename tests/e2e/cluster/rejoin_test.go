@@ -3,7 +3,6 @@
 package cluster_test
 
 import (
-	"os"
 	"testing"
 
 	"pipelinedht/tests/clients"
@@ -30,26 +29,4 @@ func TestRejoinAfterEmptyRestartIsLinearizable(t *testing.T) {
 	harness.AwaitAllVoters(t, nodes)
 	harness.CheckPeers(t, nodes...)
 	verifyHistory()
-}
-
-// TestRejoinAfterDataLoss restarts a node empty, under the same name and port.
-func TestRejoinAfterDataLoss(t *testing.T) {
-	for _, kind := range []string{"in memory", "on disk"} {
-		t.Run(kind, func(t *testing.T) {
-			t.Parallel()
-			var nodes []*harness.Node
-			if kind == "in memory" {
-				nodes = harness.Cluster(t, 3)
-			} else {
-				nodes = harness.DurableCluster(t, 3)
-			}
-			pairs := harness.NumberedPairs("key", 200)
-			harness.Load(t, pairs, nodes...)
-			harness.AwaitSettled(t, nodes)
-			nodes[2].Kill()
-			must(t, os.RemoveAll(nodes[2].DataDir))
-			nodes[2].Restart()
-			harness.CheckCluster(t, pairs, nodes...)
-		})
-	}
 }

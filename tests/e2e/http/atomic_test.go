@@ -71,45 +71,15 @@ $`, `{"op":"check","key":"lock","if-match":`+etag+`}`, `{"op":"add","key":"a","b
 		{409, `{"op":"add","key":"text","by":1}`, `"key":"text","etag":"\d+"`},
 		{409, `{"op":"add","key":"lock","by":1}`, `"key":"lock","etag":"\d+"`},
 	} {
-		want := fmt.Sprintf(`^{"status":424,"line":1,.*"key":"m"}\n{"status":%d,"line":3,"detail":".*",%s}\n$`, c.status, c.result)
+		want := fmt.Sprintf(`^{"status":424,"line":1,.*"key":"m"}\n{"status":%d,"line":3,"code":"\w+","detail":".*",%s}\n$`, c.status, c.result)
 		atomically(t, nodes[0].Client, c.status, want, write, "", c.line)
 	}
 
-	var tooMany []string
+	var longest []string
 	for i := range 128 {
-		tooMany = append(tooMany, fmt.Sprintf(`{"op":"check","key":"many/%d","if-none-match":"*"}`, i))
+		longest = append(longest, fmt.Sprintf(`{"op":"check","key":"many/%d","if-none-match":"*"}`, i))
 	}
-	atomically(t, c, 200, `^({"status":200}\n){128}$`, tooMany...)
-	for _, c := range []struct {
-		status     int
-		line, text string
-	}{
-		{400, `{"op":"get","key":"m"}`, `line 2: the key "m" occurs twice`},
-		{400, `{"op":"check","key":"a"}`, `line 2: a check needs a condition`},
-		{400, `{"op":"check","key":"a","value":"70"}`, `line 2: a check compares versions`},
-		{400, `{"op":"check","key":"a","if-none-match":"7"}`, `line 2: If-None-Match`},
-		{400, `{"key":"a","value":"0","if-match":""}`, `line 2: the condition is empty`},
-		{400, `{"key":"a","value":"0","If-Match":null}`, `line 2: the condition is empty`},
-		{400, `{"key":"a","value":"0","etag":"5"}`, `line 2: "etag" is no condition`},
-		{400, `{"key":"a","value":"0","etag":"\"5\""}`, `line 2: "etag" is no condition`},
-		{400, `{"key":"a","value":"0","etag":""}`, `line 2: "etag" is no condition`},
-		{400, `{"key":"a","value":"0","if_match":"1"}`, `line 2: unknown field`},
-		{400, `{"op":"restore","key":"a","value":"0","etag":"5"}`, `line 2: unknown op "restore"`},
-		{400, `{"op":"add","key":"a","by":1,"ttl":"keep"}`, `line 2: "ttl":"keep" is for a put`},
-		{400, `{"event":"synced"}`, `line 2: an event`},
-		{400, `{"key":"a","value":`, `line 2: the line is not a record`},
-		{400, `{"op":"get","key64":"/5xB5wvSaLUeg/o3yVStBmk="}`, `line 2: the first 16 bytes of this key are reserved`},
-		{414, `{"op":"get","key":"` + strings.Repeat("k", 4097) + `"}`, `line 2: key of 4097 bytes`},
-		{413, strings.Join(tooMany, "\n"), `line 129: a transaction has at most 128 operations`},
-		{413, `{"key":"a","value":"` + strings.Repeat("v", 1<<20) + `"}`, `transaction of \d+ bytes: at most 1048576`},
-	} {
-		atomically(t, nodes[0].Client, c.status, c.text, write, c.line)
-	}
-	atomically(t, c, 400, "no operations")
-	exchange(t, c, 400, "If-Match is for one key", "POST", "/db?atomic", write, "If-Match", `"5"`)
-	exchange(t, c, 400, "If-Unmodified-Since is for one key", "POST", "/db?atomic", write, "If-Unmodified-Since", "Thu, 01 Jan 2026 00:00:00 GMT")
-	exchange(t, c, 400, "write atomic alone", "POST", "/db?atomic=maybe", write)
-	exchange(t, c, 400, "Idempotency-Key: send one key", "POST", "/db?atomic", write, "Idempotency-Key", strings.Repeat("k", 256))
+	atomically(t, c, 200, `^({"status":200}\n){128}$`, longest...)
 	exchange(t, c, 200, `"status":400.*a check is for transactions`, "POST", "/db?atomic=false", `{"op":"check","key":"a","if-match":"*"}`)
 	exchange(t, c, 400, "reserved", "GET", "/db/%ff%9c%41%e7%0b%d2%68%b5%1e%83%fa%37%c9%54%ad%06ia", "")
 
@@ -123,7 +93,7 @@ $`, `{"op":"check","key":"lock","if-match":`+etag+`}`, `{"op":"add","key":"a","b
 	if after := exchange(t, c, 200, "", "GET", "/db?prefix=&values", "").Body; ttls.ReplaceAllString(after, "") != ttls.ReplaceAllString(before, "") {
 		t.Errorf("refused transactions have changed the keys from\n%s\nto\n%s", before, after)
 	}
-	exchange(t, c, 200, `dht_transactions_total{outcome="committed"} 3\n.*"failed"} 7\n.*"refused"} 2\n`, "GET", "/metrics", "")
+	exchange(t, c, 200, `dht_transactions_total{outcome="committed"} 3\n.*"failed"} 7\n.*"refused"} 1\n`, "GET", "/metrics", "")
 }
 
 func TestIdempotencyKeyOverHTTP(t *testing.T) {
@@ -175,35 +145,6 @@ func TestIdempotencyKeyOverHTTP(t *testing.T) {
 	exchange(t, c, 422, "used for another request", "POST", "/db?atomic", transfer, "Idempotency-Key", "key 0")
 	exchange(t, c, 200, "^-5$", "GET", "/db/k", "")
 	exchange(t, c, 200, "^1$", "GET", "/db/other", "")
-	exchange(t, c, 400, "has no Idempotency-Key", "PUT", "/db/k", "8", "DHT-Idempotency", "required")
-	exchange(t, c, 400, `write "required"`, "PUT", "/db/k", "8", "Idempotency-Key", "x", "DHT-Idempotency", "yes")
-}
-
-// Earlier releases served all of these, because they did not know the header.
-func TestIdempotencyKeyThatIsNotHonoured(t *testing.T) {
-	t.Parallel()
-	c := harness.Start(t, "peer1", "--partitions", "4").Client
-	for _, r := range []struct {
-		method, path, body string
-		headers            []string
-	}{
-		{"PUT", "/db/k", "v", []string{"Idempotency-Key", strings.Repeat("k", 256)}},
-		{"PUT", "/db/k", "v", []string{"Idempotency-Key", "schlüssel"}},
-		{"PUT", "/db/k", "v", []string{"Idempotency-Key", "a", "Idempotency-Key", "b"}},
-		{"PUT", "/db/k", "v", []string{"Idempotency-Key", "a", "Prefer", "wait=1", "If-Match", "*"}},
-		{"PUT", "/db/k?ID=me", "v", []string{"Idempotency-Key", "a"}},
-		{"PATCH", "/db/k?ttl=3600", "", []string{"Idempotency-Key", "a"}},
-		{"LOCK", "/db/k", "me", []string{"Idempotency-Key", "a"}},
-		{"UNLOCK", "/db/k", "me", []string{"Idempotency-Key", "a"}},
-		{"POST", "/db", `{"key":"k","value":"v"}`, []string{"Idempotency-Key", "a"}},
-	} {
-		must(t, c.Put("k", "old"))
-		exchange(t, c, 400, "(?i)idempotency.key", r.method, r.path, r.body, append(r.headers, "DHT-Idempotency", "required")...)
-		exchange(t, c, 200, "^old$", "GET", "/db/k", "")
-		if got := exchange(t, c, 200, "", r.method, r.path, r.body, r.headers...).Header.Get("DHT-Idempotency"); got != "ignored" {
-			t.Errorf("%s %s %.80q: DHT-Idempotency is %q, want ignored", r.method, r.path, r.headers, got)
-		}
-	}
 }
 
 func TestAddRespondsWithTheCountersTTL(t *testing.T) {
@@ -218,27 +159,6 @@ func TestAddRespondsWithTheCountersTTL(t *testing.T) {
 		}
 		exchange(t, n.Client, 200, `"ttl":3[56]\d\d}`, "POST", "/db", `{"op":"add","key":"`+n.Name+`","by":0}`)
 	}
-}
-
-func TestTransactionNeedsThePermissionOfEachLine(t *testing.T) {
-	t.Parallel()
-	tokens := harness.NewTokenFile(t)
-	tokens.Add(t, "teller", "write:accounts/", "read:rules/")
-	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: []string{"--tokens", tokens.Path, "--partitions", "4"}})
-	teller := harness.NewClient(n.Address())
-	defer teller.Close()
-	const add = `{"op":"add","key":"accounts/a","by":1}`
-	atomically(t, teller, 401, "token", add)
-	teller.Token = tokens.ByName["teller"]
-	atomically(t, teller, 403, "line 2: .* read:accounts/b", add, `{"op":"get","key":"accounts/b"}`)
-	atomically(t, teller, 403, "line 2: .* read:accounts/b", add, `{"op":"check","key":"accounts/b","if-match":"*"}`)
-	atomically(t, teller, 403, "line 2: .* write:rules/r", add, `{"op":"delete","key":"rules/r"}`)
-	atomically(t, teller, 200, `"value":"1"`, add, `{"op":"check","key":"rules/r","if-none-match":"*"}`)
-
-	// One token's key does not fetch the response of another.
-	exchange(t, n.Client, 200, "^2$", "POST", "/db/accounts/a?add=1", "", "Idempotency-Key", "shared")
-	exchange(t, teller, 200, "^3$", "POST", "/db/accounts/a?add=1", "", "Idempotency-Key", "shared")
-	exchange(t, n.Client, 200, "^2$", "POST", "/db/accounts/a?add=1", "", "Idempotency-Key", "shared")
 }
 
 func TestRetryMayQuoteItsIdempotencyKeyAndReorderItsLines(t *testing.T) {

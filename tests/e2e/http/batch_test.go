@@ -19,7 +19,7 @@ import (
 // effect at most once, like a single operation.
 func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 	t.Parallel()
-	nodes := harness.DurableCluster(t, 3)
+	nodes := harness.DurableCluster(t, 3, "--partitions", "32")
 	history, seed := lincheck.NewHistory(), soak.Seed(t)
 	var stopped atomic.Bool
 	var clients sync.WaitGroup
@@ -82,7 +82,7 @@ func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 // TestBatchAcceptsListingForDeleteAndImport posts the lines of a listing back, as a user does with curl.
 func TestBatchAcceptsListingForDeleteAndImport(t *testing.T) {
 	t.Parallel()
-	nodes := harness.Cluster(t, 2)
+	nodes := harness.Cluster(t, 2, "--partitions", "32")
 	n := nodes[0]
 	lines := []string{"Content-Type", "application/x-ndjson"}
 	pairs := oddKeys().Union(harness.NumberedPairs("plain", 600))

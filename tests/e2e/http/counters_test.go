@@ -21,7 +21,7 @@ import (
 func TestCounterEnforcesRateLimitAcrossNodes(t *testing.T) {
 	t.Parallel()
 	const limit, clients, each = 100, 20, 8
-	nodes := harness.Cluster(t, 3)
+	nodes := harness.Cluster(t, 3, "--partitions", "32")
 	var mu sync.Mutex
 	var sums []int
 	var running sync.WaitGroup
@@ -52,7 +52,7 @@ func TestCounterEnforcesRateLimitAcrossNodes(t *testing.T) {
 // at most those with an unknown outcome.
 func TestCounterSurvivesKills(t *testing.T) {
 	t.Parallel()
-	nodes := harness.DurableCluster(t, 3)
+	nodes := harness.DurableCluster(t, 3, "--partitions", "32")
 	harness.AwaitSettled(t, nodes)
 	var done, unknown atomic.Int64
 	var over atomic.Bool

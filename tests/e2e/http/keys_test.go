@@ -38,13 +38,13 @@ func oddKeys() harness.Pairs {
 
 func TestKeysAndValuesRoundTripThroughEveryNode(t *testing.T) {
 	t.Parallel()
-	nodes := harness.Cluster(t, 3)
+	nodes := harness.Cluster(t, 3, "--partitions", "32")
 	pairs := oddKeys()
 	harness.Load(t, pairs, nodes...)
 	harness.Verify(t, pairs, nodes...)
 	rng := harness.Rand(soak.Seed(t), 0)
 	sizes := []int{maxValueSize, 0, 65535, 1, 1 << 20, 2, maxValueSize - 1}
-	for i, bytes := range sizes[:soak.Size(4, len(sizes))] {
+	for i, bytes := range sizes {
 		value := harness.RandomBytes(rng, bytes)
 		_, err := nodes[i%3].Do("PUT", harness.KeyPath("large"), value)
 		must(t, err)
@@ -60,7 +60,7 @@ func TestKeysAndValuesRoundTripThroughEveryNode(t *testing.T) {
 // buffer shared by concurrent reads and writes would show.
 func TestLargeValuesDoNotShareBuffers(t *testing.T) {
 	t.Parallel()
-	nodes := harness.Cluster(t, 3)
+	nodes := harness.Cluster(t, 3, "--partitions", "32")
 	var clients sync.WaitGroup
 	for c := range 6 {
 		clients.Go(func() {

@@ -17,11 +17,11 @@ import (
 )
 
 // TestListingHasNoGapsOrDuplicatesDuringJoinAndFailover lists all keys in a loop while one node joins and another
-// is killed. The long form adds a restart and a leave. Other keys are written and deleted meanwhile. Each key that
+// is killed. A restart and a leave follow. Other keys are written and deleted meanwhile. Each key that
 // exists throughout must be in every listing exactly once, in order.
 func TestListingHasNoGapsOrDuplicatesDuringJoinAndFailover(t *testing.T) {
 	t.Parallel()
-	nodes := harness.DurableCluster(t, 3)
+	nodes := harness.DurableCluster(t, 3, "--partitions", "32")
 	stable := harness.NumberedPairs("key", soak.Size(2000, 6000))
 	harness.Load(t, stable, nodes...)
 	harness.AwaitSettled(t, nodes)
@@ -34,12 +34,10 @@ func TestListingHasNoGapsOrDuplicatesDuringJoinAndFailover(t *testing.T) {
 	l.await(t)
 	nodes[1].Kill()
 	l.await(t)
-	if soak.Enabled {
-		nodes[1].Restart()
-		harness.AwaitSettled(t, append(slices.Clone(nodes), fourth))
-		must(t, fourth.Leave())
-		l.await(t)
-	}
+	nodes[1].Restart()
+	harness.AwaitSettled(t, append(slices.Clone(nodes), fourth))
+	must(t, fourth.Leave())
+	l.await(t)
 	l.stop(t)
 }
 
@@ -155,7 +153,7 @@ func (l *listers) stop(t *testing.T) {
 
 func TestListingIsTheSameThroughEveryNode(t *testing.T) {
 	t.Parallel()
-	nodes := harness.Cluster(t, 2)
+	nodes := harness.Cluster(t, 2, "--partitions", "32")
 	large := strings.Repeat("0123456789", 30_000)
 	harness.Load(t, harness.Pairs{"a/b/1": "one", "a/b/2": "\xff", "a/c": "", "b": large, "\xff": "x"}, nodes...)
 	for _, n := range nodes {

@@ -9,14 +9,13 @@ import (
 	"time"
 
 	"pipelinedht/tests/harness"
-	"pipelinedht/tests/soak"
 )
 
-// Clients long-poll keys through two nodes while a fourth node joins and the third is killed. The long form adds a
-// restart and a leave. Each client must get exactly the change that it waits for.
+// Clients long-poll keys through two nodes while a fourth node joins and the third is killed. A restart and a leave
+// follow. Each client must get exactly the change that it waits for.
 func TestWaitByLongPollSurvivesFailoverJoinAndLeave(t *testing.T) {
 	t.Parallel()
-	nodes := harness.DurableCluster(t, 3)
+	nodes := harness.DurableCluster(t, 3, "--partitions", "32")
 	more := harness.Start(t, "peer4")
 	harness.AwaitSettled(t, nodes)
 	const keys = 30 // so that each node is primary for some
@@ -44,10 +43,8 @@ func TestWaitByLongPollSurvivesFailoverJoinAndLeave(t *testing.T) {
 	})
 	must(t, more.Join(nodes[0].Contact()))
 	nodes[2].Kill()
-	if soak.Enabled {
-		nodes[2].Restart()
-		must(t, more.Leave())
-	}
+	nodes[2].Restart()
+	must(t, more.Leave())
 	err := harness.EachKey(make([]string, keys), keys, func(i int, _ string) error { return nodes[i%2].Put(fmt.Sprint(i), fmt.Sprint("value ", i)) })
 	must(t, err)
 	waiting.Wait()

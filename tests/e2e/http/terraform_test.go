@@ -57,7 +57,7 @@ func (c *terraformClient) apply(old, new string) {
 
 func TestTerraformBackendStoresAndLocksState(t *testing.T) {
 	t.Parallel()
-	nodes := harness.Cluster(t, 3)
+	nodes := harness.Cluster(t, 3, "--partitions", "32")
 	anna, bert := &terraformClient{t: t, nodes: nodes, id: "0da6d7ed-b51f"}, &terraformClient{t: t, nodes: nodes, id: "b7055c10-971d"}
 	anna.apply("", `{"serial":1}`)
 	bert.apply(`{"serial":1}`, `{"serial":2}`)

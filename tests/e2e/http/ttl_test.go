@@ -20,7 +20,7 @@ import (
 func TestTTLOfLockExpiresNoEarlierAfterFailover(t *testing.T) {
 	t.Parallel()
 	const ttl = 4 * time.Second
-	nodes := harness.DurableCluster(t, 3)
+	nodes := harness.DurableCluster(t, 3, "--partitions", "32")
 	taken := make(map[string]time.Time)
 	for i := range 30 { // so that each node is primary for some
 		key := fmt.Sprint("lock-", i)
@@ -60,7 +60,7 @@ func TestTTLOfLockExpiresNoEarlierAfterFailover(t *testing.T) {
 // A session is a value with a TTL. One request renews it and reads it. A value without a TTL stays.
 func TestSessionTTLIsRenewedOrRemoved(t *testing.T) {
 	t.Parallel()
-	nodes := harness.DurableCluster(t, 3)
+	nodes := harness.DurableCluster(t, 3, "--partitions", "32")
 	const representation = "return=representation"
 	const sessionTTL = 2 * time.Second
 	login := func(key string) {

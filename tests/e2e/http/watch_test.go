@@ -12,14 +12,13 @@ import (
 
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
-	"pipelinedht/tests/soak"
 )
 
 // TestWatchResumesOnAnotherNode mirrors the table by a watch alone, while clients write and the watch's node is
-// killed. The long form also has a join, a restart and a leave. In the end the mirror must equal the table.
+// killed. A join, a restart and a leave follow. In the end the mirror must equal the table.
 func TestWatchResumesOnAnotherNode(t *testing.T) {
 	t.Parallel()
-	nodes := harness.DurableCluster(t, 3)
+	nodes := harness.DurableCluster(t, 3, "--partitions", "32")
 	harness.Load(t, harness.NumberedPairs("key", 500), nodes...)
 	mirror := harness.NewMirror("key")
 	clients.StartWatch(t, mirror, nodes[2], nodes[0], nodes[1])
@@ -40,6 +39,7 @@ func TestWatchResumesOnAnotherNode(t *testing.T) {
 	for w := range 4 {
 		writers.Go(func() {
 			for i := w; !stopped.Load(); i += 4 {
+				time.Sleep(5 * time.Millisecond) // or the writers take all CPU while the test waits
 				key := fmt.Sprintf("key-%04d", i%700)
 				if i%5 == 0 {
 					_ = nodes[i%2].Delete(key) // failures are harmless here
@@ -53,21 +53,15 @@ func TestWatchResumesOnAnotherNode(t *testing.T) {
 	awaitEvents("changes arrive", 100)
 	nodes[2].Kill()
 	awaitEvents("changes arrive through another node", 200)
-	checkNoResets := func() {
-		if _, resets, _ := mirror.Received(); resets > 0 {
-			t.Errorf("%d partitions were sent again after a moment", resets)
-		}
+	// Check this now, because partitions that move may be resent.
+	if _, resets, _ := mirror.Received(); resets > 0 {
+		t.Errorf("%d partitions were sent again after a moment", resets)
 	}
-	if !soak.Enabled {
-		defer checkNoResets()
-	} else {
-		checkNoResets() // now, because partitions that move may be resent
-		fourth := harness.Start(t, "peer4")
-		must(t, fourth.Join(nodes[0].Contact()))
-		nodes[2].Restart()
-		harness.AwaitSettled(t, append(slices.Clone(nodes), fourth))
-		must(t, fourth.Leave())
-	}
+	fourth := harness.Start(t, "peer4")
+	must(t, fourth.Join(nodes[0].Contact()))
+	nodes[2].Restart()
+	harness.AwaitSettled(t, append(slices.Clone(nodes), fourth))
+	must(t, fourth.Leave())
 	stopped.Store(true)
 	writers.Wait()
 	harness.Await(t, time.Minute, "the mirror equals the table", func() error { return mirror.Compare(nodes[0].Client) })

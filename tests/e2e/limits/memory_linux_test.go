@@ -17,15 +17,12 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-// peakMemoryMiB returns the peak resident size of a node's process.
-func peakMemoryMiB(t *testing.T, n *harness.Node) (mib int) {
+// expectWithinLimit checks that a node is alive, and has never exceeded its memory limit by more than a fifth.
+func expectWithinLimit(t *testing.T, n *harness.Node, limitMiB int) {
 	t.Helper()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.PID()))
-	must(t, err)
-	_, line, _ := strings.Cut(string(status), "VmHWM:")
-	_, err = fmt.Sscanf(line, "%d kB", &mib)
-	must(t, err)
-	return mib >> 10
+	if peak := peakMiB(n.PID()); peak == 0 || peak > limitMiB*6/5 {
+		t.Errorf("%s took %d MiB (0: it has exited), its limit is %d", n.Name, peak, limitMiB)
+	}
 }
 
 // slowReaders is a scenario in which clients request values of the maximum size and do not read them.
@@ -97,9 +94,7 @@ func (c slowReaders) run(t *testing.T) {
 		})
 	}
 	for _, n := range nodes {
-		if peak := peakMemoryMiB(t, n); peak > c.limit*6/5 {
-			t.Errorf("%s took %d MiB, its limit is %d", n.Name, peak, c.limit)
-		}
+		expectWithinLimit(t, n, c.limit)
 	}
 }
 
@@ -121,9 +116,6 @@ func TestMemoryLimitHoldsWithSlowReaders(t *testing.T) {
 		{limit: 256, nodes: 1, values: 12, readers: 150},
 		{limit: 512, nodes: 1, values: 20, readers: 150},
 		{limit: 256, nodes: 2, values: 12, readers: 100},
-	}
-	if !soak.Enabled {
-		cases = []slowReaders{{limit: 256, nodes: 1, values: 6, readers: 60}}
 	}
 	for _, c := range cases {
 		t.Run(fmt.Sprintf("%d MiB, %d nodes", c.limit, c.nodes), c.run)
@@ -154,9 +146,7 @@ func TestMemoryLimitRejectsWritesBeforeOOM(t *testing.T) {
 	if got, _, err := n.Get("0"); err != nil || got != value {
 		t.Errorf("a value that is there: %d bytes, %v", len(got), err)
 	}
-	if peak := peakMemoryMiB(t, n); peak > limit*6/5 {
-		t.Errorf("the node took %d MiB, its limit is %d", peak, limit)
-	}
+	expectWithinLimit(t, n, limit)
 	harness.ClearKeys(t, n)
 	must(t, harness.Poll(time.Minute, func() error { return n.Put("again", value) }))
 }
@@ -193,9 +183,7 @@ func TestMemoryLimitHoldsWithStalledClients(t *testing.T) {
 				nc.Close()
 			}
 			harness.Await(t, 30*time.Second, "others are served", func() error { return n.Put("k", value) })
-			if peak := peakMemoryMiB(t, n); peak > limit*6/5 {
-				t.Errorf("the node took %d MiB, its limit is %d", peak, limit)
-			}
+			expectWithinLimit(t, n, limit)
 		})
 	}
 }

@@ -9,14 +9,10 @@ import (
 	"time"
 
 	"pipelinedht/tests/harness"
-	"pipelinedht/tests/soak"
 )
 
 // Transfers over loopback can fill a node's memory within a fraction of a second, so repair must stop in time.
 func TestRepairLeavesMemoryForClients(t *testing.T) {
-	if !soak.Enabled {
-		t.Skip("cmd/internal/node has the same in simulated time")
-	}
 	t.Parallel()
 	var nodes []*harness.Node
 	for i := range 4 {
