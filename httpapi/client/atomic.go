@@ -49,8 +49,8 @@ func (c *Client) Atomic(ctx context.Context, operations []record.Operation) ([]r
 		}
 		return txn.failedLine(answers)
 	}
-	_, _, err := c.fetchOnce(ctx, txn)
-	if reqErr, ok := errors.AsType[*Error](err); ok && reqErr.Status == http.StatusBadRequest && c.level(ctx).isTooLow() {
+	_, _, err := c.fetchIdempotently(ctx, txn)
+	if reqErr, ok := errors.AsType[*Error](err); ok && reqErr.Status == http.StatusBadRequest && c.level(ctx).needsUpgrade() {
 		reqErr.Detail += fmt.Sprintf("; transactions need feature level %d: upgrade all nodes", partition.TxnLevel)
 	}
 	return answers, err
@@ -97,7 +97,7 @@ func parseAnswers(body []byte, operations []record.Operation) ([]record.Answer, 
 // failedLine returns the error of the first operation that has failed, or nil.
 func (c *call) failedLine(answers []record.Answer) error {
 	for i, a := range answers {
-		if a.Status == http.StatusOK || a.Missing && a.Status == http.StatusNotFound || a.Status == http.StatusFailedDependency {
+		if a.Status == http.StatusOK || (a.Missing && a.Status == http.StatusNotFound) || a.Status == http.StatusFailedDependency {
 			continue
 		}
 		err := lineError(c.name(), &a)

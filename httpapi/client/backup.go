@@ -61,11 +61,11 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 	if options.Consistent {
 		return c.backUpConsistently(ctx, w, options)
 	}
-	cluster, err := c.findPrimaries(ctx)
+	plan, err := c.planStreams(ctx)
 	if err != nil {
 		return 0, err
 	}
-	b := &backup{BackupOptions: options, cluster: cluster}
+	b := &backup{BackupOptions: options, plan: plan}
 	if keys, err = b.writeTo(ctx, w); err == nil && b.sawTransactions.Load() && options.SawTransactions != nil {
 		options.SawTransactions()
 	}
@@ -74,10 +74,10 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 
 // writeTo reads all partitions, and writes the file.
 func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error) {
-	cluster, options := b.cluster, &b.BackupOptions
-	left, err := cluster.hasLeft(ctx)
+	plan, options := b.plan, &b.BackupOptions
+	left, err := plan.hasLeft(ctx)
 	if err == nil && options.Check != nil {
-		err = options.Check(cluster.cluster, left)
+		err = options.Check(plan.cluster, left)
 	}
 	if err != nil {
 		return 0, err
@@ -88,7 +88,7 @@ func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error)
 	}
 	now := time.Now().UTC().Truncate(time.Second)
 	out.writeMarker(&marker{
-		Event: "backup", Format: backupFormat, Cluster: cluster.cluster, Partitions: len(cluster.byPartition), Time: &now,
+		Event: "backup", Format: backupFormat, Cluster: plan.cluster, Partitions: len(plan.primaries), Time: &now,
 		Prefix: []byte(options.Prefix), Consistent: options.Consistent, Left: left,
 	})
 
@@ -102,7 +102,8 @@ func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error)
 	done := 0
 	for job := range b.jobs {
 		written, writeErr := job.write(out)
-		if out.endLine(); out.err != nil {
+		out.endLine()
+		if out.err != nil {
 			cancel()
 		}
 		if writeErr == nil {
@@ -110,7 +111,7 @@ func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error)
 		}
 		job.done <- writeErr
 		if writeErr == nil && options.Progress != nil {
-			options.Progress(done, len(cluster.byPartition), keys)
+			options.Progress(done, len(plan.primaries), keys)
 		}
 	}
 	switch {
@@ -125,8 +126,8 @@ func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error)
 // backup is one pass over all partitions.
 type backup struct {
 	BackupOptions
-	cluster *primaries
-	views   []string // by partition; nil: each is read as it is at that time
+	plan  *streamPlan
+	views []string // by partition; nil: each is read as it is at that time
 
 	start           time.Time
 	budget          *spoolBudget
@@ -142,38 +143,40 @@ type writeJob struct {
 
 // readAll returns when all partitions are written, or one has failed for good.
 func (b *backup) readAll(ctx context.Context) error {
-	unread := make(map[*primary]chan int)
-	for _, node := range b.cluster.primaries {
-		unread[node] = make(chan int, len(node.partitions))
-		for _, p := range node.partitions {
-			unread[node] <- p
+	unread := make(map[*member]chan int)
+	for primary, partitions := range b.plan.partitions {
+		unread[primary] = make(chan int, len(partitions))
+		for _, p := range partitions {
+			unread[primary] <- p
 		}
-		close(unread[node])
+		close(unread[primary])
 	}
 	streams, ctx := errgroup.WithContext(ctx)
 	streams.SetLimit(maxStreams)
 	for range streamsPerPrimary { // every primary gets one stream before any gets two
-		for _, node := range b.cluster.primaries {
-			streams.Go(func() error { return b.readEach(ctx, b.cluster.startingAt(node), unread[node]) })
+		for primary, partitions := range unread {
+			streams.Go(func() error { return b.readEach(ctx, b.plan.newStream(primary), partitions) })
 		}
 	}
 	return streams.Wait()
 }
 
 // readEach is one stream. It reads partitions one after the other, and retries each at other nodes.
-func (b *backup) readEach(ctx context.Context, nodes *rotation, partitions <-chan int) error {
+func (b *backup) readEach(ctx context.Context, stream *retrier, partitions <-chan int) error {
 	read := b.readSpooled
 	for p := range partitions {
-		for err := read(ctx, nodes, p); err != nil; err = read(ctx, nodes, p) {
+		err := stream.run(ctx, func(node *Client) error {
+			err := read(ctx, stream, node, p)
 			if err == errSpoolFull {
 				read = b.readDirectly
-			} else if err == errLevelRose {
-				return err
-			} else if err = nodes.advance(ctx, err); err != nil {
-				return err
+				return read(ctx, stream, node, p)
 			}
+			return err
+		})
+		if err != nil {
+			return err
 		}
-		nodes.recordSuccess(ctx)
+		stream.recordProgress(ctx)
 	}
 	return nil
 }
@@ -181,8 +184,8 @@ func (b *backup) readEach(ctx context.Context, nodes *rotation, partitions <-cha
 var errSpoolFull = errors.New("the partition does not fit into its spool")
 
 // readSpooled makes one attempt at a partition, and returns when it has been written.
-func (b *backup) readSpooled(ctx context.Context, nodes *rotation, p int) error {
-	resp, err := b.open(ctx, nodes, p)
+func (b *backup) readSpooled(ctx context.Context, stream *retrier, node *Client, p int) error {
+	resp, err := b.open(ctx, node, p)
 	if err != nil {
 		return err
 	}
@@ -201,18 +204,18 @@ func (b *backup) readSpooled(ctx context.Context, nodes *rotation, p int) error 
 	if err != io.EOF {
 		return err
 	}
-	return b.writeSerially(nodes, func(w io.Writer) (int, error) {
+	return b.writeSerially(stream, func(w io.Writer) (int, error) {
 		_, err := io.Copy(w, spooled.reader())
 		return resp.keys, err
 	})
 }
 
 // readDirectly is readSpooled without a spool. After an error, part of the partition may be in the file.
-func (b *backup) readDirectly(ctx context.Context, nodes *rotation, p int) error {
-	return b.writeSerially(nodes, func(w io.Writer) (int, error) {
+func (b *backup) readDirectly(ctx context.Context, stream *retrier, node *Client, p int) error {
+	return b.writeSerially(stream, func(w io.Writer) (int, error) {
 		start := time.Now()
-		resp, err := b.open(ctx, nodes, p)
-		nodes.start = nodes.start.Add(-time.Since(start)) // writeSerially exempts the whole job, but this part does count
+		resp, err := b.open(ctx, node, p)
+		stream.start = stream.start.Add(-time.Since(start)) // writeSerially exempts the whole job, but this part does count
 		if err != nil {
 			return 0, err
 		}
@@ -222,19 +225,19 @@ func (b *backup) readDirectly(ctx context.Context, nodes *rotation, p int) error
 	})
 }
 
-// open requests a partition's snapshot from the current node. The caller closes the response.
-func (b *backup) open(ctx context.Context, nodes *rotation, p int) (*snapshotResponse, error) {
+// open requests a partition's snapshot from a node. The caller closes the response.
+func (b *backup) open(ctx context.Context, node *Client, p int) (*snapshotResponse, error) {
 	view := ""
 	if b.views != nil {
 		view = b.views[p]
 	}
-	resp, err := nodes.pick(ctx).snapshot(ctx, p, b.Prefix, view)
+	resp, err := node.snapshot(ctx, p, b.Prefix, view)
 	switch {
 	case err != nil:
 		return nil, err
-	case resp.marker.Event != "snapshot" || resp.marker.Cluster != b.cluster.cluster:
+	case resp.marker.Event != "snapshot" || resp.marker.Cluster != b.plan.cluster:
 		resp.close()
-		return nil, resp.request.fail(errors.New("the node has joined or left a cluster"), false)
+		return nil, resp.request.fail(errClusterChanged, false)
 	case b.Consistent && view == "" && resp.lastTxn != "":
 		resp.close()
 		return nil, errLevelRose
@@ -246,10 +249,10 @@ func (b *backup) open(ctx context.Context, nodes *rotation, p int) (*snapshotRes
 }
 
 // writeSerially runs write on the goroutine of writeTo, which owns the file, and returns its error.
-func (b *backup) writeSerially(nodes *rotation, write func(io.Writer) (keys int, err error)) error {
+func (b *backup) writeSerially(stream *retrier, write func(io.Writer) (keys int, err error)) error {
 	job, start := writeJob{write, make(chan error)}, time.Now()
 	b.jobs <- job
 	err := <-job.done
-	nodes.start = nodes.start.Add(time.Since(start)) // a slow writer does not count towards retryTimeout
+	stream.start = stream.start.Add(time.Since(start)) // a slow writer does not count towards retryTimeout
 	return err
 }

@@ -47,12 +47,12 @@ func (c *Client) backUpConsistently(ctx context.Context, w io.Writer, options Ba
 }
 
 func (c *Client) tryConsistently(ctx context.Context, w io.Writer, options BackupOptions) (keys int, err error) {
-	cluster, err := c.findPrimaries(ctx)
+	plan, err := c.planStreams(ctx)
 	if err != nil {
 		return 0, err
 	}
-	b := &backup{BackupOptions: options, cluster: cluster}
-	views, err := openViews(ctx, cluster)
+	b := &backup{BackupOptions: options, plan: plan}
+	views, err := openViews(ctx, plan)
 	if err != nil {
 		return 0, err
 	}
@@ -85,44 +85,35 @@ type backupViews struct {
 	ID    string   `json:"id"`
 	Views []string `json:"views"` // by partition
 
-	nodes *rotation
+	client *Client // the fork that has opened them
 }
 
 // openViews opens the views of a consistent backup. It returns nil if the cluster is too old to have transactions.
-func openViews(ctx context.Context, cluster *primaries) (*backupViews, error) {
-	views := &backupViews{nodes: cluster.startingAt(new(primary))}
-	for {
-		isOld, err := views.open(ctx, len(cluster.byPartition))
-		switch {
-		case err == nil && isOld:
-			return nil, nil
-		case err == nil:
-			return views, nil
-		}
-		if err = views.nodes.advance(ctx, err); err != nil {
-			return nil, err
-		}
+func openViews(ctx context.Context, plan *streamPlan) (*backupViews, error) {
+	stream := plan.newStream(nil)
+	views := &backupViews{client: stream.client}
+	var isOld bool
+	err := stream.run(ctx, func(node *Client) (err error) {
+		isOld, err = views.open(ctx, node, len(plan.primaries))
+		return err
+	})
+	if isOld || err != nil {
+		return nil, err
 	}
+	return views, nil
 }
 
-func (c *Client) hasPeerWithoutTransactions(ctx context.Context) (bool, error) {
-	type peer struct {
-		Level partition.Level `json:"level"`
+// open makes one attempt.
+func (v *backupViews) open(ctx context.Context, node *Client, partitions int) (isOld bool, err error) {
+	l, err := node.readLayout(ctx, idleTimeout) // anew, because a node may have been upgraded or rolled back
+	if err != nil {
+		return false, err
 	}
-	ring, err := readJSON[struct {
-		Peers []peer `json:"peers"`
-	}](ctx, c, "/dht/ring", "")
-	return slices.ContainsFunc(ring.Peers, func(p peer) bool { return p.Level < partition.TxnLevel }), err
-}
-
-// open makes one attempt, at the current node.
-func (v *backupViews) open(ctx context.Context, partitions int) (isOld bool, err error) {
-	node := v.nodes.pick(ctx)
+	if slices.ContainsFunc(l.members, func(m *member) bool { return m.Level < partition.TxnLevel }) {
+		return true, nil
+	}
 	ctx, idle := withIdleTimeout(ctx, openTimeout)
 	defer idle.stop()
-	if isOld, err = node.hasPeerWithoutTransactions(ctx); isOld || err != nil {
-		return isOld, err
-	}
 	post := call{method: http.MethodPost, path: "/dht/backup"}
 	body, _, err := node.fetch(ctx, post)
 	if reqErr, ok := errors.AsType[*Error](err); ok {
@@ -139,12 +130,10 @@ func (v *backupViews) notify(ctx context.Context, method string, timeout time.Du
 	request := call{method: method, path: "/dht/backup", query: "id=" + url.QueryEscape(v.ID)}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	for range v.nodes.addresses {
-		callCtx, idle := withIdleTimeout(ctx, notifyTimeout)
-		_, _, err := v.nodes.currentNode().fetch(callCtx, request)
-		if idle.stop(); err == nil || ctx.Err() != nil {
-			return
-		}
-		v.nodes.current.Add(1)
-	}
+	_ = v.client.newRetrier(&request, oneRound).run(ctx, func(node *Client) error {
+		ctx, idle := withIdleTimeout(ctx, notifyTimeout)
+		defer idle.stop()
+		_, _, err := node.fetch(ctx, request)
+		return err
+	})
 }

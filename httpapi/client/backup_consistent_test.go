@@ -39,7 +39,7 @@ func (n *viewsNode) serve(w http.ResponseWriter, r *http.Request) {
 	case view != "" && p == "1" && n.opened <= n.loses:
 		http.Error(w, "node peer3 is down", http.StatusGone)
 	default:
-		if n.upgrades {
+		if n.upgrades && query.Has("snapshot") {
 			n.level = 5
 		}
 		if view == "" && n.level >= 5 {

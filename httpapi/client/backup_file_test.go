@@ -15,32 +15,34 @@ import (
 )
 
 func TestOpenBackupDetectsAllCorruption(t *testing.T) {
-	complete := makeBackup(t, time.Now())
-	content := func(b *client.OpenedBackup) (text string) {
-		for o, err := range b.Operations(client.Restoring{}) {
-			text += fmt.Sprint(o.Key, o.Version, string(o.Value), o.Type, err)
+	simulated(t, func(t *testing.T) {
+		complete := makeBackup(t, time.Now())
+		content := func(b *client.OpenedBackup) (text string) {
+			for o, err := range b.Operations(client.Restoring{}) {
+				text += fmt.Sprint(o.Key, o.Version, string(o.Value), o.Type, err)
+			}
+			return text
 		}
-		return text
-	}
-	b, err := client.OpenBackup(bytes.NewReader(complete))
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := content(b)
-	for at := range complete {
-		if _, err := client.OpenBackup(bytes.NewReader(complete[:at])); !errors.Is(err, client.ErrDamaged) {
-			t.Errorf("cut off at %d of %d: got %v", at, len(complete), err)
+		b, err := client.OpenBackup(bytes.NewReader(complete))
+		if err != nil {
+			t.Fatal(err)
 		}
-		changed := bytes.Clone(complete)
-		changed[at] ^= 1 << (at % 8)
-		b, err := client.OpenBackup(bytes.NewReader(changed)) // some bits of the frame header are unused
-		if !errors.Is(err, client.ErrDamaged) && (err != nil || content(b) != want) {
-			t.Errorf("a bit changed at %d of %d: got %v", at, len(complete), err)
+		want := content(b)
+		for at := range complete {
+			if _, err := client.OpenBackup(bytes.NewReader(complete[:at])); !errors.Is(err, client.ErrDamaged) {
+				t.Errorf("cut off at %d of %d: got %v", at, len(complete), err)
+			}
+			changed := bytes.Clone(complete)
+			changed[at] ^= 1 << (at % 8)
+			b, err := client.OpenBackup(bytes.NewReader(changed)) // some bits of the frame header are unused
+			if !errors.Is(err, client.ErrDamaged) && (err != nil || content(b) != want) {
+				t.Errorf("a bit changed at %d of %d: got %v", at, len(complete), err)
+			}
 		}
-	}
-	if _, err := client.OpenBackup(bytes.NewReader(append(bytes.Clone(complete), complete...))); !errors.Is(err, client.ErrDamaged) {
-		t.Errorf("one behind the other: got %v", err)
-	}
+		if _, err := client.OpenBackup(bytes.NewReader(append(bytes.Clone(complete), complete...))); !errors.Is(err, client.ErrDamaged) {
+			t.Errorf("one behind the other: got %v", err)
+		}
+	})
 }
 
 // backupFileOf returns a backup file of these lines, with a valid trailer.

@@ -9,7 +9,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -54,31 +53,33 @@ func makeBackup(t *testing.T, snapshotTime time.Time) []byte {
 }
 
 func TestBackupIgnoresIncompleteSnapshots(t *testing.T) {
-	for _, c := range []struct {
-		age  time.Duration
-		opts client.Restoring
-		want string // key, op and seconds to live
-	}{
-		{0, client.Restoring{}, "k0 restore 60 k1 restore 60 k2 restore 60"},
-		{-time.Hour, client.Restoring{Prefix: "k1"}, "k1 restore 60"}, // the node's clock was ahead
-		{30 * time.Second, client.Restoring{Overwrite: true, Prefix: "k2"}, "k2 put 30"},
-		{time.Minute, client.Restoring{}, ""}, // all have expired
-	} {
-		b, err := client.OpenBackup(bytes.NewReader(makeBackup(t, time.Now().Add(-c.age))))
-		if err != nil || b.Keys != 3 || b.Cluster != "c" {
-			t.Fatalf("got %+v, %v", b, err)
-		}
-		var got []string
-		for o, err := range b.Operations(c.opts) {
-			if err != nil || o.Version != 7 || string(o.Value) != "v" || o.Type != "text/plain" {
-				t.Errorf("got %+v, %v", o, err)
+	simulated(t, func(t *testing.T) {
+		for _, c := range []struct {
+			age  time.Duration
+			opts client.Restoring
+			want string // key, op and seconds to live
+		}{
+			{0, client.Restoring{}, "k0 restore 60 k1 restore 60 k2 restore 60"},
+			{-time.Hour, client.Restoring{Prefix: "k1"}, "k1 restore 60"}, // the node's clock was ahead
+			{30 * time.Second, client.Restoring{Overwrite: true, Prefix: "k2"}, "k2 put 30"},
+			{time.Minute, client.Restoring{}, ""}, // all have expired
+		} {
+			b, err := client.OpenBackup(bytes.NewReader(makeBackup(t, time.Now().Add(-c.age))))
+			if err != nil || b.Keys != 3 || b.Cluster != "c" {
+				t.Fatalf("got %+v, %v", b, err)
 			}
-			got = append(got, fmt.Sprintf("%s %s %.0f", o.Key, o.Op, o.TTL.Round(5*time.Second).Seconds()))
+			var got []string
+			for o, err := range b.Operations(c.opts) {
+				if err != nil || o.Version != 7 || string(o.Value) != "v" || o.Type != "text/plain" {
+					t.Errorf("got %+v, %v", o, err)
+				}
+				got = append(got, fmt.Sprintf("%s %s %.0f", o.Key, o.Op, o.TTL.Round(5*time.Second).Seconds()))
+			}
+			if slices.Sort(got); strings.Join(got, " ") != c.want {
+				t.Errorf("%v later, %+v: got %q, want %q", c.age, c.opts, got, c.want)
+			}
 		}
-		if slices.Sort(got); strings.Join(got, " ") != c.want {
-			t.Errorf("%v later, %+v: got %q, want %q", c.age, c.opts, got, c.want)
-		}
-	}
+	})
 }
 
 // Binary values are in base64. That must not make the file a third larger than the data.
@@ -100,62 +101,64 @@ func TestBackupCompressesAwayBase64Overhead(t *testing.T) {
 }
 
 // A hung node accepts connections but never responds.
-func TestLongBackupAndRestoreFailOverFromHungNode(t *testing.T) {
-	t.Parallel()
-	healthy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodPost {
-			io.WriteString(w, `{"status":200}`+"\n")
-			return
+func TestBackupAndRestoreFailOverFromHungNode(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		healthy := fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodPost {
+				io.WriteString(w, `{"status":200}`+"\n")
+				return
+			}
+			fmt.Fprintln(w, `{"event":"snapshot","partition":0,"cluster":"c","time":"2026-12-23T16:40:00Z"}`+"\n"+`{"key":"k","value":"v","etag":"7"}`)
+		})
+		hung := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/dht/ring" {
+				fmt.Fprintf(w, `{"cluster":"c","settings":{"partitions":1},"peers":[{"address":%q}]}`, healthy.Address())
+				return
+			}
+			io.Copy(io.Discard, r.Body) // only then does net/http notice that the client hangs up
+			<-r.Context().Done()
+		})
+		var file bytes.Buffer
+		if keys, err := hung.Backup(t.Context(), &file, func(int, int, int) {}); err != nil || keys != 1 {
+			t.Fatalf("backup: got %d keys, %v", keys, err)
 		}
-		fmt.Fprintln(w, `{"event":"snapshot","partition":0,"cluster":"c","time":"2026-12-23T16:40:00Z"}`+"\n"+`{"key":"k","value":"v","etag":"7"}`)
-	}))
-	defer healthy.Close()
-	hung := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/dht/ring" {
-			fmt.Fprintf(w, `{"cluster":"c","settings":{"partitions":1},"peers":[{"address":%q}]}`, strings.TrimPrefix(healthy.URL, "http://"))
-			return
+		b, err := client.OpenBackup(bytes.NewReader(file.Bytes()))
+		if err != nil {
+			t.Fatal(err)
 		}
-		io.Copy(io.Discard, r.Body) // only then does net/http notice that the client hangs up
-		<-r.Context().Done()
+		restored := 0
+		for a, err := range hung.Restore(t.Context(), b, client.Restoring{}) {
+			if restored++; err != nil || a.Status != http.StatusOK {
+				t.Errorf("restore: got %+v, %v", a, err)
+			}
+		}
+		if restored == 0 || restored != b.Keys {
+			t.Errorf("%d of %d keys were restored", restored, b.Keys)
+		}
 	})
-	var file bytes.Buffer
-	if keys, err := hung.Backup(t.Context(), &file, func(int, int, int) {}); err != nil || keys != 1 {
-		t.Fatalf("backup: got %d keys, %v", keys, err)
-	}
-	b, err := client.OpenBackup(bytes.NewReader(file.Bytes()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	restored := 0
-	for a, err := range hung.Restore(t.Context(), b, client.Restoring{}) {
-		if restored++; err != nil || a.Status != http.StatusOK {
-			t.Errorf("restore: got %+v, %v", a, err)
-		}
-	}
-	if restored == 0 || restored != b.Keys {
-		t.Errorf("%d of %d keys were restored", restored, b.Keys)
-	}
 }
 
 // The user learns at once why a backup is held up. A node's error is reported in preference to the connection error
 // of another node.
 func TestBackupReportsWhyItWaits(t *testing.T) {
-	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/dht/ring" {
-			io.WriteString(w, `{"cluster":"c","settings":{"partitions":1},"peers":[{"address":"localhost:1"}]}`)
-			return
+	simulated(t, func(t *testing.T) {
+		c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/dht/ring" {
+				io.WriteString(w, `{"cluster":"c","settings":{"partitions":1},"peers":[{"address":"down:1"}]}`)
+				return
+			}
+			http.Error(w, "no quorum", http.StatusServiceUnavailable)
+		})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		c.Waits = func(err error) {
+			if !strings.Contains(err.Error(), "no quorum") {
+				t.Errorf("got %v", err)
+			}
+			cancel()
 		}
-		http.Error(w, "no quorum", http.StatusServiceUnavailable)
-	})
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	c.Waits = func(err error) {
-		if !strings.Contains(err.Error(), "no quorum") {
+		if _, err := c.Backup(ctx, io.Discard, func(int, int, int) {}); !errors.Is(err, context.Canceled) {
 			t.Errorf("got %v", err)
 		}
-		cancel()
-	}
-	if _, err := c.Backup(ctx, io.Discard, func(int, int, int) {}); !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v", err)
-	}
+	})
 }

@@ -36,6 +36,10 @@ func (c *Client) Batch(ctx context.Context, operations iter.Seq[record.Operation
 		}
 		out := bufio.NewWriter(&body)
 		for o := range operations {
+			if err := checkBatchOperation(ctx, &o); err != nil {
+				yield(record.Answer{}, err)
+				return
+			}
 			writeLine(out, o)
 			keys = append(keys, o.Key)
 			if (body.Len() >= maxBatchBytes || len(keys) == maxBatchLines) && !send() {
@@ -64,7 +68,7 @@ func writeLine(out *bufio.Writer, o record.Operation) {
 func (c *Client) sendBatch(ctx context.Context, body []byte, keys []string, before int, yield func(record.Answer, error) bool) bool {
 	batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {ndjson}}, body: body}
 	var resp *http.Response
-	err := c.withFailover(ctx, &batch, func(node *Client, _ time.Duration) (err error) {
+	err := c.newRetrier(&batch, c.policyFor(&batch)).run(ctx, func(node *Client) (err error) {
 		resp, err = node.do(ctx, batch)
 		return err
 	})

@@ -17,13 +17,13 @@
 //
 // A failed request returns an [*Error] that says whether it may have taken effect: see [ErrNotDone] and
 // [ErrUnknown]. A Client retries a write only if it certainly had no effect, or is idempotent. Otherwise it returns
-// ErrUnknown and leaves the decision to its caller.
+// ErrUnknown and leaves the decision to its caller. Error.Code tells the reasons apart.
 //
 // Transactions, adds and conditional writes are made idempotent by a random Idempotency-Key, and so are all puts and
 // deletes with [Client.RetryAllWrites]. They are retried for a minute and take effect once, so the failure of a node
 // is only a pause. This needs feature level 5, and does not cover Batch or a write with [Condition.Wait].
 //
-// With a single address, a Client retries only a write with such a key whose outcome is unknown, and in the
+// With a single address, a Client retries only a write with an idempotency key whose outcome is unknown, and in the
 // long-running methods: Wait, Lock, Watch, Backup and Restore.
 package client
 
@@ -50,17 +50,15 @@ type Client struct {
 	// when their outcome is unknown. The cluster stores a receipt for each for some minutes, so they cost more.
 	RetryAllWrites bool
 
-	scheme    string   // http or https
-	address   string   // host:port
-	seeds     []string // the addresses passed to New
-	http      *http.Client
-	clusterID string // sent in DHT-Cluster; if empty, failover supplies it, or none is sent
-	// failover is nil if all requests go to address.
-	*failover
+	scheme     string   // http or https
+	address    string   // host:port
+	seeds      []string // the addresses passed to New
+	http       *http.Client
+	clusterID  string // sent in DHT-Cluster; if empty, the topology supplies it, or none is sent
+	topology   *topology
 	tlsErr     error // why the TLS settings could not be loaded
 	background bool  // send requests with low priority
 	wallClock  func() time.Time
-	levels     *levelCache
 }
 
 // New returns a Client for the node at address, which is host:port or a URL such as https://host:port. It does not
@@ -87,20 +85,15 @@ func New(address string, more ...string) *Client {
 			scheme = otherScheme // otherwise that node would get the token in plaintext
 		}
 	}
-	var multi *failover
-	if len(seeds) > 1 {
-		multi = &failover{addresses: seeds}
-	}
 	tlsCfg, err := tlsConfig()
 	return &Client{
-		failover:  multi,
+		topology:  newTopology(seeds),
 		Token:     getenv("DHT_TOKEN"),
 		scheme:    scheme,
 		address:   host,
 		seeds:     seeds,
 		tlsErr:    err,
 		wallClock: time.Now,
-		levels:    newLevelCache(),
 		http: &http.Client{
 			Transport: &http.Transport{
 				TLSClientConfig:       tlsCfg,
@@ -142,9 +135,9 @@ func (c *Client) TLS() *tls.Config {
 // are on this machine. With DHT_CA set, it uses TLS for such an address instead, even if c does not.
 func (c *Client) At(address string) *Client {
 	other := *c
-	other.address, other.clusterID, other.failover = address, "", nil
+	other.address, other.clusterID, other.topology = address, "", newTopology([]string{address})
 	switch {
-	case c.scheme == "https", c.Token == "", slices.ContainsFunc(c.seeds, func(a string) bool { return strings.EqualFold(a, address) }):
+	case c.scheme == "https", c.Token == "", hasAddress(c.seeds, address):
 	case isLoopback(address) && isLoopback(c.seeds[0]):
 	case getenv("DHT_CA") != "":
 		other.scheme = "https"
@@ -168,6 +161,10 @@ func (c Client) String() string {
 
 // GoString is String, for the verb %#v.
 func (c Client) GoString() string { return c.String() }
+
+func hasAddress(addresses []string, address string) bool {
+	return slices.ContainsFunc(addresses, func(a string) bool { return strings.EqualFold(a, address) })
+}
 
 // isLoopback reports whether traffic to address stays on this machine.
 func isLoopback(address string) bool {

@@ -17,11 +17,11 @@ import (
 // Delete removes a key if condition holds, and reports whether the key existed. A missing key is not an error. The
 // errors are ErrCondition, ErrNotDone and ErrUnknown.
 func (c *Client) Delete(ctx context.Context, key string, condition Condition) (existed bool, err error) {
-	if _, given := keyOfCaller(ctx); given {
+	if _, given := idempotencyKeyOf(ctx); given {
 		return c.deleteByMethod(ctx, key, condition)
 	}
 	first, second := c.deleteByPost, c.deleteByMethod
-	if c.needsKey(ctx, condition) && condition.Wait < time.Second && c.level(ctx).honoursKeys() {
+	if c.needsIdempotencyKey(ctx, condition) && condition.Wait < time.Second && c.level(ctx).hasTransactions() {
 		first, second = second, first
 	}
 	if existed, err = first(ctx, key, condition); isWrongRoute(err) {
@@ -42,7 +42,7 @@ func (c *Client) deleteByMethod(ctx context.Context, key string, condition Condi
 // a proxy forwards only some paths or methods, or the token has no read permission.
 func isWrongRoute(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && !e.Unknown && (e.Status/100 == 3 || e.Status >= http.StatusForbidden && e.Status <= http.StatusMethodNotAllowed)
+	return ok && !e.Unknown && (e.Status/100 == 3 || (e.Status >= http.StatusForbidden && e.Status <= http.StatusMethodNotAllowed))
 }
 
 // deleteByPost deletes a key once its condition holds. A batch cannot wait, so Condition.Wait is done by long polls.

@@ -43,13 +43,15 @@ func TestDeleteWaitsWithLongPoll(t *testing.T) {
 }
 
 func TestDeleteWaitTimesOut(t *testing.T) {
-	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == "GET" {
-			<-r.Context().Done()
+	simulated(t, func(t *testing.T) {
+		c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == "GET" {
+				<-r.Context().Done()
+			}
+			io.WriteString(w, `{"status":412}`)
+		})
+		if _, err := c.Delete(t.Context(), "k", client.Condition{IfPresent: true, Wait: time.Second}); !errors.Is(err, client.ErrCondition) {
+			t.Errorf("got %v, want ErrCondition", err)
 		}
-		io.WriteString(w, `{"status":412}`)
 	})
-	if _, err := c.Delete(t.Context(), "k", client.Condition{IfPresent: true, Wait: time.Second}); !errors.Is(err, client.ErrCondition) {
-		t.Errorf("got %v, want ErrCondition", err)
-	}
 }

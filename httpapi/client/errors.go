@@ -78,6 +78,8 @@ func (e *Error) Is(target error) bool {
 // errNoNode means that a proxy or another server has responded with content of its own.
 var errNoNode = errors.New("the response is not from a node, but from a proxy or another server: check the address")
 
+var errClusterChanged = errors.New("the node has joined or left a cluster")
+
 // invalidRequest is why a request could not be sent to any node, such as a CA file that cannot be read.
 type invalidRequest struct{ error }
 
@@ -114,7 +116,7 @@ func (c *call) responseError(resp *http.Response) error {
 		detail = "a proxy responds: " + http.StatusText(resp.StatusCode)
 	}
 	unknown := resp.StatusCode >= 500 && !isRetryLater(resp)
-	if c.idempotencyKey != "" && isRetryLater(resp) {
+	if c.idempotencyKey != "" && (isRetryLater(resp) || resp.StatusCode == http.StatusMisdirectedRequest) {
 		// Proxies repeat such a write when a connection breaks, and pass on only the last response.
 		unknown = true
 		detail += "; a proxy may have delivered the request before"
@@ -146,8 +148,22 @@ func hasCode(err error, code string) bool {
 // proxies also send 503 when a node breaks the connection, possibly after the write. Theirs is HTML or has no Retry-After.
 func isRetryLater(resp *http.Response) bool {
 	h := resp.Header
-	isFromNode := h.Get("DHT-Served-By") != "" || h.Get("Retry-After") != "" && !strings.HasPrefix(h.Get("Content-Type"), "text/html")
+	isFromNode := h.Get("DHT-Served-By") != "" || (h.Get("Retry-After") != "" && !strings.HasPrefix(h.Get("Content-Type"), "text/html"))
 	return resp.StatusCode == http.StatusServiceUnavailable && isFromNode
+}
+
+// statusOf returns the HTTP status of err, or 0 if there was no response.
+func statusOf(err error) int {
+	if reqErr, ok := errors.AsType[*Error](err); ok {
+		return reqErr.Status
+	}
+	return 0
+}
+
+// isRefusal reports whether err is a response that every node of the cluster would give.
+func isRefusal(err error) bool {
+	status := statusOf(err)
+	return status >= 300 && status < 500 && status != http.StatusMisdirectedRequest
 }
 
 // isPermanent reports whether retrying after err is pointless.
@@ -155,8 +171,8 @@ func isPermanent(err error) bool {
 	if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted || isInvalidRequest(err) {
 		return true
 	}
-	var reqErr *Error
-	return errors.Is(err, errWrongCluster) || errors.As(err, &reqErr) && reqErr.Status/100 == 4 && reqErr.Status != http.StatusMisdirectedRequest && !errors.Is(err, ErrCondition)
+	isBadRequest := isRefusal(err) && statusOf(err) >= 400 && !errors.Is(err, ErrCondition)
+	return isBadRequest || errors.Is(err, errWrongCluster)
 }
 
 // explainOlderRelease replaces the message of a node that does not know a route or method yet. Its own advice

@@ -2,12 +2,9 @@ package client
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strconv"
 	"strings"
@@ -41,44 +38,14 @@ func fakeNode(p int) string { return fmt.Sprintf("node%d:1", p%3) }
 // start returns a Client of the first node.
 func (f *fakeCluster) start(t *testing.T) *Client {
 	f.requests, f.open, f.restored = make(map[string]int), make(map[string]int), make(map[string]int)
-	l := &pipeListener{make(chan net.Conn), make(chan struct{})}
-	server := &http.Server{Handler: f}
-	go server.Serve(l)
-	c := New(fakeNode(0))
-	c.Token = ""
-	c.http.Transport.(*http.Transport).DialContext = func(ctx context.Context, _, address string) (net.Conn, error) {
-		if f.unreachable && address != fakeNode(0) {
-			return nil, errors.New("no route")
-		}
-		near, far := net.Pipe()
-		select {
-		case l.conns <- far:
-			return near, nil
-		case <-l.closed:
-			return nil, net.ErrClosed
+	network := NewPipeNetwork(t)
+	for i := range 3 {
+		if i == 0 || !f.unreachable {
+			network.Serve(f)
 		}
 	}
-	t.Cleanup(func() { server.Close(); c.Close(); time.Sleep(time.Minute) })
-	return c
+	return network.Client(fakeNode(0))
 }
-
-type pipeListener struct {
-	conns  chan net.Conn
-	closed chan struct{}
-}
-
-func (l *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *pipeListener) Close() error { close(l.closed); return nil }
-
-func (l *pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
 
 func (f *fakeCluster) locked(do func()) {
 	f.mu.Lock()

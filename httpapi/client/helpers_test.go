@@ -6,8 +6,9 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 
 	"pipelinedht/httpapi/client"
 )
@@ -36,11 +37,34 @@ func fakeRingClient(t *testing.T, level int, h http.HandlerFunc) *client.Client 
 // fakeServerClient is fakeNodeClient without the header, like a proxy that responds by itself.
 func fakeServerClient(t *testing.T, h http.HandlerFunc) *client.Client {
 	t.Helper()
+	if network, ok := networks.Load(t); ok {
+		return newClient(t, network.(*client.PipeNetwork).Serve(h))
+	}
 	server := httptest.NewServer(h)
 	t.Cleanup(server.Close)
-	c := client.New(strings.TrimPrefix(server.URL, "http://"))
+	return newClient(t, server.Listener.Addr().String())
+}
+
+// newClient is client.New for the fake servers of a test.
+func newClient(t *testing.T, address string, more ...string) *client.Client {
+	if network, ok := networks.Load(t); ok {
+		return network.(*client.PipeNetwork).Client(address, more...)
+	}
+	c := client.New(address, more...)
 	t.Cleanup(c.Close)
 	return c
+}
+
+// networks has the *client.PipeNetwork of each *testing.T that is simulated.
+var networks sync.Map
+
+// simulated runs a test in simulated time, with its fake servers behind pipes.
+func simulated(t *testing.T, test func(t *testing.T)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		networks.Store(t, client.NewPipeNetwork(t))
+		test(t)
+	})
 }
 
 type recordedRequest struct {

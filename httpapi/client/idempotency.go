@@ -1,109 +1,84 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
-	"errors"
-	"fmt"
 	"net/http"
 	"time"
 
-	"pipelinedht/partition"
+	"pipelinedht/httpapi/errcode"
 )
 
 // A write with an idempotency key takes effect once, however often it is sent, so it is retried like a read. Older
-// releases ignore the key and would apply the write twice. So a Client sends keys only to a cluster whose ring has
-// shown partition.TxnLevel, which never falls, and pins the write to that cluster.
+// releases ignore the header and would apply the write twice. So a Client sends it only to a cluster whose ring has
+// shown partition.TxnLevel, which never falls. No other cluster knows the idempotency key, so the write is pinned.
 
-// maxKeyAge keeps a machine that has slept from retrying when the cluster has forgotten the key, after 5 minutes.
-const maxKeyAge = 2 * retryTimeout
+// maxIdempotentAge keeps a machine that has slept from retrying when the cluster has forgotten the write, after 5 minutes.
+const maxIdempotentAge = 2 * retryTimeout
 
-type callerKey struct{}
+type idempotencyContextKey struct{}
 
-// WithIdempotencyKey returns a context in which Put, Delete, Add, Increment and Atomic use this key instead of a random
-// one. So another process can repeat the write, for 5 minutes. Use the context for one write. If the key cannot be
-// honoured, as below feature level 5 or with Condition.Wait, the write fails with ErrNotDone.
+// WithIdempotencyKey returns a context in which Put, Delete, Add, Increment and Atomic use this idempotency key instead
+// of a random one. So another process can repeat the write, for 5 minutes. Use the context for one write.
+//
+// What cannot honour it fails with ErrNotDone: a write below feature level 5 or with Condition.Wait, Update, Lock, and a
+// Batch that writes. Reads, Renew and Restore are safe to repeat without it.
 func WithIdempotencyKey(ctx context.Context, key string) context.Context {
-	return context.WithValue(ctx, callerKey{}, key)
+	return context.WithValue(ctx, idempotencyContextKey{}, key)
 }
 
-func keyOfCaller(ctx context.Context) (key string, given bool) {
-	key, given = ctx.Value(callerKey{}).(string)
-	return key, given
+func withoutIdempotencyKey(ctx context.Context) context.Context {
+	return context.WithValue(ctx, idempotencyContextKey{}, nil)
 }
 
-// needsKey reports whether a put or delete should have an idempotency key.
-func (c *Client) needsKey(ctx context.Context, condition Condition) bool {
-	_, given := keyOfCaller(ctx)
+func idempotencyKeyOf(ctx context.Context) (idempotencyKey string, given bool) {
+	idempotencyKey, given = ctx.Value(idempotencyContextKey{}).(string)
+	return idempotencyKey, given
+}
+
+// needsIdempotencyKey reports whether a put or delete should have one.
+func (c *Client) needsIdempotencyKey(ctx context.Context, condition Condition) bool {
+	_, given := idempotencyKeyOf(ctx)
 	return given || c.RetryAllWrites || condition.IfAbsent || condition.IfPresent || condition.IfVersion != 0
 }
 
-// fetchOnce is fetch for a write that is to be retried with an idempotency key, if the cluster honours one.
-func (c *Client) fetchOnce(ctx context.Context, write call) ([]byte, http.Header, error) {
-	key, given := keyOfCaller(ctx)
-	switch waits := write.wait >= time.Second; {
-	case given && (waits || key == ""):
-		return nil, nil, write.fail(invalidRequest{errors.New("an idempotency key must not be empty, and its write cannot wait")}, false)
-	case waits:
-		return c.fetch(ctx, write)
+// fetchIdempotently is fetch with an idempotency key: the caller's, or a random one if the cluster honours it.
+func (c *Client) fetchIdempotently(ctx context.Context, write call) (body []byte, h http.Header, err error) {
+	if err := checkIdempotentWrite(ctx, &write); err != nil {
+		return nil, nil, err
 	}
-	level := c.level(ctx)
+	var l *layout
+	idempotencyKey, given := idempotencyKeyOf(ctx)
 	switch {
-	case level.honoursKeys():
 	case given:
-		cause := cmp.Or(level.err, fmt.Errorf("the cluster has level %d: upgrade all nodes", level.Level))
-		return nil, nil, write.fail(fmt.Errorf("an idempotency key needs feature level %d: %w", partition.TxnLevel, cause), false)
+		if l, err = c.requireLevel(ctx, &write); err != nil {
+			return nil, nil, err
+		}
+	case write.wait >= time.Second:
+		return c.fetch(ctx, write)
 	default:
-		write.needsUpgrade = write.isAtomic() && level.isTooLow()
+		l, idempotencyKey = c.level(ctx), rand.Text()
+	}
+	if !l.hasTransactions() || !write.isWrite() {
+		write.needsUpgrade = write.isAtomic() && l.needsUpgrade()
 		return c.fetch(ctx, write)
 	}
-	pinned, keyed := *c, write
-	pinned.clusterID = level.Cluster
-	if write.isWrite() {
-		keyed.idempotencyKey = cmp.Or(key, rand.Text())
-	}
-	body, h, err := pinned.fetch(ctx, keyed)
-	reqErr, ok := errors.AsType[*Error](err)
-	if ok && !reqErr.Unknown && (reqErr.Status == http.StatusMisdirectedRequest || errors.Is(err, errWrongCluster)) {
-		c.levels.last.CompareAndSwap(level, nil)
-		if !given {
-			return c.fetch(ctx, write) // which follows the nodes into their new cluster, if it may
+	write.idempotencyKey = idempotencyKey
+	body, h, err = c.pinnedTo(l.cluster).fetch(ctx, write)
+	if hasCode(err, errcode.WrongCluster) {
+		// This write ends here, but the next one follows the nodes, if all have moved to the same cluster.
+		c.topology.layout.CompareAndSwap(l, nil)
+		if c.failsOver() {
+			_ = c.findCluster(ctx)
 		}
 	}
 	return body, h, err
 }
 
-// withKey is withFailover for a write with an idempotency key. Once an attempt may have taken effect, only a response
-// that the cluster remembers for the key settles the outcome. A Client with one address then retries, too.
-func (c *Client) withKey(ctx context.Context, write *call, attempt attemptFunc) error {
-	age, uncertain := c.startStopwatch(), false
-	tracked := func(node *Client, timeout time.Duration) error {
-		if age.elapsed() > maxKeyAge {
-			return write.fail(invalidRequest{errors.New("it is too late to retry")}, false)
-		}
-		err := attempt(node, timeout)
-		uncertain = uncertain || errors.Is(err, ErrUnknown)
-		return err
-	}
-	err := c.withFailover(ctx, write, tracked)
-	if c.failover == nil && uncertain {
-		again := *c
-		again.failover = &failover{addresses: []string{c.address}}
-		err = again.withFailover(ctx, write, tracked)
-	}
-	reqErr, ok := errors.AsType[*Error](err)
-	if ok && uncertain && !reqErr.Unknown && reqErr.Status != http.StatusPreconditionFailed && reqErr.Status != http.StatusConflict {
-		reqErr.Unknown = true
-		reqErr.Detail += "; an earlier attempt may have taken effect"
-	}
-	return err
-}
-
-// setKey adds an idempotency key to a request, and makes a node refuse the request if it cannot honour the key.
-func setKey(h http.Header, key string) {
+// setIdempotencyKey adds an idempotency key to a request, and makes a node refuse the request if it cannot honour it.
+func setIdempotencyKey(h http.Header, idempotencyKey string) {
 	// net/http resends a request by itself if it finds this header by its canonical name. It would report only the
 	// second outcome, so a 503 could hide a first attempt that took effect.
-	h["idempotency-key"] = []string{key}
+	h["idempotency-key"] = []string{idempotencyKey}
 	h.Set("DHT-Idempotency", "required")
 }

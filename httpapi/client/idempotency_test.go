@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -12,10 +13,10 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// The tests in ../../tests/sdk_*_test.go hold all clients to the same rules. These are for what only Go has.
+// The tests in tests/e2e/sdk hold all clients to the same rules. These are for what only Go has.
 
-// keyedNodeClient is fakeNodeClient for a node that honours idempotency keys. h gets the number of the request.
-func keyedNodeClient(t *testing.T, h func(w http.ResponseWriter, request int32)) *client.Client {
+// idempotentNodeClient is fakeNodeClient for a node that honours idempotency keys. h gets the number of the request.
+func idempotentNodeClient(t *testing.T, h func(w http.ResponseWriter, request int32)) *client.Client {
 	var requests atomic.Int32
 	return fakeRingClient(t, 5, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("DHT-Served-By", "peer1")
@@ -25,52 +26,58 @@ func keyedNodeClient(t *testing.T, h func(w http.ResponseWriter, request int32))
 
 // If net/http resent the write on a new connection, the Client would see only the refusal.
 func TestTransportDoesNotHideFirstAttempt(t *testing.T) {
-	c := keyedNodeClient(t, func(w http.ResponseWriter, request int32) {
-		if request == 1 {
-			panic(http.ErrAbortHandler)
-		}
-		w.WriteHeader(http.StatusUnauthorized)
+	simulated(t, func(t *testing.T) {
+		c := idempotentNodeClient(t, func(w http.ResponseWriter, request int32) {
+			if request == 1 {
+				panic(http.ErrAbortHandler)
+			}
+			w.WriteHeader(http.StatusUnauthorized)
+		})
+		_, _, err := c.Add(t.Context(), "k", 1, client.AddOptions{})
+		expectKind(t, "add", err, client.ErrUnknown)
 	})
-	_, _, err := c.Add(t.Context(), "k", 1, client.AddOptions{})
-	expectKind(t, "add", err, client.ErrUnknown)
 }
 
 // A proxy may have sent the write twice, and passed on the response to the second send.
 func TestNodes503DoesNotSettleWriteWithIdempotencyKey(t *testing.T) {
-	c := keyedNodeClient(t, func(w http.ResponseWriter, request int32) {
-		if request == 1 {
-			w.WriteHeader(http.StatusServiceUnavailable)
-			return
-		}
-		w.WriteHeader(http.StatusUnauthorized)
+	simulated(t, func(t *testing.T) {
+		c := idempotentNodeClient(t, func(w http.ResponseWriter, request int32) {
+			if request == 1 {
+				w.WriteHeader(http.StatusServiceUnavailable)
+				return
+			}
+			w.WriteHeader(http.StatusUnauthorized)
+		})
+		_, err := c.Delete(t.Context(), "k", client.Condition{IfPresent: true})
+		expectKind(t, "delete", err, client.ErrUnknown)
 	})
-	_, err := c.Delete(t.Context(), "k", client.Condition{IfPresent: true})
-	expectKind(t, "delete", err, client.ErrUnknown)
 }
 
 func TestWriteIsNotRetriedAfterMachineHasSlept(t *testing.T) {
-	var slept atomic.Int64
-	c := keyedNodeClient(t, func(w http.ResponseWriter, request int32) {
-		if request == 1 {
-			slept.Store(int64(5 * time.Minute))
-			w.WriteHeader(http.StatusGatewayTimeout)
-		}
-		io.WriteString(w, "2")
+	simulated(t, func(t *testing.T) {
+		var slept atomic.Int64
+		c := idempotentNodeClient(t, func(w http.ResponseWriter, request int32) {
+			if request == 1 {
+				slept.Store(int64(5 * time.Minute))
+				w.WriteHeader(http.StatusGatewayTimeout)
+			}
+			io.WriteString(w, "2")
+		})
+		c.SetWallClock(func() time.Time { return time.Now().Add(time.Duration(slept.Load())) })
+		_, _, err := c.Add(t.Context(), "k", 1, client.AddOptions{})
+		expectKind(t, "add", err, client.ErrUnknown)
 	})
-	c.SetWallClock(func() time.Time { return time.Now().Add(time.Duration(slept.Load())) })
-	_, _, err := c.Add(t.Context(), "k", 1, client.AddOptions{})
-	expectKind(t, "add", err, client.ErrUnknown)
 }
 
 func TestUpdateDoesNotReplaceCondition(t *testing.T) {
-	c := keyedNodeClient(t, func(w http.ResponseWriter, _ int32) { io.WriteString(w, `{"status":200,"value":"v","etag":"7"}`+"\n") })
+	c := idempotentNodeClient(t, func(w http.ResponseWriter, _ int32) { io.WriteString(w, `{"status":200,"value":"v","etag":"7"}`+"\n") })
 	err := c.Update(t.Context(), []string{"k"}, func(map[string]client.Value) ([]record.Operation, error) {
 		return []record.Operation{{Op: "delete", Record: record.Record{Key: "k"}, IfMatch: "5"}}, nil
 	})
 	expectKind(t, "update", err, client.ErrNotDone)
 }
 
-func TestKeyOfCallerIsSentOrNothingIs(t *testing.T) {
+func TestIdempotencyKeyOfCallerIsSentOrNothingIs(t *testing.T) {
 	ctx := client.WithIdempotencyKey(t.Context(), "order 7")
 	for level, want := range map[int]string{4: "[]", 5: "[POST order 7 DELETE order 7 POST order 7 POST order 7]"} {
 		got := make(chan string, 10)
@@ -93,4 +100,80 @@ func TestKeyOfCallerIsSentOrNothingIs(t *testing.T) {
 			t.Errorf("at level %d: got the requests %v, want %s", level, requests, want)
 		}
 	}
+}
+
+// The first send may have taken effect before the nodes moved, and the 421 be the response to a proxy's second.
+func TestWriteWithIdempotencyKeyIsNotResentInAnotherCluster(t *testing.T) {
+	for others := range 2 {
+		simulated(t, func(t *testing.T) {
+			cluster, sum := "c1", 0
+			node := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set("DHT-Cluster", cluster)
+				switch {
+				case r.Method == http.MethodGet:
+					fmt.Fprintf(w, `{"cluster":%q,"level":5}`, cluster)
+				case r.Header.Get("Idempotency-Key") == "":
+					t.Error("an add has come without an idempotency key")
+				case r.Header.Get("DHT-Cluster") == "c1":
+					cluster = "c2"
+					w.WriteHeader(http.StatusMisdirectedRequest)
+				default:
+					sum++
+					fmt.Fprint(w, sum)
+				}
+			}).Address()
+			c := newClient(t, node, slices.Repeat([]string{node}, others)...)
+			_, _, err := c.Add(t.Context(), "k", 1, client.AddOptions{})
+			expectKind(t, "add", err, client.ErrUnknown)
+			if got, _, err := c.Add(t.Context(), "k", 1, client.AddOptions{}); got != 1 || err != nil {
+				t.Errorf("the next add: got %d, %v, want it to be the first in the new cluster", got, err)
+			}
+		})
+	}
+}
+
+// However often one node says 421, the other one is still in the cluster.
+func TestWriteWithIdempotencyKeyOutlastsNodeThatHasLeft(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		left := idempotentNodeClient(t, func(w http.ResponseWriter, _ int32) { w.WriteHeader(http.StatusMisdirectedRequest) })
+		busy := idempotentNodeClient(t, func(w http.ResponseWriter, request int32) {
+			if request < 5 {
+				w.WriteHeader(http.StatusServiceUnavailable)
+			}
+			io.WriteString(w, "1")
+		})
+		if _, _, err := newClient(t, left.Address(), busy.Address()).Add(t.Context(), "k", 1, client.AddOptions{}); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestWriteWithIdempotencyKeyOfCallerWaitsForNodes(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		back := time.Now().Add(20 * time.Second)
+		node := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if time.Now().Before(back) {
+				panic(http.ErrAbortHandler)
+			}
+			io.WriteString(w, `{"cluster":"c","level":5}`)
+		})
+		ctx := client.WithIdempotencyKey(t.Context(), "order 7")
+		if _, err := newClient(t, "down:1", node.Address()).Put(ctx, "k", nil, client.PutOptions{}); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestWriteWithIdempotencyKeyOfCallerFailsAsOneWithout(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		guarded := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "wrong token", http.StatusUnauthorized) })
+		for _, c := range []*client.Client{guarded, newClient(t, "down:1")} {
+			_, want := c.Increment(t.Context(), "k", 1, client.AddOptions{})
+			_, got := c.Increment(client.WithIdempotencyKey(t.Context(), "order 7"), "k", 1, client.AddOptions{})
+			expectKind(t, "add", got, client.ErrNotDone)
+			if got.Error() != want.Error() {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		}
+	})
 }

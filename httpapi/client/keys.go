@@ -27,7 +27,7 @@ func KeyPath(key string) string {
 	for i, part := range parts[1:] {
 		slash := "%2F"
 		isLast := i+2 == len(parts)
-		if isPlain(parts[i]) && (isPlain(part) || part == "" && isLast) {
+		if isPlain(parts[i]) && (isPlain(part) || (part == "" && isLast)) {
 			slash = "/"
 		}
 		path += slash + url.PathEscape(part)
@@ -109,8 +109,8 @@ func (c Condition) canWait() bool { return c.IfAbsent != c.IfPresent && c.IfVers
 // write sends a write with this condition. A Wait beyond maxWait takes several requests.
 func (c *Client) write(ctx context.Context, call call, condition Condition) (http.Header, error) {
 	start, fetch := time.Now(), c.fetch
-	if call.method != http.MethodPatch && c.needsKey(ctx, condition) {
-		fetch = c.fetchOnce
+	if call.method != http.MethodPatch && c.needsIdempotencyKey(ctx, condition) {
+		fetch = c.fetchIdempotently
 	}
 	for {
 		_, h, err := fetch(ctx, call)

@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
-	"sync/atomic"
 	"time"
 
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition"
 )
 
@@ -18,76 +19,94 @@ const (
 	levelTimeout = 5 * time.Second
 )
 
-// clusterLevel is what a ring says about a cluster.
-type clusterLevel struct {
-	Cluster string          `json:"cluster"`
-	Level   partition.Level `json:"level"`
-	read    time.Time
-	err     error // why no node has shown its ring
-}
+// hasTransactions reports whether the cluster has transactions, and so honours idempotency keys.
+func (l *layout) hasTransactions() bool { return l.level >= partition.TxnLevel }
 
-func (l *clusterLevel) honoursKeys() bool { return l.Level >= partition.TxnLevel }
+// needsUpgrade reports whether the cluster is known to lack transactions.
+func (l *layout) needsUpgrade() bool { return l.cluster != "" && !l.hasTransactions() }
 
-func (l *clusterLevel) isTooLow() bool { return l.Cluster != "" && !l.honoursKeys() }
-
-// levelCache has the last clusterLevel. All copies of a Client share it.
-type levelCache struct {
-	last    atomic.Pointer[clusterLevel]
-	reading chan struct{} // a mutex that a caller can give up on
-}
-
-func newLevelCache() *levelCache { return &levelCache{reading: make(chan struct{}, 1)} }
-
-// get returns the level of a cluster, which may be anyCluster, or nil if it has to be read.
-func (cache *levelCache) get(cluster string) *clusterLevel {
-	l := cache.last.Load()
-	if l == nil || l.Cluster != "" && cluster != anyCluster && cluster != l.Cluster {
+// knownLevel returns the current layout if its feature level can be believed, and otherwise nil.
+func (c *Client) knownLevel() *layout {
+	l := c.topology.layout.Load()
+	if l == nil || !l.isOf(c.targetCluster()) {
 		return nil
 	}
-	if !l.honoursKeys() && time.Since(l.read) > levelTTL {
+	if !l.hasTransactions() && time.Since(l.read) > levelTTL {
 		return nil
 	}
 	return l
 }
 
-// level returns the feature level of the cluster that requests are for. It asks each node at most once.
-func (c *Client) level(ctx context.Context) *clusterLevel {
-	cluster, addresses, first := cmp.Or(c.clusterID, anyCluster), []string{c.address}, 0
-	if c.failover != nil {
-		if err := c.ensureCluster(ctx, &retryState{call: &call{method: http.MethodPost}}); err != nil {
-			return &clusterLevel{err: err}
-		}
-		cluster, addresses, first = c.targetCluster(), c.addresses, int(c.current.Load())
-	}
-	if l := c.levels.get(cluster); l != nil {
+// level returns a layout with the feature level of the cluster that requests are for. It asks each node at most once,
+// and returns an empty layout if none shows its ring.
+func (c *Client) level(ctx context.Context) *layout {
+	l := c.knownLevel()
+	if l != nil {
 		return l
 	}
-	select {
-	case c.levels.reading <- struct{}{}:
-		defer func() { <-c.levels.reading }()
-	case <-ctx.Done():
-		return &clusterLevel{err: ctx.Err()}
+	if !c.knowsCluster() && c.findCluster(ctx) != nil {
+		return new(layout)
 	}
-	failed := &clusterLevel{err: errWrongCluster}
-	for i := range addresses {
-		if l := c.levels.get(cluster); l != nil {
-			return l
+	_ = c.newRetrier(&call{method: http.MethodGet, path: ringPath}, oneRound).run(ctx, func(*Client) (err error) {
+		l, err = c.readLevel(ctx, levelTimeout)
+		if isRefusal(err) { // a proxy may refuse this path, and will do so again
+			c.topology.adopt(&layout{read: time.Now()})
+			return nil
 		}
-		if l, isFinal := c.At(addresses[(first+i)%len(addresses)]).readLevel(ctx); isFinal {
-			c.levels.last.Store(l)
-		} else {
-			failed = l
-		}
-	}
-	return cmp.Or(c.levels.get(cluster), failed)
+		return err
+	})
+	return cmp.Or(l, new(layout))
 }
 
-// readLevel reads one node's ring. The result is final unless another node or a later attempt may do better.
-func (c *Client) readLevel(ctx context.Context) (_ *clusterLevel, isFinal bool) {
-	ctx, cancel := context.WithTimeout(ctx, levelTimeout)
-	defer cancel()
-	l, err := readJSON[clusterLevel](ctx, c, "/dht/ring", "")
-	l.read, l.err = time.Now(), err
-	reqErr, ok := errors.AsType[*Error](err)
-	return &l, !ok || reqErr.Status/100 == 3 || reqErr.Status/100 == 4 // a proxy may refuse this path
+// requireLevel is level for a write that must not go without its idempotency key. It retries as the write itself
+// would, and fails as that would.
+func (c *Client) requireLevel(ctx context.Context, write *call) (*layout, error) {
+	l := c.knownLevel()
+	if l != nil && l.hasTransactions() {
+		return l, nil
+	}
+	timeout := levelTimeout
+	if !c.failsOver() {
+		timeout = retryTimeout // there is no other node to turn to
+	}
+	err := c.newRetrier(write, c.policyFor(write)).run(ctx, func(*Client) (err error) {
+		l, err = c.readLevel(ctx, timeout)
+		return err
+	})
+	if reqErr, ok := errors.AsType[*Error](err); ok {
+		reqErr.Request = write.name()
+		if isWrongRoute(err) && reqErr.Code == "" {
+			reqErr.Detail += "; an idempotency key needs GET " + ringPath + ", which a proxy must pass on"
+		}
+	}
+	if err == nil && !l.hasTransactions() {
+		cause := fmt.Errorf("an idempotency key needs feature level %d: the cluster has level %d: upgrade all nodes", partition.TxnLevel, l.level)
+		err = &Error{Request: write.name(), Code: errcode.Unsupported, Err: cause}
+	}
+	return l, err
+}
+
+// readLevel reads the ring of the current node. Concurrent writes share one reading, and do not all wait in turn for
+// the same node that hangs.
+func (c *Client) readLevel(ctx context.Context, timeout time.Duration) (*layout, error) {
+	const request = "GET " + ringPath
+	select {
+	case c.topology.reading <- struct{}{}:
+		defer func() { <-c.topology.reading }()
+	case <-ctx.Done():
+		return nil, &Error{Request: request, Err: context.Cause(ctx)}
+	}
+	l := c.knownLevel()
+	if l != nil && l.cluster != "" {
+		return l, nil
+	}
+	l, err := c.currentNode().readLayout(ctx, c.shareOfDeadline(ctx, timeout))
+	if err != nil {
+		return nil, err
+	}
+	if !l.isOf(c.targetCluster()) {
+		return nil, &Error{Request: request, Code: errcode.WrongCluster, Err: errClusterChanged}
+	}
+	c.topology.adopt(l)
+	return l, nil
 }

@@ -43,8 +43,8 @@ func (l *Lock) Context() context.Context { return l.ctx }
 // untrusted certificate.
 func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (_ *Lock, err error) {
 	put := call{method: http.MethodPost, path: keyPath + key}
-	if ttl <= 0 {
-		return nil, put.fail(fmt.Errorf("the ttl is %v, but a lock must expire if its holder dies: give a time such as 30s", ttl), false)
+	if err := checkLock(ctx, put.name(), ttl); err != nil {
+		return nil, err
 	}
 	// The value is unique, so that this caller recognizes its lock if the response is lost. It also shows
 	// operators who holds the lock.

@@ -59,90 +59,102 @@ func (n *lockNode) read() (value string, renewed int) {
 }
 
 func TestLockIsRenewedUntilLostOrReleased(t *testing.T) {
-	n := &lockNode{}
-	c := fakeNodeClient(t, n.ServeHTTP)
-	lock, err := c.Lock(t.Context(), "lock", 60*time.Millisecond)
-	if err != nil || lock.Token() != 1 {
-		t.Fatalf("lock: %+v, %v", lock, err)
-	}
-	for renewed := 0; renewed < 3; _, renewed = n.read() {
-		time.Sleep(time.Millisecond)
-	}
-	if err := lock.Unlock(t.Context()); err != nil || lock.Context().Err() == nil {
-		t.Errorf("unlock: %v, and the context: %v", err, lock.Context().Err())
-	}
-	if value, _ := n.read(); value != "" {
-		t.Errorf("the key still has the value %q", value)
-	}
+	simulated(t, func(t *testing.T) {
+		n := &lockNode{}
+		c := fakeNodeClient(t, n.ServeHTTP)
+		lock, err := c.Lock(t.Context(), "lock", 60*time.Millisecond)
+		if err != nil || lock.Token() != 1 {
+			t.Fatalf("lock: %+v, %v", lock, err)
+		}
+		for renewed := 0; renewed < 3; _, renewed = n.read() {
+			time.Sleep(time.Millisecond)
+		}
+		if err := lock.Unlock(t.Context()); err != nil || lock.Context().Err() == nil {
+			t.Errorf("unlock: %v, and the context: %v", err, lock.Context().Err())
+		}
+		if value, _ := n.read(); value != "" {
+			t.Errorf("the key still has the value %q", value)
+		}
 
-	lock, err = c.Lock(t.Context(), "lock", 60*time.Millisecond)
-	if err != nil || lock.Token() != 2 {
-		t.Fatalf("the next lock: %+v, %v", lock, err)
-	}
-	if _, err := c.Delete(t.Context(), "lock", client.Condition{}); err != nil {
-		t.Fatal(err)
-	}
-	<-lock.Context().Done()
-	if cause := context.Cause(lock.Context()); !errors.Is(cause, client.ErrLockLost) {
-		t.Errorf("the lock was lost, and the context says %v", cause)
-	}
-	if err := lock.Unlock(t.Context()); !errors.Is(err, client.ErrCondition) {
-		t.Errorf("unlock of a lost lock: %v", err)
-	}
+		lock, err = c.Lock(t.Context(), "lock", 60*time.Millisecond)
+		if err != nil || lock.Token() != 2 {
+			t.Fatalf("the next lock: %+v, %v", lock, err)
+		}
+		if _, err := c.Delete(t.Context(), "lock", client.Condition{}); err != nil {
+			t.Fatal(err)
+		}
+		<-lock.Context().Done()
+		if cause := context.Cause(lock.Context()); !errors.Is(cause, client.ErrLockLost) {
+			t.Errorf("the lock was lost, and the context says %v", cause)
+		}
+		if err := lock.Unlock(t.Context()); !errors.Is(err, client.ErrCondition) {
+			t.Errorf("unlock of a lost lock: %v", err)
+		}
+	})
 }
 
 func TestLockSurvivesLostResponse(t *testing.T) {
-	n := &lockNode{dropResponses: 1}
-	lock, err := fakeNodeClient(t, n.ServeHTTP).Lock(t.Context(), "lock", time.Minute)
-	if err != nil || lock.Token() != 1 {
-		t.Fatalf("lock: %+v, %v", lock, err)
-	}
-	if _, renewed := n.read(); renewed != 1 {
-		t.Errorf("the lock was renewed %d times: it is not known when it began", renewed)
-	}
+	simulated(t, func(t *testing.T) {
+		n := &lockNode{dropResponses: 1}
+		lock, err := fakeNodeClient(t, n.ServeHTTP).Lock(t.Context(), "lock", time.Minute)
+		if err != nil || lock.Token() != 1 {
+			t.Fatalf("lock: %+v, %v", lock, err)
+		}
+		if _, renewed := n.read(); renewed != 1 {
+			t.Errorf("the lock was renewed %d times: it is not known when it began", renewed)
+		}
+	})
 }
 
 func TestLockFailsOnPermanentError(t *testing.T) {
-	c := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(414) })
-	if _, err := c.Lock(t.Context(), "lock", time.Minute); !errors.Is(err, client.ErrNotDone) {
-		t.Errorf("lock: %v", err)
-	}
+	simulated(t, func(t *testing.T) {
+		c := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(414) })
+		if _, err := c.Lock(t.Context(), "lock", time.Minute); !errors.Is(err, client.ErrNotDone) {
+			t.Errorf("lock: %v", err)
+		}
+	})
 }
 
 // Without its version the lock could not be renewed, and its fencing token would lock out all later holders.
 func TestLockFailsWithoutFencingToken(t *testing.T) {
-	c := fakeNodeClient(t, func(http.ResponseWriter, *http.Request) {})
-	if lock, err := c.Lock(t.Context(), "lock", time.Minute); err == nil {
-		t.Errorf("got a lock with the token %d", lock.Token())
-	}
+	simulated(t, func(t *testing.T) {
+		c := fakeNodeClient(t, func(http.ResponseWriter, *http.Request) {})
+		if lock, err := c.Lock(t.Context(), "lock", time.Minute); err == nil {
+			t.Errorf("got a lock with the token %d", lock.Token())
+		}
+	})
 }
 
 func TestLockRefusesToLastForEver(t *testing.T) {
-	n := &lockNode{}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-	defer cancel()
-	_, err := fakeNodeClient(t, n.ServeHTTP).Lock(ctx, "lock", 0)
-	expectKind(t, "lock", err, client.ErrNotDone)
-	if value, _ := n.read(); value != "" {
-		t.Errorf("the key has the value %q", value)
-	}
+	simulated(t, func(t *testing.T) {
+		n := &lockNode{}
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		_, err := fakeNodeClient(t, n.ServeHTTP).Lock(ctx, "lock", 0)
+		expectKind(t, "lock", err, client.ErrNotDone)
+		if value, _ := n.read(); value != "" {
+			t.Errorf("the key has the value %q", value)
+		}
+	})
 }
 
 // While a machine sleeps, only its wall clock advances.
 func TestLockIsLostWhileMachineSleeps(t *testing.T) {
-	c := fakeNodeClient(t, new(lockNode).ServeHTTP)
-	var slept atomic.Int64
-	c.SetWallClock(func() time.Time { return time.Now().Add(time.Duration(slept.Load())) })
-	lock, err := c.Lock(t.Context(), "lock", time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
-	slept.Store(int64(time.Hour))
-	select {
-	case <-lock.Context().Done():
-	case <-time.After(time.Minute):
-	}
-	if cause := context.Cause(lock.Context()); !errors.Is(cause, client.ErrLockLost) {
-		t.Errorf("the context says %v", cause)
-	}
+	simulated(t, func(t *testing.T) {
+		c := fakeNodeClient(t, new(lockNode).ServeHTTP)
+		var slept atomic.Int64
+		c.SetWallClock(func() time.Time { return time.Now().Add(time.Duration(slept.Load())) })
+		lock, err := c.Lock(t.Context(), "lock", time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+		slept.Store(int64(time.Hour))
+		select {
+		case <-lock.Context().Done():
+		case <-time.After(time.Minute):
+		}
+		if cause := context.Cause(lock.Context()); !errors.Is(cause, client.ErrLockLost) {
+			t.Errorf("the context says %v", cause)
+		}
+	})
 }

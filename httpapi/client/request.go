@@ -67,6 +67,17 @@ func (c *call) key() string {
 // isWrite reports whether the call may change something, so that its outcome can be unknown.
 func (c *call) isWrite() bool { return c.method != http.MethodGet && !c.readOnly }
 
+// isRetryable reports whether the call may be sent again even if it may have taken effect.
+func (c *call) isRetryable() bool { return c.idempotent || c.idempotencyKey != "" || !c.isWrite() }
+
+// isForAnyNode reports whether every node would give the same response.
+func (c *call) isForAnyNode() bool {
+	if c.path == "/db" {
+		return c.query != "" || c.method == http.MethodPost
+	}
+	return strings.HasPrefix(c.path, keyPath)
+}
+
 // target returns the escaped path.
 func (c *call) target() string {
 	if key, ok := strings.CutPrefix(c.path, keyPath); ok {
@@ -103,25 +114,26 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if call.header != nil {
 		req.Header = call.header.Clone()
 	}
-	if seconds := call.wait / time.Second; seconds > 0 {
-		req.Header.Add("Prefer", fmt.Sprintf("wait=%d", seconds))
+	if call.wait >= time.Second {
+		req.Header.Add("Prefer", fmt.Sprintf("wait=%d", call.wait/time.Second))
 	}
 	if c.clusterID != "" {
 		req.Header.Set("DHT-Cluster", c.clusterID)
 	}
 	if call.idempotencyKey != "" {
-		setKey(req.Header, call.idempotencyKey)
+		setIdempotencyKey(req.Header, call.idempotencyKey)
 	}
 	if c.background {
 		req.Header.Set("Priority", "u=7") // the lowest urgency of RFC 9218
 	}
-	if token := trimSetting(c.Token); token != "" { // it may come straight from a file
+	token := trimSetting(c.Token) // it may come straight from a file
+	if token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
 	// Get 200 for a missing key, even if the cluster's --missing is 404.
 	req.Header.Add("Prefer", "handling=lenient")
 	for name, values := range req.Header {
-		if strings.ContainsFunc(values[0], func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }) {
+		if strings.ContainsFunc(values[0], func(r rune) bool { return (r < ' ' && r != '\t') || r == 0x7f }) {
 			return nil, call.fail(invalidRequest{fmt.Errorf("the header %s has a line break or another control character", name)}, false)
 		}
 	}
@@ -147,14 +159,16 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	return nil, call.responseError(resp)
 }
 
-// fetch sends a request, with failover, and returns the body and header of a successful response.
+// fetch sends a request, with retries, and returns the body and header of a successful response.
 func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http.Header, err error) {
 	call.wait = min(call.wait, maxWait)
-	retrying := c.withFailover
-	if call.idempotencyKey != "" {
-		retrying = c.withKey
-	}
-	err = retrying(ctx, &call, func(node *Client, timeout time.Duration) error {
+	age := c.startStopwatch()
+	r := c.newRetrier(&call, c.policyFor(&call))
+	err = r.run(ctx, func(node *Client) error {
+		if call.idempotencyKey != "" && age.elapsed() > maxIdempotentAge {
+			return call.fail(invalidRequest{errors.New("it is too late to retry")}, false)
+		}
+		timeout := r.attemptTimeout(ctx)
 		ctx, idle := withIdleTimeout(ctx, timeout)
 		defer idle.stop()
 		resp, err := node.do(ctx, call)
@@ -181,8 +195,8 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 	if err != nil {
 		return nil, nil, err
 	}
-	if c.failover != nil && c.routes.learn(header) {
-		go c.refreshRoutes()
+	if c.failsOver() {
+		c.learnRoute(header)
 	}
 	return body, header, nil
 }

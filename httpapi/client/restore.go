@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/record"
 )
 
@@ -57,7 +58,8 @@ func (b *OpenedBackup) records(fn func(line []byte, snapshot *marker) error) err
 		switch {
 		case m.Event == "snapshot":
 			snapshot = nil
-			if attempts[*m.Partition]++; attempts[*m.Partition] == b.attempts[*m.Partition] {
+			attempts[*m.Partition]++
+			if attempts[*m.Partition] == b.attempts[*m.Partition] {
 				clone := *m
 				snapshot = &clone
 			}
@@ -98,7 +100,7 @@ func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) i
 		if opts.Parallel {
 			restore = clone.restoreInParallel
 		}
-		err := restore(ctx, b, opts, func(results []record.Answer) error {
+		err := restore(withoutIdempotencyKey(ctx), b, opts, func(results []record.Answer) error {
 			for _, a := range results {
 				if !yield(a, nil) {
 					return errStop
@@ -114,10 +116,11 @@ func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) i
 
 // restoreInOrder restores through one node at a time. It stops at the first error from report.
 func (c *Client) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Restoring, report func([]record.Answer) error) error {
-	stream := restoreStream{Restoring: opts, nodes: c.newRotation()}
-	if _, err := stream.nodes.discover(ctx); err != nil {
+	forked, err := c.discover(ctx)
+	if err != nil {
 		return err
 	}
+	stream := restoreStream{Restoring: opts, retrier: forked.longRetrier()}
 	send := func() error {
 		results, err := stream.send(ctx)
 		return cmp.Or(report(results), err)
@@ -128,7 +131,8 @@ func (c *Client) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Resto
 			return err
 		}
 		stream.pending = append(stream.pending, o)
-		if size += len(o.Key) + len(o.Value); size >= restoreBatchBytes || len(stream.pending) == maxBatchLines {
+		size += len(o.Key) + len(o.Value)
+		if size >= restoreBatchBytes || len(stream.pending) == maxBatchLines {
 			if err := send(); err != nil {
 				return err
 			}
@@ -144,7 +148,7 @@ const restoreBatchBytes = 256 << 10
 // restoreStream restores keys through one node at a time, with retries.
 type restoreStream struct {
 	Restoring
-	nodes    *rotation
+	retrier  *retrier
 	pending  []record.Operation // operations that have no result yet
 	retrying bool               // some of pending were sent before, and may have taken effect
 }
@@ -164,23 +168,27 @@ func (r *restoreStream) requests(yield func(record.Operation) bool) {
 // send executes the pending operations and returns their results; after an error, only some of them. It retries
 // operations whose outcome is unknown or that no node could execute. That is safe because a restore is idempotent.
 func (r *restoreStream) send(ctx context.Context) (results []record.Answer, err error) {
-	results = make([]record.Answer, 0, len(r.pending))
-	for r.retrying = false; len(r.pending) > 0 && err == nil; r.retrying = true {
-		if results, err = r.attempt(ctx, results); err != nil {
-			err = r.nodes.advance(ctx, err)
-		}
+	if len(r.pending) == 0 {
+		return nil, nil
 	}
+	results = make([]record.Answer, 0, len(r.pending))
+	r.retrying = false
+	err = r.retrier.run(ctx, func(node *Client) (err error) {
+		results, err = r.attempt(ctx, node, results)
+		r.retrying = true
+		return err
+	})
 	return results, err
 }
 
-// attempt sends the pending operations to the current node and appends their results. Those to be retried stay
+// attempt sends the pending operations to a node and appends their results. Those to be retried stay
 // pending.
-func (r *restoreStream) attempt(ctx context.Context, results []record.Answer) (_ []record.Answer, lastErr error) {
+func (r *restoreStream) attempt(ctx context.Context, node *Client, results []record.Answer) (_ []record.Answer, lastErr error) {
 	ctx, idle := withIdleTimeout(ctx, idleTimeout)
 	defer idle.stop()
 	var retries []record.Operation
 	received := 0
-	for a, err := range r.nodes.pick(ctx).Batch(ctx, r.requests) {
+	for a, err := range node.Batch(ctx, r.requests) {
 		idle.Reset(idleTimeout)
 		if err != nil {
 			lastErr = err
@@ -192,30 +200,32 @@ func (r *restoreStream) attempt(ctx context.Context, results []record.Answer) (_
 			lastErr = lineError("POST /db", &a)
 			retries = append(retries, o)
 		} else {
-			results = append(results, r.interpret(ctx, &o, a))
+			results = append(results, r.interpret(ctx, node, &o, a))
 		}
 	}
 	if received > len(retries) {
-		r.nodes.recordSuccess(ctx)
+		r.retrier.recordProgress(ctx)
 	}
 	r.pending = append(retries, r.pending[received:]...) // a new array, since the old one would retain the values
 	return results, lastErr
 }
 
 // interpret turns a node's result into the one that Restore yields.
-func (r *restoreStream) interpret(ctx context.Context, o *record.Operation, a record.Answer) record.Answer {
+func (r *restoreStream) interpret(ctx context.Context, node *Client, o *record.Operation, a record.Answer) record.Answer {
 	switch {
 	case r.DryRun && a.Status == http.StatusOK:
-		if a.Value = nil; r.Overwrite || a.Version < o.Version {
-			break
-		}
-		if a.Status = http.StatusPreconditionFailed; a.Version == o.Version {
+		a.Value = nil
+		switch {
+		case r.Overwrite || a.Version < o.Version:
+		case a.Version == o.Version:
 			a.Status = http.StatusNotModified
+		default:
+			a.Status, a.Code = http.StatusPreconditionFailed, errcode.ConditionFailed
 		}
 	case r.retrying && a.Status == http.StatusPreconditionFailed:
 		// The later version may be from our own first attempt, since restoring a deleted key gives it a new
 		// version. If the value is ours, report success.
-		v, err := r.nodes.pick(ctx).Get(ctx, o.Key)
+		v, err := node.Get(ctx, o.Key)
 		if err == nil && v.Found && bytes.Equal(v.Bytes, o.Value) {
 			a.Status, a.Code, a.Detail = http.StatusOK, "", ""
 		}

@@ -11,13 +11,12 @@ import (
 
 	"pipelinedht/httpapi/record"
 	"pipelinedht/httpapi/record/lines"
-	"pipelinedht/partition"
 )
 
 // restoreInParallel implements Restoring.Parallel. One goroutine splits the file into segments, and workers send
 // their records to the primaries.
 func (c *Client) restoreInParallel(ctx context.Context, b *OpenedBackup, opts Restoring, report func([]record.Answer) error) error {
-	cluster, err := c.findPrimaries(ctx)
+	plan, err := c.planStreams(ctx)
 	if err != nil {
 		return err
 	}
@@ -28,8 +27,8 @@ func (c *Client) restoreInParallel(ctx context.Context, b *OpenedBackup, opts Re
 		defer close(segments)
 		return b.split(ctx, segments)
 	})
-	for range min(streamsPerPrimary*len(cluster.primaries), maxStreams) {
-		r := restoreWorker{Restoring: opts, cluster: cluster, results: results, streams: make(map[*primary]*restoreStream)}
+	for range min(streamsPerPrimary*len(plan.partitions), maxStreams) {
+		r := restoreWorker{Restoring: opts, plan: plan, results: results, streams: make(map[*member]*restoreStream)}
 		group.Go(func() error { return r.run(ctx, segments) })
 	}
 	go func() {
@@ -69,7 +68,7 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 	}
 	var last *marker
 	err := b.records(func(line []byte, snapshot *marker) error {
-		if segment.full || segment.size >= maxSegment || snapshot != last && segment.size >= minSegment {
+		if segment.full || segment.size >= maxSegment || (snapshot != last && segment.size >= minSegment) {
 			if err := send(); err != nil {
 				return err
 			}
@@ -94,10 +93,10 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 // restoreWorker is one goroutine of a parallel Restore.
 type restoreWorker struct {
 	Restoring
-	cluster *primaries
+	plan    *streamPlan
 	results chan<- []record.Answer
 
-	streams      map[*primary]*restoreStream
+	streams      map[*member]*restoreStream
 	lines, bytes int // pending in all streams together
 }
 
@@ -139,10 +138,10 @@ func (r *restoreWorker) add(ctx context.Context, line []byte, snapshot *marker) 
 	if err != nil || !wanted {
 		return err
 	}
-	to := r.cluster.byPartition[partition.Of([]byte(o.Key), len(r.cluster.byPartition))]
+	to := r.plan.primaryOf(o.Key)
 	stream := r.streams[to]
 	if stream == nil {
-		stream = &restoreStream{Restoring: r.Restoring, nodes: r.cluster.startingAt(to)}
+		stream = &restoreStream{Restoring: r.Restoring, retrier: r.plan.newStream(to)}
 		r.streams[to] = stream
 	}
 	stream.pending = append(stream.pending, o)
@@ -159,7 +158,8 @@ func (r *restoreWorker) send(ctx context.Context) error {
 	r.lines, r.bytes = 0, 0
 	for _, stream := range r.streams {
 		results, err := stream.send(ctx)
-		if r.results <- results; err != nil {
+		r.results <- results
+		if err != nil {
 			return err
 		}
 	}

@@ -15,57 +15,59 @@ import (
 // An operation is retried if no node could execute it, or if its outcome is unknown. k0 then gets a 412 but has
 // the backup's value, so the first attempt may have written it, and it counts as restored.
 func TestRestoreRetriesUntilEveryKeyHasAResult(t *testing.T) {
-	lines := `{"event":"backup","format":1,"partitions":1,"time":"2026-12-23T16:40:00Z"}` + "\n" +
-		`{"event":"snapshot","partition":0,"time":"2026-12-23T16:40:00Z"}` + "\n"
-	for i := range 3 {
-		lines += fmt.Sprintf(`{"key":"k%d","value":"v","etag":"7"}`+"\n", i)
-	}
-	b, err := client.OpenBackup(backupFileOf(t, []byte(lines), 3))
-	if err != nil {
-		t.Fatal(err)
-	}
-	var sent []string
-	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/dht/ring" {
-			io.WriteString(w, ringOfThree)
-			return
+	simulated(t, func(t *testing.T) {
+		lines := `{"event":"backup","format":1,"partitions":1,"time":"2026-12-23T16:40:00Z"}` + "\n" +
+			`{"event":"snapshot","partition":0,"time":"2026-12-23T16:40:00Z"}` + "\n"
+		for i := range 3 {
+			lines += fmt.Sprintf(`{"key":"k%d","value":"v","etag":"7"}`+"\n", i)
 		}
-		if r.URL.Path == "/readyz" {
-			return
-		}
-		if key, isGet := strings.CutPrefix(r.URL.Path, "/db/"); isGet {
-			io.WriteString(w, map[string]string{"k0": "v", "k2": "other"}[key])
-			return
-		}
-		body, _ := io.ReadAll(r.Body)
-		var keys string
-		for line := range bytes.Lines(body) {
-			o, err := record.ParseOperation(line)
-			if err != nil || o.Op != "restore" {
-				t.Errorf("got %s, %v", line, err)
-			}
-			keys += o.Key
-		}
-		sent = append(sent, keys)
-		switch len(sent) {
-		case 1:
-			panic(http.ErrAbortHandler)
-		case 2:
-			io.WriteString(w, `{"status":504,"outcome":"unknown","line":1,"detail":"d","key":"k0"}`+"\n"+`{"status":200}`+"\n")
-		case 3: // the node leaves its cluster
-			io.WriteString(w, `{"status":421,"line":1,"detail":"d","key":"k0"}`+"\n"+`{"status":412}`+"\n")
-		default:
-			io.WriteString(w, strings.Repeat(`{"status":412}`+"\n", strings.Count(keys, "k")))
-		}
-	})
-	var got []int
-	for a, err := range c.Restore(t.Context(), b, client.Restoring{}) {
+		b, err := client.OpenBackup(backupFileOf(t, []byte(lines), 3))
 		if err != nil {
 			t.Fatal(err)
 		}
-		got = append(got, a.Status)
-	}
-	if fmt.Sprint(sent, got) != "[k0k1k2 k0k1k2 k0k2 k0] [200 412 200]" {
-		t.Errorf("sent %q, and got the statuses %v", sent, got)
-	}
+		var sent []string
+		c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/dht/ring" {
+				io.WriteString(w, ringOfThree)
+				return
+			}
+			if r.URL.Path == "/readyz" {
+				return
+			}
+			if key, isGet := strings.CutPrefix(r.URL.Path, "/db/"); isGet {
+				io.WriteString(w, map[string]string{"k0": "v", "k2": "other"}[key])
+				return
+			}
+			body, _ := io.ReadAll(r.Body)
+			var keys string
+			for line := range bytes.Lines(body) {
+				o, err := record.ParseOperation(line)
+				if err != nil || o.Op != "restore" {
+					t.Errorf("got %s, %v", line, err)
+				}
+				keys += o.Key
+			}
+			sent = append(sent, keys)
+			switch len(sent) {
+			case 1:
+				panic(http.ErrAbortHandler)
+			case 2:
+				io.WriteString(w, `{"status":504,"outcome":"unknown","line":1,"detail":"d","key":"k0"}`+"\n"+`{"status":200}`+"\n")
+			case 3: // the node leaves its cluster
+				io.WriteString(w, `{"status":421,"line":1,"detail":"d","key":"k0"}`+"\n"+`{"status":412}`+"\n")
+			default:
+				io.WriteString(w, strings.Repeat(`{"status":412}`+"\n", strings.Count(keys, "k")))
+			}
+		})
+		var got []int
+		for a, err := range c.Restore(t.Context(), b, client.Restoring{}) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, a.Status)
+		}
+		if fmt.Sprint(sent, got) != "[k0k1k2 k0k1k2 k0k2 k0] [200 412 200]" {
+			t.Errorf("sent %q, and got the statuses %v", sent, got)
+		}
+	})
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 )
 
+const ringPath = "/dht/ring"
+
 // Ring is the partition map: the peers, and which of them hold each partition.
 type Ring struct {
 	Cluster  string `json:"cluster"`
@@ -51,7 +53,7 @@ func (r *Row) Settled() bool {
 
 // Ring returns the node's current partition map.
 func (c *Client) Ring(ctx context.Context) (*Ring, error) {
-	return readJSON[*Ring](ctx, c, "/dht/ring", "")
+	return readJSON[*Ring](ctx, c, ringPath, "")
 }
 
 // Place is the placement of one key.
@@ -67,5 +69,5 @@ type Place struct {
 
 // Place returns where key is stored, or would be if it existed.
 func (c *Client) Place(ctx context.Context, key string) (*Place, error) {
-	return readJSON[*Place](ctx, c, "/dht/ring", url.Values{"key": {key}}.Encode())
+	return readJSON[*Place](ctx, c, ringPath, url.Values{"key": {key}}.Encode())
 }

@@ -33,7 +33,7 @@ func startMembers(t *testing.T, count int, primary *atomic.Int32, ringForbidden 
 			switch {
 			case m.fails.Load():
 				panic(http.ErrAbortHandler)
-			case r.URL.Path == "/readyz":
+			case r.URL.Path == "/readyz", r.URL.Path == "/dht/peers":
 			case r.URL.Path == "/dht/ring" && ringForbidden:
 				w.WriteHeader(http.StatusForbidden)
 			case r.URL.Path == "/dht/ring":
@@ -75,65 +75,69 @@ func awaitDirectRoute(t *testing.T, c *client.Client, nodes []*member, want int)
 }
 
 func TestRoutesLeadStraightToPrimary(t *testing.T) {
-	var primary atomic.Int32
-	primary.Store(2)
-	nodes := startMembers(t, 3, &primary, false)
-	c := client.New(nodes[0].Address(), nodes[1].Address())
-	awaitDirectRoute(t, c, nodes, 2) // not a seed
+	simulated(t, func(t *testing.T) {
+		var primary atomic.Int32
+		primary.Store(2)
+		nodes := startMembers(t, 3, &primary, false)
+		c := newClient(t, nodes[0].Address(), nodes[1].Address())
+		awaitDirectRoute(t, c, nodes, 2) // not a seed
 
-	primary.Store(1) // learned from the responses
-	awaitDirectRoute(t, c, nodes, 1)
+		primary.Store(1) // learned from the responses
+		awaitDirectRoute(t, c, nodes, 1)
 
-	primary.Store(2)
-	awaitDirectRoute(t, c, nodes, 2)
-	nodes[2].left.Store(true)
-	primary.Store(0)
-	awaitDirectRoute(t, c, nodes, 0)
+		primary.Store(2)
+		awaitDirectRoute(t, c, nodes, 2)
+		nodes[2].left.Store(true)
+		primary.Store(0)
+		awaitDirectRoute(t, c, nodes, 0)
 
-	primary.Store(1)
-	awaitDirectRoute(t, c, nodes, 1)
-	nodes[1].fails.Store(true)
-	if _, err := c.Get(t.Context(), "k"); err != nil {
-		t.Errorf("get from a primary that fails: %v", err)
-	}
-	primary.Store(0)
-	awaitDirectRoute(t, c, nodes, 0)
-	nodes[0].fails.Store(true)
-	if _, err := c.Put(t.Context(), "k", nil, client.PutOptions{}); !errors.Is(err, client.ErrUnknown) {
-		t.Errorf("put at a primary that fails: got %v, want that this is unknown", err)
-	}
+		primary.Store(1)
+		awaitDirectRoute(t, c, nodes, 1)
+		nodes[1].fails.Store(true)
+		if _, err := c.Get(t.Context(), "k"); err != nil {
+			t.Errorf("get from a primary that fails: %v", err)
+		}
+		primary.Store(0)
+		awaitDirectRoute(t, c, nodes, 0)
+		nodes[0].fails.Store(true)
+		if _, err := c.Put(t.Context(), "k", nil, client.PutOptions{}); !errors.Is(err, client.ErrUnknown) {
+			t.Errorf("put at a primary that fails: got %v, want that this is unknown", err)
+		}
+	})
 }
 
 // A hung primary holds up the requests that it already has, but no later ones.
 func TestRoutesAvoidHungPrimary(t *testing.T) {
-	var primary atomic.Int32
-	primary.Store(1)
-	nodes := startMembers(t, 2, &primary, false)
-	c := client.New(nodes[0].Address(), nodes[1].Address())
-	awaitDirectRoute(t, c, nodes, 1)
-	nodes[1].hangs.Store(true)
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error)
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	for {
-		wg.Go(func() {
-			_, err := c.Put(ctx, "k", nil, client.PutOptions{})
+	simulated(t, func(t *testing.T) {
+		var primary atomic.Int32
+		primary.Store(1)
+		nodes := startMembers(t, 2, &primary, false)
+		c := newClient(t, nodes[0].Address(), nodes[1].Address())
+		awaitDirectRoute(t, c, nodes, 1)
+		nodes[1].hangs.Store(true)
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer cancel()
+		for {
+			wg.Go(func() {
+				_, err := c.Put(ctx, "k", nil, client.PutOptions{})
+				select {
+				case done <- err:
+				case <-ctx.Done():
+				}
+			})
 			select {
-			case done <- err:
-			case <-ctx.Done():
+			case err := <-done:
+				if err != nil {
+					t.Errorf("put: %v", err)
+				}
+				return
+			case <-time.After(100 * time.Millisecond):
 			}
-		})
-		select {
-		case err := <-done:
-			if err != nil {
-				t.Errorf("put: %v", err)
-			}
-			return
-		case <-time.After(100 * time.Millisecond):
 		}
-	}
+	})
 }
 
 // A token may have no permission to read the ring.
@@ -155,50 +159,54 @@ func TestRoutesAreOptionalIfRingIsForbidden(t *testing.T) {
 
 // During a refresh, all seeds move to another cluster.
 func TestRoutesIgnoreRingOfFormerCluster(t *testing.T) {
-	var cluster atomic.Value
-	cluster.Store("c1")
-	var old *client.Client
-	handler := func(w http.ResponseWriter, r *http.Request) {
-		id := cluster.Load().(string)
-		w.Header().Set("DHT-Cluster", id)
-		switch wanted := r.Header.Get("DHT-Cluster"); {
-		case r.URL.Path == "/dht/ring":
-			fmt.Fprintf(w, `{"cluster":%q,"peers":[{"id":"1","name":"old","address":%q}],"table":[{"primary":"1"}]}`, id, old.Address())
-		case wanted != "" && wanted != id:
-			w.WriteHeader(http.StatusMisdirectedRequest)
-		default:
-			w.Header().Set("DHT-Served-By", "new; partition=0; ring=1")
-		}
-	}
-	probed, resume := make(chan bool), make(chan bool)
-	var writes atomic.Int32
-	old = fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("DHT-Cluster", "c1")
-		if r.URL.Path == "/readyz" {
-			probed <- true
-			<-resume
-			return
-		}
-		writes.Add(1)
-		w.Header().Set("DHT-Served-By", "old; partition=0; ring=1")
-	})
-	c := client.New(fakeServerClient(t, handler).Address(), fakeServerClient(t, handler).Address())
-	put := func(times int) {
-		for range times {
-			if _, err := c.Put(t.Context(), "k", nil, client.PutOptions{}); err != nil {
-				t.Fatal(err)
+	simulated(t, func(t *testing.T) {
+		var cluster atomic.Value
+		cluster.Store("c1")
+		var old *client.Client
+		handler := func(w http.ResponseWriter, r *http.Request) {
+			id := cluster.Load().(string)
+			w.Header().Set("DHT-Cluster", id)
+			switch wanted := r.Header.Get("DHT-Cluster"); {
+			case r.URL.Path == "/dht/ring":
+				fmt.Fprintf(w, `{"cluster":%q,"peers":[{"id":"1","name":"old","address":%q}],"table":[{"primary":"1"}]}`, id, old.Address())
+			case wanted != "" && wanted != id:
+				w.WriteHeader(http.StatusMisdirectedRequest)
+			default:
+				w.Header().Set("DHT-Served-By", "new; partition=0; ring=1")
 			}
 		}
-	}
-	put(100)
-	<-probed
-	cluster.Store("c2")
-	put(1)
-	close(resume)
-	put(1000)
-	if n := writes.Load(); n > 0 {
-		t.Errorf("%d writes went to the old cluster", n)
-	}
+		probed, resume := make(chan bool), make(chan bool)
+		var writes atomic.Int32
+		old = fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("DHT-Cluster", "c1")
+			if r.URL.Path == "/readyz" {
+				probed <- true
+				<-resume
+				return
+			}
+			if r.Method == http.MethodPost {
+				writes.Add(1)
+			}
+			w.Header().Set("DHT-Served-By", "old; partition=0; ring=1")
+		})
+		c := newClient(t, fakeServerClient(t, handler).Address(), fakeServerClient(t, handler).Address())
+		put := func(times int) {
+			for range times {
+				if _, err := c.Put(t.Context(), "k", nil, client.PutOptions{}); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		put(100)
+		<-probed
+		cluster.Store("c2")
+		put(1)
+		close(resume)
+		put(1000)
+		if n := writes.Load(); n > 0 {
+			t.Errorf("%d writes went to the old cluster", n)
+		}
+	})
 }
 
 // A proxy may send any header.

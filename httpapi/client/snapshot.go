@@ -55,7 +55,8 @@ func (c *Client) snapshot(ctx context.Context, p int, prefix, view string) (*sna
 	}
 	s.body, s.in, s.lastTxn = resp.Body, bufio.NewReader(resp.Body), resp.Header.Get("DHT-Last-Transaction")
 	head, err := lines.Read(s.in)
-	if s.head = bytes.Clone(head); err == nil {
+	s.head = bytes.Clone(head)
+	if err == nil {
 		err = json.Unmarshal(s.head, &s.marker)
 	}
 	if err != nil {
@@ -77,7 +78,8 @@ func (s *snapshotResponse) Read(p []byte) (n int, err error) {
 
 	read, ending := p[:n], len(s.marker.End)+1
 	s.keys += bytes.Count(read, []byte("\n"))
-	if s.lineBytes += n; bytes.IndexByte(read, '\n') >= 0 {
+	s.lineBytes += n
+	if bytes.IndexByte(read, '\n') >= 0 {
 		s.lineBytes = n - 1 - bytes.LastIndexByte(read, '\n')
 	}
 	s.tail = append(s.tail[max(len(s.tail)-ending, 0):], read[max(n-ending, 0):]...)

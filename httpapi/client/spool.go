@@ -64,11 +64,13 @@ func (s *spool) add(p []byte) {
 	if len(s.tail) < spoolMemory || s.full {
 		return
 	}
-	if s.full = !s.budget.reserve(int64(len(s.tail))); s.full {
+	s.full = !s.budget.reserve(int64(len(s.tail)))
+	if s.full {
 		return
 	}
 	s.reserved += int64(len(s.tail))
-	if s.full = s.writeTail() != nil; !s.full {
+	s.full = s.writeTail() != nil
+	if !s.full {
 		s.tail = s.tail[:0]
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -26,8 +25,8 @@ const minConflictBackoff, maxConflictBackoff = 4 * time.Millisecond, 250 * time.
 //
 // f may see values of different moments. So Update returns an error of f only if all values were current together.
 func (c *Client) Update(ctx context.Context, keys []string, f func(values map[string]Value) ([]record.Operation, error)) error {
-	if _, given := keyOfCaller(ctx); given {
-		return &Error{Request: "Update", Err: errors.New("an idempotency key is for one request, and an update may take several")}
+	if err := checkUpdate(ctx); err != nil {
+		return err
 	}
 	start := time.Now()
 	for backoff := minConflictBackoff; ; backoff = min(2*backoff, maxConflictBackoff) {
@@ -46,10 +45,8 @@ func (c *Client) tryUpdate(ctx context.Context, keys []string, f func(map[string
 	}
 	changes, err := f(maps.Clone(read))
 	if err == nil {
-		for _, o := range changes {
-			if _, wasRead := read[o.Key]; wasRead && o.IfMatch+o.IfNoneMatch != "" {
-				return false, &Error{Request: "Update", Err: fmt.Errorf("the operation on %q has a condition, but Update sets that for the keys it reads", o.Key)}
-			}
+		if err := checkChanges(changes, read); err != nil {
+			return false, err
 		}
 		_, err = c.Atomic(ctx, read.guard(changes))
 		failed, ok := errors.AsType[*CheckError](err)

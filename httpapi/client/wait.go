@@ -21,7 +21,7 @@ func (c *Client) Wait(ctx context.Context, key string, version Version) (Value, 
 		start := time.Now()
 		value, err := c.get(ctx, key, header, longPollTimeout)
 		var reqErr *Error
-		unchanged := errors.As(err, &reqErr) && (reqErr.Status == http.StatusNotModified || reqErr.fromProxy && time.Since(start) >= retryInterval)
+		unchanged := errors.As(err, &reqErr) && (reqErr.Status == http.StatusNotModified || (reqErr.fromProxy && time.Since(start) >= retryInterval))
 		if !unchanged && (err != nil || value.Found || version != 0) {
 			return value, err
 		}

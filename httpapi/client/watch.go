@@ -30,30 +30,24 @@ const watchIdleTimeout = 45 * time.Second
 // ctx is done, it means that the request is invalid, or that no node has served it for a minute.
 func (c *Client) Watch(ctx context.Context, w Watching) iter.Seq2[record.Event, error] {
 	return func(yield func(record.Event, error) bool) {
-		wt := watcher{rotation: c.newRotation(), since: w.Since}
-		for {
-			more, err := wt.stream(ctx, w.Prefix, yield)
-			if !more {
-				return
-			}
-			if err = wt.advance(ctx, err); err != nil {
-				yield(record.Event{}, err)
-				return
-			}
+		wt := watcher{retrier: c.fork().longRetrier(), since: w.Since}
+		err := wt.run(ctx, func(node *Client) error { return wt.stream(ctx, node, w.Prefix, yield) })
+		if err != nil {
+			yield(record.Event{}, err)
 		}
 	}
 }
 
 // watcher is the state of a watch across its connections.
 type watcher struct {
-	*rotation
+	*retrier
 	since   string
 	started bool // some node has already sent a response
 }
 
-// stream yields the events of one connection. When that ends, it returns true and the reason. It returns false if
-// the caller of Watch has stopped iterating.
-func (wt *watcher) stream(ctx context.Context, prefix string, yield func(record.Event, error) bool) (more bool, err error) {
+// stream yields the events of one connection, and returns why it has ended. It returns nil if the caller of Watch
+// has stopped iterating.
+func (wt *watcher) stream(ctx context.Context, node *Client, prefix string, yield func(record.Event, error) bool) error {
 	ctx, idle := withIdleTimeout(ctx, watchIdleTimeout)
 	defer idle.stop()
 	query := url.Values{"watch": {"true"}, "prefix": {prefix}}
@@ -63,16 +57,16 @@ func (wt *watcher) stream(ctx context.Context, prefix string, yield func(record.
 	request := call{
 		method: http.MethodGet, path: "/db", query: query.Encode(), header: http.Header{"Accept": {"application/x-ndjson"}},
 	}
-	resp, err := wt.pick(ctx).do(ctx, request)
+	resp, err := node.do(ctx, request)
 	if err != nil {
-		return true, err
+		return err
 	}
 	defer resp.Body.Close()
-	wt.recordSuccess(ctx)
+	wt.recordProgress(ctx)
 	if wt.started && wt.since == "" {
 		// This node starts over with all keys. It does not know that the caller has seen some, which may be gone.
 		if !yield(record.Event{Kind: record.EventReset, Partition: -1}, nil) {
-			return false, nil
+			return nil
 		}
 	}
 	wt.started = true
@@ -80,16 +74,15 @@ func (wt *watcher) stream(ctx context.Context, prefix string, yield func(record.
 	for {
 		line, err := lines.Read(in)
 		if err != nil {
-			return true, request.fail(fmt.Errorf("the watch broke off: %w", err), false)
+			return request.fail(fmt.Errorf("the watch broke off: %w", err), false)
 		}
-		wt.recordSuccess(ctx)
 		idle.Reset(watchIdleTimeout)
 		e, err := record.ParseEvent(line)
 		switch {
 		case err != nil:
-			return true, request.fail(fmt.Errorf("read the watch: %w", err), false)
+			return request.fail(fmt.Errorf("read the watch: %w", err), false)
 		case e.Kind == record.EventEnd:
-			return true, &Error{Request: request.name(), Code: e.Code, Err: errors.New(e.Detail)}
+			return &Error{Request: request.name(), Code: e.Code, Err: errors.New(e.Detail)}
 		case e.Kind == record.EventReset:
 			// The caller will drop the keys that are not sent again. If the connection breaks before all have come,
 			// only starting over delivers the rest.
@@ -98,7 +91,7 @@ func (wt *watcher) stream(ctx context.Context, prefix string, yield func(record.
 			wt.since = e.ID
 		}
 		if !yield(e, nil) {
-			return false, nil
+			return nil
 		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -15,116 +14,120 @@ import (
 
 // The watch breaks off, and resumes from the last ID at a node that it found in the ring.
 func TestWatchResumesAtAnotherNode(t *testing.T) {
-	var second *httptest.Server
-	first := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/dht/ring" {
-			fmt.Fprintf(w, `{"peers":[{"address":%q}]}`, strings.TrimPrefix(second.URL, "http://"))
-			return
-		}
-		if got := r.URL.Query().Get("since"); got != "" {
-			t.Errorf("the first node got since = %q", got)
-		}
-		fmt.Fprintln(w, `{"event":"put","partition":0,"key":"k","value":"v"}`)
-		fmt.Fprintln(w, `{"event":"synced","id":"c1-7"}`)
-		fmt.Fprintln(w, `{"status":503,"detail":"the node stops"}`)
-	}))
-	defer first.Close()
-	second = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/db" {
-			fmt.Fprint(w, `{}`)
-			return
-		}
-		if got := r.URL.Query(); got.Get("since") != "c1-7" || got.Get("prefix") != "k&" {
-			t.Errorf("the second node got the query %v", got)
-		}
-		fmt.Fprintln(w, `{"event":"delete","partition":0,"key":"k"}`)
-	}))
-	defer second.Close()
+	simulated(t, func(t *testing.T) {
+		var second *client.Client
+		first := fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/dht/ring" {
+				fmt.Fprintf(w, `{"peers":[{"address":%q}]}`, second.Address())
+				return
+			}
+			if got := r.URL.Query().Get("since"); got != "" {
+				t.Errorf("the first node got since = %q", got)
+			}
+			fmt.Fprintln(w, `{"event":"put","partition":0,"key":"k","value":"v"}`)
+			fmt.Fprintln(w, `{"event":"synced","id":"c1-7"}`)
+			fmt.Fprintln(w, `{"status":503,"detail":"the node stops"}`)
+		})
+		second = fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/db" {
+				fmt.Fprint(w, `{}`)
+				return
+			}
+			if got := r.URL.Query(); got.Get("since") != "c1-7" || got.Get("prefix") != "k&" {
+				t.Errorf("the second node got the query %v", got)
+			}
+			fmt.Fprintln(w, `{"event":"delete","partition":0,"key":"k"}`)
+		})
 
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	var got []string
-	for e, err := range client.New(strings.TrimPrefix(first.URL, "http://")).Watch(ctx, client.Watching{Prefix: "k&"}) {
-		if err != nil {
-			t.Fatal(err)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var got []string
+		for e, err := range first.Watch(ctx, client.Watching{Prefix: "k&"}) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, string(e.Kind)+" "+e.Key+e.ID)
+			if e.Kind == record.EventDelete {
+				break
+			}
 		}
-		got = append(got, string(e.Kind)+" "+e.Key+e.ID)
-		if e.Kind == record.EventDelete {
-			break
+		if want := "put k, synced c1-7, delete k"; strings.Join(got, ", ") != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
-	}
-	if want := "put k, synced c1-7, delete k"; strings.Join(got, ", ") != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
+	})
 }
 
 // A watch that breaks before its first ID starts over. Keys that were deleted meanwhile are not sent again, so the
 // caller needs a reset to drop them.
 func TestWatchRestartsWithReset(t *testing.T) {
-	watches := 0
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/dht/ring" {
-			fmt.Fprint(w, `{}`)
-			return
+	simulated(t, func(t *testing.T) {
+		watches := 0
+		s := fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/dht/ring" {
+				fmt.Fprint(w, `{}`)
+				return
+			}
+			if watches++; watches == 1 {
+				fmt.Fprintln(w, `{"event":"put","partition":0,"key":"deleted","value":"v"}`)
+				return
+			}
+			fmt.Fprintln(w, `{"event":"synced","id":"c1-7"}`)
+		})
+		var got []string
+		for e, err := range s.Watch(t.Context(), client.Watching{}) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, fmt.Sprintf("%s %d", e.Kind, e.Partition))
+			if e.Kind == record.EventSynced {
+				break
+			}
 		}
-		if watches++; watches == 1 {
-			fmt.Fprintln(w, `{"event":"put","partition":0,"key":"deleted","value":"v"}`)
-			return
+		if want := "put 0, reset -1, synced -1"; strings.Join(got, ", ") != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
-		fmt.Fprintln(w, `{"event":"synced","id":"c1-7"}`)
-	}))
-	defer s.Close()
-	var got []string
-	for e, err := range client.New(strings.TrimPrefix(s.URL, "http://")).Watch(t.Context(), client.Watching{}) {
-		if err != nil {
-			t.Fatal(err)
-		}
-		got = append(got, fmt.Sprintf("%s %d", e.Kind, e.Partition))
-		if e.Kind == record.EventSynced {
-			break
-		}
-	}
-	if want := "put 0, reset -1, synced -1"; strings.Join(got, ", ") != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
+	})
 }
 
 func TestWatchFailsOnBadRequest(t *testing.T) {
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, "since=x: give now", http.StatusBadRequest)
-	}))
-	defer s.Close()
-	var got []error
-	for _, err := range client.New(strings.TrimPrefix(s.URL, "http://")).Watch(t.Context(), client.Watching{Since: "x"}) {
-		got = append(got, err)
-	}
-	if len(got) != 1 || got[0] == nil || !strings.Contains(got[0].Error(), "give now") {
-		t.Errorf("got %v, want one error with the node's message", got)
-	}
+	simulated(t, func(t *testing.T) {
+		s := fakeServerClient(t, func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, "since=x: give now", http.StatusBadRequest)
+		})
+		var got []error
+		for _, err := range s.Watch(t.Context(), client.Watching{Since: "x"}) {
+			got = append(got, err)
+		}
+		if len(got) != 1 || got[0] == nil || !strings.Contains(got[0].Error(), "give now") {
+			t.Errorf("got %v, want one error with the node's message", got)
+		}
+	})
 }
 
 // Resuming from the last ID would lose the keys that the interrupted reset had not resent yet.
 func TestWatchRestartsAfterInterruptedReset(t *testing.T) {
-	var sinces []string
-	n := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/db" {
-			fmt.Fprint(w, `{}`)
-			return
+	simulated(t, func(t *testing.T) {
+		var sinces []string
+		n := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/db" {
+				fmt.Fprint(w, `{}`)
+				return
+			}
+			sinces = append(sinces, r.URL.Query().Get("since"))
+			fmt.Fprintln(w, `{"event":"synced","id":"c1-7"}`)
+			fmt.Fprintln(w, `{"event":"reset","partition":0}`)
+		})
+		events := 0
+		for _, err := range n.Watch(t.Context(), client.Watching{Since: "now"}) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			if events++; events == 4 { // the third is a reset of all keys
+				break
+			}
 		}
-		sinces = append(sinces, r.URL.Query().Get("since"))
-		fmt.Fprintln(w, `{"event":"synced","id":"c1-7"}`)
-		fmt.Fprintln(w, `{"event":"reset","partition":0}`)
+		if want := []string{"now", ""}; !slices.Equal(sinces, want) {
+			t.Errorf("the watches started at %q, want %q", sinces, want)
+		}
 	})
-	events := 0
-	for _, err := range n.Watch(t.Context(), client.Watching{Since: "now"}) {
-		if err != nil {
-			t.Fatal(err)
-		}
-		if events++; events == 4 { // the third is a reset of all keys
-			break
-		}
-	}
-	if want := []string{"now", ""}; !slices.Equal(sinces, want) {
-		t.Errorf("the watches started at %q, want %q", sinces, want)
-	}
 }

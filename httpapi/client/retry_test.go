@@ -34,18 +34,20 @@ func TestWriteIsNotRetriedAfterProxy503(t *testing.T) {
 
 // While only the probes fail, the write is not sent, so no earlier attempt can have changed the key.
 func TestConditionFailureIsDefiniteAfterFailedProbes(t *testing.T) {
-	var probes atomic.Int32
-	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case r.URL.Path == "/db/k":
-			w.WriteHeader(412)
-		case probes.Add(1) <= 2:
-			w.Header().Set("DHT-Cluster", fmt.Sprint(probes.Load()))
-			w.WriteHeader(503)
+	simulated(t, func(t *testing.T) {
+		var probes atomic.Int32
+		c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.URL.Path == "/db/k":
+				w.WriteHeader(412)
+			case probes.Add(1) <= 2:
+				w.Header().Set("DHT-Cluster", fmt.Sprint(probes.Load()))
+				w.WriteHeader(503)
+			}
+		})
+		_, err := newClient(t, c.Address(), c.Address()).Put(t.Context(), "k", nil, client.PutOptions{Condition: client.Condition{IfAbsent: true}})
+		if !errors.Is(err, client.ErrCondition) {
+			t.Errorf("got %v, want ErrCondition", err)
 		}
 	})
-	_, err := client.New(c.Address(), c.Address()).Put(t.Context(), "k", nil, client.PutOptions{Condition: client.Condition{IfAbsent: true}})
-	if !errors.Is(err, client.ErrCondition) {
-		t.Errorf("got %v, want ErrCondition", err)
-	}
 }

@@ -1,0 +1,64 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"pipelinedht/httpapi/record"
+)
+
+// A call fails rather than go without an argument. Nodes check what they are sent. This file checks the arguments that
+// would never reach them.
+
+// badArgument returns the error for a request that is not sent.
+func badArgument(request, format string, args ...any) error {
+	return &Error{Request: request, Err: invalidRequest{fmt.Errorf(format, args...)}}
+}
+
+// refuseIdempotencyKey fails if the caller has given an idempotency key. why says why the request takes none.
+func refuseIdempotencyKey(ctx context.Context, request, why string) error {
+	if _, ok := idempotencyKeyOf(ctx); ok {
+		return badArgument(request, "the context has an idempotency key, but %s", why)
+	}
+	return nil
+}
+
+func checkIdempotentWrite(ctx context.Context, write *call) error {
+	idempotencyKey, given := idempotencyKeyOf(ctx)
+	switch {
+	case given && idempotencyKey == "":
+		return badArgument(write.name(), "an idempotency key must not be empty")
+	case write.wait >= time.Second:
+		return refuseIdempotencyKey(ctx, write.name(), "a write with one cannot wait")
+	}
+	return nil
+}
+
+func checkBatchOperation(ctx context.Context, o *record.Operation) error {
+	if o.Op == "get" || o.Op == "restore" { // these are safe to repeat
+		return nil
+	}
+	return refuseIdempotencyKey(ctx, "Batch", "a repeated batch would write again: use Atomic")
+}
+
+func checkLock(ctx context.Context, request string, ttl time.Duration) error {
+	if ttl <= 0 {
+		return badArgument(request, "the ttl is %v, but a lock must expire if its holder dies: give a time such as 30s", ttl)
+	}
+	return refuseIdempotencyKey(ctx, request, "that is for one request, and a lock takes several")
+}
+
+func checkUpdate(ctx context.Context) error {
+	return refuseIdempotencyKey(ctx, "Update", "that is for one request, and an update may take several")
+}
+
+// checkChanges checks the operations that the function of an Update has returned.
+func checkChanges(changes []record.Operation, read readSet) error {
+	for _, o := range changes {
+		if _, ok := read[o.Key]; ok && o.IfMatch+o.IfNoneMatch != "" {
+			return badArgument("Update", "the operation on %q has a condition, but Update sets that for the keys it reads", o.Key)
+		}
+	}
+	return nil
+}

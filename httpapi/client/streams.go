@@ -1,0 +1,93 @@
+package client
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"pipelinedht/httpapi/errcode"
+)
+
+const (
+	// streamsPerPrimary is how many requests Backup and Restore keep open at a primary, so that it stays busy
+	// while one of them waits for the disk or the client.
+	streamsPerPrimary = 2
+	// maxStreams limits their total, and with it the memory and the temporary files.
+	maxStreams = 16
+)
+
+// streamPlan spreads a backup or restore over the primaries. It is not kept up to date: any node serves any partition,
+// so a change only costs a hop.
+type streamPlan struct {
+	*layout
+	client     *Client           // the fork that has read it
+	partitions map[*member][]int // by primary
+}
+
+func (c *Client) planStreams(ctx context.Context) (*streamPlan, error) {
+	forked, err := c.discover(ctx)
+	if err != nil {
+		return nil, err
+	}
+	forked.Waits = throttle(c.Waits)
+	plan := &streamPlan{forked.topology.layout.Load(), forked, make(map[*member][]int)}
+	if len(plan.primaries) == 0 {
+		return nil, &Error{Request: "GET " + ringPath, Err: errNoNode}
+	}
+	for p := range plan.primaries {
+		primary := plan.primaries[p].Load()
+		plan.partitions[primary] = append(plan.partitions[primary], p)
+	}
+	c.probeMembers(ctx, plan.layout)
+	return plan, nil
+}
+
+// newStream returns the retrier for one goroutine. It starts at first, unless that is nil or not usable.
+func (plan *streamPlan) newStream(first *member) *retrier {
+	forked := plan.client.fork()
+	forked.topology.cluster.Store(plan.client.topology.cluster.Load())
+	forked.useMembers(plan.layout)
+	forked.topology.turn.Store(plan.client.topology.turn.Load())
+	if first != nil && first.usable.Load() {
+		forked.topology.turnTo(first.Address)
+	}
+	return forked.longRetrier()
+}
+
+// hasLeft reports whether the cluster is a node that has left another one. Only its /readyz tells it from a node that is
+// meant to be alone. hasLeft retries until that node itself responds: behind a load balancer, another one may.
+func (plan *streamPlan) hasLeft(ctx context.Context) (left bool, err error) {
+	if len(plan.partitions) > 1 {
+		return false, nil
+	}
+	err = plan.newStream(plan.primaries[0].Load()).run(ctx, func(node *Client) error {
+		cluster, err := node.probeReady(ctx)
+		switch cluster {
+		case plan.cluster, anyCluster:
+			left = hasCode(err, errcode.LeftCluster)
+			return nil
+		case "":
+			return err
+		}
+		return &Error{Request: "GET /readyz", Err: errClusterChanged}
+	})
+	return left, err
+}
+
+// throttle wraps a Client.Waits for use by several goroutines. They are mostly held up for the same reason, so it
+// passes on at most one call per idleTimeout.
+func throttle(waits func(error)) func(error) {
+	if waits == nil {
+		return nil
+	}
+	var mu sync.Mutex
+	var last time.Time
+	return func(err error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if time.Since(last) >= idleTimeout {
+			last = time.Now()
+			waits(err)
+		}
+	}
+}
