@@ -41,9 +41,14 @@ func newConnections(limit int) *connections {
 // complete, and stays in c.open for as long as a handler runs.
 func (c *connections) onConnState(nc net.Conn, state http.ConnState) {
 	client := nc.(*clientConn)
-	if state == http.StateActive || state == http.StateIdle {
+	switch state {
+	case http.StateActive:
 		client.setState(state)
-		client.resetHeaderCount(state == http.StateIdle)
+		client.headWasRead()
+		return
+	case http.StateIdle:
+		client.setState(state)
+		client.responseWasSent()
 		return
 	}
 	c.mu.Lock()

@@ -40,6 +40,7 @@ var (
 // next request gets a fresh context, and the client is told to reconnect after it.
 func (s *Server) serveNetHTTP(w http.ResponseWriter, r *http.Request) {
 	client := r.Context().Value(connKey{}).(*clientConn)
+	client.bodyLeft = r.ContentLength
 	if r.Context().Err() != nil && client.connected.Err() == nil {
 		fresh := s.connContext(client.connected, client)
 		r = r.WithContext(txn.WithArrival(fresh, txn.ArrivalOf(r.Context()))) // the connection is as old as before

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"crypto/tls"
 	"net"
 	"net/http"
@@ -26,6 +27,8 @@ func (s *Server) Routes() []string {
 // that rest as a request in flight.
 func (s *Server) FastPath(nc net.Conn) (rest []byte, inFlight bool) {
 	c := &clientConn{Conn: nc, server: s, tlsState: new(tls.ConnectionState)}
-	rest, _ = serveFast(c)
+	c.connected, c.markDisconnected = context.WithCancel(s.base)
+	defer c.markDisconnected()
+	rest, _ = newFastPath(c).run(nil, headerTimeout)
 	return rest, c.inState(http.StateActive)
 }

@@ -3,7 +3,6 @@ package httpapi
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"errors"
 	"maps"
 	"net/http"
@@ -12,16 +11,16 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
 // fastPath serves plain requests for keys, and transactions, without net/http. Most of the cost of a GET is in parsing
 // the request and writing the response, and net/http does more than these requests need.
 //
-// Each connection starts in the fast path (see clientConn.ConnectionState), which parses the few forms that most
-// clients use. At the first request with anything else in it, the fast path hands the connection to net/http for
-// good, which reads that request from its start. The handlers are the same, because the fast path is an
-// http.ResponseWriter and calls Server.ServeHTTP. FuzzFastPath checks that clients cannot see a difference.
+// Each request starts in the fast path, which parses the few forms that most clients use. A request with anything else
+// in it goes to net/http, which reads it from its start (handover.go). The handlers are the same, because the fast path
+// is an http.ResponseWriter and calls Server.ServeHTTP. FuzzFastPath checks that clients cannot see a difference.
 type fastPath struct {
 	server   *Server
 	conn     *clientConn
@@ -49,7 +48,6 @@ type fastPath struct {
 	// detector runs detectDisconnect if a request takes long.
 	detector     *time.Timer
 	detectorDone chan struct{} // receives a value when detectDisconnect returns
-	cancel       context.CancelFunc
 }
 
 const (
@@ -67,31 +65,40 @@ type fastBody struct{ bytes.Reader }
 
 func (*fastBody) Close() error { return nil }
 
-// serveFast serves plain requests from c until the connection is closed or a request is not plain. rest is what it
-// has read of that request.
-func serveFast(c *clientConn) (rest []byte, closed bool) {
-	s := c.server
-	f := &fastPath{server: s, conn: c, buffer: make([]byte, fastBuffer)}
-	f.out = bufio.NewWriterSize(fastWriter{f}, fastBuffer)
-	ctx, cancel := context.WithCancel(s.connContext(s.base, c))
-	defer cancel()
-	f.cancel, f.detectorDone = cancel, make(chan struct{}, 1)
+// newFastPath returns the fast path of a connection that has just been accepted.
+func newFastPath(c *clientConn) *fastPath {
+	f := &fastPath{server: c.server, conn: c, buffer: make([]byte, fastBuffer), detectorDone: make(chan struct{}, 1)}
 	f.detector = time.AfterFunc(time.Hour, f.detectDisconnect)
-	defer f.detector.Stop()
 	f.detector.Stop()
 	f.header = make(http.Header)
 	f.request = (&http.Request{
 		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, URL: &f.url, TLS: c.tlsState, RemoteAddr: c.RemoteAddr().String(),
-	}).WithContext(ctx)
-	if f.serve() {
-		return nil, true
-	}
-	return f.in, false
+	}).WithContext(c.server.connContext(c.connected, c))
+	return f
 }
 
-// serve serves requests until one is not plain, or the connection is closed.
-func (f *fastPath) serve() (closed bool) {
-	timeout := headerTimeout // for the first request
+// fastWriters spares the thousands of long polls, which wait in net/http, a buffer each.
+var fastWriters = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, fastBuffer) }}
+
+// run serves plain requests until the connection is closed or a request is not plain. rest is what it has read of that
+// request. start has been read already, and timeout is how long the client may take to begin.
+func (f *fastPath) run(start []byte, timeout time.Duration) (rest []byte, closed bool) {
+	f.in = append(f.buffer[:0], start...)
+	f.out = fastWriters.Get().(*bufio.Writer)
+	f.out.Reset(fastWriter{f})
+	defer f.detector.Stop() // in case a handler panics
+	closed = f.serve(timeout)
+	f.out.Reset(nil)
+	fastWriters.Put(f.out)
+	if !closed {
+		rest = f.in
+	}
+	f.in, f.out = nil, nil
+	return rest, closed
+}
+
+func (f *fastPath) serve(timeout time.Duration) (closed bool) {
+	hasServed := false
 	for {
 		f.skipLineEnds()
 		size, form := f.parse()
@@ -104,7 +111,7 @@ func (f *fastPath) serve() (closed bool) {
 			if f.request.Method == http.MethodPost {
 				f.skipCRLF = 4
 			}
-			timeout = idleTimeout
+			hasServed, timeout = true, idleTimeout
 			continue
 		}
 		if f.out.Flush() != nil {
@@ -115,6 +122,11 @@ func (f *fastPath) serve() (closed bool) {
 			f.conn.setState(http.StateActive)
 		case f.conn.inState(http.StateActive):
 			f.conn.setState(http.StateIdle)
+		}
+		if hasServed && len(f.in) > 0 && (f.in[0] == '\r' || f.in[0] == '\n') {
+			// net/http would skip this line end if the last request that it has seen itself was a POST.
+			_, _ = f.conn.Conn.Write([]byte(notHTTP))
+			return true
 		}
 		if form == unsupported {
 			return false
@@ -287,7 +299,7 @@ func (f *fastPath) detectDisconnect() {
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return
 		case err != nil:
-			f.cancel()
+			f.conn.markDisconnected()
 			return
 		}
 	}

@@ -22,6 +22,9 @@ const (
 	invalidEscape      // its key has a '%' without two hexadecimal digits
 )
 
+// notHTTP is net/http's response to what is no request.
+const notHTTP = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n400 Bad Request"
+
 // badEscape is the response to an invalidEscape. That of net/http is a bare "400 Bad Request", which does not
 // explain the '%'.
 const badEscape = "HTTP/1.1 400 Bad Request\r\n" + errcode.Header + ": " + errcode.BadRequest + "\r\n" +

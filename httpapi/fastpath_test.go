@@ -2,6 +2,7 @@ package httpapi_test
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -247,6 +248,11 @@ func FuzzFastPath(f *testing.F) {
 	f.Add([]byte(strings.Join(plainRequests, "")), 1000)
 	post := "POST /db/k HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nb"
 	f.Add([]byte(post+"\r\n\r\n"+post+"\r\n"+unsupportedRequests[0]), 1)
+	slowPost := strings.Replace(post, "Host", "X-Other: y\r\nHost", 1)
+	for _, gap := range []string{"", "\r\n", "\r\r\n\n", plainRequests[0] + "\r\n", "OPTIONS * HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nb"} {
+		f.Add([]byte(slowPost+gap+post+slowPost+post), 1)
+		f.Add([]byte(slowPost+gap+post+slowPost+post), 1000)
+	}
 	fast := oneByOne(func(f *fixture, ln net.Listener) { f.server.Serve(ln) })
 	other := oneByOne(func(f *fixture, ln net.Listener) { http.Serve(ln, f.server) })
 	f.Fuzz(func(t *testing.T, text []byte, size int) {
@@ -268,5 +274,36 @@ func FuzzFastPath(f *testing.F) {
 			same++
 		}
 		t.Errorf("%q: after %d bytes\nthe fast path says %.300q\nnet/http says %.300q", text, same, got[same:], want[same:])
+	})
+}
+
+func TestConnectionReturnsToFastPath(t *testing.T) {
+	const get = "GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n"
+	withBody := func(head, body string) string {
+		return fmt.Sprintf("%s\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", head, len(body), body)
+	}
+	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+		c := f.dial(t)
+		for _, request := range []string{
+			withBody("GET /readyz HTTP/1.1", ""),
+			withBody("GET /db?prefix=none HTTP/1.1", ""),
+			withBody("GET /db/k HTTP/1.1\r\nPrefer: wait=5", ""),
+			withBody("POST /db HTTP/1.1\r\n"+linesType, writeM),
+			withBody("PUT /db/large HTTP/1.1", strings.Repeat(get, 3000)),
+			withBody("GET /healthz HTTP/1.1", get), // nobody reads this body, and it is no request
+		} {
+			for _, early := range []int{0, 1, 3 * len(get)} { // bytes of the next requests that come with it
+				gets := strings.Repeat(get, 3)
+				c.send(request + gets[:early])
+				c.receive("GET").expectCode(t, 200, "")
+				c.send(gets[early:])
+				packet := make([]byte, 4096)
+				n, err := c.Read(packet)
+				responses := strings.Count(string(packet[:n]), "HTTP/1.1 200 OK")
+				if responses != 3 { // net/http would send one at a time
+					t.Fatalf("after %.30q and %d more bytes, %d responses came together, %v; want 3", request, early, responses, err)
+				}
+			}
+		}
 	})
 }

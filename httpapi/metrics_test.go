@@ -74,30 +74,31 @@ func TestMetricsCountResponses(t *testing.T) {
 
 // A watch or long poll may take an hour. That is not the node's latency.
 func TestMetricsLatencyExcludesWatchesAndLongPolls(t *testing.T) {
-	f := start(t, httpapi.Limits{})
-	go func() { f.table.events <- []partition.Event{syncedEvent(7)} }()
-	lines := f.dial(t).watch(t, "/db?watch&since=now")
-	expectLines(t, lines, `{"event":"synced","id":"00000000000000c1-7"}`)
-	f.do(t, "GET", "/db/k", "", "Prefer: wait=1")
-	if a := f.do(t, "GET", "/metrics", ""); !strings.Contains(a.body, "\ndht_http_feeds 1\n") {
-		t.Error("the watch is not counted")
-	}
-	f.table.fail = partition.ErrUnavailable // a changefeed does not end without a reason
-	close(f.table.events)
-	if _, err := io.Copy(io.Discard, lines); err != nil {
-		t.Error(err)
-	}
-	a := f.do(t, "GET", "/metrics", "")
-	for _, line := range []string{
-		"dht_http_feeds 0",
-		`dht_http_requests_total{code="200",method="GET",route="/db"} 1`,
-		`dht_http_requests_total{code="200",method="GET",route="/db/{key}"} 1`,
-	} {
-		if !strings.Contains(a.body, "\n"+line+"\n") {
-			t.Errorf("no line %q in\n%s", line, a.body)
+	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+		go func() { f.table.events <- []partition.Event{syncedEvent(7)} }()
+		lines := f.dial(t).watch(t, "/db?watch&since=now")
+		expectLines(t, lines, `{"event":"synced","id":"00000000000000c1-7"}`)
+		f.do(t, "GET", "/db/k", "", "Prefer: wait=1")
+		if a := f.do(t, "GET", "/metrics", ""); !strings.Contains(a.body, "\ndht_http_feeds 1\n") {
+			t.Error("the watch is not counted")
 		}
-	}
-	if strings.Contains(a.body, `dht_http_request_seconds_count{method="GET",route="/db`) {
-		t.Errorf("a watch or long poll is in the latencies:\n%s", a.body)
-	}
+		f.table.fail = partition.ErrUnavailable // a changefeed does not end without a reason
+		close(f.table.events)
+		if _, err := io.Copy(io.Discard, lines); err != nil {
+			t.Error(err)
+		}
+		a := f.do(t, "GET", "/metrics", "")
+		for _, line := range []string{
+			"dht_http_feeds 0",
+			`dht_http_requests_total{code="200",method="GET",route="/db"} 1`,
+			`dht_http_requests_total{code="200",method="GET",route="/db/{key}"} 1`,
+		} {
+			if !strings.Contains(a.body, "\n"+line+"\n") {
+				t.Errorf("no line %q in\n%s", line, a.body)
+			}
+		}
+		if strings.Contains(a.body, `dht_http_request_seconds_count{method="GET",route="/db`) {
+			t.Errorf("a watch or long poll is in the latencies:\n%s", a.body)
+		}
+	})
 }

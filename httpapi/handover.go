@@ -1,0 +1,182 @@
+package httpapi
+
+import (
+	"bytes"
+	"crypto/tls"
+	"errors"
+	"io"
+	"os"
+	"slices"
+	"time"
+)
+
+// The fast path hands a request that it does not know over to net/http, and takes the connection back afterwards. It
+// could not get at bytes in net/http's buffer. So Read gives net/http exactly one request: the head (request line and
+// headers) up to its empty line, and then as much body as net/http says that there is.
+
+// handover is the state of a connection while net/http reads from it.
+type handover struct {
+	rest []byte // has been read from the client, and not yet by net/http
+	eof  bool   // the fast path has ended the connection
+
+	inHeader bool      // net/http is waiting for a head, or reading one
+	lines    int       // of the head so far; a head with too many is refused before net/http parses them
+	line     lineState // of the current line
+	bodyLeft int64     // bytes of the request that net/http has yet to read; not positive if that is unknown
+
+	// readsAhead says that net/http may have bytes of a later request, as after a chunked body. It then keeps the
+	// connection for good.
+	readsAhead bool
+}
+
+// ConnectionState looks like a getter, but its first call runs the fast path, and returns only when the
+// connection has ended or a request needs net/http.
+//
+// It is the only hook that net/http calls in the connection's own goroutine before it sets a deadline or reads a
+// byte. Accept and ConnState run in the accept loop, which must not block, and in the first Read the header timeout
+// would already be running. This way net/http still owns the goroutine, recovers panics, and closes the connection.
+func (c *clientConn) ConnectionState() tls.ConnectionState {
+	if c.tlsState == nil {
+		c.tlsState = new(tls.ConnectionState)
+		if tlsConn, ok := c.Conn.(interface{ ConnectionState() tls.ConnectionState }); ok {
+			*c.tlsState = tlsConn.ConnectionState()
+		}
+		c.fast = newFastPath(c)
+		c.rest, c.eof = c.fast.run(nil, headerTimeout)
+	}
+	return *c.tlsState
+}
+
+// headWasRead is called when net/http has read the head of a request.
+func (c *clientConn) headWasRead() {
+	if c.inHeader { // net/http has seen the end of the head at another place
+		c.readsAhead = true
+	}
+	c.resetHeaderCount(false)
+}
+
+// responseWasSent is called when net/http is about to wait for the next request, in the connection's goroutine. Like
+// ConnectionState, it runs the fast path.
+func (c *clientConn) responseWasSent() {
+	c.resetHeaderCount(true)
+	if c.bodyLeft != 0 {
+		c.readsAhead = true
+	}
+	if !c.readsAhead {
+		c.rest, c.eof = c.fast.run(c.rest, idleTimeout)
+	}
+}
+
+// Read is called by net/http.
+func (c *clientConn) Read(p []byte) (n int, err error) {
+	switch {
+	case c.inHeader:
+		n, err = c.readHead(p)
+	case len(p) > 1:
+		n, err = c.readBody(p)
+	case c.readsAhead:
+		n, err = c.readRest(p)
+	default:
+		// This is net/http's background read, which detects a disconnect. Its byte would be of the next request.
+		n, err = c.Conn.Read(p)
+		c.rest = append(c.rest, p[:n]...)
+		n = 0
+	}
+	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+		c.markDisconnected()
+	}
+	return n, err
+}
+
+// readHead reads up to the end of a head. If that has too many lines, readHead returns an endless line instead, so that
+// net/http responds 431 when it reaches maxHeaderBytes.
+func (c *clientConn) readHead(p []byte) (int, error) {
+	if c.lines <= maxHeaderLines {
+		n, err := c.readRest(p)
+		after := c.countLines(p[:n])
+		if len(after) > 0 {
+			c.rest = slices.Concat(after, c.rest)
+			return n - len(after), nil // an error recurs
+		}
+		if c.lines <= maxHeaderLines {
+			return n, err
+		}
+	}
+	for i := range p {
+		p[i] = 'x'
+	}
+	return len(p), nil
+}
+
+// readBody reads up to the end of a body.
+func (c *clientConn) readBody(p []byte) (int, error) {
+	if c.bodyLeft > 0 {
+		p = p[:min(int64(len(p)), c.bodyLeft)]
+	} else {
+		c.readsAhead = true
+	}
+	if len(c.rest) == 0 {
+		c.readingSince.Store(time.Now().UnixNano())
+		defer c.readingSince.Store(0)
+	}
+	n, err := c.readRest(p)
+	c.bodyLeft -= int64(n)
+	if err != nil { // net/http may finish the body after the response, and leave a background read running
+		c.readsAhead = true
+	}
+	return n, err
+}
+
+func (c *clientConn) readRest(p []byte) (int, error) {
+	switch {
+	case len(c.rest) > 0:
+		n := copy(p, c.rest)
+		c.rest = c.rest[n:]
+		return n, nil
+	case c.eof:
+		return 0, io.EOF
+	}
+	return c.Conn.Read(p)
+}
+
+// lineState says what has been read of a line.
+type lineState uint8
+
+const (
+	lineEmpty lineState = iota // nothing
+	lineCR                     // only "\r"; the line is empty if it ends now
+	lineText                   // more
+)
+
+// countLines counts the lines of a head in p, and returns what follows the head. An empty line ends it, unless that is
+// the first line.
+func (c *clientConn) countLines(p []byte) (after []byte) {
+	for len(p) > 0 && c.lines <= maxHeaderLines {
+		end := bytes.IndexByte(p, '\n')
+		text := p
+		if end >= 0 {
+			text = p[:end]
+		}
+		switch {
+		case len(text) == 0:
+		case c.line == lineEmpty && len(text) == 1 && text[0] == '\r':
+			c.line = lineCR
+		default:
+			c.line = lineText
+		}
+		switch {
+		case end < 0:
+			return nil
+		case c.line == lineText:
+			c.lines++
+		case c.lines > 0:
+			c.inHeader = false
+			return p[end+1:]
+		}
+		p, c.line = p[end+1:], lineEmpty
+	}
+	return nil
+}
+
+// resetHeaderCount records whether net/http reads a head from now on.
+func (c *clientConn) resetHeaderCount(head bool) { c.inHeader, c.lines, c.line = head, 0, lineEmpty }
