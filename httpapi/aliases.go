@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"log/slog"
 
+	"pipelinedht/httpapi/auth"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/kv"
@@ -19,12 +20,6 @@ type (
 	Table = kv.Table
 	// Limits bounds what the clients of a node can use up. Zero means the default.
 	Limits = kv.Limits
-	// Access authenticates clients and holds their permissions. A nil Access allows everything to all.
-	Access = kv.Access
-	// AccessConfig says how clients authenticate. The zero value allows everything to all.
-	AccessConfig = kv.AccessConfig
-	// Certificate is the server's TLS certificate, and the CA for the certificates of clients.
-	Certificate = kv.Certificate
 	// Load has the number of requests of one kind since the node started, and their latencies.
 	Load = kv.Load
 	// Usage has the top clients and the hot keys of one or more nodes.
@@ -38,18 +33,28 @@ type (
 // LatencyBuckets are the upper bounds of Load.Buckets, in seconds.
 var LatencyBuckets = kv.LatencyBuckets
 
+// From package auth.
+type (
+	// Access authenticates clients and holds their permissions. A nil Access allows everything to all.
+	Access = auth.Access
+	// AccessConfig says how clients authenticate. The zero value allows everything to all.
+	AccessConfig = auth.AccessConfig
+	// Certificate is the server's TLS certificate, and the CA for the certificates of clients.
+	Certificate = auth.Certificate
+)
+
 // OpenAccess reads the tokens file, if there is one.
-func OpenAccess(cfg AccessConfig) (*Access, error) { return kv.OpenAccess(cfg) }
+func OpenAccess(cfg AccessConfig) (*Access, error) { return auth.OpenAccess(cfg) }
 
 // NewToken generates a token, and its line for the tokens file. Without permissions, the token gets all of them.
 func NewToken(name string, permissions []string) (text, line string, err error) {
-	return kv.NewToken(name, permissions)
+	return auth.NewToken(name, permissions)
 }
 
 // OpenCertificate reads a certificate chain, its key and, unless ca is "", the CA for clients. isNodeCA, which may
 // be nil, reports whether a CA also signs for nodes. Its certificates are then not accepted from clients.
 func OpenCertificate(certificate, key, ca string, isNodeCA func(*x509.Certificate) bool, logger *slog.Logger) (*Certificate, error) {
-	return kv.OpenCertificate(certificate, key, ca, isNodeCA, logger)
+	return auth.OpenCertificate(certificate, key, ca, isNodeCA, logger)
 }
 
 // CheckCluster returns an error if ctx belongs to a request that expects another cluster than the current one.

@@ -5,7 +5,7 @@
 //
 // It owns all that must hold whichever protocol a client speaks:
 //
-//	permissions                     Access, by token or client certificate
+//	permissions                     which one an operation needs; an Access knows who has it
 //	admission control               Limits: requests, memory for large values, long polls, listings, watches;
 //	                                package admission has the rule for requests that wait
 //	limits on keys and values       validate.go

@@ -2,17 +2,12 @@ package kv_test
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
-	"fmt"
-	"log/slog"
-	"os"
-	"path/filepath"
 	"sync"
-	"testing"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
+	"pipelinedht/partition/txn"
 )
 
 // These tests call the Service as a second protocol would. Package httpapi tests it again, through HTTP.
@@ -77,6 +72,10 @@ func (f *fakeTable) Batch(ctx context.Context, requests []*partition.Request) {
 	}
 }
 
+func (f *fakeTable) Transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
+	return txn.Response{Committed: true, Results: make([]txn.Result, len(req.Lines))}, errors.Join(f.enter(ctx), f.writeErr)
+}
+
 // Await waits until ctx is done, since no key ever changes.
 func (f *fakeTable) Await(ctx context.Context, _ *partition.Wait) error {
 	if err := f.enter(ctx); err != nil {
@@ -109,30 +108,4 @@ func codeOf(err error) kv.Code {
 		return refusal.Code
 	}
 	return 0
-}
-
-// tokenLine returns a line of the tokens file, for a token that is the same as its name.
-func tokenLine(name, permissions string) string {
-	return fmt.Sprintf("%s %x %s\n", name, sha256.Sum256([]byte(name)), permissions)
-}
-
-func withToken(token string) kv.Caller { return kv.Caller{Token: token, NumTokens: 1} }
-
-// writeTokens writes a new tokens file, and returns its path.
-func writeTokens(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "tokens")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
-
-func openAccess(t *testing.T, path string) *kv.Access {
-	t.Helper()
-	access, err := kv.OpenAccess(kv.AccessConfig{Tokens: path, Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return access
 }

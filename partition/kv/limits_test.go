@@ -2,6 +2,7 @@ package kv_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -18,6 +19,9 @@ func TestAdmissionRefusesOneCallTooMany(t *testing.T) {
 		n, ok := admitted[name]
 		if !ok {
 			n = limits.Requests
+		}
+		if strings.HasPrefix(name, "transaction") {
+			n = 1 // they must leave room for other requests
 		}
 		synctest.Test(t, func(t *testing.T) {
 			s, table := newService(kv.Config{Limits: limits})

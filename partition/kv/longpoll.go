@@ -95,7 +95,7 @@ func (s *Service) await(ctx context.Context, c Caller, wait *partition.Wait, dea
 	if wait.Writes {
 		need = WriteKeys
 	}
-	defer s.access.onRevoke(c, need, key, func(error) { cancel() })()
+	defer s.access.OnRevoke(c, need, key, func(error) { cancel() })()
 	err = s.table.Await(waitCtx, wait)
 	revoked := s.Authorize(c, need, key)
 	switch {

@@ -55,6 +55,16 @@ var operations = map[string]operation{
 	"batch delete":  inBatch(kv.WriteKeys, partition.Request{Op: partition.Op{Kind: partition.OpDelete}}),
 	"batch restore": inBatch(kv.WriteKeys, partition.Request{Op: partition.Op{Kind: partition.OpRestore, Stamp: 7}}),
 
+	"transaction get":    inTransaction(kv.ReadKeys, partition.Request{Read: true}),
+	"transaction check":  inTransaction(kv.ReadKeys, partition.Request{Op: partition.Op{Condition: partition.Condition{IfPresent: true}}}),
+	"transaction put":    inTransaction(kv.WriteKeys, partition.Request{Op: partition.Op{Kind: partition.OpPut}}),
+	"transaction add":    inTransaction(kv.WriteKeys, partition.Request{Op: partition.Op{Kind: partition.OpAdd}}),
+	"transaction delete": inTransaction(kv.WriteKeys, partition.Request{Op: partition.Op{Kind: partition.OpDelete}}),
+	"idempotent put": onKey(kv.WriteKeys, func(c call, k *kv.Key) error {
+		opts := kv.WriteOptions{Idempotency: kv.Idempotency{Key: "order-4711", Required: true}}
+		return errorOf(k.Put(c.ctx, partition.Content{Bytes: c.value}, opts))
+	}),
+
 	"list": {kv.ReadKeys, func(c call) error {
 		scan, err := c.service.Scan(c.ctx, c.caller, partition.Listing{Prefix: []byte(c.key)})
 		if err != nil {
@@ -105,6 +115,18 @@ func inBatch(need kv.Permission, req partition.Request) operation {
 		op := &kv.BatchOp{Key: c.key, Content: partition.Content{Bytes: c.value}, Request: req}
 		err := c.service.NewBatch(c.caller, kv.BatchOptions{}).Execute(c.ctx, []*kv.BatchOp{op})
 		return cmp.Or(err, op.Err)
+	}}
+}
+
+func inTransaction(need kv.Permission, req partition.Request) operation {
+	return operation{need, func(c call) error {
+		t := c.service.NewTransaction(c.caller)
+		if err := t.Add(&kv.BatchOp{Key: c.key, Content: partition.Content{Bytes: c.value}, Request: req}); err != nil {
+			return err
+		}
+		memory := c.service.NewReservation()
+		defer memory.Release()
+		return errorOf(t.Commit(c.ctx, "", &memory))
 	}}
 }
 

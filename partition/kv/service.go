@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -15,7 +16,7 @@ import (
 type Config struct {
 	Table   Table
 	Cluster Cluster
-	Access  *Access // nil allows everything to all clients
+	Access  Access // nil allows everything to all clients
 	Limits  Limits
 }
 
@@ -29,7 +30,7 @@ type Cluster interface {
 type Service struct {
 	table   Table
 	cluster Cluster
-	access  *Access
+	access  Access
 	limits  Limits
 	hot     hotKeys
 
@@ -57,7 +58,7 @@ func New(cfg Config) *Service {
 	s := &Service{
 		table:   cfg.Table,
 		cluster: cfg.Cluster,
-		access:  cfg.Access,
+		access:  cmp.Or[Access](cfg.Access, unrestricted{}),
 		limits:  limits,
 
 		requests:     admission.NewBudget(limits.Requests),
@@ -81,18 +82,18 @@ func (s *Service) Limits() Limits { return s.limits }
 
 // Authenticates reports whether the Service looks at its Callers at all. If not, a protocol can save the work of
 // describing them.
-func (s *Service) Authenticates() bool { return s.access != nil }
+func (s *Service) Authenticates() bool { return s.access.Restricts() }
 
 // Authorize returns nil if the caller has a permission. Otherwise the error says what it lacks. key is the key, or
 // the prefix of all keys, that the request is about.
 //
 // The operations on keys call it themselves. A protocol calls it for its other requests, such as administration.
 func (s *Service) Authorize(c Caller, need Permission, key string) error {
-	return s.access.authorize(c, need, key)
+	return s.access.Authorize(c, need, key)
 }
 
 // NameOf returns the name of the caller's token or certificate, or "" if it has presented none that is known.
-func (s *Service) NameOf(c Caller) string { return s.access.nameOf(c) }
+func (s *Service) NameOf(c Caller) string { return s.access.NameOf(c) }
 
 // HotKeys returns the estimated requests per second of the keys that get the most.
 func (s *Service) HotKeys() map[string]float64 { return s.hot.rates(time.Now()) }

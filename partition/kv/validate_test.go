@@ -11,7 +11,7 @@ import (
 )
 
 func TestEveryOperationOnAKeyChecksItsLength(t *testing.T) {
-	creates := []string{"put", "add", "lock", "batch put", "batch add"}
+	creates := []string{"put", "add", "lock", "batch put", "batch add", "idempotent put"}
 	onPrefix := []string{"list", "count", "snapshot", "watch"}
 	synctest.Test(t, func(t *testing.T) {
 		for name, op := range operations {
@@ -19,7 +19,7 @@ func TestEveryOperationOnAKeyChecksItsLength(t *testing.T) {
 				continue
 			}
 			want := map[int]kv.Code{0: kv.Invalid, kv.MaxKey - len(kv.LockSuffix): 0, kv.MaxKey + 1: 0, kv.MaxLegacyKey + 1: kv.KeyTooLong}
-			if slices.Contains(creates, name) {
+			if slices.Contains(creates, name) || strings.HasPrefix(name, "transaction") { // even its reads create intents
 				want[kv.MaxKey+1] = kv.KeyTooLong
 			}
 			for length, code := range want {
@@ -34,7 +34,7 @@ func TestEveryOperationOnAKeyChecksItsLength(t *testing.T) {
 }
 
 func TestEveryWriteChecksTheSizeOfItsValue(t *testing.T) {
-	for name, limit := range map[string]int{"put": 100, "batch put": 100, "batch restore": 100, "lock": kv.MaxLockOwner} {
+	for name, limit := range map[string]int{"put": 100, "batch put": 100, "batch restore": 100, "transaction put": 100, "lock": kv.MaxLockOwner} {
 		refusal := kv.ValueTooLarge
 		if name == "lock" { // Limits.ValueBytes does not raise its limit
 			refusal = kv.TooLarge

@@ -74,7 +74,7 @@ func (w *Watch) Run(ctx context.Context, sink WatchSink) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(s.draining, func() { cancel(errWatchDrained) })()
-	defer s.access.onRevoke(w.caller, ReadKeys, string(w.feed.Prefix), cancel)()
+	defer s.access.OnRevoke(w.caller, ReadKeys, string(w.feed.Prefix), cancel)()
 	err := s.table.Feed(ctx, w.feed, func(events []partition.Event) error { return w.send(ctx, events) })
 	if cause := context.Cause(ctx); cause != nil {
 		return cause

@@ -1,14 +1,16 @@
-package kv
+package auth
 
 import (
 	"context"
 	"time"
+
+	"pipelinedht/partition/kv"
 )
 
 // longRequest is a watch or long poll. It may take hours, so it is canceled if its permission is revoked.
 type longRequest struct {
-	caller Caller
-	need   Permission
+	caller kv.Caller
+	need   kv.Permission
 	key    string
 	cancel context.CancelCauseFunc
 }
@@ -38,14 +40,14 @@ func (a *Access) EndLost() {
 	}
 	a.lastChecked = state
 	for req := range a.longRunning {
-		if err := a.authorize(req.caller, req.need, req.key); err != nil {
+		if err := a.Authorize(req.caller, req.need, req.key); err != nil {
 			req.cancel(err)
 		}
 	}
 }
 
-// onRevoke calls cancel if the caller loses a permission before stop is called.
-func (a *Access) onRevoke(c Caller, need Permission, key string, cancel context.CancelCauseFunc) (stop func()) {
+// OnRevoke calls cancel if the caller loses a permission before stop is called.
+func (a *Access) OnRevoke(c kv.Caller, need kv.Permission, key string, cancel context.CancelCauseFunc) (stop func()) {
 	if a == nil {
 		return func() {}
 	}
@@ -53,7 +55,7 @@ func (a *Access) onRevoke(c Caller, need Permission, key string, cancel context.
 	a.mu.Lock()
 	a.longRunning[req] = true
 	a.mu.Unlock()
-	if err := a.authorize(c, need, key); err != nil { // EndLost may have run just before
+	if err := a.Authorize(c, need, key); err != nil { // EndLost may have run just before
 		cancel(err)
 	}
 	return func() {

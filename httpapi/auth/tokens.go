@@ -1,4 +1,4 @@
-package kv
+package auth
 
 import (
 	"bytes"
@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"pipelinedht/partition/admin"
+	"pipelinedht/partition/kv"
 	"pipelinedht/transport/reload"
 )
 
@@ -22,8 +23,8 @@ import (
 type token struct {
 	name string
 	hash [sha256.Size]byte
-	// permissions has the key prefixes for ReadKeys and WriteKeys, and the empty prefix for other permissions.
-	permissions map[Permission][]string
+	// permissions has the key prefixes for kv.ReadKeys and kv.WriteKeys, and the empty prefix for other permissions.
+	permissions map[kv.Permission][]string
 }
 
 // acl is the content of the tokens file.
@@ -44,8 +45,8 @@ const (
 const maxFaults = 10
 
 // allows reports whether the token has a permission for a key, or for all keys with a prefix.
-func (t *token) allows(need Permission, key string) bool {
-	if need == AnyToken {
+func (t *token) allows(need kv.Permission, key string) bool {
+	if need == kv.AnyToken {
 		return true
 	}
 	return slices.ContainsFunc(t.permissions[need], func(prefix string) bool { return strings.HasPrefix(key, prefix) })
@@ -53,8 +54,8 @@ func (t *token) allows(need Permission, key string) bool {
 
 // denialHint returns the end of an error message, which says what the client may read or write instead. It
 // returns "" for other permissions.
-func (t *token) denialHint(need Permission, key string) (text string) {
-	if need != ReadKeys && need != WriteKeys {
+func (t *token) denialHint(need kv.Permission, key string) (text string) {
+	if need != kv.ReadKeys && need != kv.WriteKeys {
 		return ""
 	}
 	if key == "" {
@@ -67,7 +68,7 @@ func (t *token) denialHint(need Permission, key string) (text string) {
 	const maxShown = 10
 	var shown []string
 	for _, prefix := range prefixes[:min(len(prefixes), maxShown)] {
-		shown = append(shown, need.describe(prefix))
+		shown = append(shown, describe(need, prefix))
 	}
 	return text + ", and has only " + strings.Join(shown, " ")
 }
@@ -109,7 +110,7 @@ func parseACL(files []reload.File, previous **acl) (*acl, error) {
 }
 
 func parseToken(fields []string) (*token, error) {
-	t := &token{name: fields[0], permissions: make(map[Permission][]string)}
+	t := &token{name: fields[0], permissions: make(map[kv.Permission][]string)}
 	if err := admin.CheckName(t.name); err != nil {
 		return nil, err
 	}
@@ -187,7 +188,7 @@ func (a *acl) addUnterminated(t *token, credential string, previous *acl) error 
 
 // intersect removes from t what other does not grant, and reports whether there was any such thing.
 func (t *token) intersect(other *token) (narrowed bool) {
-	both := make(map[Permission][]string)
+	both := make(map[kv.Permission][]string)
 	for p, prefixes := range t.permissions {
 		for _, prefix := range prefixes {
 			if other.allows(p, prefix) {

@@ -1,4 +1,4 @@
-package kv_test
+package auth_test
 
 import (
 	"errors"
@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"pipelinedht/httpapi/auth"
 	"pipelinedht/partition/kv"
 )
 
@@ -17,21 +18,21 @@ func TestNewTokenGrantsExactlyWhatWasRequested(t *testing.T) {
 		{"read:%23", "#", "k"}, {"read:a:b,c", "a:b,c", "a"}, {"read:\"q\"", `"q"`, "q"}, {"read:é\u00a0", "é\u00a0k", "é"}, {"read:%FF%00", "\xff\x00", "k"},
 		{"read:a\nb", "a\nb", "a"}, {"read:users/", "users/7", "user"}, {"read:+", "+", " "}, {"read:%2523", "%23", "#"},
 	} {
-		text, line, err := kv.NewToken("web", []string{c.permission})
+		text, line, err := auth.NewToken("web", []string{c.permission})
 		if err != nil {
 			t.Errorf("%s: %v", c.permission, err)
 			continue
 		}
-		s, _ := newService(kv.Config{Access: openAccess(t, writeTokens(t, line))})
-		if err := s.Authorize(withToken(text), kv.ReadKeys, c.key); err != nil {
+		access := openAccess(t, writeTokens(t, line))
+		if err := access.Authorize(withToken(text), kv.ReadKeys, c.key); err != nil {
 			t.Errorf("%s, written as %q: %v", c.permission, line, err)
 		}
-		if err := s.Authorize(withToken(text), kv.ReadKeys, c.other); codeOf(err) != kv.PermissionDenied {
+		if err := access.Authorize(withToken(text), kv.ReadKeys, c.other); codeOf(err) != kv.PermissionDenied {
 			t.Errorf("%s, written as %q: it may read %q", c.permission, line, c.other)
 		}
 	}
 	for _, name := range []string{"a#b", "#", "a b", "a\u00a0b", "", "a:b"} {
-		if _, line, err := kv.NewToken(name, nil); err == nil {
+		if _, line, err := auth.NewToken(name, nil); err == nil {
 			t.Errorf("the name %q is written as %q", name, line)
 		}
 	}
@@ -52,11 +53,11 @@ func TestTokensFileErrorsNameTheLine(t *testing.T) {
 		"a:b " + hash + " read:":     "has a ':'",
 		"a " + hash + " read:\nb " + hash + " write:": "line 2: another line is for the same clients",
 	} {
-		if _, err := kv.OpenAccess(kv.AccessConfig{Tokens: writeTokens(t, text)}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := auth.OpenAccess(auth.AccessConfig{Tokens: writeTokens(t, text)}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", text, err, want)
 		}
 	}
-	if _, err := kv.OpenAccess(kv.AccessConfig{Tokens: filepath.Join(t.TempDir(), "none")}); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := auth.OpenAccess(auth.AccessConfig{Tokens: filepath.Join(t.TempDir(), "none")}); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("without a file: got %v", err)
 	}
 }
