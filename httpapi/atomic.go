@@ -68,7 +68,8 @@ func (p *lineParser) parseTransaction(body []byte, t *kv.Transaction) ([]batchLi
 	number := 0
 	for text := range bytes.Lines(body) {
 		number++
-		if text = bytes.TrimSpace(text); len(text) == 0 {
+		text = bytes.TrimSpace(text)
+		if len(text) == 0 {
 			continue
 		}
 		line := p.parse(text)

@@ -21,7 +21,8 @@ func (s *listHandler) serveCount(w http.ResponseWriter, r *http.Request, l parti
 	out.client.holdBytes = listingBuffer // so that the number gets a Content-Length
 	total, lastSent := 0, time.Now()
 	add := func(keys int) error {
-		if total += keys; time.Since(lastSent) < countHeartbeat {
+		total += keys
+		if time.Since(lastSent) < countHeartbeat {
 			return nil
 		}
 		if !out.client.started {

@@ -34,7 +34,7 @@ func (f *fakeTable) Transact(ctx context.Context, req *txn.Request) (txn.Respons
 	case f.fail != nil:
 		return txn.Response{}, f.fail
 	case isRepeat && !reflect.DeepEqual(first.lines, req.Lines):
-		return txn.Response{}, txn.ErrKeyReused
+		return txn.Response{}, txn.ErrIdempotencyKeyReused
 	case isRepeat:
 		first.response.Repeated = true
 		return first.response, nil

@@ -251,9 +251,11 @@ func (f *fastPath) writeHead(p []byte) {
 	f.date = time.Now()
 	out.Write(appendDate(out.AvailableBuffer(), f.date))
 	head := f.request.Method == http.MethodHead
-	if length := f.header["Content-Length"]; length != nil {
+	f.left = len(p)
+	length := f.header["Content-Length"]
+	if length != nil {
 		f.left, _ = strconv.Atoi(length[0])
-	} else if f.left = len(p); f.status != http.StatusNotModified && (f.left > 0 || !head) {
+	} else if f.status != http.StatusNotModified && (f.left > 0 || !head) {
 		out.WriteString("\r\nContent-Length: ")
 		out.Write(strconv.AppendInt(out.AvailableBuffer(), int64(f.left), 10))
 	}

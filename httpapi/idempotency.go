@@ -37,7 +37,8 @@ func parseIdempotency(h http.Header) (kv.Idempotency, error) {
 	return kv.Idempotency{Key: key, Required: required}, err
 }
 
-// optionalIdempotency is parseIdempotency for the writes of earlier releases: it ignores an invalid key unless one is required.
+// optionalIdempotency is parseIdempotency for the writes of earlier releases: it ignores an invalid idempotency key
+// unless one is required.
 func optionalIdempotency(w http.ResponseWriter, r *http.Request) (kv.Idempotency, error) {
 	idempotency, err := parseIdempotency(r.Header)
 	if err != nil && !idempotency.Required {
@@ -62,7 +63,8 @@ func parseIdempotencyKey(h http.Header) (string, error) {
 	return key, nil
 }
 
-// ignoreIdempotency is optionalIdempotency for the kinds of writes that take no key. what names the kind.
+// ignoreIdempotency is optionalIdempotency for the kinds of writes that take no idempotency key.
+// what names the kind.
 func ignoreIdempotency(w http.ResponseWriter, r *http.Request, what string) error {
 	idempotency, err := optionalIdempotency(w, r)
 	switch {
@@ -76,7 +78,8 @@ func ignoreIdempotency(w http.ResponseWriter, r *http.Request, what string) erro
 	return nil
 }
 
-// reportIdempotency tells the client of a write what has become of its key, and returns the write's error.
+// reportIdempotency tells the client of a write what has become of its idempotency key,
+// and returns the write's error.
 func (k *keyHandler) reportIdempotency(w http.ResponseWriter, opts *kv.WriteOptions, result *kv.WriteResult, err error) error {
 	switch {
 	case opts.Idempotency.Key == "":

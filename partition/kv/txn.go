@@ -15,11 +15,12 @@ import (
 // half of Limits.Requests, by maxTransactionSlots, and their gets half of Limits.LargeBytes, by Service.readers.
 const maxTransactionSlots = 2
 
-// Idempotency makes a write safe to retry: a retry with the same key has no effect, and gets the first response.
+// Idempotency makes a write safe to retry: a retry with the same idempotency key has no effect,
+// and gets the first response.
 type Idempotency struct {
 	Key string // empty: none
-	// Required refuses a write for which the key cannot be honoured. Otherwise the write is executed without it, as by
-	// releases that did not know such keys.
+	// Required refuses a write for which Key cannot be honoured. Otherwise the write is executed without it, as by
+	// releases that did not know idempotency keys.
 	Required bool
 }
 
@@ -58,7 +59,8 @@ func (t *Transaction) Add(op *BatchOp) error {
 		return err
 	}
 	line := txn.Line{Op: op.Op, Get: op.Read}
-	if line.Op.Key = []byte(op.Key); op.Op.Kind == partition.OpPut {
+	line.Op.Key = []byte(op.Key)
+	if op.Op.Kind == partition.OpPut {
 		line.Op.Value = op.Content.Value()
 	}
 	t.lines, t.keys[op.Key] = append(t.lines, line), true
@@ -109,7 +111,7 @@ func (s *Service) transact(ctx context.Context, req *txn.Request) (txn.Response,
 	defer slots.Release()
 	resp, err := table.Transact(ctx, req)
 	switch {
-	case errors.Is(err, txn.ErrKeyReused):
+	case errors.Is(err, txn.ErrIdempotencyKeyReused):
 		err = &Error{Code: IdempotencyKeyReused, Err: err}
 	case errors.Is(err, txn.ErrReadTooLarge):
 		err = &Error{Code: TooLarge, Err: err}

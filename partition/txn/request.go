@@ -32,9 +32,6 @@ var (
 	ErrReadTooLarge         = errors.New("the transaction reads more than 1 MiB of values: nothing was changed; check their versions instead")
 )
 
-// ErrKeyReused is the former name of ErrIdempotencyKeyReused.
-var ErrKeyReused = ErrIdempotencyKeyReused
-
 // errMayBeReordered is ErrIdempotencyKeyReused for a receipt whose fingerprint depends on the order of the lines. It does
 // not advise a new idempotency key outright, with which a repeat would take effect a second time.
 var errMayBeReordered error = reorderedError{}
