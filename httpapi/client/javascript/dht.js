@@ -1,5 +1,5 @@
 /**
- * The JavaScript client of PipelineDHT. It is one file, a module for browsers and for Node 18 and later, and
+ * The JavaScript client of PipelineDHT. It is one file, a module for browsers, Bun, and Node 18 and later, and
  * needs no other package. For Node, name the file dht.mjs if your package is not of the type "module".
  *
  *     import { Table } from "./dht.js"
@@ -24,7 +24,7 @@
  *  6. While a lock is held, nobody else has it. Its token is higher than that of any earlier holder.
  *  7. The Map of follow() has all keys, each with its latest value, also after a node has failed.
  *
- * In a page there is one exception, for writes without a key. If a connection breaks, the browser may resend them.
+ * In a page there is one exception, for writes without an idempotency key: if a connection breaks, the browser may resend them.
  * Without a condition, the write may then take effect twice. With a condition it takes effect once at most,
  * but you may get ConditionFailed although it did.
  *
@@ -41,11 +41,13 @@ export class TableError extends Error {
 	/**
 	 * @param {string} message
 	 * @param {number} status of HTTP; 0 if no answer came
+	 * @param {string} code the node's stable name for the error, such as "no_space"; empty if it sent none
 	 */
-	constructor(message, status = 0) {
+	constructor(message, status = 0, code = "") {
 		super(message)
 		this.name = new.target.name
 		this.status = status
+		this.code = code
 	}
 }
 
@@ -95,9 +97,9 @@ export class Record {
 		this.mediaType = mediaType
 	}
 
-	/** The value as text. */
+	/** The value as text. As with Response.text(), a byte-order mark at its start is left out. */
 	get text() {
-		return utf8.decode(this.bytes)
+		return new TextDecoder().decode(this.bytes)
 	}
 }
 
@@ -146,7 +148,8 @@ export class Record {
 
 /**
  * What the function of Table.update returns: new values by key, of which null deletes the key, or operations.
- * @typedef {{[key: string]: string | Uint8Array | null} | Map<string, string | Uint8Array | null> | Op[]} Changes
+ * undefined is refused. The type has it because TypeScript infers it for a key that only some branches return.
+ * @typedef {{[key: string]: string | Uint8Array | null | undefined} | Map<string, string | Uint8Array | null> | Op[]} Changes
  */
 
 /** The table of a cluster. */
@@ -166,11 +169,9 @@ export class Table {
 	 * @param {{token?: string, timeout?: Duration, retryAllWrites?: boolean}} [options]
 	 */
 	constructor(nodes = [], options = {}) {
-		const { token = environment.DHT_TOKEN ?? "", timeout = 60, retryAllWrites } = known(options, "token timeout retryAllWrites")
-		this.#retryAllWrites = Boolean(retryAllWrites)
-		// trim removes what a saved file leaves around a token: a byte-order mark, CR, white space.
-		const header = headerOf("the token", String(token || "").trim())
-		this.#nodes = new Nodes(urlsOf(nodes), header, secondsOf("timeout", timeout))
+		const { token = tokenOf(environment.DHT_TOKEN), timeout = 60, retryAllWrites = false } = checked(rules.table, options)
+		this.#retryAllWrites = retryAllWrites
+		this.#nodes = new Nodes(urlsOf(nodes), token, timeout)
 	}
 
 	// One key
@@ -182,7 +183,8 @@ export class Table {
 	 * @returns {Promise<Record | null>}
 	 */
 	async get(key, options = {}) {
-		return (await this.#nodes.ask({ method: "GET", path: pathOf(key), signal: options?.signal })).record(key)
+		const signal = signalOnly("get", options)
+		return (await this.#nodes.ask({ method: "GET", path: pathOf(key), signal })).record(key)
 	}
 
 	/**
@@ -193,21 +195,20 @@ export class Table {
 	 * @returns {Promise<number>}
 	 */
 	async put(key, value, options = {}) {
-		const { ttl, version, absent, wait, mediaType, signal } = known(options, "ttl version absent wait mediaType idempotencyKey signal")
-		const idempotencyKey = ownKeyOf(options)
+		const { ttl, version, absent, wait = 0, mediaType, idempotencyKey, signal } = checked(rules.put, options)
 		if (idempotencyKey && wait) throw new TypeError("a write that waits cannot have an idempotencyKey")
 		const headers = conditionOf(version, absent)
-		if (ttl !== undefined) headers["DHT-TTL"] = ttl === "keep" ? ttl : ttlOf(ttl)
-		if (mediaType) headers["Content-Type"] = headerOf("mediaType", mediaType)
+		if (ttl !== undefined) headers["DHT-TTL"] = String(ttl)
+		if (mediaType) headers["Content-Type"] = latin1Of(bytesOf(mediaType)) // so that fetch sends UTF-8
 		// POST does the same as PUT here, but proxies do not send it a second time.
 		const request = { method: "POST", path: pathOf(key), headers, body: bytesOf(value), idempotencyKey, signal }
-		const until = now() + secondsOf("wait", wait ?? 0)
+		const until = now() + wait
 		for (;;) {
 			const begun = now()
 			try {
 				const attempt = { ...request, wait: secondsUntil(until, longestFetch) }
-				const needsKey = absent || version !== undefined || idempotencyKey || this.#retryAllWrites
-				return (await (needsKey ? this.#nodes.askOnce(attempt, key) : this.#nodes.ask(attempt))).version
+				const isRetried = absent || version !== undefined || idempotencyKey || this.#retryAllWrites
+				return (await (isRetried ? this.#nodes.askIdempotent(attempt, key) : this.#nodes.ask(attempt))).version
 			} catch (error) {
 				// The request was shorter than the wait if that is long, or if a page is short of connections.
 				const waits = absent && version === undefined && now() < until
@@ -229,7 +230,7 @@ export class Table {
 	 * @returns {Promise<N extends bigint ? number | bigint : number>}
 	 */
 	async add(key, by = undefined, options = {}) {
-		return /** @type {any} */ ((await this.increment(key, by, known(options, "min max ttl idempotencyKey signal"))).sum)
+		return /** @type {any} */ ((await this.increment(key, by, options)).sum)
 	}
 
 	/**
@@ -242,11 +243,10 @@ export class Table {
 	 * @returns {Promise<{sum: N extends bigint ? number | bigint : number, version: number, ttl: number | undefined}>}
 	 */
 	async increment(key, by = undefined, options = {}) {
-		const { min, max, ttl, signal } = known(options, "min max ttl idempotencyKey signal")
-		const query = new URLSearchParams({ add: by === undefined ? "1" : integerOf("by", by), ...boundsOf(min, max) })
-		if (ttl !== undefined) query.set("ttl", ttlOf(ttl))
-		const request = { method: "POST", path: `${pathOf(key)}?${query}`, idempotencyKey: ownKeyOf(options), signal }
-		const answer = await this.#nodes.askOnce(request, key)
+		const { min, max, ttl, idempotencyKey, signal } = checked(rules.add, options)
+		const query = queryOf({ add: by === undefined ? "1" : integerOf(by, "by"), min, max, ttl: ttl?.toString() })
+		const request = { method: "POST", path: pathOf(key) + query, idempotencyKey, signal }
+		const answer = await this.#nodes.askIdempotent(request, key)
 		return { sum: /** @type {any} */ (sumOf(answer.text)), version: answer.version, ttl: answer.ttl }
 	}
 
@@ -257,23 +257,22 @@ export class Table {
 	 * @returns {Promise<boolean>}
 	 */
 	async delete(key, options = {}) {
-		const { version, signal } = known(options, "version idempotencyKey signal")
+		const { version, idempotencyKey, signal } = checked(rules.delete, options)
 		// A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
 		const body = bytesOf(lineOf({ op: "delete", key, version }))
 		const batch = { method: "POST", path: "/db", headers: { "Content-Type": ndjson }, body, deletes: `/db/${escapeKey(key)}`, signal }
 		const plain = () => ({ method: "DELETE", path: pathOf(key), headers: conditionOf(version), signal })
-		const idempotencyKey = ownKeyOf(options)
-		if (idempotencyKey) return (await this.#nodes.askOnce({ ...plain(), idempotencyKey }, key)).found
-		const needsKey = (version !== undefined || this.#retryAllWrites) && key !== "." && key !== ".."
-		const hasKey = needsKey && honoursKeys(await this.#nodes.level(key, signal)) // A batch cannot have one.
+		if (idempotencyKey) return (await this.#nodes.askIdempotent({ ...plain(), idempotencyKey }, key)).found
+		const isRetried = (version !== undefined || this.#retryAllWrites) && key !== "." && key !== ".."
+		const isIdempotent = isRetried && hasIdempotency(await this.#nodes.level(key, signal)) // A batch cannot be.
 		try {
-			return (await (hasKey ? this.#nodes.askOnce(plain(), key) : this.#nodes.ask(batch))).found
+			return (await (isIdempotent ? this.#nodes.askIdempotent(plain(), key) : this.#nodes.ask(batch))).found
 		} catch (error) {
 			const status = error instanceof TableError && !(error instanceof Unknown) ? error.status : 0
 			if (Math.floor(status / 100) !== 3 && ![403, 404, 405].includes(status)) throw error
 		}
 		// The node has no batches, or a proxy passes on only some paths or methods.
-		return (await this.#nodes.ask(hasKey ? batch : plain())).found
+		return (await this.#nodes.ask(isIdempotent ? batch : plain())).found
 	}
 
 	/**
@@ -284,10 +283,9 @@ export class Table {
 	 * @returns {Promise<void>}
 	 */
 	async renew(key, ttl, options = {}) {
-		const { version, timeout = this.#nodes.timeout, signal } = known(options, "version timeout signal")
-		const headers = { "If-Match": "*", ...conditionOf(version), "DHT-TTL": ttl === "none" ? ttl : ttlOf(ttl) }
-		const limits = { timeout: secondsOf("timeout", timeout), signal }
-		await this.#nodes.ask({ method: "PATCH", path: pathOf(key), headers, idempotent: version !== undefined, ...limits })
+		const { version, timeout, signal } = checked(rules.renew, options)
+		const headers = { "If-Match": version ?? "*", "DHT-TTL": ttl === "none" ? ttl : String(secondsOf(ttl, "ttl")) }
+		await this.#nodes.ask({ method: "PATCH", path: pathOf(key), headers, idempotent: version !== undefined, timeout, signal })
 	}
 
 	/**
@@ -299,10 +297,10 @@ export class Table {
 	 * @returns {Promise<Record | null>}
 	 */
 	async wait(key, seen = null, options = {}) {
-		const { timeout = Infinity, signal } = known(options, "timeout signal")
-		const until = now() + secondsOf("timeout", timeout)
+		const { timeout = Infinity, signal } = checked(rules.wait, options)
+		const until = now() + timeout
 		/** @type {{[name: string]: string}} */
-		const headers = seen ? { "If-None-Match": `"${integerOf("the version of seen", seen.version)}"` } : {}
+		const headers = seen ? { "If-None-Match": versionSeen(seen) } : {}
 		for (;;) {
 			const begun = now()
 			/** @type {Record | null} */
@@ -333,12 +331,12 @@ export class Table {
 	 * @returns {Promise<T>}
 	 */
 	async lock(key, task, options = {}) {
-		const { ttl = 30, wait = Infinity, signal } = known(options, "ttl wait signal")
+		const { ttl = 30, wait = Infinity, signal } = checked(rules.lock, options)
 		if (typeof task !== "function") throw new TypeError("a lock needs a task: lock(key, async lock => { ... }, options)")
 		const table = new Table("localhost", { token: "" }) // Another client may have the lock in another cluster.
 		table.#nodes = this.#nodes.inOneCluster()
-		const lock = new Lock(table, key, secondsOf("ttl", ttl))
-		await lock.take(now() + secondsOf("wait", wait), signal)
+		const lock = new Lock(table, key, ttl)
+		await lock.take(now() + wait, signal)
 		let result
 		try {
 			result = await task(lock)
@@ -362,8 +360,8 @@ export class Table {
 	 * @returns {AsyncGenerator<string, void, void>}
 	 */
 	async *keys(prefix = "", options = {}) {
-		const { limit, signal, ...query } = known(options, "after delimiter limit signal")
-		for await (const line of this.#list({ prefix, ...query }, limit, signal)) {
+		const { limit, signal, ...query } = checked(rules.keys, options)
+		for await (const line of this.#list({ prefix: prefixOf(prefix), ...query }, limit, signal)) {
 			yield textOf(line, "prefix" in line || "prefix64" in line ? "prefix" : "key")
 		}
 	}
@@ -375,8 +373,8 @@ export class Table {
 	 * @returns {AsyncGenerator<Record, void, void>}
 	 */
 	async *records(prefix = "", options = {}) {
-		const { limit, signal, ...query } = known(options, "after limit signal")
-		for await (const line of this.#list({ prefix, ...query, values: "true" }, limit, signal)) yield recordOf(line)
+		const { limit, signal, ...query } = checked(rules.records, options)
+		for await (const line of this.#list({ prefix: prefixOf(prefix), ...query, values: "true" }, limit, signal)) yield recordOf(line)
 	}
 
 	/**
@@ -386,19 +384,19 @@ export class Table {
 	 * @returns {Promise<number>}
 	 */
 	async count(prefix = "", options = {}) {
-		const signal = options?.signal
-		const path = queryOf({ prefix, count: "true" })
+		const signal = signalOnly("count", options, ["after", "delimiter"])
+		const path = "/db" + queryOf({ prefix: prefixOf(prefix), count: "true" })
 		return JSON.parse((await this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, signal })).text)
 	}
 
 	/**
-	 * @param {{[name: string]: string}} query
+	 * @param {{[name: string]: string | undefined}} query
 	 * @param {number} [limit]
 	 * @param {AbortSignal} [signal]
 	 */
 	async *#list(query, limit = Infinity, signal) {
-		let left = limit === Infinity ? limit : Number(integerOf("limit", limit))
-		for (let path = left && queryOf({ ...query, limit: String(Math.min(left, 1000)) }); path;) {
+		let left = limit
+		for (let path = left && "/db" + queryOf({ ...query, limit: String(Math.min(left, 1000)) }); path;) {
 			const page = await this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, signal })
 			for (const line of page.text.split("\n").slice(0, -1)) {
 				if (left-- <= 0) return
@@ -414,23 +412,21 @@ export class Table {
 	 * Runs many operations with few requests, and returns their results in order.
 	 *
 	 * The result is what put, add, delete or get would return, or the error that it would throw. Some operations
-	 * may fail while others do not. Operations of one key take effect in their order.
+	 * may fail while others do not. Operations of one key take effect in their order. Each operation has its own ttl and
+	 * condition. A batch cannot have an idempotency key: atomic can.
 	 * @param {Iterable<Op>} operations
 	 * @param {{signal?: AbortSignal}} [options]
 	 * @returns {Promise<Result[]>}
 	 */
 	async batch(operations, options = {}) {
-		const signal = options?.signal
-		/** @param {Op} operation */
-		const check = operation => {
-			fieldsOf(known(operation, "op key value ttl version absent mediaType by min max"))
-			if (keepsTTL(operation)) pathOf(operation.key)
-		}
+		/** @param {Op} given */
+		const check = given => batchOperationOf(given, options)
 		if (Array.isArray(operations)) operations.forEach(check) // throws before anything is sent
-		const batch = new Batch(this, this.#nodes, signal)
-		for (const operation of operations) {
+		const batch = new Batch(this, this.#nodes, signalOnly("batch", options))
+		for (const given of operations) {
+			let operation
 			try {
-				check(operation)
+				operation = check(given)
 			} catch (error) {
 				batch.refuse(error)
 				continue
@@ -451,16 +447,16 @@ export class Table {
 	 * @returns {Promise<Exclude<Result, TableError>[]>}
 	 */
 	async atomic(operations, options = {}) {
-		const { signal } = known(options, "idempotencyKey signal")
-		const all = [...operations].map(operation => ({ ...known(operation, "op key value ttl version absent mediaType by min max") }))
+		const { idempotencyKey, signal } = checked(rules.atomic, options)
+		const all = [...operations].map(operationOf)
 		if (all.length === 0) return []
 		try {
-			const request = { ...linesRequest(atomicPath, all, signal), idempotencyKey: ownKeyOf(options) }
-			const { lines } = await this.#nodes.askOnce(request, all[0].key)
+			const request = { ...linesRequest(atomicPath, all, signal), idempotencyKey }
+			const { lines } = await this.#nodes.askIdempotent(request, all[0].key)
 			return all.map((operation, i) => resultOf(operation, lines[i]))
 		} catch (error) {
-			if (error instanceof TableError && error.status === 400 && isTooLow(await this.#nodes.level(all[0].key, signal))) {
-				error.message += `: transactions need feature level ${keysLevel}: upgrade all nodes`
+			if (error instanceof TableError && error.status === 400 && !error.code && isTooLow(await this.#nodes.level(all[0].key, signal))) {
+				error.message += `: a transaction ${needsUpgrade}`
 			}
 			throw error
 		}
@@ -469,9 +465,9 @@ export class Table {
 	/**
 	 * Reads keys, calls change, and writes what it returns, provided that none of the keys has changed.
 	 *
-	 * change gets a Record or null for each key. It returns an object or Map of new values, in which null deletes a key,
-	 * or an array of operations as for atomic. A put replaces the media type and the ttl. To leave the expiry as it is,
-	 * return an operation with the ttl "keep".
+	 * change gets a Map with a Record or null for each key. It returns an object or Map of new values, in which null
+	 * deletes a key, or an array of operations as for atomic. A put replaces the media type and the ttl. To leave the
+	 * expiry as it is, return an operation with the ttl "keep".
 	 *
 	 * After a conflict it all begins again, so change should have no side effects. When the table's timeout is over,
 	 * you get CheckFailed. change may see values of different moments, so its error is thrown only if all of them were
@@ -482,11 +478,11 @@ export class Table {
 	 * @returns {Promise<void>}
 	 */
 	async update(keys, change, options = {}) {
-		const { signal } = known(options, "signal")
+		const { signal } = checked(rules.abortable, options)
 		if (typeof keys === "string" || typeof change !== "function") {
 			throw new TypeError("an update needs an array of keys and a function: update([key], records => ({ [key]: value }))")
 		}
-		const update = new Update(this, this.#nodes, [...keys], signal)
+		const update = new Update(this, this.#nodes, [...keys].map(keyOf), signal)
 		const until = now() + this.#nodes.timeout
 		for (let backoff = 0.004, conflict; (conflict = await update.attempt(change)); backoff = Math.min(2 * backoff, 0.25)) {
 			if (now() > until) throw conflict
@@ -504,8 +500,8 @@ export class Table {
 	 * @returns {AsyncGenerator<Map<string, Record>, never, void>}
 	 */
 	async *follow(prefix = "", options = {}) {
-		const { signal } = known(options, "signal")
-		const watch = new Watch(this.#nodes, prefix, signal)
+		const { signal } = checked(rules.abortable, options)
+		const watch = new Watch(this.#nodes, prefixOf(prefix), signal)
 		try {
 			for (;;) yield await watch.nextState()
 		} finally {
@@ -723,7 +719,7 @@ class Update {
 		this.#read = new Map(this.#keys.map((key, i) => [key, foundOf(key, lines[i])]))
 		let operations
 		try {
-			operations = operationsOf(await change(new Map(this.#read)), this.#keys)
+			operations = operationsOf(await change(withProperties(this.#read)), this.#read)
 		} catch (error) {
 			return this.#throwUnlessStale(error)
 		}
@@ -769,7 +765,7 @@ class Batch {
 	#table
 	#nodes
 	#signal
-	/** @type {Map<string, {index: number, operation: Op, line: string}>} */
+	/** @type {Map<string, {index: number, operation: Operation, line: string}>} */
 	#part = new Map() // by key
 	#size = 0 // of its lines
 	/** @type {Set<string>} */
@@ -792,19 +788,17 @@ class Batch {
 	/** @param {any} error why the next operation is invalid */
 	refuse(error) {
 		if (!this.#started) throw error
-		this.results.push(new TableError(error.message, 400))
+		this.results.push(new TableError(error.message, 400, "bad_request"))
 	}
 
-	/** @param {Op} operation */
+	/** @param {Operation} operation */
 	async append(operation) {
-		operation = { ...operation } // An iterator may reuse its object.
-		const alone = keepsTTL(operation)
+		const alone = operation.ttl === "keep" // Older nodes do not take that in a batch.
 		if (alone || this.#part.has(operation.key) || this.#part.size === 1000 || this.#size > 512 << 10) await this.flush()
 		const index = this.results.push(this.#failure ?? null) - 1
 		if (this.#failure) return
 		if (this.#unknown.has(operation.key)) {
-			const reason = "not tried: an earlier write of this key may still take effect: read the key first"
-			this.results[index] = new TableError(reason, 424)
+			this.results[index] = skipped("an earlier write of this key may still take effect: read it first")
 			return
 		}
 		const line = lineOf(operation)
@@ -819,7 +813,7 @@ class Batch {
 		this.#size = 0
 		while (this.#part.size > 0) {
 			const [first] = this.#part.values()
-			const alone = keepsTTL(first.operation)
+			const alone = first.operation.ttl === "keep"
 			try {
 				await (alone ? this.#put(first.index, first.operation) : this.#send(until))
 			} catch (error) {
@@ -827,20 +821,22 @@ class Batch {
 				const isAboutKey = alone && Math.floor(error.status / 100) === 4
 				if (!this.#started && !isAboutKey) throw error
 				for (const { index, operation } of this.#part.values()) {
-					this.results[index] = operation.op === "get" ? new TableError(error.message, error.status) : error
+					this.results[index] = operation.op === "get" ? new TableError(error.message, error.status, error.code) : error
 				}
 				this.#part.clear()
-				if (error instanceof Unknown || !isAboutKey) this.#failure = new TableError(`not tried, after: ${error.message}`, 424)
+				if (error instanceof Unknown || !isAboutKey) this.#failure = skipped(`an earlier request has failed: ${error.message}`)
 			}
 		}
 	}
 
 	/**
 	 * @param {number} index
-	 * @param {Op} operation
+	 * @param {Operation} operation
 	 */
 	async #put(index, { key, value = "", ttl, version, absent, mediaType }) {
-		this.results[index] = await this.#table.put(key, value, { ttl, version, absent, mediaType, signal: this.#signal })
+		const options = /** @type {PutOptions} */ ({ ttl, version, absent, mediaType, signal: this.#signal })
+		// Like the other operations, this one does not pass through the put of a subclass.
+		this.results[index] = await Table.prototype.put.call(this.#table, key, value, options)
 		this.#started = true
 		this.#part.clear()
 	}
@@ -872,6 +868,9 @@ class Batch {
 		if (this.#part.size > 0) await this.#nodes.leave(batch.node, true, this.#signal)
 	}
 }
+
+/** @param {string} reason */
+const skipped = reason => new TableError(`not tried: ${reason}`, 424, "skipped")
 
 /** A local copy of all keys with a prefix. docs/guides/watch.md has the rules. */
 class Watch {
@@ -922,7 +921,7 @@ class Watch {
 		if (now() < this.#polled + 1) await sleep(this.#polled + 1 - now(), this.#signal)
 		// With an id, the feed has all changes since then. Without one, it begins with all keys.
 		this.#marked = new Set(this.#id ? [] : this.#records.keys())
-		const path = queryOf({ watch: "true", prefix: this.#prefix, since: this.#id })
+		const path = "/db" + queryOf({ watch: "true", prefix: this.#prefix, since: this.#id })
 		return this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, stream: true, signal: this.#signal })
 	}
 
@@ -983,18 +982,18 @@ class Watch {
  * @typedef {{
  *     method: string, path: string, headers?: {[name: string]: string}, body?: Uint8Array,
  *     wait?: number, idempotent?: boolean, stream?: boolean, timeout?: number, signal?: AbortSignal,
- *     deletes?: string, operations?: Op[], idempotencyKey?: string, cluster?: string, needsUpgrade?: boolean,
+ *     deletes?: string, operations?: Operation[], idempotencyKey?: string, cluster?: string, needsUpgrade?: boolean,
  * }} Request
  * method is a method of HTTP, or the operation of a batch. wait is how long the node may wait before it
  * answers. An idempotent write has the same effect if it is sent twice. With stream, the caller reads the
  * answer line by line. deletes is the path of the key, for a batch of one delete. operations are those of a body
  * whose lines succeed or fail together. cluster is the only one that knows the idempotencyKey. needsUpgrade says
- * that the cluster's feature level is too low, so a 503 will last.
+ * that the cluster's feature level is too low, so an older node's 503 will last.
  */
 
 /**
- * What is known about a cluster. Both are missing if no node has told.
- * @typedef {{cluster?: string, level?: number}} Level
+ * What is known about a cluster. If no node has told, failure says why.
+ * @typedef {{cluster?: string, level?: number, failure?: Answer}} Level
  */
 
 /** The outcome of one attempt. */
@@ -1032,14 +1031,15 @@ class Answer {
 	}
 
 	get hadNoEffect() {
+		if (!this.sent || this.isRefusal) return true
 		// Proxies repeat a write with an idempotency key, and pass on only the last response.
-		const notNow = this.status === 503 && !this.request.idempotencyKey
-		return !this.sent || this.isRefusal || notNow || this.status === elsewhere
+		return [503, elsewhere].includes(this.status) && !this.request.idempotencyKey
 	}
 
 	/** Whether the request may be sent again after this answer, which is no success. */
 	get allowsAnother() {
-		if (this.request.needsUpgrade && this.status === 503) return false
+		const lasts = this.code ? this.code === "unsupported" : this.request.needsUpgrade
+		if (lasts && this.status === 503 && !this.request.idempotencyKey) return false
 		return !this.isRefusal && (this.hadNoEffect || mayRepeat(this.request))
 	}
 
@@ -1047,24 +1047,46 @@ class Answer {
 		return utf8.decode(this.body)
 	}
 
+	/** The body as JSON, if it is that. */
+	get json() {
+		try {
+			return JSON.parse(this.text)
+		} catch {
+			return undefined
+		}
+	}
+
+	/**
+	 * The code of the error. Older nodes and proxies send none.
+	 * @returns {string}
+	 */
+	get code() {
+		return this.lines[0]?.code ?? this.headers.get("DHT-Error") ?? ""
+	}
+
+	/** Whether the node is not ready because it has left its cluster. */
+	get hasLeft() {
+		return this.code ? this.code === "left_cluster" : this.text.includes("has left its cluster")
+	}
+
 	get error() {
 		const { method, path, deletes } = this.request
 		const status = this.status ? ` (status ${this.status})` : ""
-		let reason = this.text.trim().slice(0, 500) // A proxy may have sent a page.
+		let reason = String(this.json?.detail ?? this.text).trim().slice(0, 500) // A proxy may have sent a page.
 		if (/^-?\d+$/.test(reason)) reason = `the sum would pass its limit, so the counter stays ${reason}`
 		const name = deletes ? `delete ${deletes}` : `${method} ${path}`
 		const text = `${name.slice(0, 200)} at ${this.node}: ${reason}${status}`
 		if (this.status === 412 && (!this.repeated || mayRepeat(this.request))) {
 			const { line, key, etag, ttl = this.ttl } = this.lines[0] ?? {}
-			if (!this.request.operations || !line) return Object.assign(new ConditionFailed(text, 412), { ttl })
-			return Object.assign(new CheckFailed(text, 412), { ttl, line, key, version: etag && Number(etag) })
+			if (!this.request.operations || !line) return Object.assign(new ConditionFailed(text, 412, this.code), { ttl })
+			return Object.assign(new CheckFailed(text, 412, this.code), { ttl, line, key, version: etag && Number(etag) })
 		}
-		// The cluster remembers a success, 412 and 409 for a key. Nothing else settles an earlier attempt.
+		// The cluster remembers a success, 412 and 409. Nothing else settles an earlier attempt.
 		const isOpen = this.request.idempotencyKey && this.repeated && this.status !== 409
 		if (this.status === 412 || isOpen || (!this.hadNoEffect && !isRead(this.request))) {
-			return new Unknown(`${text}: it may have taken effect, so read the key before you retry`, this.status)
+			return new Unknown(`${text}: it may have taken effect, so read the key before you retry`, this.status, this.code)
 		}
-		return new TableError(text, this.status)
+		return new TableError(text, this.status, this.code)
 	}
 
 	/** The ID of the cluster, or "*" if the node or a proxy does not tell it. */
@@ -1095,15 +1117,16 @@ class Answer {
 
 	/** The answer to the line of a batch that has only one. */
 	get onlyLine() {
-		const { status = 0, found, detail = "" } = JSON.parse(this.text)
+		const { status = 0, found, code, detail = "" } = JSON.parse(this.text)
 		const headers = new Headers(this.headers)
 		if (found === false) headers.set("DHT-Found", "false")
+		if (code) headers.set("DHT-Error", code)
 		return new Answer(this.request, this.node, found === false ? 200 : status, bytesOf(detail), { headers, repeated: this.repeated })
 	}
 
 	/**
 	 * Returns the answer with the result of each operation, or that of the first one that has failed.
-	 * @param {Op[]} operations
+	 * @param {Operation[]} operations
 	 */
 	withLines(operations) {
 		const lines = this.text.split("\n").slice(0, -1).map(text => JSON.parse(text))
@@ -1244,39 +1267,58 @@ class Nodes {
 				answer = await this.#attempt(this.#urls[this.#turn], request, until, repeated)
 			}
 			repeated ||= request.idempotencyKey ? !answer.hadNoEffect : answer.sent
-			this.#reached ||= answer.status > 0
 			if (answer.isSuccess) {
 				if (this.#cluster === "*") this.#cluster = answer.cluster
 				return answer
 			}
+			if (answer.isRefusal) throw answer.error
 			if (answer.status === elsewhere) others.set(answer.node, answer.cluster)
 			if (answer.status === elsewhere && !request.cluster) this.#follow(others)
-			if (answer.isRefusal || (request.cluster && others.size === this.#urls.length)) throw answer.error
+			if (request.cluster && others.size === this.#urls.length) {
+				// No other cluster knows the idempotency key. The next write looks where the nodes are.
+				this.#levels.delete(request.cluster)
+				throw answer.error
+			}
 			const askedAll = attempts % this.#urls.length === 0
 			const areWrong = askedAll && !this.#reached // the addresses
 			const isLast = areWrong || now() > until || !answer.allowsAnother
 			await this.leave(answer.node, askedAll && !isLast, request.signal)
-			if (isLast || (request.idempotencyKey && repeated && age() > maxKeyAge)) throw answer.error
+			if (isLast || (request.idempotencyKey && repeated && age() > maxRetryAge)) throw answer.error
 		}
 	}
 
 	/**
-	 * Sends a write with an idempotency key, so that it can be retried, if the cluster honours keys. Older releases
-	 * ignore the key, and would apply the write twice. A write that waits cannot have one.
+	 * Sends a write with an idempotency key, so that it can be retried, if the cluster honours those. Older releases
+	 * ignore it, and would apply the write twice. A write that waits cannot have one. A request that has the caller's
+	 * idempotency key is never sent without it.
 	 * @param {Request} request
 	 * @param {string} key one that the request is about
 	 */
-	async askOnce(request, key) {
-		const level = request.wait ? {} : await this.level(key, request.signal)
-		const ownKey = request.idempotencyKey // The request is never sent without it.
-		if (ownKey && !honoursKeys(level)) throw new TableError(`an idempotency key needs feature level ${keysLevel}: no node shows it`)
-		if (!honoursKeys(level)) return this.ask({ ...request, needsUpgrade: request.path === atomicPath && isTooLow(level) })
-		try {
-			return await this.ask({ ...request, cluster: level.cluster, idempotencyKey: ownKey || (isRead(request) ? "" : randomKey()) })
-		} catch (error) {
-			if (!(error instanceof TableError) || error instanceof Unknown || error.status !== elsewhere || ownKey) throw error
+	async askIdempotent(request, key) {
+		const { wait, idempotencyKey, signal } = request
+		if (wait) return this.ask(request)
+		const level = await (idempotencyKey ? this.#requiredLevel(key, signal) : this.level(key, signal))
+		const isPlainRead = isRead(request) && !idempotencyKey
+		if (isPlainRead || !hasIdempotency(level)) return this.ask({ ...request, needsUpgrade: request.path === atomicPath && isTooLow(level) })
+		return this.ask({ ...request, cluster: level.cluster, idempotencyKey: idempotencyKey ?? newIdempotencyKey() })
+	}
+
+	/**
+	 * Returns a level that has idempotency keys. It retries and fails as the write itself would.
+	 * @param {string} key
+	 * @param {AbortSignal} [signal]
+	 */
+	async #requiredLevel(key, signal) {
+		const until = now() + this.timeout
+		let level = await this.level(key, signal)
+		while (level.failure) {
+			this.#levels.delete(this.#cluster)
+			if (!level.failure.allowsAnother || !this.#reached || now() > until) throw level.failure.error
+			await backOff(signal)
+			level = await this.level(key, signal)
 		}
-		return this.ask(request) // which follows the nodes into their new cluster, if it may
+		if (!hasIdempotency(level)) throw new TableError(`an idempotency key ${needsUpgrade}`, 0, "unsupported")
+		return level
 	}
 
 	/**
@@ -1292,46 +1334,48 @@ class Nodes {
 
 	get #knownLevel() {
 		const known = this.#levels.get(this.#cluster)
-		return known && (honoursKeys(known) || known.age() < 10) ? known : undefined // It never falls, but rises with an upgrade.
+		return known && (hasIdempotency(known) || known.age() < 10) ? known : undefined // It never falls, but rises with an upgrade.
 	}
 
 	/** @param {string} key */
 	async #readLevel(key) {
-		if (!this.#cluster && (await this.#lookForCluster())) return {}
+		let failure = this.#cluster ? undefined : await this.#lookForCluster()
+		if (failure) return { failure }
+		/** @type {Map<string, string>} */
+		const others = new Map() // nodes that are in other clusters
 		for (let left = this.#urls.length; left > 0 && !this.#knownLevel; left--) {
 			const node = this.#urls[this.#turn]
 			const level = await this.#levelAt(node, key)
-			if (level?.cluster && this.#cluster === "*") this.#cluster = level.cluster
-			if (level) this.#levels.set(level.cluster ?? this.#cluster, { ...level, age: stopwatch() })
-			this.#reached ||= Boolean(level)
-			if (!this.#knownLevel) await this.leave(node, false)
+			if (level.cluster && this.#cluster === "*") this.#cluster = level.cluster
+			const isFinal = !level.failure || level.failure.isSuccess || !level.failure.allowsAnother // A proxy may refuse the path.
+			if (isFinal) this.#levels.set(level.cluster ?? this.#cluster, { ...level, age: stopwatch() })
+			if (this.#knownLevel) break
+			failure = level.failure ?? new Answer(getRing, node, elsewhere, bytesOf("the node is in another cluster"), {})
+			if (failure.status === elsewhere) others.set(node, level.cluster ?? failure.cluster)
+			await this.leave(node, false)
 		}
-		return this.#knownLevel ?? {}
+		this.#follow(others)
+		return this.#knownLevel ?? { failure }
 	}
 
 	/**
-	 * Asks one node for the feature level. It returns undefined if another node may do better.
+	 * Asks one node for the feature level.
 	 * @param {string} node
 	 * @param {string} key
-	 * @returns {Promise<Level | undefined>}
+	 * @returns {Promise<Level>}
 	 */
 	async #levelAt(node, key) {
 		const until = now() + Math.min(this.timeout, 5)
 		if (globalThis.location && new URL(node).origin !== globalThis.location.origin) {
 			// A page of another origin may not read the ring. But any transaction that is decided proves the level.
 			const check = linesRequest(atomicPath, [{ op: "check", key, absent: true }])
-			const { status, cluster } = await this.#attempt(node, check, until, false)
-			if (status === 0 || status === elsewhere) return
-			return [200, 412].includes(status) && cluster !== "*" ? { cluster, level: keysLevel } : {}
+			const answer = await this.#attempt(node, { ...check, needsUpgrade: true }, until, false)
+			if (![200, 412].includes(answer.status)) return { failure: answer }
+			return answer.cluster === "*" ? {} : { cluster: answer.cluster, level: idempotencyLevel }
 		}
-		const answer = await this.#attempt(node, { method: "GET", path: ringPath, headers: { Accept: "application/json" } }, until, false)
-		if (!answer.isSuccess && !answer.isRefusal) return
-		try {
-			const { cluster, level } = JSON.parse(answer.text)
-			return { cluster, level }
-		} catch {
-			return {} // A proxy may refuse this path.
-		}
+		const answer = await this.#attempt(node, getRing, until, false)
+		const { cluster, level } = answer.json ?? {}
+		return answer.isSuccess && cluster ? { cluster, level } : { failure: answer }
 	}
 
 	/**
@@ -1342,7 +1386,7 @@ class Nodes {
 	 */
 	async leave(node, pause, signal) {
 		if (this.#urls[this.#turn] === node) this.#turn = (this.#turn + 1) % this.#urls.length
-		if (pause) await sleep(0.1 + Math.random() / 5, signal) // Clients that lose a node together come back one by one.
+		if (pause) await backOff(signal)
 	}
 
 	/** Runs findCluster once for all who need it now. */
@@ -1366,7 +1410,7 @@ class Nodes {
 				return
 			}
 			clusters.add(answer.status ? answer.cluster : "")
-			if (!answer.text.includes("has left its cluster")) members.push(answer.node)
+			if (!answer.hasLeft) members.push(answer.node)
 			await this.leave(answer.node, false)
 		}
 		if (members.length > 0) this.#turn = this.#urls.indexOf(members[0])
@@ -1386,7 +1430,7 @@ class Nodes {
 		const clusters = new Set(others.values())
 		if (clusters.size > 1 || !this.#mayMove) {
 			const reason = "no given node is in the cluster of your earlier requests: give other addresses"
-			throw new TableError(reason, elsewhere)
+			throw new TableError(reason, elsewhere, "wrong_cluster")
 		}
 		this.#cluster = [...clusters][0]
 	}
@@ -1411,7 +1455,7 @@ class Nodes {
 		if (request.cluster || this.#cluster) sent.set("DHT-Cluster", request.cluster || this.#cluster)
 		if (request.idempotencyKey) {
 			sent.set("Idempotency-Key", request.idempotencyKey)
-			sent.set("DHT-Idempotency", "required") // A node that cannot honour the key refuses the request.
+			sent.set("DHT-Idempotency", "required") // A node that cannot honour it refuses the request.
 		}
 		if (this.#token) sent.set("Authorization", `Bearer ${this.#token}`)
 		const control = new AbortController()
@@ -1424,16 +1468,12 @@ class Nodes {
 			const response = await within(limit, control, fetch(node + path, {
 				method, headers: sent, body: /** @type {BodyInit | undefined} */ (body), signal: control.signal,
 				cache: "no-store", redirect: "manual", // A page to log in is no success.
+				// Bun resends any request if a reused connection breaks. This makes it take a new one, and is the default elsewhere.
+				...(!mayRepeat(request) && { keepalive: false }),
 			}))
 			const status = response.type === "opaqueredirect" ? 303 : response.status
-			const kind = response.headers.get("Content-Type") ?? ""
-			const isBusy = kind.startsWith("text/plain") && response.headers.has("Retry-After")
-			const isOfNode = isBusy || kind.startsWith(ndjson) || response.headers.has("DHT-Served-By") || ["/readyz", ringPath].includes(path)
-			// Some proxies answer 503 if a node breaks the connection, which may be after a write.
-			const isClear = response.ok || status === 304 || status === 503
-			if (isClear && !isOfNode) {
-				throw new Error("the response is from a proxy, not from a node") // such as a page to log in
-			}
+			if (isMisleading(response) && !["/readyz", getRing.path].includes(path)) throw new Error("the response is from a proxy, not from a node")
+			this.#reached = true
 			const more = { headers: response.headers, repeated }
 			if (request.stream && response.ok) {
 				const stream = new Lines(response, control, signal)
@@ -1456,11 +1496,11 @@ class Nodes {
 				// After a 421, fetch sends the request again. Node 18 fails at that, because it has used up the body.
 				const { status, headers } = await this.#attempt(node, { method: "GET", path: "/readyz", signal }, until, false)
 				const reason = bytesOf("the node is in another cluster")
-				return new Answer(request, node, status && elsewhere, reason, { headers, sent: false, repeated })
+				return new Answer(request, node, status && elsewhere, reason, { headers, sent: Boolean(request.idempotencyKey), repeated })
 			}
 			const hint = untrusted.test(cause.code) ? ": for a private CA, start Node with NODE_EXTRA_CA_CERTS=FILE" : ""
 			const reason = bytesOf(`no response: ${cause.message || cause.code || cause}${hint}`)
-			return new Answer(request, node, 0, reason, { sent: !isOfConnecting(cause), repeated })
+			return new Answer(request, node, 0, reason, { sent: !isOfConnecting(cause, request), repeated })
 		}
 	}
 }
@@ -1469,9 +1509,10 @@ const longPoll = 50 // seconds; many proxies end a request after 60
 const longestFetch = 240 // seconds; Node and browsers end a request after 300
 const elsewhere = 421 // status of a node that is in another cluster, and has done nothing
 const atomicPath = "/db?atomic"
-const ringPath = "/dht/ring"
-const keysLevel = 5 // the feature level that brings transactions and idempotency keys
-const maxKeyAge = 120 // seconds; no retry may come when the cluster has forgotten the key, after 300
+const getRing = { method: "GET", path: "/dht/ring", headers: { Accept: "application/json" } }
+const idempotencyLevel = 5 // the feature level that brings transactions and idempotency keys
+const needsUpgrade = `needs feature level ${idempotencyLevel}: upgrade all nodes`
+const maxRetryAge = 120 // seconds; the cluster forgets an idempotency key after 300
 const silence = 45 // seconds that a feed may be silent; a node sends a line every 15
 const maxBytes = 193 << 20 // of a line or a whole body; no node sends more
 // Takes the place of a longer line, and of all after it.
@@ -1496,26 +1537,41 @@ const isRead = ({ method, operations }) =>
 const mayRepeat = request => isRead(request) || request.idempotent === true || Boolean(request.idempotencyKey)
 
 /** @param {Level} known */
-const honoursKeys = ({ level = 0 }) => level >= keysLevel
+const hasIdempotency = ({ level = 0 }) => level >= idempotencyLevel
 
 /** @param {Level} known */
-const isTooLow = known => Boolean(known.cluster) && !honoursKeys(known)
+const isTooLow = known => Boolean(known.cluster) && !hasIdempotency(known)
 
 /** Returns a new idempotency key. It must be unique, but need not be secret, so Math.random will do for Node 18. */
-function randomKey() {
+function newIdempotencyKey() {
 	const parts = globalThis.crypto?.getRandomValues(new Uint32Array(4)) ?? [Date.now(), Math.random(), Math.random()]
 	return [...parts].map(part => part.toString(36)).join("-")
 }
 
 /**
+ * Reports whether a proxy has sent a status that would settle the outcome if a node had sent it. That may be a page to
+ * log in, or a 503 for a connection that broke after the write.
+ * @param {Response} response
+ */
+function isMisleading({ ok, status, headers }) {
+	const kind = headers.get("Content-Type") ?? ""
+	const isBusy = kind.startsWith("text/plain") && headers.has("Retry-After") // an older node
+	const isOfNode = headers.has("DHT-Served-By") || headers.has("DHT-Error") || kind.startsWith(ndjson) || isBusy
+	return !isOfNode && (ok || status === 304 || status === 503)
+}
+
+/**
  * Reports whether a request has failed before it was sent. Browsers do not tell.
  * @param {any} error
+ * @param {Request} request
  */
-function isOfConnecting(error) {
+function isOfConnecting(error, request) {
 	const { syscall, code } = error.errors?.[0] ?? error // Node tries several addresses of a name.
 	const handshake = /CERT|CONNECT_TIMEOUT|INVALID_CA|INVALID_PURPOSE|WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG/
 	const isBlocked = error.message === "bad port" // fetch refuses the ports of some other protocols
-	return syscall === "connect" || syscall === "getaddrinfo" || handshake.test(code) || untrusted.test(code) || isBlocked
+	// Bun names no system call. If it may reuse a connection, what has failed may be its own second attempt.
+	const isOfBun = ["ConnectionRefused", "FailedToOpenSocket"].includes(code) && !mayRepeat(request)
+	return syscall === "connect" || syscall === "getaddrinfo" || isOfBun || handshake.test(code) || untrusted.test(code) || isBlocked
 }
 
 /** @type {Map<string, number>} */
@@ -1632,6 +1688,12 @@ function sleep(seconds, signal) {
 }
 
 /**
+ * Waits for a random time, so that clients that lose a node together come back one by one.
+ * @param {AbortSignal} [signal]
+ */
+const backOff = signal => sleep(0.1 + Math.random() / 5, signal)
+
+/**
  * Keeps a loop from spinning if a proxy answers at once instead of letting the request wait.
  * @param {number} begun
  * @param {AbortSignal} [signal]
@@ -1645,7 +1707,122 @@ const pauseSince = (begun, signal) => sleep(Math.max(0, begun + 0.2 - now()), si
  */
 const isSame = (a, b) => a?.version === b?.version && (a?.version !== 0 || String(a.bytes) === String(b?.bytes))
 
-// Arguments. What could be taken for something else is refused before a request is sent.
+// Arguments. Each kind has one rule here, which all methods apply before they send anything. A rule takes all that has
+// one meaning, such as the digits of a number as text, and refuses the rest.
+
+/** The options of each call, and the fields of an operation, each with its rule. */
+const rules = {
+	table: { token: tokenOf, timeout: timeoutOf, retryAllWrites: Boolean },
+	put: { ttl: putTTLOf, version: ifMatchOf, absent: Boolean, wait: waitOf, mediaType: headerOf, idempotencyKey: idempotencyKeyOf, signal: signalOf },
+	add: { min: boundOf, max: boundOf, ttl: ttlOf, idempotencyKey: idempotencyKeyOf, signal: signalOf },
+	delete: { version: ifMatchOf, idempotencyKey: idempotencyKeyOf, signal: signalOf },
+	renew: { version: ifMatchOf, timeout: timeoutOf, signal: signalOf },
+	wait: { timeout: longWaitOf, signal: signalOf },
+	lock: { ttl: lockTTLOf, wait: longWaitOf, signal: signalOf },
+	keys: { after: boundaryOf, delimiter: boundaryOf, limit: limitOf, signal: signalOf },
+	records: { after: boundaryOf, limit: limitOf, signal: signalOf },
+	atomic: { idempotencyKey: idempotencyKeyOf, signal: signalOf },
+	abortable: { signal: signalOf },
+	// What a value and a ttl may be depends on op, so operationOf checks them.
+	operation: { op: String, key: keyOf, value: asIs, ttl: asIs, version: ifMatchOf, absent: Boolean, mediaType: headerOf, by: integerOf, min: boundOf, max: boundOf },
+}
+
+/**
+ * Applies its rule to each option that is not undefined. It refuses all other options, because a value with a mistyped
+ * ttl would stay for ever.
+ * @template {{[name: string]: (argument: any, name: string) => unknown}} Rules
+ * @param {Rules} known
+ * @param {any} options
+ * @returns {{[Name in keyof Rules]?: ReturnType<Rules[Name]>}}
+ */
+function checked(known, options) {
+	const names = Object.keys(known)
+	const hidesContent = options instanceof Date || options instanceof Promise || (options instanceof Map && options.size > 0)
+	const unknown = Object(options) !== options || hidesContent ? [options] : Object.keys(options).filter(name => !names.includes(name))
+	if (unknown.length > 0) {
+		const name = typeof options === "string" ? "a string" : String(unknown[0]) // It may be a token.
+		throw new TypeError(`${name} is not an option: give an object with any of ${names.join(", ")}`)
+	}
+	if (options instanceof AbortSignal) warn(bareSignal)
+	const given = names.filter(name => options[name] !== undefined)
+	return /** @type {any} */ (Object.fromEntries(given.map(name => [name, known[name](options[name], name)])))
+}
+
+/**
+ * Returns the only option of get, count and batch. Programs pass them anything, as the index in keys.map(get). So other
+ * options get a warning, and are refused only if the result would be wrong without them.
+ * @param {string} call
+ * @param {any} options
+ * @param {string[]} refused
+ */
+function signalOnly(call, options, refused = []) {
+	if (Object(options) !== options) return undefined
+	if (options instanceof AbortSignal) warn(bareSignal)
+	for (const name of Object.keys(options)) {
+		if (name === "signal" || !options[name]) continue
+		if (refused.includes(name)) throw new TypeError(`${name} is not an option of ${call}, which takes only signal`)
+		warn(`${call} ignores the option ${name}: it takes only signal`)
+	}
+	return signalOf(options.signal)
+}
+
+/**
+ * An Op that has been checked. Integers are their digits, and the version is the header If-Match.
+ * @typedef {{
+ *     op: string, key: string, value?: string | Uint8Array, ttl?: number | "keep", version?: string, absent?: boolean,
+ *     mediaType?: string, by?: string, min?: string, max?: string,
+ * }} Operation
+ */
+
+/**
+ * @param {Op} given
+ * @returns {Operation}
+ */
+function operationOf(given) {
+	const { op, key, value, ttl, ...fields } = checked(rules.operation, given)
+	const operation = { ...fields, op: String(op), key: keyOf(key) }
+	if (op === "add") {
+		if (value !== undefined) throw new TypeError("an add takes no value: give by")
+		return { by: "1", ...operation, ttl: ttlOf(ttl) }
+	}
+	if (fields.by || fields.min || fields.max) throw new TypeError('by, min and max need op: "add"')
+	if (op !== "put") return { ...operation, ttl: ttlOf(ttl || null) }
+	// Operations are often made from the rows of a table, where an empty cell means no ttl.
+	return { ...operation, value: "value" in given ? checkValue(value) : "", ttl: putTTLOf(ttl === "" ? null : ttl) }
+}
+
+/**
+ * Checks an operation of a batch. It refuses a write that the batch's options were meant to change.
+ * @param {Op} given
+ * @param {any} options
+ */
+function batchOperationOf(given, options) {
+	const operation = operationOf(given)
+	const { op, key, ttl } = operation
+	if (ttl === "keep") pathOf(key) // It is sent alone.
+	if (op !== "put" && op !== "add" && op !== "delete") return operation
+	/** @param {string} name */
+	const isIgnored = name => ![undefined, null, false, ""].includes(options?.[name]) && Reflect.get(given, name) === undefined
+	const ofAll = ["idempotencyKey", "atomic"].find(isIgnored)
+	if (ofAll) throw new TypeError(`${ofAll} is not an option of batch, whose operations take effect one by one: use atomic()`)
+	const ofEach = Object.keys(rules[op]).find(name => name in rules.operation && isIgnored(name))
+	if (ofEach) throw new TypeError(`${ofEach} is not an option of batch: give it in each operation`)
+	return operation
+}
+
+/** @type {Set<string>} */
+const warnings = new Set()
+const bareSignal = "a signal in place of the options is ignored: give { signal }"
+
+/**
+ * Says once that an argument may not do what the caller has meant.
+ * @param {string} message
+ */
+function warn(message) {
+	if (warnings.has(message) || warnings.size >= 100) return
+	warnings.add(message)
+	console.warn(`pipelinedht: ${message}`)
+}
 
 /**
  * Returns the URLs of the nodes that were given to a Table.
@@ -1654,12 +1831,13 @@ const isSame = (a, b) => a?.version === b?.version && (a?.version !== 0 || Strin
 function urlsOf(nodes) {
 	/** @type {unknown[]} */
 	let given = typeof nodes === "string" || !nodes?.[Symbol.iterator] ? [nodes] : [...nodes]
-	if (nodes === "" || given.length === 0) {
+	const isEmptyObject = nodes?.constructor === Object && given[0] === nodes && Object.keys(nodes).length === 0
+	if (nodes === "" || nodes === false || isEmptyObject || given.length === 0) {
 		const usual = globalThis.location?.origin ?? (environment.DHT_ADDR?.trim() || "localhost:9876")
 		given = usual.split(/[\s,]+/).filter(Boolean)
 	}
 	const addresses = given.map(node => {
-		if (typeof node === "string" || node instanceof URL) return String(node)
+		if (typeof node === "string" || node instanceof URL) return String(node).trim()
 		throw new TypeError('the nodes are strings or URLs, and options follow them: new Table(["a:9876"], options)')
 	})
 	// If one address has https://, no node gets the token without TLS.
@@ -1683,72 +1861,185 @@ function urlsOf(nodes) {
 /** @type {{[unit: string]: number}} */
 const units = { ns: 1e-9, us: 1e-6, "\u00b5s": 1e-6, ms: 0.001, s: 1, m: 60, h: 3600, d: day }
 
+/** @param {unknown} argument */
+function asIs(argument) {
+	return argument
+}
+
 /**
- * @param {string} name
- * @param {unknown} duration
+ * Returns the text of an object, such as a Buffer or a library's decimal, and anything else as it is.
+ * @param {unknown} argument
  */
-function secondsOf(name, duration) {
+const primitiveOf = argument => (Object(argument) === argument ? String(argument) : argument)
+
+/**
+ * @param {unknown} argument
+ * @param {string} name
+ */
+function secondsOf(argument, name) {
+	const duration = primitiveOf(argument)
 	let seconds = typeof duration === "number" || typeof duration === "bigint" ? Number(duration) : NaN
-	if (typeof duration === "string" && duration.trim()) {
-		const parts = [...duration.trim().matchAll(/([\d.]+)(\D+)/gy)]
-		const hasUnits = parts.map(([text]) => text).join("") === duration.trim()
-		seconds = hasUnits ? parts.reduce((sum, [, number, unit]) => sum + Number(number) * units[unit], 0) : Number(duration)
+	const text = typeof duration === "string" ? duration.trim().replace(/^\+(?=.)/, "") : ""
+	if (text) {
+		const parts = [...text.matchAll(/([\d.]+)([^\d.]+)/gy)]
+		const hasUnits = parts.map(([part]) => part).join("") === text
+		seconds = hasUnits ? parts.reduce((sum, [, number, unit]) => sum + Number(number) * units[unit], 0) : Number(text)
 	}
-	if (Number.isNaN(seconds)) throw new TypeError(`${name} is ${shown(duration)}: give seconds, or a text such as "30s" or "15m"`)
+	if (Number.isNaN(seconds)) throw new TypeError(`${name} is ${shown(argument)}: give seconds, or a text such as "30s" or "15m"`)
 	return seconds
 }
 
+/**
+ * Returns seconds, or undefined for no expiry. The node refuses 0, which may mean never or at once.
+ * @param {any} ttl
+ */
+function ttlOf(ttl) {
+	const seconds = [undefined, null, false, "none"].includes(ttl) ? Infinity : secondsOf(ttl, "ttl")
+	return seconds === Infinity ? undefined : seconds
+}
+
 /** @param {unknown} ttl */
-const ttlOf = ttl => String(secondsOf("ttl", ttl))
+function putTTLOf(ttl) {
+	return ttl === "keep" ? "keep" : ttlOf(ttl)
+}
+
+/** @param {unknown} ttl */
+function lockTTLOf(ttl) {
+	const seconds = ttlOf(ttl)
+	if (seconds === undefined) throw new TypeError(`ttl is ${shown(ttl)}, but a lock must expire if its holder dies: give seconds`)
+	return seconds
+}
+
+/**
+ * Returns the seconds of a wait. false means not to wait.
+ * @param {any} wait
+ * @param {string} name
+ */
+function waitOf(wait, name) {
+	if (wait === true) warn(`${name}: true means 1 second, not for ever: give seconds, or Infinity`)
+	return [true, false, null, ""].includes(wait) ? Number(wait) : secondsOf(wait, name)
+}
+
+/**
+ * Returns the seconds of a wait that has no end by default.
+ * @param {unknown} wait
+ * @param {string} name
+ */
+function longWaitOf(wait, name) {
+	if (wait === null) warn(`${name}: null means 0 seconds, not for ever: give 0, or Infinity`)
+	return waitOf(wait, name)
+}
+
+/**
+ * Returns seconds, or undefined for the default.
+ * @param {any} timeout
+ */
+function timeoutOf(timeout) {
+	return [false, null, ""].includes(timeout) ? undefined : waitOf(timeout, "timeout")
+}
 
 /**
  * Returns the digits of an integer. A number beyond 2^53 is refused, because it has been rounded.
+ * @param {unknown} argument
  * @param {string} name
- * @param {unknown} number
  */
-function integerOf(name, number) {
+function integerOf(argument, name) {
+	const number = primitiveOf(argument)
 	const isExact = typeof number === "string" ? /^\s*[+-]?\d+\s*$/.test(number) : typeof number === "bigint" || Number.isSafeInteger(number)
-	if (!isExact) throw new TypeError(`${name} is ${shown(number)}: give an integer, and beyond 2^53 a bigint`)
+	if (!isExact) throw new TypeError(`${name} is ${shown(argument)}: give an integer, and beyond 2^53 a bigint`)
 	return String(BigInt(/** @type {string | number | bigint} */ (number)))
 }
 
 /**
- * @param {unknown} min
- * @param {unknown} max
- * @returns {{[name: string]: string}}
+ * Returns the digits of a bound. It is not stored, so it may be a round number such as 1e18.
+ * @param {any} bound
+ * @param {string} name
  */
-const boundsOf = (min, max) => ({
-	...(min !== undefined && { min: integerOf("min", min) }),
-	...(max !== undefined && { max: integerOf("max", max) }),
-})
+function boundOf(bound, name) {
+	return integerOf(Number.isInteger(bound) ? BigInt(bound) : bound, name)
+}
+
+/** @param {unknown} limit */
+function limitOf(limit) {
+	return Number(limit === Infinity || limit === true ? limit : boundOf(limit, "limit"))
+}
 
 /**
- * Returns a text as fetch needs it to send UTF-8.
- * @param {string} name
- * @param {string} text
+ * Returns the header If-Match for a version, which may have come back from a form or as an ETag.
+ * @param {unknown} version
  */
-function headerOf(name, text) {
+function ifMatchOf(version) {
+	if (typeof version === "number") return `"${Number.isSafeInteger(version) ? version : 0}"` // No value has the version 0.
+	const text = typeof version === "string" ? latin1Of(bytesOf(headerOf(version, "version"))) : ""
+	// An empty one is refused: it may mean no condition, or one that never holds.
+	if (!text) return `"${integerOf(version, "version")}"`
+	return text === "*" || text.endsWith('"') ? text : `"${text}"`
+}
+
+/** @param {any} seen */
+function versionSeen(seen) {
+	if (typeof seen !== "object" || seen instanceof Promise) throw new TypeError("the version of seen is missing: give a record, or null")
+	return ifMatchOf(seen.version || 0)
+}
+
+/**
+ * Returns the text for a header, without what a saved file leaves around it: a byte-order mark, CR, white space.
+ * @param {unknown} argument
+ * @param {string} name
+ */
+function headerOf(argument, name) {
+	const text = String(argument || "").trim()
+	if (text.startsWith("[object ")) throw new TypeError(`${name} is an object: give a string`)
 	// The error of fetch would quote the text, which may be a secret.
 	if (/[\0-\x08\n-\x1f\x7f]/.test(text)) throw new TypeError(`${name} has a line break or another control character`)
-	return latin1Of(bytesOf(text))
+	return text
+}
+
+/** @param {unknown} token */
+function tokenOf(token) {
+	return latin1Of(bytesOf(headerOf(token, "the token"))) // so that fetch sends UTF-8
+}
+
+/**
+ * HTTP would drop space at the ends of an idempotency key, so that two became one.
+ * @param {unknown} text
+ */
+function idempotencyKeyOf(text) {
+	if (typeof text === "string" && /^[!-~]([ -~]{0,253}[!-~])?$/.test(text)) return text
+	throw new TypeError("idempotencyKey: give a string of 1 to 255 printable ASCII characters, such as a UUID")
+}
+
+/**
+ * @param {any} signal
+ * @returns {AbortSignal | undefined}
+ */
+function signalOf(signal) {
+	if (signal && !signal.throwIfAborted) throw new TypeError("signal is no AbortSignal: give the signal of an AbortController")
+	return signal || undefined
+}
+
+/** @param {unknown} key */
+function keyOf(key) {
+	if (typeof key !== "string" && !(key instanceof String)) throw new TypeError(`a key or prefix is ${shown(key)}: give a string`)
+	if (/(?![\udc80-\udcff])\p{Surrogate}/u.test(String(key))) throw new TypeError("a key has half of a surrogate pair: use toWellFormed()")
+	return String(key)
+}
+
+/**
+ * 0 is refused, because it may mean the prefix "0" or all keys.
+ * @param {unknown} prefix
+ */
+function prefixOf(prefix) {
+	return prefix === null || prefix === false ? "" : keyOf(prefix)
+}
+
+/** @param {unknown} text a delimiter, or the key after which a listing begins */
+function boundaryOf(text) {
+	return keyOf(text || "")
 }
 
 /** @param {unknown} argument */
 const shown = argument => (typeof argument === "string" ? JSON.stringify(argument) : String(argument))
-
-/**
- * Returns the options of a call. It refuses what is none, because a value with a mistyped ttl would stay for
- * ever.
- * @template {object} T
- * @param {T} options
- * @param {string} names
- */
-function known(options, names) {
-	const unknown = Object(options) === options ? Object.keys(options).find(name => !names.split(" ").includes(name)) : options
-	if (unknown === undefined) return options
-	const name = typeof options === "string" ? "a string" : String(unknown) // It may be a token.
-	throw new TypeError(`${name} is not an option: give an object with any of ${names.replaceAll(" ", ", ")}`)
-}
 
 /** @param {unknown} value */
 function checkValue(value) {
@@ -1772,8 +2063,7 @@ function bytesOf(value) {
  * @param {string} key
  */
 function escapeKey(key) {
-	if (typeof key !== "string") throw new TypeError(`a key or prefix is ${shown(key)}: give a string`)
-	return key.replace(/[\udc80-\udcff]|[^\udc80-\udcff]+/gu, text => {
+	return keyOf(key).replace(/[\udc80-\udcff]|[^\udc80-\udcff]+/gu, text => {
 		const byte = text.charCodeAt(0) - 0xdc00
 		return byte >= 0x80 && byte <= 0xff ? "%" + byte.toString(16) : encodeURIComponent(text)
 	})
@@ -1789,15 +2079,15 @@ function pathOf(key) {
 
 /** @param {{[name: string]: string | undefined}} parameters */
 const queryOf = parameters =>
-	"/db?" + Object.entries(parameters).flatMap(([name, text]) => ((text ?? "") === "" ? [] : `${name}=${escapeKey(text ?? "")}`)).join("&")
+	"?" + Object.entries(parameters).flatMap(([name, text]) => (text ? `${name}=${escapeKey(text)}` : [])).join("&")
 
 /**
- * @param {number} [version]
+ * @param {string} [version]
  * @param {boolean} [absent]
  * @returns {{[name: string]: string}}
  */
 const conditionOf = (version, absent) => ({
-	...(version !== undefined && { "If-Match": `"${integerOf("version", version)}"` }),
+	...(version !== undefined && { "If-Match": version }),
 	...(absent && { "If-None-Match": "*" }),
 })
 
@@ -1843,48 +2133,24 @@ function recordOf(line) {
 }
 
 /**
- * Reports whether this is a put with the ttl "keep". A batch sends it alone, for the sake of older nodes.
- * @param {Op} operation
- */
-const keepsTTL = ({ op, ttl }) => op === "put" && ttl === "keep"
-
-/**
- * Checks an operation, and returns the members of its line as JSON, except for the value.
- * @param {Op} operation
- * @returns {{[name: string]: string}}
- */
-function fieldsOf(operation) {
-	const { op, key, ttl, version, absent, mediaType, by = 1, min, max } = operation
-	if (op === "put" && "value" in operation) checkValue(operation.value)
-	if (op !== "add" && ["by", "min", "max"].some(name => Reflect.get(operation, name) !== undefined)) {
-		throw new TypeError('by, min and max need op: "add"')
-	}
-	if (op === "add" && operation.value !== undefined) throw new TypeError("an add takes no value: give by")
-	if (mediaType) headerOf("mediaType", mediaType)
-	const seconds = ttl === undefined || keepsTTL(operation) ? undefined : secondsOf("ttl", ttl)
-	const keyBytes = escapeKey(key).replace(/%(..)/g, (_, hex) => String.fromCharCode(parseInt(hex, 16)))
-	// A line takes tags, too, as the header does.
-	const isTags = typeof version === "string" && /^\*$|"\d/.test(version) && !keepsTTL(operation)
-	return {
-		op: JSON.stringify(String(op)),
-		key64: `"${btoa(keyBytes)}"`,
-		...(op === "add" && { by: integerOf("by", by), ...boundsOf(min, max) }),
-		// 0 would never expire. -1 is refused.
-		...(seconds !== undefined && { ttl: String(seconds > 0 && seconds < Infinity ? Math.ceil(seconds) : -1) }),
-		...(keepsTTL(operation) && { ttl: '"keep"' }),
-		...(mediaType && { type: JSON.stringify(mediaType) }),
-		...(version !== undefined && { "if-match": JSON.stringify(isTags ? version : integerOf("version", version)) }),
-		...(absent && { "if-none-match": '"*"' }),
-	}
-}
-
-/**
  * Returns the line of a batch. JSON.stringify cannot write the integers of an add.
- * @param {Op} operation
+ * @param {Operation} operation
  */
-function lineOf(operation) {
-	const fields = fieldsOf(operation)
-	if (operation.op === "put") Object.assign(fields, valueFieldOf(bytesOf(operation.value ?? "")))
+function lineOf({ op, key, value, ttl, version, absent, mediaType, by, min, max }) {
+	const keyBytes = escapeKey(key).replace(/%(..)/g, (_, hex) => String.fromCharCode(parseInt(hex, 16)))
+	const fields = {
+		op: JSON.stringify(op),
+		key64: `"${btoa(keyBytes)}"`,
+		...(by && { by }),
+		...(min && { min }),
+		...(max && { max }),
+		...(typeof ttl === "number" && { ttl: ttl > 0 ? Math.ceil(ttl) : -1 }), // 0 would never expire. -1 is refused.
+		...(ttl === "keep" && { ttl: '"keep"' }),
+		...(mediaType && { type: JSON.stringify(mediaType) }),
+		...(version && { "if-match": JSON.stringify(version) }),
+		...(absent && { "if-none-match": '"*"' }),
+		...(value !== undefined && valueFieldOf(bytesOf(value))),
+	}
 	return `{${Object.entries(fields).map(([name, json]) => `"${name}":${json}`).join(",")}}\n`
 }
 
@@ -1902,19 +2168,9 @@ function valueFieldOf(bytes) {
 }
 
 /**
- * Checks a caller's idempotency key. HTTP would drop space at its ends, so that two keys became one.
- * @param {{idempotencyKey?: string} | undefined} options
- */
-function ownKeyOf(options) {
-	const key = options?.idempotencyKey
-	if (key === undefined || (typeof key === "string" && /^[!-~]([ -~]{0,253}[!-~])?$/.test(key))) return key
-	throw new TypeError("idempotencyKey: give a string of 1 to 255 printable ASCII characters, such as a UUID")
-}
-
-/**
  * Returns the request for operations that succeed or fail together.
  * @param {string} path
- * @param {Op[]} operations
+ * @param {Operation[]} operations
  * @param {AbortSignal} [signal]
  * @returns {Request}
  */
@@ -1924,20 +2180,38 @@ function linesRequest(path, operations, signal) {
 }
 
 /**
+ * Returns a copy of the Map that has its records as properties, too. Otherwise the function of an update that takes it
+ * for an object, as in ({ n }) => …, would see no value, and overwrite it.
+ * @param {Map<string, Record | null>} read
+ */
+function withProperties(read) {
+	const records = new Map(read)
+	for (const [key, record] of read) {
+		if (!record) continue
+		if (key in records) warn(`in an update, records.${key} is a member of the Map: only records.get("${key}") is that key`)
+		else Reflect.set(records, key, record)
+	}
+	return records
+}
+
+/**
  * Returns the operations for what the function of an update has returned.
  * @param {Changes} changes
- * @param {string[]} keys that it has read
+ * @param {Map<string, Record | null>} read
  * @returns {Op[]}
  */
-function operationsOf(changes, keys) {
+function operationsOf(changes, read) {
 	if (Array.isArray(changes)) return changes
 	if (Object(changes) !== changes || (!(changes instanceof Map) && Symbol.iterator in changes)) {
 		throw new TypeError("the function of an update returns an object or Map of new values, or an array of operations")
 	}
-	if ("key" in changes && "op" in changes && !keys.includes("op") && /^(put|add|delete|get|check)$/.test(String(changes.op))) {
+	if ("key" in changes && "op" in changes && !read.has("op") && /^(put|add|delete|get|check)$/.test(String(changes.op))) {
 		throw new TypeError("the function of an update has returned one operation: put it into an array")
 	}
-	const entries = changes instanceof Map ? [...changes] : Object.entries(changes)
+	// In { ...records, n: "1" }, the other keys stay as they are.
+	const properties = Object.entries(changes).filter(([key, value]) => !value || !Object.is(value, read.get(key)))
+	// A Map has properties, too, if the function returns its argument after records.n = "1".
+	const entries = changes instanceof Map ? [...new Map([...changes, ...properties])] : properties
 	return entries.map(([key, value]) => (value === null ? { op: "delete", key } : { op: "put", key, value }))
 }
 
@@ -1952,7 +2226,7 @@ const sumOf = digits => (Number.isSafeInteger(Number(digits)) ? Number(digits) :
 
 /**
  * Returns the result of an operation that has succeeded.
- * @param {Op} operation
+ * @param {Operation} operation
  * @param {any} line
  */
 function resultOf({ op, key }, line) {

@@ -34,6 +34,7 @@ UTF-8. Times are seconds or a timedelta.
 #   _Lease, _Update, _Batch, ...          operations that take several requests
 #   _Nodes                                the path of every request: retries and failover
 #   _Response, _Network                   HTTP/1.1, for which the standard library has only a blocking client
+#   _checked, _ttl, _wait, ...            the rules for arguments
 
 from __future__ import annotations
 
@@ -42,6 +43,7 @@ import asyncio
 import base64
 import contextlib
 import copy
+import functools
 import inspect
 import itertools
 import json
@@ -53,6 +55,8 @@ import socket
 import ssl
 import threading
 import time
+import traceback
+import warnings
 from collections.abc import (AsyncGenerator, Awaitable, Callable, Coroutine, Hashable, Iterable, Iterator,
                              Mapping, Sequence)
 from datetime import timedelta
@@ -71,9 +75,10 @@ _Value = Union[bytes, bytearray, memoryview, str]
 class TableError(Exception):
     """A request failed. Nothing took effect, unless this is an Unknown."""
 
-    def __init__(self, message: str, status: int = 0) -> None:
+    def __init__(self, message: str, status: int = 0, code: str = "") -> None:
         super().__init__(message)
         self.status = status  # of HTTP; 0 if there was no response
+        self.code = code  # the node's stable name for the error, such as "no_space"; empty if it sent none
 
 
 class Unknown(TableError):
@@ -364,7 +369,7 @@ class AsyncTable:
         addresses = nodes or (_setting("DHT_ADDR") or "localhost:9876").replace(",", " ").split()
         token = _header("the token", _trimmed(token) if token else _setting("DHT_TOKEN"))
         ca = os.fspath(ca) if ca else _setting("DHT_CA")
-        self._nodes = _Nodes(addresses, token, ca, _seconds("timeout", timeout), self._network_type())
+        self._nodes = _Nodes(addresses, token, ca, _wait("timeout", timeout), self._network_type())
         self._retry_all_writes = retry_all_writes
 
     def _network_type(self) -> type[_Network]:
@@ -408,19 +413,26 @@ class AsyncTable:
                   version: Optional[int] = None, absent: bool = False, wait: _Time = 0,
                   media_type: str = "", idempotency_key: Optional[str] = None) -> int:
         """See Table.put."""
-        headers, own_key = _condition(version, absent), _own_key(idempotency_key)
-        if own_key and wait:
+        operation = _checked(Op("put", key, value, ttl, version, absent, media_type))
+        return await self._send_put(operation, _wait("wait", wait), _idempotency_key(idempotency_key))
+
+    async def _send_put(self, put: _Operation, wait: float = 0, idempotency_key: str = "") -> int:
+        if idempotency_key and wait:
             raise ValueError("a write that waits cannot have an idempotency_key")
-        ask = self._nodes.ask_once if headers or own_key or self._retry_all_writes else self._nodes.ask
-        if ttl is not None:
-            headers["DHT-TTL"] = "keep" if ttl == "keep" else f"{_seconds('ttl', ttl):f}"
-        if media_type:
-            headers["Content-Type"] = _header("media_type", media_type)
+        headers = put.condition()
+        is_retried = headers or idempotency_key or self._retry_all_writes
+        ask = self._nodes.ask_idempotent if is_retried else self._nodes.ask
+        if put.ttl is not None:
+            headers["DHT-TTL"] = "keep" if put.ttl == "keep" else f"{put.ttl:f}"
+        if put.media_type:
+            headers["Content-Type"] = put.media_type
         # POST does the same as PUT here, but proxies do not send it a second time.
-        request = _Request("POST", _path(key), headers, _bytes(value), idempotency_key=own_key)
-        left = _seconds("wait", wait or 0)
+        request = _Request("POST", _path(put.key), headers, put.value, idempotency_key=idempotency_key)
+        if not wait:
+            return (await ask(request)).version()
+        left = wait
         until = time.monotonic() + left
-        while absent and version is None and left > _NODE_MAX_WAIT:
+        while put.absent and not put.if_match and left > _NODE_MAX_WAIT:
             begun = time.monotonic()
             with contextlib.suppress(ConditionFailed):
                 return (await ask(request._replace(wait=_NODE_MAX_WAIT))).version()
@@ -436,29 +448,34 @@ class AsyncTable:
     async def increment(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
                         ttl: Optional[_Time] = None, idempotency_key: Optional[str] = None) -> Counter:
         """See Table.increment."""
-        query: dict[str, object] = {"add": _integer("by", by), **_bounds(min, max)}
-        if ttl is not None:
-            query["ttl"] = f"{_seconds('ttl', ttl):f}"
+        add = _checked(Add(key, by, min, max, ttl))
+        query: dict[str, object] = {"add": add.by, **add.bounds}
+        if add.ttl is not None:
+            query["ttl"] = f"{add.ttl:f}"
         path = f"{_path(key)}?{urlencode(query)}"
-        answer = await self._nodes.ask_once(_Request("POST", path, idempotency_key=_own_key(idempotency_key)))
+        request = _Request("POST", path, idempotency_key=_idempotency_key(idempotency_key))
+        answer = await self._nodes.ask_idempotent(request)
         return Counter(int(answer.body), answer.version(), answer.ttl())
 
     async def delete(self, key: str, *, version: Optional[int] = None,
                      idempotency_key: Optional[str] = None) -> bool:
         """See Table.delete."""
+        delete = _checked(Op("delete", key, version=version))
         # A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
-        line = _line(Op("delete", key, version=version))
-        first = _Request("POST", "/db", {"Content-Type": _NDJSON}, line, deletes=_path(key))
-        second = _Request("DELETE", _path(key), _condition(version))
-        if own_key := _own_key(idempotency_key):
-            return (await self._nodes.ask_once(second._replace(idempotency_key=own_key))).found()
+        first = _Request("POST", "/db", {"Content-Type": _NDJSON}, _line(delete), deletes=_path(key))
+        second = _Request("DELETE", _path(key), delete.condition(),
+                          idempotency_key=_idempotency_key(idempotency_key))
+        if second.idempotency_key:
+            return (await self._nodes.ask_idempotent(second)).found()
         ask = self._nodes.ask
-        if (version is not None or self._retry_all_writes) and (await self._nodes.level()).honours_keys():
-            ask, first, second = self._nodes.ask_once, second, first  # A batch cannot have a key.
+        if (delete.if_match or self._retry_all_writes) and (await self._nodes.level()).has_idempotency():
+            # A batch cannot have an idempotency key.
+            ask, first, second = self._nodes.ask_idempotent, second, first
         try:
             return (await ask(first)).found()
         except TableError as error:
-            if isinstance(error, Unknown) or error.status // 100 != 3 and error.status not in (403, 404, 405):
+            is_blocked = error.status // 100 == 3 or error.status in (403, 404, 405)
+            if isinstance(error, Unknown) or not is_blocked:
                 raise
         # The node has no batches, or a proxy passes on only some paths or methods.
         return (await self._nodes.ask(second)).found()
@@ -467,15 +484,15 @@ class AsyncTable:
                     version: Optional[int] = None, timeout: _Time = 0) -> None:
         """See Table.renew."""
         text = "none" if ttl in (None, "none") else f"{_seconds('ttl', ttl):f}"
-        headers = {"If-Match": "*", **_condition(version), "DHT-TTL": text}
-        request = _Request("PATCH", _path(key), headers, idempotent=version is not None)
-        await self._nodes.ask(request, _seconds("timeout", timeout or 0))
+        headers = {"If-Match": _if_match(version) or "*", "DHT-TTL": text}
+        await self._nodes.ask(_Request("PATCH", _path(key), headers, timeout=_wait("timeout", timeout),
+                                       idempotent=version is not None))
 
     async def wait(self, key: str, seen: Optional[Record] = None, *,
                    timeout: Optional[_Time] = None) -> Optional[Record]:
         """See Table.wait."""
         until = _deadline("timeout", timeout)
-        headers = {} if seen is None else {"If-None-Match": f'"{_integer("version", seen.version)}"'}
+        headers = {} if seen is None else {"If-None-Match": _if_match(seen.version or 0)}
         while True:
             begun = time.monotonic()
             now = seen
@@ -532,17 +549,18 @@ class AsyncTable:
     async def atomic(self, operations: Iterable[Union[Op, Add]], *,
                      idempotency_key: Optional[str] = None) -> list[Union[Record, int, None]]:
         """See Table.atomic."""
-        operations = list(operations)
-        if not operations:
+        checked = list(map(_checked, operations))
+        request = _lines_request(_ATOMIC, checked)._replace(idempotency_key=_idempotency_key(idempotency_key))
+        if not checked:
             return []
-        request = _lines_request(_ATOMIC, operations)._replace(idempotency_key=_own_key(idempotency_key))
         try:
-            answer = await self._nodes.ask_once(request)
+            answer = await self._nodes.ask_idempotent(request)
         except TableError as error:
-            if error.status == HTTPStatus.BAD_REQUEST and (await self._nodes.level()).is_too_low():
-                error.args = (f"{error}: transactions need feature level {_KEYS_LEVEL}: upgrade all nodes",)
+            may_be_too_old = error.status == HTTPStatus.BAD_REQUEST and not error.code
+            if may_be_too_old and (await self._nodes.level()).is_too_low():
+                error.args = (f"{error}: a transaction {_NEEDS_UPGRADE}",)
             raise
-        return list(map(_result, operations, answer.lines))
+        return list(map(_result, checked, answer.lines))
 
     async def update(self, keys: Iterable[str],
                      change: Callable[[Records], Union[Changes, Awaitable[Changes]]]) -> None:
@@ -572,11 +590,48 @@ def _run(coroutine: Coroutine[Any, Any, _T]) -> _T:
     raise AssertionError("a blocking call was suspended")
 
 
+async def _awaited(result: Union[_T, Awaitable[_T]]) -> _T:
+    """Returns the result of a method of a Table or of an AsyncTable."""
+    return cast(_T, await result if inspect.isawaitable(result) else result)
+
+
+async def _within(timeout: float, work: Awaitable[_T], undo: Callable[[_T], object]) -> _T:
+    """Awaits work, or raises socket.timeout. undo gets a result that a cancelled caller cannot take.
+
+    Before Python 3.12, asyncio.wait_for swallows a cancellation that comes together with the result.
+    """
+    task = asyncio.ensure_future(work)
+    try:
+        await asyncio.wait([task], timeout=timeout)
+    except asyncio.CancelledError:
+        if task.done() and not task.cancelled() and not task.exception():
+            undo(task.result())
+        task.cancel()
+        raise
+    if not task.done():
+        task.cancel()
+        raise socket.timeout("timed out")
+    return task.result()
+
+
+def _raise_if_from_signal(error: Exception) -> None:
+    """Passes on what a signal handler has raised, such as an alarm's TimeoutError.
+
+    By its type, that could be the error of a socket. But a handler gets the interrupted frame as an argument.
+    """
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    for caller, frame in zip(frames, frames[1:]):
+        names, rest, _, variables = inspect.getargvalues(frame)
+        arguments = [*map(variables.get, names), *variables.get(rest or "", ())]
+        if any(argument is caller for argument in arguments):
+            raise error
+
+
 class Lock:
     """A lock that this client has during a `with` block. A thread renews it meanwhile.
 
     Threads that share a Lock exclude each other. It is not reentrant. A process that is forked in the block
-    neither holds nor releases it.
+    neither holds nor releases it. It calls its table's put, read, renew and delete, as a subclass has them.
 
     If this process is paused for longer than ttl, another client gets the lock. So send the fencing token
     with what you do under the lock, and let the receiver refuse a token lower than one that it has seen.
@@ -595,7 +650,7 @@ class Lock:
         return self._lease is not None and self._lease.held()
 
     def __enter__(self) -> Lock:
-        lease = _Lease(self._table._core, self._key, self._ttl, self._wait)
+        lease = _Lease(self._table, self._key, self._ttl, self._wait)
         mutex = self._mutexes.setdefault(os.getpid(), threading.Lock())
         if not mutex.acquire(timeout=min(lease.wait_left(), threading.TIMEOUT_MAX)):
             raise lease.in_use()
@@ -643,10 +698,12 @@ class AsyncLock:
     async def __aenter__(self) -> AsyncLock:
         lease = _Lease(self._table, self._key, self._ttl, self._wait)
         mutex = self._mutex = self._mutex or asyncio.Lock()
-        timeout = lease.wait_left() if mutex.locked() and self._wait is not None else None
         try:
-            await asyncio.wait_for(mutex.acquire(), timeout)
-        except asyncio.TimeoutError:
+            if mutex.locked() and lease.wait_left() < math.inf:
+                await _within(lease.wait_left(), mutex.acquire(), undo=lambda _: mutex.release())
+            else:
+                await mutex.acquire()
+        except socket.timeout:
             raise lease.in_use() from None
         try:
             await lease.acquire()
@@ -671,11 +728,12 @@ class AsyncLock:
 class _Lease:
     """One acquisition of a lock. A late response to its renewal cannot count for the next one."""
 
-    def __init__(self, table: AsyncTable, key: str, ttl: _Time, wait: Optional[_Time]) -> None:
+    def __init__(self, table: Union[Table, AsyncTable], key: str, ttl: _Time, wait: Optional[_Time]) -> None:
         self.token = 0
         self.pid = os.getpid()
         self._table = table.in_one_cluster()  # Another client may have the lock in another one.
-        self._key, self._ttl, self._until = key, _seconds("ttl", ttl), _deadline("wait", wait)
+        self._nodes = self._table._nodes if isinstance(self._table, AsyncTable) else self._table._core._nodes
+        self._key, self._ttl, self._until = key, _lock_ttl(ttl), _deadline("wait", wait)
         # No other client writes this value. So if a response is lost, the value shows whose lock it is.
         self._owner = f"{socket.gethostname()} {self.pid} {os.urandom(8).hex()}".encode()
         self._renewed: Optional[_Stopwatch] = None  # since the last successful request was sent
@@ -701,17 +759,25 @@ class _Lease:
         except (TableError, GeneratorExit):
             raise
         except BaseException:  # Ctrl-C or a cancellation. The node may have granted the lock just then.
-            self._table._nodes.timeout = 5
-            with contextlib.suppress(Exception):
-                if found := await self._find():
-                    await self._table.delete(self._key, version=found.version)
+            await self._nodes.network.shield(self._abandon())
             raise
+
+    async def _abandon(self, token: int = 0) -> None:
+        """Releases the lock after an interruption, if this lease has it. If that fails, the lock expires."""
+        self._nodes.hurry()
+        with contextlib.suppress(Exception):
+            if not token:
+                found = await self._find()
+                token = found.version if found else 0
+            if token:
+                await _awaited(self._table.delete(self._key, version=token))
 
     async def _attempt(self) -> None:
         begun, sent = time.monotonic(), _Stopwatch()
         wait = _seconds_until(self._until)
         try:
-            self.token = await self._table.put(self._key, self._owner, ttl=self._ttl, absent=True, wait=wait)
+            put = self._table.put(self._key, self._owner, ttl=self._ttl, absent=True, wait=wait)
+            self.token = await _awaited(put)
             if not self.token:
                 raise Unknown(f"{self._key}: a proxy removes the ETag, which a lock needs as its token")
             if sent.elapsed() < self._ttl / 4:
@@ -732,12 +798,12 @@ class _Lease:
                 return await self._renew(self._ttl)
             if found or wait == 0:
                 raise
-        await self._table._nodes.pause_since(begun)
+        await self._nodes.pause_since(begun)
 
     async def _find(self) -> Optional[Record]:
         """Returns the key's record if this lease has written it."""
         try:
-            found = await self._table.read(self._key)
+            found: Optional[Record] = await _awaited(self._table.read(self._key))
         except TableError as error:
             if error.status == HTTPStatus.FORBIDDEN:  # The token may only write.
                 return None
@@ -748,7 +814,7 @@ class _Lease:
         """Makes the lock last for another ttl, or notes that it is lost."""
         sent = _Stopwatch()
         try:
-            await self._table.renew(self._key, self._ttl, version=self.token, timeout=timeout)
+            await _awaited(self._table.renew(self._key, self._ttl, version=self.token, timeout=timeout))
             self._renewed = sent
         except ConditionFailed:
             self._renewed = None
@@ -769,11 +835,16 @@ class _Lease:
         self.end()
         stop_renewals()
         try:
-            await self._table.delete(self._key, version=self.token)
+            await _awaited(self._table.delete(self._key, version=self.token))
         except ConditionFailed:
             lost = True
         except TableError:
             pass  # The lock expires.
+        except GeneratorExit:
+            raise
+        except BaseException:  # Ctrl-C or a cancellation. The delete may not have been sent.
+            await self._nodes.network.shield(self._abandon(self.token))
+            raise
         if lost and report_loss:
             raise LockLost(f"{self._key}: another client may have held the lock before the block ended")
 
@@ -796,7 +867,7 @@ class _Update:
         if isinstance(keys, str):
             raise TypeError("keys is one str: give a list of keys")
         self._table, self._change, self._may_await = table, change, may_await
-        self._gets = [Op("get", key) for key in keys]
+        self._gets = [_checked(Op("get", key)) for key in keys]
         self._read: Records = {}
 
     async def run(self) -> None:
@@ -818,6 +889,7 @@ class _Update:
                 changes = await changes
             operations = _operations(changes)
         except Exception as error:
+            _raise_if_from_signal(error)
             return await self._raise_unless_stale(error)
         try:
             await self._table.atomic(self._guard(operations))
@@ -858,7 +930,7 @@ class _Batch:
     def __init__(self, table: AsyncTable) -> None:
         self._table, self._nodes = table, table._nodes
         self._results: list[Result] = []
-        self._part: dict[str, tuple[int, Union[Op, Add], bytes]] = {}  # by key: index, operation and line
+        self._part: dict[str, tuple[int, _Operation, bytes]] = {}  # by key: index, operation and line
         self._size = 0  # of these lines
         self._unknown: set[str] = set()  # Writes of these keys may still take effect, so none may follow.
         self._started = False  # Something may have taken effect, so no plain TableError may be raised.
@@ -867,7 +939,7 @@ class _Batch:
     async def run(self, operations: Iterable[Union[Op, Add]]) -> list[Result]:
         if isinstance(operations, Sequence):
             for operation in operations:
-                _fields(operation)  # raises for a bad argument before anything is sent
+                _checked(operation)  # raises for a bad argument before anything is sent
         try:
             for operation in operations:
                 await self._append(operation)
@@ -878,19 +950,22 @@ class _Batch:
             raise Unknown(f"the batch broke off, and earlier operations took effect: {error}") from error
         return self._results
 
-    async def _append(self, operation: Union[Op, Add]) -> None:
+    async def _append(self, given: Union[Op, Add]) -> None:
         try:
-            line = _line(operation)
+            operation = _checked(given)
         except (TypeError, ValueError) as error:
             if not self._started:
                 raise
-            self._results.append(TableError(str(error), HTTPStatus.BAD_REQUEST))
+            self._results.append(TableError(str(error), HTTPStatus.BAD_REQUEST, "bad_request"))
             return
-        alone = _keeps_ttl(operation)
+        line = _line(operation)
+        alone = operation.ttl == "keep"  # Older nodes do not take that in a batch.
         if alone or operation.key in self._part or len(self._part) == 1000 or self._size > 512 << 10:
             await self._flush()
-        self._results.append(self._failure or _NOT_TRIED)
-        if not self._failure and operation.key not in self._unknown:
+        self._results.append(self._failure)
+        if operation.key in self._unknown:
+            self._results[-1] = _skipped("an earlier write of this key may still take effect: read it first")
+        elif not self._failure:
             self._part[operation.key] = len(self._results) - 1, operation, line
             self._size += len(line)
         if alone:
@@ -903,23 +978,21 @@ class _Batch:
         while self._part:
             index, first, _ = next(iter(self._part.values()))
             try:
-                if isinstance(first, Op) and _keeps_ttl(first):
-                    self._results[index] = await self._table.put(
-                        first.key, first.value, ttl="keep", version=first.version, absent=first.absent,
-                        media_type=first.media_type)
+                if first.ttl == "keep":
+                    self._results[index] = await self._table._send_put(first)
                     self._part, self._started = {}, True
                 else:
                     await self._send(until)
             except TableError as error:
-                is_about_key = _keeps_ttl(first) and error.status // 100 == 4
+                is_about_key = first.ttl == "keep" and error.status // 100 == 4
                 if not self._started and not is_about_key:
                     raise
+                of_read = TableError(str(error), error.status, error.code)  # never Unknown
                 for index, operation, _ in self._part.values():
-                    is_read = _kind(operation) == "get"
-                    self._results[index] = TableError(str(error), error.status) if is_read else error
+                    self._results[index] = of_read if operation.kind == "get" else error
                 self._part = {}
                 if isinstance(error, Unknown) or not is_about_key:
-                    self._failure = TableError(f"not tried, after: {error}", HTTPStatus.FAILED_DEPENDENCY)
+                    self._failure = _skipped(f"an earlier request has failed: {error}")
 
     async def _send(self, until: float) -> None:
         """Sends the part once. Operations that may be retried stay in it."""
@@ -929,20 +1002,24 @@ class _Batch:
         self._started = True
         lines: list[dict[str, Any]] = []
         with contextlib.closing(batch.stream):
-            while len(lines) < len(self._part) and (more := await batch.stream.lines(_SILENCE)) is not None:
-                lines += more
+            while len(lines) < len(self._part) and not batch.stream.ended:
+                lines += await batch.stream.lines(_SILENCE) or []
+            was_cut_short = bool(lines) and "ended" in lines[-1]
+            if was_cut_short:
+                batch.stream.keeps_connection = False  # The node may not have read the whole request.
+            else:
+                await batch.stream.lines(1)  # The connection can be used again after the end of the body.
         # After a line with "ended", no operation was tried.
-        rest = lines[-1] if lines and "ended" in lines[-1] else {"status": 0, "detail": "no response"}
+        rest = lines[-1] if was_cut_short else {"status": 0, "detail": "no response"}
         for (index, operation, _), line in zip(list(self._part.values()),
                                                itertools.chain(lines, itertools.repeat(rest))):
-            answer = batch._replace(status=line.get("status", 0), body=line.get("detail", "").encode(),
-                                    lines=[line])
-            request = _Request(_kind(operation), _path(operation.key))
-            if answer.is_success():
+            if 200 <= line.get("status", 0) < 300:
                 self._results[index] = _result(operation, line)
-            elif answer.allows_another(request) and time.monotonic() < until:
-                continue
             else:
+                answer = batch.of_line(line)
+                request = _Request(operation.kind, _path(operation.key))
+                if answer.allows_another(request) and time.monotonic() < until:
+                    continue
                 error = self._results[index] = answer.error(request)
                 if isinstance(error, Unknown):
                     self._unknown.add(operation.key)
@@ -951,14 +1028,16 @@ class _Batch:
             await self._nodes.leave(batch.node)
 
 
+def _skipped(reason: str) -> TableError:
+    return TableError(f"not tried: {reason}", HTTPStatus.FAILED_DEPENDENCY, "skipped")
+
+
 class _Listing:
     """The pages of a listing."""
 
     def __init__(self, nodes: _Nodes, limit: Optional[int], **query: str) -> None:
         self._nodes = nodes
-        self._left = math.inf if limit is None else _integer("limit", limit)
-        if self._left < 0:
-            raise ValueError(f"limit is {limit}: leave it out for all keys")
+        self._left = _limit(limit)
         self._path = "/db?" + _query(limit=str(min(self._left, 1000)), **query)
 
     def has_more(self) -> bool:
@@ -1053,17 +1132,18 @@ class _Request(NamedTuple):
     headers: Mapping[str, str] = {}
     body: bytes = b""
     wait: float = 0  # how long the node may wait before it responds
+    timeout: float = 0  # for all attempts; 0: that of the table
     idempotent: bool = False  # Sent twice, this write has the same effect as once.
     stream: bool = False  # The caller reads the response line by line.
     deletes: str = ""  # path of the key, for a batch of one delete
-    operations: Sequence[Union[Op, Add]] = ()  # of a body whose lines succeed or fail together
+    operations: Sequence[_Operation] = ()  # of a body whose lines succeed or fail together
     idempotency_key: str = ""
-    cluster: str = ""  # the only one that knows this key
-    needs_upgrade: bool = False  # The cluster's feature level is too low, so a 503 will last.
+    cluster: str = ""  # the only one that knows this idempotency key
+    needs_upgrade: bool = False  # The feature level is too low, so an older node's 503 will last.
 
     def is_read(self) -> bool:
         if self.operations:
-            return all(_kind(operation) in ("get", "check") for operation in self.operations)
+            return all(operation.kind in ("get", "check") for operation in self.operations)
         return self.method in ("GET", "HEAD", "get")
 
     def may_repeat(self) -> bool:
@@ -1084,24 +1164,29 @@ class _Answer(NamedTuple):
     lines: Sequence[Mapping[str, Any]] = ()  # the results of operations; after a failure, only that one
 
     def is_success(self) -> bool:
-        return self.status // 100 == 2 or self.status == HTTPStatus.NOT_MODIFIED
+        return 200 <= self.status < 300 or self.status == HTTPStatus.NOT_MODIFIED
 
     def is_refusal(self) -> bool:
         return 300 <= self.status < 500 and self.status != _ELSEWHERE
 
     def had_no_effect(self, request: _Request) -> bool:
+        if not self.sent or self.is_refusal():
+            return True
         # Proxies repeat a write with an idempotency key, and pass on only the last response.
-        not_now = self.status == HTTPStatus.SERVICE_UNAVAILABLE and not request.idempotency_key
-        return not self.sent or self.is_refusal() or not_now or self.status == _ELSEWHERE
+        return self.status in (HTTPStatus.SERVICE_UNAVAILABLE, _ELSEWHERE) and not request.idempotency_key
 
     def allows_another(self, request: _Request) -> bool:
         """Reports whether the request may be sent again after this answer, which is no success."""
-        if request.needs_upgrade and self.status == HTTPStatus.SERVICE_UNAVAILABLE:
+        needs_upgrade = self.code() == "unsupported" if self.code() else request.needs_upgrade
+        if needs_upgrade and self.status == HTTPStatus.SERVICE_UNAVAILABLE and not request.idempotency_key:
             return False
         return not self.is_refusal() and (self.had_no_effect(request) or request.may_repeat())
 
     def error(self, request: _Request) -> TableError:
-        reason = self.body.decode(errors="replace").strip()[:500]  # A proxy may have sent a page.
+        reason = self.body.decode(errors="replace").strip()
+        with contextlib.suppress(ValueError, KeyError, TypeError):
+            reason = str(json.loads(reason)["detail"])  # A request for JSON gets its error as JSON.
+        reason = reason[:500]  # A proxy may have sent a page.
         if re.fullmatch(r"-?\d+", reason):  # the response to an add
             reason = f"the sum would pass its limit, so the counter stays {reason}"
         name = f"delete {request.deletes}" if request.deletes else f"{request.method} {request.path}"
@@ -1111,22 +1196,30 @@ class _Answer(NamedTuple):
         condition_failed = self.status == HTTPStatus.PRECONDITION_FAILED
         if condition_failed and (not self.repeated or request.may_repeat()):
             return self._condition_failed(request, text)
-        # The cluster remembers a success, 412 and 409 for a key. Nothing else settles an earlier attempt.
+        # The cluster remembers a success, 412 and 409. Nothing else settles an earlier attempt.
         is_open = request.idempotency_key and self.repeated and self.status != HTTPStatus.CONFLICT
-        if condition_failed or is_open or not self.had_no_effect(request) and not request.is_read():
+        if condition_failed or is_open or not (self.had_no_effect(request) or request.is_read()):
             text += ": it may have taken effect, so read the key before you retry"
-            return Unknown(text, self.status)
-        return TableError(text, self.status)
+            return Unknown(text, self.status, self.code())
+        return TableError(text, self.status, self.code())
 
     def _condition_failed(self, request: _Request, text: str) -> ConditionFailed:
-        error = ConditionFailed(text, self.status)
+        error = ConditionFailed(text, self.status, self.code())
         line = self.lines[0] if self.lines else {}
         if request.operations and line:
-            error = CheckFailed(text, self.status)
+            error = CheckFailed(text, self.status, self.code())
             error.line, error.key = line["line"], line["key"]
             error.version = int(line["etag"]) if "etag" in line else None
         error.ttl = line.get("ttl", self.ttl())
         return error
+
+    def code(self) -> str:
+        """Returns the code of the error. Older nodes and proxies send none."""
+        return str(self.lines[0].get("code", "")) if self.lines else self.headers.get("dht-error", "")
+
+    def has_left(self) -> bool:
+        """Reports whether the node is not ready because it has left its cluster."""
+        return self.code() == "left_cluster" if self.code() else b"has left its cluster" in self.body
 
     def cluster(self) -> str:
         """Returns the ID of the cluster, or "*" if the node or a proxy does not send it."""
@@ -1135,15 +1228,9 @@ class _Answer(NamedTuple):
     def found(self) -> bool:
         return self.headers.get("dht-found") != "false"
 
-    def is_of_node(self) -> bool:
-        """Reports whether this came from a node, and not from a proxy that wants the user to log in."""
-        kind = self.headers.get("content-type", "text/plain")
-        is_busy = kind.startswith("text/plain") and "retry-after" in self.headers
-        return is_busy or kind.startswith(_NDJSON) or "dht-served-by" in self.headers
-
     def version(self) -> int:
         # Proxies that compress put something around the number, or remove it. No value has the version 0.
-        tag = re.search(r"\d+", self.headers.get("etag", ""))
+        tag = _DIGITS.search(self.headers.get("etag", ""))
         return int(tag[0]) if tag else 0
 
     def ttl(self) -> Optional[int]:
@@ -1155,17 +1242,29 @@ class _Answer(NamedTuple):
         media_type = self.headers.get("content-type", "application/octet-stream")
         return Record(key, self.body, self.version(), self.ttl(), media_type)
 
+    def level(self) -> _Level:
+        """Returns what the answer to a request for the ring says."""
+        try:
+            ring = json.loads(self.body)
+            return _Level(ring["cluster"], ring.get("level", 0))
+        except (ValueError, KeyError, TypeError):
+            return _Level(failure=self if self.is_refusal() else _Answer(self.node, 0, _FROM_PROXY))
+
+    def of_line(self, line: Mapping[str, Any]) -> _Answer:
+        """Returns the answer to one line of a batch."""
+        return self._replace(status=line.get("status", 0), body=line.get("detail", "").encode(), lines=[line])
+
     def only_line(self) -> _Answer:
         """Returns the answer to the line of a batch that has only one."""
         try:
             line = json.loads(self.body)
             if line.get("found") is False:
                 return self._replace(headers={**self.headers, "dht-found": "false"})
-            return self._replace(status=line["status"], body=line.get("detail", "").encode())
-        except (ValueError, KeyError, AttributeError):
+            return self.of_line(line)
+        except (ValueError, AttributeError):
             return _Answer(self.node, 0, _FROM_PROXY)
 
-    def with_lines(self, operations: Sequence[Union[Op, Add]]) -> _Answer:
+    def with_lines(self, operations: Sequence[_Operation]) -> _Answer:
         """Returns the answer with the result of each operation, or that of the first one that has failed."""
         try:
             lines = [json.loads(line) for line in self.body.splitlines()]
@@ -1182,16 +1281,17 @@ class _Answer(NamedTuple):
 
 
 class _Level(NamedTuple):
-    """What a ring says about its cluster. The defaults stand for a ring that no node has shown."""
+    """What a ring says about its cluster."""
 
     cluster: str = ""
     number: int = 0  # the feature level
+    failure: Optional[_Answer] = None  # why no node has shown its ring
 
-    def honours_keys(self) -> bool:
-        return self.number >= _KEYS_LEVEL
+    def has_idempotency(self) -> bool:
+        return self.number >= _IDEMPOTENCY_LEVEL
 
     def is_too_low(self) -> bool:
-        return bool(self.cluster) and not self.honours_keys()
+        return bool(self.cluster) and not self.has_idempotency()
 
 
 class _Nodes:
@@ -1210,7 +1310,7 @@ class _Nodes:
         self._addresses = list(dict.fromkeys(url.partition("://")[2].rstrip("/") for url in urls))
         self._token = token
         self._turn = 0  # index of the node in use
-        self._reached = False  # A node has responded.
+        self._reached = False  # A node has accepted a connection.
         # The ID of the cluster. A response to "*" has it. But the first one of several nodes may have left.
         self._cluster = "" if len(self._addresses) > 1 else "*"
         self._may_move = True  # If all nodes are in another cluster, requests go there.
@@ -1226,98 +1326,117 @@ class _Nodes:
         nodes._may_move = False
         return nodes
 
-    async def ask(self, request: _Request, timeout: float = 0) -> _Answer:
+    def hurry(self) -> None:
+        """Makes requests fail soon, and at once if no node can be reached, for a caller that has given up."""
+        self.timeout, self._reached = 5, False
+
+    async def ask(self, request: _Request) -> _Answer:
         """Sends a request to one node after another until one of them has run or refused it."""
         # A long poll would hold its slot for long, and the renewal of a lock must not queue.
         if request.wait or request.idempotent:
-            return await self._retry(request, timeout or self.timeout)
-        return await self.network.in_slot(lambda: self._retry(request, timeout or self.timeout))
+            return await self._retry(request)
+        return await self.network.in_slot(self._retry, request)
 
-    async def ask_once(self, request: _Request, timeout: float = 0) -> _Answer:
-        """Sends a write with an idempotency key, so that it can be retried, if the cluster honours keys.
+    async def ask_idempotent(self, request: _Request) -> _Answer:
+        """Sends a write with an idempotency key, so that it can be retried, if the cluster honours those.
 
-        Older releases ignore the key, and would apply the write twice. A write that waits cannot have one.
-        A request that already has a key, the caller's, is never sent without it.
+        Older releases ignore it, and would apply the write twice. A write that waits cannot have one.
+        A request that has the caller's idempotency key is never sent without it.
         """
-        level = _Level() if request.wait else await self.level()
-        if not level.honours_keys():
-            if request.idempotency_key:
-                raise TableError(f"an idempotency key needs feature level {_KEYS_LEVEL}: no node shows it")
+        if request.wait:
+            return await self.ask(request)
+        level = await (self._required_level() if request.idempotency_key else self.level())
+        is_plain_read = request.is_read() and not request.idempotency_key
+        if is_plain_read or not level.has_idempotency():
             needs_upgrade = request.path == _ATOMIC and level.is_too_low()
-            return await self.ask(request._replace(needs_upgrade=needs_upgrade), timeout)
-        try:
-            key = request.idempotency_key or ("" if request.is_read() else os.urandom(16).hex())
-            return await self.ask(request._replace(idempotency_key=key, cluster=level.cluster), timeout)
-        except TableError as error:
-            if isinstance(error, Unknown) or error.status != _ELSEWHERE or request.idempotency_key:
-                raise
-        return await self.ask(request, timeout)  # which follows the nodes into their new cluster, if it may
+            return await self.ask(request._replace(needs_upgrade=needs_upgrade))
+        idempotency_key = request.idempotency_key or os.urandom(16).hex()
+        return await self.ask(request._replace(idempotency_key=idempotency_key, cluster=level.cluster))
+
+    async def _required_level(self) -> _Level:
+        """Returns a level that has idempotency keys. It retries and fails as the write itself would."""
+        until = time.monotonic() + self.timeout
+        level = await self.level()
+        while level.failure:
+            self._levels.pop(self._cluster, None)
+            if level.failure.is_refusal() or not self._reached or time.monotonic() > until:
+                raise level.failure.error(_GET_RING)
+            await self._back_off()
+            level = await self.level()
+        if not level.has_idempotency():
+            raise TableError(f"an idempotency key {_NEEDS_UPGRADE}", code="unsupported")
+        return level
 
     async def level(self) -> _Level:
         """Returns the feature level of the cluster. It asks each node at most once."""
-        if known := self._known_level():
+        known = self._known_level()
+        if known:
             return known
         return await self.network.in_slot(self._read_level)
 
     def _known_level(self) -> Optional[_Level]:
         level, age = self._levels.get(self._cluster, (None, None))
         # A level never falls, but it rises with an upgrade.
-        return level if level and age and (level.honours_keys() or age.elapsed() < 10) else None
+        return level if level and age and (level.has_idempotency() or age.elapsed() < 10) else None
 
     async def _read_level(self) -> _Level:
-        if not self._cluster and await self._find_cluster():
-            return _Level()
+        answer = None if self._cluster else await self._find_cluster()
+        if answer:
+            return _Level(failure=answer)
+        elsewhere: dict[str, str] = {}  # nodes that are in other clusters
         for _ in self._addresses:
             if self._known_level():
                 break
-            request = _Request("GET", _RING, {"Accept": "application/json"})
-            answer = await self._attempt(self._addresses[self._turn], request, min(self.timeout, 5))
-            if not answer.is_success() and not answer.is_refusal():
-                await self.leave(answer.node, pause=False)
-                continue
-            level = _Level()
-            with contextlib.suppress(ValueError, KeyError, TypeError):  # A proxy may refuse this path.
-                ring = json.loads(answer.body)
-                level = _Level(ring["cluster"], ring.get("level", 0))
-            self._reached = True
-            if self._cluster == "*" and level.cluster:
-                self._cluster = level.cluster
-            self._levels[level.cluster or self._cluster] = level, _Stopwatch()
-            if not self._known_level():  # The node is in another cluster.
-                await self.leave(answer.node, pause=False)
-        return self._known_level() or _Level()
+            answer = await self._attempt(self._addresses[self._turn], _GET_RING, min(self.timeout, 5))
+            if answer.is_success() or answer.is_refusal():  # A proxy may refuse this path.
+                level = answer.level()
+                if self._cluster == "*" and level.cluster:
+                    self._cluster = level.cluster
+                self._levels[level.cluster or self._cluster] = level, _Stopwatch()
+                if self._known_level():
+                    break
+                elsewhere[answer.node] = level.cluster
+                answer = _Answer(answer.node, _ELSEWHERE, b"the node is in another cluster")
+            await self.leave(answer.node, pause=False)
+        self._follow(elsewhere)
+        return self._known_level() or _Level(failure=answer)
 
-    async def _retry(self, request: _Request, timeout: float) -> _Answer:
+    async def _retry(self, request: _Request) -> _Answer:
+        timeout = request.timeout or self.timeout
         until = time.monotonic() + timeout + request.wait
         # If a node hangs, there must be time for the others. But a large value may take long to send.
         is_quick = request.may_repeat() and len(request.body) < 1 << 20
         per_attempt = request.wait + (timeout / 4 if is_quick else timeout)
-        repeated, age = False, _Stopwatch()
+        repeated = False
+        age = _Stopwatch() if request.idempotency_key else None
         elsewhere: dict[str, str] = {}  # nodes that are in other clusters
         for attempts in itertools.count(1):
             answer = None if self._cluster else await self._find_cluster()
             if answer is None or request.is_read():  # Any node may have the value, also if none is ready.
                 limit = max(0.1, min(per_attempt, until - time.monotonic(), _MAX_TIMEOUT))
                 answer = await self._attempt(self._addresses[self._turn], request, limit)
-            answer = answer._replace(repeated=repeated)
-            is_open = not answer.had_no_effect(request) if request.idempotency_key else answer.sent
-            repeated = repeated or is_open
-            self._reached = self._reached or answer.sent or answer.status > 0
             if answer.is_success():
                 if self._cluster == "*":
                     self._cluster = answer.cluster()
                 return answer
+            answer = answer._replace(repeated=repeated)
+            is_open = not answer.had_no_effect(request) if request.idempotency_key else answer.sent
+            repeated = repeated or is_open
+            if answer.is_refusal():
+                raise answer.error(request)
             if answer.status == _ELSEWHERE:
                 elsewhere[answer.node] = answer.cluster()
                 if not request.cluster:
                     self._follow(elsewhere)
-            if answer.is_refusal() or request.cluster and len(elsewhere) == len(self._addresses):
-                raise answer.error(request)
+                elif len(elsewhere) == len(self._addresses):
+                    # No other cluster knows the idempotency key. The next write looks where the nodes are.
+                    self._levels.pop(request.cluster, None)
+                    raise answer.error(request)
             asked_all = attempts % len(self._addresses) == 0
             are_wrong = asked_all and not self._reached  # the addresses
             is_last = are_wrong or time.monotonic() > until or not answer.allows_another(request)
             await self.leave(answer.node, pause=asked_all and not is_last)
-            if is_last or request.idempotency_key and repeated and age.elapsed() > _MAX_KEY_AGE:
+            if is_last or (age and repeated and age.elapsed() > _MAX_RETRY_AGE):
                 raise answer.error(request)
         raise AssertionError("the loop has no end")
 
@@ -1325,8 +1444,12 @@ class _Nodes:
         """Makes the next request go to the next node, unless another request has done so."""
         if self._addresses[self._turn] == node:
             self._turn = (self._turn + 1) % len(self._addresses)
-        if pause:  # Clients that lose a node together come back one by one.
-            await self.network.sleep(random.uniform(0.1, 0.3))
+        if pause:
+            await self._back_off()
+
+    async def _back_off(self) -> None:
+        """Waits for a random time, so that clients that lose a node together come back one by one."""
+        await self.network.sleep(random.uniform(0.1, 0.3))
 
     async def pause_since(self, begun: float) -> None:
         """Keeps a loop from spinning if a proxy responds at once instead of letting the request wait."""
@@ -1345,7 +1468,7 @@ class _Nodes:
                 self._cluster = answer.cluster()
                 return None
             clusters.add(answer.cluster() if answer.status else "")
-            if b"has left its cluster" not in answer.body:
+            if not answer.has_left():
                 members.append(answer.node)
             await self.leave(answer.node, pause=False)
         if members:
@@ -1362,7 +1485,7 @@ class _Nodes:
         clusters = set(elsewhere.values())
         if len(clusters) > 1 or not self._may_move:
             reason = "no given node is in the cluster of your earlier requests: give other addresses"
-            raise TableError(reason, _ELSEWHERE)
+            raise TableError(reason, _ELSEWHERE, "wrong_cluster")
         self._cluster = clusters.pop()
 
     async def _attempt(self, node: str, request: _Request, timeout: float) -> _Answer:
@@ -1371,95 +1494,133 @@ class _Nodes:
         try:
             connection = await self.network.take(host, min(timeout, 5))
         except OSError as error:
+            _raise_if_from_signal(error)
             return _Answer(node, 0, f"cannot connect: {error}".encode(), sent=False)
-        with contextlib.ExitStack() as cleanup:
+        self._reached = True
+        response = _Response(self.network, host, connection)
+        is_streaming = False
+        try:
+            connection.send(self._head(node, request), request.body, timeout)
+            await response.read_head(request.method, timeout)
+            if response.is_misleading() and request.path not in ("/readyz", _GET_RING.path):
+                return _Answer(node, 0, _FROM_PROXY)
+            is_streaming = request.stream and response.status < 300
+            if is_streaming:
+                return _Answer(node, response.status, headers=response.headers, stream=response)
+            answer = _Answer(node, response.status, await response.read_all(timeout), response.headers)
+        except (OSError, ValueError) as error:
+            _raise_if_from_signal(error)
+            return _Answer(node, 0, f"no response: {error}".encode())
+        finally:
             # Also after Ctrl-C or a cancellation: a node drops a waiting write when its connection closes.
-            cleanup.callback(connection.close)
-            try:
-                with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-                    # If the node refuses a large value before it has all of it, its response is there.
-                    connection.send(self._head(node, request), request.body, timeout)
-                response = _Response(connection)
-                await response.read_head(request.method, timeout)
-                answer = _Answer(node, response.status, headers=response.headers)
-                # Some proxies send 503 if a node breaks the connection, which may be after a write.
-                is_clear = answer.is_success() or answer.status == HTTPStatus.SERVICE_UNAVAILABLE
-                if is_clear and not answer.is_of_node() and request.path not in ("/readyz", _RING):
-                    return _Answer(node, 0, _FROM_PROXY)
-                if request.stream and answer.is_success():
-                    cleanup.pop_all()
-                    return answer._replace(stream=response)
-                answer = answer._replace(body=await response.read_all(timeout))
-            except (OSError, ValueError) as error:
-                return _Answer(node, 0, f"no response: {error}".encode())
-            if response.keeps_connection and answer.status != HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
-                cleanup.pop_all()
-                self.network.put_back(host, connection)
+            if not is_streaming:
+                response.close()
         if request.operations and (answer.is_success() or answer.status in _ABORTED):
             return answer.with_lines(request.operations)
         return answer.only_line() if request.deletes and answer.is_success() else answer
 
     def _head(self, node: str, request: _Request) -> bytes:
-        host, slash, folder = node.partition("/")  # A proxy may have the nodes in a folder.
-        headers = {
-            "Host": re.sub(r"%.*]", "]", host if host.isascii() else host.encode("idna").decode()),  # no zone
-            "Accept-Encoding": "identity",
-            "Prefer": "handling=lenient",  # A missing key is no error.
-            **request.headers,
-        }
+        folder, host = _target(node)
+        wait = f", wait={math.ceil(request.wait)}" if request.wait else ""
+        head = (f"{request.method} {folder}{request.path} HTTP/1.1\r\nHost: {host}\r\n"
+                f"Accept-Encoding: identity\r\n"
+                f"Prefer: handling=lenient{wait}\r\n")  # A missing key is no error.
+        for name, text in request.headers.items():
+            head += f"{name}: {text}\r\n"
         if request.method in ("POST", "PATCH"):
-            headers["Content-Length"] = str(len(request.body))
-        if request.wait:
-            headers["Prefer"] += f", wait={math.ceil(request.wait)}"
+            head += f"Content-Length: {len(request.body)}\r\n"
         if request.cluster or self._cluster:
-            headers["DHT-Cluster"] = request.cluster or self._cluster
-        if request.idempotency_key:  # "required" makes a node refuse a key that it cannot honour.
-            headers["Idempotency-Key"], headers["DHT-Idempotency"] = request.idempotency_key, "required"
+            head += f"DHT-Cluster: {request.cluster or self._cluster}\r\n"
+        if request.idempotency_key:  # With "required", a node that cannot honour it refuses the write.
+            head += f"Idempotency-Key: {request.idempotency_key}\r\nDHT-Idempotency: required\r\n"
         if self._token:
-            headers["Authorization"] = "Bearer " + self._token
-        fields = "".join(f"{name}: {text}\r\n" for name, text in headers.items())
-        line = f"{request.method} {slash}{folder}{request.path} HTTP/1.1\r\n"
-        return f"{line}{fields}\r\n".encode(errors="surrogateescape")
+            head += f"Authorization: Bearer {self._token}\r\n"
+        return (head + "\r\n").encode("utf-8", "surrogateescape")
+
+
+@functools.lru_cache
+def _target(node: str) -> tuple[str, str]:
+    """Returns the folder in which a proxy has the node, if any, and the header Host."""
+    host, slash, folder = node.partition("/")
+    if not host.isascii():
+        host = host.encode("idna").decode()
+    return slash + folder, re.sub(r"%.*]", "]", host)  # The zone of an IPv6 address is not sent.
+
+
+@functools.lru_cache
+def _parse_status(line: bytes) -> tuple[int, bool]:
+    """Returns the status in a response's first line, and whether its version of HTTP keeps connections."""
+    start = re.match(rb"HTTP/1\.(\d) (\d{3})", line)
+    if not start:
+        raise ValueError("the server does not speak HTTP: check the address, and https://")
+    return int(start[2]), start[1] == b"1"
+
+
+@functools.lru_cache  # Most lines are the same in each response.
+def _parse_header(line: bytes) -> tuple[str, str]:
+    name, _, text = line.decode("utf-8", "replace").partition(":")
+    return name.lower(), text.strip(" \t")
 
 
 class _Response:
     """Reads a response of HTTP/1.1 (RFC 9112). A truncated one raises OSError, a malformed one ValueError."""
 
-    def __init__(self, connection: _Connection) -> None:
+    def __init__(self, network: _Network, host: str, connection: _Connection) -> None:
         self.status = 0
         self.headers: dict[str, str] = {}
-        self.keeps_connection = False
         self.ended = False  # lines has nothing more
-        self._connection = connection
-        self._buffer = bytearray()
+        self._network, self._host, self._connection = network, host, connection
+        self.keeps_connection = False
+        self._buffer = b""
         self._left: float = 0  # bytes of the body or the chunk; inf: until the connection closes
         self._is_chunked = False  # and the body has not ended
         self._in_trailer = False
         self._unfinished = bytearray()  # the start of the body's next line
 
     def close(self) -> None:
-        self._connection.close()
+        """Returns the connection to the pool if exactly the response has been read, and else closes it."""
+        if self.keeps_connection and not (self._left or self._is_chunked or self._buffer):
+            self._network.put_back(self._host, self._connection)
+        else:
+            self._connection.close()
 
     async def read_head(self, method: str, timeout: float) -> None:
         while self.status < 200:  # skips interim responses
-            start = re.match(r"HTTP/1\.(\d) (\d{3})", await self._read_line(timeout))
-            if not start:
-                raise ValueError("the server does not speak HTTP: check the address, and https://")
-            self.status, self.headers = int(start[2]), {}
-            while line := await self._read_line(timeout):
-                name, _, text = line.partition(":")
-                self.headers.setdefault(name.lower(), text.strip(" \t"))
-                if len(self.headers) > 200:
-                    raise ValueError("too many headers")
-        if method != "HEAD" and self.status not in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED):
-            self._is_chunked = self.headers.get("transfer-encoding", "").lower() == "chunked"
+            end = _END_OF_HEAD.search(self._buffer)
+            while not end:
+                if b"\n" in self._buffer:
+                    _parse_status(self._buffer.splitlines()[0])  # Another protocol may send no empty line.
+                await self._fill(timeout)
+                end = _END_OF_HEAD.search(self._buffer)
+            first, *fields = self._buffer[:end.start() + 1].splitlines()
+            self._buffer = self._buffer[end.end():]
+            self.status, is_persistent = _parse_status(first)
+        headers = self.headers = dict(map(_parse_header, reversed(fields)))  # The first of a name counts.
+        if method != "HEAD" and self.status not in _WITHOUT_BODY:
+            self._is_chunked = headers.get("transfer-encoding", "").lower() == "chunked"
             if not self._is_chunked:
-                length = self.headers.get("content-length", "")
+                length = headers.get("content-length", "")
                 self._left = int(length) if length.isdecimal() else math.inf
-        closes = "close" in self.headers.get("connection", "").lower() or self._left == math.inf
-        self.keeps_connection = start is not None and start[1] == "1" and not closes
+        closes = "close" in headers.get("connection", "").lower() or self.status == _TOO_LARGE
+        self.keeps_connection = is_persistent and not closes
+
+    def is_misleading(self) -> bool:
+        """Reports whether a proxy has sent a status that would settle the outcome if a node had sent it.
+
+        That may be a page to log in, or a 503 for a connection that broke after the write.
+        """
+        if "dht-served-by" in self.headers or "dht-error" in self.headers:
+            return False
+        kind = self.headers.get("content-type", "text/plain")
+        is_busy = kind.startswith("text/plain") and "retry-after" in self.headers  # an older node
+        if is_busy or kind.startswith(_NDJSON):
+            return False
+        return self.status < 300 or self.status in (HTTPStatus.NOT_MODIFIED, HTTPStatus.SERVICE_UNAVAILABLE)
 
     async def read_all(self, timeout: float) -> bytes:
+        if len(self._buffer) == self._left and not self._is_chunked:  # The body came with the head.
+            body, self._buffer, self._left = self._buffer, b"", 0
+            return body
         pieces, size = [], 0
         while piece := await self._read(timeout):
             pieces.append(piece)
@@ -1479,6 +1640,7 @@ class _Response:
         try:
             piece = await self._read(timeout)
         except (OSError, ValueError) as error:
+            _raise_if_from_signal(error)
             if timeout == 0 and isinstance(error, socket.timeout):
                 return None
         if not piece:
@@ -1494,7 +1656,7 @@ class _Response:
             complete[0], self._unfinished = bytes(self._unfinished), bytearray(rest)
         try:
             for line in complete:
-                lines.append(json.loads(line))
+                lines.append(json.loads(line.decode()))
         except ValueError:  # A proxy has put its error page into the stream.
             self.ended = True
         return lines
@@ -1514,22 +1676,25 @@ class _Response:
             self._buffer += await self._connection.receive(timeout)
             if not self._buffer and self._left != math.inf:
                 raise ConnectionError("the connection closed before the end of the response")
-        piece = bytes(self._buffer[:int(min(self._left, len(self._buffer)))])
-        del self._buffer[:len(piece)]
+        piece = self._buffer[:int(min(self._left, len(self._buffer)))]
+        self._buffer = self._buffer[len(piece):]
         self._left -= len(piece)
         return piece
 
     async def _read_line(self, timeout: float) -> str:
-        while (end := self._buffer.find(b"\n")) < 0:
-            if len(self._buffer) > 64 << 10:
-                raise ValueError("a header is too long")
-            data = await self._connection.receive(timeout)
-            if not data:
-                raise ConnectionError("the connection closed")
-            self._buffer += data
-        line = self._buffer[:end].rstrip(b"\r").decode(errors="replace")
-        del self._buffer[:end + 1]
-        return line
+        while b"\n" not in self._buffer:
+            await self._fill(timeout)
+        line, _, self._buffer = self._buffer.partition(b"\n")
+        return line.rstrip(b"\r").decode(errors="replace")
+
+    async def _fill(self, timeout: float) -> None:
+        """Receives more of the head, or of a line between chunks."""
+        if len(self._buffer) > 256 << 10:
+            raise ValueError("the headers are too long")
+        data = await self._connection.receive(timeout)
+        if not data:
+            raise ConnectionError("the connection closed")
+        self._buffer += data
 
 
 class _Connection(abc.ABC):
@@ -1541,6 +1706,10 @@ class _Connection(abc.ABC):
         """Returns what has arrived, or nothing if the peer has closed. It may raise socket.timeout."""
 
     @abc.abstractmethod
+    async def is_quiet(self) -> bool:
+        """Reports whether the peer has neither sent anything nor closed."""
+
+    @abc.abstractmethod
     def close(self) -> None: ...
 
 
@@ -1550,26 +1719,39 @@ class _Network(abc.ABC):
     def __init__(self, tls: bool, ca: str) -> None:
         self._idle: dict[Hashable, dict[str, list[_Connection]]] = {}  # by owner and host:port
         self._ca = ca and os.path.abspath(ca)
-        self.tls = ssl.create_default_context(cafile=ca or None) if tls else None
-        if self.tls and _setting("DHT_CERT"):
-            self.tls.load_cert_chain(_setting("DHT_CERT"), _setting("DHT_KEY") or None)
+        self._client_files = _setting("DHT_CERT"), _setting("DHT_KEY")
+        self._contexts: dict[type[ssl.SSLContext], ssl.SSLContext] = {}
+        self.tls = tls
+        self._tls_context()  # A bad file is reported at once.
 
     def __reduce__(self) -> tuple[type[_Network], tuple[bool, str]]:
-        return type(self), (self.tls is not None, self._ca)  # Sockets and TLS contexts cannot be pickled.
+        return type(self), (self.tls, self._ca)  # Sockets and TLS contexts cannot be pickled.
+
+    def _tls_context(self) -> Optional[ssl.SSLContext]:
+        # gevent may replace the class after the table was made, and an older context fails on its sockets.
+        if self.tls and ssl.SSLContext not in self._contexts:
+            context = ssl.create_default_context(cafile=self._ca or None)
+            certificate, key = self._client_files
+            if certificate:
+                context.load_cert_chain(certificate, key or None)
+            self._contexts[ssl.SSLContext] = context
+        return self._contexts.get(ssl.SSLContext)
 
     async def take(self, host: str, timeout: float) -> _Connection:
         """Returns an idle connection that the node has not closed, or a new one."""
-        idle = self._idle.get(self._owner(), {}).get(host, [])
-        with contextlib.suppress(IndexError):  # when none is left
-            while True:
-                with contextlib.ExitStack() as cleanup, contextlib.suppress(OSError):
-                    connection = idle.pop()
-                    cleanup.callback(connection.close)
-                    try:
-                        await connection.receive(0)
-                    except socket.timeout:
-                        cleanup.pop_all()
-                        return connection
+        idle = self._idle.get(self._owner(), {}).get(host)
+        while idle:
+            try:
+                connection = idle.pop()
+            except IndexError:  # Another thread has taken the last one.
+                break
+            try:
+                if await connection.is_quiet():
+                    return connection
+            except BaseException:
+                connection.close()
+                raise
+            connection.close()
         url = urlsplit("//" + host)
         return await self._connect(url.hostname or "", url.port or (443 if self.tls else 80), timeout)
 
@@ -1596,9 +1778,13 @@ class _Network(abc.ABC):
     @abc.abstractmethod
     async def sleep(self, seconds: float) -> None: ...
 
-    async def in_slot(self, send: Callable[[], Awaitable[_T]]) -> _T:
+    def in_slot(self, send: Callable[..., Awaitable[_T]], *arguments: object) -> Awaitable[_T]:
         """Sends requests within the limit on concurrent ones, if there is one."""
-        return await send()
+        return send(*arguments)
+
+    def shield(self, cleanup: Awaitable[None]) -> Awaitable[None]:
+        """Runs a cleanup to its end, even if the caller is cancelled again."""
+        return cleanup
 
 
 class _BlockingNetwork(_Network):
@@ -1610,9 +1796,10 @@ class _BlockingNetwork(_Network):
         return os.getpid()
 
     async def _connect(self, host: str, port: int, timeout: float) -> _Connection:
+        tls = self._tls_context()
         plain = socket.create_connection((host, port), timeout)
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        return _BlockingConnection(self.tls.wrap_socket(plain, server_hostname=host) if self.tls else plain)
+        return _BlockingConnection(tls.wrap_socket(plain, server_hostname=host) if tls else plain)
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
@@ -1624,15 +1811,29 @@ class _BlockingConnection(_Connection):
 
     def send(self, head: bytes, body: bytes, timeout: float) -> None:
         self._socket.settimeout(timeout)
-        for data in [head + body] if len(body) < 64 << 10 else [head, body]:  # one packet, or no copy
-            self._socket.sendall(data)
+        try:
+            for data in [head + body] if len(body) < 64 << 10 else [head, body]:  # one packet, or no copy
+                self._socket.sendall(data)
+        except (BrokenPipeError, ConnectionResetError):
+            pass  # If the node refuses a large value before it has all of it, its response is there.
 
     async def receive(self, timeout: float) -> bytes:
-        self._socket.settimeout(timeout)
+        if self._socket.gettimeout() != timeout:  # Setting it is a system call.
+            self._socket.settimeout(timeout)
         try:
             return self._socket.recv(64 << 10)
         except (BlockingIOError, ssl.SSLWantReadError):  # with a timeout of 0
             raise socket.timeout("timed out") from None
+
+    async def is_quiet(self) -> bool:
+        try:
+            self._socket.settimeout(0)
+            self._socket.recv(1)
+        except (BlockingIOError, ssl.SSLWantReadError):
+            return True
+        except OSError as error:
+            _raise_if_from_signal(error)
+        return False
 
     def close(self) -> None:
         self._socket.close()
@@ -1642,21 +1843,21 @@ class _AsyncNetwork(_Network):
     def __init__(self, tls: bool, ca: str) -> None:
         super().__init__(tls, ca)
         self._slots: dict[asyncio.AbstractEventLoop, asyncio.Semaphore] = {}
+        self._cleanups: set[asyncio.Future[None]] = set()  # An event loop refers to its tasks only weakly.
 
     def _owner(self) -> Hashable:
         return asyncio.get_running_loop()
 
     async def _connect(self, host: str, port: int, timeout: float) -> _Connection:
-        connecting = asyncio.get_running_loop().create_connection(_AsyncConnection, host, port, ssl=self.tls)
-        try:
-            return (await asyncio.wait_for(connecting, timeout))[1]
-        except asyncio.TimeoutError:
-            raise socket.timeout("timed out") from None
+        loop = asyncio.get_running_loop()
+        connecting = loop.create_connection(_AsyncConnection, host, port, ssl=self._tls_context())
+        _, connection = await _within(timeout, connecting, undo=lambda connected: connected[1].close())
+        return connection
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def in_slot(self, send: Callable[[], Awaitable[_T]]) -> _T:
+    async def in_slot(self, send: Callable[..., Awaitable[_T]], *arguments: object) -> _T:
         # Without a limit, gather() of ten thousand calls would open as many connections.
         loop = asyncio.get_running_loop()
         if loop not in self._slots:
@@ -1665,7 +1866,13 @@ class _AsyncNetwork(_Network):
                 self._idle.pop(closed, None)
             self._slots[loop] = asyncio.Semaphore(64)
         async with self._slots[loop]:
-            return await send()
+            return await send(*arguments)
+
+    def shield(self, cleanup: Awaitable[None]) -> Awaitable[None]:
+        task = asyncio.ensure_future(cleanup)
+        self._cleanups.add(task)
+        task.add_done_callback(self._cleanups.discard)
+        return asyncio.shield(task)
 
 
 class _AsyncConnection(_Connection, asyncio.Protocol):
@@ -1710,6 +1917,14 @@ class _AsyncConnection(_Connection, asyncio.Protocol):
             raise socket.timeout("timed out")
         return data
 
+    async def is_quiet(self) -> bool:
+        try:
+            await self.receive(0)  # gives the event loop a turn to look
+        except OSError as error:
+            _raise_if_from_signal(error)
+            return isinstance(error, socket.timeout)
+        return False
+
     def close(self) -> None:
         if not self._closed and not self._loop.is_closed():
             self._transport.abort()
@@ -1717,10 +1932,17 @@ class _AsyncConnection(_Connection, asyncio.Protocol):
 
 _NDJSON = "application/x-ndjson"
 _ELSEWHERE = HTTPStatus.MISDIRECTED_REQUEST  # The node is in another cluster, and has done nothing.
-_ATOMIC, _RING = "/db?atomic", "/dht/ring"
+_TOO_LARGE = HTTPStatus.REQUEST_ENTITY_TOO_LARGE  # The node may not have read the whole request.
+_WITHOUT_BODY = HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED
+_END_OF_HEAD = re.compile(rb"\n\r?\n")
+_DIGITS = re.compile(r"\d+")
+_PLAIN_KEY = re.compile(r"[\w-][\w.-]*(?:/[\w-][\w.-]*)*", re.ASCII)  # needs no escapes in a path
+_ATOMIC = "/db?atomic"
+_GET_RING = _Request("GET", "/dht/ring", {"Accept": "application/json"})
 _ABORTED = HTTPStatus.PRECONDITION_FAILED, HTTPStatus.CONFLICT  # A line of a transaction has failed.
-_KEYS_LEVEL = 5  # the feature level that brings transactions and idempotency keys
-_MAX_KEY_AGE = 120  # seconds; no retry may come when the cluster has forgotten the key, after 300
+_IDEMPOTENCY_LEVEL = 5  # the feature level that brings transactions and idempotency keys
+_NEEDS_UPGRADE = f"needs feature level {_IDEMPOTENCY_LEVEL}: upgrade all nodes"
+_MAX_RETRY_AGE = 120  # seconds; the cluster forgets an idempotency key after 300
 _LONG_POLL = 50  # seconds; many proxies end a request after 60
 _NODE_MAX_WAIT = 3600  # seconds; a node lets no request wait longer
 _MAX_TIMEOUT = 24 * 3600  # seconds; a socket takes 24 days at most
@@ -1730,11 +1952,66 @@ _TOO_LONG: dict[str, Any] = {  # takes the place of such a line, and of all afte
     "status": 0, "ended": True, "detail": f"the response is longer than the limit of {_MAX_BYTES >> 20} MiB",
 }
 _FROM_PROXY = b"the response is from a proxy, not from a node"
-_NOT_TRIED = TableError("not tried: an earlier write of this key may still take effect: read the key first",
-                        HTTPStatus.FAILED_DEPENDENCY)
 
 
-# Arguments. What could be taken for something else is refused before a request is sent.
+# Arguments. Each kind has one rule here, which all methods apply before they send anything. A rule takes all
+# that has one meaning, such as the digits of a number as bytes, and refuses the rest.
+
+class _Operation(NamedTuple):
+    """The checked arguments of a put, add or delete, or of an operation in a batch or transaction."""
+
+    kind: str
+    key: str
+    ttl: Union[float, Literal["keep"], None]
+    if_match: str
+    absent: bool
+    value: bytes = b""
+    media_type: str = ""
+    by: int = 0
+    bounds: Mapping[str, int] = {}
+
+    def condition(self) -> dict[str, str]:
+        """Returns the headers for the condition."""
+        headers = {"If-Match": self.if_match} if self.if_match else {}
+        if self.absent:
+            headers["If-None-Match"] = "*"
+        return headers
+
+
+def _checked(given: Union[Op, Add]) -> _Operation:
+    if not isinstance(given, Add) and not hasattr(given, "op"):
+        raise TypeError(f"an operation is of type {type(given).__name__}: give a dht.Op or dht.Add")
+    key, if_match, absent = _key(given.key), _if_match(given.version), bool(given.absent)
+    if isinstance(given, Add):
+        limits = {"min": given.min, "max": given.max}
+        bounds = {name: _integer(name, bound) for name, bound in limits.items() if bound is not None}
+        by = _integer("by", given.by)
+        return _Operation("add", key, _ttl(given.ttl), if_match, absent, by=by, bounds=bounds)
+    if given.op == "add":
+        raise TypeError("an add in a batch is dht.Add(key, by)")
+    media_type = _header("media_type", given.media_type) if given.media_type else ""
+    if given.op != "put":
+        return _Operation(_str(given.op), key, _ttl(given.ttl or None), if_match, absent, b"", media_type)
+    ttl = given.ttl if given.ttl == "keep" else _ttl(given.ttl)
+    return _Operation("put", key, ttl, if_match, absent, _bytes(given.value), media_type)
+
+
+def _str(argument: object) -> str:
+    """Returns the text in an argument. str() would give "b'7'" for bytes, and an Enum member's name."""
+    if isinstance(argument, str):
+        return str.__str__(argument)
+    if isinstance(argument, (bytes, bytearray)):
+        return argument.decode(errors="surrogateescape")
+    return f"{argument}"
+
+
+def _key(key: object) -> str:
+    if not isinstance(key, str):
+        raise TypeError(f"a key is of type {type(key).__name__}: give a str")
+    if not key.isascii():
+        key.encode(errors="surrogateescape")  # raises for half of a surrogate pair
+    return key
+
 
 def _seconds(name: str, duration: Any) -> float:
     if isinstance(duration, timedelta):
@@ -1744,8 +2021,28 @@ def _seconds(name: str, duration: Any) -> float:
     return float(duration)
 
 
+def _ttl(ttl: object) -> Optional[float]:
+    """Returns seconds, or None for no expiry. The node refuses 0, which may mean never or at once."""
+    return None if ttl is None or ttl is False or ttl in ("none", math.inf) else _seconds("ttl", ttl)
+
+
+def _lock_ttl(ttl: object) -> float:
+    seconds = _ttl(ttl)
+    if seconds is None:
+        raise TypeError(f"ttl is {ttl!r}, but a lock must expire if its holder dies: give seconds")
+    return seconds
+
+
+def _wait(name: str, duration: object) -> float:
+    """Returns the seconds of a wait or a timeout. False means not to wait."""
+    if duration is True:
+        warnings.warn(f"{name}=True means 1 second, not for ever: give seconds, or math.inf")
+        return 1
+    return _seconds(name, duration) if duration else 0
+
+
 def _deadline(name: str, duration: Optional[_Time]) -> float:
-    return math.inf if duration is None else time.monotonic() + _seconds(name, duration)
+    return math.inf if duration is None else time.monotonic() + _wait(name, duration)
 
 
 def _seconds_until(moment: float) -> int:
@@ -1754,13 +2051,32 @@ def _seconds_until(moment: float) -> int:
 
 
 def _integer(name: str, number: object) -> int:
-    if not re.fullmatch(r"\s*[+-]?[0-9]+\s*", f"{number}"):
+    if isinstance(number, int) and not isinstance(number, bool):
+        return int(number)
+    if not re.fullmatch(r"\s*[+-]?[0-9]+\s*", _str(number)):
         raise TypeError(f"{name} is {number!r}: give an integer")
-    return int(f"{number}")
+    return int(_str(number))
 
 
-def _bounds(low: Optional[int], high: Optional[int]) -> dict[str, int]:
-    return {name: _integer(name, bound) for name, bound in (("min", low), ("max", high)) if bound is not None}
+def _limit(limit: object) -> float:
+    if limit is None:
+        return math.inf
+    count = 0 if limit is False else _integer("limit", limit)
+    if count < 0:
+        raise ValueError(f"limit is {count}: leave it out for all keys")
+    return count
+
+
+def _if_match(version: object) -> str:
+    """Returns the header If-Match for a version, which may have come back from a form or as an ETag."""
+    if version is None:
+        return ""
+    if isinstance(version, float):
+        return f'"{version:.0f}"' if version.is_integer() else '"0"'  # No value has the version 0.
+    text = _str(version).strip() if isinstance(version, (str, bytes)) else ""
+    if not text:  # An empty one is refused: it may mean no condition, or one that never holds.
+        return f'"{_integer("version", version)}"'
+    return _header("version", text if text == "*" or text.endswith('"') else f'"{text}"')
 
 
 def _bytes(value: object) -> bytes:
@@ -1768,25 +2084,26 @@ def _bytes(value: object) -> bytes:
         return value.encode()
     if isinstance(value, (bytes, bytearray, memoryview)):
         return bytes(value)
+    with contextlib.suppress(TypeError), memoryview(cast(bytes, value)) as view:  # an array or an mmap
+        if view.ndim > 0 and view.format != "O":  # NumPy has buffers for numbers and objects, too.
+            return bytes(view)
     raise TypeError(f"the value is of type {type(value).__name__}: encode it as bytes or str")
 
 
-def _header(name: str, text: str) -> str:
+def _header(name: str, argument: object) -> str:
+    if not isinstance(argument, (str, bytes)):
+        raise TypeError(f"{name} is of type {type(argument).__name__}: give a str")
+    text = _str(argument).strip()
     if re.search(r"[\x00-\x08\x0a-\x1f\x7f]", text):
         raise ValueError(f"{name} has a line break or another control character")  # It may be a secret.
     return text
 
 
-def _own_key(key: Optional[str]) -> str:
-    """Checks a caller's idempotency key. HTTP would drop space at its ends, so that two keys became one."""
+def _idempotency_key(key: Optional[str]) -> str:
+    """Checks a caller's idempotency key. HTTP would drop space at its ends, so that two became one."""
     if key is not None and not (isinstance(key, str) and re.fullmatch(r"[!-~]([ -~]{0,253}[!-~])?", key)):
         raise ValueError("idempotency_key: give a str of 1 to 255 printable ASCII characters, such as a UUID")
     return key or ""
-
-
-def _condition(version: Optional[int], absent: bool = False) -> dict[str, str]:
-    headers = {} if version is None else {"If-Match": f'"{_integer("version", version)}"'}
-    return {**headers, "If-None-Match": "*"} if absent else headers
 
 
 def _trimmed(text: str) -> str:
@@ -1800,6 +2117,7 @@ def _setting(name: str) -> str:
 
 def _url(address: str, scheme: str) -> str:
     """Returns the URL of an address, which may lack the scheme, the host or the port."""
+    address = _trimmed(address)
     if re.match(r"(\w+://)?[^/]*@", address):
         raise ValueError("an address has a user or a password: pass the token as token= or in DHT_TOKEN")
     if ":" not in address:
@@ -1813,13 +2131,16 @@ def _url(address: str, scheme: str) -> str:
 
 
 def _path(key: str) -> str:
+    if _PLAIN_KEY.fullmatch(_key(key)):
+        return "/db/" + key
     # Some proxies refuse %2F. But without it, a path is shortened if a part is empty, "." or "..".
     safe = "" if re.search(r"(^|/)(\.{0,2}/|\.{1,2}$)", key) else "/"
     return "/db/" + quote(key, safe=safe, errors="surrogateescape")
 
 
-def _query(**parameters: str) -> str:
-    given = {name: text for name, text in parameters.items() if text not in ("", None)}
+def _query(**parameters: object) -> str:
+    texts = {name: _str(one) for name, one in parameters.items() if one is not None and one is not False}
+    given = {name: text for name, text in texts.items() if text}
     return urlencode(given, errors="surrogateescape")
 
 
@@ -1838,51 +2159,24 @@ def _key_or_prefix(line: Mapping[str, Any]) -> str:
 
 def _record(line: Mapping[str, Any]) -> Record:
     value = line["value"].encode() if "value" in line else base64.b64decode(line["value64"])
-    record = Record(_text(line, "key"), value, int(line["etag"]), line.get("ttl"))
-    return record._replace(media_type=line["type"]) if "type" in line else record
+    media_type = line.get("type", "application/octet-stream")
+    return Record(_text(line, "key"), value, int(line["etag"]), line.get("ttl"), media_type)
 
 
-def _kind(operation: Union[Op, Add]) -> str:
-    if isinstance(operation, Add):
-        return "add"
-    if not hasattr(operation, "op"):
-        raise TypeError(f"an operation is of type {type(operation).__name__}: give a dht.Op or dht.Add")
-    return operation.op
-
-
-def _keeps_ttl(operation: Union[Op, Add]) -> bool:
-    """Reports whether this is a put with ttl="keep". A batch sends it alone, for the sake of older nodes."""
-    return _kind(operation) == "put" and operation.ttl == "keep"
-
-
-def _fields(operation: Union[Op, Add]) -> dict[str, Any]:
-    """Checks an operation, and returns the fields of its line. Bytes are not yet in base64."""
-    kind = _kind(operation)
-    if not isinstance(operation.key, str):
-        raise TypeError(f"a key is of type {type(operation.key).__name__}: give a str")
-    fields: dict[str, Any] = {"op": kind, "key64": operation.key.encode(errors="surrogateescape")}
-    if _keeps_ttl(operation):
+def _line(operation: _Operation) -> bytes:
+    key = operation.key.encode(errors="surrogateescape")
+    fields: dict[str, object] = {"op": operation.kind, "key64": base64.b64encode(key).decode()}
+    if operation.ttl == "keep":
         fields["ttl"] = "keep"
     elif operation.ttl is not None:
-        seconds = _seconds("ttl", operation.ttl)
-        fields["ttl"] = math.ceil(seconds) if 0 < seconds < math.inf else -1  # 0 would never expire.
-    for name, condition in _condition(operation.version, operation.absent).items():
+        fields["ttl"] = math.ceil(operation.ttl) if operation.ttl > 0 else -1  # 0 would never expire.
+    for name, condition in operation.condition().items():
         fields[name.lower()] = condition
-    if isinstance(operation, Add):
-        return {**fields, "by": _integer("by", operation.by), **_bounds(operation.min, operation.max)}
-    if operation.op == "add":
-        raise TypeError("an add in a batch is dht.Add(key, by)")
-    if operation.op == "put":
-        fields["value64"] = _bytes(operation.value)
+    if operation.kind == "add":
+        fields.update(operation.bounds, by=operation.by)
     if operation.media_type:
-        fields["type"] = _header("media_type", operation.media_type)
-    return fields
-
-
-def _line(operation: Union[Op, Add]) -> bytes:
-    fields = _fields(operation)
-    fields["key64"] = base64.b64encode(fields["key64"]).decode()
-    value = b", " + _value_member(fields.pop("value64")) if "value64" in fields else b""
+        fields["type"] = operation.media_type
+    value = b", " + _value_member(operation.value) if operation.kind == "put" else b""
     return json.dumps(fields).encode()[:-1] + value + b"}\n"
 
 
@@ -1895,7 +2189,7 @@ def _value_member(value: bytes) -> bytes:
     return min(forms, key=len)
 
 
-def _lines_request(path: str, operations: Sequence[Union[Op, Add]]) -> _Request:
+def _lines_request(path: str, operations: Sequence[_Operation]) -> _Request:
     """Returns the request for operations that succeed or fail together."""
     body = b"".join(map(_line, operations))
     return _Request("POST", path, {"Content-Type": _NDJSON}, body, operations=operations)
@@ -1915,10 +2209,12 @@ def _found(key: str, line: Mapping[str, Any]) -> Optional[Record]:
     return _record({**line, "key": key}) if line.get("found", True) else None
 
 
-def _result(operation: Union[Op, Add], line: Mapping[str, Any]) -> Union[Record, int, None]:
+def _result(operation: _Operation, line: Mapping[str, Any]) -> Union[Record, int, None]:
     """Returns the result of an operation that has succeeded."""
-    if isinstance(operation, Add):
+    if operation.kind == "add":
         return int(line["value"])
-    if operation.op == "get":
+    if operation.kind == "get":
         return _found(operation.key, line)
-    return int(line["etag"]) if operation.op == "put" else operation.op == "check" or line.get("found", True)
+    if operation.kind == "put":
+        return int(line["etag"])
+    return operation.kind == "check" or bool(line.get("found", True))

@@ -85,8 +85,8 @@ func TestSDKUpdateStartsAgain(t *testing.T) {
 func TestSDKBankKeepsItsSum(t *testing.T) {
 	t.Parallel()
 	const accounts, tellers, opening = 5, 6, 10
-	inEachLanguage(t, clusterLanguages(), nil, func(t *testing.T, d *driver) {
-		nodes := harness.DurableCluster(t, 3)
+	withClusterEach(t, func(t *testing.T, d *driver) {
+		nodes := harness.DurableCluster(t, 3, "--partitions", "8")
 		harness.AwaitSettled(t, nodes)
 		dst := target{Nodes: harness.Addresses(nodes)}
 		var gets []args

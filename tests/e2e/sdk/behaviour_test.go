@@ -6,12 +6,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/tests/harness"
 )
 
@@ -22,6 +24,7 @@ type behaviour struct {
 	expires   bool   // the key has a TTL before the call
 	call      string // "batch put" is a batch of this one operation, and "atomic put" a transaction
 	args      args
+	options   args   // of a batch or transaction as a whole
 	result    string // a regular expression for the result, or for the kind of error
 	stored    string // the value afterwards, with " expires" if it has a TTL
 }
@@ -30,66 +33,90 @@ const (
 	anyVersion  = `\d{16}`
 	unchanged   = "41"
 	checkFailed = `CheckFailed 1 \w+ \d{16}` // its line, key and version
+
+	// A batch has its errors as results, in quotes.
+	anyConflict = `"?ConditionFailed"?|` + checkFailed
+	anyRefusal  = `TypeError|ValueError|"?TableError"?`
 )
 
-var behaviours = []behaviour{
+// argumentRules must hold for a write alone, in a batch and in a transaction.
+var argumentRules = []behaviour{
 	{name: "text is UTF-8", call: "put", args: args{"value": "é"}, result: anyVersion, stored: "é"},
 	{name: "a value must be given", languages: scriptLanguages, call: "put", args: args{"value": nil}, result: "TypeError", stored: unchanged},
-	{name: "a value must be given", languages: scriptLanguages, call: "batch put", args: args{"value": nil}, result: "TypeError", stored: unchanged},
-	{name: "a number is no value", languages: scriptLanguages, call: "batch put", args: args{"value": 7}, result: "TypeError", stored: unchanged},
-	{name: "half a character is no text", languages: scriptLanguages, call: "put", args: args{"value": json.RawMessage(`"\ud83d"`)},
-		result: "TypeError|UnicodeEncodeError", stored: unchanged},
+	{name: "a number is no value", languages: scriptLanguages, call: "put", args: args{"value": 7}, result: "TypeError", stored: unchanged},
+	{name: "half a character is no text", languages: scriptLanguages, call: "put", args: args{"value": json.RawMessage(`"\ud83d"`)}, result: "TypeError|UnicodeEncodeError", stored: unchanged},
+	{name: "a number is no key", languages: scriptLanguages, call: "delete", args: args{"key": 7}, result: "TypeError", stored: unchanged},
+	{name: "a media type is no header", call: "put", args: args{"value": "v", "mediaType": "a\r\nDHT-TTL: 5"}, result: anyRefusal, stored: unchanged},
 
 	{name: "an empty version is no condition", languages: scriptLanguages, call: "put", args: args{"value": "v", "version": ""}, result: "TypeError", stored: unchanged},
-	{name: "an empty version is no condition", languages: scriptLanguages, call: "batch put", args: args{"value": "v", "version": ""}, result: "TypeError", stored: unchanged},
-	{name: "an empty version is no condition", languages: scriptLanguages, call: "delete", args: args{"version": ""}, result: "TypeError", stored: unchanged},
-	{name: "no value has the version 0", languages: scriptLanguages, call: "delete", args: args{"version": 0}, result: "ConditionFailed", stored: unchanged},
+	{name: "an empty version is no condition", languages: scriptLanguages, call: "delete", args: args{"version": " "}, result: "TypeError", stored: unchanged},
+	{name: "a version is no header", languages: scriptLanguages, call: "put", args: args{"value": "v", "version": "7\r\nDHT-TTL: 5"}, result: "TypeError|ValueError", stored: unchanged},
+	{name: "no value has the version 0", languages: scriptLanguages, call: "delete", args: args{"version": 0}, result: anyConflict, stored: unchanged},
+	{name: "no value has a word as its version", languages: scriptLanguages, call: "delete", args: args{"version": "stale"}, result: anyConflict, stored: unchanged},
+	{name: "an empty ETag never holds", languages: scriptLanguages, call: "delete", args: args{"version": `""`}, result: anyConflict + "|" + anyRefusal, stored: unchanged},
+	{name: "an ETag is a version", languages: scriptLanguages, call: "put", args: args{"value": "v", "version": `W/"7"`}, result: anyConflict, stored: unchanged},
 
-	{name: "seconds", call: "put", args: args{"value": "v", "ttl": 500}, result: anyVersion, stored: "v expires"},
-	{name: "seconds", call: "batch put", args: args{"value": "v", "ttl": 499.5}, result: anyVersion, stored: "v expires"},
+	{name: "seconds", call: "put", args: args{"value": "v", "ttl": 499.5}, result: anyVersion, stored: "v expires"},
+	{name: "units", languages: "node", call: "put", args: args{"value": "v", "ttl": "1h30m"}, result: anyVersion, stored: "v expires"},
 	{name: "no ttl removes the expiry", expires: true, call: "put", args: args{"value": "v"}, result: anyVersion, stored: "v"},
+	{name: "null is no expiry", expires: true, call: "put", args: args{"value": "v", "ttl": nil}, result: anyVersion, stored: "v"},
+	{name: "none is no expiry", expires: true, call: "put", args: args{"value": "v", "ttl": "none"}, result: anyVersion, stored: "v"},
 	{name: "keep", expires: true, call: "put", args: args{"value": "v", "ttl": "keep"}, result: anyVersion, stored: "v expires"},
-	{name: "keep", expires: true, call: "batch put", args: args{"value": "v", "ttl": "keep"}, result: anyVersion, stored: "v expires"},
+	{name: "keep without an expiry", call: "put", args: args{"value": "v", "ttl": "keep"}, result: anyVersion, stored: "v"},
+	{name: "a word is no ttl", languages: scriptLanguages, call: "put", args: args{"value": "v", "ttl": "soon"}, result: "TypeError", stored: unchanged},
+	{name: "true is no ttl", languages: scriptLanguages, call: "put", args: args{"value": "v", "ttl": true}, result: "TypeError", stored: unchanged},
+	{name: "0 is not for ever", languages: scriptLanguages, call: "put", args: args{"value": "v", "ttl": 0}, result: anyRefusal, stored: unchanged},
+
+	{name: "digits are a number", languages: scriptLanguages, call: "add", args: args{"by": "2", "max": "43"}, result: "43", stored: "43"},
+	{name: "0 is a number", call: "add", args: args{"by": 0}, result: "41", stored: unchanged},
+	{name: "0 is a bound", call: "add", args: args{"by": -42, "min": 0}, result: anyConflict, stored: unchanged},
+	{name: "a sum beyond 2^53 is exact", call: "add", args: args{"by": 1<<53 - 40}, result: "9007199254740993", stored: "9007199254740993"},
+	{name: "null is no number", languages: scriptLanguages, call: "add", args: args{"by": nil}, result: "TypeError", stored: unchanged},
+	{name: "a fraction is no integer", languages: scriptLanguages, call: "add", args: args{"by": 1.5}, result: "TypeError", stored: unchanged},
+	{name: "a number is no query", languages: scriptLanguages, call: "add", args: args{"by": "1&ttl=5"}, result: "TypeError", stored: unchanged},
+}
+
+// inEachForm returns each behaviour for a write alone, in a batch and in a transaction.
+func inEachForm(rules []behaviour) (all []behaviour) {
+	for _, form := range []string{"", "batch ", "atomic "} {
+		for _, rule := range rules {
+			rule.call = form + rule.call
+			all = append(all, rule)
+		}
+	}
+	return all
+}
+
+// behaviours hold for one call each.
+var behaviours = []behaviour{
 	{name: "keep with a condition", call: "batch put", args: args{"value": "v", "ttl": "keep", "absent": true}, result: `"ConditionFailed"`, stored: unchanged},
 	{name: "none", expires: true, call: "renew", args: args{"ttl": "none"}, result: "null", stored: "41"},
-	{name: "units", languages: "node", call: "put", args: args{"value": "v", "ttl": "1h30m"}, result: anyVersion, stored: "v expires"},
-	{name: "units", languages: "node", call: "batch put", args: args{"value": "v", "ttl": "500s"}, result: anyVersion, stored: "v expires"},
-	{name: "a word is no ttl", languages: scriptLanguages, call: "put", args: args{"value": "v", "ttl": "soon"}, result: "TypeError", stored: unchanged},
-	{name: "a word is no ttl", languages: scriptLanguages, call: "batch put", args: args{"value": "v", "ttl": "soon"}, result: "TypeError", stored: unchanged},
 	{name: "a word is no ttl", languages: scriptLanguages, call: "lock", args: args{"ttl": "soon"}, result: "TypeError", stored: unchanged},
-	{name: "true is no ttl", languages: scriptLanguages, call: "batch put", args: args{"value": "v", "ttl": true}, result: "TypeError", stored: unchanged},
-	{name: "0 is not for ever", languages: scriptLanguages, call: "put", args: args{"value": "v", "ttl": 0}, result: "TableError", stored: unchanged},
-	{name: "0 is not for ever", languages: scriptLanguages, call: "batch put", args: args{"value": "v", "ttl": 0}, result: `"TableError"`, stored: unchanged},
 	{name: "0 is not for ever", call: "lock", args: args{"ttl": 0}, result: "TableError", stored: unchanged},
 	{name: "the past is not for ever", call: "batch put", args: args{"value": "v", "ttl": -0.5}, result: `"TableError"`, stored: unchanged},
 	{name: "a word is no wait", languages: scriptLanguages, call: "lock", args: args{"wait": "long"}, result: "TypeError", stored: unchanged},
 
-	{name: "add", call: "batch add", args: args{"by": 1}, result: "42", stored: "42"},
-	{name: "add beyond a limit", call: "batch add", args: args{"by": 1, "max": 41}, result: `"ConditionFailed"`, stored: unchanged},
-	{name: "a sum beyond 2^53 is exact", call: "add", args: args{"by": 1<<53 - 40}, result: "9007199254740993", stored: "9007199254740993"},
-	{name: "a sum beyond 2^53 is exact", call: "batch add", args: args{"by": 1<<53 - 40}, result: "9007199254740993", stored: "9007199254740993"},
-	{name: "null is no number", languages: scriptLanguages, call: "add", args: args{"by": nil}, result: "TypeError", stored: unchanged},
-	{name: "null is no number", languages: scriptLanguages, call: "batch add", args: args{"by": nil}, result: "TypeError", stored: unchanged},
-	{name: "a fraction is no integer", languages: scriptLanguages, call: "add", args: args{"by": 1.5}, result: "TypeError", stored: unchanged},
-	{name: "a number is no query", languages: scriptLanguages, call: "add", args: args{"by": "1&ttl=5"}, result: "TypeError", stored: unchanged},
-	{name: "a media type is no header", call: "put", args: args{"value": "v", "mediaType": "a\r\nDHT-TTL: 5"}, result: "TypeError|ValueError|TableError", stored: unchanged},
 	{name: "the rest of the window", expires: true, call: "window", args: args{"by": 1}, result: `500|4\d\d`, stored: "42 expires"},
 	{name: "the rest of the window", expires: true, call: "retry-after", args: args{"by": 1, "max": 41}, result: `500|4\d\d`, stored: "41 expires"},
 
-	{name: "seconds", call: "atomic put", args: args{"value": "v", "ttl": 499.5}, result: anyVersion, stored: "v expires"},
-	{name: "a sum beyond 2^53 is exact", call: "atomic add", args: args{"by": 1<<53 - 40}, result: "9007199254740993", stored: "9007199254740993"},
 	{name: "a condition", call: "atomic put", args: args{"value": "v", "absent": true}, result: checkFailed, stored: unchanged},
 	{name: "a condition", call: "atomic add", args: args{"by": 1, "version": 7}, result: checkFailed, stored: unchanged},
 	{name: "a condition", call: "atomic check", args: args{"version": 7}, result: checkFailed, stored: unchanged},
 	{name: "a bound", call: "atomic add", args: args{"by": 1, "max": 41}, result: checkFailed, stored: unchanged},
 	{name: "a check needs a condition", call: "atomic check", result: "TableError", stored: unchanged},
-	{name: "an empty version is no condition", languages: scriptLanguages, call: "atomic delete", args: args{"version": ""}, result: "TypeError", stored: unchanged},
-	{name: "keep", expires: true, call: "atomic put", args: args{"value": "v", "ttl": "keep"}, result: anyVersion, stored: "v expires"},
-	{name: "keep without an expiry", call: "atomic put", args: args{"value": "v", "ttl": "keep"}, result: anyVersion, stored: "v"},
 	{name: "keep is for a put", call: "atomic add", args: args{"by": 1, "ttl": "keep"}, result: "TypeError|ValueError|TableError", stored: unchanged},
-	{name: "0 is not for ever", languages: scriptLanguages, call: "atomic put", args: args{"value": "v", "ttl": 0}, result: "TableError", stored: unchanged},
 	{name: "an error of the function", call: "transfer", args: args{"to": "nobody", "by": 42}, result: "Overdrawn", stored: unchanged},
 	{name: "read, modify, write", call: "transfer", args: args{"to": "somebody", "by": 1}, result: "null", stored: "40"},
+
+	{name: "false is no wait", languages: scriptLanguages, call: "lock", args: args{"wait": false}, result: "ConditionFailed", stored: unchanged},
+	{name: "a lock must expire", call: "lock", args: args{"ttl": "none"}, result: "TypeError|TableError", stored: unchanged},
+	{name: "an option is not for each operation", languages: scriptLanguages, call: "batch put", options: args{"ttl": 500}, result: "TypeError", stored: unchanged},
+	{name: "an option is not for each operation", languages: scriptLanguages, call: "batch delete", options: args{"version": 0}, result: "TypeError", stored: unchanged},
+	{name: "an option is not for each operation", languages: scriptLanguages, call: "batch add", options: args{"max": 41}, result: "TypeError", stored: unchanged},
+	{name: "no idempotency key", call: "batch add", args: args{"by": 1}, options: args{"idempotencyKey": "a"}, result: "TypeError|TableError", stored: unchanged},
+	{name: "no idempotency key", call: "put", args: args{"value": "v", "absent": true, "wait": 5, "idempotencyKey": "a"},
+		result: "TypeError|ValueError|TableError", stored: unchanged},
+	{name: "an idempotency key", call: "atomic add", args: args{"by": 1}, options: args{"idempotencyKey": "a"}, result: "42", stored: "42"},
 }
 
 // TestSDKsBehaveAlike runs one table against every client, so that they cannot drift apart.
@@ -98,12 +125,13 @@ func TestSDKsBehaveAlike(t *testing.T) {
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	dst := target{Nodes: []string{n.Address()}}
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
-		for i, b := range behaviours {
+		for i, b := range slices.Concat(inEachForm(argumentRules), behaviours) {
 			if b.languages == "" || slices.Contains(strings.Fields(b.languages), d.language) {
 				t.Run(b.call+": "+b.name, func(t *testing.T) { b.run(t, d, dst, fmt.Sprint(d.language, i)) })
 			}
 		}
 		t.Run("what was written is read", func(t *testing.T) { expectRoundTrips(t, d, dst) })
+		t.Run("errors have codes", func(t *testing.T) { expectCodes(t, d, dst) })
 		t.Run("no token shows", func(t *testing.T) { expectNoToken(t, d) })
 	})
 }
@@ -124,6 +152,7 @@ func (b behaviour) run(t *testing.T, d *driver, dst target, key string) {
 	if isBatch {
 		with["op"] = op
 		with = args{"operations": []args{with}}
+		maps.Copy(with, b.options)
 	}
 	result, end := d.do(t, dst, call, with)
 	kind, _, _ := strings.Cut(end, ":")
@@ -145,7 +174,7 @@ func (b behaviour) run(t *testing.T, d *driver, dst target, key string) {
 }
 
 func expectRoundTrips(t *testing.T, d *driver, dst target) {
-	const value, mediaType = "\uFEFFa,b", `text/csv; name="é€"`
+	const value, mediaType = "a,\uFEFFb", `text/csv; name="é€"`
 	for _, call := range []string{"put", "batch"} {
 		key := d.language + "/" + call
 		with := args{"key": key, "value": value, "mediaType": mediaType}
@@ -163,6 +192,28 @@ func expectRoundTrips(t *testing.T, d *driver, dst target) {
 		must(t, json.Unmarshal([]byte(text), &got.Type))
 		if got.Value != value || got.Type != mediaType {
 			t.Errorf("after %s: got %q, want %q and %q", call, got, value, mediaType)
+		}
+	}
+}
+
+func expectCodes(t *testing.T, d *driver, dst target) {
+	key := d.language + "/codes"
+	d.do(t, dst, "put", args{"key": key, "value": "text"})
+	for _, c := range []struct {
+		call string
+		args args
+		want string
+	}{
+		{"put", args{"key": key, "value": "v", "absent": true}, errcode.ConditionFailed},
+		{"delete", args{"key": key, "version": 7}, errcode.ConditionFailed},
+		{"delete", args{"key": strings.Repeat("k", 100_000)}, errcode.TooLarge}, // as the line of a batch
+		{"add", args{"key": key, "by": 1}, errcode.NotANumber},
+		{"add", args{"key": key + "/new", "by": 1, "max": 0}, errcode.OutOfBounds},
+		{"atomic", args{"operations": []args{{"op": "add", "key": key, "by": 1}}}, errcode.NotANumber},
+		{"atomic", args{"operations": []args{{"op": "add", "key": key + "/new", "by": 1, "max": 0}}}, errcode.OutOfBounds},
+	} {
+		if _, end := d.do(t, dst, c.call, c.args); !strings.HasSuffix(end, ": code "+c.want) {
+			t.Errorf("%s: got %.300q, want the code %s", c.call, end, c.want)
 		}
 	}
 }

@@ -141,7 +141,7 @@ func TestBrowserSDKSharesSixConnections(t *testing.T) {
 // reconnects to another node and resumes from its Last-Event-ID.
 func TestBrowserWatchResumesAfterKill(t *testing.T) {
 	t.Parallel()
-	nodes := harness.DurableCluster(t, 3)
+	nodes := harness.DurableCluster(t, 3, "--partitions", "8")
 	harness.AwaitSettled(t, nodes)
 	must(t, nodes[1].Put("config/colour", "red"))
 	var front balancer
@@ -180,7 +180,7 @@ func TestBrowserSDKFailsOver(t *testing.T) {
 			var front balancer
 			address := httptest.NewServer(&front)
 			t.Cleanup(address.Close)
-			nodes := harness.DurableCluster(t, 3, "--allow-origin", address.URL)
+			nodes := harness.DurableCluster(t, 3, "--partitions", "8", "--allow-origin", address.URL)
 			harness.AwaitSettled(t, nodes)
 			front.node.Store(nodes[0])
 			front.fallback = nodes[1]
@@ -222,7 +222,7 @@ func TestBrowserSDKRetriesAcrossOrigins(t *testing.T) {
 // browser must keep retrying.
 func TestBrowserWatchRetriesAfterQuorumLoss(t *testing.T) {
 	t.Parallel()
-	nodes := harness.DurableCluster(t, 3)
+	nodes := harness.DurableCluster(t, 3, "--partitions", "8")
 	harness.AwaitSettled(t, nodes)
 	must(t, nodes[0].Put("config/colour", "red"))
 	nodes[1].Kill()

@@ -8,15 +8,10 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
-
-	"pipelinedht/tests/harness"
-	"pipelinedht/tests/soak"
 )
 
 // driver is a program from testdata that calls the client of one language on behalf of a test. They exchange
@@ -57,63 +52,6 @@ type driverLine struct {
 	End   *string         `json:"end"` // set at the end: the error, or "" for success
 }
 
-// The Go client has a different API for some features, and tests of its own for those.
-// "asyncio" is Python's AsyncTable.
-const allLanguages, scriptLanguages = "go python3 asyncio node", "python3 asyncio node"
-
-// clusterLanguages is allLanguages for tests that start a cluster for each. Both Python tables run the same code for
-// failover, so the short tests take one.
-func clusterLanguages() string {
-	if !soak.Enabled {
-		return "go python3 node"
-	}
-	return allLanguages
-}
-
-// inEachLanguage runs a test with each client. A language that is not installed is skipped, except in CI.
-func inEachLanguage(t *testing.T, languages string, env []string, test func(t *testing.T, d *driver)) {
-	t.Helper()
-	folder := downloadClients(t)
-	programs := map[string][]string{
-		"go":      {"go", "run", "./testdata/driver.go"},
-		"python3": {"python3", "-W", "error", "testdata/driver.py"},
-		"asyncio": {"python3", "-W", "error", "testdata/driver.py", "asyncio"},
-		"node":    {"node", "testdata/driver.mjs", filepath.Join(folder, "dht.mjs")},
-	}
-	for language := range strings.FieldsSeq(languages) {
-		t.Run(language, func(t *testing.T) {
-			t.Parallel()
-			harness.Need(t, programs[language][0])
-			if language == "go" {
-				must(t, compileGoDriver())
-			}
-			d := startDriver(t, programs[language], slices.Concat(env, []string{"PYTHONPATH=" + folder}))
-			d.language = language
-			test(t, d)
-		})
-	}
-}
-
-// downloadClients returns a folder with the Python and JavaScript clients, named as their users name them.
-func downloadClients(t *testing.T) string {
-	t.Helper()
-	folder := harness.Dir(t, "clients")
-	for from, to := range map[string]string{"python/dht.py": "dht.py", "javascript/dht.js": "dht.mjs"} {
-		text, err := os.ReadFile(filepath.Join("../../../httpapi/client", from))
-		must(t, err)
-		must(t, os.WriteFile(filepath.Join(folder, to), text, 0o600))
-	}
-	return folder
-}
-
-// compileGoDriver warms the build cache once. Otherwise all parallel tests would compile the driver at once.
-var compileGoDriver = sync.OnceValue(func() error {
-	if out, err := exec.Command("go", "run", "./testdata/driver.go").CombinedOutput(); err != nil {
-		return fmt.Errorf("%w\n%s", err, out)
-	}
-	return nil
-})
-
 func startDriver(t *testing.T, program, env []string) *driver {
 	t.Helper()
 	cmd := exec.Command(program[0], program[1:]...)
@@ -138,7 +76,6 @@ func startDriver(t *testing.T, program, env []string) *driver {
 		}
 	}()
 	t.Cleanup(func() {
-		_ = in.Close() // ends the child of "go run", which Kill does not reach
 		_ = cmd.Process.Kill()
 		<-d.exited
 		_ = cmd.Wait() // it was killed

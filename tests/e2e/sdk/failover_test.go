@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
@@ -22,8 +21,8 @@ import (
 // docs/reference/clients.md must hold.
 func TestSDKFailsOverWhenNodesAreKilled(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, clusterLanguages(), nil, func(t *testing.T, d *driver) {
-		nodes := harness.DurableCluster(t, 3)
+	withClusterEach(t, func(t *testing.T, d *driver) {
+		nodes := harness.DurableCluster(t, 3, "--partitions", "8")
 		harness.AwaitSettled(t, nodes)
 		dst := target{Nodes: harness.Addresses(nodes)}
 		all := startSDKWorkload(t, d, dst)
@@ -47,8 +46,8 @@ func TestSDKFailsOverWhenNodesAreKilled(t *testing.T) {
 // cluster, not to that node.
 func TestSDKFailsOverWhenNodeLeaves(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, clusterLanguages(), nil, func(t *testing.T, d *driver) {
-		nodes := harness.Cluster(t, 3)
+	withClusterEach(t, func(t *testing.T, d *driver) {
+		nodes := harness.Cluster(t, 3, "--partitions", "8")
 		harness.AwaitSettled(t, nodes)
 		dst := target{Nodes: harness.Addresses(nodes)}
 		all := startSDKWorkload(t, d, dst)
@@ -240,20 +239,11 @@ func TestSDKFollowsAllNodesIntoAnotherCluster(t *testing.T) {
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		nodes := newFakeCluster(t, "200")
 		dst := target{Nodes: nodes.nodes}
-		lock := d.start(t, dst, "lock", args{"key": "k", "ttl": 0.9})
-		if token, end := lock.next(t); token != "7" {
-			t.Fatalf("got the token %s %s, want 7", token, end)
-		}
+		lock := acquire(t, d, nodes, 0.9)
 		nodes.move("ab", "c2")
 		d.expect(t, dst, "put", args{"key": "k", "value": "v"}, "7")
-		held := "true"
-		for start := time.Now(); held == "true" && time.Since(start) < time.Minute; {
-			held, _ = d.do(t, dst, "held", args{"id": lock.id})
-		}
-		if held != "false" {
-			t.Error("the lock is held in the other cluster")
-		}
-		d.expect(t, dst, "unlock", args{"id": lock.id}, "")
+		lock.awaitLoss(t)
+		lock.release(t, "LockLost")
 		nodes.move("ab", "")
 		result, end := d.do(t, dst, "put", args{"key": "k", "value": "v"})
 		if result != "" || !strings.HasPrefix(end, "TableError") || !strings.Contains(end, "give other addresses") {

@@ -8,18 +8,21 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/tests/harness"
 )
 
 // fakeCluster is two fake nodes, a and b, that respond from a script and record the requests that they receive.
 type fakeCluster struct {
-	nodes []string
+	nodes   []string
+	servers []*httptest.Server
 
 	mu          sync.Mutex
 	script      []string // see respond; the last line repeats
@@ -29,6 +32,7 @@ type fakeCluster struct {
 	joined      string   // the cluster that those have joined; "": each is standalone
 	level       int      // the feature level that the ring shows; 0: a proxy refuses to show it
 	keys        []string // the idempotency key of each request received
+	ringErrors  []int    // the statuses of the next requests for the ring
 	closed      chan struct{}
 }
 
@@ -52,11 +56,8 @@ func newFakeClusterAt(t *testing.T, level int, script ...string) *fakeCluster {
 			case r.URL.Path == "/readyz":
 				w.WriteHeader(ready)
 				return
-			case strings.HasSuffix(r.URL.Path, "/dht/ring") && f.level == 0:
-				w.WriteHeader(http.StatusForbidden)
-				return
 			case strings.HasSuffix(r.URL.Path, "/dht/ring"):
-				fmt.Fprintf(w, `{"cluster":%q,"level":%d}`, own, f.level)
+				f.serveRing(w, own)
 				return
 			case wanted != "" && wanted != "*" && wanted != own:
 				w.WriteHeader(http.StatusMisdirectedRequest)
@@ -67,10 +68,42 @@ func newFakeClusterAt(t *testing.T, level int, script ...string) *fakeCluster {
 		}))
 		server.Config.SetKeepAlivesEnabled(false) // or Go's transport would itself retry reads on a reused connection
 		t.Cleanup(server.Close)
+		f.servers = append(f.servers, server)
 		f.nodes = append(f.nodes, server.Listener.Addr().String())
 	}
 	t.Cleanup(func() { close(f.closed) })
 	return f
+}
+
+func (f *fakeCluster) serveRing(w http.ResponseWriter, cluster string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case len(f.ringErrors) > 0:
+		w.WriteHeader(f.ringErrors[0])
+		f.ringErrors = f.ringErrors[1:]
+	case f.level == 0:
+		w.WriteHeader(http.StatusForbidden)
+	default:
+		fmt.Fprintf(w, `{"cluster":%q,"level":%d}`, cluster, f.level)
+	}
+}
+
+// failRing makes the next requests for the ring fail with these statuses.
+func (f *fakeCluster) failRing(statuses ...int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.ringErrors = statuses
+}
+
+// target returns a client of these nodes. Its timeout is short only if it has to outlast a node that hangs.
+func (f *fakeCluster) target() target {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if slices.Contains(f.script, "HANG") {
+		return target{Nodes: f.nodes, Timeout: 8}
+	}
+	return target{Nodes: f.nodes}
 }
 
 // clusterOf returns the cluster ID of a node, and its status at /readyz.
@@ -131,7 +164,7 @@ func (f *fakeCluster) next(name string, r *http.Request, body string) string {
 }
 
 // respond executes one line of the script, such as "200 body". The body may start with the <path> of the next page.
-// Status 298 is a success whose ETag a proxy has removed. Markers modify the response:
+// Status 298 is a success whose ETag a proxy has removed, and "503:no_space" has a code. Markers modify the response:
 //
 //	LATE   prefix: it comes after lateDelay
 //	PROXY  prefix: it comes from a proxy, not from a node
@@ -147,6 +180,10 @@ func (f *fakeCluster) respond(w http.ResponseWriter, r *http.Request, line strin
 	line, hangs := strings.CutSuffix(line, "HANG")
 	if line != "" {
 		status, body, _ := strings.Cut(line, " ")
+		status, errorCode, hasCode := strings.Cut(status, ":")
+		if hasCode {
+			w.Header().Set(errcode.Header, errorCode)
+		}
 		if next, rest, ok := strings.Cut(body, ">"); ok {
 			w.Header().Set("Link", next+`>; rel="next"`)
 			body = rest

@@ -74,9 +74,10 @@ func TestSDKRetriesWithIdempotencyKey(t *testing.T) {
 			{old, "atomic", write, "503|" + committed, "TableError", "a"},
 			{refused, "add", add, "BREAK|200 42", "Unknown", "a"},
 			{refused, "atomic", write, "503|" + committed, "[7]", "a b"},
+			{refused, "atomic", write, "503:unsupported|" + committed, "TableError", "a"},
 		} {
 			nodes := newFakeClusterAt(t, c.level, strings.Split(c.script, "|")...)
-			dst := target{Nodes: nodes.nodes, Timeout: 8}
+			dst := nodes.target()
 			how, name, _ := strings.Cut(c.call, " ")
 			switch how {
 			case "all":
@@ -114,7 +115,71 @@ func TestSDKRetriesNoWriteInAnotherCluster(t *testing.T) {
 		}
 		nodes.setScript("200 3", "BREAK", "200 4")
 		d.expect(t, dst, "add", add, "3") // a new write follows the nodes
-		d.expect(t, dst, "add", add, "4") // and has keys again
+		d.expect(t, dst, "add", add, "4") // and is retried there
+	})
+}
+
+// A proxy may have sent the write to a node that applied it, and then to one that has left. So a 421 settles nothing.
+// (It cannot be a line of a script, because fetch repeats a request after a 421.)
+func TestSDKTakes421ForUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	const committed = `200 {"status":200,"etag":"7"}` + "\n"
+	add := args{"key": "k", "by": 1}
+	inEachLanguage(t, allRuntimes, nil, func(t *testing.T, d *driver) {
+		for _, c := range []struct {
+			call            string
+			args            args
+			moved, response string // the nodes that respond with 421, and what the other one would respond
+			want, attempts  string
+		}{
+			{"add", add, "a", "200 42", "42", "a1 b2"},
+			{"add", add, "a", "412 42", "ConditionFailed", "a1 b2"},
+			{"add", add, "a", "401", "Unknown", "a1 b2"},
+			{"add", add, "ab", "200 42", "Unknown", "a1"},
+			{"add", args{"key": "k", "by": 1, "idempotencyKey": "own"}, "ab", "200 42", "Unknown", "a1"},
+			{"put", args{"key": "k", "value": "v", "absent": true}, "ab", "200", "Unknown", "a1"},
+			{"delete", args{"key": "k", "version": 7}, "ab", "200", "Unknown", "a1"},
+			{"delete", args{"key": "k", "version": 7}, "a", "405", "Unknown", "a1 b2"},
+			{"atomic", args{"operations": []args{{"op": "put", "key": "k"}}}, "ab", committed, "Unknown", "a1"},
+			{"atomic", args{"operations": []args{{"op": "check", "key": "k", "version": 7}}}, "ab", committed, "[true]", "a1 a"},
+		} {
+			nodes := newFakeClusterAt(t, 5, "200 1", c.response)
+			d.expect(t, nodes.target(), "add", add, "1")
+			nodes.move(c.moved, "c2")
+			d.expect(t, nodes.target(), c.call, c.args, c.want)
+			if got := nodes.attempts(); got != c.attempts {
+				t.Errorf("%+v: got the attempts %s", c, got)
+			}
+			nodes.setScript("200 2")
+			d.expect(t, nodes.target(), "add", args{"key": "k", "by": 1, "idempotencyKey": "next"}, "2")
+		}
+	})
+}
+
+// Before it sends the caller's idempotency key, a client reads the ring. That fails and is retried as the write would be.
+func TestSDKReadsRingForOwnIdempotencyKey(t *testing.T) {
+	t.Parallel()
+	add := args{"key": "k", "by": 1, "idempotencyKey": "own"}
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		expectError := func(dst target, want string) {
+			t.Helper()
+			_, end := d.do(t, dst, "add", add)
+			blamesLevel := strings.Contains(end, "feature level")
+			if !strings.HasPrefix(end, "TableError") || !strings.Contains(end, want) || blamesLevel != (want == "feature level") {
+				t.Errorf("got %q, want a TableError about %q", end, want)
+			}
+		}
+		starting := newFakeClusterAt(t, 5, "200 42")
+		starting.failRing(503, 502, 503, 503, 503)
+		d.expect(t, starting.target(), "add", add, "42")
+
+		guarded := newFakeClusterAt(t, 5, "200 42")
+		guarded.failRing(401)
+		expectError(guarded.target(), "401")
+		d.expect(t, guarded.target(), "add", add, "42") // the node has got the token meanwhile
+
+		expectError(target{Nodes: []string{fmt.Sprint("127.0.0.1:", harness.FreePort(t))}}, "connect")
+		expectError(newFakeClusterAt(t, 4, "200 42").target(), "feature level")
 	})
 }
 
@@ -143,14 +208,14 @@ func (f *fakeCluster) awaitAttempt(t *testing.T, want string) {
 	})
 }
 
-// TestSDKCountsExactlyWhileNodesAreKilled has 20 workers count to 10,000 (400 with -short). Each sum must come once,
+// TestSDKCountsExactlyWhileNodesAreKilled has 20 workers count to 400 (10,000 in a soak). Each sum must come once,
 // and no call may fail.
 func TestSDKCountsExactlyWhileNodesAreKilled(t *testing.T) {
 	t.Parallel()
 	const workers = 20
 	rounds, addsPerRound := soak.Size(1, 5), soak.Size(20, 100)
-	inEachLanguage(t, clusterLanguages(), nil, func(t *testing.T, d *driver) {
-		nodes := harness.DurableCluster(t, 3)
+	withClusterEach(t, func(t *testing.T, d *driver) {
+		nodes := harness.DurableCluster(t, 3, "--partitions", "8")
 		dst := target{Nodes: harness.Addresses(nodes)}
 		var sums []int
 		collect := func(worker *call, count int) {
@@ -194,7 +259,7 @@ func TestSDKRetriesOnlyOnceAllNodesAreUpgraded(t *testing.T) {
 	t.Parallel()
 	const level4 = "329308d1a48a61e9252433f7f655deb6b75d5aa1"
 	old := harness.BuildCommit(t, level4)
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+	withClusterEach(t, func(t *testing.T, d *driver) {
 		var nodes []*harness.Node
 		for i, program := range []string{old, "", ""} {
 			spec := harness.Spec{Name: fmt.Sprint("peer", i+1), Durable: true, Program: program, Args: []string{"--partitions", "4"}}

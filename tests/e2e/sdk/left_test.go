@@ -6,15 +6,18 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+
+	"pipelinedht/httpapi/errcode"
 )
 
 // A read may go to a node that is not ready. But one that has left lacks most keys, and has stale values of the others.
 func TestSDKReadSkipsNodeThatLeftIfNoneIsReady(t *testing.T) {
 	t.Parallel()
-	unready := func(t *testing.T, cluster, reason string, status int) string {
+	unready := func(t *testing.T, cluster, code, reason string, status int) string {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("DHT-Cluster", cluster)
 			if r.URL.Path == "/readyz" {
+				w.Header().Set(errcode.Header, code)
 				http.Error(w, "not ready: "+reason, http.StatusServiceUnavailable)
 				return
 			}
@@ -30,10 +33,10 @@ func TestSDKReadSkipsNodeThatLeftIfNoneIsReady(t *testing.T) {
 	}
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		nodes := []string{
-			unready(t, "own", "this node has left its cluster: stop it", http.StatusOK),
-			unready(t, "c1", "it has no quorum", http.StatusServiceUnavailable),
-			unready(t, "own too", "this node has left its cluster: stop it", http.StatusOK),
-			unready(t, "c1", "its disk is full", http.StatusOK),
+			unready(t, "own", errcode.LeftCluster, "in other words", http.StatusOK),
+			unready(t, "c1", "", "it has no quorum", http.StatusServiceUnavailable),
+			unready(t, "own too", "", "this node has left its cluster: stop it", http.StatusOK),
+			unready(t, "c1", errcode.NoSpace, "its disk is full", http.StatusOK),
 		}
 		d.expect(t, target{Nodes: nodes}, "get", args{"key": "k"}, `{"key":"k","value":"","version":7,"ttl":null}`)
 	})

@@ -4,6 +4,8 @@
 package sdk_test
 
 import (
+	"fmt"
+	"os"
 	"testing"
 
 	"pipelinedht/tests/harness"
@@ -13,4 +15,20 @@ const moduleRoot = "../../.." // seen from this directory
 
 var must = harness.Must
 
-func TestMain(m *testing.M) { harness.Main(m) }
+// scratch is a folder for what all tests share: the Go driver, and the other clients as their users name them.
+var scratch string
+
+func TestMain(m *testing.M) { harness.Main(withScratch{m}) }
+
+type withScratch struct{ *testing.M }
+
+func (m withScratch) Run() int {
+	var err error
+	scratch, err = os.MkdirTemp("", "dht-sdk-")
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	defer os.RemoveAll(scratch)
+	return m.M.Run()
+}

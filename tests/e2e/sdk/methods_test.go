@@ -3,9 +3,11 @@
 package sdk_test
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
+	"io"
+	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,6 +18,7 @@ import (
 	"time"
 
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // TestSDKMethods calls every method against a node that requires a token and TLS.
@@ -28,7 +31,7 @@ func TestSDKMethods(t *testing.T) {
 	env := []string{"DHT_CA=" + ca.File("ca.crt"), "NODE_EXTRA_CA_CERTS=" + ca.File("ca.crt"), "DHT_TOKEN=" + tokens.ByName["web"]}
 	inEachLanguage(t, scriptLanguages, env, func(t *testing.T, d *driver) {
 		n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: []string{
-			"--tokens", tokens.Path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
+			"--partitions", "4", "--tokens", tokens.Path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
 		dst := target{Nodes: []string{"https://" + n.Address()}}
 		d.expect(t, target{Nodes: dst.Nodes, Token: "wrong"}, "get", args{"key": "k"}, "TableError")
 		expect := func(want, name string, with args) {
@@ -167,22 +170,44 @@ func TestSDKTimeoutDoesNotOverflow(t *testing.T) {
 func TestSDKHabitsOfEachLanguage(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
-	folder := downloadClients(t)
-	for _, program := range [][]string{
-		{"python3", "-B", "-W", "error", "testdata/python_test.py"},
-		{"node", "testdata/javascript_test.mjs", filepath.Join(folder, "dht.mjs")},
-	} {
-		t.Run(program[0], func(t *testing.T) {
+	env := []string{"DHT_ADDR=" + n.Address(), "PYTHONWARNINGS=error"}
+	for _, script := range []string{"python_test.py", "javascript_test.mjs"} {
+		t.Run(script, func(t *testing.T) {
 			t.Parallel()
-			harness.Need(t, program[0])
-			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-			defer cancel()
-			cmd := exec.CommandContext(ctx, program[0], program[1:]...)
-			cmd.Env = append(os.Environ(), "PYTHONPATH="+folder, "DHT_ADDR="+n.Address())
-			if out, err := cmd.CombinedOutput(); err != nil {
-				t.Errorf("%v\n%s", err, out)
-			}
+			runScript(t, currentClients(t), env, script)
 		})
+	}
+}
+
+// With --preload, gunicorn imports the application, and only then gevent replaces the classes for sockets and TLS.
+func TestPythonTableIsOlderThanGeventsPatch(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "gunicorn")
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	n := harness.Start(t, "peer1", "--partitions", "4", "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"))
+	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	must(t, err)
+	defer listener.Close()
+	socket, err := listener.File()
+	must(t, err)
+	defer socket.Close()
+
+	cmd := exec.CommandContext(t.Context(), "gunicorn", "--worker-class", "gevent", "--preload", "--bind", "fd://3", "wsgi")
+	cmd.Dir, cmd.ExtraFiles, cmd.Stderr = "testdata", []*os.File{socket}, t.Output()
+	cmd.Env = append(os.Environ(), "PYTHONPATH="+currentClients(t), "PYTHONDONTWRITEBYTECODE=1",
+		"DHT_ADDR="+n.Address(), "DHT_CA="+ca.File("ca.crt"))
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // which ends the worker, too
+	cmd.WaitDelay = time.Minute
+	must(t, cmd.Start())
+	t.Cleanup(func() { _ = cmd.Wait() }) // it was interrupted
+
+	client := http.Client{Timeout: time.Minute}
+	resp, err := client.Get("http://" + listener.Addr().String())
+	must(t, err)
+	defer resp.Body.Close()
+	if body, err := io.ReadAll(resp.Body); string(body) != "1" {
+		t.Errorf("got %s, %v, want the first hit", body, err)
 	}
 }
 
@@ -200,10 +225,11 @@ func TestSDKTokenIgnoresBOMAndCarriageReturn(t *testing.T) {
 func TestSDKRejectsUnboundedResponse(t *testing.T) {
 	t.Parallel()
 	address := harness.ServeLongLines(t)
-	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
-		dst := target{Nodes: []string{address}, Timeout: 5}
-		d.expect(t, dst, "get", args{"key": "k"}, "TableError")
+	inEachLanguage(t, soak.Size("python3 node", scriptLanguages), nil, func(t *testing.T, d *driver) {
+		dst := target{Nodes: []string{address}}
 		d.expect(t, dst, "follow", args{"prefix": ""}, "TableError")
-		d.expect(t, dst, "delete", args{"key": "k"}, "Unknown")
+		if _, end := d.do(t, dst, "delete", args{"key": "k"}); !strings.HasPrefix(end, "Unknown") || !strings.Contains(end, "limit") {
+			t.Errorf("delete: got %q, want Unknown because of the limit", end)
+		}
 	})
 }

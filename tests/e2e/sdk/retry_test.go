@@ -20,7 +20,7 @@ func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 	put, absent := args{"key": "k", "value": "v"}, args{"key": "k", "value": "v", "absent": true}
 	hits := args{"key": "k", "by": -2, "min": 0, "max": 100, "ttl": 60}
 	renew, renewAny := args{"key": "k", "ttl": 5, "version": 7}, args{"key": "k", "ttl": 5}
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+	inEachLanguage(t, allRuntimes, nil, func(t *testing.T, d *driver) {
 		for _, c := range []struct {
 			call   string
 			args   args
@@ -70,7 +70,7 @@ func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 			{"renew", renewAny, "BREAK|200", "Unknown", "a"},
 		} {
 			nodes := newFakeCluster(t, strings.Split(c.script, "|")...)
-			d.expect(t, target{Nodes: nodes.nodes, Timeout: 4}, c.call, c.args, c.want)
+			d.expect(t, nodes.target(), c.call, c.args, c.want)
 			var order string
 			for _, request := range nodes.received {
 				order += request[:1]
@@ -87,7 +87,7 @@ func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 
 func TestSDKRetriesOnNextNode(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+	inEachLanguage(t, allRuntimes, nil, func(t *testing.T, d *driver) {
 		dead := fmt.Sprintf("localhost:%d", harness.FreePort(t))
 		nodes := newFakeCluster(t, "412", "BREAK", "200")
 		dst := target{Nodes: []string{dead, nodes.nodes[0], nodes.nodes[1]}}
@@ -101,6 +101,32 @@ func TestSDKRetriesOnNextNode(t *testing.T) {
 		}
 		// If no node has ever responded, the addresses are probably wrong, and the client fails fast.
 		d.expect(t, target{Nodes: []string{dead}}, "get", args{"key": "k"}, "TableError")
+		d.expect(t, target{Nodes: []string{dead}}, "put", args{"key": "k", "value": "v"}, "TableError")
+	})
+}
+
+// A node that refuses the connection has not got the write.
+func TestSDKWritesToNextNodeIfOneHasStopped(t *testing.T) {
+	t.Parallel()
+	inEachLanguage(t, allRuntimes, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t, "200")
+		put := args{"key": "k", "value": "v"}
+		d.expect(t, nodes.target(), "put", put, "7")
+		nodes.servers[0].Close()
+		d.expect(t, nodes.target(), "put", put, "7")
+		nodes.awaitMethods(t, "a POST, b POST")
+	})
+}
+
+// An HTTP library may take a broken connection for one that was closed while it was idle, and resend by itself.
+func TestSDKRepeatsNoWriteIfReusedConnectionBreaks(t *testing.T) {
+	t.Parallel()
+	inEachLanguage(t, allRuntimes, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t, "200", "200", "BREAK", "200")
+		nodes.servers[0].Config.SetKeepAlivesEnabled(true)
+		for _, want := range []string{"7", "7", "Unknown"} {
+			d.expect(t, nodes.target(), "put", args{"key": "k", "value": "v"}, want)
+		}
 	})
 }
 

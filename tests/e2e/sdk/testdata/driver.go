@@ -42,6 +42,7 @@ type arguments struct {
 	Absent                                bool
 	By                                    int64
 	Min, Max                              *int64
+	IdempotencyKey                        string
 	Operations                            []arguments
 }
 
@@ -59,7 +60,9 @@ var (
 )
 
 func main() {
-	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+	lines := bufio.NewScanner(os.Stdin)
+	lines.Buffer(nil, 1<<20)
+	for lines.Scan() {
 		r := new(request)
 		if err := json.Unmarshal(lines.Bytes(), r); err != nil {
 			panic(err)
@@ -75,6 +78,9 @@ func execute(r *request) {
 		ctx, cancel = context.WithTimeout(ctx, seconds(r.Table.Timeout))
 	}
 	defer cancel()
+	if r.Args.IdempotencyKey != "" {
+		ctx = client.WithIdempotencyKey(ctx, r.Args.IdempotencyKey)
+	}
 	end := ""
 	err := run(ctx, clientOf(r), r)
 	switch failed, isCheck := errors.AsType[*client.CheckError](err); {
@@ -92,6 +98,9 @@ func execute(r *request) {
 		end = "Unknown"
 	case err != nil:
 		end = "TableError: " + err.Error()
+	}
+	if failed, ok := errors.AsType[*client.Error](err); ok && failed.Code != "" {
+		end += ": code " + failed.Code
 	}
 	report(r.ID, "end", end)
 }

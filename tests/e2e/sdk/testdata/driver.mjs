@@ -24,7 +24,7 @@ async function transfer(records, from, to, amount) {
 }
 
 async function* run(table, id, call, args, tell) {
-	const { key, value, by, ttl, prefix, seen, ...options } = args
+	const { key, value, by, ttl, prefix, seen, operations, ...options } = args
 	if (call === "put") yield await table.put(key, value, { ttl, ...options })
 	else if (call === "add") yield await table.add(key, by, { ttl, ...options })
 	else if (call === "retry-after") yield await table.add(key, by, { ttl, ...options }).catch(error => error.ttl)
@@ -41,8 +41,8 @@ async function* run(table, id, call, args, tell) {
 		yield await table.wait(key, record, options)
 	} else if (call === "keys" || call === "records") yield await all(table[call](prefix, options))
 	else if (call === "count") yield await table.count(prefix)
-	else if (call === "batch") yield (await table.batch(options.operations)).map(shown)
-	else if (call === "atomic") yield (await table.atomic(options.operations)).map(shown)
+	else if (call === "batch") yield (await table.batch(operations, { ttl, ...options })).map(shown)
+	else if (call === "atomic") yield (await table.atomic(operations, options)).map(shown)
 	else if (call === "window") yield (await table.increment(key, by, { ttl })).ttl
 	else if (call === "count-up") for (let i = 0; i < by; i++) yield await table.add(key)
 	else if (call === "transfer") yield await table.update([key, options.to], records => transfer(records, key, options.to, by))
@@ -72,6 +72,7 @@ export async function answer(Table, { id, table, call, args }, tell) {
 	} catch (error) {
 		end = `${error.name}: ${error.message}`
 		if (error.name === "CheckFailed") end = `CheckFailed ${error.line} ${error.key} ${error.version ?? 0}: ${error.message}`
+		if (error.code) end += `: code ${error.code}`
 	}
 	tell({ id, end })
 }

@@ -64,7 +64,8 @@ def operation(op, **fields):
 
 
 def renamed(args):
-    names = {"mediaType": "media_type", "retryAllWrites": "retry_all_writes"}
+    names = {"mediaType": "media_type", "retryAllWrites": "retry_all_writes",
+             "idempotencyKey": "idempotency_key"}
     return {names.get(name, name): value for name, value in args.items()}
 
 
@@ -88,9 +89,7 @@ def shown(result):
 
 
 def run(table, id, call, args):
-    if call == "put":
-        yield table.put(**renamed(args))
-    elif call == "get":
+    if call == "get":
         yield table.read(**args)
     elif call == "media-type":
         yield table.read(**args).media_type
@@ -112,7 +111,8 @@ def run(table, id, call, args):
     elif call in ("keys", "records"):
         yield [shown(one) for one in getattr(table, call)(**args)]
     elif call in ("batch", "atomic"):
-        yield [shown(one) for one in getattr(table, call)([operation(**one) for one in args["operations"]])]
+        operations = [operation(**one) for one in args.pop("operations")]
+        yield [shown(one) for one in getattr(table, call)(operations, **args)]
     elif call == "window":
         yield table.increment(**args).ttl
     elif call == "count-up":
@@ -131,7 +131,7 @@ def run(table, id, call, args):
         yield locks[args["id"]][0].held
     elif call == "unlock":
         locks[args["id"]][1].set()
-    else:  # add, count, delete, renew
+    else:  # add, count, delete, put, renew
         yield getattr(table, call)(**args)
 
 
@@ -150,14 +150,16 @@ def answer(id, table, call, args):
             is_async = "asyncio" in sys.argv
             new = Awaited(dht.AsyncTable(*nodes, **table)) if is_async else dht.Table(*nodes, **table)
             tables.setdefault(name, new)
-        for result in run(tables[name], id, call, args):
+        for result in run(tables[name], id, call, renamed(args)):
             tell(id=id, value=shown(result))
     except concurrent.futures.CancelledError:
         end = "Cancelled"
-    except dht.CheckFailed as error:
-        end = f"CheckFailed {error.line} {error.key} {error.version or 0}: {error}"
     except Exception as error:
         end = f"{type(error).__name__}: {error}"
+        if isinstance(error, dht.CheckFailed):
+            end = f"CheckFailed {error.line} {error.key} {error.version or 0}: {error}"
+        if getattr(error, "code", ""):
+            end += f": code {error.code}"
     tell(id=id, end=end)
 
 

@@ -1,4 +1,4 @@
-// Tests what only the JavaScript client has, against the node in DHT_ADDR. See sdk_methods_test.go.
+// Tests what only the JavaScript client has, against the node in DHT_ADDR. See methods_test.go.
 
 import assert from "node:assert/strict"
 import { once } from "node:events"
@@ -30,6 +30,11 @@ test("refuses what it would take for something else", async () => {
 		[() => table.put("k", "v", { ttl: new Date() }), /give seconds/],
 		[() => table.put("k", "v", { ttl: "30s later" }), /give seconds/],
 		[() => table.put("k", "v", { ttl: "" }), /give seconds/],
+		[() => table.put("k", "v", new Date()), /is not an option/],
+		[() => table.put("k", "v", new Map([["ttl", 30]])), /is not an option/],
+		[() => table.put("k", "v", { signal: new AbortController() }), /no AbortSignal/],
+		[() => table.count("k", { after: "k" }), /after is not an option/],
+		[() => table.batch([{ op: "add", key: "k" }], { atomic: true }), /use atomic/],
 		[() => table.add("k", 2 ** 60), /bigint/],
 		[() => table.delete("k", 7), /7 is not an option/],
 		[() => table.renew("k", 30, { versoin: 7 }), /versoin is not an option/],
@@ -88,9 +93,50 @@ test("repeats a write by its own idempotency key", async t => {
 	assert.equal(await table.get(t.name), null)
 })
 
-test("sends no write without its own idempotency key", async t => {
-	const url = await serve(t, (_, response) => response.writeHead(200).end('{"cluster":"1f","level":4}'))
-	await assert.rejects(new Table(url).add("k", 1, { idempotencyKey: "a" }), /needs feature level 5/)
+test("updates by a function that takes its Map for an object", async () => {
+	await table.batch([{ op: "put", key: "n", value: "41" }, { op: "put", key: "other", value: "1", ttl: 500 }])
+	for (const [change, want] of [
+		[({ n }) => ({ n: String(Number(n?.text ?? 0) + 1) }), "42"],
+		[records => ({ ...records, n: String(Object.values(records).reduce((sum, record) => sum + Number(record.text), 0)) }), "43"],
+	]) {
+		await table.update(["n", "other", "missing"], change)
+		assert.equal((await table.get("n")).text, want)
+	}
+	assert.ok((await table.get("other")).ttl)
+	await table.update(["missing"], records => Object.assign(records, { missing: "v" }))
+	assert.equal((await table.get("missing"))?.text, "v")
+})
+
+test("warns once of what may have another meaning", async t => {
+	const { mock } = t.mock.method(console, "warn", () => {})
+	await table.put("size", "41")
+	for (const [call, message] of [
+		[() => table.lock(t.name, () => {}, { wait: true }), /1 second/],
+		[() => table.lock(t.name, () => {}, { wait: null }), /0 seconds/],
+		[() => table.get(t.name, { wait: 5 }), /ignores the option wait/],
+		[() => table.batch([], { parallel: 4 }), /ignores the option parallel/],
+		[() => table.delete(t.name, new AbortController().signal), /give { signal }/],
+		[() => table.update(["size"], () => ({})), /records.get\("size"\)/],
+	]) {
+		const before = mock.callCount()
+		await call()
+		await call()
+		assert.equal(mock.callCount(), before + 1, String(call))
+		assert.match(mock.calls.at(-1).arguments[0], message)
+	}
+})
+
+test("gives the errors in a batch their codes", async t => {
+	const [error] = await table.batch([{ op: "add", key: t.name, max: 0 }])
+	assert.equal(error.code, "out_of_bounds")
+})
+
+test("passes no operation of a batch through the put of a subclass", async t => {
+	class Shop extends Table {
+		put = (key, ...rest) => super.put("shop/" + key, ...rest)
+	}
+	await new Shop().batch([{ op: "put", key: t.name, value: "v", ttl: "keep" }])
+	assert.equal((await table.get(t.name))?.text, "v")
 })
 
 test("fills a transaction with text", async t => {

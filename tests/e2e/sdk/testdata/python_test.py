@@ -1,4 +1,4 @@
-"""Tests what only the Python client has, against the node in DHT_ADDR. See sdk_methods_test.go."""
+"""Tests what only the Python client has, against the node in DHT_ADDR. See methods_test.go."""
 
 import asyncio
 import contextlib
@@ -12,6 +12,7 @@ import time
 import unittest
 import warnings
 from datetime import timedelta
+from unittest import mock
 
 import dht
 
@@ -109,10 +110,60 @@ class TableTest(unittest.TestCase):
             self.table.add(self.key, 2, idempotency_key="add")
         self.assertEqual((raised.exception.status, self.table.get(self.key)), (422, None))
 
-    def test_sends_no_write_without_its_own_idempotency_key(self):
-        ring = b'HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{"cluster":"1f","level":4}'
-        with self.assertRaisesRegex(dht.TableError, "needs feature level 5"):
-            dht.Table(Server(ring).address).add(self.key, idempotency_key="a")
+    def test_warns_that_true_is_one_second(self) -> None:
+        with self.assertWarnsRegex(UserWarning, "1 second"), self.table.lock(self.key, wait=True):
+            pass
+
+    def test_gives_the_errors_in_a_batch_their_codes(self) -> None:
+        error, = self.table.batch([dht.Add(self.key, max=0)])
+        self.assertEqual(pickle.loads(pickle.dumps(error)).code, "out_of_bounds")
+
+    def test_batch_reuses_its_connection(self) -> None:
+        with mock.patch("socket.create_connection", wraps=socket.create_connection) as connect:
+            for size in [1, 1000, 1]:  # A long response comes in chunks.
+                self.table.batch(dht.Op("get", f"{self.key}{i}") for i in range(size))
+        self.assertEqual(connect.call_count, 1)
+
+    def test_passes_on_the_error_of_an_alarm(self) -> None:
+        def node(listener: socket.socket, response: bytes) -> None:
+            with listener.accept()[0] as connection, contextlib.suppress(OSError):
+                listener.close()
+                connection.recv(1 << 16)
+                connection.sendall(response)
+                signal.setitimer(signal.ITIMER_REAL, 0.02)
+                connection.recv(1)
+
+        def ring(*_: object) -> None:
+            raise alarm
+
+        self.addCleanup(signal.signal, signal.SIGALRM, signal.signal(signal.SIGALRM, ring))
+        stream = b"HTTP/1.1 200 OK\r\nContent-Type: application/x-ndjson\r\n\r\n"
+        for alarm, response, call in [
+            (TimeoutError("timed out"), b"", lambda table: table.get("k")),
+            (ValueError("too slow"), b"", lambda table: table.put("k", "v")),
+            (TimeoutError(), b"", lambda table: table.lock("k").__enter__()),
+            (TimeoutError(), stream, lambda table: next(table.follow())),
+            (TimeoutError(), stream, lambda table: table.batch([dht.Add("k")])),
+        ]:
+            with socket.create_server(("127.0.0.1", 0)) as listener, self.assertRaises(type(alarm)) as raised:
+                table = dht.Table(f"127.0.0.1:{listener.getsockname()[1]}", timeout=20)
+                threading.Thread(target=node, args=(listener, response), daemon=True).start()
+                call(table)
+            self.assertIs(raised.exception, alarm)
+
+        def change(records: dht.Records) -> dht.Changes:
+            if not records[self.key]:
+                self.table.add(self.key)  # An error about stale values would be dropped.
+                signal.raise_signal(signal.SIGALRM)
+            return {}
+        self.assertRaises(TimeoutError, self.table.update, [self.key], change)
+
+    def test_lock_is_released_despite_an_interrupt(self) -> None:
+        with mock.patch.object(self.table, "delete", wraps=self.table.delete) as delete:
+            delete.side_effect = [KeyboardInterrupt, mock.DEFAULT]
+            with self.assertRaises(KeyboardInterrupt), self.table.lock(self.key):
+                pass
+        self.assertNotIn(self.key, self.table)
 
     def test_fills_a_transaction_with_text(self):
         texts = ["x" * 1_000_000, "я" * 500_000, '"' * 780_000, "\ufeff\x85\0\n" + "x" * 99]
@@ -139,9 +190,11 @@ class TableTest(unittest.TestCase):
     def test_update_gives_up_after_timeout(self):
         def interfere(_):
             self.table.add(self.key)
-            time.sleep(5)
+            clock.side_effect = lambda: monotonic() + 3600
             return {self.key: "lost"}
-        self.assertRaises(dht.CheckFailed, dht.Table(timeout=5).update, [self.key], interfere)
+        monotonic = time.monotonic
+        with mock.patch("time.monotonic", side_effect=monotonic) as clock:
+            self.assertRaises(dht.CheckFailed, self.table.update, [self.key], interfere)
         self.assertEqual(self.table[self.key], b"1")
 
     def test_lock_excludes_threads_that_share_it(self):
@@ -226,6 +279,36 @@ class AsyncTableTest(unittest.TestCase):
                 await asyncio.gather(*(increment(table, lock) for _ in range(5)))
                 return await table.get(self.id())
         self.assertEqual(asyncio.run(main()), b"xxxxx")
+
+    def test_lock_is_released_if_cancelled_as_the_block_ends(self) -> None:
+        async def hold(table: dht.AsyncTable, ending: asyncio.Event) -> None:
+            async with table.lock(self.id(), ttl=3600, wait=20):
+                ending.set()
+
+        async def main() -> None:
+            async with dht.AsyncTable() as table:
+                for cancellations in [1, 5, 0]:  # AnyIO cancels in each turn of the event loop.
+                    ending = asyncio.Event()
+                    task = asyncio.create_task(hold(table, ending))
+                    await asyncio.wait_for(ending.wait(), 20)  # for the release of the lock before
+                    for _ in range(cancellations):
+                        task.cancel()
+                        await asyncio.sleep(0)
+                    await asyncio.wait([task])
+                    self.assertEqual(task.cancelled(), cancellations > 0)
+        asyncio.run(main())
+
+    def test_is_cancelled_at_each_step_of_connecting(self) -> None:
+        async def main() -> None:
+            for turns in range(20):
+                async with dht.AsyncTable("127.0.0.1:" + os.environ["DHT_ADDR"].split(":")[-1]) as table:
+                    task = asyncio.create_task(table.get(self.id()))
+                    for _ in range(turns):
+                        await asyncio.sleep(0)
+                    was_running = task.cancel()
+                    await asyncio.wait([task])
+                    self.assertEqual(task.cancelled(), was_running, turns)
+        asyncio.run(main())
 
     def test_update_awaits_its_function(self):
         async def append(records):

@@ -1,23 +1,15 @@
-// Prints what programs can use of the module in a file, a line for each fact. See compat_clients_test.go.
+// Prints what programs can use of the module in a file, a line for each fact. See compat_names_test.go.
 
 import { pathToFileURL } from "node:url"
 
 /**
- * JavaScript knows of a function only how many arguments it requires. The rest is read from its source.
+ * JavaScript knows of a function only how many arguments it requires. calls.mjs tries the options.
  * @param {string} name
  * @param {number} required
- * @param {string} source
  */
-function* parameters(name, required, source) {
+function* parameters(name, required) {
 	yield `${name} can be called`
-	const list = (/\(([^)]*)\)/.exec(source)?.[1] ?? "").split(",").map(text => text.split("=")[0].trim())
-	for (const [place, parameter] of list.filter(Boolean).entries()) {
-		yield `${name} takes ${parameter} in place ${place}`
-		if (place < required) yield `${name} requires ${parameter}`
-	}
-	for (const [, object, options] of source.matchAll(/known\((\w+), "([^"]*)"\)/g)) {
-		for (const option of options.split(" ")) yield `${name} takes ${object}.${option}`
-	}
+	for (let place = 1; place <= required; place++) yield `${name} requires argument ${place}`
 }
 
 /**
@@ -25,7 +17,7 @@ function* parameters(name, required, source) {
  * @param {any} type a class
  */
 function* members(name, type) {
-	yield* parameters(name, type.length, /^\tconstructor\(.*?^\t}/ms.exec(String(type))?.[0] ?? "")
+	yield* parameters(name, type.length)
 	for (const field of Object.keys(new type())) yield `${name}.${field} can be read`
 	for (const field of Object.getOwnPropertyNames(type)) yield `the class ${name} has ${field}`
 	for (let prototype = type.prototype; prototype !== Object.prototype; prototype = Object.getPrototypeOf(prototype)) {
@@ -45,7 +37,7 @@ function* members(name, type) {
  */
 function* callable(name, value) {
 	yield `${name} is of the kind ${value.constructor.name}`
-	yield* parameters(name, value.length, String(value))
+	yield* parameters(name, value.length)
 }
 
 for (const [name, value] of Object.entries(await import(pathToFileURL(process.argv[2]).href))) {

@@ -1,11 +1,12 @@
-"""Prints what programs can use of the module in a file, a line for each fact. See compat_clients_test.go."""
+"""Prints what programs can use of the module dht, a line for each fact. See compat_names_test.go."""
 
 import ast
-import importlib.util
 import inspect
-import sys
 from collections.abc import Callable, Iterator
+from types import ModuleType
 from typing import Any
+
+import dht
 
 
 def is_public(name: str) -> bool:
@@ -48,11 +49,7 @@ def members(cls: type, definition: ast.ClassDef) -> Iterator[str]:
                 yield f"{name}.{node.attr} can be read"
 
 
-def surface(file: str) -> Iterator[str]:
-    spec = importlib.util.spec_from_file_location("dht", file)
-    assert spec and spec.loader
-    module = sys.modules["dht"] = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
+def surface(module: ModuleType) -> Iterator[str]:
     # The source tells what the module defines from what it imports.
     for node in ast.parse(inspect.getsource(module)).body:
         if isinstance(node, ast.ClassDef) and is_public(node.name):
@@ -65,4 +62,4 @@ def surface(file: str) -> Iterator[str]:
                     yield f"{target.id} can be read"
 
 
-print("\n".join(surface(sys.argv[1])))
+print("\n".join(surface(dht)))

@@ -1,0 +1,123 @@
+//go:build e2e
+
+package sdk_test
+
+import (
+	"encoding/json"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
+
+// correction is a call for which a release had a wrong result. Only such calls may have another one today.
+type correction struct {
+	call, today string // regular expressions
+	wrong       string // what the release did
+}
+
+// corrections has those of each script of calls.
+var corrections = map[string][]correction{
+	"calls.py": {
+		{`(ttl=x|renew\(key, x).* with True$`, `^refused`, "took a flag for a TTL of one second"},
+		{`'put'.*ttl=x.* with 0$`, `^refused`, "stored a value for ever whose time was up"},
+		{`version=x.* with (''|False)$`, `^refused`, "reported a conflict that no retry could end"},
+		{`version=x.* with (b'%d' % version|'\*')$`, `^(a version|True|None);`, "failed a condition that held"},
+		{`media_type=x.* with Word.TYPE$`, `as text/csv`, "stored the name of an Enum's member"},
+		{`(keys|records|count)\(x.* with (Enum|False)`, `^('a/k'|1;|True;)`, "took the argument's name for the prefix"},
+		{` with Shop\(\)$`, `^'n@shop`, "locked a key outside the namespace of the subclass"},
+	},
+	"calls.mjs": {
+		{`batch.*put, ttl: x.* with true$`, `^refused`, "took a flag for a TTL of one second"},
+		{`batch.*put, ttl: x.* with (0|NaN)$`, `^refused`, "stored a value for ever whose time was up or miscalculated"},
+		{`batch.*put, ttl: x.* with '(keep|.*[smd])'$`, `^number.* for \d+ s$`, "dropped the TTL"},
+		{`batch\(\[put\], x.* with .*(ttl: 500|idempotencyKey)`, `^refused`, "ignored the option"},
+		{`version: x.* with (''|null)$`, `^refused`, "dropped the condition, or reported a conflict that no retry could end"},
+		{`version: x.* with '\*'$`, `^(number|boolean true|undefined)`, "failed a condition that held"},
+		{`add\(key, x\) with (1e18|2 \*\*)`, `^refused`, "returned a rounded sum"},
+		{` with '\\ud83d'$`, `^refused`, "stored U+FFFD"},
+		{`put, value: x.* with undefined$`, `^refused`, "stored an empty value for a missing one"},
+	},
+}
+
+// TestSDKsDoWhatReleasesDid makes the same calls with every released client and with today's. Unless the release
+// refused a call, its result and what it stores must be the same.
+func TestSDKsDoWhatReleasesDid(t *testing.T) {
+	t.Parallel()
+	releases := releasedClients(t)
+	for script, corrected := range corrections {
+		t.Run(script, func(t *testing.T) {
+			t.Parallel()
+			env := []string{"DHT_ADDR=" + harness.Start(t, "peer1", "--partitions", "4").Address()}
+			outcomes := func(clients, prefix string) (byCall map[string]string) {
+				must(t, json.Unmarshal(runScript(t, clients, env, script, "of-"+prefix), &byCall))
+				return byCall
+			}
+			today := outcomes(currentClients(t), "today")
+			needed := make(map[correction]bool)
+			works := make(map[string]bool) // by call without its argument
+			for _, release := range releases {
+				for call, then := range outcomes(release.folder, release.commit) {
+					isRefused := strings.HasPrefix(then, "refused")
+					form, _, _ := strings.Cut(call, " with ")
+					works[form] = works[form] || !isRefused
+					if isRefused || then == today[call] {
+						continue
+					}
+					i := slices.IndexFunc(corrected, func(c correction) bool { return c.explains(call, today[call]) })
+					if i < 0 {
+						t.Errorf("%s\n%s: %s\n  today: %s", call, release.commit, then, today[call])
+						continue
+					}
+					needed[corrected[i]] = true
+				}
+			}
+			for _, c := range corrected {
+				if !needed[c] {
+					t.Errorf("no release differs from today's client in that it %s: %s", c.wrong, c.call)
+				}
+			}
+			for form, ok := range works {
+				if !ok {
+					t.Errorf("every release refuses %s with every argument, so nothing is compared", form)
+				}
+			}
+		})
+	}
+}
+
+func (c correction) explains(call, today string) bool {
+	return regexp.MustCompile(c.call).MatchString(call) && regexp.MustCompile(c.today).MatchString(today)
+}
+
+// release is a folder with the dht.py and dht.mjs of a commit.
+type release struct{ commit, folder string }
+
+// releasedClients returns each release that has changed the clients, the oldest first.
+func releasedClients(t *testing.T) (all []release) {
+	t.Helper()
+	const firstWithClients = "43ef908c2c75e7653c0ab64d5262f3090f8e5a02"
+	commits := harness.Releases(t)
+	var previous map[string]string
+	for _, commit := range commits[slices.Index(commits, firstWithClients):] {
+		files := map[string]string{
+			"dht.py":  harness.FileOfCommit(t, commit, "dht.py"),
+			"dht.mjs": harness.FileOfCommit(t, commit, "dht.js"),
+		}
+		if maps.Equal(files, previous) {
+			continue
+		}
+		previous = files
+		folder := harness.Dir(t, "release")
+		for name, text := range files {
+			must(t, os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600))
+		}
+		all = append(all, release{commit[:7], folder})
+	}
+	return all
+}
