@@ -98,13 +98,17 @@ func (c correction) explains(call, today string) bool {
 // release is a folder with the dht.py and dht.mjs of a commit.
 type release struct{ commit, folder string }
 
-// releasedClients returns each release that has changed the clients, the oldest first.
+// releasedClients returns each release that has changed the clients, the newest last.
 func releasedClients(t *testing.T) (all []release) {
 	t.Helper()
-	const firstWithClients = "43ef908c2c75e7653c0ab64d5262f3090f8e5a02"
+	const (
+		firstWithClients = "43ef908c2c75e7653c0ab64d5262f3090f8e5a02"
+		firstOfLevel5    = "9655c150248b39c3ae65e04f2e33d7e25d26639f" // harness.Releases has only the last of each level
+	)
 	commits := harness.Releases(t)
+	commits = append([]string{firstOfLevel5}, commits[slices.Index(commits, firstWithClients):]...)
 	var previous map[string]string
-	for _, commit := range commits[slices.Index(commits, firstWithClients):] {
+	for _, commit := range commits {
 		files := map[string]string{
 			"dht.py":  harness.FileOfCommit(t, commit, "dht.py"),
 			"dht.mjs": harness.FileOfCommit(t, commit, "dht.js"),
