@@ -622,7 +622,9 @@ def _raise_if_from_signal(error: Exception) -> None:
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
     for caller, frame in zip(frames, frames[1:]):
         names, rest, _, variables = inspect.getargvalues(frame)
-        arguments = [*map(variables.get, names), *variables.get(rest or "", ())]
+        arguments = [variables.get(name) for name in names]
+        if rest and isinstance(variables.get(rest), tuple):
+            arguments += variables[rest]
         if any(argument is caller for argument in arguments):
             raise error
 
