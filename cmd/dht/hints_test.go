@@ -66,3 +66,40 @@ func TestHintForDashes(t *testing.T) {
 		}
 	}
 }
+
+// Whoever pastes a suggestion must lose no data, no atomicity and no TTL.
+func TestAdviceIsSafeToFollow(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	t.Chdir(t.TempDir())
+	n.Run(t, "", "put", "report", "data").Expect(t, "put", cli.ExitOK, "")
+	n.Run(t, "", "backup", "file")
+	for _, c := range []struct{ line, says, never string }{
+		{"repl", "no interactive mode", "dht del"},
+		{"deploy", "no command", "do you mean"},
+		{"reset", "no command", "do you mean"},
+		{"del --ttl", "no flag", "--all"},
+		{"del *.tmp", "filter the output", "--all"},
+		{"del users:*:tmp", "filter the output", "dht del"},
+		{"del users:* --addr " + n.Address, "--prefix users: --addr " + n.Address, "--yes"},
+		{"del users/ --addr " + n.Address, "--prefix users/ --addr " + n.Address, "--yes"},
+		{"restore file --prefix users:* --dry-run", "--prefix users: --dry-run", "--yes"},
+		{"lock report --timeout 10ms -- true", "another KEY", "dht del"},
+		{"set k v EX 3600", "--ttl 3600s", "30s"},
+		{"set k v nx px 90000", "--if-absent --ttl 90000ms", "30s"},
+		{"set k v XX KEEPTTL", `"ttl":"keep"`, "--if-present"},
+		{"set k v NX EXAT 1900000000", "no flag", "--if-absent"},
+		{"expire k 60 NX", "no flag", "--if-absent"},
+		{"setex k 3600 v", "--ttl SECONDS", "30s"},
+		{"pexpire k 90000", "ms", "30s"},
+		{"getdel k", "--if-version", "dht del KEY\n"},
+		{"mget a b", "dht atomic", "dht get KEY KEY\n"},
+		{"snapshot", "--consistent", "FILE\n"},
+		{"config partitions 64", "stop the clients", "dht export"},
+		{"status --addr " + clitest.DeadAddress(t), "dht serve --data-dir", "dht serve\n"},
+	} {
+		got := n.Run(t, "", clitest.SplitArgs(c.line)...).Stderr
+		if !strings.Contains(got, c.says) || strings.Contains(got, c.never) {
+			t.Errorf("dht %s: got %q, want %q and not %q", c.line, got, c.says, c.never)
+		}
+	}
+}

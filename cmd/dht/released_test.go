@@ -82,7 +82,8 @@ func TestWhatWasReleasedIsStillAccepted(t *testing.T) {
 
 // These command lines are from the docs of earlier releases, with the addresses and directories of this test.
 func TestExamplesOfEarlierReleasesStillWork(t *testing.T) {
-	first := dht.StartNode(t, nil, "--name", "peer1", "--data-dir", t.TempDir())
+	defaults := []string{"DHT_PARTITIONS="} // as in the examples
+	first := dht.StartNode(t, defaults, "--name", "peer1", "--data-dir", t.TempDir())
 	var others []*clitest.Node
 	for _, line := range []string{
 		"--name peer2 --data-dir DIR --join HOST:PORT",
@@ -95,7 +96,7 @@ func TestExamplesOfEarlierReleasesStillWork(t *testing.T) {
 			t.Fatal(err)
 		}
 		line = strings.NewReplacer("HOST:PORT", first.Address, "DIR", t.TempDir(), "FILE", secret).Replace(line)
-		others = append(others, dht.StartNode(t, nil, strings.Fields(line)...))
+		others = append(others, dht.StartNode(t, defaults, strings.Fields(line)...))
 	}
 	for _, n := range others {
 		clitest.AwaitReady(t, n)

@@ -26,6 +26,10 @@ func TestCommandsForKeysWarnAtNodeThatHasLeft(t *testing.T) {
 	if got := n.Run(t, "", "export", "--addr", n.Address+","+n.Address); strings.Count(got.Stderr, "has left its cluster") != 1 {
 		t.Errorf("all given nodes have left: got %+v, want a warning", got)
 	}
+	// Without the address, the advice would decommission the default node.
+	if got := n.Run(t, "", "count"); !strings.Contains(got.Stderr, "dht leave --alone --addr http://"+n.Address) {
+		t.Errorf("the advice names no node: got %q", got.Stderr)
+	}
 	n.Run(t, "", "peers", "--addr", n.Address+","+first.Address).Expect(t, "peers", cli.ExitOK, "peer1\n")
 	n.Run(t, "", "leave", "--alone").Expect(t, "leave --alone", cli.ExitOK, "")
 	for _, n := range []*clitest.Node{first, n} {

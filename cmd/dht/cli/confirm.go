@@ -11,9 +11,46 @@ import (
 	"pipelinedht/cmd/dht/term"
 )
 
-// Confirm shows prompt and returns an error unless the user types want. Without a terminal it always fails.
-func (p *Program) Confirm(prompt, want string) error {
-	if !term.IsTerminal(p.Stdin) {
+// Confirmation is the question that a command asks before it destroys something, and the flag --yes that answers it.
+type Confirmation struct {
+	program *Program
+	Yes     bool
+}
+
+// NewConfirmation adds --yes to the group.
+func (p *Program) NewConfirmation(g FlagGroup, usage string) *Confirmation {
+	c := &Confirmation{program: p}
+	g.BoolVar(&c.Yes, "yes", false, usage)
+	return c
+}
+
+// WouldAsk reports whether Ask asks: --yes is absent, and somebody can see the question and type the answer.
+func (c *Confirmation) WouldAsk() bool {
+	p := c.program
+	isSeen := term.IsTerminal(p.Stdout) || term.IsTerminal(p.Stderr)
+	return !c.Yes && isSeen && term.HasKeyboard(p.Stdin)
+}
+
+// Ask returns an error unless the user agrees. Where nobody can be asked it returns nil, so that scripts go on.
+func (c *Confirmation) Ask(question string) error {
+	if !c.WouldAsk() {
+		return nil
+	}
+	return c.Require(question)
+}
+
+// Require is Ask for a command that needs --yes in a script.
+func (c *Confirmation) Require(question string) error {
+	return c.RequireWord(question+" Type yes to continue: ", "yes")
+}
+
+// RequireWord is Require with a prompt of its own, to which the user must type want.
+func (c *Confirmation) RequireWord(prompt, want string) error {
+	p := c.program
+	switch {
+	case c.Yes:
+		return nil
+	case !term.IsTerminal(p.Stdin):
 		return errors.New("nothing was changed: add --yes to do it")
 	}
 	screen := p.Stdout

@@ -4,7 +4,8 @@
 //	flags, flag_types, prefix_flag      flag groups and flag values
 //	environment                         DHT_* variables
 //	remote, scope                       --addr, --timeout, the client for them, and which node it asks
-//	errors, usage, hints                error messages, and suggestions of what to type instead
+//	errors, usage                       error messages
+//	hints, foreign, spelling            suggestions of what to type instead
 //	input, output, list, key_counter    files and standard input; results as text or JSON; progress
 //	confirm                             the question before anything is destroyed
 //	help, completion, suggest, shells/  help and shell completion

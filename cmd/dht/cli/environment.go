@@ -45,10 +45,11 @@ func (p *Program) readEnvironment(cmd *cobra.Command) error {
 		if f.Name == "addr" && value == "" {
 			value = p.localNodeAddress()
 		}
-		if value == "" || f.Name == "port" && strings.HasPrefix(value, "tcp://") {
+		if value == "" || (f.Name == "port" && strings.HasPrefix(value, "tcp://")) {
 			return // Kubernetes injects DHT_PORT=tcp://10.96.0.1:9876 if there is a service named dht
 		}
-		if value = p.trimEnvValue(f, value); value == "" {
+		value = p.trimEnvValue(f, value)
+		if value == "" {
 			return
 		}
 		if err := flags.Set(f.Name, value); err != nil {
@@ -71,10 +72,11 @@ func (p *Program) trimEnvValue(f *pflag.Flag, value string) string {
 		return strings.TrimPrefix(trimmed, "\uFEFF")
 	}
 	// A BOM stays, because it may already be part of a name or a secret.
-	if f.Name == "secret" || f.Name != "data-dir" && !exists(value) {
+	if f.Name == "secret" || (f.Name != "data-dir" && !exists(value)) {
 		value = trimmed
 	}
-	if trimmed != value || len(value) > 1 && strings.ContainsRune(`"'`, rune(value[0])) && value[0] == value[len(value)-1] {
+	isQuoted := len(value) > 1 && strings.ContainsRune(`"'`, rune(value[0])) && value[0] == value[len(value)-1]
+	if trimmed != value || isQuoted {
 		fmt.Fprintf(p.Stderr, "dht: the quotes or spaces around %s count as part of its value: remove them if that is a mistake\n", EnvName(f.Name))
 	}
 	return value

@@ -72,7 +72,7 @@ func describeRequestError(e *client.Error) string {
 	case strings.Contains(text, "HTTP request to an HTTPS server"): // the text of net/http
 		text = "this node speaks https: write --addr https://HOST:PORT"
 	case e.Status == http.StatusRequestEntityTooLarge && strings.HasPrefix(text, "value"):
-		text += ". For larger values, start all nodes with --max-value SIZE, up to 32MiB"
+		text += ". For larger values, restart the nodes one at a time with --max-value SIZE, up to 32MiB"
 	}
 	if e.Unknown && !strings.Contains(text, "may have taken effect") {
 		text = fmt.Sprintf("%s. The request may have taken effect%s", strings.TrimSuffix(text, "."), readFirstAdvice)
@@ -89,7 +89,7 @@ func describeConnError(err error) string {
 	switch {
 	case errors.Is(err, errConnRefused) && errors.As(err, &dial) && dial.Addr != nil:
 		return fmt.Sprintf("no node responds at %s. If your cluster has other nodes, name one: --addr HOST:PORT. "+
-			"If there was a node, restart it. To bootstrap a new, empty cluster: dht serve", dial.Addr)
+			"If there was a node, restart it. To bootstrap a new, empty cluster: dht serve --data-dir DIR", dial.Addr)
 	case errors.As(err, &unknownHost) && unknownHost.IsNotFound:
 		return fmt.Sprintf("there is no host named %q: check --addr", unknownHost.Name)
 	case errors.Is(err, http.ErrSchemeMismatch):

@@ -70,7 +70,8 @@ func progressBar(fraction float64, elapsed time.Duration, text string, columns i
 	if fraction >= 0.001 { // below that an estimate is meaningless
 		line += formatTimeLeft(time.Duration(float64(elapsed)*(1-fraction)/fraction)) + " left, "
 	}
-	if line += text; columns < width+len("[] ")+widest {
+	line += text
+	if columns < width+len("[] ")+widest {
 		return line
 	}
 	done := int(fraction * width)
@@ -109,7 +110,8 @@ func (c *KeyCounter) Fail(what, detail string) {
 	if c.Failed <= maxShown {
 		c.Progress.Clear()
 	}
-	if c.Failed++; c.Failed <= maxShown {
+	c.Failed++
+	if c.Failed <= maxShown {
 		fmt.Fprintf(&term.Writer{To: c.Progress.To}, "dht: %s: %s\n", what, detail)
 	} else if c.Failed == maxShown+1 {
 		fmt.Fprintln(c.Progress.To, "dht: further failures are not shown")

@@ -63,7 +63,8 @@ func (p *Program) PrintRecords(l Listing, records iter.Seq2[record.Record, error
 		if err := out.WriteByte('\n'); err != nil { // bufio's errors are sticky, so this covers the writes above
 			return count.Keys, err
 		}
-		if count.Add(); count.Keys == l.Limit {
+		count.Add()
+		if count.Keys == l.Limit {
 			break
 		}
 	}

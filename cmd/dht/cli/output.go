@@ -32,7 +32,8 @@ func (o *OutputFormat) String() string { return string(*o) }
 
 // Set implements pflag.Value.
 func (o *OutputFormat) Set(text string) error {
-	if *o = OutputFormat(text); *o != OutputText && *o != OutputJSON {
+	*o = OutputFormat(text)
+	if *o != OutputText && *o != OutputJSON {
 		return errors.New("neither text nor json")
 	}
 	return nil

@@ -67,7 +67,8 @@ func (f *PrefixFlag) OrOperands(args []string) []string {
 
 // Decode returns the prefix from the flag or the first operand, or "" for all keys.
 func (f *PrefixFlag) Decode(args []string, encoded EncodedFlag) (string, error) {
-	if args = f.OrOperands(args); len(args) == 0 {
+	args = f.OrOperands(args)
+	if len(args) == 0 {
 		return "", nil
 	}
 	return encoded.Decode(args[0])

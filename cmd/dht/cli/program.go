@@ -26,6 +26,7 @@ type Program struct {
 	parsed           bool // the command line was accepted, so later errors are usage errors only if marked
 	quotesCandidates bool // completions go to one of our scripts, which quote any word
 
+	keptFlags  string // see flagsToKeep
 	argFilters map[*cobra.Command]ArgFilter
 }
 
@@ -102,6 +103,7 @@ func (p *Program) RunE(body func(cmd *cobra.Command, args []string) error) func(
 		if err := rejectEmptyFlags(cmd.Flags()); err != nil {
 			return err
 		}
+		p.keptFlags = flagsToKeep(cmd.Flags()) // before the environment sets any
 		if err := p.readEnvironment(cmd); err != nil {
 			return err
 		}

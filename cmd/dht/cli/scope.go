@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/httpapi/client"
 )
@@ -34,7 +35,7 @@ func (p *Program) Connect(cmd *cobra.Command, r *Remote, scope Scope, body func(
 		switch {
 		case len(addresses) == 1:
 			if scope == KeysScope || scope == NodeKeysScope {
-				p.warnIfLeft(ctx, c)
+				p.warnIfLeft(ctx, c, addresses[0])
 			}
 		case scope == KeysScope:
 			p.warnIfAllLeft(ctx, addresses)
@@ -63,9 +64,9 @@ func probe(ctx context.Context, c *client.Client) *client.Error {
 
 // warnIfLeft warns if the node has left its cluster. It still serves requests, but the cluster sees no write and no
 // lock there. Only /readyz tells, which costs a round trip on the connection that the command uses next.
-func (p *Program) warnIfLeft(ctx context.Context, c *client.Client) {
+func (p *Program) warnIfLeft(ctx context.Context, c *client.Client, address string) {
 	if hasLeft(probe(ctx, c)) {
-		p.warnLeft(c.Address())
+		p.warnLeft(c.Address(), address)
 	}
 }
 
@@ -73,13 +74,13 @@ func (p *Program) warnIfLeft(ctx context.Context, c *client.Client) {
 // another.
 func (p *Program) warnIfAllLeft(ctx context.Context, addresses []string) {
 	if !slices.ContainsFunc(addresses, func(address string) bool { return !hasLeft(probeAddress(ctx, address)) }) {
-		p.warnLeft("each given node")
+		p.warnLeft("each given node", addresses[0])
 	}
 }
 
-func (p *Program) warnLeft(node string) {
+func (p *Program) warnLeft(who, address string) {
 	p.Warnf("warning: %s has left its cluster, so its keys are its own. Name another node with --addr. "+
-		"To use this one alone: dht leave --alone", node)
+		"To use this one alone: dht leave --alone --addr %s", who, shell.Quote(address))
 }
 
 func hasLeft(notReady *client.Error) bool {

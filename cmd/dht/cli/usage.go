@@ -28,34 +28,24 @@ func Operands(minArgs, maxArgs int) cobra.PositionalArgs {
 		switch {
 		case len(args) < minArgs:
 			return fmt.Errorf("%s is missing", strings.TrimSuffix(names[len(args)], "..."))
-		case maxArgs == 0 && len(args) > 0:
+		case maxArgs < 0, len(args) <= maxArgs:
+			return nil
+		case maxArgs == 0:
 			return fmt.Errorf("unexpected argument %q: %s takes only flags", Truncate(args[0]), cmd.CommandPath())
-		case maxArgs > 0 && len(args) > maxArgs && redisOptions[strings.ToUpper(args[maxArgs])] != "":
-			return fmt.Errorf("%q is from Redis. Here it is: %s %s %s", args[maxArgs], cmd.CommandPath(), strings.Join(names, " "),
-				redisOptions[strings.ToUpper(args[maxArgs])])
-		case maxArgs > 0 && len(args) > maxArgs && names[0] == "FILE" && cmd.Flags().Lookup("prefix") != nil:
+		case isRedisOption(args[maxArgs]):
+			return describeRedisOptions(cmd, args[maxArgs:])
+		case names[0] == "FILE" && cmd.Flags().Lookup("prefix") != nil:
 			return fmt.Errorf("unexpected argument %q: a prefix is a flag here: %s FILE --prefix %s",
 				Truncate(args[maxArgs]), cmd.CommandPath(), shell.Quote(Truncate(args[maxArgs])))
-		case maxArgs > 0 && len(args) > maxArgs && slices.Contains(singleWordOperands, strings.Trim(names[0], "[]")):
+		case slices.Contains(singleWordOperands, strings.Trim(names[0], "[]")):
 			return fmt.Errorf("unexpected argument %q: %s takes only %s", Truncate(args[maxArgs]), cmd.CommandPath(), strings.Join(names, " "))
-		case maxArgs > 0 && len(args) > maxArgs:
-			return fmt.Errorf("unexpected argument %q: put quotes around text with spaces", Truncate(args[maxArgs]))
 		}
-		return nil
+		return fmt.Errorf("unexpected argument %q: put quotes around text with spaces", Truncate(args[maxArgs]))
 	}
 }
 
 // singleWordOperands are first operands that never contain spaces, so quoting is not suggested for them.
 var singleWordOperands = []string{"NAME", "SETTING"}
-
-// foreignAddressFlags are what the clients of other stores have instead of --addr.
-var foreignAddressFlags = []string{"host", "port", "p", "endpoints", "http-addr"}
-
-// foreignTokenFlags are what they have instead of DHT_TOKEN.
-var foreignTokenFlags = []string{"token", "password", "pass", "user"}
-
-// foreignPrefixFlags are what they, and some commands here, have beside --prefix.
-var foreignPrefixFlags = []string{"r", "recursive", "recurse", "pattern", "match"}
 
 // DescribeFlagError rewrites an error of pflag for users, with a hint where there is one.
 func DescribeFlagError(cmd *cobra.Command, err error) error {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -73,10 +74,12 @@ func (c CLI) At(address string) *Node { return &Node{dht: c, Address: address} }
 
 var startLine = regexp.MustCompile(`serves http://(\S+),`)
 
-// StartNode starts a node on a free port and waits for its first line.
+// StartNode starts a node on a free port and waits for its first line. Unless the test sets a number, the node has few
+// partitions, which saves CPU time.
 func (c CLI) StartNode(t *testing.T, environment []string, args ...string) *Node {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
+	environment = slices.Concat(environment, []string{"DHT_PARTITIONS=4"})
 	n := &Node{dht: c, Stdout: new(Buffer), Stderr: new(Buffer)}
 	p := &cli.Program{Commands: c, Stdin: strings.NewReader(""), Stdout: n.Stdout, Stderr: n.Stderr, LookupEnv: FakeEnv(environment)}
 	ended := make(chan int, 1)
@@ -138,7 +141,8 @@ func (n *Node) RunUntil(t *testing.T, want string, args ...string) (shown string
 		time.Sleep(5 * time.Millisecond)
 	}
 	cancel()
-	if running.Wait(); !strings.Contains(out.String(), want) {
+	running.Wait()
+	if !strings.Contains(out.String(), want) {
 		t.Errorf("%s: got %q, want %q", CommandLine(args), out.String(), want)
 	}
 	return out.String()

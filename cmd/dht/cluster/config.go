@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/internal/english"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/partition"
 )
@@ -29,7 +30,9 @@ func Config(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	outFormat := flags.OutputFlag()
 	asJSON := flags.Bool("json", false, "same as -o json")
-	return p.ClientCommand(&cobra.Command{
+	confirm := p.NewConfirmation(flags, "do not ask before replicas are deleted")
+	var node cli.Remote
+	cmd := &cobra.Command{
 		Use:   "config [SETTING] [VALUE]",
 		Short: "Show or change the cluster's settings",
 		Long:  configHelp,
@@ -38,17 +41,35 @@ dht config replicas 5
 dht config missing 404`,
 		Args:              configOperands,
 		ValidArgsFunction: completeSetting,
-	}, cli.ClusterScope, cli.DefaultTimeout, func(ctx context.Context, c *client.Client, args []string) error {
+	}
+	cli.AddFlagGroups(cmd, flags, node.Flags(cli.DefaultTimeout))
+	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
 		change, err := parseSetting(args)
 		if err != nil {
 			return fmt.Errorf("%w: %w", cli.ErrUsage, err)
 		}
 		var s *client.Settings
-		if len(args) == 2 {
-			s, err = c.Configure(ctx, change)
-		} else {
+		read := func(ctx context.Context, c *client.Client) (err error) {
 			s, err = c.Settings(ctx)
+			return err
 		}
+		write := func(ctx context.Context, c *client.Client) (err error) {
+			s, err = c.Configure(ctx, change)
+			return err
+		}
+		if change.Replicas != 0 && confirm.WouldAsk() { // with a request of its own, so that --timeout does not count the answer
+			if err := p.Connect(cmd, &node, cli.ClusterScope, read); err != nil {
+				return err
+			}
+			if err := confirmReplicas(confirm, s.Replicas, change.Replicas); err != nil {
+				return err
+			}
+		}
+		request := read
+		if len(args) == 2 {
+			request = write
+		}
+		err = p.Connect(cmd, &node, cli.ClusterScope, request)
 		switch {
 		case err != nil:
 			return err
@@ -56,7 +77,17 @@ dht config missing 404`,
 			return p.PrintJSON(s)
 		}
 		return printSettings(p, s, args)
-	}, flags)
+	})
+	return cmd
+}
+
+// confirmReplicas asks before the number of replicas is lowered.
+func confirmReplicas(confirm *cli.Confirmation, from, to int) error {
+	if to >= from {
+		return nil
+	}
+	return confirm.Ask(fmt.Sprintf("Going from %d to %d deletes replicas, and the loss of %s then loses data.\nDelete them?",
+		from, to, english.Count(to, "node", "nodes")))
 }
 
 // configOperands checks the number of operands, with a hint for the "config set" and "config get" of other programs.
@@ -95,7 +126,7 @@ func parseSetting(args []string) (change client.SettingsChange, err error) {
 		}
 		return client.SettingsChange{Missing: value}, nil
 	}
-	return change, fmt.Errorf("%s is fixed at bootstrap: to change it, back the cluster up and restore into a new one", name)
+	return change, fmt.Errorf("%s is fixed at bootstrap: to change it, stop the clients, back the cluster up, and restore into a new one", name)
 }
 
 func settingValues(s *client.Settings) map[string]any {

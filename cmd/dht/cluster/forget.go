@@ -17,7 +17,9 @@ func Forget(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	loseData := flags.Bool("lose-data", false, "give up the data that only this node has")
 	outFormat := flags.OutputFlag()
-	return p.ClientCommand(&cobra.Command{
+	confirm := p.NewConfirmation(flags, "with --lose-data: do not ask")
+	var node cli.Remote
+	cmd := &cobra.Command{
 		Use:   "forget NAME",
 		Short: "Remove a dead node for good",
 		Long: `Remove the node called NAME from the cluster of the node at --addr. Its process must have ended for good. To
@@ -31,30 +33,47 @@ replica starts empty. First make sure that the node is not still running behind 
 would read stale data there.`,
 		Example: `dht forget peer3`,
 		Args:    cli.Operands(1, 1),
-	}, cli.ClusterScope, cli.DefaultTimeout, func(ctx context.Context, c *client.Client, args []string) error {
-		if err := httpapi.CheckName(args[0]); err != nil {
+	}
+	cli.AddFlagGroups(cmd, flags, node.Flags(cli.DefaultTimeout))
+	p.RegisterCompletion(cmd, &node)
+	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
+		name := args[0]
+		if err := httpapi.CheckName(name); err != nil {
 			return fmt.Errorf("%w: %w", cli.ErrUsage, err)
 		}
-		report, err := c.Forget(ctx, args[0], *loseData)
-		if err != nil {
-			return err
+		if *loseData {
+			if err := confirm.Ask(fmt.Sprintf("Give up the writes that only %s has, for good?", name)); err != nil {
+				return err
+			}
 		}
-		state := " is removed as soon as its partitions are re-replicated"
-		if report.Gone {
-			state = " is removed"
-		}
-		if report.Lost > 0 {
-			state += fmt.Sprintf(". %s empty, because no other node had keys there: any that only %s had are lost",
-				english.Count(report.Lost, "partition restarts", "partitions restart"), args[0])
-		}
-		if report.RolledBack > 0 {
-			state += fmt.Sprintf(". %s from an older replica, and may lack the latest writes",
-				english.Count(report.RolledBack, "partition continues", "partitions continue"))
-		}
-		if report.Shortfall > 0 {
-			state += fmt.Sprintf(". The other nodes lack about %s for its replicas, so their repair waits: add a node, or free space",
-				cli.FormatSize(uint64(report.Shortfall)))
-		}
-		return p.Print(*outFormat, report, "%s\n", args[0]+state)
-	}, flags)
+		return p.Connect(cmd, &node, cli.ClusterScope, func(ctx context.Context, c *client.Client) error {
+			report, err := c.Forget(ctx, name, *loseData)
+			if err != nil {
+				return err
+			}
+			return p.Print(*outFormat, report, "%s\n", describeRemoval(name, report))
+		})
+	})
+	return cmd
+}
+
+// describeRemoval says what has become of a node and its data.
+func describeRemoval(name string, report client.ForgetReport) string {
+	state := " is removed as soon as its partitions are re-replicated"
+	if report.Gone {
+		state = " is removed"
+	}
+	if report.Lost > 0 {
+		state += fmt.Sprintf(". %s empty, because no other node had keys there: any that only %s had are lost",
+			english.Count(report.Lost, "partition restarts", "partitions restart"), name)
+	}
+	if report.RolledBack > 0 {
+		state += fmt.Sprintf(". %s from an older replica, and may lack the latest writes",
+			english.Count(report.RolledBack, "partition continues", "partitions continue"))
+	}
+	if report.Shortfall > 0 {
+		state += fmt.Sprintf(". The other nodes lack about %s for its replicas, so their repair waits: add a node, or free space",
+			cli.FormatSize(uint64(report.Shortfall)))
+	}
+	return name + state
 }

@@ -51,7 +51,7 @@ dht leave --cancel peer3`,
 				return fmt.Errorf("%w: give --cancel or --alone, not both", cli.ErrUsage)
 			}
 			if len(args) > 0 {
-				if c, err = clientForNode(ctx, c, args[0], *cancel); err != nil {
+				if c, err = clientForNode(ctx, p, c, args[0], *cancel); err != nil {
 					return err
 				}
 				defer c.Close()
@@ -118,12 +118,12 @@ func reportStalls(ctx context.Context, p *cli.Program, c *client.Client) (stop f
 
 // clientForNode returns a client for the cluster member with that name. cancel is the flag --cancel, which changes
 // the advice in errors.
-func clientForNode(ctx context.Context, c *client.Client, name string, cancel bool) (*client.Client, error) {
+func clientForNode(ctx context.Context, p *cli.Program, c *client.Client, name string, cancel bool) (*client.Client, error) {
 	ring, err := c.Ring(ctx)
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(ring.Peers, func(p client.Peer) bool { return p.Name == name })
+	i := slices.IndexFunc(ring.Peers, func(peer client.Peer) bool { return peer.Name == name })
 	command, remark := "dht leave", ""
 	if cancel {
 		command, remark = "dht leave --cancel", ". If it has left already, it is too late to cancel: dht join brings it back"
@@ -135,7 +135,7 @@ func clientForNode(ctx context.Context, c *client.Client, name string, cancel bo
 	other := c.Direct(peer.Address)
 	switch {
 	case peer.Away():
-		return nil, fmt.Errorf("%s is down. Restart it, or remove it for good: dht forget %s", name, shell.Operand(name))
+		return nil, fmt.Errorf("%s is down. Restart it, or remove it for good: %s", name, p.Advice("forget", shell.Operand(name)))
 	case other == nil:
 		return nil, fmt.Errorf("without TLS, others could read your token on the way to %s. Run this on its machine or in its pod. "+
 			"If the network is safe: %s --addr %s", name, command, shell.Quote(peer.Address))

@@ -65,7 +65,6 @@ away, run dht raft recover --data-dir DIR as the node's user, and start the node
 
 func recoverCommand(p *cli.Program, recoverDirectory DirectoryRecoverer) *cobra.Command {
 	var r cli.Remote
-	var yes bool
 	var dir string
 	cmd := &cobra.Command{
 		Use:   "recover",
@@ -74,11 +73,14 @@ func recoverCommand(p *cli.Program, recoverDirectory DirectoryRecoverer) *cobra.
 		Args:  cli.Operands(0, 0),
 	}
 	flags := cli.NewFlagGroup("Flags")
-	flags.BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	confirm := p.NewConfirmation(flags, "do not ask for confirmation")
 	flags.StringVar(&dir, "data-dir", "", "recover the data in `DIR` of a node that cannot start")
 	cli.AddFlagGroups(cmd, flags, r.Flags(cli.DefaultTimeout))
 	cmd.RunE = p.RunE(func(cmd *cobra.Command, _ []string) error {
 		if dir != "" {
+			if err := confirm.Ask(fmt.Sprintf("Take the node in %s out of its cluster for good?", dir)); err != nil {
+				return err
+			}
 			kept, err := recoverDirectory(dir, slog.New(slog.NewTextHandler(p.Stderr, nil)))
 			if err == nil {
 				_, err = fmt.Fprintf(p.Stdout, "done: the data of %s is kept, and may be old. Start the node: it runs standalone.\n",
@@ -86,14 +88,18 @@ func recoverCommand(p *cli.Program, recoverDirectory DirectoryRecoverer) *cobra.
 			}
 			return err
 		}
-		return r.WithClient(cmd.Context(), func(ctx context.Context, c *client.Client) error { return recoverNode(ctx, p, c, yes) })
+		return recoverNode(cmd.Context(), p, &r, confirm)
 	})
 	return cmd
 }
 
 // recoverNode shows what a node would keep and, after confirmation, makes it a cluster of its own.
-func recoverNode(ctx context.Context, p *cli.Program, c *client.Client, yes bool) error {
-	plan, err := c.Recovery(ctx)
+func recoverNode(ctx context.Context, p *cli.Program, node *cli.Remote, confirm *cli.Confirmation) error {
+	var plan []byte
+	err := node.WithClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
+		plan, err = c.Recovery(ctx)
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -102,12 +108,12 @@ func recoverNode(ctx context.Context, p *cli.Program, c *client.Client, yes bool
 		return fmt.Errorf("cannot parse the node's response: %w", err)
 	}
 	printRecovery(p.Stdout, &r)
-	if !yes {
-		if err := p.Confirm("Type the node's name to continue: ", r.Name); err != nil {
-			return err
-		}
+	if err := confirm.RequireWord("Type the node's name to continue: ", r.Name); err != nil {
+		return err
 	}
-	if err := c.Recover(ctx); err != nil {
+	// --timeout starts anew, since the user may have thought for long.
+	err = node.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return c.Recover(ctx) })
+	if err != nil {
 		return err
 	}
 	fmt.Fprintf(p.Stdout, "done: %s runs standalone. Recover the other survivors, and make them join it.\n", r.Name)

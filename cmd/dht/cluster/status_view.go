@@ -209,6 +209,9 @@ func (v *statusView) addNodes(s, before *status.Status) {
 // addEvents adds the latest membership events.
 func (v *statusView) addEvents(s *status.Status) {
 	const shown = 5
+	if len(s.Events) > 0 {
+		fmt.Fprintln(v.text, "recent events:")
+	}
 	for _, e := range s.Events[max(0, len(s.Events)-shown):] {
 		fmt.Fprintf(v.text, "%s  %s %s", e.At.Local().Format("2 Jan 15:04"), e.Name, e.What)
 		if e.By != "" {

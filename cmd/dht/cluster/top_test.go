@@ -120,3 +120,16 @@ func TestTokenIsNotSentInCleartextByTop(t *testing.T) {
 		t.Error("the second node got no request, though the client was given its address")
 	}
 }
+
+func TestTopQuitsOnQ(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, statusEarlier) }))
+	defer node.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	screen := &term.Writer{To: io.Discard}
+	p := &cli.Program{Commands: dht, Stdin: &term.Reader{Reader: strings.NewReader("xq")}, Stdout: screen, Stderr: screen, LookupEnv: clitest.FakeEnv(nil)}
+	exit := p.Run(ctx, []string{"top", "--addr", node.URL})
+	if exit != cli.ExitOK || ctx.Err() != nil {
+		t.Errorf("got exit status %d, and the test's deadline says %v", exit, ctx.Err())
+	}
+}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -24,6 +23,7 @@ func Backup(p *cli.Program) *cobra.Command {
 	encoded.AddTo(f, "PREFIX")
 	var consistent bool
 	f.BoolVar(&consistent, "consistent", false, "save each transaction whole or not at all")
+	confirm := p.NewConfirmation(f, "do not ask before a FILE is replaced that is no backup of the same keys")
 	return p.ClientCommand(&cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up the whole cluster to a file",
@@ -46,14 +46,16 @@ dht restore --check today.dht`,
 		count, fraction, keys := p.NewKeyCounter(), 0.0, 0
 		count.Fraction = func() float64 { return fraction }
 		options := client.BackupOptions{Progress: func(partitions, total, keys int) {
-			if fraction = float64(partitions) / float64(total); count.IsDue() { // keys are spread evenly over partitions
+			fraction = float64(partitions) / float64(total) // keys are spread evenly over partitions
+			if count.IsDue() {
 				count.Show(cli.FormatKeyCount(keys))
 			}
 		}}
 		if options.Prefix, err = prefix.Decode(nil, encoded); err != nil {
 			return err
 		}
-		options.Consistent, options.SawTransactions = consistent, func() {
+		options.Consistent = consistent
+		options.SawTransactions = func() {
 			count.Progress.Clear()
 			p.Warnf("transactions ran meanwhile, so this backup may have parts of some: --consistent prevents that")
 		}
@@ -73,7 +75,12 @@ dht restore --check today.dht`,
 			return write(p.Stdout)
 		}
 		options.TempDir = filepath.Dir(args[0]) // it has space for a backup, while TMPDIR may be a tmpfs
-		options.Check = func(cluster string, left bool) error { return checkReplacement(p, args[0], cluster, left) }
+		options.Check = func(cluster string, left bool) error {
+			if err := checkReplacement(p, args[0], cluster, left); err != nil {
+				return err
+			}
+			return confirmReplacement(confirm, args[0], cluster, options.Prefix)
+		}
 		size, err := writeFileAtomic(args[0], func(file *os.File) error {
 			options.Rewind = func(cause error) error {
 				count.Progress.Clear()
@@ -89,32 +96,4 @@ dht restore --check today.dht`,
 		_, err = fmt.Fprintf(p.Stdout, "%s%s in %s (%s bytes)\n", cli.FormatKeyCount(keys), cli.PrefixPhrase(options.Prefix), args[0], cli.FormatSize(uint64(size)))
 		return err
 	}, f)
-}
-
-// checkReplacement decides whether a backup of cluster may replace the file name. A node that has left has only a part of
-// its former cluster's keys, so its backup replaces none of another cluster. Otherwise a new cluster ID may be right, as after
-// a recovery, and causes a warning.
-func checkReplacement(p *cli.Program, name, cluster string, left bool) error {
-	former, err := clusterOfBackup(name)
-	switch {
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, client.ErrDamaged), former == cluster:
-		return nil
-	case left && err != nil:
-		return fmt.Errorf("this node has left its cluster, and %s may be a backup of that cluster: %w", name, err)
-	case left:
-		return fmt.Errorf("%s is a backup of cluster %s, and stays as it is: this node has left its cluster, and has only the keys that it kept. "+
-			"Name a member with --addr, or give another FILE", name, cli.Truncate(former))
-	case err == nil:
-		p.Warnf("warning: this backup of cluster %s replaces one of cluster %s in %s", cli.Truncate(cluster), cli.Truncate(former), name)
-	}
-	return nil
-}
-
-func clusterOfBackup(name string) (string, error) {
-	file, err := os.Open(name)
-	if err != nil {
-		return "", err
-	}
-	defer file.Close()
-	return client.BackupCluster(file)
 }

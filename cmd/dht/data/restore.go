@@ -27,6 +27,7 @@ type restore struct {
 	options client.Restoring
 	check   bool
 	format  *cli.OutputFormat
+	confirm *cli.Confirmation
 
 	count     *cli.KeyCounter
 	unchanged int // keys that already equal the backup; only a dry run finds them
@@ -44,6 +45,7 @@ func Restore(p *cli.Program) *cobra.Command {
 	f.BoolVar(&r.options.DryRun, "dry-run", false, "only report what would be written")
 	f.BoolVar(&r.check, "check", false, "only verify and describe FILE; this needs no node")
 	r.format = f.OutputFlag()
+	r.confirm = p.NewConfirmation(f, "with --overwrite: do not ask")
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Restore a backup into the cluster",
@@ -94,6 +96,12 @@ func (r *restore) run(cmd *cobra.Command, name string) error {
 	}
 	if !strings.HasPrefix(r.options.Prefix, b.Prefix) {
 		fmt.Fprintf(r.Stderr, "dht: this backup has only the keys%s\n", cli.PrefixPhrase(b.Prefix))
+	}
+	if r.options.Overwrite && !r.options.DryRun {
+		question := fmt.Sprintf("Replace values that were written after the backup of %s?", b.Time.Local().Format("2 Jan 2006 15:04"))
+		if err := r.confirm.Ask(question); err != nil {
+			return err
+		}
 	}
 	r.count = r.NewKeyCounter()
 	if strings.HasPrefix(b.Prefix, r.options.Prefix) {

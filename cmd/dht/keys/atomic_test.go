@@ -82,10 +82,12 @@ func TestAtomicRejectsBadInput(t *testing.T) {
 		first + `{"op":"check","key":"b"}`:                     "line 3: a check needs a condition",
 		first + `{"op":"get","key":"a"}`:                       `line 3: the key "a" occurs twice`,
 		first + `{"op":"add","key":"word","by":1}`:             `line 3, key "word"`,
-		tooMany: "line 130: a transaction has at most 128",
-		first + strings.Repeat(" ", maxTransactionBytes): "at most 1 MiB",
+		"id,name\n1,Ada":                                       "line 1: ",
+		`[{"key":"a","value":"1"},`:                            "nothing was changed",
+		tooMany:                                                "line 130: a transaction has at most 128",
+		first + strings.Repeat(" ", maxTransactionBytes):       "at most 1 MiB",
 	} {
-		if got := n.Run(t, text, "atomic"); got.Status != cli.ExitError || !strings.Contains(got.Stderr, want) {
+		if got := n.Run(t, text, "atomic"); got.Status != cli.ExitError || !strings.Contains(got.Stderr, want) || strings.Contains(got.Stderr, "import") {
 			t.Errorf("%.100q: got %+v, want %q", text, got, want)
 		}
 	}
@@ -117,5 +119,28 @@ func TestTransactionLineWithOnlyAnETagIsRejected(t *testing.T) {
 		if (err != nil) != rejected || rejected && !strings.Contains(err.Error(), "if-match") {
 			t.Errorf("%s: got %v", line, err)
 		}
+	}
+}
+
+func TestAtomicTakesRecordsAsImportDoes(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	const transfer = `[
+  {"op": "add", "key": "bert", "by": 500},
+  {"key": "log", "ttl": "1h",
+   "value": {"sum": 500}},
+  {"op": "add", "key": "anna", "by": -500, "min": 0}
+]`
+	got := n.Run(t, transfer, "atomic")
+	if got.Status != cli.ExitConditionFailed || !strings.Contains(got.Stderr, `line 5, key "anna"`) {
+		t.Errorf("an overdraft: got %+v", got)
+	}
+	n.Run(t, "", "keys").Expect(t, "after the overdraft", cli.ExitOK, "")
+
+	n.Run(t, "", "put", "anna", "500").Expect(t, "put", cli.ExitOK, "")
+	n.Run(t, transfer, "atomic")
+	n.Run(t, "", "get", "anna", "bert", "log", "--separator", " ").Expect(t, "after the transfer", cli.ExitOK, `0 500 {"sum":500}`)
+	got = n.Run(t, "", "get", "log", "-o", "json")
+	if !strings.Contains(got.Stdout, `"ttl":`) {
+		t.Errorf("the TTL is lost: got %+v", got)
 	}
 }

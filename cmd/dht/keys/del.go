@@ -21,7 +21,7 @@ type del struct {
 	prefix    *cli.PrefixFlag
 	recursive bool
 	all       bool
-	yes       bool
+	confirm   *cli.Confirmation
 
 	deleted int // keys so far
 }
@@ -33,7 +33,7 @@ func Del(p *cli.Program) *cobra.Command {
 	d.prefix = d.flags.PrefixFlag("delete all keys that start with `PREFIX`")
 	d.flags.BoolVarP(&d.recursive, "recursive", "r", false, "take each KEY as a prefix")
 	d.flags.BoolVar(&d.all, "all", false, "delete all keys of the cluster")
-	d.flags.BoolVar(&d.yes, "yes", false, "with a prefix or --all: do not ask")
+	d.confirm = p.NewConfirmation(d.flags.FlagGroup, "with a prefix or --all: do not ask")
 	cmd := &cobra.Command{
 		Use:     "del KEY...",
 		Aliases: []string{"delete", "rm"},
@@ -98,7 +98,7 @@ func (d *del) run(cmd *cobra.Command, args []string) error {
 			case d.strict:
 				missing = reportMissing(d.Program, key, "del")
 			case byPrefix:
-				d.Noticef("nothing to delete: no key starts with %q", cli.Truncate(key))
+				d.Warnf("nothing to delete: no key starts with %q", cli.Truncate(key))
 				d.HintGlob(key, "del")
 			default:
 				d.Noticef("nothing to delete: %q", cli.Truncate(key))
@@ -110,7 +110,8 @@ func (d *del) run(cmd *cobra.Command, args []string) error {
 }
 
 func (d *del) deleteKey(ctx context.Context, c *client.Client, key string) (existed bool, err error) {
-	if existed, err = c.Delete(ctx, key, d.flags.condition()); existed {
+	existed, err = c.Delete(ctx, key, d.flags.condition())
+	if existed {
 		d.deleted++
 	}
 	return existed, err
@@ -120,7 +121,7 @@ func (d *del) deleteKey(ctx context.Context, c *client.Client, key string) (exis
 func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string) (existed bool, err error) {
 	count := d.NewKeyCounter()
 	defer count.Progress.Clear()
-	if !d.yes {
+	if !d.confirm.Yes {
 		found, err := c.Count(ctx, prefix)
 		if err != nil || found == 0 {
 			return false, err
@@ -130,14 +131,15 @@ func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string)
 		if prefix == "" {
 			what = "all " + cli.FormatKeyCount(count.Total) + " of the cluster"
 		}
-		if err := d.Confirm(fmt.Sprintf("Delete %s? Type yes to continue: ", what), "yes"); err != nil {
+		if err := d.confirm.Require("Delete " + what + "?"); err != nil {
 			return false, err
 		}
 	}
 	var listErr error
 	deletes := func(yield func(record.Operation) bool) {
 		for r, err := range c.List(ctx, client.Listing{Prefix: prefix}) {
-			if listErr = err; err != nil || !yield(record.Operation{Op: "delete", Record: record.Record{Key: r.Key}}) {
+			listErr = err
+			if err != nil || !yield(record.Operation{Op: "delete", Record: record.Record{Key: r.Key}}) {
 				return
 			}
 		}
@@ -146,13 +148,15 @@ func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string)
 		if err != nil {
 			return true, fmt.Errorf("%w; run this again for the rest", err)
 		}
-		if count.Add(); result.Status == http.StatusOK {
+		count.Add()
+		if result.Status == http.StatusOK {
 			d.deleted++
 		} else {
 			count.FailKey(&result)
 		}
 	}
-	switch count.Progress.Clear(); {
+	count.Progress.Clear()
+	switch {
 	case count.Keys == 0:
 		return false, listErr
 	case count.Failed == 0 && listErr != nil:
@@ -163,7 +167,7 @@ func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string)
 		}
 		d.Warnf("%s deleted, %d failed: run this again for the rest", cli.FormatKeyCount(d.deleted), count.Failed)
 	default:
-		d.Noticef("%s deleted", cli.FormatKeyCount(count.Keys))
+		d.Warnf("%s deleted", cli.FormatKeyCount(count.Keys))
 	}
 	return true, count.Err()
 }

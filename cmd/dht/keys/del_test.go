@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/clitest"
 )
 
 func TestDelRecursiveNeedsConfirmation(t *testing.T) {
@@ -27,7 +28,10 @@ func TestDelRecursiveNeedsConfirmation(t *testing.T) {
 	}
 	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "b\n")
 	n.Run(t, "", "del", "-r", "a/", "--strict", "--yes").Expect(t, "del -r of nothing", cli.ExitNotFound, "")
-	n.Run(t, "", "del", "--all", "--yes").Expect(t, "del --all", cli.ExitOK, "")
+	got := n.Run(t, "", "del", "--all", "--yes")
+	if got != (clitest.Result{Status: cli.ExitOK, Stderr: "dht: 1 key deleted\n"}) {
+		t.Errorf("del --all in a script: got %+v, want the number on standard error", got)
+	}
 	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "")
 }
 

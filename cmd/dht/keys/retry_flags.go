@@ -29,7 +29,8 @@ func (f *retryFlags) addTo(g cli.FlagGroup) {
 
 // apply configures c, and returns the context for its writes.
 func (f *retryFlags) apply(ctx context.Context, c *client.Client) context.Context {
-	if c.RetryAllWrites = f.plainWrites; f.key == "" {
+	c.RetryAllWrites = f.plainWrites
+	if f.key == "" {
 		return ctx
 	}
 	return client.WithIdempotencyKey(ctx, string(f.key))

@@ -74,7 +74,8 @@ func TestScriptWithIdempotencyKeysCanRunAgain(t *testing.T) {
 	script := func() (results []clitest.Result) {
 		for _, line := range []string{"add hits", "atomic", "put --print-version k mine", "del a b --strict"} {
 			got := n.Run(t, transfer, clitest.SplitArgs(line+" --idempotency-key run-1")...)
-			if results = append(results, got); got.Status != cli.ExitOK {
+			results = append(results, got)
+			if got.Status != cli.ExitOK {
 				t.Errorf("dht %s: got %+v", line, got)
 			}
 		}

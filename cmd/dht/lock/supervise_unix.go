@@ -10,6 +10,8 @@ import (
 	"runtime"
 	"slices"
 	"syscall"
+
+	"pipelinedht/cmd/dht/term"
 )
 
 // lockStopHelp is the part of dht lock's help that describes supervise.
@@ -27,11 +29,7 @@ func supervise(ctx context.Context, cmd *exec.Cmd) error {
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, append(fromTerminal, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2)...)
 	defer signal.Stop(signals)
-	tty, err := os.Open("/dev/tty")
-	hasTerminal := err == nil
-	if hasTerminal {
-		tty.Close()
-	}
+	hasTerminal := term.HasControllingTerminal()
 	if err := ctx.Err(); err != nil {
 		return err
 	}

@@ -109,7 +109,8 @@ func (w *lockWaiter) reportWait(ctx context.Context) {
 func (w *lockWaiter) warnIfStuck() {
 	if w.stuck && !w.warned {
 		w.warned = true
-		w.Warnf("the key %q has no TTL, so it never expires. If nobody uses it: dht del %s", cli.Truncate(w.key), shell.Operand(w.key))
+		w.Warnf("the key %q has no TTL, so it never expires. It may hold data, not a lock: then give another KEY. To see its value: %s",
+			cli.Truncate(w.key), w.Advice("get", shell.Operand(w.key)))
 	}
 }
 

@@ -61,7 +61,7 @@ func parseLog(t *testing.T, log string) (lines []map[string]any) {
 
 func TestServeLogsOnlyJSON(t *testing.T) {
 	n := dht.StartNode(t, []string{"DHT_LOG_FORMAT=json\r", "DHT_NAME='peer1'", "DHT_STALL=1s"},
-		"--data-dir", t.TempDir(), "--partitions", "8", "--log-level", "debug")
+		"--data-dir", t.TempDir(), "--log-level", "debug")
 	clitest.AwaitReady(t, n)
 	n.Stop()
 	log := n.Stdout.String() + n.Stderr.String()
@@ -113,7 +113,7 @@ func TestJSONLogHasValuesAsInText(t *testing.T) {
 // The port and the secrets are opened before the store, which has the node's name.
 func TestServeLogsResolvedName(t *testing.T) {
 	dir := t.TempDir()
-	dht.StartNode(t, nil, "--name", "stored", "--data-dir", dir, "--partitions", "8").Stop()
+	dht.StartNode(t, nil, "--name", "stored", "--data-dir", dir).Stop()
 	n := dht.StartNode(t, nil, "--name", "%l", "--data-dir", dir, "--secret", "a secret of the tests", "--plain-nodes", "--log-level", "debug")
 	clitest.AwaitReady(t, n)
 	n.Stop()

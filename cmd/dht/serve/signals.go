@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/term"
 )
 
 // shutdownContext installs a node's signal handling, and returns a context that is cancelled to shut it down.
@@ -26,9 +27,10 @@ func shutdownContext(ctx context.Context) context.Context {
 	signal.Ignore(syscall.SIGPIPE, syscall.SIGTTOU)
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
-	if tty, err := os.Open("/dev/tty"); err != nil {
+	switch {
+	case !term.HasControllingTerminal():
 		signal.Ignore(syscall.SIGHUP)
-	} else if tty.Close(); !signal.Ignored(syscall.SIGHUP) {
+	case !signal.Ignored(syscall.SIGHUP):
 		signal.Notify(signals, syscall.SIGHUP)
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -26,7 +26,7 @@ func (w *Writer) Write(text []byte) (int, error) {
 	rest := append(w.partial, text...)
 	for len(rest) > 0 && utf8.FullRune(rest) {
 		r, size := utf8.DecodeRune(rest)
-		if isUnsafe(r) || r == utf8.RuneError && size == 1 {
+		if isUnsafe(r) || (r == utf8.RuneError && size == 1) {
 			for _, c := range rest[:size] {
 				shown = fmt.Appendf(shown, "%%%02X", c)
 			}
@@ -47,7 +47,10 @@ func (w *Writer) Write(text []byte) (int, error) {
 
 // isUnsafe reports whether r can control a terminal, or change how it shows other text.
 func isUnsafe(r rune) bool {
-	return unicode.IsControl(r) && r != '\n' && r != '\t' || r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
+	if unicode.IsControl(r) {
+		return r != '\n' && r != '\t'
+	}
+	return r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
 }
 
 // IsSafe reports whether word fits on one line and needs no escaping.

@@ -19,3 +19,34 @@ func terminalColumns(file *os.File) (columns int, isTerminal bool) {
 
 // SetUpConsole does nothing: a terminal understands escape sequences as it is.
 func SetUpConsole() {}
+
+// isBackgroundJob reports whether another process group has the terminal.
+func isBackgroundJob(file *os.File) bool {
+	foreground, err := unix.IoctlGetInt(int(file.Fd()), unix.TIOCGPGRP)
+	return err == nil && foreground != unix.Getpgrp()
+}
+
+// enterCbreakMode turns off line editing and echo. Ctrl-C still interrupts. If it fails, keys arrive after Enter.
+func enterCbreakMode(file *os.File) (restore func()) {
+	fd := int(file.Fd())
+	before, err := unix.IoctlGetTermios(fd, getTermios)
+	if err != nil {
+		return func() {}
+	}
+	cbreak := *before
+	cbreak.Lflag &^= unix.ICANON | unix.ECHO
+	cbreak.Cc[unix.VMIN] = 1
+	cbreak.Cc[unix.VTIME] = 0
+	_ = unix.IoctlSetTermios(fd, setTermios, &cbreak)
+	return func() { _ = unix.IoctlSetTermios(fd, setTermios, before) }
+}
+
+// HasControllingTerminal reports whether a terminal can send signals to this process, wherever its streams lead.
+func HasControllingTerminal() bool {
+	tty, err := os.Open("/dev/tty")
+	if err != nil {
+		return false
+	}
+	tty.Close()
+	return true
+}

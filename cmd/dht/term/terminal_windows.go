@@ -28,3 +28,17 @@ func SetUpConsole() {
 		}
 	}
 }
+
+// isBackgroundJob is always false: a console has no job control.
+func isBackgroundJob(*os.File) bool { return false }
+
+// enterCbreakMode turns off line editing and echo. Ctrl-C still interrupts. If it fails, keys arrive after Enter.
+func enterCbreakMode(file *os.File) (restore func()) {
+	console := windows.Handle(file.Fd())
+	var before uint32
+	if err := windows.GetConsoleMode(console, &before); err != nil {
+		return func() {}
+	}
+	_ = windows.SetConsoleMode(console, before&^(windows.ENABLE_LINE_INPUT|windows.ENABLE_ECHO_INPUT))
+	return func() { _ = windows.SetConsoleMode(console, before) }
+}

@@ -181,7 +181,8 @@ func (b *bench) checkCertificates(ctx context.Context) error {
 	for _, address := range b.addresses {
 		nodeCtx, cancel := context.WithTimeout(ctx, benchProbeTimeout)
 		err := b.client.At(address).Ready(nodeCtx)
-		if cancel(); cli.IsBadTLS(err) {
+		cancel()
+		if cli.IsBadTLS(err) {
 			return fmt.Errorf("--all-nodes connects to %s, as the cluster calls that node: %w. Or leave the flag out, and name the nodes in --addr",
 				address, err)
 		}

@@ -40,7 +40,8 @@ func (v *txnVerification) run(ctx context.Context, randomNode func() verifiedNod
 		err := v.execute(context.WithoutCancel(ctx), randomNode(), t)
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		if v.counts.Count(t); err != nil && !t.Plain {
+		v.counts.Count(t)
+		if err != nil && !t.Plain {
 			v.lastErr = err
 		}
 	}
@@ -71,7 +72,8 @@ func (v *txnVerification) execute(ctx context.Context, node verifiedNode, t *lin
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
 	var answers []record.Answer
-	if t.Node = node.name; t.Plain { // list-append has no plain writes
+	t.Node = node.name
+	if t.Plain { // list-append has no plain writes
 		var value client.Value
 		value, err = node.Get(ctx, t.Ops[0].Key)
 		answers = []record.Answer{{Record: record.Record{Value: value.Bytes, Version: uint64(value.Version)}}}
@@ -99,7 +101,8 @@ func (v *txnVerification) operations(ops []lincheck.Op) []record.Operation {
 	for i, op := range ops {
 		line := record.Operation{Op: "get", Record: record.Record{Key: op.Key}}
 		if op.If != nil {
-			if line.Op, line.IfMatch = "check", op.If.Tag; op.If.Tag == "" {
+			line.Op, line.IfMatch = "check", op.If.Tag
+			if op.If.Tag == "" {
 				line.IfNoneMatch = "*"
 			}
 		}

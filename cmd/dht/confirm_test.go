@@ -1,0 +1,89 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/cmd/dht/term"
+)
+
+func TestWhatDestroysAsksOnlyOnTerminal(t *testing.T) {
+	n, other := dht.StartNode(t, nil, "--name", "peer1"), dht.StartNode(t, nil, "--name", "other")
+	t.Chdir(t.TempDir())
+	run := func(line string) string {
+		t.Helper()
+		got := n.Run(t, "", clitest.SplitArgs(line)...)
+		if got.Status != cli.ExitOK {
+			t.Fatalf("dht %s: got %+v", line, got)
+		}
+		return got.Stdout
+	}
+	run("put k old")
+	run("put people id,name")
+	run("backup old.dht")
+	state := func() string {
+		file, _ := os.ReadFile("file") // some cases have none
+		return run("config replicas") + run("get k") + string(file)
+	}
+	for _, c := range []struct{ setUp, line, question string }{
+		{"config replicas 3", "config replicas 1", "from 3 to 1"},
+		{"get people -f file", "backup file", "file is not a backup"},
+		{"backup file --addr " + other.Address, "backup file", "file is a backup of another cluster"},
+		{"backup file", "backup file --prefix k", "file is a backup of other keys"},
+		{"get people -f file", "get k -f file", "Replace the file"},
+		{"put k new", "restore old.dht --overwrite", "written after the backup"},
+	} {
+		args := clitest.SplitArgs(c.line)
+		for _, typed := range []string{"no\n", ""} {
+			run(c.setUp)
+			before := state()
+			got := n.RunOnTerminal(t, typed, args...)
+			if got.Status != cli.ExitError || !strings.Contains(got.Stdout, c.question) || state() != before {
+				t.Errorf("dht %s, and %q: got %+v, want the question %q and no change", c.line, typed, got, c.question)
+			}
+		}
+		for how, proceed := range map[string]func() clitest.Result{
+			"and yes":     func() clitest.Result { return n.RunOnTerminal(t, "yes\n", args...) },
+			"with --yes":  func() clitest.Result { return n.RunOnTerminal(t, "", append(args, "--yes")...) },
+			"in a script": func() clitest.Result { return n.Run(t, "no\n", args...) },
+		} {
+			run(c.setUp)
+			before := state()
+			got := proceed()
+			if got.Status != cli.ExitOK || state() == before {
+				t.Errorf("dht %s, %s: got %+v, want a change", c.line, how, got)
+			}
+		}
+	}
+
+	for _, line := range []string{"forget peer2 --lose-data", "raft recover --data-dir ."} {
+		got := n.RunOnTerminal(t, "no\n", clitest.SplitArgs(line)...)
+		if got.Status != cli.ExitError || !strings.Contains(got.Stderr, `nothing was changed: that is not "yes"`) {
+			t.Errorf("dht %s, and no: got %+v", line, got)
+		}
+	}
+	for _, harmless := range []string{
+		"config replicas 5", "config replicas 5", "config missing 404", "backup new --prefix k", "backup new --prefix k", "backup new", "backup new",
+		"restore new", "restore new --overwrite --dry-run", "get k -f value", "get k -f value", "get k -f " + os.DevNull,
+	} {
+		got := n.RunOnTerminal(t, "", clitest.SplitArgs(harmless)...)
+		if got.Status != cli.ExitOK {
+			t.Errorf("dht %s: got %+v, want no question", harmless, got)
+		}
+	}
+}
+
+// A script that was started at a terminal would wait for ever, with the question in its log.
+func TestQuestionThatNobodySeesIsNotAsked(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	clitest.AwaitReady(t, n)
+	var log strings.Builder
+	p := &cli.Program{Commands: dht, Stdin: &term.Reader{Reader: strings.NewReader("")}, Stdout: &log, Stderr: &log, LookupEnv: clitest.FakeEnv(nil)}
+	status := p.Run(t.Context(), []string{"config", "replicas", "1", "--addr", n.Address})
+	if status != cli.ExitOK {
+		t.Errorf("got exit status %d and %q", status, &log)
+	}
+}
