@@ -25,6 +25,15 @@ func serve(t *testing.T, h http.HandlerFunc) string {
 	return server.Listener.Addr().String()
 }
 
+// serveSlowly is serve with a latency, so that a closed loop of requests does not take a whole core.
+func serveSlowly(t *testing.T, h http.HandlerFunc) string {
+	t.Helper()
+	return serve(t, func(w http.ResponseWriter, r *http.Request) {
+		time.Sleep(time.Millisecond)
+		h(w, r)
+	})
+}
+
 // fakeStore is an in-memory server that counts its requests.
 type fakeStore struct {
 	mu     sync.Mutex
@@ -56,7 +65,7 @@ func TestRunSendsMixToAllTargets(t *testing.T) {
 	var targets []Target
 	for i := range tables {
 		tables[i].values = make(map[string]string)
-		targets = append(targets, Target{serve(t, tables[i].ServeHTTP), Numbered("k", 10)})
+		targets = append(targets, Target{serveSlowly(t, tables[i].ServeHTTP), Numbered("k", 10)})
 	}
 	l := Load{Targets: targets, Connections: 4, Reads: 0.5, ValueBytes: 2000, Skew: YCSBSkew}
 	result, err := l.Run(t.Context(), testDuration)
@@ -86,7 +95,7 @@ func TestRunWritesDistinctValues(t *testing.T) {
 	var mu sync.Mutex
 	seen := make(map[string]bool)
 	puts := 0
-	address := serve(t, func(_ http.ResponseWriter, r *http.Request) {
+	address := serveSlowly(t, func(_ http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		mu.Lock()
 		defer mu.Unlock()
@@ -105,7 +114,7 @@ func TestRunWritesDistinctValues(t *testing.T) {
 func TestRunObservesThinkTime(t *testing.T) {
 	t.Parallel()
 	var n atomic.Int64
-	address := serve(t, func(http.ResponseWriter, *http.Request) { n.Add(1) })
+	address := serveSlowly(t, func(http.ResponseWriter, *http.Request) { n.Add(1) })
 	l := Load{Targets: []Target{{address, Numbered("k", 10)}}, Connections: 2, Reads: 1, Think: testDuration / 4}
 	if _, err := l.Run(t.Context(), testDuration); err != nil || n.Load() < 2 || n.Load() > 8 {
 		t.Errorf("got %d requests, %v, want at most 4 of each connection", n.Load(), err)
@@ -115,7 +124,7 @@ func TestRunObservesThinkTime(t *testing.T) {
 func TestRunCountsFailuresByStatus(t *testing.T) {
 	t.Parallel()
 	var n atomic.Int64
-	address := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+	address := serveSlowly(t, func(w http.ResponseWriter, _ *http.Request) {
 		if n.Add(1)%2 == 0 {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
@@ -140,7 +149,7 @@ func TestRunCountsBrokenConnectionButNotGracefulClose(t *testing.T) {
 		"closed": {func(w http.ResponseWriter) { w.Header().Set("Connection", "close") }, false},
 	} {
 		var n atomic.Int64
-		address := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+		address := serveSlowly(t, func(w http.ResponseWriter, _ *http.Request) {
 			if n.Add(1)%3 == 0 {
 				c.end(w)
 			}
@@ -163,7 +172,7 @@ func TestRunReturnsPartialResultOnCancel(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	address := serve(t, func(http.ResponseWriter, *http.Request) {})
+	address := serveSlowly(t, func(http.ResponseWriter, *http.Request) {})
 	watched := 0
 	l := Load{Targets: []Target{{address, Numbered("k", 10)}}, Connections: 3, Reads: 1}
 	l.Watch = func(since *Tally) {

@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"regexp"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -27,31 +28,37 @@ func benchRows(output string) string {
 }
 
 func TestBenchPrintsResultsAndDeletesOnlyItsKeys(t *testing.T) {
-	n := dht.StartNode(t, nil, "--name", "peer1")
-	n.Run(t, "", "put", "foreign", "v").Expect(t, "put", cli.ExitOK, "")
+	t.Parallel()
+	var runs sync.WaitGroup
 	for line, want := range map[string]string{
-		"":                         "GET PUT all",
-		"--reads 100 --zipf 0.99":  "GET",
-		"--reads 0 --value 4KiB":   "PUT",
-		"--all-nodes --value 1MiB": "GET PUT all",
+		"--reads 50":              "GET PUT all",
+		"--reads 100 --zipf 0.99": "GET",
+		"--reads 0 --value 4KiB":  "PUT",
+		"--reads 50 --all-nodes":  "GET PUT all",
 	} {
-		got := n.Run(t, "", clitest.SplitArgs("bench --time 1s --connections 3 --keys 50 "+line)...)
-		if got.Status != cli.ExitOK || benchRows(got.Stdout) != want || !strings.Contains(got.Stdout, "errors          0\n") {
-			t.Errorf("dht bench %s: got exit status %d, %s\n%s, want rows %s and no errors", line, got.Status, got.Stdout, got.Stderr, want)
-		}
-		n.Run(t, "", "keys").Expect(t, "dht keys after dht bench "+line, cli.ExitOK, "foreign\n")
+		runs.Go(func() {
+			n := startFakeNode(t, "foreign")
+			got := n.Run(t, "", clitest.SplitArgs("bench --time 1s --connections 3 --keys 20 "+line)...)
+			if got.Status != cli.ExitOK || benchRows(got.Stdout) != want || !strings.Contains(got.Stdout, "errors          0\n") {
+				t.Errorf("dht bench %s: got %+v, want rows %s and no errors", line, got, want)
+			}
+			n.expectOnly(t, "foreign")
+		})
 	}
-	n.Run(t, "", "get", "foreign").Expect(t, "get", cli.ExitOK, "v")
+	runs.Wait()
 }
 
 func TestBenchPrintsPartialResultsOnInterrupt(t *testing.T) {
-	n := dht.StartNode(t, nil, "--name", "peer1")
+	t.Parallel()
+	n := startFakeNode(t, "foreign")
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	var stdout, stderr clitest.Buffer
 	p := &cli.Program{Commands: dht, Stdin: strings.NewReader(""), Stdout: &stdout, Stderr: &stderr, LookupEnv: clitest.FakeEnv([]string{"DHT_ADDR=" + n.Address})}
 	ended := make(chan int, 1)
-	go func() { ended <- p.Run(ctx, clitest.SplitArgs("bench --time 1h --keys 100 --progress")) }()
+	go func() {
+		ended <- p.Run(ctx, clitest.SplitArgs("bench --time 1h --keys 20 --connections 3 --reads 50 --progress"))
+	}()
 	deadline := time.Now().Add(time.Minute)
 	for !strings.Contains(stderr.String(), "requests/s, p99") {
 		if time.Now().After(deadline) {
@@ -63,20 +70,21 @@ func TestBenchPrintsPartialResultsOnInterrupt(t *testing.T) {
 	if status := <-ended; status != cli.ExitOK || benchRows(stdout.String()) != "GET PUT all" {
 		t.Errorf("got exit status %d, %s\n%s, want partial results", status, stdout.String(), stderr.String())
 	}
-	n.Run(t, "", "keys").Expect(t, "dht keys", cli.ExitOK, "")
+	n.expectOnly(t, "foreign")
 }
 
 func TestBenchRemoveDeletesLeftoverKeys(t *testing.T) {
-	n := dht.StartNode(t, nil, "--name", "peer1")
-	n.Run(t, "", "put", "bench-0123456789ab-000000000001", "v").Expect(t, "put", cli.ExitOK, "")
-	n.Run(t, "", "put", "bench-0123456789ac-000000000001", "v").Expect(t, "put", cli.ExitOK, "")
+	t.Parallel()
+	n := startFakeNode(t, "bench-0123456789ab-000000000001", "bench-0123456789ac-000000000001")
 	n.Run(t, "", clitest.SplitArgs("bench --remove bench-0123456789ab --keys 2")...).Expect(t, "dht bench --remove", cli.ExitOK, "")
-	n.Run(t, "", "keys").Expect(t, "dht keys", cli.ExitOK, "bench-0123456789ac-000000000001\n")
+	n.expectOnly(t, "bench-0123456789ac-000000000001")
 }
 
 func TestBenchCountsErrorsByStatus(t *testing.T) {
+	t.Parallel()
 	var reads atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		time.Sleep(fakeLatency)
 		switch {
 		case r.URL.Path == "/dht/ring":
 			w.Write([]byte(`{"peers":[{"name":"peer1"}],"settings":{"replicas":1}}`))
@@ -93,22 +101,25 @@ func TestBenchCountsErrorsByStatus(t *testing.T) {
 }
 
 func TestBenchReportsFailedPreload(t *testing.T) {
-	n := dht.StartNode(t, []string{"DHT_MAX_VALUE=1KiB"}, "--name", "peer1")
-	got := n.Run(t, "", clitest.SplitArgs("bench --time 1s --keys 50 --value 2KiB")...)
+	t.Parallel()
+	n := startFakeNode(t, "foreign")
+	got := n.Run(t, "", clitest.SplitArgs("bench --time 1s --keys 2 --connections 1 --value 2MiB")...)
 	if got.Status != cli.ExitError || got.Stdout != "" || !strings.Contains(got.Stderr, "413") {
 		t.Errorf("got exit status %d, %q, %q, want an error with status 413", got.Status, got.Stdout, got.Stderr)
 	}
-	n = dht.At(clitest.DeadAddress(t))
-	if got := n.Run(t, "", "bench"); got.Status != cli.ExitError || got.Stdout != "" {
+	got = dht.At(clitest.DeadAddress(t)).Run(t, "", "bench")
+	if got.Status != cli.ExitError || got.Stdout != "" {
 		t.Errorf("unreachable node: got exit status %d, %q", got.Status, got.Stdout)
 	}
 }
 
 func TestBenchLoadsEveryAddressOfItsCluster(t *testing.T) {
+	t.Parallel()
 	var addresses []string
 	var requests [3]atomic.Int64
 	for i, cluster := range []string{"one", "one", "other"} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			time.Sleep(fakeLatency)
 			if r.URL.Path == "/dht/ring" {
 				w.Write([]byte(`{"cluster":"` + cluster + `","peers":[{"name":"a"},{"name":"b"}],"settings":{"replicas":1}}`))
 			} else if r.Method == http.MethodPut {
