@@ -73,8 +73,9 @@ func TestWhatWasReleasedIsStillAccepted(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	root := (&cli.Program{Commands: dht}).Root()
 	for _, line := range released {
-		if err := checkAccepted(line); err != nil {
+		if err := checkAccepted(root, line); err != nil {
 			t.Errorf("%s: %v", line, err)
 		}
 	}
@@ -82,12 +83,11 @@ func TestWhatWasReleasedIsStillAccepted(t *testing.T) {
 
 // These command lines are from the docs of earlier releases, with the addresses and directories of this test.
 func TestExamplesOfEarlierReleasesStillWork(t *testing.T) {
-	defaults := []string{"DHT_PARTITIONS="} // as in the examples
-	first := dht.StartNode(t, defaults, "--name", "peer1", "--data-dir", t.TempDir())
+	first := dht.StartNode(t, nil, "--name", "peer1", "--data-dir", t.TempDir())
 	var others []*clitest.Node
 	for _, line := range []string{
 		"--name peer2 --data-dir DIR --join HOST:PORT",
-		"--name peer3 --host localhost --data-dir DIR --join HOST:PORT,localhost:1,localhost:2",
+		"--name peer3 --host localhost --data-dir DIR --join HOST:PORT," + clitest.DeadAddress(t) + "," + clitest.DeadAddress(t),
 		"-n peer4 -k localhost --join peer1:HOST:PORT --secret-file FILE --plain",
 		"--name peer5 --replicas 3 --partitions 1024 --replace-after 5m --disk-reserve 256MiB --insecure",
 	} {
@@ -96,21 +96,21 @@ func TestExamplesOfEarlierReleasesStillWork(t *testing.T) {
 			t.Fatal(err)
 		}
 		line = strings.NewReplacer("HOST:PORT", first.Address, "DIR", t.TempDir(), "FILE", secret).Replace(line)
-		others = append(others, dht.StartNode(t, defaults, strings.Fields(line)...))
+		others = append(others, dht.StartNode(t, nil, strings.Fields(line)...))
 	}
 	for _, n := range others {
 		clitest.AwaitReady(t, n)
 	}
 	first.Run(t, "", "peers").Expect(t, "peers", cli.ExitOK, "peer1\npeer2\npeer3\npeer4\n")
 
-	const place = `^partition 383 \(ring version \d+\)\nprimary peer\d \(localhost:\d+\)\nin sync peer\d .*\ntarget peer\d .*\n$`
-	const ring = `^cluster [0-9a-f]{16}, ring version \d+, 1024 partitions in 3 copies, \d+ of them on the move\n` +
+	const place = `^partition 3 \(ring version \d+\)\nprimary peer\d \(localhost:\d+\)\nin sync peer\d .*\ntarget peer\d .*\n$`
+	const ring = `^cluster [0-9a-f]{16}, ring version \d+, 4 partitions in 3 copies, \d+ of them on the move\n` +
 		`PEER +ADDRESS +STATE +PRIMARY +COPIES +TARGET +ID\npeer1 +localhost:\d+ +active +\d+ +\d+ +\d+ +[0-9a-f]{16}\n`
 	for line, want := range map[string]string{
 		"ring":                       ring,
 		"ring --key greeting":        place,
 		"ring --json":                `"table": \[\n`,
-		"ring --key greeting --json": `"partition": 383,\n`,
+		"ring --key greeting --json": `"partition": 3,\n`,
 		"status --json":              `^\{"cluster":.*\}\n$`,
 	} {
 		got := first.Run(t, "", strings.Fields(line)...)
@@ -121,9 +121,9 @@ func TestExamplesOfEarlierReleasesStillWork(t *testing.T) {
 }
 
 // checkAccepted returns an error if the program does not accept a line of releasedFile today.
-func checkAccepted(line string) error {
+func checkAccepted(root *cobra.Command, line string) error {
 	path, rest, hasFlag := strings.Cut(line, " --")
-	cmd, args, err := (&cli.Program{Commands: dht}).Root().Find(strings.Fields(path)[1:])
+	cmd, args, err := root.Find(strings.Fields(path)[1:])
 	if err != nil || len(args) > 0 {
 		return fmt.Errorf("there is no such command: %v", err)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/errcode"
 )
 
 // DescribeError returns an error message for people: what happened, and what to do. The request and the HTTP
@@ -61,20 +62,20 @@ func describeRequestError(e *client.Error) string {
 	switch {
 	case e.Status == 0:
 		text = describeConnError(e.Err)
-	case e.Status == http.StatusUnauthorized && strings.HasPrefix(text, "send a token"): // the node's own advice is for curl
-		_, permission, _ := strings.Cut(text, ": this needs ")
+	case e.Code == errcode.NoToken: // the node's own advice is for curl
 		text = "this cluster requires a token. Set DHT_TOKEN"
-		if permission != "" && permission != "a token" { // otherwise any token will do
-			text += " to one with the permission " + permission
+		if e.Permission != "" {
+			text += " to one with the permission " + e.Permission
 		}
+	case e.Code == errcode.ValueTooLarge:
+		text += ". For larger values, restart the nodes one at a time with --max-value SIZE, up to 32MiB"
+	case e.Code != "": // a node has responded, and its text says what to do
 	case strings.HasPrefix(text, "<"): // an HTML error page
 		text = fmt.Sprintf("a proxy responds with %q: give the address of the node itself with --addr", http.StatusText(e.Status))
 	case strings.Contains(text, "HTTP request to an HTTPS server"): // the text of net/http
 		text = "this node speaks https: write --addr https://HOST:PORT"
-	case e.Status == http.StatusRequestEntityTooLarge && strings.HasPrefix(text, "value"):
-		text += ". For larger values, restart the nodes one at a time with --max-value SIZE, up to 32MiB"
 	}
-	if e.Unknown && !strings.Contains(text, "may have taken effect") {
+	if e.Unknown && !strings.Contains(text, "may have taken effect") { // not twice
 		text = fmt.Sprintf("%s. The request may have taken effect%s", strings.TrimSuffix(text, "."), readFirstAdvice)
 	}
 	return text

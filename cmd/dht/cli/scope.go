@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"pipelinedht/cmd/internal/shell"
-	"pipelinedht/cmd/internal/status"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/errcode"
 )
 
 // Scope says what a command is about, and so which of the nodes in --addr it asks.
@@ -84,7 +84,7 @@ func (p *Program) warnLeft(who, address string) {
 }
 
 func hasLeft(notReady *client.Error) bool {
-	return notReady != nil && strings.Contains(notReady.Detail, status.Left)
+	return notReady != nil && notReady.Code == errcode.LeftCluster
 }
 
 func probeAddress(ctx context.Context, address string) *client.Error {

@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"pipelinedht/cmd/dht/cli"
-	"pipelinedht/cmd/dht/term"
 	"pipelinedht/cmd/internal/shell"
-	"pipelinedht/cmd/internal/status"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/errcode"
+	"pipelinedht/partition"
 )
 
 // Leave builds dht leave.
@@ -103,9 +103,10 @@ func reportStalls(ctx context.Context, p *cli.Program, c *client.Client) (stop f
 			if !ok || notReady.Status == 0 {
 				continue
 			}
-			_, reason, stalled := strings.Cut(strings.TrimSuffix(notReady.Detail, "; try again"), status.LeaveStalled)
+			stalled := notReady.Code == errcode.LeaveStalled
 			if stalled && !wasStalled {
-				fmt.Fprintln(&term.Writer{To: p.Stderr}, "dht:", status.LeaveStalled+reason)
+				reason := strings.TrimPrefix(notReady.Detail, partition.ErrUnavailable.Error()+": ")
+				p.Warnf("%s", strings.TrimSuffix(reason, "; try again")) // the leave goes on by itself
 			}
 			wasStalled = stalled
 		}

@@ -13,17 +13,19 @@ import (
 	"time"
 
 	"pipelinedht/cmd/dht/cli"
-	"pipelinedht/cmd/internal/status"
+	"pipelinedht/httpapi/errcode"
+	"pipelinedht/partition"
 	"pipelinedht/tests/harness"
 )
 
 func TestLeaveReportsStallOnce(t *testing.T) {
 	t.Parallel()
-	const stall = status.LeaveStalled + ": take it back: dht leave --cancel peer1"
+	const stall = "the others are full: take it back: dht leave --cancel peer1"
 	polled := make(chan struct{}, 10)
 	leaver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/readyz" {
-			http.Error(w, "unavailable: this node is leaving its cluster: "+stall+"; try again", http.StatusServiceUnavailable)
+			w.Header().Set(errcode.Header, errcode.LeaveStalled)
+			http.Error(w, partition.ErrUnavailable.Error()+": "+stall+"; try again", http.StatusServiceUnavailable)
 			polled <- struct{}{}
 			return
 		}

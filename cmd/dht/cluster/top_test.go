@@ -1,13 +1,13 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -84,29 +84,20 @@ func TestTopOmitsPartialTotal(t *testing.T) {
 
 // The node at --addr fails after its first response, which had the address of another node.
 func TestTopFailsOverToAnotherNode(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	second := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		io.WriteString(w, strings.Replace(statusOneDown, "b is down", "the first node is down", 1))
-		time.AfterFunc(100*time.Millisecond, cancel)
+	t.Parallel()
+	second := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		strings.NewReplacer("b is down", "the first node is down", "10.0.0.1:9876", r.Host).WriteString(w, statusOneDown)
 	}))
 	defer second.Close()
-	gone := false
+	var gone atomic.Bool
 	first := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if gone {
+		if gone.Swap(true) {
 			panic(http.ErrAbortHandler)
 		}
-		gone = true
-		io.WriteString(w, strings.Replace(statusOneDown, "10.0.0.1:9876", strings.TrimPrefix(second.URL, "http://"), 1))
+		io.WriteString(w, strings.Replace(statusOneDown, "10.0.0.1:9876", second.Listener.Addr().String(), 1))
 	}))
 	defer first.Close()
-	var shown bytes.Buffer
-	p := &cli.Program{Commands: dht, Stdout: &term.Writer{To: &shown}, Stderr: &shown, LookupEnv: clitest.FakeEnv(nil)}
-	status := p.Run(ctx, []string{"top", "--addr", strings.TrimPrefix(first.URL, "http://")})
-	frames := strings.Split(shown.String(), "\x1b[H")[1:]
-	if status != cli.ExitOK || len(frames) != 2 || !strings.Contains(frames[1], "the first node is down") {
-		t.Errorf("got exit status %d and %d frames:\n%s", status, len(frames), &shown)
-	}
+	dht.At(first.URL).RunUntil(t, "the first node is down", "top")
 }
 
 func TestTokenIsNotSentInCleartextByTop(t *testing.T) {
@@ -126,10 +117,14 @@ func TestTopQuitsOnQ(t *testing.T) {
 	defer node.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	screen := &term.Writer{To: io.Discard}
+	var shown strings.Builder
+	screen := &term.Writer{To: &shown}
 	p := &cli.Program{Commands: dht, Stdin: &term.Reader{Reader: strings.NewReader("xq")}, Stdout: screen, Stderr: screen, LookupEnv: clitest.FakeEnv(nil)}
 	exit := p.Run(ctx, []string{"top", "--addr", node.URL})
 	if exit != cli.ExitOK || ctx.Err() != nil {
 		t.Errorf("got exit status %d, and the test's deadline says %v", exit, ctx.Err())
+	}
+	if !strings.HasPrefix(shown.String(), "\x1b[H") {
+		t.Errorf("the frame does not start at the top of the screen: %q", &shown)
 	}
 }

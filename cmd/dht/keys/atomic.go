@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -80,7 +81,7 @@ func readTransaction(p *cli.Program, file string) (*transaction, error) {
 		return nil, err
 	}
 	if len(text) > maxTransactionBytes {
-		return nil, fmt.Errorf("a transaction has at most %d MiB: dht import writes more, but not atomically", maxTransactionBytes>>20)
+		return nil, fmt.Errorf("a transaction has at most %d MiB: store large values under new keys first, and let the transaction refer to them", maxTransactionBytes>>20)
 	}
 	var t transaction
 	for i, line := range bytes.Split(text, []byte("\n")) {
@@ -132,7 +133,7 @@ func parseTransactionLine(line []byte) (record.Operation, error) {
 func (t *transaction) commit(ctx context.Context, c *client.Client, stdout io.Writer) error {
 	results, err := c.Atomic(ctx, t.operations)
 	if reqErr, ok := errors.AsType[*client.Error](err); ok {
-		reqErr.Detail = t.renumber(reqErr.Detail)
+		t.renumber(reqErr)
 	}
 	out := bufio.NewWriter(stdout)
 	for i, result := range results {
@@ -148,11 +149,10 @@ func (t *transaction) commit(ctx context.Context, c *client.Client, stdout io.Wr
 	return err
 }
 
-// renumber makes a message that starts with the position of an operation name its line in the file.
-func (t *transaction) renumber(message string) string {
-	var position int
-	if _, err := fmt.Sscanf(message, "line %d", &position); err != nil || position < 1 || position > len(t.lines) {
-		return message
+// renumber makes an error about an operation name its line in the file.
+func (t *transaction) renumber(e *client.Error) {
+	if e.Line < 1 || e.Line > len(t.lines) {
+		return
 	}
-	return strings.Replace(message, fmt.Sprint(position), fmt.Sprint(t.lines[position-1]), 1)
+	e.Detail = strings.Replace(e.Detail, strconv.Itoa(e.Line), strconv.Itoa(t.lines[e.Line-1]), 1)
 }

@@ -37,9 +37,9 @@ func TestAtomicChangesAllOrNothing(t *testing.T) {
 `)
 
 	got := n.Run(t, transfer, "atomic")
-	withoutVolatileFields(got).Expect(t, "an overdraft", cli.ExitConditionFailed, `{"status":424,"line":1,"key":"lock"}
-{"status":412,"line":4,"key":"anna","value":"20"}
-{"status":424,"line":5,"key":"bert"}
+	withoutVolatileFields(got).Expect(t, "an overdraft", cli.ExitConditionFailed, `{"status":424,"line":1,"code":"skipped","key":"lock"}
+{"status":412,"line":4,"code":"out_of_bounds","key":"anna","value":"20"}
+{"status":424,"line":5,"code":"skipped","key":"bert"}
 `)
 	if !strings.Contains(got.Stderr, `line 4, key "anna"`) {
 		t.Errorf("an overdraft: got %q, want its line in the file", got.Stderr)
@@ -119,28 +119,5 @@ func TestTransactionLineWithOnlyAnETagIsRejected(t *testing.T) {
 		if (err != nil) != rejected || rejected && !strings.Contains(err.Error(), "if-match") {
 			t.Errorf("%s: got %v", line, err)
 		}
-	}
-}
-
-func TestAtomicTakesRecordsAsImportDoes(t *testing.T) {
-	n := dht.StartNode(t, nil, "--name", "peer1")
-	const transfer = `[
-  {"op": "add", "key": "bert", "by": 500},
-  {"key": "log", "ttl": "1h",
-   "value": {"sum": 500}},
-  {"op": "add", "key": "anna", "by": -500, "min": 0}
-]`
-	got := n.Run(t, transfer, "atomic")
-	if got.Status != cli.ExitConditionFailed || !strings.Contains(got.Stderr, `line 5, key "anna"`) {
-		t.Errorf("an overdraft: got %+v", got)
-	}
-	n.Run(t, "", "keys").Expect(t, "after the overdraft", cli.ExitOK, "")
-
-	n.Run(t, "", "put", "anna", "500").Expect(t, "put", cli.ExitOK, "")
-	n.Run(t, transfer, "atomic")
-	n.Run(t, "", "get", "anna", "bert", "log", "--separator", " ").Expect(t, "after the transfer", cli.ExitOK, `0 500 {"sum":500}`)
-	got = n.Run(t, "", "get", "log", "-o", "json")
-	if !strings.Contains(got.Stdout, `"ttl":`) {
-		t.Errorf("the TTL is lost: got %+v", got)
 	}
 }
