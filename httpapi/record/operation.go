@@ -116,9 +116,9 @@ func ParseOperation(text []byte) (Operation, error) {
 const (
 	// maxTTL is the longest TTL that a write may ask for.
 	maxTTL = 100 * 365 * 24 * time.Hour
-	// maxListedTTL is the longest in an export or a backup. Nodes have lengthened each TTL a little to allow for clock
-	// drift, and such a record must still restore.
-	maxListedTTL = maxTTL + maxTTL/50
+	// maxListedTTL is the longest in an export or a backup. Older nodes rounded an expiry up by as much as a
+	// thousandth of the TTL, and such a record must still restore.
+	maxListedTTL = maxTTL + maxTTL/500
 )
 
 // isMarker reports whether a line is one of the events without a key that a watch or a backup has. Other programs'

@@ -112,7 +112,7 @@ func TestOnlyAResultMayHaveACode(t *testing.T) {
 }
 
 func TestListedTTLIsCutToTheLongest(t *testing.T) {
-	got, err := record.ParseOperation([]byte(`{"key":"k","value":"v","etag":"7","ttl":3160000000}`))
+	got, err := record.ParseOperation([]byte(`{"key":"k","value":"v","etag":"7","ttl":3156000000}`))
 	if err != nil || got.TTL != 36500*24*time.Hour {
 		t.Errorf("got %v, %v", got.TTL, err)
 	}

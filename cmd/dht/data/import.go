@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -28,6 +30,7 @@ type importer struct {
 
 	singular, plural string              // what the summary counts
 	lastAcked        importfile.Position // of the last row with a result
+	hasAdds          bool                // an add was sent, which a second run would repeat
 }
 
 // maxKeyBytes is the longest key that any release has stored.
@@ -47,7 +50,8 @@ themselves: the records that dht export prints, a table with the columns key and
 In a folder each file is a value, and its path is the key.
 
 If a row fails, the command says why and continues. If a key comes twice, the later row wins, and the command says so.
-You can run an interrupted import again.`,
+If the file can be read in two ways, a message names the flag for the other. The last line counts what was left out
+or changed.`,
 		Example: `dht import people.csv --key id --key-prefix people/ --dry-run
 dht import people.json.gz --key id --key-prefix people/
 dht import .env --key-prefix config/
@@ -65,7 +69,8 @@ dht export --addr other:9876 | dht import -`,
 			return err
 		}
 		defer in.Close()
-		if i.count.Fraction = cli.FractionRead(in); args[0] == "-" {
+		i.count.Fraction = cli.FractionRead(in)
+		if args[0] == "-" {
 			i.count.Fraction = cli.FractionRead(p.Stdin)
 		}
 		if err := i.open(in, options); err != nil {
@@ -77,7 +82,8 @@ dht export --addr other:9876 | dht import -`,
 		} else {
 			err = i.write(ctx, c)
 		}
-		if i.count.Progress.Clear(); err != nil {
+		i.count.Progress.Clear()
+		if err != nil {
 			return err
 		}
 		return errors.Join(i.summarize(*f.output, f.dryRun), i.count.Err())
@@ -124,7 +130,7 @@ func (i *importer) eachRow(ctx context.Context, use func(*importfile.Row) error)
 			return ctx.Err()
 		}
 		// Several adds, deletes or conditional writes of a key are intended, and replace no row.
-		replaces := (op.Op == "" || op.Op == "put") && op.IfMatch == "" && op.IfNoneMatch == "" && op.Value != nil
+		replaces := (op.Op == "" || op.Op == "put") && op.IfMatch == "" && op.IfNoneMatch == ""
 		if replaces && i.duplicates.Add(op.Key) && i.example == "" {
 			i.example = fmt.Sprintf(", such as %q in %v", cli.Truncate(op.Key), row.Position)
 		}
@@ -133,7 +139,8 @@ func (i *importer) eachRow(ctx context.Context, use func(*importfile.Row) error)
 }
 
 func (i *importer) countResult(at importfile.Position, err error) {
-	if i.count.Add(); err != nil {
+	i.count.Add()
+	if err != nil {
 		i.count.Fail(at.String(), err.Error())
 	}
 }
@@ -145,7 +152,9 @@ func (i *importer) write(ctx context.Context, c *client.Client) error {
 	var readErr error
 	operations := func(yield func(record.Operation) bool) {
 		readErr = i.eachRow(ctx, func(row *importfile.Row) error {
-			if pending = append(pending, row.Position); !yield(row.Op) {
+			pending = append(pending, row.Position)
+			i.hasAdds = i.hasAdds || row.Op.Op == "add"
+			if !yield(row.Op) {
 				return context.Canceled // the batch has failed, and reports why
 			}
 			return nil
@@ -166,7 +175,7 @@ func (i *importer) write(ctx context.Context, c *client.Client) error {
 	case readErr == nil:
 		return nil
 	case isLong && i.source.Plain:
-		return fmt.Errorf("%w. %s before it done, %d failed; to resume after it: tail -n +%d FILE | dht import -",
+		return fmt.Errorf("%w. %s before it done, %d failed; to resume after it, import the output of tail -n +%d FILE with the same flags",
 			readErr, i.done(), i.count.Failed, long.Line+1)
 	case i.count.Keys == 0:
 		return fmt.Errorf("nothing was written: %w", readErr)
@@ -177,6 +186,10 @@ func (i *importer) write(ctx context.Context, c *client.Client) error {
 // interrupted says how to go on after a request has failed. The rows after lastAcked may or may not be written. The
 // cause comes last, because it may end in a command to type.
 func (i *importer) interrupted(err error) error {
+	if i.hasAdds {
+		return fmt.Errorf("%s done, %d failed, and some after them may be done too. A second run would repeat the adds, "+
+			"so check their counters first; the import stopped: %w", i.done(), i.count.Failed, err)
+	}
 	if i.source.Format == importfile.Records && i.source.Plain && i.lastAcked.Line > 0 {
 		return fmt.Errorf("all lines up to %d are done: run this again, or resume after them with tail -n +%d; the import stopped: %w",
 			i.lastAcked.Line, i.lastAcked.Line+1, err)
@@ -199,9 +212,29 @@ func (i *importer) summarize(output cli.OutputFormat, dryRun bool) error {
 	case duplicates > 0:
 		i.note(fmt.Sprintf("%s an earlier key%s: the later one wins", repeat, i.example))
 	}
+	summary := fmt.Sprintf("%s done, %d failed", i.done(), i.count.Failed)
 	if dryRun {
 		result["format"] = i.source.Format
-		return i.p.Print(output, result, "dry run, format %s: %s would be written, %d failed\n", i.source.Format, i.done(), i.count.Failed)
+		summary = fmt.Sprintf("dry run, format %s: %s would be written, %d failed", i.source.Format, i.done(), i.count.Failed)
 	}
-	return i.p.Print(output, result, "%s done, %d failed\n", i.done(), i.count.Failed)
+	tally := i.source.Tally
+	if len(tally.LeftOut) > 0 {
+		result["left_out"] = tally.LeftOut
+		summary += "; left out: " + listCounts(tally.LeftOut)
+	}
+	if len(tally.Changed) > 0 {
+		result["changed"] = tally.Changed
+		summary += "; changed: " + listCounts(tally.Changed)
+	}
+	if duplicates > 0 {
+		summary += "; " + repeat + " a key"
+	}
+	return i.p.Print(output, result, "%s\n", summary)
+}
+
+// listCounts returns a list such as "1 column, 2 lines".
+func listCounts(counts map[importfile.Unit]int) string {
+	return english.List(slices.Sorted(maps.Keys(counts)), func(unit importfile.Unit) string {
+		return english.Count(counts[unit], string(unit), string(unit)+"s")
+	})
 }

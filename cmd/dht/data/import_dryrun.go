@@ -3,7 +3,6 @@ package data
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 
 	"pipelinedht/cmd/dht/cli"
@@ -18,7 +17,8 @@ func (i *importer) dryRun(ctx context.Context, output cli.OutputFormat) error {
 	const maxShown = 5
 	return i.eachRow(ctx, func(row *importfile.Row) error {
 		err := checkWithoutNode(&row.Op)
-		if i.countResult(row.Position, err); err == nil && output == cli.OutputText && i.count.Keys-i.count.Failed <= maxShown {
+		i.countResult(row.Position, err)
+		if err == nil && output == cli.OutputText && i.count.Keys-i.count.Failed <= maxShown {
 			i.count.Progress.Clear()
 			if _, err := fmt.Fprintln(i.p.Stdout, previewOf(&row.Op)); err != nil {
 				return err
@@ -31,17 +31,15 @@ func (i *importer) dryRun(ctx context.Context, output cli.OutputFormat) error {
 // checkWithoutNode finds what every node would refuse. Conditions, permissions and --max-value need a node.
 func checkWithoutNode(op *record.Operation) error {
 	isPut := op.Op == "" || op.Op == "put"
-	if isPut && op.Value == nil {
-		return errors.New(`the line has no "value"`)
-	}
-	isNew := op.Op == "add" || isPut && op.Version == 0
+	isNew := op.Op == "add" || (isPut && op.Version == 0)
 	return cmp.Or(kv.CheckKey(op.Key, isNew), kv.CheckTTL(op.TTL), kv.CheckMediaType(op.Type))
 }
 
 // previewOf returns one line that shows an operation.
 func previewOf(op *record.Operation) string {
 	show := func(text string) string {
-		if text = cli.Truncate(text); text == "" || !term.IsSafe(text) {
+		text = cli.Truncate(text)
+		if text == "" || !term.IsSafe(text) {
 			return fmt.Sprintf("%q", text)
 		}
 		return text

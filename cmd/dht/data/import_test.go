@@ -88,11 +88,14 @@ func TestImportDryRunWritesNothing(t *testing.T) {
 {"key":"","value":"v"}
 {"key":"a","op":"add","by":1}`
 	n.Run(t, text, "import", "-", "--dry-run").Expect(t, "text", cli.ExitError,
-		"a\t\"\\x1b[2J\"\na\t2\na\t(add)\ndry run, format records: 3 lines would be written, 2 failed\n")
+		"a\t\"\\x1b[2J\"\na\t2\na\t(add)\ndry run, format records: 3 lines would be written, 2 failed; 1 line repeats a key\n")
 	n.Run(t, text, "import", "-", "--dry-run", "-o", "json").Expect(t, "JSON", cli.ExitError,
 		"{\n  \"done\": 3,\n  \"duplicates\": 1,\n  \"failed\": 2,\n  \"format\": \"records\"\n}\n")
 
-	for _, flags := range []string{"--format xml", "--encoding klingon", "--separator ab", "--value n", "--separator : --format env"} {
+	for _, flags := range []string{
+		"--format xml", "--encoding klingon", "--separator ab", "--value n", "--separator : --format env",
+		"--ttl-field t", "--header 0", "--quotes none", "--escapes 1",
+	} {
 		n.Run(t, text, clitest.SplitArgs("import - "+flags)...).Expect(t, flags, cli.ExitUsage, "")
 	}
 }
@@ -108,5 +111,25 @@ func TestImportReportsWhereToResume(t *testing.T) {
 	if got.Status != cli.ExitError || !strings.Contains(got.Stderr, "the node stops") || !strings.Contains(got.Stderr, "all lines up to 3 are done") ||
 		!strings.Contains(got.Stderr, "tail -n +4") {
 		t.Errorf("got %+v, want what is done and how to go on", got)
+	}
+	got = dht.Run(t, strings.Repeat(`{"op":"add","key":"k","by":1}`+"\n", 4), address, "import", "-")
+	if !strings.Contains(got.Stderr, "would repeat the adds") || strings.Contains(got.Stderr, "run this again") {
+		t.Errorf("got %+v, want no advice that adds twice", got)
+	}
+}
+
+func TestImportCountsWhatItLeavesOutOrChanges(t *testing.T) {
+	for _, c := range []struct{ text, flags, want string }{
+		{"Title\nid,n,t,x\n a,1,0.5,y\nid,n,t,x\n", "--key id --value n --ttl-field t --header 2", "; left out: 1 column, 2 lines; changed: 1 TTL, 1 key"},
+		{`{"id":1,"users":[{"id":2,"n":3,"x":4}]}`, "--key id --value n --rows users", "; left out: 2 fields"},
+		{"id, n\n1, a\n", "--key id", "; changed: 1 row"},
+		{"A='1\r\n2'", "", "; changed: 1 row"},
+		{"A='1\r\n2'", "--verbatim", ""},
+		{"A='1\\\n2", "--quotes no --escapes yes", ""},
+	} {
+		got := dht.Run(t, c.text, nil, strings.Fields("import - --dry-run "+c.flags)...)
+		if got.Status != cli.ExitOK || !strings.HasSuffix(got.Stdout, "1 row would be written, 0 failed"+c.want+"\n") {
+			t.Errorf("%q with %s: got %+v", c.text, c.flags, got)
+		}
 	}
 }

@@ -2,18 +2,18 @@ package importfile
 
 import (
 	"archive/zip"
-	"bufio"
 	"bytes"
 	"compress/bzip2"
+	"compress/gzip"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
+	"slices"
 	"strings"
 
-	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
-	"github.com/ulikunitz/xz"
 )
 
 // unpacked is the content of a file that may be compressed.
@@ -23,8 +23,11 @@ type unpacked struct {
 	close      func()
 }
 
+// maxZstdWindow is that of zstd --long=31, the largest. A window takes memory only as far as the content fills it.
+const maxZstdWindow = min(1<<31, math.MaxInt/2)
+
 // decompress recognizes compression by its magic number. No text starts with one of them.
-func decompress(file io.Reader) (unpacked, error) {
+func decompress(file io.Reader, r *report) (unpacked, error) {
 	const magicBytes = 10
 	magic, in, err := peek(file, magicBytes)
 	if err != nil {
@@ -33,18 +36,17 @@ func decompress(file io.Reader) (unpacked, error) {
 	u := unpacked{compressed: true, close: func() {}}
 	switch magic := string(magic); {
 	case strings.HasPrefix(magic, "\x1f\x8b"):
-		u.Reader, err = gzip.NewReader(in)
+		u.Reader, err = gzip.NewReader(in) // klauspost's takes a cut within a later member's name for the end
 	case strings.HasPrefix(magic, "\x28\xb5\x2f\xfd"), strings.HasPrefix(magic, "\x50\x2a\x4d\x18"): // the second is pzstd's
-		const maxWindow = 128 << 20 // as in the zstd program
 		var z *zstd.Decoder
-		z, err = zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow))
+		z, err = zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxZstdWindow))
 		u.Reader, u.close = z, z.Close
 	case strings.HasPrefix(magic, "BZh") && strings.HasSuffix(magic, "1AY&SY"):
 		u.Reader = bzip2.NewReader(in)
 	case strings.HasPrefix(magic, "\xfd7zXZ\x00"):
-		u.Reader, err = xz.NewReader(bufio.NewReader(in))
+		u.Reader, err = newXZReader(in)
 	case strings.HasPrefix(magic, "PK\x03\x04"):
-		if u.Reader, err = unzip(file); err != nil {
+		if u.Reader, err = unzip(file, r); err != nil {
 			return unpacked{}, err
 		}
 	default:
@@ -61,7 +63,7 @@ func decompress(file io.Reader) (unpacked, error) {
 var errWorkbook = errors.New(`the file is a workbook or another office document: save the sheet as "CSV UTF-8", and import that`)
 
 // unzip opens the only file of a zip archive.
-func unzip(in io.Reader) (io.Reader, error) {
+func unzip(in io.Reader, r *report) (io.Reader, error) {
 	var size int64
 	file, isFile := in.(*os.File)
 	if isFile {
@@ -79,14 +81,18 @@ func unzip(in io.Reader) (io.Reader, error) {
 		switch {
 		case f.Name == "[Content_Types].xml", f.Name == "mimetype", strings.HasPrefix(f.Name, "xl/"):
 			return nil, errWorkbook
-		case !f.FileInfo().IsDir() && !strings.HasPrefix(f.Name, "__MACOSX/"):
+		case f.FileInfo().IsDir():
+		case slices.ContainsFunc(strings.Split(f.Name, "/"), isFileManagerData):
+			r.leaveOut(unitFile, 1)
+		default:
 			files = append(files, f)
 		}
 	}
 	if len(files) != 1 {
 		return nil, fmt.Errorf("the zip archive has %d files: unpack it, and import the folder or one file", len(files))
 	}
-	if isEncrypted := files[0].Flags&1 != 0; isEncrypted {
+	isEncrypted := files[0].Flags&1 != 0
+	if isEncrypted {
 		return nil, errors.New("the zip archive has a password: unpack it first")
 	}
 	content, err := files[0].Open()

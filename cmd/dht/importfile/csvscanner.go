@@ -1,32 +1,10 @@
 package importfile
 
 import (
-	"bufio"
 	"bytes"
 	"errors"
 	"io"
 )
-
-// lineReader reads text whose lines end in LF, CRLF or CR, and returns each of these as LF.
-type lineReader struct {
-	in      *bufio.Reader
-	line    int // of the next byte
-	afterCR bool
-}
-
-func newLineReader(in *bufio.Reader) *lineReader { return &lineReader{in: in, line: 1} }
-
-func (r *lineReader) next() (byte, error) {
-	c, err := r.in.ReadByte()
-	if err == nil && c == '\n' && r.afterCR {
-		c, err = r.in.ReadByte()
-	}
-	if r.afterCR = c == '\r'; r.afterCR || c == '\n' {
-		r.line++
-		return '\n', err
-	}
-	return c, err
-}
 
 // csvScanner splits a table into rows, by RFC 4180. A quote within a cell that is not quoted is text, as in 5" disk.
 //
@@ -34,78 +12,183 @@ func (r *lineReader) next() (byte, error) {
 // without an error. It also has no limit on a row, and does not know CR as the end of a line.
 type csvScanner struct {
 	*lineReader
+	options   *Options
 	separator byte
 	padded    bool // spaces after a separator are not part of the cell
 
+	row   csvRow
+	state cellState
 	text  []byte // the cells of the row, one after another
-	ends  []int  // of each cell in text
-	cells []string
+	start int    // of the current cell in text
+	ends  []int  // of each finished cell in text
+}
 
-	spacedCells int // how many cells of the row start with a space
+// csvRow is a row, with what the scanner has noticed about its spelling.
+type csvRow struct {
+	cells []string
+	line  int   // the first
+	err   error // affects only this row
+
+	hasQuotes        bool
+	quotedSeparators int
+	lineBreaks       int  // within cells
+	leadingSpaces    int  // how many cells start with a space; if the table is padded, how many spaces were dropped
+	lostCR           bool // a line break has become LF
+	lostMark         bool // a byte-order mark in front of the row was dropped
 }
 
 // maxCells is four times the width of Excel's sheets.
 const maxCells = 1 << 16
 
-// errAfterQuote affects only its row.
-var errAfterQuote = errors.New(`text follows the closing quote of a cell: within quotes, write a quote as ""`)
+// nullCell is NULL in the text exports of PostgreSQL and MySQL. It is read as empty, which their CSV has in its place.
+const nullCell = `\N`
 
-// The states of a cell.
+const quoteAdvice = `If quotes are text in this file, add --quotes no; if it writes them as \", add --escapes yes`
+
+var errAfterQuote = errors.New("text follows the closing quote of a cell. " + quoteAdvice)
+
+type cellState int
+
 const (
-	unquoted   = iota
-	quoted     // between its quotes
-	afterQuote // which either closes the cell, or is the first of two
-	closed     // in spaces after the closing quote
+	unquoted   cellState = iota
+	quoted               // between its quotes
+	afterQuote           // which either closes the cell, or is the first of two
+	closed               // in spaces after the closing quote
 )
 
-// row returns the next row and its first line, or io.EOF. The slice is valid until the next call.
-func (s *csvScanner) row() (cells []string, line int, rowErr error) {
-	s.text, s.ends, s.spacedCells, line = s.text[:0], s.ends[:0], 0, s.line
-	for state, start := unquoted, 0; ; {
+// scan returns the next row, or io.EOF. The slice of cells is valid until the next call.
+func (s *csvScanner) scan() (csvRow, error) {
+	s.row = csvRow{cells: s.row.cells[:0], line: s.line}
+	s.state, s.text, s.start, s.ends = unquoted, s.text[:0], 0, s.ends[:0]
+	for len(s.text) <= maxRowBytes && len(s.ends) <= maxCells {
 		c, err := s.next()
 		switch {
-		case err != nil && err != io.EOF:
-			return nil, line, err
-		case len(s.text) > maxRowBytes, len(s.ends) > maxCells:
-			return nil, line, lineErrorf(line, "the row has more than %d MiB or %d cells: is a closing quote missing?", maxRowBytes>>20, maxCells)
-		case err != nil && state == quoted:
-			return nil, line, lineErrorf(line, "a quote in this row is never closed: the file is truncated, or the quote must be doubled")
-		case err != nil && state == unquoted && len(s.text)+len(s.ends) == 0:
-			return nil, line, io.EOF
-		case state == quoted && c == '"':
-			state = afterQuote
-		case state == quoted, state == afterQuote && c == '"':
-			s.text, state = append(s.text, c), quoted
-		case err != nil, c == '\n':
-			return s.split(), line, rowErr
-		case c == s.separator:
-			s.ends, state, start = append(s.ends, len(s.text)), unquoted, len(s.text)
-		case state != unquoted && c == ' ':
-			state = closed
-		case state != unquoted && s.line > line: // the quotes may be paired wrongly, so the rows after this are in doubt
-			return nil, line, lineErrorf(line, "a quote in this row is not closed, or one in line %d is not doubled", s.line)
-		case state != unquoted:
-			s.text, state, rowErr = append(s.text, c), unquoted, errAfterQuote
-		case c == '"' && len(bytes.TrimRight(s.text[start:], " ")) == 0:
-			s.text, state = s.text[:start], quoted
-		case c == ' ' && len(s.text) == start:
-			if s.spacedCells++; !s.padded {
-				s.text = append(s.text, c)
-			}
-		default:
-			if s.text = append(s.text, c); len(s.ends) == 0 && string(s.text) == byteOrderMark { // of a file that was appended
-				s.text = s.text[:0]
-			}
+		case err == io.EOF && s.state == quoted:
+			err = lineErrorf(s.row.line, "a quote in this row is never closed, so the file may be truncated. %s", quoteAdvice)
+		case err == io.EOF && s.state == unquoted && len(s.text)+len(s.ends) == 0:
+		case err == io.EOF, c == '\n' && s.state != quoted:
+			return s.finishRow(), nil
+		case err == nil:
+			err = s.take(c)
 		}
+		if err != nil {
+			return csvRow{}, err
+		}
+	}
+	return csvRow{}, lineErrorf(s.row.line, "the row has more than %d MiB or %d cells, so a closing quote may be missing. %s",
+		maxRowBytes>>20, maxCells, quoteAdvice)
+}
+
+// take consumes a byte that does not end the row.
+func (s *csvScanner) take(c byte) error {
+	isInCell := s.state == unquoted || s.state == quoted
+	switch {
+	case c == '\\' && isInCell && s.options.Escapes == Yes:
+		return s.takeEscape()
+	case s.state == quoted && c == '"':
+		s.state = afterQuote
+	case s.state == quoted, s.state == afterQuote && c == '"':
+		s.state = quoted
+		s.takeLiteral(c)
+	case c == s.separator:
+		s.finishCell()
+	case s.state == unquoted:
+		s.takeUnquoted(c)
+	case c == ' ':
+		s.state = closed
+	case s.row.lineBreaks > 0: // the quotes may be paired wrongly, so the rows after this are in doubt
+		return lineErrorf(s.row.line, "a quote in this row is not closed, or one in line %d is not doubled. %s", s.line, quoteAdvice)
+	default:
+		s.state = unquoted
+		s.row.err = errAfterQuote
+		s.text = append(s.text, c)
+	}
+	return nil
+}
+
+func (s *csvScanner) takeUnquoted(c byte) {
+	cell := s.text[s.start:]
+	if c == '"' && s.options.Quotes != No && len(bytes.TrimRight(cell, " ")) == 0 {
+		s.state = quoted
+		s.row.hasQuotes = true
+		s.text = s.text[:s.start]
+		return
+	}
+	if c == ' ' && len(cell) == 0 {
+		s.row.leadingSpaces++
+		if s.padded {
+			return
+		}
+	}
+	s.text = append(s.text, c)
+	if len(s.ends) == 0 && string(s.text) == byteOrderMark && !s.options.Verbatim { // of a file that was appended
+		s.row.lostMark = true
+		s.text = s.text[:0]
 	}
 }
 
-func (s *csvScanner) split() []string {
-	text, start := string(s.text), 0
-	s.cells = s.cells[:0]
-	for _, end := range s.ends {
-		s.cells, start = append(s.cells, text[start:end]), end
+// takeEscape keeps the byte after a backslash from ending the cell. finishRow decodes the escape.
+func (s *csvScanner) takeEscape() error {
+	c, err := s.next()
+	if err == io.EOF {
+		return lineErrorf(s.line, "the file ends in a backslash: it is truncated")
 	}
-	s.cells = append(s.cells, text[start:])
-	return s.cells
+	if c != s.separator && c != '\n' {
+		s.text = append(s.text, '\\')
+	}
+	s.takeLiteral(c)
+	return err
+}
+
+// takeLiteral consumes a byte that is quoted or escaped.
+func (s *csvScanner) takeLiteral(c byte) {
+	if c == '\n' {
+		lineBreak, changed := s.lineBreak(s.options.Verbatim)
+		s.row.lineBreaks++
+		s.row.lostCR = s.row.lostCR || changed
+		s.text = append(s.text, lineBreak...)
+		return
+	}
+	if c == s.separator {
+		s.row.quotedSeparators++
+	}
+	s.text = append(s.text, c)
+}
+
+func (s *csvScanner) finishCell() {
+	s.state = unquoted
+	s.start = len(s.text)
+	s.ends = append(s.ends, len(s.text))
+}
+
+func (s *csvScanner) finishRow() csvRow {
+	s.finishCell()
+	text, start := string(s.text), 0
+	for _, end := range s.ends {
+		cell := text[start:end]
+		switch {
+		case s.options.Escapes != Yes:
+		case cell == nullCell:
+			cell = ""
+		default:
+			cell, _ = unescape(cell, allEscapes)
+		}
+		s.row.cells = append(s.row.cells, cell)
+		start = end
+	}
+	return s.row
+}
+
+// skipTo skips the lines above a line. It returns how many of them have content.
+func (s *csvScanner) skipTo(line int) (skipped int, err error) {
+	for s.line < line {
+		text, err := s.readLine()
+		if err != nil {
+			return skipped, err
+		}
+		if len(bytes.Trim(text, " \t"+string(s.separator))) > 0 && !separatorLine.Match(text) {
+			skipped++
+		}
+	}
+	return skipped, nil
 }

@@ -11,12 +11,12 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-var (
-	// arrayStart tells a JSON array from a title such as "[INFO] keys".
-	arrayStart = regexp.MustCompile(`^\[\s*($|[{\["\]])`)
-	// commentedJSON is JSON after comments, or in the code fence of a page that it was copied from.
-	commentedJSON = regexp.MustCompile("^((//|/\\*|#|```).*\\s+)+(\\{|\\[\\s*\\{)")
-)
+// The first line that is neither empty nor a comment decides the format: a bracket starts JSON, NAME= starts a .env
+// file, and anything else a table. There is one exception. A file with a record on a line of its own is records,
+// whatever stands above it, because the first releases knew no other format and skipped such lines.
+
+// arrayStart tells a JSON array from a title such as "[INFO] keys".
+var arrayStart = regexp.MustCompile(`^\[\s*($|[{\["\]])`)
 
 // detect chooses the reader for a text.
 func detect(h head, o *Options) (Format, reader, error) {
@@ -24,34 +24,41 @@ func detect(h head, o *Options) (Format, reader, error) {
 	switch {
 	case len(text) == 0 && h.whole && o.Key != "":
 		return "", nil, errors.New("the file is empty")
-	case o.Format == Records, len(text) == 0, o.Format == "" && o.Key == "" && hasRecords(h):
+	case o.Format == Env:
+		return Env, readEnv, nil
+	case len(text) == 0, o.Format == Records && o.Rows == "":
 		return Records, readRecords, nil
 	case o.Format == Map:
 		return Map, readMap, nil
-	case o.Format == Env:
-		return Env, readEnv, nil
-	}
-	if err := rejectBinary(h.text); err != nil {
-		return "", nil, err
-	}
-	switch {
-	case o.Format == CSV, o.Format == TSV, o.Separator != 0:
+	case o.Format.isTable(), o.Format == "" && o.Header != 0:
+		return detectTable(h, o)
+	case o.Rows != "" && o.Rows != topLevel:
+		return JSON, readWrappedArray, nil
+	case o.Separator != 0 && (o.Key != "" || firstRecord(h, o) < 0):
 		return detectTable(h, o)
 	case text[0] == '{':
 		return detectObject(h, o)
-	case o.Format == JSON, arrayStart.Match(text), text[0] == '[' && json.Valid(firstLine(text)):
+	case o.Format == JSON, startsArray(firstLine(text)):
 		return JSON, readJSON, nil
-	case hasObjectLine(h) && (o.Key != "" || !h.whole): // rows below a title; or records may follow
-		return Records, readRecords, nil
-	case commentedJSON.Match(text):
-		return "", nil, fmt.Errorf("the file starts with %.40q: JSON has no comments or code fences, so remove them", firstLine(text))
-	case hasObjectLine(h):
-		return Records, readRecords, nil
 	}
-	switch statement := firstStatement(text); {
-	case statement == nil: // only comments so far
+	return detectText(h, o)
+}
+
+func startsArray(line []byte) bool {
+	return arrayStart.Match(line) || (bytes.HasPrefix(line, []byte("[")) && json.Valid(line))
+}
+
+// detectText chooses the reader for a text that does not start as JSON.
+func detectText(h head, o *Options) (Format, reader, error) {
+	statement := firstStatement(h.text)
+	isEnv := o.Key == "" && (isAssignment(statement) || iniSection.Match(statement))
+	recordAt := firstRecord(h, o)
+	switch {
+	case isEnv && (recordAt < 0 || isInEnvValue(h, o, recordAt)):
+		return Env, readEnv, rejectBinary(h.text)
+	case recordAt >= 0, statement == nil && !h.whole: // records may follow
 		return Records, readRecords, nil
-	case o.Key == "" && (envAssignment.Match(statement) && !separatorLine.Match(statement) || iniSection.Match(statement)):
+	case statement == nil && o.Key == "":
 		return Env, readEnv, nil
 	}
 	format, read, err := detectTable(h, o)
@@ -61,105 +68,109 @@ func detect(h head, o *Options) (Format, reader, error) {
 	return format, read, err
 }
 
-// hasRecords reports whether earlier releases, which knew no other format, would import something from the head.
-// They refuse a file by its first line only, and skip any other line that is not a record.
-func hasRecords(h head) bool {
-	isFirst := true
-	for line := range bytes.Lines(h.text) {
-		text := bytes.TrimSpace(line)
-		if len(text) == 0 {
-			continue
-		}
-		if isCut := !h.whole && !bytes.HasSuffix(line, []byte("\n")); isCut {
-			return !isFirst && text[0] == '{'
-		}
-		if _, err := record.ParseOperation(line); err == nil || isFirst && errors.Is(err, record.ErrNotLines) {
-			return err == nil
-		}
-		isFirst = false
+func detectTable(h head, o *Options) (Format, reader, error) {
+	if err := rejectBinary(h.text); err != nil {
+		return "", nil, err
 	}
-	return false
+	found, rivals, err := findHeader(h, o)
+	if err != nil {
+		return "", nil, explainNoTable(h, o, err)
+	}
+	if len(rivals) > 0 {
+		o.warnf("the table is read as with %s, but the key's column is named elsewhere too: if that is the header, %s",
+			found.flags(), adviseOneOf(rivals, (*header).flags))
+	}
+	t, err := newTable(found, o)
+	if err != nil && isAssignment(firstStatement(h.text)) {
+		return "", nil, explainNoTable(h, o, err)
+	}
+	if found.separator == '\t' {
+		return TSV, t.read, err
+	}
+	return CSV, t.read, err
 }
 
-// hasObjectLine reports whether a line is a JSON object, and no array or object has started above it.
-func hasObjectLine(h head) bool {
-	for line := range bytes.Lines(h.text) {
-		if line = bytes.TrimSpace(line); bytes.HasPrefix(line, []byte("{")) || arrayStart.Match(line) {
-			return bytes.HasPrefix(line, []byte(`{"`)) && json.Valid(line)
-		}
-	}
-	return false
-}
-
-// detectObject decides what a text is that starts with a JSON object: the first of many rows, a map, or a wrapper
-// around an array of rows.
-func detectObject(h head, o *Options) (Format, reader, error) {
-	first := outlineObject(h)
-	isRow := first.hasSibling || isRecord(first.names)
-	if o.Key != "" {
-		isRow = first.hasSibling || first.list == "" || findName(first.names, o.Key) >= 0
-	}
+// explainNoTable replaces the error of a table without a header if the file has signs of another format. That error
+// quotes a line, which in a .env file may have a password.
+func explainNoTable(h head, o *Options, err error) error {
+	lines := splitLines(h.text)
+	hasVariables := slices.ContainsFunc(lines, isAssignment)
+	startsJSON := func(line []byte) bool { return bytes.HasPrefix(line, []byte("{")) || arrayStart.Match(line) }
 	switch {
-	case isRow && first.isLine:
-		return Records, readRecords, nil
-	case isRow:
-		return JSON, readJSON, nil
-	case o.Key != "":
-		return JSON, readWrappedArray, nil
-	case first.list != "":
-		return "", nil, fmt.Errorf("the member %.80q is an array of objects. If each is a row, name the field that has its key with --key FIELD; "+
-			"if each member of the file is a key, add --format map", first.list)
-	case slices.ContainsFunc(first.names, isID):
-		return "", nil, fmt.Errorf("the file is one object, with %s. If it is a row, %s; if each member is a key, add --format map",
-			listNames(first.names), keyAdvice(first.names))
+	case errors.Is(err, errUnknownFormat) && !h.whole:
+	case hasVariables && o.Key != "":
+		return fmt.Errorf("the file is not a table with the column %.80q. If it is a .env file, its names are the keys: leave --key out", o.Key)
+	case hasVariables:
+		return errors.New("the file has lines such as NAME=value. If it is a .env file, add --format env; if it is a table, add --key FIELD")
+	case slices.ContainsFunc(lines, startsJSON):
+		return fmt.Errorf("%w. If it is JSON, remove what stands around it: JSON has no comments, titles or code fences", err)
 	}
-	return Map, readMap, nil
+	return err
 }
 
-// outline describes the first JSON object of a text, as far as the head has it.
-type outline struct {
-	names      []string
-	list       string // the first member that is an array of objects
-	isLine     bool   // it has one line to itself
-	hasSibling bool   // more text follows it
-}
-
-func outlineObject(h head) (o outline) {
-	s := newJSONScanner(h.reader())
-	_, _ = s.peek() // skips empty lines
-	firstLine := s.line
-	err := s.eachMember(func(name string, _ int) error {
-		if o.names = append(o.names, name); o.list == "" && s.atArrayOfObjects() {
-			o.list = name
+// firstRecord returns the offset of the first line that is a row of the format Records, or -1.
+func firstRecord(h head, o *Options) int {
+	o = o.trial()
+	offset := 0
+	for line := range bytes.Lines(h.text) {
+		text := bytes.TrimSpace(bytes.TrimPrefix(line, []byte(byteOrderMark)))
+		isCut := !h.whole && !bytes.HasSuffix(line, []byte("\n"))
+		switch {
+		case o.Key != "" && (arrayStart.Match(text) || string(text) == "{"): // the lines below are parts of one value
+			return -1
+		case !bytes.HasPrefix(text, []byte("{")):
+		case o.Key != "":
+			if hasField(text, o.Key) {
+				return offset
+			}
+		case isCut:
+			if len(bytes.TrimSpace(h.text[:offset])) > 0 { // a long first line may as well be a map
+				return offset
+			}
+		default:
+			if _, err := parseRecord(text, o); err == nil {
+				return offset
+			}
 		}
-		_, err := s.value()
-		return err
-	})
-	lastLine := s.line
-	if err != nil { // the reader reports it, if it is not just the end of the head
-		o.isLine = lastLine == firstLine
-		o.hasSibling = o.isLine && bytes.ContainsRune(bytes.TrimSpace(h.text), '\n')
-		return o
+		offset += len(line)
 	}
-	_, err = s.peek()
-	o.hasSibling = err == nil
-	o.isLine = lastLine == firstLine && (!o.hasSibling || s.line > lastLine)
-	return o
+	return -1
 }
+
+// startsMultiline reports whether the first line starts JSON that goes on in the next, or is an array.
+func startsMultiline(text []byte) bool {
+	first, _, _ := bytes.Cut(bytes.TrimSpace(text), []byte("\n"))
+	_, err := record.ParseOperation(first)
+	return errors.Is(err, record.ErrNotLines)
+}
+
+// isInEnvValue reports whether the line at an offset lies within quotes if the text is read as a .env file.
+func isInEnvValue(h head, o *Options, offset int) bool {
+	above := head{text: h.text[:offset], whole: true}
+	err := readEnv(above.reader(), o.trial(), func(Row) error { return nil })
+	return errors.Is(err, errNeverClosed)
+}
+
+func isAssignment(line []byte) bool { return envAssignment.Match(line) && !separatorLine.Match(line) }
 
 func firstLine(text []byte) []byte {
-	if end := bytes.IndexAny(text, "\r\n"); end >= 0 {
-		return text[:end]
+	end := bytes.IndexAny(text, "\r\n")
+	if end < 0 {
+		return text
 	}
-	return text
+	return text[:end]
 }
 
-// firstStatement returns the first line that is neither empty nor a comment, or nil.
+// splitLines returns the lines that are not empty.
+func splitLines(text []byte) [][]byte {
+	return bytes.FieldsFunc(text, func(r rune) bool { return r == '\r' || r == '\n' })
+}
+
+// firstStatement returns the first line that is neither blank nor a comment, or nil.
 func firstStatement(text []byte) []byte {
-	for line := range bytes.FieldsFuncSeq(text, func(r rune) bool { return r == '\r' || r == '\n' }) {
-		// A table's first column may be called "#".
-		if line = bytes.TrimSpace(line); len(line) > 0 && (line[0] != '#' || len(line) > 1 && bytes.IndexByte(separators, line[1]) >= 0) {
-			return line
+	for _, line := range splitLines(text) {
+		if !isBlankOrComment(string(line)) {
+			return bytes.TrimLeft(bytes.TrimRight(line, " "), blanks)
 		}
 	}
 	return nil

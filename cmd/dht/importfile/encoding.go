@@ -2,6 +2,7 @@ package importfile
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +13,6 @@ import (
 	"golang.org/x/text/encoding/htmlindex"
 	"golang.org/x/text/encoding/ianaindex"
 	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/encoding/unicode/utf32"
 	"golang.org/x/text/transform"
 )
 
@@ -28,15 +28,32 @@ func CheckEncoding(name string) error {
 	return err
 }
 
+// encodingAliases has names that Python and iconv know, and the registries do not. They are written without hyphens.
+var encodingAliases = map[string]string{
+	"utf8sig": "utf-8", "utf16": "utf-16", "utf16le": "utf-16le", "utf16be": "utf-16be", "macroman": "macintosh",
+	"latin9": "iso-8859-15", "cp932": "shift_jis", "cp949": "euc-kr", "cp950": "big5",
+}
+
+// encodingNamed finds an encoding, however the parts of its name are joined: latin1, latin-1 or latin_1.
 func encodingNamed(name string) (encoding.Encoding, error) {
-	if e, err := htmlindex.Get(name); err == nil && e != encoding.Replacement {
-		return e, nil
-	}
-	if e, _ := ianaindex.IANA.Encoding(name); e != nil { // it also has the code pages of MS-DOS
-		return e, nil
+	hyphenated := strings.ReplaceAll(strings.ToLower(name), "_", "-")
+	joined := strings.ReplaceAll(hyphenated, "-", "")
+	for _, spelling := range []string{name, hyphenated, cmp.Or(encodingAliases[joined], joined)} {
+		if e, err := htmlindex.Get(spelling); err == nil && e != encoding.Replacement {
+			return e, nil
+		}
+		if e, err := ianaindex.IANA.Encoding(spelling); err == nil && e != nil { // it also has the code pages of MS-DOS
+			return e, nil
+		}
 	}
 	return nil, errors.New("unknown encoding: give one such as windows-1252, iso-8859-2, shift_jis, cp850 or utf-16le")
 }
+
+// wideMarks are the byte-order marks of UTF-32 and UTF-16. The first starts like the third, so their order matters.
+var wideMarks = []struct {
+	mark    string
+	decoder wideDecoder
+}{{"\xff\xfe\x00\x00", utf32LE}, {"\x00\x00\xfe\xff", utf32BE}, {"\xff\xfe", utf16LE}, {"\xfe\xff", utf16BE}}
 
 // decode returns the text of in as UTF-8, without a byte-order mark. A mark overrides the named encoding.
 func decode(in io.Reader, o *Options) (text io.Reader, transcoded bool, err error) {
@@ -44,26 +61,25 @@ func decode(in io.Reader, o *Options) (text io.Reader, transcoded bool, err erro
 	if err != nil {
 		return nil, false, err
 	}
-	var e encoding.Encoding
-	switch start := string(start); {
-	case strings.HasPrefix(start, byteOrderMark):
+	for _, wide := range wideMarks {
+		if bytes.HasPrefix(start, []byte(wide.mark)) {
+			_, err = io.CopyN(io.Discard, in, int64(len(wide.mark)))
+			return transform.NewReader(in, wide.decoder), true, err
+		}
+	}
+	switch {
+	case bytes.HasPrefix(start, []byte(byteOrderMark)):
 		_, err = io.CopyN(io.Discard, in, int64(len(byteOrderMark)))
 		return in, false, err
-	case start == "\xff\xfe\x00\x00", start == "\x00\x00\xfe\xff":
-		e = utf32.UTF32(utf32.LittleEndian, utf32.ExpectBOM)
-	case strings.HasPrefix(start, "\xff\xfe"), strings.HasPrefix(start, "\xfe\xff"):
-		e = unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM)
 	case o.Encoding != "":
 		return decodeNamed(in, o)
 	// Without a mark, UTF-16 shows by the zero byte of each Latin letter.
 	case len(start) == 4 && start[0] != 0 && start[1] == 0 && start[2] != 0 && start[3] == 0:
-		e = unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM)
+		return transform.NewReader(in, utf16LE), true, nil
 	case len(start) == 4 && start[0] == 0 && start[1] != 0 && start[2] == 0 && start[3] != 0:
-		e = unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM)
-	default:
-		return in, false, nil
+		return transform.NewReader(in, utf16BE), true, nil
 	}
-	return e.NewDecoder().Reader(in), true, nil
+	return in, false, nil
 }
 
 func decodeNamed(in io.Reader, o *Options) (text io.Reader, transcoded bool, err error) {
@@ -77,7 +93,7 @@ func decodeNamed(in io.Reader, o *Options) (text io.Reader, transcoded bool, err
 		return nil, false, err
 	}
 	if looksLikeUTF8(start) {
-		o.notef("the file looks like UTF-8, but is read as %s: if its text comes out garbled, leave --encoding out", name)
+		o.warnf("the file looks like UTF-8, but is read as %s: if its text comes out garbled, leave --encoding out", name)
 	}
 	return transform.NewReader(in, transform.Chain(e.NewDecoder(), strictDecoding{name: name})), true, nil
 }
@@ -97,7 +113,8 @@ type strictDecoding struct {
 
 // Transform implements transform.Transformer. src has whole characters, because it comes from a decoder.
 func (s strictDecoding) Transform(dst, src []byte, _ bool) (nDst, nSrc int, err error) {
-	if i := bytes.Index(src, []byte(string(utf8.RuneError))); i >= 0 {
+	i := bytes.Index(src, []byte(string(utf8.RuneError)))
+	if i >= 0 {
 		src, err = src[:i], fmt.Errorf("the file has bytes that are not %s: check --encoding", s.name)
 	}
 	n := copy(dst, src)

@@ -2,113 +2,233 @@ package importfile
 
 import (
 	"bufio"
-	"bytes"
 	"errors"
 	"io"
 	"regexp"
+	"strings"
 	"unicode/utf8"
 )
 
-// A .env file has no standard. This is what the dotenv libraries and Docker Compose have in common, except that
-// variables are not expanded: the environment of an import is not that of the application.
+// A .env file has no standard. The plain reading is what the dotenv libraries and Docker Compose have in common, and
+// where they differ there is a warning. Variables are not expanded: the environment of an import is not that of the
+// application.
 //
-// Messages never quote a value, because such files hold passwords.
+// Messages never quote more of a line than its name, because such files hold passwords.
 
 var (
 	envAssignment = regexp.MustCompile(`^[ \t\x{FEFF}]*(?:export[ \t]+)?([\pL\pN_][\pL\pM\pN_./-]*)[ \t]*=`)
-	envComment    = regexp.MustCompile(`[ \t]#`)
 	iniSection    = regexp.MustCompile(`^\[[^\[\]]+\]$`)
 )
+
+const (
+	blanks = " \t"
+
+	doubleQuoteEscapes = `nrt"\$`
+	singleQuoteEscapes = `'\` // of python-dotenv; a shell has none
+
+	envQuoteAdvice   = "If quotes are text in this file, add --quotes no; if backslashes are, add --escapes no"
+	propertiesAdvice = "if this is a Java .properties file, add --quotes no --escapes yes"
+)
+
+var errNeverClosed = errors.New("never closed")
+
+// envReader reads a .env file.
+type envReader struct {
+	*lineReader
+	options *Options
+	row     Row // the current one
+}
 
 func readEnv(in *bufio.Reader, o *Options, emit func(Row) error) error {
 	if o.Key != "" {
 		return errors.New("the names of a .env file are its keys: leave --key out")
 	}
-	r, noted := newLineReader(in), false
+	r := envReader{lineReader: newLineReader(in), options: o}
 	for {
-		row := Row{Position: Position{Line: r.line}}
+		r.row = Row{Position: Position{Line: r.line}}
 		line, err := r.readLine()
 		if err == io.EOF {
 			return nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
-		switch text, name := bytes.TrimSpace(line), envAssignment.FindSubmatch(line); {
-		case len(text) == 0, text[0] == '#':
+		text := string(line)
+		if isBlankOrComment(text) {
 			continue
-		case iniSection.Match(text):
-			return lineErrorf(row.Line, "%.40q starts a section, which a .env file does not have: import each section by itself, with --key-prefix", text)
-		case name != nil:
-			row.Op.Key = string(name[1])
-			if err := r.readEnvValue(&row, line[len(name[0]):]); err != nil {
-				return err
-			}
-		default:
-			row.Err = errors.New("the line is not NAME=value")
 		}
-		if !utf8.Valid(row.Op.Value) || row.Err != nil && !utf8.Valid(line) {
-			row.Err = errNotUTF8
+		if err := r.readAssignment(text); err != nil {
+			return err
 		}
-		if !noted && bytes.Contains(row.Op.Value, []byte("${")) {
-			o.notef("line %d has ${...}: variables are stored as they are written, and not expanded", row.Line)
-			noted = true
-		}
-		if err := emit(row); err != nil {
+		if err := emit(r.row); err != nil {
 			return err
 		}
 	}
 }
 
-// readLine returns the next line without its end, or io.EOF.
-func (r *lineReader) readLine() (line []byte, err error) {
-	for len(line) <= maxRowBytes {
-		c, err := r.next()
-		if c == '\n' || err == io.EOF && len(line) > 0 {
-			return line, nil
-		} else if err != nil {
-			return nil, err
-		}
-		line = append(line, c)
-	}
-	return nil, lineErrorf(r.line, "the line is longer than %d MiB", maxRowBytes>>20)
+func isBlankOrComment(text string) bool {
+	text = strings.TrimSpace(text)
+	return text == "" || text[0] == '#'
 }
 
-var envEscapes = map[byte]byte{'n': '\n', 'r': '\r', 't': '\t', '"': '"', '\\': '\\', '$': '$'}
-
-// readEnvValue sets the row's value from the text after "=", and from further lines if a quote is open.
-func (r *lineReader) readEnvValue(row *Row, text []byte) error {
-	rest := bytes.TrimLeft(text, " \t")
-	if len(rest) == 0 || rest[0] != '"' && rest[0] != '\'' {
-		if comment := envComment.FindIndex(text); comment != nil {
-			text = text[:comment[0]]
-		}
-		row.Op.Value = append([]byte{}, bytes.Trim(text, " \t")...)
+// readAssignment fills in the row that starts with a line.
+func (r *envReader) readAssignment(line string) error {
+	name := envAssignment.FindStringSubmatch(line)
+	switch {
+	case name != nil:
+	case iniSection.MatchString(strings.TrimSpace(line)):
+		return lineErrorf(r.row.Line, "the line starts a section, which a .env file does not have: import each section by itself, with --key-prefix")
+	case !utf8.ValidString(line):
+		r.row.Err = errNotUTF8
+		return nil
+	default:
+		r.row.Err = errors.New("the line is not NAME=value")
 		return nil
 	}
-	quote, value, isMultiline := rest[0], []byte{}, false
-	for rest = rest[1:]; len(rest) == 0 || rest[0] != quote; {
+	r.row.Op.Key = name[1]
+	value, err := r.readValue(line[len(name[0]):])
+	if !utf8.ValidString(value) {
+		r.row.Err = errNotUTF8
+	}
+	if strings.Contains(value, "${") && !r.options.Verbatim {
+		r.options.warnf("line %d has ${...}: variables are stored as they are written, and not expanded", r.row.Line)
+	}
+	r.row.Op.Value = []byte(value)
+	return err
+}
+
+// readValue returns the value for the text after "=". It may read further lines.
+func (r *envReader) readValue(text string) (string, error) {
+	o := r.options
+	whole := strings.TrimLeft(text, blanks)
+	switch {
+	case o.Quotes == No && o.Verbatim:
+		return r.readUnquoted(text)
+	case o.Quotes == No:
+		return r.readUnquoted(whole)
+	}
+	bare := strings.Trim(cutComment(text), blanks)
+	isQuoted := r.isQuoted(whole, bare)
+	isProperty := strings.Contains(r.row.Op.Key, ".") // no shell has such a variable
+	if o.Quotes == Unset && isProperty && (isQuoted || bare != whole) {
+		o.warnf("line %d is read without its quotes, comment or trailing space (--quotes yes): "+propertiesAdvice, r.row.Line)
+	}
+	if isQuoted {
+		return r.readQuoted(whole[0], whole[1:])
+	}
+	if strings.HasPrefix(bare, "`") {
+		o.warnf("line %d has a value that starts with a backtick, which is stored: if it is a quote, as for Node's dotenv, add --quotes yes", r.row.Line)
+	}
+	return r.readUnquoted(bare)
+}
+
+// cutComment removes the comment, which needs a blank in front of it, from an unquoted value.
+func cutComment(text string) string {
+	text, _, _ = strings.Cut(text, " #")
+	text, _, _ = strings.Cut(text, "\t#")
+	return text
+}
+
+// isQuoted reports whether a value starts with a quote. bare is what it would be otherwise.
+func (r *envReader) isQuoted(text, bare string) bool {
+	if !strings.HasPrefix(text, "`") {
+		return strings.HasPrefix(text, `"`) || strings.HasPrefix(text, "'")
+	}
+	// Only Node's dotenv has backticks. They are text unless that would cut a pair of them in half.
+	_, rest, isClosed := strings.Cut(text[1:], "`")
+	return r.options.Quotes == Yes || (isClosed && isBlankOrComment(rest) && strings.Count(bare, "`") == 1)
+}
+
+func (r *envReader) readUnquoted(text string) (string, error) {
+	if r.options.Escapes == Unset && looksEscaped(text) {
+		r.options.warnf("line %d has backslashes, which are stored as they are (--escapes no): "+propertiesAdvice, r.row.Line)
+	}
+	if r.options.Escapes != Yes {
+		return text, nil
+	}
+	var joined strings.Builder
+	for endsInEscape(text) {
+		joined.WriteString(text[:len(text)-1])
+		next, err := r.readLine()
+		if err == io.EOF || joined.Len()+len(next) > maxRowBytes {
+			return "", lineErrorf(r.row.Line, "the value of %.80s is continued by backslashes, and does not end", r.row.Op.Key)
+		}
+		if err != nil {
+			return "", err
+		}
+		text = strings.TrimLeft(string(next), blanks)
+	}
+	value, _ := unescape(joined.String()+text, allEscapes)
+	return value, nil
+}
+
+// readQuoted returns the value for the text after an opening quote.
+func (r *envReader) readQuoted(quote byte, text string) (string, error) {
+	var above strings.Builder // the lines before that of the closing quote
+	lostCR := false
+	end := r.closingQuote(quote, text)
+	for ; end < 0; end = r.closingQuote(quote, text) {
+		lineBreak, changed := r.lineBreak(r.options.Verbatim)
+		lostCR = lostCR || changed
+		above.WriteString(text)
+		above.WriteString(lineBreak)
+		next, err := r.readLine()
+		if err == io.EOF || above.Len()+len(next) > maxRowBytes {
+			return "", lineErrorf(r.row.Line, "the quote of %.80s is %w. %s", r.row.Op.Key, errNeverClosed, envQuoteAdvice)
+		}
+		if err != nil {
+			return "", err
+		}
+		text = string(next)
+	}
+	switch {
+	case isBlankOrComment(text[end+1:]):
+	case above.Len() > 0: // it has swallowed the assignments in between
+		return "", lineErrorf(r.row.Line, "the quote of %.80s is not closed, or text follows it. %s", r.row.Op.Key, envQuoteAdvice)
+	default:
+		r.row.Err = errors.New("text follows the closing quote: put the whole value into one pair of quotes. " + envQuoteAdvice)
+		return "", nil
+	}
+	if lostCR {
+		r.options.change(unitRow)
+		r.options.warnf(lineBreakWarning, r.row.Line)
+	}
+	return r.unescapeQuoted(quote, above.String()+text[:end]), nil
+}
+
+// closingQuote returns the index of the quote that ends a value within a line, or -1.
+func (r *envReader) closingQuote(quote byte, line string) int {
+	for i := range len(line) {
 		switch {
-		case len(rest) == 0:
-			var err error
-			if rest, err = r.readLine(); err == io.EOF || len(value) > maxRowBytes {
-				return lineErrorf(row.Line, "the quote of %.80s is never closed", row.Op.Key)
-			} else if err != nil {
-				return err
-			}
-			value, isMultiline = append(value, '\n'), true
-		case quote == '"' && rest[0] == '\\' && len(rest) > 1 && envEscapes[rest[1]] != 0:
-			value, rest = append(value, envEscapes[rest[1]]), rest[2:]
-		default:
-			value, rest = append(value, rest[0]), rest[1:]
+		case line[i] != quote:
+		case quote == '`', r.options.Escapes == No, !endsInEscape(line[:i]):
+			return i
+		case quote == '\'' && r.options.Escapes == Unset && isBlankOrComment(line[i+1:]): // as in 'C:\temp\'
+			r.options.warnf(`line %d has a value that ends at \' (--escapes no): if that quote is escaped, add --escapes yes`, r.row.Line)
+			return i
 		}
 	}
-	switch rest = bytes.TrimSpace(rest[1:]); {
-	case len(rest) == 0, rest[0] == '#':
-		row.Op.Value = value
-	case isMultiline: // it has swallowed the assignments in between
-		return lineErrorf(row.Line, "the quote of %.80s is not closed, or text follows it", row.Op.Key)
-	default:
-		row.Err = errors.New("text follows the closing quote: put the whole value into one pair of quotes")
+	return -1
+}
+
+func (r *envReader) unescapeQuoted(quote byte, text string) string {
+	if quote == '`' || r.options.Escapes == No {
+		return text
 	}
-	return nil
+	known, all := doubleQuoteEscapes, allEscapes
+	if quote == '\'' {
+		known, all = "'", singleQuoteEscapes
+	}
+	if r.options.Escapes == Yes {
+		known = all
+	}
+	value, strays := unescape(text, known)
+	switch {
+	case r.options.Escapes == Yes:
+	case mayBeEscaped(text, value, all):
+		r.options.warnf("line %d has backslashes that are stored as they are: if they are escapes, add --escapes yes", r.row.Line)
+	case quote == '"' && strays > 0 && value != text: // as in "C:\Users\new"
+		r.options.warnf("line %d has backslashes of which only some are escapes: if all are text, add --escapes no", r.row.Line)
+	}
+	return value
 }

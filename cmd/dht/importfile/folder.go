@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"pipelinedht/cmd/internal/english"
@@ -15,13 +16,19 @@ import (
 // OpenFolder reads the files below root, in the order of their names. Each file is a value, and its path the key.
 // With o.Key or o.Format, each is instead read for its rows.
 func OpenFolder(root string, o Options) *Source {
-	s := &Source{Format: Folder, prefix: o.KeyPrefix, close: func() {}}
+	o.report = newReport(newTally(), o.Note)
+	s := &Source{Format: Folder, Tally: o.tally, prefix: o.KeyPrefix, close: func() {}}
 	o.KeyPrefix = ""
 	s.rows = func(emit func(Row) error) error { return readFolder(root, &o, emit) }
 	return s
 }
 
 func readFolder(root string, o *Options, emit func(Row) error) error {
+	if o.Key == "" && o.Format == "" {
+		if err := o.checkFormat(Folder); err != nil {
+			return err
+		}
+	}
 	var hidden []string
 	root += string(filepath.Separator) // so that WalkDir follows a root that is a symbolic link
 	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
@@ -34,7 +41,8 @@ func readFolder(root string, o *Options, emit func(Row) error) error {
 		case err != nil:
 			return emit(Row{Position: Position{File: name}, Err: err})
 		case isHidden(entry.Name()):
-			if hidden = append(hidden, name); entry.IsDir() {
+			hidden = append(hidden, name)
+			if entry.IsDir() {
 				return filepath.SkipDir
 			}
 			return nil
@@ -44,35 +52,44 @@ func readFolder(root string, o *Options, emit func(Row) error) error {
 		return readFile(path, name, o, emit)
 	})
 	if hidden != nil {
-		o.notef("%s not imported: %s", english.Count(len(hidden), "hidden file or folder is", "hidden files or folders are"), listNames(hidden))
+		o.leaveOut(unitFile, len(hidden))
+		o.warnf("%s not imported: %s", english.Count(len(hidden), "hidden file or folder is", "hidden files or folders are"), listNames(hidden))
 	}
 	return err
 }
 
 // isHidden reports whether a file manager hides the name. Such files are version control, secrets and thumbnails.
 func isHidden(name string) bool {
-	return strings.HasPrefix(name, ".") || name == "Thumbs.db" || name == "desktop.ini" || name == "__MACOSX"
+	return strings.HasPrefix(name, ".") || isFileManagerData(name)
+}
+
+// isFileManagerData reports whether macOS or Windows creates files or folders of this name for its own use.
+func isFileManagerData(name string) bool {
+	return strings.HasPrefix(name, "._") || slices.Contains([]string{".DS_Store", "__MACOSX", "Thumbs.db", "desktop.ini"}, name)
 }
 
 // readFile emits one file of a folder. A file that cannot be read is a failed row, so that the others are imported.
 func readFile(path, name string, o *Options, emit func(Row) error) error {
 	row := Row{Position: Position{File: name}}
 	file, err := openRegular(path)
-	if row.Err = err; err != nil {
+	if err != nil {
+		row.Err = err
 		return emit(row)
 	}
 	defer file.Close()
 	if o.Key == "" && o.Format == "" {
 		row.Op.Key = name
-		if row.Op.Value, row.Err = io.ReadAll(io.LimitReader(file, MaxValueBytes+1)); len(row.Op.Value) > MaxValueBytes {
+		row.Op.Value, row.Err = io.ReadAll(io.LimitReader(file, MaxValueBytes+1))
+		if len(row.Op.Value) > MaxValueBytes {
 			row.Err = fmt.Errorf("the file is larger than %d MiB, which no node accepts", MaxValueBytes>>20)
 		}
 		return emit(row)
 	}
 	own := *o
-	own.Note = func(text string) { o.notef("%q: %s", name, text) }
-	s, err := Open(file, own)
-	if row.Err = err; err != nil {
+	own.report = o.forFile(name)
+	s, err := open(file, own)
+	if err != nil {
+		row.Err = err
 		return emit(row)
 	}
 	defer s.Close()

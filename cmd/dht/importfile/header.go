@@ -9,10 +9,14 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"pipelinedht/cmd/internal/shell"
 )
 
-// A table's separator and header are found together: the header is the row that has the key's column, and the
-// separator is the one that makes this name a cell. So commas in the data, and titles, cannot mislead.
+// A table's header and separator are found together, by one rule: the header is the first row that can be one. A row
+// can be one if, split by some separator, it has the key's column, and at least half of the rows below it have as many
+// cells. Any text is a table of one column, so such rows come last. If no row fits its data, the first with the key's
+// column is taken, and the rows that do not fit it fail.
 
 var (
 	separators = []byte(",;\t|")
@@ -27,93 +31,153 @@ var (
 
 // header is a row that may name a table's columns.
 type header struct {
-	line      int
-	names     []string // trimmed, and without the empty ones at the end
+	csvRow
 	separator byte
-	padded    bool // each separator is followed by a space
+	names     []string // the cells, trimmed, and without the empty ones at the end
+	fitsData  bool     // at least half of the rows below it fit it
 }
 
-func detectTable(h head, o *Options) (Format, reader, error) {
-	candidates := separators
-	switch declared := separatorLine.FindSubmatch(firstLine(h.text)); {
-	case o.Separator != 0:
-		candidates = []byte{o.Separator}
-	case declared != nil:
-		candidates = declared[1]
-	case o.Format == TSV:
-		candidates = []byte("\t")
+// fits reports whether a row has a cell for each column, and nothing beyond them.
+func (h *header) fits(cells []string) bool {
+	return len(cells) >= len(h.names) && filledWidth(cells) <= len(h.names)
+}
+
+// flags returns the flags that choose this header.
+func (h *header) flags() string {
+	separator := shell.Quote(string(h.separator))
+	if h.separator == '\t' {
+		separator = "tab"
 	}
-	var found, guessed header
-	var scanErr error
-	for _, separator := range candidates {
-		rows, err := firstRows(h, separator)
-		if len(rows) == 0 {
+	return fmt.Sprintf("--header %d --separator %s", h.line, separator)
+}
+
+// findHeader applies the rule. It also returns the other rows that could be meant.
+func findHeader(h head, o *Options) (found *header, rivals []*header, err error) {
+	rows, scanErr := headerCandidates(h, o)
+	if len(rows) == 0 {
+		return nil, nil, cmp.Or(scanErr, errors.New("the table has no header"))
+	}
+	keyed := slices.DeleteFunc(slices.Clone(rows), func(r *header) bool { return findName(r.names, cmp.Or(o.Key, "key")) < 0 })
+	likely := firstThatFits(rows) // what the header would be, whatever the key
+	if len(keyed) == 0 {
+		return nil, nil, errNoKeyColumn(likely, o)
+	}
+	found = firstThatFits(keyed)
+	switch {
+	case len(found.names) == 1 && len(likely.names) > 1 && strings.IndexByte(o.Key, likely.separator) >= 0:
+		// By another separator the whole header would be one column of this name.
+		return nil, nil, fmt.Errorf("--key takes one column, and the table has %s", listNames(likely.names))
+	case found.separator == '|' && o.Separator == 0 && ruleLine.Match(h.text):
+		return nil, nil, errors.New("the table is drawn for reading, as in Markdown or by psql, and its cells are padded: export it as CSV. " +
+			"If the dashes are data, add --separator '|'")
+	}
+	return found, slices.DeleteFunc(keyed, func(r *header) bool { return !r.isRivalOf(found) }), nil
+}
+
+func firstThatFits(rows []*header) *header {
+	for _, row := range rows {
+		if row.fitsData {
+			return row
+		}
+	}
+	return rows[0]
+}
+
+// isRivalOf reports whether h, which has the key's column too, is a second reading of the table.
+func (h *header) isRivalOf(found *header) bool {
+	switch {
+	case h.line < found.line:
+		return true
+	case len(h.names) == 1, slices.Equal(h.names, found.names):
+		return false
+	case h.line == found.line:
+		return h.fitsData || !found.fitsData
+	}
+	// A later row that has the name only by another separator has it inside a cell, as the list "en,id,ms" has.
+	return h.separator == found.separator || len(found.names) == 1
+}
+
+// headerCandidates returns the first rows, split by each possible separator, in the order in which the rule tries
+// them. The error says why a separator yields no row.
+func headerCandidates(h head, o *Options) (rows []*header, scanErr error) {
+	for _, separator := range possibleSeparators(h, o) {
+		sample, err := sampleRows(h, o, separator)
+		if len(sample) == 0 {
 			scanErr = cmp.Or(scanErr, err)
 		}
-		keyed := slices.DeleteFunc(slices.Clone(rows), func(r header) bool { return findName(r.names, cmp.Or(o.Key, "key")) < 0 })
-		width := usualWidth(rows)
-		if best := firstOfWidth(keyed, width); len(best.names) > len(found.names) {
-			found = best
-		}
-		if best := firstOfWidth(rows, width); len(best.names) > len(guessed.names) {
-			guessed = best
-		}
+		rows = append(rows, sample...)
 	}
+	if o.Header != 0 {
+		rows = slices.DeleteFunc(rows, func(r *header) bool { return r.line != o.Header })
+	}
+	slices.SortStableFunc(rows, func(a, b *header) int {
+		oneColumnLast := min(len(b.names), 2) - min(len(a.names), 2)
+		return cmp.Or(oneColumnLast, a.line-b.line, len(b.names)-len(a.names))
+	})
+	return rows, scanErr
+}
+
+func possibleSeparators(h head, o *Options) []byte {
+	declared := separatorLine.FindSubmatch(firstLine(h.text))
 	switch {
-	case len(found.names) == 1 && len(guessed.names) > 1 && strings.IndexByte(o.Key, guessed.separator) >= 0:
-		// By another separator the whole header would be one column of this name.
-		return "", nil, fmt.Errorf("--key takes one column, and the table has %s", listNames(guessed.names))
-	case found.separator == '|' && o.Separator == 0 && ruleLine.Match(h.text):
-		return "", nil, errors.New("the table is drawn for reading, as in Markdown or by psql, and its cells are padded: export it as CSV")
-	case found.names != nil:
-	case guessed.names == nil:
-		return "", nil, cmp.Or(scanErr, errors.New("the table has no header"))
-	case !utf8.ValidString(strings.Join(guessed.names, ",")):
-		return "", nil, lineErrorf(guessed.line, "%w", errNotUTF8)
+	case o.Separator != 0:
+		return []byte{o.Separator}
+	case declared != nil:
+		return declared[1]
+	case o.Format == TSV:
+		return []byte("\t")
+	}
+	return separators
+}
+
+// sampleRows returns the first rows that are not empty, as far as they can be read with the separator.
+func sampleRows(h head, o *Options, separator byte) (rows []*header, err error) {
+	const maxRows = 200
+	s := csvScanner{lineReader: newLineReader(h.reader()), options: o, separator: separator}
+	_, err = s.skipTo(o.Header)
+	for err == nil && len(rows) < maxRows {
+		var row csvRow
+		row, err = s.scan()
+		if row.err == nil && filledWidth(row.cells) > 0 {
+			row.cells = slices.Clone(row.cells)
+			rows = append(rows, &header{csvRow: row, separator: separator, names: trimCells(row.cells)})
+		}
+	}
+	for i, row := range rows {
+		row.fitsData = row.fitsMost(rows[i+1:])
+	}
+	if err == io.EOF || err == errEndOfHead {
+		return rows, nil
+	}
+	return rows, err
+}
+
+func (h *header) fitsMost(below []*header) bool {
+	fitting := 0
+	for _, row := range below {
+		if h.fits(row.cells) {
+			fitting++
+		}
+	}
+	return fitting > 0 && 2*fitting >= len(below)
+}
+
+// errNoKeyColumn explains why a file whose likely header is h cannot be read.
+func errNoKeyColumn(h *header, o *Options) error {
+	switch {
+	case !utf8.ValidString(strings.Join(h.names, ",")):
+		return lineErrorf(h.line, "%w", errNotUTF8)
 	case o.Key != "":
-		return "", nil, fmt.Errorf("the table has no column %.80q: line %d has %s. A table needs a header that names its columns; "+
-			"if these are not split correctly, add --separator", o.Key, guessed.line, listNames(guessed.names))
-	case len(guessed.names) < 2:
-		return "", nil, errUnknownFormat
-	default:
-		return "", nil, errNeedsKey(guessed.names)
+		return fmt.Errorf("the table has no column %.80q: line %d has %s. A table needs a header that names its columns; "+
+			"if these are not split correctly, add --separator", o.Key, h.line, listNames(h.names))
+	case len(h.names) < 2:
+		return errUnknownFormat
 	}
-	t, err := newTable(found, o)
-	if found.separator == '\t' {
-		return TSV, t.read, err
-	}
-	return CSV, t.read, err
+	return errNeedsKey(h.names)
 }
 
 func errNeedsKey(names []string) error {
-	advice := keyAdvice(names)
-	if findName(names, "key") >= 0 && findName(names, "value") >= 0 {
-		advice = "to store only the values, add --key key --value value; to store whole rows, --key key"
-	}
-	return fmt.Errorf("the file is a table with the columns %s: %s", listNames(names), advice)
-}
-
-// firstRows returns the first rows that are not empty, as far as they can be read with the separator.
-func firstRows(h head, separator byte) (rows []header, err error) {
-	const maxRows = 200
-	s := csvScanner{lineReader: newLineReader(h.reader()), separator: separator}
-	for len(rows) < maxRows {
-		cells, line, err := s.row()
-		switch {
-		case err == io.EOF, err == errEndOfHead:
-			return rows, nil
-		case err == errAfterQuote:
-			continue
-		case err != nil:
-			return rows, err
-		}
-		row := header{line: line, separator: separator, names: trimCells(cells)}
-		row.padded = len(row.names) > 1 && s.spacedCells >= len(row.names)-1
-		if len(row.names) > 0 {
-			rows = append(rows, row)
-		}
-	}
-	return rows, nil
+	return fmt.Errorf("the file is a table with the columns %s: %s", listNames(names), keyAdvice(names))
 }
 
 // trimCells returns the cells without their surrounding space, and without the empty ones at the end.
@@ -132,24 +196,4 @@ func filledWidth(cells []string) int {
 		n--
 	}
 	return n
-}
-
-// usualWidth returns the most frequent width of the rows, and of two such widths the larger.
-func usualWidth(rows []header) (usual int) {
-	count := make(map[int]int)
-	for _, row := range rows {
-		width := len(row.names)
-		if count[width]++; count[width] > count[usual] || count[width] == count[usual] && width > usual {
-			usual = width
-		}
-	}
-	return usual
-}
-
-// firstOfWidth returns the first row of at least that width, since a narrower one is a title; or else the first row.
-func firstOfWidth(rows []header, width int) header {
-	if len(rows) == 0 {
-		return header{}
-	}
-	return rows[max(slices.IndexFunc(rows, func(r header) bool { return len(r.names) >= width }), 0)]
 }

@@ -10,6 +10,11 @@
 //
 // The readers are records.go (JSON lines), json.go, table.go (CSV and TSV), env.go and folder.go.
 //
+// No guess is silent (P15). Each reader takes the plain reading, by a rule that stands at the top of detect.go,
+// detect_object.go, header.go or env.go. If a second reading fits too and would store something else, a message names
+// its flag: a warning where a release has imported such files rightly, and an error otherwise. What is left out or
+// changed is counted in a Tally. roundtrip_test.go checks this on random files.
+//
 // There are two kinds of error. A bad row has Row.Err, and reading continues. If the rest of the file cannot be
 // trusted, as after a quote that is not closed, reading ends with an error.
 package importfile
@@ -20,55 +25,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"pipelinedht/httpapi/record"
 )
-
-// Format is a kind of file.
-type Format string
-
-// The formats. Folder is only ever detected.
-const (
-	Records Format = "records" // a JSON object on each line
-	JSON    Format = "json"    // an array of objects, or objects one after another
-	Map     Format = "map"     // one JSON object, whose members are the keys
-	CSV     Format = "csv"
-	TSV     Format = "tsv"
-	Env     Format = "env"
-	Folder  Format = "folder"
-)
-
-// ParseFormat parses the name of a format.
-func ParseFormat(name string) (Format, error) {
-	switch f := Format(strings.ToLower(name)); f {
-	case Records, JSON, Map, CSV, TSV, Env:
-		return f, nil
-	case "ndjson", "jsonl":
-		return Records, nil
-	}
-	return "", errors.New("give records, json, map, csv, tsv or env")
-}
-
-// Options say how to read a file. With the zero value everything is detected.
-type Options struct {
-	Format    Format
-	Encoding  string // of a file without a byte-order mark; "" means UTF-8
-	Separator byte   // of a table
-
-	Key       string // the field that has each row's key; "" if the file names its keys itself
-	Value     string // the field that has the value; "" means the whole row, as a JSON object
-	KeyPrefix string
-
-	// Note is told what the user should know, though nothing has failed. It may be nil.
-	Note func(text string)
-}
-
-func (o *Options) notef(format string, args ...any) {
-	if o.Note != nil {
-		o.Note(fmt.Sprintf(format, args...))
-	}
-}
 
 // Position is where a row starts.
 type Position struct {
@@ -99,6 +58,7 @@ type Source struct {
 	Format Format
 	// Plain means that the file was neither compressed nor transcoded, so other programs count the same lines.
 	Plain bool
+	Tally Tally // complete when Each has returned
 
 	rows   func(emit func(Row) error) error
 	prefix string
@@ -118,8 +78,13 @@ type head struct {
 }
 
 // Open detects the format of in. If the file is ambiguous or cannot be read, the error says what to do.
-func Open(in io.Reader, o Options) (_ *Source, err error) {
-	unpacked, err := decompress(in)
+func Open(in io.Reader, o Options) (*Source, error) {
+	o.report = newReport(newTally(), o.Note)
+	return open(in, o)
+}
+
+func open(in io.Reader, o Options) (_ *Source, err error) {
+	unpacked, err := decompress(in, o.report)
 	if err != nil {
 		return nil, err
 	}
@@ -141,24 +106,30 @@ func Open(in io.Reader, o Options) (_ *Source, err error) {
 	}
 	h := head{text: start, whole: len(start) < headBytes}
 	format, read, err := detect(h, &o)
+	if err == nil {
+		err = o.checkFormat(format)
+	}
 	if err == nil && format != Records { // each record stands alone, so a bad one does not keep the others out
-		err = precheck(h, read, o)
+		err = precheck(h, read, &o)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return &Source{
-		Format: format, Plain: !unpacked.compressed && !transcoded, prefix: o.KeyPrefix, close: unpacked.close,
-		rows: func(emit func(Row) error) error { return read(bufio.NewReaderSize(text, 64<<10), &o, emit) },
+		Format: format, Plain: !unpacked.compressed && !transcoded, Tally: o.tally, prefix: o.KeyPrefix, close: unpacked.close,
+		rows: func(emit func(Row) error) error { return read(bufio.NewReaderSize(text, h.bufferSize()), &o, emit) },
 	}, nil
 }
 
 // errEndOfHead is the error of reading past a head that is not the whole text.
 var errEndOfHead = errors.New("end of the head")
 
+// bufferSize is small for a small text, because a folder may have many.
+func (h head) bufferSize() int { return min(len(h.text)+1, 64<<10) }
+
 func (h head) reader() *bufio.Reader {
 	if h.whole {
-		return bufio.NewReader(bytes.NewReader(h.text))
+		return bufio.NewReaderSize(bytes.NewReader(h.text), h.bufferSize())
 	}
 	return bufio.NewReader(io.MultiReader(bytes.NewReader(h.text), failingReader{errEndOfHead}))
 }
@@ -169,16 +140,21 @@ type failingReader struct{ err error }
 func (r failingReader) Read([]byte) (int, error) { return 0, r.err }
 
 // precheck reads the head, so that a wrong encoding or a broken structure is found before anything is written.
-func precheck(h head, read reader, o Options) error {
-	o.Note = nil
-	err := read(h.reader(), &o, func(row Row) error {
+func precheck(h head, read reader, o *Options) error {
+	var warnings []string
+	trial := o.trial()
+	trial.note = func(text string) { warnings = append(warnings, text) }
+	err := read(h.reader(), trial, func(row Row) error {
 		if errors.Is(row.Err, errNotUTF8) {
 			return lineErrorf(row.Line, "%w", row.Err)
 		}
 		return nil
 	})
-	if errors.Is(err, errEndOfHead) {
+	if err == nil || errors.Is(err, errEndOfHead) {
 		return nil
+	}
+	for _, text := range warnings { // a wrong guess further up may be the cause
+		err = fmt.Errorf("%w. Note that %s", err, text)
 	}
 	return err
 }

@@ -3,59 +3,53 @@ package importfile
 import (
 	"bufio"
 	"errors"
-	"io"
+	"fmt"
 	"unicode/utf8"
 )
 
 // readJSON reads objects that stand in arrays or one after another, indented or not.
 func readJSON(in *bufio.Reader, o *Options, emit func(Row) error) error {
-	r := objectReader{jsonScanner: newJSONScanner(in), options: o, emit: emit}
-	for {
-		c, err := r.peek()
-		switch {
-		case err == io.EOF:
-			return nil
-		case err != nil:
-		case c == '[':
-			err = r.eachItem('[', ']', r.readObject)
-		case c == '{':
-			err = r.readObject()
-		case c == ',':
-			err = r.expect(',')
-		default:
-			err = r.unexpected("an array or an object")
-		}
-		if err != nil {
-			return err
-		}
-	}
+	r := objectReader{jsonScanner: newJSONScanner(in, o), emit: emit}
+	return r.eachRow(r.readObject)
 }
 
-// readWrappedArray reads the rows of an object such as {"count":2,"users":[{…},{…}]}, as many APIs return it.
+// readWrappedArray reads the rows of an object such as {"count":2,"users":[{…},{…}]}, as many APIs return it. They
+// are in the member o.Rows, or else in the only array of objects.
 func readWrappedArray(in *bufio.Reader, o *Options, emit func(Row) error) error {
-	r := objectReader{jsonScanner: newJSONScanner(in), options: o, emit: emit}
+	r := objectReader{jsonScanner: newJSONScanner(in, o), emit: emit}
 	var arrays []string
+	others := 0
 	err := r.eachMember(func(name string, line int) error {
-		if !r.atArrayOfObjects() {
-			_, err := r.value()
-			return err
+		hasRows := name == o.Rows
+		if o.Rows == "" {
+			hasRows = r.atArrayOfObjects()
 		}
-		if arrays = append(arrays, name); len(arrays) > 1 {
-			return lineErrorf(line, "the file has several arrays of objects, %s: put each into a file of its own", listNames(arrays))
+		if !hasRows {
+			others++
+			return r.skipValue()
 		}
-		o.notef("the rows are those of %.80q; the other members of the file are not imported", name)
+		arrays = append(arrays, name)
+		if len(arrays) > 1 {
+			return lineErrorf(line, "%w", errSeveralArrays(arrays))
+		}
 		return r.eachItem('[', ']', r.readObject)
 	})
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
+	case len(arrays) == 0:
+		return fmt.Errorf("the object has no member %.80q: check --rows", o.Rows)
+	case others > 0 && o.Rows == "":
+		o.warnf("the rows are those of %.80q (%s), and the other members are not imported: if the file is one row, add --rows .",
+			arrays[0], rowsFlag(arrays[0]))
 	}
+	o.leaveOut(unitField, others)
 	return r.expectEnd()
 }
 
 // objectReader makes rows of JSON objects.
 type objectReader struct {
 	*jsonScanner
-	options *Options
 	emit    func(Row) error
 	started bool
 }
@@ -63,13 +57,16 @@ type objectReader struct {
 func (r *objectReader) readObject() error {
 	line := r.line
 	text, err := r.value()
+	if err == errTooLarge {
+		return r.emit(Row{Position: Position{Line: line}, Err: err})
+	}
 	if err != nil {
 		return err
 	}
 	row := objectRow(line, text, r.options)
-	obj, notObject := object{}, error(nil)
 	if row.Err != nil {
-		if obj, notObject = parseObject(text); notObject != nil {
+		obj, notObject := parseObject(text)
+		if notObject != nil {
 			row.Err = notObject
 		}
 		// If the first item is no record at all, neither are the others, and one message is enough.
@@ -77,7 +74,8 @@ func (r *objectReader) readObject() error {
 			return lineErrorf(line, "%w", row.Err)
 		}
 	}
-	if r.started = true; row.Op.IsOfNoKey() {
+	r.started = true
+	if row.Op.IsOfNoKey() {
 		return nil
 	}
 	return r.emit(row)
@@ -88,17 +86,20 @@ func readMap(in *bufio.Reader, o *Options, emit func(Row) error) error {
 	if o.Key != "" {
 		return errors.New("the members of a map are its keys: leave --key out")
 	}
-	s := newJSONScanner(in)
+	s := newJSONScanner(in, o)
 	err := s.eachMember(func(name string, line int) error {
-		raw, err := s.value()
-		if err != nil {
-			return err
-		}
 		row := Row{Position: Position{Line: line}}
-		if row.Op.Key = name; utf8.Valid(raw) {
-			row.Op.Value, row.Op.Type, row.Err = valueOf(raw)
-		} else {
+		row.Op.Key = name
+		raw, err := s.value()
+		switch {
+		case err == errTooLarge:
+			row.Err = err
+		case err != nil:
+			return err
+		case !utf8.Valid(raw):
 			row.Err = errNotUTF8
+		default:
+			row.Op.Value, row.Op.Type, row.Err = valueOf(raw)
 		}
 		return emit(row)
 	})

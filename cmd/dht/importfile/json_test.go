@@ -29,11 +29,11 @@ func TestJSON(t *testing.T) {
 		"a long map":          {`{"a":"` + long + `","b":"2"}` + "\n", Options{}, "a=x…\nb=2"},
 		"a map with an id":    {`{"id":1,"key":2}`, Options{Format: Map}, "id=1\nkey=2"},
 		"one object":          {"{\n\"id\":1}", byID, `1={"id":1}`},
-		"a wrapped array":     {`{"count":1,"users":[{"id":1}],"next":null}`, byID, "note: the rows are those of \"users\"…\n1={\"id\":1}"},
+		"a wrapped array":     {`{"count":1,"users":[{"id":1}],"next":null}`, byID, "1={\"id\":1}\nnote: the rows are those of \"users\"…"},
 		"a nested key":        {`[{"_id":{"$oid":"5f"},"n":"v"}]`, Options{Key: "_id.$oid", Value: "n"}, "5f=v"},
-		"a float from pandas": {`[{"id":7.0}]`, byID, `7={"id":7.0}`},
+		"a float from pandas": {`[{"id":7.0}]`, byID, "note: …--verbatim\n" + `7={"id":7.0}`},
 		"an empty array":      {"[]", byID, ""},
-		"rows below a title":  {"# users\n{\"id\":1}\n", byID, "failed: line 1: not JSON…\n1={\"id\":1}"},
+		"rows below a title":  {"# users\n{\"id\":1}\n", byID, "failed: line 1: the line is not a record…\n1={\"id\":1}"},
 
 		"no --key":           {`[{"ID":1,"n":2}]`, Options{}, `refused: line 1: the object has no "key", but "ID", "n": …--key ID`},
 		"a row or a map":     {`{"id":1,"n":2}`, Options{}, "refused: …--key id; …--format map"},
@@ -57,5 +57,26 @@ failed: line 4: …lost its last digits…
 failed: line 5: …twice
 failed: line 6: "7" is not a JSON object
 3={"id":3}`},
+	})
+}
+
+func TestJSONWithASecondReading(t *testing.T) {
+	const export = `{"id":"export-9","users":[{"id":1},{"id":2}]}`
+	const session = `{"id":"a","n":"1","ttl":60}`
+	check(t, map[string]example{
+		"a row or a wrapper":  {export, byID, "note: …(--rows .)…--rows users\nexport-9=…"},
+		"a wrapper, as told":  {export, Options{Key: "id", Rows: "users"}, "1=…\n2=…"},
+		"a row, as told":      {export, Options{Key: "id", Rows: "."}, "export-9=…"},
+		"a wrong --rows":      {export, Options{Key: "id", Rows: "user"}, `refused: the object has no member "user"…`},
+		"an error":            {`{"status":503,"detail":"x"}`, Options{}, "refused: the file is an error message…--format map"},
+		"an error at the end": {`{"key":"a","value":"1"}` + "\n" + `{"status":503,"detail":"x"}`, Options{}, "a=1\nfailed: line 2: …is incomplete…"},
+		"a map with a status": {`{"status":503,"detail":"x","page":"y"}`, Options{}, "status=503\ndetail=x\npage=y"},
+		"a misnamed key":      {`{"name":"a","value":"1"}`, Options{}, "note: …--key FIELD\nname=a\nvalue=1"},
+		"an audit log":        {`[{"key":"a","value":"1","event":"delete"}]`, Options{}, "failed: line 1: …--key key --value value…"},
+		"a field without use": {`{"key":"a","value":"1","status":"open"}`, Options{}, "note: …\"status\", which is left out…\na=1"},
+		"a TTL left out":      {session, Options{Key: "id", Value: "n"}, "note: …--ttl-field ttl\na=1"},
+		"a TTL, as told":      {session, Options{Key: "id", Value: "n", TTL: "ttl"}, "a=1 for 1m0s"},
+		"a wrong --ttl-field": {session, Options{Key: "id", Value: "n", TTL: "tll"}, "note: a value never expires…\na=1"},
+		"a flag for tables":   {session, Options{Key: "id", Quotes: No}, "refused: --quotes and --escapes are for tables…"},
 	})
 }

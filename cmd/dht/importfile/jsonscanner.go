@@ -11,12 +11,14 @@ import (
 // jsonScanner splits a stream of JSON into values, which encoding/json then validates. json.Decoder could do both,
 // but it knows no line numbers and no limit on a value.
 type jsonScanner struct {
-	in   *bufio.Reader
-	line int
-	text []byte // the last value
+	in      *bufio.Reader
+	line    int
+	options *Options
 }
 
-func newJSONScanner(in *bufio.Reader) *jsonScanner { return &jsonScanner{in: in, line: 1} }
+func newJSONScanner(in *bufio.Reader, o *Options) *jsonScanner {
+	return &jsonScanner{in: in, line: 1, options: o}
+}
 
 // peek skips white space, and returns the next byte without consuming it.
 func (s *jsonScanner) peek() (byte, error) {
@@ -55,7 +57,8 @@ func (s *jsonScanner) expect(want byte) error {
 }
 
 func (s *jsonScanner) unexpected(want string) error {
-	found, _ := s.in.Peek(20) // fewer bytes will do
+	found, _ := s.in.Peek(20)                   // fewer bytes will do
+	found, _, _ = bytes.Cut(found, []byte("=")) // in a .env file a password may follow
 	return lineErrorf(s.line, "not JSON from %q on: expected %s", firstLine(found), want)
 }
 
@@ -68,6 +71,29 @@ func (s *jsonScanner) expectEnd() error {
 		return s.unexpected("the end of the file")
 	default:
 		return err
+	}
+}
+
+// eachRow calls read at each object that stands by itself, and at each item of an array, up to the end of the file.
+func (s *jsonScanner) eachRow(read func() error) error {
+	for {
+		c, err := s.peek()
+		switch {
+		case err == io.EOF:
+			return nil
+		case err != nil:
+		case c == '[':
+			err = s.eachItem('[', ']', read)
+		case c == '{':
+			err = read()
+		case c == ',':
+			err = s.expect(',')
+		default:
+			err = s.unexpected("an array or an object")
+		}
+		if err != nil {
+			return err
+		}
 	}
 }
 
@@ -125,36 +151,61 @@ func (s *jsonScanner) atArrayOfObjects() bool {
 	return bytes.HasPrefix(bytes.TrimSpace(start[1:]), []byte("{"))
 }
 
-// value returns the next value. It is valid JSON, and may be used until the next call.
+// value returns the next value. It is valid JSON, and may be used until the scanner's next call. After errTooLarge the
+// value is consumed, and the scanner can go on.
 func (s *jsonScanner) value() ([]byte, error) {
 	if _, err := s.peekInside(); err != nil {
 		return nil, err
 	}
-	s.text = s.text[:0]
-	var end valueEnd
-	for found := false; !found; {
-		if _, err := s.in.Peek(1); err == io.EOF {
-			return nil, lineErrorf(s.line, "the value that starts here does not end: the file is truncated, or a quote or bracket is missing")
-		} else if err != nil {
-			return nil, err
-		}
-		chunk, _ := s.in.Peek(s.in.Buffered()) // neither this nor Discard reads
-		var n int
-		if n, found = end.find(chunk); len(s.text)+n > lines.MaxBytes {
-			return nil, lineErrorf(s.line, "the value that starts here is %w", lines.ErrTooLong)
-		}
-		s.text = append(s.text, chunk[:n]...)
-		_, _ = s.in.Discard(n)
-	}
-	if len(s.text) == 0 {
+	line := s.line
+	text, err := s.consumeValue()
+	switch {
+	case err == io.EOF:
+		return nil, lineErrorf(line, "the value that starts here does not end: the file is truncated, or a quote or bracket is missing")
+	case err == lines.ErrTooLong:
+		return nil, lineErrorf(line, "the value that starts here is %w", err)
+	case err != nil:
+		return nil, err
+	case len(text) == 0:
 		return nil, s.unexpected("a value")
 	}
-	line := s.line
-	s.line += bytes.Count(bytes.TrimSpace(s.text), []byte("\n"))
-	if err := checkJSON(s.text); err != nil {
+	if err := checkJSON(text); err != nil {
 		return nil, lineErrorf(line, "%w", err)
 	}
-	return s.text, nil
+	return text, nil
+}
+
+func (s *jsonScanner) consumeValue() ([]byte, error) {
+	buffer := jsonBuffer{keepsAll: s.options.Value != ""}
+	var end valueEnd
+	lineBreaks := 0
+	for {
+		if _, err := s.in.Peek(1); err != nil {
+			return nil, err
+		}
+		chunk, _ := s.in.Peek(s.in.Buffered()) // neither this nor Discard reads, so the chunk stays valid
+		n, isLast := end.find(chunk)
+		chunk = chunk[:n]
+		_, _ = s.in.Discard(n)
+		lineBreaks += bytes.Count(chunk, []byte("\n"))
+		if isLast {
+			if !end.inString { // a string that is cut off by the end of its line lies on that line
+				s.line += lineBreaks
+			}
+			return buffer.finish(chunk)
+		}
+		if err := buffer.add(chunk); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// skipValue consumes a value that is not stored, and so may be larger than a node accepts.
+func (s *jsonScanner) skipValue() error {
+	if _, err := s.value(); err != errTooLarge {
+		return err
+	}
+	return nil
 }
 
 // valueEnd finds the end of a JSON value that may arrive in chunks. It follows only quotes and brackets.
@@ -171,7 +222,7 @@ func (e *valueEnd) find(chunk []byte) (n int, found bool) {
 			e.escaped = false
 		case e.inString:
 			e.escaped, e.inString = c == '\\', c != '"'
-			if !e.inString && e.depth == 0 || c == '\n' { // no string has a line break, so do not search further
+			if (!e.inString && e.depth == 0) || c == '\n' { // no string has a line break, so do not search further
 				return i + 1, true
 			}
 		case c == '"':
@@ -179,7 +230,8 @@ func (e *valueEnd) find(chunk []byte) (n int, found bool) {
 		case c == '{', c == '[':
 			e.depth++
 		case e.depth > 0 && (c == '}' || c == ']'):
-			if e.depth--; e.depth == 0 {
+			e.depth--
+			if e.depth == 0 {
 				return i + 1, true
 			}
 		case e.depth == 0 && (c <= ' ' || c == ',' || c == '}' || c == ']'):

@@ -5,9 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"pipelinedht/httpapi/record"
@@ -24,7 +26,7 @@ type object struct {
 func objectRow(line int, text []byte, o *Options) Row {
 	row := Row{Position: Position{Line: line}}
 	if o.Key == "" {
-		row.Op, row.Err = parseRecord(text)
+		row.Op, row.Err = importRecord(text, o)
 	} else {
 		row.Op.Record, row.Err = keyedRecord(text, o)
 	}
@@ -40,16 +42,49 @@ func keyedRecord(text []byte, o *Options) (r record.Record, err error) {
 	if err != nil {
 		return r, err
 	}
-	if r.Key, err = keyOf(o.Key, raw); err != nil {
+	if r.Key, err = keyOf(o.Key, raw, o); err != nil {
 		return r, err
 	}
-	if raw = obj.text; o.Value != "" {
+	if r.TTL, err = obj.ttl(o); err != nil {
+		return r, err
+	}
+	raw = obj.text
+	if o.Value != "" {
 		if raw, err = obj.field(o.Value); err != nil {
 			return r, err
 		}
+		unused := obj.namesExcept(o.Key, o.Value, o.TTL)
+		o.leaveOut(unitField, len(unused))
+		reportUnusedTTL(unused, o)
 	}
 	r.Value, r.Type, err = valueOf(raw)
 	return r, err
+}
+
+// ttl returns the TTL in the field o.TTL. Exports leave the field out for a value that does not expire.
+func (obj object) ttl(o *Options) (time.Duration, error) {
+	if o.TTL == "" {
+		return 0, nil
+	}
+	raw, err := obj.field(o.TTL)
+	if err != nil {
+		o.warnf("a value never expires, because %v: check --ttl-field", err)
+		return 0, nil
+	}
+	if string(raw) == "null" {
+		return 0, nil
+	}
+	return parseTTL(strings.Trim(string(raw), `"`), o)
+}
+
+// namesExcept returns the names of the members that none of the fields is, or lies in.
+func (obj object) namesExcept(fields ...string) []string {
+	return slices.DeleteFunc(slices.Clone(obj.names), func(name string) bool {
+		return slices.ContainsFunc(fields, func(field string) bool {
+			outer, _, _ := strings.Cut(field, ".")
+			return strings.EqualFold(name, field) || strings.EqualFold(name, outer)
+		})
+	})
 }
 
 func parseObject(text []byte) (object, error) {
@@ -64,10 +99,7 @@ func parseObject(text []byte) (object, error) {
 		return object{}, fmt.Errorf("%.40q is not a JSON object", text)
 	}
 	obj := object{text: text}
-	for rest := trimJSON(text[1:]); rest[0] != '}'; {
-		var name, value []byte
-		name, rest = cutValue(rest)
-		value, rest = cutValue(rest)
+	for name, value := range members(text) {
 		decoded, err := unquote(name)
 		if err != nil {
 			return object{}, err
@@ -75,6 +107,21 @@ func parseObject(text []byte) (object, error) {
 		obj.names, obj.values = append(obj.names, string(decoded)), append(obj.values, value)
 	}
 	return obj, nil
+}
+
+// members yields the JSON of each name and value of a valid object.
+func members(text []byte) iter.Seq2[[]byte, []byte] {
+	return func(yield func(name, value []byte) bool) {
+		_, inside, _ := bytes.Cut(text, []byte("{"))
+		for rest := trimJSON(inside); rest[0] != '}'; {
+			var name, value []byte
+			name, rest = cutValue(rest)
+			value, rest = cutValue(rest)
+			if !yield(name, value) {
+				return
+			}
+		}
+	}
 }
 
 // cutValue cuts a name or a value, and the punctuation after it, off the inside of a valid object.
@@ -100,14 +147,16 @@ func checkJSON(text []byte) error {
 
 // field returns a member. If none has that name, a path such as user.id leads into nested objects.
 func (obj object) field(name string) ([]byte, error) {
-	if i := findName(obj.names, name); i >= 0 {
+	i := findName(obj.names, name)
+	if i >= 0 {
 		if slices.Contains(obj.names[i+1:], obj.names[i]) {
 			return nil, fmt.Errorf("the object has the field %.80q twice", name)
 		}
 		return obj.values[i], nil
 	}
 	outer, rest, _ := strings.Cut(name, ".")
-	if i := findName(obj.names, outer); i >= 0 {
+	i = findName(obj.names, outer)
+	if i >= 0 {
 		if inner, err := parseObject(obj.values[i]); err == nil {
 			return inner.field(rest)
 		}
@@ -119,20 +168,22 @@ func (obj object) field(name string) ([]byte, error) {
 var wholeFloat = regexp.MustCompile(`^-?\d{1,15}\.0+$`)
 
 // keyOf returns the key that a field's JSON value stands for.
-func keyOf(field string, raw []byte) (string, error) {
+func keyOf(field string, raw []byte, o *Options) (string, error) {
 	switch c := raw[0]; {
 	case c == '"':
 		key, err := unquote(raw)
 		if err != nil {
 			return "", err
 		}
-		return string(key), checkKey(field, string(key))
+		return string(key), checkKey(field, string(key), o)
 	case c != '-' && (c < '0' || c > '9'):
 		return "", fmt.Errorf("%.80q is %.40s, but a key must be a string or a number", field, compact(raw))
-	case bytes.IndexByte(raw, '.') >= 0 && wholeFloat.Match(raw):
+	case !o.Verbatim && bytes.IndexByte(raw, '.') >= 0 && wholeFloat.Match(raw):
+		o.change(unitKey)
+		o.warnf("the key %.40s is stored as an integer: to keep it as it is, add --verbatim", raw)
 		raw, _, _ = bytes.Cut(raw, []byte("."))
 	}
-	return string(raw), checkKey(field, string(raw))
+	return string(raw), checkKey(field, string(raw), o)
 }
 
 // valueOf returns what to store for a JSON value: the text of a string, and the JSON of anything else.

@@ -3,7 +3,7 @@ package importfile
 import (
 	"bufio"
 	"bytes"
-	"encoding/json"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -12,34 +12,66 @@ import (
 	"strings"
 	"time"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/record"
 	"pipelinedht/httpapi/record/lines"
 )
 
+// errNotAnObject does not quote the line, which may be a password from a .env file.
+var errNotAnObject = errors.New("the line is not a record or another JSON object: remove titles and comments. " +
+	"If the file is a table, add --format csv; if it is a .env file, add --format env")
+
 // readRecords reads a JSON object from each line. A bad line does not affect the others.
 func readRecords(in *bufio.Reader, o *Options, emit func(Row) error) error {
-	for number, isFirst := 1, true; ; number++ {
-		line, err := lines.Read(in)
-		if errors.Is(err, lines.ErrTooLong) {
-			return &LongLineError{Line: number, err: err}
-		}
-		if err != nil && err != io.EOF {
+	isFirst := true
+	for number, isLast := 1, false; !isLast; number++ {
+		line, err := readJSONLine(in, o)
+		isLast = err == io.EOF
+		text := bytes.TrimSpace(bytes.TrimPrefix(line, []byte(byteOrderMark)))
+		var row Row
+		switch {
+		case err == lines.ErrTooLong:
+			return &LongLineError{Line: number}
+		case err == errTooLarge:
+			row = Row{Position: Position{Line: number}, Err: err}
+		case err != nil && !isLast:
 			return err
-		}
-		if len(bytes.TrimSpace(line)) > 0 {
-			row := objectRow(number, line, o)
+		case len(text) == 0:
+			continue
+		default:
+			row = objectRow(number, text, o)
 			if isFirst && errors.Is(row.Err, record.ErrNotLines) { // only a part of such a file would be imported
 				return lineErrorf(number, "%w", row.Err)
 			}
-			if isFirst = false; !row.Op.IsOfNoKey() {
-				if err := emit(row); err != nil {
-					return err
-				}
+			if text[0] != '{' && row.Err != nil {
+				row.Err = errNotAnObject
 			}
 		}
-		if err == io.EOF {
-			return nil
+		isFirst = false
+		if row.Op.IsOfNoKey() {
+			continue
+		}
+		if err := emit(row); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readJSONLine is in.ReadBytes('\n') with the limits of a jsonBuffer. The line is valid until the next read.
+func readJSONLine(in *bufio.Reader, o *Options) ([]byte, error) {
+	buffer := jsonBuffer{keepsAll: o.Value != ""}
+	for {
+		chunk, readErr := in.ReadSlice('\n')
+		switch readErr {
+		case nil, io.EOF:
+			line, err := buffer.finish(chunk)
+			return line, cmp.Or(err, readErr)
+		case bufio.ErrBufferFull:
+			if err := buffer.add(chunk); err != nil {
+				return nil, err
+			}
+		default:
+			return nil, readErr
 		}
 	}
 }
@@ -47,20 +79,76 @@ func readRecords(in *bufio.Reader, o *Options, emit func(Row) error) error {
 // LongLineError ends a file of records at a line above the limit.
 type LongLineError struct {
 	Line int
-	err  error
 }
 
 // Error implements error.
 func (e *LongLineError) Error() string {
-	return fmt.Sprintf("line %d: %v. Each record needs a line of its own", e.Line, e.err)
+	return fmt.Sprintf("line %d: the line is %v. Each record needs a line of its own", e.Line, lines.ErrTooLong)
+}
+
+// importRecord is parseRecord with the advice and the warnings of an import.
+func importRecord(text []byte, o *Options) (record.Operation, error) {
+	op, err := parseRecord(text, o)
+	isPut := op.Op == "" || op.Op == "put"
+	switch {
+	case err != nil:
+	case op.IsOfNoKey():
+		return op, nil
+	case isPut && op.Value == nil:
+		err = errors.New(`the line has no "value"`)
+	default:
+		reportIgnored(text, &op, o)
+		return op, nil
+	}
+	obj, notObject := parseObject(text)
+	switch {
+	case notObject != nil:
+	case isErrorResponse(text, obj.names):
+		err = fmt.Errorf("the line is an error message, so the export that wrote it is incomplete: %.200s", compact(obj.text))
+	case !isRecord(obj.names):
+		err = fmt.Errorf(`the object has no "key", but %s: %s`, listNames(obj.names), keyAdvice(obj.names))
+	case slices.ContainsFunc(obj.names, isForeignField):
+		err = fmt.Errorf("%w. If the object is data and no operation: %s", err, keyAdvice(obj.names))
+	}
+	return op, err
+}
+
+// reportIgnored tells of the members of a valid record that have no effect. A record may have those of a batch's
+// results and of events, such as "status" and "id", but there they may as well be the user's data.
+func reportIgnored(text []byte, op *record.Operation, o *Options) {
+	keys, values := 0, 0
+	for quoted, value := range members(text) {
+		name := bytes.Trim(quoted, `"`)
+		isIgnored := false
+		switch string(bytes.ToLower(name)) {
+		case "key", "key64", "prefix", "prefix64":
+			keys++
+			isIgnored = keys > 1
+		case "value", "value64":
+			values++
+			isIgnored = values > 1
+		case "status":
+			isIgnored = string(value) != "200" || op.Version == 0
+		case "partition":
+			isIgnored = op.Event == ""
+		case "id", "found", "line", "code", "detail", "outcome", "ended":
+			isIgnored = true
+		}
+		if isIgnored {
+			o.leaveOut(unitField, 1)
+			o.warnf("a record has no use for its field %q, which is left out: to store whole objects, give --key FIELD, "+
+				"and --ttl-field if they expire; "+mapAdvice, name)
+		}
+	}
 }
 
 // parseRecord parses a record. It takes more than a node does: see normalizeRecord.
-func parseRecord(text []byte) (record.Operation, error) {
+func parseRecord(text []byte, o *Options) (record.Operation, error) {
 	op, err := record.ParseOperation(text)
 	if err != nil {
-		if obj, notObject := parseObject(text); notObject == nil {
-			op, err = normalizeRecord(obj)
+		obj, notObject := parseObject(text)
+		if notObject == nil && isRecord(obj.names) {
+			op, err = normalizeRecord(obj, o)
 		}
 	}
 	if op.Op == "" && op.Event == "delete" {
@@ -71,10 +159,7 @@ func parseRecord(text []byte) (record.Operation, error) {
 
 // normalizeRecord parses a record as other programs write it: with a number as the key, any JSON as the value, or
 // a TTL such as "30s" or 60.0. It rewrites these members, and leaves all other rules to package record.
-func normalizeRecord(obj object) (op record.Operation, err error) {
-	if !isRecord(obj.names) {
-		return op, fmt.Errorf(`the object has no "key", but %s: %s`, listNames(obj.names), keyAdvice(obj.names))
-	}
+func normalizeRecord(obj object, o *Options) (op record.Operation, err error) {
 	var value []byte
 	text := []byte("{")
 	for i, name := range obj.names {
@@ -82,7 +167,7 @@ func normalizeRecord(obj object) (op record.Operation, err error) {
 		switch name := strings.ToLower(name); {
 		case string(raw) == "null":
 		case name == "key" && raw[0] != '"':
-			key, err := keyOf(name, raw)
+			key, err := keyOf(name, raw, o)
 			if err != nil {
 				return op, err
 			}
@@ -90,21 +175,19 @@ func normalizeRecord(obj object) (op record.Operation, err error) {
 		case name == "value" && raw[0] != '"':
 			value, raw = compact(raw), []byte(`""`)
 		case name == "ttl" && string(raw) != `"keep"`:
-			ttl, err := parseTTL(strings.Trim(string(raw), `"`))
+			ttl, err := parseTTL(strings.Trim(string(raw), `"`), o)
 			if err != nil {
 				return op, err
 			}
 			raw = strconv.AppendInt(nil, int64(ttl/time.Second), 10)
 		}
-		text = append(append(append(appendString(text, name), ':'), raw...), ',')
+		text = fmt.Appendf(appendString(text, name), ":%s,", raw)
 	}
 	text[len(text)-1] = '}'
 	op, err = record.ParseOperation(text)
-	if err != nil && slices.ContainsFunc(obj.names, isOwnField) {
-		return op, fmt.Errorf("%w. To store whole objects, add --key FIELD; if each member is a key, --format map", err)
-	}
 	if value != nil {
-		if op.Value = value; op.Type == "" && isComposite(value) {
+		op.Value = value
+		if op.Type == "" && isComposite(value) {
 			op.Type = jsonType
 		}
 	}
@@ -116,23 +199,12 @@ var recordFields = []string{
 	"key", "key64", "value", "value64", "op", "type", "ttl", "if-match", "if-none-match", "by", "min", "max", "etag", "modified",
 }
 
-func isOwnField(name string) bool { return !slices.Contains(recordFields, strings.ToLower(name)) }
+func isForeignField(name string) bool { return !slices.Contains(recordFields, strings.ToLower(name)) }
 
 // isRecord reports whether an object with these members is meant as a record. A large value may hide the key from
 // the head, so a value counts too if nothing speaks against it.
 func isRecord(names []string) bool {
 	has := func(name string) bool { return findName(names, name) >= 0 }
-	return has("key") || has("key64") || (has("value") || has("value64")) && !slices.ContainsFunc(names, isOwnField)
-}
-
-// parseTTL parses seconds or a duration. It rounds up to whole seconds, which is what a record can say.
-func parseTTL(text string) (time.Duration, error) {
-	if seconds, err := json.Number(text).Float64(); text == "" || err == nil && seconds == 0 {
-		return 0, nil
-	}
-	ttl, err := httpapi.ParseTTL(text)
-	if err != nil {
-		return 0, fmt.Errorf("invalid ttl %.80s: %w", text, err)
-	}
-	return (ttl + time.Second - 1).Truncate(time.Second), nil
+	hasValue := has("value") || has("value64")
+	return has("key") || has("key64") || (hasValue && !slices.ContainsFunc(names, isForeignField))
 }

@@ -15,8 +15,10 @@ import (
 
 // table reads CSV and TSV. Every cell is text: a table does not say whether 007 or 1,234 is a number.
 type table struct {
-	header
-	key, value, ttl, mediaType int // columns; -1 if there is none
+	*header
+	columns                    []string // the names under which the cells are stored
+	key, value, ttl, mediaType int      // columns; -1 if there is none
+	padded                     bool     // each separator of the header is followed by a space
 
 	object []byte // the last row's JSON
 }
@@ -25,111 +27,153 @@ type table struct {
 const endOfFileMark = "\x1a"
 
 // newTable checks a header. Without o.Key, the columns must be those of a record.
-func newTable(h header, o *Options) (*table, error) {
-	t := &table{header: h, key: findName(h.names, cmp.Or(o.Key, "key")), value: -1, ttl: -1, mediaType: -1}
-	seen := make(map[string]bool)
-	for i := range h.names {
-		switch name := t.columnName(i); {
-		case !utf8.ValidString(name):
-			return nil, lineErrorf(h.line, "%w", errNotUTF8)
-		case seen[name]:
-			return nil, lineErrorf(h.line, "two columns are called %.80q: rename one", name)
-		default:
-			seen[name] = true
-		}
+func newTable(h *header, o *Options) (*table, error) {
+	t := &table{header: h, key: findName(h.names, cmp.Or(o.Key, "key")), mediaType: -1}
+	t.padded = !o.Verbatim && len(h.names) > 1 && h.leadingSpaces >= len(h.names)-1
+	if err := t.nameColumns(o); err != nil {
+		return nil, err
 	}
-	switch {
-	case o.Key == "":
+	if o.Key == "" {
 		t.value, t.ttl, t.mediaType = findName(h.names, "value"), findName(h.names, "ttl"), findName(h.names, "type")
-		for i, name := range h.names {
-			if t.value < 0 || name != "" && !slices.Contains([]int{t.key, t.value, t.ttl, t.mediaType}, i) {
-				return nil, errNeedsKey(h.names)
-			}
+		hasOthers := slices.ContainsFunc(t.unusedColumns(), func(name string) bool { return name != "" })
+		if t.value < 0 || hasOthers {
+			return nil, errNeedsKey(h.names)
 		}
-	case o.Value != "":
-		if t.value = findName(h.names, o.Value); t.value < 0 {
-			return nil, fmt.Errorf("the table has no column %.80q, but %s", o.Value, listNames(h.names))
-		}
+		return t, nil
 	}
-	return t, nil
+	var valueErr, ttlErr error
+	t.value, valueErr = t.findColumn(o.Value)
+	t.ttl, ttlErr = t.findColumn(o.TTL)
+	return t, cmp.Or(valueErr, ttlErr)
 }
 
-// columnName also names a column that has no name, such as the index that pandas writes.
-func (t *table) columnName(i int) string {
-	if t.names[i] == "" {
-		return fmt.Sprint("column ", i+1)
+func (t *table) nameColumns(o *Options) error {
+	seen := make(map[string]bool)
+	for i, name := range t.names {
+		switch {
+		case name == "": // such as the index that pandas writes
+			name = fmt.Sprint("column ", i+1)
+		case o.Verbatim:
+			name = t.cells[i]
+		}
+		switch {
+		case !utf8.ValidString(name):
+			return lineErrorf(t.line, "%w", errNotUTF8)
+		case seen[name]:
+			return lineErrorf(t.line, "two columns are called %.80q: rename one", name)
+		}
+		seen[name] = true
+		t.columns = append(t.columns, name)
 	}
-	return t.names[i]
+	return nil
+}
+
+// findColumn returns the column that a flag names, or -1 if the flag is not given.
+func (t *table) findColumn(name string) (int, error) {
+	if name == "" {
+		return -1, nil
+	}
+	i := findName(t.names, name)
+	if i < 0 {
+		return i, fmt.Errorf("the table has no column %.80q, but %s", name, listNames(t.names))
+	}
+	return i, nil
+}
+
+// unusedColumns returns the names of the columns that are not stored.
+func (t *table) unusedColumns() (names []string) {
+	for i, name := range t.names {
+		if t.value >= 0 && !slices.Contains([]int{t.key, t.value, t.ttl, t.mediaType}, i) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 func (t *table) read(in *bufio.Reader, o *Options, emit func(Row) error) error {
-	s := csvScanner{lineReader: newLineReader(in), separator: t.separator, padded: t.padded}
-	if t.line > 1 {
-		o.notef("the header is line %d; the lines above it are not imported", t.line)
+	s := &csvScanner{lineReader: newLineReader(in), options: o, separator: t.separator, padded: t.padded}
+	titles, err := s.skipTo(t.line)
+	if err != nil {
+		return err
 	}
+	first, err := s.scan()
+	if err != nil {
+		return err
+	}
+	t.reportHeader(&first, titles, o)
 	var last Row
-	for notedFloat := false; ; {
-		cells, line, err := s.row()
-		row := Row{Position: Position{Line: line}, Err: err}
-		switch {
-		case err == io.EOF:
-			if isTotal(last.Op.Key) {
-				o.notef("line %d has the key %q, and is imported like any row: remove it if it has totals", last.Line, last.Op.Key)
-			}
+	for {
+		row, err := s.scan()
+		if err == io.EOF {
+			reportTotals(&last, o)
 			return nil
-		case err != nil && err != errAfterQuote:
-			return err
-		case line <= t.line, filledWidth(cells) == 0, len(cells) == 1 && cells[0] == endOfFileMark:
-			continue
-		case t.isHeader(cells):
-			o.notef("line %d repeats the header, and is not imported", line)
-			continue
-		case err == nil:
-			row.Op.Record, row.Err = t.record(cells)
 		}
-		if !notedFloat && strings.HasSuffix(row.Op.Key, ".0") && wholeFloat.MatchString(row.Op.Key) { // it may be a version
-			o.notef("line %d has the key %q, which keeps its \".0\": if the column has integers, export them as such", line, row.Op.Key)
-			notedFloat = true
-		}
-		if err := emit(row); err != nil {
+		if err != nil {
 			return err
 		}
-		last = row
+		t.reportDialect(&row, o)
+		if t.skips(&row, o) {
+			continue
+		}
+		last = Row{Position: Position{Line: row.line}}
+		last.Op.Record, last.Err = t.record(&row, o)
+		if last.Err == nil {
+			t.reportChanges(&row, last.Op.Key, o)
+		}
+		if err := emit(last); err != nil {
+			return err
+		}
 	}
+}
+
+// skips reports whether a row has no data: it is empty, or left over from joining files.
+func (t *table) skips(row *csvRow, o *Options) bool {
+	switch {
+	case filledWidth(row.cells) == 0:
+		return true
+	case o.Verbatim:
+		return false
+	case t.isHeader(row.cells):
+		o.leaveOut(unitLine, 1)
+		o.warnf("line %d repeats the header, and is not imported: if it is data, add --verbatim", row.line)
+		return true
+	}
+	return len(row.cells) == 1 && row.cells[0] == endOfFileMark
 }
 
 func (t *table) isHeader(cells []string) bool {
 	return len(cells) > t.key && strings.TrimSpace(cells[t.key]) == t.names[t.key] && slices.Equal(trimCells(cells), t.names)
 }
 
-func isTotal(key string) bool {
-	return slices.Contains([]string{"total", "totals", "grand total", "sum"}, strings.ToLower(strings.TrimSuffix(key, ":")))
-}
-
-func (t *table) record(cells []string) (r record.Record, err error) {
+func (t *table) record(row *csvRow, o *Options) (r record.Record, err error) {
+	cells := row.cells
 	switch {
+	case row.err != nil:
+		return r, row.err
 	case slices.ContainsFunc(cells, func(cell string) bool { return !utf8.ValidString(cell) }):
 		return r, errNotUTF8
 	case len(cells) < len(t.names):
-		return r, fmt.Errorf("the row has %s, but the header has %d; it starts with %.40q",
-			english.Count(len(cells), "cell", "cells"), len(t.names), cells[0])
-	case filledWidth(cells) > len(t.names):
+		return r, fmt.Errorf("the row has %s, but the header has %d", english.Count(len(cells), "cell", "cells"), len(t.names))
+	case !t.fits(cells):
 		return r, fmt.Errorf("the row has %d cells, but the header has %d: a cell with %q in it needs quotes", len(cells), len(t.names), t.separator)
 	}
-	r.Key = strings.TrimSpace(cells[t.key])
-	if err := checkKey(t.names[t.key], r.Key); err != nil {
+	r.Key = cells[t.key]
+	if !o.Verbatim {
+		r.Key = strings.TrimSpace(r.Key)
+	}
+	if err := checkKey(t.names[t.key], r.Key, o); err != nil {
 		return r, err
 	}
 	if t.value < 0 {
 		r.Value, r.Type = t.jsonObject(cells), jsonType
-		return r, nil
+	} else {
+		r.Value = []byte(cells[t.value])
 	}
-	r.Value = []byte(cells[t.value])
 	if t.mediaType >= 0 {
 		r.Type = strings.TrimSpace(cells[t.mediaType])
 	}
 	if t.ttl >= 0 {
-		r.TTL, err = parseTTL(strings.TrimSpace(cells[t.ttl]))
+		r.TTL, err = parseTTL(strings.TrimSpace(cells[t.ttl]), o)
 	}
 	return r, err
 }
@@ -139,7 +183,7 @@ func (t *table) jsonObject(cells []string) []byte {
 	text := append(t.object[:0], '{')
 	for i, name := range t.names {
 		if name != "" || cells[i] != "" {
-			text = append(appendString(text, t.columnName(i)), ':')
+			text = append(appendString(text, t.columns[i]), ':')
 			text = append(appendString(text, cells[i]), ',')
 		}
 	}

@@ -3,6 +3,7 @@ package importfile
 import (
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -62,8 +63,12 @@ func TestTableGivesTheSameRowsHoweverItIsSaved(t *testing.T) {
 		"UTF-16BE with a mark": unicode.UTF16(unicode.BigEndian, unicode.UseBOM), "UTF-16BE": unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM),
 		"UTF-32 with a mark": utf32.UTF32(utf32.LittleEndian, utf32.UseBOM),
 	}
+	notes := regexp.MustCompile(`(?m)^note: .*\n`)
 	checkEncodings := func(what, text string) {
 		for name, e := range encodings {
+			if name != "UTF-8" && !strings.HasPrefix(what, "plain") {
+				continue // the text is decoded before its layout matters
+			}
 			saved, err := e.NewEncoder().String(text)
 			if err != nil {
 				t.Fatal(err)
@@ -73,10 +78,7 @@ func TestTableGivesTheSameRowsHoweverItIsSaved(t *testing.T) {
 				expect(t, what+name, read(saved, o), "refused: line …: the text is not UTF-8…--encoding…")
 				o.Encoding = name
 			}
-			rows := read(saved, o)
-			if note, rest, _ := strings.Cut(rows[max(strings.Index(rows, "note: "), 0):], "\n"); strings.HasPrefix(note, "note: ") {
-				rows = strings.TrimSuffix(rows, note+"\n"+rest) + rest
-			}
+			rows := notes.ReplaceAllString(read(saved, o), "")
 			if rows != sheetRows {
 				t.Fatalf("%s%s: got\n%s", what, name, rows)
 			}
@@ -95,7 +97,7 @@ func TestTableGivesTheSameRowsHoweverItIsSaved(t *testing.T) {
 
 func TestTable(t *testing.T) {
 	check(t, map[string]example{
-		"letter case and space": {"ID ,n\n a , b \n", byID, `a={"ID":" a ","n":" b "}`},
+		"letter case and space": {"ID ,n\n a , b \n", byID, "note: …--verbatim\nnote: line 2 …--verbatim\n" + `a={"ID":" a ","n":" b "}`},
 		"one column":            {"id\n1\n2\n", byID, "1={\"id\":\"1\"}\n2={\"id\":\"2\"}"},
 		"a bare quote":          {"id\tn\n1\t5\" disk\n", byID, `1={"id":"1","n":"5\" disk"}`},
 		"pandas' index":         {",id\n0,a\n", byID, `a={"column 1":"0","id":"a"}`},
@@ -111,9 +113,9 @@ func TestTable(t *testing.T) {
 		"no --key":         {"People\nID;name\n1;Ada\n", Options{}, `refused: …columns "ID", "name": …--key ID`},
 		"more than a map":  {"key,value,n\na,1,2\n", Options{}, "refused: …--key key --value value…"},
 		"two keys":         {"id,n\n1,a\n", Options{Key: "id,n"}, `refused: --key takes one column, and the table has "id", "n"`},
-		"Markdown":         {"| id | n |\n|---|:--|\n| 1 | a |\n", byID, "refused: …export it as CSV"},
+		"Markdown":         {"| id | n |\n|---|:--|\n| 1 | a |\n", byID, "refused: …export it as CSV…"},
 		"dashes as data":   {"id|n\n---|---\n", Options{Key: "id", Separator: '|'}, `---={"id":"---","n":"---"}`},
-		"psql":             {" id | n \n----+---\n  1 | a\n(1 row)\n", byID, "refused: …export it as CSV"},
+		"psql":             {" id | n \n----+---\n  1 | a\n(1 row)\n", byID, "refused: …export it as CSV…"},
 		"a formula":        {"id,n\n=\"007\",a\n", byID, `failed: line 2: "id" is the formula…`},
 		"a wrong --key":    {"no;name\n1;Ada\n", byID, `refused: the table has no column "id": line 1 has "no", "name"…`},
 		"a wrong --value":  {"id,n\n", Options{Key: "id", Value: "m"}, `refused: the table has no column "m"…`},
@@ -129,6 +131,27 @@ failed: line 4: the row has 3 cells…needs quotes
 failed: line 5: …has lost its last digits…
 failed: line 6: text follows the closing quote…
 p/4={"id":"4","n":"d"}`},
+	})
+}
+
+func TestTableWithASecondReading(t *testing.T) {
+	const titles = "id\ttitle\n1\t\"Untitled\n2\tSingle 7\"\n"
+	const sessions = "key,value,ttl,owner\na,1,60,me\n"
+	check(t, map[string]example{
+		"a name in a list":   {"id;languages\n1;en,de,fr\n2;en,id,ms\n3;en,fr,es\n", byID, "1=…\n2=…\n3=…"},
+		"a name in a title":  {"Sorted by,id\nid,n\n1,a\n", byID, "note: …add --header 2 --separator ','\nn=…\na=…"},
+		"a header, as told":  {"\"Sorted by,id\nid,n\n1,a\n", Options{Key: "id", Header: 2}, `1={"id":"1","n":"a"}`},
+		"two separators":     {"id,a;id\n1,2;3\n", byID, "note: …add --header 1 --separator ';'\n1=…"},
+		"a row within a row": {titles, byID, "note: line 2 …--quotes no\n1=…"},
+		"the same in CSV":    {strings.ReplaceAll(titles, "\t", ","), byID, "note: line 2 …--quotes no\n1=…"},
+		"quotes as text":     {titles, Options{Key: "id", Value: "title", Quotes: No}, "1=\"Untitled\n2=Single 7\""},
+		"quotes, as told":    {titles, Options{Key: "id", Quotes: Yes}, "1=…"},
+		"ordinary quotes":    {"id,n\r\n1,\"a, \"\"b\"\"\"\r\n2,\"c\nd\"\r\n", byID, "1=…\n2=…"},
+		"text after a quote": {"id\tn\n1\t\"Blue\" period\n", byID, "failed: line 2: …--quotes no…"},
+		"escapes":            {"key\tvalue\na\tx\\ty\n", Options{}, "note: line 2 …--escapes yes\na=x\\ty"},
+		"escapes, as told":   {"key,value\na,\"x\\\"y\"\nb,\\N\n", Options{Escapes: Yes}, "a=x\"y\nb="},
+		"advice with a TTL":  {sessions, Options{}, "refused: …--key key --value value --ttl-field ttl;…--key key --ttl-field ttl"},
+		"a TTL left out":     {sessions, Options{Key: "key", Value: "value"}, "note: …--ttl-field ttl\na=1"},
 	})
 }
 

@@ -1,0 +1,142 @@
+package importfile
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/httpapi/record"
+)
+
+// Several JSON objects are rows. A single one is a row if it has the key's field. Otherwise it is a map, or with
+// --key the wrapper around an array of rows.
+
+const mapAdvice = "if each member is a key, add --format map"
+
+// detectObject chooses the reader for a text that starts with a JSON object.
+func detectObject(h head, o *Options) (Format, reader, error) {
+	first := outlineObject(h, o.Key)
+	hasRecord := o.Key == "" && o.Format == "" && !startsMultiline(h.text) && firstRecord(h, o) >= 0
+	format, readRows := JSON, reader(readJSON)
+	if first.isLine || (hasRecord && !first.isWhole) {
+		format, readRows = Records, readRecords
+	}
+	isWrapper := o.Key != "" && len(first.lists) > 0 && findName(first.names, o.Key) < 0
+	switch {
+	case first.hasSibling, o.Rows == topLevel, hasRecord && !first.isWhole:
+		return format, readRows, nil
+	case isWrapper && len(first.lists) > 1:
+		return "", nil, errSeveralArrays(first.lists)
+	case isWrapper:
+		return JSON, readWrappedArray, nil
+	case o.Key != "":
+		if len(first.keyedLists) > 0 {
+			o.warnf("the file is read as one row (--rows .): if the rows are in an array within it, %s", adviseOneOf(first.keyedLists, rowsFlag))
+		}
+		return format, readRows, nil
+	case isRecord(first.names), hasRecord && first.isLine:
+		return format, withMapAdvice(readRows), nil
+	}
+	return Map, readMap, checkMap(h, &first, o)
+}
+
+func rowsFlag(member string) string { return "--rows " + shell.Quote(member) }
+
+func errSeveralArrays(names []string) error {
+	return fmt.Errorf("the file has several arrays of objects, %s: %s", listNames(names), adviseOneOf(names, rowsFlag))
+}
+
+// checkMap looks for the second readings of an object that would be read as a map.
+func checkMap(h head, obj *outline, o *Options) error {
+	switch {
+	case len(obj.lists) > 0:
+		return fmt.Errorf("the member %.80q is an array of objects. If each is a row, name the field that has its key with --key FIELD, "+
+			"or for records add %s; %s", obj.lists[0], rowsFlag(obj.lists[0]), mapAdvice)
+	case slices.ContainsFunc(obj.names, isID):
+		return fmt.Errorf("the file is one object, with %s. If it is a row, %s; %s", listNames(obj.names), keyAdvice(obj.names), mapAdvice)
+	case isErrorResponse(h.text, obj.names):
+		return errors.New("the file is an error message, so the export that wrote it has failed; " + mapAdvice)
+	case slices.ContainsFunc(obj.names, func(name string) bool { return name == "value" || name == "op" || name == "event" }):
+		o.warnf("each member of the object is stored as a key (--format map): if the object is one row, %s", keyAdvice(obj.names))
+	}
+	return nil
+}
+
+// isErrorResponse reports whether an object with these members is what a node sends in place of a listing or a watch.
+func isErrorResponse(text []byte, names []string) bool {
+	for _, name := range names {
+		if !slices.Contains([]string{"status", "detail", "title", "type", "code", "line", "outcome", "ended", "permission"}, name) {
+			return false
+		}
+	}
+	answer, err := record.ParseAnswer(text)
+	return err == nil && answer.Status >= http.StatusBadRequest && answer.Detail != ""
+}
+
+// withMapAdvice names the second reading of a single object if it fails as a record.
+func withMapAdvice(read reader) reader {
+	return func(in *bufio.Reader, o *Options, emit func(Row) error) error {
+		return read(in, o, func(row Row) error {
+			if row.Err != nil {
+				row.Err = fmt.Errorf("%w; %s", row.Err, mapAdvice)
+			}
+			return emit(row)
+		})
+	}
+}
+
+// outline describes the first JSON object of a text, as far as the head has it.
+type outline struct {
+	names      []string
+	lists      []string // the members that are arrays of objects
+	keyedLists []string // those in which an object has the key's field
+	isWhole    bool     // it is valid, and ends within the head
+	isLine     bool     // it has one line to itself
+	hasSibling bool     // more text follows it
+}
+
+func outlineObject(h head, key string) (o outline) {
+	s := newJSONScanner(h.reader(), &Options{})
+	_, _ = s.peek() // skips empty lines
+	firstLine := s.line
+	err := s.eachMember(func(name string, _ int) error {
+		o.names = append(o.names, name)
+		if !s.atArrayOfObjects() {
+			_, err := s.value()
+			return err
+		}
+		o.lists = append(o.lists, name)
+		isKeyed := false
+		return s.eachItem('[', ']', func() error {
+			item, err := s.value()
+			if err == nil && !isKeyed && hasField(item, key) {
+				isKeyed = true
+				o.keyedLists = append(o.keyedLists, name)
+			}
+			return err
+		})
+	})
+	lastLine := s.line
+	if err != nil { // the reader reports it, if it is not just the end of the head
+		o.isLine = lastLine == firstLine
+		o.hasSibling = o.isLine && bytes.ContainsRune(bytes.TrimSpace(h.text), '\n')
+		return o
+	}
+	_, err = s.peek()
+	o.isWhole = true
+	o.hasSibling = err == nil
+	o.isLine = lastLine == firstLine && (!o.hasSibling || s.line > lastLine)
+	return o
+}
+
+func hasField(text []byte, name string) bool {
+	obj, err := parseObject(text)
+	if err == nil {
+		_, err = obj.field(name)
+	}
+	return err == nil
+}

@@ -1,0 +1,85 @@
+package importfile
+
+import (
+	"errors"
+	"strings"
+)
+
+// Format is a kind of file.
+type Format string
+
+// The formats. Folder is only ever detected.
+const (
+	Records Format = "records" // a JSON object on each line
+	JSON    Format = "json"    // an array of objects, or objects one after another
+	Map     Format = "map"     // one JSON object, whose members are the keys
+	CSV     Format = "csv"
+	TSV     Format = "tsv"
+	Env     Format = "env"
+	Folder  Format = "folder"
+)
+
+// ParseFormat parses the name of a format.
+func ParseFormat(name string) (Format, error) {
+	switch f := Format(strings.ToLower(name)); f {
+	case Records, JSON, Map, CSV, TSV, Env:
+		return f, nil
+	case "ndjson", "jsonl":
+		return Records, nil
+	}
+	return "", errors.New("give records, json, map, csv, tsv or env")
+}
+
+func (f Format) isTable() bool { return f == CSV || f == TSV }
+
+// Choice is the user's answer to a question about a file's dialect.
+type Choice string
+
+// The answers. Unset takes the plain reading, and warns where the other one fits too.
+const (
+	Unset Choice = ""
+	Yes   Choice = "yes"
+	No    Choice = "no"
+)
+
+// IsValid reports whether c is one of the answers.
+func (c Choice) IsValid() bool { return c == Unset || c == Yes || c == No }
+
+// topLevel is the Options.Rows of a file whose outermost objects are the rows, as jq writes it.
+const topLevel = "."
+
+// Options say how to read a file. With the zero value everything is detected.
+type Options struct {
+	Format    Format
+	Encoding  string // of a file without a byte-order mark; "" means UTF-8
+	Separator byte   // of a table
+	Header    int    // the line of a table's header
+	Rows      string // the member of a JSON object that has the rows, or topLevel
+	Quotes    Choice // whether quotes enclose a cell or a variable's value, or are text
+	Escapes   Choice // whether a backslash starts an escape there, or is text
+	Verbatim  bool   // keep spaces, line ends, and the rows and keys that look like accidents
+
+	Key       string // the field that has each row's key; "" if the file names its keys itself
+	Value     string // the field that has the value; "" means the whole row, as a JSON object
+	TTL       string // with Key, the field that has the TTL; "" means that the values do not expire
+	KeyPrefix string
+
+	// Note receives the warnings. It may be nil.
+	Note func(text string)
+
+	*report // set by Open
+}
+
+// checkFormat returns an error if an option would have no effect on a format.
+func (o *Options) checkFormat(f Format) error {
+	hasDialect := o.Quotes != Unset || o.Escapes != Unset
+	switch {
+	case o.Header != 0 && !f.isTable():
+		return errors.New("--header is for tables: leave it out")
+	case o.Rows != "" && f != JSON && f != Records:
+		return errors.New("--rows is for JSON objects: leave it out")
+	case hasDialect && !f.isTable() && f != Env:
+		return errors.New("--quotes and --escapes are for tables and .env files: leave them out, or give --format")
+	}
+	return nil
+}

@@ -1,0 +1,88 @@
+package importfile
+
+import (
+	"slices"
+	"strings"
+)
+
+// This file tells the user of a table's second readings, and of what the plain reading leaves out or changes. Nothing
+// here decides what is stored.
+
+func (t *table) reportHeader(row *csvRow, titles int, o *Options) {
+	o.leaveOut(unitLine, titles)
+	if titles > 0 && o.Header == 0 {
+		o.warnf("the header is line %d, and the lines above it are not imported: to confirm or correct that, add --header LINE", t.line)
+	}
+	unused := t.unusedColumns()
+	o.leaveOut(unitColumn, len(unused))
+	reportUnusedTTL(unused, o)
+	t.reportDialect(row, o)
+	if t.value >= 0 || o.Verbatim {
+		return
+	}
+	for i, name := range t.names {
+		hasLostCR := row.lostCR && strings.Contains(name, "\n")
+		if hasLostCR || (name != "" && name != row.cells[i]) {
+			o.change(unitName)
+			o.warnf("the name of the column %.40q loses white space: to keep it, add --verbatim", name)
+		}
+	}
+}
+
+// reportDialect warns if a row may be from a program that does not follow RFC 4180.
+func (t *table) reportDialect(row *csvRow, o *Options) {
+	if o.Quotes == Unset && row.err == nil && t.quotesMayBeText(row) {
+		o.warnf("line %d has a cell in quotes, as spreadsheets write it (--quotes yes): "+
+			"if the quotes are text, and each line is a row, add --quotes no", row.line)
+	}
+	if o.Escapes == Unset && t.mayBeFromDatabase() && slices.ContainsFunc(row.cells, mayHaveEscapes) {
+		o.warnf("line %d has backslashes, which are stored as they are (--escapes no): "+
+			"if they are escapes, as PostgreSQL and MySQL write them, add --quotes no --escapes yes", row.line)
+	}
+}
+
+// mayBeFromDatabase reports whether the table looks like the text exports of databases, which quote nothing.
+func (t *table) mayBeFromDatabase() bool {
+	return t.separator != ',' && t.separator != ';' && !t.hasQuotes
+}
+
+func (t *table) quotesMayBeText(row *csvRow) bool {
+	if !row.hasQuotes || t.hasQuotes {
+		return false
+	}
+	separators := len(row.cells) - 1 + row.quotedSeparators
+	eachLineFits := separators == (row.lineBreaks+1)*(len(t.cells)-1)
+	if t.mayBeFromDatabase() {
+		return eachLineFits || row.lineBreaks > 0
+	}
+	return eachLineFits && row.lineBreaks > 0
+}
+
+func mayHaveEscapes(cell string) bool { return cell == nullCell || looksEscaped(cell) }
+
+// reportChanges tells how a row that is imported differs from the file.
+func (t *table) reportChanges(row *csvRow, key string, o *Options) {
+	if row.lostCR || row.lostMark || (t.padded && row.leadingSpaces > 0) {
+		o.change(unitRow)
+	}
+	if row.lostCR {
+		o.warnf(lineBreakWarning, row.line)
+	}
+	if row.lostMark {
+		o.warnf("line %d starts with a byte-order mark, which is dropped: to keep it, add --verbatim", row.line)
+	}
+	if key != row.cells[t.key] {
+		o.change(unitKey)
+		o.warnf("line %d has white space around its key, which is dropped: to keep it, add --verbatim", row.line)
+	}
+	if !o.Verbatim && strings.HasSuffix(key, ".0") && wholeFloat.MatchString(key) { // it may be a version
+		o.warnf("line %d has the key %q, which keeps its \".0\": if the column has integers, export them as such", row.line, key)
+	}
+}
+
+func reportTotals(last *Row, o *Options) {
+	label := strings.ToLower(strings.TrimSuffix(last.Op.Key, ":"))
+	if !o.Verbatim && slices.Contains([]string{"total", "totals", "grand total", "sum"}, label) {
+		o.warnf("line %d has the key %q, and is imported like any row: remove it if it has totals", last.Line, last.Op.Key)
+	}
+}
