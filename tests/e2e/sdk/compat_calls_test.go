@@ -28,8 +28,8 @@ var corrections = map[string][]correction{
 		{`'put'.*ttl=x.* with 0$`, `^refused`, "stored a value for ever whose time was up"},
 		{`version=x.* with (''|False)$`, `^refused`, "reported a conflict that no retry could end"},
 		{`version=x.* with (b'%d' % version|'\*')$`, `^(a version|True|None);`, "failed a condition that held"},
-		{`media_type=x.* with Word.TYPE$`, `as text/csv`, "stored the name of an Enum's member"},
-		{`(keys|records|count)\(x.* with (Enum|False)`, `^('a/k'|1;|True;)`, "took the argument's name for the prefix"},
+		{`media_type=x.* with Word|(keys|records|count)\(x.* with (Enum|False)`, `as text/csv|^('a/k'|1;|True;)`,
+			"sent the name of an Enum's member, or of False, as text"},
 		{` with Shop\(\)$`, `^'n@shop`, "locked a key outside the namespace of the subclass"},
 	},
 	"calls.mjs": {

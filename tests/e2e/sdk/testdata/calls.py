@@ -130,7 +130,7 @@ def hold(lock: contextlib.AbstractContextManager[object], prefix: str) -> list[s
         return [f"{record.key} {lifetime(record)}" for record in table.records(prefix)]
 
 
-NAMES = {
+NAMES: dict[str, Any] = {
     "dht": dht, "Op": dht.Op, "table": table, "node": os.environ["DHT_ADDR"], "hold": hold, "Shop": Shop,
     "array": array.array, "Decimal": decimal.Decimal, "Fraction": fractions.Fraction, "Enum": enum.Enum,
     "timedelta": datetime.timedelta, "PurePath": pathlib.PurePosixPath, "UUID": uuid.UUID, "Index": Index,
