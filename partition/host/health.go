@@ -7,6 +7,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/logsample"
 	"pipelinedht/partition/notify"
 	"pipelinedht/partition/replica"
 )
@@ -77,14 +78,12 @@ const dropLogInterval = 10 * time.Second
 // logDrops logs why this node has dropped followers or taken over from primaries, until ctx is done. The cause is on
 // the other node, so the level is Info.
 func (h *Host) logDrops(ctx context.Context) {
-	logged := make(map[replica.DroppedReplica]time.Time)
+	var limiter logsample.Limiter[replica.DroppedReplica]
 	for drops := range h.drops.all(ctx) {
-		maps.DeleteFunc(logged, func(_ replica.DroppedReplica, at time.Time) bool { return time.Since(at) >= dropLogInterval })
 		for _, d := range drops {
-			if _, recent := logged[d]; recent {
+			if !limiter.Allow(d, dropLogInterval) {
 				continue
 			}
-			logged[d] = time.Now()
 			msg := "dropped a follower from in-sync sets"
 			if d.WasPrimary {
 				msg = "took partitions over from their primary"

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"runtime"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/logsample"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 )
@@ -55,7 +55,7 @@ type Host struct {
 	admission *chunkAdmission
 	rescuer   *rescuer
 
-	invalidLoggedAt atomic.Pointer[time.Time] // see logInvalid
+	invalidLog logsample.Limiter[struct{}] // see logInvalid
 
 	ctx       context.Context // cancelled by Close, or when the store fails
 	cancel    context.CancelFunc

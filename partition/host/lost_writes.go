@@ -15,7 +15,7 @@ import (
 const rescueConcurrency = 16
 
 // rescuer rewrites acknowledged writes that only this node still has, because another node was started with an old
-// data directory: see "Time that goes backwards" in package replica.
+// data directory: see rescue.go in package replica.
 //
 // It reads a replica as a transfer does, but writes the chunks to the partition as imports. The replica does not
 // change until that is done. So after a crash the rescue starts over, which is safe because imports are idempotent.

@@ -121,7 +121,7 @@ func (ra *readAhead) read(s *scan) (done bool, err error) {
 			return whole, nil
 		}
 	}
-	// The new cached range is registered before the store is read, so that it misses no write.
+	// The new range is registered before the store is read, so that it misses no write.
 	c := &cachedRange{keyRange: keyRange{bytes.Clone(s.from), s.to}, slot: s.slot}
 	from := s.from
 	if old != nil {
@@ -151,7 +151,7 @@ func (ra *readAhead) read(s *scan) (done bool, err error) {
 func (s *scan) rangeBytes() int { return readAheadBytes / s.partitions / maxRanges }
 
 // readStore reads the range from a key on, and returns what it has read. It reads at least ahead records if they fit
-// in half a cached range. The other half is for the records before them: the node that merges the pages of all primaries
+// in half of rangeBytes. The other half is for the records before them: the node that merges the pages of all primaries
 // drops their tails, and requests these again. done is as in readAhead.read.
 func (s *scan) readStore(from []byte, ahead int) (read cachedRange, done bool, err error) {
 	read.to = s.to
@@ -213,7 +213,7 @@ func (ra *readAhead) find(slot storage.Slot, from []byte) *cachedRange {
 	return c
 }
 
-// add caches as much of the cached range's tail as fits in limit bytes, and evicts the least recently used if needed.
+// add caches as much of a range's tail as fits in limit bytes, and evicts the least recently used if needed.
 func (ra *readAhead) add(c *cachedRange, limit int) {
 	budget := limit - len(c.from) - len(c.to)
 	for i, r := range slices.Backward(c.records) {
@@ -249,7 +249,7 @@ func (ra *readAhead) get(slot storage.Slot, key []byte) (rec partition.Record, f
 	return rec, false, false
 }
 
-// stored applies a committed write to the cached ranges. A delete removes its record. Any other change cuts the cached range at
+// stored applies a committed write to the cache. A delete removes its record. Any other change cuts a range at
 // its key. The part before the key stays, so a queue's cached range still covers the deleted keys before its head.
 func (ra *readAhead) stored(write *replica.Write) {
 	ra.mu.Lock()

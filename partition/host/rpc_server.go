@@ -125,12 +125,7 @@ func encodeResponse(req rpc.Call, err error) [][]byte {
 
 // logInvalid logs a request that no node should send. It logs at most once a minute, because the sender retries.
 func (h *Host) logInvalid(from partition.NodeID, err error) {
-	last := h.invalidLoggedAt.Load()
-	if last != nil && time.Since(*last) < time.Minute {
-		return
-	}
-	now := time.Now()
-	if h.invalidLoggedAt.CompareAndSwap(last, &now) {
+	if h.invalidLog.Allow(struct{}{}, time.Minute) {
 		h.cfg.Logger.Error("a peer sends invalid requests; see whether its release fits this one", "from", from, "error", err)
 	}
 }

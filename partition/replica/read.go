@@ -13,10 +13,10 @@ import (
 //   - partition.ErrNotPrimary: this node is not the primary of term.
 //   - partition.ErrUnavailable: it is not serving, or a lease has expired.
 //
-// A linearizable read needs this check after it reads the store, and the barrier of transactions before (txn_barrier.go). If
-// the key has no uncommitted write now, the value that was read is committed. If this node serves term now, with
-// leases, no other term was served in between. A term that began after the read says nothing about the value, which is
-// why the caller passes the term.
+// A linearizable read needs this check after it reads the store, and the barrier of transactions before
+// (txn_barrier.go). If the key has no uncommitted write now, the value that was read is committed. If this node serves
+// term now, with leases, no other term was served in between. A term that began after the read says nothing about the
+// value, which is why the caller passes the term.
 func (n *Node) CheckRead(id partition.ID, term partition.Term, key []byte, now health.Instant) error {
 	n.setTime(now)
 	p, err := n.servingPrimary(id, term)

@@ -185,7 +185,6 @@ func (k *simCall) attempt() {
 		})
 	})
 	w.after(time.Duration(300+w.rng.IntN(500))*time.Millisecond, func() {
-		w.idle = responded
 		if !responded {
 			responded = true
 			k.onResponse(partition.Outcome{}, partition.KeyState{}, partition.ErrUnknown, op.ID)
