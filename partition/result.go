@@ -18,8 +18,8 @@ type Outcome struct {
 	Stamp   Stamp // of the key's record after the operation (or as it is, if Failed); 0 if it has none
 	Commit  Seq   // a commit sequence of the partition, for MadeAfter of later operations
 	Sum     int64 // OpAdd only: the key's number after it (or as it is, if Failed)
-	// TTL is what remains of the counter's TTL after an OpAdd, from TxnLevel on. It is 0 if there is no expiry, and in the
-	// outcome of a retry that the primary has deduplicated.
+	// TTL is what remains of the TTL after an OpAdd or with Op.KeepEnd, from TxnLevel on. It is 0 if there is no expiry,
+	// and in the outcome of a retry that the primary has deduplicated.
 	TTL time.Duration
 }
 

@@ -98,8 +98,8 @@ func (p *primary) propose(
 		return false, out, err
 	}
 	entry, unchanged := p.evaluate(op, &lookup, wall)
-	if op.Kind == partition.OpAdd {
-		unchanged.TTL = p.counterTTL(&entry, &lookup)
+	if op.Kind == partition.OpAdd || op.KeepEnd {
+		unchanged.TTL = p.remainingTTL(&entry, &lookup)
 	}
 	switch {
 	case entry.Kind != 0 && lock != nil:
@@ -134,8 +134,8 @@ func (p *primary) refresh(key []byte, lookup *Lookup, needed bool) (partition.Se
 	return latest, nil
 }
 
-// counterTTL returns the remaining TTL of a counter after an add, whose entry is zero if it failed.
-func (p *primary) counterTTL(e *partition.Entry, lookup *Lookup) time.Duration {
+// remainingTTL returns what is left of a TTL after a write that keeps it, whose entry is zero if it failed.
+func (p *primary) remainingTTL(e *partition.Entry, lookup *Lookup) time.Duration {
 	expires := e.Expires
 	if e.Kind == 0 && lookup.live() {
 		expires = lookup.Record.Expires

@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"pipelinedht/partition"
 )
@@ -93,5 +94,26 @@ func TestFullDiskAcceptsDeletesButNoPuts(t *testing.T) {
 	n.SetFull(false, start)
 	if accepted, _, err := n.Propose(4, putOp(4), Lookup{}, start, 1000); !accepted {
 		t.Errorf("a put with space again: %v", err)
+	}
+}
+
+// Releases below partition.TxnLevel cannot decode an outcome with a TTL.
+func TestWriteThatKeepsExpiryReportsTTLFromItsLevelOn(t *testing.T) {
+	for level, want := range map[partition.Level]time.Duration{partition.TxnLevel - 1: 0, partition.TxnLevel: time.Minute} {
+		m := onePartition(1)
+		m.Level = level
+		n := newServingPrimary(m)
+		n.clock.set(simTime, start)
+		op := putOp(1)
+		op.KeepEnd = true
+		seen := Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 400, Expires: simTime + partition.Time(time.Minute.Microseconds())}}
+		if _, _, err := n.Propose(1, op, seen, start, 1000); err != nil {
+			t.Fatal(err)
+		}
+		n.Stored(n.Writes(start), start)
+		got := n.Ready().Completions
+		if len(got) != 1 || got[0].Outcome.TTL != want {
+			t.Errorf("at level %d: got %+v, want the TTL %v", level, got, want)
+		}
 	}
 }
