@@ -13,7 +13,7 @@ import (
 // and values as Pebble has them, without decoding them.
 //
 // The cache is 4-way set-associative: the hash of a key selects a set, whose records are replaced round-robin. So its
-// size is fixed (16 MiB), and the garbage collector sees a single object.
+// size is bounded (16 MiB), and the garbage collector sees few objects.
 //
 // A reader must never get a value that a finished commit has replaced. The race to prevent:
 //
@@ -25,13 +25,14 @@ import (
 // So each set counts the commits that have changed one of its keys. A reader takes that count at its cache miss, before
 // it reads from Pebble, and fills the cache only if the count is still the same.
 type recordCache struct {
-	// sets is allocated by the first get, so a store that is never read does not pay for it. An earlier commit has
-	// nothing to update, because its writes are already in Pebble.
-	sets atomic.Pointer[[1 << cacheSetBits]cacheSet]
+	// Each block is allocated by its first get, so a store pays only for what it reads. An earlier commit has nothing
+	// to update, because its writes are already in Pebble.
+	blocks [(1 << cacheSetBits) / setsPerBlock]atomic.Pointer[[setsPerBlock]cacheSet]
 }
 
 const (
-	cacheSetBits         = 14  // 16,384 sets
+	cacheSetBits         = 14 // 16,384 sets
+	setsPerBlock         = 128
 	maxCachedRecordBytes = 246 // key and value together; larger records are not cached
 )
 
@@ -61,16 +62,25 @@ type cacheMiss struct {
 
 func cacheSetIndex(hash uint64) int { return int(hash >> (64 - cacheSetBits)) }
 
+// setOf returns the set of a key's hash, or nil if its block is not allocated yet.
+func (c *recordCache) setOf(hash uint64) *cacheSet {
+	index := cacheSetIndex(hash)
+	block := c.blocks[index/setsPerBlock].Load()
+	if block == nil {
+		return nil
+	}
+	return &block[index%setsPerBlock]
+}
+
 // get returns the value of key, which is valid until closer is closed. On a miss closer is nil, and the caller passes
 // what it reads from Pebble to miss.put.
 func (c *recordCache) get(key []byte) (val []byte, closer io.Closer, miss cacheMiss) {
-	sets := c.sets.Load()
-	for sets == nil {
-		c.sets.CompareAndSwap(nil, new([1 << cacheSetBits]cacheSet))
-		sets = c.sets.Load()
-	}
 	hash := xxhash.Sum64(key)
-	set := &sets[cacheSetIndex(hash)]
+	set := c.setOf(hash)
+	if set == nil {
+		c.blocks[cacheSetIndex(hash)/setsPerBlock].CompareAndSwap(nil, new([setsPerBlock]cacheSet))
+		set = c.setOf(hash)
+	}
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	for i := range set.records {
@@ -103,12 +113,11 @@ func (m cacheMiss) put(key, val []byte) {
 // update replaces the cached value of a key that a commit has set, or evicts the key. Call it after the write to Pebble.
 // A key that is read and written in turn, such as a counter, thus stays cached. One that is only written never enters.
 func (c *recordCache) update(key, val []byte, isSet bool) {
-	sets := c.sets.Load()
-	if sets == nil {
+	hash := xxhash.Sum64(key)
+	set := c.setOf(hash)
+	if set == nil {
 		return
 	}
-	hash := xxhash.Sum64(key)
-	set := &sets[cacheSetIndex(hash)]
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	set.commits++
