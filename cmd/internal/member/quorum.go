@@ -76,6 +76,8 @@ type Quorum struct {
 
 	mu   sync.Mutex                 // serializes set
 	lost atomic.Pointer[quorumLoss] // nil in the states "led" and "electing"
+
+	longPolls sync.Map // its keys are the *longPoll of each Member.Await in flight
 }
 
 // watch keeps q.lost up to date until ctx ends. If a former peer reports that the cluster was recovered without this
@@ -196,6 +198,9 @@ func (q *Quorum) set(l *quorumLoss) {
 		q.log.Error("this node has no Raft leader", "error", l.err)
 	case l == nil && prev != nil:
 		q.log.Info("this node has a Raft leader again")
+	}
+	if l != nil {
+		q.endUnservedLongPolls(l)
 	}
 	q.report(q.Err())
 }

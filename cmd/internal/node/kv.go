@@ -100,7 +100,7 @@ func (t *table) Await(ctx context.Context, w *partition.Wait) error {
 		t.gate.leave()
 		waiting, cancel := context.WithCancel(ctx)
 		stop := context.AfterFunc(open, cancel)
-		err = mbr.Host().Await(waiting, w)
+		err = mbr.Await(waiting, w)
 		stop()
 		cancel()
 		if err == nil || ctx.Err() != nil || open.Err() == nil {

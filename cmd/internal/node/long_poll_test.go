@@ -1,0 +1,51 @@
+package node
+
+import (
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// A primary that is cut off learns of no change, and not even that it was deposed. Its waiters must turn to another
+// node, as its readers do.
+func TestCutOffNodeEndsItsLongPolls(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startThree()
+		c.awaitVoters(abc)
+		responses := map[string]chan string{"c": c.longPoll("c", c.keyAt("c", "awaited")), "a": c.longPoll("c", c.keyAt("a", "awaited"))}
+		defer c.net.stall("c:1", "")()
+		c.awaitQuorumLoss("c")
+		for primary, response := range responses {
+			select {
+			case got := <-response:
+				expectWords(t, got, "503", partition.ErrNodesMissing.Error())
+			case <-time.After(requestTimeout):
+				t.Errorf("a long poll for a key of %s still waits, although the node serves no key", primary)
+			}
+		}
+	})
+}
+
+func TestLongPollInServedPartitionOutlastsQuorumLoss(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startUnreplicated()
+		c.awaitVoters(abc)
+		key := c.keyAt("c", "awaited")
+		response := c.longPoll("c", key)
+		c.kill("a", "b")
+		c.awaitQuorumLoss("c")
+		time.Sleep(10 * time.Second)
+		c.send("c", "PUT", "/db/"+key, "changed")
+		expectWords(t, <-response, "200 changed")
+	})
+}
+
+// longPoll returns when a client waits at a node for a key to exist.
+func (c *cluster) longPoll(name, key string) (response chan string) {
+	response = background(c, func() string {
+		return describe(c.client(name).DoContext(c.ctx, "GET", "/db/"+key, nil, "Prefer", "wait=600"))
+	})
+	time.Sleep(time.Second)
+	return response
+}
