@@ -177,3 +177,38 @@ func TestDepartedNodeOfRecoveredClusterWaitsForFounders(t *testing.T) {
 		c.expectErrorWithin(0, "ready", c.node("a").Ready, "--bootstrap-expect")
 	})
 }
+
+// Two of three founders have lost their data. The third has a map only if it has kept running.
+func TestEmptyFoundersBesideMemberWithoutQuorumSayWhatToDo(t *testing.T) {
+	deployed := asOneOf(abc...)
+	for _, restarts := range []bool{false, true} {
+		dir := memoryDir(t)
+		runSim(t, func(c *cluster) {
+			m := newMachines(c, dir, "c")
+			c.open("a", deployed)
+			c.open("b", deployed)
+			m.open("c", deployed)
+			c.awaitOneCluster(abc...)
+			c.awaitVoters(abc)
+			c.put("a", "k", "v")
+			c.kill("a", "b")
+			if restarts {
+				m.kill([]string{"c"})
+				m.open("c", deployed)
+			}
+			c.open("a", deployed)
+			c.open("b", deployed)
+			// At first c may still lead, so that the others begin a join that cannot end.
+			for _, want := range []string{"c:1", "dht raft recover --addr c:1"} {
+				time.Sleep(admissionTimeout * 2 / 3)
+				for _, name := range abc {
+					write := func() error { return c.client(name).Put("k", "refused") }
+					c.expectErrorWithin(0, "a write at "+name, write, want)
+				}
+			}
+			c.recover("c", 0)
+			c.awaitOneCluster(abc...)
+			c.expect("k", "v", abc...)
+		})
+	}
+}

@@ -40,6 +40,8 @@ type discovery struct {
 	// original is the address of the contact whose data this node has a copy of, if any. It is kept, so that the copy
 	// does not bootstrap while the original restarts. Only run uses it.
 	original string
+	// tried is the cluster that the node has last tried to join. Only run uses it.
+	tried partition.ClusterID
 
 	mu      sync.Mutex // guards current and callers
 	current discoveryStatus
@@ -206,7 +208,7 @@ func (d *discovery) run(ctx context.Context) {
 		case mbr != d.node.membership(): // an operator has moved the node meanwhile
 		case found.claimed && !d.hasJoinFlag() && hasOperatorJoinedPeer(ctx, mbr):
 			d.node.log.Warn("another cluster counts on this node, but an operator has joined nodes to this one: " +
-				"run dht forget for this node there, or dht join for each node here")
+				"to merge the two, run dht join for each node here; to keep them apart, run dht forget for this node there")
 			d.stop()
 		case found.cluster != nil:
 			lastHeard = time.Now()
@@ -259,12 +261,16 @@ func (d *discovery) sleep(ctx context.Context) error {
 
 // joinDiscovered joins the cluster that a poll has found. This node's peers go first, so that none is left behind.
 func (d *discovery) joinDiscovered(ctx context.Context, mbr *member.Member, found pollResult) {
-	if d.status().state == stateBootstrapped && d.notReadyReason() == "" {
+	switch {
+	case d.status().state == stateBootstrapped && d.notReadyReason() == "":
 		d.setReason(fmt.Sprintf("this node had bootstrapped a second cluster: it stops serving, and brings its data to the first one, of %s at %s",
 			found.cluster.Name, found.address), true)
-	} else if d.node.gate.isHoldingForRejoin() {
+	case d.node.gate.isHoldingForRejoin():
 		d.setReason("this node has restarted empty, and rejoins its cluster at "+found.address, false)
+	case d.tried != found.cluster.Cluster: // otherwise the reason is why the last attempt has failed
+		d.setReason("this node waits until the cluster at "+found.address+" admits it, which takes a quorum there", false)
 	}
+	d.tried = found.cluster.Cluster
 	if !redirectPeers(ctx, mbr, found.address) {
 		d.join(ctx, found.address)
 	}

@@ -58,6 +58,8 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 			// A node is there, but rejects this one, say for its secret. A bootstrap would hide the mistake behind a
 			// second cluster.
 			found.blocker, found.needsOperator = fmt.Sprintf("%s rejects this node: %s", address, joinrpc.ExplainRefusal(res.Err)), true
+		case waiting && isRestartedMember(res) && !d.isAbandoned(res.Info):
+			found.addCandidate(address, res.Info)
 		case errors.Is(res.Err, joinrpc.ErrNoInfo):
 			// The contact is still starting. It may have a cluster, and will soon say so.
 			found.blocker, found.needsOperator = res.Err.Error(), false
@@ -105,6 +107,12 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 		found.blocker = founders.blocker(d.node.cfg.Name, contacts, results)
 	}
 	return found
+}
+
+// isRestartedMember reports whether res is from a member that has had no map since its start. It gets none until its
+// cluster has a quorum, which may be never.
+func isRestartedMember(res joinrpc.InfoResult) bool {
+	return errors.Is(res.Err, joinrpc.ErrNoInfo) && res.Info != nil && len(res.Info.Peers) > 1
 }
 
 // isOriginal reports whether info is from another process that serves under this node's ID. A cluster of one has no

@@ -24,11 +24,12 @@ import (
 // Clients see a pause of some milliseconds, and no error.
 //
 // Discovery guards the node's own cluster of one, whose empty store would tell clients that their keys do not exist.
-// While it looks for another cluster, an open gate refuses requests for that one (see setDiscovering). For the first
+// While it looks for another cluster, the gate refuses requests for that one (see setDiscovering). For the first
 // moments of a node that has started empty, all requests wait instead (see beginRejoinHold).
 type gate struct {
 	mu         sync.Mutex
 	current    *member.Member  // where requests go; nil unless the gate is open
+	last       *member.Member  // where they went last; nil before the first open
 	openCtx    context.Context // done once the gate is no longer open to current; nil before the first open
 	cancelOpen context.CancelFunc
 	inflight   int           // requests that have entered and not left
@@ -78,7 +79,7 @@ func (g *gate) tryEnter() (*member.Member, <-chan struct{}, error) {
 	switch {
 	case g.isHoldingForRejoin():
 		return nil, g.rejoinHold.Done(), nil
-	case g.isDiscoveringLocked(g.current):
+	case g.refusesForDiscoveryLocked():
 		return nil, nil, fmt.Errorf("%w: %s", partition.ErrUnavailable, g.discovering)
 	case g.current != nil:
 		g.inflight++
@@ -153,6 +154,7 @@ func (g *gate) set(mbr *member.Member, reason string, refusing bool) {
 		g.cancelOpen()
 	}
 	if mbr != nil {
+		g.last = mbr
 		g.openCtx, g.cancelOpen = context.WithCancel(context.Background())
 	}
 	g.current, g.reason, g.refusing = mbr, reason, refusing
@@ -163,7 +165,7 @@ func (g *gate) set(mbr *member.Member, reason string, refusing bool) {
 func (g *gate) closedReason() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.isDiscoveringLocked(g.current) {
+	if g.refusesForDiscoveryLocked() {
 		return g.discovering
 	}
 	if g.current == nil && !g.refusing && g.stalled != nil {
@@ -192,6 +194,10 @@ func (g *gate) isDiscovering(mbr *member.Member) bool {
 func (g *gate) isDiscoveringLocked(mbr *member.Member) bool {
 	return g.discovering != "" && mbr != nil && mbr.IsStandalone()
 }
+
+// refusesForDiscoveryLocked stays true while the node joins the cluster that it has found. That cluster may just have
+// lost its quorum, and clients that were refused so far should not wait until the join gives up.
+func (g *gate) refusesForDiscoveryLocked() bool { return !g.refusing && g.isDiscoveringLocked(g.last) }
 
 // beginRejoinHold makes requests wait while the node listens for its former cluster (rejoin.go): until endRejoinHold,
 // holdTimeout or the end of ctx. It must be called before the node serves.
