@@ -18,6 +18,7 @@
 //	recover, recover_intents                  recovery from permanent quorum loss
 //	settings                                  dht config, and the flags that name settings
 //	status, readiness, ring, metrics          /dht/status, /readyz, /dht/ring, /metrics
+//	reserved_keys                             the warning about old keys that are reserved now
 //	failpoints                                injected faults, only with that build tag
 //
 // The tests run whole clusters in simulated time, with the helpers in sim_*_test.go. What does not need a Node is in
@@ -58,6 +59,7 @@
 //	Disk.Monitor, Disk.Reclaim         Open                           Node.Close
 //	Guard.Watch                        Open                           Node.Close
 //	Clock.SavePeriodically             Open                           Node.Close
+//	warnOfReservedKeys                 Open                           Node.Close
 //	a join, leave or recovery          changeLock.runWithoutQuorum    Node.Close
 //	a watcher for quorum loss          changeLock.whileQuorum         Node.Close
 //	the merge of a requested key       Merger.MergeKey                Node.Close (Merger.Wait)

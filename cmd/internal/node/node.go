@@ -139,6 +139,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if n.security.IsEnabled() {
 		n.wg.Go(func() { n.security.Watch(n.ctx) })
 	}
+	n.wg.Go(func() { n.warnOfReservedKeys(n.ctx) })
 	n.wg.Go(func() { n.clock.SavePeriodically(n.ctx, n.store) })
 	return n, nil
 }

@@ -16,6 +16,7 @@ import (
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
+	"pipelinedht/partition/txn"
 )
 
 const (
@@ -127,7 +128,8 @@ func (mg *Merger) awaitFates(ctx context.Context, records []record) error {
 		for logged := false; !mg.applyFate(&records[i]); logged = true {
 			if !logged {
 				mg.Log.Warn("the join waits: this node has old data of a partition whose in-sync replicas are all down; "+
-					"start those nodes, or run dht forget --lose-data for them to use the old data", "partition", records[i].pos.Partition)
+					"start those nodes, or run dht forget --lose-data for them, which gives up their later writes",
+					"partition", records[i].pos.Partition)
 			}
 			if err := clock.SleepWithJitter(ctx, retryInterval); err != nil {
 				return err
@@ -271,6 +273,10 @@ func (mg *Merger) writeIfPending(ctx context.Context, r record) error {
 		return nil
 	}
 	key := string(r.pos.Key)
+	if txn.IsHidden(key) { // no primary would ever take it
+		mg.Log.Error("a key of an older release has a prefix that is now reserved: it cannot be written to the cluster, and is lost", "key", key)
+		return nil
+	}
 	for {
 		mg.mu.Lock()
 		if mg.isMergedLocked(r.pos) {

@@ -1,0 +1,42 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"net/url"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+)
+
+// warnOfReservedKeys warns of users' keys that start with txn.HiddenPrefix, which releases before partition.TxnLevel
+// have accepted. They lie among the ordinary keys, and the records of transactions do not. So this takes one seek for
+// each replica.
+func (n *Node) warnOfReservedKeys(ctx context.Context) {
+	if n.store.InMemory() {
+		return
+	}
+	reserved, keys := partition.Listing{Prefix: []byte(txn.HiddenPrefix)}, 0
+	count := func(_ []byte, rec partition.Record) bool {
+		if !rec.Tombstone {
+			keys++
+		}
+		return ctx.Err() == nil
+	}
+	replicas, err := n.store.Replicas(n.state.Get().Membership.Generation)
+	for _, r := range replicas {
+		if ctx.Err() != nil {
+			return
+		}
+		err = cmp.Or(n.store.KeysBetween(r.Slot, reserved.Prefix, reserved.End(), count), err)
+	}
+	if err != nil { // the store reports its own damage
+		n.log.Debug("look for keys with the reserved prefix", "error", err)
+	}
+	if keys > 0 {
+		n.log.Warn("an older release has stored keys with a prefix that is now reserved; they cannot be read or written, and "+
+			"are lost when their replica moves: before any node joins or leaves, GET the listing, and store its values under other "+
+			"keys; it lacks values above 4 KiB, so take those from a node or a backup of the older release",
+			"keys", keys, "listing", "/db?values&prefix="+url.QueryEscape(txn.HiddenPrefix))
+	}
+}
