@@ -13,9 +13,9 @@ import (
 
 const (
 	removedText = "this node was removed from its cluster while it was away, by dht forget or by another node with its name; " +
-		"its data is kept: dht leave --addr THIS_NODE makes it standalone; or start it with an empty data directory"
+		"its data is kept: dht leave --addr THIS_NODE makes it standalone; or move its data directory away and start it empty"
 	recoveredText = "this node's cluster was recovered without it, under a new ID, while it was away; its data is kept: " +
-		"dht raft recover --addr THIS_NODE makes it standalone; then join it to a survivor, or start it with an empty directory"
+		"dht raft recover --addr THIS_NODE makes it standalone; then join it to a survivor, or move its data directory away and start it empty"
 )
 
 // The reasons why a membership ends.

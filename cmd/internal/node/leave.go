@@ -39,7 +39,7 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 		isDiscovering := n.gate.isDiscovering(n.membership())
 		if isDiscovering && !alone && n.cfg.Founders.Count > 0 {
 			return fmt.Errorf("%w: %s is in no cluster, and waits for one (--bootstrap-expect): stop it, and run dht forget if "+
-				"its cluster still lists it; to use it alone: dht leave --alone", admin.ErrConflict, n.cfg.Name)
+				"its cluster still lists it; to use it alone: dht leave --alone --addr THIS_NODE", admin.ErrConflict, n.cfg.Name)
 		}
 		alone = alone || isDiscovering
 		switch err := n.leave(ctx, client, alone, cancelled); {

@@ -60,7 +60,7 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 	var lc net.ListenConfig
 	ln, err := lc.Listen(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(cfg.Port)))
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("port %d is in use. For one more node on this machine give another name and port: "+
+		return fmt.Errorf("port %d is in use. For one more node on this machine give another name and port (and --data-dir, if any): "+
 			"--name peer2 --port %d --join localhost:%d. Or stop the process that has the port: %w", cfg.Port, cfg.Port+1, cfg.Port, err)
 	}
 	if err != nil {

@@ -26,7 +26,7 @@ var (
 	errCatchingUp = fmt.Errorf("%w: its replicas are still catching up", partition.ErrUnavailable)
 	errLeaving    = fmt.Errorf("%w: this node is leaving its cluster", partition.ErrUnavailable)
 	// ErrLeft is why a node that has left its cluster is not ready. See departed.
-	ErrLeft = fmt.Errorf("%w: %w: stop it, or have it join again; to use it alone: dht leave --alone",
+	ErrLeft = fmt.Errorf("%w: %w: stop it, or have it join again; to use it alone: dht leave --alone --addr THIS_NODE",
 		partition.ErrUnavailable, admin.ErrLeft)
 )
 

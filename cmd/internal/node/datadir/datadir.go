@@ -27,10 +27,10 @@ const (
 var (
 	ErrOtherFormat = errors.New("the data directory was written by another release of this program: run that release")
 	ErrNoRaft      = errors.New("the Raft directory is missing, and with it the node's votes: " +
-		"restore it, or, where the cluster has other members, start with an empty data directory and join them, " +
+		"restore it, or, where the cluster has other members, move the data directory away, start again and join them, " +
 		"else see dht raft recover --help")
 	ErrNoStore = errors.New("the store is missing or empty, though the node has run before: restore it, or, where the " +
-		"cluster has other members, empty the data directory, start the node under its name and let it join them")
+		"cluster has other members, move the data directory away, start the node under its name and let it join them")
 )
 
 // dataPath returns the path of name in the data directory, or "" if the node runs in memory.

@@ -168,7 +168,7 @@ func (s *evaluation) storagePhrase() string {
 	case counts[""] > 0:
 		return ""
 	case counts[status.OnDisk] == 0:
-		return " in memory; they are lost when all nodes stop: to keep them, start nodes with --data-dir"
+		return " in memory; they are lost when all nodes stop: to keep them, run dht backup, restart with --data-dir, and run dht restore"
 	case counts[status.InMemory] > 0:
 		return ", some of them only in memory"
 	}

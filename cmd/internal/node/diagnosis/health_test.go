@@ -69,7 +69,7 @@ func TestHealthSummaryAndReasons(t *testing.T) {
 	}{
 		{"on disk", healthOf(three, "", nil), status.Healthy, stored + "2 replicas on disk"},
 		{"in memory", healthOf([]string{"a"}, "", func(_ *partition.Map, s *status.Status) { s.Nodes[0].Storage = status.InMemory }), status.Healthy,
-			stored + "1 replica in memory; they are lost when all nodes stop: to keep them, start nodes with --data-dir"},
+			stored + "1 replica in memory; they are lost when all nodes stop: to keep them, run dht backup, restart with --data-dir, and run dht restore"},
 		{"one in memory", healthOf(three, "", func(_ *partition.Map, s *status.Status) { s.Nodes[1].Storage = status.InMemory }), status.Healthy,
 			stored + "2 replicas, some of them only in memory"},
 		{"a node of an old release", healthOf(three, "", func(_ *partition.Map, s *status.Status) { s.Nodes[1].Storage = "" }), status.Healthy, stored + "2 replicas"},
