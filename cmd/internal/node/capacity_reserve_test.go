@@ -15,6 +15,7 @@ import (
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 // The disks of these tests have their reserves in proportion to a real one's, at the size of a few values.
@@ -165,7 +166,7 @@ func TestLeaverKeepsReplicasThatDoNotFitElsewhere(t *testing.T) {
 }
 
 func TestReplicasMoveFromSmallNodesToLargeOnes(t *testing.T) {
-	for _, sizes := range [][]int64{{4, 4, 1, 1}, {4, 4, 4, 1}}[:rounds(1, 2)] {
+	for _, sizes := range [][]int64{{4, 4, 1, 1}, {4, 4, 4, 1}}[:soak.Size(1, 2)] {
 		runSim(t, func(c *cluster) {
 			c.partitions = 32
 			for i, size := range sizes {

@@ -17,9 +17,9 @@ import (
 )
 
 var (
-	simFlag     = flag.Duration("sim", 10*time.Minute, "simulated time of the long random test")
-	pauseFlag   = flag.Duration("pause", 400*time.Millisecond, "the longest pause between two operations of a client in the long random test")
-	latencyFlag = flag.Duration("latency", time.Millisecond, "the longest that bytes are on their way in the long random test")
+	simFlag     = flag.Duration("sim", soak.Size(3*time.Minute, 20*time.Minute), "simulated time of the random test")
+	pauseFlag   = flag.Duration("pause", 400*time.Millisecond, "the longest pause between two operations of a client in the random test")
+	latencyFlag = flag.Duration("latency", time.Millisecond, "the longest that bytes are on their way in the random test")
 )
 
 func TestChurnFailsNoRequest(t *testing.T) {
@@ -80,13 +80,16 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 		f := startFaults(c, s, w.main, m)
 		h := &churn{c: c, w: w, f: f, names: names, r: rand.New(rand.NewPCG(s, 100)), own: make(map[string]string)}
 		length := *simFlag
-		if testing.Short() {
-			length = min(length, 4*time.Minute)
-		}
 		start := time.Now()
+		nextPause := time.Duration(h.r.Int64N(int64(pauseLength / 2)))
 		for nextLog := time.Hour; time.Since(start) < length; {
 			time.Sleep(time.Duration(10+h.r.IntN(40)) * time.Second)
 			h.turn()
+			// The pause comes about once an hour, if it fits, because it keeps joins and leaves from their turns.
+			elapsed := time.Since(start)
+			if elapsed >= nextPause && elapsed+pauseLength <= length && h.pauseMember() {
+				nextPause = elapsed + time.Hour
+			}
 			if h.refusalsInARow > maxRefusals {
 				t.Fatalf("%d joins and leaves in a row refused, after %v; %v; %v", h.refusalsInARow, time.Since(start), h, h.refused[len(h.refused)-1])
 			}
@@ -128,6 +131,7 @@ type churn struct {
 	mu                      sync.Mutex
 	joins, leaves, kills    int
 	rejoins, cutOff, copies int
+	pauses                  int
 	refused                 []error
 	refusalsInARow          int
 	own                     map[string]string // what standalone nodes wrote and brought to the cluster
@@ -136,8 +140,8 @@ type churn struct {
 func (h *churn) String() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return fmt.Sprintf("%d joins, %d leaves, %d lost, %d restarted empty, %d of them cut off, %d copied, %d refused",
-		h.joins, h.leaves, h.kills, h.rejoins, h.cutOff, h.copies, len(h.refused))
+	return fmt.Sprintf("%d joins, %d leaves, %d lost, %d restarted empty, %d of them cut off, %d copied, %d paused, %d refused",
+		h.joins, h.leaves, h.kills, h.rejoins, h.cutOff, h.copies, h.pauses, len(h.refused))
 }
 
 const (
@@ -317,6 +321,27 @@ func (h *churn) copyMember() {
 	}
 }
 
+// pauseMember pauses a member for pauseLength, and reports whether it did. That is longer than clients wait for a
+// notification, so the cluster must be able to do without the member: other faults stop until it has failed over.
+func (h *churn) pauseMember() bool {
+	over := sync.OnceFunc(h.f.pause())
+	defer over()
+	h.c.awaitDone(h.names)
+	members := h.shuffled(h.c.members(h.w.main))
+	victim, other := members[0], members[1]
+	h.c.awaitReady(h.c.node(victim))
+	if len(h.c.node(victim).Ring().Peers) > len(members) {
+		return false // a lost node is not replaced yet
+	}
+	h.c.awaitOneMap(members)
+	h.c.awaitVoters(members)
+	h.f.machines.take([]string{victim}) // a restart would end the pause
+	defer h.f.machines.release(victim)
+	h.pauses++
+	h.c.pauseWithAddInBacklog(victim, other, fmt.Sprint("paused/", h.pauses), over)
+	return true
+}
+
 // bringBack lets the nodes join that still have to replace lost ones.
 func (h *churn) bringBack() {
 	h.c.awaitDone(h.names)
@@ -342,7 +367,7 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 		b := startBank(w, s)
 		random := rand.New(rand.NewPCG(s, 300))
 		kills := 0
-		for range rounds(5, 10) {
+		for range soak.Size(5, 10) {
 			time.Sleep(time.Duration(random.IntN(10_000)) * time.Millisecond)
 			var victims []string
 			for _, i := range random.Perm(len(names))[:1+random.IntN(len(names))] {

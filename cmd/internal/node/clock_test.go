@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 // bootingTime is how long after its machine's start a node waits for its clock.
@@ -16,9 +16,6 @@ const (
 	bootingTime = 2 * time.Minute
 	year        = 365 * 24 * time.Hour
 )
-
-// Simulated time begins in 2000.
-func init() { clock.Earliest = time.Date(1990, time.January, 1, 0, 0, 0, 0, time.UTC) }
 
 func (c *cluster) putWithTTL(name, key string, ttl time.Duration) {
 	c.t.Helper()
@@ -42,7 +39,7 @@ func TestClockWrongAtBootIsNotTrusted(t *testing.T) {
 		{"right", 0, time.Second},
 	} {
 		for _, nodes := range []int{1, 3} {
-			if testing.Short() && nodes > 1 && i > 0 {
+			if !soak.Enabled && nodes > 1 && i > 0 {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s, %d nodes", w.name, nodes), func(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 	t.Parallel()
 	s := soak.Seed(t)
-	for round := range uint64(rounds(2, 4)) {
+	for round := range uint64(soak.Size(2, 4)) {
 		r := rand.New(rand.NewPCG(s, round))
 		lists := joinLists[r.IntN(len(joinLists))]
 		t.Run(fmt.Sprintf("%d %s", round, lists.name), func(t *testing.T) {

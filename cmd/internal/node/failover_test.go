@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 // A network partition isolates one of three nodes, and no connection breaks. The other two serve all keys within
@@ -33,7 +34,7 @@ func TestFailoverWhenOneNodeIsCutOff(t *testing.T) {
 				c.startCluster(names...)
 				c.net.slow(twoLostLatency)
 				var times []time.Duration
-				for range rounds(3, 5) {
+				for range soak.Size(3, 5) {
 					c.awaitOneMap(names)
 					c.awaitVoters(names)
 					c.awaitLeader("")
@@ -170,7 +171,7 @@ func TestFailoverWhenTwoNodesAreLostAtOnce(t *testing.T) {
 				c.startCluster(names...)
 				c.net.slow(twoLostLatency)
 				var reads, writes []time.Duration
-				for round := range rounds(3, 9) {
+				for round := range soak.Size(3, 9) {
 					c.awaitOneMap(names)
 					c.awaitVoters(names)
 					c.awaitLeader("")

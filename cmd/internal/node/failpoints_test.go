@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"pipelinedht/partition/replica"
+	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
 )
 
-// TestLongPlantedFaultsAreCaught breaks one rule at a time that expiry, watches or long polls rely on. Clients must
+// TestPlantedFaultsAreCaught breaks one rule at a time that expiry, watches or long polls rely on. Clients must
 // notice. Package replica has such a test for all rules of the replication protocol.
-func TestLongPlantedFaultsAreCaught(t *testing.T) { // not parallel: a failpoint affects the whole process
+func TestPlantedFaultsAreCaught(t *testing.T) { // not parallel: a failpoint affects the whole process
 	const maxRuns = 60 // the test ends at the first run that catches the fault, so a high bound costs nothing
 	for _, rule := range []string{"own time", "give closed", "wake nobody"} {
 		t.Run(rule, func(t *testing.T) {
@@ -29,7 +30,7 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) { // not parallel: a failpoint
 	}
 }
 
-func TestLongPlantedIdentityFaultsAreCaught(t *testing.T) {
+func TestPlantedFaultsInIdentityAreCaught(t *testing.T) {
 	for rule, inject := range map[string]func(*workload, *machines) error{
 		"bootstrap alone": func(w *workload, _ *machines) error { return w.startEmptyAndCutOff("c") },
 		"admit copies":    func(w *workload, m *machines) error { return w.runCopy(m, "b") },
@@ -55,7 +56,7 @@ func TestLongPlantedIdentityFaultsAreCaught(t *testing.T) {
 	}
 }
 
-func TestLongPlantedFaultsInReceiptSweepAreCaught(t *testing.T) {
+func TestPlantedFaultsInReceiptSweepAreCaught(t *testing.T) {
 	if err := replica.EnableFailpoint(string(replica.SweepUnsettled)); err != nil {
 		t.Fatal(err)
 	}
@@ -98,4 +99,12 @@ func runWithout(t *testing.T, rule string, seed uint64) (wrong []string) {
 		wrong = append(wrong, violation.String())
 	}
 	return wrong
+}
+
+func TestPlantedFaultsInPauseDetectionAreCaught(t *testing.T) {
+	harness.Must(t, enableFailpoint("ignore pauses"))
+	defer enableFailpoint("")
+	if ways := appliedTwiceAfterPause(t, pauseKind{monotonic: true, wall: true}); len(ways) != 10 {
+		t.Errorf("caught in %v, want in all ten ways of waiting", ways)
+	}
 }

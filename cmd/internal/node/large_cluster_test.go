@@ -9,6 +9,7 @@ import (
 
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // TestLargeCluster grows a cluster, and logs what it costs at each size. Time is simulated, so a slow or busy
@@ -19,7 +20,7 @@ import (
 func TestLargeCluster(t *testing.T) {
 	maxNodes, err := strconv.Atoi(os.Getenv("NODES"))
 	if err != nil {
-		maxNodes = rounds(5, 10)
+		maxNodes = soak.Size(5, 10)
 	}
 	runSim(t, func(c *cluster) {
 		c.partitions = 1024

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition/host"
 )
 
-// pauseClocks returns the clocks in which a node looks for pauses. Only tests and failpoints replace it.
+// pauseClocks returns the clocks in which a node looks for pauses. Only failpoints replace it.
 var pauseClocks = (*Node).allClocks
 
 func (n *Node) allClocks() []func() time.Duration {

@@ -6,10 +6,13 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"pipelinedht/partition"
 )
 
 // The simulation cannot stop a node's goroutines. So a paused node is one that is cut off, and whose clocks stand still.
@@ -188,7 +191,7 @@ func appliedTwiceAfterPause(t *testing.T, kind pauseKind) (ways []string) {
 	return ways
 }
 
-func TestLongPausedNodeExecutesNoKeyedRequestThatHasWaited(t *testing.T) {
+func TestPausedNodeExecutesNoKeyedRequestThatHasWaited(t *testing.T) {
 	t.Parallel()
 	for name, kind := range pauseKinds {
 		t.Run(name, func(t *testing.T) {
@@ -196,15 +199,6 @@ func TestLongPausedNodeExecutesNoKeyedRequestThatHasWaited(t *testing.T) {
 				t.Errorf("applied twice: %v", ways)
 			}
 		})
-	}
-}
-
-func TestLongPlantedIgnoredPauseIsCaught(t *testing.T) { // not parallel: the bug affects the whole process
-	correct := pauseClocks
-	defer func() { pauseClocks = correct }()
-	pauseClocks = func(*Node) []func() time.Duration { return nil }
-	if ways := appliedTwiceAfterPause(t, pauseKind{monotonic: true, wall: true}); len(ways) != 10 {
-		t.Errorf("caught in %v, want in all ten ways of waiting", ways)
 	}
 }
 
@@ -220,4 +214,44 @@ func TestJoinIsNoPause(t *testing.T) {
 			t.Errorf("got status %d, want 200", status)
 		}
 	})
+}
+
+// pauseWithAddInBacklog pauses a member like a virtual machine whose clock is set afterwards. An add to a counter waits
+// in its listen backlog, and is retried at another member. failedOver is called when the others do without the victim.
+func (c *cluster) pauseWithAddInBacklog(victim, other, counter string, failedOver func()) {
+	c.t.Helper()
+	add, id := newKeyedAdd(counter, ""), c.node(victim).membership().Record.Node
+	heal := c.net.partition(victim+":1", "")
+	c.eventually(time.Minute, "failed over", func() error {
+		if slices.ContainsFunc(c.node(other).Ring().Table, func(row partition.Row) bool { return slices.Contains(row.InSync, id) }) {
+			return fmt.Errorf("%s is still in sync", victim)
+		}
+		if status := add.sendTo(c, other); status != http.StatusOK {
+			return fmt.Errorf("the retry got status %d", status)
+		}
+		return nil
+	})
+	failedOver()
+	c.stopWallClock(victim, pauseLength)
+	heal()
+	if err := add.connect(c, victim); err != nil {
+		c.t.Fatal(err)
+	}
+	time.Sleep(5 * time.Second) // without its peers the node would refuse the add anyway
+	add.sendAllBut(0)
+	if add.status() == http.StatusOK { // the receipt is gone, so this is a second effect
+		c.t.Errorf("%s has applied the add to %s again after its pause", victim, counter)
+	}
+}
+
+// stopWallClock keeps a machine's wall clock still for some time, and then sets it.
+func (c *cluster) stopWallClock(name string, length time.Duration) {
+	c.mu.Lock()
+	offset := c.clockOffsets[name]
+	c.mu.Unlock()
+	defer c.setClock(name, offset)
+	for start := time.Now(); time.Since(start) < length; {
+		time.Sleep(300 * time.Millisecond)
+		c.setClock(name, offset-time.Since(start))
+	}
 }

@@ -410,7 +410,7 @@ func TestLinearizableWhileNodesRestartEmpty(t *testing.T) {
 		c.net.slow(2 * time.Millisecond)
 		w := startWorkload(c, s, workInterval, names...)
 		r := rand.New(rand.NewPCG(s, 400))
-		for range rounds(4, 15) {
+		for range soak.Size(4, 15) {
 			time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
 			c.awaitOneMap(names)
 			c.awaitVoters(names)

@@ -13,6 +13,7 @@ import (
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
+	"pipelinedht/tests/soak"
 )
 
 // shutdownModes are ways to stop all nodes of a cluster. Each returns a function that restarts one of them.
@@ -77,7 +78,7 @@ func TestRestartOfAnyQuorumServesAgain(t *testing.T) {
 					m := startMachines(c, dir, names...)
 					c.joinFirst(names)
 					all := quorums(names)
-					for round, back := range all[:min(len(all), rounds(3, len(all)))] {
+					for round, back := range all[:min(len(all), soak.Size(3, len(all)))] {
 						c.awaitOneMap(names)
 						if count > 2 {
 							c.awaitVoters(names)

@@ -118,14 +118,6 @@ func (c *cluster) lifetime(ttl time.Duration) (shortest, longest time.Duration) 
 	return ttl - 2*wrong - time.Duration(c.drift*float64(time.Minute)), ttl + 2*wrong + 20*time.Second
 }
 
-// rounds returns how often a test repeats itself, in its short form or in full.
-func rounds(short, full int) int {
-	if testing.Short() {
-		return short
-	}
-	return full
-}
-
 // config of the node with that name; its address is NAME:1.
 func (c *cluster) config(name string) Config {
 	station := c.net.listen(name + ":1")

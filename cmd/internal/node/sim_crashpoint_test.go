@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/tests/soak"
@@ -137,13 +138,12 @@ func theLeader(members ...string) role {
 	}}
 }
 
-// run makes each role crash at some steps, or at every step. In the short form one role crashes, once. The
-// seed decides which one, so all of them have their turn.
+// run makes each role crash at some steps, or at every step. In the gate one role crashes, once.
 func (s scenario) run(t *testing.T, roles ...role) {
 	t.Parallel()
-	random := rand.New(rand.NewPCG(soak.Seed(t), 500))
+	random := rand.New(rand.NewPCG(soak.Seed(t), xxhash.Sum64String(t.Name()))) // or all scenarios would pick alike
 	steps := s.once(t, 0, roles...)
-	if testing.Short() {
+	if !soak.Enabled && !*everyStepFlag {
 		i := random.IntN(len(roles))
 		at := 1 + random.IntN(steps[i])
 		t.Logf("%s at step %d of %d", roles[i].name, at, steps[i])

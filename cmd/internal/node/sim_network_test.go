@@ -114,6 +114,9 @@ func (nw *network) hold(from, to string) (heal func()) {
 		nw.mu.Lock()
 		defer nw.mu.Unlock()
 		nw.held[r]--
+		if nw.held[r] == 0 {
+			delete(nw.held, r) // lookups in an empty map are free
+		}
 		close(nw.moved)
 		nw.moved = make(chan struct{})
 		for k := range nw.links {
@@ -263,7 +266,7 @@ func (s *endpoint) link(to string) (*link, *endpoint) {
 	if s.dead || target == nil || target.dead {
 		return nil, nil
 	}
-	k := &link{from: s.address, to: to, there: newFlow(s.address, to), back: newFlow(to, s.address)}
+	k := &link{from: s.address, to: to, there: s.nw.newFlow(s.address, to), back: s.nw.newFlow(to, s.address)}
 	s.nw.links[k] = true
 	return k, target
 }
@@ -306,10 +309,14 @@ const window = 64 << 10
 type flow struct {
 	route        route
 	packets      []packet
-	size         int           // of the packets
-	end          error         // what the reader gets after the packets; nil while there may be more
-	readerClosed bool          // the other end reads no more
-	changed      chan struct{} // closed, and replaced, when something has changed
+	size         int   // of the packets
+	end          error // what the reader gets after the packets; nil while there may be more
+	readerClosed bool  // the other end reads no more
+	changed      *sync.Cond
+	// alarm wakes the waiters at alarmAt, which is zero unless it is set. Nodes move their deadlines with every frame,
+	// and a timer for each wait would cost more than the frame.
+	alarm   *time.Timer
+	alarmAt time.Time
 }
 
 type packet struct {
@@ -317,13 +324,33 @@ type packet struct {
 	bytes []byte
 }
 
-func newFlow(from, to string) *flow {
-	return &flow{route: route{from, to}, changed: make(chan struct{})}
+func (nw *network) newFlow(from, to string) *flow {
+	return &flow{route: route{from, to}, changed: sync.NewCond(&nw.mu)}
 }
 
-func (f *flow) wakeLocked() {
-	close(f.changed)
-	f.changed = make(chan struct{})
+func (f *flow) wakeLocked() { f.changed.Broadcast() }
+
+// wakeAtLocked wakes the waiters at that time or earlier. The zero time stands for never.
+func (f *flow) wakeAtLocked(at time.Time) {
+	if expired(at) {
+		f.wakeLocked()
+		return
+	}
+	isSetEarlier := !f.alarmAt.IsZero() && !f.alarmAt.After(at)
+	if at.IsZero() || isSetEarlier {
+		return
+	}
+	f.alarmAt = at
+	if f.alarm != nil {
+		f.alarm.Reset(time.Until(at))
+		return
+	}
+	f.alarm = time.AfterFunc(time.Until(at), func() {
+		f.changed.L.Lock()
+		defer f.changed.L.Unlock()
+		f.alarmAt = time.Time{}
+		f.wakeLocked()
+	})
 }
 
 // resetLocked breaks the flow, for both its ends.
@@ -359,15 +386,16 @@ func newConn(nw *network, s *endpoint, k *link, in, out *flow) *conn {
 }
 
 func (c *conn) Read(b []byte) (int, error) {
+	c.nw.mu.Lock()
+	defer c.nw.mu.Unlock()
 	for {
-		c.nw.mu.Lock()
 		n, due, err := c.takeLocked(b)
-		changed, before := c.in.changed, c.readDeadline
-		c.nw.mu.Unlock()
 		if n > 0 || err != nil {
 			return n, err
 		}
-		wait(changed, before, due)
+		c.in.wakeAtLocked(due)
+		c.in.wakeAtLocked(c.readDeadline)
+		c.in.changed.Wait()
 	}
 }
 
@@ -410,16 +438,16 @@ func (c *conn) Write(b []byte) (n int, err error) {
 	if sending != nil {
 		sending(c.endpoint.address)
 	}
+	c.nw.mu.Lock()
+	defer c.nw.mu.Unlock()
 	for {
-		c.nw.mu.Lock()
 		moved, err := c.putLocked(b[n:])
-		changed, before := c.out.changed, c.writeDeadline
-		c.nw.mu.Unlock()
 		n += moved
 		if n == len(b) || err != nil {
 			return n, err
 		}
-		wait(changed, before, time.Time{})
+		c.out.wakeAtLocked(c.writeDeadline)
+		c.out.changed.Wait()
 	}
 }
 
@@ -446,28 +474,8 @@ func (c *conn) putLocked(b []byte) (int, error) {
 	}
 	f.packets = append(f.packets, packet{due, append([]byte(nil), b[:n]...)})
 	f.size += n
-	f.wakeLocked()
+	f.wakeAtLocked(due)
 	return n, nil
-}
-
-// wait waits until changed is closed, or until the first of the times that are not zero.
-func wait(changed <-chan struct{}, times ...time.Time) {
-	var first time.Time
-	for _, t := range times {
-		if !t.IsZero() && (first.IsZero() || t.Before(first)) {
-			first = t
-		}
-	}
-	if first.IsZero() {
-		<-changed
-		return
-	}
-	timer := time.NewTimer(time.Until(first))
-	defer timer.Stop()
-	select {
-	case <-changed:
-	case <-timer.C:
-	}
 }
 
 func expired(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().Before(deadline) }
@@ -506,11 +514,11 @@ func (c *conn) setDeadlines(read, write *time.Time) error {
 	}
 	if read != nil {
 		c.readDeadline = *read
-		c.in.wakeLocked()
+		c.in.wakeAtLocked(*read)
 	}
 	if write != nil {
 		c.writeDeadline = *write
-		c.out.wakeLocked()
+		c.out.wakeAtLocked(*write)
 	}
 	return nil
 }

@@ -47,7 +47,7 @@ func TestStatusRequestsShareReports(t *testing.T) {
 }
 
 // A console polls every two seconds. In a large cluster that must not fetch a report from every node each time.
-func TestLongStatusCachesReportsLongerInLargeCluster(t *testing.T) {
+func TestStatusCachesReportsLongerInLargeCluster(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {
 		names := numbered("n", 18)

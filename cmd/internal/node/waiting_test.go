@@ -203,7 +203,7 @@ func TestAbandonedTransactionsEnd(t *testing.T) {
 }
 
 // The queue of a hot key moves, so its transactions are not shed. They must leave slots and memory all the same.
-func TestLongTransactionsOnHotKeyHarmNobody(t *testing.T) {
+func TestTransactionsOnHotKeyHarmNobody(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		w := c.startSmall()
 		key := c.keyAt("c", "hot")
@@ -265,7 +265,7 @@ func TestWaitersForSilentPrimaryHarmNobody(t *testing.T) {
 	}
 }
 
-func TestLongPollsHarmNobody(t *testing.T) {
+func TestManyLongPollsHarmNobody(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		w := c.startSmall()
 		key := c.keyAt("c", "k")

@@ -10,6 +10,7 @@ import (
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
+	"pipelinedht/tests/soak"
 )
 
 // inZone is an option for a node in a zone.
@@ -51,7 +52,7 @@ func TestZonesArePublishedAtZoneLevel(t *testing.T) {
 		c.join("b", "a")
 		c.stop("a")
 		c.start("a", of("a", partition.ZoneLevel))
-		time.Sleep(time.Hour)
+		time.Sleep(soak.Size(time.Minute, 10*time.Minute))
 		c.expectZones("a= b=")
 		c.stop("b")
 		c.start("b", of("b", partition.ZoneLevel))
