@@ -1,4 +1,4 @@
-//go:build e2e
+//go:build e2e && soak
 
 package deploy_test
 
@@ -106,7 +106,8 @@ func (m *freshMachine) run(name string, args ...string) string {
 }
 
 // TestInstallFromGitAddress runs the commands of docs/operations/install.md. Users need only the address of the
-// repository to install the program, to use the Go client, and to embed a cluster in a test.
+// repository to install the program, to use the Go client, and to embed a cluster in a test. It is a soak test
+// because Go compiles the whole module anew for each new commit.
 func TestInstallFromGitAddress(t *testing.T) {
 	t.Parallel()
 	m := newFreshMachine(t)

@@ -9,9 +9,10 @@ import (
 	"testing"
 
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
-// debianPython has the setuptools, wheel and venv that .ci/run installs. The first python3 in PATH may be another.
+// debianPython has the setuptools, wheel and venv that .ci/install installs. The first python3 in PATH may be another.
 const debianPython = "/usr/bin/python3"
 
 // needPythonBuildTools is harness.Need for the modules that build and install a wheel without a network.
@@ -23,7 +24,7 @@ func needPythonBuildTools(t *testing.T) {
 		return
 	}
 	if os.Getenv("CI") != "" {
-		t.Fatalf("%s lacks pip, setuptools, venv or wheel: CI must install them, see .ci/run", debianPython)
+		t.Fatalf("%s lacks pip, setuptools, venv or wheel: CI must install them, see .ci/install", debianPython)
 	}
 	t.Skipf("%s lacks pip, setuptools, venv or wheel: install them to run this test", debianPython)
 }
@@ -39,8 +40,8 @@ func commitSource(t *testing.T, root string) string {
 	return "git+file://" + p.dir
 }
 
-// TestClientPackagesInstall installs each client from its package and from a git URL. A type-checked program then
-// writes, counts, locks and follows.
+// TestClientPackagesInstall installs each client from its package, and in the soak run also from a git URL.
+// A type-checked program then writes, counts, locks and follows.
 func TestClientPackagesInstall(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "git", "mypy", "node", "npm", "tsc")
@@ -52,10 +53,14 @@ func TestClientPackagesInstall(t *testing.T) {
 	const pythonVersion = "1.8.8.dev20270102150405+a123456789ab.dirty"
 	wheel := filepath.Join(dist.dir, "pipelinedht-"+pythonVersion+"-py3-none-any.whl")
 	tarball := filepath.Join(dist.dir, "dht-js-1.8.8-0.20270102150405-a123456789ab+dirty.tgz")
-	gitURL := commitSource(t, root)
+	forPip, forNPM := map[string]string{"wheel": wheel}, map[string]string{"tarball": tarball}
+	if soak.Enabled {
+		gitURL := commitSource(t, root)
+		forPip["pip from git"], forNPM["npm from git"] = gitURL, gitURL
+	}
 	n := harness.Start(t, "peer1")
 
-	for name, source := range map[string]string{"wheel": wheel, "pip from git": gitURL} {
+	for name, source := range forPip {
 		t.Run(name, func(t *testing.T) {
 			p := newProject(t, "app.py")
 			const python = "venv/bin/python"
@@ -68,11 +73,11 @@ func TestClientPackagesInstall(t *testing.T) {
 			}
 		})
 	}
-	for name, source := range map[string]string{"tarball": tarball, "npm from git": gitURL} {
+	for name, source := range forNPM {
 		t.Run(name, func(t *testing.T) {
 			p := newProject(t, "app.mts")
 			p.run("npm", "init", "--yes")
-			// From git, npm installs TypeScript to generate the declarations. .ci/run has put it into npm's cache.
+			// From git, npm installs TypeScript to generate the declarations. .ci/install has put it into npm's cache.
 			p.run("npm", "install", "--prefer-offline", "--no-audit", source)
 			p.compile("app.mts")
 			p.expect("locked true\nhits 2 keys 3\nAda\nGrace\n", "node", "app.mjs", n.Address(), name+"/")

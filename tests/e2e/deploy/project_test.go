@@ -68,5 +68,5 @@ func (p project) expect(want, name string, args ...string) {
 // compile checks a TypeScript program and its imports strictly, and writes the JavaScript beside them.
 func (p project) compile(program string) {
 	p.t.Helper()
-	p.run("tsc", "--strict", "--noUnusedLocals", "--module", "nodenext", "--target", "es2022", program)
+	p.run("tsc", "--strict", "--noUnusedLocals", "--skipDefaultLibCheck", "--module", "nodenext", "--target", "es2022", program)
 }
