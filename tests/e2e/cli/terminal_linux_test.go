@@ -11,19 +11,49 @@ import (
 	"pipelinedht/tests/harness"
 )
 
+// typeUntil types keys, and waits until the screen has the text want.
+func (s *shellSession) typeUntil(keys, want string) {
+	s.t.Helper()
+	_, err := s.keyboard.WriteString(keys)
+	must(s.t, err)
+	harness.Await(s.t, time.Minute, "the screen has "+want, func() error {
+		if !strings.Contains(s.screen.String(), want) {
+			return fmt.Errorf("got %s", s.screen)
+		}
+		return nil
+	})
+}
+
+func TestCLITopQuitsAtOneKeyAndRestoresTerminal(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	for _, key := range []string{"q", "\x03"} {
+		s := startSession(t, "bash", n)
+		s.typeUntil(`modes=$(stty -g); dht top && test "$modes" = "$(stty -g)"; show $?`+"\n", "READS/S")
+		status := s.words(key)
+		if status != "<0>" {
+			t.Errorf("after %q: got the exit status %s, and %s", key, status, s.screen)
+		}
+	}
+}
+
+// A question would suspend a background job.
+func TestCLIAsksOnlyInForeground(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	s := startSession(t, "bash", n)
+	s.words("dht config replicas 2 & wait $!; show $?\n")
+	s.typeUntil("dht config replicas 1; show $?\n", "from 2 to 1")
+	s.words("no\n")
+	harness.ExpectOutput(t, n, "2\n", "config", "replicas")
+}
+
 func TestCLIQuestionEndsAtFirstInterrupt(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	must(t, n.Put("users/7", "Ada"))
 	s := startSession(t, "bash", n)
-	_, err := s.keyboard.WriteString("dht del --prefix users/ >log; show $?\n") // the question must not go into the file
-	must(t, err)
-	harness.Await(t, time.Minute, "the question is there", func() error {
-		if !strings.Contains(s.screen.String(), "Type yes to continue") {
-			return fmt.Errorf("got %s", s.screen)
-		}
-		return nil
-	})
+	s.typeUntil("dht del --prefix users/ >log; show $?\n", "Type yes to continue") // the question must not go into the file
 	if status := s.words("\x03"); status != "<1>" {
 		t.Errorf("got the exit status %s, and %s", status, s.screen)
 	}
