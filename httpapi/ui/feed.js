@@ -57,7 +57,17 @@ function takeChange(event, key) {
 	if (key === opened) renewValue()
 	if (listed === null || !key.startsWith(listed)) return
 	countSoon()
-	if (event === "delete" || !level.folders.has(folderBelow(listed, key, delimiters()))) renewList()
+	if (event === "delete" || !isInListedFolder(key)) renewList()
+}
+
+/**
+ * @param {string} key
+ * @returns {boolean}
+ */
+function isInListedFolder(key) {
+	let folder = folderBelow(listed, key, delimiters())
+	while (folder && !level.folders.has(folder)) folder = folderBelow(folder, key, delimiters())
+	return folder !== ""
 }
 
 // renewer returns a function that calls read soon, but at most once a second.

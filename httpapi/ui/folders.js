@@ -12,6 +12,7 @@
 /**
  * The response to one request. next is the URL of the following page, and refused the reason for a failure.
  * @typedef {{entries: Entry[], next?: string | URL, refused?: string}} ListingPage
+ * @typedef {(url: string | URL) => Promise<ListingPage>} ReadPage
  */
 
 /**
@@ -20,13 +21,14 @@
  */
 
 const entriesPerPage = 500
+const maxCompactedFolders = 12 // in one list, because each costs a request or more
 
 /**
  * readLevel lists the folders and keys directly below a prefix.
  * @param {string} prefix
  * @param {string[]} delimiters
  * @param {number} maxRequests
- * @param {(url: string | URL) => Promise<ListingPage>} readPage
+ * @param {ReadPage} readPage
  * @returns {Promise<Level>}
  */
 async function readLevel(prefix, delimiters, maxRequests, readPage) {
@@ -57,6 +59,62 @@ async function readLevel(prefix, delimiters, maxRequests, readPage) {
 		}
 	}
 	return level
+}
+
+/**
+ * compactFolders replaces each folder by the end of its chain, unless there are too many.
+ * @param {Set<string>} folders
+ * @param {Set<string>} shown the folders on the screen; they stay as they are, which spares their requests
+ * @param {string[]} delimiters
+ * @param {ReadPage} readPage
+ * @returns {Promise<Set<string>>}
+ */
+async function compactFolders(folders, shown, delimiters, readPage) {
+	if (folders.size > maxCompactedFolders) return folders
+	const ends = Array.from(folders, folder => shown.has(folder) ? folder : chainEnd(folder, delimiters, readPage))
+	return new Set(await Promise.all(ends))
+}
+
+/**
+ * chainEnd returns the deepest folder that holds all keys of a folder, such as cache:https://shop/ for cache:.
+ * It starts with the folder of the first key, and goes up as long as another key follows.
+ * @param {string} folder
+ * @param {string[]} delimiters
+ * @param {ReadPage} readPage
+ * @returns {Promise<string>}
+ */
+async function chainEnd(folder, delimiters, readPage) {
+	const oneKey = `db?prefix=${folder}&limit=1`
+	const [first] = (await readPage(oneKey)).entries
+	let end = first ? folderOf(first.name, delimiters) : folder
+	while (end.length > folder.length) {
+		const {entries: [next], refused} = await readPage(`${oneKey}&after=${end}%FF`)
+		if (refused) break
+		if (!next) return end
+		do {
+			end = parentOf(end, delimiters)
+		} while (!next.name.startsWith(end))
+	}
+	return folder
+}
+
+/**
+ * branchAbove returns the nearest folder around a prefix that holds other keys too, so that the way up skips a chain.
+ * @param {string} prefix
+ * @param {string[]} delimiters
+ * @param {ReadPage} readPage
+ * @returns {Promise<string>}
+ */
+async function branchAbove(prefix, delimiters, readPage) {
+	let branch = ""
+	for (let depth = 0; depth < maxCompactedFolders; depth++) {
+		const below = folderBelow(branch, prefix, delimiters)
+		if (below === "" || below === prefix) return branch
+		const end = await chainEnd(below, delimiters, readPage)
+		if (end.startsWith(prefix)) return branch
+		branch = prefix.startsWith(end) ? end : below
+	}
+	return parentOf(prefix, delimiters)
 }
 
 /**

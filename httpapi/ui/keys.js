@@ -7,6 +7,7 @@ let listed = null // the prefix whose keys are listed
 let viewed = null // the prefix in the URL; it is listed once the node has answered
 let listings = 0 // number of listings that were requested
 let level = null // the folders and keys below the prefix, as readLevel returns them
+let above = "" // the prefix that the way up leads to
 let maxRows = 0 // how many of them the list shows
 let maxRequests = 0 // how many pages a listing may read
 let opened = null // the key whose value is shown; "" for a new key; null for none
@@ -98,15 +99,19 @@ function entryOf(line) {
 async function listKeys(prefix) {
 	const isRenewal = prefix === listed, asked = isRenewal ? listings : ++listings
 	const isOutdated = () => asked !== listings || prefix !== (isRenewal ? listed : viewed) // the user has opened another view
-	const found = await readLevel(prefix, delimiters(), isRenewal ? maxRequests : requestsPerStep, async url => {
+	const readPage = async url => {
 		if (isOutdated()) return {entries: []}
 		const {refused, lines, next} = await readList(url, 0)
 		return {refused, entries: lines.map(entryOf), next}
-	})
+	}
+	const found = await readLevel(prefix, delimiters(), isRenewal ? maxRequests : requestsPerStep, readPage)
+	found.folders = await compactFolders(found.folders, isRenewal ? level.folders : new Set(), delimiters(), readPage)
+	const branch = isRenewal ? above : await branchAbove(prefix, delimiters(), readPage)
 	if (isOutdated()) return
 	countSoon(!isRenewal)
 	listed = prefix
 	level = found
+	above = branch
 	if (!isRenewal) [maxRows, maxRequests] = [rowsPerStep, requestsPerStep]
 	drawList()
 	if (!isRenewal && document.activeElement !== browse.prefix) browse.prefix.value = readable(prefix)
@@ -170,8 +175,7 @@ function drawList() {
 		rows.push({kind: "folder", name: allowed, href: linkTo(encodeURIComponent(decodeURIComponent(allowed))), text: allowed})
 	}
 	if (listed) {
-		const parent = parentOf(listed, delimiters())
-		rows.unshift({kind: "up", name: "", href: linkTo(parent), text: `Up to ${readable(parent) || "all keys"}`})
+		rows.unshift({kind: "up", name: "", href: linkTo(above), text: `Up to ${readable(above) || "all keys"}`})
 	}
 	replaceRows(rows)
 	markOpened(opened)
@@ -187,9 +191,12 @@ function describeLevel() {
 	return shown < size ? `Showing ${inFigures(shown)} of ${count(size, "name")}.` : ""
 }
 
+const previewLength = 200 // characters; more than the widest column shows
 const metadata = new MetadataLoader(
-	key => quietly(ask(pathOf(key), {method: "HEAD", headers: {Prefer: "handling=strict"}})),
-	(row, size, type) => {
+	(key, method) => quietly(ask(pathOf(key), {method, headers: {Prefer: "handling=strict"}})),
+	(row, size, type, bytes) => {
+		const text = bytes && textOf({bytes, whole: true})
+		setText(row.querySelector(".preview"), text?.replace(/\s+/g, " ").slice(0, previewLength) ?? "")
 		setText(row.querySelector(".size"), inBytes(size))
 		setText(row.querySelector(".type"), type === "application/octet-stream" ? "–" : type.split(";")[0])
 	})
@@ -219,14 +226,13 @@ function replaceRows(rows) {
 function listRow({kind, name, href, text}) {
 	return element("tr", {id: "row-" + name},
 		element("th", {scope: "row"}, element("a", {href, className: kind}, element("bdi", {}, text))),
-		...["size", "type", "etag", "modified", "expires"].map(className =>
+		...["preview", "size", "type", "modified", "expires"].map(className =>
 			element("td", {className}, kind === "folder" && className === "type" ? "folder" : "")))
 }
 
 const dateAndTime = new Intl.DateTimeFormat([], {dateStyle: "medium", timeStyle: "short"})
 
 function describeKey(row, {name, etag, modified, expiry}) {
-	setText(row.querySelector(".etag"), etag)
 	setText(row.querySelector(".modified"), modified ? dateAndTime.format(new Date(modified)) : "")
 	countDown(row.querySelector(".expires"), expiry)
 	if (name !== "." && name !== "..") metadata.track(row, name, etag) // browsers cannot request these two
@@ -298,7 +304,7 @@ byID("delete-all").onclick = async event => {
 		if (!confirm(`Delete ${count(keys, "key")} that begin${keys === 1 ? "s" : ""} with ${readable(prefix)}? This cannot be undone.`)) return
 		const failed = []
 		for (const body of pages) failed.push(...await deleteKeys(body))
-		if (failed.length === 0) return reload(linkTo(parentOf(prefix, delimiters())))
+		if (failed.length === 0) return reload(linkTo(above))
 		await listKeys(prefix)
 		say(`Not deleted: ${count(failed.length, "key")}. ${failed[0]}`)
 	} finally {

@@ -1,6 +1,6 @@
 "use strict"
-// This file gets the size and the content type of listed keys. A listing has neither unless it carries the values
-// too, so each key costs a HEAD request. Only the rows on the screen get one.
+// This file gets the size and the content type of listed keys, and their values if they are small. A listing has these only
+// with all values, however large. So each row on the screen costs a HEAD request, and for a small value a GET.
 
 /**
  * @typedef {object} RowMetadata
@@ -19,13 +19,14 @@ class MetadataLoader {
 	// A key that keeps changing, or whose request fails, is requested with exponential backoff, in milliseconds.
 	static #minBackoff = 250
 	static #maxBackoff = 10e3
+	static #maxValueBytes = 16 * 1024
 
 	/** @type {Map<Element, RowMetadata>} */
 	#rows = new Map()
 	/** @type {Set<Element>} */
 	#visible = new Set()
 	#isLoading = false
-	#head
+	#request
 	#show
 
 	#observer = new IntersectionObserver(changes => {
@@ -37,11 +38,11 @@ class MetadataLoader {
 	})
 
 	/**
-	 * @param {(key: string) => Promise<Response | undefined>} head sends the request; undefined means no response
-	 * @param {(row: Element, size: number | undefined, type: string) => void} show
+	 * @param {(key: string, method: string) => Promise<Response | undefined>} request undefined means no response
+	 * @param {(row: Element, size: number | undefined, type: string, value?: Uint8Array) => void} show
 	 */
-	constructor(head, show) {
-		this.#head = head
+	constructor(request, show) {
+		this.#request = request
 		this.#show = show
 	}
 
@@ -93,12 +94,25 @@ class MetadataLoader {
 	 * @returns {Promise<number>} the size of the value; 0 if it is unknown
 	 */
 	async #load(row, known) {
-		const {key, version} = known, response = await this.#head(key)
+		const {key, version} = known, response = await this.#request(key, "HEAD")
 		known.notBefore = performance.now() + Math.min(MetadataLoader.#maxBackoff, MetadataLoader.#minBackoff * 2 ** known.requests++)
 		if (!response?.ok) return 0
-		known.loaded = version
 		const length = response.headers.get("Content-Length") // a proxy that compresses drops it
-		this.#show(row, length === null ? undefined : Number(length), response.headers.get("Content-Type") ?? "")
-		return Number(length)
+		const size = length === null ? undefined : Number(length)
+		const isSmall = size !== undefined && size <= MetadataLoader.#maxValueBytes
+		const value = isSmall ? await this.#readValue(key) : undefined
+		if (value || !isSmall) known.loaded = version
+		this.#show(row, size, response.headers.get("Content-Type") ?? "", value)
+		return size ?? 0
+	}
+
+	/**
+	 * @param {string} key
+	 * @returns {Promise<Uint8Array | undefined>} undefined if the request has failed
+	 */
+	async #readValue(key) {
+		const response = await this.#request(key, "GET")
+		if (!response?.ok) return undefined
+		return response.arrayBuffer().then(buffer => new Uint8Array(buffer), () => undefined)
 	}
 }

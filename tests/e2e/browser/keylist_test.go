@@ -27,16 +27,15 @@ func TestConsoleBrowsesManyKeys(t *testing.T) {
 		}
 	}
 	fmt.Fprintln(&batch, `{"key":"flat/last/1","value":"v"}`)
-	post := func(path, mediaType, body string) (version string) {
+	post := func(path, mediaType, body string) {
 		t.Helper()
 		res, err := n.Do("POST", path, []byte(body), "Content-Type", mediaType, "Prefer", "return=minimal")
 		if err != nil || res.Status != http.StatusOK || len(res.Body) > 0 {
 			t.Fatalf("POST %s: got %d %q, %v", path, res.Status, res.Body, err)
 		}
-		return strings.Trim(res.Header.Get("ETag"), `"`)
 	}
 	post("/db", "application/x-ndjson", batch.String())
-	version := post("/db/archive", "application/x-tar", strings.Repeat("x", 3<<20))
+	post("/db/archive", "application/x-tar", strings.Repeat("x", 3<<20))
 
 	p := chromium.OpenPage(t, "http://"+n.Address()+"/ui")
 	p.Do(chromedp.EmulateViewport(1440, 900))
@@ -51,24 +50,23 @@ func TestConsoleBrowsesManyKeys(t *testing.T) {
 		}
 	}`)
 	p.Click("#to-keys")
-	p.AwaitTrue(listRows + `.startsWith("flat/ session: users/ zone: archive item000 ")`)
+	p.AwaitTrue(listRows + `.startsWith("flat/ session: users/ zone:eu/ archive item000 ")`)
 	p.AwaitTrue(`list.offsetWidth > .9 * innerWidth`)
 	p.Await("#row-archive .size", "3.0 MiB")
 	p.Await("#row-archive .type", "application/x-tar")
-	p.Await("#row-archive .etag", version)
 
-	// No value is downloaded, and only the rows that have been on the screen cost a request.
+	// No large value is downloaded, and only the rows that have been on the screen cost a request.
 	p.Await("#row-item005 .size", "1 B")
 	p.Run(`byID("row-item190").scrollIntoView()`)
 	p.Await("#row-item190 .size", "1 B")
 	p.AwaitTrue(`requests.includes("HEAD db/item190") && !requests.includes("HEAD db/item100")`)
-	p.AwaitTrue(`!requests.some(request => /^GET db\/|&values(?!=false)/.test(request))`)
+	p.AwaitTrue(`!requests.some(request => /^GET db\/(archive|item100)|&values(?!=false)/.test(request))`)
 
-	// A row follows its value. A content type is text, too.
+	// A row follows its value. Neither it nor its content type is taken for markup.
 	p.Run(`scrollTo(0, 0)`)
 	const markup = "text/<img src=x onerror=alert(1)>"
-	version = post("/db/archive", markup, "small")
-	p.Await("#row-archive .etag", version)
+	post("/db/archive", markup, "<b>hi")
+	p.Await("#row-archive .preview", "<b>hi")
 	p.Await("#row-archive .size", "5 B")
 	p.Await("#row-archive .type", markup)
 
@@ -76,7 +74,7 @@ func TestConsoleBrowsesManyKeys(t *testing.T) {
 	p.Run(`location.hash = "#keys/zone:"`)
 	p.AwaitTrue(listRows + ` === "Uptoallkeys eu/"`)
 	p.Click("#list .folder")
-	p.AwaitTrue(listRows + ` === "Uptozone: 0 1"`)
+	p.AwaitTrue(listRows + ` === "Uptoallkeys 0 1"`)
 	p.Fill("[name=prefix]", "users/")
 	p.AwaitTrue(listRows + ` === "Uptoallkeys 0: 1:"`)
 
@@ -102,4 +100,28 @@ func TestConsoleBrowsesManyKeys(t *testing.T) {
 	p.AwaitTrue(listRows + ` === "Uptoallkeys archive"`)
 	p.Do(chromedp.EmulateViewport(390, 844))
 	p.AwaitTrue(`innerWidth === 390 && document.documentElement.scrollWidth <= innerWidth && byID("row-archive").cells[1].offsetWidth > 0`)
+}
+
+func TestConsoleShowsChainOfFoldersAsOneRow(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	for _, key := range []string{"cache:https://shop.example/a/1", "cache:https://shop.example/b/c/2", "plain"} {
+		must(t, n.Put(key, "a value"))
+	}
+	p := chromium.OpenPage(t, "http://"+n.Address()+"/ui#keys/")
+	p.AwaitTrue(listRows + ` === "cache:https://shop.example/ plain"`)
+	p.Click("#list .folder")
+	p.AwaitTrue(listRows + ` === "Uptoallkeys a/ b/c/"`)
+	p.Click("#list tr:last-child a")
+	p.AwaitTrue(listRows + ` === "Uptocache:https://shop.example/ 2"`)
+
+	// A key that branches off the chain must not stay hidden.
+	p.Run(`location.hash = "#keys/"`)
+	p.AwaitTrue(listRows + ` === "cache:https://shop.example/ plain"`)
+	must(t, n.Put("cache:https://wiki.example/1", "v"))
+	p.AwaitTrue(listRows + ` === "cache:https:// plain"`)
+
+	p.Do(chromedp.EmulateViewport(390, 844))
+	p.Await("#row-plain .preview", "a value")
+	p.AwaitTrue(`innerWidth === 390 && Array.from(list.rows).every(row => row.cells[0].offsetWidth > .8 * list.offsetWidth)`)
 }
