@@ -87,7 +87,7 @@ func startLocked(t *testing.T, n *clitest.Node, script string) <-chan clitest.Re
 
 func TestLockLossTerminatesCommand(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
-	result := startLocked(t, n, `trap 'echo signalled; exit 0' TERM; touch "$1"; while :; do sleep 0.01; done`)
+	result := startLocked(t, n, `trap 'echo signalled; exit 0' TERM; touch "$1"; for i in $(seq 600); do sleep 0.1; done`)
 	n.Run(t, "", "del", "k").Expect(t, "del", cli.ExitOK, "")
 	got := <-result
 	got.Expect(t, "the command whose lock was lost", cli.ExitError, "signalled\n")
@@ -98,7 +98,7 @@ func TestLockLossTerminatesCommand(t *testing.T) {
 
 func TestLockForwardsSignals(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
-	result := startLocked(t, n, `trap 'echo signalled; exit 3' USR1; touch "$1"; while :; do sleep 0.01; done`)
+	result := startLocked(t, n, `trap 'echo signalled; exit 3' USR1; touch "$1"; for i in $(seq 600); do sleep 0.1; done`)
 	if err := syscall.Kill(os.Getpid(), syscall.SIGUSR1); err != nil {
 		t.Fatal(err)
 	}
