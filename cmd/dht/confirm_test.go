@@ -32,7 +32,7 @@ func TestWhatDestroysAsksOnlyOnTerminal(t *testing.T) {
 		{"config replicas 3", "config replicas 1", "from 3 to 1"},
 		{"get people -f file", "backup file", "file is not a backup"},
 		{"backup file --addr " + other.Address, "backup file", "file is a backup of another cluster"},
-		{"backup file", "backup file --prefix k", "file is a backup of other keys"},
+		{"backup file", "backup file --prefix k", "keys outside this prefix"},
 		{"get people -f file", "get k -f file", "Replace the file"},
 		{"put k new", "restore old.dht --overwrite", "written after the backup"},
 	} {

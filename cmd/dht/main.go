@@ -10,7 +10,7 @@
 //	tools    bench, verify, version, manual
 //
 // These packages do not import each other. They share cli, the frame of flags, help, output and errors, and term,
-// which handles the terminal. Package importfile is the engine of dht import, and loadgen that of dht bench.
+// which handles the terminal. Package importfile reads the input of import and atomic, and loadgen drives bench.
 //
 // A command's tests lie beside it, and use clitest. The tests here are about what holds across commands.
 package main

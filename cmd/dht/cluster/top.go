@@ -28,7 +28,7 @@ const (
 func Top(p *cli.Program) *cobra.Command {
 	return p.ClientCommand(&cobra.Command{
 		Use:   "top",
-		Short: "Show the load of each node, hot keys and clients, until q or Ctrl-C",
+		Short: "Show the load of each node, hot keys and clients; q quits",
 		Long: `Show each node's throughput and p99 latency, until q or Ctrl-C. Below that are the hot keys, which get the most
 requests, and the clients with the most connections.`,
 		Args: cli.Operands(0, 0),

@@ -23,7 +23,7 @@ func Backup(p *cli.Program) *cobra.Command {
 	encoded.AddTo(f, "PREFIX")
 	var consistent bool
 	f.BoolVar(&consistent, "consistent", false, "save each transaction whole or not at all")
-	confirm := p.NewConfirmation(f, "do not ask before a FILE is replaced that is no backup of the same keys")
+	confirm := p.NewConfirmation(f, "replace FILE without asking, whatever it holds")
 	return p.ClientCommand(&cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up the whole cluster to a file",

@@ -79,7 +79,7 @@ func describeLoss(name, cluster, prefix string) string {
 	case err != nil:
 		return "is a damaged backup"
 	case !strings.HasPrefix(former.Prefix, prefix):
-		return "is a backup of other keys than those" + cli.PrefixPhrase(prefix)
+		return "is a backup with keys outside this prefix"
 	}
 	return ""
 }

@@ -2,9 +2,7 @@ package keys
 
 import (
 	"bufio"
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/importfile"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
 )
@@ -30,15 +29,15 @@ func Atomic(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "atomic [FILE]",
 		Short: "Run a transaction on several keys",
-		Long: `Run the operations in FILE, or on standard input, as one transaction: all take effect, or none. Each line is a JSON
-object, and each gets a line with its result. A transaction has up to 128 lines, and each key occurs once.
+		Long: `Run the operations in FILE, or on standard input, as one transaction: all take effect, or none. Each is a JSON
+object, on a line or in an array, and gets a line with its result. A transaction has up to 128 of them, and each key occurs once.
 
   op             put (the default), delete, add, get, or check, which only tests its condition
-  key, value     or key64 and value64, in base64
+  key, value     text or any JSON as the value; or key64 and value64, in base64
   if-match       the condition that the key has this version, or with "*" any value
   if-none-match  with "*", the condition that the key has no value
   by, min, max   for add: the increment, and the bounds of the sum
-  ttl, type      time to live in seconds, or "keep" to leave the expiry as it is; and media type
+  ttl, type      time to live, such as 30 or "15m", or "keep" to leave the expiry as it is; and media type
 
 If a condition or bound fails, nothing changes, the command names the line, and the exit status is 4. If a node fails,
 the command retries, and the transaction takes effect once.`,
@@ -84,15 +83,8 @@ func readTransaction(p *cli.Program, file string) (*transaction, error) {
 		return nil, fmt.Errorf("a transaction has at most %d MiB: store large values under new keys first, and let the transaction refer to them", maxTransactionBytes>>20)
 	}
 	var t transaction
-	for i, line := range bytes.Split(text, []byte("\n")) {
-		if len(bytes.TrimSpace(line)) == 0 {
-			continue
-		}
-		op, err := parseTransactionLine(line)
-		if err != nil {
-			return nil, fmt.Errorf("line %d: %w", i+1, err)
-		}
-		t.operations, t.lines = append(t.operations, op), append(t.lines, i+1)
+	if err := importfile.EachRecord(text, t.add); err != nil {
+		return nil, err
 	}
 	if len(t.operations) == 0 { // the program in front of the pipe may have failed
 		return nil, errors.New(`the transaction is empty: give lines such as {"key":"k","value":"v"}`)
@@ -100,33 +92,21 @@ func readTransaction(p *cli.Program, file string) (*transaction, error) {
 	return &t, nil
 }
 
-// parseTransactionLine parses a line. It rejects what a node would, but cannot see in the operation that it is sent.
-func parseTransactionLine(line []byte) (record.Operation, error) {
-	op, err := record.ParseOperation(line)
-	switch {
-	case err != nil:
-		return op, err
-	case op.IsOfNoKey(), op.IsPrefix:
-		return op, errors.New(`the line has no "key"`)
-	case op.Op == "" && op.Event == "delete":
-		op.Op = "delete"
-	}
-	var given struct {
-		IfMatch     json.RawMessage `json:"if-match"`
-		IfNoneMatch json.RawMessage `json:"if-none-match"`
-	}
-	if err := json.Unmarshal(bytes.TrimPrefix(line, []byte("\uFEFF")), &given); err != nil {
-		return op, err
-	}
-	if given.IfMatch != nil && op.IfMatch == "" || given.IfNoneMatch != nil && op.IfNoneMatch == "" { // from an unset variable
-		return op, errors.New("the condition is empty: give a version or *, or leave it out")
-	}
-	// The node would not see an etag that is no plain number, because the line is encoded anew.
+// add appends the operation that text stands for. It rejects what a node would, but cannot see, because the operation is
+// encoded anew.
+func (t *transaction) add(line int, text []byte, op record.Operation) error {
 	isBlindWrite := op.Op != "get" && op.Op != "check" && op.IfMatch == "" && op.IfNoneMatch == ""
-	if isBlindWrite && op.Version == 0 && record.HasETag(line) {
-		return op, errors.New(`"etag" is no condition: put the version into "if-match", or leave it out`)
+	switch {
+	case op.IsOfNoKey(), op.IsPrefix:
+		return errors.New(`the line has no "key"`)
+	case record.HasEmptyCondition(text): // from an unset variable
+		return errors.New("the condition is empty: give a version or *, or leave it out")
+	case isBlindWrite && op.Version == 0 && record.HasETag(text):
+		return errors.New(`"etag" is no condition: put the version into "if-match", or leave it out`)
 	}
-	return op, nil
+	t.operations = append(t.operations, op)
+	t.lines = append(t.lines, line)
+	return nil
 }
 
 // commit runs the transaction. It prints the results if there are any, as there are after a failed condition, too.

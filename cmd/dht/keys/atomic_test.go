@@ -10,6 +10,7 @@ import (
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/cmd/dht/importfile"
 )
 
 // volatileFields are the parts of a result that differ from run to run, or are prose.
@@ -115,9 +116,32 @@ func TestTransactionLineWithOnlyAnETagIsRejected(t *testing.T) {
 		`{"key":"k","value":"v","etag":"\"7\"","if-match":"7"}`: false,
 		`{"op":"get","key":"k","etag":"\"7\""}`:                 false,
 	} {
-		_, err := parseTransactionLine([]byte(line))
-		if (err != nil) != rejected || rejected && !strings.Contains(err.Error(), "if-match") {
+		err := importfile.EachRecord([]byte(line), new(transaction).add)
+		if (err != nil) != rejected || (rejected && !strings.Contains(err.Error(), "if-match")) {
 			t.Errorf("%s: got %v", line, err)
 		}
+	}
+}
+
+func TestAtomicTakesRecordsAsImportDoes(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	const transfer = `[
+  {"op": "add", "key": "bert", "by": 500},
+  {"key": "log", "ttl": "1h",
+   "value": {"sum": 500}},
+  {"op": "add", "key": "anna", "by": -500, "min": 0}
+]`
+	got := n.Run(t, transfer, "atomic")
+	if got.Status != cli.ExitConditionFailed || !strings.Contains(got.Stderr, `line 5, key "anna"`) {
+		t.Errorf("an overdraft: got %+v", got)
+	}
+	n.Run(t, "", "keys").Expect(t, "after the overdraft", cli.ExitOK, "")
+
+	n.Run(t, "", "put", "anna", "500").Expect(t, "put", cli.ExitOK, "")
+	n.Run(t, transfer, "atomic")
+	n.Run(t, "", "get", "anna", "bert", "log", "--separator", " ").Expect(t, "after the transfer", cli.ExitOK, `0 500 {"sum":500}`)
+	got = n.Run(t, "", "get", "log", "-o", "json")
+	if !strings.Contains(got.Stdout, `"ttl":`) {
+		t.Errorf("the TTL is lost: got %+v", got)
 	}
 }
