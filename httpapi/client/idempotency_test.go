@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/record"
 )
 
@@ -176,4 +177,24 @@ func TestWriteWithIdempotencyKeyOfCallerFailsAsOneWithout(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestWriteHasIdempotencyKeyAsSoonAsItsTokenIsValid(t *testing.T) {
+	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.Header.Get("Authorization") != "Bearer right":
+			w.Header().Set(errcode.Header, errcode.Unauthenticated)
+			w.WriteHeader(http.StatusUnauthorized)
+		case r.Method == http.MethodGet:
+			io.WriteString(w, `{"cluster":"c","level":5}`)
+		case r.Header.Get("Idempotency-Key") == "":
+			t.Error("the write has no idempotency key")
+		}
+	})
+	c.RetryAllWrites = true
+	for _, c.Token = range []string{"wrong", "right"} {
+		if _, err := c.Put(t.Context(), "k", nil, client.PutOptions{}); (err == nil) != (c.Token == "right") {
+			t.Errorf("with the %s token: %v", c.Token, err)
+		}
+	}
 }

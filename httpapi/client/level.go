@@ -49,6 +49,9 @@ func (c *Client) level(ctx context.Context) *layout {
 	}
 	_ = c.newRetrier(&call{method: http.MethodGet, path: ringPath}, oneRound).run(ctx, func(*Client) (err error) {
 		l, err = c.readLevel(ctx, levelTimeout)
+		if hasCode(err, errcode.NoToken) || hasCode(err, errcode.Unauthenticated) {
+			return nil // the write fails likewise, and the next one may have a valid token
+		}
 		if isRefusal(err) { // a proxy may refuse this path, and will do so again
 			c.topology.adopt(&layout{read: time.Now()})
 			return nil

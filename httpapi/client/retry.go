@@ -166,7 +166,9 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 		return false
 	case errors.Is(err, ErrUnknown) && !r.call.isRetryable():
 		return false
-	case r.call.needsUpgrade && statusOf(err) == http.StatusServiceUnavailable:
+	case r.call.needsUpgrade && statusOf(err) == http.StatusServiceUnavailable: // older nodes send no code
+		return false
+	case r.call.isAtomic() && !r.isUnsettled() && hasCode(err, errcode.Unsupported):
 		return false
 	}
 	return isTransient(err) && time.Since(r.start) <= retryTimeout+r.call.wait
