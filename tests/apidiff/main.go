@@ -116,17 +116,37 @@ func breaks(before, after map[string]*types.Package) (found []string) {
 	return found
 }
 
-// undoMoves gives each type that has moved behind an alias its former package and name again. Otherwise apidiff
+// undoMoves gives each type that has moved behind an alias the package and name of that alias. Otherwise apidiff
 // would report the move, and each use of the type, but would not compare its fields and methods.
 func undoMoves(before, after *types.Package) {
 	for _, name := range before.Scope().Names() {
 		was, wasType := before.Scope().Lookup(name).(*types.TypeName)
 		is, isType := after.Scope().Lookup(name).(*types.TypeName)
-		if !wasType || !isType || !was.Exported() || was.IsAlias() || !is.IsAlias() {
+		if !wasType || !isType || !was.Exported() || !is.IsAlias() {
 			continue
 		}
-		if moved, ok := types.Unalias(is.Type()).(*types.Named); ok && moved.Obj().Pkg() != nil && moved.Obj().Pkg() != after {
-			*moved.Obj() = *types.NewTypeName(moved.Obj().Pos(), after, name, moved)
+		if was.IsAlias() {
+			former, ok := types.Unalias(was.Type()).(*types.Named)
+			if !ok || !isImplementation(former.Obj().Pkg()) || former.String() == types.Unalias(is.Type()).String() {
+				continue
+			}
+			nameAfterAlias(was) // it has moved again, from where programs could not name it
 		}
+		nameAfterAlias(is)
 	}
+}
+
+func nameAfterAlias(alias *types.TypeName) {
+	if moved, ok := types.Unalias(alias.Type()).(*types.Named); ok && moved.Obj().Pkg() != nil && moved.Obj().Pkg() != alias.Pkg() {
+		*moved.Obj() = *types.NewTypeName(moved.Obj().Pos(), alias.Pkg(), alias.Name(), moved)
+	}
+}
+
+// isImplementation reports whether p is a package of the module that is not offered.
+func isImplementation(p *types.Package) bool {
+	if p == nil {
+		return false
+	}
+	path, isOurs := strings.CutPrefix(p.Path(), module+"/")
+	return isOurs && !slices.Contains(offered, "./"+path)
 }

@@ -69,3 +69,20 @@ func TestOnlyIncompatibleChangesAreReported(t *testing.T) {
 		}
 	}
 }
+
+func TestTypeBehindAliasMayMoveAgain(t *testing.T) {
+	behindAlias := func(name string, more ...string) map[string]*types.Package {
+		return loadChanged(t, append(more, "// import", `import "pipelinedht/partition/below"`, "Operation", name,
+			"type Op struct{ Key string }; func (Op) Size() int { return 0 }", "type Op = below."+name)...)
+	}
+	for want, change := range map[string][]string{
+		"":                 nil,
+		"Op.Key: removed":  {"Operation struct{ Key", "Moved struct{ Name"},
+		"Op.Size: removed": {"(Operation) Size", "(Moved) Len"},
+	} {
+		got := strings.Join(breaks(behindAlias("Operation"), behindAlias("Moved", change...)), "\n")
+		if !strings.HasSuffix(got, want) || (want == "" && got != "") {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
