@@ -12,9 +12,11 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
+	"weak"
 
 	"pipelinedht/transport/reload"
 )
@@ -66,7 +68,7 @@ func (s *secretFile) parse(files []reload.File, prev **nodeKeys) (*nodeKeys, err
 // valid one is left, the previous secrets stay: a node without any would be cut off from all others, and nobody
 // removes a secret without replacing it.
 func parseSecrets(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
-	var certificates []tls.Certificate
+	var certificates []*tls.Certificate
 	var errs []error
 	lineNo := 0
 	// Releases up to 329308d treat a byte-order mark as part of the secret, and UTF-16 as plain bytes. So a node still
@@ -78,7 +80,7 @@ func parseSecrets(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 		if secret == "" || secret == byteOrderMark {
 			continue
 		}
-		certificate, err := deriveCertificate(secret)
+		certificate, err := certificateOf(secret)
 		if err != nil {
 			errs = append(errs, files[0].WrapError(lineNo, cmp.Or(files[0].Err, err)))
 			continue
@@ -94,10 +96,10 @@ func parseSecrets(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 		}
 		return *prev, errors.Join(errs...)
 	}
-	variants := sync.OnceValue(func() []tls.Certificate { return bomVariants(secrets) }) // slow, and rarely needed
-	return &nodeKeys{own: certificates[0], verify: func(chain []*x509.Certificate) error {
+	variants := sync.OnceValue(func() []*tls.Certificate { return bomVariants(secrets) }) // slow, and rarely needed
+	return &nodeKeys{own: *certificates[0], verify: func(chain []*x509.Certificate) error {
 		key, _ := chain[0].PublicKey.(ed25519.PublicKey)
-		hasKey := func(c tls.Certificate) bool { return c.Leaf.PublicKey.(ed25519.PublicKey).Equal(key) }
+		hasKey := func(c *tls.Certificate) bool { return c.Leaf.PublicKey.(ed25519.PublicKey).Equal(key) }
 		if slices.ContainsFunc(certificates, hasKey) || slices.ContainsFunc(variants(), hasKey) {
 			return nil
 		}
@@ -109,17 +111,40 @@ func parseSecrets(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 const byteOrderMark = "\uFEFF"
 
 // bomVariants returns the certificate of each secret without its byte-order mark, or with one if it has none.
-func bomVariants(secrets []string) (certificates []tls.Certificate) {
+func bomVariants(secrets []string) (certificates []*tls.Certificate) {
 	for _, secret := range secrets {
 		variant, isMarked := strings.CutPrefix(secret, byteOrderMark)
 		if !isMarked {
 			variant = byteOrderMark + secret
 		}
-		if certificate, err := deriveCertificate(strings.TrimSpace(variant)); err == nil { // else it is too short without the mark
+		if certificate, err := certificateOf(strings.TrimSpace(variant)); err == nil { // else it is too short without the mark
 			certificates = append(certificates, certificate)
 		}
 	}
 	return certificates
+}
+
+// certificatesInUse maps each secret that this process uses to a weak.Pointer to its certificate. So a reload derives
+// only new secrets, and nodes in one process share the work. A revoked secret goes with the next garbage collection.
+var certificatesInUse sync.Map
+
+// certificateOf is deriveCertificate, unless the secret is in use already.
+func certificateOf(secret string) (*tls.Certificate, error) {
+	if entry, ok := certificatesInUse.Load(secret); ok {
+		inUse := entry.(weak.Pointer[tls.Certificate]).Value()
+		if inUse != nil {
+			return inUse, nil
+		}
+	}
+	certificate, err := deriveCertificate(secret)
+	if err != nil {
+		return nil, err
+	}
+	secret = strings.Clone(secret) // or it would keep the other lines of its file in memory
+	entry := weak.Make(&certificate)
+	certificatesInUse.Store(secret, entry)
+	runtime.AddCleanup(&certificate, func(secret string) { certificatesInUse.CompareAndDelete(secret, entry) }, secret)
+	return &certificate, nil
 }
 
 // deriveCertificate returns the self-signed certificate of a secret. Only its key matters.
