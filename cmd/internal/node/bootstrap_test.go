@@ -154,7 +154,7 @@ func TestBootstrapIsNotRepeatedByRemovedSeed(t *testing.T) {
 				}
 				c.awaitOneCluster("a", "b", "c")
 				c.put("a", "k", "v")
-				time.Sleep(time.Minute)
+				time.Sleep(manyPolls)
 				if how == "leave" {
 					c.leave("a")
 					c.stop("a")

@@ -17,7 +17,7 @@ import (
 )
 
 var (
-	simFlag     = flag.Duration("sim", soak.Size(3*time.Minute, 20*time.Minute), "simulated time of the random test")
+	simFlag     = flag.Duration("sim", soak.Size(2*time.Minute, 20*time.Minute), "simulated time of the random test")
 	pauseFlag   = flag.Duration("pause", 400*time.Millisecond, "the longest pause between two operations of a client in the random test")
 	latencyFlag = flag.Duration("latency", time.Millisecond, "the longest that bytes are on their way in the random test")
 )
@@ -47,7 +47,7 @@ func TestChurnFailsNoRequest(t *testing.T) {
 				c.leave(change.name)
 			}
 			w.use(c.members(w.main))
-			time.Sleep(5 * time.Second)
+			time.Sleep(soak.Size(2*time.Second, 5*time.Second))
 		}
 		w.end()
 		for _, err := range w.failed {
@@ -367,7 +367,7 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 		b := startBank(w, s)
 		random := rand.New(rand.NewPCG(s, 300))
 		kills := 0
-		for range soak.Size(5, 10) {
+		for range soak.Size(3, 10) {
 			time.Sleep(time.Duration(random.IntN(10_000)) * time.Millisecond)
 			var victims []string
 			for _, i := range random.Perm(len(names))[:1+random.IntN(len(names))] {

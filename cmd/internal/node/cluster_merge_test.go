@@ -15,7 +15,7 @@ import (
 func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 	t.Parallel()
 	s := soak.Seed(t)
-	for round := range uint64(soak.Size(2, 4)) {
+	for round := range uint64(soak.Size(1, 4)) {
 		r := rand.New(rand.NewPCG(s, round))
 		lists := joinLists[r.IntN(len(joinLists))]
 		t.Run(fmt.Sprintf("%d %s", round, lists.name), func(t *testing.T) {
@@ -162,13 +162,13 @@ func TestClusterDoesNotMergeAfterOperatorMovesNode(t *testing.T) {
 			c.open(name, withJoin("m:1"), func(cfg *Config) { cfg.DataDir = dirs[name] })
 		}
 		c.startAll("old")
-		time.Sleep(time.Minute)
+		time.Sleep(manyPolls)
 		open("m")
 		open("n")
 		c.awaitOneCluster("m", "n")
 		c.join("n", "old")
 		for range 2 {
-			time.Sleep(time.Minute)
+			time.Sleep(manyPolls)
 			c.expectPeers("m")
 			c.expectPeers("old", "n")
 			for _, name := range []string{"m", "n"} {

@@ -174,13 +174,13 @@ func TestDiscoverySkipsDepartedNodes(t *testing.T) {
 			c.stop("n1")
 			m.open("n1", withJoin(list...))
 			c.awaitReady(c.node("n1"))
-			time.Sleep(time.Minute)
+			time.Sleep(manyPolls)
 			c.expectPeers("n1")
 		}
 
 		c.stop("n1")
 		c.open("n4", join)
-		time.Sleep(time.Minute)
+		time.Sleep(manyPolls)
 		c.expectErrorWithin(0, "ready", c.node("n4").Ready, "n1:1")
 		m.open("n1", join)
 		c.awaitReady(c.node("n4"))

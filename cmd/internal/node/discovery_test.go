@@ -9,14 +9,18 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
+
+// manyPolls is long enough for discovery to do what it must not.
+var manyPolls = soak.Size(4*bootstrapDelay, time.Minute)
 
 // The first node of a cluster has no peer that could check its --advertise.
 func TestDiscoveryRefusesWrongAdvertisedAddress(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.start("a", func(cfg *Config) { cfg.Advertise = "localhost:1" })
 		b := c.open("b", withJoin("a:1"))
-		time.Sleep(time.Minute)
+		time.Sleep(manyPolls)
 		c.expectErrorWithin(0, "ready", b.Ready, "a at a:1", "localhost:1", "--advertise")
 		c.start("c")
 		c.expectErrorWithin(5*time.Second, "join", func() error {
@@ -34,6 +38,8 @@ func TestDiscoveryRefusesWrongAdvertisedAddress(t *testing.T) {
 func TestRollingRestartInMemoryKeepsAllKeys(t *testing.T) {
 	t.Parallel()
 	names := []string{"a", "b", "c"}
+	const replaceAfter = 20 * time.Second
+	replacesSoon := func(cfg *Config) { cfg.ReplaceAfter = replaceAfter }
 	for _, tt := range []struct {
 		name string
 		end  func(c *cluster, name string)
@@ -46,13 +52,13 @@ func TestRollingRestartInMemoryKeepsAllKeys(t *testing.T) {
 		{"away until others have its replicas", func(c *cluster, name string) {
 			c.net.kill(name + ":1")
 			c.crash(name)
-			time.Sleep(10 * time.Minute)
+			time.Sleep(2 * replaceAfter)
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			runSim(t, func(c *cluster) {
 				for _, name := range names {
-					c.start(name, withJoin("a:1"))
+					c.start(name, withJoin("a:1"), replacesSoon)
 				}
 				keys := numbered("k", 100)
 				for _, k := range keys {
@@ -60,7 +66,7 @@ func TestRollingRestartInMemoryKeepsAllKeys(t *testing.T) {
 				}
 				for _, name := range names {
 					tt.end(c, name)
-					c.start(name, withJoin("a:1"))
+					c.start(name, withJoin("a:1"), replacesSoon)
 				}
 				c.awaitOneCluster(names...)
 				for _, k := range keys {
@@ -74,7 +80,7 @@ func TestRollingRestartInMemoryKeepsAllKeys(t *testing.T) {
 func TestDiscoveryWaitsAndNamesItsSeed(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		b := c.open("b", withJoin("a:1"))
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * manyPolls)
 		for what, err := range map[string]error{"ready": b.Ready(), "serving": b.Serving()} {
 			if err == nil || !strings.Contains(err.Error(), "a:1") {
 				t.Errorf("%s: got %v, want the address that it waits for", what, err)
@@ -109,17 +115,17 @@ func TestDiscoveryJoinsOnceNameIsFree(t *testing.T) {
 func TestDiscoveryStopsOnOperatorCommand(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		b := c.open("b", withJoin("a:1"))
-		time.Sleep(time.Minute)
+		time.Sleep(manyPolls)
 		c.leave("b") // it is in no cluster, and will serve alone
 		if err := b.Ready(); err != nil {
 			t.Errorf("after a leave: %v", err)
 		}
 		c.start("a")
-		time.Sleep(time.Minute)
+		time.Sleep(manyPolls)
 		c.expectPeers("b")
 		c.join("b", "a")
 		c.leave("b")
-		time.Sleep(time.Minute)
+		time.Sleep(manyPolls)
 		c.expectPeers("b")
 	})
 }
@@ -150,9 +156,9 @@ func TestDiscoveryPrefersContactsToFormerCluster(t *testing.T) {
 		// Nor does a cluster follow a node that an operator moves.
 		c.start("m", withJoin("m:1", "n:1"))
 		c.start("n", withJoin("m:1", "n:1"))
-		time.Sleep(time.Minute)
+		time.Sleep(manyPolls)
 		c.join("n", "a")
-		time.Sleep(time.Minute)
+		time.Sleep(manyPolls)
 		c.expectPeers("m")
 	})
 }

@@ -16,7 +16,11 @@ import (
 // notice. Package replica has such a test for all rules of the replication protocol.
 func TestPlantedFaultsAreCaught(t *testing.T) { // not parallel: a failpoint affects the whole process
 	const maxRuns = 60 // the test ends at the first run that catches the fault, so a high bound costs nothing
-	for _, rule := range []string{"own time", "give closed", "wake nobody"} {
+	rules := []string{"wake nobody"}
+	if soak.Enabled { // these may take many runs, and package replica catches them in the gate
+		rules = append(rules, "own time", "give closed")
+	}
+	for _, rule := range rules {
 		t.Run(rule, func(t *testing.T) {
 			s := soak.Seed(t)
 			for i := range uint64(maxRuns) {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 // The simulation cannot stop a node's goroutines. So a paused node is one that is cut off, and whose clocks stand still.
@@ -194,6 +195,9 @@ func appliedTwiceAfterPause(t *testing.T, kind pauseKind) (ways []string) {
 func TestPausedNodeExecutesNoKeyedRequestThatHasWaited(t *testing.T) {
 	t.Parallel()
 	for name, kind := range pauseKinds {
+		if !soak.Enabled && kind != (pauseKind{}) {
+			continue // the gate takes the hardest kind, which only the TTL clock shows
+		}
 		t.Run(name, func(t *testing.T) {
 			if ways := appliedTwiceAfterPause(t, kind); len(ways) > 0 {
 				t.Errorf("applied twice: %v", ways)

@@ -69,7 +69,7 @@ func quorums(names []string) (all [][]string) {
 // All nodes have stopped, in any way. Whichever quorum comes back, it serves.
 func TestRestartOfAnyQuorumServesAgain(t *testing.T) {
 	for _, count := range []int{2, 3, 5} {
-		for _, how := range shutdownModes {
+		for mode, how := range shutdownModes {
 			t.Run(fmt.Sprintf("%d nodes, %s", count, how.name), func(t *testing.T) {
 				t.Parallel()
 				dir := memoryDir(t)
@@ -78,7 +78,10 @@ func TestRestartOfAnyQuorumServesAgain(t *testing.T) {
 					m := startMachines(c, dir, names...)
 					c.joinFirst(names)
 					all := quorums(names)
-					for round, back := range all[:min(len(all), soak.Size(3, len(all)))] {
+					for round, back := range all {
+						if !soak.Enabled && round != 2*mode%len(all) {
+							continue // the gate tries another quorum with each mode
+						}
 						c.awaitOneMap(names)
 						if count > 2 {
 							c.awaitVoters(names)

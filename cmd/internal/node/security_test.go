@@ -60,7 +60,7 @@ func TestSecretRotationUnderLoad(t *testing.T) {
 		m := startMachines(c, dir, names...)
 		c.joinFirst(names)
 		c.net.slow(3 * time.Millisecond)
-		w := startWorkload(c, s, workInterval, names...)
+		w := startWorkload(c, s, soak.Size(3*workInterval, workInterval), names...)
 		files := make(map[string]string)
 		write := func(name, text string) {
 			if err := os.WriteFile(files[name], []byte(text), 0o600); err != nil {
@@ -124,7 +124,7 @@ func TestCARotationUnderLoad(t *testing.T) {
 			c.start(name, func(cfg *Config) { cfg.NodeCerts = dirs[name] })
 		}
 		c.joinFirst(names)
-		w := startWorkload(c, s, workInterval, names...)
+		w := startWorkload(c, s, soak.Size(3*workInterval, workInterval), names...)
 		for _, step := range [][]*harness.CA{{before, before, after}, {after, before, after}, {after, after}} {
 			for _, name := range names {
 				give(name, step[0], step[1:]...)

@@ -1,11 +1,13 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"math/rand/v2"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -309,9 +311,9 @@ const window = 64 << 10
 type flow struct {
 	route        route
 	packets      []packet
-	size         int   // of the packets
-	end          error // what the reader gets after the packets; nil while there may be more
-	readerClosed bool  // the other end reads no more
+	buffer       bytes.Buffer // the bytes of the packets
+	end          error        // what the reader gets after the packets; nil while there may be more
+	readerClosed bool         // the other end reads no more
 	changed      *sync.Cond
 	// alarm wakes the waiters at alarmAt, which is zero unless it is set. Nodes move their deadlines with every frame,
 	// and a timer for each wait would cost more than the frame.
@@ -320,8 +322,8 @@ type flow struct {
 }
 
 type packet struct {
-	due   time.Time
-	bytes []byte
+	due  time.Time
+	size int
 }
 
 func (nw *network) newFlow(from, to string) *flow {
@@ -355,7 +357,8 @@ func (f *flow) wakeAtLocked(at time.Time) {
 
 // resetLocked breaks the flow, for both its ends.
 func (f *flow) resetLocked() {
-	f.packets, f.size, f.end, f.readerClosed = nil, 0, syscall.ECONNRESET, true
+	f.buffer.Reset()
+	f.packets, f.end, f.readerClosed = nil, syscall.ECONNRESET, true
 	f.wakeLocked()
 }
 
@@ -365,7 +368,8 @@ func (k *link) hangUpLocked(out, in *flow) {
 		out.end = io.EOF
 		out.wakeLocked()
 	}
-	in.packets, in.size, in.readerClosed = nil, 0, true
+	in.buffer.Reset()
+	in.packets, in.readerClosed = nil, true
 	in.wakeLocked()
 }
 
@@ -419,13 +423,14 @@ func (c *conn) takeLocked(b []byte) (n int, due time.Time, err error) {
 	}
 	for n < len(b) && len(f.packets) > 0 && !time.Now().Before(f.packets[0].due) {
 		p := &f.packets[0]
-		moved := copy(b[n:], p.bytes)
-		n, f.size, p.bytes = n+moved, f.size-moved, p.bytes[moved:]
-		if len(p.bytes) == 0 {
-			f.packets = f.packets[1:]
+		moved := copy(b[n:], f.buffer.Next(min(p.size, len(b)-n)))
+		n += moved
+		p.size -= moved
+		if p.size == 0 {
+			f.packets = slices.Delete(f.packets, 0, 1)
 		}
 	}
-	if n > 0 && f.size < window && f.size+n >= window {
+	if n > 0 && f.buffer.Len() < window && f.buffer.Len()+n >= window {
 		f.wakeLocked()
 	}
 	return n, due, nil
@@ -464,7 +469,7 @@ func (c *conn) putLocked(b []byte) (int, error) {
 	case f.readerClosed && !c.nw.heldLocked(f.route) && !c.nw.heldLocked(c.in.route):
 		return 0, syscall.ECONNRESET
 	}
-	n := min(len(b), window-f.size)
+	n := min(len(b), window-f.buffer.Len())
 	if n == 0 {
 		return 0, nil
 	}
@@ -472,8 +477,8 @@ func (c *conn) putLocked(b []byte) (int, error) {
 	if last := len(f.packets) - 1; last >= 0 && due.Before(f.packets[last].due) {
 		due = f.packets[last].due
 	}
-	f.packets = append(f.packets, packet{due, append([]byte(nil), b[:n]...)})
-	f.size += n
+	f.packets = append(f.packets, packet{due, n})
+	f.buffer.Write(b[:n])
 	f.wakeAtLocked(due)
 	return n, nil
 }

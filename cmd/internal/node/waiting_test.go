@@ -252,6 +252,7 @@ func TestWaitersForSilentPrimaryHarmNobody(t *testing.T) {
 				w := c.startSmall()
 				key := c.keyAt("c", "k")
 				c.send("b", "PUT", "/db/"+key, string(largeValue)) // connects
+				c.send("b", "PUT", "/db/"+key, "1")                // or the readers would fetch gigabytes in the end
 				heal := c.net.stall("b:1", "c:1")
 				wait(w, key)
 				w.expectNoHarm("a", "b")

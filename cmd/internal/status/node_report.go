@@ -135,9 +135,3 @@ type Transfer struct {
 	Total     int64         `json:"total_bytes"`
 	Age       time.Duration `json:"age_ns"`
 }
-
-// LeaveStalled starts the reason why a node is not ready while its leave waits for space.
-const LeaveStalled = "the leave cannot finish"
-
-// Left is the reason why a node that has left its cluster is not ready.
-const Left = "this node has left its cluster: stop it, or have it join again; to use it alone: dht leave --alone"
