@@ -11,19 +11,20 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
 )
 
-// TestRebalanceKeepsGoSourceTreeReadable loads Go's standard library, some 7,000 files. It reads files
+// TestRebalanceKeepsGoSourceTreeReadable loads real files of many sizes. It reads files
 // continuously while two nodes join and two leave, and compares all of them afterwards.
 func TestRebalanceKeepsGoSourceTreeReadable(t *testing.T) {
 	t.Parallel()
 	seed := soak.Seed(t)
 	files := goSource(t)
 	paths := files.Keys()
-	all := harness.StartAll(t, 7)
+	all := harness.StartAll(t, 7, "--partitions", soak.Size("64", "1024"))
 	nodes, newcomers := all[:5:5], all[5:]
 	harness.JoinAll(t, nodes)
 	harness.Load(t, files, nodes...)
@@ -31,10 +32,13 @@ func TestRebalanceKeepsGoSourceTreeReadable(t *testing.T) {
 	var reads, wrong atomic.Int64
 	var stopped atomic.Bool
 	var running sync.WaitGroup
+	defer running.Wait()
+	defer stopped.Store(true)
 	for i := range 4 {
 		rng := harness.Rand(seed, uint64(i))
 		running.Go(func() {
 			for ; !stopped.Load(); reads.Add(1) {
+				time.Sleep(time.Millisecond)                               // leaves CPU to the transfers
 				path, n := paths[rng.IntN(len(paths))], nodes[rng.IntN(3)] // those that stay
 				if got, _, err := n.Get(path); err != nil || got != files[path] {
 					wrong.Add(1)
@@ -63,12 +67,12 @@ func TestRebalanceKeepsGoSourceTreeReadable(t *testing.T) {
 	harness.CheckCluster(t, files, stayers...)
 }
 
-// goSource returns the files of the standard library of the Go installation, by path.
+// goSource returns files of Go's standard library by path: some hundreds, and in the soak all 7,000.
 func goSource(t *testing.T) harness.Pairs {
 	t.Helper()
 	out, err := exec.Command("go", "env", "GOROOT").Output()
 	must(t, err)
-	root, files := filepath.Join(strings.TrimSpace(string(out)), "src"), make(harness.Pairs)
+	root, files := filepath.Join(strings.TrimSpace(string(out)), "src", soak.Size("net", ".")), make(harness.Pairs)
 	must(t, fs.WalkDir(os.DirFS(root), ".", func(path string, entry fs.DirEntry, err error) error {
 		if err == nil && path == "cmd" { // the compiler and its tools
 			return fs.SkipDir

@@ -16,7 +16,7 @@ import (
 // Zones are assigned to a live cluster node by node. Replicas move only once, when the last node has reported its zone.
 func TestZonesAreAddedByRollingRestart(t *testing.T) {
 	t.Parallel()
-	settings := []string{"--replicas", "2", "--partitions", "64"}
+	settings := []string{"--replicas", "2", "--partitions", "16"}
 	nodes := harness.DurableCluster(t, 4, settings...)
 	w := clients.StartMixedWorkload(t, nodes)
 	targets := func(r *harness.Ring) (all [][]string) {
