@@ -51,6 +51,7 @@ import math
 import os
 import random
 import re
+import select
 import socket
 import ssl
 import threading
@@ -1810,9 +1811,17 @@ class _BlockingNetwork(_Network):
 class _BlockingConnection(_Connection):
     def __init__(self, connected: socket.socket) -> None:
         self._socket = connected
+        # poll is much cheaper than a read that fails. But Windows has none, and gevent only imitates it.
+        self._poll = select.poll() if inspect.isbuiltin(getattr(select, "poll", None)) else None
+        if self._poll:
+            self._poll.register(connected, select.POLLIN)
+
+    def _set_timeout(self, timeout: float) -> None:
+        if self._socket.gettimeout() != timeout:  # Setting it is a system call.
+            self._socket.settimeout(timeout)
 
     def send(self, head: bytes, body: bytes, timeout: float) -> None:
-        self._socket.settimeout(timeout)
+        self._set_timeout(timeout)
         try:
             for data in [head + body] if len(body) < 64 << 10 else [head, body]:  # one packet, or no copy
                 self._socket.sendall(data)
@@ -1820,16 +1829,17 @@ class _BlockingConnection(_Connection):
             pass  # If the node refuses a large value before it has all of it, its response is there.
 
     async def receive(self, timeout: float) -> bytes:
-        if self._socket.gettimeout() != timeout:  # Setting it is a system call.
-            self._socket.settimeout(timeout)
+        self._set_timeout(timeout)
         try:
             return self._socket.recv(64 << 10)
         except (BlockingIOError, ssl.SSLWantReadError):  # with a timeout of 0
             raise socket.timeout("timed out") from None
 
     async def is_quiet(self) -> bool:
-        try:
-            self._socket.settimeout(0)
+        if self._poll and not self._poll.poll(0):
+            return True
+        try:  # What has arrived may be a message of TLS itself.
+            self._set_timeout(0)
             self._socket.recv(1)
         except (BlockingIOError, ssl.SSLWantReadError):
             return True

@@ -163,7 +163,7 @@ def outcomes(prefix: str) -> Iterator[tuple[str, str]]:
     results = []
     for (call, argument), folder, version in zip(cases, folders, versions):
         key = folder + "a/k"
-        names = {**NAMES, "key": key, "new": folder + "n", "version": version}
+        names: dict[str, Any] = {**NAMES, "key": key, "new": folder + "n", "version": version}
         names["put"] = dht.Op("put", key, b"v")
         names["x"] = eval(argument, names)
         try:

@@ -23,6 +23,7 @@ class Server:
     def __init__(self, *responses):
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
+        self.has_closed = threading.Event()
         threading.Thread(target=self.serve, args=responses, daemon=True).start()
 
     def serve(self, *responses):
@@ -33,6 +34,7 @@ class Server:
                     connection.recv(1 << 16)
                     for i in range(len(response)):
                         connection.send(response[i:i + 1])
+                self.has_closed.set()
 
 
 class TableTest(unittest.TestCase):
@@ -117,6 +119,15 @@ class TableTest(unittest.TestCase):
     def test_gives_the_errors_in_a_batch_their_codes(self) -> None:
         error, = self.table.batch([dht.Add(self.key, max=0)])
         self.assertEqual(pickle.loads(pickle.dumps(error)).code, "out_of_bounds")
+
+    def test_writes_to_no_connection_that_was_closed_while_idle(self) -> None:
+        written = b'HTTP/1.1 200 OK\r\nDHT-Served-By: a\r\nETag: "7"\r\nContent-Length: 0\r\n\r\n'
+        for system in [contextlib.nullcontext(), mock.patch("select.poll", None)]:
+            server = Server(written, written)
+            with system, dht.Table(server.address) as table:
+                table.put("k", "v")
+                self.assertTrue(server.has_closed.wait(60))
+                self.assertEqual(table.put("k", "v"), 7)
 
     def test_batch_reuses_its_connection(self) -> None:
         with mock.patch("socket.create_connection", wraps=socket.create_connection) as connect:
