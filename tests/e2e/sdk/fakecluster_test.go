@@ -89,6 +89,12 @@ func (f *fakeCluster) serveRing(w http.ResponseWriter, cluster string) {
 	}
 }
 
+func (f *fakeCluster) setLevel(level int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.level = level
+}
+
 // failRing makes the next requests for the ring fail with these statuses.
 func (f *fakeCluster) failRing(statuses ...int) {
 	f.mu.Lock()
