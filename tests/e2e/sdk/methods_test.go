@@ -3,6 +3,7 @@
 package sdk_test
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -232,4 +233,17 @@ func TestSDKRejectsUnboundedResponse(t *testing.T) {
 			t.Errorf("delete: got %q, want Unknown because of the limit", end)
 		}
 	})
+}
+
+// For a key that only some branches of a function return, TypeScript infers undefined in the others.
+func TestTypeScriptAcceptsUpdatesWithBranches(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "tsc")
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "tsc", "--strict", "--noEmit", "--allowJs", "--skipLibCheck",
+		"--module", "nodenext", "--target", "es2022", "testdata/types.mts")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
 }
