@@ -103,7 +103,7 @@ func explainNoTable(h head, o *Options, err error) error {
 	case hasVariables:
 		return errors.New("the file has lines such as NAME=value. If it is a .env file, add --format env; if it is a table, add --key FIELD")
 	case slices.ContainsFunc(lines, startsJSON):
-		return fmt.Errorf("%w. If it is JSON, remove what stands around it: JSON has no comments, titles or code fences", err)
+		return fmt.Errorf("JSON has no comments, titles or code fences, so remove them. As it is, %w", err)
 	}
 	return err
 }

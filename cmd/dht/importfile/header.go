@@ -14,9 +14,9 @@ import (
 )
 
 // A table's header and separator are found together, by one rule: the header is the first row that can be one. A row
-// can be one if, split by some separator, it has the key's column, and at least half of the rows below it have as many
-// cells. Any text is a table of one column, so such rows come last. If no row fits its data, the first with the key's
-// column is taken, and the rows that do not fit it fail.
+// can be one if, split by some separator, it has the key's column, and most rows below it have as many cells. It is only
+// a title if the next row does not fit it, and can be the header itself. Any text is a table of one column, so such rows
+// come last. If no row fits its data, the first with the key's column is taken, and the rows that do not fit it fail.
 
 var (
 	separators = []byte(",;\t|")
@@ -34,7 +34,8 @@ type header struct {
 	csvRow
 	separator byte
 	names     []string // the cells, trimmed, and without the empty ones at the end
-	fitsData  bool     // at least half of the rows below it fit it
+	fitsData  bool     // most rows below it fit it
+	misfit    int      // the line of the next row if that does not fit it, or 0
 }
 
 // fits reports whether a row has a cell for each column, and nothing beyond them.
@@ -76,7 +77,8 @@ func findHeader(h head, o *Options) (found *header, rivals []*header, err error)
 
 func firstThatFits(rows []*header) *header {
 	for _, row := range rows {
-		if row.fitsData {
+		isTitle := slices.ContainsFunc(rows, func(next *header) bool { return next.line == row.misfit && next.fitsData && len(next.names) > 1 })
+		if row.fitsData && !isTitle {
 			return row
 		}
 	}
@@ -114,7 +116,9 @@ func headerCandidates(h head, o *Options) (rows []*header, scanErr error) {
 		oneColumnLast := min(len(b.names), 2) - min(len(a.names), 2)
 		return cmp.Or(oneColumnLast, a.line-b.line, len(b.names)-len(a.names))
 	})
-	return rows, scanErr
+	// A line without any separator counts once. Otherwise it would always fit by one that the file does not have.
+	isSame := func(a, b *header) bool { return a.line == b.line && slices.Equal(a.cells, b.cells) }
+	return slices.CompactFunc(rows, isSame), scanErr
 }
 
 func possibleSeparators(h head, o *Options) []byte {
@@ -138,28 +142,32 @@ func sampleRows(h head, o *Options, separator byte) (rows []*header, err error) 
 	for err == nil && len(rows) < maxRows {
 		var row csvRow
 		row, err = s.scan()
-		if row.err == nil && filledWidth(row.cells) > 0 {
+		if filledWidth(row.cells) > 0 {
 			row.cells = slices.Clone(row.cells)
 			rows = append(rows, &header{csvRow: row, separator: separator, names: trimCells(row.cells)})
 		}
 	}
 	for i, row := range rows {
-		row.fitsData = row.fitsMost(rows[i+1:])
+		row.checkAgainst(rows[i+1:])
 	}
+	rows = slices.DeleteFunc(rows, func(r *header) bool { return r.err != nil })
 	if err == io.EOF || err == errEndOfHead {
 		return rows, nil
 	}
 	return rows, err
 }
 
-func (h *header) fitsMost(below []*header) bool {
+func (h *header) checkAgainst(below []*header) {
 	fitting := 0
-	for _, row := range below {
-		if h.fits(row.cells) {
+	for i, row := range below {
+		switch {
+		case h.fits(row.cells):
 			fitting++
+		case i == 0:
+			h.misfit = row.line
 		}
 	}
-	return fitting > 0 && 2*fitting >= len(below)
+	h.fitsData = 2*fitting > len(below)
 }
 
 // errNoKeyColumn explains why a file whose likely header is h cannot be read.

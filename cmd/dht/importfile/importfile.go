@@ -189,5 +189,5 @@ func lineErrorf(line int, format string, args ...any) error {
 // MaxValueBytes is the largest value that any node accepts.
 const MaxValueBytes = 32 << 20
 
-// maxRowBytes bounds a row of a table or a .env file, so that a quote that is not closed cannot exhaust memory.
+// maxRowBytes bounds the content of a row, so that a quote that is not closed cannot exhaust memory.
 const maxRowBytes = MaxValueBytes + 1<<20

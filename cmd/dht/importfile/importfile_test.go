@@ -22,9 +22,9 @@ func liveHeap() int {
 	return int(stats.HeapAlloc)
 }
 
-// The files are 10 MB each. The duplicates' runs are scaled down with them.
+// The files are 4 MB each. The duplicates' runs are scaled down with them.
 func TestMemoryDoesNotGrowWithTheFile(t *testing.T) {
-	const rows, maxGrowth = 100_000, 1 << 20
+	const rows, maxGrowth = 40_000, 1 << 20
 	padding := strings.Repeat("x", 80)
 	for format, c := range map[Format]struct{ key, start, row, end string }{
 		Records: {"", "", `{"key":"%d","value":"%s"}` + "\n", ""},

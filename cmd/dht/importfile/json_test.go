@@ -72,6 +72,8 @@ func TestJSONWithASecondReading(t *testing.T) {
 		"an error at the end": {`{"key":"a","value":"1"}` + "\n" + `{"status":503,"detail":"x"}`, Options{}, "a=1\nfailed: line 2: …is incomplete…"},
 		"a map with a status": {`{"status":503,"detail":"x","page":"y"}`, Options{}, "status=503\ndetail=x\npage=y"},
 		"a misnamed key":      {`{"name":"a","value":"1"}`, Options{}, "note: …--key FIELD\nname=a\nvalue=1"},
+		"a prefix":            {`{"prefix":"a","op":"delete"}`, Options{}, `failed: line 1: the object has no "key"…`},
+		"an unknown op":       {`{"key":"a","op":"sum"}`, Options{}, `failed: line 1: unknown op "sum"…--format map`},
 		"an audit log":        {`[{"key":"a","value":"1","event":"delete"}]`, Options{}, "failed: line 1: …--key key --value value…"},
 		"a field without use": {`{"key":"a","value":"1","status":"open"}`, Options{}, "note: …\"status\", which is left out…\na=1"},
 		"a TTL left out":      {session, Options{Key: "id", Value: "n"}, "note: …--ttl-field ttl\na=1"},

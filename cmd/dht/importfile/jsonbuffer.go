@@ -2,13 +2,13 @@ package importfile
 
 import (
 	"bytes"
+	"encoding/base64"
 	"fmt"
+	"strconv"
+	"unicode/utf8"
 
 	"pipelinedht/httpapi/record/lines"
 )
-
-// maxContentBytes fits the largest value in base64, and the other members of its record.
-const maxContentBytes = MaxValueBytes/3*4 + 1<<20
 
 // errTooLarge affects only its row.
 var errTooLarge = fmt.Errorf("the value is larger than %d MiB, which no node accepts", MaxValueBytes>>20)
@@ -16,13 +16,23 @@ var errTooLarge = fmt.Errorf("the value is larger than %d MiB, which no node acc
 // jsonBuffer collects the JSON of one row. With escapes, a row may be six times as long as what it stores, and parsing
 // copies it several times. So the buffer follows how much the text will store, and stops keeping one that no node takes.
 type jsonBuffer struct {
-	keepsAll bool // only one field is stored, so the others may be of any size
-
 	chunks [][]byte // a growing slice would take several times the row's length
 	length int
 
-	content           int // at most what the text stores: it counts no indentation, and one byte for an escape
-	inString, escaped bool
+	content    int // the length without indentation, and with escapes decoded
+	maxContent int
+	inString   bool
+	escape     []byte // as much as has arrived of the current one
+}
+
+func newJSONBuffer(o *Options) jsonBuffer {
+	switch {
+	case o.Value != "": // the other fields are not stored, and may be of any size
+		return jsonBuffer{maxContent: lines.MaxBytes}
+	case o.Key != "":
+		return jsonBuffer{maxContent: maxRowBytes}
+	}
+	return jsonBuffer{maxContent: base64.StdEncoding.EncodedLen(maxRowBytes)}
 }
 
 // add appends a copy of chunk. It returns lines.ErrTooLong if the row may be endless.
@@ -40,26 +50,38 @@ func (b *jsonBuffer) add(chunk []byte) error {
 	return nil
 }
 
-func (b *jsonBuffer) isTooLarge() bool { return b.content > maxContentBytes && !b.keepsAll }
+func (b *jsonBuffer) isTooLarge() bool { return b.content > b.maxContent }
 
 func (b *jsonBuffer) measure(chunk []byte) {
 	for _, c := range chunk {
 		switch {
-		case b.escaped:
-			b.escaped = false
-			if c == 'u' {
-				b.content -= len("0000")
-			}
-			continue
-		case c == '\\':
-			b.escaped = true
+		case c == '\\', len(b.escape) > 0:
+			b.measureEscape(c)
 		case c == '"':
 			b.inString = !b.inString
-		case c <= ' ' && !b.inString:
-			continue
+			b.content++
+		case c > ' ', b.inString:
+			b.content++
 		}
-		b.content++
 	}
+}
+
+func (b *jsonBuffer) measureEscape(c byte) {
+	b.escape = append(b.escape, c)
+	switch {
+	case len(b.escape) == len(`\n`) && c != 'u':
+		b.content++
+	case len(b.escape) == len(`\u0000`):
+		unit, _ := strconv.ParseUint(string(b.escape[2:]), 16, 16) // the parser reports a bad digit
+		size := utf8.RuneLen(rune(unit))
+		if size < 0 { // half of a surrogate pair
+			size = utf8.UTFMax / 2
+		}
+		b.content += size
+	default:
+		return
+	}
+	b.escape = b.escape[:0]
 }
 
 // finish returns the text that ends with last, or errTooLarge, or lines.ErrTooLong. A text of one chunk is not copied.

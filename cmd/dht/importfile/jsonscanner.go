@@ -176,7 +176,7 @@ func (s *jsonScanner) value() ([]byte, error) {
 }
 
 func (s *jsonScanner) consumeValue() ([]byte, error) {
-	buffer := jsonBuffer{keepsAll: s.options.Value != ""}
+	buffer := newJSONBuffer(s.options)
 	var end valueEnd
 	lineBreaks := 0
 	for {

@@ -239,3 +239,20 @@ func appendString(to []byte, text string) []byte {
 	}
 	return append(to, '"')
 }
+
+// escapedLength returns how many bytes appendString writes between the quotes, for all texts together.
+func escapedLength(texts []string) (length int) {
+	for _, text := range texts {
+		for _, c := range []byte(text) {
+			switch {
+			case c == '"', c == '\\', c == '\n', c == '\t':
+				length += len(`\n`)
+			case c < ' ':
+				length += len(`\u0000`)
+			default:
+				length++
+			}
+		}
+	}
+	return length
+}

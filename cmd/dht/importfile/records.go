@@ -59,7 +59,7 @@ func readRecords(in *bufio.Reader, o *Options, emit func(Row) error) error {
 
 // readJSONLine is in.ReadBytes('\n') with the limits of a jsonBuffer. The line is valid until the next read.
 func readJSONLine(in *bufio.Reader, o *Options) ([]byte, error) {
-	buffer := jsonBuffer{keepsAll: o.Value != ""}
+	buffer := newJSONBuffer(o)
 	for {
 		chunk, readErr := in.ReadSlice('\n')
 		switch readErr {
@@ -94,6 +94,10 @@ func importRecord(text []byte, o *Options) (record.Operation, error) {
 	case err != nil:
 	case op.IsOfNoKey():
 		return op, nil
+	case op.IsPrefix: // it would be sent as a key
+		err = errors.New(`the line has no "key"`)
+	case !isPut && !slices.Contains([]string{"add", "delete", "get", "restore"}, op.Op):
+		err = fmt.Errorf("unknown op %.40q: use put, add, delete, get or restore", op.Op)
 	case isPut && op.Value == nil:
 		err = errors.New(`the line has no "value"`)
 	default:

@@ -316,11 +316,14 @@ func (g *generator) records() sample {
 func (g *generator) jsonMap() sample {
 	s := sample{writer: "a configuration"}
 	object := make(map[string]any)
-	// An object with both a key and a value is a record by definition.
+	// An object with both a key and a value is a record by definition, and so is one that names an operation or event.
 	names := g.names("id", "ttl", "type", pick(g, "key", "value"))
 	slices.Sort(names) // as encoding/json does
 	for _, name := range names {
 		object[name] = g.jsonValue()
+		if name == "op" || name == "event" {
+			object[name] = "new " + g.text("")
+		}
 		s.want = append(s.want, entry{key: name, value: object[name]})
 	}
 	s.text = g.marshal(object)

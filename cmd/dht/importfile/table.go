@@ -156,6 +156,8 @@ func (t *table) record(row *csvRow, o *Options) (r record.Record, err error) {
 		return r, fmt.Errorf("the row has %s, but the header has %d", english.Count(len(cells), "cell", "cells"), len(t.names))
 	case !t.fits(cells):
 		return r, fmt.Errorf("the row has %d cells, but the header has %d: a cell with %q in it needs quotes", len(cells), len(t.names), t.separator)
+	case t.value < 0 && escapedLength(cells) > MaxValueBytes:
+		return r, errTooLarge
 	}
 	r.Key = cells[t.key]
 	if !o.Verbatim {

@@ -141,6 +141,8 @@ func TestTableWithASecondReading(t *testing.T) {
 		"a name in a list":   {"id;languages\n1;en,de,fr\n2;en,id,ms\n3;en,fr,es\n", byID, "1=…\n2=…\n3=…"},
 		"a name in a title":  {"Sorted by,id\nid,n\n1,a\n", byID, "note: …add --header 2 --separator ','\nn=…\na=…"},
 		"a header, as told":  {"\"Sorted by,id\nid,n\n1,a\n", Options{Key: "id", Header: 2}, `1={"id":"1","n":"a"}`},
+		"a title that fits":  {"By name, id\nid;n\n1;2,5\n2;3,5\n", byID, "note: …\nnote: the header is line 2…\n1=…\n2=…"},
+		"a bad first row":    {"id,n\n1\n2,id\n3,c\n", byID, "note: …\nfailed: line 2: …\n2=…\n3=…"},
 		"two separators":     {"id,a;id\n1,2;3\n", byID, "note: …add --header 1 --separator ';'\n1=…"},
 		"a row within a row": {titles, byID, "note: line 2 …--quotes no\n1=…"},
 		"the same in CSV":    {strings.ReplaceAll(titles, "\t", ","), byID, "note: line 2 …--quotes no\n1=…"},

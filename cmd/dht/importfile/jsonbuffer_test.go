@@ -1,0 +1,53 @@
+package importfile
+
+import (
+	"io"
+	"runtime"
+	"strings"
+	"testing"
+
+	"pipelinedht/httpapi/record/lines"
+)
+
+func TestJSONBufferMeasuresWhatIsStored(t *testing.T) {
+	for text, stored := range map[string]string{
+		"[\n  1,\n  \"a b\"\n]":            `[1,"a b"]`,
+		`"\"\\u \n"`:                       "\"\"\\u \n\"",
+		`"\u0000\u00e9\u20ac\ud83d\ude00"`: "\"\x00é€😀\"",
+	} {
+		var b jsonBuffer
+		for _, c := range []byte(text) {
+			b.measure([]byte{c})
+		}
+		if b.content != len(stored) {
+			t.Errorf("%s: got %d, want %d", text, b.content, len(stored))
+		}
+	}
+}
+
+// All allocations together bound the peak, whenever the garbage collector runs.
+func TestOversizedRowIsRefusedInBoundedMemory(t *testing.T) {
+	const maxAllocated = 100 << 20
+	for _, c := range []struct {
+		start     string
+		fill      repeater
+		length    int64
+		end, want string
+	}{
+		{`[{"id":1,"n":"`, 'x', lines.MaxBytes, "", "stopped: line 1: …longer than the limit…"},
+		{`{"id":1,"n":"`, 'x', 2 * MaxValueBytes, "\"}\n{\"id\":2}", "failed: line 1: …larger than 32 MiB…\n2=…"},
+		{"id,n\n1,", 1, MaxValueBytes / 5, "\n2,b", "failed: line 2: …larger than 32 MiB…\n2=…"}, // JSON takes six bytes for each
+	} {
+		in := io.MultiReader(strings.NewReader(c.start), io.LimitReader(c.fill, c.length), strings.NewReader(c.end))
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		got := describe(byID, func(o Options) (*Source, error) { return Open(in, o) })
+		runtime.ReadMemStats(&after)
+		allocated := after.TotalAlloc - before.TotalAlloc
+		if allocated > maxAllocated {
+			t.Errorf("%q: %d MiB were allocated", c.start, allocated>>20)
+			continue
+		}
+		expect(t, c.start, got, c.want)
+	}
+}
