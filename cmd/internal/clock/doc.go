@@ -27,7 +27,7 @@
 //
 //	used for   the timestamps that become versions of values, checkpoints of changefeeds and the age of a cluster;
 //	           starting the TTL clock when no node knows it
-//	read by    packages host and router, as Config.TrustedWallClock; node; importer
+//	read by    packages host and router, as Config.TrustedWallClock; node; merger
 //	wrong      It differs between machines, and accepts a raw clock that is up to 30 days ahead. While it distrusts
 //	           the raw clock, it may be behind by the node's downtime. It can step back, after ten minutes of probation.
 //	           Versions keep rising all the same, because a new one is always above its partition's last.

@@ -10,21 +10,25 @@ import (
 // A primary that is cut off learns of no change, and not even that it was deposed. Its waiters must turn to another
 // node, as its readers do.
 func TestCutOffNodeEndsItsLongPolls(t *testing.T) {
-	runSim(t, func(c *cluster) {
-		c.startThree()
-		c.awaitVoters(abc)
-		responses := map[string]chan string{"c": c.longPoll("c", c.keyAt("c", "awaited")), "a": c.longPoll("c", c.keyAt("a", "awaited"))}
-		defer c.net.stall("c:1", "")()
-		c.awaitQuorumLoss("c")
-		for primary, response := range responses {
-			select {
-			case got := <-response:
-				expectWords(t, got, "503", partition.ErrNodesMissing.Error())
-			case <-time.After(requestTimeout):
-				t.Errorf("a long poll for a key of %s still waits, although the node serves no key", primary)
+	for how, cutOff := range map[string]func(*network, string, string) func(){
+		"connections hang": (*network).stall, "connections break": (*network).partition,
+	} {
+		runSim(t, func(c *cluster) {
+			c.startThree()
+			c.awaitVoters(abc)
+			responses := map[string]chan string{"c": c.longPoll("c", c.keyAt("c", "awaited")), "a": c.longPoll("c", c.keyAt("a", "awaited"))}
+			defer cutOff(c.net, "c:1", "")()
+			c.awaitQuorumLoss("c")
+			for primary, response := range responses {
+				select {
+				case got := <-response:
+					expectWords(t, got, "503", partition.ErrNodesMissing.Error())
+				case <-time.After(requestTimeout):
+					t.Errorf("%s: a long poll for a key of %s still waits, although the node serves no key", how, primary)
+				}
 			}
-		}
-	})
+		})
+	}
 }
 
 func TestLongPollInServedPartitionOutlastsQuorumLoss(t *testing.T) {

@@ -26,7 +26,7 @@ type Intent struct {
 }
 
 // Fate is what has become of a partition's data in the cluster since the join. It decides about the records that once
-// came from that cluster. Importing them would resurrect deleted keys, so they are skipped. But if the cluster loses
+// came from that cluster. Merging them would resurrect deleted keys, so they are skipped. But if the cluster loses
 // the partition, they are all that is left of it.
 type Fate uint8
 
