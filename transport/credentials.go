@@ -33,7 +33,7 @@ import (
 type Credentials struct {
 	cfg      CredentialsConfig
 	keys     *reload.Files[*nodeKeys]
-	refusals logsample.Limiter[struct{}]
+	refusals *logsample.Limiter[struct{}] // a pointer, because Credentials was released as a comparable type
 }
 
 // nodeKeys is one version of a node's credentials.
@@ -68,7 +68,7 @@ func NewCredentials(cfg CredentialsConfig) (*Credentials, error) {
 		return nil, nil
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	c := &Credentials{cfg: cfg}
+	c := &Credentials{cfg: cfg, refusals: new(logsample.Limiter[struct{}])}
 	var err error
 	switch dir := cfg.CertDir; {
 	case dir != "":
