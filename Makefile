@@ -82,7 +82,8 @@ lint:
 	$(GO) mod tidy -diff
 	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(GO) test .
 	$(GO) -C tests/apidiff run . $(LAST_RELEASE)
-	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht.py docs/examples/from_redis.py tests/e2e/deploy/testdata/app.py)
+	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht.py docs/examples/from_redis.py tests/e2e/deploy/testdata/app.py \
+		$(addprefix tests/e2e/sdk/testdata/,calls.py wsgi.py))
 	@$(call check,mypy,--strict --no-site-packages --ignore-missing-imports --allow-subclassing-any setup.py)
 	@$(call check,flake8,--max-line-length 110 setup.py httpapi/client/python docs/examples tests/e2e)
 	@$(call check,tsc,$(CHECK_JS) httpapi/client/javascript/dht.js)
@@ -119,6 +120,7 @@ e2e: build
 SOAKED = $(shell $(GO) list -tags=soak -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/\[.*tests\/soak/ {print $$1}')
 soak: build
 	$(LONG_TEST) -tags=soak,failpoints $(SOAKED)
+	$(LONG_TEST) -tags=e2e,soak -run 'Install|MakeDist|OnceAllNodesAreUpgraded' ./tests/e2e/deploy ./tests/e2e/sdk
 	@$(MAKE) --no-print-directory race fuzz FUZZ=2000x GUIDANCE='-gcflags=pipelinedht/...=-d=libfuzzer'
 
 # The race detector makes tests ten times as slow, so it sees only those in which most goes on at once. It multiplies the
@@ -126,8 +128,10 @@ soak: build
 # (golang/go#78156). It needs C, and the tag keeps Pebble from compiling a C library for zstd.
 RACE = GOGC=100 CGO_ENABLED=1 $(GO) test -race -tags=pebblegozstd -cpu 1 -parallel 4 -vet=off
 race:
-	$(RACE) ./transport ./httpapi ./fsm/... ./cmd/dht/... ./httpapi/client ./partition/storage/memory ./partition/router ./partition/kv
-	$(RACE) -run 'AtRandom|SecretRotation|Recovered|SecondCluster|Disk' ./cmd/internal/node ./partition/host
+	$(RACE) ./transport ./httpapi ./httpapi/auth ./httpapi/client ./fsm/... $(addprefix ./cmd/dht/,cli data keys lock serve tools) \
+		$(addprefix ./partition/,admission kv router storage/memory)
+	$(RACE) -run 'AtRandom|SecretRotation|Recovered|SecondCluster|Disk' ./cmd/internal/node
+	$(RACE) -run 'EveryHistory|KeyWait|ConcurrentCuts|CutOutlives|CutGivesWay|PointInTime|AddCountsEvery|BatchMatches|ChangefeedSendsState|ReadAheadShows|Inflight|TransferIsClosed|HandoverFails' ./partition/host
 
 test-long: e2e soak
 

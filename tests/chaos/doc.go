@@ -12,6 +12,6 @@
 //	planted_test.go           shows that the checks catch planted bugs
 //	kubernetes_linux_test.go  runs the pods of deploy/kubernetes.yaml
 //
-// The seed determines everything in a run except the scheduling of the processes. docs/testing.md says how to use
+// The seed determines everything in a run except the scheduling of the processes. README.md says how to use
 // this package.
 package chaos

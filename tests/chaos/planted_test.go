@@ -20,7 +20,7 @@ import (
 const maxInjections = 30
 
 // TestPlantedFaultsAreCaught runs nodes with one rule of the replication protocol disabled. The history of the
-// matching fault must show a violation. docs/testing.md says why the other rules are not here.
+// matching fault must show a violation. README.md says why the other rules are not here.
 func TestPlantedFaultsAreCaught(t *testing.T) {
 	t.Parallel()
 	seed := soak.Seed(t)

@@ -66,7 +66,10 @@ func receiver(f *ast.FuncDecl) string {
 	if star, ok := typ.(*ast.StarExpr); ok {
 		typ = star.X
 	}
-	if generic, ok := typ.(*ast.IndexExpr); ok {
+	switch generic := typ.(type) {
+	case *ast.IndexExpr:
+		typ = generic.X
+	case *ast.IndexListExpr:
 		typ = generic.X
 	}
 	return typ.(*ast.Ident).Name + "."
@@ -74,7 +77,7 @@ func receiver(f *ast.FuncDecl) string {
 
 // symbol matches the name of something in one of our packages, such as replica.Node or host.Host.Write.
 var symbol = regexp.MustCompile(`\b(partition|rpc|kv|health|admin|legacy|merge|router|replica|host|storage|fsm|raftfix|transport|` +
-	`httpapi|node|member|joinrpc|importer|limits|clock|wire|client|record)(\.[A-Za-z]\w*)+`)
+	`httpapi|node|member|joinrpc|merger|limits|clock|wire|client|record)(\.[A-Za-z]\w*)+`)
 
 // TestArchitectureNamesWhatExists checks that each function and type in ARCHITECTURE.md still exists.
 func TestArchitectureNamesWhatExists(t *testing.T) {
@@ -102,7 +105,7 @@ var goFile = regexp.MustCompile("`([\\w/*]+\\.go)`")
 func TestGuidesNameFilesThatExist(t *testing.T) {
 	t.Parallel()
 	root := os.DirFS(moduleRoot)
-	for _, guide := range []string{"CONTRIBUTING.md", "ARCHITECTURE.md", "docs/testing.md"} {
+	for _, guide := range []string{"CONTRIBUTING.md", "ARCHITECTURE.md", "docs/testing.md", "tests/chaos/README.md"} {
 		text, err := fs.ReadFile(root, guide)
 		harness.Must(t, err)
 		named := goFile.FindAllSubmatch(text, -1)
