@@ -92,11 +92,9 @@ func (h *header) isRivalOf(found *header) bool {
 		return true
 	case len(h.names) == 1, slices.Equal(h.names, found.names):
 		return false
-	case h.line == found.line:
-		return h.fitsData || !found.fitsData
 	}
 	// A later row that has the name only by another separator has it inside a cell, as the list "en,id,ms" has.
-	return h.separator == found.separator || len(found.names) == 1
+	return h.line == found.line || h.separator == found.separator || len(found.names) == 1
 }
 
 // headerCandidates returns the first rows, split by each possible separator, in the order in which the rule tries

@@ -144,6 +144,7 @@ func TestTableWithASecondReading(t *testing.T) {
 		"a title that fits":  {"By name, id\nid;n\n1;2,5\n2;3,5\n", byID, "note: …\nnote: the header is line 2…\n1=…\n2=…"},
 		"a bad first row":    {"id,n\n1\n2,id\n3,c\n", byID, "note: …\nfailed: line 2: …\n2=…\n3=…"},
 		"two separators":     {"id,a;id\n1,2;3\n", byID, "note: …add --header 1 --separator ';'\n1=…"},
+		"one behind a quote": {"id;a\tid\n1;2\t\"3\n", byID, "note: …add --header 1 --separator tab\n1=…"},
 		"a row within a row": {titles, byID, "note: line 2 …--quotes no\n1=…"},
 		"the same in CSV":    {strings.ReplaceAll(titles, "\t", ","), byID, "note: line 2 …--quotes no\n1=…"},
 		"quotes as text":     {titles, Options{Key: "id", Value: "title", Quotes: No}, "1=\"Untitled\n2=Single 7\""},
