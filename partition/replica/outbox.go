@@ -5,8 +5,8 @@ import "pipelinedht/partition"
 const (
 	// defaultLargeEntry is the default of Config.LargeEntry, and also its upper limit.
 	defaultLargeEntry = 128 << 10
-	// maxAppendBytes is the size of entries from which an AppendBatch takes no more. The last one may be almost as
-	// large as defaultLargeEntry, and the message still fits the Small lane, which takes 1 MiB.
+	// maxAppendBytes is a soft limit on the entries of an AppendBatch. They may exceed it by defaultLargeEntry, and the
+	// message still fits the Small lane, which takes 1 MiB.
 	maxAppendBytes = 512 << 10
 	// maxAcks limits an AckBatch, so that it fits the Control lane.
 	maxAcks = 4096
@@ -63,11 +63,11 @@ func (o *outbox) sendNow(to partition.NodeID, lane partition.Lane, m Message) {
 
 // sendAppend queues entries of the given size, batched with those of other partitions.
 func (o *outbox) sendAppend(to partition.NodeID, lane partition.Lane, a Append, bytes int) {
-	l := destination{to, lane}
-	open := o.appends[l]
+	dest := destination{to, lane}
+	open := o.appends[dest]
 	if open == nil || open.bytes+bytes > maxAppendBytes+defaultLargeEntry {
 		open = &openBatch{message: &AppendBatch{}}
-		o.appends[l] = open
+		o.appends[dest] = open
 		o.send(to, lane, open.message)
 	}
 	open.message.Appends = append(open.message.Appends, a)

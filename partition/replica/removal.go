@@ -26,8 +26,14 @@ func (r *localReplica) requestDrop() {
 	}
 }
 
+// onDetached responds with Drop if the sender's replica can be deleted. Otherwise the sender asks again.
 func (p *primary) onDetached(from partition.NodeID, m *Detached) {
-	if p.phase == serving && !p.row.HasCopy(from) && !p.proposed.includes(from) && p.node.m.Version >= m.Since {
+	if p.phase != serving {
+		return
+	}
+	hasSeenDetachment := p.node.m.Version >= m.Since
+	mayBeNeeded := p.row.HasCopy(from) || p.proposed.includes(from)
+	if hasSeenDetachment && !mayBeNeeded {
 		p.node.out.send(from, partition.Small, &Drop{
 			Partition: p.id, Term: p.row.Term, Since: m.Since, Log: p.log.History(),
 		})
@@ -35,10 +41,14 @@ func (p *primary) onDetached(from partition.NodeID, m *Detached) {
 }
 
 func (r *localReplica) onDrop(m *Drop) {
-	if r.detachedAt != 0 && r.detachedAt == m.Since && !r.holdForRescue(&m.Log) {
-		r.node.replicas[r.id] = nil
-		r.node.deleteStored(r.id)
+	if r.detachedAt == 0 || r.detachedAt != m.Since {
+		return // the Drop is for an earlier detachment
 	}
+	if r.holdForRescue(&m.Log) {
+		return
+	}
+	r.node.replicas[r.id] = nil
+	r.node.deleteStored(r.id)
 }
 
 // deleteStored starts to delete a partition's stored replica. A new replica in its place sends a Report only once the

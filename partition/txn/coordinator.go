@@ -61,7 +61,8 @@ func isFinal(err error) bool {
 	return false
 }
 
-// coordinator is the state of one request. A position is an index into prepared, results and held.
+// coordinator is the state of one request. A position is an index into prepared, results and held. T5 and T7 are
+// rules in doc.go.
 type coordinator struct {
 	cluster Cluster
 	req     *Request
@@ -73,11 +74,11 @@ type coordinator struct {
 	home     partition.ID // the anchor's partition
 	maxBytes int          // see Step.MaxBytes
 
-	// name and fingerprint identify the request's receipt at the feature level in level: see identity.go.
+	// name and fingerprint identify the request's receipt: see identity.go.
 	// Invariant: during an attempt, fingerprint is 0 if and only if the request has no idempotency key.
 	name        Name
 	fingerprint uint64
-	level       partition.Level
+	level       partition.Level // the feature level for which they were computed
 
 	// deadline is 0 before the first attempt.
 	// Invariant: all attempts have the same one (T5).
@@ -133,7 +134,9 @@ func (co *coordinator) begin() error {
 			return err
 		}
 		co.deadline = now.After(Timeout)
-		if co.hasIdempotencyKey() && co.req.Arrival != nil && co.req.Arrival.IsStale() {
+		// The deadline covers a pause from now on, and this check an earlier one.
+		isStale := co.hasIdempotencyKey() && co.req.Arrival != nil && co.req.Arrival.IsStale()
+		if isStale {
 			return ErrStale
 		}
 	}
@@ -211,7 +214,8 @@ func (co *coordinator) step(kind StepKind, line Line) *Step {
 	return &Step{Kind: kind, Partition: co.cluster.PartitionOf(line.Op.Key), Attempt: co.attempt, Line: line, MaxBytes: co.maxBytes}
 }
 
-// stepFailed returns the error of a step as that of the attempt. Only a Decide can make a request's outcome unknown.
+// stepFailed records where a step has failed, and returns the attempt's error. That is never partition.ErrUnknown:
+// only a Decide can make the outcome of a request unknown.
 func (co *coordinator) stepFailed(s *Step) error {
 	co.failedAt = s.Partition
 	if errors.Is(s.Err, partition.ErrUnknown) {
