@@ -110,15 +110,16 @@ func (c *Client) pinCluster(ctx context.Context) (*Client, error) {
 func (c *Client) findCluster(ctx context.Context) (err error) {
 	t := c.topology
 	known := t.cluster.Load()
+	first := t.turn.Load() // only once: other requests move it, and no node may be skipped
 	var ids []string
 	var members []uint32 // the nodes that do not say that they have left
 	for i := range uint32(len(t.addresses)) {
-		turn := t.turn.Load() + i
+		turn := first + i
 		var id string
 		id, err = c.At(t.addressAt(turn)).probeReady(ctx)
 		if known == nil && err == nil {
 			t.turn.Store(turn)
-			t.cluster.Store(&id)
+			t.cluster.CompareAndSwap(nil, &id) // unless another request has found one meanwhile
 			return nil
 		}
 		ids = append(ids, id)
@@ -135,7 +136,7 @@ func (c *Client) findCluster(ctx context.Context) (err error) {
 	case ids[0] == "": // some node is unreachable
 		return err
 	case len(ids) == 1:
-		t.cluster.Store(&ids[0])
+		t.cluster.CompareAndSwap(known, &ids[0])
 		return nil
 	case known != nil && !slices.Contains(ids, *known):
 		return wrongClusterError("GET /readyz")
