@@ -204,7 +204,7 @@ func (r *retrier) finalError(ctx context.Context, err error) error {
 	conditionFailed := reqErr.Status == http.StatusPreconditionFailed
 	isRemembered := conditionFailed || reqErr.Status == http.StatusConflict
 	switch {
-	case r.isUnsettled() && !isRemembered:
+	case r.uncertain && !isRemembered:
 		reqErr.Unknown = true
 		reqErr.Detail += "; an earlier attempt may have taken effect"
 	case conditionFailed && r.mayHaveArrived && !r.call.isRetryable():

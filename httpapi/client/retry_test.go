@@ -51,3 +51,20 @@ func TestConditionFailureIsDefiniteAfterFailedProbes(t *testing.T) {
 		}
 	})
 }
+
+func TestRenewalStaysUnknownIfItsRetriesFail(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		var renewals atomic.Int32
+		node := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.Method != http.MethodPatch:
+			case renewals.Add(1) == 1:
+				w.WriteHeader(http.StatusGatewayTimeout)
+			default:
+				w.WriteHeader(http.StatusServiceUnavailable)
+			}
+		})
+		err := newClient(t, node.Address(), node.Address()).Renew(t.Context(), "k", 0, client.Condition{IfVersion: 7})
+		expectKind(t, "renew", err, client.ErrUnknown)
+	})
+}
