@@ -94,3 +94,12 @@ func TestChangedFileRevokesPermissionOfLongRequest(t *testing.T) {
 		}
 	})
 }
+
+func TestPermissionCoversOnlyKeysThatStartWithItsPrefix(t *testing.T) {
+	access := openAccess(t, writeTokens(t, tokenLine("reader", "read:a/")))
+	for _, key := range []string{"b/a/k", "ba/", "A/k", "a", ""} {
+		if err := access.Authorize(withToken("reader"), kv.ReadKeys, key); codeOf(err) != kv.PermissionDenied {
+			t.Errorf("%q: got %v, want the permission denied", key, err)
+		}
+	}
+}
