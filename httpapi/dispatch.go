@@ -49,6 +49,7 @@ func (s *Server) serveNetHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.ContentLength != 0 {
 		last := time.Now().Add(requestTimeout)
 		defer func() {
+			client.handlerReturned()
 			until := time.Now().Add(unreadBodyTimeout)
 			if until.After(last) {
 				until = last

@@ -125,15 +125,14 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 		}
 		if hasServed && len(f.in) > 0 && (f.in[0] == '\r' || f.in[0] == '\n') {
 			// net/http would skip this line end if the last request that it has seen itself was a POST.
-			_, _ = f.conn.Conn.Write([]byte(notHTTP))
+			f.refuse(notHTTP)
 			return true
 		}
 		if form == unsupported {
 			return false
 		}
 		if form == invalidEscape {
-			// An error does not matter, because the connection ends in any case.
-			_, _ = f.conn.Conn.Write([]byte(badEscape))
+			f.refuse(badEscape)
 			return true
 		}
 		switch {
@@ -147,6 +146,12 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 			return len(f.in) == 0
 		}
 	}
+}
+
+// refuse responds to a malformed request. Errors do not matter, because the connection ends in any case.
+func (f *fastPath) refuse(response string) {
+	_ = f.conn.SetWriteDeadline(time.Now().Add(responseTimeout))
+	_, _ = f.conn.Write([]byte(response))
 }
 
 // skipLineEnds drops CR and LF before a request. Some old clients send an extra line end after the body of a

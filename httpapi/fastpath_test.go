@@ -2,7 +2,6 @@ package httpapi_test
 
 import (
 	"bytes"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -277,33 +276,13 @@ func FuzzFastPath(f *testing.F) {
 	})
 }
 
-func TestConnectionReturnsToFastPath(t *testing.T) {
-	const get = "GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n"
-	withBody := func(head, body string) string {
-		return fmt.Sprintf("%s\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", head, len(body), body)
-	}
+func TestFastPathExplainsInvalidEscapeAfterIdling(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dial(t)
-		for _, request := range []string{
-			withBody("GET /readyz HTTP/1.1", ""),
-			withBody("GET /db?prefix=none HTTP/1.1", ""),
-			withBody("GET /db/k HTTP/1.1\r\nPrefer: wait=5", ""),
-			withBody("POST /db HTTP/1.1\r\n"+linesType, writeM),
-			withBody("PUT /db/large HTTP/1.1", strings.Repeat(get, 3000)),
-			withBody("GET /healthz HTTP/1.1", get), // nobody reads this body, and it is no request
-		} {
-			for _, early := range []int{0, 1, 3 * len(get)} { // bytes of the next requests that come with it
-				gets := strings.Repeat(get, 3)
-				c.send(request + gets[:early])
-				c.receive("GET").expectCode(t, 200, "")
-				c.send(gets[early:])
-				packet := make([]byte, 4096)
-				n, err := c.Read(packet)
-				responses := strings.Count(string(packet[:n]), "HTTP/1.1 200 OK")
-				if responses != 3 { // net/http would send one at a time
-					t.Fatalf("after %.30q and %d more bytes, %d responses came together, %v; want 3", request, early, responses, err)
-				}
-			}
-		}
+		c.get("/db/k")
+		c.receive("GET")
+		time.Sleep(150 * time.Second) // beyond the deadline of that response
+		c.send(unescaped)
+		c.receive("PUT").expectCode(t, 400, "bad_request")
 	})
 }

@@ -17,12 +17,13 @@ import (
 // handover is the state of a connection while net/http reads from it.
 type handover struct {
 	rest []byte // has been read from the client, and not yet by net/http
-	eof  bool   // the fast path has ended the connection
+	eof  bool   // the connection ends: nothing more is read from the client
 
-	inHeader bool      // net/http is waiting for a head, or reading one
-	lines    int       // of the head so far; a head with too many is refused before net/http parses them
-	line     lineState // of the current line
-	bodyLeft int64     // bytes of the request that net/http has yet to read; not positive if that is unknown
+	inHeader   bool      // net/http is waiting for a head, or reading one
+	lines      int       // of the head so far; a head with too many is refused before net/http parses them
+	line       lineState // of the current line
+	bodyLeft   int64     // bytes of the request that net/http has yet to read; not positive if that is unknown
+	bodyFailed bool      // the last read of a body has returned only an error
 
 	// readsAhead says that net/http may have bytes of a later request, as after a chunked body. It then keeps the
 	// connection for good.
@@ -55,6 +56,14 @@ func (c *clientConn) headWasRead() {
 	c.resetHeaderCount(false)
 }
 
+// handlerReturned ends the connection if the handler has given up on its body. After a full-duplex request net/http
+// would keep it, and parse the late rest of the body as a request.
+func (c *clientConn) handlerReturned() {
+	if c.bodyFailed {
+		c.eof = true
+	}
+}
+
 // responseWasSent is called when net/http is about to wait for the next request, in the connection's goroutine. Like
 // ConnectionState, it runs the fast path.
 func (c *clientConn) responseWasSent() {
@@ -62,7 +71,7 @@ func (c *clientConn) responseWasSent() {
 	if c.bodyLeft != 0 {
 		c.readsAhead = true
 	}
-	if !c.readsAhead {
+	if !c.readsAhead && !c.eof {
 		c.rest, c.eof = c.fast.run(c.rest, idleTimeout)
 	}
 }
@@ -121,9 +130,7 @@ func (c *clientConn) readBody(p []byte) (int, error) {
 	}
 	n, err := c.readRest(p)
 	c.bodyLeft -= int64(n)
-	if err != nil { // net/http may finish the body after the response, and leave a background read running
-		c.readsAhead = true
-	}
+	c.bodyFailed = n == 0 && err != nil
 	return n, err
 }
 
