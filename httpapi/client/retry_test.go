@@ -68,3 +68,23 @@ func TestRenewalStaysUnknownIfItsRetriesFail(t *testing.T) {
 		expectKind(t, "renew", err, client.ErrUnknown)
 	})
 }
+
+// A proxy may have delivered the first attempt to another node, before it passed on the 503.
+func TestConditionFailureIsUnknownAfterRetryWithoutIdempotencyKey(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		var puts atomic.Int32
+		node := fakeRingClient(t, 4, func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("DHT-Served-By", "peer1")
+			switch {
+			case r.URL.Path != "/db/k":
+			case puts.Add(1) == 1:
+				w.WriteHeader(http.StatusServiceUnavailable)
+			default:
+				w.WriteHeader(http.StatusPreconditionFailed)
+			}
+		})
+		ifAbsent := client.PutOptions{Condition: client.Condition{IfAbsent: true}}
+		_, err := newClient(t, node.Address(), node.Address()).Put(t.Context(), "k", nil, ifAbsent)
+		expectKind(t, "put", err, client.ErrUnknown)
+	})
+}

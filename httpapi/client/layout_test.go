@@ -1,0 +1,19 @@
+package client
+
+import (
+	"testing"
+
+	"pipelinedht/partition"
+)
+
+func TestFeatureLevelFallsOnlyWithAnotherCluster(t *testing.T) {
+	for cluster, want := range map[string]partition.Level{"same": 5, "other": 4} {
+		known := newTopology([]string{fakeNode(0)})
+		known.adopt(&layout{cluster: "same", level: 5})
+		known.adopt(&layout{cluster: cluster, level: 4})
+		got := known.layout.Load().level
+		if got != want {
+			t.Errorf("after a ring of the %s cluster: got level %d, want %d", cluster, got, want)
+		}
+	}
+}
