@@ -119,6 +119,9 @@ func (c *clientConn) readHead(p []byte) (int, error) {
 
 // readBody reads up to the end of a body.
 func (c *clientConn) readBody(p []byte) (int, error) {
+	if c.eof {
+		return 0, io.ErrUnexpectedEOF // io.EOF would make net/http start a background read that nothing stops
+	}
 	if c.bodyLeft > 0 {
 		p = p[:min(int64(len(p)), c.bodyLeft)]
 	} else {

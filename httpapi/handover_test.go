@@ -3,6 +3,7 @@ package httpapi_test
 import (
 	"fmt"
 	"io"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -45,7 +46,9 @@ func TestConnectionReturnsToFastPath(t *testing.T) {
 func TestLateRestOfBodyIsNoRequest(t *testing.T) {
 	const rest = "GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n"
 	for _, start := range []string{"{", "[1]\n", writeM + "\n"} {
-		simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+		var log strings.Builder
+		cfg := httpapi.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		simulatedWith(t, func() httpapi.Config { return cfg }, func(t *testing.T, f *fixture) {
 			c := f.dial(t)
 			c.send(fmt.Sprintf("POST /db HTTP/1.1\r\nHost: x\r\n%s\r\nContent-Length: %d\r\n\r\n%s", linesType, len(start+rest), start))
 			c.receive("POST")
@@ -56,6 +59,9 @@ func TestLateRestOfBodyIsNoRequest(t *testing.T) {
 				t.Errorf("after %q: got a second response, %.20q", start, more)
 			}
 		})
+		if log.Len() > 0 { // net/http only logs a panic
+			t.Errorf("after %q: the server has logged %.150s", start, log.String())
+		}
 	}
 }
 
