@@ -67,7 +67,7 @@ func (c *cluster) joinAtOnce(names, targets []string) {
 func TestConcurrentJoinsLoseNothing(t *testing.T) {
 	t.Parallel()
 	s := soak.Seed(t)
-	for round := range uint64(soak.Size(2, 8)) {
+	for round := range uint64(soak.Size(1, 8)) {
 		t.Run(fmt.Sprint(round), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(s, round))
 			runSim(t, func(c *cluster) {

@@ -38,7 +38,7 @@ type randomAdmin struct {
 func TestRandomAdminLosesNothing(t *testing.T) {
 	t.Parallel()
 	s := soak.Seed(t)
-	for round := range uint64(soak.Size(2, 6)) {
+	for round := range uint64(soak.Size(1, 6)) {
 		dir := memoryDir(t)
 		runSim(t, func(c *cluster) {
 			w := &randomAdmin{

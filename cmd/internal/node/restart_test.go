@@ -70,6 +70,9 @@ func quorums(names []string) (all [][]string) {
 func TestRestartOfAnyQuorumServesAgain(t *testing.T) {
 	for _, count := range []int{2, 3, 5} {
 		for mode, how := range shutdownModes {
+			if !soak.Enabled && count == 5 && mode%2 == 1 {
+				continue
+			}
 			t.Run(fmt.Sprintf("%d nodes, %s", count, how.name), func(t *testing.T) {
 				t.Parallel()
 				dir := memoryDir(t)

@@ -293,7 +293,8 @@ func TestReceiptsAreKeptForRetriesAndThenDeletedOnAllReplicas(t *testing.T) {
 	})
 }
 
-// All clients go on until the slowest has had its share. A transaction that starves meanwhile times out.
+// All clients go on until the slowest has had its share. A transaction that starves meanwhile takes seconds of
+// simulated time.
 func TestHotAccountsStarveNoClient(t *testing.T) {
 	const share = 4
 	t.Parallel()
@@ -301,7 +302,9 @@ func TestHotAccountsStarveNoClient(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		names, accounts := []string{"a", "b", "c"}, numbered("account", 10)
 		c.startCluster(names...)
-		c.net.slow(4 * time.Millisecond)
+		// A transaction holds its first keys while it queues for the next. On a slower network a lock can become a second
+		// old that way, and then its primary has the waiters retry.
+		c.net.slow(time.Millisecond)
 		done, moved := make([]int, 64), make([][10]int, 64)
 		var clients sync.WaitGroup
 		var satisfied atomic.Int64
@@ -312,8 +315,9 @@ func TestHotAccountsStarveNoClient(t *testing.T) {
 					for j, account := range r.Perm(len(accounts))[:2+r.IntN(3)] {
 						lines, moved[i][account] = append(lines, addLine(accounts[account], j+1)), moved[i][account]+j+1
 					}
-					if _, err := c.atomic(names[i%len(names)], lines); err != nil {
-						t.Errorf("client %d: %v", i, err)
+					start := time.Now()
+					if _, err := c.atomic(names[i%len(names)], lines); err != nil || time.Since(start) > requestTimeout/4 {
+						t.Errorf("client %d, after %v: %v", i, time.Since(start), err)
 					}
 					if done[i]++; done[i] == share {
 						satisfied.Add(1)
