@@ -33,7 +33,6 @@ func TestWhatDestroysAsksOnlyOnTerminal(t *testing.T) {
 		{"get people -f file", "backup file", "file is not a backup"},
 		{"backup file --addr " + other.Address, "backup file", "file is a backup of another cluster"},
 		{"backup file", "backup file --prefix k", "keys outside this prefix"},
-		{"get people -f file", "get k -f file", "Replace the file"},
 		{"put k new", "restore old.dht --overwrite", "written after the backup"},
 	} {
 		args := clitest.SplitArgs(c.line)
@@ -67,7 +66,7 @@ func TestWhatDestroysAsksOnlyOnTerminal(t *testing.T) {
 	}
 	for _, harmless := range []string{
 		"config replicas 5", "config replicas 5", "config missing 404", "backup new --prefix k", "backup new --prefix k", "backup new", "backup new",
-		"restore new", "restore new --overwrite --dry-run", "get k -f value", "get k -f value", "get k -f " + os.DevNull,
+		"restore new", "restore new --overwrite --dry-run",
 	} {
 		got := n.RunOnTerminal(t, "", clitest.SplitArgs(harmless)...)
 		if got.Status != cli.ExitOK {

@@ -1,7 +1,6 @@
 package keys
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -28,7 +27,6 @@ type get struct {
 	separator    separatorFlag
 	wait         time.Duration
 	format       *cli.OutputFormat
-	confirm      *cli.Confirmation
 }
 
 // Get builds dht get.
@@ -42,7 +40,6 @@ func Get(p *cli.Program) *cobra.Command {
 	g.flags.BoolVarP(&g.recursive, "recursive", "r", false, "take each KEY as a prefix")
 	g.limit = addLimitFlag(g.flags.FlagGroup, "`N` print only the first N keys of a prefix")
 	g.format = g.flags.OutputFlag()
-	g.confirm = p.NewConfirmation(g.flags.FlagGroup, "with --file: do not ask before a file is replaced")
 	cmd := &cobra.Command{
 		Use:     "get KEY...",
 		Aliases: []string{"cat"},
@@ -138,7 +135,7 @@ func (g *get) print(key string, value *client.Value, isLast bool) (err error) {
 		})
 	}
 	if g.file != "" && g.file != "-" {
-		return g.writeFile(text)
+		return os.WriteFile(g.file, text, 0o666)
 	}
 	if !isLast || g.separator.endsRecords() {
 		text = append(text, g.separator...)
@@ -150,29 +147,6 @@ func (g *get) print(key string, value *client.Value, isLast bool) (err error) {
 		err = errors.Join(err, newlineErr)
 	}
 	return err
-}
-
-// writeFile writes to --file. It asks before it replaces other content: the user may have meant dht put.
-func (g *get) writeFile(text []byte) error {
-	if g.confirm.WouldAsk() && hasOtherContent(g.file, text) {
-		if err := g.confirm.Ask(fmt.Sprintf("Replace the file %s?", g.file)); err != nil {
-			return err
-		}
-	}
-	return os.WriteFile(g.file, text, 0o666)
-}
-
-// hasOtherContent reports whether name is a regular file that is neither empty nor equal to text.
-func hasOtherContent(name string, text []byte) bool {
-	info, err := os.Stat(name)
-	if err != nil || !info.Mode().IsRegular() || info.Size() == 0 {
-		return false
-	}
-	if info.Size() != int64(len(text)) {
-		return true
-	}
-	content, err := os.ReadFile(name)
-	return err != nil || !bytes.Equal(content, text)
 }
 
 // read reads a key. With --wait, it waits for a missing key to get a value.

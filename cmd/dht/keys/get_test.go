@@ -2,6 +2,8 @@ package keys
 
 import (
 	"bytes"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -60,4 +62,18 @@ func TestGetSeparatesValues(t *testing.T) {
 	}
 	n.Run(t, "", "get", "a", "none", "b", "--separator", ",").Expect(t, "a missing key keeps its place", cli.ExitNotFound, "1,,2")
 	n.RunOnTerminal(t, "", "get", "a", "b", "--separator", ",").Expect(t, "on a terminal", cli.ExitOK, "1,2\n")
+}
+
+// A script that refreshes a file has a terminal whenever somebody starts it by hand, or through ssh -t.
+func TestGetReplacesFileWithoutAsking(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	file := filepath.Join(t.TempDir(), "app.conf")
+	for _, value := range []string{"old", "new"} {
+		n.Run(t, "", "put", "k", value).Expect(t, "put", cli.ExitOK, "")
+		n.RunOnTerminal(t, "", "get", "k", "--file", file).Expect(t, "get", cli.ExitOK, "")
+		got, err := os.ReadFile(file)
+		if string(got) != value {
+			t.Errorf("got %q, %v, want %q", got, err, value)
+		}
+	}
 }
