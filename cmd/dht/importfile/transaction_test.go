@@ -2,6 +2,7 @@ package importfile
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -22,7 +23,7 @@ func TestEachRecord(t *testing.T) {
 		"A\n" + `{"key":"b","owner":"me"}`: `line 2: unknown field "owner"… min and max`,
 	} {
 		var got []string
-		err := EachRecord([]byte(records.Replace(layout)), func(line int, _ []byte, op record.Operation) error {
+		err := EachRecord([]byte(records.Replace(layout)), t.Errorf, func(line int, _ []byte, op record.Operation) error {
 			got = append(got, fmt.Sprintf("%d: %s=%s %v", line, op.Key, op.Value, op.TTL))
 			return nil
 		})
@@ -30,5 +31,31 @@ func TestEachRecord(t *testing.T) {
 			got = []string{err.Error()}
 		}
 		expect(t, layout, strings.Join(got, "\n"), want)
+	}
+}
+
+func TestEachRecordWarnsOfRoundedTTL(t *testing.T) {
+	var got string
+	warnf := func(format string, args ...any) { got += fmt.Sprintf(format, args...) }
+	if err := EachRecord([]byte(`{"key":"k","value":"v","ttl":0.5}`), warnf, func(int, []byte, record.Operation) error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	expect(t, "half a second", got, "line 1: the ttl is rounded up to 1s…")
+}
+
+func TestRecordsOfLongArrayStayValid(t *testing.T) {
+	var items, want []string
+	for i := range 128 {
+		want = append(want, strings.Repeat(fmt.Sprint(i), 2000))
+		items = append(items, fmt.Sprintf(`{"key":"%d","value":%q}`, i, want[i]))
+	}
+	var got []record.Operation
+	err := EachRecord([]byte("["+strings.Join(items, ",")+"]"), t.Errorf, func(_ int, _ []byte, op record.Operation) error {
+		got = append(got, op)
+		return nil
+	})
+	hasValue := func(op record.Operation, value string) bool { return string(op.Value) == value }
+	if err != nil || !slices.EqualFunc(got, want, hasValue) {
+		t.Errorf("got %d records and %v, want %d with the values of the array", len(got), err, len(want))
 	}
 }

@@ -83,7 +83,7 @@ func readTransaction(p *cli.Program, file string) (*transaction, error) {
 		return nil, fmt.Errorf("a transaction has at most %d MiB: store large values under new keys first, and let the transaction refer to them", maxTransactionBytes>>20)
 	}
 	var t transaction
-	if err := importfile.EachRecord(text, t.add); err != nil {
+	if err := importfile.EachRecord(text, p.Warnf, t.add); err != nil {
 		return nil, err
 	}
 	if len(t.operations) == 0 { // the program in front of the pipe may have failed

@@ -77,6 +77,7 @@ func TestAtomicRejectsBadInput(t *testing.T) {
 		first + `{"key":"b","value":"1","if-match":""}`:        "line 3: the condition is empty",
 		first + `{"key":"b","value":"1","If-None-Match":null}`: "line 3: the condition is empty",
 		first + `{"key":"b","value":"1","if_match":"7"}`:       `line 3: unknown field "if_match"`,
+		first + `{"key":"b","value":"1","ttl":""}`:             "line 3: the ttl is empty",
 		first + `{"prefix":"b","op":"delete"}`:                 `line 3: the line has no "key"`,
 		first + `{"event":"synced"}`:                           `line 3: the line has no "key"`,
 		first + `{"key":"b"}`:                                  `line 3: the line has no "value"`,
@@ -116,7 +117,7 @@ func TestTransactionLineWithOnlyAnETagIsRejected(t *testing.T) {
 		`{"key":"k","value":"v","etag":"\"7\"","if-match":"7"}`: false,
 		`{"op":"get","key":"k","etag":"\"7\""}`:                 false,
 	} {
-		err := importfile.EachRecord([]byte(line), new(transaction).add)
+		err := importfile.EachRecord([]byte(line), t.Errorf, new(transaction).add)
 		if (err != nil) != rejected || (rejected && !strings.Contains(err.Error(), "if-match")) {
 			t.Errorf("%s: got %v", line, err)
 		}
@@ -143,5 +144,19 @@ func TestAtomicTakesRecordsAsImportDoes(t *testing.T) {
 	got = n.Run(t, "", "get", "log", "-o", "json")
 	if !strings.Contains(got.Stdout, `"ttl":`) {
 		t.Errorf("the TTL is lost: got %+v", got)
+	}
+}
+
+func TestAtomicWarnsOfWhatItChanges(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	const unchanged = "\n" + `{"key":7,"value":"v","ttl":"30s"}`
+	for line, want := range map[string]string{
+		`{"key":"k","value":"v","ttl":"1500ms"}`: "dht: line 1: the ttl is rounded up to 2s, because a record has whole seconds\n",
+		`{"key":1.0,"value":"v"}`:                "dht: line 1: the key is taken as the integer 1: to keep it as it is, put it in quotes\n",
+	} {
+		got := n.Run(t, line+unchanged, "atomic")
+		if got.Status != cli.ExitOK || got.Stderr != want {
+			t.Errorf("%s: got %+v, want %q", line, got, want)
+		}
 	}
 }
