@@ -112,7 +112,7 @@ func TestImportReportsWhereToResume(t *testing.T) {
 		!strings.Contains(got.Stderr, "tail -n +4") {
 		t.Errorf("got %+v, want what is done and how to go on", got)
 	}
-	got = dht.Run(t, strings.Repeat(`{"op":"add","key":"k","by":1}`+"\n", 4), address, "import", "-")
+	got = dht.Run(t, `{"op":"add","key":"k","by":1}`+"\n"+line+line+line, address, "import", "-")
 	if !strings.Contains(got.Stderr, "would repeat the adds") || strings.Contains(got.Stderr, "run this again") {
 		t.Errorf("got %+v, want no advice that adds twice", got)
 	}

@@ -25,7 +25,8 @@ func detectObject(h head, o *Options) (Format, reader, error) {
 	if first.isLine || (hasRecord && !first.isWhole) {
 		format, readRows = Records, readRecords
 	}
-	isWrapper := o.Key != "" && len(first.lists) > 0 && findName(first.names, o.Key) < 0
+	hasKeyAtPath := len(first.keyedLists) == 0 && hasField(h.text, o.Key)
+	isWrapper := o.Key != "" && len(first.lists) > 0 && findName(first.names, o.Key) < 0 && !hasKeyAtPath
 	switch {
 	case first.hasSibling, o.Rows == topLevel, hasRecord && !first.isWhole:
 		return format, readRows, nil

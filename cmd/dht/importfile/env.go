@@ -17,7 +17,9 @@ import (
 
 var (
 	envAssignment = regexp.MustCompile(`^[ \t\x{FEFF}]*(?:export[ \t]+)?([\pL\pN_][\pL\pM\pN_./-]*)[ \t]*=`)
-	iniSection    = regexp.MustCompile(`^\[[^\[\]]+\]$`)
+	// valueSign precedes a value in any dialect, also in those that are not read, such as "set A=1" and "A: 1".
+	valueSign  = regexp.MustCompile(`=|\b: `)
+	iniSection = regexp.MustCompile(`^\[[^\[\]]+\]$`)
 )
 
 const (
@@ -54,7 +56,7 @@ func readEnv(in *bufio.Reader, o *Options, emit func(Row) error) error {
 			return err
 		}
 		text := string(line)
-		if isBlankOrComment(text) {
+		if isBlankOrComment(strings.TrimPrefix(text, byteOrderMark)) { // a file that was appended brings its own mark
 			continue
 		}
 		if err := r.readAssignment(text); err != nil {

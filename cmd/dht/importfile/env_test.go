@@ -33,6 +33,7 @@ func TestEnvDialects(t *testing.T) {
 		"properties, as told":  {properties, Options{Quotes: No, Escapes: Yes}, `a.b=José: "x" #1`},
 		"braces in a comment":  {"# Replace {name} below\nA=1\n", Options{}, "A=1"},
 		"a tab in a comment":   {"#\tsettings\nA=1\n", Options{}, "A=1"},
+		"joined files":         {"A=1\n\uFEFF# more\n\uFEFF\n\uFEFFB=2\n", Options{}, "A=1\nB=2"},
 		"only comments":        {"# A=1\n\n# B=2\n", Options{}, ""},
 		"an object in a value": {"A='\n{\"max\":1}\n'\n", Options{}, "A=\n{\"max\":1}\n"},
 		"a record in a value":  {"A='\n{\"key\":\"k\",\"value\":\"v\"}\n'\n", Options{}, "A=\n{\"key\"…\n"},
@@ -43,6 +44,7 @@ func TestMessagesNeverQuoteAVariablesValue(t *testing.T) {
 	for _, text := range []string{
 		"A=sesame\n", "A=x,sesame\nB=x,sesame\n", "set -a\nA=x;sesame\nB=x;sesame\n", "A=sesame\n{\"key\":\"k\",\"value\":\"v\"}\n",
 		"A=`\n[sesame]\n`", "A='sesame", "A='x'sesame", "A=sesame,key,id\nB=sesame\n",
+		`declare -x A="sesame,x"`, "set A=sesame;x\n", `$env:A = "sesame"`, "A: sesame,x\n", "# A=sesame\n",
 	} {
 		for _, o := range []Options{{}, byID, {Format: Records}, {Format: Records, Key: "id"}, {Format: JSON}, {Format: Map}, {Format: CSV}} {
 			messages := strings.Join(importText(text, o).messages, "\n")

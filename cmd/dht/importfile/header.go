@@ -173,11 +173,14 @@ func errNoKeyColumn(h *header, o *Options) error {
 	switch {
 	case !utf8.ValidString(strings.Join(h.names, ",")):
 		return lineErrorf(h.line, "%w", errNotUTF8)
+	case len(h.names) < 2 && o.Key == "":
+		return errUnknownFormat
+	case valueSign.MatchString(h.names[0]):
+		return lineErrorf(h.line, "this looks like a setting, not a table's header. A .env file needs lines such as NAME=value; "+
+			"a table needs --key with the name of a column")
 	case o.Key != "":
 		return fmt.Errorf("the table has no column %.80q: line %d has %s. A table needs a header that names its columns; "+
 			"if these are not split correctly, add --separator", o.Key, h.line, listNames(h.names))
-	case len(h.names) < 2:
-		return errUnknownFormat
 	}
 	return errNeedsKey(h.names)
 }

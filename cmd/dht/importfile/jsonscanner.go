@@ -57,9 +57,9 @@ func (s *jsonScanner) expect(want byte) error {
 }
 
 func (s *jsonScanner) unexpected(want string) error {
-	found, _ := s.in.Peek(20)                   // fewer bytes will do
-	found, _, _ = bytes.Cut(found, []byte("=")) // in a .env file a password may follow
-	return lineErrorf(s.line, "not JSON from %q on: expected %s", firstLine(found), want)
+	found, _ := s.in.Peek(20)                                // fewer bytes will do
+	shown := valueSign.Split(string(firstLine(found)), 2)[0] // in a .env file a password may follow
+	return lineErrorf(s.line, "not JSON from %q on: expected %s", shown, want)
 }
 
 // expectEnd returns an error unless only white space is left.

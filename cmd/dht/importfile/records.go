@@ -121,6 +121,7 @@ func importRecord(text []byte, o *Options) (record.Operation, error) {
 // results and of events, such as "status" and "id", but there they may as well be the user's data.
 func reportIgnored(text []byte, op *record.Operation, o *Options) {
 	keys, values := 0, 0
+	others := make([][]byte, 0, 8)
 	for quoted, value := range members(text) {
 		name := bytes.Trim(quoted, `"`)
 		isIgnored := false
@@ -137,6 +138,11 @@ func reportIgnored(text []byte, op *record.Operation, o *Options) {
 			isIgnored = op.Event == ""
 		case "id", "found", "line", "code", "detail", "outcome", "ended":
 			isIgnored = true
+		default: // of two members with one name, only one counts
+			isIgnored = slices.ContainsFunc(others, func(other []byte) bool { return bytes.EqualFold(other, name) })
+			if !isIgnored {
+				others = append(others, name)
+			}
 		}
 		if isIgnored {
 			o.leaveOut(unitField, 1)
