@@ -1082,7 +1082,8 @@ class Answer {
 			return Object.assign(new CheckFailed(text, 412, this.code), { ttl, line, key, version: etag && Number(etag) })
 		}
 		// The cluster remembers a success, 412 and 409. Nothing else settles an earlier attempt.
-		const isOpen = this.request.idempotencyKey && this.repeated && this.status !== 409
+		const isRetriedWrite = this.request.idempotencyKey || this.request.idempotent
+		const isOpen = isRetriedWrite && this.repeated && this.status !== 409
 		if (this.status === 412 || isOpen || (!this.hadNoEffect && !isRead(this.request))) {
 			return new Unknown(`${text}: it may have taken effect, so read the key before you retry`, this.status, this.code)
 		}
@@ -1266,7 +1267,7 @@ class Nodes {
 			if (!answer || isRead(request)) { // Any node may have the value, also if none is ready.
 				answer = await this.#attempt(this.#urls[this.#turn], request, until, repeated)
 			}
-			repeated ||= request.idempotencyKey ? !answer.hadNoEffect : answer.sent
+			repeated ||= mayRepeat(request) ? !answer.hadNoEffect : answer.sent
 			if (answer.isSuccess) {
 				if (this.#cluster === "*") this.#cluster = answer.cluster
 				return answer

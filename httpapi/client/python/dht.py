@@ -1200,7 +1200,8 @@ class _Answer(NamedTuple):
         if condition_failed and (not self.repeated or request.may_repeat()):
             return self._condition_failed(request, text)
         # The cluster remembers a success, 412 and 409. Nothing else settles an earlier attempt.
-        is_open = request.idempotency_key and self.repeated and self.status != HTTPStatus.CONFLICT
+        is_retried_write = request.idempotency_key or request.idempotent
+        is_open = is_retried_write and self.repeated and self.status != HTTPStatus.CONFLICT
         if condition_failed or is_open or not (self.had_no_effect(request) or request.is_read()):
             text += ": it may have taken effect, so read the key before you retry"
             return Unknown(text, self.status, self.code())
@@ -1423,7 +1424,7 @@ class _Nodes:
                     self._cluster = answer.cluster()
                 return answer
             answer = answer._replace(repeated=repeated)
-            is_open = not answer.had_no_effect(request) if request.idempotency_key else answer.sent
+            is_open = not answer.had_no_effect(request) if request.may_repeat() else answer.sent
             repeated = repeated or is_open
             if answer.is_refusal():
                 raise answer.error(request)

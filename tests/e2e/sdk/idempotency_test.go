@@ -29,6 +29,7 @@ func TestSDKRetriesWithIdempotencyKey(t *testing.T) {
 	const committed, aborted = `200 {"status":200,"etag":"7"}` + "\n", `412 {"status":412,"line":1,"key":"k","etag":"8"}` + "\n"
 	add, put, absent := args{"key": "k", "by": 1}, args{"key": "k", "value": "v"}, args{"key": "k", "value": "v", "absent": true}
 	key, version := args{"key": "k"}, args{"key": "k", "version": 7}
+	renew := args{"key": "k", "ttl": 5, "version": 7}
 	write := args{"operations": []args{{"op": "put", "key": "k", "value": "v"}}}
 	read := args{"operations": []args{{"op": "check", "key": "k", "version": 7}}}
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
@@ -60,6 +61,8 @@ func TestSDKRetriesWithIdempotencyKey(t *testing.T) {
 			{current, "delete", version, "BREAK|200", "true", "a1 b1"},
 			{current, "delete", version, "BREAK|403|200", "Unknown", "a1 b1"},
 			{current, "delete", version, "PROXY405|200", "true", "a1 a"},
+			{current, "renew", renew, "504|401", "Unknown", "a b"},
+			{current, "renew", renew, "503|401", "TableError", "a b"},
 			{current, "delete", key, "BREAK|200", "Unknown", "a"},
 			{current, "all delete", key, "BREAK|200", "true", "a1 b1"},
 			{current, "atomic", write, "504|200 |" + committed, "[7]", "a1 b1 a1"},
