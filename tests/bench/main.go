@@ -34,10 +34,13 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-var parts = []struct {
+// part is a benchmark that -only can select.
+type part struct {
 	name string
 	run  func(*bench)
-}{
+}
+
+var parts = []part{
 	{"requests", measureRequests}, {"large", measureLarge}, {"mixed", measureMixed}, {"secured", measureSecured},
 	{"client", measureClient}, {"add", measureAdd}, {"batch", measureBatch}, {"list", measureList}, {"backup", measureBackup},
 	{"join", measureJoin}, {"failover", measureFailover}, {"idle", measureIdle}, {"growth", measureGrowth},
