@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"strconv"
+	"strings"
 	"unicode/utf8"
 
 	"pipelinedht/httpapi/record/lines"
@@ -23,16 +24,35 @@ type jsonBuffer struct {
 	maxContent int
 	inString   bool
 	escape     []byte // as much as has arrived of the current one
+
+	options *Options
+	depth   int      // of brackets
+	path    []string // the open members that lead towards Options.Value
+	name    []byte   // the start of the last string, which is a member's name if a colon follows
 }
 
-func newJSONBuffer(o *Options) jsonBuffer {
-	switch {
-	case o.Value != "": // the other fields are not stored, and may be of any size
-		return jsonBuffer{maxContent: lines.MaxBytes}
-	case o.Key != "":
-		return jsonBuffer{maxContent: maxRowBytes}
+// maxNameBytes bounds jsonBuffer.name.
+const maxNameBytes = 256
+
+func newJSONBuffer(o *Options) jsonBuffer { return jsonBuffer{options: o, maxContent: maxRowBytes} }
+
+// startMember sets the limit for the member whose name has just ended.
+func (b *jsonBuffer) startMember() {
+	o := b.options
+	b.path = b.path[:b.depth-1]
+	path := append(b.path, string(b.name))
+	field := strings.Join(path, ".")
+	if strings.HasPrefix(o.Value, field+".") {
+		b.path = path
 	}
-	return jsonBuffer{maxContent: base64.StdEncoding.EncodedLen(maxRowBytes)}
+	switch {
+	case o.Value != "" && field == o.Value:
+		b.maxContent = b.content + maxRowBytes
+	case o.Value != "": // the other fields are not stored, and may be of any size
+		b.maxContent = lines.MaxBytes
+	case o.Key == "" && strings.EqualFold(field, "value64"):
+		b.maxContent = base64.StdEncoding.EncodedLen(maxRowBytes)
+	}
 }
 
 // add appends a copy of chunk. It returns lines.ErrTooLong if the row may be endless.
@@ -54,15 +74,34 @@ func (b *jsonBuffer) isTooLarge() bool { return b.content > b.maxContent }
 
 func (b *jsonBuffer) measure(chunk []byte) {
 	for _, c := range chunk {
+		if b.inString && c != '"' && len(b.name) < maxNameBytes {
+			b.name = append(b.name, c)
+		}
 		switch {
 		case c == '\\', len(b.escape) > 0:
 			b.measureEscape(c)
-		case c == '"':
-			b.inString = !b.inString
+		case b.inString:
+			b.inString = c != '"'
 			b.content++
-		case c > ' ', b.inString:
+		case c > ' ':
+			b.followStructure(c)
 			b.content++
 		}
+	}
+}
+
+// followStructure takes a byte that lies outside the strings.
+func (b *jsonBuffer) followStructure(c byte) {
+	switch {
+	case c == '"':
+		b.inString = true
+		b.name = b.name[:0]
+	case c == '{', c == '[':
+		b.depth++
+	case c == '}', c == ']':
+		b.depth--
+	case c == ':' && b.depth > 0 && b.depth <= len(b.path)+1:
+		b.startMember()
 	}
 }
 

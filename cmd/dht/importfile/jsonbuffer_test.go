@@ -1,6 +1,7 @@
 package importfile
 
 import (
+	"bytes"
 	"io"
 	"runtime"
 	"strings"
@@ -49,5 +50,32 @@ func TestOversizedRowIsRefusedInBoundedMemory(t *testing.T) {
 			continue
 		}
 		expect(t, c.start, got, c.want)
+	}
+}
+
+func TestJSONBufferLimitsTheMemberThatIsStored(t *testing.T) {
+	byValue := Options{Key: "id", Value: "v"}
+	byPath := Options{Key: "id", Value: "v.w"}
+	chunk := bytes.Repeat([]byte("a"), 1<<20)
+	for _, c := range []struct {
+		start      string
+		options    Options
+		isTooLarge bool
+	}{
+		{`{"id":[1],"v" : {"a":"`, byValue, true},
+		{`{"v":1,"other":{"v":"`, byValue, false},
+		{`{"v":{"x":1,"w":"`, byPath, true},
+		{`{"v":{"w":1},"x":{"w":"`, byPath, false},
+		{`{"key":"value64","value":"`, Options{}, true},
+		{`{"key":"k","value64":"`, Options{}, false},
+	} {
+		b := newJSONBuffer(&c.options)
+		b.measure([]byte(c.start))
+		for range maxRowBytes/len(chunk) + 1 {
+			b.measure(chunk)
+		}
+		if b.isTooLarge() != c.isTooLarge {
+			t.Errorf("%s: too large is %v, want %v", c.start, b.isTooLarge(), c.isTooLarge)
+		}
 	}
 }
