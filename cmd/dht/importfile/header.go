@@ -92,6 +92,8 @@ func (h *header) isRivalOf(found *header) bool {
 		return true
 	case len(h.names) == 1, slices.Equal(h.names, found.names):
 		return false
+	case h.separator == '\t' && h.fitsData: // tabs in most rows are hardly lists within cells
+		return true
 	}
 	// A later row that has the name only by another separator has it inside a cell, as the list "en,id,ms" has.
 	return h.line == found.line || h.separator == found.separator || len(found.names) == 1

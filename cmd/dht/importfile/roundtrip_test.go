@@ -30,7 +30,7 @@ func TestImportGivesTheOriginalOrNamesAFlag(t *testing.T) {
 		case g.hasTraps && adviceLeadsToOriginal(&s, s.options, got.messages, nil):
 			advised++
 		default:
-			t.Fatalf("case %d, written by %s: %q\nwith %+v\n got %q\nwant %q\n%s",
+			t.Fatalf("case %d, written by %s: %q\nwith %+v\n got %#v\nwant %#v\n%s",
 				i, s.writer, s.text, s.options, got.entries, s.want, strings.Join(got.messages, "\n"))
 		}
 	}

@@ -179,3 +179,8 @@ func TestEndlessRowIsCutOff(t *testing.T) {
 		expect(t, c.start, got, "…: line …: the … 33 MiB…")
 	}
 }
+
+func TestTitleThatFitsTSVIsNotSilentlyTheHeader(t *testing.T) {
+	got := read("id;7\nid\tid;no\tx\n1\ta;b\tc\n", byID)
+	expect(t, "the title", got, "note: …add --header 2 --separator tab\n…\n…")
+}
