@@ -35,6 +35,7 @@ func TestInvalidRequestsAreLoggedOnceAMinute(t *testing.T) {
 						t.Errorf("%d lines in the log in minute %d:\n%s", lines, minute, log.Bytes())
 					}
 					time.Sleep(time.Minute)
+					synctest.Wait() // the timer that ends the minute fires at the same instant
 				}
 			})
 		})
