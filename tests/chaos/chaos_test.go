@@ -17,7 +17,7 @@ import (
 
 var (
 	timeFlag   = flag.Duration("chaos.time", time.Second, "start another run until this has passed")
-	runFlag    = flag.Duration("chaos.run", 40*time.Second, "inject another fault in a run until this has passed")
+	runFlag    = flag.Duration("chaos.run", soak.Size(15*time.Second, 40*time.Second), "inject another fault in a run until this has passed")
 	faultFlag  = flag.String("chaos.fault", "", "only faults whose name contains this")
 	sizesFlag  = flag.Bool("chaos.sizes", false, "give every other seed a second run, in a cluster with much data")
 	reportFlag = flag.String("chaos.report", "", "file to which each run is appended; the tables at the end are of all runs in it")
@@ -81,6 +81,9 @@ func executeRun(t *testing.T, rep *report, s shape, duration time.Duration) {
 // shapesOf returns the shapes of the runs for a seed, adjusted for the flags.
 func shapesOf(seed uint64) []shape {
 	s := shapeOf(seed)
+	if !soak.Enabled {
+		s.nodes, s.partitions, s.lastFault = 3, 64, nil // settling after a gray fault can take a minute
+	}
 	if *faultFlag != "" {
 		s.lastFault = nil
 	}

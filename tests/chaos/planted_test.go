@@ -68,7 +68,7 @@ func TestPlantedTransactionFaultsAreCaught(t *testing.T) {
 		"ignore receipts": "a repeat of it",
 	} {
 		t.Run(rule, func(t *testing.T) {
-			s := shape{nodes: 3, partitions: 64, durable: true, startTogether: true, program: program, env: []string{"DHT_FAILPOINT=" + rule}}
+			s := shape{nodes: 3, partitions: 64, proxied: true, program: program, env: []string{"DHT_FAILPOINT=" + rule}}
 			for i := range uint64(maxInjections) {
 				violations := txnViolations(t, seed+i, s)
 				if n := slices.IndexFunc(violations, func(v string) bool { return strings.Contains(v, symptom) }); n >= 0 {
@@ -87,7 +87,10 @@ func txnViolations(t *testing.T, seed uint64, s shape) []string {
 	defer fake.runCleanups()
 	r := newRun(fake, &report{Seed: seed}, s)
 	t.Cleanup(func() { os.RemoveAll(r.dir) })
-	r.injectFaults(10*time.Second, "kill one")
+	// One slow link spreads the steps of a transaction over time, so that other requests get between them.
+	members := r.cluster.members
+	r.cluster.net.set(rule{delay: 20 * time.Millisecond}, routesBetween(names(members[0]), names(members[1]))...)
+	time.Sleep(8 * time.Second)
 	r.workload.stop()
 	r.checkTxnHistories()
 	return r.Violations
