@@ -104,9 +104,9 @@ test e2e soak: export GOGC = 300
 # These tests disable one rule of a protocol each, and expect a violation. They need the build tag failpoints.
 PLANTED = -run 'BrokenRules|Planted' ./partition/replica ./cmd/internal/node
 
-# make lint runs go vet.
+# The slowest package starts first. make lint runs go vet.
 test: build
-	$(GO) test -vet=off ./...
+	$(GO) test -vet=off ./cmd/internal/node ./...
 	$(GO) test -vet=off -tags=failpoints $(PLANTED)
 
 # This is go test, but it ends with the tests that failed or were skipped, and why.
@@ -114,7 +114,7 @@ LONG_TEST = $(GO) run $(GOTESTSUM) --format standard-quiet -- -count=1 -vet=off 
 
 # These tests wait more than they work.
 e2e: build
-	$(LONG_TEST) -tags=e2e -p 3 -parallel 3 $(E2E)
+	$(LONG_TEST) -tags=e2e -p 2 -parallel 4 $(E2E)
 
 # Only the packages whose tests import tests/soak behave differently with its tag.
 SOAKED = $(shell $(GO) list -tags=soak -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/\[.*tests\/soak/ {print $$1}')
@@ -130,7 +130,7 @@ RACE = GOGC=100 CGO_ENABLED=1 $(GO) test -race -tags=pebblegozstd -cpu 1 -parall
 race:
 	$(RACE) ./transport ./httpapi ./httpapi/auth ./httpapi/client ./fsm/... $(addprefix ./cmd/dht/,cli data keys lock serve tools) \
 		$(addprefix ./partition/,admission kv router storage/memory)
-	$(RACE) -run 'AtRandom|SecretRotation|Recovered|SecondCluster|Disk' ./cmd/internal/node
+	$(RACE) -run 'KilledNodesComeBack|ChurnOfTen|SecretRotation|SecondCluster|DiskFull|CutOffNodeEnds|EmptyFounders|RecoveredDuring' ./cmd/internal/node
 	$(RACE) -run 'EveryHistory|KeyWait|ConcurrentCuts|CutOutlives|CutGivesWay|PointInTime|AddCountsEvery|BatchMatches|ChangefeedSendsState|ReadAheadShows|Inflight|TransferIsClosed|HandoverFails' ./partition/host
 
 test-long: e2e soak
@@ -156,9 +156,9 @@ fuzz:
 # with a crash at each of their steps, of which the tests try some. At last, more rounds of nodes that change clusters or restart.
 sim:
 	$(GO) test -tags=soak -run EveryHistory -timeout 0 -v ./partition/replica -seed $(SEED) -histories $(HISTORIES)
-	$(GO) test -tags=soak -count=1 -run AtRandom -timeout 0 -v ./cmd/internal/node -seed $(SEED) -sim $(SIM) -pause 4s
-	$(GO) test -tags=soak -count=1 -run AnyStep -timeout 0 ./cmd/internal/node -every-step
-	$(GO) test -tags=soak -count=16 -run 'RandomAdmin|BootstrappedWhileCutOff|KilledNodesComeBack|WhileNodesRestartEmpty' -timeout 0 ./cmd/internal/node
+	$(GO) test -tags=soak -count=1 -cpu 2 -run AtRandom -timeout 0 -v ./cmd/internal/node -seed $(SEED) -sim $(SIM) -pause 4s
+	$(GO) test -tags=soak -count=1 -cpu 2 -run AnyStep -timeout 0 ./cmd/internal/node -every-step
+	$(GO) test -tags=soak -count=16 -cpu 2 -run 'RandomAdmin|BootstrappedWhileCutOff|KilledNodesComeBack|WhileNodesRestartEmpty' -timeout 0 ./cmd/internal/node
 
 chaos: build
 	$(GO) test -tags=e2e,soak -count=1 -run TestChaos -timeout 0 -v ./tests/chaos -seed $(SEED) -chaos.sizes -chaos.time $(TIME) -chaos.report $(CHAOS_REPORT)
