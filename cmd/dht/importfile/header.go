@@ -15,8 +15,9 @@ import (
 
 // A table's header and separator are found together, by one rule: the header is the first row that can be one. A row
 // can be one if, split by some separator, it has the key's column, and most rows below it have as many cells. It is only
-// a title if the next row does not fit it, and can be the header itself. Any text is a table of one column, so such rows
-// come last. If no row fits its data, the first with the key's column is taken, and the rows that do not fit it fail.
+// a title if the next row does not fit it, and can be the header itself, or if tabs give a wider header below it.
+// Any text is a table of one column, so such rows come last.
+// If no row fits its data, the first with the key's column is taken, and the rows that do not fit it fail.
 
 var (
 	separators = []byte(",;\t|")
@@ -35,7 +36,8 @@ type header struct {
 	separator byte
 	names     []string // the cells, trimmed, and without the empty ones at the end
 	fitsData  bool     // most rows below it fit it
-	misfit    int      // the line of the next row if that does not fit it, or 0
+	fitsNext  bool     // the next row fits it
+	nextLine  int      // of the next row, or 0
 }
 
 // fits reports whether a row has a cell for each column, and nothing beyond them.
@@ -77,12 +79,23 @@ func findHeader(h head, o *Options) (found *header, rivals []*header, err error)
 
 func firstThatFits(rows []*header) *header {
 	for _, row := range rows {
-		isTitle := slices.ContainsFunc(rows, func(next *header) bool { return next.line == row.misfit && next.fitsData && len(next.names) > 1 })
+		isTitle := slices.ContainsFunc(rows, row.isTitleOf)
 		if row.fitsData && !isTitle {
 			return row
 		}
 	}
 	return rows[0]
+}
+
+// isTitleOf reports whether h gives way to a header further down.
+func (h *header) isTitleOf(below *header) bool {
+	switch {
+	case below.line <= h.line, !below.fitsData, len(below.names) == 1:
+		return false
+	case below.separator == '\t' && h.separator != '\t' && len(below.names) > len(h.names):
+		return true
+	}
+	return below.line == h.nextLine && !h.fitsNext
 }
 
 // isRivalOf reports whether h, which has the key's column too, is a second reading of the table.
@@ -93,6 +106,8 @@ func (h *header) isRivalOf(found *header) bool {
 	case len(h.names) == 1, slices.Equal(h.names, found.names):
 		return false
 	case h.separator == '\t' && h.fitsData: // tabs in most rows are hardly lists within cells
+		return true
+	case h.line == found.nextLine && h.fitsData: // found may be a title that fits by chance
 		return true
 	}
 	// A later row that has the name only by another separator has it inside a cell, as the list "en,id,ms" has.
@@ -160,11 +175,12 @@ func sampleRows(h head, o *Options, separator byte) (rows []*header, err error) 
 func (h *header) checkAgainst(below []*header) {
 	fitting := 0
 	for i, row := range below {
-		switch {
-		case h.fits(row.cells):
+		fits := h.fits(row.cells)
+		if fits {
 			fitting++
-		case i == 0:
-			h.misfit = row.line
+		}
+		if i == 0 {
+			h.nextLine, h.fitsNext = row.line, fits
 		}
 	}
 	h.fitsData = 2*fitting > len(below)

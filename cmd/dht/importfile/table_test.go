@@ -180,7 +180,11 @@ func TestEndlessRowIsCutOff(t *testing.T) {
 	}
 }
 
-func TestTitleThatFitsTSVIsNotSilentlyTheHeader(t *testing.T) {
-	got := read("id;7\nid\tid;no\tx\n1\ta;b\tc\n", byID)
-	expect(t, "the title", got, "note: …add --header 2 --separator tab\n…\n…")
+func TestTitleThatFitsTheRowsBelowIt(t *testing.T) {
+	check(t, map[string]example{
+		"above TSV":     {"id;7\nid\tid;no\tx\n1\ta;b\tc\n", byID, "note: …add --header 1 --separator ';'\nnote: the header is line 2…\n1=…"},
+		"above CSV":     {"id;7\n\nid,id;no,x\n1,a;b,c\n", byID, "note: …add --header 3 --separator ','\n…\n…"},
+		"tabs in cells": {"id;n\n1;a\tid\n2;b\tc\n", byID, "note: …add --header 2 --separator tab\n1=…\n2=…"},
+		"a comment":     {"# id,name\nid,name\n1,Ada\n", byID, "note: the header is line 2…\n1=…"},
+	})
 }
