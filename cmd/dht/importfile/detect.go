@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 
 	"pipelinedht/httpapi/record"
 )
@@ -59,6 +60,9 @@ func detectText(h head, o *Options) (Format, reader, error) {
 	case recordAt >= 0, statement == nil && !h.whole: // records may follow
 		return Records, readRecords, nil
 	case statement == nil && o.Key == "":
+		if commentsMayBeTable(h, o) {
+			o.warnf("every line starts with #, so all are read as comments (--format env): if the file is a table, add --key FIELD")
+		}
 		return Env, readEnv, nil
 	}
 	format, read, err := detectTable(h, o)
@@ -66,6 +70,16 @@ func detectText(h head, o *Options) (Format, reader, error) {
 		return Records, readRecords, nil
 	}
 	return format, read, err
+}
+
+// commentsMayBeTable reports whether one of the comments can be a header. Any text is a table of one column, so
+// there "# prose" and "#NAME=value" do not count.
+func commentsMayBeTable(h head, o *Options) bool {
+	rows, _ := headerCandidates(h, o) // what cannot be split is no table
+	return slices.ContainsFunc(rows, func(r *header) bool {
+		isComment := strings.HasPrefix(r.names[0], "# ") || strings.Contains(r.names[0], "=")
+		return r.fitsData && (len(r.names) > 1 || !isComment)
+	})
 }
 
 func detectTable(h head, o *Options) (Format, reader, error) {

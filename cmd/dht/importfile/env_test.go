@@ -54,3 +54,14 @@ func TestMessagesNeverQuoteAVariablesValue(t *testing.T) {
 		}
 	}
 }
+
+func TestCommentsThatMayBeATable(t *testing.T) {
+	const colors = "#hex,name\n#f00,red\n"
+	check(t, map[string]example{
+		"two columns":       {colors, Options{}, "note: …--format env…--key FIELD"},
+		"one column":        {"#tag\n#go\n", Options{}, "note: …--key FIELD"},
+		"one line":          {"# nothing yet\n", Options{}, ""},
+		"comments, as told": {colors, Options{Format: Env}, ""},
+		"a table, as told":  {colors, Options{Key: "#hex", Value: "name"}, "#f00=red"},
+	})
+}
