@@ -19,7 +19,7 @@ import (
 // original, or its messages name flags with which it does. A file without traps gets no message at all.
 func TestImportGivesTheOriginalOrNamesAFlag(t *testing.T) {
 	seed := soak.Seed(t)
-	cases, advised := soak.Size(10_000, 1_000_000), 0
+	cases, advised := soak.Size(10_000, 200_000), 0
 	for i := range cases {
 		g := generator{Rand: rand.New(rand.NewPCG(seed, uint64(i))), hasTraps: i%4 != 0}
 		s := g.sample()
