@@ -1,7 +1,6 @@
 package importfile
 
 import (
-	"bytes"
 	"encoding/base64"
 	"fmt"
 	"strconv"
@@ -17,7 +16,7 @@ var errTooLarge = fmt.Errorf("the value is larger than %d MiB, which no node acc
 // jsonBuffer collects the JSON of one row. With escapes, a row may be six times as long as what it stores, and parsing
 // copies it several times. So the buffer follows how much the text will store, and stops keeping one that no node takes.
 type jsonBuffer struct {
-	chunks [][]byte // a growing slice would take several times the row's length
+	text   spool
 	length int
 
 	content    int // the length without indentation, and with escapes decoded
@@ -62,10 +61,10 @@ func (b *jsonBuffer) add(chunk []byte) error {
 	case b.length > lines.MaxBytes:
 		return lines.ErrTooLong
 	case b.isTooLarge():
-		b.chunks = nil
+		b.close()
 	default:
 		b.measure(chunk)
-		b.chunks = append(b.chunks, bytes.Clone(chunk))
+		return b.text.add(chunk)
 	}
 	return nil
 }
@@ -134,5 +133,8 @@ func (b *jsonBuffer) finish(last []byte) ([]byte, error) {
 	if b.isTooLarge() {
 		return nil, errTooLarge
 	}
-	return bytes.Join(b.chunks, nil), nil
+	return b.text.bytes()
 }
+
+// close frees the text that was collected.
+func (b *jsonBuffer) close() { b.text.reset() }

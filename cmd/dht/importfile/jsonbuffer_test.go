@@ -30,19 +30,21 @@ func TestJSONBufferMeasuresWhatIsStored(t *testing.T) {
 func TestOversizedRowIsRefusedInBoundedMemory(t *testing.T) {
 	const maxAllocated = 100 << 20
 	for _, c := range []struct {
+		options   Options
 		start     string
 		fill      repeater
 		length    int64
 		end, want string
 	}{
-		{`[{"id":1,"n":"`, 'x', lines.MaxBytes, "", "stopped: line 1: …longer than the limit…"},
-		{`{"id":1,"n":"`, 'x', 2 * MaxValueBytes, "\"}\n{\"id\":2}", "failed: line 1: …larger than 32 MiB…\n2=…"},
-		{"id,n\n1,", 1, MaxValueBytes / 5, "\n2,b", "failed: line 2: …larger than 32 MiB…\n2=…"}, // JSON takes six bytes for each
+		{byID, `[{"id":1,"n":"`, 'x', lines.MaxBytes, "", "stopped: line 1: …longer than the limit…"},
+		{Options{Key: "id", Value: "v"}, `{"id":1,"v":2,"other":"`, 'x', lines.MaxBytes, "", "stopped: line 1: …longer than the limit…"},
+		{byID, `{"id":1,"n":"`, 'x', 2 * MaxValueBytes, "\"}\n{\"id\":2}", "failed: line 1: …larger than 32 MiB…\n2=…"},
+		{byID, "id,n\n1,", 1, MaxValueBytes / 5, "\n2,b", "failed: line 2: …larger than 32 MiB…\n2=…"}, // JSON takes six bytes for each
 	} {
 		in := io.MultiReader(strings.NewReader(c.start), io.LimitReader(c.fill, c.length), strings.NewReader(c.end))
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		got := describe(byID, func(o Options) (*Source, error) { return Open(in, o) })
+		got := describe(c.options, func(o Options) (*Source, error) { return Open(in, o) })
 		runtime.ReadMemStats(&after)
 		allocated := after.TotalAlloc - before.TotalAlloc
 		if allocated > maxAllocated {

@@ -177,6 +177,7 @@ func (s *jsonScanner) value() ([]byte, error) {
 
 func (s *jsonScanner) consumeValue() ([]byte, error) {
 	buffer := newJSONBuffer(s.options)
+	defer buffer.close()
 	var end valueEnd
 	lineBreaks := 0
 	for {

@@ -60,6 +60,7 @@ func readRecords(in *bufio.Reader, o *Options, emit func(Row) error) error {
 // readJSONLine is in.ReadBytes('\n') with the limits of a jsonBuffer. The line is valid until the next read.
 func readJSONLine(in *bufio.Reader, o *Options) ([]byte, error) {
 	buffer := newJSONBuffer(o)
+	defer buffer.close()
 	for {
 		chunk, readErr := in.ReadSlice('\n')
 		switch readErr {

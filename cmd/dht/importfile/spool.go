@@ -1,0 +1,63 @@
+package importfile
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+)
+
+// spool collects a row that may turn out to be endless. What follows its first maxRowBytes waits in a temporary file,
+// because a decompressor's window may hold the whole row in memory already.
+type spool struct {
+	chunks [][]byte // a growing slice would take several times the row's length
+	rest   *os.File
+	length int
+}
+
+// add appends a copy of chunk.
+func (s *spool) add(chunk []byte) error {
+	if s.rest == nil && s.length >= maxRowBytes {
+		s.createFile()
+	}
+	s.length += len(chunk)
+	if s.rest == nil {
+		s.chunks = append(s.chunks, bytes.Clone(chunk))
+		return nil
+	}
+	if _, err := s.rest.Write(chunk); err != nil {
+		return fmt.Errorf("a long row needs a temporary file: %w. Set TMPDIR to a folder with more space", err)
+	}
+	return nil
+}
+
+func (s *spool) createFile() {
+	file, err := os.CreateTemp("", "dht-import-")
+	if err != nil {
+		return // the row stays in memory, so that an import also works in a read-only container
+	}
+	s.rest = file
+	_ = os.Remove(file.Name()) // so that a killed import leaves nothing behind
+}
+
+// bytes returns all that was added.
+func (s *spool) bytes() ([]byte, error) {
+	text := make([]byte, s.length)
+	n := 0
+	for _, chunk := range s.chunks {
+		n += copy(text[n:], chunk)
+	}
+	if s.rest == nil {
+		return text, nil
+	}
+	_, err := s.rest.ReadAt(text[n:], 0)
+	return text, err
+}
+
+// reset empties the spool.
+func (s *spool) reset() {
+	if s.rest != nil {
+		_ = s.rest.Close()
+		_ = os.Remove(s.rest.Name()) // Windows removes no open file
+	}
+	*s = spool{}
+}
