@@ -225,6 +225,7 @@ func TestJoinIsNoPause(t *testing.T) {
 func (c *cluster) pauseWithAddInBacklog(victim, other, counter string, failedOver func()) {
 	c.t.Helper()
 	add, id := newKeyedAdd(counter, ""), c.node(victim).membership().Record.Node
+	defer c.holdClockBack(victim)()
 	heal := c.net.partition(victim+":1", "")
 	c.eventually(time.Minute, "failed over", func() error {
 		if slices.ContainsFunc(c.node(other).Ring().Table, func(row partition.Row) bool { return slices.Contains(row.InSync, id) }) {

@@ -44,7 +44,8 @@ type cluster struct {
 	// justBooted makes the machine of a starting node look as if it had booted seconds ago.
 	justBooted bool
 	// drift is how much faster or slower a node's clock may run: 0.05 is 5 %.
-	drift float64
+	drift           float64
+	monotonicClocks sync.Map // the *driftingClock of each node's latest start, by name
 	// maxClockOffset is how far the wall clocks of two machines may differ.
 	maxClockOffset time.Duration
 	clockOffsets   map[string]time.Duration // the error of each machine's wall clock; guarded by mu
@@ -134,7 +135,7 @@ func (c *cluster) config(name string) Config {
 		Partitions:     c.partitions,
 		Logger:         c.log,
 		Dial:           station.dial,
-		MonotonicClock: c.monotonicClock(),
+		MonotonicClock: c.startMonotonicClock(name).read,
 		RawWallClock:   c.wallClock(name),
 		Lookup: func(_ context.Context, host string) ([]netip.Addr, error) {
 			if addresses, ok := c.hosts[host]; ok {
@@ -143,16 +144,6 @@ func (c *cluster) config(name string) Config {
 			return nil, errors.New("no such host")
 		},
 	}
-}
-
-// monotonicClock returns a clock with a random origin and drift.
-func (c *cluster) monotonicClock() func() time.Duration {
-	boot := time.Now().Add(-bootingTime - rand.N(time.Hour))
-	if c.justBooted {
-		boot = time.Now().Add(-20 * time.Second)
-	}
-	speed := 1 + c.drift*(2*rand.Float64()-1)
-	return func() time.Duration { return time.Duration(float64(time.Since(boot)) * speed) }
 }
 
 // wallClock returns the machine's raw wall clock. It is off by up to c.maxClockOffset, until a test sets it.

@@ -1,0 +1,51 @@
+package node
+
+import (
+	"math/rand/v2"
+	"sync"
+	"time"
+)
+
+// driftingClock is a machine's monotonic clock, which runs faster or slower than simulated time.
+type driftingClock struct {
+	mu      sync.Mutex
+	since   time.Time     // when the speed was last set
+	reading time.Duration // at that time
+	speed   float64
+}
+
+func (d *driftingClock) read() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.reading + time.Duration(float64(time.Since(d.since))*d.speed)
+}
+
+// setSpeed returns the former speed.
+func (d *driftingClock) setSpeed(speed float64) float64 {
+	reading := d.read()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	former := d.speed
+	d.since, d.reading, d.speed = time.Now(), reading, speed
+	return former
+}
+
+// startMonotonicClock gives a node a clock with a random origin and drift.
+func (c *cluster) startMonotonicClock(name string) *driftingClock {
+	boot := time.Now().Add(-bootingTime - rand.N(time.Hour))
+	if c.justBooted {
+		boot = time.Now().Add(-20 * time.Second)
+	}
+	d := &driftingClock{since: boot, speed: 1 + c.drift*(2*rand.Float64()-1)}
+	c.monotonicClocks.Store(name, d)
+	return d
+}
+
+// holdClockBack keeps a node's monotonic clock from gaining on any other, as that of a paused machine cannot. Otherwise
+// the simulation's large drift would put its TTL clock up to a minute ahead in ten, and the others would adopt that time.
+func (c *cluster) holdClockBack(name string) (release func()) {
+	found, _ := c.monotonicClocks.Load(name)
+	d := found.(*driftingClock)
+	former := d.setSpeed(1 - c.drift)
+	return func() { d.setSpeed(former) }
+}
