@@ -11,7 +11,7 @@ import (
 )
 
 // errTooLarge affects only its row.
-var errTooLarge = fmt.Errorf("the value is larger than %d MiB, which no node accepts", MaxValueBytes>>20)
+var errTooLarge = fmt.Errorf("the key or value is larger than %d MiB, which no node accepts", MaxValueBytes>>20)
 
 // jsonBuffer collects the JSON of one row. With escapes, a row may be six times as long as what it stores, and parsing
 // copies it several times. So the buffer follows how much the text will store, and stops keeping one that no node takes.

@@ -87,7 +87,7 @@ func TestImportAndRestoreRejectUnboundedLine(t *testing.T) {
 	expectLongLineRejected(t, "line 2: the line is "+overTheLimit, records, harness.Program(), "import", "-", "--addr", n.Address())
 	harness.ExpectOutput(t, n, "v", "get", "first")
 	longKey := func(w io.Writer) { _, _ = io.WriteString(w, `{"key64":"`+strings.Repeat("A", 35<<20)+`","value":"v"}`) }
-	expectLongLineRejected(t, "line 1: key of 27525120 bytes", longKey, harness.Program(), "import", "-", "--addr", n.Address())
+	expectLongLineRejected(t, "line 1: the key or value is larger than 32 MiB", longKey, harness.Program(), "import", "-", "--addr", n.Address())
 	backup := func(w io.Writer) {
 		z, _ := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest)) // fails only for wrong options
 		harness.WriteLongLine(z, `{"event":"backup","format":1,"partitions":1,"time":"2026-12-23T16:40:00Z"}`+"\n")
