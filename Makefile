@@ -127,11 +127,13 @@ soak: build
 # memory too, so garbage is collected as usual. With more than one processor it breaks off in simulated time
 # (golang/go#78156). It needs C, and the tag keeps Pebble from compiling a C library for zstd.
 RACE = GOGC=100 CGO_ENABLED=1 $(GO) test -race -tags=pebblegozstd -cpu 1 -parallel 4 -vet=off
+RACE_NODE = KilledNodesComeBack|ChurnOfTen|SecretRotation|SecondCluster|DiskFull|CutOffNodeEnds|EmptyFounders|RecoveredDuring
+RACE_HOST := EveryHistory|KeyWait|ConcurrentCuts|CutOutlives|CutGivesWay|PointInTime|AddCountsEvery
+RACE_HOST := $(RACE_HOST)|BatchMatches|ChangefeedSendsState|ReadAheadShows|Inflight|TransferIsClosed|HandoverFails
 race:
 	$(RACE) ./transport ./httpapi ./httpapi/auth ./httpapi/client ./fsm/... $(addprefix ./cmd/dht/,cli data keys lock serve tools) \
 		$(addprefix ./partition/,admission kv router storage/memory)
-	$(RACE) -run 'KilledNodesComeBack|ChurnOfTen|SecretRotation|SecondCluster|DiskFull|CutOffNodeEnds|EmptyFounders|RecoveredDuring' ./cmd/internal/node
-	$(RACE) -run 'EveryHistory|KeyWait|ConcurrentCuts|CutOutlives|CutGivesWay|PointInTime|AddCountsEvery|BatchMatches|ChangefeedSendsState|ReadAheadShows|Inflight|TransferIsClosed|HandoverFails' ./partition/host
+	$(RACE) -run '$(RACE_NODE)|$(RACE_HOST)' ./cmd/internal/node ./partition/host
 
 test-long: e2e soak
 
