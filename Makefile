@@ -104,10 +104,11 @@ test e2e soak: export GOGC = 300
 # These tests disable one rule of a protocol each, and expect a violation. They need the build tag failpoints.
 PLANTED = -run 'BrokenRules|Planted' ./partition/replica ./cmd/internal/node
 
-# The slowest package starts first. make lint runs go vet.
+# The slowest package starts first. The failpoints run beside the rest, because their builds would leave a core idle.
+# make lint runs go vet.
 test: build
-	$(GO) test -vet=off ./cmd/internal/node ./...
-	$(GO) test -vet=off -tags=failpoints $(PLANTED)
+	$(GO) test -vet=off -tags=failpoints $(PLANTED) & \
+	$(GO) test -vet=off -p 3 ./cmd/internal/node ./...; status=$$?; wait $$! && exit $$status
 
 # This is go test, but it ends with the tests that failed or were skipped, and why.
 LONG_TEST = $(GO) run $(GOTESTSUM) --format standard-quiet -- -count=1 -vet=off -timeout 30m
