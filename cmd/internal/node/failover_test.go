@@ -171,7 +171,13 @@ func TestFailoverWhenTwoNodesAreLostAtOnce(t *testing.T) {
 				c.startCluster(names...)
 				c.net.slow(twoLostLatency)
 				var reads, writes []time.Duration
-				for round := range soak.Size(3, 9) {
+				rounds := soak.Size(3, 9)
+				if tt.leader {
+					// No seed fixes Raft's election timeouts, and one round in six exceeds the limit for the median.
+					// The median of three would do so in one run of twelve; that of 21 does in one of thousands.
+					rounds = 21
+				}
+				for round := range rounds {
 					c.awaitOneMap(names)
 					c.awaitVoters(names)
 					c.awaitLeader("")
