@@ -9,7 +9,7 @@ package partition
 type Level int
 
 // NewestLevel is the level of this release.
-const NewestLevel Level = 6
+const NewestLevel Level = 7
 
 // AddLevel introduces OpAdd, Op.KeepEnd, LogRecord.Sum, and the RPC that reports the progress of idle changefeeds.
 const AddLevel Level = 2
@@ -35,3 +35,9 @@ const HalfInSyncLevel Level = 6
 // idempotency key. It also introduces TTLs that run from a transaction's commit, receipts that leave large values out,
 // and the rescue of receipts.
 const ReceiptLevel Level = 6
+
+// IndexLevel introduces the node-wide index of keys. An older release would write keys without it.
+const IndexLevel Level = 7
+
+// IncrementLevel introduces incremental backups, and the time of the last restore point in the map.
+const IncrementLevel Level = 7
