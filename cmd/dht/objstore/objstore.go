@@ -1,0 +1,101 @@
+// Package objstore stores the objects of a backup repository, in a directory or in an S3 bucket.
+//
+// A store has any number of readers, and one writer at a time. An object's name is a relative path with slashes. No
+// element of it starts with a dot: such names belong to the store, for its lock and for unfinished objects.
+//
+// All methods may be called concurrently.
+package objstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+
+	"pipelinedht/partition/excerpt"
+)
+
+var (
+	// ErrLocked means that the store has a writer already.
+	ErrLocked = errors.New("another backup is writing to this repository")
+	// ErrLockLost means that the store may have another writer by now. All later calls of the Writer fail as well.
+	ErrLockLost = errors.New("this backup has lost the repository's lock")
+)
+
+const (
+	s3Scheme = "s3://"
+	lockName = ".lock"
+)
+
+// Store is a set of named objects.
+type Store interface {
+	// Get opens an object. The error for a missing one is fs.ErrNotExist.
+	Get(ctx context.Context, name string) (io.ReadCloser, error)
+	// List returns all objects whose names start with prefix, sorted by name.
+	List(ctx context.Context, prefix string) ([]Object, error)
+	// Lock makes the caller the only writer, or returns ErrLocked. It removes the unfinished objects of earlier writers.
+	Lock(ctx context.Context) (Writer, error)
+	// String returns the location, for messages.
+	String() string
+	io.Closer
+}
+
+// Writer holds the lock of a Store.
+type Writer interface {
+	// Put creates or replaces an object, atomically and durably. If content fails, nothing is stored. After any other
+	// error the object may exist, and then it is whole.
+	Put(ctx context.Context, name string, content io.Reader) error
+	// Delete removes an object durably. A missing object is no error.
+	Delete(ctx context.Context, name string) error
+	// Unlock releases the lock.
+	Unlock() error
+}
+
+// Object is an entry of a listing.
+type Object struct {
+	Name string
+	Size int64
+}
+
+// Options are the options of Open.
+type Options struct {
+	// Create creates a missing directory. A bucket is never created.
+	Create bool
+	// Notify is told why a call takes long, or what it has left undone. It may be nil.
+	Notify func(message string)
+}
+
+// IsLocation reports whether a command's argument names a store, and not a file.
+func IsLocation(arg string) bool {
+	if arg == "" || arg == "-" {
+		return false
+	}
+	if strings.HasPrefix(arg, s3Scheme) || os.IsPathSeparator(arg[len(arg)-1]) {
+		return true
+	}
+	info, err := os.Stat(arg)
+	return err == nil && info.IsDir()
+}
+
+// Open opens a directory, or a location of the form s3://bucket/path.
+func Open(location string, o Options) (Store, error) {
+	return openDirectory(location, o)
+}
+
+// checkName keeps a name, which may come from a repository of unknown origin, inside the store.
+func checkName(name string) error {
+	if !fs.ValidPath(name) || isReserved(name) || strings.Contains(name, `\`) {
+		return fmt.Errorf("%q is not a valid name for an object", excerpt.Of(name))
+	}
+	return nil
+}
+
+func isReserved(name string) bool { return strings.Contains("/"+name, "/.") }
+
+func sortByName(objects []Object) {
+	slices.SortFunc(objects, func(a, b Object) int { return strings.Compare(a.Name, b.Name) })
+}
