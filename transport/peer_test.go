@@ -59,6 +59,7 @@ func TestMapAddressWinsWithLaterIncarnation(t *testing.T) {
 			t.Fatal(err)
 		}
 		two.stop()
+		synctest.Wait() // an incarnation keeps its address for as long as it seems connected
 		startPiped(t, network, b, 2, 2, &handler{})
 		if address, inc, _ := one.Heard(2); inc != 1 {
 			t.Fatalf("heard %q in incarnation %d before it said anything", address, inc)
