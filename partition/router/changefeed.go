@@ -34,7 +34,7 @@ const changefeedBufferBytes = 64 << 10
 
 // Feed runs a changefeed: it passes the changes of the whole cluster to f, one or more at a time. f may be slow.
 // Feed runs until ctx is done, f fails or the node stops, and returns the reason. It returns
-// partition.ErrUnavailable before the first event if some partition cannot be read.
+// partition.ErrUnavailable before the first event if some partition cannot be read, and later if none can.
 //
 // It starts with the changes after spec.Since, or with an EventReset for all keys. An EventSynced then says that
 // the client has caught up. The latest state of each key is delivered at least once, and an older state never
@@ -129,7 +129,8 @@ func (f *changefeed) run() error {
 			err = f.handleResponse(routes, p)
 		case <-routes.next:
 		case <-checkpoint.C:
-			if f.synced {
+			err = f.cutOffErr()
+			if err == nil && f.synced {
 				err = f.emit([]partition.Event{f.checkpoint(routes)})
 			}
 			f.wg.Go(func() { f.r.advanceCheckpoints(f.ctx) })
@@ -146,6 +147,22 @@ func (f *changefeed) run() error {
 			return err
 		}
 	}
+}
+
+// cutOffErr returns an error if this node reaches none of the wanted partitions. The client must then try another
+// node: checkpoints alone would make it believe that nothing changes.
+func (f *changefeed) cutOffErr() error {
+	var reason error
+	for i := range f.parts {
+		if !f.parts[i].wanted {
+			continue
+		}
+		reason = f.r.cfg.UnservedErr(partition.ID(i), 0)
+		if reason == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("%w: %w", partition.ErrUnavailable, reason)
 }
 
 // startPolls polls the primaries of all partitions that no open poll covers. A new poll replaces an open one to

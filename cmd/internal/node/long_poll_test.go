@@ -9,7 +9,7 @@ import (
 
 // A primary that is cut off learns of no change, and not even that it was deposed. Its waiters must turn to another
 // node, as its readers do.
-func TestCutOffNodeEndsItsLongPolls(t *testing.T) {
+func TestCutOffNodeEndsItsLongPollsAndWatches(t *testing.T) {
 	for how, cutOff := range map[string]func(*network, string, string) func(){
 		"connections hang": (*network).stall, "connections break": (*network).partition,
 	} {
@@ -17,6 +17,11 @@ func TestCutOffNodeEndsItsLongPolls(t *testing.T) {
 			c.startThree()
 			c.awaitVoters(abc)
 			responses := map[string]chan string{"c": c.longPoll("c", c.keyAt("c", "awaited")), "a": c.longPoll("c", c.keyAt("a", "awaited"))}
+			watch := background(c, func() string {
+				resp, _ := c.client("c").DoContext(c.ctx, "GET", "/db?watch&since=now", nil) // the body is checked below
+				return resp.Body
+			})
+			time.Sleep(time.Second)
 			defer cutOff(c.net, "c:1", "")()
 			c.awaitQuorumLoss("c")
 			for primary, response := range responses {
@@ -26,6 +31,12 @@ func TestCutOffNodeEndsItsLongPolls(t *testing.T) {
 				case <-time.After(requestTimeout):
 					t.Errorf("%s: a long poll for a key of %s still waits, although the node serves no key", how, primary)
 				}
+			}
+			select {
+			case got := <-watch:
+				expectWords(t, got, `"synced"`, `"status":503`, partition.ErrNodesMissing.Error())
+			case <-time.After(requestTimeout):
+				t.Errorf("%s: a watch is still open, although no change can reach it", how)
 			}
 		})
 	}
