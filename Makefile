@@ -127,7 +127,7 @@ soak: build
 # The race detector makes tests ten times as slow, so it sees only those in which most goes on at once. It multiplies the
 # memory too, so garbage is collected as usual. With more than one processor it breaks off in simulated time
 # (golang/go#78156). It needs C, and the tag keeps Pebble from compiling a C library for zstd.
-RACE = GOGC=100 CGO_ENABLED=1 $(GO) test -race -tags=pebblegozstd -cpu 1 -parallel 4 -vet=off
+RACE = GOGC=100 CGO_ENABLED=1 $(GO) test -count=1 -race -tags=pebblegozstd -cpu 1 -parallel 4 -vet=off
 RACE_NODE = KilledNodesComeBack|ChurnOfTen|SecretRotation|SecondCluster|DiskFull|CutOffNodeEnds|EmptyFounders|RecoveredDuring
 RACE_HOST := EveryHistory|KeyWait|ConcurrentCuts|CutOutlives|CutGivesWay|PointInTime|AddCountsEvery
 RACE_HOST := $(RACE_HOST)|BatchMatches|ChangefeedSendsState|ReadAheadShows|Inflight|TransferIsClosed|HandoverFails

@@ -24,7 +24,8 @@ func ExpectRejection(t T, what string, resp Response, err error, status ...int) 
 		return
 	}
 	line, ended := strings.CutSuffix(resp.Body, "\n")
-	if line = strings.TrimSuffix(line, "\r"); !ended || len(line) < 10 || strings.ContainsAny(line, "\r\n") {
+	line = strings.TrimSuffix(line, "\r")
+	if !ended || len(line) < 10 || strings.ContainsAny(line, "\r\n") {
 		t.Errorf("%s: got %q, want one plain line that says what is wrong and what to do", what, resp.Body)
 	}
 	if kind := resp.Header.Get("Content-Type"); !strings.HasPrefix(kind, "text/plain") {
