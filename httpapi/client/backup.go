@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"pipelinedht/httpapi/record/backupfile"
 )
 
 // A backup reads from all primaries in parallel, but its file holds one partition after the other. So each
@@ -82,13 +84,13 @@ func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error)
 	if err != nil {
 		return 0, err
 	}
-	out, err := newBackupWriter(w)
+	out, err := backupfile.NewWriter(w)
 	if err != nil {
 		return 0, err
 	}
 	now := time.Now().UTC().Truncate(time.Second)
-	out.writeMarker(&marker{
-		Event: "backup", Format: backupFormat, Cluster: plan.cluster, Partitions: len(plan.primaries), Time: &now,
+	out.WriteMarker(&marker{
+		Event: "backup", Format: backupfile.FullFormat, Cluster: plan.cluster, Partitions: len(plan.primaries), Time: &now,
 		Prefix: []byte(options.Prefix), Consistent: options.Consistent, Left: left,
 	})
 
@@ -102,8 +104,8 @@ func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error)
 	done := 0
 	for job := range b.jobs {
 		written, writeErr := job.write(out)
-		out.endLine()
-		if out.err != nil {
+		out.EndLine()
+		if out.Err() != nil {
 			cancel()
 		}
 		if writeErr == nil {
@@ -115,12 +117,12 @@ func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error)
 		}
 	}
 	switch {
-	case out.err != nil:
-		return 0, out.err
+	case out.Err() != nil:
+		return 0, out.Err()
 	case err != nil:
 		return 0, err
 	}
-	return keys, out.finish(keys)
+	return keys, out.Finish(keys)
 }
 
 // backup is one pass over all partitions.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/record"
+	"pipelinedht/httpapi/record/backupfile"
 )
 
 // spooledValue is large enough that a partition spills to its spool's file.
@@ -86,12 +87,12 @@ func TestBackupWritesUnspooledPartitionOnce(t *testing.T) {
 		if _, err := f.start(t).BackupWith(ctx, &file, options); err != nil {
 			t.Fatal(err)
 		}
-		b, err := OpenBackup(bytes.NewReader(file.Bytes()))
+		b, err := backupfile.Scan(&file, nil)
 		if err != nil || b.Keys != fakeKeys {
 			t.Fatalf("got %+v, %v", b, err)
 		}
-		if slices.Max(b.attempts) != 1 {
-			t.Errorf("the partitions were written %v times", b.attempts)
+		if slices.Max(b.Attempts) != 1 {
+			t.Errorf("the partitions were written %v times", b.Attempts)
 		}
 	})
 }

@@ -34,7 +34,7 @@ var errStop = errors.New("stopped")
 // that have expired since are skipped. An error ends the sequence.
 func (b *OpenedBackup) Operations(opts Restoring) iter.Seq2[record.Operation, error] {
 	return func(yield func(record.Operation, error) bool) {
-		err := b.records(func(line []byte, snapshot *marker) error {
+		err := b.source.Records(func(line []byte, snapshot *marker) error {
 			r, err := record.Parse(line)
 			if err != nil {
 				return err
@@ -48,27 +48,6 @@ func (b *OpenedBackup) Operations(opts Restoring) iter.Seq2[record.Operation, er
 			yield(record.Operation{}, err)
 		}
 	}
-}
-
-// records calls fn with each record of the complete snapshots, and with the marker of its snapshot.
-func (b *OpenedBackup) records(fn func(line []byte, snapshot *marker) error) error {
-	attempts := make([]int, len(b.attempts))
-	var snapshot *marker // nil within an incomplete snapshot
-	_, err := b.read(func(line []byte, m *marker) error {
-		switch {
-		case m.Event == "snapshot":
-			snapshot = nil
-			attempts[*m.Partition]++
-			if attempts[*m.Partition] == b.attempts[*m.Partition] {
-				clone := *m
-				snapshot = &clone
-			}
-		case m.Event == "" && snapshot != nil:
-			return fn(line, snapshot)
-		}
-		return nil
-	})
-	return err
 }
 
 // operation returns the operation that restores a record, and whether it is wanted.

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pipelinedht/httpapi/record"
+	"pipelinedht/httpapi/record/backupfile"
 	"pipelinedht/httpapi/record/lines"
 )
 
@@ -67,8 +68,9 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 		}
 	}
 	var last *marker
-	err := b.records(func(line []byte, snapshot *marker) error {
-		if segment.full || segment.size >= maxSegment || (snapshot != last && segment.size >= minSegment) {
+	err := b.source.Records(func(line []byte, snapshot *marker) error {
+		isNewPartition := last == nil || *snapshot.Partition != *last.Partition
+		if segment.full || segment.size >= maxSegment || (isNewPartition && segment.size >= minSegment) {
 			if err := send(); err != nil {
 				return err
 			}
@@ -120,7 +122,7 @@ func (r *restoreWorker) restore(ctx context.Context, segment *spool) error {
 		case err == io.EOF:
 			return r.send(ctx)
 		case err != nil:
-		case bytes.HasPrefix(line, []byte(markerPrefix)):
+		case backupfile.IsMarker(line):
 			err = json.Unmarshal(line, &snapshot)
 		default:
 			err = r.add(ctx, line, &snapshot)

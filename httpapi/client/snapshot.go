@@ -86,7 +86,7 @@ func (s *snapshotResponse) Read(p []byte) (n int, err error) {
 	switch {
 	case s.lineBytes > lines.MaxBytes:
 		s.err = s.fail(fmt.Errorf("the line is %w", lines.ErrTooLong))
-	case s.err == io.EOF && !s.marker.isLastLine(s.tail):
+	case s.err == io.EOF && !s.marker.IsLastLine(s.tail):
 		s.err = s.fail(io.ErrUnexpectedEOF)
 	case s.err != nil && s.err != io.EOF:
 		s.err = s.fail(s.err)
