@@ -12,10 +12,6 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// A kill during a join is tested at every step of the protocol, in simulated time:
-//
-//	cmd/internal/node/join_kill_test.go
-
 // startWithKeys starts nodes, each with keys of its own, and returns all pairs.
 func startWithKeys(t *testing.T, count int) ([]*harness.Node, harness.Pairs) {
 	t.Helper()
