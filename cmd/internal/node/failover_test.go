@@ -33,8 +33,7 @@ func TestFailoverWhenOneNodeIsCutOff(t *testing.T) {
 				names := numbered("n", 3)
 				c.startCluster(names...)
 				c.net.slow(twoLostLatency)
-				var times []time.Duration
-				for range soak.Size(3, 5) {
+				expectMostlyInTime(t, func(int) bool {
 					c.awaitOneMap(names)
 					c.awaitVoters(names)
 					c.awaitLeader("")
@@ -43,12 +42,13 @@ func TestFailoverWhenOneNodeIsCutOff(t *testing.T) {
 					if !tt.leader {
 						victim = (victim + 1) % len(names)
 					}
-					times = append(times, c.cutOne(names[victim], slices.Delete(slices.Clone(names), victim, victim+1)))
-				}
-				expectMedian(t, "served", times, 2*time.Second)
-				if longest := slices.Max(times); longest > tt.limit {
-					t.Errorf("served after %v, want within %v", longest, tt.limit)
-				}
+					served := c.cutOne(names[victim], slices.Delete(slices.Clone(names), victim, victim+1))
+					t.Logf("served after %v", served)
+					if served > tt.limit {
+						t.Errorf("served after %v, want within %v", served, tt.limit)
+					}
+					return served <= 2*time.Second
+				})
 			})
 		})
 	}
@@ -170,14 +170,7 @@ func TestFailoverWhenTwoNodesAreLostAtOnce(t *testing.T) {
 				names := numbered("n", 5)
 				c.startCluster(names...)
 				c.net.slow(twoLostLatency)
-				var reads, writes []time.Duration
-				rounds := soak.Size(3, 9)
-				if tt.leader {
-					// No seed fixes Raft's election timeouts, and one round in six exceeds the limit for the median.
-					// The median of three would do so in one run of twelve; that of 21 does in one of thousands.
-					rounds = 21
-				}
-				for round := range rounds {
+				expectMostlyInTime(t, func(round int) bool {
 					c.awaitOneMap(names)
 					c.awaitVoters(names)
 					c.awaitLeader("")
@@ -189,24 +182,33 @@ func TestFailoverWhenTwoNodesAreLostAtOnce(t *testing.T) {
 					}
 					rest, heal := c.isolatePair(names, pair)
 					read, written := c.timeUntilServed(rest)
-					reads, writes = append(reads, read), append(writes, written)
 					heal()
-				}
-				expectMedian(t, "read", reads, tt.reads)
-				expectMedian(t, "written", writes, tt.written)
+					t.Logf("read after %v, written after %v", read, written)
+					return read <= tt.reads && written <= tt.written
+				})
 			})
 		})
 	}
 }
 
-// expectMedian compares the median, because now and then an election needs a second round.
-func expectMedian(t *testing.T, what string, times []time.Duration, want time.Duration) {
+// expectMostlyInTime repeats a failover until the rounds that were in time clearly outnumber the others. No seed fixes
+// Raft's election timeouts, and up to one round in six is late. A sequential test tolerates that, and seldom needs
+// more than a few rounds.
+func expectMostlyInTime(t *testing.T, isInTime func(round int) bool) {
 	t.Helper()
-	slices.Sort(times)
-	t.Logf("%s after %v", what, times)
-	if median := times[len(times)/2]; median > want {
-		t.Errorf("%s after %v, half of the times or more; want within %v", what, median, want)
+	const maxRounds = 50
+	lead := 0
+	for round := range maxRounds {
+		if isInTime(round) {
+			lead++
+		} else {
+			lead--
+		}
+		if lead == soak.Size(3, 7) {
+			return
+		}
 	}
+	t.Errorf("%d of %d failovers were late", (maxRounds-lead)/2, maxRounds)
 }
 
 // isolatePair cuts two of the nodes off from the rest, until heal is called.
