@@ -33,8 +33,9 @@ CHAOS_REPORT ?= $(CURDIR)/bin/chaos.jsonl
 # Without C, all memory of the store on disk belongs to Go, which keeps to the limit of the process.
 # C's allocator keeps hundreds of MiB.
 # Without paths in it, the same commit gives the same bytes anywhere.
+# Debug information takes a fifth of the compiler's time, and releases have none. Stack traces and profiles do not need it.
 export CGO_ENABLED = 0
-export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -ldflags=-w
 
 # The tests of whole nodes run this binary. They build their own without it.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
@@ -101,14 +102,13 @@ CHECK_JS = --strict --noUnusedLocals --checkJs --noEmit --target es2022 --lib es
 # The compiler, the linker and the tests collect garbage less often, which saves CPU. The harness keeps this from the nodes.
 test e2e soak: export GOGC = 300
 
-# These tests disable one rule of a protocol each, and expect a violation. They need the build tag failpoints.
-PLANTED = -run 'BrokenRules|Planted' ./partition/replica ./cmd/internal/node
+# With the build tag failpoints, these packages have further tests: each disables one rule, and expects a violation.
+PLANTED = pipelinedht/cmd/internal/node pipelinedht/partition/replica
 
-# The slowest package starts first. The failpoints run beside the rest, because their builds would leave a core idle.
-# make lint runs go vet.
+# This is go test ./... in two halves that run side by side, so that no test is compiled twice. make lint runs go vet.
 test: build
 	$(GO) test -vet=off -tags=failpoints $(PLANTED) & \
-	$(GO) test -vet=off -p 3 ./cmd/internal/node ./...; status=$$?; wait $$! && exit $$status
+	$(GO) test -vet=off -p 3 $$($(GO) list ./... | grep -Fvx $(addprefix -e ,$(PLANTED))); status=$$?; wait $$! && exit $$status
 
 # This is go test, but it ends with the tests that failed or were skipped, and why.
 LONG_TEST = $(GO) run $(GOTESTSUM) --format standard-quiet -- -count=1 -vet=off -timeout 30m

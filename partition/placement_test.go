@@ -409,7 +409,7 @@ func TestPlanScattersReplicas(t *testing.T) {
 func TestPlanOfLargestTables(t *testing.T) {
 	for _, replicas := range []int{2, 3} {
 		t.Run(fmt.Sprintf("%d replicas", replicas), func(t *testing.T) {
-			w := newWorld(1000, 65536, replicas)
+			w := newWorld(1000, soak.Size(8192, 65536), replicas)
 			step := func(name string, change func()) {
 				change()
 				before := w.targets()

@@ -13,6 +13,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
+	"pipelinedht/tests/soak"
 )
 
 func TestKeysResumeAndStop(t *testing.T) {
@@ -87,7 +88,7 @@ func TestLargeValueReadIsAtomicUnderOverwrites(t *testing.T) {
 				}
 			})
 		}
-		for range 3000 {
+		for range soak.Size(500, 3000) {
 			write()
 		}
 		done.Store(true)

@@ -7,13 +7,18 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Package rapid takes its seed only from a flag. This sets the flag's default, so -rapid.seed still overrides it.
+// gateChecks is how many cases a property gets in the gate. In the soak it gets rapid's 100.
+const gateChecks = 40
+
+// Package rapid takes its settings only from flags. This sets their defaults, so the command line still overrides them.
 func init() {
 	if Enabled {
 		return
 	}
-	if err := flag.Set("rapid.seed", strconv.Itoa(gateSeed)); err != nil {
-		panic(err)
+	for name, value := range map[string]int{"rapid.seed": gateSeed, "rapid.checks": gateChecks} {
+		if err := flag.Set(name, strconv.Itoa(value)); err != nil {
+			panic(err)
+		}
 	}
 }
 

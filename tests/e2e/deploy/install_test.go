@@ -58,7 +58,7 @@ func newFreshMachine(t *testing.T) *freshMachine {
 		"GOBIN=" + filepath.Join(m.dir, "bin"), "GOWORK=off", "GOTOOLCHAIN=local",
 		"GOPRIVATE=git.example.com", "GOPROXY=off", "GONOSUMDB=*", // no network: all other modules are in the cache
 		// The same flags as for the tests, so most packages are compiled already.
-		"CGO_ENABLED=0", "GOFLAGS=-modcacherw -trimpath",
+		"CGO_ENABLED=0", "GOFLAGS=-modcacherw " + os.Getenv("GOFLAGS"),
 	}
 	linkEntries(t, modules, filepath.Join(m.dir, "modules"))
 	linkEntries(t, filepath.Join(modules, "cache", "download"), filepath.Join(m.dir, "modules", "cache", "download"))
