@@ -29,6 +29,7 @@ func TestPartsPrintTheirTables(t *testing.T) {
 		"client":   {`GET with all addresses +[1-9].* GET at the primary  \d.* GET with one address`, `PUT at all primaries +[1-9]`},
 		"add":      {`GET and PUT with If-Match +[1-9]`, `POST \?add=1 +[1-9]\d* /s +[1-9].* times`},
 		"list":     {`the first page of 1,000 keys +\d`, `all keys with values +\d`},
+		"prefix":   {`on disk, 1000 keys`, `that has listed / GET: \d`, `listing of ten keys / GET: \d`},
 		"backup":   {`saved in \d`, `during the backup +[1-9]`, `while it is restored +[1-9]`},
 		"join":     {`a fourth node joins +\d.* s`, `during the leave +[1-9]`},
 		"failover": {`kill -9 +\d`, `SIGTERM +\d`},

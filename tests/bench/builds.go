@@ -11,11 +11,13 @@ import (
 // percent for their whole lifetime. More runs do not average that out, but restarts do.
 const pairsPerStart = 2
 
-// buildCosts are the rows of measureBuilds. Each returns microseconds of CPU time.
-var buildCosts = []struct {
+// buildCost is a row of measureBuilds. It measures microseconds of CPU time.
+type buildCost struct {
 	name    string
 	measure func(*build) float64
-}{
+}
+
+var buildCosts = []buildCost{
 	{"GET at the primary", func(bld *build) float64 { return bld.requestCPU(bld.inMemory, 1, primaryNode) }},
 	{"GET through another node", func(bld *build) float64 { return bld.requestCPU(bld.inMemory, 1, otherNode) }},
 	{"PUT through another node, in memory", func(bld *build) float64 { return bld.requestCPU(bld.inMemory, 0, otherNode) }},
@@ -27,7 +29,8 @@ var buildCosts = []struct {
 // -other it compares this build with itself, which shows the noise.
 func measureBuilds(b *bench) {
 	programs := [2]string{"", b.otherProgram}
-	costs := make([][2][]float64, len(buildCosts)) // by metric, build and pair
+	selected := slices.DeleteFunc(slices.Clone(buildCosts), func(c buildCost) bool { return !b.isSelected(c.name) })
+	costs := make([][2][]float64, len(selected)) // by metric, build and pair
 	// inTurn calls f for both builds. Each is first in half of the turns, because the machine's speed drifts.
 	inTurn := func(turn int, f func(i int)) {
 		f(turn % 2)
@@ -36,7 +39,7 @@ func measureBuilds(b *bench) {
 	for first := 0; first < b.pairs; first += pairsPerStart {
 		var builds [2]*build
 		inTurn(first/pairsPerStart, func(i int) { builds[i] = b.startBuild(programs[i]) })
-		for metric, c := range buildCosts {
+		for metric, c := range selected {
 			for pair := first; pair < min(first+pairsPerStart, b.pairs); pair++ {
 				inTurn(pair, func(i int) { costs[metric][i] = append(costs[metric][i], c.measure(builds[i])) })
 			}
@@ -45,7 +48,7 @@ func measureBuilds(b *bench) {
 		builds[1].stop()
 	}
 	b.printf("\n%-44s%9s%9s  this / other: median, quartiles of %d pairs\n", "CPU us, three replicas", "this", "other", b.pairs)
-	for metric, c := range buildCosts {
+	for metric, c := range selected {
 		this, other := costs[metric][0], costs[metric][1]
 		var ratios []float64
 		for pair := range this {

@@ -3,6 +3,7 @@ package main
 import (
 	"flag"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 // settings holds the flags. parseFlags describes each one.
 type settings struct {
 	only         []string
+	rows         *regexp.Regexp // nil selects all
 	rounds       int
 	roundTime    time.Duration // of one row
 	connections  int
@@ -34,6 +36,14 @@ type settings struct {
 	pairs        int    // of runs, for the part builds
 }
 
+func (s *settings) setRows(pattern string) (err error) {
+	s.rows, err = regexp.Compile(pattern)
+	return err
+}
+
+// isSelected reports whether -rows selects the measurement with this name.
+func (s *settings) isSelected(name string) bool { return s.rows == nil || s.rows.MatchString(name) }
+
 func parseFlags(args []string) (settings, error) {
 	var s settings
 	var names []string
@@ -42,11 +52,12 @@ func parseFlags(args []string) (settings, error) {
 	}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := flags.String("only", strings.Join(names[:len(names)-optionalParts], ","), "parts to run, separated by commas; there are also builds, peers and receipts")
+	flags.Func("rows", "`regexp` that selects among the rows of builds and the tables of prefix", s.setRows)
 	flags.IntVar(&s.rounds, "rounds", 3, "rounds of each row; its figures are their medians")
 	flags.DurationVar(&s.roundTime, "time", time.Second, "length of one round of one row")
 	flags.IntVar(&s.connections, "connections", 64, "connections, each with one request in flight")
 	flags.IntVar(&s.keys, "keys", 100_000, "keys in a cluster for requests")
-	flags.IntVar(&s.listKeys, "list-keys", 1_000_000, "keys in a cluster for list")
+	flags.IntVar(&s.listKeys, "list-keys", 1_000_000, "keys in a cluster for list, and in the larger nodes of prefix")
 	flags.IntVar(&s.joinKeys, "join-keys", 300_000, "keys in a cluster for join")
 	flags.IntVar(&s.valueBytes, "value", 100, "bytes of a value, at least 8")
 	flags.IntVar(&s.failovers, "failovers", 3, "times that a node is killed, and as many that one is stopped")

@@ -24,6 +24,12 @@ func (b *bench) reportImpact(baseline *row, others ...*row) {
 	}
 }
 
+// sampleFor runs the clients for a given time.
+func (b *bench) sampleFor(clients loadgen.Load, duration time.Duration) sample {
+	b.Helper()
+	return b.runRound(&row{load: clients}, duration)
+}
+
 // sampleDuring runs the clients for as long as do runs.
 func (b *bench) sampleDuring(clients loadgen.Load, do func() error) sample {
 	b.Helper()

@@ -45,7 +45,7 @@ var parts = []part{
 	{"client", measureClient}, {"add", measureAdd}, {"batch", measureBatch}, {"list", measureList}, {"backup", measureBackup},
 	{"join", measureJoin}, {"failover", measureFailover}, {"idle", measureIdle}, {"growth", measureGrowth},
 	{"wait", measureLongPoll}, {"feed", measureWatch}, {"quiet", measureQuietWatches}, {"expiry", measureExpiry},
-	{"txn", measureTransactions},
+	{"txn", measureTransactions}, {"prefix", measurePrefix}, {"python", measurePython},
 	{"builds", measureBuilds}, {"peers", measurePeers}, {"receipts", measureReceipts},
 }
 

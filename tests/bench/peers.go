@@ -156,13 +156,7 @@ func createBucket(address string) error {
 // measureRedis compares with three independent in-memory Redis servers, each with a third of the clients and no
 // replication. Then it compares with a single server that fsyncs before it responds.
 func measureRedis(b *bench) {
-	start := func(args ...string) server {
-		dir := harness.Dir(b, "redis")
-		return b.startServer(func(port string) []string {
-			return append([]string{"redis-server", "--bind", "127.0.0.1", "--port", port, "--dir", dir, "--save", ""}, args...)
-		})
-	}
-	memory := []server{start(), start(), start()}
+	memory := []server{b.startRedis(), b.startRedis(), b.startRedis()}
 	for _, s := range memory {
 		b.preloadPeer(redisProtocol{}, b.numberedKeys(), s)
 	}
@@ -171,13 +165,21 @@ func measureRedis(b *bench) {
 	sets, gets := b.compare("three servers, one replica, in memory", "Redis", redisProtocol{}, memory, put, get)
 	b.compareBatched(sets, gets, nodes)
 
-	disk := []server{start("--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0")}
+	disk := []server{b.startRedis("--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0")}
 	b.preloadPeer(redisProtocol{}, b.numberedKeys(), disk...)
 	node := harness.StartDurable(b, "alone", b.nodeFlags()...)
 	b.preload(b.numberedKeys(), servers(node)...)
 	put, get = b.putGetRows([]*harness.Node{node})
 	sets, gets = b.compare("one server, one replica, fsynced", "Redis", redisProtocol{}, disk, put, get)
 	b.compareBatched(sets, gets, []*harness.Node{node})
+}
+
+func (b *bench) startRedis(args ...string) server {
+	b.Helper()
+	dir := harness.Dir(b, "redis")
+	return b.startServer(func(port string) []string {
+		return append([]string{"redis-server", "--bind", "127.0.0.1", "--port", port, "--dir", dir, "--save", ""}, args...)
+	})
 }
 
 // compareBatched compares Redis pipelines with our batches: first with arbitrary keys, then with batches that go to

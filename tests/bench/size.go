@@ -34,7 +34,9 @@ var sizeStages = []struct {
 }{
 	{"node", []sizePart{
 		{"get", measureGet, func(ss sizeSettings) byteSize { return ss.singleData.sum() + ss.singleData[0] }},
-		{"single", measureSingle, func(ss sizeSettings) byteSize { return ss.singleData.sum() + ss.pebbleBytes(slices.Max(ss.singleData)) }},
+		{"single", measureSingle, func(ss sizeSettings) byteSize {
+			return ss.singleData.sum() + ss.pebbleBytes(slices.Max(ss.singleData)) + (ss.numBuilds-1)*ss.data
+		}},
 	}},
 	{"cluster", []sizePart{
 		{"backup", measureBackupRate, func(ss sizeSettings) byteSize { return ss.clusterBytes() }},
@@ -42,6 +44,7 @@ var sizeStages = []struct {
 		{"etcd", measureEtcdAtSize, func(ss sizeSettings) byteSize { return ss.clusterBytes() + 5*ss.data + 3*gigabyte }},
 		{"nats", measureNATSAtSize, func(ss sizeSettings) byteSize { return ss.clusterBytes() + 4*ss.data }},
 		{"rebuild", measureRebuildRate, func(ss sizeSettings) byteSize { return ss.clusterBytes() }},
+		{"points", measurePoints, func(ss sizeSettings) byteSize { return ss.clusterBytes() + 3*ss.data }},
 	}},
 	{"own", []sizePart{
 		{"catchup", measureCatchUp, func(ss sizeSettings) byteSize { return 4 * catchUpPartitions * ss.partitionData }},

@@ -37,7 +37,7 @@ func (s *sizeBench) compareWithIdle(name string, prepare func(fixture) (work fun
 	s.warmPageCache(f.nodes...)
 	clients := s.load(f.data, 1, servers(f.nodes[:2]...)...)
 	clients.Connections, clients.Think = 4, 40*time.Millisecond
-	baseline := s.sampleDuring(clients, func() error { s.sleep(s.idleTime); return nil })
+	baseline := s.sampleFor(clients, s.idleTime)
 
 	idle := timed(f, prepare(f))
 	s.printf("\n%s of %v, idle: %.1f MB/s\n", name, f.data.size(), idle)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"pipelinedht/tests/harness"
@@ -15,37 +16,70 @@ import (
 // bulkValueBytes is small, so that the cost per key dominates.
 const bulkValueBytes = 100
 
-// measureBulk compares the CPU time of restore and del -r with that of an import, on single nodes. Import and
-// restore each fill an empty node. Each figure includes the compactions that follow at once.
+// bulkCost is the CPU time of a command in each round, in microseconds for a key.
+type bulkCost struct{ node, withCommand []float64 }
+
+// measureBulk compares the CPU time of export, restore and del -r with that of an import, on single nodes, and each with
+// the other build. Import and restore each fill an empty node. Each figure includes the compactions that follow at once.
 func measureBulk(s *sizeBench) {
-	d, dir := newDataset("key-", byteSize(s.bulkKeys)*bulkValueBytes, bulkValueBytes), s.dataDir("files")
-	lines := filepath.Join(dir, "lines")
-	s.must(d.writeImportFile(lines))
-	for _, program := range s.builds() {
-		s.scope("build", func(s *sizeBench) {
-			first, second := s.startNode("peer1", program, s.partitions), s.startNode("peer2", program, s.partitions)
-			s.printf("\n%-44s%9s%9s  node, both / those of the import\n", fmt.Sprintf("%sCPU us a key, %d keys", buildPrefix(program), d.Count()), "node", "command")
-			var importNode, importBoth float64
-			measure := func(name string, n *harness.Node, wantKeys bool, args ...string) {
-				before := s.cpuTime(servers(n))
-				result := s.runDHT(program, n, args...)
-				s.awaitCompacted(servers(n)...)
-				perKey := func(cpu time.Duration) float64 { return cpu.Seconds() * 1e6 / float64(d.Count()) }
-				node, command := perKey(s.cpuTime(servers(n))-before), perKey(result.cpu)
-				if importNode == 0 {
-					importNode, importBoth = node, node+command
-				}
-				s.printf("%-44s%9.1f%9.1f  %.2f, %.2f\n", name, node, command, node/importNode, (node+command)/importBoth)
-				if _, _, err := n.Get(d.key(d.Count() - 1)); (err == nil) != wantKeys {
-					s.Errorf("the last key after %s: got the error %v, want it to exist: %t", name, err, wantKeys)
-				}
-			}
-			backup := filepath.Join(s.dataDir("backup"), "file")
-			measure("import", first, true, "import", lines)
-			s.runDHT(program, first, "backup", backup)
-			measure("restore", second, true, "restore", backup)
-			measure("del -r", first, false, "del", "-r", "--yes", d.prefix)
-		})
+	d := newDataset("key-", byteSize(s.bulkKeys)*bulkValueBytes, bulkValueBytes)
+	file := filepath.Join(s.dataDir("files"), "lines")
+	s.must(d.writeImportFile(file))
+	costs := make(map[string]bulkCost) // by buildPrefix and name
+	programs := s.builds()
+	for range s.rounds {
+		for _, program := range programs {
+			s.scope("build", func(s *sizeBench) { s.runBulkRound(program, d, file, costs) })
+		}
+		slices.Reverse(programs)
+	}
+	if s.Failed() || s.ctx.Err() != nil {
+		return
+	}
+	s.printf("\n%-44s%9s%14s  both / those of\n", fmt.Sprintf("CPU us a key, %d keys", d.Count()), "node", "with command")
+	for _, name := range []string{"import", "export", "restore", "del -r"} {
+		cost, ok := costs[name]
+		if !ok {
+			continue
+		}
+		compare := func(title string, other bulkCost) {
+			s.printf("  %.2f, %.2f %s", medianRatio(cost.node, other.node), medianRatio(cost.withCommand, other.withCommand), title)
+		}
+		s.printf("%-44s%9.1f%14.1f", name, median(cost.node), median(cost.withCommand))
+		compare("import", costs["import"])
+		if s.otherProgram != "" {
+			compare("other build", costs[buildPrefix(s.otherProgram)+name])
+		}
+		s.printf("\n")
+	}
+}
+
+// runBulkRound imports the file into a new node, runs the other selected commands, and appends to their costs.
+func (s *sizeBench) runBulkRound(program string, d dataset, file string, costs map[string]bulkCost) {
+	perKey := func(cpu time.Duration) float64 { return cpu.Seconds() * 1e6 / float64(d.Count()) }
+	measure := func(name string, n *harness.Node, wantKeys bool, args ...string) {
+		before := s.cpuTime(servers(n))
+		result := s.runDHT(program, n, args...)
+		s.awaitCompacted(servers(n)...)
+		used := s.cpuTime(servers(n)) - before
+		name = buildPrefix(program) + name
+		costs[name] = bulkCost{append(costs[name].node, perKey(used)), append(costs[name].withCommand, perKey(used+result.cpu))}
+		if _, _, err := n.Get(d.key(d.Count() - 1)); (err == nil) != wantKeys {
+			s.Errorf("the last key after %s: got the error %v, want it to exist: %t", name, err, wantKeys)
+		}
+	}
+	first := s.startNode("peer1", program, s.partitions)
+	measure("import", first, true, "import", file)
+	if s.isSelected("export") {
+		measure("export", first, true, "export")
+	}
+	if s.isSelected("restore") {
+		backup := filepath.Join(s.dataDir("backup"), "file")
+		s.runDHT(program, first, "backup", backup)
+		measure("restore", s.startNode("peer2", program, s.partitions), true, "restore", backup)
+	}
+	if s.isSelected("del -r") {
+		measure("del -r", first, false, "del", "-r", "--yes", d.prefix)
 	}
 }
 
@@ -56,7 +90,7 @@ func (d dataset) writeImportFile(path string) error {
 		return err
 	}
 	w := bufio.NewWriter(file)
-	for number := range d.Count() {
+	for _, number := range d.loadOrder() {
 		text := base64.RawStdEncoding.EncodeToString(d.value(nil, number, 0))[:d.valueBytes]
 		fmt.Fprintf(w, `{"key":%q,"value":%q}`+"\n", d.key(number), text) // Flush has the error
 	}

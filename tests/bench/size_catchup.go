@@ -54,7 +54,8 @@ func measureCatchUp(s *sizeBench) {
 		ring, err := fresh.Ring()
 		s.must(err)
 		names := ring.Names()
-		for p := range d.inLoadOrder(catchUpPartitions) {
+		for number := range d.Count() {
+			p := harness.PartitionOf(d.key(number), catchUpPartitions)
 			if slices.ContainsFunc(ring.Table[p].Target, func(id string) bool { return names[id] == fresh.Name }) {
 				held += d.recordBytes()
 			}

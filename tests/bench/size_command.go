@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"slices"
@@ -17,14 +18,20 @@ import (
 // command returns a dht command that talks to the node at. The program "" is the one under test.
 func command(ctx context.Context, program string, at *harness.Node, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, cmp.Or(program, harness.Program()), append(args, "--addr", at.Address())...)
-	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "DHT_") })
+	cmd.Env = envWithoutSettings()
 	return cmd
 }
 
-// commandResult is the size of a command's output, and its CPU time.
+// envWithoutSettings returns the environment without the variables by which a user configures clients.
+func envWithoutSettings() []string {
+	return slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "DHT_") })
+}
+
+// commandResult is the size of a command's output, and what the command has used.
 type commandResult struct {
-	printed byteSize
-	cpu     time.Duration
+	printed   byteSize
+	memory    byteSize // resident, at its peak
+	cpu, took time.Duration
 }
 
 // runDHT runs a command, which has to succeed within the timeout.
@@ -36,10 +43,29 @@ func (s *sizeBench) runDHT(program string, at *harness.Node, args ...string) com
 	var stderr bytes.Buffer
 	cmd := command(ctx, program, at, args...)
 	cmd.Stdout, cmd.Stderr = countingWriter{&printed}, &stderr
-	if err := cmd.Run(); err != nil {
+	start := time.Now()
+	s.must(cmd.Start())
+	memory := make(chan byteSize, 1)
+	go func() { memory <- peakMemory(cmd.Process.Pid) }()
+	if err := cmd.Wait(); err != nil {
 		s.Fatalf("dht %s: %v\n%s", strings.Join(args, " "), cmp.Or(ctx.Err(), err), &stderr)
 	}
-	return commandResult{byteSize(printed.Load()), cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()}
+	took := time.Since(start)
+	cpu := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	return commandResult{printed: byteSize(printed.Load()), memory: <-memory, cpu: cpu, took: took}
+}
+
+// peakMemory polls a process until it exits. The figure from wait(2) would include the memory of its parent.
+func peakMemory(pid int) (peak byteSize) {
+	for {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // lacks the field after the exit
+		size, err := procField(string(status), "VmHWM")
+		if err != nil {
+			return peak
+		}
+		peak = size
+		time.Sleep(10 * time.Millisecond)
+	}
 }
 
 // countingWriter counts bytes and discards them.

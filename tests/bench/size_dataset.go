@@ -3,7 +3,6 @@ package main
 import (
 	"encoding/base64"
 	"encoding/binary"
-	"iter"
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
@@ -61,32 +60,9 @@ func (d dataset) appendBatch(lines []byte, numbers []int) []byte {
 	return lines
 }
 
-// inLoadOrder yields the partition and the number of each key.
-//
-// An LSM tree rewrites keys many times if they arrive in random order, which would take most of the run. Keys in the
-// store's order are cheap to load, but leave levels that do not overlap, so a read would check only one level. Hence
-// three passes in the store's order, with 90 %, 9 % and 1 % of the keys. The result resembles a tree after random
-// writes: each level spans all keys, and is a tenth the size of the next.
-func (d dataset) inLoadOrder(partitions int) iter.Seq2[int, int] {
-	return func(yield func(partition, number int) bool) {
-		for _, pass := range [][2]int{{10, 100}, {1, 10}, {0, 1}} { // ranges of number % 100
-			numbers := make([][]int, partitions)
-			for number := range d.Count() {
-				if at := number % 100; at >= pass[0] && at < pass[1] {
-					p := harness.PartitionOf(d.key(number), partitions)
-					numbers[p] = append(numbers[p], number)
-				}
-			}
-			for p := range numbers {
-				for _, number := range numbers[p] {
-					if !yield(p, number) {
-						return
-					}
-				}
-			}
-		}
-	}
-}
+// loadOrder returns the numbers of all keys in a random order, as users write them. It is the same in each run. Sorted
+// keys would load faster, but leave levels that do not overlap, and so flatter reads.
+func (d dataset) loadOrder() []int { return rand.New(rand.NewPCG(1, 1)).Perm(d.Count()) }
 
 // primaries returns the index in nodes of each partition's primary.
 func (s *sizeBench) primaries(nodes []*harness.Node) []int {
@@ -124,12 +100,13 @@ func (s *sizeBench) loadDataset(d dataset, nodes ...*harness.Node) {
 			return err
 		})
 	}
-	for p, number := range d.inLoadOrder(len(primaries)) {
+	for _, number := range d.loadOrder() {
 		if ctx.Err() != nil {
 			break
 		}
-		to := primaries[p]
-		if batches[to] = append(batches[to], number); len(batches[to]) >= min(preloadBatchKeys, batchBytes/d.valueBytes) {
+		to := primaries[harness.PartitionOf(d.key(number), len(primaries))]
+		batches[to] = append(batches[to], number)
+		if len(batches[to]) >= min(preloadBatchKeys, batchBytes/d.valueBytes) {
 			send(to)
 		}
 	}

@@ -18,6 +18,9 @@ type sizeSettings struct {
 	data               byteSize
 	pebble             bool
 	keep               bool
+	pointNodes         int
+	pointInterval      time.Duration
+	chainPoints        int
 	partitionData      byteSize
 	exportData         byteSize
 	bulkKeys           int
@@ -48,7 +51,8 @@ func parseSizeFlags(args []string) (settings, sizeSettings, error) {
 	}
 	flags := flag.NewFlagSet("bench size", flag.ContinueOnError)
 	only := flags.String("only", strings.Join(names, ","), "parts to run, separated by commas")
-	flags.StringVar(&s.otherProgram, "other", "", "`program` or commit of an earlier release: upgrade starts from it; get, backup, rebuild and bulk measure their denominators with it, too")
+	flags.StringVar(&s.otherProgram, "other", "", "`program` or commit of an earlier release: upgrade starts from it; get, backup, ycsb, rebuild and bulk compare with it, and so does single up to the size of -data")
+	flags.Func("rows", "`regexp` that selects among the workloads of YCSB, the rows of bulk, and the steps of points: increment, clients, memory and chain", s.setRows)
 	flags.IntVar(&s.rounds, "rounds", 3, "rounds of each row; its figures are their medians")
 	flags.DurationVar(&s.roundTime, "time", 2*time.Second, "length of one round of one row")
 	flags.IntVar(&s.connections, "connections", 64, "connections, each with one request in flight")
@@ -56,12 +60,15 @@ func parseSizeFlags(args []string) (settings, sizeSettings, error) {
 	flags.DurationVar(&s.idleTime, "idle", 10*time.Second, "how long clients are measured at rest")
 	flags.IntVar(&ss.memoryMiB, "memory", 256, "memory limit of each node, in `MiB`")
 	flags.Var(&ss.singleData, "single-data", "`sizes` of the single nodes in get, the smallest first; single uses the largest")
-	flags.Var(&ss.data, "data", "`size` of the data on each of three nodes in backup, ycsb, etcd, nats and rebuild")
+	flags.Var(&ss.data, "data", "`size` of the data on each of three nodes in backup, ycsb, etcd, nats, rebuild and points")
 	flags.BoolVar(&ss.pebble, "pebble", true, "compare single and ycsb with bare Pebble, which gets the same data")
 	flags.BoolVar(&ss.keep, "keep", false, "leave the nodes of -single-data and -data in TMPDIR/dht-bench-kept, and reuse those that are there")
+	flags.IntVar(&ss.pointNodes, "point-nodes", 3, "nodes of the cluster in points")
+	flags.DurationVar(&ss.pointInterval, "every", time.Minute, "time between two restore points, for the clients in points")
+	flags.IntVar(&ss.chainPoints, "chain", 1000, "restore points that are added to the chain in points")
 	flags.Var(&ss.partitionData, "partition-data", "minimum `size` of a partition in catchup and operator")
 	flags.Var(&ss.exportData, "export-data", "`size` of each export")
-	flags.IntVar(&ss.bulkKeys, "bulk-keys", 300_000, "keys that bulk imports, restores and deletes")
+	flags.IntVar(&ss.bulkKeys, "bulk-keys", 300_000, "keys that bulk imports, exports, restores and deletes")
 	flags.Var(&ss.spaceData, "space-data", "`size` of the data of which space deletes 90 %")
 	flags.DurationVar(&ss.spaceWait, "space-wait", 5*time.Minute, "how long space waits for the disk at most")
 	flags.Var(&ss.operatorData, "operator-data", "`size` of the data in operator; each of its five nodes has 3/5 of it")
@@ -87,8 +94,8 @@ func parseSizeFlags(args []string) (settings, sizeSettings, error) {
 		}
 	}
 	switch {
-	case flags.NArg() > 0 || min(s.rounds, s.connections, s.partitions, ss.memoryMiB, ss.bulkKeys, ss.writeRate, ss.addRate) < 1 ||
-		min(s.roundTime, s.idleTime, ss.spaceWait, ss.downtime, ss.timeout) <= 0:
+	case flags.NArg() > 0 || min(s.rounds, s.connections, s.partitions, ss.memoryMiB, ss.bulkKeys, ss.writeRate, ss.addRate, ss.pointNodes, ss.chainPoints) < 1 ||
+		min(s.roundTime, s.idleTime, ss.spaceWait, ss.downtime, ss.timeout, ss.pointInterval) <= 0:
 		return s, ss, errors.New("there are flags only, and numbers and times are positive")
 	case min(slices.Min(ss.singleData), ss.data, ss.exportData, ss.spaceData, ss.operatorData, ss.upgradeData) < megabyte || ss.partitionData < 10*kilobyte:
 		return s, ss, errors.New("give at least 1MB of data, and 10kB for a partition")

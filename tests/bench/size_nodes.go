@@ -118,17 +118,22 @@ func (s *sizeBench) awaitCompacted(all ...server) {
 func (s *sizeBench) procBytes(all []server, file, field string) (total byteSize) {
 	s.Helper()
 	for _, one := range all {
-		_, rest, _ := strings.Cut("\n"+s.readProc(one, file), "\n"+field+":")
-		text, _, _ := strings.Cut(rest, "\n")
-		digits, inKiB := strings.CutSuffix(text, " kB")
-		n, err := strconv.ParseInt(strings.TrimSpace(digits), 10, 64)
+		size, err := procField(s.readProc(one, file), field)
 		s.must(err)
-		if inKiB {
-			n <<= 10
-		}
-		total += byteSize(n)
+		total += size
 	}
 	return total
+}
+
+func procField(content, field string) (byteSize, error) {
+	_, rest, _ := strings.Cut("\n"+content, "\n"+field+":")
+	text, _, _ := strings.Cut(rest, "\n")
+	digits, inKiB := strings.CutSuffix(text, " kB")
+	n, err := strconv.ParseInt(strings.TrimSpace(digits), 10, 64)
+	if inKiB {
+		n <<= 10
+	}
+	return byteSize(n), err
 }
 
 // printPeakMemory prints each node's peak resident memory since its start.

@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"pipelinedht/cmd/dht/loadgen"
@@ -17,35 +18,39 @@ func measureEtcdAtSize(s *sizeBench) {
 	}
 	f := s.fixture(3, "", s.data)
 	etcd := s.startEtcd("--quota-backend-bytes", fmt.Sprint(8<<30))
-	s.compareAtSize("etcd", etcdProtocol{}, etcd, f, func() {
-		clients := make([]*harness.Client, len(etcd))
-		for i, member := range etcd {
-			clients[i] = harness.NewClient(member.address)
-			defer clients[i].Close()
-		}
-		s.forEachBatch(f.data.Count(), func(batch, from, end int) (err error) {
-			for ; from < end && err == nil; from += batchSize {
-				err = putInEtcd(clients[batch%len(clients)], f.data, from, min(from+batchSize, end))
+	s.compareAtSize("etcd", etcdProtocol{}, etcd, f, func() { s.fillEtcd(etcd, f.data) })
+}
+
+// fillEtcd loads a dataset in the same order as loadDataset.
+func (b *bench) fillEtcd(etcd []server, d dataset) {
+	b.Helper()
+	clients := make([]*harness.Client, len(etcd))
+	for i, member := range etcd {
+		clients[i] = harness.NewClient(member.address)
+		defer clients[i].Close()
+	}
+	order := d.loadOrder()
+	b.forEachBatch(len(order), func(batch, from, end int) error {
+		for numbers := range slices.Chunk(order[from:end], batchSize) {
+			if err := putInEtcd(clients[batch%len(clients)], d, numbers); err != nil {
+				return fmt.Errorf("etcd has taken about %v: %w", byteSize(from*d.valueBytes), err)
 			}
-			return err
-		})
+		}
+		return nil
 	})
 }
 
-// putInEtcd puts a range of keys in one transaction.
-func putInEtcd(c *harness.Client, d dataset, from, end int) error {
+// putInEtcd puts keys in one transaction.
+func putInEtcd(c *harness.Client, d dataset, numbers []int) error {
 	var puts []any
-	for number := from; number < end; number++ {
+	for _, number := range numbers {
 		puts = append(puts, map[string]any{"request_put": map[string][]byte{"key": d.Append(nil, number), "value": d.value(nil, number, 0)}})
 	}
 	body, err := json.Marshal(map[string]any{"success": puts})
 	if err == nil {
 		_, err = c.Do("POST", "/v3/kv/txn", body)
 	}
-	if err != nil {
-		return fmt.Errorf("etcd has taken about %v: %w", byteSize(from*d.valueBytes), err)
-	}
-	return nil
+	return err
 }
 
 // measureNATSAtSize compares with a bucket of NATS: see measureNATS.
@@ -87,7 +92,7 @@ func (s *sizeBench) compareAtSize(name string, protocol loadgen.Protocol, theirs
 	s.awaitCompacted(theirs...)
 	s.printf("loaded %v into %s: %.0f s\n", f.data.size(), name, time.Since(start).Seconds())
 	own := s.keysByPrimary(f)
-	for _, w := range workloads() {
+	for _, w := range s.workloads() {
 		if w.scans {
 			continue
 		}
@@ -114,7 +119,8 @@ func (k keySubset) Append(dst []byte, number int) []byte { return k.all.Append(d
 func (s *sizeBench) keysByPrimary(f fixture) []keySubset {
 	s.Helper()
 	primaries, own := s.primaries(f.nodes), make([]keySubset, len(f.nodes))
-	for p, number := range f.data.inLoadOrder(len(primaries)) {
+	for number := range f.data.Count() {
+		p := harness.PartitionOf(f.data.key(number), len(primaries))
 		k := &own[primaries[p]]
 		k.all, k.numbers = f.data, append(k.numbers, number)
 	}

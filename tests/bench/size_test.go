@@ -31,10 +31,11 @@ func TestSizePartsPrintTheirTables(t *testing.T) {
 		"get,single": {`CPU of a GET, 2MB / 1MB: \d`, `other build: 1MB +[1-9]`, `YCSB E, uniform.*\nbare Pebble +[1-9].*\none node +[1-9]`},
 		"backup,ycsb,rebuild": {
 			`backup beside \d+ GETs a second: .* of the idle rate`, `other build: rebuild, idle: \d`, `during the rebuild +[1-9]`,
-			`YCSB A, Zipfian.*\nbare Pebble +[1-9].*\nthree nodes +[1-9]`, `peer3 +[1-9]\d+ +0\.\d\d`,
+			`YCSB A, Zipfian.*\nother build +[1-9].*\nbare Pebble +[1-9].*\nthree nodes +[1-9].*\d other build`, `peer3 +[1-9]\d+ +0\.\d\d`,
 		},
 		"catchup,export,bulk,space": {
-			`needs the changed keys .*B  \d`, `needs its partitions .*B  \d`, `values of 1MB: .* read / printed: \d`, `del -r +\d.*  \d`, `deleted in values of 1MB .*  \d`,
+			`needs the changed keys .*B  \d`, `needs its partitions .*B  \d`, `values of 1MB: .* read / printed: \d`, `export +\d.*\d other build`,
+			`del -r +\d.*  \d`, `deleted in values of 1MB .*  \d`,
 		},
 		"operator": {`three replicas to five +[\d.]+ +[\d.]+[kM]B`, `restore them`, `linearizable`, `the counter is exact: [1-9]`, `all 66 keys`},
 		"upgrade":  {`rolling upgrade of 3 nodes`, `feature level: \d before`, `the counter is exact: [1-9]`},

@@ -26,8 +26,8 @@ type workload struct {
 // maxScanLength is the length of the longest scan. All lengths from 1 are equally likely.
 const maxScanLength = 100
 
-// clientsFor returns how many clients run a workload. A scan takes as much CPU as a thousand GETs, so a few clients
-// saturate a node, and its admission control would reject the requests of 64.
+// clientsFor returns how many clients run a workload. Without the index, as in older releases, a scan takes as much
+// CPU as a thousand GETs, and admission control would reject the requests of 64 clients.
 func (s *sizeBench) clientsFor(w workload) int {
 	if w.scans {
 		return min(s.connections, 8)
@@ -35,12 +35,13 @@ func (s *sizeBench) clientsFor(w workload) int {
 	return s.connections
 }
 
-// workloads returns A, B, C and E, each with Zipfian and with uniform keys. Those that write least come first.
-func workloads() (all []workload) {
+// workloads returns what -rows selects of A, B, C and E, each with Zipfian and with uniform keys. Those that write least
+// come first.
+func (s *sizeBench) workloads() (all []workload) {
 	for _, w := range []workload{{name: "C", reads: 1}, {name: "B", reads: 0.95}, {name: "E", reads: 0.95, scans: true}, {name: "A", reads: 0.5}} {
 		all = append(all, workload{w.name + ", Zipfian", w.reads, w.scans, loadgen.YCSBSkew}, workload{w.name + ", uniform", w.reads, w.scans, 0})
 	}
-	return all
+	return slices.DeleteFunc(all, func(w workload) bool { return !s.isSelected(w.name) })
 }
 
 // measureGet compares the CPU time of a uniform GET on standalone nodes of increasing size. A read from the device costs
@@ -78,22 +79,27 @@ func measureSingle(s *sizeBench) {
 func measureYCSB(s *sizeBench) { s.runWorkloads("three nodes", s.fixture(3, "", s.data)) }
 
 func (s *sizeBench) runWorkloads(name string, f fixture) {
+	var other fixture
+	if s.otherProgram != "" && f.data.size() <= s.data { // a second copy of more would take too much disk
+		other = s.fixture(len(f.nodes), s.otherProgram, f.data.size())
+	}
 	var bare *barePebble
 	if s.pebble {
 		bare = s.startPebble(f.data)
 	}
-	s.warmPageCache(f.nodes...)
-	for _, w := range workloads() {
+	s.warmPageCache(slices.Concat(f.nodes, other.nodes)...)
+	for _, w := range s.workloads() {
 		ours := s.ycsbRow(name, w, f)
-		title := fmt.Sprintf("YCSB %s, %v", w.name, f.data.size())
-		if bare == nil {
-			s.report(title, ours)
-			continue
+		if other.nodes != nil {
+			ours.baselines = append(ours.baselines, s.ycsbRow("other build", w, other))
 		}
-		baseline := s.pebbleRow(w, bare)
-		ours.baselines = []*row{baseline}
-		s.report(title, baseline, ours)
-		s.printf("CPU of a request, %s / %s: %.1f\n", ours.name, baseline.name, ours.ratio(cpuPerOp, baseline))
+		if bare != nil {
+			ours.baselines = append(ours.baselines, s.pebbleRow(w, bare))
+		}
+		s.report(fmt.Sprintf("YCSB %s, %v", w.name, f.data.size()), append(slices.Clone(ours.baselines), ours)...)
+		for _, baseline := range ours.baselines {
+			s.printf("CPU of a request, %s / %s: %.2f\n", ours.name, baseline.name, ours.ratio(cpuPerOp, baseline))
+		}
 	}
 	s.printPeakMemory(f.nodes...)
 }

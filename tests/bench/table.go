@@ -91,20 +91,27 @@ func (b *bench) report(title string, rows ...*row) {
 	}
 }
 
-// median returns the median of a metric over the rounds.
-func (r *row) median(metric func(sample) float64) float64 {
+// values returns a metric for each round.
+func (r *row) values(metric func(sample) float64) []float64 {
 	values := make([]float64, len(r.samples))
 	for i, s := range r.samples {
 		values[i] = metric(s)
 	}
-	return median(values)
+	return values
 }
+
+// median returns the median of a metric over the rounds.
+func (r *row) median(metric func(sample) float64) float64 { return median(r.values(metric)) }
 
 // ratio returns the median of the per-round ratios of a metric between r and other.
 func (r *row) ratio(metric func(sample) float64, other *row) float64 {
-	ratios := make([]float64, len(r.samples))
-	for i, s := range r.samples {
-		ratios[i] = metric(s) / metric(other.samples[i])
+	return medianRatio(r.values(metric), other.values(metric))
+}
+
+func medianRatio(numerators, denominators []float64) float64 {
+	ratios := make([]float64, len(numerators))
+	for i := range ratios {
+		ratios[i] = numerators[i] / denominators[i]
 	}
 	return median(ratios)
 }
