@@ -45,6 +45,9 @@ var kinds = map[string]reflect.Type{
 	"change settings": reflect.TypeFor[ChangeSettings](),
 	"cancel leave":    reflect.TypeFor[CancelLeave](),
 	"limit replicas":  reflect.TypeFor[LimitReplicas](),
+
+	"last backup": reflect.TypeFor[LastBackup](),
+	"backup mark": reflect.TypeFor[BackupMark](),
 }
 
 // requiredLevel returns the feature level that the cluster needs before c may enter the log. A node of an older release
@@ -53,6 +56,8 @@ func requiredLevel(c command) partition.Level {
 	switch c.(type) {
 	case *ChangeSettings, *CancelLeave, *LimitReplicas:
 		return partition.CapacityLevel
+	case *LastBackup, *BackupMark:
+		return partition.IncrementLevel
 	}
 	return 0
 }

@@ -32,6 +32,8 @@ var everyCommand = []command{
 	}},
 	&ForgetPeer{1 << 63, true},
 	&closeTimestamp{1 << 50},
+	&LastBackup{1 << 40, 1 << 36},
+	&BackupMark{1 << 63, 1 << 50, 3},
 }
 
 func TestCommandsRoundTrip(t *testing.T) {
@@ -95,7 +97,7 @@ func TestLargestCommandFitsOneRPC(t *testing.T) {
 
 func TestNewCommandsAndWeightsWaitForFeatureLevel(t *testing.T) {
 	l := newTestLog(t, 1)
-	for _, c := range []command{&ChangeSettings{Replicas: 5}, &CancelLeave{1}, &LimitReplicas{}} {
+	for _, c := range []command{&ChangeSettings{Replicas: 5}, &CancelLeave{1}, &LimitReplicas{}, &LastBackup{}, &BackupMark{}} {
 		if got := l.propose(1, c); got != ErrNotUpgraded {
 			t.Errorf("%T: %v, want ErrNotUpgraded", c, got)
 		}

@@ -23,6 +23,7 @@ type machine struct {
 	fatal       func(error)
 
 	published      atomic.Pointer[partition.Map] // immutable
+	backupMarks    atomic.Pointer[[]BackupMark]  // immutable
 	index          atomic.Uint64                 // of the last applied command
 	snapshotBudget atomic.Int64                  // bytes of commands until the next snapshot
 
@@ -40,6 +41,7 @@ type machine struct {
 
 func newMachine(self partition.NodeID, inc partition.Incarnation, fatal func(error)) *machine {
 	m := &machine{self: self, incarnation: inc, fatal: fatal, state: &State{}}
+	m.backupMarks.Store(new([]BackupMark))
 	m.resetSnapshotBudget()
 	return m
 }
@@ -78,9 +80,10 @@ func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 	return make([]any, len(entries))
 }
 
-// publishLocked publishes a copy of the map, if it has changed.
+// publishLocked publishes the backup marks, and a copy of the map if it has changed.
 func (m *machine) publishLocked() {
 	defer m.applied.Fire()
+	m.backupMarks.Store(new(m.state.BackupMarks))
 	prev, current := m.published.Load(), m.state.Map
 	if current == nil || prev != nil && prev.Version == current.Version {
 		return

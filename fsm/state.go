@@ -22,6 +22,9 @@ type State struct {
 	Gone []partition.NodeID `json:"Gone"`
 	// History has the latest events. Snapshots of older releases have none.
 	History []Event `json:"History,omitempty"`
+	// LastBackup and BackupMarks are zero before partition.IncrementLevel.
+	LastBackup  LastBackup   `json:"LastBackup,omitzero"`
+	BackupMarks []BackupMark `json:"BackupMarks,omitempty"`
 }
 
 // lastCommand is the last command of one proposer, and its result.

@@ -29,11 +29,15 @@ var routePermissions = map[string]struct{ get, change kv.Permission }{
 	"/dht/forget":   {kv.Membership, kv.Membership},
 	"/dht/recover":  {kv.Membership, kv.Membership},
 	"/dht/backup":   {kv.ReadKeys, kv.ReadKeys}, // of all keys: see kv.Service.Cuts
+	lastBackupRoute: {kv.ReadKeys, kv.ReadKeys}, // but see permissionFor
 	PeerPath:        {kv.Public, kv.Public},     // nodes authenticate each other in the transport
 	otherRoute:      {kv.Public, kv.Public},     // always an error
 }
 
 func permissionFor(route, method string) kv.Permission {
+	if route == lastBackupRoute && method == http.MethodDelete { // it turns an alert off for good
+		return kv.Membership
+	}
 	if method == http.MethodGet || method == http.MethodHead {
 		return routePermissions[route].get
 	}

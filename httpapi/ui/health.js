@@ -54,6 +54,7 @@ function describeHealth() {
 		const time = copying.stalled ? ", with no progress lately" : copying.seconds_left ? `, for about ${inWords(copying.seconds_left)}` : ""
 		more.push(element("li", {}, `${count(copying.copies, "replica")} still to be created${size}${time}`))
 	}
+	if (status.backup) more.push(...inLines(status.backup.summary))
 	return [health, [health[0].toUpperCase() + health.slice(1), first?.textContent].filter(Boolean).join(": "), more]
 }
 
@@ -76,6 +77,7 @@ function drawHealth() {
 	const place = [status?.name && "cluster " + status.name, status?.keys > 0 && "about " + count(status.keys, "key"), status?.answered_by, location.host]
 	setText(byID("place"), place.filter(Boolean).join(" · "))
 	byID("health").className = health
+	byID("health").classList.toggle("overdue", status?.backup?.overdue === true)
 	setText(byID("verdict"), sentence)
 	setLines(byID("more-health"), more)
 	setLines(byID("notes"), status?.notes?.flatMap(inLines) ?? [])

@@ -16,6 +16,7 @@ import (
 func Status(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	outFormat := flags.OutputFlag()
+	clearBackup := flags.Bool("clear-backup", false, "stop reporting backups as overdue, after you have ended them on purpose")
 	raw := flags.Bool("json", false, "print the node's response on one line; exit status 0 if there is one")
 	flags.Lookup("json").Hidden = true // a flag of an earlier release; -o json has replaced it
 	return p.ClientCommand(&cobra.Command{
@@ -28,6 +29,11 @@ primary, and COPIES counts its replicas.
 The exit status is 0 if the cluster is healthy, and 1 if it is not, or if no node responds.`,
 		Args: cli.Operands(0, 0),
 	}, cli.ClusterScope, cli.DefaultTimeout, func(ctx context.Context, c *client.Client, _ []string) error {
+		if *clearBackup {
+			if err := c.ForgetBackup(ctx); err != nil {
+				return err
+			}
+		}
 		text, s, err := fetchStatus(ctx, c)
 		if err != nil {
 			return err

@@ -84,6 +84,7 @@ func (v *statusView) addSummary(s *status.Status) {
 		}
 		fmt.Fprintln(v.text)
 	}
+	v.addBackup(s.Backup)
 	fmt.Fprintf(v.text, "cluster %s, %s", cmp.Or(s.Name, s.Cluster.String()), english.Count(len(s.Nodes), "node", "nodes"))
 	if zones := zonesOf(s); !zones[""] {
 		fmt.Fprintf(v.text, " in %s", english.Count(len(zones), "zone", "zones"))
@@ -106,6 +107,19 @@ func (v *statusView) addSummary(s *status.Status) {
 		io.WriteString(v.text, "  ")
 		v.addWrapped(2, note)
 	}
+}
+
+// addBackup adds the age of the last restore point. b may be nil.
+func (v *statusView) addBackup(b *status.Backup) {
+	if b == nil {
+		return
+	}
+	label, colour := "  ", ""
+	if b.Overdue {
+		label, colour = "warning: ", yellow
+	}
+	v.paint(colour, label)
+	v.addWrapped(len(label), b.Summary)
 }
 
 // zonesOf returns the zones of all nodes. "" is among them if a node has none.

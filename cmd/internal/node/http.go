@@ -38,6 +38,7 @@ func (n *Node) newHTTPServer() *httpapi.Server {
 // The server finds the optional operations by type assertion, so a missing one would go unnoticed.
 var _ interface {
 	httpapi.Configurer
+	httpapi.BackupRecorder
 	httpapi.LeaveCanceler
 } = heldCluster{}
 

@@ -59,6 +59,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	c.collectCluster(s)
 	c.collectHost(s)
 	c.collectReplicas(s)
+	c.collectBackup(s)
 
 	var space status.Disk
 	if known := n.disk.Space(); known != nil {
@@ -142,6 +143,14 @@ func (c collector) collectReplicas(s metricSink) {
 	}
 	s.gauge("dht_keys", "Estimated keys in the partitions for which this node is primary. The sum is the cluster's.", float64(keys))
 	s.gauge("dht_transfer_backlog_bytes", "Estimated bytes that this node still has to send to new or lagging replicas.", float64(backlog))
+}
+
+func (c collector) collectBackup(s metricSink) {
+	backup := diagnosis.Backup(c.n.membership().Raft.LastBackup())
+	s.flag("dht_backup_overdue", "1 if the cluster has had a restore point, and the next one is overdue.", backup != nil && backup.Overdue, nil)
+	if backup != nil {
+		s.gauge("dht_backup_age_seconds", "Age of the last whole restore point. Absent if the cluster has had none.", backup.AgeSeconds)
+	}
 }
 
 func (c collector) collectHost(s metricSink) {

@@ -30,6 +30,7 @@ type Status struct {
 	Shortfalls  []Shortfall         `json:"shortfalls,omitempty"`    // nodes and zones whose loss would not fit
 	Keys        *int64              `json:"keys,omitempty"`          // of the cluster, estimated
 	Replicating *Replicating        `json:"copying,omitempty"`
+	Backup      *Backup             `json:"backup,omitempty"` // absent if the cluster expects none
 	Usage       kv.Usage            `json:"usage"`            // of all nodes
 	Events      []Event             `json:"events,omitempty"` // of membership, the newest last
 	Nodes       []NodeStatus        `json:"nodes"`            // by name
@@ -58,6 +59,14 @@ type Replicating struct {
 	BytesLeft   int64   `json:"bytes_left,omitempty"`   // estimated; see Backlog.Bytes
 	SecondsLeft float64 `json:"seconds_left,omitempty"` // estimated; absent if that is not possible
 	Stalled     bool    `json:"stalled,omitempty"`      // some of it has made no progress for a while
+}
+
+// Backup describes the last restore point. It has no part in Health, so that a stopped backup holds up no rollout.
+type Backup struct {
+	At         time.Time `json:"at"`
+	AgeSeconds float64   `json:"age_seconds"`
+	Overdue    bool      `json:"overdue"`
+	Summary    string    `json:"summary"` // the same for people, with advice
 }
 
 // Event is something that has happened to a peer. An fsm.Event converts to it.

@@ -22,6 +22,7 @@ type Observation struct {
 	View    health.View // with a map
 	Raft    fsm.Status
 	Events  []fsm.Event
+	Backup  fsm.LastBackup
 
 	Reports  map[partition.NodeID]*status.NodeReport // of all nodes that respond, including the member
 	DownFor  map[partition.NodeID]time.Duration
@@ -55,6 +56,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.Name, s.Version, s.Level = m.Settings.Name, m.Version, m.Level
 	s.Partitions, s.Replicas = m.Settings.Partitions, m.Settings.Replicas
 	s.Unserved = o.Unserved
+	s.Backup = Backup(o.Backup)
 	s.Lacking = member.CountUnderReplicated(o.View)
 	s.NoRoom = member.CountRows(m, m.LacksRoom)
 	s.Settled = m.Settled() && len(s.Lacking) == 0

@@ -1,0 +1,61 @@
+package node
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/internal/status"
+)
+
+func TestLastBackupShowsUntilItIsCleared(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startCluster("a", "b")
+		request := func(method, query string, want int) {
+			resp, err := c.client("a").Do(method, "/dht/last-backup"+query, nil)
+			if resp.Status != want {
+				c.t.Fatalf("%s %s: got %d, %v, want %d", method, query, resp.Status, err, want)
+			}
+			time.Sleep(time.Second) // until b has applied it
+		}
+		ago := func(age time.Duration) string { return "?at=" + time.Now().Add(-age).UTC().Format(time.RFC3339) }
+		for _, bad := range []string{"", "?at=now", ago(0) + "&every=1ms", ago(0) + "&every=60", ago(0) + "&prefix=a"} {
+			request("PUT", bad, http.StatusBadRequest)
+		}
+		for _, step := range []struct {
+			what    string
+			age     time.Duration
+			every   string
+			want    string
+			overdue bool
+		}{
+			{"a nightly job has missed a night", 40 * time.Hour, "", "40 hours", true},
+			{"a nightly job", 25 * time.Hour, "", "25 hours", false},
+			{"a schedule", time.Hour, "&every=1m", "60 minutes", true},
+			{"a point by hand keeps the schedule", 20 * time.Minute, "", "20 minutes", true},
+			{"a point in time", 10 * time.Minute, "&every=1m", "10 minutes", false},
+			{"an older point", time.Hour, "&every=1m", "10 minutes", false},
+			{"a point in the future", -time.Hour, "&every=1m", "second", false},
+		} {
+			request("PUT", ago(step.age)+step.every, http.StatusOK)
+			s := c.status("b")
+			if s.Health != status.Healthy || !strings.Contains(s.Backup.Summary, step.want) || s.Backup.At.After(time.Now()) {
+				c.t.Errorf("%s: %s, %+v", step.what, s.Health, s.Backup)
+			}
+			if strings.Contains(c.send("b", "GET", "/metrics", "").Body, "\ndht_backup_overdue 1") != step.overdue {
+				c.t.Errorf("%s: want the metric to say overdue: %v", step.what, step.overdue)
+			}
+		}
+
+		before := c.status("b").Backup.At
+		request("PUT", ago(0)+"&every=1m", http.StatusOK)
+		if !c.status("b").Backup.At.Equal(before) {
+			c.t.Error("a point a second later went through Raft")
+		}
+		request("DELETE", "", http.StatusOK)
+		if c.status("b").Backup != nil {
+			c.t.Error("the record was not cleared")
+		}
+	})
+}

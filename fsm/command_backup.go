@@ -1,0 +1,59 @@
+package fsm
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// LastBackup describes the cluster's last restore point. It is not in the map, because each new ring version makes all
+// nodes and clients fetch that. The zero value means that no backups are expected.
+//
+// As a command, it replaces State.LastBackup. The zero value also drops the backup marks.
+type LastBackup struct {
+	UnixMilli int64         `json:"UnixMilli"`
+	Every     time.Duration `json:"Every"` // the interval between points; 0 if it is not known
+}
+
+func (c *LastBackup) apply(e *edit) Refusal {
+	e.LastBackup = *c
+	if *c == (LastBackup{}) {
+		e.BackupMarks = nil
+	}
+	return 0
+}
+
+// LastBackup returns the last restore point that this node knows of.
+func (r *Raft) LastBackup() LastBackup {
+	r.machine.mu.Lock()
+	defer r.machine.mu.Unlock()
+	return r.machine.state.LastBackup
+}
+
+const maxBackupMarks = 128
+
+// BackupMark tells the nodes that incremental backups are being taken. Its random ID shows whether a backup's position
+// belongs to this history of the Raft log.
+//
+// As a command, it is appended to State.BackupMarks.
+type BackupMark struct {
+	ID      uint64            `json:"ID"`
+	At      partition.Stamp   `json:"At"`
+	Version partition.Version `json:"Version,omitempty"` // the ring version at which it was applied
+}
+
+func (c *BackupMark) apply(e *edit) Refusal {
+	marks := append(slices.Clip(e.BackupMarks), BackupMark{c.ID, c.At, e.Map.Version})
+	e.BackupMarks = marks[max(0, len(marks)-maxBackupMarks):]
+	return 0
+}
+
+// AddBackupMark proposes a BackupMark.
+func (r *Raft) AddBackupMark(ctx context.Context, id uint64, at partition.Stamp) error {
+	return r.Propose(ctx, &BackupMark{ID: id, At: at})
+}
+
+// BackupMarks returns the latest marks, the oldest first. It never blocks. Do not modify the result.
+func (r *Raft) BackupMarks() []BackupMark { return *r.machine.backupMarks.Load() }
