@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"log/slog"
+	"math"
 	"time"
 
 	"pipelinedht/partition"
@@ -54,6 +55,11 @@ type Config struct {
 	// HasSpareSpace reports whether more is free than clients and repairs may need. Only then does the node keep views
 	// for consistent backups. Nil: always. It is called from any goroutine.
 	HasSpareSpace func() bool
+	// IndexRoom returns by how many bytes the key index may grow. Below 0, the index is dropped. Nil: there is no limit.
+	IndexRoom func() int64
+	// IndexStepDelay is for simulations, which have few keys. If it is not 0, the key index is built and swept a few keys at
+	// a time, with this delay in between.
+	IndexStepDelay time.Duration
 	// KeepTombstonesUpTo is the number of peers up to which every delete leaves a tombstone and none is swept. A
 	// standalone node that has left a cluster needs the tombstones when it rejoins.
 	KeepTombstonesUpTo int
@@ -66,8 +72,8 @@ type Config struct {
 	// ReplyBytes limits the memory for large values that are being sent to other nodes or renewed. A single value is
 	// always admitted, however large. 0: 64 MiB.
 	ReplyBytes int64
-	// BackgroundRate caps the total bytes a second that this node reads for transfers and backups and takes in for
-	// restores. Transfers that writes wait for are exempt. 0: no cap.
+	// BackgroundRate caps the total bytes a second that this node reads for transfers, backups and its key index, and
+	// takes in for restores. Transfers that writes wait for are exempt. 0: no cap.
 	BackgroundRate int
 
 	// Fatal is called once, from a goroutine of the Host, when the store has failed or hangs. Nothing is
@@ -96,6 +102,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.HasSpareSpace == nil {
 		c.HasSpareSpace = func() bool { return true }
+	}
+	if c.IndexRoom == nil {
+		c.IndexRoom = func() int64 { return math.MaxInt64 }
 	}
 	if c.MonotonicClock == nil {
 		c.MonotonicClock = BootTime

@@ -44,6 +44,7 @@
 // Stored data:
 //
 //	replicas.go         the replicas in the store; view.go: one of them at a point in time
+//	indexer.go          builds and sweeps the key index, and drops it when space runs short
 //	damage.go           reports and scrubs corrupt replicas
 //	ttl_expiry.go       deletes expired values; ttl_clock.go: their clock; ttl_renewal.go: renewals of large ones
 //	tombstone_sweep.go  removes tombstones that are no longer needed
@@ -55,13 +56,14 @@
 // lockedCore.mu guards the core. It is held for microseconds, never across I/O or a wait. After each input,
 // Host.dispatch hands the core's output to the goroutines that do the work. Host.start starts all of them:
 //
-//	sender.run, committer.run, pacer.run, rescuer.run, expirer.run, chunkAdmission.run
+//	sender.run, committer.run, pacer.run, rescuer.run, expirer.run, chunkAdmission.run, indexer.run
 //	transfers.runChunked    starts a goroutine for each transfer
 //	settler.run             starts a goroutine for each transaction that it settles
 //	transfers.runRecovery   reads for recoveries; two goroutines
 //	Host.watchMap, Host.proposeChanges
 //	Host.logOwnHealth, Host.logDrops
 //	Host.tick               10 times a second: drives the core's timers, and enforces timeouts
+//	indexer.decide          5 times a second: compares the key index with the free space
 //	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, cuts.sweep, replicas.scrub, replicas.keepUpStore    on timers
 //
 // Close stops them and waits. Each request from another node has a goroutine to itself (Host.Serve). Only small

@@ -36,6 +36,7 @@ type Host struct {
 	sweeper  *sweeper
 	settler  *settler
 	receipts *receiptSweeper
+	indexer  *indexer
 
 	// These execute requests for the partitions of which this node is the primary.
 	executor    *executor
@@ -92,6 +93,10 @@ func Open(cfg Config) (*Host, error) {
 	h.sweeper = &sweeper{
 		self: cfg.Self, maxPeers: cfg.KeepTombstonesUpTo, store: cfg.Store, replicas: h.replicas,
 		routes: h.router.Routes, write: h.router.Write, logger: cfg.Logger,
+	}
+	h.indexer = &indexer{
+		store: cfg.Store, generation: cfg.Generation, replicas: h.replicas, routes: h.router.Routes,
+		room: cfg.IndexRoom, stepDelay: cfg.IndexStepDelay, pacer: h.pacer, logger: cfg.Logger, woken: make(chan struct{}, 1),
 	}
 	h.initHandlers()
 	h.initWorkers()
@@ -160,8 +165,9 @@ func (h *Host) start() {
 	for _, run := range []func(context.Context){
 		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.pacer.run, h.rescuer.run, h.expirer.run,
 		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery, h.admission.run,
-		h.logOwnHealth, h.logDrops, h.settler.run,
+		h.logOwnHealth, h.logDrops, h.settler.run, h.indexer.run,
 		every(tickInterval, h.tick),
+		every(indexInterval, h.indexer.decide),
 		every(pruneInterval, h.expirer.pruneIndex),
 		every(sweepInterval, h.sweeper.sweep),
 		every(receiptSweepInterval, h.receipts.sweep),

@@ -8,22 +8,24 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
+	"pipelinedht/partition/storage"
 )
 
 // Status describes this node's replicas, for operators. It repeats nothing that the map has.
 type Status struct {
-	Up           bool              // the map shows this incarnation of the node
-	Serving      int               // partitions that this node serves as primary
-	Damaged      int               // replicas that are damaged or incomplete, and not being replaced yet
-	DamagedTotal uint64            // replicas found damaged since Open
-	Transfers    []TransferStatus  // outgoing, in progress
-	Waiting      int               // in-flight operations, which wait for other replicas
-	WaitingBytes int64             // their bytes
-	Intents      int               // keys that transactions have locked at this node's primaries
-	StuckLocks   int               // of those, the ones that one transaction has held for a second or more
-	OldestLock   replica.StuckLock // of those, as in replica.Status; zero if there is none
-	LongestBatch time.Duration     // the slowest commit of a batch of writes
-	Totals       Totals            // since Open
+	Up           bool               // the map shows this incarnation of the node
+	Serving      int                // partitions that this node serves as primary
+	Damaged      int                // replicas that are damaged or incomplete, and not being replaced yet
+	DamagedTotal uint64             // replicas found damaged since Open
+	Transfers    []TransferStatus   // outgoing, in progress
+	Waiting      int                // in-flight operations, which wait for other replicas
+	WaitingBytes int64              // their bytes
+	Intents      int                // keys that transactions have locked at this node's primaries
+	StuckLocks   int                // of those, the ones that one transaction has held for a second or more
+	OldestLock   replica.StuckLock  // of those, as in replica.Status; zero if there is none
+	LongestBatch time.Duration      // the slowest commit of a batch of writes
+	Index        storage.IndexState // of the key index
+	Totals       Totals             // since Open
 }
 
 // TransferStatus describes an outgoing transfer.
@@ -45,6 +47,7 @@ func (h *Host) Status() Status {
 	s := Status{Up: routes.Up, DamagedTotal: h.replicas.damages.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
 	s.Totals.TransactionRetries = h.router.TransactionRetries()
 	s.Totals.TransactionsSettled = h.settler.settled.Load()
+	s.Index = h.indexer.state()
 	h.core.mu.Lock()
 	defer h.core.mu.Unlock()
 	core := h.core.node.Status()

@@ -84,6 +84,21 @@ func (b *Batch) Commit() error { return b.commit(true) }
 
 func (b *Batch) commit(durable bool) error {
 	s := b.store
+	if len(b.staged) == 0 || b.err != nil {
+		return b.apply(durable)
+	}
+	s.indexMu.Lock()
+	defer s.indexMu.Unlock()
+	x := s.index.Load()
+	if x != nil {
+		b.updateIndex(x)
+	}
+	return b.apply(durable)
+}
+
+// apply writes the batch as it is.
+func (b *Batch) apply(durable bool) error {
+	s := b.store
 	if b.err != nil {
 		return b.err
 	}
@@ -184,6 +199,9 @@ func (b *Batch) BeginTransfer(s Slot, h *partition.TransferHead) {
 	c := b.stage(s)
 	if c == nil {
 		return
+	}
+	if SkipIndexOnTransfer.isEnabled() {
+		b.store.setIndexed(b.store.Index().Generation, s, false)
 	}
 	switch last := c.pos.Last; {
 	case h.Reset && (last.Seq > 0 || c.pos.Missing != nil):

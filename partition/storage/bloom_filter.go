@@ -62,6 +62,9 @@ type optionalFilterWriter struct {
 }
 
 func (w *optionalFilterWriter) AddKey(key []byte) {
+	if isIndexEntry(key) { // the key index is only ever scanned
+		return
+	}
 	if w.remaining--; w.remaining >= 0 {
 		w.bloom.AddKey(key)
 	}

@@ -112,11 +112,13 @@ func (s *Store) Create(g Generation, p partition.ID) (Slot, error) {
 		return 0, fmt.Errorf("create partition %d of generation %d: %w", p, g, err)
 	}
 	s.nextSlot++
+	s.setIndexed(g, slot, true)
 	return slot, nil
 }
 
 // MoveReplicas ends one generation and starts the next, in one durable batch. The replicas named in moves go to
-// generation to, with the given origins. All other replicas of from are dropped. meta is written as by SetMeta.
+// generation to, with the given origins. All other replicas of from are dropped, and so is the key index of either
+// generation. meta is written as by SetMeta.
 //
 // A replica keeps its slot and data but loses its log, because entry IDs are meaningful only within one cluster, and
 // terms start again in the next. It stays at its old sequence, with an empty log, under term 0, which no cluster
@@ -130,6 +132,9 @@ func (s *Store) MoveReplicas(from, to Generation, moves map[partition.ID]partiti
 	b := s.NewBatch()
 	if err := b.moveReplicas(from, to, moves); err != nil {
 		return fmt.Errorf("move replicas of generation %d to %d: %w", from, to, err)
+	}
+	if err := s.dropIndexOf(from, to); err != nil {
+		return err
 	}
 	b.putMeta(meta)
 	return b.Commit()
@@ -216,6 +221,9 @@ func (s *Store) DropGeneration(g Generation, meta map[string][]byte) error {
 	replicas, err := s.catalogEntries(g, 0)
 	if err != nil {
 		return fmt.Errorf("drop generation %d: %w", g, err)
+	}
+	if err := s.dropIndexOf(g); err != nil {
+		return err
 	}
 	b := s.NewBatch()
 	for _, r := range replicas {

@@ -18,13 +18,20 @@ func asCorruption(err error) (cause error, corrupt bool) {
 type SlotRange struct{ First, Last Slot }
 
 // DamagedSlots returns the slots that overlap the tables found corrupt since the last call. It is the only way to learn
-// of corruption that a compaction has run into. Use Verify to find out which of the slots are affected.
+// of corruption that a compaction has run into. Use Verify to find out which of the slots are affected. If the key index
+// is among them, it counts as damaged from now on.
 func (s *Store) DamagedSlots() []SlotRange {
 	f := s.failure
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	slots := f.corruptSlots
 	f.corruptSlots = nil
+	x := s.index.Load()
+	for _, r := range slots {
+		if x != nil && r.First <= x.slot && x.slot <= r.Last {
+			x.isDamaged.Store(true)
+		}
+	}
 	return slots
 }
 

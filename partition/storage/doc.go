@@ -7,7 +7,7 @@
 // its log (entries without their values), a base record that says where the log starts and, while it is incomplete,
 // a record of what is missing. The catalog maps a generation (one membership of the node in a cluster) and a
 // partition to the slot. Moving a replica to the next generation therefore rewrites no data. An ordinary write sets
-// two keys: the data record and the log record.
+// two keys: the data record and the log record. A new key also gets an entry in the key index (index.go).
 //
 // In this package "log" is always a replica's replication log. Pebble's write-ahead log is "the WAL", and a "table"
 // is an sstable.
@@ -46,6 +46,11 @@
 //	kind 4  metadata   name                       -> the caller's bytes
 //	kind 5  large      key group 4                -> nothing; absent: no key in it has ever had several segments
 //	kind 6  medium     key group 4                -> nothing; absent: no key in it has ever had a single segment
+//	kind 7  key index                             -> see below; absent: there is none; from feature level 7 on
+//
+// The key index has a slot to itself, a new one each time that it is created:
+//
+//	kind 16 entry      key                        -> the slot of the replica in which the key has a value
 //
 // Any other slot is a replica:
 //
@@ -62,6 +67,11 @@
 // Kinds 5 and 6 are indexes, and both may have stale entries. The tombstone index lists the keys that got a tombstone
 // and whose record was not deleted since; some may have a value again. The expiry index lists the keys that had a
 // value with that expiry; some may be deleted or overwritten.
+//
+// The record of the key index. The build continues at a key, which takes the rest, of the replica in the build's slot. It
+// has ended if that slot is the index's own. Another format of the index would take other kinds, and a feature level:
+//
+//	generation | slot | dropped replicas whose entries may remain | the build's slot | key
 //
 // Base record: the ID of the entry before the first one in the log (zeros if there is none), then the Stamp and
 // Commit of the replica's position. If the log has a compacted part (compacted_log.go), its size and terms follow:

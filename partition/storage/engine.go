@@ -24,6 +24,7 @@ type engine interface {
 	sizes() (disk, memory uint64)
 	space() (free, total uint64, err error)
 	usage(s Slot) usage
+	indexBytes(x *keyIndex) int64
 	reclaim(ctx context.Context, lowSpace bool) error
 }
 
@@ -32,7 +33,8 @@ type source interface {
 	// get returns the value of a key, valid until closer is closed. closer is never nil.
 	get(key []byte) (val []byte, closer io.Closer, found bool, err error)
 	// scan calls f with the keys in [lower, upper) and their values, ascending, until f returns false. It sees a
-	// snapshot as of the call. The range must lie within one slot. k and v are valid only during the call of f.
+	// snapshot as of the call, except in the key index. The range must lie within one slot.
+	// k and v are valid only during the call of f.
 	scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error
 }
 

@@ -22,6 +22,10 @@ type memoryEngine struct {
 	arena memory.Arena
 	limit uint64 // Options.Memory; math.MaxUint64 if there is no limit
 
+	// The key index has an arena to itself, so that dropping it frees all its memory at once.
+	index      *memory.Map
+	indexArena memory.Arena
+
 	mu   sync.RWMutex // guards maps
 	maps map[Slot]*memory.Map
 
@@ -33,7 +37,9 @@ func newMemoryEngine(limit int64) *memoryEngine {
 	if limit == 0 {
 		limit = -1
 	}
-	return &memoryEngine{limit: uint64(limit), maps: make(map[Slot]*memory.Map), changed: make(map[Slot]*memory.Map)}
+	e := &memoryEngine{limit: uint64(limit), maps: make(map[Slot]*memory.Map), changed: make(map[Slot]*memory.Map)}
+	e.index = memory.New(&e.indexArena)
+	return e
 }
 
 // slot returns the map of a slot, or nil if the slot is empty.
@@ -53,6 +59,9 @@ func (e *memoryEngine) get(key []byte) (val []byte, closer io.Closer, found bool
 }
 
 func (e *memoryEngine) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error {
+	if isIndexEntry(lower) {
+		return scanMap(e.index.Ascend, lower, upper, f)
+	}
 	from, closer := e.view(slotOf(lower))
 	defer closer.Close()
 	return from.scan(lower, upper, f)
@@ -81,7 +90,7 @@ func (e *memoryEngine) apply(b *pebble.Batch, large [][]byte, _ bool) error {
 			return fmt.Errorf("read a batch: %w", err)
 		}
 		if s := slotOf(key); s != last {
-			m, last = e.lock(s), s
+			m, last = e.lock(key), s
 		}
 		key = key[slotLen:]
 		switch kind {
@@ -97,7 +106,11 @@ func (e *memoryEngine) apply(b *pebble.Batch, large [][]byte, _ bool) error {
 		case pebble.InternalKeyKindDelete, pebble.InternalKeyKindDeleteSized:
 			m.Delete(key)
 		case pebble.InternalKeyKindRangeDelete:
-			m.DeleteRange(key, val[slotLen:])
+			if m == e.index { // its only range delete is the one that drops it
+				m.ClearWithArena()
+			} else {
+				m.DeleteRange(key, val[slotLen:])
+			}
 		default:
 			return fmt.Errorf("batch with a change of kind %s", kind)
 		}
@@ -105,15 +118,18 @@ func (e *memoryEngine) apply(b *pebble.Batch, large [][]byte, _ bool) error {
 	return nil
 }
 
-// lock returns the map of a slot, creating it if necessary. The map stays locked until unlockChanged, so that readers
+// lock returns the map for a key, creating it if necessary. The map stays locked until unlockChanged, so that readers
 // see the batch atomically.
-func (e *memoryEngine) lock(s Slot) *memory.Map {
+func (e *memoryEngine) lock(key []byte) *memory.Map {
+	s := slotOf(key)
 	if m := e.changed[s]; m != nil {
 		return m
 	}
 	e.mu.Lock()
 	m := e.maps[s]
-	if m == nil {
+	if isIndexEntry(key) {
+		m = e.index
+	} else if m == nil {
 		m = memory.New(&e.arena)
 		e.maps[s] = m
 	}
@@ -137,27 +153,37 @@ func (e *memoryEngine) unlockChanged() {
 	clear(e.changed)
 }
 
-func (e *memoryEngine) sizes() (disk, memory uint64) { return 0, uint64(e.arena.ResidentBytes()) }
+func (e *memoryEngine) residentBytes() uint64 {
+	return uint64(e.arena.ResidentBytes() + e.indexArena.ResidentBytes())
+}
+
+func (e *memoryEngine) sizes() (disk, memory uint64) { return 0, e.residentBytes() }
 
 func (e *memoryEngine) space() (free, total uint64, err error) {
 	if e.limit == math.MaxUint64 {
 		return e.limit, e.limit, nil
 	}
-	return e.limit - min(e.limit, uint64(e.arena.ResidentBytes())), e.limit, nil
+	return e.limit - min(e.limit, e.residentBytes()), e.limit, nil
 }
 
-// reclaim defragments the arena, so that the chunks that deletes have left sparse can be released. It works in small
+// reclaim defragments the arenas, so that the chunks that deletes have left sparse can be released. It works in small
 // steps, because each step blocks the readers and writers of a map.
 func (e *memoryEngine) reclaim(ctx context.Context, _ bool) error {
-	if !e.arena.MarkSparse() {
+	var sparse []*memory.Map
+	if e.arena.MarkSparse() {
+		e.mu.RLock()
+		sparse = slices.Collect(maps.Values(e.maps))
+		e.mu.RUnlock()
+	}
+	if e.indexArena.MarkSparse() {
+		sparse = append(sparse, e.index)
+	}
+	if len(sparse) == 0 {
 		return nil
 	}
-	e.mu.RLock()
-	maps := slices.Collect(maps.Values(e.maps))
-	e.mu.RUnlock()
 	ticker := time.NewTicker(time.Millisecond)
 	defer ticker.Stop()
-	for _, m := range maps {
+	for _, m := range sparse {
 		for next := []byte{}; next != nil; {
 			var err error
 			if next, err = m.Defragment(next); err != nil {
@@ -185,6 +211,9 @@ func (e *memoryEngine) close() error {
 	}
 	clear(e.maps)
 	e.arena.Close()
+	e.index.Lock()
+	defer e.index.Unlock()
+	e.index.ClearWithArena()
 	return nil
 }
 
@@ -201,15 +230,23 @@ func (s slotSnapshot) get(key []byte) (val []byte, closer io.Closer, found bool,
 	return val, noCloser{}, found, nil
 }
 
-func (s slotSnapshot) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) (err error) {
+func (s slotSnapshot) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error {
 	if slotOf(lower) != s.slot {
 		return nil
 	}
+	return scanMap(s.snap.Ascend, lower, upper, f)
+}
+
+// ascendFunc is the method Ascend of a map or a snapshot.
+type ascendFunc func(lower, upper []byte, f func(k, v []byte) bool)
+
+// scanMap implements source.scan. It restores the slot prefix that a map's keys omit.
+func scanMap(ascend ascendFunc, lower, upper []byte, f func(k, v []byte) (more bool, err error)) (err error) {
 	key := append([]byte(nil), lower[:slotLen]...)
 	if upper != nil {
 		upper = upper[slotLen:]
 	}
-	s.snap.Ascend(lower[slotLen:], upper, func(k, v []byte) (more bool) {
+	ascend(lower[slotLen:], upper, func(k, v []byte) (more bool) {
 		key = append(key[:slotLen], k...)
 		more, err = f(key, v)
 		return more && err == nil

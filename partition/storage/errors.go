@@ -29,6 +29,8 @@ var (
 	ErrNoReplica = errors.New("no such replica")
 	// ErrIncomplete is returned by MoveReplicas, which can keep only complete replicas.
 	ErrIncomplete = errors.New("the replica is incomplete")
+	// ErrNoIndex is returned by IndexedKeys if the key index is absent, unfinished or damaged. Read the replicas instead.
+	ErrNoIndex = errors.New("the key index is not usable")
 	// ErrLogMismatch is returned by Commit if a change is malformed or does not fit the replica's log, as with a gap in
 	// the sequences. Nothing was written.
 	ErrLogMismatch = errors.New("does not follow on the replica's log")

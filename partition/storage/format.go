@@ -27,6 +27,7 @@ const (
 	kindMeta     = 4
 	kindLarge    = 5
 	kindMedium   = 6
+	kindIndex    = 7
 )
 
 // These are the kinds of a replica's slot.
@@ -40,8 +41,11 @@ const (
 	kindExpiries   = 6
 	kindSegments   = 7
 	kindHidden     = 8
-	kindEnd        = 9 // exclusive upper bound of all kinds
+	kindEnd        = 9 // exclusive upper bound of these kinds
 )
+
+// kindIndexEntry is the only kind in the slot of the key index. No other slot has it.
+const kindIndexEntry = 16
 
 const (
 	slotLen       = 8
@@ -51,6 +55,8 @@ const (
 )
 
 func slotOf(key []byte) Slot { return Slot(binary.BigEndian.Uint64(key)) }
+
+func isIndexEntry(key []byte) bool { return len(key) > slotLen && key[slotLen] == kindIndexEntry }
 
 func appendPrefix(buf []byte, s Slot, kind byte) []byte {
 	return append(binary.BigEndian.AppendUint64(buf, uint64(s)), kind)
@@ -228,6 +234,11 @@ func decodeData(buf []byte, maxValueLen int) (partition.Record, error) {
 	}
 	rec.Value = rest
 	return rec, nil
+}
+
+// isTombstone reports whether an encoded data record is an intact tombstone.
+func isTombstone(buf []byte) bool {
+	return len(buf) == dataHeaderLen && buf[12] == tombstoneFlag && verifyChecksum(buf, dataHeaderLen) == nil
 }
 
 // verifyChecksum checks that buf has at least minLen bytes and starts with the CRC-32C of the rest.

@@ -17,9 +17,9 @@ type inventory struct {
 
 // tableContent summarizes one table, from its properties.
 type tableContent struct {
-	entries                   int64
-	tallies                   []tally
-	records, segments, hidden entryCount // of all slots
+	entries                          int64
+	tallies                          []tally
+	records, segments, hidden, index entryCount // of all slots
 	// rawBytes is the size of the table's keys and values before compression. recordBytes and segmentBytes are the
 	// average size of one record and of one segment.
 	rawBytes, recordBytes, segmentBytes int64
@@ -51,7 +51,7 @@ func (d *diskEngine) inventory() *inventory {
 				content = contentOf(t, &p)
 			}
 			next.add(t, content)
-			entries += content.entries
+			entries += content.entries - content.index.sets - content.index.deletes // those in its Bloom filter
 		}
 		d.filters.cumulativeEntries[number].Store(entries)
 	}
@@ -66,6 +66,7 @@ func contentOf(t *pebble.SSTableInfo, p *sstable.Properties) *tableContent {
 	c := &tableContent{entries: int64(p.NumEntries), tallies: talliesOf(t, p), rawBytes: int64(p.RawKeySize + p.RawValueSize)}
 	for _, t := range c.tallies {
 		c.records, c.segments, c.hidden = c.records.plus(t.records), c.segments.plus(t.segments), c.hidden.plus(t.hidden)
+		c.index = c.index.plus(t.index)
 	}
 	records, segments := c.records.sets, c.segments.sets
 	// Pebble does not show values to the collector, so the split between records and segments is a guess. The sum is

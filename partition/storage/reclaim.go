@@ -73,6 +73,8 @@ func garbageOf(op pebble.InternalKeyKind, key, value []byte) int64 {
 			size += deleteWeight
 		}
 		return int64(size)
+	case op == pebble.InternalKeyKindDelete && kind == kindIndexEntry:
+		return otherEntryBytes
 	case op != pebble.InternalKeyKindRangeDelete:
 		return 0
 	case kind != kindLog:
@@ -202,7 +204,7 @@ func (v *inventory) deletedBy(c *tableContent) int64 {
 		return in.sizedBytes + (in.deletes-in.sized)*(all.bytes/max(all.keys, 1))
 	}
 	hidden := c.hidden.deletes * (otherEntryBytes + hiddenRecordBytes)
-	return below(c.records, v.records) + below(c.segments, v.segments) + c.records.deletes*deleteWeight + hidden
+	return below(c.records, v.records) + below(c.segments, v.segments) + (c.records.deletes+c.index.deletes)*deleteWeight + hidden
 }
 
 // compression returns the compression ratio of all tables, at least 1.

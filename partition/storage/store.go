@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"sync"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -61,8 +61,12 @@ type Store struct {
 	large, medium segmentedKeys
 
 	// catalogMu is held from reading the catalog until the write that depends on it is done. It guards nextSlot.
-	catalogMu sync.Mutex
+	catalogMu fairMutex
 	nextSlot  Slot
+
+	// indexMu is held from deciding on a change of the key index until it is applied. It is taken after catalogMu.
+	indexMu fairMutex
+	index   atomic.Pointer[keyIndex] // nil if there is none; replaced only under indexMu
 }
 
 // Open opens the store in o.Dir, or creates one. It fails with ErrLocked, ErrNotDirectory, ErrNewerFormat, ErrNotStore,
@@ -71,7 +75,7 @@ func Open(o Options) (*Store, error) {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
-	s := &Store{segmentBytes: cmp.Or(o.SegmentBytes, SegmentBytes)}
+	s := &Store{segmentBytes: cmp.Or(o.SegmentBytes, SegmentBytes), catalogMu: newFairMutex(), indexMu: newFairMutex()}
 	s.maxInlineBytes = s.segmentBytes / inlineDivisor
 	s.large.kind, s.medium.kind = kindLarge, kindMedium
 	s.failure = &failure{log: o.Logger, location: o.Dir}
@@ -141,7 +145,7 @@ func (s *Store) attach(e engine) (created bool, err error) {
 		return false, err
 	}
 	s.nextSlot = Slot(next)
-	return false, errors.Join(s.large.load(e), s.medium.load(e))
+	return false, errors.Join(s.large.load(e), s.medium.load(e), s.loadIndex())
 }
 
 // decodeNumber decodes one of the node's counters.

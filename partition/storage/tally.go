@@ -25,6 +25,7 @@ type tally struct {
 	records    entryCount // of kindData
 	segments   entryCount
 	hidden     entryCount
+	index      entryCount
 	tombstones int64 // entries of kindTombstones
 }
 
@@ -54,10 +55,17 @@ func codeTallies(c *wire.Coder, tallies *[]tally) {
 	for i := range *tallies {
 		(*tallies)[i].code(c)
 	}
-	// Only from partition.TxnLevel on, so that an earlier release can read all tables until then.
-	if c.Optional(slices.ContainsFunc(*tallies, func(t tally) bool { return t.hidden != entryCount{} })) {
+	// These occur only from partition.TxnLevel and IndexLevel on, so an earlier release can read all tallies until then.
+	hasHidden := slices.ContainsFunc(*tallies, func(t tally) bool { return t.hidden != entryCount{} })
+	hasIndex := slices.ContainsFunc(*tallies, func(t tally) bool { return t.index != entryCount{} })
+	if c.Optional(hasHidden || hasIndex) {
 		for i := range *tallies {
 			(*tallies)[i].hidden.code(c)
+		}
+	}
+	if c.Optional(hasIndex) {
+		for i := range *tallies {
+			(*tallies)[i].index.code(c)
 		}
 	}
 }
@@ -102,6 +110,8 @@ func (c *tallyCollector) AddPointKey(key pebble.InternalKey, value []byte) error
 		t.segments.add(key.Kind(), value)
 	case kindHidden:
 		t.hidden.add(key.Kind(), value)
+	case kindIndexEntry:
+		t.index.add(key.Kind(), value)
 	case kindTombstones:
 		if key.Kind() == pebble.InternalKeyKindSet || key.Kind() == pebble.InternalKeyKindSetWithDelete {
 			t.tombstones++

@@ -115,6 +115,7 @@ type Config struct {
 	RawWallClock   func() time.Time                                             // time.Now
 	Lookup         func(ctx context.Context, host string) ([]netip.Addr, error) // nil: DNS
 	Level          partition.Level                                              // to simulate another release; partition.NewestLevel
+	IndexStepDelay time.Duration                                                // as in host.Config; none
 }
 
 // ErrConfig is returned by Open for a Config that cannot work. Its text says what to do.

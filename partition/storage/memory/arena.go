@@ -309,6 +309,23 @@ func (a *Arena) unref(c *chunk) {
 	a.retire(c)
 }
 
+// reset frees all records, and releases the memory of all chunks.
+func (a *Arena) reset() {
+	a.freeWG.Wait()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	table := a.table.Load()
+	if table == nil {
+		return
+	}
+	a.partial, a.unused, a.retainedBytes = nil, make(map[int][]*chunk), 0
+	for _, c := range (*table)[1:] {
+		a.releaseMemory(c)
+		*c = chunk{bytes: c.bytes, number: c.number}
+		a.unused[len(c.bytes)] = append(a.unused[len(c.bytes)], c)
+	}
+}
+
 // Close releases the memory of all empty chunks. No map may be used afterwards.
 func (a *Arena) Close() {
 	a.closing.Store(true)

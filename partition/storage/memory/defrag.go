@@ -53,17 +53,13 @@ func (m *Map) Defragment(lower []byte) (next []byte, err error) {
 	defer m.Unlock()
 	var refs [defragBatch]ref
 	n := 0
-	trees := m.shards.between(lower, nil)
-	for i := range trees {
-		trees[i].ascend(trees[i].root, lower, nil, func(r ref) bool {
-			refs[n] = r
-			n++
-			return n < len(refs)
-		})
-		if n == len(refs) {
-			next = append(bytes.Clone(m.arena.key(refs[n-1])), 0)
-			break
-		}
+	m.shards.ascend(lower, nil, func(r ref) bool {
+		refs[n] = r
+		n++
+		return n < len(refs)
+	})
+	if n == len(refs) {
+		next = append(bytes.Clone(m.arena.key(refs[n-1])), 0)
 	}
 	for _, r := range refs[:n] {
 		if m.arena.inSparseChunk(r) {

@@ -75,6 +75,16 @@ func (s *shards) between(lower, upper []byte) []tree {
 	return s[first:max(first, last+1)]
 }
 
+// ascend calls f with the records in [lower, upper), until f returns false.
+func (s *shards) ascend(lower, upper []byte, f func(ref) bool) {
+	trees := s.between(lower, upper)
+	for i := range trees {
+		if !trees[i].ascend(trees[i].root, lower, upper, f) {
+			return
+		}
+	}
+}
+
 // Lock starts a series of changes, and blocks readers until Unlock.
 func (m *Map) Lock() { m.mu.Lock() }
 
@@ -124,6 +134,15 @@ func (m *Map) DeleteRange(lower, upper []byte) {
 	m.freeRemoved()
 }
 
+// ClearWithArena removes all keys and releases the whole arena, without visiting a record. The map must be locked, and
+// must be the only one in its arena. No snapshot and no value from Get may be open.
+func (m *Map) ClearWithArena() {
+	for i := range m.shards {
+		m.shards[i] = tree{arena: m.arena, version: m.version}
+	}
+	m.arena.reset()
+}
+
 // remove frees a record that has left its tree, now or once no snapshot refers to it.
 func (m *Map) remove(r ref) {
 	if len(m.open) == 0 || m.arena.version(r) == m.version {
@@ -171,4 +190,38 @@ func (m *Map) Get(key []byte) (val []byte, closer io.Closer) {
 		return nil, nil
 	}
 	return m.arena.lend(r)
+}
+
+// ascendBatch is how many records Ascend copies at a time.
+const ascendBatch = 32
+
+// Ascend is Snapshot.Ascend without a snapshot, for frequent short scans of small records: after each snapshot, writers
+// have to copy tree nodes. It may or may not see concurrent changes. f runs without the lock, and its arguments are valid
+// only during its call.
+func (m *Map) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
+	buf := make([]byte, 0, 1<<10)
+	for {
+		var batch [ascendBatch]struct{ key, val []byte }
+		n := 0
+		m.mu.RLock()
+		m.shards.ascend(lower, upper, func(r ref) bool {
+			key, val := m.arena.record(r)
+			start := len(buf)
+			buf = append(append(buf, key...), val...)
+			batch[n].key, batch[n].val = buf[start:start+len(key)], buf[start+len(key):]
+			n++
+			return n < len(batch)
+		})
+		m.mu.RUnlock()
+		for _, record := range batch[:n] {
+			if !f(record.key, record.val) {
+				return
+			}
+		}
+		if n < len(batch) {
+			return
+		}
+		lower = append(slices.Clone(batch[n-1].key), 0)
+		buf = buf[:0]
+	}
 }

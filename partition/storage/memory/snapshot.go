@@ -35,13 +35,7 @@ func (s *Snapshot) Get(key []byte) (val []byte, found bool) {
 // Ascend calls f with the keys in [lower, upper) and their values, until f returns false. A nil bound means no bound.
 // key and val are valid until the snapshot is closed.
 func (s *Snapshot) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
-	trees := s.shards.between(lower, upper)
-	for i := range trees {
-		t := &trees[i]
-		if !t.ascend(t.root, lower, upper, func(r ref) bool { return f(t.arena.record(r)) }) {
-			return
-		}
-	}
+	s.shards.ascend(lower, upper, func(r ref) bool { return f(s.m.arena.record(r)) })
 }
 
 // Close releases the snapshot. It panics if called twice.

@@ -26,6 +26,8 @@ type Manager struct {
 	sizes         sizeCache
 	backlog       atomic.Pointer[status.Backlog] // nil if there is none
 	repairReserve atomic.Int64                   // as of the last updateRepairReserve
+	indexMargin   atomic.Int64                   // likewise; see index_room.go
+	refusedAt     atomic.Pointer[time.Time]      // when a chunk last did not fit; nil if never
 	refused       atomic.Bool                    // a chunk of a new replica did not fit, and the limit has yet to follow
 	refusedUrgent atomic.Bool                    // the same for an urgent replica
 

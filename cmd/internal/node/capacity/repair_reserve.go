@@ -2,6 +2,7 @@ package capacity
 
 import (
 	"math"
+	"time"
 
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
@@ -44,9 +45,11 @@ func (mgr *Manager) updateRepairReserve() {
 	if s == nil {
 		return
 	}
+	defaultReserve := min((int64(mgr.disk.Stored()+s.Free)-int64(s.Reserve))/repairReserveShare, maxDefaultRepairReserve)
+	mgr.indexMargin.Store(max(defaultReserve/2, 0))
 	reserve := min(mgr.configuredReserve, MaxRepairReserve(s))
 	if mgr.configuredReserve == 0 {
-		reserve = min((int64(mgr.disk.Stored()+s.Free)-int64(s.Reserve))/repairReserveShare, maxDefaultRepairReserve)
+		reserve = defaultReserve
 	}
 	mgr.repairReserve.Store(max(reserve, 0))
 }
@@ -84,6 +87,8 @@ func (mgr *Manager) Admits(self partition.NodeID) func(*partition.Map, partition
 			room, refused = room+urgentReserve(mgr.repairReserve.Load()), &mgr.refusedUrgent
 		}
 		if bounded && room < int64(bytes) {
+			now := time.Now()
+			mgr.refusedAt.Store(&now)
 			refused.Store(true)
 			return false
 		}

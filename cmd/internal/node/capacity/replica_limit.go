@@ -144,7 +144,7 @@ func (mgr *Manager) adjustLimit(ctx context.Context, mbr *member.Member, h *host
 	if !isPeer || self.State == partition.Leaving || m.Level < partition.CapacityLevel {
 		return
 	}
-	headroom, bounded := mgr.headroom()
+	headroom, bounded := mgr.headroomWithoutIndex()
 	o := occupancy{headroom: headroom, repairReserve: mgr.repairReserve.Load(), refusedUrgent: mgr.refusedUrgent.Swap(false)}
 	o.refused = mgr.refused.Swap(false) || o.refusedUrgent
 	if !self.Limited && headroom >= 0 && !o.refused {

@@ -95,7 +95,8 @@ func (mgr *Manager) measureReplicas(h *host.Host, m *partition.Map, self partiti
 			usage.primaryKeys += size.keys
 		}
 	}
-	usage.footprint, usage.amplification = all, min(float64(mgr.disk.Stored())/float64(max(all, 1)), maxAmplification)
+	withoutIndex := max(int64(mgr.disk.Stored())-mgr.store.IndexBytes(), 0)
+	usage.footprint, usage.amplification = all, min(float64(withoutIndex)/float64(max(all, 1)), maxAmplification)
 	stored := func(bytes int64) int64 { return int64(math.Ceil(float64(bytes) * usage.amplification)) }
 	usage.inSyncBytes, usage.allBytes, usage.typical = stored(inSync), stored(all), stored(largest)
 	if usage.placed > 0 {
@@ -114,7 +115,7 @@ func (mgr *Manager) Report(mbr *member.Member) *status.ReplicaReport {
 	r := &status.ReplicaReport{
 		Keys: usage.primaryKeys, Used: usage.inSyncBytes, RepairReserve: mgr.repairReserve.Load(), Backlog: mgr.backlog.Load(),
 	}
-	if headroom, bounded := mgr.headroom(); bounded {
+	if headroom, bounded := mgr.headroomWithoutIndex(); bounded {
 		capacity := max(0, usage.allBytes+headroom)
 		r.Capacity = &capacity
 	}

@@ -1,0 +1,5 @@
+//go:build !failpoints
+
+package storage
+
+func (Failpoint) isEnabled() bool { return false }

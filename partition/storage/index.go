@@ -1,0 +1,241 @@
+package storage
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"pipelinedht/partition/wire"
+)
+
+// Records are ordered by replica first, so a listing of them would seek once in each replica. The key index has the keys
+// of all replicas in one order. It is derived data: a store may lack it, and may drop it at any time.
+//
+// An index belongs to one generation, for two reasons. Within a generation a key has one partition, and so one entry.
+// And a generation's feature level never falls: once it has reached partition.IndexLevel, no release that would write
+// without the index can write to these replicas again. Such a release can only move them to another generation, for
+// which this index does not count.
+//
+// Three things write entries:
+//
+//	each commit  sets and deletes the entries of its own records, atomically with them   index_update.go
+//	the build    adds the records that are older than the index                          index_upkeep.go
+//	a sweep      deletes the entries of dropped replicas                                 index_upkeep.go
+//
+// Invariant: once the build has ended, a replica has a value for a key if and only if the key's entry names its slot.
+
+// IndexState tells operators whether a node's listings use the key index, or why they do not.
+type IndexState string
+
+// The states of the key index.
+const (
+	IndexReady    IndexState = "ready"
+	IndexBuilding IndexState = "building"
+	IndexNoRoom   IndexState = "no_room" // it is postponed, or was dropped
+	IndexWaiting  IndexState = "waiting" // for partition.IndexLevel
+)
+
+// keyIndex is the store's key index. Store.indexMu guards the fields that change and are not atomic.
+type keyIndex struct {
+	generation Generation
+	slot       Slot // of its entries; exactly the replicas in lower slots are older than the index
+
+	// The build continues at this key of this replica. buildSlot equals slot when it has ended.
+	buildSlot Slot
+	buildKey  []byte
+	unswept   int // replicas that were dropped since the start of the last finished sweep
+
+	// The fields above are stored, and those below are not.
+
+	sweepKey []byte // where the running sweep continues; nil if none is running
+	sweeping int    // unswept at its start
+
+	replicas map[Slot]bool   // of the generation
+	recent   recentEntries   // saves the writes of entries that exist
+	written  map[string]bool // the keys written since the running step of upkeep began; nil between steps
+
+	isBuilt, isSwept, isDamaged atomic.Bool
+}
+
+func (x *keyIndex) code(c *wire.Coder) {
+	wire.Number(c, &x.generation)
+	wire.Number(c, &x.slot)
+	wire.Number(c, &x.unswept)
+	wire.Number(c, &x.buildSlot)
+	c.Rest(&x.buildKey)
+}
+
+// publish shows the stored state to those who do not hold Store.indexMu.
+func (x *keyIndex) publish() {
+	x.isBuilt.Store(x.buildSlot == x.slot)
+	x.isSwept.Store(x.unswept == 0)
+}
+
+// bounds returns the range of the engine's keys that the entries lie in.
+func (x *keyIndex) bounds() (lower, upper []byte) {
+	return appendPrefix(nil, x.slot, kindIndexEntry), appendPrefix(nil, x.slot, kindIndexEntry+1)
+}
+
+func (b *Batch) putIndexRecord(x *keyIndex) {
+	b.value.Reset()
+	x.code(&b.value)
+	b.set(appendPrefix(b.key[:0], nodeSlot, kindIndex), b.value.Whole())
+}
+
+// loadIndex opens the stored index, if there is one.
+func (s *Store) loadIndex() error {
+	v, found, err := s.nodeValue(appendPrefix(nil, nodeSlot, kindIndex))
+	if err != nil || !found {
+		return err
+	}
+	x := new(keyIndex)
+	c := wire.Decoder(v)
+	x.code(&c)
+	if c.End() != nil {
+		return corruptStoreError("the record of the key index is %x", v)
+	}
+	return s.openIndex(x)
+}
+
+// openIndex makes commits maintain x.
+func (s *Store) openIndex(x *keyIndex) error {
+	replicas, err := s.catalogEntries(x.generation, 0)
+	if err != nil {
+		return err
+	}
+	x.replicas = make(map[Slot]bool, len(replicas))
+	for _, r := range replicas {
+		x.replicas[r.Slot] = true
+	}
+	x.publish()
+	s.index.Store(x)
+	return nil
+}
+
+// CreateIndex replaces the key index, if there is one, by an empty one for a generation. AdvanceIndex builds it. The
+// generation must have reached partition.IndexLevel.
+func (s *Store) CreateIndex(g Generation) error {
+	s.catalogMu.Lock()
+	defer s.catalogMu.Unlock()
+	if err := s.dropIndex(s.index.Load()); err != nil {
+		return err
+	}
+	s.indexMu.Lock()
+	defer s.indexMu.Unlock()
+	x := &keyIndex{generation: g, slot: s.nextSlot}
+	if err := s.openIndex(x); err != nil {
+		return err
+	}
+	s.nextSlot++
+	b := s.NewBatch()
+	b.putNumber(kindNextSlot, uint64(s.nextSlot))
+	b.putIndexRecord(x)
+	return b.apply(false)
+}
+
+// DropIndex deletes the key index, if there is one. It returns when the space is free, as far as open views allow.
+func (s *Store) DropIndex(ctx context.Context) error {
+	x := s.index.Load()
+	if err := s.dropIndex(x); err != nil || x == nil {
+		return err
+	}
+	d, onDisk := s.engine.(*diskEngine)
+	if !onDisk || x.isDamaged.Load() || d.indexBytes(x) == 0 { // a damaged table cannot be compacted
+		return nil
+	}
+	lower, upper := x.bounds()
+	return d.db.Compact(ctx, lower, upper, false)
+}
+
+// dropIndexOf deletes the key index if it belongs to one of these generations.
+func (s *Store) dropIndexOf(generations ...Generation) error {
+	x := s.index.Load()
+	if x == nil || !slices.Contains(generations, x.generation) {
+		return nil
+	}
+	return s.dropIndex(x)
+}
+
+// dropIndex deletes x, unless it is nil or gone. It needs no fsync: a crash that undoes it also undoes all later writes.
+func (s *Store) dropIndex(x *keyIndex) error {
+	if x == nil {
+		return nil
+	}
+	s.indexMu.Lock()
+	defer s.indexMu.Unlock()
+	if !s.index.CompareAndSwap(x, nil) { // before the entries go, so that IndexedKeys notices
+		return nil
+	}
+	b := s.NewBatch()
+	lower, upper := x.bounds()
+	b.recordErr(b.b.DeleteRange(lower, upper, nil))
+	b.deleteKey(appendPrefix(nil, nodeSlot, kindIndex))
+	return b.apply(false)
+}
+
+// IndexInfo describes the key index. It is zero if there is none.
+type IndexInfo struct {
+	Exists     bool
+	Generation Generation
+	IsBuilt    bool
+	NeedsSweep bool
+	IsDamaged  bool // it is not used any more, and should be dropped
+}
+
+// Index describes the key index. It never blocks.
+func (s *Store) Index() IndexInfo { return s.index.Load().info() }
+
+func (x *keyIndex) info() IndexInfo {
+	if x == nil {
+		return IndexInfo{}
+	}
+	return IndexInfo{
+		Exists: true, Generation: x.generation,
+		IsBuilt: x.isBuilt.Load(), NeedsSweep: !x.isSwept.Load(), IsDamaged: x.isDamaged.Load(),
+	}
+}
+
+// covers reports whether the index has all keys of a generation.
+func (i IndexInfo) covers(g Generation) bool {
+	isComplete := i.IsBuilt || TrustPartialIndex.isEnabled()
+	return i.Exists && i.Generation == g && isComplete && !i.IsDamaged
+}
+
+// HasIndex reports whether IndexedKeys can list a generation.
+func (s *Store) HasIndex(g Generation) bool { return s.Index().covers(g) }
+
+// IndexedKeys calls f with the keys in [from, to) that have a value in any replica of a generation, ascending, until f
+// returns false. A nil to means no bound. It may or may not see the commits that overlap the call. For a while after a
+// replica was dropped, f still gets its keys, with its slot. key is valid only during the call of f.
+//
+// ErrNoIndex may come after calls of f, which may then have skipped keys.
+func (s *Store) IndexedKeys(g Generation, from, to []byte, f func(key []byte, slot Slot) (more bool)) error {
+	x := s.index.Load()
+	if !x.info().covers(g) {
+		return ErrNoIndex
+	}
+	err := s.scanIndex(x, from, to, f)
+	if s.index.Load() != x {
+		return ErrNoIndex
+	}
+	return err
+}
+
+// scanIndex reads entries. It returns ErrNoIndex in place of ErrCorrupt, because no replica is to blame.
+func (s *Store) scanIndex(x *keyIndex, from, to []byte, f func(key []byte, slot Slot) (more bool)) error {
+	err := s.scanKind(x.slot, kindIndexEntry, from, to, func(key, v []byte) (bool, error) {
+		slot, n := binary.Uvarint(v)
+		if slot == 0 || n != len(v) {
+			return false, fmt.Errorf("%w: the entry of key %q is %x", ErrCorrupt, key, v)
+		}
+		return f(key, Slot(slot)), nil
+	})
+	if errors.Is(err, ErrCorrupt) {
+		x.isDamaged.Store(true)
+		return fmt.Errorf("%w: %v", ErrNoIndex, err)
+	}
+	return err
+}

@@ -1,0 +1,105 @@
+package storage
+
+import (
+	"encoding/binary"
+	"hash/maphash"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// updateIndex adds to the batch what its changes mean for the key index. It reads them from the encoded batch, so no way
+// of writing a record can bypass it. The caller holds Store.indexMu until the batch is applied.
+func (b *Batch) updateIndex(x *keyIndex) {
+	for ops := b.b.Reader(); len(ops) > 0; { // the reader does not see what is added meanwhile
+		op, recordKey, record, _, err := ops.Next()
+		if err != nil {
+			b.recordErr(err)
+			return
+		}
+		slot := slotOf(recordKey)
+		if recordKey[slotLen] != kindData || !x.replicas[slot] {
+			continue
+		}
+		key := recordKey[prefixLen:]
+		if x.written != nil {
+			x.written[string(key)] = true
+		}
+		isSet := op == pebble.InternalKeyKindSet || op == pebble.InternalKeyKindMerge
+		if !isSet || isTombstone(record) {
+			x.recent.remove(key)
+			b.deleteIndexEntry(x, key)
+		} else if x.recent.add(key, slot) {
+			b.putIndexEntry(x, key, slot)
+		}
+	}
+	for i := range b.staged {
+		r := &b.staged[i]
+		if r.dropped && x.replicas[r.slot] {
+			delete(x.replicas, r.slot)
+			x.unswept++
+			b.putIndexRecord(x)
+			x.publish()
+		}
+	}
+}
+
+// setIndexed sets whether commits index the records of a replica, if the index belongs to its generation.
+func (s *Store) setIndexed(g Generation, slot Slot, isIndexed bool) {
+	s.indexMu.Lock()
+	defer s.indexMu.Unlock()
+	x := s.index.Load()
+	if x != nil && x.generation == g {
+		x.replicas[slot] = isIndexed
+	}
+}
+
+func (b *Batch) putIndexEntry(x *keyIndex, key []byte, slot Slot) {
+	var value [binary.MaxVarintLen64]byte
+	b.key = appendKey(b.key[:0], x.slot, kindIndexEntry, key)
+	b.set(b.key, binary.AppendUvarint(value[:0], uint64(slot)))
+}
+
+func (b *Batch) deleteIndexEntry(x *keyIndex, key []byte) {
+	b.key = appendKey(b.key[:0], x.slot, kindIndexEntry, key)
+	b.deleteKey(b.key)
+}
+
+// recentEntries remembers entries that were written lately, so that an overwrite need not write its entry again. A plain
+// PUT reads nothing, and so does not know whether its key exists. Without this, a hot key would also fill the memtable
+// with versions of its entry, which each listing would step over.
+//
+// It is a direct-mapped table of fingerprints. Bucket and fingerprint come from two hashes with secret seeds, so a new
+// key is mistaken for a known one with a chance of 2^-64: once in five million years, at 100,000 new keys a second.
+type recentEntries struct {
+	fingerprints []uint64 // the length is a power of two
+	added        int      // since the table last grew
+}
+
+// The table grows with use, from 8 KiB to 4 MiB.
+const minRecentEntries, maxRecentEntries, recentEntriesGrowth = 1 << 10, 1 << 19, 8
+
+var bucketSeed, fingerprintSeed = maphash.MakeSeed(), maphash.MakeSeed()
+
+// add remembers an entry, and reports whether it was unknown.
+func (r *recentEntries) add(key []byte, slot Slot) bool {
+	fingerprint := maphash.Bytes(fingerprintSeed, key) + uint64(slot)
+	bucket := r.bucket(key)
+	if *bucket == fingerprint {
+		return false
+	}
+	*bucket = fingerprint
+	r.added++
+	return true
+}
+
+func (r *recentEntries) remove(key []byte) { *r.bucket(key) = 0 }
+
+// bucket returns a key's place. It first replaces a crowded table by a larger, empty one.
+func (r *recentEntries) bucket(key []byte) *uint64 {
+	size := len(r.fingerprints)
+	if r.added >= size/2 && size < maxRecentEntries {
+		size = max(size*recentEntriesGrowth, minRecentEntries)
+		*r = recentEntries{fingerprints: make([]uint64, size)}
+	}
+	return &r.fingerprints[maphash.Bytes(bucketSeed, key)&uint64(size-1)]
+}
