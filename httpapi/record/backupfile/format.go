@@ -27,8 +27,8 @@
 // # Increments
 //
 // An increment has format 2, so that no release takes it for a whole backup. It leaves out the partitions that have not
-// changed since the previous backup. A snapshot with "changes":true has only the keys that have changed, and for a
-// deleted key the line {"op":"delete","key":"users/7"}. Any other snapshot replaces its partition.
+// changed since the previous backup. A partition with the event "changes" in place of "snapshot" has only the keys that
+// have changed, and for a deleted key the line {"key":"users/7","op":"delete"}. A snapshot replaces its partition.
 package backupfile
 
 import (
@@ -61,23 +61,29 @@ type Marker struct {
 	Prefix     []byte     `json:"prefix64,omitempty"`
 	Consistent bool       `json:"consistent,omitempty"`
 	Left       bool       `json:"left,omitempty"`
-	Changes    bool       `json:"changes,omitempty"`
 	Keys       *int       `json:"keys,omitempty"`
 	SHA256     string     `json:"sha256,omitempty"`
 	Time       *time.Time `json:"time,omitempty"`
 	End        string     `json:"end,omitempty"` // the terminator of the snapshot's last line
 }
 
+// IsChanges reports whether m starts the changes of a partition, and not all its keys.
+func (m *Marker) IsChanges() bool { return m.Event == "changes" }
+
+func (m *Marker) startsPartition() bool { return m.Event == "snapshot" || m.IsChanges() }
+
 // IsLastLine reports whether line may be the last one of the snapshot that m starts.
 func (m *Marker) IsLastLine(line []byte) bool {
-	return m.Event == "snapshot" && bytes.HasSuffix(line, []byte(m.End+"\n"))
+	return m.startsPartition() && bytes.HasSuffix(line, []byte(m.End+"\n"))
 }
 
 // IsMarker tells a marker from a record.
 func IsMarker(line []byte) bool { return bytes.HasPrefix(line, []byte(`{"event":`)) }
 
 // IsDelete reports whether a line of an increment stands for a deleted key.
-func IsDelete(line []byte) bool { return bytes.HasPrefix(line, []byte(`{"op":"delete",`)) }
+func IsDelete(line []byte) bool {
+	return bytes.HasSuffix(bytes.TrimSpace(line), []byte(`,"op":"delete"}`)) // within a string, the quotes would be escaped
+}
 
 // Key returns the key of a record or a delete. It may alias line.
 func Key(line []byte) ([]byte, error) {
@@ -121,8 +127,8 @@ func parseHeader(line []byte) (*Marker, error) {
 
 // isSnapshotOf reports whether m is a valid start of a snapshot in the file with this header.
 func (m *Marker) isSnapshotOf(header *Marker) bool {
-	if m.Changes && header.Format != IncrementFormat {
+	if m.IsChanges() && header.Format != IncrementFormat {
 		return false
 	}
-	return m.Event == "snapshot" && m.Time != nil && m.Partition != nil && *m.Partition >= 0 && *m.Partition < header.Partitions
+	return m.startsPartition() && m.Time != nil && m.Partition != nil && *m.Partition >= 0 && *m.Partition < header.Partitions
 }

@@ -1,0 +1,32 @@
+// Package repository keeps restore points in an object store.
+//
+// A chain is a full backup and the increments that build on it. Chains share nothing, and only the newest one grows.
+//
+// # Format
+//
+//	chain-000007/0000-20261226T140400.021Z-5c1e09aa.zst      a full backup, as package backupfile describes it
+//	chain-000007/0000-20261226T140400.021Z-5c1e09aa.json     its manifest
+//	chain-000007/0001-20261226T140500.018Z-e2407b13.zst      an increment
+//	chain-000007/0001-20261226T140500.018Z-e2407b13.json
+//	chain-000007/0002-20261226T140600.020Z-90d3f6c8.pending  empty: this point is being written
+//	chain-000006/0000-20261225T212400.019Z-77ab01fe.expired  empty: this chain is being deleted
+//
+// A name without its extension is a point's ID: the chain, the index in it, the time of the cut, and a random number. So
+// a listing shows all points, and no name is used twice. The two numbers order the points, whatever the clock does.
+// Objects with other names are never read or deleted.
+//
+// # Crashes
+//
+// A writer stores the pending marker, the data and the manifest, in this order, and then deletes the marker. The manifest
+// is the commit point. Data without a manifest is garbage if it has a marker. Otherwise its manifest was lost, which is
+// reported. Likewise a chain is marked as expired before its first object is deleted, and that marker goes last.
+//
+// # A writer that has lost its lock
+//
+// A lock in a bucket is a lease, so a request of a paused writer may arrive after another writer has taken over.
+//
+//   - A late delete was decided under the lock. Its object was garbage or in an expired chain, and nothing builds on those.
+//   - A late put replaces nothing. At worst it commits a second point with the same index, or one whose data the new writer
+//     has deleted as garbage. Each manifest names its parent, so no restore mixes two branches. The former writer reports
+//     no success, since it cannot delete its marker, and the new one starts another chain.
+package repository

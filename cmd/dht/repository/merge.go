@@ -1,0 +1,158 @@
+package repository
+
+import (
+	"bytes"
+	"cmp"
+	"container/heap"
+	"context"
+	"fmt"
+	"io"
+
+	"pipelinedht/httpapi/record/backupfile"
+)
+
+// merger merges the runs of the increments into the records of the full backup, one partition at a time. Of each key the
+// newest line counts.
+type merger struct {
+	ctx       context.Context
+	runs      *runFile
+	emit      backupfile.LineFunc
+	isStarted []bool    // by partition
+	cursors   []*cursor // by age; all partitions use the same
+
+	partition int
+	isWhole   bool       // the full backup's records of this partition do not count
+	open      cursorHeap // the cursors that have not ended
+	lastKey   []byte     // the highest key that has been decided
+	line      []byte
+}
+
+func newMerger(ctx context.Context, runs *runFile, partitions int, emit backupfile.LineFunc) *merger {
+	return &merger{ctx: ctx, runs: runs, emit: emit, isStarted: make([]bool, partitions), partition: noPartition}
+}
+
+// add takes the next record of the full backup.
+func (m *merger) add(key, line []byte, snapshot *backupfile.Marker) error {
+	if *snapshot.Partition != m.partition {
+		if err := m.start(*snapshot.Partition); err != nil {
+			return err
+		}
+	}
+	for len(m.open) > 0 && bytes.Compare(m.open[0].key, key) <= 0 {
+		if err := m.step(); err != nil {
+			return err
+		}
+	}
+	if m.isWhole {
+		return nil
+	}
+	if isNewest, err := m.decide(key); !isNewest {
+		return err
+	}
+	return m.emit(line, snapshot)
+}
+
+// finish emits the rest, which includes the partitions that are empty in the full backup.
+func (m *merger) finish() error {
+	for p, isStarted := range m.isStarted {
+		if isStarted {
+			continue
+		}
+		if err := m.start(p); err != nil {
+			return err
+		}
+	}
+	return m.drain()
+}
+
+// start ends the current partition, and opens the runs of another.
+func (m *merger) start(p int) error {
+	if err := m.drain(); err != nil {
+		return err
+	}
+	newest := m.runs.newest[p]
+	m.isStarted[p] = true
+	m.partition, m.isWhole, m.lastKey = p, newest.isWhole, m.lastKey[:0]
+	for age, run := 0, newest.extent; run.size > 0; age++ {
+		if age == len(m.cursors) {
+			m.cursors = append(m.cursors, newCursor(age))
+		}
+		previous, err := m.cursors[age].open(m.runs, run)
+		if err == nil {
+			err = m.advance(m.cursors[age])
+		}
+		if err != nil {
+			return err
+		}
+		run = previous
+	}
+	return nil
+}
+
+func (m *merger) drain() error {
+	for len(m.open) > 0 {
+		if err := m.step(); err != nil {
+			return err
+		}
+	}
+	return m.ctx.Err()
+}
+
+// step takes the lowest key of the runs, and emits its line unless that is outdated or a delete.
+func (m *merger) step() error {
+	c := heap.Pop(&m.open).(*cursor)
+	isNewest, err := m.decide(c.key)
+	if err != nil {
+		return err
+	}
+	if isNewest && c.lineBytes > 0 {
+		m.line, err = c.readLine(m.line)
+		if err != nil {
+			return err
+		}
+		if err := m.emit(m.line, &backupfile.Marker{Event: "snapshot", Partition: new(m.partition), Time: new(c.time)}); err != nil {
+			return err
+		}
+	}
+	return m.advance(c)
+}
+
+// decide reports whether key comes for the first time, and so with its newest line.
+func (m *merger) decide(key []byte) (isNewest bool, err error) {
+	order := bytes.Compare(key, m.lastKey)
+	if order < 0 || len(key) == 0 {
+		return false, fmt.Errorf("the chain is invalid: the keys of partition %d are out of order", m.partition)
+	}
+	m.lastKey = append(m.lastKey[:0], key...)
+	return order > 0, nil
+}
+
+// advance moves a cursor on, and puts it into the heap unless it has ended.
+func (m *merger) advance(c *cursor) error {
+	err := c.next()
+	if err == io.EOF {
+		return nil
+	}
+	if err == nil {
+		heap.Push(&m.open, c)
+	}
+	return err
+}
+
+// cursorHeap is a heap.Interface with the lowest key on top, and of equal keys the newest.
+type cursorHeap []*cursor
+
+func (h cursorHeap) Len() int      { return len(h) }
+func (h cursorHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
+func (h *cursorHeap) Push(c any)   { *h = append(*h, c.(*cursor)) }
+
+func (h cursorHeap) Less(i, j int) bool {
+	return cmp.Or(bytes.Compare(h[i].key, h[j].key), h[i].age-h[j].age) < 0
+}
+
+func (h *cursorHeap) Pop() any {
+	last := len(*h) - 1
+	c := (*h)[last]
+	*h = (*h)[:last]
+	return c
+}

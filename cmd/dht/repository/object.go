@@ -1,0 +1,127 @@
+package repository
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+
+	"pipelinedht/cmd/dht/objstore"
+	"pipelinedht/httpapi/record/backupfile"
+)
+
+// maxRequests is how many small objects are read or deleted at once. In a bucket each takes a round trip.
+const maxRequests = 16
+
+// damageError is the error for an object that is missing or wrong, as opposed to one that cannot be read just now.
+type damageError struct{ object, problem string }
+
+func (e damageError) Error() string { return e.object + " " + e.problem }
+
+func missing(object string) error { return damageError{object, "is missing"} }
+
+func damaged(object, why string) error { return damageError{object, "is damaged: " + why} }
+
+func isDamage(err error) bool {
+	_, ok := errors.AsType[damageError](err)
+	return ok
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// digest covers the stored bytes of an object. The text inside has its own SHA-256, so a cheap checksum will do.
+type digest struct {
+	Size   int64  `json:"size"`
+	CRC32C uint32 `json:"crc32c"`
+}
+
+// Write implements io.Writer.
+func (d *digest) Write(p []byte) (int, error) {
+	d.Size += int64(len(p))
+	d.CRC32C = crc32.Update(d.CRC32C, castagnoli, p)
+	return len(p), nil
+}
+
+func openObject(ctx context.Context, store objstore.Store, name string) (io.ReadCloser, error) {
+	object, err := store.Get(ctx, name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, missing(name)
+	}
+	return object, err
+}
+
+// readObject returns at most limit bytes of an object.
+func readObject(ctx context.Context, store objstore.Store, name string, limit int64) ([]byte, error) {
+	object, err := openObject(ctx, store, name)
+	if err != nil {
+		return nil, err
+	}
+	defer object.Close()
+	return io.ReadAll(io.LimitReader(object, limit))
+}
+
+// dataReader reads the data of points, and compares it with their manifests.
+type dataReader struct {
+	ctx    context.Context
+	store  objstore.Store
+	onRead func(bytes int64)
+}
+
+// read calls parse, which must read to the end, with the data of a point.
+func (r dataReader) read(m *manifest, parse func(io.Reader) error) error {
+	name := m.ID + dataExt
+	object, err := openObject(r.ctx, r.store, name)
+	if err != nil {
+		return err
+	}
+	defer object.Close()
+	in := &meteredReader{dataReader: r, object: object}
+	err = parse(in)
+	switch {
+	case in.err != nil:
+		return fmt.Errorf("read %s: %w", name, in.err)
+	case errors.Is(err, backupfile.ErrDamaged):
+		return damaged(name, err.Error())
+	case err == nil && in.digest != m.Data:
+		return damaged(name, "its checksum is not that in its manifest")
+	}
+	return err
+}
+
+// scan is backupfile.Scan for the data of a point.
+func (r dataReader) scan(m *manifest, fn backupfile.LineFunc) (c *backupfile.Contents, err error) {
+	err = r.read(m, func(file io.Reader) error {
+		c, err = backupfile.Scan(file, fn)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if c.IsIncrement != (m.Parent != "") || c.Cluster != m.Cluster || c.Prefix != string(m.Prefix) || c.Partitions != m.Partitions {
+		return nil, damaged(m.ID+dataExt, "it is not the backup that its manifest describes")
+	}
+	return c, nil
+}
+
+// meteredReader keeps the error of the store, which a parser would take for damage.
+type meteredReader struct {
+	dataReader
+	object io.Reader
+	digest digest
+	err    error
+}
+
+// Read implements io.Reader.
+func (r *meteredReader) Read(p []byte) (int, error) {
+	n, err := io.TeeReader(r.object, &r.digest).Read(p)
+	r.onRead(int64(n))
+	if err == nil {
+		err = r.ctx.Err()
+	}
+	if err != nil && err != io.EOF {
+		r.err = err
+	}
+	return n, err
+}

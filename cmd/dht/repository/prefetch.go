@@ -1,0 +1,70 @@
+package repository
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"sync"
+
+	"pipelinedht/cmd/dht/objstore"
+)
+
+// maxPrefetchBytes is the size up to which the round trip for an object costs more than its transfer.
+const maxPrefetchBytes = 1 << 20
+
+// prefetcher is a Store for one goroutine that gets the data of some points in order. It fetches small objects ahead.
+type prefetcher struct {
+	objstore.Store
+	upcoming []*manifest
+	started  map[string]func() ([]byte, error) // by name
+	fetching sync.WaitGroup
+}
+
+// newPrefetcher returns a prefetcher. The caller waits for fetching in the end.
+func newPrefetcher(store objstore.Store, points []*manifest) *prefetcher {
+	return &prefetcher{Store: store, upcoming: points, started: make(map[string]func() ([]byte, error))}
+}
+
+// Get implements objstore.Store.
+func (p *prefetcher) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	for ; len(p.upcoming) > 0 && len(p.started) < maxRequests; p.upcoming = p.upcoming[1:] {
+		next := p.upcoming[0]
+		if next.Data.Size < maxPrefetchBytes {
+			fetch := sync.OnceValues(func() ([]byte, error) { return readObject(ctx, p.Store, next.ID+dataExt, maxPrefetchBytes) })
+			p.started[next.ID+dataExt] = fetch
+			p.fetching.Go(func() { _, _ = fetch() }) // the second call gets the result
+		}
+	}
+	fetch := p.started[name]
+	if fetch == nil {
+		return p.Store.Get(ctx, name)
+	}
+	delete(p.started, name)
+	data, err := fetch()
+	return io.NopCloser(bytes.NewReader(data)), err
+}
+
+// readEach calls read for each point in turn. read must get that point's data from the given reader. progress may be nil.
+func readEach(ctx context.Context, store objstore.Store, points []*manifest, progress func(done, total int64), read func(dataReader, *manifest) error) error {
+	ahead := newPrefetcher(store, points)
+	defer ahead.fetching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	var done, total int64
+	for _, m := range points {
+		total += m.Data.Size
+	}
+	data := dataReader{ctx, ahead, func(bytes int64) {
+		done += bytes
+		if progress != nil {
+			progress(done, max(done, total, 1))
+		}
+	}}
+	for _, m := range points {
+		if err := read(data, m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
