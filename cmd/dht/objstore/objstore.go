@@ -13,6 +13,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -30,6 +31,8 @@ const (
 	s3Scheme = "s3://"
 	lockName = ".lock"
 )
+
+var urlScheme = regexp.MustCompile(`^\w\w+://`) // one letter is a drive on Windows
 
 // Store is a set of named objects.
 type Store interface {
@@ -74,7 +77,7 @@ func IsLocation(arg string) bool {
 	if arg == "" || arg == "-" {
 		return false
 	}
-	if strings.HasPrefix(arg, s3Scheme) || os.IsPathSeparator(arg[len(arg)-1]) {
+	if urlScheme.MatchString(arg) || os.IsPathSeparator(arg[len(arg)-1]) {
 		return true
 	}
 	info, err := os.Stat(arg)
@@ -83,7 +86,18 @@ func IsLocation(arg string) bool {
 
 // Open opens a directory, or a location of the form s3://bucket/path.
 func Open(location string, o Options) (Store, error) {
-	return openDirectory(location, o)
+	switch urlScheme.FindString(location) {
+	case "":
+		return openDirectory(location, o)
+	case s3Scheme:
+	default: // a local directory named "gs:" would pass for a backup elsewhere
+		return nil, errors.New("a repository is a directory or s3://BUCKET/PATH: for other stores that speak S3, also set AWS_ENDPOINT_URL")
+	}
+	cfg, err := readS3Config(os.Getenv)
+	if err != nil {
+		return nil, err
+	}
+	return openBucket(location, cfg, o)
 }
 
 // checkName keeps a name, which may come from a repository of unknown origin, inside the store.

@@ -1,0 +1,100 @@
+package objstore
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"net/http"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"pipelinedht/partition/excerpt"
+)
+
+// The library's own retries are off. They cover neither a response that breaks off, nor the requests for the region and
+// for credentials, and they would go on after the lock is lost.
+const (
+	maxAttempts  = 7
+	firstBackoff = 200 * time.Millisecond
+)
+
+// retry calls attempt until it succeeds, fails for good, or has failed maxAttempts times.
+func retry(ctx context.Context, attempt func() error) error {
+	backoff := firstBackoff
+	for attempts := 1; ; attempts++ {
+		err := attempt()
+		if err == nil || !isTransient(err) || attempts == maxAttempts {
+			return err
+		}
+		if err := sleep(ctx, backoff+rand.N(backoff)); err != nil {
+			return err
+		}
+		backoff *= 2
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func isTransient(err error) bool {
+	if response, ok := errors.AsType[minio.ErrorResponse](err); ok {
+		switch response.StatusCode {
+		case http.StatusRequestTimeout, http.StatusTooManyRequests:
+			return true
+		case http.StatusBadRequest:
+			return response.Code == "RequestTimeout" || response.Code == "BadDigest" || response.Code == "ExpiredToken"
+		}
+		// The completion of an upload can fail after its status 200.
+		return response.StatusCode >= http.StatusInternalServerError || response.StatusCode < http.StatusMultipleChoices
+	}
+	_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	_, isLocal := errors.AsType[*fs.PathError](err)
+	return !isUntrusted && !isLocal && !errors.Is(err, http.ErrSchemeMismatch) && !errors.Is(err, ErrLockLost)
+}
+
+// remedies says what to do about the usual error codes of S3.
+var remedies = map[string]string{
+	"AccessDenied":                 "check the credentials, and the bucket's policy",
+	"InvalidAccessKeyId":           "check AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL",
+	"SignatureDoesNotMatch":        "check AWS_SECRET_ACCESS_KEY",
+	"NoSuchBucket":                 "create the bucket first",
+	"PermanentRedirect":            "set AWS_REGION to the bucket's region",
+	"AuthorizationHeaderMalformed": "set AWS_REGION to the bucket's region",
+	"RequestTimeTooSkewed":         "set this machine's clock",
+	"PreconditionFailed":           "the object was replaced while it was read",
+	"InvalidObjectState":           "restore the object from its archive class first",
+}
+
+// explain rewords an error of the library. It keeps a server's code and drops its text, since servers and proxies
+// quote the request's credentials there.
+func explain(err error) error {
+	if refusal, ok := errors.AsType[credentials.ErrorResponse](err); ok {
+		return fmt.Errorf("STS answers %s: check AWS_ROLE_ARN and the role's trust policy", excerpt.Of(refusal.STSError.Code))
+	}
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return fmt.Errorf("%v: for a private CA, set AWS_CA_BUNDLE", err)
+	}
+	response, isResponse := errors.AsType[minio.ErrorResponse](err)
+	switch {
+	case errors.Is(err, ErrLocked), errors.Is(err, ErrLockLost), errors.Is(err, context.Canceled):
+		return err
+	case !isResponse: // unwrapped, so that a missing token file or a broken connection does not pass for a damaged repository
+		return errors.New(err.Error())
+	case response.Code == minio.NoSuchKey:
+		return fs.ErrNotExist
+	case remedies[response.Code] != "":
+		return fmt.Errorf("S3 answers %s: %s", response.Code, remedies[response.Code])
+	}
+	return fmt.Errorf("S3 answers %s", excerpt.Of(response.Code))
+}
