@@ -37,8 +37,8 @@ type indexer struct {
 const (
 	// indexInterval is how often decide runs.
 	indexInterval = 200 * time.Millisecond
-	// indexStepBytes is what one step reads. Commits wait while it writes its entries, at most some 2,000.
-	indexStepBytes, simulatedStepBytes = 128 << 10, 512
+	// indexStepBytes is what one step reads, and simulatedStepBytes the same with Config.IndexStepDelay.
+	indexStepBytes, simulatedStepBytes = 512 << 10, 512
 	// indexRetryDelay follows an error, and an estimate that does not fit. After each drop it doubles, up to
 	// maxIndexBackoff, because free space swings with compactions and a build reads all data.
 	indexRetryDelay, maxIndexBackoff = 10 * time.Second, time.Hour
@@ -85,8 +85,7 @@ func (ix *indexer) decide(ctx context.Context) {
 	if err != nil && ctx.Err() == nil {
 		ix.logger.Warn("cannot create the key index, or free its space: trying again", "error", err)
 	}
-	index = ix.store.Index()
-	if index.Exists && (!index.IsBuilt || index.NeedsSweep) {
+	if ix.store.Index().NeedsUpkeep() {
 		wake(ix.woken)
 	}
 }

@@ -25,6 +25,7 @@ type diskEngine struct {
 	db       *pebble.DB
 	cache    recordCache
 	receipts receiptFilter
+	gaps     indexGaps
 	dir      string
 	fs       vfs.FS
 
@@ -137,6 +138,13 @@ func (d *diskEngine) getCached(key []byte) (val []byte, closer io.Closer, found 
 	return val, closer, found, err
 }
 
+func (d *diskEngine) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error {
+	if isIndexEntry(lower) {
+		return d.scanIndex(lower, upper, f)
+	}
+	return d.pebbleSource.scan(lower, upper, f)
+}
+
 func (d *diskEngine) apply(b *pebble.Batch, _ [][]byte, durable bool) error {
 	d.written.Add(int64(b.Len()))
 	ops := b.Reader() // before the commit, because a large batch gives its buffer away
@@ -167,6 +175,8 @@ func (d *diskEngine) afterCommit(ops batchrepr.Reader) {
 			d.cache.update(key, value, isSet)
 		case isSet && isReceipt(key):
 			d.receipts.add(key)
+		case isSet && kind == kindIndexEntry:
+			d.gaps.endAt(key)
 		}
 		garbage += garbageOf(op, key, value)
 		dropped := op == pebble.InternalKeyKindRangeDelete && value[slotLen] == kindEnd
@@ -231,7 +241,14 @@ func (p pebbleSource) get(key []byte) (val []byte, closer io.Closer, found bool,
 	return nil, noCloser{}, false, err
 }
 
-func (p pebbleSource) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) (err error) {
+func (p pebbleSource) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error {
+	return p.scanObserved(lower, upper, f, func(*pebble.Iterator) {})
+}
+
+// scanObserved is scan, and shows the iterator to afterSeek before the first call of f.
+func (p pebbleSource) scanObserved(
+	lower, upper []byte, f func(k, v []byte) (more bool, err error), afterSeek func(*pebble.Iterator),
+) (err error) {
 	it, err := p.from.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
 		return readError(slotOf(lower), lower, err)
@@ -241,7 +258,9 @@ func (p pebbleSource) scan(lower, upper []byte, f func(k, v []byte) (more bool, 
 			err = readError(slotOf(lower), lower, closeErr)
 		}
 	}()
-	for ok := it.First(); ok; ok = it.Next() {
+	ok := it.First()
+	afterSeek(it)
+	for ; ok; ok = it.Next() {
 		v, err := it.ValueAndErr()
 		if err != nil {
 			return readError(slotOf(lower), it.Key(), err)

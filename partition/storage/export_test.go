@@ -8,9 +8,11 @@ import (
 
 // Walked returns how many entries a scan of a replica's records steps over, deleted ones included.
 func (s *Store) Walked(slot Slot) (entries uint64, err error) {
-	it, err := s.engine.(*diskEngine).db.NewIter(&pebble.IterOptions{
-		LowerBound: appendPrefix(nil, slot, kindData), UpperBound: appendPrefix(nil, slot, kindData+1),
-	})
+	return s.walked(appendPrefix(nil, slot, kindData), appendPrefix(nil, slot, kindData+1))
+}
+
+func (s *Store) walked(lower, upper []byte) (entries uint64, err error) {
+	it, err := s.engine.(*diskEngine).db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
 		return 0, err
 	}
@@ -47,4 +49,27 @@ func (s *Store) OutdateReceiptFilter() {
 func (s *Store) IsCached(slot Slot, key string) bool {
 	_, closer, _ := s.engine.(*diskEngine).cache.get(appendRecordKey(nil, slot, []byte(key)))
 	return closer != nil
+}
+
+// AdvanceIndexAround is AdvanceIndex with a call of meanwhile before the step's read, and one between its read and its write.
+func (s *Store) AdvanceIndexAround(maxBytes int, meanwhile func()) error {
+	step := s.beginIndexStep(maxBytes)
+	if step == nil {
+		return nil
+	}
+	meanwhile()
+	err := step.read(s)
+	meanwhile()
+	_, err = s.endIndexStep(step, err)
+	return err
+}
+
+// IndexWalked is Walked for the key index.
+func (s *Store) IndexWalked() (entries uint64, err error) { return s.walked(s.index.Load().bounds()) }
+
+// IndexScanStart returns the key to which a scan of the whole key index seeks.
+func (s *Store) IndexScanStart() []byte {
+	lower, _ := s.index.Load().bounds()
+	start, _ := s.engine.(*diskEngine).gaps.skip(lower, lower)
+	return start[prefixLen:]
 }

@@ -71,6 +71,13 @@ func forEachEngine(t *testing.T, f func(t *testing.T, s *storage.Store)) {
 	}
 }
 
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 func closeStore(t testing.TB, s *storage.Store) {
 	t.Helper()
 	if err := s.Close(); err != nil {

@@ -198,6 +198,9 @@ func (x *keyIndex) info() IndexInfo {
 	}
 }
 
+// NeedsUpkeep reports whether AdvanceIndex has work to do.
+func (i IndexInfo) NeedsUpkeep() bool { return i.Exists && (!i.IsBuilt || i.NeedsSweep) }
+
 // covers reports whether the index has all keys of a generation.
 func (i IndexInfo) covers(g Generation) bool {
 	isComplete := i.IsBuilt || TrustPartialIndex.isEnabled()

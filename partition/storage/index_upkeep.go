@@ -16,9 +16,12 @@ import (
 //
 // So commits record their keys while a step runs, and the step leaves these keys alone. Their entries are right already.
 
-// Each entry that a step reads, and each seek, counts as this many bytes beyond its own. So a step's budget also bounds
-// the entries that it writes while commits wait.
-const stepEntryBytes = 64
+const (
+	// Each key that a step reads, and each seek, counts as stepEntryBytes beyond its own.
+	stepEntryBytes = 64
+	// maxStepEntries bounds what a step writes, because commits wait meanwhile.
+	maxStepEntries = 2048
+)
 
 // indexStep is one step of the build or of a sweep.
 type indexStep struct {
@@ -39,9 +42,9 @@ type indexEntry struct {
 	slot Slot
 }
 
-// AdvanceIndex does the next step of the key index's build or, after that, of a sweep. It reads about maxBytes, and returns
-// how many it has read. more is false at the end of the build and of each sweep. A restart resumes the build, and begins a
-// sweep anew. ErrCorrupt concerns the replica in the slot at. Call it from one goroutine.
+// AdvanceIndex does the next step of the key index's build or, after that, of a sweep. It reads up to about maxBytes, and
+// returns how many it has read. more is false at the end of the build and of each sweep. A restart resumes the build, and
+// begins a sweep anew. ErrCorrupt concerns the replica in the slot at. Call it from one goroutine.
 func (s *Store) AdvanceIndex(maxBytes int) (read int, more bool, at Slot, err error) {
 	step := s.beginIndexStep(maxBytes)
 	if step == nil {
@@ -92,7 +95,7 @@ func (step *indexStep) readOldRecords(s *Store) error {
 		if slot > step.slot {
 			step.slot, step.key = slot, nil
 		}
-		if step.budget <= 0 {
+		if step.isFull() {
 			return nil
 		}
 		err := s.scanKind(slot, kindData, step.key, nil, func(key, record []byte) (bool, error) {
@@ -102,7 +105,7 @@ func (step *indexStep) readOldRecords(s *Store) error {
 			}
 			return step.spend(key, min(len(record), dataBlockBytes)), nil // in memory, a large value is not touched
 		})
-		if err != nil || step.budget <= 0 {
+		if err != nil || step.isFull() {
 			return err
 		}
 		step.budget -= stepEntryBytes
@@ -123,14 +126,16 @@ func (step *indexStep) readStaleEntries(s *Store) error {
 	})
 }
 
-// spend charges the budget for a key. If that exhausts it, spend moves the cursor behind the key and returns false.
+// spend charges the budget for a key. If the step is full then, it moves the cursor behind the key and returns false.
 func (step *indexStep) spend(key []byte, valueBytes int) (more bool) {
 	step.budget -= len(key) + valueBytes + stepEntryBytes
-	if step.budget <= 0 {
+	if step.isFull() {
 		step.key = append(bytes.Clone(key), 0)
 	}
-	return step.budget > 0
+	return !step.isFull()
 }
+
+func (step *indexStep) isFull() bool { return step.budget <= 0 || len(step.entries) >= maxStepEntries }
 
 // endIndexStep stores a step's entries together with its cursor, unless its read has failed.
 func (s *Store) endIndexStep(step *indexStep, readErr error) (more bool, err error) {
