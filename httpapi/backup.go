@@ -17,40 +17,90 @@ import (
 type openedBackup struct {
 	ID    string   `json:"id"`
 	Views []string `json:"views"` // by partition: the parameter view of its snapshot
+
+	// These are for incremental backups.
+	Position string   `json:"position,omitempty"`
+	Changes  []string `json:"changes,omitempty"` // like Views, for the changed keys alone; "" if there are none
+	WhyFull  string   `json:"why_full,omitempty"`
 }
+
+// maxPositionBytes is more than the position of a cluster with partition.MaxPartitions can take.
+const maxPositionBytes = 2 << 20
 
 func (s *Server) serveBackup(w http.ResponseWriter, r *http.Request) error {
 	r, err := expectCluster(w, r, s.service)
 	if err != nil {
 		return err
 	}
-	var id txn.CutID
 	if r.Method == http.MethodPost {
-		_, err = parseQuery(r)
-	} else {
-		id, err = parseBackupID(r)
+		return s.openBackup(w, r)
 	}
+	id, err := parseBackupID(r)
 	if err != nil {
 		return err
 	}
 	cuts, err := s.service.Cuts(callerOf(s.service, r))
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case r.Method == http.MethodPatch:
+	}
+	if r.Method == http.MethodPatch {
 		return cuts.RenewCut(r.Context(), id)
-	case r.Method == http.MethodDelete:
-		return cuts.ReleaseCut(r.Context(), id)
+	}
+	return cuts.ReleaseCut(r.Context(), id)
+}
+
+func (s *Server) openBackup(w http.ResponseWriter, r *http.Request) error {
+	incremental, err := boolParam(r, "incremental")
+	if err != nil {
+		return err
+	}
+	if incremental {
+		return s.openIncrement(w, r)
+	}
+	cuts, err := s.service.Cuts(callerOf(s.service, r))
+	if err != nil {
+		return err
 	}
 	cut, err := cuts.OpenCut(r.Context())
 	if err != nil {
 		return err
 	}
+	return s.limiter.writeJSON(w, r, describeCut(cut))
+}
+
+// openIncrement takes the earlier position from the body, since it is too long for the URLs that proxies allow.
+func (s *Server) openIncrement(w http.ResponseWriter, r *http.Request) error {
+	cuts, err := s.service.IncrementalCuts(callerOf(s.service, r))
+	if err != nil {
+		return err
+	}
+	body, release, err := s.limiter.readBody(w, r, maxPositionBytes, "position")
+	defer release()
+	if err != nil {
+		return err
+	}
+	increment, err := cuts.OpenIncrement(r.Context(), strings.TrimSpace(string(body)))
+	if err != nil {
+		return err
+	}
+	opened := describeCut(increment.Cut)
+	opened.Position = increment.Position.String()
+	opened.WhyFull = increment.WhyFull
+	opened.Changes = make([]string, len(increment.Since))
+	for p, since := range increment.Since {
+		if since != increment.Position.Last[p] {
+			opened.Changes[p] = fmt.Sprintf("%s.%d.%d", opened.Views[p], since.Term, since.Seq)
+		}
+	}
+	return s.limiter.writeJSON(w, r, opened)
+}
+
+func describeCut(cut txn.Cut) openedBackup {
 	opened := openedBackup{ID: fmt.Sprintf("%016x", uint64(cut.ID))}
 	for _, holder := range cut.Holders {
 		opened.Views = append(opened.Views, fmt.Sprintf("%s-%016x", opened.ID, uint64(holder)))
 	}
-	return s.limiter.writeJSON(w, r, opened)
+	return opened
 }
 
 func parseBackupID(r *http.Request) (txn.CutID, error) {
@@ -65,12 +115,22 @@ func parseBackupID(r *http.Request) (txn.CutID, error) {
 	return txn.CutID(id), nil
 }
 
-// parseView parses one of openedBackup.Views.
+// parseView parses one of openedBackup.Views or Changes.
 func parseView(text string) (view txn.View, ok bool) {
+	text, sinceText, changes := strings.Cut(text, ".")
 	cutText, holderText, _ := strings.Cut(text, "-")
 	cut, cutOK := parseHexID(cutText)
 	holder, holderOK := parseHexID(holderText)
-	return txn.View{Cut: txn.CutID(cut), Holder: partition.NodeID(holder)}, cutOK && holderOK
+	since, sinceOK := parseEntryID(sinceText)
+	view = txn.View{Cut: txn.CutID(cut), Holder: partition.NodeID(holder), Changes: changes, Since: since}
+	return view, cutOK && holderOK && (sinceOK || !changes)
+}
+
+func parseEntryID(text string) (id partition.EntryID, ok bool) {
+	termText, seqText, _ := strings.Cut(text, ".")
+	term, termErr := strconv.ParseUint(termText, 10, 63)
+	seq, seqErr := strconv.ParseUint(seqText, 10, 63)
+	return partition.EntryID{Term: partition.Term(term), Seq: partition.Seq(seq)}, termErr == nil && seqErr == nil
 }
 
 func parseHexID(text string) (id uint64, ok bool) {

@@ -154,7 +154,7 @@ var listingHelp = map[string]string{
 	"limit":     "give an integer of at least 1",
 	"partition": "give the number of a partition; /dht/ring lists them, from 0",
 	"snapshot":  "write partition=N&snapshot, and nothing else but a prefix and a view",
-	"view":      `give one of the "views" of POST /dht/backup, together with partition=N&snapshot`,
+	"view":      `give one of the "views" or "changes" of POST /dht/backup, together with partition=N&snapshot`,
 	"count":     "write &count to get the number of keys, or leave it out",
 	watchQuery:  "write &watch to stream changes, or leave it out",
 	"since":     `give now, or the last "id" of a watch, together with &watch`,

@@ -82,6 +82,7 @@ var sentinels = []struct {
 	{partition.ErrNotPrimary, http.StatusServiceUnavailable, errcode.Unavailable, "; try again"},
 	{partition.ErrOldID, http.StatusServiceUnavailable, errcode.Unavailable, "; try again"},
 	{txn.ErrViewLost, http.StatusGone, errcode.ViewLost, ""},
+	{txn.ErrChangesLost, http.StatusGone, errcode.ChangesLost, ": read its whole view"},
 	{ErrJoin, http.StatusBadRequest, errcode.BadRequest, ""},
 	{ErrConflict, http.StatusConflict, errcode.Conflict, ""},
 	{ErrNoPeer, http.StatusNotFound, errcode.NotFound, ""},

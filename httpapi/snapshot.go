@@ -7,12 +7,13 @@ import (
 	"strconv"
 	"time"
 
+	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
 )
 
-// serveSnapshot streams all records that a partition had at one moment. The first line has the number of the
-// partition and the time.
+// serveSnapshot streams all records that a partition had at one moment, or the changes in a view. The first line has the
+// number of the partition and the time.
 func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *listQuery) error {
 	snapshot, err := s.service.Snapshot(r.Context(), callerOf(s.service, r), l.Partitions[0], l.Prefix)
 	if err != nil {
@@ -32,23 +33,46 @@ func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *l
 	if r.Method == http.MethodHead {
 		return nil
 	}
-	started := false
+	changes := ""
+	if l.view.Changes {
+		changes = `,"changes":true`
+	}
+	var start time.Time
 	err = snapshot.Read(r.Context(), out.client.setUrgent, func(page partition.Page) error {
-		if !started {
-			started = true
+		if start.IsZero() {
+			start = time.Now()
 			setLastTransaction(w.Header(), page.TxnAge)
-			fmt.Fprintf(out.buf, `{"event":"snapshot","partition":%d,"cluster":%q,"time":%q,"end":%q}`,
-				l.Partitions[0], page.Cluster, time.Now().UTC().Format(time.RFC3339), snapshotEnd)
+			fmt.Fprintf(out.buf, `{"event":"snapshot"%s,"partition":%d,"cluster":%q,"time":%q,"end":%q}`,
+				changes, l.Partitions[0], page.Cluster, start.UTC().Format(time.RFC3339), snapshotEnd)
 		}
-		return out.writeItems(page.Items)
+		return writeSnapshotPage(&out, page.Items, time.Since(start))
 	})
-	if !started {
+	if start.IsZero() {
 		return err
 	}
 	if err == nil {
 		out.buf.WriteString(snapshotEnd + "\n")
 	}
 	return out.finish(err)
+}
+
+// writeSnapshotPage writes records that were read some time after the first line. Readers count TTLs from that line.
+func writeSnapshotPage(out *listingWriter, items []partition.Listed, elapsed time.Duration) error {
+	for _, item := range items {
+		if item.Record.Tombstone {
+			out.buf.WriteString(out.before + `{"op":"delete",`)
+			record.WriteMember(out.buf, "key", item.Key)
+			out.buf.WriteByte('}')
+			continue
+		}
+		if item.TTL != 0 {
+			item.TTL = min(item.TTL+elapsed, kv.MaxTTL)
+		}
+		if _, err := out.writeRecord(out.before, &item); err != nil {
+			return err
+		}
+	}
+	return out.buf.Flush()
 }
 
 // setLastTransaction tells the reader of a plain snapshot whether its backup may have half a transaction.

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/record/backupfile"
 )
 
@@ -67,7 +68,11 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 	if err != nil {
 		return 0, err
 	}
-	b := &backup{BackupOptions: options, plan: plan}
+	left, err := plan.hasLeft(ctx)
+	if err != nil {
+		return 0, err
+	}
+	b := &backup{BackupOptions: options, plan: plan, left: left}
 	if keys, err = b.writeTo(ctx, w); err == nil && b.sawTransactions.Load() && options.SawTransactions != nil {
 		options.SawTransactions()
 	}
@@ -77,21 +82,23 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 // writeTo reads all partitions, and writes the file.
 func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error) {
 	plan, options := b.plan, &b.BackupOptions
-	left, err := plan.hasLeft(ctx)
-	if err == nil && options.Check != nil {
-		err = options.Check(plan.cluster, left)
-	}
-	if err != nil {
-		return 0, err
+	if options.Check != nil {
+		if err := options.Check(plan.cluster, b.left); err != nil {
+			return 0, err
+		}
 	}
 	out, err := backupfile.NewWriter(w)
 	if err != nil {
 		return 0, err
 	}
+	format := backupfile.FullFormat
+	if b.isIncrement {
+		format = backupfile.IncrementFormat
+	}
 	now := time.Now().UTC().Truncate(time.Second)
 	out.WriteMarker(&marker{
-		Event: "backup", Format: backupfile.FullFormat, Cluster: plan.cluster, Partitions: len(plan.primaries), Time: &now,
-		Prefix: []byte(options.Prefix), Consistent: options.Consistent, Left: left,
+		Event: "backup", Format: format, Cluster: plan.cluster, Partitions: len(plan.primaries), Time: &now,
+		Prefix: []byte(options.Prefix), Consistent: options.Consistent, Left: b.left,
 	})
 
 	ctx, cancel := context.WithCancel(ctx)
@@ -102,6 +109,11 @@ func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error)
 		close(b.jobs)
 	}()
 	done := 0
+	for p := range plan.primaries {
+		if b.isUnchanged(p) {
+			done++
+		}
+	}
 	for job := range b.jobs {
 		written, writeErr := job.write(out)
 		out.EndLine()
@@ -130,12 +142,18 @@ type backup struct {
 	BackupOptions
 	plan  *streamPlan
 	views []string // by partition; nil: each is read as it is at that time
+	left  bool     // see OpenedBackup.Left
+
+	isIncrement bool
+	changes     []string // openedCut.Changes, for an increment
 
 	start           time.Time
 	budget          *spoolBudget
 	jobs            chan writeJob
 	sawTransactions atomic.Bool
 }
+
+func (b *backup) isUnchanged(p int) bool { return b.changes != nil && b.changes[p] == "" }
 
 // writeJob is a stream's request to write one partition to the file.
 type writeJob struct {
@@ -149,7 +167,9 @@ func (b *backup) readAll(ctx context.Context) error {
 	for primary, partitions := range b.plan.partitions {
 		unread[primary] = make(chan int, len(partitions))
 		for _, p := range partitions {
-			unread[primary] <- p
+			if !b.isUnchanged(p) {
+				unread[primary] <- p
+			}
 		}
 		close(unread[primary])
 	}
@@ -229,18 +249,14 @@ func (b *backup) readDirectly(ctx context.Context, stream *retrier, node *Client
 
 // open requests a partition's snapshot from a node. The caller closes the response.
 func (b *backup) open(ctx context.Context, node *Client, p int) (*snapshotResponse, error) {
-	view := ""
-	if b.views != nil {
-		view = b.views[p]
-	}
-	resp, err := node.snapshot(ctx, p, b.Prefix, view)
+	resp, err := b.request(ctx, node, p)
 	switch {
 	case err != nil:
 		return nil, err
 	case resp.marker.Event != "snapshot" || resp.marker.Cluster != b.plan.cluster:
 		resp.close()
 		return nil, resp.request.fail(errClusterChanged, false)
-	case b.Consistent && view == "" && resp.lastTxn != "":
+	case b.Consistent && b.views == nil && resp.lastTxn != "":
 		resp.close()
 		return nil, errLevelRose
 	}
@@ -248,6 +264,20 @@ func (b *backup) open(ctx context.Context, node *Client, p int) (*snapshotRespon
 		b.sawTransactions.Store(true)
 	}
 	return resp, nil
+}
+
+// request requests a partition's changes if these are wanted and known, and otherwise all of it.
+func (b *backup) request(ctx context.Context, node *Client, p int) (*snapshotResponse, error) {
+	if b.views == nil {
+		return node.snapshot(ctx, p, b.Prefix, "")
+	}
+	if b.changes != nil {
+		resp, err := node.snapshot(ctx, p, b.Prefix, b.changes[p])
+		if !hasCode(err, errcode.ChangesLost) {
+			return resp, err
+		}
+	}
+	return node.snapshot(ctx, p, b.Prefix, b.views[p])
 }
 
 // writeSerially runs write on the goroutine of writeTo, which owns the file, and returns its error.

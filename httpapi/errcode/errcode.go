@@ -25,6 +25,7 @@ const (
 	NotANumber           = "not_a_number"           // the value that an add has found is not a number
 	Locked               = "locked"                 // another client holds the key's LOCK
 	ViewLost             = "view_lost"              // the view of a consistent backup is gone: begin the backup anew
+	ChangesLost          = "changes_lost"           // a partition's changes since an earlier backup are not known: read its whole view
 	ConditionFailed      = "condition_failed"       // a condition does not hold
 	OutOfBounds          = "out_of_bounds"          // the sum of an add would pass its bounds
 	ValueTooLarge        = "value_too_large"        // the value is larger than the node's --max-value

@@ -132,6 +132,11 @@ func (h *Host) OpenCut(ctx context.Context) (txn.Cut, error) {
 	return h.route(untimed).OpenCut(ctx)
 }
 
+// OpenLocatedCut is router.Router.OpenLocatedCut.
+func (h *Host) OpenLocatedCut(ctx context.Context) (txn.Increment, error) {
+	return h.route(untimed).OpenLocatedCut(ctx)
+}
+
 // ReadCut is router.Router.ReadCut. The node that reads a page paces it.
 func (h *Host) ReadCut(
 	ctx context.Context, view txn.View, p partition.ID, prefix []byte,

@@ -214,6 +214,7 @@ func (c *committer) add(w *replica.Write) error {
 	if err != nil {
 		return err
 	}
+	c.journal(slot, w)
 	if w.Chunk != nil {
 		if w.Chunk.Head != nil {
 			c.batch.BeginTransfer(slot, w.Chunk.Head)

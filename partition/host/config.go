@@ -60,6 +60,9 @@ type Config struct {
 	// IndexStepDelay is for simulations, which have few keys. If it is not 0, the key index is built and swept a few keys at
 	// a time, with this delay in between.
 	IndexStepDelay time.Duration
+	// IsBackedUp reports whether the cluster gets incremental backups, for which replicas keep change journals. It must
+	// not before partition.IncrementLevel. Nil: never. It is called from any goroutine.
+	IsBackedUp func() bool
 	// KeepTombstonesUpTo is the number of peers up to which every delete leaves a tombstone and none is swept. A
 	// standalone node that has left a cluster needs the tombstones when it rejoins.
 	KeepTombstonesUpTo int

@@ -85,7 +85,10 @@ func Open(cfg Config) (*Host, error) {
 	})
 	h.core = newLockedCore(&cfg, found, ttlOffset, h.dispatch)
 	h.ttlClock = &ttlClock{core: h.core, store: cfg.Store, trustedWall: cfg.TrustedWallClock, savedOffset: ttlOffset}
-	h.replicas = &replicas{store: cfg.Store, core: h.core, currentMap: h.Map, logger: cfg.Logger, found: found}
+	h.replicas = &replicas{
+		store: cfg.Store, core: h.core, currentMap: h.Map, logger: cfg.Logger, found: found,
+		keepsJournals: cfg.keepsJournals,
+	}
 	h.expirer = &expirer{
 		self: cfg.Self, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
 		routes: h.router.Routes, writeNow: h.router.WriteNow, logger: cfg.Logger,
@@ -172,6 +175,7 @@ func (h *Host) start() {
 		every(sweepInterval, h.sweeper.sweep),
 		every(receiptSweepInterval, h.receipts.sweep),
 		every(cutSweepInterval, h.cuts.sweep),
+		every(journalBoundInterval, h.boundJournals),
 		every(scrubInterval, h.replicas.scrub),
 		every(storeUpkeepInterval, h.replicas.keepUpStore),
 	} {

@@ -13,10 +13,11 @@ import (
 
 // replicas maps partitions to this node's replicas in the store, and holds their in-memory state.
 type replicas struct {
-	store      *storage.Store
-	core       *lockedCore // for reportDamage
-	currentMap func() *partition.Map
-	logger     *slog.Logger
+	store         *storage.Store
+	core          *lockedCore // for reportDamage
+	currentMap    func() *partition.Map
+	keepsJournals func() bool
+	logger        *slog.Logger
 
 	damages atomic.Uint64     // replicas found damaged since Open
 	found   []storage.Replica // in the store at Open; consumed by init

@@ -142,21 +142,33 @@ func (ss *snapshots) txnAge() time.Duration {
 	return max(ss.core.clock().Sub(last), 1)
 }
 
-// read reads the next records of a view into req. It skips expired values, because a read of the key would delete them.
+// read reads the next records of a view into req.
 func (ss *snapshots) read(v *openView, req *rpc.SnapshotPage) (last bool, err error) {
+	states, last, err := v.next(req.After, beginPage(req))
+	if err != nil {
+		return false, err
+	}
+	bytes, err := ss.fillPage(req, states, false)
+	v.idleBudget += time.Duration(bytes) * time.Second / minReadRate
+	return last, err
+}
+
+// beginPage empties a page, and returns the test of whether the next value fits into it.
+func beginPage(req *rpc.SnapshotPage) (fits func(size, value int) bool) {
 	req.NeededBytes = 0
 	req.Items = nil
-	states, last, err := v.next(req.After, func(size, value int) bool {
+	return func(size, value int) bool {
 		if size == 0 && value > req.MaxBytes {
 			req.NeededBytes = value
 			return false
 		}
 		return size+value <= req.MaxBytes
-	})
-	if err != nil {
-		return false, err
 	}
-	bytes := 0
+}
+
+// fillPage moves records into a page, and returns their size. An expired value counts as deleted, because a read of the
+// key would delete it.
+func (ss *snapshots) fillPage(req *rpc.SnapshotPage, states []partition.KeyState, withDeletes bool) (bytes int, err error) {
 	for i := range states {
 		s := &states[i]
 		bytes += stateSize(s)
@@ -164,18 +176,20 @@ func (ss *snapshots) read(v *openView, req *rpc.SnapshotPage) (last bool, err er
 		res := partition.Result{Record: s.Record}
 		err := ss.ttlClock.setTTL(&res)
 		if s.Tombstone || errors.Is(err, replica.ErrExpired) {
+			if withDeletes {
+				req.Items = append(req.Items, partition.Listed{Key: s.Key, Record: partition.Record{Tombstone: true}})
+			}
 			continue
 		}
 		if err != nil {
-			return false, err
+			return 0, err
 		}
 		item := listedOf(s.Key, s.Record, res.TTL, -1)
-		item.Record.Value = s.Value // next has copied it already
+		item.Record.Value = s.Value // it is a copy already
 		req.Items = append(req.Items, item)
 	}
 	ss.pacer.charge(bytes)
-	v.idleBudget += time.Duration(bytes) * time.Second / minReadRate
-	return last, nil
+	return bytes, nil
 }
 
 // take removes a view and returns it, or nil if there is no such view.

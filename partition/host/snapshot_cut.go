@@ -88,8 +88,9 @@ type startingCut struct {
 
 // cut is the views of an open cut.
 type cut struct {
-	mu    sync.RWMutex                 // held for reading while a page is read
-	views map[partition.ID]replicaView // nil: closed
+	mu      sync.RWMutex              // held for reading while a page is read
+	views   map[partition.ID]*cutView // nil: closed
+	cursors changeCursors
 }
 
 type droppedCut struct {
@@ -106,6 +107,8 @@ func (cs *cuts) step(caller rpc.Caller, routes *router.Routes, req *rpc.CutStep)
 		return cs.pause(caller.Client, req.Cut)
 	case rpc.OpenCut:
 		return cs.openViews(caller, req.Cut)
+	case rpc.LocateCut:
+		return cs.locate(req)
 	case rpc.RenewCut:
 		cs.use(req.Cut)
 		return nil
@@ -234,9 +237,9 @@ func (cs *cuts) openAndResume(id txn.CutID) (*startingCut, error) {
 		return nil, errCutTooLate
 	}
 	defer cs.resumeLocked()
-	c := &cut{views: make(map[partition.ID]replicaView, len(s.partitions))}
+	c := &cut{views: make(map[partition.ID]*cutView, len(s.partitions))}
 	for _, p := range s.partitions {
-		c.views[p] = cs.replicas.view(p)
+		c.views[p] = cs.replicas.cutView(p)
 	}
 	err := cs.checkDrained(s)
 	if err == nil && cs.core.clock() >= s.pauseEnd { // by the clock with which the core has refused steps
@@ -282,9 +285,7 @@ func (cs *cuts) servePage(caller rpc.Caller, req *rpc.CutPage) error {
 		req.Lost = []byte(lostUnknown)
 		return nil
 	}
-	view.from = req.Prefix
-	view.to = (&partition.Listing{Prefix: req.Prefix}).End()
-	last, err := ss.read(&openView{replicaView: view}, &req.SnapshotPage)
+	last, err := cs.read(c, view, req)
 	if err != nil {
 		cs.replicas.reportDamage(req.Partition, view.slot, err)
 		return fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
@@ -294,6 +295,17 @@ func (cs *cuts) servePage(caller rpc.Caller, req *rpc.CutPage) error {
 		req.View = 0
 	}
 	return nil
+}
+
+// read reads the next records of a view into req.
+func (cs *cuts) read(c *cut, view *cutView, req *rpc.CutPage) (last bool, err error) {
+	if req.Changes {
+		return cs.readChanges(c, view, req)
+	}
+	whole := &openView{replicaView: view.replicaView}
+	whole.from = req.Prefix
+	whole.to = (&partition.Listing{Prefix: req.Prefix}).End()
+	return cs.snapshots.read(whole, &req.SnapshotPage)
 }
 
 func (cs *cuts) release(id txn.CutID) error {

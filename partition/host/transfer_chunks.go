@@ -9,6 +9,7 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/storage"
+	"pipelinedht/partition/wire"
 )
 
 // recordOverhead is added to the key and value of each record, so that tiny records fill a chunk, too.
@@ -21,6 +22,7 @@ var errIncomplete = errors.New("the replica is incomplete itself")
 type cursor struct {
 	snapshot bool
 	after    []byte // the last key sent
+	journal  journalCursor
 
 	// A delta merges two sorted lists of keys that it has yet to send.
 	logged    [][]byte // from the log's records
@@ -40,7 +42,7 @@ func (t *transferReader) next(from *replicas, limit int) (*replica.Chunk, error)
 	}
 	if t.index == 0 {
 		t.view = from.view(t.job.Partition)
-		head, err := t.head()
+		head, err := t.head(from.keepsJournals())
 		if err != nil {
 			return nil, err
 		}
@@ -54,6 +56,11 @@ func (t *transferReader) next(from *replicas, limit int) (*replica.Chunk, error)
 		}
 	}
 	t.index++
+	chunk.Journal = t.journal.next(&t.view, limit)
+	if t.journal.hasMore {
+		return chunk, nil
+	}
+	limit -= wire.Length(chunk.Journal)
 	var err error
 	if !t.snapshot {
 		chunk.Values, chunk.Last, err = t.nextDeltaValues(limit)
@@ -82,7 +89,7 @@ func (t *transferReader) nextSnapshotValues(limit int) (values []partition.KeySt
 }
 
 // head reads the replica's log position and the log records that the receiver lacks, and sets up the cursor.
-func (t *transferReader) head() (*partition.TransferHead, error) {
+func (t *transferReader) head(withJournal bool) (*partition.TransferHead, error) {
 	pos := partition.Position{LogStart: 1}
 	if t.view.slot != 0 {
 		var err error
@@ -99,12 +106,18 @@ func (t *transferReader) head() (*partition.TransferHead, error) {
 	if pos.Missing != nil {
 		return nil, errIncomplete
 	}
-	head, err := t.job.Head(pos)
+	job := t.job
+	if withJournal {
+		job.Tail = 0 // the receiver's log must begin where the journal ends
+	}
+	head, err := job.Head(pos)
 	if err != nil {
 		return nil, err
 	}
 	t.snapshot = head.Reset
 	t.since = head.Since.Seq
+	skipsRecords := head.Reset || head.Since.Seq > 0
+	t.journal = journalCursor{hasMore: withJournal && skipsRecords && t.view.slot != 0, after: head.Since.Seq}
 	if t.snapshot {
 		head.Records, err = t.view.logAfter(head.After.Seq)
 		return head, err
@@ -155,17 +168,9 @@ func (t *transferReader) nextDeltaValues(limit int) (values []partition.KeyState
 			return values, key == nil, err
 		}
 		t.after = key
-		state := partition.KeyState{Key: key}
-		if t.view.slot != 0 {
-			rec, found, closer, err := t.view.Get(t.view.slot, state.Key, math.MaxInt)
-			if err != nil {
-				return nil, false, err
-			}
-			state.Found, state.Record = found, rec
-			state.Value = bytes.Clone(rec.Value)
-			if err := closer.Close(); err != nil {
-				return nil, false, err
-			}
+		state, err := t.view.state(key, math.MaxInt)
+		if err != nil {
+			return nil, false, err
 		}
 		values = append(values, state)
 		size += stateSize(&state)
@@ -179,6 +184,7 @@ func stateSize(s *partition.KeyState) int { return len(s.Key) + len(s.Value) + r
 // a large chunk is taken as proof that large packets get through. chunkAdmission.admit adds the two, which is exact
 // enough for an estimate of free space.
 func chunkSize(c *replica.Chunk) (size int) {
+	size = wire.Length(c.Journal)
 	for i := range c.Values {
 		size += stateSize(&c.Values[i])
 	}

@@ -63,6 +63,16 @@ func (v *replicaView) next(after []byte, fits func(size, value int) bool) (state
 	return states, last, errors.Join(err, valueErr)
 }
 
+// state returns a copy of a key's record. A value above maxBytes may be left out.
+func (v *replicaView) state(key []byte, maxBytes int) (partition.KeyState, error) {
+	if v.slot == 0 {
+		return partition.KeyState{Key: key}, nil
+	}
+	rec, found, closer, err := v.Get(v.slot, key, maxBytes)
+	rec.Value = bytes.Clone(rec.Value)
+	return partition.KeyState{Key: key, Found: found, Record: rec}, errors.Join(err, closer.Close())
+}
+
 // logAfter returns the log records after a sequence.
 func (v *replicaView) logAfter(after partition.Seq) ([]partition.LogRecord, error) {
 	if v.slot == 0 {

@@ -21,6 +21,13 @@ type Cutter interface {
 	) error
 }
 
+// IncrementalCutter is a Cutter that can tell what has changed between two cuts.
+type IncrementalCutter interface {
+	// OpenIncrement is OpenCut, and compares the cut with the position of an earlier one, unless since is empty. ReadCut
+	// then also takes views with Changes, for which it may return txn.ErrChangesLost.
+	OpenIncrement(ctx context.Context, since string) (txn.Increment, error)
+}
+
 var errNoCutter = errorf(Unsupported, "this server has no consistent backups")
 
 // Cuts admits a caller to the consistent cuts of the Table. A cut pauses everybody's transactions and pins everybody's
@@ -32,6 +39,19 @@ func (s *Service) Cuts(c Caller) (Cutter, error) {
 	table, ok := s.table.(Cutter)
 	if !ok {
 		return nil, errNoCutter
+	}
+	return table, nil
+}
+
+// IncrementalCuts is Cuts for incremental backups.
+func (s *Service) IncrementalCuts(c Caller) (IncrementalCutter, error) {
+	cuts, err := s.Cuts(c)
+	if err != nil {
+		return nil, err
+	}
+	table, ok := cuts.(IncrementalCutter)
+	if !ok {
+		return nil, errorf(Unsupported, "this server has no incremental backups")
 	}
 	return table, nil
 }

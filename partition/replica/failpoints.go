@@ -38,4 +38,9 @@ const (
 	// These belong to package host, which the simulation here does not cover.
 	WakeNobody     failpoint = "wake nobody"     // wake no waiters when a key changes
 	SweepUnsettled failpoint = "sweep unsettled" // T6: delete an expired receipt although an intent needs it
+
+	// These break incremental backups.
+	SkipJournal    failpoint = "skip journal"    // take the log for all that has changed
+	OmitDeletes    failpoint = "omit deletes"    // leave deleted keys out of an increment
+	TrustPositions failpoint = "trust positions" // accept a position from before a rollback of the whole cluster
 )

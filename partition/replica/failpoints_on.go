@@ -21,6 +21,8 @@ var txnFailpoints = []failpoint{
 	writeHidden,
 }
 
+var backupFailpoints = []failpoint{SkipJournal, OmitDeletes, TrustPositions}
+
 // enabledFailpoint is empty if there is none. Tests set it before anything runs.
 var enabledFailpoint failpoint
 
@@ -29,7 +31,7 @@ func Failpoint(b failpoint) bool { return enabledFailpoint == b }
 
 // EnableFailpoint enables a failpoint for the whole process, or none with "". It is for tests of whole nodes.
 func EnableFailpoint(rule string) error {
-	for _, b := range slices.Concat([]failpoint{"", WakeNobody, SweepUnsettled, dropAnyone, keepNothing}, failpoints, txnFailpoints) {
+	for _, b := range slices.Concat([]failpoint{"", WakeNobody, SweepUnsettled, dropAnyone, keepNothing}, failpoints, txnFailpoints, backupFailpoints) {
 		if string(b) == rule {
 			enabledFailpoint = b
 			txn.EnabledFailpoint = txn.Failpoint(b)

@@ -155,6 +155,7 @@ type Chunk struct {
 	LegacyThrottle bool                    // set by releases before level 4, whose receivers then pause; ignored
 	Head           *partition.TransferHead // Index 0 only
 	Values         []partition.KeyState
+	Journal        [][]byte // blocks of the store's change journal; only from partition.IncrementLevel on
 }
 
 func (m *Chunk) code(c *wire.Coder) {
@@ -164,7 +165,8 @@ func (m *Chunk) code(c *wire.Coder) {
 	hasHead := m.Head != nil
 	reset := hasHead && m.Head.Reset
 	skips := hasHead && m.Head.Since.Seq > 0 // only from partition.CapacityLevel on
-	c.Flags(&m.Last, &m.LegacyThrottle, &hasHead, &reset, &skips)
+	hasJournal := len(m.Journal) > 0
+	c.Flags(&m.Last, &m.LegacyThrottle, &hasHead, &reset, &skips, &hasJournal)
 	isDelta := hasHead && !reset
 	c.Check(!skips || isDelta)
 	if hasHead {
@@ -181,6 +183,13 @@ func (m *Chunk) code(c *wire.Coder) {
 			codeRecord(c, &m.Head.Records[i])
 		}
 		codePosition(c, &m.Head.Position)
+	}
+	if hasJournal {
+		wire.List(c, &m.Journal, 1)
+		c.Check(len(m.Journal) > 0)
+		for i := range m.Journal {
+			c.Bytes(&m.Journal[i])
+		}
 	}
 	wire.List(c, &m.Values, 2)
 	for i := range m.Values {

@@ -5,6 +5,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/wire"
 )
 
 // How a replica catches up
@@ -209,8 +210,9 @@ func (r *localReplica) onChunkBuilt(job Job, m *Chunk, err error) {
 	t.buildNext()
 }
 
-// size returns the bytes of the chunk's keys and values.
+// size returns the bytes of the chunk's keys, values and journal.
 func (m *Chunk) size() (bytes int) {
+	bytes = wire.Length(m.Journal)
 	for i := range m.Values {
 		bytes += len(m.Values[i].Key) + len(m.Values[i].Value)
 	}

@@ -26,41 +26,54 @@ const (
 
 // OpenCut opens a consistent cut. The caller renews it while it reads, and then releases it.
 func (r *Router) OpenCut(ctx context.Context) (txn.Cut, error) {
+	opened, err := r.openCut(ctx, partition.TxnLevel, rpc.OpenCut)
+	return opened.Cut, err
+}
+
+// OpenLocatedCut is OpenCut for incremental backups. It also returns the cut's position, without a Mark.
+func (r *Router) OpenLocatedCut(ctx context.Context) (txn.Increment, error) {
+	return r.openCut(ctx, partition.IncrementLevel, rpc.OpenCut, rpc.LocateCut)
+}
+
+// openCut retries tryCut. The steps afterPause need that level.
+func (r *Router) openCut(ctx context.Context, level partition.Level, afterPause ...rpc.CutStepKind) (txn.Increment, error) {
+	steps := append([]rpc.CutStepKind{rpc.ReserveCut, rpc.PauseCut}, afterPause...)
 	retry := r.newRetrier(ctx)
 	for {
 		routes, err := retry.routes()
 		if err != nil {
-			return txn.Cut{}, err
+			return txn.Increment{}, err
 		}
-		if err := routes.needLevel(partition.TxnLevel); err != nil {
-			return txn.Cut{}, err
+		if err := routes.needLevel(level); err != nil {
+			return txn.Increment{}, err
 		}
-		cut, failedAt, err := r.tryCut(ctx, routes)
+		cut, failedAt, err := r.tryCut(ctx, routes, steps)
 		if err == nil || errors.Is(err, partition.ErrNoSpace) {
 			return cut, err
 		}
 		if !retry.shouldRetry(routes, failedAt, err) {
-			return txn.Cut{}, retry.finalError(partition.ErrUnavailable)
+			return txn.Increment{}, retry.finalError(partition.ErrUnavailable)
 		}
 		time.Sleep(rand.N(maxCutJitter))
 	}
 }
 
 // tryCut makes one attempt. After an error no transaction waits for it, except at nodes that cannot be reached.
-func (r *Router) tryCut(ctx context.Context, routes *Routes) (cut txn.Cut, failedAt partition.ID, err error) {
+func (r *Router) tryCut(ctx context.Context, routes *Routes, steps []rpc.CutStepKind) (cut txn.Increment, failedAt partition.ID, err error) {
 	for _, peer := range routes.Peers {
 		if peer.Importing { // an import brings the keys of the node's earlier transactions one by one
 			return cut, 0, fmt.Errorf("%w: node %s still imports the data that it has joined with", partition.ErrUnavailable, peer.Name)
 		}
 	}
 	cut.ID = txn.CutID(rand.Uint64() | 1)
+	cut.Position = txn.CutPosition{Cluster: routes.Cluster, Last: make([]partition.EntryID, len(routes.Table))}
 	all := make([]partition.ID, len(routes.Table))
 	for p, row := range routes.Table {
 		all[p] = partition.ID(p)
 		cut.Holders = append(cut.Holders, row.Primary)
 	}
 	byPrimary := routes.byPrimary(all)
-	for _, kind := range []rpc.CutStepKind{rpc.ReserveCut, rpc.PauseCut, rpc.OpenCut} {
+	for _, kind := range steps {
 		var first sync.Once
 		round, roundCtx := errgroup.WithContext(ctx)
 		for _, partitions := range byPrimary {
@@ -68,25 +81,31 @@ func (r *Router) tryCut(ctx context.Context, routes *Routes) (cut txn.Cut, faile
 			// the release overtook it, it would block the next attempt.
 			step := &rpc.CutStep{Kind: kind, Cut: cut.ID}
 			caller := rpc.NewCaller(roundCtx)
-			if kind == rpc.ReserveCut {
+			switch kind {
+			case rpc.ReserveCut:
 				step.Partitions = partitions
 				caller.Client = ctx
+			case rpc.LocateCut:
+				step.Partitions = partitions
 			}
 			round.Go(func() error {
 				p := partitions[0]
-				callErr := r.call(caller, routes, p, step)
-				if callErr != nil {
+				if callErr := r.call(caller, routes, p, step); callErr != nil {
 					first.Do(func() {
 						failedAt = p
 						err = fmt.Errorf("node %s: %w", routes.primaryName(p), callErr)
 					})
+					return callErr
 				}
-				return callErr
+				for i, last := range step.Last {
+					cut.Position.Last[partitions[i]] = last
+				}
+				return nil
 			})
 		}
 		if round.Wait() != nil {
 			r.ReleaseCut(ctx, cut.ID)
-			return txn.Cut{}, failedAt, err
+			return txn.Increment{}, failedAt, err
 		}
 	}
 	return cut, 0, nil
@@ -141,24 +160,30 @@ func (r *Router) ReadCut(
 
 // readCutPage fetches the next page from the holder of a view.
 func (r *Router) readCutPage(ctx context.Context, view txn.View, req *rpc.SnapshotPage) (partition.ClusterID, error) {
+	level := partition.TxnLevel
+	if view.Changes {
+		level = partition.IncrementLevel
+	}
 	retry := r.newRetrier(ctx)
 	for {
 		routes, err := retry.routes()
 		if err != nil {
 			return 0, err
 		}
-		if err := routes.needLevel(partition.TxnLevel); err != nil {
+		if err := routes.needLevel(level); err != nil {
 			return 0, err
 		}
 		holder, ok := routes.Peer(view.Holder)
 		if !ok {
 			return 0, fmt.Errorf("%w: the node that had it is not in this cluster", txn.ErrViewLost)
 		}
-		resp := rpc.CutPage{SnapshotPage: *req, Cut: view.Cut}
+		resp := rpc.CutPage{SnapshotPage: *req, Cut: view.Cut, Changes: view.Changes, Since: view.Since}
 		err = r.callNode(retry.Caller, holder.ID, &resp)
 		switch {
 		case err == nil && len(resp.Lost) > 0:
 			return 0, fmt.Errorf("%w: node %s %s", txn.ErrViewLost, holder.Name, resp.Lost)
+		case err == nil && resp.ChangesLost:
+			return 0, txn.ErrChangesLost
 		case err == nil:
 			*req = resp.SnapshotPage
 			return routes.Cluster, nil

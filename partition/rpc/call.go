@@ -74,6 +74,8 @@ func newCall(opcode byte) Call {
 		return new(CutStep)
 	case 'v':
 		return new(CutPage)
+	case 'd':
+		return &CutPage{Changes: true}
 	}
 	return nil
 }

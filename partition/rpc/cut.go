@@ -17,13 +17,16 @@ const (
 	OpenCut
 	RenewCut   // keeps the views from being closed as idle
 	ReleaseCut // ends the pause, or closes the views
+	LocateCut  // returns the last entries of open views; needs partition.IncrementLevel
 )
 
 // CutStep takes a node's part of a cut one step further.
 type CutStep struct {
 	Kind       CutStepKind
 	Cut        txn.CutID
-	Partitions []partition.ID // for ReserveCut: those that the node is to hold, ascending
+	Partitions []partition.ID // for ReserveCut and LocateCut: those that the node holds, ascending
+
+	Last []partition.EntryID // the response to LocateCut, for each of Partitions
 }
 
 func (q *CutStep) opcode() byte { return 'k' }
@@ -33,33 +36,54 @@ func (q *CutStep) Lane() (lane partition.Lane, longPoll bool) { return partition
 
 func (q *CutStep) request(c *wire.Coder) {
 	wire.Byte(c, &q.Kind)
-	c.Check(q.Kind >= ReserveCut && q.Kind <= ReleaseCut)
+	c.Check(q.Kind >= ReserveCut && q.Kind <= LocateCut)
 	wire.Number(c, &q.Cut)
 	codePartitions(c, &q.Partitions)
 }
 
-func (q *CutStep) response(*wire.Coder) {}
+func (q *CutStep) response(c *wire.Coder) {
+	if q.Kind == LocateCut {
+		txn.CodeEntryIDs(c, &q.Last)
+		c.Check(len(q.Last) == len(q.Partitions))
+	}
+}
 
 // CutPage is SnapshotPage for a view of a cut. That is open already, and has no state of its reader. So every request
 // has Prefix and After, and may be retried. View is only in the response, where 0 marks the last page.
 type CutPage struct {
 	SnapshotPage
 	Cut txn.CutID
+	// Changes and Since are as in txn.View. They need partition.IncrementLevel.
+	Changes bool
+	Since   partition.EntryID
 
-	Lost []byte // if not empty, why the node does not have the view
+	Lost        []byte // if not empty, why the node does not have the view
+	ChangesLost bool   // see txn.ErrChangesLost
 }
 
-func (q *CutPage) opcode() byte { return 'v' }
+func (q *CutPage) opcode() byte {
+	if q.Changes {
+		return 'd'
+	}
+	return 'v'
+}
 
 func (q *CutPage) request(c *wire.Coder) {
 	wire.Number(c, &q.Cut)
 	wire.Number(c, &q.Partition)
 	wire.Number(c, &q.MaxBytes)
+	if q.Changes {
+		wire.Number(c, &q.Since.Term)
+		wire.Number(c, &q.Since.Seq)
+	}
 	c.Bytes(&q.Prefix)
 	c.Rest(&q.After)
 }
 
 func (q *CutPage) response(c *wire.Coder) {
 	c.Bytes(&q.Lost)
+	if q.Changes {
+		c.Flags(&q.ChangesLost)
+	}
 	q.SnapshotPage.response(c)
 }

@@ -48,8 +48,7 @@ func (q *SnapshotPage) response(c *wire.Coder) {
 	c.Bytes(&q.After)
 	wire.List(c, &q.Items, minListedBytes)
 	for i := range q.Items {
-		var unused bool
-		codeListed(c, &unused, &q.Items[i])
+		codeListed(c, &q.Items[i].Record.Tombstone, &q.Items[i]) // only CutPage.Changes has tombstones
 	}
 	if c.Optional(q.TxnAge != 0) {
 		wire.Number(c, &q.TxnAge)

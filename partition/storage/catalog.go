@@ -204,6 +204,7 @@ func (b *Batch) resetLog(s Slot) {
 		return
 	}
 	b.deleteCompacted(s, r.pos.Compacted)
+	b.recordErr(b.b.DeleteRange(appendPrefix(nil, s, kindJournal), appendPrefix(nil, s, kindJournal+1), nil))
 	last := r.pos.Last.Seq
 	if r.pos.LogStart <= last {
 		b.deleteLog(s, r.pos.LogStart, last)

@@ -63,6 +63,7 @@
 //	kind 6  expiries   time 8, key                -> nothing
 //	kind 7  segments   key, index 4               -> see below
 //	kind 8  hidden     key without its prefix     -> a data record; from feature level 5 on (hidden.go)
+//	kind 9  journal    last sequence 8            -> see below; from feature level 7 on (journal.go)
 //
 // Kinds 5 and 6 are indexes, and both may have stale entries. The tombstone index lists the keys that got a tombstone
 // and whose record was not deleted since; some may have a value again. The expiry index lists the keys that had a
@@ -86,6 +87,10 @@
 //
 //	kind 1 | flags 1 (bit 0: import, bit 1: existed, bit 2: sum) | term |
 //	operation: node, incarnation, counter | timestamp | commit | [sum] | key
+//
+// Journal block, where an offset is the sequence of the key's last change, less the sequence before the block:
+//
+//	crc 4 | term and sequence before it | last term and sequence | number of keys | for each: offset, key
 //
 // Data record, with big-endian numbers, where crc is the CRC-32C (Castagnoli) of all that follows it:
 //

@@ -179,7 +179,7 @@ func (d *diskEngine) afterCommit(ops batchrepr.Reader) {
 			d.gaps.endAt(key)
 		}
 		garbage += garbageOf(op, key, value)
-		dropped := op == pebble.InternalKeyKindRangeDelete && value[slotLen] == kindEnd
+		dropped := op == pebble.InternalKeyKindRangeDelete && kind < kindData && value[slotLen] == kindEnd
 		if slot == nodeSlot || kind != kindData && kind != kindSegments && !dropped {
 			continue
 		}

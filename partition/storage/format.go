@@ -41,7 +41,8 @@ const (
 	kindExpiries   = 6
 	kindSegments   = 7
 	kindHidden     = 8
-	kindEnd        = 9 // exclusive upper bound of these kinds
+	kindJournal    = 9
+	kindEnd        = 10 // exclusive upper bound of these kinds
 )
 
 // kindIndexEntry is the only kind in the slot of the key index. No other slot has it.

@@ -15,11 +15,15 @@ import (
 type positionCache struct {
 	reader        reader
 	hasTombstones sync.Map // Slot to bool: see mayHaveTombstones
+	journals      journalSizes
 
 	mu       sync.Mutex
 	bySlot   map[Slot]partition.Position
 	measured map[Slot]measurement // see BoundCompacted
 }
+
+// Position returns the position of a replica after the last Commit that has returned, or ErrNoReplica.
+func (s *Store) Position(slot Slot) (partition.Position, error) { return s.positions.get(slot) }
 
 // get returns the position of a replica, or ErrNoReplica.
 func (p *positionCache) get(s Slot) (partition.Position, error) {
@@ -60,6 +64,7 @@ func (p *positionCache) set(staged []stagedReplica) {
 		if c := &staged[i]; c.dropped {
 			delete(p.bySlot, c.slot)
 			p.hasTombstones.Delete(c.slot)
+			p.journals.forget(c.slot)
 		} else {
 			p.bySlot[c.slot] = c.pos
 		}

@@ -44,6 +44,9 @@ type Cut struct {
 type View struct {
 	Cut    CutID
 	Holder partition.NodeID
+	// Changes restricts it to the keys that have changed after the entry Since. Deleted ones are read as tombstones.
+	Changes bool
+	Since   partition.EntryID
 }
 
 // ErrViewLost means that a cut cannot be read to its end. Only a new one helps.

@@ -164,6 +164,7 @@ func (mb *Member) openHost(ctx context.Context) error {
 	c.Self, c.Incarnation, c.Generation = r.Node, r.Incarnation, r.Generation
 	c.Net, c.Cluster, c.Logger = mb.net, mb.Raft, mb.Log
 	c.KeepReplica, c.UnservedErr = mb.KeepsReplica, mb.unservedErr
+	c.IsBackedUp = mb.isBackedUp
 	if r.Bootstrap != nil && r.Bootstrap.Left {
 		c.KeepTombstonesUpTo = 1 // while the node is standalone
 	}

@@ -9,7 +9,10 @@ import (
 )
 
 // A join or leave does not wait for a consistent backup, which loses its views then.
-var _ kv.Cutter = (*table)(nil)
+var _ interface {
+	kv.Cutter
+	kv.IncrementalCutter
+} = (*table)(nil)
 
 func (t *table) OpenCut(ctx context.Context) (txn.Cut, error) {
 	mbr, err := t.enterMerged(ctx)
@@ -17,6 +20,14 @@ func (t *table) OpenCut(ctx context.Context) (txn.Cut, error) {
 		return txn.Cut{}, err
 	}
 	return mbr.Host().OpenCut(ctx)
+}
+
+func (t *table) OpenIncrement(ctx context.Context, since string) (txn.Increment, error) {
+	mbr, err := t.enterMerged(ctx)
+	if err != nil {
+		return txn.Increment{}, err
+	}
+	return mbr.OpenIncrement(ctx, since)
 }
 
 func (t *table) RenewCut(ctx context.Context, id txn.CutID) error {

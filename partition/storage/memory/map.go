@@ -56,7 +56,7 @@ func New(a *Arena) *Map {
 // shards are the trees of a map, in key order: one for the keys that start with 0, one for 1, and so on, and the last
 // for all others. The store's keys start with their kind. With all kinds in one tree, its upper nodes could not
 // distinguish keys by their heads, and a write would take 4 to 8 % longer.
-type shards [9]tree
+type shards [10]tree
 
 // shardOf returns the index of a key's tree. It is monotonic in the key.
 func shardOf(key []byte) int {

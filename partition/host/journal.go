@@ -1,0 +1,75 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/replica"
+	"pipelinedht/partition/storage"
+)
+
+// This file keeps the replicas' change journals (journal.go in package storage), from which incremental backups are read.
+// Followers keep them too, and transfers carry them, because any replica may be the primary at the next backup. The
+// protocol core knows nothing of them.
+
+// journalBoundInterval is how often journals are checked against their limits.
+const journalBoundInterval = 5 * time.Second
+
+// keepsJournals reports whether this node keeps journals now. They give way before a repair or a client would be refused.
+func (c *Config) keepsJournals() bool {
+	return c.IsBackedUp != nil && c.IsBackedUp() && c.HasSpareSpace()
+}
+
+// boundJournals shortens the journals that are over their limit, or deletes all if they are not to be kept.
+func (h *Host) boundJournals(ctx context.Context) {
+	switch {
+	case !h.router.Routes().Up: // Raft's state may still be from before the first backup
+	case h.cfg.keepsJournals():
+		h.replicas.forEach(ctx, h.cfg.Store.BoundJournal)
+	default:
+		h.replicas.forEach(ctx, h.cfg.Store.DeleteJournal)
+	}
+}
+
+// journal adds to the batch what a write means for the journal. Call it before the write itself is added.
+func (c *committer) journal(slot storage.Slot, w *replica.Write) {
+	deletedUpTo := w.Trim
+	if w.Chunk != nil && w.Chunk.Head != nil {
+		deletedUpTo = w.Chunk.Head.Since.Seq // a delta that skips records starts a new log
+	}
+	if deletedUpTo > 0 && c.replicas.keepsJournals() {
+		c.batch.Journal(slot, deletedUpTo)
+	}
+	if w.Chunk != nil {
+		for _, block := range w.Chunk.Journal {
+			c.batch.PutJournalBlock(slot, block)
+		}
+	}
+}
+
+// journalCursor is how far a transfer has read the journal, which it sends before the values.
+type journalCursor struct {
+	hasMore bool
+	after   partition.Seq
+}
+
+// next returns the next blocks, until their size reaches limit. A journal that cannot be read does not fail the transfer.
+func (j *journalCursor) next(view *replicaView, limit int) (blocks [][]byte) {
+	if !j.hasMore {
+		return nil
+	}
+	j.hasMore = false
+	_ = view.JournalBlocks(view.slot, j.after, func(last partition.Seq, block []byte) bool {
+		if limit <= 0 {
+			j.hasMore = true
+			return false
+		}
+		blocks = append(blocks, bytes.Clone(block))
+		limit -= len(block)
+		j.after = last
+		return true
+	})
+	return blocks
+}

@@ -1,0 +1,272 @@
+package storage
+
+import (
+	"bytes"
+	"encoding/binary"
+	"hash/crc32"
+	"sync"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+	"pipelinedht/partition/wire"
+)
+
+// The change journal
+//
+// An incremental backup asks which keys have changed after an entry, and the log reaches back only for seconds. So while
+// a cluster is being backed up, the keys of trimmed records go into a journal. That is a series of blocks, each with the
+// distinct keys of consecutive entries of one term:
+//
+//	after 7/100 up to 7/530    after 7/530 up to 7/1000530    after 7/1000530 up to 9/1000700    the log
+//	400 keys                   one hot counter                12 keys
+//
+// Unlike the compacted part of a log, the journal is ordered by sequence. So a reader skips what it has seen, the oldest
+// blocks can go alone, and no node needs to know who the readers are.
+//
+// A block is true on any replica, because two logs that share an entry are equal up to it. So blocks may be copied, overlap
+// or be missing. A reader follows their entry IDs, and gets an answer only if they lead into the log without a gap.
+
+const (
+	// journalBlockBytes is the size from which a block takes no new key. Each trim rewrites the last block.
+	journalBlockBytes = 8 << 10
+	// journalKeyOverhead is about what a block stores for a key beside its bytes.
+	journalKeyOverhead = 3
+
+	// A journal is limited to 1/journalDivisor of its replica's data, within these bounds in bytes.
+	journalDivisor  = 16
+	minJournalLimit = 32 << 10
+	maxJournalLimit = 16 << 20
+)
+
+// journalBlock has the users' keys of the entries in (after, last]. These all have the term of last.
+type journalBlock struct {
+	after, last partition.EntryID
+	changes     []keyChange
+}
+
+// keyChange is the last change of a key in a block.
+type keyChange struct {
+	key    []byte
+	offset partition.Seq // from journalBlock.after
+}
+
+func (j *journalBlock) code(c *wire.Coder) {
+	wire.Number(c, &j.after.Term)
+	wire.Number(c, &j.after.Seq)
+	wire.Number(c, &j.last.Term)
+	wire.Number(c, &j.last.Seq)
+	wire.List(c, &j.changes, 2)
+	for i := range j.changes {
+		wire.Number(c, &j.changes[i].offset)
+		c.Bytes(&j.changes[i].key)
+	}
+}
+
+func (j *journalBlock) encode() []byte {
+	c := wire.Encoder(journalBlockBytes)
+	j.code(&c)
+	body := c.Whole()
+	return append(binary.BigEndian.AppendUint32(nil, crc32.Checksum(body, castagnoli)), body...)
+}
+
+// decodeJournalBlock returns false for a corrupt block, which counts as missing. The keys alias buf.
+func decodeJournalBlock(buf []byte) (j journalBlock, ok bool) {
+	if verifyChecksum(buf, crc32.Size) != nil {
+		return j, false
+	}
+	c := wire.Decoder(buf[crc32.Size:])
+	j.code(&c)
+	return j, c.End() == nil
+}
+
+func appendJournalKey(buf []byte, s Slot, last partition.Seq) []byte {
+	return binary.BigEndian.AppendUint64(appendPrefix(buf, s, kindJournal), uint64(last))
+}
+
+// JournalBlocks calls f with the encoded blocks that end after a sequence, oldest first, until f returns false. A block
+// is valid only during the call.
+func (r reader) JournalBlocks(s Slot, after partition.Seq, f func(last partition.Seq, block []byte) bool) error {
+	return r.scan(appendJournalKey(nil, s, after+1), appendPrefix(nil, s, kindJournal+1), func(k, v []byte) (bool, error) {
+		return f(partition.Seq(binary.BigEndian.Uint64(k[len(k)-8:])), v), nil
+	})
+}
+
+// PutJournalBlock stores a block from JournalBlocks of another replica.
+func (b *Batch) PutJournalBlock(s Slot, block []byte) {
+	j, ok := decodeJournalBlock(block)
+	if ok && b.stage(s) != nil {
+		b.putJournalBlock(s, j.last.Seq, block)
+	}
+}
+
+func (b *Batch) putJournalBlock(s Slot, last partition.Seq, block []byte) {
+	b.set(appendJournalKey(b.key[:0], s, last), block)
+	b.store.positions.journals.add(s, len(block))
+}
+
+// Journal adds the log's records up to upto to the journal. Call it before they are deleted. Records that cannot be read
+// leave a gap, which costs a backup of the whole partition, but must not fail the batch's other writes.
+func (b *Batch) Journal(s Slot, upto partition.Seq) {
+	c := b.stage(s)
+	if c == nil || upto < c.pos.LogStart {
+		return
+	}
+	base, _ := c.pos.IDAt(c.pos.LogStart - 1)
+	w := journalWriter{batch: b, slot: s, index: make(map[string]int)}
+	w.resume(base)
+	_ = b.store.Log(s, base.Seq, func(r partition.LogRecord) bool {
+		next, _ := c.pos.IDAt(w.block.last.Seq + 1)
+		if r.ID != next { // this batch has replaced the stored record
+			return false
+		}
+		w.add(&r)
+		return r.ID.Seq < upto
+	})
+	w.flush()
+}
+
+// journalWriter puts consecutive records into blocks.
+type journalWriter struct {
+	batch *Batch
+	slot  Slot
+	block journalBlock
+	index map[string]int // of each key in block.changes
+	bytes int            // of block.changes
+}
+
+// resume starts after an entry. It takes over the stored block that ends there, so that a hot key stays in one block.
+func (w *journalWriter) resume(base partition.EntryID) {
+	w.block = journalBlock{after: base, last: base}
+	key := appendJournalKey(nil, w.slot, base.Seq)
+	stored, closer, _, err := w.batch.store.from.get(key)
+	if err != nil {
+		return
+	}
+	defer closer.Close()
+	block, ok := decodeJournalBlock(bytes.Clone(stored))
+	if !ok || block.last != base {
+		return
+	}
+	w.block = block
+	for i, change := range block.changes {
+		w.index[string(change.key)] = i
+		w.bytes += len(change.key) + journalKeyOverhead
+	}
+	w.batch.deleteKey(key)
+	w.batch.store.positions.journals.add(w.slot, -len(stored))
+}
+
+func (w *journalWriter) add(r *partition.LogRecord) {
+	if r.ID.Term != w.block.last.Term {
+		w.flush()
+	}
+	if !txn.IsHidden(r.Key) {
+		change := w.changeOf(r.Key)
+		change.offset = r.ID.Seq - w.block.after.Seq
+	}
+	w.block.last = r.ID
+}
+
+// changeOf finds a key in the block, or adds it. That may begin the next block.
+func (w *journalWriter) changeOf(key []byte) *keyChange {
+	i, ok := w.index[string(key)]
+	if !ok {
+		if w.bytes >= journalBlockBytes {
+			w.flush()
+		}
+		i = len(w.block.changes)
+		w.index[string(key)] = i
+		w.block.changes = append(w.block.changes, keyChange{key: bytes.Clone(key)})
+		w.bytes += len(key) + journalKeyOverhead
+	}
+	return &w.block.changes[i]
+}
+
+// flush stores the block if it covers any entry, and begins the next.
+func (w *journalWriter) flush() {
+	last := w.block.last
+	if last != w.block.after {
+		w.batch.putJournalBlock(w.slot, last.Seq, w.block.encode())
+	}
+	w.block = journalBlock{after: last, last: last}
+	clear(w.index)
+	w.bytes = 0
+}
+
+// BoundJournal deletes the oldest blocks of a journal that is over its limit. Call it every few seconds, from one
+// goroutine. It may run beside batches of the same replica.
+func (s *Store) BoundJournal(slot Slot) error {
+	if s.positions.journals.isAtMost(slot, minJournalLimit) {
+		return nil
+	}
+	_, size := s.Usage(slot)
+	return s.shrinkJournal(slot, int(min(max(size/journalDivisor, minJournalLimit), maxJournalLimit)))
+}
+
+// DeleteJournal is BoundJournal with a limit of 0.
+func (s *Store) DeleteJournal(slot Slot) error { return s.shrinkJournal(slot, 0) }
+
+func (s *Store) shrinkJournal(slot Slot, limit int) error {
+	sizes := &s.positions.journals
+	if sizes.isAtMost(slot, limit) {
+		return nil
+	}
+	type storedBlock struct {
+		last  partition.Seq
+		bytes int
+	}
+	var blocks []storedBlock
+	total := 0
+	sizes.reset(slot) // before the scan, so that blocks which are added meanwhile count
+	err := s.JournalBlocks(slot, 0, func(last partition.Seq, block []byte) bool {
+		blocks = append(blocks, storedBlock{last, len(block)})
+		total += len(block)
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	b := s.NewBatch()
+	for i := 0; total > limit*3/4; i++ { // closer to its limit, the journal would be read again and again
+		b.deleteSized(appendJournalKey(nil, slot, blocks[i].last), blocks[i].bytes)
+		total -= blocks[i].bytes
+	}
+	sizes.add(slot, total)
+	return b.commit(false)
+}
+
+// journalSizes estimates the bytes of each journal that has been measured since the store was opened.
+type journalSizes struct {
+	mu     sync.Mutex
+	bySlot map[Slot]int
+}
+
+func (j *journalSizes) reset(s Slot) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.bySlot == nil {
+		j.bySlot = make(map[Slot]int)
+	}
+	j.bySlot[s] = 0
+}
+
+func (j *journalSizes) add(s Slot, bytes int) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if size, ok := j.bySlot[s]; ok {
+		j.bySlot[s] = max(size+bytes, 0)
+	}
+}
+
+func (j *journalSizes) isAtMost(s Slot, limit int) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	size, ok := j.bySlot[s]
+	return ok && size <= limit
+}
+
+func (j *journalSizes) forget(s Slot) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	delete(j.bySlot, s)
+}

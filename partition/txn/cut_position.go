@@ -1,0 +1,74 @@
+package txn
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/wire"
+)
+
+// CutPosition says where a cut lies in the history of a cluster. Given the position of an earlier cut, a backup reads only
+// the keys of the entries in between. Their values come from the later cut's views, so it needs no rule for transactions.
+type CutPosition struct {
+	Cluster partition.ClusterID
+	// Mark is the ID of a backup mark that the cluster has recorded after all terms in Last had begun, or 0. A cluster that
+	// is rolled back as a whole assigns the same entry IDs again, but has then forgotten the mark too.
+	Mark uint64
+	Last []partition.EntryID // by partition: the last entry in its view
+}
+
+// Increment is an open cut, compared with an earlier one.
+type Increment struct {
+	Cut
+	Position CutPosition
+	// Since is CutPosition.Last of the earlier cut. It is nil if there is none, or else WhyFull says why it is void.
+	Since   []partition.EntryID
+	WhyFull string
+}
+
+// ErrChangesLost means that a view cannot tell what has changed since an entry. The whole view can still be read.
+var ErrChangesLost = errors.New("the partition's changes since that position are not known")
+
+// cutPositionFormat is the first byte of an encoded CutPosition. Backups store these.
+const cutPositionFormat = 1
+
+func (p *CutPosition) code(c *wire.Coder) {
+	format := byte(cutPositionFormat)
+	wire.Byte(c, &format)
+	c.Check(format == cutPositionFormat)
+	wire.Number(c, &p.Cluster)
+	wire.Number(c, &p.Mark)
+	CodeEntryIDs(c, &p.Last)
+}
+
+// CodeEntryIDs encodes or decodes a list of entry IDs.
+func CodeEntryIDs(c *wire.Coder, ids *[]partition.EntryID) {
+	wire.List(c, ids, 2)
+	for i := range *ids {
+		wire.Number(c, &(*ids)[i].Term)
+		wire.Number(c, &(*ids)[i].Seq)
+	}
+}
+
+// String returns the position as clients see it. It has a checksum, because a wrong sequence would silently skip changes.
+func (p CutPosition) String() string {
+	c := wire.Encoder(0)
+	p.code(&c)
+	body := c.Whole()
+	return base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(body, crc32.ChecksumIEEE(body)))
+}
+
+// ParseCutPosition is the inverse of CutPosition.String.
+func ParseCutPosition(text string) (p CutPosition, ok bool) {
+	raw, err := base64.RawURLEncoding.DecodeString(text)
+	end := len(raw) - crc32.Size
+	if err != nil || end < 0 || binary.BigEndian.Uint32(raw[end:]) != crc32.ChecksumIEEE(raw[:end]) {
+		return p, false
+	}
+	c := wire.Decoder(raw[:end])
+	p.code(&c)
+	return p, c.End() == nil
+}
