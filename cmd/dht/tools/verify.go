@@ -22,7 +22,8 @@ import (
 
 const verifyHelp = `Check linearizability: every read returns the latest write, through any node, under any fault. Start this command, and
 then upgrade a node, restart it or pull its cable. Clients read, write and delete a few keys through all nodes. In
-the end, the command looks for one order of the requests that explains all responses.
+the end, the command looks for one order of the requests that explains all responses. One more client lists
+the keys, and each listing counts as a read of every key.
 
 Once the cluster has transactions, more clients append to lists in several keys at once, and the order must explain
 their responses too (strict serializability).
@@ -88,10 +89,11 @@ func Verify(p *cli.Program) *cobra.Command {
 
 // verification is one run of dht verify.
 type verification struct {
-	prefix  string
-	keyTTL  time.Duration
-	history *lincheck.History
-	txns    txnVerification
+	prefix   string
+	keyTTL   time.Duration
+	history  *lincheck.History
+	txns     txnVerification
+	listings listingVerification
 
 	seed      *client.Client // for --addr
 	hosts     []string       // of --addr
@@ -149,6 +151,7 @@ func (v *verification) run(ctx context.Context, duration time.Duration, progress
 	for i := range verifyKeys * verifyClients {
 		clients.Go(func() { v.runClient(ctx, i%verifyKeys, i/verifyKeys) })
 	}
+	clients.Go(func() { v.runLister(ctx) })
 	txns.Go(func() { v.txns.run(ctx, v.randomNode) })
 	refresh, show := time.NewTicker(verifyRefreshInterval), time.NewTicker(time.Second)
 	defer refresh.Stop()
@@ -180,8 +183,16 @@ func (v *verification) run(ctx context.Context, duration time.Duration, progress
 	}
 }
 
+// requests returns how many requests for single keys the history has, and how many of them have an unknown outcome.
+func (v *verification) requests() (all, unknown int) {
+	v.listings.mu.Lock()
+	defer v.listings.mu.Unlock()
+	all, unknown = v.history.Size()
+	return all - v.listings.checked*verifyKeys, unknown
+}
+
 func (v *verification) progress(duration time.Duration) string {
-	all, unknown := v.history.Size()
+	all, unknown := v.requests()
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return fmt.Sprintf("%.0f s of %.0f s: %d responses, %d requests failed; longest pause %.1f s",
@@ -271,7 +282,7 @@ func executeOperation(ctx context.Context, c *client.Client, in lincheck.Input) 
 
 // printVerdict checks the history and prints the result. The error carries the exit status.
 func (v *verification) printVerdict(p *cli.Program, outFormat cli.OutputFormat) error {
-	all, unknown := v.history.Size()
+	all, unknown := v.requests()
 	if all == unknown {
 		return fmt.Errorf("no request got a response: %w", v.lastErr)
 	}
@@ -288,13 +299,13 @@ func (v *verification) printVerdict(p *cli.Program, outFormat cli.OutputFormat) 
 		}
 	}
 	anomaly := v.txns.lists.Check()
-	if anomaly != nil {
+	if anomaly != nil || v.listings.malformed != nil {
 		verdict, status = "not linearizable", cli.ExitError
 	}
 	if outFormat == cli.OutputJSON {
 		err = p.PrintJSON(map[string]any{
 			"verdict": verdict, "answers": all - unknown, "failed": v.failed, "unknown": unknown, "longest_pause_seconds": v.longestGap.Seconds(),
-			"transactions": v.txns.asJSON(anomaly),
+			"transactions": v.txns.asJSON(anomaly), "listings": map[string]int{"checked": v.listings.checked, "failed": v.listings.failed},
 		})
 	} else {
 		v.printVerdictText(p, verdict, violations, anomaly)
@@ -306,7 +317,7 @@ func (v *verification) printVerdict(p *cli.Program, outFormat cli.OutputFormat) 
 }
 
 func (v *verification) printVerdictText(p *cli.Program, verdict string, violations []lincheck.Violation, anomaly error) {
-	all, unknown := v.history.Size()
+	all, unknown := v.requests()
 	out := p.Stdout
 	switch verdict {
 	case "linearizable":
@@ -323,11 +334,15 @@ func (v *verification) printVerdictText(p *cli.Program, verdict string, violatio
 		if anomaly != nil {
 			fmt.Fprintf(out, "NOT LINEARIZABLE: transactions had responses that cannot all be true: %v\n\n", anomaly)
 		}
+		if v.listings.malformed != nil {
+			fmt.Fprintf(out, "NOT LINEARIZABLE: %v\n\n", v.listings.malformed)
+		}
 	}
 	fmt.Fprintf(out, "%d requests failed and changed nothing, %d had an unknown outcome\n", v.failed, unknown)
 	if v.lastErr != nil {
 		fmt.Fprintf(out, "the last one that failed: %s\n", v.lastErr)
 	}
+	v.listings.print(out)
 	v.txns.print(out, anomaly)
 	fmt.Fprintf(out, "the longest time that a key was unavailable: %.1f s, starting at %.1f s\n",
 		v.longestGap.Seconds(), v.longestGapStart.Seconds())

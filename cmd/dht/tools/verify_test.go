@@ -4,6 +4,9 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -19,6 +22,40 @@ func TestVerifyDoesNotCountATimedOutCheckAsAViolation(t *testing.T) {
 	v.printVerdictText(&cli.Program{Stdout: &out}, "not linearizable", []lincheck.Violation{{Key: "hard", Unsure: true}, {Key: "stale"}}, nil)
 	if want := fmt.Sprintf("NOT LINEARIZABLE: 1 of %d keys had responses that cannot all be true, such as stale:", verifyKeys); !strings.HasPrefix(out.String(), want) {
 		t.Errorf("got %q, want it to begin with %q", out.String(), want)
+	}
+}
+
+func TestVerifyChecksListingsAgainstWrites(t *testing.T) {
+	line := func(key, value string, version int) string {
+		return fmt.Sprintf(`{"key":%q,"value":%q,"etag":"%d"}`+"\n", key, value, version)
+	}
+	current := line("v-0", "new", 2)
+	for name, c := range map[string]struct {
+		listing, want string
+		passes        bool
+	}{
+		"right":         {current, "listings: 1 checked", true},
+		"broken off":    {current[:9], "listings were not checked", true},
+		"a missing key": {"", "a listing at peer1", false},
+		"an old value":  {line("v-0", "old", 1), "a listing at peer1", false},
+		"a phantom":     {current + line("v-1", "new", 2), "such as v-1", false},
+		"a key twice":   {current + current, `has "v-0" after "v-0"`, false},
+		"a foreign key": {current + line("w", "", 2), `has "w" after "v-0"`, false},
+	} {
+		v := &verification{prefix: "v-", history: lincheck.NewHistory()}
+		v.txns.lists = lincheck.NewLists("v-list-", verifyLists)
+		for i, value := range []string{"old", "new"} {
+			write := lincheck.Input{Kind: lincheck.Write, Key: "v-0", Value: value}
+			v.history.Record(0, write, lincheck.Output{Tag: versionTag(uint64(i + 1))}, v.history.Now())
+		}
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, c.listing) }))
+		v.checkListing(t.Context(), verifiedNode{"peer1", client.New(server.URL)})
+		server.Close()
+		var out strings.Builder
+		err := v.printVerdict(&cli.Program{Stdout: &out}, cli.OutputText)
+		if (err == nil) != c.passes || !strings.Contains(out.String(), c.want) {
+			t.Errorf("%s: got %v and %q, want %q", name, err, out.String(), c.want)
+		}
 	}
 }
 

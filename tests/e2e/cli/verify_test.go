@@ -53,7 +53,8 @@ func TestVerifyDetectsStaleReads(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 2)
 	direct := harness.Exec(t, "", "verify", "--time", "1s", "--addr", nodes[0].Address())
-	if direct.Exit != 0 || !strings.HasPrefix(direct.Stdout, "linearizable: ") || !strings.Contains(direct.Stdout, " are strictly serializable: ") {
+	if direct.Exit != 0 || !strings.HasPrefix(direct.Stdout, "linearizable: ") || !strings.Contains(direct.Stdout, " are strictly serializable: ") ||
+		!strings.Contains(direct.Stdout, " checked against the reads and writes, 0 failed") {
 		t.Errorf("without the proxy: got %+v", direct)
 	}
 	target, err := url.Parse("http://" + nodes[0].Address())
