@@ -121,8 +121,8 @@ func TestRestoreYieldsResultsInBackupOrder(t *testing.T) {
 func TestRestoreStreamRetainsNoValuesWhenIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stream := restoreStream{retrier: new(fakeCluster).start(t).fork().longRetrier()}
-		stream.pending = []record.Operation{{Op: "restore", Record: record.Record{Key: "k", Value: []byte("v"), Version: 7}}}
-		if results, err := stream.send(t.Context()); len(results) != 1 || err != nil {
+		stream.pending = []savedRecord{{Record: record.Record{Key: "k", Value: []byte("v"), Version: 7}}}
+		if results, err := stream.send(t.Context(), new(Restoring).merge); len(results) != 1 || err != nil {
 			t.Fatalf("got %v, %v", results, err)
 		}
 		for _, o := range stream.pending[:cap(stream.pending)] {

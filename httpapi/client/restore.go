@@ -30,16 +30,37 @@ type Restoring struct {
 // errStop aborts the reading of a backup when the caller stops iterating.
 var errStop = errors.New("stopped")
 
+// savedRecord is a record of a backup.
+type savedRecord struct {
+	record.Record
+	saved time.Time // its TTL counts from here
+}
+
+// operation returns an operation that writes the record now. isLive is false if the record has expired.
+func (s *savedRecord) operation(op string) (o record.Operation, isLive bool) {
+	o = record.Operation{Record: s.Record, Op: op}
+	if s.TTL == 0 {
+		return o, true
+	}
+	o.TTL -= max(0, time.Since(s.saved))
+	return o, o.TTL > 0
+}
+
+// op returns the operation that writes a record.
+func (opts *Restoring) op() string {
+	if opts.Overwrite {
+		return "put"
+	}
+	return "restore"
+}
+
 // Operations yields the operations that restore the backup. TTLs are reduced by the age of the backup, and values
 // that have expired since are skipped. An error ends the sequence.
 func (b *OpenedBackup) Operations(opts Restoring) iter.Seq2[record.Operation, error] {
 	return func(yield func(record.Operation, error) bool) {
-		err := b.source.Records(func(line []byte, snapshot *marker) error {
-			r, err := record.Parse(line)
-			if err != nil {
-				return err
-			}
-			if o, wanted := opts.operation(r, snapshot); wanted && !yield(o, nil) {
+		err := b.records(opts.Prefix, func(s savedRecord) error {
+			o, isLive := s.operation(opts.op())
+			if isLive && !yield(o, nil) {
 				return errStop
 			}
 			return nil
@@ -50,16 +71,15 @@ func (b *OpenedBackup) Operations(opts Restoring) iter.Seq2[record.Operation, er
 	}
 }
 
-// operation returns the operation that restores a record, and whether it is wanted.
-func (opts *Restoring) operation(r record.Record, snapshot *marker) (o record.Operation, wanted bool) {
-	o = record.Operation{Record: r, Op: "restore"}
-	if opts.Overwrite {
-		o.Op = "put"
-	}
-	if r.TTL != 0 {
-		o.TTL -= max(0, time.Since(*snapshot.Time))
-	}
-	return o, strings.HasPrefix(r.Key, opts.Prefix) && (r.TTL == 0 || o.TTL > 0)
+// records calls fn with each record whose key has the prefix.
+func (b *OpenedBackup) records(prefix string, fn func(savedRecord) error) error {
+	return b.source.Records(func(line []byte, snapshot *marker) error {
+		r, err := record.Parse(line)
+		if err != nil || !strings.HasPrefix(r.Key, prefix) {
+			return err
+		}
+		return fn(savedRecord{r, *snapshot.Time})
+	})
 }
 
 // Restore writes the records of a backup into the cluster and, like Batch, yields a result for each key. Results
@@ -72,14 +92,27 @@ func (opts *Restoring) operation(r record.Record, snapshot *marker) (o record.Op
 // If a node fails, Restore continues through another one. An error ends the sequence. Keys that were restored by
 // then stay, and it is safe to call Restore again.
 func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) iter.Seq2[record.Answer, error] {
+	return c.runRestore(ctx, func(ctx context.Context, c *Client, report reportFunc) error {
+		if !opts.Parallel {
+			return c.restoreInOrder(ctx, b, opts, report)
+		}
+		plan, err := c.planStreams(ctx)
+		if err != nil {
+			return err
+		}
+		return plan.restoreInParallel(ctx, b, opts.Prefix, opts.merge, report)
+	})
+}
+
+// reportFunc passes results on to the caller of a restore. Its error stops the restore.
+type reportFunc func([]record.Answer) error
+
+// runRestore yields what restore reports, and then its error. restore gets a Client for background work.
+func (c *Client) runRestore(ctx context.Context, restore func(context.Context, *Client, reportFunc) error) iter.Seq2[record.Answer, error] {
 	return func(yield func(record.Answer, error) bool) {
 		clone := *c
 		clone.background = true
-		restore := clone.restoreInOrder
-		if opts.Parallel {
-			restore = clone.restoreInParallel
-		}
-		err := restore(withoutIdempotencyKey(ctx), b, opts, func(results []record.Answer) error {
+		err := restore(withoutIdempotencyKey(ctx), &clone, func(results []record.Answer) error {
 			for _, a := range results {
 				if !yield(a, nil) {
 					return errStop
@@ -93,118 +126,76 @@ func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) i
 	}
 }
 
-// restoreInOrder restores through one node at a time. It stops at the first error from report.
-func (c *Client) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Restoring, report func([]record.Answer) error) error {
+// restoreBatchBytes is how many bytes of keys and values are collected for one request.
+const restoreBatchBytes = 256 << 10
+
+// restoreInOrder restores through one node at a time.
+func (c *Client) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Restoring, report reportFunc) error {
 	forked, err := c.discover(ctx)
 	if err != nil {
 		return err
 	}
-	stream := restoreStream{Restoring: opts, retrier: forked.longRetrier()}
+	stream := forked.longRetrier()
+	var pending []savedRecord
+	size := 0
 	send := func() error {
-		results, err := stream.send(ctx)
+		results, err := opts.merge(ctx, stream, pending)
+		pending, size = nil, 0
 		return cmp.Or(report(results), err)
 	}
-	size := 0
-	for o, err := range b.Operations(opts) {
-		if err != nil {
-			return err
+	err = b.records(opts.Prefix, func(s savedRecord) error {
+		pending = append(pending, s)
+		size += len(s.Key) + len(s.Value)
+		if size < restoreBatchBytes && len(pending) < maxBatchLines {
+			return nil
 		}
-		stream.pending = append(stream.pending, o)
-		size += len(o.Key) + len(o.Value)
-		if size >= restoreBatchBytes || len(stream.pending) == maxBatchLines {
-			if err := send(); err != nil {
-				return err
-			}
-			size = 0
-		}
+		return send()
+	})
+	if err != nil {
+		return err
 	}
 	return send()
 }
 
-// restoreBatchBytes is how many bytes of keys and values are collected for one request.
-const restoreBatchBytes = 256 << 10
-
-// restoreStream restores keys through one node at a time, with retries.
-type restoreStream struct {
-	Restoring
-	retrier  *retrier
-	pending  []record.Operation // operations that have no result yet
-	retrying bool               // some of pending were sent before, and may have taken effect
-}
-
-// requests yields the pending operations, as reads in a dry run.
-func (r *restoreStream) requests(yield func(record.Operation) bool) {
-	for _, o := range r.pending {
-		if r.DryRun {
-			o = record.Operation{Op: "get", Record: record.Record{Key: o.Key}}
-		}
-		if !yield(o) {
-			return
+// merge is the restoreFunc of Restore.
+func (opts *Restoring) merge(ctx context.Context, stream *retrier, records []savedRecord) ([]record.Answer, error) {
+	writes := make([]record.Operation, 0, len(records))
+	for _, s := range records {
+		o, isLive := s.operation(opts.op())
+		if isLive {
+			writes = append(writes, o)
 		}
 	}
-}
-
-// send executes the pending operations and returns their results; after an error, only some of them. It retries
-// operations whose outcome is unknown or that no node could execute. That is safe because a restore is idempotent.
-func (r *restoreStream) send(ctx context.Context) (results []record.Answer, err error) {
-	if len(r.pending) == 0 {
-		return nil, nil
+	requests := writes
+	if opts.DryRun {
+		requests = make([]record.Operation, len(writes))
+		for i, o := range writes {
+			requests[i] = keyOperation("get", o.Key)
+		}
 	}
-	results = make([]record.Answer, 0, len(r.pending))
-	r.retrying = false
-	err = r.retrier.run(ctx, func(node *Client) (err error) {
-		results, err = r.attempt(ctx, node, results)
-		r.retrying = true
-		return err
+	results := make([]record.Answer, 0, len(writes))
+	err := executeBatch(ctx, stream, requests, func(attempt *batchAttempt, i int, a record.Answer) {
+		results = append(results, opts.interpret(attempt, &writes[i], a))
 	})
 	return results, err
 }
 
-// attempt sends the pending operations to a node and appends their results. Those to be retried stay
-// pending.
-func (r *restoreStream) attempt(ctx context.Context, node *Client, results []record.Answer) (_ []record.Answer, lastErr error) {
-	ctx, idle := withIdleTimeout(ctx, idleTimeout)
-	defer idle.stop()
-	var retries []record.Operation
-	received := 0
-	for a, err := range node.Batch(ctx, r.requests) {
-		idle.Reset(idleTimeout)
-		if err != nil {
-			lastErr = err
-			break
-		}
-		o := r.pending[received]
-		received++
-		if a.Status >= http.StatusInternalServerError || a.Status == http.StatusMisdirectedRequest {
-			lastErr = lineError("POST /db", &a)
-			retries = append(retries, o)
-		} else {
-			results = append(results, r.interpret(ctx, node, &o, a))
-		}
-	}
-	if received > len(retries) {
-		r.retrier.recordProgress(ctx)
-	}
-	r.pending = append(retries, r.pending[received:]...) // a new array, since the old one would retain the values
-	return results, lastErr
-}
-
 // interpret turns a node's result into the one that Restore yields.
-func (r *restoreStream) interpret(ctx context.Context, node *Client, o *record.Operation, a record.Answer) record.Answer {
+func (opts *Restoring) interpret(attempt *batchAttempt, o *record.Operation, a record.Answer) record.Answer {
 	switch {
-	case r.DryRun && a.Status == http.StatusOK:
+	case opts.DryRun && a.Status == http.StatusOK:
 		a.Value = nil
 		switch {
-		case r.Overwrite || a.Version < o.Version:
+		case opts.Overwrite || a.Version < o.Version:
 		case a.Version == o.Version:
 			a.Status = http.StatusNotModified
 		default:
 			a.Status, a.Code = http.StatusPreconditionFailed, errcode.ConditionFailed
 		}
-	case r.retrying && a.Status == http.StatusPreconditionFailed:
+	case attempt.isRetry && a.Status == http.StatusPreconditionFailed:
 		// The later version may be from our own first attempt, since restoring a deleted key gives it a new
 		// version. If the value is ours, report success.
-		v, err := node.Get(ctx, o.Key)
+		v, err := attempt.node.Get(attempt.ctx, o.Key)
 		if err == nil && v.Found && bytes.Equal(v.Bytes, o.Value) {
 			a.Status, a.Code, a.Detail = http.StatusOK, "", ""
 		}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 
@@ -14,13 +15,12 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// restoreInParallel implements Restoring.Parallel. One goroutine splits the file into segments, and workers send
+// restoreFunc restores a batch of records, and returns their results; after an error, only some of them.
+type restoreFunc func(ctx context.Context, stream *retrier, records []savedRecord) ([]record.Answer, error)
+
+// restoreInParallel restores the keys with a prefix. One goroutine splits the file into segments, and workers send
 // their records to the primaries.
-func (c *Client) restoreInParallel(ctx context.Context, b *OpenedBackup, opts Restoring, report func([]record.Answer) error) error {
-	plan, err := c.planStreams(ctx)
-	if err != nil {
-		return err
-	}
+func (plan *streamPlan) restoreInParallel(ctx context.Context, b *OpenedBackup, prefix string, restore restoreFunc, report reportFunc) error {
 	ctx, cancel := context.WithCancel(ctx)
 	group, ctx := errgroup.WithContext(ctx)
 	segments, results := make(chan *spool), make(chan []record.Answer)
@@ -29,9 +29,10 @@ func (c *Client) restoreInParallel(ctx context.Context, b *OpenedBackup, opts Re
 		return b.split(ctx, segments)
 	})
 	for range min(streamsPerPrimary*len(plan.partitions), maxStreams) {
-		r := restoreWorker{Restoring: opts, plan: plan, results: results, streams: make(map[*member]*restoreStream)}
+		r := restoreWorker{prefix: prefix, restoreBatch: restore, plan: plan, results: results, streams: make(map[*member]*restoreStream)}
 		group.Go(func() error { return r.run(ctx, segments) })
 	}
+	var err error
 	go func() {
 		err = group.Wait()
 		close(results)
@@ -94,12 +95,26 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 
 // restoreWorker is one goroutine of a parallel Restore.
 type restoreWorker struct {
-	Restoring
-	plan    *streamPlan
-	results chan<- []record.Answer
+	prefix       string
+	restoreBatch restoreFunc
+	plan         *streamPlan
+	results      chan<- []record.Answer
 
 	streams      map[*member]*restoreStream
 	lines, bytes int // pending in all streams together
+}
+
+// restoreStream has the records that wait for one primary.
+type restoreStream struct {
+	retrier *retrier
+	pending []savedRecord
+}
+
+// send restores the pending records.
+func (s *restoreStream) send(ctx context.Context, restore restoreFunc) ([]record.Answer, error) {
+	records := s.pending
+	s.pending = nil // the old array would retain the values
+	return restore(ctx, s.retrier, records)
 }
 
 // run restores segments until there are no more.
@@ -136,30 +151,29 @@ func (r *restoreWorker) restore(ctx context.Context, segment *spool) error {
 // add queues a record for its primary, and sends all streams once enough is pending.
 func (r *restoreWorker) add(ctx context.Context, line []byte, snapshot *marker) error {
 	parsed, err := parseRecord(line)
-	o, wanted := r.operation(parsed, snapshot)
-	if err != nil || !wanted {
+	if err != nil || !strings.HasPrefix(parsed.Key, r.prefix) {
 		return err
 	}
-	to := r.plan.primaryOf(o.Key)
+	to := r.plan.primaryOf(parsed.Key)
 	stream := r.streams[to]
 	if stream == nil {
-		stream = &restoreStream{Restoring: r.Restoring, retrier: r.plan.newStream(to)}
+		stream = &restoreStream{retrier: r.plan.newStream(to)}
 		r.streams[to] = stream
 	}
-	stream.pending = append(stream.pending, o)
-	r.lines, r.bytes = r.lines+1, r.bytes+len(o.Key)+len(o.Value)
+	stream.pending = append(stream.pending, savedRecord{parsed, *snapshot.Time})
+	r.lines, r.bytes = r.lines+1, r.bytes+len(parsed.Key)+len(parsed.Value)
 	if r.bytes < restoreBatchBytes && r.lines < maxBatchLines {
 		return nil
 	}
 	return r.send(ctx)
 }
 
-// send executes the pending operations and passes their results on. No request is open while it does the latter,
+// send restores the pending records and passes their results on. No request is open while it does the latter,
 // so the caller of Restore may be slow.
 func (r *restoreWorker) send(ctx context.Context) error {
 	r.lines, r.bytes = 0, 0
 	for _, stream := range r.streams {
-		results, err := stream.send(ctx)
+		results, err := stream.send(ctx, r.restoreBatch)
 		r.results <- results
 		if err != nil {
 			return err

@@ -1,0 +1,221 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"net/http"
+	"strings"
+	"time"
+
+	"pipelinedht/httpapi/record"
+	"pipelinedht/httpapi/record/backupfile"
+)
+
+// An exact restore has two steps. The first lists the cluster's keys, and deletes those that the backup lacks. The second
+// reads each key of the backup from the cluster, and writes it if it differs. Deletes come first because the mistake to
+// undo may have filled the cluster.
+//
+// Both steps only compare, and keep no state. So a restore that was killed is finished by the next one. Neither needs the
+// cluster to have as many partitions as the backup.
+
+// ExactOptions configures RestoreExactly.
+type ExactOptions struct {
+	// Prefix limits the restore to the keys that start with it. The Client needs to read and write only those.
+	Prefix string
+	// DryRun yields what would happen, and changes nothing.
+	DryRun bool
+	// Check, if not nil, is called first, with the ID of the cluster. If it returns an error, the restore fails with it.
+	Check func(cluster string) error
+	// Progress, if not nil, is called often during the search for keys to delete, which may yield nothing for a long
+	// time. listed is how many keys of the cluster the search has seen.
+	Progress func(listed int)
+}
+
+// ttlTolerance is by how much two expiries may differ and count as equal. A backup, a write and a read each round a
+// TTL by up to half a second, and a snapshot's time lacks up to a second.
+const ttlTolerance = 3 * time.Second
+
+// RestoreExactly makes the cluster's keys what they were in the backup. It touches only keys that have both opts.Prefix
+// and the backup's Prefix. It yields a result for each of them, in any order, whose Status is:
+//
+//   - 200 if the key was written, with a new version, because its value, media type or expiry differed.
+//   - 204 if it was deleted, because the backup lacks it, or has a value that has expired since.
+//   - 304 if it was as in the backup. It keeps its version.
+//
+// The restore is not atomic, so stop other writers first. It keeps the names of the backup's keys in a temporary file, and
+// otherwise works and fails like Restore with Restoring.Parallel. It is safe to call it again.
+func (c *Client) RestoreExactly(ctx context.Context, b *OpenedBackup, opts ExactOptions) iter.Seq2[record.Answer, error] {
+	covered := b.source.Summary()
+	if strings.HasPrefix(covered.Prefix, opts.Prefix) {
+		opts.Prefix = covered.Prefix
+	}
+	if opts.Progress == nil {
+		opts.Progress = func(int) {}
+	}
+	return c.runRestore(ctx, func(ctx context.Context, c *Client, report reportFunc) error {
+		if !strings.HasPrefix(opts.Prefix, covered.Prefix) {
+			return fmt.Errorf("the backup has only the keys with the prefix %.80q, and so none with %.80q", covered.Prefix, opts.Prefix)
+		}
+		plan, err := c.planStreams(ctx)
+		if err != nil {
+			return err
+		}
+		if covered.Left && covered.Cluster != plan.cluster {
+			return errors.New("the backup has only the keys of one node that had left its cluster, so an exact restore would delete all others")
+		}
+		if opts.Check != nil {
+			if err := opts.Check(plan.cluster); err != nil {
+				return err
+			}
+		}
+		if err := opts.deleteExtraKeys(ctx, plan.newStream(nil), b, report); err != nil {
+			return err
+		}
+		return plan.restoreInParallel(ctx, b, opts.Prefix, opts.writeDifferences, report)
+	})
+}
+
+// deleteExtraKeys deletes the keys that the cluster has and the backup lacks.
+func (opts *ExactOptions) deleteExtraKeys(ctx context.Context, stream *retrier, b *OpenedBackup, report reportFunc) error {
+	page, err := listKeys(ctx, stream, opts.Prefix, "")
+	if err != nil || len(page) == 0 {
+		return err
+	}
+	saved := newKeySet(b.source.Summary().Partitions)
+	defer saved.close()
+	if err := opts.collectKeys(ctx, b, saved); err != nil {
+		return err
+	}
+	for listed := 0; len(page) > 0; {
+		var deletes []record.Operation
+		for _, key := range page {
+			isSaved, err := saved.contains(key)
+			if err != nil {
+				return err
+			}
+			if !isSaved {
+				deletes = append(deletes, keyOperation("delete", key))
+			}
+		}
+		results, err := opts.apply(ctx, stream, deletes)
+		if err := cmp.Or(report(results), err); err != nil {
+			return err
+		}
+		listed += len(page)
+		opts.Progress(listed)
+		if page, err = listKeys(ctx, stream, opts.Prefix, page[len(page)-1]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// collectKeys fills a set with the backup's keys that have the prefix.
+func (opts *ExactOptions) collectKeys(ctx context.Context, b *OpenedBackup, into *keySet) error {
+	err := b.source.Records(func(line []byte, _ *marker) error {
+		if ctx.Err() != nil {
+			return &Error{Request: "POST /db", Err: context.Cause(ctx)}
+		}
+		opts.Progress(0)
+		key, err := backupfile.Key(line)
+		if err != nil || !bytes.HasPrefix(key, []byte(opts.Prefix)) {
+			return err
+		}
+		return into.add(string(key))
+	})
+	if err != nil {
+		return err
+	}
+	return into.finish()
+}
+
+// listKeys returns a page of the cluster's keys, which is empty at the end. These keys may be deleted, so it does not
+// trust the node, or a proxy, to have honoured prefix and after.
+func listKeys(ctx context.Context, stream *retrier, prefix, after string) (page []string, err error) {
+	err = stream.run(ctx, func(node *Client) error {
+		ctx, idle := withIdleTimeout(ctx, retryTimeout/2)
+		defer idle.stop()
+		for r, err := range node.List(ctx, Listing{Prefix: prefix, After: after}) {
+			if err != nil {
+				return err
+			}
+			if r.Key <= after || !strings.HasPrefix(r.Key, prefix) {
+				return fmt.Errorf("the listing of the prefix %.80q is wrong: it has %.80q after %.80q", prefix, r.Key, after)
+			}
+			page, after = append(page, r.Key), r.Key
+			if len(page) == listPageSize {
+				break
+			}
+		}
+		stream.recordProgress(ctx)
+		return nil
+	})
+	return page, err
+}
+
+// writeDifferences is the restoreFunc of RestoreExactly.
+func (opts *ExactOptions) writeDifferences(ctx context.Context, stream *retrier, records []savedRecord) ([]record.Answer, error) {
+	reads := make([]record.Operation, len(records))
+	for i, s := range records {
+		reads[i] = keyOperation("get", s.Key)
+	}
+	var results []record.Answer
+	var changes []record.Operation
+	err := executeBatch(ctx, stream, reads, func(attempt *batchAttempt, i int, current record.Answer) {
+		s := &records[i]
+		put, isLive := s.operation("put")
+		switch {
+		case current.Status != http.StatusOK && !current.Missing:
+			results = append(results, current)
+		case !current.Missing && s.equals(&current.Record, attempt.start):
+			current.Status, current.Value = http.StatusNotModified, nil
+			results = append(results, current)
+		case isLive:
+			changes = append(changes, put)
+		case !current.Missing:
+			changes = append(changes, keyOperation("delete", s.Key))
+		}
+	})
+	if err != nil {
+		return results, err
+	}
+	applied, err := opts.apply(ctx, stream, changes)
+	return append(results, applied...), err
+}
+
+// equals reports whether current has the saved value, media type and expiry. It was read between requested and now.
+func (s *savedRecord) equals(current *record.Record, requested time.Time) bool {
+	if current.Type != s.Type || !bytes.Equal(current.Value, s.Value) {
+		return false
+	}
+	if s.TTL == 0 || current.TTL == 0 {
+		return s.TTL == current.TTL
+	}
+	expiry := s.saved.Add(s.TTL)
+	earliest, latest := requested.Add(current.TTL-ttlTolerance), time.Now().Add(current.TTL+ttlTolerance)
+	return expiry.After(earliest) && expiry.Before(latest)
+}
+
+// apply executes puts and deletes, unless this is a dry run. It returns their results; after an error, only some.
+func (opts *ExactOptions) apply(ctx context.Context, stream *retrier, changes []record.Operation) (results []record.Answer, err error) {
+	done := func(_ *batchAttempt, i int, a record.Answer) {
+		isGone := a.Status == http.StatusOK || a.Missing
+		if changes[i].Op == "delete" && isGone {
+			a = record.Answer{Status: http.StatusNoContent}
+		}
+		a.Key = changes[i].Key
+		results = append(results, a)
+	}
+	if opts.DryRun {
+		for i := range changes {
+			done(nil, i, record.Answer{Status: http.StatusOK})
+		}
+		return results, nil
+	}
+	err = executeBatch(ctx, stream, changes, done)
+	return results, err
+}
