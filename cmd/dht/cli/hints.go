@@ -38,10 +38,12 @@ func UnknownCommand(parent *cobra.Command, name string) error {
 var allKeysCommands = map[string]string{"del": "del --all", "get": "get -r ''"}
 
 // flagsToKeep returns the given flags that a suggested command line must repeat. Without them it would go to another
-// cluster, or write what the user only wanted to try.
+// cluster, restore another point, or write what the user only wanted to try.
 func flagsToKeep(flags *pflag.FlagSet) (text string) {
-	if flags.Changed("addr") {
-		text += " --addr " + shell.Quote(flags.Lookup("addr").Value.String())
+	for _, name := range []string{"addr", "at"} {
+		if flags.Changed(name) {
+			text += " --" + name + " " + shell.Quote(flags.Lookup(name).Value.String())
+		}
 	}
 	isDryRun, _ := flags.GetBool("dry-run") // not every command has it
 	if isDryRun {

@@ -73,6 +73,11 @@ func TestBackupOfEachReleaseRestores(t *testing.T) {
 		dir := unpackRelease(t, release)
 		n := harness.Start(t, "restored")
 		harness.RunCLI(t, n, harness.ExitOK, "restore", filepath.Join(dir, "alone.zst"))
+		must(t, n.Put("not in the backup", ""))
+		exact := harness.RunCLI(t, n, harness.ExitOK, "restore", filepath.Join(dir, "alone.zst"), "--exact", "--yes")
+		if !strings.HasPrefix(exact.Stdout, "0 keys written, 1 deleted, ") {
+			t.Errorf("an exact restore of the backup of %s: got %+v", release, exact)
+		}
 		checkStoredKeys(t, filepath.Join(dir, "alone.txt"), n)
 	}
 }

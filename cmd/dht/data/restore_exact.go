@@ -1,0 +1,125 @@
+package data
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/httpapi/client"
+)
+
+// exactRestore is a run of dht restore --exact. Unless it has --yes, it makes a dry run first, whose numbers it asks about.
+type exactRestore struct {
+	*restore
+	backup  verifiedBackup
+	client  *client.Client
+	cluster string // of the first pass
+}
+
+// exactCounts are the results of one pass.
+type exactCounts struct {
+	*cli.KeyCounter
+	written, deleted, unchanged int
+}
+
+func (c *exactCounts) changes() int { return c.written + c.deleted }
+
+func (r *restore) restoreExactly(b verifiedBackup) error {
+	return r.Connect(r.cmd, &r.node, cli.KeysScope, func(ctx context.Context, c *client.Client) error {
+		e := exactRestore{restore: r, backup: b, client: c}
+		return e.run(ctx)
+	})
+}
+
+func (e *exactRestore) run(ctx context.Context) error {
+	if e.options.DryRun || !e.confirm.Yes {
+		planned, err := e.pass(ctx, true)
+		if err != nil {
+			return fmt.Errorf("nothing was changed: %w", err)
+		}
+		if e.options.DryRun || planned.changes() == 0 {
+			return e.report(planned)
+		}
+		e.Warnf("%s", planned.describe(true))
+	}
+	e.Warnf("an exact restore is not atomic: stop the writers of these keys until it has ended")
+	if err := e.confirm.Require(e.question()); err != nil {
+		return err
+	}
+	done, err := e.pass(ctx, false)
+	if err != nil {
+		return fmt.Errorf("%w; so far %s: %s", err, done.describe(false), e.rerunAdvice())
+	}
+	return e.report(done)
+}
+
+func (e *exactRestore) question() string {
+	scope := cmp.Or(cli.PrefixPhrase(e.options.Prefix), " of the cluster")
+	return fmt.Sprintf("Make all keys%s what they were on %s?", scope, e.backup.Time.Local().Format("2 Jan 2006 at 15:04:05 MST"))
+}
+
+// pass compares the cluster with the backup. Unless it is a dry run, it removes the differences.
+func (e *exactRestore) pass(ctx context.Context, dryRun bool) (*exactCounts, error) {
+	count := &exactCounts{KeyCounter: e.newCounter(e.backup)}
+	defer count.Progress.Clear()
+	e.client.Waits = e.RetryReporter(count.Progress)
+	search := e.NewKeyCounter() // without a bar, because the number of the cluster's keys is unknown
+	search.Progress = count.Progress
+	options := client.ExactOptions{Prefix: e.options.Prefix, DryRun: dryRun, Check: e.checkCluster, Progress: func(listed int) {
+		if search.IsDue() {
+			search.Show(fmt.Sprintf("looking for keys to delete: %d of %d", count.deleted, listed))
+		}
+	}}
+	for result, err := range e.client.RestoreExactly(ctx, e.backup.OpenedBackup, options) {
+		if err != nil {
+			return count, cli.WithPrefixHint(err, e.options.Prefix, "restore SOURCE --exact")
+		}
+		switch result.Status {
+		case http.StatusOK:
+			count.written++
+			count.Add()
+		case http.StatusNotModified:
+			count.unchanged++
+			count.Add()
+		case http.StatusNoContent:
+			count.deleted++ // the bar counts only the keys of the backup
+		default:
+			count.FailKey(&result)
+		}
+	}
+	return count, nil
+}
+
+// checkCluster warns of what may be a wrong --addr, and keeps the restore in the cluster that the user has agreed to.
+func (e *exactRestore) checkCluster(cluster string) error {
+	if e.cluster != "" && e.cluster != cluster {
+		return fmt.Errorf("the keys were counted in cluster %s, but now cluster %s responds", e.cluster, cluster)
+	}
+	if e.cluster == "" && cluster != e.backup.Cluster {
+		e.Warnf("the backup is of cluster %s, and this is cluster %s", cli.Truncate(e.backup.Cluster), cluster)
+	}
+	e.cluster = cluster
+	return nil
+}
+
+// report prints the result. The error carries the exit status.
+func (e *exactRestore) report(c *exactCounts) error {
+	if c.changes()+c.unchanged == 0 {
+		e.HintGlob(e.options.Prefix, "restore SOURCE --exact")
+	}
+	counts := map[string]any{"restored": c.written, "deleted": c.deleted, "there": c.unchanged, "failed": c.Failed}
+	if e.options.DryRun {
+		counts = map[string]any{"to_restore": c.written, "to_delete": c.deleted, "there": c.unchanged, "failed": c.Failed}
+	}
+	return cmp.Or(e.printResult(counts, c.describe(e.options.DryRun)+"\n"), c.Err())
+}
+
+func (c *exactCounts) describe(dryRun bool) string {
+	verb := "written"
+	if dryRun {
+		verb = "would be written"
+	}
+	return fmt.Sprintf("%s %s, %d deleted, %d unchanged, %d failed", cli.FormatKeyCount(c.written), verb, c.deleted, c.unchanged, c.Failed)
+}

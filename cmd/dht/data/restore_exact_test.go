@@ -1,0 +1,146 @@
+package data
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/httpapi/client"
+)
+
+// runAll runs command lines, which must succeed.
+func runAll(t *testing.T, n *clitest.Node, lines ...string) {
+	t.Helper()
+	for _, line := range lines {
+		expectMessages(t, n.Run(t, "", clitest.SplitArgs(line)...), cli.ExitOK)
+	}
+}
+
+// expectMessages ends the test unless the command had that status, and printed all the parts on either stream.
+func expectMessages(t *testing.T, got clitest.Result, status int, parts ...string) {
+	t.Helper()
+	if got.Status != status {
+		t.Fatalf("got %+v, want status %d", got, status)
+	}
+	for _, part := range parts {
+		if !strings.Contains(got.Stdout+got.Stderr, part) {
+			t.Fatalf("got %+v, want %q", got, part)
+		}
+	}
+}
+
+// stateOf describes all keys of a node, apart from their versions, which it returns separately.
+func stateOf(t *testing.T, n *clitest.Node) (state string, versions map[string]uint64) {
+	t.Helper()
+	c := client.New(n.Address)
+	defer c.Close()
+	versions = make(map[string]uint64)
+	for r, err := range c.List(t.Context(), client.Listing{Values: true}) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		state += fmt.Sprintf("%q=%q type %q, %.0f h\n", r.Key, r.Value, r.Type, r.TTL.Hours())
+		versions[r.Key] = r.Version
+	}
+	return state, versions
+}
+
+func expectState(t *testing.T, n *clitest.Node, want string) (versions map[string]uint64) {
+	t.Helper()
+	got, versions := stateOf(t, n)
+	if got != want {
+		t.Fatalf("the node has\n%swant\n%s", got, want)
+	}
+	return versions
+}
+
+func TestExactRestoreAsksAndThenWritesOnlyWhatDiffers(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	file := filepath.Join(t.TempDir(), "backup")
+	runAll(t, n, "put same v", "put rewritten v", "put value v", "put type v", "put renewed v --ttl 1h", "put empty ''", "put --encoded %FE%0A v")
+	runAll(t, n, "backup "+file)
+	saved, _ := stateOf(t, n)
+	runAll(t, n, "put rewritten v", "put value w", "put type v --type text/html", "expire renewed 5h", "del empty", "put new v", "put --encoded %FD v")
+	changed, before := stateOf(t, n)
+
+	const plan = "4 keys would be written, 2 deleted, 3 unchanged, 0 failed\n"
+	n.Run(t, "", "restore", file, "--exact", "--dry-run", "--yes").Expect(t, "a dry run", cli.ExitOK, plan)
+	expectMessages(t, n.Run(t, "", "restore", file, "--exact", "--dry-run", "-o", "json"), cli.ExitOK, `"to_delete": 2`, `"to_restore": 4`)
+	expectMessages(t, n.Run(t, "yes\n", "restore", file, "--exact"), cli.ExitError, plan, "add --yes")
+	expectMessages(t, n.RunOnTerminal(t, "no\n", "restore", file, "--exact"), cli.ExitError, plan, "stop the writers", "Make all keys of the cluster")
+	expectState(t, n, changed)
+
+	expectMessages(t, n.RunOnTerminal(t, "yes\n", "restore", file, "--exact"), cli.ExitOK, "4 keys written, 2 deleted, 3 unchanged, 0 failed\n")
+	for key, version := range expectState(t, n, saved) {
+		isKept := key == "same" || key == "rewritten" || key == "\xfe\n"
+		if version < before[key] || (version == before[key]) != isKept {
+			t.Errorf("the version of %q went from %d to %d", key, before[key], version)
+		}
+	}
+}
+
+// The restore goes into a cluster with another number of partitions, which refuses one request after another.
+func TestExactRestoreIsFinishedByTheNextRun(t *testing.T) {
+	source, n := dht.StartNode(t, nil, "--name", "source"), dht.StartNode(t, nil, "--name", "peer1", "--partitions", "3", "--missing", "404")
+	runAll(t, source, "put a v", "put b v", "put c v", "put d v")
+	backup := source.Run(t, "", "backup", "-").Stdout
+	saved, _ := stateOf(t, source)
+
+	var allowed atomic.Int64
+	node := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address})
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path == "/dht/ring": // without peers, so that no request bypasses the proxy
+			fmt.Fprint(w, `{"settings":{"partitions":3}}`)
+		case r.URL.Path == "/db" && allowed.Add(-1) < 0:
+			w.WriteHeader(http.StatusBadRequest)
+		default:
+			node.ServeHTTP(w, r)
+		}
+	}))
+	defer proxy.Close()
+	const requests = 5 // list, delete, list, get, put
+	for i := range requests {
+		runAll(t, n, "put a w", "del b", "put e v")
+		allowed.Store(int64(i))
+		expectMessages(t, dht.At(proxy.URL).Run(t, backup, "restore", "-", "--exact", "--yes"), cli.ExitError, "run this again")
+		expectMessages(t, n.Run(t, backup, "restore", "-", "--exact", "--yes"), cli.ExitOK, "the backup is of cluster", "stop the writers")
+		expectState(t, n, saved)
+	}
+	n.Run(t, backup, "restore", "-", "--exact").Expect(t, "with nothing to do", cli.ExitOK, "0 keys written, 0 deleted, 4 unchanged, 0 failed\n")
+}
+
+func TestExactRestoreStaysWithinThePrefixOfBackupAndToken(t *testing.T) {
+	dir := t.TempDir()
+	tokens, whole, part := filepath.Join(dir, "tokens"), filepath.Join(dir, "whole"), filepath.Join(dir, "part")
+	admin := dht.Run(t, "", nil, "token", "admin")
+	limited := dht.Run(t, "", nil, "token", "web", "read:a/", "write:a/", "read:b/")
+	if err := os.WriteFile(tokens, []byte(admin.Stdout+limited.Stdout), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("DHT_TOKEN", admin.Stderr)
+	n := dht.StartNode(t, nil, "--name", "peer1", "--tokens", tokens)
+	runAll(t, n, "put a/1 v", "backup "+whole, "put b/1 v", "put c/1 v")
+	want, _ := stateOf(t, n)
+
+	t.Setenv("DHT_TOKEN", limited.Stderr)
+	expectMessages(t, n.Run(t, "", "backup", part), cli.ExitError) // so no backup seems to cover more than its token did
+	runAll(t, n, "backup --prefix a/ "+part, "put a/2 v")
+	expectMessages(t, n.Run(t, "", "restore", whole, "--exact", "--yes"), cli.ExitError, "Give a prefix that you may read")
+	expectMessages(t, n.Run(t, "", "restore", whole, "--exact", "--yes", "--prefix", "b/"), cli.ExitError, "0 deleted, 0 unchanged, 1 failed")
+	expectMessages(t, n.Run(t, "", "restore", whole, "--exact", "--yes", "--prefix", "a/"), cli.ExitOK, "1 deleted")
+
+	t.Setenv("DHT_TOKEN", admin.Stderr)
+	runAll(t, n, "put a/2 v")
+	expectMessages(t, n.RunOnTerminal(t, "yes\n", "restore", part, "--exact"), cli.ExitOK, `Make all keys with the prefix "a/"`)
+	expectState(t, n, want)
+}

@@ -1,0 +1,77 @@
+package data
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"net/http"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+)
+
+// merge is a restore without --exact. It deletes nothing.
+func (r *restore) merge(b verifiedBackup) error {
+	if r.options.Overwrite && !r.options.DryRun {
+		question := fmt.Sprintf("Replace values that were written after the backup of %s?", b.Time.Local().Format("2 Jan 2006 15:04"))
+		if err := r.confirm.Ask(question); err != nil {
+			return err
+		}
+	}
+	count := &mergeCounts{KeyCounter: r.newCounter(b)}
+	err := r.Connect(r.cmd, &r.node, cli.KeysScope, func(ctx context.Context, c *client.Client) error {
+		c.Waits = r.RetryReporter(count.Progress)
+		return count.tally(c.Restore(ctx, b.OpenedBackup, r.options))
+	})
+	count.Progress.Clear()
+	if err != nil {
+		return fmt.Errorf("%w; %s done: %s", err, english.Count(count.Keys, "key is", "keys are"), r.rerunAdvice())
+	}
+	if count.Keys == 0 {
+		r.HintGlob(r.options.Prefix, "restore FILE")
+	}
+	return cmp.Or(r.printMergeCounts(count), count.Err())
+}
+
+// mergeCounts are the results of a merge.
+type mergeCounts struct {
+	*cli.KeyCounter
+	unchanged int // keys that already equal the backup; only a dry run finds them
+	newer     int // keys written after the backup
+}
+
+// tally counts the results by outcome.
+func (c *mergeCounts) tally(results iter.Seq2[record.Answer, error]) error {
+	for result, err := range results {
+		if err != nil {
+			return err
+		}
+		c.Add()
+		switch result.Status {
+		case http.StatusOK:
+		case http.StatusNotModified:
+			c.unchanged++
+		case http.StatusPreconditionFailed:
+			c.newer++
+		default:
+			c.FailKey(&result)
+		}
+	}
+	return nil
+}
+
+func (r *restore) printMergeCounts(c *mergeCounts) error {
+	done := c.Keys - c.unchanged - c.newer - c.Failed
+	counts := map[string]any{"restored": done, "later": c.newer, "failed": c.Failed}
+	newer := english.Count(c.newer, "has", "have")
+	text := fmt.Sprintf("%s as in the backup, %s a later value, %d failed\n", english.Count(done, "key is now", "keys are now"), newer, c.Failed)
+	if r.options.DryRun {
+		counts = map[string]any{"to_restore": done, "there": c.unchanged, "later": c.newer, "failed": c.Failed}
+		text = fmt.Sprintf("%s would be written; of the others %s as in the backup, %s a later value, %d failed\n",
+			cli.FormatKeyCount(done), english.Count(c.unchanged, "is", "are"), newer, c.Failed)
+	}
+	return r.printResult(counts, text)
+}

@@ -1,0 +1,53 @@
+package data
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"pipelinedht/httpapi"
+)
+
+// momentFlag is the value of --at: a time in RFC 3339, or how long ago. It is zero if the flag is absent.
+type momentFlag struct {
+	time.Time
+	text string
+}
+
+// String implements pflag.Value.
+func (m *momentFlag) String() string { return m.text }
+
+// Type implements pflag.Value.
+func (m *momentFlag) Type() string { return "time" }
+
+// Set implements pflag.Value.
+func (m *momentFlag) Set(text string) (err error) {
+	m.text = text
+	m.Time, err = parseMoment(text, time.Now())
+	return err
+}
+
+// parseMoment refuses what has two readings, since they would restore different data.
+func parseMoment(text string, now time.Time) (time.Time, error) {
+	if _, err := strconv.ParseFloat(text, 64); err == nil {
+		return time.Time{}, errors.New("a number may be a time or an age: write 2026-12-26T14:05:00Z, or an age with its unit, such as 10m")
+	}
+	if age, err := time.ParseDuration(text); err == nil && age >= 0 {
+		return now.Add(-age), nil
+	}
+	if days, err := httpapi.ParseTTL(text); err == nil {
+		return now.Add(-days), nil
+	}
+	text = strings.Replace(text, " ", "T", 1)
+	for _, layout := range []string{"2006-01-02T15:04:05", "2006-01-02T15:04"} {
+		if at, err := time.Parse(layout+"Z07:00", text); err == nil && !at.IsZero() {
+			return at, nil
+		}
+		if local, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
+			return time.Time{}, fmt.Errorf("it has no time zone: write %sZ for UTC, or %[1]s%s for local time", text, local.Format("-07:00"))
+		}
+	}
+	return time.Time{}, errors.New("give a time such as 2026-12-26T14:05:00Z, or an age such as 10m, 2h or 7d")
+}

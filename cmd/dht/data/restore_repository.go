@@ -1,0 +1,174 @@
+package data
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"text/tabwriter"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/objstore"
+	"pipelinedht/cmd/dht/repository"
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/httpapi/client"
+)
+
+// runOnRepository is dht restore for a directory or a bucket. It takes no lock, so a backup may go on meanwhile.
+func (r *restore) runOnRepository() error {
+	store, err := objstore.Open(r.source, objstore.Options{})
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	ctx, stop := cli.Interruptible(r.cmd.Context())
+	defer stop()
+	switch {
+	case r.list:
+		err = r.listPoints(ctx, store)
+	case r.check:
+		err = r.checkPoints(ctx, store)
+	default:
+		return r.restorePoint(ctx, store)
+	}
+	return describeInterruption(ctx, err)
+}
+
+// describeInterruption replaces the error that a signal has caused.
+func describeInterruption(ctx context.Context, err error) error {
+	if err != nil && ctx.Err() != nil {
+		return errors.New("interrupted")
+	}
+	return err
+}
+
+func (r *restore) restorePoint(ctx context.Context, store objstore.Store) error {
+	reader, err := r.openPoint(ctx, store)
+	if err != nil {
+		return fmt.Errorf("%s: %w; nothing was written", store, describeInterruption(ctx, err))
+	}
+	defer reader.Close()
+	return r.write(verifiedBackup{client.BackupOf(reader), reader.Fraction})
+}
+
+// openPoint selects a point, and verifies all objects that it needs.
+func (r *restore) openPoint(ctx context.Context, store objstore.Store) (*repository.Reader, error) {
+	points, err := repository.List(ctx, store)
+	if err != nil {
+		return nil, err
+	}
+	point, err := repository.Find(points, r.at.Time)
+	if err != nil {
+		return nil, err
+	}
+	r.point = point.Time.Format(repository.TimeFormat)
+	r.Warnf("using the point of %s", r.point)
+	count := r.NewKeyCounter()
+	defer count.Progress.Clear()
+	reader, err := repository.Open(ctx, store, point, repository.OpenOptions{Prefix: r.options.Prefix, Progress: showVerified(count)})
+	if err != nil {
+		return nil, fmt.Errorf("%w; --check shows which points can be restored", err)
+	}
+	return reader, nil
+}
+
+// showVerified returns a callback that shows how many of a repository's bytes have been verified.
+func showVerified(count *cli.KeyCounter) func(done, total int64) {
+	return func(done, total int64) {
+		if count.IsDue() {
+			count.Fraction = func() float64 { return float64(done) / float64(max(total, 1)) }
+			count.Show("verifying the backup")
+		}
+	}
+}
+
+// pointRow is a point as --list and --check print it.
+type pointRow struct {
+	Time  string `json:"time"`
+	Kind  string `json:"kind"`
+	Bytes int64  `json:"bytes"`
+	Error string `json:"error,omitempty"` // why it cannot be restored
+}
+
+func rowsOf(points []repository.Point) []pointRow {
+	rows := make([]pointRow, len(points))
+	for i, p := range points {
+		rows[i] = pointRow{Time: p.Time.Format(repository.TimeFormat), Kind: "increment", Bytes: p.Size}
+		if p.Full {
+			rows[i].Kind = "full"
+		}
+		if p.Err != nil {
+			rows[i].Error = p.Err.Error()
+		}
+	}
+	return rows
+}
+
+// listPoints is --list.
+func (r *restore) listPoints(ctx context.Context, store objstore.Store) error {
+	points, err := repository.List(ctx, store)
+	switch {
+	case err != nil:
+		return err
+	case *r.format == cli.OutputJSON:
+		return r.PrintJSON(map[string]any{"points": rowsOf(points)})
+	case len(points) == 0:
+		r.Warnf("%s has no restore point", store)
+		return nil
+	}
+	table := tabwriter.NewWriter(r.Stdout, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "TIME\tKIND\tSIZE")
+	for _, row := range rowsOf(points) {
+		fmt.Fprintf(table, "%s\t%s\t%s", row.Time, row.Kind, cli.FormatSize(uint64(row.Bytes)))
+		if row.Error != "" {
+			fmt.Fprintf(table, "\tcannot be restored: %s", row.Error)
+		}
+		fmt.Fprintln(table)
+	}
+	return table.Flush()
+}
+
+// checkPoints is --check. An empty repository fails it, because nothing can be restored from there.
+func (r *restore) checkPoints(ctx context.Context, store objstore.Store) error {
+	count := r.NewKeyCounter()
+	points, damage, err := repository.Check(ctx, store, showVerified(count))
+	count.Progress.Clear()
+	if err != nil {
+		return err
+	}
+	if len(points) == 0 {
+		return fmt.Errorf("%s has no restore point", store)
+	}
+	messages := make([]string, len(damage))
+	for i, err := range damage {
+		messages[i] = err.Error()
+		r.Warnf("%s", err)
+	}
+	rows := rowsOf(points)
+	err = r.Print(*r.format, map[string]any{"points": rows, "damage": messages}, "%s", describeRestorable(rows))
+	if err == nil && len(damage) > 0 {
+		return cli.ExitStatus(cli.ExitError)
+	}
+	return err
+}
+
+// describeRestorable returns a line for each run of points that are all whole, or all damaged.
+func describeRestorable(rows []pointRow) (text string) {
+	for len(rows) > 0 {
+		isWhole := rows[0].Error == ""
+		n := slices.IndexFunc(rows, func(row pointRow) bool { return (row.Error == "") != isWhole })
+		if n < 0 {
+			n = len(rows)
+		}
+		verb, times := "can", rows[0].Time
+		if !isWhole {
+			verb = "CANNOT"
+		}
+		if n > 1 {
+			times += " to " + rows[n-1].Time
+		}
+		text += fmt.Sprintf("%s %s be restored: %s\n", english.Count(n, "point", "points"), verb, times)
+		rows = rows[n:]
+	}
+	return text
+}
