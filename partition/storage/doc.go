@@ -50,7 +50,7 @@
 //
 // The key index has a slot to itself, a new one each time that it is created:
 //
-//	kind 16 entry      key                        -> the slot of the replica in which the key has a value
+//	kind 16 entry      key                        -> twice the slot in which the key has a value, plus 1 if that may expire
 //
 // Any other slot is a replica:
 //

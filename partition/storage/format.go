@@ -237,10 +237,19 @@ func decodeData(buf []byte, maxValueLen int) (partition.Record, error) {
 	return rec, nil
 }
 
-// isTombstone reports whether an encoded data record is an intact tombstone.
-func isTombstone(buf []byte) bool {
-	return len(buf) == dataHeaderLen && buf[12] == tombstoneFlag && verifyChecksum(buf, dataHeaderLen) == nil
+// hasFlag tests a flag of a data record that was just encoded, and so needs no verifying.
+func hasFlag(buf []byte, flag byte) bool { return buf[12]&flag != 0 }
+
+// indexValue is the value of an entry in the key index.
+type indexValue uint64
+
+func newIndexValue(s Slot, mayExpire bool) indexValue {
+	return indexValue(s)<<1 | indexValue(wire.Flags(mayExpire))
 }
+
+func (v indexValue) slot() Slot { return Slot(v >> 1) }
+
+func (v indexValue) mayExpire() bool { return v&1 != 0 }
 
 // verifyChecksum checks that buf has at least minLen bytes and starts with the CRC-32C of the rest.
 func verifyChecksum(buf []byte, minLen int) error {

@@ -24,7 +24,7 @@ type indexWorkload struct {
 	generation storage.Generation
 	slots      [4]storage.Slot // by partition; 0: no replica
 	former     storage.Slot    // a replica of another generation, with the same keys
-	values     map[string]bool // the keys that have one
+	values     map[string]bool // the keys that have one, and whether it expires
 }
 
 func (w *indexWorkload) key() string {
@@ -58,7 +58,8 @@ func (w *indexWorkload) write(b *storage.Batch) {
 	case kind == 1:
 		state.Key = []byte(txn.ReceiptPrefix + key)
 	case hasValue:
-		w.values[key] = true
+		state.Expires = partition.Time(w.rng.IntN(2))
+		w.values[key] = state.Expires != 0
 	default:
 		delete(w.values, key)
 	}
@@ -106,9 +107,9 @@ func (w *indexWorkload) loseIndex() {
 func (w *indexWorkload) check(s *storage.Store, from string, to []byte) {
 	w.t.Helper()
 	var got, want []string
-	err := s.IndexedKeys(w.generation, []byte(from), to, func(key []byte, slot storage.Slot) bool {
+	err := s.IndexedKeys(w.generation, []byte(from), to, func(key []byte, slot storage.Slot, mayExpire bool) bool {
 		if slices.Contains(w.slots[:], slot) || !s.Index().NeedsSweep {
-			got = append(got, fmt.Sprintf("%q in %d", key, slot))
+			got = append(got, fmt.Sprintf("%q in %d %t", key, slot, mayExpire))
 		}
 		return true
 	})
@@ -117,7 +118,7 @@ func (w *indexWorkload) check(s *storage.Store, from string, to []byte) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(w.values)) {
 		if key >= from && (to == nil || key < string(to)) {
-			want = append(want, fmt.Sprintf("%q in %d", key, w.slots[w.partitionOf(key)]))
+			want = append(want, fmt.Sprintf("%q in %d %t", key, w.slots[w.partitionOf(key)], w.values[key]))
 		}
 	}
 	if err != nil || !slices.Equal(got, want) {

@@ -33,7 +33,7 @@ func finishIndex(t testing.TB, s *storage.Store) (total int) {
 
 // indexed returns the first keys in the index of generation 1.
 func indexed(s *storage.Store, limit int) (keys []string, err error) {
-	err = s.IndexedKeys(1, nil, nil, func(key []byte, _ storage.Slot) bool {
+	err = s.IndexedKeys(1, nil, nil, func(key []byte, _ storage.Slot, _ bool) bool {
 		keys = append(keys, string(key))
 		return len(keys) < limit
 	})
@@ -47,7 +47,10 @@ func TestIndexLayoutOnDisk(t *testing.T) {
 	dropped, slot := create(t, s, 8, 0), create(t, s, 8, 1)
 	commit(t, s, func(b *storage.Batch) { b.Append(slot, put(1, 1, "k", "value"), 0) })
 	must(t, s.CreateIndex(8))
-	commit(t, s, func(b *storage.Batch) { b.Drop(8, 0, dropped) })
+	commit(t, s, func(b *storage.Batch) {
+		b.Drop(8, 0, dropped)
+		b.Put(slot, partition.KeyState{Key: []byte("t"), Found: true, Record: partition.Record{Expires: 9}})
+	})
 	_, _, _, err := s.AdvanceIndex(1)
 	must(t, err)
 	closeStore(t, s)
@@ -56,7 +59,8 @@ func TestIndexLayoutOnDisk(t *testing.T) {
 		"0000000000000000" + "02 -> 04\n", // the next slot
 		// Generation, slot, dropped replicas, and the build's slot and key.
 		"0000000000000000" + "07 -> 08" + "03" + "01" + "02" + "6b00\n",
-		"0000000000000003" + "10" + "6b -> 02\n",
+		"0000000000000003" + "10" + "6b -> 04\n",
+		"0000000000000003" + "10" + "74 -> 05\n",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("database holds\n%s\nwant in it\n%s", got, want)
@@ -96,7 +100,7 @@ func TestIndexReplacedDuringScanOrStepIsNotUsed(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		load(t, s, createSlots(t, s, 2), "k/", 40, 1)
 		buildIndex(t, s)
-		err := s.IndexedKeys(1, nil, nil, func([]byte, storage.Slot) bool {
+		err := s.IndexedKeys(1, nil, nil, func([]byte, storage.Slot, bool) bool {
 			must(t, s.CreateIndex(1))
 			return true
 		})
@@ -237,5 +241,23 @@ func TestCorruptIndexIsNotUsedAndCanBeRebuilt(t *testing.T) {
 		if err != nil || len(got) != keys {
 			t.Errorf("corrupt %s: the new index has %d of %d keys: %v", name, len(got), keys, err)
 		}
+	}
+}
+
+func TestIndexBuildLeavesCorruptRecordToItsReader(t *testing.T) {
+	fs := vfs.NewMem()
+	s := openNoCleanup(t, fs)
+	load(t, s, createSlots(t, s, 1), "k/", 1, 1)
+	closeStore(t, s)
+	overwrite(t, fs, nthKey("k/", 0), func(v []byte) []byte { return v[1:] })
+	s = open(t, fs)
+	buildIndex(t, s)
+	mustBeRead := false
+	must(t, s.IndexedKeys(1, nil, nil, func(_ []byte, _ storage.Slot, mayExpire bool) bool {
+		mustBeRead = mayExpire
+		return true
+	}))
+	if !mustBeRead {
+		t.Error("a listing would not read the corrupt record")
 	}
 }

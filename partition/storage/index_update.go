@@ -25,11 +25,14 @@ func (b *Batch) updateIndex(x *keyIndex) {
 			x.written[string(key)] = true
 		}
 		isSet := op == pebble.InternalKeyKindSet || op == pebble.InternalKeyKindMerge
-		if !isSet || isTombstone(record) {
+		if !isSet || hasFlag(record, tombstoneFlag) {
 			x.recent.remove(key)
 			b.deleteIndexEntry(x, key)
-		} else if x.recent.add(key, slot) {
-			b.putIndexEntry(x, key, slot)
+			continue
+		}
+		value := newIndexValue(slot, hasFlag(record, expiresFlag))
+		if x.recent.add(key, value) {
+			b.putIndexEntry(x, key, value)
 		}
 	}
 	for i := range b.staged {
@@ -53,10 +56,10 @@ func (s *Store) setIndexed(g Generation, slot Slot, isIndexed bool) {
 	}
 }
 
-func (b *Batch) putIndexEntry(x *keyIndex, key []byte, slot Slot) {
-	var value [binary.MaxVarintLen64]byte
+func (b *Batch) putIndexEntry(x *keyIndex, key []byte, value indexValue) {
+	var buf [binary.MaxVarintLen64]byte
 	b.key = appendKey(b.key[:0], x.slot, kindIndexEntry, key)
-	b.set(b.key, binary.AppendUvarint(value[:0], uint64(slot)))
+	b.set(b.key, binary.AppendUvarint(buf[:0], uint64(value)))
 }
 
 func (b *Batch) deleteIndexEntry(x *keyIndex, key []byte) {
@@ -81,8 +84,8 @@ const minRecentEntries, maxRecentEntries, recentEntriesGrowth = 1 << 10, 1 << 19
 var bucketSeed, fingerprintSeed = maphash.MakeSeed(), maphash.MakeSeed()
 
 // add remembers an entry, and reports whether it was unknown.
-func (r *recentEntries) add(key []byte, slot Slot) bool {
-	fingerprint := maphash.Bytes(fingerprintSeed, key) + uint64(slot)
+func (r *recentEntries) add(key []byte, value indexValue) bool {
+	fingerprint := maphash.Bytes(fingerprintSeed, key) + uint64(value)
 	bucket := r.bucket(key)
 	if *bucket == fingerprint {
 		return false

@@ -38,8 +38,8 @@ type indexStep struct {
 }
 
 type indexEntry struct {
-	key  []byte
-	slot Slot
+	key   []byte
+	value indexValue
 }
 
 // AdvanceIndex does the next step of the key index's build or, after that, of a sweep. It reads up to about maxBytes, and
@@ -99,11 +99,13 @@ func (step *indexStep) readOldRecords(s *Store) error {
 			return nil
 		}
 		err := s.scanKind(slot, kindData, step.key, nil, func(key, record []byte) (bool, error) {
-			// A corrupt record gets an entry too, so that a listing reports it instead of leaving it out.
-			if !isTombstone(record) {
-				step.entries = append(step.entries, indexEntry{bytes.Clone(key), slot})
+			rec, err := decodeData(record, 0)
+			if !rec.Tombstone {
+				// A corrupt record may have had an expiry. So a listing reads it, and reports the damage.
+				value := newIndexValue(slot, rec.Expires != 0 || err != nil)
+				step.entries = append(step.entries, indexEntry{bytes.Clone(key), value})
 			}
-			return step.spend(key, min(len(record), dataBlockBytes)), nil // in memory, a large value is not touched
+			return step.spend(key, len(rec.Value)), nil
 		})
 		if err != nil || step.isFull() {
 			return err
@@ -118,9 +120,9 @@ func (step *indexStep) readOldRecords(s *Store) error {
 func (step *indexStep) readStaleEntries(s *Store) error {
 	from := step.key
 	step.key = nil
-	return s.scanIndex(step.index, from, nil, func(key []byte, slot Slot) bool {
+	return s.scanIndex(step.index, from, nil, func(key []byte, slot Slot, _ bool) bool {
 		if _, ok := slices.BinarySearch(step.replicas, slot); !ok {
-			step.entries = append(step.entries, indexEntry{bytes.Clone(key), slot})
+			step.entries = append(step.entries, indexEntry{key: bytes.Clone(key)})
 		}
 		return step.spend(key, 0)
 	})
@@ -154,7 +156,7 @@ func (s *Store) endIndexStep(step *indexStep, readErr error) (more bool, err err
 		case step.isSweep:
 			b.deleteIndexEntry(x, e.key)
 		default: // if its replica was dropped meanwhile, a sweep is due
-			b.putIndexEntry(x, e.key, e.slot)
+			b.putIndexEntry(x, e.key, e.value)
 		}
 	}
 	if step.isSweep {
