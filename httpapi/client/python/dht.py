@@ -69,6 +69,7 @@ __version__ = "0.9.0"
 
 _T = TypeVar("_T")
 _Self = TypeVar("_Self", bound="Union[Table, AsyncTable]")
+_Call = Coroutine[Any, Any, _T]
 _Time = Union[float, timedelta]
 _Value = Union[bytes, bytearray, memoryview, str]
 
@@ -414,7 +415,7 @@ class AsyncTable:
                   version: Optional[int] = None, absent: bool = False, wait: _Time = 0,
                   media_type: str = "", idempotency_key: Optional[str] = None) -> int:
         """See Table.put."""
-        operation = _checked(Op("put", key, value, ttl, version, absent, media_type))
+        operation = _checked_put(key, value, ttl, version, absent, media_type)
         return await self._send_put(operation, _wait("wait", wait), _idempotency_key(idempotency_key))
 
     async def _send_put(self, put: _Operation, wait: float = 0, idempotency_key: str = "") -> int:
@@ -582,12 +583,13 @@ class _BlockingTable(AsyncTable):
         return _BlockingNetwork
 
 
-def _run(coroutine: Coroutine[Any, Any, _T]) -> _T:
+def _run(coroutine: _Call[_T]) -> _T:
     """Runs a coroutine that never suspends, so it needs no event loop."""
     try:
         coroutine.send(None)
     except StopIteration as done:
-        return cast(_T, done.value)
+        result: _T = done.value
+        return result
     raise AssertionError("a blocking call was suspended")
 
 
@@ -933,6 +935,7 @@ class _Batch:
     def __init__(self, table: AsyncTable) -> None:
         self._table, self._nodes = table, table._nodes
         self._results: list[Result] = []
+        self._to_check: Sequence[Union[Op, Add]] = ()  # the caller's list, until the first request
         self._part: dict[str, tuple[int, _Operation, bytes]] = {}  # by key: index, operation and line
         self._size = 0  # of these lines
         self._unknown: set[str] = set()  # Writes of these keys may still take effect, so none may follow.
@@ -941,8 +944,7 @@ class _Batch:
 
     async def run(self, operations: Iterable[Union[Op, Add]]) -> list[Result]:
         if isinstance(operations, Sequence):
-            for operation in operations:
-                _checked(operation)  # raises for a bad argument before anything is sent
+            self._to_check = operations
         try:
             for operation in operations:
                 await self._append(operation)
@@ -976,6 +978,9 @@ class _Batch:
 
     async def _flush(self) -> None:
         """Sends the part until each of its operations has a result."""
+        for later in itertools.islice(self._to_check, len(self._results), None):
+            _checked(later)  # raises for a bad argument before anything is sent
+        self._to_check = ()
         until = time.monotonic() + self._nodes.timeout
         self._size = 0
         while self._part:
@@ -1160,7 +1165,7 @@ class _Answer(NamedTuple):
     node: str
     status: int  # 0: there was no response
     body: bytes = b""  # or the reason why there was none
-    headers: Mapping[str, str] = {}  # with names in lower case
+    headers: Mapping[str, str] = {}  # those of _HEADER, with names in lower case
     stream: Optional[_Response] = None
     sent: bool = True  # The request may have reached the node.
     repeated: bool = False  # So may an earlier attempt.
@@ -1334,12 +1339,12 @@ class _Nodes:
         """Makes requests fail soon, and at once if no node can be reached, for a caller that has given up."""
         self.timeout, self._reached = 5, False
 
-    async def ask(self, request: _Request) -> _Answer:
+    def ask(self, request: _Request) -> _Call[_Answer]:
         """Sends a request to one node after another until one of them has run or refused it."""
         # A long poll would hold its slot for long, and the renewal of a lock must not queue.
         if request.wait or request.idempotent:
-            return await self._retry(request)
-        return await self.network.in_slot(self._retry, request)
+            return self._retry(request)
+        return self.network.in_slot(self._retry, request)
 
     async def ask_idempotent(self, request: _Request) -> _Answer:
         """Sends a write with an idempotency key, so that it can be retried, if the cluster honours those.
@@ -1417,7 +1422,9 @@ class _Nodes:
         for attempts in itertools.count(1):
             answer = None if self._cluster else await self._find_cluster()
             if answer is None or request.is_read():  # Any node may have the value, also if none is ready.
-                limit = max(0.1, min(per_attempt, until - time.monotonic(), _MAX_TIMEOUT))
+                # Without the extra millisecond, each write would have to set another timeout on its socket.
+                left = until - time.monotonic() + 0.001
+                limit = max(0.1, min(per_attempt, left, _MAX_TIMEOUT))
                 answer = await self._attempt(self._addresses[self._turn], request, limit)
             if answer.is_success():
                 if self._cluster == "*":
@@ -1495,13 +1502,14 @@ class _Nodes:
     async def _attempt(self, node: str, request: _Request, timeout: float) -> _Answer:
         """Sends a request to one node."""
         host = node.partition("/")[0]
+        pool = self.network.pool(host)
         try:
-            connection = await self.network.take(host, min(timeout, 5))
+            connection = await self.network.take(pool) or await self.network.connect(host, min(timeout, 5))
         except OSError as error:
             _raise_if_from_signal(error)
             return _Answer(node, 0, f"cannot connect: {error}".encode(), sent=False)
         self._reached = True
-        response = _Response(self.network, host, connection)
+        response = _Response(connection, pool)
         is_streaming = False
         try:
             connection.send(self._head(node, request), request.body, timeout)
@@ -1552,28 +1560,22 @@ def _target(node: str) -> tuple[str, str]:
 
 
 @functools.lru_cache
-def _parse_status(line: bytes) -> tuple[int, bool]:
+def _parse_status(line: str) -> tuple[int, bool]:
     """Returns the status in a response's first line, and whether its version of HTTP keeps connections."""
-    start = re.match(rb"HTTP/1\.(\d) (\d{3})", line)
+    start = re.match(r"HTTP/1\.(\d) (\d{3})", line, re.ASCII)
     if not start:
         raise ValueError("the server does not speak HTTP: check the address, and https://")
-    return int(start[2]), start[1] == b"1"
-
-
-@functools.lru_cache  # Most lines are the same in each response.
-def _parse_header(line: bytes) -> tuple[str, str]:
-    name, _, text = line.decode("utf-8", "replace").partition(":")
-    return name.lower(), text.strip(" \t")
+    return int(start[2]), start[1] == "1"
 
 
 class _Response:
     """Reads a response of HTTP/1.1 (RFC 9112). A truncated one raises OSError, a malformed one ValueError."""
 
-    def __init__(self, network: _Network, host: str, connection: _Connection) -> None:
+    def __init__(self, connection: _Connection, pool: list[_Connection]) -> None:
         self.status = 0
         self.headers: dict[str, str] = {}
         self.ended = False  # lines has nothing more
-        self._network, self._host, self._connection = network, host, connection
+        self._connection, self._pool = connection, pool
         self.keeps_connection = False
         self._buffer = b""
         self._left: float = 0  # bytes of the body or the chunk; inf: until the connection closes
@@ -1584,22 +1586,26 @@ class _Response:
     def close(self) -> None:
         """Returns the connection to the pool if exactly the response has been read, and else closes it."""
         if self.keeps_connection and not (self._left or self._is_chunked or self._buffer):
-            self._network.put_back(self._host, self._connection)
+            self._pool.append(self._connection)
         else:
             self._connection.close()
 
     async def read_head(self, method: str, timeout: float) -> None:
+        self._buffer = await self._connection.receive(timeout)
         while self.status < 200:  # skips interim responses
-            end = _END_OF_HEAD.search(self._buffer)
-            while not end:
-                if b"\n" in self._buffer:
-                    _parse_status(self._buffer.splitlines()[0])  # Another protocol may send no empty line.
-                await self._fill(timeout)
-                end = _END_OF_HEAD.search(self._buffer)
-            first, *fields = self._buffer[:end.start() + 1].splitlines()
-            self._buffer = self._buffer[end.end():]
-            self.status, is_persistent = _parse_status(first)
-        headers = self.headers = dict(map(_parse_header, reversed(fields)))  # The first of a name counts.
+            parts = _END_OF_HEAD.split(self._buffer, 1)
+            head = parts[0].decode("utf-8", "replace")
+            first_line, line_break, _ = head.partition("\n")
+            if len(parts) == 2:
+                self.status, is_persistent = _parse_status(first_line)
+                self._buffer = parts[1]
+                continue
+            if line_break:
+                _parse_status(first_line)  # Another protocol may send no empty line.
+            await self._fill(timeout)
+        headers = self.headers
+        for name, text in _HEADER.findall(head):
+            headers.setdefault(name.lower(), text.strip(" \t\r"))  # The first of a name counts.
         if method != "HEAD" and self.status not in _WITHOUT_BODY:
             self._is_chunked = headers.get("transfer-encoding", "").lower() == "chunked"
             if not self._is_chunked:
@@ -1655,14 +1661,10 @@ class _Response:
         if len(self._unfinished) > _MAX_BYTES:
             self.ended = True
             return [_TOO_LONG]
-        lines = []
         if complete:
             complete[0], self._unfinished = bytes(self._unfinished), bytearray(rest)
-        try:
-            for line in complete:
-                lines.append(json.loads(line.decode()))
-        except ValueError:  # A proxy has put its error page into the stream.
-            self.ended = True
+        lines = _parse_lines(complete)
+        self.ended = len(lines) < len(complete)  # A proxy has put its error page into the stream.
         return lines
 
     async def _read(self, timeout: float) -> bytes:
@@ -1741,12 +1743,15 @@ class _Network(abc.ABC):
             self._contexts[ssl.SSLContext] = context
         return self._contexts.get(ssl.SSLContext)
 
-    async def take(self, host: str, timeout: float) -> _Connection:
-        """Returns an idle connection that the node has not closed, or a new one."""
-        idle = self._idle.get(self._owner(), {}).get(host)
-        while idle:
+    def pool(self, host: str) -> list[_Connection]:
+        """Returns the idle connections to a node that the caller may use."""
+        return self._idle.setdefault(self._owner(), {}).setdefault(host, [])
+
+    async def take(self, pool: list[_Connection]) -> Optional[_Connection]:
+        """Returns an idle connection that the node has not closed, if there is one."""
+        while pool:
             try:
-                connection = idle.pop()
+                connection = pool.pop()
             except IndexError:  # Another thread has taken the last one.
                 break
             try:
@@ -1756,18 +1761,18 @@ class _Network(abc.ABC):
                 connection.close()
                 raise
             connection.close()
+        return None
+
+    async def connect(self, host: str, timeout: float) -> _Connection:
         url = urlsplit("//" + host)
         return await self._connect(url.hostname or "", url.port or (443 if self.tls else 80), timeout)
-
-    def put_back(self, host: str, connection: _Connection) -> None:
-        self._idle.setdefault(self._owner(), {}).setdefault(host, []).append(connection)
 
     async def close(self) -> None:
         self._close_idle(self._owner())
         await self.sleep(0)  # An event loop closes sockets in its next turn.
 
     def _close_idle(self, owner: Hashable) -> None:
-        for idle in list(self._idle.pop(owner, {}).values()):
+        for idle in list(self._idle.get(owner, {}).values()):
             with contextlib.suppress(IndexError):
                 while True:
                     idle.pop().close()
@@ -1782,7 +1787,7 @@ class _Network(abc.ABC):
     @abc.abstractmethod
     async def sleep(self, seconds: float) -> None: ...
 
-    def in_slot(self, send: Callable[..., Awaitable[_T]], *arguments: object) -> Awaitable[_T]:
+    def in_slot(self, send: Callable[..., _Call[_T]], *arguments: object) -> _Call[_T]:
         """Sends requests within the limit on concurrent ones, if there is one."""
         return send(*arguments)
 
@@ -1812,25 +1817,31 @@ class _BlockingNetwork(_Network):
 class _BlockingConnection(_Connection):
     def __init__(self, connected: socket.socket) -> None:
         self._socket = connected
+        self._timeout = connected.gettimeout()  # Setting it is a system call.
         # poll is much cheaper than a read that fails. But Windows has none, and gevent only imitates it.
         self._poll = select.poll() if inspect.isbuiltin(getattr(select, "poll", None)) else None
         if self._poll:
             self._poll.register(connected, select.POLLIN)
 
     def _set_timeout(self, timeout: float) -> None:
-        if self._socket.gettimeout() != timeout:  # Setting it is a system call.
-            self._socket.settimeout(timeout)
+        self._socket.settimeout(timeout)
+        self._timeout = timeout
 
     def send(self, head: bytes, body: bytes, timeout: float) -> None:
-        self._set_timeout(timeout)
+        if timeout != self._timeout:
+            self._set_timeout(timeout)
         try:
-            for data in [head + body] if len(body) < 64 << 10 else [head, body]:  # one packet, or no copy
-                self._socket.sendall(data)
+            if len(body) < 64 << 10:
+                self._socket.sendall(head + body)  # one packet
+            else:
+                self._socket.sendall(head)
+                self._socket.sendall(body)  # no copy
         except (BrokenPipeError, ConnectionResetError):
             pass  # If the node refuses a large value before it has all of it, its response is there.
 
     async def receive(self, timeout: float) -> bytes:
-        self._set_timeout(timeout)
+        if timeout != self._timeout:
+            self._set_timeout(timeout)
         try:
             return self._socket.recv(64 << 10)
         except (BlockingIOError, ssl.SSLWantReadError):  # with a timeout of 0
@@ -1862,6 +1873,9 @@ class _AsyncNetwork(_Network):
         return asyncio.get_running_loop()
 
     async def _connect(self, host: str, port: int, timeout: float) -> _Connection:
+        for owner in list(self._idle):
+            if cast(asyncio.AbstractEventLoop, owner).is_closed():
+                self._idle.pop(owner, None)
         loop = asyncio.get_running_loop()
         connecting = loop.create_connection(_AsyncConnection, host, port, ssl=self._tls_context())
         _, connection = await _within(timeout, connecting, undo=lambda connected: connected[1].close())
@@ -1870,13 +1884,12 @@ class _AsyncNetwork(_Network):
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def in_slot(self, send: Callable[..., Awaitable[_T]], *arguments: object) -> _T:
+    async def in_slot(self, send: Callable[..., _Call[_T]], *arguments: object) -> _T:
         # Without a limit, gather() of ten thousand calls would open as many connections.
         loop = asyncio.get_running_loop()
         if loop not in self._slots:
             for closed in [other for other in list(self._slots) if other.is_closed()]:
                 self._slots.pop(closed, None)
-                self._idle.pop(closed, None)
             self._slots[loop] = asyncio.Semaphore(64)
         async with self._slots[loop]:
             return await send(*arguments)
@@ -1948,6 +1961,11 @@ _ELSEWHERE = HTTPStatus.MISDIRECTED_REQUEST  # The node is in another cluster, a
 _TOO_LARGE = HTTPStatus.REQUEST_ENTITY_TOO_LARGE  # The node may not have read the whole request.
 _WITHOUT_BODY = HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED
 _END_OF_HEAD = re.compile(rb"\n\r?\n")
+_HEADER = re.compile(  # only those that this client reads, since each one costs time
+    r"\n(connection|content-(?:length|type)|dht-[a-z-]+|etag|link|retry-after|transfer-encoding):(.*)",
+    re.ASCII | re.IGNORECASE)
+_ASCII_JSON = json.JSONEncoder()
+_UNICODE_JSON = json.JSONEncoder(ensure_ascii=False)
 _DIGITS = re.compile(r"\d+")
 _PLAIN_KEY = re.compile(r"[\w-][\w.-]*(?:/[\w-][\w.-]*)*", re.ASCII)  # needs no escapes in a path
 _ATOMIC = "/db?atomic"
@@ -1992,21 +2010,33 @@ class _Operation(NamedTuple):
 
 
 def _checked(given: Union[Op, Add]) -> _Operation:
-    if not isinstance(given, Add) and not hasattr(given, "op"):
-        raise TypeError(f"an operation is of type {type(given).__name__}: give a dht.Op or dht.Add")
-    key, if_match, absent = _key(given.key), _if_match(given.version), bool(given.absent)
     if isinstance(given, Add):
-        limits = {"min": given.min, "max": given.max}
-        bounds = {name: _integer(name, bound) for name, bound in limits.items() if bound is not None}
-        by = _integer("by", given.by)
-        return _Operation("add", key, _ttl(given.ttl), if_match, absent, by=by, bounds=bounds)
+        return _checked_add(given)
+    if not hasattr(given, "op"):
+        raise TypeError(f"an operation is of type {type(given).__name__}: give a dht.Op or dht.Add")
+    if given.op == "put":
+        return _checked_put(given.key, given.value, given.ttl, given.version, given.absent, given.media_type)
+    key, if_match, absent = _key(given.key), _if_match(given.version), bool(given.absent)
     if given.op == "add":
         raise TypeError("an add in a batch is dht.Add(key, by)")
     media_type = _header("media_type", given.media_type) if given.media_type else ""
-    if given.op != "put":
-        return _Operation(_str(given.op), key, _ttl(given.ttl or None), if_match, absent, b"", media_type)
-    ttl = given.ttl if given.ttl == "keep" else _ttl(given.ttl)
-    return _Operation("put", key, ttl, if_match, absent, _bytes(given.value), media_type)
+    return _Operation(_str(given.op), key, _ttl(given.ttl or None), if_match, absent, b"", media_type)
+
+
+def _checked_put(key: str, value: object, ttl: Any, version: object, absent: object,
+                 media_type: str) -> _Operation:
+    key, if_match = _key(key), _if_match(version)
+    media_type = _header("media_type", media_type) if media_type else ""
+    ttl = ttl if ttl in (None, "keep") else _ttl(ttl)
+    return _Operation("put", key, ttl, if_match, bool(absent), _bytes(value), media_type)
+
+
+def _checked_add(add: Add) -> _Operation:
+    key, if_match, absent = _key(add.key), _if_match(add.version), bool(add.absent)
+    limits = {"min": add.min, "max": add.max}
+    bounds = {name: _integer(name, bound) for name, bound in limits.items() if bound is not None}
+    by = _integer("by", add.by)
+    return _Operation("add", key, _ttl(add.ttl), if_match, absent, by=by, bounds=bounds)
 
 
 def _str(argument: object) -> str:
@@ -2170,15 +2200,31 @@ def _key_or_prefix(line: Mapping[str, Any]) -> str:
     return _text(line, "prefix" if "prefix" in line or "prefix64" in line else "key")
 
 
-def _record(line: Mapping[str, Any]) -> Record:
+def _record(line: Mapping[str, Any], key: Optional[str] = None) -> Record:
+    if key is None:
+        key = _text(line, "key")
     value = line["value"].encode() if "value" in line else base64.b64decode(line["value64"])
     media_type = line.get("type", "application/octet-stream")
-    return Record(_text(line, "key"), value, int(line["etag"]), line.get("ttl"), media_type)
+    return Record(key, value, int(line["etag"]), line.get("ttl"), media_type)
+
+
+def _parse_lines(lines: list[bytes]) -> list[dict[str, Any]]:
+    """Parses lines up to the first that is not JSON."""
+    with contextlib.suppress(ValueError):  # One call for all takes a third of the time.
+        parsed: list[dict[str, Any]] = json.loads((b"[%b]" % b",\n".join(lines)).decode())
+        if len(parsed) == len(lines):
+            return parsed
+    parsed = []
+    with contextlib.suppress(ValueError):
+        for line in lines:
+            parsed.append(json.loads(line.decode()))
+    return parsed
 
 
 def _line(operation: _Operation) -> bytes:
-    key = operation.key.encode(errors="surrogateescape")
-    fields: dict[str, object] = {"op": operation.kind, "key64": base64.b64encode(key).decode()}
+    key = base64.b64encode(operation.key.encode("utf-8", "surrogateescape"))
+    line = b'{"op": %b, "key64": "%b"' % (_ASCII_JSON.encode(operation.kind).encode(), key)
+    fields: dict[str, object] = {}
     if operation.ttl == "keep":
         fields["ttl"] = "keep"
     elif operation.ttl is not None:
@@ -2189,17 +2235,23 @@ def _line(operation: _Operation) -> bytes:
         fields.update(operation.bounds, by=operation.by)
     if operation.media_type:
         fields["type"] = operation.media_type
-    value = b", " + _value_member(operation.value) if operation.kind == "put" else b""
-    return json.dumps(fields).encode()[:-1] + value + b"}\n"
+    if fields:  # Most lines have none, and encoding a dict costs more than all the rest.
+        line += b", " + _ASCII_JSON.encode(fields)[1:-1].encode()
+    if operation.kind == "put":
+        return b"%b, %b}\n" % (line, _value_member(operation.value))
+    return line + b"}\n"
 
 
 def _value_member(value: bytes) -> bytes:
     """Returns a value as text or in base64, whichever is shorter, since a transaction's body has a limit."""
-    forms = [b'"value64": "%b"' % base64.b64encode(value)]
-    if len(value) <= 1 << 20:  # No transaction has more, and escapes can make text six times as long.
-        with contextlib.suppress(UnicodeDecodeError):
-            forms.append(b'"value": ' + json.dumps(value.decode(), ensure_ascii=False).encode())
-    return min(forms, key=len)
+    binary = b'"value64": "%b"' % base64.b64encode(value)
+    if len(value) > 1 << 20:  # No transaction has as much, and escapes can make text six times as long.
+        return binary
+    try:
+        text = b'"value": ' + _UNICODE_JSON.encode(value.decode()).encode()
+    except UnicodeDecodeError:
+        return binary
+    return text if len(text) < len(binary) else binary
 
 
 def _lines_request(path: str, operations: Sequence[_Operation]) -> _Request:
@@ -2219,7 +2271,7 @@ def _operations(changes: Any) -> list[Union[Op, Add]]:
 
 
 def _found(key: str, line: Mapping[str, Any]) -> Optional[Record]:
-    return _record({**line, "key": key}) if line.get("found", True) else None
+    return _record(line, str(key)) if line.get("found", True) else None
 
 
 def _result(operation: _Operation, line: Mapping[str, Any]) -> Union[Record, int, None]:

@@ -75,6 +75,8 @@ class TableTest(unittest.TestCase):
         whole = head + b"Content-Length: 3\r\n\r\nabc"
         for responses in [
             [whole], [head + b"\r\nabc"], [chunked + b"0\r\nA: b\r\n\r\n"],
+            [b"HTTP/1.1 200\ndht-served-by:a\nX-Content-Length: 1\nCONTENT-LENGTH:\t3 \n\nabcd"],
+            [head + b"Content-Length: 3\r\nContent-Length: 2\r\n\r\nabc"],
             [b"HTTP/1.1 103 Early Hints\r\nLink: <a>\r\n\r\n" + whole],
             [chunked.replace(b"ab", b"xx"), whole[:-1], b"SSH-2.0\r\n", whole],  # Three are retried.
         ]:
@@ -128,6 +130,10 @@ class TableTest(unittest.TestCase):
                 table.put("k", "v")
                 self.assertTrue(server.has_closed.wait(60))
                 self.assertEqual(table.put("k", "v"), 7)
+
+    def test_keeps_the_lines_before_a_proxys_error_page(self) -> None:
+        for page in [b"<html>", b"", b"1, 2", b"\xff"]:
+            self.assertEqual(dht._parse_lines([b'{"status": 200}', page, b"{}"]), [{"status": 200}])
 
     def test_batch_reuses_its_connection(self) -> None:
         with mock.patch("socket.create_connection", wraps=socket.create_connection) as connect:
