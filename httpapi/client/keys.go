@@ -47,12 +47,12 @@ func (v Version) tag() string { return `"` + strconv.FormatUint(uint64(v), 10) +
 
 // versionOf returns the version in a response's ETag, or 0.
 func versionOf(h http.Header) Version {
-	v, _ := record.VersionOf(h.Get("ETag"))
+	v, _ := record.VersionOf(h.Get(etagHeader))
 	return Version(v)
 }
 
 // ttlOf returns the remaining time to live in a response, or 0.
-func ttlOf(h http.Header) time.Duration { return time.Duration(headerInt(h, "DHT-TTL")) * time.Second }
+func ttlOf(h http.Header) time.Duration { return time.Duration(headerInt(h, ttlHeader)) * time.Second }
 
 // Value is the result of a read. Found is false if the key does not exist.
 type Value struct {
@@ -130,7 +130,7 @@ func (c *Client) get(ctx context.Context, key string, header http.Header, wait t
 	if err != nil {
 		return Value{}, err
 	}
-	if h.Get("DHT-Found") == "false" {
+	if h.Get(foundHeader) == "false" {
 		return Value{}, nil
 	}
 	return Value{
@@ -154,9 +154,9 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options PutO
 		header.Set("Content-Type", options.MediaType)
 	}
 	if options.KeepTTL {
-		header.Set("DHT-TTL", "keep")
+		header.Set(ttlHeader, "keep")
 	} else if options.TTL != 0 {
-		header.Set("DHT-TTL", options.TTL.String())
+		header.Set(ttlHeader, options.TTL.String())
 	}
 	// Not PUT, which proxies retry; see delete.go.
 	h, err := c.write(ctx, call{method: http.MethodPost, path: keyPath + key, header: header, body: value, wait: options.Wait}, options.Condition)
@@ -172,9 +172,9 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options PutO
 func (c *Client) Renew(ctx context.Context, key string, ttl time.Duration, condition Condition) error {
 	condition.IfPresent = true
 	header := condition.header()
-	header.Set("DHT-TTL", ttl.String())
+	header.Set(ttlHeader, ttl.String())
 	if ttl == 0 {
-		header.Set("DHT-TTL", "none")
+		header.Set(ttlHeader, "none")
 	}
 	_, err := c.write(ctx, call{
 		method: http.MethodPatch, path: keyPath + key, header: header, wait: condition.Wait, idempotent: condition.IfVersion != 0,

@@ -22,6 +22,15 @@ const (
 	largeBody = 1 << 20
 )
 
+// The headers of every request for a key, in net/http's canonical spelling. Any other costs an allocation at each use.
+const (
+	clusterHeader  = "Dht-Cluster"
+	etagHeader     = "Etag"
+	foundHeader    = "Dht-Found"
+	servedByHeader = "Dht-Served-By"
+	ttlHeader      = "Dht-Ttl"
+)
+
 // call describes one HTTP request.
 type call struct {
 	method string
@@ -90,7 +99,7 @@ func (c *call) target() string {
 // at least one of these headers, and its other responses to a Client are never HTML.
 func (c *call) isFromNode(h http.Header) bool {
 	if strings.HasPrefix(c.path, keyPath) {
-		return h.Get("DHT-Served-By") != "" || h.Get("ETag") != "" || h.Get("DHT-Found") != ""
+		return h.Get(servedByHeader) != "" || h.Get(etagHeader) != "" || h.Get(foundHeader) != ""
 	}
 	return !strings.HasPrefix(h.Get("Content-Type"), "text/html")
 }
@@ -118,7 +127,7 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 		req.Header.Add("Prefer", fmt.Sprintf("wait=%d", call.wait/time.Second))
 	}
 	if c.clusterID != "" {
-		req.Header.Set("DHT-Cluster", c.clusterID)
+		req.Header.Set(clusterHeader, c.clusterID)
 	}
 	if call.idempotencyKey != "" {
 		setIdempotencyKey(req.Header, call.idempotencyKey)
@@ -177,10 +186,12 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 		}
 		defer resp.Body.Close()
 		var in io.Reader = idleReader{resp.Body, idle, timeout}
+		length := resp.ContentLength
 		if call.statusOnly {
+			length = -1
 			in = io.LimitReader(in, 4<<10) // enough to reach the end of a node's response, and so to reuse the connection
 		}
-		body, err = lines.ReadAll(in)
+		body, err = readBody(in, length)
 		header = resp.Header
 		// A 2xx proves that a write took effect, so failing to read its body, which is usually empty, is no error.
 		// A partial body is one, though: the truncated sum of an Add would be a wrong number.
@@ -199,6 +210,16 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 		c.learnRoute(header)
 	}
 	return body, header, nil
+}
+
+// readBody reads a body whose length is -1 if it is unknown. It allocates a large one only as the bytes arrive.
+func readBody(in io.Reader, length int64) ([]byte, error) {
+	if length < 0 || length > largeBody {
+		return lines.ReadAll(in)
+	}
+	body := make([]byte, length)
+	n, err := io.ReadFull(in, body)
+	return body[:n], err
 }
 
 // readJSON gets a path and decodes the JSON response.

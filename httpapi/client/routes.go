@@ -44,7 +44,7 @@ func (c *Client) routeTo(key string) (*member, *Client) {
 
 // learnRoute updates a route from the DHT-Served-By header of a response, and starts a refresh if one is due.
 func (c *Client) learnRoute(h http.Header) {
-	name, rest, _ := strings.Cut(h.Get("DHT-Served-By"), "; partition=")
+	name, rest, _ := strings.Cut(h.Get(servedByHeader), "; partition=")
 	number, _, _ := strings.Cut(rest, ";")
 	p, err := strconv.ParseUint(number, 10, 31)
 	if err != nil {
