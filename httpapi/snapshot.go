@@ -33,17 +33,17 @@ func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *l
 	if r.Method == http.MethodHead {
 		return nil
 	}
-	changes := ""
+	event := "snapshot"
 	if l.view.Changes {
-		changes = `,"changes":true`
+		event = "changes"
 	}
 	var start time.Time
 	err = snapshot.Read(r.Context(), out.client.setUrgent, func(page partition.Page) error {
 		if start.IsZero() {
 			start = time.Now()
 			setLastTransaction(w.Header(), page.TxnAge)
-			fmt.Fprintf(out.buf, `{"event":"snapshot"%s,"partition":%d,"cluster":%q,"time":%q,"end":%q}`,
-				changes, l.Partitions[0], page.Cluster, start.UTC().Format(time.RFC3339), snapshotEnd)
+			fmt.Fprintf(out.buf, `{"event":%q,"partition":%d,"cluster":%q,"time":%q,"end":%q}`,
+				event, l.Partitions[0], page.Cluster, start.UTC().Format(time.RFC3339), snapshotEnd)
 		}
 		return writeSnapshotPage(&out, page.Items, time.Since(start))
 	})
@@ -60,9 +60,9 @@ func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *l
 func writeSnapshotPage(out *listingWriter, items []partition.Listed, elapsed time.Duration) error {
 	for _, item := range items {
 		if item.Record.Tombstone {
-			out.buf.WriteString(out.before + `{"op":"delete",`)
+			out.buf.WriteString(out.before + "{")
 			record.WriteMember(out.buf, "key", item.Key)
-			out.buf.WriteByte('}')
+			out.buf.WriteString(`,"op":"delete"}`)
 			continue
 		}
 		if item.TTL != 0 {

@@ -253,7 +253,7 @@ func (b *backup) open(ctx context.Context, node *Client, p int) (*snapshotRespon
 	switch {
 	case err != nil:
 		return nil, err
-	case resp.marker.Event != "snapshot" || resp.marker.Cluster != b.plan.cluster:
+	case resp.marker.Event != "snapshot" && !resp.marker.IsChanges(), resp.marker.Cluster != b.plan.cluster:
 		resp.close()
 		return nil, resp.request.fail(errClusterChanged, false)
 	case b.Consistent && b.views == nil && resp.lastTxn != "":
