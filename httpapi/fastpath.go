@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"net/http"
+	"net/http/httputil"
 	"net/url"
 	"os"
 	"slices"
@@ -15,8 +16,8 @@ import (
 	"time"
 )
 
-// fastPath serves plain requests for keys, and transactions, without net/http. Most of the cost of a GET is in parsing
-// the request and writing the response, and net/http does more than these requests need.
+// fastPath serves plain requests for keys, listings and transactions without net/http. Most of the cost of a GET is in
+// parsing the request and writing the response, and net/http does more than these requests need.
 //
 // Each request starts in the fast path, which parses the few forms that most clients use. A request with anything else
 // in it goes to net/http, which reads it from its start (handover.go). The handlers are the same, because the fast path
@@ -43,7 +44,8 @@ type fastPath struct {
 	status      int
 	date        time.Time // when its head was written; zero once the next bytes have been sent
 	wroteHead   bool
-	left        int // bytes of the body that are not written yet
+	left        int  // bytes of the body that are not written yet
+	chunked     bool // see beginStream
 
 	// detector runs detectDisconnect if a request takes long.
 	detector     *time.Timer
@@ -197,10 +199,14 @@ func (f *fastPath) handle(body []byte) (more bool) {
 	}
 	clear(f.header)
 	f.status, f.wroteHead, f.left = http.StatusOK, false, 0
+	f.chunked = false
 	_ = f.conn.SetDeadline(time.Now().Add(responseTimeout))
 	f.detector.Reset(disconnectCheckDelay)
 	f.server.ServeHTTP(f, f.request)
 	f.writeHead(nil)
+	if f.chunked {
+		f.out.WriteString("0\r\n\r\n")
+	}
 	return f.left == 0 && f.header["Connection"] == nil
 }
 
@@ -210,11 +216,14 @@ func (f *fastPath) Header() http.Header { return f.header }
 // WriteHeader implements http.ResponseWriter.
 func (f *fastPath) WriteHeader(status int) { f.status = status }
 
-// Write implements http.ResponseWriter. Without a Content-Length, p is the whole body.
+// Write implements http.ResponseWriter. Without a Content-Length or beginStream, p is the whole body.
 func (f *fastPath) Write(p []byte) (int, error) {
 	f.writeHead(p)
 	if f.request.Method == http.MethodHead {
 		return len(p), nil
+	}
+	if f.chunked {
+		return f.writeChunk(p)
 	}
 	if len(p) > f.left {
 		return 0, http.ErrContentLength
@@ -223,18 +232,40 @@ func (f *fastPath) Write(p []byte) (int, error) {
 	return f.out.Write(p)
 }
 
+// beginStream announces that the body comes in several writes. Unless its length is known, each becomes a chunk.
+func (f *fastPath) beginStream() { f.chunked = f.header["Content-Length"] == nil }
+
+// writeChunk sends a chunk at once. A handler that aborts leaves the last chunk out, so the client sees the truncation.
+func (f *fastPath) writeChunk(p []byte) (int, error) {
+	n, _ := httputil.NewChunkedWriter(f.out).Write(p) // an error sticks until Flush
+	return n, f.out.Flush()
+}
+
+// FlushError is for http.ResponseController.
+func (f *fastPath) FlushError() error {
+	if !f.wroteHead {
+		return nil // detectDisconnect may be using f.out
+	}
+	return f.out.Flush()
+}
+
 // fastWriter sends responses. For the first bytes after a head it reuses the time of the Date header, because
 // reading the clock is slow on some machines. The client may take long for the rest, so that goes through
 // clientConn.Write, which records the time of each part.
 type fastWriter struct{ f *fastPath }
 
-func (w fastWriter) Write(p []byte) (int, error) {
+func (w fastWriter) Write(p []byte) (n int, err error) {
 	now := w.f.date
 	w.f.date = time.Time{}
 	if now.IsZero() || len(p) > fastBuffer {
-		return w.f.conn.Write(p)
+		n, err = w.f.conn.Write(p)
+	} else {
+		n, err = w.f.conn.writeAt(now, p)
 	}
-	return w.f.conn.writeAt(now, p)
+	if err != nil {
+		w.f.conn.markDisconnected() // cancels the request, as in net/http
+	}
+	return n, err
 }
 
 // SetWriteDeadline is for http.ResponseController.
@@ -258,9 +289,13 @@ func (f *fastPath) writeHead(p []byte) {
 	head := f.request.Method == http.MethodHead
 	f.left = len(p)
 	length := f.header["Content-Length"]
-	if length != nil {
+	switch {
+	case f.chunked:
+		f.left = 0
+		out.WriteString("\r\nTransfer-Encoding: chunked")
+	case length != nil:
 		f.left, _ = strconv.Atoi(length[0])
-	} else if f.status != http.StatusNotModified && (f.left > 0 || !head) {
+	case f.status != http.StatusNotModified && (f.left > 0 || !head):
 		out.WriteString("\r\nContent-Length: ")
 		out.Write(strconv.AppendInt(out.AvailableBuffer(), int64(f.left), 10))
 	}

@@ -85,14 +85,15 @@ func (f *fastPath) parseTarget(line []byte) form {
 	method, line, _ := bytes.Cut(line, []byte(" "))
 	target, proto, _ := bytes.Cut(line, []byte(" "))
 	known := slices.IndexFunc(plainMethods, func(m string) bool { return m == string(method) })
-	isPlainTarget := bytes.HasPrefix(target, []byte(keyPrefix)) || string(target) == "/db?"+atomicQuery
+	isListing := string(method) == http.MethodGet && isPlainListing(target)
+	isPlainTarget := isListing || bytes.HasPrefix(target, []byte(keyPrefix)) || string(target) == "/db?"+atomicQuery
 	if known < 0 || string(proto) != "HTTP/1.1" || !isPlainTarget || bytes.IndexByte(target, '#') >= 0 {
 		return unsupported
 	}
 	r := f.request
 	r.Method, r.RequestURI = plainMethods[known], string(target)
 	path, query, hasQuery := strings.Cut(r.RequestURI, "?")
-	if hasQuery && (r.Method != http.MethodPost || !isPlainQuery(query)) {
+	if hasQuery && !isListing && (r.Method != http.MethodPost || !isPlainQuery(query)) {
 		return unsupported
 	}
 	f.url.Path, f.url.RawQuery = path, query
@@ -104,6 +105,23 @@ func (f *fastPath) parseTarget(line []byte) form {
 		f.url.Path = path
 	}
 	return plain
+}
+
+// isPlainListing reports whether a target is a listing or count, and certainly no watch or snapshot.
+func isPlainListing(target []byte) bool {
+	query, ok := bytes.CutPrefix(target, []byte("/db?"))
+	if !ok {
+		return false
+	}
+	for parameter := range bytes.SplitSeq(query, []byte("&")) {
+		name, _, _ := bytes.Cut(parameter, []byte("="))
+		switch string(name) {
+		case "prefix", "after", "limit", "delimiter", "values", "count":
+		default:
+			return false
+		}
+	}
+	return true
 }
 
 // isPlainQuery reports whether a query is like the one of an add, such as add=1&ttl=1.5.

@@ -20,7 +20,7 @@ func TestConnectionReturnsToFastPath(t *testing.T) {
 		c := f.dial(t)
 		for _, request := range []string{
 			withBody("GET /readyz HTTP/1.1", ""),
-			withBody("GET /db?prefix=none HTTP/1.1", ""),
+			withBody("GET /db?prefix=none&partition=0 HTTP/1.1", ""),
 			withBody("GET /db/k HTTP/1.1\r\nPrefer: wait=5", ""),
 			withBody("POST /db HTTP/1.1\r\n"+linesType, writeM),
 			withBody("PUT /db/large HTTP/1.1", strings.Repeat(get, 3000)),

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
+	"sync"
 
 	"pipelinedht/partition/kv"
 )
@@ -31,6 +32,9 @@ const (
 // defaultLimit is the number of keys and common prefixes on a page, unless the client sets one.
 const defaultLimit = 1000
 
+// listingBuffers spares a short listing an allocation that would cost as much as reading its keys.
+var listingBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, listingBuffer) }}
+
 // listHandler handles GET /db, except for watches.
 type listHandler struct{ service *kv.Service }
 
@@ -49,7 +53,10 @@ func (s *listHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery
 	clearDeadlines(w)
 	w.Header().Add("Vary", "Accept")
 	out := listingWriter{ctx: r.Context(), format: format, values: l.Values, after: "\n", client: streamWriter{w: w}}
-	out.buf = bufio.NewWriterSize(&out.client, listingBuffer)
+	out.buf = listingBuffers.Get().(*bufio.Writer)
+	out.buf.Reset(&out.client)
+	defer listingBuffers.Put(out.buf)
+	defer out.buf.Reset(nil)
 	if q.count {
 		return s.serveCount(w, r, l, &out)
 	}

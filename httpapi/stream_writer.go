@@ -55,6 +55,9 @@ func (s *streamWriter) finish() error {
 }
 
 func (s *streamWriter) send(b []byte) (int, error) {
+	if fast, ok := s.w.(*fastPath); ok && !s.started {
+		fast.beginStream()
+	}
 	s.started = true
 	if s.left <= 0 {
 		quantum, timeout := listingBuffer, responseTimeout
