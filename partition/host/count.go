@@ -1,7 +1,6 @@
 package host
 
 import (
-	"fmt"
 	"time"
 
 	"pipelinedht/partition"
@@ -20,31 +19,50 @@ const (
 // count counts keys in partitions of which this node is primary. It reads them as a listing does, so it counts exactly
 // those that would be listed. It returns an error only if it has made no progress.
 func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Count) error {
-	if err := routes.CheckPartitions(req.Partitions...); err != nil {
+	l := partition.Listing{Partitions: req.Partitions, Prefix: req.Prefix, After: req.After, Bytes: countReadBytes}
+	r, err := ls.newPageReader(caller, routes, &l, req.LedAt)
+	if err != nil {
 		return err
 	}
-	ctx, cancel := caller.WithTimeout(ls.timeout)
-	defer cancel()
-	blocked := ls.executor.awaitIntents(caller, routes, req.Partitions, keyRange{req.Prefix, (&partition.Listing{Prefix: req.Prefix}).End()})
-	if ls.workers.Acquire(ctx, 1) != nil {
-		return fmt.Errorf("%w: too many listings", partition.ErrUnavailable)
+	req.Partitions = l.Partitions
+	if r == nil {
+		req.Finished = len(req.Partitions)
+		return nil
 	}
-	defer ls.workers.Release(1)
-	scanned := 0
+	defer r.close()
+	if len(req.Resume) == 0 {
+		index, err := r.openIndex()
+		if err != nil {
+			return err
+		}
+		if index != nil && index.stream.Done && len(r.refused) == 0 {
+			req.Keys = len(index.stream.Items)
+			req.Finished = len(req.Partitions)
+			return nil
+		}
+	}
+	return r.countPartitions(req)
+}
+
+// countPartitions counts one partition after the other, which reads many keys faster than the index does.
+func (r *pageReader) countPartitions(req *rpc.Count) error {
+	if err := r.acquireWorker(); err != nil {
+		return err
+	}
+	r.scanned = 0
 	start := time.Now()
-	for req.Finished < len(req.Partitions) && scanned < maxCountScanned && time.Since(start) < pageTimeout {
-		l := partition.Listing{Partitions: req.Partitions[req.Finished:][:1], Prefix: req.Prefix, Bytes: countReadBytes}
-		s := merge.Stream{Partition: l.Partitions[0], After: req.Resume, ReadAhead: countReadKeys}
+	for req.Finished < len(req.Partitions) && !r.isSpent(maxCountScanned, start) {
+		isFirstRead := r.scanned == 0
+		s := merge.Stream{Partition: req.Partitions[req.Finished], After: req.Resume, ReadAhead: countReadKeys}
 		if len(req.Resume) == 0 {
 			s.After = req.After
 		}
-		records := 0
-		err := blocked[s.Partition]
+		err := r.refused[s.Partition]
 		if err == nil {
-			records, err = ls.readPartition(caller, routes, &l, &s)
+			err = r.readPartition(&s, countReadBytes)
 		}
 		switch {
-		case err != nil && scanned == 0:
+		case err != nil && isFirstRead:
 			return err
 		case err != nil:
 			return nil
@@ -53,7 +71,6 @@ func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Cou
 		}
 		req.Keys += len(s.Items)
 		req.Resume = s.After
-		scanned += seekCost + records
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -20,11 +21,6 @@ import (
 )
 
 const (
-	// maxKeysPerRead limits one read of a partition. Reads are small, since a page may need only one key of each
-	// partition, and no view of the store stays open between them.
-	maxKeysPerRead = 256
-	// maxReadAhead limits the keys, of all partitions together, that have been read and wait to be merged.
-	maxReadAhead = 32 << 10
 	// maxPageScanned limits the keys that a primary scans for one page. It scans more than it lists if keys share a
 	// common prefix or were deleted. Each read counts as seekCost further keys.
 	maxPageScanned, seekCost = 128 << 10, 8
@@ -33,13 +29,20 @@ const (
 	pageTimeout = time.Second
 )
 
-// errPageLimit stops the merge when a page has reached maxPageScanned or pageTimeout.
+// errPageLimit stops the merge before the page is full, as at maxPageScanned or pageTimeout.
 var errPageLimit = errors.New("the page ends here")
 
 // listings builds pages of keys.
 //
-// A page takes milliseconds of CPU, and any client may request a thousand listings. So at most half of the processors
-// work on listings. Otherwise a write, which passes through several goroutines, would queue behind listings at each.
+// Keys are spread by hash, so every partition may have some of a page. There are two ways to find them:
+//
+//   - The node's index has all keys in order, and each record is then looked up (listing_index.go). That costs nothing
+//     for each partition, but a random read for each key.
+//   - Each partition is read in order, and the results are merged (listing_partitions.go). That costs a seek for each
+//     partition, but little for each key. It serves pages of thousands of keys, and nodes that have no index.
+//
+// A long page takes milliseconds of CPU, and any client may request a thousand of them. So at most half of the
+// processors work on those. Otherwise a write, which passes through several goroutines, would queue behind them at each.
 type listings struct {
 	executor      *executor
 	core          *lockedCore
@@ -48,84 +51,156 @@ type listings struct {
 	ttlClock      *ttlClock
 	removeExpired func(ctx context.Context, keys [][]byte) error
 	timeout       time.Duration       // Config.Timeout
-	workers       *semaphore.Weighted // limits concurrent listings and counts
+	workers       *semaphore.Weighted // limits concurrent long pages and counts
 }
 
 // list builds a page from partitions of which this node is primary. If one of them stops being served midway, the
 // page ends at the last key read from it.
 func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List) error {
-	l := &req.Listing
-	if err := routes.CheckPartitions(l.Partitions...); err != nil {
+	l := req.Listing
+	r, err := ls.newPageReader(caller, routes, &l, req.LedAt)
+	if r == nil {
 		return err
 	}
-	ctx, cancel := caller.WithTimeout(ls.timeout)
+	defer r.close()
+	index, err := r.openIndex()
+	if err != nil {
+		return err
+	}
+	if index != nil {
+		req.Page = r.merge([]*merge.Stream{&index.stream}, index.readMore)
+	} else {
+		streams, err := r.openPartitions()
+		if err != nil {
+			return err
+		}
+		req.Page = r.merge(streams, r.readMoreOfPartition)
+	}
+	if len(r.refused) > 0 {
+		req.Refused = slices.Sorted(maps.Keys(r.refused))
+		req.RefusedErr = r.refused[req.Refused[0]]
+	}
+	return nil
+}
+
+// pageReader reads one page of a listing, or one step of a count.
+type pageReader struct {
+	*listings
+	caller    rpc.Caller
+	routes    *router.Routes
+	listing   *partition.Listing
+	keys      keyRange        // from the cursor to the end of the listing
+	hasAllLed bool            // the listing's partitions are those that this node leads in routes
+	refused   partitionErrors // the partitions that the page does not cover
+	scanned   int             // towards maxPageScanned
+	hasWorker bool
+}
+
+// newPageReader returns a reader that has passed the barrier of transactions. The caller closes it. It returns nil
+// after an error, or if no key can follow the cursor. ledAt is as in rpc.List, and sets l.Partitions.
+func (ls *listings) newPageReader(
+	caller rpc.Caller, routes *router.Routes, l *partition.Listing, ledAt partition.Version,
+) (*pageReader, error) {
+	led := routes.LedBy(ls.core.cfg.Self)
+	if ledAt != 0 {
+		if ledAt != routes.Version || len(led) == 0 {
+			return nil, partition.ErrNotPrimary
+		}
+		l.Partitions = led
+	} else if err := routes.CheckPartitions(l.Partitions...); err != nil {
+		return nil, err
+	}
+	from, ok := l.Start(l.After)
+	if !ok {
+		return nil, nil
+	}
+	r := &pageReader{
+		listings: ls, caller: caller, routes: routes, listing: l,
+		keys: keyRange{from, l.End()}, hasAllLed: ledAt != 0 || slices.Equal(l.Partitions, led),
+	}
+	r.refused = ls.executor.awaitIntents(caller, routes, r.contended(0), r.keys) // the barrier needs no lease, so no time
+	return r, nil
+}
+
+func (r *pageReader) close() {
+	if r.hasWorker {
+		r.workers.Release(1)
+	}
+}
+
+// acquireWorker waits for one of listings.workers, unless the reader has one.
+func (r *pageReader) acquireWorker() error {
+	if r.hasWorker {
+		return nil
+	}
+	ctx, cancel := r.caller.WithTimeout(r.timeout)
 	defer cancel()
-	from, _ := l.Start(l.After)
-	blocked := ls.executor.awaitIntents(caller, routes, l.Partitions, keyRange{from, l.End()})
-	if ls.workers.Acquire(ctx, 1) != nil {
+	if r.workers.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: too many listings", partition.ErrUnavailable)
 	}
-	defer ls.workers.Release(1)
-	expected := l.Bytes / merge.ItemBytes // keys in the page
-	if l.Limit > 0 {
-		expected = min(expected, l.Limit)
+	r.hasWorker = true
+	return nil
+}
+
+// contended returns the partitions that must be checked one by one. The core has passed all others at once: see
+// replica.Node.Contended.
+func (r *pageReader) contended(now health.Instant) []partition.ID {
+	partitions := r.listing.Partitions
+	if r.hasAllLed {
+		_ = r.core.query(func(core *replica.Node) error { // if the core has stopped, each partition's check says so
+			if contended, ok := core.Contended(r.routes.Version, r.keys.from, r.keys.to, now); ok {
+				partitions = contended
+			}
+			return nil
+		})
 	}
-	maxKeys := max(2, min(maxKeysPerRead, maxReadAhead/len(l.Partitions)))
-	first := min(maxKeys, 1+3*expected/2/len(l.Partitions))
-	streams := make([]merge.Stream, len(l.Partitions))
-	reads := make([]rangeRead, len(l.Partitions))
-	var expired [][]byte
-	for i, p := range l.Partitions {
-		streams[i] = merge.Stream{Partition: p, After: l.After, ReadAhead: first}
-		reads[i] = ls.readKeys(l, &streams[i])
-		expired = append(expired, reads[i].expired...)
+	return partitions
+}
+
+// wants reports whether the page covers the partition of a key.
+func (r *pageReader) wants(key []byte) bool {
+	p := r.routes.PartitionOf(key)
+	if r.refused[p] != nil {
+		return false
 	}
-	if err := ls.removeExpired(ctx, expired); err != nil {
-		return err
+	if r.hasAllLed {
+		return r.routes.Table[p].Primary == r.core.cfg.Self
 	}
-	var served []*merge.Stream
-	// Read the clock once for all partitions. For a partition without matching keys it would be half of the cost.
-	now := ls.core.clock()
-	for i, p := range l.Partitions {
-		err := blocked[p]
-		if err == nil {
-			err = ls.confirm(caller, routes, l, &streams[i], reads[i], now)
-		}
-		if err != nil {
-			req.Refused = append(req.Refused, p)
-			req.RefusedErr = err
-			continue
-		}
-		served = append(served, &streams[i])
-	}
-	// The limits count only from here, or a page whose first reads hit a slow disk would end after one key.
-	scanned := 0
+	_, found := slices.BinarySearch(r.listing.Partitions, p)
+	return found
+}
+
+// merge merges streams that have had their first read. The page's limits count only from here, or a page whose first
+// reads hit a slow disk would end after one key.
+func (r *pageReader) merge(streams []*merge.Stream, readMore func(*merge.Stream) error) partition.Page {
+	r.scanned = 0
 	start := time.Now()
-	readMore := func(from *merge.Stream) error {
-		if scanned >= maxPageScanned || time.Since(start) >= pageTimeout {
+	refill := func(s *merge.Stream) error {
+		if r.isSpent(maxPageScanned, start) {
 			return errPageLimit
 		}
-		from.ReadAhead = min(2*from.ReadAhead, maxKeys)
-		records, err := ls.readPartition(caller, routes, l, from)
-		scanned += seekCost + records
-		return err
+		return readMore(s)
 	}
-	req.Page = merge.Page(l, served, readMore, func(item *partition.Listed) bool { return ls.readListed(caller, routes, item) })
-	return nil
+	return merge.Page(r.listing, streams, refill, r.readListed)
+}
+
+func (r *pageReader) isSpent(maxScanned int, start time.Time) bool {
+	return r.scanned >= maxScanned || time.Since(start) >= pageTimeout
+}
+
+// deleteExpired deletes expired values. Until that has committed, a listing must not leave them out.
+func (r *pageReader) deleteExpired(keys [][]byte) error {
+	if len(keys) == 0 {
+		return nil
+	}
+	ctx, cancel := r.caller.WithTimeout(r.timeout)
+	defer cancel()
+	return r.removeExpired(ctx, keys)
 }
 
 // Values up to maxEagerValue are read together with their keys. Larger ones are read only when the merge takes them,
 // because many partitions are read ahead. Values above maxListedValue are left out.
 const maxEagerValue, maxListedValue = 4 << 10, 64 << 10
-
-// eagerValueLimit returns the size up to which a value is read together with its key, or -1 if the caller wants no
-// values. If a partition's share of the page fits only a few values, it is cheaper to read just those that are taken.
-func eagerValueLimit(l *partition.Listing) int {
-	if l.Values {
-		return min(maxEagerValue, l.Bytes/len(l.Partitions)/4)
-	}
-	return -1
-}
 
 // listedOf converts a record to an item of a listing, changefeed or snapshot. A value above maxBytes is left out. With
 // a negative maxBytes no value is wanted.
@@ -142,8 +217,8 @@ func listedOf(key []byte, rec partition.Record, ttl time.Duration, maxBytes int)
 }
 
 // readListed fetches a value that was left out, unless it is too large. It returns false if the key is gone.
-func (ls *listings) readListed(caller rpc.Caller, routes *router.Routes, item *partition.Listed) bool {
-	res, err := ls.executor.readCommitted(caller, routes, routes.PartitionOf(item.Key), item.Key, maxListedValue)
+func (r *pageReader) readListed(item *partition.Listed) bool {
+	res, err := r.executor.readCommitted(r.caller, r.routes, r.routes.PartitionOf(item.Key), item.Key, maxListedValue)
 	if err != nil {
 		return true
 	}
@@ -152,124 +227,50 @@ func (ls *listings) readListed(caller rpc.Caller, routes *router.Routes, item *p
 	return res.Found
 }
 
-// readPartition reads the next keys of a partition into s, and returns how many records it has scanned. It may find
-// no keys although the partition has more.
-//
-// As in executor.tryRead, it reads the store first, and then has the core check the result.
-func (ls *listings) readPartition(caller rpc.Caller, routes *router.Routes, l *partition.Listing, s *merge.Stream) (records int, err error) {
-	read := ls.readKeys(l, s)
-	if err := ls.removeExpired(caller.Client, read.expired); err != nil {
-		return 0, err
-	}
-	return read.records, ls.confirm(caller, routes, l, s, read, ls.core.clock())
-}
-
 // rangeRead is a range of keys as read from the store, before the core has checked it.
 type rangeRead struct {
-	items     []partition.Listed
-	expired   [][]byte // keys in items whose values have expired, and may be gone by now
-	from      []byte   // the start of the range
-	last      []byte   // its last key; nil: the range reaches the end of the listing
-	exhausted bool     // the stream was at its end already
-	records   int      // records scanned
-	err       error
+	items   []partition.Listed
+	expired [][]byte // keys whose values have expired, and may be gone by now
+	from    []byte   // the start of the range
+	last    []byte   // its last key; nil: the range reaches the end of the listing
 }
 
-// confirm has the core check a range, resolves its pending writes and expired values, and puts it into the stream. The
-// store must have been read before now.
-func (ls *listings) confirm(caller rpc.Caller, routes *router.Routes, l *partition.Listing, s *merge.Stream, read rangeRead, now health.Instant) error {
-	if read.exhausted {
-		s.Items = nil
-		s.Done = true
+func (read *rangeRead) putInto(s *merge.Stream) {
+	s.Items = read.items
+	s.After = read.last
+	s.Done = read.last == nil
+}
+
+// passFolderKey keeps the range from ending at a key such as "a/", which as a cursor would skip the whole folder, even
+// if the key turns out not to exist. It extends the range to the next possible key, and then returns true. The caller
+// must read that key.
+func (read *rangeRead) passFolderKey(l *partition.Listing) bool {
+	if read.last == nil || !bytes.Equal(l.CommonPrefix(read.last), read.last) {
+		return false
+	}
+	read.last = storage.KeyAfter(read.last)
+	return true
+}
+
+// reread reads a key of the range as a single read does, which waits for its pending write. That may add an item, or
+// remove one. Keys beyond the listing's prefix are ignored.
+func (r *pageReader) reread(read *rangeRead, key []byte) error {
+	if !bytes.HasPrefix(key, r.listing.Prefix) {
 		return nil
 	}
-	if read.err != nil {
-		return fmt.Errorf("%w: %v", partition.ErrUnavailable, read.err)
-	}
-	pending, err := ls.core.pending(routes, s.Partition, read.from, read.last, now)
+	res, err := r.executor.readCommitted(r.caller, r.routes, r.routes.PartitionOf(key), key, maxEagerValue)
 	if err != nil {
 		return err
 	}
-	items := read.items
-	for _, key := range append(pending, read.expired...) {
-		if bytes.HasPrefix(key, l.Prefix) {
-			items, err = ls.applyPending(caller, routes, l, items, key)
-			if err != nil {
-				return err
-			}
-		}
-	}
-	s.Items = items
-	s.After = read.last
-	s.Done = read.last == nil
-	return nil
-}
-
-// readKeys reads the next keys that have a value in this node's replica.
-func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) rangeRead {
-	slot := ls.replicas.slot(s.Partition)
-	from, ok := l.Start(s.After)
-	if slot == 0 || !ok {
-		return rangeRead{from: from, exhausted: !ok}
-	}
-	read := rangeRead{from: from}
-	maxValue := eagerValueLimit(l)
-	budget := l.Bytes / len(l.Partitions)
-	var folder []byte // the common prefix of the last key
-	take := func(r cachedRecord) (more bool) {
-		read.records++
-		read.last = r.key
-		if !r.Tombstone {
-			res := partition.Result{Record: r.Record}
-			if err := ls.ttlClock.setTTL(&res); errors.Is(err, replica.ErrExpired) {
-				read.expired = append(read.expired, r.key)
-			} else if err != nil {
-				read.err = err
-				return false
-			}
-			read.items = append(read.items, listedOf(r.key, r.Record, res.TTL, maxValue))
-			budget -= len(r.key)
-			if l.Values {
-				budget -= len(r.Value) + r.LeftOut
-			}
-			// The merge drops the rest of a folder, and continues after it.
-			if folder != nil && bytes.HasPrefix(r.key, folder) {
-				return false
-			}
-			folder = l.CommonPrefix(r.key)
-		}
-		return read.records < s.ReadAhead && budget >= 0
-	}
-	done, err := ls.replicas.states[s.Partition].readAhead.read(&scan{
-		keyRange: keyRange{from, l.End()}, store: ls.store, slot: slot, partitions: len(ls.replicas.states),
-		maxValue: max(maxValue, 0), take: take,
-	})
-	ls.replicas.reportDamage(s.Partition, slot, err)
-	read.err = errors.Join(read.err, err)
-	if done {
-		read.last = nil
-	}
-	return read
-}
-
-// applyPending waits until a key's pending write is committed, and applies its result to items. The write may add a
-// key, or delete one.
-func (ls *listings) applyPending(
-	caller rpc.Caller, routes *router.Routes, l *partition.Listing, items []partition.Listed, key []byte,
-) ([]partition.Listed, error) {
-	res, err := ls.executor.readCommitted(caller, routes, routes.PartitionOf(key), key, maxEagerValue)
-	if err != nil {
-		return nil, err
-	}
-	i, listed := slices.BinarySearchFunc(items, key, func(i partition.Listed, key []byte) int { return bytes.Compare(i.Key, key) })
+	i, listed := slices.BinarySearchFunc(read.items, key, func(i partition.Listed, key []byte) int { return bytes.Compare(i.Key, key) })
 	switch {
 	case listed && !res.Found:
-		items = slices.Delete(items, i, i+1)
+		read.items = slices.Delete(read.items, i, i+1)
 	case res.Found:
 		if !listed {
-			items = slices.Insert(items, i, partition.Listed{})
+			read.items = slices.Insert(read.items, i, partition.Listed{})
 		}
-		items[i] = listedOf(key, res.Record, res.TTL, eagerValueLimit(l))
+		read.items[i] = listedOf(key, res.Record, res.TTL, eagerValueLimit(r.listing))
 	}
-	return items, res.Close()
+	return res.Close()
 }

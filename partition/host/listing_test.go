@@ -30,9 +30,7 @@ func (w *world) list(id id) []string {
 }
 
 func TestListingOfOwnKeysHasEachKeyAtItsPrimaryOnly(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := threeNodes(t)
-		defer w.close()
+	withAndWithoutIndex(t, threeNodes, func(t *testing.T, w *world) {
 		var want []string
 		for i := range 1000 {
 			key := fmt.Sprint("key", i)
@@ -65,9 +63,7 @@ func TestListingOfOwnKeysHasEachKeyAtItsPrimaryOnly(t *testing.T) {
 }
 
 func TestListingFailsWithoutLease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := threeNodes(t)
-		defer w.close()
+	withAndWithoutIndex(t, threeNodes, func(t *testing.T, w *world) {
 		w.put(1, "key", "value")
 		w.isolate(1, true)
 		time.Sleep(2 * time.Second)
@@ -85,6 +81,7 @@ func TestListingFailsIfPartitionIsUnavailable(t *testing.T) {
 		defer w.close()
 		w.shared.place(func(p int) []id { return []id{id(1 + p%2)} })
 		w.waitUntilPlaced(10 * time.Second)
+		w.setIndexed(true)
 		for i := range 20 {
 			w.put(1, fmt.Sprint("key", i), "v")
 		}
@@ -111,6 +108,7 @@ func TestListingOmitsLargeValues(t *testing.T) {
 		defer w.close()
 		w.shared.place(func(p int) []id { return []id{id(1 + p%2)} })
 		w.waitUntilPlaced(10 * time.Second)
+		w.setIndexed(true)
 		sizes := map[string]int{"empty": 0, "small": 100, "middle": maxEagerValue + 1, "large": maxListedValue + 1}
 		for key, size := range sizes {
 			w.put(1, key, strings.Repeat("v", size))
@@ -134,9 +132,7 @@ func TestListingOmitsLargeValues(t *testing.T) {
 
 // A delete that has not reached all replicas may still be undone, so until then its key exists.
 func TestListingKeepsKeyWithUncommittedDelete(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := threeNodes(t)
-		defer w.close()
+	withAndWithoutIndex(t, threeNodes, func(t *testing.T, w *world) {
 		const key = "key"
 		w.put(1, key, "value")
 		primary := w.shared.latest().Table[partition.Of([]byte(key), 16)].Primary
@@ -165,6 +161,7 @@ func TestListingProgressesDuringMassExpiry(t *testing.T) {
 		defer w.close()
 		w.shared.place(func(int) []id { return []id{1, 2} })
 		w.waitUntilPlaced(10 * time.Second)
+		w.setIndexed(true)
 		var puts []*partition.Request
 		for i := range 5000 {
 			op := partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "session%04d", i), Value: []byte("v"), TTL: time.Minute}
@@ -200,6 +197,7 @@ func TestListingThatWaitsBlocksNoOthers(t *testing.T) {
 		defer w.close()
 		w.shared.place(func(int) []id { return []id{1, 2, 3} })
 		w.waitUntilPlaced(10 * time.Second)
+		w.setIndexed(true)
 		w.putWithTTL(1, "session", "v", time.Second)
 		w.put(1, "user", "v")
 		w.kill(2)

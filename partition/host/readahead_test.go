@@ -2,12 +2,9 @@ package host
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"pipelinedht/partition"
 )
@@ -40,6 +37,7 @@ func TestReadAheadBoundsReadAmplificationOfExport(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, disk := meteredNode(t, 128)
 				defer w.close()
+				w.setIndexed(false)
 				w.writeAll(keys, func(i int) partition.Op {
 					return partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "key%05d", i), Value: randomBytes(i, size)}
 				})
@@ -66,6 +64,7 @@ func TestReadAheadScansDeletedKeysOnce(t *testing.T) {
 		const jobs, left = 4000, 10
 		w, disk := meteredNode(t, 16)
 		defer w.close()
+		w.setIndexed(false)
 		job := func(i int) []byte { return fmt.Appendf(nil, "jobs/%05d", i) }
 		w.writeAll(jobs, func(i int) partition.Op {
 			return partition.Op{Kind: partition.OpPut, Key: job(i), Value: randomBytes(i, 2000)}
@@ -100,61 +99,11 @@ func TestReadAheadScansDeletedKeysOnce(t *testing.T) {
 	})
 }
 
-// Listings with all kinds of parameters leave cached ranges behind, and writes fall into them.
-func TestReadAheadShowsEveryAcknowledgedWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 2, 2, 1, 2)
-		defer w.close()
-		r := rand.New(rand.NewPCG(1, 2))
-		text := func(length int) (s string) {
-			for range length {
-				s += []string{"a", "b", "/", "\x00", "\xff"}[r.IntN(5)]
-			}
-			return s
-		}
-		model := make(map[string]string)
-		for step := range 1200 {
-			if step%200 == 0 {
-				w.shared.place(func(p int) []id { return spread(1, 2)(p + step/200)[:1+step/400%2] })
-				w.waitUntilPlaced(10 * time.Second)
-			}
-			switch key := text(1 + r.IntN(3)); r.IntN(4) {
-			case 0:
-				model[key] = fmt.Sprint(step, strings.Repeat("v", r.IntN(2)*maxEagerValue))
-				w.put(1, key, model[key])
-			case 1:
-				if _, existed := model[key]; w.del(1, key).Existed != existed {
-					t.Fatalf("step %d: the delete of %q says that it existed: %t", step, key, !existed)
-				}
-				delete(model, key)
-			}
-			l := partition.Listing{
-				Prefix: []byte(text(r.IntN(3))), After: []byte(text(r.IntN(3))), Values: r.IntN(2) == 0, Limit: r.IntN(30), Bytes: 1 << 20,
-			}
-			var got, want []string
-			for key := range model {
-				if strings.HasPrefix(key, string(l.Prefix)) && key > string(l.After) {
-					want = append(want, key)
-				}
-			}
-			slices.Sort(want)
-			for _, item := range w.pages(l) {
-				got = append(got, string(item.Key))
-				if l.Values && string(item.Record.Value) != model[string(item.Key)] {
-					t.Fatalf("step %d: %q has the value %.9q, want %.9q", step, item.Key, item.Record.Value, model[string(item.Key)])
-				}
-			}
-			if !slices.Equal(got, want) {
-				t.Fatalf("step %d: %q after %q: listed %q, want %q", step, l.Prefix, l.After, got, want)
-			}
-		}
-	})
-}
-
 func TestReadAheadServesDeletesOfListedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, disk := meteredNode(t, 64)
 		defer w.close()
+		w.setIndexed(false)
 		key := func(i int) []byte { return fmt.Appendf(nil, "key%05d", i) }
 		w.writeAll(4000, func(i int) partition.Op {
 			return partition.Op{Kind: partition.OpPut, Key: key(i), Value: randomBytes(i, 3000)}
@@ -175,6 +124,7 @@ func TestReadAheadReadsNoValuesForKeyListing(t *testing.T) {
 		const partitions, size = 64, 60_000
 		w, disk := meteredNode(t, partitions)
 		defer w.close()
+		w.setIndexed(false)
 		w.writeAll(300, func(i int) partition.Op {
 			return partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "key%05d", i), Value: randomBytes(i, size)}
 		})

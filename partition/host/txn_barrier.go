@@ -30,14 +30,22 @@ func (ex *executor) awaitIntent(caller rpc.Caller, routes *router.Routes, p part
 	return ex.awaitIntents(caller, routes, []partition.ID{p}, keyRange{key, append(key[:len(key):len(key)], 0)})[p]
 }
 
-// awaitIntents is the barrier for a range of keys in some partitions. It returns the errors by partition.
-func (ex *executor) awaitIntents(caller rpc.Caller, routes *router.Routes, partitions []partition.ID, keys keyRange) (errs map[partition.ID]error) {
-	fail := func(p partition.ID, err error) {
-		if errs == nil {
-			errs = make(map[partition.ID]error)
-		}
-		errs[p] = err
+// partitionErrors says why some partitions cannot be read. It is nil until there is an error.
+type partitionErrors map[partition.ID]error
+
+// add records err, unless it is nil.
+func (errs *partitionErrors) add(p partition.ID, err error) {
+	if err == nil {
+		return
 	}
+	if *errs == nil {
+		*errs = make(partitionErrors)
+	}
+	(*errs)[p] = err
+}
+
+// awaitIntents is the barrier for a range of keys in some partitions. It returns the errors by partition.
+func (ex *executor) awaitIntents(caller rpc.Caller, routes *router.Routes, partitions []partition.ID, keys keyRange) (errs partitionErrors) {
 	var done sync.WaitGroup
 	var waiters []*inflightOp
 	for _, p := range partitions {
@@ -69,16 +77,14 @@ func (ex *executor) awaitIntents(caller rpc.Caller, routes *router.Routes, parti
 			}
 			return nil
 		})
-		if err != nil {
-			fail(p, err)
-		}
+		errs.add(p, err)
 	}
 	done.Wait()
 	for _, w := range waiters {
 		if errors.Is(w.completion.Err, replica.ErrRetry) {
-			fail(w.partition, errStepRetry)
-		} else if w.completion.Err != nil {
-			fail(w.partition, w.completion.Err)
+			errs.add(w.partition, errStepRetry)
+		} else {
+			errs.add(w.partition, w.completion.Err)
 		}
 	}
 	return errs

@@ -37,7 +37,7 @@ type merger struct {
 	readValue  func(*partition.Listed) (found bool)
 }
 
-// Stream is one sorted input of a merge: a partition, or a primary's whole response.
+// Stream is one sorted input of a merge: a partition, a primary's index, or a primary's whole response.
 type Stream struct {
 	Items []partition.Listed // read, but not yet merged
 	After []byte             // the source has been read up to this key
@@ -81,6 +81,21 @@ const (
 	leftOutBytes = 256 << 10
 )
 
+// SizeOf returns how much an item counts towards Listing.Bytes.
+func SizeOf(item *partition.Listed) int {
+	size := len(item.Key) + len(item.Record.Value) + ItemBytes
+	if item.LeftOut {
+		size += leftOutBytes
+	}
+	return size
+}
+
+// IsFull reports whether a page with that many items, of that total size, takes no more.
+func IsFull(l *partition.Listing, items, size int) bool {
+	isAtLimit := l.Limit > 0 && items >= l.Limit
+	return items > 0 && (isAtLimit || size >= l.Bytes)
+}
+
 func (m *merger) page() (page partition.Page) {
 	heap.Init(m)
 	if common := m.listing.CommonPrefix(m.listing.After); len(common) == len(m.listing.After) {
@@ -90,16 +105,13 @@ func (m *merger) page() (page partition.Page) {
 	for {
 		item, ok := m.next()
 		switch {
-		case ok && len(page.Items) > 0 && (len(page.Items) == m.listing.Limit || size >= m.listing.Bytes):
+		case ok && IsFull(m.listing, len(page.Items), size):
 			page.Next = page.Items[len(page.Items)-1].Key
 			return page
 		case ok:
 			if !item.LeftOut || m.readValue == nil || m.readValue(&item) {
 				page.Items = append(page.Items, item)
-				size += len(item.Key) + len(item.Record.Value) + ItemBytes
-				if item.LeftOut {
-					size += leftOutBytes
-				}
+				size += SizeOf(&item)
 			}
 		case len(m.streams) == 0:
 			return page

@@ -35,6 +35,12 @@ const (
 	listHidden     failpoint = "list hidden"     // T11: give hidden keys to listings
 	writeHidden    failpoint = "write hidden"    // T11: let a client write a hidden key
 
+	// These break the check of all partitions at once, in read_range.go.
+	staleSummary     failpoint = "stale summary"      // keep the summary although a primary has changed
+	listWithoutLease failpoint = "list without lease" // list although a follower may have taken over
+	listUncommitted  failpoint = "list uncommitted"   // overlook uncommitted writes
+	listLocked       failpoint = "list locked"        // overlook intents
+
 	// These belong to package host, which the simulation here does not cover.
 	WakeNobody     failpoint = "wake nobody"     // wake no waiters when a key changes
 	SweepUnsettled failpoint = "sweep unsettled" // T6: delete an expired receipt although an intent needs it

@@ -11,14 +11,14 @@ import (
 
 var failpoints = []failpoint{
 	readWithoutCheck, readWithoutLease, ackAcrossTerms, forgetUnknown, growUnrequired, grantBeforeUp,
-	takeOverEarly, forgetCommitted, ownTime, assignClosed, forgetSums,
+	takeOverEarly, forgetCommitted, ownTime, assignClosed, forgetSums, staleSummary, listWithoutLease, listUncommitted,
 }
 
 // txnFailpoints show only in histories with transactions.
 var txnFailpoints = []failpoint{
 	ignoreLocks, checkUnlocked, forgetIntents, skipBarrier, forgetAborts, decideAnyTerm, ignoreReceipts, ignoreDeadline,
 	hideIntents, failpoint(txn.HoldAndWait), splitPairs, resolveAsNew, failpoint(txn.RespondEarly), watchHidden, listHidden,
-	writeHidden,
+	writeHidden, listLocked,
 }
 
 var backupFailpoints = []failpoint{SkipJournal, OmitDeletes, TrustPositions}

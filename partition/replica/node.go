@@ -39,6 +39,7 @@ type Node struct {
 
 	health     *health.Monitor // the failure detectors
 	succession succession
+	led        ledSummary
 
 	out       outbox
 	unsent    []*primary // with entries to send
@@ -104,6 +105,7 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 		n.upAt = self.UpAt
 		old = nil // no row has been adopted yet
 		n.replicas = make([]*localReplica, len(m.Table))
+		n.led.isActive = make([]bool, len(m.Table))
 	}
 	if old == nil || !slices.Equal(old.Peers, m.Peers) {
 		n.broadcastAll = true

@@ -86,6 +86,7 @@ func (r *localReplica) endTerm() {
 		return
 	}
 	r.primary = nil
+	r.node.led.invalidate()
 	for _, pr := range p.others {
 		pr.stop()
 	}
@@ -112,6 +113,7 @@ func (p *primary) updateProgress() {
 		return gone
 	})
 	p.required = nil
+	p.node.led.invalidate()
 	for _, pr := range p.others {
 		if pr.inSync() {
 			pr.promoting = false
@@ -190,6 +192,7 @@ func (p *primary) stepDown() {
 		p.failWaiters()
 	}
 	p.phase = steppedDown
+	p.node.led.invalidate()
 	p.stepDownSentAt = p.node.now
 	for _, pr := range p.others {
 		// A learner that gets a StepDown supports a takeover. One that this node still hears has no reason to.

@@ -37,6 +37,9 @@ func (w *world) check() {
 	for _, n := range w.nodes {
 		if n.core != nil && n.core.up && n.stoppedAt == 0 { // a node does nothing during a clock stall
 			w.checkNode(n)
+			if w.seq%16 == 0 { // a wrong summary lasts for many events
+				w.checkSummary(n.core)
+			}
 		}
 	}
 }
@@ -102,6 +105,22 @@ func (w *world) checkNode(n *simNode) {
 		started := g.clock().Sub(g.core.startedAt) < g.core.cfg.TakeoverDelay
 		if q := g.core.peers[n.id]; !started && (q == nil || g.clock() >= q.noTakeoverUntil) {
 			t.fail("invariant 5: node %d has a lease from node %d that no takeover delay covers", n.id, g.id)
+		}
+	}
+}
+
+// checkSummary verifies that Contended passes only partitions in which a read of any key would pass.
+func (w *world) checkSummary(n *Node) {
+	contended, ok := n.Contended(n.m.Version, nil, nil, n.now)
+	for id := range partition.ID(len(n.m.Table)) {
+		row := &n.m.Table[id]
+		if !ok || row.Primary != n.cfg.Self || slices.Contains(contended, id) {
+			continue
+		}
+		isClear, _ := n.IsClear(id, row.Term)
+		err := n.CheckRead(id, row.Term, nil, n.now)
+		if !isClear || err != nil || len(n.Pending(id, nil, nil)) > 0 {
+			w.oracle.fail("invariant 14: node %d may list partition %d, but not read all its keys: %v", n.cfg.Self, id, err)
 		}
 	}
 }

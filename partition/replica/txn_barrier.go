@@ -25,7 +25,7 @@ func (n *Node) IsClear(id partition.ID, term partition.Term) (bool, error) {
 func (n *Node) Locked(id partition.ID, from, to []byte) (keys [][]byte) {
 	p := n.replicas[id].primary
 	add := func(key string) {
-		if key >= string(from) && (len(to) == 0 || key < string(to)) {
+		if isInRange(key, from, to) {
 			keys = append(keys, []byte(key))
 		}
 	}

@@ -312,6 +312,7 @@ func (p *primary) lock(key string, l *keyLock) {
 	l.since = p.node.now
 	p.locks[key] = l
 	p.node.intents++
+	p.node.led.markActive(p.id)
 }
 
 func (p *primary) unlock(key string) {

@@ -264,6 +264,7 @@ func (p *primary) accept(w waiter, entries ...partition.Entry) {
 		w.seq = e.ID.Seq
 		p.dedupe.add(&e.LogRecord)
 	}
+	p.node.led.markActive(p.id)
 	p.commitDirtyAt = p.node.now
 	p.wait(w)
 	p.append(p.window.push(entries...))

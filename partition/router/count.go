@@ -25,15 +25,15 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 	if routes.Level < rpc.CountLevel {
 		return errors.ErrUnsupported
 	}
-	wanted, err := r.partitionsOf(routes, &l)
+	wanted, err := r.sharesOf(routes, &l)
 	if err != nil {
 		return err
 	}
 	var addMu sync.Mutex
 	group, ctx := errgroup.WithContext(ctx)
-	for _, partitions := range routes.byPrimary(wanted) {
+	for _, partitions := range wanted.byPrimary {
 		group.Go(func() error {
-			req := rpc.Count{Partitions: partitions, Prefix: l.Prefix, After: l.After}
+			req := rpc.Count{Partitions: partitions, LedAt: wanted.ledAt, Prefix: l.Prefix, After: l.After}
 			for len(req.Partitions) > 0 {
 				resp, err := r.countStep(ctx, req)
 				if err == nil {
@@ -45,6 +45,7 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 					return err
 				}
 				req.Partitions = req.Partitions[resp.Finished:]
+				req.LedAt = 0
 				req.Resume = resp.Resume
 			}
 			return nil
@@ -62,11 +63,15 @@ func (r *Router) countStep(ctx context.Context, req rpc.Count) (rpc.Count, error
 		if err != nil {
 			return req, err
 		}
+		if routes.Version != req.LedAt {
+			req.LedAt = 0 // the request may go to another node now
+		}
 		resp := req
 		err = r.call(retry.Caller, routes, req.Partitions[0], &resp)
 		if err == nil {
 			return resp, nil
 		}
+		req.LedAt = 0 // the primary may have another map
 		if !retry.shouldRetry(routes, req.Partitions[0], err) {
 			break
 		}

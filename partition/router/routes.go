@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"pipelinedht/partition"
@@ -24,6 +25,8 @@ type Routes struct {
 	Up      bool
 	commits []knownCommit // by partition; shared by all Routes
 	next    chan struct{} // closed when these Routes are replaced
+	// led returns all partitions by their primary. It groups them on first use. Callers must not change the result.
+	led func() map[partition.NodeID][]partition.ID
 }
 
 // Routes returns the latest Routes.
@@ -36,6 +39,7 @@ func (r *Router) Map() *partition.Map { return r.routes.Load().Map }
 func (r *Router) Adopt(m *partition.Map, up bool) {
 	old := r.routes.Load()
 	routes := &Routes{Map: m, Up: up, commits: old.commits, next: make(chan struct{})}
+	routes.led = sync.OnceValue(func() map[partition.NodeID][]partition.ID { return routes.byPrimary(routes.all()) })
 	if routes.commits == nil {
 		routes.commits = make([]knownCommit, len(m.Table))
 	}
@@ -107,6 +111,18 @@ func (routes *Routes) info(p partition.ID) partition.Info {
 func (routes *Routes) primaryName(p partition.ID) string {
 	peer, _ := routes.Peer(routes.Table[p].Primary)
 	return peer.Name
+}
+
+// LedBy returns the partitions of which a node is the primary, ascending. The caller must not change them.
+func (routes *Routes) LedBy(node partition.NodeID) []partition.ID { return routes.led()[node] }
+
+// all returns the IDs of all partitions.
+func (routes *Routes) all() []partition.ID {
+	ids := make([]partition.ID, len(routes.Table))
+	for i := range ids {
+		ids[i] = partition.ID(i)
+	}
+	return ids
 }
 
 // byPrimary groups partitions by their primary, preserving their order.

@@ -11,7 +11,8 @@ const CountLevel partition.Level = 4
 // Count counts the keys of some partitions, one partition after the other. The primary stops after a bounded
 // amount of work, or at a partition that it cannot read. The caller then sends another Count for the rest.
 type Count struct {
-	Partitions []partition.ID // ascending
+	Partitions []partition.ID    // ascending
+	LedAt      partition.Version // as in List
 	Prefix     []byte
 	After      []byte // only keys above it count
 	// Resume is the last key counted in the first unfinished partition, or empty if there is none. The response
@@ -31,11 +32,10 @@ func (q *Count) Lane() (lane partition.Lane, longPoll bool) {
 }
 
 func (q *Count) request(c *wire.Coder) {
-	codePartitions(c, &q.Partitions)
+	codeShare(c, &q.Partitions, &q.LedAt)
 	c.Bytes(&q.Prefix)
 	c.Bytes(&q.After)
 	c.Rest(&q.Resume)
-	c.Check(len(q.Partitions) > 0)
 }
 
 func (q *Count) response(c *wire.Coder) {

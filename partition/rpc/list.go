@@ -10,6 +10,9 @@ import (
 // List fetches one primary's share of a page of a listing.
 type List struct {
 	partition.Listing
+	// LedAt, unless it is 0, is sent in place of Partitions, which must be all that the primary leads in the map of this
+	// version. A primary with another map responds partition.ErrNotPrimary. It needs partition.IndexLevel.
+	LedAt partition.Version
 
 	Page       partition.Page // covers all partitions but those in Refused
 	Refused    []partition.ID // partitions that the primary cannot read now
@@ -28,11 +31,22 @@ func (q *List) request(c *wire.Coder) {
 	c.Flags(&q.Values)
 	wire.Number(c, &q.Limit)
 	wire.Number(c, &q.Bytes)
-	codePartitions(c, &q.Partitions)
+	codeShare(c, &q.Partitions, &q.LedAt)
 	c.Bytes(&q.Prefix)
 	c.Bytes(&q.After)
 	c.Bytes(&q.Delimiter)
-	c.Check(len(q.Partitions) > 0)
+}
+
+// codeShare codes a list of partitions, or else an empty list and ledAt.
+func codeShare(c *wire.Coder, partitions *[]partition.ID, ledAt *partition.Version) {
+	if *ledAt != 0 {
+		partitions = new([]partition.ID)
+	}
+	codePartitions(c, partitions)
+	if len(*partitions) == 0 {
+		wire.Number(c, ledAt)
+		c.Check(*ledAt != 0)
+	}
 }
 
 func (q *List) response(c *wire.Coder) {

@@ -1,0 +1,218 @@
+package host
+
+import (
+	"bytes"
+	"errors"
+	"maps"
+	"slices"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/merge"
+	"pipelinedht/partition/replica"
+	"pipelinedht/partition/storage"
+)
+
+// The index says which keys may exist, in all replicas of this node. A listing takes those of its partitions as
+// candidates, looks up their records, and then has the core check the range, as a read does for its key. An entry of
+// the index is stored together with its record, so a key that the index lacks is absent or has a pending write.
+
+const (
+	// A seek in a partition costs about as much as lookupsPerSeek lookups of records, or as stepping over
+	// entriesPerSeek entries of the index. So these, times the number of partitions, limit one read of the index. If a
+	// page needs more, it is cheaper to read the partitions.
+	lookupsPerSeek, entriesPerSeek = 2, 64
+	// minLookups is the limit on lookups if there are few partitions.
+	minLookups = 64
+	// unthrottledWork is how much of maxPageScanned a page may use without a worker: about a hundred keys.
+	unthrottledWork = 512
+)
+
+// indexReader reads the keys of all partitions of a page as one stream.
+type indexReader struct {
+	*pageReader
+	stream       merge.Stream
+	items, bytes int // that the stream has yielded
+	misses       int // candidates of the last read that had no value, or an expired one
+}
+
+// candidates is a range of the index.
+type candidates struct {
+	keys    [][]byte // those of the page's partitions
+	from    []byte   // the start of the range
+	last    []byte   // its last key, of any partition; nil: the range reaches the end of the listing
+	tooMany bool     // it ends at the limit of one read, although the page needs more
+}
+
+// openIndex makes the first read of a page from the index, and refuses the partitions that fail in it. It returns nil
+// if this node has no index, or if it is cheaper to read the partitions.
+func (r *pageReader) openIndex() (*indexReader, error) {
+	ir := &indexReader{pageReader: r}
+	found, err := ir.findCandidates(r.keys.from)
+	if err != nil || found.tooMany {
+		return nil, nil // the store reports a damaged index itself
+	}
+	read, failed, err := ir.read(found)
+	if err != nil {
+		return nil, err
+	}
+	if len(failed) > 0 {
+		maps.Copy(failed, r.refused)
+		r.refused = failed
+		read.items = slices.DeleteFunc(read.items, func(item partition.Listed) bool { return !r.wants(item.Key) })
+	}
+	ir.yield(read)
+	return ir, nil
+}
+
+// readMore reads the next keys into the stream. The page has keys of all partitions by now, so it must end if one
+// of them fails.
+func (ir *indexReader) readMore(s *merge.Stream) error {
+	from, ok := ir.listing.Start(s.After)
+	if !ok {
+		s.Done = true
+		return nil
+	}
+	found, err := ir.findCandidates(from)
+	if err != nil {
+		return err
+	}
+	read, failed, err := ir.read(found)
+	if err != nil || len(failed) > 0 {
+		return errPageLimit
+	}
+	ir.yield(read)
+	return nil
+}
+
+func (ir *indexReader) yield(read rangeRead) {
+	read.putInto(&ir.stream)
+	ir.items += len(read.items)
+	for i := range read.items {
+		ir.bytes += merge.SizeOf(&read.items[i])
+	}
+}
+
+// findCandidates reads the index from a key on. It stops when the page would be full, with one key to spare, which
+// tells the merge that another page follows. It also stops within a folder, whose rest the merge will skip. After a
+// read with misses it takes more, so that a run of deleted or expired keys needs few reads.
+func (ir *indexReader) findCandidates(from []byte) (candidates, error) {
+	l := ir.listing
+	maxKeys := max(minLookups, lookupsPerSeek*len(l.Partitions))
+	maxEntries := entriesPerSeek * len(l.Partitions)
+	extra := 2 * ir.misses
+
+	found := candidates{from: from}
+	var folder []byte // the common prefix of the last candidate
+	var entries, inFolder, spare int
+	size := ir.bytes
+	stopped := false
+	err := ir.store.IndexedKeys(ir.core.cfg.Generation, from, ir.keys.to, func(key []byte, _ storage.Slot, _ bool) bool {
+		if folder == nil || !bytes.HasPrefix(key, folder) {
+			inFolder = 0
+		}
+		hasEnough := spare > extra || inFolder > extra
+		found.tooMany = !hasEnough && (len(found.keys) == maxKeys || entries == maxEntries)
+		if hasEnough || found.tooMany {
+			stopped = true
+			return false
+		}
+		entries++
+		found.last = append(found.last[:0], key...)
+		if !ir.wants(key) {
+			return true
+		}
+		if merge.IsFull(l, ir.items+len(found.keys), size) {
+			spare++
+		}
+		key = bytes.Clone(key)
+		found.keys = append(found.keys, key)
+		size += len(key) + merge.ItemBytes
+		folder = l.CommonPrefix(key)
+		inFolder++
+		return true
+	})
+	if !stopped {
+		found.last = nil
+	}
+	ir.scanned += seekCost + entries + len(found.keys)
+	return found, err
+}
+
+// read looks candidates up, and has the core check their range. The result holds for all partitions that have not
+// failed.
+func (ir *indexReader) read(found candidates) (read rangeRead, failed partitionErrors, err error) {
+	if ir.scanned > unthrottledWork {
+		if err := ir.acquireWorker(); err != nil {
+			return read, nil, err
+		}
+	}
+	read, failed = ir.lookUp(found)
+	if err := ir.deleteExpired(read.expired); err != nil {
+		return read, nil, err
+	}
+	unsure := read.expired
+	now := ir.core.clock()
+	for _, p := range ir.contended(now) {
+		if ir.refused[p] == nil {
+			pending, err := ir.core.pending(ir.routes, p, read.from, read.last, now)
+			failed.add(p, err)
+			unsure = append(unsure, pending...)
+		}
+	}
+	if read.passFolderKey(ir.listing) {
+		unsure = append(unsure, read.last)
+	}
+	for _, key := range unsure {
+		p := ir.routes.PartitionOf(key)
+		if ir.wants(key) && failed[p] == nil {
+			failed.add(p, ir.reread(&read, key))
+		}
+	}
+	return read, failed, nil
+}
+
+// lookUp reads the records of candidates. It ends the range early if their values fill the page.
+func (ir *indexReader) lookUp(found candidates) (read rangeRead, failed partitionErrors) {
+	l := ir.listing
+	read = rangeRead{from: found.from, last: found.last, items: make([]partition.Listed, 0, len(found.keys))}
+	ir.misses = 0
+	size := ir.bytes
+	for _, key := range found.keys {
+		isSpare := merge.IsFull(l, ir.items+len(read.items), size)
+		maxValue := -1
+		if l.Values && l.CommonPrefix(key) == nil {
+			maxValue = maxListedValue
+		}
+		p := ir.routes.PartitionOf(key)
+		item, exists, err := ir.lookUpKey(p, key, maxValue)
+		if errors.Is(err, replica.ErrExpired) {
+			read.expired = append(read.expired, key)
+		} else {
+			failed.add(p, err)
+		}
+		if !exists {
+			ir.misses++
+			continue
+		}
+		read.items = append(read.items, item)
+		size += merge.SizeOf(&item)
+		if isSpare {
+			read.last = key
+			break
+		}
+	}
+	return read, failed
+}
+
+// lookUpKey reads one record. maxValue is as in listedOf. Among the errors is replica.ErrExpired.
+func (ir *indexReader) lookUpKey(p partition.ID, key []byte, maxValue int) (item partition.Listed, exists bool, err error) {
+	res, err := ir.replicas.get(p, key, max(maxValue, 0))
+	defer res.Close()
+	if err == nil {
+		err = ir.ttlClock.setTTL(&res)
+	}
+	if err != nil || !res.Found {
+		return item, false, err
+	}
+	return listedOf(key, res.Record, res.TTL, maxValue), true, nil
+}

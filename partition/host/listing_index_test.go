@@ -1,0 +1,229 @@
+package host
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/rpc"
+)
+
+// withAndWithoutIndex runs a test in a world whose nodes have an index, and in one below its feature level.
+func withAndWithoutIndex(t *testing.T, start func(testing.TB) *world, test func(t *testing.T, w *world)) {
+	for name, indexed := range map[string]bool{"index": true, "no index": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := start(t)
+				defer w.close()
+				w.setIndexed(indexed)
+				test(t, w)
+			})
+		})
+	}
+}
+
+// setIndexed waits until all nodes have an index, or makes them do without.
+func (w *world) setIndexed(indexed bool) {
+	w.t.Helper()
+	if !indexed {
+		w.shared.change(func(m *partition.Map) { m.Level = partition.IndexLevel - 1 })
+	}
+	time.Sleep(time.Second)
+	for id, n := range w.nodes {
+		if n.cfg.Store.HasIndex(n.cfg.Generation) != indexed {
+			w.t.Fatalf("node %d has an index: %t", id, !indexed)
+		}
+	}
+}
+
+func listedKeys(items []partition.Listed) (keys []string) {
+	for _, item := range items {
+		keys = append(keys, string(item.Key))
+	}
+	return keys
+}
+
+// Without an index, listings leave cached ranges behind, and writes fall into them.
+func TestListingsAndCountsMatchModel(t *testing.T) {
+	withAndWithoutIndex(t, func(t testing.TB) *world { return newWorld(t, 2, 2, 1, 2) }, func(t *testing.T, w *world) {
+		r := rand.New(rand.NewPCG(1, 2))
+		text := func(length int) (s string) {
+			for range length {
+				s += []string{"a", "b", "/", "\x00", "\xff"}[r.IntN(5)]
+			}
+			return s
+		}
+		model := make(map[string]string)
+		for step := range 800 {
+			if step%200 == 0 {
+				w.shared.place(func(p int) []id { return spread(1, 2)(p + step/200)[:1+step/400%2] })
+				w.waitUntilPlaced(10 * time.Second)
+			}
+			switch key := text(1 + r.IntN(3)); r.IntN(4) {
+			case 0:
+				model[key] = fmt.Sprint(step, strings.Repeat("v", r.IntN(2)*maxEagerValue))
+				w.put(1, key, model[key])
+			case 1:
+				if _, existed := model[key]; w.del(1, key).Existed != existed {
+					t.Fatalf("step %d: the delete of %q says that it existed: %t", step, key, !existed)
+				}
+				delete(model, key)
+			}
+			l := partition.Listing{
+				Prefix: []byte(text(r.IntN(3))), After: []byte(text(r.IntN(3))), Values: r.IntN(2) == 0, Limit: r.IntN(30), Bytes: 1 << 20,
+			}
+			var got, want []string
+			for key := range model {
+				if strings.HasPrefix(key, string(l.Prefix)) && key > string(l.After) {
+					want = append(want, key)
+				}
+			}
+			if count, err := w.count(l, func() {}); err != nil || count != len(want) {
+				t.Fatalf("step %d: %q after %q: counted %d, %v, want %d", step, l.Prefix, l.After, count, err, len(want))
+			}
+			l.Delimiter = []byte(text(r.IntN(2)))
+			for i, key := range want {
+				if folder := l.CommonPrefix([]byte(key)); folder != nil {
+					want[i] = string(folder)
+				}
+			}
+			slices.Sort(want)
+			want = slices.DeleteFunc(slices.Compact(want), func(folder string) bool { return folder == string(l.After) })
+			for _, item := range w.pages(l) {
+				got = append(got, string(item.Key))
+				if l.Values && !item.IsPrefix && string(item.Record.Value) != model[string(item.Key)] {
+					t.Fatalf("step %d: %q has the value %.9q, want %.9q", step, item.Key, item.Record.Value, model[string(item.Key)])
+				}
+			}
+			if !slices.Equal(got, want) {
+				t.Fatalf("step %d: %q after %q: listed %q, want %q", step, l.Prefix, l.After, got, want)
+			}
+		}
+	})
+}
+
+// As a cursor, "a/" means that the folder has been listed. A read that ends at a dead key of that name must not say so.
+func TestListingKeepsFolderWhoseOwnKeyIsGone(t *testing.T) {
+	withAndWithoutIndex(t, standaloneWithTombstones, func(t *testing.T, w *world) {
+		var want []string
+		for i := range 40 {
+			folder := fmt.Sprintf("%02d/", i)
+			w.putWithTTL(1, folder, "v", time.Second)
+			w.put(1, folder+[]string{"\x00", "x"}[i%2], "v")
+			want = append(want, folder)
+		}
+		for p := range w.node(1).replicas.states {
+			w.node(1).replicas.states[p].nextExpiry.take() // so that the expirer leaves them to the listing
+		}
+		time.Sleep(2 * time.Second)
+		got := listedKeys(w.pages(partition.Listing{Delimiter: []byte("/"), Limit: 1, Bytes: 1 << 20}))
+		if !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
+
+func TestShortListingsReadLittleAndNeedNoWorker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, disk := meteredNode(t, 256)
+		defer w.close()
+		w.setIndexed(true)
+		w.writeAll(3000, func(i int) partition.Op {
+			return partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "%d/%03d", i/1000, i%1000), Value: randomBytes(i, 3000)}
+		})
+		gets := disk.cost(func() {
+			for i := range 20 {
+				w.get(1, fmt.Sprintf("0/9%02d", i))
+			}
+		})
+		for w.node(1).listings.workers.TryAcquire(1) {
+		}
+		list := func(l partition.Listing) int {
+			l.Bytes = 1 << 20
+			return len(w.page(l).Items)
+		}
+		for name, tenItems := range map[string]func() int{
+			"prefix":  func() int { return list(partition.Listing{Prefix: []byte("0/12"), Values: true}) },
+			"after":   func() int { return list(partition.Listing{After: []byte("0/5"), Limit: 10}) },
+			"folders": func() int { return 7 + list(partition.Listing{Delimiter: []byte("/")}) },
+			"count": func() int {
+				keys, _ := w.count(partition.Listing{Prefix: []byte("1/34")}, func() {})
+				return keys
+			},
+		} {
+			items := 0
+			read := disk.cost(func() { items = tenItems() })
+			if items != 10 || read > 2*gets {
+				t.Errorf("%s: read %d bytes for %d items, and %d for 20 gets", name, read, items, gets)
+			}
+		}
+	})
+}
+
+// Node 2 has all keys in its index, and leads a sixteenth of them.
+func TestListingAtNodeThatLeadsFewOfItsKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := threeNodesInMemory(t)
+		defer w.close()
+		w.shared.place(func(p int) []id { return spread(2, 1)(min(p, 1)) })
+		w.waitUntilPlaced(10 * time.Second)
+		w.setIndexed(true)
+		key := func(i int) []byte { return fmt.Appendf(nil, "%03d/%d", i/4, i%4) }
+		w.writeAll(1000, func(i int) partition.Op { return partition.Op{Kind: partition.OpPut, Key: key(i), Value: []byte("v")} })
+		for _, limit := range []int{2, 100, 0} {
+			keys := w.pages(partition.Listing{Limit: limit, Bytes: 1 << 20})
+			folders := w.pages(partition.Listing{Delimiter: []byte("/"), Limit: limit, Bytes: 1 << 20})
+			if len(keys) != 1000 || len(folders) != 250 {
+				t.Errorf("limit %d: %d keys and %d folders, want 1000 and 250", limit, len(keys), len(folders))
+			}
+		}
+	})
+}
+
+func TestListingRefusesOnlyPartitionsOfOthers(t *testing.T) {
+	withAndWithoutIndex(t, threeNodesInMemory, func(t *testing.T, w *world) {
+		var want []string
+		for i := range 50 {
+			key := fmt.Sprintf("%02d", i)
+			w.put(1, key, "v")
+			if partition.Of([]byte(key), 16) == 0 {
+				want = append(want, key)
+			}
+		}
+		req := &rpc.List{Listing: partition.Listing{Partitions: []partition.ID{0, 1, 2}, Bytes: 1 << 20}}
+		err := w.node(1).Execute(rpc.NewCaller(t.Context()), req)
+		got := listedKeys(req.Page.Items)
+		if err != nil || !slices.Equal(req.Refused, []partition.ID{1, 2}) || !slices.Equal(got, want) {
+			t.Errorf("listed %q and refused %v, %v; want %q", got, req.Refused, err, want)
+		}
+		req = &rpc.List{Listing: partition.Listing{Bytes: 1 << 20}, LedAt: w.node(1).Map().Version - 1}
+		if err := w.node(1).Execute(rpc.NewCaller(t.Context()), req); !errors.Is(err, partition.ErrNotPrimary) {
+			t.Errorf("the partitions of another map: got %v", err)
+		}
+	})
+}
+
+// The node that takes the request is cut off from Raft, so the primaries do not have its map.
+func TestListingThroughNodeWithOlderMap(t *testing.T) {
+	withAndWithoutIndex(t, threeNodesInMemory, func(t *testing.T, w *world) {
+		for i := range 20 {
+			w.put(1, fmt.Sprint(i), "v")
+		}
+		w.node(1).raft.cut(true)
+		w.shared.change(func(*partition.Map) {})
+		time.Sleep(100 * time.Millisecond)
+		if w.node(1).Map().Version == w.node(2).Map().Version {
+			t.Fatal("the nodes have the same map")
+		}
+		listed := len(w.page(partition.Listing{Bytes: 1 << 20}).Items)
+		if counted, err := w.count(partition.Listing{}, func() {}); err != nil || counted != 20 || listed != 20 {
+			t.Errorf("listed %d keys and counted %d, %v; want 20", listed, counted, err)
+		}
+	})
+}

@@ -1,0 +1,169 @@
+package host
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/merge"
+	"pipelinedht/partition/replica"
+)
+
+const (
+	// maxKeysPerRead limits one read of a partition. Reads are small, since a page may need only one key of each
+	// partition, and no view of the store stays open between them.
+	maxKeysPerRead = 256
+	// maxReadAhead limits the keys, of all partitions together, that have been read and wait to be merged.
+	maxReadAhead = 32 << 10
+)
+
+// openPartitions makes the first read of each partition of a page, and refuses those that fail. It returns the streams
+// of the others.
+func (r *pageReader) openPartitions() (served []*merge.Stream, err error) {
+	if err := r.acquireWorker(); err != nil {
+		return nil, err
+	}
+	l := r.listing
+	expected := l.Bytes / merge.ItemBytes // keys in the page
+	if l.Limit > 0 {
+		expected = min(expected, l.Limit)
+	}
+	first := min(maxKeysOf(l), 1+3*expected/2/len(l.Partitions))
+	streams := make([]merge.Stream, len(l.Partitions))
+	reads := make([]partitionRead, len(l.Partitions))
+	var expired [][]byte
+	for i, p := range l.Partitions {
+		streams[i] = merge.Stream{Partition: p, After: l.After, ReadAhead: first}
+		reads[i] = r.readKeys(l, &streams[i], l.Bytes/len(l.Partitions))
+		expired = append(expired, reads[i].expired...)
+	}
+	if err := r.deleteExpired(expired); err != nil {
+		return nil, err
+	}
+	// Read the clock once for all partitions. For a partition without matching keys it would be half of the cost.
+	now := r.core.clock()
+	for i, p := range l.Partitions {
+		if r.refused[p] == nil {
+			r.refused.add(p, r.confirm(&streams[i], reads[i], now))
+		}
+		if r.refused[p] == nil {
+			served = append(served, &streams[i])
+		}
+	}
+	return served, nil
+}
+
+// maxKeysOf returns the limit on one read of a partition.
+func maxKeysOf(l *partition.Listing) int {
+	return max(2, min(maxKeysPerRead, maxReadAhead/len(l.Partitions)))
+}
+
+// eagerValueLimit returns the size up to which a value is read together with its key, or -1 if the caller wants no
+// values. If a partition's share of the page fits only a few values, it is cheaper to read just those that are taken.
+func eagerValueLimit(l *partition.Listing) int {
+	if l.Values {
+		return min(maxEagerValue, l.Bytes/len(l.Partitions)/4)
+	}
+	return -1
+}
+
+func (r *pageReader) readMoreOfPartition(s *merge.Stream) error {
+	s.ReadAhead = min(2*s.ReadAhead, maxKeysOf(r.listing))
+	return r.readPartition(s, r.listing.Bytes/len(r.listing.Partitions))
+}
+
+// readPartition reads the next keys of a partition into s, up to about budget bytes. It may find no keys although the
+// partition has more.
+//
+// As in executor.tryRead, it reads the store first, and then has the core check the result.
+func (r *pageReader) readPartition(s *merge.Stream, budget int) error {
+	read := r.readKeys(r.listing, s, budget)
+	r.scanned += seekCost + read.records
+	if err := r.deleteExpired(read.expired); err != nil {
+		return err
+	}
+	return r.confirm(s, read, r.core.clock())
+}
+
+// partitionRead is a rangeRead of one partition.
+type partitionRead struct {
+	rangeRead
+	exhausted bool // the stream was at its end already
+	records   int  // records scanned
+	err       error
+}
+
+// confirm has the core check a range, resolves its pending writes and expired values, and puts it into the stream. The
+// store must have been read before now.
+func (r *pageReader) confirm(s *merge.Stream, read partitionRead, now health.Instant) error {
+	if read.exhausted {
+		s.Items = nil
+		s.Done = true
+		return nil
+	}
+	if read.err != nil {
+		return fmt.Errorf("%w: %v", partition.ErrUnavailable, read.err)
+	}
+	unsure, err := r.core.pending(r.routes, s.Partition, read.from, read.last, now)
+	if err != nil {
+		return err
+	}
+	if read.passFolderKey(r.listing) && r.routes.PartitionOf(read.last) == s.Partition {
+		unsure = append(unsure, read.last)
+	}
+	for _, key := range append(unsure, read.expired...) {
+		if err := r.reread(&read.rangeRead, key); err != nil {
+			return err
+		}
+	}
+	read.putInto(s)
+	return nil
+}
+
+// readKeys reads the next keys that have a value in this node's replica, up to about budget bytes.
+func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream, budget int) partitionRead {
+	slot := ls.replicas.slot(s.Partition)
+	from, ok := l.Start(s.After)
+	if slot == 0 || !ok {
+		return partitionRead{rangeRead: rangeRead{from: from}, exhausted: !ok}
+	}
+	read := partitionRead{rangeRead: rangeRead{from: from}}
+	maxValue := eagerValueLimit(l)
+	var folder []byte // the common prefix of the last key
+	take := func(r cachedRecord) (more bool) {
+		read.records++
+		read.last = r.key
+		if !r.Tombstone {
+			res := partition.Result{Record: r.Record}
+			if err := ls.ttlClock.setTTL(&res); errors.Is(err, replica.ErrExpired) {
+				read.expired = append(read.expired, r.key)
+			} else if err != nil {
+				read.err = err
+				return false
+			}
+			read.items = append(read.items, listedOf(r.key, r.Record, res.TTL, maxValue))
+			budget -= len(r.key)
+			if l.Values {
+				budget -= len(r.Value) + r.LeftOut
+			}
+			// The merge drops the rest of a folder, and continues after it.
+			if folder != nil && bytes.HasPrefix(r.key, folder) {
+				return false
+			}
+			folder = l.CommonPrefix(r.key)
+		}
+		return read.records < s.ReadAhead && budget >= 0
+	}
+	done, err := ls.replicas.states[s.Partition].readAhead.read(&scan{
+		keyRange: keyRange{from, l.End()}, store: ls.store, slot: slot, partitions: len(ls.replicas.states),
+		maxValue: max(maxValue, 0), take: take,
+	})
+	ls.replicas.reportDamage(s.Partition, slot, err)
+	read.err = errors.Join(read.err, err)
+	if done {
+		read.last = nil
+	}
+	return read
+}

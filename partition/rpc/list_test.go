@@ -1,0 +1,26 @@
+package rpc
+
+import (
+	"encoding/hex"
+	"fmt"
+	"testing"
+
+	"pipelinedht/partition"
+)
+
+func TestLedAtReplacesPartitionsOnTheWire(t *testing.T) {
+	led := []partition.ID{3, 700}
+	for _, c := range []struct {
+		sent, received Call
+		golden         string
+	}{
+		{&List{Listing: partition.Listing{Partitions: led}, LedAt: 9}, &List{LedAt: 9}, "6c0000000009000000"},
+		{&Count{Partitions: led, LedAt: 9}, &Count{LedAt: 9}, "6300090000"},
+	} {
+		body := join(EncodeRequest(c.sent))
+		got, err := DecodeRequest(body)
+		if err != nil || hex.EncodeToString(body) != c.golden || fmt.Sprint(got) != fmt.Sprint(c.received) {
+			t.Errorf("%x is decoded as %+v, %v; want %s and %+v", body, got, err, c.golden, c.received)
+		}
+	}
+}
