@@ -68,6 +68,7 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.drift, c.maxClockOffset = 0.05, 5*time.Minute
 		c.zones = [][]string{{"n1", "n5"}, {"n2", "n6"}, {"n3", "n4", "n7"}}
+		c.indexStepDelay = 300 * time.Millisecond
 		names := numbered("n", 7)
 		m := startMachines(c, dir, names[:4]...)
 		c.startAll(names[4:]...)
@@ -77,6 +78,7 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 		c.net.slow(*latencyFlag)
 		w := startWorkload(c, s, *pauseFlag, names[:5]...)
 		b := startBank(w, s)
+		keys := startTree(w, s, 200) // more than one read of the index takes, so that long pages are read by partition
 		f := startFaults(c, s, w.main, m)
 		h := &churn{c: c, w: w, f: f, names: names, r: rand.New(rand.NewPCG(s, 100)), own: make(map[string]string)}
 		length := *simFlag
@@ -104,6 +106,7 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 		t.Logf("%v; %v", h, f)
 		c.awaitDone(names)
 		w.end()
+		keys.check()
 		members := c.members(w.main)
 		c.awaitOneMap(members)
 		for key, value := range h.own {

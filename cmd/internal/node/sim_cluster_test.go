@@ -33,6 +33,8 @@ type cluster struct {
 	nodes     map[string]*Node
 	// partitions is Config.Partitions of new nodes.
 	partitions int
+	// indexStepDelay is their Config.IndexStepDelay.
+	indexStepDelay time.Duration
 	// zones has the names of the nodes in each zone. Other nodes have none.
 	zones [][]string
 	// hosts are the names with several addresses.
@@ -133,6 +135,7 @@ func (c *cluster) config(name string) Config {
 		Zone:           zone,
 		Listener:       station,
 		Partitions:     c.partitions,
+		IndexStepDelay: c.indexStepDelay,
 		Logger:         c.log,
 		Dial:           station.dial,
 		MonotonicClock: c.startMonotonicClock(name).read,

@@ -46,6 +46,7 @@ var everyFault = []fault{
 	{"nodes killed", 4, (*faults).killOne},
 	{"zones stopped", 2, (*faults).stopZone},
 	{"all killed", 1, (*faults).killAll},
+	{"indexes dropped", 2, (*faults).dropIndex},
 }
 
 func startFaults(c *cluster, seed uint64, main partition.ClusterID, m *machines) *faults {
@@ -201,6 +202,18 @@ func (f *faults) stopZone(r *rand.Rand) bool {
 // killAll kills all nodes that have disks.
 func (f *faults) killAll(r *rand.Rand) bool {
 	return f.restart(r, slices.Clone(f.machines.names), f.machines.killOrPowerOff(r))
+}
+
+// dropIndex makes one node or two build their key indexes again.
+func (f *faults) dropIndex(r *rand.Rand) bool {
+	running := f.machines.take(f.some(r))
+	for _, name := range running {
+		if err := f.c.node(name).store.DropIndex(f.c.ctx); err != nil {
+			f.c.t.Errorf("drop the index of %s: %v", name, err)
+		}
+		f.machines.release(name)
+	}
+	return len(running) > 0
 }
 
 // some returns one or two of the nodes that have disks.

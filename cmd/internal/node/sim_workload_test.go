@@ -69,8 +69,8 @@ const (
 	maxWatchDuration = time.Minute
 )
 
-// startWorkload begins to use the nodes, which belong to one cluster.
-func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string) *workload {
+// newWorkload returns a workload that has no clients yet. The nodes belong to one cluster.
+func newWorkload(c *cluster, pause time.Duration, nodes ...string) *workload {
 	w := &workload{
 		c:       c,
 		main:    c.nodes[nodes[0]].membership().Record.Cluster,
@@ -86,6 +86,12 @@ func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string
 	// while it was standalone, and that replaces an older one. The key's history models this.
 	w.ctx, w.stop = context.WithCancel(c.ctx)
 	w.use(nodes)
+	return w
+}
+
+// startWorkload is newWorkload with the usual clients.
+func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string) *workload {
+	w := newWorkload(c, pause, nodes...)
 	next := uint64(0)
 	run := func(count int, use func(context.Context, *clients.Client)) {
 		for range count {
@@ -318,6 +324,12 @@ func (w *workload) watch(ctx context.Context, c *clients.Client, mirror *harness
 	}
 }
 
+// halt stops the clients, and checks nothing.
+func (w *workload) halt() {
+	w.stop()
+	w.wg.Wait()
+}
+
 // end stops the clients. The history is checked after the bubble.
 func (w *workload) end() {
 	w.c.t.Helper()
@@ -329,8 +341,7 @@ func (w *workload) end() {
 // finish is like end, but returns the violations instead of failing the test.
 func (w *workload) finish() (wrong []string) {
 	w.c.t.Helper()
-	w.stop()
-	w.wg.Wait()
+	w.halt()
 	all, open := w.history.Size()
 	w.c.t.Logf("%d operations, %d of them left open, %d failed", all, open, len(w.failed))
 	w.c.histories = append(w.c.histories, w.history)
