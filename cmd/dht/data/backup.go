@@ -2,98 +2,142 @@ package data
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"os"
-	"path/filepath"
+	"strings"
+	"time"
+	"unicode"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"pipelinedht/cmd/dht/cli"
-	"pipelinedht/cmd/dht/term"
+	"pipelinedht/cmd/dht/objstore"
 	"pipelinedht/httpapi/client"
 )
 
+// backup is a run of dht backup.
+type backup struct {
+	*cli.Program
+	prefix string
+	format *cli.OutputFormat
+
+	// For a file:
+	consistent bool
+	confirm    *cli.Confirmation
+
+	// For a repository:
+	every, keep time.Duration // 0 if not given
+	full        bool
+}
+
 // Backup builds dht backup.
 func Backup(p *cli.Program) *cobra.Command {
+	b := backup{Program: p}
 	var encoded cli.EncodedFlag
 	f := cli.NewFlagGroup("Flags")
 	prefix := f.PrefixFlag("back up only the keys that start with `PREFIX`")
 	encoded.AddTo(f, "PREFIX")
-	var consistent bool
-	f.BoolVar(&consistent, "consistent", false, "save each transaction whole or not at all")
-	confirm := p.NewConfirmation(f, "replace FILE without asking, whatever it holds")
-	return p.ClientCommand(&cobra.Command{
-		Use:   "backup FILE",
-		Short: "Back up the whole cluster to a file",
-		Long: `Save all keys of the cluster in FILE, with values, versions, media types and TTLs. If FILE is '-', the
-backup goes to standard output. It is compressed and has a checksum.
+	f.TimeVar(&b.every, "every", "", 0, "`TIME` keep running, and add a point to DIR this often")
+	f.TimeVar(&b.keep, "keep", "", 0, "`TIME` delete older points from DIR, unless newer ones need them")
+	keep := &flagText{Value: f.Lookup("keep").Value}
+	f.Lookup("keep").Value = keep
+	f.BoolVar(&b.full, "full", false, "make the next point full, even if DIR is of another cluster")
+	f.BoolVar(&b.consistent, "consistent", false, "save each transaction in FILE whole or not at all")
+	b.format = f.OutputFlag()
+	b.confirm = p.NewConfirmation(f, "replace FILE without asking, whatever it holds")
+	cmd := &cobra.Command{
+		Use:   "backup DIR|FILE",
+		Short: "Back up the cluster, once or continuously",
+		Long: `Save all keys of the cluster, with values, versions, media types and TTLs. Clients can keep writing, and nodes
+may join or fail meanwhile.
 
-Clients can keep writing, and nodes may join or fail meanwhile. FILE appears when the backup is complete.
-Large partitions wait in temporary files beside FILE, or with '-' in TMPDIR. The backup of a node that has left
-its cluster never replaces that of another cluster.
+DIR is a repository: a directory that exists or ends in a slash, or s3://bucket/path. Each backup adds a restore
+point. The first is full, and later ones hold what has changed. A point has each transaction whole or not at
+all: transactions pause while it starts, and it needs the permission to read all keys.
 
-Each partition is saved as of its own moment, so a backup may have half a transaction. With --consistent it has
-none: transactions pause while it starts, and it needs the permission to read all keys. If a node fails
-meanwhile, it begins anew, or with '-' it fails.`,
-		Example: `dht backup today.dht
+FILE gets one full backup, and appears when that is complete. If FILE is '-', the backup goes to standard output.
+It may have half a transaction, unless you give --consistent.`,
+		Example: `dht backup backups/
+dht backup s3://bucket/prod --every 1m --keep 7d
 dht backup bank.dht --consistent
-dht backup users.dht --prefix users/
-dht restore --check today.dht`,
+dht backup users.dht --prefix users/`,
 		Args: cli.Operands(1, 1),
-	}, cli.KeysScope, 0, func(ctx context.Context, c *client.Client, args []string) (err error) {
-		count, fraction, keys := p.NewKeyCounter(), 0.0, 0
-		count.Fraction = func() float64 { return fraction }
-		options := client.BackupOptions{Progress: func(partitions, total, keys int) {
-			fraction = float64(partitions) / float64(total) // keys are spread evenly over partitions
-			if count.IsDue() {
-				count.Show(cli.FormatKeyCount(keys))
-			}
-		}}
-		if options.Prefix, err = prefix.Decode(nil, encoded); err != nil {
-			return err
-		}
-		options.Consistent = consistent
-		options.SawTransactions = func() {
-			count.Progress.Clear()
-			p.Warnf("transactions ran meanwhile, so this backup may have parts of some: --consistent prevents that")
-		}
-		c.Waits = p.RetryReporter(count.Progress)
-		write := func(w io.Writer) (err error) {
-			keys, err = c.BackupWith(ctx, w, options)
-			count.Progress.Clear()
-			if err == nil && keys == 0 {
-				p.HintGlob(options.Prefix, "backup FILE")
-			}
-			return err
-		}
-		if args[0] == "-" {
-			if term.IsTerminal(p.Stdout) {
-				return fmt.Errorf("%w: a terminal cannot show a backup: give a FILE, or send the output into a file or pipe", cli.ErrUsage)
-			}
-			return write(p.Stdout)
-		}
-		options.TempDir = filepath.Dir(args[0]) // it has space for a backup, while TMPDIR may be a tmpfs
-		options.Check = func(cluster string, left bool) error {
-			if err := checkReplacement(p, args[0], cluster, left); err != nil {
-				return err
-			}
-			return confirmReplacement(confirm, args[0], cluster, options.Prefix)
-		}
-		size, err := writeFileAtomic(args[0], func(file *os.File) error {
-			options.Rewind = func(cause error) error {
-				count.Progress.Clear()
-				p.Warnf("beginning anew: %s", cli.DescribeError(cause, false))
-				_, err := file.Seek(0, io.SeekStart)
-				return errors.Join(err, file.Truncate(0))
-			}
-			return write(file)
-		})
+	}
+	return p.ClientCommand(cmd, cli.KeysScope, 0, func(ctx context.Context, c *client.Client, args []string) (err error) {
+		b.prefix, err = prefix.Decode(nil, encoded)
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Fprintf(p.Stdout, "%s%s in %s (%s bytes)\n", cli.FormatKeyCount(keys), cli.PrefixPhrase(options.Prefix), args[0], cli.FormatSize(uint64(size)))
-		return err
+		target := args[0]
+		if err := b.checkFlags(cmd, target, keep.text); err != nil {
+			return fmt.Errorf("%w: %w", cli.ErrUsage, err)
+		}
+		if objstore.IsLocation(target) {
+			return b.toRepository(ctx, c, target)
+		}
+		return b.toFile(ctx, c, target)
 	}, f)
+}
+
+// flagText remembers how the value of a flag was typed.
+type flagText struct {
+	pflag.Value
+	text string
+}
+
+// Set implements pflag.Value.
+func (f *flagText) Set(text string) error {
+	f.text = text
+	return f.Value.Set(text)
+}
+
+func (b *backup) checkFlags(cmd *cobra.Command, target, keep string) error {
+	isGiven := cmd.Flags().Changed
+	for _, name := range []string{"every", "keep", "full"} {
+		if isGiven(name) && !objstore.IsLocation(target) {
+			return fmt.Errorf("--%s needs a repository, not a single file: end the name of a new directory with a slash", name)
+		}
+	}
+	switch {
+	case isGiven("every") && b.every < minInterval:
+		return fmt.Errorf("--every %v: give %v or more", b.every, minInterval)
+	case isGiven("keep") && b.keep <= 0:
+		return fmt.Errorf("--keep %v: give a time, such as 7d, or leave it out to keep all points", b.keep)
+	case isGiven("keep") && !strings.ContainsFunc(keep, unicode.IsLetter): // seconds, as elsewhere, would delete nearly all
+		return fmt.Errorf("--keep %s: give a unit: %[1]sd for days, or %[1]ss for seconds", keep)
+	case target == "-" && *b.format == cli.OutputJSON:
+		return fmt.Errorf("--output %s: with '-', the backup itself is the output", *b.format)
+	}
+	return nil
+}
+
+// describe says what has been saved.
+func (b *backup) describe(keys int, target string, size int64) string {
+	return fmt.Sprintf("%s%s in %s (%s bytes)", cli.FormatKeyCount(keys), cli.PrefixPhrase(b.prefix), target, cli.FormatSize(uint64(size)))
+}
+
+// backupProgress shows on a terminal how far one file or point has come.
+type backupProgress struct {
+	*cli.Program
+	count *cli.KeyCounter
+}
+
+func (b *backup) startProgress(c *client.Client) backupProgress {
+	count := b.NewKeyCounter()
+	c.Waits = b.RetryReporter(count.Progress)
+	return backupProgress{b.Program, count}
+}
+
+func (p backupProgress) show(partitions, total, keys int) {
+	if p.count.IsDue() {
+		p.count.Fraction = func() float64 { return float64(partitions) / float64(total) } // keys are spread evenly over partitions
+		p.count.Show(cli.FormatKeyCount(keys))
+	}
+}
+
+func (p backupProgress) clear() { p.count.Progress.Clear() }
+
+func (p backupProgress) beginAnew(cause error) {
+	p.clear()
+	p.Warnf("beginning anew: %s", cli.DescribeError(cause, false))
 }

@@ -188,11 +188,15 @@ func Find(points []Point, at time.Time) (Point, error) {
 	if len(points) == 0 {
 		return Point{}, errors.New("the repository has no restore point")
 	}
-	for _, p := range slices.Backward(points) {
-		if at.IsZero() || !p.Time.After(at) {
+	if at.IsZero() {
+		return points[len(points)-1], nil
+	}
+	byTime := slices.SortedStableFunc(slices.Values(points), func(a, b Point) int { return a.Time.Compare(b.Time) }) // clocks step back
+	for _, p := range slices.Backward(byTime) {
+		if !p.Time.After(at) {
 			return p, nil
 		}
 	}
 	return Point{}, fmt.Errorf("there is no restore point at or before %s: the first is of %s",
-		at.UTC().Format(TimeFormat), points[0].Time.Format(TimeFormat))
+		at.UTC().Format(TimeFormat), byTime[0].Time.Format(TimeFormat))
 }

@@ -23,6 +23,9 @@ func runnable(b harness.CodeBlock) bool {
 func TestManualExamplesRun(t *testing.T) {
 	t.Parallel()
 	for _, name := range harness.MarkdownFiles(t) {
+		if name == backupPage { // it has a test of its own
+			continue
+		}
 		blocks := slices.DeleteFunc(harness.ReadPage(t, name).Blocks, func(b harness.CodeBlock) bool { return !runnable(b) })
 		if len(blocks) == 0 {
 			if strings.HasPrefix(name, "docs/guides/") {

@@ -139,7 +139,7 @@ func (s *readerShell) replay(block string) {
 
 var (
 	// varyingOutput matches what differs between runs: versions, cluster IDs, times, and remaining TTLs.
-	varyingOutput = regexp.MustCompile(`\b[0-9a-f]{16}\b|\d{4}-\d\d-\d\dT[\d:]{8}Z|DHT-TTL: \d+`)
+	varyingOutput = regexp.MustCompile(`\b[0-9a-f]{16}\b|\d{4}-\d\d-\d\dT[\d:]{8}(\.\d{3})?Z|DHT-TTL: \d+`)
 	spaceAtEnd    = regexp.MustCompile(`(?m)[ \r]+$`)
 	omittedLines  = regexp.MustCompile(`(?m)^\\\.\\\.\\\.\n`)
 )

@@ -1,0 +1,58 @@
+package data
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/term"
+	"pipelinedht/httpapi/client"
+)
+
+// toFile writes a single backup to the file name, or to standard output.
+func (b *backup) toFile(ctx context.Context, c *client.Client, name string) error {
+	progress := b.startProgress(c)
+	options := client.BackupOptions{Prefix: b.prefix, Consistent: b.consistent, Progress: progress.show}
+	options.SawTransactions = func() {
+		progress.clear()
+		b.Warnf("transactions ran meanwhile, so this backup may have parts of some: --consistent prevents that")
+	}
+	keys := 0
+	write := func(w io.Writer) (err error) {
+		keys, err = c.BackupWith(ctx, w, options)
+		progress.clear()
+		if err == nil && keys == 0 {
+			b.HintGlob(b.prefix, "backup FILE")
+		}
+		return err
+	}
+	if name == "-" {
+		if term.IsTerminal(b.Stdout) {
+			return fmt.Errorf("%w: a terminal cannot show a backup: give a FILE, or send the output into a file or pipe", cli.ErrUsage)
+		}
+		return write(b.Stdout)
+	}
+	options.TempDir = filepath.Dir(name) // it has space for a backup, while TMPDIR may be a tmpfs
+	options.Check = func(cluster string, left bool) error {
+		if err := checkReplacement(b.Program, name, cluster, left); err != nil {
+			return err
+		}
+		return confirmReplacement(b.confirm, name, cluster, b.prefix)
+	}
+	size, err := writeFileAtomic(name, func(file *os.File) error {
+		options.Rewind = func(cause error) error {
+			progress.beginAnew(cause)
+			_, err := file.Seek(0, io.SeekStart)
+			return errors.Join(err, file.Truncate(0))
+		}
+		return write(file)
+	})
+	if err != nil {
+		return err
+	}
+	return b.Print(*b.format, map[string]any{"keys": keys, "bytes": size}, "%s\n", b.describe(keys, name, size))
+}

@@ -1,0 +1,158 @@
+package data
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/objstore"
+	"pipelinedht/cmd/dht/repository"
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/httpapi/client"
+)
+
+const (
+	minInterval = time.Second
+	// maxRetryDelay keeps one failure from costing a daily backup a whole day.
+	maxRetryDelay = time.Minute
+	// recordTimeout keeps a cluster without a quorum from holding up the next point.
+	recordTimeout = 10 * time.Second
+	// expiriesPerKeep is how often old points are looked for within the time of --keep. Each look lists the whole repository.
+	expiriesPerKeep = 100
+)
+
+// repositoryBackup is a run of dht backup into a repository.
+type repositoryBackup struct {
+	*backup
+	client   *client.Client
+	location string
+	writer   *repository.Writer
+
+	points     int // added so far
+	nextExpiry time.Time
+}
+
+func (b *backup) toRepository(ctx context.Context, c *client.Client, location string) error {
+	store, err := objstore.Open(location, objstore.Options{Create: true, Notify: func(message string) { b.Warnf("%s", message) }})
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	writer, err := repository.NewWriter(ctx, store)
+	if err != nil {
+		return err
+	}
+	defer writer.Close() // a lock that is not released runs out
+	r := &repositoryBackup{backup: b, client: c, location: store.String(), writer: writer}
+	if b.every == 0 {
+		return r.addPoint(ctx)
+	}
+	return r.repeat(ctx)
+}
+
+// repeat adds points until a signal comes, or another attempt cannot help.
+func (r *repositoryBackup) repeat(ctx context.Context) error {
+	for ctx.Err() == nil {
+		due, before := time.After(r.every), r.points
+		err := r.addPoint(ctx)
+		isMisconfigured := errors.Is(err, repository.ErrMismatch) && r.points == 0 // later it may be one stray node
+		switch {
+		case err == nil, ctx.Err() != nil:
+		case isMisconfigured, errors.Is(err, objstore.ErrLockLost):
+			return err
+		case r.points > before:
+			r.Warnf("warning: %s", cli.DescribeError(err, false))
+		default:
+			delay := min(r.every, maxRetryDelay)
+			r.Warnf("this point has failed, trying again in %v: %s", delay, cli.DescribeError(err, false))
+			due = time.After(delay)
+		}
+		select {
+		case <-due:
+		case <-ctx.Done():
+		}
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return errors.New("--timeout has passed, so no more points are added")
+	}
+	return nil
+}
+
+// addPoint adds one point, tells the cluster, applies --keep, and prints the result.
+func (r *repositoryBackup) addPoint(ctx context.Context) error {
+	progress := r.startProgress(r.client)
+	options := repository.AddOptions{Prefix: r.prefix, Full: r.full && r.points == 0, Progress: progress.show, Retrying: progress.beginAnew}
+	if _, err := os.Stat(r.location); err == nil {
+		options.TempDir = r.location // it has space for a backup, while TMPDIR may be a tmpfs
+	}
+	added, err := r.writer.Add(ctx, r.client, options)
+	progress.clear()
+	if err != nil {
+		return err
+	}
+	r.points++
+	r.warnAbout(added)
+	r.record(ctx, added)
+	expired, err := r.expire(ctx)
+	return errors.Join(err, r.printPoint(added, expired))
+}
+
+func (r *repositoryBackup) warnAbout(added repository.Added) {
+	if added.WhyFull != "" {
+		r.Warnf("this point is full, because %s", added.WhyFull)
+	}
+	if added.Time.Before(added.Previous) {
+		r.Warnf("warning: the clock has gone back since the point of %s: check 'dht restore --list' before you rely on --at",
+			added.Previous.Format(repository.TimeFormat))
+	}
+	if added.Full && added.Keys == 0 {
+		r.HintGlob(r.prefix, "backup DIR")
+	}
+}
+
+// record tells the cluster of the point. The backup of a prefix does not, or it would hide that the others have stopped.
+func (r *repositoryBackup) record(ctx context.Context, added repository.Added) {
+	if added.HasOlderNode || r.prefix != "" {
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
+	if err := r.client.RecordBackup(limited, added.Time, r.every); err != nil && ctx.Err() == nil {
+		r.Warnf("warning: the point is saved, but 'dht status' may not show it: %s", cli.DescribeError(err, false))
+	}
+}
+
+func (r *repositoryBackup) expire(ctx context.Context) (points int, err error) {
+	if r.keep == 0 || time.Now().Before(r.nextExpiry) {
+		return 0, nil
+	}
+	r.nextExpiry = time.Now().Add(r.keep / expiriesPerKeep)
+	points, err = r.writer.Expire(ctx, r.keep)
+	if err != nil {
+		err = fmt.Errorf("the point is saved, but --keep has failed: %w", err)
+	}
+	return points, err
+}
+
+// printPoint prints one line, also as JSON, since --every prints many.
+func (r *repositoryBackup) printPoint(added repository.Added, expired int) error {
+	at, kind := added.Time.Format(repository.TimeFormat), "increment"
+	if added.Full {
+		kind = "full"
+	}
+	if *r.format == cli.OutputJSON {
+		return json.NewEncoder(r.Stdout).Encode(map[string]any{
+			"id": added.ID, "time": at, "kind": kind, "keys": added.Keys, "bytes": added.Size, "expired": expired,
+		})
+	}
+	line := fmt.Sprintf("%s %s: %s", at, kind, r.describe(added.Keys, r.location, added.Size))
+	if expired > 0 {
+		line += "; deleted " + english.Count(expired, "old point", "old points")
+	}
+	_, err := fmt.Fprintln(r.Stdout, line)
+	return err
+}

@@ -1,0 +1,108 @@
+package data
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/clitest"
+)
+
+func TestBackupRefusesFlagsThatItCannotHonour(t *testing.T) {
+	t.Chdir(t.TempDir())
+	n := dht.At(clitest.DeadAddress(t))
+	for line, want := range map[string]string{
+		"new --every 1m":     "end the name of a new directory with a slash",
+		"new --keep 7d":      "--keep needs a repository",
+		"- --full":           "--full needs a repository",
+		"new/ --every 999ms": "give 1s or more",
+		"new/ --every 0":     "give 1s or more",
+		"new/ --keep 0":      "leave it out to keep all points",
+		"new/ --keep 7":      "give a unit",
+		"- -o json":          "the backup itself is the output",
+		"gs://bucket/path/":  "s3://",
+	} {
+		got := n.Run(t, "", clitest.SplitArgs("backup "+line)...)
+		if got.Status == cli.ExitOK || !strings.Contains(got.Stderr, want) {
+			t.Errorf("%s: got %+v, want an error with %q", line, got, want)
+		}
+	}
+	if left, _ := os.ReadDir("."); len(left) > 0 {
+		t.Errorf("the commands have left %v", left)
+	}
+}
+
+// lineWriter calls a function with each line that a command prints.
+type lineWriter func(line []byte)
+
+func (w lineWriter) Write(line []byte) (int, error) {
+	w(line)
+	return len(line), nil
+}
+
+func TestRepeatedBackupOutlivesFailureAndEndsWithItsLock(t *testing.T) {
+	t.Parallel()
+	n, dir := dht.StartNode(t, nil), t.TempDir()
+	for _, key := range strings.Split("abcdefgh", "") {
+		n.Run(t, "", "put", key, "1").Expect(t, "put", cli.ExitOK, "")
+	}
+	var isUp atomic.Bool
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address})
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !isUp.Load() {
+			http.Error(w, "not now", http.StatusForbidden)
+			return
+		}
+		forward.ServeHTTP(w, r)
+	}))
+	defer proxy.Close()
+
+	var kinds string
+	onPoint := func(line []byte) {
+		var point struct{ Kind string }
+		if err := json.Unmarshal(line, &point); err != nil {
+			t.Error(err)
+		}
+		kinds += point.Kind + " "
+		if second := n.Run(t, "", "backup", dir); !strings.Contains(second.Stderr, "another backup is writing") {
+			t.Errorf("a second writer: %+v", second)
+		}
+		if kinds == "full " {
+			n.Run(t, "", "del", "a").Expect(t, "del", cli.ExitOK, "")
+		} else {
+			os.Remove(filepath.Join(dir, ".lock"))
+		}
+	}
+	var messages clitest.Buffer
+	onMessage := func(line []byte) {
+		messages.Write(line)
+		isUp.Store(true)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	p := &cli.Program{Commands: dht, Stdout: lineWriter(onPoint), Stderr: lineWriter(onMessage), LookupEnv: clitest.FakeEnv(nil)}
+	status := p.Run(ctx, []string{"backup", dir, "--every", "1s", "--full", "-o", "json", "--addr", proxy.URL})
+	for _, want := range []string{"trying again in 1s: not now", "has lost the repository's lock"} {
+		if status != cli.ExitError || kinds != "full increment " || !strings.Contains(messages.String(), want) {
+			t.Errorf("got exit status %d, the points %q and %q, want %q", status, kinds, &messages, want)
+		}
+	}
+	n.Run(t, "", "restore", dir).Expect(t, "restore", cli.ExitOK, "7 keys are now as in the backup, 0 have a later value, 0 failed\n")
+
+	if got := n.Run(t, "", "backup", dir, "--every", "1s", "--prefix", "a", "--timeout", "1m"); !strings.HasPrefix(got.Stderr, "dht: nothing was added") {
+		t.Errorf("another prefix: %+v", got)
+	}
+	if got := n.Run(t, "", "backup", dir, "--full", "--keep", "1ms"); !strings.HasSuffix(got.Stdout, "; deleted 2 old points\n") {
+		t.Errorf("--keep: %+v", got)
+	}
+}

@@ -1,0 +1,60 @@
+package repository
+
+import (
+	"testing"
+	"time"
+)
+
+func TestKeepDeletesOnlyWhatNoKeptPointNeeds(t *testing.T) {
+	w := newWorld(t)
+	first := w.grow("f")
+	foreign := []string{"notes.txt", "chain-000001/notes.pending", "chain-1/x.zst", first.ID + ".zst.copy", "copy/" + first.ID + ".zst"}
+	for _, name := range foreign {
+		w.store.objects[name] = []byte("mine")
+	}
+	w.grow("iFiiFi")
+	w.expectExpires(5*time.Minute, 0)
+	w.expectExpires(2*time.Minute, 2)
+	w.expectWhole()
+	w.expectExpires(time.Second, 3)
+	if points := w.expectWhole(); len(points) != 2 || len(w.store.objects) != 4+len(foreign) {
+		t.Errorf("%d points and %d objects are left", len(points), len(w.store.objects))
+	}
+}
+
+func TestKeepLeavesTheLastWholeChain(t *testing.T) {
+	w := newWorld(t)
+	old := w.grow("f")
+	w.flip(w.grow("F").ID + dataExt)
+	_, err := w.writer.Expire(t.Context(), time.Second)
+	expectError(t, err, "the older chains stay")
+	w.expectRestores(old.Point, "")
+	w.grow("f")
+	w.expectExpires(time.Second, 2)
+	w.expectWhole()
+}
+
+func TestKeepOutlastsStepsOfTheClock(t *testing.T) {
+	const year, keep = 365 * 24, 3 * time.Hour
+	for _, c := range []struct {
+		hours []int // a chain of one point at each
+		old   int
+	}{
+		{[]int{0, 1, 2, 3, 4, 5}, 2},
+		{[]int{0, 1, year}, 0},
+		{[]int{0, 1, -year}, 0},
+		{[]int{0, -year, 1}, 0},
+		{[]int{0, year, 1, year, 2}, 0},
+		{[]int{0, 1, year, year + 1, year + 2}, 1},
+		{[]int{year, 0, 1, 2, 3, 4}, 2},
+		{[]int{0, 24, 48, 72}, 2},
+	} {
+		var chains []chain
+		for i, hour := range c.hours {
+			chains = append(chains, chain{newPoint(i+1, 0, endOfCentury.Add(time.Duration(hour)*time.Hour))})
+		}
+		if got := countOld(chains, keep); got != c.old {
+			t.Errorf("of points at the hours %v, %d are old, want %d", c.hours, got, c.old)
+		}
+	}
+}

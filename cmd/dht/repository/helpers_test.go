@@ -1,0 +1,292 @@
+package repository
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/dht/objstore"
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+	"pipelinedht/httpapi/record/backupfile"
+)
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func expectError(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("got %v, want an error with %q", err, text)
+	}
+}
+
+// memoryStore is a store and its writer. It grants every lock.
+type memoryStore struct {
+	mu      sync.Mutex
+	objects map[string][]byte
+	// intercept, if not nil, gets each put and delete, and decides when it takes effect, if ever. It runs under mu.
+	intercept func(apply func()) error
+}
+
+func (s *memoryStore) Lock(context.Context) (objstore.Writer, error) { return s, nil }
+func (s *memoryStore) Unlock() error                                 { return nil }
+func (s *memoryStore) Close() error                                  { return nil }
+func (s *memoryStore) String() string                                { return "memory" }
+
+func (s *memoryStore) Get(_ context.Context, name string) (io.ReadCloser, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	data, ok := s.objects[name]
+	if !ok {
+		return nil, fs.ErrNotExist
+	}
+	return io.NopCloser(bytes.NewReader(data)), nil
+}
+
+func (s *memoryStore) List(_ context.Context, prefix string) (objects []objstore.Object, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(s.objects)) {
+		if strings.HasPrefix(name, prefix) {
+			objects = append(objects, objstore.Object{Name: name, Size: int64(len(s.objects[name]))})
+		}
+	}
+	return objects, nil
+}
+
+func (s *memoryStore) Put(_ context.Context, name string, content io.Reader) error {
+	data, err := io.ReadAll(content)
+	if err != nil {
+		return err
+	}
+	return s.change(func() { s.objects[name] = data })
+}
+
+func (s *memoryStore) Delete(_ context.Context, name string) error {
+	return s.change(func() { delete(s.objects, name) })
+}
+
+func (s *memoryStore) change(apply func()) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.intercept != nil {
+		return s.intercept(apply)
+	}
+	apply()
+	return nil
+}
+
+type state = map[string]string
+
+// world is a repository, and a model of the cluster that is backed up into it.
+type world struct {
+	t      testing.TB
+	store  *memoryStore
+	writer *Writer
+	random *rand.Rand
+
+	cut     client.Cut // the next one, without its position
+	keys    state
+	history []state // at each cut; a position is an index
+	times   []time.Time
+	// isUnreliable makes some partitions break off, and some of an increment come whole.
+	isUnreliable bool
+}
+
+// newWorld starts with a value that is large beside a few increments, so that chains do not end early.
+func newWorld(t testing.TB) *world {
+	w := &world{
+		t: t, store: &memoryStore{objects: make(map[string][]byte)}, random: rand.New(rand.NewPCG(1, 0)),
+		cut: client.Cut{Cluster: "one", Partitions: 4, Time: time.Date(2026, 12, 26, 14, 0, 0, 0, time.UTC)},
+	}
+	w.keys = state{"ballast": w.noise(3000)}
+	w.restart()
+	return w
+}
+
+// clone returns a copy with a new Writer.
+func (w *world) clone(t testing.TB) *world {
+	c := *w
+	c.t, c.store = t, &memoryStore{objects: maps.Clone(w.store.objects)}
+	c.keys, c.history, c.times = maps.Clone(w.keys), slices.Clone(w.history), slices.Clone(w.times)
+	c.restart()
+	return &c
+}
+
+func (w *world) restart() { w.writer = &Writer{store: w.store, lock: w.store} }
+
+func (w *world) noise(size int) string {
+	value := make([]byte, size)
+	for i := range value {
+		value[i] = byte(w.random.Uint32())
+	}
+	return string(value)
+}
+
+// add is Writer.Add for the model, a minute later and after one more write.
+func (w *world) add(o AddOptions) (Added, error) {
+	w.cut.Time = w.cut.Time.Add(time.Minute)
+	next, err := w.writer.planNext(w.t.Context(), o, w.cut.Time)
+	if err != nil {
+		return Added{}, err
+	}
+	cut := w.cut
+	cut.Position = strconv.Itoa(len(w.history))
+	w.keys["cut/"+cut.Position] = ""
+	w.history, w.times = append(w.history, maps.Clone(w.keys)), append(w.times, cut.Time)
+	return w.writer.save(w.t.Context(), next, &cut, func(_ context.Context, out io.Writer, isFull bool) (int, error) {
+		if isFull {
+			return w.writeFile(out, nil)
+		}
+		since, _ := strconv.Atoi(next.since)
+		return w.writeFile(out, w.history[since])
+	})
+}
+
+// grow adds a point for each letter: F asks for a full one, f expects one unasked, and i expects an increment.
+func (w *world) grow(kinds string) (last Added) {
+	w.t.Helper()
+	for _, kind := range kinds {
+		added, err := w.add(AddOptions{Full: kind == 'F'})
+		if err != nil || added.Full == (kind == 'i') {
+			w.t.Fatalf("got %+v, %v, want a point of kind %c", added, err, kind)
+		}
+		last = added
+	}
+	return last
+}
+
+// writeFile writes the changes since before, or a full backup if that is nil.
+func (w *world) writeFile(out io.Writer, before state) (keys int, err error) {
+	file, err := backupfile.NewWriter(out)
+	if err != nil {
+		return 0, err
+	}
+	header := backupfile.Marker{Event: "backup", Format: 1, Cluster: w.cut.Cluster, Partitions: w.cut.Partitions, Time: &w.cut.Time}
+	if before != nil {
+		header.Format = 2
+	}
+	file.WriteMarker(&header)
+	isUnlucky := func() bool { return w.isUnreliable && w.random.IntN(8) == 0 }
+	for _, p := range w.random.Perm(w.cut.Partitions) {
+		for isLast := false; !isLast; {
+			isLast = !isUnlucky()
+			event, text := "changes", w.lines(p, before)
+			if before != nil && text == "" {
+				break
+			}
+			if before == nil || isUnlucky() {
+				event, text = "snapshot", w.lines(p, nil)
+			}
+			if isLast {
+				keys += strings.Count(text, "\n")
+				text += " \n"
+			} else {
+				text = text[:w.random.IntN(len(text)+1)]
+			}
+			fmt.Fprintf(file, `{"event":%q,"partition":%d,"time":%q,"end":" "}%s`, event, p, w.cut.Time.Format(time.RFC3339), text)
+			file.EndLine()
+		}
+	}
+	return keys, file.Finish(keys)
+}
+
+// lines returns how a partition differs from before, with a newline before each line. Each value expires at the end of
+// the century.
+func (w *world) lines(p int, before state) string {
+	var text strings.Builder
+	out := bufio.NewWriter(&text)
+	all := maps.Clone(w.keys)
+	maps.Copy(all, before)
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		value, exists := w.keys[key]
+		old, existed := before[key]
+		switch {
+		case int(crc32.ChecksumIEEE([]byte(key)))%w.cut.Partitions != p:
+		case !exists:
+			out.WriteString("\n{")
+			record.WriteMember(out, "key", key)
+			out.WriteString(`,"op":"delete"}`)
+		case !existed || old != value:
+			out.WriteString("\n")
+			(&record.Record{Key: key, Value: []byte(value), TTL: endOfCentury.Sub(w.cut.Time)}).Write(out)
+		}
+	}
+	out.Flush()
+	return text.String()
+}
+
+var endOfCentury = time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// expectRestores compares a point with the model at its cut.
+func (w *world) expectRestores(p Point, prefix string) {
+	w.t.Helper()
+	r, err := Open(w.t.Context(), w.store, p, OpenOptions{Prefix: prefix})
+	must(w.t, err)
+	defer r.Close()
+	want := maps.Clone(w.history[slices.IndexFunc(w.times, p.Time.Equal)])
+	maps.DeleteFunc(want, func(key, _ string) bool { return !strings.HasPrefix(key, prefix) })
+	must(w.t, r.Records(func(line []byte, snapshot *backupfile.Marker) error {
+		got, err := record.Parse(line)
+		value, isWanted := want[got.Key]
+		if !isWanted || value != string(got.Value) || !snapshot.Time.Add(got.TTL).Equal(endOfCentury) {
+			w.t.Errorf("%s has %.80q as of %v, want %.20q, %v", p.ID, line, snapshot.Time, value, isWanted)
+		}
+		delete(want, got.Key)
+		return err
+	}))
+	for key := range want {
+		w.t.Errorf("%s lacks %q", p.ID, key)
+	}
+}
+
+func (w *world) check() (points []Point, damage []error) {
+	w.t.Helper()
+	points, damage, err := Check(w.t.Context(), w.store, nil)
+	must(w.t, err)
+	return points, damage
+}
+
+// expectWhole checks the repository, and restores each of its points.
+func (w *world) expectWhole() []Point {
+	w.t.Helper()
+	points, damage := w.check()
+	if damage != nil {
+		w.t.Fatalf("the check finds %v", damage)
+	}
+	for _, p := range points {
+		w.expectRestores(p, "")
+	}
+	return points
+}
+
+func (w *world) expectExpires(keep time.Duration, want int) {
+	w.t.Helper()
+	if got, err := w.writer.Expire(w.t.Context(), keep); got != want || err != nil {
+		w.t.Fatalf("keeping %v deletes %d points, %v, want %d", keep, got, err, want)
+	}
+}
+
+// flip changes one bit in the middle of an object.
+func (w *world) flip(name string) {
+	data := bytes.Clone(w.store.objects[name])
+	data[len(data)/2] ^= 1
+	w.store.objects[name] = data
+}

@@ -1,0 +1,116 @@
+package repository
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/dht/objstore"
+	"pipelinedht/httpapi/record/backupfile"
+	"pipelinedht/tests/soak"
+)
+
+func TestEachPointRestoresTheStateOfItsCut(t *testing.T) {
+	w := newWorld(t)
+	w.random = rand.New(rand.NewPCG(soak.Seed(t), 0))
+	w.isUnreliable, w.cut.Partitions = true, 8
+	w.keys["ballast"] = w.noise(30_000)
+	for range soak.Size(12, 300) {
+		for range w.random.IntN(20) {
+			// These sort differently as JSON.
+			key := fmt.Sprint([]string{"a/", `a/"`, "a/#", "\xff", "\n"}[w.random.IntN(5)], w.random.IntN(6))
+			values := []string{"", `x","op":"delete"}`, w.noise(10), strings.Repeat("long ", w.random.IntN(runBlockBytes/2))}
+			w.keys[key] = values[w.random.IntN(len(values))]
+			if w.random.IntN(3) == 0 {
+				delete(w.keys, key)
+			}
+		}
+		added, err := w.add(AddOptions{})
+		must(t, err)
+		w.expectRestores(added.Point, "a/")
+	}
+	w.expectWhole()
+}
+
+// A merge that held the current line of each increment would need the length of the chain times the largest value.
+func TestMergeHoldsOneValueAtATime(t *testing.T) {
+	const increments, valueBytes = 8, 1 << 19
+	w := newWorld(t)
+	w.keys["ballast"] = w.noise(30_000)
+	first := w.grow("f")
+	var last Added
+	for i := range increments {
+		w.keys["hot"] = strings.Repeat(fmt.Sprint(i), valueBytes)
+		last = w.grow("i")
+	}
+	allocated := func(p Point) int {
+		r, err := Open(t.Context(), w.store, p, OpenOptions{})
+		must(t, err)
+		defer r.Close()
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		must(t, r.Records(func([]byte, *backupfile.Marker) error { return nil }))
+		runtime.ReadMemStats(&after)
+		return int(after.TotalAlloc - before.TotalAlloc)
+	}
+	if extra := allocated(last.Point) - allocated(first.Point); extra > increments*valueBytes*3/4 {
+		t.Errorf("%d versions of %d bytes take %d bytes", increments, valueBytes, extra)
+	}
+}
+
+func TestOpenSaysWhereItNeedsSpace(t *testing.T) {
+	w := newWorld(t)
+	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
+	w.expectRestores(w.grow("f").Point, "")
+	_, err := Open(t.Context(), w.store, w.grow("i").Point, OpenOptions{})
+	expectError(t, err, "set TMPDIR")
+}
+
+func TestFindReachesEachPointAfterTheClockHasGoneBack(t *testing.T) {
+	w := newWorld(t)
+	first, second := w.grow("f"), w.grow("i")
+	w.cut.Time = w.cut.Time.Add(-90 * time.Second)
+	third := w.grow("i")
+	if !third.Previous.Equal(second.Time) {
+		t.Errorf("the point before the third is of %v, want %v", third.Previous, second.Time)
+	}
+	points := w.expectWhole()
+	for at, want := range map[time.Time]Added{{}: third, first.Time: first, third.Time.Add(-1): first, third.Time: third, second.Time: second} {
+		if got, err := Find(points, at); got.ID != want.ID {
+			t.Errorf("at %v: got %s, %v, want %s", at, got.ID, err, want.ID)
+		}
+	}
+	_, err := Find(points, first.Time.Add(-1))
+	expectError(t, err, "the first is of 2026-12-26T14:01:00.000Z")
+}
+
+// Release 0.9.0 has written testdata/format-1 from a real node. Never write it again: users have such repositories.
+func TestStoredRepositoryRestores(t *testing.T) {
+	store, err := objstore.Open("testdata/format-1", objstore.Options{})
+	must(t, err)
+	defer store.Close()
+	points, damage, err := Check(t.Context(), store, nil)
+	if err != nil || damage != nil {
+		t.Fatal(err, damage)
+	}
+	var got strings.Builder
+	for _, p := range points {
+		fmt.Fprintln(&got, p.ID)
+		r, err := Open(t.Context(), store, p, OpenOptions{Prefix: "k"})
+		must(t, err)
+		must(t, r.Records(func(line []byte, snapshot *backupfile.Marker) error {
+			_, err := fmt.Fprintf(&got, "  %s %s\n", snapshot.Time.Format(time.TimeOnly), strings.TrimSpace(string(line)))
+			return err
+		}))
+		must(t, r.Close())
+	}
+	want, err := os.ReadFile("testdata/format-1.txt")
+	if got.String() != string(want) {
+		t.Errorf("got\n%s\nwant\n%s%v", &got, want, err)
+	}
+}
