@@ -50,6 +50,7 @@ func (s *listHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery
 	if l.Own && format == formatJSON {
 		format = formatArray
 	}
+	l.KeysOnly = !l.Values && format != formatLines
 	clearDeadlines(w)
 	w.Header().Add("Vary", "Accept")
 	out := listingWriter{ctx: r.Context(), format: format, values: l.Values, after: "\n", client: streamWriter{w: w}}

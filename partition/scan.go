@@ -22,6 +22,8 @@ type Listing struct {
 	Values    bool
 	Limit     int // keys and common prefixes in a page; 0: as many as Bytes allow
 	Bytes     int // approximate memory budget of a page
+	// KeysOnly says that the caller ignores Listed.Record and Listed.TTL, so the records need not be read.
+	KeysOnly bool
 }
 
 // Listed is a key with its record, or a common prefix.

@@ -19,7 +19,7 @@ const (
 // count counts keys in partitions of which this node is primary. It reads them as a listing does, so it counts exactly
 // those that would be listed. It returns an error only if it has made no progress.
 func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Count) error {
-	l := partition.Listing{Partitions: req.Partitions, Prefix: req.Prefix, After: req.After, Bytes: countReadBytes}
+	l := partition.Listing{Partitions: req.Partitions, Prefix: req.Prefix, After: req.After, Bytes: countReadBytes, KeysOnly: true}
 	r, err := ls.newPageReader(caller, routes, &l, req.LedAt)
 	if err != nil {
 		return err
@@ -30,21 +30,27 @@ func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Cou
 		return nil
 	}
 	defer r.close()
-	if len(req.Resume) == 0 {
-		index, err := r.openIndex()
-		if err != nil {
-			return err
-		}
-		if index != nil && index.stream.Done && len(r.refused) == 0 {
-			req.Keys = len(index.stream.Items)
-			req.Finished = len(req.Partitions)
-			return nil
-		}
+	if len(req.Resume) > 0 {
+		return r.countPartitions(req)
 	}
-	return r.countPartitions(req)
+	index, err := r.openIndex()
+	switch {
+	case err != nil:
+		return err
+	case index == nil || len(r.refused) > 0:
+		return r.countPartitions(req)
+	case index.stream.Done:
+		req.Finished = len(req.Partitions)
+	case req.LedAt == 0: // the response cannot say how far the index was read
+		return r.countPartitions(req)
+	default:
+		req.After = index.stream.After
+	}
+	req.Keys = len(index.stream.Items)
+	return nil
 }
 
-// countPartitions counts one partition after the other, which reads many keys faster than the index does.
+// countPartitions counts one partition after the other.
 func (r *pageReader) countPartitions(req *rpc.Count) error {
 	if err := r.acquireWorker(); err != nil {
 		return err

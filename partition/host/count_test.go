@@ -22,9 +22,7 @@ func (w *world) count(l partition.Listing, meanwhile func()) (keys int, err erro
 }
 
 func TestCountMatchesListing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := standaloneWithTombstones(t)
-		defer w.close()
+	withAndWithoutIndex(t, standaloneWithTombstones, func(t *testing.T, w *world) {
 		for _, key := range []string{"a", "a/1", "a/2", "a/3", "a/deleted", "b", "\xff\xff"} {
 			w.put(1, key, "v")
 		}
@@ -50,18 +48,22 @@ func TestCountOutlastsTimeoutAndHandover(t *testing.T) {
 		defer w.close()
 		w.start(1, nil, 1)
 		w.start(2, nil, 1)
+		w.setIndexed(true)
 		w.writeAll(keys, func(i int) partition.Op {
 			return partition.Op{Kind: partition.OpPut, Key: fmt.Append(nil, i), Value: []byte("v")}
 		})
-		steps := 0
-		got, err := w.count(partition.Listing{}, func() {
-			steps++
-			w.shared.place(func(int) []id { return []id{2, 1} })
-			w.waitUntilPlaced(time.Minute)
-			time.Sleep(2 * w.node(1).cfg.Timeout)
-		})
-		if err != nil || got != keys || steps < 2 {
-			t.Errorf("got %d in %d steps, %v, want %d in several", got, steps, err, keys)
+		for i, indexed := range []bool{true, false} {
+			w.setIndexed(indexed)
+			steps := 0
+			got, err := w.count(partition.Listing{}, func() {
+				steps++
+				w.shared.place(func(int) []id { return spread(2, 1)(i) })
+				w.waitUntilPlaced(time.Minute)
+				time.Sleep(2 * w.node(1).cfg.Timeout)
+			})
+			if err != nil || got != keys || steps < 2 {
+				t.Errorf("got %d in %d steps, %v, want %d in several", got, steps, err, keys)
+			}
 		}
 	})
 }

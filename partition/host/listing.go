@@ -36,10 +36,10 @@ var errPageLimit = errors.New("the page ends here")
 //
 // Keys are spread by hash, so every partition may have some of a page. There are two ways to find them:
 //
-//   - The node's index has all keys in order, and each record is then looked up (listing_index.go). That costs nothing
-//     for each partition, but a random read for each key.
+//   - The node's index has all keys in order (listing_index.go). That costs nothing for each partition, but a random
+//     read for each key whose version or value is wanted, or that has a TTL.
 //   - Each partition is read in order, and the results are merged (listing_partitions.go). That costs a seek for each
-//     partition, but little for each key. It serves pages of thousands of keys, and nodes that have no index.
+//     partition, but little for each key. It serves pages of thousands of records, and nodes without an index.
 //
 // A long page takes milliseconds of CPU, and any client may request a thousand of them. So at most half of the
 // processors work on those. Otherwise a write, which passes through several goroutines, would queue behind them at each.
@@ -157,9 +157,8 @@ func (r *pageReader) contended(now health.Instant) []partition.ID {
 	return partitions
 }
 
-// wants reports whether the page covers the partition of a key.
-func (r *pageReader) wants(key []byte) bool {
-	p := r.routes.PartitionOf(key)
+// wants reports whether the page covers a partition.
+func (r *pageReader) wants(p partition.ID) bool {
 	if r.refused[p] != nil {
 		return false
 	}

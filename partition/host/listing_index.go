@@ -3,6 +3,7 @@ package host
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -12,9 +13,9 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// The index says which keys may exist, in all replicas of this node. A listing takes those of its partitions as
-// candidates, looks up their records, and then has the core check the range, as a read does for its key. An entry of
-// the index is stored together with its record, so a key that the index lacks is absent or has a pending write.
+// The index has the keys of all replicas on this node. A listing takes those of its partitions as candidates, looks up
+// the records that it needs, and then has the core check the range, as a read does for its key. An entry of the index
+// is stored and deleted together with its record. So unless a key has a pending write, the index says if it exists.
 
 const (
 	// A seek in a partition costs about as much as lookupsPerSeek lookups of records, or as stepping over
@@ -23,8 +24,8 @@ const (
 	lookupsPerSeek, entriesPerSeek = 2, 64
 	// minLookups is the limit on lookups if there are few partitions.
 	minLookups = 64
-	// unthrottledWork is how much of maxPageScanned a page may use without a worker: about a hundred keys.
-	unthrottledWork = 512
+	// unthrottledWork is how much of maxPageScanned a page may use without a worker.
+	unthrottledWork = 256
 )
 
 // indexReader reads the keys of all partitions of a page as one stream.
@@ -37,10 +38,17 @@ type indexReader struct {
 
 // candidates is a range of the index.
 type candidates struct {
-	keys    [][]byte // those of the page's partitions
-	from    []byte   // the start of the range
-	last    []byte   // its last key, of any partition; nil: the range reaches the end of the listing
-	tooMany bool     // it ends at the limit of one read, although the page needs more
+	keys    []candidate // those of the page's partitions
+	from    []byte      // the start of the range
+	last    []byte      // its last key, of any partition; nil: the range reaches the end of the listing
+	tooMany bool        // it ends at the limit of one read, although the page needs more
+}
+
+// candidate is a key in the index.
+type candidate struct {
+	key []byte
+	// needsLookup is set if the listing shows the key's record, or if the value may have expired.
+	needsLookup bool
 }
 
 // openIndex makes the first read of a page from the index, and refuses the partitions that fail in it. It returns nil
@@ -48,8 +56,11 @@ type candidates struct {
 func (r *pageReader) openIndex() (*indexReader, error) {
 	ir := &indexReader{pageReader: r}
 	found, err := ir.findCandidates(r.keys.from)
-	if err != nil || found.tooMany {
-		return nil, nil // the store reports a damaged index itself
+	if errors.Is(err, storage.ErrNoIndex) || found.tooMany {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
 	}
 	read, failed, err := ir.read(found)
 	if err != nil {
@@ -58,7 +69,7 @@ func (r *pageReader) openIndex() (*indexReader, error) {
 	if len(failed) > 0 {
 		maps.Copy(failed, r.refused)
 		r.refused = failed
-		read.items = slices.DeleteFunc(read.items, func(item partition.Listed) bool { return !r.wants(item.Key) })
+		read.items = slices.DeleteFunc(read.items, func(item partition.Listed) bool { return !r.wants(r.routes.PartitionOf(item.Key)) })
 	}
 	ir.yield(read)
 	return ir, nil
@@ -92,60 +103,77 @@ func (ir *indexReader) yield(read rangeRead) {
 	}
 }
 
-// findCandidates reads the index from a key on. It stops when the page would be full, with one key to spare, which
+// findCandidates is scanIndex, which it starts again with a worker if it turns out to be long.
+func (ir *indexReader) findCandidates(from []byte) (candidates, error) {
+	maxEntries := entriesPerSeek * len(ir.listing.Partitions)
+	if !ir.hasWorker && ir.scanned < unthrottledWork {
+		found, err := ir.scanIndex(from, min(maxEntries, unthrottledWork))
+		if !found.tooMany || maxEntries <= unthrottledWork {
+			return found, err
+		}
+	}
+	if err := ir.acquireWorker(); err != nil {
+		return candidates{}, err
+	}
+	return ir.scanIndex(from, maxEntries)
+}
+
+// scanIndex reads the index from a key on. It stops when the page would be full, with one key to spare, which
 // tells the merge that another page follows. It also stops within a folder, whose rest the merge will skip. After a
 // read with misses it takes more, so that a run of deleted or expired keys needs few reads.
-func (ir *indexReader) findCandidates(from []byte) (candidates, error) {
+func (ir *indexReader) scanIndex(from []byte, maxEntries int) (candidates, error) {
 	l := ir.listing
-	maxKeys := max(minLookups, lookupsPerSeek*len(l.Partitions))
-	maxEntries := entriesPerSeek * len(l.Partitions)
+	maxLookups := max(minLookups, lookupsPerSeek*len(l.Partitions))
 	extra := 2 * ir.misses
 
 	found := candidates{from: from}
 	var folder []byte // the common prefix of the last candidate
-	var entries, inFolder, spare int
+	var entries, lookups, inFolder, spare int
 	size := ir.bytes
 	stopped := false
-	err := ir.store.IndexedKeys(ir.core.cfg.Generation, from, ir.keys.to, func(key []byte, _ storage.Slot, _ bool) bool {
+	err := ir.store.IndexedKeys(ir.core.cfg.Generation, from, ir.keys.to, func(key []byte, slot storage.Slot, mayExpire bool) bool {
 		if folder == nil || !bytes.HasPrefix(key, folder) {
 			inFolder = 0
 		}
 		hasEnough := spare > extra || inFolder > extra
-		found.tooMany = !hasEnough && (len(found.keys) == maxKeys || entries == maxEntries)
+		found.tooMany = !hasEnough && (lookups == maxLookups || entries == maxEntries)
 		if hasEnough || found.tooMany {
 			stopped = true
 			return false
 		}
 		entries++
 		found.last = append(found.last[:0], key...)
-		if !ir.wants(key) {
+		p := ir.routes.PartitionOf(key)
+		if !ir.wants(p) || slot != ir.replicas.slot(p) { // the entries of a dropped replica stay for a while
 			return true
 		}
 		if merge.IsFull(l, ir.items+len(found.keys), size) {
 			spare++
 		}
 		key = bytes.Clone(key)
-		found.keys = append(found.keys, key)
 		size += len(key) + merge.ItemBytes
 		folder = l.CommonPrefix(key)
 		inFolder++
+		needsLookup := mayExpire || (!l.KeysOnly && folder == nil)
+		if needsLookup {
+			lookups++
+		}
+		found.keys = append(found.keys, candidate{key, needsLookup})
 		return true
 	})
 	if !stopped {
 		found.last = nil
 	}
-	ir.scanned += seekCost + entries + len(found.keys)
-	return found, err
+	ir.scanned += seekCost + entries + lookups
+	if err != nil {
+		return candidates{}, fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
+	}
+	return found, nil
 }
 
 // read looks candidates up, and has the core check their range. The result holds for all partitions that have not
 // failed.
 func (ir *indexReader) read(found candidates) (read rangeRead, failed partitionErrors, err error) {
-	if ir.scanned > unthrottledWork {
-		if err := ir.acquireWorker(); err != nil {
-			return read, nil, err
-		}
-	}
 	read, failed = ir.lookUp(found)
 	if err := ir.deleteExpired(read.expired); err != nil {
 		return read, nil, err
@@ -164,7 +192,7 @@ func (ir *indexReader) read(found candidates) (read rangeRead, failed partitionE
 	}
 	for _, key := range unsure {
 		p := ir.routes.PartitionOf(key)
-		if ir.wants(key) && failed[p] == nil {
+		if ir.wants(p) && failed[p] == nil {
 			failed.add(p, ir.reread(&read, key))
 		}
 	}
@@ -177,18 +205,13 @@ func (ir *indexReader) lookUp(found candidates) (read rangeRead, failed partitio
 	read = rangeRead{from: found.from, last: found.last, items: make([]partition.Listed, 0, len(found.keys))}
 	ir.misses = 0
 	size := ir.bytes
-	for _, key := range found.keys {
+	for _, c := range found.keys {
 		isSpare := merge.IsFull(l, ir.items+len(read.items), size)
-		maxValue := -1
-		if l.Values && l.CommonPrefix(key) == nil {
-			maxValue = maxListedValue
-		}
-		p := ir.routes.PartitionOf(key)
-		item, exists, err := ir.lookUpKey(p, key, maxValue)
+		item, exists, err := ir.itemOf(c)
 		if errors.Is(err, replica.ErrExpired) {
-			read.expired = append(read.expired, key)
-		} else {
-			failed.add(p, err)
+			read.expired = append(read.expired, c.key)
+		} else if err != nil {
+			failed.add(ir.routes.PartitionOf(c.key), err)
 		}
 		if !exists {
 			ir.misses++
@@ -197,16 +220,23 @@ func (ir *indexReader) lookUp(found candidates) (read rangeRead, failed partitio
 		read.items = append(read.items, item)
 		size += merge.SizeOf(&item)
 		if isSpare {
-			read.last = key
+			read.last = c.key
 			break
 		}
 	}
 	return read, failed
 }
 
-// lookUpKey reads one record. maxValue is as in listedOf. Among the errors is replica.ErrExpired.
-func (ir *indexReader) lookUpKey(p partition.ID, key []byte, maxValue int) (item partition.Listed, exists bool, err error) {
-	res, err := ir.replicas.get(p, key, max(maxValue, 0))
+// itemOf returns a candidate as an item. Among the errors is replica.ErrExpired.
+func (ir *indexReader) itemOf(c candidate) (item partition.Listed, exists bool, err error) {
+	if !c.needsLookup {
+		return partition.Listed{Key: c.key}, true, nil
+	}
+	maxValue := -1 // as in listedOf
+	if ir.listing.Values && ir.listing.CommonPrefix(c.key) == nil {
+		maxValue = maxListedValue
+	}
+	res, err := ir.replicas.get(ir.routes.PartitionOf(c.key), c.key, max(maxValue, 0))
 	defer res.Close()
 	if err == nil {
 		err = ir.ttlClock.setTTL(&res)
@@ -214,5 +244,5 @@ func (ir *indexReader) lookUpKey(p partition.ID, key []byte, maxValue int) (item
 	if err != nil || !res.Found {
 		return item, false, err
 	}
-	return listedOf(key, res.Record, res.TTL, maxValue), true, nil
+	return listedOf(c.key, res.Record, res.TTL, maxValue), true, nil
 }

@@ -87,6 +87,7 @@ func TestListingsAndCountsMatchModel(t *testing.T) {
 			if count, err := w.count(l, func() {}); err != nil || count != len(want) {
 				t.Fatalf("step %d: %q after %q: counted %d, %v, want %d", step, l.Prefix, l.After, count, err, len(want))
 			}
+			l.KeysOnly = !l.Values && r.IntN(2) == 0
 			l.Delimiter = []byte(text(r.IntN(2)))
 			for i, key := range want {
 				if folder := l.CommonPrefix([]byte(key)); folder != nil {
@@ -142,6 +143,11 @@ func TestShortListingsReadLittleAndNeedNoWorker(t *testing.T) {
 				w.get(1, fmt.Sprintf("0/9%02d", i))
 			}
 		})
+		counted := 0
+		read := disk.cost(func() { counted, _ = w.count(partition.Listing{}, func() {}) })
+		if counted != 3000 || read > 3000*100 {
+			t.Errorf("read %d bytes to count %d keys, want none of their records", read, counted)
+		}
 		for w.node(1).listings.workers.TryAcquire(1) {
 		}
 		list := func(l partition.Listing) int {
@@ -224,6 +230,41 @@ func TestListingThroughNodeWithOlderMap(t *testing.T) {
 		listed := len(w.page(partition.Listing{Bytes: 1 << 20}).Items)
 		if counted, err := w.count(partition.Listing{}, func() {}); err != nil || counted != 20 || listed != 20 {
 			t.Errorf("listed %d keys and counted %d, %v; want 20", listed, counted, err)
+		}
+	})
+}
+
+func TestListingFillsPageIfOnePrimaryHasAllKeys(t *testing.T) {
+	withAndWithoutIndex(t, threeNodesInMemory, func(t *testing.T, w *world) {
+		for i := range 600 {
+			key := fmt.Sprint(i)
+			if partition.Of([]byte(key), 16) == 1 {
+				w.put(1, key, "v")
+			}
+		}
+		if page := w.page(partition.Listing{Limit: 25, Bytes: 1 << 20}); len(page.Items) != 25 {
+			t.Errorf("got %d keys, want 25", len(page.Items))
+		}
+	})
+}
+
+// The key is in no index yet, but its transaction may have been decided.
+func TestListingWaitsOnlyForIntentsInItsRange(t *testing.T) {
+	withAndWithoutIndex(t, threeNodesInMemory, func(t *testing.T, w *world) {
+		release := w.lock(1, putLine("a/new", "v"))
+		w.page(partition.Listing{Prefix: []byte("b/"), Bytes: 1000})
+		done := make(chan error, 1)
+		go func() {
+			_, err := w.node(1).List(t.Context(), partition.Listing{Prefix: []byte("a/"), Bytes: 1000, KeysOnly: true})
+			done <- err
+		}()
+		time.Sleep(200 * time.Millisecond)
+		if len(done) > 0 {
+			t.Error("the listing has passed the intent")
+		}
+		release()
+		if err := <-done; err != nil {
+			t.Error(err)
 		}
 	})
 }

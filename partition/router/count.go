@@ -3,6 +3,7 @@ package router
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -33,7 +34,7 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 	group, ctx := errgroup.WithContext(ctx)
 	for _, partitions := range wanted.byPrimary {
 		group.Go(func() error {
-			req := rpc.Count{Partitions: partitions, LedAt: wanted.ledAt, Prefix: l.Prefix, After: l.After}
+			req := rpc.Count{Partitions: partitions, Prefix: l.Prefix, After: l.After}
 			for len(req.Partitions) > 0 {
 				resp, err := r.countStep(ctx, req)
 				if err == nil {
@@ -45,7 +46,7 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 					return err
 				}
 				req.Partitions = req.Partitions[resp.Finished:]
-				req.LedAt = 0
+				req.After = resp.After
 				req.Resume = resp.Resume
 			}
 			return nil
@@ -63,15 +64,15 @@ func (r *Router) countStep(ctx context.Context, req rpc.Count) (rpc.Count, error
 		if err != nil {
 			return req, err
 		}
-		if routes.Version != req.LedAt {
-			req.LedAt = 0 // the request may go to another node now
-		}
 		resp := req
+		led := routes.LedBy(routes.Table[req.Partitions[0]].Primary)
+		if retry.lastErr == nil && slices.Equal(req.Partitions, led) { // after an error, the primary may have another map
+			resp.LedAt = routes.ledAt()
+		}
 		err = r.call(retry.Caller, routes, req.Partitions[0], &resp)
 		if err == nil {
 			return resp, nil
 		}
-		req.LedAt = 0 // the primary may have another map
 		if !retry.shouldRetry(routes, req.Partitions[0], err) {
 			break
 		}

@@ -116,6 +116,14 @@ func (routes *Routes) primaryName(p partition.ID) string {
 // LedBy returns the partitions of which a node is the primary, ascending. The caller must not change them.
 func (routes *Routes) LedBy(node partition.NodeID) []partition.ID { return routes.led()[node] }
 
+// ledAt returns rpc.List.LedAt for a result of LedBy. It is 0 while some node would not understand it.
+func (routes *Routes) ledAt() partition.Version {
+	if routes.Level < partition.IndexLevel {
+		return 0
+	}
+	return routes.Version
+}
+
 // all returns the IDs of all partitions.
 func (routes *Routes) all() []partition.ID {
 	ids := make([]partition.ID, len(routes.Table))

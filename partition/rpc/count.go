@@ -10,6 +10,8 @@ const CountLevel partition.Level = 4
 
 // Count counts the keys of some partitions, one partition after the other. The primary stops after a bounded
 // amount of work, or at a partition that it cannot read. The caller then sends another Count for the rest.
+//
+// With LedAt, the primary may count in all partitions at once, by its index. The response then advances After.
 type Count struct {
 	Partitions []partition.ID    // ascending
 	LedAt      partition.Version // as in List
@@ -41,6 +43,9 @@ func (q *Count) request(c *wire.Coder) {
 func (q *Count) response(c *wire.Coder) {
 	wire.Number(c, &q.Keys)
 	wire.Number(c, &q.Finished)
+	if q.LedAt != 0 {
+		c.Bytes(&q.After)
+	}
 	c.Rest(&q.Resume)
 	c.Check(q.Finished <= len(q.Partitions))
 }

@@ -28,7 +28,7 @@ func (q *List) opcode() byte { return 'l' }
 func (q *List) Lane() (lane partition.Lane, longPoll bool) { return laneFor(q.Bytes), false }
 
 func (q *List) request(c *wire.Coder) {
-	c.Flags(&q.Values)
+	c.Flags(&q.Values, &q.KeysOnly) // the second needs partition.IndexLevel
 	wire.Number(c, &q.Limit)
 	wire.Number(c, &q.Bytes)
 	codeShare(c, &q.Partitions, &q.LedAt)

@@ -14,7 +14,8 @@ func TestLedAtReplacesPartitionsOnTheWire(t *testing.T) {
 		sent, received Call
 		golden         string
 	}{
-		{&List{Listing: partition.Listing{Partitions: led}, LedAt: 9}, &List{LedAt: 9}, "6c0000000009000000"},
+		{&List{Listing: partition.Listing{Partitions: led, KeysOnly: true}, LedAt: 9},
+			&List{Listing: partition.Listing{KeysOnly: true}, LedAt: 9}, "6c0200000009000000"},
 		{&Count{Partitions: led, LedAt: 9}, &Count{LedAt: 9}, "6300090000"},
 	} {
 		body := join(EncodeRequest(c.sent))

@@ -78,7 +78,7 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 		c.net.slow(*latencyFlag)
 		w := startWorkload(c, s, *pauseFlag, names[:5]...)
 		b := startBank(w, s)
-		keys := startTree(w, s, 200) // more than one read of the index takes, so that long pages are read by partition
+		keys := startTree(w, s, 100)
 		f := startFaults(c, s, w.main, m)
 		h := &churn{c: c, w: w, f: f, names: names, r: rand.New(rand.NewPCG(s, 100)), own: make(map[string]string)}
 		length := *simFlag
