@@ -107,6 +107,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} will run out of space within a day at the current rate."
+      - alert: DHTBackupOverdue
+        expr: max by (job) (dht_backup_overdue and dht_ready == 1) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The next restore point is overdue. Read the log of dht backup. If you have ended it on purpose: dht status --clear-backup"
       - alert: DHTDiskDamages
         expr: increase(dht_copies_found_damaged_total[1d]) > 0
         labels: {severity: warning}

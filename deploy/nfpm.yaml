@@ -16,6 +16,8 @@ contents:
     file_info: {mode: 0755}
   - {src: deploy/dht.service, dst: /usr/lib/systemd/system/dht.service, file_info: {mode: 0644}}
   - {src: deploy/dht.env, dst: /etc/dht/dht.env, type: config|noreplace, file_info: {mode: 0640}}
+  - {src: deploy/dht-backup.service, dst: /usr/lib/systemd/system/dht-backup.service, file_info: {mode: 0644}}
+  - {src: deploy/backup.env, dst: /etc/dht/backup.env, type: config|noreplace, file_info: {mode: 0600}}
   - {src: deploy/completions/dht.bash, dst: /usr/share/bash-completion/completions/dht, file_info: {mode: 0644}}
   - {src: deploy/completions/dht.fish, dst: /usr/share/fish/vendor_completions.d/dht.fish, file_info: {mode: 0644}}
   - {src: deploy/completions/_dht, dst: /usr/share/zsh/vendor-completions/_dht, file_info: {mode: 0644}}

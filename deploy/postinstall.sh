@@ -28,6 +28,10 @@ case "$1" in abort-*) restart="deb-systemd-invoke start" ;; esac
 
 [ -d /run/systemd/system ] || exit 0
 systemctl daemon-reload
+# Only an administrator enables the backup. It may have been stopped by a removal of the package.
+if systemctl --quiet is-enabled dht-backup.service; then
+	$restart dht-backup.service || echo "the backup does not run: 'systemctl status dht-backup' says why"
+fi
 # This returns when the node is ready, so packages may be upgraded on one machine after the other. But no package can wait
 # for a cluster that is not there.
 timeout 120 $restart dht.service || echo "dht is not ready: 'systemctl status dht' says why"

@@ -3,6 +3,6 @@
 set -e
 [ -d /run/systemd/system ] || exit 0
 case "$1" in
-remove) deb-systemd-invoke stop dht.service ;;
-0) systemctl disable --now dht.service ;;
+remove) deb-systemd-invoke stop dht-backup.service dht.service ;;
+0) systemctl disable --now dht-backup.service dht.service ;;
 esac

@@ -34,8 +34,8 @@ auth:
   # The Secret with the keys "secret" (the cluster secret) and "tokens" (the tokens file). By default it is named like
   # the StatefulSet.
   secretName: ""
-  # Let "helm install" create that Secret if it is missing, and NAME-tokens with the tokens "admin" and "metrics".
-  # Leave it off with "helm template" and Argo CD: they cannot see the Secret, and would replace it every time.
+  # Let "helm install" create that Secret if it is missing, and NAME-tokens with the tokens "admin", "metrics" and
+  # "backup". Leave it off with "helm template" and Argo CD: they cannot see the Secret, and would replace it every time.
   generate: false
   # A Secret with tls.crt, tls.key and ca.crt, for mTLS between nodes instead of the cluster secret. Choose this when
   # you install.
@@ -65,6 +65,24 @@ monitoring:
   tokenSecret: {name: "", key: metrics}
   # The PodMonitor's tlsConfig. By default it trusts ca.crt in tls.secretName, and expects NAME.NAMESPACE.svc.
   tlsConfig: {}
+
+# A Deployment that runs "dht backup --every".
+backup:
+  repository: "" # s3://BUCKET/PATH, or /backup/PATH with claimName; by default there are no backups
+  every: 1m
+  keep: 7d
+  claimName: "" # an existing PersistentVolumeClaim, which is mounted at /backup
+  envSecretName: "" # a Secret with variables such as AWS_ACCESS_KEY_ID
+  extraEnv: []
+  serviceAccountName: "" # an existing ServiceAccount, for a workload identity
+  s3CASecretName: "" # a Secret with ca.crt, if the S3 server has a private CA
+  # A token with the permission "read:". The default name is NAME-tokens.
+  tokenSecret: {name: "", key: backup}
+  caSecretName: "" # a Secret with the ca.crt of the nodes' certificate; by default tls.secretName
+  tempSize: 10Gi # a volume of storage.className for temporary files, which is deleted with the pod
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+    limits: {memory: 2Gi}
 
 rollout:
   # An image with kubectl, sh, date, grep and sleep. With one, a Job runs deploy/kubernetes-rollout.sh after each

@@ -13,6 +13,7 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/host"
+	"pipelinedht/partition/storage"
 )
 
 // newRegistry returns a registry with the node's metrics, to which the HTTP server adds its own. deploy/alerts.yml
@@ -167,6 +168,10 @@ func (c collector) collectHost(s metricSink) {
 	for _, reason := range []health.Reason{health.SlowDisk, health.SlowNetwork, health.ClockStall} {
 		s.flag("dht_slow", "1 if this node is degraded by a slow disk, a bad network or a jumping clock.",
 			slow == reason, prometheus.Labels{"why": reason.SlowComponent()})
+	}
+	for _, state := range []storage.IndexState{storage.IndexReady, storage.IndexBuilding, storage.IndexNoRoom, storage.IndexWaiting} {
+		s.flag("dht_key_index", "1 for the state of this node's key index. Listings are slow unless it is ready.",
+			replicas.Index == state, prometheus.Labels{"state": string(state)})
 	}
 	s.counter("dht_copies_found_damaged_total", "Replicas on this node that were found damaged.", int64(replicas.DamagedTotal))
 	s.counter("dht_entries_sent_total", "Log entries sent to followers.", replicas.Totals.EntriesSent)

@@ -65,6 +65,7 @@ func (n *Node) report() *status.NodeReport {
 	if h := n.membership().Host(); h != nil {
 		replicas := h.Status()
 		r.Damaged = replicas.Damaged
+		r.Index = string(replicas.Index)
 		r.Transfers = make([]status.Transfer, len(replicas.Transfers))
 		for i, transfer := range replicas.Transfers {
 			r.Transfers[i] = status.Transfer(transfer)

@@ -20,6 +20,7 @@ type NodeReport struct {
 	Conflicts   *MergeConflicts     `json:"merge,omitempty"`       // the conflicts of its last join by discovery
 	Damaged     int                 `json:"damaged"`               // replicas that are damaged or incomplete, and not being rebuilt yet
 	Slow        string              `json:"slow,omitempty"`        // the cause of a gray failure: disk, network or clock
+	Index       string              `json:"index,omitempty"`       // a storage.IndexState; absent in older releases
 	Storage     string              `json:"storage,omitempty"`     // OnDisk or InMemory; absent in older releases
 	Stored      uint64              `json:"stored"`                // bytes that the data take there
 	Disk        *Disk               `json:"disk,omitempty"`        // in memory: the space for records, if the process has a limit

@@ -1,4 +1,4 @@
-{{/* What the nodes' pods and the rollout's pod have in common. */}}
+{{/* What all pods have in common. */}}
 
 {{- define "dht.podSettings" -}}
 {{- with .Values.podSecurityContext }}

@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
@@ -92,6 +93,20 @@ func TestConsoleReportsNodeDown(t *testing.T) {
 	p.AwaitTrue(peerRows + `.startsWith("peer1:down peer2:link")`)
 	nodes[0].Restart()
 	p.Await("#verdict", "Healthy")
+}
+
+func TestConsoleReportsOverdueBackups(t *testing.T) {
+	t.Parallel()
+	n := harness.StartDurable(t, "peer1")
+	record := func(age time.Duration) {
+		_, err := n.Do("PUT", "/dht/last-backup?every=1m&at="+time.Now().Add(-age).UTC().Format(time.RFC3339), nil)
+		harness.Must(t, err)
+	}
+	record(3 * time.Hour)
+	p := chromium.OpenPage(t, "http://"+n.Address())
+	p.Await("#health.overdue", "the last restore point is 3 hours old")
+	record(0)
+	p.Await("#health:not(.overdue)", "last restore point is")
 }
 
 // startConsoleProxy returns the URL of a proxy that serves the node under /store/. Like Apache, it rejects %2F in

@@ -103,6 +103,10 @@ func diskAndFileCases(t *testing.T) []alertCase {
 		single("DHTDiskDamages", "dht_copies_found_damaged_total", "0x60 1x540"),
 		single("DHTCertificateEnds", `dht_certificate_days_left{for="clients"}`, "14x60 13x540"),
 		single("DHTFileUnusable", `dht_file_unusable{file="tokens"}`, "0x60 1x540"),
+		single("DHTBackupOverdue", "dht_backup_overdue", "0x60 1x540"),
+		{"a node that is cut off hears of no backups", 2, func(h metricHistory) {
+			h.set(t, "peer3", map[string]string{"dht_ready": "0x600", "dht_backup_overdue": "0x20 1x580"})
+		}, []string{"DHTNodeNotReady"}},
 		single("DHTKeysUnavailable", "dht_partitions_unserved", "0x60 7x540"),
 		single("DHTWritesRefused", "dht_partitions_unwritable", "0x60 7x540"),
 		{"writes pause during a repair", 2, func(h metricHistory) {

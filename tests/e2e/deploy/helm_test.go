@@ -85,6 +85,8 @@ service: {type: LoadBalancer, annotations: {a: b}}
 log: {format: json, level: debug}
 monitoring: {podMonitor: true, alerts: true, dashboard: true, labels: {release: prometheus}}
 rollout: {image: kubectl, timeoutSeconds: 3600000}
+backup: {repository: "s3://bucket/shop", every: 5m, envSecretName: aws, serviceAccountName: role, s3CASecretName: s3,
+  extraEnv: [{name: AWS_REGION, value: r}]}
 extraArgs: [--partitions=4]
 extraEnv: [{name: DHT_MISSING, value: "404"}]
 terminationGracePeriodSeconds: 90
@@ -109,6 +111,7 @@ func TestHelmValuesReachTheirObjects(t *testing.T) {
 	t.Parallel()
 	objects := renderChart(t, "shop", allChartFeatures)
 	const nodes, job, monitor, endpoint = "StatefulSet/shop-dht", "Job/shop-dht-rollout", "PodMonitor/shop-dht", "spec.podMetricsEndpoints.0."
+	const backup = "Deployment/shop-dht-backup"
 	for _, c := range [][3]string{ // object, path, and a part of what is there
 		{nodes, "spec.replicas", "5"},
 		{nodes, "spec.serviceName", "shop-dht-nodes"},
@@ -151,6 +154,13 @@ func TestHelmValuesReachTheirObjects(t *testing.T) {
 		{job, podContainer + "command", "-n prod"},
 		{job, podContainer + "env", "ROLLOUT_STATEFULSET value:shop-dht] map[name:ROLLOUT_TIMEOUT value:3600000]"},
 		{"Role/shop-dht-rollout", "rules.3", "shop-dht-4] resources:[pods/eviction]"},
+		{backup, "spec.template.metadata.labels.app", "<nil>"},
+		{backup, podSpec + "serviceAccountName", "role"},
+		{backup, podSpec + "volumes.1.secret", "path:ca.crt]] secretName:server-cert"},
+		{backup, podContainer + "volumeMounts", "mountPath:/etc/s3-ca"},
+		{backup, podContainer + "args", "backup s3://bucket/shop/ --every=5m --keep=7d"},
+		{backup, podContainer + "envFrom", "name:aws"},
+		{backup, podContainer + "env", "/etc/s3-ca/ca.crt] map[name:AWS_REGION value:r] map[name:DHT_ADDR value:https://shop-dht.prod.svc:9876]"},
 	} {
 		if got := objects.text(c[0], c[1]); objects[c[0]] == nil || !strings.Contains(got, c[2]) {
 			t.Errorf("%s of %s: got %s, want %s in it", c[1], c[0], got, c[2])
@@ -189,8 +199,9 @@ func TestHelmPodVariables(t *testing.T) {
 			"DHT_TOKEN":            "map[secretKeyRef:map[key:admin name:shop-dht-tokens optional:true]]",
 			"TMPDIR":               "/data",
 		},
-		"replicas: 1": {"DHT_BOOTSTRAP_EXPECT": "shop-dht-0"},
-		"replicas: 7": {"DHT_BOOTSTRAP_EXPECT": "shop-dht-0,shop-dht-1,shop-dht-2"},
+		"replicas: 1":  {"DHT_BOOTSTRAP_EXPECT": "shop-dht-0"},
+		"backup: null": {"TMPDIR": "/data"}, // the values of an older chart
+		"replicas: 7":  {"DHT_BOOTSTRAP_EXPECT": "shop-dht-0,shop-dht-1,shop-dht-2"},
 		"extraArgs: [--join=dht-nodes.other:9876]":    {"DHT_CLUSTER_LABEL": ""},
 		"extraEnv: [{name: POD_NAMESPACE, value: a}]": {"DHT_CLUSTER_LABEL": "$(LABEL_NAMESPACE).shop-dht"},
 		ownValues: {"DHT_BOOTSTRAP_EXPECT": "a", "DHT_CLUSTER_LABEL": "b", "DHT_TOKEN": "c", "TMPDIR": "d"},
@@ -235,6 +246,8 @@ func TestHelmRefusesBadValues(t *testing.T) {
 		"storage: {size: 10GB}":                        "size",
 		"image: {tag: 1.10}":                           "tag",
 		"log: {format: logfmt}":                        "json",
+		"backup: {repository: /tmp/backup}":            "repository",
+		"backup: {repository: /backup}":                "needs backup.claimName",
 		"image: {repository: 'dht:v1', tag: v2}":       "move it to image.tag",
 		"tls: {allowPlain: true}":                      "need tls.secretName",
 		"monitoring: {alerts: true}":                   "needs monitoring.podMonitor",

@@ -24,11 +24,12 @@ func TestPackageScriptsKeepServiceRunning(t *testing.T) {
 		{"postinstall", "abort-upgrade 1.1.0", start},
 		{"postinstall", "abort-remove", start},
 		{"postinstall", "abort-deconfigure in-favour other 1.0", start},
-		{"postinstall", "1", "systemctl preset dht.service\nsystemctl daemon-reload\nsystemctl try-restart dht.service"},
+		{"postinstall", "1", "systemctl preset dht.service\nsystemctl daemon-reload\nsystemctl --quiet is-enabled dht-backup.service\n" +
+			"systemctl try-restart dht-backup.service\nsystemctl try-restart dht.service"},
 		{"postinstall", "2", "systemctl try-restart dht.service"},
-		{"preremove", "remove", "deb-systemd-invoke stop dht.service"},
+		{"preremove", "remove", "deb-systemd-invoke stop dht-backup.service dht.service"},
 		{"preremove", "upgrade 1.1.0", ""},
-		{"preremove", "0", "systemctl disable --now dht.service"},
+		{"preremove", "0", "systemctl disable --now dht-backup.service dht.service"},
 		{"preremove", "1", ""},
 	} {
 		if got := runPackageScript(t, c.script, c.args); !strings.HasSuffix(got, c.want+"\n") || c.want == "" && got != "\n" {
@@ -94,6 +95,7 @@ func TestMakeDistBuildsPackages(t *testing.T) {
 		}
 	}
 	dist.expect("a test <test@localhost>\n", "sh", "-c", "dpkg-deb --field *.deb Maintainer")
+	dist.expect("2\n", "sh", "-c", `dpkg-deb --contents *.deb | grep -c -e '/dht-backup.service$' -e '^-rw------- .*/backup.env$'`)
 	want := fmt.Sprintf("dht v%s (commit %.12s, ", version, checkout.run("git", "rev-parse", "HEAD"))
 	if got := dist.run("./dht-linux-"+runtime.GOARCH, "version"); !strings.HasPrefix(got, want) {
 		t.Errorf("version: got %q, want %q…", got, want)

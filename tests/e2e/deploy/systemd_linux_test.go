@@ -87,12 +87,12 @@ func TestSystemdNodeNameDefaultsToHostname(t *testing.T) {
 	harness.CheckPeers(t, older)
 }
 
-// unitFile copies the unit to a directory of its own, with a program path that exists, and returns the copy.
-func unitFile(t *testing.T) string {
+// unitFile copies a unit to a directory of its own, with a program path that exists, and returns the copy.
+func unitFile(t *testing.T, name string) string {
 	t.Helper()
-	unit, err := os.ReadFile(filepath.Join(moduleRoot, "deploy/dht.service"))
+	unit, err := os.ReadFile(filepath.Join(moduleRoot, "deploy", name))
 	must(t, err)
-	file := filepath.Join(t.TempDir(), "dht.service")
+	file := filepath.Join(t.TempDir(), name)
 	must(t, os.WriteFile(file, []byte(strings.ReplaceAll(string(unit), "/usr/bin/dht", "/bin/true")), 0o644))
 	return file
 }
@@ -100,7 +100,8 @@ func unitFile(t *testing.T) string {
 func TestSystemdUnitIsValid(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "systemd-analyze")
-	if out, err := exec.Command("systemd-analyze", "verify", "--man=no", unitFile(t)).CombinedOutput(); err != nil || len(out) > 0 {
+	verify := exec.Command("systemd-analyze", "verify", "--man=no", unitFile(t, "dht.service"), unitFile(t, "dht-backup.service"))
+	if out, err := verify.CombinedOutput(); err != nil || len(out) > 0 {
 		t.Errorf("systemd-analyze verify: %v\n%s", err, out)
 	}
 }
@@ -109,7 +110,7 @@ func TestSystemdUnitIsValid(t *testing.T) {
 func TestSystemdUnitDoesNotBlockBoot(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "/lib/systemd/systemd")
-	file := unitFile(t)
+	file := unitFile(t, "dht.service")
 	wants := filepath.Join(filepath.Dir(file), "multi-user.target.wants") // as "systemctl enable" makes it
 	must(t, os.Mkdir(wants, 0o755))
 	must(t, os.Symlink(file, filepath.Join(wants, "dht.service")))

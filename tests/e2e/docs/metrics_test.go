@@ -39,13 +39,15 @@ func servedMetrics(exposition string) map[string]string {
 
 func TestMetricsReferenceMatchesNode(t *testing.T) {
 	t.Parallel()
-	// Some metrics exist only with a certificate, with an invalid file, or after a request.
+	// Some metrics exist only with a certificate, with an invalid file, or after a request or a backup.
 	ca := harness.NewCA(t)
 	ca.Issue("node", time.Hour)
 	tokens := harness.NewTokenFile(t)
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: []string{
 		"--tokens", tokens.Path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
 	must(t, n.Put("k", "v"))
+	_, err := n.Do("PUT", "/dht/last-backup?at="+time.Now().UTC().Format(time.RFC3339), nil)
+	must(t, err)
 	valid, err := os.ReadFile(tokens.Path)
 	must(t, err)
 	ca.Write("tokens", append(valid, "invalid\n"...))

@@ -1,0 +1,105 @@
+{{- /* After "helm upgrade --reuse-values" from a chart without backups, these values are missing. */ -}}
+{{- $backup := .Values.backup | default dict -}}
+{{- if $backup.repository }}
+{{- if not (and $backup.every $backup.keep $backup.tokenSecret $backup.tempSize) }}
+  {{- fail "backup needs every, keep, tokenSecret and tempSize: to get their defaults, upgrade with -f instead of --reuse-values" }}
+{{- end }}
+{{- if eq (hasPrefix "s3://" $backup.repository) (not (empty $backup.claimName)) }}
+  {{- fail "a directory in backup.repository needs backup.claimName, and a bucket takes none" }}
+{{- end }}
+{{- $name := include "dht.name" . }}
+{{- /* Secrets with a ca.crt, by their directory in /etc. */}}
+{{- $authorities := dict "s3-ca" $backup.s3CASecretName }}
+{{- $tokenSecret := dict "name" ($backup.tokenSecret.name | default (print $name "-tokens")) "key" $backup.tokenSecret.key }}
+{{- $env := dict
+  "DHT_ADDR" (dict "value" (printf "%s://%s:9876" (empty .Values.tls.secretName | ternary "http" "https") (include "dht.host" .)))
+  "DHT_TOKEN" (dict "valueFrom" (dict "secretKeyRef" $tokenSecret))
+  "TMPDIR" (dict "value" "/tmp")
+}}
+{{- if .Values.tls.secretName }}
+  {{- $_ := set $authorities "dht-ca" ($backup.caSecretName | default .Values.tls.secretName) }}
+  {{- $_ := set $env "DHT_CA" (dict "value" "/etc/dht-ca/ca.crt") }}
+{{- end }}
+{{- if $backup.s3CASecretName }}
+  {{- $_ := set $env "AWS_CA_BUNDLE" (dict "value" "/etc/s3-ca/ca.crt") }}
+{{- end }}
+{{- range $backup.extraEnv }}
+  {{- $_ := set $env .name . }}
+{{- end }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}-backup
+  labels:
+    {{- include "dht.labels" . | nindent 4 }}
+spec:
+  # A repository has one writer, so the old pod must end before the new one starts.
+  replicas: 1
+  strategy: {type: Recreate}
+  selector: {matchLabels: {pipelinedht/backup-of: {{ quote $name }}}}
+  template:
+    metadata:
+      # Without the label "app", or the Services and the disruption budget would take this pod for a node.
+      labels:
+        pipelinedht/backup-of: {{ quote $name }}
+        {{- merge (include "dht.labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+    spec:
+      {{- with $backup.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      {{- include "dht.podSettings" . | trim | nindent 6 }}
+      containers:
+        - name: backup
+          image: {{ include "dht.image" . | quote }}
+          {{- with .Values.image.pullPolicy }}
+          imagePullPolicy: {{ . }}
+          {{- end }}
+          args:
+            - backup
+            - {{ printf "%s/" (trimSuffix "/" $backup.repository) | quote }}
+            - --every={{ $backup.every }}
+            - --keep={{ $backup.keep }}
+          {{- with $backup.envSecretName }}
+          envFrom: [{secretRef: {name: {{ quote . }}}}]
+          {{- end }}
+          env:
+            {{- range $variable, $source := $env }}
+            - {{ set $source "name" $variable | toJson }}
+            {{- end }}
+          {{- with $backup.resources }}
+          resources:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+          {{- include "dht.containerSecurity" . | nindent 10 }}
+          volumeMounts:
+            - {name: tmp, mountPath: /tmp}
+            {{- if $backup.claimName }}
+            - {name: repository, mountPath: /backup}
+            {{- end }}
+            {{- range $volume, $secret := $authorities }}
+            {{- if $secret }}
+            - {name: {{ $volume }}, mountPath: /etc/{{ $volume }}, readOnly: true}
+            {{- end }}
+            {{- end }}
+      volumes:
+        - name: tmp # an emptyDir would block drains
+          ephemeral:
+            volumeClaimTemplate:
+              spec:
+                accessModes: [ReadWriteOnce]
+                {{- with .Values.storage.className }}
+                storageClassName: {{ quote . }}
+                {{- end }}
+                resources: {requests: {storage: {{ $backup.tempSize }}}}
+        {{- with $backup.claimName }}
+        - {name: repository, persistentVolumeClaim: {claimName: {{ quote . }}}}
+        {{- end }}
+        {{- range $volume, $secret := $authorities }}
+        {{- if $secret }}
+        - name: {{ $volume }}
+          secret:
+            secretName: {{ quote $secret }}
+            items: [{key: ca.crt, path: ca.crt}] # the Secret may hold a key, too
+        {{- end }}
+        {{- end }}
+{{- end }}
