@@ -26,10 +26,13 @@ const (
 	testPageSize = 2
 )
 
-// fault stands between a client and the fake. serve executes the request, and returns the response that it would get.
-type fault func(w http.ResponseWriter, r *http.Request, serve func() *httptest.ResponseRecorder)
+// serveFunc executes a request, and returns the response that it would get.
+type serveFunc func() *httptest.ResponseRecorder
 
-func pass(w http.ResponseWriter, _ *http.Request, serve func() *httptest.ResponseRecorder) {
+// fault stands between a client and the fake.
+type fault func(w http.ResponseWriter, r *http.Request, serve serveFunc)
+
+func pass(w http.ResponseWriter, _ *http.Request, serve serveFunc) {
 	response := serve()
 	maps.Copy(w.Header(), response.Header())
 	w.WriteHeader(response.Code)
@@ -37,7 +40,7 @@ func pass(w http.ResponseWriter, _ *http.Request, serve func() *httptest.Respons
 }
 
 func answer(status int, code string) fault {
-	return func(w http.ResponseWriter, r *http.Request, _ func() *httptest.ResponseRecorder) {
+	return func(w http.ResponseWriter, r *http.Request, _ serveFunc) {
 		w.WriteHeader(status)
 		fmt.Fprintf(w, "<Error><Code>%s</Code><Message>%v</Message></Error>", code, r.Header)
 	}

@@ -1,6 +1,7 @@
 package objstore
 
 import (
+	"crypto/x509"
 	"fmt"
 	"net/http"
 	"os"
@@ -153,5 +154,12 @@ func TestWorkloadIdentityIsRefreshed(t *testing.T) {
 			_, err := c.List(t.Context(), "")
 			expectMessage(t, err, source.refusal)
 		})
+	}
+}
+
+func TestSystemWithoutCAsGetsBuiltInOnes(t *testing.T) {
+	pool, err := loadRoots("", func() (*x509.CertPool, error) { return x509.NewCertPool(), nil })
+	if err != nil || pool.Equal(x509.NewCertPool()) {
+		t.Errorf("got no CAs: %v", err)
 	}
 }

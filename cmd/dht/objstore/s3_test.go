@@ -5,7 +5,6 @@ import (
 	"io"
 	"maps"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,8 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 )
-
-type serveFunc = func() *httptest.ResponseRecorder
 
 var outage = answer(http.StatusInternalServerError, "InternalError")
 
@@ -228,5 +225,21 @@ func TestTakeoverYieldsToLastMomentRenewal(t *testing.T) {
 		_, err := taker.Lock(t.Context())
 		must(t, wake())
 		expectError(t, err, ErrLocked)
+	})
+}
+
+func TestRequestThatArrivesAfterTakeoverIsNoSuccess(t *testing.T) {
+	withS3(t, func(t *testing.T, f *fakeS3) {
+		holder, taker := f.open(), f.open()
+		w := lock(t, holder)
+		takenOver, result := make(chan struct{}), make(chan error)
+		holder.set(func(w http.ResponseWriter, r *http.Request, serve serveFunc) {
+			<-takenOver
+			pass(w, r, serve)
+		})
+		time.AfterFunc(leaseTerm-time.Second, func() { result <- put(t, w, "a", 1) })
+		lock(t, taker)
+		close(takenOver)
+		expectError(t, <-result, ErrLockLost)
 	})
 }

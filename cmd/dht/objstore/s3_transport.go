@@ -18,7 +18,7 @@ const stallTimeout = 30 * time.Second
 
 // newTransport returns a transport for HTTP/1, where a stalled request is a stalled connection.
 func newTransport(cfg s3Config) (*http.Transport, error) {
-	roots, err := loadRoots(cfg.caBundle)
+	roots, err := loadRoots(cfg.caBundle, x509.SystemCertPool)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func newTransport(cfg s3Config) (*http.Transport, error) {
 }
 
 // loadRoots returns the CAs in a file, or else the system's. Our container image has none, so it gets Mozilla's.
-func loadRoots(file string) (*x509.CertPool, error) {
+func loadRoots(file string, systemPool func() (*x509.CertPool, error)) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	if file != "" {
 		text, err := os.ReadFile(file)
@@ -51,7 +51,7 @@ func loadRoots(file string) (*x509.CertPool, error) {
 		}
 		return pool, nil
 	}
-	system, err := x509.SystemCertPool()
+	system, err := systemPool()
 	if err != nil || !system.Equal(pool) {
 		return system, err
 	}
