@@ -20,6 +20,7 @@
 //	listing.go          pages of keys; count.go counts keys; readahead.go caches ranges for both
 //	snapshot.go         point-in-time reads of a partition, for backups; snapshot_cut.go: of all, for consistent ones
 //	view_registry.go    keeps the views of both open between requests
+//	snapshot_changes.go reads what has changed since an earlier cut; journal.go keeps the journals for that
 //
 // Transactions (package txn has the protocol):
 //
@@ -61,7 +62,7 @@
 //	settler.run             starts a goroutine for each transaction that it settles
 //	transfers.runRecovery   reads for recoveries; two goroutines
 //	Host.watchMap, Host.proposeChanges
-//	Host.logOwnHealth, Host.logDrops
+//	Host.logOwnHealth, Host.logDrops, Host.boundJournals
 //	Host.tick               10 times a second: drives the core's timers, and enforces timeouts
 //	indexer.decide          5 times a second: compares the key index with the free space
 //	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, cuts.sweep, replicas.scrub, replicas.keepUpStore    on timers

@@ -79,6 +79,7 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 		w := startWorkload(c, s, *pauseFlag, names[:5]...)
 		b := startBank(w, s)
 		keys := startTree(w, s, 100)
+		backups := startBackups(b, s)
 		f := startFaults(c, s, w.main, m)
 		h := &churn{c: c, w: w, f: f, names: names, r: rand.New(rand.NewPCG(s, 100)), own: make(map[string]string)}
 		length := *simFlag
@@ -114,6 +115,7 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 		}
 		w.expectOnce(members...)
 		b.check(members)
+		backups.check(members)
 		c.awaitNoIntents(names...)
 		ring := c.node(members[0]).Ring()
 		if slices.ContainsFunc(ring.Table, func(row partition.Row) bool { return row.ResetAt > 0 }) {
@@ -227,7 +229,7 @@ func (h *churn) join(n *Node, members, registers []string) error {
 	h.mu.Lock()
 	own := fmt.Sprintf("own-%s-%d", n.cfg.Name, h.joins)
 	h.mu.Unlock()
-	stored := execute(n, request{kind: put, key: own, value: own}).err == nil
+	stored := execute(n, request{kind: put, key: own, value: contentOf(own)}).err == nil
 	h.w.do(h.c.ctx, n, workClients, lincheck.Input{Kind: lincheck.Write, Key: registers[0], Value: own})
 	h.w.do(h.c.ctx, n, workClients, lincheck.Input{Kind: lincheck.Remove, Key: registers[1]})
 	_, err := h.c.tryJoinOf(n, members...)
@@ -238,7 +240,7 @@ func (h *churn) join(n *Node, members, registers []string) error {
 	defer h.mu.Unlock()
 	h.joins++
 	if stored {
-		h.own[own] = own
+		h.own[own] = contentOf(own)
 	}
 	return nil
 }

@@ -39,3 +39,18 @@ func TestConsistentBackupGivesWayBeforeClientsAreRefused(t *testing.T) {
 		c.put("a", "small", "still taken")
 	})
 }
+
+func TestTTLsOfSlowSnapshotCountFromItsFirstLine(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.partitions = 1
+		c.start("a", func(cfg *Config) { cfg.BackgroundRate = 16 << 10 })
+		keys := numbered("k", 4)
+		for _, key := range keys {
+			c.send("a", "PUT", "/db/"+key+"?ttl=600", strings.Repeat("v", 40<<10)) // each takes a page, and 2.5 s
+		}
+		body := c.send("a", "GET", "/db?snapshot&partition=0", "").Body
+		if strings.Count(body, `"ttl":600,`) != len(keys) {
+			t.Errorf("got %s", strings.ReplaceAll(body, "vv", ""))
+		}
+	})
+}

@@ -1,0 +1,75 @@
+package client_test
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record/backupfile"
+)
+
+// incrementNode has three partitions: one is unchanged, one has changes, and one has lost them. Each key is its view.
+func incrementNode(level int) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		query := r.URL.Query()
+		since, _ := io.ReadAll(r.Body)
+		switch {
+		case r.URL.Path == "/dht/ring":
+			fmt.Fprintf(w, `{"cluster":"c","settings":{"partitions":3},"peers":[{"id":"a","name":"n1","address":%q,"level":%d}]}`, r.Host, level)
+		case query.Has("incremental") && string(since) == "earlier":
+			fmt.Fprint(w, `{"id":"1","views":["all0","all1","all2"],"position":"later","changes":["","changes1","lost"]}`)
+		case query.Has("incremental"):
+			fmt.Fprint(w, `{"id":"1","views":["all0","all1","all2"],"position":"later","why_full":"it is void"}`)
+		case r.Method == http.MethodPost:
+			fmt.Fprint(w, `{"id":"1","views":["all0","all1","all2"]}`)
+		case query.Get("view") == "lost":
+			w.Header().Set("DHT-Error", "changes_lost")
+			w.WriteHeader(http.StatusGone)
+		default:
+			event := "snapshot"
+			if query.Get("view") == "changes1" {
+				event = "changes"
+			}
+			fmt.Fprintf(w, `{"event":%q,"partition":%s,"cluster":"c","time":"2026-01-01T00:00:00Z"}`+"\n", event, query.Get("partition"))
+			fmt.Fprintf(w, `{"key":%q,"value":""}`+"\n", query.Get("view"))
+		}
+	}
+}
+
+func TestIncrementReadsNoMoreThanItMust(t *testing.T) {
+	for _, c := range []struct {
+		level                          int
+		since, position, whyFull, read string
+	}{
+		{7, "earlier", "later", "", "all2 changes1"},
+		{7, "void", "later", "it is void", "all0 all1 all2"},
+		{6, "earlier", "", "node n1 has an older release", "all0 all1 all2"},
+	} {
+		cut, err := fakeNodeClient(t, incrementNode(c.level)).OpenCut(t.Context(), client.CutOptions{Since: c.since})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var file bytes.Buffer
+		_, err = cut.Increment(t.Context(), &file, client.BackupOptions{})
+		cut.Close()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var read []string
+		_, err = backupfile.Scan(&file, func(line []byte, _ *backupfile.Marker) error {
+			if key, err := backupfile.Key(line); err == nil {
+				read = append(read, string(key))
+			}
+			return nil
+		})
+		slices.Sort(read)
+		if err != nil || strings.Join(read, " ") != c.read || cut.Position != c.position || cut.WhyFull != c.whyFull {
+			t.Errorf("got %q, %q, %q, %v, want %+v", cut.Position, cut.WhyFull, read, err, c)
+		}
+	}
+}

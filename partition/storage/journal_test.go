@@ -1,0 +1,176 @@
+package storage_test
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+	"pipelinedht/partition/txn"
+	"pipelinedht/tests/soak"
+)
+
+// journaled is a replica, with the whole history of its log.
+type journaled struct {
+	t       *testing.T
+	store   *storage.Store
+	slot    storage.Slot
+	history []partition.LogRecord
+}
+
+func newJournaled(t *testing.T, s *storage.Store, p partition.ID) *journaled {
+	return &journaled{t: t, store: s, slot: create(t, s, 1, p)}
+}
+
+func (j *journaled) write(term partition.Term, keys ...string) {
+	commit(j.t, j.store, func(b *storage.Batch) {
+		for _, key := range keys {
+			e := put(term, partition.Seq(len(j.history)+1), key, "v")
+			b.Append(j.slot, e, 0)
+			j.history = append(j.history, e.LogRecord)
+		}
+	})
+}
+
+// trim moves all but the newest records to the journal.
+func (j *journaled) trim(keep int) {
+	upto := partition.Seq(len(j.history) - keep)
+	commit(j.t, j.store, func(b *storage.Batch) {
+		b.Journal(j.slot, upto)
+		b.Trim(j.slot, upto)
+	})
+}
+
+func (j *journaled) blocks() (all [][]byte) {
+	err := j.store.JournalBlocks(j.slot, 0, func(_ partition.Seq, block []byte) bool {
+		all = append(all, bytes.Clone(block))
+		return true
+	})
+	if err != nil {
+		j.t.Fatal(err)
+	}
+	return all
+}
+
+// changed reads the changed keys in several passes.
+func (j *journaled) changed(since partition.EntryID) (all []string, err error) {
+	log := position(j.t, j.store, 1, j.slot)
+	v := j.store.View(j.slot)
+	defer v.Close()
+	q := storage.ChangeQuery{Since: since, MaxBytes: 4 << 10}
+	for {
+		keys, more, err := v.ChangedKeys(j.slot, &log, q)
+		for _, key := range keys {
+			all = append(all, string(key))
+			q.From = storage.KeyAfter(key)
+		}
+		if !more {
+			return all, err
+		}
+	}
+}
+
+func (j *journaled) expectKnown(since partition.EntryID) {
+	j.t.Helper()
+	var want []string
+	for _, r := range j.history[since.Seq:] {
+		if !txn.IsHidden(r.Key) {
+			want = append(want, string(r.Key))
+		}
+	}
+	slices.Sort(want)
+	want = slices.Compact(want)
+	if got, err := j.changed(since); err != nil || !slices.Equal(got, want) {
+		j.t.Fatalf("since %v: got %.4q, %v, want %.4q", since, got, err, want)
+	}
+}
+
+func (j *journaled) expectLost(since partition.EntryID) {
+	j.t.Helper()
+	if got, err := j.changed(since); err != txn.ErrChangesLost {
+		j.t.Fatalf("since %v: got %.4q, %v", since, got, err)
+	}
+}
+
+func longKey(i int) string { return fmt.Sprint(i, strings.Repeat(".", 500)) }
+
+func TestChangedKeysAreExactSinceAnyEntryAndOnlySinceOwn(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
+		r := rand.New(rand.NewPCG(soak.Seed(t), 0))
+		j := newJournaled(t, s, 0)
+		for i := range soak.Size(30, 150) {
+			j.write(partition.Term(1+i/13), longKey(r.IntN(40)), "hot", txn.IntentPrefix+"k", longKey(r.IntN(40)))
+			if r.IntN(3) == 0 {
+				j.trim(r.IntN(4))
+			}
+		}
+		j.expectKnown(partition.EntryID{})
+		for _, e := range j.history {
+			j.expectKnown(e.ID)
+			j.expectLost(entryID(e.ID.Term-1, e.ID.Seq))
+			j.expectLost(entryID(e.ID.Term+1, e.ID.Seq))
+		}
+		last := j.history[len(j.history)-1].ID
+		j.expectLost(entryID(last.Term, last.Seq+1))
+	})
+}
+
+func TestGapInJournalLosesChangesUntilAnotherReplicaFillsIt(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
+		j, other := newJournaled(t, s, 0), newJournaled(t, s, 1)
+		j.write(1, strings.Fields("a b c d e f g")...)
+		other.write(1, strings.Fields("a b c d e f g")...)
+		other.trim(2)
+		j.trim(5)
+		commit(t, s, func(b *storage.Batch) { b.Trim(j.slot, 3) })
+		j.trim(1)
+		j.expectLost(entryID(1, 1))
+		j.expectKnown(entryID(1, 3))
+
+		block := other.blocks()[0]
+		commit(t, s, func(b *storage.Batch) { b.PutJournalBlock(j.slot, bytes.ReplaceAll(block, []byte("c"), []byte("x"))) })
+		j.expectLost(entryID(1, 1))
+		commit(t, s, func(b *storage.Batch) { b.PutJournalBlock(j.slot, block) })
+		j.expectKnown(entryID(1, 1))
+	})
+}
+
+// The bytes are stored and sent, so they must never change.
+func TestJournalHasHotKeyOnce(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
+		j := newJournaled(t, s, 0)
+		j.write(7, "a")
+		for range 20 {
+			j.write(7, "hot", "hot", "hot")
+			j.trim(0)
+		}
+		const want = "[e78b93690000073d020101613d03686f74]"
+		if got := fmt.Sprintf("%x", j.blocks()); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	})
+}
+
+func TestBoundedJournalKeepsItsNewestBlocks(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
+		j := newJournaled(t, s, 0)
+		for i := range 70 {
+			j.write(1, longKey(2*i), longKey(2*i+1))
+			j.trim(0)
+			err := s.BoundJournal(j.slot)
+			size := len(slices.Concat(j.blocks()...))
+			if err != nil || size > 32<<10 {
+				t.Fatalf("the journal has %d bytes: %v", size, err)
+			}
+		}
+		j.expectLost(entryID(1, 70))
+		j.expectKnown(entryID(1, 120))
+		if err := s.DeleteJournal(j.slot); err != nil || len(j.blocks()) > 0 {
+			t.Errorf("%d blocks are left: %v", len(j.blocks()), err)
+		}
+	})
+}
