@@ -20,7 +20,10 @@ after the backup comes back. Keys that are not in the backup stay. Clients can k
 
 With --exact the cluster, or the prefix, becomes what it was: keys that the backup lacks are deleted, and those
 that differ are written with new versions. That is not atomic, so stop the writers first. The command counts the
-keys and asks for confirmation. Without a terminal it needs --yes. If it is interrupted, run it again.`
+keys and asks for confirmation. Without a terminal it needs --yes.
+
+If a restore is interrupted, run it again. With a repository, give --at the time of the point that it has
+printed, because there may be later points by then.`
 
 // restore is a run of dht restore.
 type restore struct {

@@ -3,6 +3,7 @@ package data
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 
@@ -36,6 +37,9 @@ func (r *restore) restoreExactly(b verifiedBackup) error {
 func (e *exactRestore) run(ctx context.Context) error {
 	if e.options.DryRun || !e.confirm.Yes {
 		planned, err := e.pass(ctx, true)
+		if reqErr, ok := errors.AsType[*client.Error](err); ok {
+			reqErr.Unknown = false // its batch had only reads
+		}
 		if err != nil {
 			return fmt.Errorf("nothing was changed: %w", err)
 		}
