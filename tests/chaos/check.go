@@ -34,9 +34,12 @@ func (r *run) check() {
 	r.checkWriteOnce(listed)
 	r.checkHotKeys()
 	r.checkRegisters(listed)
+	r.recordResult(r.workload.trees.check())
 	r.checkBackup()
+	r.checkPoints()
 	r.checkTransactions(listed)
 	r.checkHiddenKeys(listed)
+	r.checkExactRestore()
 	for _, text := range r.workload.invalid {
 		r.violation("a response violates the API contract: %s", text)
 	}
@@ -45,6 +48,7 @@ func (r *run) check() {
 	}
 	count := r.workload.totals()
 	r.Done, r.Failed, r.Unknown, r.Registers = count.done, count.failed, count.unknown, len(h.Keys())
+	r.Listings = r.workload.trees.checked
 	r.log("%d requests done, %d failed, %d unknown; %d through healthy nodes; %d keys written once",
 		r.Done, r.Failed, r.Unknown, count.failedHealthy, r.Once)
 }

@@ -33,6 +33,10 @@ type report struct {
 
 	Transactions lincheck.TxnCounts // the requests that were transactions
 	Repeats      int                // responses that were those of an earlier request with the same Idempotency-Key
+
+	Listings   int // small listings, folders and counts that were compared with their model
+	Points     int // restore points that equal the full backup of their cut
+	Increments int // those of them that were not full
 }
 
 type faultReport struct {
@@ -106,8 +110,8 @@ func readReports(path string) ([]*report, error) {
 func summaryTables(all []*report) string {
 	var w strings.Builder
 	fmt.Fprintln(&w, "| cluster | runs | time | faults | requests | failed | unknown | registers | written once | "+
-		"transactions: committed, refused, failed, unknown | repeats | violations |")
-	fmt.Fprintln(&w, "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |")
+		"transactions: committed, refused, failed, unknown | repeats | listings | points, increments | violations |")
+	fmt.Fprintln(&w, "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |")
 	byCluster := make(map[string][]*report)
 	byFault := make(map[string][]faultReport)
 	for _, r := range all {
@@ -143,12 +147,15 @@ func writeSum(w *strings.Builder, name string, all []*report) {
 		sum.Transactions.Failed += r.Transactions.Failed
 		sum.Transactions.Unknown += r.Transactions.Unknown
 		sum.Repeats += r.Repeats
+		sum.Listings += r.Listings
+		sum.Points += r.Points
+		sum.Increments += r.Increments
 		sum.Violations = append(sum.Violations, r.Violations...)
 	}
 	txns := sum.Transactions
-	fmt.Fprintf(w, "| %s | %d | %v | %d | %d | %d | %d | %d | %d | %d, %d, %d, %d | %d | %d |\n", name, len(all), sum.Took.Round(time.Second),
+	fmt.Fprintf(w, "| %s | %d | %v | %d | %d | %d | %d | %d | %d | %d, %d, %d, %d | %d | %d | %d, %d | %d |\n", name, len(all), sum.Took.Round(time.Second),
 		len(sum.Faults), sum.Done+sum.Failed+sum.Unknown, sum.Failed, sum.Unknown, sum.Registers, sum.Once,
-		txns.Committed, txns.Refused, txns.Failed, txns.Unknown, sum.Repeats, len(sum.Violations))
+		txns.Committed, txns.Refused, txns.Failed, txns.Unknown, sum.Repeats, sum.Listings, sum.Points, sum.Increments, len(sum.Violations))
 }
 
 // writeFault writes one row of the fault table. Failed requests count only if the cluster was settled beforehand.

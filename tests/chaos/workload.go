@@ -42,6 +42,8 @@ type workload struct {
 	groups   *lincheck.Groups
 	counters *idempotentCounters
 	hidden   *hiddenKeys
+	trees    treeListings
+	points   *restorePoints
 
 	clusterID       string // for DHT-Cluster
 	seed            uint64
@@ -103,6 +105,7 @@ func (w *workload) start(through *member) error {
 		return err
 	}
 	w.clusterID = ring.Cluster
+	w.points = w.newRestorePoints()
 	if err := w.transact(through, openAccounts()); err != nil {
 		return fmt.Errorf("open the bank: %w", err)
 	}
@@ -131,6 +134,8 @@ func (w *workload) start(through *member) error {
 	run(counterClients, w.runCounterClient)
 	run(1, w.backUpBank)
 	run(1, w.lookForHiddenKeys)
+	run(1, w.runTrees)
+	run(1, w.addPoints)
 	return nil
 }
 
@@ -195,13 +200,22 @@ func (w *workload) withRandomMember(rng *rand.Rand, f func(allowed context.Conte
 	}
 }
 
+// contextOfBoth returns a context that is done when either is.
+func contextOfBoth(ctx, other context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(other, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
 // send implements clients.Client.Send.
 func (w *workload) send(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, outcome harness.Outcome) {
 	outcome = harness.Failed
 	w.withRandomMember(c.Rand, func(allowed context.Context, m *member) {
-		ctx, cancel := context.WithCancel(ctx)
+		ctx, cancel := contextOfBoth(ctx, allowed)
 		defer cancel()
-		defer context.AfterFunc(allowed, cancel)()
 		stayedHealthy := m.trackHealth()
 		reply, got, err := harness.SendContext(ctx, w.history, roamingClient+c.Rand.IntN(100), m.sharedClient, in)
 		if out, outcome = reply.Output, got; ctx.Err() == nil {
@@ -210,4 +224,17 @@ func (w *workload) send(ctx context.Context, c *clients.Client, in lincheck.Inpu
 	})
 	think(c.Rand, outcome)
 	return out, outcome
+}
+
+// sendUnrecorded sends a request through a random node without recording it in the history, and then pauses.
+func (w *workload) sendUnrecorded(rng *rand.Rand, in lincheck.Input) (body string, outcome harness.Outcome) {
+	outcome = harness.Failed
+	w.withRandomMember(rng, func(_ context.Context, m *member) {
+		stayedHealthy := m.trackHealth()
+		reply, got, err := m.sharedClient.Send(in)
+		body, outcome = reply.Value, got
+		w.record(m, stayedHealthy(), outcome, err)
+	})
+	think(rng, outcome)
+	return body, outcome
 }

@@ -22,9 +22,8 @@ func (w *workload) backUpBank(ctx context.Context, c *clients.Client) {
 			prefix = ""
 		}
 		w.withRandomMember(c.Rand, func(allowed context.Context, m *member) {
-			ctx, cancel := context.WithCancel(ctx)
+			ctx, cancel := contextOfBoth(ctx, allowed)
 			defer cancel()
-			defer context.AfterFunc(allowed, cancel)()
 			_ = w.backUp(ctx, m, prefix)
 		})
 	}
@@ -62,18 +61,23 @@ func (b *bank) recordBackup(records []harness.Record, err error) {
 	b.checkSnapshot("a consistent backup", balances)
 }
 
-// checkBackup checks that a consistent backup succeeds after the faults. One that they have interrupted may hold its
-// place for a minute. A nearly full cluster may refuse it, because repairs can leave a node only its reserves.
+// checkBackup checks that a consistent backup succeeds after the faults.
 func (r *run) checkBackup() {
+	r.awaitBackup("consistent backup", func() error { return r.workload.backUp(context.Background(), r.cluster.members[0], accountPrefix) })
+}
+
+// awaitBackup repeats a kind of backup until it succeeds. One that the faults have interrupted may hold its place for a
+// minute. A nearly full cluster may refuse it, because repairs can leave a node only its reserves.
+func (r *run) awaitBackup(kind string, backUp func() error) {
 	err := harness.PollEvery(time.Second, fullReadTimeout, func() error {
-		err := r.workload.backUp(context.Background(), r.cluster.members[0], accountPrefix)
+		err := backUp()
 		if err != nil && isFull(r.cluster) && strings.Contains(err.Error(), "out of space") {
-			r.log("the last consistent backup was refused for lack of space")
+			r.log("the last %s was refused for lack of space", kind)
 			return nil
 		}
 		return err
 	})
 	if err != nil {
-		r.violation("a consistent backup in the end: %v", err)
+		r.violation("the last %s: %v", kind, err)
 	}
 }

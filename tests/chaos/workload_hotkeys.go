@@ -92,24 +92,11 @@ func (h *hotKeys) check(key, value string) error {
 	return nil
 }
 
-// sendHot sends a request through a random node without recording it in the history, and then pauses.
-func (w *workload) sendHot(rng *rand.Rand, in lincheck.Input) (body string, outcome harness.Outcome) {
-	outcome = harness.Failed
-	w.withRandomMember(rng, func(_ context.Context, m *member) {
-		stayedHealthy := m.trackHealth()
-		reply, got, err := m.sharedClient.Send(in)
-		body, outcome = reply.Value, got
-		w.record(m, stayedHealthy(), outcome, err)
-	})
-	think(rng, outcome)
-	return body, outcome
-}
-
 // addToCounter keeps adding 1 to the hot counter until ctx is done.
 func (w *workload) addToCounter(ctx context.Context, c *clients.Client) {
 	for ctx.Err() == nil {
 		before := w.hot.sum()
-		body, outcome := w.sendHot(c.Rand, lincheck.Input{Kind: lincheck.Add, Key: hotCounter, By: 1})
+		body, outcome := w.sendUnrecorded(c.Rand, lincheck.Input{Kind: lincheck.Add, Key: hotCounter, By: 1})
 		w.hot.recordAdd(before, body, outcome)
 	}
 }
@@ -119,7 +106,7 @@ func (w *workload) writeSkewed(ctx context.Context, c *clients.Client) {
 	ranks := rand.NewZipf(c.Rand, 1.1, 1, skewedKeys-1)
 	for n := 0; ctx.Err() == nil; n++ {
 		key, value := skewedKey(int(ranks.Uint64())), strings.Repeat(fmt.Sprintf("write %d\n", n), 20)
-		_, outcome := w.sendHot(c.Rand, lincheck.Input{Kind: lincheck.Write, Key: key, Value: value})
+		_, outcome := w.sendUnrecorded(c.Rand, lincheck.Input{Kind: lincheck.Write, Key: key, Value: value})
 		w.hot.recordWrite(key, value, outcome)
 	}
 }

@@ -21,7 +21,7 @@ const (
 
 // isRegister reports whether a key's operations are recorded in the history.
 func isRegister(key string) bool {
-	return !isWrittenOnce(key) && !strings.HasPrefix(key, hotPrefix) && !strings.HasPrefix(key, txnPrefix)
+	return !isWrittenOnce(key) && !strings.HasPrefix(key, hotPrefix) && !strings.HasPrefix(key, txnPrefix) && !strings.HasPrefix(key, treePrefix)
 }
 
 // registerAt returns a random register of the current window. One register in each window is a counter.

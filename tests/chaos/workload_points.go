@@ -1,0 +1,180 @@
+package chaos
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"pipelinedht/cmd/dht/objstore"
+	"pipelinedht/cmd/dht/repository"
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record/backupfile"
+	"pipelinedht/tests/clients"
+	"pipelinedht/tests/harness"
+)
+
+// maxPointPause bounds the random pause between two restore points.
+const maxPointPause = 5 * time.Second
+
+// restorePoints adds points to a real repository. Each must read as exactly the full backup of the same cut, which no
+// command gives. So this workload calls what dht backup calls. One client owns it until the workload stops.
+type restorePoints struct {
+	dir    string
+	prefix string
+	bank   *bank
+
+	points, increments, failed int
+	changed, held              int // the keys in all increments, and in their full backups
+	violations                 findings
+
+	sample      repository.Point // a random one, to restore in the end
+	sampleState savedState
+}
+
+func (w *workload) newRestorePoints() *restorePoints {
+	p := &restorePoints{dir: filepath.Join(w.dir, "repository"), bank: w.bank}
+	if w.muchData {
+		p.prefix = hotPrefix
+	}
+	return p
+}
+
+// addPoints adds points through random nodes until ctx is done. A fault may make one fail.
+func (w *workload) addPoints(ctx context.Context, c *clients.Client) {
+	for sleep(ctx, time.Duration(c.Rand.Int64N(int64(maxPointPause)))) {
+		w.withRandomMember(c.Rand, func(allowed context.Context, m *member) {
+			ctx, cancel := contextOfBoth(ctx, allowed)
+			defer cancel()
+			if _, err := w.points.add(ctx, c.Rand, m); err != nil {
+				w.points.failed++
+			}
+		})
+	}
+}
+
+// cutRecorder is a repository.Cluster that takes a full backup of each cut, before the repository reads it.
+type cutRecorder struct {
+	client *client.Client
+	file   bytes.Buffer // of the last cut
+}
+
+// OpenCut implements repository.Cluster.
+func (r *cutRecorder) OpenCut(ctx context.Context, options client.CutOptions) (*client.Cut, error) {
+	cut, err := r.client.OpenCut(ctx, options)
+	if err != nil {
+		return nil, err
+	}
+	r.file.Reset()
+	if _, err := cut.Backup(ctx, &r.file, client.BackupOptions{}); err != nil {
+		cut.Close()
+		return nil, err
+	}
+	return cut, nil
+}
+
+// add adds a point, and checks it. An error means that there is no new point.
+func (p *restorePoints) add(ctx context.Context, rng *rand.Rand, through *member) (added repository.Added, err error) {
+	store, err := objstore.Open(p.dir, objstore.Options{Create: true})
+	if err != nil {
+		return added, err
+	}
+	defer store.Close()
+	writer, err := repository.NewWriter(ctx, store)
+	if err != nil {
+		return added, err
+	}
+	defer writer.Close()
+	recorder := &cutRecorder{client: client.New(*through.listenAddr.Load())}
+	defer recorder.client.Close()
+	added, err = writer.Add(ctx, recorder, repository.AddOptions{Prefix: p.prefix})
+	if err != nil {
+		return added, err
+	}
+
+	state, err := comparePoint(store, added.Point, recorder.file.Bytes())
+	if err != nil {
+		p.violations.addf("the restore point %s: %v", added.ID, err)
+		return added, nil
+	}
+	if p.prefix == "" {
+		p.bank.recordBackup(state.records(), nil)
+	}
+	p.points++
+	if !added.Full {
+		p.increments++
+		p.changed += added.Keys
+		p.held += len(state)
+	}
+	if rng.IntN(p.points) == 0 {
+		p.sample, p.sampleState = added.Point, state
+	}
+	return added, nil
+}
+
+// comparePoint reads a point as dht restore does. It is an error if that differs from the full backup in file.
+func comparePoint(store objstore.Store, point repository.Point, file []byte) (savedState, error) {
+	full, err := backupfile.OpenFile(bytes.NewReader(file))
+	if err != nil {
+		return nil, fmt.Errorf("the full backup of its cut: %w", err)
+	}
+	want, err := readState(full)
+	if err != nil {
+		return nil, fmt.Errorf("the full backup of its cut: %w", err)
+	}
+	reader, err := repository.Open(context.Background(), store, point, repository.OpenOptions{})
+	if err != nil {
+		return nil, err
+	}
+	defer reader.Close()
+	got, err := readState(reader)
+	if err != nil {
+		return nil, err
+	}
+	return got, got.compare(want)
+}
+
+// checkPoints checks that an increment succeeds after the faults, and records the results of all points.
+func (r *run) checkPoints() {
+	p, through := r.workload.points, r.cluster.members[0]
+	ctx, cancel := context.WithTimeout(context.Background(), fullReadTimeout)
+	defer cancel()
+	r.awaitBackup("increment", func() error {
+		added, err := p.add(ctx, r.rng, through)
+		if err == nil && added.Full {
+			return errors.New("the point is full: " + added.WhyFull)
+		}
+		return err
+	})
+	r.Points, r.Increments = p.points, p.increments
+	r.recordResult(p.violations, fmt.Sprintf("%d restore points equal the full backup of their cut; %d were increments, with %d of %d keys; %d failed",
+		p.points, p.increments, p.changed, p.held, p.failed))
+}
+
+// checkExactRestore checks the whole repository, and sets the cluster back to a random point. So it is the last check.
+func (r *run) checkExactRestore() {
+	p, through := r.workload.points, r.cluster.members[0]
+	if p.points == 0 {
+		return // checkPoints has said why
+	}
+	for _, flags := range [][]string{{"--check"}, {"--exact", "--yes", "--at", p.sample.Time.Format(repository.TimeFormat)}} {
+		args := append([]string{"restore", p.dir, "--addr", through.Address()}, flags...)
+		result := harness.ExecWithTimeout(r.t, fullReadTimeout, "", args...)
+		if result.Exit != 0 {
+			r.violation("dht %s: %+v", strings.Join(args, " "), result)
+			return
+		}
+		r.log("dht restore %s: %s", flags[0], strings.TrimSpace(result.Stdout))
+	}
+	got, err := listState(through.Address(), p.prefix)
+	if err == nil {
+		err = got.withoutVersions().compare(p.sampleState.withoutVersions())
+	}
+	if err != nil {
+		r.violation("after an exact restore of %s: %v", p.sample.ID, err)
+	}
+}
