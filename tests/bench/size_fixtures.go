@@ -83,10 +83,28 @@ func (s *sizeBench) startKept(count int, program string, d dataset) (nodes []*ha
 	s.must(s.awaitSettled(nodes))
 	for _, n := range nodes {
 		s.runDHT(program, n, "ready", "--wait", "--timeout", s.timeout.String())
+		if program == "" {
+			s.awaitIndex(n)
+		}
 	}
 	s.awaitCompacted(servers(nodes...)...)
 	s.printf("\nreusing %s\n", spec.Dir)
 	return nodes
+}
+
+// awaitIndex waits until a node has its key index. It has to build one if an older release has loaded its data.
+func (s *sizeBench) awaitIndex(n *harness.Node) {
+	s.Helper()
+	s.must(s.await(n.Name+" has its key index", func() error {
+		ready, err := n.Metric(`dht_key_index{state="ready"}`)
+		if err != nil {
+			return harness.Permanent(err)
+		}
+		if ready == 0 {
+			return errors.New("it is not ready")
+		}
+		return nil
+	}))
 }
 
 // builds returns the programs to measure: the one under test, and the other one if there is one.

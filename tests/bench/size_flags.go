@@ -65,7 +65,7 @@ func parseSizeFlags(args []string) (settings, sizeSettings, error) {
 	flags.BoolVar(&ss.keep, "keep", false, "leave the nodes of -single-data and -data in TMPDIR/dht-bench-kept, and reuse those that are there")
 	flags.IntVar(&ss.pointNodes, "point-nodes", 3, "nodes of the cluster in points")
 	flags.DurationVar(&ss.pointInterval, "every", time.Minute, "time between two restore points, for the clients in points")
-	flags.IntVar(&ss.chainPoints, "chain", 1000, "restore points that are added to the chain in points")
+	flags.IntVar(&ss.chainPoints, "chain", 1000, "length of the chain that points restores")
 	flags.Var(&ss.partitionData, "partition-data", "minimum `size` of a partition in catchup and operator")
 	flags.Var(&ss.exportData, "export-data", "`size` of each export")
 	flags.IntVar(&ss.bulkKeys, "bulk-keys", 300_000, "keys that bulk imports, exports, restores and deletes")

@@ -11,12 +11,13 @@ import (
 // repository is a directory with restore points of a fixture.
 type repository struct {
 	fixture
-	dir string
+	dir    string
+	points int
 }
 
 // measurePoints measures continuous backup. Its steps share one repository, because a full backup takes long.
 func measurePoints(s *sizeBench) {
-	repo := repository{s.fixture(s.pointNodes, "", s.data), s.dataDir("repository")}
+	repo := &repository{fixture: s.fixture(s.pointNodes, "", s.data), dir: s.dataDir("repository")}
 	s.warmPageCache(repo.nodes...)
 	clients := s.ycsbLoad(workload{reads: 0.95, skew: loadgen.YCSBSkew}, randomValueProtocol{}, repo.data, servers(repo.nodes...))
 	var withoutPoints sample
@@ -46,7 +47,7 @@ func measurePoints(s *sizeBench) {
 
 // reportIncrement compares an increment with what has changed. Reads are counted at the nodes' system calls, so they
 // include the network, and the page cache hides none.
-func (s *sizeBench) reportIncrement(repo repository) {
+func (s *sizeBench) reportIncrement(repo *repository) {
 	all := servers(repo.nodes...)
 	changed := s.overwrite(repo.fixture, repo.data.Count()/1000)
 	s.awaitCompacted(all...)
@@ -58,7 +59,7 @@ func (s *sizeBench) reportIncrement(repo repository) {
 }
 
 // reportClientsWithPoint runs the clients for one interval, and then during the point that saves what they have written.
-func (s *sizeBench) reportClientsWithPoint(repo repository, clients loadgen.Load, without sample) {
+func (s *sizeBench) reportClientsWithPoint(repo *repository, clients loadgen.Load, without sample) {
 	between := s.sampleFor(clients, s.pointInterval)
 	during := s.sampleDuring(clients, func() error { s.addPoint(repo); return nil })
 	s.printf("\n%-44s%12s%9s%9s%9s%9s\n", "YCSB B, Zipfian", "requests/s", "s", "p99 ms", "max ms", "errors")
@@ -75,7 +76,7 @@ func (s *sizeBench) reportClientsWithPoint(repo repository, clients loadgen.Load
 
 // reportCommandMemory compares a full backup and its restore with those of a tenth of the data.
 func (s *sizeBench) reportCommandMemory(backup, restore commandResult) {
-	tenth := repository{s.fixture(s.pointNodes, "", s.data/10), s.dataDir("repository")}
+	tenth := &repository{fixture: s.fixture(s.pointNodes, "", s.data/10), dir: s.dataDir("repository")}
 	compare := func(name string, large, small commandResult) {
 		s.printf("memory of dht %s: %v, with a tenth of the data %v: %.2f\n", name, large.memory, small.memory, large.memory.per(small.memory))
 	}
@@ -85,32 +86,33 @@ func (s *sizeBench) reportCommandMemory(backup, restore commandResult) {
 }
 
 // reportChain adds points that together change a tenth of the keys, and compares their restore with that of the full backup.
-func (s *sizeBench) reportChain(repo repository, full commandResult) {
+func (s *sizeBench) reportChain(repo *repository, full commandResult) {
 	start := time.Now()
-	for point := range s.chainPoints {
+	for repo.points < s.chainPoints {
 		s.overwrite(repo.fixture, repo.data.Count()/10/s.chainPoints)
 		_, stored := s.addPoint(repo)
 		if stored > repo.data.size()/2 {
-			s.Fatalf("point %d has %v, so it has begun a new chain: give a smaller -chain", point+1, stored)
+			s.Fatalf("point %d has %v, so it has begun a new chain: give a smaller -chain", repo.points, stored)
 		}
 	}
-	s.printf("\nadded %d points: %.0f s\n", s.chainPoints, time.Since(start).Seconds())
+	s.printf("\ngrew the chain to %d points: %.0f s\n", repo.points, time.Since(start).Seconds())
 	chain := s.restoreIntoNewNode(repo)
 	s.printf("restore of the chain: %.1f s, %v of memory; of the full backup: %.1f s; chain / full: %.2f\n",
 		chain.took.Seconds(), chain.memory, full.took.Seconds(), chain.took.Seconds()/full.took.Seconds())
 }
 
 // addPoint adds a restore point, and returns by how much the repository has grown.
-func (s *sizeBench) addPoint(repo repository) (result commandResult, stored byteSize) {
+func (s *sizeBench) addPoint(repo *repository) (result commandResult, stored byteSize) {
 	s.Helper()
 	before, _ := s.diskInUse(repo.dir)
 	result = s.runDHT("", repo.nodes[0], "backup", repo.dir)
+	repo.points++
 	after, _ := s.diskInUse(repo.dir)
 	return result, after - before
 }
 
 // restoreIntoNewNode restores the last point into an empty node, which is removed afterwards.
-func (s *sizeBench) restoreIntoNewNode(repo repository) (result commandResult) {
+func (s *sizeBench) restoreIntoNewNode(repo *repository) (result commandResult) {
 	s.scope("restore", func(s *sizeBench) {
 		n := s.startNode("restored", "", s.partitions)
 		result = s.runDHT("", n, "restore", repo.dir)

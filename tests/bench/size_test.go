@@ -19,7 +19,7 @@ func newTinyBench(t *testing.T, args ...string) (*sizeBench, *bytes.Buffer) {
 	t.Helper()
 	s, ss, err := parseSizeFlags(append(strings.Fields("-rounds 1 -time 50ms -idle 200ms -connections 3 -partitions 8 -single-data 1MB,2MB -data 1MB "+
 		"-partition-data 300kB -export-data 1MB -bulk-keys 500 -space-data 2MB -space-wait 100ms -operator-data 2MB -upgrade-data 1MB "+
-		"-writes 40 -adds 40 -away 300ms -timeout 2m"), args...))
+		"-writes 40 -adds 40 -away 300ms -every 100ms -chain 5 -timeout 2m"), args...))
 	harness.Must(t, err)
 	out := new(bytes.Buffer)
 	return &sizeBench{bench: &bench{T: t, settings: s, ctx: t.Context(), out: out}, sizeSettings: ss}, out
@@ -36,6 +36,9 @@ func TestSizePartsPrintTheirTables(t *testing.T) {
 		"catchup,export,bulk,space": {
 			`needs the changed keys .*B  \d`, `needs its partitions .*B  \d`, `values of 1MB: .* read / printed: \d`, `export +\d.*\d other build`,
 			`del -r +\d.*  \d`, `deleted in values of 1MB .*  \d`,
+		},
+		"points": {
+			`stored / changed: \d`, `during a point +[1-9]`, `without points: \d`, `memory of dht restore: [1-9]`, `chain to 5 points`, `chain / full: \d`,
 		},
 		"operator": {`three replicas to five +[\d.]+ +[\d.]+[kM]B`, `restore them`, `linearizable`, `the counter is exact: [1-9]`, `all 66 keys`},
 		"upgrade":  {`rolling upgrade of 3 nodes`, `feature level: \d before`, `the counter is exact: [1-9]`},
