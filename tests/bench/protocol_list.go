@@ -52,7 +52,8 @@ func (c *listCodec) Response(r *bufio.Reader) (int, error) {
 	return status, err
 }
 
-// listFirstProtocol is loadgen.HTTP, but each connection begins with a listing.
+// listFirstProtocol is loadgen.HTTP, but each connection begins with a listing, and with a request that only net/http
+// serves.
 type listFirstProtocol struct{}
 
 // NewCodec implements loadgen.Protocol.
@@ -62,14 +63,17 @@ func (listFirstProtocol) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
 
 type listFirstCodec struct {
 	loadgen.Codec
-	hasListed bool
+	sent int
 }
 
 // Request implements loadgen.Codec.
 func (c *listFirstCodec) Request(op loadgen.Op, key []byte, nonce uint64) []byte {
-	if c.hasListed {
-		return c.Codec.Request(op, key, nonce)
+	c.sent++
+	switch c.sent {
+	case 1:
+		return ourListing.request(string(key))
+	case 2:
+		return []byte("GET /readyz HTTP/1.1\r\nHost: load\r\n\r\n")
 	}
-	c.hasListed = true
-	return ourListing.request(string(key))
+	return c.Codec.Request(op, key, nonce)
 }
