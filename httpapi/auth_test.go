@@ -121,6 +121,7 @@ var routeCases = []struct{ route, method, path, body, good string }{
 	{"/db", "GET", "/db", "", ""},
 	{"/db", "POST", "/db", "", anyToken},           // each line needs a permission of its own
 	{"/dht/backup", "POST", "/dht/backup", "", ""}, // it needs read: for all keys
+	{"/dht/backup", "POST", "/dht/backup?incremental=true", "", ""},
 	{"/dht/backup", "DELETE", "/dht/backup?id=0000000000000001", "", ""},
 	{"/dht/last-backup", "PUT", "/dht/last-backup?at=2026-12-26T14:05:00Z", "", ""},
 	{"/dht/last-backup", "DELETE", "/dht/last-backup", "", "manager"},

@@ -41,3 +41,11 @@ func TestSnapshotPrefixIsNeverIgnored(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.do(t, "GET", "/db?partition=0&snapshot&prefix=a", "").expectLine(t, 501, "prefix")
 }
+
+func TestMalformedViewOfChangesIsRefused(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	const view = "/db?partition=0&snapshot&view=0000000000000001-0000000000000002"
+	for _, since := range []string{".", ".7", ".7.", ".7.-1", ".7.1.1", ".7.18446744073709551615"} {
+		f.do(t, "GET", view+since, "").expectLine(t, 400, `"changes"`)
+	}
+}

@@ -79,7 +79,7 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 		w := startWorkload(c, s, *pauseFlag, names[:5]...)
 		b := startBank(w, s)
 		keys := startTree(w, s, 100)
-		backups := startBackups(b, s)
+		backups := startBackups(b, s, 30*time.Second)
 		f := startFaults(c, s, w.main, m)
 		h := &churn{c: c, w: w, f: f, names: names, r: rand.New(rand.NewPCG(s, 100)), own: make(map[string]string)}
 		length := *simFlag

@@ -86,8 +86,10 @@ func TestReplicationFactorChangesUnderLoad(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		names := numbered("n", 6)
 		c.startCluster(names...)
-		c.putAll("n1", numbered("k", 60), "v")
-		w := startWorkload(c, soak.Seed(t), workInterval, names...)
+		c.putAll("n1", numbered("k", 60), contentOf("v"))
+		seed := soak.Seed(t)
+		w := startWorkload(c, seed, workInterval, names...)
+		backups := startBackups(startBank(w, seed), seed, 3*time.Second)
 		time.Sleep(2 * time.Second)
 		expectWords(t, c.configure("n2", admin.SettingsChange{Replicas: 5}), "gets 2 more replicas")
 		c.awaitReplicas("n1", 5)
@@ -104,7 +106,8 @@ func TestReplicationFactorChangesUnderLoad(t *testing.T) {
 			t.Errorf("%d requests failed, the first with %v", len(w.failed), w.failed[0])
 		}
 		w.expectOnce(names...)
-		c.expectAll(numbered("k", 60), "v", "n6")
+		c.expectAll(numbered("k", 60), contentOf("v"), "n6")
+		backups.check(names)
 	})
 }
 

@@ -173,12 +173,10 @@ type backups struct {
 	changed              int // partitions
 }
 
-const (
-	backupInterval = 30 * time.Second // the longest pause between two points
-	rareEvery      = 20               // points
-)
+// rareEvery says which of the points go to the rare chain.
+const rareEvery = 20
 
-func startBackups(b *bank, seed uint64) *backups {
+func startBackups(b *bank, seed uint64, longestPause time.Duration) *backups {
 	w := b.w
 	bs := &backups{bank: b, frequent: w.c.newChain(""), rare: w.c.newChain("")}
 	bs.rare.mustAdd(w.c.members(w.main)[0])
@@ -186,7 +184,7 @@ func startBackups(b *bank, seed uint64) *backups {
 	w.wg.Add(1)
 	w.c.tasks.Go(func() {
 		defer w.wg.Done()
-		for r := rand.New(rand.NewPCG(seed, 1100)); w.next(r, backupInterval) && !w.c.t.Failed(); {
+		for r := rand.New(rand.NewPCG(seed, 1100)); w.next(r, longestPause) && !w.c.t.Failed(); {
 			ch := bs.frequent
 			if (bs.points+1)%rareEvery == 0 {
 				ch = bs.rare
