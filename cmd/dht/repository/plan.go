@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// maxChainPoints bounds the time and the memory of a restore.
-	maxChainPoints = 1000
+	// maxIncrements bounds the time and the memory of a restore.
+	maxIncrements = 1000
 	// maxChainAge bounds how long new points depend on an object that may have rotted unnoticed. It also lets the chains
 	// of infrequent backups expire.
 	maxChainAge = 7 * 24 * time.Hour
@@ -127,7 +127,7 @@ func (c chain) hasEnded(now time.Time) bool {
 	for _, p := range c[1:] {
 		increments += p.sizes[dataExt]
 	}
-	return increments >= c[0].sizes[dataExt] || len(c) >= maxChainPoints || now.Sub(c[0].Time) >= maxChainAge
+	return increments >= c[0].sizes[dataExt] || len(c[1:]) >= maxIncrements || now.Sub(c[0].Time) >= maxChainAge
 }
 
 // checkCluster keeps a wrong address, or an empty cluster in the place of a lost one, from becoming the latest point.

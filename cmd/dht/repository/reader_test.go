@@ -1,6 +1,7 @@
 package repository
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -63,6 +64,14 @@ func TestMergeHoldsOneValueAtATime(t *testing.T) {
 	}
 }
 
+func TestIncrementIsNoBackupByItself(t *testing.T) {
+	w := newWorld(t)
+	_, err := backupfile.OpenFile(bytes.NewReader(w.store.objects[w.grow("f").ID+dataExt]))
+	must(t, err)
+	_, err = backupfile.OpenFile(bytes.NewReader(w.store.objects[w.grow("i").ID+dataExt]))
+	expectError(t, err, "restore from the repository")
+}
+
 func TestOpenSaysWhereItNeedsSpace(t *testing.T) {
 	w := newWorld(t)
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
@@ -89,7 +98,8 @@ func TestFindReachesEachPointAfterTheClockHasGoneBack(t *testing.T) {
 	expectError(t, err, "the first is of 2026-12-26T14:01:00.000Z")
 }
 
-// Release 0.9.0 has written testdata/format-1 from a real node. Never write it again: users have such repositories.
+// Release 0.9.0 has written testdata/format-1 from a real node. Its empty files stand for what a killed run leaves.
+// Never write it again: users have such repositories.
 func TestStoredRepositoryRestores(t *testing.T) {
 	store, err := objstore.Open("testdata/format-1", objstore.Options{})
 	must(t, err)
@@ -100,6 +110,14 @@ func TestStoredRepositoryRestores(t *testing.T) {
 	}
 	var got strings.Builder
 	for _, p := range points {
+		m, err := readManifest(t.Context(), store, p)
+		must(t, err)
+		encoded, _ := m.encode()
+		stored, err := readObject(t.Context(), store, p.ID+manifestExt, maxManifestBytes)
+		if string(encoded) != string(stored) {
+			t.Errorf("the manifest %s is now written as %s, %v", stored, encoded, err)
+		}
+
 		fmt.Fprintln(&got, p.ID)
 		r, err := Open(t.Context(), store, p, OpenOptions{Prefix: "k"})
 		must(t, err)

@@ -151,10 +151,10 @@ func TestChainEnds(t *testing.T) {
 		t.Errorf("the point is full because %q", got)
 	}
 
-	long := make(chain, maxChainPoints)
+	long := make(chain, 1+maxIncrements)
 	long[0].sizes = map[string]int64{dataExt: 1}
-	if !long.hasEnded(long[0].Time) || long[:maxChainPoints-1].hasEnded(long[0].Time) {
-		t.Errorf("a chain does not end at %d points", maxChainPoints)
+	if !long.hasEnded(long[0].Time) || long[:maxIncrements].hasEnded(long[0].Time) {
+		t.Errorf("a chain does not end at %d increments", maxIncrements)
 	}
 }
 
