@@ -36,6 +36,7 @@ type committer struct {
 	generation storage.Generation
 	replicas   *replicas
 	keep       func(partition.ID) bool // Config.KeepReplica
+	stored     func(bytes int)         // called after each batch
 	fail       func(error)             // stops the Host
 	woken      chan struct{}           // the core has writes
 	chores     chan func()             // see betweenCommits
@@ -72,10 +73,10 @@ const (
 var errDiskHung = errors.New("a write to the store has taken over 10 s: the disk hangs; " +
 	"the data are not damaged: see the system's log, and start the node again once the disk works")
 
-func newCommitter(cfg *Config, core *lockedCore, rs *replicas, fail func(error)) *committer {
+func newCommitter(cfg *Config, core *lockedCore, rs *replicas, stored func(bytes int), fail func(error)) *committer {
 	return &committer{
 		core: core, store: cfg.Store, generation: cfg.Generation, replicas: rs, keep: cfg.KeepReplica,
-		fail: fail, woken: make(chan struct{}, 1), chores: make(chan func()), batch: cfg.Store.NewBatch(),
+		stored: stored, fail: fail, woken: make(chan struct{}, 1), chores: make(chan func()), batch: cfg.Store.NewBatch(),
 		dropped: make(map[partition.ID]bool), kept: make(map[partition.ID]storage.Slot),
 	}
 }
@@ -191,9 +192,11 @@ func (c *committer) round() error {
 
 // commit makes the batch durable.
 func (c *committer) commit() error {
+	bytes := c.batch.Size()
 	if err := c.monitored(c.batch.Commit); err != nil {
 		return err
 	}
+	c.stored(bytes)
 	c.batch.Reset()
 	clear(c.dropped)
 	for _, e := range c.expiries {

@@ -64,7 +64,7 @@
 //	Host.watchMap, Host.proposeChanges
 //	Host.logOwnHealth, Host.logDrops, Host.boundJournals
 //	Host.tick               10 times a second: drives the core's timers, and enforces timeouts
-//	indexer.decide          5 times a second: compares the key index with the free space
+//	indexer.supervise       5 times a second: compares the key index with the free space
 //	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, cuts.sweep, replicas.scrub, replicas.keepUpStore    on timers
 //
 // Close stops them and waits. Each request from another node has a goroutine to itself (Host.Serve). Only small

@@ -99,7 +99,8 @@ func Open(cfg Config) (*Host, error) {
 	}
 	h.indexer = &indexer{
 		store: cfg.Store, generation: cfg.Generation, replicas: h.replicas, routes: h.router.Routes,
-		room: cfg.IndexRoom, stepDelay: cfg.IndexStepDelay, pacer: h.pacer, logger: cfg.Logger, woken: make(chan struct{}, 1),
+		room: cfg.IndexRoom, stepDelay: cfg.IndexStepDelay, pacer: h.pacer, logger: cfg.Logger,
+		woken: make(chan struct{}, 1), grown: make(chan struct{}, 1),
 	}
 	h.initHandlers()
 	h.initWorkers()
@@ -140,7 +141,7 @@ func (h *Host) initHandlers() {
 func (h *Host) initWorkers() {
 	cfg := h.cfg
 	h.sender = &sender{core: h.core, net: cfg.Net, totals: &h.totals, woken: make(chan struct{}, 1)}
-	h.committer = newCommitter(cfg, h.core, h.replicas, h.fail)
+	h.committer = newCommitter(cfg, h.core, h.replicas, h.indexer.noteStored, h.fail)
 	h.changes = newQueue[[]partition.Change]()
 	h.drops = newQueue[[]replica.DroppedReplica]()
 	h.transfers = &transfers{
@@ -168,9 +169,8 @@ func (h *Host) start() {
 	for _, run := range []func(context.Context){
 		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.pacer.run, h.rescuer.run, h.expirer.run,
 		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery, h.admission.run,
-		h.logOwnHealth, h.logDrops, h.settler.run, h.indexer.run,
+		h.logOwnHealth, h.logDrops, h.settler.run, h.indexer.supervise, h.indexer.run,
 		every(tickInterval, h.tick),
-		every(indexInterval, h.indexer.decide),
 		every(pruneInterval, h.expirer.pruneIndex),
 		every(sweepInterval, h.sweeper.sweep),
 		every(receiptSweepInterval, h.receipts.sweep),

@@ -27,7 +27,10 @@ type indexer struct {
 	logger     *slog.Logger
 
 	woken     chan struct{} // the index needs a build or a sweep
+	grown     chan struct{} // the store has taken indexCheckBytes more
 	lacksRoom atomic.Bool
+
+	uncheckedBytes int // only noteStored uses it
 
 	// Only decide uses these fields.
 	notBefore time.Time     // of the next attempt to create the index
@@ -35,8 +38,9 @@ type indexer struct {
 }
 
 const (
-	// indexInterval is how often decide runs.
-	indexInterval = 200 * time.Millisecond
+	// indexInterval is how often decide runs. It also runs after each indexCheckBytes that are stored, because an import
+	// can use up the reserves of a small node within one interval.
+	indexInterval, indexCheckBytes = 200 * time.Millisecond, 256 << 10
 	// indexStepBytes is what one step reads, and simulatedStepBytes the same with Config.IndexStepDelay.
 	indexStepBytes, simulatedStepBytes = 512 << 10, 512
 	// indexRetryDelay follows an error, and an estimate that does not fit. After each drop it doubles, up to
@@ -58,6 +62,30 @@ func (ix *indexer) state() storage.IndexState {
 		return storage.IndexNoRoom
 	}
 	return storage.IndexBuilding
+}
+
+// noteStored is called by the committer after each batch.
+func (ix *indexer) noteStored(bytes int) {
+	ix.uncheckedBytes += bytes
+	if ix.uncheckedBytes >= indexCheckBytes {
+		ix.uncheckedBytes = 0
+		wake(ix.grown)
+	}
+}
+
+// supervise calls decide until ctx is done.
+func (ix *indexer) supervise(ctx context.Context) {
+	ticker := time.NewTicker(indexInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+		case <-ix.grown:
+		case <-ctx.Done():
+			return
+		}
+		ix.decide(ctx)
+	}
 }
 
 // decide creates or drops the index, and wakes run if there is work.

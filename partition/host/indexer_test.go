@@ -2,6 +2,7 @@ package host
 
 import (
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -88,6 +89,11 @@ func TestIndexGivesWayToData(t *testing.T) {
 		w.awaitIndexEntries(1, 20)
 
 		room.Store(-1)
+		w.put(1, "key0", strings.Repeat("v", indexCheckBytes))
+		synctest.Wait()
+		if w.node(1).cfg.Store.Index().Exists {
+			t.Error("after a large write, the index waits for its timer")
+		}
 		w.expectNoIndex(1, storage.IndexNoRoom)
 		w.put(1, "meanwhile", "v")
 		room.Store(1 << 20)
