@@ -6,11 +6,13 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"pipelinedht/tests/harness"
 )
@@ -32,13 +34,19 @@ func unpackRelease(t *testing.T, release string) string {
 }
 
 // checkStoredKeys checks every key in a list that tests/testdata/store.sh has written: its value and its ETag, or
-// that it is still deleted.
+// that it is still deleted. The key index must have those with a value.
 func checkStoredKeys(t *testing.T, list string, nodes ...*harness.Node) {
 	t.Helper()
 	text, err := os.ReadFile(list)
 	must(t, err)
+	var stored []string
 	for i, line := range strings.Split(strings.TrimSuffix(string(text), "\n"), "\n") {
 		path, want, _ := strings.Cut(line, " ")
+		if want != "" {
+			key, err := url.PathUnescape(path)
+			must(t, err)
+			stored = append(stored, key)
+		}
 		n := nodes[i%len(nodes)]
 		resp, err := n.Do("GET", "/db/"+path, nil)
 		if err != nil {
@@ -51,6 +59,22 @@ func checkStoredKeys(t *testing.T, list string, nodes ...*harness.Node) {
 		}
 		if got != want {
 			t.Errorf("%s: key %.40s: got ETag and SHA-256 %q, want %q", n.Name, path, got, want)
+		}
+	}
+	checkIndexedKeys(t, stored, nodes...)
+}
+
+// checkIndexedKeys waits for the nodes' key indexes, and checks that a short listing finds each of these keys.
+func checkIndexedKeys(t *testing.T, keys []string, nodes ...*harness.Node) {
+	t.Helper()
+	harness.AwaitIndex(t, time.Minute, "ready", nodes...)
+	for _, key := range keys {
+		prefix := key[:min(len(key), 100)]
+		resp, err := nodes[0].Do("GET", "/db?limit=1&prefix="+url.QueryEscape(prefix), nil)
+		must(t, err)
+		listed, err := url.PathUnescape(strings.TrimSuffix(resp.Body, "\r\n"))
+		if err != nil || listed[:min(len(listed), 100)] != prefix {
+			t.Errorf("the first key with the prefix %q is %.100q: %v", prefix, resp.Body, err)
 		}
 	}
 }

@@ -152,3 +152,31 @@ func TestSecretWithBOMSurvivesUpgrade(t *testing.T) {
 		harness.Load(t, harness.NumberedPairs(n.Name, 20), nodes...)
 	}
 }
+
+// A standalone node has the newest level, and so a key index. After it has joined an older cluster, it can be rolled back.
+func TestIndexIsNotTrustedAfterJoinOfOlderCluster(t *testing.T) {
+	const lastWithoutIndex = 6
+	old := buildRelease(t, lastWithoutIndex)
+	t.Parallel()
+	args := []string{"--partitions", "4"}
+	joiner := harness.StartDurable(t, "peer1", args...)
+	nodes := []*harness.Node{harness.StartSpec(t, harness.Spec{Name: "peer2", Durable: true, Program: old, Args: args}), joiner}
+	restartAs := func(n *harness.Node, program string) {
+		must(t, n.Stop())
+		n.SetProgram(program)
+		n.Restart()
+		harness.AwaitSettled(t, nodes)
+	}
+	brought, unindexed := harness.NumberedPairs("brought", 20), harness.NumberedPairs("unindexed", 20)
+	harness.Load(t, brought, joiner)
+	harness.AwaitIndex(t, time.Minute, "ready", joiner)
+	harness.JoinAll(t, nodes)
+	harness.AwaitIndex(t, time.Minute, "waiting", joiner)
+	restartAs(joiner, old)
+	harness.Load(t, unindexed, nodes...)
+	for _, n := range nodes {
+		restartAs(n, "")
+	}
+	want := brought.Union(unindexed).Keys()
+	checkIndexedKeys(t, want, nodes...)
+}
