@@ -21,7 +21,12 @@ func TestEachPointRestoresTheStateOfItsCut(t *testing.T) {
 	w.random = rand.New(rand.NewPCG(soak.Seed(t), 0))
 	w.isUnreliable, w.cut.Partitions = true, 8
 	w.keys["ballast"] = w.noise(30_000)
+	const oldKeys = 40 // of the full backup: a partition that comes whole has no line for their deletes
+	for i := range oldKeys {
+		w.keys[fmt.Sprint("old/", i)] = ""
+	}
 	for range soak.Size(12, 300) {
+		delete(w.keys, fmt.Sprint("old/", w.random.IntN(oldKeys)))
 		for range w.random.IntN(20) {
 			// These sort differently as JSON.
 			key := fmt.Sprint([]string{"a/", `a/"`, "a/#", "\xff", "\n"}[w.random.IntN(5)], w.random.IntN(6))
