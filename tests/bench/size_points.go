@@ -31,7 +31,9 @@ func measurePoints(s *sizeBench) {
 		restore = s.restoreIntoNewNode(repo)
 	}
 	if s.isSelected("increment") {
-		s.reportIncrement(repo)
+		for range s.rounds {
+			s.reportIncrement(repo)
+		}
 	}
 	if s.isSelected("clients") {
 		s.reportClientsWithPoint(repo, clients, withoutPoints)
@@ -46,16 +48,17 @@ func measurePoints(s *sizeBench) {
 }
 
 // reportIncrement compares an increment with what has changed. Reads are counted at the nodes' system calls, so they
-// include the network, and the page cache hides none.
+// include the network, and the page cache hides none. Some rounds also include background work: a compaction, which
+// shows in the bytes written, or the count of the keys in a small store.
 func (s *sizeBench) reportIncrement(repo *repository) {
 	all := servers(repo.nodes...)
 	changed := s.overwrite(repo.fixture, repo.data.Count()/1000)
 	s.awaitCompacted(all...)
-	before := s.procBytes(all, "io", "rchar")
+	read, written := s.procBytes(all, "io", "rchar"), s.procBytes(all, "io", "wchar")
 	result, stored := s.addPoint(repo)
-	read := s.procBytes(all, "io", "rchar") - before
-	s.printf("increment of 0.1 %% of the keys, %v: %.1f s, %v read, %v stored; read / changed: %.2f, stored / changed: %.2f\n",
-		changed, result.took.Seconds(), read, stored, read.per(changed), stored.per(changed))
+	read, written = s.procBytes(all, "io", "rchar")-read, s.procBytes(all, "io", "wchar")-written
+	s.printf("increment of 0.1 %% of the keys, %v: %.1f s, %v read, %v written and sent, %v stored; read / changed: %.2f, stored / changed: %.2f\n",
+		changed, result.took.Seconds(), read, written, stored, read.per(changed), stored.per(changed))
 }
 
 // reportClientsWithPoint runs the clients for one interval, and then during the point that saves what they have written.
