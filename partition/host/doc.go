@@ -17,7 +17,7 @@
 //	executor.go         reads and writes of single keys; batch.go: of many keys
 //	key_wait.go         long polls for a key, and the queue for a lock
 //	changefeed.go       long polls for changes under a prefix; changefeed_read.go reads them from the log
-//	listing.go          pages of keys; count.go counts keys; readahead.go caches ranges for both
+//	listing.go          pages of keys, by listing_index.go, or by listing_partitions.go and readahead.go; count.go counts
 //	snapshot.go         point-in-time reads of a partition, for backups; snapshot_cut.go: of all, for consistent ones
 //	view_registry.go    keeps the views of both open between requests
 //	snapshot_changes.go reads what has changed since an earlier cut; journal.go keeps the journals for that

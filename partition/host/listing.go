@@ -36,10 +36,11 @@ var errPageLimit = errors.New("the page ends here")
 //
 // Keys are spread by hash, so every partition may have some of a page. There are two ways to find them:
 //
-//   - The node's index has all keys in order (listing_index.go). That costs nothing for each partition, but a random
-//     read for each key whose version or value is wanted, or that has a TTL.
+//   - The node's index has all keys in order (listing_index.go). That costs nothing for each partition, and a lookup for
+//     each key that has a TTL, or whose version or value is wanted. The lookups of an export ascend within each
+//     partition, so they need the same blocks of the disk as a scan would.
 //   - Each partition is read in order, and the results are merged (listing_partitions.go). That costs a seek for each
-//     partition, but little for each key. It serves pages of thousands of records, and nodes without an index.
+//     partition. It serves nodes without an index, and pages of only a few partitions.
 //
 // A long page takes milliseconds of CPU, and any client may request a thousand of them. So at most half of the
 // processors work on those. Otherwise a write, which passes through several goroutines, would queue behind them at each.
@@ -63,7 +64,7 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 		return err
 	}
 	defer r.close()
-	index, err := r.openIndex()
+	index, err := r.openIndex(false)
 	if err != nil {
 		return err
 	}
@@ -197,7 +198,7 @@ func (r *pageReader) deleteExpired(keys [][]byte) error {
 	return r.removeExpired(ctx, keys)
 }
 
-// Values up to maxEagerValue are read together with their keys. Larger ones are read only when the merge takes them,
+// Values up to maxEagerValue are read together with a partition's keys. Larger ones wait until the merge takes them,
 // because many partitions are read ahead. Values above maxListedValue are left out.
 const maxEagerValue, maxListedValue = 4 << 10, 64 << 10
 

@@ -18,12 +18,11 @@ import (
 // is stored and deleted together with its record. So unless a key has a pending write, the index says if it exists.
 
 const (
-	// A seek in a partition costs about as much as lookupsPerSeek lookups of records, or as stepping over
-	// entriesPerSeek entries of the index. So these, times the number of partitions, limit one read of the index. If a
-	// page needs more, it is cheaper to read the partitions.
-	lookupsPerSeek, entriesPerSeek = 2, 64
-	// minLookups is the limit on lookups if there are few partitions.
-	minLookups = 64
+	// entriesPerSeek is how many entries of the index cost as much as a seek in a partition. Times the number of
+	// partitions, it limits one read of the index. A page that needs more is cheaper to read by partition.
+	entriesPerSeek = 64
+	// maxLookups limits the records that one read looks up, so that a page on a slow disk can end at pageTimeout.
+	maxLookups = 1024
 	// unthrottledWork is how much of maxPageScanned a page may use without a worker.
 	unthrottledWork = 256
 )
@@ -41,7 +40,8 @@ type candidates struct {
 	keys    []candidate // those of the page's partitions
 	from    []byte      // the start of the range
 	last    []byte      // its last key, of any partition; nil: the range reaches the end of the listing
-	tooMany bool        // it ends at the limit of one read, although the page needs more
+	lookups int         // candidates that need one
+	tooMany bool        // it ends at the limit on entries, although the page needs more
 }
 
 // candidate is a key in the index.
@@ -52,11 +52,12 @@ type candidate struct {
 }
 
 // openIndex makes the first read of a page from the index, and refuses the partitions that fail in it. It returns nil
-// if this node has no index, or if it is cheaper to read the partitions.
-func (r *pageReader) openIndex() (*indexReader, error) {
+// if this node has no index, or if it is cheaper to read the partitions. For a count, which seeks only once in each, that
+// is also so if many keys have a TTL.
+func (r *pageReader) openIndex(isCount bool) (*indexReader, error) {
 	ir := &indexReader{pageReader: r}
 	found, err := ir.findCandidates(r.keys.from)
-	if errors.Is(err, storage.ErrNoIndex) || found.tooMany {
+	if errors.Is(err, storage.ErrNoIndex) || found.tooMany || (isCount && found.lookups == maxLookups) {
 		return nil, nil
 	}
 	if err != nil {
@@ -123,20 +124,19 @@ func (ir *indexReader) findCandidates(from []byte) (candidates, error) {
 // read with misses it takes more, so that a run of deleted or expired keys needs few reads.
 func (ir *indexReader) scanIndex(from []byte, maxEntries int) (candidates, error) {
 	l := ir.listing
-	maxLookups := max(minLookups, lookupsPerSeek*len(l.Partitions))
 	extra := 2 * ir.misses
 
 	found := candidates{from: from}
 	var folder []byte // the common prefix of the last candidate
-	var entries, lookups, inFolder, spare int
+	var entries, inFolder, spare int
 	size := ir.bytes
 	stopped := false
 	err := ir.store.IndexedKeys(ir.core.cfg.Generation, from, ir.keys.to, func(key []byte, slot storage.Slot, mayExpire bool) bool {
 		if folder == nil || !bytes.HasPrefix(key, folder) {
 			inFolder = 0
 		}
-		hasEnough := spare > extra || inFolder > extra
-		found.tooMany = !hasEnough && (lookups == maxLookups || entries == maxEntries)
+		hasEnough := spare > extra || inFolder > extra || found.lookups == maxLookups
+		found.tooMany = !hasEnough && entries == maxEntries
 		if hasEnough || found.tooMany {
 			stopped = true
 			return false
@@ -156,7 +156,7 @@ func (ir *indexReader) scanIndex(from []byte, maxEntries int) (candidates, error
 		inFolder++
 		needsLookup := mayExpire || (!l.KeysOnly && folder == nil)
 		if needsLookup {
-			lookups++
+			found.lookups++
 		}
 		found.keys = append(found.keys, candidate{key, needsLookup})
 		return true
@@ -164,7 +164,7 @@ func (ir *indexReader) scanIndex(from []byte, maxEntries int) (candidates, error
 	if !stopped {
 		found.last = nil
 	}
-	ir.scanned += seekCost + entries + lookups
+	ir.scanned += seekCost + entries + found.lookups
 	if err != nil {
 		return candidates{}, fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
 	}

@@ -31,28 +31,31 @@ func (w *world) pages(l partition.Listing) (items []partition.Listed) {
 	}
 }
 
-func TestReadAheadBoundsReadAmplificationOfExport(t *testing.T) {
+func TestExportHasBoundedReadAmplification(t *testing.T) {
 	for size, keys := range map[int]int{3000: 4000, 30_000: 800, 100_000: 200} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, disk := meteredNode(t, 128)
 				defer w.close()
-				w.setIndexed(false)
+				w.setIndexed(true)
 				w.writeAll(keys, func(i int) partition.Op {
 					return partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "key%05d", i), Value: randomBytes(i, size)}
 				})
-				returned := 0
-				read := disk.cost(func() {
-					for _, item := range w.pages(partition.Listing{Values: true, Bytes: 128 << 10}) {
-						if returned += len(item.Record.Value); item.LeftOut {
-							value, _ := w.get(1, string(item.Key))
-							returned += len(value)
+				for _, indexed := range []bool{true, false} {
+					w.setIndexed(indexed)
+					returned := 0
+					read := disk.cost(func() {
+						for _, item := range w.pages(partition.Listing{Values: true, Bytes: 128 << 10}) {
+							if returned += len(item.Record.Value); item.LeftOut {
+								value, _ := w.get(1, string(item.Key))
+								returned += len(value)
+							}
 						}
+					})
+					t.Logf("read %d bytes for %d", read, returned)
+					if returned != keys*size || read > 3*returned {
+						t.Errorf("read %d bytes to return %d, want at most 3 times %d", read, returned, keys*size)
 					}
-				})
-				t.Logf("read %d bytes for %d", read, returned)
-				if returned != keys*size || read > 3*returned {
-					t.Errorf("read %d bytes to return %d, want at most 3 times %d", read, returned, keys*size)
 				}
 			})
 		})
