@@ -186,6 +186,24 @@ func TestPlantedIgnoredPauseIsCaught(t *testing.T) {
 	}
 }
 
+// TestPlantedWrongIncrementIsCaught runs a node that leaves deleted keys out of its increments.
+func TestPlantedWrongIncrementIsCaught(t *testing.T) {
+	t.Parallel()
+	r := newFailingRun(t, soak.Seed(t), shape{nodes: 1, partitions: 8, program: harness.Build(t, "failpoints"), env: []string{"DHT_FAILPOINT=omit deletes"}})
+	r.workload.stop()
+	r.workload.dir = t.TempDir() // so that the first point is full
+	r.workload.points = r.workload.newRestorePoints()
+	node := r.cluster.members[0]
+	harness.Must(t, node.Put("deleted", "value"))
+	_, err := r.workload.points.add(t.Context(), node)
+	harness.Must(t, err)
+	harness.Must(t, node.Delete("deleted"))
+	r.checkPoints()
+	if got := fmt.Sprint(r.Violations); !strings.Contains(got, `"deleted" is "value"`) {
+		t.Errorf("not caught: got the violations %.500s", got)
+	}
+}
+
 // newFailingRun is newRun for a run whose violations the test expects, so they do not fail it.
 func newFailingRun(t *testing.T, seed uint64, s shape) *run {
 	fake := &fakeTest{T: t}

@@ -2,10 +2,10 @@ package chaos
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"path/filepath"
 	"strings"
 	"time"
@@ -30,10 +30,16 @@ type restorePoints struct {
 
 	points, increments, failed int
 	changed, held              int // the keys in all increments, and in their full backups
-	violations                 findings
+	violations, failures       findings
 
-	sample      repository.Point // a random one, to restore in the end
-	sampleState savedState
+	latest *checkedPoint
+	sample *checkedPoint // a random one from before the workload stopped
+}
+
+// checkedPoint is a point with its keys.
+type checkedPoint struct {
+	repository.Point
+	state savedState
 }
 
 func (w *workload) newRestorePoints() *restorePoints {
@@ -50,8 +56,12 @@ func (w *workload) addPoints(ctx context.Context, c *clients.Client) {
 		w.withRandomMember(c.Rand, func(allowed context.Context, m *member) {
 			ctx, cancel := contextOfBoth(ctx, allowed)
 			defer cancel()
-			if _, err := w.points.add(ctx, c.Rand, m); err != nil {
+			if _, err := w.points.add(ctx, m); err != nil && ctx.Err() == nil {
 				w.points.failed++
+				w.points.failures.addf("through %s: %v", m.Name, err)
+			}
+			if c.Rand.IntN(max(w.points.points, 1)) == 0 {
+				w.points.sample = w.points.latest
 			}
 		})
 	}
@@ -78,7 +88,7 @@ func (r *cutRecorder) OpenCut(ctx context.Context, options client.CutOptions) (*
 }
 
 // add adds a point, and checks it. An error means that there is no new point.
-func (p *restorePoints) add(ctx context.Context, rng *rand.Rand, through *member) (added repository.Added, err error) {
+func (p *restorePoints) add(ctx context.Context, through *member) (added repository.Added, err error) {
 	store, err := objstore.Open(p.dir, objstore.Options{Create: true})
 	if err != nil {
 		return added, err
@@ -104,14 +114,12 @@ func (p *restorePoints) add(ctx context.Context, rng *rand.Rand, through *member
 	if p.prefix == "" {
 		p.bank.recordBackup(state.records(), nil)
 	}
+	p.latest = &checkedPoint{added.Point, state}
 	p.points++
 	if !added.Full {
 		p.increments++
 		p.changed += added.Keys
 		p.held += len(state)
-	}
-	if rng.IntN(p.points) == 0 {
-		p.sample, p.sampleState = added.Point, state
 	}
 	return added, nil
 }
@@ -144,12 +152,15 @@ func (r *run) checkPoints() {
 	ctx, cancel := context.WithTimeout(context.Background(), fullReadTimeout)
 	defer cancel()
 	r.awaitBackup("increment", func() error {
-		added, err := p.add(ctx, r.rng, through)
+		added, err := p.add(ctx, through)
 		if err == nil && added.Full {
 			return errors.New("the point is full: " + added.WhyFull)
 		}
 		return err
 	})
+	for _, text := range p.failures {
+		r.log("a restore point failed at %s", text)
+	}
 	r.Points, r.Increments = p.points, p.increments
 	r.recordResult(p.violations, fmt.Sprintf("%d restore points equal the full backup of their cut; %d were increments, with %d of %d keys; %d failed",
 		p.points, p.increments, p.changed, p.held, p.failed))
@@ -158,10 +169,11 @@ func (r *run) checkPoints() {
 // checkExactRestore checks the whole repository, and sets the cluster back to a random point. So it is the last check.
 func (r *run) checkExactRestore() {
 	p, through := r.workload.points, r.cluster.members[0]
-	if p.points == 0 {
+	point := cmp.Or(p.sample, p.latest)
+	if point == nil {
 		return // checkPoints has said why
 	}
-	for _, flags := range [][]string{{"--check"}, {"--exact", "--yes", "--at", p.sample.Time.Format(repository.TimeFormat)}} {
+	for _, flags := range [][]string{{"--check"}, {"--exact", "--yes", "--at", point.Time.Format(repository.TimeFormat)}} {
 		args := append([]string{"restore", p.dir, "--addr", through.Address()}, flags...)
 		result := harness.ExecWithTimeout(r.t, fullReadTimeout, "", args...)
 		if result.Exit != 0 {
@@ -172,9 +184,9 @@ func (r *run) checkExactRestore() {
 	}
 	got, err := listState(through.Address(), p.prefix)
 	if err == nil {
-		err = got.withoutVersions().compare(p.sampleState.withoutVersions())
+		err = got.withoutVersions().compare(point.state.withoutVersions())
 	}
 	if err != nil {
-		r.violation("after an exact restore of %s: %v", p.sample.ID, err)
+		r.violation("after an exact restore of %s: %v", point.ID, err)
 	}
 }
