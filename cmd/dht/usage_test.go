@@ -89,6 +89,7 @@ func TestUsageErrors(t *testing.T) {
 		{"an ambiguous size", "serve --name a --max-value 16MB", `--max-value "16MB": MB may be decimal or binary: write 16MiB`, nil},
 		{"an ambiguous rate", "serve --name a --background-rate 50MB/s", `"50MB/s": MB may be decimal or binary: write 50MiB`, nil},
 		{"a prefix as an operand of backup", "backup f users/", "a prefix is a flag here: dht backup FILE --prefix users/", nil},
+		{"a prefix as an operand of restore", "restore f users/", "dht restore FILE --prefix users/", nil},
 		{"a verb in front of a setting", "config set replicas 2", `leave "set" out: dht config replicas 2`, nil},
 		{"two nodes to leave", "leave a b", `unexpected argument "b": dht leave takes only [NAME]`, nil},
 		{"two prefixes to count", "count a --prefix b", "give either PREFIX or --prefix", nil},

@@ -34,7 +34,7 @@ func Operands(minArgs, maxArgs int) cobra.PositionalArgs {
 			return fmt.Errorf("unexpected argument %q: %s takes only flags", Truncate(args[0]), cmd.CommandPath())
 		case isRedisOption(args[maxArgs]):
 			return describeRedisOptions(cmd, args[maxArgs:])
-		case names[0] == "FILE" && cmd.Flags().Lookup("prefix") != nil:
+		case strings.HasSuffix(names[0], "FILE") && cmd.Flags().Lookup("prefix") != nil:
 			return fmt.Errorf("unexpected argument %q: a prefix is a flag here: %s FILE --prefix %s",
 				Truncate(args[maxArgs]), cmd.CommandPath(), shell.Quote(Truncate(args[maxArgs])))
 		case slices.Contains(singleWordOperands, strings.Trim(names[0], "[]")):

@@ -11,8 +11,8 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-const restoreHelp = `Write the keys of a backup into the cluster. SOURCE is a file, '-' for standard input, or a repository: a
-directory or s3://bucket/path. Of a repository it takes the last point, or the one that --at selects. If the
+const restoreHelp = `Write the keys of a backup into the cluster. DIR is a repository, which may also be s3://bucket/path. The command
+takes its last point, or the one that --at selects. If FILE is '-', the backup comes from standard input. If the
 backup is damaged, nothing is written.
 
 A key that was changed after the backup keeps its new value, unless you give --overwrite. A key that was deleted
@@ -29,7 +29,7 @@ printed, because there may be later points by then.`
 type restore struct {
 	*cli.Program
 	cmd     *cobra.Command
-	source  string // the operand
+	source  string // the operand, as messages show it
 	node    cli.Remote
 	options client.Restoring
 	at      momentFlag
@@ -54,11 +54,11 @@ func Restore(p *cli.Program) *cobra.Command {
 	f.BoolVar(&r.exact, "exact", false, "also replace newer values, and delete the keys that the backup lacks")
 	f.BoolVar(&r.options.DryRun, "dry-run", false, "only report what would be changed")
 	f.BoolVar(&r.list, "list", false, "only list the points of a repository; this needs no node")
-	f.BoolVar(&r.check, "check", false, "only verify and describe SOURCE; this needs no node")
+	f.BoolVar(&r.check, "check", false, "only verify and describe the backup; this needs no node")
 	r.format = f.OutputFlag()
 	r.confirm = p.NewConfirmation(f, "with --overwrite or --exact: do not ask")
 	r.cmd = &cobra.Command{
-		Use:   "restore SOURCE",
+		Use:   "restore DIR|FILE",
 		Short: "Restore a backup into the cluster",
 		Long:  restoreHelp,
 		Example: `dht restore today.dht --dry-run

@@ -8,6 +8,7 @@ import (
 	"net/http"
 
 	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi/client"
 )
 
@@ -59,6 +60,9 @@ func (e *exactRestore) run(ctx context.Context) error {
 	return e.report(done)
 }
 
+// commandLine returns the command for hints, which add a prefix to it.
+func (e *exactRestore) commandLine() string { return "restore " + shell.Quote(e.source) + " --exact" }
+
 func (e *exactRestore) question() string {
 	scope := cmp.Or(cli.PrefixPhrase(e.options.Prefix), " of the cluster")
 	return fmt.Sprintf("Make all keys%s what they were on %s?", scope, e.backup.Time.Local().Format("2 Jan 2006 at 15:04:05 MST"))
@@ -78,7 +82,7 @@ func (e *exactRestore) pass(ctx context.Context, dryRun bool) (*exactCounts, err
 	}}
 	for result, err := range e.client.RestoreExactly(ctx, e.backup.OpenedBackup, options) {
 		if err != nil {
-			return count, cli.WithPrefixHint(err, e.options.Prefix, "restore SOURCE --exact")
+			return count, cli.WithPrefixHint(err, e.options.Prefix, e.commandLine())
 		}
 		switch result.Status {
 		case http.StatusOK:
@@ -111,7 +115,7 @@ func (e *exactRestore) checkCluster(cluster string) error {
 // report prints the result. The error carries the exit status.
 func (e *exactRestore) report(c *exactCounts) error {
 	if c.changes()+c.unchanged == 0 {
-		e.HintGlob(e.options.Prefix, "restore SOURCE --exact")
+		e.HintGlob(e.options.Prefix, e.commandLine())
 	}
 	counts := map[string]any{"restored": c.written, "deleted": c.deleted, "there": c.unchanged, "failed": c.Failed}
 	if e.options.DryRun {

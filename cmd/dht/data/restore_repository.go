@@ -21,6 +21,7 @@ func (r *restore) runOnRepository() error {
 		return err
 	}
 	defer store.Close()
+	r.source = store.String()
 	ctx, stop := cli.Interruptible(r.cmd.Context())
 	defer stop()
 	switch {
