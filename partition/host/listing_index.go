@@ -11,6 +11,7 @@ import (
 	"pipelinedht/partition/merge"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/storage"
+	"pipelinedht/partition/txn"
 )
 
 // The index has the keys of all replicas on this node. A listing takes those of its partitions as candidates, looks up
@@ -163,6 +164,10 @@ func (ir *indexReader) scanIndex(from []byte, maxEntries int) (candidates, error
 	})
 	if !stopped {
 		found.last = nil
+	}
+	// An early release may have stored a user's key with the prefix of hidden keys. Only a scan finds its record.
+	if slices.ContainsFunc(found.keys, func(c candidate) bool { return txn.IsHidden(c.key) }) {
+		err = storage.ErrNoIndex
 	}
 	ir.scanned += seekCost + entries + found.lookups
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -55,6 +56,14 @@ func TestOldKeysWithReservedPrefixAreReported(t *testing.T) {
 		_, advice, _ := strings.Cut(log.read(), `listing="`)
 		path, _, _ := strings.Cut(advice, `"`)
 		expectWords(t, c.send("a", "GET", path, "").Body, `"small"`, largest)
+
+		store := c.node("a").store
+		harness.Must(t, store.DropIndex(c.ctx)) // so that it is built from these records, as after an upgrade
+		time.Sleep(15 * time.Second)
+		if !store.Index().IsBuilt {
+			t.Fatal("the index is not built again")
+		}
+		expectWords(t, c.send("a", "GET", "/db?values", "").Body, `"ordinary"`, `"small"`, largest)
 	})
 }
 
