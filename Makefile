@@ -84,9 +84,9 @@ lint:
 	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(GO) test .
 	$(GO) -C tests/apidiff run . $(LAST_RELEASE)
 	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht.py docs/examples/from_redis.py tests/e2e/deploy/testdata/app.py \
-		$(addprefix tests/e2e/sdk/testdata/,calls.py wsgi.py))
+		tests/bench/python_cpu.py $(addprefix tests/e2e/sdk/testdata/,calls.py wsgi.py))
 	@$(call check,mypy,--strict --no-site-packages --ignore-missing-imports --allow-subclassing-any setup.py)
-	@$(call check,flake8,--max-line-length 110 setup.py httpapi/client/python docs/examples tests/e2e)
+	@$(call check,flake8,--max-line-length 110 setup.py httpapi/client/python docs/examples tests/bench tests/e2e)
 	@$(call check,tsc,$(CHECK_JS) httpapi/client/javascript/dht.js)
 	@$(call check,tsc,$(CHECK_JS) $(addprefix httpapi/ui/,chart.js folders.js metadata.js))
 	@$(call check,tsc,--noEmit --project tests/e2e/deploy/testdata)
@@ -132,7 +132,8 @@ RACE_NODE = KilledNodesComeBack|ChurnOfTen|SecretRotation|SecondCluster|DiskFull
 RACE_HOST := EveryHistory|KeyWait|ConcurrentCuts|CutOutlives|CutGivesWay|PointInTime|AddCountsEvery
 RACE_HOST := $(RACE_HOST)|BatchMatches|ChangefeedSendsState|ReadAheadShows|Inflight|TransferIsClosed|HandoverFails
 race:
-	$(RACE) ./transport ./httpapi ./httpapi/auth ./httpapi/client ./fsm/... $(addprefix ./cmd/dht/,cli data keys lock serve tools) \
+	$(RACE) ./transport ./httpapi ./httpapi/auth ./httpapi/client ./fsm/... \
+		$(addprefix ./cmd/dht/,cli data keys lock objstore repository serve tools) \
 		$(addprefix ./partition/,admission kv router storage/memory)
 	$(RACE) -run '$(RACE_NODE)|$(RACE_HOST)' ./cmd/internal/node ./partition/host
 

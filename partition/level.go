@@ -39,5 +39,5 @@ const ReceiptLevel Level = 6
 // IndexLevel introduces the node-wide index of keys. An older release would write keys without it.
 const IndexLevel Level = 7
 
-// IncrementLevel introduces incremental backups, and the time of the last restore point in the map.
+// IncrementLevel introduces incremental backups, and the time of the last restore point in Raft's state.
 const IncrementLevel Level = 7
