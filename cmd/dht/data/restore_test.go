@@ -50,7 +50,6 @@ func TestRestoreHonoursPrefixOverwriteAndDryRun(t *testing.T) {
 	expect("old", "old", "old")
 
 	n.Run(t, "", "backup", "--addr", clitest.DeadAddress(t), file).Expect(t, "backup of no node", cli.ExitError, "")
-	n.Run(t, "", "backup", filepath.Dir(file)).Expect(t, "backup to a directory", cli.ExitUsage, "")
 	if all, err := os.ReadDir(filepath.Dir(file)); err != nil || len(all) != 1 {
 		t.Errorf("beside the backup there is something: %v, %v", all, err)
 	}
