@@ -31,8 +31,9 @@ type Batch struct {
 	largeBytes int
 
 	// Scratch buffers for encoding.
-	key   []byte
-	value wire.Coder
+	key     []byte
+	value   wire.Coder
+	journal journalWriter
 }
 
 // stagedReplica is the position that a replica will have once the batch is committed.

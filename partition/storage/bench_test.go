@@ -19,9 +19,11 @@ type bench struct {
 	entry partition.Entry
 	key   [16]byte
 	next  uint64
+
+	keepsJournals bool
 }
 
-const benchReplicas, benchLog = 64, 256
+const benchReplicas, benchLog = 256, 256
 
 func newBench(b *testing.B, o storage.Options, valueBytes int) *bench {
 	b.Helper()
@@ -49,6 +51,9 @@ func (w *bench) append(batch *storage.Batch) {
 	w.entry.Stamp, w.entry.Key = partition.Stamp(w.next), w.key[:]
 	batch.Append(w.slots[i], &w.entry, w.last[i]-1)
 	if w.last[i]%(benchLog/2) == 0 && w.last[i] > benchLog {
+		if w.keepsJournals {
+			batch.Journal(w.slots[i], w.last[i]-benchLog)
+		}
 		batch.Trim(w.slots[i], w.last[i]-benchLog)
 	}
 }
@@ -111,6 +116,24 @@ func BenchmarkGet(b *testing.B) {
 					b.Fatal(ok, err)
 				}
 				closer.Close()
+			}
+		})
+	}
+}
+
+// BenchmarkJournal shows what the change journal adds to a write on disk.
+func BenchmarkJournal(b *testing.B) {
+	for _, keepsJournals := range []bool{false, true} {
+		b.Run(fmt.Sprint(keepsJournals), func(b *testing.B) {
+			w := newBench(b, storage.Options{Dir: b.TempDir()}, 100)
+			w.keepsJournals = keepsJournals
+			batch := w.store.NewBatch()
+			b.ReportAllocs()
+			for b.Loop() {
+				w.append(batch)
+				if w.next%256 == 0 {
+					w.commit(batch)
+				}
 			}
 		})
 	}

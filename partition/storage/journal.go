@@ -6,6 +6,8 @@ import (
 	"hash/crc32"
 	"sync"
 
+	"github.com/cespare/xxhash/v2"
+
 	"pipelinedht/partition"
 	"pipelinedht/partition/txn"
 	"pipelinedht/partition/wire"
@@ -62,11 +64,12 @@ func (j *journalBlock) code(c *wire.Coder) {
 	}
 }
 
-func (j *journalBlock) encode() []byte {
-	c := wire.Encoder(journalBlockBytes)
-	j.code(&c)
-	body := c.Whole()
-	return append(binary.BigEndian.AppendUint32(nil, crc32.Checksum(body, castagnoli)), body...)
+// appendTo appends the block as it is stored and sent: a checksum, and the body.
+func (j *journalBlock) appendTo(buf []byte, scratch *wire.Coder) []byte {
+	scratch.Reset()
+	j.code(scratch)
+	body := scratch.Whole()
+	return append(binary.BigEndian.AppendUint32(buf, crc32.Checksum(body, castagnoli)), body...)
 }
 
 // decodeJournalBlock returns false for a corrupt block, which counts as missing. The keys alias buf.
@@ -112,7 +115,11 @@ func (b *Batch) Journal(s Slot, upto partition.Seq) {
 		return
 	}
 	base, _ := c.pos.IDAt(c.pos.LogStart - 1)
-	w := journalWriter{batch: b, slot: s, index: make(map[string]int)}
+	w := &b.journal
+	if w.batch == nil {
+		*w = journalWriter{batch: b, index: make(map[uint64]int)}
+	}
+	w.slot = s
 	w.resume(base)
 	_ = b.store.Log(s, base.Seq, func(r partition.LogRecord) bool {
 		next, _ := c.pos.IDAt(w.block.last.Seq + 1)
@@ -125,32 +132,42 @@ func (b *Batch) Journal(s Slot, upto partition.Seq) {
 	w.flush()
 }
 
-// journalWriter puts consecutive records into blocks.
+// journalWriter puts consecutive records into blocks. All writes of the node wait for it, so it reuses its memory.
 type journalWriter struct {
 	batch *Batch
 	slot  Slot
 	block journalBlock
-	index map[string]int // of each key in block.changes
+	index map[uint64]int // of each key in block.changes, by its hash; after a collision, a key may be in the block twice
 	bytes int            // of block.changes
+
+	keys    []byte // holds the keys of block.changes
+	encoded []byte
+}
+
+// begin starts an empty block after an entry.
+func (w *journalWriter) begin(after partition.EntryID) {
+	w.block = journalBlock{after: after, last: after, changes: w.block.changes[:0]}
+	clear(w.index)
+	w.bytes = 0
+	w.keys = w.keys[:0]
 }
 
 // resume starts after an entry. It takes over the stored block that ends there, so that a hot key stays in one block.
 func (w *journalWriter) resume(base partition.EntryID) {
-	w.block = journalBlock{after: base, last: base}
+	w.begin(base)
 	key := appendJournalKey(nil, w.slot, base.Seq)
 	stored, closer, _, err := w.batch.store.from.get(key)
 	if err != nil {
 		return
 	}
 	defer closer.Close()
-	block, ok := decodeJournalBlock(bytes.Clone(stored))
+	block, ok := decodeJournalBlock(stored)
 	if !ok || block.last != base {
 		return
 	}
-	w.block = block
-	for i, change := range block.changes {
-		w.index[string(change.key)] = i
-		w.bytes += len(change.key) + journalKeyOverhead
+	w.block.after = block.after
+	for _, change := range block.changes {
+		w.appendKey(change.key).offset = change.offset
 	}
 	w.batch.deleteKey(key)
 	w.batch.store.positions.journals.add(w.slot, -len(stored))
@@ -169,16 +186,23 @@ func (w *journalWriter) add(r *partition.LogRecord) {
 
 // changeOf finds a key in the block, or adds it. That may begin the next block.
 func (w *journalWriter) changeOf(key []byte) *keyChange {
-	i, ok := w.index[string(key)]
-	if !ok {
-		if w.bytes >= journalBlockBytes {
-			w.flush()
-		}
-		i = len(w.block.changes)
-		w.index[string(key)] = i
-		w.block.changes = append(w.block.changes, keyChange{key: bytes.Clone(key)})
-		w.bytes += len(key) + journalKeyOverhead
+	i, ok := w.index[xxhash.Sum64(key)]
+	if ok && bytes.Equal(w.block.changes[i].key, key) {
+		return &w.block.changes[i]
 	}
+	if w.bytes >= journalBlockBytes {
+		w.flush()
+	}
+	return w.appendKey(key)
+}
+
+// appendKey adds a copy of a key to the block.
+func (w *journalWriter) appendKey(key []byte) *keyChange {
+	i, start := len(w.block.changes), len(w.keys)
+	w.index[xxhash.Sum64(key)] = i
+	w.keys = append(w.keys, key...)
+	w.block.changes = append(w.block.changes, keyChange{key: w.keys[start:]})
+	w.bytes += len(key) + journalKeyOverhead
 	return &w.block.changes[i]
 }
 
@@ -186,11 +210,10 @@ func (w *journalWriter) changeOf(key []byte) *keyChange {
 func (w *journalWriter) flush() {
 	last := w.block.last
 	if last != w.block.after {
-		w.batch.putJournalBlock(w.slot, last.Seq, w.block.encode())
+		w.encoded = w.block.appendTo(w.encoded[:0], &w.batch.value)
+		w.batch.putJournalBlock(w.slot, last.Seq, w.encoded)
 	}
-	w.block = journalBlock{after: last, last: last}
-	clear(w.index)
-	w.bytes = 0
+	w.begin(last)
 }
 
 // BoundJournal deletes the oldest blocks of a journal that is over its limit. Call it every few seconds, from one
@@ -198,6 +221,13 @@ func (w *journalWriter) flush() {
 func (s *Store) BoundJournal(slot Slot) error {
 	if s.positions.journals.isAtMost(slot, minJournalLimit) {
 		return nil
+	}
+	pos, err := s.Position(slot)
+	if err != nil {
+		return err
+	}
+	if pos.Missing != nil { // a transfer brings the journal before the data
+		return s.shrinkJournal(slot, maxJournalLimit)
 	}
 	_, size := s.Usage(slot)
 	return s.shrinkJournal(slot, int(min(max(size/journalDivisor, minJournalLimit), maxJournalLimit)))

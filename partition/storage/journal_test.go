@@ -139,6 +139,26 @@ func TestGapInJournalLosesChangesUntilAnotherReplicaFillsIt(t *testing.T) {
 	})
 }
 
+func TestOneBatchJournalsSeveralReplicas(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
+		replicas := []*journaled{newJournaled(t, s, 0), newJournaled(t, s, 1)}
+		for round := range 20 {
+			for i, j := range replicas {
+				j.write(1, "shared", longKey(2*round+i))
+			}
+			commit(t, s, func(b *storage.Batch) {
+				for _, j := range replicas {
+					b.Journal(j.slot, partition.Seq(len(j.history)))
+					b.Trim(j.slot, partition.Seq(len(j.history)))
+				}
+			})
+		}
+		for _, j := range replicas {
+			j.expectKnown(entryID(1, 3))
+		}
+	})
+}
+
 // The bytes are stored and sent, so they must never change.
 func TestJournalHasHotKeyOnce(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
@@ -171,6 +191,33 @@ func TestBoundedJournalKeepsItsNewestBlocks(t *testing.T) {
 		j.expectKnown(entryID(1, 120))
 		if err := s.DeleteJournal(j.slot); err != nil || len(j.blocks()) > 0 {
 			t.Errorf("%d blocks are left: %v", len(j.blocks()), err)
+		}
+	})
+}
+
+// A snapshot brings the journal first, when the replica has no data yet that would justify its size.
+func TestJournalOutlastsSlowSnapshot(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
+		sender, receiver := newJournaled(t, s, 0), newJournaled(t, s, 1)
+		var keys []string
+		for i := range 100 {
+			keys = append(keys, longKey(i))
+		}
+		sender.write(1, keys...)
+		sender.trim(0)
+		sent := sender.blocks()
+		commit(t, s, func(b *storage.Batch) {
+			b.SetMissing(receiver.slot, &partition.Missing{Everything: true})
+			for _, block := range sent {
+				b.PutJournalBlock(receiver.slot, block)
+			}
+		})
+		if err := s.BoundJournal(receiver.slot); err != nil || len(receiver.blocks()) != len(sent) {
+			t.Errorf("during the snapshot, %d of %d blocks are left: %v", len(receiver.blocks()), len(sent), err)
+		}
+		commit(t, s, func(b *storage.Batch) { b.SetMissing(receiver.slot, nil) })
+		if err := s.BoundJournal(receiver.slot); err != nil || len(receiver.blocks()) == len(sent) {
+			t.Errorf("after the snapshot, the journal is not bounded: %v", err)
 		}
 	})
 }
