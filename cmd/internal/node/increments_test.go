@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -179,6 +180,72 @@ func TestPointIsFullAfterRollbackOfWholeCluster(t *testing.T) {
 	if err != nil || !strings.Contains(cost.whyFull, "rolled back") {
 		t.Errorf("got %+v, %v", cost, err)
 	}
+}
+
+// The primary starts from an old image of its disk while its follower is away. That returns, and rescues the lost writes.
+func TestPointsFollowRollbackOfOneDiskAndRescue(t *testing.T) {
+	t.Parallel()
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		c.partitions = 1
+		m := startMachines(c, dir, abc...)
+		c.configure("a", admin.SettingsChange{Replicas: 2})
+		m.gather(abc...)
+		c.putAll("a", numbered("k", 5), contentOf("old"))
+		early := c.newChain("")
+		early.mustAdd("a")
+		fromImage := m.copyDisk("a")
+		c.awaitOneMap(abc)
+		c.put("a", "k1", contentOf("rescued"))
+		c.del("a", "k2")
+		frequent := *early
+		frequent.expectIncrement("a", "a restart", 2)
+		late := frequent
+
+		startFollower := m.stop([]string{"b"})
+		c.stop("a")
+		c.start("a", fromImage)
+		c.expect("k1", contentOf("old"), "a")
+		c.putAll("a", numbered("instead", 2), contentOf("v")) // they get the sequences of the lost writes
+		frequent.expectFull("c", "")
+
+		startFollower("b")
+		c.awaitOneMap(abc)
+		c.expect("k1", contentOf("rescued"), "a")
+		frequent.expectIncrement("b", "the rescue", 2)
+		early.expectIncrement("b", "the rollback and the rescue", 4)
+		late.expectFull("b", "")
+	})
+}
+
+// a restarts empty while it is cut off, and bootstraps a second cluster. Each of the two is backed up.
+func TestPointsAfterMergeOfClusters(t *testing.T) {
+	t.Parallel()
+	runSim(t, func(c *cluster) {
+		c.partitions = 2
+		for _, name := range abc {
+			c.start(name, withJoin("a:1"))
+		}
+		c.putAll("b", numbered("first", 5), contentOf("v"))
+		c.stop("a")
+		heal := c.cutOff("a", "b", "c")
+		c.start("a", withJoin("a:1"))
+		c.putAll("a", numbered("second", 7), contentOf("v"))
+		first, second := c.newChain(""), c.newChain("")
+		first.mustAdd("b") // it is newer than the versions that the merge will bring
+		second.mustAdd("a")
+
+		heal()
+		c.eventually(time.Minute, "merged", func() error {
+			if c.node("a").Ring().Cluster != c.node("b").Ring().Cluster {
+				return errors.New("a is in the second cluster")
+			}
+			return nil
+		})
+		c.awaitOneCluster(abc...)
+		first.expectIncrement("a", "the merge", 7)
+		second.expectFull("a", "another cluster")
+	})
 }
 
 func TestVoidPositionsGiveWholePartitions(t *testing.T) {
