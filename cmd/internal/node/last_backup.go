@@ -17,6 +17,13 @@ const backupResolution = 30 * time.Second
 
 // RecordBackup implements httpapi.BackupRecorder.
 func (n *Node) RecordBackup(ctx context.Context, at time.Time, every time.Duration) error {
+	// Any reader may call this. In Raft's queue, many calls would delay the failovers that this node proposes.
+	select {
+	case n.backupLock <- struct{}{}:
+		defer func() { <-n.backupLock }()
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %w", partition.ErrUnavailable, context.Cause(ctx))
+	}
 	mbr, err := n.backupMember(ctx)
 	if err != nil {
 		return err
@@ -26,6 +33,9 @@ func (n *Node) RecordBackup(ctx context.Context, at time.Time, every time.Durati
 	next := fsm.LastBackup{UnixMilli: min(at.UnixMilli(), now), Every: cmp.Or(every, last.Every)}
 	isNewer := next.UnixMilli >= last.UnixMilli+backupResolution.Milliseconds()
 	wasClockWrong := last.UnixMilli > now+backupResolution.Milliseconds()
+	if !wasClockWrong {
+		next.UnixMilli = max(next.UnixMilli, last.UnixMilli) // a slow backup may report after a later one
+	}
 	if isNewer || wasClockWrong || next.Every != last.Every {
 		return n.proposeLastBackup(ctx, mbr, next)
 	}

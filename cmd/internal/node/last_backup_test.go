@@ -3,6 +3,7 @@ package node
 import (
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -36,6 +37,7 @@ func TestLastBackupShowsUntilItIsCleared(t *testing.T) {
 			{"a point by hand keeps the schedule", 20 * time.Minute, "", "20 minutes", true},
 			{"a point in time", 10 * time.Minute, "&every=1m", "10 minutes", false},
 			{"an older point", time.Hour, "&every=1m", "10 minutes", false},
+			{"an older point of another schedule", time.Hour, "&every=2m", "10 minutes", false},
 			{"a point in the future", -time.Hour, "&every=1m", "second", false},
 		} {
 			request("PUT", ago(step.age)+step.every, http.StatusOK)
@@ -56,6 +58,29 @@ func TestLastBackupShowsUntilItIsCleared(t *testing.T) {
 		request("DELETE", "", http.StatusOK)
 		if c.status("b").Backup != nil {
 			c.t.Error("the record was not cleared")
+		}
+	})
+}
+
+// A node proposes one command at a time, so whatever readers can queue there delays its failovers.
+func TestRecordsOfBackupsDoNotQueueUpInRaft(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startCluster("a", "b")
+		n := c.node("b")
+		before := n.membership().Raft.Status().LastIndex
+		const requests = 50
+		var wg sync.WaitGroup
+		for range requests {
+			wg.Go(func() {
+				if err := n.RecordBackup(c.ctx, time.Now(), time.Minute); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		entries := n.membership().Raft.Status().LastIndex - before
+		if entries > requests/5 { // the cluster may add some of its own
+			t.Errorf("%d requests for one point took %d entries", requests, entries)
 		}
 	})
 }

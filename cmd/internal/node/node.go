@@ -50,6 +50,7 @@ type Node struct {
 	changes     changeLock
 	discovery   *discovery
 	merger      atomic.Pointer[merger.Merger] // nil if nothing is left to merge
+	backupLock  chan struct{}                 // held by RecordBackup
 
 	cancelledLeaves  atomic.Uint64                         // count since the start
 	stalledLeave     atomic.Pointer[error]                 // why the running leave cannot finish; nil if it can
@@ -116,6 +117,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		clock:   clock.New(cfg.RawWallClock, cfg.MonotonicClock),
 		done:    make(chan struct{}),
 	}
+	n.backupLock = make(chan struct{}, 1)
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.changes = changeLock{
 		token: make(chan struct{}, 1), ctx: n.ctx, wg: &n.wg,
