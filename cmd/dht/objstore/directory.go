@@ -79,10 +79,7 @@ func (d directory) irregular(name string) error {
 func (d directory) List(ctx context.Context, prefix string) ([]Object, error) {
 	var objects []Object
 	err := fs.WalkDir(d.root.FS(), ".", func(name string, entry fs.DirEntry, err error) error {
-		if name == "." {
-			return err
-		}
-		if err != nil {
+		if err != nil || name == "." {
 			return ignoreMissing(err) // the writer may delete while we list
 		}
 		matches := strings.HasPrefix(name, prefix)
@@ -142,18 +139,19 @@ type directoryWriter struct {
 // Unlock leaves the lock file, because the next writer may have opened it already.
 func (w *directoryWriter) Unlock() error { return w.lock.Close() }
 
-// checkLock fails if the lock file was removed, which lets another writer lock a new one.
+// checkLock fails if the lock file was removed, which lets another writer lock a new one. It goes by the path, because
+// the root stays with a directory that was renamed, or hidden by a mount.
 func (w *directoryWriter) checkLock() error {
 	held, err := w.lock.Stat()
 	if err != nil {
 		return fmt.Errorf("%w: %v", ErrLockLost, err)
 	}
-	current, err := w.root.Stat(lockName)
+	current, err := os.Stat(w.lock.Name())
 	if ignoreMissing(err) != nil {
 		return err
 	}
 	if !os.SameFile(held, current) {
-		return fmt.Errorf("%w: %s was removed", ErrLockLost, w.lock.Name())
+		return fmt.Errorf("%w: %s was removed or replaced", ErrLockLost, w.lock.Name())
 	}
 	return nil
 }

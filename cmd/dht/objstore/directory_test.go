@@ -35,6 +35,19 @@ func TestDirectoryWriterStopsWithoutItsLockFile(t *testing.T) {
 	expectError(t, err, fs.ErrNotExist)
 }
 
+// Otherwise a backup would fail for ever, or go on in a directory where no restore looks.
+func TestDirectoryWriterStopsWhenItsDirectoryIsReplaced(t *testing.T) {
+	rename := func(dir string) error { return os.Rename(dir, dir+".old") }
+	for _, takeAway := range []func(string) error{rename, os.RemoveAll} {
+		s := newDirectory(t)
+		w := lock(t, s)
+		must(t, takeAway(s.String()))
+		must(t, os.Mkdir(s.String(), dirMode))
+		expectObjects(t, s, "") // each point starts with a listing
+		expectError(t, put(t, w, "a", 1), ErrLockLost)
+	}
+}
+
 func TestDirectoryFollowsNoLinkToTheOutside(t *testing.T) {
 	s, outside := newDirectory(t), newDirectory(t)
 	must(t, put(t, lock(t, outside), "a", 1))

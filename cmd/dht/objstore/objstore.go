@@ -32,7 +32,12 @@ const (
 	lockName = ".lock"
 )
 
-var urlScheme = regexp.MustCompile(`^\w\w+://`) // one letter is a drive on Windows
+// In both patterns, a single letter before the colon would be a drive on Windows.
+var (
+	urlScheme = regexp.MustCompile(`^\w\w+://`)
+	// remotePlace matches a URL, and the forms of other tools, such as s3:bucket and user@host:path.
+	remotePlace = regexp.MustCompile(`^[\w.@-]{2,}:`)
+)
 
 // Store is a set of named objects.
 type Store interface {
@@ -86,12 +91,12 @@ func IsLocation(arg string) bool {
 
 // Open opens a directory, or a location of the form s3://bucket/path.
 func Open(location string, o Options) (Store, error) {
-	switch urlScheme.FindString(location) {
-	case "":
+	if !remotePlace.MatchString(location) {
 		return openDirectory(location, o)
-	case s3Scheme:
-	default: // a local directory named "gs:" would pass for a backup elsewhere
-		return nil, errors.New("a repository is a directory or s3://BUCKET/PATH: for other stores that speak S3, also set AWS_ENDPOINT_URL")
+	}
+	if !strings.HasPrefix(location, s3Scheme) { // a local directory of that name would pass for a backup elsewhere
+		return nil, errors.New("a repository is a local directory or s3://BUCKET/PATH: for other stores that speak S3, " +
+			"also set AWS_ENDPOINT_URL; start a local path with ./ if it has a colon")
 	}
 	cfg, err := readS3Config(os.Getenv)
 	if err != nil {
