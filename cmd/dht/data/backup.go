@@ -2,16 +2,17 @@ package data
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
 	"unicode"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/objstore"
+	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/client"
 )
 
@@ -38,9 +39,7 @@ func Backup(p *cli.Program) *cobra.Command {
 	prefix := f.PrefixFlag("back up only the keys that start with `PREFIX`")
 	encoded.AddTo(f, "PREFIX")
 	f.TimeVar(&b.every, "every", "", 0, "`TIME` keep running, and add a point to DIR this often")
-	f.TimeVar(&b.keep, "keep", "", 0, "`TIME` delete older points from DIR, unless newer ones need them")
-	keep := &flagText{Value: f.Lookup("keep").Value}
-	f.Lookup("keep").Value = keep
+	f.Var((*keepFlag)(&b.keep), "keep", "`TIME` delete older points from DIR, unless newer ones need them")
 	f.BoolVar(&b.full, "full", false, "make the next point full, even if DIR is of another cluster")
 	f.BoolVar(&b.consistent, "consistent", false, "save each transaction in FILE whole or not at all")
 	b.format = f.OutputFlag()
@@ -69,7 +68,7 @@ dht backup users.dht --prefix users/`,
 			return err
 		}
 		target := args[0]
-		if err := b.checkFlags(cmd, target, keep.text); err != nil {
+		if err := b.checkFlags(cmd, target); err != nil {
 			return fmt.Errorf("%w: %w", cli.ErrUsage, err)
 		}
 		if objstore.IsLocation(target) {
@@ -79,19 +78,29 @@ dht backup users.dht --prefix users/`,
 	}, f)
 }
 
-// flagText remembers how the value of a flag was typed.
-type flagText struct {
-	pflag.Value
-	text string
-}
+// keepFlag is the value of --keep. It is stricter than other durations, because one that is too short deletes backups.
+type keepFlag time.Duration
+
+// String implements pflag.Value.
+func (k *keepFlag) String() string { return time.Duration(*k).String() }
+
+// Type implements pflag.Value.
+func (k *keepFlag) Type() string { return "retention" }
 
 // Set implements pflag.Value.
-func (f *flagText) Set(text string) error {
-	f.text = text
-	return f.Value.Set(text)
+func (k *keepFlag) Set(text string) error {
+	keep, err := httpapi.ParseTTL(text)
+	if err != nil {
+		return errors.New("give days or hours, such as 180d or 12h (m means minutes), or leave it out to keep all points")
+	}
+	if !strings.ContainsFunc(text, unicode.IsLetter) {
+		return fmt.Errorf("give a unit: %sd for days, or %[1]ss for seconds", text)
+	}
+	*k = keepFlag(keep)
+	return nil
 }
 
-func (b *backup) checkFlags(cmd *cobra.Command, target, keep string) error {
+func (b *backup) checkFlags(cmd *cobra.Command, target string) error {
 	isGiven := cmd.Flags().Changed
 	for _, name := range []string{"every", "keep", "full"} {
 		if isGiven(name) && !objstore.IsLocation(target) {
@@ -101,10 +110,6 @@ func (b *backup) checkFlags(cmd *cobra.Command, target, keep string) error {
 	switch {
 	case isGiven("every") && b.every < minInterval:
 		return fmt.Errorf("--every %v: give %v or more", b.every, minInterval)
-	case isGiven("keep") && b.keep <= 0:
-		return fmt.Errorf("--keep %v: give a time, such as 7d, or leave it out to keep all points", b.keep)
-	case isGiven("keep") && !strings.ContainsFunc(keep, unicode.IsLetter): // seconds, as elsewhere, would delete nearly all
-		return fmt.Errorf("--keep %s: give a unit: %[1]sd for days, or %[1]ss for seconds", keep)
 	case target == "-" && *b.format == cli.OutputJSON:
 		return fmt.Errorf("--output %s: with '-', the backup itself is the output", *b.format)
 	}

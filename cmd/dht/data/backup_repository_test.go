@@ -29,6 +29,9 @@ func TestBackupRefusesFlagsThatItCannotHonour(t *testing.T) {
 		"new/ --every 0":     "give 1s or more",
 		"new/ --keep 0":      "leave it out to keep all points",
 		"new/ --keep 7":      "give a unit",
+		"new/ --keep 6M":     "m means minutes",
+		"s3:bucket/path/":    "s3://",
+		"me@store:/backups/": "start a local path with ./",
 		"- -o json":          "the backup itself is the output",
 		"gs://bucket/path/":  "s3://",
 	} {
@@ -39,6 +42,28 @@ func TestBackupRefusesFlagsThatItCannotHonour(t *testing.T) {
 	}
 	if left, _ := os.ReadDir("."); len(left) > 0 {
 		t.Errorf("the commands have left %v", left)
+	}
+}
+
+// Otherwise the backup of one prefix would hide that those of the other keys have stopped.
+func TestOnlyAPointOfAllKeysIsRecorded(t *testing.T) {
+	t.Parallel()
+	n := dht.StartNode(t, nil)
+	var records atomic.Int64
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address})
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/dht/last-backup" {
+			records.Add(1)
+		}
+		forward.ServeHTTP(w, r)
+	}))
+	defer proxy.Close()
+	for flags, want := range map[string]bool{"": true, " --prefix a": false} {
+		runAll(t, dht.At(proxy.URL), "backup "+t.TempDir()+flags)
+		isRecorded := records.Swap(0) > 0
+		if isRecorded != want {
+			t.Errorf("backup DIR%s: recorded is %v, want %v", flags, isRecorded, want)
+		}
 	}
 }
 

@@ -1,6 +1,8 @@
 package data
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -11,10 +13,13 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/cmd/dht/term"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
 )
 
 // runAll runs command lines, which must succeed.
@@ -86,6 +91,91 @@ func TestExactRestoreAsksAndThenWritesOnlyWhatDiffers(t *testing.T) {
 			t.Errorf("the version of %q went from %d to %d", key, before[key], version)
 		}
 	}
+}
+
+func TestWatchSeesExactRestoreAsNewWrites(t *testing.T) {
+	n, file := dht.StartNode(t, nil), filepath.Join(t.TempDir(), "backup")
+	runAll(t, n, "put changed old", "put deleted old", "backup "+file, "put changed new", "put deleted new", "put created new")
+	_, before := stateOf(t, n)
+	runAll(t, n, "del deleted")
+	c := client.New(n.Address)
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	awaited := map[string]bool{"put changed=old": true, "put deleted=old": true, "delete created=": true}
+	isRestored := false
+	for event, err := range c.Watch(ctx, client.Watching{Since: "now"}) {
+		if err != nil {
+			t.Fatalf("the watch has ended without %v: %v", awaited, err)
+		}
+		if event.Kind == record.EventSynced && !isRestored {
+			runAll(t, n, "restore --exact --yes "+file)
+			isRestored = true
+		}
+		if string(event.Value) == "old" && event.Version <= before[event.Key] {
+			t.Errorf("the version of %q went from %d to %d", event.Key, before[event.Key], event.Version)
+		}
+		delete(awaited, fmt.Sprintf("%s %s=%s", event.Kind, event.Key, event.Value))
+		if len(awaited) == 0 {
+			return
+		}
+	}
+	t.Errorf("the watch has ended without %v", awaited)
+}
+
+func TestExactRestoreFencesTheHoldersOfChangedLocks(t *testing.T) {
+	n, file := dht.StartNode(t, nil), filepath.Join(t.TempDir(), "backup")
+	c := client.New(n.Address)
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	acquire := func(key string) *client.Lock {
+		t.Helper()
+		lock, err := c.Lock(ctx, key, time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return lock
+	}
+	former := acquire("saved")
+	runAll(t, n, "backup "+file, "del saved") // as if it had expired
+	current, unsaved := acquire("saved"), acquire("unsaved")
+
+	runAll(t, n, "restore --exact --yes "+file)
+	next := acquire("unsaved")
+	if next.Token() <= unsaved.Token() {
+		t.Errorf("the fencing token went from %v to %v", unsaved.Token(), next.Token())
+	}
+	for name, lock := range map[string]*client.Lock{"former": former, "current": current, "unsaved": unsaved} {
+		if err := lock.Unlock(ctx); !errors.Is(err, client.ErrCondition) {
+			t.Errorf("the %s holder has not lost its lock: %v", name, err)
+		}
+	}
+}
+
+// The address leads to another cluster by the time the user agrees, as after a change of a forwarded port.
+func TestExactRestoreStaysInTheClusterThatItHasAskedAbout(t *testing.T) {
+	asked, other := dht.StartNode(t, nil), dht.StartNode(t, nil)
+	file := filepath.Join(t.TempDir(), "backup")
+	runAll(t, asked, "backup "+file, "put mistake v")
+	runAll(t, other, "put precious v")
+	want, _ := stateOf(t, other)
+
+	var screen clitest.Buffer
+	proxy := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
+		target := asked
+		if strings.Contains(screen.String(), "Type yes") {
+			target = other
+		}
+		r.SetURL(&url.URL{Scheme: "http", Host: target.Address})
+	}})
+	defer proxy.Close()
+	keyboard := &term.Reader{Reader: strings.NewReader("yes\n")}
+	p := &cli.Program{Commands: dht, Stdin: keyboard, Stdout: &screen, Stderr: &screen, LookupEnv: clitest.FakeEnv(nil)}
+	status := p.Run(t.Context(), []string{"restore", file, "--exact", "--addr", proxy.URL})
+	expectState(t, other, want)
+	expectMessages(t, clitest.Result{Status: status, Stderr: screen.String()}, cli.ExitError, "the keys were counted in cluster")
 }
 
 // The restore goes into a cluster with another number of partitions, which refuses one request after another.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"text/tabwriter"
+	"time"
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/objstore"
@@ -61,6 +62,9 @@ func (r *restore) openPoint(ctx context.Context, store objstore.Store) (*reposit
 	point, err := repository.Find(points, r.at.Time)
 	if err != nil {
 		return nil, err
+	}
+	if r.at.After(time.Now()) { // local time that is written with a Z selects a point after the mistake
+		r.Warnf("warning: --at %s is in the future, so check its time zone: now it is %s", r.at.text, time.Now().UTC().Format(time.RFC3339))
 	}
 	r.point = point.Time.Format(repository.TimeFormat)
 	r.Warnf("using the point of %s", r.point)
