@@ -85,7 +85,7 @@ type keepFlag time.Duration
 func (k *keepFlag) String() string { return time.Duration(*k).String() }
 
 // Type implements pflag.Value.
-func (k *keepFlag) Type() string { return "retention" }
+func (k *keepFlag) Type() string { return "time" }
 
 // Set implements pflag.Value.
 func (k *keepFlag) Set(text string) error {
