@@ -192,6 +192,44 @@ func TestListingAtNodeThatLeadsFewOfItsKeys(t *testing.T) {
 	})
 }
 
+// Node 2 finds no worker while it steps over the keys that node 1 leads. So its page ends at one of those.
+func TestListingKeepsKeyAtWhichAnotherPrimaryHasStopped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := threeNodesInMemory(t)
+		defer w.close()
+		w.shared.place(func(p int) []id { return spread(2, 1)(min(p, 1)) })
+		w.waitUntilPlaced(10 * time.Second)
+		w.setIndexed(true)
+		want := []string{"a/"}
+		for i := range 400 {
+			inFolder, key := fmt.Sprint("a/", i), fmt.Sprintf("b%03d", i)
+			if partition.Of([]byte(inFolder), 16) == 0 {
+				w.put(1, inFolder, "v")
+			}
+			if partition.Of([]byte(key), 16) != 0 {
+				w.put(1, key, "v")
+				want = append(want, key)
+			}
+		}
+		w.node(2).listings.timeout = time.Millisecond
+		var workers int64
+		for w.node(2).listings.workers.TryAcquire(1) {
+			workers++
+		}
+		l := partition.Listing{Delimiter: []byte("/"), Bytes: 1 << 20}
+		first := w.page(l)
+		if first.Next == nil {
+			t.Fatal("the first page has not ended early")
+		}
+		w.node(2).listings.workers.Release(workers)
+		l.After = first.Next
+		got := listedKeys(append(first.Items, w.pages(l)...))
+		if !slices.Equal(got, want) {
+			t.Errorf("listed %d of %d items, with the cursor %q", len(got), len(want), first.Next)
+		}
+	})
+}
+
 func TestListingRefusesOnlyPartitionsOfOthers(t *testing.T) {
 	withAndWithoutIndex(t, threeNodesInMemory, func(t *testing.T, w *world) {
 		var want []string

@@ -40,7 +40,7 @@ type merger struct {
 // Stream is one sorted input of a merge: a partition, a primary's index, or a primary's whole response.
 type Stream struct {
 	Items []partition.Listed // read, but not yet merged
-	After []byte             // the source has been read up to this key
+	After []byte             // the source has been read up to this key, which may be another stream's
 	Done  bool               // nothing follows Items
 
 	// Only for a partition at its primary:
@@ -60,11 +60,12 @@ func (m *merger) Len() int      { return len(m.streams) }
 func (m *merger) Swap(i, j int) { m.streams[i], m.streams[j] = m.streams[j], m.streams[i] }
 func (m *merger) Push(s any)    { m.streams = append(m.streams, s.(*Stream)) }
 
-// Less breaks ties in favor of a stream that needs a refill.
+// Less breaks ties in favor of a stream that has the key. Another stream may have been read up to that key without
+// owning it. If the page ended there first, the cursor would skip the key.
 func (m *merger) Less(i, j int) bool {
 	a, b := m.streams[i], m.streams[j]
 	order := bytes.Compare(a.position(), b.position())
-	return order < 0 || order == 0 && len(a.Items) == 0 && len(b.Items) > 0
+	return order < 0 || (order == 0 && len(a.Items) > 0 && len(b.Items) == 0)
 }
 
 func (m *merger) Pop() any {

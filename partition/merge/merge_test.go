@@ -27,10 +27,26 @@ func (m model) read(l *partition.Listing, s *Stream) {
 		}
 		if len(s.Items) == s.ReadAhead {
 			s.Done = false
+			m.passForeignKey(l, s, key)
 			return
 		}
 		s.Items = append(s.Items, partition.Listed{Key: []byte(key)})
 		s.After = []byte(key)
+	}
+}
+
+// passForeignKey lets a read end at a key of the preceding partition, as a read of a node's index may. next is the
+// stream's own next key.
+func (m model) passForeignKey(l *partition.Listing, s *Stream, next string) {
+	if s.Partition == 0 {
+		return
+	}
+	for _, key := range m[s.Partition-1] {
+		isFolderName := string(l.CommonPrefix([]byte(key))) == key
+		if key > string(s.After) && key < next && !isFolderName {
+			s.After = []byte(key)
+			return
+		}
 	}
 }
 
@@ -74,6 +90,7 @@ func (m model) list(l partition.Listing) []string {
 
 func TestPagesCoverWholeListing(t *testing.T) {
 	text := rapid.StringOfN(rapid.SampledFrom([]rune("ab/\x00ÿ")), 0, 5, -1)
+	bound := rapid.OneOf(rapid.Just(""), text) // most others select hardly a key
 	soak.Check(t, func(t *rapid.T) {
 		keys := make(model, rapid.IntRange(1, 6).Draw(t, "partitions"))
 		for _, key := range rapid.SliceOfNDistinct(text, 0, 60, rapid.ID).Draw(t, "keys") {
@@ -86,8 +103,8 @@ func TestPagesCoverWholeListing(t *testing.T) {
 			slices.Sort(keys[p])
 		}
 		l := partition.Listing{
-			Prefix:    []byte(text.Draw(t, "prefix")),
-			After:     []byte(text.Draw(t, "after")),
+			Prefix:    []byte(bound.Draw(t, "prefix")),
+			After:     []byte(bound.Draw(t, "after")),
 			Delimiter: []byte(rapid.SampledFrom([]string{"", "/", "a", "ÿ", "/a"}).Draw(t, "delimiter")),
 			Limit:     rapid.IntRange(0, 5).Draw(t, "limit"),
 			Bytes:     rapid.SampledFrom([]int{1, 300, 1 << 20}).Draw(t, "bytes"),
@@ -131,7 +148,8 @@ func TestPagesCoverWholeListing(t *testing.T) {
 	})
 }
 
-// The page ends where the failed stream ends, even though other streams have more keys.
+// The page ends where the failed stream ends, even though other streams have more keys. The next page starts after
+// that cursor, so this one must have the key of that name, from whichever stream.
 func TestPageEndsAtFailedRefill(t *testing.T) {
 	items := func(keys ...string) (items []partition.Listed) {
 		for _, key := range keys {
@@ -140,14 +158,14 @@ func TestPageEndsAtFailedRefill(t *testing.T) {
 		return items
 	}
 	page := Page(&partition.Listing{Bytes: 1 << 20}, []*Stream{
-		{Items: items("a", "d", "x"), Done: true},
+		{Items: items("a", "d", "e", "x"), Done: true},
 		{Items: items("b", "c"), After: []byte("e")},
 	}, func(*Stream) error { return errors.New("the primary is gone") }, nil)
 	var got []string
 	for _, item := range page.Items {
 		got = append(got, string(item.Key))
 	}
-	if !slices.Equal(got, []string{"a", "b", "c", "d"}) || string(page.Next) != "e" {
-		t.Errorf("got %q up to %q, want a b c d up to e", got, page.Next)
+	if !slices.Equal(got, []string{"a", "b", "c", "d", "e"}) || string(page.Next) != "e" {
+		t.Errorf("got %q up to %q, want a b c d e up to e", got, page.Next)
 	}
 }
