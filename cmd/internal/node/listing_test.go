@@ -1,12 +1,45 @@
 package node
 
 import (
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
 )
+
+// expectListed checks that each node lists exactly these keys: at once, and again when all have an index.
+func (c *cluster) expectListed(keys []string, names ...string) {
+	c.t.Helper()
+	want := slices.Sorted(slices.Values(keys))
+	check := func(when string) {
+		for _, name := range names {
+			resp, err := c.client(name).Do("GET", "/db?prefix=", nil)
+			got := strings.Fields(resp.Body)
+			if err != nil || !slices.Equal(got, want) {
+				c.t.Fatalf("%s, %s lists %q, %v, want %q", when, name, got, err, want)
+			}
+		}
+	}
+	check("at once")
+	for _, name := range names {
+		c.awaitIndex(name)
+	}
+	check("with the index")
+}
+
+func (c *cluster) awaitIndex(name string) {
+	c.t.Helper()
+	harness.Must(c.t, harness.PollEvery(100*time.Millisecond, time.Minute, func() error {
+		if !c.node(name).store.Index().IsBuilt {
+			return fmt.Errorf("%s has no key index", name)
+		}
+		return nil
+	}))
+}
 
 // crashThroughBuild lists a node that is killed after each step of its index's build, because it makes one step in each
 // of its lives. Only a later write makes a step durable, so every other kill comes at once, and loses the step.

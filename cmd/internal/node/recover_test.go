@@ -101,6 +101,7 @@ func TestRecoverDirectoryKeepsData(t *testing.T) {
 		c.start("a", disk)
 		all := numbered("k", 20)
 		c.putAll("a", all, "v")
+		c.awaitIndex("a")
 		c.stop("a")
 		_, err := RecoverDirectory(dir, log)
 		errIs(t, err, ErrNothingLost)
@@ -112,9 +113,13 @@ func TestRecoverDirectoryKeepsData(t *testing.T) {
 		}
 		c.start("a", disk)
 		c.expectAll(all, "v", "a")
+		c.put("a", "later", "v")
+		all = append(all, "later")
+		c.expectListed(all, "a")
 		c.start("b")
 		c.join("a", "b")
 		c.expectAll(all, "v", "a", "b")
+		c.expectListed(all, "a", "b")
 	})
 }
 
@@ -146,6 +151,7 @@ func TestInMemoryNodeIsRecoveredOnline(t *testing.T) {
 		c.awaitReady(c.nodes["a"])
 		c.expectPeers("a")
 		c.expectAll(all, "v", "a")
+		c.expectListed(all, "a")
 		c.put("a", all[0], "new")
 		c.start("b")
 		c.join("b", "a")
@@ -168,6 +174,9 @@ func TestReturningNodesAreRecoveredToo(t *testing.T) {
 		c.awaitQuorumLoss("a")
 		c.recover("a", 0)
 		c.put("a", all[0], "new")
+		c.put("a", "later", "v")
+		all = append(all, "later")
+		c.expectListed(all, "a")
 		start("b")
 		m.open("c", withJoin("a:1"))
 		for _, name := range []string{"b", "c"} {
@@ -178,6 +187,7 @@ func TestReturningNodesAreRecoveredToo(t *testing.T) {
 		c.expectPeers("a", "b", "c")
 		c.expect(all[0], "new", "a", "b", "c")
 		c.expectAll(all[1:], "v", "a", "b", "c")
+		c.expectListed(all, "a", "b", "c")
 		// It stays recovered after a restart.
 		m.kill([]string{"a"})("a")
 		c.awaitReady(c.nodes["a"])
