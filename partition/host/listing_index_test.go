@@ -1,6 +1,7 @@
 package host
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -304,5 +305,80 @@ func TestListingWaitsOnlyForIntentsInItsRange(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
+	})
+}
+
+// Node 1 loses its replica and gets a new one. The sweep has not yet reached the keys that were deleted in between.
+func TestListingIgnoresEntriesOfDroppedReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, 1, 1, 2)
+		defer w.close()
+		moveTo := func(node id) {
+			w.shared.place(func(int) []id { return []id{node} })
+			w.waitUntilPlaced(10 * time.Second)
+		}
+		w.setIndexed(true)
+		synctest.Wait()
+		w.node(1).indexer.stepDelay = time.Hour
+		for i := range 30 {
+			w.put(1, fmt.Sprintf("%02d", i), "v")
+		}
+		moveTo(2)
+		w.wait(time.Minute, "the replica is dropped", func() bool { return len(w.replicas(1)) == 0 })
+		w.del(2, "29")
+		moveTo(1)
+		w.awaitIndexEntries(1, 30)
+		got := listedKeys(w.pages(partition.Listing{After: []byte("27"), Bytes: 1 << 20, KeysOnly: true}))
+		if !slices.Equal(got, []string{"28"}) {
+			t.Errorf("got %q, want only 28", got)
+		}
+	})
+}
+
+// The key is in the index of a primary that is cut off, so its write may yet be lost.
+func TestListingsAndCountsNeverShowUncommittedKey(t *testing.T) {
+	for name, l := range map[string]partition.Listing{
+		"first read": {Own: true, KeysOnly: true, Bytes: 1 << 20},
+		"later read": {Own: true, KeysOnly: true, Bytes: 1 << 20, Delimiter: []byte("/")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withUncommittedKey(t, func(w *world) {
+				page, _ := w.node(1).List(w.t.Context(), l)
+				got := listedKeys(page.Items)
+				if slices.Contains(got, "uncommitted") {
+					w.t.Errorf("listed %q", got)
+				}
+			})
+		})
+	}
+	t.Run("count", func(t *testing.T) {
+		withUncommittedKey(t, func(w *world) {
+			got, err := w.count(partition.Listing{}, func() {})
+			if !errors.Is(err, partition.ErrUnavailable) {
+				w.t.Errorf("counted %d, %v; want %v", got, err, partition.ErrUnavailable)
+			}
+		})
+	})
+}
+
+// withUncommittedKey runs a test while node 1 has a folder, a later key that cannot commit, and still its leases.
+func withUncommittedKey(t *testing.T, test func(w *world)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, 2, 1, 2)
+		defer w.close()
+		w.shared.place(func(int) []id { return []id{1, 2} })
+		w.waitUntilPlaced(10 * time.Second)
+		w.setIndexed(true)
+		w.put(1, "a/1", "v")
+		w.put(1, "a/2", "v")
+		w.isolate(1, true)
+		brief, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		_, _, err := w.node(1).Write(brief, partition.Op{Kind: partition.OpPut, Key: []byte("uncommitted"), Value: []byte("v")})
+		if !errors.Is(err, partition.ErrUnknown) {
+			t.Fatalf("the write is not under way: %v", err)
+		}
+		w.awaitIndexEntries(1, 3)
+		test(w)
 	})
 }
