@@ -128,9 +128,10 @@ soak: build
 # memory too, so garbage is collected as usual. With more than one processor it breaks off in simulated time
 # (golang/go#78156). It needs C, and the tag keeps Pebble from compiling a C library for zstd.
 RACE = GOGC=100 CGO_ENABLED=1 $(GO) test -count=1 -race -tags=pebblegozstd -cpu 1 -parallel 4 -vet=off
-RACE_NODE = KilledNodesComeBack|ChurnOfTen|SecretRotation|SecondCluster|DiskFull|CutOffNodeEnds|EmptyFounders|RecoveredDuring
+RACE_NODE = KilledNodesComeBack|ChurnOfTen|SecretRotation|SecondCluster|DiskFull|CutOffNodeEnds|EmptyFounders|RecoveredDuring|IncrementHas
 RACE_HOST := EveryHistory|KeyWait|ConcurrentCuts|CutOutlives|CutGivesWay|PointInTime|AddCountsEvery
 RACE_HOST := $(RACE_HOST)|BatchMatches|ChangefeedSendsState|ReadAheadShows|Inflight|TransferIsClosed|HandoverFails
+RACE_HOST := $(RACE_HOST)|IndexFollows|IndexGivesWay
 race:
 	$(RACE) ./transport ./httpapi ./httpapi/auth ./httpapi/client ./fsm/... \
 		$(addprefix ./cmd/dht/,cli data keys lock objstore repository serve tools) \

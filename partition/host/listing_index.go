@@ -242,10 +242,11 @@ func (ir *indexReader) itemOf(c candidate) (item partition.Listed, exists bool, 
 		maxValue = maxListedValue
 	}
 	res, err := ir.replicas.get(ir.routes.PartitionOf(c.key), c.key, max(maxValue, 0))
-	defer res.Close()
-	if err == nil {
-		err = ir.ttlClock.setTTL(&res)
+	if err != nil {
+		return item, false, err
 	}
+	defer res.Close()
+	err = ir.ttlClock.setTTL(&res)
 	if err != nil || !res.Found {
 		return item, false, err
 	}
