@@ -60,6 +60,7 @@ func TestTransferIgnoresCapIfUrgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, func(c *Config) { c.BackgroundRate = 1000 })
 		defer closeAll()
+		time.Sleep(time.Second) // the build of the key index is charged to the pacer too
 		for i := range 3 {
 			h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, chunkBytes))
 		}
