@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
+	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
 )
 
@@ -170,6 +172,7 @@ func appliedTwiceAfterPause(t *testing.T, kind pauseKind) (ways []string) {
 			}
 		}
 		time.Sleep(5 * time.Second) // the node has its peers back, and TCP retransmits
+		sweepReceipts(t, paused)
 		paused.gate.open(paused.membership())
 		for add := range unreadBytes {
 			add.sendAllBut(0)
@@ -190,6 +193,22 @@ func appliedTwiceAfterPause(t *testing.T, kind pauseKind) (ways []string) {
 		})
 	})
 	return ways
+}
+
+// sweepReceipts deletes the expired receipts that a node has received in its catch-up, as its next sweep would. Otherwise
+// it would still recognize a late request in each partition of which it happens to be the primary again.
+func sweepReceipts(t *testing.T, n *Node) {
+	t.Helper()
+	replicas, err := n.store.Replicas(n.membership().Record.Generation)
+	harness.Must(t, err)
+	for _, r := range replicas {
+		var receipts [][]byte
+		harness.Must(t, n.store.Hidden(r.Slot, []byte(txn.ReceiptPrefix), nil, func(key []byte, _ partition.Record) bool {
+			receipts = append(receipts, slices.Clone(key))
+			return true
+		}))
+		harness.Must(t, n.store.DeleteHidden(r.Slot, receipts))
+	}
 }
 
 func TestPausedNodeExecutesNoKeyedRequestThatHasWaited(t *testing.T) {
