@@ -19,8 +19,10 @@ import (
 )
 
 // The disks of these tests have their reserves in proportion to a real one's, at the size of a few values.
+// Once such a small store has flushed, its recycled WAL files double the estimated size of its replicas. Even then, what a
+// node holds stays below the MiB to which the status rounds.
 const (
-	testValue   = 8 << 10
+	testValue   = 4608
 	testDisk    = 128 * testValue
 	testReserve = testDisk / 8
 )
