@@ -173,13 +173,18 @@ func TestShortListingsReadLittleAndNeedNoWorker(t *testing.T) {
 	})
 }
 
+// leadOnlyFirstAtNode2 puts all partitions on nodes 1 and 2. Node 2 leads partition 0, and node 1 all others.
+func (w *world) leadOnlyFirstAtNode2() {
+	w.shared.place(func(p int) []id { return spread(2, 1)(min(p, 1)) })
+	w.waitUntilPlaced(10 * time.Second)
+}
+
 // Node 2 has all keys in its index, and leads a sixteenth of them.
 func TestListingAtNodeThatLeadsFewOfItsKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodesInMemory(t)
 		defer w.close()
-		w.shared.place(func(p int) []id { return spread(2, 1)(min(p, 1)) })
-		w.waitUntilPlaced(10 * time.Second)
+		w.leadOnlyFirstAtNode2()
 		w.setIndexed(true)
 		key := func(i int) []byte { return fmt.Appendf(nil, "%03d/%d", i/4, i%4) }
 		w.writeAll(1000, func(i int) partition.Op { return partition.Op{Kind: partition.OpPut, Key: key(i), Value: []byte("v")} })
@@ -198,8 +203,7 @@ func TestListingKeepsKeyAtWhichAnotherPrimaryHasStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodesInMemory(t)
 		defer w.close()
-		w.shared.place(func(p int) []id { return spread(2, 1)(min(p, 1)) })
-		w.waitUntilPlaced(10 * time.Second)
+		w.leadOnlyFirstAtNode2()
 		w.setIndexed(true)
 		want := []string{"a/"}
 		for i := range 400 {

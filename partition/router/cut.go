@@ -67,12 +67,10 @@ func (r *Router) tryCut(ctx context.Context, routes *Routes, steps []rpc.CutStep
 	}
 	cut.ID = txn.CutID(rand.Uint64() | 1)
 	cut.Position = txn.CutPosition{Cluster: routes.Cluster, Last: make([]partition.EntryID, len(routes.Table))}
-	all := make([]partition.ID, len(routes.Table))
-	for p, row := range routes.Table {
-		all[p] = partition.ID(p)
+	for _, row := range routes.Table {
 		cut.Holders = append(cut.Holders, row.Primary)
 	}
-	byPrimary := routes.byPrimary(all)
+	byPrimary := routes.led()
 	for _, kind := range steps {
 		var first sync.Once
 		round, roundCtx := errgroup.WithContext(ctx)

@@ -132,7 +132,7 @@ func (step *indexStep) readStaleEntries(s *Store) error {
 func (step *indexStep) spend(key []byte, valueBytes int) (more bool) {
 	step.budget -= len(key) + valueBytes + stepEntryBytes
 	if step.isFull() {
-		step.key = append(bytes.Clone(key), 0)
+		step.key = KeyAfter(key)
 	}
 	return !step.isFull()
 }

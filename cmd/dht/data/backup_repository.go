@@ -140,10 +140,7 @@ func (r *repositoryBackup) expire(ctx context.Context) (points int, err error) {
 
 // printPoint prints one line, also as JSON, since --every prints many.
 func (r *repositoryBackup) printPoint(added repository.Added, expired int) error {
-	at, kind := added.Time.Format(repository.TimeFormat), "increment"
-	if added.Full {
-		kind = "full"
-	}
+	at, kind := added.Time.Format(repository.TimeFormat), added.Kind()
 	if *r.format == cli.OutputJSON {
 		return json.NewEncoder(r.Stdout).Encode(map[string]any{
 			"id": added.ID, "time": at, "kind": kind, "keys": added.Keys, "bytes": added.Size, "expired": expired,

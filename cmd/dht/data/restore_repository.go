@@ -98,10 +98,7 @@ type pointRow struct {
 func rowsOf(points []repository.Point) []pointRow {
 	rows := make([]pointRow, len(points))
 	for i, p := range points {
-		rows[i] = pointRow{Time: p.Time.Format(repository.TimeFormat), Kind: "increment", Bytes: p.Size}
-		if p.Full {
-			rows[i].Kind = "full"
-		}
+		rows[i] = pointRow{Time: p.Time.Format(repository.TimeFormat), Kind: p.Kind(), Bytes: p.Size}
 		if p.Err != nil {
 			rows[i].Error = p.Err.Error()
 		}

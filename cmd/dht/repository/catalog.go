@@ -64,6 +64,14 @@ func parseName(name string) (p Point, ext string, ok bool) {
 	return Point{ID: parts[1], Time: at, Full: index == 0, chain: chain, index: index}, parts[5], err == nil
 }
 
+// Kind returns "full" or "increment".
+func (p Point) Kind() string {
+	if p.Full {
+		return "full"
+	}
+	return "increment"
+}
+
 func (p Point) has(ext string) bool {
 	_, ok := p.sizes[ext]
 	return ok
