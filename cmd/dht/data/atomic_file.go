@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/localfs"
 )
 
 // partialPrefix starts the name of a file that writeFileAtomic has not finished. It does not depend on the final name, since
@@ -43,7 +44,7 @@ func writeFileAtomic(name string, write func(*os.File) error) (size int64, err e
 	if err := renameAndClose(f, name); err != nil {
 		return 0, err
 	}
-	return size, syncDir(dir)
+	return size, localfs.SyncDir(os.Open, dir)
 }
 
 // removeAbandonedFiles removes the partial files in dir that no process is writing. What it cannot list or remove, such as

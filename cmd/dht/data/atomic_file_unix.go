@@ -8,6 +8,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"pipelinedht/cmd/dht/localfs"
 )
 
 // createPartialFile creates a file in dir, and marks it as in use by a lock, which ends with the process.
@@ -18,7 +20,7 @@ func createPartialFile(dir string) (*os.File, error) {
 			return nil, err
 		}
 		// Another process may take the file for abandoned until it is locked. On a file system without locks, none does.
-		isTaken := errors.Is(tryLock(f), unix.EWOULDBLOCK)
+		isTaken := errors.Is(localfs.TryLock(f), localfs.ErrLocked)
 		_, err = os.Stat(f.Name())
 		if !isTaken && !errors.Is(err, fs.ErrNotExist) {
 			return f, nil
@@ -34,7 +36,7 @@ func removeUnlessInUse(name string) {
 		return
 	}
 	defer f.Close()
-	if tryLock(f) == nil {
+	if localfs.TryLock(f) == nil {
 		os.Remove(name)
 	}
 }
@@ -42,15 +44,4 @@ func removeUnlessInUse(name string) {
 // renameAndClose keeps the lock until the file has its final name.
 func renameAndClose(f *os.File, name string) error {
 	return errors.Join(os.Rename(f.Name(), name), f.Close())
-}
-
-func tryLock(f *os.File) error { return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) }
-
-// syncDir makes the renames in a directory durable.
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

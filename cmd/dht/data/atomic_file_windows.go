@@ -14,6 +14,3 @@ func renameAndClose(f *os.File, name string) error {
 	}
 	return os.Rename(f.Name(), name)
 }
-
-// syncDir does nothing: Windows refuses to sync a directory that is open for reading, and NTFS journals renames.
-func syncDir(string) error { return nil }

@@ -9,6 +9,8 @@ import (
 	"maps"
 	"os"
 	"slices"
+
+	"pipelinedht/cmd/dht/tempfile"
 )
 
 // Duplicates counts the keys that repeat an earlier one, in a few MiB of memory.
@@ -53,10 +55,9 @@ func (d *Duplicates) Add(key string) bool {
 
 func (d *Duplicates) writeRun() (err error) {
 	if d.file == nil {
-		if d.file, err = os.CreateTemp("", "dht-import-"); err != nil {
+		if d.file, err = tempfile.Create("dht-import-"); err != nil {
 			return err
 		}
-		_ = os.Remove(d.file.Name()) // so that a kill leaves nothing; on Windows this fails, and Close does it
 	}
 	out := bufio.NewWriter(d.file)
 	for _, hash := range slices.Sorted(maps.Keys(d.recent)) {
@@ -104,7 +105,6 @@ func (d *Duplicates) Count() (int, error) {
 func (d *Duplicates) Close() {
 	if d.file != nil {
 		d.file.Close()
-		_ = os.Remove(d.file.Name()) // it is gone already, except on Windows
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+
+	"pipelinedht/cmd/dht/tempfile"
 )
 
 // spool collects a row that may turn out to be endless. What follows its first maxRowBytes waits in a temporary file,
@@ -31,12 +33,11 @@ func (s *spool) add(chunk []byte) error {
 }
 
 func (s *spool) createFile() {
-	file, err := os.CreateTemp("", "dht-import-")
+	file, err := tempfile.Create("dht-import-")
 	if err != nil {
 		return // the row stays in memory, so that an import also works in a read-only container
 	}
 	s.rest = file
-	_ = os.Remove(file.Name()) // so that a killed import leaves nothing behind
 }
 
 // bytes returns all that was added.
@@ -57,7 +58,6 @@ func (s *spool) bytes() ([]byte, error) {
 func (s *spool) reset() {
 	if s.rest != nil {
 		_ = s.rest.Close()
-		_ = os.Remove(s.rest.Name()) // Windows removes no open file
 	}
 	*s = spool{}
 }

@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+
+	"pipelinedht/cmd/dht/localfs"
 )
 
 // partialDir holds the files that are still being written.
@@ -51,7 +53,7 @@ func createDurably(dir string) error {
 	if err := os.MkdirAll(dir, dirMode); err != nil {
 		return err
 	}
-	return syncDir(os.Open, parent)
+	return localfs.SyncDir(os.Open, parent)
 }
 
 func (d directory) String() string { return d.root.Name() }
@@ -119,7 +121,10 @@ func (d directory) Lock(context.Context) (Writer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("lock %s: %w", d, err)
 	}
-	err = tryLock(lock)
+	err = localfs.TryLock(lock)
+	if errors.Is(err, localfs.ErrLocked) {
+		err = ErrLocked
+	}
 	if err == nil {
 		err = d.root.RemoveAll(partialDir)
 	}
@@ -179,7 +184,7 @@ func (w *directoryWriter) Put(ctx context.Context, name string, content io.Reade
 	}
 	// Even a directory that exists may not be durable, if its creator was killed.
 	for child := name; child != "."; child = path.Dir(child) {
-		if err := syncDir(w.root.Open, path.Dir(child)); err != nil {
+		if err := localfs.SyncDir(w.root.Open, path.Dir(child)); err != nil {
 			return err
 		}
 	}
@@ -214,7 +219,7 @@ func (w *directoryWriter) Delete(ctx context.Context, name string) error {
 	for dir != "." && w.removeIfEmpty(dir) {
 		dir = path.Dir(dir)
 	}
-	return syncDir(w.root.Open, dir)
+	return localfs.SyncDir(w.root.Open, dir)
 }
 
 func (w *directoryWriter) removeIfEmpty(dir string) bool {

@@ -1,0 +1,7 @@
+// Package localfs locks files and syncs directories, which each operating system does in its own way.
+package localfs
+
+import "errors"
+
+// ErrLocked means that the file is locked through another handle, usually by another process.
+var ErrLocked = errors.New("the file is locked")
