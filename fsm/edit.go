@@ -137,7 +137,8 @@ func (e *edit) dropEmptyLeavers() {
 func (e *edit) raiseLevel() {
 	lowest := slices.MinFunc(e.Map.Peers, func(a, b partition.Peer) int { return cmp.Compare(a.Level, b.Level) }).Level
 	prev := e.Map.Level
-	if e.Map.Level = max(prev, lowest); prev < partition.SpreadLevel && e.Map.Level >= partition.SpreadLevel {
+	e.Map.Level = max(prev, lowest)
+	if prev < partition.SpreadLevel && e.Map.Level >= partition.SpreadLevel {
 		e.initFormer()
 	}
 }

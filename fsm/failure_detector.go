@@ -71,7 +71,8 @@ func (r *Raft) reportHealth(m *partition.Map, d *failureDetector) bool {
 	contacts := make([]health.Contact, len(m.Peers))
 	var silent []partition.NodeID
 	for i, p := range m.Peers {
-		if contacts[i] = d.contact(p, now); p.ID == r.cfg.Self {
+		contacts[i] = d.contact(p, now)
+		if p.ID == r.cfg.Self {
 			contacts[i] = health.Contact{Heard: true} // an earlier leader may have marked this node down before stepping down
 		}
 		if contacts[i].SilentFor(health.UrgentDownTimeout) {

@@ -77,7 +77,8 @@ func (r *Raft) HandleCall(_ context.Context, from partition.NodeID, body []byte)
 		}
 		resp.Accepted = r.enqueue(req.Propose)
 	case req.Stop != 0:
-		if resp.Accepted = r.isLeader(); resp.Accepted {
+		resp.Accepted = r.isLeader()
+		if resp.Accepted {
 			r.stopping.add(from, req.Stop)
 		}
 	default:

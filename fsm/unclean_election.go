@@ -27,7 +27,8 @@ func (e *edit) restartGivenUp() {
 	}
 	for i, p := range e.givenUp {
 		row := e.row(p)
-		if row.Unclean = len(row.Former) > 0; row.Unclean {
+		row.Unclean = len(row.Former) > 0
+		if row.Unclean {
 			row.Primary, row.RolledBackAt = row.Former[0], e.version
 		} else {
 			row.Primary, row.ResetAt = active[i%len(active)], e.version

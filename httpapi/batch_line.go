@@ -58,7 +58,8 @@ func (p *lineParser) parse(text []byte) (line batchLine) {
 	if err == nil && !line.ignored {
 		err = p.fillOp(&o, &line.BatchOp)
 	}
-	if line.Err = err; err != nil && !hasStatus(err) {
+	line.Err = err
+	if err != nil && !hasStatus(err) {
 		line.Err = &httpError{status: http.StatusBadRequest, err: err}
 	}
 	return line
@@ -160,7 +161,8 @@ func conditionHeader(o *record.Operation) http.Header {
 
 // fillGet fills in the result of a get. Like fillWrite, it returns errNoValue for a missing key.
 func fillGet(a *record.Answer, result *partition.Result) error {
-	if a.Missing = !result.Found; a.Missing {
+	a.Missing = !result.Found
+	if a.Missing {
 		return errNoValue
 	}
 	c, err := partition.ContentOf(result.Record.Value)
@@ -177,7 +179,8 @@ func fillWrite(a *record.Answer, op *partition.Op, out *partition.Outcome) error
 	}
 	switch {
 	case op.Kind == partition.OpAdd:
-		if a.TTL = out.TTL; !out.NoNumber {
+		a.TTL = out.TTL
+		if !out.NoNumber {
 			a.Value = strconv.AppendInt(nil, out.Sum, 10)
 		}
 		return addError(op.Condition, out)

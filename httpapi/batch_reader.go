@@ -105,11 +105,13 @@ func (l *batchReader) read() (some bool, err error) {
 		return false, err
 	}
 	l.number++
-	if text = bytes.TrimSpace(text); len(text) == 0 && refused == nil {
+	text = bytes.TrimSpace(text)
+	if len(text) == 0 && refused == nil {
 		return false, nil
 	}
 	var line batchLine
-	if line.Err = refused; refused == nil {
+	line.Err = refused
+	if refused == nil {
 		line = l.parse(text)
 	}
 	line.number = l.number
@@ -175,7 +177,8 @@ func (l *batchReader) readLong(start []byte) (text []byte, refused, err error) {
 func (l *batchReader) skipRefused() error {
 	for l.refusedAt > 0 {
 		fragment, err := l.in.ReadSlice('\n')
-		if l.refusedAt += len(fragment); l.refusedAt > lines.MaxBytes {
+		l.refusedAt += len(fragment)
+		if l.refusedAt > lines.MaxBytes {
 			return httpErrorf(http.StatusRequestEntityTooLarge, "line %d is %w", l.number, lines.ErrTooLong)
 		}
 		if err != bufio.ErrBufferFull {

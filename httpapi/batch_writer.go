@@ -152,7 +152,8 @@ func (b *batchWriter) throttle(write func()) {
 
 // close sends the rest, and returns when the client has read it.
 func (b *batchWriter) close() {
-	if b.oneShot = b.done == nil; b.oneShot {
+	b.oneShot = b.done == nil
+	if b.oneShot {
 		b.extendDeadline()
 		_ = b.out.Flush()
 		return

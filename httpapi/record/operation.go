@@ -232,7 +232,8 @@ func parsePlain(text []byte) (o Operation, ok bool) {
 		if name, rest, ok = cutString(rest); !ok || len(rest) == 0 || rest[0] != ':' {
 			return o, false
 		}
-		switch rest = rest[1:]; string(name) {
+		rest = rest[1:]
+		switch string(name) {
 		case "by":
 			o.By, rest, ok = cutInteger(rest)
 		case "min":

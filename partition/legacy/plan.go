@@ -554,7 +554,8 @@ func (s *search) relaxRow(p int) {
 	for _, n := range s.held[p] {
 		c := 0
 		if n != noNode {
-			if c = s.price[n]; c == unreached {
+			c = s.price[n]
+			if c == unreached {
 				continue
 			}
 			c -= s.cost(p, n)

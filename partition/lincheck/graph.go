@@ -95,7 +95,8 @@ func (g *graph) findOnCycle() int {
 		}
 		for path := []int{root}; len(path) > 0; {
 			node := path[len(path)-1]
-			if state[node] = onPath; followed[node] == len(g.into[node]) {
+			state[node] = onPath
+			if followed[node] == len(g.into[node]) {
 				state[node], path = finished, path[:len(path)-1]
 				continue
 			}

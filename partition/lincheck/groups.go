@@ -153,7 +153,8 @@ func (gs *Groups) execute(g *group, t *Txn, execute Executor) {
 	}
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
-	if g.history = append(g.history, t); t.Status == Unknown {
+	g.history = append(g.history, t)
+	if t.Status == Unknown {
 		g.unknown++
 	}
 	for i, result := range t.Results {

@@ -43,9 +43,9 @@ func (r *localReplica) respondToQuery() {
 		Last: r.log.Last, Commit: r.log.Commit, NeedsSnapshot: r.isUnusable(),
 	}
 	if q.Number > 0 {
-		common, none := r.commonWith(&q.Log)
+		common, ok := r.commonWith(&q.Log)
 		report.Common = common
-		report.NeedsSnapshot = none && (!r.inSync() || report.NeedsSnapshot)
+		report.NeedsSnapshot = !ok && (!r.inSync() || r.isUnusable())
 	}
 	r.report = report
 	complete := r.log.Missing == nil && report.Common == report.Last
@@ -60,17 +60,17 @@ func (r *localReplica) respondToQuery() {
 
 // commonWith returns the last entry that this replica shares with the primary's log and up to which its data are
 // complete. If there is none, it needs a snapshot.
-func (r *localReplica) commonWith(log *partition.Position) (common partition.EntryID, none bool) {
-	common, ok := r.log.Common(log)
+func (r *localReplica) commonWith(log *partition.Position) (common partition.EntryID, ok bool) {
+	common, ok = r.log.Common(log)
 	missing := r.log.Missing
 	if missing != nil && missing.After < common.Seq {
 		common, ok = log.IDAt(missing.After) // this log lacks that entry if the transfer has skipped records
 	}
 	lacksEverything := missing != nil && missing.Everything
 	if !ok || r.damaged || lacksEverything {
-		return partition.EntryID{}, true
+		return partition.EntryID{}, false
 	}
-	return common, false
+	return common, true
 }
 
 // maxReportKeyBytes limits the keys of a Report, so that it fits the Small lane. A learner with more gets a snapshot.
@@ -147,7 +147,8 @@ func (r *localReplica) canAccept(m *Chunk) bool {
 		return false
 	}
 	if r.inSync() {
-		return !h.Reset && m.Last && h.After == r.log.Last && h.Base() == h.After
+		onlyAppends := !h.Reset && h.After == r.log.Last && h.Base() == h.After
+		return onlyAppends && m.Last
 	}
 	if r.holdForRescue(&h.Position) {
 		return false

@@ -61,8 +61,8 @@ func isFinal(err error) bool {
 	return false
 }
 
-// coordinator is the state of one request. A position is an index into prepared, results and held. T5 and T7 are
-// rules in doc.go.
+// coordinator is the state of one request. The line with the lowest key is its anchor, whose primary decides. A position
+// is an index into prepared, results and held. T5 and T7 are rules in doc.go.
 type coordinator struct {
 	cluster Cluster
 	req     *Request
@@ -134,7 +134,8 @@ func (co *coordinator) begin() error {
 			return err
 		}
 		co.deadline = now.After(Timeout)
-		// The deadline covers a pause from now on, and this check an earlier one.
+		// If this node is paused for long, the receipt of an earlier send may expire, and the request would be applied
+		// twice. The deadline guards against a pause from now on, and this check against one since the request arrived.
 		isStale := co.hasIdempotencyKey() && co.req.Arrival != nil && co.req.Arrival.IsStale()
 		if isStale {
 			return ErrStale

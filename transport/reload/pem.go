@@ -19,7 +19,8 @@ func (f *File) Certificates() (certificates []*x509.Certificate, errs error) {
 		line := 1 + bytes.Count(f.Text[:len(f.Text)-len(rest)], []byte("\n"))
 		text := rest
 		var block *pem.Block
-		if block, rest = pem.Decode(text); block != nil {
+		block, rest = pem.Decode(text)
+		if block != nil {
 			text = text[:len(text)-len(rest)]
 		}
 		if skipped := skippedLine(text, block != nil); skipped >= 0 {

@@ -155,7 +155,8 @@ func (mgr *Manager) adjustLimit(ctx context.Context, mbr *member.Member, h *host
 		o.replicaUsage, o.urgent = mgr.measureReplicas(h, m, self.ID), urgentDemandOn(m, self.ID)
 		o.full = mgr.disk.Space().ReadOnly
 		next.Limit = min(next.Limit, l.next(was, o, time.Now()))
-		if next.Discard = l.shouldDiscard(o, time.Now()); next.Discard {
+		next.Discard = l.shouldDiscard(o, time.Now())
+		if next.Discard {
 			next.Limit = o.capacity()
 		}
 	}

@@ -38,11 +38,12 @@ type unsentBytes map[replicaKey]int64
 
 // backlogMeter observes how fast a backlog shrinks.
 type backlogMeter struct {
-	last          unsentBytes
-	stalled       bool
-	done          int64         // work so far; it falls if a transfer starts again, or writes outrun it
-	from, halfway backlogSample // the rate is measured since from
-	best          backlogSample
+	last    unsentBytes // at the previous observation
+	stalled bool
+	done    int64         // work so far; it falls if a transfer starts again, or writes outrun it
+	from    backlogSample // the rate is measured since then
+	halfway backlogSample // replaces from once it is a rateWindow old
+	best    backlogSample // when done was highest
 }
 
 type backlogSample struct {
@@ -54,7 +55,8 @@ type backlogSample struct {
 // through a handover or a new placement. That is neither progress nor a setback.
 func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time) *status.Backlog {
 	last := bm.last
-	if bm.last = left; len(left) == 0 {
+	bm.last = left
+	if len(left) == 0 {
 		return nil
 	}
 	for r, was := range last {
@@ -82,7 +84,8 @@ func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time
 	for _, bytes := range left {
 		b.Bytes += bytes
 	}
-	if span := at.Sub(bm.from.at); !b.Stalled && span >= minRateSpan && now.done > bm.from.done {
+	span := at.Sub(bm.from.at)
+	if !b.Stalled && span >= minRateSpan && now.done > bm.from.done {
 		b.Rate = float64(now.done-bm.from.done) / span.Seconds()
 	}
 	return b
@@ -119,20 +122,22 @@ func unsentOf(h *host.Host, m *partition.Map, self partition.NodeID) unsentBytes
 // SumBacklogs sums the backlogs. It returns nil if no responding node is waiting for a replica.
 func SumBacklogs(v health.View, reports map[partition.NodeID]*status.NodeReport) *status.Replicating {
 	c := &status.Replicating{Replicas: member.CountMissingReplicas(v)}
-	if c.Replicas == 0 || !slices.ContainsFunc(v.Map.Table, func(row partition.Row) bool {
-		return slices.ContainsFunc(row.Target, func(id partition.NodeID) bool { return reports[id] != nil && !slices.Contains(row.InSync, id) })
-	}) {
+	if c.Replicas == 0 || !isAnyNodeWaiting(v.Map, reports) {
 		return nil
 	}
 	var backlogs []*status.Backlog
-	counted, fastest := 0, 0.0
+	counted := 0   // the replicas in backlogs
+	fastest := 0.0 // the highest rate
 	for _, r := range reports {
 		if r.Replicas == nil { // an older release
 			return &status.Replicating{Replicas: c.Replicas}
 		}
 		if b := r.Replicas.Backlog; b != nil {
-			c.BytesLeft, c.Stalled = c.BytesLeft+b.Bytes, c.Stalled || b.Stalled
-			backlogs, counted, fastest = append(backlogs, b), counted+b.Replicas, max(fastest, b.Rate)
+			c.BytesLeft += b.Bytes
+			c.Stalled = c.Stalled || b.Stalled
+			backlogs = append(backlogs, b)
+			counted += b.Replicas
+			fastest = max(fastest, b.Rate)
 		}
 	}
 	if 0 < counted && counted < c.Replicas { // replicas that no primary has reported yet count as the mean
@@ -145,4 +150,16 @@ func SumBacklogs(v health.View, reports map[partition.NodeID]*status.NodeReport)
 		}
 	}
 	return c
+}
+
+// isAnyNodeWaiting reports whether a node that has sent a report lacks a replica that it should have.
+func isAnyNodeWaiting(m *partition.Map, reports map[partition.NodeID]*status.NodeReport) bool {
+	for _, row := range m.Table {
+		for _, id := range row.Target {
+			if reports[id] != nil && !slices.Contains(row.InSync, id) {
+				return true
+			}
+		}
+	}
+	return false
 }

@@ -38,14 +38,16 @@ func (s *evaluation) evaluate(m *partition.Map, problem string, noLeader bool, r
 		s.reportZoneDown(down, m, problem, replaceAfter)
 	}
 	for i := range s.Nodes {
-		if s.Nodes[i].State != status.NodeDown {
-			s.evaluateNode(&s.Nodes[i], m, problem, noLeader)
+		node := &s.Nodes[i]
+		if node.State != status.NodeDown {
+			s.evaluateNode(node, m, problem, noLeader)
 		} else if !manyDown && !wholeZone {
-			s.addReason("%s%s", downPhrase(&s.Nodes[i]), downRemedy(&s.Nodes[i], m, problem, replaceAfter, s.shortfallPhrase(s.Nodes[i].Name, "")))
+			shortfall := s.shortfallPhrase(node.Name, "")
+			s.addReason("%s%s", downPhrase(node), downRemedy(node, m, problem, replaceAfter, shortfall))
 		}
-		slow := s.slow[s.Nodes[i].ID]
+		slow := s.slow[node.ID]
 		if slow != "" {
-			s.addReason("%s %s", s.Nodes[i].Name, slowExplanations[slow])
+			s.addReason("%s %s", node.Name, slowExplanations[slow])
 		}
 	}
 	s.reportStuckLocks()
@@ -85,14 +87,19 @@ func (s *evaluation) reportManyDown(down []status.NodeStatus, problem string) {
 
 // evaluateKeys sets Health and Summary by which keys can be read and written.
 func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
-	waiting, failoverOverdue := 0, false // waiting counts the partitions whose primary does not respond
+	waiting := 0 // the partitions whose primary does not respond
+	failoverOverdue := false
 	for _, n := range s.Nodes {
 		if !n.Answers {
 			waiting += n.Primaries
-			failoverOverdue = failoverOverdue || n.State == status.NodeDown && n.Primaries > 0 // failover usually comes before a node is marked down
+			if n.State == status.NodeDown && n.Primaries > 0 {
+				failoverOverdue = true // failover usually comes before a node is marked down
+			}
 		}
 	}
-	underReplicated, unwritable, full := 0, member.CountUnwritable(health.View{Map: m}), s.countFull(m)
+	unwritable := member.CountUnwritable(health.View{Map: m})
+	full := s.countFull(m)
+	underReplicated := 0
 	for missing, count := range s.Lacking {
 		if missing < m.WantedCopies() { // the others are unserved
 			underReplicated += count
@@ -119,7 +126,8 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 	default:
 		s.Health, s.Summary = status.Healthy, "all keys can be read and written"
 		if underReplicated > 0 {
-			s.Health, s.Summary = status.Degraded, s.Summary+", but "+s.partitionsPhrase(underReplicated, "has", "have")+" too few replicas"
+			s.Health = status.Degraded
+			s.Summary += ", but " + s.partitionsPhrase(underReplicated, "has", "have") + " too few replicas"
 		}
 		return
 	}
@@ -142,8 +150,10 @@ func (s *evaluation) countFull(m *partition.Map) int {
 	}
 	return member.CountRows(m, func(row *partition.Row) bool {
 		free := slices.DeleteFunc(slices.Clone(row.InSync), func(id partition.NodeID) bool { return slices.Contains(full, id) })
-		return !slices.Contains(free, row.Primary) || len(free) < row.MinInSync ||
-			spread.Required(m, row, 0) == spread.TwoZones && spread.Of(m, free) < spread.TwoZones
+		if !slices.Contains(free, row.Primary) || len(free) < row.MinInSync {
+			return true
+		}
+		return spread.Required(m, row, 0) == spread.TwoZones && spread.Of(m, free) < spread.TwoZones
 	})
 }
 
@@ -235,7 +245,8 @@ func downRemedy(node *status.NodeStatus, m *partition.Map, problem string, repla
 			up++
 		}
 	}
-	switch p, _ := m.Peer(node.ID); {
+	p, _ := m.Peer(node.ID)
+	switch {
 	case problem != "":
 	case p.State == partition.Replaced:
 		return "; start it again, or remove it for good: dht forget " + shell.Operand(node.Name)

@@ -18,7 +18,8 @@ import (
 func Shortfalls(v health.View, spaces map[partition.NodeID]partition.Space) (all []status.Shortfall) {
 	m := RenderMap(v) // the figures go with the states that the status shows
 	add := func(s status.Shortfall, lost ...partition.NodeID) {
-		if s.Bytes = partition.Shortfall(m, spaces, lost...); s.Bytes > 0 {
+		s.Bytes = partition.Shortfall(m, spaces, lost...)
+		if s.Bytes > 0 {
 			all = append(all, s)
 		}
 	}
