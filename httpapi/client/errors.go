@@ -99,18 +99,8 @@ func (c *call) fail(err error, unknown bool) error {
 // responseError returns the Error for a response other than 2xx. After a 5xx the outcome of a write is unknown,
 // unless it is a node's own 503 for a write without an idempotency key.
 func (c *call) responseError(resp *http.Response) error {
-	const maxDetail = 4 << 10
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxDetail))
-	var problem struct {
-		Detail string `json:"detail"`
-	}
-	if json.Unmarshal(text, &problem) != nil { // plain text
-		problem.Detail = string(text)
-	}
-	detail := strings.TrimSpace(problem.Detail)
-	if err != nil || detail == "" {
-		detail = http.StatusText(resp.StatusCode)
-	}
+	p := readProblem(resp)
+	detail := p.Detail
 	fromProxy := resp.StatusCode >= 500 && resp.Header.Get(errcode.Header) == "" && !c.isFromNode(resp.Header)
 	if fromProxy && strings.HasPrefix(detail, "<") {
 		detail = "a proxy responds: " + http.StatusText(resp.StatusCode)
@@ -124,11 +114,40 @@ func (c *call) responseError(resp *http.Response) error {
 	e := &Error{
 		Request: c.name(), Status: resp.StatusCode, Detail: detail, Unknown: unknown && c.isWrite(),
 		Version: versionOf(resp.Header), TTL: ttlOf(resp.Header), fromProxy: fromProxy, cluster: resp.Header.Get("DHT-Cluster"),
-		Code: resp.Header.Get(errcode.Header), Line: headerInt(resp.Header, errcode.LineHeader),
-		Permission: resp.Header.Get(errcode.PermissionHeader),
+		Code: p.Code, Line: p.Line, Permission: p.Permission,
 	}
 	e.deriveCode()
 	return e
+}
+
+// problem is what a response says of its error. The tags are those of a node's error in JSON (RFC 9457).
+type problem struct {
+	Detail     string `json:"detail"`
+	Code       string `json:"code"`
+	Line       int    `json:"line"`
+	Permission string `json:"permission"`
+}
+
+// readProblem takes the code from the header. If a proxy has removed that, a body in JSON still has it.
+func readProblem(resp *http.Response) problem {
+	const maxDetail = 4 << 10
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxDetail))
+	var body problem
+	if json.Unmarshal(text, new(struct{})) == nil {
+		_ = json.Unmarshal(text, &body) // a proxy's members may have other types, and are then skipped
+	} else {
+		body.Detail = string(text)
+	}
+	h := resp.Header
+	p := problem{Code: h.Get(errcode.Header), Line: headerInt(h, errcode.LineHeader), Permission: h.Get(errcode.PermissionHeader)}
+	if p.Code == "" && h.Get("Content-Type") == "application/problem+json" {
+		p = body
+	}
+	p.Detail = strings.TrimSpace(body.Detail)
+	if err != nil || p.Detail == "" {
+		p.Detail = http.StatusText(resp.StatusCode)
+	}
+	return p
 }
 
 // lineError returns the Error for a line of a batch or transaction that has failed.

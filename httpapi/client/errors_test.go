@@ -112,3 +112,34 @@ func TestErrorHasCodeOfNodeOrOfOlderNodesText(t *testing.T) {
 		}
 	}
 }
+
+// Some proxies pass on only the headers that they know, and some have errors in JSON of their own.
+func TestCodeIsTakenFromNodesProblemIfHeaderIsLost(t *testing.T) {
+	const body = `{"status":403,"code":"forbidden","detail":"in other words","line":3,"permission":"read:a"}`
+	for mediaType, want := range map[string]string{"application/problem+json": "forbidden 3 read:a", "application/json": " 0 "} {
+		_, err := fakeServerClient(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", mediaType)
+			w.WriteHeader(http.StatusForbidden)
+			io.WriteString(w, body)
+		}).Status(t.Context())
+		e, ok := errors.AsType[*client.Error](err)
+		if !ok || fmt.Sprintf("%s %d %s", e.Code, e.Line, e.Permission) != want {
+			t.Errorf("%s: got %#v, want %q", mediaType, err, want)
+		}
+	}
+}
+
+func TestCodeOfLaterReleaseIsTreatedByItsStatus(t *testing.T) {
+	for status, want := range map[int]error{
+		412: client.ErrCondition, 429: client.ErrNotDone, 503: client.ErrNotDone, 507: client.ErrUnknown,
+	} {
+		_, err := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set(errcode.Header, "brand_new")
+			http.Error(w, "peer2 has an older release", status)
+		}).Put(t.Context(), "k", nil, client.PutOptions{})
+		expectKind(t, "put", err, want)
+		if e, _ := errors.AsType[*client.Error](err); e.Code != "brand_new" {
+			t.Errorf("status %d: got the code %q, want the node's", status, e.Code)
+		}
+	}
+}
