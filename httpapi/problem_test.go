@@ -19,6 +19,7 @@ import (
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
+	"pipelinedht/partition/txn"
 )
 
 // documentedCodes returns the statuses that the reference gives for each error code.
@@ -128,5 +129,54 @@ func TestCodesOfTokensAndReadiness(t *testing.T) {
 		f.cluster.fail = fmt.Errorf("%w: %w", partition.ErrUnavailable, reason)
 		f.do(t, "GET", "/readyz", "", file.header("web")).expectCode(t, 503, code)
 		f.do(t, "GET", "/readyz", "").expectCode(t, 503, errcode.Unavailable)
+	}
+}
+
+// A response to HEAD has no body, and a stream has sent its header before it fails. The code must arrive all the same.
+func TestErrorHasTheSameCodeOnEveryRoute(t *testing.T) {
+	for _, c := range []struct {
+		err    error
+		status int
+		code   string
+	}{
+		{fmt.Errorf("%w: %w", partition.ErrUnavailable, partition.ErrNoSpace), 503, errcode.NoSpace},
+		{fmt.Errorf("%w: %w", partition.ErrUnavailable, partition.ErrNodesMissing), 503, errcode.NodesMissing},
+		{partition.ErrUnknown, 504, errcode.OutcomeUnknown},
+	} {
+		t.Run(c.code, func(t *testing.T) {
+			f := start(t, httpapi.Limits{})
+			f.table.fail = c.err
+			f.do(t, "PUT", "/db/k", "v").expectCode(t, c.status, c.code)
+			f.do(t, "GET", "/db?partition=1&snapshot", "").expectCode(t, c.status, c.code)
+			const put = `{"key":"k","value":"v"}` + "\n"
+			f.atomically(t, put).expectCode(t, c.status, c.code)
+
+			line := f.batchResults(t, "", put)[0]
+			if line.Status != c.status || line.Code != c.code {
+				t.Errorf("a batch: got %d %s, want %d %s", line.Status, line.Code, c.status, c.code)
+			}
+
+			fastPath := f.dial(t)
+			fastPath.send("HEAD /db/k HTTP/1.1\r\nHost: x\r\n\r\n")
+			fastPath.receive("HEAD").expectCode(t, c.status, c.code)
+
+			go func() {
+				f.table.events <- []partition.Event{syncedEvent(7)}
+				close(f.table.events)
+			}()
+			watch := f.do(t, "GET", "/db?watch", "")
+			if watch.status != 200 || !strings.Contains(watch.body, `"code":"`+c.code+`"`) {
+				t.Errorf("a watch: got %d %q, want the code %s in its last line", watch.status, watch.body, c.code)
+			}
+		})
+	}
+}
+
+// After the first, a backup begins anew. After the second, it reads one partition whole.
+func TestLostViewAndLostChangesHaveTheirOwnCodes(t *testing.T) {
+	for err, code := range map[error]string{txn.ErrViewLost: errcode.ViewLost, txn.ErrChangesLost: errcode.ChangesLost} {
+		f := start(t, httpapi.Limits{})
+		f.table.fail = err
+		f.do(t, "GET", "/db?partition=1&snapshot", "").expectCode(t, 410, code)
 	}
 }

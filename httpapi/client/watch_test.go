@@ -2,13 +2,16 @@ package client_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/record"
 )
 
@@ -128,6 +131,37 @@ func TestWatchRestartsAfterInterruptedReset(t *testing.T) {
 		}
 		if want := []string{"now", ""}; !slices.Equal(sinces, want) {
 			t.Errorf("the watches started at %q, want %q", sinces, want)
+		}
+	})
+}
+
+// A watch that is accepted and ends at once must not hammer its node. One whose token is revoked must end, and say why.
+func TestWatchPausesBetweenAttemptsAndEndsWithCodeOfRefusal(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		var attempts []time.Time
+		n := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/db" {
+				fmt.Fprint(w, `{}`)
+				return
+			}
+			attempts = append(attempts, time.Now())
+			if len(attempts) < 3 {
+				fmt.Fprintln(w, `{"status":503,"code":"unavailable","detail":"try again"}`)
+				return
+			}
+			w.Header().Set(errcode.Header, errcode.Unauthenticated)
+			w.WriteHeader(http.StatusUnauthorized)
+		})
+		var last error
+		for _, err := range n.Watch(t.Context(), client.Watching{Since: "now"}) {
+			last = err
+		}
+		e, ok := errors.AsType[*client.Error](last)
+		if !ok || e.Code != errcode.Unauthenticated || len(attempts) != 3 {
+			t.Fatalf("got %#v after %d attempts, want the refusal of the third", last, len(attempts))
+		}
+		if !attempts[1].After(attempts[0]) || !attempts[2].After(attempts[1]) {
+			t.Errorf("the attempts came at %v, want a pause before each retry", attempts)
 		}
 	})
 }

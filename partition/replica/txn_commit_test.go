@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -104,5 +105,19 @@ func wantSums(t *testing.T, x *simTxns, r *simRequest, when string) {
 	}
 	if !slices.Equal(values, want) {
 		t.Fatalf("%s: the keys have %q, want %q", when, values, want)
+	}
+}
+
+// The receipt is on too few disks. If it counted, a retry would be told of a commit that the next failure can undo.
+func TestReceiptBelowMinInSyncHasUnknownOutcome(t *testing.T) {
+	for _, kind := range []txn.StepKind{txn.Decide, txn.Abort} {
+		s := newStepper(t)
+		s.n.SetMap(nextMap(s.n, func(row *partition.Row) { row.MinInSync = 2 }), start)
+		receipt := txn.Receipt{Committed: true}
+		stored := Lookup{Read: true, Applied: s.n.Applied(0), Found: true, Record: partition.Record{Value: receipt.Value()}}
+		err := s.n.Step(1, stepOf(kind, 1, partition.OpPut), StepLookups{Receipt: stored}, start, 1000)
+		if !errors.Is(err, partition.ErrUnknown) {
+			t.Errorf("step %v: got %v, want %v", kind, err, partition.ErrUnknown)
+		}
 	}
 }
