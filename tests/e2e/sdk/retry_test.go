@@ -181,6 +181,18 @@ func TestSDKRetriesBatchThatNodeRejected(t *testing.T) {
 	})
 }
 
+// A batch has the status 200 and no code in its header, so only the line itself says whether a retry can help.
+func TestSDKRetriesLineOfBatchByItsCode(t *testing.T) {
+	t.Parallel()
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		all := args{"operations": []args{{"op": "put", "key": "a"}}}
+		for code, want := range map[string]string{"unsupported": `["TableError"]`, "unavailable": "[5]", "brand_new": "[5]"} {
+			nodes := newFakeCluster(t, `200 {"status":503,"code":"`+code+`"}`+"\n", `200 {"status":200,"etag":"5"}`+"\n")
+			d.expect(t, target{Nodes: nodes.nodes}, "batch", all, want)
+		}
+	})
+}
+
 // Once a part of a batch has taken effect, a TableError would be a lie, and would lose the results.
 func TestSDKReportsEachOperationWhenBatchBreaksOff(t *testing.T) {
 	t.Parallel()
