@@ -11,6 +11,7 @@
 # make fuzz       feeds anything to each parser of what comes from outside: FUZZ=…, how many inputs for each
 # make sim        long random histories, and a crash at every step, in simulated time: SEED=… HISTORIES=… SIM=…
 # make chaos      kills, freezes and cuts real nodes under traffic, and checks the history: SEED=… TIME=…
+# make rehearsal  an hour of production in network namespaces, as root: LENGTH=5m for a short one
 # make bench      measures clusters on this machine: go run ./tests/bench -h lists its flags
 # make bench-peers   the same beside etcd, NATS and Redis, which it installs first (Redis: Debian, as root)
 # make bench-size    nodes with far more data than memory, and an operator's run; it needs 55 GB in TMPDIR: FLAGS=… (-h lists them)
@@ -21,6 +22,7 @@ SEED ?= 0
 HISTORIES ?= 100000
 SIM ?= 24h
 TIME ?= 10m
+LENGTH ?= 1h
 FUZZ ?= 2000000x
 E2E ?= ./tests/chaos ./tests/bench ./tests/e2e/...
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
@@ -40,7 +42,7 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 # The tests of whole nodes run this binary. They build their own without it.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
 
-.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim chaos bench bench-peers bench-size
+.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim chaos rehearsal bench bench-peers bench-size
 build: bin/dht
 
 bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.go')
@@ -74,7 +76,7 @@ manifest:
 	@header=$$(sed '/^---$$/,$$d' deploy/kubernetes.yaml) && objects=$$(helm template dht deploy/helm) && \
 		printf '%s\n' "$$header" "$$objects" | grep -Ev '^(# Source: .*)?$$' >deploy/kubernetes.yaml
 
-ALL_TAGS = e2e,soak,failpoints
+ALL_TAGS = e2e,soak,failpoints,rehearsal
 lint:
 	@test -z "$$(gofmt -l .)" || { gofmt -l .; echo "gofmt: run 'gofmt -w .' on the files above"; exit 1; }
 	$(GO) vet -tags=$(ALL_TAGS) ./...
@@ -84,13 +86,14 @@ lint:
 	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(GO) test .
 	$(GO) -C tests/apidiff run . $(LAST_RELEASE)
 	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht.py docs/examples/from_redis.py tests/e2e/deploy/testdata/app.py \
-		tests/bench/python_cpu.py $(addprefix tests/e2e/sdk/testdata/,calls.py wsgi.py))
+		tests/bench/python_cpu.py $(addprefix tests/e2e/sdk/testdata/,calls.py wsgi.py) tests/rehearsal/testdata/*.py)
 	@$(call check,mypy,--strict --no-site-packages --ignore-missing-imports --allow-subclassing-any setup.py)
-	@$(call check,flake8,--max-line-length 110 setup.py httpapi/client/python docs/examples tests/bench tests/e2e)
+	@$(call check,flake8,--max-line-length 110 setup.py httpapi/client/python docs/examples tests/bench tests/e2e tests/rehearsal)
 	@$(call check,tsc,$(CHECK_JS) httpapi/client/javascript/dht.js)
 	@$(call check,tsc,$(CHECK_JS) $(addprefix httpapi/ui/,chart.js folders.js metadata.js))
+	@$(call check,tsc,$(CHECK_JS) --module nodenext tests/rehearsal/testdata/shop.mjs)
 	@$(call check,tsc,--noEmit --project tests/e2e/deploy/testdata)
-	@$(call check,oxlint,--deny-warnings tests/e2e)
+	@$(call check,oxlint,--deny-warnings tests/e2e tests/rehearsal)
 
 # check runs a tool for Python or JavaScript. Only CI insists on it.
 check = if command -v $(1) >/dev/null || [ -n "$$CI" ]; then echo "$(1) $(2)"; $(1) $(2); else echo "$(1) is not installed, so it checks nothing"; fi
@@ -167,6 +170,9 @@ sim:
 
 chaos: build
 	$(GO) test -tags=e2e,soak -count=1 -run TestChaos -timeout 0 -v ./tests/chaos -seed $(SEED) -chaos.sizes -chaos.time $(TIME) -chaos.report $(CHAOS_REPORT)
+
+rehearsal: build
+	$(GO) test -tags=rehearsal -count=1 -timeout 0 -v ./tests/rehearsal -rehearsal.time $(LENGTH)
 
 bench: build
 	$(GO) run ./tests/bench

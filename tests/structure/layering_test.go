@@ -128,6 +128,8 @@ var layers = []layer{
 	{"tests/chaos", []string{"cmd/dht/objstore", "cmd/dht/repository", "httpapi/client", "httpapi/errcode", "httpapi/record",
 		"httpapi/record/backupfile", "partition/lincheck", "tests/clients", "tests/harness"},
 		"chaos sees what a client sees: use the node over HTTP"},
+	{"tests/rehearsal", []string{"httpapi/client", "httpapi/record", "tests/harness"},
+		"the rehearsal has what an operator and an application have: the binary, the manual and the clients"},
 	{"tests", []string{"httpapi/errcode", "partition/lincheck", "tests/clients", "tests/harness"},
 		"tests see what a user sees: use the node over HTTP, or test the package beside its code"},
 }

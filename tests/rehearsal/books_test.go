@@ -1,0 +1,163 @@
+//go:build rehearsal && linux
+
+package rehearsal
+
+import (
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"pipelinedht/httpapi/record"
+	"pipelinedht/tests/harness"
+)
+
+// books runs the shops, and keeps track of what the cluster must hold.
+type books struct {
+	*site
+	shops []*job
+	read  map[*job]int      // bytes of each shop's log
+	want  map[string]string // the keys that were acknowledged
+	locks int               // how often the till was counted
+}
+
+func newBooks(s *site) *books {
+	b := &books{site: s, read: make(map[*job]int), want: make(map[string]string)}
+	start := map[string]string{"shop/till": "0 0"}
+	for i := range accounts {
+		start[account(i)] = strconv.Itoa(total / accounts)
+	}
+	b.load(start)
+	return b
+}
+
+// load writes keys with dht import.
+func (b *books) load(pairs map[string]string) {
+	var lines strings.Builder
+	for key, value := range pairs {
+		fmt.Fprintf(&lines, "{\"key\":%q,\"value\":%q}\n", key, value)
+	}
+	b.office.write("load.jsonl", lines.String())
+	b.office.run(b.operate("dht import load.jsonl"))
+	maps.Copy(b.want, pairs)
+}
+
+// loadCatalog writes the first items of the catalog. Their values depend on the edition.
+func (b *books) loadCatalog(items int, edition uint64) {
+	random, pairs := harness.Rand(edition, 0), make(map[string]string)
+	for i := range items {
+		pairs[fmt.Sprint("shop/catalog/", i)] = hex.EncodeToString(harness.RandomBytes(random, 250))
+	}
+	b.load(pairs)
+}
+
+func (b *books) openShops() {
+	self, err := os.Executable()
+	harness.Must(b.t, err)
+	testdata := harness.Path(b.t, "tests/rehearsal/testdata")
+	env := []string{"DHT_ADDR=" + strings.TrimPrefix(b.nodeList(), "NODES="), "DHT_TOKEN=" + b.office.run("cat shop.token"),
+		"DHT_CA=ca.crt", "NODE_EXTRA_CA_CERTS=ca.crt", "PYTHONPATH=" + harness.Path(b.t, "httpapi/client/python")}
+	b.shops = []*job{
+		b.office.start("python", fmt.Sprintf("python3 -B %q", testdata+"/shop.py"), env...),
+		b.office.start("javascript", fmt.Sprintf("node %q", testdata+"/shop.mjs"), env...),
+		b.office.start("go", fmt.Sprintf("%q -shop", self), env...),
+	}
+}
+
+// review reads what the shops have printed since the last call, and returns how often each task was done, and how many
+// outcomes were unknown. The guarantees allow one error: after a crash, a put without a condition may end as unknown.
+func (b *books) review(afterCrash bool) (done map[string]int, unknown int) {
+	b.t.Helper()
+	done = make(map[string]int)
+	for _, shop := range b.shops {
+		log := b.office.log(shop.name)
+		end := strings.LastIndexByte(log, '\n') + 1
+		var errors []string
+		for line := range strings.Lines(log[b.read[shop]:end]) {
+			kind, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
+			subject, value, _ := strings.Cut(rest, " ")
+			switch {
+			case kind == "wrote":
+				b.want[subject] = value
+			case kind == "done":
+				done[shop.name+" "+subject]++
+			case kind == "unknown" && subject == "session" && afterCrash:
+				unknown++
+			default:
+				errors = append(errors, line)
+			}
+		}
+		b.read[shop] = end
+		b.locks += done[shop.name+" lock"]
+		if len(errors) > 0 {
+			b.t.Errorf("the shop in %s has %d errors:\n%.3000s", shop.name, len(errors), strings.Join(errors, ""))
+		}
+	}
+	return done, unknown
+}
+
+func (b *books) closeShops() {
+	for _, shop := range b.shops {
+		if err := shop.interrupt(); err != nil {
+			b.t.Error(err)
+		}
+	}
+	for _, shop := range b.shops {
+		if err := shop.wait(); err != nil {
+			b.t.Errorf("the shop in %s: %v", shop.name, err)
+		}
+	}
+	b.review(false)
+}
+
+// balance compares the cluster's keys with the books, after the shops have closed. A transfer that was applied twice
+// or in part shows in the accounts.
+func (b *books) balance() {
+	got := make(map[string]string)
+	for line := range strings.Lines(b.office.run(b.operate("dht export shop/"))) {
+		r, err := record.Parse([]byte(strings.TrimSpace(line)))
+		harness.Must(b.t, err)
+		if !strings.HasPrefix(r.Key, "shop/sessions/") {
+			got[r.Key] = string(r.Value)
+		}
+	}
+	got["shop/till"], _, _ = strings.Cut(got["shop/till"], " ") // without the fencing token
+	b.want["shop/till"] = strconv.Itoa(b.locks)
+	b.bookTransfers()
+
+	var wrong []string
+	for key, want := range b.want {
+		if got[key] != want {
+			wrong = append(wrong, fmt.Sprintf("%s: got %.40q, want %.40q", key, got[key], want))
+		}
+		delete(got, key)
+	}
+	if len(wrong) > 0 {
+		slices.Sort(wrong)
+		b.t.Errorf("%d keys are missing or wrong:\n%.2000s", len(wrong), strings.Join(wrong, "\n"))
+	}
+	if len(got) > 0 {
+		b.t.Errorf("%d keys should not exist: %.2000s", len(got), strings.Join(slices.Sorted(maps.Keys(got)), " "))
+	}
+	b.t.Logf("compared %d acknowledged keys", len(b.want))
+}
+
+func (b *books) bookTransfers() {
+	changes := make(map[string]int)
+	for key, entry := range b.want {
+		if strings.HasPrefix(key, "shop/transfers/") {
+			var source, target string
+			var amount int
+			_, err := fmt.Sscan(entry, &source, &target, &amount)
+			harness.Must(b.t, err)
+			changes[source] -= amount
+			changes[target] += amount
+		}
+	}
+	for key, change := range changes {
+		b.want[key] = strconv.Itoa(total/accounts + change)
+	}
+}

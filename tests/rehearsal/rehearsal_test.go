@@ -1,0 +1,205 @@
+//go:build rehearsal && linux
+
+package rehearsal
+
+import (
+	"flag"
+	"fmt"
+	"log"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+var (
+	length = flag.Duration("rehearsal.time", time.Hour, "how long the applications run: 5m or more")
+	from   = flag.String("rehearsal.from", "1b4f7b5d", "the commit that the cluster starts with; empty for the working tree")
+	isShop = flag.Bool("shop", false, "run the application in Go instead of the test")
+)
+
+const catalogItems = 10_000
+
+func TestMain(m *testing.M) {
+	flag.Parse()
+	if !*isShop {
+		harness.Main(m)
+	} else if err := runShop(); err != nil {
+		log.Fatal(err)
+	}
+}
+
+type rehearsal struct{ *books }
+
+// step is a part of the run. What is left of its time passes quietly, so that late alerts can fire.
+type step struct {
+	name    string
+	minutes time.Duration // of an hour's run
+	do      func()
+	crashes bool
+	alerts  []string // that must fire
+}
+
+func TestRehearsal(t *testing.T) {
+	harness.Need(t, "ip", "nsenter", "openssl", "curl", "useradd", "prometheus", "rclone", "python3", "node")
+	harness.NeedPermission(t, "create machines", "unshare", "--net", "--mount", "ip", "tuntap", "add", "eth0", "mode", "tun")
+	if *length < 5*time.Minute {
+		t.Fatalf("-rehearsal.time is %v, want 5m or more", *length)
+	}
+	s := newSite(t)
+	for range 5 {
+		s.addNode(*from)
+	}
+	s.awaitHealthy()
+	s.monitor()
+	r := rehearsal{newBooks(s)}
+	r.checkDelay()
+	r.loadCatalog(catalogItems, 1)
+	r.openShops()
+
+	since := time.Now()
+	for _, next := range []step{
+		{name: "before the upgrade", minutes: 3, do: func() {}},
+		{name: "rolling upgrade", minutes: 9, do: r.upgrade},
+		{name: "first backup", minutes: 3, do: r.startBackup},
+		{name: "loss of a zone", minutes: 18, do: r.loseZone, crashes: true,
+			alerts: []string{"DHTNodeDown 10.0.0.2:9876", "DHTNodeDown 10.0.0.5:9876"}},
+		{name: "replaced disk", minutes: 9, do: r.replaceDisk, crashes: true},
+		{name: "join", minutes: 9, do: r.join},
+		{name: "wrong delete", minutes: 9, do: r.deleteAndUndo},
+	} {
+		r.take(next, since)
+		since = time.Now()
+	}
+	r.closeShops()
+	r.balance()
+	r.checkServices()
+}
+
+func (r rehearsal) take(s step, begun time.Time) {
+	r.t.Logf("%s %s", begun.Format(time.TimeOnly), s.name)
+	s.do()
+	time.Sleep(time.Until(begun.Add(*length * s.minutes / 60)))
+	r.awaitHealthy()
+	r.checkAlerts(begun, s.alerts)
+	done, unknown := r.review(s.crashes)
+	for _, shop := range r.shops {
+		for _, task := range []string{"session", "lock", "transfer", "order"} {
+			if done[shop.name+" "+task] == 0 {
+				r.t.Errorf("the shop in %s has done no %s", shop.name, task)
+			}
+		}
+	}
+	r.t.Logf("%d unknown outcomes; done: %v", unknown, done)
+}
+
+func (r rehearsal) checkDelay() {
+	near, far := r.roundTrip(r.nodes[0]), r.roundTrip(r.nodes[1])
+	r.t.Logf("a round trip takes %v in a zone, and %v between zones", near, far)
+	if near >= 2*zoneDelay || far < 2*zoneDelay {
+		r.t.Errorf("want %v or more only between zones", 2*zoneDelay)
+	}
+}
+
+// verified runs dht verify during a change. It does not run all the time, because it costs more than all the rest.
+func (r rehearsal) verified(change func()) {
+	r.t.Helper()
+	const margin = 3 * time.Second
+	r.office.write("verify.sh", r.operate("exec dht verify --time 1h"))
+	verify := r.office.start("verify", "bash verify.sh")
+	time.Sleep(margin)
+	change()
+	time.Sleep(margin)
+	harness.Must(r.t, verify.interrupt())
+	if err := verify.wait(); err != nil {
+		r.t.Errorf("dht verify: %v", err)
+	}
+	r.t.Log(strings.TrimSpace(r.office.log("verify")))
+}
+
+// upgrade follows docs/operations/upgrade.md. The recipe has already set the variables that old-releases.md asks for.
+func (r rehearsal) upgrade() {
+	token := "DHT_TOKEN=" + r.office.run("cat admin.token")
+	r.verified(func() {
+		for _, n := range r.nodes {
+			r.install(n, "", true)
+			if _, err := n.try("dht ready --wait && dht status", token); err != nil {
+				r.t.Error(err)
+			}
+		}
+	})
+}
+
+// loseZone cuts the power of the second zone, for long enough that its replicas are rebuilt in the others.
+func (r rehearsal) loseZone() {
+	lost := []*machine{r.nodes[1], r.nodes[4]}
+	returns := time.Now().Add(scaled(11 * time.Minute))
+	r.verified(func() {
+		r.network.cutOff(zones[1]) // first, so that nobody learns of the end of a connection
+		for _, n := range lost {
+			n.run("systemctl kill --signal=KILL dht")
+		}
+		time.Sleep(10 * time.Second)
+	})
+	time.Sleep(time.Until(returns))
+	r.await("the zone's replicas are rebuilt", func() error {
+		whole, err := r.query("max(dht_partitions_lacking_copies) == 0")
+		if err == nil && len(whole) == 0 {
+			return fmt.Errorf("dht_partitions_lacking_copies is not 0")
+		}
+		return err
+	})
+	r.awaitRestorePoint()
+	r.verified(func() {
+		r.network.cutOff("")
+		for _, n := range lost {
+			n.run("systemctl start --no-block dht")
+		}
+		r.awaitHealthy()
+	})
+}
+
+// replaceDisk empties the only node of the third zone, which is also a founder.
+func (r rehearsal) replaceDisk() {
+	r.verified(func() {
+		r.nodes[2].run("systemctl kill --signal=KILL dht; rm -r /var/lib/dht; systemctl start dht")
+		r.awaitHealthy()
+	})
+}
+
+func (r rehearsal) join() {
+	r.verified(func() {
+		r.addNode("")
+		r.awaitHealthy()
+	})
+	r.monitor()
+}
+
+// deleteAndUndo needs an increment for the right values, and must pass over a later point that has the mistake.
+func (r rehearsal) deleteAndUndo() {
+	r.loadCatalog(catalogItems/10, 2)
+	r.awaitRestorePoint()
+	before := time.Now().UTC().Format(time.RFC3339Nano)
+	r.verified(func() {
+		left := r.office.run(r.operate("dht del -r --yes shop/catalog/; dht put shop/catalog/stray 1; dht keys shop/catalog/"))
+		if left != "shop/catalog/stray" {
+			r.t.Errorf("after the delete the catalog has %.200q", left)
+		}
+	})
+	r.awaitRestorePoint()
+	r.verified(func() { r.office.run(r.operate(r.recipe("dht restore")), "BEFORE="+before) })
+}
+
+// checkServices fails the test if a service has exited by itself, because nothing restarts it, or if a backup is damaged.
+func (r rehearsal) checkServices() {
+	for _, n := range r.nodes {
+		n.run("systemctl is-active dht")
+		if log := n.log("dht"); strings.Contains(log, "panic: ") || strings.Contains(log, "fatal error: ") {
+			r.t.Errorf("the log of %s shows a crash", n.name)
+		}
+	}
+	r.nodes[0].run("systemctl is-active dht-backup")
+	r.t.Log(r.office.run("dht restore --check " + repository))
+	r.t.Log(r.office.run(r.operate("dht status")))
+}
