@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """systemctl for a machine without systemd. It runs a unit's command with the unit's user and environment.
 
-It applies none of the unit's sandboxing. Nor does it restart a service, so that the rehearsal notices an exit.
+It applies no sandboxing. Nor does it restart a service, so that the rehearsal notices an exit.
 """
 
 import os
