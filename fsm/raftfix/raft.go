@@ -316,7 +316,8 @@ func (l *logger) Log(level hclog.Level, msg string, args ...any) {
 		return
 	}
 	isAboutPeer := slices.Contains(args, any("peer")) || slices.Contains(args, any("target"))
-	if isAboutPeer || !l.repeats.Allow(msg, logRepeatInterval) {
+	isCompacted := msg == "failed to get log" && slices.Contains(args, any(raft.ErrLogNotFound)) // Raft sends a snapshot instead
+	if isAboutPeer || isCompacted || !l.repeats.Allow(msg, logRepeatInterval) {
 		to = slog.LevelDebug
 	}
 	if !l.out.Enabled(context.Background(), to) {

@@ -608,3 +608,16 @@ func TestLoggerDropsShutdownErrors(t *testing.T) {
 		t.Error("a real error was not logged")
 	}
 }
+
+// Each join after the first snapshot makes Raft report this, and then send the snapshot.
+func TestLoggerDoesNotWarnOfACompactedEntry(t *testing.T) {
+	var text strings.Builder
+	NewLogger(slog.New(slog.NewTextHandler(&text, nil))).Error("failed to get log", "index", 1, "error", raft.ErrLogNotFound)
+	if text.Len() > 0 {
+		t.Errorf("logged %s", &text)
+	}
+	NewLogger(slog.New(slog.NewTextHandler(&text, nil))).Error("failed to get log", "index", 1, "error", errors.New("bad checksum"))
+	if text.Len() == 0 {
+		t.Error("an unreadable entry was not logged")
+	}
+}
