@@ -44,7 +44,8 @@ func (v *verification) findNodes(ctx context.Context, from *client.Client) error
 		probes.Go(func() { addresses[i] = v.certifiedAddress(ctx, peer) })
 	}
 	probes.Wait()
-	nodes := &verifiedNodes{usable: []verifiedNode{{v.seed.Address(), v.seed}}}
+	first := v.seed.At(v.seed.Address()) // the seed itself would fail over to its other addresses
+	nodes := &verifiedNodes{usable: []verifiedNode{{first.Address(), first}}}
 	for i, peer := range ring.Peers {
 		switch other := v.seed.At(addresses[i]); {
 		case addresses[i] == "":

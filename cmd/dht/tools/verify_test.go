@@ -81,3 +81,27 @@ func TestVerifyFindsTheHostNameOfANode(t *testing.T) {
 		}
 	}
 }
+
+// A client that failed over would get stuck at other nodes, and its pause would count as an outage of its key.
+func TestVerifyClientSticksToTheFirstOfSeveralAddresses(t *testing.T) {
+	first := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/dht/ring" {
+			io.WriteString(w, `{"peers":[]}`)
+			return
+		}
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}))
+	defer first.Close()
+	second := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		t.Errorf("the second node got %s %s", r.Method, r.URL)
+		w.Header().Set("DHT-Served-By", "peer2")
+	}))
+	defer second.Close()
+	v := &verification{seed: client.New(first.URL, second.URL)}
+	if err := v.findNodes(t.Context(), v.seed); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := v.randomNode().Get(t.Context(), "k"); err == nil {
+		t.Error("a read succeeded, although its node is unavailable")
+	}
+}
