@@ -96,6 +96,7 @@ func New(address string, more ...string) *Client {
 		wallClock: time.Now,
 		http: &http.Client{
 			Transport: &http.Transport{
+				DialContext:           (&net.Dialer{Timeout: connectTimeout}).DialContext,
 				TLSClientConfig:       tlsCfg,
 				MaxIdleConnsPerHost:   idleConnections,
 				DisableCompression:    true,

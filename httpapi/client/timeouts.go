@@ -12,6 +12,8 @@ const (
 	retryTimeout = time.Minute
 	// failoverBackoff is the wait after a failed attempt, or after a failed round of all nodes.
 	failoverBackoff = 200 * time.Millisecond
+	// connectTimeout is how long a node may take to accept a connection. A machine without power refuses none.
+	connectTimeout = 5 * time.Second
 	// idleTimeout is how long a node may send nothing in the middle of a response. It is needed because a hung
 	// node does not close its connections.
 	idleTimeout = 15 * time.Second
