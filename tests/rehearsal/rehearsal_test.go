@@ -64,7 +64,7 @@ func TestRehearsal(t *testing.T) {
 		{name: "rolling upgrade", minutes: 9, do: r.upgrade},
 		{name: "first backup", minutes: 3, do: r.startBackup},
 		{name: "loss of a zone", minutes: 18, do: r.loseZone, crashes: true,
-			alerts: []string{"DHTNodeDown 10.0.0.2:9876", "DHTNodeDown 10.0.0.5:9876"}},
+			alerts: []string{"DHTNodeDown 10.0.0.1:9876", "DHTNodeDown 10.0.0.4:9876"}},
 		{name: "replaced disk", minutes: 9, do: r.replaceDisk, crashes: true},
 		{name: "join", minutes: 9, do: r.join},
 		{name: "wrong delete", minutes: 9, do: r.deleteAndUndo},
@@ -95,7 +95,7 @@ func (r rehearsal) take(s step, begun time.Time) {
 }
 
 func (r rehearsal) checkDelay() {
-	near, far := r.roundTrip(r.nodes[0]), r.roundTrip(r.nodes[1])
+	near, far := r.roundTrip(r.nodes[2]), r.roundTrip(r.nodes[0])
 	r.t.Logf("a round trip takes %v in a zone, and %v between zones", near, far)
 	if near >= 2*zoneDelay || far < 2*zoneDelay {
 		r.t.Errorf("want %v or more only between zones", 2*zoneDelay)
@@ -131,12 +131,13 @@ func (r rehearsal) upgrade() {
 	})
 }
 
-// loseZone cuts the power of the second zone, for long enough that its replicas are rebuilt in the others.
+// loseZone cuts the power of the first zone, for long enough that its replicas are rebuilt in the others. It has the
+// first address of every list, at which the clients have arrived again after the upgrade.
 func (r rehearsal) loseZone() {
-	lost := []*machine{r.nodes[1], r.nodes[4]}
+	lost := []*machine{r.nodes[0], r.nodes[3]}
 	returns := time.Now().Add(scaled(11 * time.Minute))
 	r.verified(func() {
-		r.network.cutOff(zones[1]) // first, so that nobody learns of the end of a connection
+		r.network.cutOff(zones[0]) // first, so that nobody learns of the end of a connection
 		for _, n := range lost {
 			n.run("systemctl kill --signal=KILL dht")
 		}
@@ -160,10 +161,10 @@ func (r rehearsal) loseZone() {
 	})
 }
 
-// replaceDisk empties the only node of the third zone, which is also a founder.
+// replaceDisk empties a founder, to which the clients have failed over.
 func (r rehearsal) replaceDisk() {
 	r.verified(func() {
-		r.nodes[2].run("systemctl kill --signal=KILL dht; rm -r /var/lib/dht; systemctl start dht")
+		r.nodes[1].run("systemctl kill --signal=KILL dht; rm -r /var/lib/dht; systemctl start dht")
 		r.awaitHealthy()
 	})
 }
@@ -199,7 +200,7 @@ func (r rehearsal) checkServices() {
 			r.t.Errorf("the log of %s shows a crash", n.name)
 		}
 	}
-	r.nodes[0].run("systemctl is-active dht-backup")
+	r.nodes[2].run("systemctl is-active dht-backup")
 	r.t.Log(r.office.run("dht restore --check " + repository))
 	r.t.Log(r.office.run(r.operate("dht status")))
 }

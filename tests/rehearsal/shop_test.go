@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	pause, patience                   = 500 * time.Millisecond, time.Minute
+	pause, patience                   = time.Second, time.Minute
 	sessionTTL, expiryMargin, lockTTL = 20 * time.Second, 5 * time.Second, 15 * time.Second
 	accounts, total                   = 10, 1000
 	page                              = 20

@@ -37,7 +37,7 @@ type site struct {
 
 func newSite(t *testing.T) *site {
 	s := &site{t: t, dir: harness.Dir(t, "machines"), network: &network{ports: make(map[netip.Addr]*port)}}
-	s.office = s.boot("office", "10.0.0.100", zones[0])
+	s.office = s.boot("office", "10.0.0.100", zones[2])
 	s.office.env = append(s.office.env, s3Endpoint, "AWS_CA_BUNDLE=ca.crt")
 	s.office.env = append(s.office.env, s3Account...)
 	s.office.run(`install "$PROGRAM" /usr/bin/dht`, "PROGRAM="+harness.Program())
@@ -161,7 +161,7 @@ func (s *site) monitor() {
 	})
 }
 
-// startBackup starts S3 in the office, and the continuous backup on the first node.
+// startBackup starts S3 in the office, and the continuous backup on the node of its zone.
 func (s *site) startBackup() {
 	s.office.run(s.recipe("subjectAltName") + "mkdir -p s3/bucket")
 	s.office.start("s3", `rclone serve s3 s3 --addr $ADDRESS:9000 --cert $NAME.crt --key $NAME.key \
@@ -170,7 +170,7 @@ func (s *site) startBackup() {
 		_, err := s.office.try("curl -sS --cacert ca.crt $AWS_ENDPOINT_URL")
 		return err
 	})
-	n := s.nodes[0]
+	n := s.nodes[2]
 	s.office.send(n, "backup.token")
 	n.run(fmt.Sprintf(`printf '%%s\n' %s AWS_CA_BUNDLE=/etc/dht/ca.crt >>/etc/dht/backup.env`, s3Endpoint))
 	if isShort() {

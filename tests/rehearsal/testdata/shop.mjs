@@ -2,7 +2,7 @@
 
 import { CheckFailed, Record, Table, Unknown } from "../../../httpapi/client/javascript/dht.js"
 
-const [pause, patience] = [0.5, 60]
+const [pause, patience] = [1, 60]
 const [sessionTTL, expiryMargin, lockTTL] = [20, 5, 15]
 const accounts = Array.from({ length: 10 }, (_, i) => `shop/accounts/${i}`)
 const total = 1000

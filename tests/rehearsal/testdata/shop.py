@@ -12,7 +12,7 @@ from typing import Callable
 
 import dht
 
-PAUSE, PATIENCE = 0.5, 60
+PAUSE, PATIENCE = 1, 60
 SESSION_TTL, EXPIRY_MARGIN, LOCK_TTL = 20, 5, 15
 ACCOUNTS, TOTAL = [f"shop/accounts/{i}" for i in range(10)], 1000
 PAGE = 20
