@@ -27,10 +27,10 @@ type NodeReport struct {
 	Replicas    *ReplicaReport      `json:"replicas,omitempty"`    // absent in older releases
 	Memory      Memory              `json:"memory"`
 	Unusable    []InvalidFile       `json:"unusable,omitempty"` // files of secrets, tokens and certificates, or lines of them
-	Requests    map[string]*kv.Load `json:"requests"`
-	Connections int                 `json:"connections"`     // of clients
-	Usage       *kv.Usage           `json:"usage,omitempty"` // only between nodes; clients get the sum
-	Transfers   []Transfer          `json:"transfers"`       // running transfers to other nodes
+	Requests    map[string]*kv.Load `json:"requests"`           // by kind: read, write, list and batch; a kind that has not occurred is absent
+	Connections int                 `json:"connections"`        // of clients
+	Usage       *kv.Usage           `json:"usage,omitempty"`    // only between nodes; clients get the sum
+	Transfers   []Transfer          `json:"transfers"`          // running transfers to other nodes
 
 	// StuckLocks is sent only between nodes, because it names a key. Clients get a reason in the status.
 	StuckLocks *StuckLocks `json:"stuck_locks,omitempty"`
