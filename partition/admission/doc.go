@@ -27,4 +27,7 @@
 // not be ended with a definite outcome. What frees a lock needs none of these budgets: see rpc.EndsWait.
 //
 // Long polls and watches are not waiters in this sense. They have limits of their own, and hold nothing else.
+// Two other waits are not shed either. A write waits for a failed follower only until the follower is dropped, after
+// about a second. Transactions that take turns at a hot key can fill the limit of transactions, but they take at most
+// half of the limits for requests and memory.
 package admission

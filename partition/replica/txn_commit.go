@@ -80,7 +80,8 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 }
 
 // maxAnonymousValue is the size of the largest value that a receipt without an idempotency key keeps. Only a coordinator
-// that has missed the reply asks for it, and can read the key again.
+// that has missed the reply asks for it, and can read the key again. If the key has changed since, the client gets an
+// unknown outcome, although the transaction has committed.
 const maxAnonymousValue = 1 << 10
 
 // abort makes sure that an attempt is not decided from now on, and responds with the receipt if there is one. That may
