@@ -68,7 +68,7 @@ type Source struct {
 // reader reads one format. It passes each row to emit, and returns the first error of emit.
 type reader func(in *bufio.Reader, o *Options, emit func(Row) error) error
 
-// headBytes is how much of the text decides its format.
+// headBytes is how much of the text decides its format. If the structure breaks within it, nothing is imported.
 const headBytes = 256 << 10
 
 // head is the start of a text.

@@ -26,6 +26,9 @@ import (
 // The node decides only after holdDuration, even if the call comes at once. So an operator who starts it and tells
 // it to join or leave does not race with the call, and two clusters that both claim it are both heard.
 //
+// No cluster claims a node that has left it, was forgotten, has another --cluster name, or has formed a cluster with
+// other nodes. A node with --port 0 does not wait for a call.
+//
 // This is part of discovery, and works the same for a node with --join that would bootstrap. Such a node refuses
 // requests instead of holding them, because it may wait for its contacts indefinitely.
 

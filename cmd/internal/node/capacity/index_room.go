@@ -7,7 +7,7 @@ import (
 
 // The key index only makes listings faster, so it must never take the space of a value or a replica. The host drops it a
 // margin before the repair reserve is reached, which leaves time for its space to come back. What the node tells the
-// cluster about its capacity counts that space as free.
+// cluster about its capacity counts that space as free. The margin is half the default repair reserve.
 
 // indexYieldTime is how long the index has no room after a chunk was refused. A chunk can be larger than the margin.
 const indexYieldTime = 5 * time.Second
