@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 
+	"pipelinedht/httpapi/client/tempfile"
 	"pipelinedht/partition"
 )
 
@@ -71,15 +72,15 @@ func (s *keySet) spill() error {
 }
 
 func (s *keySet) writeTail() (err error) {
-	free := freeSpace(os.TempDir())
+	free := tempfile.FreeSpace(os.TempDir())
 	if free > 0 && s.size() > free { // a node may need that disk too
 		return errors.New("they would take over half of the free space")
 	}
 	if s.file == nil {
-		if s.file, err = os.CreateTemp("", ".dht-keys-"); err != nil {
+		s.file, err = tempfile.Create("", ".dht-keys-")
+		if err != nil {
 			return err
 		}
-		_ = os.Remove(s.file.Name()) // so that a kill leaves nothing; on Windows this fails, and close does it
 	}
 	_, err = s.file.Write(s.tail)
 	return err
@@ -133,6 +134,5 @@ func (r *keyRun) advance() error {
 func (s *keySet) close() {
 	if s.file != nil {
 		s.file.Close()
-		_ = os.Remove(s.file.Name()) // it is gone already, except on Windows
 	}
 }

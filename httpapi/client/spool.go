@@ -6,15 +6,12 @@ import (
 	"io"
 	"os"
 	"sync"
+
+	"pipelinedht/httpapi/client/tempfile"
 )
 
-const (
-	// The spools of a backup or restore take at most 1/spoolShare of the free space, and at most maxSpooled
-	// bytes. Their file system may also hold the backup file or a node's data, or be backed by memory.
-	spoolShare, maxSpooled = 20, 4 << 30
-	// spoolMemory is how many bytes a spool buffers before it writes to its file.
-	spoolMemory = 2 << 20
-)
+// spoolMemory is how many bytes a spool buffers before it writes to its file.
+const spoolMemory = 2 << 20
 
 // spoolBudget is the disk space that all spools of a backup or restore share.
 type spoolBudget struct {
@@ -27,14 +24,14 @@ type spoolBudget struct {
 
 // newSpoolBudget returns a budget for files in dir, or in os.TempDir if dir is empty.
 func newSpoolBudget(dir string) *spoolBudget {
-	return &spoolBudget{dir: cmp.Or(dir, os.TempDir()), free: freeSpace}
+	return &spoolBudget{dir: cmp.Or(dir, os.TempDir()), free: tempfile.FreeSpace}
 }
 
 // reserve takes n bytes if they are available. It checks the free space each time, because others write too.
 func (b *spoolBudget) reserve(n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.used+n > min((b.free(b.dir)+b.used)/spoolShare, maxSpooled) {
+	if b.used+n > tempfile.Allowance(b.free(b.dir)+b.used) {
 		return false
 	}
 	b.used += n
@@ -77,11 +74,8 @@ func (s *spool) add(p []byte) {
 
 func (s *spool) writeTail() (err error) {
 	if s.file == nil {
-		if s.file, err = os.CreateTemp(s.budget.dir, ".dht-spool-"); err != nil {
-			return err
-		}
-		// Unlink the open file, so that nothing is left behind however the process ends.
-		if err := os.Remove(s.file.Name()); err != nil {
+		s.file, err = tempfile.Create(s.budget.dir, ".dht-spool-")
+		if err != nil {
 			return err
 		}
 	}
@@ -101,7 +95,6 @@ func (s *spool) reader() io.Reader {
 func (s *spool) close() {
 	if s.file != nil {
 		s.file.Close()
-		os.Remove(s.file.Name()) // for systems that cannot unlink an open file
 	}
 	s.budget.release(s.reserved)
 }

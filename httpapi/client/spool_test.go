@@ -27,7 +27,7 @@ func (d *fakeDisk) spooled(t *testing.T) (bytes int64) {
 
 func TestSpoolsShareASmallPartOfTheFreeSpace(t *testing.T) {
 	const chunk = spoolMemory
-	disk := &fakeDisk{size: 5 * chunk * spoolShare}
+	disk := &fakeDisk{size: 5 * chunk * 20} // spools may take a twentieth
 	budget := newSpoolBudget(t.TempDir())
 	budget.free = func(string) int64 { return disk.size - disk.others - disk.spooled(t) }
 	// fill lets three spools grow in turn, and closes them.
@@ -63,6 +63,7 @@ func TestSpoolsShareASmallPartOfTheFreeSpace(t *testing.T) {
 func TestSpoolsAreLimitedOnALargeDisk(t *testing.T) {
 	budget := newSpoolBudget("")
 	budget.free = func(string) int64 { return 1 << 50 }
+	const maxSpooled = 4 << 30
 	if !budget.reserve(maxSpooled) || budget.reserve(1) {
 		t.Errorf("the budget has %d bytes in use, want %d", budget.used, int64(maxSpooled))
 	}

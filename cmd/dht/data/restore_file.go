@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"pipelinedht/cmd/dht/cli"
-	"pipelinedht/cmd/dht/tempfile"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/client/tempfile"
 )
 
 // runOnFile is dht restore for a single file, or standard input.
@@ -83,7 +83,7 @@ func (r *restore) openSpooled(name string) (*spooledFile, error) {
 			return &spooledFile{file: file}, nil
 		}
 	}
-	spool, err := tempfile.Create("dht-restore-")
+	spool, err := tempfile.Create("", "dht-restore-")
 	if err != nil {
 		return nil, errors.Join(err, in.Close())
 	}

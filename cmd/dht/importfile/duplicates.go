@@ -10,7 +10,7 @@ import (
 	"os"
 	"slices"
 
-	"pipelinedht/cmd/dht/tempfile"
+	"pipelinedht/httpapi/client/tempfile"
 )
 
 // Duplicates counts the keys that repeat an earlier one, in a few MiB of memory.
@@ -55,7 +55,7 @@ func (d *Duplicates) Add(key string) bool {
 
 func (d *Duplicates) writeRun() (err error) {
 	if d.file == nil {
-		if d.file, err = tempfile.Create("dht-import-"); err != nil {
+		if d.file, err = tempfile.Create("", "dht-import-"); err != nil {
 			return err
 		}
 	}

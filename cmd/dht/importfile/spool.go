@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"pipelinedht/cmd/dht/tempfile"
+	"pipelinedht/httpapi/client/tempfile"
 )
 
 // spool collects a row that may turn out to be endless. What follows its first maxRowBytes waits in a temporary file,
@@ -33,7 +33,7 @@ func (s *spool) add(chunk []byte) error {
 }
 
 func (s *spool) createFile() {
-	file, err := tempfile.Create("dht-import-")
+	file, err := tempfile.Create("", "dht-import-")
 	if err != nil {
 		return // the row stays in memory, so that an import also works in a read-only container
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/klauspost/compress/s2"
 
-	"pipelinedht/cmd/dht/tempfile"
+	"pipelinedht/httpapi/client/tempfile"
 	"pipelinedht/httpapi/record/backupfile"
 )
 
@@ -61,7 +61,7 @@ func (w *countingWriter) Write(p []byte) (int, error) {
 }
 
 func newRunFile(prefix []byte) (*runFile, error) {
-	file, err := tempfile.Create("dht-restore-")
+	file, err := tempfile.Create("", "dht-restore-")
 	if err != nil {
 		return nil, explainTempError(err)
 	}

@@ -1,11 +1,11 @@
 //go:build linux || darwin
 
-package client
+package tempfile
 
 import "syscall"
 
-// freeSpace returns the available bytes in the file system of dir, or 0 if that is unknown.
-func freeSpace(dir string) int64 {
+// FreeSpace returns the available bytes in the file system of dir, or 0 if that is unknown.
+func FreeSpace(dir string) int64 {
 	var fs syscall.Statfs_t
 	if syscall.Statfs(dir, &fs) != nil {
 		return 0
