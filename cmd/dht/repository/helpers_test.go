@@ -241,6 +241,12 @@ func (w *world) expectRestores(p Point, prefix string) {
 	r, err := Open(w.t.Context(), w.store, p, OpenOptions{Prefix: prefix})
 	must(w.t, err)
 	defer r.Close()
+	w.expectRecords(r, p, prefix)
+}
+
+// expectRecords makes one pass over an open point.
+func (w *world) expectRecords(r *Reader, p Point, prefix string) {
+	w.t.Helper()
 	want := maps.Clone(w.history[slices.IndexFunc(w.times, p.Time.Equal)])
 	maps.DeleteFunc(want, func(key, _ string) bool { return !strings.HasPrefix(key, prefix) })
 	must(w.t, r.Records(func(line []byte, snapshot *backupfile.Marker) error {

@@ -52,12 +52,13 @@ func (m *merger) add(key, line []byte, snapshot *backupfile.Marker) error {
 	return m.emit(line, snapshot)
 }
 
-// finish emits the rest, which includes the partitions that are empty in the full backup.
-func (m *merger) finish() error {
+// finish emits the rest, which includes the partitions that are empty in the full backup. It tells progress which one is next.
+func (m *merger) finish(progress func(partition int)) error {
 	for p, isStarted := range m.isStarted {
 		if isStarted {
 			continue
 		}
+		progress(p)
 		if err := m.start(p); err != nil {
 			return err
 		}

@@ -43,6 +43,44 @@ func TestEachPointRestoresTheStateOfItsCut(t *testing.T) {
 	w.expectWhole()
 }
 
+// The objects are gone after Open, so only a Reader that has copied the prefix can go on.
+func TestPrefixIsReadFromTheStoreOnce(t *testing.T) {
+	w := newWorld(t)
+	w.keys["ballast"] = w.noise(30_000)
+	w.keys["a/kept"], w.keys["a/deleted"] = "1", "2"
+	full := w.grow("f")
+	delete(w.keys, "a/deleted")
+	w.keys["a/added"] = "3"
+	for _, p := range []Point{full.Point, w.grow("i").Point} {
+		store := w.clone(t).store
+		r, err := Open(t.Context(), store, p, OpenOptions{Prefix: "a/"})
+		must(t, err)
+		clear(store.objects)
+		w.expectRecords(r, p, "a/")
+		w.expectRecords(r, p, "a/")
+		must(t, r.Close())
+	}
+}
+
+func TestPrefixWithoutRoomIsStreamed(t *testing.T) {
+	const copyLimit = 20_000
+	w := newWorld(t)
+	for i := range 20 {
+		w.keys[fmt.Sprint("a/", i)] = w.noise(copyLimit / 4)
+	}
+	full := w.grow("f")
+	delete(w.keys, "a/0")
+	for _, p := range []Point{full.Point, w.grow("i").Point} {
+		r, err := open(t.Context(), w.store, p, OpenOptions{Prefix: "a/"}, copyLimit)
+		must(t, err)
+		if r.runs != nil && r.runs.out.size > copyLimit {
+			t.Errorf("%s takes %d bytes of temporary space, want at most %d", p.ID, r.runs.out.size, copyLimit)
+		}
+		w.expectRecords(r, p, "a/")
+		must(t, r.Close())
+	}
+}
+
 // A merge that held the current line of each increment would need the length of the chain times the largest value.
 func TestMergeHoldsOneValueAtATime(t *testing.T) {
 	const increments, valueBytes = 8, 1 << 19
@@ -80,7 +118,10 @@ func TestIncrementIsNoBackupByItself(t *testing.T) {
 func TestOpenSaysWhereItNeedsSpace(t *testing.T) {
 	w := newWorld(t)
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
-	w.expectRestores(w.grow("f").Point, "")
+	w.keys["a/1"] = "1"
+	full := w.grow("f")
+	w.expectRestores(full.Point, "")
+	w.expectRestores(full.Point, "a/")
 	_, err := Open(t.Context(), w.store, w.grow("i").Point, OpenOptions{})
 	expectError(t, err, "set TMPDIR")
 }

@@ -21,8 +21,9 @@ import (
 // runBlockBytes is the unit of compression. A merge holds one block of each increment.
 const runBlockBytes = 8 << 10
 
-// runFile holds the increments of a chain for an external merge. A run is what one increment has of one partition,
-// sorted by key. Each run links to the one before it of its partition, so the memory does not grow with the chain.
+// runFile holds the increments of a chain for an external merge, and may hold a prefix of its full backup before them.
+// A run is what one point has of one partition, sorted by key. Each run links to the one before it of its partition, so
+// the memory does not grow with the chain.
 //
 // A run is an S2 stream. It has three numbers: the extent of the previous run, and its own time. Then each line follows
 // as two numbers, the lengths of the key and the line, and then these two. A delete has an empty line.
@@ -33,7 +34,7 @@ type runFile struct {
 
 	out     countingWriter
 	s2      *s2.Writer
-	adding  map[int]link // the runs of the current increment; another attempt at a partition replaces the first
+	adding  map[int]link // the runs of the current point; another attempt at a partition replaces the first
 	current int          // the partition whose run is being written, or noPartition
 	scratch []byte
 }
@@ -79,7 +80,7 @@ func explainTempError(err error) error {
 	return fmt.Errorf("cannot keep the increments while they are merged: %w; set TMPDIR to a directory with more space", err)
 }
 
-// add takes the next line of an increment.
+// add takes the next line of a point.
 func (f *runFile) add(line []byte, snapshot *backupfile.Marker) error {
 	if backupfile.IsMarker(line) {
 		return f.startRun(snapshot)
@@ -121,8 +122,8 @@ func (f *runFile) endRun() error {
 	return explainTempError(err)
 }
 
-// endIncrement makes the lines since its last call readable.
-func (f *runFile) endIncrement() error {
+// endPoint makes the lines since its last call readable.
+func (f *runFile) endPoint() error {
 	if err := f.endRun(); err != nil {
 		return err
 	}
