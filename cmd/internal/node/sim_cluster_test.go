@@ -21,6 +21,7 @@ import (
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
 )
 
 // cluster is all nodes of one test, in a bubble of simulated time (testing/synctest), on a network in memory.
@@ -51,6 +52,7 @@ type cluster struct {
 	// maxClockOffset is how far the wall clocks of two machines may differ.
 	maxClockOffset time.Duration
 	clockOffsets   map[string]time.Duration // the error of each machine's wall clock; guarded by mu
+	clockRandom    *rand.Rand               // draws the errors of all clocks; guarded by mu
 	// histories of workloads that have ended.
 	histories []*lincheck.History
 }
@@ -68,10 +70,11 @@ func runSim(t *testing.T, f func(c *cluster)) {
 func runSimUnchecked(t *testing.T, f func(c *cluster)) (violations []lincheck.Violation) {
 	t.Helper()
 	var histories []*lincheck.History
+	seed := soak.Seed(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{
-			t: t, net: newNetwork(), startedAt: time.Now(), nodes: make(map[string]*Node), clients: make(map[string]*harness.Client),
-			clockOffsets: make(map[string]time.Duration), partitions: 16,
+			t: t, net: newNetwork(seed), startedAt: time.Now(), nodes: make(map[string]*Node), clients: make(map[string]*harness.Client),
+			clockOffsets: make(map[string]time.Duration), clockRandom: rand.New(rand.NewPCG(seed, 1)), partitions: 16,
 		}
 		var end func()
 		c.ctx, end = context.WithCancel(context.Background())
@@ -154,7 +157,7 @@ func (c *cluster) wallClock(name string) func() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if _, known := c.clockOffsets[name]; !known && c.maxClockOffset > 0 { // else a test has set it
-		c.clockOffsets[name] = rand.N(c.maxClockOffset)
+		c.clockOffsets[name] = time.Duration(c.clockRandom.Int64N(int64(c.maxClockOffset)))
 	}
 	return func() time.Time {
 		c.mu.Lock()

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"math/rand/v2"
 	"sync"
 	"time"
 )
@@ -32,11 +31,14 @@ func (d *driftingClock) setSpeed(speed float64) float64 {
 
 // startMonotonicClock gives a node a clock with a random origin and drift.
 func (c *cluster) startMonotonicClock(name string) *driftingClock {
-	boot := time.Now().Add(-bootingTime - rand.N(time.Hour))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	uptime := bootingTime + time.Duration(c.clockRandom.Int64N(int64(time.Hour)))
+	boot := time.Now().Add(-uptime)
 	if c.justBooted {
 		boot = time.Now().Add(-20 * time.Second)
 	}
-	d := &driftingClock{since: boot, speed: 1 + c.drift*(2*rand.Float64()-1)}
+	d := &driftingClock{since: boot, speed: 1 + c.drift*(2*c.clockRandom.Float64()-1)}
 	c.monotonicClocks.Store(name, d)
 	return d
 }

@@ -24,6 +24,7 @@ type network struct {
 	moved     chan struct{}           // closed, and replaced, when something in held is healed
 	delays    map[route]time.Duration // the longest that bytes are on their way
 	latency   time.Duration           // for routes without a delay
+	random    *rand.Rand              // draws the delays
 	// sending, if set, is called before a node writes to a connection.
 	sending func(from string)
 }
@@ -38,8 +39,9 @@ type link struct {
 	back     *flow
 }
 
-func newNetwork() *network {
+func newNetwork(seed uint64) *network {
 	return &network{
+		random:    rand.New(rand.NewPCG(seed, 0)),
 		endpoints: make(map[string]*endpoint),
 		links:     make(map[*link]bool),
 		held:      make(map[route]int),
@@ -102,7 +104,7 @@ func (nw *network) dueLocked(r route) time.Time {
 	if latency == 0 {
 		return time.Now()
 	}
-	return time.Now().Add(rand.N(latency))
+	return time.Now().Add(time.Duration(nw.random.Int64N(int64(latency))))
 }
 
 // hold stops what one node sends another, without an error, until heal is called. Then it arrives, if the
