@@ -33,7 +33,7 @@ func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Cou
 	if len(req.Resume) > 0 {
 		return r.countPartitions(req)
 	}
-	index, err := r.openIndex(true)
+	index, err := r.openIndex()
 	switch {
 	case err != nil:
 		return err

@@ -37,10 +37,10 @@ var errPageLimit = errors.New("the page ends here")
 // Keys are spread by hash, so every partition may have some of a page. There are two ways to find them:
 //
 //   - The node's index has all keys in order (listing_index.go). That costs nothing for each partition, and a lookup for
-//     each key that has a TTL, or whose version or value is wanted. The lookups of an export ascend within each
-//     partition, so they need the same blocks of the disk as a scan would.
+//     each key that has a TTL, or whose version or value is wanted.
 //   - Each partition is read in order, and the results are merged (listing_partitions.go). That costs a seek for each
-//     partition. It serves nodes without an index, and pages of only a few partitions.
+//     partition, but little for each key. It serves pages of over a thousand lookups, pages of only a few partitions,
+//     and nodes without an index.
 //
 // A long page takes milliseconds of CPU, and any client may request a thousand of them. So at most half of the
 // processors work on those. Otherwise a write, which passes through several goroutines, would queue behind them at each.
@@ -64,7 +64,7 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 		return err
 	}
 	defer r.close()
-	index, err := r.openIndex(false)
+	index, err := r.openIndex()
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,8 @@ const (
 	// entriesPerSeek is how many entries of the index cost as much as a seek in a partition. Times the number of
 	// partitions, it limits one read of the index. A page that needs more is cheaper to read by partition.
 	entriesPerSeek = 64
-	// maxLookups limits the records that one read looks up, so that a page on a slow disk can end at pageTimeout.
+	// maxLookups limits the records that one read looks up, so that a page on a slow disk can end at pageTimeout. A page
+	// that needs this many at once, as those of an export do, is cheaper to read by partition.
 	maxLookups = 1024
 	// unthrottledWork is how much of maxPageScanned a page may use without a worker.
 	unthrottledWork = 256
@@ -53,12 +54,11 @@ type candidate struct {
 }
 
 // openIndex makes the first read of a page from the index, and refuses the partitions that fail in it. It returns nil
-// if this node has no index, or if it is cheaper to read the partitions. For a count, which seeks only once in each, that
-// is also so if many keys have a TTL.
-func (r *pageReader) openIndex(isCount bool) (*indexReader, error) {
+// if this node has no index, or if it is cheaper to read the partitions.
+func (r *pageReader) openIndex() (*indexReader, error) {
 	ir := &indexReader{pageReader: r}
 	found, err := ir.findCandidates(r.keys.from)
-	if errors.Is(err, storage.ErrNoIndex) || found.tooMany || (isCount && found.lookups == maxLookups) {
+	if errors.Is(err, storage.ErrNoIndex) || found.tooMany || found.lookups == maxLookups {
 		return nil, nil
 	}
 	if err != nil {

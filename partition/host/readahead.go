@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// readAhead caches the key ranges that listings have read from one replica. It serves a node without an index.
+// readAhead caches the key ranges that listings have read from one replica. It serves exports, and a node without an index.
 //
 // Keys are spread by hash, so every page needs the next key of every partition, and most partitions add nothing to the
 // page. Without the cache, a page of 30 large values would seek in 1,024 partitions, and so would the next page. With
