@@ -96,7 +96,7 @@ func New(address string, more ...string) *Client {
 		wallClock: time.Now,
 		http: &http.Client{
 			Transport: &http.Transport{
-				DialContext:           (&net.Dialer{Timeout: connectTimeout}).DialContext,
+				DialContext:           newDialer().DialContext,
 				TLSClientConfig:       tlsCfg,
 				MaxIdleConnsPerHost:   idleConnections,
 				DisableCompression:    true,

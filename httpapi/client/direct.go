@@ -28,7 +28,8 @@ func (c *Client) direct(address string, ownAddresses []net.Addr) *Client {
 		local := *c
 		local.seeds = []string{address}
 		// A node that requires TLS serves plain HTTP only to a client at a loopback address.
-		dialer := net.Dialer{LocalAddr: source}
+		dialer := newDialer()
+		dialer.LocalAddr = source
 		return local.At(address).withTransport(func(t *http.Transport) { t.DialContext = dialer.DialContext })
 	}
 	other := c.At(address)
@@ -72,8 +73,8 @@ func loopbackSource(address string, ownAddresses []net.Addr) *net.TCPAddr {
 // dialTLSWithFallback returns a dial function that accepts a certificate for the address, or else for name. The name
 // must be one that the user has given: whoever has a certificate for it is trusted with the token anyway.
 func dialTLSWithFallback(cfg *tls.Config, name string) func(ctx context.Context, network, address string) (net.Conn, error) {
-	byAddress := &tls.Dialer{Config: cfg}
-	byName := &tls.Dialer{Config: cfg.Clone()}
+	byAddress := &tls.Dialer{NetDialer: newDialer(), Config: cfg}
+	byName := &tls.Dialer{NetDialer: newDialer(), Config: cfg.Clone()}
 	byName.Config.ServerName = name
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := byAddress.DialContext(ctx, network, address)

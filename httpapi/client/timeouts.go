@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"time"
 )
 
@@ -20,6 +21,13 @@ const (
 	// maxWait is how long a node lets a request wait at most. It ignores a number that is far larger.
 	maxWait = time.Hour
 )
+
+// newDialer returns a dialer whose connections end 15 seconds after the other machine has fallen silent. Without TCP
+// keepalive, a request that waits for a lock could not tell a dead machine from a lock that is still held.
+func newDialer() *net.Dialer {
+	keepAlive := net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 5}
+	return &net.Dialer{Timeout: connectTimeout, KeepAliveConfig: keepAlive}
+}
 
 // retryInterval is the wait after a long poll that has failed or returned at once. It prevents a busy loop.
 const retryInterval = time.Second

@@ -1796,6 +1796,21 @@ class _Network(abc.ABC):
         return cleanup
 
 
+def _keep_alive(connected: socket.socket) -> None:
+    """Makes a connection end 15 seconds after the other machine has fallen silent.
+
+    Otherwise a request that waits for a lock could not tell a dead machine from a lock that is still held.
+    """
+    idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # its name on macOS
+    try:
+        connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        connected.setsockopt(socket.IPPROTO_TCP, getattr(socket, idle), 5)
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 2)
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 5)
+    except (AttributeError, OSError) as error:  # Where an option is missing, the timeouts remain.
+        _raise_if_from_signal(error)
+
+
 class _BlockingNetwork(_Network):
     def __del__(self) -> None:
         for owner in list(self._idle):
@@ -1808,6 +1823,7 @@ class _BlockingNetwork(_Network):
         tls = self._tls_context()
         plain = socket.create_connection((host, port), timeout)
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        _keep_alive(plain)
         return _BlockingConnection(tls.wrap_socket(plain, server_hostname=host) if tls else plain)
 
     async def sleep(self, seconds: float) -> None:
@@ -1913,6 +1929,7 @@ class _AsyncConnection(_Connection, asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
+        _keep_alive(transport.get_extra_info("socket"))
 
     def data_received(self, data: bytes) -> None:
         if self._received:  # The reader is behind.
