@@ -31,9 +31,10 @@ type Batch struct {
 	largeBytes int
 
 	// Scratch buffers for encoding.
-	key     []byte
-	value   wire.Coder
-	journal journalWriter
+	key          []byte
+	value        wire.Coder
+	journal      journalWriter
+	indexChanges []indexChange
 }
 
 // stagedReplica is the position that a replica will have once the batch is committed.

@@ -1,8 +1,10 @@
 package storage
 
 import (
+	"bytes"
 	"encoding/binary"
 	"hash/maphash"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -27,14 +29,15 @@ func (b *Batch) updateIndex(x *keyIndex) {
 		isSet := op == pebble.InternalKeyKindSet || op == pebble.InternalKeyKindMerge
 		if !isSet || hasFlag(record, tombstoneFlag) {
 			x.recent.remove(key)
-			b.deleteIndexEntry(x, key)
+			b.indexChanges = append(b.indexChanges, indexChange{key: key, isDelete: true})
 			continue
 		}
 		value := newIndexValue(slot, hasFlag(record, expiresFlag))
 		if x.recent.add(key, value) {
-			b.putIndexEntry(x, key, value)
+			b.indexChanges = append(b.indexChanges, indexChange{key: key, value: value})
 		}
 	}
+	b.writeIndexChanges(x)
 	for i := range b.staged {
 		r := &b.staged[i]
 		if r.dropped && x.replicas[r.slot] {
@@ -44,6 +47,28 @@ func (b *Batch) updateIndex(x *keyIndex) {
 			x.publish()
 		}
 	}
+}
+
+// indexChange sets or deletes the entry of a key.
+type indexChange struct {
+	key      []byte
+	value    indexValue
+	isDelete bool
+}
+
+// writeIndexChanges encodes b.indexChanges in the order of their keys, because Pebble's memtable then finds each place
+// from the one before. The sort is stable, so the last change of a key still wins.
+func (b *Batch) writeIndexChanges(x *keyIndex) {
+	slices.SortStableFunc(b.indexChanges, func(c, d indexChange) int { return bytes.Compare(c.key, d.key) })
+	for _, c := range b.indexChanges {
+		if c.isDelete {
+			b.deleteIndexEntry(x, c.key)
+		} else {
+			b.putIndexEntry(x, c.key, c.value)
+		}
+	}
+	clear(b.indexChanges) // the keys point into buffers that the batch may have outgrown
+	b.indexChanges = b.indexChanges[:0]
 }
 
 // setIndexed sets whether commits index the records of a replica, if the index belongs to its generation.
