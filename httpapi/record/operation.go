@@ -70,7 +70,8 @@ func (o *Operation) Write(w *bufio.Writer) {
 //
 // The value may alias text, and has the capacity for one more byte.
 func ParseOperation(text []byte) (Operation, error) {
-	if o, ok := parsePlain(bytes.TrimSpace(text)); ok {
+	text = bytes.TrimSpace(text)
+	if o, ok := parsePlain(text); ok {
 		return o, nil
 	}
 	var l struct {

@@ -76,12 +76,11 @@ func FuzzPlainOperations(f *testing.F) {
 		`{"key":"k","value64":"/w==","value":"v"}`, `{"key":"k","value64":"/w==","value64":"AA=="}`,
 		`{"op":"add","key":"k","by":-1,"min":0,"max":9223372036854775807}`, `{"key":"k","by":9223372036854775808}`, `{"key":"k","by":+1}`,
 		`{"key":"k","by":01}`, `{"key":"k","by":1.0}`, `{"key":"k","by":"1"}`, `{"key":"k","by":1`, `{"key":"k","by":null}`,
-		`{"key":"k","if-match":"7","if-none-match":"*"}`,
+		`{"key":"k","if-match":"7","if-none-match":"*"}`, "\v" + `{"key":"k"}`,
 	} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		text = strings.TrimSpace(text) // the fast path trims more kinds of space than JSON has
 		got, err := record.ParseOperation([]byte(text))
 		want, wantErr := record.ParseOperation([]byte(strings.Replace(text, "{", "{ ", 1)))
 		if !reflect.DeepEqual(got, want) || (err == nil) != (wantErr == nil) {
