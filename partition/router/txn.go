@@ -45,11 +45,6 @@ func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, 
 	return resp, err
 }
 
-// unsupportedError also is errors.ErrUnsupported, without saying so in its text.
-type unsupportedError struct{ error }
-
-func (e *unsupportedError) Unwrap() []error { return []error{e.error, errors.ErrUnsupported} }
-
 // Session implements txn.Cluster for one request.
 type Session struct {
 	r      *Router
@@ -67,7 +62,7 @@ func (r *Router) NewSession(ctx context.Context) (*Session, error) {
 		return nil, err
 	}
 	if err := routes.needLevel(partition.TxnLevel); err != nil {
-		return nil, &unsupportedError{err}
+		return nil, err
 	}
 	return &Session{r: r, retry: retry, caller: retry.Caller, routes: routes}, nil
 }
