@@ -37,6 +37,18 @@ func TestErrorsSuggestNextStep(t *testing.T) {
 	}
 }
 
+func TestBulkCommandsSuggestMaxValue(t *testing.T) {
+	large := dht.StartNode(t, nil, "--name", "peer1")
+	large.Run(t, "", "put", "k", strings.Repeat("v", 2000)).Expect(t, "put", cli.ExitOK, "")
+	small := dht.StartNode(t, nil, "--name", "peer2", "--max-value", "1KiB")
+	for command, source := range map[string][]string{"import": {"export"}, "restore": {"backup", "-"}} {
+		got := small.Run(t, large.Run(t, "", source...).Stdout, command, "-")
+		if got.Status != cli.ExitError || !strings.Contains(got.Stderr, "--max-value SIZE") {
+			t.Errorf("dht %s: got %+v, want the advice to raise --max-value", command, got)
+		}
+	}
+}
+
 func TestFileErrorsNameThePath(t *testing.T) {
 	n := dht.At(clitest.DeadAddress(t))
 	dir := t.TempDir()

@@ -16,6 +16,7 @@ import (
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/errcode"
+	"pipelinedht/httpapi/record"
 )
 
 // DescribeError returns an error message for people: what happened, and what to do. The request and the HTTP
@@ -53,7 +54,18 @@ func describeFileError(e *fs.PathError) string {
 	return fmt.Sprintf("cannot %s %s: %v", e.Op, e.Path, e.Err)
 }
 
-const readFirstAdvice = ": read before you retry"
+const (
+	readFirstAdvice = ": read before you retry"
+	maxValueAdvice  = ". For larger values, restart the nodes one at a time with --max-value SIZE, up to 32MiB"
+)
+
+// DescribeResult says why an operation of a batch has failed.
+func DescribeResult(result *record.Answer) string {
+	if result.Code == errcode.ValueTooLarge {
+		return result.Detail + maxValueAdvice
+	}
+	return result.Detail
+}
 
 // describeRequestError says why a request failed. It drops the error kinds that a node prepends for programs.
 func describeRequestError(e *client.Error) string {
@@ -68,7 +80,7 @@ func describeRequestError(e *client.Error) string {
 			text += " to one with the permission " + e.Permission
 		}
 	case e.Code == errcode.ValueTooLarge:
-		text += ". For larger values, restart the nodes one at a time with --max-value SIZE, up to 32MiB"
+		text += maxValueAdvice
 	case e.Code != "": // a node has responded, and its text says what to do
 	case strings.HasPrefix(text, "<"): // an HTML error page
 		text = fmt.Sprintf("a proxy responds with %q: give the address of the node itself with --addr", http.StatusText(e.Status))

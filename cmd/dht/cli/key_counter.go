@@ -121,7 +121,7 @@ func (c *KeyCounter) Fail(what, detail string) {
 // FailKey calls fail for a result of a batch.
 func (c *KeyCounter) FailKey(result *record.Answer) {
 	c.unknown = c.unknown || isUnknownOutcome(result)
-	c.Fail(Truncate(string(httpapi.AppendLine(nil, []byte(result.Key)))), result.Detail)
+	c.Fail(Truncate(string(httpapi.AppendLine(nil, []byte(result.Key)))), DescribeResult(result))
 }
 
 // isUnknownOutcome reports whether an operation of a batch may have taken effect, though it has failed.

@@ -165,7 +165,7 @@ func (i *importer) write(ctx context.Context, c *client.Client) error {
 			return i.interrupted(err)
 		}
 		if result.Status != http.StatusOK {
-			err = errors.New(result.Detail)
+			err = errors.New(cli.DescribeResult(&result))
 		}
 		i.lastAcked, pending = pending[0], pending[1:]
 		i.countResult(i.lastAcked, err)
