@@ -13,7 +13,8 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "dht.image" -}}
-{{- $tag := .Values.image.tag | default (.Chart.AppVersion | replace "+" "_") -}}
+{{- $isPinned := regexMatch "[:@][^/]*$" .Values.image.repository -}}
+{{- $tag := .Values.image.tag | default ($isPinned | ternary "" .Chart.AppVersion | replace "+" "_") -}}
 {{- .Values.image.repository }}{{ with $tag }}:{{ . }}{{ end -}}
 {{- end }}
 

@@ -223,12 +223,21 @@ func TestHelmPackageHasVersionAndLinkedFiles(t *testing.T) {
 	must(t, err)
 	p := newProject(t)
 	p.run("sh", script, "v1.2.3", ".")
-	text, err := runHelm(t, "template", "dht", filepath.Join(p.dir, "pipelinedht-1.2.3.tgz"), "--set", "monitoring.dashboard=true,rollout.image=kubectl")
+	archive := filepath.Join(p.dir, "pipelinedht-1.2.3.tgz")
+	for repository, want := range map[string]string{
+		"registry:5000/dht": "registry:5000/dht:v1.2.3",
+		"dht:v1":            "dht:v1",
+		"dht@sha256:abcd":   "dht@sha256:abcd",
+	} {
+		text, err := runHelm(t, "template", "dht", archive, "--set", "image.repository="+repository)
+		must(t, err)
+		if got := parseManifest(t, text).text("StatefulSet/dht", podContainer+"image"); got != want {
+			t.Errorf("image: got %s, want %s", got, want)
+		}
+	}
+	text, err := runHelm(t, "template", "dht", archive, "--set", "monitoring.dashboard=true,rollout.image=kubectl")
 	must(t, err)
 	objects := parseManifest(t, text)
-	if got := objects.text("StatefulSet/dht", podContainer+"image"); got != "pipelinedht:v1.2.3" {
-		t.Errorf("image: got %s", got)
-	}
 	for configMap, file := range map[string]string{"ConfigMap/dht-dashboard": "grafana.json", "ConfigMap/dht-rollout": "kubernetes-rollout.sh"} {
 		want, err := os.ReadFile(filepath.Join(moduleRoot, "deploy", file))
 		must(t, err)
