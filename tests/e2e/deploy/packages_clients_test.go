@@ -106,6 +106,17 @@ func TestPipUpgradesFromLastRelease(t *testing.T) {
 	p.run("cmp", installed, filepath.Join(root, "httpapi/client/python/dht.py"))
 }
 
+// pip sorts 1.3.0rc1.dev… before 1.3.0rc1, and would not upgrade to it.
+func TestClientPackagesSortAfterReleaseCandidate(t *testing.T) {
+	t.Parallel()
+	needPythonBuildTools(t)
+	script, err := filepath.Abs(filepath.Join(moduleRoot, "deploy", "package-clients.sh"))
+	must(t, err)
+	p := newProject(t)
+	p.run("sh", script, "v1.3.0-rc1.0.20270102150405-a123456789ab", ".")
+	p.expect("pipelinedht-1.3.0rc1.post0.dev20270102150405+a123456789ab-py3-none-any.whl\n", "sh", "-c", "ls *.whl")
+}
+
 // Whoever runs make dist for a binary or an image may have nothing but Go.
 func TestClientPackagesAreLeftOutWithoutTheirTools(t *testing.T) {
 	t.Parallel()

@@ -96,6 +96,8 @@ func TestMakeDistBuildsPackages(t *testing.T) {
 	}
 	dist.expect("a test <test@localhost>\n", "sh", "-c", "dpkg-deb --field *.deb Maintainer")
 	dist.expect("2\n", "sh", "-c", `dpkg-deb --contents *.deb | grep -c -e '/dht-backup.service$' -e '^-rw------- .*/backup.env$'`)
+	// An upgrade keeps the operator's edits only to these files.
+	dist.expect("/etc/dht/backup.env\n/etc/dht/dht.env\n", "sh", "-c", "dpkg-deb --info *.deb conffiles | sort")
 	want := fmt.Sprintf("dht v%s (commit %.12s, ", version, checkout.run("git", "rev-parse", "HEAD"))
 	if got := dist.run("./dht-linux-"+runtime.GOARCH, "version"); !strings.HasPrefix(got, want) {
 		t.Errorf("version: got %q, want %q…", got, want)
