@@ -127,8 +127,10 @@ func TestCodesOfTokensAndReadiness(t *testing.T) {
 		admin.ErrLeft: errcode.LeftCluster, admin.ErrLeaveStalled: errcode.LeaveStalled, errNotReady: errcode.Unavailable,
 	} {
 		f.cluster.fail = fmt.Errorf("%w: %w", partition.ErrUnavailable, reason)
-		f.do(t, "GET", "/readyz", "", file.header("web")).expectCode(t, 503, code)
-		f.do(t, "GET", "/readyz", "").expectCode(t, 503, errcode.Unavailable)
+		for _, path := range []string{"/readyz", "/"} {
+			f.do(t, "GET", path, "", file.header("web")).expectCode(t, 503, code)
+			f.do(t, "GET", path, "").expectCode(t, 503, errcode.Unavailable)
+		}
 	}
 }
 

@@ -152,9 +152,13 @@ func TestWatchPausesBetweenAttemptsAndEndsWithCodeOfRefusal(t *testing.T) {
 			w.Header().Set(errcode.Header, errcode.Unauthenticated)
 			w.WriteHeader(http.StatusUnauthorized)
 		})
-		var last error
+		var waited, last error
+		n.Waits = func(reason error) { waited = reason }
 		for _, err := range n.Watch(t.Context(), client.Watching{Since: "now"}) {
 			last = err
+		}
+		if e, ok := errors.AsType[*client.Error](waited); !ok || e.Code != errcode.Unavailable {
+			t.Errorf("Waits got %#v, want the code with which the node ended the watch", waited)
 		}
 		e, ok := errors.AsType[*client.Error](last)
 		if !ok || e.Code != errcode.Unauthenticated || len(attempts) != 3 {
