@@ -22,7 +22,7 @@ func (r *localReplica) onAppend(from partition.NodeID, m *Append) {
 		r.sendAck(0, true) // the logs have diverged: the primary must probe
 		return
 	}
-	r.commitTo(min(m.Commit, last))
+	r.learnCommit(min(m.Commit, last))
 	if len(m.Entries) == 0 {
 		r.write(Write{})
 		return

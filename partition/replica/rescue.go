@@ -44,6 +44,9 @@ func (r *localReplica) holdForRescue(log *partition.Position) bool {
 		Failpoint(forgetCommitted) {
 		return false
 	}
+	if log.Last.Seq < r.confirmed {
+		return true // the message is late: the primary has fetched these entries since, and committed them itself
+	}
 	if r.log.Last.Term < partition.Term(r.row.RolledBackAt) {
 		return false // an operator has given these entries up, and they would undo later deletes
 	}

@@ -10,6 +10,14 @@ type receiver struct {
 	chunkAck *ChunkAck // the last one sent
 	// lastTransfer is the highest number of a transfer or Query so far. Chunks with a lower one are stale.
 	lastTransfer uint64
+	// confirmed is the highest sequence that this term's primary has called committed, so its log is at least as long.
+	confirmed partition.Seq
+}
+
+// learnCommit adopts a commit sequence from the primary.
+func (r *localReplica) learnCommit(seq partition.Seq) {
+	r.confirmed = max(r.confirmed, seq)
+	r.commitTo(seq)
 }
 
 func (r *localReplica) onQuery(from partition.NodeID, m *Query) {
@@ -180,7 +188,7 @@ func (r *localReplica) beginTransfer(h *partition.TransferHead) {
 		r.log.Extend(&h.Records[i])
 	}
 	r.log.Stamp = max(r.log.Stamp, h.Position.Stamp)
-	r.commitTo(min(h.Position.Commit, r.log.Last.Seq))
+	r.learnCommit(min(h.Position.Commit, r.log.Last.Seq))
 	r.resetRetention()
 }
 
