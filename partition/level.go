@@ -1,5 +1,10 @@
 package partition
 
+import (
+	"errors"
+	"strings"
+)
+
 // Level is a feature level. A release takes a new one if it writes something that earlier releases cannot read: in
 // messages, on disk or in the Raft log.
 //
@@ -41,3 +46,27 @@ const IndexLevel Level = 7
 
 // IncrementLevel introduces incremental backups, and the time of the last restore point in Raft's state.
 const IncrementLevel Level = 7
+
+// CheckLevel fails if the cluster has not reached a feature level, and names the nodes that hold it back. The error is
+// both ErrUnavailable and errors.ErrUnsupported, so that clients can tell that a retry will not help.
+func (m *Map) CheckLevel(level Level) error {
+	if m.Level >= level {
+		return nil
+	}
+	var older []string
+	for _, p := range m.Peers {
+		if p.Level < level {
+			older = append(older, p.Name)
+		}
+	}
+	if len(older) == 1 {
+		return levelError("node " + older[0] + " has an older release, which cannot do this: upgrade it first")
+	}
+	return levelError("the nodes " + strings.Join(older, ", ") + " have an older release, which cannot do this: upgrade them first")
+}
+
+// levelError wraps errors.ErrUnsupported without saying so in its text.
+type levelError string
+
+func (e levelError) Error() string   { return ErrUnavailable.Error() + ": " + string(e) }
+func (e levelError) Unwrap() []error { return []error{ErrUnavailable, errors.ErrUnsupported} }

@@ -44,7 +44,7 @@ func (r *Router) openCut(ctx context.Context, level partition.Level, afterPause 
 		if err != nil {
 			return txn.Increment{}, err
 		}
-		if err := routes.needLevel(level); err != nil {
+		if err := routes.CheckLevel(level); err != nil {
 			return txn.Increment{}, err
 		}
 		cut, failedAt, err := r.tryCut(ctx, routes, steps)
@@ -168,7 +168,7 @@ func (r *Router) readCutPage(ctx context.Context, view txn.View, req *rpc.Snapsh
 		if err != nil {
 			return 0, err
 		}
-		if err := routes.needLevel(level); err != nil {
+		if err := routes.CheckLevel(level); err != nil {
 			return 0, err
 		}
 		holder, ok := routes.Peer(view.Holder)

@@ -1,11 +1,8 @@
 package router
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -93,24 +90,8 @@ func (routes *Routes) checkLevel(op *partition.Op) error {
 	if op.Kind != partition.OpAdd && !op.KeepEnd {
 		return nil
 	}
-	return routes.needLevel(partition.AddLevel)
+	return routes.CheckLevel(partition.AddLevel)
 }
-
-// needLevel fails below a feature level, and names a node that holds the cluster back. Its error is both
-// partition.ErrUnavailable and errors.ErrUnsupported, so that clients can tell that a retry will not help.
-func (routes *Routes) needLevel(level partition.Level) error {
-	if routes.Level >= level {
-		return nil
-	}
-	oldest := slices.MinFunc(routes.Peers, func(a, b partition.Peer) int { return cmp.Compare(a.Level, b.Level) })
-	err := fmt.Errorf("%w: node %s has an older release, which cannot do this: upgrade it first", partition.ErrUnavailable, oldest.Name)
-	return &unsupportedError{err}
-}
-
-// unsupportedError also is errors.ErrUnsupported, without saying so in its text.
-type unsupportedError struct{ error }
-
-func (e *unsupportedError) Unwrap() []error { return []error{e.error, errors.ErrUnsupported} }
 
 func (routes *Routes) info(p partition.ID) partition.Info {
 	return partition.Info{Partition: p, Version: routes.Version}

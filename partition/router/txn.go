@@ -61,7 +61,7 @@ func (r *Router) NewSession(ctx context.Context) (*Session, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := routes.needLevel(partition.TxnLevel); err != nil {
+	if err := routes.CheckLevel(partition.TxnLevel); err != nil {
 		return nil, err
 	}
 	return &Session{r: r, retry: retry, caller: retry.Caller, routes: routes}, nil

@@ -104,7 +104,7 @@ func (mb *Member) CancelRemoval(ctx context.Context) (cancelled bool, err error)
 	case m == nil || !m.IsUpIn(self, mb.Record.Incarnation): // the node is starting
 		return false, nil
 	}
-	if err := CheckLevel(m, partition.CapacityLevel); err != nil || IsStaying(m, self) {
+	if err := m.CheckLevel(partition.CapacityLevel); err != nil || IsStaying(m, self) {
 		return false, err
 	}
 	memberCtx, cancel := mb.WhileMember(ctx)

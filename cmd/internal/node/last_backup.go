@@ -58,7 +58,7 @@ func (n *Node) backupMember(ctx context.Context) (*member.Member, error) {
 		return nil, err
 	}
 	n.gate.leave() // this node may join or leave meanwhile
-	return mbr, member.CheckLevel(mbr.Raft.Map(), partition.IncrementLevel)
+	return mbr, mbr.Raft.Map().CheckLevel(partition.IncrementLevel)
 }
 
 func (n *Node) proposeLastBackup(ctx context.Context, mbr *member.Member, last fsm.LastBackup) error {

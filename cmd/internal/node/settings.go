@@ -32,7 +32,7 @@ func (n *Node) Configure(ctx context.Context, change admin.SettingsChange) (admi
 	ctx, cancel := n.changes.whileQuorum(ctx)
 	defer cancel()
 	before := mbr.Raft.Map()
-	if err := member.CheckLevel(before, partition.CapacityLevel); err != nil {
+	if err := before.CheckLevel(partition.CapacityLevel); err != nil {
 		return admin.SettingsReport{}, err
 	}
 	if err := n.checkReplicasFit(ctx, mbr, before, change.Replicas); err != nil {

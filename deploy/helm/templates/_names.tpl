@@ -12,9 +12,13 @@ app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{/* The tag or digest that image.repository has, if any. A registry's port is neither. */}}
+{{- define "dht.imagePin" -}}
+{{- regexFind "[:@][^/]*$" .Values.image.repository -}}
+{{- end }}
+
 {{- define "dht.image" -}}
-{{- $isPinned := regexMatch "[:@][^/]*$" .Values.image.repository -}}
-{{- $tag := .Values.image.tag | default ($isPinned | ternary "" .Chart.AppVersion | replace "+" "_") -}}
+{{- $tag := .Values.image.tag | default (include "dht.imagePin" . | empty | ternary .Chart.AppVersion "" | replace "+" "_") -}}
 {{- .Values.image.repository }}{{ with $tag }}:{{ . }}{{ end -}}
 {{- end }}
 

@@ -6,7 +6,7 @@
   {{- fail (printf "the name %q must start with a letter, and have at most 52 lower-case letters, digits and hyphens: choose another release name, or set fullnameOverride" $name) }}
 {{- end }}
 
-{{- if and .Values.image.tag (regexMatch "[:@][^/]*$" .Values.image.repository) }}
+{{- if and .Values.image.tag (include "dht.imagePin" .) }}
   {{- fail "image.repository already has a tag or digest: move it to image.tag" }}
 {{- end }}
 
