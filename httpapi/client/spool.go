@@ -11,7 +11,10 @@ import (
 )
 
 // spoolMemory is how many bytes a spool buffers before it writes to its file.
-const spoolMemory = 2 << 20
+const spoolMemory = 256 << 10
+
+// spoolBuffers holds buffers for reuse. One that grew for each partition would make garbage of five times the data.
+var spoolBuffers = sync.Pool{New: func() any { return new([spoolMemory]byte) }}
 
 // spoolBudget is the disk space that all spools of a backup or restore share.
 type spoolBudget struct {
@@ -51,36 +54,48 @@ type spool struct {
 	size     int64
 	file     *os.File // holds the first size-len(tail) bytes
 	reserved int64    // bytes taken from the budget
-	tail     []byte
-	full     bool // the file cannot be created or grow, so the caller must stop adding
+	buffer   *[spoolMemory]byte
+	tail     []byte // in buffer, unless the spool is full
+	full     bool   // the file cannot be created or grow, so the caller must stop adding
 }
 
 // add appends p. It never loses bytes: what does not fit into the file stays in memory.
 func (s *spool) add(p []byte) {
-	s.size, s.tail = s.size+int64(len(p)), append(s.tail, p...)
-	if len(s.tail) < spoolMemory || s.full {
-		return
+	if s.buffer == nil {
+		s.buffer = spoolBuffers.Get().(*[spoolMemory]byte)
+		s.tail = s.buffer[:0]
 	}
-	s.full = !s.budget.reserve(int64(len(s.tail)))
-	if s.full {
-		return
+	s.size += int64(len(p))
+	if len(s.tail)+len(p) >= spoolMemory && !s.full {
+		if s.spill(p) {
+			return
+		}
+		s.full = true
 	}
-	s.reserved += int64(len(s.tail))
-	s.full = s.writeTail() != nil
-	if !s.full {
-		s.tail = s.tail[:0]
-	}
+	s.tail = append(s.tail, p...)
 }
 
-func (s *spool) writeTail() (err error) {
+// spill writes the tail and then p to the file, and reports whether both have fitted. If not, the tail is unchanged.
+func (s *spool) spill(p []byte) bool {
+	size := int64(len(s.tail) + len(p))
+	if !s.budget.reserve(size) {
+		return false
+	}
+	s.reserved += size
 	if s.file == nil {
-		s.file, err = tempfile.Create(s.budget.dir, ".dht-spool-")
+		file, err := tempfile.Create(s.budget.dir, ".dht-spool-")
 		if err != nil {
-			return err
+			return false
+		}
+		s.file = file
+	}
+	for _, part := range [][]byte{s.tail, p} {
+		if _, err := s.file.Write(part); err != nil {
+			return false
 		}
 	}
-	_, err = s.file.Write(s.tail)
-	return err
+	s.tail = s.tail[:0]
+	return true
 }
 
 // reader returns everything that was added.
@@ -91,8 +106,11 @@ func (s *spool) reader() io.Reader {
 	return io.MultiReader(io.NewSectionReader(s.file, 0, s.size-int64(len(s.tail))), bytes.NewReader(s.tail))
 }
 
-// close deletes the file and returns its space to the budget.
+// close deletes the file, and returns its space to the budget. The spool and its readers must not be used again.
 func (s *spool) close() {
+	if s.buffer != nil {
+		spoolBuffers.Put(s.buffer)
+	}
 	if s.file != nil {
 		s.file.Close()
 	}

@@ -1,7 +1,11 @@
 package client
 
 import (
+	"bytes"
 	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"testing"
 )
 
@@ -58,6 +62,59 @@ func TestSpoolsShareASmallPartOfTheFreeSpace(t *testing.T) {
 	if got := fill(func() { disk.others = disk.size / 5 }); got != 4 {
 		t.Errorf("after others have taken a fifth of the disk, new spools have %d chunks, want 4", got)
 	}
+}
+
+// addRandom adds pieces of the given sizes, and returns all their bytes.
+func addRandom(s *spool, sizes ...int) (added []byte) {
+	random := rand.NewChaCha8([32]byte{byte(s.size)})
+	for _, size := range sizes {
+		piece := make([]byte, size)
+		_, _ = random.Read(piece)
+		s.add(piece)
+		added = append(added, piece...)
+	}
+	return added
+}
+
+func expectSpooled(t *testing.T, s *spool, want []byte) {
+	t.Helper()
+	if got, err := io.ReadAll(s.reader()); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("the spool returns %d bytes, which are not the %d that were added: %v", len(got), len(want), err)
+	}
+}
+
+func newRoomySpool(t *testing.T) *spool {
+	s := &spool{budget: &spoolBudget{dir: t.TempDir(), free: func(string) int64 { return 1 << 40 }}}
+	t.Cleanup(s.close)
+	return s
+}
+
+func TestSpoolMemoryDoesNotGrow(t *testing.T) {
+	s := newRoomySpool(t)
+	added := addRandom(s, 100, spoolMemory-101, 1, 0, 3*spoolMemory, 64<<10, 7)
+	expectSpooled(t, s, added)
+	if cap(s.tail) > spoolMemory {
+		t.Errorf("the spool has %d bytes of memory, want at most %d", cap(s.tail), spoolMemory)
+	}
+}
+
+func TestSpoolLosesNothingIfItsFileFails(t *testing.T) {
+	s := newRoomySpool(t)
+	added := addRandom(s, spoolMemory+5, 100)
+	readOnly := filepath.Join(t.TempDir(), "copy")
+	if err := os.WriteFile(readOnly, added[:spoolMemory+5], 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.file.Close()
+	var err error
+	if s.file, err = os.Open(readOnly); err != nil {
+		t.Fatal(err)
+	}
+	added = append(added, addRandom(s, spoolMemory, 9)...)
+	if !s.full {
+		t.Error("the spool is not full")
+	}
+	expectSpooled(t, s, added)
 }
 
 func TestSpoolsAreLimitedOnALargeDisk(t *testing.T) {
