@@ -85,9 +85,7 @@ func (p *crashPoint) step(name string) {
 		return
 	}
 	for _, victim := range p.victims {
-		d := p.machines.disk(victim)
-		d.failed.Store(true)
-		p.machines.setDisk(victim, d.files.CrashClone(vfs.CrashCloneCfg{}))
+		p.machines.disk(victim).failed.Store(true)
 		p.machines.c.net.kill(victim + ":1")
 	}
 	close(p.crashed)
@@ -235,6 +233,8 @@ func (m *machines) restart(dead []string, actor string, done <-chan struct{}) {
 		<-done
 	}
 	for _, name := range dead {
+		// Only now, because a sync that began before the kill may end after it, and its caller sees a success.
+		m.setDisk(name, m.disk(name).files.CrashClone(vfs.CrashCloneCfg{}))
 		m.open(name)
 	}
 }
