@@ -48,11 +48,13 @@ func (m *Monitor) OnStored(b Batch, now Instant) {
 	d.pending, d.since = d.pending-b.Writes, now
 }
 
-// OnDiskSample records how long the store took for a small batch. Samples during a transfer are ignored: the store is
-// busy then, and its latency says nothing about the disk.
+// OnDiskSample records how long the store took for a small batch. Samples during a transfer are ignored, because
+// a busy store would make a good disk look slow. But a disk that counts as slow already must be able to prove otherwise:
+// no write waits for its node, which may therefore need one transfer after another.
 func (m *Monitor) OnDiskSample(took time.Duration, now Instant) {
 	d := &m.disk
-	if d.chunkAt != 0 && now.Sub(d.chunkAt) <= m.thresholds.SuspectTimeout {
+	isInTransfer := d.chunkAt != 0 && now.Sub(d.chunkAt) <= m.thresholds.SuspectTimeout
+	if isInTransfer && m.slow.reason != SlowDisk {
 		return
 	}
 	d.batches.add(took)

@@ -142,6 +142,27 @@ func TestDiskLatencyIgnoresProbesDuringTransfer(t *testing.T) {
 	}
 }
 
+// No write waits for a slow node, so under load it may fall behind, and need a transfer, again and again.
+func TestSlowNodeRecoversWhileItGetsTransfers(t *testing.T) {
+	w := withSpareReplicas(t, 3001)
+	slow := w.node(w.raft.latest().Table[0].Target[0])
+	runWithChunks := func(d time.Duration) {
+		for range d / (100 * time.Millisecond) {
+			n := slow.core
+			n.health.OnWritesStarted(1, n.now)
+			n.health.OnStored(health.Batch{Writes: 1, Bytes: 1 << 20, HasChunk: true}, n.now)
+			w.runFor(t, 100*time.Millisecond)
+		}
+	}
+	slow.lag = 700 * time.Millisecond
+	w.waitUntil(t, "slow", slow.core.health.IsSlow)
+	slow.lag = 0
+	runWithChunks(20 * time.Second)
+	if slow.core.health.IsSlow() {
+		t.Error("the disk has been fast for 20 s, and the node still counts as slow")
+	}
+}
+
 // An operation of a client comes between two ticks. What has passed since the last tick is not the disk's time.
 func TestDiskLatencyExcludesTimeSinceLastTick(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
