@@ -14,9 +14,6 @@ import (
 	"pipelinedht/partition"
 )
 
-// keySetMemory is how many bytes of keys need no temporary file.
-const keySetMemory = 2 << 20
-
 // keySet holds the keys of a backup, however many, in a few MiB of memory.
 //
 // A backup has one sorted run of keys for each partition. The set stores the runs as they come, and spills them to a
@@ -59,7 +56,7 @@ func (s *keySet) add(key string) error {
 	s.tail = binary.AppendUvarint(s.tail, uint64(len(key)-shared))
 	s.tail = append(s.tail, key[shared:]...)
 	run.key, run.end = append(run.key[:0], key...), s.size()
-	if len(s.tail) < keySetMemory {
+	if len(s.tail) < spoolMemory {
 		return nil
 	}
 	return s.spill()
@@ -101,7 +98,7 @@ func (s *keySet) finish() error {
 	for i := range s.runs {
 		run := &s.runs[i]
 		run.key = run.key[:0]
-		run.in = bufio.NewReaderSize(io.NewSectionReader(all, run.start, run.end-run.start), keySetMemory/len(s.runs))
+		run.in = bufio.NewReaderSize(io.NewSectionReader(all, run.start, run.end-run.start), spoolMemory/len(s.runs))
 	}
 	return nil
 }

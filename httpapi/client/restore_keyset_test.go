@@ -30,7 +30,7 @@ func TestKeySetFindsExactlyItsKeysInBoundedMemory(t *testing.T) {
 		s := newKeySet(7)
 		defer s.close()
 		keys, err := fillKeySet(s, count)
-		if err != nil || cap(s.tail) > 2*keySetMemory {
+		if err != nil || cap(s.tail) > 2*spoolMemory {
 			t.Fatalf("%d keys take %d bytes of memory: %v", count, cap(s.tail), err)
 		}
 		for i, key := range keys {

@@ -11,7 +11,7 @@ import (
 )
 
 // spoolMemory is how many bytes a spool buffers before it writes to its file.
-const spoolMemory = 256 << 10
+const spoolMemory = 2 << 20
 
 // spoolBuffers holds buffers for reuse. One that grew for each partition would make garbage of five times the data.
 var spoolBuffers = sync.Pool{New: func() any { return new([spoolMemory]byte) }}
@@ -106,7 +106,7 @@ func (s *spool) reader() io.Reader {
 	return io.MultiReader(io.NewSectionReader(s.file, 0, s.size-int64(len(s.tail))), bytes.NewReader(s.tail))
 }
 
-// close deletes the file, and returns its space to the budget. The spool and its readers must not be used again.
+// close deletes the file, and returns its space to the budget. The spool's readers must not be used again.
 func (s *spool) close() {
 	if s.buffer != nil {
 		spoolBuffers.Put(s.buffer)
@@ -115,4 +115,5 @@ func (s *spool) close() {
 		s.file.Close()
 	}
 	s.budget.release(s.reserved)
+	*s = spool{budget: s.budget} // a second close must not give the buffer to two spools
 }

@@ -98,6 +98,17 @@ func TestSpoolMemoryDoesNotGrow(t *testing.T) {
 	}
 }
 
+func TestSpoolsShareNoBufferAfterASecondClose(t *testing.T) {
+	closed := newRoomySpool(t)
+	addRandom(closed, 10)
+	closed.close()
+	closed.close()
+	first, second := newRoomySpool(t), newRoomySpool(t)
+	added := addRandom(first, 10)
+	second.add(make([]byte, 10))
+	expectSpooled(t, first, added)
+}
+
 func TestSpoolLosesNothingIfItsFileFails(t *testing.T) {
 	s := newRoomySpool(t)
 	added := addRandom(s, spoolMemory+5, 100)
