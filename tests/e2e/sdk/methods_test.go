@@ -12,7 +12,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -130,9 +129,13 @@ func TestSDKMethods(t *testing.T) {
 func TestSDKsAcceptCAOfManual(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "openssl")
-	blocks := harness.ReadPage(t, "docs/reference/clients.md").Blocks
-	block := blocks[slices.IndexFunc(blocks, func(b harness.CodeBlock) bool { return strings.HasPrefix(b.Text, "openssl") })]
-	cmd := exec.Command("sh", "-ec", block.Text+"\nopenssl verify -x509_strict -CAfile ca.crt node.crt")
+	script := "NAME=node ADDRESS=127.0.0.1,DNS:localhost\n"
+	for _, block := range harness.ReadPage(t, "docs/operations/production.md").Blocks {
+		if start := strings.Index(block.Text, "openssl req"); start >= 0 {
+			script += block.Text[start:] + "\n"
+		}
+	}
+	cmd := exec.Command("sh", "-ec", script+"openssl verify -x509_strict -CAfile ca.crt node.crt")
 	cmd.Dir = harness.Dir(t, "ca")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
