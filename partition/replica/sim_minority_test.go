@@ -64,7 +64,6 @@ func newMinority(seed uint64) *minority {
 			m.outside = append(m.outside, n)
 		}
 	}
-	m.after(time.Second, m.disturb)
 	return m
 }
 
@@ -133,8 +132,13 @@ func (m *minority) breakLink(link [2]partition.NodeID, d time.Duration, holds bo
 
 // play returns the longest time for which a partition was not served.
 func (m *minority) play() (longest time.Duration, err error) {
-	death := time.Duration(m.rng.Int64N(int64(minorityFaults))) + 2*time.Second
-	m.after(death, func() {
+	// Any node's first map may be late, and that must not count as a fault of the minority.
+	if err := m.runUntil(maxMapDelay); err != nil {
+		return 0, err
+	}
+	m.after(time.Second, m.disturb)
+	death := m.now + time.Duration(m.rng.Int64N(int64(minorityFaults))) + 2*time.Second
+	m.after(death-m.now, func() {
 		m.over = true
 		for _, n := range m.inside {
 			n.dead = true

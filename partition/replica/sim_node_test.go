@@ -421,7 +421,7 @@ func (n *simNode) pollMaps() {
 	life := n.life
 	delay := time.Duration(1+w.rng.IntN(20)) * time.Millisecond
 	if !w.calm && w.rng.IntN(10) == 0 {
-		delay = time.Duration(w.rng.IntN(3000)) * time.Millisecond
+		delay = time.Duration(w.rng.IntN(int(maxMapDelay.Milliseconds()))) * time.Millisecond
 	}
 	w.after(delay, func() {
 		if n.life != life {

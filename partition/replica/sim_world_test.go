@@ -61,6 +61,8 @@ const (
 
 	simLarge = 250         // size from which a blackholed path loses a message
 	simBreak = time.Second // after which a jammed connection breaks
+
+	maxMapDelay = 3 * time.Second
 )
 
 func newWorld(seed uint64) *world {
