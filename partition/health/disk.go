@@ -18,7 +18,7 @@ type disk struct {
 // Batch describes writes that were stored together.
 type Batch struct {
 	Writes   int
-	Bytes    int  // of their log entries
+	Bytes    int  // of their log entries and chunks
 	HasChunk bool // of a transfer
 }
 

@@ -126,14 +126,14 @@ func (s *slowness) extend(reason Reason, cooldown time.Duration, now Instant) {
 		s.episodes = min(s.episodes+1, maxEpisodes)
 	}
 	s.reason = reason
+	until := now
 	switch {
 	case reason != SlowNetwork:
-		s.until = now.Add(cooldown << (s.episodes - 1))
+		until = now.Add(cooldown << (s.episodes - 1))
 	case s.episodes > 1:
-		s.until = now.Add(cooldown << (s.episodes - 2))
-	default:
-		s.until = now
+		until = now.Add(cooldown << (s.episodes - 2))
 	}
+	s.until = max(s.until, until) // the network's shorter cooldown must not end the disk's
 }
 
 // DegradedNodes returns the nodes with a slow disk or network, this one included; nil if there are none.

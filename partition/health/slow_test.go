@@ -39,3 +39,23 @@ func TestDegradedNodes(t *testing.T) {
 		})
 	}
 }
+
+func TestBriefNetworkFaultKeepsCooldownOfDisk(t *testing.T) {
+	c := newCluster(3)
+	for range 15 {
+		c.OnDiskSample(700*time.Millisecond, c.now)
+		c.run(time.Second)
+	}
+	for range 5 {
+		c.OnDiskSample(2*time.Millisecond, c.now)
+	}
+	c.run(time.Second, behavior{report: Report{Disk: 1, BadPath: true}})
+	c.run(20 * time.Second)
+	if !c.IsSlow() {
+		t.Error("the node is back after 20 s")
+	}
+	c.run(time.Minute)
+	if c.IsSlow() {
+		t.Error("the node is still slow after its cooldown")
+	}
+}

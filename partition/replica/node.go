@@ -332,7 +332,10 @@ func (n *Node) Stored(writes []Write, now health.Instant) {
 func batchOf(writes []Write) health.Batch {
 	b := health.Batch{Writes: len(writes)}
 	for i := range writes {
-		b.HasChunk = b.HasChunk || writes[i].Chunk != nil
+		if chunk := writes[i].Chunk; chunk != nil {
+			b.HasChunk = true
+			b.Bytes += chunk.size()
+		}
 		for j := range writes[i].Entries {
 			b.Bytes += writes[i].Entries[j].Size()
 		}

@@ -114,6 +114,8 @@ func TestSlowNodeDoesNotFlapWithOldRelease(t *testing.T) {
 	}
 }
 
+var largeChunk = &Chunk{Journal: [][]byte{make([]byte, 16<<20)}}
+
 // A disk that stores 125 MB/s needs 130 ms for a value of 16 MiB. Nodes without such values need 2 ms for a batch.
 func TestDiskLatencyIgnoresLargeBatches(t *testing.T) {
 	m, now := health.NewMonitor(1, health.DefaultThresholds(), start), start
@@ -125,6 +127,13 @@ func TestDiskLatencyIgnoresLargeBatches(t *testing.T) {
 	}
 	if latency := m.DiskLatency(); latency != 0 {
 		t.Errorf("large batches count for the disk: latency bucket %d", latency)
+	}
+}
+
+// A slow disk is measured during transfers too, but a large chunk must not restart its cooldown.
+func TestLargeChunkIsALargeBatch(t *testing.T) {
+	if b := batchOf([]Write{{Chunk: largeChunk}}); b.Bytes < 16<<20 {
+		t.Errorf("a batch with a chunk of 16 MiB has %d bytes", b.Bytes)
 	}
 }
 
@@ -150,7 +159,7 @@ func TestSlowNodeRecoversWhileItGetsTransfers(t *testing.T) {
 		for range d / (100 * time.Millisecond) {
 			n := slow.core
 			n.health.OnWritesStarted(1, n.now)
-			n.health.OnStored(health.Batch{Writes: 1, Bytes: 1 << 20, HasChunk: true}, n.now)
+			n.health.OnStored(batchOf([]Write{{Chunk: largeChunk}}), n.now)
 			w.runFor(t, 100*time.Millisecond)
 		}
 	}
