@@ -98,6 +98,17 @@ func TestSpoolMemoryDoesNotGrow(t *testing.T) {
 	}
 }
 
+func TestSpoolsReuseTheirBuffers(t *testing.T) {
+	s, line := newRoomySpool(t), []byte("line")
+	allocations := testing.AllocsPerRun(100, func() {
+		s.add(line)
+		s.close()
+	})
+	if allocations > 0 {
+		t.Errorf("each spool takes %v allocations", allocations)
+	}
+}
+
 func TestSpoolsShareNoBufferAfterASecondClose(t *testing.T) {
 	closed := newRoomySpool(t)
 	addRandom(closed, 10)
