@@ -66,17 +66,27 @@ func (r *localReplica) breaksTie(set []partition.NodeID) bool {
 	if r.blockedSince == 0 {
 		r.blockedSince = n.now
 	}
-	if n.now.Sub(r.blockedSince) < n.cfg.AckTimeout || r.requiredSpread() == spread.TwoZones ||
-		len(spread.Up(n.m, r.row.InSync, n.cfg.Self)) > 2 || len(r.spares(set)) > 0 {
+	if r.requiredSpread() == spread.TwoZones || len(spread.Up(n.m, r.row.InSync, n.cfg.Self)) > 2 || len(r.spares(set)) > 0 {
 		return false
 	}
+	return r.hearsOthers() && n.now.Sub(r.blockedSince) >= n.cfg.AckTimeout
+}
+
+// hearsOthers reports whether this node has heard the rest of the cluster while blocked, or there is none. The first
+// message counts only after SuspectTimeout: a node that was cut off may hear its partner a moment after the others.
+func (r *localReplica) hearsOthers() bool {
+	n := r.node
 	hasOthers := false
 	for _, p := range n.m.Peers {
-		if !slices.Contains(r.row.InSync, p.ID) && !n.m.IsSilent(p.ID) {
-			hasOthers = true
-			if n.peer(p.ID).health.LastGrant() > r.blockedSince {
-				return true
+		if slices.Contains(r.row.InSync, p.ID) || n.m.IsSilent(p.ID) {
+			continue
+		}
+		hasOthers = true
+		if n.peer(p.ID).health.LastGrant() > r.blockedSince {
+			if r.heardOthersAt < r.blockedSince {
+				r.heardOthersAt = n.now
 			}
+			return n.now.Sub(r.heardOthersAt) >= n.cfg.SuspectTimeout
 		}
 	}
 	return !hasOthers
@@ -143,6 +153,7 @@ func (r *localReplica) onSuspect(from partition.NodeID) {
 // secondOpinions is the state of a replica that waits for a second opinion, or gives one. It lasts for one term.
 type secondOpinions struct {
 	blockedSince  health.Instant                      // since when it wants to drop a replica and may not
+	heardOthersAt health.Instant                      // see hearsOthers; void if it is before blockedSince
 	suspects      map[partition.NodeID]health.Instant // when each node last sent Suspect
 	suspectSentAt health.Instant                      // when this node last did
 }

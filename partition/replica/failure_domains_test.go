@@ -124,6 +124,26 @@ func TestTieOfTwoReplicasGoesToConnectedOne(t *testing.T) {
 	}
 }
 
+// The network comes back, but not on all links in the same instant.
+func TestReconnectedNodeWaitsForItsPartnerBeforeBreakingTie(t *testing.T) {
+	for first, partner := range map[partition.NodeID]partition.NodeID{1: 2, 2: 1} {
+		w := zonedWorld(t, "---", 2)
+		w.cut(1, 2, 3)
+		w.cut(2, 3)
+		w.runFor(t, 8*time.Second)
+		clear(w.cuts)
+		w.cut(partner, first, 3)
+		third := w.node(first).core.peer(3).health
+		before := third.LastGrant()
+		w.waitUntil(t, "heard", func() bool { return third.LastGrant() > before })
+		w.runFor(t, 300*time.Millisecond)
+		clear(w.cuts)
+		w.runFor(t, 5*time.Second)
+		w.waitForWrite(t, 1, 2)
+		w.expectMinInSync(t, 2)
+	}
+}
+
 // Node 3 is alone in its zone. Only the word of the Raft leader lets the other zone write without it.
 func TestWritesNeedTwoZonesUntilOneIsDown(t *testing.T) {
 	for name, fail := range map[string]func(w *world, n *simNode){
