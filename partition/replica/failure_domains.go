@@ -69,6 +69,7 @@ func (r *localReplica) breaksTie(set []partition.NodeID) bool {
 	if r.requiredSpread() == spread.TwoZones || len(spread.Up(n.m, r.row.InSync, n.cfg.Self)) > 2 || len(r.spares(set)) > 0 {
 		return false
 	}
+	// hearsOthers comes first, so that its wait runs beside the AckTimeout.
 	return r.hearsOthers() && n.now.Sub(r.blockedSince) >= n.cfg.AckTimeout
 }
 

@@ -24,7 +24,7 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 	budget := new(rpc.ValueBudget)
 	byPrimary := make(map[partition.NodeID][]*partition.Request)
 	for _, req := range requests {
-		req.Err = routes.checkLevel(&req.Op)
+		req.Err = routes.checkLevelOf(&req.Op)
 		if req.Err != nil {
 			continue
 		}

@@ -84,9 +84,9 @@ func (routes *Routes) CheckPartitions(partitions ...partition.ID) error {
 	return nil
 }
 
-// checkLevel fails if some node is too old to know the operation. The feature level never falls, so in that case
+// checkLevelOf fails if some node is too old to know the operation. The feature level never falls, so in that case
 // no earlier attempt has been sent either.
-func (routes *Routes) checkLevel(op *partition.Op) error {
+func (routes *Routes) checkLevelOf(op *partition.Op) error {
 	if op.Kind != partition.OpAdd && !op.KeepEnd {
 		return nil
 	}

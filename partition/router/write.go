@@ -70,7 +70,7 @@ func (w *writeAttempts) run(retry *retrier) (partition.Outcome, partition.Info, 
 		}
 		p := routes.PartitionOf(w.Op.Key)
 		info := routes.info(p)
-		err = routes.checkLevel(&w.Op)
+		err = routes.checkLevelOf(&w.Op)
 		if err != nil {
 			return partition.Outcome{}, info, err
 		}
