@@ -105,7 +105,7 @@ var goFile = regexp.MustCompile("`([\\w/*]+\\.go)`")
 func TestGuidesNameFilesThatExist(t *testing.T) {
 	t.Parallel()
 	root := os.DirFS(moduleRoot)
-	for _, guide := range []string{"CONTRIBUTING.md", "ARCHITECTURE.md", "tests/chaos/README.md"} {
+	for _, guide := range []string{"CONTRIBUTING.md", "ARCHITECTURE.md", "docs/testing.md", "tests/chaos/README.md"} {
 		text, err := fs.ReadFile(root, guide)
 		harness.Must(t, err)
 		named := goFile.FindAllSubmatch(text, -1)
