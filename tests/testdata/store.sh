@@ -17,6 +17,7 @@
 #     sh tests/testdata/store.sh dht-e494e57c e494e57c
 #     sh tests/testdata/store.sh dht-011edbca 011edbca
 #     sh tests/testdata/store.sh dht-38d71203 38d71203
+#     sh tests/testdata/store.sh dht-3ba6807a 3ba6807a
 #
 # alone.txt and cluster.txt have a line for each key: its path, its ETag and the SHA-256 of its value. A key that was deleted
 # has neither. If the program knows zones, the node peerN is in the zone zoneN. The archives before 1b4f7b5d have no backup.
