@@ -20,7 +20,19 @@ import (
 const maxInjections = 30
 
 // TestPlantedFaultsAreCaught runs nodes with one rule of the replication protocol disabled. The history of the
-// matching fault must show a violation. README.md says why the other rules are not here.
+// matching fault must show a violation.
+//
+// Package node plants the bugs that need drifting clocks or waiters. Seven are planted only in the protocol's
+// simulation, because whole nodes would rarely expose them:
+//
+//	take early           The old primary must serve a read in the last third of a second of its lease.
+//	read without check   A read must meet a write that is stored but not committed.
+//	grant before up      Nodes ignore grants from an incarnation that their map lacks, so this alone does no harm.
+//	ack across terms     An acknowledgement must stay in flight while its receiver loses and regains the primary role.
+//	                     The connection times out first.
+//	forget committed     A rolled-back node must lead alone, and clients then see old values anyway.
+//	forget sums          An add's response must be lost just as its primary fails.
+//	keep nothing         It costs only a needless snapshot, which clients do not see.
 func TestPlantedFaultsAreCaught(t *testing.T) {
 	t.Parallel()
 	seed := soak.Seed(t)
