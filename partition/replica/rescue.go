@@ -24,6 +24,14 @@ import (
 // A replica learns a moment late that its newest entries are committed. After a crash they look like entries that
 // never were, which any crash of a primary may leave behind. So they are rescued only if some replica on this node
 // has proof of a rollback. A replica without proof waits a moment for another to find it.
+//
+// The rescue has limits, so operators are told to start a restored node last:
+//
+//   - The proof needs the primary's log, which has the last 256 writes and a list of the keys that changed before them.
+//     That list may grow to about 1/8 of the partition. Once it overflows, the rollback may go unnoticed, and deleted keys
+//     may come back.
+//   - Without any proof, a crashed node's last second of writes is lost silently.
+//   - A key may come back if it was changed after the image, and then deleted on the restored node.
 
 // rescues is the state that the rescues of a node share.
 type rescues struct {
