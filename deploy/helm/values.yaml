@@ -41,7 +41,8 @@ auth:
   # you install.
   nodeCertsSecretName: ""
 
-# TLS for clients.
+# TLS for clients. The certificate need not name the pods: backups, restores, watches and "dht verify" then go through
+# the Service.
 tls:
   secretName: "" # a Secret with tls.crt and tls.key, for NAME.NAMESPACE.svc
   clientCASecretName: "" # a Secret with ca.crt, whose client certificates replace tokens

@@ -14,7 +14,8 @@
 //
 // The subcommand size measures nodes with far more data than memory. It has its own parts and flags: see size.go.
 //
-// Data directories are in TMPDIR, which must be on a real disk for fsync to be meaningful.
+// Data directories are in TMPDIR, which must be on a real disk for fsync to be meaningful. To see where the time goes,
+// run a part under perf record -g.
 package main
 
 import (
