@@ -23,6 +23,8 @@ import (
 //	leases       how many nodes a primary needs lease grants from, on average
 //	successors   how many nodes take over from a failed one, on average
 //	peak         primaries on one node after the worst failure, relative to the mean
+//
+// The last two assume that each partition's first follower takes over. A real failover spreads over all followers.
 func BenchmarkLargeCluster(b *testing.B) {
 	for _, partitions := range []int{1024, 4096, 16384} {
 		c := newModelCluster(b, 300, partitions)

@@ -32,6 +32,8 @@ func (r *Raft) LastBackup() LastBackup {
 	return r.machine.state.LastBackup
 }
 
+// maxBackupMarks bounds the marks in the state. A repository whose mark was pushed out gets a full backup next. That
+// takes about 100 backups into other repositories.
 const maxBackupMarks = 128
 
 // BackupMark tells the nodes that incremental backups are being taken. Its random ID shows whether a backup's position

@@ -83,7 +83,7 @@ func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory 
 		return txn.Response{}, err
 	}
 	defer slot.Release()
-	if reads {
+	if reads { // each takes memory for its results, and all together at most half of that for large values
 		reader, err := s.readers.Admit(ctx, 1)
 		if err != nil {
 			return txn.Response{}, err
