@@ -18,6 +18,7 @@
 #     sh tests/testdata/store.sh dht-011edbca 011edbca
 #     sh tests/testdata/store.sh dht-38d71203 38d71203
 #     sh tests/testdata/store.sh dht-3ba6807a 3ba6807a
+#     sh tests/testdata/store.sh dht-db37bdfb db37bdfb
 #
 # alone.txt and cluster.txt have a line for each key: its path, its ETag and the SHA-256 of its value. A key that was deleted
 # has neither. If the program knows zones, the node peerN is in the zone zoneN. The archives before 1b4f7b5d have no backup.
