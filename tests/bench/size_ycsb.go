@@ -87,6 +87,7 @@ func (s *sizeBench) runWorkloads(name string, f fixture) {
 	if s.pebble {
 		bare = s.startPebble(f.data)
 	}
+	// Bare Pebble's files are not warmed. If both stores do not fit in the page cache, the comparison favours the nodes.
 	s.warmPageCache(slices.Concat(f.nodes, other.nodes)...)
 	for _, w := range s.workloads() {
 		ours := s.ycsbRow(name, w, f)

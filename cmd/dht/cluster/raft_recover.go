@@ -58,7 +58,7 @@ This is lost:
 
 The more up-to-date node has the higher Raft term, or the same term and the higher index. If a node
 of the old cluster comes back later, it serves nothing, and says that the cluster was recovered. Recover it in
-the same way, and make it join.
+the same way, and make it join. Do not start a majority of the old voters together: they can revive the old cluster.
 
 If a node does not start because its Raft directory is damaged, and no other node has its data: move that directory
 away, run dht raft recover --data-dir DIR as the node's user, and start the node.`

@@ -11,7 +11,8 @@ import (
 
 // A .env file has no standard. The plain reading is what the dotenv libraries and Docker Compose have in common, and
 // where they differ there is a warning. Variables are not expanded: the environment of an import is not that of the
-// application.
+// application. A file may have comments, "export" before a name, and quoted values of several lines. In double quotes,
+// \n, \r, \t, \", \\ and \$ are escapes.
 //
 // Messages never quote more of a line than its name, because such files hold passwords.
 

@@ -21,7 +21,7 @@ import (
 
 var (
 	separators = []byte(",;\t|")
-	// separatorLine tells Excel the separator.
+	// separatorLine is a first line such as sep=;, which Excel obeys. So does an import without --separator.
 	separatorLine = regexp.MustCompile(`^"?[sS][eE][pP]=([\t -~])"?$`)
 	// ruleLine is the line below the header of a table that is drawn in text, such as |---|:--| or ----+----.
 	ruleLine = regexp.MustCompile(`\A(?:.*\n){1,5}[| :]*---+[ :]*[|+][-|+ :]+\r?\n`)

@@ -18,7 +18,7 @@ func Keys(p *cli.Program) *cobra.Command {
 	prefixFlag := f.PrefixFlag(cli.PrefixOperandUsage)
 	limit := addLimitFlag(f, "`N` list only the first N keys")
 	encoded.AddTo(f, "PREFIX")
-	local := f.Bool("local", false, "list only the keys for which this node is primary, unordered")
+	local := f.Bool("local", false, "list only the keys for which this node is primary")
 	outFormat := f.OutputFlag()
 	var node cli.Remote
 	cmd := &cobra.Command{

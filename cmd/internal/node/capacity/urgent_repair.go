@@ -24,7 +24,8 @@ func awaitsReplica(m *partition.Map, row *partition.Row) bool {
 }
 
 // isUrgent reports whether a partition's writes wait for its new replica on the node. If the target has more new
-// replicas than the minimum needs, only the first ones are urgent.
+// replicas than the minimum needs, only the first ones are urgent. A stale replica counts as existing, even on a full
+// node. A partition that waits for such a replica refuses writes until that node has room.
 func isUrgent(m *partition.Map, row *partition.Row, node partition.NodeID) bool {
 	ahead, isNew := replicasAhead(row, node)
 	return isNew && ahead < row.MinInSync && awaitsReplica(m, row)
