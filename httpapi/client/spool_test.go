@@ -98,15 +98,19 @@ func TestSpoolMemoryDoesNotGrow(t *testing.T) {
 	}
 }
 
+// A sync.Pool may drop any buffer, and under the race detector it drops one in four, so one reuse is all that is certain.
 func TestSpoolsReuseTheirBuffers(t *testing.T) {
-	s, line := newRoomySpool(t), []byte("line")
-	allocations := testing.AllocsPerRun(100, func() {
-		s.add(line)
+	s := newRoomySpool(t)
+	seen := map[*[spoolMemory]byte]bool{} // keeps the buffers alive, so that no new one gets the address of an old one
+	for range 50 {
+		s.add([]byte("line"))
+		if seen[s.buffer] {
+			return
+		}
+		seen[s.buffer] = true
 		s.close()
-	})
-	if allocations > 0 {
-		t.Errorf("each spool takes %v allocations", allocations)
 	}
+	t.Errorf("each of %d spools has got a new buffer", len(seen))
 }
 
 func TestSpoolsShareNoBufferAfterASecondClose(t *testing.T) {
