@@ -101,13 +101,14 @@ func TestSpoolMemoryDoesNotGrow(t *testing.T) {
 // A sync.Pool may drop any buffer, and under the race detector it drops one in four, so one reuse is all that is certain.
 func TestSpoolsReuseTheirBuffers(t *testing.T) {
 	s := newRoomySpool(t)
-	seen := map[*[spoolMemory]byte]bool{} // keeps the buffers alive, so that no new one gets the address of an old one
+	seen := map[*byte]bool{} // keeps the buffers alive, so that no new one gets the address of an old one
 	for range 50 {
 		s.add([]byte("line"))
-		if seen[s.buffer] {
+		address := &s.tail[0]
+		if seen[address] {
 			return
 		}
-		seen[s.buffer] = true
+		seen[address] = true
 		s.close()
 	}
 	t.Errorf("each of %d spools has got a new buffer", len(seen))
