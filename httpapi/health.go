@@ -31,3 +31,13 @@ func (s *Server) health(check func() error) handler {
 		return codedErrorf(http.StatusServiceUnavailable, code, "not ready: %s", reason)
 	}
 }
+
+// setSickHeader tells clients that the cluster bypasses this node, so that they can prefer another.
+func (s *Server) setSickHeader(w http.ResponseWriter) {
+	if s.sickness == nil {
+		return
+	}
+	if cause := s.sickness(); cause != "" {
+		setHeader(w, "DHT-Sick", cause)
+	}
+}

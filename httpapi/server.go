@@ -41,6 +41,9 @@ type Config struct {
 	Access       *Access // nil allows everything to all clients
 	Limits       Limits
 	Pauses       Pauses // nil: the node is never paused
+	// Sickness returns why the cluster bypasses this node, in one word such as "disk", or "" if it does not. Responses
+	// carry the word in the header DHT-Sick. It is called for every request, so it must be cheap. It may be nil.
+	Sickness func() string
 	// Registry gets the Server's metrics, and /metrics shows it. If it is nil, the Server makes its own.
 	Registry *prometheus.Registry
 	Logger   *slog.Logger // nil means slog.Default()
@@ -54,6 +57,7 @@ type Server struct {
 	origins      origins
 	service      *kv.Service
 	pauses       Pauses
+	sickness     func() string
 
 	http    *http.Server
 	router  *mux.Router // every route but /db/{key}
@@ -98,6 +102,7 @@ func New(cfg Config) *Server {
 		origins:      newOrigins(cfg.AllowOrigins),
 		service:      cfg.Service,
 		pauses:       cfg.Pauses,
+		sickness:     cfg.Sickness,
 		conns:        newConnections(cfg.Service.Limits().Connections),
 		limiter:      newLimiter(cfg.Service),
 		audit:        newAuditor(cfg.Service, cfg.Logger),
