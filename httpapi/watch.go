@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bufio"
+	"errors"
 	"net/http"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -75,12 +76,26 @@ func (s *watchHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuer
 		return nil
 	}
 	err = watch.Run(r.Context(), o)
-	if !o.started {
+	if !o.started && !endsInStream(r, of, err) {
 		return err
 	}
 	o.writeLine(endEvent(err))
 	_ = o.Flush() // an error does not matter, because the client may be gone
 	return nil
+}
+
+// endsInStream reports whether a watch that could not start gets 200 and err as its only line, instead of 503.
+//
+// A watch should outlast a quorum loss. The node cannot just keep it open, because it may be the only one that is cut
+// off. But clients up to 0.15.0 give up after a minute of 503. When a stream ends, they try the next node, and begin
+// that minute anew. They pin their cluster, which tells them from scripts that rely on the status.
+func endsInStream(r *http.Request, feed partition.Feed, err error) bool {
+	if wantsEvents(r.Header) {
+		return false // see refuseEventSource
+	}
+	resumes := feed.Since != partition.Checkpoint{}
+	pinsCluster := r.Header.Get(clusterHeader) != ""
+	return resumes && pinsCluster && errors.Is(err, partition.ErrNodesMissing)
 }
 
 func (o *watchWriter) Put(p partition.ID, e kv.Entry) error {
