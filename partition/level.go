@@ -14,7 +14,7 @@ import (
 type Level int
 
 // NewestLevel is the level of this release.
-const NewestLevel Level = 7
+const NewestLevel Level = 8
 
 // AddLevel introduces OpAdd, Op.KeepEnd, LogRecord.Sum, and the RPC that reports the progress of idle changefeeds.
 const AddLevel Level = 2
@@ -46,6 +46,9 @@ const IndexLevel Level = 7
 
 // IncrementLevel introduces incremental backups, and the time of the last restore point in Raft's state.
 const IncrementLevel Level = 7
+
+// LinkLevel introduces the messages by which nodes tell a bad link between two of them from a sick node.
+const LinkLevel Level = 8
 
 // CheckLevel fails if the cluster has not reached a feature level, and names the nodes that hold it back. The error is
 // both ErrUnavailable and errors.ErrUnsupported, so that clients can tell that a retry will not help.
