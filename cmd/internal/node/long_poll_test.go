@@ -42,6 +42,30 @@ func TestCutOffNodeEndsItsLongPollsAndWatches(t *testing.T) {
 	}
 }
 
+// Clients keep a watch for as long as they hear that nodes are missing. So the node must say it before they time out.
+func TestWatchThatResumesWithoutQuorumLearnsWhySoon(t *testing.T) {
+	for how, cutOff := range map[string]func(*network, string, string) func(){
+		"connections hang": (*network).stall, "connections break": (*network).partition,
+	} {
+		runSim(t, func(c *cluster) {
+			c.startThree()
+			c.awaitVoters(abc)
+			defer cutOff(c.net, "c:1", "")()
+			c.awaitQuorumLoss("c")
+
+			for range 4 {
+				start := time.Now()
+				got := describe(c.client("c").DoContext(c.ctx, "GET", "/db?watch&since=00000000000000c1-7", nil, "DHT-Cluster", "*"))
+				expectWords(t, got, "200 ", `"code":"nodes_missing"`)
+				if took := time.Since(start); took > 2*time.Second {
+					t.Errorf("%s: the response took %v", how, took)
+				}
+				time.Sleep(10 * time.Second)
+			}
+		})
+	}
+}
+
 func TestLongPollInServedPartitionOutlastsQuorumLoss(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startUnreplicated()
