@@ -1,5 +1,5 @@
 #!/bin/sh
-# Stores what tests/e2e/compat expects every later release to open: one node, its backup, and a cluster of three.
+# Stores what tests/e2e/compat expects every later release to open: one node, its backups, and a cluster of three.
 #
 #     sh tests/testdata/store.sh PROGRAM RELEASE [FLAG...]
 #
@@ -19,9 +19,11 @@
 #     sh tests/testdata/store.sh dht-38d71203 38d71203
 #     sh tests/testdata/store.sh dht-3ba6807a 3ba6807a
 #     sh tests/testdata/store.sh dht-db37bdfb db37bdfb
+#     sh tests/testdata/store.sh dht-dad45d25 dad45d25
 #
 # alone.txt and cluster.txt have a line for each key: its path, its ETag and the SHA-256 of its value. A key that was deleted
-# has neither. If the program knows zones, the node peerN is in the zone zoneN. The archives before 1b4f7b5d have no backup.
+# has neither. If the program knows zones, the node peerN is in the zone zoneN. The archives before 1b4f7b5d have no backup,
+# and those before dad45d25 no repository. That has a full point, with the keys of full.txt, and an increment up to alone.txt.
 set -eu
 program=$1 release=$2
 shift 2
@@ -78,7 +80,12 @@ if [ $# -gt 0 ]; then # a key that is too long for others
     long=$(text l 10000 | tr "\n" l)
     echo long | put 19871 "$long"
 fi
+note 19871 full.txt $all ${long:-}
+"$program" backup repository/ --addr localhost:19871 >backup.txt
 for i in 3 7 20; do delete 19871 "key-$i"; done
+echo later | put 19871 key-5
+transfer 19871 later
+"$program" backup repository/ --addr localhost:19871 >backup.txt
 note 19871 alone.txt $all ${long:-}
 "$program" backup alone.zst --addr localhost:19871 >backup.txt
 kill "$(cat alone.pid)"
@@ -100,4 +107,4 @@ add 19873 counter
 transfer 19873 later
 note 19872 cluster.txt $all
 kill -9 "$(cat peer1.pid)" "$(cat peer2.pid)"
-tar -czf "$here/$release.tar.gz" alone.txt alone.zst cluster.txt alone peer1 peer2 peer3
+tar -czf "$here/$release.tar.gz" alone.txt alone.zst full.txt repository cluster.txt alone peer1 peer2 peer3
