@@ -50,6 +50,9 @@ const IncrementLevel Level = 7
 // LinkLevel introduces the messages by which nodes tell a bad link between two of them from a sick node.
 const LinkLevel Level = 8
 
+// LossLevel introduces positions of backups that say when data was last given up.
+const LossLevel Level = 8
+
 // CheckLevel fails if the cluster has not reached a feature level, and names the nodes that hold it back. The error is
 // both ErrUnavailable and errors.ErrUnsupported, so that clients can tell that a retry will not help.
 func (m *Map) CheckLevel(level Level) error {

@@ -69,6 +69,9 @@ func (r *Router) tryCut(ctx context.Context, routes *Routes, steps []rpc.CutStep
 	cut.Position = txn.CutPosition{Cluster: routes.Cluster, Last: make([]partition.EntryID, len(routes.Table))}
 	for _, row := range routes.Table {
 		cut.Holders = append(cut.Holders, row.Primary)
+		if routes.Level >= partition.LossLevel {
+			cut.Position.LostAt = max(cut.Position.LostAt, row.LostAt())
+		}
 	}
 	byPrimary := routes.led()
 	for _, kind := range steps {

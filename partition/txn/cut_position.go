@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"slices"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/wire"
@@ -18,6 +19,31 @@ type CutPosition struct {
 	// is rolled back as a whole assigns the same entry IDs again, but has then forgotten the mark too.
 	Mark uint64
 	Last []partition.EntryID // by partition: the last entry in its view
+	// LostAt is the highest partition.Row.LostAt. It is 0 before partition.LossLevel.
+	LostAt partition.Version
+}
+
+// BegunAt returns the ring version at which the latest term in Last began.
+func (p CutPosition) BegunAt() (version partition.Version) {
+	for _, id := range p.Last {
+		version = max(version, partition.Version(id.Term)) // a term is the version of its start
+	}
+	return version
+}
+
+// HasGivenUpSince reports whether data was given up after an earlier cut of the same cluster. The terms of that cut rule
+// out an old loss, in case it is from before partition.LossLevel.
+func (p CutPosition) HasGivenUpSince(earlier CutPosition) bool {
+	return p.LostAt > max(earlier.LostAt, earlier.BegunAt())
+}
+
+// IsBehind reports whether the entry IDs prove that a partition has lost entries of an earlier cut of the same cluster.
+// They cannot once new writes have passed the lost sequences in every partition.
+func (p CutPosition) IsBehind(earlier CutPosition) bool {
+	return !slices.EqualFunc(p.Last, earlier.Last, func(now, then partition.EntryID) bool {
+		hasAdvanced := now.Seq > then.Seq && now.Term >= then.Term
+		return now == then || hasAdvanced
+	})
 }
 
 // Increment is an open cut, compared with an earlier one.
@@ -29,19 +55,32 @@ type Increment struct {
 	WhyFull string
 }
 
+// WhyRolledBack is the Increment.WhyFull of a cluster whose backup marks prove a rollback. Backups recognize this text.
+const WhyRolledBack = "the cluster was rolled back to before the earlier backup"
+
 // ErrChangesLost means that a view cannot tell what has changed since an entry. The whole view can still be read.
 var ErrChangesLost = errors.New("the partition's changes since that position are not known")
 
-// cutPositionFormat is the first byte of an encoded CutPosition. Backups store these.
-const cutPositionFormat = 1
+// The first byte of an encoded CutPosition is its format. Backups store these.
+const (
+	cutPositionFormat   = 1
+	cutPositionWithLoss = 2 // LostAt follows
+)
 
 func (p *CutPosition) code(c *wire.Coder) {
 	format := byte(cutPositionFormat)
+	if p.LostAt != 0 {
+		format = cutPositionWithLoss
+	}
 	wire.Byte(c, &format)
-	c.Check(format == cutPositionFormat)
+	c.Check(format == cutPositionFormat || format == cutPositionWithLoss)
+
 	wire.Number(c, &p.Cluster)
 	wire.Number(c, &p.Mark)
 	CodeEntryIDs(c, &p.Last)
+	if format == cutPositionWithLoss {
+		wire.Number(c, &p.LostAt)
+	}
 }
 
 // CodeEntryIDs encodes or decodes a list of entry IDs.

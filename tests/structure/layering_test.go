@@ -118,7 +118,7 @@ var layers = []layer{
 		"the checker knows no protocol: let its caller turn responses into a history"},
 	{"cmd/dht", []string{"partition/lincheck", "cmd/dht/loadgen", "cmd/internal/build", "cmd/internal/english", "cmd/internal/node",
 		"cmd/internal/shell", "cmd/internal/status", "httpapi", "httpapi/client", "httpapi/client/tempfile", "httpapi/errcode",
-		"httpapi/record", "httpapi/record/lines", "httpapi/record/backupfile", "partition", "partition/admin", "partition/kv"},
+		"httpapi/record", "httpapi/record/lines", "httpapi/record/backupfile", "partition", "partition/admin", "partition/kv", "partition/txn"},
 		"a command parses flags and calls cmd/internal/node or httpapi/client: put the rest there"},
 	{"tests/bench", []string{"cmd/dht/loadgen", "httpapi/client", "tests/harness"},
 		"bench starts the built binary and sees what a user sees"},

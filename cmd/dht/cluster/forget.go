@@ -51,6 +51,9 @@ would read stale data there.`,
 			if err != nil {
 				return err
 			}
+			if report.Lost+report.RolledBack > 0 {
+				p.Warnf("backups from now on lack this data too: restore an earlier point, which 'dht restore DIR --list' shows, with --at")
+			}
 			return p.Print(*outFormat, report, "%s\n", describeRemoval(name, report))
 		})
 	})

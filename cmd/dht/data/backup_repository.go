@@ -105,6 +105,10 @@ func (r *repositoryBackup) warnAbout(added repository.Added) {
 	if added.WhyFull != "" {
 		r.Warnf("this point is full, because %s", added.WhyFull)
 	}
+	if added.Loss != "" && added.Loss != repository.Replaced { // for that, the user has just given --full
+		r.Warnf("warning: %s after the point of %s: to get it back, restore with --at %[2]s",
+			added.Loss.Clause(), added.Previous.Format(repository.TimeFormat))
+	}
 	if added.Time.Before(added.Previous) {
 		r.Warnf("warning: the clock has gone back since the point of %s: check 'dht restore --list' before you rely on --at",
 			added.Previous.Format(repository.TimeFormat))

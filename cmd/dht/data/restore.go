@@ -39,7 +39,8 @@ type restore struct {
 	format  *cli.OutputFormat
 	confirm *cli.Confirmation
 
-	point string // the time of the selected point of a repository
+	point      string // the time of the selected point of a repository
+	beforeLoss string // the time of the last point before the latest loss that the selected one follows
 }
 
 // Restore builds dht restore.
@@ -138,6 +139,9 @@ func (r *restore) newCounter(b verifiedBackup) *cli.KeyCounter {
 func (r *restore) printResult(counts map[string]any, text string) error {
 	if r.point != "" {
 		counts["point"] = r.point
+	}
+	if r.beforeLoss != "" {
+		counts["before_loss"] = r.beforeLoss
 	}
 	return r.Print(*r.format, counts, "%s", text)
 }

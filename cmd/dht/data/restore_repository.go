@@ -68,6 +68,8 @@ func (r *restore) openPoint(ctx context.Context, store objstore.Store) (*reposit
 	}
 	r.point = point.Time.Format(repository.TimeFormat)
 	r.Warnf("using the point of %s", r.point)
+	r.warnOfLosses(points, point)
+
 	count := r.NewKeyCounter()
 	defer count.Progress.Clear()
 	reader, err := repository.Open(ctx, store, point, repository.OpenOptions{Prefix: r.options.Prefix, Progress: showVerified(count)})
@@ -75,6 +77,21 @@ func (r *restore) openPoint(ctx context.Context, store objstore.Store) (*reposit
 		return nil, fmt.Errorf("%w; --check shows which points can be restored", err)
 	}
 	return reader, nil
+}
+
+// warnOfLosses names the last point before each loss that the selected point follows. Only the user knows whether the
+// data has been restored since.
+func (r *restore) warnOfLosses(points []repository.Point, selected repository.Point) {
+	for i, p := range points {
+		if before, ok := repository.BeforeLoss(points, i); ok {
+			r.beforeLoss = before.Time.Format(repository.TimeFormat)
+			r.Warnf("warning: %s before this point, so it may lack keys: unless they were restored since, use --at %s",
+				p.Loss.Clause(), r.beforeLoss)
+		}
+		if p.ID == selected.ID {
+			return
+		}
+	}
 }
 
 // showVerified returns a callback that shows how many of a repository's bytes have been verified.
@@ -93,12 +110,18 @@ type pointRow struct {
 	Kind  string `json:"kind"`
 	Bytes int64  `json:"bytes"`
 	Error string `json:"error,omitempty"` // why it cannot be restored
+
+	Loss       repository.Loss `json:"loss,omitempty"`
+	BeforeLoss string          `json:"before_loss,omitempty"` // the time of the last point before it
 }
 
 func rowsOf(points []repository.Point) []pointRow {
 	rows := make([]pointRow, len(points))
 	for i, p := range points {
-		rows[i] = pointRow{Time: p.Time.Format(repository.TimeFormat), Kind: p.Kind(), Bytes: p.Size}
+		rows[i] = pointRow{Time: p.Time.Format(repository.TimeFormat), Kind: p.Kind(), Bytes: p.Size, Loss: p.Loss}
+		if before, ok := repository.BeforeLoss(points, i); ok {
+			rows[i].BeforeLoss = before.Time.Format(repository.TimeFormat)
+		}
 		if p.Err != nil {
 			rows[i].Error = p.Err.Error()
 		}
@@ -124,6 +147,9 @@ func (r *restore) listPoints(ctx context.Context, store objstore.Store) error {
 		fmt.Fprintf(table, "%s\t%s\t%s", row.Time, row.Kind, cli.FormatSize(uint64(row.Bytes)))
 		if row.Error != "" {
 			fmt.Fprintf(table, "\tcannot be restored: %s", row.Error)
+		}
+		if row.Loss != "" {
+			fmt.Fprintf(table, "\t%s before this point", row.Loss.Clause())
 		}
 		fmt.Fprintln(table)
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"pipelinedht/cmd/dht/cli"
@@ -73,4 +74,23 @@ func eachDamage(t *testing.T, name string, check func()) {
 	must(os.Remove(name))
 	check()
 	must(os.WriteFile(name, whole, 0o600))
+}
+
+func TestRestoreNamesTheLastPointBeforeALoss(t *testing.T) {
+	lost, dir := dht.StartNode(t, nil, "--name", "lost"), t.TempDir()
+	n := dht.StartNode(t, nil, "--name", "new")
+	restore := func(flags string) clitest.Result { return n.Run(t, "", clitest.SplitArgs("restore "+dir+" "+flags)...) }
+	runAll(t, lost, "put k v", "backup "+dir)
+	want, _ := stateOf(t, lost)
+	before := strings.Fields(restore("--list").Stdout)[3]
+
+	runAll(t, n, "backup --full "+dir, "backup "+dir)
+
+	expectMessages(t, restore("--list"), cli.ExitOK, "the cluster was replaced before this point")
+	expectMessages(t, restore("--list -o json"), cli.ExitOK, `"loss": "replaced"`, `"before_loss": "`+before)
+	expectMessages(t, restore("-o json"), cli.ExitOK, "use --at "+before, `"before_loss": "`+before)
+	if got := restore("--at " + before); strings.Contains(got.Stderr, "warning") {
+		t.Errorf("the point before the loss: got %+v", got)
+	}
+	expectState(t, n, want)
 }

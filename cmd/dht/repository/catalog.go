@@ -30,7 +30,8 @@ const (
 )
 
 // namePattern matches an ID with its chain, index and time, and then the extension.
-var namePattern = regexp.MustCompile(`^(chain-(\d{6}|[1-9]\d{6,8})/(\d{4})-([\dT.]{19}Z)-[0-9a-f]{8})(\.zst|\.json|\.pending|\.expired)$`)
+var namePattern = regexp.MustCompile(`^(chain-(\d{6}|[1-9]\d{6,8})/(\d{4})-([\dT.]{19}Z)-[0-9a-f]{8})` +
+	`(\.zst|\.json|\.pending|\.expired|\.given-up|\.rolled-back|\.replaced)$`)
 
 // Point is a restore point.
 type Point struct {
@@ -39,6 +40,7 @@ type Point struct {
 	Full bool
 	Size int64 // of its own objects
 	Err  error // why it cannot be restored, if that is known
+	Loss Loss  // since the point before it, or ""
 
 	chain, index int
 	sizes        map[string]int64 // of the objects that exist, by extension
@@ -166,10 +168,12 @@ func (c *catalog) add(p Point, isExpired bool) {
 	c.lastChain = p.chain
 	c.markers = append(c.markers, p.names(pendingExt, expiredExt)...)
 	isUnfinished := p.has(pendingExt) && !p.has(manifestExt)
+	p.Loss = p.markedLoss()
+	isStrayMarker := p.Loss != "" && len(p.sizes) == 1 // an older release has deleted the rest
 	newest := len(c.chains) - 1
 	switch {
-	case isExpired, isUnfinished:
-		c.garbage = append(c.garbage, p.names(manifestExt, dataExt)...)
+	case isExpired, isUnfinished, isStrayMarker:
+		c.garbage = append(c.garbage, p.names(manifestExt, dataExt, p.Loss.ext())...)
 	case newest >= 0 && c.chains[newest].last().chain == p.chain:
 		c.chains[newest] = append(c.chains[newest], p)
 	default:

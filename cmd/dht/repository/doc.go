@@ -8,6 +8,7 @@
 //	chain-000007/0000-20261226T140400.021Z-5c1e09aa.json     its manifest
 //	chain-000007/0001-20261226T140500.018Z-e2407b13.zst      an increment
 //	chain-000007/0001-20261226T140500.018Z-e2407b13.json
+//	chain-000007/0001-20261226T140500.018Z-e2407b13.given-up empty: this point follows a Loss
 //	chain-000007/0002-20261226T140600.020Z-90d3f6c8.pending  empty: this point is being written
 //	chain-000006/0000-20261225T212400.019Z-77ab01fe.expired  empty: this chain is being deleted
 //

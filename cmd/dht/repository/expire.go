@@ -82,6 +82,9 @@ func countOld(chains []chain, keep time.Duration) int {
 		for _, p := range slices.Backward(c) {
 			gap := max(later.Sub(p.Time), 0)
 			later = p.Time
+			if p.Loss != "" {
+				later = time.Time{} // the outage before a loss must not age the point that can undo it
+			}
 			otherGaps += min(gap, longestGap)
 			longestGap = max(gap, longestGap)
 			byClock := chains[len(chains)-1].last().Time.Sub(p.Time)

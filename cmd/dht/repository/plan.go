@@ -139,7 +139,7 @@ func (p *plan) checkCluster(cut *client.Cut) error {
 		return fmt.Errorf("%w: this node has left its cluster, and has only the keys that it kept: name a member with --addr", ErrMismatch)
 	case !p.Full:
 		return fmt.Errorf("%w: the repository belongs to cluster %q, and this is cluster %q: check --addr. "+
-			"If this cluster replaces that one and has its data, as after a restore or a recovery, add --full",
+			"If this cluster replaces that one, as after a recovery, first restore any data that it lacks, and then add --full",
 			ErrMismatch, excerpt.Of(p.latest.Cluster), excerpt.Of(cut.Cluster))
 	}
 	return nil
@@ -163,5 +163,6 @@ func (p *plan) pointFor(cut *client.Cut) (Added, *manifest) {
 		m.Parent, m.EarlierSize = parent.ID, p.newest.size()
 	}
 	m.ID = added.ID
+	added.Loss = lossBetween(p.latest, cut)
 	return added, m
 }

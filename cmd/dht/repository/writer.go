@@ -124,6 +124,11 @@ func (w *Writer) commit(ctx context.Context, added *Added, m *manifest, write wr
 	if err := w.putMarker(ctx, m.ID+pendingExt); err != nil {
 		return err
 	}
+	if added.Loss != "" {
+		if err := w.putMarker(ctx, m.ID+added.Loss.ext()); err != nil {
+			return err
+		}
+	}
 	err := w.putStream(ctx, m.ID+dataExt, func(ctx context.Context, out io.Writer) (err error) {
 		added.Keys, err = write(ctx, io.MultiWriter(&m.Data, out), added.Full)
 		return err

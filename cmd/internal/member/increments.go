@@ -33,7 +33,7 @@ func (mb *Member) OpenIncrement(ctx context.Context, since string) (txn.Incremen
 		return txn.Increment{}, err
 	}
 	position := &increment.Position
-	position.Mark = mb.markFor(ctx, position.Last)
+	position.Mark = mb.markFor(ctx, position.BegunAt())
 	earlier, ok := txn.ParseCutPosition(since)
 	switch {
 	case since == "":
@@ -44,16 +44,25 @@ func (mb *Member) OpenIncrement(ctx context.Context, since string) (txn.Incremen
 	case earlier.Mark == 0:
 		increment.WhyFull = "the earlier backup was made without a Raft quorum"
 	case !mb.hasMark(earlier.Mark) && !replica.Failpoint(replica.TrustPositions):
-		increment.WhyFull = "the cluster has forgotten the earlier backup, or was rolled back to before it"
+		increment.WhyFull = mb.explainMissingMark(earlier)
 	default:
 		increment.Since = earlier.Last
 	}
 	return increment, nil
 }
 
-// markFor returns txn.CutPosition.Mark for these entries. It adds a mark if the newest will not do.
-func (mb *Member) markFor(ctx context.Context, last []partition.EntryID) uint64 {
-	begunAt := partition.Version(slices.MaxFunc(last, partition.EntryID.Compare).Term) // a term is the version of its start
+// explainMissingMark says why the cluster lacks the mark of an earlier position. Marks are dropped oldest first, so one
+// that is older than the missing one proves a rollback.
+func (mb *Member) explainMissingMark(earlier txn.CutPosition) string {
+	marks := mb.Raft.BackupMarks()
+	if len(marks) > 0 && marks[0].Version < earlier.BegunAt() {
+		return txn.WhyRolledBack
+	}
+	return "the cluster has forgotten the earlier backup, or was rolled back to before it"
+}
+
+// markFor returns txn.CutPosition.Mark for that BegunAt. It adds a mark if the newest will not do.
+func (mb *Member) markFor(ctx context.Context, begunAt partition.Version) uint64 {
 	mark, age := mb.newestMark()
 	if mark.Version < begunAt || age.Abs() >= markInterval {
 		ctx, cancel := context.WithTimeout(ctx, markTimeout)

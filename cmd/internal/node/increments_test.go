@@ -11,6 +11,7 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/storage"
+	"pipelinedht/partition/txn"
 	"pipelinedht/tests/harness"
 )
 
@@ -26,8 +27,8 @@ func (ch *chain) mustAdd(name string) point {
 func (ch *chain) expectIncrement(name, after string, lines int) {
 	ch.c.t.Helper()
 	cost := ch.mustAdd(name)
-	if cost.whole > 0 || cost.lines != lines {
-		ch.c.t.Fatalf("after %s the point has %+v, want %d lines and no whole partition", after, cost, lines)
+	if cost.whole > 0 || cost.lines != lines || cost.hasGivenUp || cost.isBehind {
+		ch.c.t.Fatalf("after %s the point has %+v, want %d lines, no whole partition and no loss", after, cost, lines)
 	}
 }
 
@@ -177,7 +178,7 @@ func pointAfterRollback(t *testing.T) (cost point, err error) {
 func TestPointIsFullAfterRollbackOfWholeCluster(t *testing.T) {
 	t.Parallel()
 	cost, err := pointAfterRollback(t)
-	if err != nil || !strings.Contains(cost.whyFull, "rolled back") {
+	if err != nil || cost.whyFull != txn.WhyRolledBack {
 		t.Errorf("got %+v, %v", cost, err)
 	}
 }
@@ -207,7 +208,9 @@ func TestPointsFollowRollbackOfOneDiskAndRescue(t *testing.T) {
 		c.start("a", fromImage)
 		c.expect("k1", contentOf("old"), "a")
 		c.putAll("a", numbered("instead", 2), contentOf("v")) // they get the sequences of the lost writes
-		frequent.expectFull("c", "")
+		if cost := frequent.mustAdd("c"); cost.whole != 1 || !cost.isBehind {
+			t.Errorf("after the rollback, the point has %+v", cost)
+		}
 
 		startFollower("b")
 		c.awaitOneMap(abc)
@@ -263,9 +266,10 @@ func TestVoidPositionsGiveWholePartitions(t *testing.T) {
 		_, err := c.forget("a", "c", true)
 		harness.Must(t, err)
 		c.putAll("a", numbered("other", 2*len(keys)), contentOf("v")) // the new logs pass the old sequences
-		if cost := ch.mustAdd("a"); cost.whole != 2 {
+		if cost := ch.mustAdd("a"); cost.whole != 2 || !cost.hasGivenUp {
 			t.Errorf("after two partitions were given up, the point has %+v", cost)
 		}
+		ch.expectIncrement("a", "the point that has recorded the loss", 0)
 
 		ch.position = ch.position[:len(ch.position)-2]
 		ch.expectFull("a", "damaged")

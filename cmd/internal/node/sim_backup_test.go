@@ -15,6 +15,7 @@ import (
 	"pipelinedht/httpapi/record"
 	"pipelinedht/httpapi/record/backupfile"
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 )
 
 // chain is the oracle of incremental backups. It applies each increment to its copy of the data, which must then equal the
@@ -38,6 +39,8 @@ type point struct {
 	whyFull        string
 	whole, changed int // partitions
 	lines          int // of the changed partitions
+
+	hasGivenUp, isBehind bool // beside the point before
 }
 
 var errWrongPoint = errors.New("the restore point is wrong")
@@ -87,6 +90,11 @@ func (ch *chain) add(name string, headers ...string) (cost point, err error) {
 		if err := ch.compare(next[p], whole); err != nil {
 			return cost, err
 		}
+	}
+	if earlier, ok := txn.ParseCutPosition(ch.position); ok {
+		later, _ := txn.ParseCutPosition(cut.Position)
+		cost.hasGivenUp = later.HasGivenUpSince(earlier)
+		cost.isBehind = later.IsBehind(earlier)
 	}
 	ch.position = cut.Position
 	ch.saved = next
