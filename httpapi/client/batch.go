@@ -67,9 +67,13 @@ func writeLine(out *bufio.Writer, o record.Operation) {
 // in earlier requests. It returns false if the sequence must end.
 func (c *Client) sendBatch(ctx context.Context, body []byte, keys []string, before int, yield func(record.Answer, error) bool) bool {
 	batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {ndjson}}, body: body}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // and with it the context of each attempt
 	var resp *http.Response
 	err := c.newRetrier(&batch, c.policyFor(&batch)).run(ctx, func(node *Client) (err error) {
-		resp, err = node.do(ctx, batch)
+		attemptCtx, abort := context.WithCancelCause(ctx)
+		batch.abort = abort
+		resp, err = node.do(attemptCtx, batch)
 		return err
 	})
 	if err != nil {

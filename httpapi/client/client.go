@@ -13,6 +13,9 @@
 // One address is enough, because any node serves every key. Given several, a [Client] fails over to the next node
 // when one fails. It also learns the primaries and sends requests straight to them, which saves a hop.
 //
+// A node that falls silent is noticed within seconds, also during a watch or a wait. Requests that are safe to repeat
+// then go to another node, and new ones avoid it. So does the next request after one whose context has ended first.
+//
 // # Errors and retries
 //
 // A failed request returns an [*Error] that says whether it may have taken effect: see [ErrNotDone] and
@@ -44,7 +47,7 @@ type Client struct {
 	// Token is the bearer token, for nodes that require one. New takes it from the environment variable DHT_TOKEN.
 	Token string
 	// Waits, if not nil, is called when Watch, Backup or Restore is held up, with the reason: a node's error, or
-	// that no node responds. They keep retrying for a minute.
+	// that no node responds. They keep retrying for a minute, and a watch for as long as the quorum is lost.
 	Waits func(error)
 	// RetryAllWrites gives an idempotency key to puts and deletes without a condition, too, so that they are retried
 	// when their outcome is unknown. The cluster stores a receipt for each for some minutes, so they cost more.
@@ -59,6 +62,15 @@ type Client struct {
 	tlsErr     error // why the TLS settings could not be loaded
 	background bool  // send requests with low priority
 	wallClock  func() time.Time
+	prober     *prober
+	dials      *dialCounter
+
+	// settlesWrites says that the caller copes with an unknown outcome, so that no write has to wait for a silent node.
+	settlesWrites bool
+
+	// These are set in a Client for one attempt of a request that can fail over.
+	health   *nodeHealth // of its own node
+	fallback *topology   // has the other nodes
 }
 
 // New returns a Client for the node at address, which is host:port or a URL such as https://host:port. It does not
@@ -86,8 +98,10 @@ func New(address string, more ...string) *Client {
 		}
 	}
 	tlsCfg, err := tlsConfig()
-	return &Client{
+	dials := new(dialCounter)
+	c := &Client{
 		topology:  newTopology(seeds),
+		dials:     dials,
 		Token:     getenv("DHT_TOKEN"),
 		scheme:    scheme,
 		address:   host,
@@ -96,7 +110,7 @@ func New(address string, more ...string) *Client {
 		wallClock: time.Now,
 		http: &http.Client{
 			Transport: &http.Transport{
-				DialContext:           newDialer().DialContext,
+				DialContext:           dials.wrap(newDialer().DialContext),
 				TLSClientConfig:       tlsCfg,
 				MaxIdleConnsPerHost:   idleConnections,
 				DisableCompression:    true,
@@ -107,10 +121,20 @@ func New(address string, more ...string) *Client {
 			},
 		},
 	}
+	c.prober = newProber(c.http)
+	if c.failsOver() {
+		c.trackHealth()
+	}
+	return c
 }
 
 // urlZone is how a URL escapes the "%" before an IPv6 zone, as in http://[fe80::1%25eth0]:9876 (RFC 6874).
 const urlZone = "%25"
+
+// url returns the URL of an escaped path at the Client's own node.
+func (c *Client) url(path string) string {
+	return c.scheme + "://" + strings.Replace(c.address, "%", urlZone, 1) + path
+}
 
 // SplitAddress splits an address, as New accepts it, into its scheme and host:port.
 func SplitAddress(address string) (scheme, host string) {
@@ -173,5 +197,8 @@ func isLoopback(address string) bool {
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// Close closes idle connections. The Client remains usable.
-func (c *Client) Close() { c.http.CloseIdleConnections() }
+// Close closes idle connections, and ends the probes in the background. The Client remains usable.
+func (c *Client) Close() {
+	c.prober.stop()
+	c.http.CloseIdleConnections()
+}

@@ -30,7 +30,7 @@ func (c *Client) direct(address string, ownAddresses []net.Addr) *Client {
 		// A node that requires TLS serves plain HTTP only to a client at a loopback address.
 		dialer := newDialer()
 		dialer.LocalAddr = source
-		return local.At(address).withTransport(func(t *http.Transport) { t.DialContext = dialer.DialContext })
+		return local.At(address).withTransport(func(t *http.Transport) { t.DialContext = c.dials.wrap(dialer.DialContext) })
 	}
 	other := c.At(address)
 	if other == nil || other.scheme != "https" {
@@ -38,7 +38,7 @@ func (c *Client) direct(address string, ownAddresses []net.Addr) *Client {
 	}
 	clusterName, _, _ := net.SplitHostPort(c.seeds[0])
 	dial := dialTLSWithFallback(other.TLS(), clusterName)
-	return other.withTransport(func(t *http.Transport) { t.DialTLSContext = dial })
+	return other.withTransport(func(t *http.Transport) { t.DialTLSContext = c.dials.wrap(dial) })
 }
 
 // withTransport returns a copy of the Client with connections of its own, whose settings change has adjusted.
@@ -49,6 +49,7 @@ func (c *Client) withTransport(change func(*http.Transport)) *Client {
 	httpClient.Transport = transport
 	other := *c
 	other.http = &httpClient
+	other.prober = newProber(other.http)
 	return &other
 }
 
@@ -72,7 +73,7 @@ func loopbackSource(address string, ownAddresses []net.Addr) *net.TCPAddr {
 
 // dialTLSWithFallback returns a dial function that accepts a certificate for the address, or else for name. The name
 // must be one that the user has given: whoever has a certificate for it is trusted with the token anyway.
-func dialTLSWithFallback(cfg *tls.Config, name string) func(ctx context.Context, network, address string) (net.Conn, error) {
+func dialTLSWithFallback(cfg *tls.Config, name string) dialFunc {
 	byAddress := &tls.Dialer{NetDialer: newDialer(), Config: cfg}
 	byName := &tls.Dialer{NetDialer: newDialer(), Config: cfg.Clone()}
 	byName.Config.ServerName = name

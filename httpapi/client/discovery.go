@@ -16,9 +16,11 @@ var errSkippedInsecure = errors.New("other nodes are not asked, since without TL
 
 // fork returns a Client with a topology of its own, for one goroutine of a long-running operation.
 func (c *Client) fork() *Client {
-	forked := *c
+	forked := c.settlingWrites()
 	forked.topology = newTopology(c.seeds)
-	return &forked
+	forked.topology.parent = c.topology
+	forked.trackHealth()
+	return forked
 }
 
 // longRetrier returns the retrier of a fork. All requests of a long-running operation are idempotent.
@@ -51,7 +53,15 @@ func (c *Client) useMembers(l *layout) {
 			t.addresses = append(t.addresses, m.Address)
 		}
 	}
+	c.trackHealth()
 	t.turnTo(current)
+}
+
+// refreshMembers reads the ring at the current node of a fork. If that fails, the known addresses stay.
+func (c *Client) refreshMembers(ctx context.Context) {
+	if l, err := c.currentNode().readLayout(ctx, time.Second); err == nil {
+		c.useMembers(l)
+	}
 }
 
 // recordProgress records that the current node of a fork works. After a failure it also reads the ring again, because
@@ -59,9 +69,7 @@ func (c *Client) useMembers(l *layout) {
 func (r *retrier) recordProgress(ctx context.Context) {
 	c := r.client
 	if r.failures > 0 || c.topology.layout.Load() == nil {
-		if l, err := c.currentNode().readLayout(ctx, time.Second); err == nil { // otherwise keep the known addresses
-			c.useMembers(l)
-		}
+		c.refreshMembers(ctx)
 	}
 	r.failures, r.reason, r.notified = 0, nil, false
 	clear(r.misdirected)

@@ -106,7 +106,9 @@ func (c *call) responseError(resp *http.Response) error {
 		detail = "a proxy responds: " + http.StatusText(resp.StatusCode)
 	}
 	unknown := resp.StatusCode >= 500 && !isRetryLater(resp)
-	if c.idempotencyKey != "" && (isRetryLater(resp) || resp.StatusCode == http.StatusMisdirectedRequest) {
+	isRejected := isRetryLater(resp) || resp.StatusCode == http.StatusMisdirectedRequest
+	isFull := p.Code == errcode.NoSpace // a full primary would have answered a repeat from its receipts
+	if c.idempotencyKey != "" && isRejected && !isFull {
 		// Proxies repeat such a write when a connection breaks, and pass on only the last response.
 		unknown = true
 		detail += "; a proxy may have delivered the request before"

@@ -3,8 +3,8 @@ package client
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"net/http"
-	"time"
 
 	"pipelinedht/httpapi/errcode"
 )
@@ -47,6 +47,17 @@ func (c *Client) fetchIdempotently(ctx context.Context, write call) (body []byte
 	if err := checkIdempotentWrite(ctx, &write); err != nil {
 		return nil, nil, err
 	}
+
+	body, h, err = c.fetchInKnownCluster(ctx, write)
+	neverSent := hasCode(err, errcode.WrongCluster) && errors.Is(err, ErrNotDone)
+	if neverSent && c.clusterID == "" {
+		return c.fetchInKnownCluster(ctx, write) // which is now the nodes' new one, if they have all moved
+	}
+	return body, h, err
+}
+
+// fetchInKnownCluster sends the write to the cluster that the Client knows, and to no other.
+func (c *Client) fetchInKnownCluster(ctx context.Context, write call) (body []byte, h http.Header, err error) {
 	var l *layout
 	idempotencyKey, given := idempotencyKeyOf(ctx)
 	switch {
@@ -54,7 +65,7 @@ func (c *Client) fetchIdempotently(ctx context.Context, write call) (body []byte
 		if l, err = c.requireLevel(ctx, &write); err != nil {
 			return nil, nil, err
 		}
-	case write.wait >= time.Second:
+	case write.isLongPoll():
 		return c.fetch(ctx, write)
 	default:
 		l, idempotencyKey = c.level(ctx), rand.Text()
@@ -63,10 +74,12 @@ func (c *Client) fetchIdempotently(ctx context.Context, write call) (body []byte
 		write.needsUpgrade = write.isAtomic() && l.needsUpgrade()
 		return c.fetch(ctx, write)
 	}
+
 	write.idempotencyKey = idempotencyKey
+	write.layout = l
 	body, h, err = c.pinnedTo(l.cluster).fetch(ctx, write)
 	if hasCode(err, errcode.WrongCluster) {
-		// This write ends here, but the next one follows the nodes, if all have moved to the same cluster.
+		// The next write follows the nodes, if all have moved to the same cluster.
 		c.topology.layout.CompareAndSwap(l, nil)
 		if c.failsOver() {
 			_ = c.findCluster(ctx)

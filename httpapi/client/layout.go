@@ -18,6 +18,8 @@ type layout struct {
 	members   []*member
 	primaries []atomic.Pointer[member] // by partition; none is nil
 	read      time.Time
+	// confirmedAt is what Client.dials showed when a node last named this cluster.
+	confirmedAt atomic.Uint64
 }
 
 // member is a node in a layout.
@@ -53,6 +55,7 @@ func (c *Client) readLayout(ctx context.Context, timeout time.Duration) (*layout
 		return nil, &Error{Request: "GET " + ringPath, Err: errNoNode}
 	}
 	l := &layout{cluster: ring.Cluster, level: ring.Level, primaries: make([]atomic.Pointer[member], partitions), read: time.Now()}
+	l.confirmedAt.Store(c.dials.Load())
 	byID := make(map[string]*member)
 	for i := range ring.Peers {
 		m := &ring.Peers[i]

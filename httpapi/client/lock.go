@@ -68,7 +68,7 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (_ *Lo
 		}
 		l.client = pinned
 		sent := c.startStopwatch()
-		token, err := pinned.Put(ctx, key, []byte(owner), options)
+		token, err := pinned.settlingWrites().Put(ctx, key, []byte(owner), options)
 		switch {
 		case err == nil:
 		case errors.Is(err, ErrCondition) && sent.elapsed() >= retryInterval:
@@ -95,6 +95,13 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (_ *Lo
 			return l, nil
 		}
 	}
+}
+
+// settlingWrites returns a copy of the Client for a caller that finds out by itself what a lost write has done.
+func (c *Client) settlingWrites() *Client {
+	settling := *c
+	settling.settlesWrites = true
+	return &settling
 }
 
 // Unlock releases the lock. It returns ErrCondition if the lock had already been lost.

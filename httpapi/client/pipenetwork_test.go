@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"sync"
 	"testing"
 	"time"
 )
@@ -14,12 +15,13 @@ import (
 type PipeNetwork struct {
 	t         *testing.T
 	listeners map[string]*pipeListener
+	unplugged sync.Map // has the addresses at which a dial hangs
 }
 
 // NewPipeNetwork returns a network that ends with the test.
 func NewPipeNetwork(t *testing.T) *PipeNetwork {
 	t.Cleanup(func() { time.Sleep(2 * retryTimeout) }) // until what runs in the background has given up
-	return &PipeNetwork{t, make(map[string]*pipeListener)}
+	return &PipeNetwork{t: t, listeners: make(map[string]*pipeListener)}
 }
 
 // Serve starts a server, and returns its address: node0:1 for the first.
@@ -36,12 +38,19 @@ func (n *PipeNetwork) Serve(h http.Handler) string {
 func (n *PipeNetwork) Client(address string, more ...string) *Client {
 	c := New(address, more...)
 	c.Token = ""
-	c.http.Transport.(*http.Transport).DialContext = n.dial
+	c.http.Transport.(*http.Transport).DialContext = c.dials.wrap(n.dial)
 	n.t.Cleanup(c.Close)
 	return c
 }
 
+// Unplug makes each later dial of an address time out.
+func (n *PipeNetwork) Unplug(address string) { n.unplugged.Store(address, true) }
+
 func (n *PipeNetwork) dial(_ context.Context, _, address string) (net.Conn, error) {
+	if _, ok := n.unplugged.Load(address); ok {
+		time.Sleep(connectTimeout)
+		return nil, errors.New("timeout")
+	}
 	l := n.listeners[address]
 	if l == nil {
 		return nil, errors.New("no route")

@@ -20,6 +20,8 @@ import (
 const (
 	ndjson    = "application/x-ndjson"
 	largeBody = 1 << 20
+	// maxIgnoredBody is enough to reach the end of a node's response that does not matter, and so to reuse the connection.
+	maxIgnoredBody = 4 << 10
 )
 
 // The headers of every request for a key, in net/http's canonical spelling. Any other costs an allocation at each use.
@@ -28,6 +30,7 @@ const (
 	etagHeader     = "Etag"
 	foundHeader    = "Dht-Found"
 	servedByHeader = "Dht-Served-By"
+	sickHeader     = "Dht-Sick"
 	ttlHeader      = "Dht-Ttl"
 )
 
@@ -43,8 +46,9 @@ type call struct {
 	idempotent bool          // sending this write twice has the same effect as once
 	readOnly   bool          // a POST that changes nothing
 
-	idempotencyKey string // see idempotency.go
-	needsUpgrade   bool   // the cluster's feature level is too low, so a 503 will last
+	idempotencyKey string  // see idempotency.go
+	layout         *layout // of the cluster that the idempotency key is for
+	needsUpgrade   bool    // the cluster's feature level is too low, so a 503 will last
 
 	deleteKey string // of a delete that is sent as a batch
 	// parseOutcome, if not nil, gets the outcome from the body of a response that do has accepted. Its error counts
@@ -52,6 +56,9 @@ type call struct {
 	parseOutcome func(body []byte) error
 
 	statusOnly bool // the body of a success does not matter
+
+	// abort cancels the context of the current attempt. A request that can fail over must have it.
+	abort context.CancelCauseFunc
 }
 
 // name identifies the request in errors.
@@ -78,6 +85,9 @@ func (c *call) isWrite() bool { return c.method != http.MethodGet && !c.readOnly
 
 // isRetryable reports whether the call may be sent again even if it may have taken effect.
 func (c *call) isRetryable() bool { return c.idempotent || c.idempotencyKey != "" || !c.isWrite() }
+
+// isLongPoll reports whether the node may hold the response back.
+func (c *call) isLongPoll() bool { return c.wait >= time.Second }
 
 // isForAnyNode reports whether every node would give the same response.
 func (c *call) isForAnyNode() bool {
@@ -110,12 +120,12 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if c.tlsErr != nil && c.scheme == "https" {
 		return nil, call.fail(invalidRequest{c.tlsErr}, false)
 	}
-	target := c.scheme + "://" + strings.Replace(c.address, "%", urlZone, 1) + call.target()
+	target := c.url(call.target())
 	if call.query != "" {
 		target += "?" + call.query
 	}
-	var sent bool
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent = true }}
+	var flight exchange
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { flight.sent.Store(true) }}
 	req, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), call.method, target, bytes.NewReader(call.body))
 	if err != nil { // it quotes the URL, which may have a token as its password
 		return nil, call.fail(fmt.Errorf("%v has an invalid address: give host:port or https://host:port", c), false)
@@ -123,7 +133,7 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if call.header != nil {
 		req.Header = call.header.Clone()
 	}
-	if call.wait >= time.Second {
+	if call.isLongPoll() {
 		req.Header.Add("Prefer", fmt.Sprintf("wait=%d", call.wait/time.Second))
 	}
 	if c.clusterID != "" {
@@ -149,14 +159,14 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if len(call.body) >= largeBody {
 		req.Header.Set("Expect", "100-continue") // lets the node reject the value before it is sent
 	}
-	resp, err := c.http.Do(req)
+	resp, err := flight.send(c, &call, req)
 	if err != nil {
 		// net/http adds the method and the URL, which Error already has.
 		var wrapped *url.Error
 		if errors.As(err, &wrapped) {
 			err = wrapped.Err
 		}
-		return nil, call.fail(err, sent)
+		return nil, call.fail(err, flight.sent.Load())
 	}
 	if (resp.StatusCode/100 == 2 || call.isAborted(resp)) && call.isFromNode(resp.Header) {
 		return resp, nil
@@ -180,16 +190,23 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 		timeout := r.attemptTimeout(ctx)
 		ctx, idle := withIdleTimeout(ctx, timeout)
 		defer idle.stop()
-		resp, err := node.do(ctx, call)
+		call.abort = idle.cancel
+
+		send := node.do
+		if call.idempotencyKey != "" && !r.uncertain {
+			send = node.doConfirmed
+		}
+		resp, err := send(ctx, call)
 		if err != nil {
 			return err
 		}
 		defer resp.Body.Close()
+
 		var in io.Reader = idleReader{resp.Body, idle, timeout}
 		length := resp.ContentLength
 		if call.statusOnly {
 			length = -1
-			in = io.LimitReader(in, 4<<10) // enough to reach the end of a node's response, and so to reuse the connection
+			in = io.LimitReader(in, maxIgnoredBody)
 		}
 		body, err = readBody(in, length)
 		header = resp.Header

@@ -22,6 +22,8 @@ import (
 // A proxy that returns a 503 may have delivered the request to another node before. So if a retried write fails
 // its condition, the first attempt may have changed the key. That is ErrUnknown, too. Proxies feel free to repeat a
 // write with an idempotency key, so for such a write even a node's own 503 or 421 leaves the outcome unknown.
+//
+// A 503 with the code no_space is final. Only a long-running operation waits for space.
 
 // policy says where and for how long a request is retried.
 type policy uint8
@@ -86,26 +88,30 @@ func (r *retrier) run(ctx context.Context, attempt attemptFunc) error {
 // try makes one attempt at the best node. If that node fails, later attempts and other requests avoid it.
 func (r *retrier) try(ctx context.Context, attempt attemptFunc) error {
 	c := r.client
-	if r.policy == ownNode && r.failures == 0 {
+	isFirst := r.failures == 0
+	if r.policy == ownNode && isFirst {
 		return attempt(c)
 	}
-	if r.policy == anyNode && r.failures == 0 {
+	if r.policy == anyNode && isFirst && ctx.Err() == nil {
 		if primary, node := c.routeTo(r.call.key()); node != nil {
-			// If the primary hangs, this request has to wait for it, but later ones avoid it.
-			slow := time.AfterFunc(slowPrimaryTimeout+r.call.wait, primary.avoid)
-			defer slow.Stop()
-			err := attempt(node)
-			if isNodeFailure(ctx, err) {
-				primary.avoid()
-			}
-			return err
+			return r.tryPrimary(ctx, attempt, primary, node)
 		}
 	}
+
 	err := r.ensureCluster(ctx)
 	turn := c.topology.turn.Load()
+	if isFirst || r.policy != oneRound { // a single round must skip no node
+		turn = c.topology.chooseTurn(!isFirst)
+	}
+	if r.policy == anyNode && isFirst {
+		c.spreadIfDue(turn)
+	}
+
+	hadTime := ctx.Err() == nil // otherwise a failure says nothing about the node
 	if err == nil {
 		err = attempt(c.nodeAt(turn))
 	}
+
 	if r.policy == longRunning {
 		turn = c.topology.turn.Load() // recordProgress may have renumbered the addresses
 	}
@@ -115,8 +121,23 @@ func (r *retrier) try(ctx context.Context, attempt attemptFunc) error {
 		}
 		r.misdirected[c.topology.indexAt(turn)] = true
 	}
-	if isNodeFailure(ctx, err) || (err != nil && r.policy == oneRound) {
+	movesOn := r.isNodeFailure(ctx, err) || (err != nil && r.policy == oneRound)
+	if hadTime && movesOn {
 		c.topology.turn.CompareAndSwap(turn, turn+1) // unless another request has already moved on
+	}
+	return err
+}
+
+// tryPrimary makes an attempt straight at the primary of the call's key.
+func (r *retrier) tryPrimary(ctx context.Context, attempt attemptFunc, primary *member, node *Client) error {
+	// If the primary hangs but responds to probes, this request has to wait for it. Later ones avoid it.
+	slow := time.AfterFunc(slowPrimaryTimeout+r.call.wait, primary.avoid)
+	defer slow.Stop()
+
+	// Cancellations are too common to cost a route for long. After one, the node is only suspect until it responds.
+	err := attempt(node)
+	if r.isNodeFailure(ctx, err) && !errors.Is(ctx.Err(), context.Canceled) {
+		primary.avoid()
 	}
 	return err
 }
@@ -148,7 +169,7 @@ func (r *retrier) recordFailure(err error) {
 	r.failures++
 	r.uncertain = r.uncertain || errors.Is(err, ErrUnknown)
 	reqErr, ok := errors.AsType[*Error](err)
-	if !ok || reqErr.Status != 0 || r.reason == nil {
+	if !ok || reqErr.Status != 0 || reqErr.Code == errcode.NodesMissing || r.reason == nil {
 		r.reason = err // a node's response says more than a connection error
 	}
 	if isTransient(err) && reqErr.Status != 0 && reqErr.Request == r.call.name() { // otherwise only a probe has failed
@@ -165,6 +186,8 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 	case r.policy == ownNode && !r.isUnsettled():
 		return false
 	case errors.Is(err, ErrUnknown) && !r.call.isRetryable():
+		return false
+	case r.policy != longRunning && hasCode(err, errcode.NoSpace):
 		return false
 	case r.call.needsUpgrade && statusOf(err) == http.StatusServiceUnavailable: // older nodes send no code
 		return false
@@ -244,7 +267,11 @@ func isTransient(err error) bool {
 	return ok && !isRefusal(err) && !isInvalidRequest(err) && !errors.Is(err, errWrongCluster) && !errors.Is(err, lines.ErrTooLong)
 }
 
-// isNodeFailure reports whether err is the fault of the node, and not of the request or its caller.
-func isNodeFailure(ctx context.Context, err error) bool {
-	return isTransient(err) && !errors.Is(ctx.Err(), context.Canceled)
+// isNodeFailure reports whether err is a reason to try another node next. So is a caller that has given up waiting,
+// except in a long poll, which normally ends that way.
+func (r *retrier) isNodeFailure(ctx context.Context, err error) bool {
+	if !isTransient(err) || hasCode(err, errcode.NoSpace) {
+		return false
+	}
+	return ctx.Err() == nil || !r.call.isLongPoll()
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/errcode"
 )
 
 // Some proxies send 503 when a node breaks the connection, possibly after the write took effect.
@@ -86,5 +87,39 @@ func TestConditionFailureIsUnknownAfterRetryWithoutIdempotencyKey(t *testing.T) 
 		ifAbsent := client.PutOptions{Condition: client.Condition{IfAbsent: true}}
 		_, err := newClient(t, node.Address(), node.Address()).Put(t.Context(), "k", nil, ifAbsent)
 		expectKind(t, "put", err, client.ErrUnknown)
+	})
+}
+
+// unavailable responds like a node, with 503 and an error code.
+func unavailable(code string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set(errcode.Header, code)
+		w.Header().Set("Retry-After", "1")
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+}
+
+func TestNoSpaceIsFinal(t *testing.T) {
+	forEachCall(t, map[string]clientCall{"put": callPut, "add": callAdd}, func(t *testing.T, m *machines, call clientCall) {
+		clients := []*client.Client{m.network.Client(m.a.address), m.clientAtA()}
+		m.a.set(ailment{keys: unavailable(errcode.NoSpace)})
+
+		for _, c := range clients {
+			expectKind(t, "write", call(t.Context(), c), client.ErrNotDone)
+		}
+
+		m.a.expect(t, "/db", len(clients))
+	})
+}
+
+// The frozen node may still deliver the first attempt, when there is space again.
+func TestNoSpaceDoesNotSettleLostAttempt(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.clientAtA()
+		m.a.freezeAtNextKey()
+		m.b.set(ailment{keys: unavailable(errcode.NoSpace)})
+
+		expectKind(t, "add", callAdd(t.Context(), c), client.ErrUnknown)
+		m.b.expect(t, "/db", 1)
 	})
 }

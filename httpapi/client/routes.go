@@ -36,8 +36,15 @@ func (c *Client) routeTo(key string) (*member, *Client) {
 		return nil, nil
 	}
 	node := c.At(primary.Address)
-	if node != nil {
-		node.clusterID = l.cluster
+	if node == nil {
+		return nil, nil
+	}
+
+	node.clusterID = l.cluster
+	node.health = c.prober.healthOf(node)
+	node.fallback = c.topology
+	if node.health.state() != nodeWell {
+		return nil, nil
 	}
 	return primary, node
 }

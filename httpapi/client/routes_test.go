@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -143,17 +142,16 @@ func TestRoutesAvoidHungPrimary(t *testing.T) {
 // A token may have no permission to read the ring.
 func TestRoutesAreOptionalIfRingIsForbidden(t *testing.T) {
 	var primary atomic.Int32
-	primary.Store(1)
-	nodes := startMembers(t, 2, &primary, true)
+	primary.Store(2)
+	nodes := startMembers(t, 3, &primary, true)
 	c := client.New(nodes[0].Address(), nodes[1].Address())
 	for range 1000 {
 		if _, err := c.Get(t.Context(), "k"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	got := []int32{nodes[0].requests.Load(), nodes[1].requests.Load()}
-	if !slices.Equal(got, []int32{1000, 0}) {
-		t.Errorf("the nodes got %v requests, want 1000 and 0", got)
+	if got := nodes[0].requests.Load() + nodes[1].requests.Load(); got != 1000 {
+		t.Errorf("the given nodes got %d requests, want 1000", got)
 	}
 }
 

@@ -45,6 +45,7 @@ func (c *Client) snapshot(ctx context.Context, p int, prefix, view string) (*sna
 		s.request.query += "&view=" + url.QueryEscape(view)
 	}
 	ctx, s.idle = withIdleTimeout(ctx, idleTimeout)
+	s.request.abort = s.idle.cancel
 	resp, err := c.do(ctx, s.request)
 	if err != nil {
 		s.idle.stop()

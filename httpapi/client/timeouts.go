@@ -42,6 +42,22 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
+// withRunningTimeout returns a context that is cancelled when this process has run for d. It counts in steps, so that a
+// pause of the process, however long, uses up only one.
+func withRunningTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	const steps = 8
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		for range steps {
+			if !sleep(ctx, d/steps) {
+				return
+			}
+		}
+	}()
+	return ctx, cancel
+}
+
 // idleTimer cancels a request when the node sends nothing.
 type idleTimer struct {
 	*time.Timer

@@ -23,6 +23,11 @@ type topology struct {
 	cluster   atomic.Pointer[string] // the cluster ID; nil until it is known
 	layout    atomic.Pointer[layout] // nil until a request has needed the ring
 
+	health   atomic.Pointer[[]*nodeHealth] // of each address; nil in a Client that never has a second one
+	parent   *topology                     // of the Client that a fork was made from
+	calls    atomic.Uint64                 // that have gone to the current address, and not straight to a primary
+	leftSick atomic.Pointer[time.Time]     // when a request last moved on from a sick node
+
 	reading chan struct{} // held while a write reads the ring; a mutex that it can give up on
 
 	forwarded   atomic.Int32 // responses from primaries to which there is no route
@@ -36,6 +41,39 @@ func newTopology(addresses []string) *topology {
 func (t *topology) indexAt(turn uint32) int { return int(turn % uint32(len(t.addresses))) }
 
 func (t *topology) addressAt(turn uint32) string { return t.addresses[t.indexAt(turn)] }
+
+// nodes returns the health of each address, or nil if it is not tracked.
+func (t *topology) nodes() []*nodeHealth {
+	if nodes := t.health.Load(); nodes != nil {
+		return *nodes
+	}
+	return nil
+}
+
+// trackHealth must follow each change of the addresses.
+func (c *Client) trackHealth() {
+	var nodes []*nodeHealth
+	for _, address := range c.topology.addresses {
+		nodes = append(nodes, c.prober.healthOf(c.At(address)))
+	}
+	c.topology.health.Store(&nodes)
+}
+
+// searchOrder returns a turn for each address, from the current one on. Nodes that do not respond come last.
+func (t *topology) searchOrder() []uint32 {
+	first := t.turn.Load() // only once: other requests move it, and no node may be skipped
+	nodes := t.nodes()
+	var responsive, others []uint32
+	for i := range uint32(len(t.addresses)) {
+		turn := first + i
+		if len(nodes) < 2 || nodes[t.indexAt(turn)].state() < nodeSuspect {
+			responsive = append(responsive, turn)
+		} else {
+			others = append(others, turn)
+		}
+	}
+	return append(responsive, others...)
+}
 
 // turnTo makes address the current one, if it is known.
 func (t *topology) turnTo(address string) {
@@ -61,6 +99,10 @@ func (c *Client) failsOver() bool { return len(c.topology.addresses) > 1 }
 func (c *Client) nodeAt(turn uint32) *Client {
 	node := c.At(c.topology.addressAt(turn))
 	node.clusterID = c.targetCluster()
+	if nodes := c.topology.nodes(); nodes != nil {
+		node.health = nodes[c.topology.indexAt(turn)]
+		node.fallback = c.topology
+	}
 	return node
 }
 
@@ -110,16 +152,15 @@ func (c *Client) pinCluster(ctx context.Context) (*Client, error) {
 func (c *Client) findCluster(ctx context.Context) (err error) {
 	t := c.topology
 	known := t.cluster.Load()
-	first := t.turn.Load() // only once: other requests move it, and no node may be skipped
 	var ids []string
 	var members []uint32 // the nodes that do not say that they have left
-	for i := range uint32(len(t.addresses)) {
-		turn := first + i
+	for _, turn := range t.searchOrder() {
 		var id string
-		id, err = c.At(t.addressAt(turn)).probeReady(ctx)
+		id, err = c.nodeAt(turn).pinnedTo("").probeReady(ctx)
 		if known == nil && err == nil {
 			t.turn.Store(turn)
 			t.cluster.CompareAndSwap(nil, &id) // unless another request has found one meanwhile
+			t.followParent(id)
 			return nil
 		}
 		ids = append(ids, id)

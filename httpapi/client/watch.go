@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"time"
 
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/record"
 	"pipelinedht/httpapi/record/lines"
 )
@@ -27,11 +28,18 @@ const watchIdleTimeout = 45 * time.Second
 // once, and intermediate states may be skipped. See record.EventKind for the events, and docs/guides/watch.md.
 //
 // If its node stops or fails, Watch resumes through another node of the cluster. An error ends the sequence. Unless
-// ctx is done, it means that the request is invalid, or that no node has served it for a minute.
+// ctx is done, it means that the request is invalid, or that no node has served it for a minute. After its first
+// event, it also goes on for as long as a node says that the quorum is lost, and tells Client.Waits of that.
 func (c *Client) Watch(ctx context.Context, w Watching) iter.Seq2[record.Event, error] {
 	return func(yield func(record.Event, error) bool) {
 		wt := watcher{retrier: c.fork().longRetrier(), since: w.Since}
-		err := wt.run(ctx, func(node *Client) error { return wt.stream(ctx, node, w.Prefix, yield) })
+		err := wt.run(ctx, func(node *Client) error {
+			err := wt.stream(ctx, node, w.Prefix, yield)
+			if wt.begun && hasCode(err, errcode.NodesMissing) {
+				wt.awaitQuorum()
+			}
+			return err
+		})
 		if err != nil {
 			yield(record.Event{}, err)
 		}
@@ -43,6 +51,17 @@ type watcher struct {
 	*retrier
 	since   string
 	started bool // some node has already sent a response
+	begun   bool // and an event
+	waiting bool // since the last event, a node has said that the quorum is lost
+}
+
+// awaitQuorum starts retryTimeout anew. The watch still goes round the nodes, because this one alone may be cut off.
+func (wt *watcher) awaitQuorum() {
+	wt.start = time.Now()
+	if !wt.waiting {
+		wt.waiting = true
+		wt.notified = false // the caller may have been told of a lesser reason
+	}
 }
 
 // stream yields the events of one connection, and returns why it has ended. It returns nil if the caller of Watch
@@ -56,13 +75,18 @@ func (wt *watcher) stream(ctx context.Context, node *Client, prefix string, yiel
 	}
 	request := call{
 		method: http.MethodGet, path: "/db", query: query.Encode(), header: http.Header{"Accept": {"application/x-ndjson"}},
+		abort: idle.cancel,
 	}
 	resp, err := node.do(ctx, request)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	wt.recordProgress(ctx)
+
+	// The other nodes must be known before this one can fall silent.
+	if wt.client.topology.layout.Load() == nil {
+		wt.client.refreshMembers(ctx)
+	}
 	if wt.started && wt.since == "" {
 		// This node starts over with all keys. It does not know that the caller has seen some, which may be gone.
 		if !yield(record.Event{Kind: record.EventReset, Partition: -1}, nil) {
@@ -70,28 +94,46 @@ func (wt *watcher) stream(ctx context.Context, node *Client, prefix string, yiel
 		}
 	}
 	wt.started = true
+
+	// A node without a quorum may accept a watch only to end it, which is no progress.
 	in := bufio.NewReader(resp.Body)
-	for {
-		line, err := lines.Read(in)
-		if err != nil {
-			return request.fail(fmt.Errorf("the watch broke off: %w", err), false)
-		}
+	e, err := readEvent(in, &request)
+	if wt.failures > 0 && !hasCode(err, errcode.NodesMissing) {
+		wt.recordProgress(ctx)
+	}
+
+	for ; err == nil; e, err = readEvent(in, &request) {
 		idle.Reset(watchIdleTimeout)
-		e, err := record.ParseEvent(line)
-		switch {
-		case err != nil:
-			return request.fail(fmt.Errorf("read the watch: %w", err), false)
-		case e.Kind == record.EventEnd:
-			return &Error{Request: request.name(), Code: e.Code, Err: errors.New(e.Detail)}
-		case e.Kind == record.EventReset:
+		wt.begun = true
+		wt.waiting = false
+		switch e.Kind {
+		case record.EventReset:
 			// The caller will drop the keys that are not sent again. If the connection breaks before all have come,
 			// only starting over delivers the rest.
 			wt.since = ""
-		case e.Kind == record.EventSynced:
+		case record.EventSynced:
 			wt.since = e.ID
 		}
 		if !yield(e, nil) {
 			return nil
 		}
 	}
+	return err
+}
+
+// readEvent returns the next event of a watch, or why there is none.
+func readEvent(in *bufio.Reader, request *call) (record.Event, error) {
+	line, err := lines.Read(in)
+	if err != nil {
+		return record.Event{}, request.fail(fmt.Errorf("the watch broke off: %w", err), false)
+	}
+
+	e, err := record.ParseEvent(line)
+	switch {
+	case err != nil:
+		return e, request.fail(fmt.Errorf("read the watch: %w", err), false)
+	case e.Kind == record.EventEnd:
+		return e, &Error{Request: request.name(), Code: e.Code, Err: errors.New(e.Detail)}
+	}
+	return e, nil
 }

@@ -169,3 +169,45 @@ func TestWatchPausesBetweenAttemptsAndEndsWithCodeOfRefusal(t *testing.T) {
 		}
 	})
 }
+
+const quorumLost = `{"status":503,"code":"nodes_missing","detail":"no quorum"}`
+
+// withoutQuorum has the ways in which a node turns a watch away.
+var withoutQuorum = map[string]http.HandlerFunc{
+	"status": unavailable(errcode.NodesMissing),
+	"line":   func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, quorumLost) },
+}
+
+func TestWatchOutlastsLostQuorumOnlyIfItHasBegun(t *testing.T) {
+	for name, refuse := range withoutQuorum {
+		t.Run(name, func(t *testing.T) {
+			withMachines(t, func(t *testing.T, m *machines) {
+				m.c.set(ailment{down: true})
+				m.a.set(ailment{keys: func(w http.ResponseWriter, _ *http.Request) {
+					fmt.Fprintln(w, `{"event":"synced","id":"first"}`+"\n"+quorumLost)
+					m.a.set(ailment{keys: refuse})
+				}})
+				time.AfterFunc(85*time.Second, func() { m.a.set(ailment{}) })
+				c := m.network.Client(m.a.address)
+				var waits []error
+				c.Waits = func(reason error) { waits = append(waits, reason) }
+
+				for e, err := range c.Watch(m.within(2*time.Minute), client.Watching{}) {
+					mustSucceed(t, err)
+					if e.ID != "first" {
+						break
+					}
+				}
+				if len(waits) != 1 || !strings.Contains(waits[0].Error(), "no quorum") {
+					t.Errorf("Waits got %d reasons, want only the node's", len(waits))
+				}
+
+				m.a.set(ailment{keys: refuse})
+				err := firstError(c.Watch(m.within(2*time.Minute), client.Watching{Since: "first"}))
+				if e, ok := errors.AsType[*client.Error](err); !ok || e.Code != errcode.NodesMissing {
+					t.Errorf("a watch that cannot begin: got %v, want the node's error", err)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,117 @@
+package client
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// exchange is one request in flight, from its dial to the end of its response. It tells the node's health what it hears.
+// If the node falls silent while another one responds, it aborts the request, provided that a retry is safe.
+type exchange struct {
+	sent atomic.Bool // the request has got a connection, so it may have reached the node
+
+	// The others are set only if the request can fail over.
+	node       *nodeHealth
+	others     *topology
+	repeatable bool
+	abort      context.CancelCauseFunc
+	body       io.ReadCloser
+
+	mu    sync.Mutex
+	timer *time.Timer // runs check; nil once the exchange has ended
+}
+
+// send sends the request of a call to c's own node.
+func (e *exchange) send(c *Client, call *call, req *http.Request) (*http.Response, error) {
+	ctx := req.Context()
+	if c.health == nil || ctx.Err() != nil {
+		return c.http.Do(req)
+	}
+
+	e.begin(c, call)
+	resp, err := c.http.Do(req)
+	if err == nil {
+		e.node.recordLife(resp.Header)
+		e.body = resp.Body
+		resp.Body = e
+		return resp, nil
+	}
+
+	e.end()
+	switch gaveUp := ctx.Err() != nil; {
+	case len(e.others.nodes()) < 2:
+	case gaveUp && call.isLongPoll(): // which is normal, but polls shorter than probeAfter must notice silence, too
+		e.node.probeIfDue()
+	case gaveUp, !e.sent.Load() && !needsConnection(err):
+		e.node.suspect()
+	}
+	return nil, err
+}
+
+func (e *exchange) begin(c *Client, call *call) {
+	e.node = c.health
+	e.others = c.fallback
+	e.repeatable = call.isRetryable() || c.settlesWrites
+	e.abort = call.abort
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.timer = time.AfterFunc(probeAfter, e.check)
+}
+
+func (e *exchange) end() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.timer != nil {
+		e.timer.Stop()
+		e.timer = nil
+	}
+}
+
+// check runs at intervals while the exchange lasts.
+func (e *exchange) check() {
+	failsOver := e.shouldFailOver()
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	switch {
+	case e.timer == nil:
+	case failsOver:
+		e.abort(errIdle)
+	default:
+		e.timer.Reset(probeAfter)
+	}
+}
+
+// shouldFailOver also probes for a request that has to stay, so that new ones avoid a silent node.
+func (e *exchange) shouldFailOver() bool {
+	nodes := e.others.nodes()
+	if len(nodes) < 2 || e.node.isAlive() {
+		return false
+	}
+
+	// If no node responds, the fault may be in this machine's network, and the connection may well outlast it.
+	hasAlternative := slices.ContainsFunc(nodes, func(other *nodeHealth) bool { return other != e.node && other.isAlive() })
+	isSafe := e.repeatable || !e.sent.Load()
+	return hasAlternative && isSafe && e.node.state() == nodeSilent
+}
+
+// Read reads the body of the response.
+func (e *exchange) Read(p []byte) (int, error) {
+	n, err := e.body.Read(p)
+	if n > 0 {
+		e.node.recordLife(nil)
+	}
+	return n, err
+}
+
+// Close closes the body of the response.
+func (e *exchange) Close() error {
+	e.end()
+	return e.body.Close()
+}

@@ -1,0 +1,162 @@
+package client_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/httpapi/client"
+)
+
+// ailment is what is wrong with a machine. The zero value is nothing.
+type ailment struct {
+	frozen  bool             // it responds to nothing
+	down    bool             // it breaks each connection
+	sick    bool             // its responses say so
+	delay   time.Duration    // of every response
+	work    time.Duration    // that requests for keys take besides
+	cluster string           // if it is in another one
+	keys    http.HandlerFunc // replaces serveKeys
+}
+
+// machine is a fake node whose ailments a test sets.
+type machine struct {
+	address string
+
+	mu      sync.Mutex
+	ailment ailment
+	paths   []string // of the requests since the last set
+}
+
+// machines is a cluster of three, in simulated time. The last is the primary of the only partition.
+type machines struct {
+	t       *testing.T
+	network *client.PipeNetwork
+	a, b, c *machine
+}
+
+func withMachines(t *testing.T, test func(t *testing.T, m *machines)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		m := &machines{t, client.NewPipeNetwork(t), new(machine), new(machine), new(machine)}
+		for _, one := range []*machine{m.a, m.b, m.c} {
+			one.address = m.network.Serve(one)
+		}
+		test(t, m)
+	})
+}
+
+// clientAtA returns a Client of a and b that has settled at a, because b was far away then.
+func (m *machines) clientAtA() *client.Client {
+	m.b.set(ailment{delay: 50 * time.Millisecond})
+	c := m.network.Client(m.a.address, m.b.address)
+	m.read(c, 2)
+	time.Sleep(time.Second)
+	m.a.set(ailment{})
+	m.b.set(ailment{})
+	return c
+}
+
+// read makes reads that must succeed, ten a second.
+func (m *machines) read(c *client.Client, times int) {
+	m.t.Helper()
+	for range times {
+		if _, err := c.Get(m.t.Context(), "k"); err != nil {
+			m.t.Fatal(err)
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// within returns a context that is cancelled after d. It has no deadline, which a Client would share among its nodes.
+func (m *machines) within(d time.Duration) context.Context {
+	ctx, cancel := context.WithCancel(m.t.Context())
+	time.AfterFunc(d, cancel)
+	return ctx
+}
+
+func (m *machine) set(a ailment) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.ailment = a
+	m.paths = nil
+}
+
+// count returns how many requests since the last set have had a path with this prefix.
+func (m *machine) count(prefix string) (n int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, path := range m.paths {
+		if strings.HasPrefix(path, prefix) {
+			n++
+		}
+	}
+	return n
+}
+
+func (m *machine) expect(t *testing.T, prefix string, want int) {
+	t.Helper()
+	if got := m.count(prefix); got != want {
+		t.Errorf("%s got %d requests for %s, want %d", m.address, got, prefix, want)
+	}
+}
+
+func (m *machine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	io.Copy(io.Discard, r.Body)
+	m.mu.Lock()
+	a := m.ailment
+	m.paths = append(m.paths, r.URL.Path)
+	m.mu.Unlock()
+
+	if a.frozen {
+		<-r.Context().Done()
+	}
+	if a.frozen || a.down {
+		panic(http.ErrAbortHandler)
+	}
+	time.Sleep(a.delay)
+	if a.sick {
+		w.Header().Set("DHT-Sick", "pauses")
+	}
+	cluster := "c" + a.cluster
+	w.Header().Set("DHT-Cluster", cluster)
+
+	switch wanted := r.Header.Get("DHT-Cluster"); {
+	case r.URL.Path == "/dht/ring":
+		fmt.Fprintf(w, `{"cluster":%q,"level":5,"peers":[{"id":"c","name":"c","address":"node2:1"}],"table":[{"primary":"c"}]}`, cluster)
+	case !strings.HasPrefix(r.URL.Path, "/db"):
+	case wanted != "" && wanted != "*" && wanted != cluster:
+		w.WriteHeader(http.StatusMisdirectedRequest)
+	case a.keys != nil:
+		a.keys(w, r)
+	default:
+		time.Sleep(a.work)
+		serveKeys(w, r)
+	}
+}
+
+func serveKeys(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("DHT-Served-By", "c; partition=0; ring=1")
+	w.Header().Set("ETag", `"7"`)
+	switch query := r.URL.Query(); {
+	case query.Has("watch"):
+		fmt.Fprintf(w, `{"event":"synced","id":%q}`+"\n", r.Host)
+		http.NewResponseController(w).Flush()
+		<-r.Context().Done()
+	case query.Has("snapshot"):
+		fmt.Fprintln(w, `{"event":"snapshot","partition":0,"cluster":"c","time":"2026-12-23T16:40:00Z","end":" "}`)
+		fmt.Fprintln(w, `{"key":"k","value":"1","etag":"7"} `)
+	case query.Has("limit"):
+		fmt.Fprintln(w, `{"key":"k"}`)
+	case r.URL.Path == "/db":
+		fmt.Fprintln(w, `{"status":200}`)
+	default:
+		fmt.Fprint(w, "1")
+	}
+}
