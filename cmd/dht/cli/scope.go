@@ -38,7 +38,8 @@ func (p *Program) Connect(cmd *cobra.Command, r *Remote, scope Scope, body func(
 				p.warnIfLeft(ctx, c, addresses[0])
 			}
 		case scope == KeysScope:
-			p.warnIfAllLeft(ctx, addresses)
+			c = p.keysClient(ctx, addresses)
+			defer c.Close()
 		case scope == ClusterScope:
 			c = p.firstResponding(ctx, addresses)
 			defer c.Close()
@@ -70,12 +71,23 @@ func (p *Program) warnIfLeft(ctx context.Context, c *client.Client, address stri
 	}
 }
 
-// warnIfAllLeft is warnIfLeft for several nodes, of which the client skips those that have left as long as there is
-// another.
-func (p *Program) warnIfAllLeft(ctx context.Context, addresses []string) {
-	if !slices.ContainsFunc(addresses, func(address string) bool { return !hasLeft(probeAddress(ctx, address)) }) {
+// keysClient returns a client for several nodes. That skips nodes that have left as long as there is another, so
+// keysClient warns only if all have. A node that has just let the probe time out comes last: a command cannot learn
+// from the one before, so each would spend a short --timeout there.
+func (p *Program) keysClient(ctx context.Context, addresses []string) *client.Client {
+	var notReady *client.Error
+	first := slices.IndexFunc(addresses, func(address string) bool {
+		notReady = probeAddress(ctx, address)
+		return !hasLeft(notReady)
+	})
+
+	switch {
+	case first < 0:
 		p.warnLeft("each given node", addresses[0])
+	case notReady != nil && errors.Is(notReady, context.DeadlineExceeded):
+		addresses = slices.Concat(addresses[first+1:], addresses[:first+1])
 	}
+	return client.New(addresses[0], addresses[1:]...)
 }
 
 func (p *Program) warnLeft(who, address string) {

@@ -10,6 +10,7 @@ import (
 	"pipelinedht/cmd/dht/term"
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/record"
 )
 
@@ -43,7 +44,17 @@ dht watch --prefix users/ --since now`,
 			return err
 		}
 		isOneKey := len(args) == 1
-		c.Waits = p.RetryReporter(term.NewProgress(p.Stderr))
+
+		begun := false
+		reportRetry := p.RetryReporter(term.NewProgress(p.Stderr))
+		c.Waits = func(reason error) {
+			if e, ok := errors.AsType[*client.Error](reason); ok && begun && e.Code == errcode.NodesMissing {
+				p.Warnf("waiting for a node with a quorum: %s", cli.DescribeError(reason, false))
+				return
+			}
+			reportRetry(reason)
+		}
+
 		printed, sawLongerKeys := false, false
 		for e, err := range c.Watch(ctx, watch) {
 			switch {
@@ -52,6 +63,8 @@ dht watch --prefix users/ --since now`,
 			case err != nil:
 				return err
 			}
+			begun = true
+
 			if isAboutKey := e.Kind == record.EventPut || e.Kind == record.EventDelete; isAboutKey && isOneKey && e.Key != watch.Prefix {
 				sawLongerKeys = true
 				continue
