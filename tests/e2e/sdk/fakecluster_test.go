@@ -33,7 +33,11 @@ type fakeCluster struct {
 	level       int      // the feature level that the ring shows; 0: a proxy refuses to show it
 	keys        []string // the idempotency key of each request received
 	ringErrors  []int    // the statuses of the next requests for the ring
+	foundA      bool     // a client has asked whether a is ready
+	spreads     bool     // see keepOrder
 	closed      chan struct{}
+
+	faults
 }
 
 const lateDelay = 1200 * time.Millisecond
@@ -48,24 +52,7 @@ func newFakeClusterAt(t *testing.T, level int, script ...string) *fakeCluster {
 	t.Helper()
 	f := &fakeCluster{script: script, level: level, closed: make(chan struct{})}
 	for _, name := range []string{"a", "b"} {
-		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			own, ready := f.clusterOf(name)
-			w.Header().Set("DHT-Cluster", own)
-			wanted := r.Header.Get("DHT-Cluster")
-			switch {
-			case r.URL.Path == "/readyz":
-				w.WriteHeader(ready)
-				return
-			case strings.HasSuffix(r.URL.Path, "/dht/ring"):
-				f.serveRing(w, own)
-				return
-			case wanted != "" && wanted != "*" && wanted != own:
-				w.WriteHeader(http.StatusMisdirectedRequest)
-				return
-			}
-			body, _ := io.ReadAll(r.Body)
-			f.respond(w, r, f.next(name, r, string(body)))
-		}))
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { f.serve(name, w, r) }))
 		server.Config.SetKeepAlivesEnabled(false) // or Go's transport would itself retry reads on a reused connection
 		t.Cleanup(server.Close)
 		f.servers = append(f.servers, server)
@@ -73,6 +60,42 @@ func newFakeClusterAt(t *testing.T, level int, script ...string) *fakeCluster {
 	}
 	t.Cleanup(func() { close(f.closed) })
 	return f
+}
+
+func (f *fakeCluster) serve(name string, w http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	f.suffer(name, w, r)
+	own, ready := f.clusterOf(name)
+	w.Header().Set("DHT-Cluster", own)
+
+	switch wanted := r.Header.Get("DHT-Cluster"); {
+	case strings.HasSuffix(r.URL.Path, "/healthz"):
+	case r.URL.Path == "/readyz":
+		w.WriteHeader(f.keepOrder(name, ready))
+	case strings.HasSuffix(r.URL.Path, "/dht/ring"):
+		f.serveRing(w, own)
+	case wanted != "" && wanted != "*" && wanted != own:
+		w.WriteHeader(http.StatusMisdirectedRequest)
+	default:
+		line := f.next(name, r, string(body))
+		f.respond(w, r, f.actOn(name, line))
+	}
+}
+
+// keepOrder returns a node's status at /readyz. Scripts rely on a client staying at a until that fails. So b is not ready
+// while a is known to be, unless the test is about spreading.
+func (f *fakeCluster) keepOrder(name string, status int) int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if name == "a" {
+		f.foundA = true
+	}
+
+	isAWell := f.foundA && f.left == "" && f.frozen == "" && f.sick == ""
+	if name == "b" && isAWell && !f.spreads {
+		return http.StatusServiceUnavailable
+	}
+	return status
 }
 
 func (f *fakeCluster) serveRing(w http.ResponseWriter, cluster string) {
@@ -176,6 +199,8 @@ func (f *fakeCluster) next(name string, r *http.Request, body string) string {
 //	PROXY  prefix: it comes from a proxy, not from a node
 //	BREAK  suffix: then the connection breaks
 //	HANG   suffix: then nothing more is sent
+//
+// See actOn for the markers that change the node.
 func (f *fakeCluster) respond(w http.ResponseWriter, r *http.Request, line string) {
 	line, isLate := strings.CutPrefix(line, "LATE")
 	if isLate {

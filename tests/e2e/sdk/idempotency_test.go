@@ -148,7 +148,7 @@ func TestSDKTakes421ForUnknownOutcome(t *testing.T) {
 		} {
 			nodes := newFakeClusterAt(t, 5, "200 1", c.response)
 			d.expect(t, nodes.target(), "add", add, "1")
-			nodes.move(c.moved, "c2")
+			nodes.moveAtNextWrite(c.moved, "c2")
 			d.expect(t, nodes.target(), c.call, c.args, c.want)
 			if got := nodes.attempts(); got != c.attempts {
 				t.Errorf("%+v: got the attempts %s", c, got)

@@ -57,6 +57,8 @@ func driverOf(t *testing.T, language string, env []string) *driver {
 	t.Helper()
 	var program []string
 	switch language {
+	case "cli":
+		return startCLIDriver(t, env)
 	case "go":
 		must(t, buildGoDriver())
 		program = []string{filepath.Join(scratch, "driver")}

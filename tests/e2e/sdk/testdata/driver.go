@@ -55,7 +55,7 @@ var (
 	mu      sync.Mutex // for all below
 	clients = make(map[string]*client.Client)
 	locks   = make(map[int]*client.Lock) // by the id of the call
-	waits   = make(map[int]func())       // the same; each cancels the wait for a lock
+	waits   = make(map[int]func())       // the same; each cancels its call
 	output  = json.NewEncoder(os.Stdout)
 )
 
@@ -78,6 +78,9 @@ func execute(r *request) {
 		ctx, cancel = context.WithTimeout(ctx, seconds(r.Table.Timeout))
 	}
 	defer cancel()
+	mu.Lock()
+	waits[r.ID] = cancel
+	mu.Unlock()
 	if r.Args.IdempotencyKey != "" {
 		ctx = client.WithIdempotencyKey(ctx, r.Args.IdempotencyKey)
 	}
@@ -139,6 +142,10 @@ func run(ctx context.Context, c *client.Client, r *request) error {
 		if v, err = c.Get(ctx, a.Key); v.Found {
 			result = shown(a.Key, v.Bytes, uint64(v.Version))
 		}
+	case "wait":
+		var v client.Value
+		v, err = c.Wait(ctx, a.Key, 0)
+		result = shown(a.Key, v.Bytes, uint64(v.Version))
 	case "put":
 		result, err = c.Put(ctx, a.Key, []byte(a.Value), client.PutOptions{Condition: condition, TTL: a.ttl(), KeepTTL: a.TTL == "keep", MediaType: a.MediaType})
 	case "media-type":

@@ -2,7 +2,7 @@
 
 const tables = {}
 const locks = {} // id of the call -> the lock, and a function that ends its task
-const waits = {} // id of the call -> what aborts its wait for a lock
+const waits = {} // id of the call -> what aborts it
 
 const shown = result => {
 	if (typeof result === "bigint") return `BIGINT${result}`
@@ -25,7 +25,8 @@ async function transfer(records, from, to, amount) {
 
 async function* run(table, id, call, args, tell) {
 	const { key, value, by, ttl, prefix, seen, operations, ...options } = args
-	if (call === "put") yield await table.put(key, value, { ttl, ...options })
+	const { signal } = waits[id] = new AbortController()
+	if (call === "put") yield await table.put(key, value, { ttl, signal, ...options })
 	else if (call === "add") yield await table.add(key, by, { ttl, ...options })
 	else if (call === "retry-after") yield await table.add(key, by, { ttl, ...options }).catch(error => error.ttl)
 	else if (call === "media-type") yield (await table.get(key)).mediaType
@@ -51,14 +52,13 @@ async function* run(table, id, call, args, tell) {
 			yield Object.fromEntries([...records].map(([key, record]) => [key, record.text]))
 		}
 	} else if (call === "lock") {
-		const { signal } = waits[id] = new AbortController()
 		await table.lock(key, lock => new Promise(unlock => {
 			locks[id] = { lock, unlock }
 			tell({ id, value: lock.token })
 		}), { ttl, signal, ...options })
 	} else if (call === "held") yield locks[options.id].lock.held
 	else if (call === "unlock") locks[options.id].unlock()
-	else yield await table[call](key, options) // get, delete
+	else yield await table[call](key, { signal, ...options }) // get, delete
 }
 
 export async function answer(Table, { id, table, call, args }, tell) {

@@ -1,0 +1,91 @@
+//go:build e2e
+
+package sdk_test
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
+
+// cliRequest is a call as a driver gets it.
+type cliRequest struct {
+	ID    int
+	Call  string
+	Table target
+}
+
+// cliCommands has the command for each call in the table of outages, which are all about the key k.
+var cliCommands = map[string][]string{
+	"get":    {"get", "k"},
+	"put":    {"put", "k", "v"},
+	"add":    {"add", "k", "1"},
+	"keys":   {"keys"},
+	"follow": {"watch", "k"},
+	"lock":   {"lock", "k", "--ttl", "1h", "--", "echo", "7"},
+}
+
+// startCLIDriver returns a driver that runs a command for each call. Each line that it prints is a result.
+func startCLIDriver(t *testing.T, env []string) *driver {
+	var commands sync.WaitGroup
+	t.Cleanup(commands.Wait)
+
+	d := &driver{language: "cli"}
+	d.send = func(line []byte) error {
+		var r cliRequest
+		if err := json.Unmarshal(line, &r); err != nil {
+			return err
+		}
+		report := func(name, text string) {
+			line, _ := json.Marshal(args{"id": r.ID, name: text})
+			d.deliver(line)
+		}
+		commands.Go(func() {
+			report("end", r.run(t.Context(), env, func(line string) { report("value", line) }))
+		})
+		return nil
+	}
+	return d
+}
+
+// run returns the error that stands for the command's exit status, or "".
+func (r *cliRequest) run(ctx context.Context, env []string, printed func(line string)) string {
+	const exitUnknown = 5
+	flags := []string{"--addr", strings.Join(r.Table.Nodes, ",")}
+	if r.Table.Timeout > 0 {
+		flags = append(flags, fmt.Sprintf("--timeout=%vs", r.Table.Timeout))
+	}
+	command := cliCommands[r.Call]
+	cmd := exec.CommandContext(ctx, harness.Program(), slices.Concat(command[:1], flags, command[1:])...)
+	cmd.Env = append(os.Environ(), env...)
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return err.Error()
+	}
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		printed(lines.Text())
+	}
+
+	switch err := cmd.Wait(); {
+	case err == nil:
+		return ""
+	case cmd.ProcessState.ExitCode() == exitUnknown:
+		return "Unknown: " + stderr.String()
+	}
+	return "TableError: " + stderr.String()
+}

@@ -1,0 +1,74 @@
+//go:build e2e
+
+package sdk_test
+
+import (
+	"net/http"
+	"strings"
+	"time"
+)
+
+// faults are what is wrong with the machines of a fakeCluster. Its mutex guards them.
+type faults struct {
+	frozen      string // the nodes that respond to no new request
+	sick        string // the nodes whose responses say that they are bypassed
+	probes      int    // requests for /healthz
+	wasted      int    // requests for keys that have come to a node when it was already frozen
+	atNextWrite func()
+}
+
+// slowDelay is longer than a client takes to find a node silent.
+const slowDelay = 4500 * time.Millisecond
+
+// suffer applies the faults of a node to a request. It does not return if the node is frozen.
+func (f *fakeCluster) suffer(name string, w http.ResponseWriter, r *http.Request) {
+	f.mu.Lock()
+	isFrozen := strings.Contains(f.frozen, name)
+	switch {
+	case r.URL.Path == "/healthz":
+		f.probes++
+	case isFrozen && strings.HasPrefix(r.URL.Path, "/db"):
+		f.wasted++
+	case r.Method != http.MethodGet && f.atNextWrite != nil:
+		f.atNextWrite()
+		f.atNextWrite = nil
+	}
+	if strings.Contains(f.sick, name) {
+		w.Header().Set("DHT-Sick", "pauses")
+	}
+	f.mu.Unlock()
+
+	if isFrozen {
+		f.respond(w, r, "HANGBREAK")
+	}
+}
+
+// actOn executes these prefixes of a script's line, in this order, and returns the rest:
+//
+//	FREEZE  the node responds to no later request, not even to a probe
+//	SLOW    the response comes after slowDelay
+func (f *fakeCluster) actOn(name, line string) string {
+	line, freezes := strings.CutPrefix(line, "FREEZE")
+	if freezes {
+		f.locked(func() { f.frozen += name })
+	}
+
+	line, isSlow := strings.CutPrefix(line, "SLOW")
+	if isSlow {
+		time.Sleep(slowDelay)
+	}
+	return line
+}
+
+// moveAtNextWrite is move at a moment when it is too late for a client to find out before it writes.
+func (f *fakeCluster) moveAtNextWrite(nodes, joined string) {
+	f.locked(func() {
+		f.atNextWrite = func() { f.left, f.joined = nodes, joined }
+	})
+}
+
+func (f *fakeCluster) locked(do func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	do()
+}

@@ -1,0 +1,226 @@
+//go:build e2e
+
+package sdk_test
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+const (
+	everyClient = allLanguages + " cli"
+	// cancellingClients are those whose caller can end a call.
+	cancellingClients = "go asyncio node"
+)
+
+// Parts of watches, for scripts.
+const (
+	oldState   = `200 {"event":"put","partition":1,"key":"k","value":"old","etag":"7"}` + "\n" + `{"event":"synced","id":"X-1"}` + "\n"
+	newState   = `200 {"event":"put","partition":1,"key":"k","value":"new","etag":"8"}` + "\n" + `{"event":"synced","id":"X-2"}` + "\nHANG"
+	quorumLost = `{"status":503,"code":"nodes_missing","detail":"no quorum"}` + "\n"
+)
+
+// outageRule is a rule of "Failover" in docs/reference/clients.md.
+type outageRule struct {
+	name    string
+	clients string  // to which it applies; "": everyClient. A command remembers nothing for the next one.
+	alone   bool    // the client has only the address of a
+	timeout float64 // the client's, in seconds
+	script  string  // separated by "|"
+	steps   string  // separated by ", "; see outage.step
+
+	attempts string // a regular expression for fakeCluster.attempts
+}
+
+var outageRules = []outageRule{
+	// What is safe to repeat leaves a silent node. The probe shows that this is not the work of a plain timeout.
+	{name: "read leaves", script: "FREEZEHANG|200 new", steps: "get shows new, probed", attempts: "a b"},
+	{name: "half a response leaves", script: "FREEZE200 neHANG|200 new", steps: "get shows new, probed", attempts: "a b"},
+	{name: "listing leaves", script: `FREEZEHANG|200 {"key":"new"}` + "\n", steps: "keys shows new, probed", attempts: "a b"},
+	{name: "idempotent write leaves", script: "FREEZEHANG|200 42", steps: "add shows 42, probed", attempts: "a1 b1"},
+	{name: "watch leaves", script: "FREEZE" + oldState + "HANG|" + newState, steps: "follow shows new, probed", attempts: "a b"},
+	{name: "long poll leaves", clients: allLanguages, script: "FREEZEHANG|200 new", steps: "wait shows new, probed", attempts: "a b"},
+	{name: "renewal leaves", clients: allLanguages, script: "FREEZEHANG|200", steps: "renew, probed", attempts: "a b"},
+	{name: "lock request leaves", script: "FREEZEHANG|200 WRITTEN", steps: "lock shows 7, probed", attempts: "a( b1?)+"},
+	{name: "first call skips", script: "200", steps: "freeze a, put, spared", attempts: "b"},
+	{name: "first call skips in time", clients: "cli", timeout: 1.2, script: "200", steps: "freeze a, put", attempts: "b"},
+
+	// All else is waited for.
+	{name: "plain write stays", script: "FREEZESLOW200", steps: "put", attempts: "a"},
+	{name: "only address stays", alone: true, script: "FREEZESLOW200 new", steps: "get shows new", attempts: "a"},
+	{name: "slow node keeps its call", script: "SLOW200 new", steps: "get shows new, probed", attempts: "a"},
+
+	// Later calls go elsewhere.
+	{name: "after cancelled read", clients: cancellingClients, script: "FREEZEHANG|200", steps: "cancel get, put, spared", attempts: "a b"},
+	{name: "after cancelled write", clients: cancellingClients, script: "FREEZEHANG|200", steps: "cancel put, put, spared", attempts: "a b"},
+	{name: "after timeout", timeout: 2.5, script: "FREEZEHANG|200", steps: "put fails Unknown, put, spared", attempts: "a b"},
+	{name: "retries skip", clients: allLanguages, script: "FREEZEHANG|200 v|503|503|200", steps: "get, put, spared", attempts: "a b b b b"},
+	{name: "sick node is left", clients: allLanguages, script: "200", steps: "put, sicken a, put, put, put", attempts: "a [ab] b b"},
+	{name: "only sick node serves", alone: true, script: "200", steps: "sicken a, put, put", attempts: "a a"},
+	{name: "clients spread", clients: allLanguages, script: "200 v", steps: "spread", attempts: "a.* b.*"},
+
+	// Go and the command line have a fixed minute in place of the timeout, which their own tests outlast in simulated time.
+	{
+		name: "watch goes round without quorum", script: oldState + quorumLost + "|503:nodes_missing|200 " + quorumLost + "|" + newState,
+		steps: "follow shows new", attempts: "a b a b",
+	},
+	{
+		name: "watch outlasts timeout without quorum", clients: scriptLanguages, alone: true, timeout: 3,
+		script: oldState + quorumLost + strings.Repeat("|LATE503:nodes_missing", 4) + "|" + newState,
+		steps:  "follow shows new", attempts: "a( a){5}",
+	},
+	{name: "refusal ends waiting watch", script: oldState + quorumLost + "|401", steps: "follow fails TableError", attempts: "a b"},
+
+	{name: "no space is final", script: "503:no_space|200 42", steps: "add fails TableError", attempts: "a1"},
+	{name: "no space is final for put", script: "503:no_space|200", steps: "put fails TableError", attempts: "a"},
+	{name: "no space settles no lost write", script: "BREAK|503:no_space|200 42", steps: "add fails Unknown", attempts: "a1 b1"},
+	{name: "write follows empty restart", alone: true, script: "200 42", steps: "add, restart a, add", attempts: "a1 a2"},
+	{name: "write follows empty restart of all", script: "200 42", steps: "add, restart ab, add", attempts: "a1 [ab]2"},
+	{name: "refused write goes on", script: "200", steps: "put, stop, put", attempts: "a b"},
+}
+
+// outageCalls has the arguments of each call in a step.
+var outageCalls = map[string]args{
+	"get":    {"key": "k"},
+	"put":    {"key": "k", "value": "v"},
+	"add":    {"key": "k", "by": 1},
+	"renew":  {"key": "k", "ttl": 60, "version": 7},
+	"wait":   {"key": "k", "seen": nil},
+	"lock":   {"key": "k", "ttl": 3600},
+	"keys":   {"prefix": ""},
+	"follow": {"prefix": ""},
+}
+
+// TestSDKOutlivesMachine holds all clients to outageRules. The rules mostly wait for timers, so they overlap.
+func TestSDKOutlivesMachine(t *testing.T) {
+	t.Parallel()
+	const stagger = 150 * time.Millisecond // if all began at once, the load would make healthy nodes look silent
+	inEachLanguage(t, "go cli", nil, func(t *testing.T, d *driver) {
+		var running sync.WaitGroup
+		for _, rule := range outageRules {
+			if slices.Contains(strings.Fields(cmp.Or(rule.clients, everyClient)), d.language) {
+				running.Go(func() { t.Run(rule.name, func(t *testing.T) { rule.check(t, d) }) })
+				time.Sleep(stagger)
+			}
+		}
+		running.Wait()
+	})
+}
+
+func (r *outageRule) check(t *testing.T, d *driver) {
+	nodes := newFakeClusterAt(t, 5, strings.Split(r.script, "|")...)
+	o := outage{t, d, nodes, target{Nodes: nodes.nodes, Timeout: r.timeout}}
+	if r.alone {
+		o.dst.Nodes = nodes.nodes[:1]
+	}
+
+	for step := range strings.SplitSeq(r.steps, ", ") {
+		o.step(step)
+	}
+
+	if got := nodes.attempts(); !regexp.MustCompile("^" + r.attempts + "$").MatchString(got) {
+		t.Errorf("got the attempts %s, want %s", got, r.attempts)
+	}
+}
+
+// outage is one client under one rule.
+type outage struct {
+	t      *testing.T
+	driver *driver
+	nodes  *fakeCluster
+	dst    target
+}
+
+// step executes one of these:
+//
+//	CALL              the call succeeds
+//	CALL shows TEXT   it has a result with that text
+//	CALL fails KIND   it ends with that kind of error
+//	cancel CALL       the caller ends it when a has got it
+//	freeze NODES      they respond to nothing
+//	sicken NODES      they say that they are bypassed
+//	restart NODES     they are a new cluster
+//	stop              a refuses connections
+//	probed            the client has sent a probe
+//	spared            it has sent no call to a node that was already frozen
+//	spread            some new client moves to b
+func (o *outage) step(step string) {
+	var seen faults
+	o.nodes.locked(func() { seen = o.nodes.faults })
+
+	switch verb, rest, _ := strings.Cut(step, " "); verb {
+	case "cancel":
+		o.cancel(rest)
+	case "freeze":
+		o.nodes.locked(func() { o.nodes.frozen = rest })
+	case "sicken":
+		o.nodes.locked(func() { o.nodes.sick = rest })
+	case "restart":
+		o.nodes.move(rest, "c2")
+		time.Sleep(slowDelay) // JavaScript cannot see connections, and goes by the time since the last response
+	case "stop":
+		o.nodes.servers[0].Close()
+		o.nodes.locked(func() { o.nodes.foundA = false })
+	case "probed":
+		if seen.probes == 0 {
+			o.t.Error("the client has sent no probe")
+		}
+	case "spared":
+		if seen.wasted > 0 {
+			o.t.Errorf("%d more calls have gone to the frozen node", seen.wasted)
+		}
+	case "spread":
+		o.spread()
+	default:
+		o.call(verb, rest)
+	}
+}
+
+func (o *outage) call(name, outcome string) {
+	how, want, _ := strings.Cut(outcome, " ")
+	c := o.driver.start(o.t, o.dst, name, outageCalls[name])
+	result, end := c.next(o.t)
+	for ; result != ""; result, end = c.next(o.t) {
+		if how == "shows" && strings.Contains(result, want) {
+			return
+		}
+	}
+
+	if kind, _, _ := strings.Cut(end, ":"); kind != want {
+		o.t.Fatalf("%s %s: it has ended with %q, after the requests %s", name, outcome, end, o.nodes.methods())
+	}
+}
+
+func (o *outage) cancel(name string) {
+	c := o.driver.start(o.t, o.dst, name, outageCalls[name])
+	o.nodes.awaitAttempt(o.t, "a")
+	o.driver.expect(o.t, o.dst, "cancel", args{"id": c.id}, "")
+	if result, end := c.next(o.t); end == "" {
+		o.t.Fatalf("a cancelled %s has returned %s", name, result)
+	}
+}
+
+// spread reads through more and more clients. A driver keeps one for each token.
+func (o *outage) spread() {
+	o.nodes.locked(func() { o.nodes.spreads = true })
+	clients := 0
+	harness.Await(o.t, time.Minute, "a client moves to b", func() error {
+		clients++
+		for i := range clients {
+			o.dst.Token = fmt.Sprint("client", i)
+			o.call("get", "")
+		}
+		if !strings.Contains(o.nodes.attempts(), "b") {
+			return fmt.Errorf("all %d are at a", clients)
+		}
+		return nil
+	})
+}
