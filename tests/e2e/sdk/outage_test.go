@@ -104,6 +104,9 @@ func TestSDKOutlivesMachine(t *testing.T) {
 	t.Parallel()
 	const stagger = 150 * time.Millisecond // if all began at once, the load would make healthy nodes look silent
 	inEachLanguage(t, "go cli", nil, func(t *testing.T, d *driver) {
+		// While a driver starts, calls would pile up. Whether this one succeeds does not matter.
+		d.do(t, newFakeCluster(t, "200 v").target(), "get", outageCalls["get"])
+
 		var running sync.WaitGroup
 		for _, rule := range outageRules {
 			if slices.Contains(strings.Fields(cmp.Or(rule.clients, everyClient)), d.language) {
