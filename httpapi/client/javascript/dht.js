@@ -1,6 +1,6 @@
 /**
- * The JavaScript client of PipelineDHT. It is one file, a module for browsers, Bun, and Node 18 and later, and
- * needs no other package. For Node, name the file dht.mjs if your package is not of the type "module".
+ * The JavaScript client of PipelineDHT. It is one file, a module for browsers, Bun, Deno, and Node 18 and later,
+ * and needs no other package. For Node, name the file dht.mjs if your package is not of the type "module".
  *
  *     import { Table } from "./dht.js"
  *
@@ -13,9 +13,10 @@
  *
  * It guarantees:
  *
- *  1. If a node fails, the client fails over to the next one that you named. A node that has left the cluster
- *     is skipped.
+ *  1. If a node fails, falls silent or is sick, the client fails over to another one that you named. A node that has
+ *     left the cluster is skipped.
  *  2. Reads, waits, listings and watches are retried. They fail after a minute without success (timeout).
+ *     A watch that has begun also outlasts a lost quorum.
  *  3. No write takes effect twice. Transactions, adds and conditional writes have an idempotency key, so they are
  *     retried for a minute (from feature level 5). Other writes are retried only if they certainly had no effect.
  *     After Unknown, read the key before you retry. After any other TableError, nothing took effect.
@@ -29,7 +30,7 @@
  * but you may get ConditionFailed although it did.
  *
  * Every method takes the option `signal`. When it aborts, the call throws its reason. An aborted write may have
- * taken effect.
+ * taken effect. If the node had not responded, the next call goes to another one.
  *
  * Keys are strings. A byte in a key that is not UTF-8 is a character from U+DC80 to U+DCFF.
  *
@@ -171,7 +172,7 @@ export class Table {
 	constructor(nodes = [], options = {}) {
 		const { token = tokenOf(environment.DHT_TOKEN), timeout = 60, retryAllWrites = false } = checked(rules.table, options)
 		this.#retryAllWrites = retryAllWrites
-		this.#nodes = new Nodes(urlsOf(nodes), token, timeout)
+		this.#nodes = new Nodes(new Balancer(urlsOf(nodes)), token, timeout)
 	}
 
 	// One key
@@ -334,7 +335,7 @@ export class Table {
 		const { ttl = 30, wait = Infinity, signal } = checked(rules.lock, options)
 		if (typeof task !== "function") throw new TypeError("a lock needs a task: lock(key, async lock => { ... }, options)")
 		const table = new Table("localhost", { token: "" }) // Another client may have the lock in another cluster.
-		table.#nodes = this.#nodes.inOneCluster()
+		table.#nodes = this.#nodes.forLock()
 		const lock = new Lock(table, key, ttl)
 		await lock.take(now() + wait, signal)
 		let result
@@ -495,13 +496,15 @@ export class Table {
 	 *
 	 * Each turn has all changes that have arrived, so a slow loop skips states and does not fall behind. It is
 	 * the same Map each time: do not change it, and copy it if you want to keep it.
+	 *
+	 * If the cluster loses its quorum, the watch waits for it, and calls onWait once with what the node has said.
 	 * @param {string} [prefix]
-	 * @param {{signal?: AbortSignal}} [options]
+	 * @param {{onWait?: (error: TableError) => void, signal?: AbortSignal}} [options]
 	 * @returns {AsyncGenerator<Map<string, Record>, never, void>}
 	 */
 	async *follow(prefix = "", options = {}) {
-		const { signal } = checked(rules.abortable, options)
-		const watch = new Watch(this.#nodes, prefixOf(prefix), signal)
+		const { onWait, signal } = checked(rules.follow, options)
+		const watch = new Watch(this.#nodes, prefixOf(prefix), onWait, signal)
 		try {
 			for (;;) yield await watch.nextState()
 		} finally {
@@ -849,7 +852,9 @@ class Batch {
 		const part = [...this.#part.values()]
 		const body = bytesOf(part.map(({ line }) => line).join(""))
 		const headers = { "Content-Type": ndjson }
-		const batch = await this.#nodes.ask({ method: "POST", path: "/db", headers, body, stream: true, signal: this.#signal })
+		const isSafeToRepeat = part.every(({ operation }) => operation.op === "get")
+		const operations = isSafeToRepeat ? part.map(({ operation }) => operation) : undefined
+		const batch = await this.#nodes.ask({ method: "POST", path: "/db", headers, body, operations, stream: true, signal: this.#signal })
 		this.#started = true
 		const lines = []
 		for (let more; lines.length < part.length && (more = await batch.stream?.next());) lines.push(...more)
@@ -876,6 +881,7 @@ const skipped = reason => new TableError(`not tried: ${reason}`, 424, "skipped")
 class Watch {
 	#nodes
 	#prefix
+	#onWait
 	#signal
 	/** @type {Answer | undefined} */
 	#feed
@@ -889,15 +895,19 @@ class Watch {
 	#marked = new Set() // keys that are gone if the feed does not name them before "synced"
 	#isComplete = false // No key is marked or missing.
 	#hasChanged = true // since the caller last got the records
+	#hasBegun = false // An event has arrived.
+	#isWaiting = false // A node has said that the quorum is lost, and no event has arrived since.
 
 	/**
 	 * @param {Nodes} nodes
 	 * @param {string} prefix
+	 * @param {Function} [onWait]
 	 * @param {AbortSignal} [signal]
 	 */
-	constructor(nodes, prefix, signal) {
+	constructor(nodes, prefix, onWait, signal) {
 		this.#nodes = nodes
 		this.#prefix = prefix
+		this.#onWait = onWait
 		this.#signal = signal
 	}
 
@@ -922,7 +932,14 @@ class Watch {
 		// With an id, the feed has all changes since then. Without one, it begins with all keys.
 		this.#marked = new Set(this.#id ? [] : this.#records.keys())
 		const path = "/db" + queryOf({ watch: "true", prefix: this.#prefix, since: this.#id })
-		return this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, stream: true, signal: this.#signal })
+		const onWait = this.#hasBegun ? this.#reportWait.bind(this) : undefined
+		return this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson }, stream: true, onWait, signal: this.#signal })
+	}
+
+	/** @param {TableError} error */
+	#reportWait(error) {
+		if (!this.#isWaiting) this.#onWait?.(error)
+		this.#isWaiting = true
 	}
 
 	/**
@@ -934,6 +951,11 @@ class Watch {
 		const events = await stream?.next(blocks)
 		for (const event of events ?? []) {
 			if (event === tooLong) throw new TableError(`watch at ${node}: ${event.detail}`)
+			if (event.code === noQuorum) this.#reportWait(new TableError(`watch at ${node}: ${event.detail}`, event.status, event.code))
+			if (!event.event) continue
+
+			this.#hasBegun = true
+			this.#isWaiting = false
 			this.#apply(event)
 			if (isBrief && event.event === "synced") {
 				this.close()
@@ -983,17 +1005,19 @@ class Watch {
  *     method: string, path: string, headers?: {[name: string]: string}, body?: Uint8Array,
  *     wait?: number, idempotent?: boolean, stream?: boolean, timeout?: number, signal?: AbortSignal,
  *     deletes?: string, operations?: Operation[], idempotencyKey?: string, cluster?: string, needsUpgrade?: boolean,
+ *     onWait?: (error: TableError) => void,
  * }} Request
  * method is a method of HTTP, or the operation of a batch. wait is how long the node may wait before it
  * answers. An idempotent write has the same effect if it is sent twice. With stream, the caller reads the
  * answer line by line. deletes is the path of the key, for a batch of one delete. operations are those of a body
  * whose lines succeed or fail together. cluster is the only one that knows the idempotencyKey. needsUpgrade says
- * that the cluster's feature level is too low, so an older node's 503 will last.
+ * that the cluster's feature level is too low, so an older node's 503 will last. With onWait, retries outlast a lost
+ * quorum.
  */
 
 /**
  * What is known about a cluster. If no node has told, failure says why.
- * @typedef {{cluster?: string, level?: number, failure?: Answer}} Level
+ * @typedef {{cluster?: string, level?: number, isStandalone?: boolean, failure?: Answer}} Level
  */
 
 /** The outcome of one attempt. */
@@ -1030,14 +1054,20 @@ class Answer {
 		return this.status >= 300 && this.status < 500 && this.status !== elsewhere
 	}
 
+	get isFull() {
+		return this.status === 503 && this.code === "no_space"
+	}
+
 	get hadNoEffect() {
-		if (!this.sent || this.isRefusal) return true
+		// A full primary still answers a repeat from its receipt, so it has not applied this write.
+		if (!this.sent || this.isRefusal || this.isFull) return true
 		// Proxies repeat a write with an idempotency key, and pass on only the last response.
 		return [503, elsewhere].includes(this.status) && !this.request.idempotencyKey
 	}
 
 	/** Whether the request may be sent again after this answer, which is no success. */
 	get allowsAnother() {
+		if (this.isFull && !isRead(this.request)) return false
 		const lasts = this.code ? this.code === "unsupported" : this.request.needsUpgrade
 		if (lasts && this.status === 503 && !this.request.idempotencyKey) return false
 		return !this.isRefusal && (this.hadNoEffect || mayRepeat(this.request))
@@ -1153,12 +1183,12 @@ class Lines {
 	#size = 0 // its bytes
 
 	/**
-	 * @param {Response} response
+	 * @param {AsyncGenerator<Uint8Array, void>} chunks
 	 * @param {AbortController} control
 	 * @param {AbortSignal} [signal]
 	 */
-	constructor(response, control, signal) {
-		this.#chunks = chunksOf(response, control, silence)
+	constructor(chunks, control, signal) {
+		this.#chunks = chunks
 		this.#control = control
 		this.#signal = signal
 	}
@@ -1208,18 +1238,16 @@ class Lines {
 }
 
 /**
- * The nodes of a cluster. One is asked until it fails, then the next one.
+ * The nodes of a cluster. A request goes to the one that the balancer picks, and then to the next ones.
  *
  * Each request names the cluster. A node that has left this cluster answers 421 and does nothing. Otherwise
  * it would carry the request out alone, and the cluster would never know.
  */
 class Nodes {
-	#urls
+	#balancer // Copies share it.
 	#token
-	#turn = 0 // index of the node that is asked
-	#reached = false // A node has answered.
 	#cluster // its ID; an answer to "*" tells it
-	#mayMove = true // If all nodes are in another cluster, requests go there.
+	#isOfLock = false // Requests stay in one cluster, and after Unknown the caller finds out whether its write took effect.
 	/** @type {Promise<Answer | undefined> | undefined} */
 	#looking // for the cluster
 	/** @type {Map<string, Level & {age: () => number}>} */
@@ -1228,25 +1256,24 @@ class Nodes {
 	#readingLevel
 
 	/**
-	 * @param {string[]} urls
+	 * @param {Balancer} balancer
 	 * @param {string} token
 	 * @param {number} timeout
 	 */
-	constructor(urls, token, timeout) {
-		this.#urls = urls
+	constructor(balancer, token, timeout) {
+		this.#balancer = balancer
 		this.#token = token
 		this.timeout = timeout
 		// The first one of several nodes may have left. Pages of other sites cannot look whether it is ready.
-		this.#cluster = this.#urls.length > 1 && !globalThis.location ? "" : "*"
+		this.#cluster = this.#balancer.size > 1 && !globalThis.location ? "" : "*"
 	}
 
-	/** Returns the same nodes for requests that must all be carried out in the same cluster. */
-	inOneCluster() {
-		const nodes = new Nodes(this.#urls, this.#token, this.timeout)
-		nodes.#turn = this.#turn
+	/** Returns the same nodes for the requests of one lock. */
+	forLock() {
+		const nodes = new Nodes(this.#balancer, this.#token, this.timeout)
 		nodes.#cluster = this.#cluster
 		nodes.#levels = this.#levels
-		nodes.#mayMove = false
+		nodes.#isOfLock = true
 		return nodes
 	}
 
@@ -1256,33 +1283,48 @@ class Nodes {
 	 */
 	async ask(request) {
 		const { wait = 0, timeout = this.timeout } = request
-		const until = now() + timeout + wait
+		let until = now() + timeout + wait
+		let minAttempts = request.onWait ? this.#balancer.size : 1
 		/** @type {Map<string, string>} */
 		const others = new Map() // nodes that are in other clusters
 		const age = stopwatch()
+		this.#balancer.spreadIfDue(this.#cluster)
+
 		for (let attempts = 1, repeated = false; ; attempts++) {
+			/** @type {Answer | undefined} */
 			let answer
 			request.signal?.throwIfAborted()
-			if (!this.#cluster) answer = await unlessAborted(request.signal, this.#lookForCluster())
+			if (!this.#cluster) answer = await this.#awaitLookup(this.#lookForCluster(), request.signal)
 			if (!answer || isRead(request)) { // Any node may have the value, also if none is ready.
-				answer = await this.#attempt(this.#urls[this.#turn], request, until, repeated)
+				/** @type {string} */
+				const node = answer ? this.#balancer.current : this.#balancer.pick(attempts > 1)
+				answer = request.cluster ? await this.#confirmCluster(node, request, until, repeated) : undefined
+				answer ??= await this.#attempt(node, request, until, repeated)
 			}
 			repeated ||= mayRepeat(request) ? !answer.hadNoEffect : answer.sent
 			if (answer.isSuccess) {
 				if (this.#cluster === "*") this.#cluster = answer.cluster
 				return answer
 			}
+
 			if (answer.isRefusal) throw answer.error
 			if (answer.status === elsewhere) others.set(answer.node, answer.cluster)
 			if (answer.status === elsewhere && !request.cluster) this.#follow(others)
-			if (request.cluster && others.size === this.#urls.length) {
+			if (request.cluster && others.size === this.#balancer.size) {
 				// No other cluster knows the idempotency key. The next write looks where the nodes are.
 				this.#levels.delete(request.cluster)
 				throw answer.error
 			}
-			const askedAll = attempts % this.#urls.length === 0
-			const areWrong = askedAll && !this.#reached // the addresses
-			const isLast = areWrong || now() > until || !answer.allowsAnother
+			if (request.onWait && answer.code === noQuorum) {
+				request.onWait(answer.error)
+				until = now() + timeout
+				minAttempts = attempts + this.#balancer.size
+			}
+
+			const askedAll = attempts % this.#balancer.size === 0
+			const areWrong = askedAll && !this.#balancer.hasConnected // the addresses
+			const isLate = now() > until && attempts >= minAttempts
+			const isLast = areWrong || isLate || !answer.allowsAnother
 			await this.leave(answer.node, askedAll && !isLast, request.signal)
 			if (isLast || (request.idempotencyKey && repeated && age() > maxRetryAge)) throw answer.error
 		}
@@ -1296,8 +1338,22 @@ class Nodes {
 	 * @param {string} key one that the request is about
 	 */
 	async askIdempotent(request, key) {
-		const { wait, idempotencyKey, signal } = request
-		if (wait) return this.ask(request)
+		if (request.wait) return this.ask(request)
+		try {
+			return await this.#askAtLevel(request, key)
+		} catch (error) {
+			if (!(error instanceof TableError) || error instanceof Unknown || error.status !== elsewhere) throw error
+		}
+		// All nodes had moved to another cluster before the write was sent, so it may follow them.
+		return this.#askAtLevel(request, key)
+	}
+
+	/**
+	 * @param {Request} request
+	 * @param {string} key
+	 */
+	async #askAtLevel(request, key) {
+		const { idempotencyKey, signal } = request
 		const level = await (idempotencyKey ? this.#requiredLevel(key, signal) : this.level(key, signal))
 		const isPlainRead = isRead(request) && !idempotencyKey
 		if (isPlainRead || !hasIdempotency(level)) return this.ask({ ...request, needsUpgrade: request.path === atomicPath && isTooLow(level) })
@@ -1314,7 +1370,7 @@ class Nodes {
 		let level = await this.level(key, signal)
 		while (level.failure) {
 			this.#levels.delete(this.#cluster)
-			if (!level.failure.allowsAnother || !this.#reached || now() > until) throw level.failure.error
+			if (!level.failure.allowsAnother || !this.#balancer.hasConnected || now() > until) throw level.failure.error
 			await backOff(signal)
 			level = await this.level(key, signal)
 		}
@@ -1330,7 +1386,29 @@ class Nodes {
 	 */
 	async level(key, signal) {
 		signal?.throwIfAborted()
-		return this.#knownLevel ?? unlessAborted(signal, this.#readingLevel ??= this.#readLevel(key).finally(() => (this.#readingLevel = undefined)))
+		const known = this.#knownLevel
+		if (known) return known
+		this.#readingLevel ??= this.#readLevel(key).finally(() => (this.#readingLevel = undefined))
+		return this.#awaitLookup(this.#readingLevel, signal)
+	}
+
+	/**
+	 * Waits for a lookup that calls share. If the caller gives up, the next call starts a new one at another node.
+	 * @template T
+	 * @param {Promise<T>} lookup
+	 * @param {AbortSignal} [signal]
+	 */
+	async #awaitLookup(lookup, signal) {
+		const [node] = this.#balancer.inOrder()
+		try {
+			return await unlessAborted(signal, lookup)
+		} catch (error) {
+			if (signal?.aborted) {
+				this.#balancer.abandon(this.#balancer.endpoints[node], false)
+				this.#looking = this.#readingLevel = undefined
+			}
+			throw error
+		}
 	}
 
 	get #knownLevel() {
@@ -1344,8 +1422,8 @@ class Nodes {
 		if (failure) return { failure }
 		/** @type {Map<string, string>} */
 		const others = new Map() // nodes that are in other clusters
-		for (let left = this.#urls.length; left > 0 && !this.#knownLevel; left--) {
-			const node = this.#urls[this.#turn]
+		for (const node of this.#balancer.inOrder()) {
+			if (this.#knownLevel) break
 			const level = await this.#levelAt(node, key)
 			if (level.cluster && this.#cluster === "*") this.#cluster = level.cluster
 			const isFinal = !level.failure || level.failure.isSuccess || !level.failure.allowsAnother // A proxy may refuse the path.
@@ -1367,7 +1445,7 @@ class Nodes {
 	 */
 	async #levelAt(node, key) {
 		const until = now() + Math.min(this.timeout, 5)
-		if (globalThis.location && new URL(node).origin !== globalThis.location.origin) {
+		if (isCrossOrigin(node)) {
 			// A page of another origin may not read the ring. But any transaction that is decided proves the level.
 			const check = linesRequest(atomicPath, [{ op: "check", key, absent: true }])
 			const answer = await this.#attempt(node, { ...check, needsUpgrade: true }, until, false)
@@ -1375,8 +1453,8 @@ class Nodes {
 			return answer.cluster === "*" ? {} : { cluster: answer.cluster, level: idempotencyLevel }
 		}
 		const answer = await this.#attempt(node, getRing, until, false)
-		const { cluster, level } = answer.json ?? {}
-		return answer.isSuccess && cluster ? { cluster, level } : { failure: answer }
+		const { cluster, level, peers } = answer.json ?? {}
+		return answer.isSuccess && cluster ? { cluster, level, isStandalone: peers?.length === 1 } : { failure: answer }
 	}
 
 	/**
@@ -1386,7 +1464,7 @@ class Nodes {
 	 * @param {AbortSignal} [signal]
 	 */
 	async leave(node, pause, signal) {
-		if (this.#urls[this.#turn] === node) this.#turn = (this.#turn + 1) % this.#urls.length
+		this.#balancer.leave(node)
 		if (pause) await backOff(signal)
 	}
 
@@ -1404,17 +1482,19 @@ class Nodes {
 		/** @type {string[]} */
 		const members = [] // the nodes that do not say that they have left
 		let answer
-		for (const _ of this.#urls) {
-			answer = await this.#attempt(this.#urls[this.#turn], { method: "GET", path: "/readyz" }, now() + 1, false)
+		for (const node of this.#balancer.inOrder()) {
+			answer = await this.#attempt(node, getReady, now() + 1, false)
+			if (this.#cluster) return undefined // Another lookup was faster.
 			if (answer.isSuccess || answer.isRefusal) { // A proxy may refuse this path.
 				this.#cluster = answer.cluster
+				this.#balancer.current = node
 				return
 			}
 			clusters.add(answer.status ? answer.cluster : "")
 			if (!answer.hasLeft) members.push(answer.node)
 			await this.leave(answer.node, false)
 		}
-		if (members.length > 0) this.#turn = this.#urls.indexOf(members[0])
+		if (members.length > 0) this.#balancer.current = members[0]
 		if (answer && (clusters.size > 1 || clusters.has(""))) {
 			answer.sent = false // The caller's request was not sent.
 			return answer
@@ -1427,13 +1507,55 @@ class Nodes {
 	 * @param {Map<string, string>} others
 	 */
 	#follow(others) {
-		if (others.size < this.#urls.length) return
+		if (others.size < this.#balancer.size) return
 		const clusters = new Set(others.values())
-		if (clusters.size > 1 || !this.#mayMove) {
+		if (clusters.size > 1 || this.#isOfLock) {
 			const reason = "no given node is in the cluster of your earlier requests: give other addresses"
 			throw new TableError(reason, elsewhere, "wrong_cluster")
 		}
 		this.#cluster = [...clusters][0]
+	}
+
+	/**
+	 * Returns why a write with an idempotency key should not be sent to a node, if there is a reason. A node in memory
+	 * restarts as a new cluster. Its 421 to the write itself would leave the outcome open.
+	 *
+	 * fetch does not tell whether a connection is new. So the node is asked if it has failed or closed one, or if its whole
+	 * cluster can have restarted since it was last heard.
+	 * @param {string} node
+	 * @param {Request} request
+	 * @param {number} until
+	 * @param {boolean} repeated
+	 */
+	async #confirmCluster(node, request, until, repeated) {
+		const endpoint = this.#balancer.endpoints[node]
+		const restart = this.#knownLevel?.isStandalone ? quickestRestart.node : quickestRestart.cluster
+		const mayHaveRestarted = endpoint.state !== "up" || endpoint.hasClosed || now() - endpoint.heardAt > restart
+		if (!mayHaveRestarted || isCrossOrigin(node)) return undefined
+
+		const ready = await this.#attempt(node, { ...getReady, signal: request.signal }, Math.min(until, now() + 5), false)
+		const unsent = { sent: false, repeated }
+		if (ready.cluster !== request.cluster && ready.cluster !== "*") {
+			endpoint.state = "down"
+			const headers = new Headers({ "DHT-Cluster": ready.cluster, "DHT-Error": "wrong_cluster" })
+			return new Answer(request, node, elsewhere, bytesOf("the node is in another cluster"), { ...unsent, headers })
+		}
+		return !ready.sent || this.#balancer.shouldLeave(endpoint) ? new Answer(request, node, 0, ready.body, unsent) : undefined
+	}
+
+	/** @param {Request} request */
+	#headersOf(request) {
+		const headers = new Headers(request.headers)
+		headers.set("Prefer", "handling=lenient") // A missing key is no error.
+		// A compressed answer does not say how long it is, and then Node may not notice that its end is missing.
+		headers.set("Accept-Encoding", "identity")
+		if (request.cluster || this.#cluster) headers.set("DHT-Cluster", request.cluster || this.#cluster)
+		if (request.idempotencyKey) {
+			headers.set("Idempotency-Key", request.idempotencyKey)
+			headers.set("DHT-Idempotency", "required") // A node that cannot honour it refuses the request.
+		}
+		if (this.#token) headers.set("Authorization", `Bearer ${this.#token}`)
+		return headers
 	}
 
 	/**
@@ -1445,44 +1567,41 @@ class Nodes {
 	 * @returns {Promise<Answer>}
 	 */
 	async #attempt(node, request, until, repeated) {
-		const { method, path, headers = {}, body, wait = 0, timeout = this.timeout, signal } = request
+		const { method, path, body, wait = 0, timeout = this.timeout, signal } = request
 		// If a node hangs, there must be time for the others. But a large value may take long to send.
 		const isQuick = mayRepeat(request) && (body?.length ?? 0) < 1 << 20
-		const limit = Math.max(0.1, Math.min(until - now(), wait + timeout / (isQuick ? 4 : 1)))
-		const sent = new Headers(headers)
-		sent.set("Prefer", "handling=lenient") // A missing key is no error.
-		// A compressed answer does not say how long it is, and then Node may not notice that its end is missing.
-		sent.set("Accept-Encoding", "identity")
-		if (request.cluster || this.#cluster) sent.set("DHT-Cluster", request.cluster || this.#cluster)
-		if (request.idempotencyKey) {
-			sent.set("Idempotency-Key", request.idempotencyKey)
-			sent.set("DHT-Idempotency", "required") // A node that cannot honour it refuses the request.
-		}
-		if (this.#token) sent.set("Authorization", `Bearer ${this.#token}`)
+		const limit = Math.max(request.onWait ? resumeTimeout : 0.1, Math.min(until - now(), wait + timeout / (isQuick ? 4 : 1)))
+		const sent = this.#headersOf(request)
+
 		const control = new AbortController()
 		signal?.throwIfAborted()
 		signal?.addEventListener("abort", () => control.abort(signal.reason), { signal: control.signal })
 		const isLong = wait > 0 || (request.stream === true && method === "GET")
 		const isBrief = isLong && !reserveConnection(node, control.signal)
 		if (wait > 0 && !isBrief) sent.append("Prefer", `wait=${Math.ceil(wait)}`)
+
+		const endpoint = this.#balancer.endpoints[node]
+		const mayLeave = mayRepeat(request) || (this.#isOfLock && wait > 0)
+		const watchdog = new Watchdog(this.#balancer, endpoint, control, mayLeave)
+		if (globalThis.location) countUntil(inFlight, node, control.signal)
 		try {
-			const response = await within(limit, control, fetch(node + path, {
+			const response = await watchdog.within(limit, fetch(node + path, {
 				method, headers: sent, body: /** @type {BodyInit | undefined} */ (body), signal: control.signal,
 				cache: "no-store", redirect: "manual", // A page to log in is no success.
-				// Bun resends any request if a reused connection breaks. This makes it take a new one, and is the default elsewhere.
-				...(!mayRepeat(request) && { keepalive: false }),
+				...(!mayRepeat(request) && withoutResend(body)),
 			}))
+			endpoint.noteResponse(response)
 			const status = response.type === "opaqueredirect" ? 303 : response.status
-			if (isMisleading(response) && !["/readyz", getRing.path].includes(path)) throw new Error("the response is from a proxy, not from a node")
-			this.#reached = true
+			if (isMisleading(response) && ![getReady.path, getRing.path].includes(path)) throw new Error("the response is from a proxy, not from a node")
+			this.#balancer.hasConnected = true
 			const more = { headers: response.headers, repeated }
 			if (request.stream && response.ok) {
-				const stream = new Lines(response, control, signal)
+				const stream = new Lines(watchdog.chunksOf(response, silence), control, signal)
 				return Object.assign(new Answer(request, node, status, nothing, { ...more, stream }), { isBrief })
 			}
 			const chunks = []
 			let size = 0
-			for await (const chunk of chunksOf(response, control, limit)) {
+			for await (const chunk of watchdog.chunksOf(response, limit)) {
 				if ((size += chunk.length) > maxBytes) throw new Error(tooLong.detail)
 				chunks.push(chunk)
 			}
@@ -1491,14 +1610,18 @@ class Nodes {
 			return request.deletes && response.ok ? answer.onlyLine : answer
 		} catch (error) {
 			control.abort()
+			if (signal?.aborted) this.#balancer.abandon(endpoint, wait > 0)
 			signal?.throwIfAborted()
+
 			const cause = /** @type {any} */ (error).cause ?? error
 			if (cause.code === "UND_ERR_REQ_CONTENT_LENGTH_MISMATCH") {
 				// After a 421, fetch sends the request again. Node 18 fails at that, because it has used up the body.
-				const { status, headers } = await this.#attempt(node, { method: "GET", path: "/readyz", signal }, until, false)
+				const { status, headers } = await this.#attempt(node, { ...getReady, signal }, until, false)
 				const reason = bytesOf("the node is in another cluster")
 				return new Answer(request, node, status && elsewhere, reason, { headers, sent: Boolean(request.idempotencyKey), repeated })
 			}
+			if (watchdog.hasFired || unreachable.test(cause.code)) endpoint.suspect()
+			else endpoint.state = "down"
 			const hint = untrusted.test(cause.code) ? ": for a private CA, start Node with NODE_EXTRA_CA_CERTS=FILE" : ""
 			const reason = bytesOf(`no response: ${cause.message || cause.code || cause}${hint}`)
 			return new Answer(request, node, 0, reason, { sent: !isOfConnecting(cause, request), repeated })
@@ -1506,6 +1629,307 @@ class Nodes {
 	}
 }
 
+/** What the client has seen of the node at one address. */
+class Endpoint {
+	/**
+	 * A node is suspect if a request has run out of time there, and silent if a probe has. One that is down fails requests
+	 * at once, so a retry there costs little.
+	 * @type {"up" | "suspect" | "silent" | "down"}
+	 */
+	state = "up"
+	heardAt = -Infinity
+	probedAt = -Infinity
+	hasClosed = false // its connection, after the last response
+	#avoidedUntil = -Infinity
+
+	/** @param {string} node */
+	constructor(node) {
+		this.node = node
+	}
+
+	get isWell() {
+		return this.state === "up" && now() > this.#avoidedUntil
+	}
+
+	/** It is lower for a node that is likelier to serve a request. */
+	get rank() {
+		return this.isWell ? 0 : { up: 1, suspect: 2, silent: 3, down: 3 }[this.state]
+	}
+
+	/** @param {number} seconds */
+	avoid(seconds) {
+		this.#avoidedUntil = Math.max(this.#avoidedUntil, now() + seconds)
+	}
+
+	suspect() {
+		if (this.state !== "silent") this.state = "suspect"
+	}
+
+	/** @param {Response} response */
+	noteResponse({ status, headers }) {
+		if (headers.has("DHT-Sick")) this.avoid(avoidSick)
+		this.state = status === elsewhere ? "down" : "up"
+		this.hasClosed = headers.get("Connection") === "close"
+		this.heardAt = now()
+	}
+
+	/**
+	 * Sends a probe, notes what it shows, and returns the response if there was one in time.
+	 * @param {string} path
+	 * @param {number} seconds
+	 */
+	async get(path, seconds) {
+		const begun = now()
+		const mayQueue = countOf(inFlight, this.node) >= browserConnections
+		const control = new AbortController()
+		// The time is counted in steps, so that a pause or a busy event loop cannot use it all up.
+		let steps = 8
+		const timer = setInterval(() => --steps === 0 && control.abort(), (seconds / steps) * 1000)
+
+		try {
+			const method = path === clientPath ? "HEAD" : "GET"
+			const response = await fetch(this.node + path, { method, cache: "no-store", redirect: "manual", signal: control.signal })
+			this.noteResponse(response)
+			await response.body?.pipeTo(new WritableStream()) // Then the connection can be used again.
+			return response
+		} catch (error) {
+			if (this.heardAt >= begun) return undefined
+			const isUnanswered = control.signal.aborted || unreachable.test(/** @type {any} */ (error).cause?.code)
+			if (!isUnanswered) {
+				this.state = "down"
+			} else if (mayQueue || seconds < probeTimeout) {
+				this.suspect()
+			} else {
+				this.state = "silent"
+				this.avoid(avoidSick) // It may flap.
+			}
+			return undefined
+		} finally {
+			clearInterval(timer)
+		}
+	}
+
+	/**
+	 * Returns the best of three round trips, or Infinity unless the node is a well and ready member of the cluster.
+	 * @param {string} cluster
+	 */
+	async roundTrip(cluster) {
+		let best = Infinity
+		for (let i = 0; i < 3; i++) {
+			const begun = now()
+			const ready = await this.get(getReady.path, spreadTimeout)
+			if (!ready?.ok || ready.headers.get("DHT-Cluster") !== cluster || !this.isWell) return Infinity
+			best = Math.min(best, now() - begun)
+		}
+		return best
+	}
+}
+
+/**
+ * Picks the node for each attempt. It keeps to one for as long as that one is well.
+ *
+ * A request cannot tell a frozen machine from a slow operation, but a probe on another connection can. Only calls start
+ * probes, so an idle table has no timer.
+ */
+class Balancer {
+	hasConnected = false
+	#urls
+	/** @type {number | undefined} */
+	#spreadAt
+	#hasSpread = false
+
+	/** @param {string[]} urls */
+	constructor(urls) {
+		this.#urls = urls
+		this.size = urls.length
+		this.current = urls[0]
+		this.endpoints = Object.fromEntries(urls.map(node => [node, new Endpoint(node)]))
+	}
+
+	/**
+	 * Returns the best node for a new call. Retries go round all nodes but those that may hang.
+	 * @param {boolean} isRetry
+	 */
+	pick(isRetry) {
+		const { isWell, state } = this.endpoints[this.current]
+		if (isWell || (isRetry && ["up", "down"].includes(state))) return this.current
+
+		this.current = this.inOrder()[0]
+		this.#probeFailed()
+		return this.current
+	}
+
+	/** Returns all nodes, best first. Equal ones are in the given order, from the current one on. */
+	inOrder() {
+		const i = this.#urls.indexOf(this.current)
+		return [...this.#urls.slice(i), ...this.#urls.slice(0, i)].sort((a, b) => this.endpoints[a].rank - this.endpoints[b].rank)
+	}
+
+	/**
+	 * Moves on from a node that has failed a request, unless another request has done so.
+	 * @param {string} node
+	 */
+	leave(node) {
+		this.endpoints[node].avoid(avoidFailed)
+		if (this.current !== node) return
+		this.current = this.#urls[(this.#urls.indexOf(node) + 1) % this.size]
+		if (this.#spreadAt === Infinity) this.#spreadAt = now() + avoidSick // The next may be far.
+	}
+
+	/**
+	 * Notes that a caller has stopped waiting for a response. For a long poll, that proves nothing.
+	 * @param {Endpoint} endpoint
+	 * @param {boolean} wasLongPoll
+	 */
+	abandon(endpoint, wasLongPoll) {
+		if (wasLongPoll) return this.probe(endpoint)
+		endpoint.suspect()
+		this.leave(endpoint.node)
+	}
+
+	/**
+	 * Reports whether a node is silent while another one is up.
+	 * @param {Endpoint} endpoint
+	 */
+	shouldLeave(endpoint) {
+		if (endpoint.state !== "silent") return false
+		if (Object.values(this.endpoints).some(({ state }) => state === "up")) return true
+		this.#probeFailed()
+		return false
+	}
+
+	/**
+	 * Starts to find out whether a node responds, unless that is known or being found out.
+	 * @param {Endpoint} endpoint
+	 */
+	probe(endpoint) {
+		const showsLife = endpoint.state === "up" && now() - endpoint.heardAt < probeAfter
+		if (this.size === 1 || showsLife || now() - endpoint.probedAt < probeInterval) return
+		endpoint.probedAt = now()
+		void endpoint.get(isCrossOrigin(endpoint.node) ? clientPath : "/healthz", probeTimeout)
+	}
+
+	#probeFailed() {
+		for (const endpoint of Object.values(this.endpoints)) {
+			if (endpoint.state !== "up") this.probe(endpoint)
+		}
+	}
+
+	/**
+	 * Starts to spread once the table has been in use for a while. A short program is spared that, since a fetch would keep
+	 * it alive. A page cannot look whether the nodes are ready.
+	 * @param {string} cluster
+	 */
+	spreadIfDue(cluster) {
+		if (this.size === 1 || globalThis.location) return
+		this.#spreadAt ??= now() + spreadAfter
+		if (now() < this.#spreadAt || ["", "*"].includes(cluster)) return
+		this.#spreadAt = Infinity
+		void this.#spread(cluster)
+	}
+
+	/**
+	 * Moves to a random one of the nearest nodes. After the first time, it only leaves a far one.
+	 * @param {string} cluster
+	 */
+	async #spread(cluster) {
+		const before = this.current
+		const roundTrips = await Promise.all(this.#urls.map(node => this.endpoints[node].roundTrip(cluster)))
+
+		const limit = 2 * Math.min(...roundTrips) + 0.002
+		const near = this.#urls.filter((_, i) => roundTrips[i] < limit)
+		const isSettled = this.#hasSpread && near.includes(before)
+		if (near.length > 0 && !isSettled && this.current === before) this.current = near[Math.floor(Math.random() * near.length)]
+		this.#hasSpread = true
+	}
+}
+
+/** Aborts one attempt if it hears nothing for too long, or if its node is silent and it may go elsewhere. */
+class Watchdog {
+	hasFired = false
+	#balancer
+	#endpoint
+	#control
+	#mayLeave
+
+	/**
+	 * @param {Balancer} balancer
+	 * @param {Endpoint} endpoint
+	 * @param {AbortController} control
+	 * @param {boolean} mayLeave
+	 */
+	constructor(balancer, endpoint, control, mayLeave) {
+		this.#balancer = balancer
+		this.#endpoint = endpoint
+		this.#control = control
+		this.#mayLeave = mayLeave
+	}
+
+	/**
+	 * Waits for the next thing that the node sends.
+	 * @template T
+	 * @param {number} seconds
+	 * @param {Promise<T>} promise
+	 */
+	async within(seconds, promise) {
+		const until = now() + seconds
+		/** @param {number} step */
+		const schedule = step => {
+			const left = until - now()
+			return left > step ? after(step, check) : after(Math.max(0, left), () => this.#fire(`timed out after ${seconds.toFixed(1)} s`))
+		}
+		const check = () => {
+			if (this.#mayLeave && this.#balancer.shouldLeave(this.#endpoint)) return this.#fire("the node is silent")
+			this.#balancer.probe(this.#endpoint)
+			timer = schedule(probeAfter / 2)
+		}
+
+		let timer = schedule(probeAfter)
+		try {
+			return await promise
+		} finally {
+			clearTimeout(timer)
+		}
+	}
+
+	/**
+	 * Yields a body as it comes.
+	 * @param {Response} response
+	 * @param {number} seconds for each chunk
+	 */
+	async *chunksOf(response, seconds) {
+		const reader = response.body?.getReader()
+		try {
+			while (reader) {
+				const { value } = await this.within(seconds, reader.read())
+				if (!value) return
+				this.#endpoint.heardAt = now()
+				yield value
+			}
+		} finally {
+			this.#control.abort()
+		}
+	}
+
+	/** @param {string} reason */
+	#fire(reason) {
+		this.hasFired = true
+		this.#control.abort(new Error(reason))
+	}
+}
+
+const probeAfter = 1 // seconds that a request hears nothing before its node is probed
+const probeTimeout = 2 // seconds after which a node that has not answered a probe is silent
+const probeInterval = 2.4 // least seconds from one probe of a node to the next
+const avoidFailed = 10 // seconds for which new calls prefer other nodes to one that has failed a request
+const avoidSick = 60 // the same for one that was silent, or has said that the cluster bypasses it
+const spreadAfter = 1 // seconds from a table's first call until it picks a node at random
+const spreadTimeout = 0.5 // seconds; a node that takes longer is not near
+const quickestRestart = { node: 0.02, cluster: 4 } // seconds; after 4, Node needs a new connection anyway
+const browserConnections = 6 // to one server; further requests queue
+const clientPath = "/client/dht.js" // Pages of other origins may read it without a token, unlike /healthz.
+const getReady = { method: "GET", path: "/readyz" }
+const noQuorum = "nodes_missing" // the code by which a node says so
 const longPoll = 50 // seconds; many proxies end a request after 60
 const longestFetch = 240 // seconds; Node and browsers end a request after 300
 const elsewhere = 421 // status of a node that is in another cluster, and has done nothing
@@ -1515,6 +1939,7 @@ const idempotencyLevel = 5 // the feature level that brings transactions and ide
 const needsUpgrade = `needs feature level ${idempotencyLevel}: upgrade all nodes`
 const maxRetryAge = 120 // seconds; the cluster forgets an idempotency key after 300
 const silence = 45 // seconds that a feed may be silent; a node sends a line every 15
+const resumeTimeout = 15 // least seconds for a node to resume a watch, or to find that the quorum is lost
 const maxBytes = 193 << 20 // of a line or a whole body; no node sends more
 // Takes the place of a longer line, and of all after it.
 const tooLong = { status: 0, ended: true, detail: `the response is longer than the limit of ${maxBytes >> 20} MiB` }
@@ -1523,6 +1948,7 @@ const bytesType = "application/octet-stream"
 const nothing = new Uint8Array()
 const utf8 = new TextDecoder("utf-8", { ignoreBOM: true }) // keeps a byte-order mark, which is part of a value
 const untrusted = /UNABLE_TO_(VERIFY|GET_ISSUER)|SELF_SIGNED/ // codes of Node's errors
+const unreachable = /TIMEDOUT|TIMEOUT|UNREACH|HOSTDOWN/ // Nothing came from the other machine, not even a refusal.
 
 /** @type {{[name: string]: string | undefined}} */
 const environment = /** @type {any} */ (globalThis).process?.env ?? {} // of Node
@@ -1536,6 +1962,9 @@ const isRead = ({ method, operations }) =>
  * @param {Request} request
  */
 const mayRepeat = request => isRead(request) || request.idempotent === true || Boolean(request.idempotencyKey)
+
+/** @param {string} node */
+const isCrossOrigin = node => Boolean(globalThis.location) && new URL(node).origin !== globalThis.location.origin
 
 /** @param {Level} known */
 const hasIdempotency = ({ level = 0 }) => level >= idempotencyLevel
@@ -1562,6 +1991,18 @@ function isMisleading({ ok, status, headers }) {
 }
 
 /**
+ * Returns the options that keep fetch from sending a request again by itself when its connection breaks.
+ * @param {Uint8Array} body
+ * @returns {RequestInit}
+ */
+function withoutResend(body = nothing) {
+	// Deno resends any request whose body it can copy, but it streams a Blob.
+	if ("Deno" in globalThis) return { body: new Blob([/** @type {BlobPart} */ (body)]) }
+	// Bun resends on a reused connection. This makes it take a new one, and is the default elsewhere.
+	return { keepalive: false }
+}
+
+/**
  * Reports whether a request has failed before it was sent. Browsers do not tell.
  * @param {any} error
  * @param {Request} request
@@ -1570,13 +2011,36 @@ function isOfConnecting(error, request) {
 	const { syscall, code } = error.errors?.[0] ?? error // Node tries several addresses of a name.
 	const handshake = /CERT|CONNECT_TIMEOUT|INVALID_CA|INVALID_PURPOSE|WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG/
 	const isBlocked = error.message === "bad port" // fetch refuses the ports of some other protocols
-	// Bun names no system call. If it may reuse a connection, what has failed may be its own second attempt.
-	const isOfBun = ["ConnectionRefused", "FailedToOpenSocket"].includes(code) && !mayRepeat(request)
-	return syscall === "connect" || syscall === "getaddrinfo" || isOfBun || handshake.test(code) || untrusted.test(code) || isBlocked
+	// Bun and Deno name no system call. If they may resend the request, what has failed may be their own second attempt.
+	const isOfBun = ["ConnectionRefused", "FailedToOpenSocket"].includes(code)
+	const isOfDeno = /client error \(Connect\)/.test(error.message)
+	if ((isOfBun || isOfDeno) && !mayRepeat(request)) return true
+	return syscall === "connect" || syscall === "getaddrinfo" || handshake.test(code) || untrusted.test(code) || isBlocked
 }
 
 /** @type {Map<string, number>} */
 const reserved = new Map() // connections of long polls and watches, by origin
+
+/** @type {Map<string, number>} */
+const inFlight = new Map() // all requests of a page, by origin
+
+/**
+ * @param {Map<string, number>} counts
+ * @param {string} node
+ */
+const countOf = (counts, node) => counts.get(new URL(node).origin) ?? 0
+
+/**
+ * Counts a request to a node until `done` aborts.
+ * @param {Map<string, number>} counts
+ * @param {string} node
+ * @param {AbortSignal} done
+ */
+function countUntil(counts, node, done) {
+	const { origin } = new URL(node)
+	counts.set(origin, countOf(counts, node) + 1)
+	done.addEventListener("abort", () => counts.set(origin, countOf(counts, node) - 1))
+}
 
 /**
  * Reports whether a request may keep a connection until `done` aborts. A browser opens six to each server. If
@@ -1586,28 +2050,9 @@ const reserved = new Map() // connections of long polls and watches, by origin
  */
 function reserveConnection(node, done) {
 	if (!globalThis.location) return true
-	const { origin } = new URL(node)
-	const count = () => reserved.get(origin) ?? 0
-	if (count() >= 3) return false
-	reserved.set(origin, count() + 1)
-	done.addEventListener("abort", () => reserved.set(origin, count() - 1))
+	if (countOf(reserved, node) >= browserConnections / 2) return false
+	countUntil(reserved, node, done)
 	return true
-}
-
-/**
- * Waits for a promise, and aborts what it stands for after some seconds.
- * @template T
- * @param {number} seconds
- * @param {AbortController} control
- * @param {Promise<T>} promise
- */
-async function within(seconds, control, promise) {
-	const timer = after(seconds, () => control.abort(new Error(`timed out after ${seconds.toFixed(1)} s`)))
-	try {
-		return await promise
-	} finally {
-		clearTimeout(timer)
-	}
 }
 
 /**
@@ -1623,25 +2068,6 @@ function unlessAborted(signal, promise) {
 		signal?.addEventListener("abort", abort)
 		promise.then(resolve, reject).finally(() => signal?.removeEventListener("abort", abort))
 	})
-}
-
-/**
- * Yields a body as it comes.
- * @param {Response} response
- * @param {AbortController} control
- * @param {number} limit
- */
-async function* chunksOf(response, control, limit) {
-	const reader = response.body?.getReader()
-	try {
-		for (;;) {
-			const { done, value } = (await (reader && within(limit, control, reader.read()))) ?? { done: true }
-			if (done || !value) return
-			yield value
-		}
-	} finally {
-		control.abort()
-	}
 }
 
 const day = 24 * 3600
@@ -1723,6 +2149,7 @@ const rules = {
 	keys: { after: boundaryOf, delimiter: boundaryOf, limit: limitOf, signal: signalOf },
 	records: { after: boundaryOf, limit: limitOf, signal: signalOf },
 	atomic: { idempotencyKey: idempotencyKeyOf, signal: signalOf },
+	follow: { onWait: callbackOf, signal: signalOf },
 	abortable: { signal: signalOf },
 	// What a value and a ttl may be depends on op, so operationOf checks them.
 	operation: { op: String, key: keyOf, value: asIs, ttl: asIs, version: ifMatchOf, absent: Boolean, mediaType: headerOf, by: integerOf, min: boundOf, max: boundOf },
@@ -2017,6 +2444,15 @@ function idempotencyKeyOf(text) {
 function signalOf(signal) {
 	if (signal && !signal.throwIfAborted) throw new TypeError("signal is no AbortSignal: give the signal of an AbortController")
 	return signal || undefined
+}
+
+/**
+ * @param {unknown} callback
+ * @param {string} name
+ */
+function callbackOf(callback, name) {
+	if (typeof callback !== "function") throw new TypeError(`${name} is ${shown(callback)}: give a function`)
+	return callback
 }
 
 /** @param {unknown} key */

@@ -11,9 +11,10 @@
 
 AsyncTable has the same methods for asyncio. Both guarantee:
 
- 1. If a node fails, the client fails over to the next one that you named. A node that has left the cluster
-    is skipped.
+ 1. If a node fails, falls silent or is sick, the client fails over to another one that you named. A node
+    that has left the cluster is skipped.
  2. Reads, waits, listings and watches are retried. They fail after a minute without success (timeout).
+    A watch that has begun also outlasts a lost quorum.
  3. No write takes effect twice. Transactions, adds and conditional writes have an idempotency key, so they
     are retried for a minute (from feature level 5). Other writes are retried only if they certainly had no
     effect. After Unknown, read the key before you retry. After any other TableError, nothing took effect.
@@ -33,6 +34,7 @@ UTF-8. Times are seconds or a timedelta.
 #   Table, AsyncTable, Lock, AsyncLock    the API
 #   _Lease, _Update, _Batch, ...          operations that take several requests
 #   _Nodes                                the path of every request: retries and failover
+#   _Balancer, _Endpoint                  the choice of a node, and the probes that show which ones respond
 #   _Response, _Network                   HTTP/1.1, for which the standard library has only a blocking client
 #   _checked, _ttl, _wait, ...            the rules for arguments
 
@@ -43,10 +45,13 @@ import asyncio
 import base64
 import contextlib
 import copy
+import enum
+import errno
 import functools
 import inspect
 import itertools
 import json
+import logging
 import math
 import os
 import random
@@ -346,6 +351,8 @@ class Table:
 
         Each turn has all changes that have arrived, so a slow loop skips states and does not fall behind. It
         is the same dict each time: do not change it, and copy it if you want to keep it.
+
+        If the cluster loses its quorum, the watch waits for it, and says so once on the logger "dht".
         """
         with contextlib.closing(_Watch(self._core._nodes, prefix)) as watch:
             while True:
@@ -361,7 +368,7 @@ class AsyncTable:
             async for flags in table.follow("flags/"): ...
 
     A cancelled call closes its connection, so a node stops waiting for it. A cancelled write may have taken
-    effect.
+    effect. If the node had not responded, the next call goes to another one.
     """
 
     def __init__(self, *nodes: str, token: str = "", ca: Union[str, os.PathLike[str]] = "",
@@ -388,6 +395,7 @@ class AsyncTable:
 
     async def close(self) -> None:
         """Closes the idle connections. The table remains usable."""
+        self._nodes.balancer.close()
         await self._nodes.network.close()
 
     # One key
@@ -738,9 +746,11 @@ class _Lease:
         self.pid = os.getpid()
         self._table = table.in_one_cluster()  # Another client may have the lock in another one.
         self._nodes = self._table._nodes if isinstance(self._table, AsyncTable) else self._table._core._nodes
+        self._nodes.is_of_lock = True
         self._key, self._ttl, self._until = key, _lock_ttl(ttl), _deadline("wait", wait)
         # No other client writes this value. So if a response is lost, the value shows whose lock it is.
-        self._owner = f"{socket.gethostname()} {self.pid} {os.urandom(8).hex()}".encode()
+        self._nonce = os.urandom(8).hex()
+        self._owner = f"{socket.gethostname()} {self.pid} {self._nonce}"
         self._renewed: Optional[_Stopwatch] = None  # since the last successful request was sent
         self._ended = False
 
@@ -781,8 +791,7 @@ class _Lease:
         begun, sent = time.monotonic(), _Stopwatch()
         wait = _seconds_until(self._until)
         try:
-            put = self._table.put(self._key, self._owner, ttl=self._ttl, absent=True, wait=wait)
-            self.token = await _awaited(put)
+            self.token = await self._put(wait)
             if not self.token:
                 raise Unknown(f"{self._key}: a proxy removes the ETag, which a lock needs as its token")
             if sent.elapsed() < self._ttl / 4:
@@ -805,6 +814,25 @@ class _Lease:
                 raise
         await self._nodes.pause_since(begun)
 
+    async def _put(self, wait: float) -> int:
+        """Writes the owner through the table's put, in which a subclass may change the key.
+
+        A subclass that encodes values, as JSON for example, may take only text. One that takes neither bytes
+        nor text, or no options, is bypassed for the rest of the lease.
+        """
+        async def put(owner: _Value) -> int:
+            return await _awaited(self._table.put(self._key, owner, ttl=self._ttl, absent=True, wait=wait))
+
+        forms: list[_Value] = [self._owner.encode(), self._owner]
+        for owner in forms:
+            with contextlib.suppress(TypeError, AttributeError):
+                return await put(owner)
+
+        self._table = object.__new__(AsyncTable)
+        self._table._nodes = self._nodes
+        self._table._retry_all_writes = False
+        return await put(self._owner)
+
     async def _find(self) -> Optional[Record]:
         """Returns the key's record if this lease has written it."""
         try:
@@ -813,7 +841,7 @@ class _Lease:
             if error.status == HTTPStatus.FORBIDDEN:  # The token may only write.
                 return None
             raise
-        return found if found and found.value == self._owner else None
+        return found if found and self._nonce in repr(found.value) else None  # A subclass may encode it.
 
     async def _renew(self, timeout: float) -> None:
         """Makes the lock last for another ttl, or notes that it is lost."""
@@ -1005,7 +1033,10 @@ class _Batch:
     async def _send(self, until: float) -> None:
         """Sends the part once. Operations that may be retried stay in it."""
         body = b"".join(line for _, _, line in self._part.values())
-        batch = await self._nodes.ask(_Request("POST", "/db", {"Content-Type": _NDJSON}, body, stream=True))
+        request = _Request("POST", "/db", {"Content-Type": _NDJSON}, body, stream=True)
+        if all(operation.kind == "get" for _, operation, _ in self._part.values()):  # It is safe to repeat.
+            request = request._replace(operations=[operation for _, operation, _ in self._part.values()])
+        batch = await self._nodes.ask(request)
         assert batch.stream is not None
         self._started = True
         lines: list[dict[str, Any]] = []
@@ -1073,14 +1104,13 @@ class _Watch:
         self._marked: set[str] = set()  # keys that are gone if the feed does not name them before "synced"
         self._is_complete = False  # no key is marked or missing
         self._has_changed = True  # since the caller last got the values
+        self._has_begun = False  # An event has arrived.
+        self._is_waiting = False  # A node has said that the quorum is lost, and no event has arrived since.
 
     async def next_state(self) -> dict[str, bytes]:
         while not self._has_news():
             if self._feed is None:
-                # With an id, the feed has all changes since then. Without one, it begins with all keys.
-                self._marked = set() if self._id else set(self._values)
-                path = "/db?" + _query(watch="true", prefix=self._prefix, since=self._id)
-                self._feed = await self._nodes.ask(_Request("GET", path, {"Accept": _NDJSON}, stream=True))
+                self._feed = await self._open()
             await self._receive(self._feed, _SILENCE)
             until = time.monotonic() + 1  # A feed that never pauses must not starve the caller.
             while self._feed and time.monotonic() < until and await self._receive(self._feed, 0):
@@ -1093,6 +1123,19 @@ class _Watch:
             self._feed.stream.close()
         self._feed = None
 
+    async def _open(self) -> _Answer:
+        # With an id, the feed has all changes since then. Without one, it begins with all keys.
+        self._marked = set() if self._id else set(self._values)
+        path = "/db?" + _query(watch="true", prefix=self._prefix, since=self._id)
+        on_wait = self._report_wait if self._has_begun else None
+        return await self._nodes.ask(_Request("GET", path, {"Accept": _NDJSON}, stream=True, on_wait=on_wait))
+
+    def _report_wait(self, answer: _Answer) -> None:
+        if not self._is_waiting:
+            error = answer.error(_Request("watch", repr(self._prefix)))
+            logging.getLogger("dht").warning("waiting for a quorum: %s", error)
+        self._is_waiting = True
+
     def _has_news(self) -> bool:
         return self._is_complete and self._has_changed
 
@@ -1103,7 +1146,12 @@ class _Watch:
         for event in events or []:
             if event is _TOO_LONG:
                 raise TableError(f"watch at {feed.node}: {event['detail']}")
-            self._apply(event)
+            if "event" in event:
+                self._has_begun = True
+                self._is_waiting = False
+                self._apply(event)
+            elif event.get("code") == _NO_QUORUM:
+                self._report_wait(feed.of_line(event))
         if feed.stream.ended:
             self.close()
             await self._nodes.leave(feed.node)
@@ -1148,6 +1196,7 @@ class _Request(NamedTuple):
     idempotency_key: str = ""
     cluster: str = ""  # the only one that knows this idempotency key
     needs_upgrade: bool = False  # The feature level is too low, so an older node's 503 will last.
+    on_wait: Optional[Callable[[_Answer], None]] = None  # With it, retries outlast a lost quorum.
 
     def is_read(self) -> bool:
         if self.operations:
@@ -1177,14 +1226,20 @@ class _Answer(NamedTuple):
     def is_refusal(self) -> bool:
         return 300 <= self.status < 500 and self.status != _ELSEWHERE
 
+    def is_full(self) -> bool:
+        return self.status == HTTPStatus.SERVICE_UNAVAILABLE and self.code() == "no_space"
+
     def had_no_effect(self, request: _Request) -> bool:
-        if not self.sent or self.is_refusal():
+        # A full primary still answers a repeat from its receipt, so it has not applied this write.
+        if not self.sent or self.is_refusal() or self.is_full():
             return True
         # Proxies repeat a write with an idempotency key, and pass on only the last response.
         return self.status in (HTTPStatus.SERVICE_UNAVAILABLE, _ELSEWHERE) and not request.idempotency_key
 
     def allows_another(self, request: _Request) -> bool:
         """Reports whether the request may be sent again after this answer, which is no success."""
+        if self.is_full() and self.sent and not request.is_read():
+            return False
         needs_upgrade = self.code() == "unsupported" if self.code() else request.needs_upgrade
         if needs_upgrade and self.status == HTTPStatus.SERVICE_UNAVAILABLE and not request.idempotency_key:
             return False
@@ -1304,7 +1359,7 @@ class _Level(NamedTuple):
 
 
 class _Nodes:
-    """The nodes of a cluster. One is used until it fails, then the next one.
+    """The nodes of a cluster. A request goes to the one that the balancer picks, and then to the next ones.
 
     Each request names the cluster. A node that has left this cluster responds with 421 and does nothing.
     Otherwise it would run the request alone, and the cluster would never know.
@@ -1318,8 +1373,9 @@ class _Nodes:
         self.network = network(any(url.startswith("https://") for url in urls), ca)
         self._addresses = list(dict.fromkeys(url.partition("://")[2].rstrip("/") for url in urls))
         self._token = token
-        self._turn = 0  # index of the node in use
-        self._reached = False  # A node has accepted a connection.
+        self.balancer = _Balancer(self._addresses, self.network.for_probes())  # Copies share it.
+        self.is_of_lock = False  # After Unknown, the caller finds out whether its write took effect.
+        self._is_hurried = False
         # The ID of the cluster. A response to "*" has it. But the first one of several nodes may have left.
         self._cluster = "" if len(self._addresses) > 1 else "*"
         self._may_move = True  # If all nodes are in another cluster, requests go there.
@@ -1337,7 +1393,12 @@ class _Nodes:
 
     def hurry(self) -> None:
         """Makes requests fail soon, and at once if no node can be reached, for a caller that has given up."""
-        self.timeout, self._reached = 5, False
+        self.timeout = 5
+        self._is_hurried = True
+
+    def _is_worth_waiting(self) -> bool:
+        """Reports whether to go on after all nodes have failed. Addresses that never worked may be wrong."""
+        return self.balancer.is_any_up() if self._is_hurried else self.balancer.has_connected
 
     def ask(self, request: _Request) -> _Call[_Answer]:
         """Sends a request to one node after another until one of them has run or refused it."""
@@ -1354,6 +1415,15 @@ class _Nodes:
         """
         if request.wait:
             return await self.ask(request)
+        try:
+            return await self._ask_at_level(request)
+        except TableError as error:
+            if isinstance(error, Unknown) or error.status != _ELSEWHERE:
+                raise
+        # All nodes had moved to another cluster before the write was sent, so it may follow them.
+        return await self._ask_at_level(request)
+
+    async def _ask_at_level(self, request: _Request) -> _Answer:
         level = await (self._required_level() if request.idempotency_key else self.level())
         is_plain_read = request.is_read() and not request.idempotency_key
         if is_plain_read or not level.has_idempotency():
@@ -1368,7 +1438,7 @@ class _Nodes:
         level = await self.level()
         while level.failure:
             self._levels.pop(self._cluster, None)
-            if level.failure.is_refusal() or not self._reached or time.monotonic() > until:
+            if level.failure.is_refusal() or not self._is_worth_waiting() or time.monotonic() > until:
                 raise level.failure.error(_GET_RING)
             await self._back_off()
             level = await self.level()
@@ -1393,10 +1463,10 @@ class _Nodes:
         if answer:
             return _Level(failure=answer)
         elsewhere: dict[str, str] = {}  # nodes that are in other clusters
-        for _ in self._addresses:
+        for node in self.balancer.in_order():
             if self._known_level():
                 break
-            answer = await self._attempt(self._addresses[self._turn], _GET_RING, min(self.timeout, 5))
+            answer = await self._attempt(node, _GET_RING, min(self.timeout, 5))
             if answer.is_success() or answer.is_refusal():  # A proxy may refuse this path.
                 level = answer.level()
                 if self._cluster == "*" and level.cluster:
@@ -1419,17 +1489,21 @@ class _Nodes:
         repeated = False
         age = _Stopwatch() if request.idempotency_key else None
         elsewhere: dict[str, str] = {}  # nodes that are in other clusters
+        min_attempts = len(self._addresses) if request.on_wait else 1
+        self.balancer.spread_if_due(self._cluster)
+
         for attempts in itertools.count(1):
             answer = None if self._cluster else await self._find_cluster()
             if answer is None or request.is_read():  # Any node may have the value, also if none is ready.
-                # Without the extra millisecond, each write would have to set another timeout on its socket.
-                left = until - time.monotonic() + 0.001
-                limit = max(0.1, min(per_attempt, left, _MAX_TIMEOUT))
-                answer = await self._attempt(self._addresses[self._turn], request, limit)
+                left = until - time.monotonic()
+                limit = max(_RESUME_TIMEOUT if request.on_wait else 0.1, min(per_attempt, left, _MAX_TIMEOUT))
+                node = self.balancer.current if answer else self.balancer.pick(is_retry=attempts > 1)
+                answer = await self._attempt(node, request, limit)
             if answer.is_success():
                 if self._cluster == "*":
                     self._cluster = answer.cluster()
                 return answer
+
             answer = answer._replace(repeated=repeated)
             is_open = not answer.had_no_effect(request) if request.may_repeat() else answer.sent
             repeated = repeated or is_open
@@ -1443,9 +1517,15 @@ class _Nodes:
                     # No other cluster knows the idempotency key. The next write looks where the nodes are.
                     self._levels.pop(request.cluster, None)
                     raise answer.error(request)
+            if request.on_wait and answer.code() == _NO_QUORUM:
+                request.on_wait(answer)
+                until = time.monotonic() + timeout
+                min_attempts = attempts + len(self._addresses)
+
             asked_all = attempts % len(self._addresses) == 0
-            are_wrong = asked_all and not self._reached  # the addresses
-            is_last = are_wrong or time.monotonic() > until or not answer.allows_another(request)
+            is_hopeless = asked_all and not self._is_worth_waiting()
+            is_late = time.monotonic() > until and attempts >= min_attempts
+            is_last = is_hopeless or is_late or not answer.allows_another(request)
             await self.leave(answer.node, pause=asked_all and not is_last)
             if is_last or (age and repeated and age.elapsed() > _MAX_RETRY_AGE):
                 raise answer.error(request)
@@ -1453,8 +1533,7 @@ class _Nodes:
 
     async def leave(self, node: str, pause: bool = True) -> None:
         """Makes the next request go to the next node, unless another request has done so."""
-        if self._addresses[self._turn] == node:
-            self._turn = (self._turn + 1) % len(self._addresses)
+        self.balancer.leave(node)
         if pause:
             await self._back_off()
 
@@ -1473,17 +1552,18 @@ class _Nodes:
         """
         clusters = set()
         members: list[str] = []  # the nodes that do not say that they have left
-        for _ in self._addresses:
-            answer = await self._attempt(self._addresses[self._turn], _Request("GET", "/readyz"), 1)
+        for node in self.balancer.in_order():
+            answer = await self._attempt(node, _GET_READY, 1)
             if answer.is_success() or answer.is_refusal():  # A proxy may refuse this path.
                 self._cluster = answer.cluster()
+                self.balancer.current = node
                 return None
             clusters.add(answer.cluster() if answer.status else "")
             if not answer.has_left():
                 members.append(answer.node)
             await self.leave(answer.node, pause=False)
         if members:
-            self._turn = self._addresses.index(members[0])
+            self.balancer.current = members[0]
         if len(clusters) > 1 or "" in clusters:
             return answer._replace(sent=False)  # The caller's request was not sent.
         self._cluster = clusters.pop()
@@ -1501,20 +1581,71 @@ class _Nodes:
 
     async def _attempt(self, node: str, request: _Request, timeout: float) -> _Answer:
         """Sends a request to one node."""
-        host = node.partition("/")[0]
-        pool = self.network.pool(host)
+        endpoint = self.balancer.endpoints[node]
+        pool = self.network.pool(endpoint.host)
         try:
-            connection = await self.network.take(pool) or await self.network.connect(host, min(timeout, 5))
-        except OSError as error:
-            _raise_if_from_signal(error)
-            return _Answer(node, 0, f"cannot connect: {error}".encode(), sent=False)
-        self._reached = True
-        response = _Response(connection, pool)
+            connection = await self.network.take(pool)
+            may_have_restarted = not connection or endpoint.state is not _State.UP
+            if request.cluster and may_have_restarted:
+                if connection:
+                    pool.append(connection)
+                until = time.monotonic() + timeout
+                if obstacle := await self._confirm_cluster(endpoint, request.cluster, timeout):
+                    return obstacle
+                timeout = max(0.1, until - time.monotonic())
+                connection = await self.network.take(pool)
+
+            try:
+                connection = connection or await self._connect(endpoint, timeout)
+            except OSError as error:
+                _raise_if_from_signal(error)
+                endpoint.note_failure(error)
+                return _Answer(node, 0, f"cannot connect: {error}".encode(), sent=False)
+
+            response = _Response(connection, pool, endpoint, lambda: self._check_silence(endpoint, request))
+            return await self._exchange(response, request, timeout)
+        except BaseException as error:
+            if not isinstance(error, GeneratorExit):  # a cancellation, an alarm, or a timeout of gevent
+                self.balancer.abandon(endpoint, was_long_poll=request.wait > 0)
+            raise
+
+    async def _connect(self, endpoint: _Endpoint, timeout: float) -> _Connection:
+        # A probe could do no better than this dial, so the dial gets only the time of both.
+        limit = _PROBE_AFTER + _PROBE_TIMEOUT if self.balancer.is_any_up(but=endpoint) else 5
+        connection = await self.network.connect(endpoint.host, min(timeout, limit))
+        self.balancer.has_connected = True
+        return connection
+
+    async def _confirm_cluster(self, endpoint: _Endpoint, cluster: str, timeout: float) -> Optional[_Answer]:
+        """Returns why a write with an idempotency key should not be sent to a node, if there is a reason.
+
+        A node in memory restarts as a new cluster. Its 421 to the write itself would leave the outcome open.
+        """
+        ready = await self._attempt(endpoint.node, _GET_READY, min(timeout, 5))
+        if ready.cluster() not in (cluster, "*"):
+            endpoint.state = _State.DOWN
+            headers = {"dht-cluster": ready.cluster(), "dht-error": "wrong_cluster"}
+            return _Answer(endpoint.node, _ELSEWHERE, b"the node is in another cluster", headers, sent=False)
+        if not ready.sent or self.balancer.should_leave(endpoint):
+            return _Answer(endpoint.node, 0, ready.body, sent=False)
+        return None
+
+    def _check_silence(self, endpoint: _Endpoint, request: _Request) -> None:
+        """Runs while a request hears nothing. It raises socket.timeout if the request should go elsewhere."""
+        if self.balancer.should_leave(endpoint):
+            if request.may_repeat() or (self.is_of_lock and request.wait):
+                raise socket.timeout("the node is silent")
+            self.network.free_slot()  # This write has to wait, but the calls behind it can use another node.
+        self.balancer.probe(endpoint)
+
+    async def _exchange(self, response: _Response, request: _Request, timeout: float) -> _Answer:
+        """Sends a request on the connection of a response, and reads that response."""
+        node = response.endpoint.node
         is_streaming = False
         try:
-            connection.send(self._head(node, request), request.body, timeout)
+            response.send_request(self._head(node, request), request.body, timeout)
             await response.read_head(request.method, timeout)
-            if response.is_misleading() and request.path not in ("/readyz", _GET_RING.path):
+            if response.is_misleading() and request.path not in (_GET_READY.path, _GET_RING.path):
                 return _Answer(node, 0, _FROM_PROXY)
             is_streaming = request.stream and response.status < 300
             if is_streaming:
@@ -1522,6 +1653,7 @@ class _Nodes:
             answer = _Answer(node, response.status, await response.read_all(timeout), response.headers)
         except (OSError, ValueError) as error:
             _raise_if_from_signal(error)
+            response.endpoint.note_failure(error)
             return _Answer(node, 0, f"no response: {error}".encode())
         finally:
             # Also after Ctrl-C or a cancellation: a node drops a waiting write when its connection closes.
@@ -1550,6 +1682,212 @@ class _Nodes:
         return (head + "\r\n").encode("utf-8", "surrogateescape")
 
 
+class _State(enum.Enum):
+    UP = enum.auto()
+    SUSPECT = enum.auto()  # A request has run out of time there.
+    SILENT = enum.auto()  # So has a probe.
+    DOWN = enum.auto()  # It fails requests at once, so a retry there costs little.
+
+
+class _Endpoint:
+    """What the client has seen of the node at one address. The times are monotonic."""
+
+    def __init__(self, node: str) -> None:
+        self.node = node
+        self.host = node.partition("/")[0]
+        self.state = _State.UP
+        self.heard_at = -math.inf
+        self.probed_at = -math.inf
+        self._avoided_until = -math.inf
+
+    def is_well(self) -> bool:
+        return self.state is _State.UP and time.monotonic() > self._avoided_until
+
+    def rank(self) -> tuple[bool, bool, bool]:
+        """Is lower for a node that is likelier to serve a request."""
+        return not self.is_well(), self.state is not _State.UP, self.state is not _State.SUSPECT
+
+    def avoid(self, seconds: float) -> None:
+        self._avoided_until = max(self._avoided_until, time.monotonic() + seconds)
+
+    def suspect(self) -> None:
+        if self.state is not _State.SILENT:
+            self.state = _State.SUSPECT
+
+    def note_response(self, status: int, headers: Mapping[str, str]) -> None:
+        if "dht-sick" in headers:
+            self.avoid(_AVOID_SICK)
+        self.state = _State.DOWN if status == _ELSEWHERE else _State.UP
+
+    def note_failure(self, error: Exception) -> None:
+        if _is_silence(error):
+            self.suspect()
+        else:
+            self.state = _State.DOWN
+
+
+def _is_silence(error: Exception) -> bool:
+    """Reports whether an error means that nothing came from the other machine, not even a refusal."""
+    unreachable = errno.ETIMEDOUT, errno.EHOSTUNREACH, errno.EHOSTDOWN, errno.ENETUNREACH
+    return isinstance(error, socket.timeout) or getattr(error, "errno", None) in unreachable
+
+
+class _Balancer:
+    """Picks the node for each attempt. It keeps to one for as long as that one is well.
+
+    A request cannot tell a frozen machine from a slow operation, but a probe on another connection can.
+    Probes run in short-lived daemon threads, also for asyncio, so they outlive a cancelled call and do not
+    mind a busy event loop. There is no mutex that a fork could copy: a race costs a probe or an attempt.
+    """
+
+    def __init__(self, addresses: list[str], network: _Network) -> None:
+        self.endpoints = {node: _Endpoint(node) for node in addresses}
+        self.current = addresses[0]
+        self.has_connected = False
+        self._addresses = addresses
+        self._network = network
+        self._pid = 0  # of the process that has made the last call
+        self._spread_at = math.inf
+        self._has_spread = False
+
+    def __reduce__(self) -> tuple[object, ...]:
+        # Another machine has another monotonic clock.
+        return _Balancer, (self._addresses, self._network), {"has_connected": self.has_connected}
+
+    def close(self) -> None:
+        self._network.close_idle(os.getpid())
+
+    def pick(self, is_retry: bool) -> str:
+        """Returns the best node for a new call. Retries go round all nodes but those that may hang."""
+        endpoint = self.endpoints[self.current]
+        if endpoint.is_well() or (is_retry and endpoint.state in (_State.UP, _State.DOWN)):
+            return endpoint.node
+
+        node = self.current = self.in_order()[0]
+        self._probe_failed()
+        return node
+
+    def in_order(self) -> list[str]:
+        """Returns all nodes, best first. Equal ones are in the given order, from the current one on."""
+        i = self._addresses.index(self.current)
+        return sorted(self._addresses[i:] + self._addresses[:i], key=lambda node: self.endpoints[node].rank())
+
+    def leave(self, node: str) -> None:
+        """Moves on from a node that has failed a request, unless another request has done so."""
+        self.endpoints[node].avoid(_AVOID_FAILED)
+        if self.current == node:
+            self.current = self._addresses[(self._addresses.index(node) + 1) % len(self._addresses)]
+            self._spread_at = min(self._spread_at, time.monotonic() + _AVOID_SICK)  # The next may be far.
+
+    def abandon(self, endpoint: _Endpoint, was_long_poll: bool) -> None:
+        """Notes that a caller has stopped waiting for a response. For a long poll, that proves nothing."""
+        if was_long_poll:
+            self.probe(endpoint)
+        else:
+            endpoint.suspect()
+            self.leave(endpoint.node)
+
+    def is_any_up(self, but: Optional[_Endpoint] = None) -> bool:
+        return any(other.state is _State.UP for other in self.endpoints.values() if other is not but)
+
+    def should_leave(self, endpoint: _Endpoint) -> bool:
+        """Reports whether a node is silent while another one is up."""
+        if endpoint.state is not _State.SILENT:
+            return False
+        if self.is_any_up(but=endpoint):
+            return True
+        self._probe_failed()
+        return False
+
+    def probe(self, endpoint: _Endpoint) -> None:
+        """Starts to find out whether a node responds, unless that is known or being found out."""
+        now = time.monotonic()
+        shows_life = endpoint.state is _State.UP and now - endpoint.heard_at < _PROBE_AFTER
+        if len(self._addresses) > 1 and not shows_life and now - endpoint.probed_at >= _PROBE_INTERVAL:
+            endpoint.probed_at = now
+            _in_background(lambda: self._get(endpoint, "/healthz"))
+
+    def _probe_failed(self) -> None:
+        for endpoint in self.endpoints.values():
+            if endpoint.state is not _State.UP:
+                self.probe(endpoint)
+
+    def spread_if_due(self, cluster: str) -> None:
+        """Starts to spread once a process has used the table for a while. A short program is spared that."""
+        if len(self._addresses) == 1:
+            return
+        if self._pid != os.getpid():  # Each forked worker makes its own choice.
+            self._pid = os.getpid()
+            self._has_spread = False
+            self._spread_at = time.monotonic() + _SPREAD_AFTER
+        elif time.monotonic() > self._spread_at and cluster not in ("", "*"):
+            self._spread_at = math.inf
+            _in_background(lambda: self._spread(cluster))
+
+    async def _spread(self, cluster: str) -> None:
+        """Moves to a random one of the nearest nodes. After the first time, it only leaves a far one."""
+        before = self.current
+        round_trips = {node: await self._round_trip(self.endpoints[node], cluster) for node in self.endpoints}
+        self.close()
+
+        limit = 2 * min(round_trips.values()) + 0.002
+        near = [node for node, seconds in round_trips.items() if seconds < limit]
+        is_settled = self._has_spread and before in near
+        if near and not is_settled and self.current == before:
+            self.current = random.SystemRandom().choice(near)  # All instances may have seeded random alike.
+        self._has_spread = True
+
+    async def _round_trip(self, endpoint: _Endpoint, cluster: str) -> float:
+        """Returns the best of three round trips, or infinity unless the node is a well and ready member."""
+        best = math.inf
+        for _ in range(3):
+            begun = time.monotonic()
+            ready = await self._get(endpoint, _GET_READY.path)
+            if not (ready.is_success() and ready.cluster() == cluster and endpoint.is_well()):
+                return math.inf
+            best = min(best, time.monotonic() - begun)
+        return best
+
+    async def _get(self, endpoint: _Endpoint, path: str) -> _Answer:
+        """Sends a probe, and notes what it shows."""
+        begun = time.monotonic()
+        try:
+            return await self._send_probe(endpoint, path)
+        except (OSError, ValueError) as error:
+            is_unheard = endpoint.heard_at < begun
+            if is_unheard and _is_silence(error):
+                endpoint.state = _State.SILENT
+                endpoint.avoid(_AVOID_SICK)  # It may flap.
+            elif is_unheard:
+                endpoint.state = _State.DOWN
+            return _Answer(endpoint.node, 0)
+
+    async def _send_probe(self, endpoint: _Endpoint, path: str) -> _Answer:
+        """Waits for each step in two halves, so that a pause of this process cannot use up all the time."""
+        async def in_halves(step: Callable[[float], Awaitable[_T]]) -> _T:
+            with contextlib.suppress(socket.timeout):
+                return await step(_PROBE_TIMEOUT / 2)
+            return await step(_PROBE_TIMEOUT / 2)
+
+        pool = self._network.pool(endpoint.host)
+        connect = functools.partial(self._network.connect, endpoint.host)
+        connection = await self._network.take(pool)
+        if not connection:
+            connection = await in_halves(connect)
+
+        folder, host = _target(endpoint.node)
+        head = f"GET {folder}{path} HTTP/1.1\r\nHost: {host}\r\n\r\n"
+        with contextlib.closing(_Response(connection, pool, endpoint)) as response:
+            response.send_request(head.encode(), b"", _PROBE_TIMEOUT)
+            await in_halves(functools.partial(response.read_head, "GET"))
+            return _Answer(endpoint.node, response.status, await response.read_all(1), response.headers)
+
+
+def _in_background(work: Callable[[], _Call[object]]) -> None:
+    with contextlib.suppress(RuntimeError):  # Where no thread can start, the timeouts remain.
+        threading.Thread(target=lambda: _run(work()), name="dht probe", daemon=True).start()
+
+
 @functools.lru_cache
 def _target(node: str) -> tuple[str, str]:
     """Returns the folder in which a proxy has the node, if any, and the header Host."""
@@ -1571,7 +1909,10 @@ def _parse_status(line: str) -> tuple[int, bool]:
 class _Response:
     """Reads a response of HTTP/1.1 (RFC 9112). A truncated one raises OSError, a malformed one ValueError."""
 
-    def __init__(self, connection: _Connection, pool: list[_Connection]) -> None:
+    def __init__(self, connection: _Connection, pool: list[_Connection], endpoint: _Endpoint,
+                 on_quiet: Callable[[], None] = lambda: None) -> None:
+        self.endpoint = endpoint
+        self._on_quiet = on_quiet  # is called while nothing moves, and may raise to end the wait
         self.status = 0
         self.headers: dict[str, str] = {}
         self.ended = False  # lines has nothing more
@@ -1590,8 +1931,47 @@ class _Response:
         else:
             self._connection.close()
 
+    def send_request(self, head: bytes, body: bytes, timeout: float) -> None:
+        until = time.monotonic() + timeout
+        step = min(timeout, _PROBE_AFTER)
+        # A small request takes one packet, and a large one is not copied.
+        for part in (head + body,) if len(body) < 64 << 10 else (head, body):
+            rest = memoryview(part)
+            while rest:
+                try:
+                    rest = rest[self._connection.send(rest, step):]
+                except socket.timeout as error:
+                    step = self._next_step(error, until)
+                except (BrokenPipeError, ConnectionResetError):
+                    return  # If the node refuses a large value before it has all of it, it has responded.
+                if rest and time.monotonic() > until:
+                    raise socket.timeout("timed out")
+
+    async def _receive(self, timeout: float) -> bytes:
+        until = time.monotonic() + timeout
+        step = min(timeout, _PROBE_AFTER)
+        while True:
+            try:
+                data = await self._connection.receive(step)
+            except socket.timeout as error:
+                step = self._next_step(error, until)
+                continue
+            if data:
+                self.endpoint.heard_at = time.monotonic()
+            return data
+
+    def _next_step(self, error: OSError, until: float) -> float:
+        """Returns how long to wait after a step of a wait has timed out, or raises if the wait is over."""
+        _raise_if_from_signal(error)
+        left = until - time.monotonic()
+        if left <= 0 or error.errno:  # With an errno, the kernel has given the connection up.
+            raise error
+        error.__traceback__ = None  # With TLS, gevent raises one object each time, whose traceback grows.
+        self._on_quiet()
+        return min(left, _PROBE_AFTER / 2)
+
     async def read_head(self, method: str, timeout: float) -> None:
-        self._buffer = await self._connection.receive(timeout)
+        self._buffer += await self._receive(timeout)
         while self.status < 200:  # skips interim responses
             parts = _END_OF_HEAD.split(self._buffer, 1)
             head = parts[0].decode("utf-8", "replace")
@@ -1613,6 +1993,7 @@ class _Response:
                 self._left = int(length) if length.isdecimal() else math.inf
         closes = "close" in headers.get("connection", "").lower() or self.status == _TOO_LARGE
         self.keeps_connection = is_persistent and not closes
+        self.endpoint.note_response(self.status, headers)
 
     def is_misleading(self) -> bool:
         """Reports whether a proxy has sent a status that would settle the outcome if a node had sent it.
@@ -1679,7 +2060,7 @@ class _Response:
         if self._left < 0:
             raise ValueError("a chunk has a negative size")
         if self._left > 0 and not self._buffer:
-            self._buffer += await self._connection.receive(timeout)
+            self._buffer += await self._receive(timeout)
             if not self._buffer and self._left != math.inf:
                 raise ConnectionError("the connection closed before the end of the response")
         piece = self._buffer[:int(min(self._left, len(self._buffer)))]
@@ -1697,7 +2078,7 @@ class _Response:
         """Receives more of the head, or of a line between chunks."""
         if len(self._buffer) > 256 << 10:
             raise ValueError("the headers are too long")
-        data = await self._connection.receive(timeout)
+        data = await self._receive(timeout)
         if not data:
             raise ConnectionError("the connection closed")
         self._buffer += data
@@ -1705,7 +2086,8 @@ class _Response:
 
 class _Connection(abc.ABC):
     @abc.abstractmethod
-    def send(self, head: bytes, body: bytes, timeout: float) -> None: ...
+    def send(self, data: memoryview, timeout: float) -> int:
+        """Returns how many bytes it has taken. It may raise socket.timeout."""
 
     @abc.abstractmethod
     async def receive(self, timeout: float) -> bytes:
@@ -1732,6 +2114,13 @@ class _Network(abc.ABC):
 
     def __reduce__(self) -> tuple[type[_Network], tuple[bool, str]]:
         return type(self), (self.tls, self._ca)  # Sockets and TLS contexts cannot be pickled.
+
+    def for_probes(self) -> _Network:
+        """Returns a blocking network with the same TLS, and connections of its own."""
+        network = _BlockingNetwork(False, self._ca)
+        network.tls = self.tls
+        network._contexts = self._contexts  # Loading the CAs takes long.
+        return network
 
     def _tls_context(self) -> Optional[ssl.SSLContext]:
         # gevent may replace the class after the table was made, and an older context fails on its sockets.
@@ -1768,10 +2157,10 @@ class _Network(abc.ABC):
         return await self._connect(url.hostname or "", url.port or (443 if self.tls else 80), timeout)
 
     async def close(self) -> None:
-        self._close_idle(self._owner())
+        self.close_idle(self._owner())
         await self.sleep(0)  # An event loop closes sockets in its next turn.
 
-    def _close_idle(self, owner: Hashable) -> None:
+    def close_idle(self, owner: Hashable) -> None:
         for idle in list(self._idle.get(owner, {}).values()):
             with contextlib.suppress(IndexError):
                 while True:
@@ -1790,6 +2179,9 @@ class _Network(abc.ABC):
     def in_slot(self, send: Callable[..., _Call[_T]], *arguments: object) -> _Call[_T]:
         """Sends requests within the limit on concurrent ones, if there is one."""
         return send(*arguments)
+
+    def free_slot(self) -> None:
+        """Stops counting the caller's request towards that limit."""
 
     def shield(self, cleanup: Awaitable[None]) -> Awaitable[None]:
         """Runs a cleanup to its end, even if the caller is cancelled again."""
@@ -1814,7 +2206,7 @@ def _keep_alive(connected: socket.socket) -> None:
 class _BlockingNetwork(_Network):
     def __del__(self) -> None:
         for owner in list(self._idle):
-            self._close_idle(owner)
+            self.close_idle(owner)
 
     def _owner(self) -> Hashable:
         return os.getpid()
@@ -1843,17 +2235,10 @@ class _BlockingConnection(_Connection):
         self._socket.settimeout(timeout)
         self._timeout = timeout
 
-    def send(self, head: bytes, body: bytes, timeout: float) -> None:
+    def send(self, data: memoryview, timeout: float) -> int:
         if timeout != self._timeout:
             self._set_timeout(timeout)
-        try:
-            if len(body) < 64 << 10:
-                self._socket.sendall(head + body)  # one packet
-            else:
-                self._socket.sendall(head)
-                self._socket.sendall(body)  # no copy
-        except (BrokenPipeError, ConnectionResetError):
-            pass  # If the node refuses a large value before it has all of it, its response is there.
+        return self._socket.send(data)
 
     async def receive(self, timeout: float) -> bytes:
         if timeout != self._timeout:
@@ -1883,6 +2268,7 @@ class _AsyncNetwork(_Network):
     def __init__(self, tls: bool, ca: str) -> None:
         super().__init__(tls, ca)
         self._slots: dict[asyncio.AbstractEventLoop, asyncio.Semaphore] = {}
+        self._holders: set[object] = set()  # the tasks that have a slot
         self._cleanups: set[asyncio.Future[None]] = set()  # An event loop refers to its tasks only weakly.
 
     def _owner(self) -> Hashable:
@@ -1907,8 +2293,23 @@ class _AsyncNetwork(_Network):
             for closed in [other for other in list(self._slots) if other.is_closed()]:
                 self._slots.pop(closed, None)
             self._slots[loop] = asyncio.Semaphore(64)
-        async with self._slots[loop]:
+
+        slots, task = self._slots[loop], asyncio.current_task(loop)
+        await slots.acquire()
+        self._holders.add(task)
+        try:
             return await send(*arguments)
+        finally:
+            self._release(slots, task)
+
+    def free_slot(self) -> None:
+        if slots := self._slots.get(asyncio.get_running_loop()):
+            self._release(slots, asyncio.current_task())
+
+    def _release(self, slots: asyncio.Semaphore, task: object) -> None:
+        if task in self._holders:
+            self._holders.remove(task)
+            slots.release()
 
     def shield(self, cleanup: Awaitable[None]) -> Awaitable[None]:
         task = asyncio.ensure_future(cleanup)
@@ -1941,8 +2342,9 @@ class _AsyncConnection(_Connection, asyncio.Protocol):
         self._closed, self._error = True, exc
         self._changed.set()
 
-    def send(self, head: bytes, body: bytes, timeout: float) -> None:
-        self._transport.write(head + body)  # The timeout of the response covers the rest of the write.
+    def send(self, data: memoryview, timeout: float) -> int:
+        self._transport.write(bytes(data))  # The timeout of the response covers the rest of the write.
+        return len(data)
 
     async def receive(self, timeout: float) -> bytes:
         if not self._received and not self._closed:
@@ -1987,6 +2389,8 @@ _DIGITS = re.compile(r"\d+")
 _PLAIN_KEY = re.compile(r"[\w-][\w.-]*(?:/[\w-][\w.-]*)*", re.ASCII)  # needs no escapes in a path
 _ATOMIC = "/db?atomic"
 _GET_RING = _Request("GET", "/dht/ring", {"Accept": "application/json"})
+_GET_READY = _Request("GET", "/readyz")
+_NO_QUORUM = "nodes_missing"  # the code by which a node says so
 _ABORTED = HTTPStatus.PRECONDITION_FAILED, HTTPStatus.CONFLICT  # A line of a transaction has failed.
 _IDEMPOTENCY_LEVEL = 5  # the feature level that brings transactions and idempotency keys
 _NEEDS_UPGRADE = f"needs feature level {_IDEMPOTENCY_LEVEL}: upgrade all nodes"
@@ -1995,6 +2399,13 @@ _LONG_POLL = 50  # seconds; many proxies end a request after 60
 _NODE_MAX_WAIT = 3600  # seconds; a node lets no request wait longer
 _MAX_TIMEOUT = 24 * 3600  # seconds; a socket takes 24 days at most
 _SILENCE = 45  # seconds that a stream may be silent; a watch gets a line every 15
+_RESUME_TIMEOUT = 15  # least seconds for a node to resume a watch, or to find that the quorum is lost
+_PROBE_AFTER = 1  # seconds that a request hears nothing before its node is probed
+_PROBE_TIMEOUT = 2  # seconds after which a node that has not answered a probe is silent
+_PROBE_INTERVAL = 2.4  # least seconds from one probe of a node to the next
+_AVOID_FAILED = 10  # seconds for which new calls prefer other nodes to one that has failed a request
+_AVOID_SICK = 60  # the same for one that was silent, or has said that the cluster bypasses it
+_SPREAD_AFTER = 1  # seconds from a process's first call until it picks a node at random
 _MAX_BYTES = 193 << 20  # of a line or a whole body; no node sends more
 _TOO_LONG: dict[str, Any] = {  # takes the place of such a line, and of all after it
     "status": 0, "ended": True, "detail": f"the response is longer than the limit of {_MAX_BYTES >> 20} MiB",

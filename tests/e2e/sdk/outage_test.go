@@ -103,7 +103,7 @@ var outageCalls = map[string]args{
 func TestSDKOutlivesMachine(t *testing.T) {
 	t.Parallel()
 	const stagger = 150 * time.Millisecond // if all began at once, the load would make healthy nodes look silent
-	inEachLanguage(t, "go cli", nil, func(t *testing.T, d *driver) {
+	inEachLanguage(t, everyClient, nil, func(t *testing.T, d *driver) {
 		// While a driver starts, calls would pile up. Whether this one succeeds does not matter.
 		d.do(t, newFakeCluster(t, "200 v").target(), "get", outageCalls["get"])
 

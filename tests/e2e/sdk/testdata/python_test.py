@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 import os
 import pickle
 import signal
@@ -181,6 +182,29 @@ class TableTest(unittest.TestCase):
             with self.assertRaises(KeyboardInterrupt), self.table.lock(self.key):
                 pass
         self.assertNotIn(self.key, self.table)
+
+    def test_subclass_that_encodes_values_locks(self) -> None:
+        class Shop(dht.Table):
+            def put(self, key, value, **options):
+                return super().put(key + "@shop", json.dumps(value), **options)
+
+            def delete(self, key, **options):
+                return super().delete(key + "@shop", **options)
+
+        class WithoutOptions(dht.Table):
+            def put(self, key, value):
+                return super().put(key, json.dumps(value))
+
+        class LosesResponse(dht.Table):
+            def put(self, key, value, **options):
+                super().put(key, json.dumps(value), **options)
+                raise dht.Unknown("lost")
+
+        for kind, key in (Shop, self.key + "@shop"), (WithoutOptions, self.key), (LosesResponse, self.key):
+            with self.subTest(kind.__name__), kind() as table:
+                with table.lock(self.key, wait=0) as lock:
+                    self.assertEqual(self.table.read(key).version, lock.token)
+                self.assertNotIn(key, self.table)
 
     def test_fills_a_transaction_with_text(self):
         texts = ["x" * 1_000_000, "я" * 500_000, '"' * 780_000, "\ufeff\x85\0\n" + "x" * 99]

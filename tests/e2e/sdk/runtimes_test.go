@@ -1,0 +1,60 @@
+//go:build e2e
+
+package sdk_test
+
+import (
+	"path/filepath"
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
+
+// TestSDKFailoverInEachRuntime runs the tests of failover that depend on a language, such as those of forks and of
+// event loops. The scripts bring their own fake nodes.
+func TestSDKFailoverInEachRuntime(t *testing.T) {
+	t.Parallel()
+	for _, script := range []string{"failover_test.py", "failover_test.mjs"} {
+		t.Run(script, func(t *testing.T) {
+			t.Parallel()
+			runScript(t, currentClients(t), []string{"PYTHONWARNINGS=error"}, script)
+		})
+	}
+}
+
+// Deno's errors have no codes, so only their text says whether a write was sent. And its fetch resends a request
+// by itself when the connection breaks.
+func TestDenoRepeatsOnlyUnsentWrites(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "deno")
+	client := filepath.Join(currentClients(t), "dht.mjs")
+	program := []string{"deno", "run", "--no-config", "--allow-net", "--allow-env", "--allow-read", "testdata/driver.mjs", client}
+	d := startDriver(t, program, []string{"DENO_NO_UPDATE_CHECK=1"})
+	nodes := newFakeCluster(t, "200", "200", "BREAK", "200")
+	nodes.servers[1].Config.SetKeepAlivesEnabled(true)
+	put := args{"key": "k", "value": "v"}
+	d.expect(t, nodes.target(), "put", put, "7")
+
+	nodes.servers[0].Close()
+
+	d.expect(t, nodes.target(), "put", put, "7")
+	d.expect(t, nodes.target(), "put", put, "Unknown")
+	if got, want := nodes.methods(), "a POST, b POST, b POST"; got != want {
+		t.Errorf("got the requests %s, want %s", got, want)
+	}
+}
+
+// A node in memory restarts as a new cluster. A write that begins after that cannot have reached the old one.
+func TestScriptsAddAfterNodeInMemoryHasRestarted(t *testing.T) {
+	t.Parallel()
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		n := harness.Start(t, "peer1", "--partitions", "4")
+		dst := target{Nodes: []string{n.Address()}}
+		add := args{"key": "k", "by": 1}
+		d.expect(t, dst, "add", add, "1")
+
+		n.Kill()
+		n.Restart()
+
+		d.expect(t, dst, "add", add, "1")
+	})
+}

@@ -1,0 +1,113 @@
+// Tests the failover that only the JavaScript client has, against fake nodes. See runtimes_test.go.
+
+import assert from "node:assert/strict"
+import { once } from "node:events"
+import { createServer } from "node:http"
+import { test } from "node:test"
+
+const { Table } = await import(process.argv[2])
+const patience = { timeout: 30_000 }
+const never = { timeout: 3600 } // so that it cannot be the reason for a failover
+
+/** Starts a node that has its number as the value and the version of each key. A test may replace its `serve`. */
+async function startNode(t, number) {
+	const bodies = { "/dht/ring": '{"cluster":"c","level":5}', "/db": `{"status":200,"value":"","etag":"${number}"}\n` }
+	const node = { serve: (request, response) => response.end(bodies[request.url] ?? String(number)) }
+	node.server = createServer((request, response) => {
+		const headers = { "DHT-Cluster": "c", "DHT-Served-By": "a", ETag: number, Connection: "close" }
+		for (const [name, value] of Object.entries(headers)) response.setHeader(name, value)
+		node.serve(request, response)
+	})
+	t.after(() => node.server.close().closeAllConnections())
+
+	await once(node.server.listen(0, "127.0.0.1"), "listening")
+	node.address = `127.0.0.1:${node.server.address().port}`
+	return node
+}
+
+test("locks although its only node restarts", patience, async t => {
+	const node = await startNode(t, 1)
+	for (const earlierCall of [table => table.put("k", "v"), table => table.lock("k", () => {})]) {
+		const table = new Table(node.address)
+		await earlierCall(table)
+
+		const refused = new TypeError("fetch failed", { cause: { syscall: "connect", code: "ECONNREFUSED" } })
+		const realFetch = globalThis.fetch
+		globalThis.fetch = () => {
+			globalThis.fetch = realFetch
+			return Promise.reject(refused)
+		}
+
+		assert.equal(await table.lock("k", lock => lock.token), 1)
+	}
+})
+
+test("joins no lookup that an earlier call has given up", patience, async t => {
+	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
+	for (const path of ["/readyz", "/dht/ring"]) {
+		const table = new Table([first.address, second.address], never)
+		const control = new AbortController()
+		const { serve } = first
+		let resume
+		first.serve = (request, response) => {
+			if (request.url !== path) return serve(request, response)
+			first.serve = serve
+			resume = () => serve(request, response)
+			control.abort()
+		}
+
+		await assert.rejects(table.add("k", 1, { signal: control.signal }), { name: "AbortError" })
+		resume()
+
+		assert.equal(await table.add("k"), 2, path)
+	}
+})
+
+test("repeats a batch that only reads", patience, async t => {
+	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
+	const table = new Table([first.address, second.address], never)
+	await table.get("k")
+	first.serve = () => {}
+
+	const [record] = await table.batch([{ op: "get", key: "k" }])
+
+	assert.equal(record.version, 2)
+})
+
+test("takes a busy event loop for no silence", patience, async t => {
+	const [first, second] = [await startNode(t, 1), await startNode(t, 2)]
+	const { serve } = first
+	let finishRead
+	let probes = 0
+	first.serve = (request, response) => {
+		const respond = () => serve(request, response)
+		if (request.url === "/db/k") return (finishRead = respond)
+		if (request.url !== "/healthz") return respond()
+		if (++probes === 1) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2100)
+		else finishRead()
+		setTimeout(respond, 50)
+	}
+	const table = new Table([first.address, second.address], never)
+
+	assert.equal((await table.get("k")).text, "1")
+	assert.equal((await table.get("other")).text, "1")
+})
+
+test("says once per outage that a watch waits", patience, async t => {
+	const lost = '{"status":503,"code":"nodes_missing","detail":"no quorum"}\n'
+	const synced = '{"event":"synced","id":"1"}\n'
+	const put = '{"event":"put","partition":1,"key":"k","value":"v","etag":"7"}\n'
+	const feeds = [[200, synced + lost], [503, lost], [503, lost], [200, lost], [200, synced + lost], [200, put]]
+	const node = await startNode(t, 1)
+	node.serve = (_, response) => {
+		const [status, body] = feeds.shift()
+		response.writeHead(status, status === 200 ? {} : { "DHT-Error": "nodes_missing" }).end(body)
+	}
+	const codes = []
+
+	for await (const records of new Table(node.address).follow("", { onWait: error => codes.push(error.code) })) {
+		if (records.has("k")) break
+	}
+
+	assert.deepEqual(codes, ["nodes_missing", "nodes_missing"])
+})

@@ -1,0 +1,170 @@
+"""Tests the failover that only the Python client has, against fake nodes. See runtimes_test.go."""
+
+import asyncio
+import contextlib
+import http.server
+import os
+import signal
+import socket
+import threading
+import time
+import unittest
+import warnings
+from unittest import mock
+
+import dht
+
+PATIENCE = 30  # seconds after which a test fails
+NEVER = 3600  # a timeout that cannot be the reason for a failover
+
+
+class Node(http.server.ThreadingHTTPServer):
+    """Has its number as the value and the version of each key."""
+
+    request_queue_size = 256
+
+    def __init__(self, number: int) -> None:
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.number = number
+        self.address = f"127.0.0.1:{self.server_port}"
+        self.is_ready = number == 1  # So clients do not spread.
+        self.is_frozen = False
+        self.ended = threading.Event()
+        threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
+
+    def stop(self) -> None:
+        self.ended.set()
+        self.shutdown()
+        self.server_close()
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    server: Node
+
+    def handle(self) -> None:
+        with contextlib.suppress(ConnectionError):
+            super().handle()
+
+    def do_GET(self) -> None:
+        node = self.server
+        if node.is_frozen:
+            node.ended.wait()
+            raise ConnectionError
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+
+        status = 503 if self.path == "/readyz" and not node.is_ready else 200
+        body = {
+            "/dht/ring": '{"cluster": "c", "level": 5}',
+            "/db": f'{{"status": 200, "value": "", "etag": "{node.number}"}}\n',
+        }.get(self.path, str(node.number))
+        self.wfile.write(f'HTTP/1.1 {status}\r\nDHT-Cluster: c\r\nDHT-Served-By: a\r\nETag: {node.number}\r\n'
+                         f"Content-Length: {len(body)}\r\n\r\n{body}".encode())
+
+    do_POST = do_PATCH = do_DELETE = do_GET
+
+
+class Deadline(Exception):
+    pass
+
+
+def ring(*_: object) -> None:
+    raise Deadline
+
+
+class FailoverTest(unittest.TestCase):
+    def setUp(self) -> None:
+        self.first, self.second = Node(1), Node(2)
+        self.addresses = self.first.address, self.second.address
+        self.table = dht.Table(*self.addresses, timeout=NEVER)
+        for cleanup in self.first.stop, self.second.stop, self.table.close, lambda: signal.alarm(0):
+            self.addCleanup(cleanup)
+        signal.signal(signal.SIGALRM, ring)
+        signal.alarm(PATIENCE)
+
+    def test_goes_elsewhere_after_an_alarm(self) -> None:
+        self.table.get("k")
+        self.first.is_frozen = True
+
+        with self.assertRaises(Deadline):
+            signal.setitimer(signal.ITIMER_REAL, 0.5, PATIENCE)
+            self.table.put("k", "v")
+
+        self.assertEqual(self.table.put("k", "v"), 2)
+
+    def test_goes_elsewhere_while_it_sends_a_large_value(self) -> None:
+        self.table.add("k")
+        self.first.is_frozen = True
+
+        self.assertEqual(self.table.put("k", bytes(16 << 20), absent=True), 2)
+
+    def test_repeats_a_batch_that_only_reads(self) -> None:
+        self.table.get("k")
+        self.first.is_frozen = True
+
+        self.assertEqual(self.table.batch([dht.Op("get", "k")]), [dht.Record("k", b"", 2)])
+
+    def test_stuck_writes_hold_up_no_other_task(self) -> None:
+        async def main() -> None:
+            async with dht.AsyncTable(*self.addresses, timeout=NEVER) as table:
+                await table.get("k")
+                self.first.is_frozen = True
+                writes = [asyncio.create_task(table.put("k", "v")) for _ in range(64)]
+                await asyncio.sleep(0)
+
+                self.assertEqual(await table.put("k", "v"), 2)
+                self.assertFalse(any(write.done() for write in writes))
+        asyncio.run(main())
+
+    def test_second_lock_outlasts_a_restart(self) -> None:
+        with dht.Table(self.first.address) as table, table.lock("k"):
+            pass
+
+        with mock.patch("socket.create_connection", wraps=socket.create_connection) as connect:
+            connect.side_effect = [ConnectionRefusedError] + 9 * [mock.DEFAULT]
+            with table, table.lock("k") as lock:
+                self.assertEqual(lock.token, 1)
+
+    def test_forked_worker_picks_its_own_node(self) -> None:
+        def await_node(number: bytes) -> None:
+            while self.table.get("k") != number:
+                time.sleep(0.01)
+
+        self.table.get("k")
+        self.first.is_ready, self.second.is_ready = False, True
+        await_node(b"2")
+        self.first.is_ready, self.second.is_ready = True, False
+
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore", DeprecationWarning)  # of a fork with threads
+            child = os.fork()
+        if child == 0:
+            try:
+                signal.alarm(PATIENCE)
+                await_node(b"1")
+                os._exit(0)
+            finally:
+                os._exit(1)
+
+        self.assertEqual(os.waitpid(child, 0)[1], 0)
+
+    def test_watch_says_once_per_outage_that_it_waits(self) -> None:
+        lost = '{"status": 503, "code": "nodes_missing", "detail": "no quorum"}\n'
+        synced = '{"event": "synced", "id": "1"}\n'
+        put = '{"event": "put", "partition": 1, "key": "k", "value": "v", "etag": "7"}\n'
+        feeds = [(200, synced + lost), (503, lost), (503, lost), (200, lost), (200, synced + lost),
+                 (200, put)]
+
+        def serve(handler: Handler) -> None:
+            status, body = feeds.pop(0)
+            header = "DHT-Served-By: a" if status == 200 else "DHT-Error: nodes_missing"
+            handler.wfile.write(f"HTTP/1.0 {status}\r\n{header}\r\n\r\n{body}".encode())
+            handler.close_connection = True
+
+        with mock.patch.object(Handler, "do_GET", serve), self.assertLogs("dht") as logs:
+            self.assertIn({"k": b"v"}, dht.Table(self.first.address).follow())
+
+        self.assertEqual(["no quorum" in line for line in logs.output], [True, True])
+
+
+unittest.main()
