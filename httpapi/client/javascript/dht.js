@@ -27,7 +27,8 @@
  *
  * In a page there is one exception, for writes without an idempotency key: if a connection breaks, the browser may resend them.
  * Without a condition, the write may then take effect twice. With a condition it takes effect once at most,
- * but you may get ConditionFailed although it did.
+ * but you may get ConditionFailed although it did. Deno does the same if such a write has no body: a renewal, or an add
+ * below feature level 5.
  *
  * Every method takes the option `signal`. When it aborts, the call throws its reason. An aborted write may have
  * taken effect. If the node had not responded, the next call goes to another one.
@@ -1992,12 +1993,13 @@ function isMisleading({ ok, status, headers }) {
 
 /**
  * Returns the options that keep fetch from sending a request again by itself when its connection breaks.
- * @param {Uint8Array} body
+ * @param {Uint8Array} [body]
  * @returns {RequestInit}
  */
-function withoutResend(body = nothing) {
-	// Deno resends any request whose body it can copy, but it streams a Blob.
-	if ("Deno" in globalThis) return { body: new Blob([/** @type {BlobPart} */ (body)]) }
+function withoutResend(body) {
+	// Deno resends any request whose body it can copy, but it streams a Blob. Nodes refuse even an empty one for an add
+	// or a renewal.
+	if ("Deno" in globalThis && body) return { body: new Blob([/** @type {BlobPart} */ (body)]) }
 	// Bun resends on a reused connection. This makes it take a new one, and is the default elsewhere.
 	return { keepalive: false }
 }
@@ -2013,7 +2015,7 @@ function isOfConnecting(error, request) {
 	const isBlocked = error.message === "bad port" // fetch refuses the ports of some other protocols
 	// Bun and Deno name no system call. If they may resend the request, what has failed may be their own second attempt.
 	const isOfBun = ["ConnectionRefused", "FailedToOpenSocket"].includes(code)
-	const isOfDeno = /client error \(Connect\)/.test(error.message)
+	const isOfDeno = /client error \(Connect\)/.test(error.message) && request.body !== undefined
 	if ((isOfBun || isOfDeno) && !mayRepeat(request)) return true
 	return syscall === "connect" || syscall === "getaddrinfo" || handshake.test(code) || untrusted.test(code) || isBlocked
 }

@@ -21,14 +21,32 @@ func TestSDKFailoverInEachRuntime(t *testing.T) {
 	}
 }
 
+func startDeno(t *testing.T) *driver {
+	t.Helper()
+	harness.Need(t, "deno")
+	client := filepath.Join(currentClients(t), "dht.mjs")
+	program := []string{"deno", "run", "--no-config", "--allow-net", "--allow-env", "--allow-read", "testdata/driver.mjs", client}
+	return startDriver(t, program, []string{"DENO_NO_UPDATE_CHECK=1"})
+}
+
+// What keeps Deno from resending a write also changes how it sends the body.
+func TestNodeAcceptsDenosWrites(t *testing.T) {
+	t.Parallel()
+	d := startDeno(t)
+	dst := target{Nodes: []string{harness.Start(t, "peer1", "--partitions", "4").Address()}}
+
+	if _, end := d.do(t, dst, "put", args{"key": "k", "value": ""}); end != "" {
+		t.Fatalf("put: %s", end)
+	}
+	d.expect(t, dst, "renew", args{"key": "k", "ttl": 3600}, "null")
+	d.expect(t, dst, "delete", args{"key": "k"}, "true")
+}
+
 // Deno's errors have no codes, so only their text says whether a write was sent. And its fetch resends a request
 // by itself when the connection breaks.
 func TestDenoRepeatsOnlyUnsentWrites(t *testing.T) {
 	t.Parallel()
-	harness.Need(t, "deno")
-	client := filepath.Join(currentClients(t), "dht.mjs")
-	program := []string{"deno", "run", "--no-config", "--allow-net", "--allow-env", "--allow-read", "testdata/driver.mjs", client}
-	d := startDriver(t, program, []string{"DENO_NO_UPDATE_CHECK=1"})
+	d := startDeno(t)
 	nodes := newFakeCluster(t, "200", "200", "BREAK", "200")
 	nodes.servers[1].Config.SetKeepAlivesEnabled(true)
 	put := args{"key": "k", "value": "v"}
