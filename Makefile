@@ -10,11 +10,12 @@
 # make test-all   all three
 # make fuzz       feeds anything to each parser of what comes from outside: FUZZ=…, how many inputs for each
 # make sim        long random histories, and a crash at every step, in simulated time: SEED=… HISTORIES=… SIM=…
-# make chaos      kills, freezes and cuts real nodes under traffic, and checks the history: SEED=… TIME=…
+# make chaos      kills, freezes and cuts real nodes under traffic, and checks the history: SEED=… TIME=… FLAGS=…
 # make rehearsal  an hour of production in network namespaces, as root: LENGTH=5m for a short one
 # make bench      measures clusters on this machine: go run ./tests/bench -h lists its flags
 # make bench-peers   the same beside etcd, NATS and Redis, which it installs first (Redis: Debian, as root)
 # make bench-size    nodes with far more data than memory, and an operator's run; it needs 55 GB in TMPDIR: FLAGS=… (-h lists them)
+# make bench-faults  what applications feel of a sick machine, beside etcd: FLAGS=… (tests/chaos/README.md lists them)
 
 GO ?= go
 
@@ -42,7 +43,7 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 # The tests of whole nodes run this binary. They build their own without it.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
 
-.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim chaos rehearsal bench bench-peers bench-size
+.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim chaos rehearsal bench bench-peers bench-size bench-faults
 build: bin/dht
 
 bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.go')
@@ -76,7 +77,7 @@ manifest:
 	@header=$$(sed '/^---$$/,$$d' deploy/kubernetes.yaml) && objects=$$(helm template dht deploy/helm) && \
 		printf '%s\n' "$$header" "$$objects" | grep -Ev '^(# Source: .*)?$$' >deploy/kubernetes.yaml
 
-ALL_TAGS = e2e,soak,failpoints,rehearsal
+ALL_TAGS = e2e,soak,failpoints,rehearsal,bench
 lint:
 	@test -z "$$(gofmt -l .)" || { gofmt -l .; echo "gofmt: run 'gofmt -w .' on the files above"; exit 1; }
 	$(GO) vet -tags=$(ALL_TAGS) ./...
@@ -86,14 +87,14 @@ lint:
 	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(GO) test .
 	$(GO) -C tests/apidiff run . $(LAST_RELEASE)
 	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht.py docs/examples/from_redis.py tests/e2e/deploy/testdata/app.py \
-		tests/bench/python_cpu.py $(addprefix tests/e2e/sdk/testdata/,calls.py wsgi.py) tests/rehearsal/testdata/*.py)
+		tests/bench/python_cpu.py tests/chaos/testdata/caller.py $(addprefix tests/e2e/sdk/testdata/,calls.py wsgi.py) tests/rehearsal/testdata/*.py)
 	@$(call check,mypy,--strict --no-site-packages --ignore-missing-imports --allow-subclassing-any setup.py)
-	@$(call check,flake8,--max-line-length 110 setup.py httpapi/client/python docs/examples tests/bench tests/e2e tests/rehearsal)
+	@$(call check,flake8,--max-line-length 110 setup.py httpapi/client/python docs/examples tests/bench tests/chaos tests/e2e tests/rehearsal)
 	@$(call check,tsc,$(CHECK_JS) httpapi/client/javascript/dht.js)
 	@$(call check,tsc,$(CHECK_JS) $(addprefix httpapi/ui/,chart.js folders.js metadata.js))
-	@$(call check,tsc,$(CHECK_JS) --module nodenext tests/rehearsal/testdata/shop.mjs)
+	@$(call check,tsc,$(CHECK_JS) --module nodenext tests/rehearsal/testdata/shop.mjs tests/chaos/testdata/caller.mjs)
 	@$(call check,tsc,--noEmit --project tests/e2e/deploy/testdata)
-	@$(call check,oxlint,--deny-warnings tests/e2e tests/rehearsal)
+	@$(call check,oxlint,--deny-warnings tests/chaos tests/e2e tests/rehearsal)
 
 # check runs a tool for Python or JavaScript. Only CI insists on it.
 check = if command -v $(1) >/dev/null || [ -n "$$CI" ]; then echo "$(1) $(2)"; $(1) $(2); else echo "$(1) is not installed, so it checks nothing"; fi
@@ -169,7 +170,7 @@ sim:
 	$(GO) test -tags=soak -count=16 -cpu 2 -run 'RandomAdmin|BootstrappedWhileCutOff|KilledNodesComeBack|WhileNodesRestartEmpty' -timeout 0 ./cmd/internal/node
 
 chaos: build
-	$(GO) test -tags=e2e,soak -count=1 -run TestChaos -timeout 0 -v ./tests/chaos -seed $(SEED) -chaos.sizes -chaos.time $(TIME) -chaos.report $(CHAOS_REPORT)
+	$(GO) test -tags=e2e,soak -count=1 -run TestChaos -timeout 0 -v ./tests/chaos -seed $(SEED) -chaos.sizes -chaos.time $(TIME) -chaos.report $(CHAOS_REPORT) $(FLAGS)
 
 rehearsal: build
 	$(GO) test -tags=rehearsal -count=1 -timeout 0 -v ./tests/rehearsal -rehearsal.time $(LENGTH)
@@ -184,3 +185,7 @@ bench-peers: build
 # etcd and NATS take part if make bench-peers has installed them.
 bench-size: build
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) run ./tests/bench size -other $(LAST_RELEASE) $(FLAGS)
+
+# etcd takes part if make bench-peers has installed it. In the package's own directory, go test prints each row at once.
+bench-faults: build
+	PATH="$(CURDIR)/bin:$$PATH" $(GO) -C tests/chaos test -tags=e2e,bench -vet=off -run '^TestBenchFaults$$' -timeout 0 $(FLAGS)

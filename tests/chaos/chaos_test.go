@@ -83,7 +83,9 @@ func shapesOf(seed uint64) []shape {
 	s := shapeOf(seed)
 	if !soak.Enabled {
 		s.nodes, s.partitions, s.lastFault = 3, 64, nil // settling after a gray fault can take a minute
+		s.brief = *faultFlag == ""
 	}
+	s.faultyDisks = s.durable && !s.brief && checkDiskFaults() == nil
 	if *faultFlag != "" {
 		s.lastFault = nil
 	}

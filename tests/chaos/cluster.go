@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -18,7 +19,7 @@ const replicas = 3
 const (
 	changeTimeout = 120 * time.Second // a join or leave
 	readyTimeout  = 60 * time.Second
-	settleTimeout = 120 * time.Second
+	settleTimeout = 6 * time.Minute // a node that has relapsed stays bypassed for up to four
 )
 
 // retryInterval is the wait before retrying a request such as a join or leave. For example, a join fails until the
@@ -44,6 +45,7 @@ func startCluster(t harness.T, s shape, dir string, onJoin func(*member)) *clust
 	c := &cluster{shape: s, t: t, dir: dir, onJoin: onJoin}
 	if s.proxied {
 		c.net = newNetwork()
+		c.net.opaque = s.credentials != nil
 		t.Cleanup(c.net.close)
 	}
 	if s.startTogether {
@@ -101,7 +103,7 @@ func (c *cluster) startNode() *member {
 // newNode returns a new node that has not been started.
 func (c *cluster) newNode() *member {
 	c.t.Helper()
-	m := &member{weight: 1}
+	m := &member{weight: 1, credentials: c.credentials}
 	if c.weighted {
 		m.weight += len(c.launched) % maxWeight
 	}
@@ -113,13 +115,45 @@ func (c *cluster) newNode() *member {
 		Name: fmt.Sprintf("peer%d", len(c.launched)), Dir: c.dir, Durable: c.durable, Program: c.program, Env: c.env,
 		Args: c.args(m, c.zonesConfigured),
 	}
+	if c.otherProgram != "" && len(c.launched)%2 == 0 {
+		spec.Program = c.otherProgram
+	}
+	if c.faultyDisks {
+		m.disk = newDisk(c.t, c.dir)
+		spec.Start = m.disk.startProcess
+	}
+
+	host := "127.0.0.1"
+	if c.credentials != nil {
+		host = "localhost" // the name in the certificate
+		spec.Dial = c.credentials.dial
+		spec.Token = c.credentials.token
+	}
 	if c.net != nil {
-		spec.Advertise = fmt.Sprintf("127.0.0.1:%d", harness.FreePort(c.t))
+		spec.Advertise = fmt.Sprintf("%s:%d", host, harness.FreePort(c.t))
 		m.proxy = c.net.newProxy(spec.Name, spec.Advertise)
 	}
 	m.Node = harness.NewNode(c.t, spec)
 	m.sharedClient = m.newClient()
+	if c.farZone > 0 {
+		c.delayFarZone()
+	}
 	return m
+}
+
+// delayFarZone delays the traffic between the last zone and everything else.
+func (c *cluster) delayFarZone() {
+	const lastZone = string(rune('a' + zones - 1))
+	var far []string
+	near := []string{outsiders}
+	for _, m := range c.launched {
+		if m.zone == lastZone {
+			far = append(far, m.Name)
+		} else {
+			near = append(near, m.Name)
+		}
+	}
+	c.net.set(rule{delay: c.farZone / 2}, routesBetween(far, near)...)
 }
 
 // args returns the flags for every start of a node.
@@ -134,7 +168,10 @@ func (c *cluster) args(m *member, withZone bool) []string {
 	if isFull(c) {
 		args = append(args, "--replace-after", replaceAfter.String(), "--max-value", "1MiB")
 	}
-	return args
+	if c.credentials != nil {
+		args = append(args, c.credentials.flags...)
+	}
+	return append(args, c.flags...)
 }
 
 // admit adds a node that has joined to the members, and opens it to clients.
@@ -271,8 +308,9 @@ func (c *cluster) leader() (*member, error) {
 	return nil, errors.New("no healthy member is the Raft leader")
 }
 
-// awaitSettled waits until all members agree on a settled partition map that lists exactly them, all active, and Raft
-// has the right number of voters. Where the loss of a zone must be survivable, it checks the zone spread too.
+// awaitSettled waits until all members agree on a settled partition map that lists exactly them, all active and none
+// bypassed, and Raft has the right number of voters. Where the loss of a zone must be survivable, it checks the zone
+// spread too.
 func (c *cluster) awaitSettled() error {
 	if err := harness.PollEvery(200*time.Millisecond, settleTimeout, c.checkSettled); err != nil {
 		return fmt.Errorf("the cluster does not settle: %w", err)
@@ -294,6 +332,14 @@ func (c *cluster) checkSettled() error {
 			return fmt.Errorf("ring version %d: %s is %s", ring.Version, p.Name, p.State)
 		}
 	}
+	status, err := readStatus(context.Background(), nodes[0].Client)
+	if err != nil {
+		return err
+	}
+	if bypassed := status.bypassed(); len(bypassed) > 0 {
+		return fmt.Errorf("still bypassed: %v", bypassed)
+	}
+
 	raft, err := nodes[0].Raft()
 	if err != nil {
 		return err

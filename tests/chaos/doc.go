@@ -6,8 +6,12 @@
 //	shape.go, sizes.go        the kinds of clusters, among them large and nearly full ones
 //	cluster.go, member.go     the nodes, and which of them clients may use
 //	network*.go               proxies between the nodes that cut, hold and delay traffic
+//	disk*.go                  disks that fail, hang or are slow, beneath any program
+//	credentials.go, status.go a secured cluster; whom a node's status blames
 //	workload*.go              the clients, each kind with its checker; packages clients and lincheck have more
 //	faults*.go                the faults; scene.go and target.go have the helpers that they share
+//	sickness.go               the ways in which one machine dies, stalls, limps or flaps
+//	bench*.go                 the benchmark of those faults
 //	report.go                 the results, as JSON and as tables
 //	planted_test.go           shows that the checks catch planted bugs
 //	kubernetes_linux_test.go  runs the pods of deploy/kubernetes.yaml

@@ -21,6 +21,9 @@ func possibleFaults(c *cluster, nameFilter string) []fault {
 	all := slices.Concat(
 		processFaults, zoneFaults, networkFaults, minorityFaults, replicationFaults, membershipFaults, listingFaults, clockFaults,
 		pauseFaults, settingFaults, identityFaults, sizeFaults, grayFaults[:])
+	if !c.brief {
+		all = append(all, sickFaults()...)
+	}
 	if isFull(c) { // many of the others need a leave to succeed
 		all = slices.Concat(processFaults, sizeFaults)
 	}
@@ -34,4 +37,5 @@ func isDurable(c *cluster) bool    { return c.durable }
 func hasFiveNodes(c *cluster) bool { return len(c.members) >= 5 }
 func hasProxies(c *cluster) bool   { return c.net != nil }
 
-func hasFailpoints(c *cluster) bool { return c.durable && c.failpointProgram != "" }
+func hasFaultyDisks(c *cluster) bool { return c.faultyDisks }
+func hasFailpoints(c *cluster) bool  { return c.durable && c.failpointProgram != "" }

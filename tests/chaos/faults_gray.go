@@ -1,10 +1,6 @@
 package chaos
 
-import (
-	"os"
-	"path/filepath"
-	"time"
-)
+import "time"
 
 const (
 	mtuBlackhole = iota
@@ -27,17 +23,13 @@ var grayFaults = [...]fault{
 		s.sleep(4*time.Second, 10*time.Second)
 		s.net.heal()
 	}},
-	slowDisk: {"a slow disk", hasFailpoints, func(s *scene) {
+	slowDisk: {"a slow disk", hasFaultyDisks, func(s *scene) {
 		victim := s.randomMember()
-		slow := filepath.Join(s.dir, victim.Name+".slow")
-		s.must(s.stop(victim))
-		s.must(s.restartWithFailpoint("DHT_TEST_DISK="+slow, victim))
-		s.must(s.awaitSettled())
 		defer markFaulty(victim)()
-		s.must(os.WriteFile(slow, []byte("700ms"), 0o600))
+		victim.disk.set(diskRule{ops: diskSync, delay: 700 * time.Millisecond})
 		s.awaitFailover()
 		s.sleep(4*time.Second, 10*time.Second)
-		s.must(os.Remove(slow))
+		victim.disk.heal()
 	}},
 	proxyRetries: {"a proxy repeats requests", nil, func(s *scene) {
 		s.withRetryingProxies(func() {

@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -35,6 +36,9 @@ type member struct {
 	listenAddr   atomic.Pointer[string] // host:port of its last start
 	sharedClient *harness.Client        // for the clients that pick a random node
 	proxy        *proxy                 // in front of the node; nil: none
+	peerAddr     string                 // where the proxy forwards to; "": the address for clients
+	disk         *disk                  // nil: it has no disk faults
+	credentials  *credentials           // nil: it serves plain HTTP to anyone
 	zone         string                 // its real zone, even if it is not configured; "": no zones
 	weight       int
 
@@ -49,9 +53,13 @@ type member struct {
 // newClient returns a client with its own connections, which follows the node to a new port after a restart.
 func (m *member) newClient() *harness.Client {
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, *m.listenAddr.Load()) // bypasses the proxy
+		return m.credentials.dial(ctx, network, *m.listenAddr.Load()) // bypasses the proxy
 	}
-	return harness.NewClientVia(dial, m.Name)
+	client := harness.NewClientVia(dial, m.Name)
+	if m.credentials != nil {
+		client.Token = m.credentials.token
+	}
+	return client
 }
 
 // launch starts the node's process and does not wait for it.
@@ -62,7 +70,8 @@ func (m *member) launch(port int, flags ...string) error {
 	if m.proxy == nil {
 		return nil
 	}
-	return m.proxy.serve(address) // makes it reachable for the other nodes
+	m.proxy.pid.Store(int64(m.PID()))
+	return m.proxy.serve(cmp.Or(m.peerAddr, address)) // makes it reachable for the other nodes
 }
 
 // beginFault marks the node as affected by a fault. Requests through it may fail until endFault.

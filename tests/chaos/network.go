@@ -1,12 +1,18 @@
 package chaos
 
 import (
+	"context"
+	"net"
+	"slices"
 	"sync"
 	"time"
 )
 
 // route is one direction between two nodes, by name.
 type route struct{ from, to string }
+
+// outsiders stands in a route for all callers that are not nodes.
+const outsiders = ""
 
 // routesBetween returns the routes between two groups of nodes, in both directions.
 func routesBetween(left, right []string) []route {
@@ -50,6 +56,10 @@ func (r rule) appliesTo(kind string) bool {
 // A connection between nodes starts with an HTTP request, whose Dht-Hello header names the caller and the kind of
 // connection in JSON. That is all that a proxy needs of the protocol to apply rules by pair, direction and kind.
 type network struct {
+	// opaque is for connections without a readable header, as under TLS. The proxies then ask the kernel which process
+	// has called, and cannot tell the kinds apart.
+	opaque bool
+
 	mu      sync.Mutex // guards the following
 	rules   map[route]rule
 	changed chan struct{}     // closed and replaced when rules change
@@ -75,6 +85,13 @@ func (n *network) set(r rule, routes ...route) {
 		n.rules[rt] = r
 	}
 	n.applyLocked()
+}
+
+// setUntil applies a rule to these routes, and lifts it when ctx is done.
+func (n *network) setUntil(ctx context.Context, r rule, routes []route) {
+	n.set(r, routes...)
+	<-ctx.Done()
+	n.set(rule{}, routes...)
 }
 
 // heal removes all rules.
@@ -143,6 +160,25 @@ func (n *network) newProxy(name, address string) *proxy {
 	n.names[address] = name
 	n.proxies = append(n.proxies, p)
 	return p
+}
+
+// callerOf returns the advertised address of the node whose process has opened a connection, or "" if it is no node.
+func (n *network) callerOf(in net.Conn) (string, error) {
+	socket, err := remoteSocket(in)
+	if err != nil {
+		return "", err
+	}
+
+	n.mu.Lock()
+	proxies := slices.Clone(n.proxies)
+	n.mu.Unlock()
+
+	for _, p := range proxies {
+		if hasOpen(int(p.pid.Load()), socket) {
+			return p.address, nil
+		}
+	}
+	return "", nil
 }
 
 // close closes all proxies and links, and waits for their goroutines.

@@ -1,16 +1,17 @@
 package chaos
 
 import (
+	"bytes"
 	"net"
 	"sync"
 	"time"
 )
 
-// link is a proxied connection from one node to another.
+// link is a proxied connection to a node.
 type link struct {
 	network *network
 	caller  string // the address that the calling node advertises
-	from    string // the caller's name; "": unknown, so no rule applies
+	from    string // the caller's name, or outsiders
 	to      string
 	kind    string
 	in, out net.Conn // in is the caller's side
@@ -49,10 +50,10 @@ func (l *link) forward(head []byte) {
 
 // receive queues what one side sends, until it closes.
 func (l *link) receive(src net.Conn, to chan<- chunk) {
+	buf := make([]byte, 32<<10)
 	for {
-		buf := make([]byte, 32<<10)
 		n, err := src.Read(buf)
-		if n > 0 && !l.push(to, chunk{buf[:n], time.Now()}) {
+		if n > 0 && !l.push(to, chunk{bytes.Clone(buf[:n]), time.Now()}) {
 			return
 		}
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -16,7 +17,8 @@ import (
 type proxy struct {
 	network *network
 	name    string
-	address string // that the node advertises
+	address string       // that the node advertises
+	pid     atomic.Int64 // of the node's last start
 
 	mu sync.Mutex // guards ln
 	ln net.Listener
@@ -59,19 +61,12 @@ const handshakeTimeout = 5 * time.Second
 // forward proxies one connection until it is closed.
 func (p *proxy) forward(in net.Conn, target string) {
 	defer in.Close()
-	head, r, err := readRequest(in)
+	l := &link{network: p.network, to: p.name, closed: make(chan struct{}), in: in}
+	head, err := l.identify()
 	if err != nil {
 		return
 	}
-	var hello struct {
-		Kind string
-		From struct{ Address string }
-	}
-	json.Unmarshal([]byte(r.Header.Get("Dht-Hello")), &hello) // without the header, the caller stays unknown
-	l := &link{
-		network: p.network, caller: hello.From.Address, to: p.name, kind: hello.Kind,
-		closed: make(chan struct{}), in: in,
-	}
+
 	if l.out, err = net.DialTimeout("tcp", target, handshakeTimeout); err != nil {
 		abort(in)
 		return
@@ -82,6 +77,50 @@ func (p *proxy) forward(in net.Conn, target string) {
 	}
 	defer p.network.removeLink(l)
 	l.forward(head)
+}
+
+// identify finds out the caller and the kind of a new link. It returns the bytes that it has consumed.
+func (l *link) identify() (head []byte, err error) {
+	if l.network.opaque {
+		// The search for the caller is spared for clients. They connect by the hundred when their calls time out, and it
+		// would take the CPU that the cluster needs to recover.
+		head, err = readFirstPacket(l.in)
+		if err == nil && !isTLSOfClient(head) {
+			l.caller, err = l.network.callerOf(l.in)
+		}
+		return head, err
+	}
+
+	head, r, err := readRequest(l.in)
+	if err != nil {
+		return nil, err
+	}
+	var hello struct {
+		Kind string
+		From struct{ Address string }
+	}
+	json.Unmarshal([]byte(r.Header.Get("Dht-Hello")), &hello) // without the header, the caller is an outsider
+	l.caller = hello.From.Address
+	l.kind = hello.Kind
+	return head, nil
+}
+
+// readFirstPacket returns the caller's first write, which loopback delivers in one piece.
+func readFirstPacket(in net.Conn) ([]byte, error) {
+	in.SetReadDeadline(time.Now().Add(handshakeTimeout))
+	defer in.SetReadDeadline(time.Time{})
+	packet := make([]byte, 4<<10)
+	n, err := in.Read(packet)
+	return packet[:n], err
+}
+
+// isTLSOfClient reports whether a packet is a ClientHello without the ALPN protocol of nodes.
+func isTLSOfClient(packet []byte) bool {
+	const (
+		handshakeRecord = 22
+		nodeProtocol    = "pipelinedht-node"
+	)
+	return packet[0] == handshakeRecord && !bytes.Contains(packet, []byte(nodeProtocol))
 }
 
 // readRequest parses the first request of a connection. It also returns the raw bytes that it has consumed.

@@ -166,8 +166,10 @@ func (r *run) log(format string, args ...any) {
 	r.t.Logf("%s: %s", logTime(), fmt.Sprintf(format, args...))
 }
 
-// logTime returns the time in the format of the nodes' logs.
-func logTime() string { return time.Now().Format("15:04:05.000") }
+// logTimeLayout is the format of times in the nodes' logs.
+const logTimeLayout = "15:04:05.000"
+
+func logTime() string { return time.Now().Format(logTimeLayout) }
 
 // runDir returns a directory for a run's artifacts. It is removed unless the run fails.
 func runDir(t harness.T, seed uint64) string {

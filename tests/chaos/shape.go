@@ -1,22 +1,32 @@
 package chaos
 
-import "pipelinedht/tests/harness"
+import (
+	"time"
+
+	"pipelinedht/tests/harness"
+)
 
 // shape describes the cluster of a run.
 type shape struct {
 	nodes            int
-	durable          bool // with data directories
-	zoned            bool // the nodes are in three zones
-	zonesConfigured  bool // nodes start with --zone; a zoned cluster may get this later, by a fault
-	weighted         bool // the nodes have different weights
+	durable          bool          // with data directories
+	zoned            bool          // the nodes are in three zones
+	zonesConfigured  bool          // nodes start with --zone; a zoned cluster may get this later, by a fault
+	farZone          time.Duration // the round trip to the last zone, from the start until the network is healed
+	weighted         bool          // the nodes have different weights
 	partitions       int
 	size             size
-	lastFault        *fault   // ends the run if it is possible; nil: none
-	proxied          bool     // the nodes connect through a network that can inject faults
-	startTogether    bool     // bootstrap by --join; otherwise one node after another joins by request
-	program          string   // a binary from harness.Build; "": the one under test
-	env              []string // of every node
-	failpointProgram string   // a binary with the build tag failpoints, for clock and disk faults; "": none
+	lastFault        *fault       // ends the run if it is possible; nil: none
+	proxied          bool         // the nodes connect through a network that can inject faults
+	startTogether    bool         // bootstrap by --join; otherwise one node after another joins by request
+	program          string       // a binary from harness.Build; "": the one under test
+	otherProgram     string       // the binary of every second node, in a mixed cluster; "": program
+	flags            []string     // of every node
+	credentials      *credentials // nil: no secret, token or TLS
+	faultyDisks      bool         // each node runs on a disk that can inject faults
+	brief            bool         // the run has no time to wait for the return of a bypassed node
+	env              []string     // of every node
+	failpointProgram string       // a binary with the build tag failpoints, for clock faults; "": none
 	// faultyEnv plants bugs in the environment: the load balancer ignores /readyz, the clients' proxy hides
 	// truncation, and zones fail although the nodes were not configured with them.
 	faultyEnv bool

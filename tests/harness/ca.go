@@ -26,7 +26,7 @@ type CA struct {
 func NewCA(t T) *CA {
 	t.Helper()
 	ca := &CA{t: t, Dir: Dir(t, "certificates")}
-	ca.cert = ca.Issue("ca", time.Hour)
+	ca.cert = ca.Issue("ca", 24*time.Hour)
 	return ca
 }
 
@@ -46,6 +46,7 @@ func (ca *CA) Issue(name string, validity time.Duration) *x509.Certificate {
 	parent := ca.cert
 	if parent == nil {
 		parent, ca.key = template, key
+		template.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature // Python 3.13 requires a key usage
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), ca.key)
 	Must(ca.t, err)

@@ -38,7 +38,13 @@ type Spec struct {
 	Program   string   // a binary from Build; "": the one under test
 	Env       []string // added to the test's environment, from which DHT_… is removed
 	Args      []string // added to the flags that follow from the other fields
+
+	Dial  Dial    // of its Client, as for TLS; nil: plain TCP
+	Start Starter // nil: StartProcess
 }
+
+// Starter starts a command line, like StartProcess.
+type Starter func(line, env []string, log *os.File) (*Process, error)
 
 // Node is one node, running or not. Its Client talks to the address of its last start.
 type Node struct {
@@ -89,6 +95,9 @@ func StartSpec(t T, spec Spec) *Node {
 // NewNode returns a node that has not run yet: Launch starts it. It is killed at the end of the test.
 func NewNode(t T, spec Spec) *Node {
 	t.Helper()
+	if spec.Start == nil {
+		spec.Start = StartProcess
+	}
 	n := &Node{Name: spec.Name, t: t, spec: spec}
 	dir := spec.Dir
 	if dir == "" {
@@ -140,7 +149,7 @@ func (n *Node) Launch(port int, extraArgs ...string) {
 		n.Client.Close()
 	}
 	n.Port = port
-	n.Client = NewClient(n.addressAt(port))
+	n.Client = NewClientVia(n.spec.Dial, n.addressAt(port))
 	n.Token = n.spec.Token
 	args := []string{"serve", "--name", n.Name, "--port", strconv.Itoa(port)}
 	for _, flag := range [][2]string{{"--host", n.spec.Host}, {"--data-dir", n.DataDir}, {"--advertise", n.spec.Advertise}} {
@@ -149,7 +158,7 @@ func (n *Node) Launch(port int, extraArgs ...string) {
 		}
 	}
 	line := slices.Concat(n.spec.Prefix, []string{cmp.Or(n.spec.Program, program)}, args, n.spec.Args, extraArgs)
-	p, err := StartProcess(line, n.spec.Env, cmp.Or(n.spec.Output, n.log))
+	p, err := n.spec.Start(line, n.spec.Env, cmp.Or(n.spec.Output, n.log))
 	if err != nil {
 		n.t.Fatalf("start %s: %v", n.Name, err)
 	}

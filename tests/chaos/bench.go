@@ -1,0 +1,169 @@
+package chaos
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// system is what a row of the benchmark runs on.
+type system struct {
+	name                  string
+	program, otherProgram string // as in shape
+}
+
+func (s system) isEtcd() bool { return s.name == "etcd" }
+
+// benchRow is one measurement, on a cluster of its own. It has either a sickness or a control.
+type benchRow struct {
+	system   system
+	nodes    int
+	sickness *sickness
+	role     string // of the victim in Raft: leader or follower
+	control  *control
+
+	rate           int           // calls a second through each client library
+	before, length time.Duration // how long the load is measured before the fault, and during it
+}
+
+func (r benchRow) fault() string {
+	if r.control != nil {
+		return r.control.name
+	}
+	return r.sickness.name
+}
+
+// measure runs the row. It leaves the nodes' logs and data in dir, and a log of the failed and slow calls.
+func (r benchRow) measure(t harness.T, creds *credentials, dir string) *recording {
+	t.Helper()
+	c, findLeader := r.startCluster(t, creds, dir)
+	var v victim
+	if r.sickness != nil {
+		v = pickVictim(c, findLeader, r.role)
+	}
+
+	healthy := c.members
+	if r.sickness != nil && r.sickness.part != inLink {
+		healthy = c.healthy(v.member)
+	}
+	load := newOpenLoad(t)
+	if r.system.isEtcd() {
+		load.startCalls(viaHTTP, httpRateFactor*r.rate, httpCaller(healthy, sendToEtcd))
+	} else {
+		load.startCalls(viaHTTP, httpRateFactor*r.rate, httpCaller(healthy, sendToNode))
+		load.startLibraries(c, v.member, r.rate)
+		load.startTicks(httpCaller(healthy, sendToNode))
+		load.startStatusPolls(healthy)
+	}
+	harness.Must(t, load.awaitWarm())
+	time.Sleep(r.before)
+
+	// The fault outlasts the last call that counts, or its end would rescue that call.
+	ctx, cancel := context.WithTimeout(context.Background(), r.length+callDeadline)
+	defer cancel()
+	began := time.Now()
+	note, err := r.inject(ctx, c, v)
+	harness.Must(t, err)
+
+	rec := load.stop()
+	rec.before = interval{began.Add(-r.before), began}
+	rec.during = interval{began, began.Add(r.length)}
+	rec.note = note
+	if v.member != nil {
+		rec.victim = v.Name
+	}
+	harness.Must(t, os.WriteFile(filepath.Join(dir, "calls.log"), []byte(rec.callLog()), 0o644))
+	return rec
+}
+
+// startCluster returns a settled cluster with the row's data, and the function that finds its Raft leader.
+func (r benchRow) startCluster(t harness.T, creds *credentials, dir string) (*cluster, func() (*member, error)) {
+	t.Helper()
+	s := shape{nodes: r.nodes, durable: true, proxied: true, partitions: 1024}
+	s.faultyDisks = r.sickness != nil && r.sickness.part == inDisk
+	if r.system.isEtcd() {
+		c := startEtcd(t, s, dir)
+		return c, c.etcdLeader
+	}
+
+	s.credentials = creds
+	s.program = r.system.program
+	s.otherProgram = r.system.otherProgram
+	readsFromDisk := r.fault() == hungReads.name
+	ballastMiB := 0
+	switch {
+	case r.control != nil:
+		s.faultyDisks = r.control.faultyDisks
+		s.farZone = r.control.farZone
+		s.zoned = s.farZone > 0
+		s.zonesConfigured = s.zoned
+		ballastMiB = r.control.ballastMiB
+	case readsFromDisk:
+		s.flags = []string{"--cache-size", "1MiB"}
+		ballastMiB = 4 * r.nodes
+	}
+
+	c := startCluster(t, s, dir, nil)
+	harness.Must(t, c.awaitSettled())
+	if ballastMiB > 0 {
+		harness.Must(t, c.loadBenchKeys(ballastMiB))
+	}
+	if readsFromDisk {
+		harness.Must(t, restartInTurn(c)) // which flushes the memtables
+		harness.Must(t, c.awaitSettled())
+	}
+	return c, c.leader
+}
+
+// loadBenchKeys gives the keys of the load values that cannot be compressed, of this size in all.
+func (c *cluster) loadBenchKeys(mebibytes int) error {
+	keys := make([]string, benchKeys)
+	for i := range keys {
+		keys[i] = benchKey(i)
+	}
+	return harness.EachKey(keys, 32, func(i int, key string) error {
+		value := make([]byte, mebibytes<<20/benchKeys)
+		rand.Read(value)
+		return c.members[i%len(c.members)].Put(key, string(value))
+	})
+}
+
+// pickVictim returns a member with this role in Raft. Its peer is a follower.
+func pickVictim(c *cluster, findLeader func() (*member, error), role string) victim {
+	c.t.Helper()
+	var leader *member
+	harness.Await(c.t, readyTimeout, "there is a Raft leader", func() (err error) {
+		leader, err = findLeader()
+		return err
+	})
+
+	followers := c.healthy(leader)
+	if role == "leader" {
+		return victim{leader, c, followers[1]}
+	}
+	return victim{followers[0], c, followers[1]}
+}
+
+// inject keeps up the row's fault until ctx is done, and returns a note for the table.
+func (r benchRow) inject(ctx context.Context, c *cluster, v victim) (note string, err error) {
+	if r.control != nil {
+		return r.control.run(ctx, c)
+	}
+
+	if err := r.sickness.course(ctx, v); err != nil {
+		return "", err
+	}
+	if r.sickness.part == inDisk && v.disk.hits.Load() == 0 {
+		return "", fmt.Errorf("%s: the fault has hit no system call of %s", r.fault(), v.Name)
+	}
+	if others := slices.DeleteFunc(c.stopped(), func(m *member) bool { return m == v.member }); len(others) > 0 {
+		return "", fmt.Errorf("%s: healthy nodes have exited: %v", r.fault(), names(others...))
+	}
+	return "", nil
+}

@@ -1,0 +1,96 @@
+package chaos
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"pipelinedht/tests/harness"
+)
+
+// startEtcd starts etcd with its default timeouts, as members of a cluster on which any sickness can act.
+func startEtcd(t harness.T, s shape, dir string) *cluster {
+	t.Helper()
+	c := &cluster{shape: s, t: t, dir: dir, net: newNetwork()}
+	c.net.opaque = true
+	t.Cleanup(c.net.close)
+
+	var proxies []*proxy
+	var founders []string
+	for i := range s.nodes {
+		p := c.net.newProxy(fmt.Sprint("peer", i+1), fmt.Sprint("127.0.0.1:", harness.FreePort(t)))
+		proxies = append(proxies, p)
+		founders = append(founders, p.name+"=http://"+p.address)
+	}
+
+	for _, p := range proxies {
+		m := c.newEtcdMember(p, strings.Join(founders, ","))
+		harness.Must(t, m.launch(harness.FreePort(t)))
+		c.admit(m)
+	}
+	for _, m := range c.members {
+		harness.Await(t, readyTimeout, m.Name+" is healthy", func() error {
+			_, err := m.Do("GET", "/health", nil)
+			return err
+		})
+		m.healthy.Store(true)
+	}
+	return c
+}
+
+func (c *cluster) newEtcdMember(p *proxy, founders string) *member {
+	c.t.Helper()
+	m := &member{proxy: p, peerAddr: fmt.Sprint("127.0.0.1:", harness.FreePort(c.t))}
+	start := harness.StartProcess
+	if c.faultyDisks {
+		m.disk = newDisk(c.t, c.dir)
+		start = m.disk.startProcess
+	}
+
+	// The harness fails a test whose node logs a panic, but that is how etcd may stop on a disk error.
+	output, err := os.Create(filepath.Join(c.dir, p.name+".etcd.log"))
+	harness.Must(c.t, err)
+	c.t.Cleanup(func() { output.Close() })
+
+	spec := harness.Spec{Name: p.name, Dir: c.dir, Durable: true, Host: "127.0.0.1", Output: output}
+	spec.Start = func(_, env []string, log *os.File) (*harness.Process, error) {
+		return start([]string{
+			"etcd", "--name", m.Name, "--data-dir", m.DataDir, "--initial-cluster", founders, "--log-level", "warn",
+			"--listen-client-urls", "http://" + m.Address(), "--advertise-client-urls", "http://" + m.Address(),
+			"--listen-peer-urls", "http://" + m.peerAddr, "--initial-advertise-peer-urls", "http://" + p.address,
+		}, env, log)
+	}
+	m.Node = harness.NewNode(c.t, spec)
+	m.sharedClient = m.newClient()
+	return m
+}
+
+func (c *cluster) etcdLeader() (*member, error) {
+	for _, m := range c.members {
+		if isLeader, err := m.Metric("etcd_server_is_leader"); err == nil && isLeader == 1 {
+			return m, nil
+		}
+	}
+	return nil, errors.New("no member of etcd is the leader")
+}
+
+// sendToEtcd sends a put or a linearizable read to etcd's JSON gateway.
+func sendToEtcd(ctx context.Context, to *harness.Client, c call) error {
+	path := "/v3/kv/range"
+	request := map[string][]byte{"key": []byte(c.key)}
+	if c.isPut() {
+		path = "/v3/kv/put"
+		request["value"] = make([]byte, c.size)
+	}
+
+	body, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	_, err = to.DoContext(ctx, "POST", path, body)
+	return err
+}

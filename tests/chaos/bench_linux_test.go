@@ -1,0 +1,44 @@
+//go:build e2e
+
+package chaos
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// prepareClients returns new credentials, and puts them where the client libraries look for them.
+func prepareClients(t *testing.T) *credentials {
+	harness.Need(t, "python3", "node")
+	creds := newCredentials(t)
+	t.Setenv("DHT_CA", creds.caFile)
+	t.Setenv("DHT_TOKEN", creds.token)
+	return creds
+}
+
+// The row gets as far as its fault only if calls succeed by all four ways, and every watch sees keys.
+func TestBenchmarkMeasuresAPulledCable(t *testing.T) {
+	cable := slices.IndexFunc(sicknesses, func(k sickness) bool { return k.name == "cable pulled" })
+	row := benchRow{nodes: 3, sickness: &sicknesses[cable], role: "follower", rate: 5, length: 2 * time.Second}
+
+	rec := row.measure(t, prepareClients(t), harness.Dir(t, "row"))
+
+	t.Log(benchHeader() + row.line(rec))
+	waited := 0
+	for _, via := range ways {
+		slow, all := rec.count(via, rec.during, callResult.isSlow)
+		if all == 0 {
+			t.Errorf("%s: no call during the fault", via)
+		}
+		waited += slow
+	}
+	if waited == 0 {
+		t.Error("no call has waited for the failover")
+	}
+	if _, polled := rec.statuses[rec.victim]; polled || len(rec.statuses) != 2 {
+		t.Errorf("got the statuses of %d nodes, the victim among them: %t; want the two others", len(rec.statuses), polled)
+	}
+}

@@ -1,0 +1,199 @@
+package chaos
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+const (
+	callDeadline = 2 * time.Second // the application's own
+
+	benchKeys      = 2048
+	smallValueSize = 100
+	largeValueSize = 4096 // several packets; one PUT in ten has it
+
+	// httpRateFactor gives plain HTTP more calls than a library, because the gap between PUTs is measured there.
+	httpRateFactor = 3
+
+	tickPrefix     = "tick/" // of the keys that are watched
+	tickInterval   = 250 * time.Millisecond
+	statusInterval = time.Second
+)
+
+// The ways by which calls reach the cluster.
+const (
+	viaHTTP       = "HTTP"
+	viaGo         = "Go"
+	viaPython     = "Python"
+	viaJavaScript = "JavaScript"
+)
+
+func benchKey(i int) string { return fmt.Sprint("load/", i) }
+
+// call is a GET or a PUT.
+type call struct {
+	number int // in its loop; it chooses the node, or the instance of a library
+	key    string
+	size   int // of the value; 0: a GET
+}
+
+func (c call) isPut() bool { return c.size > 0 }
+
+// A caller makes a call, and gives up after callDeadline.
+type caller func(call) error
+
+// httpCaller sends each call once, to the next of the members. Like a load balancer, it skips one that is restarting.
+func httpCaller(members []*member, send func(context.Context, *harness.Client, call) error) caller {
+	return func(c call) error {
+		ctx, cancel := context.WithTimeout(context.Background(), callDeadline)
+		defer cancel()
+		m := members[c.number%len(members)]
+		if !m.healthy.Load() {
+			m = members[(c.number+1)%len(members)]
+		}
+		return send(ctx, m.sharedClient, c)
+	}
+}
+
+func sendToNode(ctx context.Context, to *harness.Client, c call) (err error) {
+	if c.isPut() {
+		_, err = to.DoContext(ctx, "PUT", harness.KeyPath(c.key), make([]byte, c.size))
+	} else {
+		_, err = to.DoContext(ctx, "GET", harness.KeyPath(c.key), nil)
+	}
+	return err
+}
+
+// openLoad is the benchmark's load. It is an open loop: a call starts when it is due, whatever has become of the
+// earlier ones, so a stall counts against all calls that it would hold up.
+type openLoad struct {
+	t       harness.T
+	ctx     context.Context
+	cancel  func()
+	running sync.WaitGroup
+
+	mu  sync.Mutex // guards rec
+	rec *recording
+}
+
+func newOpenLoad(t harness.T) *openLoad {
+	l := &openLoad{t: t, rec: newRecording()}
+	l.ctx, l.cancel = context.WithCancel(context.Background())
+	t.Cleanup(func() { l.stop() })
+	return l
+}
+
+// stop ends the load, and returns what it has recorded.
+func (l *openLoad) stop() *recording {
+	l.cancel()
+	l.running.Wait()
+	return l.rec
+}
+
+func (l *openLoad) record(f func(*recording)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	f(l.rec)
+}
+
+// every calls f in a new goroutine once in each period. The moment within the period is random, so that the loop does
+// not fall into step with a periodic fault.
+func (l *openLoad) every(period time.Duration, f func(n int, due time.Time)) {
+	start := time.Now()
+	l.running.Go(func() {
+		for n := 0; ; n++ {
+			due := start.Add(time.Duration(n)*period + rand.N(period))
+			if !sleep(l.ctx, time.Until(due)) {
+				return
+			}
+			l.running.Go(func() { f(n, due) })
+		}
+	})
+}
+
+// startCalls makes rate calls a second, half of them PUTs.
+func (l *openLoad) startCalls(via string, rate int, do caller) {
+	l.record(func(r *recording) { r.calls[via] = nil })
+	l.every(time.Second/time.Duration(rate), func(n int, due time.Time) {
+		c := call{number: n, key: benchKey(rand.IntN(benchKeys))}
+		switch percent := rand.IntN(100); {
+		case percent < 5:
+			c.size = largeValueSize
+		case percent < 50:
+			c.size = smallValueSize
+		}
+
+		err := do(c)
+		result := callResult{call: c, due: due, took: time.Since(due), err: err}
+		l.record(func(r *recording) { r.calls[via] = append(r.calls[via], result) })
+	})
+}
+
+// startTicks writes new keys for the watches to see.
+func (l *openLoad) startTicks(do caller) {
+	l.every(tickInterval, func(n int, _ time.Time) {
+		key := fmt.Sprint(tickPrefix, n)
+		if do(call{number: n, key: key, size: 1}) == nil {
+			l.record(func(r *recording) { r.ticks[key] = time.Now() })
+		}
+	})
+}
+
+// addWatch returns the function by which a new watch reports each key that it sees.
+func (l *openLoad) addWatch(via string) (saw func(key string)) {
+	seen := make(keyTimes)
+	l.record(func(r *recording) { r.watches[via] = append(r.watches[via], seen) })
+	return func(key string) {
+		l.record(func(*recording) {
+			if seen[key].IsZero() {
+				seen[key] = time.Now()
+			}
+		})
+	}
+}
+
+func (l *openLoad) startStatusPolls(members []*member) {
+	for _, m := range members {
+		l.record(func(r *recording) { r.statuses[m.Name] = nil })
+		l.running.Go(func() {
+			// One poll follows the other, because responses out of order would look like further bypasses.
+			for next := time.Now(); sleep(l.ctx, time.Until(next)); {
+				next = time.Now().Add(statusInterval)
+				if status, err := readStatus(l.ctx, m.sharedClient); err == nil {
+					l.record(func(r *recording) {
+						r.statuses[m.Name] = append(r.statuses[m.Name], timedStatus{status, time.Now()})
+					})
+				}
+			}
+		})
+	}
+}
+
+// awaitWarm waits until the latest calls of each way have succeeded, and every watch has seen a key.
+func (l *openLoad) awaitWarm() error {
+	const latest = 10
+	return harness.PollEvery(100*time.Millisecond, readyTimeout, func() error {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		for via, calls := range l.rec.calls {
+			if len(calls) < latest {
+				return fmt.Errorf("%s: %d calls have ended", via, len(calls))
+			}
+			for _, c := range calls[len(calls)-latest:] {
+				if c.err != nil {
+					return fmt.Errorf("%s: %w", via, c.err)
+				}
+			}
+			if slices.ContainsFunc(l.rec.watches[via], func(seen keyTimes) bool { return len(seen) == 0 }) {
+				return fmt.Errorf("%s: a watch has seen nothing", via)
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,162 @@
+//go:build e2e && bench && linux
+
+package chaos
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"pipelinedht/tests/harness"
+)
+
+var (
+	rowsFlag    = flag.String("rows", "", "regular expression for the rows' names, or for their groups: sick, control")
+	rolesFlag   = flag.String("roles", "follower,leader", "the victim's roles in Raft")
+	nodesFlag   = flag.String("nodes", "3,5", "cluster sizes")
+	systemsFlag = flag.String("systems", "", "any of current, release, mixed and etcd; \"\": current, and etcd if it is installed")
+	releaseFlag = flag.String("release", "", "the binary for release and mixed; \"\": build the last release")
+	beforeFlag  = flag.Duration("before", 3*time.Second, "how long to measure before each fault")
+	lengthFlag  = flag.Duration("length", 25*time.Second, "how long to measure a sickness")
+	controlFlag = flag.Duration("control", 10*time.Minute, "how long to measure a control")
+	rateFlag    = flag.Int("rate", 20, "calls a second through each library; plain HTTP gets three times as many")
+	jobsFlag    = flag.Int("jobs", 1, "rows that run side by side")
+	logsFlag    = flag.String("logs", "", "absolute path of a directory in which to keep the logs of each row")
+)
+
+// TestBenchFaults is make bench-faults. It fails only if it cannot measure a row.
+func TestBenchFaults(t *testing.T) {
+	if *rateFlag < 1 || *jobsFlag < 1 {
+		t.Fatal("-rate and -jobs must be at least 1")
+	}
+	rows := chosenRows(t)
+	if len(rows) == 0 {
+		t.Fatalf("no row of these systems matches %q", *rowsFlag)
+	}
+	creds := prepareClients(t)
+
+	fmt.Printf("%d rows. %s", len(rows), benchHeader())
+	var jobs errgroup.Group
+	jobs.SetLimit(*jobsFlag)
+	for _, row := range rows {
+		jobs.Go(func() error {
+			printRow(t, row, creds)
+			return nil
+		})
+	}
+	harness.Must(t, jobs.Wait())
+}
+
+func printRow(t *testing.T, row benchRow, creds *credentials) {
+	words := strings.Fields(fmt.Sprintln(row.system.name, row.nodes, row.fault(), row.role))
+	name := strings.Join(words, "-")
+	passed := t.Run(name, func(t *testing.T) {
+		dir := harness.Dir(t, "row")
+		if *logsFlag != "" {
+			t.Cleanup(func() { copyLogs(t, dir, filepath.Join(*logsFlag, name)) })
+		}
+		fmt.Print(row.line(row.measure(t, creds, dir)))
+	})
+	if !passed {
+		fmt.Print(tableLine(row.system.name, fmt.Sprint(row.nodes), row.fault(), row.role, "FAILED: see below"))
+	}
+}
+
+func copyLogs(t *testing.T, from, to string) {
+	harness.Must(t, os.MkdirAll(to, 0o755))
+	logs, err := filepath.Glob(filepath.Join(from, "*.log"))
+	harness.Must(t, err)
+	for _, log := range logs {
+		text, err := os.ReadFile(log)
+		harness.Must(t, err)
+		harness.Must(t, os.WriteFile(filepath.Join(to, filepath.Base(log)), text, 0o644))
+	}
+}
+
+// chosenRows returns the rows that the flags ask for. The same fault on different systems is in adjacent rows.
+func chosenRows(t *testing.T) (rows []benchRow) {
+	systems := chosenSystems(t)
+	for _, row := range chosenFaults(t) {
+		row.rate = *rateFlag
+		row.before = *beforeFlag
+		// etcd bypasses nobody, and reads through mmap, where there is no system call to hold up.
+		appliesToEtcd := row.control == nil && row.fault() != hungReads.name
+
+		for size := range strings.SplitSeq(*nodesFlag, ",") {
+			if row.nodes, _ = strconv.Atoi(size); row.nodes < replicas {
+				t.Fatalf("-nodes: got %q, want a number from %d on", size, replicas)
+			}
+			for _, row.system = range systems {
+				if appliesToEtcd || !row.system.isEtcd() {
+					rows = append(rows, row)
+				}
+			}
+		}
+	}
+	return rows
+}
+
+func chosenFaults(t *testing.T) (rows []benchRow) {
+	pattern, err := regexp.Compile(*rowsFlag)
+	harness.Must(t, err)
+
+	for _, k := range sicknesses {
+		for role := range strings.SplitSeq(*rolesFlag, ",") {
+			if role != "follower" && role != "leader" {
+				t.Fatalf("-roles: got %q, want follower or leader", role)
+			}
+			if pattern.MatchString(k.name) || pattern.MatchString("sick") {
+				rows = append(rows, benchRow{sickness: &k, role: role, length: *lengthFlag})
+			}
+		}
+	}
+	for _, c := range controls {
+		if pattern.MatchString(c.name) || pattern.MatchString("control") {
+			rows = append(rows, benchRow{control: &c, length: *controlFlag})
+		}
+	}
+	return rows
+}
+
+func chosenSystems(t *testing.T) (systems []system) {
+	installed := "current"
+	_, etcdErr := exec.LookPath("etcd")
+	if etcdErr == nil {
+		installed += ",etcd"
+	}
+
+	for name := range strings.SplitSeq(cmp.Or(*systemsFlag, installed), ",") {
+		s := system{name: name}
+		switch name {
+		case "current":
+		case "release":
+			s.program = lastRelease(t)
+		case "mixed":
+			s.otherProgram = lastRelease(t)
+		case "etcd":
+			harness.Must(t, etcdErr)
+		default:
+			t.Fatalf("-systems: got %q, want current, release, mixed or etcd", name)
+		}
+		systems = append(systems, s)
+	}
+	return systems
+}
+
+func lastRelease(t *testing.T) string {
+	if *releaseFlag != "" {
+		return *releaseFlag
+	}
+	releases := harness.Releases(t)
+	return harness.BuildCommit(t, releases[len(releases)-1])
+}

@@ -1,0 +1,159 @@
+package chaos
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	slowCall = 100 * time.Millisecond
+	// reactionTime is how long the cluster and its clients may take to get around a fault.
+	reactionTime = 15 * time.Second
+)
+
+// recording is all that was observed in a row of the benchmark. Its methods compute the figures.
+type recording struct {
+	before, during interval // the fault
+	victim         string   // "": none
+	note           string
+
+	calls    map[string][]callResult  // by way
+	ticks    keyTimes                 // when the write of each watched key was acknowledged
+	watches  map[string][]keyTimes    // by way: when each of its watches first saw a key
+	statuses map[string][]timedStatus // by healthy node, in order
+}
+
+func newRecording() *recording {
+	return &recording{
+		calls: make(map[string][]callResult), ticks: make(keyTimes),
+		watches: make(map[string][]keyTimes), statuses: make(map[string][]timedStatus),
+	}
+}
+
+// interval includes from, but not to.
+type interval struct{ from, to time.Time }
+
+func (i interval) contains(t time.Time) bool { return !t.Before(i.from) && t.Before(i.to) }
+
+type keyTimes map[string]time.Time
+
+type timedStatus struct {
+	clusterStatus
+	received time.Time
+}
+
+type callResult struct {
+	call
+	due  time.Time
+	took time.Duration // from when it was due
+	err  error
+}
+
+func (c callResult) hasFailed() bool { return c.err != nil }
+func (c callResult) isSlow() bool    { return c.took > slowCall }
+
+// late is the part of the fault that should cost nothing.
+func (r *recording) late() interval { return interval{r.during.from.Add(reactionTime), r.during.to} }
+
+// count returns how many calls of a way were due in an interval, and how many of those match.
+func (r *recording) count(via string, in interval, matches func(callResult) bool) (matching, all int) {
+	for _, c := range r.calls[via] {
+		if !in.contains(c.due) {
+			continue
+		}
+		all++
+		if matches(c) {
+			matching++
+		}
+	}
+	return matching, all
+}
+
+// longestPutGap returns the longest time during the fault in which no PUT over plain HTTP was acknowledged.
+func (r *recording) longestPutGap() (longest time.Duration) {
+	edges := []time.Time{r.during.from, r.during.to}
+	for _, c := range r.calls[viaHTTP] {
+		if end := c.due.Add(c.took); c.isPut() && !c.hasFailed() && r.during.contains(end) {
+			edges = append(edges, end)
+		}
+	}
+
+	slices.SortFunc(edges, time.Time.Compare)
+	for i := 1; i < len(edges); i++ {
+		longest = max(longest, edges[i].Sub(edges[i-1]))
+	}
+	return longest
+}
+
+// failingUntil returns how long after the start of the fault the last failed call of a way was due.
+func (r *recording) failingUntil(via string) (last time.Duration) {
+	for _, c := range r.calls[via] {
+		if c.hasFailed() && r.during.contains(c.due) {
+			last = max(last, c.due.Sub(r.during.from))
+		}
+	}
+	return last
+}
+
+// longestBlindness returns the longest time during the fault for which a watch of a way lacked an acknowledged key. A
+// gap between events would not show a watch that misses only the victim's partitions.
+func (r *recording) longestBlindness(via string) (longest time.Duration) {
+	for key, written := range r.ticks {
+		if !r.during.contains(written) {
+			continue
+		}
+		for _, watch := range r.watches[via] {
+			seen, ok := watch[key]
+			if !ok || seen.After(r.during.to) {
+				seen = r.during.to
+			}
+			longest = max(longest, seen.Sub(written))
+		}
+	}
+	return longest
+}
+
+// namedAfter returns how long it took until the status of each healthy node had pointed at the victim.
+func (r *recording) namedAfter() (longest time.Duration, byAll bool) {
+	for _, statuses := range r.statuses {
+		first := slices.IndexFunc(statuses, func(s timedStatus) bool {
+			return r.during.contains(s.received) && s.pointsAt(r.victim)
+		})
+		if first < 0 {
+			return 0, false
+		}
+		longest = max(longest, statuses[first].received.Sub(r.during.from))
+	}
+	return longest, true
+}
+
+// bypasses returns how often a node became bypassed, according to the node that has seen most.
+func (r *recording) bypasses() (most int) {
+	for _, statuses := range r.statuses {
+		count := 0
+		var previous []string
+		for _, s := range statuses {
+			current := s.bypassed()
+			for _, name := range current {
+				if !slices.Contains(previous, name) {
+					count++
+				}
+			}
+			previous = current
+		}
+		most = max(most, count)
+	}
+	return most
+}
+
+// othersBlamed returns the nodes beside the victim that any status has called sick or slow.
+func (r *recording) othersBlamed() []string {
+	var blamed []string
+	for _, statuses := range r.statuses {
+		for _, s := range statuses {
+			blamed = append(blamed, s.blamed()...)
+		}
+	}
+	slices.Sort(blamed)
+	return slices.DeleteFunc(slices.Compact(blamed), func(name string) bool { return name == r.victim })
+}

@@ -1,0 +1,115 @@
+package chaos
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// ways is the order of the figures in a cell.
+var ways = []string{viaHTTP, viaGo, viaPython, viaJavaScript}
+
+// notMeasured stands for a figure that a row does not have.
+const notMeasured = "-"
+
+// benchHeader returns the legend and the head of the benchmark's Markdown table.
+func benchHeader() string {
+	columns := []string{
+		"system", "nodes", "fault", "victim", "failed %", "slow %", "failed % from 15 s", "slow % from 15 s", "slow % before",
+		"no PUT for", "calls fail until", "watch blind for", "named after", "bypasses", "others blamed", "note",
+	}
+	legend := fmt.Sprintf("Cells have figures for %s. Times are in seconds. Slow is over %v.\n\n", strings.Join(ways, " / "), slowCall)
+	return legend + tableLine(columns...) + tableLine(slices.Repeat([]string{"---"}, len(columns))...)
+}
+
+// line returns the row's line of the table.
+func (r benchRow) line(rec *recording) string {
+	bypasses := notMeasured
+	if len(rec.statuses) > 0 {
+		bypasses = fmt.Sprint(rec.bypasses())
+	}
+
+	return tableLine(r.system.name, fmt.Sprint(r.nodes), r.fault(), r.role,
+		rec.shareCell(rec.during, callResult.hasFailed),
+		rec.shareCell(rec.during, callResult.isSlow),
+		rec.shareCell(rec.late(), callResult.hasFailed),
+		rec.shareCell(rec.late(), callResult.isSlow),
+		rec.shareCell(rec.before, callResult.isSlow),
+		seconds(rec.longestPutGap()),
+		rec.cell(func(via string) string { return seconds(rec.failingUntil(via)) }),
+		rec.cell(rec.blindnessFigure),
+		rec.namedCell(),
+		bypasses,
+		strings.Join(rec.othersBlamed(), ", "),
+		rec.note)
+}
+
+func tableLine(cells ...string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
+
+// cell joins a figure for each way that was used.
+func (r *recording) cell(figure func(via string) string) string {
+	var figures []string
+	for _, via := range ways {
+		if len(r.calls[via]) > 0 {
+			figures = append(figures, figure(via))
+		}
+	}
+	return strings.Join(figures, "/")
+}
+
+func (r *recording) shareCell(in interval, matches func(callResult) bool) string {
+	return r.cell(func(via string) string { return percent(r.count(via, in, matches)) })
+}
+
+func (r *recording) blindnessFigure(via string) string {
+	if len(r.watches[via]) == 0 {
+		return notMeasured
+	}
+	return seconds(r.longestBlindness(via))
+}
+
+func (r *recording) namedCell() string {
+	if r.victim == "" || len(r.statuses) == 0 {
+		return notMeasured
+	}
+	if after, byAll := r.namedAfter(); byAll {
+		return seconds(after)
+	}
+	return "never"
+}
+
+// percent has two significant digits, so it is 0 only if part is.
+func percent(part, all int) string {
+	if all == 0 {
+		return notMeasured
+	}
+	share := 100 * float64(part) / float64(all)
+	if share >= 10 {
+		return fmt.Sprintf("%.0f", share)
+	}
+	return fmt.Sprintf("%.2g", share)
+}
+
+func seconds(d time.Duration) string {
+	if d == 0 {
+		return "0"
+	}
+	return fmt.Sprintf("%.1f", d.Seconds())
+}
+
+// callLog lists the failed and slow calls, to be read beside the nodes' logs.
+func (r *recording) callLog() string {
+	lines := []string{fmt.Sprintf("%s the fault begins; victim: %q\n", r.during.from.Format(logTimeLayout), r.victim)}
+	measured := interval{r.before.from, r.during.to}
+	for via, calls := range r.calls {
+		for _, c := range calls {
+			if measured.contains(c.due) && (c.hasFailed() || c.isSlow()) {
+				lines = append(lines, fmt.Sprintf("%s (%+.1f s) %s %+v took %v, error: %v\n", c.due.Format(logTimeLayout),
+					c.due.Sub(r.during.from).Seconds(), via, c.call, c.took.Round(time.Millisecond), c.err))
+			}
+		}
+	}
+	slices.Sort(lines)
+	return strings.Join(lines, "")
+}

@@ -1,0 +1,122 @@
+package chaos
+
+import (
+	"context"
+	"encoding/json"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// atSecond returns a time relative to the start of the fault in emptyRecording.
+func atSecond(s float64) time.Time {
+	return time.Unix(1000, 0).Add(time.Duration(s * float64(time.Second)))
+}
+
+// emptyRecording is of a fault of peer1 that lasts for 25 s.
+func emptyRecording() *recording {
+	r := newRecording()
+	r.before = interval{atSecond(-3), atSecond(0)}
+	r.during = interval{atSecond(0), atSecond(25)}
+	r.victim = "peer1"
+	return r
+}
+
+func statusAt(t *testing.T, second float64, text string) timedStatus {
+	t.Helper()
+	s := timedStatus{received: atSecond(second)}
+	harness.Must(t, json.Unmarshal([]byte(text), &s.clusterStatus))
+	return s
+}
+
+func TestBenchLineCountsCallsByWhenTheyWereDue(t *testing.T) {
+	put := call{size: 1}
+	timeout := context.DeadlineExceeded
+	r := emptyRecording()
+	r.calls[viaHTTP] = []callResult{
+		{put, atSecond(-4), time.Second, timeout}, // in the warm-up
+		{put, atSecond(-2), slowCall, nil},
+		{put, atSecond(-1), 2 * time.Second, nil}, // the gap begins at its end
+		{call{}, atSecond(5), 0, nil},             // a GET ends no gap
+		{put, atSecond(14), 2 * time.Second, timeout},
+		{put, atSecond(20), 0, nil},
+		{put, atSecond(17), time.Second, nil},
+		{put, atSecond(25), time.Second, timeout}, // after the end
+	}
+	r.calls[viaPython] = []callResult{{put, atSecond(15), 0, timeout}}
+	row := benchRow{system: system{name: "current"}, nodes: 3, sickness: &hungReads, role: "leader"}
+
+	got := row.line(r)
+
+	want := "| current | 3 | hung reads | leader | 25/100 | 50/0 | 0/100 | 50/0 | 50/- | 17.0 | 14.0/15.0 | -/- | - | - |  |  |\n"
+	if got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
+
+func TestPutGapLastsUntilTheEndIfNoPutSucceedsAgain(t *testing.T) {
+	r := emptyRecording()
+	r.calls[viaHTTP] = []callResult{{call: call{size: 1}, due: atSecond(1)}}
+	if got := r.longestPutGap(); got != 24*time.Second {
+		t.Errorf("got %v, want 24s", got)
+	}
+}
+
+func TestOneFailureIsNotRoundedToNone(t *testing.T) {
+	if got := percent(1, 40_000); got != "0.0025" {
+		t.Errorf("got %s, want 0.0025", got)
+	}
+}
+
+func TestWatchIsBlindWhileItLacksAnyKey(t *testing.T) {
+	r := emptyRecording()
+	r.ticks = keyTimes{"early": atSecond(-1), "a": atSecond(1), "b": atSecond(2)}
+	prompt := keyTimes{"a": atSecond(0.5), "b": atSecond(2)}
+	r.watches[viaGo] = []keyTimes{prompt}
+	r.watches[viaPython] = []keyTimes{prompt, {"a": atSecond(8), "b": atSecond(2)}}
+	r.watches[viaJavaScript] = []keyTimes{{"a": atSecond(1)}}
+
+	for via, want := range map[string]string{viaGo: "0", viaPython: "7.0", viaJavaScript: "23.0"} {
+		if got := r.blindnessFigure(via); got != want {
+			t.Errorf("%s: got %s, want %s", via, got, want)
+		}
+	}
+}
+
+func TestVictimIsNamedOnceEveryHealthyNodePointsAtIt(t *testing.T) {
+	const sick = `{"sick":[{"node":"peer1"}]}`
+	for status, want := range map[string]string{
+		sick: "7.0",
+		`{"sick":[{"node":"peer2","peer":"peer1"}]}`:                   "7.0",
+		`{"nodes":[{"name":"peer1","state":"down","answers":true}]}`:   "7.0",
+		`{"nodes":[{"name":"peer1","state":"up","answers":false}]}`:    "7.0",
+		`{"nodes":[{"name":"peer1","answers":true,"slow":"disk"}]}`:    "7.0",
+		`{"reasons":["peer1's disk hangs"]}`:                           "7.0",
+		`{"reasons":["peer10 is down"]}`:                               "never",
+		`{"nodes":[{"name":"peer1","answers":true},{"name":"peer2"}]}`: "never",
+	} {
+		r := emptyRecording()
+		r.statuses["peer2"] = []timedStatus{statusAt(t, 2, sick), statusAt(t, 9, sick)}
+		r.statuses["peer3"] = []timedStatus{statusAt(t, -1, sick), statusAt(t, 3, `{}`), statusAt(t, 7, status)}
+
+		if got := r.namedCell(); got != want {
+			t.Errorf("%s: got %s, want %s", status, got, want)
+		}
+	}
+}
+
+func TestEachBypassCountsOnce(t *testing.T) {
+	bypassed := statusAt(t, 1, `{"sick":[{"node":"peer1","bypassed":true}]}`)
+	suspected := statusAt(t, 1, `{"sick":[{"node":"peer1"},{"node":"peer3"}]}`)
+	r := emptyRecording()
+	r.statuses["peer2"] = []timedStatus{suspected, bypassed, bypassed, suspected, bypassed}
+	r.statuses["peer3"] = []timedStatus{bypassed}
+
+	if got := r.bypasses(); got != 2 {
+		t.Errorf("got %d bypasses, want 2", got)
+	}
+	if got := r.othersBlamed(); len(got) != 1 || got[0] != "peer3" {
+		t.Errorf("others blamed: got %v, want peer3", got)
+	}
+}

@@ -1,0 +1,147 @@
+package chaos
+
+import (
+	"context"
+	"time"
+)
+
+// part is what a sickness affects.
+type part uint8
+
+const (
+	inProcess part = iota
+	inDisk
+	inNetwork // all connections of the machine, also those of clients that use its proxy
+	inLink    // the connections between two machines, which are both healthy
+)
+
+// sickness is a way in which one machine dies, stalls, limps or flaps. The chaos test checks that it loses nothing, and
+// the benchmark measures what it costs.
+type sickness struct {
+	name   string
+	part   part
+	course course
+}
+
+// A course keeps up a fault until ctx is done, and then removes its cause. It may leave the victim stopped.
+type course func(ctx context.Context, v victim) error
+
+// victim is the machine that falls sick.
+type victim struct {
+	*member
+	cluster *cluster
+	peer    *member // the other end of a sick link
+}
+
+var (
+	hungWrites = diskRule{ops: diskWrite | diskSync, hang: true}
+	slowSyncs  = diskRule{ops: diskSync, delay: 90 * time.Millisecond}
+
+	hungReads   = sickness{"hung reads", inDisk, withDisk(diskRule{ops: diskRead, hang: true})}
+	stuttering  = sickness{"freeze 0.8 s of 3", inProcess, periodic(800*time.Millisecond, 3*time.Second, frozen)}
+	stalledDisk = sickness{"disk stalls 0.8 s of 3", inDisk, periodic(800*time.Millisecond, 3*time.Second, withDisk(hungWrites))}
+)
+
+var sicknesses = []sickness{
+	{"kill", inProcess, killed},
+	{"freeze", inProcess, frozen},
+	// A container that has used up its CPU quota is stopped for the rest of each period of 100 ms.
+	{"CPU throttled", inProcess, periodic(90*time.Millisecond, 100*time.Millisecond, frozen)},
+	stuttering,
+	{"crash loop", inProcess, periodic(2*time.Second, 5*time.Second, crashed)},
+
+	{"disk errors", inDisk, withDisk(diskRule{ops: diskRead | diskWrite | diskSync, fail: true})},
+	{"hung writes", inDisk, withDisk(hungWrites)},
+	hungReads,
+	{"fsync +90 ms", inDisk, withDisk(slowSyncs)},
+	stalledDisk,
+
+	{"cable pulled", inNetwork, withNetwork(rule{hold: true})},
+	{"delay 200 ms", inNetwork, withNetwork(rule{delay: 100 * time.Millisecond})}, // each way
+	{"link down 2 s of 6", inNetwork, periodic(2*time.Second, 6*time.Second, withNetwork(rule{hold: true}))},
+	{"partial partition", inLink, cutFromPeer},
+	{"large packets lost", inNetwork, withNetwork(rule{dropLarge: true})},
+}
+
+func (k sickness) isPossible(c *cluster) bool {
+	switch k.part {
+	case inProcess:
+		return isDurable(c)
+	case inDisk:
+		return hasFaultyDisks(c)
+	default:
+		return hasProxies(c)
+	}
+}
+
+func killed(ctx context.Context, v victim) error {
+	v.cluster.kill(v.member)
+	<-ctx.Done()
+	return nil
+}
+
+// crashed is like killed, but starts the victim again.
+func crashed(ctx context.Context, v victim) error {
+	v.cluster.kill(v.member)
+	<-ctx.Done()
+	return v.launch(v.Port)
+}
+
+func frozen(ctx context.Context, v victim) error {
+	if err := v.Freeze(); err != nil {
+		return err
+	}
+	<-ctx.Done()
+	return v.Thaw()
+}
+
+// withDisk applies a rule to the victim's disk. If the victim exits, it is restarted on that disk, as by a supervisor.
+func withDisk(r diskRule) course {
+	const restartDelay = 2 * time.Second
+	return func(ctx context.Context, v victim) error {
+		v.disk.set(r)
+		defer v.disk.heal()
+
+		for sleep(ctx, 50*time.Millisecond) {
+			if v.Running() {
+				continue
+			}
+			v.disconnect()
+			if !sleep(ctx, restartDelay) {
+				break
+			}
+			if err := v.launch(v.Port); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// withNetwork applies a rule to all traffic of the victim.
+func withNetwork(r rule) course {
+	return func(ctx context.Context, v victim) error {
+		everyone := append(names(v.cluster.members...), outsiders)
+		v.cluster.net.setUntil(ctx, r, routesBetween(names(v.member), everyone))
+		return nil
+	}
+}
+
+func cutFromPeer(ctx context.Context, v victim) error {
+	v.cluster.net.setUntil(ctx, rule{hold: true}, routesBetween(names(v.member), names(v.peer)))
+	return nil
+}
+
+// periodic runs a course at the start of every period.
+func periodic(length, period time.Duration, episode course) course {
+	return func(ctx context.Context, v victim) error {
+		for {
+			episodeCtx, cancel := context.WithTimeout(ctx, length)
+			err := episode(episodeCtx, v)
+			cancel()
+			if err != nil || !sleep(ctx, period-length) {
+				return err
+			}
+		}
+	}
+}
