@@ -120,15 +120,11 @@ func (s *Store) read(op string, do func() error) error {
 	return s.fail(op, err)
 }
 
-// afterWrite is a failpoint. It does nothing without the build tag failpoints.
-var afterWrite = func() {}
-
 // write runs a write to the store, under the watchdog.
 func (s *Store) write(op string, do func() error) error {
 	done := make(chan struct{})
 	go s.watchdog(op, done)
 	err := catchPanic(do)
-	afterWrite()
 	close(done)
 	if err != nil {
 		return s.fail(op, err)

@@ -9,9 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-
 	"pipelinedht/partition/host"
 	"pipelinedht/partition/replica"
 	"pipelinedht/transport"
@@ -22,8 +19,6 @@ import (
 // DHT_TEST_CLOCK gives the process a wrong clock, as after a boot without a battery. Example: with
 // -400000h,8s the clock is 400,000 hours behind at the start, and is right after 8 seconds. The default is 5
 // seconds.
-//
-// DHT_TEST_DISK names a file. While it exists, each fsync takes longer by the time in it, such as 700ms.
 func init() {
 	if name := os.Getenv("DHT_FAILPOINT"); name != "" {
 		if err := enableFailpoint(name); err != nil {
@@ -37,16 +32,6 @@ func init() {
 		}
 		booted := host.BootTime()
 		monotonicClock = func() time.Duration { return host.BootTime() - booted }
-	}
-	if file := os.Getenv("DHT_TEST_DISK"); file != "" {
-		vfs.Default = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
-			if op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData {
-				text, _ := os.ReadFile(file) // without the file the disk is fast
-				took, _ := time.ParseDuration(string(text))
-				time.Sleep(took)
-			}
-			return nil
-		}))
 	}
 }
 
