@@ -59,8 +59,9 @@ type Client struct {
 	http       *http.Client
 	clusterID  string // sent in DHT-Cluster; if empty, the topology supplies it, or none is sent
 	topology   *topology
-	tlsErr     error // why the TLS settings could not be loaded
-	background bool  // send requests with low priority
+	tlsErr     error         // why the TLS settings could not be loaded
+	background bool          // send requests with low priority
+	extraRetry time.Duration // how much longer than retryTimeout a long-running operation retries
 	wallClock  func() time.Time
 	prober     *prober
 	dials      *dialCounter

@@ -24,7 +24,9 @@ func (c *Client) fork() *Client {
 }
 
 // longRetrier returns the retrier of a fork. All requests of a long-running operation are idempotent.
-func (c *Client) longRetrier() *retrier { return c.newRetrier(&call{idempotent: true}, longRunning) }
+func (c *Client) longRetrier() *retrier {
+	return c.newRetrier(&call{idempotent: true, wait: c.extraRetry}, longRunning)
+}
 
 // discover returns a fork that knows the ring.
 func (c *Client) discover(ctx context.Context) (*Client, error) {

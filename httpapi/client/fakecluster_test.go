@@ -71,6 +71,9 @@ func (f *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		json.NewEncoder(w).Encode(ring)
 		return
 	}
+	if r.URL.Query().Has("limit") {
+		return // a restore finds no keys to skip
+	}
 	f.locked(func() {
 		f.requests[r.Host]++
 		f.open[r.Host]++

@@ -17,6 +17,7 @@ import (
 // Restoring configures Restore. The zero value restores all keys, except those that have a later version.
 type Restoring struct {
 	Prefix string // only keys that start with it
+	Key    string // if not empty, only this key
 	// Overwrite writes a key even if it has a later version.
 	Overwrite bool
 	// DryRun compares the keys with the cluster, and writes nothing.
@@ -25,6 +26,10 @@ type Restoring struct {
 	// after the other, so Restore then reads ahead into temporary files in os.TempDir. They take at most 5 % of
 	// its free space, and at most 4 GiB. Too little space only slows the restore down.
 	Parallel bool
+	// ReportExpired yields a result with the status 410 for each key that is left out because its TTL has run out.
+	ReportExpired bool
+	// RetryFor is how long the restore retries while it makes no progress. It is at least a minute.
+	RetryFor time.Duration
 }
 
 // errStop aborts the reading of a backup when the caller stops iterating.
@@ -33,7 +38,13 @@ var errStop = errors.New("stopped")
 // savedRecord is a record of a backup.
 type savedRecord struct {
 	record.Record
-	saved time.Time // its TTL counts from here
+	saved     time.Time // its TTL counts from here
+	isPresent bool      // the cluster is known to have this version
+}
+
+// result returns a result for a record that is not sent.
+func (s *savedRecord) result(status int) record.Answer {
+	return record.Answer{Status: status, Record: record.Record{Key: s.Key, Version: s.Version}}
 }
 
 // operation returns an operation that writes the record now. isLive is false if the record has expired.
@@ -58,7 +69,7 @@ func (opts *Restoring) op() string {
 // that have expired since are skipped. An error ends the sequence.
 func (b *OpenedBackup) Operations(opts Restoring) iter.Seq2[record.Operation, error] {
 	return func(yield func(record.Operation, error) bool) {
-		err := b.records(opts.Prefix, func(s savedRecord) error {
+		err := b.only(opts.Key).records(opts.Prefix, func(s savedRecord) error {
 			o, isLive := s.operation(opts.op())
 			if isLive && !yield(o, nil) {
 				return errStop
@@ -78,21 +89,22 @@ func (b *OpenedBackup) records(prefix string, fn func(savedRecord) error) error 
 		if err != nil || !strings.HasPrefix(r.Key, prefix) {
 			return err
 		}
-		return fn(savedRecord{r, *snapshot.Time})
+		return fn(savedRecord{Record: r, saved: *snapshot.Time})
 	})
 }
 
 // Restore writes the records of a backup into the cluster and, like Batch, yields a result for each key. Results
 // come in the order of Operations, except that a key that has to be retried comes later. Their Status is:
 //
-//   - 200 if the key was written or, in a dry run, would be.
+//   - 200 if the key now has the saved value or, in a dry run, would be written.
 //   - 412 if the key has a later version, which is kept.
 //   - 304, only in a dry run, if the key has the same version as in the backup.
 //
 // If a node fails, Restore continues through another one. An error ends the sequence. Keys that were restored by
 // then stay, and it is safe to call Restore again.
 func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) iter.Seq2[record.Answer, error] {
-	return c.runRestore(ctx, func(ctx context.Context, c *Client, report reportFunc) error {
+	b = b.only(opts.Key)
+	return c.runRestore(ctx, opts.RetryFor, func(ctx context.Context, c *Client, report reportFunc) error {
 		if !opts.Parallel {
 			return c.restoreInOrder(ctx, b, opts, report)
 		}
@@ -100,7 +112,9 @@ func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) i
 		if err != nil {
 			return err
 		}
-		return plan.restoreInParallel(ctx, b, opts.Prefix, opts.merge, report)
+		hasSamePartitions := len(plan.primaries) == b.source.Summary().Partitions
+		job := restoreJob{prefix: opts.Prefix, restoreBatch: opts.merge, comparesVersions: hasSamePartitions && !opts.Overwrite}
+		return plan.restoreInParallel(ctx, b, job, report)
 	})
 }
 
@@ -108,10 +122,13 @@ func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) i
 type reportFunc func([]record.Answer) error
 
 // runRestore yields what restore reports, and then its error. restore gets a Client for background work.
-func (c *Client) runRestore(ctx context.Context, restore func(context.Context, *Client, reportFunc) error) iter.Seq2[record.Answer, error] {
+func (c *Client) runRestore(
+	ctx context.Context, retryFor time.Duration, restore func(context.Context, *Client, reportFunc) error,
+) iter.Seq2[record.Answer, error] {
 	return func(yield func(record.Answer, error) bool) {
 		clone := *c
 		clone.background = true
+		clone.extraRetry = max(0, retryFor-retryTimeout)
 		err := restore(withoutIdempotencyKey(ctx), &clone, func(results []record.Answer) error {
 			for _, a := range results {
 				if !yield(a, nil) {
@@ -159,13 +176,23 @@ func (c *Client) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Resto
 
 // merge is the restoreFunc of Restore.
 func (opts *Restoring) merge(ctx context.Context, stream *retrier, records []savedRecord) ([]record.Answer, error) {
+	results := make([]record.Answer, 0, len(records))
 	writes := make([]record.Operation, 0, len(records))
 	for _, s := range records {
 		o, isLive := s.operation(opts.op())
-		if isLive {
+		switch {
+		case !isLive && opts.ReportExpired:
+			results = append(results, s.result(http.StatusGone))
+		case !isLive:
+		case s.isPresent && opts.DryRun:
+			results = append(results, s.result(http.StatusNotModified))
+		case s.isPresent:
+			results = append(results, s.result(http.StatusOK))
+		default:
 			writes = append(writes, o)
 		}
 	}
+
 	requests := writes
 	if opts.DryRun {
 		requests = make([]record.Operation, len(writes))
@@ -173,7 +200,6 @@ func (opts *Restoring) merge(ctx context.Context, stream *retrier, records []sav
 			requests[i] = keyOperation("get", o.Key)
 		}
 	}
-	results := make([]record.Answer, 0, len(writes))
 	err := executeBatch(ctx, stream, requests, func(attempt *batchAttempt, i int, a record.Answer) {
 		results = append(results, opts.interpret(attempt, &writes[i], a))
 	})
@@ -183,6 +209,8 @@ func (opts *Restoring) merge(ctx context.Context, stream *retrier, records []sav
 // interpret turns a node's result into the one that Restore yields.
 func (opts *Restoring) interpret(attempt *batchAttempt, o *record.Operation, a record.Answer) record.Answer {
 	switch {
+	case opts.DryRun && a.Missing: // the status may be 404, as the node's --missing says
+		a = record.Answer{Status: http.StatusOK, Missing: true, Record: record.Record{Key: o.Key}}
 	case opts.DryRun && a.Status == http.StatusOK:
 		a.Value = nil
 		switch {

@@ -26,9 +26,14 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 	for i := range pending {
 		pending[i] = i
 	}
+	start := time.Now()
 	requests := func(yield func(record.Operation) bool) {
 		for _, i := range pending {
-			if !yield(operations[i]) {
+			o := operations[i]
+			if o.TTL > time.Second { // an outage must not prolong a key's life
+				o.TTL = max(o.TTL-time.Since(start), time.Second)
+			}
+			if !yield(o) {
 				return
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"iter"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -26,6 +27,10 @@ import (
 type ExactOptions struct {
 	// Prefix limits the restore to the keys that start with it. The Client needs to read and write only those.
 	Prefix string
+	// Key, ReportExpired and RetryFor are as in Restoring.
+	Key           string
+	ReportExpired bool
+	RetryFor      time.Duration
 	// DryRun yields what would happen, and changes nothing.
 	DryRun bool
 	// Check, if not nil, is called first, with the ID of the cluster. If it returns an error, the restore fails with it.
@@ -53,10 +58,15 @@ func (c *Client) RestoreExactly(ctx context.Context, b *OpenedBackup, opts Exact
 	if strings.HasPrefix(covered.Prefix, opts.Prefix) {
 		opts.Prefix = covered.Prefix
 	}
+	if strings.HasPrefix(opts.Key, opts.Prefix) {
+		opts.Prefix = opts.Key // so that it comes first in the listing
+	}
+	b = b.only(opts.Key)
 	if opts.Progress == nil {
 		opts.Progress = func(int) {}
 	}
-	return c.runRestore(ctx, func(ctx context.Context, c *Client, report reportFunc) error {
+
+	return c.runRestore(ctx, opts.RetryFor, func(ctx context.Context, c *Client, report reportFunc) error {
 		if !strings.HasPrefix(opts.Prefix, covered.Prefix) {
 			return fmt.Errorf("the backup has only the keys with the prefix %.80q, and so none with %.80q", covered.Prefix, opts.Prefix)
 		}
@@ -75,13 +85,13 @@ func (c *Client) RestoreExactly(ctx context.Context, b *OpenedBackup, opts Exact
 		if err := opts.deleteExtraKeys(ctx, plan.newStream(nil), b, report); err != nil {
 			return err
 		}
-		return plan.restoreInParallel(ctx, b, opts.Prefix, opts.writeDifferences, report)
+		return plan.restoreInParallel(ctx, b, restoreJob{prefix: opts.Prefix, restoreBatch: opts.writeDifferences}, report)
 	})
 }
 
 // deleteExtraKeys deletes the keys that the cluster has and the backup lacks.
 func (opts *ExactOptions) deleteExtraKeys(ctx context.Context, stream *retrier, b *OpenedBackup, report reportFunc) error {
-	page, err := listKeys(ctx, stream, opts.Prefix, "")
+	page, err := opts.listCandidates(ctx, stream, "")
 	if err != nil || len(page) == 0 {
 		return err
 	}
@@ -107,7 +117,7 @@ func (opts *ExactOptions) deleteExtraKeys(ctx context.Context, stream *retrier, 
 		}
 		listed += len(page)
 		opts.Progress(listed)
-		if page, err = listKeys(ctx, stream, opts.Prefix, page[len(page)-1]); err != nil {
+		if page, err = opts.listCandidates(ctx, stream, page[len(page)-1]); err != nil {
 			return err
 		}
 	}
@@ -131,6 +141,15 @@ func (opts *ExactOptions) collectKeys(ctx context.Context, b *OpenedBackup, into
 		return err
 	}
 	return into.finish()
+}
+
+// listCandidates is listKeys for the keys that the restore may touch.
+func (opts *ExactOptions) listCandidates(ctx context.Context, stream *retrier, after string) ([]string, error) {
+	page, err := listKeys(ctx, stream, opts.Prefix, after)
+	if opts.Key != "" {
+		page = slices.DeleteFunc(page, func(key string) bool { return key != opts.Key })
+	}
+	return page, err
 }
 
 // listKeys returns a page of the cluster's keys, which is empty at the end. These keys may be deleted, so it does not
@@ -178,6 +197,8 @@ func (opts *ExactOptions) writeDifferences(ctx context.Context, stream *retrier,
 			changes = append(changes, put)
 		case !current.Missing:
 			changes = append(changes, keyOperation("delete", s.Key))
+		case opts.ReportExpired:
+			results = append(results, s.result(http.StatusGone))
 		}
 	})
 	if err != nil {

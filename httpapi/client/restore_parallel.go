@@ -18,9 +18,16 @@ import (
 // restoreFunc restores a batch of records, and returns their results; after an error, only some of them.
 type restoreFunc func(ctx context.Context, stream *retrier, records []savedRecord) ([]record.Answer, error)
 
-// restoreInParallel restores the keys with a prefix. One goroutine splits the file into segments, and workers send
+// restoreJob says what the workers of a restore do.
+type restoreJob struct {
+	prefix           string
+	restoreBatch     restoreFunc
+	comparesVersions bool // they set savedRecord.isPresent
+}
+
+// restoreInParallel restores the keys of a job. One goroutine splits the file into segments, and workers send
 // their records to the primaries.
-func (plan *streamPlan) restoreInParallel(ctx context.Context, b *OpenedBackup, prefix string, restore restoreFunc, report reportFunc) error {
+func (plan *streamPlan) restoreInParallel(ctx context.Context, b *OpenedBackup, job restoreJob, report reportFunc) error {
 	ctx, cancel := context.WithCancel(ctx)
 	group, ctx := errgroup.WithContext(ctx)
 	segments, results := make(chan *spool), make(chan []record.Answer)
@@ -29,7 +36,7 @@ func (plan *streamPlan) restoreInParallel(ctx context.Context, b *OpenedBackup, 
 		return b.split(ctx, segments)
 	})
 	for range min(streamsPerPrimary*len(plan.partitions), maxStreams) {
-		r := restoreWorker{prefix: prefix, restoreBatch: restore, plan: plan, results: results, streams: make(map[*member]*restoreStream)}
+		r := restoreWorker{restoreJob: job, plan: plan, results: results, streams: make(map[*member]*restoreStream)}
 		group.Go(func() error { return r.run(ctx, segments) })
 	}
 	var err error
@@ -95,13 +102,13 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 
 // restoreWorker is one goroutine of a parallel Restore.
 type restoreWorker struct {
-	prefix       string
-	restoreBatch restoreFunc
-	plan         *streamPlan
-	results      chan<- []record.Answer
+	restoreJob
+	plan    *streamPlan
+	results chan<- []record.Answer
 
 	streams      map[*member]*restoreStream
-	lines, bytes int // pending in all streams together
+	lines, bytes int            // pending in all streams together
+	versions     *versionCursor // of the current partition
 }
 
 // restoreStream has the records that wait for one primary.
@@ -130,6 +137,7 @@ func (r *restoreWorker) run(ctx context.Context, segments <-chan *spool) error {
 // restore restores a segment and closes it.
 func (r *restoreWorker) restore(ctx context.Context, segment *spool) error {
 	defer segment.close()
+	r.versions = nil // another worker may have had the keys in between
 	var snapshot marker
 	for in := bufio.NewReaderSize(segment.reader(), 64<<10); ; {
 		line, err := lines.Read(in)
@@ -160,7 +168,16 @@ func (r *restoreWorker) add(ctx context.Context, line []byte, snapshot *marker) 
 		stream = &restoreStream{retrier: r.plan.newStream(to)}
 		r.streams[to] = stream
 	}
-	stream.pending = append(stream.pending, savedRecord{parsed, *snapshot.Time})
+
+	saved := savedRecord{Record: parsed, saved: *snapshot.Time}
+	if r.comparesVersions {
+		if r.versions == nil || r.versions.partition != *snapshot.Partition {
+			r.versions = &versionCursor{partition: *snapshot.Partition, prefix: r.prefix}
+		}
+		saved.isPresent = r.versions.has(ctx, stream.retrier, &parsed)
+	}
+
+	stream.pending = append(stream.pending, saved)
 	r.lines, r.bytes = r.lines+1, r.bytes+len(parsed.Key)+len(parsed.Value)
 	if r.bytes < restoreBatchBytes && r.lines < maxBatchLines {
 		return nil

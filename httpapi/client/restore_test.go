@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
@@ -70,4 +71,37 @@ func TestRestoreRetriesUntilEveryKeyHasAResult(t *testing.T) {
 			t.Errorf("sent %q, and got the statuses %v", sent, got)
 		}
 	})
+}
+
+func TestRestoreOutlastsAnOutageAndCountsItAgainstTTLs(t *testing.T) {
+	for _, retryFor := range []time.Duration{0, 10 * time.Minute} {
+		simulated(t, func(t *testing.T) {
+			const outage = 8 * time.Minute
+			start, table := time.Now(), newFakeTable()
+			lines := fmt.Sprintf(`{"event":"backup","format":1,"partitions":1,"time":%q}
+{"event":"snapshot","partition":0,"time":%[1]q}
+{"key":"k","value":"v","ttl":3600}
+`, start.Format(time.RFC3339))
+			b, err := client.OpenBackup(backupFileOf(t, []byte(lines), 1))
+			if err != nil {
+				t.Fatal(err)
+			}
+			c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/db" && time.Since(start) < outage {
+					panic(http.ErrAbortHandler)
+				}
+				table.ServeHTTP(w, r)
+			})
+
+			for _, err := range c.Restore(t.Context(), b, client.Restoring{Parallel: true, Overwrite: true, RetryFor: retryFor}) {
+				if (err == nil) != (retryFor > outage) {
+					t.Errorf("retrying for %v: got %v", retryFor, err)
+				}
+			}
+
+			if ttl := table.records["k"].TTL; retryFor > outage && ttl.Round(time.Minute) != time.Hour-outage {
+				t.Errorf("the key has a TTL of %v", ttl)
+			}
+		})
+	}
 }

@@ -3,6 +3,7 @@ package data
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -22,8 +23,11 @@ With --exact the cluster, or the prefix, becomes what it was: keys that the back
 that differ are written with new versions. That is not atomic, so stop the writers first. The command counts the
 keys and asks for confirmation. Without a terminal it needs --yes.
 
-If a restore is interrupted, run it again. With a repository, give --at the time of the point that it has
-printed, because there may be later points by then.`
+If a restore is interrupted, run it again: it skips what the cluster has already. With a repository, give --at
+the time of the point that it has printed, because there may be later points by then.`
+
+// restoreRetryMinutes lets a restore, which may take hours, outlast the reboot of a machine.
+const restoreRetryMinutes = 10
 
 // restore is a run of dht restore.
 type restore struct {
@@ -39,17 +43,20 @@ type restore struct {
 	format  *cli.OutputFormat
 	confirm *cli.Confirmation
 
-	point      string // the time of the selected point of a repository
-	beforeLoss string // the time of the last point before the latest loss that the selected one follows
+	point      string         // the time of the selected point of a repository
+	beforeLoss string         // the time of the last point before the latest loss that the selected one follows
+	previewed  map[string]int // how many keys a dry run has named, by verb
 }
 
 // Restore builds dht restore.
 func Restore(p *cli.Program) *cobra.Command {
-	r := restore{Program: p, options: client.Restoring{Parallel: true}}
+	r := restore{Program: p, previewed: make(map[string]int)}
+	r.options = client.Restoring{Parallel: true, ReportExpired: true, RetryFor: restoreRetryMinutes * time.Minute}
 	var encoded cli.EncodedFlag
 	f := cli.NewFlagGroup("Flags")
 	prefix := f.PrefixFlag("restore only the keys that start with `PREFIX`")
-	encoded.AddTo(f, "PREFIX")
+	keys := f.StringArray("key", nil, "restore only this `KEY`")
+	encoded.AddTo(f, "PREFIX or KEY")
 	f.Var(&r.at, "at", "the last point at or before `TIME`: 2026-12-26T14:05:00Z, or 10m for ten minutes ago")
 	f.BoolVar(&r.options.Overwrite, "overwrite", false, "also replace values that are newer than the backup")
 	f.BoolVar(&r.exact, "exact", false, "also replace newer values, and delete the keys that the backup lacks")
@@ -70,14 +77,18 @@ dht restore backups/ --at 10m --prefix users/ --exact`,
 	}
 	cli.AddFlagGroups(r.cmd, f, r.node.Flags(0))
 	p.RegisterCompletion(r.cmd, &r.node)
-	for _, other := range []string{"prefix", "overwrite", "dry-run", "exact", "at"} {
+	for _, other := range []string{"prefix", "key", "overwrite", "dry-run", "exact", "at"} {
 		r.cmd.MarkFlagsMutuallyExclusive("check", other)
 		r.cmd.MarkFlagsMutuallyExclusive("list", other)
 	}
 	r.cmd.MarkFlagsMutuallyExclusive("check", "list")
+	r.cmd.MarkFlagsMutuallyExclusive("key", "prefix")
 	r.cmd.RunE = p.RunE(func(_ *cobra.Command, args []string) (err error) {
 		r.source = args[0]
 		if r.options.Prefix, err = prefix.Decode(nil, encoded); err != nil {
+			return err
+		}
+		if err := r.selectKey(*keys, encoded); err != nil {
 			return err
 		}
 		if objstore.IsLocation(r.source) {
@@ -86,6 +97,18 @@ dht restore backups/ --at 10m --prefix users/ --exact`,
 		return r.runOnFile()
 	})
 	return r.cmd
+}
+
+// selectKey applies the values of --key.
+func (r *restore) selectKey(keys []string, encoded cli.EncodedFlag) (err error) {
+	if len(keys) > 1 {
+		return fmt.Errorf("%w: --key takes one key: run the command once for each", cli.ErrUsage)
+	}
+	if len(keys) == 1 {
+		r.options.Key, err = encoded.DecodeKey(keys[0])
+		r.options.Prefix = r.options.Key
+	}
+	return err
 }
 
 // verifiedBackup is a file, or a point of a repository, that is ready to be restored.
@@ -98,6 +121,9 @@ type verifiedBackup struct {
 func (r *restore) write(b verifiedBackup) error {
 	r.warnIfLeft(b.OpenedBackup)
 	if !strings.HasPrefix(r.options.Prefix, b.Prefix) {
+		if r.options.Key != "" {
+			return fmt.Errorf("%s has only the keys%s; nothing was written", r.source, cli.PrefixPhrase(b.Prefix))
+		}
 		if !strings.HasPrefix(b.Prefix, r.options.Prefix) {
 			return fmt.Errorf("%s has only the keys%s, and so none%s; nothing was written",
 				r.source, cli.PrefixPhrase(b.Prefix), cli.PrefixPhrase(r.options.Prefix))
@@ -114,6 +140,14 @@ func (r *restore) write(b verifiedBackup) error {
 func (r *restore) warnIfLeft(b *client.OpenedBackup) {
 	if b.Left {
 		r.Warnf("warning: this backup is of a node that had left its cluster, so it has only the keys that this node kept")
+	}
+}
+
+// retryReporter returns the Client.Waits of a pass.
+func (r *restore) retryReporter(count *cli.KeyCounter) func(error) {
+	return func(err error) {
+		count.Progress.Clear()
+		r.Warnf("retrying for up to %d minutes: %s", restoreRetryMinutes, cli.DescribeError(err, false))
 	}
 }
 
@@ -136,12 +170,16 @@ func (r *restore) newCounter(b verifiedBackup) *cli.KeyCounter {
 }
 
 // printResult prints what a restore has done, as JSON or as text.
-func (r *restore) printResult(counts map[string]any, text string) error {
+func (r *restore) printResult(counts map[string]any, expired int, text string) error {
+	counts["expired"] = expired
+	if expired > 0 {
+		text += fmt.Sprintf("; %d left out as expired", expired)
+	}
 	if r.point != "" {
 		counts["point"] = r.point
 	}
 	if r.beforeLoss != "" {
 		counts["before_loss"] = r.beforeLoss
 	}
-	return r.Print(*r.format, counts, "%s", text)
+	return r.Print(*r.format, counts, "%s\n", text)
 }

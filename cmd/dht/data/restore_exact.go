@@ -23,7 +23,7 @@ type exactRestore struct {
 // exactCounts are the results of one pass.
 type exactCounts struct {
 	*cli.KeyCounter
-	written, deleted, unchanged int
+	written, deleted, unchanged, expired int
 }
 
 func (c *exactCounts) changes() int { return c.written + c.deleted }
@@ -64,26 +64,35 @@ func (e *exactRestore) run(ctx context.Context) error {
 func (e *exactRestore) commandLine() string { return "restore " + shell.Quote(e.source) + " --exact" }
 
 func (e *exactRestore) question() string {
+	at := e.backup.Time.Local().Format("2 Jan 2006 at 15:04:05 MST")
+	if e.options.Key != "" {
+		return fmt.Sprintf("Make the key %q what it was on %s?", cli.Truncate(e.options.Key), at)
+	}
 	scope := cmp.Or(cli.PrefixPhrase(e.options.Prefix), " of the cluster")
-	return fmt.Sprintf("Make all keys%s what they were on %s?", scope, e.backup.Time.Local().Format("2 Jan 2006 at 15:04:05 MST"))
+	return fmt.Sprintf("Make all keys%s what they were on %s?", scope, at)
 }
 
 // pass compares the cluster with the backup. Unless it is a dry run, it removes the differences.
 func (e *exactRestore) pass(ctx context.Context, dryRun bool) (*exactCounts, error) {
 	count := &exactCounts{KeyCounter: e.newCounter(e.backup)}
 	defer count.Progress.Clear()
-	e.client.Waits = e.RetryReporter(count.Progress)
+	e.client.Waits = e.retryReporter(count.KeyCounter)
 	search := e.NewKeyCounter() // without a bar, because the number of the cluster's keys is unknown
 	search.Progress = count.Progress
-	options := client.ExactOptions{Prefix: e.options.Prefix, DryRun: dryRun, Check: e.checkCluster, Progress: func(listed int) {
+	options := client.ExactOptions{
+		Prefix: e.options.Prefix, Key: e.options.Key, DryRun: dryRun, ReportExpired: true, RetryFor: e.options.RetryFor, Check: e.checkCluster,
+	}
+	options.Progress = func(listed int) {
 		if search.IsDue() {
 			search.Show(fmt.Sprintf("looking for keys to delete: %d of %d", count.deleted, listed))
 		}
-	}}
+	}
+
 	for result, err := range e.client.RestoreExactly(ctx, e.backup.OpenedBackup, options) {
 		if err != nil {
 			return count, cli.WithPrefixHint(err, e.options.Prefix, e.commandLine())
 		}
+		e.preview(count.KeyCounter, &result)
 		switch result.Status {
 		case http.StatusOK:
 			count.written++
@@ -93,6 +102,9 @@ func (e *exactRestore) pass(ctx context.Context, dryRun bool) (*exactCounts, err
 			count.Add()
 		case http.StatusNoContent:
 			count.deleted++ // the bar counts only the keys of the backup
+		case http.StatusGone:
+			count.expired++
+			count.Add()
 		default:
 			count.FailKey(&result)
 		}
@@ -114,14 +126,14 @@ func (e *exactRestore) checkCluster(cluster string) error {
 
 // report prints the result. The error carries the exit status.
 func (e *exactRestore) report(c *exactCounts) error {
-	if c.changes()+c.unchanged == 0 {
+	if c.changes()+c.unchanged+c.expired == 0 && e.options.Key == "" {
 		e.HintGlob(e.options.Prefix, e.commandLine())
 	}
 	counts := map[string]any{"restored": c.written, "deleted": c.deleted, "there": c.unchanged, "failed": c.Failed}
 	if e.options.DryRun {
 		counts = map[string]any{"to_restore": c.written, "to_delete": c.deleted, "there": c.unchanged, "failed": c.Failed}
 	}
-	return cmp.Or(e.printResult(counts, c.describe(e.options.DryRun)+"\n"), c.Err())
+	return cmp.Or(e.printResult(counts, c.expired, c.describe(e.options.DryRun)), c.Err())
 }
 
 func (c *exactCounts) describe(dryRun bool) string {

@@ -23,12 +23,15 @@ func (r *restore) merge(b verifiedBackup) error {
 	}
 	count := &mergeCounts{KeyCounter: r.newCounter(b)}
 	err := r.Connect(r.cmd, &r.node, cli.KeysScope, func(ctx context.Context, c *client.Client) error {
-		c.Waits = r.RetryReporter(count.Progress)
-		return count.tally(c.Restore(ctx, b.OpenedBackup, r.options))
+		c.Waits = r.retryReporter(count.KeyCounter)
+		return r.tally(count, c.Restore(ctx, b.OpenedBackup, r.options))
 	})
 	count.Progress.Clear()
 	if err != nil {
 		return fmt.Errorf("%w; %s done: %s", err, english.Count(count.Keys, "key is", "keys are"), r.rerunAdvice())
+	}
+	if count.Keys == 0 && r.options.Key != "" {
+		return fmt.Errorf("the backup has no key %q; nothing was written", cli.Truncate(r.options.Key))
 	}
 	if count.Keys == 0 {
 		r.HintGlob(r.options.Prefix, "restore FILE")
@@ -41,21 +44,25 @@ type mergeCounts struct {
 	*cli.KeyCounter
 	unchanged int // keys that already equal the backup; only a dry run finds them
 	newer     int // keys written after the backup
+	expired   int // keys whose TTL in the backup has run out
 }
 
 // tally counts the results by outcome.
-func (c *mergeCounts) tally(results iter.Seq2[record.Answer, error]) error {
+func (r *restore) tally(c *mergeCounts, results iter.Seq2[record.Answer, error]) error {
 	for result, err := range results {
 		if err != nil {
 			return err
 		}
 		c.Add()
+		r.preview(c.KeyCounter, &result)
 		switch result.Status {
 		case http.StatusOK:
 		case http.StatusNotModified:
 			c.unchanged++
 		case http.StatusPreconditionFailed:
 			c.newer++
+		case http.StatusGone:
+			c.expired++
 		default:
 			c.FailKey(&result)
 		}
@@ -64,14 +71,14 @@ func (c *mergeCounts) tally(results iter.Seq2[record.Answer, error]) error {
 }
 
 func (r *restore) printMergeCounts(c *mergeCounts) error {
-	done := c.Keys - c.unchanged - c.newer - c.Failed
+	done := c.Keys - c.unchanged - c.newer - c.expired - c.Failed
 	counts := map[string]any{"restored": done, "later": c.newer, "failed": c.Failed}
 	newer := english.Count(c.newer, "has", "have")
-	text := fmt.Sprintf("%s as in the backup, %s a later value, %d failed\n", english.Count(done, "key is now", "keys are now"), newer, c.Failed)
+	text := fmt.Sprintf("%s as in the backup, %s a later value, %d failed", english.Count(done, "key is now", "keys are now"), newer, c.Failed)
 	if r.options.DryRun {
 		counts = map[string]any{"to_restore": done, "there": c.unchanged, "later": c.newer, "failed": c.Failed}
-		text = fmt.Sprintf("%s would be written; of the others %s as in the backup, %s a later value, %d failed\n",
+		text = fmt.Sprintf("%s would be written; of the others %s as in the backup, %s a later value, %d failed",
 			cli.FormatKeyCount(done), english.Count(c.unchanged, "is", "are"), newer, c.Failed)
 	}
-	return r.printResult(counts, text)
+	return r.printResult(counts, c.expired, text)
 }

@@ -17,7 +17,7 @@ import (
 
 // runOnRepository is dht restore for a directory or a bucket. It takes no lock, so a backup may go on meanwhile.
 func (r *restore) runOnRepository() error {
-	store, err := objstore.Open(r.source, objstore.Options{})
+	store, err := objstore.Open(r.source, objstore.Options{Notify: func(message string) { r.Warnf("%s", message) }})
 	if err != nil {
 		return err
 	}
@@ -45,31 +45,52 @@ func describeInterruption(ctx context.Context, err error) error {
 }
 
 func (r *restore) restorePoint(ctx context.Context, store objstore.Store) error {
-	reader, err := r.openPoint(ctx, store)
-	if err != nil {
+	fail := func(err error) error {
 		return fmt.Errorf("%s: %w; nothing was written", store, describeInterruption(ctx, err))
+	}
+	point, err := r.selectPoint(ctx, store)
+	if err != nil {
+		return fail(err)
+	}
+
+	if !r.options.DryRun {
+		if unpin, err := repository.Pin(ctx, store, point); err == nil {
+			defer unpin()
+		} else if ctx.Err() == nil {
+			r.Warnf("warning: cannot pin this point, so see that no 'dht backup --keep' deletes it meanwhile: %s", err)
+		}
+	}
+
+	reader, err := r.openPoint(ctx, store, point)
+	if err != nil {
+		return fail(err)
 	}
 	defer reader.Close()
 	return r.write(verifiedBackup{client.BackupOf(reader), reader.Fraction})
 }
 
-// openPoint selects a point, and verifies all objects that it needs.
-func (r *restore) openPoint(ctx context.Context, store objstore.Store) (*repository.Reader, error) {
+// selectPoint finds the point of --at, and tells the user about it.
+func (r *restore) selectPoint(ctx context.Context, store objstore.Store) (repository.Point, error) {
 	points, err := repository.List(ctx, store)
 	if err != nil {
-		return nil, err
+		return repository.Point{}, err
 	}
 	point, err := repository.Find(points, r.at.Time)
 	if err != nil {
-		return nil, err
+		return repository.Point{}, err
 	}
+
 	if r.at.After(time.Now()) { // local time that is written with a Z selects a point after the mistake
 		r.Warnf("warning: --at %s is in the future, so check its time zone: now it is %s", r.at.text, time.Now().UTC().Format(time.RFC3339))
 	}
 	r.point = point.Time.Format(repository.TimeFormat)
 	r.Warnf("using the point of %s", r.point)
 	r.warnOfLosses(points, point)
+	return point, nil
+}
 
+// openPoint verifies all objects that a point needs.
+func (r *restore) openPoint(ctx context.Context, store objstore.Store, point repository.Point) (*repository.Reader, error) {
 	count := r.NewKeyCounter()
 	defer count.Progress.Clear()
 	reader, err := repository.Open(ctx, store, point, repository.OpenOptions{Prefix: r.options.Prefix, Progress: showVerified(count)})

@@ -22,6 +22,10 @@ func (w *Writer) Expire(ctx context.Context, keep time.Duration) (points int, er
 	if err != nil || len(expired) == 0 {
 		return 0, err
 	}
+	expired, err = w.withoutPinned(ctx, expired) // only now, because the search may have taken hours
+	if err != nil {
+		return 0, err
+	}
 	w.growing = 0 // so that the next point finishes this, if it fails
 	for _, old := range expired {
 		if err := w.putMarker(ctx, old[0].ID+expiredExt); err != nil {

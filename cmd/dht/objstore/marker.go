@@ -1,0 +1,26 @@
+package objstore
+
+import "context"
+
+// Marker is a Store in which a reader can leave empty objects for the writer to see. Their names have no slash. They
+// need no lock, and need not be durable. A directory and a bucket are Markers.
+type Marker interface {
+	Mark(ctx context.Context, name string) error
+	Unmark(ctx context.Context, name string) error
+}
+
+func (d directory) Mark(_ context.Context, name string) error {
+	return d.root.WriteFile(name, nil, fileMode)
+}
+
+func (d directory) Unmark(_ context.Context, name string) error {
+	return ignoreMissing(d.root.Remove(name))
+}
+
+func (b *bucket) Mark(ctx context.Context, name string) error {
+	return b.describe("write", name, retry(ctx, func() error { return b.putWhole(ctx, name, nil) }))
+}
+
+func (b *bucket) Unmark(ctx context.Context, name string) error {
+	return b.describe("delete", name, b.remove(ctx, name))
+}

@@ -1,0 +1,104 @@
+package repository
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"sync"
+	"time"
+
+	"pipelinedht/cmd/dht/objstore"
+)
+
+// A restore reads its chain several times, and changes the cluster in between. A pin keeps Expire from deleting the
+// chain meanwhile. It is a lease: an empty object whose name has the chain, the lease's end, and a random number.
+
+const (
+	pinPrefix = "pin-"
+	// pinLifetime is far above pinInterval, to allow for an outage of the store, and for the writer's clock.
+	pinLifetime = time.Hour
+	pinInterval = 10 * time.Minute
+	// pinTimeout keeps a store that is full, and takes no pin, from holding up a restore.
+	pinTimeout = 10 * time.Second
+)
+
+var pinPattern = regexp.MustCompile(`^pin-(chain-\d+)-([\dT.]{19}Z)-[0-9a-f]{8}$`)
+
+// Pin keeps the chain of a point from expiring until unpin is called, or ctx ends. Call it before Open, which fails if
+// the chain was deleted first.
+func Pin(ctx context.Context, store objstore.Store, p Point) (unpin func(), err error) {
+	marker, ok := store.(objstore.Marker)
+	if !ok {
+		return nil, errors.ErrUnsupported
+	}
+	name, err := putPin(ctx, marker, p.chain)
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, stop := context.WithCancel(ctx)
+	var renewer sync.WaitGroup
+	renewer.Go(func() { renewPin(ctx, marker, p.chain, name) })
+	return func() {
+		stop()
+		renewer.Wait()
+	}, nil
+}
+
+// renewPin replaces a pin by later ones until ctx ends, and then removes it.
+func renewPin(ctx context.Context, marker objstore.Marker, chain int, name string) {
+	for {
+		select {
+		case <-time.After(pinInterval):
+			if next, err := putPin(ctx, marker, chain); err == nil {
+				removePin(marker, name)
+				name = next
+			}
+		case <-ctx.Done():
+			removePin(marker, name)
+			return
+		}
+	}
+}
+
+func putPin(ctx context.Context, marker objstore.Marker, chain int) (name string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, pinTimeout)
+	defer cancel()
+	end := time.Now().Add(pinLifetime).UTC()
+	name = fmt.Sprintf("%s%s-%s-%08x", pinPrefix, chainName(chain), end.Format(timeInID), rand.Uint32())
+	return name, marker.Mark(ctx, name)
+}
+
+func removePin(marker objstore.Marker, name string) {
+	ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
+	defer cancel()
+	_ = marker.Unmark(ctx, name) // a pin that stays runs out
+}
+
+// withoutPinned returns the chains that no restore is reading. It deletes the pins that have run out.
+func (w *Writer) withoutPinned(ctx context.Context, chains []chain) ([]chain, error) {
+	objects, err := w.store.List(ctx, pinPrefix)
+	if err != nil {
+		return nil, err
+	}
+
+	isPinned := make(map[string]bool)
+	var ended []string
+	for _, object := range objects {
+		parts := pinPattern.FindStringSubmatch(object.Name)
+		if parts == nil {
+			continue
+		}
+		if end, err := time.Parse(timeInID, parts[2]); err == nil && end.After(time.Now()) {
+			isPinned[parts[1]] = true
+		} else {
+			ended = append(ended, object.Name)
+		}
+	}
+
+	chains = slices.DeleteFunc(chains, func(c chain) bool { return isPinned[chainName(c.last().chain)] })
+	return chains, w.deleteAll(ctx, ended)
+}

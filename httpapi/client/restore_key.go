@@ -1,0 +1,27 @@
+package client
+
+import "pipelinedht/httpapi/record/backupfile"
+
+// only returns the part of a backup that has one key. For "" it returns the whole.
+func (b *OpenedBackup) only(key string) *OpenedBackup {
+	if key == "" {
+		return b
+	}
+	return BackupOf(keySource{b.source, key})
+}
+
+type keySource struct {
+	backupfile.Source
+	key string
+}
+
+// Records implements backupfile.Source.
+func (s keySource) Records(fn backupfile.LineFunc) error {
+	return s.Source.Records(func(line []byte, snapshot *marker) error {
+		key, err := backupfile.Key(line)
+		if err != nil || string(key) != s.key {
+			return err
+		}
+		return fn(line, snapshot)
+	})
+}
