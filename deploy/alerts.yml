@@ -112,7 +112,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The next restore point is overdue. Read the log of dht backup. If you have ended it on purpose: dht status --clear-backup"
+          summary: "The next restore point is overdue. Read the log of dht backup. dht status names the repository, and says what to do if you have ended it on purpose"
       - alert: DHTDiskDamages
         expr: increase(dht_copies_found_damaged_total[1d]) > 0
         labels: {severity: warning}

@@ -48,6 +48,9 @@ var kinds = map[string]reflect.Type{
 
 	"last backup": reflect.TypeFor[LastBackup](),
 	"backup mark": reflect.TypeFor[BackupMark](),
+
+	"backup schedule":      reflect.TypeFor[BackupSchedule](),
+	"drop backup schedule": reflect.TypeFor[DropBackupSchedule](),
 }
 
 // requiredLevel returns the feature level that the cluster needs before c may enter the log. A node of an older release
@@ -58,6 +61,8 @@ func requiredLevel(c command) partition.Level {
 		return partition.CapacityLevel
 	case *LastBackup, *BackupMark:
 		return partition.IncrementLevel
+	case *BackupSchedule, *DropBackupSchedule:
+		return partition.ScheduleLevel
 	}
 	return 0
 }

@@ -8,10 +8,10 @@ import (
 	"pipelinedht/partition"
 )
 
-// LastBackup describes the cluster's last restore point. It is not in the map, because each new ring version makes all
-// nodes and clients fetch that. The zero value means that no backups are expected.
+// LastBackup describes the last restore point outside any BackupSchedule. It is not in the map, because each new ring
+// version makes all nodes and clients fetch that. The zero value means that there is none.
 //
-// As a command, it replaces State.LastBackup. The zero value also drops the backup marks.
+// As a command, it replaces State.LastBackup. The zero value also drops the backup marks and schedules.
 type LastBackup struct {
 	UnixMilli int64         `json:"UnixMilli"`
 	Every     time.Duration `json:"Every"` // the interval between points; 0 if it is not known
@@ -21,11 +21,12 @@ func (c *LastBackup) apply(e *edit) Refusal {
 	e.LastBackup = *c
 	if *c == (LastBackup{}) {
 		e.BackupMarks = nil
+		e.BackupSchedules = nil
 	}
 	return 0
 }
 
-// LastBackup returns the last restore point that this node knows of.
+// LastBackup returns State.LastBackup, as far as this node knows it.
 func (r *Raft) LastBackup() LastBackup {
 	r.machine.mu.Lock()
 	defer r.machine.mu.Unlock()

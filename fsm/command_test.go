@@ -34,6 +34,8 @@ var everyCommand = []command{
 	&closeTimestamp{1 << 50},
 	&LastBackup{1 << 40, 1 << 36},
 	&BackupMark{1 << 63, 1 << 50, 3},
+	&BackupSchedule{"s3://b", "backup", LastBackup{1 << 40, 1 << 36}},
+	&DropBackupSchedule{"s3://b"},
 }
 
 func TestCommandsRoundTrip(t *testing.T) {
@@ -97,7 +99,8 @@ func TestLargestCommandFitsOneRPC(t *testing.T) {
 
 func TestNewCommandsAndWeightsWaitForFeatureLevel(t *testing.T) {
 	l := newTestLog(t, 1)
-	for _, c := range []command{&ChangeSettings{Replicas: 5}, &CancelLeave{1}, &LimitReplicas{}, &LastBackup{}, &BackupMark{}} {
+	for _, c := range []command{&ChangeSettings{Replicas: 5}, &CancelLeave{1}, &LimitReplicas{}, &LastBackup{}, &BackupMark{},
+		&BackupSchedule{}, &DropBackupSchedule{}} {
 		if got := l.propose(1, c); got != ErrNotUpgraded {
 			t.Errorf("%T: %v, want ErrNotUpgraded", c, got)
 		}

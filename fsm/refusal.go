@@ -24,6 +24,7 @@ const (
 	ErrNoZone
 	ErrNotUpgraded // the command needs a higher feature level than the cluster has
 	ErrForgotten
+	ErrTooManySchedules
 )
 
 var refusals = [...]string{
@@ -44,6 +45,8 @@ var refusals = [...]string{
 	ErrNoZone:      "this node has no zone, and each node of the cluster has one: start it with the zone where it is, such as --zone eu-1a",
 	ErrNotUpgraded: "a node of the cluster runs an older release: upgrade it first",
 	ErrForgotten:   "the node was removed for good, by dht forget or by another node with its name",
+
+	ErrTooManySchedules: "the cluster watches as many repositories as it can: drop one with dht status --clear-backup REPOSITORY",
 }
 
 func (r Refusal) Error() string {

@@ -43,6 +43,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	return &snapshot{State{
 		Map: m.published.Load(), Last: maps.Clone(m.state.Last), LastBackup: m.state.LastBackup, BackupMarks: m.state.BackupMarks,
 		Barred: slices.Clone(m.state.Barred), Gone: slices.Clone(m.state.Gone), History: m.state.History,
+		BackupSchedules: m.state.BackupSchedules,
 	}}, nil
 }
 

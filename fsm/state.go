@@ -25,6 +25,8 @@ type State struct {
 	// LastBackup and BackupMarks are zero before partition.IncrementLevel.
 	LastBackup  LastBackup   `json:"LastBackup,omitzero"`
 	BackupMarks []BackupMark `json:"BackupMarks,omitempty"`
+	// BackupSchedules is empty before partition.ScheduleLevel. It is replaced, never edited in place.
+	BackupSchedules []BackupSchedule `json:"BackupSchedules,omitempty"`
 }
 
 // lastCommand is the last command of one proposer, and its result.

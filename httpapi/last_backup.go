@@ -3,7 +3,11 @@ package httpapi
 import (
 	"context"
 	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
 	"time"
+	"unicode/utf8"
 
 	"pipelinedht/partition/excerpt"
 )
@@ -12,6 +16,9 @@ const lastBackupRoute = "/dht/last-backup"
 
 // maxBackupInterval keeps the arithmetic on intervals from overflowing.
 const maxBackupInterval = 10 * 365 * 24 * time.Hour
+
+// maxRepositoryBytes bounds a name that is kept in Raft's state.
+const maxRepositoryBytes = 1024
 
 // BackupRecorder is a Cluster that knows when it was last backed up, for its status and metrics.
 //
@@ -23,6 +30,12 @@ type BackupRecorder interface {
 	ForgetBackup(ctx context.Context) error
 }
 
+// repositoryRecorder is a BackupRecorder that keeps the schedules of several repositories apart.
+type repositoryRecorder interface {
+	RecordBackupOf(ctx context.Context, repository, client string, at time.Time, every time.Duration) error
+	ForgetBackupOf(ctx context.Context, repository string) error
+}
+
 func (s *Server) serveLastBackup(w http.ResponseWriter, r *http.Request) error {
 	r, err := expectCluster(w, r, s.service)
 	if err != nil {
@@ -32,24 +45,53 @@ func (s *Server) serveLastBackup(w http.ResponseWriter, r *http.Request) error {
 	if !ok {
 		return httpErrorf(http.StatusNotImplemented, "this server does not record backups")
 	}
-	if r.Method == http.MethodDelete {
-		if _, err := parseQuery(r); err != nil {
-			return err
-		}
-		return cluster.ForgetBackup(r.Context())
+
+	var parameters []string
+	if r.Method == http.MethodPut {
+		parameters = []string{"at", "every"}
 	}
-	at, every, err := parseLastBackup(r)
+	repositories, ok := cluster.(repositoryRecorder)
+	if ok {
+		parameters = append(parameters, "repository")
+	}
+	query, err := parseQuery(r, parameters...)
 	if err != nil {
 		return err
 	}
-	return cluster.RecordBackup(r.Context(), at, every)
+	repository, err := parseRepository(query)
+	if err != nil {
+		return err
+	}
+
+	if r.Method == http.MethodDelete {
+		if repository == "" {
+			return cluster.ForgetBackup(r.Context())
+		}
+		return repositories.ForgetBackupOf(r.Context(), repository)
+	}
+
+	at, every, err := parseLastBackup(query)
+	if err != nil {
+		return err
+	}
+	if repository == "" {
+		return cluster.RecordBackup(r.Context(), at, every)
+	}
+	return repositories.RecordBackupOf(r.Context(), repository, s.service.NameOf(callerOf(s.service, r)), at, every)
 }
 
-func parseLastBackup(r *http.Request) (at time.Time, every time.Duration, err error) {
-	query, err := parseQuery(r, "at", "every")
-	if err != nil {
-		return at, 0, err
+// parseRepository returns "" if the parameter is absent. A name must be printable, because terminals will show it.
+func parseRepository(query url.Values) (string, error) {
+	name := query.Get("repository")
+	isPrintable := utf8.ValidString(name) && !strings.ContainsFunc(name, func(r rune) bool { return !strconv.IsPrint(r) })
+	isValid := isPrintable && name != "" && len(name) <= maxRepositoryBytes
+	if query.Has("repository") && !isValid {
+		return "", httpErrorf(http.StatusBadRequest, "repository=%q: give 1 to %d bytes of printable text", excerpt.Of(name), maxRepositoryBytes)
 	}
+	return name, nil
+}
+
+func parseLastBackup(query url.Values) (at time.Time, every time.Duration, err error) {
 	at, err = time.Parse(time.RFC3339, query.Get("at"))
 	if err != nil || at.Unix() <= 0 {
 		return at, 0, httpErrorf(http.StatusBadRequest, "at=%q: give a time such as 2026-12-26T14:05:00Z", excerpt.Of(query.Get("at")))

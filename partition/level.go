@@ -53,6 +53,9 @@ const LinkLevel Level = 8
 // LossLevel introduces positions of backups that say when data was last given up.
 const LossLevel Level = 8
 
+// ScheduleLevel introduces a record of the last restore point for each scheduled repository.
+const ScheduleLevel Level = 8
+
 // CheckLevel fails if the cluster has not reached a feature level, and names the nodes that hold it back. The error is
 // both ErrUnavailable and errors.ErrUnsupported, so that clients can tell that a retry will not help.
 func (m *Map) CheckLevel(level Level) error {

@@ -10,7 +10,21 @@ import (
 // RecordBackup tells the cluster that a backup of its state at that time is safely stored. From then on, its status and
 // metrics say when the next one is overdue. every is the interval between backups; 0 leaves it unchanged.
 func (c *Client) RecordBackup(ctx context.Context, at time.Time, every time.Duration) error {
-	query := url.Values{"at": {at.UTC().Format(time.RFC3339Nano)}}
+	return c.recordBackup(ctx, url.Values{}, at, every)
+}
+
+// RecordBackupOf is RecordBackup for one of several repositories, each of which can be overdue by itself. A cluster with
+// an older release keeps one record for all.
+func (c *Client) RecordBackupOf(ctx context.Context, repository string, at time.Time, every time.Duration) error {
+	err := c.recordBackup(ctx, url.Values{"repository": {repository}}, at, every)
+	if statusOf(err) == http.StatusBadRequest { // an older node does not know the parameter
+		return c.RecordBackup(ctx, at, every)
+	}
+	return err
+}
+
+func (c *Client) recordBackup(ctx context.Context, query url.Values, at time.Time, every time.Duration) error {
+	query.Set("at", at.UTC().Format(time.RFC3339Nano))
 	if every != 0 {
 		query.Set("every", every.String())
 	}
@@ -21,5 +35,12 @@ func (c *Client) RecordBackup(ctx context.Context, at time.Time, every time.Dura
 // ForgetBackup tells the cluster to expect no more backups. It needs the permission membership.
 func (c *Client) ForgetBackup(ctx context.Context) error {
 	_, _, err := c.fetch(ctx, call{method: http.MethodDelete, path: "/dht/last-backup", idempotent: true})
+	return explainOlderRelease(err)
+}
+
+// ForgetBackupOf is ForgetBackup for one repository.
+func (c *Client) ForgetBackupOf(ctx context.Context, repository string) error {
+	query := url.Values{"repository": {repository}}
+	_, _, err := c.fetch(ctx, call{method: http.MethodDelete, path: "/dht/last-backup", query: query.Encode(), idempotent: true})
 	return explainOlderRelease(err)
 }

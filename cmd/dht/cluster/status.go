@@ -26,11 +26,18 @@ func Status(p *cli.Program) *cobra.Command {
 		Long: `Show the health of the cluster and of its nodes. You can ask any node. PRIMARY counts the partitions for which a node is
 primary, and COPIES counts its replicas.
 
+With --clear-backup, an argument names one repository to forget, as the status shows it. Otherwise all are forgotten.
+
 The exit status is 0 if the cluster is healthy, and 1 if it is not, or if no node responds.`,
-		Args: cli.Operands(0, 0),
-	}, cli.ClusterScope, cli.DefaultTimeout, func(ctx context.Context, c *client.Client, _ []string) error {
+		Args: func(cmd *cobra.Command, args []string) error {
+			if *clearBackup {
+				return cli.Operands(0, 1)(cmd, args)
+			}
+			return cli.Operands(0, 0)(cmd, args)
+		},
+	}, cli.ClusterScope, cli.DefaultTimeout, func(ctx context.Context, c *client.Client, args []string) error {
 		if *clearBackup {
-			if err := c.ForgetBackup(ctx); err != nil {
+			if err := forgetBackups(ctx, c, args); err != nil {
 				return err
 			}
 		}
@@ -69,4 +76,12 @@ func fetchStatus(ctx context.Context, c *client.Client) (json.RawMessage, *statu
 		return nil, nil, fmt.Errorf("read the response: %w", err)
 	}
 	return text, s, nil
+}
+
+// forgetBackups is --clear-backup.
+func forgetBackups(ctx context.Context, c *client.Client, args []string) error {
+	if len(args) == 0 {
+		return c.ForgetBackup(ctx)
+	}
+	return c.ForgetBackupOf(ctx, args[0])
 }

@@ -48,15 +48,16 @@ func stateOf(t *testing.T, n *clitest.Node) (state string, versions map[string]u
 	t.Helper()
 	c := client.New(n.Address)
 	defer c.Close()
+	var text strings.Builder
 	versions = make(map[string]uint64)
 	for r, err := range c.List(t.Context(), client.Listing{Values: true}) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		state += fmt.Sprintf("%q=%q type %q, %.0f h\n", r.Key, r.Value, r.Type, r.TTL.Hours())
+		fmt.Fprintf(&text, "%q=%q type %q, %.0f h\n", r.Key, r.Value, r.Type, r.TTL.Hours())
 		versions[r.Key] = r.Version
 	}
-	return state, versions
+	return text.String(), versions
 }
 
 func expectState(t *testing.T, n *clitest.Node, want string) (versions map[string]uint64) {

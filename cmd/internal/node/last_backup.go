@@ -10,6 +10,7 @@ import (
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // backupResolution is how far the recorded restore point may lag, so that frequent points do not fill the Raft log.
@@ -17,6 +18,11 @@ const backupResolution = 30 * time.Second
 
 // RecordBackup implements httpapi.BackupRecorder.
 func (n *Node) RecordBackup(ctx context.Context, at time.Time, every time.Duration) error {
+	return n.RecordBackupOf(ctx, fsm.UnnamedRepository, "", at, every)
+}
+
+// RecordBackupOf is RecordBackup for a point that a client has added to a repository.
+func (n *Node) RecordBackupOf(ctx context.Context, repository, client string, at time.Time, every time.Duration) error {
 	// Any reader may call this. In Raft's queue, many calls would delay the failovers that this node proposes.
 	select {
 	case n.backupLock <- struct{}{}:
@@ -28,18 +34,38 @@ func (n *Node) RecordBackup(ctx context.Context, at time.Time, every time.Durati
 	if err != nil {
 		return err
 	}
-	now, last := time.Now().UnixMilli(), mbr.Raft.LastBackup()
+
+	schedule, isScheduled := mbr.Raft.BackupSchedule(repository)
+	canBeNamed := repository != fsm.UnnamedRepository && mbr.Raft.Map().Level >= partition.ScheduleLevel
+	hasOwnRecord := canBeNamed && (isScheduled || every != 0)
+	last := mbr.Raft.LastBackup()
+	if hasOwnRecord {
+		last = schedule.LastBackup
+	}
+	next, isNews := advanceBackup(last, at, every)
+	if !isNews {
+		return nil
+	}
+
+	return n.proposeBackup(ctx, mbr, func(ctx context.Context) error {
+		if hasOwnRecord {
+			return mbr.Raft.Propose(ctx, &fsm.BackupSchedule{Repository: repository, Owner: client, LastBackup: next})
+		}
+		return mbr.Raft.Propose(ctx, &next)
+	})
+}
+
+// advanceBackup returns a record after a new point, and whether the difference is worth an entry in the Raft log.
+func advanceBackup(last fsm.LastBackup, at time.Time, every time.Duration) (next fsm.LastBackup, isNews bool) {
+	now := time.Now().UnixMilli()
 	// A time in the future would silence the alert. So would a backup by hand, if it erased the schedule.
-	next := fsm.LastBackup{UnixMilli: min(at.UnixMilli(), now), Every: cmp.Or(every, last.Every)}
+	next = fsm.LastBackup{UnixMilli: min(at.UnixMilli(), now), Every: cmp.Or(every, last.Every)}
 	isNewer := next.UnixMilli >= last.UnixMilli+backupResolution.Milliseconds()
 	wasClockWrong := last.UnixMilli > now+backupResolution.Milliseconds()
 	if !wasClockWrong {
 		next.UnixMilli = max(next.UnixMilli, last.UnixMilli) // a slow backup may report after a later one
 	}
-	if isNewer || wasClockWrong || next.Every != last.Every {
-		return n.proposeLastBackup(ctx, mbr, next)
-	}
-	return nil
+	return next, isNewer || wasClockWrong || next.Every != last.Every
 }
 
 // ForgetBackup implements httpapi.BackupRecorder.
@@ -48,7 +74,24 @@ func (n *Node) ForgetBackup(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return n.proposeLastBackup(ctx, mbr, fsm.LastBackup{})
+	return n.proposeBackup(ctx, mbr, func(ctx context.Context) error { return mbr.Raft.Propose(ctx, &fsm.LastBackup{}) })
+}
+
+// ForgetBackupOf is ForgetBackup for one repository. The change journals stay, since others may need them.
+func (n *Node) ForgetBackupOf(ctx context.Context, repository string) error {
+	mbr, err := n.backupMember(ctx)
+	if err != nil {
+		return err
+	}
+	if err := mbr.Raft.Map().CheckLevel(partition.ScheduleLevel); err != nil {
+		return err
+	}
+	if _, ok := mbr.Raft.BackupSchedule(repository); !ok {
+		return fmt.Errorf("%w: no backups are expected in %q: dht status -o json lists the repositories", admin.ErrConflict, repository)
+	}
+
+	drop := &fsm.DropBackupSchedule{Repository: repository}
+	return n.proposeBackup(ctx, mbr, func(ctx context.Context) error { return mbr.Raft.Propose(ctx, drop) })
 }
 
 // backupMember returns the current membership, if its cluster can record backups.
@@ -61,12 +104,17 @@ func (n *Node) backupMember(ctx context.Context) (*member.Member, error) {
 	return mbr, mbr.Raft.Map().CheckLevel(partition.IncrementLevel)
 }
 
-func (n *Node) proposeLastBackup(ctx context.Context, mbr *member.Member, last fsm.LastBackup) error {
+// proposeBackup runs a proposal for as long as it can succeed, and translates a refusal.
+func (n *Node) proposeBackup(ctx context.Context, mbr *member.Member, propose func(context.Context) error) error {
 	ctx, cancel := n.changes.whileQuorum(ctx)
 	defer cancel()
 	ctx, cancel = mbr.WhileMember(ctx)
 	defer cancel()
-	err := mbr.Raft.Propose(ctx, &last)
+
+	err := propose(ctx)
+	if errors.Is(err, fsm.ErrTooManySchedules) {
+		return fmt.Errorf("%w: %w", admin.ErrConflict, err)
+	}
 	if _, ok := errors.AsType[fsm.Refusal](err); ok {
 		return fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
 	}

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 	"sync"
@@ -8,6 +10,9 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/status"
+	"pipelinedht/fsm"
+	"pipelinedht/partition/admin"
+	"pipelinedht/tests/harness"
 )
 
 func TestLastBackupShowsUntilItIsCleared(t *testing.T) {
@@ -21,7 +26,7 @@ func TestLastBackupShowsUntilItIsCleared(t *testing.T) {
 			time.Sleep(time.Second) // until b has applied it
 		}
 		ago := func(age time.Duration) string { return "?at=" + time.Now().Add(-age).UTC().Format(time.RFC3339) }
-		for _, bad := range []string{"", "?at=now", ago(0) + "&every=1ms", ago(0) + "&every=60", ago(0) + "&prefix=a"} {
+		for _, bad := range []string{"", "?at=now", ago(0) + "&every=1ms", ago(0) + "&every=60", ago(0) + "&prefix=a", ago(0) + "&repository=%1B"} {
 			request("PUT", bad, http.StatusBadRequest)
 		}
 		for _, step := range []struct {
@@ -82,5 +87,48 @@ func TestRecordsOfBackupsDoNotQueueUpInRaft(t *testing.T) {
 		if entries > requests/5 { // the cluster may add some of its own
 			t.Errorf("%d requests for one point took %d entries", requests, entries)
 		}
+	})
+}
+
+func TestEachScheduledRepositoryHasItsOwnAlert(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.start("a")
+		n := c.node("a")
+		record := func(repository, client string, age, every time.Duration) {
+			harness.Must(c.t, n.RecordBackupOf(c.ctx, repository, client, time.Now().Add(-age), every))
+		}
+		expect := func(after string, schedules int, overdue bool) {
+			if b := c.status("a").Backup; len(b.Repositories) != schedules || b.Overdue != overdue {
+				c.t.Errorf("after %s: got %+v", after, b)
+			}
+		}
+
+		record(fsm.UnnamedRepository, "", 2*time.Hour, time.Minute)
+		record("/mine", "reader", 0, 24*time.Hour)
+		expect("another schedule beside a dead service of an older release", 2, true)
+		record("/service", "service", time.Hour, time.Minute)
+		expect("its upgrade", 2, true)
+		record("/service", "reader", time.Hour, 1000*time.Hour)
+		expect("a longer interval from another client", 2, true)
+		record("/service", "service", time.Hour, time.Hour)
+		expect("a longer interval from the service", 2, false)
+		record("/once", "reader", 100*time.Hour, 0)
+		expect("a one-off", 2, false)
+
+		c.send("a", "DELETE", "/dht/last-backup?repository=/mine", "")
+		expect("clearing one", 1, false)
+		c.send("a", "DELETE", "/dht/last-backup?repository=/service", "")
+		if b := c.status("a").Backup; b != nil {
+			c.t.Errorf("after clearing both: got %+v", b)
+		}
+
+		record("/service", "service", time.Hour, time.Minute)
+		for i := range fsm.MaxBackupSchedules - 1 {
+			record(fmt.Sprint("/", i), "reader", 0, time.Hour)
+		}
+		if err := n.RecordBackupOf(c.ctx, "/more", "reader", time.Now(), time.Hour); !errors.Is(err, admin.ErrConflict) {
+			c.t.Errorf("one schedule too many: got %v", err)
+		}
+		expect("too many", fsm.MaxBackupSchedules, true)
 	})
 }

@@ -147,7 +147,8 @@ func (c collector) collectReplicas(s metricSink) {
 }
 
 func (c collector) collectBackup(s metricSink) {
-	backup := diagnosis.Backup(c.n.membership().Raft.LastBackup())
+	raft := c.n.membership().Raft
+	backup := diagnosis.Backup(raft.LastBackup(), raft.BackupSchedules())
 	s.flag("dht_backup_overdue", "1 if the cluster has had a restore point, and the next one is overdue.", backup != nil && backup.Overdue, nil)
 	if backup != nil {
 		s.gauge("dht_backup_age_seconds", "Age of the last whole restore point. Absent if the cluster has had none.", backup.AgeSeconds)

@@ -50,7 +50,7 @@ type Node struct {
 	changes     changeLock
 	discovery   *discovery
 	merger      atomic.Pointer[merger.Merger] // nil if nothing is left to merge
-	backupLock  chan struct{}                 // held by RecordBackup
+	backupLock  chan struct{}                 // held by RecordBackupOf
 
 	cancelledLeaves  atomic.Uint64                         // count since the start
 	stalledLeave     atomic.Pointer[error]                 // why the running leave cannot finish; nil if it can

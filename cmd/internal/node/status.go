@@ -26,6 +26,7 @@ func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	o := diagnosis.Observation{
 		Cluster: mbr.Record.Cluster, By: n.cfg.Name, View: view, Raft: mbr.Raft.Status(), Events: mbr.Raft.History(),
 		Unserved: mbr.Quorum.CountUnserved(view.Map), ReplaceAfter: n.cfg.ReplaceAfter, Backup: mbr.Raft.LastBackup(),
+		Schedules: mbr.Raft.BackupSchedules(),
 	}
 	h := mbr.Host()
 	if h != nil {

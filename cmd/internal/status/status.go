@@ -67,6 +67,16 @@ type Backup struct {
 	AgeSeconds float64   `json:"age_seconds"`
 	Overdue    bool      `json:"overdue"`
 	Summary    string    `json:"summary"` // the same for people, with advice
+
+	Repositories []Repository `json:"repositories,omitempty"` // those with a schedule; if one is overdue, so is the whole
+}
+
+// Repository is the last restore point of one scheduled backup.
+type Repository struct {
+	Name         string    `json:"name"`
+	At           time.Time `json:"at"`
+	EverySeconds float64   `json:"every_seconds"`
+	Overdue      bool      `json:"overdue"`
 }
 
 // Event is something that has happened to a peer. An fsm.Event converts to it.

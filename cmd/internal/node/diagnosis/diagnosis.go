@@ -17,12 +17,13 @@ import (
 
 // Observation is what one member knows of its cluster at one moment.
 type Observation struct {
-	Cluster partition.ClusterID
-	By      string      // the member's name
-	View    health.View // with a map
-	Raft    fsm.Status
-	Events  []fsm.Event
-	Backup  fsm.LastBackup
+	Cluster   partition.ClusterID
+	By        string      // the member's name
+	View      health.View // with a map
+	Raft      fsm.Status
+	Events    []fsm.Event
+	Backup    fsm.LastBackup
+	Schedules []fsm.BackupSchedule
 
 	Reports  map[partition.NodeID]*status.NodeReport // of all nodes that respond, including the member
 	DownFor  map[partition.NodeID]time.Duration
@@ -56,7 +57,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.Name, s.Version, s.Level = m.Settings.Name, m.Version, m.Level
 	s.Partitions, s.Replicas = m.Settings.Partitions, m.Settings.Replicas
 	s.Unserved = o.Unserved
-	s.Backup = Backup(o.Backup)
+	s.Backup = Backup(o.Backup, o.Schedules)
 	s.Lacking = member.CountUnderReplicated(o.View)
 	s.NoRoom = member.CountRows(m, m.LacksRoom)
 	s.Settled = m.Settled() && len(s.Lacking) == 0
