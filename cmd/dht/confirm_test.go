@@ -86,3 +86,34 @@ func TestQuestionThatNobodySeesIsNotAsked(t *testing.T) {
 		t.Errorf("got exit status %d and %q", status, &log)
 	}
 }
+
+// Some CI systems give a job a terminal, at which nobody types.
+func TestCIJobGetsNoticeInsteadOfOptionalQuestion(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	t.Chdir(t.TempDir())
+	n.Run(t, "", "put", "k", "v")
+	n.Run(t, "", "backup", "file")
+
+	const notice, prompt = "Going ahead", "Type yes"
+	for _, c := range []struct {
+		ci, line, shown string
+		status          int
+	}{
+		{"true", "restore file --overwrite", notice, cli.ExitOK},
+		{"false", "restore file --overwrite", prompt, cli.ExitError},
+		{"1", "config replicas 1", notice, cli.ExitOK},
+		{"1", "backup file --prefix k", notice, cli.ExitOK},
+		{"true", "del --prefix k", prompt, cli.ExitError},
+	} {
+		var screen strings.Builder
+		terminal := &term.Writer{To: &screen}
+		p := &cli.Program{
+			Commands: dht, Stdin: &term.Reader{Reader: strings.NewReader("")}, Stdout: terminal, Stderr: terminal,
+			LookupEnv: clitest.FakeEnv([]string{"CI=" + c.ci, "DHT_ADDR=" + n.Address}),
+		}
+		status := p.Run(t.Context(), clitest.SplitArgs(c.line))
+		if status != c.status || !strings.Contains(screen.String(), c.shown) {
+			t.Errorf("CI=%s dht %s: got %d and %q, want %d and %q", c.ci, c.line, status, &screen, c.status, c.shown)
+		}
+	}
+}

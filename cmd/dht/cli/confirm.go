@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 
 	"pipelinedht/cmd/dht/term"
@@ -24,7 +25,7 @@ func (p *Program) NewConfirmation(g FlagGroup, usage string) *Confirmation {
 	return c
 }
 
-// WouldAsk reports whether Ask asks: --yes is absent, and somebody can see the question and type the answer.
+// WouldAsk reports whether Ask shows its question: --yes is absent, and there is a terminal to see and answer it.
 func (c *Confirmation) WouldAsk() bool {
 	p := c.program
 	isSeen := term.IsTerminal(p.Stdout) || term.IsTerminal(p.Stderr)
@@ -36,7 +37,18 @@ func (c *Confirmation) Ask(question string) error {
 	if !c.WouldAsk() {
 		return nil
 	}
+	if c.program.isCIJob() {
+		c.program.Warnf("%s Going ahead, because CI is set.", question)
+		return nil
+	}
 	return c.Require(question)
+}
+
+// isCIJob reports whether a CI system runs the program. Some give their jobs a terminal, at which nobody types.
+func (p *Program) isCIJob() bool {
+	value, _ := p.LookupEnv("CI")
+	isSet, err := strconv.ParseBool(value)
+	return err == nil && isSet
 }
 
 // Require is Ask for a command that needs --yes in a script.
