@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,6 +31,61 @@ func TestSlowSenderHoldsMemoryForTenSeconds(t *testing.T) {
 			t.Error("half of a value was stored")
 		}
 	})
+}
+
+// Four transfers hold all memory when a fifth client arrives.
+func TestOnlyTricklingTransfersAreShedForNewcomer(t *testing.T) {
+	const size, piece, transfers = 2 << 20, 32 << 10, 4
+	value := strings.Repeat("v", size)
+	upload := func(c *client) error {
+		_, err := io.WriteString(c, value[:piece])
+		return err
+	}
+	download := func(c *client) error {
+		_, err := io.CopyN(io.Discard, c, piece)
+		return err
+	}
+	const get = "GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n"
+
+	for name, test := range map[string]struct {
+		head               string
+		move               func(*client) error
+		pause              time.Duration
+		finished, newcomer int
+	}{
+		"steady uploads":      {putHead("k", size), upload, 70 * time.Millisecond, transfers, 503},
+		"steady downloads":    {get, download, 70 * time.Millisecond, transfers, 503},
+		"trickling uploads":   {putHead("k", size), upload, 330 * time.Millisecond, transfers / 2, 200},
+		"trickling downloads": {get, download, 330 * time.Millisecond, transfers / 2, 200},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, httpapi.Limits{ValueBytes: size, LargeBytes: transfers * size}, func(t *testing.T, f *fixture) {
+				f.table.set("k", value, 5)
+				var running sync.WaitGroup
+				var finished atomic.Int32
+				for range transfers {
+					c := f.dial(t)
+					c.send(test.head)
+					running.Go(func() {
+						for range size / piece {
+							time.Sleep(test.pause)
+							if test.move(c) != nil {
+								return
+							}
+						}
+						finished.Add(1)
+					})
+				}
+				time.Sleep(time.Second + time.Millisecond)
+
+				newcomer := f.do(t, "GET", "/db/k", "").status
+				running.Wait()
+				if got := int(finished.Load()); got != test.finished || newcomer != test.newcomer {
+					t.Errorf("%d finished and the newcomer got %d, want %d and %d", got, newcomer, test.finished, test.newcomer)
+				}
+			})
+		})
+	}
 }
 
 // The size of a body without a length is not known in advance. Only the bytes that have arrived count.

@@ -27,6 +27,8 @@ type clientConn struct {
 	// Since when a request has been blocked on its client, to read the response or to send more; 0 if it is not.
 	// Eviction and admission control use these.
 	writingSince, readingSince atomic.Int64
+	// transferred counts the bytes of responses, and of the bodies that net/http reads.
+	transferred atomic.Int64
 
 	identity kv.Identity
 
@@ -55,6 +57,12 @@ func (c *clientConn) WaitsForClient() bool {
 	return c.readingSince.Load() != 0 || c.writingSince.Load() != 0
 }
 
+// BytesMoved implements admission.Conn. The kernel may queue megabytes, and wakes a writer only when a third of them
+// have gone. Meanwhile only the shrinking queue shows that the client reads.
+func (c *clientConn) BytesMoved() int64 {
+	return c.transferred.Load() - int64(sendQueueBytes(c.Conn))
+}
+
 // Interrupt implements admission.Conn. After a read it leaves the writes alone, so that the client gets its 408.
 func (c *clientConn) Interrupt() {
 	if c.readingSince.Load() != 0 {
@@ -81,6 +89,7 @@ func (c *clientConn) writeAt(now time.Time, p []byte) (int, error) {
 	c.writingSince.Store(now.UnixNano())
 	n, err := c.Conn.Write(p)
 	c.writingSince.Store(0)
+	c.transferred.Add(int64(n))
 	return n, err
 }
 

@@ -132,6 +132,7 @@ func (c *clientConn) readBody(p []byte) (int, error) {
 		defer c.readingSince.Store(0)
 	}
 	n, err := c.readRest(p)
+	c.transferred.Add(int64(n))
 	c.bodyLeft -= int64(n)
 	c.bodyFailed = n == 0 && err != nil
 	return n, err

@@ -17,9 +17,12 @@ const (
 	starvedAfter = 500 * time.Millisecond
 	// sampleInterval is how often a Budget with a queue looks at its holders.
 	sampleInterval = 100 * time.Millisecond
-	// slowSamples is in how many samples in a row a request must wait for its client to count as a waiter. A fast
-	// client has moved the largest value by then.
+	// slowSamples is in how many samples in a row a request must wait for its client, without progress, to count as
+	// a waiter.
 	slowSamples = 10
+	// minProgress is how many bytes a client must move for that count to begin anew. At this rate a value of 16 MiB
+	// takes about a minute, so a trickle cannot keep others out for long.
+	minProgress = 256 << 10
 )
 
 // ErrBusy refuses a request that has queued for Timeout.
@@ -49,7 +52,8 @@ type Hold struct {
 	units        int
 	conn         Conn // nil if the request has none; it is then never shed
 	older, newer *Hold
-	slowFor      int // samples in a row in which it has waited for its client
+	slowFor      int   // samples in a row in which it has waited for its client without progress
+	movedBefore  int64 // Conn.BytesMoved at the first of them
 }
 
 // NewBudget returns a Budget of so many units.

@@ -22,6 +22,8 @@ type request struct {
 
 func (r *request) WaitsForClient() bool { return r.isBlocked.Load() }
 
+func (r *request) BytesMoved() int64 { return 0 }
+
 func (r *request) Interrupt() {
 	r.shed.Store(true)
 	r.end()

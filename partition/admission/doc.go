@@ -20,7 +20,7 @@
 //	a locked key, a failover, replicas, a paused cut   the router, between two attempts
 //	a primary that has fallen silent                   the router, during the call
 //	the pacer of background work                       the host
-//	its own client, to send or to read                 the Budget, which samples the Conn
+//	its own client, which stalls or trickles           the Budget, which samples the Conn
 //
 // The first row covers locks because a primary refuses whatever would wait behind a lock that has been held for long.
 // So no request is parked on another node, where it would hold that node's memory and RPC budget, and where it could

@@ -16,15 +16,27 @@ func (b *Budget) sample() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for h := b.oldest; h != nil; h = h.newer {
-		if h.conn != nil && h.conn.WaitsForClient() {
-			h.slowFor++
-		} else {
-			h.slowFor = 0
-		}
+		h.sampleClient()
 	}
 	b.shedLocked()
 	b.isSampling = false
 	b.scheduleSampleLocked()
+}
+
+// sampleClient counts for how long a request has waited for its client without progress. Being blocked is not enough:
+// a steady transfer also spends nearly all its time in reads or writes.
+func (h *Hold) sampleClient() {
+	if h.conn == nil || !h.conn.WaitsForClient() {
+		h.slowFor = 0
+		return
+	}
+
+	moved := h.conn.BytesMoved()
+	if h.slowFor == 0 || moved-h.movedBefore >= minProgress {
+		h.slowFor = 0
+		h.movedBefore = moved
+	}
+	h.slowFor++
 }
 
 func (b *Budget) shed() {

@@ -20,6 +20,8 @@ type Conn interface {
 	WaitsForClient() bool
 	// Interrupt makes that read or write time out.
 	Interrupt()
+	// BytesMoved returns how much the client has sent and received so far.
+	BytesMoved() int64
 
 	// Admission is provided by the embedded Client.
 	Admission() *Client
