@@ -34,7 +34,9 @@ type (
 		Configure(ctx context.Context, change client.SettingsChange) (*client.Settings, error)
 		Count(ctx context.Context, prefix string) (int64, error)
 		Delete(ctx context.Context, key string, condition client.Condition) (existed bool, err error)
+		Direct(address string) *client.Client
 		Forget(ctx context.Context, name string, loseData bool) (client.ForgetReport, error)
+		ForgetBackup(ctx context.Context) error
 		Get(ctx context.Context, key string) (client.Value, error)
 		Increment(ctx context.Context, key string, delta int64, options client.AddOptions) (client.Counter, error)
 		Join(ctx context.Context, contacts []string) (client.JoinReport, error)
@@ -43,14 +45,17 @@ type (
 		StandAlone(ctx context.Context) error
 		List(ctx context.Context, l client.Listing) iter.Seq2[record.Record, error]
 		Lock(ctx context.Context, key string, ttl time.Duration) (*client.Lock, error)
+		OpenCut(ctx context.Context, options client.CutOptions) (*client.Cut, error)
 		Peers(ctx context.Context) ([]string, error)
 		Place(ctx context.Context, key string) (*client.Place, error)
 		Put(ctx context.Context, key string, value []byte, options client.PutOptions) (client.Version, error)
 		Ready(ctx context.Context) error
+		RecordBackup(ctx context.Context, at time.Time, every time.Duration) error
 		Recover(ctx context.Context) error
 		Recovery(ctx context.Context) (json.RawMessage, error)
 		Renew(ctx context.Context, key string, ttl time.Duration, condition client.Condition) error
 		Restore(ctx context.Context, b *client.OpenedBackup, what client.Restoring) iter.Seq2[record.Answer, error]
+		RestoreExactly(ctx context.Context, b *client.OpenedBackup, opts client.ExactOptions) iter.Seq2[record.Answer, error]
 		Ring(ctx context.Context) (*client.Ring, error)
 		Settings(ctx context.Context) (*client.Settings, error)
 		Status(ctx context.Context) (json.RawMessage, error)
@@ -67,6 +72,11 @@ type (
 	releasedBackup interface {
 		Operations(what client.Restoring) iter.Seq2[record.Operation, error]
 	}
+	releasedCut interface {
+		Backup(ctx context.Context, w io.Writer, options client.BackupOptions) (keys int, err error)
+		Close()
+		Increment(ctx context.Context, w io.Writer, options client.BackupOptions) (keys int, err error)
+	}
 	releasedError interface {
 		error
 		Is(target error) bool
@@ -79,6 +89,7 @@ var (
 	_ releasedClient                = (*client.Client)(nil)
 	_ releasedLock                  = (*client.Lock)(nil)
 	_ releasedBackup                = (*client.OpenedBackup)(nil)
+	_ releasedCut                   = (*client.Cut)(nil)
 	_ releasedError                 = (*client.Error)(nil)
 	_ interface{ Away() bool }      = (*client.Peer)(nil)
 	_ interface{ Settled() bool }   = (*client.Row)(nil)
@@ -101,6 +112,8 @@ func callReleased(text []byte, file io.ReadSeeker, w *bufio.Writer) {
 	var _ error = (&client.CheckError{}).Unwrap()
 	var scheme, host string = client.SplitAddress("https://localhost:9876")
 	var _, _ = client.OpenBackup(file)
+	var _, _ = client.BackupCluster(file)
+	var _ = client.BackupOf
 	record.WriteMember(w, scheme, host)
 	record.WriteString(w, text)
 	var _ bool = record.HasC1(text) || record.HasC1(host)
@@ -146,6 +159,8 @@ var _ = []any{
 	client.Row{Epoch: large, Term: large, Primary: text, InSync: []string{}, Target: []string{}},
 	client.Settings{Cluster: text, Partitions: number, Replicas: number, Missing: number, Notes: []string{}},
 	client.SettingsChange{Replicas: number, Missing: number},
+	client.CutOptions{Prefix: text, Since: text},
+	client.ExactOptions{Prefix: text, DryRun: yes, Check: func(string) error { return nil }, Progress: func(int) {}},
 	client.Value{Found: yes, Bytes: []byte{}, MediaType: text, Version: client.Version(large), TTL: time.Second},
 	client.Watching{Prefix: text, Since: text},
 	record.Answer{Status: number, Unknown: yes, Missing: yes, Line: number, Detail: text, Ended: yes, Record: record.Record{}},
