@@ -66,7 +66,7 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 	if err != nil {
 		return fmt.Errorf("open the port: %w", err)
 	}
-	p.listener = ln
+	p.listener = transport.Graceful(ln.(*net.TCPListener))
 	tcp, ok := ln.Addr().(*net.TCPAddr)
 	if !ok {
 		return fmt.Errorf("open the port: %v is not a TCP address", ln.Addr())
