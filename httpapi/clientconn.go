@@ -21,7 +21,7 @@ type clientConn struct {
 	server *Server
 
 	// state is an http.ConnState: StateNew before the first request, StateActive while one is in flight, and
-	// StateIdle between two.
+	// StateIdle between two. StateClosed is final, and means that the client is dismissed.
 	state     atomic.Int32
 	idleSince atomic.Int64 // when it became new or idle, in Unix nanoseconds
 	// Since when a request has been blocked on its client, to read the response or to send more; 0 if it is not.
@@ -35,6 +35,10 @@ type clientConn struct {
 	connected        context.Context // is done when the client disconnects, but not when a read deadline passes
 	markDisconnected context.CancelFunc
 
+	dismissalStatus int           // for the sender of the last request; written only in StateActive
+	dismissing      sync.Once     // see awaitDismissal
+	dismissalSent   chan struct{} // likewise
+
 	unfinished atomic.Bool // see truncationGuard
 	aborting   sync.Once   // see Close
 
@@ -43,11 +47,14 @@ type clientConn struct {
 	handover
 }
 
+// setState does nothing once the client is dismissed, which is the only change that other goroutines make.
 func (c *clientConn) setState(state http.ConnState) {
 	if state != http.StateActive {
 		c.idleSince.Store(time.Now().UnixNano())
 	}
-	c.state.Store(int32(state))
+	if old := c.state.Load(); old != int32(http.StateClosed) {
+		c.state.CompareAndSwap(old, int32(state))
+	}
 }
 
 func (c *clientConn) inState(state http.ConnState) bool { return c.state.Load() == int32(state) }
@@ -106,6 +113,9 @@ func (c *clientConn) CloseWrite() error {
 // Close closes the connection. If a response is unfinished, the client must not see a clean close; see
 // truncationGuard.
 func (c *clientConn) Close() error {
+	if c.isDismissed() {
+		c.awaitDismissal()
+	}
 	if !c.unfinished.Load() || c.tlsState == nil || !c.tlsState.HandshakeComplete {
 		return c.Conn.Close()
 	}

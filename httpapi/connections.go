@@ -121,6 +121,7 @@ func (c *connections) evictLocked(newest *clientConn) {
 	case unread.olderThan(now, unreadEvictAfter):
 		c.cutOffLocked(unread.conn)
 	case idle.conn != nil:
+		idle.conn.dismissIf(http.StateIdle)
 		c.closeLocked(idle.conn)
 	case stalled.olderThan(now, stalledEvictAfter):
 		c.cutOffLocked(stalled.conn)
@@ -205,8 +206,7 @@ func (c *connections) closeIdle(includeNew bool) (busy bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for conn := range c.open {
-		if conn.inState(http.StateIdle) || includeNew && conn.inState(http.StateNew) {
-			conn.setState(http.StateClosed)
+		if conn.dismissIf(http.StateIdle) || (includeNew && conn.dismissIf(http.StateNew)) {
 			go conn.Close()
 		}
 		busy = busy || conn.inState(http.StateActive)

@@ -40,6 +40,10 @@ var (
 // next request gets a fresh context, and the client is told to reconnect after it.
 func (s *Server) serveNetHTTP(w http.ResponseWriter, r *http.Request) {
 	client := r.Context().Value(connKey{}).(*clientConn)
+	if !client.beginRequest(r) {
+		panic(http.ErrAbortHandler) // the dismissal is its response
+	}
+
 	client.bodyLeft = r.ContentLength
 	if r.Context().Err() != nil && client.connected.Err() == nil {
 		fresh := s.connContext(client.connected, client)

@@ -144,7 +144,10 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 			timeout = partialRequestTimeout
 			_ = f.conn.SetReadDeadline(time.Now().Add(timeout))
 		}
-		if f.read(size) != nil {
+		if err := f.read(size); err != nil {
+			if len(f.in) == 0 && errors.Is(err, os.ErrDeadlineExceeded) {
+				f.conn.dismissIf(http.StateIdle)
+			}
 			return len(f.in) == 0
 		}
 	}
@@ -191,7 +194,10 @@ func (f *fastPath) read(size int) error {
 
 // handle passes the current request to the server. It returns false if the connection has to close.
 func (f *fastPath) handle(body []byte) (more bool) {
-	f.conn.setState(http.StateActive)
+	if !f.conn.beginRequest(f.request) {
+		return false
+	}
+
 	f.body.Reset(body)
 	f.request.Body = http.NoBody
 	if len(body) > 0 {
