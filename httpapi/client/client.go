@@ -88,7 +88,6 @@ type Client struct {
 //     set, host:port means https://host:port.
 //   - DHT_CERT and DHT_KEY are files with the client's certificate and key, for mutual TLS.
 func New(address string, more ...string) *Client {
-	const idleConnections = 64 // per node
 	scheme, host := SplitAddress(address)
 	seeds := []string{host}
 	for _, other := range more {
@@ -128,6 +127,9 @@ func New(address string, more ...string) *Client {
 	}
 	return c
 }
+
+// idleConnections is how many connections a Client keeps to each node.
+const idleConnections = 64
 
 // urlZone is how a URL escapes the "%" before an IPv6 zone, as in http://[fe80::1%25eth0]:9876 (RFC 6874).
 const urlZone = "%25"

@@ -56,6 +56,7 @@ type call struct {
 	parseOutcome func(body []byte) error
 
 	statusOnly bool // the body of a success does not matter
+	dismissals int  // see resendDismissed
 
 	// abort cancels the context of the current attempt. A request that can fail over must have it.
 	abort context.CancelCauseFunc
@@ -133,6 +134,7 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if call.header != nil {
 		req.Header = call.header.Clone()
 	}
+	req.Header["User-Agent"] = userAgent
 	if call.isLongPoll() {
 		req.Header.Add("Prefer", fmt.Sprintf("wait=%d", call.wait/time.Second))
 	}
@@ -167,6 +169,10 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 			err = wrapped.Err
 		}
 		return nil, call.fail(err, flight.sent.Load())
+	}
+	if isDismissal(resp) {
+		resp.Body.Close()
+		return c.resendDismissed(ctx, call)
 	}
 	if (resp.StatusCode/100 == 2 || call.isAborted(resp)) && call.isFromNode(resp.Header) {
 		return resp, nil
