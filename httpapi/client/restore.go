@@ -209,8 +209,6 @@ func (opts *Restoring) merge(ctx context.Context, stream *retrier, records []sav
 // interpret turns a node's result into the one that Restore yields.
 func (opts *Restoring) interpret(attempt *batchAttempt, o *record.Operation, a record.Answer) record.Answer {
 	switch {
-	case opts.DryRun && a.Missing: // the status may be 404, as the node's --missing says
-		a = record.Answer{Status: http.StatusOK, Missing: true, Record: record.Record{Key: o.Key}}
 	case opts.DryRun && a.Status == http.StatusOK:
 		a.Value = nil
 		switch {
