@@ -57,7 +57,8 @@
 // lockedCore.mu guards the core. It is held for microseconds, never across I/O or a wait. After each input,
 // Host.dispatch hands the core's output to the goroutines that do the work. Host.start starts all of them:
 //
-//	sender.run, committer.run, pacer.run, rescuer.run, expirer.run, chunkAdmission.run, indexer.run
+//	sender.run, committer.run, pacer.run, expirer.run, chunkAdmission.run, indexer.run
+//	rescuer.run, rescuer.reportProofs
 //	transfers.runChunked    starts a goroutine for each transfer
 //	settler.run             starts a goroutine for each transaction that it settles
 //	transfers.runRecovery   reads for recoveries; two goroutines

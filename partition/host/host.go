@@ -159,6 +159,7 @@ func (h *Host) initWorkers() {
 		oldestIntents: h.router.OldestIntents, betweenCommits: h.committer.betweenCommits,
 	}
 	h.rescuer = &rescuer{
+		proofs:   newQueue[time.Time](),
 		replicas: h.replicas, ttlNow: h.ttlClock.now, write: h.router.Write, session: h.router.NewSession, jobDone: h.core.jobDone,
 		logger: cfg.Logger, jobs: newQueue[replica.Job](),
 	}
@@ -167,7 +168,8 @@ func (h *Host) initWorkers() {
 // start starts all background goroutines.
 func (h *Host) start() {
 	for _, run := range []func(context.Context){
-		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.pacer.run, h.rescuer.run, h.expirer.run,
+		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.pacer.run, h.expirer.run,
+		h.rescuer.run, h.rescuer.reportProofs,
 		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery, h.admission.run,
 		h.logOwnHealth, h.logDrops, h.settler.run, h.indexer.supervise, h.indexer.run,
 		every(tickInterval, h.tick),
@@ -280,6 +282,9 @@ func (h *Host) dispatch(ready replica.Ready) {
 	}
 	if len(ready.Changes) > 0 {
 		h.changes.push(ready.Changes)
+	}
+	if ready.ProvedRollback {
+		h.rescuer.proofs.push(time.Now())
 	}
 	if len(ready.Dropped) > 0 {
 		h.drops.push(ready.Dropped)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/replica"
@@ -27,6 +28,11 @@ type rescuer struct {
 	jobDone  func(replica.Job, replica.JobResult)
 	logger   *slog.Logger
 	jobs     *queue[replica.Job] // one for each replica
+	proofs   *queue[time.Time]   // when a rollback was found
+
+	// For the status:
+	provedAt  atomic.Pointer[time.Time]
+	rewritten atomic.Int64 // partitions
 
 	// Since the last report to the operator:
 	partitions int
@@ -34,14 +40,20 @@ type rescuer struct {
 	superseded atomic.Int64 // keys for which the cluster has a later write, which stays
 }
 
+// reportProofs tells the operator of each rollback, also of one that needs no rescue.
+func (r *rescuer) reportProofs(ctx context.Context) {
+	for at := range r.proofs.all(ctx) {
+		r.provedAt.Store(&at)
+		r.logger.Error("the cluster went back in time: it lacks acknowledged writes that this node has. " +
+			"Another node must have started with an old data directory, such as a restored disk image. " +
+			"This node brings them back; later writes stay")
+	}
+}
+
 // run rescues one replica after the other, and reports to the operator.
 func (r *rescuer) run(ctx context.Context) {
 	for job := range r.jobs.all(ctx) {
-		if r.partitions == 0 {
-			r.logger.Error("the cluster went back in time: it lacks acknowledged writes that this node has. " +
-				"Another node must have started with an old data directory, such as a restored disk image. " +
-				"This node writes them again; later writes stay")
-		}
+		r.rewritten.Add(1)
 		r.partitions++
 		if err := r.rescue(ctx, &job); err != nil {
 			if ctx.Err() != nil {

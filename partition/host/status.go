@@ -25,6 +25,8 @@ type Status struct {
 	OldestLock   replica.StuckLock  // of those, as in replica.Status; zero if there is none
 	LongestBatch time.Duration      // the slowest commit of a batch of writes
 	Index        storage.IndexState // of the key index
+	RollbackAt   *time.Time         // when this node last found that another had started from an old disk; nil: never
+	Rewritten    int                // partitions whose lost writes it had to merge with newer ones
 	Totals       Totals             // since Open
 }
 
@@ -47,6 +49,8 @@ func (h *Host) Status() Status {
 	s := Status{Up: routes.Up, DamagedTotal: h.replicas.damages.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
 	s.Totals.TransactionRetries = h.router.TransactionRetries()
 	s.Totals.TransactionsSettled = h.settler.settled.Load()
+	s.RollbackAt = h.rescuer.provedAt.Load()
+	s.Rewritten = int(h.rescuer.rewritten.Load())
 	s.Index = h.indexer.state()
 	h.core.mu.Lock()
 	defer h.core.mu.Unlock()

@@ -51,7 +51,14 @@ func putLine(key, value string) txn.Line {
 // The old image has intents. They can be settled only when another replica is in sync, and the others get in sync only
 // after their rescue. So the rescue must not wait for the intents.
 func TestRescuePassesIntentsOfOldDiskImage(t *testing.T) {
-	for name, laterWrites := range map[string]int{"from the log": 0, "of the whole replica": 3000} {
+	for name, c := range map[string]struct {
+		laterWrites int
+		rescues     bool
+	}{
+		"from the log":         {0, true},
+		"of the whole replica": {3000, true},
+		"readmitted instead":   {3000, false},
+	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1, 3, 1, 2, 3)
@@ -77,13 +84,18 @@ func TestRescuePassesIntentsOfOldDiskImage(t *testing.T) {
 				if _, err := w.node(1).Transact(t.Context(), keyed); err != nil {
 					t.Fatal(err)
 				}
-				for i := range laterWrites { // until the logs are trimmed
+				for i := range c.laterWrites { // until the logs are trimmed
 					w.put(1, "other", fmt.Sprint(i))
 					time.Sleep(50 * time.Millisecond)
 				}
 				time.Sleep(5 * time.Second)
 				disks := []*vfs.MemFS{w.kill(1), w.kill(2), w.kill(3)}
-				w.shared.change(func(m *partition.Map) { m.Table[0].InSync = []id{1} })
+				w.shared.change(func(m *partition.Map) {
+					m.Table[0].InSync = []id{1}
+					if c.rescues {
+						m.Level = partition.RollbackLevel - 1
+					}
+				})
 				w.start(1, image, 2)
 				time.Sleep(5 * time.Second)
 				w.start(2, disks[1], 2)
@@ -92,7 +104,7 @@ func TestRescuePassesIntentsOfOldDiskImage(t *testing.T) {
 				for key, want := range map[string]string{"written": "new", "unchanged": "old", "a": "new", "b": "new"} {
 					w.expect(2, key, want)
 				}
-				if laterWrites == 0 { // a delete is known only from the log
+				if c.laterWrites == 0 || !c.rescues { // a rescue knows a delete only from the log
 					w.expectNone(2, "deleted")
 				}
 				retry, err := w.node(2).Transact(t.Context(), keyed)

@@ -63,6 +63,10 @@ func newMessage(k kind) Message {
 		return new(Query)
 	case kindReport:
 		return new(Report)
+	case kindAhead:
+		return new(Ahead)
+	case kindNotAhead:
+		return new(NotAhead)
 	case kindFetch:
 		return new(Fetch)
 	case kindChunk:

@@ -28,6 +28,8 @@ func sampleMessages() []Message {
 		&LeaseGrant{Version: 1, Sent: health.Instant(time.Hour), MinVersion: 3, DiskStuck: true, Slow: true, DiskLatency: 7},
 		&LeaseGrant{Version: 1, Sent: health.Instant(time.Hour), MinVersion: 3, BadPath: true},
 		&Suspect{Partition: 1, Term: 2},
+		&NotAhead{Partition: 1, Term: 7},
+		&Ahead{Partition: 1, Term: 7, Of: partition.EntryID{Term: 5, Seq: 40}},
 		&Chunk{Partition: 1, Term: 7, Index: 1, Values: []partition.KeyState{}, Journal: [][]byte{[]byte("block"), {0}}},
 		&Chunk{Partition: 1, Term: 7, Transfer: 3, Values: []partition.KeyState{}, Head: &partition.TransferHead{
 			Since: partition.EntryID{Term: 5, Seq: 9}, After: partition.EntryID{Term: 7, Seq: 301},

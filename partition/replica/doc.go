@@ -25,7 +25,7 @@
 //	between nodes        messages.go, codec.go, outbox.go, path_probe.go, ttl_clock.go
 //	a primary fails      failover.go, succession.go, recovery.go
 //	a follower fails     drop_follower.go, failure_domains.go
-//	a disk fails         damage.go, rescue.go
+//	a disk fails         damage.go, rollback.go, rescue.go
 //	replicas move        reconfigure.go, drain.go, removal.go
 //	catching up          transfer.go, transfer_receiver.go, retention.go
 //	transactions         txn_intents.go, txn_commit.go, txn_barrier.go, txn_stuck_locks.go

@@ -30,8 +30,10 @@ const (
 	kindDetached
 	kindDrop
 	kindCommits
-	kindSuspect // from partition.SpreadLevel on
-	kindEnd     // one past the last kind
+	kindSuspect  // from partition.SpreadLevel on
+	kindAhead    // from partition.RollbackLevel on
+	kindNotAhead // likewise
+	kindEnd      // one past the last kind
 )
 
 // partitionMessage is a message about one partition. It carries its sender's term, and a receiver in another term
@@ -132,6 +134,27 @@ func (m *Report) code(c *wire.Coder) {
 		c.Bytes(&m.Keys[i])
 	}
 }
+
+// Ahead is the response to a Query or a Drop from a primary whose disk was rolled back. The sender's log continues the
+// primary's: see rollback.go.
+type Ahead struct {
+	Partition partition.ID
+	Term      partition.Term
+	Of        partition.EntryID // the primary's last entry
+}
+
+func (m *Ahead) code(c *wire.Coder) {
+	codeHeader(c, &m.Partition, &m.Term)
+	codeID(c, &m.Of)
+}
+
+// NotAhead is the other response of a former replica that is detached, and so sends no Report.
+type NotAhead struct {
+	Partition partition.ID
+	Term      partition.Term
+}
+
+func (m *NotAhead) code(c *wire.Coder) { codeHeader(c, &m.Partition, &m.Term) }
 
 // Fetch is sent by a recovering primary to a follower with a longer log. It requests all after After, in one Chunk.
 type Fetch struct {
@@ -330,6 +353,8 @@ func (*Heartbeat) kind() kind   { return kindHeartbeat }
 func (*LeaseGrant) kind() kind  { return kindLeaseGrant }
 func (*Query) kind() kind       { return kindQuery }
 func (*Report) kind() kind      { return kindReport }
+func (*Ahead) kind() kind       { return kindAhead }
+func (*NotAhead) kind() kind    { return kindNotAhead }
 func (*Fetch) kind() kind       { return kindFetch }
 func (*Chunk) kind() kind       { return kindChunk }
 func (*ChunkAck) kind() kind    { return kindChunkAck }
@@ -343,6 +368,8 @@ func (*Suspect) kind() kind     { return kindSuspect }
 
 func (m *Query) header() (partition.ID, partition.Term)    { return m.Partition, m.Term }
 func (m *Report) header() (partition.ID, partition.Term)   { return m.Partition, m.Term }
+func (m *Ahead) header() (partition.ID, partition.Term)    { return m.Partition, m.Term }
+func (m *NotAhead) header() (partition.ID, partition.Term) { return m.Partition, m.Term }
 func (m *Fetch) header() (partition.ID, partition.Term)    { return m.Partition, m.Term }
 func (m *Chunk) header() (partition.ID, partition.Term)    { return m.Partition, m.Term }
 func (m *ChunkAck) header() (partition.ID, partition.Term) { return m.Partition, m.Term }

@@ -211,6 +211,11 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 // overtaken the map that starts that term, and is dropped. That costs no time: when the map arrives, this node sends a
 // Report or a Query of its own accord.
 func (n *Node) receive(from partition.NodeID, m partitionMessage) {
+	if q, ok := m.(*Query); ok && n.isDetachedFormer(q.Partition) {
+		n.respondAsFormer(from, q)
+		return
+	}
+
 	id, term := m.header()
 	r := n.replica(id)
 	if r == nil {

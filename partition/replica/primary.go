@@ -96,7 +96,8 @@ func (r *localReplica) endTerm() {
 // updateProgress brings others and required in line with the row and the open proposal.
 func (p *primary) updateProgress() {
 	p.others = slices.Clone(p.others) // a caller may be ranging over the old slice
-	for _, id := range slices.Concat(p.row.InSync, p.row.Target) {
+	former := p.formerToQuery()
+	for _, id := range slices.Concat(p.row.InSync, p.row.Target, former) {
 		if id != p.node.cfg.Self && p.progress(id) == nil {
 			pr := &progress{peer: p.node.peer(id), primary: p}
 			p.others = append(p.others, pr)
@@ -106,7 +107,7 @@ func (p *primary) updateProgress() {
 	slices.SortFunc(p.others, func(a, b *progress) int { return cmp.Compare(a.id, b.id) })
 	p.others = slices.DeleteFunc(p.others, func(pr *progress) bool {
 		mayBeProposed := pr.promoting && p.proposed != nil
-		gone := !p.row.HasCopy(pr.id) && !mayBeProposed
+		gone := !p.row.HasCopy(pr.id) && !mayBeProposed && !slices.Contains(former, pr.id)
 		if gone {
 			pr.stop()
 		}
@@ -137,10 +138,15 @@ func (p *primary) progress(id partition.NodeID) *progress {
 }
 
 func (p *primary) receive(from partition.NodeID, m partitionMessage) {
-	if d, ok := m.(*Detached); ok {
-		p.onDetached(from, d)
+	switch m := m.(type) { // the row need not list the senders of these
+	case *Detached:
+		p.onDetached(from, m)
+		return
+	case *Ahead:
+		p.onAhead(from, m)
 		return
 	}
+
 	pr := p.progress(from)
 	if pr == nil {
 		return
@@ -152,6 +158,9 @@ func (p *primary) receive(from partition.NodeID, m partitionMessage) {
 		pr.onChunkAck(m)
 	case *Report:
 		pr.onReport(m)
+	case *NotAhead:
+		pr.isNotAhead = true
+		p.advanceRecovery()
 	}
 }
 
@@ -186,14 +195,19 @@ func (p *primary) isCutOff() bool {
 	return p.isStranded() && n.now.Sub(p.blockedSince) > n.cfg.TakeoverDelay
 }
 
-// stepDown gives up the term and announces it. tick repeats that until there is a new term.
-func (p *primary) stepDown() {
+// stopServing gives up the term. Unless a new one begins soon, tick announces that.
+func (p *primary) stopServing() {
 	if p.phase == serving {
 		p.failWaiters()
 	}
 	p.phase = steppedDown
 	p.node.led.invalidate()
 	p.stepDownSentAt = p.node.now
+}
+
+// stepDown gives up the term and announces it. tick repeats that until there is a new term.
+func (p *primary) stepDown() {
+	p.stopServing()
 	for _, pr := range p.others {
 		// A learner that gets a StepDown supports a takeover. One that this node still hears has no reason to.
 		if pr.inSync() || !pr.health.IsGranting(p.node.now) {

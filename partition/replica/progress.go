@@ -23,6 +23,8 @@ type progress struct {
 	// Invariant: it is never set for a replica that is in sync.
 	promoting bool
 
+	isNotAhead bool // it is detached, and has said so: see rollback.go
+
 	// The last Query, and the Report for it. A transfer also advances last.
 	queryNumber   uint64
 	last          partition.EntryID
@@ -121,7 +123,7 @@ func (p *peer) probeReplicas(restarted bool) {
 // holdForRescue), or if recovery cannot finish without it.
 func (pr *progress) sendQuery() {
 	p := pr.primary
-	if p.phase == recovering && !pr.inSync() && !p.isBlocked() {
+	if p.phase == recovering && !pr.inSync() && !p.isBlocked() && !p.queriesLearners() {
 		return
 	}
 	pr.expectResponse()

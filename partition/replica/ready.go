@@ -16,9 +16,11 @@ type Ready struct {
 	Committed []CommittedEntry
 	// Dropped has the replicas that this node's proposals have removed from in-sync sets, once for each partition. It
 	// is only for logging.
-	Dropped  []DroppedReplica
-	Messages bool // Node.Messages has something
-	Writes   bool // Node.Writes has something
+	Dropped []DroppedReplica
+	// ProvedRollback is set when this node finds that another has started from an old disk. It is only for reporting.
+	ProvedRollback bool
+	Messages       bool // Node.Messages has something
+	Writes         bool // Node.Writes has something
 }
 
 // CommittedEntry is a committed entry of a partition. The entry is shared and must not be changed.

@@ -48,7 +48,7 @@ func (p *primary) advanceRecovery() {
 			}
 		}
 	}
-	if equal && p.hasIntents() {
+	if equal && p.hasIntents() && !p.awaitsLearners() {
 		p.finishRecovery()
 	}
 }
@@ -68,6 +68,7 @@ func (p *primary) finishRecovery() {
 	p.assertInTerm()
 	assert(p.unstored == 0, "a primary has stored its log before it serves")
 	p.phase = serving
+	p.unverified = false
 	p.blockedSince = 0
 	if p.log.Commit < p.log.Last.Seq {
 		p.commitTo(p.log.Last.Seq)
@@ -76,6 +77,7 @@ func (p *primary) finishRecovery() {
 	p.window = window{base: p.log.Last}
 	p.dedupe = newDedupe(p.log.Last.Seq)
 	p.adoptIntents()
+	p.dismissFormer()
 	for _, pr := range p.others {
 		if slices.Contains(p.required, pr) {
 			assert(pr.last == p.log.Last, "after recovery every in-sync replica has the primary's log")

@@ -32,6 +32,10 @@ type localReplica struct {
 	damaged           bool
 	damageAnnouncedAt health.Instant
 
+	// unverified is set from the node's start until the replica serves, or a primary queries it. Until then nothing
+	// shows that its disk was not rolled back: see rollback.go.
+	unverified bool
+
 	// detachedAt is the ring version since which the map no longer lists this replica, or 0. A detached replica takes
 	// part in nothing: see removal.go.
 	detachedAt      partition.Version
@@ -54,6 +58,7 @@ type localReplica struct {
 func newLocalReplica(n *Node, id partition.ID, log partition.Position) *localReplica {
 	r := &localReplica{node: n, id: id, log: log, durable: log.Last.Seq}
 	r.damaged = log.Missing != nil && log.Missing.Everything
+	r.unverified = n.foundAtStart != nil
 	r.resetRetention()
 	return r
 }

@@ -10,16 +10,15 @@ import (
 
 // Rescue of writes after a disk rollback
 //
-// A node may start from an old image of its disk, such as a volume snapshot. Then it lacks entries that it had
-// acknowledged. If no other replica is in sync, it becomes primary and continues from the old state. Example:
+// A rolled-back primary may accept writes before a newer replica returns. Then neither can replace the other, as it
+// does in rollback.go:
 //
 //	node 1   7/100  9/101 9/102                 rolled back to 7/100, then primary in term 9
 //	node 3   7/100  7/101 7/102 ... 7/300       was in sync, and returns later
 //
-// In any other case a serving primary has all entries that were ever committed. So if node 3 knows that 7/299 was
-// committed, and the primary's log lacks it, that proves a rollback. Node 3 then keeps its replica unchanged, and
-// writes all records after 7/100 to the partition again (JobRescue). They are imports with their original timestamps,
-// so later writes win. The receipts of those writes come back too. Only then does its replica follow the primary.
+// With proof of the rollback, node 3 keeps its replica unchanged, and writes all records after 7/100 to the partition
+// again (JobRescue). They are imports with their original timestamps, so later writes win. The receipts of those
+// writes come back too. Only then does its replica follow the primary.
 //
 // A replica learns a moment late that its newest entries are committed. After a crash they look like entries that
 // never were, which any crash of a primary may leave behind. So they are rescued only if some replica on this node
@@ -30,6 +29,7 @@ import (
 //   - The proof needs the primary's log, which has the last 256 writes and a list of the keys that changed before them.
 //     That list may grow to about 1/8 of the partition. Once it overflows, the rollback may go unnoticed, and deleted keys
 //     may come back.
+//   - Deletes are rescued only if they are still in the log of the returning replica.
 //   - Without any proof, a crashed node's last second of writes is lost silently.
 //   - A key may come back if it was changed after the image, and then deleted on the restored node.
 
@@ -43,9 +43,14 @@ type rescues struct {
 // an ordinary failover weeks later would be rescued, too.
 const rescueWindow = time.Minute
 
+// hasProof reports whether a replica of this node has recently proved a rollback.
+func (r *rescues) hasProof(now health.Instant) bool {
+	return r.provenAt != 0 && now.Sub(r.provenAt) <= rescueWindow
+}
+
 // holdForRescue reports whether the replica must stay unchanged for now, because it has entries that its primary lacks.
-// It also starts their rescue. log is that of the serving primary. Entries of the current term do not count, because
-// they may have been written after log was sent.
+// It also asks to be readmitted, or starts their rescue. log is the primary's. Entries of the current term do not count,
+// because they may have been written after log was sent.
 func (r *localReplica) holdForRescue(log *partition.Position) bool {
 	n := r.node
 	if r.inSync() || r.isUnusable() || r.log.Last.Term == r.row.Term || !log.Lacks(r.log.Last) ||
@@ -61,13 +66,22 @@ func (r *localReplica) holdForRescue(log *partition.Position) bool {
 	if r.rescuedUpTo == r.log.Last {
 		return n.rescues.running > 0 // all finish together, so that the proof survives a crash
 	}
+
 	if committed, ok := r.log.IDAt(r.log.Commit); ok && log.Lacks(committed) {
+		if !n.rescues.hasProof(n.now) {
+			n.out.ready.ProvedRollback = true
+		}
 		n.rescues.provenAt = n.now
 	}
-	if n.rescues.provenAt == 0 || n.now.Sub(n.rescues.provenAt) > rescueWindow {
+	if !n.rescues.hasProof(n.now) {
 		return n.now.Sub(r.termSeenAt) < n.cfg.TakeoverDelay
 	}
-	if !r.rescuing {
+
+	switch {
+	case r.rescuing:
+	case r.canBeReadmitted(log):
+		n.out.send(r.row.Primary, partition.Small, &Ahead{Partition: r.id, Term: r.row.Term, Of: log.Last})
+	default:
 		r.rescuing = true
 		n.rescues.running++
 		common, ok := r.log.Common(log)

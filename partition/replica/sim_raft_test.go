@@ -23,8 +23,12 @@ func newSimRaft(rng *rand.Rand, ids []partition.NodeID) *simRaft {
 		Cluster: 1, Version: 1,
 		Settings: partition.Settings{Partitions: simPartitions, Replicas: simReplicas},
 	}
-	if rng.IntN(8) > 0 { // otherwise an upgrade is under way
+	switch rng.IntN(8) {
+	case 0: // an upgrade is under way
+	case 1, 2:
 		m.Level = partition.SpreadLevel
+	default:
+		m.Level = partition.RollbackLevel
 	}
 	zones := [][]string{{""}, simZones}[rng.IntN(2)]
 	for i, id := range ids {
@@ -97,6 +101,11 @@ func (a *simRaft) change(id partition.NodeID, inc partition.Incarnation, changes
 		if ch.Primary != row.Primary || ch.NewTerm {
 			row.Term = partition.Term(m.Version)
 		}
+		former := without(slices.Concat(row.InSync, row.Former), ch.InSync...)
+		row.Former = nil
+		if len(ch.InSync) < simReplicas && m.Level >= partition.RollbackLevel {
+			row.Former = former
+		}
 		row.Primary, row.InSync, row.Epoch = ch.Primary, slices.Clone(ch.InSync), partition.Epoch(m.Version)
 		changed = true
 		a.w.logf("version %d: node %d changes partition %d to primary %d of %v", m.Version, id, ch.Partition, ch.Primary, ch.InSync)
@@ -157,6 +166,12 @@ func (a *simRaft) toggleImport() {
 func (a *simRaft) closeStamp(s partition.Stamp) {
 	m := a.next()
 	m.Stamp = max(m.Stamp, s)
+	a.maps = append(a.maps, m)
+}
+
+func (a *simRaft) setTarget(id partition.ID, target []partition.NodeID) {
+	m := a.next()
+	m.Table[id].Target = target
 	a.maps = append(a.maps, m)
 }
 

@@ -25,6 +25,7 @@ func (r *localReplica) onQuery(from partition.NodeID, m *Query) {
 		return
 	}
 	r.query = m
+	r.unverified = false
 	r.lastTransfer = max(r.lastTransfer, m.Number)
 	if r.incoming != nil && r.incoming.number < m.Number {
 		r.incoming = nil

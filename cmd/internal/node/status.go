@@ -73,6 +73,9 @@ func (n *Node) report() *status.NodeReport {
 		}
 		r.Slow = h.DegradedNodes()[n.membership().Record.Node].SlowComponent()
 		r.StuckLocks = stuckLocksOf(replicas)
+		if replicas.RollbackAt != nil {
+			r.Rollback = &status.Rollback{At: *replicas.RollbackAt, Merged: replicas.Rewritten}
+		}
 	}
 	return r
 }

@@ -18,6 +18,7 @@ type NodeReport struct {
 	CatchingUp  bool                `json:"catching_up,omitempty"` // it is not ready only because its replicas are catching up
 	Merge       *MergeCounts        `json:"import,omitempty"`      // of what it brought to the cluster
 	Conflicts   *MergeConflicts     `json:"merge,omitempty"`       // the conflicts of its last join by discovery
+	Rollback    *Rollback           `json:"rollback,omitempty"`    // absent unless it has found one
 	Damaged     int                 `json:"damaged"`               // replicas that are damaged or incomplete, and not being rebuilt yet
 	Slow        string              `json:"slow,omitempty"`        // the cause of a gray failure: disk, network or clock
 	Index       string              `json:"index,omitempty"`       // a storage.IndexState; absent in older releases
@@ -93,6 +94,13 @@ type MergeConflicts struct {
 	At       time.Time `json:"at"`
 	Replaced int       `json:"replaced"` // values of the cluster that this node's have replaced
 	Dropped  int       `json:"dropped"`  // values of this node that had a later write in the cluster
+}
+
+// Rollback says that a node had writes which the cluster had lost, because another node started from an old image of
+// its disk. The status shows it for as long as the node runs.
+type Rollback struct {
+	At     time.Time `json:"at"`
+	Merged int       `json:"merged"` // partitions in which these writes had to be merged with newer ones
 }
 
 // InvalidFile is a reloaded file, or a line of one, that cannot be used.

@@ -75,6 +75,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.takeStuckLocks(mayRead)
 	s.evaluate(m, o.Problem, o.NoLeader, o.ReplaceAfter)
 	s.noteMergeConflicts()
+	s.noteRollbacks()
 	s.noteIndexes()
 	return s.Status
 }

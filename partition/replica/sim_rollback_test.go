@@ -1,0 +1,91 @@
+package replica
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// rollBackSoleReplica returns a world whose nodes have stopped one by one. The last one is the only in-sync replica
+// of partition 0, and its disk is an old image. The followers stopped at different entries, the second at the last.
+func rollBackSoleReplica(t *testing.T, seed uint64) (w *world, restored *simNode, last partition.EntryID) {
+	w = faultFreeWorld(seed)
+	w.restore.node = nil // deletes leave no tombstones
+	first := w.raft.latest()
+	first.Level = partition.RollbackLevel
+	first.Table[0].MinInSync = 1
+	first.Table[1] = first.Table[0]
+	target := first.Table[0].Target
+	restored = w.node(target[0])
+	stop := func(n *simNode) {
+		n.dead = true
+		n.crash()
+		w.waitUntil(t, "dropped", func() bool {
+			_, inSync := rolesOf(w, n.id)
+			return inSync == 0
+		})
+	}
+
+	w.waitUntil(t, "written", func() bool { return restored.disk[0] != nil })
+	image := restored.disk[0].clone()
+	w.runFor(t, time.Second)
+	stop(w.node(target[1]))
+	w.runFor(t, time.Second)
+	w.quietUntil = w.now + time.Minute
+	w.runFor(t, 8*time.Second) // all TTLs run out, and the commit sequence is stored
+	stop(w.node(target[2]))
+
+	last = restored.disk[0].last()
+	restored.dead = true
+	restored.crash()
+	restored.disk[0] = image
+	return w, restored, last
+}
+
+// startAllBut starts the nodes that are stopped, except for one.
+func (w *world) startAllBut(except *simNode) {
+	for _, n := range w.nodes {
+		if n.core == nil && n != except {
+			n.start()
+		}
+	}
+}
+
+// The restored node starts last. No primary may serve an older state, and from then on all
+// invariants hold again.
+func TestRolledBackSoleReplicaYieldsBeforeServing(t *testing.T) {
+	for seed := range uint64(12) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			w, restored, last := rollBackSoleReplica(t, seed)
+			w.restore.done = true
+			w.restore.minStamp = make(map[string]partition.Stamp)
+
+			target := w.raft.latest().Table[0].Target
+			if seed%3 == 0 {
+				w.raft.setTarget(0, target[:1]) // this detaches the former replicas
+			}
+
+			w.startAllBut(restored)
+			w.runFor(t, time.Duration(seed%2)*time.Second)
+			restored.start()
+			var first *primary
+			w.waitUntil(t, "served", func() bool {
+				first, _ = w.node(w.raft.latest().Table[0].Primary).core.servingPrimary(0, 0)
+				return first != nil
+			})
+			if first.log.Last != last {
+				t.Fatalf("node %d serves from %v, want %v", first.node.cfg.Self, first.log.Last, last)
+			}
+
+			w.raft.setTarget(0, target)
+			w.restore.done = false
+			w.quietUntil = 0
+			w.clients[0].next()
+			if err := w.run(w.now, simCalm); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+}
