@@ -131,6 +131,9 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 		w.Header()[securityPolicy] = unframed
 		err = s.checkBrowser(r, corsAllowed)
 	}
+	if err == nil {
+		err = s.checkLabel(r)
+	}
 	if err == nil && route != keyRoute { // for a key, this is the first step of keyHandler.serve
 		err = s.authorize(r, need, key)
 	}

@@ -44,6 +44,8 @@ type Config struct {
 	// Sickness returns why the cluster bypasses this node, in one word such as "disk", or "" if it does not. Responses
 	// carry the word in the header DHT-Sick. It is called for every request, so it must be cheap. It may be nil.
 	Sickness func() string
+	// ClusterLabel names the deployment. A request that names another one gets 421.
+	ClusterLabel string
 	// Registry gets the Server's metrics, and /metrics shows it. If it is nil, the Server makes its own.
 	Registry *prometheus.Registry
 	Logger   *slog.Logger // nil means slog.Default()
@@ -57,6 +59,7 @@ type Server struct {
 	origins      origins
 	service      *kv.Service
 	pauses       Pauses
+	label        string
 	sickness     func() string
 
 	http    *http.Server
@@ -102,6 +105,7 @@ func New(cfg Config) *Server {
 		origins:      newOrigins(cfg.AllowOrigins),
 		service:      cfg.Service,
 		pauses:       cfg.Pauses,
+		label:        cfg.ClusterLabel,
 		sickness:     cfg.Sickness,
 		conns:        newConnections(cfg.Service.Limits().Connections),
 		limiter:      newLimiter(cfg.Service),

@@ -59,6 +59,7 @@ type Client struct {
 	http       *http.Client
 	clusterID  string // sent in DHT-Cluster; if empty, the topology supplies it, or none is sent
 	topology   *topology
+	fence      *labelFence
 	tlsErr     error         // why the TLS settings could not be loaded
 	background bool          // send requests with low priority
 	extraRetry time.Duration // how much longer than retryTimeout a long-running operation retries
@@ -106,6 +107,7 @@ func New(address string, more ...string) *Client {
 		scheme:    scheme,
 		address:   host,
 		seeds:     seeds,
+		fence:     &labelFence{given: seeds},
 		tlsErr:    err,
 		wallClock: time.Now,
 		http: &http.Client{
@@ -161,6 +163,8 @@ func (c *Client) TLS() *tls.Config {
 // At returns a Client with the same settings for a single other node, whose address the cluster has reported. It
 // returns nil if that would send the token in plaintext to an address that was not passed to New, unless both nodes
 // are on this machine. With DHT_CA set, it uses TLS for such an address instead, even if c does not.
+//
+// If that node has another cluster label than the one that reported it, it refuses all requests.
 func (c *Client) At(address string) *Client {
 	other := *c
 	other.address, other.clusterID, other.topology = address, "", newTopology([]string{address})

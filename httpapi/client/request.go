@@ -29,6 +29,7 @@ const (
 	clusterHeader  = "Dht-Cluster"
 	etagHeader     = "Etag"
 	foundHeader    = "Dht-Found"
+	labelHeader    = "Dht-Cluster-Label"
 	servedByHeader = "Dht-Served-By"
 	sickHeader     = "Dht-Sick"
 	ttlHeader      = "Dht-Ttl"
@@ -141,6 +142,7 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if c.clusterID != "" {
 		req.Header.Set(clusterHeader, c.clusterID)
 	}
+	c.fence.apply(c.address, req.Header)
 	if call.idempotencyKey != "" {
 		setIdempotencyKey(req.Header, call.idempotencyKey)
 	}
@@ -175,6 +177,7 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 		return c.resendDismissed(ctx, call)
 	}
 	if (resp.StatusCode/100 == 2 || call.isAborted(resp)) && call.isFromNode(resp.Header) {
+		c.fence.learn(call.path, resp.Header)
 		return resp, nil
 	}
 	defer resp.Body.Close()

@@ -6,6 +6,8 @@ import (
 	"net/http"
 )
 
+const statusPath = "/dht/status"
+
 // Ready returns nil if the node is ready for clients (GET /readyz), and otherwise the reason.
 func (c *Client) Ready(ctx context.Context) error {
 	_, _, err := c.fetch(ctx, call{method: http.MethodGet, path: "/readyz", statusOnly: true})
@@ -14,5 +16,5 @@ func (c *Client) Ready(ctx context.Context) error {
 
 // Status returns the status of the node, as JSON.
 func (c *Client) Status(ctx context.Context) (json.RawMessage, error) {
-	return readJSON[json.RawMessage](ctx, c, "/dht/status", "")
+	return readJSON[json.RawMessage](ctx, c, statusPath, "")
 }

@@ -197,6 +197,8 @@ func (c *Client) probeReady(ctx context.Context) (cluster string, err error) {
 		return cmp.Or(header.Get("DHT-Cluster"), anyCluster), nil
 	case !errors.As(err, &reqErr) || reqErr.Status == 0:
 		return "", err
+	case reqErr.Status == http.StatusMisdirectedRequest && c.fence.covers(c.address): // it is in another deployment
+		return "", err
 	case reqErr.Status/100 == 4: // a proxy blocks /readyz
 		return anyCluster, nil
 	}

@@ -20,6 +20,7 @@ import (
 	"pipelinedht/cmd/dht/term"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition"
 )
 
@@ -169,25 +170,28 @@ func (b *bench) findNodes(ctx context.Context, c *client.Client) (err error) {
 		}
 		b.addresses = append(b.addresses, peer.Address)
 	}
-	return b.checkCertificates(ctx)
+	return b.checkNodes(ctx)
 }
 
-// checkCertificates fails before any key is written if a node's certificate is not valid for its address in the
-// partition map. It may have only the name that clients use.
-func (b *bench) checkCertificates(ctx context.Context) error {
-	if b.client.TLS() == nil {
-		return nil
-	}
+// checkNodes fails before any key is written if an address in the partition map leads to another deployment, or to a
+// node whose certificate is not valid for it. That may have only the name that clients use.
+func (b *bench) checkNodes(ctx context.Context) error {
 	for _, address := range b.addresses {
 		nodeCtx, cancel := context.WithTimeout(ctx, benchProbeTimeout)
 		err := b.client.At(address).Ready(nodeCtx)
 		cancel()
-		if cli.IsBadTLS(err) {
+		if cli.IsBadTLS(err) || isMisdirected(err) {
 			return fmt.Errorf("--all-nodes connects to %s, as the cluster calls that node: %w. Or leave the flag out, and name the nodes in --addr",
 				address, err)
 		}
 	}
 	return nil
+}
+
+// isMisdirected reports whether a node has refused a request that is for another cluster or deployment.
+func isMisdirected(err error) bool {
+	refusal, ok := errors.AsType[*client.Error](err)
+	return ok && refusal.Code == errcode.WrongCluster
 }
 
 // addNamedNodes adds the other nodes of --addr to those that get requests. It leaves out a node of another cluster,

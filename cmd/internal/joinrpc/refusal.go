@@ -31,7 +31,9 @@ func ExplainRefusal(err error) string {
 		return "wrong cluster secret, or a certificate that has expired or is from another CA: start both nodes with the same secret, " +
 			"or with valid certificates from the same CA; while a cluster gets its first secret, start those that have it with --plain-nodes"
 	case http.StatusForbidden:
-		return "it has another --cluster-label, so it belongs to another deployment: give all nodes of one cluster the same label"
+		return "it has another --cluster-label, so it belongs to another deployment: if either node runs on a copy, " +
+			"keep the labels different, and start copies of most nodes with a --join list of their own; " +
+			"otherwise check this node's --join and --cluster-label"
 	case http.StatusUpgradeRequired:
 		return "another version of the protocol between nodes, or an HTTP proxy stands in between: run the same release on both, " +
 			"and let nodes reach each other directly"

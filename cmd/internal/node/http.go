@@ -24,6 +24,7 @@ func (n *Node) newHTTPServer() *httpapi.Server {
 	})
 	return httpapi.New(httpapi.Config{
 		Name:         n.cfg.Name,
+		ClusterLabel: n.cfg.ClusterLabel,
 		Service:      service,
 		Cluster:      heldCluster{n},
 		Peer:         http.HandlerFunc(n.servePeer),

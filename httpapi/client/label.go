@@ -1,0 +1,33 @@
+package client
+
+import (
+	"net/http"
+	"sync/atomic"
+)
+
+// labelFence keeps a Client in its deployment. A drill on copied data directories has the cluster ID of production,
+// and its ring may list production's addresses. So requests to a discovered address carry the label that came with
+// the addresses, and a node with another label refuses them.
+//
+// The given addresses are the user's choice, and are not fenced. That lets a Client outlive a change of the label.
+type labelFence struct {
+	given []string
+	label atomic.Pointer[string] // nil until a node has listed addresses
+}
+
+// learn records the label of a successful response, if that lists addresses.
+func (f *labelFence) learn(path string, response http.Header) {
+	if path == ringPath || path == statusPath {
+		f.label.Store(new(response.Get(labelHeader)))
+	}
+}
+
+// apply adds the label to a request, if that goes to a discovered address.
+func (f *labelFence) apply(address string, request http.Header) {
+	label := f.label.Load()
+	if label != nil && *label != "" && f.covers(address) {
+		request.Set(labelHeader, *label)
+	}
+}
+
+func (f *labelFence) covers(address string) bool { return !hasAddress(f.given, address) }
