@@ -56,9 +56,9 @@ func (r benchRow) measure(t harness.T, creds *credentials, dir string) *recordin
 	if r.system.isEtcd() {
 		load.startCalls(viaHTTP, httpRateFactor*r.rate, httpCaller(healthy, sendToEtcd))
 	} else {
-		load.startCalls(viaHTTP, httpRateFactor*r.rate, httpCaller(healthy, sendToNode))
-		load.startLibraries(c, v.member, r.rate)
 		load.startTicks(httpCaller(healthy, sendToNode))
+		load.startLibraries(c, v.member, r.rate)
+		load.startCalls(viaHTTP, httpRateFactor*r.rate, httpCaller(healthy, sendToNode))
 		load.startStatusPolls(healthy)
 	}
 	harness.Must(t, load.awaitWarm())

@@ -22,7 +22,8 @@ import (
 const instancesPerNode = 2
 
 // startLibraries starts calls and watches through the three client libraries. They get the addresses of all proxies,
-// beginning with that of first unless it is nil. They take the CA and the token from the environment.
+// beginning with that of first unless it is nil. They take the CA and the token from the environment. The ticks
+// must have been started.
 func (l *openLoad) startLibraries(c *cluster, first *member, rate int) {
 	l.t.Helper()
 	members := c.healthy(first)
@@ -41,9 +42,17 @@ func (l *openLoad) startLibraries(c *cluster, first *member, rate int) {
 		harness.Must(l.t, os.WriteFile(filepath.Join(c.dir, name), []byte(resp.Body), 0o644))
 	}
 
-	l.startCalls(viaGo, rate, l.startGoClients(addresses))
-	l.startCalls(viaPython, rate, l.startScript(viaPython, "python3", "caller.py", c.dir, addresses))
-	l.startCalls(viaJavaScript, rate, l.startScript(viaJavaScript, "node", "caller.mjs", c.dir, addresses))
+	callers := map[string]caller{
+		viaGo:         l.startGoClients(addresses),
+		viaPython:     l.startScript(viaPython, "python3", "caller.py", c.dir, addresses),
+		viaJavaScript: l.startScript(viaJavaScript, "node", "caller.mjs", c.dir, addresses),
+	}
+
+	// Calls that queued up while an interpreter starts would all open a connection at once.
+	harness.Must(l.t, l.awaitWatches())
+	for via, do := range callers {
+		l.startCalls(via, rate, do)
+	}
 }
 
 func (l *openLoad) startGoClients(addresses []string) caller {

@@ -175,7 +175,21 @@ func (l *openLoad) startStatusPolls(members []*member) {
 	}
 }
 
-// awaitWarm waits until the latest calls of each way have succeeded, and every watch has seen a key.
+// awaitWatches waits until every watch has seen a key.
+func (l *openLoad) awaitWatches() error {
+	return harness.Poll(readyTimeout, func() error {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		for via, watches := range l.rec.watches {
+			if slices.ContainsFunc(watches, func(seen keyTimes) bool { return len(seen) == 0 }) {
+				return fmt.Errorf("%s: a watch has seen nothing", via)
+			}
+		}
+		return nil
+	})
+}
+
+// awaitWarm waits until the latest calls of each way have succeeded.
 func (l *openLoad) awaitWarm() error {
 	const latest = 10
 	return harness.PollEvery(100*time.Millisecond, readyTimeout, func() error {
@@ -189,9 +203,6 @@ func (l *openLoad) awaitWarm() error {
 				if c.err != nil {
 					return fmt.Errorf("%s: %w", via, c.err)
 				}
-			}
-			if slices.ContainsFunc(l.rec.watches[via], func(seen keyTimes) bool { return len(seen) == 0 }) {
-				return fmt.Errorf("%s: a watch has seen nothing", via)
 			}
 		}
 		return nil

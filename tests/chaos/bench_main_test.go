@@ -142,7 +142,8 @@ func chosenSystems(t *testing.T) (systems []system) {
 		case "release":
 			s.program = lastRelease(t)
 		case "mixed":
-			s.otherProgram = lastRelease(t)
+			s.program = lastRelease(t) // it cannot join a cluster that a newer one has founded
+			s.otherProgram = harness.Program()
 		case "etcd":
 			harness.Must(t, etcdErr)
 		default:
