@@ -3,6 +3,7 @@
 package sdk_test
 
 import (
+	"net/http/httptest"
 	"path/filepath"
 	"testing"
 
@@ -75,4 +76,25 @@ func TestScriptsAddAfterNodeInMemoryHasRestarted(t *testing.T) {
 
 		d.expect(t, dst, "add", add, "1")
 	})
+}
+
+// A page of another origin may not read /healthz, so it has a probe of its own.
+func TestBrowserSDKLeavesFrozenNode(t *testing.T) {
+	t.Parallel()
+	var front balancer
+	page := httptest.NewServer(&front)
+	t.Cleanup(page.Close)
+	nodes := harness.Cluster(t, 3, "--partitions", "4", "--allow-origin", page.URL)
+	harness.AwaitSettled(t, nodes)
+	front.node.Store(nodes[1])
+	front.directNodes = harness.Addresses(nodes)
+	d := front.openDriver(t, page.URL)
+	dst := target{Nodes: front.directNodes, Timeout: 3600} // so that only a probe can cause the failover
+	add := args{"key": "k", "by": 1}
+	d.expect(t, dst, "add", add, "1")
+
+	must(t, nodes[0].Freeze())
+	defer nodes[0].Kill()
+
+	d.expect(t, dst, "add", add, "2")
 }
