@@ -45,7 +45,6 @@ import asyncio
 import base64
 import contextlib
 import copy
-import enum
 import errno
 import functools
 import inspect
@@ -76,6 +75,7 @@ _T = TypeVar("_T")
 _Self = TypeVar("_Self", bound="Union[Table, AsyncTable]")
 _Call = Coroutine[Any, Any, _T]
 _Time = Union[float, timedelta]
+_Bytes = Union[bytes, memoryview]
 _Value = Union[bytes, bytearray, memoryview, str]
 
 
@@ -1585,7 +1585,7 @@ class _Nodes:
         pool = self.network.pool(endpoint.host)
         try:
             connection = await self.network.take(pool)
-            may_have_restarted = not connection or endpoint.state is not _State.UP
+            may_have_restarted = not connection or endpoint.state != "up"
             if request.cluster and may_have_restarted:
                 if connection:
                     pool.append(connection)
@@ -1623,7 +1623,7 @@ class _Nodes:
         """
         ready = await self._attempt(endpoint.node, _GET_READY, min(timeout, 5))
         if ready.cluster() not in (cluster, "*"):
-            endpoint.state = _State.DOWN
+            endpoint.state = "down"
             headers = {"dht-cluster": ready.cluster(), "dht-error": "wrong_cluster"}
             return _Answer(endpoint.node, _ELSEWHERE, b"the node is in another cluster", headers, sent=False)
         if not ready.sent or self.balancer.should_leave(endpoint):
@@ -1682,48 +1682,43 @@ class _Nodes:
         return (head + "\r\n").encode("utf-8", "surrogateescape")
 
 
-class _State(enum.Enum):
-    UP = enum.auto()
-    SUSPECT = enum.auto()  # A request has run out of time there.
-    SILENT = enum.auto()  # So has a probe.
-    DOWN = enum.auto()  # It fails requests at once, so a retry there costs little.
-
-
 class _Endpoint:
     """What the client has seen of the node at one address. The times are monotonic."""
 
     def __init__(self, node: str) -> None:
         self.node = node
         self.host = node.partition("/")[0]
-        self.state = _State.UP
+        # A node is suspect if a request has run out of time there, and silent if a probe has. One that is
+        # down fails requests at once, so a retry there costs little.
+        self.state: Literal["up", "suspect", "silent", "down"] = "up"
         self.heard_at = -math.inf
         self.probed_at = -math.inf
         self._avoided_until = -math.inf
 
     def is_well(self) -> bool:
-        return self.state is _State.UP and time.monotonic() > self._avoided_until
+        return self.state == "up" and time.monotonic() > self._avoided_until
 
     def rank(self) -> tuple[bool, bool, bool]:
         """Is lower for a node that is likelier to serve a request."""
-        return not self.is_well(), self.state is not _State.UP, self.state is not _State.SUSPECT
+        return not self.is_well(), self.state != "up", self.state != "suspect"
 
     def avoid(self, seconds: float) -> None:
         self._avoided_until = max(self._avoided_until, time.monotonic() + seconds)
 
     def suspect(self) -> None:
-        if self.state is not _State.SILENT:
-            self.state = _State.SUSPECT
+        if self.state != "silent":
+            self.state = "suspect"
 
     def note_response(self, status: int, headers: Mapping[str, str]) -> None:
         if "dht-sick" in headers:
             self.avoid(_AVOID_SICK)
-        self.state = _State.DOWN if status == _ELSEWHERE else _State.UP
+        self.state = "down" if status == _ELSEWHERE else "up"
 
     def note_failure(self, error: Exception) -> None:
         if _is_silence(error):
             self.suspect()
         else:
-            self.state = _State.DOWN
+            self.state = "down"
 
 
 def _is_silence(error: Exception) -> bool:
@@ -1747,6 +1742,7 @@ class _Balancer:
         self._addresses = addresses
         self._network = network
         self._pid = 0  # of the process that has made the last call
+        self._check_at = -math.inf  # Calls until then are spared the system call for the pid.
         self._spread_at = math.inf
         self._has_spread = False
 
@@ -1760,7 +1756,7 @@ class _Balancer:
     def pick(self, is_retry: bool) -> str:
         """Returns the best node for a new call. Retries go round all nodes but those that may hang."""
         endpoint = self.endpoints[self.current]
-        if endpoint.is_well() or (is_retry and endpoint.state in (_State.UP, _State.DOWN)):
+        if endpoint.is_well() or (is_retry and endpoint.state in ("up", "down")):
             return endpoint.node
 
         node = self.current = self.in_order()[0]
@@ -1788,11 +1784,11 @@ class _Balancer:
             self.leave(endpoint.node)
 
     def is_any_up(self, but: Optional[_Endpoint] = None) -> bool:
-        return any(other.state is _State.UP for other in self.endpoints.values() if other is not but)
+        return any(other.state == "up" for other in self.endpoints.values() if other is not but)
 
     def should_leave(self, endpoint: _Endpoint) -> bool:
         """Reports whether a node is silent while another one is up."""
-        if endpoint.state is not _State.SILENT:
+        if endpoint.state != "silent":
             return False
         if self.is_any_up(but=endpoint):
             return True
@@ -1802,25 +1798,28 @@ class _Balancer:
     def probe(self, endpoint: _Endpoint) -> None:
         """Starts to find out whether a node responds, unless that is known or being found out."""
         now = time.monotonic()
-        shows_life = endpoint.state is _State.UP and now - endpoint.heard_at < _PROBE_AFTER
+        shows_life = endpoint.state == "up" and now - endpoint.heard_at < _PROBE_AFTER
         if len(self._addresses) > 1 and not shows_life and now - endpoint.probed_at >= _PROBE_INTERVAL:
             endpoint.probed_at = now
             _in_background(lambda: self._get(endpoint, "/healthz"))
 
     def _probe_failed(self) -> None:
         for endpoint in self.endpoints.values():
-            if endpoint.state is not _State.UP:
+            if endpoint.state != "up":
                 self.probe(endpoint)
 
     def spread_if_due(self, cluster: str) -> None:
         """Starts to spread once a process has used the table for a while. A short program is spared that."""
-        if len(self._addresses) == 1:
+        now = time.monotonic()
+        if now < self._check_at or len(self._addresses) == 1:
             return
+
+        self._check_at = now + _SPREAD_AFTER
         if self._pid != os.getpid():  # Each forked worker makes its own choice.
             self._pid = os.getpid()
             self._has_spread = False
-            self._spread_at = time.monotonic() + _SPREAD_AFTER
-        elif time.monotonic() > self._spread_at and cluster not in ("", "*"):
+            self._spread_at = now
+        elif now > self._spread_at and cluster not in ("", "*"):
             self._spread_at = math.inf
             _in_background(lambda: self._spread(cluster))
 
@@ -1856,10 +1855,10 @@ class _Balancer:
         except (OSError, ValueError) as error:
             is_unheard = endpoint.heard_at < begun
             if is_unheard and _is_silence(error):
-                endpoint.state = _State.SILENT
+                endpoint.state = "silent"
                 endpoint.avoid(_AVOID_SICK)  # It may flap.
             elif is_unheard:
-                endpoint.state = _State.DOWN
+                endpoint.state = "down"
             return _Answer(endpoint.node, 0)
 
     async def _send_probe(self, endpoint: _Endpoint, path: str) -> _Answer:
@@ -1933,10 +1932,10 @@ class _Response:
 
     def send_request(self, head: bytes, body: bytes, timeout: float) -> None:
         until = time.monotonic() + timeout
-        step = min(timeout, _PROBE_AFTER)
+        step = timeout if timeout < _PROBE_AFTER else _PROBE_AFTER
         # A small request takes one packet, and a large one is not copied.
-        for part in (head + body,) if len(body) < 64 << 10 else (head, body):
-            rest = memoryview(part)
+        parts: list[_Bytes] = [head + body] if len(body) < 64 << 10 else [head, memoryview(body)]
+        for rest in parts:
             while rest:
                 try:
                     rest = rest[self._connection.send(rest, step):]
@@ -1949,7 +1948,7 @@ class _Response:
 
     async def _receive(self, timeout: float) -> bytes:
         until = time.monotonic() + timeout
-        step = min(timeout, _PROBE_AFTER)
+        step = timeout if timeout < _PROBE_AFTER else _PROBE_AFTER
         while True:
             try:
                 data = await self._connection.receive(step)
@@ -2086,7 +2085,7 @@ class _Response:
 
 class _Connection(abc.ABC):
     @abc.abstractmethod
-    def send(self, data: memoryview, timeout: float) -> int:
+    def send(self, data: _Bytes, timeout: float) -> int:
         """Returns how many bytes it has taken. It may raise socket.timeout."""
 
     @abc.abstractmethod
@@ -2235,7 +2234,7 @@ class _BlockingConnection(_Connection):
         self._socket.settimeout(timeout)
         self._timeout = timeout
 
-    def send(self, data: memoryview, timeout: float) -> int:
+    def send(self, data: _Bytes, timeout: float) -> int:
         if timeout != self._timeout:
             self._set_timeout(timeout)
         return self._socket.send(data)
@@ -2342,7 +2341,7 @@ class _AsyncConnection(_Connection, asyncio.Protocol):
         self._closed, self._error = True, exc
         self._changed.set()
 
-    def send(self, data: memoryview, timeout: float) -> int:
+    def send(self, data: _Bytes, timeout: float) -> int:
         self._transport.write(bytes(data))  # The timeout of the response covers the rest of the write.
         return len(data)
 
