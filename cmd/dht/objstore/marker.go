@@ -18,7 +18,7 @@ func (d directory) Unmark(_ context.Context, name string) error {
 }
 
 func (b *bucket) Mark(ctx context.Context, name string) error {
-	return b.describe("write", name, retry(ctx, func() error { return b.putWhole(ctx, name, nil) }))
+	return b.describe("write", name, retryBriefly(ctx, func() error { return b.putWhole(ctx, name, nil) }))
 }
 
 func (b *bucket) Unmark(ctx context.Context, name string) error {

@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"net/http"
 	"strings"
+	"sync"
+	"sync/atomic"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -22,6 +24,10 @@ type bucket struct {
 	prefix    string // of all keys: empty, or a path with a final slash
 	partSize  int
 	notify    func(message string)
+
+	buffers          sync.Pool   // of *bytes.Buffer, for parts
+	hasAnswered      atomic.Bool // a request has succeeded, so the settings are right
+	isOutageReported atomic.Bool // since the last success
 }
 
 func openBucket(location string, cfg s3Config, o Options) (Store, error) {
@@ -47,7 +53,7 @@ func openBucket(location string, cfg s3Config, o Options) (Store, error) {
 	if o.Notify == nil {
 		o.Notify = func(string) {}
 	}
-	return &bucket{client, transport, name, prefix, cfg.partSize, o.Notify}, nil
+	return &bucket{client: client, transport: transport, name: name, prefix: prefix, partSize: cfg.partSize, notify: o.Notify}, nil
 }
 
 // parseS3Location splits s3://bucket/path. Its errors do not quote the location, which may have a secret in it.
@@ -122,7 +128,7 @@ func (b *bucket) list(ctx context.Context, prefix string) ([]minio.ObjectInfo, e
 		return ctx.Err() // the library ends a cancelled listing as if it were complete
 	}
 	for !isComplete {
-		if err := retry(ctx, resume); err != nil {
+		if err := b.retry(ctx, resume); err != nil {
 			return nil, err
 		}
 	}
@@ -146,11 +152,13 @@ func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 		return nil, err
 	}
 	d := &download{ctx: ctx, bucket: b, name: name}
-	if err := retry(ctx, d.open); err != nil {
+	if err := b.retry(ctx, d.open); err != nil {
 		return nil, b.describe("read", name, err)
 	}
 	return d, nil
 }
+
+var errCannotResume = errors.New("the response broke off, and the server cannot resume it")
 
 // download reads an object. If the response breaks off, it requests the rest.
 type download struct {
@@ -174,7 +182,7 @@ func (d *download) open() error {
 	}
 	if d.offset > 0 && header.Get("Content-Range") == "" {
 		body.Close()
-		return errors.New("the response broke off, and the server cannot resume it")
+		return errCannotResume
 	}
 	d.body, d.etag = body, info.ETag
 	return nil
@@ -182,7 +190,7 @@ func (d *download) open() error {
 
 func (d *download) Read(p []byte) (n int, err error) {
 	isEnd := false
-	err = retry(d.ctx, func() (err error) {
+	err = d.bucket.retry(d.ctx, func() (err error) {
 		if d.body == nil {
 			if err := d.open(); err != nil {
 				return err

@@ -130,7 +130,7 @@ func (b *bucket) removeLocks(ctx context.Context, locks map[string]string, suffi
 		if !strings.HasSuffix(name, suffix) {
 			continue
 		}
-		if err := retry(ctx, func() error { return b.remove(ctx, name) }); err != nil {
+		if err := b.retry(ctx, func() error { return b.remove(ctx, name) }); err != nil {
 			return err
 		}
 	}
@@ -139,7 +139,7 @@ func (b *bucket) removeLocks(ctx context.Context, locks map[string]string, suffi
 
 // acquire backs off after a tie, so that one of the writers wins.
 func (w *bucketWriter) acquire(ctx context.Context) error {
-	return retry(ctx, func() error {
+	return retryBriefly(ctx, func() error {
 		w.renewed.Store(new(time.Now()))
 		if err := w.putWhole(ctx, w.claim, []byte(rand.Text())); err != nil {
 			return err
@@ -161,7 +161,7 @@ func (w *bucketWriter) keepRenewing(ctx context.Context) {
 	defer close(w.hasStopped)
 	for sleep(ctx, renewInterval) == nil && !w.isLost.Load() {
 		attempt, cancel := context.WithTimeout(ctx, renewInterval)
-		retry(attempt, func() error { return w.renew(attempt) }) // checkLock reports a failure, once it matters
+		retryBriefly(attempt, func() error { return w.renew(attempt) }) // checkLock reports a failure, once it matters
 		cancel()
 	}
 }
@@ -207,7 +207,7 @@ func (w *bucketWriter) checkLock(ctx context.Context) error {
 // whileLocked retries a request that changes the store. Nothing can recall a request that is on its way, so a success
 // counts only if the lock has outlasted it.
 func (w *bucketWriter) whileLocked(ctx context.Context, request func() error) error {
-	err := retry(ctx, func() error {
+	err := w.retry(ctx, func() error {
 		if err := w.checkLock(ctx); err != nil {
 			return err
 		}
@@ -216,7 +216,7 @@ func (w *bucketWriter) whileLocked(ctx context.Context, request func() error) er
 	if err != nil {
 		return err
 	}
-	return retry(ctx, func() error { return w.checkLock(ctx) })
+	return w.retry(ctx, func() error { return w.checkLock(ctx) })
 }
 
 func (w *bucketWriter) Unlock() error {

@@ -21,10 +21,33 @@ import (
 const (
 	maxAttempts  = 7
 	firstBackoff = 200 * time.Millisecond
+	// maxOutage is how long a request waits for a store that has worked before.
+	maxOutage = 5 * time.Minute
 )
 
-// retry calls attempt until it succeeds, fails for good, or has failed maxAttempts times.
-func retry(ctx context.Context, attempt func() error) error {
+// retry is retryBriefly, but outlasts an outage. Before the first success, a wrong endpoint is the likelier cause.
+func (b *bucket) retry(ctx context.Context, attempt func() error) error {
+	start := time.Now()
+	for {
+		err := retryBriefly(ctx, attempt)
+		if err == nil {
+			b.hasAnswered.Store(true)
+			b.isOutageReported.Store(false)
+			return nil
+		}
+
+		isOutage := isTransient(err) && b.hasAnswered.Load() && ctx.Err() == nil
+		if !isOutage || time.Since(start) >= maxOutage {
+			return err
+		}
+		if !b.isOutageReported.Swap(true) {
+			b.notify(fmt.Sprintf("waiting up to %.0f minutes for %s: %v", maxOutage.Minutes(), b, explain(err)))
+		}
+	}
+}
+
+// retryBriefly calls attempt until it succeeds, fails for good, or has failed maxAttempts times.
+func retryBriefly(ctx context.Context, attempt func() error) error {
 	backoff := firstBackoff
 	for attempts := 1; ; attempts++ {
 		err := attempt()
@@ -60,7 +83,8 @@ func isTransient(err error) bool {
 	}
 	_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	_, isLocal := errors.AsType[*fs.PathError](err)
-	return !isUntrusted && !isLocal && !errors.Is(err, http.ErrSchemeMismatch) && !errors.Is(err, ErrLockLost)
+	isFinal := errors.Is(err, http.ErrSchemeMismatch) || errors.Is(err, ErrLockLost) || errors.Is(err, errCannotResume)
+	return !isUntrusted && !isLocal && !isFinal
 }
 
 // remedies says what to do about the usual error codes of S3.

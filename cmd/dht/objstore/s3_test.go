@@ -243,3 +243,50 @@ func TestRequestThatArrivesAfterTakeoverIsNoSuccess(t *testing.T) {
 		expectError(t, <-result, ErrLockLost)
 	})
 }
+
+func TestRequestsOutlastMinutesOfOutage(t *testing.T) {
+	withS3(t, func(t *testing.T, f *fakeS3) {
+		c := f.open()
+		w := lock(t, c)
+		breakDown := func() {
+			c.set(outage)
+			time.AfterFunc(4*time.Minute, func() { c.set(pass) })
+		}
+
+		breakDown()
+		must(t, put(t, w, "a", 3*testPartSize))
+		breakDown()
+		expectObjects(t, c, "", Object{"a", 3 * testPartSize})
+
+		c.set(stallHalfway)
+		r, err := c.Get(t.Context(), "a")
+		must(t, err)
+		defer r.Close()
+		breakDown()
+		_, err = io.ReadAll(r)
+		must(t, err)
+	})
+}
+
+func TestStoreThatHasNeverAnsweredFailsSoon(t *testing.T) {
+	withS3(t, func(t *testing.T, f *fakeS3) {
+		c := f.open()
+		c.set(outage)
+		time.AfterFunc(30*time.Second, func() { c.set(pass) })
+
+		_, err := c.List(t.Context(), "")
+
+		expectMessage(t, err, "InternalError")
+	})
+}
+
+func TestPartsHaveOneSize(t *testing.T) {
+	withS3(t, func(t *testing.T, f *fakeS3) {
+		c := f.open()
+		w := lock(t, c)
+		isOddPart := func(r *http.Request) bool { return r.URL.Query().Has("partNumber") && r.ContentLength != testPartSize }
+		c.set(only(isOddPart, answer(http.StatusBadRequest, "InvalidPart")))
+
+		must(t, put(t, w, "a", 1004*testPartSize))
+	})
+}

@@ -18,11 +18,13 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// An object's size is not known in advance, and S3 allows only maxParts. So parts grow by firstPartSize after every
-// partsPerSize. The buffers take 64 MiB for the first 15 GiB, and 640 MiB at the limit of 859 GiB.
+// An object's size is not known in advance, and S3 allows only maxParts. Cloudflare R2 also wants them of one size. So
+// parts grow only after 78 GiB, which is far more than a piece of a backup has. The buffers take 64 MiB until then, and
+// 640 MiB up to the limit of 859 GiB.
 const (
 	firstPartSize = 16 << 20
-	partsPerSize  = 1000
+	equalParts    = 5000
+	partGrowth    = 10
 	maxParts      = 10000
 	partBuffers   = 4
 )
@@ -53,14 +55,17 @@ func (w *bucketWriter) Put(ctx context.Context, name string, content io.Reader) 
 	if err := checkName(name); err != nil {
 		return err
 	}
-	first, err := io.ReadAll(io.LimitReader(content, int64(w.partSize)))
+
+	first, err := w.readPart(content, 0)
 	if err != nil {
 		return err
 	}
-	if len(first) == w.partSize {
-		return w.putMultipart(ctx, name, io.MultiReader(bytes.NewReader(first), content))
+	if first.Len() == w.partSize {
+		return w.putMultipart(ctx, name, first, content)
 	}
-	err = w.whileLocked(ctx, func() error { return w.putWhole(ctx, name, first) })
+
+	err = w.whileLocked(ctx, func() error { return w.putWhole(ctx, name, first.Bytes()) })
+	w.buffers.Put(first)
 	return w.describe("write", name, err)
 }
 
@@ -78,7 +83,7 @@ func (b *bucket) putWhole(ctx context.Context, name string, data []byte) error {
 	return err
 }
 
-func (w *bucketWriter) putMultipart(ctx context.Context, name string, content io.Reader) (err error) {
+func (w *bucketWriter) putMultipart(ctx context.Context, name string, first *bytes.Buffer, rest io.Reader) (err error) {
 	u, note := upload{Name: name}, uploadPrefix+rand.Text()
 	err = w.whileLocked(ctx, func() (err error) {
 		options := minio.PutObjectOptions{UserMetadata: map[string]string{uploadMetadata: note}}
@@ -92,14 +97,14 @@ func (w *bucketWriter) putMultipart(ctx context.Context, name string, content io
 		cleanup, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
 		defer cancel()
 		if err == nil || w.abort(cleanup, u) == nil {
-			retry(cleanup, func() error { return w.remove(cleanup, note) })
+			w.retry(cleanup, func() error { return w.remove(cleanup, note) })
 		}
 	}()
 	text, _ := json.Marshal(u) // strings cannot fail
 	if err := w.whileLocked(ctx, func() error { return w.putWhole(ctx, note, text) }); err != nil {
 		return w.describe("write", name, err)
 	}
-	parts, err := w.putParts(ctx, u, content)
+	parts, err := w.putParts(ctx, u, first, rest)
 	if err != nil {
 		return err
 	}
@@ -108,47 +113,54 @@ func (w *bucketWriter) putMultipart(ctx context.Context, name string, content io
 }
 
 // putParts reads the next part while earlier ones are sent.
-func (w *bucketWriter) putParts(ctx context.Context, u upload, content io.Reader) ([]minio.CompletePart, error) {
+func (w *bucketWriter) putParts(ctx context.Context, u upload, next *bytes.Buffer, rest io.Reader) ([]minio.CompletePart, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	senders, ctx := errgroup.WithContext(ctx)
 	defer senders.Wait()
 	defer cancel()
-	free := make(chan []byte, partBuffers)
-	for range partBuffers {
-		free <- nil
-	}
+	senders.SetLimit(partBuffers - 1) // the other buffer is being filled
+
 	parts := make([]minio.CompletePart, maxParts)
 	for i := range parts {
-		buffer := <-free
+		data := next
+		senders.Go(func() error {
+			defer w.buffers.Put(data)
+			etag, err := w.putPart(ctx, u, i+1, data.Bytes())
+			parts[i] = minio.CompletePart{PartNumber: i + 1, ETag: etag}
+			return w.describe("write", u.Name, err)
+		})
 		if err := ctx.Err(); err != nil {
 			return nil, cmp.Or(senders.Wait(), err)
 		}
-		data, err := readPart(content, w.partSize*(1+i/partsPerSize), buffer)
+
+		var err error
+		next, err = w.readPart(rest, i+1)
 		if err != nil {
 			return nil, err
 		}
-		if len(data) == 0 {
-			return parts[:i], senders.Wait()
+		if next.Len() == 0 {
+			w.buffers.Put(next)
+			return parts[:i+1], senders.Wait()
 		}
-		senders.Go(func() error {
-			etag, err := w.putPart(ctx, u, i+1, data)
-			parts[i] = minio.CompletePart{PartNumber: i + 1, ETag: etag}
-			free <- data
-			return w.describe("write", u.Name, err)
-		})
 	}
 	return nil, errors.New("the backup is too large for one object in S3: use a repository for each prefix, or a directory")
 }
 
-// readPart reads up to size bytes, into buffer if they fit. With io.ReadFull, content that fails with
+// readPart reads the part with an index into one of the buffers. With io.ReadFull, content that fails with
 // io.ErrUnexpectedEOF would look complete.
-func readPart(content io.Reader, size int, buffer []byte) ([]byte, error) {
-	if cap(buffer) < size+bytes.MinRead {
-		buffer = make([]byte, size+bytes.MinRead)
+func (b *bucket) readPart(content io.Reader, index int) (*bytes.Buffer, error) {
+	size := b.partSize
+	if index >= equalParts {
+		size *= partGrowth
 	}
-	part := bytes.NewBuffer(buffer[:0])
+
+	part, ok := b.buffers.Get().(*bytes.Buffer)
+	if !ok || part.Cap() < size+bytes.MinRead {
+		part = bytes.NewBuffer(make([]byte, size+bytes.MinRead))
+	}
+	part.Reset()
 	_, err := part.ReadFrom(io.LimitReader(content, int64(size)))
-	return part.Bytes(), err
+	return part, err
 }
 
 func (w *bucketWriter) putPart(ctx context.Context, u upload, number int, data []byte) (etag string, err error) {
@@ -176,7 +188,7 @@ func (b *bucket) complete(ctx context.Context, u upload, note string, parts []mi
 }
 
 func (b *bucket) abort(ctx context.Context, u upload) error {
-	err := retry(ctx, func() error { return b.client.AbortMultipartUpload(ctx, b.name, b.prefix+u.Name, u.ID) })
+	err := b.retry(ctx, func() error { return b.client.AbortMultipartUpload(ctx, b.name, b.prefix+u.Name, u.ID) })
 	return ignoreCode(err, minio.NoSuchUpload)
 }
 
