@@ -2,15 +2,24 @@ package cli
 
 import (
 	"context"
+	"os"
 	"os/signal"
 	"syscall"
 	"time"
 )
 
-// Interruptible returns a context that SIGINT or SIGTERM cancels. Another signal, after ForceExitDelay, kills the
-// process without cleanup.
+// isUnderNohup is read at the start, because any handler of the signal changes the answer.
+var isUnderNohup = signal.Ignored(syscall.SIGHUP)
+
+// Interruptible returns a context that SIGINT, SIGTERM or SIGHUP cancels. Another signal, after ForceExitDelay, kills
+// the process without cleanup.
 func Interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
+	signals := []os.Signal{syscall.SIGINT, syscall.SIGTERM}
+	if !isUnderNohup {
+		signals = append(signals, syscall.SIGHUP)
+	}
+
+	ctx, cancel := signal.NotifyContext(ctx, signals...)
 	context.AfterFunc(ctx, func() { time.AfterFunc(ForceExitDelay, cancel) })
 	return ctx, func() {
 		if ctx.Err() == nil { // after a signal keep the handler, since a duplicate may arrive during cleanup

@@ -26,3 +26,18 @@ func TestDuplicateSignalInterruptsOnce(t *testing.T) {
 		stop()
 	}
 }
+
+// A closed terminal must not leave the partial file of a backup, or the lock of a bucket.
+func TestHangupInterrupts(t *testing.T) {
+	if isUnderNohup {
+		t.Skip("the test runs under nohup")
+	}
+	ctx, stop := Interruptible(t.Context())
+	defer stop()
+
+	if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
+		t.Fatal(err)
+	}
+
+	<-ctx.Done()
+}
