@@ -31,6 +31,8 @@ type diskEngine struct {
 
 	// Inputs of reclaim: bytes written since its last call, and garbage created since its last flush.
 	written, unflushedGarbage atomic.Int64
+	// markedTables keeps markForRewrite from repeating itself while a compaction waits for space.
+	markedTables map[pebble.TableNum]bool
 
 	usageCache    usageCache
 	filters       filterBudget
@@ -46,7 +48,7 @@ func openDisk(o Options, f *failure) (*diskEngine, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &diskEngine{dir: o.Dir, fs: o.FS, lastInventory: new(inventory)}
+	d := &diskEngine{dir: o.Dir, fs: o.FS, lastInventory: new(inventory), markedTables: make(map[pebble.TableNum]bool)}
 	p := pebbleOptions(o, f)
 	p.EventListener.FlushEnd = func(pebble.FlushInfo) { d.tablesChanged.Add(1) }
 	p.EventListener.CompactionEnd = func(pebble.CompactionInfo) { d.tablesChanged.Add(1) }

@@ -1,6 +1,8 @@
 package storage
 
 import (
+	"context"
+	"errors"
 	"math"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -23,6 +25,11 @@ func (s *Store) walked(lower, upper []byte) (entries uint64, err error) {
 
 // Flush flushes the memtable.
 func (s *Store) Flush() error { return s.engine.(*diskEngine).db.Flush() }
+
+// CompactAll moves all entries to the last level.
+func (s *Store) CompactAll(ctx context.Context) error {
+	return errors.Join(s.Flush(), s.engine.(*diskEngine).db.Compact(ctx, []byte{0}, []byte{0xff}, false))
+}
 
 // Compacting returns how many bytes the running compactions have written.
 func (s *Store) Compacting() int64 {

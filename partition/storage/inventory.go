@@ -23,6 +23,8 @@ type tableContent struct {
 	// rawBytes is the size of the table's keys and values before compression. recordBytes and segmentBytes are the
 	// average size of one record and of one segment.
 	rawBytes, recordBytes, segmentBytes int64
+	// pinnedBytes is the part of rawBytes that was written only because a view could see it.
+	pinnedBytes int64
 }
 
 // inventory returns the current inventory. It reads the properties only of tables that are new since the last call.
@@ -64,6 +66,7 @@ const otherEntryBytes = 48
 
 func contentOf(t *pebble.SSTableInfo, p *sstable.Properties) *tableContent {
 	c := &tableContent{entries: int64(p.NumEntries), tallies: talliesOf(t, p), rawBytes: int64(p.RawKeySize + p.RawValueSize)}
+	c.pinnedBytes = int64(p.SnapshotPinnedKeySize + p.SnapshotPinnedValueSize)
 	for _, t := range c.tallies {
 		c.records, c.segments, c.hidden = c.records.plus(t.records), c.segments.plus(t.segments), c.hidden.plus(t.hidden)
 		c.index = c.index.plus(t.index)

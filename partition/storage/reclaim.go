@@ -102,6 +102,9 @@ func (d *diskEngine) reclaim(ctx context.Context, lowSpace bool) error {
 	start := []byte{0}
 	for _, r := range ranges {
 		if r.garbage > r.bytes/divisor && (lowSpace || r.garbage >= minGarbageBytes) {
+			if err := d.markForRewrite(r.unpinned); err != nil {
+				return err
+			}
 			// If space runs out, the range is left for later. The next one may need less.
 			if err := d.db.Compact(ctx, start, r.end, false); err != nil && !errors.Is(err, errNoCompactionSpace) {
 				return err
@@ -119,12 +122,18 @@ func (d *diskEngine) flushGarbage(lowSpace bool, written int64) error {
 	if written > busyBytes {
 		threshold = maxUnflushedGarbage
 	}
-	// When space is low, compactions may be failing, and too many flushes without them would cause a write stall.
-	if garbage < threshold && !(lowSpace && garbage+written > 0) || d.db.Metrics().Levels[0].Sublevels >= l0StopWritesThreshold/2 {
+	isWorthIt := garbage >= threshold || (lowSpace && garbage+written > 0)
+	if !isWorthIt || !d.mayFlush() {
 		return nil
 	}
 	d.unflushedGarbage.Add(-garbage)
 	return d.db.Flush()
+}
+
+// mayFlush reports whether level 0 has room. When space is low, compactions may be failing, and too many flushes without
+// them would cause a write stall.
+func (d *diskEngine) mayFlush() bool {
+	return d.db.Metrics().Levels[0].Sublevels < l0StopWritesThreshold/2
 }
 
 // keyRange is the input of one compaction by reclaim: some tables of the last level, and everything above them. It
@@ -133,6 +142,8 @@ type keyRange struct {
 	end            []byte
 	lastLevel      int64 // bytes in the last level, at least 1
 	bytes, garbage int64 // in all levels
+	// unpinned has the tables of the last level that keep data for views that are closed by now.
+	unpinned []pebble.SSTableInfo
 }
 
 // rangesWithGarbage splits the key space into ranges, and attributes the tables above the last level to them.
@@ -148,13 +159,25 @@ func (d *diskEngine) rangesWithGarbage(withOverwritten bool) ([]keyRange, error)
 	const last = numLevels - 1
 	ranges := rangesOf(tables[last], min(maxStepBytes, free/stepDivisor))
 	all, views := d.inventory(), d.db.Metrics().Snapshots
+	// A compaction of a table that is newer than an open view would keep what the view can see.
+	isCompactable := func(t pebble.SSTableInfo) bool {
+		isPinned := views.Count > 0 && views.EarliestSeqNum <= t.LargestSeqNum
+		return all.tables[t.FileNum] != nil && !isPinned
+	}
+
+	for _, t := range tables[last] {
+		if isCompactable(t) && all.tables[t.FileNum].pinnedBytes > 0 {
+			r := &ranges[rangeOf(ranges, t.Largest.UserKey)]
+			r.garbage += all.tables[t.FileNum].pinnedBytes
+			r.unpinned = append(r.unpinned, t)
+		}
+	}
+
 	for _, t := range slices.Concat(tables[:last]...) {
-		content := all.tables[t.FileNum]
-		// Skip tables that are newer than an open view. A compaction would keep what the view can see and move the
-		// deletes to the last level, where nothing would compact them again.
-		if content == nil || views.Count > 0 && views.EarliestSeqNum <= t.LargestSeqNum {
+		if !isCompactable(t) {
 			continue
 		}
+		content := all.tables[t.FileNum]
 		garbage := all.deletedBy(content) + int64(float64(t.TableStats.RangeDeletionsBytesEstimate)*all.compression())
 		if withOverwritten {
 			garbage += content.rawBytes / overwriteDivisor

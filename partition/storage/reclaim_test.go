@@ -71,7 +71,7 @@ func TestReclaimFreesTrimmedLog(t *testing.T) {
 	m.reclaimTo(20_000)
 }
 
-// A compaction keeps what a view can see. Once that is in the last level, nothing would compact it again.
+// A compaction keeps what a view can see. So it would have to be repeated.
 func TestReclaimWaitsForOpenView(t *testing.T) {
 	m := newMeasured(t)
 	m.load("a/", 20_000, 20)
@@ -150,5 +150,25 @@ func TestReclaimStaysOutOfReserveOnDisk70PercentFull(t *testing.T) {
 	m.reclaimTo(values * size * 3 / 4)
 	if peak.Load() == 0 || peak.Load() > available {
 		t.Errorf("compactions took %d bytes at once, want at most %d", peak.Load(), available)
+	}
+}
+
+// Pebble's own compactions do not wait for a view, and take both versions of a key to the last level.
+func TestReclaimFreesWhatViewHasPinned(t *testing.T) {
+	const keys, size = 4000, 1000
+	for _, restart := range []bool{false, true} {
+		m := newMeasured(t)
+		m.load("a/", keys, size)
+		m.settle()
+		view := m.View(m.slots[0])
+		m.load("a/", keys, size)
+		must(t, m.CompactAll(t.Context()))
+
+		must(t, view.Close())
+		if restart {
+			m.restart()
+		}
+
+		m.reclaimTo(keys * size * 12 / 10)
 	}
 }
