@@ -52,7 +52,7 @@ type Config struct {
 	// AdmitChunk reports whether a chunk of that size may be stored in a partition's replica. A refused chunk is
 	// dropped, as if the network had lost it. Nil: all are admitted. It is called from any goroutine.
 	AdmitChunk func(m *partition.Map, p partition.ID, bytes int) bool
-	// HasSpareSpace reports whether more is free than clients and repairs may need. Only then does the node keep views
+	// HasSpareSpace reports whether more is free than clients and urgent repairs need. Only then does the node keep views
 	// for consistent backups. Nil: always. It is called from any goroutine.
 	HasSpareSpace func() bool
 	// IndexRoom returns by how many bytes the key index may grow. Below 0, the index is dropped. Nil: there is no limit.

@@ -17,7 +17,7 @@ import (
 // journalBoundInterval is how often journals are checked against their limits.
 const journalBoundInterval = 5 * time.Second
 
-// keepsJournals reports whether this node keeps journals now. They give way before a repair or a client would be refused.
+// keepsJournals reports whether this node keeps journals now. They give way to clients and urgent repairs.
 func (c *Config) keepsJournals() bool {
 	return c.IsBackedUp != nil && c.IsBackedUp() && c.HasSpareSpace()
 }

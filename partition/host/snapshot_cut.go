@@ -59,7 +59,7 @@ var (
 // cuts holds this node's parts of consistent cuts.
 //
 // A view on disk pins all that is overwritten in the whole store, which in a long backup may be more than is free. So
-// the views go as soon as the free space is down to the reserves, before a repair or a client would be refused.
+// the views go before a client would be refused for lack of space.
 type cuts struct {
 	snapshots *snapshots
 	core      *lockedCore

@@ -27,18 +27,20 @@ const (
 	testReserve = testDisk / 8
 )
 
-// sizedDisk is a disk on which a node's live data take space, and nothing else does.
+// sizedDisk is a disk on which a node's live data take space, and of its files nothing else does.
 type sizedDisk struct {
 	vfs.FS
 	node func() *Node
 	size atomic.Int64
+	// foreign is what other programs take.
+	foreign atomic.Int64
 	// minFree is the least free space that the node has seen.
 	minFree atomic.Int64
 }
 
 func (d *sizedDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	size := d.size.Load()
-	free := size
+	free := size - d.foreign.Load()
 	if n := d.node(); n != nil {
 		if h := n.membership().Host(); h != nil && h.Map() != nil {
 			for p := range h.Map().Table {
@@ -49,6 +51,13 @@ func (d *sizedDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	}
 	d.minFree.Store(min(d.minFree.Load(), free))
 	return vfs.DiskUsage{AvailBytes: uint64(max(free, 0)), TotalBytes: uint64(size)}, nil
+}
+
+// leaveFree lets other programs take all but so many bytes, and waits until the node has noticed.
+func (d *sizedDisk) leaveFree(bytes int64) {
+	usage, _ := d.GetDiskUsage("")
+	d.foreign.Add(int64(usage.AvailBytes) - bytes)
+	time.Sleep(5 * time.Second)
 }
 
 // startSized starts a node with a disk of that size, which joins node a.

@@ -325,3 +325,19 @@ func TestJournalOfDeadBackupIsBounded(t *testing.T) {
 		expectJournal("eight days after the last mark", 0, 0)
 	})
 }
+
+func TestIncrementsGoOnInsideRepairReserve(t *testing.T) {
+	t.Parallel()
+	runSim(t, func(c *cluster) {
+		c.partitions = 1
+		disk := c.startSized("a", testDisk)
+		ch := c.newChain("k")
+		ch.mustAdd("a")
+
+		disk.leaveFree(testReserve + testReserve/2)
+		c.put("a", "k", contentOf("v"))
+		c.outrunLogs("a")
+
+		ch.expectIncrement("a", "the disk has filled", 1)
+	})
+}

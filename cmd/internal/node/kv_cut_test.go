@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 )
 
 func TestConsistentBackupGivesWayBeforeClientsAreRefused(t *testing.T) {
@@ -25,14 +24,7 @@ func TestConsistentBackupGivesWayBeforeClientsAreRefused(t *testing.T) {
 		snapshot := "/db?snapshot&prefix=k&partition=0&view=" + opened.Views[0]
 		request("GET", snapshot, http.StatusOK, "")
 
-		// Fill the disk to the middle of the repair reserve, by measurement, since the bytes of a value on disk vary.
-		for _, key := range numbered("large", 2*testDisk/testValue) {
-			usage, _ := disk.GetDiskUsage("")
-			if usage.AvailBytes > testReserve+testReserve/2 {
-				c.fill([]string{key}, 10*time.Millisecond)
-			}
-		}
-		time.Sleep(time.Second)
+		disk.leaveFree(testReserve+testReserve/10)
 		request("GET", snapshot, http.StatusGone, "low on space")
 		request("POST", "/dht/backup", http.StatusServiceUnavailable, "take a plain backup")
 		request("GET", "/db?snapshot&prefix=k&partition=0", http.StatusOK, "")

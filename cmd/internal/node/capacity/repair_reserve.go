@@ -14,7 +14,7 @@ import (
 //
 // Clients are refused when only the disk reserve is free (limits.Disk). New replicas stop earlier, at the
 // repair reserve, so a repair never takes the space that clients need. A node in memory has both, too. Only
-// a replica that writes wait for may use the repair reserve (urgent_repair.go).
+// a replica that writes wait for may use the repair reserve (urgent_repair.go). Backups borrow it.
 //
 // The node enforces this itself, chunk by chunk (Admits). It also tells the cluster how many replicas fit
 // (replica_limit.go), so that placement puts the others elsewhere, or lets them wait.
@@ -24,6 +24,9 @@ const (
 	// same disk does not count, so an empty cluster works on any disk.
 	repairReserveShare      = 8
 	maxDefaultRepairReserve = 8 << 30
+	// Backups leave the last part of the repair reserve free, for what clients write until pinned space has come back.
+	backupMarginShare = 8
+	maxBackupMargin   = 256 << 20
 	// maxAmplification caps the estimated space amplification. A small store is mostly log files or unused memory,
 	// which do not grow with the replicas.
 	maxAmplification = 2
@@ -68,10 +71,17 @@ func (mgr *Manager) headroom() (bytes int64, bounded bool) {
 	return int64(min(free, math.MaxInt64/2)) - int64(s.Reserve) - mgr.repairReserve.Load(), true
 }
 
-// HasHeadroom is host.Config.HasSpareSpace.
-func (mgr *Manager) HasHeadroom() bool {
+// HasRoomForBackups is host.Config.HasSpareSpace. Repairs fill a node right up to its repair reserve, so backups must go
+// on inside it. They give way shortly before clients would be refused, and to a replica that writes wait for.
+func (mgr *Manager) HasRoomForBackups() bool {
 	room, bounded := mgr.headroom()
-	return !bounded || room > 0
+	if !bounded || room > 0 {
+		return true
+	}
+
+	reserve := mgr.repairReserve.Load()
+	margin := min(reserve/backupMarginShare, maxBackupMargin)
+	return room+reserve > margin && !mgr.refusedUrgent.Load()
 }
 
 // Admits returns host.Config.AdmitChunk for the membership with this id. A replica that has been in sync always

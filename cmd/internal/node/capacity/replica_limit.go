@@ -140,12 +140,13 @@ func (l *replicaLimiter) shouldDiscard(o occupancy, now time.Time) bool {
 // adjustLimit proposes another replica limit if the limiter wants one.
 func (mgr *Manager) adjustLimit(ctx context.Context, mbr *member.Member, h *host.Host, l *replicaLimiter) {
 	m := h.Map()
+	refusedUrgent := mgr.refusedUrgent.Swap(false) // also on a leaving node, since backups wait for it
 	self, isPeer := m.Peer(mbr.Record.Node)
 	if !isPeer || self.State == partition.Leaving || m.Level < partition.CapacityLevel {
 		return
 	}
 	headroom, bounded := mgr.headroomWithoutIndex()
-	o := occupancy{headroom: headroom, repairReserve: mgr.repairReserve.Load(), refusedUrgent: mgr.refusedUrgent.Swap(false)}
+	o := occupancy{headroom: headroom, repairReserve: mgr.repairReserve.Load(), refusedUrgent: refusedUrgent}
 	o.refused = mgr.refused.Swap(false) || o.refusedUrgent
 	if !self.Limited && headroom >= 0 && !o.refused {
 		return
