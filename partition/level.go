@@ -59,6 +59,9 @@ const ScheduleLevel Level = 8
 // RollbackLevel introduces the messages by which a replica tells a restarted primary whether it is ahead.
 const RollbackLevel Level = 8
 
+// PieceLevel introduces full backups in pieces. After a rollback, an older release could not continue their repository.
+const PieceLevel Level = 8
+
 // CheckLevel fails if the cluster has not reached a feature level, and names the nodes that hold it back. The error is
 // both ErrUnavailable and errors.ErrUnsupported, so that clients can tell that a retry will not help.
 func (m *Map) CheckLevel(level Level) error {

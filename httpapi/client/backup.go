@@ -123,6 +123,9 @@ func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error)
 		if writeErr == nil {
 			done, keys = done+1, keys+written
 		}
+		if writeErr == nil && b.isNewInPiece(job.partition) {
+			b.piece.Took(job.partition, written)
+		}
 		job.done <- writeErr
 		if writeErr == nil && options.Progress != nil {
 			options.Progress(done, len(plan.primaries), keys)
@@ -145,7 +148,8 @@ type backup struct {
 	left  bool     // see OpenedBackup.Left
 
 	isIncrement bool
-	changes     []string // openedCut.Changes, for an increment
+	changes     []string         // openedCut.Changes, for an increment
+	piece       backupfile.Piece // nil unless the increment is one
 
 	start           time.Time
 	budget          *spoolBudget
@@ -155,19 +159,31 @@ type backup struct {
 
 func (b *backup) isUnchanged(p int) bool { return b.changes != nil && b.changes[p] == "" }
 
+// isNewInPiece reports whether a partition is read whole or not at all, as the piece has room.
+func (b *backup) isNewInPiece(p int) bool { return b.piece != nil && b.piece.Lacks(p) }
+
 // writeJob is a stream's request to write one partition to the file.
 type writeJob struct {
-	write func(io.Writer) (keys int, err error)
-	done  chan error
+	partition int
+	write     func(io.Writer) (keys int, err error)
+	done      chan error
 }
 
 // readAll returns when all partitions are written, or one has failed for good.
 func (b *backup) readAll(ctx context.Context) error {
+	err := b.readThose(ctx, func(p int) bool { return !b.isUnchanged(p) && !b.isNewInPiece(p) })
+	if err != nil || b.piece == nil {
+		return err
+	}
+	return b.readThose(ctx, b.isNewInPiece)
+}
+
+func (b *backup) readThose(ctx context.Context, isWanted func(p int) bool) error {
 	unread := make(map[*member]chan int)
 	for primary, partitions := range b.plan.partitions {
 		unread[primary] = make(chan int, len(partitions))
 		for _, p := range partitions {
-			if !b.isUnchanged(p) {
+			if isWanted(p) {
 				unread[primary] <- p
 			}
 		}
@@ -187,6 +203,10 @@ func (b *backup) readAll(ctx context.Context) error {
 func (b *backup) readEach(ctx context.Context, stream *retrier, partitions <-chan int) error {
 	read := b.readSpooled
 	for p := range partitions {
+		if b.isNewInPiece(p) && !b.piece.HasRoom() {
+			return nil
+		}
+
 		err := stream.run(ctx, func(node *Client) error {
 			err := read(ctx, stream, node, p)
 			if err == errSpoolFull {
@@ -226,7 +246,7 @@ func (b *backup) readSpooled(ctx context.Context, stream *retrier, node *Client,
 	if err != io.EOF {
 		return err
 	}
-	return b.writeSerially(stream, func(w io.Writer) (int, error) {
+	return b.writeSerially(stream, p, func(w io.Writer) (int, error) {
 		_, err := io.Copy(w, spooled.reader())
 		return resp.keys, err
 	})
@@ -234,7 +254,7 @@ func (b *backup) readSpooled(ctx context.Context, stream *retrier, node *Client,
 
 // readDirectly is readSpooled without a spool. After an error, part of the partition may be in the file.
 func (b *backup) readDirectly(ctx context.Context, stream *retrier, node *Client, p int) error {
-	return b.writeSerially(stream, func(w io.Writer) (int, error) {
+	return b.writeSerially(stream, p, func(w io.Writer) (int, error) {
 		start := time.Now()
 		resp, err := b.open(ctx, node, p)
 		stream.start = stream.start.Add(-time.Since(start)) // writeSerially exempts the whole job, but this part does count
@@ -271,7 +291,7 @@ func (b *backup) request(ctx context.Context, node *Client, p int) (*snapshotRes
 	if b.views == nil {
 		return node.snapshot(ctx, p, b.Prefix, "")
 	}
-	if b.changes != nil {
+	if b.changes != nil && !b.isNewInPiece(p) {
 		resp, err := node.snapshot(ctx, p, b.Prefix, b.changes[p])
 		if !hasCode(err, errcode.ChangesLost) {
 			return resp, err
@@ -281,8 +301,8 @@ func (b *backup) request(ctx context.Context, node *Client, p int) (*snapshotRes
 }
 
 // writeSerially runs write on the goroutine of writeTo, which owns the file, and returns its error.
-func (b *backup) writeSerially(stream *retrier, write func(io.Writer) (keys int, err error)) error {
-	job, start := writeJob{write, make(chan error)}, time.Now()
+func (b *backup) writeSerially(stream *retrier, p int, write func(io.Writer) (keys int, err error)) error {
+	job, start := writeJob{p, write, make(chan error)}, time.Now()
 	b.jobs <- job
 	err := <-job.done
 	stream.start = stream.start.Add(time.Since(start)) // a slow writer does not count towards retryTimeout

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/errcode"
+	"pipelinedht/httpapi/record/backupfile"
 	"pipelinedht/partition"
 )
 
@@ -188,7 +189,11 @@ func (cut *Cut) Backup(ctx context.Context, w io.Writer, options BackupOptions) 
 // Increment is like Backup, but writes only the keys that were written or deleted after CutOptions.Since, and counts both.
 // A partition whose changes are not known is written whole. The result is a part of a repository, which OpenBackup refuses.
 func (cut *Cut) Increment(ctx context.Context, w io.Writer, options BackupOptions) (keys int, err error) {
-	return cut.write(ctx, w, &backup{BackupOptions: options, isIncrement: true, changes: cut.opened.Changes})
+	piece, isPiece := w.(backupfile.Piece) // only the command line writes those
+	if isPiece && cut.plan.level < partition.PieceLevel {
+		return 0, backupfile.ErrNoPieces
+	}
+	return cut.write(ctx, w, &backup{BackupOptions: options, isIncrement: true, changes: cut.opened.Changes, piece: piece})
 }
 
 func (cut *Cut) write(ctx context.Context, w io.Writer, b *backup) (keys int, err error) {

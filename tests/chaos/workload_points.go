@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -31,6 +33,10 @@ type restorePoints struct {
 	points, increments, failed int
 	changed, held              int // the keys in all increments, and in their full backups
 	violations, failures       findings
+
+	inPieces  int           // full points
+	isFilling bool          // a full backup lacks pieces
+	fullTime  time.Duration // what the last full backup of a cut has taken
 
 	latest *checkedPoint
 	sample *checkedPoint // a random one from before the workload stopped
@@ -63,6 +69,9 @@ func (w *workload) addPoints(ctx context.Context, c *clients.Client) {
 			if c.Rand.IntN(max(w.points.points, 1)) == 0 {
 				w.points.sample = w.points.latest
 			}
+			if err := w.points.addPieces(ctx, m, c.Rand); err != nil && ctx.Err() == nil {
+				w.points.failures.addf("a piece through %s: %v", m.Name, err)
+			}
 		})
 	}
 }
@@ -71,6 +80,7 @@ func (w *workload) addPoints(ctx context.Context, c *clients.Client) {
 type cutRecorder struct {
 	client *client.Client
 	file   bytes.Buffer // of the last cut
+	took   time.Duration
 }
 
 // OpenCut implements repository.Cluster.
@@ -84,6 +94,7 @@ func (r *cutRecorder) OpenCut(ctx context.Context, options client.CutOptions) (*
 		cut.Close()
 		return nil, err
 	}
+	r.took = time.Since(cut.Time)
 	return cut, nil
 }
 
@@ -101,7 +112,13 @@ func (p *restorePoints) add(ctx context.Context, through *member) (added reposit
 	defer writer.Close()
 	recorder := &cutRecorder{client: client.New(*through.listenAddr.Load())}
 	defer recorder.client.Close()
-	added, err = writer.Add(ctx, recorder, repository.AddOptions{Prefix: p.prefix})
+
+	options := repository.AddOptions{Prefix: p.prefix}
+	added, err = writer.Add(ctx, recorder, options)
+	p.isFilling = errors.Is(err, repository.ErrNeedsPieces)
+	if p.isFilling {
+		added, err = writer.AddIncrement(ctx, recorder, options)
+	}
 	if err != nil {
 		return added, err
 	}
@@ -116,6 +133,10 @@ func (p *restorePoints) add(ctx context.Context, through *member) (added reposit
 	}
 	p.latest = &checkedPoint{added.Point, state}
 	p.points++
+	p.fullTime = recorder.took
+	if _, err := os.Stat(filepath.Join(p.dir, filepath.Dir(added.ID), "pieces")); err == nil && added.Full {
+		p.inPieces++
+	}
 	if !added.Full {
 		p.increments++
 		p.changed += added.Keys
@@ -151,8 +172,12 @@ func (r *run) checkPoints() {
 	p, through := r.workload.points, r.cluster.members[0]
 	ctx, cancel := context.WithTimeout(context.Background(), fullReadTimeout)
 	defer cancel()
+	random := rand.New(rand.NewPCG(1, 0))
 	r.awaitBackup("increment", func() error {
 		added, err := p.add(ctx, through)
+		if errors.Is(err, repository.ErrNeedsPieces) {
+			return errors.Join(err, p.addPieces(ctx, through, random))
+		}
 		if err == nil && added.Full {
 			return errors.New("the point is full: " + added.WhyFull)
 		}
@@ -162,8 +187,9 @@ func (r *run) checkPoints() {
 		r.log("a restore point failed at %s", text)
 	}
 	r.Points, r.Increments = p.points, p.increments
-	r.recordResult(p.violations, fmt.Sprintf("%d restore points equal the full backup of their cut; %d were increments, with %d of %d keys; %d failed",
-		p.points, p.increments, p.changed, p.held, p.failed))
+	r.recordResult(p.violations, fmt.Sprintf("%d restore points equal the full backup of their cut; %d were increments, with %d of %d keys; "+
+		"%d were made in pieces; %d failed",
+		p.points, p.increments, p.changed, p.held, p.inPieces, p.failed))
 }
 
 // checkExactRestore checks the whole repository, and sets the cluster back to a random point. So it is the last check.

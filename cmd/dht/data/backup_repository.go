@@ -36,6 +36,7 @@ type repositoryBackup struct {
 
 	points     int // added so far
 	nextExpiry time.Time
+	filled     <-chan error // nil unless pieces are being added in the background
 }
 
 func (b *backup) toRepository(ctx context.Context, c *client.Client, location string) error {
@@ -53,6 +54,15 @@ func (b *backup) toRepository(ctx context.Context, c *client.Client, location st
 	if b.every == 0 {
 		return r.addPoint(ctx)
 	}
+
+	writer.MaxVerifyWait = r.pieceTime()
+	ctx, stop := context.WithCancel(ctx)
+	defer func() {
+		stop()
+		if r.filled != nil {
+			<-r.filled
+		}
+	}()
 	return r.repeat(ctx)
 }
 
@@ -75,6 +85,11 @@ func (r *repositoryBackup) repeat(ctx context.Context) error {
 		}
 		select {
 		case <-due:
+		case err := <-r.filled:
+			r.filled = nil
+			if errors.Is(err, objstore.ErrLockLost) {
+				return err
+			}
 		case <-ctx.Done():
 		}
 	}
@@ -84,21 +99,82 @@ func (r *repositoryBackup) repeat(ctx context.Context) error {
 	return nil
 }
 
-// addPoint adds one point, tells the cluster, applies --keep, and prints the result.
+// addPoint adds the point that is due. While a full one is not ready, or fails, the previous chain gets an increment.
 func (r *repositoryBackup) addPoint(ctx context.Context) error {
-	progress := r.startProgress(r.client)
-	options := repository.AddOptions{Prefix: r.prefix, Full: r.full && r.points == 0, Progress: progress.show, Retrying: progress.beginAnew}
+	if r.filled != nil {
+		return r.addIncrementMeanwhile(ctx)
+	}
+
+	for {
+		added, err := r.save(ctx, r.writer.Add)
+		if err == nil {
+			return r.finishPoint(ctx, added)
+		}
+		needsPieces := errors.Is(err, repository.ErrNeedsPieces)
+		_, hasFullFailed := errors.AsType[repository.FullError](err)
+		if ctx.Err() != nil || !(needsPieces || hasFullFailed) {
+			return err
+		}
+
+		incrementErr := r.addIncrementMeanwhile(ctx)
+		if !needsPieces {
+			return fmt.Errorf("the full backup has failed: %w", err)
+		}
+		if r.every != 0 {
+			r.startFill(ctx)
+			return incrementErr
+		}
+		if err := r.fill(ctx); err != nil {
+			return fmt.Errorf("%w; the next backup goes on from the pieces that are saved", err)
+		}
+	}
+}
+
+// addIncrementMeanwhile adds an increment if a chain can take one.
+func (r *repositoryBackup) addIncrementMeanwhile(ctx context.Context) error {
+	added, err := r.save(ctx, r.writer.AddIncrement)
+	switch {
+	case errors.Is(err, repository.ErrNeedsPieces):
+		return nil
+	case err != nil:
+		return err
+	case r.every == 0: // scripts expect one line, which is that of the full point
+		r.Warnf("until the full backup is complete, the last point is the increment of %s", added.Time.Format(repository.TimeFormat))
+		return nil
+	}
+	return r.finishPoint(ctx, added)
+}
+
+func (r *repositoryBackup) addOptions() repository.AddOptions {
+	options := repository.AddOptions{Prefix: r.prefix, Full: r.full && r.points == 0, PieceTime: r.pieceTime()}
 	if _, err := os.Stat(r.location); err == nil {
 		options.TempDir = r.location // it has space for a backup, while TMPDIR may be a tmpfs
 	}
-	added, err := r.writer.Add(ctx, r.client, options)
+	return options
+}
+
+type addFunc func(context.Context, repository.Cluster, repository.AddOptions) (repository.Added, error)
+
+// save adds one point, and tells the cluster.
+func (r *repositoryBackup) save(ctx context.Context, add addFunc) (repository.Added, error) {
+	progress := r.startProgress(r.client)
+	options := r.addOptions()
+	options.Progress = progress.show
+	options.Retrying = progress.beginAnew
+	added, err := add(ctx, r.client, options)
 	progress.clear()
 	if err != nil {
-		return err
+		return added, err
 	}
+
 	r.points++
 	r.warnAbout(added)
 	r.record(ctx, added)
+	return added, nil
+}
+
+// finishPoint applies --keep, and prints the result.
+func (r *repositoryBackup) finishPoint(ctx context.Context, added repository.Added) error {
 	expired, err := r.expire(ctx)
 	return errors.Join(err, r.printPoint(added, expired))
 }

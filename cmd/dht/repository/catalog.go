@@ -1,13 +1,17 @@
 package repository
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"path"
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"pipelinedht/cmd/dht/objstore"
@@ -23,6 +27,7 @@ const (
 
 const (
 	chainPrefix    = "chain-"
+	piecesFolder   = "pieces/"
 	maxChainNumber = 999_999_999 // as in namePattern
 	timeInID       = "20060102T150405.000Z"
 	// TimeFormat shows the time of a point in full, so that Find gives that point for it.
@@ -30,26 +35,33 @@ const (
 )
 
 // namePattern matches an ID with its chain, index and time, and then the extension.
-var namePattern = regexp.MustCompile(`^(chain-(\d{6}|[1-9]\d{6,8})/(\d{4})-([\dT.]{19}Z)-[0-9a-f]{8})` +
+var namePattern = regexp.MustCompile(`^(chain-(\d{6}|[1-9]\d{6,8})/(?:pieces/)?(\d{4}|[1-9]\d{4,8})-([\dT.]{19}Z)-[0-9a-f]{8})` +
 	`(\.zst|\.json|\.pending|\.expired|\.given-up|\.rolled-back|\.replaced)$`)
 
-// Point is a restore point.
+// Point is a restore point. Within this package it may also be a piece.
 type Point struct {
 	ID   string
 	Time time.Time // of its cut, by the writer's clock
 	Full bool
-	Size int64 // of its own objects
+	Size int64 // of its own objects, and its pieces
 	Err  error // why it cannot be restored, if that is known
 	Loss Loss  // since the point before it, or ""
 
 	chain, index int
 	sizes        map[string]int64 // of the objects that exist, by extension
+	isPiece      bool
+	pieces       chain // of a full point; nil if it was made in one step
 }
 
 func newPoint(chain, index int, at time.Time) Point {
 	at = at.UTC().Truncate(time.Millisecond)
 	id := fmt.Sprintf("%s/%04d-%s-%08x", chainName(chain), index, at.Format(timeInID), rand.Uint32())
 	return Point{ID: id, Time: at, Full: index == 0, chain: chain, index: index}
+}
+
+func newPiece(chain, index int, at time.Time) Point {
+	p := newPoint(chain, index, at)
+	return Point{ID: strings.Replace(p.ID, "/", "/"+piecesFolder, 1), Time: p.Time, chain: chain, index: index, isPiece: true}
 }
 
 func chainName(number int) string { return fmt.Sprintf("%s%06d", chainPrefix, number) }
@@ -63,7 +75,8 @@ func parseName(name string) (p Point, ext string, ok bool) {
 	chain, _ := strconv.Atoi(parts[2]) // the pattern has checked both
 	index, _ := strconv.Atoi(parts[3])
 	at, err := time.Parse(timeInID, parts[4])
-	return Point{ID: parts[1], Time: at, Full: index == 0, chain: chain, index: index}, parts[5], err == nil
+	isPiece := strings.Contains(name, piecesFolder)
+	return Point{ID: parts[1], Time: at, Full: index == 0 && !isPiece, chain: chain, index: index, isPiece: isPiece}, parts[5], err == nil
 }
 
 // Kind returns "full" or "increment".
@@ -79,6 +92,26 @@ func (p Point) has(ext string) bool {
 	return ok
 }
 
+// isUnfinished reports whether a point's objects are garbage. An older release that deletes a point leaves its Loss.
+func (p Point) isUnfinished() bool {
+	isStrayMarker := p.markedLoss() != "" && len(p.sizes) == 1
+	return isStrayMarker || (p.has(pendingExt) && !p.has(manifestExt))
+}
+
+// isBeingDeleted reports whether the deletion of a point's chain has begun. The marker alone does not tell, because it
+// stays in a copy of the repository that takes no deletes.
+func (p Point) isBeingDeleted() bool {
+	return p.has(expiredExt) && !(p.has(manifestExt) && p.has(dataExt))
+}
+
+// withPieces returns the points, each after its pieces.
+func withPieces(points []Point) (all []Point) {
+	for _, p := range points {
+		all = append(append(all, p.pieces...), p)
+	}
+	return all
+}
+
 // names returns the names of those objects that exist.
 func (p Point) names(exts ...string) (names []string) {
 	for _, ext := range exts {
@@ -89,14 +122,15 @@ func (p Point) names(exts ...string) (names []string) {
 	return names
 }
 
-// chain is the points with one chain number, by index. It is not empty.
+// chain is the points with one chain number, or its pieces, by index.
 type chain []Point
 
 func (c chain) last() Point { return c[len(c)-1] }
 
+// size leaves out the pieces of a full point.
 func (c chain) size() (size int64) {
 	for _, p := range c {
-		size += p.Size
+		size += p.Size - p.pieces.size()
 	}
 	return size
 }
@@ -111,10 +145,12 @@ func (c chain) findMissing() {
 			cause = missing(p.ID + manifestExt)
 		case !p.has(dataExt):
 			cause = missing(p.ID + dataExt)
+		case p.pieces != nil && p.pieces.last().Err != nil:
+			cause = p.pieces.last().Err
 		case p.index <= nextIndex:
 			nextIndex, cause = p.index+1, nil
 		case cause == nil:
-			cause = missing(fmt.Sprintf("%s/%04d-*", chainName(p.chain), nextIndex))
+			cause = missing(fmt.Sprintf("%s/%04d-*", path.Dir(p.ID), nextIndex))
 		}
 		c[i].Err = cause
 	}
@@ -124,8 +160,28 @@ func (c chain) findMissing() {
 type catalog struct {
 	chains    []chain // oldest first
 	lastChain int     // the highest number in use, garbage included
-	// What the writer deletes: first the garbage, and then the markers that tell it from damage.
-	garbage, markers []string
+	trash     trash
+
+	// The pieces of lastChain, if it has no point yet. Their trash is apart, because Fill may be writing one of them.
+	pieces     chain
+	pieceTrash trash
+}
+
+// trash is what the writer deletes: first the garbage, and then the markers that tell it from damage.
+type trash struct{ garbage, markers []string }
+
+// sift returns the points that count, and takes the objects of the others. If isDead, none counts.
+func (t *trash) sift(points []Point, isDead bool) (kept chain) {
+	for _, p := range points {
+		p.Loss = p.markedLoss()
+		t.markers = append(t.markers, p.names(pendingExt, expiredExt)...)
+		if isDead || p.isUnfinished() {
+			t.garbage = append(t.garbage, p.names(manifestExt, dataExt, p.Loss.ext())...)
+		} else {
+			kept = append(kept, p)
+		}
+	}
+	return kept
 }
 
 // readCatalog lists the chains whose names start with prefix.
@@ -134,8 +190,21 @@ func readCatalog(ctx context.Context, store objstore.Store, prefix string) (*cat
 	if err != nil {
 		return nil, err
 	}
-	var points []Point
-	isExpired := make(map[int]bool)
+
+	c := new(catalog)
+	byChain := make(map[int][]Point)
+	for _, p := range pointsOf(objects) {
+		byChain[p.chain] = append(byChain[p.chain], p)
+		c.lastChain = max(c.lastChain, p.chain)
+	}
+	for _, number := range slices.Sorted(maps.Keys(byChain)) {
+		c.addChain(byChain[number])
+	}
+	return c, nil
+}
+
+// pointsOf groups the objects of a listing by their IDs.
+func pointsOf(objects []objstore.Object) (points []Point) {
 	for _, object := range objects {
 		p, ext, ok := parseName(object.Name)
 		if !ok {
@@ -148,37 +217,39 @@ func readCatalog(ctx context.Context, store objstore.Store, prefix string) (*cat
 		last := &points[len(points)-1]
 		last.sizes[ext] = object.Size
 		last.Size += object.Size
-		if ext == expiredExt {
-			isExpired[p.chain] = true
-		}
 	}
-	slices.SortStableFunc(points, func(a, b Point) int { return a.chain - b.chain }) // numbers may outgrow their padding
-
-	c := new(catalog)
-	for _, p := range points {
-		c.add(p, isExpired[p.chain])
-	}
-	for _, chain := range c.chains {
-		chain.findMissing()
-	}
-	return c, nil
+	return points
 }
 
-func (c *catalog) add(p Point, isExpired bool) {
-	c.lastChain = p.chain
-	c.markers = append(c.markers, p.names(pendingExt, expiredExt)...)
-	isUnfinished := p.has(pendingExt) && !p.has(manifestExt)
-	p.Loss = p.markedLoss()
-	isStrayMarker := p.Loss != "" && len(p.sizes) == 1 // an older release has deleted the rest
-	newest := len(c.chains) - 1
-	switch {
-	case isExpired, isUnfinished, isStrayMarker:
-		c.garbage = append(c.garbage, p.names(manifestExt, dataExt, p.Loss.ext())...)
-	case newest >= 0 && c.chains[newest].last().chain == p.chain:
-		c.chains[newest] = append(c.chains[newest], p)
-	default:
-		c.chains = append(c.chains, chain{p})
+// addChain takes all points and pieces with one chain number.
+func (c *catalog) addChain(all []Point) {
+	slices.SortStableFunc(all, func(a, b Point) int { return cmp.Compare(a.index, b.index) }) // numbers may outgrow their padding
+	var points, pieces chain
+	for _, p := range all {
+		if p.isPiece {
+			pieces = append(pieces, p)
+		} else {
+			points = append(points, p)
+		}
 	}
+
+	isExpired := slices.ContainsFunc(points, Point.isBeingDeleted)
+	points = c.trash.sift(points, isExpired)
+	if isFilling := points == nil && !isExpired && all[0].chain == c.lastChain; isFilling {
+		c.pieces = c.pieceTrash.sift(pieces, false)
+		c.pieces.findMissing()
+		return
+	}
+
+	pieces = c.trash.sift(pieces, points == nil)
+	if points == nil {
+		return
+	}
+	pieces.findMissing()
+	points[0].pieces = pieces
+	points[0].Size += pieces.size()
+	points.findMissing()
+	c.chains = append(c.chains, points)
 }
 
 // List returns the points, oldest first. It reads no object, so it finds missing objects but not damaged ones.

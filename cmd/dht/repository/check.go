@@ -36,13 +36,14 @@ func Check(ctx context.Context, store objstore.Store, progress func(done, total 
 
 // verify reads whole chains. It sets the Err of each point to the damage of its own objects, or else to that of its parent.
 func verify(ctx context.Context, store objstore.Store, points []Point, progress func(done, total int64)) error {
-	all, err := readManifests(ctx, store, points)
+	stored := withPieces(points)
+	all, err := readManifests(ctx, store, stored)
 	if err != nil {
 		return err
 	}
 	damage := make(map[string]error) // by ID
 	var readable []*manifest
-	for _, p := range points {
+	for _, p := range stored {
 		m, err := all.get(p.ID)
 		damage[p.ID] = err
 		if err == nil {

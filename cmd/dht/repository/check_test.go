@@ -108,7 +108,7 @@ func TestManifestFromElsewhereLeadsNowhere(t *testing.T) {
 		func(m *manifest) { m.Cluster = "another" },
 		func(m *manifest) { m.Partitions = 1 << 30 },
 		func(m *manifest) { m.Data.Size = -1 },
-		func(m *manifest) { m.Format++ },
+		func(m *manifest) { m.Format = piecesFormat + 1 },
 	} {
 		w := whole.clone(t)
 		m, err := readManifest(t.Context(), w.store, p)

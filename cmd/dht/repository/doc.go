@@ -17,11 +17,26 @@
 // a listing shows all points, and no name is used twice. The two numbers order the points, whatever the clock does.
 // Objects with other names are never read or deleted.
 //
+// # Pieces
+//
+// A large full backup is made in pieces, each from a cut of its own, while the previous chain goes on growing:
+//
+//	chain-000008/pieces/0000-20261227T070000.310Z-1b6f22d0.zst   some partitions; with a manifest, like a point
+//	chain-000008/pieces/0001-20261227T070031.544Z-c90a7e35.zst   their changes, and some more partitions
+//	chain-000008/0000-20261227T070102.108Z-4d81f7b2.zst          the changes of all, after backupfile.PiecesNotice
+//
+// Invariant: the pieces up to any one hold their partitions exactly as of its cut. So once they have all partitions, an
+// increment on them is a full point. Its cut is opened after the last point of the previous chain, which keeps the order.
+//
+// A piece is no point. Pieces without a point are resumed if their chain has the highest number, and otherwise garbage.
+// Older releases do not see pieces, and refuse the manifest of every point that needs them.
+//
 // # Crashes
 //
 // A writer stores the pending marker, the data and the manifest, in this order, and then deletes the marker. The manifest
 // is the commit point. Data without a manifest is garbage if it has a marker. Otherwise its manifest was lost, which is
-// reported. Likewise a chain is marked as expired before its first object is deleted, and that marker goes last.
+// reported. Likewise a chain is marked as expired before its first object is deleted, and that marker goes last. It
+// counts only once the chain's first point has lost an object.
 //
 // # A writer that has lost its lock
 //

@@ -31,6 +31,9 @@ func (w *Writer) Expire(ctx context.Context, keep time.Duration) (points int, er
 		if err := w.putMarker(ctx, old[0].ID+expiredExt); err != nil {
 			return points, err
 		}
+		if err := w.lock.Delete(ctx, old[0].ID+manifestExt); err != nil { // see Point.isBeingDeleted
+			return points, err
+		}
 		points += len(old)
 	}
 	_, err = w.sweep(ctx, chainPrefix)
@@ -61,20 +64,68 @@ func (w *Writer) findExpired(ctx context.Context, chains []chain, keep time.Dura
 	}
 	// Reading a chain back takes as long as a full backup, so it is done only if everything will depend on that one.
 	if len(expired) > 0 && keptWhole < 2 {
-		err = w.verifyNewest(ctx, chains[len(chains)-1])
+		if isWhole, err := w.verifyNewest(ctx, chains[len(chains)-1]); !isWhole {
+			return nil, err
+		}
 	}
-	return expired, err
+	return expired, nil
 }
 
-func (w *Writer) verifyNewest(ctx context.Context, newest chain) error {
-	if err := verify(ctx, w.store, newest, nil); err != nil {
-		return err
+// verification reads a chain back in the background, so that points go on meanwhile.
+type verification struct {
+	number int // of the chain
+	stop   context.CancelFunc
+	done   chan struct{} // closed when the results are set
+
+	damage, err error
+}
+
+// verifyNewest returns false without an error if the result is not known within MaxVerifyWait.
+func (w *Writer) verifyNewest(ctx context.Context, newest chain) (isWhole bool, err error) {
+	if w.verifying == nil || w.verifying.number != newest.last().chain {
+		w.stopVerifying()
+		w.startVerifying(ctx, newest)
 	}
-	w.damage = newest.last().Err
+	v := w.verifying
+
+	var timeout <-chan time.Time
+	if w.MaxVerifyWait != 0 {
+		timeout = time.After(w.MaxVerifyWait)
+	}
+	select {
+	case <-timeout:
+		return false, nil
+	case <-v.done:
+		w.stopVerifying()
+	}
+
+	if v.err != nil {
+		return false, v.err
+	}
+	w.damage = v.damage
 	if w.damage != nil {
-		return fmt.Errorf("%w; the older chains stay until there is a new one, as with --full", w.damage)
+		return false, fmt.Errorf("%w; the older chains stay until there is a new one, as with --full", w.damage)
 	}
-	return nil
+	return true, nil
+}
+
+func (w *Writer) startVerifying(ctx context.Context, c chain) {
+	ctx, stop := context.WithCancel(ctx)
+	v := &verification{number: c.last().chain, stop: stop, done: make(chan struct{})}
+	w.verifying = v
+	go func() {
+		defer close(v.done)
+		v.err = verify(ctx, w.store, c, nil)
+		v.damage = c.last().Err
+	}()
+}
+
+func (w *Writer) stopVerifying() {
+	if w.verifying != nil {
+		w.verifying.stop()
+		<-w.verifying.done
+		w.verifying = nil
+	}
 }
 
 // countOld returns how many chains at the start have no point within keep. The newest is never among them. Ages add up

@@ -1,6 +1,9 @@
 package repository
 
 import (
+	"io"
+	"maps"
+	"strings"
 	"testing"
 	"time"
 )
@@ -57,4 +60,46 @@ func TestKeepOutlastsStepsOfTheClock(t *testing.T) {
 			t.Errorf("of points at the hours %v, %d are old, want %d", c.hours, got, c.old)
 		}
 	}
+}
+
+func TestCopyThatTakesNoDeletesKeepsItsChains(t *testing.T) {
+	w := newWorld(t)
+	replica := make(map[string][]byte)
+	w.store.intercept = func(apply func()) error {
+		apply()
+		maps.Copy(replica, w.store.objects)
+		return nil
+	}
+	w.grow("fiFi")
+	w.expectExpires(time.Second, 2)
+
+	w.store = &memoryStore{objects: replica}
+	w.restart()
+	if points := w.expectWhole(); len(points) != 4 {
+		t.Errorf("the copy has %d points, want 4", len(points))
+	}
+	w.grow("F")
+	if points := w.expectWhole(); len(points) != 5 {
+		t.Errorf("after a backup into the copy, it has %d points, want 5", len(points))
+	}
+}
+
+func TestPointsGoOnWhileKeepReadsChainBack(t *testing.T) {
+	w := newWorld(t)
+	w.grow("fF")
+	resume := make(chan struct{})
+	w.writer.store = watchedStore{w.store, func(name string, object io.Reader) io.Reader {
+		if strings.HasSuffix(name, dataExt) {
+			<-resume
+		}
+		return object
+	}}
+
+	w.writer.MaxVerifyWait = time.Nanosecond
+	w.expectExpires(time.Second, 0)
+	w.grow("i")
+
+	close(resume)
+	w.writer.MaxVerifyWait = 0
+	w.expectExpires(time.Second, 1)
 }

@@ -1,17 +1,15 @@
 package repository
 
 import (
-	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"io/fs"
 	"maps"
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -30,7 +28,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func expectError(t *testing.T, err error, text string) {
+func expectError(t testing.TB, err error, text string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), text) {
 		t.Errorf("got %v, want an error with %q", err, text)
@@ -108,6 +106,11 @@ type world struct {
 	times   []time.Time
 	// isUnreliable makes some partitions break off, and some of an increment come whole.
 	isUnreliable bool
+	// voidBefore is the first position that the cluster still accepts.
+	voidBefore int
+	// onRead, if not nil, is called before a cut is read, and may change it or fail.
+	onRead     func(*modelCut) error
+	wholeReads int // of partitions
 }
 
 // newWorld starts with a value that is large beside a few increments, so that chains do not end early.
@@ -130,7 +133,9 @@ func (w *world) clone(t testing.TB) *world {
 	return &c
 }
 
-func (w *world) restart() { w.writer = &Writer{store: w.store, lock: w.store} }
+func (w *world) restart() {
+	w.writer = &Writer{store: w.store, lock: w.store, now: func() time.Time { return w.cut.Time }}
+}
 
 func (w *world) noise(size int) string {
 	value := make([]byte, size)
@@ -140,25 +145,16 @@ func (w *world) noise(size int) string {
 	return string(value)
 }
 
-// add is Writer.Add for the model, a minute later and after one more write.
+// add is Writer.Add for the model.
 func (w *world) add(o AddOptions) (Added, error) {
-	w.cut.Time = w.cut.Time.Add(time.Minute)
-	next, err := w.writer.planNext(w.t.Context(), o, w.cut.Time)
-	if err != nil {
-		return Added{}, err
-	}
-	cut := w.cut
-	cut.Position = strconv.Itoa(len(w.history))
-	w.keys["cut/"+cut.Position] = ""
-	w.history, w.times = append(w.history, maps.Clone(w.keys)), append(w.times, cut.Time)
-	return w.writer.save(w.t.Context(), next, &cut, func(_ context.Context, out io.Writer, isFull bool) (int, error) {
-		if isFull {
-			return w.writeFile(out, nil)
-		}
-		since, _ := strconv.Atoi(next.since)
-		return w.writeFile(out, w.history[since])
-	})
+	return w.writer.add(w.t.Context(), w.open, o, false)
 }
+
+func (w *world) addIncrement() (Added, error) {
+	return w.writer.add(w.t.Context(), w.open, AddOptions{}, true)
+}
+
+func (w *world) fill(o AddOptions) error { return w.writer.fill(w.t.Context(), w.open, o) }
 
 // grow adds a point for each letter: F asks for a full one, f expects one unasked, and i expects an increment.
 func (w *world) grow(kinds string) (last Added) {
@@ -171,66 +167,6 @@ func (w *world) grow(kinds string) (last Added) {
 		last = added
 	}
 	return last
-}
-
-// writeFile writes the changes since before, or a full backup if that is nil.
-func (w *world) writeFile(out io.Writer, before state) (keys int, err error) {
-	file, err := backupfile.NewWriter(out)
-	if err != nil {
-		return 0, err
-	}
-	header := backupfile.Marker{Event: "backup", Format: 1, Cluster: w.cut.Cluster, Partitions: w.cut.Partitions, Time: &w.cut.Time}
-	if before != nil {
-		header.Format = 2
-	}
-	file.WriteMarker(&header)
-	isUnlucky := func() bool { return w.isUnreliable && w.random.IntN(8) == 0 }
-	for _, p := range w.random.Perm(w.cut.Partitions) {
-		for isLast := false; !isLast; {
-			isLast = !isUnlucky()
-			event, text := "changes", w.lines(p, before)
-			if before != nil && text == "" {
-				break
-			}
-			if before == nil || isUnlucky() {
-				event, text = "snapshot", w.lines(p, nil)
-			}
-			if isLast {
-				keys += strings.Count(text, "\n")
-				text += " \n"
-			} else {
-				text = text[:w.random.IntN(len(text)+1)]
-			}
-			fmt.Fprintf(file, `{"event":%q,"partition":%d,"time":%q,"end":" "}%s`, event, p, w.cut.Time.Format(time.RFC3339), text)
-			file.EndLine()
-		}
-	}
-	return keys, file.Finish(keys)
-}
-
-// lines returns how a partition differs from before, with a newline before each line. Each value expires at the end of
-// the century.
-func (w *world) lines(p int, before state) string {
-	var text strings.Builder
-	out := bufio.NewWriter(&text)
-	all := maps.Clone(w.keys)
-	maps.Copy(all, before)
-	for _, key := range slices.Sorted(maps.Keys(all)) {
-		value, exists := w.keys[key]
-		old, existed := before[key]
-		switch {
-		case int(crc32.ChecksumIEEE([]byte(key)))%w.cut.Partitions != p:
-		case !exists:
-			out.WriteString("\n{")
-			record.WriteMember(out, "key", key)
-			out.WriteString(`,"op":"delete"}`)
-		case !existed || old != value:
-			out.WriteString("\n")
-			(&record.Record{Key: key, Value: []byte(value), TTL: endOfCentury.Sub(w.cut.Time)}).Write(out)
-		}
-	}
-	out.Flush()
-	return text.String()
 }
 
 var endOfCentury = time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -247,20 +183,27 @@ func (w *world) expectRestores(p Point, prefix string) {
 // expectRecords makes one pass over an open point.
 func (w *world) expectRecords(r *Reader, p Point, prefix string) {
 	w.t.Helper()
+	if err := w.compareRecords(r, p, prefix); err != nil {
+		w.t.Error(err)
+	}
+}
+
+func (w *world) compareRecords(r *Reader, p Point, prefix string) error {
 	want := maps.Clone(w.history[slices.IndexFunc(w.times, p.Time.Equal)])
 	maps.DeleteFunc(want, func(key, _ string) bool { return !strings.HasPrefix(key, prefix) })
-	must(w.t, r.Records(func(line []byte, snapshot *backupfile.Marker) error {
+	err := r.Records(func(line []byte, snapshot *backupfile.Marker) error {
 		got, err := record.Parse(line)
 		value, isWanted := want[got.Key]
 		if !isWanted || value != string(got.Value) || !snapshot.Time.Add(got.TTL).Equal(endOfCentury) {
-			w.t.Errorf("%s has %.80q as of %v, want %.20q, %v", p.ID, line, snapshot.Time, value, isWanted)
+			return fmt.Errorf("%s has %.80q as of %v, want %.20q, %v", p.ID, line, snapshot.Time, value, isWanted)
 		}
 		delete(want, got.Key)
 		return err
-	}))
+	})
 	for key := range want {
-		w.t.Errorf("%s lacks %q", p.ID, key)
+		err = errors.Join(err, fmt.Errorf("%s lacks %q", p.ID, key))
 	}
+	return err
 }
 
 func (w *world) check() (points []Point, damage []error) {

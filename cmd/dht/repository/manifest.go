@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 
@@ -13,16 +14,20 @@ import (
 )
 
 const (
-	manifestFormat = 1
+	// A manifest has the lowest format that will do. Releases that know only firstFormat refuse the other. They would
+	// overlook pieces, and the points after maxFirstFormatIndex.
+	firstFormat         = 1
+	piecesFormat        = 2
+	maxFirstFormatIndex = 9999
 	// maxManifestBytes is far above the position of a cluster with the most partitions.
 	maxManifestBytes = 8 << 20
 )
 
-// manifest describes a point. It is stored as a line of JSON, followed by the line {"sha256":"…of the first line"}.
+// manifest describes a point or a piece. It is stored as a line of JSON, followed by the line {"sha256":"…of the first line"}.
 type manifest struct {
 	Format     int    `json:"format"`
 	ID         string `json:"id"`
-	Parent     string `json:"parent,omitempty"` // the ID of the point that an increment builds on
+	Parent     string `json:"parent,omitempty"` // the ID of the point or piece that this one builds on
 	Cluster    string `json:"cluster"`
 	Prefix     []byte `json:"prefix64,omitempty"`
 	Partitions int    `json:"partitions"`
@@ -31,7 +36,31 @@ type manifest struct {
 	EarlierSize int64 `json:"earlier_size"`
 	// Position is where the next increment starts. Only the nodes understand it.
 	Position string `json:"position,omitempty"`
+	// PiecesSize is like EarlierSize, which leaves them out, for the pieces of a point's chain.
+	PiecesSize int64 `json:"pieces_size,omitempty"`
+	// Fill is set in a piece.
+	Fill *fillState `json:"fill,omitempty"`
 }
+
+// fillState says how far a full backup has come with a piece.
+type fillState struct {
+	Has      partitionSet `json:"partitions64"`
+	Keys     int          `json:"keys"`               // that each of these partitions had when it was first read
+	IsForced bool         `json:"forced,omitempty"`   // it began with AddOptions.Full
+	WhyFull  string       `json:"why_full,omitempty"` // why its first cut could not build on the latest point
+}
+
+func (m *manifest) isPiece() bool { return m.Fill != nil }
+
+func (m *manifest) completesPieces() bool { return m.isPiece() && m.Fill.Has.len() == m.Partitions }
+
+// followsPieces reports whether m is of a full point that was made in pieces.
+func (m *manifest) followsPieces() bool {
+	return !m.isPiece() && strings.Contains(m.Parent, piecesFolder)
+}
+
+// isWholeFile reports whether the data is a backup by itself.
+func (m *manifest) isWholeFile() bool { return m.Parent == "" && !m.isPiece() }
 
 func (m *manifest) encode() ([]byte, error) {
 	line, err := json.Marshal(m)
@@ -55,8 +84,8 @@ func readManifest(ctx context.Context, store objstore.Store, p Point) (*manifest
 	}
 	m := new(manifest)
 	err = json.Unmarshal(line, m)
-	if m.Format > manifestFormat {
-		return nil, fmt.Errorf("%s has format %d, and this release reads up to %d: use a newer release", name, m.Format, manifestFormat)
+	if m.Format > piecesFormat {
+		return nil, fmt.Errorf("%s has format %d, and this release reads up to %d: use a newer release", name, m.Format, piecesFormat)
 	}
 	if err != nil || !m.describes(p) {
 		return nil, damaged(name, "it is not a manifest of this point")
@@ -66,14 +95,24 @@ func readManifest(ctx context.Context, store objstore.Store, p Point) (*manifest
 
 // describes reports whether m fits its name. So following parents never leaves the chain, and always ends.
 func (m *manifest) describes(p Point) bool {
-	if m.ID != p.ID {
+	if m.ID != p.ID || m.isPiece() != p.isPiece {
+		return false
+	}
+	if m.isPiece() && len(m.Fill.Has) != setBytes(m.Partitions) {
+		return false
+	}
+	if m.Parent == "" {
+		return p.index == 0
+	}
+
+	parent, _, ok := parseName(m.Parent + manifestExt)
+	if !ok || parent.chain != p.chain {
 		return false
 	}
 	if p.Full {
-		return m.Parent == ""
+		return parent.isPiece
 	}
-	parent, _, ok := parseName(m.Parent + manifestExt)
-	return ok && parent.chain == p.chain && parent.index == p.index-1
+	return parent.isPiece == p.isPiece && parent.index == p.index-1
 }
 
 // manifests is the result of reading several manifests, by ID.
@@ -116,7 +155,7 @@ func (all manifests) get(id string) (*manifest, error) {
 	return result.manifest, result.damage
 }
 
-// parent returns the manifest that m builds on, or nil for a full point.
+// parent returns the manifest that m builds on, or nil at the start of a chain.
 func (all manifests) parent(m *manifest) (*manifest, error) {
 	if m.Parent == "" {
 		return nil, nil
@@ -128,5 +167,12 @@ func (all manifests) parent(m *manifest) (*manifest, error) {
 	if parent.Cluster != m.Cluster || parent.Partitions != m.Partitions || !bytes.Equal(parent.Prefix, m.Prefix) {
 		return nil, damaged(m.ID+manifestExt, "it is of other keys than the point before it")
 	}
+	if m.followsPieces() && !parent.completesPieces() {
+		return nil, lacksPartitions(m)
+	}
 	return parent, nil
+}
+
+func lacksPartitions(m *manifest) error {
+	return damaged(m.ID+manifestExt, "its pieces lack partitions")
 }

@@ -78,6 +78,10 @@ func (r dataReader) read(m *manifest, parse func(io.Reader) error) error {
 	}
 	defer object.Close()
 	in := &meteredReader{dataReader: r, object: object}
+	if m.followsPieces() {
+		_, _ = io.CopyN(io.Discard, in, int64(len(backupfile.PiecesNotice))) // the digest covers it, and in has the error
+	}
+
 	err = parse(in)
 	switch {
 	case in.err != nil:
@@ -99,7 +103,7 @@ func (r dataReader) scan(m *manifest, fn backupfile.LineFunc) (c *backupfile.Con
 	if err != nil {
 		return nil, err
 	}
-	if c.IsIncrement != (m.Parent != "") || c.Cluster != m.Cluster || c.Prefix != string(m.Prefix) || c.Partitions != m.Partitions {
+	if c.IsIncrement == m.isWholeFile() || c.Cluster != m.Cluster || c.Prefix != string(m.Prefix) || c.Partitions != m.Partitions {
 		return nil, damaged(m.ID+dataExt, "it is not the backup that its manifest describes")
 	}
 	return c, nil

@@ -33,14 +33,22 @@ type Reader struct {
 	summary   backupfile.Summary
 	copyLimit int64 // how many bytes the copy of the prefix may take
 
-	full     *manifest
-	contents *backupfile.Contents // of full
-	runs     *runFile             // the copy and the increments; nil if there is neither
-	isCopied bool                 // runs has all that is wanted of full
+	bases  []*base
+	baseOf map[int]*base // by partition
+	runs   *runFile      // the copy and the increments; nil if there is neither
 
 	// The progress of this pass.
-	bytesRead        atomic.Int64 // of full, unless isCopied
-	partitionsMerged atomic.Int64 // if isCopied
+	streamedBytes    int64        // of the bases that are not copied
+	bytesRead        atomic.Int64 // of those
+	partitionsMerged atomic.Int64
+}
+
+// base is an object with the first snapshot of some partitions: a full backup in one file, or a piece. What a piece has
+// of other partitions counts as an increment.
+type base struct {
+	*manifest
+	contents *backupfile.Contents
+	isCopied bool // runs has all that is wanted of it
 }
 
 // Open verifies every object that a point needs. The Reader works until ctx ends. The caller closes it.
@@ -53,27 +61,27 @@ func open(ctx context.Context, store objstore.Store, p Point, o OpenOptions, cop
 	if err != nil {
 		return nil, err
 	}
-	r := &Reader{prefix: []byte(o.Prefix), copyLimit: copyLimit, full: lineage[0]}
+	r := &Reader{prefix: []byte(o.Prefix), copyLimit: copyLimit, baseOf: make(map[int]*base)}
 	r.data = dataReader{ctx, store, func(bytes int64) { r.bytesRead.Add(bytes) }}
 	if err := readEach(ctx, store, lineage, o.Progress, r.load); err != nil {
 		r.Close()
 		return nil, err
 	}
 	r.summary.Time = p.Time
-	if !p.Full || o.Prefix != "" {
+	if len(lineage) > 1 || o.Prefix != "" {
 		r.summary.Keys = -1
 	}
 	return r, nil
 }
 
-// readLineage returns the manifests from a full point up to p.
+// readLineage returns the manifests from the start of its chain up to p.
 func readLineage(ctx context.Context, store objstore.Store, p Point) (lineage []*manifest, err error) {
 	c, err := readCatalog(ctx, store, chainName(p.chain)+"/")
 	if err != nil {
 		return nil, err
 	}
 	points := slices.DeleteFunc(slices.Concat(c.chains...), func(other Point) bool { return other.index > p.index })
-	all, err := readManifests(ctx, store, points)
+	all, err := readManifests(ctx, store, withPieces(points))
 	if err != nil {
 		return nil, err
 	}
@@ -86,17 +94,21 @@ func readLineage(ctx context.Context, store objstore.Store, p Point) (lineage []
 	return lineage, err
 }
 
-// load verifies the next point of the lineage.
+// load verifies the next point or piece of the lineage.
 func (r *Reader) load(data dataReader, m *manifest) (err error) {
-	if m == r.full {
-		return r.loadFull(data)
+	if m.followsPieces() && len(r.baseOf) != m.Partitions {
+		return lacksPartitions(m)
 	}
-	if r.runs == nil {
+	if r.runs == nil && m.Parent != "" {
 		r.runs, err = newRunFile(r.prefix)
 		if err != nil {
 			return err
 		}
 	}
+	if m.isWholeFile() || m.isPiece() {
+		return r.loadBase(data, &base{manifest: m})
+	}
+
 	if _, err := data.scan(m, r.runs.add); err != nil {
 		return err
 	}
@@ -106,14 +118,20 @@ func (r *Reader) load(data dataReader, m *manifest) (err error) {
 // errNoCopy means that a copy of the prefix is too large, or would be the whole backup.
 var errNoCopy = errors.New("the prefix is not copied")
 
-// loadFull verifies the full backup, and tries to copy the prefix. The copy only saves time, so its failure is no error.
-func (r *Reader) loadFull(data dataReader) (err error) {
-	copyErr := errNoCopy
-	if len(r.prefix) > len(r.full.Prefix) {
-		r.runs, copyErr = newRunFile(r.prefix)
-	}
-	r.contents, err = data.scan(r.full, func(line []byte, snapshot *backupfile.Marker) error {
-		if copyErr == nil {
+// loadBase verifies a base, and tries to copy the prefix. The copy only saves time, so its failure is no error.
+func (r *Reader) loadBase(data dataReader, b *base) (err error) {
+	copyErr := r.beginCopy(b)
+	b.contents, err = data.scan(b.manifest, func(line []byte, snapshot *backupfile.Marker) error {
+		p := *snapshot.Partition
+		if r.baseOf[p] == nil {
+			r.baseOf[p] = b
+		}
+		switch {
+		case r.baseOf[p] != b:
+			return r.runs.add(line, snapshot)
+		case snapshot.IsChanges():
+			return damaged(b.ID+dataExt, "it has changes of a partition that no earlier piece has")
+		case copyErr == nil:
 			copyErr = r.copyLine(line, snapshot)
 		}
 		return nil
@@ -121,13 +139,32 @@ func (r *Reader) loadFull(data dataReader) (err error) {
 	if err != nil {
 		return err
 	}
-	r.summary = r.contents.Summary
-	r.isCopied = copyErr == nil && r.runs.endPoint() == nil
-	if !r.isCopied {
-		_ = r.Close() // nothing will be read from that file
-		r.runs = nil
+
+	r.summary = b.contents.Summary
+	r.bases = append(r.bases, b)
+	b.isCopied = copyErr == nil && r.runs.endPoint() == nil
+	if b.isCopied {
+		return nil
 	}
+
+	r.streamedBytes += b.Data.Size
+	if len(r.bases) > 1 {
+		return r.runs.endPointWithout(func(p int) bool { return r.baseOf[p] == b })
+	}
+	_ = r.Close() // nothing will be read from that file
+	r.runs = nil
 	return nil
+}
+
+func (r *Reader) beginCopy(b *base) (err error) {
+	hasFailedBefore := r.streamedBytes > 0
+	if len(r.prefix) <= len(b.Prefix) || hasFailedBefore {
+		return errNoCopy
+	}
+	if r.runs == nil {
+		r.runs, err = newRunFile(r.prefix)
+	}
+	return err
 }
 
 func (r *Reader) copyLine(line []byte, snapshot *backupfile.Marker) error {
@@ -142,10 +179,10 @@ func (r *Reader) Summary() backupfile.Summary { return r.summary }
 
 // Fraction returns how far Records has come, from 0 to 1. Any goroutine may call it.
 func (r *Reader) Fraction() float64 {
-	if r.isCopied {
+	if r.streamedBytes == 0 {
 		return float64(r.partitionsMerged.Load()) / float64(r.summary.Partitions)
 	}
-	return float64(r.bytesRead.Load()) / float64(r.full.Data.Size)
+	return float64(r.bytesRead.Load()) / float64(r.streamedBytes)
 }
 
 // Records implements backupfile.Source.
@@ -155,18 +192,33 @@ func (r *Reader) Records(fn backupfile.LineFunc) error {
 		return r.readFull(func(_, line []byte, snapshot *backupfile.Marker) error { return fn(line, snapshot) })
 	}
 	m := newMerger(r.data.ctx, r.runs, r.summary.Partitions, fn)
-	if !r.isCopied {
-		if err := r.readFull(m.add); err != nil {
-			return err
-		}
+	if err := r.readFull(m.add); err != nil {
+		return err
 	}
 	return m.finish(func(partition int) { r.partitionsMerged.Store(int64(partition)) })
 }
 
-// readFull calls fn with the records of the full backup that have the prefix.
-func (r *Reader) readFull(fn func(key, line []byte, snapshot *backupfile.Marker) error) error {
-	return r.data.read(r.full, func(file io.Reader) error {
-		return r.contents.Records(file, func(line []byte, snapshot *backupfile.Marker) error {
+type keyFunc func(key, line []byte, snapshot *backupfile.Marker) error
+
+// readFull calls fn with the records of the full backup that have the prefix, unless they are copied.
+func (r *Reader) readFull(fn keyFunc) error {
+	for _, b := range r.bases {
+		if b.isCopied {
+			continue
+		}
+		if err := r.readBase(b, fn); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *Reader) readBase(b *base, fn keyFunc) error {
+	return r.data.read(b.manifest, func(file io.Reader) error {
+		return b.contents.Records(file, func(line []byte, snapshot *backupfile.Marker) error {
+			if r.baseOf[*snapshot.Partition] != b {
+				return nil
+			}
 			key, err := backupfile.Key(line)
 			if err != nil || !bytes.HasPrefix(key, r.prefix) {
 				return err

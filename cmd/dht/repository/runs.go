@@ -132,6 +132,15 @@ func (f *runFile) endPoint() error {
 	return explainTempError(f.out.buffer.Flush())
 }
 
+// endPointWithout is endPoint, but forgets what the point has of some partitions.
+func (f *runFile) endPointWithout(isDropped func(partition int) bool) error {
+	if err := f.endRun(); err != nil {
+		return err
+	}
+	maps.DeleteFunc(f.adding, func(p int, _ link) bool { return isDropped(p) })
+	return f.endPoint()
+}
+
 func (f *runFile) writeNumbers(numbers ...int64) error {
 	f.scratch = f.scratch[:0]
 	for _, n := range numbers {

@@ -1,20 +1,19 @@
 package repository
 
 import (
-	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"pipelinedht/cmd/dht/objstore"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record/backupfile"
 )
 
 const (
-	// maxAttempts is how often a point begins, if nodes fail while it is read.
+	// maxAttempts is how often a point or piece begins, if nodes fail while it is read.
 	maxAttempts = 4
 	// cleanupTimeout is how long a failed point tries to remove its objects. The next point removes the rest.
 	cleanupTimeout = 5 * time.Second
@@ -22,11 +21,21 @@ const (
 
 // Writer adds and expires points. It holds the repository's lock. After objstore.ErrLockLost all its calls fail.
 type Writer struct {
+	// MaxVerifyWait, if not 0, is how long Expire waits while a chain is read back. A later call gets the result.
+	MaxVerifyWait time.Duration
+
 	store objstore.Store
 	lock  objstore.Writer
+	now   func() time.Time
 
-	growing int   // the chain of the last point, if no other chain can have garbage; otherwise 0
-	damage  error // what Expire has found in the newest chain
+	growing   int           // the chain of the last point, if no other chain can have garbage; otherwise 0
+	damage    error         // what Expire has found in the newest chain
+	verifying *verification // nil if there is none
+
+	// Add and Fill share these. AddIncrement and Expire must not use them, since they may run beside Fill.
+	mayHavePieces   bool   // that no point builds on
+	voidPiece       string // the ID of a piece whose position the cluster has rejected
+	mustTakeOneStep bool   // for the next full point
 }
 
 // NewWriter locks the repository, or returns objstore.ErrLocked.
@@ -35,154 +44,162 @@ func NewWriter(ctx context.Context, store objstore.Store) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Writer{store: store, lock: lock}, nil
+	return &Writer{store: store, lock: lock, now: time.Now}, nil
 }
 
 // Close releases the lock.
-func (w *Writer) Close() error { return w.lock.Unlock() }
-
-// Cluster is the part of a client.Client that a Writer uses.
-type Cluster interface {
-	OpenCut(context.Context, client.CutOptions) (*client.Cut, error)
+func (w *Writer) Close() error {
+	w.stopVerifying()
+	return w.lock.Unlock()
 }
 
-// AddOptions configures Add.
+// AddOptions configures Add and Fill.
 type AddOptions struct {
 	Prefix string
 	// Full starts a new chain, which may be of another cluster.
 	Full bool
+	// PieceTime is how long a piece takes further partitions. If it is 0, Add makes each full backup in one step.
+	PieceTime time.Duration
 	// TempDir and Progress are as in client.BackupOptions.
 	TempDir  string
 	Progress func(partitions, of, keys int)
-	// Retrying, if not nil, is told why the point begins anew.
+	// Retrying, if not nil, is told why the point or piece begins anew.
 	Retrying func(cause error)
+}
+
+func (o AddOptions) report(partitions, of, keys int) {
+	if o.Progress != nil {
+		o.Progress(partitions, of, keys)
+	}
+}
+
+func (o AddOptions) reportRetry(cause error) {
+	if o.Retrying != nil {
+		o.Retrying(cause)
+	}
 }
 
 // Added describes a new point.
 type Added struct {
 	Point
-	Keys     int       // in an increment: written or deleted
+	Keys     int       // in an increment: written or deleted; after pieces: as in fillState
 	WhyFull  string    // a clause, if the point is full because something is amiss
 	Previous time.Time // of the point before it, or zero
 	// HasOlderNode means that the cluster can neither make increments nor record the time of a backup.
 	HasOlderNode bool
 }
 
-// Add adds a point: an increment if the newest chain can take one, and otherwise a full backup.
+// FullError is the failure of a full point, in whose place the newest chain could take an increment.
+type FullError struct{ error }
+
+// Unwrap returns the cause.
+func (e FullError) Unwrap() error { return e.error }
+
+// Add adds a point: a full one if that is due, and otherwise an increment. After ErrNeedsPieces, call Fill and then Add.
 func (w *Writer) Add(ctx context.Context, cluster Cluster, o AddOptions) (Added, error) {
+	return w.add(ctx, cutsOf(cluster), o, false)
+}
+
+// AddIncrement adds an increment even if a full point is due. If no chain can take one, it returns ErrNeedsPieces.
+func (w *Writer) AddIncrement(ctx context.Context, cluster Cluster, o AddOptions) (Added, error) {
+	return w.add(ctx, cutsOf(cluster), o, true)
+}
+
+func (w *Writer) add(ctx context.Context, open openFunc, o AddOptions, onlyIncrement bool) (Added, error) {
 	for attempt := 1; ; attempt++ {
-		added, err := w.tryAdd(ctx, cluster, o)
-		if !errors.Is(err, client.ErrViewLost) || attempt == maxAttempts {
+		added, err := w.tryAdd(ctx, open, o, onlyIncrement)
+		if !helpsToBeginAnew(err) || attempt == maxAttempts {
 			return added, err
 		}
-		if o.Retrying != nil {
-			o.Retrying(err)
-		}
+		o.reportRetry(err)
 	}
 }
 
-func (w *Writer) tryAdd(ctx context.Context, cluster Cluster, o AddOptions) (Added, error) {
-	next, err := w.planNext(ctx, o, time.Now())
+func helpsToBeginAnew(err error) bool {
+	return errors.Is(err, client.ErrViewLost) || errors.Is(err, errVoidPieces) || err == errDeadEnd
+}
+
+func (w *Writer) tryAdd(ctx context.Context, open openFunc, o AddOptions, onlyIncrement bool) (Added, error) {
+	next, err := w.planNext(ctx, o, onlyIncrement)
 	if err != nil {
 		return Added{}, err
 	}
-	cut, err := cluster.OpenCut(ctx, client.CutOptions{Prefix: o.Prefix, Since: next.since})
+	if onlyIncrement && next.isFullDue {
+		return Added{}, ErrNeedsPieces
+	}
+	since := next.since
+	if next.lastPiece != nil {
+		since = next.lastPiece.Position
+	}
+
+	// The cut is opened even if pieces are missing, so that a wrong cluster shows at once.
+	cut, data, err := w.openCut(ctx, open, next, since)
 	if err != nil {
 		return Added{}, err
 	}
-	defer cut.Close()
-	options := client.BackupOptions{TempDir: o.TempDir, Progress: o.Progress}
-	return w.save(ctx, next, cut, func(ctx context.Context, out io.Writer, isFull bool) (int, error) {
-		if isFull {
-			return cut.Backup(ctx, out, options)
-		}
-		return cut.Increment(ctx, out, options)
+	defer data.Close()
+	added, m := next.pointFor(*cut)
+	lacksPieces := next.lastPiece != nil && !next.hasAllPieces()
+	if lacksPieces || (onlyIncrement && added.Full) {
+		return Added{}, ErrNeedsPieces
+	}
+
+	maySplit := m.isWholeFile() && o.PieceTime != 0 && !w.mustTakeOneStep && !isDeadEnd(cut)
+	err = w.save(ctx, &added.Point, m, func(ctx context.Context, out io.Writer) (err error) {
+		defer data.Close() // the upload may take much longer
+		added.Keys, err = next.writePoint(ctx, data, out, m, maySplit)
+		return err
 	})
-}
-
-// writeFunc writes the data of a point.
-type writeFunc func(ctx context.Context, out io.Writer, isFull bool) (keys int, err error)
-
-// save stores a cut as the next point.
-func (w *Writer) save(ctx context.Context, next *plan, cut *client.Cut, write writeFunc) (Added, error) {
-	if err := next.checkCluster(cut); err != nil {
+	if added.Full {
+		w.mustTakeOneStep = w.mustTakeOneStep && helpsToBeginAnew(err)
+	}
+	if err != nil && added.Full && next.since != "" {
+		err = FullError{err}
+	}
+	if err != nil {
 		return Added{}, err
 	}
-	added, m := next.pointFor(cut)
-	if err := w.commit(ctx, &added, m, write); err != nil {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
-		defer cancel()
-		_, _ = w.sweep(ctx, chainName(added.chain)+"/") // the first error is the one that matters
-		return Added{}, err
-	}
-	w.growing, w.damage = added.chain, nil
+
+	w.growing = added.chain
+	w.damage = nil
 	return added, nil
 }
 
-// commit stores the objects of a point in the order that the package comment explains. It fills in the keys and sizes.
-func (w *Writer) commit(ctx context.Context, added *Added, m *manifest, write writeFunc) error {
-	if err := w.putMarker(ctx, m.ID+pendingExt); err != nil {
-		return err
+// openCut opens a cut, and checks that it fits the plan.
+func (w *Writer) openCut(ctx context.Context, open openFunc, next *plan, since string) (*client.Cut, cutData, error) {
+	cut, data, err := open(ctx, client.CutOptions{Prefix: next.Prefix, Since: since})
+	if err != nil {
+		return nil, nil, err
 	}
-	if added.Loss != "" {
-		if err := w.putMarker(ctx, m.ID+added.Loss.ext()); err != nil {
-			return err
+
+	err = next.checkCluster(cut)
+	if err == nil && next.lastPiece != nil && cut.WhyFull != "" {
+		w.voidPiece = next.lastPiece.ID
+		err = fmt.Errorf("%w, because %s", errVoidPieces, cut.WhyFull)
+	}
+	if err != nil {
+		data.Close()
+		return nil, nil, err
+	}
+	return cut, data, nil
+}
+
+// writePoint writes the data that a point's manifest describes.
+func (p *plan) writePoint(ctx context.Context, data cutData, out io.Writer, m *manifest, maySplit bool) (keys int, err error) {
+	options := client.BackupOptions{TempDir: p.TempDir, Progress: p.Progress}
+	switch {
+	case maySplit && p.newest != nil && p.newest.fullSize() > maxPieceBytes:
+		return 0, ErrNeedsPieces
+	case maySplit:
+		return backUpIfSmall(ctx, data, out, p.AddOptions)
+	case m.isWholeFile():
+		return data.Backup(ctx, out, options)
+	case m.followsPieces():
+		if _, err := io.WriteString(out, backupfile.PiecesNotice); err != nil {
+			return 0, err
 		}
+		_, err := data.Increment(ctx, out, options)
+		return p.lastPiece.Fill.Keys, err
 	}
-	err := w.putStream(ctx, m.ID+dataExt, func(ctx context.Context, out io.Writer) (err error) {
-		added.Keys, err = write(ctx, io.MultiWriter(&m.Data, out), added.Full)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	text, err := m.encode()
-	if err != nil {
-		return err
-	}
-	added.Size = m.Data.Size + int64(len(text))
-	if err := w.lock.Put(ctx, m.ID+manifestExt, bytes.NewReader(text)); err != nil {
-		return err
-	}
-	return w.lock.Delete(ctx, m.ID+pendingExt)
-}
-
-func (w *Writer) putMarker(ctx context.Context, name string) error {
-	return w.lock.Put(ctx, name, bytes.NewReader(nil))
-}
-
-// putStream stores what write writes. It returns the error of the side that has failed first.
-func (w *Writer) putStream(ctx context.Context, name string, write func(context.Context, io.Writer) error) error {
-	in, out := io.Pipe()
-	group, ctx := errgroup.WithContext(ctx)
-	context.AfterFunc(ctx, func() { in.CloseWithError(ctx.Err()) })
-	group.Go(func() error { return w.lock.Put(ctx, name, in) })
-	group.Go(func() error {
-		if err := write(ctx, out); err != nil {
-			return err
-		}
-		return out.Close()
-	})
-	return group.Wait()
-}
-
-// sweep lists the objects with a prefix, and deletes unfinished points and expired chains.
-func (w *Writer) sweep(ctx context.Context, prefix string) (*catalog, error) {
-	c, err := readCatalog(ctx, w.store, prefix)
-	if err != nil {
-		return nil, err
-	}
-	if err := w.deleteAll(ctx, c.garbage); err != nil {
-		return nil, err
-	}
-	return c, w.deleteAll(ctx, c.markers)
-}
-
-func (w *Writer) deleteAll(ctx context.Context, names []string) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(maxRequests)
-	for _, name := range names {
-		group.Go(func() error { return w.lock.Delete(ctx, name) })
-	}
-	return group.Wait()
+	return data.Increment(ctx, out, options)
 }

@@ -131,11 +131,14 @@ func TestFailedPointNamesItsCauseAndLeavesNothing(t *testing.T) {
 	expect(err, syscall.ENOSPC)
 
 	w.writer.lock = w.store
-	_, err = w.writer.save(t.Context(), &plan{nextChain: 2}, &w.cut, func(_ context.Context, out io.Writer, _ bool) (int, error) {
-		fmt.Fprint(out, "half a backup")
-		return 0, client.ErrViewLost
-	})
+	w.onRead = func(c *modelCut) error {
+		fmt.Fprint(c.out, "half a backup")
+		return client.ErrViewLost
+	}
+	_, err = w.add(AddOptions{Full: true})
 	expect(err, client.ErrViewLost)
+
+	w.onRead = nil
 	expectRecovers(w, nil)
 }
 

@@ -1,6 +1,7 @@
 package backupfile
 
 import (
+	"bufio"
 	"errors"
 	"io"
 )
@@ -19,7 +20,12 @@ func OpenFile(file io.ReadSeeker) (Source, error) {
 	if _, err := file.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
-	contents, err := Scan(file, nil)
+	in := bufio.NewReader(file)
+	if start, _ := in.Peek(len(PiecesNotice)); string(start) == PiecesNotice { // Scan reports an error
+		return nil, errInPieces
+	}
+
+	contents, err := Scan(in, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,90 @@
+package data
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/objstore"
+	"pipelinedht/cmd/dht/repository"
+	"pipelinedht/httpapi/client"
+)
+
+const (
+	// minPieceTime is well above the second for which nodes refuse another cut.
+	minPieceTime = 2 * time.Second
+	// maxPieceTime bounds what an interruption costs, and how long nodes keep overwritten values.
+	maxPieceTime = 30 * time.Second
+	// progressStep is the per cent of a full backup between two lines in the log of a service.
+	progressStep = 10
+)
+
+// pieceTime is at most half an interval where it can be, so that a full backup in one step delays no point.
+func (r *repositoryBackup) pieceTime() time.Duration {
+	if r.every == 0 {
+		return maxPieceTime
+	}
+	return min(max(r.every/2, minPieceTime), maxPieceTime)
+}
+
+// fill adds the pieces of a full backup, with its progress on a terminal.
+func (r *repositoryBackup) fill(ctx context.Context) error {
+	progress := r.startProgress(r.client)
+	defer progress.clear()
+
+	options := r.addOptions()
+	options.Progress = progress.show
+	options.Retrying = func(cause error) {
+		progress.clear()
+		r.warnOfRepeatedPiece(cause)
+	}
+	return r.writer.Fill(ctx, r.client, options)
+}
+
+// startFill adds the pieces of a full backup in the background. The result goes to r.filled.
+func (r *repositoryBackup) startFill(ctx context.Context) {
+	c := *r.client // each point sets Waits
+	c.Waits = func(cause error) { r.Warnf("the full backup waits: %s", cli.DescribeError(cause, false)) }
+	options := r.addOptions()
+	options.Progress = r.progressLogger()
+	options.Retrying = r.warnOfRepeatedPiece
+
+	filled := make(chan error, 1)
+	r.filled = filled
+	go func() { filled <- r.keepFilling(ctx, &c, options) }()
+}
+
+// keepFilling retries Fill until it succeeds, or fails in a way that may end the command.
+func (r *repositoryBackup) keepFilling(ctx context.Context, c *client.Client, options repository.AddOptions) error {
+	for {
+		err := r.writer.Fill(ctx, c, options)
+		if err == nil || ctx.Err() != nil || errors.Is(err, objstore.ErrLockLost) {
+			return err
+		}
+
+		r.Warnf("a piece of the full backup has failed, trying again in %v: %s", r.pieceTime(), cli.DescribeError(err, false))
+		select {
+		case <-time.After(r.pieceTime()):
+		case <-ctx.Done():
+		}
+		if errors.Is(err, repository.ErrMismatch) {
+			return err // the next point shows whether that is final
+		}
+	}
+}
+
+func (r *repositoryBackup) progressLogger() func(partitions, total, keys int) {
+	logged := 0
+	return func(partitions, total, _ int) {
+		percent := 100 * partitions / total
+		if step := percent / progressStep; step != logged {
+			logged = step
+			r.Warnf("the full backup has read %d %% of the partitions", percent)
+		}
+	}
+}
+
+func (r *repositoryBackup) warnOfRepeatedPiece(cause error) {
+	r.Warnf("beginning a piece anew: %s", cli.DescribeError(cause, false))
+}

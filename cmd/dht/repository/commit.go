@@ -1,0 +1,111 @@
+package repository
+
+import (
+	"bytes"
+	"context"
+	"io"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// writeFunc writes the data of a point or piece.
+type writeFunc func(ctx context.Context, out io.Writer) error
+
+// save commits a point or piece, or else removes its objects.
+func (w *Writer) save(ctx context.Context, p *Point, m *manifest, write writeFunc) error {
+	err := w.commit(ctx, p, m, write)
+	if err == nil {
+		return nil
+	}
+
+	sweep := w.sweep
+	if p.isPiece {
+		sweep = w.sweepPieces
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	defer cancel()
+	_, _ = sweep(ctx, chainName(p.chain)+"/") // the first error is the one that matters
+	return err
+}
+
+// commit stores the objects of a point in the order that the package comment explains. It fills in the sizes.
+func (w *Writer) commit(ctx context.Context, p *Point, m *manifest, write writeFunc) error {
+	if err := w.putMarker(ctx, m.ID+pendingExt); err != nil {
+		return err
+	}
+	if p.Loss != "" {
+		if err := w.putMarker(ctx, m.ID+p.Loss.ext()); err != nil {
+			return err
+		}
+	}
+
+	err := w.putStream(ctx, m.ID+dataExt, func(ctx context.Context, out io.Writer) error {
+		return write(ctx, io.MultiWriter(&m.Data, out))
+	})
+	if err != nil {
+		return err
+	}
+
+	text, err := m.encode()
+	if err != nil {
+		return err
+	}
+	p.Size += m.Data.Size + int64(len(text))
+	if err := w.lock.Put(ctx, m.ID+manifestExt, bytes.NewReader(text)); err != nil {
+		return err
+	}
+	return w.lock.Delete(ctx, m.ID+pendingExt)
+}
+
+func (w *Writer) putMarker(ctx context.Context, name string) error {
+	return w.lock.Put(ctx, name, bytes.NewReader(nil))
+}
+
+// putStream stores what write writes. It returns the error of the side that has failed first.
+func (w *Writer) putStream(ctx context.Context, name string, write writeFunc) error {
+	in, out := io.Pipe()
+	group, ctx := errgroup.WithContext(ctx)
+	context.AfterFunc(ctx, func() { in.CloseWithError(ctx.Err()) })
+	group.Go(func() error { return w.lock.Put(ctx, name, in) })
+	group.Go(func() error {
+		if err := write(ctx, out); err != nil {
+			return err
+		}
+		return out.Close()
+	})
+	return group.Wait()
+}
+
+// sweep lists the objects with a prefix, and deletes unfinished points, abandoned pieces and expired chains.
+func (w *Writer) sweep(ctx context.Context, prefix string) (*catalog, error) {
+	c, err := readCatalog(ctx, w.store, prefix)
+	if err != nil {
+		return nil, err
+	}
+	return c, w.empty(ctx, c.trash)
+}
+
+// sweepPieces is sweep for Fill, which deletes only its own unfinished pieces.
+func (w *Writer) sweepPieces(ctx context.Context, prefix string) (*catalog, error) {
+	c, err := readCatalog(ctx, w.store, prefix)
+	if err != nil {
+		return nil, err
+	}
+	return c, w.empty(ctx, c.pieceTrash)
+}
+
+func (w *Writer) empty(ctx context.Context, t trash) error {
+	if err := w.deleteAll(ctx, t.garbage); err != nil {
+		return err
+	}
+	return w.deleteAll(ctx, t.markers)
+}
+
+func (w *Writer) deleteAll(ctx context.Context, names []string) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(maxRequests)
+	for _, name := range names {
+		group.Go(func() error { return w.lock.Delete(ctx, name) })
+	}
+	return group.Wait()
+}

@@ -1,0 +1,141 @@
+package repository
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record/backupfile"
+)
+
+// ErrNeedsPieces means that no point was added, because a full backup is due that is too large for one step.
+var ErrNeedsPieces = errors.New("the full backup has to be made in pieces")
+
+var (
+	errVoidPieces = errors.New("the pieces so far are of no use")
+	errDeadEnd    = errors.New("the cluster cannot make increments now")
+)
+
+// Fill adds pieces to the next chain until they have all partitions. The next Add then makes a full point of them. Fill
+// resumes where an earlier one has stopped, also in another process. AddIncrement and Expire may run meanwhile.
+//
+// If the cluster cannot be backed up in pieces, Fill returns nil too, and the next Add takes all in one step.
+func (w *Writer) Fill(ctx context.Context, cluster Cluster, o AddOptions) error {
+	return w.fill(ctx, cutsOf(cluster), o)
+}
+
+func (w *Writer) fill(ctx context.Context, open openFunc, o AddOptions) error {
+	w.mayHavePieces = true
+	for attempt := 1; ; attempt++ {
+		pieces, err := w.tryFill(ctx, open, o)
+		if pieces > 0 {
+			attempt = 1
+		}
+
+		isLast := attempt == maxAttempts
+		if errors.Is(err, backupfile.ErrNoPieces) || (err == errDeadEnd && isLast) {
+			w.mustTakeOneStep = true
+			return nil
+		}
+		if !helpsToBeginAnew(err) || isLast {
+			return err
+		}
+		o.reportRetry(err)
+	}
+}
+
+// tryFill adds pieces until the first error, and counts them.
+func (w *Writer) tryFill(ctx context.Context, open openFunc, o AddOptions) (pieces int, err error) {
+	c, err := w.sweepPieces(ctx, chainPrefix)
+	if err != nil {
+		return 0, err
+	}
+	next, err := w.newPlan(ctx, c, o)
+	if err != nil {
+		return 0, err
+	}
+	if err := w.planPieces(ctx, next); err != nil {
+		return 0, err
+	}
+
+	for ; !next.hasAllPieces(); pieces++ {
+		if err := w.addPiece(ctx, open, next); err != nil {
+			return pieces, err
+		}
+	}
+	return pieces, nil
+}
+
+// addPiece adds a piece to the repository and to the plan.
+func (w *Writer) addPiece(ctx context.Context, open openFunc, next *plan) error {
+	var since string
+	switch {
+	case next.lastPiece != nil:
+		since = next.lastPiece.Position
+	case next.latest != nil && !next.Full:
+		since = next.latest.Position // only to learn fillState.WhyFull
+	}
+	cut, data, err := w.openCut(ctx, open, next, since)
+	if err != nil {
+		return err
+	}
+	defer data.Close()
+	if isDeadEnd(cut) {
+		return errDeadEnd
+	}
+
+	piece, m := next.pieceFor(cut)
+	err = w.save(ctx, &piece, m, func(ctx context.Context, out io.Writer) error {
+		defer data.Close() // the upload may take much longer
+		_, err := data.Increment(ctx, newPieceWriter(out, m, next.AddOptions), client.BackupOptions{TempDir: next.TempDir})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	next.pieces = append(next.pieces, piece)
+	next.lastPiece = m
+	return nil
+}
+
+// planPieces decides whether the next chain goes on from the pieces that exist. If not, it gets a higher number, which
+// makes them garbage.
+func (w *Writer) planPieces(ctx context.Context, next *plan) error {
+	last, err := w.lastReadable(ctx, next.pieces)
+	if err != nil || last == nil || w.mustTakeOneStep {
+		return err
+	}
+
+	isWhole := next.pieces.checkSizes(last) == nil
+	isCurrent := last.ID != w.voidPiece && w.now().Sub(next.pieces.last().Time) < maxChainAge
+	isTrusted := last.Fill.IsForced || !next.Full // the user may know of harm that the nodes cannot see
+	if isWhole && isCurrent && isTrusted && string(last.Prefix) == next.Prefix {
+		next.lastPiece = last
+		next.nextChain = next.pieces.last().chain
+	}
+	return nil
+}
+
+func (p *plan) hasAllPieces() bool { return p.lastPiece != nil && p.lastPiece.completesPieces() }
+
+// pieceFor is pointFor for the next piece.
+func (p *plan) pieceFor(cut *client.Cut) (Point, *manifest) {
+	m := p.manifestFor(cut)
+	m.Format = piecesFormat
+	if p.lastPiece == nil {
+		p.pieces = nil
+		m.Fill = &fillState{Has: newPartitionSet(cut.Partitions), IsForced: p.Full, WhyFull: cut.WhyFull}
+	} else {
+		m.Parent = p.lastPiece.ID
+		m.EarlierSize = p.pieces.size()
+		m.Fill = new(*p.lastPiece.Fill)
+		m.Fill.Has = slices.Clone(m.Fill.Has)
+	}
+
+	piece := newPiece(p.nextChain, len(p.pieces), cut.Time)
+	m.ID = piece.ID
+	return piece, m
+}

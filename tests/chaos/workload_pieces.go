@@ -1,0 +1,80 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"sync/atomic"
+
+	"pipelinedht/cmd/dht/objstore"
+	"pipelinedht/cmd/dht/repository"
+	"pipelinedht/httpapi/client"
+)
+
+const (
+	// One in fillEvery points is followed by the start of a full backup, of about piecesPerBackup pieces.
+	fillEvery       = 4
+	piecesPerBackup = 4
+	// maxFillRequests bounds the changes of the store after which a backup in pieces is cut off. A piece takes four.
+	maxFillRequests = 16
+)
+
+// addPieces sometimes begins a full backup in pieces, or else goes on with one. The next point after its end is full.
+func (p *restorePoints) addPieces(ctx context.Context, through *member, random *rand.Rand) error {
+	if !p.isFilling && random.IntN(fillEvery) != 0 {
+		return nil
+	}
+
+	store, err := objstore.Open(p.dir, objstore.Options{Create: true})
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	failing := &failingStore{Store: store}
+	failing.left.Store(random.Int64N(maxFillRequests))
+	writer, err := repository.NewWriter(ctx, failing)
+	if err != nil {
+		return err
+	}
+	defer writer.Close()
+
+	c := client.New(*through.listenAddr.Load())
+	defer c.Close()
+	err = writer.Fill(ctx, c, repository.AddOptions{Prefix: p.prefix, PieceTime: p.fullTime / piecesPerBackup})
+	if errors.Is(err, errStoreGone) {
+		return nil
+	}
+	return err
+}
+
+var errStoreGone = errors.New("the store is gone")
+
+// failingStore takes only some more changes. That leaves what an outage, or a kill of the command, leaves at that step.
+type failingStore struct {
+	objstore.Store
+	objstore.Writer
+	left atomic.Int64
+}
+
+// Lock implements objstore.Store.
+func (s *failingStore) Lock(ctx context.Context) (_ objstore.Writer, err error) {
+	s.Writer, err = s.Store.Lock(ctx)
+	return s, err
+}
+
+// Put implements objstore.Writer.
+func (s *failingStore) Put(ctx context.Context, name string, content io.Reader) error {
+	if s.left.Add(-1) < 0 {
+		return errStoreGone
+	}
+	return s.Writer.Put(ctx, name, content)
+}
+
+// Delete implements objstore.Writer.
+func (s *failingStore) Delete(ctx context.Context, name string) error {
+	if s.left.Add(-1) < 0 {
+		return errStoreGone
+	}
+	return s.Writer.Delete(ctx, name)
+}
