@@ -51,6 +51,7 @@ var sizeStages = []struct {
 		{"export", measureExport, func(ss sizeSettings) byteSize { return ss.exportData }},
 		{"bulk", measureBulk, func(ss sizeSettings) byteSize { return byteSize(ss.bulkKeys) * 10 * bulkValueBytes }},
 		{"space", measureSpace, func(ss sizeSettings) byteSize { return 2 * ss.spaceData }},
+		{"pieces", measurePieces, func(ss sizeSettings) byteSize { return byteSize(3*ss.pointNodes+5) * ss.data }},
 		{"operator", runOperator, func(ss sizeSettings) byteSize { return 6 * ss.operatorData }},
 		{"upgrade", runUpgrade, func(ss sizeSettings) byteSize { return 3 * ss.upgradeData }},
 	}},
