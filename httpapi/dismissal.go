@@ -29,20 +29,29 @@ const (
 )
 
 // dismissalStatusFor returns the status with which to dismiss the sender of a request, or 0 to close in silence.
-func dismissalStatusFor(h http.Header) int {
+func dismissalStatusFor(r *http.Request) int {
 	agent := ""
-	if given := h["User-Agent"]; given != nil {
+	if given := r.Header["User-Agent"]; given != nil {
 		agent = given[0]
 	}
-	pinsCluster := h["Dht-Cluster"] != nil
 
 	switch {
 	case agent == goClientAgent:
 		return http.StatusRequestTimeout // net/http logs any other response that arrives on an idle connection
-	case pinsCluster && !strings.HasPrefix(agent, netHTTPAgent):
+	case isFromOwnClient(r) && !strings.HasPrefix(agent, netHTTPAgent):
 		return http.StatusServiceUnavailable
 	}
 	return 0
+}
+
+// isFromOwnClient recognizes our clients, also released ones. They pin their cluster, except in the health checks by
+// which they find it. Those have the header Prefer, which a monitor has no reason to send.
+func isFromOwnClient(r *http.Request) bool {
+	if r.Header["Dht-Cluster"] != nil {
+		return true
+	}
+	isHealthCheck := r.URL.Path == "/readyz" || r.URL.Path == "/healthz"
+	return isHealthCheck && r.Header["Prefer"] != nil
 }
 
 // beginRequest reports whether a request may be executed. If so, the connection is not dismissed before the response.
@@ -51,7 +60,7 @@ func (c *clientConn) beginRequest(r *http.Request) bool {
 	if c.isDismissed() {
 		return false
 	}
-	c.dismissalStatus = dismissalStatusFor(r.Header)
+	c.dismissalStatus = dismissalStatusFor(r)
 	return true
 }
 

@@ -15,10 +15,10 @@ const pinsCluster = "DHT-Cluster: *\r\n"
 var bothPaths = map[string]string{"fast path": "", "net/http": "X: y\r\n"}
 
 // idle returns a connection that has had one request with these header lines.
-func (f *fixture) idle(t *testing.T, headers string) *client {
+func (f *fixture) idle(t *testing.T, path, headers string) *client {
 	t.Helper()
 	c := f.dial(t)
-	c.send("GET /db/k HTTP/1.1\r\nHost: x\r\n" + headers + "\r\n")
+	c.send("GET " + path + " HTTP/1.1\r\nHost: x\r\n" + headers + "\r\n")
 	c.receive("GET").expect(t, 200, "")
 	synctest.Wait()
 	return c
@@ -33,7 +33,7 @@ func TestWriteThatCrossesCloseOfIdleConnectionIsRefused(t *testing.T) {
 		for path, header := range bothPaths {
 			t.Run(cause+" on "+path, func(t *testing.T) {
 				simulated(t, httpapi.Limits{Connections: 1}, func(t *testing.T, f *fixture) {
-					c := f.idle(t, pinsCluster+header)
+					c := f.idle(t, "/db/k", pinsCluster+header)
 
 					closeIdle(t, f)
 					time.Sleep(50 * time.Millisecond)
@@ -54,19 +54,23 @@ func TestWriteThatCrossesCloseOfIdleConnectionIsRefused(t *testing.T) {
 }
 
 func TestDismissalSuitsItsClient(t *testing.T) {
-	for headers, want := range map[string]string{
-		"":          "",
-		pinsCluster: "HTTP/1.1 503",
-		pinsCluster + "User-Agent: Go-http-client/1.1\r\n": "",
-		"User-Agent: dht-go\r\n":                           "HTTP/1.1 408",
+	const lenient = "Prefer: handling=lenient\r\n"
+	for _, test := range []struct{ path, headers, want string }{
+		{"/db/k", lenient, ""},
+		{"/db/k", pinsCluster, "HTTP/1.1 503"},
+		{"/db/k", pinsCluster + "User-Agent: Go-http-client/1.1\r\n", ""},
+		{"/db/k", "User-Agent: dht-go\r\n", "HTTP/1.1 408"},
+		{"/readyz", "", ""},
+		{"/readyz", lenient, "HTTP/1.1 503"},
+		{"/healthz", lenient, "HTTP/1.1 503"},
 	} {
 		simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
-			c := f.idle(t, headers)
+			c := f.idle(t, test.path, test.headers)
 			go f.server.Shutdown(t.Context())
 
 			got, err := io.ReadAll(io.LimitReader(c.reader, int64(len("HTTP/1.1 503"))))
-			if string(got) != want || err != nil {
-				t.Errorf("after a request with %q: got %q, %v, want %q", headers, got, err, want)
+			if string(got) != test.want || err != nil {
+				t.Errorf("after %s with %q: got %q, %v, want %q", test.path, test.headers, got, err, test.want)
 			}
 		})
 	}
@@ -74,7 +78,7 @@ func TestDismissalSuitsItsClient(t *testing.T) {
 
 func TestShutdownDoesNotWaitForDismissalToBeRead(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
-		f.idle(t, pinsCluster)
+		f.idle(t, "/db/k", pinsCluster)
 
 		started := time.Now()
 		err := f.server.Shutdown(t.Context())

@@ -1689,7 +1689,11 @@ class Endpoint {
 
 		try {
 			const method = path === clientPath ? "HEAD" : "GET"
-			const response = await fetch(this.node + path, { method, cache: "no-store", redirect: "manual", signal: control.signal })
+			// Prefer marks the connection as a client's, so that the node gives notice before it closes it. From another
+			// origin it would cost a preflight.
+			const headers = isCrossOrigin(this.node) ? undefined : { Prefer: "handling=lenient" }
+			const { signal } = control
+			const response = await fetch(this.node + path, { method, headers, cache: "no-store", redirect: "manual", signal })
 			this.noteResponse(response)
 			await response.body?.pipeTo(new WritableStream()) // Then the connection can be used again.
 			return response

@@ -1875,7 +1875,8 @@ class _Balancer:
             connection = await in_halves(connect)
 
         folder, host = _target(endpoint.node)
-        head = f"GET {folder}{path} HTTP/1.1\r\nHost: {host}\r\n\r\n"
+        # Prefer marks the connection as a client's, so that the node gives notice before it closes it.
+        head = f"GET {folder}{path} HTTP/1.1\r\nHost: {host}\r\nPrefer: handling=lenient\r\n\r\n"
         with contextlib.closing(_Response(connection, pool, endpoint)) as response:
             response.send_request(head.encode(), b"", _PROBE_TIMEOUT)
             await in_halves(functools.partial(response.read_head, "GET"))
