@@ -62,6 +62,9 @@ const RollbackLevel Level = 8
 // PieceLevel introduces full backups in pieces. After a rollback, an older release could not continue their repository.
 const PieceLevel Level = 8
 
+// CommentLevel introduces comments in the file of secrets. An older release takes each line for a secret.
+const CommentLevel Level = 8
+
 // CheckLevel fails if the cluster has not reached a feature level, and names the nodes that hold it back. The error is
 // both ErrUnavailable and errors.ErrUnsupported, so that clients can tell that a retry will not help.
 func (m *Map) CheckLevel(level Level) error {

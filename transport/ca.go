@@ -113,7 +113,7 @@ func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 		fileErr = files[3].WrapError(0, errSharedCA)
 	}
 	if prev == nil {
-		return &nodeKeys{next.own, next.verify, next}, fileErr
+		return &nodeKeys{own: next.own, verify: next.verify, trust: next}, fileErr
 	}
 	old := (*prev).trust
 	if next.nodeCAs == nil {
@@ -126,7 +126,7 @@ func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 		next, {old.own, next.nodeCAs, next.clientCAs}, {next.own, next.nodeCAs, old.clientCAs}, {old.own, next.nodeCAs, old.clientCAs},
 	} {
 		if _, err := a.ownChain(); err == nil {
-			return &nodeKeys{a.own, a.verify, a}, fileErr
+			return &nodeKeys{own: a.own, verify: a.verify, trust: a}, fileErr
 		}
 	}
 	return *prev, fileErr

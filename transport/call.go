@@ -65,7 +65,17 @@ func (t *Transport) Wait(ctx context.Context, to partition.NodeID, body []byte) 
 // node's identity and its reply. Both bodies are limited to Control.MaxBody. Errors are those of Call, and also wrap a
 // *Refusal if the node refused the handshake.
 func (t *Transport) Visit(ctx context.Context, address string, body []byte) (Identity, []byte, error) {
+	return t.visit(ctx, newConn(t, kindVisit, 0, true), address, body)
+}
+
+// VisitStrictly is like Visit, but neither side may use a comment as its secret, even if both accept comments.
+func (t *Transport) VisitStrictly(ctx context.Context, address string, body []byte) (Identity, []byte, error) {
 	c := newConn(t, kindVisit, 0, true)
+	c.strict = true
+	return t.visit(ctx, c, address, body)
+}
+
+func (t *Transport) visit(ctx context.Context, c *conn, address string, body []byte) (Identity, []byte, error) {
 	if !t.start(c, func() error { return t.dial(c, address) }) {
 		return Identity{}, nil, fmt.Errorf("RPC to %s: %w: %w", address, wire.ErrNotSent, ErrClosed)
 	}

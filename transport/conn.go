@@ -65,6 +65,7 @@ type conn struct {
 	lane     partition.Lane // whose limits apply: Control for Raft and visits
 	peer     partition.NodeID
 	outbound bool
+	strict   bool // see Transport.VisitStrictly
 
 	ctx     context.Context // cancelled by close, with the reason as its cause
 	cancel  context.CancelCauseFunc

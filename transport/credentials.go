@@ -34,6 +34,7 @@ type Credentials struct {
 	cfg      CredentialsConfig
 	keys     *reload.Files[*nodeKeys]
 	refusals *logsample.Limiter[struct{}] // a pointer, because Credentials was released as a comparable type
+	legacy   *legacyState
 }
 
 // nodeKeys is one version of a node's credentials.
@@ -42,13 +43,18 @@ type nodeKeys struct {
 	// verify returns nil if the first certificate is a node's. Intermediates may follow it.
 	verify func(certificates []*x509.Certificate) error
 	trust  *trustStore // nil if nodes have a secret
+
+	comments    Comments
+	legacy      *nodeKeys          // the reading in which comments are secrets; nil if there is no second reading
+	uncommented []*tls.Certificate // in the legacy reading: of the lines that are no comments
+	ignored     []*tls.Certificate // in the strict reading: of the comments
 }
 
 // CredentialsConfig says where the credentials of a node come from. Set one of the first three fields.
 type CredentialsConfig struct {
 	Secret string
 	// SecretFile has one secret on each line. The first is used and all are accepted, so that a secret can be rotated
-	// node by node.
+	// node by node. It may have comments.
 	SecretFile string
 	// CertDir has the node's own tls.crt and tls.key, and ca.crt, the CAs that sign the certificates of nodes.
 	CertDir string
@@ -68,7 +74,7 @@ func NewCredentials(cfg CredentialsConfig) (*Credentials, error) {
 		return nil, nil
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	c := &Credentials{cfg: cfg, refusals: new(logsample.Limiter[struct{}])}
+	c := &Credentials{cfg: cfg, refusals: new(logsample.Limiter[struct{}]), legacy: new(legacyState)}
 	var err error
 	switch dir := cfg.CertDir; {
 	case dir != "":

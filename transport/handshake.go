@@ -94,7 +94,7 @@ func (t *Transport) dial(c *conn, address string) error {
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, handshakeTimeout)
 	defer cancel()
-	nc, err := t.cfg.Credentials.dial(ctx, address, t.cfg.Dial)
+	nc, err := t.cfg.Credentials.dial(ctx, address, c.strict, t.cfg.Dial)
 	if errors.Is(err, syscall.ECONNREFUSED) && c.peer != 0 {
 		t.cfg.Handler.Refused(c.peer)
 	}

@@ -58,7 +58,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 func (l *Listener) configFor(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	switch {
 	case l.Credentials != nil && slices.Contains(hello.SupportedProtos, nodeProtocol):
-		return l.Credentials.tlsConfig(), nil
+		return l.Credentials.acceptConfig(hello), nil
 	case l.Clients != nil:
 		return l.Clients(hello)
 	}

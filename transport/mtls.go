@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 )
@@ -21,15 +22,15 @@ var (
 )
 
 // dial connects to a node, with mutual TLS (mTLS) if there are credentials. With Plain, it dials again without TLS if
-// the other side does not speak it.
-func (c *Credentials) dial(ctx context.Context, address string,
+// the other side does not speak it. If strict is true, no comment counts as a secret.
+func (c *Credentials) dial(ctx context.Context, address string, strict bool,
 	dial func(context.Context, string) (net.Conn, error)) (net.Conn, error) {
 	nc, err := dial(ctx, address)
 	if c == nil || err != nil {
 		return nc, err
 	}
 	raw := &rawConn{Conn: nc}
-	s := &tlsConn{Conn: tls.Client(raw, c.tlsConfig()), raw: raw, credentials: c}
+	s := &tlsConn{Conn: tls.Client(raw, c.dialConfig(strict)), raw: raw, credentials: c}
 	if err = s.HandshakeContext(ctx); err == nil {
 		return s, nil
 	}
@@ -40,6 +41,8 @@ func (c *Credentials) dial(ctx context.Context, address string,
 		return dial(ctx, address)
 	case errors.As(err, &noTLS):
 		return nil, errNoTLS
+	case errors.Is(err, ErrComment):
+		return nil, ErrComment
 	case errors.Is(err, errNotANode), isAlert(err):
 		return nil, errSecret
 	}
@@ -52,21 +55,62 @@ func isAlert(err error) bool {
 	return ok && remote.Op == "remote error"
 }
 
-// tlsConfig returns the configuration for both sides of a connection between nodes.
-func (c *Credentials) tlsConfig() *tls.Config {
+// dialConfig returns the configuration for the dialling side of one connection.
+func (c *Credentials) dialConfig(strict bool) *tls.Config {
 	keys := c.keys.Current()
+	if strict || !c.AcceptsComments() {
+		config := c.tlsConfig(keys)
+		config.NextProtos = append(config.NextProtos, strictProtocol)
+		return config
+	}
+	if keys.legacy == nil {
+		return c.tlsConfig(keys)
+	}
+
+	// In TLS 1.3 the dialling side verifies its peer before it chooses its own certificate.
+	var peer tls.ConnectionState
+	config := c.tlsConfig(keys.legacy)
+	config.VerifyConnection = func(s tls.ConnectionState) error {
+		peer = s
+		return c.verifyPeer(keys.legacy, s)
+	}
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		return keys.legacy.certificateFor(peer), nil
+	}
+	return config
+}
+
+// acceptConfig returns the configuration for the accepting side of one connection.
+func (c *Credentials) acceptConfig(hello *tls.ClientHelloInfo) *tls.Config {
+	keys := c.keys.Current()
+	if slices.Contains(hello.SupportedProtos, strictProtocol) {
+		return c.tlsConfig(keys)
+	}
+	return c.tlsConfig(c.reading(keys))
+}
+
+// verifyPeer fails unless keys accept the other side of a handshake.
+func (c *Credentials) verifyPeer(keys *nodeKeys, s tls.ConnectionState) error {
+	// This comes first, because verify is slow to refuse, and an empty node listens for its cluster for only a second.
+	if findKey(keys.ignored, s.PeerCertificates) != nil {
+		c.legacy.lastRefusal.Store(new(time.Now()))
+		return ErrComment
+	}
+	if err := keys.verify(s.PeerCertificates); err != nil {
+		return fmt.Errorf("%w: %w", errNotANode, err)
+	}
+	return nil
+}
+
+// tlsConfig returns what both sides of a connection between nodes have in common.
+func (c *Credentials) tlsConfig(keys *nodeKeys) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		NextProtos:         []string{nodeProtocol},
 		Certificates:       []tls.Certificate{keys.own},
 		ClientAuth:         tls.RequireAnyClientCert,
 		InsecureSkipVerify: true, // host names do not matter; VerifyConnection checks the certificate, on both sides
-		VerifyConnection: func(s tls.ConnectionState) error {
-			if err := keys.verify(s.PeerCertificates); err != nil {
-				return fmt.Errorf("%w: %w", errNotANode, err)
-			}
-			return nil
-		},
+		VerifyConnection:   func(s tls.ConnectionState) error { return c.verifyPeer(keys, s) },
 
 		SessionTicketsDisabled:      true, // every connection presents its certificate
 		DynamicRecordSizingDisabled: true, // small first records only help browsers
@@ -94,7 +138,7 @@ func (s *tlsConn) Read(p []byte) (int, error) {
 	if s.credentials == nil || n == 0 {
 		return n, err
 	}
-	if keys := s.credentials.keys.Cached(); keys != s.verifiedBy || time.Since(s.verifiedAt) > reverifyInterval {
+	if keys := s.credentials.reading(s.credentials.keys.Cached()); keys != s.verifiedBy || time.Since(s.verifiedAt) > reverifyInterval {
 		if err := keys.verify(s.ConnectionState().PeerCertificates); err != nil {
 			return 0, fmt.Errorf("%w any more: %w", errNotANode, err)
 		}

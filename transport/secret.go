@@ -64,58 +64,109 @@ func (s *secretFile) parse(files []reload.File, prev **nodeKeys) (*nodeKeys, err
 	return keys, errors.Join(truncated, err)
 }
 
+// secretLine is a line that can serve as a secret.
+type secretLine struct {
+	number      int
+	text        string
+	certificate *tls.Certificate
+}
+
 // parseSecrets derives the keys from a file with one secret on each line. It reports and skips invalid lines. If no
 // valid one is left, the previous secrets stay: a node without any would be cut off from all others, and nobody
 // removes a secret without replacing it.
 func parseSecrets(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
-	var certificates []*tls.Certificate
-	var errs []error
-	lineNo := 0
-	// Releases up to 329308d treat a byte-order mark as part of the secret, and UTF-16 as plain bytes. So a node still
-	// presents the key of its secret as written, which they expect. It accepts the key with and without the mark.
-	var secrets []string
-	for line := range strings.Lines(files[0].Mark + string(files[0].Text)) {
-		lineNo++
-		secret := strings.TrimSpace(line)
-		if secret == "" || secret == byteOrderMark {
-			continue
+	file := files[0]
+	lines, err := parseSecretLines(file)
+	var secrets, comments []secretLine
+	for _, line := range lines {
+		if isComment(line.text) {
+			comments = append(comments, line)
+		} else {
+			secrets = append(secrets, line)
 		}
-		certificate, err := certificateOf(secret)
-		if err != nil {
-			errs = append(errs, files[0].WrapError(lineNo, cmp.Or(files[0].Err, err)))
-			continue
-		}
-		certificates, secrets = append(certificates, certificate), append(secrets, secret)
 	}
-	if certificates == nil {
-		if errs == nil {
-			errs = append(errs, files[0].WrapError(0, cmp.Or(files[0].Err, errShortSecret)))
-		}
+
+	hadSecret := prev != nil && !(*prev).comments.Only
+	if len(lines) == 0 || (hadSecret && len(secrets) == 0) {
+		err = cmp.Or(err, file.WrapError(0, cmp.Or(file.Err, errShortSecret)))
 		if prev == nil {
-			return nil, errors.Join(errs...)
+			return nil, err
 		}
-		return *prev, errors.Join(errs...)
+		return *prev, err
 	}
+
+	keys := keysOf(lines)
+	if len(secrets) > 0 && len(comments) > 0 {
+		legacy := keys
+		legacy.uncommented = certificatesOf(secrets)
+		keys = keysOf(secrets)
+		keys.legacy = legacy
+		keys.ignored = certificatesOf(comments)
+	}
+	keys.comments = describeComments(file.Path, comments, secrets)
+	return keys, err
+}
+
+// parseSecretLines returns the lines that are long enough for a secret, and an error for the others, except comments.
+//
+// Releases up to 0.4.0 treat a byte-order mark as part of the secret, and UTF-16 as plain bytes. So a node still
+// presents the key of its secret as written, which they expect. It accepts the key with and without the mark.
+func parseSecretLines(file reload.File) (lines []secretLine, _ error) {
+	var errs []error
+	for i, line := range strings.Split(file.Mark+string(file.Text), "\n") {
+		text := strings.TrimSpace(line)
+		if text == "" || text == byteOrderMark {
+			continue
+		}
+
+		certificate, err := certificateOf(text)
+		if err == nil {
+			lines = append(lines, secretLine{number: i + 1, text: text, certificate: certificate})
+		} else if !isComment(text) {
+			errs = append(errs, file.WrapError(i+1, cmp.Or(file.Err, err)))
+		}
+	}
+	return lines, errors.Join(errs...)
+}
+
+// keysOf returns keys that present the first secret, and accept all.
+func keysOf(secrets []secretLine) *nodeKeys {
+	certificates := certificatesOf(secrets)
 	variants := sync.OnceValue(func() []*tls.Certificate { return bomVariants(secrets) }) // slow, and rarely needed
 	return &nodeKeys{own: *certificates[0], verify: func(chain []*x509.Certificate) error {
-		key, _ := chain[0].PublicKey.(ed25519.PublicKey)
-		hasKey := func(c *tls.Certificate) bool { return c.Leaf.PublicKey.(ed25519.PublicKey).Equal(key) }
-		if slices.ContainsFunc(certificates, hasKey) || slices.ContainsFunc(variants(), hasKey) {
-			return nil
+		if findKey(certificates, chain) == nil && findKey(variants(), chain) == nil {
+			return errors.New("it has another secret")
 		}
-		return errors.New("it has another secret")
-	}}, errors.Join(errs...)
+		return nil
+	}}
+}
+
+func certificatesOf(secrets []secretLine) (certificates []*tls.Certificate) {
+	for _, secret := range secrets {
+		certificates = append(certificates, secret.certificate)
+	}
+	return certificates
+}
+
+// findKey returns the certificate that has the key of a peer's chain, or nil.
+func findKey(certificates []*tls.Certificate, chain []*x509.Certificate) *tls.Certificate {
+	for _, c := range certificates {
+		if c.Leaf.PublicKey.(ed25519.PublicKey).Equal(chain[0].PublicKey) {
+			return c
+		}
+	}
+	return nil
 }
 
 // byteOrderMark is what some editors write at the start of a file.
 const byteOrderMark = "\uFEFF"
 
 // bomVariants returns the certificate of each secret without its byte-order mark, or with one if it has none.
-func bomVariants(secrets []string) (certificates []*tls.Certificate) {
+func bomVariants(secrets []secretLine) (certificates []*tls.Certificate) {
 	for _, secret := range secrets {
-		variant, isMarked := strings.CutPrefix(secret, byteOrderMark)
+		variant, isMarked := strings.CutPrefix(secret.text, byteOrderMark)
 		if !isMarked {
-			variant = byteOrderMark + secret
+			variant = byteOrderMark + secret.text
 		}
 		if certificate, err := certificateOf(strings.TrimSpace(variant)); err == nil { // else it is too short without the mark
 			certificates = append(certificates, certificate)

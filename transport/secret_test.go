@@ -71,7 +71,13 @@ func TestSecretFileWithBOMOrUTF16IsStillAccepted(t *testing.T) {
 
 // The two nodes must be able to connect after every step.
 func TestSecretRotatesNodeByNode(t *testing.T) {
-	const before, after = "the secret until today", "the secret from today on"
+	const plain, generated = "the secret until today", "#k7$Qm2!vX9pL4&zR8w"
+	t.Run("plain", func(t *testing.T) { testRotation(t, plain, "the secret from today on") })
+	t.Run("to one that begins with #", func(t *testing.T) { testRotation(t, plain, generated) })
+	t.Run("from one that begins with #", func(t *testing.T) { testRotation(t, generated, plain) })
+}
+
+func testRotation(t *testing.T, before, after string) {
 	synctest.Test(t, func(t *testing.T) {
 		network, b := newPipeNet(), newAddressBook()
 		var files []string

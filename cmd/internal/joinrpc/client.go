@@ -107,3 +107,16 @@ func (c *Client) CheckReachable(ctx context.Context, other partition.NodeID, add
 	}
 	return ""
 }
+
+// ProvesSecret reports whether a peer and this node can authenticate each other without a comment of their secret files.
+func (c *Client) ProvesSecret(ctx context.Context, p partition.Peer) bool {
+	ctx, cancel := context.WithTimeout(ctx, callbackTimeout)
+	defer cancel()
+
+	body, err := json.Marshal(Request{Kind: GetInfo})
+	if err != nil {
+		return false
+	}
+	remote, _, err := c.Net.VisitStrictly(ctx, p.Address, body)
+	return err == nil && remote.Node == p.ID
+}

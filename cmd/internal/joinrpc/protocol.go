@@ -23,7 +23,7 @@ const (
 	Timeout = DecisionTimeout + 2*time.Second
 	// InfoTimeout limits the GetInfo requests that go to many nodes at once.
 	InfoTimeout = time.Second
-	// callbackTimeout limits Client.CheckReachable.
+	// callbackTimeout limits Client.CheckReachable and Client.ProvesSecret.
 	callbackTimeout = 3 * time.Second
 )
 
@@ -103,6 +103,8 @@ type Info struct {
 	// QuorumLoss names the missing nodes without which there is no quorum; "" if there is a leader, or soon will be.
 	QuorumLoss string           `json:"lost,omitempty"`
 	Peers      []partition.Peer `json:"peers"`
+	// AcceptsComment is true if a comment in its secret file counts as a secret.
+	AcceptsComment bool `json:"accepts_comment,omitempty"`
 	// CallbackError says why this node cannot reach Request.CallbackAddress; "" if it can, or need not.
 	CallbackError string `json:"unreached,omitempty"`
 	// Recovered lists the clusters that were abandoned by a recovery with this node's data.

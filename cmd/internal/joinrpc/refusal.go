@@ -18,6 +18,9 @@ func refusalStatus(err error) int {
 // IsBusy reports whether a node has refused the handshake only temporarily.
 func IsBusy(err error) bool { return refusalStatus(err) == http.StatusServiceUnavailable }
 
+// IsUnauthorized reports whether one of the two nodes does not accept the other's credentials.
+func IsUnauthorized(err error) bool { return refusalStatus(err) == http.StatusUnauthorized }
+
 // IsSuperseded reports whether a node of this node's cluster works with another incarnation of this node.
 func IsSuperseded(err error) bool {
 	status := refusalStatus(err)
@@ -26,6 +29,9 @@ func IsSuperseded(err error) bool {
 
 // ExplainRefusal explains a permanently refused handshake to the user. It returns "" for any other error.
 func ExplainRefusal(err error) string {
+	if errors.Is(err, transport.ErrComment) {
+		return transport.ErrComment.Reason
+	}
 	switch refusalStatus(err) {
 	case http.StatusUnauthorized:
 		return "wrong cluster secret, or a certificate that has expired or is from another CA: start both nodes with the same secret, " +

@@ -14,6 +14,7 @@ import (
 	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
+	"pipelinedht/transport"
 )
 
 // discovery finds the cluster that a node belongs in. Until then the gate refuses clients, because its own empty
@@ -70,11 +71,12 @@ type discoveryStatus struct {
 
 // discoveryNode is what discovery needs of its node.
 type discoveryNode struct {
-	cfg     *Config
-	address string // advertised
-	log     *slog.Logger
-	changes *changeLock
-	gate    *gate
+	cfg         *Config
+	address     string // advertised
+	log         *slog.Logger
+	changes     *changeLock
+	gate        *gate
+	credentials *transport.Credentials
 
 	membership  func() *member.Member // the current one
 	state       func() datadir.State

@@ -11,6 +11,7 @@ import (
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/partition"
+	"pipelinedht/transport"
 )
 
 // pollResult is the outcome of one round of discovery.
@@ -103,6 +104,10 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 		})
 	}
 	d.addCallers(&found, mbr, callers, results)
+	if waiting && found.blocker == "" && d.node.credentials.HasRefusedComment(bootstrapDelay) {
+		found.blocker = "a node may be looking for this one as its former peer, but " + transport.ErrComment.Reason
+		found.needsOperator = true
+	}
 	if waiting && found.blocker == "" && !isExempt && !bootstrapAlone {
 		found.blocker = founders.blocker(d.node.cfg.Name, contacts, results)
 	}

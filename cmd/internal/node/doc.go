@@ -18,6 +18,7 @@
 //	recover, recover_intents                  recovery from permanent quorum loss
 //	settings                                  dht config, and the flags that name settings
 //	status, readiness, ring, metrics          /dht/status, /readyz, /dht/ring, /metrics
+//	secret_comments                           when comments in the secret file stop counting as secrets
 //	reserved_keys                             the warning about old keys that are reserved now
 //	failpoints                                injected faults, only with that build tag
 //
@@ -67,6 +68,7 @@
 //	Clock.Compare                      Node.startReplicas             Member.Close
 //	departed.clearWhenJoined           Node.startReplicas             Member.Close
 //	Node.followSettings                Node.startReplicas             Member.Close
+//	Node.retireComments                Node.startReplicas             Member.Close
 //	those of package member            Open, Start, HandOver there    Member.Close
 //
 // All others end before the function that starts them returns. Package fsm lists its own.

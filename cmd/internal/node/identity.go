@@ -10,6 +10,7 @@ import (
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/partition"
 )
 
 // randomID returns a random, nonzero ID.
@@ -36,6 +37,7 @@ func (n *Node) loadState(s datadir.State, found bool) error {
 		return n.state.Update(func(s *datadir.State) {
 			s.Name = n.cfg.Name
 			s.LastGeneration = 1
+			s.IgnoresComments = n.cfg.Level >= partition.CommentLevel
 			s.Membership = newCluster(n.clock, 1, n.cfg.settings(), member.Bootstrap{})
 		})
 	}

@@ -142,7 +142,7 @@ func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
 				c.addresses = append(c.addresses, p.Address)
 			}
 		}
-		return c, false, nil
+		return c, false, j.node.checkSharedSecret(ctx, mbr, c)
 	}
 	if self && failures == nil {
 		return nil, false, errSelfJoin

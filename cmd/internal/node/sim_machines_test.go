@@ -111,9 +111,14 @@ func (m *machines) open(name string, options ...func(*Config)) {
 	m.c.open(name, append(options, disk)...)
 }
 
-// copyDisk copies a node's data directory, for which it restarts the node. The option starts a process on the copy.
-func (m *machines) copyDisk(name string) (option func(*Config)) {
-	start := m.stop([]string{name})
+// copyDisk copies a node's data directory, for which it restarts the node with the given options. The option that it
+// returns starts a process on the copy.
+func (m *machines) copyDisk(name string, options ...func(*Config)) (option func(*Config)) {
+	stopped := m.take([]string{name})
+	for _, name := range stopped {
+		m.shutDown(name)
+	}
+
 	from, files := filepath.Join(m.dir, name), vfs.NewMem()
 	to, err := os.MkdirTemp(m.dir, "copy")
 	if err == nil {
@@ -122,7 +127,11 @@ func (m *machines) copyDisk(name string) (option func(*Config)) {
 	if err := errors.Join(err, os.CopyFS(to, os.DirFS(from))); err != nil {
 		m.c.t.Error(err)
 	}
-	start(name)
+
+	for _, name := range stopped {
+		m.open(name, options...)
+		m.release(name)
+	}
 	return func(cfg *Config) { cfg.Name, cfg.DataDir, cfg.FS = name, to, files }
 }
 

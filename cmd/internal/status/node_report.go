@@ -33,6 +33,9 @@ type NodeReport struct {
 	Usage       *kv.Usage           `json:"usage,omitempty"`    // only between nodes; clients get the sum
 	Transfers   []Transfer          `json:"transfers"`          // running transfers to other nodes
 
+	// SecretComment says where a comment counts as a cluster secret: "line 1 of FILE".
+	SecretComment string `json:"secret_comment,omitempty"`
+
 	// StuckLocks is sent only between nodes, because it names a key. Clients get a reason in the status.
 	StuckLocks *StuckLocks `json:"stuck_locks,omitempty"`
 }

@@ -35,6 +35,9 @@ type State struct {
 	Founded partition.ClusterID `json:"founded,omitempty"`
 	// Legacy is true if the directory was upgraded from the legacy format. See node.Config.enforced.
 	Legacy bool `json:"first_release,omitempty"`
+	// IgnoresComments is true once comments in the secret file count as no secrets. An older release drops the field at
+	// its start, which is right, because it takes them for secrets again.
+	IgnoresComments bool `json:"ignores_comments,omitempty"`
 }
 
 // JoinIntent is an unfinished join. The other cluster may already have added the new node ID as a peer.

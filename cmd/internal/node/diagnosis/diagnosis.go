@@ -77,6 +77,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.noteMergeConflicts()
 	s.noteRollbacks()
 	s.noteIndexes()
+	s.noteAcceptedComments()
 	return s.Status
 }
 

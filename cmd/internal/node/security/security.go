@@ -27,6 +27,7 @@ type Guard struct {
 
 	log           *slog.Logger
 	worldReadable map[string]bool // by path of each secret file: whether it was at the last check
+	comments      commentLog
 }
 
 // Open loads the secrets, certificates and tokens that c names.
@@ -109,6 +110,7 @@ func (g *Guard) Watch(ctx context.Context) {
 	for clock.SleepWithJitter(ctx, time.Second) == nil {
 		g.Access.EndLost()
 		g.InvalidFiles()
+		g.logComments()
 		g.warnIfWorldReadable()
 	}
 }

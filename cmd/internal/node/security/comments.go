@@ -1,0 +1,45 @@
+package security
+
+import (
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/transport"
+)
+
+// AcceptedComment returns where a comment counts as a secret, as in "line 1 of FILE", or "" if none does.
+func (g *Guard) AcceptedComment() string {
+	if !g.Credentials.AcceptsComments() {
+		return ""
+	}
+	comments := g.Credentials.Comments()
+	return describeLine(comments.Path, comments.Line)
+}
+
+func describeLine(path string, line int) string {
+	if line == 0 {
+		return ""
+	}
+	return status.InvalidFile{Path: path, Line: line}.String()
+}
+
+// commentLog has the lines that were last logged, so that each is logged once.
+type commentLog struct{ accepted, ambiguous string }
+
+// logComments logs which comments, or lines that look like one, count as secrets. It never quotes a line.
+func (g *Guard) logComments() {
+	comments := g.Credentials.Comments()
+	now := commentLog{accepted: g.AcceptedComment(), ambiguous: describeLine(comments.Path, comments.Ambiguous)}
+
+	switch now.accepted {
+	case g.comments.accepted:
+	case "":
+		g.log.Info("no comment counts as a cluster secret any more")
+	default:
+		g.log.Warn("a comment counts as a cluster secret, so whoever guesses it can act as a node; "+transport.CommentRemedy,
+			"where", now.accepted)
+	}
+	if now.ambiguous != "" && now.ambiguous != g.comments.ambiguous {
+		g.log.Warn("a line that may be meant as a comment counts as a cluster secret: if it is none, remove it by a rotation; "+
+			"a comment begins with # and a space", "where", now.ambiguous)
+	}
+	g.comments = now
+}

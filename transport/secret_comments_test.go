@@ -1,0 +1,53 @@
+package transport_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/transport"
+)
+
+func TestCommentIsNoSecret(t *testing.T) {
+	const secret = "0123456789abcdef0123456789abcdef"
+	for _, comment := range []string{"# Ansible managed", "\uFEFF# rotated in 2026", "  #managed-by-puppet", "################"} {
+		synctest.Test(t, func(t *testing.T) {
+			network, b := newPipeNet(), newAddressBook()
+			n := startWithCredentials(t, network, b, 1, transport.CredentialsConfig{Secret: comment + "\r\n" + secret + "\n# v2\n"})
+			peer := startWithCredentials(t, network, b, 2, transport.CredentialsConfig{Secret: secret})
+			stranger := startWithCredentials(t, network, b, 3, transport.CredentialsConfig{Secret: comment})
+
+			expectConnectivity(t, n, peer)
+			if _, _, err := stranger.Visit(t.Context(), n.id.Address, nil); err == nil {
+				t.Errorf("%q is accepted from a caller", comment)
+			}
+			if _, _, err := n.Visit(t.Context(), stranger.id.Address, nil); err == nil {
+				t.Errorf("%q is accepted from a callee", comment)
+			}
+		})
+	}
+}
+
+// A template whose variable is empty leaves only its comment.
+func TestCommentDoesNotReplaceSecretOnReload(t *testing.T) {
+	const comment, secret = "# Ansible managed\n", "0123456789abcdef0123456789abcdef"
+	file := filepath.Join(t.TempDir(), "secret")
+	synctest.Test(t, func(t *testing.T) {
+		write := func(text string) {
+			if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(2 * time.Second) // simulated; the file is reloaded
+		}
+		network, b := newPipeNet(), newAddressBook()
+		write(secret)
+		n := startWithCredentials(t, network, b, 1, transport.CredentialsConfig{SecretFile: file})
+		peer := startWithCredentials(t, network, b, 2, transport.CredentialsConfig{Secret: secret})
+
+		write(comment)
+
+		expectConnectivity(t, n, peer)
+	})
+}
