@@ -31,6 +31,7 @@ type failStopFS struct {
 
 // openForWrite wraps the file that open returns. After a failure it returns a dummy that discards all writes.
 func (f failStopFS) openForWrite(open func() (vfs.File, error)) (vfs.File, error) {
+	f.failure.checkPath()
 	var inner vfs.File
 	f.failure.tryWrite(func() (err error) { inner, err = open(); return err })
 	if inner == nil {
@@ -94,11 +95,13 @@ func (f failStopFS) OpenDir(name string) (vfs.File, error) {
 }
 
 func (f failStopFS) Link(old, name string) error {
+	f.failure.checkPath()
 	f.failure.tryWrite(func() error { return f.FS.Link(old, name) })
 	return nil
 }
 
 func (f failStopFS) Rename(old, name string) error {
+	f.failure.checkPath()
 	f.failure.tryWrite(func() error { return f.FS.Rename(old, name) })
 	return nil
 }
@@ -112,6 +115,7 @@ func (f failStopFS) MkdirAll(dir string, _ os.FileMode) error {
 
 // Remove passes its error on instead of failing the store: an obsolete file that stays does no harm.
 func (f failStopFS) Remove(name string) error {
+	f.failure.checkPath()
 	if f.failure.err() != nil {
 		return nil
 	}
@@ -120,13 +124,20 @@ func (f failStopFS) Remove(name string) error {
 
 // RemoveAll is like Remove.
 func (f failStopFS) RemoveAll(name string) error {
+	f.failure.checkPath()
 	if f.failure.err() != nil {
 		return nil
 	}
 	return f.FS.RemoveAll(name)
 }
 
-func (f failStopFS) Lock(name string) (io.Closer, error) { return Lock(f.FS, name) }
+func (f failStopFS) Lock(name string) (io.Closer, error) {
+	lock, err := Lock(f.FS, name)
+	if err == nil {
+		f.failure.watchLock(f.FS, name)
+	}
+	return lock, err
+}
 
 // Unwrap is used by vfs.Root.
 func (f failStopFS) Unwrap() vfs.FS { return f.FS }

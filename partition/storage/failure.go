@@ -19,6 +19,7 @@ type failure struct {
 	cause    atomic.Pointer[error]       // the first error; nil while the store works
 	fatal    atomic.Pointer[func(error)] // Options.Fatal, once the store is open; may be nil
 	stall    writeStall
+	lock     atomic.Pointer[heldLock] // for checkPath; nil if there is nothing to check
 
 	mu            sync.Mutex      // guards the following
 	corruptTables map[string]bool // by path

@@ -107,6 +107,7 @@ func (d *Disk) acceptsReplicas() bool {
 
 // Monitor polls the free space until ctx is done, and calls setFull with whether the replicas must refuse new data.
 // For an in-memory node it also lowers the garbage collector's limit by what the records take outside Go's heap.
+// A store on disk fails here if another disk has taken its path.
 func (d *Disk) Monitor(ctx context.Context, setFull func(bool)) {
 	failing := false
 	for s := d.Space(); s != nil; s = d.Space() {
@@ -123,6 +124,7 @@ func (d *Disk) Monitor(ctx context.Context, setFull func(bool)) {
 			return
 		case <-time.After(interval):
 		}
+		d.store.CheckPath()
 		changed, err := d.update()
 		if err != nil && !failing {
 			d.log.Error("cannot read the free disk space", "error", err)
