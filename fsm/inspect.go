@@ -16,6 +16,8 @@ type Record struct {
 	Map   *partition.Map // after the last entry; nil if there was none yet
 	Index uint64         // of the last entry
 	Term  uint64         // Raft's, of the last entry
+
+	FormerPeers int // how many peers the cluster has dropped
 }
 
 // Inspect replays this node's Raft directory, and works after Close too. It applies all entries, because Raft does not
@@ -26,9 +28,14 @@ func (r *Raft) Inspect() (Record, error) {
 	if !r.closed || r.cfg.Dir == "" {
 		return inspect(r.store)
 	}
-	s, err := openDirectory(r.cfg.Dir, owner(r.cfg.Cluster, r.cfg.Self), r.cfg.Fatal)
+	return InspectDirectory(r.cfg.Dir, r.cfg.Cluster, r.cfg.Self)
+}
+
+// InspectDirectory is Inspect for the directory of a node whose Raft is not open.
+func InspectDirectory(dir string, cluster partition.ClusterID, self partition.NodeID) (Record, error) {
+	s, err := openDirectory(dir, owner(cluster, self), func(error) {}) // no Raft runs that would have to stop
 	if err != nil {
-		return Record{}, fmt.Errorf("read %s: %w", r.cfg.Dir, err)
+		return Record{}, fmt.Errorf("read %s: %w", dir, err)
 	}
 	record, err := inspect(s)
 	return record, errors.Join(err, s.Close())
@@ -70,5 +77,6 @@ func inspect(s *raftfix.Store) (r Record, err error) {
 		state.apply(h, c)
 	}
 	r.Map = state.Map
+	r.FormerPeers = len(state.Gone)
 	return r, nil
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 	"pipelinedht/cmd/internal/node/datadir"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // randomID returns a random, nonzero ID.
@@ -41,6 +43,16 @@ func (n *Node) loadState(s datadir.State, found bool) error {
 			s.Membership = newCluster(n.clock, 1, n.cfg.settings(), member.Bootstrap{})
 		})
 	}
+
+	differsFrom := func(settings partition.Settings) bool {
+		return s.Name != n.cfg.Name || n.cfg.checkSettings(settings) != nil
+	}
+	if differsFrom(s.Membership.Settings) {
+		had, isUnused := datadir.UnusedSettings(n.cfg.DataDir, n.store, s)
+		if isUnused && differsFrom(had) { // dht config may have changed them since
+			return n.startAnew(s, had)
+		}
+	}
 	if s.Name != n.cfg.Name {
 		return fmt.Errorf("%w: start it with --name %s, or give another --data-dir", ErrOtherName, shell.Quote(s.Name))
 	}
@@ -60,6 +72,29 @@ func (n *Node) loadState(s datadir.State, found bool) error {
 			s.Join = &join
 		}
 	})
+}
+
+// startAnew replaces a cluster of one that was never used, such as the package starts at its installation. Settings
+// that the command line leaves out stay as they were.
+func (n *Node) startAnew(s datadir.State, had partition.Settings) error {
+	given := n.cfg
+	given.Cluster = cmp.Or(given.Cluster, had.Name)
+	given.Partitions = cmp.Or(given.Partitions, had.Partitions)
+	given.Replicas = cmp.Or(given.Replicas, had.Replicas)
+	given.Missing = cmp.Or(given.Missing, admin.MissingStatus(had))
+
+	unused := s.Membership.Generation
+	s.Name = n.cfg.Name
+	s.LastGeneration++
+	s.Membership = newCluster(n.clock, s.LastGeneration, given.settings(), member.Bootstrap{})
+	if err := n.store.DropGeneration(unused, s.Meta()); err != nil {
+		return fmt.Errorf("store the node's new settings: %w", err)
+	}
+
+	n.state.Set(s)
+	n.log.Info("this node never had a key or a peer, so it takes its name and settings anew",
+		"partitions", given.Partitions, "replicas", given.Replicas)
+	return nil
 }
 
 // checkState refuses a command line that wants another name or number of partitions than the node's cluster
