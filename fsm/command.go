@@ -46,6 +46,9 @@ var kinds = map[string]reflect.Type{
 	"cancel leave":    reflect.TypeFor[CancelLeave](),
 	"limit replicas":  reflect.TypeFor[LimitReplicas](),
 
+	"await founders": reflect.TypeFor[AwaitedFounders](),
+	"forget founder": reflect.TypeFor[ForgetFounder](),
+
 	"last backup": reflect.TypeFor[LastBackup](),
 	"backup mark": reflect.TypeFor[BackupMark](),
 
@@ -57,6 +60,8 @@ var kinds = map[string]reflect.Type{
 // could not decode it, and would exit.
 func requiredLevel(c command) partition.Level {
 	switch c.(type) {
+	case *AwaitedFounders, *ForgetFounder:
+		return partition.FoundersLevel
 	case *ChangeSettings, *CancelLeave, *LimitReplicas:
 		return partition.CapacityLevel
 	case *LastBackup, *BackupMark:

@@ -105,6 +105,7 @@ type ImportDone struct{}
 func (*ImportDone) apply(e *edit) Refusal {
 	if p, _ := e.Map.Peer(e.header.Proposer); p.Importing {
 		e.peer(p.ID).Importing = false
+		e.countFounders()
 	}
 	return 0
 }

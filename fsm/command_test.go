@@ -36,6 +36,8 @@ var everyCommand = []command{
 	&BackupMark{1 << 63, 1 << 50, 3},
 	&BackupSchedule{"s3://b", "backup", LastBackup{1 << 40, 1 << 36}},
 	&DropBackupSchedule{"s3://b"},
+	&AwaitedFounders{Names: []string{"b", "c"}, Enough: 3},
+	&ForgetFounder{Name: "c"},
 }
 
 func TestCommandsRoundTrip(t *testing.T) {

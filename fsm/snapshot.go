@@ -42,8 +42,8 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	defer m.mu.Unlock()
 	return &snapshot{State{
 		Map: m.published.Load(), Last: maps.Clone(m.state.Last), LastBackup: m.state.LastBackup, BackupMarks: m.state.BackupMarks,
-		Barred: slices.Clone(m.state.Barred), Gone: slices.Clone(m.state.Gone), History: m.state.History,
 		BackupSchedules: m.state.BackupSchedules,
+		Barred: slices.Clone(m.state.Barred), Gone: slices.Clone(m.state.Gone), History: m.state.History, Founders: m.state.Founders,
 	}}, nil
 }
 

@@ -22,6 +22,8 @@ type State struct {
 	Gone []partition.NodeID `json:"Gone"`
 	// History has the latest events. Snapshots of older releases have none.
 	History []Event `json:"History,omitempty"`
+	// Founders is zero before partition.FoundersLevel.
+	Founders AwaitedFounders `json:"Founders,omitzero"`
 	// LastBackup and BackupMarks are zero before partition.IncrementLevel.
 	LastBackup  LastBackup   `json:"LastBackup,omitzero"`
 	BackupMarks []BackupMark `json:"BackupMarks,omitempty"`

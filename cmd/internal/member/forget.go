@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -24,10 +25,14 @@ const (
 )
 
 // Forget forcibly removes a peer that is gone for good, and so cannot leave by itself. loseData permits giving up data
-// that only this peer has.
+// that only this peer has. The name may also be that of a founder that has never joined.
 func (mb *Member) Forget(ctx context.Context, name string, loseData bool) (admin.ForgetReport, error) {
 	memberCtx, cancel := mb.WhileMember(ctx)
 	defer cancel()
+	if slices.Contains(mb.Raft.MissingFounders(), name) {
+		return mb.forgetFounder(memberCtx, name)
+	}
+
 	p, err := mb.waitUntilDown(memberCtx, name)
 	if err != nil {
 		return admin.ForgetReport{}, err
@@ -51,6 +56,14 @@ func (mb *Member) Forget(ctx context.Context, name string, loseData bool) (admin
 		mb.Log.Warn("the writes that only "+p.Name+" had were given up", "partitions", report.Lost, "rolled_back", report.RolledBack)
 	}
 	return report, nil
+}
+
+func (mb *Member) forgetFounder(ctx context.Context, name string) (admin.ForgetReport, error) {
+	p := partition.Peer{Name: name}
+	if err := mb.Raft.Propose(ctx, &fsm.ForgetFounder{Name: name}); err != nil {
+		return admin.ForgetReport{}, forgetError(err, p, mb.Raft.Map())
+	}
+	return admin.ForgetReport{Peer: p, Gone: true}, nil
 }
 
 // waitUntilDown returns the peer with that name or ID once it is marked down. It fails at once if the peer responds.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strconv"
@@ -8,6 +9,8 @@ import (
 
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/fsm"
+	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 )
 
@@ -77,6 +80,38 @@ func (f Founders) blocker(self string, contacts [][]string, results map[string]j
 		return waits + "for these addresses of --join to say that there is none (--bootstrap-expect): " + strings.Join(silent, ", ")
 	}
 	return ""
+}
+
+// awaited returns whom a cluster must wait for that is bootstrapped now. If the founders are only a number, their names
+// are those of the contacts that look for a cluster.
+func (f Founders) awaited(contacts [][]string, results map[string]joinrpc.InfoResult) *fsm.AwaitedFounders {
+	switch {
+	case f.Count < 2:
+		return nil
+	case f.Names != nil:
+		return &fsm.AwaitedFounders{Names: f.Names}
+	}
+
+	var names []string
+	for _, address := range slices.Concat(contacts...) {
+		if res := results[address]; res.Err == nil && res.Info.Discovering {
+			names = append(names, res.Info.Name)
+		}
+	}
+	slices.Sort(names)
+	return &fsm.AwaitedFounders{Names: slices.Compact(names), Enough: f.Count}
+}
+
+// bootstrapWith records the founders, if there are any, and then bootstraps. This node has reached them, but they may
+// not reach it.
+func (d *discovery) bootstrapWith(ctx context.Context, mbr *member.Member, founders *fsm.AwaitedFounders) {
+	if founders != nil && mbr.Raft.Map().Level >= partition.FoundersLevel {
+		if err := mbr.Raft.Propose(ctx, founders); err != nil {
+			d.node.log.Debug("record the founders", "error", err) // the next poll tries again
+			return
+		}
+	}
+	d.bootstrap(ctx)
 }
 
 // silentAddresses returns the addresses that have not responded. If a name has responded in one IP family only, the

@@ -227,7 +227,7 @@ func (d *discovery) run(ctx context.Context) {
 			d.bootstrap(ctx)
 		case time.Since(lastHeard) > bootstrapDelay:
 			d.node.log.Info("discovery found no cluster: this node bootstraps one")
-			d.bootstrap(ctx)
+			d.bootstrapWith(ctx, mbr, found.founders)
 		default:
 			d.setReason(fmt.Sprintf("this node bootstraps a cluster if it discovers none within %v", bootstrapDelay), false)
 		}

@@ -10,6 +10,7 @@ import (
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/transport"
 )
@@ -22,6 +23,8 @@ type pollResult struct {
 	needsOperator bool          // blocker will not clear by itself, as with a wrong secret
 	claimed       bool          // another cluster has this node as a peer, so it must not serve alone
 	seesCluster   bool          // there is a cluster to join, if only one without a leader
+
+	founders *fsm.AwaitedFounders // of a new cluster that this node would bootstrap; nil if it has none
 }
 
 // poll calls each contact and each recent caller once. It finds the cluster that this node should join, or else a
@@ -110,6 +113,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	}
 	if waiting && found.blocker == "" && !isExempt && !bootstrapAlone {
 		found.blocker = founders.blocker(d.node.cfg.Name, contacts, results)
+		found.founders = founders.awaited(contacts, results)
 	}
 	return found
 }

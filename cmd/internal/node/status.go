@@ -32,6 +32,7 @@ func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	if h != nil {
 		o.Degraded = h.DegradedNodes()
 	}
+	o.MissingFounders = mbr.Raft.MissingFounders()
 	o.Reports, o.DownFor = mbr.FetchReports(ctx, view)
 	o.Reports[mbr.Record.Node] = own
 	o.Problem, o.NoLeader = mbr.Quorum.Problem(), mbr.Quorum.Err() != nil

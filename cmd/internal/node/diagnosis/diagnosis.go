@@ -33,6 +33,8 @@ type Observation struct {
 	Problem      string // member.Quorum.Problem
 	NoLeader     bool   // the member has lost its quorum
 	ReplaceAfter time.Duration
+
+	MissingFounders []string // fsm.Raft.MissingFounders
 }
 
 // evaluation is a status in the making, with the findings that appear there only as sentences.
@@ -74,6 +76,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.takeUsage(mayRead)
 	s.takeStuckLocks(mayRead)
 	s.evaluate(m, o.Problem, o.NoLeader, o.ReplaceAfter)
+	s.reportMissingFounders(o.MissingFounders)
 	s.noteMergeConflicts()
 	s.noteRollbacks()
 	s.noteIndexes()

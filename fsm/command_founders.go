@@ -1,0 +1,68 @@
+package fsm
+
+import (
+	"slices"
+
+	"pipelinedht/partition"
+)
+
+// AwaitedFounders are the nodes that a new cluster was bootstrapped with, and that have not finished a join yet. Only
+// the status depends on them. The zero value awaits nobody.
+//
+// As a command, it replaces State.Founders.
+type AwaitedFounders struct {
+	Names []string `json:"Names"` // never edited in place, because snapshots share it
+	// Enough is a number of peers that ends the wait, whatever their names; 0 if only the names count.
+	Enough int `json:"Enough,omitempty"`
+}
+
+func (c *AwaitedFounders) apply(e *edit) Refusal {
+	e.Founders = *c
+	e.countFounders()
+	return 0
+}
+
+// without returns the founders that are still awaited in a cluster of these peers.
+func (c *AwaitedFounders) without(peers []partition.Peer) AwaitedFounders {
+	names := slices.DeleteFunc(slices.Clone(c.Names), func(name string) bool {
+		return slices.ContainsFunc(peers, func(p partition.Peer) bool { return p.Name == name })
+	})
+
+	hasEnough := c.Enough > 0 && len(peers) >= c.Enough
+	if hasEnough || len(names) == 0 {
+		return AwaitedFounders{}
+	}
+	return AwaitedFounders{Names: names, Enough: c.Enough}
+}
+
+// countFounders stops waiting for those that have joined. A peer that is still importing may yet be removed again.
+func (e *edit) countFounders() {
+	isUnsure := func(p partition.Peer) bool { return p.Importing || p.State == partition.Leaving }
+	e.Founders = e.Founders.without(slices.DeleteFunc(slices.Clone(e.Map.Peers), isUnsure))
+}
+
+// ForgetFounder stops waiting for a founder. It also succeeds if that one is not awaited.
+type ForgetFounder struct {
+	Name string `json:"Name"`
+}
+
+func (c *ForgetFounder) apply(e *edit) Refusal {
+	if i := slices.Index(e.Founders.Names, c.Name); i >= 0 {
+		e.Founders.Names = slices.Delete(slices.Clone(e.Founders.Names), i, i+1)
+		e.Founders.Enough = max(e.Founders.Enough-1, 0)
+		e.countFounders()
+	}
+	return 0
+}
+
+// MissingFounders returns the names of the awaited founders that are not even joining.
+func (r *Raft) MissingFounders() []string {
+	r.machine.mu.Lock()
+	defer r.machine.mu.Unlock()
+
+	s := r.machine.state
+	if s.Map == nil {
+		return nil
+	}
+	return s.Founders.without(s.Map.Peers).Names
+}
