@@ -56,7 +56,8 @@ func parseIdempotencyKey(h http.Header) (string, error) {
 	}
 	key := keys[0]
 	isAmbiguous := slices.ContainsFunc(keys, func(other string) bool { return other != key }) // middleware may repeat the header
-	if isAmbiguous || key == "" || len(key) > maxIdempotencyKey || strings.ContainsFunc(key, func(c rune) bool { return c < ' ' || c > '~' }) {
+	isEmpty := key == "" || key == `""`                                                       // an unset variable, in the quotes of the IETF's draft
+	if isAmbiguous || isEmpty || len(key) > maxIdempotencyKey || strings.ContainsFunc(key, func(c rune) bool { return c < ' ' || c > '~' }) {
 		return "", httpErrorf(http.StatusBadRequest, "%s: send one key of 1 to %d printable ASCII characters, such as a UUID",
 			idempotencyKeyHeader, maxIdempotencyKey)
 	}

@@ -43,6 +43,7 @@ func TestIdempotencyKeyThatIsNotHonoured(t *testing.T) {
 	}{
 		{"PUT", "/db/m", "v", []string{"Idempotency-Key: " + strings.Repeat("k", 256)}},
 		{"PUT", "/db/m", "v", []string{"Idempotency-Key: schlüssel"}},
+		{"PUT", "/db/m", "v", []string{`Idempotency-Key: ""`}},
 		{"PUT", "/db/m", "v", []string{idempotencyKey, "Idempotency-Key: other"}},
 		{"PUT", "/db/m", "v", []string{idempotencyKey, "Prefer: wait=1", "If-Match: *"}},
 		{"PUT", "/db/m?ID=me", "v", []string{idempotencyKey}},
