@@ -1,6 +1,6 @@
-# An image with nothing but the program. "make dist" builds that first:
+# An image with nothing but the program. "make dist" builds that first. The build needs BuildKit, which sets TARGETARCH:
 #
-#   make dist && docker build -t pipelinedht -f deploy/Dockerfile dist
+#   make dist && DOCKER_BUILDKIT=1 docker build -t pipelinedht -f deploy/Dockerfile dist
 FROM scratch
 ARG TARGETARCH
 COPY dht-linux-${TARGETARCH} /usr/bin/dht
@@ -11,6 +11,8 @@ VOLUME /data
 ENV DHT_DATA_DIR=/data
 # The image has no /tmp, and backups and restores need temporary files.
 ENV TMPDIR=/data
+# By this the node knows to warn if it listens on localhost only. docs/operations/install.md has a "docker run" line.
+ENV container=oci
 EXPOSE 9876
 # The health check asks localhost at the port in DHT_PORT, or else at 9876. So set another port with DHT_PORT,
 # not with --port. A node may need more than 10 s for a graceful shutdown. By default Docker kills it

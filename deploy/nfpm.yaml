@@ -28,6 +28,7 @@ overrides:
   rpm: {depends: [shadow-utils, systemd]}
 rpm: {buildhost: localhost} # else the name of the machine is in it, and the same commit does not give the same bytes
 scripts:
+  preinstall: deploy/preinstall.sh
   postinstall: deploy/postinstall.sh
   preremove: deploy/preremove.sh
   postremove: deploy/postremove.sh

@@ -19,12 +19,20 @@ case "$1" in
 	else
 		deb-systemd-helper update-state dht.service >/dev/null
 	fi
-	restart="deb-systemd-invoke restart"
+	# An upgrade has the old version as its second argument. It does not start a node that somebody has stopped.
+	restart="deb-systemd-invoke try-restart"
+	if [ -z "$2" ] || [ -e /run/dht-installing ]; then
+		restart="deb-systemd-invoke restart"
+	fi
+	rm -f /run/dht-installing
 	;;
 esac
 # After a failure the old version stays. If it still runs, it goes on undisturbed. It was stopped only if it
 # was about to be removed.
-case "$1" in abort-*) restart="deb-systemd-invoke start" ;; esac
+case "$1" in
+abort-remove) restart="deb-systemd-invoke start" ;;
+abort-*) exit 0 ;;
+esac
 
 [ -d /run/systemd/system ] || exit 0
 systemctl daemon-reload

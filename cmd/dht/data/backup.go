@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"time"
 	"unicode"
@@ -68,6 +70,9 @@ dht backup users.dht --prefix users/`,
 			return err
 		}
 		target := args[0]
+		if b.every >= minInterval && mayAwaitMount(target) {
+			return fmt.Errorf("cannot find %s: mount its disk, or end the name of a new directory with a slash", target)
+		}
 		if err := b.checkFlags(cmd, target); err != nil {
 			return fmt.Errorf("%w: %w", cli.ErrUsage, err)
 		}
@@ -76,6 +81,16 @@ dht backup users.dht --prefix users/`,
 		}
 		return b.toFile(ctx, c, target)
 	}, f)
+}
+
+// mayAwaitMount reports whether target may be a service's repository whose disk is not mounted yet. That must be no
+// usage error, after which systemd would not try again.
+func mayAwaitMount(target string) bool {
+	if !filepath.IsAbs(target) || objstore.IsLocation(target) {
+		return false
+	}
+	_, err := os.Stat(target)
+	return err != nil
 }
 
 // keepFlag is the value of --keep. It is stricter than other durations, because one that is too short deletes backups.

@@ -120,6 +120,15 @@ func warnEmptyAuthVariables(p *cli.Program, cfg node.Config) {
 	}
 }
 
+// warnLocalhostInContainer logs a warning for a node that passes its container's health check, but cannot be reached
+// from outside. Our image sets the variable.
+func warnLocalhostInContainer(p *cli.Program, cfg node.Config) {
+	if _, inContainer := p.LookupEnv("container"); inContainer && cfg.Host == node.DefaultHost {
+		cfg.Logger.Warn("this node listens only on its container's localhost, so no published port leads to it: set DHT_HOST=0.0.0.0 " +
+			"and DHT_ADVERTISE=HOST:PORT, with a secret and tokens, or for a trial DHT_INSECURE=true")
+	}
+}
+
 // warnUTF16Secret logs a warning if the secret file is UTF-16, as Windows PowerShell writes it. For compatibility
 // the secret is the file's raw bytes, so nodes with the same text in UTF-8 reject this one.
 func warnUTF16Secret(cfg node.Config) {

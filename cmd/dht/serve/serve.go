@@ -40,6 +40,7 @@ dht serve --name peer2 --port 9877 --data-dir data2 --join localhost:9876`,
 		}
 		warnEmptyAuthVariables(p, cfg)
 		warnUTF16Secret(cfg)
+		warnLocalhostInContainer(p, cfg)
 		if cfg.CacheSize > 0 && cfg.DataDir == "" {
 			cfg.Logger.Warn("--cache-size has no effect without --data-dir: a node in memory has no block cache")
 			cfg.CacheSize = 0

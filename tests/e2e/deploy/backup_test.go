@@ -4,6 +4,7 @@ package deploy_test
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -47,7 +48,13 @@ func TestSystemdBackupRunsWithItsSettings(t *testing.T) {
 	if r := harness.Exec(t, "", append(args, "--addr", n.Address())...); r.Exit != 2 {
 		t.Errorf("without a repository: got %+v, want the status that prevents restarts", r)
 	}
-	args[1] = t.TempDir()
+
+	args[1] = filepath.Join(t.TempDir(), "repository")
+	if r := harness.Exec(t, "", append(args, "--addr", n.Address())...); r.Exit != 1 || !strings.Contains(r.Stderr, "mount") {
+		t.Errorf("before the disk is mounted: got %+v, want a status that allows restarts", r)
+	}
+
+	must(t, os.Mkdir(args[1], 0o700))
 	expectBackupRuns(t, n, env, args)
 }
 

@@ -14,16 +14,18 @@ import (
 	"pipelinedht/tests/soak"
 )
 
+const tryRestart = "deb-systemd-invoke try-restart dht.service"
+
 // A package manager also calls the scripts of a package after an upgrade or a removal has failed.
 func TestPackageScriptsKeepServiceRunning(t *testing.T) {
 	t.Parallel()
 	const restart, start = "deb-systemd-invoke restart dht.service", "deb-systemd-invoke start dht.service"
 	for _, c := range []struct{ script, args, want string }{
 		{"postinstall", "configure", restart},
-		{"postinstall", "configure 1.0.0", restart},
-		{"postinstall", "abort-upgrade 1.1.0", start},
+		{"postinstall", "configure 1.0.0", "deb-systemd-invoke try-restart dht-backup.service\n" + tryRestart},
+		{"postinstall", "abort-upgrade 1.1.0", ""},
 		{"postinstall", "abort-remove", start},
-		{"postinstall", "abort-deconfigure in-favour other 1.0", start},
+		{"postinstall", "abort-deconfigure in-favour other 1.0", ""},
 		{"postinstall", "1", "systemctl preset dht.service\nsystemctl daemon-reload\nsystemctl --quiet is-enabled dht-backup.service\n" +
 			"systemctl try-restart dht-backup.service\nsystemctl try-restart dht.service"},
 		{"postinstall", "2", "systemctl try-restart dht.service"},
@@ -32,21 +34,50 @@ func TestPackageScriptsKeepServiceRunning(t *testing.T) {
 		{"preremove", "0", "systemctl disable --now dht-backup.service dht.service"},
 		{"preremove", "1", ""},
 	} {
-		if got := runPackageScript(t, c.script, c.args); !strings.HasSuffix(got, c.want+"\n") || c.want == "" && got != "\n" {
+		if got := runPackageScript(t, t.TempDir(), c.script, c.args); !strings.HasSuffix(got, c.want+"\n") || c.want == "" && got != "\n" {
 			t.Errorf("%s %s: got the calls %q, want %q at the end", c.script, c.args, got, c.want)
 		}
 	}
 }
 
+// A removal stops the node. The next installation has the same arguments as an upgrade, except before it unpacks.
+func TestPackageStartsNodeAfterRemoval(t *testing.T) {
+	t.Parallel()
+	root := t.TempDir()
+	for _, step := range []struct{ args, want string }{
+		{"install 1.0.0 1.1.0", "deb-systemd-invoke restart dht.service"},
+		{"upgrade 1.0.0 1.1.0", tryRestart},
+	} {
+		runPackageScript(t, root, "preinstall", step.args)
+		if got := runPackageScript(t, root, "postinstall", "configure 1.0.0"); !strings.Contains(got, step.want) {
+			t.Errorf("%s: got the calls %q, want %q", step.args, got, step.want)
+		}
+	}
+}
+
+func TestPackagePurgeLeavesMountPoint(t *testing.T) {
+	t.Parallel()
+	root := t.TempDir()
+	const busy = `#!/bin/sh
+case "$*" in */var/lib/dht*) echo "Device or resource busy" >&2; exit 1 ;; esac`
+	must(t, os.WriteFile(filepath.Join(root, "rm"), []byte(busy), 0o700))
+
+	if got := runPackageScript(t, root, "postremove", "purge"); !strings.Contains(got, "daemon-reload") {
+		t.Errorf("the script has not run to its end: got the calls %q", got)
+	}
+}
+
 // runPackageScript runs a maintainer script as root would on a machine with systemd. Stubs replace every program that
-// would change this machine. It returns the calls of systemctl and deb-systemd-invoke, one per line.
-func runPackageScript(t *testing.T, name, args string) string {
+// would change this machine. It returns the calls of systemctl and deb-systemd-invoke, one per line. dir stands for
+// the machine's root.
+func runPackageScript(t *testing.T, dir, name, args string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(moduleRoot, "deploy", name+".sh"))
 	must(t, err)
-	dir := t.TempDir()
+	must(t, os.MkdirAll(filepath.Join(dir, "run/systemd/system"), 0o700))
+	belowDir := strings.NewReplacer("/run/", dir+"/run/", "/etc/", dir+"/etc/", "/var/", dir+"/var/")
 	script, calls := filepath.Join(dir, name), filepath.Join(dir, "calls")
-	must(t, os.WriteFile(script, []byte(strings.ReplaceAll(string(text), "/run/systemd/system", dir)), 0o600))
+	must(t, os.WriteFile(script, []byte(belowDir.Replace(string(text))), 0o600))
 	must(t, os.WriteFile(calls, []byte("\n"), 0o600))
 	for _, tool := range []string{"getent", "useradd", "chgrp", "chmod", "deb-systemd-helper", "deb-systemd-invoke", "systemctl"} {
 		stub := "#!/bin/sh\n"
