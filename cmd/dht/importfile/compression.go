@@ -8,12 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"os"
 	"slices"
 	"strings"
 
-	"github.com/klauspost/compress/zstd"
+	"pipelinedht/cmd/internal/memlimit"
 )
 
 // unpacked is the content of a file that may be compressed.
@@ -22,9 +21,6 @@ type unpacked struct {
 	compressed bool
 	close      func()
 }
-
-// maxZstdWindow is that of zstd --long=31, the largest. A window takes memory only as far as the content fills it.
-const maxZstdWindow = min(1<<31, math.MaxInt/2)
 
 // decompress recognizes compression by its magic number. No text starts with one of them.
 func decompress(file io.Reader, r *report) (unpacked, error) {
@@ -38,9 +34,7 @@ func decompress(file io.Reader, r *report) (unpacked, error) {
 	case strings.HasPrefix(magic, "\x1f\x8b"):
 		u.Reader, err = gzip.NewReader(in) // klauspost's takes a cut within a later member's name for the end
 	case strings.HasPrefix(magic, "\x28\xb5\x2f\xfd"), strings.HasPrefix(magic, "\x50\x2a\x4d\x18"): // the second is pzstd's
-		var z *zstd.Decoder
-		z, err = zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxZstdWindow))
-		u.Reader, u.close = z, z.Close
+		return openZstd(in, memlimit.Obtainable)
 	case strings.HasPrefix(magic, "BZh") && strings.HasSuffix(magic, "1AY&SY"):
 		u.Reader = bzip2.NewReader(in)
 	case strings.HasPrefix(magic, "\xfd7zXZ\x00"):
@@ -56,7 +50,7 @@ func decompress(file io.Reader, r *report) (unpacked, error) {
 	if err != nil {
 		return unpacked{}, damaged(err)
 	}
-	u.Reader = damageReporter{u.Reader}
+	u.Reader = damageReporter{u.Reader, damaged}
 	return u, nil
 }
 
@@ -103,13 +97,16 @@ func unzip(in io.Reader, r *report) (io.Reader, error) {
 }
 
 // damageReporter explains the errors of a decompressor.
-type damageReporter struct{ io.Reader }
+type damageReporter struct {
+	io.Reader
+	explain func(error) error
+}
 
 // Read implements io.Reader.
 func (r damageReporter) Read(p []byte) (int, error) {
 	n, err := r.Reader.Read(p)
 	if err != nil && err != io.EOF {
-		err = damaged(err)
+		err = r.explain(err)
 	}
 	return n, err
 }

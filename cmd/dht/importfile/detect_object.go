@@ -54,6 +54,8 @@ func errSeveralArrays(names []string) error {
 // checkMap looks for the second readings of an object that would be read as a map.
 func checkMap(h head, obj *outline, o *Options) error {
 	switch {
+	case len(obj.lists) > 0 && exportAdvice(obj.names) == etcdAdvice:
+		return errors.New(etcdAdvice + "; if the array has the rows as they should be stored, add --key FIELD; " + mapAdvice)
 	case len(obj.lists) > 0:
 		return fmt.Errorf("the member %.80q is an array of objects. If each is a row, name the field that has its key with --key FIELD, "+
 			"or for records add %s; %s", obj.lists[0], rowsFlag(obj.lists[0]), mapAdvice)

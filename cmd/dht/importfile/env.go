@@ -12,15 +12,17 @@ import (
 // A .env file has no standard. The plain reading is what the dotenv libraries and Docker Compose have in common, and
 // where they differ there is a warning. Variables are not expanded: the environment of an import is not that of the
 // application. A file may have comments, "export" before a name, and quoted values of several lines. In double quotes,
-// \n, \r, \t, \", \\ and \$ are escapes.
+// \n, \r, \t, \", \\ and \$ are escapes. Single quotes may be interrupted for an apostrophe, as shells write it.
 //
 // Messages never quote more of a line than its name, because such files hold passwords.
 
 var (
 	envAssignment = regexp.MustCompile(`^[ \t\x{FEFF}]*(?:export[ \t]+)?([\pL\pN_][\pL\pM\pN_./-]*)[ \t]*=`)
 	// valueSign precedes a value in any dialect, also in those that are not read, such as "set A=1" and "A: 1".
-	valueSign  = regexp.MustCompile(`=|\b: `)
-	iniSection = regexp.MustCompile(`^\[[^\[\]]+\]$`)
+	valueSign = regexp.MustCompile(`=|\b: `)
+	// shellApostrophes is what a shell puts between two single-quoted parts: \' or "'", once or more.
+	shellApostrophes = regexp.MustCompile(`^(?:\\'|"'+")+`)
+	iniSection       = regexp.MustCompile(`^\[[^\[\]]+\]$`)
 )
 
 const (
@@ -165,18 +167,60 @@ func (r *envReader) readUnquoted(text string) (string, error) {
 	return value, nil
 }
 
+// quotedValue is a value in quotes, as far as it has been read.
+type quotedValue struct {
+	text        strings.Builder
+	isMultiline bool
+	lostCR      bool
+}
+
 // readQuoted returns the value for the text after an opening quote.
 func (r *envReader) readQuoted(quote byte, text string) (string, error) {
-	var above strings.Builder // the lines before that of the closing quote
-	lostCR := false
-	end := r.closingQuote(quote, text)
-	for ; end < 0; end = r.closingQuote(quote, text) {
+	var v quotedValue
+	rest, err := r.readToQuote(&v, text, func(line string) int { return r.closingQuote(quote, line) })
+	if err != nil {
+		return "", err
+	}
+
+	hasEscapedQuote := strings.Contains(v.text.String(), "'") // which no shell writes
+	isFromShell := quote == '\'' && !hasEscapedQuote && shellApostrophes.MatchString(rest)
+	if isFromShell {
+		if rest, err = r.readShellParts(&v, rest); err != nil {
+			return "", err
+		}
+	}
+
+	switch {
+	case isBlankOrComment(rest):
+	case v.isMultiline: // it has swallowed the assignments in between
+		return "", lineErrorf(r.row.Line, "the quote of %.80s is not closed, or text follows it. %s", r.row.Op.Key, envQuoteAdvice)
+	default:
+		r.row.Err = errors.New("text follows the closing quote: put the whole value into one pair of quotes. " + envQuoteAdvice)
+		return "", nil
+	}
+
+	if v.lostCR {
+		r.options.change(unitRow)
+		r.options.warnf(lineBreakWarning, r.row.Line)
+	}
+	if isFromShell {
+		return v.text.String(), nil
+	}
+	return r.unescapeQuoted(quote, v.text.String()), nil
+}
+
+// readToQuote adds to v the text and further lines up to the quote that find locates. It returns the rest of that line.
+func (r *envReader) readToQuote(v *quotedValue, text string, find func(line string) int) (rest string, _ error) {
+	end := find(text)
+	for ; end < 0; end = find(text) {
 		lineBreak, changed := r.lineBreak(r.options.Verbatim)
-		lostCR = lostCR || changed
-		above.WriteString(text)
-		above.WriteString(lineBreak)
+		v.isMultiline = true
+		v.lostCR = v.lostCR || changed
+		v.text.WriteString(text)
+		v.text.WriteString(lineBreak)
+
 		next, err := r.readLine()
-		if err == io.EOF || above.Len()+len(next) > maxRowBytes {
+		if err == io.EOF || v.text.Len()+len(next) > maxRowBytes {
 			return "", lineErrorf(r.row.Line, "the quote of %.80s is %w. %s", r.row.Op.Key, errNeverClosed, envQuoteAdvice)
 		}
 		if err != nil {
@@ -184,19 +228,22 @@ func (r *envReader) readQuoted(quote byte, text string) (string, error) {
 		}
 		text = string(next)
 	}
-	switch {
-	case isBlankOrComment(text[end+1:]):
-	case above.Len() > 0: // it has swallowed the assignments in between
-		return "", lineErrorf(r.row.Line, "the quote of %.80s is not closed, or text follows it. %s", r.row.Op.Key, envQuoteAdvice)
-	default:
-		r.row.Err = errors.New("text follows the closing quote: put the whole value into one pair of quotes. " + envQuoteAdvice)
-		return "", nil
+	v.text.WriteString(text[:end])
+	return text[end+1:], nil
+}
+
+// readShellParts adds to v the apostrophes and single-quoted parts that rest starts with, and returns what follows.
+func (r *envReader) readShellParts(v *quotedValue, rest string) (_ string, err error) {
+	for err == nil {
+		between := shellApostrophes.FindString(rest)
+		v.text.WriteString(strings.Repeat("'", strings.Count(between, "'")))
+		rest = rest[len(between):]
+		if between == "" || !strings.HasPrefix(rest, "'") {
+			break
+		}
+		rest, err = r.readToQuote(v, rest[1:], func(line string) int { return strings.IndexByte(line, '\'') })
 	}
-	if lostCR {
-		r.options.change(unitRow)
-		r.options.warnf(lineBreakWarning, r.row.Line)
-	}
-	return r.unescapeQuoted(quote, above.String()+text[:end]), nil
+	return rest, err
 }
 
 // closingQuote returns the index of the quote that ends a value within a line, or -1.

@@ -65,3 +65,16 @@ func TestCommentsThatMayBeATable(t *testing.T) {
 		"a table, as told":  {colors, Options{Key: "#hex", Value: "name"}, "#f00=red"},
 	})
 }
+
+func TestEnvWithApostropheAsShellsWriteIt(t *testing.T) {
+	check(t, map[string]example{
+		"bash":          {`export SHOP='Baker'\''s' # note`, Options{}, "SHOP=Baker's"},
+		"dash":          {`A='Baker'"'"'s'"''"`, Options{}, "A=Baker's''"},
+		"at both ends":  {`A=''\''x'\'''`, Options{}, "A='x'"},
+		"zsh":           {`A='Bakers'\'`, Options{}, "A=Bakers'"},
+		"backslashes":   {`A='a\\b'\''c\'`, Options{}, `A=a\\b'c\`},
+		"several lines": {"A='x\nit'\\''s\ny'\nB=1", Options{}, "A=x\nit's\ny\nB=1"},
+		"text follows":  {`A='a'\'$B`, Options{}, "failed: line 1: text follows…"},
+		"never closed":  {`A='a'\''b`, Options{}, "refused: line 1: …never closed…"},
+	})
+}

@@ -42,6 +42,13 @@ func isID(name string) bool { return strings.EqualFold(name, "id") || name == "_
 
 // keyAdvice says how to import rows with these fields. Whoever follows it loses no TTL.
 func keyAdvice(names []string) string {
+	if advice := exportAdvice(names); advice != "" {
+		return advice + "; otherwise, " + flagAdvice(names)
+	}
+	return flagAdvice(names)
+}
+
+func flagAdvice(names []string) string {
 	var ttlFlag string
 	if findName(names, "ttl") >= 0 {
 		ttlFlag = " --ttl-field ttl"

@@ -60,7 +60,8 @@ func findHeader(h head, o *Options) (found *header, rivals []*header, err error)
 	if len(rows) == 0 {
 		return nil, nil, cmp.Or(scanErr, errors.New("the table has no header"))
 	}
-	keyed := slices.DeleteFunc(slices.Clone(rows), func(r *header) bool { return findName(r.names, cmp.Or(o.Key, "key")) < 0 })
+	key := cmp.Or(o.Key, "key")
+	keyed := slices.DeleteFunc(slices.Clone(rows), func(r *header) bool { return findName(r.names, key) < 0 })
 	likely := firstThatFits(rows) // what the header would be, whatever the key
 	if len(keyed) == 0 {
 		return nil, nil, errNoKeyColumn(likely, o)
@@ -74,7 +75,8 @@ func findHeader(h head, o *Options) (found *header, rivals []*header, err error)
 		return nil, nil, errors.New("the table is drawn for reading, as in Markdown or by psql, and its cells are padded: export it as CSV. " +
 			"If the dashes are data, add --separator '|'")
 	}
-	return found, slices.DeleteFunc(keyed, func(r *header) bool { return !r.isRivalOf(found) }), nil
+	isNoRival := func(r *header) bool { return r.isDataOf(found, key) || !r.isRivalOf(found) }
+	return found, slices.DeleteFunc(keyed, isNoRival), nil
 }
 
 func firstThatFits(rows []*header) *header {
@@ -96,6 +98,14 @@ func (h *header) isTitleOf(below *header) bool {
 		return true
 	}
 	return below.line == h.nextLine && !h.fitsNext
+}
+
+// isDataOf reports whether h is an ordinary row below found, with a cell that only resembles the key's name: neither the
+// user nor found spells it that way. Idaho's "ID" below the header "id" is such a cell.
+func (h *header) isDataOf(found *header, key string) bool {
+	isRow := h.line > found.line && h.separator == found.separator && found.fitsData && found.fits(h.cells)
+	cell := h.names[findName(h.names, key)]
+	return isRow && cell != key && !slices.Contains(found.names, cell)
 }
 
 // isRivalOf reports whether h, which has the key's column too, is a second reading of the table.

@@ -117,7 +117,12 @@ func open(in io.Reader, o Options) (_ *Source, err error) {
 	}
 	return &Source{
 		Format: format, Plain: !unpacked.compressed && !transcoded, Tally: o.tally, prefix: o.KeyPrefix, close: unpacked.close,
-		rows: func(emit func(Row) error) error { return read(bufio.NewReaderSize(text, h.bufferSize()), &o, emit) },
+		rows: func(emit func(Row) error) error {
+			return read(bufio.NewReaderSize(text, h.bufferSize()), &o, func(row Row) error {
+				reportUnixTime(&row, &o)
+				return emit(row)
+			})
+		},
 	}, nil
 }
 

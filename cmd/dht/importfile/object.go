@@ -48,6 +48,7 @@ func keyedRecord(text []byte, o *Options) (r record.Record, err error) {
 	if r.TTL, err = obj.ttl(o); err != nil {
 		return r, err
 	}
+	reportEncodedValue(obj, o)
 	raw = obj.text
 	if o.Value != "" {
 		if raw, err = obj.field(o.Value); err != nil {

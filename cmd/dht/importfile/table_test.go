@@ -188,3 +188,12 @@ func TestTitleThatFitsTheRowsBelowIt(t *testing.T) {
 		"a comment":     {"# id,name\nid,name\n1,Ada\n", byID, "note: the header is line 2…\n1=…"},
 	})
 }
+
+func TestCellThatResemblesKeyNameIsNoHeader(t *testing.T) {
+	states := Options{Key: "id", Value: "state"}
+	check(t, map[string]example{
+		"the first row":  {"id,state\n1,ID\n2,WA\n", states, "1=ID\n2=WA"},
+		"a later row":    {"Id,state\n1,WA\n2,ID\n3,OR\n", states, "1=WA\n2=ID\n3=OR"},
+		"the key itself": {"id,state\nWA,Washington\nID,Idaho\n", states, "WA=Washington\nID=Idaho"},
+	})
+}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"pipelinedht/cmd/internal/memlimit"
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition/kv"
 	"pipelinedht/partition/storage"
@@ -35,7 +36,7 @@ type Memory struct {
 // NewMemory divides what this process may take. inMemory says that the node has no data directory. Unless
 // it owns the process, it leaves Go's memory limit to the program that embeds it.
 func NewMemory(inMemory, ownsProcess bool) Memory {
-	m := divide(memoryLimit(), machineMemory(), inMemory)
+	m := divide(memlimit.Process(), memlimit.Machine(), inMemory)
 	m.ownsProcess = ownsProcess
 	return m
 }

@@ -57,3 +57,19 @@ func TestImportStreams(t *testing.T) {
 		t.Errorf("the import took %d MiB, want at most %d", peak.Load(), maxMiB)
 	}
 }
+
+// Through a pipe, zstd --long=31 asks for a window of 2 GiB, however little it compresses.
+func TestImportOfLongZstdWindowUnderMemoryLimit(t *testing.T) {
+	t.Parallel()
+	limit := "409600" // KiB
+	if os.Getenv("DHTTEST_RACE") != "" {
+		limit = "unlimited" // the race detector maps far more
+	}
+
+	const frame = `\050\265\057\375\000\250\031\000\000A=1`
+	r := harness.Shell(t, `ulimit -d "$1" && printf "$2" | "$0" import - --dry-run`, limit, frame)
+
+	if r.Exit != 0 || !strings.Contains(r.Stdout, "A\t1") {
+		t.Errorf("got status %d, %q and %.300q", r.Exit, r.Stdout, r.Stderr)
+	}
+}

@@ -1,4 +1,4 @@
-package limits
+package memlimit
 
 import (
 	"fmt"
@@ -11,10 +11,14 @@ import (
 	"sync"
 )
 
-// memoryLimit returns how many bytes this process may take. This is the lowest of GOMEMLIMIT and the limits
+// Process returns how many bytes this process may take. This is the lowest of GOMEMLIMIT and the limits
 // of its cgroups, as containers and services have them. math.MaxInt64 means no limit.
-var memoryLimit = sync.OnceValue(func() int64 {
-	limit := debug.SetMemoryLimit(-1)             // only reads it
+var Process = sync.OnceValue(func() int64 {
+	return min(debug.SetMemoryLimit(-1), ofCgroups()) // -1 only reads it
+})
+
+var ofCgroups = sync.OnceValue(func() int64 {
+	limit := int64(math.MaxInt64)
 	groups, _ := os.ReadFile("/proc/self/cgroup") // empty except on Linux
 	for line := range strings.Lines(string(groups)) {
 		limit = min(limit, cgroupLimit("/sys/fs/cgroup", strings.TrimSpace(line)))
@@ -22,8 +26,8 @@ var memoryLimit = sync.OnceValue(func() int64 {
 	return limit
 })
 
-// machineMemory returns how many bytes of memory the machine has; 0 if that is not known.
-var machineMemory = sync.OnceValue(func() int64 {
+// Machine returns how many bytes of memory the machine has; 0 if that is not known.
+var Machine = sync.OnceValue(func() int64 {
 	info, _ := os.ReadFile("/proc/meminfo") // empty except on Linux
 	var kibibytes int64
 	if _, err := fmt.Sscanf(string(info), "MemTotal: %d kB", &kibibytes); err != nil {
