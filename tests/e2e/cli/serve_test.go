@@ -111,6 +111,7 @@ func TestServeExitsWithUsageStatusOnInvalidSettings(t *testing.T) {
 		}
 	}
 	n := harness.StartDurable(t, "peer1")
+	must(t, n.Put("k", "v")) // a node that was never used would take the other settings
 	must(t, n.Stop())
 	for _, line := range [][]string{harness.ServeArgs(t, "peer2"), harness.ServeArgs(t, "peer1", "--replicas", "2")} {
 		if r := harness.Exec(t, "", append(line, "--data-dir", n.DataDir)...); r.Exit != 2 {
