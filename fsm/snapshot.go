@@ -43,7 +43,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	return &snapshot{State{
 		Map: m.published.Load(), Last: maps.Clone(m.state.Last), LastBackup: m.state.LastBackup, BackupMarks: m.state.BackupMarks,
 		BackupSchedules: m.state.BackupSchedules,
-		Barred: slices.Clone(m.state.Barred), Gone: slices.Clone(m.state.Gone), History: m.state.History, Founders: m.state.Founders,
+		Barred:          slices.Clone(m.state.Barred), Gone: slices.Clone(m.state.Gone), History: m.state.History, Founders: m.state.Founders,
 	}}, nil
 }
 
