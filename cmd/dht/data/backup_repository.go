@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"time"
 
@@ -25,6 +26,9 @@ const (
 	recordTimeout = 10 * time.Second
 	// expiriesPerKeep is how often old points are looked for within the time of --keep. Each look lists the whole repository.
 	expiriesPerKeep = 100
+	// uploadGCPercent keeps garbage from doubling the memory of a long backup to S3. Its heap is mostly the buffers of
+	// uploads, which have no pointers, so a collection is cheap.
+	uploadGCPercent = 15
 )
 
 // repositoryBackup is a run of dht backup into a repository.
@@ -40,6 +44,10 @@ type repositoryBackup struct {
 }
 
 func (b *backup) toRepository(ctx context.Context, c *client.Client, location string) error {
+	if strings.HasPrefix(location, "s3://") && os.Getenv("GOGC") == "" {
+		defer debug.SetGCPercent(debug.SetGCPercent(uploadGCPercent))
+	}
+
 	store, err := objstore.Open(location, objstore.Options{Create: true, Notify: func(message string) { b.Warnf("%s", message) }})
 	if err != nil {
 		return err
