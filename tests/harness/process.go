@@ -64,6 +64,20 @@ func (p *Process) waitFor(d time.Duration) bool {
 // PID returns the id of the process.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
+// Wait waits for the process to exit, and returns its exit status; -1 if it was killed.
+func (p *Process) Wait() int {
+	<-p.exited
+	return p.cmd.ProcessState.ExitCode()
+}
+
+// Terminate sends SIGTERM and waits for the process to exit. It kills one that takes too long.
+func (p *Process) Terminate() {
+	_ = p.signal(syscall.SIGTERM) // an error means that it has exited already
+	if !p.waitFor(exitTimeout) {
+		p.Kill()
+	}
+}
+
 // Kill sends SIGKILL and waits for the process to exit.
 func (p *Process) Kill() {
 	_ = p.signal(syscall.SIGKILL) // an error means that it has exited already

@@ -1,0 +1,47 @@
+//go:build e2e
+
+package runbook_test
+
+import "testing"
+
+// The shop keeps writing beside the restored prefix.
+func TestUndoMistake(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 3})
+	before := p.awaitPoint()
+
+	p.run("del", "-r", "--yes", "shop/catalog/")
+	p.run("put", "shop/catalog/stray", "1")
+	p.awaitPoint()
+	p.run("restore", p.repository, "--at", before, "--prefix", "shop/catalog/", "--exact", "--yes")
+
+	p.audit()
+}
+
+func TestRestoreAfterLosingCluster(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 3})
+	p.shop.pause()
+	p.awaitPoint()
+
+	destroy(p.nodes...)
+	p.startNodes()
+	p.awaitSettled()
+	p.restoreIntoNewCluster()
+
+	p.audit()
+}
+
+// restoreIntoNewCluster begins only after the backup service has met the new cluster, which it must not save.
+func (p *production) restoreIntoNewCluster() {
+	p.t.Helper()
+	p.backup.stop() // a point that is under way would wait a minute for the old cluster
+	p.backup.start()
+	p.backup.awaitLog("--full")
+
+	p.backup.stop()
+	p.run("restore", p.repository)
+	p.run("backup", p.repository, "--full")
+	p.backup.start()
+	p.shop.connect(p.deployment)
+}

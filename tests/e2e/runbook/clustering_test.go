@@ -1,0 +1,90 @@
+//go:build e2e
+
+package runbook_test
+
+import (
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
+
+// The node that leaves keeps running, and stays the first address of the shop and of the backup service.
+func TestAddAndDecommissionNodes(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 2})
+
+	p.addNode()
+	p.startNodes()
+	p.awaitSettled()
+	p.run("config", "replicas", "3")
+
+	p.run("leave", p.nodes[0].name)
+	p.nodes = p.nodes[1:]
+	p.backup.stop()
+	p.backup.start()
+	p.awaitSettled()
+
+	p.audit()
+}
+
+func TestRestartWholeCluster(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 3})
+
+	for _, end := range []func(*node){(*node).stop, (*node).powerOff} {
+		for _, n := range p.nodes {
+			end(n)
+		}
+		p.startNodes()
+		p.awaitSettled()
+	}
+
+	p.audit()
+}
+
+func TestChangeLabel(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 3})
+	lock, err := p.shop.client.Lock(t.Context(), "shop/lock", patience/4)
+	must(t, err)
+
+	p.roll(p.nodes, func(n *node) { delete(n.env, "DHT_CLUSTER_LABEL") })
+	p.roll(p.nodes, func(n *node) { n.env["DHT_CLUSTER_LABEL"] = "renamed" })
+
+	must(t, lock.Context().Err())
+	must(t, lock.Unlock(t.Context()))
+	p.audit()
+}
+
+// The drill has copies of two nodes. Its map lists the third at its address in production.
+func TestDrillBesideProduction(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 3})
+	drill := &deployment{t: t, label: "drill", replicas: 3, secretFile: p.secretFile, tokens: p.tokens}
+	copyNode := func(n *node) { copyDisk(t, n.dataDir, drill.addNode().dataDir) }
+
+	p.roll(p.nodes[:1], copyNode)
+	drill.startNodes()
+	drill.awaitOutput("keep the labels different", "ready")
+	for _, args := range [][]string{{"leave", "peer3"}, {"bench", "--all-nodes"}} {
+		harness.ExpectExit(t, drill.try(args...), harness.ExitFailure, "another deployment")
+	}
+
+	// Without a quorum, the drill makes a restore look for other nodes.
+	p.shop.pause()
+	before := p.awaitPoint()
+	must(t, p.shop.delete(catalogKey(0)))
+	p.shop.resume()
+	env := map[string]string{"DHT_ADDR": drill.nodes[0].address, "DHT_TOKEN": p.tokens.ByName["admin"]}
+	restore := newUnit(t, "restore", env, "restore", p.repository, "--at", before)
+	restore.start()
+	p.awaitPoint()
+
+	p.roll(p.nodes[1:2], copyNode)
+	drill.startNodes()
+	restore.awaitLog("0 failed")
+	destroy(drill.nodes...)
+
+	p.awaitSettled()
+	p.audit()
+}

@@ -1,0 +1,158 @@
+//go:build e2e
+
+package runbook_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+const (
+	founders   = 3
+	partitions = 16
+)
+
+// deployment is a set of nodes with one label.
+type deployment struct {
+	t          *testing.T
+	label      string
+	replicas   int
+	secretFile string
+	tokens     *harness.TokenFile
+	nodes      []*node
+}
+
+type node struct {
+	*unit
+	name, address, dataDir string
+}
+
+// addNode configures the next node, and does not start it.
+func (d *deployment) addNode() *node {
+	port := strconv.Itoa(harness.FreePort(d.t))
+	n := &node{
+		name:    fmt.Sprint("peer", len(d.nodes)+1),
+		address: "127.0.0.1:" + port,
+		dataDir: filepath.Join(harness.Dir(d.t, d.label), "data"),
+	}
+	n.unit = newUnit(d.t, n.name, map[string]string{
+		"DHT_NAME": n.name, "DHT_HOST": "127.0.0.1", "DHT_PORT": port, "DHT_DATA_DIR": n.dataDir,
+		"DHT_BOOTSTRAP_EXPECT": "peer1,peer2,peer3", "DHT_CLUSTER_LABEL": d.label,
+		"DHT_SECRET_FILE": d.secretFile, "DHT_TOKENS": d.tokens.Path,
+		"DHT_PARTITIONS": strconv.Itoa(partitions), "DHT_REPLICAS": strconv.Itoa(d.replicas),
+	}, "serve")
+	d.nodes = append(d.nodes, n)
+	return n
+}
+
+// startNodes starts all nodes that are stopped, with the founders in DHT_JOIN.
+func (d *deployment) startNodes() {
+	contacts := d.addresses()[:min(founders, len(d.nodes))]
+	for _, n := range d.nodes {
+		if !n.isActive() {
+			n.env["DHT_JOIN"] = strings.Join(contacts, ",")
+			n.start()
+		}
+	}
+}
+
+func (d *deployment) addresses() (all []string) {
+	for _, n := range d.nodes {
+		all = append(all, n.address)
+	}
+	return all
+}
+
+// try runs a command in the operator's shell, which has the admin token and all addresses.
+func (d *deployment) try(args ...string) harness.Result {
+	d.t.Helper()
+	settings := []string{d.tokens.ByName["admin"], strings.Join(d.addresses(), ",")}
+	return harness.Shell(d.t, `export DHT_TOKEN="$1" DHT_ADDR="$2"; shift 2; exec "$0" "$@"`, append(settings, args...)...)
+}
+
+// run is try for a command that must succeed. It returns the output.
+func (d *deployment) run(args ...string) string {
+	d.t.Helper()
+	r := d.try(args...)
+	harness.ExpectExit(d.t, r, harness.ExitOK)
+	return r.Stdout
+}
+
+// awaitOutput repeats a command until it prints text.
+func (d *deployment) awaitOutput(text string, args ...string) {
+	d.t.Helper()
+	must(d.t, harness.PollEvery(200*time.Millisecond, patience, func() error {
+		r := d.try(args...)
+		words := strings.Fields(r.Stdout + r.Stderr) // lines may be wrapped
+		if !strings.Contains(strings.Join(words, " "), text) {
+			return fmt.Errorf("dht %q: got %+v, want %q", args, r, text)
+		}
+		return nil
+	}))
+}
+
+// awaitSettled waits until the nodes are the cluster's only members, have all their replicas, and vote.
+func (d *deployment) awaitSettled() {
+	d.t.Helper()
+	for _, n := range d.nodes {
+		must(d.t, harness.PollEvery(50*time.Millisecond, patience, func() error { return d.checkSettled(n) }))
+	}
+}
+
+func (d *deployment) checkSettled(n *node) error {
+	c := harness.NewClient(n.address)
+	defer c.Close()
+	c.Token = d.tokens.ByName["admin"]
+
+	if _, err := c.Do("GET", "/readyz", nil); err != nil {
+		return err
+	}
+	ring, err := c.Ring()
+	if err != nil {
+		return err
+	}
+	raft, err := c.Raft()
+	if err != nil {
+		return err
+	}
+
+	voters := len(d.nodes) - 1 + len(d.nodes)%2 // an odd number
+	if len(ring.Peers) != len(d.nodes) || len(raft.Voters) < voters {
+		return fmt.Errorf("%s has the members %v, and %d voters", n.name, ring.Names(), len(raft.Voters))
+	}
+	return ring.Unsettled()
+}
+
+// roll restarts one node at a time, with a change while it is stopped.
+func (d *deployment) roll(nodes []*node, change func(*node)) {
+	d.t.Helper()
+	for _, n := range nodes {
+		n.stop()
+		change(n)
+		n.start()
+		d.run("ready", "--wait", "--addr", n.address)
+	}
+}
+
+// destroy cuts the power of the nodes, and empties their disks.
+func destroy(nodes ...*node) {
+	for _, n := range nodes {
+		n.powerOff()
+	}
+	for _, n := range nodes {
+		must(n.t, os.RemoveAll(n.dataDir))
+	}
+}
+
+// copyDisk replaces one data directory with a copy of another.
+func copyDisk(t *testing.T, from, to string) {
+	must(t, os.RemoveAll(to))
+	must(t, os.CopyFS(to, os.DirFS(from)))
+}

@@ -1,0 +1,93 @@
+//go:build e2e
+
+package runbook_test
+
+import (
+	"cmp"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// production is a deployment with its backup service and an application.
+type production struct {
+	*deployment
+	repository string
+	backup     *unit
+	shop       *shop
+}
+
+type shape struct {
+	nodes, replicas int
+	program         string // of the nodes and the backup service; "": the one under test
+}
+
+func startProduction(t *testing.T, s shape) *production {
+	dir := harness.Dir(t, "production")
+	d := &deployment{
+		t: t, label: "production", replicas: s.replicas,
+		secretFile: filepath.Join(dir, "secret"), tokens: harness.NewTokenFile(t),
+	}
+	must(t, os.WriteFile(d.secretFile, []byte(rand.Text()), 0o600))
+	d.tokens.Add(t, "shop", "read:shop/", "write:shop/")
+	d.tokens.Add(t, "backup", "read:")
+
+	program := cmp.Or(s.program, harness.Program())
+	for range s.nodes {
+		d.addNode().program = program
+	}
+	d.startNodes()
+	d.awaitSettled()
+
+	p := &production{deployment: d, repository: dir + "/backups/", shop: openShop(d)}
+	env := map[string]string{"DHT_ADDR": strings.Join(d.addresses(), ","), "DHT_TOKEN": d.tokens.ByName["backup"]}
+	p.backup = newUnit(t, "backup", env, "backup", p.repository, "--every=1s", "--keep=7d")
+	p.backup.program = program
+	p.backup.start()
+	p.awaitPoint()
+	return p
+}
+
+// awaitPoint returns the time of a restore point that has all writes from before the call. A point gets its time just
+// after its cut, so that is the second one with a later time.
+func (p *production) awaitPoint() string {
+	p.t.Helper()
+	called := time.Now()
+	var later []string
+	must(p.t, harness.PollEvery(300*time.Millisecond, patience, func() error {
+		later = nil
+		list := p.try("restore", p.repository, "--list")
+		for line := range strings.Lines(list.Stdout) {
+			text, _, _ := strings.Cut(line, " ")
+			if at, err := time.Parse(time.RFC3339, text); err == nil && at.After(called) {
+				later = append(later, text)
+			}
+		}
+		if len(later) < 2 {
+			return fmt.Errorf("the backup service adds no point: %+v", list)
+		}
+		return nil
+	}))
+	return later[1]
+}
+
+// audit compares the cluster with what was acknowledged, and so the backup, by the steps of "Rehearse a restore".
+func (p *production) audit() {
+	p.t.Helper()
+	p.shop.pause()
+	p.shop.compare("the cluster", p.run("export"))
+
+	p.shop.resume()
+	p.shop.pause()
+	p.awaitPoint()
+	p.run("restore", "--check", p.repository)
+	spare := harness.Start(p.t, "spare", "--partitions", "4")
+	harness.RunCLI(p.t, spare, harness.ExitOK, "restore", p.repository)
+	p.shop.compare("the last point", harness.RunCLI(p.t, spare, harness.ExitOK, "export").Stdout)
+}

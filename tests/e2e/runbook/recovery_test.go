@@ -1,0 +1,133 @@
+//go:build e2e
+
+package runbook_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+func TestReplaceAndForgetDeadNodes(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 4, replicas: 3})
+
+	destroy(p.nodes[0])
+	p.startNodes()
+	p.awaitSettled()
+
+	forgotten := p.nodes[3]
+	forgotten.powerOff()
+	p.run("forget", forgotten.name)
+	p.awaitPoint() // meanwhile the shop deletes keys that the node has
+
+	forgotten.start()
+	p.awaitOutput("removed", "ready", "--addr", forgotten.address)
+	p.run("leave", "--addr", forgotten.address)
+	p.run("join", "--addr", forgotten.address, p.nodes[1].address)
+	p.awaitSettled()
+
+	p.audit()
+}
+
+// The unit starts the node on its new disk before the operator has done anything.
+func TestAllReplicasDestroyed(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 1})
+	p.shop.pause()
+	beforeLoss := p.awaitPoint()
+
+	lost := p.nodes[0]
+	destroy(lost)
+	lost.start()
+	p.awaitOutput("--lose-data", "status")
+
+	p.run("forget", lost.name, "--lose-data", "--yes")
+	p.awaitPoint() // the service saves the emptied partitions
+	p.run("restore", p.repository, "--at", beforeLoss)
+	p.awaitSettled()
+
+	p.audit()
+}
+
+// The units start the lost nodes empty, and the backup service keeps trying.
+func TestQuorumLoss(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 2})
+	p.shop.pause()
+	p.awaitPoint()
+
+	survivor := p.nodes[2]
+	destroy(p.nodes[:2]...)
+	p.startNodes()
+	for _, n := range p.nodes[:2] {
+		p.awaitOutput("dht raft recover", "ready", "--addr", n.address)
+	}
+	p.awaitOutput("dht raft recover", "status", "--addr", survivor.address)
+
+	p.run("raft", "recover", "--yes", "--addr", survivor.address)
+	for _, n := range p.nodes[:2] {
+		p.run("join", "--addr", n.address, survivor.address)
+	}
+	p.awaitSettled()
+	p.restoreIntoNewCluster()
+
+	p.audit()
+}
+
+// The node that stopped last is the only one in sync for some partitions. Their logs no longer have the deletes.
+func TestRestoreDiskImage(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 2})
+	restored := p.nodes[0]
+	image := harness.Dir(t, "image")
+	p.roll(p.nodes[:1], func(n *node) { copyDisk(t, n.dataDir, image) })
+	p.awaitSettled()
+
+	p.shop.pause()
+	for i := range catalogItems / 2 {
+		must(t, p.shop.delete(catalogKey(i)))
+	}
+	p.trimLogs()
+	for _, n := range slices.Backward(p.nodes) {
+		n.stop()
+	}
+
+	copyDisk(t, image, restored.dataDir)
+	p.shop.resume() // its write waits for the first moment at which the cluster serves
+	for _, n := range p.nodes[1:] {
+		n.start()
+		p.awaitOutput(restored.name, "status", "--addr", n.address)
+	}
+	restored.start()
+	p.awaitSettled()
+
+	p.audit()
+	p.awaitOutput("started from an old disk image", "status")
+}
+
+// trimLogs writes until no partition's log has what was written before. A log keeps 256 records, and those of the last
+// two periods of retention.
+func (p *production) trimLogs() {
+	const keys, retention = partitions * 200, 2 * time.Second
+	var lines strings.Builder
+	for i := range keys {
+		key := fmt.Sprint("shop/stock/", i)
+		fmt.Fprintf(&lines, "{\"key\":%q,\"value\":\"1\"}\n", key)
+		p.shop.acknowledged[key] = "1"
+	}
+	file := filepath.Join(harness.Dir(p.t, "import"), "stock.jsonl")
+	must(p.t, os.WriteFile(file, []byte(lines.String()), 0o600))
+
+	p.run("import", file)
+	for range 2 {
+		time.Sleep(retention)
+		p.run("import", file)
+	}
+}

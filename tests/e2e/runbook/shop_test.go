@@ -1,0 +1,139 @@
+//go:build e2e
+
+package runbook_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+)
+
+const (
+	catalogItems = 200
+	orderPause   = 30 * time.Millisecond
+)
+
+// shop is an application whose client retries all writes, so no request may fail.
+type shop struct {
+	t      *testing.T
+	client *client.Client
+	pause  func() // waits for the current order, and may be repeated
+
+	// A test may use these only during a pause.
+	acknowledged map[string]string
+	orders       int
+}
+
+func catalogKey(i int) string { return fmt.Sprint("shop/catalog/", i) }
+
+func orderKey(i int) string { return fmt.Sprint("shop/orders/", i) }
+
+func openShop(d *deployment) *shop {
+	s := &shop{t: d.t, acknowledged: make(map[string]string)}
+	s.connect(d)
+	for i := range catalogItems {
+		must(s.t, s.put(catalogKey(i), "item"))
+	}
+	s.resume()
+	return s
+}
+
+// connect gives the shop a new client, as a start of its process does.
+func (s *shop) connect(d *deployment) {
+	addresses := d.addresses()
+	s.client = client.New(addresses[0], addresses[1:]...)
+	s.client.Token = d.tokens.ByName["shop"]
+	s.client.RetryAllWrites = true
+	s.t.Cleanup(s.client.Close)
+}
+
+// resume takes orders in the background, at least one.
+func (s *shop) resume() {
+	running, cancel := context.WithCancel(s.t.Context())
+	done := make(chan struct{})
+	s.pause = func() {
+		cancel()
+		<-done
+	}
+	s.t.Cleanup(s.pause)
+
+	go func() {
+		defer close(done)
+		err := s.order()
+		for err == nil && running.Err() == nil {
+			time.Sleep(orderPause)
+			err = s.order()
+		}
+		if err != nil {
+			s.t.Errorf("order %d: %v", s.orders, err)
+		}
+	}()
+}
+
+// order creates a key, and counts it. Every other order also deletes an old one.
+func (s *shop) order() error {
+	s.orders++
+	if err := s.put(orderKey(s.orders), "open"); err != nil {
+		return err
+	}
+
+	if _, _, err := s.client.Add(s.t.Context(), "shop/count", 1, client.AddOptions{}); err != nil {
+		return err
+	}
+	s.acknowledged["shop/count"] = strconv.Itoa(s.orders)
+
+	if s.orders%2 == 0 {
+		return s.delete(orderKey(s.orders / 2))
+	}
+	return nil
+}
+
+func (s *shop) put(key, value string) error {
+	_, err := s.client.Put(s.t.Context(), key, []byte(value), client.PutOptions{})
+	if err == nil {
+		s.acknowledged[key] = value
+	}
+	return err
+}
+
+func (s *shop) delete(key string) error {
+	_, err := s.client.Delete(s.t.Context(), key, client.Condition{})
+	if err == nil {
+		delete(s.acknowledged, key)
+	}
+	return err
+}
+
+// compare fails the test unless the output of dht export has exactly the acknowledged keys and values.
+func (s *shop) compare(where, export string) {
+	s.t.Helper()
+	got := make(map[string]string)
+	for line := range strings.Lines(export) {
+		r, err := record.Parse([]byte(strings.TrimSpace(line)))
+		must(s.t, err)
+		got[r.Key] = string(r.Value)
+	}
+
+	var wrong []string
+	for key, want := range s.acknowledged {
+		if got[key] != want {
+			wrong = append(wrong, fmt.Sprintf("%s is %q, want %q", key, got[key], want))
+		}
+		delete(got, key)
+	}
+	for key := range got {
+		wrong = append(wrong, key+" should not exist")
+	}
+
+	if len(wrong) > 0 {
+		slices.Sort(wrong)
+		s.t.Errorf("%s has %d wrong keys: %.500s", where, len(wrong), strings.Join(wrong, "; "))
+	}
+}
