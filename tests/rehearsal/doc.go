@@ -2,6 +2,7 @@
 // The cluster is set up by the very blocks of docs/operations/production.md. It needs Linux and root: make rehearsal.
 //
 //	rehearsal_test.go   the steps
+//	recovery_test.go    two of them: a drill beside production, and destroyed replicas
 //	site_test.go        the machines, and the recipe that sets them up
 //	machine_test.go     a machine, made of namespaces; testdata/systemctl.py stands in for its systemd
 //	network_test.go     the network, which delays packets between zones

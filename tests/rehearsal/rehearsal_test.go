@@ -66,13 +66,17 @@ func TestRehearsal(t *testing.T) {
 		{name: "loss of a zone", minutes: 18, do: r.loseZone, crashes: true,
 			alerts: []string{"DHTNodeDown 10.0.0.1:9876", "DHTNodeDown 10.0.0.4:9876"}},
 		{name: "replaced disk", minutes: 9, do: r.replaceDisk, crashes: true},
-		{name: "join", minutes: 9, do: r.join},
-		{name: "wrong delete", minutes: 9, do: r.deleteAndUndo},
+		{name: "drill", minutes: 6, do: r.drill},
+		{name: "join", minutes: 6, do: r.join},
+		{name: "wrong delete", minutes: 6, do: r.deleteAndUndo},
 	} {
 		r.take(next, since)
 		since = time.Now()
 	}
 	r.closeShops()
+	r.balance()
+
+	r.destroyReplicas()
 	r.balance()
 	r.checkServices()
 }

@@ -180,12 +180,15 @@ func (s *site) startBackup() {
 	s.awaitRestorePoint()
 }
 
+// lastPointScript prints the time of the last restore point.
+const lastPointScript = "dht restore " + repository + " --list | tail -n 1 | cut -d ' ' -f 1"
+
 // awaitRestorePoint waits until the repository has a point that is later than the call.
 func (s *site) awaitRestorePoint() {
 	s.t.Helper()
 	called := time.Now()
 	s.await("there is a new restore point", func() error {
-		last, err := s.office.try("dht restore " + repository + " --list | tail -n 1 | cut -d ' ' -f 1")
+		last, err := s.office.try(lastPointScript)
 		if err != nil {
 			return err
 		}

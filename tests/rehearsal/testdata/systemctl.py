@@ -83,6 +83,8 @@ def main() -> None:
         elif verb == "restart" or (verb == "try-restart" and service.is_active()):
             service.stop(signal.SIGTERM)
             service.start(block)
+        elif verb == "stop":
+            service.stop(signal.SIGTERM)
         elif verb == "kill" and "--signal=KILL" in flags:
             service.stop(signal.SIGKILL)
         elif verb not in ("try-restart", "preset"):

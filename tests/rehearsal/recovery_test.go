@@ -1,0 +1,111 @@
+//go:build rehearsal && linux
+
+package rehearsal
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+const drillNodes = "10.0.0.50:9001,10.0.0.50:9002,10.0.0.50:9003"
+
+// drill runs copies of three nodes on another machine, and loses them in the middle of a restore. The copies list the
+// other nodes at their real addresses. If the restore went on there, the final balance would find an old catalog.
+func (r rehearsal) drill() {
+	before := time.Now().UTC().Format(time.RFC3339Nano)
+	r.loadCatalog(catalogItems/2, 3)
+	lab := r.startCopies(r.nodes[:3])
+	atDrill := func(command string) string { return r.operate("DHT_ADDR=" + drillNodes + "\n" + command) }
+
+	r.await("the drill responds", func() error {
+		_, err := r.office.try(atDrill("dht ring"))
+		return err
+	})
+	if _, err := r.office.try(atDrill("dht leave peer5")); err == nil {
+		r.t.Error("a node that is not in the drill has left")
+	}
+
+	r.office.write("drill.sh", atDrill("exec dht restore "+repository+" --at "+before+" --overwrite --yes"))
+	restore := r.office.start("drill", "bash drill.sh")
+	time.Sleep(3 * time.Second)
+	lab.init.Kill()
+	time.Sleep(10 * time.Second)
+	_ = restore.interrupt() // it may have ended already
+	r.t.Logf("the restore in the drill: %v\n%s", restore.wait(), r.office.log("drill"))
+}
+
+// startCopies follows "Copies of a node" in docs/operations/clustering.md, and returns the machine of the copies.
+func (r rehearsal) startCopies(originals []*machine) *machine {
+	lab := r.boot("lab", "10.0.0.50", zones[2])
+	lab.run(`install "$PROGRAM" /usr/bin/dht`, "PROGRAM="+harness.Program())
+	r.office.run(r.recipe("subjectAltName"), "NAME="+lab.name, "ADDRESS="+lab.address)
+	r.office.send(lab, "secret", "tokens", "lab.crt", "lab.key")
+
+	for _, n := range originals {
+		n.run(`systemctl stop dht; cp -r /var/lib/dht "$TO"; systemctl start dht; dht ready --wait`, "TO="+lab.home(n.name))
+	}
+	for i, n := range originals {
+		lab.start(n.name, "dht serve --host $ADDRESS --cluster-label drill --join "+drillNodes,
+			"DHT_NAME="+n.name, "DHT_DATA_DIR="+n.name, "DHT_ZONE="+n.zone, fmt.Sprint("DHT_PORT=", 9001+i),
+			"DHT_SECRET_FILE=secret", "DHT_TOKENS=tokens", "DHT_TLS_CERT=lab.crt", "DHT_TLS_KEY=lab.key")
+	}
+	return lab
+}
+
+// destroyReplicas follows "All replicas are destroyed" in docs/operations/recovery.md, which has the clients stopped.
+// The backup service keeps running.
+func (r rehearsal) destroyReplicas() {
+	r.t.Logf("%s destroyed replicas", time.Now().Format(time.TimeOnly))
+	r.awaitRestorePoint()
+	lost := r.replicasBesideQuorum()
+	for _, n := range lost {
+		n.run("systemctl kill --signal=KILL dht; rm -r /var/lib/dht")
+	}
+
+	lastPoint := r.office.run(lastPointScript)
+	for _, n := range lost {
+		r.office.run(r.operate("dht forget --lose-data --yes " + n.name))
+	}
+	r.awaitRestorePoint()
+	if list := r.office.run("dht restore --list " + repository); !strings.Contains(list, "data was given up") {
+		r.t.Errorf("the repository does not show the loss:\n%s", list)
+	}
+
+	r.t.Log(r.office.run(r.operate("dht restore " + repository + " --at " + lastPoint)))
+	for _, n := range lost {
+		n.run("systemctl start --no-block dht")
+	}
+	r.awaitHealthy()
+}
+
+// replicasBesideQuorum returns the machines with all replicas of a partition, without which Raft keeps its quorum.
+func (r rehearsal) replicasBesideQuorum() []*machine {
+	const getRaft = `curl -fsS --cacert ca.crt -H "Authorization: Bearer $DHT_TOKEN" https://${NODES%%,*}/dht/raft`
+	var ring harness.Ring
+	var raft harness.RaftStatus
+	harness.Must(r.t, json.Unmarshal([]byte(r.office.run(r.operate("dht ring --json"))), &ring))
+	harness.Must(r.t, json.Unmarshal([]byte(r.office.run(r.operate(getRaft))), &raft))
+
+	names := ring.Names()
+	for _, row := range ring.Table {
+		var machines []*machine
+		voters := 0
+		for _, id := range row.InSync {
+			i := slices.IndexFunc(r.nodes, func(n *machine) bool { return n.name == names[id] })
+			machines = append(machines, r.nodes[i])
+			if slices.Contains(raft.Voters, id) {
+				voters++
+			}
+		}
+		if 2*voters < len(raft.Voters) {
+			return machines
+		}
+	}
+	r.t.Fatal("each partition is on a majority of the voters")
+	return nil
+}
