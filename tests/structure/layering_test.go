@@ -135,6 +135,8 @@ var layers = []layer{
 		"chaos sees what a client sees: use the node over HTTP"},
 	{"tests/rehearsal", []string{"httpapi/client", "httpapi/record", "tests/harness"},
 		"the rehearsal has what an operator and an application have: the binary, the manual and the clients"},
+	{"tests/e2e/runbook", []string{"httpapi/client", "httpapi/record", "tests/harness"},
+		"a runbook has what an operator and an application have: the binary and a client"},
 	{"tests", []string{"httpapi/errcode", "partition/lincheck", "tests/clients", "tests/harness"},
 		"tests see what a user sees: use the node over HTTP, or test the package beside its code"},
 }
