@@ -61,7 +61,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} replicates slowly because of its {{ $labels.why }}. The other nodes write without it where they can. 'dht status' says what to do."
+          summary: "{{ $labels.instance }} is sick because of its {{ $labels.why }}. The other nodes take its roles where they can, which may leave a replica less. 'dht status' says what to look at."
       - alert: DHTNodeDown
         expr: up{job="dht"} == 0
         for: 5m

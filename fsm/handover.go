@@ -44,6 +44,26 @@ func (r *Raft) handOver(ctx context.Context) error {
 	}
 }
 
+// StepAside makes one attempt to pass the leadership from this sick node to a voter that is well, if it leads and there
+// is one. Every failover waits for the leader, and a node that it cannot reach gets no map. sick includes this node.
+func (r *Raft) StepAside(sick map[partition.NodeID]health.Reason) {
+	if !r.isLeader() {
+		return
+	}
+
+	for _, id := range r.successors() {
+		switch {
+		case sick[id] != health.OK:
+		case sick[r.cfg.Self] == health.DiskStuck:
+			if r.raft.Abdicate(serverID(id)) == nil {
+				return
+			}
+		case r.raft.HandOver(serverID(id)):
+			return
+		}
+	}
+}
+
 // successors returns the voters that have replied recently and are neither leaving nor stopping, longest log first.
 func (r *Raft) successors() []partition.NodeID {
 	m := r.Map()

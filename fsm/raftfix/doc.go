@@ -63,6 +63,10 @@
 //	effect   It accepts no proposals until that voter responds, or never again.
 //	fix      HandOver: a voter is chosen again only if it has responded to an append since the last time.
 //
+//	bug      A leader whose main loop hangs in a write still sends heartbeats.
+//	effect   Nothing is committed, and no other leader is elected.
+//	fix      Raft.Abdicate, which the node calls when its disk is stuck.
+//
 //	bug      A leader backs off from an unreachable follower for up to 10 s (73, 494).
 //	effect   A follower that comes back gets no entries for that long.
 //	fix      awaitReply: the retry starts as soon as the follower responds to anything.

@@ -10,6 +10,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"pipelinedht/partition/logsample"
@@ -24,8 +25,9 @@ type Raft struct {
 	transport *transport
 	lease     time.Duration
 	// snapshotLock holds a token while Raft takes a snapshot, or installs one from the leader.
-	snapshotLock chan struct{}
-	receiving    sync.WaitGroup
+	snapshotLock  chan struct{}
+	receiving     sync.WaitGroup
+	abdicatedTerm atomic.Uint64 // see Abdicate
 }
 
 // Start starts a Raft node from the content of the store. The node's address in the configuration is its conf.LocalID.
@@ -126,6 +128,29 @@ func (r *Raft) HandOver(id raft.ServerID) bool {
 		r.LeadershipTransferToServer(id, raft.ServerAddress(id))
 	}
 	return ok
+}
+
+// Abdicate tells the server to stand for election at once. Unlike HandOver it does not need Raft's main loop, which may
+// hang in a write. If the server's log is too short to win, its higher term still deposes this node.
+//
+// A node that hangs never learns of its successor. So it abdicates only once in a term, or it would depose that one too.
+func (r *Raft) Abdicate(id raft.ServerID) error {
+	t := r.transport
+	term := t.store.term.Load()
+	if r.abdicatedTerm.Load() == term {
+		return nil
+	}
+
+	request := raft.TimeoutNowRequest{
+		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(t.self), Addr: []byte(t.self)},
+	}
+	err := retryOnDeadStreams(func() error {
+		return t.TimeoutNow(id, raft.ServerAddress(id), &request, new(raft.TimeoutNowResponse))
+	})
+	if err == nil {
+		r.abdicatedTerm.Store(term)
+	}
+	return err
 }
 
 // pruneInterval is how often this node forgets the servers that have left the configuration.

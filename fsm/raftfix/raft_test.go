@@ -10,6 +10,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -620,4 +621,48 @@ func TestLoggerDoesNotWarnOfACompactedEntry(t *testing.T) {
 	if text.Len() == 0 {
 		t.Error("an unreadable entry was not logged")
 	}
+}
+
+// hangingLog is a log whose appends wait while hang has a channel that is not closed.
+type hangingLog struct {
+	*raft.InmemStore
+	hang atomic.Pointer[chan struct{}]
+}
+
+func (l *hangingLog) StoreLogs(entries []*raft.Log) error {
+	if hang := l.hang.Load(); hang != nil {
+		<-*hang
+	}
+	return l.InmemStore.StoreLogs(entries)
+}
+
+func TestLeaderThatHangsInAWriteAbdicatesOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		logs := make(map[raft.ServerID]*hangingLog)
+		for id, store := range c.stores {
+			c.stop(id)
+			logs[id] = &hangingLog{InmemStore: store.inner.(*raft.InmemStore)}
+			store.inner = logs[id]
+			c.start(id)
+		}
+		old := c.leader()
+		c.write(old, "before")
+		c.awaitConvergence()
+		hang := make(chan struct{})
+		defer close(hang)
+		logs[old.id].hang.Store(&hang)
+		old.Apply([]byte("hangs"), time.Second)
+		time.Sleep(3 * time.Second)
+
+		others := c.others(old)
+		for _, next := range others {
+			if err := old.Abdicate(next.id); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+
+		c.write(others[0], "after")
+	})
 }

@@ -127,7 +127,7 @@ function drawPeers() {
 		const link = rows[i].querySelector("a")
 		if (isDown) link.removeAttribute("href")
 		else link.href = consoleOf(peer)
-		rows[i].className = isDown ? "down" : node?.not_ready ? "unready" : ""
+		rows[i].className = isDown ? "down" : node?.not_ready || node?.slow ? "unready" : ""
 		rows[i].classList.toggle("pointed", peer === pointed)
 	})
 }
@@ -154,6 +154,7 @@ function describeState(peer, node) {
 	if (node && node.state !== "up") return node.state
 	if (isUnreachable(peer)) return "no answer"
 	if (node?.not_ready) return node.catching_up ? "catching up" : "not ready"
+	if (node?.slow) return `sick (${node.slow})`
 	return node?.leader ? "up, leader" : node?.voter ? "up, voter" : "up"
 }
 

@@ -21,9 +21,10 @@
 //	Peer.DeniesLease     a peer that is down, but sends   15 s, or 5 s of    its followers let the lease expire, and
 //	                     heartbeats                       lost probes        take over (replica/failover.go)
 //	Peer.Draining        a shutdown, or a full disk       self-reported      primaries drop it, as far as they can
-//	Peer.HasBadPath      a path worse than the others     tenfold for 5 s    heartbeats report it; the peer turns slow
-//	Monitor.IsDiskStuck  a store without progress         1 s                lease grants report it: see CheckFollower
-//	Monitor.Evaluate     gray failure of this node        tenfold for 5 s    it hands over, and primaries drop it
+//	Monitor.IsDiskStuck  a write or read that hangs       1 s                primaries drop it, and it steps down
+//	                                                                         (stuck.go)
+//	Monitor.Evaluate     a node or link that stalls,      3 strikes in 30 s  it hands over, and primaries bypass it
+//	                     limps or flaps                                      (delay.go, sickness.go, link.go)
 //
 // A dead primary needs no detector of its own. Its followers take over when their takeover delay of 1.6 s has run
 // out, and [Peer.TakeoverReason] says why it did.
@@ -40,6 +41,10 @@
 //	PauseDetector        a process pause                  0.5 s; 1.25 s for  detectors discard the silence that they
 //	                                                      the Raft leader    seem to have observed
 //	ClockStalls          frequent clock stalls            3 in 10 min        package host reports the node as slow
+//
+// Three more need I/O, and so live elsewhere. The watchdogs of packages host and raftfix end a process whose disk has
+// hung for 10 s. clock.PauseWatch notices a paused virtual machine. Package transport probes a node's connected
+// incarnation before it admits another.
 //
 // Only the Raft leader's verdict is in the partition map. A [View] puts a node's own verdicts beside the map.
 package health

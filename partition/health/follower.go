@@ -34,7 +34,7 @@ func (p *Peer) CheckFollower(f Follower, now Instant) Reason {
 	case timedOut(f.UnackedSince):
 		// It may respond to every query and still get no entry.
 		return AckTimeout
-	case f.WaitingSince != 0 && p.stuck && since(max(f.WaitingSince, f.AckedAt)) > thresholds.SuspectTimeout:
+	case p.isStuckAlone(now):
 		// The peer reports it, so there is no need to wait for AckTimeout.
 		return DiskStuck
 	case timedOut(f.WaitingSince):

@@ -17,6 +17,7 @@ type behavior struct {
 	mute, noGrants, losesProbes bool
 	stuck                       bool
 	report                      Report
+	roundTrip                   time.Duration
 }
 
 // cluster is the Monitor of node 1, and its peers.
@@ -27,7 +28,7 @@ type cluster struct {
 }
 
 func newCluster(peers int) *cluster {
-	c := &cluster{Monitor: NewMonitor(1, DefaultThresholds(), start), agreed: &partition.Map{Peers: []partition.Peer{{ID: 1}}}, now: start}
+	c := &cluster{Monitor: NewMonitor(1, DefaultThresholds(), start), agreed: &partition.Map{Peers: []partition.Peer{{ID: 1}}, Level: partition.NewestLevel}, now: start}
 	for i := range peers {
 		id := partition.NodeID(i + 2)
 		c.agreed.Peers = append(c.agreed.Peers, partition.Peer{ID: id})
@@ -49,6 +50,7 @@ func (c *cluster) run(d time.Duration, behaviors ...behavior) {
 			}
 			c.exchange(p, b, probes)
 		}
+		c.evaluatedAt = c.now // this process has not paused, although it skips ticks
 		c.Evaluate(c.agreed, c.now)
 	}
 }
@@ -67,7 +69,7 @@ func (c *cluster) exchange(p *Peer, b behavior, probes bool) {
 	if b.noGrants {
 		return
 	}
-	p.OnResponse(c.now, b.stuck, c.now)
+	p.OnResponse(c.now.Add(-b.roundTrip), b.stuck, c.now)
 	p.OnGrant(c.now)
 	if probes && !b.losesProbes {
 		p.OnResponse(probe, b.stuck, c.now)
@@ -95,8 +97,8 @@ func TestCheckFollower(t *testing.T) {
 		{name: "large entries unacknowledged", follower: Follower{UnackedSince: failedAt, Transit: time.Second},
 			okFor: 6 * time.Second, want: AckTimeout},
 		{name: "query unanswered", follower: Follower{WaitingSince: failedAt}, okFor: 5 * time.Second, want: AckTimeout},
-		{name: "disk stuck", peer: behavior{stuck: true}, follower: Follower{WaitingSince: failedAt}, okFor: time.Second, want: DiskStuck},
-		{name: "disk stuck, but nothing waits", peer: behavior{stuck: true}, okFor: time.Minute, want: OK},
+		{name: "disk stuck", peer: behavior{stuck: true}, want: DiskStuck},
+		{name: "disk stuck, and duplicates are acknowledged", peer: behavior{stuck: true}, acking: true, want: DiskStuck},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			c := newCluster(2)

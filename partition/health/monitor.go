@@ -6,13 +6,16 @@ import (
 	"pipelinedht/partition"
 )
 
+// TickInterval is the longest time that should pass between two calls of Monitor.Evaluate.
+const TickInterval = 100 * time.Millisecond
+
 // Thresholds are the timeouts of a Monitor.
 type Thresholds struct {
 	SuspectTimeout time.Duration // a peer is suspect after this long without a lease grant, or with a stuck store
 	AckTimeout     time.Duration // or after this long without an acknowledgement, although it grants leases
-	ProbeInterval  time.Duration // between path probes
-	SlowTimeout    time.Duration // a node is slow after this long at ten times the others' latency
-	SlowCooldown   time.Duration // and recovers after this long at normal latency; doubles when it flaps
+	ProbeInterval  time.Duration // between path probes, and the length of a round: see delay.go
+	SlowTimeout    time.Duration // how long a node must be down, or back, before the others rely on that
+	SlowCooldown   time.Duration // how much longer a node stays slow after a relapse; doubles with each further one
 }
 
 // DefaultThresholds returns the timeouts for a cluster on one site. They depend on the duration of leases: see
@@ -32,6 +35,7 @@ func DefaultThresholds() Thresholds {
 type Monitor struct {
 	self       partition.NodeID
 	thresholds Thresholds
+	startedAt  Instant
 	pauses     PauseDetector // between any two inputs
 
 	peers      []*Peer
@@ -40,20 +44,25 @@ type Monitor struct {
 	probedAt   Instant            // when the last round of probes was due
 	arrivedAt  Instant            // when a large message was last known to have reached a peer that is not local
 
-	disk disk
-	slow slowness
+	evaluatedAt Instant
+	roundAt     Instant // when the current round began
+	lateTicks   waits   // of the current round
+	ownPauses   delays  // by which this process delays everything
+
+	disk    disk
+	verdict verdict
 }
 
 // NewMonitor returns the Monitor of a node that starts now.
 func NewMonitor(self partition.NodeID, thresholds Thresholds, now Instant) *Monitor {
 	// Ticks come every 100 ms, so a much longer gap was a pause. The start counts as the end of one.
 	pauses := PauseDetector{Threshold: thresholds.SuspectTimeout / 2, resumed: now}
-	return &Monitor{self: self, thresholds: thresholds, pauses: pauses, slow: slowness{pauses: pauses, evaluatedAt: now}}
+	return &Monitor{self: self, thresholds: thresholds, pauses: pauses, startedAt: now, evaluatedAt: now, roundAt: now}
 }
 
 // AddPeer begins to monitor another node.
 func (m *Monitor) AddPeer(id partition.NodeID, now Instant) *Peer {
-	p := &Peer{monitor: m, id: id, grantedAt: now}
+	p := &Peer{monitor: m, id: id, grantedAt: now, heardAt: now}
 	m.peers = append(m.peers, p)
 	return p
 }
@@ -64,4 +73,18 @@ func (m *Monitor) Advance(last, now Instant) { m.pauses.Observe(last, now) }
 // awakeSince returns the time since t, or since the last pause of this process if that ended later.
 func (m *Monitor) awakeSince(t, now Instant) time.Duration {
 	return now.Sub(max(t, m.pauses.Resumed()))
+}
+
+// isRecent reports whether what a peer said at t still counts. Peers repeat themselves with every probe.
+func (m *Monitor) isRecent(t, now Instant) bool {
+	return t != 0 && now.Sub(t) <= 3*m.thresholds.ProbeInterval
+}
+
+func (m *Monitor) countPeers(counts func(*Peer) bool) (n int) {
+	for _, p := range m.peers {
+		if counts(p) {
+			n++
+		}
+	}
+	return n
 }

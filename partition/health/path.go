@@ -2,6 +2,7 @@ package health
 
 import (
 	"slices"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/spread"
@@ -19,17 +20,14 @@ import (
 //
 // With three zones or more, "other peers" are those in other zones, because the link to a whole zone may be bad.
 //
-// If only the path between two nodes is bad, each blames the other, and both count as slow. Then neither leads a
-// partition, so no request needs the path.
+// If only the path between two nodes is bad, each blames the other: see link.go.
 type path struct {
-	roundTrips     latencies  // of heartbeats
-	lostSince      Instant    // since when only small messages get a response; zero if the last probe got one
-	wokeAt         Instant    // when the peer last responded again after it had been quiet
-	ungrantedSince Instant    // the first heartbeat since the last response; zero if there was none
-	probes         [4]Instant // when the last probes were sent, the newest first
-	retriedFor     Instant    // the value of lostSince for which a probe took the Small lane
-	worseSince     Instant    // since when the path has been worse than most others; zero if it is not
-	bad            bool       // see HasBadPath
+	distance       time.Duration // see measureRoundTrip; zero before the first response
+	lostSince      Instant       // since when only small messages get a response; zero if the last probe got one
+	wokeAt         Instant       // when the peer last responded again after it had been quiet
+	ungrantedSince Instant       // the first heartbeat since the last response; zero if there was none
+	probes         [4]Instant    // when the last probes were sent, the newest first
+	retriedFor     Instant       // the value of lostSince for which a probe took the Small lane
 }
 
 // ProbesDue reports whether it is time to probe all peers, and if so begins the next interval.
@@ -85,9 +83,7 @@ func (p *Peer) measurePath(sent, now Instant) {
 	path.ungrantedSince = 0
 	switch slices.Index(path.probes[:], sent) {
 	case -1:
-		if sent >= path.wokeAt {
-			path.roundTrips.add(max(now.Sub(sent), 0))
-		}
+		p.measureRoundTrip(sent, now)
 	case 0:
 		p.OnLargeAck(now)
 		path.lostSince = 0
@@ -152,35 +148,20 @@ func (p *Peer) isToBlame(since, now Instant) bool {
 	return since != 0 && m.awakeSince(since, now) > m.thresholds.AckTimeout && (m.arrivedAt > since || m.responding == 1)
 }
 
-// pathLatency returns the latency to the peer. A lost probe counts with its age.
-func (p *Peer) pathLatency(now Instant) LatencyBucket {
-	latency := p.path.roundTrips.median()
-	if p.path.lostSince != 0 {
-		latency = max(latency, bucketOf(p.monitor.awakeSince(p.path.lostSince, now)))
-	}
-	return latency
+// reachesNone reports whether this node's probes reach none of several peers that respond to its heartbeats.
+func (m *Monitor) reachesNone(now Instant) bool {
+	isRemote := func(p *Peer) bool { return p.isResponding(now) && !p.isLocal() }
+	unreached := m.countPeers(func(p *Peer) bool { return isRemote(p) && p.losesProbes(now) })
+	return unreached > 1 && unreached == m.countPeers(isRemote)
 }
 
-// evaluatePath updates HasBadPath. all has the latencies to all peers. With only one peer there is nothing to compare,
-// and only lost messages count.
-func (p *Peer) evaluatePath(all histogram, now Instant) {
-	m, path := p.monitor, &p.path
-	if !p.isResponding(now) {
-		path.worseSince, path.bad = 0, false
-		return
-	}
-	latency := p.pathLatency(now)
-	all[latency]--
-	isOutlier := latency >= minSlowPath && all.mostAreTenfoldFaster(latency)
-	isWorse := isOutlier || (m.responding == 1 && p.isBlackholed(now))
-	switch {
-	case !isWorse:
-		path.worseSince = 0
-	case path.worseSince == 0:
-		path.worseSince = now
-	}
-	path.bad = isWorse && (now.Sub(path.worseSince) >= m.thresholds.SlowTimeout || p.isBlackholed(now))
+// judgePath updates HasBadPath.
+func (p *Peer) judgePath(now Instant) {
+	p.noticeSilence(now)
+	isOutlier := p.judgeRoundTrips()
+	p.hasBadPath = isOutlier || (p.isResponding(now) && p.isBlackholed(now))
 }
 
-// HasBadPath reports whether the peer's network is bad, as seen from here. Heartbeats pass that on to the peer.
-func (p *Peer) HasBadPath() bool { return p.path.bad }
+// HasBadPath reports whether this node complains of the peer: its responses are late, or large messages do not reach
+// it. Heartbeats pass that on to the peer.
+func (p *Peer) HasBadPath() bool { return p.hasBadPath }

@@ -12,24 +12,29 @@ type Peer struct {
 	id      partition.NodeID
 
 	refused         bool    // its address has refused a connection since its last message
+	startedAt       Instant // when its present incarnation was first heard
+	heardAt         Instant // when its last message arrived
+	vouchedAt       Instant // when another node last heard it although this one does not: see link.go
 	heartbeatAt     Instant // when it was last sent a heartbeat
 	noResponseSince Instant // the first heartbeat sent since its last message; zero if there was none
 	grantedAt       Instant // when its last valid grant arrived, even one that denies the lease
 	downSince       Instant // since when its heartbeats arrive although it is down; zero if it is not down
 	path            path
+	trips           roundTrips
+	hasBadPath      bool // see HasBadPath
+	mayBeBypassed   bool // see chooseBypassed
 
 	// What it reports of itself.
 	stoppingSince Instant // zero if this incarnation has not said that it will stop
-	full          bool
+	stepsAside    bool
 	stuck         bool
-	speed         reportedSpeed
+	stuckAt       Instant // when it last said so
+	report        lastReport
 }
 
-type reportedSpeed struct {
-	at        Instant
-	slow      bool
-	disk      LatencyBucket
-	complains bool // it reports a bad path to this node
+type lastReport struct {
+	Report
+	at Instant
 }
 
 // Report is what every heartbeat and lease grant says of its sender.
@@ -37,13 +42,18 @@ type Report struct {
 	Stopping bool
 	Full     bool
 	Slow     bool
-	BadPath  bool // the sender finds the receiver's network bad
+	BadPath  bool // the sender complains of the receiver
 	Disk     LatencyBucket
 }
 
 // OnRestart forgets what held only for the peer's previous incarnation.
 func (p *Peer) OnRestart(now Instant) {
-	p.stoppingSince, p.path, p.speed = 0, path{wokeAt: now}, reportedSpeed{}
+	p.startedAt = now
+	p.path = path{wokeAt: now}
+	p.stoppingSince = 0
+	p.stepsAside = false
+	p.stuck = false
+	p.report = lastReport{Report: Report{Full: p.report.Full}} // a restart frees no space
 }
 
 // OnRefused records that the peer's address refuses connections, so its process is gone.
@@ -52,7 +62,9 @@ func (p *Peer) OnRefused() { p.refused = true }
 // OnMessage records that the peer has sent anything at all.
 func (p *Peer) OnMessage(now Instant) {
 	p.endQuiet(now)
-	p.refused, p.noResponseSince = false, 0
+	p.heardAt = now
+	p.refused = false
+	p.noResponseSince = 0
 }
 
 // OnReport records what a heartbeat or lease grant says of the peer.
@@ -60,9 +72,15 @@ func (p *Peer) OnReport(r Report, now Instant) {
 	if r.Stopping && p.stoppingSince == 0 {
 		p.stoppingSince = now
 	}
-	p.full = r.Full
-	p.speed = reportedSpeed{at: now, slow: r.Slow, disk: r.Disk, complains: r.BadPath}
+	p.report = lastReport{r, now}
 }
+
+// OnStepsAside records what a heartbeat says of that. Lease grants have no bit left for it.
+func (p *Peer) OnStepsAside(stepsAside bool) { p.stepsAside = stepsAside }
+
+// isReporting reports whether the peer's last Report still counts. A slow node may not know the latest map, and then it
+// sends heartbeats but no grants.
+func (p *Peer) isReporting(now Instant) bool { return p.monitor.isRecent(p.report.at, now) }
 
 // OnHeartbeatSent records a heartbeat to the peer. It reports whether an earlier one still has no response.
 func (p *Peer) OnHeartbeatSent(now Instant) (overdue bool) {
@@ -80,6 +98,10 @@ func (p *Peer) OnHeartbeatSent(now Instant) (overdue bool) {
 // OnResponse records the response to the heartbeat that was sent at sent, even if it is too old to be a lease.
 func (p *Peer) OnResponse(sent Instant, diskStuck bool, now Instant) {
 	p.stuck = diskStuck
+	if diskStuck {
+		p.stuckAt = now
+	}
+	p.trips.isSilent = false
 	p.measurePath(sent, now)
 }
 
@@ -146,7 +168,7 @@ func (p *Peer) TakeoverReason(now Instant) Reason {
 	switch {
 	case p.refused:
 		return Unreachable
-	case p.downSince != 0 && now.Sub(p.speed.at) <= p.monitor.thresholds.SuspectTimeout:
+	case p.downSince != 0 && now.Sub(p.report.at) <= p.monitor.thresholds.SuspectTimeout:
 		return MarkedDown
 	}
 	return NoHeartbeat
@@ -155,7 +177,7 @@ func (p *Peer) TakeoverReason(now Instant) Reason {
 // Draining returns DiskFull or Stopping if the peer must get no new role and lose its current ones; otherwise OK.
 func (p *Peer) Draining() Reason {
 	switch {
-	case p.full:
+	case p.report.Full:
 		return DiskFull
 	case p.stoppingSince != 0:
 		return Stopping
@@ -164,28 +186,22 @@ func (p *Peer) Draining() Reason {
 }
 
 // IsFull reports whether the peer says that its disk is nearly full.
-func (p *Peer) IsFull() bool { return p.full }
+func (p *Peer) IsFull() bool { return p.report.Full }
 
 // StoppingSince returns when the peer first said that it will stop; zero if it has not.
 func (p *Peer) StoppingSince() Instant { return p.stoppingSince }
 
-// IsDiskStuck reports whether the peer says that its store finishes no write.
-func (p *Peer) IsDiskStuck() bool { return p.stuck }
-
 // IsSlow reports whether the peer says that it is slow.
-func (p *Peer) IsSlow() bool { return p.speed.slow }
+func (p *Peer) IsSlow() bool { return p.report.Slow }
 
 // SlowReason returns why the peer says that it is slow; OK if it does not. It sends no reason, so the
 // reason is inferred from its disk latency.
 func (p *Peer) SlowReason() Reason {
 	switch {
-	case !p.speed.slow:
+	case !p.report.Slow:
 		return OK
-	case p.speed.disk >= minSlowDisk:
+	case p.report.Disk.typical() > delayFloor:
 		return SlowDisk
 	}
 	return SlowNetwork
 }
-
-// DiskLatency returns what the peer reports of its store. The first releases report nothing.
-func (p *Peer) DiskLatency() LatencyBucket { return p.speed.disk }

@@ -2,10 +2,8 @@ package host
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"runtime"
-	"sync/atomic"
 	"time"
 
 	"pipelinedht/partition"
@@ -49,35 +47,24 @@ type committer struct {
 	expiries []batchedExpiry               // of the values in the batch
 	kept     map[partition.ID]storage.Slot // dropped replicas that Config.KeepReplica retains
 
-	commits atomic.Uint64 // incremented before and after each commit, so it is odd during one
-
-	// Only isHung uses these fields.
-	lastCommits       uint64 // commits at the last tick
-	lastStallProgress uint64 // Store.StallProgress at the last tick
-	hungTicks         int    // ticks for which the same commit has been running
+	watchdog diskWatchdog
 }
 
 const (
 	// maxBatchBytes is the size at which a batch is committed before more is added. A replica with a large backlog
 	// stores and acknowledges it in steps, so that the other nodes see progress.
 	maxBatchBytes = 8 << 20
-	// probeInterval is how often the disk is written to even without clients. Reads would not reveal a hung disk:
-	// those from memory succeed, and the others never return.
+	// probeInterval is how often the disk is written to even without clients. Reads from memory would not reveal a
+	// hung disk.
 	probeInterval = 5 * time.Second
-	// maxHungTicks is how long a commit may take: 10 s. It counts ticks, because none occur while the process is
-	// stopped or the machine sleeps. So such a pause is not mistaken for a hung disk.
-	maxHungTicks = 100
 )
-
-// errDiskHung is fatal, because a node that keeps running keeps its roles, and its partitions would not be served.
-var errDiskHung = errors.New("a write to the store has taken over 10 s: the disk hangs; " +
-	"the data are not damaged: see the system's log, and start the node again once the disk works")
 
 func newCommitter(cfg *Config, core *lockedCore, rs *replicas, stored func(bytes int), fail func(error)) *committer {
 	return &committer{
 		core: core, store: cfg.Store, generation: cfg.Generation, replicas: rs, keep: cfg.KeepReplica,
 		stored: stored, fail: fail, woken: make(chan struct{}, 1), chores: make(chan func()), batch: cfg.Store.NewBatch(),
 		dropped: make(map[partition.ID]bool), kept: make(map[partition.ID]storage.Slot),
+		watchdog: diskWatchdog{store: cfg.Store},
 	}
 }
 
@@ -122,33 +109,10 @@ func (c *committer) betweenCommits(ctx context.Context, f func()) bool {
 // probe stores a few bytes, and reports the latency to the core.
 func (c *committer) probe() error {
 	start := time.Now()
-	err := c.monitored(c.store.Probe)
+	err := c.watchdog.watch(c.store.Probe)
 	took := time.Since(start)
 	c.core.do(func(core *replica.Node, now health.Instant) { core.ReportDiskLatency(took, now) })
 	return err
-}
-
-// monitored calls f, which writes to the store, so that isHung notices if it takes too long.
-func (c *committer) monitored(f func() error) error {
-	c.commits.Add(1)
-	defer c.commits.Add(1)
-	return f()
-}
-
-// isHung reports whether the disk has stopped taking writes. A write stall with compactions making progress does not
-// count, because a restart would find them just as far behind. It is called once a tick.
-func (c *committer) isHung() bool {
-	commits := c.commits.Load()
-	stallProgress := c.store.StallProgress()
-	isInSameCommit := commits%2 == 1 && commits == c.lastCommits
-	if !isInSameCommit || stallProgress != c.lastStallProgress {
-		c.lastCommits = commits
-		c.lastStallProgress = stallProgress
-		c.hungTicks = 0
-		return false
-	}
-	c.hungTicks++
-	return c.hungTicks >= maxHungTicks
 }
 
 // storeAll runs rounds until the queue is empty, or ctx is done.
@@ -193,7 +157,7 @@ func (c *committer) round() error {
 // commit makes the batch durable.
 func (c *committer) commit() error {
 	bytes := c.batch.Size()
-	if err := c.monitored(c.batch.Commit); err != nil {
+	if err := c.watchdog.watch(c.batch.Commit); err != nil {
 		return err
 	}
 	c.stored(bytes)
@@ -306,7 +270,11 @@ func (c *committer) slotFor(id partition.ID, state *replicaState) (storage.Slot,
 			return 0, err
 		}
 	}
-	slot, err := c.store.Create(c.generation, id)
+	var slot storage.Slot
+	err := c.watchdog.watch(func() (err error) {
+		slot, err = c.store.Create(c.generation, id)
+		return err
+	})
 	if err != nil {
 		return 0, err
 	}

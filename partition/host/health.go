@@ -3,6 +3,8 @@ package host
 import (
 	"context"
 	"maps"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"pipelinedht/partition"
@@ -12,52 +14,78 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// degradedNodes publishes which nodes are slow.
-type degradedNodes struct {
-	last    map[partition.NodeID]health.Reason // at the last tick; lockedCore.mu guards it
+// Sickness is what a node knows of gray failures. It is shared, and must not be changed.
+type Sickness struct {
+	// Nodes has the nodes that are sick or step aside, this one included.
+	Nodes map[partition.NodeID]health.Reason
+
+	// The other fields are about this node, and are set only if it is among Nodes.
+	Own      health.Reason
+	BadLinks []partition.NodeID
+	CaughtUp bool // see replica.Node.HasCaughtUp
+}
+
+// publishedSickness lets any goroutine read the Sickness of the last tick without a lock.
+type publishedSickness struct {
+	last    atomic.Pointer[Sickness]
 	changed notify.Signal
 }
 
-func (d *degradedNodes) update(nodes map[partition.NodeID]health.Reason) {
-	if !maps.Equal(nodes, d.last) {
-		d.last = nodes
-		d.changed.Fire()
+func (p *publishedSickness) load() Sickness {
+	if last := p.last.Load(); last != nil {
+		return *last
+	}
+	return Sickness{}
+}
+
+func (p *publishedSickness) update(s Sickness) {
+	last := p.load()
+	if !maps.Equal(s.Nodes, last.Nodes) || !slices.Equal(s.BadLinks, last.BadLinks) || s.CaughtUp != last.CaughtUp {
+		p.last.Store(new(s))
+		p.changed.Fire()
 	}
 }
 
-// DegradedNodes returns the nodes with a slow disk, network or clock (gray failure), this one included, as of the
-// last tick.
-func (h *Host) DegradedNodes() map[partition.NodeID]health.Reason {
-	h.core.mu.Lock()
-	defer h.core.mu.Unlock()
-	return maps.Clone(h.degraded.last)
-}
+// Sickness returns the gray failures as of the last tick. It is cheap enough for every request.
+func (h *Host) Sickness() Sickness { return h.sickness.load() }
 
-// DegradedChanged returns a channel that is closed when DegradedNodes changes.
-func (h *Host) DegradedChanged() <-chan struct{} { return h.degraded.changed.Next() }
+// SicknessChanged returns a channel that is closed when Sickness changes.
+func (h *Host) SicknessChanged() <-chan struct{} { return h.sickness.changed.Next() }
 
-// degradedLocked returns the core's degraded nodes, plus this one if its clock stalls frequently.
-func (c *lockedCore) degradedLocked(now health.Instant) map[partition.NodeID]health.Reason {
-	nodes := c.node.DegradedNodes()
-	if c.stalls.AreFrequent(now) {
-		if nodes == nil {
-			nodes = make(map[partition.NodeID]health.Reason)
+// sicknessLocked returns what the core knows, and adds this node if its clock stalls frequently.
+func (c *lockedCore) sicknessLocked(now health.Instant) Sickness {
+	s := Sickness{Nodes: c.node.DegradedNodes()}
+	if c.stalls.AreFrequent(now) && s.Nodes[c.cfg.Self] != health.DiskStuck {
+		if s.Nodes == nil {
+			s.Nodes = make(map[partition.NodeID]health.Reason)
 		}
-		nodes[c.cfg.Self] = health.ClockStall
+		s.Nodes[c.cfg.Self] = health.ClockStall
 	}
-	return nodes
+
+	s.Own = s.Nodes[c.cfg.Self]
+	if s.Own != health.OK {
+		s.CaughtUp = c.node.HasCaughtUp()
+	}
+	if s.Own == health.BadLink {
+		s.BadLinks = c.node.BadLinks()
+	}
+	return s
 }
 
 // logOwnHealth logs when this node becomes degraded and when it recovers, until ctx is done.
 func (h *Host) logOwnHealth(ctx context.Context) {
 	logged := health.OK
 	for {
-		changed := h.DegradedChanged()
-		reason := h.DegradedNodes()[h.cfg.Self]
+		changed := h.SicknessChanged()
+		reason := h.Sickness().Own
 		switch reason {
 		case logged:
 		case health.OK:
 			h.cfg.Logger.Info("this node takes writes in time again")
+		case health.Accused:
+			h.cfg.Logger.Info("one peer finds this node slow, so it hands its partitions over")
+		case health.BadLink:
+			h.cfg.Logger.Warn("this node has a bad link to a peer, so it hands its partitions over: see dht status")
 		default:
 			h.cfg.Logger.Warn("this node takes writes badly, so the others write without it as far as they can: see dht status",
 				"because_of", reason.SlowComponent())

@@ -31,7 +31,7 @@ type Host struct {
 	ttlClock *ttlClock
 	pacer    *pacer
 	totals   totals
-	degraded degradedNodes
+	sickness publishedSickness
 	expirer  *expirer
 	sweeper  *sweeper
 	settler  *settler
@@ -207,14 +207,26 @@ func (h *Host) fail(err error) {
 }
 
 // tickInterval is the resolution of the core's timers and of operation timeouts.
-const tickInterval = 100 * time.Millisecond
+const tickInterval = health.TickInterval
 
 // tick drives the core's timers, and enforces the timeouts of all parts.
 func (h *Host) tick(context.Context) {
+	watchdog := &h.committer.watchdog
+	backpressure := watchdog.tickWrites()
+	reads := watchdog.tickReads()
+	if err := watchdog.err(); err != nil {
+		h.fail(err)
+	}
+
 	awaited := h.router.Awaited()
 	h.core.do(func(core *replica.Node, now health.Instant) {
 		h.totals.countTick(now)
+		if backpressure {
+			core.ReportBackpressure(now)
+		}
+		core.ReportReads(reads)
 		core.Tick(now)
+
 		overdue := core.OverdueIntents(now)
 		if len(overdue) > 0 {
 			h.settler.overdue.push(overdue)
@@ -223,8 +235,9 @@ func (h *Host) tick(context.Context) {
 			core.Ping(node, now)
 		}
 		h.router.SetSuspects(core.Suspects(now))
-		h.degraded.update(h.core.degradedLocked(now))
+		h.sickness.update(h.core.sicknessLocked(now))
 	})
+
 	h.router.Tick()
 	h.core.abandonWaits(func(w *inflightOp) bool {
 		elapsed := time.Since(w.caller.Start)
@@ -233,9 +246,6 @@ func (h *Host) tick(context.Context) {
 	h.changefeeds.unwatchIfIdle()
 	if err := h.snapshots.closeIdle(); err != nil {
 		h.cfg.Logger.Error("cannot close a view", "error", err)
-	}
-	if h.committer.isHung() {
-		h.fail(errDiskHung)
 	}
 }
 

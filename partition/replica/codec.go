@@ -87,6 +87,8 @@ func newMessage(k kind) Message {
 		return new(Commits)
 	case kindSuspect:
 		return new(Suspect)
+	case kindWitness:
+		return new(Witness)
 	}
 	return nil
 }

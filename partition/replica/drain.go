@@ -25,6 +25,7 @@ import (
 func (n *Node) Drain(now health.Instant) {
 	n.setTime(now)
 	n.stopping = true
+	n.stoppingSince = n.now
 	n.shedRoles()
 }
 
@@ -66,7 +67,8 @@ func (r *localReplica) isDrained() bool {
 	p := n.peer(r.row.Primary)
 	now, _ := n.m.Peer(p.id)
 	primaryStops := p.health.StoppingSince() != 0 && now.Incarnation <= p.inc // and has not restarted since
-	return primaryStops || p.health.IsUnreachable() || n.m.IsSilent(p.id) || !r.worksWithout(n.cfg.Self)
+	isIrreplaceable := !r.worksWithout(n.cfg.Self) && !r.awaitsBypassed()
+	return primaryStops || p.health.IsUnreachable() || n.m.IsSilent(p.id) || isIrreplaceable
 }
 
 func (p *primary) hasSuccessor() bool { return slices.ContainsFunc(p.others, (*progress).canLead) }

@@ -5,7 +5,6 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
-	"pipelinedht/partition/spread"
 )
 
 // Dropping followers
@@ -16,7 +15,7 @@ import (
 //	state of the follower   dropped by     unless
 //	damaged                 dropFailed
 //	suspect                 dropFailed     one node or zone would remain, and no second opinion (failure_domains.go)
-//	slow                    dropSlow       too few replicas or zones would remain
+//	slow                    dropSlow       too few replicas or zones would remain (bypass.go)
 //	draining                dropDraining   the same, or this node drains too
 //
 // The reasons are the values of health.Reason. health.Peer.CheckFollower decides when a follower is suspect.
@@ -49,7 +48,7 @@ func (p *primary) dropFailed() bool {
 	}
 	changed := false
 	for _, pr := range p.others {
-		if pr.promoting && (pr.isDraining() || pr.isTooSlow() || pr.hasFailed()) {
+		if pr.promoting && (pr.isDraining() || pr.staysOut() || pr.hasFailed()) {
 			pr.promoting = false
 			changed = true
 		}
@@ -90,30 +89,6 @@ func (p *primary) droppable() []DroppedReplica {
 	}
 	p.blockedSince = 0
 	return failed
-}
-
-// dropSlow proposes the set without a slow follower, if there are enough replicas without it.
-func (p *primary) dropSlow() bool {
-	for _, pr := range p.others {
-		if pr.isTooSlow() && pr.inSync() {
-			return p.drop([]DroppedReplica{{Peer: pr.id, Reason: pr.health.SlowReason()}}, proposal{})
-		}
-	}
-	return false
-}
-
-// isTooSlow reports whether the replica is slow and the partition has enough replicas without it. Replicas outside the
-// target do not count. Otherwise no replica could ever move to a slow node.
-func (pr *progress) isTooSlow() bool {
-	p := pr.primary
-	if !pr.health.IsSlow() || p.isBlocked() {
-		return false
-	}
-	remaining := slices.DeleteFunc(without(p.row.InSync, pr.id), func(id partition.NodeID) bool {
-		return !slices.Contains(p.row.Target, id)
-	})
-	// A slow replica is better than none when a disk or a zone fails.
-	return len(remaining) >= max(p.row.MinInSync, 2) && spread.Of(p.node.m, remaining) >= spread.Of(p.node.m, p.row.Target)
 }
 
 // dropDraining proposes the set without draining followers, as far as the minimum allows.
@@ -160,6 +135,9 @@ func (p *proposal) reportDrops(n *Node) {
 	for _, d := range p.drops {
 		if row.Primary == n.cfg.Self && !slices.Contains(row.InSync, d.Peer) {
 			n.out.ready.Dropped = append(n.out.ready.Dropped, d)
+			if d.Reason.State() == health.Suspect && d.Reason != health.Damaged {
+				n.peer(d.Peer).health.OnDropped(n.now)
+			}
 		}
 	}
 }

@@ -36,7 +36,7 @@ func (r *localReplica) maybeTakeOver() {
 	} else if !r.inSync() {
 		r.suspectPrimary()
 	}
-	if n.stopping || r.isUnusable() || !r.inSync() {
+	if n.stopping || n.isStuck || r.isUnusable() || !r.inSync() {
 		return
 	}
 	// Start early enough to know by then which followers have failed together with the primary.
@@ -102,12 +102,12 @@ func (r *localReplica) heartbeatFollowers() {
 }
 
 // takeoverRank returns how many followers get to take over before this one. Those in the target come first, in the
-// order of succession, then the others by ID. Suspect ones do not count. This node goes last if it is full or slow,
+// order of succession, then the others by ID. Suspect ones do not count. This node goes last if it is full or unfit,
 // or if the map shows it as down.
 func (r *localReplica) takeoverRank() int {
 	n := r.node
 	rank := 0
-	if n.full || n.health.IsSlow() || n.m.IsSilent(n.cfg.Self) {
+	if n.full || n.health.Fitness() != health.Fit || n.m.IsSilent(n.cfg.Self) {
 		rank = len(r.row.InSync)
 	}
 	for _, id := range slices.Concat(r.candidates(), without(r.row.InSync, r.row.Target...)) {

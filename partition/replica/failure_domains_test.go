@@ -19,7 +19,7 @@ func zonedWorld(t *testing.T, zones string, replicas int) *world {
 		w = faultFreeWorld(w.seed + 2) // odd seeds have the default timeouts
 	}
 	m := w.raft.latest()
-	m.Level = partition.SpreadLevel
+	m.Level = partition.NewestLevel
 	var ids []partition.NodeID
 	for i := range m.Peers {
 		if ids = append(ids, m.Peers[i].ID); zones[i] != '-' {
@@ -228,12 +228,19 @@ func TestBlackholedZoneHandsOverItsPartitions(t *testing.T) {
 
 // Node 1 should lead, and cannot: it does not reach node 3, which is alone in its zone.
 func TestDeposedPrimaryBacksOff(t *testing.T) {
-	w := zonedWorld(t, "aab", 3)
-	for _, n := range w.nodes {
-		n.core.cfg.SlowCooldown = time.Minute
+	for _, level := range []partition.Level{partition.SpreadLevel, partition.NewestLevel} {
+		w := zonedWorld(t, "aab", 3)
+		w.raft.latest().Level = level
+		w.slowCooldown = time.Minute
+		for _, n := range w.nodes {
+			n.crash()
+			n.start()
+		}
+		w.runFor(t, 10*time.Second)
+
+		w.cut(1, 3)
+		w.expectMostlyWritable(t)
 	}
-	w.cut(1, 3)
-	w.expectMostlyWritable(t)
 }
 
 func TestDownPrimaryIsReplacedByIsolatedFollower(t *testing.T) {

@@ -78,7 +78,7 @@ func (p *peer) newHeartbeat() *Heartbeat {
 	n := p.node
 	return &Heartbeat{
 		Version: n.m.Version, Sent: n.now, Time: n.clock.at(n.now),
-		Stopping: n.stopping, Full: n.full,
+		Stopping: n.stopping, Full: n.full, StepsAside: n.health.Fitness() == health.StepsAside,
 		Slow: n.health.IsSlow(), BadPath: p.health.HasBadPath(), DiskLatency: n.health.DiskLatency(),
 	}
 }
@@ -89,6 +89,7 @@ func (p *peer) onHeartbeat(hb *Heartbeat) {
 	p.health.OnReport(health.Report{
 		Stopping: hb.Stopping, Full: hb.Full, Slow: hb.Slow, BadPath: hb.BadPath, Disk: hb.DiskLatency,
 	}, n.now)
+	p.health.OnStepsAside(hb.StepsAside)
 	p.observeTime(hb.Time, 0)
 	if p.openTakeovers > 0 {
 		return

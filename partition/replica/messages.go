@@ -33,6 +33,7 @@ const (
 	kindSuspect  // from partition.SpreadLevel on
 	kindAhead    // from partition.RollbackLevel on
 	kindNotAhead // likewise
+	kindWitness  // from partition.LinkLevel on
 	kindEnd      // one past the last kind
 )
 
@@ -49,8 +50,9 @@ type Heartbeat struct {
 	Time        partition.Time       // of the TTL clock; 0 if the sender does not know it
 	Stopping    bool                 // the sender is about to stop: see Node.Drain
 	Full        bool                 // the sender's disk is nearly full: see Node.SetFull
-	Slow        bool                 // the sender has a slow disk or network: see health/slow.go
-	BadPath     bool                 // the sender finds the path to the receiver bad: see health/path.go
+	StepsAside  bool                 // the sender should lead nothing: see health/link.go; only from partition.LinkLevel on
+	Slow        bool                 // the sender is sick: see health/sickness.go
+	BadPath     bool                 // the sender complains of the receiver: see health.Peer.HasBadPath
 	DiskLatency health.LatencyBucket // of the sender's store
 }
 
@@ -58,8 +60,7 @@ func (m *Heartbeat) code(c *wire.Coder) {
 	wire.Number(c, &m.Version)
 	wire.Number(c, &m.Sent)
 	wire.Number(c, &m.Time)
-	var none bool
-	codeHealth(c, &m.DiskLatency, &m.Stopping, &m.Full, &none, &m.Slow, &m.BadPath)
+	codeHealth(c, &m.DiskLatency, &m.Stopping, &m.Full, &m.StepsAside, &m.Slow, &m.BadPath)
 }
 
 // LeaseGrant is the response to a Heartbeat. Its sender will not take over from the receiver for Config.TakeoverDelay
@@ -74,7 +75,7 @@ type LeaseGrant struct {
 	Time        partition.Time       // as in Heartbeat
 	Stopping    bool                 // as in Heartbeat
 	Full        bool                 // as in Heartbeat
-	DiskStuck   bool                 // the sender's store has had work for Config.SuspectTimeout and finished none
+	DiskStuck   bool                 // the sender's store hangs: see health/stuck.go
 	Slow        bool                 // as in Heartbeat
 	BadPath     bool                 // as in Heartbeat
 	DiskLatency health.LatencyBucket // as in Heartbeat
@@ -349,6 +350,20 @@ func (m *Commits) code(c *wire.Coder) {
 	}
 }
 
+// Witness asks whether the receiver hears peers that the sender does not. The response names those that it does.
+type Witness struct {
+	IsResponse bool
+	Peers      []partition.NodeID
+}
+
+func (m *Witness) code(c *wire.Coder) {
+	c.Flags(&m.IsResponse)
+	wire.List(c, &m.Peers, 1)
+	for i := range m.Peers {
+		wire.Number(c, &m.Peers[i])
+	}
+}
+
 func (*Heartbeat) kind() kind   { return kindHeartbeat }
 func (*LeaseGrant) kind() kind  { return kindLeaseGrant }
 func (*Query) kind() kind       { return kindQuery }
@@ -365,6 +380,7 @@ func (*Detached) kind() kind    { return kindDetached }
 func (*Drop) kind() kind        { return kindDrop }
 func (*Commits) kind() kind     { return kindCommits }
 func (*Suspect) kind() kind     { return kindSuspect }
+func (*Witness) kind() kind     { return kindWitness }
 
 func (m *Query) header() (partition.ID, partition.Term)    { return m.Partition, m.Term }
 func (m *Report) header() (partition.ID, partition.Term)   { return m.Partition, m.Term }

@@ -27,10 +27,12 @@ type Node struct {
 	up   bool
 	upAt partition.Version
 
-	clock      ttlClock
-	hadEntries bool // the store had entries at the start
-	stopping   bool // see Drain
-	full       bool // see SetFull
+	clock         ttlClock
+	hadEntries    bool // the store had entries at the start
+	stopping      bool // see Drain
+	stoppingSince health.Instant
+	full          bool // see SetFull
+	isStuck       bool // health.Monitor.IsStuckAlone at the last tick
 
 	replicas       []*localReplica                     // by partition; nil where this node has none
 	foundAtStart   map[partition.ID]partition.Position // the stored replicas, until the node is up
@@ -194,6 +196,8 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 		p.onHeartbeat(m)
 	case *LeaseGrant:
 		p.onGrant(m)
+	case *Witness:
+		p.onWitness(m)
 	case *AppendBatch:
 		for i := range m.Appends {
 			n.receive(from, &m.Appends[i])
@@ -252,6 +256,7 @@ func (n *Node) Tick(now health.Instant) {
 	if !n.up {
 		return
 	}
+	n.evaluateHealth()
 	heartbeatDue := now >= n.nextHeartbeat
 	if heartbeatDue {
 		n.nextHeartbeat = now.Add(n.cfg.HeartbeatInterval)
@@ -268,13 +273,6 @@ func (n *Node) Tick(now health.Instant) {
 	}
 	n.transfers.startQueued(n.cfg.MaxTransfers) // one may have become urgent
 	n.persistCommits()
-	changed := n.health.Evaluate(n.m, n.now)
-	switch {
-	case changed && n.health.IsSlow():
-		n.shedRoles()
-	case changed:
-		n.sendHeartbeats() // announce that this node is no longer slow
-	}
 }
 
 // idleAfter is the time without work after which a node is idle. Replicas rarely wait longer than that for anything.
@@ -338,7 +336,6 @@ func batchOf(writes []Write) health.Batch {
 	b := health.Batch{Writes: len(writes)}
 	for i := range writes {
 		if chunk := writes[i].Chunk; chunk != nil {
-			b.HasChunk = true
 			b.Bytes += chunk.size()
 		}
 		for j := range writes[i].Entries {
@@ -353,6 +350,15 @@ func batchOf(writes []Write) health.Batch {
 func (n *Node) ReportDiskLatency(took time.Duration, now health.Instant) {
 	n.setTime(now)
 	n.health.OnDiskSample(took, n.now)
+}
+
+// ReportReads records the store's reads from its files. Call it at every tick.
+func (n *Node) ReportReads(reads health.Reads) { n.health.OnReads(reads) }
+
+// ReportBackpressure records that the store holds writes back, while its disk makes progress with earlier ones.
+func (n *Node) ReportBackpressure(now health.Instant) {
+	n.setTime(now)
+	n.health.OnBackpressure(n.now)
 }
 
 // UnstoredChunkBytes returns the size of the chunks that will soon take space in the store.

@@ -12,6 +12,7 @@ func (n *Node) probePaths() {
 			n.peer(id).probePath()
 		}
 	}
+	n.askWitnesses()
 }
 
 // probePath sends a large message, and a heartbeat behind it on the same connection. The heartbeat arrives only if the

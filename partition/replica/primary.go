@@ -176,7 +176,7 @@ func (p *primary) tick() {
 		p.proposed = nil
 		p.updateProgress()
 	}
-	mustStepDown := p.phase != steppedDown && p.isCutOff()
+	mustStepDown := p.phase != steppedDown && (p.isCutOff() || p.isStuckAlone())
 	mustAnnounceAgain := p.phase == steppedDown && n.now.Sub(p.stepDownSentAt) >= n.cfg.ResendInterval
 	if mustStepDown || mustAnnounceAgain {
 		p.stepDown()
@@ -214,7 +214,7 @@ func (p *primary) stepDown() {
 			p.node.out.send(pr.id, partition.Control, &StepDown{Partition: p.id, Term: p.row.Term})
 		}
 	}
-	if p.isUnfitToLead() {
+	if p.isUnfitToLead() || p.isStuckAlone() {
 		p.suspectPrimary()
 	}
 }

@@ -117,7 +117,7 @@ func (p *primary) reconfigure() {
 	case p.proposed != nil:
 	case p.row.Unclean:
 		p.confirmUncleanElection()
-	case p.isUnfitToLead():
+	case p.isUnfitToLead(), p.isStuckAlone():
 	case p.phase == steppedDown:
 		// A stranded primary would only keep the followers from taking over.
 		drops := p.droppable()
@@ -166,7 +166,7 @@ func (p *primary) grow() bool {
 	var ids []partition.NodeID
 	changed := false
 	for _, pr := range p.others {
-		if pr.inSync() || pr.isDraining() || pr.isTooSlow() || !slices.Contains(p.row.Target, pr.id) {
+		if pr.inSync() || pr.isDraining() || pr.staysOut() || !slices.Contains(p.row.Target, pr.id) {
 			continue
 		}
 		if pr.isSpare() && pr.matchesPrimary() && pr.isResponsive() { // nothing commits during recovery
@@ -198,7 +198,7 @@ func (p *primary) grow() bool {
 // handOver proposes another replica as primary, if that one should lead. The old primary stays in the set: as long as
 // it may not have seen the change, the new one needs its Acks and its lease.
 func (p *primary) handOver() bool {
-	if !p.node.isDraining() && !p.node.health.IsSlow() && slices.ContainsFunc(p.others, (*progress).isCatchingUp) {
+	if !p.node.isDraining() && p.node.health.Fitness() == health.Fit && slices.ContainsFunc(p.others, (*progress).isCatchingUp) {
 		return false // the next primary would restart the transfer, and may lack the compacted log for a delta
 	}
 	next := p.successor()
@@ -208,44 +208,44 @@ func (p *primary) handOver() bool {
 	return next != nil
 }
 
-// successor returns the first candidate that can lead, or nil if this node should remain primary. A slow node leads
-// only if no other can. A draining node hands over to any follower.
+// successor returns the first of the fittest candidates that can lead, or nil if this node should remain primary. A
+// draining node hands over to any follower.
 func (p *primary) successor() *progress {
 	n := p.node
-	leaving := n.isDraining()
-	if !leaving && !n.health.IsSlow() && slices.Index(p.row.Target, n.cfg.Self) == 0 {
+	own := n.health.Fitness()
+	rank := slices.Index(p.row.Target, n.cfg.Self)
+	mustGo := n.isDraining() || rank < 0
+	if !mustGo && own == health.Fit && rank == 0 {
 		return nil // the usual case, in every tick
 	}
+
 	candidates := p.candidates()
-	if leaving {
+	switch {
+	case n.isDraining():
 		candidates = slices.Concat(candidates, p.row.InSync)
+	case !mustGo && own == health.Fit:
+		candidates = candidates[:slices.Index(candidates, n.cfg.Self)]
 	}
-	var slow *progress
-	stepsAside := false // this node should lead, but is slow
+
+	var best *progress
 	for _, id := range candidates {
-		if id == n.cfg.Self {
-			if !leaving && !n.health.IsSlow() {
-				return nil
-			}
-			stepsAside = !leaving
-			continue
-		}
 		pr := p.progress(id)
-		switch {
-		case pr == nil || pr.state != replicating || !pr.canLead() || !pr.hasLease(p.row.Term):
-		case !leaving && p.deposed.isBackingOff(n, id):
-		case stepsAside && pr.health.DiskLatency() == 0: // an old release, which ignores slowness and would hand back
-			return nil
-		case !pr.health.IsSlow():
-			return pr
-		case slow == nil:
-			slow = pr
+		canLead := pr != nil && pr.state == replicating && pr.canLead() && pr.hasLease(p.row.Term)
+		if canLead && (best == nil || pr.health.Fitness() < best.health.Fitness()) {
+			best = pr
 		}
 	}
-	if leaving || !slices.Contains(p.row.Target, n.cfg.Self) {
-		return slow
+	if best == nil || mustGo {
+		return best
 	}
-	return nil
+
+	next, _ := n.m.Peer(best.id)
+	wouldHandBack := own != health.Fit && next.Level < partition.AddLevel // such a release knows nothing of slow nodes
+	isBetter := best.health.Fitness() == health.Fit || best.health.Fitness() < own
+	if wouldHandBack || !isBetter {
+		return nil
+	}
+	return best
 }
 
 // shrink proposes the target as the in-sync set once all of it is in sync, so that no complete replica is traded for
@@ -265,7 +265,7 @@ func (p *primary) shrink() bool {
 		peer, ok := p.node.m.Peer(id)
 		awaited := !ok
 		if ok && peer.State == partition.Active {
-			isDispensable := len(stay) >= 2 && p.keepsZones(stay) && p.node.peer(id).health.IsSlow()
+			isDispensable := len(stay) >= 2 && p.keepsZones(stay) && p.node.peer(id).health.StaysOut()
 			awaited = !isDispensable
 		}
 		if !slices.Contains(stay, id) && (!leaving || awaited || len(stay) < p.row.MinInSync) {

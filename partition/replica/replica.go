@@ -47,7 +47,6 @@ type localReplica struct {
 	steppedDownTerm partition.Term    // a term whose primary has stepped down
 	takingOver      bool              // this node's proposal to become primary is open
 
-	deposed deposed
 	secondOpinions
 	receiver // while it is not the primary
 	// primary is the state of the row's term.
@@ -75,8 +74,8 @@ func (r *localReplica) setRow(row *partition.Row) {
 		r.detachedAt = n.m.Version
 		r.dropRequestedAt = 0
 	}
-	if old != nil && !slices.Contains(row.InSync, old.Primary) {
-		r.deposed.record(n, old.Primary)
+	if old != nil && old.Primary != n.cfg.Self && wasDeposed(old.Primary, row) {
+		n.peer(old.Primary).health.OnDropped(n.now)
 	}
 	newTerm := old == nil || old.Term != row.Term
 	if newTerm {
@@ -99,6 +98,11 @@ func (r *localReplica) setRow(row *partition.Row) {
 		r.query = &Query{Partition: r.id, Term: row.Term} // report unasked, to save the primary a round trip
 		r.respondToQuery()
 	}
+}
+
+// wasDeposed reports whether a former primary has left the in-sync set although its replica is not moving.
+func wasDeposed(id partition.NodeID, row *partition.Row) bool {
+	return !slices.Contains(row.InSync, id) && slices.Contains(row.Target, id)
 }
 
 // recordTakeover records that this node has become primary of a partition that any of ids may have led.

@@ -27,7 +27,11 @@ func (w *world) disturb() {
 	}
 	w.after(time.Duration(float64(w.faulty.disturb)*(0.3+w.rng.ExpFloat64())), w.disturb)
 	n := w.nodes[w.rng.IntN(len(w.nodes))]
-	switch w.rng.IntN(21) {
+	switch w.rng.IntN(23) {
+	case 21, 22:
+		sickness := sicknesses[w.rng.IntN(len(sicknesses))]
+		w.logf("node %d is sick: %s", n.id, sickness.name)
+		sickness.afflict(n, time.Duration(1500+w.rng.IntN(2000))*time.Millisecond, func() bool { return w.calm })
 	case 19, 20:
 		w.raft.markDown(n)
 	case 18:
@@ -44,7 +48,7 @@ func (w *world) disturb() {
 	case 13:
 		w.damageRunning(n)
 	case 10, 11:
-		w.isolate(n)
+		w.isolate(n, time.Duration(1500+w.rng.IntN(2500))*time.Millisecond)
 	case 0, 1:
 		n.crash()
 	case 12:
@@ -83,6 +87,44 @@ func (w *world) disturb() {
 	}
 }
 
+// sickness is a fault that lasts, or comes back again and again.
+type sickness struct {
+	name   string
+	cause  health.Reason
+	period time.Duration // typically
+	bout   func(n *simNode, period time.Duration)
+}
+
+var sicknesses = []sickness{
+	{"freezes", health.Pauses, 3 * time.Second, func(n *simNode, _ time.Duration) { n.pause(800*time.Millisecond, false) }},
+	{"throttled", health.Pauses, 340 * time.Millisecond, func(n *simNode, period time.Duration) { n.pause(period*9/10, false) }},
+	{"slow fsyncs", health.SlowDisk, time.Second, func(n *simNode, period time.Duration) {
+		n.lag = 90 * time.Millisecond
+		n.w.after(period, func() { n.lag = 0 })
+	}},
+	{"disk stalls", health.SlowDisk, 3 * time.Second, func(n *simNode, _ time.Duration) { n.hungUntil = n.w.now + 800*time.Millisecond }},
+	{"disk hangs", health.SlowDisk, 5 * time.Second, func(n *simNode, _ time.Duration) {
+		n.hungUntil = n.w.now + 2500*time.Millisecond
+		n.raftCutUntil = max(n.raftCutUntil, n.hungUntil)
+	}},
+	{"slow network", health.SlowNetwork, time.Second, func(n *simNode, period time.Duration) {
+		n.distance = 50 * time.Millisecond
+		n.w.after(period, func() { n.distance = 0 })
+	}},
+	{"link flaps", health.SlowNetwork, 6 * time.Second, func(n *simNode, _ time.Duration) {
+		n.w.isolate(n, 2*time.Second)
+		n.raftCutUntil = max(n.raftCutUntil, n.w.now+2*time.Second)
+	}},
+}
+
+// afflict gives a node one bout in each period, until it is cured.
+func (s sickness) afflict(n *simNode, period time.Duration, isCured func() bool) {
+	if !isCured() {
+		s.bout(n, period)
+		n.w.after(period, func() { s.afflict(n, period, isCured) })
+	}
+}
+
 // fillDisk makes a node's disk nearly full for a while.
 func (w *world) fillDisk(n *simNode) {
 	if n.core == nil {
@@ -105,8 +147,7 @@ func (w *world) pauseClients() {
 }
 
 // isolate cuts a node off from all others for a while; Raft goes on everywhere.
-func (w *world) isolate(n *simNode) {
-	d := time.Duration(1500+w.rng.IntN(2500)) * time.Millisecond
+func (w *world) isolate(n *simNode, d time.Duration) {
 	w.logf("node %d isolated for %v", n.id, d)
 	for _, m := range w.nodes {
 		for _, pair := range [][2]partition.NodeID{{n.id, m.id}, {m.id, n.id}} {

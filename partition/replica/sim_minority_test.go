@@ -32,7 +32,7 @@ const (
 func newMinority(seed uint64) *minority {
 	m := &minority{world: faultFreeWorld(seed)}
 	first := m.raft.latest() // no node has seen it yet
-	first.Level = partition.SpreadLevel
+	first.Level = []partition.Level{partition.SpreadLevel, partition.NewestLevel}[seed/2%2]
 	if m.rng.IntN(2) == 0 {
 		for i := range first.Peers {
 			first.Peers[i].Zone = simZones[i%len(simZones)]

@@ -79,7 +79,7 @@ func (w *world) deliver(from *simNode, out Outbound) {
 		w.jams(from, simConn{from.id, out.To, out.Lane}, len(wire)) {
 		return
 	}
-	delay := time.Duration(50+w.rng.IntN(3000)) * time.Microsecond
+	delay := time.Duration(50+w.rng.IntN(3000))*time.Microsecond + from.distance + to.distance
 	if !w.calm && w.rng.Float64() < w.faulty.slow {
 		delay += time.Duration(w.rng.IntN(2000)) * time.Millisecond
 	}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"slices"
@@ -41,6 +42,8 @@ type simNode struct {
 	sending      bool
 	hasWrites    bool
 	lag          time.Duration // every batch takes so much longer
+	hungUntil    time.Duration // no batch is stored before
+	distance     time.Duration // every message to it or from it takes so much longer
 	views        map[uint64]*simView
 	waiting      map[Ticket]func(Completion)
 	lastTicket   Ticket
@@ -73,7 +76,7 @@ func (n *simNode) config() Config {
 	}
 	cfg.LogRetention = time.Duration(n.w.seed%3) * 200 * time.Millisecond
 	cfg.ChangefeedRetention, cfg.MaxChangefeedRecords = time.Second, int(n.w.seed%2)*40
-	cfg.ProbeBytes, cfg.SlowCooldown = 2*simLarge, 3*time.Second
+	cfg.ProbeBytes, cfg.SlowCooldown = 2*simLarge, cmp.Or(n.w.slowCooldown, 3*time.Second)
 	if n.w.seed%4 < 2 { // entries take both lanes
 		cfg.LargeEntry = simLarge
 	}
@@ -343,7 +346,7 @@ func (n *simNode) store() {
 			if !w.calm && w.rng.Float64() < w.faulty.stall {
 				took = time.Duration(w.rng.IntN(2000)) * time.Millisecond
 			}
-			took += n.lag
+			took += n.lag + max(n.hungUntil-w.now, 0)
 			durable := time.Duration(w.rng.Float64() * float64(took))
 			// The batch is durable some time before the process learns of it. A crash may come before or after that.
 			w.after(durable, func() {
@@ -384,6 +387,8 @@ func (n *simNode) proposeChanges(life int, changes []partition.Change, applied b
 		n.resolveAt(life, at)
 	})
 }
+
+func (n *simNode) isUnfit() bool { return n.core != nil && n.core.health.Fitness() != health.Fit }
 
 func (n *simNode) damaged() bool {
 	for _, d := range n.disk {

@@ -28,11 +28,11 @@ func newSimRaft(rng *rand.Rand, ids []partition.NodeID) *simRaft {
 	case 1, 2:
 		m.Level = partition.SpreadLevel
 	default:
-		m.Level = partition.RollbackLevel
+		m.Level = partition.NewestLevel
 	}
 	zones := [][]string{{""}, simZones}[rng.IntN(2)]
 	for i, id := range ids {
-		m.Peers = append(m.Peers, partition.Peer{ID: id, UpAt: 1, Zone: zones[i%len(zones)]})
+		m.Peers = append(m.Peers, partition.Peer{ID: id, UpAt: 1, Level: partition.NewestLevel, Zone: zones[i%len(zones)]})
 	}
 	for range simPartitions {
 		set := slices.Clone(ids)

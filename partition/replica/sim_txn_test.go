@@ -78,7 +78,7 @@ func (w *world) enableTransactions() *simTxns {
 	if !w.calm {
 		w.after(time.Duration(2000+w.rng.IntN(4000))*time.Millisecond, func() { // the next upgrade ends
 			m := w.raft.next()
-			m.Level = partition.RollbackLevel
+			m.Level = partition.NewestLevel
 			w.raft.maps = append(w.raft.maps, m)
 		})
 	}

@@ -42,6 +42,7 @@ type world struct {
 	chunkTime    time.Duration // that a chunk waits before it is read, unless it is urgent
 	maxCompacted int           // entries in the compacted part of a log, unless it is pinned
 	windowBytes  int           // Config.WindowBytes
+	slowCooldown time.Duration // Config.SlowCooldown of the nodes that start; 0 for a short one
 
 	oracle   *oracle
 	clients  []*simClient
@@ -63,6 +64,8 @@ const (
 	simBreak = time.Second // after which a jammed connection breaks
 
 	maxMapDelay = 3 * time.Second
+	// maxSickTime is how long after its faults a node may still count as sick: its strikes age, and it cools down.
+	maxSickTime = 50 * time.Second
 )
 
 func newWorld(seed uint64) *world {
@@ -156,6 +159,9 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 		before, version := w.now, w.raft.latest().Version
 		if err := w.runUntil(w.now + time.Second); err != nil {
 			return err
+		}
+		if w.now < faultTime+maxSickTime && slices.ContainsFunc(w.nodes, (*simNode).isUnfit) {
+			end += time.Second
 		}
 		isWritten := slices.Min(w.oracle.lastWrite[:]) > before
 		if w.now < max(w.lastLate, faultTime+simQuiet) || !isWritten || !w.settled() || w.raft.latest().Version != version {

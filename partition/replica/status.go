@@ -8,10 +8,13 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// DegradedNodes returns the nodes with a slow disk or network, this one included; nil if there are none.
+// DegradedNodes returns the nodes that are sick or step aside, this one included; nil if there are none.
 func (n *Node) DegradedNodes() map[partition.NodeID]health.Reason {
 	return n.health.DegradedNodes(n.m, n.now)
 }
+
+// BadLinks returns the peers to which this node has a bad link, in ascending order.
+func (n *Node) BadLinks() []partition.NodeID { return n.health.BadLinks(n.now) }
 
 // Suspects returns the peers that seem to have failed, in ascending order; nil if there are none. It covers only the
 // peers of the map. Those all get path probes, whose responses end a suspicion.

@@ -2,10 +2,8 @@ package replica
 
 import (
 	"slices"
-	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/health"
 )
 
 // succession decides which follower leads a partition while the preferred primary cannot. If it were always the second
@@ -54,29 +52,4 @@ func heirsOf(m *partition.Map) []partition.NodeID {
 // candidates returns the nodes of the target in the order in which they should lead.
 func (r *localReplica) candidates() []partition.NodeID {
 	return r.node.succession.order(r.node.m, r.id)
-}
-
-// deposed is the node that last lost the partition in a takeover. If it gets the partition back and loses it again, its
-// link flaps, or fails to one follower only. Each round is a failover for the clients. So it backs off before it leads
-// again, twice as long each time, up to Config.SlowCooldown. A restart clears the backoff.
-type deposed struct {
-	id      partition.NodeID
-	inc     partition.Incarnation
-	backoff time.Duration // 0 the first time
-	until   health.Instant
-}
-
-func (d *deposed) record(n *Node, id partition.NodeID) {
-	p, _ := n.m.Peer(id)
-	if d.id == id && d.inc == p.Incarnation && n.now.Sub(d.until) < n.cfg.SlowCooldown {
-		d.backoff = min(2*max(d.backoff, n.cfg.TakeoverDelay), n.cfg.SlowCooldown)
-	} else {
-		*d = deposed{id: id, inc: p.Incarnation}
-	}
-	d.until = n.now.Add(d.backoff)
-}
-
-// isBackingOff reports whether the node must not get the partition back yet.
-func (d *deposed) isBackingOff(n *Node, id partition.NodeID) bool {
-	return d.id == id && n.now < d.until && n.m.IsUpIn(id, d.inc)
 }

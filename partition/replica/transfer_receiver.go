@@ -12,6 +12,8 @@ type receiver struct {
 	lastTransfer uint64
 	// confirmed is the highest sequence that this term's primary has called committed, so its log is at least as long.
 	confirmed partition.Seq
+	// goal is the end of the primary's log at its first Query; nil before that. See Node.HasCaughtUp.
+	goal *partition.EntryID
 }
 
 // learnCommit adopts a commit sequence from the primary.
@@ -26,6 +28,9 @@ func (r *localReplica) onQuery(from partition.NodeID, m *Query) {
 	}
 	r.query = m
 	r.unverified = false
+	if r.goal == nil {
+		r.goal = new(m.Log.Last)
+	}
 	r.lastTransfer = max(r.lastTransfer, m.Number)
 	if r.incoming != nil && r.incoming.number < m.Number {
 		r.incoming = nil

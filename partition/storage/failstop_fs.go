@@ -53,19 +53,27 @@ func (f failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 }
 
 func (f failStopFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
+	watch := &f.failure.reads
+	defer watch.end(watch.begin())
+
 	file, err := f.FS.Open(name, o...)
 	if err != nil {
 		return nil, err
 	}
-	return readFile{file}, nil
+	return readFile{file, watch}, nil
 }
 
 // readFile is a file open for reading. It reports an unreadable sector of a table as corruption rather than as a
 // failure of the store, because the affected replicas can be replaced from other nodes.
-type readFile struct{ vfs.File }
+type readFile struct {
+	vfs.File
+	watch *readWatch
+}
 
 // ReadAt is used by Pebble only to read tables.
 func (f readFile) ReadAt(p []byte, off int64) (int, error) {
+	defer f.watch.end(f.watch.begin())
+
 	n, err := f.File.ReadAt(p, off)
 	if errors.Is(err, syscall.EIO) {
 		err = fmt.Errorf("%w: %w", pebble.ErrCorruption, err)

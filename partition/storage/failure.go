@@ -20,6 +20,7 @@ type failure struct {
 	fatal    atomic.Pointer[func(error)] // Options.Fatal, once the store is open; may be nil
 	stall    writeStall
 	lock     atomic.Pointer[heldLock] // for checkPath; nil if there is nothing to check
+	reads    readWatch
 
 	mu            sync.Mutex      // guards the following
 	corruptTables map[string]bool // by path

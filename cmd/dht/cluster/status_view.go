@@ -212,7 +212,7 @@ func (v *statusView) addNodes(s, before *status.Status) {
 			switch n := &nodes[i-1]; {
 			case !n.Answers:
 				colour = red
-			case n.NotReady != "":
+			case n.NotReady != "" || n.Slow != "":
 				colour = yellow
 			}
 		}
@@ -250,6 +250,8 @@ func formatState(n *status.NodeStatus) string {
 		return "catching up"
 	case n.State == status.NodeUp && n.NotReady != "":
 		return "not ready"
+	case n.State == status.NodeUp && n.Slow != "":
+		return "sick (" + n.Slow + ")"
 	}
 	return string(n.State)
 }

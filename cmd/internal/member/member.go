@@ -145,6 +145,7 @@ func (mb *Member) Start(ctx context.Context) error {
 	}
 	if err == nil {
 		mb.wg.Go(mb.reportAfterUpgrade)
+		mb.wg.Go(mb.stepAsideWhileSick)
 	}
 	if errors.Is(err, fsm.ErrUnknownPeer) || errors.Is(err, fsm.ErrClosed) {
 		<-memberCtx.Done() // watchRemoval finds out why
@@ -235,7 +236,7 @@ func (mb *Member) followMap() {
 		}
 		last = m
 		mb.downtime.observe(m)
-		if SettledFor(mb.SettlingView(m), mb.Record.Node) { // latch it: a node may fail before IsCaughtUp is called
+		if mb.isSettled(m) { // latch it: a node may fail before IsCaughtUp is called
 			mb.caughtUp.Store(true)
 		}
 		mb.Peers.syncWithMap(m)

@@ -68,16 +68,23 @@ func ownRoleSettled(v health.View, row *partition.Row, id partition.NodeID) bool
 // SettlingView returns m with the degraded peers as unavailable. Their replicas stay out of sync while they are
 // degraded, and no join, leave or start should wait for that.
 func (mb *Member) SettlingView(m *partition.Map) health.View {
-	h := mb.Host()
-	if h == nil || m == nil {
+	if m == nil {
 		return health.View{Map: m}
 	}
-	slow := h.DegradedNodes()
+	slow := maps.Clone(mb.Sickness().Nodes)
 	maps.DeleteFunc(slow, func(id partition.NodeID, _ health.Reason) bool {
 		p, _ := m.Peer(id)
-		return id == mb.Record.Node || p.State != partition.Active || p.Importing
+		return p.State != partition.Active || p.Importing
 	})
 	return health.View{Map: m, Unhealthy: slow}
+}
+
+// isSettled reports whether this node has its share of the replicas. A sick one does not get its roles for as long as
+// it is sick. It only needs the data, so that it can take another node's place.
+func (mb *Member) isSettled(m *partition.Map) bool {
+	view := mb.SettlingView(m)
+	delete(view.Unhealthy, mb.Record.Node)
+	return SettledFor(view, mb.Record.Node) || mb.Sickness().CaughtUp
 }
 
 // WaitUntilSettled returns the first map in which this node has its share of the replicas.
@@ -86,10 +93,10 @@ func (mb *Member) WaitUntilSettled(ctx context.Context) (*partition.Map, error) 
 		// The map does not change when a node becomes degraded.
 		var viewChanged <-chan struct{} = mb.hostOpened
 		if h := mb.Host(); h != nil {
-			viewChanged = h.DegradedChanged()
+			viewChanged = h.SicknessChanged()
 		}
 		waitCtx, cancel := notify.Until(ctx, viewChanged)
-		m, err := mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool { return SettledFor(mb.SettlingView(m), mb.Record.Node) })
+		m, err := mb.Raft.WaitFor(waitCtx, mb.isSettled)
 		cancel()
 		if err == nil || ctx.Err() != nil || errors.Is(err, fsm.ErrClosed) {
 			return m, err
@@ -103,7 +110,7 @@ func (mb *Member) IsCaughtUp() bool {
 		return true
 	}
 	// A map from before this incarnation proves nothing, because the node may have no replicas in it.
-	if m := mb.HostMap(); m != nil && m.IsUpIn(mb.Record.Node, mb.Record.Incarnation) && SettledFor(mb.SettlingView(m), mb.Record.Node) {
+	if m := mb.HostMap(); m != nil && m.IsUpIn(mb.Record.Node, mb.Record.Incarnation) && mb.isSettled(m) {
 		mb.caughtUp.Store(true)
 	}
 	return mb.caughtUp.Load()

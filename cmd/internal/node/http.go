@@ -31,6 +31,7 @@ func (n *Node) newHTTPServer() *httpapi.Server {
 		BrowserHosts: n.browserHosts(),
 		AllowOrigins: n.cfg.AllowOrigins,
 		Pauses:       n.watchPauses(),
+		Sickness:     func() string { return n.membership().Sickness().Own.SlowComponent() },
 		Registry:     newRegistry(n),
 		Logger:       n.log,
 	})

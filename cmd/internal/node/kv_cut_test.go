@@ -24,7 +24,7 @@ func TestConsistentBackupGivesWayBeforeClientsAreRefused(t *testing.T) {
 		snapshot := "/db?snapshot&prefix=k&partition=0&view=" + opened.Views[0]
 		request("GET", snapshot, http.StatusOK, "")
 
-		disk.leaveFree(testReserve+testReserve/10)
+		disk.leaveFree(testReserve + testReserve/10)
 		request("GET", snapshot, http.StatusGone, "low on space")
 		request("POST", "/dht/backup", http.StatusServiceUnavailable, "take a plain backup")
 		request("GET", "/db?snapshot&prefix=k&partition=0", http.StatusOK, "")

@@ -59,6 +59,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 		prometheus.Labels{"version": build.Current().Version, "commit": build.Current().Commit})
 	c.collectCluster(s)
 	c.collectHost(s)
+	c.collectSickness(s)
 	c.collectReplicas(s)
 	c.collectBackup(s)
 
@@ -155,21 +156,26 @@ func (c collector) collectBackup(s metricSink) {
 	}
 }
 
+func (c collector) collectSickness(s metricSink) {
+	mbr := c.n.membership()
+	sickness := mbr.Sickness()
+	for _, reason := range []health.Reason{health.SlowDisk, health.SlowNetwork, health.Pauses, health.BadLink, health.ClockStall} {
+		why := reason.SlowComponent()
+		s.flag("dht_slow", "1 if this node is sick because of its disk, its network, pauses, a bad link or a jumping clock.",
+			sickness.Own.SlowComponent() == why, prometheus.Labels{"why": why})
+	}
+}
+
 func (c collector) collectHost(s metricSink) {
 	var replicas host.Status
-	var slow health.Reason
 	mbr := c.n.membership()
 	if h := mbr.Host(); h != nil {
-		replicas, slow = h.Status(), h.DegradedNodes()[mbr.Record.Node]
+		replicas = h.Status()
 	}
 	s.gauge("dht_longest_stall_seconds", "Longest stall of the process: it was paused, or too busy.",
 		float64(replicas.Totals.LongestStall)/1000)
 	s.gauge("dht_longest_batch_seconds", "Longest time that the store took to commit one batch of writes.",
 		replicas.LongestBatch.Seconds())
-	for _, reason := range []health.Reason{health.SlowDisk, health.SlowNetwork, health.ClockStall} {
-		s.flag("dht_slow", "1 if this node is degraded by a slow disk, a bad network or a jumping clock.",
-			slow == reason, prometheus.Labels{"why": reason.SlowComponent()})
-	}
 	for _, state := range []storage.IndexState{storage.IndexReady, storage.IndexBuilding, storage.IndexNoRoom, storage.IndexWaiting} {
 		s.flag("dht_key_index", "1 for the state of this node's key index. Listings are slow unless it is ready.",
 			replicas.Index == state, prometheus.Labels{"state": string(state)})

@@ -84,7 +84,11 @@ func TestCutOffNodeReportsWhy(t *testing.T) {
 	}
 	t.Run("the network between them is broken", func(t *testing.T) {
 		runSim(t, func(c *cluster) {
-			c.startThree()
+			c.start("a", func(cfg *Config) { cfg.Replicas = 4 })
+			c.startAll("b", "c", "d")
+			c.joinFirst([]string{"a", "b", "c", "d"})
+			time.Sleep(10 * time.Second)
+			defer c.net.partition("c:1", "d:1")() // so that the leadership cannot move to a node that reaches all
 			time.Sleep(10 * time.Second)
 			heal := c.net.partition("a:1", "b:1")
 			expect(c, "b", "does not reach a (a:1)")

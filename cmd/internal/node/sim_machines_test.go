@@ -37,12 +37,14 @@ type disk struct {
 	files      *vfs.MemFS
 	failed     atomic.Bool
 	beforeSync func() // machines.beforeSync
+	// The time that each fsync of data, and each read of a table, takes.
+	syncTime, readTime atomic.Int64
 }
 
 var errKilled = errors.New("killed")
 
 func (d *disk) fs() vfs.FS {
-	return errorfs.Wrap(d.files, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	return errorfs.Wrap(slowFS{d.files, d}, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		switch op.Kind {
 		case errorfs.OpFileSync, errorfs.OpFileSyncData, errorfs.OpFileSyncTo, errorfs.OpRename, errorfs.OpCreate, errorfs.OpRemove:
 			if d.beforeSync != nil {
@@ -54,6 +56,46 @@ func (d *disk) fs() vfs.FS {
 		}
 		return nil
 	}))
+}
+
+// slowFS makes files take the disk's syncTime and readTime. Package errorfs would miss a WAL that Pebble has recycled.
+type slowFS struct {
+	vfs.FS
+	disk *disk
+}
+
+func (s slowFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	return s.wrap(s.FS.Create(name, c))
+}
+
+func (s slowFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	return s.wrap(s.FS.ReuseForWrite(old, name, c))
+}
+
+func (s slowFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
+	return s.wrap(s.FS.Open(name, o...))
+}
+
+func (s slowFS) wrap(f vfs.File, err error) (vfs.File, error) {
+	if err != nil {
+		return nil, err
+	}
+	return slowFile{f, s.disk}, nil
+}
+
+type slowFile struct {
+	vfs.File
+	disk *disk
+}
+
+func (f slowFile) SyncData() error {
+	time.Sleep(time.Duration(f.disk.syncTime.Load()))
+	return f.File.SyncData()
+}
+
+func (f slowFile) ReadAt(p []byte, off int64) (int, error) {
+	time.Sleep(time.Duration(f.disk.readTime.Load()))
+	return f.File.ReadAt(p, off)
 }
 
 // memoryDir returns a new directory in memory, if this machine has such a file system: Raft syncs its file

@@ -28,10 +28,7 @@ func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 		Unserved: mbr.Quorum.CountUnserved(view.Map), ReplaceAfter: n.cfg.ReplaceAfter, Backup: mbr.Raft.LastBackup(),
 		Schedules: mbr.Raft.BackupSchedules(),
 	}
-	h := mbr.Host()
-	if h != nil {
-		o.Degraded = h.DegradedNodes()
-	}
+	o.Degraded = mbr.Sickness().Nodes
 	o.MissingFounders = mbr.Raft.MissingFounders()
 	o.Reports, o.DownFor = mbr.FetchReports(ctx, view)
 	o.Reports[mbr.Record.Node] = own
@@ -73,13 +70,23 @@ func (n *Node) report() *status.NodeReport {
 		for i, transfer := range replicas.Transfers {
 			r.Transfers[i] = status.Transfer(transfer)
 		}
-		r.Slow = h.DegradedNodes()[n.membership().Record.Node].SlowComponent()
+		reportSickness(r, h)
 		r.StuckLocks = stuckLocksOf(replicas)
 		if replicas.RollbackAt != nil {
 			r.Rollback = &status.Rollback{At: *replicas.RollbackAt, Merged: replicas.Rewritten}
 		}
 	}
 	return r
+}
+
+// reportSickness adds a node's verdict on itself to its report.
+func reportSickness(r *status.NodeReport, h *host.Host) {
+	sickness := h.Sickness()
+	r.Slow = sickness.Own.SlowComponent()
+	r.BadLinks = sickness.BadLinks
+	if sickness.Own == health.Pauses && h.Map().Level < partition.LinkLevel { // older releases have no advice for it
+		r.Slow = health.SlowNetwork.SlowComponent()
+	}
 }
 
 // fetchSpaces gets each node's space for replicas, for partition.Shortfall. It takes up to joinrpc.InfoTimeout if a

@@ -20,7 +20,8 @@ type NodeReport struct {
 	Conflicts   *MergeConflicts     `json:"merge,omitempty"`       // the conflicts of its last join by discovery
 	Rollback    *Rollback           `json:"rollback,omitempty"`    // absent unless it has found one
 	Damaged     int                 `json:"damaged"`               // replicas that are damaged or incomplete, and not being rebuilt yet
-	Slow        string              `json:"slow,omitempty"`        // the cause of a gray failure: disk, network or clock
+	Slow        string              `json:"slow,omitempty"`        // the cause of a gray failure: disk, network, pauses, link or clock
+	BadLinks    []partition.NodeID  `json:"bad_links,omitempty"`   // the peers at their other ends
 	Index       string              `json:"index,omitempty"`       // a storage.IndexState; absent in older releases
 	Storage     string              `json:"storage,omitempty"`     // OnDisk or InMemory; absent in older releases
 	Stored      uint64              `json:"stored"`                // bytes that the data take there

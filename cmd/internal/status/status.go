@@ -20,7 +20,8 @@ type Status struct {
 	Summary     string              `json:"summary"`         // what that means for users of keys
 	Reasons     []string            `json:"reasons"`         // why it is not healthy, and what to do; the worst comes first
 	Notes       []string            `json:"notes,omitempty"` // risks that are not failures
-	Settled     bool                `json:"settled"`         // all replicas are in sync, and on their targets
+	Sick        []Sickness          `json:"sick,omitempty"`
+	Settled     bool                `json:"settled"` // all replicas are in sync, and on their targets
 	Partitions  int                 `json:"partitions"`
 	Replicas    int                 `json:"replicas"`                // the replication factor
 	Unserved    int                 `json:"unserved"`                // partitions that wait for nodes which are down
@@ -45,6 +46,14 @@ const (
 	Degraded Health = "degraded" // all keys are served, but something is missing
 	Failing  Health = "failing"  // some requests cannot be served
 )
+
+// Sickness names a node that stalls, limps or flaps, or a bad link between two nodes.
+type Sickness struct {
+	Node     string `json:"node"`
+	Peer     string `json:"peer,omitempty"` // the other end of a link
+	Cause    string `json:"cause"`          // as NodeReport.Slow
+	Bypassed bool   `json:"bypassed"`       // writes go on without replicas of the node
+}
 
 // Shortfall says that the replicas of a node or of a zone could not be rebuilt on the other nodes.
 type Shortfall struct {

@@ -40,8 +40,7 @@ type Observation struct {
 // evaluation is a status in the making, with the findings that appear there only as sentences.
 type evaluation struct {
 	*status.Status
-	locks status.StuckLocks           // of all nodes
-	slow  map[partition.NodeID]string // NodeReport.Slow or, failing that, as the observer sees it
+	locks status.StuckLocks // of all nodes
 }
 
 func newEvaluation(cluster partition.ClusterID, by string) *evaluation {
@@ -49,7 +48,6 @@ func newEvaluation(cluster partition.ClusterID, by string) *evaluation {
 		Status: &status.Status{
 			Cluster: cluster, AnsweredBy: by, Health: status.Failing, Lacking: map[int]int{}, Latencies: kv.LatencyBuckets,
 		},
-		slow: make(map[partition.NodeID]string),
 	}
 }
 
@@ -67,6 +65,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 		s.Events = append(s.Events, status.Event(event))
 	}
 	s.addNodes(&o)
+	s.findSickness(o.Degraded)
 	s.Keys = estimateKeys(s.Nodes, s.Partitions)
 	s.Replicating = capacity.SumBacklogs(o.View, o.Reports)
 	spaces := capacity.Spaces(o.Reports)
@@ -103,10 +102,6 @@ func (s *evaluation) addNodes(o *Observation) {
 		node := &s.Nodes[i]
 		node.NodeReport = o.Reports[node.ID]
 		node.Answers = node.NodeReport != nil
-		s.slow[node.ID] = o.Degraded[node.ID].SlowComponent()
-		if node.Answers && node.Slow != "" {
-			s.slow[node.ID] = node.Slow
-		}
 		if downtime, ok := o.DownFor[node.ID]; ok && node.State == status.NodeDown {
 			node.Since = new(time.Now().Add(-downtime).Round(time.Second))
 		}

@@ -45,11 +45,8 @@ func (s *evaluation) evaluate(m *partition.Map, problem string, noLeader bool, r
 			shortfall := s.shortfallPhrase(node.Name, "")
 			s.addReason("%s%s", downPhrase(node), downRemedy(node, m, problem, replaceAfter, shortfall))
 		}
-		slow := s.slow[node.ID]
-		if slow != "" {
-			s.addReason("%s %s", node.Name, slowExplanations[slow])
-		}
 	}
+	s.reportSickness()
 	s.reportStuckLocks()
 	s.evaluateSpace()
 	if s.Health == status.Degraded && len(s.Reasons) == 0 {
@@ -216,16 +213,6 @@ func fullRemedy(storage string) string {
 		return "delete keys, add a node, or start it with a higher memory limit"
 	}
 	return "delete keys, add a node, or free space on its disk"
-}
-
-// slowExplanations says for each NodeReport.Slow what it means, and what to do.
-var slowExplanations = map[string]string{
-	"disk": "has a slow disk: it takes ten times as long as the others, which write without it as far as they can; " +
-		"look at the disk, or replace the node",
-	"network": "has a bad network: large messages get lost, or take ten times as long as elsewhere; the others write " +
-		"without this node as far as they can; look for a wrong MTU first",
-	"clock": "has a clock that jumps again and again, and requests wait each time: its machine is paused, " +
-		"or two programs set its time",
 }
 
 // downPhrase says that a node is down, and for how long if that is known.

@@ -1,0 +1,38 @@
+package member
+
+import (
+	"time"
+
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/host"
+)
+
+// stepAsideInterval is how often a sick node tries to give up the Raft leadership. It may be elected again.
+const stepAsideInterval = 2 * time.Second
+
+// Sickness returns what the node knows of gray failures; nothing before Start.
+func (mb *Member) Sickness() host.Sickness {
+	if h := mb.Host(); h != nil {
+		return h.Sickness()
+	}
+	return host.Sickness{}
+}
+
+// stepAsideWhileSick keeps this node from leading Raft while it is sick, until Close.
+func (mb *Member) stepAsideWhileSick() {
+	for {
+		changed := mb.Host().SicknessChanged()
+		var again <-chan time.Time // a nil channel never fires
+		if sickness := mb.Sickness(); sickness.Own != health.OK {
+			mb.Raft.StepAside(sickness.Nodes)
+			again = time.After(stepAsideInterval)
+		}
+
+		select {
+		case <-changed:
+		case <-again:
+		case <-mb.ctx.Done():
+			return
+		}
+	}
+}

@@ -1,0 +1,83 @@
+package diagnosis
+
+import (
+	"slices"
+
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+// sicknesses says for each NodeReport.Slow what it means, and what to look at.
+var sicknesses = map[string]struct{ symptom, advice string }{
+	"disk": {
+		"has a slow disk: it stalls, or takes much longer than the others",
+		"look at the disk with iostat -x 1, or replace the node",
+	},
+	"network": {
+		"has a bad network: its messages are late or get lost",
+		"look for packet loss, a link that flaps, or a wrong MTU",
+	},
+	"pauses": {
+		"pauses again and again: its process is starved of CPU, frozen or restarted",
+		"look at its CPU limit, its swap and its log",
+	},
+	"link": {
+		"has had a bad link more than once, and leads no partition until it has been good for a while",
+		"look at the routes and firewalls between the nodes",
+	},
+	"clock": {
+		"has a clock that jumps again and again, and requests wait each time",
+		"its machine is paused, or two programs set its time",
+	},
+}
+
+// findSickness sets Sick from the nodes' reports or, failing those, from what the observer has seen itself.
+func (s *evaluation) findSickness(seen map[partition.NodeID]health.Reason) {
+	for _, node := range s.Nodes {
+		cause := seen[node.ID].SlowComponent()
+		if seen[node.ID] == health.BadLink { // the observer's own report has it
+			cause = ""
+		}
+		if node.Answers && node.Slow != "" {
+			cause = node.Slow
+		}
+
+		switch {
+		case node.Answers && len(node.BadLinks) > 0:
+			s.addBadLinks(node)
+		case cause != "":
+			s.Sick = append(s.Sick, status.Sickness{Node: node.Name, Cause: cause, Bypassed: node.ReplicaCount < node.Target})
+		case seen[node.ID] == health.Accused && node.State != status.NodeDown:
+			s.Notes = append(s.Notes, node.Name+" seems slow to one other node, and leaves its partitions to other primaries meanwhile")
+		}
+	}
+}
+
+// addBadLinks adds the links of a node, unless their other ends have reported them already.
+func (s *evaluation) addBadLinks(node status.NodeStatus) {
+	for _, other := range s.Nodes {
+		link := status.Sickness{Node: min(node.Name, other.Name), Peer: max(node.Name, other.Name), Cause: node.Slow}
+		if slices.Contains(node.BadLinks, other.ID) && !slices.Contains(s.Sick, link) {
+			s.Sick = append(s.Sick, link)
+		}
+	}
+}
+
+// reportSickness adds a reason for each entry of Sick.
+func (s *evaluation) reportSickness() {
+	for _, sick := range s.Sick {
+		text, isKnown := sicknesses[sick.Cause]
+		switch {
+		case sick.Peer != "":
+			s.addReason("the link between %s and %s is broken or slow, so other nodes lead their partitions where they can; %s",
+				sick.Node, sick.Peer, text.advice)
+		case !isKnown: // from a later release
+			s.addReason("%s is slow because of its %s", sick.Node, sick.Cause)
+		case sick.Bypassed:
+			s.addReason("%s %s; the others write without it until it has been well for a while; %s", sick.Node, text.symptom, text.advice)
+		default:
+			s.addReason("%s %s; %s", sick.Node, text.symptom, text.advice)
+		}
+	}
+}

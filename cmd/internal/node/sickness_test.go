@@ -1,0 +1,200 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/internal/status"
+)
+
+const (
+	// bypassedWithin is how long a sick node may go on delaying requests, and go unnamed.
+	bypassedWithin = 15 * time.Second
+	// failoverTime is how long a request may wait for a failover.
+	failoverTime = 2500 * time.Millisecond
+)
+
+// ward is a cluster on disks, one of whose nodes is about to fall sick.
+type ward struct {
+	*machines
+	sick    string
+	healthy []string
+}
+
+// runWard runs f twice: the sick node is the Raft leader, or it is not.
+func runWard(t *testing.T, f func(c *cluster, w ward)) {
+	for _, leads := range []bool{true, false} {
+		t.Run(fmt.Sprint("leader=", leads), func(t *testing.T) {
+			dir := memoryDir(t)
+			runSim(t, func(c *cluster) {
+				names := []string{"a", "b", "c"}
+				m := startMachines(c, dir, names...)
+				m.gather(names...)
+				time.Sleep(longRunning)
+
+				i := slices.IndexFunc(names, func(name string) bool { return c.isLeader(name) == leads })
+				f(c, ward{m, names[i], slices.Delete(slices.Clone(names), i, i+1)})
+			})
+		})
+	}
+}
+
+// slowestRequest sends requests through some nodes in an open loop, and returns the longest that one took.
+func (c *cluster) slowestRequest(d time.Duration, names ...string) time.Duration {
+	const interval = 100 * time.Millisecond
+	keys := c.keyOfEach()
+	took := make([]time.Duration, d/interval)
+
+	var all sync.WaitGroup
+	for i := range took {
+		via := c.node(names[i%len(names)])
+		r := request{kind: []kind{get, put, put}[i%3], key: keys[i*7%len(keys)], value: "v"}
+		all.Go(func() {
+			begin := time.Now()
+			if o := execute(via, r); o.err != nil {
+				c.t.Errorf("through %s: %v", via.cfg.Name, o.err)
+			}
+			took[i] = time.Since(begin)
+		})
+		time.Sleep(interval)
+	}
+	all.Wait()
+	return slices.Max(took)
+}
+
+func (c *cluster) expectNoSlowerThan(limit, d time.Duration, names ...string) {
+	c.t.Helper()
+	if took := c.slowestRequest(d, names...); took > limit {
+		c.t.Errorf("a request took %v of simulated time, want %v at most", took, limit)
+	}
+}
+
+func (c *cluster) expectSick(want status.Sickness, advice string, names ...string) {
+	c.t.Helper()
+	for _, name := range names {
+		s := c.status(name)
+		if s.Health != status.Degraded || !slices.Equal(s.Sick, []status.Sickness{want}) {
+			c.t.Errorf("%s says %s and %+v, want %+v", name, s.Health, s.Sick, want)
+		}
+		expectWords(c.t, s.Reasons, advice)
+	}
+}
+
+// flap stalls a node's network for a part of each period, until the test ends.
+func (c *cluster) flap(name string, down, period time.Duration) {
+	c.tasks.Go(func() {
+		for c.ctx.Err() == nil {
+			heal := c.net.stall(name+":1", "")
+			time.Sleep(down)
+			heal()
+			time.Sleep(period - down)
+		}
+	})
+}
+
+func TestSickMachineIsBypassedAndNamed(t *testing.T) {
+	for _, tt := range []struct {
+		name, cause, advice string
+		afflict             func(w ward)
+	}{
+		{"slow fsyncs", "disk", "iostat", func(w ward) { w.disk(w.sick).syncTime.Store(int64(90 * time.Millisecond)) }},
+		{"stalls", "network", "packet loss", func(w ward) { w.c.flap(w.sick, 800*time.Millisecond, 3*time.Second) }},
+		{"flaps", "network", "flaps", func(w ward) { w.c.flap(w.sick, 2*time.Second, 6*time.Second) }},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			runWard(t, func(c *cluster, w ward) {
+				tt.afflict(w)
+				c.slowestRequest(bypassedWithin, w.healthy...)
+
+				c.expectSick(status.Sickness{Node: w.sick, Cause: tt.cause, Bypassed: true}, tt.advice, w.healthy...)
+				c.expectNoSlowerThan(50*time.Millisecond, 20*time.Second, w.healthy...)
+				if err := c.node(w.sick).Ready(); err != nil || c.isLeader(w.sick) {
+					t.Errorf("the sick node leads Raft: %v; is not ready: %v", c.isLeader(w.sick), err)
+				}
+			})
+		})
+	}
+}
+
+func TestHungWritesCostOneFailover(t *testing.T) {
+	runWard(t, func(c *cluster, w ward) {
+		w.disk(w.sick).syncTime.Store(int64(8 * time.Second))
+		defer w.disk(w.sick).syncTime.Store(0)
+
+		c.expectNoSlowerThan(failoverTime, 5*time.Second, w.healthy...)
+
+		c.expectSick(status.Sickness{Node: w.sick, Cause: "disk", Bypassed: true}, "iostat", w.healthy...)
+		if c.isLeader(w.sick) {
+			t.Error("the node still leads Raft")
+		}
+		time.Sleep(2 * time.Second)
+	})
+}
+
+func TestHungReadsCostOneFailoverAndEndTheNode(t *testing.T) {
+	runWard(t, func(c *cluster, w ward) {
+		large := strings.Repeat("v", 20<<10) // so that each lies in a block of its own
+		keys := numbered("k", 160)
+		c.putAll(w.sick, keys, large)
+		w.stop([]string{w.sick})(w.sick) // which flushes the store, and empties its caches
+		c.awaitOneMap(w.names)
+		time.Sleep(longRunning)
+		w.disk(w.sick).readTime.Store(int64(20 * time.Second))
+
+		begin := time.Now()
+		for _, key := range keys {
+			c.expect(key, large, w.healthy...)
+		}
+		if took := time.Since(begin); took > failoverTime {
+			t.Errorf("the reads took %v of simulated time", took)
+		}
+
+		select {
+		case <-c.node(w.sick).Done():
+			expectWords(t, c.node(w.sick).Wait(), "a read", "the disk hangs")
+		case <-time.After(bypassedWithin):
+			t.Error("the node lives on")
+		}
+		w.disk(w.sick).readTime.Store(0)
+		time.Sleep(20 * time.Second)
+		c.crash(w.sick)
+	})
+}
+
+func TestPartialPartitionIsRoutedAroundAndNamed(t *testing.T) {
+	runWard(t, func(c *cluster, w ward) {
+		other := w.healthy[slices.IndexFunc(w.healthy, func(name string) bool { return !c.isLeader(name) })]
+
+		heal := c.cutOff(w.sick, other)
+		time.Sleep(bypassedWithin)
+
+		c.expectNoSlowerThan(50*time.Millisecond, 10*time.Second, w.names...)
+		c.expectSick(status.Sickness{Node: min(w.sick, other), Peer: max(w.sick, other), Cause: "link"}, "firewalls", w.names...)
+		heal()
+		c.awaitOneMap(w.names)
+	})
+}
+
+// Under systemd an operator waits for the node that has restarted. The rollout in Kubernetes waits for all nodes.
+func TestRollingRestartGoesOnBesideSickNode(t *testing.T) {
+	runWard(t, func(c *cluster, w ward) {
+		c.flap(w.sick, 600*time.Millisecond, 2*time.Second)
+		c.slowestRequest(bypassedWithin, w.healthy...)
+
+		for _, name := range w.names {
+			others := slices.DeleteFunc(slices.Clone(w.names), func(other string) bool { return other == name })
+			var load sync.WaitGroup
+			load.Go(func() { c.slowestRequest(5*time.Second, others...) })
+
+			w.stop([]string{name})(name)
+			for _, name := range w.names {
+				c.eventually(5*time.Second, name+" is ready", c.node(name).Ready)
+			}
+			load.Wait()
+		}
+	})
+}

@@ -1,0 +1,105 @@
+package health
+
+import (
+	"slices"
+	"time"
+)
+
+// The rule for sickness
+//
+// A write waits for a round trip to each follower, and for each replica's store. One rule judges both delays, whatever
+// causes them. Time is cut into rounds of 2 s, and each round has its mean delay. A round is a strike if that exceeds
+// four times what is usual among the other nodes by 50 ms. Three strikes in 30 s make the node an outlier.
+//
+//	delay of n2, in ms    1   1   2  90   1   1   1   1     a single bad round means nothing
+//	delay of n3, in ms    1 160   1 150   2 170   1 140     it freezes now and then: an outlier from the third strike
+//
+// A mean shows stalls that a median would hide. What is usual for a node is its second worst round. So if all nodes
+// are slow, or all stall in turn, none is an outlier.
+//
+// The two delays are measured apart, because each has a harmless part that only its own measurement can take out: the
+// distance to a peer (round_trip.go), and the amount of data that a store is given (disk.go).
+
+const (
+	rememberedRounds = 15
+	strikesToBlame   = 3
+	delayFactor      = 4
+	// delayFloor is the least delay that is worth a replica. It is above a spinning disk's fsync.
+	delayFloor = 50 * time.Millisecond
+)
+
+// waits sums up the waits of one round.
+type waits struct {
+	count   int
+	total   time.Duration
+	squares float64 // the sum of their squares, in square nanoseconds
+}
+
+func (w *waits) add(took time.Duration) {
+	took = max(took, 1) // zero stands for a round without waits
+	w.count++
+	w.total += took
+	w.squares += float64(took) * float64(took)
+}
+
+// mean returns the mean wait; zero if there was none.
+func (w waits) mean() time.Duration { return w.total / time.Duration(max(w.count, 1)) }
+
+// residual is for waits that come one after the other. It returns how long a request that arrives at any moment of the
+// round waits, on average, for the one in progress. The mean would count a long stall once among a thousand quick
+// batches, although every request of that time has queued behind it.
+func (w waits) residual(round time.Duration) time.Duration {
+	return time.Duration(w.squares / float64(2*max(round, w.total)))
+}
+
+// delays is the recent history of one delay of one node.
+type delays struct {
+	rounds    [rememberedRounds]time.Duration // the current one first; zero if nothing was measured
+	ranked    [rememberedRounds]time.Duration // the same, ascending
+	isOutlier bool
+	probation int // for how many more rounds it counts as a recent outlier
+}
+
+// record raises the delay of the current round.
+func (d *delays) record(delay time.Duration) {
+	d.rounds[0] = max(d.rounds[0], delay)
+	d.ranked = d.rounds
+	slices.Sort(d.ranked[:])
+}
+
+// endRound records the delay of the current round, and begins the next.
+func (d *delays) endRound(delay time.Duration) {
+	d.record(delay)
+	copy(d.rounds[1:], d.rounds[:])
+	d.rounds[0] = 0
+	d.probation = max(d.probation-1, 0)
+}
+
+// worst returns the delay of the nth worst round, from 1; zero if fewer were measured.
+func (d *delays) worst(n int) time.Duration { return d.ranked[len(d.ranked)-n] }
+
+// usual returns what other nodes are compared with; zero if it is not known yet.
+func (d *delays) usual() time.Duration { return d.worst(strikesToBlame - 1) }
+
+// judge applies the rule. others returns the usual delays of the other nodes, as far as they are known. For a recent
+// outlier a strike less is enough: the verdict must not flap, and a fault that shows only while the node has roles
+// should cost clients little the second time. If nobody is left to compare it with, an outlier remains one.
+func (d *delays) judge(others func() []time.Duration) {
+	if d.isOutlier {
+		d.probation = rememberedRounds
+	}
+	delay := d.worst(strikesToBlame)
+	if d.probation > 0 {
+		delay = d.worst(strikesToBlame - 1)
+	}
+	if delay <= delayFloor {
+		d.isOutlier = false
+		return
+	}
+
+	usual := others()
+	if len(usual) > 0 {
+		slices.Sort(usual)
+		d.isOutlier = delay > delayFloor+delayFactor*usual[len(usual)/2]
+	}
+}

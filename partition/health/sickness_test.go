@@ -1,0 +1,193 @@
+package health
+
+import (
+	"maps"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+func TestDegradedNodes(t *testing.T) {
+	type nodes = map[partition.NodeID]Reason
+	const fast, slow = 2 * time.Millisecond, 700 * time.Millisecond
+	slowDisk, blackhole := behavior{report: Report{Disk: bucketOf(slow)}}, behavior{losesProbes: true}
+	complains := behavior{report: Report{BadPath: true}}
+	for _, tt := range []struct {
+		name  string
+		disk  time.Duration // of this node, 1
+		peers []behavior
+		want  nodes
+	}{
+		{"all healthy", fast, nil, nil},
+		{"own disk slow", slow, nil, nodes{1: SlowDisk}},
+		{"all disks slow", slow, []behavior{slowDisk, slowDisk, slowDisk}, nil},
+		{"a peer reports its disk", fast, []behavior{{report: Report{Slow: true, Disk: bucketOf(slow)}}}, nodes{2: SlowDisk}},
+		{"probes miss one peer", fast, []behavior{blackhole}, nodes{2: Accused}},
+		{"probes miss all peers", fast, []behavior{blackhole, blackhole, blackhole}, nodes{1: SlowNetwork}},
+		{"a peer complains", fast, []behavior{complains}, nodes{1: Accused}},
+		{"two peers complain", fast, []behavior{complains, complains}, nodes{1: SlowNetwork}},
+		{"a sick peer complains", fast, []behavior{{report: Report{Slow: true, BadPath: true}}}, nodes{2: SlowNetwork}},
+		{"both ends of a link complain", fast, []behavior{{losesProbes: true, report: complains.report}}, nodes{1: BadLink, 2: BadLink}},
+		{"a spinning disk beside flash", 40 * time.Millisecond, nil, nil},
+		{"a dead peer is not slow", fast, []behavior{{mute: true}}, nil},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c := newCluster(3)
+			c.run(10 * time.Second)
+			for range 15 {
+				c.OnDiskSample(tt.disk, c.now)
+				c.run(time.Second, tt.peers...)
+			}
+			if got := c.DegradedNodes(c.agreed, c.now); !maps.Equal(got, tt.want) {
+				t.Errorf("got %v, want %v", got, tt.want)
+			}
+		})
+	}
+}
+
+// store lets time pass, and stores one batch a second that takes so long.
+func (c *cluster) store(d, took time.Duration, bytes int, behaviors ...behavior) {
+	for range d / time.Second {
+		c.run(time.Second, behaviors...)
+		c.OnWritesStarted(1, c.now.Add(-took))
+		c.OnStored(Batch{Writes: 1, Bytes: bytes}, c.now)
+	}
+}
+
+func TestSlowDiskIsJudgedByItsWork(t *testing.T) {
+	for _, tt := range []struct {
+		name         string
+		length, took time.Duration
+		bytes        int
+		want         bool
+	}{
+		{"small batches", 15 * time.Second, 90 * time.Millisecond, 1000, true},
+		{"a few slow batches after a start", 3 * time.Second, 300 * time.Millisecond, 1000, false},
+		{"large values or a rebuild", time.Minute, 300 * time.Millisecond, 16 << 20, false},
+		{"a bad disk during a rebuild", 15 * time.Second, 700 * time.Millisecond, 1 << 20, true},
+	} {
+		c := newCluster(2)
+
+		c.store(tt.length, tt.took, tt.bytes)
+		c.run(5 * time.Second)
+
+		if got := c.IsSlow(); got != tt.want {
+			t.Errorf("%s: slow is %v, want %v", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestSlowReadsAreASlowDisk(t *testing.T) {
+	c := newCluster(2)
+	for range 15 {
+		c.OnReads(Reads{Count: 10, Took: 2 * time.Second})
+		c.store(time.Second, time.Millisecond, 0)
+	}
+	if got := c.DegradedNodes(c.agreed, c.now)[1]; got != SlowDisk {
+		t.Errorf("got %v, want %v", got, SlowDisk)
+	}
+}
+
+func TestBackpressureIsNoSickness(t *testing.T) {
+	c := newCluster(2)
+	c.OnWritesStarted(1, c.now)
+	for range 100 {
+		c.OnBackpressure(c.now)
+		c.run(heartbeatInterval)
+		if c.IsDiskStuck(c.now) || c.IsSlow() {
+			t.Fatalf("blamed after %v", c.now.Sub(start))
+		}
+	}
+}
+
+func TestDiskThatHangsBeforeWritesStartIsStuck(t *testing.T) {
+	c := newCluster(2)
+	c.OnWritesQueued(c.now)
+	c.run(2 * time.Second)
+	if !c.IsStuckAlone(c.now) {
+		t.Error("writes have been queued for 2 s, and the disk is not stuck")
+	}
+}
+
+func TestVerdictDoesNotLapseWithoutAFastSample(t *testing.T) {
+	for name, goOn := range map[string]func(c *cluster){
+		"no peer is left to compare with": func(c *cluster) {
+			c.store(2*time.Minute, 700*time.Millisecond, 0, behavior{mute: true}, behavior{mute: true})
+		},
+		"no batch ends": func(c *cluster) {
+			c.OnWritesStarted(1, c.now)
+			c.run(2 * time.Minute)
+		},
+	} {
+		c := newCluster(2)
+		c.store(15*time.Second, 700*time.Millisecond, 0)
+
+		goOn(c)
+
+		if !c.IsSlow() {
+			t.Errorf("%s: the node counts as well", name)
+		}
+	}
+}
+
+func TestRelapsesLengthenTheBypass(t *testing.T) {
+	c := newCluster(2)
+	for _, cooldown := range []time.Duration{0, time.Minute, 2 * time.Minute, 4 * time.Minute, 4 * time.Minute} {
+		c.store(15*time.Second, 700*time.Millisecond, 0)
+
+		c.store(cooldown+20*time.Second, time.Millisecond, 0)
+		wasSlow := c.IsSlow()
+		c.store(15*time.Second, time.Millisecond, 0)
+
+		if !wasSlow || c.IsSlow() {
+			t.Fatalf("cooldown %v: slow before its end %v, and after it %v", cooldown, wasSlow, c.IsSlow())
+		}
+	}
+}
+
+func TestCooldownGivesWayToASickPeer(t *testing.T) {
+	c := newCluster(4)
+	for range 2 {
+		c.store(15*time.Second, 700*time.Millisecond, 0)
+		c.store(35*time.Second, time.Millisecond, 0)
+	}
+
+	c.run(time.Second, behavior{report: Report{Slow: true}})
+
+	if c.IsSlow() || !c.peers[0].IsBypassed() {
+		t.Errorf("this node is slow: %v; the sick one is bypassed: %v", c.IsSlow(), c.peers[0].IsBypassed())
+	}
+}
+
+func TestDistanceIsNoSickness(t *testing.T) {
+	const ms = time.Millisecond
+	for _, tt := range []struct {
+		first, later time.Duration
+		want         bool
+	}{
+		{100 * ms, 120 * ms, false},
+		{290 * ms, 290 * ms, false},
+		{1 * ms, 100 * ms, true},
+		{600 * ms, 600 * ms, true},
+	} {
+		c := newCluster(2)
+
+		c.run(10*time.Second, behavior{roundTrip: tt.first})
+		c.run(10*time.Minute, behavior{roundTrip: tt.later})
+
+		if got := c.peers[0].HasBadPath(); got != tt.want {
+			t.Errorf("round trips of %v, then %v: complains %v, want %v", tt.first, tt.later, got, tt.want)
+		}
+	}
+}
+
+// Older releases would hand partitions back to a node that merely steps aside.
+func TestOneComplaintIsAVerdictBesideOlderReleases(t *testing.T) {
+	c := newCluster(2)
+	c.agreed.Level = partition.LinkLevel - 1
+	c.run(time.Second, behavior{report: Report{BadPath: true}})
+	if got := c.Fitness(); got != Slow {
+		t.Errorf("got fitness %d, want %d", got, Slow)
+	}
+}

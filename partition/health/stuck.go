@@ -1,0 +1,52 @@
+package health
+
+// A stuck disk
+//
+// A node whose disk hangs still sends heartbeats and grants leases, so nothing times out. It has to say so itself. Then
+// it loses its roles as fast as if it had crashed:
+//
+//	1.0 s  its lease grants report the disk, and the primaries drop it
+//	1.5 s  it steps down as primary, and as Raft leader; the followers take over at once
+//	 10 s  package host ends the process
+//
+// That helps only if the other disks work. When shared storage stalls, all nodes keep their roles and serve reads.
+
+// IsDiskStuck reports whether the store has kept a write or a read waiting for SuspectTimeout.
+func (m *Monitor) IsDiskStuck(now Instant) bool {
+	return m.diskStall(now) > m.thresholds.SuspectTimeout
+}
+
+// IsStuckAlone reports whether this node must step down, because its disk is stuck while most others work. It waits
+// longer than IsDiskStuck, so that the peers can report a stall that began at the same time.
+func (m *Monitor) IsStuckAlone(now Instant) bool {
+	if m.diskStall(now) <= m.thresholds.SuspectTimeout*3/2 {
+		return false
+	}
+
+	balance := 0
+	for _, p := range m.peers {
+		switch {
+		case !p.isResponding(now) || p.IsSlow():
+		case m.diskWorks(p.stuckAt, p.report.Disk, now):
+			balance++
+		default:
+			balance--
+		}
+	}
+	return balance > 0
+}
+
+// IsDiskStuck reports whether the peer says that its disk is stuck.
+func (p *Peer) IsDiskStuck() bool { return p.stuck }
+
+// isStuckAlone reports whether the peer's disk is stuck, while this node's works.
+func (p *Peer) isStuckAlone(now Instant) bool {
+	m := p.monitor
+	return p.stuck && m.diskWorks(m.disk.stalledAt, m.DiskLatency(), now)
+}
+
+// diskWorks reports whether a disk is clearly better than a stuck one: it has not just stalled, nor does it usually.
+func (m *Monitor) diskWorks(stalledAt Instant, usual LatencyBucket, now Instant) bool {
+	hasJustStalled := stalledAt != 0 && now.Sub(stalledAt) <= m.thresholds.SuspectTimeout
+	return !hasJustStalled && usual.typical() < m.thresholds.SuspectTimeout/2
+}

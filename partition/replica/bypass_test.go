@@ -1,0 +1,225 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+// bypassedWithin is how long a sick node may go on delaying requests.
+const bypassedWithin = 15 * time.Second
+
+// runningWorld is a zonedWorld whose nodes have measured each other.
+func runningWorld(t *testing.T, zones string, replicas int) *world {
+	t.Helper()
+	w := zonedWorld(t, zones, replicas)
+	w.runFor(t, 10*time.Second)
+	return w
+}
+
+func (w *world) hasNoRole(id partition.NodeID) bool {
+	leads, inSync := rolesOf(w, id)
+	return leads+inSync == 0
+}
+
+// bypass gives a node a slow disk, and waits until it has no role.
+func (w *world) bypass(t *testing.T, id partition.NodeID) {
+	t.Helper()
+	w.node(id).lag = 150 * time.Millisecond
+	w.waitUntil(t, "bypassed", func() bool { return w.hasNoRole(id) })
+}
+
+// expectAlways lets time pass, and fails as soon as holds returns false.
+func (w *world) expectAlways(t *testing.T, d time.Duration, what string, holds func() bool) {
+	t.Helper()
+	for begin := w.now; w.now < begin+d; w.runFor(t, 50*time.Millisecond) {
+		if !holds() {
+			t.Fatalf("after %v it is not true that %s: %+v", w.now-begin, what, w.raft.latest().Table[0])
+		}
+	}
+}
+
+func (w *world) expectNobodyBlamed(t *testing.T, d time.Duration) {
+	t.Helper()
+	w.expectAlways(t, d, "nobody is blamed", func() bool { return !slices.ContainsFunc(w.nodes, (*simNode).isUnfit) })
+}
+
+func TestSickNodeIsBypassedUntilItIsWell(t *testing.T) {
+	for _, sickness := range sicknesses {
+		for _, zones := range []string{"---", "abcab"} {
+			t.Run(sickness.name+"/"+zones, func(t *testing.T) {
+				w := runningWorld(t, zones, 3)
+				m := w.raft.next()
+				m.Table[1].Target = []partition.NodeID{2, 1, 3} // as in a real cluster, each node gets heartbeats
+				m.Table[0].Target = []partition.NodeID{3, 1, 2}
+				w.raft.maps = append(w.raft.maps, m)
+				w.waitUntil(t, "settled", w.settled)
+				sick, isCured := w.node(1), false
+
+				sickness.afflict(sick, sickness.period, func() bool { return isCured })
+				w.runFor(t, bypassedWithin)
+
+				if got := sick.core.DegradedNodes()[sick.id]; got != sickness.cause {
+					t.Errorf("the node says %v of itself, want %v", got, sickness.cause)
+				}
+				w.expectAlways(t, 45*time.Second, "it is bypassed, and no other is blamed", func() bool {
+					return w.hasNoRole(sick.id) && !slices.ContainsFunc(w.nodes[1:], (*simNode).isUnfit)
+				})
+				isCured = true
+				w.waitUntil(t, "settled again", w.settled)
+			})
+		}
+	}
+}
+
+func TestNobodyIsBlamedIfAllAreSick(t *testing.T) {
+	for _, sickness := range sicknesses {
+		t.Run(sickness.name, func(t *testing.T) {
+			w := runningWorld(t, "---", 3)
+			for _, n := range w.nodes {
+				sickness.afflict(n, sickness.period, func() bool { return false })
+			}
+			w.expectNobodyBlamed(t, time.Minute)
+		})
+	}
+}
+
+func TestHungDiskCostsNoMoreThanACrash(t *testing.T) {
+	for hung, rest := range map[partition.NodeID][]partition.NodeID{1: {2, 3}, 2: {1, 3}} {
+		w := runningWorld(t, "abc", 3)
+		begin := w.now
+
+		w.node(hung).hungUntil = w.now + time.Hour
+		w.node(hung).raftCutUntil = w.now + time.Hour
+		w.waitForWrite(t, rest...)
+
+		if took := w.now - begin; took > 2500*time.Millisecond {
+			t.Errorf("the disk of node %d hangs: the next write came after %v of simulated time", hung, took)
+		}
+	}
+}
+
+func TestStallOfAllDisksChangesNoRole(t *testing.T) {
+	w := runningWorld(t, "---", 3)
+	version := w.raft.latest().Version
+
+	for i, n := range w.nodes {
+		n.hungUntil = w.now + 4*time.Second + time.Duration(i)*100*time.Millisecond
+	}
+
+	w.expectAlways(t, 10*time.Second, "the map stays", func() bool { return w.raft.latest().Version == version })
+}
+
+func TestBypassedNodeReplacesPrimaryWithHungDisk(t *testing.T) {
+	w := runningWorld(t, "abc", 3)
+	w.bypass(t, 3)
+	begin := w.now
+
+	w.node(1).hungUntil = w.now + time.Hour
+	w.waitForWrite(t, 2, 3)
+
+	if took := w.now - begin; took > 5*time.Second {
+		t.Errorf("the next write came after %v of simulated time", took)
+	}
+}
+
+func TestStoppingNodeTakesBypassedOneBackFirst(t *testing.T) {
+	for stopping, rest := range map[partition.NodeID][]partition.NodeID{1: {2, 3}, 2: {1, 3}} {
+		w := runningWorld(t, "---", 3)
+		w.bypass(t, 3)
+
+		w.node(stopping).dead = true
+		w.node(stopping).stop(time.Minute)
+		w.waitUntil(t, "stopped", func() bool { return w.node(stopping).core == nil })
+
+		if got := w.raft.latest().Table[0].InSync; !slices.Equal(got, rest) {
+			t.Errorf("node %d has stopped with %v in sync, want %v", stopping, got, rest)
+		}
+		w.expectMinInSync(t, 2)
+	}
+}
+
+func TestOnlyOneNodeOrZoneIsBypassed(t *testing.T) {
+	for zones, want := range map[string][]partition.NodeID{"-----": {1, 3, 4, 5}, "aaaaa": {1, 3, 4, 5}, "abcab": {1, 3, 4}} {
+		w := runningWorld(t, zones, 5)
+		w.raft.latest().Table[0].MinInSync = 3
+
+		w.node(2).lag = 150 * time.Millisecond
+		w.node(5).lag = 150 * time.Millisecond
+		w.runFor(t, bypassedWithin)
+
+		if got := w.raft.latest().Table[0].InSync; !slices.Equal(got, want) {
+			t.Errorf("zones %s: %v are in sync, want %v", zones, got, want)
+		}
+	}
+}
+
+func TestBrokenLinkMovesPrimariesAndSpendsNoReplica(t *testing.T) {
+	w := runningWorld(t, "---", 3)
+
+	w.cut(1, 2)
+	w.runFor(t, bypassedWithin)
+
+	w.expectAlways(t, time.Minute, "node 3 leads, with all in sync", func() bool {
+		row := w.raft.latest().Table[0]
+		return row.Primary == 3 && len(row.InSync) == 3
+	})
+	for id, want := range map[partition.NodeID][]partition.NodeID{1: {2}, 2: {1}, 3: nil} {
+		if got := w.node(id).core.BadLinks(); !slices.Equal(got, want) {
+			t.Errorf("node %d has bad links to %v, want %v", id, got, want)
+		}
+	}
+	clear(w.cuts)
+	w.waitUntil(t, "settled again", w.settled)
+}
+
+func TestOneCrashAndPlannedRestartsAreNoSickness(t *testing.T) {
+	w := runningWorld(t, "---", 3)
+	n := w.node(1)
+	n.dead = true // the test starts it
+
+	n.crash()
+	w.expectNobodyBlamed(t, 20*time.Second)
+	for range 5 {
+		n.start()
+		w.expectNobodyBlamed(t, 2*time.Second)
+		n.stop(time.Second)
+		w.expectNobodyBlamed(t, 3*time.Second)
+	}
+}
+
+func TestNodeThatKeepsCrashingStaysOut(t *testing.T) {
+	w := runningWorld(t, "---", 3)
+	n := w.node(1)
+	n.dead = true // the test starts it
+	crashLoop := sickness{bout: func(n *simNode, _ time.Duration) {
+		n.crash()
+		w.after(2500*time.Millisecond, n.start)
+	}}
+
+	crashLoop.afflict(n, 5*time.Second, func() bool { return false })
+	w.runFor(t, bypassedWithin)
+
+	w.expectAlways(t, time.Minute, "it has no role", func() bool { return w.hasNoRole(n.id) })
+}
+
+func TestBypassedNodeKnowsWhenItHasCaughtUp(t *testing.T) {
+	w := runningWorld(t, "---", 3)
+	n := w.node(3)
+	n.distance = 100 * time.Millisecond
+	w.waitUntil(t, "unfit", func() bool { return n.core.health.Fitness() != health.Fit })
+	n.dead = true // the test starts it
+	n.crash()
+	w.runFor(t, 5*time.Second)
+	missed := w.node(1).core.replica(0).log.Commit
+
+	n.start()
+	w.waitUntil(t, "caught up", n.core.HasCaughtUp)
+
+	if log := n.core.replica(0).log; log.Last.Seq < missed || log.Missing != nil || !w.hasNoRole(n.id) {
+		t.Errorf("it has the log %+v, want entry %d and no role in %+v", log, missed, w.raft.latest().Table)
+	}
+}

@@ -1,0 +1,50 @@
+package replica
+
+import (
+	"slices"
+
+	"pipelinedht/partition"
+)
+
+// askWitnesses asks the peers that this node hears about those that it does not. That tells a broken link from a dead
+// node: see health/link.go.
+func (n *Node) askWitnesses() {
+	if n.m.Level < partition.LinkLevel {
+		return
+	}
+
+	var heard, unheard []partition.NodeID
+	for _, p := range n.m.Peers {
+		switch {
+		case p.ID == n.cfg.Self:
+		case n.peer(p.ID).health.IsUnheard(n.now):
+			unheard = append(unheard, p.ID)
+		default:
+			heard = append(heard, p.ID)
+		}
+	}
+	if len(unheard) == 0 {
+		return
+	}
+
+	question := &Witness{Peers: unheard}
+	for _, id := range heard {
+		n.out.send(id, partition.Control, question)
+	}
+}
+
+func (p *peer) onWitness(m *Witness) {
+	n := p.node
+	known := slices.DeleteFunc(slices.Clone(m.Peers), func(id partition.NodeID) bool { return n.peers[id] == nil || !n.m.HasPeer(id) })
+	if m.IsResponse {
+		for _, id := range known {
+			n.peer(id).health.OnVouched(n.now)
+		}
+		return
+	}
+
+	heard := slices.DeleteFunc(known, func(id partition.NodeID) bool { return !n.peer(id).health.CanVouchFor(n.now) })
+	if len(heard) > 0 {
+		n.out.send(p.id, partition.Control, &Witness{IsResponse: true, Peers: heard})
+	}
+}
