@@ -9,7 +9,7 @@ import (
 //
 // A write waits for a round trip to each follower, and for each replica's store. One rule judges both delays, whatever
 // causes them. Time is cut into rounds of 2 s, and each round has its mean delay. A round is a strike if that exceeds
-// four times what is usual among the other nodes by 50 ms. Three strikes in 30 s make the node an outlier.
+// four times what is usual among the other nodes, plus a floor. Three strikes in 30 s make the node an outlier.
 //
 //	delay of n2, in ms    1   1   2  90   1   1   1   1     a single bad round means nothing
 //	delay of n3, in ms    1 160   1 150   2 170   1 140     it freezes now and then: an outlier from the third strike
@@ -24,8 +24,11 @@ const (
 	rememberedRounds = 15
 	strikesToBlame   = 3
 	delayFactor      = 4
-	// delayFloor is the least delay that is worth a replica. It is above a spinning disk's fsync.
-	delayFloor = 50 * time.Millisecond
+
+	// The floors are the least delays that are worth a replica. That of a store is above a spinning disk's fsync. That of
+	// a round trip is lower, because a write through another node takes two.
+	diskFloor      = 50 * time.Millisecond
+	roundTripFloor = 25 * time.Millisecond
 )
 
 // waits sums up the waits of one round.
@@ -84,7 +87,7 @@ func (d *delays) usual() time.Duration { return d.worst(strikesToBlame - 1) }
 // judge applies the rule. others returns the usual delays of the other nodes, as far as they are known. For a recent
 // outlier a strike less is enough: the verdict must not flap, and a fault that shows only while the node has roles
 // should cost clients little the second time. If nobody is left to compare it with, an outlier remains one.
-func (d *delays) judge(others func() []time.Duration) {
+func (d *delays) judge(floor time.Duration, others func() []time.Duration) {
 	if d.isOutlier {
 		d.probation = rememberedRounds
 	}
@@ -92,7 +95,7 @@ func (d *delays) judge(others func() []time.Duration) {
 	if d.probation > 0 {
 		delay = d.worst(strikesToBlame - 1)
 	}
-	if delay <= delayFloor {
+	if delay <= floor {
 		d.isOutlier = false
 		return
 	}
@@ -100,6 +103,6 @@ func (d *delays) judge(others func() []time.Duration) {
 	usual := others()
 	if len(usual) > 0 {
 		slices.Sort(usual)
-		d.isOutlier = delay > delayFloor+delayFactor*usual[len(usual)/2]
+		d.isOutlier = delay > floor+delayFactor*usual[len(usual)/2]
 	}
 }

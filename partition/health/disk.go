@@ -132,7 +132,7 @@ func (m *Monitor) judgeDisk(now Instant) {
 		d.stalledAt = now
 	}
 
-	d.delays.judge(func() (others []time.Duration) {
+	d.delays.judge(diskFloor, func() (others []time.Duration) {
 		for _, p := range m.peers {
 			if p.isReporting(now) && p.report.Disk != 0 {
 				others = append(others, p.report.Disk.typical())

@@ -6,8 +6,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// TickInterval is the longest time that should pass between two calls of Monitor.Evaluate.
-const TickInterval = 100 * time.Millisecond
+// TickInterval is the longest time that should pass between two calls of Monitor.Evaluate. It is not quite 100 ms, the
+// period of Linux's CPU quotas. Otherwise every heartbeat would find a throttled peer in the same phase.
+const TickInterval = 93 * time.Millisecond
 
 // Thresholds are the timeouts of a Monitor.
 type Thresholds struct {
@@ -50,12 +51,13 @@ type Monitor struct {
 	ownPauses   delays  // by which this process delays everything
 
 	disk    disk
+	cpu     cpu
 	verdict verdict
 }
 
 // NewMonitor returns the Monitor of a node that starts now.
 func NewMonitor(self partition.NodeID, thresholds Thresholds, now Instant) *Monitor {
-	// Ticks come every 100 ms, so a much longer gap was a pause. The start counts as the end of one.
+	// A gap of several ticks was a pause. The start counts as the end of one.
 	pauses := PauseDetector{Threshold: thresholds.SuspectTimeout / 2, resumed: now}
 	return &Monitor{self: self, thresholds: thresholds, pauses: pauses, startedAt: now, evaluatedAt: now, roundAt: now}
 }

@@ -200,7 +200,7 @@ func (p *Peer) SlowReason() Reason {
 	switch {
 	case !p.report.Slow:
 		return OK
-	case p.report.Disk.typical() > delayFloor:
+	case p.report.Disk.typical() > diskFloor:
 		return SlowDisk
 	}
 	return SlowNetwork

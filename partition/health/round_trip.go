@@ -33,7 +33,7 @@ func (p *Peer) measureRoundTrip(sent, now Instant) {
 
 	isStarting := now.Sub(p.startedAt) < m.thresholds.ProbeInterval // all its replicas catch up at once
 	if !isStarting {
-		p.trips.round.add(took - p.path.distance)
+		p.trips.round.add(took - p.path.distance*5/4) // a long path also varies more
 	}
 }
 
@@ -83,7 +83,7 @@ func (m *Monitor) endPeersRound() {
 func (p *Peer) noticeSilence(now Instant) {
 	m := p.monitor
 	since := p.path.ungrantedSince
-	isOverdue := since != 0 && m.awakeSince(since, now) > m.thresholds.SuspectTimeout
+	isOverdue := since != 0 && m.awakeSince(max(since, p.heardAt), now) > m.thresholds.SuspectTimeout
 	if p.trips.isSilent || !(p.refused || isOverdue) {
 		return
 	}
@@ -97,7 +97,7 @@ func (p *Peer) noticeSilence(now Instant) {
 // judgeRoundTrips compares the peer with the others, and reports whether it is an outlier.
 func (p *Peer) judgeRoundTrips() bool {
 	m := p.monitor
-	p.trips.excess.judge(func() (others []time.Duration) {
+	p.trips.excess.judge(roundTripFloor, func() (others []time.Duration) {
 		for _, other := range m.peers {
 			usual := other.trips.delays.usual()
 			if other != p && usual != 0 {

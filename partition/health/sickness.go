@@ -19,7 +19,8 @@ import (
 //	its store is an outlier,              slow       it leads nothing, and the primaries bypass it: they drop it from
 //	or two peers complain                            their in-sync sets, as far as enough replicas remain
 //	a bad link (link.go)                  BadLink    it steps aside: it leads nothing, but stays in sync
-//	one peer complains                    Accused    the same, but the cluster counts as healthy
+//	one peer complains, or the node is    Accused    the same, but the cluster counts as healthy
+//	merely saturated (cpu.go)
 //
 // A bypassed node still gets every entry, so it can be taken back at any time. The verdict ends when its strikes are
 // 30 s old. After a relapse it lasts a minute longer, then two, then four. Example:
@@ -73,6 +74,7 @@ func (m *Monitor) measure(now Instant) {
 		return
 	}
 
+	m.cpu.endRound(now.Sub(m.roundAt))
 	m.roundAt = now
 	m.ownPauses.endRound(m.lateTicks.residual(m.thresholds.ProbeInterval))
 	m.lateTicks = waits{}
@@ -93,8 +95,10 @@ func (m *Monitor) diagnose(agreed *partition.Map, now Instant) Reason {
 		needed = 1
 	}
 
+	isExcused := knowsLinks && !m.IsSlow() && m.cpu.explainsStrikes()
+
 	switch {
-	case m.hasSlowDisk(now) || complaints >= needed || m.reachesNone(now):
+	case m.hasSlowDisk(now) || (complaints >= needed && !isExcused) || m.reachesNone(now):
 		return m.cause(now)
 	case knowsLinks && len(m.BadLinks(now)) > 0:
 		return BadLink
@@ -107,9 +111,9 @@ func (m *Monitor) diagnose(agreed *partition.Map, now Instant) Reason {
 // cause returns what probably makes this node slow. It only chooses the word that operators see.
 func (m *Monitor) cause(now Instant) Reason {
 	switch {
-	case m.ownPauses.usual() > max(delayFloor, m.disk.delays.usual())/delayFactor: // pauses slow the store too
+	case m.ownPauses.usual() > max(diskFloor, m.disk.delays.usual())/delayFactor: // pauses slow the store too
 		return Pauses
-	case m.disk.delays.usual() > delayFloor:
+	case m.disk.delays.usual() > diskFloor:
 		return SlowDisk
 	case m.IsSlow(): // the node's own evidence may be gone before the complaints are
 		return m.verdict.reason

@@ -191,3 +191,20 @@ func TestOneComplaintIsAVerdictBesideOlderReleases(t *testing.T) {
 		t.Errorf("got fitness %d, want %d", got, Slow)
 	}
 }
+
+func TestSaturatedNodeIsNotBypassed(t *testing.T) {
+	complains := behavior{report: Report{BadPath: true}}
+	for busy, want := range map[time.Duration]Fitness{950 * time.Millisecond: StepsAside, 100 * time.Millisecond: Slow} {
+		c := newCluster(2)
+		for second := range time.Duration(8) {
+			c.OnCPUTime(time.Hour + second*busy)
+			c.run(time.Second)
+		}
+
+		c.run(26*time.Second, complains, complains)
+
+		if got := c.Fitness(); got != want {
+			t.Errorf("busy for %v of each second: got fitness %d, want %d", busy, got, want)
+		}
+	}
+}

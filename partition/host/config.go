@@ -84,6 +84,8 @@ type Config struct {
 	Fatal func(error)
 	// MonotonicClock must keep running while the process is stopped or the machine sleeps. Nil: BootTime.
 	MonotonicClock func() time.Duration
+	// CPUTime returns the CPU time that the process has used, divided by the number of its processors. It may be nil.
+	CPUTime func() time.Duration
 	// TrustedWallClock is the source of timestamps, and the initial value of the TTL clock. It may differ between
 	// machines by minutes. Nil: time.Now.
 	TrustedWallClock func() time.Time
@@ -111,6 +113,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.MonotonicClock == nil {
 		c.MonotonicClock = BootTime
+	}
+	if c.CPUTime == nil {
+		c.CPUTime = func() time.Duration { return 0 }
 	}
 	if c.TrustedWallClock == nil {
 		c.TrustedWallClock = time.Now

@@ -11,7 +11,7 @@ import (
 
 // maxHungTicks is how long a write or a read may take: 10 s. It counts ticks, because none occur while the process is
 // stopped or the machine sleeps. So such a pause is not mistaken for a hung disk.
-const maxHungTicks = 100
+const maxHungTicks = 108
 
 const diskHungAdvice = "the disk hangs; the data are not damaged: see the system's log, and start the node again once the disk works"
 

@@ -83,7 +83,7 @@ func (h *Host) logOwnHealth(ctx context.Context) {
 		case health.OK:
 			h.cfg.Logger.Info("this node takes writes in time again")
 		case health.Accused:
-			h.cfg.Logger.Info("one peer finds this node slow, so it hands its partitions over")
+			h.cfg.Logger.Info("a peer finds this node slow, so it hands its partitions over")
 		case health.BadLink:
 			h.cfg.Logger.Warn("this node has a bad link to a peer, so it hands its partitions over: see dht status")
 		default:

@@ -218,6 +218,7 @@ func (h *Host) tick(context.Context) {
 		h.fail(err)
 	}
 
+	cpuTime := h.cfg.CPUTime()
 	awaited := h.router.Awaited()
 	h.core.do(func(core *replica.Node, now health.Instant) {
 		h.totals.countTick(now)
@@ -225,6 +226,7 @@ func (h *Host) tick(context.Context) {
 			core.ReportBackpressure(now)
 		}
 		core.ReportReads(reads)
+		core.ReportCPUTime(cpuTime)
 		core.Tick(now)
 
 		overdue := core.OverdueIntents(now)

@@ -249,7 +249,7 @@ func (n *Node) ReportMessageLoss(peer partition.NodeID, now health.Instant) {
 	}
 }
 
-// Tick drives heartbeats, resends and timeouts. Call it every 100 ms.
+// Tick drives heartbeats, resends and timeouts. Call it every health.TickInterval.
 func (n *Node) Tick(now health.Instant) {
 	n.setTime(now)
 	n.proposals.ticked = true
@@ -354,6 +354,9 @@ func (n *Node) ReportDiskLatency(took time.Duration, now health.Instant) {
 
 // ReportReads records the store's reads from its files. Call it at every tick.
 func (n *Node) ReportReads(reads health.Reads) { n.health.OnReads(reads) }
+
+// ReportCPUTime records the CPU time that the process has used so far, divided by the number of its processors.
+func (n *Node) ReportCPUTime(used time.Duration) { n.health.OnCPUTime(used) }
 
 // ReportBackpressure records that the store holds writes back, while its disk makes progress with earlier ones.
 func (n *Node) ReportBackpressure(now health.Instant) {

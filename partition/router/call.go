@@ -156,7 +156,7 @@ func (cs *callSet) cancelStale(m *partition.Map) {
 }
 
 // Tick cancels calls to former primaries, so that their operations are retried at the new ones, and calls in
-// unserved partitions. It is called every 100 ms.
+// unserved partitions. It is called about every 100 ms.
 func (r *Router) Tick() {
 	routes := r.routes.Load()
 	r.inflight.mu.Lock()

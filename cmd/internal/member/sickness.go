@@ -3,6 +3,7 @@ package member
 import (
 	"time"
 
+	"pipelinedht/partition"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/host"
 )
@@ -35,4 +36,10 @@ func (mb *Member) stepAsideWhileSick() {
 			return
 		}
 	}
+}
+
+// Abdicate gives up the Raft leadership of a node that has failed, without a write to its disk. The others would elect
+// a leader only once the node has closed, which takes seconds.
+func (mb *Member) Abdicate() {
+	mb.Raft.StepAside(map[partition.NodeID]health.Reason{mb.Record.Node: health.DiskStuck})
 }

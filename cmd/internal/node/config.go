@@ -15,6 +15,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/cmd/internal/node/security"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
@@ -112,6 +113,7 @@ type Config struct {
 	FS             vfs.FS                                                       // of the store, with DataDir; vfs.Default
 	Dial           func(ctx context.Context, address string) (net.Conn, error)  // nil: TCP
 	MonotonicClock func() time.Duration                                         // see host.Config
+	CPUTime        func() time.Duration                                         // likewise; that of the process, unless MonotonicClock is set
 	RawWallClock   func() time.Time                                             // time.Now
 	Lookup         func(ctx context.Context, host string) ([]netip.Addr, error) // nil: DNS
 	Level          partition.Level                                              // to simulate another release; partition.NewestLevel
@@ -130,6 +132,7 @@ func (c Config) withDefaults() Config {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	if c.MonotonicClock == nil {
 		c.MonotonicClock = monotonicClock
+		c.CPUTime = limits.CPUTime
 	}
 	if c.RawWallClock == nil {
 		c.RawWallClock = rawWallClock

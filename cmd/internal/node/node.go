@@ -272,6 +272,10 @@ const minDrainDuration = 500 * time.Millisecond
 // while it keeps serving. Then it lets requests in flight finish. ctx bounds both. The node stays a peer. With a data
 // directory, a running join or leave resumes at the next start.
 func (n *Node) Close(ctx context.Context) error {
+	if hasFailed := n.ctx.Err() != nil; hasFailed && ctx.Err() == nil {
+		n.membership().Abdicate()
+	}
+
 	n.stopping.Store(true)
 	n.server.Drain()
 	if mbr := n.membership(); ctx.Err() == nil && n.ctx.Err() == nil && !mbr.IsStandalone() && mbr.Quorum.Err() == nil {

@@ -165,6 +165,20 @@ func TestHungReadsCostOneFailoverAndEndTheNode(t *testing.T) {
 	})
 }
 
+func TestFailedNodeGivesUpRaftLeadershipAtOnce(t *testing.T) {
+	runWard(t, func(c *cluster, w ward) {
+		c.net.slow(time.Millisecond)
+		c.node(w.sick).fail(errKilled)
+
+		c.tasks.Go(func() { c.stop(w.sick) })
+		time.Sleep(200 * time.Millisecond)
+
+		if !slices.ContainsFunc(w.healthy, c.isLeader) {
+			t.Error("no other node leads")
+		}
+	})
+}
+
 func TestPartialPartitionIsRoutedAroundAndNamed(t *testing.T) {
 	runWard(t, func(c *cluster, w ward) {
 		other := w.healthy[slices.IndexFunc(w.healthy, func(name string) bool { return !c.isLeader(name) })]

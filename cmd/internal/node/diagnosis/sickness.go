@@ -16,7 +16,7 @@ var sicknesses = map[string]struct{ symptom, advice string }{
 	},
 	"network": {
 		"has a bad network: its messages are late or get lost",
-		"look for packet loss, a link that flaps, or a wrong MTU",
+		"look for packet loss, a link that flaps, a wrong MTU, or a CPU limit that is too low",
 	},
 	"pauses": {
 		"pauses again and again: its process is starved of CPU, frozen or restarted",
@@ -49,7 +49,7 @@ func (s *evaluation) findSickness(seen map[partition.NodeID]health.Reason) {
 		case cause != "":
 			s.Sick = append(s.Sick, status.Sickness{Node: node.Name, Cause: cause, Bypassed: node.ReplicaCount < node.Target})
 		case seen[node.ID] == health.Accused && node.State != status.NodeDown:
-			s.Notes = append(s.Notes, node.Name+" seems slow to one other node, and leaves its partitions to other primaries meanwhile")
+			s.Notes = append(s.Notes, node.Name+" seems slow to another node, perhaps because of its load, and leaves its partitions to other primaries meanwhile")
 		}
 	}
 }
