@@ -35,7 +35,8 @@ type clientConn struct {
 	connected        context.Context // is done when the client disconnects, but not when a read deadline passes
 	markDisconnected context.CancelFunc
 
-	dismissalStatus int           // for the sender of the last request; written only in StateActive
+	dismissalStatus int           // that suits the senders of all requests so far; written only in StateActive
+	hasHadRequest   bool          // so dismissalStatus is set
 	dismissing      sync.Once     // see awaitDismissal
 	dismissalSent   chan struct{} // likewise
 

@@ -44,6 +44,18 @@ func dismissalStatusFor(r *http.Request) int {
 	return 0
 }
 
+// commonDismissalStatus returns the status that suits two clients. A proxy lets them share a connection, and passes the
+// dismissal on to whichever comes next.
+func commonDismissalStatus(a, b int) int {
+	switch {
+	case a == b:
+		return a
+	case a == 0 || b == 0:
+		return 0
+	}
+	return http.StatusServiceUnavailable // released clients take 408 for final
+}
+
 // isFromOwnClient recognizes our clients, also released ones. They pin their cluster, except in the health checks by
 // which they find it. Those have the header Prefer, which a monitor has no reason to send.
 func isFromOwnClient(r *http.Request) bool {
@@ -60,7 +72,13 @@ func (c *clientConn) beginRequest(r *http.Request) bool {
 	if c.isDismissed() {
 		return false
 	}
-	c.dismissalStatus = dismissalStatusFor(r)
+
+	status := dismissalStatusFor(r)
+	if c.hasHadRequest {
+		status = commonDismissalStatus(c.dismissalStatus, status)
+	}
+	c.dismissalStatus = status
+	c.hasHadRequest = true
 	return true
 }
 

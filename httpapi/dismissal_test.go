@@ -76,6 +76,31 @@ func TestDismissalSuitsItsClient(t *testing.T) {
 	}
 }
 
+// A proxy would pass the response on to whichever client comes next.
+func TestDismissalSuitsAllClientsOfSharedConnection(t *testing.T) {
+	const goClient = "User-Agent: dht-go\r\n"
+	for _, test := range []struct{ first, later, want string }{
+		{"", pinsCluster, ""},
+		{pinsCluster, goClient, "HTTP/1.1 503"},
+		{goClient, goClient, "HTTP/1.1 408"},
+	} {
+		simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+			c := f.idle(t, "/db/k", test.first)
+			for range 2 {
+				c.send("GET /db/k HTTP/1.1\r\nHost: x\r\n" + test.later + "\r\n")
+				c.receive("GET").expect(t, 200, "")
+			}
+			synctest.Wait()
+			go f.server.Shutdown(t.Context())
+
+			got, err := io.ReadAll(io.LimitReader(c.reader, int64(len("HTTP/1.1 503"))))
+			if string(got) != test.want || err != nil {
+				t.Errorf("%+v: got %q, %v", test, got, err)
+			}
+		})
+	}
+}
+
 func TestShutdownDoesNotWaitForDismissalToBeRead(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.idle(t, "/db/k", pinsCluster)
