@@ -6,6 +6,8 @@ import (
 	"bufio"
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"strings"
@@ -80,7 +82,18 @@ func startDriver(t *testing.T, program, env []string) *driver {
 		<-d.exited
 		_ = cmd.Wait() // it was killed
 	})
+
+	d.warmUp(t)
 	return d
+}
+
+// warmUp makes a call whose outcome does not matter. A runtime loads its HTTP client at the first one. On a busy machine
+// that can outlast the second in which the first node must respond, and the client would begin at the next.
+func (d *driver) warmUp(t *testing.T) {
+	t.Helper()
+	node := httptest.NewServer(http.NotFoundHandler())
+	t.Cleanup(node.Close) // until then, no node of the test can get this address
+	d.do(t, target{Nodes: []string{node.URL}}, "get", args{"key": "k"})
 }
 
 // deliver routes a line of the driver's output to its call.
