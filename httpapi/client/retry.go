@@ -22,8 +22,7 @@ import (
 // A proxy that returns a 503 may have delivered the request to another node before. So if a retried write fails
 // its condition, the first attempt may have changed the key. That is ErrUnknown, too. Proxies feel free to repeat a
 // write with an idempotency key, so for such a write even a node's own 503 or 421 leaves the outcome unknown.
-//
-// A 503 with the code no_space is final. Only a long-running operation waits for space.
+// The exception is no_space, because a full primary still answers a repeat from its receipts.
 
 // policy says where and for how long a request is retried.
 type policy uint8
@@ -187,8 +186,6 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 		return false
 	case errors.Is(err, ErrUnknown) && !r.call.isRetryable():
 		return false
-	case r.policy != longRunning && hasCode(err, errcode.NoSpace):
-		return false
 	case r.call.needsUpgrade && statusOf(err) == http.StatusServiceUnavailable: // older nodes send no code
 		return false
 	case r.call.isAtomic() && !r.isUnsettled() && hasCode(err, errcode.Unsupported):
@@ -270,7 +267,7 @@ func isTransient(err error) bool {
 // isNodeFailure reports whether err is a reason to try another node next. So is a caller that has given up waiting,
 // except in a long poll, which normally ends that way.
 func (r *retrier) isNodeFailure(ctx context.Context, err error) bool {
-	if !isTransient(err) || hasCode(err, errcode.NoSpace) {
+	if !isTransient(err) {
 		return false
 	}
 	return ctx.Err() == nil || !r.call.isLongPoll()

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/errcode"
@@ -99,16 +100,26 @@ func unavailable(code string) http.HandlerFunc {
 	}
 }
 
-func TestNoSpaceIsFinal(t *testing.T) {
+func TestNoSpaceIsFinalWithOneAddress(t *testing.T) {
 	forEachCall(t, map[string]clientCall{"put": callPut, "add": callAdd}, func(t *testing.T, m *machines, call clientCall) {
-		clients := []*client.Client{m.network.Client(m.a.address), m.clientAtA()}
+		c := m.network.Client(m.a.address)
 		m.a.set(ailment{keys: unavailable(errcode.NoSpace)})
 
-		for _, c := range clients {
-			expectKind(t, "write", call(t.Context(), c), client.ErrNotDone)
+		expectKind(t, "write", call(t.Context(), c), client.ErrNotDone)
+		m.a.expect(t, "/db", 1)
+	})
+}
+
+func TestWriteWithSeveralAddressesWaitsAMinuteForSpace(t *testing.T) {
+	forEachCall(t, map[string]clientCall{"put": callPut, "add": callAdd}, func(t *testing.T, m *machines, call clientCall) {
+		c := m.clientAtA()
+		for _, node := range []*machine{m.a, m.b, m.c} {
+			node.set(ailment{keys: unavailable(errcode.NoSpace)})
+			time.AfterFunc(90*time.Second, func() { node.set(ailment{}) })
 		}
 
-		m.a.expect(t, "/db", len(clients))
+		expectKind(t, "first write", call(t.Context(), c), client.ErrNotDone)
+		mustSucceed(t, call(t.Context(), c))
 	})
 }
 
@@ -120,6 +131,5 @@ func TestNoSpaceDoesNotSettleLostAttempt(t *testing.T) {
 		m.b.set(ailment{keys: unavailable(errcode.NoSpace)})
 
 		expectKind(t, "add", callAdd(t.Context(), c), client.ErrUnknown)
-		m.b.expect(t, "/db", 1)
 	})
 }

@@ -1068,7 +1068,6 @@ class Answer {
 
 	/** Whether the request may be sent again after this answer, which is no success. */
 	get allowsAnother() {
-		if (this.isFull && !isRead(this.request)) return false
 		const lasts = this.code ? this.code === "unsupported" : this.request.needsUpgrade
 		if (lasts && this.status === 503 && !this.request.idempotencyKey) return false
 		return !this.isRefusal && (this.hadNoEffect || mayRepeat(this.request))
@@ -1592,7 +1591,7 @@ class Nodes {
 				...(!mayRepeat(request) && withoutResend(body)),
 			}))
 			endpoint.noteResponse(response)
-			const status = response.type === "opaqueredirect" ? 303 : response.status
+			const status = statusOf(response)
 			if (isMisleading(response) && ![getReady.path, getRing.path].includes(path)) throw new Error("the response is from a proxy, not from a node")
 			this.#balancer.hasConnected = true
 			const more = { headers: response.headers, repeated }
@@ -1993,6 +1992,17 @@ function isMisleading({ ok, status, headers }) {
 	const isBusy = kind.startsWith("text/plain") && headers.has("Retry-After") // an older node
 	const isOfNode = headers.has("DHT-Served-By") || headers.has("DHT-Error") || kind.startsWith(ndjson) || isBusy
 	return !isOfNode && (ok || status === 304 || status === 503)
+}
+
+/**
+ * Returns the status that a response stands for.
+ * @param {Response} response
+ */
+function statusOf({ type, status, headers }) {
+	if (type === "opaqueredirect") return 303
+	// A node says this when it closes a Go client's connection, which a proxy may share.
+	const isDismissal = status === 408 && headers.get("DHT-Error") === "unavailable"
+	return isDismissal ? 503 : status
 }
 
 /**

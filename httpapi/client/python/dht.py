@@ -1238,8 +1238,6 @@ class _Answer(NamedTuple):
 
     def allows_another(self, request: _Request) -> bool:
         """Reports whether the request may be sent again after this answer, which is no success."""
-        if self.is_full() and self.sent and not request.is_read():
-            return False
         needs_upgrade = self.code() == "unsupported" if self.code() else request.needs_upgrade
         if needs_upgrade and self.status == HTTPStatus.SERVICE_UNAVAILABLE and not request.idempotency_key:
             return False
@@ -1380,6 +1378,14 @@ class _Nodes:
         self._cluster = "" if len(self._addresses) > 1 else "*"
         self._may_move = True  # If all nodes are in another cluster, requests go there.
         self._levels: dict[str, tuple[_Level, _Stopwatch]] = {}  # by cluster; copies share them
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        if "balancer" not in state:  # It was pickled by 0.15.0 or earlier.
+            self.balancer = _Balancer(self._addresses, self.network.for_probes())
+            self.balancer.has_connected = state["_reached"]
+            self.is_of_lock = False
+            self._is_hurried = False
 
     def __str__(self) -> str:
         scheme = "https" if self.network.tls else "http"
@@ -1993,6 +1999,8 @@ class _Response:
                 self._left = int(length) if length.isdecimal() else math.inf
         closes = "close" in headers.get("connection", "").lower() or self.status == _TOO_LARGE
         self.keeps_connection = is_persistent and not closes
+        if self.status == _DISMISSED and headers.get("dht-error") == "unavailable":
+            self.status = HTTPStatus.SERVICE_UNAVAILABLE.value
         self.endpoint.note_response(self.status, headers)
 
     def is_misleading(self) -> bool:
@@ -2390,6 +2398,7 @@ _PLAIN_KEY = re.compile(r"[\w-][\w.-]*(?:/[\w-][\w.-]*)*", re.ASCII)  # needs no
 _ATOMIC = "/db?atomic"
 _GET_RING = _Request("GET", "/dht/ring", {"Accept": "application/json"})
 _GET_READY = _Request("GET", "/readyz")
+_DISMISSED = 408  # stands for 503 when a node closes a Go client's connection, which a proxy may share
 _NO_QUORUM = "nodes_missing"  # the code by which a node says so
 _ABORTED = HTTPStatus.PRECONDITION_FAILED, HTTPStatus.CONFLICT  # A line of a transaction has failed.
 _IDEMPOTENCY_LEVEL = 5  # the feature level that brings transactions and idempotency keys

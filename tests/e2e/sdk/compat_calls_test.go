@@ -95,6 +95,17 @@ func (c correction) explains(call, today string) bool {
 	return regexp.MustCompile(c.call).MatchString(call) && regexp.MustCompile(c.today).MatchString(today)
 }
 
+// A job in a queue may hold a Table that was pickled before the workers were upgraded.
+func TestPythonUsesTablePickledByLastRelease(t *testing.T) {
+	t.Parallel()
+	releases := releasedClients(t)
+	env := []string{"DHT_ADDR=" + harness.Start(t, "peer1", "--partitions", "4").Address()}
+
+	pickled := runScript(t, releases[len(releases)-1].folder, env, "pickled.py")
+
+	runScript(t, currentClients(t), env, "pickled.py", string(pickled))
+}
+
 // release is a folder with the dht.py and dht.mjs of a commit.
 type release struct{ commit, folder string }
 

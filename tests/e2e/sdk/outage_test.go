@@ -79,9 +79,15 @@ var outageRules = []outageRule{
 	},
 	{name: "refusal ends waiting watch", script: oldState + quorumLost + "|401", steps: "follow fails TableError", attempts: "a b"},
 
-	{name: "no space is final", script: "503:no_space|200 42", steps: "add fails TableError", attempts: "a1"},
-	{name: "no space is final for put", script: "503:no_space|200", steps: "put fails TableError", attempts: "a"},
-	{name: "no space settles no lost write", script: "BREAK|503:no_space|200 42", steps: "add fails Unknown", attempts: "a1 b1"},
+	{name: "no space is waited out", script: "503:no_space|200|503:no_space|200 42", steps: "put, add shows 42", attempts: "a b [ab]1 [ab]1"},
+	{name: "no space is final", clients: "go cli", alone: true, script: "503:no_space|200 42", steps: "add fails TableError", attempts: "a1"},
+	{name: "no space has no effect", script: "503:no_space|403", steps: "add fails TableError", attempts: "a1 b1"},
+	{name: "no space settles no lost write", script: "BREAK|503:no_space|403", steps: "add fails Unknown", attempts: "a1 b1 [ab]1"},
+
+	// A proxy may pass on the dismissal that was meant for a Go client.
+	{name: "dismissed write goes on", script: "408:unavailable|200", steps: "put", attempts: "a [ab]"},
+	{name: "dismissal settles no write", script: "408:unavailable|403", steps: "add fails Unknown", attempts: "a1 b1"},
+
 	{name: "write follows empty restart", alone: true, script: "200 42", steps: "add, restart a, add", attempts: "a1 a2"},
 	{name: "write follows empty restart of all", script: "200 42", steps: "add, restart ab, add", attempts: "a1 [ab]2"},
 	{name: "refused write goes on", script: "200", steps: "put, stop, put", attempts: "a b"},
@@ -104,9 +110,6 @@ func TestSDKOutlivesMachine(t *testing.T) {
 	t.Parallel()
 	const stagger = 150 * time.Millisecond // if all began at once, the load would make healthy nodes look silent
 	inEachLanguage(t, everyClient, nil, func(t *testing.T, d *driver) {
-		// While a driver starts, calls would pile up. Whether this one succeeds does not matter.
-		d.do(t, newFakeCluster(t, "200 v").target(), "get", outageCalls["get"])
-
 		var running sync.WaitGroup
 		for _, rule := range outageRules {
 			if slices.Contains(strings.Fields(cmp.Or(rule.clients, everyClient)), d.language) {
