@@ -55,6 +55,7 @@ var outageRules = []outageRule{
 
 	// All else is waited for.
 	{name: "plain write stays", script: "FREEZESLOW200", steps: "put", attempts: "a"},
+	{name: "waiting write stays", clients: allLanguages, script: "FREEZESLOW200", steps: "put/waiting", attempts: "a"},
 	{name: "only address stays", alone: true, script: "FREEZESLOW200 new", steps: "get shows new", attempts: "a"},
 	{name: "slow node keeps its call", script: "SLOW200 new", steps: "get shows new, probed", attempts: "a"},
 
@@ -93,7 +94,7 @@ var outageRules = []outageRule{
 	{name: "refused write goes on", script: "200", steps: "put, stop, put", attempts: "a b"},
 }
 
-// outageCalls has the arguments of each call in a step.
+// outageCalls has the arguments of each call in a step. A slash sets a variant off from its method.
 var outageCalls = map[string]args{
 	"get":    {"key": "k"},
 	"put":    {"key": "k", "value": "v"},
@@ -103,6 +104,8 @@ var outageCalls = map[string]args{
 	"lock":   {"key": "k", "ttl": 3600},
 	"keys":   {"prefix": ""},
 	"follow": {"prefix": ""},
+
+	"put/waiting": {"key": "k", "value": "v", "absent": true, "wait": 30},
 }
 
 // TestSDKOutlivesMachine holds all clients to outageRules. The rules mostly wait for timers, so they overlap.
@@ -192,7 +195,8 @@ func (o *outage) step(step string) {
 
 func (o *outage) call(name, outcome string) {
 	how, want, _ := strings.Cut(outcome, " ")
-	c := o.driver.start(o.t, o.dst, name, outageCalls[name])
+	method, _, _ := strings.Cut(name, "/")
+	c := o.driver.start(o.t, o.dst, method, outageCalls[name])
 	result, end := c.next(o.t)
 	for ; result != ""; result, end = c.next(o.t) {
 		if how == "shows" && strings.Contains(result, want) {
