@@ -208,3 +208,31 @@ func TestSaturatedNodeIsNotBypassed(t *testing.T) {
 		}
 	}
 }
+
+// A peer that restarts forgets its complaint.
+func TestOneComplaintUpholdsAVerdict(t *testing.T) {
+	complains := behavior{report: Report{BadPath: true}}
+	c := newCluster(2)
+	c.run(time.Second, complains, complains)
+
+	c.run(10*time.Second, complains)
+
+	if !c.IsSlow() {
+		t.Error("the node no longer counts as slow")
+	}
+}
+
+// A node that the peer has not reached again yet would blame the link.
+func TestNobodyVouchesForAPeerThatHasJustReturned(t *testing.T) {
+	c := newCluster(2)
+	c.run(10*time.Second, behavior{mute: true})
+
+	c.run(time.Second)
+	atOnce := c.peers[0].CanVouchFor(c.now)
+	c.run(c.thresholds.SlowTimeout)
+	later := c.peers[0].CanVouchFor(c.now)
+
+	if atOnce || !later {
+		t.Errorf("vouches at once: %v; later: %v", atOnce, later)
+	}
+}

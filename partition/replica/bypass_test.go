@@ -223,3 +223,40 @@ func TestBypassedNodeKnowsWhenItHasCaughtUp(t *testing.T) {
 		t.Errorf("it has the log %+v, want entry %d and no role in %+v", log, missed, w.raft.latest().Table)
 	}
 }
+
+// A node that has restarted is ready only when it leads its partitions again.
+func TestTransferToBypassedNodeDelaysNoHandover(t *testing.T) {
+	w := runningWorld(t, "---", 3)
+	w.bypass(t, 3)
+	w.chunkTime = time.Minute
+	w.isolate(w.node(3), 10*time.Second)
+	w.runFor(t, 12*time.Second)
+	if w.node(1).core.replica(0).primary.progress(3).transfer == nil {
+		t.Fatal("the bypassed node gets no transfer")
+	}
+
+	m := w.raft.next()
+	m.Table[0].Target = []partition.NodeID{2, 1, 3}
+	w.raft.maps = append(w.raft.maps, m)
+	w.runFor(t, 2*time.Second)
+
+	if row := w.raft.latest().Table[0]; row.Primary != 2 {
+		t.Errorf("node 2 does not lead: %+v", row)
+	}
+}
+
+func TestStopGivesUpOnBypassedNodeThatCannotCatchUp(t *testing.T) {
+	w := runningWorld(t, "---", 3)
+	w.bypass(t, 3)
+	w.node(3).hungUntil = w.now + time.Hour
+	w.runFor(t, 2*time.Second)
+	n := w.node(2)
+	n.dead = true // so that it is not started again
+
+	n.stop(time.Minute)
+	w.runFor(t, n.config().AckTimeout+time.Second)
+
+	if n.core != nil {
+		t.Errorf("the node still waits: %+v", w.raft.latest().Table[0])
+	}
+}

@@ -240,7 +240,9 @@ func (pr *progress) becomeReplicating(seq partition.Seq) {
 }
 
 // isCatchingUp reports whether the replica is a learner that will be in sync after its transfer.
-func (pr *progress) isCatchingUp() bool { return pr.transfer != nil && !pr.inSync() && !pr.hasFailed() }
+func (pr *progress) isCatchingUp() bool {
+	return pr.transfer != nil && !pr.inSync() && !pr.hasFailed() && !pr.staysOut()
+}
 
 // isFullLearner reports whether the replica must be sent nothing: its disk is full, and no write waits for it.
 func (pr *progress) isFullLearner() bool {

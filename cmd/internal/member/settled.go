@@ -55,11 +55,15 @@ func involvesUnavailable(v health.View, row *partition.Row) bool {
 }
 
 // ownRoleSettled reports whether the node has the role that the row's target gives it. It may also be primary in place
-// of an unavailable peer.
+// of an unavailable peer, or follow outside the target: such a replica is kept until all of the target is in sync.
 func ownRoleSettled(v health.View, row *partition.Row, id partition.NodeID) bool {
-	if slices.Contains(row.Target, id) != slices.Contains(row.InSync, id) {
+	if !slices.Contains(row.Target, id) {
+		return row.Primary != id
+	}
+	if !slices.Contains(row.InSync, id) {
 		return false
 	}
+
 	preferred := len(row.Target) > 0 && row.Target[0] == id
 	isPrimary := row.Primary == id
 	return preferred == isPrimary || isPrimary && len(row.Target) > 0 && v.IsUnavailable(row.Target[0])

@@ -25,6 +25,7 @@ func TestSettledFor(t *testing.T) {
 		{"another target is down, and this one is to hand over", partition.Row{Primary: 1, InSync: ids{1, 2}, Target: ids{2, 1, 3}}, false},
 		{"primary in place of a target that is down", partition.Row{Primary: 1, InSync: ids{1, 2}, Target: ids{3, 1, 2}}, true},
 		{"primary outside the target, in place of one that is down", partition.Row{Primary: 1, InSync: ids{1, 2}, Target: ids{3, 2}}, false},
+		{"an old replica that is kept for a target that is down", partition.Row{Primary: 2, InSync: ids{1, 2, 5}, Target: ids{2, 5, 3}}, true},
 		{"no live in-sync replica", partition.Row{Primary: 3, InSync: ids{3, 4}, Target: ids{1, 2}}, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

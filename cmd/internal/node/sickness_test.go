@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -84,6 +85,26 @@ func (c *cluster) expectSick(want status.Sickness, advice string, names ...strin
 	}
 }
 
+// expectAnnounced checks the cause that nodes give in the header DHT-Sick and in the metric dht_slow; "" for none.
+func (c *cluster) expectAnnounced(cause string, names ...string) {
+	c.t.Helper()
+	var want []string
+	if cause != "" {
+		want = []string{fmt.Sprintf("dht_slow{why=%q} 1", cause)}
+	}
+
+	for _, name := range names {
+		if got := c.send(name, "GET", "/db/missing", "").Header.Get("DHT-Sick"); got != cause {
+			c.t.Errorf("%s sends DHT-Sick %q, want %q", name, got, cause)
+		}
+		if got := raisedSlowMetric.FindAllString(c.send(name, "GET", "/metrics", "").Body, -1); !slices.Equal(got, want) {
+			c.t.Errorf("%s has the metrics %q, want %q", name, got, want)
+		}
+	}
+}
+
+var raisedSlowMetric = regexp.MustCompile(`dht_slow\{.*\} 1`)
+
 // flap stalls a node's network for a part of each period, until the test ends.
 func (c *cluster) flap(name string, down, period time.Duration) {
 	c.tasks.Go(func() {
@@ -112,8 +133,10 @@ func TestSickMachineIsBypassedAndNamed(t *testing.T) {
 
 				c.expectSick(status.Sickness{Node: w.sick, Cause: tt.cause, Bypassed: true}, tt.advice, w.healthy...)
 				c.expectNoSlowerThan(50*time.Millisecond, 20*time.Second, w.healthy...)
+				c.expectAnnounced(tt.cause, w.sick)
+				c.expectAnnounced("", w.healthy...)
 				if err := c.node(w.sick).Ready(); err != nil || c.isLeader(w.sick) {
-					t.Errorf("the sick node leads Raft: %v; is not ready: %v", c.isLeader(w.sick), err)
+					c.t.Errorf("the sick node leads Raft: %v; is not ready: %v", c.isLeader(w.sick), err)
 				}
 			})
 		})
@@ -129,7 +152,7 @@ func TestHungWritesCostOneFailover(t *testing.T) {
 
 		c.expectSick(status.Sickness{Node: w.sick, Cause: "disk", Bypassed: true}, "iostat", w.healthy...)
 		if c.isLeader(w.sick) {
-			t.Error("the node still leads Raft")
+			c.t.Error("the node still leads Raft")
 		}
 		time.Sleep(2 * time.Second)
 	})
@@ -150,14 +173,14 @@ func TestHungReadsCostOneFailoverAndEndTheNode(t *testing.T) {
 			c.expect(key, large, w.healthy...)
 		}
 		if took := time.Since(begin); took > failoverTime {
-			t.Errorf("the reads took %v of simulated time", took)
+			c.t.Errorf("the reads took %v of simulated time", took)
 		}
 
 		select {
 		case <-c.node(w.sick).Done():
-			expectWords(t, c.node(w.sick).Wait(), "a read", "the disk hangs")
+			expectWords(c.t, c.node(w.sick).Wait(), "a read", "the disk hangs")
 		case <-time.After(bypassedWithin):
-			t.Error("the node lives on")
+			c.t.Error("the node lives on")
 		}
 		w.disk(w.sick).readTime.Store(0)
 		time.Sleep(20 * time.Second)
@@ -188,8 +211,34 @@ func TestPartialPartitionIsRoutedAroundAndNamed(t *testing.T) {
 
 		c.expectNoSlowerThan(50*time.Millisecond, 10*time.Second, w.names...)
 		c.expectSick(status.Sickness{Node: min(w.sick, other), Peer: max(w.sick, other), Cause: "link"}, "firewalls", w.names...)
+		c.expectAnnounced("link", w.sick, other)
+
 		heal()
 		c.awaitOneMap(w.names)
+		c.expectAnnounced("", w.names...)
+	})
+}
+
+// Only a complains: at each of the other nodes, the two links differ too little.
+func TestOneComplaintIsOnlyANote(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		names := []string{"a", "b", "c"}
+		c.startCluster(names...)
+		time.Sleep(longRunning)
+
+		c.net.delay("b:1", "a:1", 400*time.Millisecond)
+		c.net.delay("b:1", "c:1", 120*time.Millisecond)
+		c.net.delay("a:1", "c:1", 30*time.Millisecond)
+		time.Sleep(bypassedWithin)
+
+		for _, name := range names {
+			s := c.status(name)
+			if s.Health != status.Healthy || len(s.Sick) > 0 {
+				c.t.Errorf("%s says %s, %+v and %q", name, s.Health, s.Sick, s.Reasons)
+			}
+			expectWords(c.t, s.Notes, "b seems slow")
+		}
+		c.expectAnnounced("", names...)
 	})
 }
 
@@ -198,6 +247,7 @@ func TestRollingRestartGoesOnBesideSickNode(t *testing.T) {
 	runWard(t, func(c *cluster, w ward) {
 		c.flap(w.sick, 600*time.Millisecond, 2*time.Second)
 		c.slowestRequest(bypassedWithin, w.healthy...)
+		c.expectSick(status.Sickness{Node: w.sick, Cause: "network", Bypassed: true}, "packet loss", w.healthy...)
 
 		for _, name := range w.names {
 			others := slices.DeleteFunc(slices.Clone(w.names), func(other string) bool { return other == name })
@@ -210,5 +260,25 @@ func TestRollingRestartGoesOnBesideSickNode(t *testing.T) {
 			}
 			load.Wait()
 		}
+	})
+}
+
+// The replicas that the joins have moved also stay where they were, until the sick node is in sync again.
+func TestMembershipChangesGoOnBesideSickNode(t *testing.T) {
+	runWard(t, func(c *cluster, w ward) {
+		c.flap(w.sick, 600*time.Millisecond, 2*time.Second)
+		time.Sleep(bypassedWithin)
+
+		c.startAll("d", "e")
+		c.joinFirst([]string{w.healthy[0], "d", "e"})
+		time.Sleep(bypassedWithin)
+		for _, name := range w.healthy {
+			w.kill([]string{name})(name)
+			c.eventually(10*time.Second, name+" is ready", c.node(name).Ready)
+		}
+
+		c.leave("e")
+		c.leave(w.sick)
+		c.awaitOneMap(append(w.healthy, "d"))
 	})
 }
