@@ -86,7 +86,13 @@ func (c *Credentials) acceptConfig(hello *tls.ClientHelloInfo) *tls.Config {
 	if slices.Contains(hello.SupportedProtos, strictProtocol) {
 		return c.tlsConfig(keys)
 	}
-	return c.tlsConfig(c.reading(keys))
+
+	keys = c.reading(keys)
+	config := c.tlsConfig(keys)
+	if len(keys.ignored) > 0 {
+		c.legacy.awaitProof(config)
+	}
+	return config
 }
 
 // verifyPeer fails unless keys accept the other side of a handshake.

@@ -79,6 +79,22 @@ func describeComments(path string, comments, secrets []secretLine) Comments {
 type legacyState struct {
 	accepted    atomic.Bool
 	lastRefusal atomic.Pointer[time.Time] // with ErrComment
+	unproved    atomic.Pointer[time.Time] // the last call of a legacy node; nil once one has proved a secret
+}
+
+// awaitProof suspects a legacy caller of running on a comment until its handshake succeeds. If it has another secret
+// below the comment, it refuses this node first, and never shows its own key. That refusal may also come only after the
+// second for which an empty node listens for its cluster.
+func (l *legacyState) awaitProof(config *tls.Config) {
+	l.unproved.Store(new(time.Now()))
+	verify := config.VerifyConnection
+	config.VerifyConnection = func(s tls.ConnectionState) error {
+		err := verify(s)
+		if err == nil {
+			l.unproved.Store(nil)
+		}
+		return err
+	}
 }
 
 // Comments returns the comments that the secrets have now.
@@ -100,13 +116,13 @@ func (c *Credentials) AcceptComments(accept bool) {
 // AcceptsComments returns what AcceptComments has set.
 func (c *Credentials) AcceptsComments() bool { return c != nil && c.legacy.accepted.Load() }
 
-// HasRefusedComment reports whether a peer was refused with ErrComment within that time.
+// HasRefusedComment reports whether a peer was refused with ErrComment within that time, or probably would have been.
 func (c *Credentials) HasRefusedComment(within time.Duration) bool {
 	if c == nil {
 		return false
 	}
-	last := c.legacy.lastRefusal.Load()
-	return last != nil && time.Since(*last) < within
+	isRecent := func(at *time.Time) bool { return at != nil && time.Since(*at) < within }
+	return isRecent(c.legacy.lastRefusal.Load()) || isRecent(c.legacy.unproved.Load())
 }
 
 // reading returns the reading of keys that is in effect.

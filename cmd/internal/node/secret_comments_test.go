@@ -174,6 +174,26 @@ func TestCommentIsRetiredByReplacementOfDeadNode(t *testing.T) {
 	})
 }
 
+// If it were ready, a rolling upgrade of nodes without data directories would go on, and lose all keys.
+func TestEmptyNodeDoesNotServeBesideClusterOnComment(t *testing.T) {
+	t.Parallel()
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := startCommented(c, dir, sharedSecret, sharedSecret, otherSecret)
+		empty := m.names[2]
+		c.put(empty, "k", "v")
+		m.shutDown(empty)
+
+		c.open(empty, func(cfg *Config) { cfg.SecretFile = m.secretFile(empty) })
+		time.Sleep(3 * bootstrapDelay)
+		c.expectErrorWithin(0, "ready", c.node(empty).Ready, "comment")
+
+		m.writeSecret(empty, sharedSecret)
+		c.awaitReady(c.node(empty))
+		c.expect("k", "v", empty)
+	})
+}
+
 // A file without another line leaves no choice. The first step of a rotation must not split that cluster.
 func TestCommentAloneIsRotatedAway(t *testing.T) {
 	t.Parallel()
