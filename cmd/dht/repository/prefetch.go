@@ -16,13 +16,18 @@ const maxPrefetchBytes = 1 << 20
 type prefetcher struct {
 	objstore.Store
 	upcoming []*manifest
-	started  map[string]func() ([]byte, error) // by name
+	started  map[string]<-chan fetched // by name
 	fetching sync.WaitGroup
+}
+
+type fetched struct {
+	data []byte
+	err  error
 }
 
 // newPrefetcher returns a prefetcher. The caller waits for fetching in the end.
 func newPrefetcher(store objstore.Store, points []*manifest) *prefetcher {
-	return &prefetcher{Store: store, upcoming: points, started: make(map[string]func() ([]byte, error))}
+	return &prefetcher{Store: store, upcoming: points, started: make(map[string]<-chan fetched)}
 }
 
 // Get implements objstore.Store.
@@ -30,9 +35,7 @@ func (p *prefetcher) Get(ctx context.Context, name string) (io.ReadCloser, error
 	for ; len(p.upcoming) > 0 && len(p.started) < maxRequests; p.upcoming = p.upcoming[1:] {
 		next := p.upcoming[0]
 		if next.Data.Size < maxPrefetchBytes {
-			fetch := sync.OnceValues(func() ([]byte, error) { return readObject(ctx, p.Store, next.ID+dataExt, maxPrefetchBytes) })
-			p.started[next.ID+dataExt] = fetch
-			p.fetching.Go(func() { _, _ = fetch() }) // the second call gets the result
+			p.start(ctx, next.ID+dataExt)
 		}
 	}
 	fetch := p.started[name]
@@ -40,8 +43,17 @@ func (p *prefetcher) Get(ctx context.Context, name string) (io.ReadCloser, error
 		return p.Store.Get(ctx, name)
 	}
 	delete(p.started, name)
-	data, err := fetch()
-	return io.NopCloser(bytes.NewReader(data)), err
+	result := <-fetch
+	return io.NopCloser(bytes.NewReader(result.data)), result.err
+}
+
+func (p *prefetcher) start(ctx context.Context, name string) {
+	result := make(chan fetched, 1)
+	p.started[name] = result
+	p.fetching.Go(func() {
+		data, err := readObject(ctx, p.Store, name, maxPrefetchBytes)
+		result <- fetched{data, err}
+	})
 }
 
 // readEach calls read for each point in turn. read must get that point's data from the given reader. progress may be nil.
