@@ -38,6 +38,7 @@ type CutOptions struct {
 // nodes' disks, so close it soon.
 type Cut struct {
 	Cluster    string
+	Label      string // the cluster label of the node that has opened it, or ""
 	Partitions int
 	Time       time.Time // just after it was opened, by this machine's clock
 	Left       bool      // as in OpenedBackup
@@ -104,6 +105,7 @@ func (cut *Cut) open(ctx context.Context, node *Client, since string, incrementa
 	if err != nil {
 		return err
 	}
+	cut.Label = node.fence.current()
 	cut.opened = openedCut{}
 	post := call{method: http.MethodPost, path: "/dht/backup"}
 	older := l.memberBelow(partition.IncrementLevel)

@@ -24,10 +24,17 @@ func (f *labelFence) learn(path string, response http.Header) {
 
 // apply adds the label to a request, if that goes to a discovered address.
 func (f *labelFence) apply(address string, request http.Header) {
-	label := f.label.Load()
-	if label != nil && *label != "" && f.covers(address) {
-		request.Set(labelHeader, *label)
+	if label := f.current(); label != "" && f.covers(address) {
+		request.Set(labelHeader, label)
 	}
+}
+
+// current returns the label that was learnt last, or "".
+func (f *labelFence) current() string {
+	if label := f.label.Load(); label != nil {
+		return *label
+	}
+	return ""
 }
 
 func (f *labelFence) covers(address string) bool { return !hasAddress(f.given, address) }

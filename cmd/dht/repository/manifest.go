@@ -38,6 +38,8 @@ type manifest struct {
 	Position string `json:"position,omitempty"`
 	// PiecesSize is like EarlierSize, which leaves them out, for the pieces of a point's chain.
 	PiecesSize int64 `json:"pieces_size,omitempty"`
+	// Labels has the cluster labels of this point and all earlier ones (label.go).
+	Labels []string `json:"labels,omitempty"`
 	// Fill is set in a piece.
 	Fill *fillState `json:"fill,omitempty"`
 }

@@ -20,7 +20,7 @@ const (
 	maxChainAge = 7 * 24 * time.Hour
 )
 
-// ErrMismatch means that the repository belongs to another cluster or prefix.
+// ErrMismatch means that the repository belongs to another cluster, deployment or prefix.
 var ErrMismatch = errors.New("nothing was added")
 
 // plan is what the repository's contents mean for its next point.
@@ -165,8 +165,10 @@ func (c chain) hasEnded(now time.Time) bool {
 // checkCluster keeps a wrong address, or an empty cluster in the place of a lost one, from becoming the latest point.
 func (p *plan) checkCluster(cut *client.Cut) error {
 	switch {
-	case p.latest == nil || p.latest.Cluster == cut.Cluster:
+	case p.latest == nil:
 		return nil
+	case p.latest.Cluster == cut.Cluster:
+		return p.checkLabel(cut)
 	case cut.Left:
 		return fmt.Errorf("%w: this node has left its cluster, and has only the keys that it kept: name a member with --addr", ErrMismatch)
 	case !p.Full:
@@ -178,7 +180,10 @@ func (p *plan) checkCluster(cut *client.Cut) error {
 }
 
 func (p *plan) manifestFor(cut *client.Cut) *manifest {
-	return &manifest{Format: firstFormat, Cluster: cut.Cluster, Prefix: []byte(p.Prefix), Partitions: cut.Partitions, Position: cut.Position}
+	return &manifest{
+		Format: firstFormat, Cluster: cut.Cluster, Labels: p.labelsWith(cut.Label),
+		Prefix: []byte(p.Prefix), Partitions: cut.Partitions, Position: cut.Position,
+	}
 }
 
 // pointFor returns the point that a cut becomes, and its manifest, both without what only the data can tell.
