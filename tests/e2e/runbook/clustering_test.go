@@ -3,6 +3,7 @@
 package runbook_test
 
 import (
+	"fmt"
 	"testing"
 
 	"pipelinedht/tests/harness"
@@ -38,6 +39,57 @@ func TestRestartWholeCluster(t *testing.T) {
 		p.startNodes()
 		p.awaitSettled()
 	}
+
+	p.audit()
+}
+
+func TestChangeAllAddresses(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 2})
+	p.shop.pause()
+
+	for _, n := range p.nodes {
+		n.stop()
+		n.takeNewAddress()
+	}
+	p.startNodes()
+	p.awaitSettled()
+
+	p.shop.connect(p.deployment)
+	p.backup.stop()
+	p.backup.env["DHT_ADDR"] = p.nodes[0].address
+	p.backup.start()
+
+	p.audit()
+}
+
+// The merged keys keep their versions, which are older than the last point. The next increment must have them anyway.
+func TestMergeClusters(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 2})
+	other := *p.deployment
+	other.nodes = []*node{p.addNode(), p.addNode()}
+	for _, n := range other.nodes {
+		n.env["DHT_BOOTSTRAP_EXPECT"] = "peer4,peer5"
+	}
+	other.startNodes()
+	other.awaitSettled()
+
+	p.shop.pause()
+	for i := range partitions {
+		for _, key := range []string{catalogKey(i), fmt.Sprint("shop/branch/", i)} {
+			other.run("put", key, "merged")
+			p.shop.acknowledged[key] = "merged"
+		}
+	}
+	must(t, p.shop.put(catalogKey(0), "the later write"))
+	p.shop.resume()
+	p.awaitPoint()
+
+	for _, n := range other.nodes {
+		p.run("join", "--addr", n.address, p.nodes[0].address)
+	}
+	p.awaitSettled()
 
 	p.audit()
 }
@@ -83,6 +135,13 @@ func TestDrillBesideProduction(t *testing.T) {
 	p.roll(p.nodes[1:2], copyNode)
 	drill.startNodes()
 	restore.awaitLog("0 failed")
+
+	// A cloned backup service gets the repository's lock while production's restarts, and its unit tries again.
+	p.backup.stop()
+	for range 2 {
+		harness.ExpectExit(t, drill.try("backup", p.repository), harness.ExitFailure, "may be a drill")
+	}
+	p.backup.start()
 	destroy(drill.nodes...)
 
 	p.awaitSettled()

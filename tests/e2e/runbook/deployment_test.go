@@ -36,20 +36,26 @@ type node struct {
 
 // addNode configures the next node, and does not start it.
 func (d *deployment) addNode() *node {
-	port := strconv.Itoa(harness.FreePort(d.t))
 	n := &node{
 		name:    fmt.Sprint("peer", len(d.nodes)+1),
-		address: "127.0.0.1:" + port,
 		dataDir: filepath.Join(harness.Dir(d.t, d.label), "data"),
 	}
 	n.unit = newUnit(d.t, n.name, map[string]string{
-		"DHT_NAME": n.name, "DHT_HOST": "127.0.0.1", "DHT_PORT": port, "DHT_DATA_DIR": n.dataDir,
+		"DHT_NAME": n.name, "DHT_HOST": "127.0.0.1", "DHT_DATA_DIR": n.dataDir,
 		"DHT_BOOTSTRAP_EXPECT": "peer1,peer2,peer3", "DHT_CLUSTER_LABEL": d.label,
 		"DHT_SECRET_FILE": d.secretFile, "DHT_TOKENS": d.tokens.Path,
 		"DHT_PARTITIONS": strconv.Itoa(partitions), "DHT_REPLICAS": strconv.Itoa(d.replicas),
 	}, "serve")
+	n.takeNewAddress()
 	d.nodes = append(d.nodes, n)
 	return n
+}
+
+// takeNewAddress takes effect at the node's next start.
+func (n *node) takeNewAddress() {
+	port := strconv.Itoa(harness.FreePort(n.t))
+	n.env["DHT_PORT"] = port
+	n.address = "127.0.0.1:" + port
 }
 
 // startNodes starts all nodes that are stopped, with the founders in DHT_JOIN.

@@ -56,6 +56,30 @@ func TestAllReplicasDestroyed(t *testing.T) {
 	p.audit()
 }
 
+// The backup service has saved the emptied partitions by the time that their keys come back.
+func TestNodeReturnsAfterItsDataWasGivenUp(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 1})
+	p.shop.pause()
+
+	lost := p.nodes[2]
+	lost.powerOff()
+	p.awaitOutput("--lose-data", "status")
+	p.run("forget", lost.name, "--lose-data", "--yes")
+	for i := range catalogItems / 4 {
+		must(t, p.shop.put(catalogKey(i), "the later write"))
+	}
+	p.awaitPoint()
+
+	lost.start()
+	p.awaitOutput("removed", "ready", "--addr", lost.address)
+	p.run("leave", "--addr", lost.address)
+	p.run("join", "--addr", lost.address, p.nodes[0].address)
+	p.awaitSettled()
+
+	p.audit()
+}
+
 // The units start the lost nodes empty, and the backup service keeps trying.
 func TestQuorumLoss(t *testing.T) {
 	t.Parallel()
