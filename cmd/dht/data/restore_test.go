@@ -199,3 +199,16 @@ func TestKeepSparesTheChainOfARunningRestore(t *testing.T) {
 	expectMessages(t, expireOnce(), cli.ExitOK)
 	expectMessages(t, expire(), cli.ExitOK, "old point")
 }
+
+func TestRestoreReplacesTheValuesOfAnEarlierPoint(t *testing.T) {
+	n, dir := dht.StartNode(t, nil, "--partitions", "1"), t.TempDir()
+	spare := dht.StartNode(t, nil, "--partitions", "1")
+	runAll(t, n, "put a "+strings.Repeat("v", 32<<10)) // so that the versions of later keys are compared
+
+	for _, value := range []string{"old", "new"} {
+		runAll(t, n, "put k "+value, "backup "+dir)
+		runAll(t, spare, "restore "+dir)
+	}
+
+	expectMessages(t, spare.Run(t, "", "get", "k"), cli.ExitOK, "new")
+}

@@ -103,3 +103,16 @@ func TestPointsGoOnWhileKeepReadsChainBack(t *testing.T) {
 	w.writer.MaxVerifyWait = 0
 	w.expectExpires(time.Second, 1)
 }
+
+func TestKeepDoesNotTrustTheReadBackOfAnEarlierChain(t *testing.T) {
+	w := newWorld(t)
+	verified := w.grow("fF")
+	w.writer.startVerifying(t.Context(), chain{w.expectWhole()[1]})
+	<-w.writer.verifying.done
+	w.flip(w.grow("F").ID + dataExt)
+
+	_, err := w.writer.Expire(t.Context(), time.Second)
+
+	expectError(t, err, "the older chains stay")
+	w.expectRestores(verified.Point, "")
+}

@@ -220,3 +220,14 @@ func TestChainOutgrowsFourDigits(t *testing.T) {
 		t.Errorf("got %v, %v", points, err)
 	}
 }
+
+// A repository without a point does not belong to a prefix yet.
+func TestPiecesOfAnotherPrefixAreNotResumed(t *testing.T) {
+	w := newWorld(t)
+	w.fillHalf(AddOptions{Prefix: "users/"})
+
+	must(t, w.fill(AddOptions{}))
+	w.grow("f")
+
+	w.expectWhole()
+}
