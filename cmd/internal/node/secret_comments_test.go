@@ -184,12 +184,12 @@ func TestEmptyNodeDoesNotServeBesideClusterOnComment(t *testing.T) {
 		c.put(empty, "k", "v")
 		m.shutDown(empty)
 
-		c.open(empty, func(cfg *Config) { cfg.SecretFile = m.secretFile(empty) })
+		c.open(empty, withSecrets(fileComment, otherSecret))
 		time.Sleep(3 * bootstrapDelay)
 		c.expectErrorWithin(0, "ready", c.node(empty).Ready, "comment")
 
-		m.writeSecret(empty, sharedSecret)
-		c.awaitReady(c.node(empty))
+		c.stop(empty)
+		c.start(empty, withSecrets(fileComment, sharedSecret))
 		c.expect("k", "v", empty)
 	})
 }
