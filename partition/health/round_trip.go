@@ -51,7 +51,8 @@ func (p *Peer) OnDropped(now Instant) {
 // recordOutage counts an unannounced outage as one strike, however long it lasts: requests wait for the peer only
 // until it has lost its roles. So one crash is no sickness, and a link that flaps is.
 func (p *Peer) recordOutage(now Instant) {
-	if p.stoppingSince == 0 {
+	wasUp := p.startedAt != 0 && p.heardAt > p.trips.outageAt
+	if wasUp && p.stoppingSince == 0 {
 		p.trips.outageAt = now
 		p.trips.delays.record(p.monitor.thresholds.SuspectTimeout)
 		p.trips.excess.record(p.monitor.thresholds.SuspectTimeout)

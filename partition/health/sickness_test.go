@@ -236,3 +236,21 @@ func TestNobodyVouchesForAPeerThatHasJustReturned(t *testing.T) {
 		t.Errorf("vouches at once: %v; later: %v", atOnce, later)
 	}
 }
+
+// A node that gets no heartbeats from this one loses its partitions first, and misses a probe only later.
+func TestOneOutageIsOneStrike(t *testing.T) {
+	c := newCluster(2)
+	p := c.peers[0]
+	c.run(3*time.Second, behavior{mute: true}) // it has not started yet
+
+	for strikes := 1; strikes <= strikesToBlame; strikes++ {
+		p.OnRestart(c.now)
+		c.run(4 * time.Second)
+		p.OnDropped(c.now)
+		c.run(4*time.Second, behavior{mute: true})
+
+		if got, want := p.HasBadPath(), strikes == strikesToBlame; got != want {
+			t.Fatalf("after %d outages: complains %v, want %v", strikes, got, want)
+		}
+	}
+}

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -20,7 +19,7 @@ func playCatchUp(seed uint64) (*world, error) {
 	w.raft.latest().Level = partition.CapacityLevel
 	w.chunkTime, w.maxCompacted = time.Duration(100+w.rng.IntN(900))*time.Millisecond, math.MaxInt
 	for _, n := range w.nodes {
-		n.core.cfg.WindowBytes, n.core.cfg.SlowTimeout = 30, time.Hour
+		n.core.cfg.WindowBytes = 30
 	}
 	w.windowBytes = 30
 	if err := w.settleWhileWritten(); err != nil {
@@ -84,7 +83,13 @@ func (w *world) disturbTransfers() error {
 
 // settleWhileWritten runs until the cluster is settled, and each partition has had entries since the call.
 func (w *world) settleWhileWritten() error {
-	for begin := w.now; w.now < begin+30*time.Second; {
+	limit := 30 * time.Second
+	hasCrashedThrice := func(n *simNode) bool { return n.life/2 >= 3 }
+	if slices.ContainsFunc(w.nodes, hasCrashedThrice) {
+		limit += maxSickTime
+	}
+
+	for begin := w.now; w.now < begin+limit; {
 		if err := w.runUntil(w.now + 100*time.Millisecond); err != nil {
 			return err
 		}
@@ -92,7 +97,7 @@ func (w *world) settleWhileWritten() error {
 			return nil
 		}
 	}
-	return errors.New("not settled after 30 s of writes")
+	return fmt.Errorf("not settled after %v of writes", limit)
 }
 
 func TestEveryHistoryCatchesUpWhileClientsWrite(t *testing.T) {
