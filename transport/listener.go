@@ -104,8 +104,14 @@ func (a *Accepted) sniff() error {
 		a.peeked = first
 		return nil
 	}
+
+	configFor := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		a.listener.handshakeMu.Unlock() // it may reload files, which other handshakes must not wait for
+		defer a.listener.handshakeMu.Lock()
+		return a.listener.configFor(hello)
+	}
 	raw := &rawConn{Conn: a.Conn, peeked: first}
-	s := &tlsConn{Conn: tls.Server(raw, &tls.Config{GetConfigForClient: a.listener.configFor}), raw: raw}
+	s := &tlsConn{Conn: tls.Server(raw, &tls.Config{GetConfigForClient: configFor}), raw: raw}
 	a.listener.handshakeMu.Lock()
 	raw.handshakeMu = &a.listener.handshakeMu
 	err := s.Handshake()
