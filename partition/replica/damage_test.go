@@ -156,3 +156,22 @@ func TestDamagedLastReplicaIsNotServedAsEmpty(t *testing.T) {
 		t.Errorf("proposed: %+v", r.Changes)
 	}
 }
+
+// The follower's old disk image has entries that were never committed, and so is as long as the primary's log.
+func TestRolledBackFollowerWithDivergedLogIsDropped(t *testing.T) {
+	had := partition.Position{
+		Last: partition.EntryID{Term: 7, Seq: 5}, LogStart: 1,
+		Terms: []partition.TermStart{{Term: 3, First: 1}, {Term: 7, First: 4}}, Commit: 4,
+	}
+	n := New(DefaultConfig(1, 1), map[partition.ID]partition.Position{0: had}, start)
+	n.SetMap(inSync(1, 2, 3), start)
+
+	later := start.Add(n.cfg.TakeoverDelay)
+	n.Receive(2, 1, &Report{Term: 10, Last: had.Last, Commit: 4}, later)
+	n.Receive(3, 1, &Report{Term: 10, Last: partition.EntryID{Term: 3, Seq: 6}, Commit: 3}, later)
+
+	changes := n.Ready().Changes
+	if len(changes) != 1 || !slices.Equal(changes[0].InSync, []partition.NodeID{1, 2}) {
+		t.Errorf("got the proposals %+v, want one without node 3", changes)
+	}
+}

@@ -157,7 +157,7 @@ func (pr *progress) onReport(m *Report) {
 		return
 	case pr.state != probing || isForOtherQuery:
 		return
-	case pr.inSync() && m.Last.Seq < p.log.Commit:
+	case pr.inSync() && p.isBeforeCommit(m.Last):
 		// The replica had these entries, so its disk was rolled back.
 		pr.onDamaged()
 		return
@@ -168,6 +168,13 @@ func (pr *progress) onReport(m *Report) {
 		pr.sendHeartbeat() // it has just started; get its lease without waiting for the next interval
 	}
 	pr.continueFrom(m)
+}
+
+// isBeforeCommit reports whether a log that ends at last lacks a committed entry. It may be long enough all the same,
+// with entries of an earlier term that were never committed.
+func (p *primary) isBeforeCommit(last partition.EntryID) bool {
+	committed, isKnown := p.log.IDAt(p.log.Commit)
+	return last.Seq < p.log.Commit || (isKnown && last.Term < committed.Term)
 }
 
 // continueFrom adopts the replica's reported position, and continues catch-up or recovery from there.
