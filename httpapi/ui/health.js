@@ -154,7 +154,7 @@ function describeState(peer, node) {
 	if (node && node.state !== "up") return node.state
 	if (isUnreachable(peer)) return "no answer"
 	if (node?.not_ready) return node.catching_up ? "catching up" : "not ready"
-	if (node?.slow) return `sick (${node.slow})`
+	if (node?.slow) return `up, sick (${node.slow})`
 	return node?.leader ? "up, leader" : node?.voter ? "up, voter" : "up"
 }
 

@@ -250,8 +250,6 @@ func formatState(n *status.NodeStatus) string {
 		return "catching up"
 	case n.State == status.NodeUp && n.NotReady != "":
 		return "not ready"
-	case n.State == status.NodeUp && n.Slow != "":
-		return "sick (" + n.Slow + ")"
 	}
 	return string(n.State)
 }
