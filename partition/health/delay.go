@@ -101,8 +101,12 @@ func (d *delays) judge(floor time.Duration, others func() []time.Duration) {
 	}
 
 	usual := others()
-	if len(usual) > 0 {
-		slices.Sort(usual)
-		d.isOutlier = delay > floor+delayFactor*usual[len(usual)/2]
+	if len(usual) == 0 {
+		return
 	}
+
+	slices.Sort(usual)
+	limit := floor + delayFactor*usual[len(usual)/2]
+	hasNewStrike := max(d.rounds[0], d.rounds[1]) > limit // old ones must not count just because the others' have expired
+	d.isOutlier = delay > limit && (d.isOutlier || hasNewStrike)
 }

@@ -254,3 +254,16 @@ func TestOneOutageIsOneStrike(t *testing.T) {
 		}
 	}
 }
+
+func TestNodeThatRecoversLastIsNotBlamedAfterwards(t *testing.T) {
+	c := newCluster(2)
+	slow := behavior{report: Report{Disk: bucketOf(700 * time.Millisecond)}}
+	c.store(20*time.Second, 700*time.Millisecond, 0, slow, slow)
+	c.store(10*time.Second, time.Millisecond, 0, slow, slow)
+
+	c.store(5*time.Second, time.Millisecond, 0)
+
+	if c.IsSlow() {
+		t.Error("the disk has been fast for 15 s, and now counts as slow")
+	}
+}

@@ -184,6 +184,11 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 	if err := w.runUntil(end - simQuiet); err != nil {
 		return err
 	}
+	if slices.ContainsFunc(w.nodes, (*simNode).isUnfit) { // a verdict may come some rounds after the last fault
+		if err := w.runUntil(end + maxSickTime); err != nil {
+			return err
+		}
+	}
 	if err := w.runQuiet(); err != nil {
 		return err
 	}
