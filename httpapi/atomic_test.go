@@ -46,6 +46,7 @@ func TestFailedLineGivesTransactionItsStatusAndCode(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("a", "70", 5)
 	f.table.set("text", "abc", 5)
+
 	for _, c := range []struct {
 		line   string
 		status int
@@ -60,6 +61,7 @@ func TestFailedLineGivesTransactionItsStatusAndCode(t *testing.T) {
 		a := f.atomically(t, writeM+"\n"+c.line)
 		a.expectCode(t, c.status, c.code)
 		a.expectHeader(t, errcode.LineHeader, "3")
+
 		var got []string
 		for text := range strings.Lines(a.body) {
 			result, err := record.ParseAnswer([]byte(text))
@@ -70,6 +72,7 @@ func TestFailedLineGivesTransactionItsStatusAndCode(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", c.line, got, want)
 		}
 	}
+
 	if !strings.Contains(f.do(t, "GET", "/metrics", "").body, `dht_transactions_total{outcome="failed"} 5`) {
 		t.Error("the metrics do not count five failed transactions")
 	}
@@ -102,6 +105,7 @@ func TestBadLineRefusesTransaction(t *testing.T) {
 		a.expectLine(t, c.status, "line 2: "+c.text)
 		a.expectHeader(t, errcode.LineHeader, "2")
 	}
+
 	f.expectValue(t, "m", "")
 }
 

@@ -36,6 +36,7 @@ func TestAuditLogNamesClientOfMembershipRequest(t *testing.T) {
 				t.Errorf("%s %s: the log has %q, want %q", c.method, c.path, text, c.words)
 			}
 		}
+
 		// A noisy client does not keep another one with the same token out of the log.
 		log.Reset()
 		for _, from := range []string{"192.0.2.1:1", "192.0.2.1:2", "192.0.2.2:1", "[2001:db8::1]:1"} {
@@ -45,11 +46,13 @@ func TestAuditLogNamesClientOfMembershipRequest(t *testing.T) {
 			r.RemoteAddr = from
 			f.server.ServeHTTP(httptest.NewRecorder(), r)
 		}
+
 		time.Sleep(time.Minute)
 		synctest.Wait() // the log writes in the background, too
 		if text := log.String(); strings.Count(text, "\n") != 4 || !strings.Contains(text, "from=192.0.2.2:1") || !strings.Contains(text, "lines=1\n") {
 			t.Errorf("of 4 requests from 3 machines the log says %s", text)
 		}
+
 		// Anonymous clients must not fill the disk with lines.
 		log.Reset()
 		for range 100 {

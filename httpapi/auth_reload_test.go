@@ -55,6 +55,7 @@ func TestTokensFileTruncationWidensNoPermission(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
+
 				fault := rewrite(whole[:strings.LastIndex(whole, "users/")])
 				if fault == nil || !strings.Contains(fault.Error(), "line 2") || !strings.Contains(fault.Error(), "newline") {
 					t.Errorf("got the fault %v, want the line and what to do", fault)
@@ -146,6 +147,7 @@ func TestTokensFileReloadsWithinASecond(t *testing.T) {
 			}
 		}
 		expect("at first", 200, leaked)
+
 		hash := strings.Repeat("0123456789abcdef", 4)
 		for _, c := range []struct {
 			what, text string
@@ -166,16 +168,19 @@ func TestTokensFileReloadsWithinASecond(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			f.do(t, "GET", "/db/a", "", web)
 			log.Reset()
+
 			if file.write(c.text); c.text == "none" {
 				os.Remove(file.path)
 			}
 			time.Sleep(1001 * time.Millisecond)
+
 			expect(c.what, 401, leaked)
 			expect(c.what, c.web, web)
 			fault := access.Fault()
 			if (fault != nil) != (c.fault != "") || fault != nil && !strings.Contains(fault.Error(), file.path+": "+c.fault) {
 				t.Errorf("%s: the fault is %v, want %q", c.what, fault, c.fault)
 			}
+
 			time.Sleep(2 * time.Second)
 			expect(c.what+", later", 401, leaked)
 			if n := strings.Count(log.String(), "cannot use a changed file"); n != min(len(c.fault), 1) {

@@ -161,6 +161,7 @@ func TestAuthEveryRouteNeedsItsPermission(t *testing.T) {
 		headers[name] = []string{"Authorization: Bearer " + token, "authorization: bearer " + token,
 			"Authorization: Basic " + basic("anna", token)}
 	}
+
 	// First all that is refused, which must change nothing.
 	for _, refused := range []bool{true, false} {
 		for _, c := range routeCases {
@@ -169,6 +170,7 @@ func TestAuthEveryRouteNeedsItsPermission(t *testing.T) {
 				if good == refused {
 					continue
 				}
+
 				want := 403
 				if name == "nobody" || name == "stranger" {
 					want = 401
@@ -184,6 +186,7 @@ func TestAuthEveryRouteNeedsItsPermission(t *testing.T) {
 				}
 			}
 		}
+
 		if refused {
 			f.table.mu.Lock()
 			if len(f.table.records) != 1 || f.table.ttls["a/k"] != 0 || f.cluster.left+f.cluster.recovered+len(f.cluster.forgot)+len(f.cluster.contacts)+
@@ -193,6 +196,7 @@ func TestAuthEveryRouteNeedsItsPermission(t *testing.T) {
 			f.table.mu.Unlock()
 		}
 	}
+
 	reference, err := os.ReadFile("../docs/reference/http.md")
 	if err != nil {
 		t.Fatal(err)
@@ -218,6 +222,7 @@ func TestAuthEachBatchLineNeedsItsPermission(t *testing.T) {
 {"op":"get","key":"b/k"}
 {"op":"delete","key":"b/k"}
 `
+
 	for name, want := range map[string]string{
 		"reader":  "403 200 403 403 403 403 403",
 		"writer":  "403 403 403 403 200 200 200",
@@ -232,6 +237,7 @@ func TestAuthEachBatchLineNeedsItsPermission(t *testing.T) {
 			t.Errorf("%s: got %v, want %s\n%s", name, got, want, a.body)
 		}
 	}
+
 	if len(f.table.records) != 0 {
 		t.Errorf("keys are left: %v", f.table.records)
 	}
@@ -323,13 +329,16 @@ func TestRevocationEndsWatchesAndLongPolls(t *testing.T) {
 		watched := make(chan response)
 		go func() { watched <- watch.receive("GET") }()
 		f.table.events <- []partition.Event{{Kind: partition.EventSynced}}
+
 		reader.send("GET /db/k HTTP/1.1\r\nHost: x\r\nPrefer: wait=60\r\n" + file.header("web") + "\r\n\r\n")
 		writer.send("PUT /db/k HTTP/1.1\r\nHost: x\r\nPrefer: wait=60\r\nIf-Match: *\r\nContent-Length: 1\r\n" + file.header("web") + "\r\n\r\nw")
 		time.Sleep(time.Second)
+
 		old := file.header("web")
 		file.write(file.lines(map[string]string{"web": "read: write:"}))
 		time.Sleep(time.Second)
 		f.do(t, "GET", "/db/other", "", old).expectLine(t, 401, "does not know the token") // so that the file is read again
+
 		f.table.set("k", "v", 5)
 		reader.receive("GET").expectLine(t, 401, "does not know the token")
 		writer.receive("PUT").expectLine(t, 401, "does not know the token")
@@ -376,6 +385,7 @@ func FuzzRequestsWithoutAToken(f *testing.F) {
 	fixture := newFixture(httpapi.Config{Access: access, Logger: slog.New(slog.DiscardHandler)})
 	fixture.table.set("k", "confidential", 5)
 	fixture.cluster.fail = errNotReady
+
 	for _, c := range routeCases {
 		f.Add(c.method + " " + c.path + " HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\np:a")
 	}
@@ -385,14 +395,17 @@ func FuzzRequestsWithoutAToken(f *testing.F) {
 	} {
 		f.Add("GET /db/k HTTP/1.0\r\nHost: [::1]:80\r\n" + header + "\r\n\r\n")
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		r, err := http.ReadRequest(bufio.NewReader(strings.NewReader(text)))
 		if err != nil {
 			return
 		}
+
 		r.RemoteAddr = "192.0.2.1:1234"
 		w := httptest.NewRecorder()
 		fixture.server.ServeHTTP(w, r)
+
 		isOpen := strings.HasPrefix(r.URL.Path, "/client/") || slices.Contains([]string{"/healthz", "/ui", "/help", "/openapi.json"}, r.URL.Path)
 		if w.Code/100 == 2 && !isOpen || w.Code == 500 {
 			t.Errorf("got %d %.200q", w.Code, w.Body)

@@ -37,6 +37,7 @@ func TestWriteOnlyTokenLearnsNoOtherValue(t *testing.T) {
 {"key":"k","value":"","if-none-match":"*"}
 {"op":"restore","key":"k","value":"","etag":"1"}
 {"op":"delete","key":"k"}`
+
 	for _, c := range []struct {
 		method, target, body, header string
 		status                       int
@@ -61,6 +62,7 @@ func TestWriteOnlyTokenLearnsNoOtherValue(t *testing.T) {
 			if c.header != "" {
 				headers = append(headers, c.header)
 			}
+
 			if a := f.do(t, c.method, c.target, c.body, headers...); a.status != c.status || strings.Contains(fmt.Sprint(a), "secret") {
 				t.Errorf("%s %s: got %v, want %d without the value", c.method, c.target, a, c.status)
 			}

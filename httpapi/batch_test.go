@@ -55,6 +55,7 @@ func TestBatchResultsKeepLineOrder(t *testing.T) {
 	f.table.set("old", "v", 5)
 	f.table.set("other", "v", 6)
 	f.table.set("gone", "v", 7)
+
 	condition := `the precondition failed, nothing was changed`
 	var lines, want strings.Builder
 	for _, c := range []struct{ line, result string }{
@@ -78,6 +79,7 @@ func TestBatchResultsKeepLineOrder(t *testing.T) {
 		lines.WriteString(c.line + "\r\n")
 		want.WriteString(c.result + "\n")
 	}
+
 	a := f.do(t, "POST", "/db", strings.TrimSuffix(lines.String(), "\r\n"), asBatch)
 	a.expectHeader(t, "Content-Type", "application/x-ndjson")
 	if a.expect(t, 200, want.String()); t.Failed() {
@@ -128,6 +130,7 @@ func TestBatchBadLineAffectsNoOther(t *testing.T) {
 			t.Errorf("%.60s: got %+v, want status %d, line 3 and %q", line, bad, want.status, want.word)
 		}
 	}
+
 	if _, ok := f.table.get("k"); ok {
 		t.Error("a bad line was executed")
 	}

@@ -293,8 +293,10 @@ func TestAdminResponsesHoldMemoryUntilRead(t *testing.T) {
 					slow[len(slow)-1].get(path)
 				}
 				time.Sleep(time.Second)
+
 				f.do(t, "GET", path, "").expectLine(t, 503, "busy with other requests")
 				f.do(t, "PUT", "/db/small", "v").expect(t, 200, "")
+
 				served := 0
 				for _, c := range slow {
 					if line, _ := c.reader.ReadString('\n'); strings.Contains(line, "200") {
@@ -304,6 +306,7 @@ func TestAdminResponsesHoldMemoryUntilRead(t *testing.T) {
 				if served != 1 {
 					t.Errorf("%d of 20 responses were made at once, want 1", served)
 				}
+
 				time.Sleep(11 * time.Second) // a client has to read
 				if a := f.do(t, "GET", path, ""); a.status != 200 || len(a.body) < large/2 {
 					t.Errorf("after the others: got %d and %d bytes", a.status, len(a.body))

@@ -33,6 +33,7 @@ func FuzzHeads(f *testing.F) {
 	f.Add("\r\nGET / HTTP/1.1\nHost: x\n\r\r\n \n"+many+"\n", 4096)
 	f.Add("PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: 1200\r\n\r\n"+many, 50)
 	f.Add("GET / HTTP/1.1\r\nHost: x\r\n"+strings.Repeat("a: b\r\n \r\n\t\r\n", 200)+"\r\n", 1)
+
 	f.Fuzz(func(t *testing.T, text string, size int) {
 		c := &clientConn{Conn: &chunkedConn{text: []byte(text), size: max(size, 1)}, markDisconnected: func() {}}
 		c.resetHeaderCount(true)
@@ -41,6 +42,7 @@ func FuzzHeads(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		lines := 0
 		for _, values := range r.Header {
 			lines += len(values)
@@ -48,6 +50,7 @@ func FuzzHeads(f *testing.F) {
 		if lines > maxHeaderLines {
 			t.Fatalf("a head with %d headers came through", lines)
 		}
+
 		c.resetHeaderCount(false) // as when net/http is active
 		body, _ := io.ReadAll(r.Body)
 		if r.ContentLength >= 0 && !strings.Contains(text, string(body)) {

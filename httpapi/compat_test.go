@@ -55,6 +55,7 @@ func TestCacheBusterIsIgnoredOnEveryRoute(t *testing.T) {
 			requests = append(requests, [3]string{c.method, c.path, c.body})
 		}
 	}
+
 	for _, r := range requests {
 		status := func(target string) int {
 			f.table.reset()
@@ -69,6 +70,7 @@ func TestCacheBusterIsIgnoredOnEveryRoute(t *testing.T) {
 			t.Errorf("%s %s: got %d with _, and %d without", r[0], r[1], got, want)
 		}
 	}
+
 	f.table.listings = nil
 	f.do(t, "GET", "/db?_=1", "")
 	if len(f.table.listings) != 1 || !f.table.listings[0].Own {

@@ -62,15 +62,18 @@ func TestConditions(t *testing.T) {
 			if c.method == "PUT" || c.method == "POST" {
 				body = "new"
 			}
+
 			a := f.do(t, c.method, "/db/k", body, c.headers...)
 			if a.status != c.status {
 				t.Fatalf("got %d %q, want %d", a.status, a.body, c.status)
 			}
+
 			value, found := f.table.get("k")
 			changed := found != c.present || value == "new"
 			if want := c.status == 200 && c.method != "GET" && c.method != "HEAD"; changed != want {
 				t.Errorf("the key afterwards: %q, %v; want it changed: %v", value, found, want)
 			}
+
 			switch c.status {
 			case 304:
 				a.expect(t, 304, "")

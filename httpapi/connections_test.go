@@ -107,6 +107,7 @@ func TestConnectionLimitSparesSlowReader(t *testing.T) {
 				idle := f.dial(t)
 				idle.get("/db/k")
 				idle.receive("GET")
+
 				reader := f.dial(t)
 				reader.send("GET /db/k HTTP/1.1\r\nHost: x\r\n" + header + "\r\n")
 				resp, err := http.ReadResponse(reader.reader, nil)
@@ -119,6 +120,7 @@ func TestConnectionLimitSparesSlowReader(t *testing.T) {
 					}
 					time.Sleep(time.Second)
 				}
+
 				f.do(t, "GET", "/healthz", "").expect(t, 200, "")
 				idle.expectEnd()
 				if n, err := io.Copy(io.Discard, resp.Body); n != size-10*step || err != nil {

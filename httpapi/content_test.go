@@ -34,6 +34,7 @@ func TestValuesKeepTheirContentType(t *testing.T) {
 			f.do(t, "HEAD", "/db/k", "").expectHeader(t, "Content-Length", strconv.Itoa(len(value)))
 		}
 	}
+
 	f.do(t, "PUT", "/db/k", "new", "Content-Type: "+long+"x").expectLine(t, 400, "Content-Type of 256 bytes: at most 255")
 	f.do(t, "PUT", "/db/k", "new", "Content-Type: "+long[1:]+"\xe9").expectLine(t, 400, "Content-Type of 256 bytes")
 	f.do(t, "PUT", "/db/k", "new", "Content-Encoding: gzip").expectLine(t, 415, "Content-Encoding")
@@ -61,6 +62,7 @@ func TestLastModifiedIsNeverAheadOfDate(t *testing.T) {
 func TestCachesMustRevalidate(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
+
 	for _, c := range []struct {
 		method, path, header string
 		status               int
@@ -97,6 +99,7 @@ func TestCachesMustRevalidate(t *testing.T) {
 		}
 		a.expectHeader(t, "X-Content-Type-Options", "nosniff")
 	}
+
 	f.cluster.fail = errNotReady
 	f.do(t, "GET", "/readyz", "").expectHeader(t, "Cache-Control", "no-store")
 }

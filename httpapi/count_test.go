@@ -69,12 +69,14 @@ func TestCountSendsKeepalives(t *testing.T) {
 				f.server = httpapi.New(httpapi.Config{Name: "peer3", Table: c.counter, Cluster: newFakeCluster()})
 				ln := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
 				f.serve(t, ln)
+
 				conn, server := net.Pipe()
 				defer conn.Close()
 				ln.conns <- server
 				if _, err := io.WriteString(conn, "GET /db?count HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
 					t.Fatal(err)
 				}
+
 				resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 				if err != nil {
 					t.Fatal(err)

@@ -22,6 +22,7 @@ const (
 func TestCSRFCrossOriginPagesChangeNothing(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
+
 	for way, headers := range map[string][]string{
 		"form":                              {chromium, english, asPage, evil, evilPage, "Content-Type: text/plain"},
 		"form of a page without referrer":   {chromium, english, asPage, unnamed, "Content-Type: text/plain"},
@@ -41,6 +42,7 @@ func TestCSRFCrossOriginPagesChangeNothing(t *testing.T) {
 			}
 		}
 		f.do(t, "DELETE", "/dht/leave", "", headers...).expectLine(t, 403, "cross-origin")
+
 		// Browsers send a preflight for these.
 		for _, method := range []string{"OPTIONS", "PUT", "DELETE"} {
 			a := f.do(t, method, "/db/k", "", headers...)
@@ -48,6 +50,7 @@ func TestCSRFCrossOriginPagesChangeNothing(t *testing.T) {
 			a.expectHeader(t, "Access-Control-Allow-Origin", "")
 		}
 	}
+
 	f.expectUnchanged(t)
 }
 
@@ -89,6 +92,7 @@ func TestDNSRebindingIsRefused(t *testing.T) {
 		t.Helper()
 		return f.raw(t, method+" "+path+" HTTP/1.1\r\nHost: "+host+"\r\n"+strings.Join(headers, "\r\n")+"\r\nContent-Length: 0\r\n\r\n", false)
 	}
+
 	for _, host := range []string{"evil.example", "evil.example:9876", "localhost.evil.example", "127.0.0.1.evil.example", "peer1.evil.example:80"} {
 		origin := "Origin: http://" + host
 		for _, path := range []string{"/db/k", "/db", "/dht/peers", "/dht/ring", "/dht/status", "/metrics"} {
@@ -100,12 +104,14 @@ func TestDNSRebindingIsRefused(t *testing.T) {
 					expectLine(t, 403, "start it with --browser-host")
 			}
 		}
+
 		do("PUT", "/db/k", host, chromium, english, origin).expectLine(t, 403, "--browser-host")
 		do("DELETE", "/db/k", host, "User-Agent: curl/8.7.1", origin).expectLine(t, 403, "--browser-host")
 		do("POST", "/dht/leave", host, chromium, origin).expectLine(t, 403, "--browser-host")
 		do("GET", "/readyz", host, "User-Agent: Mozilla/5.0+(compatible; UptimeRobot/2.0)").expect(t, 200, "")
 	}
 	f.expectUnchanged(t)
+
 	for _, host := range []string{
 		"localhost:9876", "LOCALHOST", "localhost.:80", "a.localhost", "127.0.0.1:9876", "10.1.2.3", "[::1]:9876", "[fd00::7]",
 		"peer1:9876", "peer2", "peer3", "node:9876", "node.",
@@ -133,6 +139,7 @@ func TestBrowserChecksSpareOtherClients(t *testing.T) {
 		"Kubernetes": {"User-Agent: kube-probe/1.31", "Accept: */*"},
 		"nothing":    nil,
 	}
+
 	for program, headers := range programs {
 		for _, request := range [][2]string{{"GET", "/db/k"}, {"PUT", "/db/k"}, {"POST", "/db/k"}, {"GET", "/dht/leave"}, {"POST", "/dht/leave"}} {
 			if a := f.do(t, request[0], request[1], "", headers...); a.status != 200 {
@@ -143,6 +150,7 @@ func TestBrowserChecksSpareOtherClients(t *testing.T) {
 	if want := 2 * len(programs); f.cluster.left != want {
 		t.Errorf("the node left %d times, want %d", f.cluster.left, want)
 	}
+
 	c := f.dial(t)
 	io.WriteString(c, "OPTIONS / HTTP/1.0\r\n\r\n") // HAProxy's health check
 	c.receive("OPTIONS").expect(t, 200, "")

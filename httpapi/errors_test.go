@@ -38,6 +38,7 @@ func TestTableErrorsMapToStatuses(t *testing.T) {
 			a.expectLine(t, c.status, c.words)
 			a.expectHeader(t, "DHT-Served-By", servedBy("peer2", "k"))
 			a.expectHeader(t, "ETag", "")
+
 			unknown, retry := "", ""
 			switch c.status {
 			case 503:
@@ -71,6 +72,7 @@ func TestErrorsAreProblemJSONOnRequest(t *testing.T) {
 			a.expectLine(t, 400, "empty key")
 			continue
 		}
+
 		a.expectHeader(t, "Content-Type", "application/problem+json")
 		var problem map[string]any
 		if err := json.Unmarshal([]byte(a.body), &problem); err != nil {

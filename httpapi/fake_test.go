@@ -143,6 +143,7 @@ func (f *fakeTable) applyLocked(op partition.Op) partition.Outcome {
 	if op.Kind == partition.OpAdd {
 		return f.addLocked(&op, record, found)
 	}
+
 	if !op.Condition.Holds(found, record.Stamp) {
 		return partition.Outcome{Failed: true, Existed: found, Stamp: record.Stamp}
 	}
@@ -156,6 +157,7 @@ func (f *fakeTable) applyLocked(op partition.Op) partition.Outcome {
 		delete(f.records, string(op.Key))
 		return partition.Outcome{Existed: found}
 	}
+
 	f.stamp++
 	f.records[string(op.Key)] = partition.Record{Stamp: f.stamp, Value: op.Value}
 	out := partition.Outcome{Existed: found, Stamp: f.stamp}
@@ -217,9 +219,11 @@ func (f *fakeTable) List(ctx context.Context, l partition.Listing) (page partiti
 	if err := f.wait(ctx); err != nil {
 		return page, err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.listings = append(f.listings, l)
+
 	from, ok := l.Start(l.After)
 	size, common := 0, ""
 	for _, key := range slices.Sorted(maps.Keys(f.records)) {
@@ -230,6 +234,7 @@ func (f *fakeTable) List(ctx context.Context, l partition.Listing) (page partiti
 			page.Next = page.Items[len(page.Items)-1].Key
 			break
 		}
+
 		item := partition.Listed{Key: []byte(key), Record: f.records[key]}
 		if common = string(l.CommonPrefix([]byte(key))); common != "" {
 			item = partition.Listed{Key: []byte(common), IsPrefix: true}
@@ -240,6 +245,7 @@ func (f *fakeTable) List(ctx context.Context, l partition.Listing) (page partiti
 		size += len(key) + len(item.Record.Value)
 		page.Items = append(page.Items, item)
 	}
+
 	if f.failLater && len(f.listings) > 1 {
 		return partition.Page{}, partition.ErrUnavailable
 	}

@@ -251,6 +251,7 @@ func FuzzFastPath(f *testing.F) {
 	}
 	f.Add([]byte(plainRequests[0]+unescaped), 7)
 	f.Add([]byte(strings.Join(plainRequests, "")), 1000)
+
 	post := "POST /db/k HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nb"
 	f.Add([]byte(post+"\r\n\r\n"+post+"\r\n"+unsupportedRequests[0]), 1)
 	slowPost := strings.Replace(post, "Host", "X-Other: y\r\nHost", 1)
@@ -258,6 +259,7 @@ func FuzzFastPath(f *testing.F) {
 		f.Add([]byte(slowPost+gap+post+slowPost+post), 1)
 		f.Add([]byte(slowPost+gap+post+slowPost+post), 1000)
 	}
+
 	fast := oneByOne(func(f *fixture, ln net.Listener) { f.server.Serve(ln) })
 	other := oneByOne(func(f *fixture, ln net.Listener) { http.Serve(ln, f.server) })
 	f.Fuzz(func(t *testing.T, text []byte, size int) {
@@ -267,6 +269,7 @@ func FuzzFastPath(f *testing.F) {
 		if bytes.Contains(bytes.ToLower(text), []byte("wait")) {
 			return // the client has disconnected, and it is a race who notices first
 		}
+
 		got, want := fast(text, size), other(text, 1<<20)
 		if head, explained := bytes.CutSuffix(got, []byte(httpapi.BadEscape)); explained {
 			got = append(head, notHTTP...)
@@ -274,6 +277,7 @@ func FuzzFastPath(f *testing.F) {
 		if bytes.Equal(got, want) || string(got) == string(want)+notHTTP {
 			return
 		}
+
 		same := 0
 		for same < min(len(got), len(want)) && got[same] == want[same] {
 			same++

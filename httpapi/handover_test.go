@@ -16,6 +16,7 @@ func TestConnectionReturnsToFastPath(t *testing.T) {
 	withBody := func(head, body string) string {
 		return fmt.Sprintf("%s\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", head, len(body), body)
 	}
+
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dial(t)
 		for _, request := range []string{
@@ -31,6 +32,7 @@ func TestConnectionReturnsToFastPath(t *testing.T) {
 				c.send(request + gets[:early])
 				c.receive("GET").expectCode(t, 200, "")
 				c.send(gets[early:])
+
 				packet := make([]byte, 4096)
 				n, err := c.Read(packet)
 				responses := strings.Count(string(packet[:n]), "HTTP/1.1 200 OK")

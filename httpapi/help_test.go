@@ -36,6 +36,7 @@ func operationsIn(t *testing.T, document string) map[string]map[string]bool {
 	if err := json.Unmarshal([]byte(document), &d); err != nil {
 		t.Fatal(err)
 	}
+
 	operations, ids := make(map[string]map[string]bool), make(map[string]bool)
 	for path, members := range d.Paths {
 		operations[path] = make(map[string]bool)
@@ -47,6 +48,7 @@ func operationsIn(t *testing.T, document string) map[string]map[string]bool {
 			if json.Unmarshal(member, &o) != nil {
 				continue // the parameters of all operations
 			}
+
 			operations[path][strings.ToUpper(name)] = true
 			if ids[o.OperationID] || o.OperationID == "" || o.Responses["200"] == nil {
 				t.Errorf("%s %s: the ID %q is there twice, or there is no success", name, path, o.OperationID)
@@ -64,6 +66,7 @@ func TestHelpCoversAllRoutes(t *testing.T) {
 	document := f.do(t, "GET", "/openapi.json", "")
 	help.expectHeader(t, "Content-Type", "text/plain; charset=utf-8")
 	document.expectHeader(t, "Content-Type", "application/json")
+
 	operations := operationsIn(t, document.body)
 	routes := slices.DeleteFunc(f.server.Routes(), func(route string) bool { return route == httpapi.PeerPath })
 	for _, route := range routes {
@@ -71,6 +74,7 @@ func TestHelpCoversAllRoutes(t *testing.T) {
 		if !strings.Contains(help.body, shown) {
 			t.Errorf("/help does not name %s", route)
 		}
+
 		allowed := f.do(t, "FROBNICATE", shown, "").header.Get("Allow")
 		for method := range strings.SplitSeq(allowed, ", ") {
 			if method == "LOCK" || method == "UNLOCK" { // OpenAPI cannot express them
@@ -84,12 +88,14 @@ func TestHelpCoversAllRoutes(t *testing.T) {
 				t.Errorf("/openapi.json lacks %s %s", method, route)
 			}
 		}
+
 		for method := range operations[route] {
 			if !slices.Contains(strings.Split(allowed, ", "), method) {
 				t.Errorf("/openapi.json has %s %s, which takes only %s", method, route, allowed)
 			}
 		}
 	}
+
 	if len(operations) != len(routes) {
 		t.Errorf("/openapi.json has %d routes, want %d", len(operations), len(routes))
 	}

@@ -49,6 +49,7 @@ func TestKeysArriveAsTheyWereEncoded(t *testing.T) {
 				t.Fatalf("PUT %.40s: key %.40q holds %.40q, %v", c.target, c.key, got, ok)
 			}
 			f.do(t, "GET", c.target, "").expect(t, 200, "value of "+c.key)
+
 			f.do(t, "DELETE", c.target, "").expect(t, 200, "")
 			if _, ok := f.table.get(c.key); ok {
 				t.Errorf("DELETE %.40s: key %.40q is still there", c.target, c.key)
@@ -123,12 +124,14 @@ func FuzzAnyByteStringIsAKey(f *testing.F) {
 		f.Add(key, false)
 		f.Add(key, true)
 	}
+
 	table := newFakeTable()
 	server := httpapi.New(httpapi.Config{Name: "peer3", Table: table, Cluster: newFakeCluster()})
 	f.Fuzz(func(t *testing.T, key string, all bool) {
 		if key == "" || len(key) > 4096 {
 			return
 		}
+
 		escaped := url.PathEscape(key)
 		if all {
 			escaped = ""
@@ -140,6 +143,7 @@ func FuzzAnyByteStringIsAKey(f *testing.F) {
 		if err != nil {
 			t.Fatalf("encoded %q as %q: %v", key, escaped, err)
 		}
+
 		w := httptest.NewRecorder()
 		server.ServeHTTP(w, &http.Request{Method: "PUT", URL: target, Header: http.Header{}, Body: http.NoBody, RequestURI: target.String()})
 		if w.Code != 200 {

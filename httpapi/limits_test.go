@@ -89,9 +89,11 @@ func TestTimeouts(t *testing.T) {
 					conn.get("/db/k")
 					conn.receive("GET").expect(t, 200, "v")
 				}
+
 				started := time.Now()
 				conn.send(c.sends)
 				text, _ := io.ReadAll(conn.reader)
+
 				// A connection that ends with an error lingers for half a second, so that the client can read the response.
 				if took := time.Since(started); took < c.want || took > c.want+time.Second {
 					t.Errorf("the connection ended after %v, want %v", took, c.want)

@@ -31,6 +31,7 @@ func TestListingFormatFollowsAccept(t *testing.T) {
 	for i, key := range []string{"a/b/1", "a/b/2", "a/c", "b%", "\xff"} {
 		f.table.set(key, "v\"", partition.Stamp(1_000_000*(i+1)))
 	}
+
 	for _, c := range []struct {
 		query, accept string
 		form, body    string
@@ -58,6 +59,7 @@ func TestListingFormatFollowsAccept(t *testing.T) {
 			if c.accept == "" {
 				headers = nil
 			}
+
 			a := f.do(t, "GET", "/db?"+c.query, "", headers...)
 			a.expect(t, 200, c.body)
 			a.expectHeader(t, "Content-Type", c.form)
@@ -66,6 +68,7 @@ func TestListingFormatFollowsAccept(t *testing.T) {
 				link = "<?" + c.next + `>; rel="next"`
 			}
 			a.expectHeader(t, "Link", link)
+
 			head := f.do(t, "HEAD", "/db?"+c.query, "", headers...)
 			head.expect(t, 200, "")
 			head.expectHeader(t, "Content-Type", c.form)
@@ -103,6 +106,7 @@ func TestListingErrorsNameTheBadParameter(t *testing.T) {
 	} {
 		f.do(t, "GET", "/db?"+query, "").expectLine(t, 400, words...)
 	}
+
 	f.do(t, "GET", "/db?values", "", "Accept: text/plain").expectLine(t, 406, "text/plain", "application/x-ndjson")
 	f.do(t, "PUT", "/db/session?tll=5", "v").expectLine(t, 400, `"tll"`)
 	if _, found := f.table.get("session"); found || len(f.table.listings) > 0 {
@@ -291,6 +295,7 @@ func TestPaginationByNextCoversAllKeys(t *testing.T) {
 	for _, key := range want {
 		f.table.set(key, "v", 1)
 	}
+
 	got := 0
 	for query := "limit=1"; ; got++ {
 		var page struct {
@@ -304,6 +309,7 @@ func TestPaginationByNextCoversAllKeys(t *testing.T) {
 		if text, ok := page.Keys[0].(string); ok && text != want[got] {
 			t.Fatalf("page %d has %q, want %q", got, text, want[got])
 		}
+
 		if page.Next == nil {
 			break
 		}
@@ -312,6 +318,7 @@ func TestPaginationByNextCoversAllKeys(t *testing.T) {
 	if got != len(want)-1 {
 		t.Errorf("the list ends behind %q", want[got])
 	}
+
 	// Clients of earlier releases know next64.
 	a := f.do(t, "GET", "/db?limit=4", "", acceptJSON)
 	if !strings.Contains(a.body, `"next64":"Yv8="`) {
@@ -336,16 +343,19 @@ func TestPlainListingHasOneLineForEachKey(t *testing.T) {
 func TestJSONListingHasEveryKeyExactly(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.do(t, "GET", "/db", "", "Accept: application/json").expect(t, 200, "[]\n")
+
 	want := []string{"%", "\x00\r\n", "\"\\<&>", "ü\u2028", "\xff\xfe"}
 	for _, key := range want {
 		f.table.set(key, "v", 1)
 	}
+
 	a := f.do(t, "GET", "/db", "", "Accept: application/json")
 	a.expectHeader(t, "Content-Type", "application/json")
 	var keys []any
 	if err := json.Unmarshal([]byte(a.body), &keys); err != nil {
 		t.Fatalf("%q: %v", a.body, err)
 	}
+
 	var got []string
 	for _, key := range keys {
 		switch key := key.(type) {
@@ -359,6 +369,7 @@ func TestJSONListingHasEveryKeyExactly(t *testing.T) {
 			got = append(got, string(bytes))
 		}
 	}
+
 	slices.Sort(got)
 	slices.Sort(want)
 	if !slices.Equal(got, want) {

@@ -25,6 +25,7 @@ func TestLocksExcludeOthers(t *testing.T) {
 	if _, found := f.table.get("k"); found {
 		t.Error("LOCK has written the key itself")
 	}
+
 	for _, owner := range []string{"bert", "anna"} { // a text that is no ID may be from another client
 		a := f.do(t, "LOCK", "/db/k", owner, "Accept: application/json")
 		a.expect(t, 423, "anna")
@@ -34,22 +35,26 @@ func TestLocksExcludeOthers(t *testing.T) {
 		a.expectHeader(t, "Content-Security-Policy", "sandbox")
 		a.expectHeader(t, "DHT-Served-By", servedBy("peer2", "k.lock"))
 	}
+
 	f.do(t, "PUT", "/db/k", "v").expect(t, 200, "") // a lock is advisory
 	f.do(t, "UNLOCK", "/db/k", "bert").expectLine(t, 409, "nothing was changed")
 	f.do(t, "GET", "/db/k.lock", "").expect(t, 200, "anna")
 	f.do(t, "UNLOCK", "/db/k", "anna").expectHeader(t, "DHT-Found", "")
 	f.expectLock(t, "")
+
 	for _, owner := range []string{"anna", ""} {
 		a := f.do(t, "UNLOCK", "/db/k", owner)
 		a.expect(t, 200, "")
 		a.expectHeader(t, "DHT-Found", "false")
 	}
+
 	f.do(t, "LOCK", "/db/k", "").expect(t, 200, "")
 	f.do(t, "LOCK", "/db/k", "").expectLine(t, 423, "another client")
 	f.do(t, "UNLOCK", "/db/k", "anna").expectLine(t, 409, "nothing was changed")
 	// This is how Terraform sends no body.
 	f.raw(t, "UNLOCK /db/k HTTP/1.1\r\nHost: node\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", false).expect(t, 200, "")
 	f.expectLock(t, "")
+
 	f.table.set("k.lock", strings.Repeat("x", 70_000), 5) // larger than any LOCK
 	f.do(t, "LOCK", "/db/k", "anna").expectLine(t, 423, "another client")
 	f.do(t, "UNLOCK", "/db/k", "anna").expectLine(t, 409, "nothing was changed")
@@ -159,6 +164,7 @@ func TestLockWaitHasOneDeadline(t *testing.T) {
 		waiting := f.startPoll(t, "LOCK", "/db/k", waitTenMinutes)
 		started := time.Now()
 		time.Sleep(5 * time.Minute)
+
 		entered, block := make(chan struct{}), make(chan struct{})
 		f.table.hold(entered, block)
 		go func() {
@@ -175,6 +181,7 @@ func TestLockWaitHasOneDeadline(t *testing.T) {
 				}
 			}
 		}()
+
 		waiting.receive("LOCK").expect(t, 423, "carl")
 		if took := time.Since(started); took > 601*time.Second {
 			t.Errorf("the response took %v, want 10 minutes", took)

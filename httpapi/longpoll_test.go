@@ -49,17 +49,20 @@ func TestPollWaitsForAwaitedState(t *testing.T) {
 						f.table.set("k", value, 6)
 					}
 				}
+
 				set(c.before, 5)
 				headers := []string{waitTenMinutes}
 				if c.condition != "" {
 					headers = append(headers, c.condition)
 				}
+
 				late := f.startPoll(t, c.method, "/db/k", headers...)
 				started := time.Now()
 				resp := late.receive(c.method)
 				if took := time.Since(started); took < 600*time.Second || took > 601*time.Second {
 					t.Errorf("responded without a change after %v, want 10 minutes", took)
 				}
+
 				want := 412
 				if c.method == "GET" {
 					want = 304
@@ -81,6 +84,7 @@ func TestPollWaitsForAwaitedState(t *testing.T) {
 				if took := time.Since(started); took > time.Second {
 					t.Errorf("responded %v after the change", took)
 				}
+
 				// The connection can be reused.
 				again.get("/healthz")
 				again.receive("GET").expect(t, 200, "")
@@ -113,9 +117,11 @@ func TestPollTakesNoSlotsOfOthers(t *testing.T) {
 			all = append(all, f.startPoll(t, "GET", "/db/k", waitTenMinutes))
 		}
 		f.startPoll(t, "GET", "/db/k", waitTenMinutes).receive("GET").expectLine(t, 503, "limit of long polls")
+
 		time.Sleep(5 * time.Minute)
 		f.do(t, "PUT", "/db/other", "v").expect(t, 200, "")
 		f.do(t, "PUT", "/db/k", "v").expect(t, 200, "")
+
 		ended := 0
 		for _, c := range all {
 			resp := c.receive("GET")
@@ -130,6 +136,7 @@ func TestPollTakesNoSlotsOfOthers(t *testing.T) {
 		if ended < 7 {
 			t.Errorf("%d of 10 connections end with the response: the limit allows two", ended)
 		}
+
 		time.Sleep(time.Second) // among connections that became idle at the same moment, any may be evicted
 		f.startPoll(t, "GET", "/db/k", waitTenMinutes).receive("GET").expect(t, 200, "v")
 	})

@@ -82,11 +82,13 @@ func TestMetricsLatencyExcludesWatchesAndLongPolls(t *testing.T) {
 		if a := f.do(t, "GET", "/metrics", ""); !strings.Contains(a.body, "\ndht_http_feeds 1\n") {
 			t.Error("the watch is not counted")
 		}
+
 		f.table.fail = partition.ErrUnavailable // a changefeed does not end without a reason
 		close(f.table.events)
 		if _, err := io.Copy(io.Discard, lines); err != nil {
 			t.Error(err)
 		}
+
 		a := f.do(t, "GET", "/metrics", "")
 		for _, line := range []string{
 			"dht_http_feeds 0",

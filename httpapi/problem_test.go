@@ -65,6 +65,7 @@ func TestReferenceAndOpenAPIListAllErrorCodes(t *testing.T) {
 			codes = append(codes, strings.Trim(constant.Values[0].(*ast.BasicLit).Value, `"`))
 		}
 	}
+
 	var document struct {
 		Components struct {
 			Schemas struct{ ErrorCode struct{ Examples []string } }
@@ -73,6 +74,7 @@ func TestReferenceAndOpenAPIListAllErrorCodes(t *testing.T) {
 	if err := json.Unmarshal([]byte(start(t, httpapi.Limits{}).do(t, "GET", "/openapi.json", "").body), &document); err != nil {
 		t.Fatal(err)
 	}
+
 	slices.Sort(codes)
 	for name, listed := range map[string][]string{
 		"the reference": slices.Collect(maps.Keys(documentedCodes())), "/openapi.json": document.Components.Schemas.ErrorCode.Examples,
@@ -89,6 +91,7 @@ func TestCodesTellErrorsOfOneStatusApart(t *testing.T) {
 	f.table.set("text", "abc", 5)
 	f.table.set("k.lock", "ann", 5)
 	f.table.failures = map[string]error{"full": partition.ErrNoSpace, "away": partition.ErrNodesMissing, "busy": partition.ErrUnavailable}
+
 	for _, c := range []struct{ request, body, code string }{
 		{"PATCH /db/k?ttl=5", "", errcode.NotFound},
 		{"GET /nowhere", "", errcode.NoRoute},
@@ -110,6 +113,7 @@ func TestCodesTellErrorsOfOneStatusApart(t *testing.T) {
 			}
 		}
 	}
+
 	f.do(t, "POST", "/db/k?add=1", "", "If-Match: *").expectCode(t, 412, errcode.ConditionFailed)
 	f.do(t, "GET", "/db/50%", "").expectCode(t, 400, errcode.BadRequest)
 }

@@ -20,6 +20,7 @@ func TestStatusShowsOnlyReadableHotKeys(t *testing.T) {
 			c.receive("GET")
 		}
 	}
+
 	u, connections := f.server.Usage()
 	if len(u.HotKeys) != 1 || string(u.HotKeys[0].Key64) != "a/k\xff" {
 		t.Errorf("hot keys: got %+v, want the one that could be read", u.HotKeys)
@@ -27,6 +28,7 @@ func TestStatusShowsOnlyReadableHotKeys(t *testing.T) {
 	if reader := (httpapi.Client{Name: "reader", Address: "127.0.0.1", Connections: 1}); connections != 1 || !slices.Equal(u.Clients, []httpapi.Client{reader}) {
 		t.Errorf("got %d connections of %+v, want one of %+v", connections, u.Clients, reader)
 	}
+
 	u.Add(&httpapi.Usage{
 		Clients: []httpapi.Client{{Name: "reader", Address: "127.0.0.1", Connections: 1}, {Address: "::1", Connections: 500}},
 		HotKeys: []httpapi.HotKey{{Key64: []byte("a/k\xff"), Rate: 1}, {Key: "b/k", Rate: 900}},
@@ -34,6 +36,7 @@ func TestStatusShowsOnlyReadableHotKeys(t *testing.T) {
 	if len(u.Clients) != 2 || u.Clients[0].Connections != 500 || u.Clients[1].Connections != 2 || u.HotKeys[0].Key != "b/k" {
 		t.Errorf("the usage of two nodes: got %+v", u)
 	}
+
 	f.cluster.status = u
 	for name, want := range map[string]bool{"watcher": false, "reader": true} {
 		body := f.do(t, "GET", "/dht/status", "", with(name)).body

@@ -175,14 +175,17 @@ func TestHTTP10TruncatedListingBreaksTLS(t *testing.T) {
 		return tls.Client(laxConn{nc}, &tls.Config{InsecureSkipVerify: true}), err
 	}
 	f.serve(t, tlsListener{ln, &tls.Config{Certificates: []tls.Certificate{certificate(t)}}})
+
 	want := f.longList()
 	if a, err := f.do10(t, get10("/db?prefix=")); err != nil || a.body != want {
 		t.Errorf("a whole list: got %d of %d bytes, %v", len(a.body), len(want), err)
 	}
+
 	f.truncatedList(true)
 	if a, err := f.do10(t, get10("/db?prefix=")); err == nil {
 		t.Errorf("%d of %d bytes end as if that were all", len(a.body), len(want))
 	}
+
 	// A node that has to stop cuts off a client that does not read.
 	c := f.dial(t)
 	f.truncatedList(false)

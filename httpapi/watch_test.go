@@ -114,6 +114,7 @@ func TestWatchStartsWithExistingKeys(t *testing.T) {
 		}}
 		f.table.events <- []partition.Event{{Kind: partition.EventReset, Partition: p}, syncedEvent(9)}
 	}()
+
 	standing := `{"event":"put","partition":` + string('0'+rune(p)) +
 		`,"key":"users/1","value":"old","etag":"1000000","modified":"1970-01-01T00:00:01Z"}`
 	lines := c.watch(t, "/db?prefix=users/&watch")
@@ -126,6 +127,7 @@ func TestWatchStartsWithExistingKeys(t *testing.T) {
 		standing,
 		`{"event":"synced","id":"00000000000000c1-9"}`,
 	)
+
 	if got := f.table.feeds[0]; string(got.Prefix) != "users/" || got.FromNow || got.Since.Stamp != 0 {
 		t.Errorf("Feed was called with %+v", got)
 	}
@@ -200,6 +202,7 @@ func TestWatchEndsSlowReaderWithError(t *testing.T) {
 		}()
 		lines := c.watch(t, "/db?watch")
 		time.Sleep(90 * time.Second)
+
 		var last record.Event
 		for {
 			line, err := lines.ReadBytes('\n')
@@ -213,6 +216,7 @@ func TestWatchEndsSlowReaderWithError(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		if last.Kind != record.EventEnd || last.Status != 408 || !strings.Contains(last.Detail, "too slowly") {
 			t.Errorf("the last line is %+v", last)
 		}

@@ -51,6 +51,7 @@ func TestClientCertificateNeverAuthenticatesNode(t *testing.T) {
 			dirs = append(dirs, newCertDir(t, company, nil, all(company), all(clients)))
 			nodes = append(nodes, startWithCredentials(t, network, newAddressBook(), partition.NodeID(id+1), dirs[id].config()))
 		}
+
 		credentials, err := transport.NewCredentials(dirs[0].config())
 		if err != nil {
 			t.Fatal(err)
@@ -58,6 +59,7 @@ func TestClientCertificateNeverAuthenticatesNode(t *testing.T) {
 		client := startWithCredentials(t, network, newAddressBook(), 7, transport.CredentialsConfig{
 			CertDir: newCertDir(t, clients, all(crossed), all(company), nil).dir,
 		})
+
 		check := func(what string, wantErr bool) {
 			t.Helper()
 			expectConnectivity(t, nodes[0], nodes[1])
@@ -70,6 +72,7 @@ func TestClientCertificateNeverAuthenticatesNode(t *testing.T) {
 				t.Errorf("%s: Fault returns %v", what, err)
 			}
 		}
+
 		check("cross-signed by the node CA later", false)
 		for _, c := range []struct {
 			what, file string

@@ -55,6 +55,7 @@ func TestCallTimesOutWhenPeerStopsReading(t *testing.T) {
 		caller := startPiped(t, network, b, 2, 1, &handler{})
 		caller.Send(1, partition.Small, []byte("wait"))
 		synctest.Wait()
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		start, body := time.Now(), bytes.Repeat([]byte("0123456789"), 10<<10)
@@ -64,6 +65,7 @@ func TestCallTimesOutWhenPeerStopsReading(t *testing.T) {
 		if took := time.Since(start); took > 2*time.Second { // simulated time
 			t.Errorf("the call took %v, its context 1 s", took)
 		}
+
 		close(release)
 		if got := <-arrived; !bytes.Equal(got, body) {
 			t.Errorf("a request of %d bytes arrived with %d, or changed", len(body), len(got))
@@ -81,6 +83,7 @@ func TestCallBodyIsLimitedByLane(t *testing.T) {
 			return body
 		}})
 		caller := startPiped(t, network, b, 2, 1, &handler{})
+
 		for lane := partition.Control; lane <= partition.Bulk; lane++ {
 			body := bytes.Repeat([]byte{1, 2, 3, byte(lane)}, lane.MaxBody()/4)
 			got, err := caller.Call(t.Context(), 1, lane, body)
@@ -92,6 +95,7 @@ func TestCallBodyIsLimitedByLane(t *testing.T) {
 				t.Errorf("%v: a body of one byte more: error %v, want wire.ErrTooLarge and wire.ErrNotSent", lane, err)
 			}
 		}
+
 		_, err := caller.Call(t.Context(), 1, partition.Small, nil)
 		if !errors.Is(err, wire.ErrTooLarge) || errors.Is(err, wire.ErrNotSent) {
 			t.Errorf("a reply that is too large: error %v, want wire.ErrTooLarge without wire.ErrNotSent", err)
@@ -114,6 +118,7 @@ func TestCallCancelKeepsConnectionOpen(t *testing.T) {
 			return body
 		}})
 		caller := startPiped(t, network, b, 2, 1, &handler{lost: func(partition.NodeID) { t.Error("the connection was lost") }})
+
 		gone := errors.New("the client has gone")
 		ctx, cancel := context.WithCancelCause(t.Context())
 		go func() {
@@ -124,6 +129,7 @@ func TestCallCancelKeepsConnectionOpen(t *testing.T) {
 		if !errors.Is(err, wire.ErrLost) || !errors.Is(err, gone) {
 			t.Errorf("error %v, want wire.ErrLost and the context's cause", err)
 		}
+
 		close(release)
 		for i := range 10 {
 			got, err := caller.Call(t.Context(), 1, partition.Small, numbered(i))
@@ -144,6 +150,7 @@ func TestCallsInFlightAreLostWithConnection(t *testing.T) {
 			return nil
 		}})
 		caller := startPiped(t, network, b, 2, 1, &handler{})
+
 		var calls sync.WaitGroup
 		for range cap(ended) {
 			calls.Go(func() {
@@ -154,11 +161,13 @@ func TestCallsInFlightAreLostWithConnection(t *testing.T) {
 			})
 		}
 		synctest.Wait()
+
 		network.each(func(c *pipeConn) { c.Close() })
 		calls.Wait()
 		for range cap(ended) {
 			<-ended // the handler's context was cancelled
 		}
+
 		callee.stop()
 		_, err := caller.Call(t.Context(), 1, partition.Small, []byte("x"))
 		if !errors.Is(err, wire.ErrNotSent) {

@@ -75,9 +75,11 @@ func TestReconnectPreservesMessageOrder(t *testing.T) {
 			lost: func(partition.NodeID) { events <- "lost" },
 		})
 		two := startPiped(t, network, b, 2, 1, &handler{})
+
 		two.Send(1, partition.Small, []byte("first")) // both are queued for the dial, and leave in one write
 		two.Send(1, partition.Small, []byte("second"))
 		synctest.Wait()
+
 		network.each(func(c *pipeConn) { c.Close() })
 		synctest.Wait()
 		two.Send(1, partition.Small, []byte("third"))
@@ -85,6 +87,7 @@ func TestReconnectPreservesMessageOrder(t *testing.T) {
 		if len(events) != 1 {
 			t.Errorf("%d messages came while the first was being handled", len(events))
 		}
+
 		close(release)
 		synctest.Wait()
 		for _, want := range []string{"first", "second", "lost", "third"} {
@@ -179,6 +182,7 @@ func TestMessagesFitWhenCallsFillSendQueue(t *testing.T) {
 			message: func(partition.NodeID, partition.Incarnation, partition.Lane, []byte) { <-release }})
 		two := startPiped(t, network, b, 2, 1, &handler{})
 		two.Send(1, partition.Small, nil)
+
 		body := make([]byte, 200<<10)
 		var refused atomic.Int32
 		for range 512 {
@@ -191,6 +195,7 @@ func TestMessagesFitWhenCallsFillSendQueue(t *testing.T) {
 		if synctest.Wait(); refused.Load() == 0 {
 			t.Fatal("the calls have not filled the connection")
 		}
+
 		for sent := 0; sent < 16<<20; sent += len(body) {
 			if !two.Send(1, partition.Small, body) {
 				t.Fatalf("a message was refused after %d bytes of messages", sent)
@@ -206,6 +211,7 @@ func TestStalledLargeFrameTimesOut(t *testing.T) {
 		h, ch := collect(1000)
 		const size = 32 << 20
 		serveNode(t, b, network.listen("one:1"), 1, h, func(c *transport.Config) { c.FrameBytes = 2 * size })
+
 		text := rawFrame(1, 0, strings.Repeat("x", size))
 		start := time.Now()
 		cutOff := make(chan time.Duration, 2)
@@ -225,12 +231,14 @@ func TestStalledLargeFrameTimesOut(t *testing.T) {
 			}()
 		}
 		synctest.Wait()
+
 		two := serveNode(t, b, network.listen("two:1"), 2, &handler{}, func(c *transport.Config) { c.Dial = network.dial })
 		const longest = (3 + size/(64<<10)) * time.Second
 		for len(ch) == 0 { // node two times out now and then, because node one does not read
 			two.Send(1, partition.Bulk, make([]byte, 1<<20))
 			time.Sleep(time.Second)
 		}
+
 		if took := time.Since(start); took < longest || took > longest+2*time.Second {
 			t.Errorf("the next large frame came after %v, want about %v", took, longest)
 		}

@@ -29,6 +29,7 @@ func TestMalformedFrameClosesConnection(t *testing.T) {
 		"a reply from the wrong side": rawFrame(3, 1, ""),
 		"an unknown kind":             rawFrame(10, 0, ""),
 	}
+
 	for name, text := range cases {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -36,6 +37,7 @@ func TestMalformedFrameClosesConnection(t *testing.T) {
 				h, ch := collect(1)
 				serveNode(t, newAddressBook(), network.listen("one:1"), 1, h, nil)
 				c := rawHandshake(t, network, "one:1", 2, partition.Small)
+
 				start := time.Now()
 				go io.WriteString(c, text)
 				io.Copy(io.Discard, c)

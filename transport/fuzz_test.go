@@ -25,11 +25,13 @@ func FuzzFrames(f *testing.F) {
 		}
 		return stream
 	}
+
 	good := encode(frame{kind: frameMessage, body: []byte("m")}, frame{kind: frameRequest, callID: 7, body: make([]byte, 300)})
 	f.Add(good)
 	f.Add(good[:200])
 	f.Add(encode(frame{kind: frameReply, callID: 1 << 63, body: make([]byte, limit+1)}))
 	f.Add([]byte("HTTP/1.1 400 Bad Request\r\n\r\n"))
+
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		in := bufio.NewReaderSize(iotest.HalfReader(bytes.NewReader(stream)), 64)
 		var frames []frame
@@ -43,6 +45,7 @@ func FuzzFrames(f *testing.F) {
 			}
 			frames = append(frames, got)
 		}
+
 		if !bytes.HasPrefix(stream, encode(frames...)) {
 			t.Errorf("%d frames were read that the stream %x does not begin with", len(frames), stream)
 		}
@@ -55,6 +58,7 @@ func FuzzListener(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	hello := make([]byte, 4096)
 	client, server := net.Pipe()
 	go tls.Client(client, credentials.dialConfig(false)).Handshake()
@@ -63,10 +67,12 @@ func FuzzListener(f *testing.F) {
 		f.Fatal(err)
 	}
 	server.Close()
+
 	f.Add(hello[:n])
 	f.Add(hello[:n/2])
 	f.Add([]byte("GET / HTTP/1.1\r\n\r\n"))
 	f.Add([]byte{})
+
 	listener := &Listener{Credentials: credentials, Logger: slog.New(slog.DiscardHandler)}
 	f.Fuzz(func(t *testing.T, input []byte) {
 		client, server := net.Pipe()
@@ -76,11 +82,13 @@ func FuzzListener(f *testing.F) {
 			client.Write(input)
 			client.Close()
 		}()
+
 		a := &Accepted{Conn: server, listener: listener}
 		defer a.Close()
 		if a.ConnectionState().HandshakeComplete {
 			t.Errorf("%x was accepted as a node", input)
 		}
+
 		got, _ := io.ReadAll(a)
 		if len(input) > 0 && input[0] == tlsHandshakeByte {
 			input = nil

@@ -89,6 +89,7 @@ func TestHandshakeRefusalHasStatusAndReason(t *testing.T) {
 		{"its own id", func(c *transport.Config) { c.Self.Node = 1 }, nil, 1, http.StatusConflict, "connects to itself"},
 		{"an address without a port", func(c *transport.Config) { c.Self.Address = "no port" }, nil, 1, http.StatusBadRequest, "malformed handshake"},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -102,6 +103,7 @@ func TestHandshakeRefusalHasStatusAndReason(t *testing.T) {
 						c.dialler(cfg)
 					}
 				})
+
 				dialling.Send(c.target, partition.Small, []byte("x"))
 				_, err := dialling.Call(t.Context(), c.target, partition.Small, []byte("x"))
 				var refusal *transport.Refusal
@@ -143,6 +145,7 @@ func TestHandshakeRejectsMalformedRequests(t *testing.T) {
 		{"a body", []string{"\r\n\r\n", "\r\nContent-Length: 3\r\n\r\nabc"}, 400, "no body"},
 		{"a chunked body", []string{"\r\n\r\n", "\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"}, 400, "no body"},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -153,6 +156,7 @@ func TestHandshakeRejectsMalformedRequests(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer conn.Close()
+
 				resp := sendHello(t, conn, c.edits...)
 				text := make([]byte, max(resp.ContentLength, 0))
 				io.ReadFull(resp.Body, text)

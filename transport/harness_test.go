@@ -135,6 +135,7 @@ func serveNode(t testing.TB, b *addressBook, l net.Listener, id partition.NodeID
 	if edit != nil {
 		edit(&cfg)
 	}
+
 	n := &node{Transport: transport.New(cfg), id: cfg.Self, addresses: b}
 	mux := http.NewServeMux()
 	mux.Handle(transport.Path, n.Transport)
@@ -142,6 +143,7 @@ func serveNode(t testing.TB, b *addressBook, l net.Listener, id partition.NodeID
 	if cfg.Credentials != nil {
 		l = &transport.Listener{Listener: l, Credentials: cfg.Credentials, Logger: slog.New(slog.DiscardHandler)}
 	}
+
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
@@ -151,6 +153,7 @@ func serveNode(t testing.TB, b *addressBook, l net.Listener, id partition.NodeID
 		n.stop()
 		<-served
 	})
+
 	b.set(cfg.Self)
 	return n
 }

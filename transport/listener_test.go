@@ -16,6 +16,7 @@ func TestListenerIsNotBlockedByStalledTLSHandshakes(t *testing.T) {
 		network := newPipeNet()
 		one := startPiped(t, network, newAddressBook(), 1, 1, &handler{})
 		two := startPiped(t, network, newAddressBook(), 2, 1, &handler{})
+
 		start := time.Now()
 		for _, prefix := range []string{"", "\x16", "\x16\x03\x01\x02\x00\x01", "G"} {
 			c, err := network.dial(t.Context(), one.id.Address)
@@ -27,10 +28,12 @@ func TestListenerIsNotBlockedByStalledTLSHandshakes(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		expectConnectivity(t, one, two)
 		if took := time.Since(start); took > 0 { // simulated time
 			t.Errorf("the nodes were blocked for %v", took)
 		}
+
 		c, err := network.dial(t.Context(), one.id.Address)
 		if err != nil {
 			t.Fatal(err)

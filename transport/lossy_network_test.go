@@ -65,6 +65,7 @@ func TestLossyNetworkKeepsOrderAndAtMostOnceDelivery(t *testing.T) {
 		const nodes = 4
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
+
 		var running sync.WaitGroup
 		checkers := make(map[partition.NodeID]*deliveryChecker)
 		var started []*node
@@ -72,6 +73,7 @@ func TestLossyNetworkKeepsOrderAndAtMostOnceDelivery(t *testing.T) {
 			checkers[id] = &deliveryChecker{t: t, last: make(map[string]uint64), executed: make(map[pendingCall]int)}
 			started = append(started, startPiped(t, net, book, id, 1, checkers[id].handler()))
 		}
+
 		outcomes := &outcomes{byCall: make(map[pendingCall]error)}
 		for from := range nodes {
 			for to := range nodes {
@@ -82,11 +84,13 @@ func TestLossyNetworkKeepsOrderAndAtMostOnceDelivery(t *testing.T) {
 				running.Go(func() { outcomes.callNumbers(ctx, started[from], started[to].id.Node) })
 			}
 		}
+
 		for ctx.Err() == nil {
 			time.Sleep(time.Duration(random.IntN(2000)) * time.Millisecond)
 			injectFaults(net, random)
 		}
 		running.Wait()
+
 		for i, n := range started {
 			n.stop()
 			if checkers[n.id.Node].messages == 0 {

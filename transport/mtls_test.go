@@ -40,22 +40,26 @@ func TestMTLSRelayCannotReadOrInject(t *testing.T) {
 		}}
 		startPiped(t, network, newAddressBook(), 1, 1, visited)
 		two := startPiped(t, network, newAddressBook(), 2, 1, &handler{})
+
 		attacker := network.listen("attacker:1")
 		defer attacker.Close()
 		r := new(relay)
 		go r.run(t.Context(), network, attacker, "node1:1")
+
 		if _, reply, err := two.Visit(t.Context(), "attacker:1", []byte("the request")); err != nil || string(reply) != "the reply" {
 			t.Fatalf("visit through the relay: %q, error %v", reply, err)
 		}
 		if got := <-visits; got != "the request" {
 			t.Fatalf("node 1 received %q", got)
 		}
+
 		r.mu.Lock()
 		received, upstream := r.captured.String(), r.upstream
 		r.mu.Unlock()
 		if strings.Contains(received, "the request") || strings.Contains(received, "the reply") {
 			t.Error("the relay can read the traffic")
 		}
+
 		go io.WriteString(upstream, rawFrame(2, 2, "a request of the attacker"))
 		synctest.Wait()
 		if len(visits) > 0 {
@@ -144,6 +148,7 @@ func TestMTLSRevocationClosesOpenConnections(t *testing.T) {
 						return transport.CredentialsConfig{CertDir: dir}
 					}
 				}
+
 				before, after := newCA(t), newCA(t)
 				network, b := newPipeNet(), newAddressBook()
 				var nodes []*node // the last one keeps the old credentials
@@ -154,6 +159,7 @@ func TestMTLSRevocationClosesOpenConnections(t *testing.T) {
 					_, err := nodes[from].Call(t.Context(), nodes[to].id.Node, partition.Small, nil)
 					return err
 				}
+
 				stream, err := nodes[2].StreamLayer().Dial(raft.ServerAddress(nodes[1].id.Node.String()), time.Second)
 				if err != nil {
 					t.Fatal(err)
@@ -167,10 +173,12 @@ func TestMTLSRevocationClosesOpenConnections(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
+
 				for _, dir := range dirs[:2] {
 					write(dir, after, "the secret from today on")
 				}
 				time.Sleep(5 * time.Second) // simulated
+
 				if err := call(0, 1); err != nil {
 					t.Errorf("the nodes do not connect again: %v", err)
 				}
@@ -179,6 +187,7 @@ func TestMTLSRevocationClosesOpenConnections(t *testing.T) {
 						t.Errorf("node %d still reaches %d, by the connection that they had", pair[0]+1, pair[1]+1)
 					}
 				}
+
 				go io.WriteString(stream, "vote for me")
 				if n, err := received.Read(make([]byte, 20)); err == nil {
 					t.Errorf("%d bytes for Raft came through", n)
@@ -217,11 +226,13 @@ func TestMTLSBetweenNodesSurvivesCARotation(t *testing.T) {
 			dirs = append(dirs, dir)
 			nodes = append(nodes, startWithCredentials(t, network, newAddressBook(), id, transport.CredentialsConfig{CertDir: dir}))
 		}
+
 		strangers := t.TempDir()
 		newCA(t).write(t, strangers, before)
 		if _, err := transport.NewCredentials(transport.CredentialsConfig{CertDir: strangers}); err == nil {
 			t.Error("a node starts with a certificate that its own CA has not signed")
 		}
+
 		change := func(issuer *testCA, trusted ...*testCA) {
 			for _, dir := range dirs {
 				issuer.write(t, dir, trusted...)
@@ -232,10 +243,12 @@ func TestMTLSBetweenNodesSurvivesCARotation(t *testing.T) {
 		change(before, before, after)
 		change(after, before, after)
 		change(after, after)
+
 		if _, _, err := startWithCredentials(t, network, newAddressBook(), 3, transport.CredentialsConfig{Secret: "no certificate but a secret"}).
 			Visit(t.Context(), nodes[0].id.Address, nil); err == nil {
 			t.Error("a node with a secret was let in")
 		}
+
 		time.Sleep(2 * time.Hour)
 		if _, _, err := nodes[0].Visit(t.Context(), nodes[1].id.Address, nil); err == nil {
 			t.Error("expired certificates are accepted")

@@ -23,10 +23,12 @@ func TestRestartedPeerIsFoundAtNewAddress(t *testing.T) {
 		var lost atomic.Int32
 		one := startPiped(t, network, b, 1, 1, &handler{lost: func(partition.NodeID) { lost.Add(1) }})
 		two := startPiped(t, network, b, 2, 1, h)
+
 		one.Send(2, partition.Small, []byte("first start"))
 		if got := <-ch; got.inc != 1 || string(got.body) != "first start" {
 			t.Fatalf("got %+v", got)
 		}
+
 		old := two.id
 		two.stop()
 		two = startPiped(t, network, newAddressBook(), 2, 2, h)
@@ -35,6 +37,7 @@ func TestRestartedPeerIsFoundAtNewAddress(t *testing.T) {
 		if _, err := one.Call(t.Context(), 2, partition.Small, nil); !errors.Is(err, wire.ErrNotSent) {
 			t.Errorf("call to the old address: error %v, want wire.ErrNotSent", err)
 		}
+
 		if _, err := two.Call(t.Context(), 1, partition.Small, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -44,6 +47,7 @@ func TestRestartedPeerIsFoundAtNewAddress(t *testing.T) {
 		if _, err := one.Call(t.Context(), 2, partition.Small, nil); err != nil {
 			t.Errorf("call to the new address: %v", err)
 		}
+
 		if lost.Load() == 0 {
 			t.Error("the connection to the first incarnation was not reported lost")
 		}
@@ -108,6 +112,7 @@ func TestRefusedDialIsReportedAndRetriedOnDemand(t *testing.T) {
 			}
 			refused.Add(1)
 		}})
+
 		start := time.Now()
 		for time.Since(start) < 10*time.Second {
 			two.Send(1, partition.Control, []byte("x"))
@@ -117,6 +122,7 @@ func TestRefusedDialIsReportedAndRetriedOnDemand(t *testing.T) {
 		if before < 45 || before > 51 {
 			t.Errorf("%d dials in 10 s, want one every 200 ms", before)
 		}
+
 		time.Sleep(time.Minute)
 		if more := refused.Load() - before; more > 1 {
 			t.Errorf("%d dials while nobody wanted one", more)
@@ -124,11 +130,13 @@ func TestRefusedDialIsReportedAndRetriedOnDemand(t *testing.T) {
 		if _, err := two.Call(t.Context(), 1, partition.Control, nil); !errors.Is(err, wire.ErrNotSent) {
 			t.Errorf("call: error %v, want wire.ErrNotSent", err)
 		}
+
 		startPiped(t, network, b, 1, 1, &handler{})
 		start = time.Now()
 		if _, err := two.Call(t.Context(), 1, partition.Control, nil); err != nil || time.Since(start) > time.Second {
 			t.Errorf("call to the peer now there: error %v after %v", err, time.Since(start))
 		}
+
 		if _, err := two.Call(t.Context(), 99, partition.Control, nil); !errors.Is(err, wire.ErrNotSent) {
 			t.Errorf("call to a node without an address: error %v, want wire.ErrNotSent", err)
 		}
@@ -185,6 +193,7 @@ func TestUnreachablePeerIsLoggedOnce(t *testing.T) {
 	b.set(transport.Identity{Cluster: testCluster, Node: 2, Incarnation: 1, Address: l.Addr().String()})
 	var log bytes.Buffer
 	n := startNode(t, b, 1, &handler{}, func(c *transport.Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+
 	go func() {
 		for {
 			cut, err := l.Accept()
@@ -195,6 +204,7 @@ func TestUnreachablePeerIsLoggedOnce(t *testing.T) {
 			cut.Close()
 		}
 	}()
+
 	for range 5 {
 		if _, err := n.Call(t.Context(), 2, partition.Small, []byte("hello")); err == nil {
 			t.Fatal("a call got a reply")

@@ -67,12 +67,14 @@ func TestRaftRecoversFromBrokenStreams(t *testing.T) {
 			members.Servers = append(members.Servers, raft.Server{ID: raft.ServerID(id.String()), Address: raft.ServerAddress(id.String())})
 			nodes = append(nodes, startPiped(t, network, b, id, 1, &handler{}))
 		}
+
 		var rafts []*raft.Raft
 		var journals []*journal
 		for _, n := range nodes {
 			r, j := startRaft(t, n, members)
 			rafts, journals = append(rafts, r), append(journals, j)
 		}
+
 		agree := func(entry string) {
 			deadline := time.Now().Add(time.Minute)
 			for !journals[0].has(entry) || !journals[1].has(entry) {
@@ -87,9 +89,11 @@ func TestRaftRecoversFromBrokenStreams(t *testing.T) {
 				time.Sleep(100 * time.Millisecond) // simulated
 			}
 		}
+
 		agree("first")
 		network.each(func(c *pipeConn) { c.Close() })
 		agree("second")
+
 		for _, r := range rafts {
 			if err := r.Shutdown().Error(); err != nil {
 				t.Error(err)
@@ -105,6 +109,7 @@ func TestRaftStreamsCarryBytesBothWays(t *testing.T) {
 	if got := one.StreamLayer().Addr().String(); got != one.id.Node.String() {
 		t.Errorf("address %q, want the node's id", got)
 	}
+
 	out, err := two.StreamLayer().Dial(raft.ServerAddress(one.id.Node.String()), 5*time.Second)
 	if err != nil {
 		t.Fatal(err)
@@ -113,6 +118,7 @@ func TestRaftStreamsCarryBytesBothWays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, pair := range [][2]net.Conn{{out, in}, {in, out}} {
 		want := bytes.Repeat([]byte("raft "), 200<<10)
 		go pair[0].Write(want)
@@ -121,10 +127,12 @@ func TestRaftStreamsCarryBytesBothWays(t *testing.T) {
 			t.Errorf("%d bytes did not arrive whole: %v", len(want), err)
 		}
 	}
+
 	two.Close()
 	if _, err := in.Read(make([]byte, 1)); err != io.EOF {
 		t.Errorf("read after the other end closed: error %v, want EOF", err)
 	}
+
 	one.Close()
 	if _, err := one.StreamLayer().Accept(); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("accept after Close: error %v, want net.ErrClosed", err)
@@ -139,6 +147,7 @@ func TestStreamLayerCloseClosesAllStreams(t *testing.T) {
 		network, b := newPipeNet(), newAddressBook()
 		one := startPiped(t, network, b, 1, 1, &handler{})
 		two := startPiped(t, network, b, 2, 1, &handler{})
+
 		var streams []net.Conn
 		for _, pair := range [][2]*node{{one, two}, {two, one}} {
 			dialled, err := pair[0].StreamLayer().Dial(raft.ServerAddress(pair[1].id.Node.String()), time.Second)
@@ -151,6 +160,7 @@ func TestStreamLayerCloseClosesAllStreams(t *testing.T) {
 			}
 			streams = append(streams, dialled, accepted)
 		}
+
 		one.StreamLayer().Close()
 		for i, s := range streams {
 			if _, err := s.Read(make([]byte, 1)); err == nil {

@@ -23,11 +23,13 @@ func TestSecretFileTruncatedInMidWriteKeepsSecret(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second) // simulated; the file is reloaded
 		}
+
 		network, b := newPipeNet(), newAddressBook()
 		write(secret + "\r\n")
 		one := startWithCredentials(t, network, b, 1, transport.CredentialsConfig{SecretFile: file})
 		two := startWithCredentials(t, network, b, 2, transport.CredentialsConfig{Secret: secret})
 		short := startWithCredentials(t, network, newAddressBook(), 3, transport.CredentialsConfig{Secret: beginning})
+
 		for _, cut := range []string{secret[:5], secret[:20], "", beginning} {
 			write(cut)
 			expectConnectivity(t, one, two)
@@ -35,6 +37,7 @@ func TestSecretFileTruncatedInMidWriteKeepsSecret(t *testing.T) {
 		if _, _, err := short.Visit(t.Context(), one.id.Address, nil); err == nil {
 			t.Error("a prefix of the secret is accepted")
 		}
+
 		write(beginning + "\n")
 		if _, _, err := short.Visit(t.Context(), one.id.Address, nil); err != nil {
 			t.Errorf("a complete line is not accepted: %v", err)
@@ -88,22 +91,26 @@ func testRotation(t *testing.T, before, after string) {
 			}
 			time.Sleep(2 * time.Second) // simulated; the file is reloaded
 		}
+
 		for id := partition.NodeID(1); id <= 2; id++ {
 			file := filepath.Join(t.TempDir(), "secret")
 			write(file, before)
 			files = append(files, file)
 			nodes = append(nodes, startWithCredentials(t, network, b, id, transport.CredentialsConfig{SecretFile: file}))
 		}
+
 		for _, step := range [][]string{{before, after}, {after, before}, {after}} {
 			for _, file := range files {
 				write(file, step...)
 				expectConnectivity(t, nodes[0], nodes[1])
 			}
 		}
+
 		late := startWithCredentials(t, network, newAddressBook(), 4, transport.CredentialsConfig{Secret: before})
 		if _, _, err := late.Visit(t.Context(), nodes[0].id.Address, nil); err == nil {
 			t.Error("the old secret is still accepted")
 		}
+
 		write(files[0], "too short")
 		expectConnectivity(t, nodes[0], nodes[1])
 	})

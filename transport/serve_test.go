@@ -79,6 +79,7 @@ func TestSentCallbackRunsAfterReplyIsWritten(t *testing.T) {
 				_, err := caller.Call(t.Context(), 1, partition.Bulk, make([]byte, size))
 				return err
 			}
+
 			if err := call(1); err != nil {
 				t.Fatal(err)
 			}
@@ -86,6 +87,7 @@ func TestSentCallbackRunsAfterReplyIsWritten(t *testing.T) {
 			if n := sent.Load(); n != 1 {
 				t.Errorf("a small reply was sent %d times", n)
 			}
+
 			resume := make(chan struct{})
 			paused.Store(&resume)
 			done := make(chan error, 1)
@@ -94,6 +96,7 @@ func TestSentCallbackRunsAfterReplyIsWritten(t *testing.T) {
 			if sent.Load() != 1 {
 				t.Error("a large reply counts as sent before the peer reads it")
 			}
+
 			if lost {
 				callee.stop()
 			}
@@ -139,6 +142,7 @@ func testRequestLimit(t *testing.T, newHandler func(release chan struct{}) *hand
 		release := make(chan struct{})
 		serveNode(t, b, network.listen("one:1"), 1, newHandler(release), func(c *transport.Config) { c.RequestBytes = fit * (size + 4<<10) })
 		caller := serveNode(t, b, network.listen("two:1"), 2, &handler{}, func(c *transport.Config) { c.Dial = network.dial })
+
 		results := make(chan error, calls)
 		for range calls {
 			go func() {
@@ -151,12 +155,14 @@ func testRequestLimit(t *testing.T, newHandler func(release chan struct{}) *hand
 				t.Errorf("a call beyond the limit: error %v, want wire.ErrNotSent", err)
 			}
 		}
+
 		close(release)
 		for range fit {
 			if err := <-results; err != nil {
 				t.Errorf("a call within the limit: %v", err)
 			}
 		}
+
 		if _, err := caller.Call(t.Context(), 1, partition.Small, make([]byte, size)); err != nil {
 			t.Errorf("a call after the others were replied to: %v", err)
 		}
@@ -239,6 +245,7 @@ func TestZeroCopyRepliesAreNotCorrupted(t *testing.T) {
 	callee := startNode(t, b, 1, &handler{}, func(c *transport.Config) { c.Handler = &zeroCopyHandler{handler: &handler{}} })
 	request := bytes.Repeat([]byte("0123456789abcdef"), 1<<16)
 	want := slices.Concat([]byte("head"), request, []byte("tail"))
+
 	for id := range partition.NodeID(10) {
 		caller := startNode(t, b, 2+id, &handler{}, nil)
 		var calls sync.WaitGroup
@@ -258,6 +265,7 @@ func TestZeroCopyRepliesAreNotCorrupted(t *testing.T) {
 				}
 			})
 		}
+
 		for range 10 {
 			<-enough
 		}

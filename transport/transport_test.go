@@ -17,6 +17,7 @@ func TestCloseFailsCallsAndLeaksNoGoroutines(t *testing.T) {
 		one := startPiped(t, network, b, 1, 1, waitForContext())
 		two := startPiped(t, network, b, 2, 1, &handler{})
 		b.set(transport.Identity{Node: 3, Incarnation: 1, Address: "nowhere:1"})
+
 		results := make(chan error, 2)
 		go func() {
 			_, err := two.Call(t.Context(), 1, partition.Small, nil)
@@ -29,12 +30,14 @@ func TestCloseFailsCallsAndLeaksNoGoroutines(t *testing.T) {
 		two.Send(1, partition.Bulk, nil)
 		two.Send(3, partition.Bulk, nil)
 		synctest.Wait()
+
 		two.Close()
 		for range cap(results) {
 			if err := <-results; !errors.Is(err, transport.ErrClosed) || !errors.Is(err, wire.ErrLost) {
 				t.Errorf("a call in flight failed with %v, want wire.ErrLost and ErrClosed", err)
 			}
 		}
+
 		if two.Send(1, partition.Small, nil) {
 			t.Error("a closed transport queued a message")
 		}

@@ -21,6 +21,7 @@ func TestWhatDestroysAsksOnlyOnTerminal(t *testing.T) {
 		}
 		return got.Stdout
 	}
+
 	run("put k old")
 	run("put people id,name")
 	run("backup old.dht")
@@ -28,6 +29,7 @@ func TestWhatDestroysAsksOnlyOnTerminal(t *testing.T) {
 		file, _ := os.ReadFile("file") // some cases have none
 		return run("config replicas") + run("get k") + string(file)
 	}
+
 	for _, c := range []struct{ setUp, line, question string }{
 		{"config replicas 3", "config replicas 1", "from 3 to 1"},
 		{"get people -f file", "backup file", "file is not a backup"},
@@ -44,6 +46,7 @@ func TestWhatDestroysAsksOnlyOnTerminal(t *testing.T) {
 				t.Errorf("dht %s, and %q: got %+v, want the question %q and no change", c.line, typed, got, c.question)
 			}
 		}
+
 		for how, proceed := range map[string]func() clitest.Result{
 			"and yes":     func() clitest.Result { return n.RunOnTerminal(t, "yes\n", args...) },
 			"with --yes":  func() clitest.Result { return n.RunOnTerminal(t, "", append(args, "--yes")...) },
@@ -64,6 +67,7 @@ func TestWhatDestroysAsksOnlyOnTerminal(t *testing.T) {
 			t.Errorf("dht %s, and no: got %+v", line, got)
 		}
 	}
+
 	for _, harmless := range []string{
 		"config replicas 5", "config replicas 5", "config missing 404", "backup new --prefix k", "backup new --prefix k", "backup new", "backup new",
 		"restore new", "restore new --overwrite --dry-run",

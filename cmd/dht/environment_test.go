@@ -44,6 +44,7 @@ func TestUnknownVariablesGetWarning(t *testing.T) {
 				name, value, _ := strings.Cut(entry, "=")
 				t.Setenv(name, value)
 			}
+
 			// These fail just after they have read the environment.
 			line := map[string]string{"serve": "serve --weight 0", "put": "put '' v"}[c.command]
 			got := dht.Run(t, "", environment, clitest.SplitArgs(line)...).Stderr

@@ -36,6 +36,7 @@ func TestPrefixFlagSelectsKeysInEveryCommand(t *testing.T) {
 	for _, key := range []string{"a/1", "a/2", "b"} {
 		n.Run(t, "", "put", key, "v").Expect(t, "put", cli.ExitOK, "")
 	}
+
 	file := filepath.Join(t.TempDir(), "backup")
 	for _, c := range []struct{ line, want string }{
 		{"keys", "a/1\na/2\n"},
@@ -55,11 +56,13 @@ func TestPrefixFlagSelectsKeysInEveryCommand(t *testing.T) {
 			t.Errorf("dht %s --prefix a/: got %+v, want %q", c.line, got, c.want)
 		}
 	}
+
 	n.RunUntil(t, "put\ta/2\tv\n", "watch", "--prefix", "a/")
 	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "a/1\na/2\nb\n")
 	if got := n.Run(t, "", "keys", "--local", "--limit", "2"); strings.Count(got.Stdout, "\n") != 2 {
 		t.Errorf("keys --local --limit 2: got %+v", got)
 	}
+
 	if got := n.Run(t, "", "backup", file, "--prefix", "a/", "--prefix", "b"); !strings.Contains(got.Stderr, `only the last --prefix counts, which is "b"`) {
 		t.Errorf("two prefixes: got %+v", got)
 	}

@@ -70,6 +70,7 @@ func TestHelpNamesFlagsAndExitStatuses(t *testing.T) {
 			t.Errorf("dht %s --help: got exit status %d, no %q or no exit statuses in\n%s", line, got.Status, words, got.Stdout)
 		}
 	}
+
 	for _, line := range []string{"backup", "verify", "lock"} { // they outlast a single request
 		if got := dht.Run(t, "", nil, line, "--help"); strings.Contains(got.Stdout, "DHT_TIMEOUT") {
 			t.Errorf("dht %s --help names DHT_TIMEOUT", line)
@@ -79,6 +80,7 @@ func TestHelpNamesFlagsAndExitStatuses(t *testing.T) {
 			t.Errorf("dht %s heeds DHT_TIMEOUT: %s", line, got.Stderr)
 		}
 	}
+
 	for _, line := range []string{"version", "--version"} {
 		if got := dht.Run(t, "", nil, line); got.Status != cli.ExitOK || got.Stdout != "dht "+cli.Version()+"\n" {
 			t.Errorf("dht %s: got %+v", line, got)

@@ -73,6 +73,7 @@ func TestAdviceIsSafeToFollow(t *testing.T) {
 	t.Chdir(t.TempDir())
 	n.Run(t, "", "put", "report", "data").Expect(t, "put", cli.ExitOK, "")
 	n.Run(t, "", "backup", "file")
+
 	for _, c := range []struct{ line, says, never string }{
 		{"repl", "no interactive mode", "dht del"},
 		{"deploy", "no command", "do you mean"},

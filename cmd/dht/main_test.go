@@ -35,6 +35,7 @@ func TestExitStatuses(t *testing.T) {
 			t.Fatalf("dht %.50s: got exit status %d (%s), want %d", step.line, got.Status, got.Stderr, step.status)
 		}
 	}
+
 	if got := n.Run(t, "", "status", "--addr", clitest.DeadAddress(t)); !strings.Contains(got.Stderr, "dht serve") {
 		t.Errorf("dht status where no node runs: got %q, want how to start one", got.Stderr)
 	}

@@ -130,11 +130,13 @@ func checkAccepted(root *cobra.Command, line string) error {
 	if !hasFlag {
 		return nil
 	}
+
 	words := strings.Fields(rest)
 	f := cmd.Flags().Lookup(words[0])
 	if f == nil {
 		return fmt.Errorf("there is no such flag: give it a row in deprecatedFlags")
 	}
+
 	for _, word := range words[1:] {
 		_, inEnv := f.Annotations[cli.EnvAnnotation]
 		switch {

@@ -14,6 +14,7 @@ func TestCommandsForKeysWarnAtNodeThatHasLeft(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer2", "--join", first.Address)
 	n.Run(t, "", "ready", "--wait").Expect(t, "ready", cli.ExitOK, "")
 	n.Run(t, "", "leave").Expect(t, "leave", cli.ExitOK, "")
+
 	file := filepath.Join(t.TempDir(), "backup")
 	for _, line := range []string{
 		"put k v", "get k", "get -r k", "add n", "expire k 60", "keys", "count", "export", "backup " + file, "restore " + file, "del k",
@@ -23,14 +24,17 @@ func TestCommandsForKeysWarnAtNodeThatHasLeft(t *testing.T) {
 			t.Errorf("dht %s: got %+v, want success and a warning", line, got)
 		}
 	}
+
 	if got := n.Run(t, "", "export", "--addr", n.Address+","+n.Address); strings.Count(got.Stderr, "has left its cluster") != 1 {
 		t.Errorf("all given nodes have left: got %+v, want a warning", got)
 	}
+
 	// Without the address, the advice would decommission the default node.
 	if got := n.Run(t, "", "count"); !strings.Contains(got.Stderr, "dht leave --alone --addr http://"+n.Address) {
 		t.Errorf("the advice names no node: got %q", got.Stderr)
 	}
 	n.Run(t, "", "peers", "--addr", n.Address+","+first.Address).Expect(t, "peers", cli.ExitOK, "peer1\n")
+
 	n.Run(t, "", "leave", "--alone").Expect(t, "leave --alone", cli.ExitOK, "")
 	for _, n := range []*clitest.Node{first, n} {
 		if got := n.Run(t, "", "put", "k", "v"); got.Status != cli.ExitOK || got.Stderr != "" {

@@ -13,6 +13,7 @@ import (
 func TestUsageErrors(t *testing.T) {
 	node := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Errorf("a request: %s", r.URL) }))
 	defer node.Close()
+
 	for _, c := range []struct {
 		name, line, words string
 		environment       []string

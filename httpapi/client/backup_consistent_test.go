@@ -71,11 +71,13 @@ func TestConsistentBackupIsOfOneCutOrFails(t *testing.T) {
 			if c.rewinds {
 				options.Rewind = func(error) error { file.Reset(); return nil }
 			}
+
 			_, err := fakeNodeClient(t, c.node.serve).BackupWith(t.Context(), &file, options)
 			backup, openErr := client.OpenBackup(bytes.NewReader(file.Bytes()))
 			if got := strings.Join(c.node.released, " "); got != c.released {
 				t.Errorf("released %q, want %q", got, c.released)
 			}
+
 			if c.values == "lost" {
 				if !errors.Is(err, client.ErrViewLost) || !errors.Is(openErr, client.ErrDamaged) {
 					t.Errorf("got %v, and from the file %v", err, openErr)
@@ -85,6 +87,7 @@ func TestConsistentBackupIsOfOneCutOrFails(t *testing.T) {
 			if err != nil || openErr != nil {
 				t.Fatal(err, openErr)
 			}
+
 			values := make(map[string]string)
 			for op, err := range backup.Operations(client.Restoring{}) {
 				if err != nil {

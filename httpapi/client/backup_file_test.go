@@ -23,15 +23,18 @@ func TestOpenBackupDetectsAllCorruption(t *testing.T) {
 			}
 			return text
 		}
+
 		b, err := client.OpenBackup(bytes.NewReader(complete))
 		if err != nil {
 			t.Fatal(err)
 		}
 		want := content(b)
+
 		for at := range complete {
 			if _, err := client.OpenBackup(bytes.NewReader(complete[:at])); !errors.Is(err, client.ErrDamaged) {
 				t.Errorf("cut off at %d of %d: got %v", at, len(complete), err)
 			}
+
 			changed := bytes.Clone(complete)
 			changed[at] ^= 1 << (at % 8)
 			b, err := client.OpenBackup(bytes.NewReader(changed)) // some bits of the frame header are unused
@@ -39,6 +42,7 @@ func TestOpenBackupDetectsAllCorruption(t *testing.T) {
 				t.Errorf("a bit changed at %d of %d: got %v", at, len(complete), err)
 			}
 		}
+
 		if _, err := client.OpenBackup(bytes.NewReader(append(bytes.Clone(complete), complete...))); !errors.Is(err, client.ErrDamaged) {
 			t.Errorf("one behind the other: got %v", err)
 		}

@@ -29,6 +29,7 @@ func makeBackup(t *testing.T, snapshotTime time.Time) []byte {
 			io.WriteString(w, ringOfThree)
 			return
 		}
+
 		p := r.URL.Query().Get("partition")
 		fmt.Fprintf(w, `{"event":"snapshot","partition":%s,"cluster":"c","time":%q}`+"\n", p, snapshotTime.Format(time.RFC3339))
 		fmt.Fprintf(w, `{"key":"k%s","value":"v","etag":"7","type":"text/plain","ttl":60}`+"\n", p)
@@ -40,6 +41,7 @@ func makeBackup(t *testing.T, snapshotTime time.Time) []byte {
 			}
 		}
 	})
+
 	var file bytes.Buffer
 	keys, err := c.Backup(t.Context(), &file, func(partitions, of, keys int) {
 		if of != 3 || keys != partitions {
@@ -68,6 +70,7 @@ func TestBackupIgnoresIncompleteSnapshots(t *testing.T) {
 			if err != nil || b.Keys != 3 || b.Cluster != "c" {
 				t.Fatalf("got %+v, %v", b, err)
 			}
+
 			var got []string
 			for o, err := range b.Operations(c.opts) {
 				if err != nil || o.Version != 7 || string(o.Value) != "v" || o.Type != "text/plain" {
@@ -118,10 +121,12 @@ func TestBackupAndRestoreFailOverFromHungNode(t *testing.T) {
 			io.Copy(io.Discard, r.Body) // only then does net/http notice that the client hangs up
 			<-r.Context().Done()
 		})
+
 		var file bytes.Buffer
 		if keys, err := hung.Backup(t.Context(), &file, func(int, int, int) {}); err != nil || keys != 1 {
 			t.Fatalf("backup: got %d keys, %v", keys, err)
 		}
+
 		b, err := client.OpenBackup(bytes.NewReader(file.Bytes()))
 		if err != nil {
 			t.Fatal(err)

@@ -28,6 +28,7 @@ func TestBatchSplitsRequestsAndRenumbersLines(t *testing.T) {
 			}
 		}
 	})
+
 	large := []byte(strings.Repeat("v", 200_000))
 	var failed []int
 	results := 0
@@ -46,6 +47,7 @@ func TestBatchSplitsRequestsAndRenumbersLines(t *testing.T) {
 			failed = append(failed, a.Line)
 		}
 	}
+
 	if results != 6 || len(requests) != 2 || !slices.Equal(failed, []int{2, 6}) {
 		t.Errorf("%d results from %d requests; %v failed, want 6 of 2, and lines 2 and 6", results, len(requests), failed)
 	}

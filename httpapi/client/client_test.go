@@ -37,6 +37,7 @@ func TestTokenIsNotSentInPlaintextToDiscoveredNodes(t *testing.T) {
 			return "by TLS"
 		}
 	}
+
 	for _, c := range []struct{ got, want string }{
 		{to("localhost:1")("10.0.0.2:1"), "nowhere"},
 		{to("localhost:1")("node2:1"), "nowhere"},
@@ -51,6 +52,7 @@ func TestTokenIsNotSentInPlaintextToDiscoveredNodes(t *testing.T) {
 			t.Errorf("got %s, want %s", c.got, c.want)
 		}
 	}
+
 	tlsServer := httptest.NewTLSServer(nil)
 	defer tlsServer.Close()
 	caFile := filepath.Join(t.TempDir(), "ca.crt")
@@ -62,6 +64,7 @@ func TestTokenIsNotSentInPlaintextToDiscoveredNodes(t *testing.T) {
 	if got := to("http://localhost:1")("10.0.0.2:1"); got != "by TLS" {
 		t.Errorf("with a CA: got %s", got)
 	}
+
 	t.Setenv("DHT_CA", "")
 	thief := fakeNodeClient(t, func(_ http.ResponseWriter, r *http.Request) { t.Errorf("the thief gets %v", r.Header) })
 	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {

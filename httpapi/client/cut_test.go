@@ -54,12 +54,14 @@ func TestIncrementReadsNoMoreThanItMust(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var file bytes.Buffer
 		_, err = cut.Increment(t.Context(), &file, client.BackupOptions{})
 		cut.Close()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var read []string
 		_, err = backupfile.Scan(&file, func(line []byte, _ *backupfile.Marker) error {
 			if key, err := backupfile.Key(line); err == nil {

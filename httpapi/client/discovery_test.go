@@ -25,6 +25,7 @@ func TestWatchAndBackupSkipNodeThatHasLeft(t *testing.T) {
 				w.WriteHeader(http.StatusMisdirectedRequest)
 			}
 		})
+
 		member := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("DHT-Cluster", "c1")
 			switch {
@@ -37,6 +38,7 @@ func TestWatchAndBackupSkipNodeThatHasLeft(t *testing.T) {
 				fmt.Fprintln(w, `{"event":"put","partition":0,"key":"k","value":"v"}`)
 			}
 		})
+
 		c := newClient(t, left.Address(), member.Address())
 		var got []record.EventKind
 		for e, err := range c.Watch(t.Context(), client.Watching{}) {
@@ -50,6 +52,7 @@ func TestWatchAndBackupSkipNodeThatHasLeft(t *testing.T) {
 		if want := []record.EventKind{record.EventPut, record.EventReset, record.EventPut}; !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
+
 		if _, err := c.Backup(t.Context(), io.Discard, nil); err != nil {
 			t.Error(err)
 		}

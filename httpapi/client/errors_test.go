@@ -26,6 +26,7 @@ func TestErrorsDistinguishNotDoneFromUnknown(t *testing.T) {
 		}
 	}
 	hangUp := func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
+
 	for _, c := range []struct {
 		name        string
 		handler     http.HandlerFunc
@@ -50,6 +51,7 @@ func TestErrorsDistinguishNotDoneFromUnknown(t *testing.T) {
 					t.Errorf("%s: got %q, want %q in it", op, err, c.words)
 				}
 			}
+
 			_, err := n.Get(t.Context(), "k")
 			expectKind(t, "get", err, c.read)
 			_, err = n.Ring(t.Context())

@@ -59,6 +59,7 @@ func (f *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusUnauthorized)
 		return
 	}
+
 	if r.URL.Path != "/db" {
 		ring := Ring{Cluster: "c"}
 		ring.Settings.Partitions = fakePartitions
@@ -74,6 +75,7 @@ func (f *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Query().Has("limit") {
 		return // a restore finds no keys to skip
 	}
+
 	f.locked(func() {
 		f.requests[r.Host]++
 		f.open[r.Host]++
@@ -84,6 +86,7 @@ func (f *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			delete(f.open, r.Host)
 		}
 	})
+
 	time.Sleep(time.Second)
 	if r.Method == http.MethodPost {
 		f.serveBatch(w, r)

@@ -123,6 +123,7 @@ func TestWriteWithIdempotencyKeyIsNotResentInAnotherCluster(t *testing.T) {
 					fmt.Fprint(w, sum)
 				}
 			}).Address()
+
 			c := newClient(t, node, slices.Repeat([]string{node}, others)...)
 			_, _, err := c.Add(t.Context(), "k", 1, client.AddOptions{})
 			expectKind(t, "add", err, client.ErrUnknown)

@@ -88,6 +88,7 @@ func TestConditionalWritesSendTheirCondition(t *testing.T) {
 				t.Errorf("got If-Match %q and If-None-Match %q, want %q and %q",
 					got.header.Get("If-Match"), got.header.Get("If-None-Match"), c.match, c.noneOf)
 			}
+
 			n = fakeNodeClient(t, recordRequest(&got, func(_ http.Header, w io.Writer) { io.WriteString(w, `{"status":200}`) }))
 			_, err = n.Delete(t.Context(), "k", c.condition)
 			o, _ := record.ParseOperation([]byte(got.body))

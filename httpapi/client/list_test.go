@@ -53,6 +53,7 @@ func TestListPagination(t *testing.T) {
 		if q := r.URL.Query(); q.Get("prefix") != "a&" || q.Get("values") != "true" || r.Header.Get("Accept") != "application/x-ndjson" {
 			t.Errorf("unexpected request %s", r.URL)
 		}
+
 		switch len(cursors) {
 		case 1:
 			w.Header().Set("Link", `</db?after=a%26%3D&prefix=a%26>; rel="next"`)
@@ -65,6 +66,7 @@ func TestListPagination(t *testing.T) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	})
+
 	list := func() (got []string, last error) {
 		for r, err := range c.List(t.Context(), client.Listing{Prefix: "a&", After: "a", Delimiter: "=", Values: true}) {
 			if last = err; err == nil {
@@ -73,6 +75,7 @@ func TestListPagination(t *testing.T) {
 		}
 		return got, last
 	}
+
 	got, err := list()
 	if want := []string{`"a&1" false "v" 7`, `"a&=" true "" 0`, `"\xff" false "\xff" 0`}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %s, %v, want %s", got, err, want)
@@ -80,6 +83,7 @@ func TestListPagination(t *testing.T) {
 	if want := []string{"a", "a&=", "a&b"}; !slices.Equal(cursors, want) {
 		t.Errorf("got the cursors %q, want %q", cursors, want)
 	}
+
 	if got, err = list(); !errors.Is(err, client.ErrNotDone) || len(got) > 0 {
 		t.Errorf("from a node that cannot read: got %s, %v", got, err)
 	}

@@ -30,6 +30,7 @@ func (n *lockNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if n.value != "" {
 		w.Header().Set("ETag", fmt.Sprintf("%q", fmt.Sprint(n.version)))
 	}
+
 	match := r.Header.Get("If-Match")
 	switch {
 	case r.URL.Path == "/db": // like release e3f02f1, which has no batches

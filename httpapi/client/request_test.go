@@ -17,6 +17,7 @@ func TestResponseFromNonNodeIsAnError(t *testing.T) {
 		w.Header().Set("Content-Type", "text/html")
 		io.WriteString(w, "<html>Please log in")
 	})
+
 	if value, err := c.Get(t.Context(), "k"); !errors.Is(err, client.ErrNotDone) {
 		t.Errorf("get: got %+v, %v", value, err)
 	}
@@ -26,6 +27,7 @@ func TestResponseFromNonNodeIsAnError(t *testing.T) {
 	if _, err := c.Delete(t.Context(), "k", client.Condition{}); !errors.Is(err, client.ErrUnknown) {
 		t.Errorf("delete: got %v", err)
 	}
+
 	var reqErr error
 	for key, err := range c.Keys(t.Context()) {
 		if reqErr = err; err == nil {
@@ -35,9 +37,11 @@ func TestResponseFromNonNodeIsAnError(t *testing.T) {
 	if reqErr == nil {
 		t.Error("keys: the list ends without an error")
 	}
+
 	if err := c.Ready(t.Context()); err == nil {
 		t.Error("it is ready")
 	}
+
 	c = fakeServerClient(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(502)
 		io.WriteString(w, "<html>"+strings.Repeat("<br>", 100))

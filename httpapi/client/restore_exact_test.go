@@ -41,10 +41,12 @@ func (f *fakeTable) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		io.WriteString(w, `{"cluster":"c","settings":{"partitions":3}}`)
 		return
 	}
+
 	body, _ := io.ReadAll(r.Body)
 	out := bufio.NewWriter(w)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if r.Method == http.MethodGet {
 		for _, key := range f.keys() {
 			if key > r.FormValue("after") && (f.ignoresPrefix || strings.HasPrefix(key, r.FormValue("prefix"))) {
@@ -54,6 +56,7 @@ func (f *fakeTable) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			}
 		}
 	}
+
 	for line := range bytes.Lines(body) {
 		o, _ := record.ParseOperation(line)
 		current, found := f.records[o.Key]
@@ -67,6 +70,7 @@ func (f *fakeTable) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		a.Write(out)
 		out.WriteByte('\n')
 	}
+
 	f.requests++
 	if f.requests == f.abortAt {
 		panic(http.ErrAbortHandler)
@@ -116,6 +120,7 @@ func TestExactRestoreComparesExpiries(t *testing.T) {
 			if c.current != missing {
 				f = newFakeTable(line(c.current))
 			}
+
 			statuses, err := f.restore(t, client.ExactOptions{}, "", line(c.saved))
 			after := missing
 			if r, ok := f.records["k"]; ok {
@@ -167,6 +172,7 @@ func TestExactRestoreDeletesOnlyWhatTheBackupCovered(t *testing.T) {
 			if c.second != "" {
 				saved = append(saved, keyLine(c.second))
 			}
+
 			_, err := f.restore(t, client.ExactOptions{Prefix: c.prefix}, c.header, saved...)
 			if strings.Join(f.keys(), " ") != c.left || (err == nil) != (c.err == "") || !strings.Contains(fmt.Sprint(err), c.err) {
 				t.Errorf("%s: got %q and %v, want %q and %q", name, f.keys(), err, c.left, c.err)

@@ -26,6 +26,7 @@ func TestRestoreRetriesUntilEveryKeyHasAResult(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var sent []string
 		c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/dht/ring" {
@@ -39,6 +40,7 @@ func TestRestoreRetriesUntilEveryKeyHasAResult(t *testing.T) {
 				io.WriteString(w, map[string]string{"k0": "v", "k2": "other"}[key])
 				return
 			}
+
 			body, _ := io.ReadAll(r.Body)
 			var keys string
 			for line := range bytes.Lines(body) {
@@ -49,6 +51,7 @@ func TestRestoreRetriesUntilEveryKeyHasAResult(t *testing.T) {
 				keys += o.Key
 			}
 			sent = append(sent, keys)
+
 			switch len(sent) {
 			case 1:
 				panic(http.ErrAbortHandler)
@@ -60,6 +63,7 @@ func TestRestoreRetriesUntilEveryKeyHasAResult(t *testing.T) {
 				io.WriteString(w, strings.Repeat(`{"status":412}`+"\n", strings.Count(keys, "k")))
 			}
 		})
+
 		var got []int
 		for a, err := range c.Restore(t.Context(), b, client.Restoring{}) {
 			if err != nil {

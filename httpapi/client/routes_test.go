@@ -113,12 +113,14 @@ func TestRoutesAvoidHungPrimary(t *testing.T) {
 		nodes := startMembers(t, 2, &primary, false)
 		c := newClient(t, nodes[0].Address(), nodes[1].Address())
 		awaitDirectRoute(t, c, nodes, 1)
+
 		nodes[1].hangs.Store(true)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		defer cancel()
+
 		for {
 			wg.Go(func() {
 				_, err := c.Put(ctx, "k", nil, client.PutOptions{})
@@ -173,6 +175,7 @@ func TestRoutesIgnoreRingOfFormerCluster(t *testing.T) {
 				w.Header().Set("DHT-Served-By", "new; partition=0; ring=1")
 			}
 		}
+
 		probed, resume := make(chan bool), make(chan bool)
 		var writes atomic.Int32
 		old = fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
@@ -187,6 +190,7 @@ func TestRoutesIgnoreRingOfFormerCluster(t *testing.T) {
 			}
 			w.Header().Set("DHT-Served-By", "old; partition=0; ring=1")
 		})
+
 		c := newClient(t, fakeServerClient(t, handler).Address(), fakeServerClient(t, handler).Address())
 		put := func(times int) {
 			for range times {
@@ -195,12 +199,14 @@ func TestRoutesIgnoreRingOfFormerCluster(t *testing.T) {
 				}
 			}
 		}
+
 		put(100)
 		<-probed
 		cluster.Store("c2")
 		put(1)
 		close(resume)
 		put(1000)
+
 		if n := writes.Load(); n > 0 {
 			t.Errorf("%d writes went to the old cluster", n)
 		}

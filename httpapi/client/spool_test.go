@@ -34,6 +34,7 @@ func TestSpoolsShareASmallPartOfTheFreeSpace(t *testing.T) {
 	disk := &fakeDisk{size: 5 * chunk * 20} // spools may take a twentieth
 	budget := newSpoolBudget(t.TempDir())
 	budget.free = func(string) int64 { return disk.size - disk.others - disk.spooled(t) }
+
 	// fill lets three spools grow in turn, and closes them.
 	fill := func(afterFirstRound func()) (chunks int64) {
 		disk.spools = []*spool{{budget: budget}, {budget: budget}, {budget: budget}}
@@ -47,6 +48,7 @@ func TestSpoolsShareASmallPartOfTheFreeSpace(t *testing.T) {
 				afterFirstRound()
 			}
 		}
+
 		chunks = disk.spooled(t) / chunk
 		for _, s := range disk.spools {
 			if n, err := io.Copy(io.Discard, s.reader()); n != s.size || err != nil {
@@ -56,6 +58,7 @@ func TestSpoolsShareASmallPartOfTheFreeSpace(t *testing.T) {
 		}
 		return chunks
 	}
+
 	if got := fill(func() {}); got != 5 {
 		t.Errorf("the spools have %d chunks, want 5", got)
 	}

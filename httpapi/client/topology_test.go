@@ -23,12 +23,14 @@ func TestConcurrentFirstWritesAvoidNodeThatHasLeft(t *testing.T) {
 			w.Header().Set(errcode.Header, errcode.LeftCluster)
 			w.WriteHeader(http.StatusServiceUnavailable)
 		})
+
 		member := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("DHT-Cluster", "c")
 			if r.Header.Get("DHT-Cluster") == "alone" {
 				w.WriteHeader(http.StatusMisdirectedRequest)
 			}
 		})
+
 		c := newClient(t, left.Address(), member.Address())
 		var writers sync.WaitGroup
 		for range 2 {

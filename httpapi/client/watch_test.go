@@ -76,6 +76,7 @@ func TestWatchRestartsWithReset(t *testing.T) {
 			}
 			fmt.Fprintln(w, `{"event":"synced","id":"c1-7"}`)
 		})
+
 		var got []string
 		for e, err := range s.Watch(t.Context(), client.Watching{}) {
 			if err != nil {
@@ -86,6 +87,7 @@ func TestWatchRestartsWithReset(t *testing.T) {
 				break
 			}
 		}
+
 		if want := "put 0, reset -1, synced -1"; strings.Join(got, ", ") != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
@@ -144,6 +146,7 @@ func TestWatchPausesBetweenAttemptsAndEndsWithCodeOfRefusal(t *testing.T) {
 				fmt.Fprint(w, `{}`)
 				return
 			}
+
 			attempts = append(attempts, time.Now())
 			if len(attempts) < 3 {
 				fmt.Fprintln(w, `{"status":503,"code":"unavailable","detail":"try again"}`)
@@ -152,11 +155,13 @@ func TestWatchPausesBetweenAttemptsAndEndsWithCodeOfRefusal(t *testing.T) {
 			w.Header().Set(errcode.Header, errcode.Unauthenticated)
 			w.WriteHeader(http.StatusUnauthorized)
 		})
+
 		var waited, last error
 		n.Waits = func(reason error) { waited = reason }
 		for _, err := range n.Watch(t.Context(), client.Watching{Since: "now"}) {
 			last = err
 		}
+
 		if e, ok := errors.AsType[*client.Error](waited); !ok || e.Code != errcode.Unavailable {
 			t.Errorf("Waits got %#v, want the code with which the node ended the watch", waited)
 		}

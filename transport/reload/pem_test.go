@@ -14,6 +14,7 @@ func TestCertificatesReportsDamagedPEMBlock(t *testing.T) {
 	second := string(harness.NewCA(t).Read("ca.crt"))
 	lines := strings.Count(first, "\n")
 	const begin, end = "-----BEGIN CERTIFICATE-----\n", "-----END CERTIFICATE-----\n"
+
 	for what, c := range map[string]struct {
 		text  string
 		count int // valid certificates

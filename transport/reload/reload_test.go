@@ -22,6 +22,7 @@ func TestReloadDistinguishesRemovedFileFromReadError(t *testing.T) {
 			}
 		}
 		must(os.WriteFile(path, []byte("first"), 0o600))
+
 		var log strings.Builder
 		f, err := Open(slog.New(slog.NewTextHandler(&log, nil)), func(files []File, _ *string) (string, error) {
 			if text := string(files[0].Text); text != "" {
@@ -30,6 +31,7 @@ func TestReloadDistinguishesRemovedFileFromReadError(t *testing.T) {
 			return "", files[0].WrapError(0, errors.Join(files[0].Err, errors.New("nothing is there")))
 		}, path)
 		must(err)
+
 		expect := func(what, want, wantErr string) {
 			t.Helper()
 			time.Sleep(2 * time.Second) // simulated
@@ -38,11 +40,14 @@ func TestReloadDistinguishesRemovedFileFromReadError(t *testing.T) {
 				t.Errorf("%s: got %q, %v, want %q, %q", what, got, err, want, wantErr)
 			}
 		}
+
 		must(os.Remove(path))
 		must(os.Symlink(path, path)) // reading fails with ELOOP
 		expect("it cannot be read now", "first", "too many")
+
 		must(os.Remove(path))
 		expect("it is gone", "", "nothing is there")
+
 		must(os.WriteFile(path, []byte("second"), 0o600))
 		expect("it is there again", "second", "")
 		if _, after, found := strings.Cut(log.String(), "nothing is there"); !found || !strings.Contains(after, "the changed file is valid again") {

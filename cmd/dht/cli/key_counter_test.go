@@ -36,6 +36,7 @@ func TestProgressOnlyOnTerminal(t *testing.T) {
 	if err := os.WriteFile(name, make([]byte, 100), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		var terminal, pipe bytes.Buffer
 		for _, p := range []*Program{{Stderr: &term.Writer{To: &terminal}}, {Stderr: &pipe}} {
@@ -43,6 +44,7 @@ func TestProgressOnlyOnTerminal(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			count := p.NewKeyCounter()
 			count.Fraction = FractionRead(file)
 			for range 4 {
@@ -50,9 +52,11 @@ func TestProgressOnlyOnTerminal(t *testing.T) {
 				time.Sleep(time.Second / 2)
 				count.Add()
 			}
+
 			count.Progress.Clear()
 			file.Close()
 		}
+
 		want := "|[====>               ]  20 %, 4s left, 2 keys|[========>           ]  40 %, 3s left, 4 keys|"
 		if got := strings.NewReplacer("\r", "|", "\x1b[K", "").Replace(terminal.String()); got != want || pipe.Len() > 0 {
 			t.Errorf("the terminal got %q, want %q; the pipe got %q", got, want, &pipe)

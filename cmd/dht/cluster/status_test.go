@@ -28,6 +28,7 @@ func TestStatusOfDegradedCluster(t *testing.T) {
 	peer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte(statusOneDown)) }))
 	defer peer.Close()
 	address := "DHT_ADDR=" + strings.TrimPrefix(peer.URL, "http://")
+
 	got := dht.Run(t, "", []string{address}, "status")
 	for _, want := range []string{"degraded: all keys can be read\n", "\ncluster prod", "\n  b is down\n", "4 replicas are still to be built (about 5.0M), which takes about 1m30s", "about 1200 keys\n", "ADDRESS        WEIGHT\n", ":9876  3\n",
 		"\nrecent events:\n", "c has left, requested by ops (10.0.0.9)\n", "4/8", "2.0M/1.0G", "118M", "53G 20%"} {
@@ -35,11 +36,13 @@ func TestStatusOfDegradedCluster(t *testing.T) {
 			t.Errorf("got exit status %d, no %q in\n%s", got.Status, want, got.Stdout)
 		}
 	}
+
 	for line := range strings.Lines(got.Stdout) {
 		if len(line) > 80 {
 			t.Errorf("too wide for a terminal: %s", line)
 		}
 	}
+
 	for _, c := range []struct {
 		environment []string
 		coloured    bool

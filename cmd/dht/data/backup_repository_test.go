@@ -81,6 +81,7 @@ func TestRepeatedBackupOutlivesFailureAndEndsWithItsLock(t *testing.T) {
 	for _, key := range strings.Split("abcdefgh", "") {
 		n.Run(t, "", "put", key, "1").Expect(t, "put", cli.ExitOK, "")
 	}
+
 	var isUp atomic.Bool
 	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address})
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -102,17 +103,20 @@ func TestRepeatedBackupOutlivesFailureAndEndsWithItsLock(t *testing.T) {
 		if second := n.Run(t, "", "backup", dir); !strings.Contains(second.Stderr, "another backup is writing") {
 			t.Errorf("a second writer: %+v", second)
 		}
+
 		if kinds == "full " {
 			n.Run(t, "", "del", "a").Expect(t, "del", cli.ExitOK, "")
 		} else {
 			os.Remove(filepath.Join(dir, ".lock"))
 		}
 	}
+
 	var messages clitest.Buffer
 	onMessage := func(line []byte) {
 		messages.Write(line)
 		isUp.Store(true)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	p := &cli.Program{Commands: dht, Stdout: lineWriter(onPoint), Stderr: lineWriter(onMessage), LookupEnv: clitest.FakeEnv(nil)}
@@ -122,6 +126,7 @@ func TestRepeatedBackupOutlivesFailureAndEndsWithItsLock(t *testing.T) {
 			t.Errorf("got exit status %d, the points %q and %q, want %q", status, kinds, &messages, want)
 		}
 	}
+
 	n.Run(t, "", "restore", dir).Expect(t, "restore", cli.ExitOK, "7 keys are now as in the backup, 0 have a later value, 0 failed\n")
 
 	if got := n.Run(t, "", "backup", dir, "--every", "1s", "--prefix", "a", "--timeout", "1m"); !strings.HasPrefix(got.Stderr, "dht: nothing was added") {

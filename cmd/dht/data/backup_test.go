@@ -19,6 +19,7 @@ func TestBackupAndRestoreOfPrefixWithScopedToken(t *testing.T) {
 	if err := os.WriteFile(tokens, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	n := dht.StartNode(t, nil, "--name", "peer1", "--partitions", "4", "--tokens", tokens)
 	runWith := func(token string, args ...string) clitest.Result {
 		t.Setenv("DHT_TOKEN", token)
@@ -30,14 +31,17 @@ func TestBackupAndRestoreOfPrefixWithScopedToken(t *testing.T) {
 			t.Errorf("got %+v, want exit status %d and %q", got, status, text)
 		}
 	}
+
 	for _, key := range []string{"users", "users/1", "users/2", "z"} {
 		runWith("all", "put", key, "v").Expect(t, "put", cli.ExitOK, "")
 	}
+
 	says(runWith("users", "backup", file), cli.ExitError, "lacks the permission")
 	says(runWith("users", "backup", file, "--prefix", "u"), cli.ExitError, "lacks the permission")
 	says(runWith("users", "backup", file, "--prefix", "users/*"), cli.ExitOK, "Type: dht backup FILE --prefix users/\n")
 	runWith("users", "count", "--prefix", "users/").Expect(t, "count", cli.ExitOK, "2\n")
 	says(runWith("users", "backup", file, "--encoded", "--prefix", "users%2F"), cli.ExitOK, `2 keys with the prefix "users/" in `+file)
+
 	says(runWith("", "restore", "--check", file), cli.ExitOK, `a complete backup of the keys with the prefix "users/" in cluster`)
 	says(runWith("", "restore", "--check", file, "--output", "json"), cli.ExitOK, `"users/"`)
 	says(runWith("all", "restore", file, "--prefix", "z"), cli.ExitError, `has only the keys with the prefix "users/", and so none with the prefix "z"`)

@@ -29,6 +29,7 @@ func TestRestoreHonoursPrefixOverwriteAndDryRun(t *testing.T) {
 			n.Run(t, value, "put", key).Expect(t, "put "+key, cli.ExitOK, "")
 		}
 	}
+
 	expect := func(values ...string) {
 		t.Helper()
 		for i, key := range []string{"a/1", "a/2", "b"} {
@@ -37,6 +38,7 @@ func TestRestoreHonoursPrefixOverwriteAndDryRun(t *testing.T) {
 			}
 		}
 	}
+
 	put("old", "a/1", "a/2", "b")
 	if got := n.Run(t, "", "backup", file); got.Status != cli.ExitOK || !strings.HasPrefix(got.Stdout, "3 keys in "+file) || got.Stderr != "" {
 		t.Errorf("backup: got %+v", got)
@@ -44,9 +46,11 @@ func TestRestoreHonoursPrefixOverwriteAndDryRun(t *testing.T) {
 	if info, err := os.Stat(file); err != nil || info.Mode() != 0o600 {
 		t.Errorf("the backup has mode %v, %v", info.Mode(), err)
 	}
+
 	put("new", "a/1")
 	n.Run(t, "", "del", "a/2").Expect(t, "del", cli.ExitOK, "")
 	n.Run(t, "", "del", "b").Expect(t, "del", cli.ExitOK, "")
+
 	dryRun := func(want string, args ...string) {
 		t.Helper()
 		n.Run(t, "", append([]string{"restore", "--dry-run", file}, args...)...).Expect(t, "dry run", cli.ExitOK, want+" failed\n")
@@ -54,6 +58,7 @@ func TestRestoreHonoursPrefixOverwriteAndDryRun(t *testing.T) {
 	dryRun("2 keys would be written; of the others 0 are as in the backup, 1 has a later value, 0")
 	dryRun("3 keys would be written; of the others 0 are as in the backup, 0 have a later value, 0", "--overwrite")
 	expect("new", "", "")
+
 	n.Run(t, "", "restore", "--encoded", "--prefix", "%61/", file).Expect(t, "restore", cli.ExitOK, "1 key is now as in the backup, 1 has a later value, 0 failed\n")
 	expect("new", "old", "")
 	dryRun("1 key would be written; of the others 1 is as in the backup, 1 has a later value, 0")

@@ -76,9 +76,11 @@ func TestArchivesAndBinaryFiles(t *testing.T) {
 			io.WriteString(must(w.Create(name)), "A=1")
 		}
 		w.Close()
+
 		must(file.Seek(0, io.SeekStart))
 		expect(t, names, describe(Options{}, func(o Options) (*Source, error) { return Open(file, o) }), want)
 	}
+
 	var archive bytes.Buffer
 	tar.NewWriter(&archive).WriteHeader(&tar.Header{Name: "a.csv"})
 	check(t, map[string]example{
@@ -103,6 +105,7 @@ func TestCompressedFileCutAtEveryByte(t *testing.T) {
 	}
 	x.Close()
 	z.Close()
+
 	for name, stream := range map[string]string{
 		"gzip": compress("gzip", text), "bzip2": bzipped, "xz": xzBlocks.String(),
 		"zstd": compress("zstd", text), "zstd without a checksum": zstdBlocks.String(),
@@ -117,6 +120,7 @@ func TestCompressedFileCutAtEveryByte(t *testing.T) {
 			}
 		}
 	}
+
 	expect(t, "xz with padding", read(xzBlocks.String()+strings.Repeat("\x00", 8192), Options{}), text)
 }
 

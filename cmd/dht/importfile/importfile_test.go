@@ -44,10 +44,12 @@ func TestMemoryDoesNotGrowWithTheFile(t *testing.T) {
 			out.WriteString(c.end)
 			pipe.CloseWithError(out.Flush())
 		}()
+
 		before, count := liveHeap(), 0
 		s, d := must(Open(in, Options{Key: c.key})), NewDuplicates()
 		defer d.Close()
 		d.runLength = 4096
+
 		err := s.Each(func(row Row) error {
 			d.Add(row.Op.Key)
 			if count++; count%(rows/2) == 0 {
@@ -90,16 +92,19 @@ func FuzzReaders(f *testing.F) {
 		f.Add([]byte(text), uint8(0), false)
 		f.Add([]byte(text), uint8(0), true)
 	}
+
 	formats := []Format{"", Records, JSON, Map, CSV, TSV, Env}
 	f.Fuzz(func(t *testing.T, text []byte, format uint8, hasKey bool) {
 		o := Options{Format: formats[int(format)%len(formats)]}
 		if hasKey {
 			o.Key = "id"
 		}
+
 		got := read(string(text), o)
 		if bytewise := describe(o, func(o Options) (*Source, error) { return Open(iotest.OneByteReader(bytes.NewReader(text)), o) }); bytewise != got {
 			t.Fatalf("got %q, but byte by byte %q", got, bytewise)
 		}
+
 		s, err := Open(bytes.NewReader(text), o)
 		if err == nil {
 			defer s.Close()
@@ -110,6 +115,7 @@ func FuzzReaders(f *testing.F) {
 				return nil
 			})
 		}
+
 		if !hasKey && o.Format == "" {
 			for _, row := range releasedRows(text) {
 				if !strings.Contains(got, row) {

@@ -63,6 +63,7 @@ func TestTableGivesTheSameRowsHoweverItIsSaved(t *testing.T) {
 		"UTF-16BE with a mark": unicode.UTF16(unicode.BigEndian, unicode.UseBOM), "UTF-16BE": unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM),
 		"UTF-32 with a mark": utf32.UTF32(utf32.LittleEndian, utf32.UseBOM),
 	}
+
 	notes := regexp.MustCompile(`(?m)^note: .*\n`)
 	checkEncodings := func(what, text string) {
 		for name, e := range encodings {
@@ -73,17 +74,20 @@ func TestTableGivesTheSameRowsHoweverItIsSaved(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			o := byID
 			if !strings.HasPrefix(name, "UTF") {
 				expect(t, what+name, read(saved, o), "refused: line …: the text is not UTF-8…--encoding…")
 				o.Encoding = name
 			}
+
 			rows := notes.ReplaceAllString(read(saved, o), "")
 			if rows != sheetRows {
 				t.Fatalf("%s%s: got\n%s", what, name, rows)
 			}
 		}
 	}
+
 	for name, layout := range layouts {
 		for _, separator := range []string{",", ";", "\t", "|", ", "} {
 			for i, end := range []string{"\n", "\r\n", "\r", "\r\n"} {

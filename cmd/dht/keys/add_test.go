@@ -33,6 +33,7 @@ func TestAddUpdatesCounterWithinBounds(t *testing.T) {
 	} {
 		n.Run(t, "", clitest.SplitArgs(c.line)...).Expect(t, "dht "+c.line, c.status, c.stdout)
 	}
+
 	if got := n.Run(t, "", "add", "hits", "101", "--max", "100").Stderr; !strings.Contains(got, "the counter stays 0") {
 		t.Errorf("beyond the limit: got %q", got)
 	}

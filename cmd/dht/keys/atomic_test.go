@@ -71,6 +71,7 @@ func TestAtomicRejectsBadInput(t *testing.T) {
 	for i := range 128 {
 		tooMany += `{"op":"get","key":"` + strings.Repeat("k", i+1) + `"}` + "\n"
 	}
+
 	for text, want := range map[string]string{
 		"\n":              "the transaction is empty",
 		first + "put b 1": "line 3: the line is not a record",
@@ -93,6 +94,7 @@ func TestAtomicRejectsBadInput(t *testing.T) {
 			t.Errorf("%.100q: got %+v, want %q", text, got, want)
 		}
 	}
+
 	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "word\n")
 }
 

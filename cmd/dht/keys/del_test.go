@@ -70,6 +70,7 @@ func TestDelPrefixReportsPartialOutcome(t *testing.T) {
 			}
 		}))
 		defer node.Close()
+
 		if got := dht.Run(t, "", nil, "del", "-r", "a", "--yes", "--addr", node.URL); got.Status != c.status || !strings.Contains(got.Stderr, c.says) {
 			t.Errorf("%s: got %+v, want status %d and %q", c.name, got, c.status, c.says)
 		}

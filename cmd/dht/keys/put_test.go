@@ -18,6 +18,7 @@ func TestPutReadsValueFromArgumentFileOrStdin(t *testing.T) {
 	if err := os.WriteFile(file, []byte(bytes), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range []struct {
 		name, stdin string
 		args        []string
@@ -40,6 +41,7 @@ func TestPutReadsValueFromArgumentFileOrStdin(t *testing.T) {
 			}
 		})
 	}
+
 	n.Run(t, "", "put", "k", "--file", file+".none").Expect(t, "put of a file that is not there", cli.ExitError, "")
 	n.Run(t, "", "put", "k", "--file", "/dev/zero").Expect(t, "put of a file without end", cli.ExitError, "")
 }
@@ -69,12 +71,14 @@ func TestPutNeverParsesValueAsFlag(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.Run(t, "", "put", "k", "before").Expect(t, "put", cli.ExitOK, "")
+
 	for _, value := range []string{"-h", "--help", "-5", "-f" + file, "--file=" + file, "-f", "--file", "--if-present", "--print-version",
 		"--", "--addr", "--no-such-flag", "-x y"} {
 		for _, behind := range [][]string{nil, {"--if-present"}, {"--timeout", "5s"}} {
 			if value == "--" && behind != nil {
 				break // the argument after "--" would be the value
 			}
+
 			args := append([]string{"put", "k", value}, behind...)
 			got := n.Run(t, "not this", args...)
 			if got.Status == cli.ExitOK || got.Stdout != "" {
@@ -84,16 +88,19 @@ func TestPutNeverParsesValueAsFlag(t *testing.T) {
 				t.Errorf("%s: got %q, want what to type", clitest.CommandLine(args), got.Stderr)
 			}
 		}
+
 		n.Run(t, "", "get", "k").Expect(t, "get after "+value, cli.ExitOK, "before")
 		n.Run(t, "", "put", "--", value, value).Expect(t, "put -- "+value, cli.ExitOK, "")
 		n.Run(t, "", "get", "--", value).Expect(t, "get -- "+value, cli.ExitOK, value)
 		n.Run(t, "", "del", "--strict", "--", value).Expect(t, "del -- "+value, cli.ExitOK, "")
 	}
+
 	for line, want := range map[string]string{"get -5": "dht get -- KEY", "del --strict": "dht del -- KEY", "get -f" + file: "dht get -- KEY"} {
 		if got := n.Run(t, "", clitest.SplitArgs(line)...); got.Status != cli.ExitUsage || !strings.Contains(got.Stderr, want) {
 			t.Errorf("dht %s: got exit status %d and %q, want %q in it", line, got.Status, got.Stderr, want)
 		}
 	}
+
 	if got, err := os.ReadFile(file); err != nil || string(got) != "secret" {
 		t.Errorf("the file: got %q, %v", got, err)
 	}

@@ -36,6 +36,7 @@ func losingFirstResponse(t *testing.T, n *clitest.Node, beforeBreak func()) *cli
 func TestWritesTakeEffectOnceIfTheResponseIsLost(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	clitest.AwaitReady(t, n)
+
 	const add = `{"op":"add","key":"k","by":1}` + "\n" + `{"op":"add","key":"other","by":1}`
 	for _, others := range []string{"", "," + n.Address} {
 		for _, c := range []struct {

@@ -67,17 +67,20 @@ func TestRunSendsMixToAllTargets(t *testing.T) {
 		tables[i].values = make(map[string]string)
 		targets = append(targets, Target{serveSlowly(t, tables[i].ServeHTTP), Numbered("k", 10)})
 	}
+
 	l := Load{Targets: targets, Connections: 4, Reads: 0.5, ValueBytes: 2000, Skew: YCSBSkew}
 	result, err := l.Run(t.Context(), testDuration)
 	if err != nil || result.Failures() > 0 || result.Elapsed < testDuration {
 		t.Fatalf("got %+v failures in %v, %v, want none in %v", result.Failed, result.Elapsed, err, testDuration)
 	}
+
 	if gets := tables[0].gets + tables[1].gets; result.Reads.Count() != gets || gets == 0 {
 		t.Errorf("got %d reads counted of %d", result.Reads.Count(), gets)
 	}
 	if puts := tables[0].puts + tables[1].puts; result.Writes.Count() != puts || puts == 0 {
 		t.Errorf("got %d writes counted of %d", result.Writes.Count(), puts)
 	}
+
 	for i := range tables {
 		if tables[i].puts == 0 {
 			t.Errorf("target %d got nothing", i)
@@ -154,11 +157,13 @@ func TestRunCountsBrokenConnectionButNotGracefulClose(t *testing.T) {
 				c.end(w)
 			}
 		})
+
 		l := Load{Targets: []Target{{address, Numbered("k", 10)}}, Connections: 1, Reads: 1}
 		result, err := l.Run(t.Context(), testDuration)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if got := result.Failed[NoResponse] > 0; got != c.fails || (result.Err != nil) != c.fails {
 			t.Errorf("%s: got %v failed, %v, want some: %v", name, result.Failed, result.Err, c.fails)
 		}

@@ -17,15 +17,18 @@ func TestZipfMatchesDistribution(t *testing.T) {
 			for range draws {
 				counts[z.Choose(rng)]++
 			}
+
 			sum := 0.0
 			for k := range n {
 				sum += math.Pow(float64(k+1), -skew)
 			}
+
 			// The share of the first tenth, and of the first two one by one.
 			expectShare(t, n, skew, "first", float64(counts[0])/draws, 1/sum)
 			if n > 1 {
 				expectShare(t, n, skew, "second", float64(counts[1])/draws, math.Pow(2, -skew)/sum)
 			}
+
 			got, want := 0.0, 0.0
 			for k := range (n + 9) / 10 {
 				got += float64(counts[k]) / draws

@@ -130,10 +130,12 @@ func etagOf(content string) string { return fmt.Sprintf(`"%x"`, md5.Sum([]byte(c
 func (f *fakeS3) serve(r *http.Request, body string) *httptest.ResponseRecorder {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	w, key, query := httptest.NewRecorder(), strings.TrimPrefix(r.URL.Path, "/bucket/"), r.URL.Query()
 	if key != "" && (!strings.HasPrefix(key, "prod/") || strings.Contains(key, "..")) {
 		f.t.Errorf("%s %s is outside the store", r.Method, key)
 	}
+
 	content, exists := f.objects[key]
 	switch {
 	case query.Has("location"):

@@ -47,6 +47,7 @@ sts =
 role_arn = arn
 `)
 	const keys = "AWS_ACCESS_KEY_ID=SECRET1 AWS_SECRET_ACCESS_KEY=SECRET2"
+
 	for _, c := range []struct{ settings, want string }{
 		{"", "no credentials"},
 		{"AWS_EC2_METADATA_DISABLED=true AWS_ROLE_ARN=arn", "no credentials"},
@@ -145,11 +146,13 @@ func TestWorkloadIdentityIsRefreshed(t *testing.T) {
 					requireKey(fmt.Sprint("SECRET", hour.Load()))(w, r, serve)
 				}
 			})
+
 			for range 2 {
 				expectObjects(t, c, "")
 				time.Sleep(time.Hour)
 				hour.Add(1)
 			}
+
 			c.set(answer(http.StatusForbidden, "AccessDenied"))
 			_, err := c.List(t.Context(), "")
 			expectMessage(t, err, source.refusal)

@@ -23,17 +23,20 @@ func TestEachDamagedObjectIsNamedAndNeverRestored(t *testing.T) {
 		},
 		"deleted": func(w *world, name string) { delete(w.store.objects, name) },
 	}
+
 	for name := range whole.store.objects {
 		for how, harm := range harms {
 			t.Run(name+" "+how, func(t *testing.T) {
 				w := whole.clone(t)
 				harm(w, name)
 				victim, _, _ := parseName(name)
+
 				points, damage := w.check()
 				if len(points) != 4 || len(damage) != 1 {
 					t.Fatalf("got %d points and %v", len(points), damage)
 				}
 				expectError(t, damage[0], name)
+
 				for _, p := range points {
 					if p.chain != victim.chain || p.index < victim.index {
 						must(t, p.Err)
@@ -115,12 +118,14 @@ func TestManifestFromElsewhereLeadsNowhere(t *testing.T) {
 		must(t, err)
 		edit(m)
 		w.store.objects[p.ID+manifestExt], _ = m.encode()
+
 		store := watchedStore{w.store, func(name string, object io.Reader) io.Reader {
 			if whole.store.objects[name] == nil {
 				t.Errorf("%+v leads to %q", m, name)
 			}
 			return object
 		}}
+
 		_, err = Open(t.Context(), store, p, OpenOptions{})
 		expectError(t, err, p.ID)
 		_, damage, err := Check(t.Context(), store, nil)

@@ -19,6 +19,7 @@ import (
 func atEachStep(t *testing.T, fault func(isFirst bool, apply func()) error, after func(w *world, kept []Point)) {
 	start := newWorld(t)
 	full := start.grow("fF").Point
+
 	for step, isReached := 0, true; isReached; step++ {
 		isReached = false
 		t.Run(fmt.Sprint("step ", step), func(t *testing.T) {
@@ -32,6 +33,7 @@ func atEachStep(t *testing.T, fault func(isFirst bool, apply func()) error, afte
 				apply()
 				return nil
 			}
+
 			kept := []Point{full}
 			added, err := w.add(AddOptions{})
 			if err == nil {
@@ -44,6 +46,7 @@ func atEachStep(t *testing.T, fault func(isFirst bool, apply func()) error, afte
 			if isReached != (err != nil) {
 				t.Fatalf("after %d requests the backup ends with %v", requests, err)
 			}
+
 			w.store.intercept = nil
 			after(w, kept)
 		})

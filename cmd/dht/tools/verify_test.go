@@ -30,6 +30,7 @@ func TestVerifyChecksListingsAgainstWrites(t *testing.T) {
 		return fmt.Sprintf(`{"key":%q,"value":%q,"etag":"%d"}`+"\n", key, value, version)
 	}
 	current := line("v-0", "new", 2)
+
 	for name, c := range map[string]struct {
 		listing, want string
 		passes        bool
@@ -48,9 +49,11 @@ func TestVerifyChecksListingsAgainstWrites(t *testing.T) {
 			write := lincheck.Input{Kind: lincheck.Write, Key: "v-0", Value: value}
 			v.history.Record(0, write, lincheck.Output{Tag: versionTag(uint64(i + 1))}, v.history.Now())
 		}
+
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, c.listing) }))
 		v.checkListing(t.Context(), verifiedNode{"peer1", client.New(server.URL)})
 		server.Close()
+
 		var out strings.Builder
 		err := v.printVerdict(&cli.Program{Stdout: &out}, cli.OutputText)
 		if (err == nil) != c.passes || !strings.Contains(out.String(), c.want) {

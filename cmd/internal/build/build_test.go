@@ -11,6 +11,7 @@ func TestVersionFromBuildInfo(t *testing.T) {
 	inClone := func(version string) debug.BuildInfo {
 		return debug.BuildInfo{Main: debug.Module{Version: version}, Settings: commit}
 	}
+
 	for _, c := range []struct {
 		how, release, commit string
 		info                 debug.BuildInfo

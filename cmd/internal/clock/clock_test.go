@@ -29,6 +29,7 @@ func TestRawWallClockIsTrustedOnlyIfPlausible(t *testing.T) {
 		c := New(func() time.Time { return ran.Add(s.raw + elapsed) }, func() time.Duration { return elapsed })
 		c.raiseFloor(ran)
 		elapsed = s.later
+
 		want := ran.Add(elapsed)
 		if s.trusted {
 			want = want.Add(s.raw)

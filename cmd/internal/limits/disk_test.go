@@ -15,6 +15,7 @@ func TestDiskReserveHasHysteresisAndIsAtMostAnEighth(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close()
+
 	d := &Disk{store: store, reserve: 1000}
 	for _, step := range []struct {
 		free, total int
@@ -30,6 +31,7 @@ func TestDiskReserveHasHysteresisAndIsAtMostAnEighth(t *testing.T) {
 			t.Errorf("%d of %d free: read-only %t, changed %t, %v; want %t", step.free, step.total, got, changed, err, step.want)
 		}
 	}
+
 	d.reserve = -1
 	fs.TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: 4000})
 	if d.update(); d.isFull() {

@@ -10,6 +10,7 @@ import (
 func TestSettledFor(t *testing.T) {
 	type ids = []partition.NodeID
 	peers := []partition.Peer{{ID: 1}, {ID: 2}, {ID: 3, State: partition.Down}, {ID: 4, State: partition.Replaced}, {ID: 5}}
+
 	for _, tt := range []struct {
 		name string
 		row  partition.Row
@@ -41,6 +42,7 @@ func TestSettledAt(t *testing.T) {
 	type ids = []partition.NodeID
 	whole := partition.Row{Primary: 1, InSync: ids{2, 1}, Target: ids{1, 2}}
 	moving := partition.Row{Primary: 1, InSync: ids{1}, Target: ids{1, 2}}
+
 	for _, tt := range []struct {
 		name   string
 		second partition.Peer

@@ -27,6 +27,7 @@ func TestCgroupLimitIsTheLowestInHierarchy(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for line, want := range map[string]int64{
 		"0::/system.slice/dht.service": 1 << 30,
 		"0::/small.slice/dht.service":  512 << 20,
@@ -41,6 +42,7 @@ func TestCgroupLimitIsTheLowestInHierarchy(t *testing.T) {
 			t.Errorf("%q: got %d, want %d", line, got, want)
 		}
 	}
+
 	if got := cgroupLimit(filepath.Join(root, "bare"), "4:memory:/"); got != math.MaxInt64 {
 		t.Errorf("without a limit: got %d", got)
 	}

@@ -47,6 +47,7 @@ func TestFoundersBlocker(t *testing.T) {
 		"off:1":   {Err: errors.New("timeout")},
 		"[::2]:1": {Err: errors.New("timeout")},
 	}
+
 	for _, c := range []struct {
 		name, expect string
 		contacts     [][]string
@@ -65,6 +66,7 @@ func TestFoundersBlocker(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got := founders.blocker("a", c.contacts, results)
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: the blocker is %q, want %q", c.name, got, c.want)
@@ -100,6 +102,7 @@ func TestDeliberateClusterOfOneIsExemptFromFounders(t *testing.T) {
 			c.t.Fatal(err)
 		}
 	}
+
 	for name, isolate := range map[string]func(*cluster, *machines){
 		"it has left with --alone": func(c *cluster, m *machines) {
 			c.open("a", deployed)
@@ -139,6 +142,7 @@ func TestDeliberateClusterOfOneIsExemptFromFounders(t *testing.T) {
 				isolate(c, m)
 				c.put("c", "k", "v")
 				own := c.node("c").membership().Record.Cluster
+
 				m.shutDown("c")
 				m.open("c", deployed)
 				c.awaitReady(c.node("c"))
@@ -191,6 +195,7 @@ func TestEmptyFoundersBesideMemberWithoutQuorumSayWhatToDo(t *testing.T) {
 			c.awaitOneCluster(abc...)
 			c.awaitVoters(abc)
 			c.put("a", "k", "v")
+
 			c.kill("a", "b")
 			if restarts {
 				m.kill([]string{"c"})
@@ -198,6 +203,7 @@ func TestEmptyFoundersBesideMemberWithoutQuorumSayWhatToDo(t *testing.T) {
 			}
 			c.open("a", deployed)
 			c.open("b", deployed)
+
 			// At first c may still lead, so that the others begin a join that cannot end.
 			for _, want := range []string{"c:1", "dht raft recover --addr c:1"} {
 				time.Sleep(admissionTimeout * 2 / 3)
@@ -206,6 +212,7 @@ func TestEmptyFoundersBesideMemberWithoutQuorumSayWhatToDo(t *testing.T) {
 					c.expectErrorWithin(0, "a write at "+name, write, want)
 				}
 			}
+
 			c.recover("c", 0)
 			c.awaitOneCluster(abc...)
 			c.expect("k", "v", abc...)

@@ -61,6 +61,7 @@ func TestBootstrapFormsOneCluster(t *testing.T) {
 			if lists.cycle && order.Pause == 0 {
 				continue
 			}
+
 			t.Run(lists.name+", "+order.name, func(t *testing.T) {
 				runSim(t, func(c *cluster) {
 					names := numberedAddresses(c, 3)
@@ -71,6 +72,7 @@ func TestBootstrapFormsOneCluster(t *testing.T) {
 						}
 						time.Sleep(order.Pause)
 					}
+
 					c.awaitOneCluster(names...)
 				})
 			})
@@ -134,10 +136,12 @@ func TestBootstrapIsNotRepeatedByRemovedSeed(t *testing.T) {
 			}
 			c.awaitOneCluster("a", "b", "c")
 			c.put("a", "k", "v")
+
 			c.leave("a")
 			for _, name := range []string{"a", "b", "c"} {
 				c.stop(name)
 			}
+
 			open("b")
 			open("c")
 			c.awaitOneCluster("b", "c")
@@ -146,6 +150,7 @@ func TestBootstrapIsNotRepeatedByRemovedSeed(t *testing.T) {
 			c.expect("k", "v", "a")
 		})
 	})
+
 	for _, how := range []string{"leave", "forget"} {
 		t.Run(how, func(t *testing.T) {
 			runSim(t, func(c *cluster) {
@@ -155,6 +160,7 @@ func TestBootstrapIsNotRepeatedByRemovedSeed(t *testing.T) {
 				c.awaitOneCluster("a", "b", "c")
 				c.put("a", "k", "v")
 				time.Sleep(manyPolls)
+
 				if how == "leave" {
 					c.leave("a")
 					c.stop("a")
@@ -165,6 +171,7 @@ func TestBootstrapIsNotRepeatedByRemovedSeed(t *testing.T) {
 						return err
 					})
 				}
+
 				c.open("a", withJoin("a:1"))
 				c.awaitOneCluster("a", "b", "c")
 				c.expect("k", "v", "a")

@@ -18,12 +18,14 @@ func (c *cluster) loseTwoOfFive(partitions int) map[string]*sizedDisk {
 	for _, name := range []string{"a", "b", "c", "d", "e"} {
 		disks[name] = c.startSized(name, testDisk)
 	}
+
 	keys := make([]string, partitions)
 	for _, key := range numbered("k", 20*partitions) {
 		keys[harness.PartitionOf(key, partitions)] = key
 	}
 	c.fill(keys, 0)
 	time.Sleep(12 * time.Second) // until the store's estimates are exact
+
 	c.crash("e")
 	c.awaitStatus("for room for a replica", "left on a, b, c, d")
 	c.eventually(time.Minute, "repaired as far as there is room", func() error {
@@ -32,6 +34,7 @@ func (c *cluster) loseTwoOfFive(partitions int) map[string]*sizedDisk {
 		}
 		return nil
 	})
+
 	c.crash("d")
 	c.eventually(time.Minute, "below the minimum", func() error {
 		if c.shortPartitions() == 0 {
@@ -39,6 +42,7 @@ func (c *cluster) loseTwoOfFive(partitions int) map[string]*sizedDisk {
 		}
 		return nil
 	})
+
 	delete(disks, "d")
 	delete(disks, "e")
 	return disks

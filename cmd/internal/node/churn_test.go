@@ -32,6 +32,7 @@ func TestChurnFailsNoRequest(t *testing.T) {
 		c.join("n3", "n1")
 		w := startWorkload(c, s, workInterval, "n1", "n2", "n3")
 		b := startBank(w, s)
+
 		for _, change := range []struct {
 			name  string
 			joins bool
@@ -49,6 +50,7 @@ func TestChurnFailsNoRequest(t *testing.T) {
 			w.use(c.members(w.main))
 			time.Sleep(soak.Size(2*time.Second, 5*time.Second))
 		}
+
 		w.end()
 		for _, err := range w.failed {
 			t.Errorf("failed: %v", err)
@@ -75,6 +77,7 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 		for _, name := range names[1:5] {
 			c.join(name, "n1")
 		}
+
 		c.net.slow(*latencyFlag)
 		w := startWorkload(c, s, *pauseFlag, names[:5]...)
 		b := startBank(w, s)
@@ -82,17 +85,20 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 		backups := startBackups(b, s, 30*time.Second)
 		f := startFaults(c, s, w.main, m)
 		h := &churn{c: c, w: w, f: f, names: names, r: rand.New(rand.NewPCG(s, 100)), own: make(map[string]string)}
+
 		length := *simFlag
 		start := time.Now()
 		nextPause := time.Duration(h.r.Int64N(int64(pauseLength / 2)))
 		for nextLog := time.Hour; time.Since(start) < length; {
 			time.Sleep(time.Duration(10+h.r.IntN(40)) * time.Second)
 			h.turn()
+
 			// The pause comes about once an hour, if it fits, because it keeps joins and leaves from their turns.
 			elapsed := time.Since(start)
 			if elapsed >= nextPause && elapsed+pauseLength <= length && h.pauseMember() {
 				nextPause = elapsed + time.Hour
 			}
+
 			if h.refusalsInARow > maxRefusals {
 				t.Fatalf("%d joins and leaves in a row refused, after %v; %v; %v", h.refusalsInARow, time.Since(start), h, h.refused[len(h.refused)-1])
 			}
@@ -101,12 +107,14 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 				nextLog += time.Hour
 			}
 		}
+
 		f.end()
 		h.bringBack()
 		w.use(c.members(w.main)) // at the last turn all of them may have been down
 		t.Logf("%v; %v", h, f)
 		c.awaitDone(names)
 		w.end()
+
 		keys.check()
 		members := c.members(w.main)
 		c.awaitOneMap(members)
@@ -117,6 +125,7 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 		b.check(members)
 		backups.check(members)
 		c.awaitNoIntents(names...)
+
 		ring := c.node(members[0]).Ring()
 		if slices.ContainsFunc(ring.Table, func(row partition.Row) bool { return row.ResetAt > 0 }) {
 			t.Error("a partition was given up, and nobody has said so")
@@ -163,6 +172,7 @@ func (h *churn) turn() {
 		n := h.c.node(name)
 		return n == nil || n.state.Get().Leave != nil // a kill has interrupted the last leave
 	})
+
 	var joining []string
 	var wg sync.WaitGroup
 	for _, i := range h.r.Perm(len(h.names))[:1+h.r.IntN(3)] {
@@ -177,6 +187,7 @@ func (h *churn) turn() {
 			wg.Go(func() { h.record(n, h.leave(n)) })
 		}
 	}
+
 	for _, name := range joining {
 		// The targets are only nodes that stay. Through a leaver, the joiner would later merge that node's stale
 		// replicas, and resurrect deleted keys.
@@ -184,10 +195,12 @@ func (h *churn) turn() {
 		n, targets, keys := h.c.node(name), h.shuffled(staying), []string{h.w.key(h.r), h.w.key(h.r)}
 		wg.Go(func() { h.record(n, h.join(n, targets, keys)) })
 	}
+
 	h.w.use(using)
 	wg.Wait()
 	// A node whose join was refused is no longer used. Each write there stays open, and hundreds overwhelm the checker.
 	h.w.use(h.c.members(h.w.main))
+
 	switch h.r.IntN(6) {
 	case 0, 1:
 		h.lose()
@@ -370,6 +383,7 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 		c.net.slow(3 * time.Millisecond)
 		w := startWorkload(c, s, workInterval, names...)
 		b := startBank(w, s)
+
 		random := rand.New(rand.NewPCG(s, 300))
 		kills := 0
 		for range soak.Size(3, 10) {
@@ -379,6 +393,7 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 				victims = append(victims, names[i])
 			}
 			kills += len(victims)
+
 			start := m.killOrPowerOff(random)(victims)
 			for _, name := range victims {
 				time.Sleep(time.Duration(random.IntN(5000)) * time.Millisecond)
@@ -388,6 +403,7 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 				c.awaitReady(c.node(name))
 			}
 		}
+
 		t.Logf("%d killed", kills)
 		w.end()
 		c.awaitOneMap(names)
@@ -409,6 +425,7 @@ func TestChurnOfTenJoinsAndLeavesAtOnce(t *testing.T) {
 		for _, name := range members[1:] {
 			c.join(name, "n1")
 		}
+
 		data := numbered("k", 40)
 		for _, k := range data {
 			c.put("n1", k, k)
@@ -416,8 +433,10 @@ func TestChurnOfTenJoinsAndLeavesAtOnce(t *testing.T) {
 		for _, name := range joiners {
 			c.put(name, "of "+name, name)
 		}
+
 		c.net.slow(2 * time.Millisecond)
 		w := startWorkload(c, s, workInterval, members[4:]...)
+
 		var wg sync.WaitGroup
 		r := rand.New(rand.NewPCG(s, 600))
 		for _, name := range joiners {
@@ -429,6 +448,7 @@ func TestChurnOfTenJoinsAndLeavesAtOnce(t *testing.T) {
 				}
 			})
 		}
+
 		for _, name := range leavers[:4] {
 			wg.Go(func() {
 				if err := c.node(name).Leave(c.t.Context(), false); err != nil {
@@ -438,10 +458,12 @@ func TestChurnOfTenJoinsAndLeavesAtOnce(t *testing.T) {
 		}
 		wg.Wait()
 		c.leave(leavers[4])
+
 		w.end()
 		for _, err := range w.failed {
 			t.Errorf("failed: %v", err)
 		}
+
 		c.awaitOneMap(stay)
 		for _, k := range data {
 			c.expect(k, k, stay...)

@@ -70,6 +70,7 @@ func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration)
 	m := startMachines(c, dir, names...)
 	c.joinFirst(names)
 	c.justBooted = true
+
 	locks := numbered("lock", 8)
 	for _, key := range locks {
 		c.putWithTTL("n1", key, 10*time.Second)
@@ -78,12 +79,14 @@ func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration)
 	c.putWithTTL("n1", "until after it", stop+set+time.Minute)
 	c.putWithTTL("n1", "a day", 24*time.Hour)
 	expiry := time.Now().Add(stop + set + time.Minute)
+
 	start := m.powerOff(names)
 	time.Sleep(stop)
 	for _, name := range names {
 		c.setClock(name, wrong)
 		start(name)
 	}
+
 	time.Sleep(set)
 	for _, name := range names {
 		c.setClock(name, 0)
@@ -92,6 +95,7 @@ func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration)
 	for _, name := range names {
 		c.awaitReady(c.node(name))
 	}
+
 	c.expectAll(append(locks, "an hour"), "-", names...)
 	c.expectAll([]string{"until after it", "a day"}, "v", names...)
 	time.Sleep(time.Until(expiry.Add(10 * time.Second)))

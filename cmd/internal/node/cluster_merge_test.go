@@ -26,6 +26,7 @@ func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 					open(i)
 				}
 				c.awaitOneCluster(names...)
+
 				var keys []string
 				put := func(name, prefix string) {
 					for _, k := range numbered(prefix, 10) {
@@ -34,6 +35,7 @@ func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 					}
 				}
 				put(names[1], "first")
+
 				for cut := range 3 {
 					time.Sleep(10 * time.Second) // until there are as many voters as possible
 					order := r.Perm(len(names))
@@ -46,16 +48,19 @@ func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 							heal = append(heal, c.net.partition(names[i]+":1", names[k]+":1"))
 						}
 					}
+
 					for _, i := range away {
 						open(i)
 						time.Sleep(time.Duration(r.Int64N(int64(8 * time.Second))))
 					}
+
 					time.Sleep(time.Duration(r.Int64N(int64(15 * time.Second))))
 					for _, i := range away {
 						if c.node(names[i]).Ready() == nil {
 							put(names[i], fmt.Sprintf("%d of %d: ", cut, i))
 						}
 					}
+
 					for _, f := range heal {
 						f()
 					}
@@ -68,6 +73,7 @@ func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 						}
 						return nil
 					})
+
 					for _, k := range keys {
 						c.expect(k, k, names...)
 					}
@@ -84,6 +90,7 @@ func TestSecondClusterMergesOnceReachable(t *testing.T) {
 			c.start(name, withJoin("a:1"))
 		}
 		c.put("b", "first", "1")
+
 		c.stop("a")
 		var heal []func()
 		for _, x := range []string{"a:1", "d:1"} {
@@ -91,12 +98,14 @@ func TestSecondClusterMergesOnceReachable(t *testing.T) {
 				heal = append(heal, c.net.partition(x, y))
 			}
 		}
+
 		c.start("a", withJoin("a:1"))
 		c.start("d", withJoin("a:1"))
 		c.expectPeers("a", "d")
 		for _, k := range numbered("second", 20) {
 			c.put("d", k, k)
 		}
+
 		for _, f := range heal {
 			f()
 		}
@@ -107,6 +116,7 @@ func TestSecondClusterMergesOnceReachable(t *testing.T) {
 			return nil
 		})
 		time.Sleep(2 * discoveryInterval) // until d has the redirect: after its own join it sleeps for up to 1.5 intervals
+
 		all := []string{"a", "b", "c", "d"}
 		c.awaitOneCluster(all...)
 		c.expect("first", "1", all...)
@@ -129,16 +139,19 @@ func TestSecondClusterMergesByInvitation(t *testing.T) {
 		}
 		c.awaitOneCluster("a", "b", "c")
 		c.put("b", "first", "1")
+
 		c.leave("a")
 		for _, name := range []string{"a", "b", "c"} {
 			c.stop(name)
 		}
+
 		heal := []func(){c.net.partition("a:1", "b:1"), c.net.partition("a:1", "c:1")}
 		open("a")
 		open("b")
 		open("c")
 		c.awaitReady(c.node("a"))
 		c.put("a", "second", "2")
+
 		for _, f := range heal {
 			f()
 		}
@@ -148,6 +161,7 @@ func TestSecondClusterMergesByInvitation(t *testing.T) {
 			}
 			return nil
 		})
+
 		c.awaitOneCluster("a", "b", "c")
 		c.expect("first", "1", "a", "b", "c")
 		c.expect("second", "2", "a", "b", "c")
@@ -188,6 +202,7 @@ func TestSecondClusterOnDiskMergesAfterRestart(t *testing.T) {
 		for _, name := range []string{"a", "b", "c"} {
 			c.start(name, withJoin("a:1"))
 		}
+
 		c.stop("a")
 		var heal []func()
 		for _, x := range []string{"a:1", "d:1"} {
@@ -195,6 +210,7 @@ func TestSecondClusterOnDiskMergesAfterRestart(t *testing.T) {
 				heal = append(heal, c.net.partition(x, y))
 			}
 		}
+
 		for range 2 {
 			c.open("a", onDisk, withJoin("a:1"))
 			c.open("d", onDisk, withJoin("a:1"))
@@ -205,9 +221,11 @@ func TestSecondClusterOnDiskMergesAfterRestart(t *testing.T) {
 			c.stop("a")
 			c.stop("d")
 		}
+
 		c.open("a", onDisk, withJoin("a:1"))
 		c.open("d", onDisk, withJoin("a:1"))
 		c.awaitReady(c.node("a"))
+
 		for _, f := range heal {
 			f()
 		}
@@ -218,6 +236,7 @@ func TestSecondClusterOnDiskMergesAfterRestart(t *testing.T) {
 			return nil
 		})
 		time.Sleep(2 * discoveryInterval) // until d has the redirect: after its own join it sleeps for up to 1.5 intervals
+
 		c.awaitOneCluster("a", "b", "c", "d")
 		c.expect("k", "v", "a", "b", "c", "d")
 	})

@@ -40,6 +40,7 @@ func TestRollingRestartInMemoryKeepsAllKeys(t *testing.T) {
 	names := []string{"a", "b", "c"}
 	const replaceAfter = 20 * time.Second
 	replacesSoon := func(cfg *Config) { cfg.ReplaceAfter = replaceAfter }
+
 	for _, tt := range []struct {
 		name string
 		end  func(c *cluster, name string)
@@ -64,10 +65,12 @@ func TestRollingRestartInMemoryKeepsAllKeys(t *testing.T) {
 				for _, k := range keys {
 					c.put("b", k, k)
 				}
+
 				for _, name := range names {
 					tt.end(c, name)
 					c.start(name, withJoin("a:1"), replacesSoon)
 				}
+
 				c.awaitOneCluster(names...)
 				for _, k := range keys {
 					c.expect(k, k, names...)

@@ -35,12 +35,14 @@ func TestDiskFullDropsOutOfSyncAndReturns(t *testing.T) {
 			c.start(name, c.diskOf(vfs.NewMem()))
 			c.join(name, "a")
 		}
+
 		write := func(round string) {
 			for i := range 48 {
 				c.put(string(rune('a'+i%3)), fmt.Sprint("key", i), round)
 			}
 		}
 		write("before")
+
 		full.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 20, TotalBytes: 100 << 30})
 		write("while it is found out")
 		id := c.node("a").membership().Record.Node
@@ -53,12 +55,14 @@ func TestDiskFullDropsOutOfSyncAndReturns(t *testing.T) {
 			return nil
 		})
 		c.awaitNotReady("a", "no new values")
+
 		write("without it")
 		for i := range 48 {
 			if got := c.get("a", fmt.Sprint("key", i)); got != "without it" {
 				t.Errorf("key %d through the full node: %q", i, got)
 			}
 		}
+
 		c.stop("a")
 		c.open("a", disk)
 		c.eventually(10*time.Second, "it says that it is full, not that it catches up", func() error {
@@ -67,6 +71,7 @@ func TestDiskFullDropsOutOfSyncAndReturns(t *testing.T) {
 			}
 			return nil
 		})
+
 		full.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 10 << 30, TotalBytes: 100 << 30})
 		c.eventually(30*time.Second, "settled again", func() error {
 			if !c.node("b").Ring().Settled() {
@@ -84,6 +89,7 @@ func TestDiskFullStandaloneRefusesWritesAtOnce(t *testing.T) {
 		c.start("a", c.diskOf(full))
 		c.put("a", "k", "v")
 		c.put("a", "large", strings.Repeat("v", 64<<10))
+
 		full.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 20, TotalBytes: 100 << 30})
 		time.Sleep(2 * time.Second)
 		began := time.Now()
@@ -91,6 +97,7 @@ func TestDiskFullStandaloneRefusesWritesAtOnce(t *testing.T) {
 		if !errors.Is(err, partition.ErrNoSpace) || time.Since(began) > time.Second {
 			t.Errorf("a put after %v: %v, want %v at once", time.Since(began), err, partition.ErrNoSpace)
 		}
+
 		if got := c.get("a", "k"); got != "v" {
 			t.Errorf("a read: %q, want v", got)
 		}
@@ -101,6 +108,7 @@ func TestDiskFullStandaloneRefusesWritesAtOnce(t *testing.T) {
 			}
 		}
 		c.del("a", "k")
+
 		full.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 10 << 30, TotalBytes: 100 << 30})
 		time.Sleep(2 * time.Second)
 		c.put("a", "k", "w")
@@ -128,6 +136,7 @@ func TestDiskHangStopsNodeWhileOthersServe(t *testing.T) {
 		freed := make(chan struct{})
 		free := sync.OnceFunc(func() { close(freed) })
 		defer free()
+
 		c.start("a", c.diskOf(vfs.NewMem()), func(cfg *Config) { cfg.FS = hanging(cfg.FS, &hangs, freed) })
 		for _, name := range []string{"b", "c"} {
 			c.start(name, c.diskOf(vfs.NewMem()))
@@ -143,11 +152,13 @@ func TestDiskHangStopsNodeWhileOthersServe(t *testing.T) {
 				t.Errorf("through another node: %v", o.err)
 			}
 		}
+
 		select {
 		case <-c.node("a").Done():
 		case <-time.After(time.Minute):
 			t.Fatal("the node lives on")
 		}
+
 		for _, o := range c.requestEachPartition("b", "c") {
 			if o.err != nil {
 				t.Errorf("through another node, when it has ended: %v", o.err)
@@ -161,6 +172,7 @@ func TestDiskHangStopsNodeWhileOthersServe(t *testing.T) {
 		if c.node("a").Wait() == nil {
 			t.Error("the node that has ended does not say why")
 		}
+
 		free()
 		c.crash("a")
 	})

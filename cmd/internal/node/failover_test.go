@@ -33,6 +33,7 @@ func TestFailoverWhenOneNodeIsCutOff(t *testing.T) {
 				names := numbered("n", 3)
 				c.startCluster(names...)
 				c.net.slow(twoLostLatency)
+
 				expectMostlyInTime(t, func(int) bool {
 					c.awaitOneMap(names)
 					c.awaitVoters(names)
@@ -42,6 +43,7 @@ func TestFailoverWhenOneNodeIsCutOff(t *testing.T) {
 					if !tt.leader {
 						victim = (victim + 1) % len(names)
 					}
+
 					served := c.cutOne(names[victim], slices.Delete(slices.Clone(names), victim, victim+1))
 					t.Logf("served after %v", served)
 					if served > tt.limit {
@@ -62,6 +64,7 @@ func (c *cluster) cutOne(victim string, rest []string) (served time.Duration) {
 	for _, other := range rest {
 		heals = append(heals, c.net.stall(victim+":1", other+":1"))
 	}
+
 	start := time.Now()
 	for _, o := range c.requestEachPartition(rest...) {
 		if o.err != nil {
@@ -69,11 +72,13 @@ func (c *cluster) cutOne(victim string, rest []string) (served time.Duration) {
 		}
 	}
 	served = time.Since(start)
+
 	for _, o := range c.requestEachPartition(victim) {
 		if !errors.Is(o.err, partition.ErrUnavailable) && !errors.Is(o.err, partition.ErrUnknown) {
 			c.t.Errorf("through %s, which is cut off: got %q, %v; want it refused", victim, o.value, o.err)
 		}
 	}
+
 	for _, heal := range heals {
 		heal()
 	}
@@ -170,16 +175,19 @@ func TestFailoverWhenTwoNodesAreLostAtOnce(t *testing.T) {
 				names := numbered("n", 5)
 				c.startCluster(names...)
 				c.net.slow(twoLostLatency)
+
 				expectMostlyInTime(t, func(round int) bool {
 					c.awaitOneMap(names)
 					c.awaitVoters(names)
 					c.awaitLeader("")
 					time.Sleep(longRunning + time.Duration(round)*37*time.Millisecond)
+
 					leader := slices.Index(names, c.leader(""))
 					pair := [2]int{leader + 1, leader + 2}
 					if tt.leader {
 						pair = [2]int{leader, leader + 1 + round%4}
 					}
+
 					rest, heal := c.isolatePair(names, pair)
 					read, written := c.timeUntilServed(rest)
 					heal()
@@ -308,6 +316,7 @@ func TestRaftLeaderLossDelaysNoRequest(t *testing.T) {
 		c.joinFirst(names)
 		c.awaitOneMap(names)
 		c.awaitVoters(names)
+
 		c.net.slow(leaderlessLatency)
 		stop, requests := make(chan struct{}), make(chan int, 1)
 		go func() { requests <- c.requestUntil(names, stop) }()
@@ -318,6 +327,7 @@ func TestRaftLeaderLossDelaysNoRequest(t *testing.T) {
 				t.Errorf("got %d requests, want 1000 or more", n)
 			}
 		}()
+
 		for _, outage := range []time.Duration{0, time.Second, 10 * time.Second} {
 			c.awaitLeader("")
 			old := c.leader("")
@@ -351,6 +361,7 @@ func TestDownPeerIsReplacedAndRebalancedOnReturn(t *testing.T) {
 		all := numbered("k", 60)
 		c.putAll("n1", all, "old")
 		c.awaitOneMap(names)
+
 		rest := names[:3]
 		cut := time.Now()
 		heal := c.cutOff("n4", rest...)
@@ -364,6 +375,7 @@ func TestDownPeerIsReplacedAndRebalancedOnReturn(t *testing.T) {
 		if took := time.Since(cut); took < replaceAfter-time.Second {
 			t.Errorf("replaced after %v, want no sooner than %v: no partition was below its minimum", took, replaceAfter)
 		}
+
 		c.eventually(time.Minute, "copied elsewhere", func() error {
 			for p, row := range c.nodes["n1"].Ring().Table {
 				if len(row.InSync) != 3 || !row.Settled() {
@@ -372,10 +384,12 @@ func TestDownPeerIsReplacedAndRebalancedOnReturn(t *testing.T) {
 			}
 			return nil
 		})
+
 		for _, k := range all {
 			c.expect(k, "old", rest...)
 			c.put("n2", k, "new")
 		}
+
 		heal()
 		c.eventually(time.Minute, "back", func() error {
 			if s := c.peerNamed("n1", "n4").State; s != partition.Active {
@@ -384,6 +398,7 @@ func TestDownPeerIsReplacedAndRebalancedOnReturn(t *testing.T) {
 			return nil
 		})
 		c.awaitOneMap(names)
+
 		id := c.peerNamed("n1", "n4").ID
 		replicas, primaries := 0, 0
 		for _, row := range c.nodes["n1"].Ring().Table {

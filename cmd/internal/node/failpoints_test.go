@@ -81,10 +81,12 @@ func runWithout(t *testing.T, rule string, seed uint64) (wrong []string) {
 		for _, name := range names[1:3] {
 			c.join(name, "n1")
 		}
+
 		if err := replica.EnableFailpoint(rule); err != nil {
 			t.Fatal(err)
 		}
 		defer replica.EnableFailpoint("")
+
 		w := startWorkload(c, seed, workInterval, names[:3]...)
 		r := rand.New(rand.NewPCG(seed, 700))
 		for range 3 {
@@ -99,6 +101,7 @@ func runWithout(t *testing.T, rule string, seed uint64) (wrong []string) {
 		}
 		wrong = w.finish()
 	})
+
 	for _, violation := range violations {
 		wrong = append(wrong, violation.String())
 	}

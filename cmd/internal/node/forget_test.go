@@ -60,12 +60,14 @@ func TestForgetOfLastReplicaNeedsLoseData(t *testing.T) {
 		if len(lost) == 0 {
 			t.Fatal("c has no key")
 		}
+
 		heal := c.cutOff("c", "a", "b")
 		_, err := c.forget("a", "c", false)
 		errIs(t, err, admin.ErrConflict)
 		if !strings.Contains(err.Error(), "--lose-data") {
 			t.Errorf("no word on the remedy: %v", err)
 		}
+
 		report, err := c.forget("a", "c", true)
 		if err != nil || report.Lost == 0 || !report.Gone {
 			t.Fatalf("forget c with its data: %+v, %v", report, err)
@@ -74,10 +76,12 @@ func TestForgetOfLastReplicaNeedsLoseData(t *testing.T) {
 		c.expectPeers("a", "b")
 		c.expectAll(lost, "-", "a", "b")
 		c.put("b", lost[0], "new")
+
 		heal()
 		c.awaitNotReady("c", "removed")
 		_, err = read(context.Background(), c.nodes["c"], lost[0])
 		errIs(t, err, partition.ErrUnavailable)
+
 		c.leave("c")
 		c.expectAll(lost, "v", "c")
 		c.join("c", "a") // no other node has what was given up
@@ -163,6 +167,7 @@ func (c *cluster) startOutOfSync() (older, newer string, rest, keys []string, he
 		}
 		return nil
 	})
+
 	m := c.node("a").Ring()
 	pair := m.Table[0].InSync
 	for _, key := range numbered("k", 200) {
@@ -170,10 +175,12 @@ func (c *cluster) startOutOfSync() (older, newer string, rest, keys []string, he
 			keys = append(keys, key)
 		}
 	}
+
 	first, _ := m.Peer(pair[0])
 	second, _ := m.Peer(pair[1])
 	older, newer = first.Name, second.Name
 	rest = slices.DeleteFunc(names, func(name string) bool { return name == older || name == newer })
+
 	c.putAll(rest[0], keys, "old")
 	heals := map[string]func(){older: c.net.partition(older+":1", "")}
 	c.putAll(rest[0], keys, "new")

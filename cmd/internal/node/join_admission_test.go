@@ -22,6 +22,7 @@ func TestAdmissionHandlesResponses(t *testing.T) {
 		after   time.Duration
 	}
 	lost, notSent := errors.New("lost"), wire.ErrNotSent
+
 	for _, tt := range []struct {
 		name    string
 		events  []event
@@ -58,6 +59,7 @@ func TestAdmissionHandlesResponses(t *testing.T) {
 					decided, result = adm.handleResponse(e.contact, joinrpc.Response{Result: e.result}, e.err)
 					time.Sleep(e.after)
 				}
+
 				switch {
 				case decided != tt.decided, decided && !errors.Is(result, tt.want):
 					t.Errorf("result: got %v, %v, want %v, %v", decided, result, tt.decided, tt.want)

@@ -74,6 +74,7 @@ func TestConcurrentJoinsLoseNothing(t *testing.T) {
 				names := numbered("n", 6)
 				c.startAll(names...)
 				c.net.slow(10 * time.Millisecond)
+
 				var wg sync.WaitGroup
 				for i, name := range names {
 					c.put(name, "of "+name, name)
@@ -88,6 +89,7 @@ func TestConcurrentJoinsLoseNothing(t *testing.T) {
 					})
 				}
 				wg.Wait()
+
 				c.awaitDone(names)
 				for _, name := range names {
 					c.awaitOneMap(c.members(c.node(name).membership().Record.Cluster))
@@ -111,6 +113,7 @@ func TestJoinCycleWaitsForAddedPeer(t *testing.T) {
 			c.put(name, "of "+name, name)
 		}
 		c.net.slow(10 * time.Millisecond)
+
 		var joins sync.WaitGroup
 		for i, name := range names {
 			joins.Go(func() {
@@ -119,6 +122,7 @@ func TestJoinCycleWaitsForAddedPeer(t *testing.T) {
 				}
 			})
 		}
+
 		c.eventually(time.Minute, "added", func() error {
 			for _, name := range names {
 				if m := c.node(name).Ring(); m != nil && len(m.Peers) == 2 {
@@ -127,10 +131,12 @@ func TestJoinCycleWaitsForAddedPeer(t *testing.T) {
 			}
 			return errors.New("both stand alone")
 		})
+
 		cut.isolate("a:1")
 		time.Sleep(longRunning) // until it is down
 		cut.isolate("")
 		joins.Wait()
+
 		c.awaitOneMap(names)
 		for _, name := range names {
 			c.expect("of "+name, name, names...)

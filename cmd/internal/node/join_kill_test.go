@@ -9,6 +9,7 @@ func TestJoinSurvivesKillAtAnyStep(t *testing.T) {
 	members, all := []string{"a", "b", "c"}, []string{"a", "b", "c", "d"}
 	own, theirs := make(map[string]string), make(map[string]string)
 	var joined error
+
 	scenario{
 		nodes: "abcd",
 		actor: "d",
@@ -34,6 +35,7 @@ func TestJoinSurvivesKillAtAnyStep(t *testing.T) {
 				}
 				c.join("d", "a")
 			}
+
 			m.expectCluster(theirs, all...)
 			for _, key := range numbered("d", 4) {
 				c.expect(key, own[key], all...)
@@ -71,6 +73,7 @@ func TestJoinSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 	members, all := []string{"a", "b", "c"}, []string{"a", "b", "c", "d"}
 	own, theirs := make(map[string]string), make(map[string]string)
 	var joined error
+
 	scenario{
 		nodes:        "abcd",
 		actor:        "d",
@@ -92,6 +95,7 @@ func TestJoinSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 				}
 				m.c.join("d", "a")
 			}
+
 			m.expectCluster(theirs, all...)
 			m.expectCluster(own, all...)
 		},

@@ -49,6 +49,7 @@ func (c *cluster) blockMerge(name, key string) (resume func()) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	e := partition.Entry{Value: []byte("v"), LogRecord: partition.LogRecord{
 		ID: partition.EntryID{Term: 1, Seq: 1}, Kind: partition.EntryPut, Key: []byte(key), Stamp: 1,
 	}}
@@ -57,9 +58,11 @@ func (c *cluster) blockMerge(name, key string) (resume func()) {
 	if err := b.Commit(); err != nil {
 		c.t.Fatal(err)
 	}
+
 	if err := n.state.Update(func(s *datadir.State) { s.LastGeneration, s.Merge = intent.From, &intent }); err != nil {
 		c.t.Fatal(err)
 	}
+
 	held := make(chan struct{})
 	mg, err := merger.New(n.ctx, merger.Config{
 		Store: n.store, Intent: intent, Now: time.Now, Timeout: requestTimeout, Log: n.log,
@@ -75,6 +78,7 @@ func (c *cluster) blockMerge(name, key string) (resume func()) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	n.merger.Store(mg)
 	return func() { close(held) }
 }
@@ -87,23 +91,27 @@ func TestMergeSkipsDamagedReplica(t *testing.T) {
 		disk := c.diskOf(files)
 		c.start("a")
 		dir := datadir.StoreDir(c.start("b", disk).cfg.DataDir)
+
 		value := make([]byte, 4000) // incompressible, and large enough for a block of its own
 		random := rand.NewChaCha8([32]byte{})
 		for i := range keys {
 			random.Read(value)
 			c.put("b", fmt.Sprint("key", i), string(value))
 		}
+
 		c.stop("b")
 		c.start("b", disk) // flushes the WAL into a table
 		c.stop("b")
 		damageLargestTable(t, files, dir)
 		c.start("b", disk)
+
 		if _, err := c.node("b").table.List(context.Background(), partition.Listing{Bytes: 1 << 20}); err == nil {
 			t.Error("a listing lacks what is damaged, and does not say so")
 		}
 		if s := c.status("b"); s.Health != status.Degraded || !strings.Contains(fmt.Sprint(s.Reasons), "1 damaged replica") {
 			t.Errorf("the node is %s, it says, because of %q", s.Health, s.Reasons)
 		}
+
 		c.join("b", "a")
 		if brought := len(c.keys("a")) + len(c.keys("b")); brought < keys*3/4 || brought == keys {
 			t.Errorf("the cluster has %d of %d keys, want nearly all", brought, keys)
@@ -138,6 +146,7 @@ func TestListingIncludesKeysBeingMerged(t *testing.T) {
 		for i := range own {
 			c.put("n2", fmt.Sprint("own", i), "v")
 		}
+
 		joined := make(chan struct{})
 		c.tasks.Go(func() {
 			defer close(joined)
@@ -145,6 +154,7 @@ func TestListingIncludesKeysBeingMerged(t *testing.T) {
 				t.Errorf("join: %v", err)
 			}
 		})
+
 		for over := false; !over; {
 			select {
 			case <-joined:
@@ -173,6 +183,7 @@ func TestMergeOfExpiredValuesDeletesNothing(t *testing.T) {
 				t.Fatalf("write %s: %+v, %v", key, out, err)
 			}
 		}
+
 		for _, key := range keys {
 			write(partition.OpPut, key, "old", 30*time.Second)
 		}
@@ -180,6 +191,7 @@ func TestMergeOfExpiredValuesDeletesNothing(t *testing.T) {
 		if len(c.keys("b")) == 0 {
 			t.Fatal("the node that has left keeps nothing")
 		}
+
 		for i, key := range keys {
 			if i%2 == 0 {
 				write(partition.OpPut, key, "new", 0)
@@ -187,10 +199,12 @@ func TestMergeOfExpiredValuesDeletesNothing(t *testing.T) {
 				write(partition.OpRenew, key, "", time.Hour)
 			}
 		}
+
 		time.Sleep(2 * time.Minute)
 		if left := c.keys("b"); len(left) > 0 {
 			t.Fatalf("%q have not expired", left)
 		}
+
 		c.join("b", "a")
 		for i, key := range keys {
 			c.expect(key, []string{"new", "old"}[i%2], "a", "b")
@@ -272,6 +286,7 @@ func TestMergeInterruptedByRemovalLosesNothing(t *testing.T) {
 		c.join("b", "a")
 		all := numbered("k", 200)
 		c.putAll("c", all, "v")
+
 		joiner := c.nodes["c"]
 		merging := make(chan struct{})
 		var heal []func()
@@ -284,6 +299,7 @@ func TestMergeInterruptedByRemovalLosesNothing(t *testing.T) {
 				})
 			}
 		})
+
 		joined := make(chan error, 1)
 		go func() { _, err := c.tryJoin("c", "a"); joined <- err }()
 		<-merging
@@ -292,12 +308,14 @@ func TestMergeInterruptedByRemovalLosesNothing(t *testing.T) {
 			f()
 		}
 		errIs(t, <-joined, partition.ErrUnavailable)
+
 		c.leave("c")
 		c.expectPeers("c")
 		c.expectAll(all, "v", "c")
 		if s := c.nodes["c"].state.Get(); s.Merge != nil {
 			t.Errorf("still importing: %+v", s.Merge)
 		}
+
 		c.join("c", "a")
 		c.expectAll(all, "v", "a", "b", "c")
 	})
@@ -314,6 +332,7 @@ func TestMergeInterruptedByRemovalKeepsLaterWrites(t *testing.T) {
 		c.join("d", "a")
 		all := numbered("k", 500)
 		c.putAll("c", all, "v")
+
 		removeHalfway(c)
 		var brought []string
 		for _, k := range all {
@@ -324,6 +343,7 @@ func TestMergeInterruptedByRemovalKeepsLaterWrites(t *testing.T) {
 		if len(brought) == 0 || len(brought) == len(all) {
 			t.Fatalf("%d of %d keys were brought", len(brought), len(all))
 		}
+
 		want := make(map[string]string)
 		for _, k := range all {
 			want[k] = "v"
@@ -334,6 +354,7 @@ func TestMergeInterruptedByRemovalKeepsLaterWrites(t *testing.T) {
 				c.put("a", k, want[k])
 			}
 		}
+
 		time.Sleep(time.Second)
 		c.leave("c")
 		time.Sleep(time.Second)
@@ -347,6 +368,7 @@ func TestMergeInterruptedByRemovalKeepsLaterWrites(t *testing.T) {
 				c.put("c", k, want[k])
 			}
 		}
+
 		c.join("c", "a")
 		for k, v := range want {
 			c.expect(k, v, "a", "c")
@@ -388,6 +410,7 @@ func TestMergeOfOnlyReplicaWithDamagedLog(t *testing.T) {
 		keys := numbered("k", 20)
 		c.putAll("a", keys, "v")
 		c.stop("a")
+
 		store, err := storage.Open(storage.Options{Dir: dir, FS: files})
 		if err != nil {
 			t.Fatal(err)
@@ -396,11 +419,13 @@ func TestMergeOfOnlyReplicaWithDamagedLog(t *testing.T) {
 		if err != nil || len(replicas) != 2 {
 			t.Fatalf("%d replicas, %v", len(replicas), err)
 		}
+
 		b := store.NewBatch()
 		b.SetMissing(replicas[0].Slot, &partition.Missing{Everything: true}) // that is how a replica with a damaged log is listed
 		if err := errors.Join(b.Commit(), store.Close()); err != nil {
 			t.Fatal(err)
 		}
+
 		c.open("a", disk)
 		time.Sleep(time.Minute)
 		for _, key := range keys {
@@ -409,10 +434,12 @@ func TestMergeOfOnlyReplicaWithDamagedLog(t *testing.T) {
 				t.Errorf("%s: got %q, %v", key, got, err)
 			}
 		}
+
 		s := c.status("a")
 		if s.Health == status.Healthy {
 			t.Error("the node says that it is healthy")
 		}
+
 		c.start("b")
 		c.join("a", "b")
 		c.expectAll(keys, "v", "b")

@@ -56,6 +56,7 @@ func TestJoinWithOtherSettingsIsRefused(t *testing.T) {
 			c.expectPeers(name)
 		}
 		c.expectPeers("a")
+
 		c.start("b", production, func(cfg *Config) { cfg.Partitions, cfg.Replicas = 0, 0 })
 		c.join("b", "a")
 		if s := c.node("b").Ring().Settings; s.Name != "production" || s.Replicas != 2 {
@@ -117,16 +118,19 @@ func TestJoinAndLeaveWhileANodeIsDown(t *testing.T) {
 		for _, name := range names[1:5] {
 			c.join(name, "n1")
 		}
+
 		data := numbered("k", 40)
 		for _, k := range data {
 			c.put("n1", k, k)
 		}
 		c.put("n6", "of n6", "n6")
 		c.awaitVoters(names[:5])
+
 		c.net.kill("n5:1")
 		c.crash("n5")
 		c.join("n6", "n5", "n2")
 		c.leave("n1")
+
 		for _, name := range []string{"n2", "n3", "n4", "n6"} {
 			for _, k := range data {
 				c.expect(k, k, name)
@@ -155,6 +159,7 @@ func TestJoinRollsBackIfTargetIsUnreachable(t *testing.T) {
 		c.put("a", "k", "v")
 		a := c.nodes["a"]
 		old := a.membership().Record.Node
+
 		heal := func() {}
 		var once sync.Once
 		c.net.onSend(func(from string) {
@@ -163,6 +168,7 @@ func TestJoinRollsBackIfTargetIsUnreachable(t *testing.T) {
 				once.Do(func() { heal = c.net.partition("a:1", "b:1") })
 			}
 		})
+
 		_, err := c.tryJoin("a", "b")
 		errIs(t, err, partition.ErrUnavailable)
 		c.expect("k", "v", "a")
@@ -170,6 +176,7 @@ func TestJoinRollsBackIfTargetIsUnreachable(t *testing.T) {
 		if now := c.nodes["a"].membership().Record.Node; now != old {
 			t.Errorf("node id of a: changed from %v to %v", old, now)
 		}
+
 		heal()
 		if report := c.join("a", "b"); report.Imported != 1 {
 			t.Errorf("report: got %+v, want 1 imported", report)
@@ -185,6 +192,7 @@ func TestJoinInterruptedByStopReportsUnknownAndResumes(t *testing.T) {
 		c.start("a")
 		b := c.start("b", disk)
 		c.put("b", "k", "v")
+
 		reached := make(chan struct{})
 		var once sync.Once
 		c.net.onSend(func(from string) {
@@ -192,15 +200,18 @@ func TestJoinInterruptedByStopReportsUnknownAndResumes(t *testing.T) {
 				once.Do(func() { close(reached) })
 			}
 		})
+
 		joined := make(chan error, 1)
 		go func() { _, err := c.tryJoin("b", "a"); joined <- err }()
 		<-reached
 		c.crash("b")
+
 		err := <-joined
 		errIs(t, err, partition.ErrUnknown)
 		if errors.Is(err, partition.ErrUnavailable) {
 			t.Errorf("error: got %v, which says that nothing took effect", err)
 		}
+
 		c.start("b", disk)
 		c.awaitDone([]string{"b"})
 		c.expectPeers("a", "b")

@@ -22,10 +22,12 @@ func TestLargeCluster(t *testing.T) {
 	if err != nil {
 		maxNodes = soak.Size(5, 10)
 	}
+
 	runSim(t, func(c *cluster) {
 		c.partitions = 1024
 		names := numbered("n", maxNodes)
 		c.start(names[0])
+
 		for size := 2; size <= maxNodes; size++ {
 			joiner := names[size-1]
 			c.start(joiner)
@@ -35,10 +37,12 @@ func TestLargeCluster(t *testing.T) {
 			if size != maxNodes && !slices.Contains([]int{3, 10, 20, 40, 100, 200}, size) {
 				continue
 			}
+
 			time.Sleep(3 * time.Second)
 			cpu = harness.CPUTime()
 			time.Sleep(5 * time.Second)
 			idle := harness.CPUTime() - cpu
+
 			cpu = harness.CPUTime()
 			s := c.node(names[0]).Status(t.Context(), func(string) bool { return true }).(*status.Status)
 			t.Logf("%d nodes: a join takes %v, %v of CPU; an idle node %.1f %% of a core; a status %v", size,

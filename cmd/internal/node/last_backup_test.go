@@ -26,9 +26,11 @@ func TestLastBackupShowsUntilItIsCleared(t *testing.T) {
 			time.Sleep(time.Second) // until b has applied it
 		}
 		ago := func(age time.Duration) string { return "?at=" + time.Now().Add(-age).UTC().Format(time.RFC3339) }
+
 		for _, bad := range []string{"", "?at=now", ago(0) + "&every=1ms", ago(0) + "&every=60", ago(0) + "&prefix=a", ago(0) + "&repository=%1B"} {
 			request("PUT", bad, http.StatusBadRequest)
 		}
+
 		for _, step := range []struct {
 			what    string
 			age     time.Duration
@@ -60,6 +62,7 @@ func TestLastBackupShowsUntilItIsCleared(t *testing.T) {
 		if !c.status("b").Backup.At.Equal(before) {
 			c.t.Error("a point a second later went through Raft")
 		}
+
 		request("DELETE", "", http.StatusOK)
 		if c.status("b").Backup != nil {
 			c.t.Error("the record was not cleared")

@@ -43,6 +43,7 @@ func TestCancelLeaveAtEachStepUntilTooLate(t *testing.T) {
 		c.putAll("a", keys, "v")
 		c.net.slow(5 * time.Millisecond)
 		w := startWorkload(c, soak.Seed(t), 5*workInterval, names[:3]...)
+
 		d, step := c.node("d"), partition.Version(0)
 		errIs(t, cancelLeave(d), errNotLeaving)
 		for ; ; step++ {
@@ -53,6 +54,7 @@ func TestCancelLeaveAtEachStepUntilTooLate(t *testing.T) {
 				errIs(t, <-left, nil)
 				break
 			}
+
 			if d.state.Get().Leave != nil {
 				t.Fatalf("step %d: the cancel is acknowledged, and the leave is still stored", step)
 			}
@@ -64,16 +66,19 @@ func TestCancelLeaveAtEachStepUntilTooLate(t *testing.T) {
 					t.Errorf("step %d: d would still keep partition %d for itself", step, p)
 				}
 			}
+
 			c.awaitReplicas("d", 3)
 			c.awaitReady(d)
 			c.awaitVoters(names)
 			c.expectPeers(names...)
 			c.awaitNoStrayReplicas(names...)
 		}
+
 		if step < 3 {
 			t.Errorf("the leave has won at step %d, before any replica had moved", step)
 		}
 		expectWords(t, cancelLeave(d), "too late to cancel: d has left")
+
 		w.end()
 		if len(w.failed) > 0 {
 			t.Errorf("%d requests failed, the first with %v", len(w.failed), w.failed[0])

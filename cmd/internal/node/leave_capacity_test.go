@@ -110,6 +110,7 @@ func TestLeaveStallIsReportedAndCanBeCancelled(t *testing.T) {
 			m.open(name, withRepairReserve)
 			m.release(name)
 		}
+
 		c.awaitNotReady("d", admin.ErrLeaveStalled.Error())
 		expectWords(t, c.node("d").Ready(), "lack about", "dht leave --cancel d")
 		expectWords(t, cancelLeave(c.node("a")), "no leave is under way at a; d is leaving: dht leave --cancel d")
@@ -120,9 +121,11 @@ func TestLeaveStallIsReportedAndCanBeCancelled(t *testing.T) {
 			return nil
 		})
 		c.putAll("a", keys, "new")
+
 		setFree(roomyDisk) // the estimate sees the space at once, placement only after the nodes raise their limits
 		c.awaitNotReady("d", "lack room for")
 		setFree(tightDisk)
+
 		waiting := c.beginLeave("d")
 		time.Sleep(time.Minute)
 		if a, err := c.client("d").Do("DELETE", "/dht/leave", nil); err != nil || a.Status != 200 {
@@ -130,6 +133,7 @@ func TestLeaveStallIsReportedAndCanBeCancelled(t *testing.T) {
 		}
 		errIs(t, <-waiting, member.ErrCancelled)
 		c.awaitReplicas("a", 3)
+
 		m.kill([]string{"d"})("d")
 		c.awaitReady(c.node("d"))
 		c.expectPeers("a", "b", "c", "d")

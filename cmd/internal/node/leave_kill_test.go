@@ -114,6 +114,7 @@ func TestCancelLeaveSurvivesKillAtAnyStep(t *testing.T) {
 	all := []string{"a", "b", "c", "d"}
 	data := make(map[string]string)
 	var cancelled error
+
 	scenario{
 		nodes: "abcd",
 		actor: "d",

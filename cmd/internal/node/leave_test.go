@@ -87,14 +87,17 @@ func TestLeaverMergesWhatWasMergedOrRestoredSince(t *testing.T) {
 		c.join("b", "a")
 		c.putAll("a", numbered("own", 60), "v")
 		c.leave("b")
+
 		c.join("x", "b")
 		c.leave("x")
 		deleted := c.keys("b")[0]
 		c.del("b", deleted)
+
 		c.join("b", "a")
 		c.expect(deleted, "-", "a")
 		c.expectAll(slices.DeleteFunc(keys, func(k string) bool { return k == deleted }), "of x", "a")
 	})
+
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "b")
 		old := partition.Stamp(time.Now().UnixMicro())
@@ -102,6 +105,7 @@ func TestLeaverMergesWhatWasMergedOrRestoredSince(t *testing.T) {
 		c.join("b", "a")
 		c.putAll("a", numbered("own", 60), "v")
 		c.leave("b")
+
 		var requests []*partition.Request
 		for _, k := range restored {
 			op := partition.Op{Kind: partition.OpRestore, Key: []byte(k), Value: []byte("of a backup"), Stamp: old}
@@ -109,6 +113,7 @@ func TestLeaverMergesWhatWasMergedOrRestoredSince(t *testing.T) {
 		}
 		c.node("b").table.Batch(c.t.Context(), requests)
 		c.expectAll(restored, "of a backup", "b")
+
 		c.join("b", "a")
 		c.expectAll(restored, "of a backup", "a")
 	})
@@ -221,6 +226,7 @@ func TestLeaveOfLastLivePeerIsRefused(t *testing.T) {
 		for _, k := range numbered("k", 20) {
 			c.put("a", k, k)
 		}
+
 		c.net.kill("b:1")
 		c.crash("b")
 		c.eventually(time.Minute, "aware of the death", func() error {
@@ -230,6 +236,7 @@ func TestLeaveOfLastLivePeerIsRefused(t *testing.T) {
 			return nil
 		})
 		c.leave("c")
+
 		before := c.node("a").Ring()
 		err := c.node("a").Leave(c.t.Context(), false)
 		errIs(t, err, admin.ErrConflict)
@@ -240,6 +247,7 @@ func TestLeaveOfLastLivePeerIsRefused(t *testing.T) {
 		for _, k := range numbered("k", 20) {
 			c.expect(k, k, "a")
 		}
+
 		c.start("d")
 		c.join("d", "a")
 		c.leave("a")

@@ -22,6 +22,7 @@ func TestCutOffNodeEndsItsLongPollsAndWatches(t *testing.T) {
 				return resp.Body
 			})
 			time.Sleep(time.Second)
+
 			defer cutOff(c.net, "c:1", "")()
 			c.awaitQuorumLoss("c")
 			for primary, response := range responses {
@@ -32,6 +33,7 @@ func TestCutOffNodeEndsItsLongPollsAndWatches(t *testing.T) {
 					t.Errorf("%s: a long poll for a key of %s still waits, although the node serves no key", how, primary)
 				}
 			}
+
 			select {
 			case got := <-watch:
 				expectWords(t, got, `"synced"`, `"status":503`, partition.ErrNodesMissing.Error())

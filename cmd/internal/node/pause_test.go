@@ -164,6 +164,7 @@ func appliedTwiceAfterPause(t *testing.T, kind pauseKind) (ways []string) {
 			add.sendAllBut(bytes)
 		}
 		time.Sleep(time.Millisecond)
+
 		clocks.resume(kind)
 		heal()
 		for _, add := range backlog {
@@ -171,12 +172,14 @@ func appliedTwiceAfterPause(t *testing.T, kind pauseKind) (ways []string) {
 				t.Fatal(err)
 			}
 		}
+
 		time.Sleep(5 * time.Second) // the node has its peers back, and TCP retransmits
 		sweepReceipts(t, paused)
 		paused.gate.open(paused.membership())
 		for add := range unreadBytes {
 			add.sendAllBut(0)
 		}
+
 		for add := range unreadBytes {
 			status := add.status()
 			if c.send("a", "GET", "/db/"+add.counter, "").Body != "1" {
@@ -185,6 +188,7 @@ func appliedTwiceAfterPause(t *testing.T, kind pauseKind) (ways []string) {
 				t.Errorf("%s: got status %d, want 503", add.counter, status)
 			}
 		}
+
 		c.eventually(10*time.Second, "executing new requests", func() error {
 			if status := newKeyedAdd("new", "").sendTo(c, "c"); status != http.StatusOK {
 				return fmt.Errorf("status %d", status)

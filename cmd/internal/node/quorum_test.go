@@ -31,12 +31,14 @@ func TestQuorumLossFailsRequestsFast(t *testing.T) {
 		all := c.startThree()
 		n := c.nodes["a"]
 		c.kill("b", "c")
+
 		c.expectErrorWithin(7*time.Second, "the first PUT", func() error { return c.tryPut("a", all[0]) }, remedies...)
 		for _, k := range all[:5] {
 			c.expectErrorWithin(time.Second, "GET", func() error { return c.tryGet("a", k) }, remedies...)
 			c.expectErrorWithin(time.Second, "PUT", func() error { return c.tryPut("a", k) }, remedies...)
 		}
 		errIs(t, c.tryPut("a", all[0]), partition.ErrUnavailable)
+
 		c.expectErrorWithin(0, "ready", n.Ready, remedies...)
 		c.expectErrorWithin(0, "serving", n.Serving, remedies...)
 		c.expectErrorWithin(time.Second, "forget", func() error {
@@ -44,6 +46,7 @@ func TestQuorumLossFailsRequestsFast(t *testing.T) {
 			return err
 		}, remedies...)
 		c.expectErrorWithin(time.Second, "leave", func() error { return n.Leave(context.Background(), false) }, remedies...)
+
 		c.start("d")
 		c.expectErrorWithin(time.Second, "join of another cluster", func() error {
 			_, err := c.tryJoin("a", "d")
@@ -79,15 +82,18 @@ func TestCutOffNodeReportsWhy(t *testing.T) {
 				c.t.Errorf("GET %s failed after %v", k, time.Since(start))
 			}
 		}
+
 		_, err := n.Recovery()
 		errIs(c.t, err, ErrNothingLost)
 	}
+
 	t.Run("the network between them is broken", func(t *testing.T) {
 		runSim(t, func(c *cluster) {
 			c.start("a", func(cfg *Config) { cfg.Replicas = 4 })
 			c.startAll("b", "c", "d")
 			c.joinFirst([]string{"a", "b", "c", "d"})
 			time.Sleep(10 * time.Second)
+
 			defer c.net.partition("c:1", "d:1")() // so that the leadership cannot move to a node that reaches all
 			time.Sleep(10 * time.Second)
 			heal := c.net.partition("a:1", "b:1")
@@ -97,10 +103,12 @@ func TestCutOffNodeReportsWhy(t *testing.T) {
 					t.Errorf("%s: %v", name, err)
 				}
 			}
+
 			heal()
 			c.awaitReady(c.node("b"))
 		})
 	})
+
 	dir := memoryDir(t)
 	t.Run("it has started with another secret", func(t *testing.T) {
 		runSim(t, func(c *cluster) {
@@ -110,6 +118,7 @@ func TestCutOffNodeReportsWhy(t *testing.T) {
 			for _, name := range []string{"a", "b", "c"} {
 				c.start(name, with("the same for all nodes"), withJoin("a:1"))
 			}
+
 			c.stop("b")
 			b := c.open("b", with("another than the others"))
 			time.Sleep(10 * time.Second)
@@ -122,6 +131,7 @@ func TestCutOffNodeReportsWhy(t *testing.T) {
 			}
 		})
 	})
+
 	t.Run("it has started with a wrong address", func(t *testing.T) {
 		runSim(t, func(c *cluster) {
 			m := startMachines(c, dir, "a", "b", "c")

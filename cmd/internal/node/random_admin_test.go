@@ -50,11 +50,13 @@ func TestRandomAdminLosesNothing(t *testing.T) {
 			if round%2 == 1 {
 				c.zones = [][]string{{"a", "b"}, {"c"}, {"d"}}
 			}
+
 			defer func() {
 				if t.Failed() || c.t.Failed() {
 					t.Logf("round %d, %d replicas:\n%s", round, replicas, strings.Join(w.history, "\n"))
 				}
 			}()
+
 			for _, name := range w.names {
 				w.m.open(name, func(cfg *Config) { cfg.Replicas = replicas })
 				c.awaitReady(c.node(name))
@@ -63,6 +65,7 @@ func TestRandomAdminLosesNothing(t *testing.T) {
 				c.joinFirst(w.names)
 			}
 			c.net.slow(time.Duration(1+w.r.IntN(20)) * time.Millisecond)
+
 			for i := range 100 {
 				w.write(fmt.Sprint("once", i))
 			}
@@ -76,6 +79,7 @@ func TestRandomAdminLosesNothing(t *testing.T) {
 					time.Sleep(time.Duration(w.r.IntN(30)) * time.Second)
 				}
 			}
+
 			w.gather()
 			for key, may := range w.allowed {
 				if got := c.get("a", key); !slices.Contains(may, got) {
@@ -129,6 +133,7 @@ func (w *randomAdmin) step() {
 			w.logf("%s %s: %v", name, what, f(ctx))
 		})
 	}
+
 	switch k := w.r.IntN(16); {
 	case n == nil && k < 3:
 		w.logf("start %s", name)

@@ -28,9 +28,11 @@ func TestRecoveredNodeReportsMissingPartitions(t *testing.T) {
 		all := numbered("k", 90)
 		c.putAll("n1", all, "v")
 		c.awaitOneMap(names)
+
 		m, self := c.nodes["n3"].Ring(), c.nodes["n3"].membership().Record.Node
 		c.kill("n1", "n2")
 		c.awaitQuorumLoss("n3")
+
 		var missing []partition.ID
 		for i, row := range m.Table {
 			if !slices.Contains(row.InSync, self) {
@@ -40,6 +42,7 @@ func TestRecoveredNodeReportsMissingPartitions(t *testing.T) {
 		if len(missing) == 0 || len(missing) == len(m.Table) {
 			t.Fatalf("n3 lacks %d of %d partitions", len(missing), len(m.Table))
 		}
+
 		c.recover("n3", len(missing))
 		c.awaitReady(c.nodes["n3"])
 		for _, k := range all {
@@ -103,6 +106,7 @@ func TestRecoverDirectoryKeepsData(t *testing.T) {
 		c.putAll("a", all, "v")
 		c.awaitIndex("a")
 		c.stop("a")
+
 		_, err := RecoverDirectory(dir, log)
 		errIs(t, err, ErrNothingLost)
 		if err := os.RemoveAll(datadir.RaftDir(dir, 1)); err != nil {
@@ -111,11 +115,13 @@ func TestRecoverDirectoryKeepsData(t *testing.T) {
 		if kept, err := RecoverDirectory(dir, log); err != nil || kept == 0 {
 			t.Fatalf("kept %d partitions, %v", kept, err)
 		}
+
 		c.start("a", disk)
 		c.expectAll(all, "v", "a")
 		c.put("a", "later", "v")
 		all = append(all, "later")
 		c.expectListed(all, "a")
+
 		c.start("b")
 		c.join("a", "b")
 		c.expectAll(all, "v", "a", "b")
@@ -170,6 +176,7 @@ func TestReturningNodesAreRecoveredToo(t *testing.T) {
 		c.join("c", "a")
 		all := numbered("k", 30)
 		c.putAll("a", all, "v")
+
 		start := m.kill([]string{"b", "c"})
 		c.awaitQuorumLoss("a")
 		c.recover("a", 0)
@@ -177,6 +184,7 @@ func TestReturningNodesAreRecoveredToo(t *testing.T) {
 		c.put("a", "later", "v")
 		all = append(all, "later")
 		c.expectListed(all, "a")
+
 		start("b")
 		m.open("c", withJoin("a:1"))
 		for _, name := range []string{"b", "c"} {
@@ -184,10 +192,12 @@ func TestReturningNodesAreRecoveredToo(t *testing.T) {
 			c.recover(name, 0)
 			c.join(name, "a")
 		}
+
 		c.expectPeers("a", "b", "c")
 		c.expect(all[0], "new", "a", "b", "c")
 		c.expectAll(all[1:], "v", "a", "b", "c")
 		c.expectListed(all, "a", "b", "c")
+
 		// It stays recovered after a restart.
 		m.kill([]string{"a"})("a")
 		c.awaitReady(c.nodes["a"])
@@ -216,12 +226,14 @@ func TestRecoveryOfRemovedNode(t *testing.T) {
 				all := numbered("k", 300)
 				c.putAll("a", all, "v")
 				c.awaitOneMap(m.names)
+
 				remove(c)
 				c.awaitNotReady("c", "removed")
 				m.kill(m.names)("c")
 				c.awaitQuorumLoss("c")
 				c.recover("c", 0)
 				c.expectAll(all, "v", "c")
+
 				// The others come back after all. Their cluster has lost nothing, and continues.
 				for _, name := range []string{"a", "b"} {
 					m.open(name, withJoin("c:1"))
@@ -248,12 +260,15 @@ func TestRecoveredDuringMergeLosesNothing(t *testing.T) {
 			})
 			c.joinFirst([]string{"a", "b", "c"})
 			c.putAll("a", numbered("old", 100), "v")
+
 			c.leave("c")
 			all := slices.Concat(c.keys("c"), numbered("k", 3000))
 			c.putAll("c", all[len(all)-3000:], "v")
+
 			c.net.slow(5 * time.Millisecond)
 			joined, heal := c.cutOffInMerge(1500, "a", "b")
 			c.awaitQuorumLoss("c")
+
 			if replicas > 0 {
 				if err := c.node("c").Recover(c.ctx); err != nil {
 					t.Fatal(err)
@@ -272,6 +287,7 @@ func TestRecoveredDuringMergeLosesNothing(t *testing.T) {
 				}
 				c.start("c", disk)
 			}
+
 			c.expectAll(all, "v", "c")
 			if heal(); replicas == 3 { // with one replica, c's partitions would have to be reset first
 				c.join("c", "a")

@@ -259,6 +259,7 @@ func TestRejoinYieldsToOperator(t *testing.T) {
 			time.Sleep(15 * time.Second)
 			c.expectPeers("x", "c")
 			c.expect("k", "-", "x", "c")
+
 			c.kill("c")
 			c.open("c")
 			c.expectRefusal("c", "several clusters")
@@ -342,6 +343,7 @@ func TestRejoinWaitsDuringQuorumLoss(t *testing.T) {
 					c.startCluster(names...)
 					c.put("a", "k", "v")
 					time.Sleep(5 * time.Second) // until all vote
+
 					survivor, empty := names[len(names)-1], names[:len(names)-1]
 					c.kill(empty...)
 					time.Sleep(down)
@@ -351,6 +353,7 @@ func TestRejoinWaitsDuringQuorumLoss(t *testing.T) {
 					for _, name := range empty {
 						c.expectRefusal(name, "dht raft recover")
 					}
+
 					c.recover(survivor, 0)
 					time.Sleep(15 * time.Second)
 					for _, name := range empty {

@@ -73,6 +73,7 @@ func TestRestartOfAnyQuorumServesAgain(t *testing.T) {
 			if !soak.Enabled && count == 5 && mode%2 == 1 {
 				continue
 			}
+
 			t.Run(fmt.Sprintf("%d nodes, %s", count, how.name), func(t *testing.T) {
 				t.Parallel()
 				dir := memoryDir(t)
@@ -80,11 +81,13 @@ func TestRestartOfAnyQuorumServesAgain(t *testing.T) {
 					names := numbered("n", count)
 					m := startMachines(c, dir, names...)
 					c.joinFirst(names)
+
 					all := quorums(names)
 					for round, back := range all {
 						if !soak.Enabled && round != 2*mode%len(all) {
 							continue // the gate tries another quorum with each mode
 						}
+
 						c.awaitOneMap(names)
 						if count > 2 {
 							c.awaitVoters(names)
@@ -93,12 +96,14 @@ func TestRestartOfAnyQuorumServesAgain(t *testing.T) {
 						for _, key := range c.keyOfEach() {
 							c.put("n1", key, value)
 						}
+
 						order := slices.Concat(names[round%count:], names[:round%count])
 						start := how.end(m, order)
 						for _, name := range back {
 							start(name)
 						}
 						c.expectServed(back, value, how.together)
+
 						for _, name := range names {
 							if !slices.Contains(back, name) {
 								start(name)
@@ -130,6 +135,7 @@ func TestRestartOfAllNodesAtNewAddresses(t *testing.T) {
 		{"they have changed places", "a:1 b:1 c:1", "b:1 c:1 a:1", "", ""},
 		{"one is where another one was", "a:1 b:1 c:1 d:1 e:1", "b:1 v:1 w:1 x:1 y:1", "b:1", ""},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := memoryDir(t)
@@ -137,6 +143,7 @@ func TestRestartOfAllNodesAtNewAddresses(t *testing.T) {
 				old, now := strings.Fields(tt.old), strings.Fields(tt.now)
 				ctx, cancel := timeout(10 * time.Minute)
 				defer cancel()
+
 				names := numbered("n", len(old))
 				m := newMachines(c, dir, names...)
 				for i, name := range names {
@@ -150,6 +157,7 @@ func TestRestartOfAllNodesAtNewAddresses(t *testing.T) {
 				}
 				c.awaitOneMap(names)
 				c.put("n1", "k", "v")
+
 				inTurn(7*time.Second, (*machines).stop)(m, names)
 				addresses := make(map[string]string)
 				c.hosts = make(map[string][]netip.Addr)
@@ -159,6 +167,7 @@ func TestRestartOfAllNodesAtNewAddresses(t *testing.T) {
 						c.hosts["all"] = append(c.hosts["all"], ip.Addr())
 					}
 				}
+
 				for i, name := range names {
 					m.open(name, c.at(now[i]), func(cfg *Config) { cfg.Join = contactsAt(tt.join) })
 				}
@@ -169,6 +178,7 @@ func TestRestartOfAllNodesAtNewAddresses(t *testing.T) {
 						c.t.Fatalf("join: got %+v, %v, want a member", report, err)
 					}
 				}
+
 				for _, name := range names {
 					c.awaitReady(c.node(name))
 					c.expect("k", "v", name)
@@ -199,6 +209,7 @@ func (c *cluster) expectServed(names []string, value string, all bool) {
 			return nil
 		})
 	}
+
 	var wg sync.WaitGroup
 	for p, key := range c.keyOfEach() {
 		row := c.node(names[0]).Ring().Table[p]
@@ -208,6 +219,7 @@ func (c *cluster) expectServed(names []string, value string, all bool) {
 		if !here && !all {
 			continue
 		}
+
 		wg.Go(func() {
 			for _, name := range names {
 				if got, err := read(c.t.Context(), c.node(name), key); err != nil || got != value {
@@ -235,10 +247,12 @@ func TestRollingUpgradeRaisesFeatureLevel(t *testing.T) {
 		of := func(name string, level partition.Level) func(*Config) {
 			return func(cfg *Config) { cfg.DataDir, cfg.Level = dirs[name], level }
 		}
+
 		c.start("p1", of("p1", last))
 		c.start("p2", of("p2", last))
 		c.join("p2", "p1")
 		c.put("p1", "k", "v")
+
 		for i, name := range []string{"p1", "p2"} {
 			c.stop(name)
 			c.start(name, of(name, next))
@@ -247,10 +261,12 @@ func TestRollingUpgradeRaisesFeatureLevel(t *testing.T) {
 				t.Errorf("after %d new releases level %d is in use, want %d", i+1, got, want)
 			}
 		}
+
 		c.start("p3")
 		if _, err := c.tryJoin("p3", "p1"); err == nil || !strings.Contains(err.Error(), fsm.ErrOldRelease.Error()) {
 			t.Errorf("an old release joins: %v, want ErrOldRelease", err)
 		}
+
 		c.stop("p2")
 		n := c.open("p2", of("p2", last))
 		errIs(t, n.Wait(), fsm.ErrOldRelease)

@@ -34,10 +34,12 @@ func (c *cluster) restorers() (with func(*Config), restore func(client, key stri
 		tokens[name] = token
 		fmt.Fprintln(&file, line)
 	}
+
 	path := filepath.Join(c.t.TempDir(), "tokens")
 	if err := os.WriteFile(path, []byte(file.String()), 0o600); err != nil {
 		c.t.Fatal(err)
 	}
+
 	return func(cfg *Config) { cfg.Tokens = path }, func(client, key string, at time.Time) restoreResponse {
 		c.t.Helper()
 		line := fmt.Sprintf(`{"op":"restore","key":%q,"value":"restored","etag":"%d"}`, key, at.UnixMicro())
@@ -45,6 +47,7 @@ func (c *cluster) restorers() (with func(*Config), restore func(client, key stri
 		if err != nil {
 			c.t.Fatal(err)
 		}
+
 		var resp restoreResponse
 		if err := json.Unmarshal([]byte(a.Body), &resp); err != nil {
 			c.t.Fatalf("%s: %v", a.Body, err)
@@ -66,6 +69,7 @@ func TestRestoreWithPrefixPermissionRaisesNoOtherVersions(t *testing.T) {
 			}
 		}
 		c.expectAll(users, restored, "a")
+
 		others := numbered("k", 60)
 		c.putAll("a", others, "v")
 		for _, key := range slices.Concat(users, others) {
@@ -73,6 +77,7 @@ func TestRestoreWithPrefixPermissionRaisesNoOtherVersions(t *testing.T) {
 				c.t.Fatalf("the version of %s is %v ahead", key, ahead)
 			}
 		}
+
 		// One's own backup comes back as it was, and harms no later write.
 		past, tomorrow := time.Now().Add(-time.Hour), time.Now().Add(23*time.Hour)
 		if a := restore("web", "users/old", past); a.Version != uint64(past.UnixMicro()) {
@@ -83,6 +88,7 @@ func TestRestoreWithPrefixPermissionRaisesNoOtherVersions(t *testing.T) {
 				t.Errorf("over a later value: %+v, want 412", a)
 			}
 		}
+
 		// A backup of a cluster whose clock was ahead keeps its versions. They are replaced if they are too
 		// far ahead.
 		if a := restore("admin", "k", tomorrow); a.Version != uint64(tomorrow.UnixMicro()) {

@@ -127,6 +127,7 @@ func TestRoguePeerCannotLockOutByHigherIncarnation(t *testing.T) {
 		m := startMachines(c, dir, names...)
 		c.join("n2", "n1")
 		c.join("n3", "n1")
+
 		victim := c.node("n3").membership().Record
 		for _, name := range names[:2] {
 			rogue := c.newRoguePeer(name, transport.Identity{Cluster: victim.Cluster, Node: victim.Node, Incarnation: partition.MaxCount, Address: "rogue:1"})
@@ -137,12 +138,14 @@ func TestRoguePeerCannotLockOutByHigherIncarnation(t *testing.T) {
 			time.Sleep(time.Second)
 			rogue.Close()
 		}
+
 		c.net.cut(func(string, string) bool { return true })
 		time.Sleep(10 * time.Second)
 		c.awaitOneMap(names)
 		for i, key := range c.keyOfEach() {
 			c.put(names[i%3], key, "v")
 		}
+
 		m.stop([]string{"n3"})
 		m.open("n3")
 		m.release("n3")

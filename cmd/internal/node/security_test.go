@@ -61,6 +61,7 @@ func TestSecretRotationUnderLoad(t *testing.T) {
 		c.joinFirst(names)
 		c.net.slow(3 * time.Millisecond)
 		w := startWorkload(c, s, soak.Size(3*workInterval, workInterval), names...)
+
 		files := make(map[string]string)
 		write := func(name, text string) {
 			if err := os.WriteFile(files[name], []byte(text), 0o600); err != nil {
@@ -71,6 +72,7 @@ func TestSecretRotationUnderLoad(t *testing.T) {
 			files[name] = filepath.Join(t.TempDir(), "secret")
 			write(name, first)
 		}
+
 		for _, plain := range []bool{true, false} {
 			for _, name := range names {
 				w.use(slices.DeleteFunc(slices.Clone(names), func(other string) bool { return other == name }))
@@ -81,6 +83,7 @@ func TestSecretRotationUnderLoad(t *testing.T) {
 				w.use(names)
 			}
 		}
+
 		for _, text := range []string{first + "\n" + second, second + "\n" + first, second} {
 			for _, name := range names {
 				write(name, text)
@@ -90,6 +93,7 @@ func TestSecretRotationUnderLoad(t *testing.T) {
 				}
 			}
 		}
+
 		w.end()
 		for _, err := range w.failed {
 			t.Errorf("failed: %v", err)
@@ -118,12 +122,14 @@ func TestCARotationUnderLoad(t *testing.T) {
 				}
 			}
 		}
+
 		for _, name := range names {
 			dirs[name] = t.TempDir()
 			give(name, before, before)
 			c.start(name, func(cfg *Config) { cfg.NodeCerts = dirs[name] })
 		}
 		c.joinFirst(names)
+
 		w := startWorkload(c, s, soak.Size(3*workInterval, workInterval), names...)
 		for _, step := range [][]*harness.CA{{before, before, after}, {after, before, after}, {after, after}} {
 			for _, name := range names {
@@ -131,6 +137,7 @@ func TestCARotationUnderLoad(t *testing.T) {
 				time.Sleep(3 * time.Second) // until connections that are no longer trusted are closed
 			}
 		}
+
 		w.end()
 		for _, err := range w.failed {
 			t.Errorf("failed: %v", err)

@@ -91,16 +91,20 @@ func TestReplicationFactorChangesUnderLoad(t *testing.T) {
 		w := startWorkload(c, seed, workInterval, names...)
 		backups := startBackups(startBank(w, seed), seed, 3*time.Second)
 		time.Sleep(2 * time.Second)
+
 		expectWords(t, c.configure("n2", admin.SettingsChange{Replicas: 5}), "gets 2 more replicas")
 		c.awaitReplicas("n1", 5)
 		time.Sleep(2 * time.Second)
+
 		expectWords(t, c.configure("n3", admin.SettingsChange{Replicas: 3}), "2 replicas are deleted", "loss of 2 nodes, not 4")
 		c.awaitReplicas("n1", 3)
 		time.Sleep(2 * time.Second)
+
 		c.configure("n4", admin.SettingsChange{Replicas: 5})
 		c.configure("n5", admin.SettingsChange{Replicas: 3}) // while the new replicas are on their way
 		c.awaitReplicas("n5", 3)
 		c.awaitNoStrayReplicas(names...)
+
 		w.end()
 		if len(w.failed) > 0 {
 			t.Errorf("%d requests failed, the first with %v", len(w.failed), w.failed[0])

@@ -22,12 +22,14 @@ func TestShutdownOfAllNodesUnderLoadIsFast(t *testing.T) {
 		c.joinFirst(names)
 		c.awaitOneMap(names)
 		c.awaitVoters(names)
+
 		client := http.Client{Transport: &http.Transport{
 			DisableKeepAlives: true,
 			DialContext: func(ctx context.Context, _, to string) (net.Conn, error) {
 				return c.net.listen("client:1").dial(ctx, to)
 			},
 		}}
+
 		stopped := make(chan struct{})
 		for i := range 5 {
 			c.tasks.Go(func() {
@@ -44,6 +46,7 @@ func TestShutdownOfAllNodesUnderLoadIsFast(t *testing.T) {
 				}
 			})
 		}
+
 		start := time.Now()
 		inTurn(50*time.Millisecond, (*machines).stop)(m, names)
 		close(stopped)

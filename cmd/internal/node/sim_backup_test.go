@@ -56,6 +56,7 @@ func (ch *chain) add(name string, headers ...string) (cost point, err error) {
 	if err != nil {
 		return cost, err
 	}
+
 	var cut struct {
 		ID, Position   string
 		Views, Changes []string
@@ -65,6 +66,7 @@ func (ch *chain) add(name string, headers ...string) (cost point, err error) {
 		return cost, errors.Join(errWrongPoint, err)
 	}
 	defer client.Do("DELETE", "/dht/backup?id="+cut.ID, nil)
+
 	cost.whyFull = cut.WhyFull
 	next := make([]savedKeys, len(cut.Views))
 	for p, view := range cut.Views {
@@ -72,6 +74,7 @@ func (ch *chain) add(name string, headers ...string) (cost point, err error) {
 		if _, err := ch.apply(name, p, view, whole); err != nil {
 			return cost, err
 		}
+
 		next[p] = maps.Clone(ch.saved[p])
 		isWhole := cut.Changes == nil
 		if !isWhole && cut.Changes[p] != "" {
@@ -87,15 +90,18 @@ func (ch *chain) add(name string, headers ...string) (cost point, err error) {
 			next[p] = whole
 			cost.whole++
 		}
+
 		if err := ch.compare(next[p], whole); err != nil {
 			return cost, err
 		}
 	}
+
 	if earlier, ok := txn.ParseCutPosition(ch.position); ok {
 		later, _ := txn.ParseCutPosition(cut.Position)
 		cost.hasGivenUp = later.HasGivenUpSince(earlier)
 		cost.isBehind = later.IsBehind(earlier)
 	}
+
 	ch.position = cut.Position
 	ch.saved = next
 	return cost, nil
@@ -113,6 +119,7 @@ func (ch *chain) apply(name string, p int, view string, keys savedKeys) (lines i
 	if err != nil {
 		return 0, err
 	}
+
 	head, records, _ := strings.Cut(resp.Body, "\n")
 	var marker backupfile.Marker
 	if err := json.Unmarshal([]byte(head), &marker); err != nil {
@@ -121,6 +128,7 @@ func (ch *chain) apply(name string, p int, view string, keys savedKeys) (lines i
 	if !marker.IsChanges() {
 		clear(keys)
 	}
+
 	previous := ""
 	for line := range strings.Lines(records) {
 		o, err := record.ParseOperation([]byte(line))
@@ -129,6 +137,7 @@ func (ch *chain) apply(name string, p int, view string, keys savedKeys) (lines i
 		}
 		previous = o.Key
 		lines++
+
 		switch {
 		case backupfile.IsDelete([]byte(line)):
 			delete(keys, o.Key)

@@ -82,6 +82,7 @@ func runSimUnchecked(t *testing.T, f func(c *cluster)) (violations []lincheck.Vi
 		if testing.Verbose() && os.Getenv("NODE_LOG") != "" {
 			c.log = slog.New(slog.NewTextHandler(os.Stderr, nil))
 		}
+
 		defer func() {
 			end()
 			c.tasks.Wait()
@@ -93,8 +94,10 @@ func runSimUnchecked(t *testing.T, f func(c *cluster)) (violations []lincheck.Vi
 			}
 			histories = c.histories
 		}()
+
 		f(c)
 	})
+
 	for _, h := range histories {
 		found, err := h.Check()
 		if err != nil {

@@ -178,12 +178,14 @@ func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 			c.awaitReady(c.node(name))
 		}
 		s.before(m)
+
 		var members [][]string
 		for _, r := range roles {
 			members = append(members, r.nodes(c))
 		}
 		dead := members[0]
 		crash.watch(dead, at)
+
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -196,6 +198,7 @@ func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 				time.Sleep(cmp.Or(s.down, downTime))
 			}
 		}
+
 		for _, nodes := range members {
 			steps = append(steps, crash.stepsOf(nodes))
 		}
@@ -203,11 +206,13 @@ func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 			m.restart(dead, s.actor, done)
 		}
 		<-done
+
 		for _, name := range names {
 			if c.node(name) == nil {
 				m.open(name)
 			}
 		}
+
 		c.awaitDone(names)
 		for _, name := range names {
 			c.eventually(time.Minute, "ready, or alone after a leave", func() error {
@@ -217,6 +222,7 @@ func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 				return nil
 			})
 		}
+
 		s.after(m)
 	})
 	return steps

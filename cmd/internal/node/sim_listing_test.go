@@ -171,11 +171,13 @@ func (t *tree) list(r *rand.Rand) {
 	if q.limit > 0 && r.IntN(2) == 0 {
 		q.delimiter = "/"
 	}
+
 	before := t.snapshot()
 	body, ok := t.send(r, "GET", q.path(), nil, "Accept", "application/json")
 	if !ok {
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.checked++
@@ -188,6 +190,7 @@ func (t *tree) list(r *rand.Rand) {
 			allowed[item] = allowed[item] || (before[key] == present && state == present)
 		}
 	}
+
 	var err error
 	if q.limit == 0 {
 		err = checkCount(body, allowed)
@@ -225,6 +228,7 @@ func (t *tree) checkPageLocked(q treeQuery, body string, allowed map[string]bool
 	if !slices.IsSorted(page.Keys) || !slices.IsSorted(page.Prefixes) || len(page.Keys)+len(page.Prefixes) > q.limit {
 		return fmt.Errorf("want at most %d items, in order", q.limit)
 	}
+
 	isCovered := func(item string) bool { return page.Next == "" || item <= page.Next }
 	for _, item := range slices.Concat(page.Keys, page.Prefixes) {
 		if _, ok := allowed[item]; !ok || !isCovered(item) {
@@ -232,9 +236,11 @@ func (t *tree) checkPageLocked(q treeQuery, body string, allowed map[string]bool
 		}
 		delete(allowed, item)
 	}
+
 	for _, key := range page.Keys {
 		t.keys[key] = max(t.keys[key], present)
 	}
+
 	for item, isRequired := range allowed {
 		endsInside := item != page.Next && item == q.itemOf(page.Next) // the next page has the rest of that folder
 		switch {

@@ -423,6 +423,7 @@ func (c *conn) takeLocked(b []byte) (n int, due time.Time, err error) {
 	case time.Now().Before(f.packets[0].due):
 		return 0, f.packets[0].due, nil
 	}
+
 	for n < len(b) && len(f.packets) > 0 && !time.Now().Before(f.packets[0].due) {
 		p := &f.packets[0]
 		moved := copy(b[n:], f.buffer.Next(min(p.size, len(b)-n)))
@@ -432,6 +433,7 @@ func (c *conn) takeLocked(b []byte) (n int, due time.Time, err error) {
 			f.packets = slices.Delete(f.packets, 0, 1)
 		}
 	}
+
 	if n > 0 && f.buffer.Len() < window && f.buffer.Len()+n >= window {
 		f.wakeLocked()
 	}

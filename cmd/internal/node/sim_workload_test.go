@@ -267,12 +267,14 @@ func (w *workload) list(_ context.Context, c *clients.Client) {
 		if now := w.prefix(); now != prefix {
 			prefix, after = now, ""
 		}
+
 		query := url.Values{"prefix": {prefix}, "after": {after}, "values": {""}, "limit": {strconv.Itoa(1 + c.Rand.IntN(workKeys))}}
 		v, called := w.record(n), w.history.Now()
 		a, err := w.c.client(n.cfg.Name).Do("GET", "/db?"+query.Encode(), nil, "Accept", "application/json")
 		if err != nil || v.away() {
 			continue // another node goes on from the same key
 		}
+
 		var page struct {
 			Records []harness.Record
 			Next    string
@@ -280,6 +282,7 @@ func (w *workload) list(_ context.Context, c *clients.Client) {
 		if err := json.Unmarshal([]byte(a.Body), &page); err != nil {
 			w.c.t.Errorf("a page of a listing: %v: %s", err, a.Body)
 		}
+
 		found := make(map[string]lincheck.Output)
 		for _, r := range page.Records {
 			found[r.Key] = lincheck.Output{Found: true, Value: r.Value, Tag: strconv.Quote(r.ETag)}
@@ -388,6 +391,7 @@ func TestHistoryModelsMergedWrites(t *testing.T) {
 		out  lincheck.Output
 		away bool
 	}
+
 	const tag = "7" // of the value "1"
 	unknown, refused := lincheck.Output{Unknown: true}, lincheck.Output{Refused: true, Tag: tag}
 	first := one{in: lincheck.Input{Kind: lincheck.Write, Value: "1"}, out: lincheck.Output{Tag: tag}}
@@ -403,6 +407,7 @@ func TestHistoryModelsMergedWrites(t *testing.T) {
 		return one{in, out, true}
 	}
 	done := lincheck.Output{Tag: "8"}
+
 	for _, test := range []struct {
 		name string
 		ops  []one
@@ -428,6 +433,7 @@ func TestHistoryModelsMergedWrites(t *testing.T) {
 				h.Record(i, in, out, h.Now())
 			}
 		}
+
 		violations, err := h.Check()
 		if got := len(violations) == 0; err != nil || got != test.want {
 			t.Errorf("%s: got linearizable %v, want %v; %v", test.name, got, test.want, err)

@@ -113,6 +113,7 @@ func TestLeaveKeepsStaleReplicasOfUnservedPartitions(t *testing.T) {
 		c.putAll("a", keys, "old")
 		c.awaitOneMap(m.names)
 		c.awaitVoters(m.names)
+
 		start := m.stop([]string{"d"})
 		ring := c.node("a").Ring()
 		holder := slices.MaxFunc([]string{"a", "b", "c", "e"}, func(x, y string) int {
@@ -122,10 +123,12 @@ func TestLeaveKeepsStaleReplicasOfUnservedPartitions(t *testing.T) {
 		if len(last) == 0 {
 			t.Fatal("no partition is left with one replica")
 		}
+
 		m.kill([]string{holder})
 		time.Sleep(20 * time.Second)
 		start("d")
 		c.awaitReady(c.node("d"))
+
 		c.leave("d")
 		c.expectAll(last, "old", "d")
 	})
@@ -144,6 +147,7 @@ func TestJoinKeepsOldDataUntilPartitionIsServedOrReset(t *testing.T) {
 				}
 				c.joinFirst(m.names)
 				c.putAll("a", numbered("k", 200), "old")
+
 				c.leave("c")
 				c.awaitVoters([]string{"a", "b", "d"})
 				last := keysOnlyAt(c.node("a").Ring(), "d", c.keys("c"))
@@ -152,11 +156,13 @@ func TestJoinKeepsOldDataUntilPartitionIsServedOrReset(t *testing.T) {
 				}
 				deleted := last[0]
 				c.del("a", deleted)
+
 				start := m.kill([]string{"d"})
 				time.Sleep(20 * time.Second)
 				joined := make(chan error, 1)
 				go func() { _, err := c.tryJoin("c", "a"); joined <- err }()
 				time.Sleep(20 * time.Second)
+
 				var err error
 				if givenUp {
 					_, err = c.forget("a", "d", true)
@@ -167,6 +173,7 @@ func TestJoinKeepsOldDataUntilPartitionIsServedOrReset(t *testing.T) {
 				if err := errors.Join(err, <-joined); err != nil {
 					t.Fatal(err)
 				}
+
 				c.expectAll(last[1:], "old", "a", "c")
 				if !givenUp {
 					c.expect(deleted, "-", "a", "c")
@@ -188,11 +195,13 @@ func TestNameReuseResetsNoPartition(t *testing.T) {
 		keys := numbered("k", 60)
 		c.putAll("a", keys, "v")
 		c.awaitVoters(m.names)
+
 		only, was := c.keys("c"), c.node("c").membership().Record.Node
 		start := m.kill([]string{"c"})
 		c.start("c")
 		_, err := read(c.ctx, c.node("c"), only[0])
 		errIs(t, err, partition.ErrNodesMissing)
+
 		c.leave("c")
 		c.stop("c")
 		start("c")

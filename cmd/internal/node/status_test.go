@@ -17,6 +17,7 @@ func TestStatusRequestsShareReports(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startThree()
 		time.Sleep(5 * time.Second)
+
 		reportedAt := make(chan time.Time) // what b says is from then
 		for range 20 {
 			go func() { reportedAt <- c.status("a").Nodes[1].At }()
@@ -27,10 +28,12 @@ func TestStatusRequestsShareReports(t *testing.T) {
 				t.Errorf("b was asked at %v, and again at %v", first, at)
 			}
 		}
+
 		time.Sleep(2 * time.Second)
 		if at := c.status("a").Nodes[1].At; time.Since(at) > time.Second {
 			t.Errorf("what b said %v ago still counts", time.Since(at))
 		}
+
 		c.start("d")
 		c.join("d", "b")
 		for _, node := range c.status("a").Nodes {
@@ -38,6 +41,7 @@ func TestStatusRequestsShareReports(t *testing.T) {
 				t.Errorf("after the join: %+v", node)
 			}
 		}
+
 		c.kill("c")
 		time.Sleep(time.Second)
 		if s := c.status("a"); s.Nodes[2].Answers || len(s.Lacking) == 0 || s.Replicating != nil {
@@ -83,15 +87,18 @@ func TestHealthyClusterLogsNoWarnings(t *testing.T) {
 		c.start("c", func(cfg *Config) { cfg.DataDir = dir })
 		c.join("b", "a")
 		c.join("c", "a")
+
 		c.start("d")
 		c.join("d", "a")
 		c.leave("d")
+
 		c.stop("c")
 		time.Sleep(5 * time.Second)
 		c.start("c", func(cfg *Config) { cfg.DataDir = dir })
 		c.expectPeers("a", "b", "c")
 		c.crash("b")
 		time.Sleep(5 * time.Second)
+
 		logged := log.read()
 		for _, text := range []string{"level=WARN", "level=ERROR", c.node("a").membership().Record.Node.String()} {
 			if strings.Contains(logged, text) {
@@ -138,6 +145,7 @@ func TestStatusListsEvents(t *testing.T) {
 		ctx := partition.ForClient(context.Background(), "ops (10.0.0.9)")
 		c.join("b", "a")
 		c.join("c", "a")
+
 		if _, err := c.node("d").Join(ctx, []admin.Contact{{Address: "a:1"}}); err != nil {
 			t.Fatal(err)
 		}
@@ -146,6 +154,7 @@ func TestStatusListsEvents(t *testing.T) {
 		}
 		m.kill([]string{"c"})
 		time.Sleep(time.Minute)
+
 		want := "b has joined; c has joined; d has joined, asked by ops (10.0.0.9); d leaves, asked by ops (10.0.0.9); d has left; c is down"
 		expect := func(name string) {
 			t.Helper()
@@ -163,6 +172,7 @@ func TestStatusListsEvents(t *testing.T) {
 			}
 		}
 		expect("a")
+
 		start := m.stop([]string{"a", "b"})
 		start("a")
 		start("b")

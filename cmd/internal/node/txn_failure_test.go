@@ -157,6 +157,7 @@ func TestReturningReplicaCatchesUpOnIntents(t *testing.T) {
 		m := startMachines(c, dir, "a", "b", "c")
 		m.gather(m.names...)
 		earlier, accounts := c.openAccounts("earlier", "a", "a", "b"), c.openAccounts("account", "a", "b", "c")
+
 		p := c.pauseAfter(steps, "a", transferOf(earlier))
 		start := m.kill([]string{"c"})
 		p.finish()
@@ -169,12 +170,14 @@ func TestReturningReplicaCatchesUpOnIntents(t *testing.T) {
 			}
 			return nil
 		})
+
 		p = c.pauseAfter(steps, "a", transferOf(accounts))
 		start("c")
 		c.awaitReady(c.node("c"))
 		c.awaitOneMap(m.names)
 		c.expectHidden(txn.IntentPrefix, 2, m.names...)
 		c.expectHidden(txn.ReceiptPrefix, c.hidden("a", txn.ReceiptPrefix), "c")
+
 		m.kill([]string{"a"})
 		p.abandon()
 		c.expectBalances(earlier, afterTransfer, "c")

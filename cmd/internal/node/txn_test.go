@@ -38,6 +38,7 @@ func TestEveryReaderWaitsForIntent(t *testing.T) {
 				c.join("b", "a")
 				anchor, locked, other := c.keyAt("a", "t/1-"), c.keyAt("b", "t/2-"), c.keyAt("b", "u/")
 				c.send("a", "PUT", "/db/"+other, "other")
+
 				readers := map[string]struct {
 					read func(via string) string
 					want string
@@ -55,9 +56,11 @@ func TestEveryReaderWaitsForIntent(t *testing.T) {
 					"count":       {func(via string) string { return describe(c.client(via).Do("GET", "/db?prefix=t/&count", nil)) }, "200 2"},
 					"snapshot":    {func(via string) string { return fmt.Sprint(c.snapshot(via)) }, locked + ":second"},
 				}
+
 				for _, r := range readers { // so that whatever is cached, is
 					r.read("a")
 				}
+
 				p := c.pauseAfter(2, "a", &txn.Request{Lines: []txn.Line{putOf(anchor, "first"), putOf(locked, "second")}})
 				expectWords(t, c.send("b", "GET", "/db/"+anchor, "").Body, "first")
 				results := make(map[[2]string]chan string)
@@ -67,9 +70,11 @@ func TestEveryReaderWaitsForIntent(t *testing.T) {
 					}
 				}
 				time.Sleep(3 * time.Second)
+
 				// Readers of other keys wait neither for the intent nor for its readers.
 				expectWords(t, c.send("a", "GET", "/db/"+other, "").Body, "other")
 				expectWords(t, c.send("a", "GET", "/db?prefix=u/", "").Body, other)
+
 				p.finish()
 				for reader, result := range results {
 					if got, want := <-result, readers[reader[0]].want; !strings.Contains(got, want) {
@@ -116,11 +121,13 @@ func TestTTLsRunFromTheCommit(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startAll("a", "b")
 		c.join("b", "a")
+
 		const ttl = 12 * time.Second
 		for _, resolver := range []string{"coordinator", "primary"} {
 			keys := []string{c.keyAt("a", resolver+"/m"), c.keyAt("b", resolver+"/z")}
 			req := &txn.Request{Lines: []txn.Line{putOf(keys[0], "1"), putOf(keys[1], "2")}}
 			req.Lines[0].Op.TTL, req.Lines[1].Op.TTL = ttl, ttl
+
 			p := c.pauseAfter(1, "a", req)
 			time.Sleep(ttl + 2*time.Second)
 			if resolver == "coordinator" {
@@ -132,6 +139,7 @@ func TestTTLsRunFromTheCommit(t *testing.T) {
 				p.proceed(1)
 				p.abandon()
 			}
+
 			time.Sleep(ttl - time.Second)
 			c.expectBalances(keys, "1 2", "b")
 			time.Sleep(2 * time.Second)
@@ -192,18 +200,21 @@ func TestWatchGetsEachWriteOfTransactionOnce(t *testing.T) {
 		time.Sleep(20 * time.Second) // after so long, a new watch gets a new checkpoint
 		live := c.watch("a", partition.Feed{FromNow: true})
 		start := live.expect(t)
+
 		c.pauseAfter(prepared, "a", transferOf(aborted)).abandon()
 		p := c.pauseAfter(4, "b", &txn.Request{Lines: []txn.Line{
 			putOf(keys[0], "new"), putOf(keys[1], "new"),
 			{Op: partition.Op{Kind: partition.OpDelete, Key: []byte(keys[2])}}, {Op: partition.Op{Key: []byte(keys[3])}, Get: true},
 		}})
 		time.Sleep(20 * time.Second)
+
 		first, rest := "put "+keys[0], []string{"put " + keys[1], "delete " + keys[2]}
 		live.expect(t, first)
 		meanwhile := c.watch("a", partition.Feed{FromNow: true}).expect(t) // later than the timestamps of the intents
 		if meanwhile.Stamp <= start.Stamp {
 			t.Errorf("the checkpoint has stayed at %v", meanwhile)
 		}
+
 		p.finish()
 		time.Sleep(40 * time.Second)
 		end := live.expect(t, append(rest, first)...)
@@ -223,6 +234,7 @@ func TestLockedValueExpiresAfterItsIntent(t *testing.T) {
 			c.send("a", "PUT", "/db/"+key+"?ttl=2s", "first")
 			check.Lines = append(check.Lines, txn.Line{Op: partition.Op{Key: []byte(key), Condition: partition.Condition{IfPresent: true}}})
 		}
+
 		p := c.pauseAfter(100, "a", check)
 		time.Sleep(3 * time.Second)
 		next := background(c, func() string {
@@ -233,6 +245,7 @@ func TestLockedValueExpiresAfterItsIntent(t *testing.T) {
 		for range runtime.GOMAXPROCS(0) { // more than there are workers for
 			listings = append(listings, background(c, func() string { return describe(c.client("a").Do("GET", "/db?prefix=locks/2", nil)) }))
 		}
+
 		others, want := c.watch("a", partition.Feed{Prefix: []byte("others/"), FromNow: true}), []string(nil)
 		for _, key := range numbered("others/", 50) {
 			c.send("a", "PUT", "/db/"+key+"?ttl=1s", "v")
@@ -241,6 +254,7 @@ func TestLockedValueExpiresAfterItsIntent(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		others.expect(t, want...)
 		c.send("a", "GET", "/db?prefix=others/", "")
+
 		p.finish()
 		expectWords(t, <-next, "200 by the first owner")
 		for _, listing := range listings {
@@ -248,6 +262,7 @@ func TestLockedValueExpiresAfterItsIntent(t *testing.T) {
 				t.Errorf("a listing of expired keys: got %q", got)
 			}
 		}
+
 		time.Sleep(time.Second)
 		c.expectOnlyKeys("a", []string{"guarded", "locks/1"})
 	})
@@ -262,12 +277,14 @@ func TestReceiptsAreKeptForRetriesAndThenDeletedOnAllReplicas(t *testing.T) {
 		m.gather("a", "b", "c")
 		c.send("a", "PUT", "/db/large", strings.Repeat("v", 300<<10))
 		keys := []string{"large", "counter"}
+
 		sendAll := func(via string) (responses []string) {
 			for i := range 600 { // more than one step of the sweep reads
 				responses = append(responses, c.send(via, "POST", "/db/counter?add=1", "", "Idempotency-Key", fmt.Sprint(i)).Body)
 			}
 			return append(responses, describe(c.atomic(via, []string{addLine("counter", 1), getLine("large")}, "Idempotency-Key", "get")))
 		}
+
 		first := sendAll("a")
 		c.expectHidden(txn.ReceiptPrefix, len(first), "a", "b", "c")
 		c.expectOnlyKeys("b", keys)
@@ -281,12 +298,14 @@ func TestReceiptsAreKeptForRetriesAndThenDeletedOnAllReplicas(t *testing.T) {
 				t.Errorf("%s estimates %d keys, want %d", name, estimate, len(keys))
 			}
 		}
+
 		m.kill([]string{"b"})("b")
 		time.Sleep(txn.RetryWindow - 10*time.Second)
 		if !slices.Equal(sendAll("b"), first) {
 			t.Error("the retries have got other responses")
 		}
 		c.expectBalances([]string{"counter"}, "601", "c")
+
 		time.Sleep(2*time.Minute + 15*time.Second)
 		c.expectHidden(txn.HiddenPrefix, 0, "a", "b", "c")
 		c.expectOnlyKeys("c", keys)
@@ -305,6 +324,7 @@ func TestHotAccountsStarveNoClient(t *testing.T) {
 		// A transaction holds its first keys while it queues for the next. On a slower network a lock can become a second
 		// old that way, and then its primary has the waiters retry.
 		c.net.slow(time.Millisecond)
+
 		done, moved := make([]int, 64), make([][10]int, 64)
 		var clients sync.WaitGroup
 		var satisfied atomic.Int64
@@ -315,6 +335,7 @@ func TestHotAccountsStarveNoClient(t *testing.T) {
 					for j, account := range r.Perm(len(accounts))[:2+r.IntN(3)] {
 						lines, moved[i][account] = append(lines, addLine(accounts[account], j+1)), moved[i][account]+j+1
 					}
+
 					start := time.Now()
 					if _, err := c.atomic(names[i%len(names)], lines); err != nil || time.Since(start) > requestTimeout/4 {
 						t.Errorf("client %d, after %v: %v", i, time.Since(start), err)
@@ -326,6 +347,7 @@ func TestHotAccountsStarveNoClient(t *testing.T) {
 			})
 		}
 		clients.Wait()
+
 		t.Logf("transactions of each client: %v", done)
 		for j, key := range accounts {
 			want := 0
@@ -334,6 +356,7 @@ func TestHotAccountsStarveNoClient(t *testing.T) {
 			}
 			c.expectBalances([]string{key}, fmt.Sprint(want), "a")
 		}
+
 		for _, name := range names {
 			if totals := c.node(name).membership().Host().Status().Totals; totals.TransactionRetries+totals.TransactionsSettled > 0 {
 				t.Errorf("%s has retried or settled transactions, though nothing has failed: %+v", name, totals)

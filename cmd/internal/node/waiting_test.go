@@ -126,6 +126,7 @@ func (w *crowd) lock(primary string) (key string, holder *pausedTxn) {
 func TestWaitersForLockHarmNobody(t *testing.T) {
 	const many = smallNodeRequests + 100
 	ndjson := []string{"Content-Type", "application/x-ndjson"}
+
 	for name, wait := range map[string]func(w *crowd, key string){
 		"reads":        func(w *crowd, key string) { w.add(many, w.request("GET", "/db/"+key, nil)) },
 		"writes":       func(w *crowd, key string) { w.add(many, w.request("PUT", "/db/"+key, []byte("2"))) },
@@ -310,6 +311,7 @@ func TestSlowClientsHarmNobody(t *testing.T) {
 				station := cl.net.listen(clientPrefix + "slow")
 				slow, speedUp := context.WithCancel(cl.ctx)
 				defer speedUp()
+
 				w.add(smallNodeLargeBytes/len(largeValue), func(int) int {
 					conn, err := station.dial(cl.ctx, "b:1")
 					if err != nil {
@@ -317,6 +319,7 @@ func TestSlowClientsHarmNobody(t *testing.T) {
 						return 0
 					}
 					defer conn.Close()
+
 					io.WriteString(conn, c.head)
 					<-slow.Done()
 					conn.Write(c.body)
@@ -326,6 +329,7 @@ func TestSlowClientsHarmNobody(t *testing.T) {
 					}
 					return http.StatusOK
 				})
+
 				w.expectNoHarm("b", "c")
 				speedUp()
 				w.running.Wait()

@@ -76,6 +76,7 @@ func TestLegacyUpgradeResumesAfterKillAtAnyStep(t *testing.T) {
 		{"in-place/store", "store"},
 		{"in-place/raft-1", "raft-1"},
 	}
+
 	for crash := range steps {
 		dir := filepath.Join(harness.Dir(t, "crash"), "alone")
 		harness.Must(t, os.CopyFS(dir, os.DirFS(template)))
@@ -83,10 +84,12 @@ func TestLegacyUpgradeResumesAfterKillAtAnyStep(t *testing.T) {
 			harness.Must(t, os.MkdirAll(filepath.Join(dir, oldFilesName), 0o700))
 			harness.Must(t, os.Rename(filepath.Join(dir, s.from), filepath.Join(dir, s.to)))
 		}
+
 		if err := convert(t, dir); err != nil {
 			t.Errorf("a start after step %d: %v", crash, err)
 			continue
 		}
+
 		if got := countRecords(t, dir); got != legacyKeys {
 			t.Errorf("after a crash behind step %d: got %d records, want %d", crash, got, legacyKeys)
 		}
@@ -268,6 +271,7 @@ func TestLegacyUpgradeDetectsDamagedWAL(t *testing.T) {
 	flip := func(at int) func([]byte) []byte {
 		return func(file []byte) []byte { file[at] ^= 1; return file }
 	}
+
 	for what, c := range map[string]struct {
 		file   string
 		damage func([]byte) []byte // nil: the file is gone
@@ -284,12 +288,14 @@ func TestLegacyUpgradeDetectsDamagedWAL(t *testing.T) {
 		if c.damage != nil {
 			harness.Must(t, os.WriteFile(path, c.damage(file), 0o600))
 		}
+
 		const marker, none = "marker.witness.000005.6-320866-1-103", "marker.witness.000005.0-0-0-0"
 		err = convert(t, dir)
 		if !errors.Is(err, storage.ErrCorrupt) || !strings.Contains(err.Error(), "rename "+marker+" to "+none) {
 			t.Errorf("%s: got %v, want %v, and how to go on", what, err, storage.ErrCorrupt)
 			continue
 		}
+
 		// Do what the error says.
 		harness.Must(t, os.Rename(filepath.Join(StoreDir(dir), marker), filepath.Join(StoreDir(dir), none)))
 		harness.Must(t, convert(t, dir))

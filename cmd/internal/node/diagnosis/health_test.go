@@ -61,6 +61,7 @@ func takeOver(m *partition.Map, s *status.Status) {
 func TestHealthSummaryAndReasons(t *testing.T) {
 	three := []string{"a", "b", "c"}
 	const stored = "all keys can be read and written, and have "
+
 	for _, c := range []struct {
 		what   string
 		got    *status.Status
@@ -153,6 +154,7 @@ func TestHealthNotesRiskOfZoneLoss(t *testing.T) {
 			}
 		}
 	}
+
 	nodes := []string{"p", "q", "r", "s", "t", "u"}
 	for _, c := range []struct {
 		what  string

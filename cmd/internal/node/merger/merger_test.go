@@ -34,12 +34,14 @@ func oldStore(t *testing.T, origin partition.Origin, entries ...partition.Entry)
 			t.Error(err)
 		}
 	})
+
 	moves := make(map[partition.ID]partition.Origin)
 	for p := range partition.ID(4) {
 		slot, err := s.Create(1, p)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b := s.NewBatch()
 		seq := partition.Seq(0)
 		for _, e := range entries {
@@ -54,6 +56,7 @@ func oldStore(t *testing.T, origin partition.Origin, entries ...partition.Entry)
 		}
 		moves[p] = origin
 	}
+
 	if origin != (partition.Origin{}) {
 		if err := s.MoveReplicas(1, 2, moves, nil); err != nil {
 			t.Fatal(err)
@@ -116,6 +119,7 @@ func newTestMerger(t *testing.T, store *storage.Store, from storage.Generation, 
 func TestMergeSelectsRecordsByOrigin(t *testing.T) {
 	kept := partition.Origin{Cluster: formerCluster, Stamp: 100}
 	entries := []partition.Entry{entry("kept", 90, "v"), entry("own", 110, "v"), entry("late", 900, "v"), entry("gone", 120, ""), entry("gone before", 80, "")}
+
 	for _, tt := range []struct {
 		name   string
 		origin partition.Origin
@@ -164,6 +168,7 @@ func TestMergeOnDemandWritesKeyEarlyAndOnce(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- mg.Run(t.Context()) }()
 		synctest.Wait()
+
 		for range 2 {
 			if err := mg.MergeKey(t.Context(), []byte("key99")); err != nil {
 				t.Fatal(err)
@@ -172,15 +177,18 @@ func TestMergeOnDemandWritesKeyEarlyAndOnce(t *testing.T) {
 		if got := s.got(); !slices.Equal(got, []string{"put key99=v at 1"}) {
 			t.Errorf("imported before their turn: got %q", got)
 		}
+
 		if err := mg.MergeKey(t.Context(), []byte("not among them")); err != nil {
 			t.Errorf("import a key that is not to be imported: %v", err)
 		}
+
 		// If the request gives up, the merge of its key continues.
 		ctx, cancel := context.WithTimeout(t.Context(), 1)
 		defer cancel()
 		if err := mg.MergeKey(ctx, []byte("key50")); !errors.Is(err, partition.ErrUnavailable) {
 			t.Errorf("import a key that is held up: got %v, want ErrUnavailable", err)
 		}
+
 		close(s.hold)
 		if err := <-done; err != nil {
 			t.Fatal(err)
