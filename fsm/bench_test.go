@@ -36,6 +36,7 @@ func BenchmarkLargeCluster(b *testing.B) {
 			c.entries = nil
 			change.do()
 			entries := c.entries
+
 			b.Run(fmt.Sprintf("%s/%d_partitions", change.name, partitions), func(b *testing.B) {
 				used, runs := time.Duration(0), 0
 				for b.Loop() {
@@ -44,6 +45,7 @@ func BenchmarkLargeCluster(b *testing.B) {
 					if err := m.Restore(readCloser(snapshot)); err != nil {
 						b.Fatal(err)
 					}
+
 					start := harness.CPUTime()
 					b.StartTimer()
 					for _, e := range entries {
@@ -51,11 +53,13 @@ func BenchmarkLargeCluster(b *testing.B) {
 					}
 					used, runs = used+harness.CPUTime()-start, runs+1
 				}
+
 				b.ReportMetric(float64(used.Microseconds())/1000/float64(runs), "CPU-ms")
 				size := 0
 				for _, e := range entries {
 					size += len(e.Data)
 				}
+
 				leases, successors, peak := c.spread()
 				b.ReportMetric(float64(len(entries)), "entries")
 				b.ReportMetric(float64(size/len(entries)), "B/entry")

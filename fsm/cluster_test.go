@@ -74,6 +74,7 @@ func (c *cluster) start(id partition.NodeID, change func(*Config)) *Raft {
 		change(&cfg)
 	}
 	c.cfgs[id] = cfg
+
 	store, err := c.stores[id], error(nil)
 	if store == nil {
 		store, err = cfg.openStore()
@@ -84,10 +85,12 @@ func (c *cluster) start(id partition.NodeID, change func(*Config)) *Raft {
 	if cfg.Dir == "" {
 		c.stores[id] = store
 	}
+
 	r, err := open(cfg, store)
 	if err != nil {
 		c.t.Fatalf("open node %v: %v", id, err)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.up[id] = r

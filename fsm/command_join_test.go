@@ -39,6 +39,7 @@ func TestAddPeerIsRefused(t *testing.T) {
 	named := func(name, address string) func(*AddPeer) {
 		return func(c *AddPeer) { c.Name, c.Address = name, address }
 	}
+
 	cases := []struct {
 		name  string
 		setup func(*testLog)
@@ -55,6 +56,7 @@ func TestAddPeerIsRefused(t *testing.T) {
 		{"under an aborted join id", func(l *testLog) { l.mustPropose(1, &AbortJoin{104}) }, joiner(4), ErrBarred},
 		{"under the id of a peer that is gone", func(l *testLog) { l.mustPropose(1, &RemovePeer{2}) }, joiner(2), ErrBarred},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			l := newTestLog(t, 8)
@@ -63,6 +65,7 @@ func TestAddPeerIsRefused(t *testing.T) {
 				c.setup(l)
 			}
 			before := l.cloneMap()
+
 			if got := l.propose(3, c.c); got != c.want || l.Map.Version != before.Version {
 				t.Fatalf("got %v, want %v; map changed: %v", got, c.want, l.Map.Version != before.Version)
 			}
@@ -92,6 +95,7 @@ func TestAddPeerTakesOverName(t *testing.T) {
 		{"that is replaced", []peerChange{peerDown, peerReplaced}, "other:1"},
 		{"whose address the joiner has", nil, "h2:1"},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			l := newTestLog(t, 8)
@@ -100,13 +104,16 @@ func TestAddPeerTakesOverName(t *testing.T) {
 			for _, change := range c.changes {
 				l.mustPropose(1, &peerState{2, 1, change})
 			}
+
 			l.mustPropose(1, &AddPeer{ID: 4, JoinID: 104, Name: "n2", Address: c.address})
+
 			if got := l.peerState(2); got != partition.Leaving {
 				t.Fatalf("the old peer is %v", got)
 			}
 			if got := l.peerState(4); got != partition.Active {
 				t.Fatalf("the new peer is %v", got)
 			}
+
 			for i, row := range l.Map.Table {
 				for _, id := range row.Target {
 					if id == 2 {

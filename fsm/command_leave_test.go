@@ -24,12 +24,14 @@ func TestRemovePeer(t *testing.T) {
 		{"that is live with the last replicas", func(l *testLog) { l.join(2) }, 1, 0},
 		{"twice", func(l *testLog) { l.join(2); l.syncTargets(); l.mustPropose(1, &RemovePeer{2}) }, 2, 0},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			l := newTestLog(t, 8)
 			c.setup(l)
 			before := l.cloneMap()
 			proposer := l.Map.Peers[len(l.Map.Peers)-1].ID
+
 			if got := l.propose(proposer, &RemovePeer{c.id}); got != c.want {
 				t.Fatalf("got %v, want %v", got, c.want)
 			}
@@ -39,6 +41,7 @@ func TestRemovePeer(t *testing.T) {
 				}
 				return
 			}
+
 			if got := l.peerState(c.id); got != partition.Leaving {
 				t.Fatalf("the peer is %v", got)
 			}
@@ -55,20 +58,24 @@ func TestLeavingPeerIsDroppedWithItsLastReplica(t *testing.T) {
 			t.Fatalf("partition %d, filled, has minimum %d", i, row.MinInSync)
 		}
 	}
+
 	l.mustPropose(1, &RemovePeer{3})
 	if l.Map.WantedCopies() != 2 || l.Map.Table[0].MinInSync != 1 {
 		t.Fatalf("wanted %d, minimum %d", l.Map.WantedCopies(), l.Map.Table[0].MinInSync)
 	}
+
 	for i := range l.Map.Table {
 		if _, ok := l.Map.Peer(3); !ok {
 			t.Fatalf("dropped with %d replicas left", len(l.Map.Table)-i)
 		}
+
 		set := func(primary partition.NodeID, in ids) {
 			row := l.Map.Table[i]
 			l.mustPropose(row.Primary, &changeReplicas{[]partition.Change{
 				{Partition: partition.ID(i), Epoch: row.Epoch, Primary: primary, InSync: in},
 			}})
 		}
+
 		row := l.Map.Table[i]
 		rest := slices.DeleteFunc(slices.Clone(row.InSync), func(id partition.NodeID) bool { return id == 3 })
 		if row.Primary == 3 {
@@ -76,6 +83,7 @@ func TestLeavingPeerIsDroppedWithItsLastReplica(t *testing.T) {
 		}
 		set(l.Map.Table[i].Primary, rest)
 	}
+
 	if _, ok := l.Map.Peer(3); ok || !l.isGone(3) {
 		t.Fatalf("not dropped: %+v", l.Map.Peers)
 	}
@@ -99,6 +107,7 @@ func TestForgetPeer(t *testing.T) {
 			l.mustPropose(1, &peerState{id, 1, peerDown})
 		}
 	}
+
 	cases := []struct {
 		name   string
 		setup  func(*testLog)
@@ -119,11 +128,13 @@ func TestForgetPeer(t *testing.T) {
 			l.mustPropose(1, &ForgetPeer{ID: 3})
 		}, false, ErrLastCopy},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			l := newTestLog(t, 8)
 			c.setup(l)
 			before := l.cloneMap()
+
 			if got := l.propose(1, &ForgetPeer{2, c.giveUp}); got != c.want {
 				t.Fatalf("got %v, want %v", got, c.want)
 			}

@@ -66,11 +66,13 @@ func TestPeerStates(t *testing.T) {
 		{"replaced and back", []peerChange{peerDown, peerReplaced, peerBack}, partition.Active, 0, true},
 		{"nonsense", []peerChange{"asleep"}, partition.Active, ErrInvalid, false},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			l := newTestLog(t, 8)
 			l.join(2, 3, 4)
 			l.syncTargets()
+
 			var got Refusal
 			var before *partition.Map
 			for _, change := range c.changes {
@@ -80,6 +82,7 @@ func TestPeerStates(t *testing.T) {
 			if got != c.last || l.peerState(2) != c.want || (l.Map.Version != before.Version) != c.moves {
 				t.Fatalf("got %v, state %v, map changed %v", got, l.peerState(2), l.Map.Version != before.Version)
 			}
+
 			planned := false
 			for _, row := range l.Map.Table {
 				planned = planned || slices.Contains(row.Target, 2)

@@ -53,6 +53,7 @@ func TestChangeReplicasIsValidated(t *testing.T) {
 		{"an old epoch", 1, partition.Change{Epoch: 1, Primary: 1, InSync: ids{1, 3}}, false},
 		{"a partition beyond the last", 1, partition.Change{Partition: 2, Primary: 1, InSync: ids{1, 3}}, false},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			l := newThreeReplicaLog(t)
@@ -60,6 +61,7 @@ func TestChangeReplicasIsValidated(t *testing.T) {
 			if c.c.Epoch == 0 {
 				c.c.Epoch = before.Table[0].Epoch
 			}
+
 			l.mustPropose(c.proposer, &changeReplicas{[]partition.Change{c.c}})
 			if !c.ok {
 				if l.Map.Version != before.Version {
@@ -67,6 +69,7 @@ func TestChangeReplicasIsValidated(t *testing.T) {
 				}
 				return
 			}
+
 			prev, row, v := before.Table[0], l.Map.Table[0], l.Map.Version
 			wantTerm := prev.Term
 			if c.c.NewTerm || c.c.Primary != prev.Primary {

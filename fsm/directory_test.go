@@ -21,14 +21,17 @@ func TestOpenRefusesLockedOrForeignDirectory(t *testing.T) {
 		}
 		return err
 	}
+
 	if err := open(func(*Config) {}); !errors.Is(err, ErrLocked) {
 		t.Errorf("while it is open: %v", err)
 	}
+
 	c.stop(1)
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, tt := range []struct {
 		name   string
 		change func(*Config)

@@ -22,14 +22,17 @@ func TestDiagnose(t *testing.T) {
 	silent := in(partition.Leaving)
 	silent.Silent = true
 	newcomer := partition.Peer{ID: 2, Incarnation: 1, Importing: true, State: partition.Down}
+
 	heard := func(silence time.Duration) health.Contact { return health.Contact{Heard: true, Silence: silence} }
 	unheard := func(silence time.Duration) health.Contact {
 		return health.Contact{Silence: silence, Grace: health.StartGrace}
 	}
 	mark := func(c peerChange) command { return &peerState{2, 3, c} }
+
 	settled := partition.Row{InSync: ids{1, 2}, Target: ids{1, 2}, MinInSync: 1}
 	elsewhere := partition.Row{InSync: ids{1}, Target: ids{1}, MinInSync: 1}
 	missed := partition.Row{InSync: ids{1}, Target: ids{1, 2}, MinInSync: 2}
+
 	for _, c := range []struct {
 		name string
 		p    partition.Peer
@@ -76,6 +79,7 @@ func TestDetectorIgnoresRepliesFromBeforeItsStart(t *testing.T) {
 		lastLog:   func() uint64 { return 0 },
 	}
 	p := partition.Peer{ID: 2, State: partition.Leaving}
+
 	if s := d.contact(p, start); s != (health.Contact{Grace: health.StartGrace}) || d.ready(p, 100, start) {
 		t.Errorf("by what an earlier leadership heard: %+v", s)
 	}
@@ -85,6 +89,7 @@ func TestDetectorIgnoresRepliesFromBeforeItsStart(t *testing.T) {
 	if !d.live(p, start.Add(health.DownTimeout-1)) || d.live(p, start.Add(health.DownTimeout)) {
 		t.Error("the benefit of the doubt does not last for health.DownTimeout")
 	}
+
 	replied = start.Add(time.Second)
 	if s := d.contact(p, replied); s != (health.Contact{Heard: true}) {
 		t.Errorf("just heard: %+v", s)
@@ -97,11 +102,13 @@ func TestDetectorIgnoresRepliesFromBeforeItsStart(t *testing.T) {
 	if lastLog = 0; d.ready(p, 5, replied) {
 		t.Error("ready without an entry")
 	}
+
 	p.Silent = true
 	now := replied.Add(time.Millisecond)
 	if s := d.contact(p, now); s.Heard {
 		t.Errorf("known to be silent, by what was heard before: %+v", s)
 	}
+
 	replied = now.Add(time.Millisecond)
 	if s := d.contact(p, replied); !s.Heard {
 		t.Errorf("heard since: %+v", s)
@@ -197,6 +204,7 @@ func TestIsolatedPeerIsMarkedDownReplacedAndBack(t *testing.T) {
 				silent = watcher.successors()[0]
 			}
 			state := func() partition.PeerState { p, _ := watcher.Map().Peer(silent); return p.State }
+
 			start := time.Now()
 			c.isolate(silent, true)
 			c.eventually(30*time.Second, "down", func() bool { return state() == partition.Down })
@@ -204,14 +212,17 @@ func TestIsolatedPeerIsMarkedDownReplacedAndBack(t *testing.T) {
 			if down < health.DownTimeout-leaderLeaseTimeout || down > health.DownTimeout+2*leaderTickInterval { // the proposal takes time too
 				t.Errorf("down after %v", down)
 			}
+
 			c.eventually(2*time.Minute, "replaced", func() bool { return state() == partition.Replaced })
 			if d := time.Since(start); d < time.Minute-time.Second || d > time.Minute+2*time.Second {
 				t.Errorf("replaced after %v", d)
 			}
+
 			c.isolate(silent, false)
 			start = time.Now()
 			c.eventually(30*time.Second, "back", func() bool { return state() == partition.Active })
 			t.Logf("votes: %v; down after %v, back after %v", votes, down, time.Since(start))
+
 			c.requireConverged()
 			c.settle()
 		})

@@ -38,12 +38,14 @@ func TestWithdrawOneOfTwoVoters(t *testing.T) {
 			if (stopper == c.leader()) != leads {
 				stopper, survivor = survivor, stopper
 			}
+
 			if err := stopper.Withdraw(c.ctx(10 * time.Second)); err != nil {
 				t.Fatal(err)
 			}
 			if s := stopper.Status(); !slices.Equal(s.Voters, ids{survivor.cfg.Self}) {
 				t.Fatalf("voters %v", s.Voters)
 			}
+
 			gone := stopper.cfg.Self
 			c.stop(gone)
 			if err := survivor.Propose(c.ctx(10*time.Second), &AbortJoin{5}); err != nil {
@@ -52,6 +54,7 @@ func TestWithdrawOneOfTwoVoters(t *testing.T) {
 			if _, ok := survivor.Map().Peer(gone); !ok {
 				t.Fatal("the node that withdrew is no longer a peer")
 			}
+
 			if err := c.start(gone, nil).Up(c.ctx(20 * time.Second)); err != nil {
 				t.Fatal(err)
 			}

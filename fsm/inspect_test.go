@@ -25,6 +25,7 @@ func TestInspectReturnsLastMap(t *testing.T) {
 				if snapshot {
 					c.eventually(time.Second, "a snapshot", func() bool { return r.raft.Snapshot() == nil })
 				}
+
 				want, last := r.Map(), r.raft.LastIndex()
 				check := func(when string) {
 					got, err := r.Inspect()
@@ -32,6 +33,7 @@ func TestInspectReturnsLastMap(t *testing.T) {
 						t.Errorf("%s: got %+v, %v; want %+v, index %d", when, got, err, want, last)
 					}
 				}
+
 				check("while the node runs")
 				c.stop(1)
 				check("after that")

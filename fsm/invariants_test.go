@@ -118,6 +118,7 @@ func (h *history) drawChanges(by *partition.NodeID) command {
 		p := partition.ID(rapid.IntRange(0, len(h.a.Map.Table)-1).Draw(h.T, "partition"))
 		row := &h.a.Map.Table[p]
 		ch := partition.Change{Partition: p, Epoch: row.Epoch, Primary: row.Primary, Decline: rapid.Bool().Draw(h.T, "declines")}
+
 		switch rapid.IntRange(0, 9).Draw(h.T, "change") {
 		case 0, 1, 2, 3: // the primary moves to the target
 			*by = row.Primary
@@ -140,6 +141,7 @@ func (h *history) drawChanges(by *partition.NodeID) command {
 			ch.Primary = rapid.SampledFrom(row.InSync).Draw(h.T, "successor")
 			ch.InSync, ch.NewTerm = row.InSync, true
 		}
+
 		c.Changes = append(c.Changes, ch)
 	}
 	return c
@@ -180,6 +182,7 @@ func checkState(t rapid.TB, s *State) {
 	if !slices.IsSortedFunc(m.Peers, func(a, b partition.Peer) int { return cmp.Compare(a.ID, b.ID) }) {
 		t.Fatalf("peers out of order: %+v", m.Peers)
 	}
+
 	for _, p := range m.Peers {
 		last, ok := s.Last[p.ID]
 		if !ok || s.isGone(p.ID) || last.Incarnation > p.Incarnation && last.Result != ErrOldRelease ||
@@ -187,6 +190,7 @@ func checkState(t rapid.TB, s *State) {
 			t.Fatalf("peer %+v, last command %+v, gone %v", p, last, s.Gone)
 		}
 	}
+
 	for i, row := range m.Table {
 		valid := row.MinInSync >= 1 && row.MinInSync <= MinInSync(m) &&
 			slices.Contains(row.InSync, row.Primary) && slices.IsSorted(row.InSync) &&
@@ -203,6 +207,7 @@ func checkState(t rapid.TB, s *State) {
 			p, peer := m.Peer(id)
 			valid = valid && peer && p.State != partition.Leaving && !slices.Contains(row.InSync, id) && m.Level >= partition.SpreadLevel
 		}
+
 		if !valid {
 			t.Fatalf("partition %d: %+v\npeers %+v", i, row, m.Peers)
 		}
@@ -215,23 +220,27 @@ func checkStep(h *history, prev, next *State, by header, c command, result Refus
 	if now, ok := next.Last[by.Proposer]; ok && now != last && (!isPeer || !by.after(last) || now != lastCommand{by.Incarnation, by.Number, result}) {
 		h.Fatalf("%T under number %+v, after %+v, left %+v", c, by, last, now)
 	}
+
 	if prev.Map.Version == next.Map.Version {
 		if !reflect.DeepEqual(prev.Map, next.Map) {
 			h.Fatalf("%T, %v, changed the map and not its version", c, result)
 		}
 		return
 	}
+
 	if result != 0 || !isPeer || !by.after(last) || next.Map.Version != prev.Map.Version+1 || next.Map.Stamp < prev.Map.Stamp {
 		h.Fatalf("%T, %v: version %d after %d", c, result, next.Map.Version, prev.Map.Version)
 	}
 	if prev.Map.HasZones() && !next.Map.HasZones() {
 		h.Fatalf("%T: zones do not count any more: %+v became %+v", c, prev.Map.Peers, next.Map.Peers)
 	}
+
 	for _, p := range prev.Map.Peers {
 		if q, ok := next.Map.Peer(p.ID); !ok && !next.isGone(p.ID) || ok && q.Incarnation < p.Incarnation {
 			h.Fatalf("%T: peer %+v became %+v", c, p, q)
 		}
 	}
+
 	for i := range next.Map.Table {
 		if prev, next := &prev.Map.Table[i], &next.Map.Table[i]; prev.LostAt() != next.LostAt() {
 			checkRestartedRow(h, partition.ID(i), prev, c)
@@ -265,6 +274,7 @@ func checkRowStep(h *history, prev, next *partition.Row, m *partition.Map, by he
 	inSyncMoved := !slices.Equal(prev.InSync, next.InSync)
 	termMoved := prev.Term != next.Term
 	moved := inSyncMoved || termMoved || prev.Primary != next.Primary
+
 	valid := next.Epoch == prev.Epoch
 	if moved {
 		valid = uint64(next.Epoch) == v
@@ -275,11 +285,13 @@ func checkRowStep(h *history, prev, next *partition.Row, m *partition.Map, by he
 	if prev.Primary != next.Primary {
 		valid = valid && termMoved && slices.Contains(prev.InSync, next.Primary)
 	}
+
 	_, changes := c.(*changeReplicas)
 	_, up := c.(*peerUp)
 	if moved && !changes && !(up && termMoved && !inSyncMoved && prev.Primary == by.Proposer) {
 		valid = false
 	}
+
 	for _, id := range next.InSync {
 		if !slices.Contains(prev.InSync, id) && by.Proposer != prev.Primary {
 			valid = false
@@ -291,6 +303,7 @@ func checkRowStep(h *history, prev, next *partition.Row, m *partition.Map, by he
 	if by.Proposer == prev.Primary && !slices.Contains(next.InSync, prev.Primary) {
 		valid = false
 	}
+
 	_, configures := c.(*ChangeSettings)
 	if next.MinInSync > prev.MinInSync && (!moved && !configures || len(next.InSync) < m.WantedCopies()) {
 		valid = false
@@ -298,6 +311,7 @@ func checkRowStep(h *history, prev, next *partition.Row, m *partition.Map, by he
 	if next.MinInSync < prev.MinInSync && next.MinInSync != MinInSync(m) {
 		valid = false
 	}
+
 	if !valid {
 		h.Fatalf("%+v %T at version %d: %+v became %+v", by, c, v, *prev, *next)
 	}

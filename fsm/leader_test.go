@@ -42,6 +42,7 @@ func TestLeaderLeaves(t *testing.T) {
 		if old.Dropped(c.ctx(time.Second), old.Map().Peers) {
 			t.Fatal("dropped beforehand")
 		}
+
 		if err := old.Propose(c.ctx(10*time.Second), &RemovePeer{id}); err != nil {
 			t.Fatal(err)
 		}
@@ -49,6 +50,7 @@ func TestLeaderLeaves(t *testing.T) {
 		if old.Dropped(c.ctx(time.Second), old.Map().Peers) {
 			t.Fatal("dropped while it has replicas")
 		}
+
 		c.settle()
 		c.eventually(10*time.Second, "the leaver is out of Raft's configuration", func() bool {
 			l := c.leader()
@@ -58,6 +60,7 @@ func TestLeaderLeaves(t *testing.T) {
 		if !old.Dropped(c.ctx(10*time.Second), old.Map().Peers) {
 			t.Fatal("the leaver does not learn that it is dropped")
 		}
+
 		c.stop(id)
 		c.requireConverged()
 		for _, r := range c.up {
@@ -82,11 +85,13 @@ func TestNodesLeaveUntilOneIsLeft(t *testing.T) {
 			if err := leaver.Propose(c.ctx(10*time.Second), &RemovePeer{id}); err != nil {
 				t.Fatal(err)
 			}
+
 			c.settle()
 			c.eventually(10*time.Second, "dropped", func() bool { return leaver.Dropped(c.ctx(time.Second), leaver.Map().Peers) })
 			c.eventually(10*time.Second, "no server any more", func() bool { return !c.leader().membership(id).Server })
 			c.stop(id)
 		}
+
 		last := c.leader()
 		if err := last.Propose(c.ctx(10*time.Second), &RemovePeer{last.cfg.Self}); !errors.Is(err, ErrLastPeer) {
 			t.Fatalf("the last one: %v", err)
@@ -94,6 +99,7 @@ func TestNodesLeaveUntilOneIsLeft(t *testing.T) {
 		if err := last.Propose(c.ctx(10*time.Second), &Departing{5}); err != nil {
 			t.Fatalf("the last one: %v", err)
 		}
+
 		for i, row := range last.Map().Table {
 			if row.MinInSync != 1 || len(row.InSync) != 1 || len(row.Target) != 1 {
 				t.Fatalf("partition %d: %+v", i, row)
@@ -197,6 +203,7 @@ func TestLeaderKeepsLeaseOverSlowLink(t *testing.T) {
 		c := startCluster(t, 4)
 		leader := c.leader()
 		term := leader.raft.CurrentTerm()
+
 		// The round trip plus the longest heartbeat interval is just below the lease.
 		const slowest = (leaderLeaseTimeout - 2*heartbeatTimeout/10) / 2
 		random := rand.New(rand.NewPCG(1, 2))
@@ -205,8 +212,10 @@ func TestLeaderKeepsLeaseOverSlowLink(t *testing.T) {
 			c.net.Slow(nil)
 			time.Sleep(slowest) // until the messages in flight have arrived
 		}()
+
 		changed := c.up[leader.Status().Nonvoters[0]].leaderChanged.Next()
 		time.Sleep(5 * time.Minute)
+
 		select {
 		case <-changed:
 			t.Error("a non-voter has forgotten its leader")

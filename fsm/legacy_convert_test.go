@@ -53,6 +53,7 @@ func TestLegacyConversionRefusesLogGap(t *testing.T) {
 		if c.damaged {
 			harness.Must(t, os.WriteFile(newest, []byte("damaged"), 0o600))
 		}
+
 		fatal := func(err error) { t.Errorf("%s: fatal: %v", what, err) }
 		log, err := raftfix.OpenStore(filepath.Join(dir, dbName), fatal)
 		harness.Must(t, err)
@@ -60,6 +61,7 @@ func TestLegacyConversionRefusesLogGap(t *testing.T) {
 			harness.Must(t, log.DeleteRange(1, c.deleted))
 		}
 		harness.Must(t, log.Close())
+
 		if _, err := ConvertFirst(dir, filepath.Join(harness.Dir(t, "made"), "raft-1"), fatal); !errors.Is(err, c.want) {
 			t.Errorf("a directory %s: got %v, want %v", what, err, c.want)
 		}

@@ -24,6 +24,7 @@ func TestProposalsSurviveLeaderLoss(t *testing.T) {
 		c.mu.Lock()
 		c.faultRand = rand.New(rand.NewPCG(1, 2))
 		c.mu.Unlock()
+
 		const each = 60
 		var work sync.WaitGroup
 		stop := make(chan struct{})
@@ -44,6 +45,7 @@ func TestProposalsSurviveLeaderLoss(t *testing.T) {
 				}
 			})
 		}
+
 		for range 6 {
 			time.Sleep(1500 * time.Millisecond)
 			id := c.leader().cfg.Self
@@ -51,6 +53,7 @@ func TestProposalsSurviveLeaderLoss(t *testing.T) {
 			time.Sleep(2500 * time.Millisecond)
 			c.isolate(id, false)
 		}
+
 		work.Wait()
 		c.requireConverged()
 		close(stop)

@@ -46,9 +46,11 @@ func TestClusterRestartLosesNothing(t *testing.T) {
 						}
 					}
 				}
+
 				before := c.up[2].Map()
 				c.restart(3)
 				c.requireConverged()
+
 				after := c.up[2].Map()
 				if after.Version < before.Version+3 || len(after.Peers) != 3 {
 					t.Fatalf("version %d after %d, %+v", after.Version, before.Version, after.Peers)
@@ -58,6 +60,7 @@ func TestClusterRestartLosesNothing(t *testing.T) {
 						t.Errorf("%+v", p)
 					}
 				}
+
 				for i, row := range after.Table {
 					prev := before.Table[i]
 					up, _ := after.Peer(row.Primary)
@@ -65,6 +68,7 @@ func TestClusterRestartLosesNothing(t *testing.T) {
 						t.Fatalf("partition %d: %+v was %+v", i, row, prev)
 					}
 				}
+
 				c.restart(3)
 				c.requireConverged()
 			})

@@ -13,6 +13,7 @@ func TestHandleCallRejectsInvalidRequests(t *testing.T) {
 		before := r.Status().LastIndex
 		foreign := encodeCommand(header{1, 1, 1 << 40}, &Departing{5})
 		whole := seal(request{Propose: foreign})
+
 		for name, body := range map[string][]byte{
 			"nothing":                      nil,
 			"noise":                        []byte("\x01\x02\x03\x04\x05\x06\x07"),
@@ -30,6 +31,7 @@ func TestHandleCallRejectsInvalidRequests(t *testing.T) {
 				t.Errorf("%s: got a response, want nil", name)
 			}
 		}
+
 		time.Sleep(time.Second)
 		if after := r.Status().LastIndex; after != before {
 			t.Errorf("the log grew from %d to %d", before, after)

@@ -69,6 +69,7 @@ func TestCompactionBoundsLogOfLargeEntries(t *testing.T) {
 		if err := r.Up(c.ctx(time.Second)); err != nil {
 			t.Fatal(err)
 		}
+
 		none := make([]partition.Change, 150) // invalid changes, which fill the log like any others
 		proposed, kept := 0, 0
 		for proposed < 3*snapshotThreshold {
@@ -82,6 +83,7 @@ func TestCompactionBoundsLogOfLargeEntries(t *testing.T) {
 			proposed += len(entry.Data)
 		}
 		synctest.Wait()
+
 		first, _ := r.store.FirstIndex()
 		for i := first; i <= r.raft.LastIndex(); i++ {
 			var entry raft.Log
@@ -100,6 +102,7 @@ func TestLaggingFollowerGetsSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		c.isolate(3, true)
+
 		busy := c.up[1]
 		const enough = snapshotThreshold/entryOverhead + 2*trailingLogs
 		for i := range enough {
@@ -111,6 +114,7 @@ func TestLaggingFollowerGetsSnapshot(t *testing.T) {
 		if list, err := c.leader().store.List(); err != nil || len(list) == 0 {
 			t.Fatalf("no snapshot was taken: %v", err)
 		}
+
 		c.isolate(3, false)
 		c.eventually(10*time.Second, "node 3 has it all", func() bool {
 			return len(barred(c.up[3])) == enough
@@ -118,6 +122,7 @@ func TestLaggingFollowerGetsSnapshot(t *testing.T) {
 		if list, err := c.up[3].store.List(); err != nil || len(list) == 0 {
 			t.Fatalf("node 3 had it all from the log, not from a snapshot: %v", err)
 		}
+
 		if err := c.up[3].Propose(c.ctx(10*time.Second), &ImportDone{}); err != nil {
 			t.Fatal(err)
 		}

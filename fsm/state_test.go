@@ -20,15 +20,18 @@ func TestCommandsAreNumberedByTheirProposer(t *testing.T) {
 		{"an incarnation that is not up yet", header{1, 2, 1}, joiner(3), ErrStale},
 		{"PeerUp of a new incarnation from number 1", header{1, 2, 1}, &peerUp{Address: "h1:1"}, 0},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			l := newTestLog(t, 4)
 			l.number[1] = 6
 			l.join(2)
 			prev := l.Map.Version
+
 			if got := l.apply(c.h, c.c); got != c.want {
 				t.Fatalf("got %v, want %v", got, c.want)
 			}
+
 			wantVersion := prev
 			if c.want == 0 {
 				wantVersion++

@@ -124,6 +124,7 @@ func TestVoterSelection(t *testing.T) {
 		{"1V@a 2V@b 3N@c 4V@a", "[1 2 3]"},
 		{"1Vs@a 2V@a 3V@b 4N@c", "[1 2 3 4] yield"}, // the next leader takes the vote of 1
 	}
+
 	for _, c := range cases {
 		t.Run(c.group, func(t *testing.T) {
 			g := parseGroup(c.group)
@@ -139,9 +140,11 @@ func TestVoterSelection(t *testing.T) {
 				}
 				g.applyStep(s)
 			}
+
 			if got != c.want {
 				t.Fatalf("got %q, want %q; servers %v", got, c.want, g.servers)
 			}
+
 			for _, s := range g.servers {
 				if _, ok := peerIndex(g.peers, s.id); s.id != g.self && !ok {
 					t.Errorf("server %d is left, and no peer", s.id)
@@ -219,11 +222,13 @@ func TestVoterChangesKeepQuorum(t *testing.T) {
 			}
 			words = append(words, fmt.Sprint(id)+suffrage+trait+zone())
 		}
+
 		text := strings.Join(words, " ")
 		g := parseGroup(text)
 		if !g.keepsQuorum(step{}) {
 			t.Skip("no quorum to begin with")
 		}
+
 		for i := 0; ; i++ {
 			s := g.nextStep()
 			if s.kind == stepNone && !g.isSpread() {
@@ -235,6 +240,7 @@ func TestVoterChangesKeepQuorum(t *testing.T) {
 			if s.kind == stepNone || s.kind == stepHandOver {
 				break
 			}
+
 			if s.kind == stepRemove && g.isVoter(s.id) {
 				t.Fatalf("%s: voter %d removed", text, s.id)
 			}

@@ -27,6 +27,7 @@ func TestConditionHolds(t *testing.T) {
 		if got := x.condition.Always(); got != x.always {
 			t.Errorf("%s: got always %v, want %v", name, got, x.always)
 		}
+
 		for _, key := range []struct {
 			name  string
 			found bool

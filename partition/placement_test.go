@@ -138,6 +138,7 @@ func TestPlanFindsAugmentingPaths(t *testing.T) {
 			for _, target := range x.before {
 				w.Table = append(w.Table, partition.Row{Target: target})
 			}
+
 			w.plan()
 			w.checkBalance(t)
 			if got := moved(x.before, w.targets()); got != x.moved {
@@ -169,6 +170,7 @@ func TestPlanUsesOnlyEligiblePeers(t *testing.T) {
 			for i, s := range x.states {
 				m.Peers = append(m.Peers, partition.Peer{ID: partition.NodeID(i + 1), State: s})
 			}
+
 			got := partition.Plan(m)
 			if len(got) != 1 || !slices.Equal(slices.Sorted(slices.Values(got[0])), x.want) {
 				t.Errorf("states %v: got %v, want one target of %v", x.states, got, x.want)
@@ -214,9 +216,11 @@ func TestPlanMovesOnlyToTheJoiner(t *testing.T) {
 		t.Run(size.String(), func(t *testing.T) {
 			w := size.settled()
 			before := w.targets()
+
 			joiner := w.join()
 			w.plan()
 			w.checkBalance(t)
+
 			replicas, primaries := 0, 0
 			for p, target := range w.targets() {
 				for _, id := range target {
@@ -231,6 +235,7 @@ func TestPlanMovesOnlyToTheJoiner(t *testing.T) {
 					primaries++
 				}
 			}
+
 			if want := w.wanted() * len(w.Table) / len(w.Peers); replicas != want {
 				t.Errorf("joiner got %d replicas, want its share, %d", replicas, want)
 			}
@@ -378,6 +383,7 @@ func TestPlanScattersReplicas(t *testing.T) {
 				}
 			}
 		}
+
 		nodes := len(w.Peers)
 		mean := float64(len(w.Table)*3*2) / float64(nodes*(nodes-1))
 		for _, a := range w.Peers {
@@ -388,15 +394,18 @@ func TestPlanScattersReplicas(t *testing.T) {
 			}
 		}
 	}
+
 	w := newWorld(12, 8192, 3)
 	w.plan()
 	w.settle(every)
 	t.Run("first plan", func(t *testing.T) { check(t, w) })
+
 	for range 12 {
 		w.join()
 		w.plan()
 	}
 	t.Run("twelve joins", func(t *testing.T) { check(t, w) })
+
 	for i := range 6 {
 		w.set(w.Peers[i*3].ID, partition.Leaving)
 	}
@@ -419,6 +428,7 @@ func TestPlanOfLargestTables(t *testing.T) {
 					t.Errorf("%s: moved %d replicas, want %d", name, got, want)
 				}
 			}
+
 			step("the first plan", func() {})
 			step("100 nodes are replaced", func() {
 				w.settle(every)
@@ -426,12 +436,14 @@ func TestPlanOfLargestTables(t *testing.T) {
 					w.set(w.Peers[i*7].ID, partition.Replaced)
 				}
 			})
+
 			step("half of the moves later, 60 of them return", func() {
 				w.settle(func(p int) bool { return p%2 == 0 })
 				for i := range 60 {
 					w.set(w.Peers[i*7].ID, partition.Active)
 				}
 			})
+
 			step("50 join and 70 leave", func() {
 				for i := range 70 {
 					w.set(w.Peers[i*11].ID, partition.Leaving)
@@ -477,6 +489,7 @@ func TestPlanNeverChanges(t *testing.T) {
 	} {
 		step.change()
 		w.plan()
+
 		if got := sum(w.targets()); got != step.want {
 			t.Errorf("%s: got targets with sum %#x, want %#x", step.name, got, step.want)
 		}

@@ -153,6 +153,7 @@ func TestPlanWithZonesKeepsWeightsAndLimits(t *testing.T) {
 			if !w.hasCapacity() {
 				continue
 			}
+
 			w.checkComplete(t)
 			w.checkStable(t)
 			replicas, _ := w.load()
@@ -160,6 +161,7 @@ func TestPlanWithZonesKeepsWeightsAndLimits(t *testing.T) {
 			maxReplicas := func(id partition.NodeID) int {
 				return min(w.limit(id), max(int(2*even[id]+1e-5), int(math.Ceil(even[id]-1e-5))))
 			}
+
 			for zone := range w.zones(w.eligible()) {
 				nodes := slices.DeleteFunc(w.eligible(), func(id partition.NodeID) bool { p, _ := w.Peer(id); return p.Zone != zone })
 				quota, full := 0, true
@@ -170,6 +172,7 @@ func TestPlanWithZonesKeepsWeightsAndLimits(t *testing.T) {
 					quota, full = quota+replicas[id], full && replicas[id] == maxReplicas(id)
 				}
 				checkShares(t, "replicas", replicas, w.fair(quota, nodes, maxReplicas))
+
 				for p, target := range w.targets() {
 					in := w.zones(target)
 					if !full && slices.Max(slices.Collect(maps.Values(in))) > in[zone]+1 {
@@ -177,6 +180,7 @@ func TestPlanWithZonesKeepsWeightsAndLimits(t *testing.T) {
 					}
 				}
 			}
+
 			w.settle(every)
 		}
 	})

@@ -117,6 +117,7 @@ func (w *world) checkBalance(t failer) {
 		}
 		primaries[target[0]]++
 	}
+
 	for _, count := range []struct {
 		of    string
 		by    map[partition.NodeID]int
@@ -184,11 +185,13 @@ func drawWorld(t *rapid.T, maxNodes, maxPartitions int) *world {
 	upTo := func(n int, label string) int {
 		return rapid.SampledFrom(slices.Collect(count(n))).Draw(t, label)
 	}
+
 	w := newWorld(upTo(maxNodes, "nodes"), upTo(maxPartitions, "partitions"), upTo(4, "replicas"))
 	for i := 1; i < len(w.Peers); i++ { // the first one stays eligible
 		w.Peers[i].State = rapid.SampledFrom([]partition.PeerState{partition.Active, partition.Active, partition.Active,
 			partition.Down, partition.Replaced, partition.Leaving}).Draw(t, "state")
 	}
+
 	skew := upTo(3, "skew")
 	set := func(label string) []partition.NodeID {
 		var ids []partition.NodeID
@@ -203,6 +206,7 @@ func drawWorld(t *rapid.T, maxNodes, maxPartitions int) *world {
 		}
 		return ids
 	}
+
 	for p := range w.Table {
 		row := &w.Table[p]
 		row.Target = set("replicas wanted")

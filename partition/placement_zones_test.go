@@ -92,15 +92,18 @@ func (w *world) checkZones(t failer) {
 		}
 		primaries[target[0]]++
 	}
+
 	if got, want := w.crowding(w.targets()...), w.minCrowding(); got != want {
 		t.Fatalf("%d pairs of replicas share a zone, want %d", got, want)
 	}
+
 	lowest, highest := map[string]int{}, map[string]int{}
 	for _, id := range w.eligible() {
 		p, _ := w.Peer(id)
 		if replicas[id] > w.maxReplicas() {
 			t.Fatalf("node %v has %d replicas, want at most twice its even share, %d", id, replicas[id], w.maxReplicas())
 		}
+
 		if low, known := lowest[p.Zone]; !known || replicas[id] < low {
 			lowest[p.Zone] = replicas[id]
 		}
@@ -108,6 +111,7 @@ func (w *world) checkZones(t failer) {
 		if highest[p.Zone] > lowest[p.Zone]+1 {
 			t.Fatalf("zone %s has nodes with %d and %d replicas, want equally many", p.Zone, lowest[p.Zone], highest[p.Zone])
 		}
+
 		share := len(w.Table) / len(w.eligible())
 		if share >= 16 && (primaries[id] < share || primaries[id] > share+1) { // few partitions may not allow it
 			t.Fatalf("node %v has %d primaries, want %d or one more", id, primaries[id], share)
@@ -125,6 +129,7 @@ func TestPlanSpreadsOverZonesOptimally(t *testing.T) {
 		before := w.targets()
 		w.plan()
 		nodes, after := w.eligible(), w.targets()
+
 		rows := allChoices(nodes, w.wanted(), before)
 		for _, choices := range rows {
 			for i, c := range choices {
@@ -135,6 +140,7 @@ func TestPlanSpreadsOverZonesOptimally(t *testing.T) {
 				choices[i].cost = c.cost*move + w.crowding(ids)*pair
 			}
 		}
+
 		squares := func(at counts) int {
 			sum := 0
 			for _, n := range at {
@@ -142,6 +148,7 @@ func TestPlanSpreadsOverZonesOptimally(t *testing.T) {
 			}
 			return sum
 		}
+
 		var at counts
 		for _, id := range slices.Concat(after...) {
 			at[slices.Index(nodes, id)]++
@@ -150,6 +157,7 @@ func TestPlanSpreadsOverZonesOptimally(t *testing.T) {
 		if want := cheapest(rows, w.maxReplicas(), squares); got < want || got > want+2*move {
 			t.Fatalf("a plan with the cost %d, want %d\npeers  %v\nbefore %v\nafter  %v", got, want, w.Peers, before, after)
 		}
+
 		got = handovers(w.Table, before, after)
 		if want := fewestHandovers(nodes, w.Table, before, after); want >= 0 && got != want {
 			t.Fatalf("%d handovers, want %d\npeers  %v\nbefore %v\nafter  %v", got, want, w.Peers, before, after)
@@ -166,11 +174,13 @@ func TestPlanSpreadsOverZonesThroughAnyHistory(t *testing.T) {
 		w.settle(every)
 		w.drawZones(t, 6)
 		zone := func() string { return w.Peers[rapid.IntRange(0, len(w.Peers)-1).Draw(t, "peer of the zone")].Zone }
+
 		for range rapid.IntRange(1, 8).Draw(t, "changes") {
 			before := w.targets()
 			w.plan()
 			w.checkZones(t)
 			checkFewMoves(t, w, before)
+
 			z, lost := zone(), rapid.IntRange(0, 3).Draw(t, "a zone is lost at 0, and comes back at 1")
 			for i, p := range w.Peers {
 				if p.Zone == z && p.State != partition.Leaving && lost < 2 {
@@ -230,11 +240,13 @@ func TestPlanMovesToZonesOnce(t *testing.T) {
 			for _, target := range before {
 				need += min(w.wanted(), len(x.zones)) - len(w.zones(target))
 			}
+
 			w.plan()
 			w.checkZones(t)
 			if got := moved(before, w.targets()); got > need+need/10 {
 				t.Errorf("moved %d replicas, want %d", got, need)
 			}
+
 			w.settle(every)
 			if got := w.UnservedWithout(); len(x.zones) > 1 && len(got) > 0 || w.LackingZones() > 0 {
 				t.Errorf("got %v partitions that need one zone, and %d that lack one, want none", got, w.LackingZones())
@@ -311,6 +323,7 @@ func TestPlanSpreadsFailoverOfZone(t *testing.T) {
 func TestPlanHasPrimariesWhereTheyCannotBeEven(t *testing.T) {
 	w := newWorld(10, 30, 3)
 	w.setZones(1, 9)
+
 	others := 0
 	for p := range w.Table {
 		nodes := []int{1, 2, 3}
@@ -326,9 +339,11 @@ func TestPlanHasPrimariesWhereTheyCannotBeEven(t *testing.T) {
 			w.Table[p].Target = append(w.Table[p].Target, w.Peers[n].ID)
 		}
 	}
+
 	before := w.targets()
 	w.plan()
 	w.checkZones(t)
+
 	primaries := map[partition.NodeID]int{}
 	for _, target := range w.targets() {
 		primaries[target[0]]++
@@ -338,6 +353,7 @@ func TestPlanHasPrimariesWhereTheyCannotBeEven(t *testing.T) {
 			t.Errorf("node %v has %d primaries, want 3 or one more or less", id, n)
 		}
 	}
+
 	if n := moved(before, w.targets()); n != 0 {
 		t.Errorf("moved %d replicas, want none: the test shows nothing", n)
 	}
@@ -359,6 +375,7 @@ func TestPlanWithZonesNeverChanges(t *testing.T) {
 	w := newWorld(12, 512, 3)
 	w.plan()
 	w.settle(every)
+
 	for _, step := range []struct {
 		name   string
 		change func()

@@ -233,6 +233,7 @@ func TestSnapshotFromLeaderReplacesLog(t *testing.T) {
 				follower := c.others(leader)[0]
 				c.write(leader, "1", "2", "3")
 				c.awaitConvergence()
+
 				c.stop(follower.id)
 				c.trailingLogs = 2
 				var before []*raft.Log
@@ -242,17 +243,21 @@ func TestSnapshotFromLeaderReplacesLog(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
+
 				c.write(leader, "4", "5", "6")
 				c.snapshot(leader)
+
 				for range 2 {
 					c.start(follower.id)
 					c.write(leader, "more")
 					c.awaitConvergence()
+
 					meta, _, err := follower.store.snapshot()
 					first, _, err2 := follower.store.indexRange()
 					if err != nil || err2 != nil || meta == nil || first <= meta.Index {
 						t.Fatalf("the log begins at %d, beside the snapshot %+v (%v, %v)", first, meta, err, err2)
 					}
+
 					c.stop(follower.id)
 					if crash {
 						if err := errors.Join(follower.store.DeleteRange(0, 1000), follower.store.StoreLogs(before)); err != nil {
@@ -306,6 +311,7 @@ func TestLocalSnapshotDoesNotReplaceNewerOne(t *testing.T) {
 		follower := c.others(leader)[0]
 		c.write(leader, "1", "2")
 		c.awaitConvergence()
+
 		c.net.Split(follower.transport.self)
 		written, taken := make(chan struct{}), make(chan struct{})
 		follower.journal.held = written
@@ -314,15 +320,18 @@ func TestLocalSnapshotDoesNotReplaceNewerOne(t *testing.T) {
 			follower.Snapshot()
 		}()
 		synctest.Wait()
+
 		c.write(leader, "3", "4", "5")
 		c.snapshot(leader)
 		c.net.Heal()
 		time.Sleep(5 * time.Second)
+
 		close(written)
 		<-taken
 		c.awaitConvergence()
 		c.write(c.leader(), "6")
 		c.awaitConvergence()
+
 		c.stop(follower.id)
 		c.start(follower.id)
 		c.write(c.leader(), "7")
@@ -405,6 +414,7 @@ func TestUncommittedEntryAfterSnapshotIsReplaced(t *testing.T) {
 		c := startCluster(t, 5)
 		leader := c.leader()
 		follower, other := c.others(leader)[0], c.others(leader)[1]
+
 		c.net.Split(follower.transport.self)
 		c.write(leader, "1", "2", "3")
 		c.snapshot(leader)
@@ -413,16 +423,19 @@ func TestUncommittedEntryAfterSnapshotIsReplaced(t *testing.T) {
 		if last, err := follower.store.LastIndex(); err != nil || last != 0 {
 			t.Fatalf("the follower was given entries up to %d, not only the snapshot (%v)", last, err)
 		}
+
 		c.net.Split(leader.transport.self, follower.transport.self)
 		last := follower.LastIndex()
 		leader.Apply([]byte("lost"), time.Second)
 		c.eventually(time.Second, "an entry that is not committed", func() bool { return follower.LastIndex() > last })
+
 		c.eventually(10*time.Second, "another leader", func() bool {
 			_, id := other.LeaderWithID()
 			return id != "" && id != leader.id
 		})
 		_, id := other.LeaderWithID()
 		c.write(c.up[id], "kept")
+
 		c.net.Heal()
 		c.awaitConvergence()
 		if all := follower.journal.all(); !slices.Equal(all, []string{"1", "2", "3", "kept"}) {
@@ -479,10 +492,12 @@ func TestStreamsToRemovedServerAreClosed(t *testing.T) {
 		second, leaver := c.others(first)[0], c.others(first)[1]
 		c.write(first, "1")
 		c.awaitConvergence()
+
 		c.eventually(time.Minute, "handed over", func() bool { return first.HandOver(second.id) })
 		c.eventually(time.Minute, "another leader", func() bool { return second.State() == raft.Leader })
 		c.write(second, "2")
 		c.awaitConvergence()
+
 		if err := second.RemoveServer(leaver.id, 0, time.Second).Error(); err != nil {
 			t.Fatal(err)
 		}
@@ -493,6 +508,7 @@ func TestStreamsToRemovedServerAreClosed(t *testing.T) {
 				t.Errorf("%s has no stream to %s, so there is nothing to close", n.id, leaver.id)
 			}
 		}
+
 		time.Sleep(3 * pruneInterval)
 		for _, n := range c.up {
 			if open := c.net.Open(n.transport.self, leaver.transport.self); open > 0 {
@@ -502,6 +518,7 @@ func TestStreamsToRemovedServerAreClosed(t *testing.T) {
 				t.Errorf("%s remembers %d other servers, want 2 at most", n.id, len(n.transport.followers))
 			}
 		}
+
 		c.write(second, "3")
 		c.awaitConvergence()
 	})
@@ -529,6 +546,7 @@ func TestVoteRequestRetriesOnDeadStreams(t *testing.T) {
 				}
 				return nil
 			})
+
 			if (err == nil) != c.ok || tries != c.tries {
 				t.Errorf("%s: %d tries, %v; want %d, success %v", c.name, tries, err, c.tries, c.ok)
 			}
@@ -562,6 +580,7 @@ func TestNodesConvergeWithoutTrailingLogs(t *testing.T) {
 				t.Errorf("node %s went back", n.id)
 			}
 		}
+
 		for i := range steps {
 			n := pick()
 			switch random.IntN(12) {
@@ -586,6 +605,7 @@ func TestNodesConvergeWithoutTrailingLogs(t *testing.T) {
 			}
 			time.Sleep(time.Duration(random.IntN(600)) * time.Millisecond)
 		}
+
 		c.net.Heal()
 		c.eventually(time.Minute, "an entry is committed", func() bool {
 			return c.leader().Apply([]byte("last"), time.Second).Error() == nil

@@ -66,12 +66,14 @@ func TestStoreDetectsBitFlips(t *testing.T) {
 	if err := startOnStore(t, populatedStore(t)); err != nil {
 		t.Fatalf("undamaged: %v", err)
 	}
+
 	for _, text := range []string{"command 80", `["state"]`, `"Index":60`, "CurrentTerm"} {
 		path := populatedStore(t)
 		content, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for at := 0; ; {
 			i := strings.Index(string(content[at:]), text)
 			if i < 0 {
@@ -87,6 +89,7 @@ func TestStoreDetectsBitFlips(t *testing.T) {
 		if err := os.WriteFile(path, content, 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := startOnStore(t, path); !errors.Is(err, ErrDamaged) {
 			t.Errorf("a bit of %q flipped: %v, want %v", text, err, ErrDamaged)
 		}
@@ -218,6 +221,7 @@ func TestStoreListsOnlyCompleteSnapshots(t *testing.T) {
 		}
 		return sink
 	}
+
 	expect := func(when, want string) {
 		t.Helper()
 		list, err := s.List()
@@ -232,19 +236,23 @@ func TestStoreListsOnlyCompleteSnapshots(t *testing.T) {
 			t.Fatalf("%s: got %q of size %d, want %q", when, b, meta.Size, want)
 		}
 	}
+
 	if list, err := s.List(); err != nil || len(list) != 0 {
 		t.Fatalf("new: %v, %v", list, err)
 	}
+
 	one := create(1, "one")
 	if err := one.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	two := create(2, "tw")
 	expect("while the next is written", "one")
 	if err := errors.Join(two.Cancel(), two.Close()); err != nil {
 		t.Fatal(err)
 	}
 	expect("after the next was cancelled", "one")
+
 	if err := create(3, "three").Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -103,6 +103,7 @@ func TestCheckFollower(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			c := newCluster(2)
 			c.run(failedAt.Sub(start))
+
 			expect := func(after time.Duration, want Reason) {
 				t.Helper()
 				if c.run(after, tt.peer); tt.acking {
@@ -112,6 +113,7 @@ func TestCheckFollower(t *testing.T) {
 					t.Errorf("after %v: got %v, want %v", c.now.Sub(failedAt), got, want)
 				}
 			}
+
 			expect(tt.okFor, OK)
 			expect(heartbeatInterval, tt.want)
 		})

@@ -13,6 +13,7 @@ func TestDegradedNodes(t *testing.T) {
 	const fast, slow = 2 * time.Millisecond, 700 * time.Millisecond
 	slowDisk, blackhole := behavior{report: Report{Disk: bucketOf(slow)}}, behavior{losesProbes: true}
 	complains := behavior{report: Report{BadPath: true}}
+
 	for _, tt := range []struct {
 		name  string
 		disk  time.Duration // of this node, 1
@@ -39,6 +40,7 @@ func TestDegradedNodes(t *testing.T) {
 				c.OnDiskSample(tt.disk, c.now)
 				c.run(time.Second, tt.peers...)
 			}
+
 			if got := c.DegradedNodes(c.agreed, c.now); !maps.Equal(got, tt.want) {
 				t.Errorf("got %v, want %v", got, tt.want)
 			}

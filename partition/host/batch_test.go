@@ -31,6 +31,7 @@ func testBatch(t *testing.T, start func(testing.TB) *world) {
 	synctest.Test(t, func(t *testing.T) {
 		w := start(t)
 		defer w.close()
+
 		key := func(i int) []byte { return []byte(fmt.Sprint("key", i)) }
 		var puts, deletes, gets []*partition.Request
 		for i := range 100 {
@@ -40,9 +41,11 @@ func testBatch(t *testing.T, start func(testing.TB) *world) {
 			}})
 			gets = append(gets, &partition.Request{Read: true, Op: partition.Op{Key: key(i)}})
 		}
+
 		w.batch(1, puts...)
 		w.batch(2, deletes...)
 		w.batch(3, gets...)
+
 		for i := range 100 {
 			kept := i%2 == 1
 			if out := deletes[i].Outcome; out.Failed != kept || !out.Existed || kept && out.Stamp != puts[i].Outcome.Stamp {

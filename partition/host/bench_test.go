@@ -61,6 +61,7 @@ func openTwo(b *testing.B) (primary, follower *Host) {
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		self := partition.NodeID(i + 1)
 		hosts[i], err = Open(Config{
 			Self: self, Incarnation: 1, Generation: 1, Store: store, Net: wires[i], Cluster: shared.join(self, 1, 0),
@@ -71,6 +72,7 @@ func openTwo(b *testing.B) (primary, follower *Host) {
 		}
 		b.Cleanup(func() { store.Close() })
 	}
+
 	wires[0].to.Store(hosts[1])
 	wires[1].to.Store(hosts[0])
 	for _, w := range wires {
@@ -85,6 +87,7 @@ func openTwo(b *testing.B) (primary, follower *Host) {
 			h.Close()
 		}
 	})
+
 	shared.place(func(int) []partition.NodeID { return []partition.NodeID{1, 2} })
 	for deadline := time.Now().Add(10 * time.Second); !shared.latest().Settled(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -150,12 +153,14 @@ func BenchmarkCounter(b *testing.B) {
 			}
 		})
 	}
+
 	b.Run("add", func(b *testing.B) {
 		count(b, func(through *Host) bool {
 			_, _, err := through.Write(b.Context(), addTo("hits", 1))
 			return err == nil
 		})
 	})
+
 	b.Run("read, change, write", func(b *testing.B) {
 		count(b, func(through *Host) bool {
 			res, err := through.Get(b.Context(), []byte("hits"), 64<<10)
@@ -163,6 +168,7 @@ func BenchmarkCounter(b *testing.B) {
 				return false
 			}
 			defer res.Close()
+
 			op := partition.Op{Kind: partition.OpPut, Key: []byte("hits"), Value: []byte("0"), Condition: partition.Condition{IfAbsent: !res.Found}}
 			if res.Found {
 				op.Condition.IfStamp = []partition.Stamp{res.Record.Stamp}

@@ -56,11 +56,13 @@ func TestChangefeedResetsPartitionWithTruncatedLog(t *testing.T) {
 		for i := range 100 {
 			w.put(1, fmt.Sprint("key", i), "old")
 		}
+
 		m := newMirror(w)
 		stop := m.start(1)
 		m.awaitSynced(1)
 		stop()
 		m.takeCount(partition.EventReset)
+
 		busy := w.partitionOf("key7")
 		w.del(1, "key7")
 		for i := range 100 {
@@ -72,6 +74,7 @@ func TestChangefeedResetsPartitionWithTruncatedLog(t *testing.T) {
 			}
 		}
 		w.put(1, "key8", "new")
+
 		stop = m.start(2)
 		m.expectTable(2)
 		if n := m.takeCount(partition.EventReset); n != 1 {
@@ -117,6 +120,7 @@ func TestChangefeedCheckpointAdvancesWhileIdle(t *testing.T) {
 		defer w.close()
 		w.shared.place(spread(2, 3, 1))
 		w.waitUntilPlaced(10 * time.Second)
+
 		m := newMirror(w)
 		m.feed.Prefix, m.feed.FromNow = []byte("quiet/"), true
 		stop := m.start(3) // it learns of new maps after the primary
@@ -127,15 +131,18 @@ func TestChangefeedCheckpointAdvancesWhileIdle(t *testing.T) {
 				time.Sleep(300 * time.Millisecond)
 			}
 		}
+
 		write()
 		w.shared.place(spread(1, 3, 2))
 		w.waitUntilPlaced(10 * time.Second)
 		w.put(3, "quiet/1", "news")
 		m.expectTable(3)
+
 		write()
 		w.kill(1)
 		w.put(3, "quiet/1", "more news")
 		m.expectTable(3)
+
 		write()
 		stop()
 		w.put(3, "quiet/2", "news")

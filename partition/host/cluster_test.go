@@ -65,6 +65,7 @@ func TestRebalanceToNewNodeFailsNoOperation(t *testing.T) {
 		for i := range 500 {
 			w.put(1, fmt.Sprint("old", i), fmt.Sprint("value", i))
 		}
+
 		l := w.startLoad(1)
 		w.shared.add(4)
 		w.start(4, newDiskInMemory(), 1)
@@ -72,6 +73,7 @@ func TestRebalanceToNewNodeFailsNoOperation(t *testing.T) {
 		w.waitUntilPlaced(20 * time.Second)
 		time.Sleep(time.Second)
 		l.finishWithoutFailures()
+
 		for i := range 500 {
 			w.expect(4, fmt.Sprint("old", i), fmt.Sprint("value", i))
 		}

@@ -54,6 +54,7 @@ func TestCommitFailureIsFatalAndAcknowledgesNothing(t *testing.T) {
 		if err := write(h, "first"); err != nil {
 			t.Fatal(err)
 		}
+
 		d.broken.Store(true)
 		var wg sync.WaitGroup
 		for i := range 20 {
@@ -66,6 +67,7 @@ func TestCommitFailureIsFatalAndAcknowledgesNothing(t *testing.T) {
 		}
 		wg.Wait()
 		synctest.Wait()
+
 		if fatal.Load() != 1 {
 			t.Errorf("Fatal was called %d times", fatal.Load())
 		}

@@ -25,6 +25,7 @@ func testAdds(t *testing.T, start func(testing.TB) *world) {
 	synctest.Test(t, func(t *testing.T) {
 		w := start(t)
 		defer w.close()
+
 		const workers, adds = 20, 30
 		sums := make(chan int64, workers*adds*2)
 		var running sync.WaitGroup
@@ -41,6 +42,7 @@ func testAdds(t *testing.T, start func(testing.TB) *world) {
 		}
 		running.Wait()
 		close(sums)
+
 		seen := make(map[int64]bool)
 		for sum := range sums {
 			seen[sum] = true

@@ -90,16 +90,19 @@ func TestDamagedReplicaIsReplacedAndReadsSucceed(t *testing.T) {
 				for i := range keys {
 					w.put(1, fmt.Sprint("key", i), incompressibleValue(i))
 				}
+
 				w.start(2, w.kill(2), 2) // which flushes its WAL to tables
 				w.waitUntilPlaced(20 * time.Second)
 				fs := w.kill(2)
 				flipBit(t, fs)
 				w.start(2, fs, 3)
 				w.waitUntilPlaced(20 * time.Second)
+
 				read(w)
 				w.wait(10*time.Second, "the damage is found", func() bool { return w.node(2).Status().DamagedTotal > 0 })
 				w.wait(20*time.Second, "the replica is replaced", func() bool { return w.node(2).Status().Damaged == 0 })
 				w.waitUntilPlaced(20 * time.Second)
+
 				for i := range keys {
 					w.expect(id(1+i%3), fmt.Sprint("key", i), incompressibleValue(i))
 				}
@@ -117,11 +120,13 @@ func TestDamagedSoleReplicaServesIntactKeys(t *testing.T) {
 		for i := range keys {
 			w.put(1, fmt.Sprint("key", i), incompressibleValue(i))
 		}
+
 		w.start(1, w.kill(1), 2)
 		w.expect(1, "key1", incompressibleValue(1))
 		fs := w.kill(1)
 		flipBit(t, fs)
 		w.start(1, fs, 3)
+
 		refused := 0
 		for i := range keys {
 			ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
@@ -138,6 +143,7 @@ func TestDamagedSoleReplicaServesIntactKeys(t *testing.T) {
 		if refused == 0 || refused > 2 {
 			t.Errorf("%d keys refused, want those of the damaged block", refused)
 		}
+
 		w.put(1, "key99", "still written")
 		w.expect(1, "key99", "still written")
 	})

@@ -13,6 +13,7 @@ func TestFailoverReplacesKilledPrimary(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
 		l := w.startLoad(3)
+
 		for round := range 3 {
 			time.Sleep(time.Second)
 			victim := id(1 + round)
@@ -27,10 +28,12 @@ func TestFailoverReplacesKilledPrimary(t *testing.T) {
 				return true
 			})
 			t.Logf("node %d: taken over after %v", victim, time.Since(start))
+
 			time.Sleep(3 * time.Second)
 			w.start(victim, disk, partition.Incarnation(round+2))
 			w.waitUntilPlaced(20 * time.Second)
 		}
+
 		time.Sleep(time.Second)
 		l.finish()
 		w.waitUntilEqual(1, 2, 3)

@@ -70,6 +70,7 @@ func openOn(t *testing.T, fs vfs.FS, edit func(*Config)) (h *Host, closeAll func
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	start := time.Now()
 	cfg := Config{
 		Self: 1, Incarnation: 1, Generation: 1, Store: store, Net: noNetwork{}, Cluster: standaloneCluster{}, Timeout: 2 * time.Second,
@@ -83,6 +84,7 @@ func openOn(t *testing.T, fs vfs.FS, edit func(*Config)) (h *Host, closeAll func
 	if h, err = Open(cfg); err != nil {
 		t.Fatal(err)
 	}
+
 	return h, func() {
 		if err := h.Close(); err != nil {
 			t.Error(err)

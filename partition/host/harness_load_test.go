@@ -108,6 +108,7 @@ func (l *load) client(c int, r *rand.Rand) {
 			return
 		default:
 		}
+
 		ops := make([]clientOp, 1+max(0, r.IntN(10)-6)) // more than one are a batch
 		for n, key := range r.Perm(loadKeys)[:len(ops)] {
 			ops[n].key = fmt.Sprint("key", key)
@@ -122,6 +123,7 @@ func (l *load) client(c int, r *rand.Rand) {
 				ops[n].key = fmt.Sprint("counter", key)
 			}
 		}
+
 		switch h := l.w.pick(r); {
 		case h == nil:
 		case len(ops) == 1:

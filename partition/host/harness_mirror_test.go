@@ -48,6 +48,7 @@ func (m *mirror) apply(ctx context.Context, through *Host, e *partition.Event) e
 			return err
 		}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.count[e.Kind]++
@@ -142,6 +143,7 @@ func (m *mirror) expectTable(through id) {
 	for _, item := range items {
 		want[string(item.Key)] = fmt.Sprint(item.Record.Stamp, string(item.Record.Value))
 	}
+
 	var got map[string]string
 	for range 1000 {
 		got = make(map[string]string)
@@ -155,6 +157,7 @@ func (m *mirror) expectTable(through id) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
+
 	for key := range want {
 		if got[key] != want[key] {
 			m.w.t.Errorf("%s: the changefeed has %q, a listing has %q", key, got[key], want[key])

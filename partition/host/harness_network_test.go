@@ -216,12 +216,14 @@ func (e *endpoint) request(ctx, served context.Context, to partition.NodeID, lan
 func (e *endpoint) sendRequest(served context.Context, r *request, lane partition.Lane, body []byte) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	there, back := link{r.from, r.to, lane}, link{r.to, r.from, lane}
 	taken := e.sendLocked(there, func() {
 		h := e.receiver(there)
 		if h == nil {
 			return
 		}
+
 		e.wg.Go(func() {
 			later := make(chan [][]byte, 1)
 			reply, taken := h.ServeAtOnce(served, body, func(parts [][]byte) { later <- parts })
@@ -233,6 +235,7 @@ func (e *endpoint) sendRequest(served context.Context, r *request, lane partitio
 			} else if reply == nil {
 				reply = slices.Concat(<-later...)
 			}
+
 			e.edit(func() {
 				e.sendLocked(back, func() {
 					if e.receiver(back) != nil {

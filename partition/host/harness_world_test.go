@@ -102,6 +102,7 @@ func (w *world) start(id id, disk *vfs.MemFS, inc partition.Incarnation) *node {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	start := time.Now()
 	n := &node{id: id, disk: disk, raft: w.shared.join(id, inc, time.Duration(id-1)*700*time.Microsecond)}
 	cfg := Config{
@@ -117,6 +118,7 @@ func (w *world) start(id id, disk *vfs.MemFS, inc partition.Incarnation) *node {
 	if n.Host, err = Open(cfg); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.mu.Lock()
 	w.nodes[id] = n
 	w.mu.Unlock()

@@ -39,6 +39,7 @@ func TestInflightLimitRejectsWritesAndRecovers(t *testing.T) {
 		if err := write(h, "first"); err != nil {
 			t.Fatal(err)
 		}
+
 		d.delay.Store(int64(5 * time.Second))
 		var wg sync.WaitGroup
 		var refused, unknown atomic.Int32
@@ -56,9 +57,11 @@ func TestInflightLimitRejectsWritesAndRecovers(t *testing.T) {
 			})
 		}
 		wg.Wait()
+
 		if unknown.Load() != 3 || refused.Load() != 2 {
 			t.Errorf("%d accepted, %d refused; want 3, 2", unknown.Load(), refused.Load())
 		}
+
 		d.delay.Store(0)
 		time.Sleep(10 * time.Second)
 		if err := write(h, "later"); err != nil {

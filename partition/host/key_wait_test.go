@@ -97,6 +97,7 @@ func TestKeyWaitWakesWritersInOrder(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
 		w.put(1, "lock", "owner")
+
 		var mu sync.Mutex
 		var order []int
 		var clients sync.WaitGroup
@@ -118,6 +119,7 @@ func TestKeyWaitWakesWritersInOrder(t *testing.T) {
 						break
 					}
 				}
+
 				mu.Lock()
 				order = append(order, i)
 				mu.Unlock()
@@ -126,14 +128,17 @@ func TestKeyWaitWakesWritersInOrder(t *testing.T) {
 					t.Error(err)
 				}
 			})
+
 			time.Sleep(10 * time.Millisecond)
 			if i == gone {
 				leave()
 			}
 		}
+
 		start := time.Now()
 		w.del(2, "lock")
 		clients.Wait()
+
 		if want := []int{0, 1, 2, 4, 6, 7, 8, 9}; !slices.Equal(order, want) {
 			t.Errorf("the lock went to %v, want %v", order, want)
 		}
@@ -173,11 +178,13 @@ func TestKeyWaitLeaksNoWaiterWhenCancelled(t *testing.T) {
 		w := newWorld(t, 1, 1, 1, 2)
 		defer w.close()
 		w.put(1, "key", "x")
+
 		ctx, leave := context.WithCancel(t.Context())
 		for i := range 100 {
 			w.await(ctx, id(1+i%2), partition.Wait{Key: []byte("key"), Absent: true, Writes: i%3 == 0})
 		}
 		time.Sleep(time.Second)
+
 		count := func() int {
 			h := w.node(1).Host
 			h.core.mu.Lock()
@@ -190,6 +197,7 @@ func TestKeyWaitLeaksNoWaiterWhenCancelled(t *testing.T) {
 		if n := count(); n != 100 {
 			t.Errorf("%d wait at the primary, want 100", n)
 		}
+
 		leave()
 		time.Sleep(time.Second)
 		if n := count(); n != 0 {

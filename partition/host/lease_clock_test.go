@@ -24,6 +24,7 @@ func TestClockStallCausesNoStaleRead(t *testing.T) {
 			}
 			return time.Since(start) + time.Hour - time.Duration(behind.Load())
 		}
+
 		w := &world{t: t, shared: newSharedMap(16, 3, 1, 2, 3), net: newNetwork(7), nodes: make(map[id]*node)}
 		defer w.close()
 		w.edit = func(c *Config) {
@@ -39,11 +40,13 @@ func TestClockStallCausesNoStaleRead(t *testing.T) {
 				}
 			}
 		}
+
 		for _, id := range []id{1, 2, 3} {
 			w.start(id, newDiskInMemory(), 1)
 		}
 		w.shared.place(spread(1, 2, 3))
 		w.waitUntilPlaced(10 * time.Second)
+
 		key := ""
 		for i := 0; key == ""; i++ {
 			if k := fmt.Sprint(i); w.shared.latest().Table[partition.Of([]byte(k), 16)].Primary == 1 {

@@ -38,6 +38,7 @@ func TestEveryHistoryUnderFaultsIsLinearizable(t *testing.T) {
 		defer c.close()
 		c.net.edit(func() { c.net.rand, c.net.loss = rand.New(rand.NewPCG(seed, 1)), 20 })
 		c.rebalance()
+
 		l := c.startLoad(seed)
 		done := make(chan struct{})
 		mirrors := []*mirror{newMirror(c.world), newMirror(c.world)}
@@ -45,18 +46,22 @@ func TestEveryHistoryUnderFaultsIsLinearizable(t *testing.T) {
 		for i, m := range mirrors {
 			following.Go(func() { m.followRandomNodes(seed+uint64(i), done) })
 		}
+
 		for end := time.Now().Add(time.Duration(*chaosMinutes) * time.Minute); time.Now().Before(end); {
 			time.Sleep(time.Duration(c.rand.IntN(3000)) * time.Millisecond)
 			c.injectFault()
 		}
+
 		c.heal()
 		c.net.edit(func() { c.net.loss = 0 })
 		c.waitUntilPlaced(time.Minute)
 		time.Sleep(12 * time.Second) // until earlier requests have timed out
+
 		l.finish()
 		for p, row := range c.shared.latest().Table {
 			c.waitUntilReplicasEqual(partition.ID(p), row.InSync...)
 		}
+
 		close(done)
 		following.Wait()
 		for _, m := range mirrors {

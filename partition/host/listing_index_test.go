@@ -60,12 +60,14 @@ func TestListingsAndCountsMatchModel(t *testing.T) {
 			}
 			return s
 		}
+
 		model := make(map[string]string)
 		for step := range 800 {
 			if step%200 == 0 {
 				w.shared.place(func(p int) []id { return spread(1, 2)(p + step/200)[:1+step/400%2] })
 				w.waitUntilPlaced(10 * time.Second)
 			}
+
 			switch key := text(1 + r.IntN(3)); r.IntN(4) {
 			case 0:
 				model[key] = fmt.Sprint(step, strings.Repeat("v", r.IntN(2)*maxEagerValue))
@@ -76,6 +78,7 @@ func TestListingsAndCountsMatchModel(t *testing.T) {
 				}
 				delete(model, key)
 			}
+
 			l := partition.Listing{
 				Prefix: []byte(text(r.IntN(3))), After: []byte(text(r.IntN(3))), Values: r.IntN(2) == 0, Limit: r.IntN(30), Bytes: 1 << 20,
 			}
@@ -88,6 +91,7 @@ func TestListingsAndCountsMatchModel(t *testing.T) {
 			if count, err := w.count(l, func() {}); err != nil || count != len(want) {
 				t.Fatalf("step %d: %q after %q: counted %d, %v, want %d", step, l.Prefix, l.After, count, err, len(want))
 			}
+
 			l.KeysOnly = !l.Values && r.IntN(2) == 0
 			l.Delimiter = []byte(text(r.IntN(2)))
 			for i, key := range want {
@@ -97,6 +101,7 @@ func TestListingsAndCountsMatchModel(t *testing.T) {
 			}
 			slices.Sort(want)
 			want = slices.DeleteFunc(slices.Compact(want), func(folder string) bool { return folder == string(l.After) })
+
 			for _, item := range w.pages(l) {
 				got = append(got, string(item.Key))
 				if l.Values && !item.IsPrefix && string(item.Record.Value) != model[string(item.Key)] {
@@ -144,17 +149,20 @@ func TestShortListingsReadLittleAndNeedNoWorker(t *testing.T) {
 				w.get(1, fmt.Sprintf("0/9%02d", i))
 			}
 		})
+
 		counted := 0
 		read := disk.cost(func() { counted, _ = w.count(partition.Listing{}, func() {}) })
 		if counted != 3000 || read > 3000*100 {
 			t.Errorf("read %d bytes to count %d keys, want none of their records", read, counted)
 		}
+
 		for w.node(1).listings.workers.TryAcquire(1) {
 		}
 		list := func(l partition.Listing) int {
 			l.Bytes = 1 << 20
 			return len(w.page(l).Items)
 		}
+
 		for name, tenItems := range map[string]func() int{
 			"prefix":  func() int { return list(partition.Listing{Prefix: []byte("0/12"), Values: true}) },
 			"after":   func() int { return list(partition.Listing{After: []byte("0/5"), Limit: 10}) },
@@ -205,6 +213,7 @@ func TestListingKeepsKeyAtWhichAnotherPrimaryHasStopped(t *testing.T) {
 		defer w.close()
 		w.leadOnlyFirstAtNode2()
 		w.setIndexed(true)
+
 		want := []string{"a/"}
 		for i := range 400 {
 			inFolder, key := fmt.Sprint("a/", i), fmt.Sprintf("b%03d", i)
@@ -216,16 +225,19 @@ func TestListingKeepsKeyAtWhichAnotherPrimaryHasStopped(t *testing.T) {
 				want = append(want, key)
 			}
 		}
+
 		w.node(2).listings.timeout = time.Millisecond
 		var workers int64
 		for w.node(2).listings.workers.TryAcquire(1) {
 			workers++
 		}
+
 		l := partition.Listing{Delimiter: []byte("/"), Bytes: 1 << 20}
 		first := w.page(l)
 		if first.Next == nil {
 			t.Fatal("the first page has not ended early")
 		}
+
 		w.node(2).listings.workers.Release(workers)
 		l.After = first.Next
 		got := listedKeys(append(first.Items, w.pages(l)...))

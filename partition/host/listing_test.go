@@ -41,6 +41,7 @@ func TestListingOfOwnKeysHasEachKeyAtItsPrimaryOnly(t *testing.T) {
 				want = append(want, key)
 			}
 		}
+
 		var got []string
 		for n := id(1); n <= 3; n++ {
 			keys := w.list(n)
@@ -54,6 +55,7 @@ func TestListingOfOwnKeysHasEachKeyAtItsPrimaryOnly(t *testing.T) {
 			}
 			got = append(got, keys...)
 		}
+
 		slices.Sort(got)
 		slices.Sort(want)
 		if !slices.Equal(got, want) {
@@ -162,6 +164,7 @@ func TestListingProgressesDuringMassExpiry(t *testing.T) {
 		w.shared.place(func(int) []id { return []id{1, 2} })
 		w.waitUntilPlaced(10 * time.Second)
 		w.setIndexed(true)
+
 		var puts []*partition.Request
 		for i := range 5000 {
 			op := partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "session%04d", i), Value: []byte("v"), TTL: time.Minute}
@@ -169,8 +172,10 @@ func TestListingProgressesDuringMassExpiry(t *testing.T) {
 		}
 		w.node(1).Batch(t.Context(), puts)
 		w.put(1, "stays", "v")
+
 		w.net.edit(func() { w.net.delay = 100 * time.Millisecond })
 		time.Sleep(time.Minute)
+
 		var keys []string
 		for l := (partition.Listing{Bytes: 64 << 10}); ; {
 			page, err := w.node(2).List(t.Context(), l)
@@ -184,6 +189,7 @@ func TestListingProgressesDuringMassExpiry(t *testing.T) {
 				break
 			}
 		}
+
 		if fmt.Sprint(keys) != "[stays]" {
 			t.Errorf("listed: %v", keys)
 		}
@@ -200,10 +206,12 @@ func TestListingThatWaitsBlocksNoOthers(t *testing.T) {
 		w.setIndexed(true)
 		w.putWithTTL(1, "session", "v", time.Second)
 		w.put(1, "user", "v")
+
 		w.kill(2)
 		w.kill(3)
 		w.shared.markDown(2, 3)
 		time.Sleep(10 * time.Second)
+
 		var waiting sync.WaitGroup
 		for range runtime.GOMAXPROCS(0) {
 			waiting.Go(func() {
@@ -213,6 +221,7 @@ func TestListingThatWaitsBlocksNoOthers(t *testing.T) {
 			})
 		}
 		time.Sleep(time.Second)
+
 		start := time.Now()
 		page, err := w.node(1).List(t.Context(), partition.Listing{Prefix: []byte("user"), Bytes: 1000})
 		if took := time.Since(start); err != nil || len(page.Items) != 1 || took > time.Second {

@@ -35,6 +35,7 @@ func (m machine) run(t *testing.T, maxRate int) (rate float64, latency time.Dura
 		var mu sync.Mutex
 		var recent, total, requests int
 		var running sync.WaitGroup
+
 		// Timers that are due together fire in any order. So the pacer ticks just after the clients' samples, and the work
 		// starts just after that.
 		running.Go(func() { time.Sleep(time.Microsecond); p.run(ctx) })
@@ -53,6 +54,7 @@ func (m machine) run(t *testing.T, maxRate int) (rate float64, latency time.Dura
 				recent = 0
 			})(ctx)
 		})
+
 		wait, charge := p.wait, p.charge
 		if m.isCatchUp {
 			wait, charge = p.waitToCatchUp, p.chargeCatchUp
@@ -66,6 +68,7 @@ func (m machine) run(t *testing.T, maxRate int) (rate float64, latency time.Dura
 			}
 			mu.Unlock()
 		}
+
 		running.Wait()
 		rate, latency = float64(total)/measured.Seconds(), latency/time.Duration(max(requests, 1))
 	})
@@ -77,8 +80,10 @@ func TestPacerUsesSpareCapacity(t *testing.T) {
 	steady := func(float64) time.Duration { return usual }
 	// Above 30 MiB/s requests queue up.
 	saturating := func(rate float64) time.Duration { return usual + time.Duration(max(rate/mib-30, 0))*time.Millisecond }
+
 	random := rand.New(rand.NewPCG(1, 2))
 	erratic := func(float64) time.Duration { return time.Duration(random.ExpFloat64() * float64(10*usual)) }
+
 	started := false
 	highFromTheStart := func(rate float64) time.Duration { // of the work, whatever its rate
 		if started = started || rate > 0; started {
@@ -86,6 +91,7 @@ func TestPacerUsesSpareCapacity(t *testing.T) {
 		}
 		return usual
 	}
+
 	for _, c := range []struct {
 		name             string
 		machine          machine
@@ -199,6 +205,7 @@ func TestPacerObservesOnlyClientLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openFilled(t, 1, 0)
 		defer closeAll()
+
 		put := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v")}
 		resolve := &txn.Step{Kind: txn.Resolve, Term: h.Map().Table[0].Term, Line: txn.Line{Op: partition.Op{Key: put.Key}}}
 		serve := func(q rpc.Call) func() {
@@ -207,6 +214,7 @@ func TestPacerObservesOnlyClientLatency(t *testing.T) {
 				h.Serve(t.Context(), 2, append(head, rest...))
 			}
 		}
+
 		for _, c := range []struct {
 			name    string
 			request func()
@@ -225,6 +233,7 @@ func TestPacerObservesOnlyClientLatency(t *testing.T) {
 		} {
 			time.Sleep(time.Second + time.Millisecond) // the pacer forgets the earlier ones
 			c.request()
+
 			var got [schedulerLatency]int64
 			for kind := range got {
 				got[kind] = h.pacer.latencies[kind].count.Load()

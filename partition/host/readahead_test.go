@@ -41,6 +41,7 @@ func TestExportHasBoundedReadAmplification(t *testing.T) {
 				w.writeAll(keys, func(i int) partition.Op {
 					return partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "key%05d", i), Value: randomBytes(i, size)}
 				})
+
 				for _, indexed := range []bool{true, false} {
 					w.setIndexed(indexed)
 					returned := 0
@@ -52,6 +53,7 @@ func TestExportHasBoundedReadAmplification(t *testing.T) {
 							}
 						}
 					})
+
 					t.Logf("read %d bytes for %d", read, returned)
 					if returned != keys*size || read > 3*returned {
 						t.Errorf("read %d bytes to return %d, want at most 3 times %d", read, returned, keys*size)

@@ -48,6 +48,7 @@ func TestServeAtOnceTakesOnlyBlindWrites(t *testing.T) {
 		h, closeAll := openTest(t, nil)
 		defer closeAll()
 		synctest.Wait()
+
 		write := func(counter uint64, change func(op *partition.Op)) []byte {
 			op := partition.Op{
 				Kind: partition.OpPut, Key: []byte("k"), Value: partition.Content{Bytes: []byte("v")}.Value(),
@@ -59,6 +60,7 @@ func TestServeAtOnceTakesOnlyBlindWrites(t *testing.T) {
 		}
 		replies := make(chan [][]byte, 1)
 		respond := func(reply [][]byte) { replies <- reply }
+
 		for name, body := range map[string][]byte{
 			"conditional":  write(1, func(op *partition.Op) { op.Condition.IfAbsent = true }),
 			"with a TTL":   write(2, func(op *partition.Op) { op.TTL = time.Minute }),
@@ -68,16 +70,19 @@ func TestServeAtOnceTakesOnlyBlindWrites(t *testing.T) {
 				t.Errorf("a write was taken: %s", name)
 			}
 		}
+
 		plain := write(4, func(*partition.Op) {})
 		if _, taken := h.ServeAtOnce(t.Context(), plain, nil); taken {
 			t.Error("a write was taken without a respond function")
 		}
+
 		var first partition.Stamp
 		for attempt := range 2 { // the retry gets its outcome from the log
 			if _, taken := h.ServeAtOnce(t.Context(), plain, respond); !taken {
 				parts, _ := h.Serve(t.Context(), 2, plain)
 				respond(parts)
 			}
+
 			q := new(rpc.Write)
 			if err := rpc.DecodeResponse(q, bytes.Join(<-replies, nil)); err != nil || q.Outcome.Stamp == 0 {
 				t.Fatalf("attempt %d: %+v, %v", attempt, q.Outcome, err)

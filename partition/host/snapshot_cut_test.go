@@ -153,6 +153,7 @@ func TestCutHasNoHalfTransaction(t *testing.T) {
 				defer w.close()
 				bank := w.startCutBank(1, 2, 3)
 				defer bank.stop()
+
 				torn := 0
 				for round := range 8 {
 					through := id(1 + round%3)
@@ -165,6 +166,7 @@ func TestCutHasNoHalfTransaction(t *testing.T) {
 						torn++
 					}
 				}
+
 				if torn == 0 {
 					t.Error("plain snapshots are consistent too, so this test shows nothing")
 				}
@@ -242,6 +244,7 @@ func TestCutIsOpenedAnewAfterFailoverDuringPause(t *testing.T) {
 		bank := w.startCutBank(1, 2)
 		defer bank.stop()
 		w.leaveIntents(txn.Resolve) // they make the pause last
+
 		var cut txn.Cut
 		var err error
 		var opening sync.WaitGroup
@@ -252,6 +255,7 @@ func TestCutIsOpenedAnewAfterFailoverDuringPause(t *testing.T) {
 			defer cs.mu.Unlock()
 			return cs.starting != nil && cs.starting.pauseEnd != 0
 		})
+
 		w.kill(3)
 		if opening.Wait(); err != nil && strings.Contains(err.Error(), errCutResting.Error()) {
 			cut, err = w.node(1).OpenCut(t.Context()) // as a client does after a 503
@@ -259,6 +263,7 @@ func TestCutIsOpenedAnewAfterFailoverDuringPause(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if sum := w.balance(2, &cut); sum != 0 {
 			t.Errorf("the sum is %d", sum)
 		}
@@ -286,6 +291,7 @@ func TestCutIsRefusedUnlessPauseHasHeld(t *testing.T) {
 				w := threeNodesInMemory(t)
 				defer w.close()
 				w.wait(time.Second, "node 1 pauses", func() bool { return w.stepCut(1, rpc.ReserveCut, rpc.PauseCut) == nil })
+
 				meanwhile(w)
 				if err := w.stepCut(1, rpc.OpenCut); err == nil || w.openCuts() > 0 {
 					t.Errorf("got %v, and %d open cuts", err, w.openCuts())
@@ -345,6 +351,7 @@ func TestConcurrentCutsAllOpenUpToTheLimit(t *testing.T) {
 		w := threeNodesInMemory(t)
 		defer w.close()
 		w.write(1, cutTransfer(0).Lines[0].Op) // adds 0
+
 		cuts := make([]txn.Cut, maxCuts)
 		var opening sync.WaitGroup
 		for i := range cuts {
@@ -356,9 +363,11 @@ func TestConcurrentCutsAllOpenUpToTheLimit(t *testing.T) {
 			})
 		}
 		opening.Wait()
+
 		if _, err := w.node(1).OpenCut(t.Context()); err == nil || !strings.Contains(err.Error(), errTooManyCuts.Error()) {
 			t.Errorf("one more: got %v", err)
 		}
+
 		time.Sleep(cutEvictableAfter)
 		for _, cut := range cuts[1:] {
 			w.node(2).RenewCut(t.Context(), cut.ID)
@@ -402,6 +411,7 @@ func TestCutOutlivesWritesAndMoves(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := start(t)
 				defer w.close()
+
 				want := make(map[string]string)
 				for i := range 40 { // some partitions have several pages, and some values are larger than one
 					want[cutAccount(i)] = strings.Repeat("v", i*rpc.SnapshotPageBytes/32)
@@ -409,6 +419,7 @@ func TestCutOutlivesWritesAndMoves(t *testing.T) {
 				}
 				w.put(1, "bank", "outside")
 				w.put(1, "bank0", "outside")
+
 				cut := w.openCut(1)
 				w.put(1, cutAccount(1), "later")
 				w.put(1, cutAccount(99), "later")
@@ -416,6 +427,7 @@ func TestCutOutlivesWritesAndMoves(t *testing.T) {
 				w.shared.place(spread(2, 1))
 				w.waitUntilPlaced(10 * time.Second)
 				w.wait(time.Minute, "node 3 deletes its replicas", func() bool { return len(w.replicas(3)) == 0 })
+
 				for through := range id(3) {
 					if got, err := w.readCut(through+1, cut, "bank/"); err != nil || !maps.Equal(got, want) {
 						t.Errorf("through node %d: got %d values, %v, which are not those of the cut", through+1, len(got), err)

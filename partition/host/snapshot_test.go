@@ -40,6 +40,7 @@ func TestSnapshotOfPrefixReadsNoOtherKeys(t *testing.T) {
 			for _, key := range []string{"a", "b", "b/", "b/1", "b/\xff", "b0", "c"} {
 				h.do(t, partition.OpPut, key, large)
 			}
+
 			var keys []string
 			err := h.SnapshotOf(t.Context(), 0, []byte("b/"), unlimitedMemory, func(page partition.Page) error {
 				for _, item := range page.Items {
@@ -50,6 +51,7 @@ func TestSnapshotOfPrefixReadsNoOtherKeys(t *testing.T) {
 			if got := strings.Join(keys, " "); err != nil || got != "b/ b/1 b/\xff" {
 				t.Errorf("level %d: got %q, %v", c.level, got, err)
 			}
+
 			h.pacer.mu.Lock()
 			defer h.pacer.mu.Unlock()
 			if values := h.pacer.charged / len(large); values > 3 != c.readsAll {
@@ -112,6 +114,7 @@ func TestSnapshotIsPointInTime(t *testing.T) {
 		if got, err := w.snapshot(2, func() {}); err != nil || len(got) != 0 {
 			t.Errorf("of an empty partition: got %d keys, %v", len(got), err)
 		}
+
 		want := map[string]string{"large": strings.Repeat("l", 5*rpc.SnapshotPageBytes), "zero": ""}
 		for i := range 200 {
 			want[fmt.Sprint("key", i)] = strings.Repeat("v", 1000)
@@ -121,6 +124,7 @@ func TestSnapshotIsPointInTime(t *testing.T) {
 		}
 		w.put(1, "deleted", "v")
 		w.del(1, "deleted")
+
 		for through := id(1); through <= 2; through++ {
 			got, err := w.snapshot(through, func() {
 				for key := range want {
@@ -131,11 +135,13 @@ func TestSnapshotIsPointInTime(t *testing.T) {
 			if err != nil || !maps.Equal(got, want) {
 				t.Errorf("through node %d: got %d keys, %v, want %d as they were", through, len(got), err, len(want))
 			}
+
 			for key, value := range want {
 				w.put(1, key, value)
 			}
 			w.del(1, "new")
 		}
+
 		got, err := w.snapshot(2, func() {
 			w.shared.place(func(int) []id { return []id{2, 1} })
 			w.waitUntilPlaced(10 * time.Second)
@@ -143,6 +149,7 @@ func TestSnapshotIsPointInTime(t *testing.T) {
 		if !errors.Is(err, partition.ErrUnavailable) || len(got) == len(want) {
 			t.Errorf("with another primary: got %d keys, %v, want an error", len(got), err)
 		}
+
 		if _, err := w.snapshot(1, func() { time.Sleep(2 * viewIdleTimeout) }); !errors.Is(err, partition.ErrUnavailable) {
 			t.Errorf("of a reader who pauses for too long: got %v", err)
 		}

@@ -55,6 +55,7 @@ func TestCatchUpSendsOnlyMissedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := largePartition(t, 1<<20, newDiskInMemory, nil)
 		defer w.close()
+
 		disk := w.kill(3)
 		const changed = 3 * compactedPageSize
 		for i := range changed {
@@ -62,15 +63,18 @@ func TestCatchUpSendsOnlyMissedKeys(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		w.del(1, "cold7")
+
 		w.shared.place(spread(2, 1, 3))
 		w.wait(10*time.Second, "node 2 is primary", func() bool { return w.shared.latest().Table[0].Primary == 2 })
 		w.start(2, w.kill(2), 2)
 		stop := w.writeHotKey(4)
 		time.Sleep(10 * time.Second)
+
 		before := w.transferred(1, 2)
 		w.start(3, disk, 2)
 		w.waitUntilPlaced(10 * time.Second)
 		stop()
+
 		w.waitUntilEqual(1, 2, 3)
 		if got, limit := w.transferred(1, 2)-before, int64(2*changed*(recordOverhead+12)); got > limit {
 			t.Errorf("%d bytes were sent for %d small changes, want at most %d", got, changed, limit)

@@ -56,10 +56,12 @@ func TestSnapshotTransferHasEachRecordOnceInBoundedChunks(t *testing.T) {
 	}
 	h.do(t, partition.OpPut, "huge", make([]byte, 2*chunkBytes))
 	h.do(t, partition.OpDelete, "key07", nil)
+
 	chunks := buildChunks(t, h, replica.Job{Partition: 0, Term: 1, Transfer: 9, Snapshot: true})
 	if len(chunks) < 5 {
 		t.Errorf("%d chunks", len(chunks))
 	}
+
 	var keys []string
 	for _, c := range chunks {
 		bytes := 0
@@ -77,6 +79,7 @@ func TestSnapshotTransferHasEachRecordOnceInBoundedChunks(t *testing.T) {
 			}
 		}
 	}
+
 	want := []string{"huge"}
 	for i := range n {
 		if i != 7 {
@@ -86,6 +89,7 @@ func TestSnapshotTransferHasEachRecordOnceInBoundedChunks(t *testing.T) {
 	if fmt.Sprint(keys) != fmt.Sprint(want) {
 		t.Errorf("got keys %v, want %v", keys, want)
 	}
+
 	head := chunks[0].Head
 	if !head.Reset || head.After != (partition.EntryID{}) || len(head.Records) != n+2 || head.Position.Last.Seq != n+2 || head.Position.Missing != nil {
 		t.Errorf("head: after %v, %d records, position %+v", head.After, len(head.Records), head.Position)
@@ -97,11 +101,13 @@ func TestDeltaHasCurrentStateOfChangedKeys(t *testing.T) {
 	for _, key := range []string{"a", "b", "c", "d"} {
 		h.do(t, partition.OpPut, key, []byte("old"))
 	}
+
 	after := h.position(t).Last
 	h.do(t, partition.OpPut, "c", []byte("new"))
 	h.do(t, partition.OpDelete, "b", nil)
 	h.do(t, partition.OpPut, "c", []byte("newer"))
 	h.do(t, partition.OpPut, "e", []byte("fresh"))
+
 	for _, whole := range []bool{false, true} {
 		chunks := buildChunks(t, h, replica.Job{
 			Term: 1, Transfer: 2, After: after, SingleChunk: whole, Keys: [][]byte{[]byte("x"), []byte("a"), []byte("c")},
@@ -109,6 +115,7 @@ func TestDeltaHasCurrentStateOfChangedKeys(t *testing.T) {
 		if len(chunks) != 1 {
 			t.Fatalf("%d chunks", len(chunks))
 		}
+
 		got := ""
 		for _, v := range chunks[0].Values {
 			got += fmt.Sprintf("%s=%s/%t ", v.Key, v.Value, v.Found)
@@ -116,6 +123,7 @@ func TestDeltaHasCurrentStateOfChangedKeys(t *testing.T) {
 		if want := "a=old/true b=/false c=newer/true e=fresh/true x=/false "; got != want {
 			t.Errorf("values %q, want %q", got, want)
 		}
+
 		labels := ""
 		for _, r := range chunks[0].Head.Records {
 			labels += fmt.Sprintf("%d:%s ", r.ID.Seq, r.Key)

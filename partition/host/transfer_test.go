@@ -64,6 +64,7 @@ func TestTransferIgnoresCapIfUrgent(t *testing.T) {
 		for i := range 3 {
 			h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, chunkBytes))
 		}
+
 		for i, c := range []struct {
 			name        string
 			first, next replica.Job
@@ -77,6 +78,7 @@ func TestTransferIgnoresCapIfUrgent(t *testing.T) {
 			c.first.Kind, c.first.Transfer, c.first.Snapshot = replica.JobTransfer, uint64(i+1), !c.first.SingleChunk
 			c.next.Kind, c.next.Transfer = replica.JobNextChunk, uint64(i+1)
 			before := h.Status().Totals.TransferKeys
+
 			h.queueJobs([]replica.Job{c.first, c.next})
 			synctest.Wait()
 			if got := h.Status().Totals.TransferKeys - before; got != c.keys {

@@ -18,6 +18,7 @@ func TestTTLClockAdvancesWhileNodesAreStopped(t *testing.T) {
 			keys[i] = fmt.Sprint("key", i)
 			w.putWithTTL(1, keys[i], "v", time.Minute)
 		}
+
 		// Node 1 restarts with a stored offset that is an hour ahead. It learns the TTL clock from the others.
 		if err := w.node(1).cfg.Store.SetMeta(map[string][]byte{ttlOffsetKey: []byte("3600000000")}); err != nil {
 			t.Fatal(err)
@@ -29,10 +30,12 @@ func TestTTLClockAdvancesWhileNodesAreStopped(t *testing.T) {
 		for _, key := range keys {
 			w.expect(1, key, "v")
 		}
+
 		w.restartAll(20 * time.Second)
 		for _, key := range keys {
 			w.expect(2, key, "v")
 		}
+
 		w.restartAll(30 * time.Second)
 		for _, key := range keys {
 			w.expectNone(3, key)

@@ -31,6 +31,7 @@ func TestTTLExpiresValuesOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
+
 		for i := range 2 * maxExpiriesPerScan { // never read, so only the expirer finds them
 			w.putWithTTL(1, fmt.Sprint("many", i), "v", 10*time.Second)
 		}
@@ -41,6 +42,7 @@ func TestTTLExpiresValuesOnTime(t *testing.T) {
 		w.putWithTTL(1, "deleted", "v", 10*time.Second)
 		w.del(1, "deleted")
 		renewed := w.write(2, partition.Op{Kind: partition.OpRenew, Key: []byte("renewed"), TTL: time.Hour})
+
 		time.Sleep(9 * time.Second)
 		for n := id(1); n <= 3; n++ {
 			w.expect(n, "short", "v")
@@ -50,12 +52,14 @@ func TestTTLExpiresValuesOnTime(t *testing.T) {
 			}
 			res.Close()
 		}
+
 		time.Sleep(1100 * time.Millisecond)
 		for n := id(1); n <= 3; n++ {
 			w.expectNone(n, "short")
 			w.expect(n, "replaced", "for ever")
 			w.expect(n, "renewed", "v")
 		}
+
 		res, err := w.node(1).Get(context.Background(), []byte("renewed"), 64<<10)
 		if err != nil || res.Record.Stamp != renewed.Stamp || !renewed.Existed {
 			t.Errorf("a renewed value has the version %d, %v, and before %+v", res.Record.Stamp, err, renewed)
@@ -64,6 +68,7 @@ func TestTTLExpiresValuesOnTime(t *testing.T) {
 		if out := w.write(1, partition.Op{Kind: partition.OpRenew, Key: []byte("short"), TTL: time.Hour}); !out.Failed {
 			t.Errorf("a value that is gone was renewed: %+v", out)
 		}
+
 		time.Sleep(2*pruneInterval + maxWriteDelay)
 		for n := id(1); n <= 3; n++ {
 			left := 0
@@ -110,6 +115,7 @@ func TestExpiryIsNotDelayedByUnwritablePartitions(t *testing.T) {
 		defer w.close()
 		w.shared.place(func(p int) []id { return [][]id{{1, 2, 3}, {1, 4, 5}}[p] })
 		w.waitUntilPlaced(10 * time.Second)
+
 		var locks []string
 		for i := 0; len(locks) < 10; i++ {
 			if key := fmt.Sprint("key", i); w.partitionOf(key) == 1 {
@@ -121,10 +127,12 @@ func TestExpiryIsNotDelayedByUnwritablePartitions(t *testing.T) {
 				w.putWithTTL(1, key, "v", time.Second)
 			}
 		}
+
 		w.kill(2)
 		w.kill(3)
 		w.shared.markDown(2, 3)
 		time.Sleep(10 * time.Second)
+
 		for _, key := range locks {
 			w.putWithTTL(1, key, "mine", time.Second)
 			free := w.await(t.Context(), 4, partition.Wait{Key: []byte(key), Absent: true, Writes: true})

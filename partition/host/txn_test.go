@@ -65,6 +65,7 @@ func TestRescuePassesIntentsOfOldDiskImage(t *testing.T) {
 				defer w.close()
 				w.shared.place(spread(1, 2, 3))
 				w.waitUntilPlaced(10 * time.Second)
+
 				var releases []func()
 				for _, key := range []string{"written", "deleted", "unchanged"} {
 					w.put(1, key, "old")
@@ -74,21 +75,25 @@ func TestRescuePassesIntentsOfOldDiskImage(t *testing.T) {
 				for _, release := range releases {
 					release()
 				}
+
 				w.put(1, "written", "new")
 				w.del(1, "deleted")
 				if _, err := w.node(1).Transact(t.Context(), &txn.Request{Lines: []txn.Line{putLine("a", "new"), putLine("b", "new")}}); err != nil {
 					t.Fatal(err)
 				}
+
 				add := txn.Line{Op: partition.Op{Kind: partition.OpAdd, Key: []byte("counter"), Add: partition.Add{By: 1}}}
 				keyed := &txn.Request{Lines: []txn.Line{add}, IdempotencyKey: "once"}
 				if _, err := w.node(1).Transact(t.Context(), keyed); err != nil {
 					t.Fatal(err)
 				}
+
 				for i := range c.laterWrites { // until the logs are trimmed
 					w.put(1, "other", fmt.Sprint(i))
 					time.Sleep(50 * time.Millisecond)
 				}
 				time.Sleep(5 * time.Second)
+
 				disks := []*vfs.MemFS{w.kill(1), w.kill(2), w.kill(3)}
 				w.shared.change(func(m *partition.Map) {
 					m.Table[0].InSync = []id{1}
@@ -96,21 +101,25 @@ func TestRescuePassesIntentsOfOldDiskImage(t *testing.T) {
 						m.Level = partition.RollbackLevel - 1
 					}
 				})
+
 				w.start(1, image, 2)
 				time.Sleep(5 * time.Second)
 				w.start(2, disks[1], 2)
 				w.start(3, disks[2], 2)
 				w.waitUntilPlaced(time.Minute)
+
 				for key, want := range map[string]string{"written": "new", "unchanged": "old", "a": "new", "b": "new"} {
 					w.expect(2, key, want)
 				}
 				if c.laterWrites == 0 || !c.rescues { // a rescue knows a delete only from the log
 					w.expectNone(2, "deleted")
 				}
+
 				retry, err := w.node(2).Transact(t.Context(), keyed)
 				if err != nil || !retry.Repeated || retry.Results[0].Sum != 1 {
 					t.Errorf("the retry of a rescued add got %+v, %v, want the first response", retry, err)
 				}
+
 				w.wait(5*time.Second, "no intent is left, and only the receipt with an idempotency key", func() bool {
 					return w.countHidden(1) == 1 && w.countHidden(2) == 1 && w.countHidden(3) == 1
 				})
@@ -164,16 +173,19 @@ func TestDamagedIntentLeavesPartitionAvailable(t *testing.T) {
 				for i := range 24 {
 					w.lock(1, putLine(fmt.Sprint("key", i), incompressibleValue(i)))
 				}
+
 				fs := w.kill(1)
 				flushWAL(t, fs)
 				flipBit(t, fs)
 				w.start(1, fs, 2)
+
 				w.expect(1, "intact", "v")
 				w.put(1, "intact", "still written")
 				w.wait(20*time.Second, "the damage is found", func() bool { return w.node(1).Status().DamagedTotal > 0 })
 				w.wait(20*time.Second, "no key is locked", func() bool {
 					return !slices.ContainsFunc(ids, func(id id) bool { return w.node(id).Status().Intents > 0 })
 				})
+
 				if len(ids) > 1 {
 					w.wait(20*time.Second, "the replica is replaced", func() bool { return w.node(1).Status().Damaged == 0 })
 					w.waitUntilPlaced(20 * time.Second)

@@ -36,6 +36,7 @@ func TestWriteRetrySucceedsAfterFailover(t *testing.T) {
 			w.shared.add(3)
 			w.start(3, newDiskInMemory(), 1)
 			w.put(3, "early", "v")
+
 			w.net.cut(3, true)
 			busy()
 			w.net.detach(3) // the connections break
@@ -50,6 +51,7 @@ func TestWriteRetrySucceedsAfterFailover(t *testing.T) {
 			w.start(3, newDiskInMemory(), 1)
 			w.waitUntilPlaced(10 * time.Second)
 			w.put(3, "early", "v") // to 2
+
 			w.net.cut(3, true)
 			w.node(3).Lost(1)
 			w.shared.place(func(int) []id { return []id{1, 2} })
@@ -70,6 +72,7 @@ func TestWriteRetrySucceedsAfterFailover(t *testing.T) {
 						w.put(1, fmt.Sprint("key", i%10), "v")
 					}
 				})
+
 				w.isolate(1, true)
 				w.put(3, "key", "lost, then found")
 				w.expect(3, "key", "lost, then found")
@@ -90,6 +93,7 @@ func TestWriteRetrySucceedsAfterFailoverUnderLoad(t *testing.T) {
 		defer w.close()
 		w.shared.place(func(int) []id { return []id{1, 2} })
 		w.waitUntilPlaced(10 * time.Second)
+
 		var completed atomic.Int64
 		ctx, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
@@ -105,6 +109,7 @@ func TestWriteRetrySucceedsAfterFailoverUnderLoad(t *testing.T) {
 				}
 			})
 		}
+
 		await := func(n int64) {
 			target := completed.Load() + n
 			w.wait(10*time.Second, "writes complete", func() bool { return completed.Load() >= target })
@@ -112,6 +117,7 @@ func TestWriteRetrySucceedsAfterFailoverUnderLoad(t *testing.T) {
 		await(meanwhile)
 		w.isolate(1, true)
 		await(writers + meanwhile)
+
 		stop()
 		wg.Wait()
 		w.isolate(1, false)
@@ -127,6 +133,7 @@ func TestWriteFromDistantNodeSucceedsInBusyPartition(t *testing.T) {
 		w.shared.place(func(int) []id { return []id{1, 2} })
 		w.waitUntilPlaced(10 * time.Second)
 		w.net.edit(func() { w.net.delay = 30 * time.Millisecond })
+
 		near, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		put := func(ctx context.Context, through id, key string) error {
@@ -143,11 +150,13 @@ func TestWriteFromDistantNodeSucceedsInBusyPartition(t *testing.T) {
 			})
 		}
 		time.Sleep(time.Second)
+
 		far, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		if err := put(far, 2, "far"); err != nil {
 			t.Error(err)
 		}
+
 		stop()
 		wg.Wait()
 	})

@@ -23,11 +23,13 @@ func TestAdmissionRefusesOneCallTooMany(t *testing.T) {
 		if strings.HasPrefix(name, "transaction") {
 			n = 1 // they must leave room for other requests
 		}
+
 		synctest.Test(t, func(t *testing.T) {
 			s, table := newService(kv.Config{Limits: limits})
 			table.block = make(chan struct{})
 			c := call{t.Context(), s, kv.Caller{}, "k", nil}
 			done := make(chan error)
+
 			for range n {
 				go func() { done <- op.run(c) }()
 			}
@@ -35,6 +37,7 @@ func TestAdmissionRefusesOneCallTooMany(t *testing.T) {
 			if err := op.run(c); !errors.Is(err, partition.ErrUnavailable) {
 				t.Errorf("%s number %d: got %v, want it refused", name, n+1, err)
 			}
+
 			close(table.block)
 			for range n {
 				if err := <-done; err != nil {

@@ -22,6 +22,7 @@ func TestReadStateDecodesLegacySnapshot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	node, cluster := partition.NodeID(0xbfef583cfac1acd2), partition.ClusterID(0x8071545eef21a1d3)
 	want := partition.Map{
 		Cluster: cluster, Settings: partition.Settings{Partitions: 8, Replicas: 3, Hash: "xxhash64"},
@@ -32,12 +33,14 @@ func TestReadStateDecodesLegacySnapshot(t *testing.T) {
 		only := []partition.NodeID{node}
 		want.Table[i] = partition.Row{Epoch: 541, Term: 541, Primary: node, InSync: only, Target: only, MinInSync: 1}
 	}
+
 	if !reflect.DeepEqual(*s.Map, want) {
 		t.Errorf("got the map %+v, want %+v", *s.Map, want)
 	}
 	if last := (Last{Incarnation: 541, Number: 1}); len(s.Last) != 1 || s.Last[node] != last {
 		t.Errorf("got the last commands %+v, want %+v", s.Last, last)
 	}
+
 	for i := range b {
 		if _, err := ReadState(b[:i]); err == nil {
 			t.Errorf("the first %d bytes alone: got no error", i)

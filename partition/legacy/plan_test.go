@@ -16,6 +16,7 @@ func TestPlanMatchesLegacyRelease(t *testing.T) {
 	for i := range 7 {
 		m.Peers = append(m.Peers, partition.Peer{ID: id(i + 1)})
 	}
+
 	for _, step := range []struct {
 		name   string
 		change func()
@@ -44,6 +45,7 @@ func TestPlanMatchesLegacyRelease(t *testing.T) {
 				sum.Write(binary.LittleEndian.AppendUint64(nil, uint64(node)))
 			}
 		}
+
 		if got := sum.Sum64(); got != step.want {
 			t.Errorf("%s: got targets with sum %#x, want %#x", step.name, got, step.want)
 		}

@@ -37,12 +37,14 @@ func TestModelAcceptsOnlyLinearizableHistories(t *testing.T) {
 	replaced := func(ifTag string, out Output) porcupine.Operation {
 		return operation(4, 5, Input{Kind: Replace, Value: "c", Tag: ifTag}, out)
 	}
+
 	lost := func(in Input) porcupine.Operation {
 		return operation(1, math.MaxInt64, in, Output{Unknown: true})
 	}
 	lostWrite := lost(Input{Kind: Write, Value: "b"})
 	lostCreate := lost(Input{Kind: Create, Value: "b"})
 	lostReplace := lost(Input{Kind: Replace, Value: "b", Tag: "1"})
+
 	brief := operation(0, 1, Input{Kind: Write, Value: "a", TTL: 20}, Output{Tag: "1"}) // expires between 20 and 31
 	renewed := func(from, to int64, ifTag string, out Output) porcupine.Operation {
 		return operation(from, to, Input{Kind: Renew, Tag: ifTag, TTL: 20}, out)
@@ -50,10 +52,12 @@ func TestModelAcceptsOnlyLinearizableHistories(t *testing.T) {
 	created := func(from, to int64) porcupine.Operation {
 		return operation(from, to, Input{Kind: Create, Value: "b"}, Output{Tag: "2"})
 	}
+
 	added := func(from, to int64, sum, tag string) porcupine.Operation {
 		return operation(from, to, Input{Kind: Add, By: 1}, Output{Found: true, Value: sum, Tag: tag})
 	}
 	lostAdd := lost(Input{Kind: Add, By: 1})
+
 	for _, c := range []struct {
 		name    string
 		history []porcupine.Operation
@@ -121,6 +125,7 @@ func TestModelAcceptsOnlyLinearizableHistories(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}
+
 		for range 2 { // first unchanged, and then after classifyOpen
 			if got := porcupine.CheckOperations(model, ops); got != c.want {
 				t.Errorf("%s: linearizable: got %t, want %t", c.name, got, c.want)

@@ -43,6 +43,7 @@ func randomHistory(r *rand.Rand) []porcupine.Operation {
 	var history []porcupine.Operation
 	versions := 0
 	tag := func() string { return fmt.Sprint(1 + r.IntN(versions+1)) }
+
 	for i := range int64(4 + r.IntN(8)) {
 		in := Input{Kind: Kind(r.IntN(int(Renew) + 1)), Key: "k"}
 		if in.Kind.Unconditional() == Write {
@@ -54,6 +55,7 @@ func randomHistory(r *rand.Rand) []porcupine.Operation {
 		if in.Kind == Renew || in.Value != "" && r.IntN(2) == 0 {
 			in.TTL = time.Duration(1 + r.IntN(60))
 		}
+
 		if 10*i > s.expiry.earliest {
 			s = register{}
 		}
@@ -69,12 +71,14 @@ func randomHistory(r *rand.Rand) []porcupine.Operation {
 				}
 			}
 		}
+
 		if out.Unknown {
 			out, op.Return = Output{Unknown: true}, math.MaxInt64
 		}
 		op.Output = out
 		history = append(history, op)
 	}
+
 	for range r.IntN(6) {
 		op := &history[r.IntN(len(history))]
 		out := op.Output.(Output)

@@ -63,6 +63,7 @@ func TestListsAndGroupsDetectAnomalies(t *testing.T) {
 					t.Errorf("lists: %q is missing in %v", want, err)
 				}
 			}
+
 			g := &group{keys: []string{"a", "b", "c"}, history: c.history}
 			if err := g.check(); (err == nil) != (c.want == nil) {
 				t.Errorf("groups: got %v", err)

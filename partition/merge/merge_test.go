@@ -102,6 +102,7 @@ func TestPagesCoverWholeListing(t *testing.T) {
 		for p := range keys {
 			slices.Sort(keys[p])
 		}
+
 		l := partition.Listing{
 			Prefix:    []byte(bound.Draw(t, "prefix")),
 			After:     []byte(bound.Draw(t, "after")),
@@ -110,6 +111,7 @@ func TestPagesCoverWholeListing(t *testing.T) {
 			Bytes:     rapid.SampledFrom([]int{1, 300, 1 << 20}).Draw(t, "bytes"),
 		}
 		want := keys.list(l)
+
 		var got []string
 		for pages := 0; ; pages++ {
 			var responses []*Stream
@@ -124,6 +126,7 @@ func TestPagesCoverWholeListing(t *testing.T) {
 				}
 				responses = append(responses, keys.scan(&part, rapid.IntRange(1, 4).Draw(t, "ahead"), rapid.IntRange(0, 9).Draw(t, "refills")))
 			}
+
 			page := Page(&l, responses, nil, nil)
 			if l.Limit > 0 && len(page.Items) > l.Limit {
 				t.Fatalf("a page of %d items, want at most %d", len(page.Items), l.Limit)
@@ -134,6 +137,7 @@ func TestPagesCoverWholeListing(t *testing.T) {
 				}
 				got = append(got, string(item.Key))
 			}
+
 			if page.Next == nil {
 				break
 			}
@@ -142,6 +146,7 @@ func TestPagesCoverWholeListing(t *testing.T) {
 			}
 			l.After = page.Next
 		}
+
 		if !slices.Equal(got, want) {
 			t.Fatalf("listed %q, want %q", got, want)
 		}

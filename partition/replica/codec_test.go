@@ -47,17 +47,20 @@ func releasedMessages() []Message {
 		Op: partition.OpID{Node: 1 << 63, Incarnation: 2, Counter: 3}, Stamp: 1795391202483783, Key: []byte("key\x00\xff"),
 	}
 	deleted := partition.LogRecord{ID: partition.EntryID{Term: 7, Seq: 301}, Kind: partition.EntryDelete, Key: []byte("gone")}
+
 	position := partition.Position{
 		Last: partition.EntryID{Term: 7, Seq: 300}, LogStart: 290,
 		Terms: []partition.TermStart{{Term: 5, First: 100}, {Term: 7, First: 299}},
 		Stamp: 9, Commit: 299,
 	}
 	none := partition.Position{Terms: []partition.TermStart{}}
+
 	values := []partition.KeyState{
 		{Key: []byte("gone")},
 		{Key: []byte("dead"), Found: true, Record: partition.Record{Stamp: 4, Tombstone: true, Value: []byte{}}},
 		{Key: []byte("session"), Found: true, Record: partition.Record{Stamp: 5, Expires: 1797526574215, Value: []byte("anna")}},
 	}
+
 	return []Message{
 		&Heartbeat{Version: 1, Sent: health.Instant(time.Hour), Time: 1797526574215},
 		&Heartbeat{Version: 1, Sent: health.Instant(time.Hour), Stopping: true},
@@ -203,6 +206,7 @@ func BenchmarkMessages(b *testing.B) {
 	one := Append{Partition: 700, Term: 7, Prev: partition.EntryID{Term: 7, Seq: 299}, Commit: 299, Entries: []partition.Entry{entry}}
 	ack := Ack{Partition: 700, Term: 7, Seq: 300}
 	value := partition.KeyState{Key: entry.Key, Found: true, Record: partition.Record{Stamp: entry.Stamp, Value: entry.Value}}
+
 	for _, bench := range []struct {
 		name string
 		m    Message
@@ -220,6 +224,7 @@ func BenchmarkMessages(b *testing.B) {
 				EncodeMessage(bench.m)
 			}
 		})
+
 		b.Run("decode "+bench.name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {

@@ -107,6 +107,7 @@ func TestPersistCommitsBatchesPartitions(t *testing.T) {
 		m.Table = append(m.Table, m.Table[0])
 	}
 	n := newServingPrimary(m)
+
 	times, persisted := 0, make(map[partition.ID]bool)
 	for tick := range 100 { // 10 s: one write every 100 ms, each in another partition
 		now := start.Add(time.Duration(tick) * 100 * time.Millisecond)
@@ -120,6 +121,7 @@ func TestPersistCommitsBatchesPartitions(t *testing.T) {
 			}
 			n.Stored(n.Writes(0), now)
 		}
+
 		n.Tick(now)
 		writes := n.Writes(0)
 		for _, w := range writes {
@@ -128,6 +130,7 @@ func TestPersistCommitsBatchesPartitions(t *testing.T) {
 		times += min(len(writes), 1)
 		n.Stored(writes, now)
 	}
+
 	if len(persisted) != partitions || times > 10 {
 		t.Errorf("in 10 s %d partitions were persisted in %d ticks, want %d in 10 at most", len(persisted), times, partitions)
 	}
@@ -141,6 +144,7 @@ func TestPersistCommitIsRetriedAfterMessageLoss(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.Stored(n.Writes(0), now)
+
 	persists := func(ticks int) (count int) {
 		for range ticks {
 			now = now.Add(100 * time.Millisecond)
@@ -151,9 +155,11 @@ func TestPersistCommitIsRetriedAfterMessageLoss(t *testing.T) {
 		}
 		return count
 	}
+
 	if got := persists(15); got != 1 {
 		t.Fatalf("the commit was persisted %d times, want once", got)
 	}
+
 	n.ReportMessageLoss(2, now)
 	if got := persists(15); got != 1 {
 		t.Errorf("after the connection broke, the commit was persisted %d times, want once", got)

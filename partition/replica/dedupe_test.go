@@ -63,6 +63,7 @@ func TestDedupeFindsWriteOfPreviousPrimary(t *testing.T) {
 		return op
 	}
 	f.write(1000, now)
+
 	if _, _, err := n.Propose(1, repeated(1), Lookup{}, now, 1000); !errors.Is(err, partition.ErrUnavailable) {
 		t.Fatalf("retried: %v, want ErrUnavailable until the log is read", err)
 	}
@@ -70,6 +71,7 @@ func TestDedupeFindsWriteOfPreviousPrimary(t *testing.T) {
 	if len(jobs) != 1 || jobs[0].Kind != JobLog {
 		t.Fatalf("jobs %+v, want the log to be read", jobs)
 	}
+
 	var records []partition.LogRecord
 	for seq := partition.Seq(151); seq <= 400; seq++ {
 		r := partition.LogRecord{ID: partition.EntryID{Term: 5, Seq: seq}, Kind: partition.EntryPut, Stamp: partition.Stamp(seq)}
@@ -79,6 +81,7 @@ func TestDedupeFindsWriteOfPreviousPrimary(t *testing.T) {
 		records = append(records, r)
 	}
 	n.JobDone(jobs[0], JobResult{Records: records}, now)
+
 	if accepted, out, err := n.Propose(2, repeated(1), Lookup{}, now, 1000); accepted || err != nil || out.Stamp != 300 {
 		t.Errorf("retried: %t, %+v, %v, want the first outcome", accepted, out, err)
 	}
@@ -109,6 +112,7 @@ func TestDedupeMatchesMapModel(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		first := partition.Seq(200 + rng.IntN(1000))
 		d, known := newDedupe(first), map[partition.OpID]partition.LogRecord{}
+
 		record := func(seq partition.Seq) partition.LogRecord {
 			r := partition.LogRecord{ID: partition.EntryID{Term: 3, Seq: seq}, Kind: partition.EntryPut, Stamp: partition.Stamp(seq)}
 			for rng.IntN(10) > 0 && r.Op.Counter == 0 {
@@ -120,6 +124,7 @@ func TestDedupeMatchesMapModel(t *testing.T) {
 			}
 			return r
 		}
+
 		check := func() {
 			t.Helper()
 			for counter := range uint64(4001) {
@@ -131,11 +136,13 @@ func TestDedupeMatchesMapModel(t *testing.T) {
 				}
 			}
 		}
+
 		var older []partition.LogRecord
 		for seq := first - 150; seq <= first; seq++ {
 			older = append(older, record(seq))
 		}
 		d.load(older)
+
 		for seq := first + 1; seq < first+1500; seq++ {
 			r := record(seq)
 			d.add(&r)
@@ -171,6 +178,7 @@ func TestCommitBroadcastReachesAllPeers(t *testing.T) {
 	n, now := newServingPrimary(m), start
 	n.Tick(now)
 	f := filler{T: t, n: n}
+
 	for _, c := range []struct {
 		entries int
 		lost    bool          // a connection broke
@@ -182,6 +190,7 @@ func TestCommitBroadcastReachesAllPeers(t *testing.T) {
 		}
 		now = now.Add(n.cfg.HeartbeatInterval)
 		n.Tick(now)
+
 		to, got := commitsSent(n)
 		if c.want == 0 {
 			if got != nil {

@@ -46,6 +46,7 @@ func TestFollowerIsNotDroppedAfterPrimaryPause(t *testing.T) {
 		"a read":            func(n *Node, now health.Instant) { n.CheckRead(0, 10, nil, now) },
 		"a lost connection": func(n *Node, now health.Instant) { n.ReportMessageLoss(4, now) },
 	}
+
 	for first, input := range inputs {
 		t.Run(first, func(t *testing.T) {
 			m := onePartition(1, 2, 3)
@@ -53,6 +54,7 @@ func TestFollowerIsNotDroppedAfterPrimaryPause(t *testing.T) {
 			now := start
 			n := New(DefaultConfig(1, 1), nil, now)
 			n.SetMap(m, now)
+
 			hear := func() {
 				for _, id := range []partition.NodeID{2, 3} {
 					n.Receive(id, 1, &LeaseGrant{Version: 10, Sent: now, MinVersion: 9}, now)
@@ -61,6 +63,7 @@ func TestFollowerIsNotDroppedAfterPrimaryPause(t *testing.T) {
 			for _, id := range []partition.NodeID{2, 3} {
 				n.Receive(id, 1, &Report{Term: 10}, now)
 			}
+
 			for range 20 {
 				now = now.Add(50 * time.Millisecond)
 				hear()
@@ -69,6 +72,7 @@ func TestFollowerIsNotDroppedAfterPrimaryPause(t *testing.T) {
 			if err := n.CheckRead(0, 10, nil, now); err != nil {
 				t.Fatalf("before the pause: %v", err)
 			}
+
 			now = now.Add(pause)
 			input(n, now)
 			now = now.Add(time.Millisecond)

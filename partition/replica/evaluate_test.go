@@ -39,6 +39,7 @@ func TestEvaluateAdd(t *testing.T) {
 	}
 	limit := func(n int64) *int64 { return &n }
 	none := Lookup{Read: true}
+
 	for _, c := range []struct {
 		name  string
 		seen  Lookup
@@ -67,6 +68,7 @@ func TestEvaluateAdd(t *testing.T) {
 		op := putOp(1)
 		op.Kind, op.Add, op.Condition, op.TTL = partition.OpAdd, c.add, c.when, time.Hour
 		e, out := n.replicas[0].primary.evaluate(op, &c.seen, 1000)
+
 		if c.value == "" {
 			c.want.Existed, c.want.Stamp = c.seen.live(), c.seen.Record.Stamp
 			if out != c.want || e.Kind != 0 {
@@ -74,6 +76,7 @@ func TestEvaluateAdd(t *testing.T) {
 			}
 			continue
 		}
+
 		number, err := partition.ContentOf([]byte(c.value))
 		sum, _ := number.Number()
 		if err != nil || out.Failed || string(e.Value) != c.value || e.Sum != sum || e.Stamp != 1000 {

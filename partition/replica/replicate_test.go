@@ -236,12 +236,14 @@ func TestAppendBatchFitsItsLane(t *testing.T) {
 		value      = defaultLargeEntry - 200 // one that still goes by Small
 		smallBody  = 1 << 20                 // transport's limit for a message there
 	)
+
 	m := onePartition(1, 2)
 	m.Settings.Partitions = partitions
 	m.Table[0].InSync = m.Table[0].Target
 	for len(m.Table) < partitions {
 		m.Table = append(m.Table, m.Table[0])
 	}
+
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
 	for id := range partition.ID(partitions) {
@@ -249,6 +251,7 @@ func TestAppendBatchFitsItsLane(t *testing.T) {
 	}
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9}, start)
 	n.Messages()
+
 	for each := 1; each <= 6; each++ {
 		want := [partitions]int{each, each + 1, each, each + 2}
 		for i, taken := 0, [partitions]int{}; taken != want; i++ {
@@ -258,6 +261,7 @@ func TestAppendBatchFitsItsLane(t *testing.T) {
 				continue
 			}
 			taken[id]++
+
 			op := &partition.Op{
 				ID: partition.OpID{Node: 7, Incarnation: 1, Counter: uint64(1000*each + i)}, Attempt: 1, Term: 10,
 				Kind: partition.OpPut, Key: key, Value: make([]byte, value),
@@ -266,6 +270,7 @@ func TestAppendBatchFitsItsLane(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		for _, out := range n.Messages() {
 			if size := len(slices.Concat(EncodeMessage(out.Message)...)); out.Lane == partition.Small && size+4 > smallBody {
 				t.Errorf("entries in each partition %v: a message of %d bytes, at most %d may go by partition.Small", want, size, smallBody)
@@ -286,6 +291,7 @@ func TestResendSkipsSuspectPeer(t *testing.T) {
 	if accepted, _, err := n.Propose(1, putOp(1), Lookup{}, start, 1000); !accepted {
 		t.Fatal(err)
 	}
+
 	now := start
 	sent := func(d time.Duration) (times int) {
 		for until := now.Add(d); now < until; now = now.Add(50 * time.Millisecond) {
@@ -298,13 +304,16 @@ func TestResendSkipsSuspectPeer(t *testing.T) {
 		}
 		return times
 	}
+
 	if got := sent(time.Second); got < 2 {
 		t.Errorf("sent %d times in the first second, want some more than once", got)
 	}
+
 	sent(time.Second)
 	if got := sent(time.Minute); got != 0 {
 		t.Errorf("sent %d times to a suspect peer, want none", got)
 	}
+
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, MinVersion: 9}, now)
 	if got := sent(time.Second); got == 0 {
 		t.Error("sent nothing to a node that was heard again")

@@ -25,6 +25,7 @@ func playCatchUp(seed uint64) (*world, error) {
 	if err := w.settleWhileWritten(); err != nil {
 		return w, err
 	}
+
 	before := w.raft.latest()
 	clear(w.oracle.snapshots)
 	for range 8 {
@@ -32,6 +33,7 @@ func playCatchUp(seed uint64) (*world, error) {
 		w.clients = append(w.clients, c)
 		c.next()
 	}
+
 	if w.rng.IntN(2) == 0 {
 		w.raft.moveTargets(w)
 	} else {
@@ -44,6 +46,7 @@ func playCatchUp(seed uint64) (*world, error) {
 		n.dead = false
 		n.start()
 	}
+
 	isDisturbed := w.rng.IntN(2) == 0
 	if isDisturbed {
 		if err := w.disturbTransfers(); err != nil {
@@ -53,6 +56,7 @@ func playCatchUp(seed uint64) (*world, error) {
 	if err := w.settleWhileWritten(); err != nil || isDisturbed {
 		return w, err
 	}
+
 	for to, count := range w.oracle.snapshots {
 		if count > 1 || slices.Contains(before.Table[to.partition].InSync, to.node) {
 			return w, fmt.Errorf("node %d has got %d snapshots of partition %d, which was on %v",
@@ -126,6 +130,7 @@ func TestSnapshotResumesAfterHiccup(t *testing.T) {
 			w.chunkTime, w.quiet = 300*time.Millisecond, true
 			row := w.raft.latest().Table[0]
 			receiver := w.node(row.Target[2])
+
 			clear(w.oracle.snapshots)
 			w.damageReplica(receiver, 0)
 			receiver.input(func(health.Instant) { receiver.core.ReportDamage(0) })
@@ -133,6 +138,7 @@ func TestSnapshotResumesAfterHiccup(t *testing.T) {
 				tr := w.node(row.Primary).core.replica(0).primary.progress(receiver.id).transfer
 				return tr != nil && tr.isInProgress()
 			})
+
 			hiccup(w, receiver)
 			w.waitUntil(t, "settled", w.settled)
 			if got := w.oracle.snapshots[snapshotTo{receiver.id, 0}]; got != 1 {

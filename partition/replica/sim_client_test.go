@@ -50,6 +50,7 @@ func (c *simClient) next() {
 		w.after(w.quietUntil-w.now, c.next)
 		return
 	}
+
 	if c.seen == nil {
 		c.seen = map[string]partition.Stamp{}
 	}
@@ -61,6 +62,7 @@ func (c *simClient) next() {
 	if w.restore.done {
 		key = w.oracle.keys[id][0] // otherwise every key soon has a later value, and none is missing
 	}
+
 	call := &simCall{client: c, partition: id, start: w.now, deadline: w.now + 4*time.Second}
 	call.op = partition.Op{Key: []byte(key), Kind: partition.OpPut}
 	switch w.rng.IntN(12) {
@@ -103,6 +105,7 @@ func (c *simClient) next() {
 			call.op.TTL = time.Duration(100+w.rng.IntN(4000)) * time.Millisecond
 		}
 	}
+
 	if call.op.Kind != partition.OpAdd {
 		number := fmt.Appendf(nil, "%d", w.nextOp)
 		if w.rng.IntN(8) == 0 {
@@ -110,6 +113,7 @@ func (c *simClient) next() {
 		}
 		call.op.Value = partition.Content{Bytes: number}.Value()
 	}
+
 	call.newID(c.committed[id])
 	c.call = call
 	call.attempt()
@@ -146,17 +150,20 @@ func (k *simCall) attempt() {
 		k.giveUp()
 		return
 	}
+
 	via := w.nodes[w.rng.IntN(len(w.nodes))]
 	if via.core == nil || via.core.m == nil || via.core.m.Version < k.version {
 		w.after(50*time.Millisecond, k.attempt)
 		return
 	}
+
 	k.version = via.core.m.Version
 	row := via.core.m.Table[k.partition]
 	to := w.node(row.Primary)
 	k.op.Attempt++
 	op := k.op
 	op.Term = row.Term
+
 	responded := false
 	done := func(out partition.Outcome, rec partition.KeyState, err error) {
 		if !responded {
@@ -167,6 +174,7 @@ func (k *simCall) attempt() {
 			k.onResponse(out, rec, err, op.ID)
 		}
 	}
+
 	delay := time.Duration(20+w.rng.IntN(2000)) * time.Microsecond
 	if !w.calm && w.rng.Float64() < w.faulty.slow/2 {
 		delay += time.Duration(w.rng.IntN(2500)) * time.Millisecond
@@ -184,6 +192,7 @@ func (k *simCall) attempt() {
 			}
 		})
 	})
+
 	w.after(time.Duration(300+w.rng.IntN(500))*time.Millisecond, func() {
 		if !responded {
 			responded = true
@@ -198,6 +207,7 @@ func (k *simCall) onResponse(out partition.Outcome, rec partition.KeyState, err 
 	if k.done || id != k.op.ID {
 		return
 	}
+
 	switch {
 	case err == nil:
 		k.done, k.hasResponse, k.outcome = true, true, out
@@ -209,6 +219,7 @@ func (k *simCall) onResponse(out partition.Outcome, rec partition.KeyState, err 
 			k.scheduleNext()
 			return
 		}
+
 		w.observe()
 		if k.read {
 			w.oracle.checkRead(w, k, rec.Found && !rec.Tombstone, rec.Stamp)
@@ -228,6 +239,7 @@ func (k *simCall) onResponse(out partition.Outcome, rec partition.KeyState, err 
 		}
 		k.newID(out.Commit)
 	}
+
 	w.after(time.Duration(5+w.rng.IntN(100))*time.Millisecond, k.attempt)
 }
 
@@ -269,11 +281,13 @@ func (n *simNode) propose(op partition.Op, seen Lookup, done func(partition.Outc
 	n.input(func(now health.Instant) {
 		accepted, out, err = n.core.Propose(t, &op, seen, now, n.wall())
 	})
+
 	id := partition.Of(op.Key, simPartitions)
 	if accepted {
 		n.mayCancel(t, id)
 		return
 	}
+
 	delete(n.waiting, t)
 	if errors.Is(err, ErrExpired) {
 		n.expire(id, op.Key, func(error) {
@@ -289,6 +303,7 @@ func (n *simNode) propose(op partition.Op, seen Lookup, done func(partition.Outc
 		done(out, partition.KeyState{}, err)
 		return
 	}
+
 	if n.unreadable(id) {
 		done(partition.Outcome{}, partition.KeyState{}, partition.ErrUnavailable)
 		return

@@ -123,11 +123,13 @@ func (n *simNode) commit(ws []Write) {
 			delete(n.disk, wr.Partition)
 			continue
 		}
+
 		d := n.disk[wr.Partition]
 		if d == nil {
 			d = &diskReplica{data: map[string]partition.Record{}}
 			n.disk[wr.Partition] = d
 		}
+
 		for _, e := range wr.Entries {
 			if e.ID.Seq != d.last().Seq+1 {
 				n.w.oracle.fail("node %d stores %v of partition %d after %v", n.id, e.ID, wr.Partition, d.last())
@@ -135,6 +137,7 @@ func (n *simNode) commit(ws []Write) {
 			n.w.oracle.recordStored(wr.Partition, d.last(), e)
 			d.append(&e)
 		}
+
 		if ch := wr.Chunk; ch != nil {
 			if ch.Head != nil {
 				d.begin(ch.Head)
@@ -144,6 +147,7 @@ func (n *simNode) commit(ws []Write) {
 			}
 			d.missing = wr.Missing
 		}
+
 		d.commit = max(d.commit, wr.Commit)
 		d.trim(&wr, n.w.maxCompacted)
 		if n.w.txns != nil {
@@ -189,6 +193,7 @@ func (n *simNode) runJob(job Job) {
 			r.Intents = d.intents()
 			break
 		}
+
 		r.Records = slices.Clone(d.log)
 		for _, rec := range d.log {
 			if rec.ID.Seq > job.After.Seq {
@@ -196,6 +201,7 @@ func (n *simNode) runJob(job Job) {
 			}
 		}
 	}
+
 	n.input(func(now health.Instant) { n.core.JobDone(job, r, now) })
 }
 
@@ -214,6 +220,7 @@ func (n *simNode) build(job Job) (*Chunk, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		v = &simView{d: d.clone()}
 		v.read(job, head)
 		n.views[job.Transfer], m.Head = v, head
@@ -222,6 +229,7 @@ func (n *simNode) build(job Job) (*Chunk, error) {
 	if v == nil {
 		return nil, errors.New("no such transfer")
 	}
+
 	m.Index = v.next
 	v.next++
 	size := 1
@@ -232,6 +240,7 @@ func (n *simNode) build(job Job) (*Chunk, error) {
 		size = 0 // the head was large
 	}
 	size = min(size, len(v.values))
+
 	m.Values, v.values = v.values[:size], v.values[size:]
 	if m.Last = len(v.values) == 0; m.Last {
 		delete(n.views, job.Transfer)

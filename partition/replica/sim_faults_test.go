@@ -22,10 +22,12 @@ func (w *world) disturb() {
 	if w.calm {
 		return
 	}
+
 	if w.rng.IntN(4) == 0 {
 		w.pauseClients()
 	}
 	w.after(time.Duration(float64(w.faulty.disturb)*(0.3+w.rng.ExpFloat64())), w.disturb)
+
 	n := w.nodes[w.rng.IntN(len(w.nodes))]
 	switch w.rng.IntN(23) {
 	case 21, 22:

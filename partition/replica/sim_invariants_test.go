@@ -50,6 +50,7 @@ func (w *world) checkRow(id partition.ID, row *partition.Row) {
 	if !slices.Contains(row.InSync, row.Primary) {
 		t.fail("invariant 1: partition %d: primary %d is not in %v", id, row.Primary, row.InSync)
 	}
+
 	last := partition.Seq(len(t.history[id]))
 	for _, n := range row.InSync {
 		d := w.node(n).disk[id]
@@ -62,6 +63,7 @@ func (w *world) checkRow(id partition.ID, row *partition.Row) {
 		if d.damaged {
 			continue
 		}
+
 		if d.missing != nil {
 			t.fail("invariant 9: in-sync node %d has an incomplete replica of partition %d", n, id)
 		}
@@ -86,6 +88,7 @@ func (w *world) checkNode(n *simNode) {
 		if w.txns != nil {
 			w.txns.oracle.checkPrimary(n, r.primary)
 		}
+
 		n.core.now = now
 		if !r.primary.hasLeases() {
 			continue
@@ -97,6 +100,7 @@ func (w *world) checkNode(n *simNode) {
 			t.fail("invariant 4: node %d may read partition %d in term %d, term %d has recovered", n.id, r.id, r.row.Term, t.served[r.id])
 		}
 	}
+
 	for _, g := range w.nodes {
 		p := n.core.peers[g.id]
 		if p == nil || g.core == nil || now >= p.leaseUntil || p.leaseVersion == 0 {
@@ -157,6 +161,7 @@ func (w *world) checkEnd() error {
 		if !row.Settled() {
 			return fmt.Errorf("invariant 15: partition %d is not settled: %+v", id, *row)
 		}
+
 		facts := w.oracle.history[id]
 		var last partition.EntryID
 		if w.restore.done {
@@ -165,12 +170,14 @@ func (w *world) checkEnd() error {
 			last = facts[len(facts)-1].entry.ID
 		}
 		want, _ := w.oracle.replay(partition.ID(id), last)
+
 		for _, nid := range row.InSync {
 			n := w.node(nid)
 			d := n.disk[partition.ID(id)]
 			if d == nil && len(facts) == 0 {
 				continue
 			}
+
 			if d.last().Compare(last) < 0 || d.missing != nil {
 				return fmt.Errorf("invariant 15: node %d, partition %d ends at %v missing %v, W at %v", nid, id, d.last(), d.missing, last)
 			}
@@ -185,6 +192,7 @@ func (w *world) checkEnd() error {
 					return err
 				}
 			}
+
 			if r := n.core.replica(partition.ID(id)); r.primary != nil && r.log.Commit != r.log.Last.Seq {
 				return fmt.Errorf("invariant 15: node %d, partition %d: nobody writes any more, and %d of %d is committed", nid, id, r.log.Commit, r.log.Last.Seq)
 			}

@@ -38,10 +38,12 @@ func newMinority(seed uint64) *minority {
 			first.Peers[i].Zone = simZones[i%len(simZones)]
 		}
 	}
+
 	replicas := simReplicas
 	if m.wholeLinks = m.rng.IntN(4) == 0; m.wholeLinks {
 		replicas = 2
 	}
+
 	for i := range first.Table {
 		row := &first.Table[i]
 		row.Target = nil
@@ -52,10 +54,12 @@ func newMinority(seed uint64) *minority {
 			}
 		}
 		row.Primary, row.InSync, row.MinInSync = row.Target[0], slices.Sorted(slices.Values(row.Target)), replicas-1
+
 		client := &simClient{w: m.world, id: len(m.clients), only: []partition.ID{partition.ID(i)}}
 		m.clients = append(m.clients, client)
 		m.after(0, client.next)
 	}
+
 	victim := first.Table[0].Target[m.rng.IntN(replicas)]
 	for _, n := range m.nodes {
 		if m.sameDomain(n.id, victim) {
@@ -78,6 +82,7 @@ func (m *minority) disturb() {
 	if m.over {
 		return
 	}
+
 	d := time.Duration(800+m.rng.IntN(1400)) * time.Millisecond // around the timeouts
 	if m.rng.IntN(4) == 0 {
 		d = time.Duration(m.rng.IntN(12000)) * time.Millisecond
@@ -86,6 +91,7 @@ func (m *minority) disturb() {
 	if m.rng.IntN(4) == 0 && m.now > m.raft.haltedUntil+5*time.Second { // it had the Raft leader
 		m.raft.haltedUntil = m.now + time.Duration(800+m.rng.IntN(800))*time.Millisecond
 	}
+
 	kind, holds := m.rng.IntN(8), m.rng.IntN(2) == 0
 	cutsRaft := m.wholeLinks || m.rng.IntN(2) == 0
 	for _, n := range m.inside {
@@ -99,6 +105,7 @@ func (m *minority) disturb() {
 		case cutsRaft:
 			n.raftCutUntil = max(n.raftCutUntil, m.now+d)
 		}
+
 		for _, other := range m.outside {
 			for i, link := range [][2]partition.NodeID{{n.id, other.id}, {other.id, n.id}} {
 				switch {
@@ -136,6 +143,7 @@ func (m *minority) play() (longest time.Duration, err error) {
 	if err := m.runUntil(maxMapDelay); err != nil {
 		return 0, err
 	}
+
 	m.after(time.Second, m.disturb)
 	death := m.now + time.Duration(m.rng.Int64N(int64(minorityFaults))) + 2*time.Second
 	m.after(death-m.now, func() {
@@ -145,11 +153,13 @@ func (m *minority) play() (longest time.Duration, err error) {
 			n.crash()
 		}
 	})
+
 	// It ends when each partition has been served well after the death.
 	for oldest := m.now; oldest < death+2*time.Second; {
 		if err := m.runUntil(m.now + 100*time.Millisecond); err != nil {
 			return longest, err
 		}
+
 		oldest = m.now
 		for id, row := range m.raft.latest().Table {
 			if !slices.ContainsFunc(m.outside, func(n *simNode) bool { return slices.Contains(row.InSync, n.id) }) {

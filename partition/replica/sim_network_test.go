@@ -79,6 +79,7 @@ func (w *world) deliver(from *simNode, out Outbound) {
 		w.jams(from, simConn{from.id, out.To, out.Lane}, len(wire)) {
 		return
 	}
+
 	delay := time.Duration(50+w.rng.IntN(3000))*time.Microsecond + from.distance + to.distance
 	if !w.calm && w.rng.Float64() < w.faulty.slow {
 		delay += time.Duration(w.rng.IntN(2000)) * time.Millisecond
@@ -91,6 +92,7 @@ func (w *world) deliver(from *simNode, out Outbound) {
 		}
 		w.lastArrival[line], delay = arrives, arrives-w.now
 	}
+
 	deliver := func() {
 		if to.life != life || w.broken != before {
 			return // a connection ends with the process, or by itself
@@ -100,6 +102,7 @@ func (w *world) deliver(from *simNode, out Outbound) {
 			w.oracle.fail("message %T did not survive the wire: %v", out.Message, err)
 			return
 		}
+
 		if w.oldRelease[from.id] || w.oldRelease[to.id] {
 			switch m := m.(type) {
 			case *Heartbeat:
@@ -108,10 +111,12 @@ func (w *world) deliver(from *simNode, out Outbound) {
 				m.Slow, m.BadPath, m.DiskLatency = false, false, 0
 			}
 		}
+
 		to.whenAwake(func() {
 			to.input(func(now health.Instant) { to.core.Receive(from.id, inc, m, now) })
 		})
 	}
+
 	w.after(delay, deliver)
 	if _, ok := out.Message.(*AckBatch); ok && !w.calm && w.rng.Float64() < w.faulty.late {
 		late := delay + time.Duration(w.rng.IntN(8000))*time.Millisecond

@@ -276,12 +276,14 @@ func (n *simNode) handleReady() {
 	if r.Messages {
 		n.send()
 	}
+
 	if !n.core.up && len(r.Control)+len(r.Completions)+len(r.Changes) > 0 {
 		w.oracle.fail("invariant 10: node %d acted before it was up: %+v", n.id, r)
 	}
 	if w.txns != nil {
 		w.txns.oracle.checkWatched(r.Committed)
 	}
+
 	for _, out := range r.Control {
 		w.transmit(n, out)
 	}
@@ -291,6 +293,7 @@ func (n *simNode) handleReady() {
 			f(a)
 		}
 	}
+
 	for _, job := range r.Jobs {
 		wait := time.Duration(w.rng.IntN(3000)) * time.Microsecond
 		if job.Kind == JobNextChunk && !job.Urgent {
@@ -302,6 +305,7 @@ func (n *simNode) handleReady() {
 			}
 		})
 	}
+
 	if len(r.Changes) > 0 {
 		n.proposeChanges(life, r.Changes, false)
 	}
@@ -333,6 +337,7 @@ func (n *simNode) store() {
 	if n.storing || !n.hasWrites {
 		return
 	}
+
 	w, life := n.w, n.life
 	n.storing = true
 	w.after(time.Duration(w.rng.IntN(200))*time.Microsecond, func() {
@@ -342,12 +347,14 @@ func (n *simNode) store() {
 		n.whenAwake(func() {
 			writes := n.core.Writes(n.clock())
 			n.hasWrites = false
+
 			took := time.Duration(100+w.rng.IntN(3000)) * time.Microsecond
 			if !w.calm && w.rng.Float64() < w.faulty.stall {
 				took = time.Duration(w.rng.IntN(2000)) * time.Millisecond
 			}
 			took += n.lag + max(n.hungUntil-w.now, 0)
 			durable := time.Duration(w.rng.Float64() * float64(took))
+
 			// The batch is durable some time before the process learns of it. A crash may come before or after that.
 			w.after(durable, func() {
 				if n.life == life || n.life == life+1 && w.rng.IntN(2) == 0 {
@@ -422,12 +429,14 @@ func (n *simNode) pollMaps() {
 	if n.polling || n.core == nil {
 		return
 	}
+
 	n.polling = true
 	life := n.life
 	delay := time.Duration(1+w.rng.IntN(20)) * time.Millisecond
 	if !w.calm && w.rng.IntN(10) == 0 {
 		delay = time.Duration(w.rng.IntN(int(maxMapDelay.Milliseconds()))) * time.Millisecond
 	}
+
 	w.after(delay, func() {
 		if n.life != life {
 			return

@@ -194,6 +194,7 @@ func (w *world) recordCommit(n *simNode, r *localReplica, seq partition.Seq) {
 			t.fail("invariant 3: node %d committed %v of partition %d, which node %d has not stored", n.id, at, r.id, id)
 		}
 	}
+
 	if op := l.entry.Op; op != (partition.OpID{}) {
 		if before, twice := t.ops[op]; twice {
 			t.fail("invariant 11: operation %v is in W twice, as %v and %v", op, before, at)
@@ -209,9 +210,11 @@ func (w *world) recordCommit(n *simNode, r *localReplica, seq partition.Seq) {
 			t.checkKeptExpiry(r.id, &l.entry)
 		}
 	}
+
 	if e := &l.entry; !e.Import && e.Stamp <= t.closed[r.id].stamp {
 		t.fail("closed timestamp: entry %v of partition %d has timestamp %d, after a primary had closed %+v", at, r.id, e.Stamp, t.closed[r.id])
 	}
+
 	t.history[r.id] = append(t.history[r.id], committedEntry{l, w.now})
 	t.commits++
 	if w.txns != nil {
@@ -233,6 +236,7 @@ func (t *oracle) checkKeptExpiry(id partition.ID, e *partition.Entry) {
 		}
 		return n
 	}
+
 	var before partition.KeyState
 	if f, ok := t.lastCommitted(id, e.Key); ok {
 		before = f.entry.State()
@@ -246,6 +250,7 @@ func (t *oracle) checkKeptExpiry(id partition.ID, e *partition.Entry) {
 			}
 		}
 	}
+
 	by, isAdd := t.addends[e.Op]
 	if !isAdd {
 		return
@@ -339,6 +344,7 @@ func (t *oracle) checkWrite(w *world, k *simCall, out partition.Outcome) {
 		if !ok {
 			continue
 		}
+
 		f := t.history[k.partition][at.Seq-1]
 		t.lastWrite[k.partition] = w.now
 		if f.at < k.start || f.entry.Kind == partition.EntryPut && out.Stamp != f.entry.Stamp || out.Failed || out.Sum != f.entry.Sum {
@@ -346,6 +352,7 @@ func (t *oracle) checkWrite(w *world, k *simCall, out partition.Outcome) {
 		}
 		return
 	}
+
 	switch k.op.Kind {
 	case partition.OpImport, partition.OpImportDelete:
 		return // an older one changes nothing, and one with the same timestamp is the record already
@@ -356,6 +363,7 @@ func (t *oracle) checkWrite(w *world, k *simCall, out partition.Outcome) {
 		t.fail("operation %v of kind %d got %+v but is not in W", k.op.ID, k.op.Kind, out)
 		return
 	}
+
 	t.checkRead(w, k, out.Existed, out.Stamp)
 	if k.op.Kind == partition.OpAdd {
 		t.checkFailedAdd(k, out)

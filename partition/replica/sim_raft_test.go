@@ -30,10 +30,12 @@ func newSimRaft(rng *rand.Rand, ids []partition.NodeID) *simRaft {
 	default:
 		m.Level = partition.NewestLevel
 	}
+
 	zones := [][]string{{""}, simZones}[rng.IntN(2)]
 	for i, id := range ids {
 		m.Peers = append(m.Peers, partition.Peer{ID: id, UpAt: 1, Level: partition.NewestLevel, Zone: zones[i%len(zones)]})
 	}
+
 	for range simPartitions {
 		set := slices.Clone(ids)
 		rng.Shuffle(len(set), func(i, j int) { set[i], set[j] = set[j], set[i] })
@@ -84,6 +86,7 @@ func (a *simRaft) change(id partition.NodeID, inc partition.Incarnation, changes
 	if p, _ := m.Peer(id); p.Incarnation != inc {
 		return
 	}
+
 	changed := false
 	for _, ch := range changes {
 		row := &m.Table[ch.Partition]
@@ -98,6 +101,7 @@ func (a *simRaft) change(id partition.NodeID, inc partition.Incarnation, changes
 		} else if ch.Primary != id && !slices.Contains(ch.InSync, id) {
 			continue
 		}
+
 		if ch.Primary != row.Primary || ch.NewTerm {
 			row.Term = partition.Term(m.Version)
 		}
@@ -110,6 +114,7 @@ func (a *simRaft) change(id partition.NodeID, inc partition.Incarnation, changes
 		changed = true
 		a.w.logf("version %d: node %d changes partition %d to primary %d of %v", m.Version, id, ch.Partition, ch.Primary, ch.InSync)
 	}
+
 	if changed {
 		a.maps = append(a.maps, m)
 	}

@@ -95,6 +95,7 @@ func (n *simNode) rescue(job Job) {
 	keys = slices.DeleteFunc(keys, txn.IsHidden)
 	slices.Sort(keys)
 	n.w.logf("node %d writes %d keys of partition %d again, after %v", n.id, len(keys), job.Partition, job.After)
+
 	life, committed := n.life, partition.Seq(0)
 	var next func()
 	next = func() {
@@ -105,6 +106,7 @@ func (n *simNode) rescue(job Job) {
 			n.input(func(now health.Instant) { n.core.JobDone(job, JobResult{}, now) })
 			return
 		}
+
 		rec, row := d.data[keys[0]], n.w.raft.latest().Table[job.Partition]
 		n.w.nextOp++
 		op := partition.Op{
@@ -115,6 +117,7 @@ func (n *simNode) rescue(job Job) {
 		if rec.Tombstone {
 			op.Kind = partition.OpImportDelete
 		}
+
 		responded := false
 		respond := func(out partition.Outcome, _ partition.KeyState, err error) {
 			if responded {
@@ -128,10 +131,12 @@ func (n *simNode) rescue(job Job) {
 			}
 			n.w.after(time.Duration(n.w.rng.IntN(10))*time.Millisecond, next)
 		}
+
 		if to := n.w.node(row.Primary); to.core != nil {
 			to.whenAwake(func() { to.propose(op, Lookup{}, respond) })
 		}
 		n.w.after(500*time.Millisecond, func() { respond(partition.Outcome{}, partition.KeyState{}, partition.ErrUnknown) })
 	}
+
 	next()
 }

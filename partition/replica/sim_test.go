@@ -67,6 +67,7 @@ func playHistories(t *testing.T, every int64, play func(seed uint64) (*world, er
 	histories := int64(cmp.Or(*simHistories, soak.Size(200, 1000)))
 	histories = max(histories/every, 1)
 	t.Logf("%d histories from seed %d", histories, first)
+
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {
@@ -75,6 +76,7 @@ func playHistories(t *testing.T, every int64, play func(seed uint64) (*world, er
 				if i > 0 && i%10000 == 0 {
 					t.Logf("%d histories started", i)
 				}
+
 				w, err := play(first + uint64(i))
 				if err == nil {
 					continue
@@ -89,6 +91,7 @@ func playHistories(t *testing.T, every int64, play func(seed uint64) (*world, er
 			}
 		})
 	}
+
 	wg.Wait()
 	return histories
 }
@@ -107,6 +110,7 @@ func TestEveryHistoryKeepsTheInvariants(t *testing.T) {
 			txns.add(&w.txns.counts)
 			mu.Unlock()
 		}
+
 		reads.Add(int64(w.oracle.reads))
 		writes.Add(int64(w.oracle.writes))
 		commits.Add(int64(w.oracle.commits))
@@ -118,9 +122,11 @@ func TestEveryHistoryKeepsTheInvariants(t *testing.T) {
 		expired.Add(int64(w.oracle.expired))
 		return w, err
 	})
+
 	t.Logf("%d reads, %d writes acknowledged, %d entries committed (%d of adds, %d adds failed), %d transfers (%d from compacted logs), %d replicas found damaged, %d values expired",
 		reads.Load(), writes.Load(), commits.Load(), adds.Load(), refused.Load(), transfers.Load(), skipping.Load(), damaged.Load(), expired.Load())
 	t.Log(&txns)
+
 	isZero := func(n *int) bool { return *n == 0 }
 	if histories >= 100 && (slices.ContainsFunc(txns.all(), isZero) || writes.Load() == 0 || adds.Load() == 0 || refused.Load() == 0 || reads.Load() == 0 || skipping.Load() == 0 || damaged.Load() == 0 || expired.Load() == 0) {
 		t.Error("the histories did too little to show anything")

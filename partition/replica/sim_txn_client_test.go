@@ -160,6 +160,7 @@ func (x *simTxns) onResponse(send *simSend, resp *txn.Response, err error) {
 	if err == nil && r.response == nil {
 		r.response = resp
 	}
+
 	switch {
 	case r.then == nil:
 	case r.response == nil && slices.ContainsFunc(r.sends, func(s *simSend) bool { return !s.isOver }):
@@ -174,6 +175,7 @@ func (x *simTxns) onResponse(send *simSend, resp *txn.Response, err error) {
 		r.then, r.end, r.wasAnswered = nil, w.now, r.response != nil
 		then(r)
 	}
+
 	if err != nil && !errors.Is(err, txn.ErrIdempotencyKeyReused) {
 		x.lastErr = err
 	}

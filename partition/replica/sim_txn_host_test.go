@@ -23,6 +23,7 @@ func (n *simNode) step(s *txn.Step, lookupsLeft int, respond func(*txn.Reply, er
 		respond(nil, partition.ErrUnavailable)
 		return
 	}
+
 	var lookups StepLookups
 	op := &s.Line.Op
 	if s.Kind == txn.Decide || s.Kind == txn.Abort {
@@ -33,6 +34,7 @@ func (n *simNode) step(s *txn.Step, lookupsLeft int, respond func(*txn.Reply, er
 			lookups.Key.Record.Value = nil
 		}
 	}
+
 	n.after(time.Duration(n.w.rng.IntN(1000))*time.Microsecond, func() {
 		t := n.await(func(resp Completion) { respond(resp.Reply, unlessRetry(resp.Err)) })
 		var err error
@@ -41,6 +43,7 @@ func (n *simNode) step(s *txn.Step, lookupsLeft int, respond func(*txn.Reply, er
 			n.mayCancel(t, s.Partition)
 			return
 		}
+
 		delete(n.waiting, t)
 		switch {
 		case errors.Is(err, ErrNeedRecord):

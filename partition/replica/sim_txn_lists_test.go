@@ -27,6 +27,7 @@ func (l *lists) next(c *simClient, done func()) {
 		})
 		return
 	}
+
 	written := keys[:1+l.w.rng.IntN(2)]
 	l.transact(gets(written), false, func(read *simRequest) {
 		l.record(read, lincheck.ReadAll(written...))
@@ -34,6 +35,7 @@ func (l *lists) next(c *simClient, done func()) {
 			done()
 			return
 		}
+
 		l.elements++
 		lines := gets(keys)
 		update := lincheck.ReadAll(keys...)
@@ -43,6 +45,7 @@ func (l *lists) next(c *simClient, done func()) {
 			lines[i] = put(lines[i].Op.Key, longer, ifUnchanged(res.Stamp))
 			update.Ops[i] = lincheck.Op{Kind: lincheck.Write, Key: keys[i], Value: longer, If: &lincheck.Value{Text: old}}
 		}
+
 		l.transact(lines, l.sometimes(), func(r *simRequest) {
 			l.record(r, update)
 			done()

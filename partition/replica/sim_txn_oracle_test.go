@@ -72,6 +72,7 @@ func (o *txnOracle) recordCommit(history []committedEntry) {
 	if len(history) > 1 && startsPair(&history[len(history)-2].entry) {
 		write = &history[len(history)-2].entry
 	}
+
 	switch key, isIntent := txn.LockedKey(e.Key); {
 	case !txn.IsHidden(e.Key) && write != nil:
 		o.fail("T8: no hidden entry follows %v", write.ID)
@@ -153,15 +154,18 @@ func (o *txnOracle) recordReceipt(e, anchorWrite *partition.Entry) {
 		}
 		return
 	}
+
 	if send.hadNoEffect {
 		o.fail("T4: %v commits %v after its client has learned that it had no effect", receipt.Attempt, r)
 	}
 	if o.passed[receipt.Attempt] {
 		o.fail("T3: %v commits %v after a read has passed its intent", receipt.Attempt, r)
 	}
+
 	o.w.txns.counts.committed++
 	o.committed[receipt.Attempt] = true
 	r.committedBy, r.committedAt, r.results = receipt.Attempt, o.w.now, nil
+
 	for i := range r.Lines {
 		line, write := &r.Lines[i], anchorWrite
 		if in := o.intents[string(line.Op.Key)]; bytes.Equal(line.Op.Key, r.anchor()) {
@@ -177,6 +181,7 @@ func (o *txnOracle) recordReceipt(e, anchorWrite *partition.Entry) {
 		r.results = append(r.results, o.execute(r, line, write))
 		o.recordVersion(line.Op.Key, write)
 	}
+
 	if anchorWrite != nil {
 		o.recordWrite(r, anchorWrite)
 	}
@@ -200,6 +205,7 @@ func (o *txnOracle) execute(r *simRequest, line *txn.Line, write *partition.Entr
 	if res.Existed = before.Kind == partition.EntryPut; !res.Existed {
 		before = partition.Entry{}
 	}
+
 	isRight := op.Condition.Holds(res.Existed, before.Stamp)
 	switch op.Kind {
 	case 0:
@@ -216,6 +222,7 @@ func (o *txnOracle) execute(r *simRequest, line *txn.Line, write *partition.Entr
 		res.Existed = res.Existed && op.NeedsRecord()
 		isRight = isRight && bytes.Equal(write.Value, op.Value)
 	}
+
 	if op.Kind == partition.OpPut || op.Kind == partition.OpAdd {
 		res.Stamp, res.Expires = write.Stamp, write.Expires
 		hasRightExpiry := (write.Expires != 0) == (op.TTL != 0)
@@ -224,6 +231,7 @@ func (o *txnOracle) execute(r *simRequest, line *txn.Line, write *partition.Entr
 		}
 		isRight = isRight && write.Kind == partition.EntryPut && write.Stamp > before.Stamp && hasRightExpiry
 	}
+
 	if !isRight {
 		o.fail("not serializable: %v commits with the write %+v of %s, which has %+v", r, write, op.Key, before)
 	}

@@ -97,11 +97,13 @@ func (g *registers) check([]string) error {
 	add := func(start, end time.Duration, accesses ...access) {
 		history = append(history, porcupine.Operation{Call: int64(start), Return: int64(end), Input: accesses})
 	}
+
 	for _, r := range g.requests {
 		results, end := r.results, r.committedAt
 		if r.wasAnswered {
 			results, end = r.response.Results, r.end
 		}
+
 		var all []access
 		for i, res := range results {
 			if a := g.accessOf(&r.Lines[i].Op, res.Outcome); res.Failed {
@@ -114,6 +116,7 @@ func (g *registers) check([]string) error {
 			add(r.start, end, all...)
 		}
 	}
+
 	for _, k := range g.singles {
 		switch at, isWritten := g.w.oracle.ops[k.op.ID]; {
 		case k.hasResponse:
@@ -123,6 +126,7 @@ func (g *registers) check([]string) error {
 			add(k.start, e.at, g.accessOf(&k.op, outcomeOf(&e.entry.LogRecord, 0)))
 		}
 	}
+
 	if !porcupine.CheckOperations(registerModel, history) {
 		return fmt.Errorf("registers: the %d operations are not linearizable", len(history))
 	}

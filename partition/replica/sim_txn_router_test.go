@@ -156,6 +156,7 @@ func (s *simSession) Send(steps ...*txn.Step) {
 		if step.Kind == txn.Abort && s.send == nil {
 			w.txns.oracle.attempts[step.Attempt.ID].request.wasSettled = true
 		}
+
 		s.crashPoint()
 		row := &s.n.core.m.Table[step.Partition]
 		step.Term, step.Reply, step.Err = row.Term, txn.Reply{}, nil
@@ -177,6 +178,7 @@ func (s *simSession) Send(steps ...*txn.Step) {
 			})
 		s.crashPoint()
 	}
+
 	if len(steps) > 0 {
 		s.suspend()
 	}

@@ -94,6 +94,7 @@ func (b *bank) next(_ *simClient, done func()) {
 	end := func(*simRequest) { done() }
 	accounts, amount := b.someKeys(2), 1+b.w.rng.Int64N(overdraft/2)
 	paid := amount * int64(len(accounts)-1) // by the first to all others
+
 	switch b.w.rng.IntN(4) {
 	case 0:
 		b.transact(gets(b.someKeys(txnKeys)), b.sometimes(), func(r *simRequest) {
@@ -106,6 +107,7 @@ func (b *bank) next(_ *simClient, done func()) {
 				done()
 				return
 			}
+
 			from, to := r.response.Results[0], r.response.Results[1]
 			b.transact([]txn.Line{
 				put([]byte(accounts[0]), numberOf(from.Value)-amount, ifUnchanged(from.Stamp)),
@@ -211,6 +213,7 @@ func (s sharedKeys) next(c *simClient, done func()) {
 				lines[i] = s.anyWrite(c, key)
 			}
 		}
+
 		s.transact(lines, s.sometimes(), func(r *simRequest) {
 			for i := 0; r.succeeded() && i < len(keys); i++ {
 				c.seen[keys[i]] = r.response.Results[i].Stamp

@@ -75,6 +75,7 @@ func newWorld(seed uint64) *world {
 		held:   map[[2]partition.NodeID]time.Duration{},
 		jammed: map[simConn]time.Duration{}, lastArrival: map[simConn]time.Duration{}, oracle: newOracle(),
 	}
+
 	w.chunkTime = []time.Duration{0, 0, 0, 30 * time.Millisecond, 200 * time.Millisecond}[seed%5]
 	w.maxCompacted = []int{20, 200, math.MaxInt}[seed/5%3]
 	w.windowBytes = []int{600, 600, 30}[seed/15%3]
@@ -86,6 +87,7 @@ func newWorld(seed uint64) *world {
 		}
 	}
 	w.faulty.disturb = time.Duration(100+rng.IntN(1500)) * time.Millisecond
+
 	count := 3 + rng.IntN(3)
 	ids := make([]partition.NodeID, count)
 	for i := range ids {
@@ -93,6 +95,7 @@ func newWorld(seed uint64) *world {
 	}
 	w.raft = newSimRaft(rng, ids)
 	w.raft.w = w
+
 	for _, id := range ids {
 		n := &simNode{w: w, id: id, disk: map[partition.ID]*diskReplica{}}
 		n.offset = time.Duration(rng.IntN(3600)) * time.Second
@@ -102,6 +105,7 @@ func newWorld(seed uint64) *world {
 	if rng.IntN(5) == 0 {
 		w.restore.plan(w)
 	}
+
 	for _, n := range w.nodes {
 		n.start()
 	}
@@ -136,6 +140,7 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 	if err := w.runUntil(faultTime); err != nil {
 		return err
 	}
+
 	w.calm = true
 	clear(w.cuts)
 	clear(w.blackholed)
@@ -152,6 +157,7 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 		n.pausedUntil = 0
 		n.startClock()
 	}
+
 	// A cluster at rest shows nothing new, and would take most of the time of a history. So it may end early, unless
 	// the map changes once more, as it does for a node that is found slow.
 	end := faultTime + calmTime + maxSerialChunks*w.chunkTime
@@ -163,10 +169,12 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 		if w.now < faultTime+maxSickTime && slices.ContainsFunc(w.nodes, (*simNode).isUnfit) {
 			end += time.Second
 		}
+
 		isWritten := slices.Min(w.oracle.lastWrite[:]) > before
 		if w.now < max(w.lastLate, faultTime+simQuiet) || !isWritten || !w.settled() || w.raft.latest().Version != version {
 			continue
 		}
+
 		if err := w.runQuiet(); err != nil {
 			return err
 		}
@@ -174,6 +182,7 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 		if w.raft.latest().Version == version && !slices.ContainsFunc(w.nodes, proposes) {
 			return w.checkEnd()
 		}
+
 		w.quiet = false
 		for _, c := range w.clients {
 			if c.call == nil || c.call.done {
@@ -181,6 +190,7 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 			}
 		}
 	}
+
 	if err := w.runUntil(end - simQuiet); err != nil {
 		return err
 	}
@@ -189,6 +199,7 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 			return err
 		}
 	}
+
 	if err := w.runQuiet(); err != nil {
 		return err
 	}

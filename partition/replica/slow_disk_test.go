@@ -154,9 +154,11 @@ func TestLeaveBesideSlowNodeKeepsTwoReplicas(t *testing.T) {
 			continue
 		}
 		checked++
+
 		slow, leaver := w.node(w.raft.latest().Table[0].Target[1]), w.node(w.raft.latest().Table[0].Target[2])
 		slow.lag = 700 * time.Millisecond
 		w.waitUntil(t, "excluded", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
+
 		m := w.raft.next()
 		for i := range m.Peers {
 			if m.Peers[i].ID == leaver.id {
@@ -167,6 +169,7 @@ func TestLeaveBesideSlowNodeKeepsTwoReplicas(t *testing.T) {
 			m.Table[i].Target, m.Table[i].MinInSync = without(m.Table[i].Target, leaver.id), 1
 		}
 		w.raft.maps = append(w.raft.maps, m)
+
 		alone := 0
 		for range 3000 {
 			if err := w.runUntil(w.now + 10*time.Millisecond); err != nil {
@@ -176,12 +179,14 @@ func TestLeaveBesideSlowNodeKeepsTwoReplicas(t *testing.T) {
 				alone++
 			}
 		}
+
 		row := w.raft.latest().Table[0]
 		t.Logf("seed %d: one replica for %d ms; at the end in sync %v, leaver %v", w.seed, alone*10, row.InSync, slices.Contains(row.InSync, leaver.id))
 		if alone > 0 {
 			t.Errorf("seed %d: only one replica was in sync for %d ms", w.seed, alone*10)
 		}
 	}
+
 	if checked == 0 {
 		t.Error("no seed has made a cluster of three")
 	}

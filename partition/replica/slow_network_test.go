@@ -26,11 +26,13 @@ func TestSlowNetworkIsNotReportedForLargeValue(t *testing.T) {
 			w.runFor(t, 10*time.Second)
 			m := w.raft.latest()
 			version := m.Version
+
 			c := &simClient{w: w, id: 9, seen: map[string]partition.Stamp{}}
 			call := &simCall{client: c, partition: 0, start: w.now, deadline: w.now + time.Minute}
 			call.op = partition.Op{Key: []byte(w.oracle.keys[0][0]), Kind: partition.OpPut, Value: make([]byte, 200<<10)}
 			call.newID(0)
 			call.attempt()
+
 			begin := w.now
 			for w.now < begin+2*time.Minute {
 				w.runFor(t, 500*time.Millisecond)
@@ -47,6 +49,7 @@ func TestSlowNetworkIsNotReportedForLargeValue(t *testing.T) {
 					break
 				}
 			}
+
 			if !call.done {
 				t.Errorf("the write is not done after %v", w.now-begin)
 			}
@@ -87,6 +90,7 @@ func TestLargeValueMovesOverSlowLink(t *testing.T) {
 		if len(w.nodes) < 4 {
 			continue
 		}
+
 		w.quiet = true
 		w.runFor(t, 5*time.Second)
 		c := &simClient{w: w, id: 9, seen: map[string]partition.Stamp{}}
@@ -95,11 +99,13 @@ func TestLargeValueMovesOverSlowLink(t *testing.T) {
 		call.newID(0)
 		call.attempt()
 		w.runFor(t, 5*time.Second)
+
 		w.rate = 15 << 10
 		for _, n := range w.nodes {
 			n.core.cfg.MinNetworkRate = w.rate / 2
 		}
 		w.runFor(t, 5*time.Second)
+
 		w.raft.moveTargets(w)
 		begin, version, slow := w.now, w.raft.latest().Version, 0
 		for w.now < begin+2*time.Minute && !w.settled() {
@@ -110,12 +116,14 @@ func TestLargeValueMovesOverSlowLink(t *testing.T) {
 				}
 			}
 		}
+
 		t.Logf("seed %d: done %v, settled %v after %v, map %d to %d, slow for %d", w.seed, call.done, w.settled(), w.now-begin, version, w.raft.latest().Version, slow)
 		if !w.settled() {
 			t.Error("not settled")
 		}
 		longest = max(longest, w.now-begin)
 	}
+
 	if longest < 10*time.Second {
 		t.Errorf("no seed has moved the large value: the longest move took %v", longest)
 	}
@@ -157,6 +165,7 @@ func TestDownNodeLosesItsPrimaries(t *testing.T) {
 					t.Errorf("seed %d: node %d is down, and has dropped the others: %+v", w.seed, down, row)
 				}
 			}
+
 			w.runFor(t, 20*time.Second)
 			if leads, _ := rolesOf(w, down); leads > 0 {
 				t.Errorf("seed %d: node %d is down, and leads %d partitions", w.seed, down, leads)
@@ -165,6 +174,7 @@ func TestDownNodeLosesItsPrimaries(t *testing.T) {
 			if got := another.DegradedNodes()[down]; got != health.SlowNetwork {
 				t.Errorf("seed %d: node %d is down, but its heartbeats arrive: status has %q", w.seed, down, got)
 			}
+
 			w.node(down).hearsNoMaps = false
 			w.raft.setState(down, partition.Active)
 			w.waitUntil(t, "settled again", w.settled)
@@ -238,6 +248,7 @@ func TestBlackholedNodeDoesNotBlockWrites(t *testing.T) {
 			w.blackholed[[2]partition.NodeID{other, bad}], w.blackholed[[2]partition.NodeID{bad, other}] = true, true
 		},
 	}
+
 	for name, blackhole := range paths {
 		t.Run(name, func(t *testing.T) {
 			for seed := range soak.Size[uint64](3, 10) {
@@ -248,16 +259,19 @@ func TestBlackholedNodeDoesNotBlockWrites(t *testing.T) {
 						blackhole(w, bad, n.id)
 					}
 				}
+
 				w.runFor(t, 20*time.Second)
 				if leads, inSync := rolesOf(w, bad); leads+inSync > 0 {
 					t.Errorf("seed %d: after 20 s the node still leads %d partitions and is in %d in-sync sets", w.seed, leads, inSync)
 				}
+
 				version, failed, written := w.raft.latest().Version, w.timedOut, w.oracle.writes
 				w.runFor(t, time.Minute)
 				if now := w.raft.latest().Version; now != version || w.timedOut > failed+3 || w.oracle.writes < written+100 {
 					t.Errorf("seed %d: in a minute %d operations failed, %d writes were acknowledged, and the map went from version %d to %d",
 						w.seed, w.timedOut-failed, w.oracle.writes-written, version, now)
 				}
+
 				clear(w.blackholed)
 				w.waitUntil(t, "settled again", w.settled)
 			}

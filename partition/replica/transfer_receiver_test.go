@@ -13,6 +13,7 @@ func TestStaleAckNeverFollowsChunkAck(t *testing.T) {
 		return partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: seq}, Kind: partition.EntryPut, Key: []byte("k")}}
 	}
 	first := entry(1)
+
 	for _, storedBefore := range []bool{false, true} {
 		n := New(DefaultConfig(2, 1), nil, start)
 		n.SetMap(onePartition(1, 2), start)
@@ -21,6 +22,7 @@ func TestStaleAckNeverFollowsChunkAck(t *testing.T) {
 		if storedBefore { // its Ack waits for the loop that sends
 			n.Stored(old, start)
 		}
+
 		n.ReportDamage(0)
 		head := &partition.TransferHead{Reset: true, Records: []partition.LogRecord{first.LogRecord}, Position: partition.Position{Last: first.ID}}
 		n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Last: true, Head: head}, start)
@@ -31,6 +33,7 @@ func TestStaleAckNeverFollowsChunkAck(t *testing.T) {
 			}
 		}
 		n.Stored(n.Writes(start), start)
+
 		var last Message
 		for _, out := range append(n.Ready().Control, n.Messages()...) { // in the order in which they leave
 			switch out.Message.(type) {

@@ -16,6 +16,7 @@ func TestTTLClockStepsOnceWhenWallClocksAreSetInTurn(t *testing.T) {
 	trueTime := func(now health.Instant) partition.Time {
 		return partition.Time(time.Duration(now.Add(1_000_000*time.Second)) / time.Microsecond)
 	}
+
 	cfg := DefaultConfig(1, 1)
 	cfg.Time = trueTime(start.Add(-off))
 	stored := partition.Position{
@@ -23,11 +24,13 @@ func TestTTLClockStepsOnceWhenWallClocksAreSetInTurn(t *testing.T) {
 	}
 	n := New(cfg, map[partition.ID]partition.Position{0: stored}, start)
 	n.SetMap(inSync(1, 2), start)
+
 	now := start
 	for ; !n.clock.known; now = now.Add(tick) {
 		n.Receive(2, 1, &Heartbeat{Version: 10, Sent: now}, now) // node 2 does not know the time either
 		n.Tick(now)
 	}
+
 	saved, wrong := time.Duration(0), off
 	saveTime := func() { // as package host does it
 		wall := trueTime(now.Add(-wrong))
@@ -37,9 +40,11 @@ func TestTTLClockStepsOnceWhenWallClocksAreSetInTurn(t *testing.T) {
 		}
 	}
 	saveTime()
+
 	now = now.Add(time.Second)
 	n.Receive(2, 1, &Heartbeat{Version: 10, Sent: now, Time: trueTime(now)}, now)
 	saveTime()
+
 	now = now.Add(time.Second)
 	wrong = 0
 	saveTime()
@@ -103,6 +108,7 @@ func TestTTLClockWaitsForNewsFromPeersAfterClockStall(t *testing.T) {
 		for ; now.Sub(start) < 2*timeRequestTimeout; now = now.Add(tick) {
 			n.Tick(now)
 		}
+
 		n.ReportClockStall(0, now)
 		stalledAt := now
 		c.event(n, now.Add(1))
@@ -110,6 +116,7 @@ func TestTTLClockWaitsForNewsFromPeersAfterClockStall(t *testing.T) {
 			now = now.Add(tick)
 			n.Tick(now)
 		}
+
 		if waited := now.Sub(stalledAt); waited < c.wait || waited > c.wait+tick {
 			t.Errorf("%s: the node trusts its time after %v, want %v", name, waited, c.wait)
 		}

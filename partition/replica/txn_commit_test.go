@@ -62,6 +62,7 @@ func TestCoordinatorDiesAtEachStep(t *testing.T) {
 						x.sendTo(&simSession{n: w.nodes[0], diesAfter: 2}, holder)
 						w.runFor(t, 50*time.Millisecond)
 					}
+
 					r := x.newRequest(adds(x.keys[:c.lines], 1), c.hasIdempotencyKey, nil)
 					s := &simSession{n: w.nodes[point%len(w.nodes)], diesAfter: point, nodeDies: nodeDies}
 					x.sendTo(s, r)
@@ -71,6 +72,7 @@ func TestCoordinatorDiesAtEachStep(t *testing.T) {
 					} else if !r.succeeded() {
 						t.Fatalf("without a death: %v", x.lastErr)
 					}
+
 					if !c.hasIdempotencyKey {
 						continue
 					}
@@ -82,6 +84,7 @@ func TestCoordinatorDiesAtEachStep(t *testing.T) {
 					}
 				}
 			}
+
 			if len(outcomes) != 2 {
 				t.Errorf("every death had the same outcome: %v", slices.Collect(maps.Keys(outcomes)))
 			}

@@ -38,6 +38,7 @@ func TestNothingWaitsForStuckLock(t *testing.T) {
 	s := newStepper(t)
 	s.start(stepOf(txn.Prepare, 1, partition.OpPut), partition.Record{})
 	s.commit()
+
 	requests := func(first uint64) []error {
 		put := &partition.Op{Kind: partition.OpPut, Key: []byte("k")}
 		_, _, writeErr := s.n.Propose(Ticket(first), put, Lookup{}, start, 1000)
@@ -46,6 +47,7 @@ func TestNothingWaitsForStuckLock(t *testing.T) {
 		decideErr := s.try(stepOf(txn.Decide, first+3, partition.OpPut), partition.Record{})
 		return []error{writeErr, readErr, prepareErr, decideErr}
 	}
+
 	if err := errors.Join(requests(10)...); err != nil {
 		t.Fatal(err)
 	}
@@ -53,6 +55,7 @@ func TestNothingWaitsForStuckLock(t *testing.T) {
 	if got := s.commit(); len(got) > 0 {
 		t.Fatalf("behind a young lock the responses are %+v, want none", got)
 	}
+
 	s.n.OverdueIntents(start.Add(stuckAfter))
 	errs := requests(20)
 	for _, r := range s.commit() {

@@ -18,6 +18,7 @@ func TestWindowKeepsOrderAndFreesMemory(t *testing.T) {
 		entries []partition.Entry
 	}
 	var handedOut []sent
+
 	for step := range 5000 {
 		if rng.IntN(100) < 55-step/2500*20 {
 			seq := w.last() + 1
@@ -29,6 +30,7 @@ func TestWindowKeepsOrderAndFreesMemory(t *testing.T) {
 		} else {
 			w.drop(w.base.Seq + partition.Seq(rng.IntN(4)))
 		}
+
 		if after := w.base.Seq + partition.Seq(rng.IntN(len(w.entries)+1)); after < w.last() {
 			prev, entries, _ := w.next(after, defaultLargeEntry)
 			if prev.Seq != after {
@@ -40,6 +42,7 @@ func TestWindowKeepsOrderAndFreesMemory(t *testing.T) {
 			t.Fatalf("%d dropped bytes are still held, beside %d", w.garbage, w.bytes)
 		}
 	}
+
 	for _, s := range handedOut {
 		for i, e := range s.entries {
 			if want := s.first + partition.Seq(i); e.ID.Seq != want || string(e.Key) != fmt.Sprint(want) {

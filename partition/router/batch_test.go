@@ -25,8 +25,10 @@ func TestBatchWriteStaysAmbiguousAfterLostResponse(t *testing.T) {
 				net := &scriptedNet{replies: c.replies}
 				r, stop := startRouter(net, mapWithPrimary(1, 2))
 				defer stop()
+
 				req := &partition.Request{Op: partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v")}}
 				r.Batch(t.Context(), []*partition.Request{req})
+
 				wantOnly(t, req.Err, c.want)
 				if c.want == nil && (req.Err != nil || req.Outcome.Stamp != 9) {
 					t.Errorf("got %+v, %v, want the outcome", req.Outcome, req.Err)

@@ -64,9 +64,11 @@ func TestMadeAfterRisesOnlyIfNoAttemptWasAmbiguous(t *testing.T) {
 				defer stop()
 				r.LearnCommit(0, 1, 300)
 				time.AfterFunc(minBackoff/2, func() { r.LearnCommit(0, 1, 500) })
+
 				if _, _, err := r.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte("k")}); err != nil {
 					t.Error(err)
 				}
+
 				ids := make([]int, len(c.madeAfter))
 				for i := range ids {
 					ids[i] = 1

@@ -25,6 +25,7 @@ func TestReadRetriesUntilSuccess(t *testing.T) {
 				net := &scriptedNet{replies: c.replies}
 				r, stop := startRouter(net, mapWithPrimary(1, 2))
 				defer stop()
+
 				res, err := r.Get(t.Context(), []byte("k"), c.maxBytes)
 				if err != nil || !res.Found || string(res.Record.Value) != "v" || res.ServedBy != "peer2" || res.Version != 1 {
 					t.Errorf("got %+v, %v", res, err)

@@ -39,8 +39,10 @@ func TestWriteRetriesApplyAtMostOnce(t *testing.T) {
 				net := &scriptedNet{replies: c.replies}
 				r, stop := startRouter(net, mapWithPrimary(1, 2))
 				defer stop()
+
 				start := time.Now()
 				out, info, err := r.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v")})
+
 				if c.want == nil && (err != nil || out.Stamp != 9 || info.ServedBy != "peer2") {
 					t.Errorf("got %+v, %+v, %v; want the outcome", out, info, err)
 				}
@@ -50,6 +52,7 @@ func TestWriteRetriesApplyAtMostOnce(t *testing.T) {
 				if took := time.Since(start); took > 2200*time.Millisecond {
 					t.Errorf("took %v, with a timeout of 2s", took)
 				}
+
 				if c.ids == nil {
 					return
 				}

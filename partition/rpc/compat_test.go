@@ -24,6 +24,7 @@ func TestWireFormatMatchesLastRelease(t *testing.T) {
 			}
 		}
 	}
+
 	check := func(name string, body []byte, reencode func(sent []byte) (body []byte, err error)) {
 		want, ok := sent[name]
 		if delete(sent, name); !ok || !bytes.Equal(body, want) {
@@ -33,6 +34,7 @@ func TestWireFormatMatchesLastRelease(t *testing.T) {
 			t.Errorf("%s: the last release's %x is taken for %x, %v", name, want, body, err)
 		}
 	}
+
 	for name, q := range sampleRequests() {
 		check(name, join(EncodeRequest(q)), func(sent []byte) ([]byte, error) {
 			q, err := DecodeRequest(sent)
@@ -42,6 +44,7 @@ func TestWireFormatMatchesLastRelease(t *testing.T) {
 			return join(EncodeRequest(q)), nil
 		})
 	}
+
 	for name, resp := range sampleResponses() {
 		check(name+" answer", join(EncodeResponse(resp.Call, resp.err)), func(sent []byte) ([]byte, error) {
 			q := emptyCallLike(resp.Call)
@@ -52,6 +55,7 @@ func TestWireFormatMatchesLastRelease(t *testing.T) {
 			return join(EncodeResponse(q, err)), nil
 		})
 	}
+
 	for name := range sent {
 		t.Errorf("%s is not tested", name)
 	}

@@ -11,6 +11,7 @@ func TestOnlyWhatFreesLocksEndsWaits(t *testing.T) {
 	step := func(kind txn.StepKind, intentsIn ...partition.ID) Call {
 		return &Steps{Steps: []*txn.Step{{Kind: kind, Term: 1, Receipt: txn.Receipt{Partitions: intentsIn}}}}
 	}
+
 	for name, c := range map[string]struct {
 		call Call
 		want bool
@@ -29,6 +30,7 @@ func TestOnlyWhatFreesLocksEndsWaits(t *testing.T) {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}
+
 	for _, body := range []string{"", "t", "t\xff", "{"} {
 		if EndsWait([]byte(body)) {
 			t.Errorf("the malformed request %q ends waits", body)

@@ -39,6 +39,7 @@ func TestErrorKeepsKindAndText(t *testing.T) {
 			}
 		}
 	}
+
 	if err := DecodeResponse(new(Write), join(EncodeResponse(new(Write), partition.ErrNoSpace))); !errors.Is(err, partition.ErrNoSpace) {
 		t.Errorf("no space: got %v", err)
 	}

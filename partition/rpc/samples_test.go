@@ -78,15 +78,18 @@ type sampleResponse struct {
 func sampleResponses() map[string]sampleResponse {
 	prefix := sampleItems[1]
 	prefix.IsPrefix = true
+
 	polled := samplePoll(1797526574215038, Part{State: Partial})
 	polled.Parts[0].State = Refused
 	polled.Parts[2].MoveTo(partition.EntryID{Term: 38, Seq: 1201})
 	for i, item := range sampleItems {
 		polled.Parts[2].Changes = append(polled.Parts[2].Changes, Change{Listed: item, Deleted: i == 2})
 	}
+
 	batch := sampleBatch()
 	batch[0].Result, batch[1].Err, batch[2].Outcome = sampleResults[1], partition.ErrNotPrimary, sampleOutcomes[1]
 	batch[3].Err, batch[3].Outcome.Commit = partition.ErrOldID, 1201
+
 	samples := map[string]sampleResponse{
 		"await":  {&Await{&partition.Wait{Place: 300}}, nil},
 		"list 0": {new(List), nil},
@@ -98,12 +101,14 @@ func sampleResponses() map[string]sampleResponse {
 		"poll":    {polled, nil},
 		"batch":   {&Batch{Requests: batch}, nil},
 	}
+
 	for i, res := range sampleResults {
 		samples[fmt.Sprint("read ", i)] = sampleResponse{&Read{Result: res}, nil}
 	}
 	for i, out := range sampleOutcomes {
 		samples[fmt.Sprint("write ", i)] = sampleResponse{&Write{Outcome: out}, nil}
 	}
+
 	noSpace := &remoteError{partition.ErrNoSpace, "unavailable, nothing took effect: no disk space"} // only the kind matters
 	for i, err := range []error{
 		partition.ErrUnknown, noSpace, fmt.Errorf("%w: too few copies", partition.ErrUnavailable), partition.ErrNotPrimary,

@@ -55,6 +55,7 @@ func TestInvalidChangeRejectsWholeBatch(t *testing.T) {
 		b.Trim(slot, 1)
 	})
 	before, posBefore := dumpReplica(t, s, slot), describe(position(t, s, 1, slot))
+
 	for name, c := range invalidChanges {
 		b := s.NewBatch()
 		b.Append(slot, put(3, 6, "a", "new"), 0)
@@ -64,11 +65,13 @@ func TestInvalidChangeRejectsWholeBatch(t *testing.T) {
 		if err := b.Commit(); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
+
 		b.Reset()
 		if err := b.Commit(); err != nil || !b.Empty() {
 			t.Errorf("%s: an empty batch afterwards: %v", name, err)
 		}
 	}
+
 	if after := dumpReplica(t, s, slot); after != before {
 		t.Errorf("replica holds\n%safter refusals, before\n%s", after, before)
 	}

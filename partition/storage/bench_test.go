@@ -100,6 +100,7 @@ func BenchmarkGet(b *testing.B) {
 		}
 		w.commit(batch)
 	}
+
 	for _, found := range []bool{true, false} {
 		b.Run(fmt.Sprintf("found=%t", found), func(b *testing.B) {
 			var key [16]byte
@@ -111,6 +112,7 @@ func BenchmarkGet(b *testing.B) {
 				if !found {
 					key[15] ^= 0x80
 				}
+
 				_, ok, closer, err := w.store.Get(w.slots[(i-1)%benchReplicas], key[:], math.MaxInt)
 				if err != nil || ok != found {
 					b.Fatal(ok, err)

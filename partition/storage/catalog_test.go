@@ -36,10 +36,12 @@ func TestCatalogKeepsGenerationsApart(t *testing.T) {
 	if _, err := s.Create(1, 2); !errors.Is(err, storage.ErrExists) {
 		t.Errorf("created twice: %v", err)
 	}
+
 	commit(t, s, func(b *storage.Batch) { b.Drop(2, 2, slot) })
 	if again := create(t, s, 2, 2); again <= slot {
 		t.Errorf("slot %d after slot %d was dropped", again, slot)
 	}
+
 	const none = " from {0000000000000000 0}: log 1 to 0/0 terms [] stamp 0 commit 0\n"
 	want := map[storage.Generation]string{
 		0: "", 3: "",
@@ -55,6 +57,7 @@ func TestCatalogKeepsGenerationsApart(t *testing.T) {
 		closeStore(t, s)
 		s = openNoCleanup(t, fs)
 	}
+
 	if slot := create(t, s, 3, 1); slot != 6 {
 		t.Errorf("first slot after reopening: %d, want 6", slot)
 	}
@@ -82,12 +85,14 @@ func TestMoveReplicasToNextGeneration(t *testing.T) {
 	s := openNoCleanup(t, fs)
 	slots := fillGeneration(t, s)
 	commit(t, s, func(b *storage.Batch) { b.Append(slots[0], remove(12, 6, "0-1", true), 5) })
+
 	origin := partition.Origin{Cluster: 0xabc, Stamp: 1006}
 	err := s.MoveReplicas(1, 2, map[partition.ID]partition.Origin{0: origin, 2: {}, 3: origin},
 		map[string][]byte{"generation": {2}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := "0 in slot 1 from {0000000000000abc 1006}: log 7 to 0/6 terms [{0 6}] stamp 1006 commit 6\n" +
 		"2 in slot 3 from {0000000000000000 0}: log 6 to 0/5 terms [{0 5}] stamp 1005 commit 5\n" +
 		"3 in slot 4 from {0000000000000abc 1006}: log 1 to 0/0 terms [] stamp 0 commit 0\n"
@@ -98,6 +103,7 @@ func TestMoveReplicasToNextGeneration(t *testing.T) {
 		if got := dumpCatalog(t, s, 1); got != "" {
 			t.Errorf("old generation still has\n%s", got)
 		}
+
 		got := dumpReplica(t, s, slots[0])
 		if want := "\"0-0\"@1001 = \"v\"\n\"0-1\"@1006 deleted\n\"0-2\"@1003 = \"v\"\n\"0-3\"@1004 = \"v\"\n\"0-4\"@1005 = \"v\"\n"; got != want {
 			t.Errorf("kept replica holds\n%swant\n%s", got, want)
@@ -108,9 +114,11 @@ func TestMoveReplicasToNextGeneration(t *testing.T) {
 		if v, _, err := s.Meta("generation"); err != nil || string(v) != "\x02" {
 			t.Errorf("metadata: %q, %v", v, err)
 		}
+
 		closeStore(t, s)
 		s = openNoCleanup(t, fs)
 	}
+
 	commit(t, s, func(b *storage.Batch) { b.Append(slots[0], put(1, 7, "new", "v"), 6) })
 	if got, want := describe(position(t, s, 2, slots[0])), "log 7 to 1/7 terms [{0 6} {1 7}] stamp 1007 commit 6"; got != want {
 		t.Errorf("the next generation begins at %s, want %s", got, want)
@@ -124,6 +132,7 @@ func TestMoveReplicasChangesNothingOnError(t *testing.T) {
 	create(t, s, 2, 1)
 	commit(t, s, func(b *storage.Batch) { b.SetMissing(slots[2], &partition.Missing{After: 3}) })
 	before := dumpCatalog(t, s, 1) + dumpCatalog(t, s, 2)
+
 	for name, c := range map[string]struct {
 		to   storage.Generation
 		keep partition.ID
@@ -141,6 +150,7 @@ func TestMoveReplicasChangesNothingOnError(t *testing.T) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
 	}
+
 	if after := dumpCatalog(t, s, 1) + dumpCatalog(t, s, 2); after != before {
 		t.Errorf("replicas are\n%sbefore\n%s", after, before)
 	}

@@ -127,6 +127,7 @@ func TestCompactedLogIsLimitedByReplicaSizeUnlessPinned(t *testing.T) {
 					s.BoundCompacted()
 					commit(t, s, func(b *storage.Batch) { b.Compact(slot, last-1, c.pinned) })
 				}
+
 				pos := position(t, s, 1, slot)
 				if from := pos.History().LogStart; (from == 1) != c.isKept {
 					t.Errorf("the history begins at %d, with %+v; should it be whole: %v", from, pos.Compacted, c.isKept)

@@ -20,6 +20,7 @@ func TestCompactionOutOfSpaceDoesNotFailStore(t *testing.T) {
 	free(50 << 30)
 	s := open(t, fs)
 	slot := create(t, s, 1, 7)
+
 	const values, valueBytes = 64, 1 << 20
 	random := rand.NewChaCha8([32]byte{})
 	value := make([]byte, valueBytes)
@@ -29,6 +30,7 @@ func TestCompactionOutOfSpaceDoesNotFailStore(t *testing.T) {
 		last++
 		commit(t, s, func(b *storage.Batch) { b.Append(slot, e, last-1) })
 	}
+
 	for i := range values {
 		if i == values*3/4 {
 			// Compact now, so that the rest is too little for an automatic compaction. Pebble would retry that one
@@ -40,15 +42,18 @@ func TestCompactionOutOfSpaceDoesNotFailStore(t *testing.T) {
 		random.Read(value)
 		add(put(1, last+1, key(i), string(value)))
 	}
+
 	free(1 << 20)
 	for range 10 {
 		if err := s.Reclaim(t.Context(), true); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for i := range values {
 		add(remove(1, last+1, key(i), false))
 	}
+
 	const tries, logs = 100_000, 6 * 16 << 20 // WALs are recycled, not removed
 	disk, _ := s.Sizes()
 	for i := 0; i < tries && disk > logs; i++ {

@@ -29,6 +29,7 @@ func TestChecksumDetectsEveryBitFlipInDataRecord(t *testing.T) {
 		b.Append(slot, put(1, 2, "broken", "value"), 0)
 	})
 	closeStore(t, s)
+
 	const record = 13 + len("value")
 	for bit := range record * 8 {
 		flip := func(v []byte) []byte {
@@ -37,6 +38,7 @@ func TestChecksumDetectsEveryBitFlipInDataRecord(t *testing.T) {
 		}
 		overwrite(t, fs, []byte("\x04broken"), flip)
 		s := openNoCleanup(t, fs)
+
 		r, found, closer, err := s.Get(slot, []byte("broken"), math.MaxInt)
 		if !errors.Is(err, storage.ErrCorrupt) || found || r.Value != nil {
 			t.Errorf("bit %d: got %+v, %t, %v, want %v", bit, r, found, err, storage.ErrCorrupt)
@@ -44,14 +46,17 @@ func TestChecksumDetectsEveryBitFlipInDataRecord(t *testing.T) {
 			t.Errorf("bit %d: error does not say where: %v", bit, err)
 		}
 		closer.Close()
+
 		seen := 0
 		err = s.Keys(slot, nil, func([]byte, partition.Record) bool { seen++; return true })
 		if !errors.Is(err, storage.ErrCorrupt) || seen != 1 {
 			t.Errorf("bit %d: listing saw %d keys, %v", bit, seen, err)
 		}
+
 		closeStore(t, s)
 		overwrite(t, fs, []byte("\x04broken"), flip)
 	}
+
 	overwrite(t, fs, []byte("\x04broken"), func(v []byte) []byte { return v[:12] })
 	s = open(t, fs)
 	if _, _, _, err := s.Get(slot, []byte("broken"), math.MaxInt); !errors.Is(err, storage.ErrCorrupt) {
@@ -92,6 +97,7 @@ func TestCorruptLargeValueInMemoryFailsOnlyReadsOfTheValue(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
+
 	slot := create(t, s, 1, 0)
 	entry := put(1, 1, "k", strings.Repeat("v", 1<<20))
 	entry.Expires = 7
@@ -100,12 +106,15 @@ func TestCorruptLargeValueInMemoryFailsOnlyReadsOfTheValue(t *testing.T) {
 		rec, _, closer, err := s.Get(slot, []byte("k"), maxValueLen)
 		return rec, closer, err
 	}
+
 	rec, closer, err := read(1 << 20)
 	if err != nil || string(rec.Value) != string(entry.Value) || rec.Stamp != entry.Stamp || rec.Expires != 7 {
 		t.Fatalf("got %d bytes of version %d that expire at %d, %v", len(rec.Value), rec.Stamp, rec.Expires, err)
 	}
+
 	rec.Value[1<<19] ^= 1 // the value aliases the store's memory
 	closer.Close()
+
 	if rec, closer, err := read(1<<20 - 1); err != nil || rec.LeftOut != 1<<20 || rec.Value != nil || rec.Stamp != entry.Stamp {
 		t.Errorf("without the value: got %+v, %v", rec, err)
 	} else {
@@ -236,6 +245,7 @@ func checkCorruptionDetected(t *testing.T, corrupt func(*testing.T, *vfs.MemFS) 
 	})
 	closeStore(t, s)
 	closeStore(t, openNoCleanup(t, fs)) // replays the WAL into a table
+
 	o := options(corrupt(t, fs))
 	var log harness.Buffer
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
@@ -244,6 +254,7 @@ func checkCorruptionDetected(t *testing.T, corrupt func(*testing.T, *vfs.MemFS) 
 		t.Fatal(err)
 	}
 	defer closeStore(t, s)
+
 	corruptKeys := 0
 	for seq := range 8 {
 		_, found, closer, err := s.Get(slot, []byte(fmt.Sprint(seq)), math.MaxInt)
@@ -260,22 +271,26 @@ func checkCorruptionDetected(t *testing.T, corrupt func(*testing.T, *vfs.MemFS) 
 	if corruptKeys != 1 {
 		t.Errorf("%d keys are corrupt, want 1", corruptKeys)
 	}
+
 	if err := s.Keys(slot, nil, func([]byte, partition.Record) bool { return true }); !errors.Is(err, storage.ErrCorrupt) {
 		t.Errorf("listing: %v, want %v", err, storage.ErrCorrupt)
 	}
 	if err := s.Verify(slot); !errors.Is(err, storage.ErrCorrupt) {
 		t.Errorf("Verify: %v, want %v", err, storage.ErrCorrupt)
 	}
+
 	if r := s.DamagedSlots(); len(r) != 1 || slot < r[0].First || slot > r[0].Last {
 		t.Errorf("DamagedSlots: %v, want slot %d among them", r, slot)
 	}
 	if r := s.DamagedSlots(); len(r) > 0 {
 		t.Errorf("DamagedSlots, second call: %v", r)
 	}
+
 	other := create(t, s, 1, 1)
 	if err := s.Verify(other); err != nil {
 		t.Errorf("another replica: %v", err)
 	}
+
 	// These writes cause compactions, which run into the corruption too. Writes must still succeed.
 	for seq := range partition.Seq(320) {
 		commit(t, s, func(b *storage.Batch) {
@@ -287,6 +302,7 @@ func checkCorruptionDetected(t *testing.T, corrupt func(*testing.T, *vfs.MemFS) 
 	} else {
 		closer.Close()
 	}
+
 	for line := range strings.Lines(log.String()) {
 		if len(line) > 1000 {
 			t.Errorf("a line of the log has %d bytes: %.2000s", len(line), line)
@@ -352,6 +368,7 @@ func checkReads(t *testing.T, what string, fs vfs.FS, slot storage.Slot) (detect
 		return true, 0
 	}
 	defer s.Close()
+
 	replicas, err := s.Replicas(1)
 	if err != nil || len(replicas) == 1 && replicas[0].Position.Missing != nil {
 		return true, 0
@@ -360,6 +377,7 @@ func checkReads(t *testing.T, what string, fs vfs.FS, slot storage.Slot) (detect
 		t.Errorf("%s: %d replicas, want 1", what, len(replicas))
 		return false, 0
 	}
+
 	entries = int(replicas[0].Position.Last.Seq)
 	for i := range entries {
 		rec, found, closer, err := s.Get(slot, []byte(fmt.Sprint(i)), math.MaxInt)

@@ -136,6 +136,7 @@ func TestCrashLosesNoCommittedBatch(t *testing.T) {
 		mem := crashableFS(t)
 		var p stateLog
 		p.plan("") // before anything was written
+
 		var mu sync.Mutex
 		var crashes []crash
 		hook := rand.New(rand.NewPCG(rng.Uint64(), 1))
@@ -153,10 +154,12 @@ func TestCrashLosesNoCommittedBatch(t *testing.T) {
 			crashes = append(crashes, c)
 			return nil
 		})
+
 		err := runWorkload(t, options(errorfs.Wrap(mem, before)), rng, &p, func(*storage.Store, error) {})
 		if err != nil || len(crashes) < 100 {
 			t.Fatalf("%d crashes, %v", len(crashes), err)
 		}
+
 		for _, c := range crashes {
 			checkRecovery(t, c.fs, c.possible)
 		}

@@ -124,6 +124,7 @@ func TestFailedStoreWritesNothing(t *testing.T) {
 	}
 	slot := create(t, s, 1, 0)
 	commit(t, s, func(b *storage.Batch) { b.Append(slot, put(1, 1, "safe", "v"), 0) })
+
 	broken.Store(true)
 	b := s.NewBatch()
 	b.Append(slot, put(1, 2, "lost", "v"), 0)
@@ -134,6 +135,7 @@ func TestFailedStoreWritesNothing(t *testing.T) {
 	if broken.Load() {
 		t.Fatal("no fsync was made to fail")
 	}
+
 	writes := f.writes.Load()
 	checkFailStopped(t, s, err, []error{err})
 	if err := s.Close(); !errors.Is(err, storage.ErrFailed) {

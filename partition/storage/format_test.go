@@ -22,11 +22,13 @@ func TestLogRecordRoundTrip(t *testing.T) {
 		{ID: partition.EntryID{Term: 9, Seq: 3}, Kind: partition.EntryTombstone, Import: true, Stamp: 3, Key: []byte{0, 1}},
 		{ID: partition.EntryID{Term: 9, Seq: 4}, Kind: partition.EntryPut, Sum: -1 << 63, Stamp: 12, Key: []byte("a")},
 	}
+
 	commit(t, s, func(b *storage.Batch) {
 		for i := range want {
 			b.Append(slot, &partition.Entry{LogRecord: want[i]}, 0)
 		}
 	})
+
 	for after := range len(want) + 1 {
 		i := after
 		err := s.Log(slot, partition.Seq(after), func(r partition.LogRecord) bool {

@@ -28,6 +28,7 @@ func TestHiddenRecordsAreApartFromUsersKeys(t *testing.T) {
 				b.Append(slot, e, 0)
 			}
 		})
+
 		var got []string
 		add := func(key []byte, _ partition.Record) bool { got = append(got, string(key)); return true }
 		expect := func(what string, err error, want ...string) {
@@ -37,6 +38,7 @@ func TestHiddenRecordsAreApartFromUsersKeys(t *testing.T) {
 			}
 			got = nil
 		}
+
 		expect("Keys", s.Keys(slot, nil, add), users...)
 		_, err := s.Scan(1, storage.Cursor{}, func(at storage.Cursor, _ partition.Origin, r partition.Record) bool { return add(at.Key, r) })
 		expect("Scan", err, users...)
@@ -45,9 +47,11 @@ func TestHiddenRecordsAreApartFromUsersKeys(t *testing.T) {
 		if keys, _ := s.Usage(slot); keys != int64(len(users)) {
 			t.Errorf("Usage: %d keys, want %d", keys, len(users))
 		}
+
 		expect("Hidden", s.Hidden(slot, nil, nil, add), hidden...)
 		expect("the intents", s.Hidden(slot, []byte(txn.IntentPrefix), []byte(txn.ReceiptPrefix), add), hidden[0])
 		expect("Verify", s.Verify(slot))
+
 		expect("DeleteHidden", s.DeleteHidden(slot, [][]byte{[]byte(hidden[1])}))
 		expect("Hidden after a delete", s.Hidden(slot, nil, nil, add), hidden[0], hidden[2])
 		commit(t, s, func(b *storage.Batch) { b.Drop(1, 0, slot) })

@@ -74,11 +74,13 @@ func TestOpenRefusesLockedDirectory(t *testing.T) {
 			t.Errorf("error does not say what to do: %v", err)
 		}
 	}
+
 	t.Run("in memory", func(t *testing.T) {
 		fs := vfs.NewMem()
 		open(t, fs)
 		refused(t, options(fs))
 	})
+
 	t.Run("by this process", func(t *testing.T) {
 		o := options(vfs.Default)
 		o.Dir = t.TempDir()
@@ -87,17 +89,20 @@ func TestOpenRefusesLockedDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 		refused(t, o)
+
 		closeStore(t, s)
 		if s, err = storage.Open(o); err != nil {
 			t.Fatalf("after the first was closed: %v", err)
 		}
 		closeStore(t, s)
 	})
+
 	t.Run("by another process", func(t *testing.T) {
 		o := options(vfs.Default)
 		o.Dir = filepath.Join(t.TempDir(), "deep", "down")
 		release := holdInOtherProcess(t, o.Dir)
 		refused(t, o)
+
 		release()
 		s, err := storage.Open(o)
 		if err != nil {

@@ -197,6 +197,7 @@ func dumpReplicas(t rapid.TB, from replicaReader, catalog map[storage.Generation
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			err = from.Tombstones(c.Slot, nil, func(key []byte) bool {
 				fmt.Fprintf(&out, "tombstone %x\n", key)
 				return true
@@ -204,6 +205,7 @@ func dumpReplicas(t rapid.TB, from replicaReader, catalog map[storage.Generation
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			err = from.Log(c.Slot, 0, func(r partition.LogRecord) bool {
 				fmt.Fprintln(&out, r)
 				return true
@@ -255,6 +257,7 @@ func TestStoreMatchesModel(t *testing.T) {
 			o = inMemory()
 		}
 		o.SegmentBytes = 10 // every other value is larger
+
 		open := func() *storage.Store {
 			s, err := storage.Open(o)
 			if err != nil {
@@ -262,6 +265,7 @@ func TestStoreMatchesModel(t *testing.T) {
 			}
 			return s
 		}
+
 		w := newWorkload(r, open(), 20, func(n int) int { return rapid.IntRange(0, n-1).Draw(r, "pick") })
 		old := oldViews{}
 		r.Repeat(map[string]func(*rapid.T){
@@ -291,6 +295,7 @@ func TestStoreMatchesModel(t *testing.T) {
 				}
 			},
 		})
+
 		old.close(r)
 		if err := w.store.Close(); err != nil {
 			r.Fatal(err)

@@ -189,6 +189,7 @@ func (w *workload) transfer() error {
 	if len(all) == 0 {
 		return nil
 	}
+
 	c := all[w.pick(len(all))]
 	isNew := c.last().Seq == 0 && c.missing == nil && len(c.data) == 0
 	h := &partition.TransferHead{Reset: isNew && w.pick(4) > 0}
@@ -202,6 +203,7 @@ func (w *workload) transfer() error {
 		h.After = c.idAt(c.start - 1 + partition.Seq(w.pick(int(span)+1)))
 		w.term++ // the new records must differ from the truncated ones
 	}
+
 	h.Position.Stamp, h.Position.Commit, h.Position.Last = w.stamp(), h.After.Seq, h.After
 	for range w.pick(4) {
 		h.Records = append(h.Records, w.entry(h.Position.Last).LogRecord)
@@ -209,6 +211,7 @@ func (w *workload) transfer() error {
 	}
 	w.batch.BeginTransfer(c.slot, h)
 	c.beginTransfer(h)
+
 	for range w.pick(4) {
 		k := partition.KeyState{Key: w.key(), Found: w.pick(3) > 0}
 		delete(c.data, string(k.Key))
@@ -221,6 +224,7 @@ func (w *workload) transfer() error {
 		}
 		w.batch.Put(c.slot, k)
 	}
+
 	w.setMissing(c)
 	return w.commit()
 }

@@ -14,6 +14,7 @@ func TestPositionFollowsTheLog(t *testing.T) {
 	slot := create(t, s, 1, 0)
 	imported := put(7, 6, "f", "")
 	imported.Import, imported.Stamp = true, 99999
+
 	steps := []struct {
 		name string
 		do   func(b *storage.Batch)
@@ -49,11 +50,13 @@ func TestPositionFollowsTheLog(t *testing.T) {
 		{"an entry after that", func(b *storage.Batch) { b.Append(slot, put(9, 9, "i", ""), 8) },
 			"log 9 to 9/9 terms [{9 8}] stamp 1009 commit 8"},
 	}
+
 	for _, step := range steps {
 		commit(t, s, step.do)
 		if got := describe(position(t, s, 1, slot)); got != step.want {
 			t.Errorf("%s: %s, want %s", step.name, got, step.want)
 		}
+
 		closeStore(t, s)
 		s = openNoCleanup(t, fs)
 		if got := describe(position(t, s, 1, slot)); got != step.want {

@@ -25,6 +25,7 @@ func TestKeysResumeAndStop(t *testing.T) {
 			b.Append(slot, put(1, partition.Seq(i+1), k, k), 0)
 		}
 	})
+
 	var got []string
 	for after := []byte(nil); ; {
 		seen := 0
@@ -44,6 +45,7 @@ func TestKeysResumeAndStop(t *testing.T) {
 			break
 		}
 	}
+
 	if strings.Join(got, "|") != strings.Join(keys, "|") {
 		t.Errorf("two at a time: %q, want %q", got, keys)
 	}
@@ -76,6 +78,7 @@ func TestLargeValueReadIsAtomicUnderOverwrites(t *testing.T) {
 			})
 		}
 		write()
+
 		var done atomic.Bool
 		var readers sync.WaitGroup
 		for range 4 {
@@ -88,6 +91,7 @@ func TestLargeValueReadIsAtomicUnderOverwrites(t *testing.T) {
 				}
 			})
 		}
+
 		for range soak.Size(500, 3000) {
 			write()
 		}

@@ -35,6 +35,7 @@ func TestReclaimWeighsGarbageByBytes(t *testing.T) {
 			m.load("a/", small, smallBytes)
 			m.load("b/", deleted/c.size, c.size)
 			m.settle()
+
 			if c.free(m, deleted/c.size, c.size); c.restart {
 				m.restart()
 			}

@@ -30,6 +30,7 @@ func TestReadsSeeEveryFinishedCommit(t *testing.T) {
 		for k := range keys {
 			write(k, 1)
 		}
+
 		var reading sync.WaitGroup
 		done := make(chan struct{})
 		for r := range readers {
@@ -40,6 +41,7 @@ func TestReadsSeeEveryFinishedCommit(t *testing.T) {
 						return
 					default:
 					}
+
 					k := i % keys
 					committed := last[k].Load()
 					got, err := strconv.ParseInt(valueOf(t, s, slot, fmt.Sprint(k)), 10, 64)
@@ -50,6 +52,7 @@ func TestReadsSeeEveryFinishedCommit(t *testing.T) {
 				}
 			})
 		}
+
 		for i := range int64(writes) {
 			write(int(i)%keys, i+2)
 		}
@@ -66,6 +69,7 @@ func TestReadsSeeTransferredData(t *testing.T) {
 			b.Append(slot, put(1, 2, "gone", "old"), 0)
 			b.Append(other, put(1, 1, "kept", "of another replica"), 0)
 		})
+
 		expect := func(when, key, want string) {
 			t.Helper()
 			for range 2 { // the second read hits the cache
@@ -79,6 +83,7 @@ func TestReadsSeeTransferredData(t *testing.T) {
 		}
 		expect("before", "kept", "old")
 		expect("before", "gone", "old")
+
 		at := partition.Position{Last: partition.EntryID{Term: 2, Seq: 9}, Terms: []partition.TermStart{{Term: 2, First: 9}}}
 		commit(t, s, func(b *storage.Batch) { b.Drop(1, 0, slot) })
 		slot = create(t, s, 1, 0)
@@ -88,6 +93,7 @@ func TestReadsSeeTransferredData(t *testing.T) {
 		})
 		expect("after the snapshot", "kept", "new")
 		expect("after the snapshot", "gone", "-")
+
 		commit(t, s, func(b *storage.Batch) { b.Put(slot, partition.KeyState{Key: []byte("kept")}) })
 		expect("after the delete", "kept", "-")
 	})

@@ -20,12 +20,14 @@ func TestScanResumesFromCursor(t *testing.T) {
 	}
 	other := create(t, s, 3, 0)
 	commit(t, s, func(b *storage.Batch) { b.Append(other, put(1, 1, "of another generation", "v"), 0) })
+
 	var want []string
 	for p := range 3 {
 		for k := range 5 {
 			want = append(want, fmt.Sprintf("%d %d-%d %t %t", p, p, k, p == 1, p == 1 && k == 3))
 		}
 	}
+
 	for pageSize := 1; pageSize <= len(want)+1; pageSize++ {
 		var got []string
 		var at storage.Cursor
@@ -41,6 +43,7 @@ func TestScanResumesFromCursor(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		if strings.Join(got, "\n") != strings.Join(want, "\n") {
 			t.Errorf("in pages of %d: %q, want %q", pageSize, got, want)
 		}

@@ -95,6 +95,7 @@ func TestGetReturnsCommittedRecords(t *testing.T) {
 		b.Append(slot, remove(1, n+2, "tombstoned", true), n)
 		b.Append(other, put(1, 1, "a", "of another replica"), 0)
 	})
+
 	for i, k := range keys {
 		r, found, closer, err := s.Get(slot, []byte(k), math.MaxInt)
 		switch {
@@ -115,6 +116,7 @@ func TestGetReturnsCommittedRecords(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if got, want := dumpReplica(t, s, other), "\"a\"@1001 = \"of another replica\"\n1/1 \"a\"\n"; got != want {
 		t.Errorf("other replica holds %s, want %s", got, want)
 	}
@@ -173,6 +175,7 @@ func TestFreeSpaceAndSizes(t *testing.T) {
 	if free, _, err := s.Space(); err != nil || free != math.MaxUint64 {
 		t.Errorf("of a file system that does not say: %d, %v", free, err)
 	}
+
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 0, TotalBytes: 10})
 	if free, _, err := s.Space(); err != nil || free != 0 {
 		t.Errorf("full disk: %d, %v", free, err)
@@ -180,6 +183,7 @@ func TestFreeSpaceAndSizes(t *testing.T) {
 	if disk, memory := s.Sizes(); disk == 0 || memory == 0 {
 		t.Errorf("%d bytes on disk, %d in memory", disk, memory)
 	}
+
 	inMemory, err := storage.Open(inMemory())
 	if err != nil {
 		t.Fatal(err)
@@ -191,6 +195,7 @@ func TestFreeSpaceAndSizes(t *testing.T) {
 	if disk, memory := inMemory.Sizes(); disk != 0 || memory == 0 {
 		t.Errorf("without a disk %d bytes are on disk, %d in memory", disk, memory)
 	}
+
 	onDisk, err := storage.Open(storage.Options{Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)

@@ -38,6 +38,7 @@ func TestTombstonesListsOnlyCurrentTombstones(t *testing.T) {
 			b.Append(slot, put(1, partition.Seq(i+1), k, "v"), 0)
 		}
 	})
+
 	list := func(after string, limit int) (found []string) {
 		err := s.Tombstones(slot, []byte(after), func(key []byte) bool {
 			found = append(found, string(key))
@@ -51,6 +52,7 @@ func TestTombstonesListsOnlyCurrentTombstones(t *testing.T) {
 	if got := list("", 10); len(got) != 0 {
 		t.Errorf("among live keys: %q", got)
 	}
+
 	commit(t, s, func(b *storage.Batch) {
 		for i, k := range keys[:5] {
 			b.Append(slot, remove(1, partition.Seq(7+i), k, true), 0)
@@ -59,6 +61,7 @@ func TestTombstonesListsOnlyCurrentTombstones(t *testing.T) {
 		b.Append(slot, remove(1, 13, "c", false), 0) // swept
 		b.Append(slot, remove(1, 14, "e", false), 0)
 	})
+
 	for _, c := range []struct {
 		after string
 		limit int

@@ -40,6 +40,7 @@ func TestRepeatIsRecognizedAcrossLevelsAndOrders(t *testing.T) {
 			if c.first == before && stored != fingerprint([]Line{first.sent[0].Line, first.sent[1].Line}) {
 				t.Error("an older node would not recognize the receipt")
 			}
+
 			receipt := func(s *Step) {
 				found(9)(s)
 				s.Reply.Receipt.Fingerprint = stored
@@ -52,6 +53,7 @@ func TestRepeatIsRecognizedAcrossLevelsAndOrders(t *testing.T) {
 				rounds = append(rounds, expect("abort 1", receipt))
 			}
 			rounds = append(rounds, expect("release b1"), expect("commit b9"))
+
 			resp, err := (&script{T: t, now: 1, level: c.second, rounds: rounds}).execute(c.keys, "k")
 			if err != nil || summary(resp) != c.want {
 				t.Errorf("got %q, %v, want %q", summary(resp), err, c.want)

@@ -141,6 +141,7 @@ func TestFingerprintCoversEveryField(t *testing.T) {
 	} {
 		lines := slices.Clone(sampleLines)
 		change(lines)
+
 		if other, ok := seen[fingerprint(lines)]; ok {
 			t.Errorf("a change of %s gives the same fingerprint as one of %s", name, other)
 		}

@@ -13,6 +13,7 @@ func TestSettle(t *testing.T) {
 		s.Reply.Receipt.Committed = false
 	}
 	release := expect("release b1, release c1")
+
 	for name, c := range map[string]struct {
 		rounds    []round
 		committed bool

@@ -33,6 +33,7 @@ func TestReaderRejectsTruncatedInput(t *testing.T) {
 		if err := r.End(); err != nil {
 			return err
 		}
+
 		if number != math.MaxUint64 || single != 7 || !bytes.Equal(key, []byte("key")) || flags != 0b101 {
 			t.Errorf("got %d %d %q %b", number, single, key, flags)
 		}
@@ -41,6 +42,7 @@ func TestReaderRejectsTruncatedInput(t *testing.T) {
 		}
 		return nil
 	}
+
 	if err := read(w); err != nil {
 		t.Fatal(err)
 	}

@@ -39,6 +39,7 @@ func TestArenaReusesFreedSlotsAndChunks(t *testing.T) {
 		}
 		return all
 	}
+
 	const small, perChunk = 128, chunkBytes / 128
 	all := fill(10*perChunk, small)
 	expect := func(what string, chunks int, bytes int64) {
@@ -48,12 +49,14 @@ func TestArenaReusesFreedSlotsAndChunks(t *testing.T) {
 		}
 	}
 	expect("full", 10, 10<<20)
+
 	for i := 0; i < len(all); i += 2 {
 		a.free(all[i])
 	}
 	expect("half of each", 10, 5<<20)
 	again := fill(5*perChunk, small)
 	expect("full again", 10, 10<<20)
+
 	for i := 1; i < len(all); i += 2 {
 		again = append(again, all[i])
 	}
@@ -61,6 +64,7 @@ func TestArenaReusesFreedSlotsAndChunks(t *testing.T) {
 		a.free(r)
 	}
 	expect("empty", 10, 0)
+
 	fill(10*chunkBytes/maxSlotBytes, maxSlotBytes)
 	expect("of another size", 10, 10<<20)
 }

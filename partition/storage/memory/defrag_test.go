@@ -13,6 +13,7 @@ func TestDefragmentReleasesMemoryAfterDeletes(t *testing.T) {
 	m := New(a)
 	key := func(i int) []byte { return binary.BigEndian.AppendUint32([]byte{4}, uint32(i)) }
 	val := make([]byte, 300)
+
 	m.Lock()
 	for i := range records {
 		if err := m.Set(key(i), val); err != nil {
@@ -24,6 +25,7 @@ func TestDefragmentReleasesMemoryAfterDeletes(t *testing.T) {
 	if a.MarkSparse() {
 		t.Error("chunks are sparse although nothing was deleted")
 	}
+
 	m.Lock()
 	for i := range records {
 		if i%left != 0 {
@@ -37,6 +39,7 @@ func TestDefragmentReleasesMemoryAfterDeletes(t *testing.T) {
 	if !a.MarkSparse() {
 		t.Fatal("no chunks are sparse")
 	}
+
 	defragmentAll(t, m)
 	if got := a.ResidentBytes(); got > maxRetainedBytes+full/left*2 {
 		t.Errorf("%d of %d bytes are still resident for %d", got, full, a.Bytes())

@@ -13,6 +13,7 @@ func TestSnapshotPinsOnlyItsOwnRecords(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	set()
 	first := m.Snapshot()
 	for range 100 {
@@ -25,6 +26,7 @@ func TestSnapshotPinsOnlyItsOwnRecords(t *testing.T) {
 	if n := m.arena.Bytes(); n > 3*2*size {
 		t.Errorf("two snapshots and a map of one record have %d bytes", n)
 	}
+
 	first.Close()
 	second.Close()
 	if n := m.arena.Bytes(); n > 2*size {
