@@ -91,23 +91,27 @@ func (b *Budget) Acquire(ctx context.Context, units int) (*Hold, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
+
 	q := &queued{hold: b.newHold(ctx, units), since: time.Now(), admitted: make(chan struct{})}
 	b.mu.Lock()
 	b.queue = append(b.queue, q)
 	b.advanceLocked()
 	b.scheduleSampleLocked()
 	b.mu.Unlock()
+
 	select {
 	case <-q.admitted:
 		return q.hold, nil
 	case <-ctx.Done():
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	place := slices.Index(b.queue, q)
 	if place < 0 { // it was admitted meanwhile
 		return q.hold, nil
 	}
+
 	b.queue = slices.Delete(b.queue, place, place+1)
 	b.advanceLocked()
 	return nil, ctx.Err()

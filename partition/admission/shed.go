@@ -51,12 +51,14 @@ func (b *Budget) shedLocked() {
 	if len(b.queue) == 0 || time.Since(b.queue[0].since) < starvedAfter {
 		return
 	}
+
 	var oldestWaiter Conn
 	kept := 0
 	for h := b.oldest; h != nil; h = h.newer {
 		if !h.isWaiting() {
 			continue
 		}
+
 		if oldestWaiter == nil {
 			oldestWaiter = h.conn
 		}
@@ -64,6 +66,7 @@ func (b *Budget) shedLocked() {
 			kept += h.units
 			continue
 		}
+
 		h.conn.Admission().interruptWaits()
 		if h.isSlow() {
 			h.conn.Interrupt()

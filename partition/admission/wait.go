@@ -73,15 +73,19 @@ func BeginWait(ctx context.Context, interrupt func()) (end func()) {
 	if conn == nil {
 		return func() {}
 	}
-	c, w := conn.Admission(), &wait{interrupt}
+
+	c := conn.Admission()
+	w := &wait{interrupt}
 	c.mu.Lock()
 	c.waits = append(c.waits, w)
 	budgets := c.budgets
 	c.mu.Unlock()
+
 	// If this were left to the next sample, a flood of waiters would fill the other half again and again.
 	for _, b := range budgets {
 		b.shed()
 	}
+
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()

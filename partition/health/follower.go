@@ -18,9 +18,11 @@ func (p *Peer) CheckFollower(f Follower, now Instant) Reason {
 	if reason := p.Liveness(now); reason != OK {
 		return reason
 	}
+
 	thresholds := &p.monitor.thresholds
 	since := func(t Instant) time.Duration { return p.monitor.awakeSince(max(t, f.TermStart), now) }
 	timedOut := func(t Instant) bool { return since(t) > thresholds.AckTimeout+f.Transit && p.isToBlame(t, now) }
+
 	switch {
 	case since(max(p.grantedAt, f.AckedAt)) > thresholds.SuspectTimeout:
 		// The lease is about to expire, and reads would stop.

@@ -46,9 +46,11 @@ func (p *Peer) NextProbe(now Instant) (sent Instant, lane partition.Lane) {
 	if p.isQuiet(now) || path.lostSince == 0 {
 		path.lostSince = now
 	}
+
 	sent = now - 1 // so that its response differs from the one to an ordinary heartbeat
 	copy(path.probes[1:], path.probes[:])
 	path.probes[0] = sent
+
 	if now.Sub(path.lostSince) > p.monitor.thresholds.AckTimeout/2 && path.retriedFor != path.lostSince {
 		// The probe may just be queued behind a large value. The Small lane shows that. It gets only one such probe,
 		// because small operations must go on if the path is bad.

@@ -34,6 +34,7 @@ func (d *QuorumDetector) Observe(quorumResponds bool, now time.Time) QuorumVerdi
 	} else if d.respondingSince.IsZero() {
 		d.respondingSince = now
 	}
+
 	switch {
 	case now.Sub(d.leaderlessSince) < ElectionTimeout:
 		return Undecided

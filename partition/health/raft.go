@@ -41,8 +41,10 @@ func NewRaftFollower(silence, grace time.Duration, now time.Time) *RaftFollower 
 // Observe takes the time of the peer's last response, and the last indexes of its log and of the leader's.
 func (f *RaftFollower) Observe(respondedAt time.Time, lastIndex, leaderIndex uint64, now time.Time) Contact {
 	if lastIndex != f.lastIndex || lastIndex >= leaderIndex {
-		f.lastIndex, f.movedAt = lastIndex, now
+		f.lastIndex = lastIndex
+		f.movedAt = now
 	}
+
 	if !respondedAt.After(f.since) {
 		return Contact{Silence: now.Sub(f.since), Grace: f.grace}
 	}

@@ -38,6 +38,7 @@ func (ex *executor) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.B
 			}
 		})
 	}
+
 	var reads, writes, afterReading []*partition.Request
 	inMemory := ex.store.InMemory()
 	for _, req := range batch.Requests {
@@ -52,6 +53,7 @@ func (ex *executor) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.B
 			writes = append(writes, req)
 		}
 	}
+
 	if inMemory {
 		ex.readBatch(routes, reads, budget, runSingly)
 	} else {
@@ -59,6 +61,7 @@ func (ex *executor) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.B
 			running.Go(func() { ex.readBatch(routes, group, budget, runSingly) })
 		}
 	}
+
 	if len(afterReading) > 0 {
 		running.Go(func() { ex.writeBatch(caller, routes, afterReading, batchReadConcurrency, runSingly) })
 	}
@@ -71,12 +74,14 @@ func (ex *executor) readBatch(routes *router.Routes, reads []*partition.Request,
 	if len(reads) == 0 {
 		return
 	}
+
 	size := 0
 	for _, req := range reads {
 		req.Result, req.Err = ex.replicas.get(routes.PartitionOf(req.Op.Key), req.Op.Key, rpc.MaxBatchedValue)
 		budget.Fit(&req.Result)
 		size += len(req.Result.Record.Value)
 	}
+
 	now := ex.core.clock() // as in checkRead
 	closedErr := ex.core.query(func(core *replica.Node) error {
 		for _, req := range reads {
@@ -87,6 +92,7 @@ func (ex *executor) readBatch(routes *router.Routes, reads []*partition.Request,
 		}
 		return nil
 	})
+
 	values := make([]byte, 0, size)
 	for _, req := range reads {
 		if closedErr == nil && req.Err == nil && ex.ttlClock.setTTL(&req.Result) == nil {
@@ -106,6 +112,7 @@ func (ex *executor) writeBatch(
 	if len(writes) == 0 {
 		return
 	}
+
 	seen := make([]replica.Lookup, len(writes))
 	read := func(first int) {
 		for i := first; i < len(writes); i += readers {
@@ -117,12 +124,14 @@ func (ex *executor) writeBatch(
 			}
 		}
 	}
+
 	var reading sync.WaitGroup
 	for first := 1; first < min(readers, len(writes)); first++ {
 		reading.Go(func() { read(first) })
 	}
 	read(0)
 	reading.Wait()
+
 	var done sync.WaitGroup
 	waiters := make([]*inflightOp, len(writes))
 	now := ex.core.clock()
@@ -136,11 +145,13 @@ func (ex *executor) writeBatch(
 	}
 	ex.core.dispatchLocked()
 	ex.core.mu.Unlock()
+
 	for _, req := range writes {
 		if errors.Is(req.Err, replica.ErrNeedRecord) || errors.Is(req.Err, replica.ErrExpired) {
 			runSingly(req)
 		}
 	}
+
 	done.Wait()
 	for i, req := range writes {
 		w := waiters[i]

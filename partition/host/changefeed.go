@@ -61,30 +61,36 @@ func (cf *changefeeds) poll(caller rpc.Caller, routes *router.Routes, req *rpc.P
 			return err
 		}
 	}
+
 	limit := pollTimeout
 	if req.Wait && req.ID != 0 {
 		limit = time.Hour
 	}
 	ctx, cancel := context.WithTimeout(caller.Client, limit)
 	defer cancel()
+
 	routes, _ = cf.waitForRoutes(ctx, func(routes *router.Routes) bool { return routes.Version >= req.Version })
 	if !req.Wait {
 		cf.readChanges(caller, routes, req, nil)
 		return nil
 	}
+
 	w := &pollWaiter{id: req.ID, prefix: string(req.Prefix), readAll: true, woken: make(chan struct{}, 1)}
 	cf.register(w)
 	defer cf.unregister(w)
+
 	for {
 		cf.readChanges(caller, routes, req, w)
 		if hasResult(req) || ctx.Err() != nil {
 			return nil
 		}
+
 		cf.markIdle(w)
 		select {
 		case <-w.woken:
 		case <-ctx.Done():
 		}
+
 		caller.Start = time.Now() // the poll may have waited for an hour, and the read gets a full timeout
 		routes = cf.routes()
 	}
@@ -103,6 +109,7 @@ func (cf *changefeeds) committed(c replica.CommittedEntry) {
 		if n > len(key) {
 			continue
 		}
+
 		for _, w := range cf.waiting[string(key[:n])] {
 			if w.changed == nil {
 				w.changed = make(map[partition.ID]partition.Seq)
@@ -145,10 +152,12 @@ func (cf *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
 	ctx, cancel := caller.WithTimeout(cf.timeout)
 	defer cancel()
 	cf.waitForRoutes(ctx, func(routes *router.Routes) bool { return routes.Version >= req.Version })
+
 	requested := make(map[uint64]bool, len(req.Polls))
 	for _, id := range req.Polls {
 		requested[id] = true
 	}
+
 	req.Polls = nil
 	req.Closed = ^partition.Stamp(0)
 	core := cf.core
@@ -161,6 +170,7 @@ func (cf *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
 			}
 			req.Closed = min(req.Closed, closed)
 		}
+
 		for _, ws := range cf.waiting {
 			for _, w := range ws {
 				if requested[w.id] && w.idle && !w.readAll && len(w.changed) == 0 {
@@ -175,15 +185,18 @@ func (cf *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
 func (cf *changefeeds) unregister(w *pollWaiter) {
 	cf.core.mu.Lock()
 	defer cf.core.mu.Unlock()
+
 	others := slices.DeleteFunc(cf.waiting[w.prefix], func(other *pollWaiter) bool { return other == w })
 	cf.waiting[w.prefix] = others
 	if len(others) == 0 {
 		delete(cf.waiting, w.prefix)
 	}
+
 	cf.prefixLengths[len(w.prefix)]--
 	if cf.prefixLengths[len(w.prefix)] == 0 {
 		delete(cf.prefixLengths, len(w.prefix))
 	}
+
 	cf.lastPollEnd = time.Now()
 }
 

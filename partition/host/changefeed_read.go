@@ -38,6 +38,7 @@ func (cf *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWa
 			if s.err == nil {
 				s.log, s.closed, s.err = node.ClosedTimestamp(p, routes.Table[p].Term, now)
 			}
+
 			if w != nil && !w.readAll {
 				s.unchangedUpTo = s.log.Commit
 				if first, ok := w.changed[p]; ok {
@@ -45,6 +46,7 @@ func (cf *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWa
 				}
 			}
 		}
+
 		if w != nil {
 			w.changed = nil
 			w.readAll = false
@@ -59,6 +61,7 @@ func (cf *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWa
 // not wait.
 func (cf *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req *rpc.Poll, w *pollWaiter) {
 	states, closedErr := cf.logStates(routes, req, w)
+
 	req.Closed = ^partition.Stamp(0)
 	first := rand.IntN(len(req.Parts)) // a random start, or the byte limit would starve the last parts
 	size := 0
@@ -74,6 +77,7 @@ func (cf *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req
 		default:
 			size += cf.readPart(caller, routes, req, part, s, req.Bytes-size)
 		}
+
 		if part.State == rpc.Complete || part.State == rpc.Truncated {
 			req.Closed = min(req.Closed, s.closed)
 		}
@@ -87,6 +91,7 @@ func (cf *changefeeds) readPart(
 	if unchanged, ok := s.log.IDAt(s.unchangedUpTo); ok && s.unchangedUpTo > part.At.Entry.Seq {
 		part.MoveTo(unchanged)
 	}
+
 	end, _ := s.log.IDAt(s.log.Commit)
 	switch part.At {
 	case rpc.Cursor{}:
@@ -95,6 +100,7 @@ func (cf *changefeeds) readPart(
 	case rpc.Cursor{Kind: rpc.AfterEntry, Entry: end}:
 		return 0
 	}
+
 	keys, covered, err := cf.changedKeys(routes, part, &s.log, req.Prefix)
 	switch {
 	case err != nil:
@@ -105,17 +111,20 @@ func (cf *changefeeds) readPart(
 		part.State = rpc.Truncated
 		return 0
 	}
+
 	maxValue := min(max(req.Bytes, maxEagerValue), maxListedValue) // a larger value is fetched when the client is sent it
 	for _, k := range keys {
 		if size >= limit {
 			part.State = rpc.Partial
 			return size
 		}
+
 		res, err := cf.executor.readCommitted(caller, routes, part.Partition, k.Key, maxValue)
 		if err != nil {
 			part.State = rpc.Refused
 			return size
 		}
+
 		part.Changes = append(part.Changes, rpc.Change{Deleted: !res.Found, Listed: listedOf(k.Key, res.Record, res.TTL, maxValue)})
 		part.MoveTo(k.ID)
 		size += len(k.Key) + len(part.Changes[len(part.Changes)-1].Record.Value) + merge.ItemBytes
@@ -124,6 +133,7 @@ func (cf *changefeeds) readPart(
 			return size
 		}
 	}
+
 	part.MoveTo(end)
 	return size
 }
@@ -146,6 +156,7 @@ func (cf *changefeeds) changedKeys(
 	if log.Commit <= after { // the store may have no replica yet
 		return nil, covered || part.At.Kind == rpc.AfterEntry, nil
 	}
+
 	var records []partition.LogRecord
 	newest := make(map[string]partition.Seq)
 	next := after + 1
@@ -155,6 +166,7 @@ func (cf *changefeeds) changedKeys(
 			return false
 		}
 		next++
+
 		switch {
 		case part.At.Kind == rpc.AfterStamp && !rec.Import && rec.Stamp <= part.At.Stamp: // the client has this
 			// After a rollback the client may have been sent later entries, which the log no longer has.
@@ -169,10 +181,12 @@ func (cf *changefeeds) changedKeys(
 		}
 		return true
 	})
+
 	cf.replicas.reportDamage(part.Partition, slot, err)
 	if err == nil && next <= log.Commit { // the log was truncated, or the replica replaced, after logStates
 		err = fmt.Errorf("%w: the log of partition %d has changed", partition.ErrUnavailable, part.Partition)
 	}
+
 	last = slices.DeleteFunc(records, func(rec partition.LogRecord) bool { return newest[string(rec.Key)] != rec.ID.Seq })
 	return last, covered || part.At.Kind == rpc.AfterEntry, err
 }

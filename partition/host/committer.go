@@ -72,6 +72,7 @@ func newCommitter(cfg *Config, core *lockedCore, rs *replicas, stored func(bytes
 func (c *committer) run(ctx context.Context) {
 	probe := time.NewTicker(probeInterval)
 	defer probe.Stop()
+
 	for ctx.Err() == nil {
 		var err error
 		select {
@@ -141,11 +142,13 @@ func (c *committer) round() error {
 	if n == 0 {
 		return nil
 	}
+
 	if err := c.commit(); err != nil {
 		return err
 	}
 	c.replicas.updateReadAhead(c.queue[:n])
 	c.core.do(func(core *replica.Node, now health.Instant) { core.Stored(c.queue[:n], now) })
+
 	clear(c.queue[:n]) // so that their values can be freed
 	c.queue = c.queue[n:]
 	if len(c.queue) == 0 {
@@ -160,6 +163,7 @@ func (c *committer) commit() error {
 	if err := c.watchdog.watch(c.batch.Commit); err != nil {
 		return err
 	}
+
 	c.stored(bytes)
 	c.batch.Reset()
 	clear(c.dropped)
@@ -177,10 +181,12 @@ func (c *committer) add(w *replica.Write) error {
 		c.drop(w.Partition, state)
 		return nil
 	}
+
 	slot, err := c.slotFor(w.Partition, state)
 	if err != nil {
 		return err
 	}
+
 	c.journal(slot, w)
 	if w.Chunk != nil {
 		if w.Chunk.Head != nil {
@@ -192,6 +198,7 @@ func (c *committer) add(w *replica.Write) error {
 		}
 		c.batch.SetMissing(slot, w.Missing)
 	}
+
 	for i := range w.Entries {
 		c.batch.Append(slot, &w.Entries[i], w.Commit)
 		c.addExpiry(state, w.Entries[i].Key, w.Entries[i].Expires)
@@ -199,6 +206,7 @@ func (c *committer) add(w *replica.Write) error {
 	if w.Chunk == nil && len(w.Entries) == 0 {
 		c.batch.SetCommit(slot, w.Commit)
 	}
+
 	if w.Keep != replica.KeepNothing {
 		c.batch.Compact(slot, w.Trim, w.Keep == replica.KeepPinned)
 	} else if w.Trim > 0 {
@@ -260,6 +268,7 @@ func (c *committer) slotFor(id partition.ID, state *replicaState) (storage.Slot,
 	if existing != 0 {
 		return existing, nil
 	}
+
 	if old, ok := c.kept[id]; ok {
 		delete(c.kept, id)
 		c.batch.Drop(c.generation, id, old)
@@ -270,6 +279,7 @@ func (c *committer) slotFor(id partition.ID, state *replicaState) (storage.Slot,
 			return 0, err
 		}
 	}
+
 	var slot storage.Slot
 	err := c.watchdog.watch(func() (err error) {
 		slot, err = c.store.Create(c.generation, id)
@@ -278,6 +288,7 @@ func (c *committer) slotFor(id partition.ID, state *replicaState) (storage.Slot,
 	if err != nil {
 		return 0, err
 	}
+
 	state.slot.Store(uint64(slot))
 	return slot, nil
 }

@@ -24,15 +24,18 @@ func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Cou
 	if err != nil {
 		return err
 	}
+
 	req.Partitions = l.Partitions
 	if r == nil {
 		req.Finished = len(req.Partitions)
 		return nil
 	}
 	defer r.close()
+
 	if len(req.Resume) > 0 {
 		return r.countPartitions(req)
 	}
+
 	index, err := r.openIndex()
 	switch {
 	case err != nil:
@@ -55,6 +58,7 @@ func (r *pageReader) countPartitions(req *rpc.Count) error {
 	if err := r.acquireWorker(); err != nil {
 		return err
 	}
+
 	r.scanned = 0
 	start := time.Now()
 	for req.Finished < len(req.Partitions) && !r.isSpent(maxCountScanned, start) {
@@ -63,6 +67,7 @@ func (r *pageReader) countPartitions(req *rpc.Count) error {
 		if len(req.Resume) == 0 {
 			s.After = req.After
 		}
+
 		err := r.refused[s.Partition]
 		if err == nil {
 			err = r.readPartition(&s, countReadBytes)
@@ -75,6 +80,7 @@ func (r *pageReader) countPartitions(req *rpc.Count) error {
 		case s.Done:
 			req.Finished++
 		}
+
 		req.Keys += len(s.Items)
 		req.Resume = s.After
 	}

@@ -53,6 +53,7 @@ func (ex *executor) readCommitted(
 				err = ex.ttlClock.setTTL(&res)
 			}
 		}
+
 		switch {
 		case err == nil:
 			err = res.LeaveOut(maxBytes)
@@ -107,6 +108,7 @@ func (ex *executor) write(caller rpc.Caller, routes *router.Routes, op *partitio
 	if err := ex.checkServed(p); err != nil {
 		return partition.Outcome{}, err
 	}
+
 	var renewed renewedValue
 	defer renewed.release(ex.replies)
 	for range maxAttempts {
@@ -121,6 +123,7 @@ func (ex *executor) write(caller rpc.Caller, routes *router.Routes, op *partitio
 				return partition.Outcome{}, err
 			}
 		}
+
 		w, out, err := ex.core.propose(caller, p, op, seen)
 		if errors.Is(err, replica.ErrNeedRecord) {
 			continue // the key was written meanwhile
@@ -131,6 +134,7 @@ func (ex *executor) write(caller rpc.Caller, routes *router.Routes, op *partitio
 			}
 			continue
 		}
+
 		if w == nil {
 			return out, err
 		}
@@ -147,9 +151,11 @@ func (ex *executor) writeAtOnce(caller rpc.Caller, routes *router.Routes, op *pa
 	if op.NeedsRecord() || op.TTL != 0 || ex.checkServed(p) != nil {
 		return false
 	}
+
 	wall := ex.core.wallStamp()
 	ex.core.mu.Lock()
 	defer ex.core.mu.Unlock()
+
 	w, _, _ := ex.core.proposeLocked(caller, p, op, replica.Lookup{}, 0, wall, new(sync.WaitGroup)) // write will report the error
 	if w != nil {
 		w.onComplete = onComplete
@@ -174,10 +180,12 @@ func (ex *executor) readForWrite(p partition.ID, op *partition.Op) (replica.Look
 		seen.Applied = core.Applied(p) // before the read, so the read reflects at least this entry
 		return nil
 	})
+
 	slot := ex.replicas.slot(p)
 	if slot == 0 || err != nil {
 		return seen, err
 	}
+
 	if op.Kind == partition.OpDelete {
 		rec, found, known := ex.replicas.states[p].readAhead.get(slot, op.Key)
 		if known {
@@ -186,6 +194,7 @@ func (ex *executor) readForWrite(p partition.ID, op *partition.Op) (replica.Look
 			return seen, nil
 		}
 	}
+
 	rec, found, closer, err := ex.store.Get(slot, op.Key, 0)
 	switch {
 	case op.Kind == partition.OpRenew, op.Kind == partition.OpAdd && len(rec.Value) <= partition.MaxNumber+partition.MaxFields:
@@ -193,6 +202,7 @@ func (ex *executor) readForWrite(p partition.ID, op *partition.Op) (replica.Look
 	default:
 		rec.Value, rec.LeftOut = nil, 0
 	}
+
 	closeErr := closer.Close()
 	if err == nil {
 		err = closeErr
@@ -201,6 +211,7 @@ func (ex *executor) readForWrite(p partition.ID, op *partition.Op) (replica.Look
 		ex.replicas.reportDamage(p, slot, err)
 		return seen, fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
 	}
+
 	seen.Found, seen.Record = found, rec
 	return seen, nil
 }

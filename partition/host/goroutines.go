@@ -12,6 +12,7 @@ func every(interval time.Duration, f func(context.Context)) func(context.Context
 	return func(ctx context.Context) {
 		ticker := time.NewTicker(interval)
 		defer ticker.Stop()
+
 		for {
 			select {
 			case <-ticker.C:

@@ -91,6 +91,7 @@ func (h *Host) logOwnHealth(ctx context.Context) {
 				"because_of", reason.SlowComponent())
 		}
 		logged = reason
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -112,6 +113,7 @@ func (h *Host) logDrops(ctx context.Context) {
 			if !limiter.Allow(d, dropLogInterval) {
 				continue
 			}
+
 			msg := "dropped a follower from in-sync sets"
 			if d.WasPrimary {
 				msg = "took partitions over from their primary"

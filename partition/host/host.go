@@ -76,6 +76,7 @@ func Open(cfg Config) (*Host, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open replicas: %w", err)
 	}
+
 	h := &Host{cfg: &cfg, pacer: newPacer(cfg.BackgroundRate)}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.router = router.New(h.ctx, router.Config{
@@ -83,12 +84,14 @@ func Open(cfg Config) (*Host, error) {
 		UnservedErr: cfg.UnservedErr, Timeout: cfg.Timeout, TrustedWallClock: cfg.TrustedWallClock, Logger: cfg.Logger,
 		TTLClock: func() (partition.Time, error) { return h.ttlClock.now() },
 	})
+
 	h.core = newLockedCore(&cfg, found, ttlOffset, h.dispatch)
 	h.ttlClock = &ttlClock{core: h.core, store: cfg.Store, trustedWall: cfg.TrustedWallClock, savedOffset: ttlOffset}
 	h.replicas = &replicas{
 		store: cfg.Store, core: h.core, currentMap: h.Map, logger: cfg.Logger, found: found,
 		keepsJournals: cfg.keepsJournals,
 	}
+
 	h.expirer = &expirer{
 		self: cfg.Self, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
 		routes: h.router.Routes, writeNow: h.router.WriteNow, logger: cfg.Logger,
@@ -102,6 +105,7 @@ func Open(cfg Config) (*Host, error) {
 		room: cfg.IndexRoom, stepDelay: cfg.IndexStepDelay, pacer: h.pacer, logger: cfg.Logger,
 		woken: make(chan struct{}, 1), grown: make(chan struct{}, 1),
 	}
+
 	h.initHandlers()
 	h.initWorkers()
 	h.start()
@@ -116,12 +120,14 @@ func (h *Host) initHandlers() {
 		core: h.core, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
 		expirer: h.expirer, replies: h.replies, unservedErr: cfg.UnservedErr,
 	}
+
 	h.keyWaits = &keyWaits{executor: h.executor, core: h.core}
 	h.listings = &listings{
 		executor: h.executor, core: h.core, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
 		removeExpired: h.expirer.removeAll, timeout: cfg.Timeout,
 		workers: semaphore.NewWeighted(int64(max(runtime.GOMAXPROCS(0)/2, 1))),
 	}
+
 	h.snapshots = &snapshots{
 		executor: h.executor, core: h.core, replicas: h.replicas, ttlClock: h.ttlClock,
 		timeout: cfg.Timeout, pacer: h.pacer,
@@ -130,6 +136,7 @@ func (h *Host) initHandlers() {
 		snapshots: h.snapshots, core: h.core, replicas: h.replicas,
 		hasSpace: cfg.HasSpareSpace, logger: cfg.Logger,
 	}
+
 	h.changefeeds = &changefeeds{
 		executor: h.executor, core: h.core, store: cfg.Store, replicas: h.replicas,
 		routes: h.router.Routes, waitForRoutes: h.router.WaitFor, timeout: cfg.Timeout,
@@ -144,6 +151,7 @@ func (h *Host) initWorkers() {
 	h.committer = newCommitter(cfg, h.core, h.replicas, h.indexer.noteStored, h.fail)
 	h.changes = newQueue[[]partition.Change]()
 	h.drops = newQueue[[]replica.DroppedReplica]()
+
 	h.transfers = &transfers{
 		store: cfg.Store, replicas: h.replicas, jobDone: h.core.jobDone, logger: cfg.Logger,
 		pacer: h.pacer, totals: &h.totals, open: make(map[uint64]*transferReader),
@@ -153,11 +161,13 @@ func (h *Host) initWorkers() {
 		core: h.core, admits: cfg.AdmitChunk, currentMap: h.Map,
 		debt: cfg.Store.CompactionDebt, queue: newQueue[receivedChunk](),
 	}
+
 	h.settler = &settler{settle: h.router.Settle, overdue: newQueue[[]replica.OverdueIntent](), logger: cfg.Logger}
 	h.receipts = &receiptSweeper{
 		store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock, routes: h.router.Routes,
 		oldestIntents: h.router.OldestIntents, betweenCommits: h.committer.betweenCommits,
 	}
+
 	h.rescuer = &rescuer{
 		proofs:   newQueue[time.Time](),
 		replicas: h.replicas, ttlNow: h.ttlClock.now, write: h.router.Write, session: h.router.NewSession, jobDone: h.core.jobDone,
@@ -255,6 +265,7 @@ func (h *Host) tick(context.Context) {
 // operation has to wait for it. It returns when it can do no more, or with ctx's error. The Host keeps serving.
 func (h *Host) Withdraw(ctx context.Context) error {
 	h.core.do(func(core *replica.Node, now health.Instant) { core.Drain(now) })
+
 	var backoff router.Backoff
 	for {
 		done := false
@@ -285,6 +296,7 @@ func (h *Host) TTLOffset() int64 { return h.ttlClock.offset() }
 func (h *Host) dispatch(ready replica.Ready) {
 	// Heartbeats and lease grants bypass sender.run, which may be busy with large values: a late one costs a lease.
 	h.sender.send(ready.Control)
+
 	for _, job := range ready.Jobs {
 		if job.Kind == replica.JobRescue {
 			h.rescuer.jobs.push(job)
@@ -292,6 +304,7 @@ func (h *Host) dispatch(ready replica.Ready) {
 			h.transfers.add(job)
 		}
 	}
+
 	if len(ready.Changes) > 0 {
 		h.changes.push(ready.Changes)
 	}
@@ -301,6 +314,7 @@ func (h *Host) dispatch(ready replica.Ready) {
 	if len(ready.Dropped) > 0 {
 		h.drops.push(ready.Dropped)
 	}
+
 	if ready.Messages {
 		wake(h.sender.woken)
 	}

@@ -94,6 +94,7 @@ func (ix *indexer) decide(ctx context.Context) {
 	if !routes.Up { // the map may be an old one from Raft's log
 		return
 	}
+
 	var err error
 	index := ix.store.Index()
 	switch {
@@ -113,6 +114,7 @@ func (ix *indexer) decide(ctx context.Context) {
 	if err != nil && ctx.Err() == nil {
 		ix.logger.Warn("cannot create the key index, or free its space: trying again", "error", err)
 	}
+
 	if ix.store.Index().NeedsUpkeep() {
 		wake(ix.woken)
 	}
@@ -123,10 +125,12 @@ func (ix *indexer) createIfItFits() error {
 		return nil
 	}
 	ix.notBefore = time.Now().Add(indexRetryDelay)
+
 	needed, err := ix.store.EstimateIndex(ix.generation)
 	if err != nil {
 		return err
 	}
+
 	missing := needed - ix.room()
 	lackedRoom := ix.lacksRoom.Swap(missing > 0)
 	if missing > 0 {
@@ -136,6 +140,7 @@ func (ix *indexer) createIfItFits() error {
 		}
 		return nil
 	}
+
 	return ix.store.CreateIndex(ix.generation)
 }
 
@@ -154,6 +159,7 @@ func (ix *indexer) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		start := time.Now()
 		isSweep := ix.store.Index().IsBuilt
 		err := ix.runPass(ctx, isSweep)
@@ -177,9 +183,11 @@ func (ix *indexer) runPass(ctx context.Context, isSweep bool) error {
 	if isLogged {
 		ix.logger.Info("building the key index: listings are slower until it is ready")
 	}
+
 	for more && ix.awaitTurn(ctx) {
 		more, err = ix.step()
 	}
+
 	if isLogged && ix.store.HasIndex(ix.generation) {
 		ix.logger.Info("the key index is ready", "took", time.Since(start).Round(time.Millisecond))
 	}
@@ -201,6 +209,7 @@ func (ix *indexer) step() (more bool, err error) {
 	if ix.stepDelay != 0 {
 		maxBytes = simulatedStepBytes
 	}
+
 	read, more, at, err := ix.store.AdvanceIndex(maxBytes)
 	ix.pacer.charge(read)
 	if errors.Is(err, storage.ErrCorrupt) {

@@ -115,14 +115,17 @@ func (c *lockedCore) abandonWaits(shouldAbandon func(*inflightOp) bool) {
 	c.mu.Lock()
 	waiting := slices.Collect(maps.Values(c.inflight.byTicket))
 	c.mu.Unlock()
+
 	for _, w := range waiting {
 		if !shouldAbandon(w) {
 			continue
 		}
+
 		err := fmt.Errorf("%w: a write of the key is under way", partition.ErrUnavailable)
 		if w.write {
 			err = fmt.Errorf("%w: not all replicas have stored the write yet", partition.ErrUnknown)
 		}
+
 		c.mu.Lock()
 		if !w.finished { // if it only waits for a locked key, it leaves the queue, and is sure to have had no effect
 			c.node.Cancel(w.ticket, w.partition)

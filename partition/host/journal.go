@@ -42,6 +42,7 @@ func (c *committer) journal(slot storage.Slot, w *replica.Write) {
 	if deletedUpTo > 0 && c.replicas.keepsJournals() {
 		c.batch.Journal(slot, deletedUpTo)
 	}
+
 	if w.Chunk != nil {
 		for _, block := range w.Chunk.Journal {
 			c.batch.PutJournalBlock(slot, block)
@@ -60,12 +61,14 @@ func (j *journalCursor) next(view *replicaView, limit int) (blocks [][]byte) {
 	if !j.hasMore {
 		return nil
 	}
+
 	j.hasMore = false
 	_ = view.JournalBlocks(view.slot, j.after, func(last partition.Seq, block []byte) bool {
 		if limit <= 0 {
 			j.hasMore = true
 			return false
 		}
+
 		blocks = append(blocks, bytes.Clone(block))
 		limit -= len(block)
 		j.after = last

@@ -45,6 +45,7 @@ func (kw *keyWaits) await(caller rpc.Caller, routes *router.Routes, w *partition
 		return err
 	}
 	defer kw.leave(pw, waiter)
+
 	if !known {
 		caller.Start = time.Now() // the client may have waited elsewhere for hours
 		res, err := kw.executor.readCommitted(caller, routes, p, w.Key, 0)
@@ -55,6 +56,7 @@ func (kw *keyWaits) await(caller rpc.Caller, routes *router.Routes, w *partition
 		}
 		kw.recordRead(pw, waiter, stamp)
 	}
+
 	select {
 	case err := <-waiter.woken:
 		return err
@@ -88,6 +90,7 @@ func (kw *keyWaits) join(routes *router.Routes, p partition.ID, w *keyWaiter) (p
 	core := kw.core
 	core.mu.Lock()
 	defer core.mu.Unlock()
+
 	pw = core.watched.keyWaiters(p)
 	if pw == nil {
 		pw = &partitionWaiters{core: core, keys: make(map[string]*awaitedKey)}
@@ -95,11 +98,13 @@ func (kw *keyWaits) join(routes *router.Routes, p partition.ID, w *keyWaiter) (p
 			return nil, false, err
 		}
 	}
+
 	k := pw.keys[string(w.wait.Key)]
 	if k == nil {
 		k = &awaitedKey{}
 		pw.keys[string(w.wait.Key)] = k
 	}
+
 	if w.wait.Place == 0 {
 		kw.lastPosition++
 		w.wait.Place = kw.lastPosition
@@ -108,6 +113,7 @@ func (kw *keyWaits) join(routes *router.Routes, p partition.ID, w *keyWaiter) (p
 		return cmp.Compare(other.wait.Place, position)
 	})
 	k.waiters = slices.Insert(k.waiters, i, w)
+
 	if k.known {
 		pw.wake(k)
 	}
@@ -161,6 +167,7 @@ func (pw *partitionWaiters) committed(c replica.CommittedEntry) {
 	if k == nil {
 		return
 	}
+
 	stamp := e.Stamp
 	if e.Kind != partition.EntryPut {
 		stamp = 0
@@ -168,6 +175,7 @@ func (pw *partitionWaiters) committed(c replica.CommittedEntry) {
 	if k.known && k.stamp == stamp {
 		return // only its TTL has changed, or a tombstone was swept
 	}
+
 	k.known = true
 	k.stamp = stamp
 	k.endTurn()

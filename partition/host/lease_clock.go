@@ -40,6 +40,7 @@ func (c *leaseClock) read() health.Instant {
 		now = c.monotonic()
 		offset = min(offset, c.rawWall().UnixNano()-int64(now))
 	}
+
 	jump := time.Duration(offset - before)
 	if jump >= clockStallThreshold {
 		c.stalls.Add(1) // first, so that no reader misses it

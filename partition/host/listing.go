@@ -64,10 +64,12 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 		return err
 	}
 	defer r.close()
+
 	index, err := r.openIndex()
 	if err != nil {
 		return err
 	}
+
 	if index != nil {
 		req.Page = r.merge([]*merge.Stream{&index.stream}, index.readMore)
 	} else {
@@ -77,6 +79,7 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 		}
 		req.Page = r.merge(streams, r.readMoreOfPartition)
 	}
+
 	if len(r.refused) > 0 {
 		req.Refused = slices.Sorted(maps.Keys(r.refused))
 		req.RefusedErr = r.refused[req.Refused[0]]
@@ -111,10 +114,12 @@ func (ls *listings) newPageReader(
 	} else if err := routes.CheckPartitions(l.Partitions...); err != nil {
 		return nil, err
 	}
+
 	from, ok := l.Start(l.After)
 	if !ok {
 		return nil, nil
 	}
+
 	r := &pageReader{
 		listings: ls, caller: caller, routes: routes, listing: l,
 		keys: keyRange{from, l.End()}, hasAllLed: ledAt != 0 || slices.Equal(l.Partitions, led),
@@ -258,10 +263,12 @@ func (r *pageReader) reread(read *rangeRead, key []byte) error {
 	if !bytes.HasPrefix(key, r.listing.Prefix) {
 		return nil
 	}
+
 	res, err := r.executor.readCommitted(r.caller, r.routes, r.routes.PartitionOf(key), key, maxEagerValue)
 	if err != nil {
 		return err
 	}
+
 	i, listed := slices.BinarySearchFunc(read.items, key, func(i partition.Listed, key []byte) int { return bytes.Compare(i.Key, key) })
 	switch {
 	case listed && !res.Found:

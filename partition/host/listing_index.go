@@ -64,15 +64,18 @@ func (r *pageReader) openIndex() (*indexReader, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	read, failed, err := ir.read(found)
 	if err != nil {
 		return nil, err
 	}
+
 	if len(failed) > 0 {
 		maps.Copy(failed, r.refused)
 		r.refused = failed
 		read.items = slices.DeleteFunc(read.items, func(item partition.Listed) bool { return !r.wants(r.routes.PartitionOf(item.Key)) })
 	}
+
 	ir.yield(read)
 	return ir, nil
 }
@@ -85,6 +88,7 @@ func (ir *indexReader) readMore(s *merge.Stream) error {
 		s.Done = true
 		return nil
 	}
+
 	found, err := ir.findCandidates(from)
 	if err != nil {
 		return err
@@ -93,6 +97,7 @@ func (ir *indexReader) readMore(s *merge.Stream) error {
 	if err != nil || len(failed) > 0 {
 		return errPageLimit
 	}
+
 	ir.yield(read)
 	return nil
 }
@@ -142,12 +147,14 @@ func (ir *indexReader) scanIndex(from []byte, maxEntries int) (candidates, error
 			stopped = true
 			return false
 		}
+
 		entries++
 		found.last = append(found.last[:0], key...)
 		p := ir.routes.PartitionOf(key)
 		if !ir.wants(p) || slot != ir.replicas.slot(p) { // the entries of a dropped replica stay for a while
 			return true
 		}
+
 		if merge.IsFull(l, ir.items+len(found.keys), size) {
 			spare++
 		}
@@ -159,16 +166,19 @@ func (ir *indexReader) scanIndex(from []byte, maxEntries int) (candidates, error
 		if needsLookup {
 			found.lookups++
 		}
+
 		found.keys = append(found.keys, candidate{key, needsLookup})
 		return true
 	})
 	if !stopped {
 		found.last = nil
 	}
+
 	// An early release may have stored a user's key with the prefix of hidden keys. Only a scan finds its record.
 	if slices.ContainsFunc(found.keys, func(c candidate) bool { return txn.IsHidden(c.key) }) {
 		err = storage.ErrNoIndex
 	}
+
 	ir.scanned += seekCost + entries + found.lookups
 	if err != nil {
 		return candidates{}, fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
@@ -183,6 +193,7 @@ func (ir *indexReader) read(found candidates) (read rangeRead, failed partitionE
 	if err := ir.deleteExpired(read.expired); err != nil {
 		return read, nil, err
 	}
+
 	unsure := read.expired
 	now := ir.core.clock()
 	for _, p := range ir.contended(now) {
@@ -195,6 +206,7 @@ func (ir *indexReader) read(found candidates) (read rangeRead, failed partitionE
 	if read.passFolderKey(ir.listing) {
 		unsure = append(unsure, read.last)
 	}
+
 	for _, key := range unsure {
 		p := ir.routes.PartitionOf(key)
 		if ir.wants(p) && failed[p] == nil {
@@ -210,6 +222,7 @@ func (ir *indexReader) lookUp(found candidates) (read rangeRead, failed partitio
 	read = rangeRead{from: found.from, last: found.last, items: make([]partition.Listed, 0, len(found.keys))}
 	ir.misses = 0
 	size := ir.bytes
+
 	for _, c := range found.keys {
 		isSpare := merge.IsFull(l, ir.items+len(read.items), size)
 		item, exists, err := ir.itemOf(c)
@@ -222,6 +235,7 @@ func (ir *indexReader) lookUp(found candidates) (read rangeRead, failed partitio
 			ir.misses++
 			continue
 		}
+
 		read.items = append(read.items, item)
 		size += merge.SizeOf(&item)
 		if isSpare {
@@ -237,15 +251,18 @@ func (ir *indexReader) itemOf(c candidate) (item partition.Listed, exists bool, 
 	if !c.needsLookup {
 		return partition.Listed{Key: c.key}, true, nil
 	}
+
 	maxValue := -1 // as in listedOf
 	if ir.listing.Values && ir.listing.CommonPrefix(c.key) == nil {
 		maxValue = maxListedValue
 	}
+
 	res, err := ir.replicas.get(ir.routes.PartitionOf(c.key), c.key, max(maxValue, 0))
 	if err != nil {
 		return item, false, err
 	}
 	defer res.Close()
+
 	err = ir.ttlClock.setTTL(&res)
 	if err != nil || !res.Found {
 		return item, false, err

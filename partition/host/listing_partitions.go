@@ -25,12 +25,14 @@ func (r *pageReader) openPartitions() (served []*merge.Stream, err error) {
 	if err := r.acquireWorker(); err != nil {
 		return nil, err
 	}
+
 	l := r.listing
 	expected := l.Bytes / merge.ItemBytes // keys in the page
 	if l.Limit > 0 {
 		expected = min(expected, l.Limit)
 	}
 	first := min(maxKeysOf(l), 1+3*expected/2/len(l.Partitions))
+
 	streams := make([]merge.Stream, len(l.Partitions))
 	reads := make([]partitionRead, len(l.Partitions))
 	var expired [][]byte
@@ -42,6 +44,7 @@ func (r *pageReader) openPartitions() (served []*merge.Stream, err error) {
 	if err := r.deleteExpired(expired); err != nil {
 		return nil, err
 	}
+
 	// Read the clock once for all partitions. For a partition without matching keys it would be half of the cost.
 	now := r.core.clock()
 	for i, p := range l.Partitions {
@@ -106,6 +109,7 @@ func (r *pageReader) confirm(s *merge.Stream, read partitionRead, now health.Ins
 	if read.err != nil {
 		return fmt.Errorf("%w: %v", partition.ErrUnavailable, read.err)
 	}
+
 	unsure, err := r.core.pending(r.routes, s.Partition, read.from, read.last, now)
 	if err != nil {
 		return err
@@ -113,11 +117,13 @@ func (r *pageReader) confirm(s *merge.Stream, read partitionRead, now health.Ins
 	if read.passFolderKey(r.listing) && r.routes.PartitionOf(read.last) == s.Partition {
 		unsure = append(unsure, read.last)
 	}
+
 	for _, key := range append(unsure, read.expired...) {
 		if err := r.reread(&read.rangeRead, key); err != nil {
 			return err
 		}
 	}
+
 	read.putInto(s)
 	return nil
 }
@@ -129,6 +135,7 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream, budget int) 
 	if slot == 0 || !ok {
 		return partitionRead{rangeRead: rangeRead{from: from}, exhausted: !ok}
 	}
+
 	read := partitionRead{rangeRead: rangeRead{from: from}}
 	maxValue := eagerValueLimit(l)
 	var folder []byte // the common prefix of the last key
@@ -143,11 +150,13 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream, budget int) 
 				read.err = err
 				return false
 			}
+
 			read.items = append(read.items, listedOf(r.key, r.Record, res.TTL, maxValue))
 			budget -= len(r.key)
 			if l.Values {
 				budget -= len(r.Value) + r.LeftOut
 			}
+
 			// The merge drops the rest of a folder, and continues after it.
 			if folder != nil && bytes.HasPrefix(r.key, folder) {
 				return false
@@ -156,6 +165,7 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream, budget int) 
 		}
 		return read.records < s.ReadAhead && budget >= 0
 	}
+
 	done, err := ls.replicas.states[s.Partition].readAhead.read(&scan{
 		keyRange: keyRange{from, l.End()}, store: ls.store, slot: slot, partitions: len(ls.replicas.states),
 		maxValue: max(maxValue, 0), take: take,

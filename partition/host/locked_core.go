@@ -43,12 +43,14 @@ func newLockedCore(cfg *Config, found []storage.Replica, offset int64, deliver f
 	for _, c := range found {
 		positions[c.Partition] = c.Position
 	}
+
 	protocol := replica.DefaultConfig(cfg.Self, cfg.Incarnation)
 	protocol.Tombstones = cfg.KeepTombstonesUpTo
 	timeAtStart := func() partition.Time {
 		return partition.Time(cfg.TrustedWallClock().UnixMicro() + offset - ttlOffsetTolerance)
 	}
 	protocol.Time = timeAtStart()
+
 	leases := newLeaseClock(cfg)
 	return &lockedCore{
 		cfg: cfg, initialTTLTime: timeAtStart, clock: leases.read, leaseClock: leases, deliver: deliver,
@@ -115,6 +117,7 @@ func (c *lockedCore) stop(reason string) {
 	if c.stopErr == nil {
 		c.stopErr = fmt.Errorf("%w: %s", partition.ErrUnavailable, reason)
 	}
+
 	for ticket, w := range c.inflight.byTicket {
 		err := c.stopErr
 		if w.write {
@@ -122,6 +125,7 @@ func (c *lockedCore) stop(reason string) {
 		}
 		c.inflight.complete(replica.Completion{Ticket: ticket, Err: err})
 	}
+
 	c.watched.endOldTerms(nil)
 }
 
@@ -184,6 +188,7 @@ func (c *lockedCore) awaitRead(caller rpc.Caller, routes *router.Routes, p parti
 		if err := core.AwaitRead(w.ticket, p, routes.Table[p].Term, key, now); err != nil {
 			return err
 		}
+
 		c.inflight.add(w, new(sync.WaitGroup))
 		return nil
 	})
@@ -221,11 +226,13 @@ func (c *lockedCore) proposeLocked(
 	if err != nil {
 		return nil, partition.Outcome{}, err
 	}
+
 	c.checkClockStallLocked()
 	accepted, out, err := c.node.Propose(w.ticket, op, seen, now, wall)
 	if !accepted {
 		return nil, out, err
 	}
+
 	c.inflight.add(w, done)
 	return w, out, err
 }
@@ -245,6 +252,7 @@ func (c *lockedCore) step(
 				return err
 			}
 		}
+
 		if s.Kind == txn.Prepare {
 			clear.Store(0)
 		}
@@ -252,6 +260,7 @@ func (c *lockedCore) step(
 			w = nil
 			return err
 		}
+
 		c.inflight.add(w, done)
 		c.dispatchLocked()
 		return nil

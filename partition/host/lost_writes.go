@@ -61,6 +61,7 @@ func (r *rescuer) run(ctx context.Context) {
 			}
 			r.logger.Error("a part of a replica cannot be read, and is lost", "partition", job.Partition, "error", err)
 		}
+
 		r.jobDone(job, replica.JobResult{})
 		if r.jobs.len() == 0 {
 			r.logger.Warn("the lost writes are back", "partitions", r.partitions, "keys", r.keys.Swap(0),
@@ -74,6 +75,7 @@ func (r *rescuer) run(ctx context.Context) {
 func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 	t := &transferReader{job: *job}
 	defer t.view.Close() // the view was only read
+
 	var backoff router.Backoff
 	now, err := r.ttlNow()
 	for err != nil {
@@ -82,11 +84,13 @@ func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 		}
 		now, err = r.ttlNow()
 	}
+
 	for {
 		chunk, err := t.next(r.replicas, chunkBytes)
 		if err != nil {
 			return err
 		}
+
 		var ops []partition.Op
 		if chunk.Head != nil {
 			ops = deletesOf(chunk.Head.Records)
@@ -101,6 +105,7 @@ func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 				ops = append(ops, partition.ImportOf(s.Key, &s.Record, now))
 			}
 		}
+
 		if err := forEachParallel(ctx, rescueConcurrency, ops, r.writeWithRetry); err != nil {
 			return err
 		}
@@ -126,6 +131,7 @@ func (r *rescuer) rescueReceipts(ctx context.Context, p partition.ID, hidden []p
 			if err == nil || errors.Is(err, errors.ErrUnsupported) {
 				return nil
 			}
+
 			if !backoff.Wait(ctx, nil) {
 				return ctx.Err()
 			}
@@ -157,6 +163,7 @@ func (r *rescuer) writeWithRetry(ctx context.Context, op partition.Op) error {
 		}
 		out, _, err = r.write(ctx, op)
 	}
+
 	r.keys.Add(1)
 	if out.Failed {
 		r.superseded.Add(1)

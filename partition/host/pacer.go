@@ -115,6 +115,7 @@ func (p *pacer) waitFor(ctx context.Context, isCatchUp bool) {
 	p.mu.Lock()
 	fixed, adaptive := p.fixed.paidAt, p.adaptive.paidAt
 	p.mu.Unlock()
+
 	sleep(ctx, time.Until(fixed))
 	for ctx.Err() == nil && time.Until(adaptive) > 0 {
 		if isCatchUp && p.hasCredit() {
@@ -186,6 +187,7 @@ func (p *pacer) adjust(late time.Duration) {
 	if hasClients {
 		p.observe(schedulerLatency, late)
 	}
+
 	isIdle := p.rate < minBackgroundRate/2
 	degraded := false
 	learn := isIdle || p.adaptive.rate <= minBackgroundRate
@@ -194,6 +196,7 @@ func (p *pacer) adjust(late time.Duration) {
 			degraded = true
 		}
 	}
+
 	switch {
 	case isIdle && p.adaptive.rate > 2*minBackgroundRate:
 		p.adaptive.rate = math.Inf(1)

@@ -36,6 +36,7 @@ func (h *Host) adoptMap() {
 	if m == nil {
 		return
 	}
+
 	h.core.do(func(core *replica.Node, now health.Instant) {
 		old := h.router.Routes()
 		if old.Map == nil {
@@ -44,9 +45,11 @@ func (h *Host) adoptMap() {
 		} else if m.Version <= old.Version {
 			return
 		}
+
 		core.SetMap(m, now)
 		h.core.watched.endOldTerms(m)
 		h.totals.countTakenOver(h.cfg.Self, old.Map, m)
+
 		// A node that has left the map still routes operations. It is no longer a primary, but operations that it
 		// accepted earlier may still be in flight.
 		self, ok := m.Peer(h.cfg.Self)
@@ -69,9 +72,11 @@ func (h *Host) proposeChanges(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
+
 			h.cfg.Logger.Warn("cannot propose changes of in-sync sets: trying again", "partitions", len(changes), "error", err)
 			backoff.Wait(ctx, nil)
 		}
+
 		h.adoptMap()
 		h.core.do(func(core *replica.Node, now health.Instant) { core.Resolved(now) })
 	}

@@ -47,6 +47,7 @@ func (q *queue[T]) take() (item T, ok bool) {
 	if len(q.items) == 0 {
 		return item, false
 	}
+
 	item = q.items[0]
 	clear(q.items[:1]) // so that the item can be freed
 	q.items = q.items[1:]

@@ -106,6 +106,7 @@ func (ra *readAhead) read(s *scan) (done bool, err error) {
 		_, done, err = s.readStore(s.from, 0)
 		return done, err
 	}
+
 	ra.mu.Lock()
 	old := ra.find(s.slot, s.from)
 	if old != nil {
@@ -121,6 +122,7 @@ func (ra *readAhead) read(s *scan) (done bool, err error) {
 			return whole, nil
 		}
 	}
+
 	// The new range is registered before the store is read, so that it misses no write.
 	c := &cachedRange{keyRange: keyRange{bytes.Clone(s.from), s.to}, slot: s.slot}
 	from := s.from
@@ -159,6 +161,7 @@ func (s *scan) readStore(from []byte, ahead int) (read cachedRange, done bool, e
 	read.records = make([]cachedRecord, 0, ahead)
 	wanted := true
 	budget := s.rangeBytes() / 2
+
 	err = s.store.KeysBetween(s.slot, from, s.to, func(key []byte, rec partition.Record) bool {
 		if len(rec.Value) > s.maxValue {
 			rec.Value, rec.LeftOut = nil, len(rec.Value)
@@ -168,15 +171,18 @@ func (s *scan) readStore(from []byte, ahead int) (read cachedRange, done bool, e
 		r := cachedRecord{both[:len(key):len(key)], rec}
 		read.records = append(read.records, r)
 		budget -= r.size()
+
 		if wanted {
 			wanted = s.take(r)
 		} else {
 			done = false
 		}
+
 		prefetches := len(read.records) < ahead && budget > 0
 		if wanted || prefetches {
 			return true
 		}
+
 		read.to = storage.KeyAfter(key)
 		done = false
 		return false
@@ -208,6 +214,7 @@ func (ra *readAhead) find(slot storage.Slot, from []byte) *cachedRange {
 	if best < 0 {
 		return nil
 	}
+
 	c := ra.ranges[best]
 	ra.ranges = append(slices.Delete(ra.ranges, best, best+1), c)
 	return c
@@ -224,6 +231,7 @@ func (ra *readAhead) add(c *cachedRange, limit int) {
 			break
 		}
 	}
+
 	if len(c.from)+len(c.to) > limit { // very long keys
 		return
 	}
@@ -254,6 +262,7 @@ func (ra *readAhead) get(slot storage.Slot, key []byte) (rec partition.Record, f
 func (ra *readAhead) stored(write *replica.Write) {
 	ra.mu.Lock()
 	defer ra.mu.Unlock()
+
 	if write.Drop || write.Chunk != nil {
 		ra.ranges = nil
 		for _, c := range ra.filling {
@@ -261,11 +270,13 @@ func (ra *readAhead) stored(write *replica.Write) {
 		}
 		return
 	}
+
 	for i := range write.Entries {
 		e := &write.Entries[i]
 		if txn.IsHidden(e.Key) {
 			continue
 		}
+
 		for _, c := range ra.ranges {
 			if e.Kind == partition.EntryDelete {
 				c.remove(e.Key)

@@ -15,11 +15,13 @@ func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane pa
 	if current != nil && !current.IsUpIn(from, inc) { // as in replica.Node.Receive
 		return
 	}
+
 	m, err := replica.DecodeMessage(body)
 	if err != nil {
 		h.cfg.Logger.Error("message from a peer", "from", from, "lane", lane, "bytes", len(body), "error", err)
 		return
 	}
+
 	if m, ok := m.(*replica.Chunk); ok {
 		h.admission.add(receivedChunk{from, inc, m, time.Now()})
 		return
@@ -29,6 +31,7 @@ func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane pa
 			h.router.LearnCommit(c.Partition, m.Version, c.Seq)
 		}
 	}
+
 	h.core.do(func(core *replica.Node, now health.Instant) { core.Receive(from, inc, m, now) })
 }
 

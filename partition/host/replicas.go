@@ -57,11 +57,13 @@ func (rs *replicas) get(p partition.ID, key []byte, maxBytes int) (partition.Res
 	if slot == 0 {
 		return partition.Result{}, nil
 	}
+
 	rec, found, closer, err := rs.store.Get(slot, key, maxBytes)
 	if err != nil {
 		rs.reportDamage(p, slot, err)
 		return partition.Result{}, fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
 	}
+
 	res := resultOf(found, rec)
 	res.Source = closer
 	return res, nil

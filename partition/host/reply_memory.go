@@ -44,6 +44,7 @@ func maxResponseBytes(req rpc.Call) (maxBytes int) {
 	case *rpc.SnapshotPage:
 		maxBytes = req.MaxBytes
 	}
+
 	if maxBytes <= storage.SegmentBytes {
 		return 0
 	}

@@ -19,6 +19,7 @@ func (h *Host) Execute(caller rpc.Caller, req rpc.Call) (err error) {
 	if !routes.Up {
 		return partition.ErrNotPrimary
 	}
+
 	switch req := req.(type) {
 	case *rpc.Read:
 		req.Result, err = h.executor.read(caller, routes, req.Key, req.MaxBytes)
@@ -74,6 +75,7 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 		h.logInvalid(from, err)
 		return encodeResponse(new(rpc.Read), err), nil
 	}
+
 	caller := rpc.NewCaller(ctx)
 	var reserved int64
 	size := maxResponseBytes(req)
@@ -83,11 +85,13 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 			return encodeResponse(req, err), nil
 		}
 	}
+
 	err = h.Execute(caller, req)
 	if errors.Is(err, router.ErrNoPartition) {
 		h.logInvalid(from, err)
 	}
 	h.observeRPC(caller.Start, req, err)
+
 	read, ok := req.(*rpc.Read)
 	switch {
 	case reserved > 0: // the value is sent from the store's memory, without a copy
@@ -144,10 +148,12 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply 
 	if !routes.Up {
 		return nil, false
 	}
+
 	if write, ok := rpc.DecodeWrite(body); ok {
 		if respond == nil {
 			return nil, false
 		}
+
 		caller := rpc.NewCaller(ctx)
 		return nil, h.executor.writeAtOnce(caller, routes, &write.Op, func(completion replica.Completion) {
 			h.pacer.wrote(opBytes(&write.Op))
@@ -156,6 +162,7 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply 
 			respond(encodeResponse(write, completion.Err))
 		})
 	}
+
 	req, ok := rpc.DecodeRead(body)
 	if !ok || !h.cfg.Store.InMemory() {
 		return nil, false
@@ -164,17 +171,20 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply 
 	if !h.executor.isClear(routes, p) {
 		return nil, false
 	}
+
 	res, err := h.executor.tryRead(routes, p, req.Key, 0)
 	if err != nil {
 		return nil, false
 	}
 	defer res.Close()
+
 	if err := res.LeaveOut(req.MaxBytes); err != nil {
 		return nil, false
 	}
 	if 0 < res.Record.LeftOut && res.Record.LeftOut <= req.MaxBytes {
 		return nil, false // the caller wants a large value, which needs replyMemory
 	}
+
 	h.pacer.observe(readLatency, 0) // it has waited for nothing but a processor
 	return rpc.EncodeReadResponse(&res), true
 }

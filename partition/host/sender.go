@@ -42,6 +42,7 @@ func (s *sender) send(messages []replica.Outbound) {
 		if i == 0 || m.Message != messages[i-1].Message {
 			body = replica.EncodeMessage(m.Message)
 		}
+
 		lane := m.Lane
 		if wire.Length(body) > lane.MaxBody() {
 			lane = partition.Bulk // entries never get here: the core keeps them small enough for their lane

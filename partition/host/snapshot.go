@@ -63,6 +63,7 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 	if err := routes.CheckPartitions(req.Partition); err != nil {
 		return err
 	}
+
 	v := ss.take(req.View)
 	ss.pacer.pacePage(caller, req.MaxBytes, ss.timeout)
 	if req.View == 0 {
@@ -75,11 +76,13 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 	if v == nil {
 		return errNoView
 	}
+
 	last, err := ss.read(v, req)
 	if err != nil {
 		ss.replicas.reportDamage(req.Partition, v.slot, err)
 		return errors.Join(fmt.Errorf("%w: %v", partition.ErrUnavailable, err), v.Close())
 	}
+
 	req.TxnAge = ss.txnAge()
 	if last {
 		req.View = 0
@@ -96,8 +99,10 @@ func (ss *snapshots) open(caller rpc.Caller, routes *router.Routes, p partition.
 	if err := ss.executor.awaitIntents(caller, routes, []partition.ID{p}, keys)[p]; err != nil {
 		return nil, err
 	}
+
 	v := &openView{replicaView: ss.replicas.view(p), idleBudget: viewGracePeriod}
 	v.from, v.to = keys.from, keys.to
+
 	pending, err := ss.core.pending(routes, p, nil, nil, ss.core.clock())
 	if err == nil {
 		err = ss.awaitCommits(caller, routes, p, pending)
@@ -173,6 +178,7 @@ func (ss *snapshots) fillPage(req *rpc.SnapshotPage, states []partition.KeyState
 		s := &states[i]
 		bytes += stateSize(s)
 		req.After = s.Key
+
 		res := partition.Result{Record: s.Record}
 		err := ss.ttlClock.setTTL(&res)
 		if s.Tombstone || errors.Is(err, replica.ErrExpired) {
@@ -184,10 +190,12 @@ func (ss *snapshots) fillPage(req *rpc.SnapshotPage, states []partition.KeyState
 		if err != nil {
 			return 0, err
 		}
+
 		item := listedOf(s.Key, s.Record, res.TTL, -1)
 		item.Record.Value = s.Value // it is a copy already
 		req.Items = append(req.Items, item)
 	}
+
 	ss.pacer.charge(bytes)
 	return bytes, nil
 }

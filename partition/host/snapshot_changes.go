@@ -60,6 +60,7 @@ func (cs *cuts) locate(req *rpc.CutStep) error {
 	if c == nil {
 		return errCutTooLate
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range req.Partitions {
@@ -94,6 +95,7 @@ func (c *changeCursor) next(fits func(size, value int) bool) (states []partition
 			return nil, false, err
 		}
 	}
+
 	size := 0
 	for len(c.keys) > 0 {
 		state, err := c.view.state(c.keys[0], 0)
@@ -106,6 +108,7 @@ func (c *changeCursor) next(fits func(size, value int) bool) (states []partition
 				return nil, false, err
 			}
 		}
+
 		state.Tombstone = state.Tombstone || !state.Found
 		states = append(states, state)
 		size += stateSize(&state)
@@ -120,12 +123,14 @@ func (c *changeCursor) load() error {
 	if c.view.slot == 0 {
 		return txn.ErrChangesLost
 	}
+
 	wanted := partition.Listing{Prefix: c.prefix}
 	from, _ := wanted.Start(c.after)
 	query := storage.ChangeQuery{Since: c.since, From: from, To: wanted.End(), MaxBytes: changedKeysBytes}
 	if replica.Failpoint(replica.SkipJournal) {
 		query.Since, _ = c.view.log.IDAt(max(c.since.Seq, c.view.log.LogStart-1))
 	}
+
 	keys, more, err := c.view.ChangedKeys(c.view.slot, &c.view.log, query)
 	c.keys = keys
 	c.isLoaded = !more
@@ -172,9 +177,11 @@ func (cs *cuts) readChanges(c *cut, view *cutView, req *rpc.CutPage) (last bool,
 	if err != nil {
 		return false, err
 	}
+
 	if !last {
 		c.cursors.put(cursor)
 	}
+
 	withDeletes := !replica.Failpoint(replica.OmitDeletes)
 	_, err = cs.snapshots.fillPage(&req.SnapshotPage, states, withDeletes)
 	return last, err

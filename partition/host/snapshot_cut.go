@@ -127,6 +127,7 @@ func (cs *cuts) reserve(routes *router.Routes, req *rpc.CutStep) error {
 	if !cs.hasSpace() {
 		return errCutNoSpace
 	}
+
 	cs.drop(lostIdle, maxCuts-1, cutEvictableAfter)
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -138,6 +139,7 @@ func (cs *cuts) reserve(routes *router.Routes, req *rpc.CutStep) error {
 	case time.Now().Before(cs.restUntil):
 		return errCutResting
 	}
+
 	cs.starting = s
 	return nil
 }
@@ -174,6 +176,7 @@ func (cs *cuts) pause(ctx context.Context, id txn.CutID) error {
 	if s == nil {
 		return errCutTooLate
 	}
+
 	for {
 		err := cs.checkDrained(s)
 		if err != errIntents || ctx.Err() != nil || !cs.isStarting(id) {
@@ -213,6 +216,7 @@ func (cs *cuts) openViews(caller rpc.Caller, id txn.CutID) error {
 	if err != nil {
 		return err
 	}
+
 	pending := make([][][]byte, len(s.partitions))
 	now := cs.core.clock()
 	for i, p := range s.partitions { // all at once, so that they commit while the first is waited for
@@ -221,6 +225,7 @@ func (cs *cuts) openViews(caller rpc.Caller, id txn.CutID) error {
 			return err
 		}
 	}
+
 	for i, p := range s.partitions {
 		if err := cs.snapshots.awaitCommits(caller, s.routes, p, pending[i]); err != nil {
 			return err
@@ -232,15 +237,18 @@ func (cs *cuts) openViews(caller rpc.Caller, id txn.CutID) error {
 func (cs *cuts) openAndResume(id txn.CutID) (*startingCut, error) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+
 	s := cs.startingLocked(id)
 	if s == nil {
 		return nil, errCutTooLate
 	}
 	defer cs.resumeLocked()
+
 	c := &cut{views: make(map[partition.ID]*cutView, len(s.partitions))}
 	for _, p := range s.partitions {
 		c.views[p] = cs.replicas.cutView(p)
 	}
+
 	err := cs.checkDrained(s)
 	if err == nil && cs.core.clock() >= s.pauseEnd { // by the clock with which the core has refused steps
 		err = errCutTooLate
@@ -248,6 +256,7 @@ func (cs *cuts) openAndResume(id txn.CutID) (*startingCut, error) {
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
+
 	if !cs.views.add(id, c) {
 		return nil, errors.Join(errCutTooLate, c.Close())
 	}
@@ -273,11 +282,13 @@ func (cs *cuts) use(id txn.CutID) (c *cut, lost string) {
 func (cs *cuts) servePage(caller rpc.Caller, req *rpc.CutPage) error {
 	ss := cs.snapshots
 	ss.pacer.pacePage(caller, req.MaxBytes, ss.timeout)
+
 	c, lost := cs.use(req.Cut)
 	if c == nil {
 		req.Lost = []byte(lost)
 		return nil
 	}
+
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	view, ok := c.views[req.Partition]
@@ -285,11 +296,13 @@ func (cs *cuts) servePage(caller rpc.Caller, req *rpc.CutPage) error {
 		req.Lost = []byte(lostUnknown)
 		return nil
 	}
+
 	last, err := cs.read(c, view, req)
 	if err != nil {
 		cs.replicas.reportDamage(req.Partition, view.slot, err)
 		return fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
 	}
+
 	req.View = uint64(req.Cut)
 	if last {
 		req.View = 0
@@ -345,6 +358,7 @@ func (cs *cuts) drop(why string, keep int, minIdle time.Duration) {
 		}
 	}
 	cs.mu.Unlock()
+
 	for _, c := range evicted {
 		cs.logger.Warn("a consistent backup has lost its view: this node " + why)
 		if err := c.Close(); err != nil {

@@ -52,6 +52,7 @@ func (h *Host) Status() Status {
 	s.RollbackAt = h.rescuer.provedAt.Load()
 	s.Rewritten = int(h.rescuer.rewritten.Load())
 	s.Index = h.indexer.state()
+
 	h.core.mu.Lock()
 	defer h.core.mu.Unlock()
 	core := h.core.node.Status()
@@ -101,6 +102,7 @@ func (t *totals) countTakenOver(self partition.NodeID, old, next *partition.Map)
 	if old == nil {
 		return
 	}
+
 	for p := range next.Table {
 		was, is := &old.Table[p], &next.Table[p]
 		if is.Primary == self && was.Primary != self && !slices.Contains(is.InSync, was.Primary) {

@@ -39,15 +39,18 @@ func (s *sweeper) sweep(ctx context.Context) {
 	if !routes.Up || routes.Version == s.swept {
 		return
 	}
+
 	for i := range routes.Table {
 		if s.routes().KeepsTombstones(s.maxPeers) {
 			return
 		}
+
 		p := partition.ID(i)
 		slot := s.replicas.slot(p)
 		if slot == 0 || routes.Table[p].Primary != s.self {
 			continue
 		}
+
 		err := s.sweepPartition(ctx, slot)
 		if ctx.Err() != nil {
 			return
@@ -58,6 +61,7 @@ func (s *sweeper) sweep(ctx context.Context) {
 			clean = false
 		}
 	}
+
 	if clean {
 		s.swept = routes.Version
 	}
@@ -74,6 +78,7 @@ func (s *sweeper) sweepPartition(ctx context.Context, slot storage.Slot) error {
 		if err != nil || len(keys) == 0 {
 			return err
 		}
+
 		err = forEachParallel(ctx, sweepConcurrency, keys, func(ctx context.Context, key []byte) error {
 			_, _, err := s.write(ctx, partition.Op{Kind: partition.OpSweep, Key: key})
 			return err
@@ -81,6 +86,7 @@ func (s *sweeper) sweepPartition(ctx context.Context, slot storage.Slot) error {
 		if err != nil {
 			return err
 		}
+
 		after = keys[len(keys)-1]
 	}
 }

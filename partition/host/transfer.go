@@ -75,6 +75,7 @@ func (ts *transfers) runRecovery(ctx context.Context) {
 func (ts *transfers) runChunked(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
+
 	for job := range ts.chunked.all(ctx) {
 		if job.Kind == replica.JobTransfer {
 			ctx, cancel := context.WithCancel(ctx)
@@ -84,6 +85,7 @@ func (ts *transfers) runChunked(ctx context.Context) {
 			ts.mu.Unlock()
 			running.Go(func() { ts.send(ctx, t) })
 		}
+
 		t := ts.find(job.Transfer)
 		switch {
 		case t == nil:
@@ -99,6 +101,7 @@ func (ts *transfers) runChunked(ctx context.Context) {
 func (ts *transfers) send(ctx context.Context, t *transferReader) {
 	defer ts.end(t)
 	defer t.cancel()
+
 	for step := range t.steps.all(ctx) {
 		isPaced := !t.job.Urgent && !step.Urgent
 		if isPaced {
@@ -107,6 +110,7 @@ func (ts *transfers) send(ctx context.Context, t *transferReader) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		bytes, more := ts.sendNext(t, chunkBytes)
 		if isPaced {
 			ts.pacer.chargeCatchUp(bytes)
@@ -136,6 +140,7 @@ func (ts *transfers) readIntents(p partition.ID) ([]partition.KeyState, error) {
 	view.hidden = true
 	view.from = []byte(txn.IntentPrefix)
 	view.to = []byte(txn.ReceiptPrefix)
+
 	intents, _, err := view.next(nil, func(int, int) bool { return true })
 	err = errors.Join(err, view.Close())
 	switch {
@@ -163,6 +168,7 @@ func (ts *transfers) sendNext(t *transferReader, limit int) (bytes int, more boo
 		more = !chunk.Last
 		ts.count(t, len(chunk.Values), bytes)
 	}
+
 	ts.jobDone(t.job, replica.JobResult{Chunk: chunk, Err: err})
 	return bytes, more
 }
@@ -178,11 +184,13 @@ func (ts *transfers) find(id uint64) *transferReader {
 func (ts *transfers) count(t *transferReader, keys, bytes int) {
 	ts.totals.transferKeys.Add(int64(keys))
 	ts.totals.transferBytes.Add(int64(bytes))
+
 	total := t.sent.Total
 	if t.snapshot && total == 0 && t.view.slot != 0 {
 		allKeys, allBytes := ts.store.Usage(t.view.slot)
 		total = allBytes + allKeys*recordOverhead
 	}
+
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	t.sent.Snapshot = t.snapshot
@@ -208,6 +216,7 @@ func (ts *transfers) end(t *transferReader) {
 func (ts *transfers) status(m *partition.Map) []TransferStatus {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
+
 	list := make([]TransferStatus, 0, len(ts.open))
 	for _, id := range slices.Sorted(maps.Keys(ts.open)) {
 		t := ts.open[id]

@@ -40,12 +40,14 @@ func (t *transferReader) next(from *replicas, limit int) (*replica.Chunk, error)
 	chunk := &replica.Chunk{
 		Partition: t.job.Partition, Term: t.job.Term, Transfer: t.job.Transfer, Index: t.index,
 	}
+
 	if t.index == 0 {
 		t.view = from.view(t.job.Partition)
 		head, err := t.head(from.keepsJournals())
 		if err != nil {
 			return nil, err
 		}
+
 		chunk.Head = head
 		if head.Reset && t.job.Snapshots > 0 {
 			from.logger.Warn("a snapshot begins again: the last one was interrupted, or the replica fell behind",
@@ -56,11 +58,13 @@ func (t *transferReader) next(from *replicas, limit int) (*replica.Chunk, error)
 		}
 	}
 	t.index++
+
 	chunk.Journal = t.journal.next(&t.view, limit)
 	if t.journal.hasMore {
 		return chunk, nil
 	}
 	limit -= wire.Length(chunk.Journal)
+
 	var err error
 	if !t.snapshot {
 		chunk.Values, chunk.Last, err = t.nextDeltaValues(limit)
@@ -79,6 +83,7 @@ func (t *transferReader) nextSnapshotValues(limit int) (values []partition.KeySt
 	if err != nil || !last || t.view.hidden {
 		return values, last, err
 	}
+
 	for i := range values {
 		limit -= stateSize(&values[i])
 	}
@@ -106,6 +111,7 @@ func (t *transferReader) head(withJournal bool) (*partition.TransferHead, error)
 	if pos.Missing != nil {
 		return nil, errIncomplete
 	}
+
 	job := t.job
 	if withJournal {
 		job.Tail = 0 // the receiver's log must begin where the journal ends
@@ -114,14 +120,17 @@ func (t *transferReader) head(withJournal bool) (*partition.TransferHead, error)
 	if err != nil {
 		return nil, err
 	}
+
 	t.snapshot = head.Reset
 	t.since = head.Since.Seq
 	skipsRecords := head.Reset || head.Since.Seq > 0
 	t.journal = journalCursor{hasMore: withJournal && skipsRecords && t.view.slot != 0, after: head.Since.Seq}
+
 	if t.snapshot {
 		head.Records, err = t.view.logAfter(head.After.Seq)
 		return head, err
 	}
+
 	records, err := t.view.logAfter(head.Base().Seq)
 	t.logged = keysOf(records, t.job.Keys)
 	head.Records = slices.DeleteFunc(records, func(r partition.LogRecord) bool { return r.ID.Seq <= head.After.Seq })
@@ -145,12 +154,14 @@ func (t *transferReader) nextKey() (key []byte, err error) {
 			*keys = (*keys)[1:]
 		}
 	}
+
 	if len(t.compacted) == 0 && t.since > 0 {
 		t.compacted, err = t.view.Compacted(t.view.slot, t.since, t.after, compactedPageSize)
 		if len(t.compacted) < compactedPageSize {
 			t.since = 0
 		}
 	}
+
 	for _, keys := range [][][]byte{t.logged, t.compacted} {
 		if len(keys) > 0 && (key == nil || bytes.Compare(keys[0], key) < 0) {
 			key = keys[0]
@@ -167,6 +178,7 @@ func (t *transferReader) nextDeltaValues(limit int) (values []partition.KeyState
 		if err != nil || key == nil || size >= limit {
 			return values, key == nil, err
 		}
+
 		t.after = key
 		state, err := t.view.state(key, math.MaxInt)
 		if err != nil {

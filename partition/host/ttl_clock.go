@@ -83,6 +83,7 @@ func (c *ttlClock) save(now partition.Time) {
 	if max(offset-c.savedOffset, c.savedOffset-offset) <= ttlOffsetTolerance {
 		return
 	}
+
 	accepted := false
 	c.core.do(func(core *replica.Node, now health.Instant) {
 		accepted = core.ReportWallClockStep(partition.Time(wall+c.savedOffset-ttlOffsetTolerance), now)
@@ -90,6 +91,7 @@ func (c *ttlClock) save(now partition.Time) {
 	if accepted {
 		return
 	}
+
 	text := strconv.AppendInt(nil, offset, 10)
 	if c.store.SetMeta(map[string][]byte{ttlOffsetKey: text}) == nil { // a failed store stops the process anyway
 		c.savedOffset = offset

@@ -98,12 +98,14 @@ func (n *nextExpiry) take() partition.Time { return partition.Time(n.at.Swap(uin
 func (e *expirer) run(ctx context.Context) {
 	timer := time.NewTimer(maxExpiryInterval)
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
 		}
+
 		delay := maxExpiryInterval
 		if now, err := e.ttlClock.now(); err == nil {
 			e.ttlClock.save(now)
@@ -119,10 +121,12 @@ func (e *expirer) removeExpired(ctx context.Context, routes *router.Routes, now 
 	if !routes.Up {
 		return maxExpiryInterval
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, expiryPassTimeout)
 	defer cancel()
 	var deletes errgroup.Group
 	deletes.SetLimit(expiryConcurrency)
+
 	next := never
 	offset := rand.IntN(len(routes.Table))
 	for i := range routes.Table {
@@ -133,11 +137,13 @@ func (e *expirer) removeExpired(ctx context.Context, routes *router.Routes, now 
 		if row.Primary != e.self || row.IsShort() {
 			continue
 		}
+
 		if first.load() <= now && ctx.Err() == nil {
 			e.removeFrom(ctx, p, now, &deletes)
 		}
 		next = min(next, first.load())
 	}
+
 	err := deletes.Wait()
 	switch {
 	case ctx.Err() != nil:
@@ -146,6 +152,7 @@ func (e *expirer) removeExpired(ctx context.Context, routes *router.Routes, now 
 		e.logger.Debug("cannot remove all keys that have expired: trying again", "error", err)
 		return maxExpiryInterval
 	}
+
 	now, err = e.ttlClock.now()
 	if err != nil || next > now.After(maxExpiryInterval) {
 		return maxExpiryInterval
@@ -161,6 +168,7 @@ func (e *expirer) removeFrom(ctx context.Context, p partition.ID, now partition.
 	if slot == 0 {
 		return
 	}
+
 	var expired [][]byte
 	horizon := now.After(expiryHorizon)
 	next.lower(horizon)
@@ -169,6 +177,7 @@ func (e *expirer) removeFrom(ctx context.Context, p partition.ID, now partition.
 			next.lower(expiry)
 			return false, nil
 		}
+
 		current, err := e.expiresAt(slot, key, expiry)
 		if errors.Is(err, storage.ErrCorrupt) { // if this is the only replica, its other values must still expire
 			e.replicas.reportDamage(p, slot, err)
@@ -184,6 +193,7 @@ func (e *expirer) removeFrom(ctx context.Context, p partition.ID, now partition.
 		e.replicas.reportDamage(p, slot, err)
 		deletes.Go(func() error { return fmt.Errorf("partition %d: %w", p, err) })
 	}
+
 	for _, key := range expired {
 		deletes.Go(func() error {
 			err := ctx.Err()
@@ -227,6 +237,7 @@ func (e *expirer) pruneReplicaIndex(slot storage.Slot, now partition.Time, stale
 		if err != nil || current {
 			return true, err
 		}
+
 		stale.DeleteExpiry(slot, expiry, key)
 		if stale.Size() > maxBatchBytes {
 			err = stale.Commit()

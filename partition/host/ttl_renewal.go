@@ -29,6 +29,7 @@ func (v *renewedValue) load(ex *executor, caller rpc.Caller, p partition.ID, key
 		if err != nil {
 			return err
 		}
+
 		res, err := ex.replicas.get(p, key, size)
 		if err != nil {
 			return err
@@ -37,9 +38,11 @@ func (v *renewedValue) load(ex *executor, caller rpc.Caller, p partition.ID, key
 		if res.Record.Stamp != seen.Record.Stamp {
 			return errBusyKey
 		}
+
 		v.stamp = res.Record.Stamp
 		v.bytes = bytes.Clone(res.Record.Value)
 	}
+
 	seen.Record.Value, seen.Record.LeftOut = v.bytes, 0
 	return nil
 }

@@ -52,6 +52,7 @@ func (ex *executor) awaitIntents(caller rpc.Caller, routes *router.Routes, parti
 		if ex.isClear(routes, p) {
 			continue
 		}
+
 		err := ex.core.query(func(core *replica.Node) error {
 			term := routes.Table[p].Term
 			isClear, err := core.IsClear(p, term)
@@ -61,11 +62,13 @@ func (ex *executor) awaitIntents(caller rpc.Caller, routes *router.Routes, parti
 			if isClear || err != nil {
 				return err
 			}
+
 			for _, key := range core.Locked(p, keys.from, keys.to) {
 				w, err := ex.core.inflight.admit(caller, p, len(key), false)
 				if err != nil {
 					return err
 				}
+
 				waits, err := core.AwaitIntent(w.ticket, p, key)
 				if err != nil {
 					return err
@@ -79,6 +82,7 @@ func (ex *executor) awaitIntents(caller rpc.Caller, routes *router.Routes, parti
 		})
 		errs.add(p, err)
 	}
+
 	done.Wait()
 	for _, w := range waiters {
 		if errors.Is(w.completion.Err, replica.ErrRetry) {

@@ -48,6 +48,7 @@ func (rs *receiptSweeper) sweep(ctx context.Context) {
 	if err != nil {
 		return
 	}
+
 	var oldest []partition.Time
 	for i := range rs.replicas.states {
 		p := partition.ID(i)
@@ -55,6 +56,7 @@ func (rs *receiptSweeper) sweep(ctx context.Context) {
 		if next.load() > now || ctx.Err() != nil {
 			continue
 		}
+
 		if oldest == nil {
 			oldest = rs.oldestIntents(ctx)
 		}
@@ -85,6 +87,7 @@ func (rp *receiptPass) step() {
 	if slot == 0 {
 		return
 	}
+
 	var garbage [][]byte
 	var readErr error
 	count := 0
@@ -94,6 +97,7 @@ func (rp *receiptPass) step() {
 			rp.from = bytes.Clone(key)
 			return false
 		}
+
 		isGarbage := false
 		if rec.Expires <= rp.now {
 			isGarbage, readErr = rp.isSettled(slot, key, rec)
@@ -105,6 +109,7 @@ func (rp *receiptPass) step() {
 		}
 		return readErr == nil
 	})
+
 	err = errors.Join(err, readErr, rp.store.DeleteHidden(slot, garbage))
 	if err != nil {
 		next.lower(0)

@@ -28,12 +28,14 @@ type settler struct {
 func (s *settler) run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
+
 	for all := range s.overdue.all(ctx) {
 		for _, o := range all {
 			_, isActive := s.active.LoadOrStore(o.Attempt.ID, true)
 			if isActive {
 				continue
 			}
+
 			running.Go(func() {
 				defer s.active.Delete(o.Attempt.ID)
 				if settled, err := s.settle(ctx, o.Attempt, o.Keys); settled {

@@ -23,6 +23,7 @@ func (ex *executor) steps(caller rpc.Caller, routes *router.Routes, steps []*txn
 			return err
 		}
 	}
+
 	var done sync.WaitGroup
 	waiters := make([]*inflightOp, len(steps))
 	budget := steps[0].MaxBytes
@@ -30,6 +31,7 @@ func (ex *executor) steps(caller rpc.Caller, routes *router.Routes, steps []*txn
 		waiters[i], s.Err = ex.startStep(caller, s, &budget, &done)
 	}
 	done.Wait()
+
 	budget = steps[0].MaxBytes
 	for i, s := range steps {
 		w := waiters[i]
@@ -58,11 +60,13 @@ func (ex *executor) startStep(caller rpc.Caller, s *txn.Step, budget *int, done 
 	if s.Line.Get {
 		s.MaxBytes = *budget
 	}
+
 	for range maxAttempts {
 		lookups, err := ex.readForStep(s)
 		if err != nil {
 			return nil, err
 		}
+
 		w, err := ex.core.step(caller, s, lookups, &ex.replicas.states[s.Partition].clearTerm, done)
 		switch {
 		case errors.Is(err, replica.ErrNeedRecord): // the partition was written meanwhile
@@ -85,6 +89,7 @@ func (ex *executor) readForStep(s *txn.Step) (lookups replica.StepLookups, err e
 	if s.Kind == txn.Resolve {
 		return lookups, nil
 	}
+
 	op := &s.Line.Op
 	switch {
 	case !s.HasKey():
@@ -93,6 +98,7 @@ func (ex *executor) readForStep(s *txn.Step) (lookups replica.StepLookups, err e
 	case op.NeedsRecord() || op.TTL != 0:
 		lookups.Key, err = ex.readForWrite(s.Partition, op)
 	}
+
 	if err == nil && s.Kind != txn.Prepare {
 		lookups.Receipt, err = ex.readValue(s.Partition, s.Attempt.Receipt.ReceiptKey(), math.MaxInt)
 	}
@@ -109,10 +115,12 @@ func (ex *executor) readValue(p partition.ID, key []byte, maxBytes int) (replica
 	if err != nil {
 		return seen, err
 	}
+
 	res, err := ex.replicas.get(p, key, maxBytes) // a tombstone reads as no record, which is the same to a get
 	if err == nil {
 		err = res.LeaveOut(maxBytes)
 	}
+
 	seen.Found, seen.Record = res.Found, res.Record
 	seen.Record.Value = bytes.Clone(res.Record.Value)
 	return seen, errors.Join(err, res.Close())

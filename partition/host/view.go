@@ -34,6 +34,7 @@ func (v *replicaView) next(after []byte, fits func(size, value int) bool) (state
 	if v.slot == 0 {
 		return nil, true, nil
 	}
+
 	size := 0
 	last = true
 	var valueErr error
@@ -45,16 +46,19 @@ func (v *replicaView) next(after []byte, fits func(size, value int) bool) (state
 	if v.hidden {
 		scan = v.Hidden
 	}
+
 	err = scan(v.slot, from, v.to, func(key []byte, rec partition.Record) bool {
 		if !fits(size, len(rec.Value)+rec.LeftOut) {
 			last = false
 			return false
 		}
+
 		if rec.LeftOut != 0 {
 			var closer io.Closer
 			rec, _, closer, valueErr = v.Get(v.slot, key, math.MaxInt)
 			defer closer.Close()
 		}
+
 		rec.Value = bytes.Clone(rec.Value)
 		states = append(states, partition.KeyState{Key: bytes.Clone(key), Found: true, Record: rec})
 		size += stateSize(&states[len(states)-1])

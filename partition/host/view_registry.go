@@ -64,6 +64,7 @@ func (r *viewRegistry[ID, V]) take(id ID) (view V, idle time.Duration, ok bool) 
 func (r *viewRegistry[ID, V]) evict(keep int, matches func(view V, idle time.Duration) bool) (evicted map[ID]V) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for id, found := range r.open {
 		if len(r.open) <= keep {
 			break
@@ -71,6 +72,7 @@ func (r *viewRegistry[ID, V]) evict(keep int, matches func(view V, idle time.Dur
 		if !matches(found.view, time.Since(found.lastUsed)) {
 			continue
 		}
+
 		if evicted == nil {
 			evicted = make(map[ID]V)
 		}

@@ -41,9 +41,11 @@ func (c *lockedCore) watchLocked(p partition.ID, term partition.Term, w watcher)
 	if t != nil && t.term == term && slices.Contains(t.watchers, w) {
 		return nil
 	}
+
 	if err := c.node.Watch(p, term); err != nil {
 		return err
 	}
+
 	if t == nil {
 		t = &watchedTerm{term: term}
 		c.watched[p] = t

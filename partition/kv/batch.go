@@ -81,8 +81,10 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 	if err := b.Err(); err != nil {
 		return err
 	}
+
 	s := b.service
-	requests, largeBytes := make([]*partition.Request, 0, len(ops)), 0
+	requests := make([]*partition.Request, 0, len(ops))
+	largeBytes := 0
 	for _, op := range ops {
 		if b.uncertain[op.Key] {
 			op.Err = errSkipped
@@ -93,12 +95,14 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 		if op.Err != nil {
 			continue
 		}
+
 		if len(op.Content.Bytes) > SmallValue && !b.opts.Reserved {
 			largeBytes += len(op.Content.Bytes)
 		}
 		s.hot.record(op.Key)
 		requests = append(requests, b.prepare(op))
 	}
+
 	if largeBytes > 0 {
 		memory := s.NewReservation()
 		defer memory.Release()
@@ -106,6 +110,7 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 			return err
 		}
 	}
+
 	if len(requests) > 0 {
 		slots, err := admitStream(ctx, s.requests, s.slotsFor(len(requests)), b.started)
 		if err != nil {
@@ -115,6 +120,7 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 		slots.Release()
 	}
 	b.started = true
+
 	for _, req := range requests {
 		if req.Err != nil && !req.Read {
 			req.Err = writeError(req.Err)
@@ -143,12 +149,15 @@ func (b *Batch) check(op *BatchOp) error {
 	if op.Read {
 		return cmp.Or(CheckKey(op.Key, false), s.Authorize(b.caller, ReadKeys, op.Key))
 	}
+
 	kind := op.Op.Kind
 	if kind != partition.OpPut && kind != partition.OpAdd && kind != partition.OpDelete && kind != partition.OpRestore {
 		return errorf(Invalid, "a batch cannot execute operations of kind %d", kind)
 	}
+
+	mayCreate := kind == partition.OpAdd || (kind == partition.OpPut && !op.Existing)
 	return cmp.Or(
-		CheckKey(op.Key, kind == partition.OpAdd || kind == partition.OpPut && !op.Existing),
+		CheckKey(op.Key, mayCreate),
 		s.checkArguments(op),
 		s.Authorize(b.caller, WriteKeys, op.Key),
 	)
@@ -161,7 +170,9 @@ func (s *Service) checkArguments(op *BatchOp) error {
 // prepare completes the request of an operation for the Table.
 func (b *Batch) prepare(op *BatchOp) *partition.Request {
 	isRestore := op.Op.Kind == partition.OpRestore
-	op.Op.Key, op.Background = []byte(op.Key), b.opts.Background || isRestore
+	op.Op.Key = []byte(op.Key)
+	op.Background = b.opts.Background || isRestore
+
 	if op.Op.Kind == partition.OpPut || isRestore {
 		op.Op.Value = op.Content.Value()
 		op.Content = partition.Content{} // Value may have copied it, and only one of the two is reserved
@@ -184,9 +195,13 @@ func (b *Batch) prepare(op *BatchOp) *partition.Request {
 func (b *Batch) limitRestore(op *partition.Op) {
 	lead := maxRestoreLead
 	if b.service.Authorize(b.caller, WriteKeys, "") != nil {
-		op.Condition.IfAbsent, lead = true, 0
+		op.Condition.IfAbsent = true
+		lead = 0
 	}
+
 	if op.Stamp > partition.Stamp(time.Now().Add(lead).UnixMicro()) {
-		op.Kind, op.Stamp, op.Condition.IfAbsent = partition.OpPut, 0, true
+		op.Kind = partition.OpPut
+		op.Stamp = 0
+		op.Condition.IfAbsent = true
 	}
 }

@@ -42,12 +42,14 @@ func (h *hotKeys) record(key string) {
 func (h *hotKeys) sample(key string, mask uint32, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	i := h.count % len(h.samples)
 	h.samples[i] = hotSample{strings.Clone(key), now, float64(mask) + 1}
 	h.count++
 	if i > 0 {
 		return
 	}
+
 	switch lap := now.Sub(h.lapStart); {
 	case lap < hotWindow/3:
 		h.mask.Store(mask<<1 | 1)
@@ -61,21 +63,27 @@ func (h *hotKeys) sample(key string, mask uint32, now time.Time) {
 func (h *hotKeys) rates(now time.Time) map[string]float64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	counts, requests := make(map[string]int), make(map[string]float64)
+
 	since := now.Add(-hotWindow)
 	last := h.samples[(h.count+len(h.samples)-1)%len(h.samples)].at
-	if oldest := h.samples[h.count%len(h.samples)].at; oldest.After(since) {
+	oldest := h.samples[h.count%len(h.samples)].at
+	if oldest.After(since) {
 		since = oldest
 	}
+
 	if now.Sub(last) > hotWindow/6 { // the traffic has dropped so far that the next lap would take too long
 		h.mask.Store(0)
 	}
+
+	counts := make(map[string]int)
+	requests := make(map[string]float64)
 	for _, s := range h.samples {
 		if !s.at.Before(since) {
 			counts[s.key]++
 			requests[s.key] += s.weight
 		}
 	}
+
 	seconds := max(now.Sub(since), time.Millisecond).Seconds()
 	for key, count := range counts {
 		requests[key] /= seconds

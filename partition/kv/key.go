@@ -63,6 +63,7 @@ func (k *Key) GetWhen(ctx context.Context, state partition.Wait, poll *LongPoll,
 	if err := k.check(ReadKeys, false); err != nil {
 		return Value{}, err
 	}
+
 	wait := &partition.Wait{Key: []byte(k.name), Absent: state.Absent, Not: state.Not}
 	err = k.longPoll(ctx, poll, wait, 0, func() (found partition.Stamp, done bool, err error) {
 		v.Close()
@@ -104,6 +105,7 @@ func (k *Key) Put(ctx context.Context, content partition.Content, opts WriteOpti
 	if err := cmp.Or(k.check(WriteKeys, true), s.CheckValueSize(len(content.Bytes)), CheckMediaType(content.MediaType)); err != nil {
 		return WriteResult{}, err
 	}
+
 	if len(content.Bytes) > SmallValue && !opts.Reserved {
 		memory := s.NewReservation()
 		defer memory.Release()
@@ -111,6 +113,7 @@ func (k *Key) Put(ctx context.Context, content partition.Content, opts WriteOpti
 			return WriteResult{}, err
 		}
 	}
+
 	return k.write(ctx, partition.Op{Kind: partition.OpPut, Key: []byte(k.name), Value: content.Value(), KeepEnd: opts.KeepTTL}, opts)
 }
 
@@ -143,14 +146,18 @@ func (k *Key) write(ctx context.Context, op partition.Op, opts WriteOptions) (Wr
 	if err := CheckTTL(opts.TTL); err != nil {
 		return WriteResult{}, err
 	}
-	op.Condition, op.TTL = opts.Condition, opts.TTL
+
+	op.Condition = opts.Condition
+	op.TTL = opts.TTL
 	if opts.Idempotency.Key != "" {
 		start := time.Now()
-		if result, honoured, err := k.writeIdempotent(ctx, &op, &opts); honoured || opts.Idempotency.Required {
+		result, honoured, err := k.writeIdempotent(ctx, &op, &opts)
+		if honoured || opts.Idempotency.Required {
 			result.setTTL(&op, start, err)
 			return result, err
 		}
 	}
+
 	result, err := k.writeWhenReady(ctx, op, &opts)
 	result.IdempotencyIgnored = opts.Idempotency.Key != ""
 	return result, err
@@ -165,6 +172,7 @@ func (k *Key) writeWhenReady(ctx context.Context, op partition.Op, opts *WriteOp
 	if wait == nil {
 		return k.service.write(ctx, op, opts.LockID)
 	}
+
 	err = k.longPoll(ctx, opts.Poll, wait, len(op.Value), func() (found partition.Stamp, done bool, err error) {
 		result, err = k.service.write(ctx, op, opts.LockID)
 		return result.Stamp, !result.Failed, err

@@ -108,5 +108,6 @@ func (r *Reservation) Release() {
 	for _, hold := range r.holds {
 		hold.Release()
 	}
-	r.holds, r.bytes = nil, 0
+	r.holds = nil
+	r.bytes = 0
 }

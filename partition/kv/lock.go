@@ -58,8 +58,11 @@ func (k *Key) Lock(ctx context.Context, owner partition.Content, ttl time.Durati
 	if err != nil {
 		return LockResult{Key: k.name}, err
 	}
+
 	acquire := partition.Op{Kind: partition.OpPut, Key: []byte(lockKey), Value: owner.Value()}
-	op, condition := acquire, partition.Condition{IfAbsent: true}
+	op := acquire
+	condition := partition.Condition{IfAbsent: true}
+
 	// Before a Lock waits, it checks whether its client holds the lock already. It does not try to acquire the
 	// lock, because others may have waited for longer.
 	for try := poll == nil; ; try = true {
@@ -69,12 +72,14 @@ func (k *Key) Lock(ctx context.Context, owner partition.Content, ttl time.Durati
 				return LockResult{WriteResult: result, Key: lockKey}, err
 			}
 		}
+
 		held, err := k.service.readLock(ctx, lockKey)
 		switch {
 		case err != nil:
 			return LockResult{Key: k.name}, err
 		case held.Found && held.hasID(owner.Bytes):
-			op, condition = partition.Op{Kind: partition.OpRenew, Key: acquire.Key}, held.unchanged()
+			op = partition.Op{Kind: partition.OpRenew, Key: acquire.Key}
+			condition = held.unchanged()
 		case held.Found && try:
 			result := LockResult{WriteResult: WriteResult{Info: held.Info}, Key: lockKey}
 			if k.service.Authorize(k.caller, ReadKeys, lockKey) == nil && len(held.Owner.Bytes) > 0 {
@@ -82,7 +87,8 @@ func (k *Key) Lock(ctx context.Context, owner partition.Content, ttl time.Durati
 			}
 			return result, errLocked
 		default: // there is no lock, or it is worth waiting for
-			op, condition = acquire, partition.Condition{IfAbsent: true}
+			op = acquire
+			condition = partition.Condition{IfAbsent: true}
 		}
 	}
 }
@@ -93,6 +99,7 @@ func (k *Key) Unlock(ctx context.Context, owner []byte) (WriteResult, error) {
 	if err := cmp.Or(k.check(WriteKeys, false), checkOwner(owner)); err != nil {
 		return WriteResult{}, err
 	}
+
 	lockKey := k.name + LockSuffix
 	op := partition.Op{Kind: partition.OpDelete, Key: []byte(lockKey)}
 	for {
@@ -106,6 +113,7 @@ func (k *Key) Unlock(ctx context.Context, owner []byte) (WriteResult, error) {
 			}
 			op.Condition = held.unchanged()
 		}
+
 		result, err := k.service.writeTable(ctx, op)
 		if err != nil || !result.Failed { // otherwise the lock was written since it was read
 			return result, err
@@ -133,6 +141,7 @@ func (s *Service) writeAsHolder(ctx context.Context, op partition.Op, id string)
 		if err != nil {
 			return WriteResult{}, err
 		}
+
 		check := partition.Op{Key: []byte(lockKey), Condition: held.unchanged()}
 		resp, err := s.transact(ctx, &txn.Request{Lines: []txn.Line{{Op: op}, {Op: check}}})
 		if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, partition.ErrNoSpace) { // a delete must work on a full disk too
@@ -142,6 +151,7 @@ func (s *Service) writeAsHolder(ctx context.Context, op partition.Op, id string)
 			return writeResultOf(&resp, err), err
 		}
 	}
+
 	return s.writeAfterLockCheck(ctx, op, id)
 }
 
@@ -157,6 +167,7 @@ func (s *Service) writeAfterLockCheck(ctx context.Context, op partition.Op, id s
 		if err != nil {
 			return WriteResult{Info: before.Info}, err
 		}
+
 		held, err := s.readLock(ctx, string(op.Key)+LockSuffix)
 		if err == nil && held.Found && !held.isHeldBy(id) {
 			err = errLockLost
@@ -164,6 +175,7 @@ func (s *Service) writeAfterLockCheck(ctx context.Context, op partition.Op, id s
 		if err != nil {
 			return WriteResult{Info: before.Info}, err
 		}
+
 		switch {
 		case !requested.Holds(found, stamp):
 			// This matches nothing. The write still goes to the primary, because a refused add returns the number.
@@ -173,6 +185,7 @@ func (s *Service) writeAfterLockCheck(ctx context.Context, op partition.Op, id s
 		default:
 			op.Condition = partition.Condition{IfAbsent: true}
 		}
+
 		result, err := s.writeTable(ctx, op)
 		if err != nil || !result.Failed || result.Stamp == stamp { // otherwise the key was written since it was read
 			return result, err

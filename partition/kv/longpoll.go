@@ -61,19 +61,23 @@ func (k *Key) longPoll(
 		return errorf(TooLarge, "a write that waits may have a value of at most %d bytes: "+
 			"wait with a small one, or for the key with GET", SmallValue)
 	}
+
 	cost := int64(max(minPollBytes, valueBytes+poll.RequestBytes))
 	if !s.pollMemory.TryAcquire(cost) {
 		return fmt.Errorf("%w: this node has reached its limit of long polls", partition.ErrUnavailable)
 	}
 	defer s.pollMemory.Release(cost)
+
 	if poll.OnWait != nil {
 		defer poll.OnWait()()
 	}
+
 	for {
 		timedOut, err := s.await(ctx, k.caller, wait, poll.Deadline)
 		if err != nil {
 			return err
 		}
+
 		turn, err := s.woken.Acquire(ctx, 1)
 		if err != nil {
 			return fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
@@ -91,11 +95,14 @@ func (s *Service) await(ctx context.Context, c Caller, wait *partition.Wait, dea
 	waitCtx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	defer context.AfterFunc(s.draining, cancel)()
-	need, key := ReadKeys, string(wait.Key)
+
+	need := ReadKeys
+	key := string(wait.Key)
 	if wait.Writes {
 		need = WriteKeys
 	}
 	defer s.access.OnRevoke(c, need, key, func(error) { cancel() })()
+
 	err = s.table.Await(waitCtx, wait)
 	revoked := s.Authorize(c, need, key)
 	switch {

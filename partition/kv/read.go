@@ -33,9 +33,11 @@ func (s *Service) read(ctx context.Context, key string, wanted func(partition.St
 		if err := v.memory.Grow(ctx, size); err != nil {
 			return Value{Result: partition.Result{Info: v.Info}}, err
 		}
+
 		v.Result, err = s.readTable(ctx, key, size)
 		minSize = min(2*size, s.limits.ValueBytes+partition.MaxFields)
 	}
+
 	if err != nil {
 		v.Close()
 	}

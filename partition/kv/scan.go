@@ -75,8 +75,11 @@ func (sc *Scan) Next(ctx context.Context) (partition.Page, error) {
 	if sc.started && page.Cluster != sc.cluster {
 		return page, errClusterChanged
 	}
-	sc.started, sc.cluster = true, page.Cluster
-	sc.listing.After, sc.listing.Bytes = page.Next, sc.pageBytes
+
+	sc.started = true
+	sc.cluster = page.Cluster
+	sc.listing.After = page.Next
+	sc.listing.Bytes = sc.pageBytes
 	return page, nil
 }
 
@@ -101,11 +104,13 @@ func (s *Service) Count(ctx context.Context, c Caller, l partition.Listing, add 
 	if err := s.Authorize(c, ReadKeys, string(l.Prefix)); err != nil {
 		return err
 	}
+
 	slot, err := s.counts.Admit(ctx, 1)
 	if err != nil {
 		return err
 	}
 	defer slot.Release()
+
 	// A count holds no page while its client reads, and maxCounts limits it. So it is not one of largeScans.
 	l.Bytes = largePageBytes / EncodedPageFactor
 	if counter, ok := s.table.(KeyCounter); ok {
@@ -113,6 +118,7 @@ func (s *Service) Count(ctx context.Context, c Caller, l partition.Listing, add 
 			return err
 		}
 	}
+
 	// The cluster has nodes of an earlier release, so count by listing.
 	sc := Scan{Loader: Loader{s}, listing: l, pageBytes: l.Bytes}
 	for {
@@ -148,11 +154,13 @@ func (l Loader) Load(ctx context.Context, item *partition.Listed, f func(Entry) 
 	if !item.LeftOut {
 		return f(Entry{Key: item.Key, Record: item.Record, TTL: item.TTL})
 	}
+
 	v, err := l.service.read(ctx, string(item.Key), nil)
 	if err != nil {
 		return err
 	}
 	defer v.Close()
+
 	if !v.Found {
 		return nil
 	}

@@ -42,18 +42,21 @@ func (sn *Snapshot) Read(ctx context.Context, onLarge func(bool), f func(partiti
 		if err != nil {
 			return func() {}, err
 		}
+
 		onLarge(true)
 		return func() {
 			onLarge(false)
 			memory.Release()
 		}, nil
 	}
+
 	if sn.View != (txn.View{}) {
 		if table, ok := s.table.(Cutter); ok {
 			return table.ReadCut(ctx, sn.View, sn.partition, sn.prefix, reserve, f)
 		}
 		return errNoCutter
 	}
+
 	if len(sn.prefix) == 0 {
 		return s.table.Snapshot(ctx, sn.partition, reserve, f)
 	}

@@ -41,7 +41,8 @@ func (s *Service) NewTransaction(c Caller) *Transaction {
 // Add adds a put, add, delete or read, which may have a condition too. An operation that has neither a Kind nor Read
 // is a check of its condition. The protocol holds a Reservation for large values.
 func (t *Transaction) Add(op *BatchOp) error {
-	s, need := t.service, WriteKeys
+	s := t.service
+	need := WriteKeys
 	switch kind := op.Op.Kind; {
 	case len(t.lines) == txn.MaxLines:
 		return errorf(TooLarge, "a transaction has at most %d operations", txn.MaxLines)
@@ -54,35 +55,42 @@ func (t *Transaction) Add(op *BatchOp) error {
 	case kind != partition.OpPut && kind != partition.OpAdd && kind != partition.OpDelete:
 		return errorf(Invalid, "a transaction can check, get, put, add and delete")
 	}
+
 	// Even a read writes an intent, so the limit of new keys applies to all.
 	if err := cmp.Or(CheckKey(op.Key, true), s.checkArguments(op), s.Authorize(t.caller, need, op.Key)); err != nil {
 		return err
 	}
+
 	line := txn.Line{Op: op.Op, Get: op.Read}
 	line.Op.Key = []byte(op.Key)
 	if op.Op.Kind == partition.OpPut {
 		line.Op.Value = op.Content.Value()
 	}
-	t.lines, t.keys[op.Key] = append(t.lines, line), true
+	t.lines = append(t.lines, line)
+	t.keys[op.Key] = true
 	return nil
 }
 
 // Commit executes the operations. A condition that does not hold is no error, but a response that is not Committed.
 // idempotencyKey may be empty. The values in the response count towards memory, which the caller releases.
 func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory *Reservation) (txn.Response, error) {
-	s, reads := t.service, false
+	s := t.service
 	if len(t.lines) == 0 {
 		return txn.Response{}, errorf(Invalid, "the transaction has no operations")
 	}
+
+	reads := false
 	for _, line := range t.lines {
 		s.hot.record(string(line.Op.Key))
 		reads = reads || line.Get
 	}
+
 	slot, err := s.transactions.Admit(ctx, 1)
 	if err != nil {
 		return txn.Response{}, err
 	}
 	defer slot.Release()
+
 	if reads { // each takes memory for its results, and all together at most half of that for large values
 		reader, err := s.readers.Admit(ctx, 1)
 		if err != nil {
@@ -93,6 +101,7 @@ func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory 
 			return txn.Response{}, err
 		}
 	}
+
 	return s.transact(ctx, &txn.Request{Lines: t.lines, IdempotencyKey: idempotencyKey, Client: s.NameOf(t.caller)})
 }
 
@@ -104,11 +113,13 @@ func (s *Service) transact(ctx context.Context, req *txn.Request) (txn.Response,
 	if !ok {
 		return txn.Response{}, errNoTransactor
 	}
+
 	slots, err := s.requests.Admit(ctx, min(s.slotsFor(len(req.Lines)), maxTransactionSlots))
 	if err != nil {
 		return txn.Response{}, err
 	}
 	defer slots.Release()
+
 	resp, err := table.Transact(ctx, req)
 	switch {
 	case errors.Is(err, txn.ErrIdempotencyKeyReused):

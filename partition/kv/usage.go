@@ -53,6 +53,7 @@ func NewUsage(connections map[Client]int, rates map[string]float64) (u Usage) {
 		c.Connections = connections[c]
 		u.Clients = append(u.Clients, c)
 	}
+
 	isC1 := func(r rune) bool { return r >= 0x80 && r <= 0x9f } // control characters that JSON does not escape
 	for _, key := range top(rates) {
 		k := HotKey{Key: key, Rate: rates[key]}
@@ -72,7 +73,8 @@ func top[K comparable, N cmp.Ordered](numbers map[K]N) []K {
 
 // Add adds the usage of another node.
 func (u *Usage) Add(other *Usage) {
-	connections, rates := make(map[Client]int), make(map[string]float64)
+	connections := make(map[Client]int)
+	rates := make(map[string]float64)
 	for _, c := range slices.Concat(u.Clients, other.Clients) {
 		connections[Client{Name: c.Name, Address: c.Address}] += c.Connections
 	}

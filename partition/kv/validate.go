@@ -29,6 +29,7 @@ func CheckKey(key string, mayCreate bool) error {
 	if mayCreate {
 		limit = MaxKey
 	}
+
 	switch {
 	case key == "":
 		return errEmptyKey
@@ -50,8 +51,9 @@ func (s *Service) CheckValueSize(bytes int) error {
 
 // CheckMediaType refuses a media type that is too long, or that could not be sent back in a header.
 func CheckMediaType(mediaType string) error {
+	isControl := func(r rune) bool { return (r < ' ' && r != '\t') || r == 0x7f }
 	switch {
-	case !utf8.ValidString(mediaType) || strings.ContainsFunc(mediaType, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
+	case !utf8.ValidString(mediaType) || strings.ContainsFunc(mediaType, isControl):
 		return errorf(Invalid, "Content-Type: it is not UTF-8, or has control characters")
 	case len(mediaType) > partition.MaxMediaType:
 		return errorf(Invalid, "Content-Type of %d bytes: at most %d are allowed", len(mediaType), partition.MaxMediaType)

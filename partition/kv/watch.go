@@ -52,10 +52,13 @@ func (s *Service) Watch(c Caller, feed partition.Feed, values bool) (*Watch, err
 	if err := s.Authorize(c, ReadKeys, string(feed.Prefix)); err != nil {
 		return nil, err
 	}
+
 	partitions := 0
-	if m := s.cluster.Ring(); m != nil {
+	m := s.cluster.Ring()
+	if m != nil {
 		partitions = len(m.Table)
 	}
+
 	cost := int64(min(watchBytes+watchPartitionBytes*partitions, s.limits.LargeBytes))
 	if !s.watchMemory.TryAcquire(cost) {
 		return nil, fmt.Errorf("%w: this node has reached its limit of watches", partition.ErrUnavailable)
@@ -86,6 +89,7 @@ func (w *Watch) send(ctx context.Context, events []partition.Event) error {
 	if err := w.service.Authorize(w.caller, ReadKeys, string(w.feed.Prefix)); err != nil {
 		return err // revoked since the last call
 	}
+
 	for i := range events {
 		e := &events[i]
 		var err error
@@ -105,6 +109,7 @@ func (w *Watch) send(ctx context.Context, events []partition.Event) error {
 			return err
 		}
 	}
+
 	return w.flush()
 }
 
@@ -122,14 +127,18 @@ func (w *Watch) reset(ctx context.Context, e *partition.Event) error {
 	if !e.All {
 		l.Partitions = []partition.ID{e.Partition}
 	}
-	if resumed := w.feed.Since.Stamp != 0; !e.All || resumed { // otherwise the client has nothing to drop
+
+	resumed := w.feed.Since.Stamp != 0
+	if !e.All || resumed { // otherwise the client has nothing to drop
 		w.started = true
 		w.sink.Reset(e.Partition, e.All)
 	}
+
 	m := w.service.cluster.Ring()
 	if m == nil {
 		return errClusterChanged // the node is in a new cluster, which has no partition map yet
 	}
+
 	sc := w.service.newScan(ctx, l)
 	defer sc.Close()
 	for l = sc.listing; ; {
@@ -140,11 +149,13 @@ func (w *Watch) reset(ctx context.Context, e *partition.Event) error {
 		if page.Cluster != e.Checkpoint.Cluster {
 			return errClusterChanged
 		}
+
 		for i := range page.Items {
 			if err := w.put(ctx, partition.Of(page.Items[i].Key, len(m.Table)), &page.Items[i]); err != nil {
 				return err
 			}
 		}
+
 		if page.Next == nil {
 			return nil
 		}

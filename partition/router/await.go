@@ -21,29 +21,34 @@ const jitterPerWaiter = 50 * time.Microsecond
 func (r *Router) Await(ctx context.Context, w *partition.Wait) error {
 	r.awaiters.Add(1)
 	defer r.awaiters.Add(-1)
+
 	retry := r.newRetrier(ctx)
 	for {
 		routes, err := retry.routes()
 		if err != nil {
 			return err
 		}
+
 		p := routes.PartitionOf(w.Key)
 		term := routes.Table[p].Term
 		if term != w.Term {
 			w.Place = 0
 			w.Term = term
 		}
+
 		start := time.Now()
 		err = r.call(retry.Caller, routes, p, &rpc.Await{Wait: w})
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
+
 		if time.Since(start) > maxBackoff && !errors.Is(err, wire.ErrNotSent) {
 			retry = r.newRetrier(ctx) // the time spent waiting at the primary does not count towards the timeout
 		}
 		if !retry.shouldRetry(routes, p, err) {
 			return retry.finalError(partition.ErrUnavailable)
 		}
+
 		jitter := time.NewTimer(time.Duration(rand.Int64N(r.awaiters.Load() * int64(jitterPerWaiter))))
 		select {
 		case <-jitter.C:

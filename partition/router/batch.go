@@ -20,6 +20,7 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 		}
 		return
 	}
+
 	var wg sync.WaitGroup
 	budget := new(rpc.ValueBudget)
 	byPrimary := make(map[partition.NodeID][]*partition.Request)
@@ -32,9 +33,11 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 			wg.Go(func() { r.executeOne(retry, req, budget) })
 			continue
 		}
+
 		primary := routes.Table[routes.PartitionOf(req.Op.Key)].Primary
 		byPrimary[primary] = append(byPrimary[primary], req)
 	}
+
 	for _, all := range byPrimary {
 		for batch := range slices.Chunk(all, rpc.MaxBatchRequests) {
 			wg.Go(func() { r.attemptBatch(retry, routes, batch, budget) })
@@ -63,12 +66,14 @@ func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partiti
 			req.Op = w.Op
 		}
 	}
+
 	first := partition.Of(requests[0].Op.Key, len(routes.Table))
 	if err := r.call(retry.Caller, routes, first, &rpc.Batch{Requests: requests}); err != nil {
 		for _, req := range requests {
 			req.Err = err
 		}
 	}
+
 	var retries sync.WaitGroup
 	for _, req := range requests {
 		if !req.Read {
@@ -96,6 +101,7 @@ func (r *Router) retryOne(retry retrier, routes *Routes, req *partition.Request,
 		}
 		return
 	}
+
 	w := writeAttempts{r: r, Write: rpc.Write{Op: req.Op}, resetAt: routes.Table[p].LostAt()}
 	if w.recordFailure(err) || !retry.shouldRetry(routes, p, err) {
 		req.Err = w.finalError(&retry, err)

@@ -46,6 +46,7 @@ func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc
 	if row.Primary == r.cfg.Self {
 		return r.cfg.Local.Execute(caller, req)
 	}
+
 	c := &inflightCall{partition: p, term: row.Term, to: row.Primary, start: caller.Start}
 	switch req.(type) {
 	case *rpc.Poll: // spans many partitions, so its changefeed decides when to cancel it
@@ -65,10 +66,12 @@ func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc
 		r.inflight.add(c)
 		defer r.inflight.finish(c)
 	}
+
 	resp, err := r.send(caller.Client, row.Primary, req)
 	if err != nil {
 		return fmt.Errorf("call %s: %w", routes.primaryName(p), err)
 	}
+
 	err = rpc.DecodeResponse(req, resp)
 	if req, ok := req.(*rpc.Read); ok && len(req.Result.Record.Value) > wire.MaxCopied {
 		req.Result.Source = &pooledResponse{resp}
@@ -161,14 +164,17 @@ func (r *Router) Tick() {
 	routes := r.routes.Load()
 	r.inflight.mu.Lock()
 	defer r.inflight.mu.Unlock()
+
 	for c := range r.inflight.open {
 		if r.isSuspect(c.to) {
 			c.beginWait()
 		}
+
 		row := &routes.Table[c.partition]
 		if row.Term == c.term && r.cfg.UnservedErr(c.partition, time.Since(c.start)) == nil {
 			continue
 		}
+
 		c.staleTicks++
 		if c.staleTicks > handoverGraceTicks || !slices.Contains(row.InSync, c.to) {
 			c.cancel()

@@ -45,20 +45,24 @@ func (r *Router) Feed(ctx context.Context, spec partition.Feed, f func([]partiti
 	if err != nil {
 		return err
 	}
+
 	if r.closed.age() > checkpointInterval || spec.Since.Stamp > routes.Stamp {
 		r.closeStamp(ctx, time.Second) // if this fails, the first checkpoint is just an older one
 		routes = r.routes.Load()
 	}
+
 	cf := &changefeed{
 		r: r, spec: &spec, emit: f, start: retry.Start, parts: make([]partitionState, len(routes.Table)),
 		polls: make(map[partition.NodeID]*openPoll), needsBackoff: make(map[partition.NodeID]bool), responses: make(chan *openPoll),
 	}
+
 	from := rpc.Cursor{Kind: rpc.AtEnd}
 	resumes := spec.Since.Cluster == routes.Cluster && spec.Since.Stamp <= routes.Stamp
 	if resumes {
 		from = rpc.Cursor{Kind: rpc.AfterStamp, Stamp: spec.Since.Stamp}
 	}
 	cf.resetAll = !resumes && !spec.FromNow
+
 	for i := range cf.parts {
 		cf.parts[i] = partitionState{wanted: spec.Partitions == nil, cursor: from}
 	}
@@ -68,6 +72,7 @@ func (r *Router) Feed(ctx context.Context, spec partition.Feed, f func([]partiti
 	for _, p := range spec.Partitions {
 		cf.parts[p].wanted = true
 	}
+
 	cf.ctx, cf.cancel = context.WithCancel(ctx)
 	defer cf.wg.Wait()
 	defer cf.cancel()
@@ -120,9 +125,11 @@ func (f *changefeed) run() error {
 	defer checkpoint.Stop()
 	syncTimeout := time.NewTimer(f.r.cfg.Timeout)
 	defer syncTimeout.Stop()
+
 	for {
 		routes := f.r.routes.Load()
 		f.startPolls(routes)
+
 		var err error
 		select {
 		case p := <-f.responses:
@@ -185,11 +192,13 @@ func (f *changefeed) startPolls(routes *Routes) {
 	if len(due) == 0 {
 		return
 	}
+
 	for to := range due {
 		old := f.polls[to]
 		if old != nil {
 			old.cancel()
 		}
+
 		due[to] = &openPoll{to: to, req: rpc.Poll{
 			Version: routes.Version, Wait: f.synced, Prefix: f.spec.Prefix, Bytes: changefeedBufferBytes / len(routes.Peers),
 		}}
@@ -198,6 +207,7 @@ func (f *changefeed) startPolls(routes *Routes) {
 		}
 		f.polls[to] = due[to]
 	}
+
 	for i := range f.parts {
 		p := &f.parts[i]
 		next := due[routes.Table[i].Primary]
@@ -206,6 +216,7 @@ func (f *changefeed) startPolls(routes *Routes) {
 			next.req.Parts = append(next.req.Parts, rpc.Part{Partition: partition.ID(i), At: p.cursor})
 		}
 	}
+
 	for _, p := range due {
 		f.send(routes, p)
 	}
@@ -224,11 +235,13 @@ func (f *changefeed) send(routes *Routes, p *openPoll) {
 	backoff := Backoff{last: maxBackoff}
 	delay := f.needsBackoff[p.to]
 	delete(f.needsBackoff, p.to)
+
 	f.wg.Go(func() {
 		defer cancel()
 		if delay && !backoff.Wait(ctx, routes.next) {
 			return
 		}
+
 		callCtx, done := context.WithTimeout(ctx, f.r.cfg.Timeout)
 		if p.req.ID != 0 {
 			callCtx, done = context.WithCancel(ctx)
@@ -237,6 +250,7 @@ func (f *changefeed) send(routes *Routes, p *openPoll) {
 			defer f.r.checkpoints.remove(p)
 		}
 		defer done()
+
 		p.err = f.r.call(rpc.NewCaller(callCtx), routes, p.req.Parts[0].Partition, &p.req)
 		select {
 		case f.responses <- p:
@@ -251,6 +265,7 @@ func (f *changefeed) handleResponse(routes *Routes, resp *openPoll) error {
 	if f.polls[resp.to] == resp {
 		delete(f.polls, resp.to)
 	}
+
 	var events []partition.Event
 	truncated := false
 	for i := range resp.req.Parts {
@@ -259,6 +274,7 @@ func (f *changefeed) handleResponse(routes *Routes, resp *openPoll) error {
 		if p.poll != resp {
 			continue
 		}
+
 		p.poll = nil
 		if resp.err != nil || part.State == rpc.Refused {
 			f.needsBackoff[resp.to] = true
@@ -270,6 +286,7 @@ func (f *changefeed) handleResponse(routes *Routes, resp *openPoll) error {
 		if resp.err != nil {
 			continue
 		}
+
 		if part.Moved || part.State == rpc.Complete { // otherwise keep p.cursor, which checkpoint may have advanced
 			p.cursor = part.At
 		}
@@ -279,6 +296,7 @@ func (f *changefeed) handleResponse(routes *Routes, resp *openPoll) error {
 		}
 		truncated = truncated || part.State == rpc.Truncated
 	}
+
 	if !f.synced && f.allResponded() {
 		f.synced = true
 		if f.resetAll {
@@ -290,6 +308,7 @@ func (f *changefeed) handleResponse(routes *Routes, resp *openPoll) error {
 	} else if f.synced && truncated {
 		events = append(events, f.checkpoint(routes))
 	}
+
 	if len(events) == 0 {
 		return nil
 	}
@@ -303,6 +322,7 @@ func appendEvents(list []partition.Event, p *rpc.Part, cluster partition.Cluster
 			Kind: partition.EventReset, Partition: p.Partition, Checkpoint: partition.Checkpoint{Cluster: cluster},
 		})
 	}
+
 	for i := range p.Changes {
 		e := partition.Event{Kind: partition.EventPut, Partition: p.Partition, Item: p.Changes[i].Listed}
 		if p.Changes[i].Deleted {
@@ -329,6 +349,7 @@ func (f *changefeed) checkpoint(routes *Routes) partition.Event {
 				p.cursor = rpc.Cursor{Kind: rpc.AfterStamp, Stamp: closed} // where the next poll starts
 			}
 		}
+
 		if p.wanted {
 			upto.Stamp = min(upto.Stamp, p.closed)
 		}

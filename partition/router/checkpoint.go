@@ -51,19 +51,23 @@ func (r *Router) advanceCheckpoints(ctx context.Context) {
 		return
 	}
 	defer c.advanceMu.Unlock()
+
 	if r.closed.age() > checkpointInterval/2 {
 		r.closeStamp(ctx, checkpointInterval/2)
 	}
+
 	if time.Since(c.lastAdvance) < checkpointInterval/2 {
 		return
 	}
 	c.lastAdvance = time.Now()
+
 	byNode := make(map[partition.NodeID][]*openPoll)
 	c.mu.Lock()
 	for p := range c.polls {
 		byNode[p.to] = append(byNode[p.to], p)
 	}
 	c.mu.Unlock()
+
 	var wg sync.WaitGroup
 	for to, polls := range byNode {
 		wg.Go(func() { r.requestProgress(ctx, to, polls) })
@@ -78,6 +82,7 @@ func (r *Router) requestProgress(ctx context.Context, to partition.NodeID, polls
 	for _, p := range polls {
 		req.Polls = append(req.Polls, p.req.ID)
 	}
+
 	callCtx, cancel := context.WithTimeout(ctx, checkpointInterval/2)
 	defer cancel()
 	var err error
@@ -93,10 +98,12 @@ func (r *Router) requestProgress(ctx context.Context, to partition.NodeID, polls
 	if err != nil {
 		return // if the node has failed, a new map or the broken connection ends its polls
 	}
+
 	idle := make(map[uint64]bool, len(req.Polls))
 	for _, id := range req.Polls {
 		idle[id] = true
 	}
+
 	for _, p := range polls {
 		switch {
 		case idle[p.req.ID]:

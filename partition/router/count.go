@@ -30,6 +30,7 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 	if err != nil {
 		return err
 	}
+
 	var addMu sync.Mutex
 	group, ctx := errgroup.WithContext(ctx)
 	for _, partitions := range wanted.byPrimary {
@@ -45,6 +46,7 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 				if err != nil {
 					return err
 				}
+
 				req.Partitions = req.Partitions[resp.Finished:]
 				req.After = resp.After
 				req.Resume = resp.Resume
@@ -64,11 +66,13 @@ func (r *Router) countStep(ctx context.Context, req rpc.Count) (rpc.Count, error
 		if err != nil {
 			return req, err
 		}
+
 		resp := req
 		led := routes.LedBy(routes.Table[req.Partitions[0]].Primary)
 		if retry.lastErr == nil && slices.Equal(req.Partitions, led) { // after an error, the primary may have another map
 			resp.LedAt = routes.ledAt()
 		}
+
 		err = r.call(retry.Caller, routes, req.Partitions[0], &resp)
 		if err == nil {
 			return resp, nil

@@ -47,10 +47,12 @@ func (r *Router) openCut(ctx context.Context, level partition.Level, afterPause 
 		if err := routes.CheckLevel(level); err != nil {
 			return txn.Increment{}, err
 		}
+
 		cut, failedAt, err := r.tryCut(ctx, routes, steps)
 		if err == nil || errors.Is(err, partition.ErrNoSpace) {
 			return cut, err
 		}
+
 		if !retry.shouldRetry(routes, failedAt, err) {
 			return txn.Increment{}, retry.finalError(partition.ErrUnavailable)
 		}
@@ -65,6 +67,7 @@ func (r *Router) tryCut(ctx context.Context, routes *Routes, steps []rpc.CutStep
 			return cut, 0, fmt.Errorf("%w: node %s still imports the data that it has joined with", partition.ErrUnavailable, peer.Name)
 		}
 	}
+
 	cut.ID = txn.CutID(rand.Uint64() | 1)
 	cut.Position = txn.CutPosition{Cluster: routes.Cluster, Last: make([]partition.EntryID, len(routes.Table))}
 	for _, row := range routes.Table {
@@ -73,6 +76,7 @@ func (r *Router) tryCut(ctx context.Context, routes *Routes, steps []rpc.CutStep
 			cut.Position.LostAt = max(cut.Position.LostAt, row.LostAt())
 		}
 	}
+
 	byPrimary := routes.led()
 	for _, kind := range steps {
 		var first sync.Once
@@ -89,6 +93,7 @@ func (r *Router) tryCut(ctx context.Context, routes *Routes, steps []rpc.CutStep
 			case rpc.LocateCut:
 				step.Partitions = partitions
 			}
+
 			round.Go(func() error {
 				p := partitions[0]
 				if callErr := r.call(caller, routes, p, step); callErr != nil {
@@ -98,12 +103,14 @@ func (r *Router) tryCut(ctx context.Context, routes *Routes, steps []rpc.CutStep
 					})
 					return callErr
 				}
+
 				for i, last := range step.Last {
 					cut.Position.Last[partitions[i]] = last
 				}
 				return nil
 			})
 		}
+
 		if round.Wait() != nil {
 			r.ReleaseCut(ctx, cut.ID)
 			return txn.Increment{}, failedAt, err
@@ -165,6 +172,7 @@ func (r *Router) readCutPage(ctx context.Context, view txn.View, req *rpc.Snapsh
 	if view.Changes {
 		level = partition.IncrementLevel
 	}
+
 	retry := r.newRetrier(ctx)
 	for {
 		routes, err := retry.routes()
@@ -178,6 +186,7 @@ func (r *Router) readCutPage(ctx context.Context, view txn.View, req *rpc.Snapsh
 		if !ok {
 			return 0, fmt.Errorf("%w: the node that had it is not in this cluster", txn.ErrViewLost)
 		}
+
 		resp := rpc.CutPage{SnapshotPage: *req, Cut: view.Cut, Changes: view.Changes, Since: view.Since}
 		err = r.callNode(retry.Caller, holder.ID, &resp)
 		switch {

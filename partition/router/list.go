@@ -35,6 +35,7 @@ func (r *Router) listPage(retry *retrier, l *partition.Listing, divide bool) (pa
 	if err != nil {
 		return page, false, err
 	}
+
 	l.KeysOnly = l.KeysOnly && routes.Level >= partition.IndexLevel
 	var limitedAt [][]byte // where responses have ended at a divided limit
 	var streams []*merge.Stream
@@ -54,6 +55,7 @@ func (r *Router) listPage(retry *retrier, l *partition.Listing, divide bool) (pa
 		if len(missing) == 0 {
 			break
 		}
+
 		slices.Sort(missing)
 		if !retry.shouldRetry(routes, missing[0], lastErr) {
 			return page, false, retry.finalError(partition.ErrUnavailable)
@@ -64,6 +66,7 @@ func (r *Router) listPage(retry *retrier, l *partition.Listing, divide bool) (pa
 		}
 		wanted = shares{byPrimary: routes.byPrimary(missing), total: wanted.total}
 	}
+
 	page = merge.Page(l, streams, nil, nil)
 	page.Cluster = routes.Cluster
 	endsAtShare := slices.ContainsFunc(limitedAt, func(key []byte) bool { return bytes.Equal(key, page.Next) })
@@ -106,6 +109,7 @@ func (r *Router) listFromPrimaries(caller rpc.Caller, routes *Routes, l *partiti
 			wg.Go(func() { r.listFrom(caller, routes, req) })
 		}
 	}
+
 	if local != nil { // in this goroutine, whose stack has grown already
 		r.listFrom(caller, routes, local)
 	}

@@ -21,6 +21,7 @@ func (r *Router) get(retry *retrier, key []byte, maxBytes int) (partition.Result
 		if err != nil {
 			return partition.Result{}, err
 		}
+
 		p := routes.PartitionOf(key)
 		req := &rpc.Read{Key: key, MaxBytes: maxBytes}
 		err = r.call(retry.Caller, routes, p, req)
@@ -29,6 +30,7 @@ func (r *Router) get(retry *retrier, key []byte, maxBytes int) (partition.Result
 			req.Result.ServedBy = routes.primaryName(p)
 			return req.Result, nil
 		}
+
 		if !retry.shouldRetry(routes, p, err) {
 			return req.Result, retry.finalError(partition.ErrUnavailable)
 		}

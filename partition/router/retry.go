@@ -39,6 +39,7 @@ func (rt *retrier) routes() (*Routes, error) {
 	if routes.Up {
 		return routes, nil
 	}
+
 	ctx, cancel := rt.WithTimeout(rt.r.cfg.Timeout)
 	defer cancel()
 	routes, up := rt.r.WaitFor(ctx, func(routes *Routes) bool { return routes.Up })
@@ -59,14 +60,17 @@ func (rt *retrier) shouldRetry(routes *Routes, p partition.ID, err error) bool {
 		rt.hadOldID = true // no backoff: all that the retry needs is a new ID
 		return true
 	}
+
 	rt.stopErr = rt.r.cfg.UnservedErr(p, time.Since(rt.Start))
 	if rt.stopErr != nil {
 		return false
 	}
+
 	ctx, cancel := rt.WithTimeout(rt.r.cfg.Timeout)
 	defer cancel()
 	ctx, endWait := admission.Waiting(ctx)
 	defer endWait()
+
 	if rt.backoff.Wait(ctx, routes.next) {
 		return rt.r.ctx.Err() == nil
 	}

@@ -41,10 +41,12 @@ func (r *Router) Adopt(m *partition.Map, up bool) {
 	if routes.commits == nil {
 		routes.commits = make([]knownCommit, len(m.Table))
 	}
+
 	if old.Map != nil && m.Stamp > old.Stamp {
 		now := time.Now()
 		r.closed.advancedAt.Store(&now)
 	}
+
 	r.routes.Store(routes)
 	r.longPolls.cancelStale(m)
 	close(old.next)
@@ -58,6 +60,7 @@ func (r *Router) WaitFor(ctx context.Context, ready func(*Routes) bool) (*Routes
 		if ready(routes) {
 			return routes, true
 		}
+
 		select {
 		case <-routes.next:
 		case <-ctx.Done():

@@ -25,6 +25,7 @@ func (r *Router) SnapshotOf(
 	if m != nil && m.Level >= snapshotPrefixLevel {
 		req.Prefix = prefix
 	}
+
 	isUnwanted := func(item partition.Listed) bool { return !bytes.HasPrefix(item.Key, prefix) } // older primaries send all keys
 	fetch := func() (partition.ClusterID, error) {
 		cluster, err := r.readSnapshotPage(ctx, &req)
@@ -41,12 +42,14 @@ func readPages(
 ) error {
 	release := func() {}
 	defer func() { release() }()
+
 	req.MaxBytes = rpc.SnapshotPageBytes
 	for {
 		cluster, err := fetch()
 		if err != nil {
 			return err
 		}
+
 		if req.NeededBytes > 0 {
 			release, err = reserve(req.NeededBytes)
 			if err != nil {
@@ -55,9 +58,11 @@ func readPages(
 			req.MaxBytes = req.NeededBytes
 			continue
 		}
+
 		if err := f(partition.Page{Items: req.Items, Cluster: cluster, TxnAge: req.TxnAge}); err != nil || req.View == 0 {
 			return err
 		}
+
 		release()
 		release = func() {}
 		req.MaxBytes = rpc.SnapshotPageBytes
@@ -76,12 +81,14 @@ func (r *Router) readSnapshotPage(ctx context.Context, req *rpc.SnapshotPage) (p
 		if err := routes.CheckPartitions(req.Partition); err != nil {
 			return 0, err
 		}
+
 		resp := *req
 		err = r.call(retry.Caller, routes, req.Partition, &resp)
 		if err == nil {
 			*req = resp
 			return routes.Cluster, nil
 		}
+
 		if req.View != 0 || !retry.shouldRetry(routes, req.Partition, err) {
 			return 0, retry.finalError(partition.ErrUnavailable)
 		}

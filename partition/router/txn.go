@@ -29,6 +29,7 @@ func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, 
 	if err != nil {
 		return txn.Response{}, err
 	}
+
 	if len(req.Lines) > 1 {
 		// A step that is cut short would leave intents to their primaries, which settle them only after half a second.
 		s.caller.Client = context.WithoutCancel(ctx)
@@ -37,6 +38,7 @@ func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, 
 		s.retry.carries(req.Lines[i].Op.Value)
 	}
 	req.Arrival = txn.ArrivalOf(ctx)
+
 	resp, err := txn.Execute(s, req)
 	resp.Info = s.routes.info(s.home)
 	if err == nil {
@@ -112,11 +114,13 @@ func (s *Session) Send(steps ...*txn.Step) {
 		s.send(steps)
 		return
 	}
+
 	byPrimary := make(map[partition.NodeID][]*txn.Step)
 	for _, step := range steps {
 		primary := s.routes.Table[step.Partition].Primary
 		byPrimary[primary] = append(byPrimary[primary], step)
 	}
+
 	var wg sync.WaitGroup
 	for _, group := range byPrimary {
 		wg.Go(func() { s.send(group) })
@@ -130,6 +134,7 @@ func (s *Session) send(steps []*txn.Step) {
 		step.Reply = txn.Reply{}
 		step.Err = nil
 	}
+
 	err := s.r.call(s.caller, s.routes, steps[0].Partition, &rpc.Steps{Steps: steps})
 	for _, step := range steps {
 		if err != nil {
@@ -157,10 +162,12 @@ func (r *Router) Settle(ctx context.Context, a txn.Attempt, keys [][]byte) (sett
 	if err := routes.CheckPartitions(a.Home); err != nil {
 		return false, err
 	}
+
 	running, err := r.askRunning(ctx, routes, a.ID)
 	if running {
 		return false, nil
 	}
+
 	committed, err := txn.Settle(&Session{r: r, caller: rpc.NewCaller(ctx), routes: routes}, a, keys, err != nil)
 	mayBeLost := a.Cluster == routes.Cluster && a.Term < partition.Term(routes.Table[a.Home].LostAt())
 	if err == nil && !committed && mayBeLost {
@@ -178,6 +185,7 @@ func (r *Router) askRunning(ctx context.Context, routes *Routes, id partition.Op
 	if !routes.HasPeer(id.Node) {
 		return false, partition.ErrUnavailable
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, runningTimeout)
 	defer cancel()
 	req := &rpc.Running{Attempt: id}
@@ -196,6 +204,7 @@ func (r *Router) OldestIntents(ctx context.Context) []partition.Time {
 	for i := range all {
 		all[i] = partition.ID(i)
 	}
+
 	var wg sync.WaitGroup
 	for _, partitions := range routes.byPrimary(all) {
 		wg.Go(func() {

@@ -68,17 +68,20 @@ func (w *writeAttempts) run(retry *retrier) (partition.Outcome, partition.Info, 
 		if err != nil {
 			return partition.Outcome{}, partition.Info{}, w.finalError(retry, err)
 		}
+
 		p := routes.PartitionOf(w.Op.Key)
 		info := routes.info(p)
 		err = routes.checkLevelOf(&w.Op)
 		if err != nil {
 			return partition.Outcome{}, info, err
 		}
+
 		err = w.attempt(retry.Caller, routes, p)
 		if err == nil {
 			info.ServedBy = routes.primaryName(p)
 			return w.Outcome, info, nil
 		}
+
 		if w.recordFailure(err) || !retry.shouldRetry(routes, p, err) {
 			return partition.Outcome{}, info, w.finalError(retry, err)
 		}
@@ -104,6 +107,7 @@ func (w *writeAttempts) prepare(routes *Routes, p partition.ID) {
 			Node: w.r.cfg.Self, Incarnation: w.r.cfg.Incarnation, Counter: w.r.lastOpID.Add(1),
 		}
 	}
+
 	switch {
 	case !w.ambiguous:
 		op.Attempt = 1

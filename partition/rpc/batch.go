@@ -31,6 +31,7 @@ func (q *Batch) request(c *wire.Coder) {
 		c.Check(false)
 		return
 	}
+
 	if c.Reading() {
 		requests := make([]partition.Request, count)
 		q.Requests = make([]*partition.Request, count)
@@ -38,6 +39,7 @@ func (q *Batch) request(c *wire.Coder) {
 			q.Requests[i] = &requests[i]
 		}
 	}
+
 	for _, r := range q.Requests {
 		outer := c.Open()
 		opcode := (*Write)(nil).opcode()
@@ -48,6 +50,7 @@ func (q *Batch) request(c *wire.Coder) {
 		if c.Reading() {
 			r.Read = opcode == (*Read)(nil).opcode()
 		}
+
 		if r.Read {
 			maxBytes := MaxBatchedValue
 			codeRead(c, &r.Op.Key, &maxBytes)
@@ -63,6 +66,7 @@ func (q *Batch) response(c *wire.Coder) {
 		c.Check(false)
 		return
 	}
+
 	for _, r := range q.Requests {
 		outer := c.Open()
 		codeError(c, &r.Err, &r.Outcome.Commit)

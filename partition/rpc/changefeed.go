@@ -42,7 +42,8 @@ func (p *Part) hasUpdate() bool { return p.Moved || p.State != Complete }
 
 // MoveTo advances the cursor to just after entry.
 func (p *Part) MoveTo(entry partition.EntryID) {
-	p.At, p.Moved = Cursor{Kind: AfterEntry, Entry: entry}, true
+	p.At = Cursor{Kind: AfterEntry, Entry: entry}
+	p.Moved = true
 }
 
 // PartState says how many of a partition's changes a response has.
@@ -89,12 +90,14 @@ func (q *Poll) request(c *wire.Coder) {
 	c.Flags(&q.Wait, &hasID)
 	wire.Number(c, &q.Version)
 	wire.Number(c, &q.Bytes)
+
 	partitions := make([]partition.ID, len(q.Parts))
 	for i := range q.Parts {
 		partitions[i] = q.Parts[i].Partition
 	}
 	codePartitions(c, &partitions)
 	c.Check(len(partitions) > 0)
+
 	if c.Reading() {
 		q.Parts = make([]Part, len(partitions))
 	}
@@ -105,6 +108,7 @@ func (q *Poll) request(c *wire.Coder) {
 		}
 		part.At.code(c)
 	}
+
 	c.Bytes(&q.Prefix)
 	if hasID {
 		wire.Number(c, &q.ID)
@@ -138,6 +142,7 @@ func (q *Poll) response(c *wire.Coder) {
 			updated = append(updated, i)
 		}
 	}
+
 	wire.List(c, &updated, 6)
 	for _, i := range updated {
 		wire.Number(c, &i)
@@ -151,14 +156,17 @@ func (q *Poll) response(c *wire.Coder) {
 
 // code codes the response for one partition.
 func (p *Part) code(c *wire.Coder) {
-	moved, entry := p.Moved, p.At.Entry
+	moved := p.Moved
+	entry := p.At.Entry
 	wire.Byte(c, &p.State)
 	c.Flags(&moved)
 	codeEntry(c, &entry)
+
 	wire.List(c, &p.Changes, minListedBytes)
 	for i := range p.Changes {
 		codeListed(c, &p.Changes[i].Deleted, &p.Changes[i].Listed)
 	}
+
 	c.Check(p.State <= Refused)
 	if c.Reading() && moved {
 		p.MoveTo(entry)

@@ -20,12 +20,14 @@ func EncodeRequest(call Call) (head, rest []byte) {
 func DecodeRequest(body []byte) (Call, error) {
 	c := wire.Borrow(wire.Decoder(body))
 	defer c.Return()
+
 	var opcode byte
 	wire.Byte(c, &opcode)
 	call := newCall(opcode)
 	if call == nil {
 		return nil, ErrMalformed
 	}
+
 	call.request(c)
 	if c.End() != nil {
 		return nil, ErrMalformed

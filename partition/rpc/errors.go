@@ -50,23 +50,27 @@ func codeError(c *wire.Coder, err *error, commit *partition.Seq) {
 		*err = nil // a Call that is retried still holds the error of the previous attempt
 		return
 	}
+
 	var none partition.Seq
 	if commit == nil {
 		commit = &none
 	}
 	wire.Number(c, commit)
+
 	if !c.Reading() {
 		text := []byte((*err).Error())
 		text = text[:min(len(text), maxErrorText)]
 		c.Rest(&text)
 		return
 	}
+
 	var text []byte
 	c.Rest(&text)
 	if int(kind) >= len(errorKinds) {
 		c.Check(false)
 		return
 	}
+
 	if len(text) == 0 || len(text) > maxErrorText || !utf8.Valid(text) {
 		text = []byte(errorKinds[kind].Error())
 	}

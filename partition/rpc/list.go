@@ -57,6 +57,7 @@ func (q *List) response(c *wire.Coder) {
 		item := &q.Page.Items[i]
 		codeListed(c, &item.IsPrefix, item)
 	}
+
 	if c.Reading() && len(q.Refused) > 0 {
 		q.RefusedErr = errRefused
 	}

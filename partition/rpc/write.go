@@ -27,6 +27,7 @@ func codeOp(c *wire.Coder, op *partition.Op) {
 	hasStamps := op.Condition.IfStamp != nil
 	wire.Byte(c, &op.Kind)
 	c.Flags(&op.Condition.IfAbsent, &op.Condition.IfPresent, &hasStamps, &op.KeepEnd)
+
 	wire.Number(c, &op.ID.Node)
 	wire.Number(c, &op.ID.Incarnation)
 	wire.Number(c, &op.ID.Counter)
@@ -36,12 +37,14 @@ func codeOp(c *wire.Coder, op *partition.Op) {
 	wire.Number(c, &op.Stamp)
 	wire.Number(c, &op.Since)
 	wire.Number(c, &op.TTL)
+
 	if hasStamps {
 		codeStamps(c, &op.Condition.IfStamp)
 	}
 	if op.Kind == partition.OpAdd {
 		codeAdd(c, &op.Add)
 	}
+
 	c.Bytes(&op.Key)
 	c.Rest(&op.Value)
 	c.Check(op.Kind >= partition.OpPut && op.Kind <= partition.OpAdd && op.Attempt >= 1 && op.Term != 0)

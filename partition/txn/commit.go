@@ -59,6 +59,7 @@ func (co *coordinator) decide(s *Step) (Receipt, error) {
 	if err != nil {
 		return Receipt{}, err
 	}
+
 	switch reply.Status {
 	case Done:
 		receipt := s.Receipt
@@ -113,6 +114,7 @@ func (co *coordinator) abort(fingerprint uint64, outcome error) (Reply, error) {
 		if s.Err == nil {
 			return s.Reply, nil
 		}
+
 		if err := co.cluster.Retry(co.home, co.stepFailed(s), outcome); err != nil {
 			return Reply{}, err
 		}
@@ -126,12 +128,14 @@ func (co *coordinator) commitIntents(r *Receipt) error {
 		steps[i] = resolveStep(co.cluster, Attempt{ID: r.Attempt}, co.keyOf(line), true)
 		steps[i].DecidedAt = r.DecidedAt
 	}
+
 	for len(steps) > 0 {
 		co.cluster.Send(steps...)
 		steps = slices.DeleteFunc(steps, func(s *Step) bool { return s.Err == nil })
 		if len(steps) == 0 || RespondEarly.isEnabled() {
 			break
 		}
+
 		if err := co.cluster.Retry(steps[0].Partition, co.stepFailed(steps[0]), partition.ErrUnknown); err != nil {
 			return err
 		}

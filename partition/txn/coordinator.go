@@ -134,6 +134,7 @@ func (co *coordinator) begin() error {
 			return err
 		}
 		co.deadline = now.After(Timeout)
+
 		// If this node is paused for long, the receipt of an earlier send may expire, and the request would be applied
 		// twice. The deadline guards against a pause from now on, and this check against one since the request arrived.
 		isStale := co.hasIdempotencyKey() && co.req.Arrival != nil && co.req.Arrival.IsStale()
@@ -141,9 +142,11 @@ func (co *coordinator) begin() error {
 			return ErrStale
 		}
 	}
+
 	if err := co.identify(); err != nil {
 		return err
 	}
+
 	co.attempt = co.cluster.Begin(co.home)
 	co.attempt.Deadline = co.deadline
 	if co.hasIdempotencyKey() {
@@ -151,6 +154,7 @@ func (co *coordinator) begin() error {
 	} else {
 		co.attempt.Receipt = anonymousName(co.attempt.ID)
 	}
+
 	co.results = make([]Result, len(co.prepared))
 	co.held = make([]bool, len(co.prepared))
 	return nil
@@ -185,6 +189,7 @@ func (co *coordinator) finish(r *Receipt) (Response, error) {
 	if isRepeat || !r.Committed {
 		co.releaseAll()
 	}
+
 	if isRepeat {
 		isSameRequest := r.Fingerprint == co.fingerprint && len(r.Prepared) == len(co.prepared)
 		if !isSameRequest {
@@ -193,11 +198,13 @@ func (co *coordinator) finish(r *Receipt) (Response, error) {
 	} else {
 		r.Prepared = co.results
 	}
+
 	if r.Committed {
 		if err := co.commitIntents(r); err != nil {
 			return Response{}, err
 		}
 	}
+
 	if r.Anchor.LacksValue {
 		if err := co.readAnchorAgain(&r.Anchor); err != nil {
 			return Response{}, err

@@ -25,6 +25,7 @@ func (co *coordinator) identify() error {
 	if text == "" || isIdentified {
 		return nil
 	}
+
 	name := co.nameFor(text)
 	bare := unquote(text)
 	if bare != text && level >= partition.ReceiptLevel {
@@ -36,6 +37,7 @@ func (co *coordinator) identify() error {
 			name = co.nameFor(bare)
 		}
 	}
+
 	co.level = level
 	co.name = name
 	co.fingerprint = fingerprintAt(level, co.req.Lines)
@@ -77,6 +79,7 @@ func (co *coordinator) withResults(found *Receipt) (Receipt, error) {
 	if !co.isOfOtherLevel(found) {
 		return *found, nil
 	}
+
 	reply, err := co.abort(found.Fingerprint, partition.ErrUnavailable)
 	if err != nil {
 		return Receipt{}, err
@@ -84,6 +87,7 @@ func (co *coordinator) withResults(found *Receipt) (Receipt, error) {
 	if reply.Status != Found || reply.Receipt.Fingerprint != found.Fingerprint {
 		return Receipt{}, errTooLate // the receipt has just expired, and another attempt would apply the request again
 	}
+
 	reply.Receipt.Fingerprint = co.fingerprint
 	return reply.Receipt, nil
 }
@@ -103,6 +107,7 @@ func unquote(text string) string {
 	if len(text) < 3 || text[0] != '"' || text[len(text)-1] != '"' {
 		return text
 	}
+
 	var bare strings.Builder
 	isEscaped := false
 	for _, c := range []byte(text[1 : len(text)-1]) {
@@ -117,6 +122,7 @@ func unquote(text string) string {
 			isEscaped = false
 		}
 	}
+
 	if isEscaped {
 		return text
 	}

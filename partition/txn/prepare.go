@@ -36,11 +36,13 @@ func (co *coordinator) prepare() error {
 		if err != nil || co.hasFailedLine() {
 			return err
 		}
+
 		isBusy = firstBusy != noPosition
 		if !isBusy {
 			next += len(steps)
 			continue
 		}
+
 		next = firstBusy
 		if HoldAndWait.isEnabled() {
 			continue
@@ -87,6 +89,7 @@ func (co *coordinator) recordPrepares(first int, steps []*Step) (firstBusy int, 
 			}
 		}
 	}
+
 	if co.bytesRead() > co.maxBytes {
 		err = ErrReadTooLarge
 	}
@@ -117,6 +120,7 @@ func (co *coordinator) release(from int) (err error) {
 			steps = append(steps, resolveStep(co.cluster, co.attempt, co.keyOf(co.prepared[i]), false))
 		}
 	}
+
 	if len(steps) > 0 {
 		co.cluster.Send(steps...)
 	}

@@ -108,11 +108,13 @@ func (r *Receipt) code(c *wire.Coder) {
 	if hasTime {
 		wire.Number(c, &r.DecidedAt)
 	}
+
 	wire.Number(c, &r.Fingerprint)
 	wire.List(c, &r.Partitions, 1)
 	for i := range r.Partitions {
 		wire.Number(c, &r.Partitions[i])
 	}
+
 	wire.List(c, &r.Prepared, minResultBytes)
 	for i := range r.Prepared {
 		r.Prepared[i].code(c)

@@ -99,6 +99,7 @@ func fingerprintAt(level partition.Level, lines []Line) uint64 {
 func fingerprint(lines []Line) uint64 {
 	c := wire.Borrow(wire.Encoder(256))
 	defer c.Return()
+
 	var hash xxhash.Digest
 	hash.Reset()
 	for i := range lines {
@@ -119,6 +120,7 @@ func (l *Line) codeHead(c *wire.Coder) {
 	hasStamps := op.Condition.IfStamp != nil
 	hasMin := op.Add.Min != nil
 	hasMax := op.Add.Max != nil
+
 	wire.Byte(c, &op.Kind)
 	c.Flags(&l.Get, &op.KeepEnd, &op.Condition.IfAbsent, &op.Condition.IfPresent, &hasStamps, &hasMin, &hasMax)
 	c.Bytes(&op.Key)
@@ -126,12 +128,14 @@ func (l *Line) codeHead(c *wire.Coder) {
 	c.Int(&op.Add.By)
 	codeBound(c, hasMin, &op.Add.Min)
 	codeBound(c, hasMax, &op.Add.Max)
+
 	if hasStamps {
 		wire.List(c, &op.Condition.IfStamp, 1)
 		for i := range op.Condition.IfStamp {
 			wire.Number(c, &op.Condition.IfStamp[i])
 		}
 	}
+
 	c.Check(!l.Writes() || op.Kind == partition.OpPut || op.Kind == partition.OpDelete || op.Kind == partition.OpAdd)
 }
 

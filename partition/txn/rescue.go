@@ -16,6 +16,7 @@ func RescueReceipt(c Cluster, home partition.ID, key []byte, rec *partition.Reco
 	if !isReceipt || len(name) != len(Name{}) || c.Level() < partition.ReceiptLevel {
 		return nil
 	}
+
 	now, err := c.Now()
 	if err != nil {
 		return err
@@ -24,10 +25,12 @@ func RescueReceipt(c Cluster, home partition.ID, key []byte, rec *partition.Reco
 	if err != nil || receipt.Fingerprint == 0 || rec.Expires <= now {
 		return nil // an unreadable receipt would be of no use to a retry either
 	}
+
 	attempt := c.Begin(home)
 	defer c.End(attempt.ID)
 	attempt.Receipt = Name(name)
 	attempt.Deadline = rec.Expires - partition.Time((RetryWindow+clockMargin)/time.Microsecond) // the inverse of Receipt.Expiry
+
 	s := &Step{Kind: Rescue, Partition: home, Attempt: attempt, Receipt: receipt}
 	c.Send(s)
 	return s.Err

@@ -20,6 +20,7 @@ func (co *coordinator) resultsByLine(r *Receipt) []Result {
 		results[line] = res
 	}
 	results[co.anchor] = r.Anchor
+
 	if !r.Committed {
 		dropSuccesses(results)
 	}

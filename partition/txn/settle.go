@@ -11,6 +11,7 @@ func Settle(c Sender, a Attempt, keys [][]byte, orphaned bool) (committed bool, 
 	if abort.Err != nil {
 		return false, abort.Err
 	}
+
 	r := &abort.Reply.Receipt
 	committed = abort.Reply.Status == Found && r.Attempt == a.ID && r.Committed
 	steps := make([]*Step, len(keys))
@@ -21,6 +22,7 @@ func Settle(c Sender, a Attempt, keys [][]byte, orphaned bool) (committed bool, 
 			steps[i].DecidedAt = r.DecidedAt
 		}
 	}
+
 	c.Send(steps...)
 	for _, s := range steps {
 		err = errors.Join(err, s.Err)

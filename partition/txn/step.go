@@ -99,12 +99,14 @@ func (s *Step) Code(c *wire.Coder) {
 	if hasTime {
 		wire.Number(c, &s.DecidedAt)
 	}
+
 	wire.Number(c, &s.Partition)
 	wire.Number(c, &s.Term)
 	wire.Number(c, &s.MaxBytes)
 	s.Attempt.code(c)
 	s.Line.codeHead(c)
 	c.Bytes(&s.Line.Op.Value)
+
 	if s.Kind != Prepare && s.Kind != Resolve {
 		s.Receipt.code(c)
 	}
