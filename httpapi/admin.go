@@ -88,11 +88,13 @@ func (s *adminHandler) listPeers(w http.ResponseWriter, r *http.Request) error {
 	if _, err := s.cluster.AwaitRing(r.Context()); err != nil {
 		return err
 	}
+
 	peers := s.cluster.Peers()
 	w.Header().Set("Vary", "Accept")
 	if wantsJSON(r.Header) {
 		return s.limiter.writeJSON(w, r, peers)
 	}
+
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	writeValue(w, r, []byte(strings.Join(peers, "\r\n")+"\r\n"))
 	return nil
@@ -110,11 +112,13 @@ func (s *adminHandler) join(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	clearDeadlines(w)
 	report, err := s.cluster.Join(r.Context(), contacts)
 	if err != nil {
 		return err
 	}
+
 	if report.AlreadyMember {
 		setHeader(w, "DHT-Already-Member", "true")
 	}
@@ -130,6 +134,7 @@ func (s *adminHandler) leave(w http.ResponseWriter, r *http.Request) error {
 	if r.Method == http.MethodDelete {
 		return withoutQuery(s.cancelLeave)(w, r)
 	}
+
 	if err := checkLeaveByGet(r); err != nil {
 		return err
 	}
@@ -137,6 +142,7 @@ func (s *adminHandler) leave(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	clearDeadlines(w)
 	return s.cluster.Leave(r.Context(), alone)
 }
@@ -158,6 +164,7 @@ func (s *adminHandler) forget(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	const maxBody = 4 * MaxName // a name or an id, with spaces around it
 	body, release, err := s.limiter.readBody(w, r, maxBody, "name")
 	defer release()
@@ -168,10 +175,12 @@ func (s *adminHandler) forget(w http.ResponseWriter, r *http.Request) error {
 	if err := CheckName(name); err != nil {
 		return httpErrorf(http.StatusBadRequest, "the body must be the name of a peer: %w", err)
 	}
+
 	report, err := s.cluster.Forget(r.Context(), name, loseData)
 	if err != nil {
 		return err
 	}
+
 	setHeader(w, "DHT-Partitions-Lost", strconv.Itoa(report.Lost))
 	setHeader(w, "DHT-Partitions-Rolled-Back", strconv.Itoa(report.RolledBack))
 	setHeader(w, "DHT-Shortfall", strconv.FormatInt(report.Shortfall, 10))
@@ -189,6 +198,7 @@ func (s *adminHandler) recover(w http.ResponseWriter, r *http.Request) error {
 		}
 		return s.limiter.writeJSON(w, r, plan)
 	}
+
 	if _, err := parseQuery(r); err != nil {
 		return err
 	}

@@ -37,16 +37,19 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 			return httpErrorf(http.StatusBadRequest, `the header %s is for one key: in a transaction, a line has its "if-match", "if-none-match" and "ttl"`, name)
 		}
 	}
+
 	body, release, err := s.keys.limiter.readBody(w, r, maxAtomicBody, "transaction")
 	defer release()
 	if err != nil {
 		return err
 	}
+
 	t := s.service.NewTransaction(callerOf(s.service, r))
 	lines, err := parser.parseTransaction(body, t)
 	if err != nil {
 		return err
 	}
+
 	memory := s.service.NewReservation()
 	defer memory.Release()
 	resp, err := t.Commit(r.Context(), idempotency.Key, &memory)
@@ -59,6 +62,7 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 	case resp.Repeated:
 		s.keys.metrics.markRepeated(w)
 	}
+
 	return respondAtomic(w, r, lines, &resp)
 }
 
@@ -72,6 +76,7 @@ func (p *lineParser) parseTransaction(body []byte, t *kv.Transaction) ([]batchLi
 		if len(text) == 0 {
 			continue
 		}
+
 		line := p.parse(text)
 		line.number = number
 		switch {
@@ -85,6 +90,7 @@ func (p *lineParser) parseTransaction(body []byte, t *kv.Transaction) ([]batchLi
 		default:
 			line.Err = t.Add(&line.BatchOp)
 		}
+
 		if line.Err != nil {
 			return nil, lineError(number, line.Err, "; nothing was changed")
 		}
@@ -104,22 +110,28 @@ func respondAtomic(w http.ResponseWriter, r *http.Request, lines []batchLine, re
 	var body bytes.Buffer
 	var failure *httpError
 	out := bufio.NewWriterSize(&body, 512)
+
 	for i := range lines {
-		line, result, a := &lines[i], &resp.Results[i], record.Answer{Status: http.StatusOK}
+		line := &lines[i]
+		result := &resp.Results[i]
+		a := record.Answer{Status: http.StatusOK}
 		err := errOtherLineFailed
 		if resp.Committed || result.Failed {
 			err = fillAtomic(&a, line, result)
 		}
+
 		line.describe(&a, err)
 		if result.Failed {
 			failure = cmp.Or(failure, lineError(line.number, err, ""))
 		}
+
 		a.Write(out)
 		out.WriteByte('\n')
 	}
 	if err := out.Flush(); err != nil {
 		return err
 	}
+
 	w.Header().Set("Content-Type", ndjson)
 	if failure != nil {
 		failure.body = body.Bytes()
@@ -141,6 +153,7 @@ func fillAtomic(a *record.Answer, line *batchLine, result *txn.Result) (err erro
 		rec := partition.Record{Value: result.Value, Stamp: result.Stamp}
 		err = fillGet(a, &partition.Result{Found: result.Existed, Record: rec, TTL: result.TTL})
 	}
+
 	if errors.Is(err, errNoValue) {
 		return nil
 	}

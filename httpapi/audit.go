@@ -24,17 +24,23 @@ func newAuditor(service *kv.Service, logger *slog.Logger) *auditor {
 
 // record logs a request with its client and outcome. body has the names of the nodes that it is about.
 func (a *auditor) record(r *http.Request, body string, err error) {
-	level, outcome := slog.LevelInfo, "done"
+	level := slog.LevelInfo
+	outcome := "done"
 	if err != nil {
-		level, outcome = slog.LevelWarn, err.Error()
+		level = slog.LevelWarn
+		outcome = err.Error()
 	}
-	client, to, ctx := a.service.NameOf(callerOf(a.service, r)), a.log, r.Context()
+
+	client := a.service.NameOf(callerOf(a.service, r))
+	to := a.log
+	ctx := r.Context()
 	if !mayHaveChanged(r, err) {
 		to = a.sampled
 		if client != "" { // several machines may have the same token
 			ctx = logsample.WithGroup(ctx, client+" "+hostOf(r.RemoteAddr))
 		}
 	}
+
 	to.Log(ctx, level, "membership request",
 		"request", excerpt.Of(r.Method+" "+r.URL.RequestURI()), "body", body, "client", client, "from", r.RemoteAddr, "outcome", outcome)
 }

@@ -49,6 +49,7 @@ func callerOf(service *kv.Service, r *http.Request) kv.Caller {
 	if !service.Authenticates() {
 		return kv.Caller{}
 	}
+
 	header := r.Header["Authorization"]
 	c := kv.Caller{Address: r.RemoteAddr, TLS: r.TLS, NumTokens: len(header)}
 	if len(header) == 1 {
@@ -58,6 +59,7 @@ func callerOf(service *kv.Service, r *http.Request) kv.Caller {
 		}
 		c.Token = strings.TrimSpace(text)
 	}
+
 	if conn, ok := r.Context().Value(connKey{}).(*clientConn); ok {
 		c.Identity = &conn.identity
 	}

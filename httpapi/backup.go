@@ -35,6 +35,7 @@ func (s *Server) serveBackup(w http.ResponseWriter, r *http.Request) error {
 	if r.Method == http.MethodPost {
 		return s.openBackup(w, r)
 	}
+
 	id, err := parseBackupID(r)
 	if err != nil {
 		return err
@@ -43,6 +44,7 @@ func (s *Server) serveBackup(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	if r.Method == http.MethodPatch {
 		return cuts.RenewCut(r.Context(), id)
 	}
@@ -57,6 +59,7 @@ func (s *Server) openBackup(w http.ResponseWriter, r *http.Request) error {
 	if incremental {
 		return s.openIncrement(w, r)
 	}
+
 	cuts, err := s.service.Cuts(callerOf(s.service, r))
 	if err != nil {
 		return err
@@ -79,10 +82,12 @@ func (s *Server) openIncrement(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	increment, err := cuts.OpenIncrement(r.Context(), strings.TrimSpace(string(body)))
 	if err != nil {
 		return err
 	}
+
 	opened := describeCut(increment.Cut)
 	opened.Position = increment.Position.String()
 	opened.WhyFull = increment.WhyFull
@@ -92,6 +97,7 @@ func (s *Server) openIncrement(w http.ResponseWriter, r *http.Request) error {
 			opened.Changes[p] = fmt.Sprintf("%s.%d.%d", opened.Views[p], since.Term, since.Seq)
 		}
 	}
+
 	return s.limiter.writeJSON(w, r, opened)
 }
 

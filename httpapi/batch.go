@@ -53,6 +53,7 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err := ignoreIdempotency(w, r, "a batch that is not atomic"); err != nil {
 		return err
 	}
+
 	opts := kv.BatchOptions{
 		Background: r.Header.Get("Priority") == "u=7", // RFC 9218 reserves this urgency for background tasks
 		Reserved:   true,                              // by batchReader
@@ -61,16 +62,19 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 		service: s.service, ops: s.service.NewBatch(callerOf(s.service, r), opts), ctx: r.Context(),
 		minimal: preference(r.Header, "return") == "minimal", strict: s.keys.missingIsError(preference(r.Header, "handling")),
 	}
+
 	_ = http.NewResponseController(w).EnableFullDuplex() // fails only for the ResponseWriters of tests
 	w.Header().Set("Content-Type", ndjson)
 	if b.minimal {
 		w.Header().Set("Preference-Applied", "return=minimal")
 	}
+
 	b.results = newBatchWriter(s.service, w)
 	defer b.results.close()
 	body := &batchBody{body: r.Body, control: http.NewResponseController(w), draining: s.service.Draining()}
 	b.lines = newBatchReader(s.service, body, r, parser.parse)
 	defer b.lines.memory.Release()
+
 	for {
 		group, err := b.lines.next(b.results.holdsMemory())
 		if err == io.EOF {
@@ -79,6 +83,7 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 		if err == nil && b.lastExecuted == 0 && errors.Is(group[0].Err, record.ErrNotLines) {
 			err = group[0].Err // such as a JSON array, of which only a part would be executed
 		}
+
 		if err == nil {
 			err = b.execute(group)
 		}
@@ -97,10 +102,12 @@ func (s *batchHandler) newParser(r *http.Request) (p lineParser, err error) {
 	if isEncoded(r.Header) {
 		return p, httpErrorf(http.StatusUnsupportedMediaType, "Content-Encoding: send the lines uncompressed")
 	}
+
 	query, err := parseQuery(r, "op", atomicQuery)
 	if err != nil {
 		return p, err
 	}
+
 	p = lineParser{service: s.service, defaultOp: opPut}
 	if query.Has(atomicQuery) {
 		var ok bool
@@ -122,6 +129,7 @@ func (b *batch) execute(group []batchLine) error {
 	if err := b.results.reserve(b.ctx); err != nil {
 		return err
 	}
+
 	ops := make([]*kv.BatchOp, 0, len(group))
 	for i := range group {
 		if line := &group[i]; !line.ignored || line.Err != nil {
@@ -131,11 +139,13 @@ func (b *batch) execute(group []batchLine) error {
 	if err := b.ops.Execute(b.ctx, ops); err != nil {
 		return err
 	}
+
 	b.lines.memory.Release()
 	b.lastExecuted = group[len(group)-1].number
 	for i := range group {
 		b.respond(&group[i])
 	}
+
 	if b.lines.exhausted() {
 		return nil // close sends them
 	}
@@ -145,6 +155,7 @@ func (b *batch) execute(group []batchLine) error {
 // respond writes the result of a line, whether or not it was executed.
 func (b *batch) respond(line *batchLine) {
 	defer line.Result.Close()
+
 	a := record.Answer{Status: http.StatusOK}
 	err := line.Err
 	switch {
@@ -157,6 +168,7 @@ func (b *batch) respond(line *batchLine) {
 	default:
 		err = fillGet(&a, &line.Result)
 	}
+
 	b.writeResult(line, &a, err)
 }
 
@@ -190,10 +202,13 @@ func (b *batch) abort(err error) error {
 	if b.lastExecuted == 0 {
 		return err
 	}
+
 	a := record.Answer{Line: b.lastExecuted + 1, Ended: true}
 	p := problemOf(err)
-	a.Status, a.Code = p.Status, p.Code
+	a.Status = p.Status
+	a.Code = p.Code
 	a.Detail = "the batch ends here, and neither this line nor any later one was tried: " + p.Detail
+
 	a.Write(b.results.out)
 	b.results.out.WriteByte('\n')
 	if b.results.out.Flush() == nil {

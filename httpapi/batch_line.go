@@ -78,10 +78,12 @@ func (p *lineParser) opOf(o *record.Operation) string {
 func (p *lineParser) fillOp(o *record.Operation, req *kv.BatchOp) (err error) {
 	op := p.opOf(o)
 	req.Existing = o.Version != 0
-	badKey := kv.CheckKey(o.Key, op == opAdd || op == opPut && !req.Existing)
+	mayCreate := op == opAdd || (op == opPut && !req.Existing)
+	badKey := kv.CheckKey(o.Key, mayCreate)
 	if len(o.Key) > kv.MaxLegacyKey {
 		return badKey // without the key, which the result would repeat
 	}
+
 	req.Key = o.Key
 	switch err := p.checkOp(op); {
 	case err != nil:
@@ -95,14 +97,16 @@ func (p *lineParser) fillOp(o *record.Operation, req *kv.BatchOp) (err error) {
 	case badKey != nil:
 		return badKey
 	}
+
 	if o.IfMatch != "" || o.IfNoneMatch != "" {
-		if op == opGet && !p.atomic || op == opRestore {
+		if (op == opGet && !p.atomic) || op == opRestore {
 			return fmt.Errorf("a %s takes no condition", op)
 		}
 		if req.Op.Condition, err = parseWriteCondition(conditionHeader(o)); err != nil {
 			return err
 		}
 	}
+
 	switch op {
 	case opCheck:
 		if o.Value != nil {
@@ -120,15 +124,19 @@ func (p *lineParser) fillOp(o *record.Operation, req *kv.BatchOp) (err error) {
 	case opPut:
 		req.Op.Kind = partition.OpPut
 	case opRestore:
-		req.Op.Kind, req.Op.Stamp = partition.OpRestore, partition.Stamp(o.Version)
+		req.Op.Kind = partition.OpRestore
+		req.Op.Stamp = partition.Stamp(o.Version)
 		if o.Version == 0 {
 			return errors.New(`a restore needs the "etag" that the value had`)
 		}
 	}
+
 	if o.Value == nil {
 		return errors.New(`the line has no "value": list with &values, or delete with "op":"delete"`)
 	}
-	req.Content, req.Op.TTL = partition.Content{Bytes: o.Value, MediaType: replaceC1(o.Type)}, o.TTL
+
+	req.Content = partition.Content{Bytes: o.Value, MediaType: replaceC1(o.Type)}
+	req.Op.TTL = o.TTL
 	req.Op.KeepEnd = o.KeepTTL
 	return cmp.Or(p.service.CheckValueSize(len(o.Value)), kv.CheckTTL(o.TTL), kv.CheckMediaType(o.Type))
 }
@@ -141,7 +149,10 @@ func fillAdd(o *record.Operation, op *partition.Op) error {
 	case o.Value != nil || o.Type != "":
 		return errors.New("an add takes no value and no type")
 	}
-	op.Kind, op.TTL, op.Add = partition.OpAdd, o.TTL, partition.Add{By: *o.By, Min: o.Min, Max: o.Max}
+
+	op.Kind = partition.OpAdd
+	op.TTL = o.TTL
+	op.Add = partition.Add{By: *o.By, Min: o.Min, Max: o.Max}
 	return cmp.Or(kv.CheckTTL(op.TTL), kv.CheckBounds(op.Add))
 }
 
@@ -165,9 +176,13 @@ func fillGet(a *record.Answer, result *partition.Result) error {
 	if a.Missing {
 		return errNoValue
 	}
+
 	c, err := partition.ContentOf(result.Record.Value)
-	a.Value, a.Type, a.TTL = c.Bytes, c.MediaType, result.TTL
-	a.Version, a.Modified = uint64(result.Record.Stamp), lastModified(result.Record.Stamp)
+	a.Value = c.Bytes
+	a.Type = c.MediaType
+	a.TTL = result.TTL
+	a.Version = uint64(result.Record.Stamp)
+	a.Modified = lastModified(result.Record.Stamp)
 	return err
 }
 
@@ -177,6 +192,7 @@ func fillWrite(a *record.Answer, op *partition.Op, out *partition.Outcome) error
 	if !deleted {
 		a.Version = uint64(out.Stamp)
 	}
+
 	switch {
 	case op.Kind == partition.OpAdd:
 		a.TTL = out.TTL
@@ -199,7 +215,9 @@ func fillWrite(a *record.Answer, op *partition.Op, out *partition.Outcome) error
 func (l *batchLine) describe(a *record.Answer, err error) {
 	if err != nil {
 		p := problemOf(err)
-		a.Status, a.Code, a.Detail = p.Status, p.Code, p.Detail
+		a.Status = p.Status
+		a.Code = p.Code
+		a.Detail = p.Detail
 		a.Line = l.number
 		a.Unknown = a.Status == http.StatusGatewayTimeout
 	}

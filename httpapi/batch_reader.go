@@ -59,14 +59,17 @@ func (l *batchReader) next(urgent bool) ([]batchLine, error) {
 	if err := l.skipRefused(); err != nil {
 		return nil, err
 	}
+
 	l.body.urgent = urgent
 	if l.sized {
 		_, err := l.in.Peek(l.in.Size())
 		l.eof = err == io.EOF // any other error recurs below
 	}
+
 	clear(l.groupKeys)
 	clear(l.group) // so that their values can be freed
 	l.group = l.group[:0]
+
 	for len(l.group) < maxGroupLines && (len(l.group) == 0 || l.deferred != nil || l.hasLine()) {
 		if l.deferred != nil {
 			l.group = append(l.group, *l.deferred)
@@ -76,10 +79,12 @@ func (l *batchReader) next(urgent bool) ([]batchLine, error) {
 		} else if !some {
 			continue
 		}
+
 		last := &l.group[len(l.group)-1]
 		if l.groupKeys[last.Key] {
 			kept := *last
-			l.deferred, *last = &kept, batchLine{}
+			l.deferred = &kept
+			*last = batchLine{}
 			l.group = l.group[:len(l.group)-1]
 			break
 		}
@@ -91,7 +96,8 @@ func (l *batchReader) next(urgent bool) ([]batchLine, error) {
 // hasLine reports whether a whole line has arrived.
 func (l *batchReader) hasLine() bool {
 	arrived, _ := l.in.Peek(l.in.Buffered()) // cannot fail
-	return l.refusedAt == 0 && (len(l.block) > 0 || bytes.IndexByte(arrived, '\n') >= 0 || l.eof && len(arrived) > 0)
+	hasLastLine := l.eof && len(arrived) > 0 // it needs no line end
+	return l.refusedAt == 0 && (len(l.block) > 0 || bytes.IndexByte(arrived, '\n') >= 0 || hasLastLine)
 }
 
 // read appends the next line to l.group, unless it is empty.
@@ -101,14 +107,17 @@ func (l *batchReader) read() (some bool, err error) {
 	if err == bufio.ErrBufferFull {
 		text, refused, err = l.readLong(text)
 	}
-	if err != nil && (err != io.EOF || len(text) == 0 && refused == nil) {
+	gotNothing := len(text) == 0 && refused == nil
+	if err != nil && (err != io.EOF || gotNothing) {
 		return false, err
 	}
+
 	l.number++
 	text = bytes.TrimSpace(text)
 	if len(text) == 0 && refused == nil {
 		return false, nil
 	}
+
 	var line batchLine
 	line.Err = refused
 	if refused == nil {
@@ -126,12 +135,14 @@ func (l *batchReader) readLine() (line []byte, err error) {
 		if err != nil {
 			return bytes.Clone(first), err
 		}
+
 		more, _ := l.in.Peek(l.in.Buffered()) // cannot fail
 		more = more[:bytes.LastIndexByte(more, '\n')+1]
 		l.block = slices.Concat(first, more)
 		_, _ = l.in.Discard(len(more))
 		l.group = slices.Grow(l.group, min(bytes.Count(l.block, []byte("\n")), maxGroupLines))
 	}
+
 	end := bytes.IndexByte(l.block, '\n') + 1
 	line, l.block = l.block[:end], l.block[end:]
 	return line, nil
@@ -150,20 +161,24 @@ func (l *batchReader) readLong(start []byte) (text []byte, refused, err error) {
 	l.body.urgent = true
 	text = start
 	taken := 0
+
 	for err = bufio.ErrBufferFull; err == bufio.ErrBufferFull; {
 		if size := min(2*len(text), limit); len(text) >= taken {
-			if refused = l.memory.Grow(l.ctx, size-taken); refused != nil {
+			refused = l.memory.Grow(l.ctx, size-taken)
+			if refused != nil {
 				l.refusedAt = len(text)
 				return nil, refused, nil
 			}
 			taken = size
 			text = append(make([]byte, 0, size), text...)
 		}
+
 		var fragment []byte
 		fragment, err = l.in.ReadSlice('\n')
 		if len(text)+len(fragment) > limit {
 			if err == bufio.ErrBufferFull {
-				l.refusedAt, err = len(text)+len(fragment), nil
+				l.refusedAt = len(text) + len(fragment)
+				err = nil
 			}
 			return nil, httpErrorf(http.StatusRequestEntityTooLarge, "line of more than %d bytes: no more are allowed", limit), err
 		}
@@ -218,22 +233,29 @@ func (b *batchBody) Read(p []byte) (n int, err error) {
 	if b.err != nil {
 		return 0, b.err
 	}
+
 	switch now := time.Now(); {
 	case !b.urgent:
-		b.left, b.deadline = 0, now.Add(responseTimeout)
+		b.left = 0
+		b.deadline = now.Add(responseTimeout)
 	case b.left == 0:
-		b.left, b.deadline = quantumBytes, now.Add(quantumTimeout)
+		b.left = quantumBytes
+		b.deadline = now.Add(quantumTimeout)
 	default:
 		b.deadline = b.deadline.Add(now.Sub(b.lastRead))
 	}
+
 	_ = b.control.SetReadDeadline(b.deadline) // fails only for the ResponseWriters of tests
 	done := context.AfterFunc(b.draining, func() { _ = b.control.SetReadDeadline(time.Now().Add(lastLineTimeout)) })
 	defer done()
+
 	if b.urgent {
 		p = p[:min(len(p), b.left)]
 	}
 	n, err = b.body.Read(p)
-	b.left, b.lastRead = max(b.left-n, 0), time.Now()
+	b.left = max(b.left-n, 0)
+	b.lastRead = time.Now()
+
 	switch {
 	case err == io.EOF:
 		// No deadline, because from now on the client waits for the server.

@@ -59,11 +59,13 @@ func (b *batchWriter) sendLoop() {
 			b.changed.Wait()
 		}
 		text := b.pending
-		b.pending, b.sending = nil, len(text)
+		b.pending = nil
+		b.sending = len(text)
 		b.mu.Unlock()
 		if len(text) == 0 {
 			return
 		}
+
 		var err error
 		for quantum := range slices.Chunk(text, quantumBytes) {
 			b.extendDeadline()
@@ -72,8 +74,10 @@ func (b *batchWriter) sendLoop() {
 			}
 		}
 		_ = b.control.Flush() // an error recurs with the next results
+
 		b.mu.Lock()
-		b.sending, b.err = 0, err
+		b.sending = 0
+		b.err = err
 		b.changed.Broadcast()
 		b.mu.Unlock()
 		if err != nil {
@@ -86,8 +90,9 @@ func (b *batchWriter) sendLoop() {
 func (b *batchWriter) extendDeadline() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	timeout := responseTimeout
-	if b.throttled || b.closed && b.memory.Bytes() > 0 {
+	if b.throttled || (b.closed && b.memory.Bytes() > 0) {
 		timeout = quantumTimeout
 	}
 	_ = b.control.SetWriteDeadline(time.Now().Add(timeout))
@@ -99,10 +104,12 @@ func (b *batchWriter) Write(text []byte) (int, error) {
 		b.w.Header().Set("Content-Length", strconv.Itoa(len(text)))
 		return b.w.Write(text)
 	}
+
 	if b.done == nil {
 		b.done = make(chan struct{})
 		go b.sendLoop()
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for b.throttled && b.err == nil && len(b.pending)+b.sending > kv.SmallValue {
@@ -111,6 +118,7 @@ func (b *batchWriter) Write(text []byte) (int, error) {
 	if b.err != nil {
 		return 0, b.err
 	}
+
 	b.pending = append(b.pending, text...)
 	b.changed.Broadcast()
 	return len(text), nil
@@ -120,8 +128,10 @@ func (b *batchWriter) Write(text []byte) (int, error) {
 func (b *batchWriter) reserve(ctx context.Context) error {
 	b.extendDeadline()
 	b.mu.Lock()
-	size, err := len(b.pending)+b.sending, b.err
+	size := len(b.pending) + b.sending
+	err := b.err
 	b.mu.Unlock()
+
 	if size > maxPendingResults {
 		return httpErrorf(http.StatusRequestEntityTooLarge,
 			"%d MiB of results are unread: read them while you send, or ask only for failures with Prefer: return=minimal", maxPendingResults>>20)
@@ -158,11 +168,13 @@ func (b *batchWriter) close() {
 		_ = b.out.Flush()
 		return
 	}
+
 	_ = b.out.Flush()
 	b.mu.Lock()
 	b.closed = true
 	b.changed.Broadcast()
 	b.mu.Unlock()
+
 	b.extendDeadline()
 	<-b.done
 	b.memory.Release()

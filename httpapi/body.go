@@ -59,6 +59,8 @@ func (l *limiter) readBody(w http.ResponseWriter, r *http.Request, limit int, wh
 		n, err := io.ReadFull(r.Body, body)
 		return body, noRelease, bodyError(err, what, n)
 	}
+
+	// The length is unknown, so the body counts as small until it proves larger.
 	body, err = io.ReadAll(io.LimitReader(r.Body, kv.SmallValue+1))
 	if err != nil || len(body) <= min(kv.SmallValue, limit) {
 		return body, noRelease, bodyError(err, what, len(body))
@@ -76,6 +78,7 @@ func (l *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte
 	release := memory.Release
 	control := http.NewResponseController(w)
 	in := &quantumReader{body: r.Body, control: control}
+
 	body := slices.Clip(start)
 	var err error
 	for err == nil && int64(len(body)) != r.ContentLength && len(body) <= limit {
@@ -89,13 +92,16 @@ func (l *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte
 			}
 			body = append(make([]byte, 0, size+partition.MaxFields), body...) // otherwise Content.Value would copy it
 		}
+
 		var n int
 		n, err = in.Read(body[len(body):cap(body)])
 		body = body[:len(body)+n]
 	}
+
 	// From now on the client waits for the server. Deadlines fail only for the ResponseWriters of tests.
 	_ = control.SetReadDeadline(time.Time{})
 	_ = control.SetWriteDeadline(time.Now().Add(responseTimeout))
+
 	switch {
 	case errors.Is(err, kv.ErrBusy):
 		return nil, release, err
@@ -170,6 +176,7 @@ func (l *limiter) writeEncoded(w http.ResponseWriter, r *http.Request, encode fu
 	if err != nil {
 		return err
 	}
+
 	body, err := encode()
 	memory := l.service.NewReservation()
 	defer memory.Release()
@@ -180,6 +187,7 @@ func (l *limiter) writeEncoded(w http.ResponseWriter, r *http.Request, encode fu
 	if err != nil {
 		return err
 	}
+
 	writeValue(w, r, body)
 	return nil
 }

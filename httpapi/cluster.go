@@ -22,17 +22,20 @@ func expectCluster(w http.ResponseWriter, r *http.Request, service *kv.Service) 
 	if given == nil {
 		return r, nil
 	}
+
 	var expected partition.ClusterID
-	if len(given) != 1 || given[0] != anyCluster && expected.UnmarshalText([]byte(given[0])) != nil {
+	if len(given) != 1 || (given[0] != anyCluster && expected.UnmarshalText([]byte(given[0])) != nil) {
 		return nil, httpErrorf(http.StatusBadRequest, "%s: send one cluster ID, as /readyz returns it in this header, "+
 			"or * to get the ID in the response", clusterHeader)
 	}
+
 	if given[0] == anyCluster {
 		expected = service.ClusterID()
 	}
 	if expected == 0 { // the node has just started, and knows no cluster yet
 		return r, nil
 	}
+
 	ctx, err := service.ExpectCluster(r.Context(), expected)
 	if err != nil {
 		return nil, err

@@ -41,12 +41,14 @@ func parseETags(lines []string) (etags, error) {
 	if len(lines) == 0 {
 		return etags{}, nil
 	}
+
 	found := etags{given: true}
 	rest := strings.Join(lines, ",")
 	if strings.Trim(rest, " \t") == "*" {
 		found.any = true
 		return found, nil
 	}
+
 	empty := true
 	for {
 		rest = strings.TrimLeft(rest, " \t,")
@@ -54,13 +56,16 @@ func parseETags(lines []string) (etags, error) {
 			break
 		}
 		empty = false
+
 		quoted, ok := strings.CutPrefix(strings.TrimPrefix(rest, "W/"), `"`)
 		opaque, after, closed := strings.Cut(quoted, `"`)
 		after = strings.TrimLeft(after, " \t")
-		if !ok || !closed || after != "" && after[0] != ',' {
+		hasTrailingText := after != "" && after[0] != ','
+		if !ok || !closed || hasTrailingText {
 			return etags{}, errETags
 		}
 		rest = after
+
 		if number, ok := record.VersionOf(opaque); ok {
 			found.list = append(found.list, number)
 		}
@@ -68,6 +73,7 @@ func parseETags(lines []string) (etags, error) {
 			return etags{}, fmt.Errorf("more than %d ETags", maxETags)
 		}
 	}
+
 	if empty {
 		return etags{}, errETags
 	}
@@ -96,6 +102,7 @@ func parseWriteCondition(h http.Header) (partition.Condition, error) {
 		return partition.Condition{}, httpErrorf(http.StatusBadRequest,
 			"If-Unmodified-Since: a second is too coarse for a precondition: send the value's ETag in If-Match instead")
 	}
+
 	match, noneMatch, err := parseConditions(h)
 	if err != nil {
 		return partition.Condition{}, err
@@ -104,6 +111,7 @@ func parseWriteCondition(h http.Header) (partition.Condition, error) {
 		return partition.Condition{}, httpErrorf(http.StatusBadRequest,
 			"If-None-Match on a write takes * only: for compare-and-swap, send the ETag in If-Match instead")
 	}
+
 	c := partition.Condition{IfPresent: match.any, IfAbsent: noneMatch.any}
 	if match.given && !match.any {
 		c.IfStamp = []partition.Stamp{} // not nil, because a list without a usable tag matches nothing

@@ -51,6 +51,7 @@ func (c *connections) onConnState(nc net.Conn, state http.ConnState) {
 		client.responseWasSent()
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if state != http.StateNew {
@@ -61,6 +62,7 @@ func (c *connections) onConnState(nc net.Conn, state http.ConnState) {
 		client.markDisconnected()
 		return
 	}
+
 	client.setState(state)
 	client.resetHeaderCount(true)
 	c.open[client] = true
@@ -117,6 +119,7 @@ func (c *connections) evictLocked(newest *clientConn) {
 			stalled.consider(conn, conn.readingSince.Load())
 		}
 	}
+
 	switch {
 	case unread.olderThan(now, unreadEvictAfter):
 		c.cutOffLocked(unread.conn)
@@ -139,7 +142,8 @@ type oldest struct {
 // consider adds a connection to the search. since is 0 if the connection is not in that state.
 func (o *oldest) consider(conn *clientConn, since int64) {
 	if since != 0 && (o.conn == nil || since < o.since) {
-		o.conn, o.since = conn, since
+		o.conn = conn
+		o.since = since
 	}
 }
 
@@ -186,6 +190,7 @@ func (c *connections) awaitClosed(ctx context.Context) error {
 	const pollEvery = 5 * time.Millisecond
 	poll := time.NewTicker(pollEvery)
 	defer poll.Stop()
+
 	for start := time.Now(); c.count() > 0; {
 		c.closeIdle(time.Since(start) >= firstRequestGrace)
 		select {

@@ -30,6 +30,7 @@ func parseMediaType(h http.Header) (string, error) {
 		return "", httpErrorf(http.StatusUnsupportedMediaType,
 			"Content-Encoding is not supported, because values are stored as sent: leave it out, and name the format in Content-Type")
 	}
+
 	mediaType := headerText(h.Get("Content-Type"))
 	switch {
 	case strings.HasPrefix(mediaType, "application/x-www-form-urlencoded"):
@@ -84,6 +85,7 @@ func appendDate(b []byte, t time.Time) []byte {
 	if year < 0 || year > 9999 {
 		return t.AppendFormat(b, http.TimeFormat)
 	}
+
 	hour, minute, second := t.Clock()
 	two := func(n int, after string) { b = append(append(b, byte('0'+n/10%10), byte('0'+n%10)), after...) }
 	b = append(append(b, t.Weekday().String()[:3]...), ", "...)
@@ -100,7 +102,8 @@ func appendDate(b []byte, t time.Time) []byte {
 // lastModified returns the time of a version. A version may be ahead of the clock, and Last-Modified must not be in
 // the future, so the result is capped at now.
 func lastModified(stamp partition.Stamp) time.Time {
-	at, now := time.UnixMicro(int64(stamp)), time.Now()
+	at := time.UnixMicro(int64(stamp))
+	now := time.Now()
 	if at.After(now) {
 		return now
 	}

@@ -46,6 +46,7 @@ func parseOrigin(text string) (string, error) {
 	if text == allOrigins {
 		return text, nil
 	}
+
 	u, err := url.Parse(strings.ToLower(strings.TrimSuffix(text, "/")))
 	switch {
 	case err == nil && strings.Contains(u.Host, allOrigins):
@@ -56,6 +57,7 @@ func parseOrigin(text string) (string, error) {
 		strings.HasSuffix(u.Host, ":"):
 		return "", fmt.Errorf("%q is not an origin: give one such as https://app.example.com, or * for all origins", excerpt.Of(text))
 	}
+
 	defaultPort := map[string]string{"http": ":80", "https": ":443"}[u.Scheme]
 	return u.Scheme + "://" + strings.TrimSuffix(u.Host, defaultPort), nil
 }
@@ -65,12 +67,14 @@ func (o origins) allow(w http.ResponseWriter, r *http.Request, route string) boo
 	if route != keyRoute && route != "/db" && route != fileRoute {
 		return false
 	}
+
 	h := w.Header()
 	h.Add("Vary", "Origin") // even without an Origin, because a cache may reuse the response for another page
 	from := r.Header["Origin"]
-	if from == nil || !slices.Contains(o, from[0]) && !slices.Contains(o, allOrigins) {
+	if from == nil || (!slices.Contains(o, from[0]) && !slices.Contains(o, allOrigins)) {
 		return false
 	}
+
 	h["Access-Control-Allow-Origin"] = from[:1]
 	h["Access-Control-Expose-Headers"] = allHeaders
 	return true
@@ -89,7 +93,8 @@ func isPreflight(r *http.Request) bool {
 
 func respondPreflight(w http.ResponseWriter) {
 	h := w.Header()
-	h["Access-Control-Allow-Methods"], h["Access-Control-Allow-Headers"] = allowedMethods, allowedHeaders
+	h["Access-Control-Allow-Methods"] = allowedMethods
+	h["Access-Control-Allow-Headers"] = allowedHeaders
 	h["Access-Control-Max-Age"] = preflightMaxAge
 	w.WriteHeader(http.StatusNoContent)
 }

@@ -18,22 +18,28 @@ func (s *listHandler) serveCount(w http.ResponseWriter, r *http.Request, l parti
 	if r.Method == http.MethodHead {
 		return nil
 	}
+
 	out.client.holdBytes = listingBuffer // so that the number gets a Content-Length
-	total, lastSent := 0, time.Now()
+	total := 0
+	lastSent := time.Now()
 	add := func(keys int) error {
 		total += keys
 		if time.Since(lastSent) < countHeartbeat {
 			return nil
 		}
+
 		if !out.client.started {
 			w.Header().Set("X-Accel-Buffering", "no") // or nginx holds the spaces back
 		}
-		lastSent, out.client.holdBytes, out.client.left = time.Now(), 0, 0
+		lastSent = time.Now()
+		out.client.holdBytes = 0
+		out.client.left = 0
 		if _, err := out.client.send([]byte{' '}); err != nil {
 			return err
 		}
 		return http.NewResponseController(w).Flush()
 	}
+
 	err := s.service.Count(r.Context(), callerOf(s.service, r), l, add)
 	fmt.Fprintln(out.buf, total)
 	return out.finish(err)

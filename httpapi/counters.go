@@ -34,11 +34,13 @@ func (k *keyHandler) add(w http.ResponseWriter, r *http.Request, key *kv.Key, qu
 	if r.ContentLength != 0 {
 		return httpErrorf(http.StatusBadRequest, "an add takes no body: leave the body out, or the parameter %s", addQuery)
 	}
+
 	var add partition.Add
 	opts, err := k.writeOptions(w, r)
 	if err != nil {
 		return err
 	}
+
 	by, err := intParam(query, addQuery)
 	if err == nil {
 		add.Min, err = intParam(query, minQuery)
@@ -47,7 +49,8 @@ func (k *keyHandler) add(w http.ResponseWriter, r *http.Request, key *kv.Key, qu
 		add.Max, err = intParam(query, maxQuery)
 	}
 	if err == nil {
-		add.By, err = *by, kv.CheckBounds(add)
+		add.By = *by
+		err = kv.CheckBounds(add)
 	}
 	if err == nil {
 		opts.TTL, _, err = parseRequestTTL(r, "")
@@ -55,12 +58,14 @@ func (k *keyHandler) add(w http.ResponseWriter, r *http.Request, key *kv.Key, qu
 	if err != nil {
 		return err
 	}
+
 	opts.Poll = k.longPoll(w, r)
 	result, err := key.Add(r.Context(), add, opts)
 	k.setServedBy(w, key.Name(), result.Info)
 	if err := k.reportIdempotency(w, &opts, &result, err); err != nil {
 		return err
 	}
+
 	setTTL(w, result.TTL)
 	if result.Stamp != 0 {
 		setHeader(w, "ETag", formatETag(uint64(result.Stamp)))
@@ -68,6 +73,7 @@ func (k *keyHandler) add(w http.ResponseWriter, r *http.Request, key *kv.Key, qu
 	if err := addError(opts.Condition, &result.Outcome); err != nil {
 		return err
 	}
+
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	writeValue(w, r, strconv.AppendInt(nil, result.Sum, 10))
 	return nil
@@ -94,10 +100,12 @@ func addError(condition partition.Condition, out *partition.Outcome) error {
 	case out.NoNumber:
 		return codedErrorf(http.StatusConflict, errcode.NotANumber, "%w: nothing was changed; a PUT writes a number", partition.ErrNoNumber)
 	}
+
 	code := errcode.OutOfBounds
 	cause := fmt.Errorf("the number is %d, and the sum would be out of bounds: nothing was changed", out.Sum)
 	if !condition.Holds(out.Existed, out.Stamp) {
-		code, cause = errcode.ConditionFailed, conditionFailed(out.Stamp)
+		code = errcode.ConditionFailed
+		cause = conditionFailed(out.Stamp)
 	}
 	return &httpError{status: http.StatusPreconditionFailed, code: code, number: &out.Sum, err: cause}
 }

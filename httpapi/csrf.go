@@ -74,6 +74,7 @@ func sameOrigin(r *http.Request) bool {
 	if site := r.Header["Sec-Fetch-Site"]; site != nil {
 		return site[0] == "same-origin" || site[0] == "none"
 	}
+
 	page := r.Header["Origin"]
 	if page == nil {
 		page = r.Header["Referer"]
@@ -81,6 +82,7 @@ func sameOrigin(r *http.Request) bool {
 	if page == nil {
 		return true
 	}
+
 	from, err := url.Parse(page[0]) // "null" if the browser hides the origin
 	return err == nil && strings.EqualFold(from.Host, r.Host)
 }
@@ -99,10 +101,12 @@ func (s *Server) isOwnName(host string) bool {
 	if _, err := netip.ParseAddr(host); err == nil || host == "localhost" || strings.HasSuffix(host, ".localhost") {
 		return true
 	}
+
 	same := func(name string) bool { return strings.EqualFold(name, host) }
 	if same(s.name) || slices.ContainsFunc(s.browserHosts, same) {
 		return true
 	}
+
 	if m := s.cluster.Ring(); m != nil {
 		for _, peer := range m.Peers {
 			if same(peer.Name) || same(hostOf(peer.Address)) {

@@ -50,6 +50,7 @@ func (s *Server) serveNetHTTP(w http.ResponseWriter, r *http.Request) {
 		r = r.WithContext(txn.WithArrival(fresh, txn.ArrivalOf(r.Context()))) // the connection is as old as before
 		w.Header().Set("Connection", "close")
 	}
+
 	if r.ContentLength != 0 {
 		last := time.Now().Add(requestTimeout)
 		defer func() {
@@ -61,6 +62,7 @@ func (s *Server) serveNetHTTP(w http.ResponseWriter, r *http.Request) {
 			_ = http.NewResponseController(w).SetReadDeadline(until)
 		}()
 	}
+
 	if r.ProtoMinor == 0 {
 		guard := guardTruncation(w, client)
 		s.ServeHTTP(guard, r)
@@ -78,6 +80,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		})
 		return
 	}
+
 	// Keys bypass the router: its pattern for "/db/{key}" would take 6 us, and a whole GET takes 42 us.
 	key, ok := parseKey(r.URL)
 	if !ok {
@@ -88,6 +91,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.router.ServeHTTP(w, r)
 		return
 	}
+
 	s.dispatch(w, r, keyRoute, key, func(w http.ResponseWriter, r *http.Request) error { return s.keys.serve(w, r, key) })
 }
 
@@ -103,12 +107,14 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 			s.discardBody(w, r)
 		}
 	}()
+
 	w.Header()["Cache-Control"] = noStore
 	w.Header()["X-Content-Type-Options"] = noSniff
 	s.setSickHeader(w)
 	if s.service.Draining().Err() != nil || hasAmbiguousFraming(r) || isOfEarlierEpoch(r.Context()) {
 		w.Header().Set("Connection", "close")
 	}
+
 	need := permissionFor(route, r.Method)
 	var err error
 	if need == kv.Membership {
@@ -117,6 +123,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 		r.Body = body
 		defer func() { s.audit.record(r, string(body.text), err) }()
 	}
+
 	isBrowser := fromBrowser(r.Header)
 	if isBrowser || s.service.Authenticates() {
 		w.Header()["Cross-Origin-Resource-Policy"] = sameOriginOnly
@@ -127,6 +134,8 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 		status = http.StatusNoContent
 		return
 	}
+
+	// The handler runs only if every check passes.
 	if isBrowser {
 		w.Header()[securityPolicy] = unframed
 		err = s.checkBrowser(r, corsAllowed)
@@ -140,6 +149,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 	if err == nil {
 		err = h(w, r)
 	}
+
 	if errors.Is(err, txn.ErrStale) {
 		w.Header().Set("Connection", "close") // a retry on this connection would be refused again
 	}

@@ -60,6 +60,7 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) int {
 		w.WriteHeader(status)
 		return status
 	}
+
 	p.setHeaders(w)
 	switch status {
 	case http.StatusServiceUnavailable:
@@ -86,6 +87,7 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) int {
 			h.Set("Connection", "close")
 		}
 	}
+
 	var e *httpError
 	if !errors.As(err, &e) {
 		e = new(httpError)
@@ -94,6 +96,7 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) int {
 	if body == nil {
 		body = e.format(h, wantsJSON(r.Header), p)
 	}
+
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
 	w.Write(body)
@@ -108,10 +111,12 @@ func (e *httpError) format(h http.Header, asJSON bool, p problem) []byte {
 		body, _ := json.Marshal(p) // strings and numbers can always be encoded
 		return append(body, '\n')
 	}
+
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	if e.number != nil {
 		return strconv.AppendInt(nil, *e.number, 10)
 	}
+
 	line := strings.Map(func(c rune) rune { // some control characters are commands to a terminal
 		if unicode.IsControl(c) {
 			return ' '

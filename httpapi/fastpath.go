@@ -88,14 +88,17 @@ func (f *fastPath) run(start []byte, timeout time.Duration) (rest []byte, closed
 	f.in = append(f.buffer[:0], start...)
 	f.out = fastWriters.Get().(*bufio.Writer)
 	f.out.Reset(fastWriter{f})
+
 	defer f.detector.Stop() // in case a handler panics
 	closed = f.serve(timeout)
+
 	f.out.Reset(nil)
 	fastWriters.Put(f.out)
 	if !closed {
 		rest = f.in
 	}
-	f.in, f.out = nil, nil
+	f.in = nil
+	f.out = nil
 	return rest, closed
 }
 
@@ -109,13 +112,18 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 				_ = f.out.Flush()
 				return true
 			}
+
 			f.in = f.in[size:]
 			if f.request.Method == http.MethodPost {
-				f.skipCRLF = 4
+				const maxLineEndBytes = 4 // as in net/http
+				f.skipCRLF = maxLineEndBytes
 			}
-			hasServed, timeout = true, idleTimeout
+			hasServed = true
+			timeout = idleTimeout
 			continue
 		}
+
+		// No plain request is complete. Send the responses so far, then hand over, refuse or read on.
 		if f.out.Flush() != nil {
 			return true
 		}
@@ -125,6 +133,7 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 		case f.conn.inState(http.StateActive):
 			f.conn.setState(http.StateIdle)
 		}
+
 		if hasServed && len(f.in) > 0 && (f.in[0] == '\r' || f.in[0] == '\n') {
 			// net/http would skip this line end if the last request that it has seen itself was a POST.
 			f.refuse(notHTTP)
@@ -137,6 +146,7 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 			f.refuse(badEscape)
 			return true
 		}
+
 		switch {
 		case len(f.in) == 0:
 			_ = f.conn.SetReadDeadline(time.Now().Add(timeout))
@@ -167,7 +177,8 @@ func (f *fastPath) skipLineEnds() {
 			f.skipCRLF = 0
 			return
 		}
-		f.in, f.skipCRLF = f.in[1:], f.skipCRLF-1
+		f.in = f.in[1:]
+		f.skipCRLF--
 	}
 }
 
@@ -180,6 +191,7 @@ func (f *fastPath) read(size int) error {
 		}
 		f.in = buffer[:copy(buffer, f.in)]
 	}
+
 	if f.conn.inState(http.StateActive) { // the head is complete, so this is a body
 		f.conn.readingSince.Store(time.Now().UnixNano())
 		defer f.conn.readingSince.Store(0)
@@ -203,12 +215,17 @@ func (f *fastPath) handle(body []byte) (more bool) {
 	if len(body) > 0 {
 		f.request.Body = &f.body
 	}
+
 	clear(f.header)
-	f.status, f.wroteHead, f.left = http.StatusOK, false, 0
+	f.status = http.StatusOK
+	f.wroteHead = false
+	f.left = 0
 	f.chunked = false
+
 	_ = f.conn.SetDeadline(time.Now().Add(responseTimeout))
 	f.detector.Reset(disconnectCheckDelay)
 	f.server.ServeHTTP(f, f.request)
+
 	f.writeHead(nil)
 	if f.chunked {
 		f.out.WriteString("0\r\n\r\n")
@@ -231,6 +248,7 @@ func (f *fastPath) Write(p []byte) (int, error) {
 	if f.chunked {
 		return f.writeChunk(p)
 	}
+
 	if len(p) > f.left {
 		return 0, http.ErrContentLength
 	}
@@ -284,6 +302,7 @@ func (f *fastPath) writeHead(p []byte) {
 	}
 	f.wroteHead = true
 	f.stopDetecting()
+
 	out := f.out
 	out.WriteString("HTTP/1.1 ")
 	out.Write(strconv.AppendInt(out.AvailableBuffer(), int64(f.status), 10))
@@ -292,6 +311,7 @@ func (f *fastPath) writeHead(p []byte) {
 	out.WriteString("Date: ")
 	f.date = time.Now()
 	out.Write(appendDate(out.AvailableBuffer(), f.date))
+
 	head := f.request.Method == http.MethodHead
 	f.left = len(p)
 	length := f.header["Content-Length"]
@@ -305,6 +325,7 @@ func (f *fastPath) writeHead(p []byte) {
 		out.WriteString("\r\nContent-Length: ")
 		out.Write(strconv.AppendInt(out.AvailableBuffer(), int64(f.left), 10))
 	}
+
 	out.WriteString("\r\n\r\n")
 	if head {
 		f.left = 0
@@ -314,7 +335,8 @@ func (f *fastPath) writeHead(p []byte) {
 // writeHeader writes the same bytes as http.Header.Write, which sorts and checks the names each time. Most
 // responses have the same names as the last one on their connection, so writeHeader caches their order.
 func (f *fastPath) writeHeader() {
-	lines, written := f.out.AvailableBuffer(), 0
+	lines := f.out.AvailableBuffer()
+	written := 0
 	for _, name := range f.headerOrder {
 		if values := f.header[name]; len(values) == 1 && isPlainValue(values[0]) {
 			lines = append(append(lines, name...), ": "...)
@@ -322,6 +344,7 @@ func (f *fastPath) writeHeader() {
 			written++
 		}
 	}
+
 	if written == len(f.header) {
 		f.out.Write(lines)
 		return

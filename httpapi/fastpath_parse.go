@@ -50,11 +50,13 @@ func (f *fastPath) parse() (size int, form form) {
 	if form := f.parseTarget(line); form != plain {
 		return 0, form
 	}
+
 	if f.head == nil || !bytes.HasPrefix(rest, f.head) {
 		if form := f.parseHead(rest); form != plain {
 			return len(f.in) + 1, form
 		}
 	}
+
 	size = len(f.in) - len(rest) + len(f.head) + f.length
 	if size > len(f.in) {
 		return size, partial
@@ -73,6 +75,7 @@ func cutLine(text []byte) (line, rest []byte, form form) {
 	case end == 0 || text[end-1] != '\r':
 		return nil, nil, unsupported
 	}
+
 	line = text[:end-1]
 	if slices.ContainsFunc(line, func(c byte) bool { return c < ' ' || c > '~' }) {
 		return nil, nil, unsupported
@@ -90,13 +93,17 @@ func (f *fastPath) parseTarget(line []byte) form {
 	if known < 0 || string(proto) != "HTTP/1.1" || !isPlainTarget || bytes.IndexByte(target, '#') >= 0 {
 		return unsupported
 	}
+
 	r := f.request
-	r.Method, r.RequestURI = plainMethods[known], string(target)
+	r.Method = plainMethods[known]
+	r.RequestURI = string(target)
 	path, query, hasQuery := strings.Cut(r.RequestURI, "?")
 	if hasQuery && !isListing && (r.Method != http.MethodPost || !isPlainQuery(query)) {
 		return unsupported
 	}
-	f.url.Path, f.url.RawQuery = path, query
+
+	f.url.Path = path
+	f.url.RawQuery = query
 	if strings.Contains(path, "%") {
 		path, err := url.PathUnescape(path)
 		if err != nil {
@@ -113,6 +120,7 @@ func isPlainListing(target []byte) bool {
 	if !ok {
 		return false
 	}
+
 	for parameter := range bytes.SplitSeq(query, []byte("&")) {
 		name, _, _ := bytes.Cut(parameter, []byte("="))
 		switch string(name) {
@@ -145,6 +153,7 @@ func (f *fastPath) parseHead(text []byte) form {
 		if len(line) == 0 {
 			break
 		}
+
 		name, value, _ := bytes.Cut(line, []byte(": "))
 		known := slices.IndexFunc(plainHeaders, func(h string) bool { return strings.EqualFold(h, string(name)) })
 		if known < 0 || len(value) == 0 || value[0] == ' ' || value[len(value)-1] == ' ' || header[plainHeaders[known]] != nil {
@@ -152,6 +161,7 @@ func (f *fastPath) parseHead(text []byte) form {
 		}
 		header[plainHeaders[known]] = []string{string(value)}
 	}
+
 	length := 0
 	if given := header["Content-Length"]; given != nil {
 		n, err := strconv.ParseUint(given[0], 10, 31)
@@ -160,14 +170,20 @@ func (f *fastPath) parseHead(text []byte) form {
 		}
 		length = int(n)
 	}
-	host, connection := header["Host"], header["Connection"]
+
+	host := header["Host"]
+	connection := header["Connection"]
 	switch {
 	case host == nil || !isPlainHost(host[0]), connection != nil && !strings.EqualFold(connection[0], "keep-alive"), preferredWait(header) > 0:
 		return unsupported
 	}
+
 	delete(header, "Host")
-	f.request.Host, f.request.Header, f.request.ContentLength = host[0], header, int64(length)
-	f.head, f.length = slices.Clone(text[:len(text)-len(rest)]), length
+	f.request.Host = host[0]
+	f.request.Header = header
+	f.request.ContentLength = int64(length)
+	f.head = slices.Clone(text[:len(text)-len(rest)])
+	f.length = length
 	return plain
 }
 

@@ -91,6 +91,7 @@ func (c *clientConn) Read(p []byte) (n int, err error) {
 		c.rest = append(c.rest, p[:n]...)
 		n = 0
 	}
+
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		c.markDisconnected()
 	}
@@ -111,6 +112,7 @@ func (c *clientConn) readHead(p []byte) (int, error) {
 			return n, err
 		}
 	}
+
 	for i := range p {
 		p[i] = 'x'
 	}
@@ -122,6 +124,7 @@ func (c *clientConn) readBody(p []byte) (int, error) {
 	if c.eof {
 		return 0, io.ErrUnexpectedEOF // io.EOF would make net/http start a background read that nothing stops
 	}
+
 	if c.bodyLeft > 0 {
 		p = p[:min(int64(len(p)), c.bodyLeft)]
 	} else {
@@ -131,6 +134,7 @@ func (c *clientConn) readBody(p []byte) (int, error) {
 		c.readingSince.Store(time.Now().UnixNano())
 		defer c.readingSince.Store(0)
 	}
+
 	n, err := c.readRest(p)
 	c.transferred.Add(int64(n))
 	c.bodyLeft -= int64(n)
@@ -168,6 +172,7 @@ func (c *clientConn) countLines(p []byte) (after []byte) {
 		if end >= 0 {
 			text = p[:end]
 		}
+
 		switch {
 		case len(text) == 0:
 		case c.line == lineEmpty && len(text) == 1 && text[0] == '\r':
@@ -175,6 +180,7 @@ func (c *clientConn) countLines(p []byte) (after []byte) {
 		default:
 			c.line = lineText
 		}
+
 		switch {
 		case end < 0:
 			return nil
@@ -184,10 +190,16 @@ func (c *clientConn) countLines(p []byte) (after []byte) {
 			c.inHeader = false
 			return p[end+1:]
 		}
-		p, c.line = p[end+1:], lineEmpty
+
+		p = p[end+1:]
+		c.line = lineEmpty
 	}
 	return nil
 }
 
 // resetHeaderCount records whether net/http reads a head from now on.
-func (c *clientConn) resetHeaderCount(head bool) { c.inHeader, c.lines, c.line = head, 0, lineEmpty }
+func (c *clientConn) resetHeaderCount(head bool) {
+	c.inHeader = head
+	c.lines = 0
+	c.line = lineEmpty
+}

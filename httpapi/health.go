@@ -22,6 +22,7 @@ func (s *Server) health(check func() error) handler {
 		case fromBrowser(r.Header) && !s.isOwnName(hostOf(r.Host)):
 			return httpErrorf(http.StatusServiceUnavailable, "not ready: use the address of the node itself to learn why")
 		}
+
 		reason := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
 		code := errcode.Unavailable
 		p := problemOf(err)

@@ -54,6 +54,7 @@ func parseIdempotencyKey(h http.Header) (string, error) {
 	if keys == nil {
 		return "", nil
 	}
+
 	key := keys[0]
 	isAmbiguous := slices.ContainsFunc(keys, func(other string) bool { return other != key }) // middleware may repeat the header
 	isEmpty := key == "" || key == `""`                                                       // an unset variable, in the quotes of the IETF's draft

@@ -14,6 +14,7 @@ func ParseContacts(list string) ([]Contact, error) {
 	entries := strings.FieldsFunc(list, func(r rune) bool {
 		return r == '\r' || r == '\n' || r == ',' || r == ' ' || r == '\t'
 	})
+
 	for i, entry := range entries {
 		contact, err := parseContact(entry)
 		if err != nil {
@@ -21,6 +22,7 @@ func ParseContacts(list string) ([]Contact, error) {
 		}
 		contacts = append(contacts, contact)
 	}
+
 	if len(contacts) > maxContacts {
 		return nil, fmt.Errorf("%w: the list has %d entries: name up to %d; one reachable node is enough", ErrJoin, len(contacts), maxContacts)
 	}

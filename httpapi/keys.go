@@ -43,6 +43,7 @@ func (k *keyHandler) serve(w http.ResponseWriter, r *http.Request, name string) 
 	if name == "" {
 		return httpErrorf(http.StatusBadRequest, "empty key: write it after %s, percent-encoded; /db?prefix= lists the keys", keyPrefix)
 	}
+
 	if r, err = expectCluster(w, r, k.service); err == nil {
 		err = k.serveMethod(w, r, &key)
 	}
@@ -61,6 +62,7 @@ func (k *keyHandler) serveMethod(w http.ResponseWriter, r *http.Request, key *kv
 	if err := kv.CheckKey(key.Name(), mayCreate); err != nil { // before the body is read
 		return err
 	}
+
 	switch r.Method {
 	case http.MethodGet, http.MethodHead:
 		return k.get(w, r, key)
@@ -75,6 +77,7 @@ func (k *keyHandler) serveMethod(w http.ResponseWriter, r *http.Request, key *kv
 	case http.MethodDelete:
 		return k.delete(w, r, key)
 	}
+
 	if err := ignoreIdempotency(w, r, excerpt.Of(r.Method)); err != nil {
 		return err
 	}
@@ -105,6 +108,7 @@ func (k *keyHandler) setServedBy(w http.ResponseWriter, key string, info partiti
 			info.Partition = partition.Of([]byte(key), m.Settings.Partitions)
 		}
 	}
+
 	value := append(make([]byte, 0, 64), cmp.Or(info.ServedBy, k.node)...)
 	if info.Version != 0 {
 		value = strconv.AppendUint(append(value, "; partition="...), uint64(info.Partition), 10)
@@ -122,6 +126,7 @@ func (k *keyHandler) get(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	if err != nil {
 		return err
 	}
+
 	fails := func(found bool, stamp partition.Stamp) bool {
 		return match.given && !match.matches(found, uint64(stamp))
 	}
@@ -129,6 +134,7 @@ func (k *keyHandler) get(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 		return noneMatch.given && noneMatch.matches(true, uint64(stamp))
 	}
 	wanted := func(stamp partition.Stamp) bool { return !fails(true, stamp) && !isKnown(stamp) }
+
 	var result kv.Value
 	if poll := k.longPoll(w, r); poll == nil {
 		result, err = key.Get(r.Context(), wanted)
@@ -140,6 +146,7 @@ func (k *keyHandler) get(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	if err != nil {
 		return err
 	}
+
 	stamp := result.Record.Stamp // 0 if the key has no value
 	if stamp != 0 {
 		setHeader(w, "ETag", formatETag(uint64(stamp)))
@@ -150,6 +157,7 @@ func (k *keyHandler) get(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	case !result.Found:
 		return k.respondMissing(w, r)
 	}
+
 	setTTL(w, result.TTL)
 	w.Header()["Cache-Control"] = noCache
 	if isKnown(stamp) {
@@ -202,6 +210,7 @@ func (k *keyHandler) put(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 		// RFC 9110, section 14.5. Otherwise a part of a value would be stored as the whole value.
 		return httpErrorf(http.StatusBadRequest, "Content-Range: a value is written whole, not in parts")
 	}
+
 	opts, err := k.writeOptions(w, r)
 	if err != nil {
 		return err
@@ -213,12 +222,15 @@ func (k *keyHandler) put(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	if err != nil {
 		return err
 	}
+
 	body, release, err := k.limiter.readBody(w, r, k.service.Limits().ValueBytes, valueBody)
 	defer release()
 	if err != nil {
 		return err
 	}
-	opts.Reserved, opts.Poll = true, k.longPoll(w, r)
+
+	opts.Reserved = true
+	opts.Poll = k.longPoll(w, r)
 	result, err := key.Put(r.Context(), partition.Content{Bytes: body, MediaType: mediaType}, opts)
 	return k.respondWrite(w, key.Name(), &result, k.reportIdempotency(w, &opts, &result, err))
 }
@@ -238,13 +250,15 @@ func (k *keyHandler) renew(w http.ResponseWriter, r *http.Request, key *kv.Key) 
 	if err != nil {
 		return err
 	}
-	if ttl == 0 && !forever || r.ContentLength != 0 {
+	lacksTTL := ttl == 0 && !forever
+	if lacksTTL || r.ContentLength != 0 {
 		return httpErrorf(http.StatusBadRequest, "PATCH changes the TTL: it needs %s and takes no body; PUT sets a value", ttlHeader)
 	}
 	condition, err := parseWriteCondition(r.Header)
 	if err != nil {
 		return err
 	}
+
 	opts := kv.WriteOptions{Condition: condition, TTL: ttl, Poll: k.longPoll(w, r)}
 	if preference(r.Header, "return") == "representation" {
 		return k.renewAndRead(w, r, key, opts)
@@ -269,11 +283,13 @@ func (k *keyHandler) renewAndRead(w http.ResponseWriter, r *http.Request, key *k
 	if err := key.Authorize(kv.ReadKeys); err != nil { // before the renewal takes effect
 		return err
 	}
+
 	for {
 		renewed, err := k.renewValue(w, r, key, opts)
 		if err != nil {
 			return err
 		}
+
 		sent, err := sendRenewed(w, r, key, renewed)
 		if err != nil {
 			return httpErrorf(http.StatusGatewayTimeout, "the value has its new %s, but could not be read: %w", ttlHeader, err)
@@ -281,6 +297,7 @@ func (k *keyHandler) renewAndRead(w http.ResponseWriter, r *http.Request, key *k
 		if sent {
 			return nil
 		}
+
 		// These describe the value that is gone.
 		delete(w.Header(), "ETag")
 		delete(w.Header(), ttlHeader)
@@ -307,11 +324,13 @@ func (k *keyHandler) delete(w http.ResponseWriter, r *http.Request, key *kv.Key)
 	if err != nil {
 		return err
 	}
+
 	opts.Poll = k.longPoll(w, r)
 	result, err := key.Delete(r.Context(), opts)
 	if err = k.reportIdempotency(w, &opts, &result, err); err != nil || result.Failed {
 		return k.respondWrite(w, key.Name(), &result, err)
 	}
+
 	k.setServedBy(w, key.Name(), result.Info) // and no ETag, since there is no value
 	if !result.Existed {
 		return k.respondMissing(w, r)
@@ -325,6 +344,7 @@ func (k *keyHandler) respondWrite(w http.ResponseWriter, key string, written *kv
 	if err != nil {
 		return err
 	}
+
 	setTTL(w, written.TTL)
 	if written.Stamp != 0 {
 		setHeader(w, "ETag", formatETag(uint64(written.Stamp)))

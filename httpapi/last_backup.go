@@ -54,6 +54,7 @@ func (s *Server) serveLastBackup(w http.ResponseWriter, r *http.Request) error {
 	if ok {
 		parameters = append(parameters, "repository")
 	}
+
 	query, err := parseQuery(r, parameters...)
 	if err != nil {
 		return err
@@ -96,6 +97,7 @@ func parseLastBackup(query url.Values) (at time.Time, every time.Duration, err e
 	if err != nil || at.Unix() <= 0 {
 		return at, 0, httpErrorf(http.StatusBadRequest, "at=%q: give a time such as 2026-12-26T14:05:00Z", excerpt.Of(query.Get("at")))
 	}
+
 	if !query.Has("every") {
 		return at, 0, nil
 	}

@@ -43,6 +43,7 @@ func (s *listHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery
 	if q.snapshot {
 		return s.serveSnapshot(w, r, q)
 	}
+
 	format, err := parseListFormat(r.Header, l.Values)
 	if err != nil {
 		return err
@@ -51,6 +52,7 @@ func (s *listHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery
 		format = formatArray
 	}
 	l.KeysOnly = !l.Values && format != formatLines
+
 	clearDeadlines(w)
 	w.Header().Add("Vary", "Accept")
 	out := listingWriter{ctx: r.Context(), format: format, values: l.Values, after: "\n", client: streamWriter{w: w}}
@@ -58,9 +60,11 @@ func (s *listHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery
 	out.buf.Reset(&out.client)
 	defer listingBuffers.Put(out.buf)
 	defer out.buf.Reset(nil)
+
 	if q.count {
 		return s.serveCount(w, r, l, &out)
 	}
+
 	paged := format == formatJSON || l.Limit > 0
 	if paged {
 		l.Limit = cmp.Or(l.Limit, defaultLimit)
@@ -70,7 +74,9 @@ func (s *listHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery
 		return err
 	}
 	defer scan.Close()
-	out.loader, out.client.holdBytes = scan.Loader, kv.EncodedPageFactor*scan.PageBytes()
+
+	out.loader = scan.Loader
+	out.client.holdBytes = kv.EncodedPageFactor * scan.PageBytes()
 	if paged {
 		return servePage(w, r, scan, &out)
 	}
@@ -83,6 +89,7 @@ func servePage(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *listi
 	if err != nil {
 		return err
 	}
+
 	w.Header().Set("Content-Type", out.contentType())
 	if page.Next != nil {
 		next := r.URL.Query()
@@ -93,6 +100,7 @@ func servePage(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *listi
 	if r.Method == http.MethodHead {
 		return nil
 	}
+
 	if out.format == formatJSON {
 		err = out.writeObject(page)
 	} else {
@@ -107,6 +115,7 @@ func serveWhole(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *list
 	if r.Method == http.MethodHead {
 		return nil
 	}
+
 	page, err := scan.Next(r.Context())
 	if err != nil {
 		return err
@@ -116,6 +125,7 @@ func serveWhole(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *list
 		// reader would take the memory of several pages.
 		out.client.holdBytes = 0
 	}
+
 	if out.format == formatArray {
 		out.buf.WriteByte('[')
 	}

@@ -30,12 +30,14 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 	if err != nil {
 		return l, httpErrorf(http.StatusBadRequest, "the query cannot be parsed: %w; percent-encode its values", err)
 	}
-	l.Own = query == "" || len(given) == 1 && given.Has(cacheBuster)
+
+	l.Own = query == "" || (len(given) == 1 && given.Has(cacheBuster))
 	delete(given, cacheBuster)
 	// A switch that is off counts as absent. Only values can be on by default.
 	maps.DeleteFunc(given, func(name string, texts []string) bool {
 		return slices.Contains(modeSwitches, name) && len(texts) == 1 && isOff(texts[0])
 	})
+
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		text := given[name][0]
 		if len(given[name]) > 1 {
@@ -44,6 +46,7 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 		if given.Has("count") && slices.Contains(notWithCount, name) && !(name == "values" && isOff(text)) {
 			return l, httpErrorf(http.StatusBadRequest, "a count takes no %s: beside it give only prefix, after and partition", name)
 		}
+
 		ok := true
 		switch name {
 		case "prefix":
@@ -85,7 +88,9 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			return l, httpErrorf(http.StatusBadRequest, "%s=%s: %s", name, excerpt.Of(text), listingHelp[name])
 		}
 	}
-	l.Values = l.Values || l.watch && given["values"] == nil
+
+	valuesByDefault := l.watch && given["values"] == nil
+	l.Values = l.Values || valuesByDefault
 	return l, nil
 }
 
@@ -135,9 +140,11 @@ var notWithCount = []string{"delimiter", "values", "limit", "snapshot", watchQue
 // so pagers written for it put only the host in front. With today's <?after=...> they request "/". Health checks
 // may add parameters of their own, so all parameters must be those of a listing.
 func isListingAtRoot(r *http.Request) bool {
-	if r.URL.Path != "/" || r.Method != http.MethodGet && r.Method != http.MethodHead {
+	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
+	if r.URL.Path != "/" || !isRead {
 		return false
 	}
+
 	given := r.URL.Query()
 	delete(given, cacheBuster)
 	for name := range given {

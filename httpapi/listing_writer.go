@@ -44,6 +44,7 @@ func (o *listingWriter) writeItems(items []partition.Listed) error {
 			o.before = ",\n"
 			continue
 		}
+
 		written, err := o.writeRecord(o.before, &items[i])
 		if err != nil {
 			return err
@@ -65,6 +66,7 @@ func (o *listingWriter) writeObject(page partition.Page) error {
 			keys = append(keys, item)
 		}
 	}
+
 	if o.values {
 		before := `{"records":[`
 		for i := range keys {
@@ -82,6 +84,7 @@ func (o *listingWriter) writeObject(page partition.Page) error {
 	} else {
 		o.writeKeys(`{"keys":[`, keys)
 	}
+
 	o.writeKeys(`],"prefixes":[`, prefixes)
 	o.buf.WriteByte(']')
 	if page.Next != nil {
@@ -146,17 +149,22 @@ func (o *listingWriter) withRecord(e *kv.Entry, write func(*record.Record)) erro
 		o.client.setUrgent(true)
 		defer o.client.setUrgent(false)
 	}
+
 	line := record.Record{Key: string(e.Key), IsPrefix: e.IsPrefix}
 	if !e.IsPrefix {
-		line.Version, line.Modified, line.TTL = uint64(e.Record.Stamp), lastModified(e.Record.Stamp), e.TTL
+		line.Version = uint64(e.Record.Stamp)
+		line.Modified = lastModified(e.Record.Stamp)
+		line.TTL = e.TTL
 		if o.values {
 			c, err := partition.ContentOf(e.Record.Value)
 			if err != nil {
 				return err
 			}
-			line.Value, line.Type = c.Bytes, c.MediaType
+			line.Value = c.Bytes
+			line.Type = c.MediaType
 		}
 	}
+
 	write(&line)
 	return nil
 }
@@ -171,6 +179,7 @@ func (o *listingWriter) finish(err error) error {
 	if err == nil {
 		err = o.buf.Flush()
 	}
+
 	switch {
 	case err == nil:
 		err = o.client.finish()
@@ -191,7 +200,7 @@ func AppendLine(buf, key []byte) []byte {
 	const digits = "0123456789ABCDEF"
 	hasC1 := record.HasC1(key)
 	for _, c := range key {
-		if c < 0x20 || c == 0x7f || c == '%' || hasC1 && c >= 0x80 {
+		if c < 0x20 || c == 0x7f || c == '%' || (hasC1 && c >= 0x80) {
 			buf = append(buf, '%', digits[c>>4], digits[c&15])
 		} else {
 			buf = append(buf, c)

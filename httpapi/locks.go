@@ -27,6 +27,7 @@ func (k *keyHandler) lock(w http.ResponseWriter, r *http.Request, key *kv.Key) e
 	if err := kv.CheckKey(key.Name()+kv.LockSuffix, true); err != nil { // before the body is read
 		return err
 	}
+
 	ttl, _, err := parseRequestTTL(r, "")
 	if err != nil {
 		return err
@@ -39,6 +40,7 @@ func (k *keyHandler) lock(w http.ResponseWriter, r *http.Request, key *kv.Key) e
 	if err != nil {
 		return err
 	}
+
 	result, err := key.Lock(r.Context(), partition.Content{Bytes: owner, MediaType: mediaType}, ttl, k.longPoll(w, r))
 	if held := result.Holder; held != nil {
 		setHeader(w, "ETag", formatETag(uint64(held.Record.Stamp)))

@@ -24,11 +24,13 @@ func (k *keyHandler) longPoll(w http.ResponseWriter, r *http.Request) *kv.LongPo
 	if timeout == 0 {
 		return nil
 	}
+
 	onWait := func() (done func()) {
 		w.Header().Set("Preference-Applied", fmt.Sprintf("wait=%d", timeout/time.Second))
 		clearDeadlines(w) // when a deadline passes, net/http also cancels the request's context
 		conn, _ := r.Context().Value(connKey{}).(net.Conn)
 		k.conns.beginWaiting(conn)
+
 		return func() {
 			if !k.conns.endWaiting(conn) || k.service.Draining().Err() != nil {
 				w.Header().Set("Connection", "close")
@@ -36,6 +38,7 @@ func (k *keyHandler) longPoll(w http.ResponseWriter, r *http.Request) *kv.LongPo
 			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(responseTimeout))
 		}
 	}
+
 	return &kv.LongPoll{Deadline: time.Now().Add(timeout), RequestBytes: headerBytes(r), OnWait: onWait}
 }
 

@@ -49,9 +49,11 @@ func newMetrics(registry *prometheus.Registry, conns *connections) *metrics {
 			Help: "Retries with an Idempotency-Key that got the first response, and had no effect.",
 		}),
 	}
+
 	for _, outcome := range []string{"committed", "failed", "refused", "unknown"} {
 		m.transactions.WithLabelValues(outcome) // so that rate() sees the first one
 	}
+
 	m.requestRegistry.MustRegister(m.requests, m.seconds)
 	registry.MustRegister(
 		m.requests, m.seconds, m.watches, m.transactions, m.repeats,

@@ -95,7 +95,8 @@ func problemOf(err error) problem {
 	p := classify(err)
 	p.Status = cmp.Or(p.Status, http.StatusInternalServerError)
 	p.Code = cmp.Or(p.Code, defaultCodes[p.Status], errcode.Internal)
-	p.Type, p.Title = "about:blank", http.StatusText(p.Status)
+	p.Type = "about:blank"
+	p.Title = http.StatusText(p.Status)
 	if refusal, ok := errors.AsType[*kv.Error](err); ok {
 		p.Permission = refusal.Permission
 	}

@@ -20,11 +20,13 @@ func parseQuery(r *http.Request, known ...string) (url.Values, error) {
 	if r.URL.RawQuery == "" {
 		return nil, nil
 	}
+
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return nil, httpErrorf(http.StatusBadRequest, "the query cannot be parsed: %w; a '?' in a path is %%3F", err)
 	}
 	delete(query, cacheBuster)
+
 	for _, name := range slices.Sorted(maps.Keys(query)) { // so that the same request always gets the same error
 		switch values := query[name]; {
 		case !slices.Contains(known, name):

@@ -22,10 +22,12 @@ func (s *adminHandler) showRing(w http.ResponseWriter, r *http.Request) error {
 	if query.Has("key") && (key == "" || len(key) > kv.MaxLegacyKey) {
 		return httpErrorf(http.StatusBadRequest, "the key in the query has %d bytes: give 1 to %d", len(key), kv.MaxLegacyKey)
 	}
+
 	m, err := s.cluster.AwaitRing(r.Context())
 	if err != nil {
 		return err
 	}
+
 	setClusterHeader(w, m)
 	setHeader(w, "ETag", formatETag(uint64(m.Version)))
 	switch {
@@ -59,6 +61,7 @@ func locate(m *partition.Map, key []byte) keyLocation {
 		}
 		return all
 	}
+
 	return keyLocation{
 		Version:   m.Version,
 		Partition: id,

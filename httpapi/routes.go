@@ -35,12 +35,14 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 			s.dispatch(w, r, path, prefix, allowMethods(methods, h))
 		})
 	}
+
 	route("/db", s.serveDB, get, head, post)          // first, because the router tries each pattern in turn
 	route("/", s.home, get, head, http.MethodOptions) // HAProxy checks with OPTIONS whether a node is up
 	route("/help", staticPage("text/plain; charset=utf-8", helpPage), get, head)
 	route("/openapi.json", staticPage("application/json", openAPI), get, head)
 	route("/ui", s.showConsole, get, head)
 	route(fileRoute, sendClientFile, get, head)
+
 	route("/dht/peers", s.admin.listPeers, get, head)
 	route("/dht/ring", s.withLabel(s.admin.showRing), get, head)
 	route("/dht/raft", s.admin.showRaft, get, head)
@@ -52,11 +54,13 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 	route("/dht/recover", s.admin.recover, get, head, post)
 	route("/dht/backup", s.serveBackup, post, http.MethodPatch, http.MethodDelete)
 	route(lastBackupRoute, s.serveLastBackup, put, http.MethodDelete)
+
 	route("/healthz", func(http.ResponseWriter, *http.Request) error { return nil }, get, head)
 	route("/readyz", func(w http.ResponseWriter, r *http.Request) error {
 		setClusterHeader(w, s.cluster.Ring())
 		return s.health(s.cluster.Ready)(w, r)
 	}, get, head)
+
 	page := promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
 	route("/metrics", func(w http.ResponseWriter, r *http.Request) error {
 		return s.limiter.writeEncoded(w, r, func() ([]byte, error) {
@@ -65,6 +69,7 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 			return held.body.Bytes(), nil
 		})
 	}, get, head)
+
 	if peer != nil {
 		router.Path(PeerPath).HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if fromBrowser(r.Header) {
@@ -74,6 +79,7 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 			peer.ServeHTTP(peerWriter{w}, r)
 		})
 	}
+
 	router.NotFoundHandler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.dispatch(w, r, otherRoute, "", notFound)
 	})
@@ -89,6 +95,7 @@ func (s *Server) serveDB(w http.ResponseWriter, r *http.Request) error {
 	if r.Method == http.MethodPost {
 		return s.batches.serve(w, r)
 	}
+
 	q, err := parseListQuery(r.URL.RawQuery, s.cluster.Ring())
 	switch {
 	case err != nil:

@@ -98,6 +98,7 @@ func New(cfg Config) *Server {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
+
 	s := &Server{
 		name:         cfg.Name,
 		cluster:      cfg.Cluster,
@@ -119,6 +120,7 @@ func New(cfg Config) *Server {
 	s.watches = &watchHandler{s.service, s.metrics.watches}
 	s.batches = &batchHandler{s.service, s.keys}
 	s.admin = &adminHandler{cfg.Cluster, s.limiter}
+
 	s.router = s.routes(cfg.Registry, cfg.Peer)
 	s.http = &http.Server{
 		Handler:           http.HandlerFunc(s.serveNetHTTP),
@@ -143,9 +145,11 @@ func (s *Server) connContext(ctx context.Context, c net.Conn) context.Context {
 // Serve serves requests from ln until Shutdown or Close, and then returns nil. It closes ln. Call it at most once.
 func (s *Server) Serve(ln net.Listener) error {
 	s.mu.Lock()
-	s.listener, s.served = ln, make(chan struct{})
+	s.listener = ln
+	s.served = make(chan struct{})
 	s.mu.Unlock()
 	defer close(s.served)
+
 	if err := s.http.Serve(clientListener{ln, s}); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 		return err
 	}

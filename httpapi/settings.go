@@ -71,6 +71,7 @@ func parseSettingsChange(r *http.Request) (change SettingsChange, err error) {
 			return change, httpErrorf(http.StatusBadRequest, "%s is fixed at bootstrap: only replicas and missing can be changed", fixed)
 		}
 	}
+
 	query, err := parseQuery(r, "replicas", "missing")
 	if err != nil {
 		return change, err
@@ -78,13 +79,17 @@ func parseSettingsChange(r *http.Request) (change SettingsChange, err error) {
 	if len(query) == 0 || r.ContentLength > 0 {
 		return change, httpErrorf(http.StatusBadRequest, "give the new settings in the query, and no body: ?replicas=5 or ?missing=404")
 	}
+
 	if text := query.Get("replicas"); query.Has("replicas") {
 		if change.Replicas, err = strconv.Atoi(text); err != nil || change.Replicas < 1 || change.Replicas > partition.MaxReplicas {
 			return change, httpErrorf(http.StatusBadRequest, "replicas=%q: give 1 to %d", excerpt.Of(text), partition.MaxReplicas)
 		}
 	}
+
 	if text := query.Get("missing"); query.Has("missing") {
-		if change.Missing, err = strconv.Atoi(text); err != nil || change.Missing != http.StatusOK && change.Missing != http.StatusNotFound {
+		change.Missing, err = strconv.Atoi(text)
+		isAllowed := change.Missing == http.StatusOK || change.Missing == http.StatusNotFound
+		if err != nil || !isAllowed {
 			return change, httpErrorf(http.StatusBadRequest, "missing=%q: give 200 or 404", excerpt.Of(text))
 		}
 	}

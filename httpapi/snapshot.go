@@ -21,6 +21,7 @@ func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *l
 	}
 	defer snapshot.Close()
 	snapshot.View = l.view
+
 	clearDeadlines(w)
 	out := listingWriter{
 		loader: snapshot.Loader, ctx: r.Context(), format: formatLines, values: true, before: "\n",
@@ -33,6 +34,7 @@ func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *l
 	if r.Method == http.MethodHead {
 		return nil
 	}
+
 	event := "snapshot"
 	if l.view.Changes {
 		event = "changes"
@@ -50,6 +52,7 @@ func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *l
 	if start.IsZero() {
 		return err
 	}
+
 	if err == nil {
 		out.buf.WriteString(snapshotEnd + "\n")
 	}
@@ -65,6 +68,7 @@ func writeSnapshotPage(out *listingWriter, items []partition.Listed, elapsed tim
 			out.buf.WriteString(`,"op":"delete"}`)
 			continue
 		}
+
 		if item.TTL != 0 {
 			item.TTL = min(item.TTL+elapsed, kv.MaxTTL)
 		}

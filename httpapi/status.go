@@ -31,6 +31,7 @@ func (s *Server) Load() map[string]*Load {
 	if err != nil { // two series have the same name, which is a bug in this package
 		panic(err)
 	}
+
 	for _, family := range families {
 		for _, series := range family.GetMetric() {
 			label := make(map[string]string)
@@ -41,16 +42,19 @@ func (s *Server) Load() map[string]*Load {
 			if kind == "" {
 				continue
 			}
+
 			load := loads[kind]
 			if load == nil {
 				load = &Load{Buckets: make([]uint64, len(LatencyBuckets)+1)}
 				loads[kind] = load
 			}
+
 			n := uint64(series.GetCounter().GetValue())
 			load.Requests += n
 			if label["code"] >= "500" {
 				load.Failed += n
 			}
+
 			load.Seconds += series.GetHistogram().GetSampleSum()
 			below := uint64(0)
 			// Prometheus buckets are cumulative, and those of Load are not.

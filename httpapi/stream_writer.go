@@ -21,13 +21,18 @@ type streamWriter struct {
 	left      int // bytes until the next deadline
 }
 
-func (s *streamWriter) setUrgent(on bool) { s.urgent, s.left = on, 0 }
+func (s *streamWriter) setUrgent(on bool) {
+	s.urgent = on
+	s.left = 0
+}
 
 func (s *streamWriter) Write(b []byte) (int, error) {
 	if len(b) <= s.holdBytes {
-		s.held, s.holdBytes = append(s.held, b...), s.holdBytes-len(b)
+		s.held = append(s.held, b...)
+		s.holdBytes -= len(b)
 		return len(b), nil
 	}
+
 	if err := s.sendHeld(); err != nil {
 		return 0, err
 	}
@@ -37,7 +42,8 @@ func (s *streamWriter) Write(b []byte) (int, error) {
 // sendHeld sends the bytes that were held back. After it, nothing is held back any more.
 func (s *streamWriter) sendHeld() error {
 	held := s.held
-	s.held, s.holdBytes = nil, 0
+	s.held = nil
+	s.holdBytes = 0
 	for quantum := range slices.Chunk(held, listingBuffer) {
 		if _, err := s.send(quantum); err != nil {
 			return err
@@ -59,6 +65,7 @@ func (s *streamWriter) send(b []byte) (int, error) {
 		fast.beginStream()
 	}
 	s.started = true
+
 	if s.left <= 0 {
 		quantum, timeout := listingBuffer, responseTimeout
 		if s.urgent {
@@ -68,6 +75,7 @@ func (s *streamWriter) send(b []byte) (int, error) {
 		// Only the ResponseWriters of tests have no deadlines.
 		_ = http.NewResponseController(s.w).SetWriteDeadline(time.Now().Add(timeout))
 	}
+
 	s.left -= len(b)
 	return s.w.Write(b)
 }

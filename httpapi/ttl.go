@@ -36,6 +36,7 @@ func parseRequestTTL(r *http.Request, keyword string) (ttl time.Duration, isKeyw
 	case len(all) > 1:
 		return 0, false, httpErrorf(http.StatusBadRequest, "%s is given %d times, as header or as ?%s=: give it once", ttlHeader, len(all), ttlQuery)
 	}
+
 	text := strings.TrimSpace(all[0])
 	if keyword != "" && text == keyword {
 		return 0, true, nil
@@ -48,10 +49,15 @@ func parseRequestTTL(r *http.Request, keyword string) (ttl time.Duration, isKeyw
 
 // ParseTTL parses a TTL. Its error says how to write one.
 func ParseTTL(text string) (time.Duration, error) {
-	number, unit, times := text, "s", time.Duration(1)
+	number := text
+	unit := "s"
+	times := time.Duration(1)
 	if days, ok := strings.CutSuffix(text, "d"); ok { // time.ParseDuration does not know days
-		number, unit, times = days, "h", 24
+		number = days
+		unit = "h"
+		times = 24
 	}
+
 	ttl, err := time.ParseDuration(text)
 	if _, notNumber := strconv.ParseFloat(number, 64); notNumber == nil {
 		ttl, err = time.ParseDuration(number + unit)

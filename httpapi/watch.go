@@ -41,6 +41,7 @@ func (s *watchHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuer
 	if len(q.After) > 0 || len(q.Delimiter) > 0 || q.Limit > 0 {
 		return httpErrorf(http.StatusBadRequest, "a watch takes prefix, partition, values and since: leave after, delimiter and limit out")
 	}
+
 	if id := r.Header.Get("Last-Event-ID"); id != "" {
 		q.since = id // an EventSource reconnects to the same URL as before
 	}
@@ -51,6 +52,7 @@ func (s *watchHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuer
 			return httpErrorf(http.StatusBadRequest, `since=%s: give now, or the last "id" of a watch`, excerpt.Of(q.since))
 		}
 	}
+
 	watch, err := s.service.Watch(callerOf(s.service, r), of, q.Values)
 	if err != nil {
 		return err
@@ -58,6 +60,7 @@ func (s *watchHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuer
 	defer watch.Close()
 	s.open.Inc()
 	defer s.open.Dec()
+
 	clearDeadlines(w)
 	o := &watchWriter{
 		listingWriter: listingWriter{format: formatLines, values: q.Values, client: streamWriter{w: w}},
@@ -65,6 +68,7 @@ func (s *watchHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuer
 	}
 	o.resetFirst = o.sse && q.since == ""
 	o.buf = bufio.NewWriterSize(&o.client, listingBuffer)
+
 	w.Header().Add("Vary", "Accept, Last-Event-ID")
 	// Otherwise nginx holds the first lines back until there are 4 KiB.
 	w.Header().Set("X-Accel-Buffering", "no")
@@ -75,6 +79,7 @@ func (s *watchHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuer
 	if r.Method == http.MethodHead {
 		return nil
 	}
+
 	err = watch.Run(r.Context(), o)
 	if !o.started && !endsInStream(r, of, err) {
 		return err

@@ -71,6 +71,7 @@ func isEncrypted(c kv.Caller) bool {
 func OpenAccess(cfg AccessConfig) (a *Access, err error) {
 	a = &Access{cfg: cfg, fixed: new(acl), longRunning: make(map[*longRequest]bool)}
 	everything := &token{permissions: map[kv.Permission][]string{kv.ReadKeys: {""}, kv.WriteKeys: {""}, kv.Membership: {""}, kv.Metrics: {""}}}
+
 	switch {
 	case cfg.Tokens != "":
 		logger := cmp.Or(cfg.Logger, slog.Default())
@@ -125,6 +126,7 @@ func (a *Access) Authorize(c kv.Caller, need kv.Permission, key string) error {
 	if a.cfg.TLSOnly && !isEncrypted(c) {
 		return &kv.Error{Code: kv.PermissionDenied, Err: errNeedsTLS}
 	}
+
 	list := a.current()
 	if a.file != nil && list.isEmpty() {
 		return &kv.Error{Code: kv.Unauthenticated, Err: errEmptyACL}
@@ -132,6 +134,7 @@ func (a *Access) Authorize(c kv.Caller, need kv.Permission, key string) error {
 	if list.anonymous != nil && list.anonymous.allows(need, key) {
 		return nil
 	}
+
 	t, err := a.authenticate(list, c)
 	if err != nil {
 		code := kv.Unauthenticated
@@ -143,6 +146,7 @@ func (a *Access) Authorize(c kv.Caller, need kv.Permission, key string) error {
 	if c.Identity != nil {
 		c.Identity.Set(&t.name)
 	}
+
 	if t.allows(need, key) {
 		return nil
 	}
@@ -183,6 +187,7 @@ func (a *Access) authenticate(list *acl, c kv.Caller) (*token, error) {
 	case c.Token == "": // even if the file has its hash
 		return nil, errUnknownToken
 	}
+
 	hash := sha256.Sum256([]byte(c.Token))
 	t := list.tokens[[8]byte(hash[:])]
 	if t == nil || subtle.ConstantTimeCompare(t.hash[:], hash[:]) == 0 {
@@ -199,6 +204,7 @@ func (a *Access) authenticateByCertificate(list *acl, conn *tls.ConnectionState)
 			return &token{name: name, permissions: list.anyCertificate.permissions}, nil
 		}
 	}
+
 	switch {
 	case list.anyCertificate != nil:
 		return nil, errNoCert

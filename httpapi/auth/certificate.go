@@ -46,6 +46,7 @@ func loadTLS(files []reload.File, previous **clientTLS) (*clientTLS, error) {
 		MinVersion: tls.VersionTLS12,
 		NextProtos: []string{"http/1.1", "http/1.0"}, // all that the node's port speaks; curl --http1.0 offers only the second
 	}}
+
 	own, loadErr := tls.X509KeyPair(files[0].Text, files[1].Text)
 	if loadErr != nil {
 		loadErr = files[0].WrapError(0, fmt.Errorf("certificate and key: %w", cmp.Or(files[0].Err, files[1].Err, loadErr)))
@@ -58,6 +59,7 @@ func loadTLS(files []reload.File, previous **clientTLS) (*clientTLS, error) {
 	if len(files) == 2 {
 		return cfg, loadErr
 	}
+
 	var err error
 	// Optional here, since load balancers have none; Access decides which requests need one.
 	cfg.ClientAuth = tls.VerifyClientCertIfGiven
@@ -79,8 +81,10 @@ func (c *Certificate) For(*tls.ClientHelloInfo) (*tls.Config, error) {
 // Counts reports whether a client has presented a certificate that is still valid. TLS verified it only in the
 // handshake. Since then the certificate may have expired, or its CA may have been replaced.
 func (c *Certificate) Counts(client *tls.ConnectionState) bool {
-	cas, now := c.files.Current().cas, time.Now()
+	cas := c.files.Current().cas
+	now := time.Now()
 	expired := func(certificate *x509.Certificate) bool { return now.After(certificate.NotAfter) }
+
 	return slices.ContainsFunc(client.VerifiedChains, func(chain []*x509.Certificate) bool {
 		below, top := chain[:len(chain)-1], chain[len(chain)-1]
 		return !slices.ContainsFunc(below, expired) && slices.ContainsFunc(cas, func(a *x509.Certificate) bool {

@@ -38,11 +38,13 @@ func parsePermission(text string) (p kv.Permission, prefix string, err error) {
 		if !found || (rest != "" && !takesPrefix) {
 			continue
 		}
+
 		if prefix, err = url.PathUnescape(rest); err != nil {
 			err = fmt.Errorf("%s: the prefix is not percent-encoded", text)
 		}
 		return p, prefix, err
 	}
+
 	return kv.Nobody, "", fmt.Errorf("unknown permission %q: write read:PREFIX, write:PREFIX, membership or metrics; "+
 		"read: is for all keys", text)
 }

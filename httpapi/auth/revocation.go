@@ -29,15 +29,18 @@ func (a *Access) EndLost() {
 	if a == nil {
 		return
 	}
+
 	state := authState{acl: a.current(), minute: time.Now().Unix() / 60}
 	if a.cfg.Certificate != nil {
 		state.tls = a.cfg.Certificate.files.Current()
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if state == a.lastChecked {
 		return
 	}
+
 	a.lastChecked = state
 	for req := range a.longRunning {
 		if err := a.Authorize(req.caller, req.need, req.key); err != nil {
@@ -51,13 +54,16 @@ func (a *Access) OnRevoke(c kv.Caller, need kv.Permission, key string, cancel co
 	if a == nil {
 		return func() {}
 	}
+
 	req := &longRequest{c, need, key, cancel}
 	a.mu.Lock()
 	a.longRunning[req] = true
 	a.mu.Unlock()
+
 	if err := a.Authorize(c, need, key); err != nil { // EndLost may have run just before
 		cancel(err)
 	}
+
 	return func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()

@@ -58,6 +58,7 @@ func (t *token) denialHint(need kv.Permission, key string) (text string) {
 	if need != kv.ReadKeys && need != kv.WriteKeys {
 		return ""
 	}
+
 	if key == "" {
 		text = ", which is for all keys"
 	}
@@ -65,6 +66,7 @@ func (t *token) denialHint(need kv.Permission, key string) (text string) {
 	if prefixes == nil {
 		return text
 	}
+
 	const maxShown = 10
 	var shown []string
 	for _, prefix := range prefixes[:min(len(prefixes), maxShown)] {
@@ -77,8 +79,10 @@ func (t *token) denialHint(need kv.Permission, key string) (text string) {
 // force, and nil at startup.
 func parseACL(files []reload.File, previous **acl) (*acl, error) {
 	a := &acl{tokens: make(map[[8]byte]*token), certificates: make(map[string]*token)}
-	file, number := &files[0], 0
+	file := &files[0]
+	number := 0
 	var faults []error
+
 	for line := range bytes.Lines(file.Text) {
 		number++
 		mayBeTruncated := previous != nil && !bytes.HasSuffix(line, []byte("\n"))
@@ -88,6 +92,7 @@ func parseACL(files []reload.File, previous **acl) (*acl, error) {
 		if len(fields) == 0 {
 			continue
 		}
+
 		t, err := parseToken(fields)
 		switch {
 		case err != nil:
@@ -100,6 +105,7 @@ func parseACL(files []reload.File, previous **acl) (*acl, error) {
 			faults = append(faults, file.WrapError(number, err))
 		}
 	}
+
 	switch {
 	case file.Err != nil:
 		return a, file.WrapError(0, file.Err)
@@ -117,6 +123,7 @@ func parseToken(fields []string) (*token, error) {
 	if len(fields) < 3 {
 		return nil, errors.New(`write the name, the token's hash and its permissions, as "dht token" prints them`)
 	}
+
 	if fields[1] != forAnonymous && fields[1] != forCertificate {
 		hash, err := hex.DecodeString(fields[1])
 		if err != nil || len(hash) != len(t.hash) {
@@ -124,6 +131,7 @@ func parseToken(fields []string) (*token, error) {
 		}
 		copy(t.hash[:], hash)
 	}
+
 	for _, field := range fields[2:] {
 		p, prefix, err := parsePermission(field)
 		if err != nil {
@@ -147,6 +155,7 @@ func (a *acl) add(t *token, credential string) error {
 		}
 		return errors.New("another line is for the same clients")
 	}
+
 	switch credential {
 	case forAnonymous:
 		a.anonymous = t
@@ -195,6 +204,7 @@ func (t *token) intersect(other *token) (narrowed bool) {
 				both[p] = append(both[p], prefix)
 				continue
 			}
+
 			narrowed = true
 			for _, longer := range other.permissions[p] {
 				if strings.HasPrefix(longer, prefix) {
@@ -203,6 +213,7 @@ func (t *token) intersect(other *token) (narrowed bool) {
 			}
 		}
 	}
+
 	t.permissions = both
 	return narrowed
 }
@@ -223,18 +234,22 @@ func NewToken(name string, permissions []string) (text, line string, err error) 
 	if len(permissions) == 0 {
 		permissions = []string{"read:", "write:", "membership", "metrics"}
 	}
+
 	text = rand.Text() // 130 bits
 	hash := sha256.Sum256([]byte(text))
 	want, err := parseToken(append([]string{name, hex.EncodeToString(hash[:])}, permissions...))
 	if err != nil {
 		return "", "", err
 	}
+
 	line = name + " " + hex.EncodeToString(hash[:])
 	for _, permission := range permissions {
 		p, prefix, _ := parsePermission(permission)
 		// Escaped, because "#" would start a comment, and a space another permission.
 		line += " " + permissionNames[p] + escapePrefix(prefix)
 	}
+
+	// The line must read back as the same token.
 	parsed, err := parseACL([]reload.File{{Path: "this line", Text: []byte(line)}}, nil)
 	if got := parsed.tokens[[8]byte(hash[:])]; err != nil || !reflect.DeepEqual(got, want) {
 		return "", "", fmt.Errorf("the name %q would not be read as it is written: a name has no '#'", name)

@@ -45,6 +45,7 @@ func (c *Client) Increment(ctx context.Context, key string, delta int64, options
 	if options.TTL != 0 {
 		query += "&ttl=" + options.TTL.String()
 	}
+
 	add := call{method: http.MethodPost, path: keyPath + key, query: query}
 	var sum int64
 	add.parseOutcome = func(body []byte) (err error) {
@@ -53,6 +54,7 @@ func (c *Client) Increment(ctx context.Context, key string, delta int64, options
 		}
 		return nil
 	}
+
 	_, h, err := c.fetchIdempotently(ctx, add)
 	var reqErr *Error
 	if errors.Is(err, ErrCondition) && errors.As(err, &reqErr) {
@@ -61,6 +63,7 @@ func (c *Client) Increment(ctx context.Context, key string, delta int64, options
 			return Counter{sum, reqErr.Version, reqErr.TTL}, err
 		}
 	}
+
 	if err != nil {
 		return Counter{}, err
 	}

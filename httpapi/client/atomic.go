@@ -40,6 +40,7 @@ func (c *Client) Atomic(ctx context.Context, operations []record.Operation) ([]r
 	if len(operations) == 0 {
 		return nil, nil
 	}
+
 	var answers []record.Answer
 	txn := linesCall(operations)
 	txn.query = atomicQuery
@@ -49,6 +50,7 @@ func (c *Client) Atomic(ctx context.Context, operations []record.Operation) ([]r
 		}
 		return txn.failedLine(answers)
 	}
+
 	_, _, err := c.fetchIdempotently(ctx, txn)
 	if reqErr, ok := errors.AsType[*Error](err); ok && reqErr.Status == http.StatusBadRequest && c.level(ctx).needsUpgrade() {
 		reqErr.Detail += fmt.Sprintf("; transactions need feature level %d: upgrade all nodes", partition.TxnLevel)
@@ -83,6 +85,7 @@ func parseAnswers(body []byte, operations []record.Operation) ([]record.Answer, 
 	if len(texts) != len(operations) {
 		return nil, fmt.Errorf("read the response: it has %d lines for %d operations", len(texts), len(operations))
 	}
+
 	answers := make([]record.Answer, len(texts))
 	for i, text := range texts {
 		var err error
@@ -100,6 +103,7 @@ func (c *call) failedLine(answers []record.Answer) error {
 		if a.Status == http.StatusOK || (a.Missing && a.Status == http.StatusNotFound) || a.Status == http.StatusFailedDependency {
 			continue
 		}
+
 		err := lineError(c.name(), &a)
 		err.Line = i + 1
 		err.Detail = fmt.Sprintf("line %d, key %.200q: %s", err.Line, a.Key, a.Detail)

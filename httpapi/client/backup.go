@@ -64,6 +64,7 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 	if options.Consistent {
 		return c.backUpConsistently(ctx, w, options)
 	}
+
 	plan, err := c.planStreams(ctx)
 	if err != nil {
 		return 0, err
@@ -72,6 +73,7 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 	if err != nil {
 		return 0, err
 	}
+
 	b := &backup{BackupOptions: options, plan: plan, left: left}
 	if keys, err = b.writeTo(ctx, w); err == nil && b.sawTransactions.Load() && options.SawTransactions != nil {
 		options.SawTransactions()
@@ -81,12 +83,14 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 
 // writeTo reads all partitions, and writes the file.
 func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error) {
-	plan, options := b.plan, &b.BackupOptions
+	plan := b.plan
+	options := &b.BackupOptions
 	if options.Check != nil {
 		if err := options.Check(plan.cluster, b.left); err != nil {
 			return 0, err
 		}
 	}
+
 	out, err := backupfile.NewWriter(w)
 	if err != nil {
 		return 0, err
@@ -103,34 +107,42 @@ func (b *backup) writeTo(ctx context.Context, w io.Writer) (keys int, err error)
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	b.start, b.budget, b.jobs = time.Now(), newSpoolBudget(options.TempDir), make(chan writeJob)
+	b.start = time.Now()
+	b.budget = newSpoolBudget(options.TempDir)
+	b.jobs = make(chan writeJob)
 	go func() {
 		err = b.readAll(ctx)
 		close(b.jobs)
 	}()
+
 	done := 0
 	for p := range plan.primaries {
 		if b.isUnchanged(p) {
 			done++
 		}
 	}
+
 	for job := range b.jobs {
 		written, writeErr := job.write(out)
 		out.EndLine()
 		if out.Err() != nil {
 			cancel()
 		}
+
 		if writeErr == nil {
-			done, keys = done+1, keys+written
+			done++
+			keys += written
 		}
 		if writeErr == nil && b.isNewInPiece(job.partition) {
 			b.piece.Took(job.partition, written)
 		}
+
 		job.done <- writeErr
 		if writeErr == nil && options.Progress != nil {
 			options.Progress(done, len(plan.primaries), keys)
 		}
 	}
+
 	switch {
 	case out.Err() != nil:
 		return 0, out.Err()
@@ -189,6 +201,7 @@ func (b *backup) readThose(ctx context.Context, isWanted func(p int) bool) error
 		}
 		close(unread[primary])
 	}
+
 	streams, ctx := errgroup.WithContext(ctx)
 	streams.SetLimit(maxStreams)
 	for range streamsPerPrimary { // every primary gets one stream before any gets two
@@ -218,6 +231,7 @@ func (b *backup) readEach(ctx context.Context, stream *retrier, partitions <-cha
 		if err != nil {
 			return err
 		}
+
 		stream.recordProgress(ctx)
 	}
 	return nil
@@ -232,10 +246,12 @@ func (b *backup) readSpooled(ctx context.Context, stream *retrier, node *Client,
 		return err
 	}
 	defer resp.close()
+
 	spooled := &spool{budget: b.budget}
 	defer spooled.close()
 	spooled.add(resp.head)
-	for buffer := make([]byte, 64<<10); err == nil; {
+	const bufferBytes = 64 << 10
+	for buffer := make([]byte, bufferBytes); err == nil; {
 		if spooled.full {
 			return errSpoolFull
 		}
@@ -246,6 +262,7 @@ func (b *backup) readSpooled(ctx context.Context, stream *retrier, node *Client,
 	if err != io.EOF {
 		return err
 	}
+
 	return b.writeSerially(stream, p, func(w io.Writer) (int, error) {
 		_, err := io.Copy(w, spooled.reader())
 		return resp.keys, err
@@ -280,6 +297,7 @@ func (b *backup) open(ctx context.Context, node *Client, p int) (*snapshotRespon
 		resp.close()
 		return nil, errLevelRose
 	}
+
 	if age, err := strconv.ParseInt(resp.lastTxn, 10, 64); err == nil && age <= time.Since(b.start).Milliseconds() {
 		b.sawTransactions.Store(true)
 	}
@@ -302,7 +320,8 @@ func (b *backup) request(ctx context.Context, node *Client, p int) (*snapshotRes
 
 // writeSerially runs write on the goroutine of writeTo, which owns the file, and returns its error.
 func (b *backup) writeSerially(stream *retrier, p int, write func(io.Writer) (keys int, err error)) error {
-	job, start := writeJob{p, write, make(chan error)}, time.Now()
+	job := writeJob{p, write, make(chan error)}
+	start := time.Now()
 	b.jobs <- job
 	err := <-job.done
 	stream.start = stream.start.Add(time.Since(start)) // a slow writer does not count towards retryTimeout

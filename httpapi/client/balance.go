@@ -31,14 +31,16 @@ func (t *topology) chooseTurn(isRetry bool) uint32 {
 	}
 
 	currentState := nodes[t.indexAt(current)].state()
-	best, bestState := current, currentState
+	best := current
+	bestState := currentState
 	for i := uint32(1); i < uint32(len(nodes)); i++ {
 		state := nodes[t.indexAt(current+i)].state()
 		if isRetry {
 			state = max(state, nodeSick)
 		}
 		if state < bestState {
-			best, bestState = current+i, state
+			best = current + i
+			bestState = state
 		}
 	}
 

@@ -34,18 +34,21 @@ func (c *Client) Batch(ctx context.Context, operations iter.Seq[record.Operation
 			keys = keys[:0]
 			return ok
 		}
+
 		out := bufio.NewWriter(&body)
 		for o := range operations {
 			if err := checkBatchOperation(ctx, &o); err != nil {
 				yield(record.Answer{}, err)
 				return
 			}
+
 			writeLine(out, o)
 			keys = append(keys, o.Key)
 			if (body.Len() >= maxBatchBytes || len(keys) == maxBatchLines) && !send() {
 				return
 			}
 		}
+
 		if len(keys) > 0 {
 			send()
 		}
@@ -69,6 +72,7 @@ func (c *Client) sendBatch(ctx context.Context, body []byte, keys []string, befo
 	batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {ndjson}}, body: body}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // and with it the context of each attempt
+
 	var resp *http.Response
 	err := c.newRetrier(&batch, c.policyFor(&batch)).run(ctx, func(node *Client) (err error) {
 		attemptCtx, abort := context.WithCancelCause(ctx)
@@ -81,6 +85,7 @@ func (c *Client) sendBatch(ctx context.Context, body []byte, keys []string, befo
 		return false
 	}
 	defer resp.Body.Close()
+
 	in := bufio.NewReader(resp.Body)
 	for _, key := range keys {
 		text, err := lines.Read(in)
@@ -96,6 +101,7 @@ func (c *Client) sendBatch(ctx context.Context, body []byte, keys []string, befo
 			yield(record.Answer{}, lineError("POST /db", &a))
 			return false
 		}
+
 		if a.Line != 0 {
 			a.Line += before
 		}
@@ -106,6 +112,7 @@ func (c *Client) sendBatch(ctx context.Context, body []byte, keys []string, befo
 			return false
 		}
 	}
+
 	_, _ = in.Discard(1) // reach EOF, so that the connection can be reused
 	return true
 }

@@ -98,6 +98,7 @@ func New(address string, more ...string) *Client {
 			scheme = otherScheme // otherwise that node would get the token in plaintext
 		}
 	}
+
 	tlsCfg, err := tlsConfig()
 	dials := new(dialCounter)
 	c := &Client{
@@ -123,6 +124,7 @@ func New(address string, more ...string) *Client {
 			},
 		},
 	}
+
 	c.prober = newProber(c.http)
 	if c.failsOver() {
 		c.trackHealth()
@@ -167,7 +169,10 @@ func (c *Client) TLS() *tls.Config {
 // If that node has another cluster label than the one that reported it, it refuses all requests.
 func (c *Client) At(address string) *Client {
 	other := *c
-	other.address, other.clusterID, other.topology = address, "", newTopology([]string{address})
+	other.address = address
+	other.clusterID = ""
+	other.topology = newTopology([]string{address})
+
 	switch {
 	case c.scheme == "https", c.Token == "", hasAddress(c.seeds, address):
 	case isLoopback(address) && isLoopback(c.seeds[0]):

@@ -21,6 +21,7 @@ func (c *Client) Count(ctx context.Context, prefix string) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	digits, complete := bytes.CutSuffix(body, []byte("\n"))
 	keys, err := strconv.ParseInt(string(bytes.TrimSpace(digits)), 10, 64)
 	if err != nil || !complete {

@@ -81,6 +81,7 @@ func (c *Client) openCut(ctx context.Context, options CutOptions, incremental bo
 	if err != nil {
 		return nil, err
 	}
+
 	stream := plan.newStream(nil)
 	cut := &Cut{
 		Cluster: plan.cluster, Partitions: len(plan.primaries), Left: left,
@@ -90,6 +91,7 @@ func (c *Client) openCut(ctx context.Context, options CutOptions, incremental bo
 	if err != nil {
 		return nil, err
 	}
+
 	cut.Time = time.Now()
 	cut.Position = cut.opened.Position
 	cut.WhyFull = cut.opened.WhyFull
@@ -107,6 +109,7 @@ func (cut *Cut) open(ctx context.Context, node *Client, since string, incrementa
 	}
 	cut.Label = node.fence.current()
 	cut.opened = openedCut{}
+
 	post := call{method: http.MethodPost, path: "/dht/backup"}
 	older := l.memberBelow(partition.IncrementLevel)
 	switch {
@@ -119,6 +122,7 @@ func (cut *Cut) open(ctx context.Context, node *Client, since string, incrementa
 	if l.memberBelow(partition.TxnLevel) != nil {
 		return nil // without transactions every backup is consistent; backup.open checks that this stays so
 	}
+
 	ctx, idle := withIdleTimeout(ctx, openTimeout)
 	defer idle.stop()
 	body, _, err := node.fetch(ctx, post)
@@ -128,6 +132,7 @@ func (cut *Cut) open(ctx context.Context, node *Client, since string, incrementa
 	if err != nil {
 		return err
 	}
+
 	if json.Unmarshal(body, &cut.opened) != nil || !cut.opened.covers(cut.Partitions) {
 		return post.fail(errNoNode, false)
 	}
@@ -160,6 +165,7 @@ func (cut *Cut) renewUntilClose(ctx context.Context) {
 		}
 		cut.notify(context.WithoutCancel(ctx), http.MethodDelete, releaseTimeout)
 	})
+
 	cut.close = func() {
 		stop()
 		renewer.Wait()
@@ -202,11 +208,13 @@ func (cut *Cut) write(ctx context.Context, w io.Writer, b *backup) (keys int, er
 	if b.Prefix != "" && b.Prefix != cut.prefix {
 		return 0, fmt.Errorf("BackupOptions.Prefix is %q, but the cut was opened for %q: leave it empty", b.Prefix, cut.prefix)
 	}
+
 	b.Prefix = cut.prefix
 	b.Consistent = true
 	b.plan = cut.plan
 	b.left = cut.Left
 	b.views = cut.opened.Views
+
 	keys, err = b.writeTo(ctx, w)
 	if hasCode(err, errcode.ViewLost) {
 		err = fmt.Errorf("%w: %w", ErrViewLost, err)

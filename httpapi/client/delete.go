@@ -20,10 +20,12 @@ func (c *Client) Delete(ctx context.Context, key string, condition Condition) (e
 	if _, given := idempotencyKeyOf(ctx); given {
 		return c.deleteByMethod(ctx, key, condition)
 	}
+
 	first, second := c.deleteByPost, c.deleteByMethod
 	if c.needsIdempotencyKey(ctx, condition) && condition.Wait < time.Second && c.level(ctx).hasTransactions() {
 		first, second = second, first
 	}
+
 	if existed, err = first(ctx, key, condition); isWrongRoute(err) {
 		return second(ctx, key, condition)
 	}
@@ -54,6 +56,8 @@ func (c *Client) deleteByPost(ctx context.Context, key string, condition Conditi
 		if !ok || !reqErr.Is(ErrCondition) || !condition.canWait() || !time.Now().Before(deadline) {
 			return existed, err
 		}
+
+		// The condition has failed, so wait for the key to change before the next attempt.
 		waitCtx, cancel := context.WithDeadline(ctx, deadline)
 		_, err = c.Wait(waitCtx, key, reqErr.Version)
 		timedOut := waitCtx.Err() != nil && ctx.Err() == nil
@@ -70,6 +74,7 @@ func (c *Client) deleteNow(ctx context.Context, key string, condition Condition)
 	o.IfMatch, o.IfNoneMatch = condition.members()
 	batch := linesCall([]record.Operation{o})
 	batch.deleteKey = key
+
 	batch.parseOutcome = func(body []byte) error {
 		a, err := record.ParseAnswer(body)
 		switch {
@@ -79,10 +84,12 @@ func (c *Client) deleteNow(ctx context.Context, key string, condition Condition)
 			existed = !a.Missing
 			return nil
 		}
+
 		failure := lineError(batch.name(), &a)
 		failure.Unknown = a.Status >= http.StatusInternalServerError && a.Status != http.StatusServiceUnavailable
 		return failure
 	}
+
 	_, _, err = c.fetch(ctx, batch)
 	return existed, err
 }

@@ -32,10 +32,12 @@ func (c *Client) direct(address string, ownAddresses []net.Addr) *Client {
 		dialer.LocalAddr = source
 		return local.At(address).withTransport(func(t *http.Transport) { t.DialContext = c.dials.wrap(dialer.DialContext) })
 	}
+
 	other := c.At(address)
 	if other == nil || other.scheme != "https" {
 		return other
 	}
+
 	clusterName, _, _ := net.SplitHostPort(c.seeds[0])
 	dial := dialTLSWithFallback(other.TLS(), clusterName)
 	return other.withTransport(func(t *http.Transport) { t.DialTLSContext = c.dials.wrap(dial) })
@@ -62,6 +64,7 @@ func loopbackSource(address string, ownAddresses []net.Addr) *net.TCPAddr {
 		network, ok := own.(*net.IPNet)
 		return ok && network.IP.Equal(ip)
 	})
+
 	switch {
 	case !isOwn:
 		return nil

@@ -48,6 +48,7 @@ func (c *Client) useMembers(l *layout) {
 	if l.cluster != "" {
 		t.cluster.CompareAndSwap(nil, &l.cluster)
 	}
+
 	current := t.addressAt(t.turn.Load())
 	t.addresses = slices.Clone(c.seeds)
 	for _, m := range l.members {
@@ -55,6 +56,7 @@ func (c *Client) useMembers(l *layout) {
 			t.addresses = append(t.addresses, m.Address)
 		}
 	}
+
 	c.trackHealth()
 	t.turnTo(current)
 }
@@ -73,7 +75,10 @@ func (r *retrier) recordProgress(ctx context.Context) {
 	if r.failures > 0 || c.topology.layout.Load() == nil {
 		c.refreshMembers(ctx)
 	}
-	r.failures, r.reason, r.notified = 0, nil, false
+
+	r.failures = 0
+	r.reason = nil
+	r.notified = false
 	clear(r.misdirected)
 }
 

@@ -33,12 +33,14 @@ func tlsConfig() (*tls.Config, error) {
 			return nil, fmt.Errorf("DHT_CA: %s has no certificate in PEM form", getenv("DHT_CA"))
 		}
 	}
+
 	if getenv("DHT_CERT") != "" {
 		certificate, certificateErr := readPEM("DHT_CERT")
 		key, keyErr := readPEM("DHT_KEY")
 		if err := errors.Join(certificateErr, keyErr); err != nil {
 			return nil, err
 		}
+
 		pair, err := tls.X509KeyPair(certificate, key)
 		if err != nil {
 			return nil, fmt.Errorf("DHT_CERT and DHT_KEY: %w", err)
@@ -56,6 +58,7 @@ func readPEM(variable string) ([]byte, error) {
 		return nil, fmt.Errorf("%s: %w", variable, err)
 	}
 	defer file.Close()
+
 	text, err := lines.ReadAll(file)
 	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
 		err = errors.New("it is UTF-16, and must be UTF-8: iconv -f UTF-16 -t UTF-8 FILE converts it")

@@ -105,6 +105,7 @@ func (c *call) responseError(resp *http.Response) error {
 	if fromProxy && strings.HasPrefix(detail, "<") {
 		detail = "a proxy responds: " + http.StatusText(resp.StatusCode)
 	}
+
 	unknown := resp.StatusCode >= 500 && !isRetryLater(resp)
 	isRejected := isRetryLater(resp) || resp.StatusCode == http.StatusMisdirectedRequest
 	isFull := p.Code == errcode.NoSpace // a full primary would have answered a repeat from its receipts
@@ -113,6 +114,7 @@ func (c *call) responseError(resp *http.Response) error {
 		unknown = true
 		detail += "; a proxy may have delivered the request before"
 	}
+
 	e := &Error{
 		Request: c.name(), Status: resp.StatusCode, Detail: detail, Unknown: unknown && c.isWrite(),
 		Version: versionOf(resp.Header), TTL: ttlOf(resp.Header), fromProxy: fromProxy, cluster: resp.Header.Get("DHT-Cluster"),
@@ -140,11 +142,13 @@ func readProblem(resp *http.Response) problem {
 	} else {
 		body.Detail = string(text)
 	}
+
 	h := resp.Header
 	p := problem{Code: h.Get(errcode.Header), Line: headerInt(h, errcode.LineHeader), Permission: h.Get(errcode.PermissionHeader)}
 	if p.Code == "" && h.Get("Content-Type") == "application/problem+json" {
 		p = body
 	}
+
 	p.Detail = strings.TrimSpace(body.Detail)
 	if err != nil || p.Detail == "" {
 		p.Detail = http.StatusText(resp.StatusCode)

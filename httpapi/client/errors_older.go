@@ -35,12 +35,14 @@ func (e *Error) deriveCode() {
 	if e.Code != "" {
 		return
 	}
+
 	for _, known := range olderErrors {
 		if e.Status == known.status && strings.Contains(e.Detail, known.text) {
 			e.Code = known.code
 			break
 		}
 	}
+
 	_, _ = fmt.Sscanf(e.Detail, "line %d", &e.Line) // most errors name none
 	_, needed, _ := strings.Cut(e.Detail, ": this needs ")
 	if needed != "a token" {

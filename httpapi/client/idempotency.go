@@ -68,8 +68,10 @@ func (c *Client) fetchInKnownCluster(ctx context.Context, write call) (body []by
 	case write.isLongPoll():
 		return c.fetch(ctx, write)
 	default:
-		l, idempotencyKey = c.level(ctx), rand.Text()
+		l = c.level(ctx)
+		idempotencyKey = rand.Text()
 	}
+
 	if !l.hasTransactions() || !write.isWrite() {
 		write.needsUpgrade = write.isAtomic() && l.needsUpgrade()
 		return c.fetch(ctx, write)

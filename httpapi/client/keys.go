@@ -23,6 +23,7 @@ const keyPath = "/db/"
 func KeyPath(key string) string {
 	parts := strings.Split(key, "/")
 	isPlain := func(part string) bool { return part != "" && part != "." && part != ".." }
+
 	path := keyPath + url.PathEscape(parts[0])
 	for i, part := range parts[1:] {
 		slash := "%2F"
@@ -108,10 +109,12 @@ func (c Condition) canWait() bool { return c.IfAbsent != c.IfPresent && c.IfVers
 
 // write sends a write with this condition. A Wait beyond maxWait takes several requests.
 func (c *Client) write(ctx context.Context, call call, condition Condition) (http.Header, error) {
-	start, fetch := time.Now(), c.fetch
+	start := time.Now()
+	fetch := c.fetch
 	if call.method != http.MethodPatch && c.needsIdempotencyKey(ctx, condition) {
 		fetch = c.fetchIdempotently
 	}
+
 	for {
 		_, h, err := fetch(ctx, call)
 		if !errors.Is(err, ErrCondition) || !condition.canWait() || call.wait <= maxWait || !sleep(ctx, failoverBackoff) {
@@ -158,6 +161,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options PutO
 	} else if options.TTL != 0 {
 		header.Set(ttlHeader, options.TTL.String())
 	}
+
 	// Not PUT, which proxies retry; see delete.go.
 	h, err := c.write(ctx, call{method: http.MethodPost, path: keyPath + key, header: header, body: value, wait: options.Wait}, options.Condition)
 	if err != nil {

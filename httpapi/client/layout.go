@@ -37,6 +37,7 @@ func (m *member) avoid() { m.usable.Store(false) }
 func (c *Client) readLayout(ctx context.Context, timeout time.Duration) (*layout, error) {
 	ctx, idle := withIdleTimeout(ctx, timeout)
 	defer idle.stop()
+
 	type row struct {
 		Primary string `json:"primary"`
 	}
@@ -54,14 +55,17 @@ func (c *Client) readLayout(ctx context.Context, timeout time.Duration) (*layout
 	if partitions > partition.MaxPartitions {
 		return nil, &Error{Request: "GET " + ringPath, Err: errNoNode}
 	}
+
 	l := &layout{cluster: ring.Cluster, level: ring.Level, primaries: make([]atomic.Pointer[member], partitions), read: time.Now()}
 	l.confirmedAt.Store(c.dials.Load())
+
 	byID := make(map[string]*member)
 	for i := range ring.Peers {
 		m := &ring.Peers[i]
 		byID[m.ID] = m
 		l.members = append(l.members, m)
 	}
+
 	unknown := new(member)
 	for p := range partitions {
 		primary := unknown

@@ -47,6 +47,7 @@ func (c *Client) level(ctx context.Context) *layout {
 	if !c.knowsCluster() && c.findCluster(ctx) != nil {
 		return new(layout)
 	}
+
 	_ = c.newRetrier(&call{method: http.MethodGet, path: ringPath}, oneRound).run(ctx, func(*Client) (err error) {
 		l, err = c.readLevel(ctx, levelTimeout)
 		if hasCode(err, errcode.NoToken) || hasCode(err, errcode.Unauthenticated) {
@@ -68,6 +69,7 @@ func (c *Client) requireLevel(ctx context.Context, write *call) (*layout, error)
 	if l != nil && l.hasTransactions() {
 		return l, nil
 	}
+
 	timeout := levelTimeout
 	if !c.failsOver() {
 		timeout = retryTimeout // there is no other node to turn to
@@ -76,6 +78,7 @@ func (c *Client) requireLevel(ctx context.Context, write *call) (*layout, error)
 		l, err = c.readLevel(ctx, timeout)
 		return err
 	})
+
 	if reqErr, ok := errors.AsType[*Error](err); ok {
 		reqErr.Request = write.name()
 		if isWrongRoute(err) && reqErr.Code == "" {
@@ -99,10 +102,12 @@ func (c *Client) readLevel(ctx context.Context, timeout time.Duration) (*layout,
 	case <-ctx.Done():
 		return nil, &Error{Request: request, Err: context.Cause(ctx)}
 	}
+
 	l := c.knownLevel()
 	if l != nil && l.cluster != "" {
 		return l, nil
 	}
+
 	l, err := c.currentNode().readLayout(ctx, c.shareOfDeadline(ctx, timeout))
 	if err != nil {
 		return nil, err
@@ -110,6 +115,7 @@ func (c *Client) readLevel(ctx context.Context, timeout time.Duration) (*layout,
 	if !l.isOf(c.targetCluster()) {
 		return nil, &Error{Request: request, Code: errcode.WrongCluster, Err: errClusterChanged}
 	}
+
 	c.topology.adopt(l)
 	return l, nil
 }

@@ -44,6 +44,7 @@ func (c *Client) List(ctx context.Context, l Listing) iter.Seq2[record.Record, e
 				yield(record.Record{}, err)
 				return
 			}
+
 			for line := range bytes.Lines(body) {
 				r, err := record.Parse(line)
 				if err != nil {
@@ -54,6 +55,7 @@ func (c *Client) List(ctx context.Context, l Listing) iter.Seq2[record.Record, e
 					return
 				}
 			}
+
 			l.After, more = nextPage(header)
 		}
 	}
@@ -96,12 +98,14 @@ func (c *Client) Keys(ctx context.Context) iter.Seq2[string, error] {
 			return
 		}
 		defer resp.Body.Close()
+
 		in := bufio.NewReader(resp.Body)
 		for {
 			line, err := lines.Read(in)
 			if errors.Is(err, io.EOF) && len(line) == 0 {
 				return
 			}
+
 			var key string
 			if err == nil {
 				key, err = url.PathUnescape(strings.TrimSuffix(string(line), "\r\n"))
@@ -110,6 +114,7 @@ func (c *Client) Keys(ctx context.Context) iter.Seq2[string, error] {
 				yield("", listing.fail(fmt.Errorf("read the listing: %w", err), false))
 				return
 			}
+
 			if !yield(key, nil) {
 				return
 			}

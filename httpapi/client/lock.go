@@ -46,6 +46,7 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (_ *Lo
 	if err := checkLock(ctx, put.name(), ttl); err != nil {
 		return nil, err
 	}
+
 	// The value is unique, so that this caller recognizes its lock if the response is lost. It also shows
 	// operators who holds the lock.
 	host, _ := os.Hostname()
@@ -56,6 +57,7 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (_ *Lo
 			go l.abandon(context.WithoutCancel(ctx), owner)
 		}
 	}()
+
 	options := PutOptions{TTL: ttl, Condition: Condition{IfAbsent: true, Wait: longPollTimeout}}
 	for {
 		// A lock means nothing in another cluster, where another client may hold it.
@@ -67,6 +69,7 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (_ *Lo
 			continue
 		}
 		l.client = pinned
+
 		sent := c.startStopwatch()
 		token, err := pinned.settlingWrites().Put(ctx, key, []byte(owner), options)
 		switch {
@@ -80,15 +83,18 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (_ *Lo
 				token = value.Version
 			}
 		}
+
 		switch token {
 		case 0:
 			continue
 		case noVersion: // as a fencing token, it would be higher than all later ones
 			return nil, put.fail(errors.New("a lock needs the ETag as its fencing token, but a proxy removes it"), true)
 		}
+
 		// The TTL may have started as early as the request, which may have waited long, or even earlier if a
 		// response was lost. Unless the lock is certainly fresh, renew it before returning it.
-		l.token, l.renewed = token, sent
+		l.token = token
+		l.renewed = sent
 		if (err == nil && sent.elapsed() < ttl/4) || l.renew(ctx, ttl) == nil {
 			l.ctx, l.cancel = context.WithCancelCause(ctx)
 			go l.keepAlive()

@@ -77,10 +77,12 @@ func (c *Client) Forget(ctx context.Context, name string, loseData bool) (Forget
 	if loseData {
 		request.query = "lose-data=true"
 	}
+
 	_, h, err := c.fetch(ctx, request)
 	if err != nil {
 		return ForgetReport{}, err
 	}
+
 	shortfall, _ := strconv.ParseInt(h.Get("DHT-Shortfall"), 10, 64) // older releases do not send it
 	return ForgetReport{
 		Shortfall: shortfall,

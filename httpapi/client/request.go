@@ -122,6 +122,7 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if c.tlsErr != nil && c.scheme == "https" {
 		return nil, call.fail(invalidRequest{c.tlsErr}, false)
 	}
+
 	target := c.url(call.target())
 	if call.query != "" {
 		target += "?" + call.query
@@ -132,6 +133,7 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if err != nil { // it quotes the URL, which may have a token as its password
 		return nil, call.fail(fmt.Errorf("%v has an invalid address: give host:port or https://host:port", c), false)
 	}
+
 	if call.header != nil {
 		req.Header = call.header.Clone()
 	}
@@ -149,12 +151,14 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if c.background {
 		req.Header.Set("Priority", "u=7") // the lowest urgency of RFC 9218
 	}
+
 	token := trimSetting(c.Token) // it may come straight from a file
 	if token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
 	// Get 200 for a missing key, even if the cluster's --missing is 404.
 	req.Header.Add("Prefer", "handling=lenient")
+
 	for name, values := range req.Header {
 		if strings.ContainsFunc(values[0], func(r rune) bool { return (r < ' ' && r != '\t') || r == 0x7f }) {
 			return nil, call.fail(invalidRequest{fmt.Errorf("the header %s has a line break or another control character", name)}, false)
@@ -163,6 +167,7 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if len(call.body) >= largeBody {
 		req.Header.Set("Expect", "100-continue") // lets the node reject the value before it is sent
 	}
+
 	resp, err := flight.send(c, &call, req)
 	if err != nil {
 		// net/http adds the method and the URL, which Error already has.
@@ -172,6 +177,7 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 		}
 		return nil, call.fail(err, flight.sent.Load())
 	}
+
 	if isDismissal(resp) {
 		resp.Body.Close()
 		return c.resendDismissed(ctx, call)
@@ -180,6 +186,7 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 		c.fence.learn(call.path, resp.Header)
 		return resp, nil
 	}
+
 	defer resp.Body.Close()
 	if resp.StatusCode/100 == 2 {
 		return nil, call.fail(errNoNode, true)
@@ -196,6 +203,7 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 		if call.idempotencyKey != "" && age.elapsed() > maxIdempotentAge {
 			return call.fail(invalidRequest{errors.New("it is too late to retry")}, false)
 		}
+
 		timeout := r.attemptTimeout(ctx)
 		ctx, idle := withIdleTimeout(ctx, timeout)
 		defer idle.stop()
@@ -224,11 +232,13 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 		if err != nil && (!call.isWrite() || len(body) > 0 || errors.Is(err, lines.ErrTooLong)) {
 			return call.fail(fmt.Errorf("read the response: %w", err), true)
 		}
+
 		if call.parseOutcome != nil {
 			return call.parseOutcome(body)
 		}
 		return nil
 	})
+
 	if err != nil {
 		return nil, nil, err
 	}
@@ -255,6 +265,7 @@ func readJSON[T any](ctx context.Context, c *Client, path, query string) (v T, e
 	if err != nil {
 		return v, err
 	}
+
 	err = json.Unmarshal(body, &v)
 	if err == nil && string(bytes.TrimSpace(body)) == "null" {
 		err = errNoNode

@@ -108,10 +108,12 @@ func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) i
 		if !opts.Parallel {
 			return c.restoreInOrder(ctx, b, opts, report)
 		}
+
 		plan, err := c.planStreams(ctx)
 		if err != nil {
 			return err
 		}
+
 		hasSamePartitions := len(plan.primaries) == b.source.Summary().Partitions
 		job := restoreJob{prefix: opts.Prefix, restoreBatch: opts.merge, comparesVersions: hasSamePartitions && !opts.Overwrite}
 		return plan.restoreInParallel(ctx, b, job, report)
@@ -129,6 +131,7 @@ func (c *Client) runRestore(
 		clone := *c
 		clone.background = true
 		clone.extraRetry = max(0, retryFor-retryTimeout)
+
 		err := restore(withoutIdempotencyKey(ctx), &clone, func(results []record.Answer) error {
 			for _, a := range results {
 				if !yield(a, nil) {
@@ -152,14 +155,17 @@ func (c *Client) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Resto
 	if err != nil {
 		return err
 	}
+
 	stream := forked.longRetrier()
 	var pending []savedRecord
 	size := 0
 	send := func() error {
 		results, err := opts.merge(ctx, stream, pending)
-		pending, size = nil, 0
+		pending = nil
+		size = 0
 		return cmp.Or(report(results), err)
 	}
+
 	err = b.records(opts.Prefix, func(s savedRecord) error {
 		pending = append(pending, s)
 		size += len(s.Key) + len(s.Value)
@@ -200,6 +206,7 @@ func (opts *Restoring) merge(ctx context.Context, stream *retrier, records []sav
 			requests[i] = keyOperation("get", o.Key)
 		}
 	}
+
 	err := executeBatch(ctx, stream, requests, func(attempt *batchAttempt, i int, a record.Answer) {
 		results = append(results, opts.interpret(attempt, &writes[i], a))
 	})
@@ -216,14 +223,17 @@ func (opts *Restoring) interpret(attempt *batchAttempt, o *record.Operation, a r
 		case a.Version == o.Version:
 			a.Status = http.StatusNotModified
 		default:
-			a.Status, a.Code = http.StatusPreconditionFailed, errcode.ConditionFailed
+			a.Status = http.StatusPreconditionFailed
+			a.Code = errcode.ConditionFailed
 		}
 	case attempt.isRetry && a.Status == http.StatusPreconditionFailed:
 		// The later version may be from our own first attempt, since restoring a deleted key gives it a new
 		// version. If the value is ours, report success.
 		v, err := attempt.node.Get(attempt.ctx, o.Key)
 		if err == nil && v.Found && bytes.Equal(v.Bytes, o.Value) {
-			a.Status, a.Code, a.Detail = http.StatusOK, "", ""
+			a.Status = http.StatusOK
+			a.Code = ""
+			a.Detail = ""
 		}
 	}
 	return a

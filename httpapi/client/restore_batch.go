@@ -22,10 +22,12 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 	if len(operations) == 0 {
 		return nil
 	}
+
 	pending := make([]int, len(operations)) // the indexes of those without a result
 	for i := range pending {
 		pending[i] = i
 	}
+
 	start := time.Now()
 	requests := func(yield func(record.Operation) bool) {
 		for _, i := range pending {
@@ -38,12 +40,14 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 			}
 		}
 	}
+
 	isRetry := false
 	return stream.run(ctx, func(node *Client) (lastErr error) {
 		ctx, idle := withIdleTimeout(ctx, idleTimeout)
 		defer idle.stop()
 		attempt := &batchAttempt{ctx, node, time.Now(), isRetry}
 		isRetry = true
+
 		var retries []int
 		received := 0
 		for a, err := range node.Batch(ctx, requests) {
@@ -52,6 +56,7 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 				lastErr = err
 				break
 			}
+
 			if a.Status >= http.StatusInternalServerError || a.Status == http.StatusMisdirectedRequest {
 				lastErr = lineError("POST /db", &a)
 				retries = append(retries, pending[received])
@@ -60,6 +65,7 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 			}
 			received++
 		}
+
 		if received > len(retries) {
 			stream.recordProgress(ctx)
 		}

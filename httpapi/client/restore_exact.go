@@ -61,6 +61,7 @@ func (c *Client) RestoreExactly(ctx context.Context, b *OpenedBackup, opts Exact
 	if strings.HasPrefix(opts.Key, opts.Prefix) {
 		opts.Prefix = opts.Key // so that it comes first in the listing
 	}
+
 	b = b.only(opts.Key)
 	if opts.Progress == nil {
 		opts.Progress = func(int) {}
@@ -74,6 +75,7 @@ func (c *Client) RestoreExactly(ctx context.Context, b *OpenedBackup, opts Exact
 		if err != nil {
 			return err
 		}
+
 		if covered.Left && covered.Cluster != plan.cluster {
 			return errors.New("the backup has only the keys of one node that had left its cluster, so an exact restore would delete all others")
 		}
@@ -82,6 +84,7 @@ func (c *Client) RestoreExactly(ctx context.Context, b *OpenedBackup, opts Exact
 				return err
 			}
 		}
+
 		if err := opts.deleteExtraKeys(ctx, plan.newStream(nil), b, report); err != nil {
 			return err
 		}
@@ -95,11 +98,13 @@ func (opts *ExactOptions) deleteExtraKeys(ctx context.Context, stream *retrier, 
 	if err != nil || len(page) == 0 {
 		return err
 	}
+
 	saved := newKeySet(b.source.Summary().Partitions)
 	defer saved.close()
 	if err := opts.collectKeys(ctx, b, saved); err != nil {
 		return err
 	}
+
 	for listed := 0; len(page) > 0; {
 		var deletes []record.Operation
 		for _, key := range page {
@@ -111,10 +116,12 @@ func (opts *ExactOptions) deleteExtraKeys(ctx context.Context, stream *retrier, 
 				deletes = append(deletes, keyOperation("delete", key))
 			}
 		}
+
 		results, err := opts.apply(ctx, stream, deletes)
 		if err := cmp.Or(report(results), err); err != nil {
 			return err
 		}
+
 		listed += len(page)
 		opts.Progress(listed)
 		if page, err = opts.listCandidates(ctx, stream, page[len(page)-1]); err != nil {
@@ -130,6 +137,7 @@ func (opts *ExactOptions) collectKeys(ctx context.Context, b *OpenedBackup, into
 		if ctx.Err() != nil {
 			return &Error{Request: "POST /db", Err: context.Cause(ctx)}
 		}
+
 		opts.Progress(0)
 		key, err := backupfile.Key(line)
 		if err != nil || !bytes.HasPrefix(key, []byte(opts.Prefix)) {
@@ -158,6 +166,7 @@ func listKeys(ctx context.Context, stream *retrier, prefix, after string) (page 
 	err = stream.run(ctx, func(node *Client) error {
 		ctx, idle := withIdleTimeout(ctx, retryTimeout/2)
 		defer idle.stop()
+
 		for r, err := range node.List(ctx, Listing{Prefix: prefix, After: after}) {
 			if err != nil {
 				return err
@@ -165,11 +174,14 @@ func listKeys(ctx context.Context, stream *retrier, prefix, after string) (page 
 			if r.Key <= after || !strings.HasPrefix(r.Key, prefix) {
 				return fmt.Errorf("the listing of the prefix %.80q is wrong: it has %.80q after %.80q", prefix, r.Key, after)
 			}
-			page, after = append(page, r.Key), r.Key
+
+			page = append(page, r.Key)
+			after = r.Key
 			if len(page) == listPageSize {
 				break
 			}
 		}
+
 		stream.recordProgress(ctx)
 		return nil
 	})
@@ -182,6 +194,7 @@ func (opts *ExactOptions) writeDifferences(ctx context.Context, stream *retrier,
 	for i, s := range records {
 		reads[i] = keyOperation("get", s.Key)
 	}
+
 	var results []record.Answer
 	var changes []record.Operation
 	err := executeBatch(ctx, stream, reads, func(attempt *batchAttempt, i int, current record.Answer) {
@@ -191,7 +204,8 @@ func (opts *ExactOptions) writeDifferences(ctx context.Context, stream *retrier,
 		case current.Status != http.StatusOK && !current.Missing:
 			results = append(results, current)
 		case !current.Missing && s.equals(&current.Record, attempt.start):
-			current.Status, current.Value = http.StatusNotModified, nil
+			current.Status = http.StatusNotModified
+			current.Value = nil
 			results = append(results, current)
 		case isLive:
 			changes = append(changes, put)
@@ -204,6 +218,7 @@ func (opts *ExactOptions) writeDifferences(ctx context.Context, stream *retrier,
 	if err != nil {
 		return results, err
 	}
+
 	applied, err := opts.apply(ctx, stream, changes)
 	return append(results, applied...), err
 }
@@ -216,8 +231,10 @@ func (s *savedRecord) equals(current *record.Record, requested time.Time) bool {
 	if s.TTL == 0 || current.TTL == 0 {
 		return s.TTL == current.TTL
 	}
+
 	expiry := s.saved.Add(s.TTL)
-	earliest, latest := requested.Add(current.TTL-ttlTolerance), time.Now().Add(current.TTL+ttlTolerance)
+	earliest := requested.Add(current.TTL - ttlTolerance)
+	latest := time.Now().Add(current.TTL + ttlTolerance)
 	return expiry.After(earliest) && expiry.Before(latest)
 }
 
@@ -231,12 +248,14 @@ func (opts *ExactOptions) apply(ctx context.Context, stream *retrier, changes []
 		a.Key = changes[i].Key
 		results = append(results, a)
 	}
+
 	if opts.DryRun {
 		for i := range changes {
 			done(nil, i, record.Answer{Status: http.StatusOK})
 		}
 		return results, nil
 	}
+
 	err = executeBatch(ctx, stream, changes, done)
 	return results, err
 }

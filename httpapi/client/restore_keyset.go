@@ -48,6 +48,7 @@ func (s *keySet) add(key string) error {
 	} else if run.end != s.size() || key <= string(run.key) {
 		return fmt.Errorf("%w: its key %.80q is out of order", ErrDamaged, key)
 	}
+
 	shared := 0
 	for shared < min(len(key), len(run.key)) && key[shared] == run.key[shared] {
 		shared++
@@ -55,7 +56,9 @@ func (s *keySet) add(key string) error {
 	s.tail = binary.AppendUvarint(s.tail, uint64(shared))
 	s.tail = binary.AppendUvarint(s.tail, uint64(len(key)-shared))
 	s.tail = append(s.tail, key[shared:]...)
-	run.key, run.end = append(run.key[:0], key...), s.size()
+	run.key = append(run.key[:0], key...)
+	run.end = s.size()
+
 	if len(s.tail) < spoolMemory {
 		return nil
 	}
@@ -67,7 +70,8 @@ func (s *keySet) spill() error {
 	if err := s.writeTail(); err != nil {
 		return fmt.Errorf("cannot keep the names of the backup's keys: %w; set TMPDIR to a directory with more space", err)
 	}
-	s.spilled, s.tail = s.size(), s.tail[:0]
+	s.spilled = s.size()
+	s.tail = s.tail[:0]
 	return nil
 }
 
@@ -76,12 +80,14 @@ func (s *keySet) writeTail() (err error) {
 	if free > 0 && s.size() > free { // a node may need that disk too
 		return errors.New("they would take over half of the free space")
 	}
+
 	if s.file == nil {
 		s.file, err = tempfile.Create("", ".dht-keys-")
 		if err != nil {
 			return err
 		}
 	}
+
 	_, err = s.file.Write(s.tail)
 	return err
 }
@@ -95,6 +101,7 @@ func (s *keySet) finish() error {
 		}
 		all = s.file
 	}
+
 	for i := range s.runs {
 		run := &s.runs[i]
 		run.key = run.key[:0]

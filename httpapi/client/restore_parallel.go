@@ -30,7 +30,9 @@ type restoreJob struct {
 func (plan *streamPlan) restoreInParallel(ctx context.Context, b *OpenedBackup, job restoreJob, report reportFunc) error {
 	ctx, cancel := context.WithCancel(ctx)
 	group, ctx := errgroup.WithContext(ctx)
-	segments, results := make(chan *spool), make(chan []record.Answer)
+	segments := make(chan *spool)
+	results := make(chan []record.Answer)
+
 	group.Go(func() error {
 		defer close(segments)
 		return b.split(ctx, segments)
@@ -39,6 +41,7 @@ func (plan *streamPlan) restoreInParallel(ctx context.Context, b *OpenedBackup, 
 		r := restoreWorker{restoreJob: job, plan: plan, results: results, streams: make(map[*member]*restoreStream)}
 		group.Go(func() error { return r.run(ctx, segments) })
 	}
+
 	var err error
 	go func() {
 		err = group.Wait()
@@ -49,6 +52,7 @@ func (plan *streamPlan) restoreInParallel(ctx context.Context, b *OpenedBackup, 
 		for range results { // wait until no goroutine reads the file any more
 		}
 	}()
+
 	for batch := range results {
 		if err := report(batch); err != nil {
 			return err
@@ -75,6 +79,7 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 			return &Error{Request: "POST /db", Unknown: true, Err: context.Cause(ctx)}
 		}
 	}
+
 	var last *marker
 	err := b.source.Records(func(line []byte, snapshot *marker) error {
 		isNewPartition := last == nil || *snapshot.Partition != *last.Partition
@@ -83,6 +88,7 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 				return err
 			}
 		}
+
 		if snapshot != last || segment.size == 0 {
 			last = snapshot
 			text, err := json.Marshal(snapshot)
@@ -138,8 +144,10 @@ func (r *restoreWorker) run(ctx context.Context, segments <-chan *spool) error {
 func (r *restoreWorker) restore(ctx context.Context, segment *spool) error {
 	defer segment.close()
 	r.versions = nil // another worker may have had the keys in between
+
 	var snapshot marker
-	for in := bufio.NewReaderSize(segment.reader(), 64<<10); ; {
+	const bufferBytes = 64 << 10
+	for in := bufio.NewReaderSize(segment.reader(), bufferBytes); ; {
 		line, err := lines.Read(in)
 		switch {
 		case err == io.EOF:
@@ -162,6 +170,7 @@ func (r *restoreWorker) add(ctx context.Context, line []byte, snapshot *marker) 
 	if err != nil || !strings.HasPrefix(parsed.Key, r.prefix) {
 		return err
 	}
+
 	to := r.plan.primaryOf(parsed.Key)
 	stream := r.streams[to]
 	if stream == nil {
@@ -178,7 +187,8 @@ func (r *restoreWorker) add(ctx context.Context, line []byte, snapshot *marker) 
 	}
 
 	stream.pending = append(stream.pending, saved)
-	r.lines, r.bytes = r.lines+1, r.bytes+len(parsed.Key)+len(parsed.Value)
+	r.lines++
+	r.bytes += len(parsed.Key) + len(parsed.Value)
 	if r.bytes < restoreBatchBytes && r.lines < maxBatchLines {
 		return nil
 	}

@@ -120,6 +120,7 @@ func (r *retrier) try(ctx context.Context, attempt attemptFunc) error {
 		}
 		r.misdirected[c.topology.indexAt(turn)] = true
 	}
+
 	movesOn := r.isNodeFailure(ctx, err) || (err != nil && r.policy == oneRound)
 	if hadTime && movesOn {
 		c.topology.turn.CompareAndSwap(turn, turn+1) // unless another request has already moved on
@@ -150,6 +151,7 @@ func (r *retrier) ensureCluster(ctx context.Context) error {
 	if c.clusterID != "" {
 		return wrongClusterError(r.call.name())
 	}
+
 	clear(r.misdirected)
 	err := c.findCluster(ctx)
 	if r.policy == longRunning {
@@ -167,6 +169,7 @@ func (r *retrier) recordFailure(err error) {
 	}
 	r.failures++
 	r.uncertain = r.uncertain || errors.Is(err, ErrUnknown)
+
 	reqErr, ok := errors.AsType[*Error](err)
 	if !ok || reqErr.Status != 0 || reqErr.Code == errcode.NodesMissing || r.reason == nil {
 		r.reason = err // a node's response says more than a connection error
@@ -221,6 +224,7 @@ func (r *retrier) finalError(ctx context.Context, err error) error {
 	if !ok || reqErr.Unknown {
 		return err
 	}
+
 	conditionFailed := reqErr.Status == http.StatusPreconditionFailed
 	isRemembered := conditionFailed || reqErr.Status == http.StatusConflict
 	switch {

@@ -57,11 +57,13 @@ func (c *Client) learnRoute(h http.Header) {
 	if err != nil {
 		return
 	}
+
 	var primary *member
 	l := c.topology.layout.Load()
 	if l != nil && l.cluster == c.targetCluster() && int(p) < len(l.primaries) {
 		primary = l.usableMember(name)
 	}
+
 	if primary != nil {
 		l.primaries[p].Store(primary)
 	} else if c.topology.forwarded.Add(1) == refreshThreshold {
@@ -77,11 +79,13 @@ func (c *Client) refreshRoutes() {
 		return
 	}
 	t.lastRefresh = time.Now()
+
 	ctx := context.Background()
 	l, err := c.currentNode().readLayout(ctx, retryTimeout)
 	if err != nil || l.cluster != c.targetCluster() {
 		return // for example, a proxy may refuse to show the ring
 	}
+
 	t.adopt(l)
 	c.probeMembers(ctx, l)
 }

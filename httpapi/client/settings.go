@@ -40,11 +40,13 @@ func (c *Client) Configure(ctx context.Context, change SettingsChange) (*Setting
 			query.Set(name, strconv.Itoa(value))
 		}
 	}
+
 	request := call{method: http.MethodPost, path: "/dht/config", query: query.Encode()}
 	body, _, err := c.fetch(ctx, request)
 	if err != nil {
 		return nil, explainOlderRelease(err)
 	}
+
 	settings := new(Settings)
 	if err := json.Unmarshal(body, settings); err != nil {
 		return nil, request.fail(fmt.Errorf("parse the response: %w", err), true)

@@ -44,6 +44,7 @@ func (c *Client) snapshot(ctx context.Context, p int, prefix, view string) (*sna
 	if view != "" {
 		s.request.query += "&view=" + url.QueryEscape(view)
 	}
+
 	ctx, s.idle = withIdleTimeout(ctx, idleTimeout)
 	s.request.abort = s.idle.cancel
 	resp, err := c.do(ctx, s.request)
@@ -54,7 +55,11 @@ func (c *Client) snapshot(ctx context.Context, p int, prefix, view string) (*sna
 		}
 		return nil, err
 	}
-	s.body, s.in, s.lastTxn = resp.Body, bufio.NewReader(resp.Body), resp.Header.Get("DHT-Last-Transaction")
+
+	s.body = resp.Body
+	s.in = bufio.NewReader(resp.Body)
+	s.lastTxn = resp.Header.Get("DHT-Last-Transaction")
+
 	head, err := lines.Read(s.in)
 	s.head = bytes.Clone(head)
 	if err == nil {
@@ -73,17 +78,20 @@ func (s *snapshotResponse) Read(p []byte) (n int, err error) {
 	if s.err != nil {
 		return 0, s.err
 	}
+
 	s.idle.Reset(idleTimeout)
 	n, s.err = s.in.Read(p)
 	s.idle.Stop() // time spent by a slow caller does not count
 
-	read, ending := p[:n], len(s.marker.End)+1
+	read := p[:n]
+	ending := len(s.marker.End) + 1
 	s.keys += bytes.Count(read, []byte("\n"))
 	s.lineBytes += n
 	if bytes.IndexByte(read, '\n') >= 0 {
 		s.lineBytes = n - 1 - bytes.LastIndexByte(read, '\n')
 	}
 	s.tail = append(s.tail[max(len(s.tail)-ending, 0):], read[max(n-ending, 0):]...)
+
 	switch {
 	case s.lineBytes > lines.MaxBytes:
 		s.err = s.fail(fmt.Errorf("the line is %w", lines.ErrTooLong))

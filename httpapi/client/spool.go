@@ -65,6 +65,7 @@ func (s *spool) add(p []byte) {
 		s.buffer = spoolBuffers.Get().(*[spoolMemory]byte)
 		s.tail = s.buffer[:0]
 	}
+
 	s.size += int64(len(p))
 	if len(s.tail)+len(p) >= spoolMemory && !s.full {
 		if s.spill(p) {
@@ -82,6 +83,7 @@ func (s *spool) spill(p []byte) bool {
 		return false
 	}
 	s.reserved += size
+
 	if s.file == nil {
 		file, err := tempfile.Create(s.budget.dir, ".dht-spool-")
 		if err != nil {
@@ -89,6 +91,7 @@ func (s *spool) spill(p []byte) bool {
 		}
 		s.file = file
 	}
+
 	for _, part := range [][]byte{s.tail, p} {
 		if _, err := s.file.Write(part); err != nil {
 			return false

@@ -29,11 +29,13 @@ func (c *Client) planStreams(ctx context.Context) (*streamPlan, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	forked.Waits = throttle(c.Waits)
 	plan := &streamPlan{forked.topology.layout.Load(), forked, make(map[*member][]int)}
 	if len(plan.primaries) == 0 {
 		return nil, &Error{Request: "GET " + ringPath, Err: errNoNode}
 	}
+
 	for p := range plan.primaries {
 		primary := plan.primaries[p].Load()
 		plan.partitions[primary] = append(plan.partitions[primary], p)
@@ -60,6 +62,7 @@ func (plan *streamPlan) hasLeft(ctx context.Context) (left bool, err error) {
 	if len(plan.partitions) > 1 {
 		return false, nil
 	}
+
 	err = plan.newStream(plan.primaries[0].Load()).run(ctx, func(node *Client) error {
 		cluster, err := node.probeReady(ctx)
 		switch cluster {
@@ -80,6 +83,7 @@ func throttle(waits func(error)) func(error) {
 	if waits == nil {
 		return nil
 	}
+
 	var mu sync.Mutex
 	var last time.Time
 	return func(err error) {

@@ -63,6 +63,7 @@ func (c *Client) trackHealth() {
 func (t *topology) searchOrder() []uint32 {
 	first := t.turn.Load() // only once: other requests move it, and no node may be skipped
 	nodes := t.nodes()
+
 	var responsive, others []uint32
 	for i := range uint32(len(t.addresses)) {
 		turn := first + i
@@ -138,6 +139,7 @@ func (c *Client) pinCluster(ctx context.Context) (*Client, error) {
 		}
 		return c.pinnedTo(id), nil
 	}
+
 	if !c.knowsCluster() {
 		if err := c.findCluster(ctx); err != nil {
 			return nil, err
@@ -152,6 +154,7 @@ func (c *Client) pinCluster(ctx context.Context) (*Client, error) {
 func (c *Client) findCluster(ctx context.Context) (err error) {
 	t := c.topology
 	known := t.cluster.Load()
+
 	var ids []string
 	var members []uint32 // the nodes that do not say that they have left
 	for _, turn := range t.searchOrder() {
@@ -171,6 +174,7 @@ func (c *Client) findCluster(ctx context.Context) (err error) {
 	if known == nil && len(members) > 0 {
 		t.turn.Store(members[0])
 	}
+
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
 	switch {
@@ -190,6 +194,7 @@ func (c *Client) findCluster(ctx context.Context) (err error) {
 func (c *Client) probeReady(ctx context.Context) (cluster string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
+
 	_, header, err := c.fetch(ctx, call{method: http.MethodGet, path: "/readyz", statusOnly: true})
 	var reqErr *Error
 	switch {

@@ -43,11 +43,13 @@ func (c *Client) tryUpdate(ctx context.Context, keys []string, f func(map[string
 	if err != nil {
 		return false, err
 	}
+
 	changes, err := f(maps.Clone(read))
 	if err == nil {
 		if err := checkChanges(changes, read); err != nil {
 			return false, err
 		}
+
 		_, err = c.Atomic(ctx, read.guard(changes))
 		failed, ok := errors.AsType[*CheckError](err)
 		if !ok {
@@ -57,6 +59,7 @@ func (c *Client) tryUpdate(ctx context.Context, keys []string, f func(map[string
 			return true, err
 		}
 	}
+
 	// f has failed, or a bound or condition of its own. That counts only if it saw a consistent state.
 	_, checkErr := c.Atomic(ctx, read.guard(nil))
 	return errors.Is(checkErr, ErrCondition), cmp.Or(checkErr, err)
@@ -71,16 +74,19 @@ func (c *Client) readAll(ctx context.Context, keys []string) (readSet, error) {
 	if len(keys) == 0 {
 		return read, nil
 	}
+
 	gets := make([]record.Operation, len(keys))
 	for i, key := range keys {
 		gets[i] = record.Operation{Op: "get", Record: record.Record{Key: key}}
 	}
+
 	batch := linesCall(gets)
 	batch.parseOutcome = func(body []byte) error {
 		answers, err := parseAnswers(body, gets)
 		if err != nil {
 			return batch.fail(err, false)
 		}
+
 		for _, a := range answers {
 			read[a.Key] = Value{}
 			if !a.Missing {
@@ -89,6 +95,7 @@ func (c *Client) readAll(ctx context.Context, keys []string) (readSet, error) {
 		}
 		return batch.failedLine(answers)
 	}
+
 	_, _, err := c.fetch(ctx, batch)
 	return read, err
 }
@@ -99,7 +106,8 @@ func (read readSet) guard(changes []record.Operation) []record.Operation {
 	for _, key := range slices.Sorted(maps.Keys(read)) {
 		i := slices.IndexFunc(all, func(o record.Operation) bool { return o.Key == key })
 		if i < 0 {
-			i, all = len(all), append(all, record.Operation{Op: "check", Record: record.Record{Key: key}})
+			i = len(all)
+			all = append(all, record.Operation{Op: "check", Record: record.Record{Key: key}})
 		}
 		all[i].IfMatch, all[i].IfNoneMatch = read[key].IfUnchanged().members()
 	}

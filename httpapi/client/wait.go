@@ -18,6 +18,7 @@ func (c *Client) Wait(ctx context.Context, key string, version Version) (Value, 
 		if version != 0 {
 			header.Set("If-None-Match", version.tag())
 		}
+
 		start := time.Now()
 		value, err := c.get(ctx, key, header, longPollTimeout)
 		var reqErr *Error
@@ -25,6 +26,7 @@ func (c *Client) Wait(ctx context.Context, key string, version Version) (Value, 
 		if !unchanged && (err != nil || value.Found || version != 0) {
 			return value, err
 		}
+
 		// A proxy that does not support long polls may respond at once.
 		if time.Since(start) < retryInterval && !sleep(ctx, retryInterval) {
 			return Value{}, &Error{Request: "GET " + KeyPath(key), Err: context.Cause(ctx)}

@@ -69,6 +69,7 @@ func (wt *watcher) awaitQuorum() {
 func (wt *watcher) stream(ctx context.Context, node *Client, prefix string, yield func(record.Event, error) bool) error {
 	ctx, idle := withIdleTimeout(ctx, watchIdleTimeout)
 	defer idle.stop()
+
 	query := url.Values{"watch": {"true"}, "prefix": {prefix}}
 	if wt.since != "" {
 		query.Set("since", wt.since)
@@ -77,6 +78,7 @@ func (wt *watcher) stream(ctx context.Context, node *Client, prefix string, yiel
 		method: http.MethodGet, path: "/db", query: query.Encode(), header: http.Header{"Accept": {"application/x-ndjson"}},
 		abort: idle.cancel,
 	}
+
 	resp, err := node.do(ctx, request)
 	if err != nil {
 		return err
@@ -87,6 +89,7 @@ func (wt *watcher) stream(ctx context.Context, node *Client, prefix string, yiel
 	if wt.client.topology.layout.Load() == nil {
 		wt.client.refreshMembers(ctx)
 	}
+
 	if wt.started && wt.since == "" {
 		// This node starts over with all keys. It does not know that the caller has seen some, which may be gone.
 		if !yield(record.Event{Kind: record.EventReset, Partition: -1}, nil) {
@@ -106,6 +109,7 @@ func (wt *watcher) stream(ctx context.Context, node *Client, prefix string, yiel
 		idle.Reset(watchIdleTimeout)
 		wt.begun = true
 		wt.waiting = false
+
 		switch e.Kind {
 		case record.EventReset:
 			// The caller will drop the keys that are not sent again. If the connection breaks before all have come,
@@ -114,6 +118,7 @@ func (wt *watcher) stream(ctx context.Context, node *Client, prefix string, yiel
 		case record.EventSynced:
 			wt.since = e.ID
 		}
+
 		if !yield(e, nil) {
 			return nil
 		}

@@ -36,6 +36,7 @@ func (a *Answer) Write(w *bufio.Writer) {
 	if a.Missing {
 		w.WriteString(`,"found":false`)
 	}
+
 	if a.Line != 0 {
 		w.WriteString(`,"line":`)
 		w.WriteString(strconv.Itoa(a.Line))
@@ -48,6 +49,7 @@ func (a *Answer) Write(w *bufio.Writer) {
 		w.WriteString(`,"detail":`)
 		WriteString(w, strings.ToValidUTF8(a.Detail, "?"))
 	}
+
 	if a.Key != "" {
 		w.WriteByte(',')
 		WriteMember(w, "key", a.Key)
@@ -61,6 +63,7 @@ func ParseAnswer(text []byte) (Answer, error) {
 	if version, ok := parseWritten(bytes.TrimSuffix(text, []byte("\n"))); ok {
 		return Answer{Status: statusOK, Record: Record{Version: version}}, nil
 	}
+
 	var l struct {
 		line
 		Status  int    `json:"status"`
@@ -77,6 +80,7 @@ func ParseAnswer(text []byte) (Answer, error) {
 	if l.Status == 0 {
 		return Answer{}, errors.New(`the line has no "status"`)
 	}
+
 	a := Answer{
 		Status: l.Status, Unknown: l.Outcome == "unknown", Missing: l.Found != nil && !*l.Found, Line: l.Line, Detail: l.Detail,
 		Code: l.Code, Ended: l.Ended,

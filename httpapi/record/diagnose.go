@@ -37,6 +37,7 @@ func unmarshal(text []byte, into any) error {
 		return errors.New("the line is not UTF-8: if it is text, iconv -f CP1252 -t UTF-8 FILE converts it; " +
 			"put other keys and values in key64 and value64, in base64")
 	}
+
 	err := json.Unmarshal(text, into)
 	var typeErr *json.UnmarshalTypeError
 	switch {
@@ -49,6 +50,7 @@ func unmarshal(text []byte, into any) error {
 	case !errors.As(err, &typeErr) || typeErr.Field == "":
 		return diagnose(text, err)
 	}
+
 	kind := "a string"
 	if typeErr.Type.Kind() == reflect.Int64 {
 		kind = "an integer"
@@ -68,6 +70,7 @@ func diagnose(text []byte, err error) error {
 	case !bytes.HasPrefix(text, []byte("{")): // the line is not quoted, because it may be a password from a .env file
 		return errors.New(notARecord + ": remove titles and comments, and convert a table (CSV) to such lines")
 	}
+
 	first := json.NewDecoder(bytes.NewReader(text))
 	var syntax *json.SyntaxError
 	switch err := first.Decode(new(json.RawMessage)); {
@@ -78,6 +81,8 @@ func diagnose(text []byte, err error) error {
 	case errors.As(err, &syntax):
 		return fmt.Errorf("the line is not a record, because it is not JSON from %.20q on", text[max(syntax.Offset-1, 0):])
 	}
+
+	// The line starts with valid JSON, so the fault is in a member or in what follows.
 	trailing := text[first.InputOffset():]
 	bareCR := bytes.HasPrefix(trailing, []byte("\r"))
 	trailing = bytes.TrimSpace(trailing)
@@ -109,6 +114,7 @@ func unpairedSurrogate(text []byte) string {
 		if i < 0 {
 			return ""
 		}
+
 		text = text[i:]
 		first := escapedUnit(text)
 		switch {

@@ -58,6 +58,7 @@ func (e *Event) Write(w *bufio.Writer) {
 		w.WriteByte('}')
 		return
 	}
+
 	w.WriteString(`{"event":"`)
 	w.WriteString(string(e.Kind))
 	w.WriteByte('"')
@@ -68,6 +69,7 @@ func (e *Event) Write(w *bufio.Writer) {
 		w.WriteString(`,"partition":`)
 		w.WriteString(strconv.Itoa(e.Partition))
 	}
+
 	if e.Kind == EventPut || e.Kind == EventDelete {
 		w.WriteByte(',')
 		WriteMember(w, "key", e.Key)
@@ -89,10 +91,12 @@ func ParseEvent(text []byte) (Event, error) {
 	if err := json.Unmarshal(text, &l); err != nil {
 		return Event{}, err
 	}
+
 	e := Event{Kind: l.Event, Partition: -1, ID: l.ID, Status: l.Status, Detail: l.Detail, Code: l.Code}
 	if l.Partition != nil {
 		e.Partition = *l.Partition
 	}
+
 	var err error
 	if e.Kind == EventPut || e.Kind == EventDelete {
 		e.Record, err = Parse(text)

@@ -45,7 +45,7 @@ func isUTF8[T string | []byte](text T) bool {
 // isText reports whether value is UTF-8 with no control characters but tab, CR and LF.
 func isText(value []byte) bool {
 	for i, c := range value {
-		if c < ' ' && c != '\t' && c != '\n' && c != '\r' || c == 0xC2 && isC1(value, i) {
+		if (c < ' ' && c != '\t' && c != '\n' && c != '\r') || (c == 0xC2 && isC1(value, i)) {
 			return false
 		}
 	}
@@ -69,16 +69,21 @@ func isC1[T string | []byte](text T, i int) bool { return i+1 < len(text) && tex
 // WriteString writes text, which must be UTF-8, as a JSON string.
 func WriteString[T string | []byte](w *bufio.Writer, text T) {
 	const digits = "0123456789abcdef"
+	const chunkBytes = 1 << 10
+
 	w.WriteByte('"')
 	for len(text) > 0 {
-		chunk := text[:min(len(text), 1<<10)]
+		chunk := text[:min(len(text), chunkBytes)]
 		text = text[len(chunk):]
-		buf, plain := w.AvailableBuffer(), 0 // buf holds chunk[:plain], escaped
+
+		buf := w.AvailableBuffer()
+		plain := 0 // buf holds chunk[:plain], escaped
 		for i := range len(chunk) {
 			c := chunk[i]
 			if c >= ' ' && c != '"' && c != '\\' {
 				continue
 			}
+
 			buf = append(buf, chunk[plain:i]...)
 			plain = i + 1
 			switch c {

@@ -43,6 +43,7 @@ func (o *Operation) Write(w *bufio.Writer) {
 			w.WriteByte(',')
 		}
 	}
+
 	WriteMember(w, "key", o.Key)
 	for _, member := range []struct {
 		name   string
@@ -52,6 +53,7 @@ func (o *Operation) Write(w *bufio.Writer) {
 			fmt.Fprintf(w, `,%q:%d`, member.name, *member.number)
 		}
 	}
+
 	r := o.Record
 	switch {
 	case o.KeepTTL:
@@ -74,6 +76,7 @@ func ParseOperation(text []byte) (Operation, error) {
 	if o, ok := parsePlain(text); ok {
 		return o, nil
 	}
+
 	var l struct {
 		line
 		Op          string          `json:"op"`
@@ -89,6 +92,7 @@ func ParseOperation(text []byte) (Operation, error) {
 	if err := unmarshal(text, &l); err != nil {
 		return Operation{}, err
 	}
+
 	o := Operation{Op: l.Op, IfMatch: l.IfMatch, IfNoneMatch: l.IfNoneMatch, Event: l.Event, By: l.By, Min: l.Min, Max: l.Max}
 	if o.IsOfNoKey() {
 		if !isMarker(o.Event, text) {
@@ -96,6 +100,7 @@ func ParseOperation(text []byte) (Operation, error) {
 		}
 		return o, nil
 	}
+
 	hasValue := l.Value != nil || l.Value64 != nil
 	if o.Event == "delete" && o.Op == "" && hasValue {
 		return Operation{}, errors.New(`the line has the "event" "delete" and a value, which no watch sends: ` +
@@ -104,7 +109,9 @@ func ParseOperation(text []byte) (Operation, error) {
 	if err := checkMembers(text, l.Status != nil); err != nil {
 		return Operation{}, err
 	}
-	l.line.TTL, o.KeepTTL = l.TTL.seconds, l.TTL.keep
+
+	l.line.TTL = l.TTL.seconds
+	o.KeepTTL = l.TTL.keep
 	var err error
 	o.Record, err = l.record()
 	o.Version, _ = l.version() // 0 if it is not a version
@@ -213,6 +220,7 @@ func members(text []byte) iter.Seq[string] {
 						i++
 					}
 				}
+
 				var name string
 				isName := depth == 1 && bytes.HasPrefix(bytes.TrimLeft(text[i+1:], " \t\r\n"), []byte(":"))
 				if isName && json.Unmarshal(text[start:i+1], &name) == nil && !yield(name) {
@@ -234,6 +242,7 @@ func parsePlain(text []byte) (o Operation, ok bool) {
 			return o, false
 		}
 		rest = rest[1:]
+
 		switch string(name) {
 		case "by":
 			o.By, rest, ok = cutInteger(rest)
@@ -249,6 +258,7 @@ func parsePlain(text []byte) (o Operation, ok bool) {
 		if !ok {
 			return o, false
 		}
+
 		if string(rest) == "}" {
 			return o, o.Key != "" && utf8.Valid(text)
 		}

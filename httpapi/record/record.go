@@ -63,6 +63,7 @@ func (r *Record) writeRest(w *bufio.Writer) {
 		w.WriteString(`,"value64":`)
 		writeBase64(w, r.Value)
 	}
+
 	if r.Version != 0 {
 		w.WriteString(`,"etag":"`)
 		w.Write(strconv.AppendUint(w.AvailableBuffer(), r.Version, 10))
@@ -72,6 +73,7 @@ func (r *Record) writeRest(w *bufio.Writer) {
 		w.WriteByte(',')
 		WriteMember(w, "type", r.Type)
 	}
+
 	if r.TTL != 0 {
 		w.WriteString(`,"ttl":`)
 		w.Write(strconv.AppendInt(w.AvailableBuffer(), Seconds(r.TTL), 10))
@@ -120,6 +122,7 @@ func Parse(text []byte) (Record, error) {
 	if err := unmarshal(text, &l); err != nil {
 		return Record{}, err
 	}
+
 	r, err := l.record()
 	if err == nil && l.Modified != nil && json.Unmarshal(l.Modified, &r.Modified) != nil {
 		err = fmt.Errorf(`"modified" is not a time in RFC 3339: %.80s`, l.Modified)
@@ -127,6 +130,7 @@ func Parse(text []byte) (Record, error) {
 	if err != nil {
 		return Record{}, err
 	}
+
 	if r.Version, err = l.version(); err != nil {
 		return Record{}, err
 	}
@@ -140,19 +144,23 @@ func (l *line) record() (Record, error) {
 	if ttl < 0 || int64(ttl/time.Second) != l.TTL {
 		return r, fmt.Errorf("invalid ttl %d: give seconds, up to 100 years, or 0 for no expiry", l.TTL)
 	}
+
 	r.TTL = ttl
 	if r.Value == nil {
 		r.Value = l.Value64
 	}
+
 	switch {
 	case l.Key != nil:
 		r.Key = *l.Key
 	case l.Key64 != nil:
 		r.Key = string(l.Key64)
 	case l.Prefix != nil:
-		r.Key, r.IsPrefix = *l.Prefix, true
+		r.Key = *l.Prefix
+		r.IsPrefix = true
 	case l.Prefix64 != nil:
-		r.Key, r.IsPrefix = string(l.Prefix64), true
+		r.Key = string(l.Prefix64)
+		r.IsPrefix = true
 	default:
 		return r, errors.New(`the line has no "key"`)
 	}

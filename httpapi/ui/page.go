@@ -35,12 +35,14 @@ func build() (page, policy string) {
 		}
 		return string(text)
 	}
+
 	var scripts, styles strings.Builder
 	page = fileReference.ReplaceAllStringFunc(read("index.html"), func(tag string) string {
 		names := fileReference.FindStringSubmatch(tag)
 		text := read(names[1] + names[2])
 		hash := sha256.Sum256([]byte(text))
 		source := " 'sha256-" + base64.StdEncoding.EncodeToString(hash[:]) + "'"
+
 		if names[1] == "" {
 			styles.WriteString(source)
 			return "<style>" + text + "</style>"
@@ -48,6 +50,7 @@ func build() (page, policy string) {
 		scripts.WriteString(source)
 		return "<script>" + text + "</script>"
 	})
+
 	return page, "default-src 'none'; script-src" + scripts.String() + "; style-src" + styles.String() +
 		"; connect-src 'self'; img-src blob: data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'" +
 		"; require-trusted-types-for 'script'; trusted-types 'none'"

@@ -44,8 +44,10 @@ func Scan(file io.Reader, fn LineFunc) (*Contents, error) {
 		return nil, err
 	}
 	defer r.zstd.Close()
+
 	c := &Contents{Summary: r.summary(), IsIncrement: r.header.Format == IncrementFormat, Attempts: make([]int, r.header.Partitions)}
-	keys, isComplete := make([]int, c.Partitions), make([]bool, c.Partitions)
+	keys := make([]int, c.Partitions)
+	isComplete := make([]bool, c.Partitions)
 	trailer, err := r.readSnapshots(func(line []byte, snapshot *Marker) error {
 		p := *snapshot.Partition
 		keys[p]++
@@ -54,6 +56,7 @@ func Scan(file io.Reader, fn LineFunc) (*Contents, error) {
 			keys[p] = 0
 		}
 		isComplete[p] = snapshot.IsLastLine(line)
+
 		if fn == nil {
 			return nil
 		}
@@ -62,6 +65,7 @@ func Scan(file io.Reader, fn LineFunc) (*Contents, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.Keys = 0
 	for p, n := range keys {
 		isUnchanged := c.IsIncrement && c.Attempts[p] == 0
@@ -70,6 +74,7 @@ func Scan(file io.Reader, fn LineFunc) (*Contents, error) {
 		}
 		c.Keys += n
 	}
+
 	if trailer.Keys == nil || *trailer.Keys != c.Keys {
 		return nil, errLacksKeys
 	}
@@ -88,6 +93,7 @@ func (c *Contents) Records(file io.Reader, fn LineFunc) error {
 	if r.header.Partitions != c.Partitions {
 		return fmt.Errorf("%w: it has changed since it was verified", ErrDamaged)
 	}
+
 	attempts := make([]int, c.Partitions)
 	_, err = r.readSnapshots(func(line []byte, snapshot *Marker) error {
 		p := *snapshot.Partition
@@ -127,7 +133,9 @@ func newReader(file io.Reader) (*reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &reader{zstd: z, in: bufio.NewReaderSize(z, 64<<10), sum: sha256.New()}
+
+	const bufferBytes = 64 << 10
+	r := &reader{zstd: z, in: bufio.NewReaderSize(z, bufferBytes), sum: sha256.New()}
 	line, err := r.readLine()
 	if err == nil {
 		r.header, err = parseHeader(line)
@@ -136,6 +144,7 @@ func newReader(file io.Reader) (*reader, error) {
 		z.Close()
 		return nil, err
 	}
+
 	r.sum.Write(line)
 	return r, nil
 }
@@ -166,6 +175,7 @@ func (r *reader) readSnapshots(fn LineFunc) (trailer *Marker, err error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if IsMarker(line) || marker == nil {
 			marker, err = parseMarker(line)
 			switch {
@@ -177,6 +187,7 @@ func (r *reader) readSnapshots(fn LineFunc) (trailer *Marker, err error) {
 				return nil, errInvalidLine
 			}
 		}
+
 		r.sum.Write(line)
 		if err := fn(line, marker); err != nil {
 			return nil, err

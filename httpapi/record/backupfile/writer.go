@@ -47,6 +47,7 @@ func NewWriter(out io.Writer) (*Writer, error) {
 	literals := zstd.WithAllLitEntropyCompression(true)
 	z, err := zstd.NewWriter(nil, literals, zstd.WithEncoderConcurrency(compressors), zstd.WithEncoderLevel(zstd.SpeedFastest),
 		zstd.WithWindowSize(frameBytes))
+
 	w := &Writer{
 		out: out, zstd: z, sum: sha256.New(),
 		filling: new(frame), inFlight: make(chan *frame, compressors+1), hashed: make(chan struct{}),
@@ -74,7 +75,10 @@ func (w *Writer) Write(text []byte) (int, error) {
 
 // endFrame starts the work on the current frame, and begins another.
 func (w *Writer) endFrame() {
-	f, previous, hashed := w.filling, w.hashed, make(chan struct{})
+	f := w.filling
+	previous := w.hashed
+	hashed := make(chan struct{})
+
 	f.work.Go(func() { f.compressed = w.zstd.EncodeAll(f.text, f.compressed[:0]) })
 	f.work.Go(func() {
 		<-previous
@@ -82,6 +86,7 @@ func (w *Writer) endFrame() {
 		close(hashed)
 	})
 	w.hashed = hashed
+
 	w.inFlight <- f
 	if len(w.inFlight) < cap(w.inFlight) {
 		w.filling = new(frame)

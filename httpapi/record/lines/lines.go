@@ -40,6 +40,7 @@ func ReadAll(in io.Reader) ([]byte, error) {
 		if all.size > 0 {
 			chunk.Grow(chunkBytes + bytes.MinRead)
 		}
+
 		n, err := chunk.ReadFrom(io.LimitReader(in, chunkBytes))
 		if !all.add(chunk.Bytes()) {
 			return nil, fmt.Errorf("the body is %w", ErrTooLong)
@@ -58,7 +59,8 @@ type chunks struct {
 
 // add appends a chunk, and reports whether the input is still within the limit.
 func (c *chunks) add(chunk []byte) bool {
-	c.all, c.size = append(c.all, chunk), c.size+len(chunk)
+	c.all = append(c.all, chunk)
+	c.size += len(chunk)
 	return c.size <= MaxBytes
 }
 
