@@ -36,8 +36,11 @@ func setupCompletion(root *cobra.Command) {
 	all.Short = "Print a script for shell completion"
 	all.Long = all.Short + " of commands, keys and node names. The packages install it. Otherwise add the line below to ~/.bashrc."
 	all.Example = loadCommands["bash"]
+
 	for _, cmd := range all.Commands() {
-		cmd.Short, cmd.Long, cmd.Example = "Print the completion script for "+cmd.Name(), "", loadCommands[cmd.Name()]
+		cmd.Short = "Print the completion script for " + cmd.Name()
+		cmd.Long = ""
+		cmd.Example = loadCommands[cmd.Name()]
 		useOwnScript(cmd)
 	}
 }
@@ -57,12 +60,15 @@ func (p *Program) RegisterCompletion(cmd *cobra.Command, node *Remote) {
 			return p.complete(cmd, node, completeKeys, typed)
 		}) // fails only for a flag that does not exist
 	}
+
 	_, operand, _ := strings.Cut(cmd.Use, " ")
 	operand, _, _ = strings.Cut(operand, " ")
-	candidates, several := completers[strings.Trim(operand, "[].")], strings.HasSuffix(operand, "...")
+	candidates := completers[strings.Trim(operand, "[].")]
+	several := strings.HasSuffix(operand, "...")
 	if candidates == nil {
 		return
 	}
+
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 && !several {
 			return nil, cobra.ShellCompDirectiveNoFileComp
@@ -77,15 +83,18 @@ func (p *Program) complete(cmd *cobra.Command, node *Remote, candidates complete
 	if p.readEnvironment(cmd) != nil {
 		return nil, directive
 	}
+
 	node.Timeout = completionTimeout
 	node.Address = os.Expand(node.Address, func(name string) string { // the scripts expand nothing
 		value, _ := p.LookupEnv(name)
 		return value
 	})
+
 	_ = node.WithClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 		found = candidates(ctx, c, typed)
 		return nil
 	})
+
 	if slices.ContainsFunc(found, func(word string) bool { return strings.HasSuffix(word, keyDelimiter) }) {
 		directive |= cobra.ShellCompDirectiveNoSpace
 	}

@@ -65,10 +65,12 @@ func (c *Confirmation) RequireWord(prompt, want string) error {
 	case !term.IsTerminal(p.Stdin):
 		return errors.New("nothing was changed: add --yes to do it")
 	}
+
 	screen := p.Stdout
 	if !term.IsTerminal(screen) { // the question must not vanish in a file
 		screen = p.Stderr
 	}
+
 	ctx, stop := Interruptible(context.Background())
 	defer stop()
 	fmt.Fprint(screen, prompt)
@@ -76,6 +78,7 @@ func (c *Confirmation) RequireWord(prompt, want string) error {
 	if err != nil {
 		fmt.Fprintln(screen)
 	}
+
 	switch {
 	case ctx.Err() != nil:
 		return errors.New("nothing was changed: interrupted")
@@ -97,13 +100,16 @@ func (r interruptibleReader) Read(p []byte) (int, error) {
 	if err := r.ctx.Err(); err != nil {
 		return 0, err
 	}
+
 	var n int
-	buf, done := make([]byte, len(p)), make(chan error, 1) // an abandoned read must not write to p
+	buf := make([]byte, len(p)) // an abandoned read must not write to p
+	done := make(chan error, 1)
 	go func() {
 		var err error
 		n, err = r.from.Read(buf)
 		done <- err
 	}()
+
 	select {
 	case err := <-done:
 		return copy(p, buf[:n]), err

@@ -34,6 +34,7 @@ func (g FlagGroup) BindEnv() {
 // readEnvironment sets the flags that the command line left unset. An empty variable counts as unset.
 func (p *Program) readEnvironment(cmd *cobra.Command) error {
 	p.warnUnknownVariables(cmd, os.Environ())
+
 	flags := cmd.Flags()
 	var firstErr error
 	flags.VisitAll(func(f *pflag.Flag) {
@@ -41,6 +42,7 @@ func (p *Program) readEnvironment(cmd *cobra.Command) error {
 		if !bound || f.Changed || firstErr != nil {
 			return
 		}
+
 		value, _ := p.LookupEnv(EnvName(f.Name))
 		if f.Name == "addr" && value == "" {
 			value = p.localNodeAddress()
@@ -52,10 +54,11 @@ func (p *Program) readEnvironment(cmd *cobra.Command) error {
 		if value == "" {
 			return
 		}
+
 		if err := flags.Set(f.Name, value); err != nil {
 			var invalid *pflag.InvalidValueError
 			errors.As(err, &invalid)
-			firstErr = fmt.Errorf("%w%s %w", ErrFlag, EnvName(f.Name), invalidValue(invalid))
+			firstErr = FlagErrorf("%s %w", EnvName(f.Name), invalidValue(invalid))
 		}
 	})
 	return firstErr
@@ -71,10 +74,12 @@ func (p *Program) trimEnvValue(f *pflag.Flag, value string) string {
 	if f.Value.Type() != "string" || f.Name == "addr" || trimmed == "" {
 		return strings.TrimPrefix(trimmed, "\uFEFF")
 	}
+
 	// A BOM stays, because it may already be part of a name or a secret.
 	if f.Name == "secret" || (f.Name != "data-dir" && !exists(value)) {
 		value = trimmed
 	}
+
 	isQuoted := len(value) > 1 && strings.ContainsRune(`"'`, rune(value[0])) && value[0] == value[len(value)-1]
 	if trimmed != value || isQuoted {
 		fmt.Fprintf(p.Stderr, "dht: the quotes or spaces around %s count as part of its value: remove them if that is a mistake\n", EnvName(f.Name))

@@ -30,12 +30,14 @@ func (p *Program) warnUnknownVariables(cmd *cobra.Command, environ []string) {
 		if !strings.HasPrefix(name, "DHT_") || !p.isSet(name) || otherVariables.MatchString(name) || serviceLink.MatchString(entry) {
 			continue
 		}
+
 		if known == nil {
 			known = variablesOf(cmd.Root())
 		}
 		if slices.Contains(known, name) {
 			continue
 		}
+
 		meant := closestFlag(name, own)
 		isMissing := meant != nil && !meant.Changed && !p.isSet(EnvName(meant.Name))
 		switch {
@@ -84,12 +86,15 @@ func closestFlag(variable string, flags []*pflag.Flag) *pflag.Flag {
 		if _, deprecated := f.Annotations[DeprecatedAnnotation]; deprecated {
 			continue
 		}
+
 		name := strings.ReplaceAll(f.Name, "-", "")
-		byName[name], names = f, append(names, name)
+		byName[name] = f
+		names = append(names, name)
 		if strings.HasPrefix(typed, name) && len(name) > len(extended) {
 			extended = name
 		}
 	}
+
 	if near := closestName(typed, names); near != "" {
 		return byName[near]
 	}

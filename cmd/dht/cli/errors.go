@@ -32,6 +32,7 @@ func DescribeError(err error, verbose bool) string {
 	default:
 		return text
 	}
+
 	plain := describeRequestError(reqErr)
 	if verbose {
 		plain += fmt.Sprintf(" [%s", Truncate(reqErr.Request))
@@ -71,6 +72,7 @@ func DescribeResult(result *record.Answer) string {
 func describeRequestError(e *client.Error) string {
 	text := strings.TrimPrefix(e.Detail, httpapi.ErrConflict.Error()+": ")
 	text = strings.TrimPrefix(text, httpapi.ErrNoPeer.Error()+": ")
+
 	switch {
 	case e.Status == 0:
 		text = describeConnError(e.Err)
@@ -87,6 +89,7 @@ func describeRequestError(e *client.Error) string {
 	case strings.Contains(text, "HTTP request to an HTTPS server"): // the text of net/http
 		text = "this node speaks https: write --addr https://HOST:PORT"
 	}
+
 	if e.Unknown && !strings.Contains(text, "may have taken effect") { // not twice
 		text = fmt.Sprintf("%s. The request may have taken effect%s", strings.TrimSuffix(text, "."), readFirstAdvice)
 	}
@@ -99,6 +102,7 @@ func describeConnError(err error) string {
 	var untrusted *tls.CertificateVerificationError
 	var wrongName x509.HostnameError
 	var dial *net.OpError
+
 	switch {
 	case errors.Is(err, errConnRefused) && errors.As(err, &dial) && dial.Addr != nil:
 		return fmt.Sprintf("no node responds at %s. If your cluster has other nodes, name one: --addr HOST:PORT. "+

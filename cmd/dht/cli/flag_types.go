@@ -47,13 +47,16 @@ func (s *SizeFlag) Set(text string) error {
 	if parts == nil {
 		return errors.New("not a size: give a number of bytes, or one such as 64KiB, 16MiB, 1GiB")
 	}
-	unit, shift := strings.ToUpper(parts[2]), 0
+
+	unit := strings.ToUpper(parts[2])
+	shift := 0
 	if unit != "" {
 		shift = 10 * (1 + strings.Index("KMGT", unit))
 	}
 	if strings.EqualFold(parts[3], "B") {
 		return fmt.Errorf("%sB may be decimal or binary: write %s%[1]siB", unit, parts[1])
 	}
+
 	n, err := strconv.ParseUint(parts[1], 10, 64)
 	if err != nil || n > uint64(maxSize)>>shift {
 		return errors.New("too large: give at most 1024TiB")

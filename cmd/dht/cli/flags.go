@@ -31,6 +31,7 @@ func AddFlagGroups(cmd *cobra.Command, groups ...FlagGroup) {
 		})
 		cmd.Flags().AddFlagSet(g.FlagSet)
 	}
+
 	if cmd.Flags().Lookup("output") != nil {
 		forms := cobra.FixedCompletions([]string{string(OutputText), string(OutputJSON)}, cobra.ShellCompDirectiveNoFileComp)
 		_ = cmd.RegisterFlagCompletionFunc("output", forms) // fails only for a flag that does not exist
@@ -49,7 +50,7 @@ func rejectEmptyFlags(flags *pflag.FlagSet) error {
 		}
 	})
 	if empty != nil {
-		return fmt.Errorf("%w: %w%w", ErrUsage, ErrFlag, errors.Join(empty...))
+		return FlagErrorf("%w: %w", ErrUsage, errors.Join(empty...))
 	}
 	return nil
 }

@@ -93,5 +93,6 @@ func describeRedisOptions(cmd *cobra.Command, words []string) error {
 			line += " --" + option.flag + " TIME"
 		}
 	}
+
 	return fmt.Errorf("%q is from Redis. Here it is: %s", words[0], line)
 }

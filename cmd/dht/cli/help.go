@@ -43,9 +43,11 @@ func (h helpWriter) text(text string) {
 		}
 		head, words = "", ""
 	}
+
 	for line := range strings.SplitSeq(text, "\n") {
 		item := itemPrefix.FindStringSubmatch(line)
-		isParagraph, isContinuation := item == nil, item != nil && item[1] == ""
+		isParagraph := item == nil
+		isContinuation := item != nil && item[1] == ""
 		switch {
 		case line == "":
 			flush()
@@ -54,6 +56,7 @@ func (h helpWriter) text(text string) {
 		case isParagraph && head != "", !isParagraph && !isContinuation:
 			flush()
 		}
+
 		if item != nil {
 			line = line[len(item[0]):]
 			if head == "" {
@@ -74,6 +77,7 @@ func printHelp(cmd *cobra.Command, flags []FlagGroup) {
 	} else {
 		h.text(cmd.Short + ".")
 	}
+
 	usage := cmd.UseLine()
 	if cmd.HasAvailableSubCommands() {
 		usage = cmd.CommandPath() + " COMMAND"
@@ -85,10 +89,12 @@ func printHelp(cmd *cobra.Command, flags []FlagGroup) {
 	if cmd.Example != "" {
 		h.section("Examples", strings.Split(cmd.Example, "\n")...)
 	}
+
 	h.commands(cmd)
 	for _, g := range flags {
 		h.flags(g)
 	}
+
 	fmt.Fprintln(h.out)
 	h.text(ExitHelp)
 	if cmd.HasAvailableSubCommands() {
@@ -102,6 +108,7 @@ func (h helpWriter) commands(cmd *cobra.Command) {
 	if len(groups) == 0 && cmd.HasAvailableSubCommands() {
 		groups = []*cobra.Group{{Title: "Commands"}}
 	}
+
 	for _, group := range groups {
 		var lines []string
 		for _, sub := range cmd.Commands() {
@@ -129,6 +136,7 @@ func (h helpWriter) flags(g FlagGroup) {
 		if f.Hidden {
 			return
 		}
+
 		short := "    "
 		if f.Shorthand != "" {
 			short = "-" + f.Shorthand + ", "
@@ -138,6 +146,7 @@ func (h helpWriter) flags(g FlagGroup) {
 		head := fmt.Sprintf("%s%-*s  ", short, flagColumn, name)
 		lines = append(lines, head+term.Wrap(h.width, len("  "+head), strings.TrimPrefix(usage, value+" ")+DefaultSuffix(f)))
 	})
+
 	if lines != nil {
 		h.section(g.title, lines...)
 	}
@@ -163,6 +172,7 @@ func helpCommand(p *Program) *cobra.Command {
 			if err == nil && len(rest) == 0 {
 				return found.Help()
 			}
+
 			word := strings.ToLower(strings.TrimSuffix(args[0], "s")) // "locks" finds "lock"
 			matches := func(sub *cobra.Command) bool {
 				return strings.Contains(strings.ToLower(strings.Join([]string{sub.Use, sub.Short, sub.Long}, " ")), word)
@@ -171,6 +181,7 @@ func helpCommand(p *Program) *cobra.Command {
 			if len(subs) == 0 {
 				return fmt.Errorf("%w: %w", ErrUsage, UnknownCommand(root, args[0]))
 			}
+
 			for _, sub := range subs {
 				fmt.Fprintf(p.Stdout, "dht %-10s %s\n", sub.Name(), sub.Short)
 			}

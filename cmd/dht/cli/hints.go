@@ -22,6 +22,7 @@ func UnknownCommand(parent *cobra.Command, name string) error {
 	if slices.Contains(shellCommands, strings.ToLower(name)) {
 		return fmt.Errorf("%s: dht has no interactive mode. Each node serves a web console at /ui", text)
 	}
+
 	var names []string
 	for _, cmd := range parent.Commands() {
 		if cmd.IsAvailableCommand() {

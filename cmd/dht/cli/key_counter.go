@@ -74,6 +74,7 @@ func progressBar(fraction float64, elapsed time.Duration, text string, columns i
 	if columns < width+len("[] ")+widest {
 		return line
 	}
+
 	done := int(fraction * width)
 	bar := strings.Repeat("=", done) + ">" + strings.Repeat(" ", width-done)
 	return "[" + bar[:width] + "] " + line
@@ -98,6 +99,7 @@ func FractionRead(stream io.Reader) func() float64 {
 	if err != nil || !info.Mode().IsRegular() || info.Size() == 0 {
 		return nil
 	}
+
 	return func() float64 {
 		offset, _ := file.Seek(0, io.SeekCurrent) // 0 after an error
 		return float64(offset) / float64(info.Size())

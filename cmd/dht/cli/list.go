@@ -45,12 +45,14 @@ func (p *Program) PrintRecords(l Listing, records iter.Seq2[record.Record, error
 	count := p.NewKeyCounter()
 	count.Progress.Terminal = count.Progress.Terminal && !term.IsTerminal(p.Stdout) // the records show the progress
 	defer count.Progress.Clear()
+
 	out := bufio.NewWriter(p.Stdout)
 	for r, err := range records {
 		if err != nil {
 			out.Flush() // the listing's error is the one to report
 			return count.Keys, err
 		}
+
 		if l.Format == OutputJSON {
 			r.Write(out)
 		} else {
@@ -63,6 +65,7 @@ func (p *Program) PrintRecords(l Listing, records iter.Seq2[record.Record, error
 		if err := out.WriteByte('\n'); err != nil { // bufio's errors are sticky, so this covers the writes above
 			return count.Keys, err
 		}
+
 		count.Add()
 		if count.Keys == l.Limit {
 			break

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -51,7 +50,7 @@ func (f *PrefixFlag) InsteadOf(name string, check cobra.PositionalArgs) cobra.Po
 		case !f.IsSet():
 			return check(cmd, args)
 		case len(args) > 0:
-			return fmt.Errorf("%wgive either %s or --prefix PREFIX", ErrFlag, name)
+			return FlagErrorf("give either %s or --prefix PREFIX", name)
 		}
 		return nil
 	}

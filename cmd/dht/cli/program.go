@@ -34,6 +34,7 @@ type Program struct {
 func NewProgram(commands []Group) *Program {
 	setUpProcess()
 	term.SetUpConsole()
+
 	p := &Program{Commands: commands, Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, LookupEnv: os.LookupEnv}
 	if term.IsTerminal(os.Stdin) {
 		p.Stdin = &term.Reader{Reader: os.Stdin}
@@ -58,6 +59,7 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 	if p.Flush != nil {
 		defer p.Flush()
 	}
+
 	if err == nil {
 		return ExitOK
 	}
@@ -65,6 +67,7 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 	if errors.As(err, &printed) {
 		return int(printed)
 	}
+
 	if !p.parsed {
 		err = describeUsageError(root, args, err)
 	}
@@ -83,13 +86,16 @@ func (p *Program) printError(cmd *cobra.Command, args []string, err error) {
 		text = strings.ReplaceAll(text, "; ", "\n  ")
 	}
 	fmt.Fprintln(&term.Writer{To: p.Stderr}, "dht:", text)
+
 	if p.ExitCode(err) != ExitUsage {
 		return
 	}
 	if cmd.Runnable() {
 		fmt.Fprintln(p.Stderr, "usage:", cmd.UseLine())
 	}
-	isAboutFlag := errors.Is(err, ErrFlag) || (p.parsed && strings.HasPrefix(text, "--"))
+
+	_, isFlagError := errors.AsType[flagError](err)
+	isAboutFlag := isFlagError || (p.parsed && strings.HasPrefix(text, "--"))
 	if !isAboutFlag {
 		p.hintDashes(cmd, args)
 	}
@@ -103,10 +109,12 @@ func (p *Program) RunE(body func(cmd *cobra.Command, args []string) error) func(
 		if err := rejectEmptyFlags(cmd.Flags()); err != nil {
 			return err
 		}
+
 		p.keptFlags = flagsToKeep(cmd.Flags()) // before the environment sets any
 		if err := p.readEnvironment(cmd); err != nil {
 			return err
 		}
+
 		p.parsed = true
 		p.warnRepeatedPrefix(cmd)
 		return body(cmd, args)

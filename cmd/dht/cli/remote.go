@@ -33,6 +33,7 @@ func (r *Remote) Flags(timeout time.Duration) FlagGroup {
 	if timeout == 0 {
 		variables = "DHT_ADDR"
 	}
+
 	g := NewFlagGroup("Node to talk to (or " + variables + " in the environment; DHT_TOKEN is your token)")
 	g.StringVar(&r.Address, "addr", client.DefaultAddress, "`ADDRESS` host:port or https://host/path; separate several with commas")
 	g.TimeVar(&r.Timeout, "timeout", "", timeout, "`TIME` how long to wait for the response; 0s: no limit")
@@ -48,7 +49,7 @@ func (r *Remote) Flags(timeout time.Duration) FlagGroup {
 func (r *Remote) Addresses() ([]string, error) {
 	all, err := r.parseAddresses()
 	if err != nil && mayHoldToken(r.Address) {
-		err = fmt.Errorf("%w: %w--addr: %w", ErrUsage, ErrFlag, errTokenInAddress)
+		err = FlagErrorf("%w: --addr: %w", ErrUsage, errTokenInAddress)
 	}
 	return all, err
 }
@@ -63,21 +64,24 @@ func (r *Remote) parseAddresses() (all []string, err error) {
 	for _, entry := range SplitList(r.Address) {
 		scheme, rest := client.SplitAddress(entry)
 		host, path, _ := strings.Cut(rest, "/") // a proxy may serve a node under a path
-		if isURL := path != "" || strings.Contains(entry, "://"); isURL {
+		isURL := path != "" || strings.Contains(entry, "://")
+		if isURL {
 			host = withDefaultHostPort(host, urlPorts[scheme])
 		} else {
 			host = withDefaultHostPort(host, defaultPort)
 		}
 		if err := httpapi.CheckAddress(host); err != nil {
-			return nil, fmt.Errorf("%w: %w--addr: %w", ErrUsage, ErrFlag, err)
+			return nil, FlagErrorf("%w: --addr: %w", ErrUsage, err)
 		}
+
 		all = append(all, strings.TrimSuffix(scheme+"://"+host+"/"+path, "/"))
 		if first, _ := client.SplitAddress(all[0]); scheme != first || urlPorts[scheme] == "" {
-			return nil, fmt.Errorf("%w: %w--addr %s: give host:port, or https://host:port for each node", ErrUsage, ErrFlag, r.Address)
+			return nil, FlagErrorf("%w: --addr %s: give host:port, or https://host:port for each node", ErrUsage, r.Address)
 		}
 	}
+
 	if all == nil {
-		return nil, fmt.Errorf("%w: %w--addr %q names no node: give host:port", ErrUsage, ErrFlag, r.Address)
+		return nil, FlagErrorf("%w: --addr %q names no node: give host:port", ErrUsage, r.Address)
 	}
 	return all, nil
 }
@@ -107,8 +111,9 @@ func (r *Remote) WithClient(ctx context.Context, body func(context.Context, *cli
 		return err
 	}
 	if r.Timeout < 0 {
-		return fmt.Errorf("%w: %w--timeout %v: give a duration, such as 30s, or 0s for no limit", ErrUsage, ErrFlag, r.Timeout)
+		return FlagErrorf("%w: --timeout %v: give a duration, such as 30s, or 0s for no limit", ErrUsage, r.Timeout)
 	}
+
 	ctx, stop := Interruptible(ctx)
 	defer stop()
 	if r.Timeout > 0 {
@@ -116,6 +121,7 @@ func (r *Remote) WithClient(ctx context.Context, body func(context.Context, *cli
 		ctx, cancel = context.WithTimeout(ctx, r.Timeout)
 		defer cancel()
 	}
+
 	c := client.New(addresses[0], addresses[1:]...)
 	defer c.Close()
 	return body(ctx, c)

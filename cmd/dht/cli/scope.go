@@ -46,6 +46,7 @@ func (p *Program) Connect(cmd *cobra.Command, r *Remote, scope Scope, body func(
 		default:
 			p.Warnf("this command is about one node, so it goes to the first address: %s", c.Address())
 		}
+
 		return body(ctx, c)
 	})
 }

@@ -11,6 +11,7 @@ func closestName(typed string, names []string) string {
 	if len(typed) <= maxShortWord {
 		maxMistakes = min(1, len(typed)-1)
 	}
+
 	for mistakes := 0; mistakes <= maxMistakes; mistakes++ {
 		for _, name := range names {
 			if strings.HasPrefix(name, typed) || isWithinEdits(typed, name, mistakes) {
@@ -32,6 +33,7 @@ func isWithinEdits(a, b string, edits int) bool {
 	case edits == 0:
 		return false
 	}
+
 	isSwap := len(a) > 1 && len(b) > 1 && a[0] == b[1] && a[1] == b[0]
 	if isSwap && isWithinEdits(a[2:], b[2:], edits-1) {
 		return true

@@ -50,6 +50,7 @@ func suggestCommand(p *Program) *cobra.Command {
 			if args[0] == "fish" {
 				line = shell.Line{Words: args[2:]}
 			}
+
 			kind, candidates := p.suggest(cmd.Context(), line)
 			fmt.Fprintln(p.Stdout, kind)
 			for _, c := range candidates {
@@ -93,13 +94,17 @@ func (p *Program) suggest(ctx context.Context, line shell.Line) (kind string, ca
 	if len(line.Words) < 2 {
 		return wholeWords, nil
 	}
+
 	var out strings.Builder
 	inner := &Program{Commands: p.Commands, Stdout: &out, Stderr: io.Discard, LookupEnv: p.LookupEnv, quotesCandidates: true}
 	inner.Run(ctx, append([]string{cobra.ShellCompRequestCmd}, line.Words[1:]...))
-	typed, flag := line.Last(), ""
+
+	typed := line.Last()
+	flag := ""
 	if name, _, hasValue := strings.Cut(typed, "="); hasValue && strings.HasPrefix(name, "-") {
 		flag = name + "=" // cobra completes only the value
 	}
+
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 	for _, text := range lines[:len(lines)-1] {
 		encoded, description, _ := strings.Cut(text, "\t")
@@ -107,6 +112,7 @@ func (p *Program) suggest(ctx context.Context, line shell.Line) (kind string, ca
 			candidates = append(candidates, candidate{flag + word, description})
 		}
 	}
+
 	number, _ := strconv.Atoi(strings.TrimPrefix(lines[len(lines)-1], ":")) // after an error: the default
 	switch directive := cobra.ShellCompDirective(number); {
 	case directive&cobra.ShellCompDirectiveNoSpace != 0:

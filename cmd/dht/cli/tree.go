@@ -31,6 +31,7 @@ Start with: dht serve --data-dir data`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
+
 	root.SetIn(p.Stdin)
 	root.SetOut(p.Stdout)
 	root.SetErr(p.Stderr)
@@ -38,6 +39,7 @@ Start with: dht serve --data-dir data`,
 	root.SetHelpCommand(helpCommand(p))
 	root.SetFlagErrorFunc(DescribeFlagError)
 	root.SetVersionTemplate("dht {{.Version}}\n") // of dht --version
+
 	for _, group := range p.Commands {
 		root.AddGroup(&cobra.Group{ID: group.Title, Title: group.Title})
 		for _, construct := range group.Commands {
@@ -46,6 +48,7 @@ Start with: dht serve --data-dir data`,
 			root.AddCommand(cmd)
 		}
 	}
+
 	lastGroup := p.Commands[len(p.Commands)-1].Title
 	root.SetCompletionCommandGroupID(lastGroup)
 	root.SetHelpCommandGroupID(lastGroup)

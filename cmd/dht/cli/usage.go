@@ -16,9 +16,15 @@ import (
 // ErrUsage marks usage errors that are detected after parsing, in the body of a command.
 var ErrUsage = errors.New("wrong usage")
 
-// ErrFlag marks errors that are certainly about a flag, not about a key that starts with '-'. They get no hint
-// about "--". Its text is empty, so it does not show in the message.
-var ErrFlag = errors.New("")
+// A flagError is certainly about a flag, not about a key that starts with '-'. It gets no hint about "--".
+type flagError struct{ error }
+
+func (e flagError) Unwrap() error { return e.error }
+
+// FlagErrorf is fmt.Errorf for an error that is certainly about a flag.
+func FlagErrorf(format string, args ...any) error {
+	return flagError{fmt.Errorf(format, args...)}
+}
 
 // Operands returns a check of the number of operands. A maxArgs of -1 means no limit. Errors name the operands as
 // cmd.Use does.
@@ -52,21 +58,22 @@ func DescribeFlagError(cmd *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	var empty *pflag.ValueRequiredError
 	var invalid *pflag.InvalidValueError
+
 	switch {
 	case errors.As(err, &unknown) && cmd.Flags().Lookup("addr") != nil && slices.Contains(foreignAddressFlags, unknown.GetSpecifiedName()):
-		return fmt.Errorf("%wthe address of a node is one flag here: --addr HOST:PORT", ErrFlag)
+		return FlagErrorf("the address of a node is one flag here: --addr HOST:PORT")
 	case errors.As(err, &unknown) && cmd.Flags().Lookup("addr") != nil && slices.Contains(foreignTokenFlags, unknown.GetSpecifiedName()):
-		return fmt.Errorf("%wput your token into the variable DHT_TOKEN: other users of a machine can see a command line", ErrFlag)
+		return FlagErrorf("put your token into the variable DHT_TOKEN: other users of a machine can see a command line")
 	case errors.As(err, &unknown) && cmd.Flags().Lookup("prefix") != nil && slices.Contains(foreignPrefixFlags, unknown.GetSpecifiedName()),
 		errors.As(err, &empty) && empty.GetFlag().Name == "prefix": // in etcd it is a switch
-		return fmt.Errorf("%wname a prefix like this: %s --prefix PREFIX", ErrFlag, cmd.CommandPath())
+		return FlagErrorf("name a prefix like this: %s --prefix PREFIX", cmd.CommandPath())
 	case errors.As(err, &unknown) && cmd.Flags().Lookup("key-prefix") != nil && unknown.GetSpecifiedName() == "prefix":
-		return fmt.Errorf("%w--prefix selects keys, which this command does not. To put text in front of each key: --key-prefix PREFIX", ErrFlag)
+		return FlagErrorf("--prefix selects keys, which this command does not. To put text in front of each key: --key-prefix PREFIX")
 	case errors.As(err, &unknown) && cmd.Flags().Lookup("output") != nil && unknown.GetSpecifiedName() == "json":
-		return fmt.Errorf("%w--json is -o json here", ErrFlag)
+		return FlagErrorf("--json is -o json here")
 	case errors.As(err, &unknown) && len(unknown.GetSpecifiedShortnames()) == 0:
 		if name := closestName(unknown.GetSpecifiedName(), flagNames(cmd)); name != "" {
-			return fmt.Errorf("%wthere is no flag --%s: do you mean --%s?", ErrFlag, unknown.GetSpecifiedName(), name)
+			return FlagErrorf("there is no flag --%s: do you mean --%s?", unknown.GetSpecifiedName(), name)
 		}
 		return fmt.Errorf("there is no flag --%s", Truncate(unknown.GetSpecifiedName()))
 	case errors.As(err, &unknown):
@@ -75,7 +82,7 @@ func DescribeFlagError(cmd *cobra.Command, err error) error {
 		value, _ := pflag.UnquoteUsage(empty.GetFlag())
 		return fmt.Errorf("--%s needs a value: --%[1]s %s", empty.GetFlag().Name, value)
 	case errors.As(err, &invalid):
-		return fmt.Errorf("%w--%s %w", ErrFlag, invalid.GetFlag().Name, invalidValue(invalid))
+		return FlagErrorf("--%s %w", invalid.GetFlag().Name, invalidValue(invalid))
 	}
 	return err
 }
@@ -106,7 +113,7 @@ var exclusiveFlags = regexp.MustCompile(`none of the others can be; \[(.*)\] wer
 // describeUsageError rewrites cobra's errors for mutually exclusive flags and unknown commands.
 func describeUsageError(root *cobra.Command, args []string, err error) error {
 	if names := exclusiveFlags.FindStringSubmatch(err.Error()); names != nil {
-		return fmt.Errorf("%wgive only one of --%s", ErrFlag, strings.ReplaceAll(names[1], " ", " and --"))
+		return FlagErrorf("give only one of --%s", strings.ReplaceAll(names[1], " ", " and --"))
 	}
 	if _, _, unknown := root.Find(args); unknown != nil {
 		return UnknownCommand(root, commandName(args))

@@ -82,6 +82,7 @@ func (c CLI) StartNode(t *testing.T, environment []string, args ...string) *Node
 	environment = slices.Concat(environment, []string{"DHT_PARTITIONS=4"})
 	n := &Node{dht: c, Stdout: new(Buffer), Stderr: new(Buffer)}
 	p := &cli.Program{Commands: c, Stdin: strings.NewReader(""), Stdout: n.Stdout, Stderr: n.Stderr, LookupEnv: FakeEnv(environment)}
+
 	ended := make(chan int, 1)
 	go func() { ended <- p.Run(ctx, append([]string{"serve", "--port", "0"}, args...)) }()
 	n.Stop = sync.OnceValue(func() int {
@@ -89,12 +90,14 @@ func (c CLI) StartNode(t *testing.T, environment []string, args ...string) *Node
 		return <-ended
 	})
 	t.Cleanup(func() { n.Stop() })
+
 	deadline := time.Now().Add(20 * time.Second)
 	for {
 		if line := startLine.FindStringSubmatch(n.Stdout.String()); line != nil {
 			n.Address = line[1]
 			return n
 		}
+
 		select {
 		case status := <-ended:
 			ended <- status // for stop, which would wait for ever
@@ -130,6 +133,7 @@ func (n *Node) RunUntil(t *testing.T, want string, args ...string) (shown string
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	var out Buffer
 	p := &cli.Program{Commands: n.dht, Stdout: &out, Stderr: &out, LookupEnv: FakeEnv([]string{"DHT_ADDR=" + n.Address})}
 	var running sync.WaitGroup
@@ -137,11 +141,13 @@ func (n *Node) RunUntil(t *testing.T, want string, args ...string) (shown string
 		p.Run(ctx, args)
 		cancel()
 	})
+
 	for !strings.Contains(out.String(), want) && ctx.Err() == nil {
 		time.Sleep(5 * time.Millisecond)
 	}
 	cancel()
 	running.Wait()
+
 	if !strings.Contains(out.String(), want) {
 		t.Errorf("%s: got %q, want %q", CommandLine(args), out.String(), want)
 	}

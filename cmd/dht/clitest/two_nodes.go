@@ -30,6 +30,7 @@ func NewTwoNodes(t *testing.T, interrupt func()) *twoNodes {
 	t.Cleanup(second.Close)
 	_, port, _ := net.SplitHostPort(second.Listener.Addr().String())
 	n.Discovered = "0.0.0.0:" + port
+
 	first := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.respond(w, r, interrupt) }))
 	t.Cleanup(first.Close)
 	n.Seed = first.Listener.Addr().String()

@@ -32,6 +32,7 @@ func Config(p *cli.Program) *cobra.Command {
 	asJSON := flags.Bool("json", false, "same as -o json")
 	confirm := p.NewConfirmation(flags, "do not ask before replicas are deleted")
 	var node cli.Remote
+
 	cmd := &cobra.Command{
 		Use:   "config [SETTING] [VALUE]",
 		Short: "Show or change the cluster's settings",
@@ -43,11 +44,13 @@ dht config missing 404`,
 		ValidArgsFunction: completeSetting,
 	}
 	cli.AddFlagGroups(cmd, flags, node.Flags(cli.DefaultTimeout))
+
 	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
 		change, err := parseSetting(args)
 		if err != nil {
 			return fmt.Errorf("%w: %w", cli.ErrUsage, err)
 		}
+
 		var s *client.Settings
 		read := func(ctx context.Context, c *client.Client) (err error) {
 			s, err = c.Settings(ctx)
@@ -57,6 +60,7 @@ dht config missing 404`,
 			s, err = c.Configure(ctx, change)
 			return err
 		}
+
 		if change.Replicas != 0 && confirm.WouldAsk() { // with a request of its own, so that --timeout does not count the answer
 			if err := p.Connect(cmd, &node, cli.ClusterScope, read); err != nil {
 				return err
@@ -65,6 +69,7 @@ dht config missing 404`,
 				return err
 			}
 		}
+
 		request := read
 		if len(args) == 2 {
 			request = write
@@ -106,6 +111,7 @@ func parseSetting(args []string) (change client.SettingsChange, err error) {
 	if len(args) == 0 {
 		return change, nil
 	}
+
 	name := args[0]
 	switch _, known := settingValues(new(client.Settings))[name]; {
 	case !known:
@@ -113,6 +119,7 @@ func parseSetting(args []string) (change client.SettingsChange, err error) {
 	case len(args) == 1:
 		return change, nil
 	}
+
 	value, _ := strconv.Atoi(args[1]) // 0 on an error, which is out of range too
 	switch name {
 	case "replicas":

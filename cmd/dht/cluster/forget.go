@@ -19,6 +19,7 @@ func Forget(p *cli.Program) *cobra.Command {
 	outFormat := flags.OutputFlag()
 	confirm := p.NewConfirmation(flags, "with --lose-data: do not ask")
 	var node cli.Remote
+
 	cmd := &cobra.Command{
 		Use:   "forget NAME",
 		Short: "Remove a dead node for good",
@@ -36,6 +37,7 @@ would read stale data there.`,
 	}
 	cli.AddFlagGroups(cmd, flags, node.Flags(cli.DefaultTimeout))
 	p.RegisterCompletion(cmd, &node)
+
 	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
 		name := args[0]
 		if err := httpapi.CheckName(name); err != nil {
@@ -46,6 +48,7 @@ would read stale data there.`,
 				return err
 			}
 		}
+
 		return p.Connect(cmd, &node, cli.ClusterScope, func(ctx context.Context, c *client.Client) error {
 			report, err := c.Forget(ctx, name, *loseData)
 			if err != nil {
@@ -66,6 +69,7 @@ func describeRemoval(name string, report client.ForgetReport) string {
 	if report.Gone {
 		state = " is removed"
 	}
+
 	if report.Lost > 0 {
 		state += fmt.Sprintf(". %s empty, because no other node had keys there: any that only %s had are lost",
 			english.Count(report.Lost, "partition restarts", "partitions restart"), name)

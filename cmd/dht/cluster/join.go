@@ -31,6 +31,7 @@ its keys are merged into the new one. The command returns when rebalancing is do
 			}
 			peers[i] = cmp.Or(contact.Name, "peer") + ":" + contact.Address // any name will do: the node looks up the real one
 		}
+
 		p.Noticef("waiting until rebalancing is done")
 		report, err := c.Join(ctx, peers)
 		switch {
@@ -46,6 +47,7 @@ its keys are merged into the new one. The command returns when rebalancing is do
 			fmt.Fprintf(p.Stdout, "joined; keys imported: %d; not imported, as the cluster has a later write: %d; "+
 				"older values of the cluster that were replaced: %d\n", report.Imported, report.Lost, report.Replaced)
 		}
+
 		if report.Waiting > 0 {
 			fmt.Fprintf(p.Stdout, "%s unavailable: all in-sync replicas are down: restart those nodes, or see dht forget --help\n",
 				english.Count(report.Waiting, "partition is", "partitions are"))

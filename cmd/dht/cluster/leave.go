@@ -24,6 +24,7 @@ func Leave(p *cli.Program) *cobra.Command {
 	alone := flags.Bool("alone", false, "keep using the node standalone: it becomes ready for clients")
 	cancel := flags.Bool("cancel", false, "take back a leave that is under way")
 	var node cli.Remote
+
 	cmd := &cobra.Command{
 		Use:   "leave [NAME]",
 		Short: "Decommission a node: it hands off its data and leaves",
@@ -41,15 +42,18 @@ dht leave --cancel peer3`,
 	}
 	cli.AddFlagGroups(cmd, flags, node.Flags(0))
 	p.RegisterCompletion(cmd, &node)
+
 	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
 		scope := cli.NodeScope
 		if len(args) > 0 {
 			scope = cli.ClusterScope // any member knows the address
 		}
+
 		return p.Connect(cmd, &node, scope, func(ctx context.Context, c *client.Client) (err error) {
 			if *cancel && *alone {
 				return fmt.Errorf("%w: give --cancel or --alone, not both", cli.ErrUsage)
 			}
+
 			if len(args) > 0 {
 				if c, err = clientForNode(ctx, p, c, args[0], *cancel); err != nil {
 					return err
@@ -59,6 +63,7 @@ dht leave --cancel peer3`,
 			if *cancel {
 				return cancelLeave(ctx, p, c)
 			}
+
 			p.Noticef("waiting until the other nodes have all data")
 			defer reportStalls(ctx, p, c)()
 			if *alone {
@@ -99,6 +104,7 @@ func reportStalls(ctx context.Context, p *cli.Program, c *client.Client) (stop f
 			case <-ctx.Done():
 				return
 			}
+
 			notReady, ok := errors.AsType[*client.Error](c.Ready(ctx))
 			if !ok || notReady.Status == 0 {
 				continue
@@ -111,6 +117,7 @@ func reportStalls(ctx context.Context, p *cli.Program, c *client.Client) (stop f
 			wasStalled = stalled
 		}
 	})
+
 	return func() {
 		cancel()
 		polling.Wait()
@@ -125,13 +132,16 @@ func clientForNode(ctx context.Context, p *cli.Program, c *client.Client, name s
 		return nil, err
 	}
 	i := slices.IndexFunc(ring.Peers, func(peer client.Peer) bool { return peer.Name == name })
-	command, remark := "dht leave", ""
+	command := "dht leave"
+	remark := ""
 	if cancel {
-		command, remark = "dht leave --cancel", ". If it has left already, it is too late to cancel: dht join brings it back"
+		command = "dht leave --cancel"
+		remark = ". If it has left already, it is too late to cancel: dht join brings it back"
 	}
 	if i < 0 {
 		return nil, fmt.Errorf("no node is called %q: dht peers lists their names%s", name, remark)
 	}
+
 	peer := &ring.Peers[i]
 	other := c.Direct(peer.Address)
 	switch {

@@ -72,15 +72,18 @@ func recoverCommand(p *cli.Program, recoverDirectory DirectoryRecoverer) *cobra.
 		Long:  recoverHelp,
 		Args:  cli.Operands(0, 0),
 	}
+
 	flags := cli.NewFlagGroup("Flags")
 	confirm := p.NewConfirmation(flags, "do not ask for confirmation")
 	flags.StringVar(&dir, "data-dir", "", "recover the data in `DIR` of a node that cannot start")
 	cli.AddFlagGroups(cmd, flags, r.Flags(cli.DefaultTimeout))
+
 	cmd.RunE = p.RunE(func(cmd *cobra.Command, _ []string) error {
 		if dir != "" {
 			if err := confirm.Ask(fmt.Sprintf("Take the node in %s out of its cluster for good?", dir)); err != nil {
 				return err
 			}
+
 			kept, err := recoverDirectory(dir, slog.New(slog.NewTextHandler(p.Stderr, nil)))
 			if err == nil {
 				_, err = fmt.Fprintf(p.Stdout, "done: the data of %s is kept, and may be old. Start the node: it runs standalone.\n",
@@ -103,14 +106,17 @@ func recoverNode(ctx context.Context, p *cli.Program, node *cli.Remote, confirm 
 	if err != nil {
 		return err
 	}
+
 	var r status.Recovery
 	if err := json.Unmarshal(plan, &r); err != nil {
 		return fmt.Errorf("cannot parse the node's response: %w", err)
 	}
+
 	printRecovery(p.Stdout, &r)
 	if err := confirm.RequireWord("Type the node's name to continue: ", r.Name); err != nil {
 		return err
 	}
+
 	// --timeout starts anew, since the user may have thought for long.
 	err = node.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return c.Recover(ctx) })
 	if err != nil {
@@ -127,9 +133,11 @@ func printRecovery(w io.Writer, r *status.Recovery) {
 			others = append(others, peer.Name)
 		}
 	}
+
 	fmt.Fprintf(w, "%s of cluster %s, whose other members were %s\n", r.Name, r.Cluster, strings.Join(others, ", "))
 	fmt.Fprintf(w, "last known: ring version %d, Raft term %d, index %d\n", r.Version, r.RaftTerm, r.RaftIndex)
 	fmt.Fprintf(w, "kept: %d of %d partitions\n", r.Partitions-len(r.Missing), r.Partitions)
+
 	if len(r.Stale) > 0 {
 		fmt.Fprintf(w, "kept but out of sync, so values may be old and deleted keys may come back: %s: %s\n",
 			english.Count(len(r.Stale), "partition", "partitions"), listPartitions(r.Stale))
@@ -142,6 +150,7 @@ func printRecovery(w io.Writer, r *status.Recovery) {
 		fmt.Fprintf(w, "given up, so transactions may be left half done: %s; the node's log will name the keys\n",
 			english.Count(r.AbortedWrites, "write whose commit is unknown here", "writes whose commit is unknown here"))
 	}
+
 	fmt.Fprintf(w, "This node leaves the cluster %s for good. What may be lost: dht raft recover --help\n", r.Cluster)
 }
 

@@ -14,6 +14,7 @@ import (
 func Ready(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	wait := flags.Bool("wait", false, "wait until the node is ready, for up to --timeout")
+
 	return p.ClientCommand(&cobra.Command{
 		Use:   "ready",
 		Short: "Check whether a node is ready for clients, or wait for it",
@@ -26,9 +27,11 @@ before you restart the next node.`,
 		if *wait && err != nil {
 			p.Noticef("waiting until the node is ready")
 		}
+
+		const pollInterval = 200 * time.Millisecond
 		for *wait && err != nil && ctx.Err() == nil {
 			select {
-			case <-time.After(200 * time.Millisecond):
+			case <-time.After(pollInterval):
 			case <-ctx.Done():
 				return err
 			}

@@ -22,6 +22,7 @@ func Ring(p *cli.Program) *cobra.Command {
 	flags := cli.NewFlagGroup("Flags")
 	key := flags.String("key", "", "`KEY` show the replicas of this key instead")
 	asJSON := flags.Bool("json", false, "print JSON")
+
 	return p.ClientCommand(&cobra.Command{
 		Use:    "ring",
 		Short:  "Show the partition map; see also dht status and dht where",
@@ -38,6 +39,7 @@ func Ring(p *cli.Program) *cobra.Command {
 			}
 			return printPlace(p.Stdout, place)
 		}
+
 		ring, err := c.Ring(ctx)
 		switch {
 		case err != nil:
@@ -63,14 +65,17 @@ func printPlace(out io.Writer, place *client.Place) error {
 }
 
 func printRing(out io.Writer, ring *client.Ring) error {
-	primaries, replicas, targets := map[string]int{}, map[string]int{}, map[string]int{}
 	down := make(map[string]string) // names by id
 	for _, peer := range ring.Peers {
 		if peer.Away() {
 			down[peer.ID] = peer.Name
 		}
 	}
-	moving, unavailable := 0, 0
+
+	primaries := make(map[string]int)
+	replicas := make(map[string]int)
+	targets := make(map[string]int)
+	var moving, unavailable int
 	var needed []string // the down nodes that hold the unavailable partitions
 	for _, row := range ring.Table {
 		primaries[row.Primary]++
@@ -84,6 +89,7 @@ func printRing(out io.Writer, ring *client.Ring) error {
 		for _, id := range row.Target {
 			targets[id]++
 		}
+
 		if !row.Settled() {
 			moving++
 		}
@@ -92,8 +98,10 @@ func printRing(out io.Writer, ring *client.Ring) error {
 			needed = append(needed, names...)
 		}
 	}
+
 	fmt.Fprintf(out, "cluster %s, ring version %d, %d partitions in %d copies, %d of them on the move\n",
 		ring.Cluster, ring.Version, ring.Settings.Partitions, ring.Settings.Replicas, moving)
+
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "PEER\tADDRESS\tSTATE\tPRIMARY\tCOPIES\tTARGET\tID")
 	slices.SortFunc(ring.Peers, func(a, b client.Peer) int { return cmp.Compare(a.Name, b.Name) })
@@ -108,6 +116,7 @@ func printRing(out io.Writer, ring *client.Ring) error {
 		fmt.Fprintf(table, "%s\t%s\t%s\t%d\t%d\t%d\t%s\n", peer.Name, peer.Address, state,
 			primaries[peer.ID], replicas[peer.ID], targets[peer.ID], peer.ID)
 	}
+
 	err := table.Flush()
 	if err == nil && unavailable > 0 {
 		slices.Sort(needed)

@@ -19,6 +19,7 @@ func Status(p *cli.Program) *cobra.Command {
 	clearBackup := flags.Bool("clear-backup", false, "stop reporting backups as overdue, after you have ended them on purpose")
 	raw := flags.Bool("json", false, "print the node's response on one line; exit status 0 if there is one")
 	flags.Lookup("json").Hidden = true // a flag of an earlier release; -o json has replaced it
+
 	return p.ClientCommand(&cobra.Command{
 		Use:     "status",
 		Aliases: []string{"info"},
@@ -41,6 +42,7 @@ The exit status is 0 if the cluster is healthy, and 1 if it is not, or if no nod
 				return err
 			}
 		}
+
 		text, s, err := fetchStatus(ctx, c)
 		if err != nil {
 			return err
@@ -49,6 +51,7 @@ The exit status is 0 if the cluster is healthy, and 1 if it is not, or if no nod
 			_, err = fmt.Fprintf(p.Stdout, "%s\n", text)
 			return err
 		}
+
 		if *outFormat == cli.OutputJSON {
 			err = p.PrintJSON(text)
 		} else {
@@ -58,6 +61,7 @@ The exit status is 0 if the cluster is healthy, and 1 if it is not, or if no nod
 			v.addEvents(s)
 			err = v.flushTo(p.Stdout)
 		}
+
 		if err == nil && s.Health != status.Healthy {
 			err = cli.ExitStatus(cli.ExitError)
 		}

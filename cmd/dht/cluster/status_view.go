@@ -31,7 +31,9 @@ func newStatusView(p *cli.Program) *statusView {
 	v.text = &v.buf
 	if _, isTerminal := p.Stdout.(*term.Writer); isTerminal {
 		noColor, _ := p.LookupEnv("NO_COLOR")
-		v.text, v.coloured, v.width = &term.Writer{To: &v.buf}, noColor == "", term.TextWidth(p.Stdout)
+		v.text = &term.Writer{To: &v.buf}
+		v.coloured = noColor == ""
+		v.width = term.TextWidth(p.Stdout)
 	}
 	return v
 }
@@ -72,6 +74,7 @@ func (v *statusView) addSummary(s *status.Status) {
 		io.WriteString(v.text, "  ")
 		v.addWrapped(2, reason)
 	}
+
 	if c := s.Replicating; c != nil {
 		fmt.Fprintf(v.text, "  %s still to be built", english.Count(c.Replicas, "replica is", "replicas are"))
 		if c.BytesLeft > 0 {
@@ -85,6 +88,7 @@ func (v *statusView) addSummary(s *status.Status) {
 		fmt.Fprintln(v.text)
 	}
 	v.addBackup(s.Backup)
+
 	fmt.Fprintf(v.text, "cluster %s, %s", cmp.Or(s.Name, s.Cluster.String()), english.Count(len(s.Nodes), "node", "nodes"))
 	if zones := zonesOf(s); !zones[""] {
 		fmt.Fprintf(v.text, " in %s", english.Count(len(zones), "zone", "zones"))
@@ -97,6 +101,7 @@ func (v *statusView) addSummary(s *status.Status) {
 		fmt.Fprintf(v.text, " (%d with more nodes)", s.Replicas)
 	}
 	fmt.Fprintln(v.text)
+
 	if s.Keys != nil && *s.Keys > 0 {
 		fmt.Fprintf(v.text, "  about %s\n", english.Count(int(*s.Keys), "key", "keys"))
 	}
@@ -114,6 +119,7 @@ func (v *statusView) addBackup(b *status.Backup) {
 	if b == nil {
 		return
 	}
+
 	label, colour := "  ", ""
 	if b.Overdue {
 		label, colour = "warning: ", yellow
@@ -158,9 +164,11 @@ func (v *statusView) addNodes(s, before *status.Status) {
 	nodes := slices.SortedFunc(slices.Values(s.Nodes), func(a, b status.NodeStatus) int { return compareNames(a.Name, b.Name) })
 	var text bytes.Buffer
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
+
 	zones := zonesOf(s)
 	hasZones := before == nil && (len(zones) > 1 || !zones[""])
-	title, columns := "NODE", "PRIMARY\tCOPIES\tDATA\tFREE\tMEMORY\tADDRESS"
+	title := "NODE"
+	columns := "PRIMARY\tCOPIES\tDATA\tFREE\tMEMORY\tADDRESS"
 	if hasZones {
 		title = "NODE\tZONE"
 	}
@@ -176,6 +184,7 @@ func (v *statusView) addNodes(s, before *status.Status) {
 		columns = "READS/S\tP99\tWRITES/S\tP99\tFAILED/S\tMEMORY" // instead of the others, to fit a terminal
 	}
 	fmt.Fprintf(table, "%s\tSTATE\t%s\n", title, columns)
+
 	all := workload{known: true}
 	for i := range nodes {
 		n := &nodes[i]
@@ -184,6 +193,7 @@ func (v *statusView) addNodes(s, before *status.Status) {
 		if hasZones {
 			name += "\t" + cmp.Or(n.Zone, "-")
 		}
+
 		fmt.Fprintf(table, "%s\t%s\t", name, formatState(n))
 		if before != nil {
 			own := loadSince(before, n)
@@ -202,10 +212,12 @@ func (v *statusView) addNodes(s, before *status.Status) {
 			fmt.Fprintln(table)
 		}
 	}
+
 	if before != nil && len(nodes) > 1 {
 		fmt.Fprintf(table, "all\t\t%s\t\n", all.columns(s.Latencies))
 	}
 	table.Flush() // to memory, which cannot fail
+
 	for i, line := range strings.SplitAfter(text.String(), "\n") {
 		colour := ""
 		if i > 0 && i <= len(nodes) {
@@ -272,7 +284,9 @@ func formatUsage(n *status.NodeStatus) (data, free, memory string) {
 	if n.NodeReport == nil {
 		return "-", "-", "-"
 	}
-	free, memory = "-", cli.FormatSize(n.Memory.Used)
+
+	free = "-"
+	memory = cli.FormatSize(n.Memory.Used)
 	if n.Disk != nil && n.Disk.Total > 0 {
 		free = fmt.Sprintf("%s %d%%", cli.FormatSize(n.Disk.Free), 100*n.Disk.Free/n.Disk.Total)
 	}

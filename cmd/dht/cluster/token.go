@@ -36,6 +36,7 @@ DHT_TOKEN=... dht get users/7`,
 			if err != nil {
 				return fmt.Errorf("%w: %w", cli.ErrUsage, err)
 			}
+
 			if term.IsTerminal(p.Stdout) {
 				p.Noticef("add this line to the nodes' tokens file:")
 			}

@@ -37,12 +37,14 @@ requests, and the clients with the most connections.`,
 		if err != nil {
 			return err
 		}
+
 		ctx, quit := context.WithCancel(ctx)
 		defer quit()
 		if term.IsTerminal(p.Stdout) { // otherwise a pager may need the keyboard
 			restore := term.OnKey(p.Stdin, 'q', quit)
 			defer restore()
 		}
+
 		for before := s; ; {
 			if err := printTopFrame(p, s, before, err); err != nil {
 				return err
@@ -52,6 +54,7 @@ requests, and the clients with the most connections.`,
 			case <-ctx.Done():
 				return nil
 			}
+
 			last := s
 			s, err = fetchStatusFromAny(ctx, c, last)
 			switch {
@@ -98,6 +101,7 @@ func fetchStatusFromAny(ctx context.Context, c *client.Client, last *status.Stat
 			clients = append(clients, other)
 		}
 	}
+
 	for _, c := range clients {
 		attemptCtx, cancel := context.WithTimeout(ctx, topTimeout)
 		_, s, err = fetchStatus(attemptCtx, c)
@@ -120,6 +124,7 @@ func printTopFrame(p *cli.Program, s, before *status.Status, staleErr error) err
 	v.addNodes(s, before)
 	v.addUsage(&s.Usage)
 	v.buf.WriteByte('\n')
+
 	if _, isTerminal := p.Stdout.(*term.Writer); isTerminal {
 		// Redraw in place: move to the top, erase the rest of each line, and erase everything below.
 		text := strings.ReplaceAll(v.buf.String(), "\n", "\x1b[K\n")

@@ -26,8 +26,10 @@ func loadSince(before *status.Status, n *status.NodeStatus) workload {
 	if n.NodeReport == nil || prev == nil || !prev.Started.Equal(n.Started) || !n.At.After(prev.At) {
 		return workload{}
 	}
+
 	since := func(kind string) requestLoad {
-		now, then := cmp.Or(n.Requests[kind], new(httpapi.Load)), cmp.Or(prev.Requests[kind], new(httpapi.Load))
+		now := cmp.Or(n.Requests[kind], new(httpapi.Load))
+		then := cmp.Or(prev.Requests[kind], new(httpapi.Load))
 		seconds := n.At.Sub(prev.At).Seconds()
 		l := requestLoad{
 			rate:   float64(now.Requests-then.Requests) / seconds,
@@ -41,6 +43,7 @@ func loadSince(before *status.Status, n *status.NodeStatus) workload {
 		}
 		return l
 	}
+
 	return workload{known: true, reads: since("read"), writes: since("write")}
 }
 
@@ -80,6 +83,7 @@ func (l *requestLoad) p99(latencies []float64) string {
 	if all == 0 {
 		return "-"
 	}
+
 	below := uint64(0)
 	for i, limit := range latencies {
 		below += l.buckets[i]

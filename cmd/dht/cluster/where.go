@@ -16,6 +16,7 @@ func Where(p *cli.Program) *cobra.Command {
 	f := cli.NewFlagGroup("Flags")
 	encoded.AddTo(f, "KEY")
 	outFormat := f.OutputFlag()
+
 	return p.ClientCommand(&cobra.Command{
 		Use:   "where KEY",
 		Short: "Show a key's partition and replicas",
@@ -29,7 +30,8 @@ func Where(p *cli.Program) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		followers, zone := "", place.Primary.Zone
+
+		followers := ""
 		for _, peer := range place.InSync {
 			if peer.ID != place.Primary.ID {
 				followers += " " + peer.Name
@@ -38,13 +40,17 @@ func Where(p *cli.Program) *cobra.Command {
 				}
 			}
 		}
+
+		zone := place.Primary.Zone
 		if zone != "" {
 			zone += ", "
 		}
+
 		down := ""
 		if place.Primary.Away() {
 			down = "; " + place.Primary.Name + " is down"
 		}
+
 		return p.Print(*outFormat, place, "partition %d: primary %s (%s%s), followers%s%s\n", place.Partition,
 			place.Primary.Name, zone, place.Primary.Address, cmp.Or(followers, " none"), down)
 	}, f)

@@ -23,6 +23,7 @@ func writeFileAtomic(name string, write func(*os.File) error) (size int64, err e
 	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
 		return 0, fmt.Errorf("%w: %s is not a regular file: give another name, or - for standard output", cli.ErrUsage, name)
 	}
+
 	dir := filepath.Dir(name)
 	removeAbandonedFiles(dir)
 	f, err := createPartialFile(dir)
@@ -34,6 +35,7 @@ func writeFileAtomic(name string, write func(*os.File) error) (size int64, err e
 	}
 	defer os.Remove(f.Name()) // no effect after the rename
 	defer f.Close()
+
 	if err := write(f); err != nil {
 		return 0, err
 	}
@@ -41,6 +43,7 @@ func writeFileAtomic(name string, write func(*os.File) error) (size int64, err e
 	if err = errors.Join(err, f.Sync()); err != nil {
 		return 0, err
 	}
+
 	if err := renameAndClose(f, name); err != nil {
 		return 0, err
 	}

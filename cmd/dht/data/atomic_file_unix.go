@@ -19,6 +19,7 @@ func createPartialFile(dir string) (*os.File, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		// Another process may take the file for abandoned until it is locked. On a file system without locks, none does.
 		isTaken := errors.Is(localfs.TryLock(f), localfs.ErrLocked)
 		_, err = os.Stat(f.Name())

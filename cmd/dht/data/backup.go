@@ -46,6 +46,7 @@ func Backup(p *cli.Program) *cobra.Command {
 	f.BoolVar(&b.consistent, "consistent", false, "save each transaction in FILE whole or not at all")
 	b.format = f.OutputFlag()
 	b.confirm = p.NewConfirmation(f, "replace FILE without asking, whatever it holds")
+
 	cmd := &cobra.Command{
 		Use:   "backup DIR|FILE",
 		Short: "Back up the cluster, once or continuously",
@@ -64,11 +65,13 @@ dht backup bank.dht --consistent
 dht backup users.dht --prefix users/`,
 		Args: cli.Operands(1, 1),
 	}
+
 	return p.ClientCommand(cmd, cli.KeysScope, 0, func(ctx context.Context, c *client.Client, args []string) (err error) {
 		b.prefix, err = prefix.Decode(nil, encoded)
 		if err != nil {
 			return err
 		}
+
 		target := args[0]
 		if b.every >= minInterval && mayAwaitMount(target) {
 			return fmt.Errorf("cannot find %s: mount its disk, or end the name of a new directory with a slash", target)
@@ -76,6 +79,7 @@ dht backup users.dht --prefix users/`,
 		if err := b.checkFlags(cmd, target); err != nil {
 			return fmt.Errorf("%w: %w", cli.ErrUsage, err)
 		}
+
 		if objstore.IsLocation(target) {
 			return b.toRepository(ctx, c, target)
 		}
@@ -122,6 +126,7 @@ func (b *backup) checkFlags(cmd *cobra.Command, target string) error {
 			return fmt.Errorf("--%s needs a repository, not a single file: end the name of a new directory with a slash", name)
 		}
 	}
+
 	switch {
 	case isGiven("every") && b.every < minInterval:
 		return fmt.Errorf("--every %v: give %v or more", b.every, minInterval)

@@ -21,6 +21,7 @@ func (b *backup) toFile(ctx context.Context, c *client.Client, name string) erro
 		progress.clear()
 		b.Warnf("transactions ran meanwhile, so this backup may have parts of some: --consistent prevents that")
 	}
+
 	keys := 0
 	write := func(w io.Writer) (err error) {
 		keys, err = c.BackupWith(ctx, w, options)
@@ -30,12 +31,14 @@ func (b *backup) toFile(ctx context.Context, c *client.Client, name string) erro
 		}
 		return err
 	}
+
 	if name == "-" {
 		if term.IsTerminal(b.Stdout) {
 			return fmt.Errorf("%w: a terminal cannot show a backup: give a FILE, or send the output into a file or pipe", cli.ErrUsage)
 		}
 		return write(b.Stdout)
 	}
+
 	options.TempDir = filepath.Dir(name) // it has space for a backup, while TMPDIR may be a tmpfs
 	options.Check = func(cluster string, left bool) error {
 		if err := checkReplacement(b.Program, name, cluster, left); err != nil {
@@ -43,6 +46,7 @@ func (b *backup) toFile(ctx context.Context, c *client.Client, name string) erro
 		}
 		return confirmReplacement(b.confirm, name, cluster, b.prefix)
 	}
+
 	size, err := writeFileAtomic(name, func(file *os.File) error {
 		options.Rewind = func(cause error) error {
 			progress.beginAnew(cause)
@@ -54,5 +58,6 @@ func (b *backup) toFile(ctx context.Context, c *client.Client, name string) erro
 	if err != nil {
 		return err
 	}
+
 	return b.Print(*b.format, map[string]any{"keys": keys, "bytes": size}, "%s\n", b.describe(keys, name, size))
 }

@@ -48,6 +48,7 @@ func confirmReplacement(confirm *cli.Confirmation, name, cluster, prefix string)
 	if loss == "" {
 		return nil
 	}
+
 	if err := confirm.Ask(fmt.Sprintf("%s %s. Replace it?", name, loss)); err != nil {
 		return err
 	}
@@ -65,6 +66,7 @@ func describeLoss(name, cluster, prefix string) string {
 		return "cannot be read"
 	}
 	defer file.Close()
+
 	formerCluster, err := client.BackupCluster(file)
 	switch {
 	case err != nil:
@@ -74,6 +76,7 @@ func describeLoss(name, cluster, prefix string) string {
 	case prefix == "":
 		return ""
 	}
+
 	former, err := client.OpenBackup(file) // reads the whole file, so it comes last
 	switch {
 	case err != nil:

@@ -53,11 +53,13 @@ func (b *backup) toRepository(ctx context.Context, c *client.Client, location st
 		return err
 	}
 	defer store.Close()
+
 	writer, err := repository.NewWriter(ctx, store)
 	if err != nil {
 		return err
 	}
 	defer writer.Close() // a lock that is not released runs out
+
 	r := &repositoryBackup{backup: b, client: c, location: store.String(), writer: writer}
 	if b.every == 0 {
 		return r.addPoint(ctx)
@@ -77,7 +79,8 @@ func (b *backup) toRepository(ctx context.Context, c *client.Client, location st
 // repeat adds points until a signal comes, or another attempt cannot help.
 func (r *repositoryBackup) repeat(ctx context.Context) error {
 	for ctx.Err() == nil {
-		due, before := time.After(r.every), r.points
+		due := time.After(r.every)
+		before := r.points
 		err := r.addPoint(ctx)
 		isMisconfigured := errors.Is(err, repository.ErrMismatch) && r.points == 0 // later it may be one stray node
 		switch {
@@ -91,6 +94,7 @@ func (r *repositoryBackup) repeat(ctx context.Context) error {
 			r.Warnf("this point has failed, trying again in %v: %s", delay, cli.DescribeError(err, false))
 			due = time.After(delay)
 		}
+
 		select {
 		case <-due:
 		case err := <-r.filled:
@@ -101,6 +105,7 @@ func (r *repositoryBackup) repeat(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 	}
+
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return errors.New("--timeout has passed, so no more points are added")
 	}
@@ -239,12 +244,14 @@ func (r *repositoryBackup) expire(ctx context.Context) (points int, err error) {
 
 // printPoint prints one line, also as JSON, since --every prints many.
 func (r *repositoryBackup) printPoint(added repository.Added, expired int) error {
-	at, kind := added.Time.Format(repository.TimeFormat), added.Kind()
+	at := added.Time.Format(repository.TimeFormat)
+	kind := added.Kind()
 	if *r.format == cli.OutputJSON {
 		return json.NewEncoder(r.Stdout).Encode(map[string]any{
 			"id": added.ID, "time": at, "kind": kind, "keys": added.Keys, "bytes": added.Size, "expired": expired,
 		})
 	}
+
 	line := fmt.Sprintf("%s %s: %s", at, kind, r.describe(added.Keys, r.location, added.Size))
 	if expired > 0 {
 		line += "; deleted " + english.Count(expired, "old point", "old points")

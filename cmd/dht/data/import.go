@@ -62,6 +62,7 @@ dht export --addr other:9876 | dht import -`,
 		if err != nil {
 			return err
 		}
+
 		i := &importer{p: p, count: p.NewKeyCounter(), duplicates: importfile.NewDuplicates()}
 		defer i.duplicates.Close()
 		in, err := p.OpenInput(args[0], "a record on each line")
@@ -69,6 +70,7 @@ dht export --addr other:9876 | dht import -`,
 			return err
 		}
 		defer in.Close()
+
 		i.count.Fraction = cli.FractionRead(in)
 		if args[0] == "-" {
 			i.count.Fraction = cli.FractionRead(p.Stdin)
@@ -77,6 +79,7 @@ dht export --addr other:9876 | dht import -`,
 			return fmt.Errorf("nothing was written: %w", err)
 		}
 		defer i.source.Close()
+
 		if f.dryRun {
 			err = i.dryRun(ctx, *f.output)
 		} else {
@@ -97,6 +100,7 @@ func (i *importer) open(in io.Reader, o importfile.Options) (err error) {
 	} else if i.source, err = importfile.Open(in, o); err != nil {
 		return err
 	}
+
 	switch format := i.source.Format; {
 	case format == importfile.Records:
 		i.singular, i.plural = "line", "lines"
@@ -129,6 +133,7 @@ func (i *importer) eachRow(ctx context.Context, use func(*importfile.Row) error)
 			i.countResult(row.Position, row.Err)
 			return ctx.Err()
 		}
+
 		// Several adds, deletes or conditional writes of a key are intended, and replace no row.
 		replaces := (op.Op == "" || op.Op == "put") && op.IfMatch == "" && op.IfNoneMatch == ""
 		if replaces && i.duplicates.Add(op.Key) && i.example == "" {
@@ -160,6 +165,7 @@ func (i *importer) write(ctx context.Context, c *client.Client) error {
 			return nil
 		})
 	}
+
 	for result, err := range c.Batch(ctx, operations) {
 		if err != nil {
 			return i.interrupted(err)
@@ -170,6 +176,7 @@ func (i *importer) write(ctx context.Context, c *client.Client) error {
 		i.lastAcked, pending = pending[0], pending[1:]
 		i.countResult(i.lastAcked, err)
 	}
+
 	long, isLong := errors.AsType[*importfile.LongLineError](readErr)
 	switch {
 	case readErr == nil:
@@ -212,11 +219,13 @@ func (i *importer) summarize(output cli.OutputFormat, dryRun bool) error {
 	case duplicates > 0:
 		i.note(fmt.Sprintf("%s an earlier key%s: the later one wins", repeat, i.example))
 	}
+
 	summary := fmt.Sprintf("%s done, %d failed", i.done(), i.count.Failed)
 	if dryRun {
 		result["format"] = i.source.Format
 		summary = fmt.Sprintf("dry run, format %s: %s would be written, %d failed", i.source.Format, i.done(), i.count.Failed)
 	}
+
 	tally := i.source.Tally
 	if len(tally.LeftOut) > 0 {
 		result["left_out"] = tally.LeftOut
@@ -229,6 +238,7 @@ func (i *importer) summarize(output cli.OutputFormat, dryRun bool) error {
 	if duplicates > 0 {
 		summary += "; " + repeat + " a key"
 	}
+
 	return i.p.Print(output, result, "%s\n", summary)
 }
 

@@ -23,6 +23,7 @@ func newImportFlags() *importFlags {
 	f.StringVar(&f.given.KeyPrefix, "key-prefix", "", "`PREFIX` put this in front of every key")
 	f.StringVar(&f.given.Value, "value", "", "`FIELD` with --key: store only this field, and not the whole row")
 	f.StringVar(&f.given.TTL, "ttl-field", "", "`FIELD` with --key: the field that has each row's time to live")
+
 	f.StringVar(&f.format, "format", "", "`FORMAT` records, json, map, csv, tsv or env, if the guess is wrong")
 	f.StringVar(&f.separator, "separator", "", "`CHARACTER` between a table's cells, if it is not a comma, semicolon, tab or |")
 	f.IntVar(&f.given.Header, "header", 0, "`LINE` the number of the line that names a table's columns")
@@ -31,6 +32,7 @@ func newImportFlags() *importFlags {
 	f.StringVar((*string)(&f.given.Escapes), "escapes", "", "`yes|no` whether backslashes start escapes in a table or .env file")
 	f.BoolVar(&f.given.Verbatim, "verbatim", false, "keep spaces, line ends, repeated headers and odd keys as they are")
 	f.StringVar(&f.given.Encoding, "encoding", "", "`NAME` of a file that is not Unicode, such as windows-1252")
+
 	f.BoolVar(&f.dryRun, "dry-run", false, "read the whole file and show its first keys, but write nothing")
 	f.output = f.OutputFlag()
 	return f
@@ -49,6 +51,7 @@ func (f *importFlags) options() (o importfile.Options, err error) {
 	case !o.Quotes.IsValid(), !o.Escapes.IsValid():
 		return o, fmt.Errorf("%w: --quotes and --escapes take yes or no", cli.ErrUsage)
 	}
+
 	if f.format != "" {
 		if o.Format, err = importfile.ParseFormat(f.format); err != nil {
 			return o, fmt.Errorf("%w: --format %q: %w", cli.ErrUsage, cli.Truncate(f.format), err)
@@ -59,6 +62,7 @@ func (f *importFlags) options() (o importfile.Options, err error) {
 			return o, fmt.Errorf("%w: --encoding %q: %w", cli.ErrUsage, cli.Truncate(o.Encoding), err)
 		}
 	}
+
 	switch {
 	case f.separator == "":
 	case o.Format != "" && o.Format != importfile.CSV && o.Format != importfile.TSV:

@@ -52,6 +52,7 @@ type restore struct {
 func Restore(p *cli.Program) *cobra.Command {
 	r := restore{Program: p, previewed: make(map[string]int)}
 	r.options = client.Restoring{Parallel: true, ReportExpired: true, RetryFor: restoreRetryMinutes * time.Minute}
+
 	var encoded cli.EncodedFlag
 	f := cli.NewFlagGroup("Flags")
 	prefix := f.PrefixFlag("restore only the keys that start with `PREFIX`")
@@ -65,6 +66,7 @@ func Restore(p *cli.Program) *cobra.Command {
 	f.BoolVar(&r.check, "check", false, "only verify and describe the backup; this needs no node")
 	r.format = f.OutputFlag()
 	r.confirm = p.NewConfirmation(f, "with --overwrite or --exact: do not ask")
+
 	r.cmd = &cobra.Command{
 		Use:   "restore DIR|FILE",
 		Short: "Restore a backup into the cluster",
@@ -77,12 +79,14 @@ dht restore backups/ --at 10m --prefix users/ --exact`,
 	}
 	cli.AddFlagGroups(r.cmd, f, r.node.Flags(0))
 	p.RegisterCompletion(r.cmd, &r.node)
+
 	for _, other := range []string{"prefix", "key", "overwrite", "dry-run", "exact", "at"} {
 		r.cmd.MarkFlagsMutuallyExclusive("check", other)
 		r.cmd.MarkFlagsMutuallyExclusive("list", other)
 	}
 	r.cmd.MarkFlagsMutuallyExclusive("check", "list")
 	r.cmd.MarkFlagsMutuallyExclusive("key", "prefix")
+
 	r.cmd.RunE = p.RunE(func(_ *cobra.Command, args []string) (err error) {
 		r.source = args[0]
 		if r.options.Prefix, err = prefix.Decode(nil, encoded); err != nil {
@@ -91,6 +95,7 @@ dht restore backups/ --at 10m --prefix users/ --exact`,
 		if err := r.selectKey(*keys, encoded); err != nil {
 			return err
 		}
+
 		if objstore.IsLocation(r.source) {
 			return r.runOnRepository()
 		}
@@ -131,6 +136,7 @@ func (r *restore) write(b verifiedBackup) error {
 		r.Warnf("this backup has only the keys%s", cli.PrefixPhrase(b.Prefix))
 		r.options.Prefix = b.Prefix
 	}
+
 	if r.exact {
 		return r.restoreExactly(b)
 	}

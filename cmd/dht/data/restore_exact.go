@@ -44,15 +44,18 @@ func (e *exactRestore) run(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("nothing was changed: %w", err)
 		}
+
 		if e.options.DryRun || planned.changes() == 0 {
 			return e.report(planned)
 		}
 		e.Warnf("%s", planned.describe(true))
 	}
+
 	e.Warnf("an exact restore is not atomic: stop the writers of these keys until it has ended")
 	if err := e.confirm.Require(e.question()); err != nil {
 		return err
 	}
+
 	done, err := e.pass(ctx, false)
 	if err != nil {
 		return fmt.Errorf("%w; so far %s: %s", err, done.describe(false), e.rerunAdvice())
@@ -77,6 +80,7 @@ func (e *exactRestore) pass(ctx context.Context, dryRun bool) (*exactCounts, err
 	count := &exactCounts{KeyCounter: e.newCounter(e.backup)}
 	defer count.Progress.Clear()
 	e.client.Waits = e.retryReporter(count.KeyCounter)
+
 	search := e.NewKeyCounter() // without a bar, because the number of the cluster's keys is unknown
 	search.Progress = count.Progress
 	options := client.ExactOptions{
@@ -92,6 +96,7 @@ func (e *exactRestore) pass(ctx context.Context, dryRun bool) (*exactCounts, err
 		if err != nil {
 			return count, cli.WithPrefixHint(err, e.options.Prefix, e.commandLine())
 		}
+
 		e.preview(count.KeyCounter, &result)
 		switch result.Status {
 		case http.StatusOK:

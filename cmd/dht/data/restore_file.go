@@ -23,6 +23,7 @@ func (r *restore) runOnFile() error {
 	if r.list || !r.at.IsZero() {
 		return fmt.Errorf("%w: --list and --at are for a repository, and %s is a single file: --check shows its time", cli.ErrUsage, r.source)
 	}
+
 	b, err := r.verify(file)
 	if file.spoolErr != nil {
 		return fmt.Errorf("cannot keep the backup while it is checked: %w; set TMPDIR to a directory with more space", file.spoolErr)
@@ -30,6 +31,7 @@ func (r *restore) runOnFile() error {
 	if err != nil {
 		return fmt.Errorf("%s: %w; nothing was written", r.source, err)
 	}
+
 	if r.check {
 		r.warnIfLeft(b)
 		return r.printSummary(b)
@@ -44,6 +46,7 @@ func (r *restore) verify(file *spooledFile) (*client.OpenedBackup, error) {
 	if file.pipe == nil {
 		count.Fraction = cli.FractionRead(file.file)
 	}
+
 	file.onRead = func() {
 		if count.IsDue() {
 			count.Show("verifying the backup")
@@ -56,7 +59,8 @@ func (r *restore) verify(file *spooledFile) (*client.OpenedBackup, error) {
 // printSummary prints the result of --check.
 func (r *restore) printSummary(b *client.OpenedBackup) error {
 	summary := map[string]any{"cluster": b.Cluster, "time": b.Time, "keys": b.Keys, "consistent": b.Consistent}
-	kind, scope := "complete", "cluster"
+	kind := "complete"
+	scope := "cluster"
 	if b.Consistent {
 		kind = "complete, consistent"
 	}
@@ -68,6 +72,7 @@ func (r *restore) printSummary(b *client.OpenedBackup) error {
 		summary["left"] = true
 		scope = strings.TrimSuffix(scope, "cluster") + "a node that had left its cluster, alone in cluster"
 	}
+
 	return r.Print(*r.format, summary, "a %s backup of %s %s, started at %s: %s\n",
 		kind, scope, cli.Truncate(b.Cluster), b.Time.Format(time.RFC3339), cli.FormatKeyCount(b.Keys))
 }
@@ -83,6 +88,7 @@ func (r *restore) openSpooled(name string) (*spooledFile, error) {
 			return &spooledFile{file: file}, nil
 		}
 	}
+
 	spool, err := tempfile.Create("", "dht-restore-")
 	if err != nil {
 		return nil, errors.Join(err, in.Close())

@@ -21,6 +21,7 @@ func (r *restore) merge(b verifiedBackup) error {
 			return err
 		}
 	}
+
 	count := &mergeCounts{KeyCounter: r.newCounter(b)}
 	err := r.Connect(r.cmd, &r.node, cli.KeysScope, func(ctx context.Context, c *client.Client) error {
 		c.Waits = r.retryReporter(count.KeyCounter)
@@ -30,6 +31,7 @@ func (r *restore) merge(b verifiedBackup) error {
 	if err != nil {
 		return fmt.Errorf("%w; %s done: %s", err, english.Count(count.Keys, "key is", "keys are"), r.rerunAdvice())
 	}
+
 	if count.Keys == 0 && r.options.Key != "" {
 		return fmt.Errorf("the backup has no key %q; nothing was written", cli.Truncate(r.options.Key))
 	}
@@ -53,6 +55,7 @@ func (r *restore) tally(c *mergeCounts, results iter.Seq2[record.Answer, error])
 		if err != nil {
 			return err
 		}
+
 		c.Add()
 		r.preview(c.KeyCounter, &result)
 		switch result.Status {

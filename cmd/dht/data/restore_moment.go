@@ -34,12 +34,14 @@ func parseMoment(text string, now time.Time) (time.Time, error) {
 	if _, err := strconv.ParseFloat(text, 64); err == nil {
 		return time.Time{}, errors.New("a number may be a time or an age: write 2026-12-26T14:05:00Z, or an age with its unit, such as 10m")
 	}
+
 	if age, err := time.ParseDuration(text); err == nil && age >= 0 {
 		return now.Add(-age), nil
 	}
 	if days, err := httpapi.ParseTTL(text); err == nil {
 		return now.Add(-days), nil
 	}
+
 	text = strings.Replace(text, " ", "T", 1)
 	for _, layout := range []string{"2006-01-02T15:04:05", "2006-01-02T15:04"} {
 		if at, err := time.Parse(layout+"Z07:00", text); err == nil && !at.IsZero() {
@@ -49,5 +51,6 @@ func parseMoment(text string, now time.Time) (time.Time, error) {
 			return time.Time{}, fmt.Errorf("it has no time zone: write %sZ for UTC, or %[1]s%s for local time", text, local.Format("-07:00"))
 		}
 	}
+
 	return time.Time{}, errors.New("give a time such as 2026-12-26T14:05:00Z, or an age such as 10m, 2h or 7d")
 }

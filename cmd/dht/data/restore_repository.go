@@ -23,6 +23,7 @@ func (r *restore) runOnRepository() error {
 	}
 	defer store.Close()
 	r.source = store.String()
+
 	ctx, stop := cli.Interruptible(r.cmd.Context())
 	defer stop()
 	switch {
@@ -162,6 +163,7 @@ func (r *restore) listPoints(ctx context.Context, store objstore.Store) error {
 		r.Warnf("%s has no restore point", store)
 		return nil
 	}
+
 	table := tabwriter.NewWriter(r.Stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "TIME\tKIND\tSIZE")
 	for _, row := range rowsOf(points) {
@@ -188,11 +190,13 @@ func (r *restore) checkPoints(ctx context.Context, store objstore.Store) error {
 	if len(points) == 0 {
 		return fmt.Errorf("%s has no restore point", store)
 	}
+
 	messages := make([]string, len(damage))
 	for i, err := range damage {
 		messages[i] = err.Error()
 		r.Warnf("%s", err)
 	}
+
 	rows := rowsOf(points)
 	err = r.Print(*r.format, map[string]any{"points": rows, "damage": messages}, "%s", describeRestorable(rows))
 	if err == nil && len(damage) > 0 {
@@ -209,13 +213,16 @@ func describeRestorable(rows []pointRow) (text string) {
 		if n < 0 {
 			n = len(rows)
 		}
-		verb, times := "can", rows[0].Time
+
+		verb := "can"
+		times := rows[0].Time
 		if !isWhole {
 			verb = "CANNOT"
 		}
 		if n > 1 {
 			times += " to " + rows[n-1].Time
 		}
+
 		text += fmt.Sprintf("%s %s be restored: %s\n", english.Count(n, "point", "points"), verb, times)
 		rows = rows[n:]
 	}

@@ -20,12 +20,15 @@ func (r *spooledFile) Read(p []byte) (int, error) {
 	if r.onRead != nil {
 		r.onRead()
 	}
+
 	n, err := r.file.Read(p)
 	if err != io.EOF || r.pipe == nil {
 		return n, err
 	}
+
 	n, err = r.pipe.Read(p)
-	if _, r.spoolErr = r.file.Write(p[:n]); r.spoolErr != nil {
+	_, r.spoolErr = r.file.Write(p[:n])
+	if r.spoolErr != nil {
 		return 0, r.spoolErr
 	}
 	return n, err

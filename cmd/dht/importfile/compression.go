@@ -29,6 +29,7 @@ func decompress(file io.Reader, r *report) (unpacked, error) {
 	if err != nil {
 		return unpacked{}, err
 	}
+
 	u := unpacked{compressed: true, close: func() {}}
 	switch magic := string(magic); {
 	case strings.HasPrefix(magic, "\x1f\x8b"):
@@ -44,12 +45,14 @@ func decompress(file io.Reader, r *report) (unpacked, error) {
 			return unpacked{}, err
 		}
 	default:
-		u.Reader, u.compressed = in, false
+		u.Reader = in
+		u.compressed = false
 		return u, nil
 	}
 	if err != nil {
 		return unpacked{}, damaged(err)
 	}
+
 	u.Reader = damageReporter{u.Reader, damaged}
 	return u, nil
 }
@@ -66,10 +69,12 @@ func unzip(in io.Reader, r *report) (io.Reader, error) {
 	if size == 0 {
 		return nil, errors.New("a zip archive or a workbook cannot be read from standard input or a pipe: name the file")
 	}
+
 	archive, err := zip.NewReader(file, size)
 	if err != nil {
 		return nil, damaged(err)
 	}
+
 	var files []*zip.File
 	for _, f := range archive.File {
 		switch {
@@ -85,10 +90,13 @@ func unzip(in io.Reader, r *report) (io.Reader, error) {
 	if len(files) != 1 {
 		return nil, fmt.Errorf("the zip archive has %d files: unpack it, and import the folder or one file", len(files))
 	}
-	isEncrypted := files[0].Flags&1 != 0
+
+	const encryptedFlag = 1 << 0
+	isEncrypted := files[0].Flags&encryptedFlag != 0
 	if isEncrypted {
 		return nil, errors.New("the zip archive has a password: unpack it first")
 	}
+
 	content, err := files[0].Open()
 	if err != nil {
 		return nil, fmt.Errorf("%w: unpack the archive first", err)

@@ -59,7 +59,11 @@ const (
 // scan returns the next row, or io.EOF. The slice of cells is valid until the next call.
 func (s *csvScanner) scan() (csvRow, error) {
 	s.row = csvRow{cells: s.row.cells[:0], line: s.line}
-	s.state, s.text, s.start, s.ends = unquoted, s.text[:0], 0, s.ends[:0]
+	s.state = unquoted
+	s.text = s.text[:0]
+	s.start = 0
+	s.ends = s.ends[:0]
+
 	for len(s.text) <= maxRowBytes && len(s.ends) <= maxCells {
 		c, err := s.next()
 		switch {
@@ -75,6 +79,7 @@ func (s *csvScanner) scan() (csvRow, error) {
 			return csvRow{}, err
 		}
 	}
+
 	return csvRow{}, lineErrorf(s.row.line, "the row has more than %d MiB or %d cells, so a closing quote may be missing. %s",
 		maxRowBytes>>20, maxCells, quoteAdvice)
 }
@@ -114,12 +119,14 @@ func (s *csvScanner) takeUnquoted(c byte) {
 		s.text = s.text[:s.start]
 		return
 	}
+
 	if c == ' ' && len(cell) == 0 {
 		s.row.leadingSpaces++
 		if s.padded {
 			return
 		}
 	}
+
 	s.text = append(s.text, c)
 	if len(s.ends) == 0 && string(s.text) == byteOrderMark && !s.options.Verbatim { // of a file that was appended
 		s.row.lostMark = true
@@ -163,7 +170,9 @@ func (s *csvScanner) finishCell() {
 
 func (s *csvScanner) finishRow() csvRow {
 	s.finishCell()
-	text, start := string(s.text), 0
+
+	text := string(s.text)
+	start := 0
 	for _, end := range s.ends {
 		cell := text[start:end]
 		switch {

@@ -65,6 +65,7 @@ func detectText(h head, o *Options) (Format, reader, error) {
 		}
 		return Env, readEnv, nil
 	}
+
 	format, read, err := detectTable(h, o)
 	if errors.Is(err, errUnknownFormat) && !h.whole { // records may follow
 		return Records, readRecords, nil
@@ -86,6 +87,7 @@ func detectTable(h head, o *Options) (Format, reader, error) {
 	if err := rejectBinary(h.text); err != nil {
 		return "", nil, err
 	}
+
 	found, rivals, err := findHeader(h, o)
 	if err != nil {
 		return "", nil, explainNoTable(h, o, err)
@@ -94,6 +96,7 @@ func detectTable(h head, o *Options) (Format, reader, error) {
 		o.warnf("the table is read as with %s, but the key's column is named elsewhere too: if that is the header, %s",
 			found.flags(), adviseOneOf(rivals, (*header).flags))
 	}
+
 	t, err := newTable(found, o)
 	if err != nil && isAssignment(firstStatement(h.text)) {
 		return "", nil, explainNoTable(h, o, err)
@@ -110,6 +113,7 @@ func explainNoTable(h head, o *Options, err error) error {
 	lines := splitLines(h.text)
 	hasVariables := slices.ContainsFunc(lines, isAssignment)
 	startsJSON := func(line []byte) bool { return bytes.HasPrefix(line, []byte("{")) || arrayStart.Match(line) }
+
 	switch {
 	case errors.Is(err, errUnknownFormat) && !h.whole:
 	case hasVariables && o.Key != "":

@@ -25,6 +25,7 @@ func detectObject(h head, o *Options) (Format, reader, error) {
 	if first.isLine || (hasRecord && !first.isWhole) {
 		format, readRows = Records, readRecords
 	}
+
 	hasKeyAtPath := len(first.keyedLists) == 0 && hasField(h.text, o.Key)
 	isWrapper := o.Key != "" && len(first.lists) > 0 && findName(first.names, o.Key) < 0 && !hasKeyAtPath
 	switch {
@@ -106,12 +107,14 @@ func outlineObject(h head, key string) (o outline) {
 	s := newJSONScanner(h.reader(), &Options{})
 	_, _ = s.peek() // skips empty lines
 	firstLine := s.line
+
 	err := s.eachMember(func(name string, _ int) error {
 		o.names = append(o.names, name)
 		if !s.atArrayOfObjects() {
 			_, err := s.value()
 			return err
 		}
+
 		o.lists = append(o.lists, name)
 		isKeyed := false
 		return s.eachItem('[', ']', func() error {
@@ -123,12 +126,14 @@ func outlineObject(h head, key string) (o outline) {
 			return err
 		})
 	})
+
 	lastLine := s.line
 	if err != nil { // the reader reports it, if it is not just the end of the head
 		o.isLine = lastLine == firstLine
 		o.hasSibling = o.isLine && bytes.ContainsRune(bytes.TrimSpace(h.text), '\n')
 		return o
 	}
+
 	_, err = s.peek()
 	o.isWhole = true
 	o.hasSibling = err == nil

@@ -43,6 +43,7 @@ func (d *Duplicates) Add(key string) bool {
 		d.count++
 		return true
 	}
+
 	if len(d.recent) == d.runLength {
 		if d.err == nil {
 			d.err = d.writeRun()
@@ -76,7 +77,9 @@ func (d *Duplicates) Count() (int, error) {
 	if err := d.writeRun(); err != nil {
 		return d.count, err
 	}
-	runs, size := make(runHeap, d.runs), int64(d.runLength)*hashBytes
+
+	runs := make(runHeap, d.runs)
+	size := int64(d.runLength) * hashBytes
 	for i := range runs {
 		runs[i] = &run{in: bufio.NewReader(io.NewSectionReader(d.file, int64(i)*size, size))}
 		if err := runs[i].advance(); err != nil {
@@ -84,6 +87,8 @@ func (d *Duplicates) Count() (int, error) {
 		}
 	}
 	heap.Init(&runs)
+
+	// Merge the sorted runs, so that equal hashes follow each other.
 	for len(runs) > 1 {
 		hash := runs[0].hash
 		switch err := runs[0].advance(); err {

@@ -61,12 +61,14 @@ func decode(in io.Reader, o *Options) (text io.Reader, transcoded bool, err erro
 	if err != nil {
 		return nil, false, err
 	}
+
 	for _, wide := range wideMarks {
 		if bytes.HasPrefix(start, []byte(wide.mark)) {
 			_, err = io.CopyN(io.Discard, in, int64(len(wide.mark)))
 			return transform.NewReader(in, wide.decoder), true, err
 		}
 	}
+
 	switch {
 	case bytes.HasPrefix(start, []byte(byteOrderMark)):
 		_, err = io.CopyN(io.Discard, in, int64(len(byteOrderMark)))
@@ -88,6 +90,7 @@ func decodeNamed(in io.Reader, o *Options) (text io.Reader, transcoded bool, err
 	if err != nil || e == unicode.UTF8 {
 		return in, false, err
 	}
+
 	start, in, err := peek(in, headBytes)
 	if err != nil {
 		return nil, false, err
@@ -115,8 +118,10 @@ type strictDecoding struct {
 func (s strictDecoding) Transform(dst, src []byte, _ bool) (nDst, nSrc int, err error) {
 	i := bytes.Index(src, []byte(string(utf8.RuneError)))
 	if i >= 0 {
-		src, err = src[:i], fmt.Errorf("the file has bytes that are not %s: check --encoding", s.name)
+		src = src[:i]
+		err = fmt.Errorf("the file has bytes that are not %s: check --encoding", s.name)
 	}
+
 	n := copy(dst, src)
 	if n < len(src) {
 		err = transform.ErrShortDst

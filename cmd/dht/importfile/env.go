@@ -48,6 +48,7 @@ func readEnv(in *bufio.Reader, o *Options, emit func(Row) error) error {
 	if o.Key != "" {
 		return errors.New("the names of a .env file are its keys: leave --key out")
 	}
+
 	r := envReader{lineReader: newLineReader(in), options: o}
 	for {
 		r.row = Row{Position: Position{Line: r.line}}
@@ -58,6 +59,7 @@ func readEnv(in *bufio.Reader, o *Options, emit func(Row) error) error {
 		if err != nil {
 			return err
 		}
+
 		text := string(line)
 		if isBlankOrComment(strings.TrimPrefix(text, byteOrderMark)) { // a file that was appended brings its own mark
 			continue
@@ -90,6 +92,7 @@ func (r *envReader) readAssignment(line string) error {
 		r.row.Err = errors.New("the line is not NAME=value")
 		return nil
 	}
+
 	r.row.Op.Key = name[1]
 	value, err := r.readValue(line[len(name[0]):])
 	if !utf8.ValidString(value) {
@@ -112,12 +115,14 @@ func (r *envReader) readValue(text string) (string, error) {
 	case o.Quotes == No:
 		return r.readUnquoted(whole)
 	}
+
 	bare := strings.Trim(cutComment(text), blanks)
 	isQuoted := r.isQuoted(whole, bare)
 	isProperty := strings.Contains(r.row.Op.Key, ".") // no shell has such a variable
 	if o.Quotes == Unset && isProperty && (isQuoted || bare != whole) {
 		o.warnf("line %d is read without its quotes, comment or trailing space (--quotes yes): "+propertiesAdvice, r.row.Line)
 	}
+
 	if isQuoted {
 		return r.readQuoted(whole[0], whole[1:])
 	}
@@ -151,6 +156,7 @@ func (r *envReader) readUnquoted(text string) (string, error) {
 	if r.options.Escapes != Yes {
 		return text, nil
 	}
+
 	var joined strings.Builder
 	for endsInEscape(text) {
 		joined.WriteString(text[:len(text)-1])
@@ -163,6 +169,7 @@ func (r *envReader) readUnquoted(text string) (string, error) {
 		}
 		text = strings.TrimLeft(string(next), blanks)
 	}
+
 	value, _ := unescape(joined.String()+text, allEscapes)
 	return value, nil
 }
@@ -265,6 +272,7 @@ func (r *envReader) unescapeQuoted(quote byte, text string) string {
 	if quote == '`' || r.options.Escapes == No {
 		return text
 	}
+
 	known, all := doubleQuoteEscapes, allEscapes
 	if quote == '\'' {
 		known, all = "'", singleQuoteEscapes
@@ -272,6 +280,7 @@ func (r *envReader) unescapeQuoted(quote byte, text string) string {
 	if r.options.Escapes == Yes {
 		known = all
 	}
+
 	value, strays := unescape(text, known)
 	switch {
 	case r.options.Escapes == Yes:

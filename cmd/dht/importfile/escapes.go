@@ -23,6 +23,7 @@ func unescape(text, known string) (decoded string, strays int) {
 	if !strings.Contains(text, `\`) {
 		return text, 0
 	}
+
 	var out strings.Builder
 	out.Grow(len(text))
 	for {
@@ -31,6 +32,7 @@ func unescape(text, known string) (decoded string, strays int) {
 			out.WriteString(text)
 			return out.String(), strays
 		}
+
 		character, length := firstEscape(text[start:], known)
 		if length == 1 {
 			strays++
@@ -46,6 +48,7 @@ func firstEscape(text, known string) (character string, length int) {
 	if len(text) < 2 || strings.IndexByte(known, text[1]) < 0 {
 		return `\`, 1
 	}
+
 	control := strings.IndexByte(controlEscapes, text[1])
 	if control >= 0 {
 		return controls[control : control+1], 2
@@ -53,6 +56,7 @@ func firstEscape(text, known string) (character string, length int) {
 	if text[1] != 'u' {
 		return text[1:2], 2
 	}
+
 	escape := unicodeEscape.FindString(text)
 	decoded, err := unquote([]byte(`"` + escape + `"`))
 	if escape == "" || err != nil {

@@ -57,6 +57,7 @@ func flagAdvice(names []string) string {
 		return fmt.Sprintf("to store the values and leave out the other fields, add --key key --value value%s; "+
 			"to store whole rows, add --key key%[1]s", ttlFlag)
 	}
+
 	advice := "name the field that has the key with --key FIELD" + ttlFlag
 	id := slices.IndexFunc(names, isID)
 	if id >= 0 {
@@ -78,10 +79,12 @@ func parseTTL(text string, o *Options) (time.Duration, error) {
 	if text == "" || (err == nil && seconds == 0) {
 		return 0, nil
 	}
+
 	ttl, err := httpapi.ParseTTL(text)
 	if err != nil {
 		return 0, fmt.Errorf("invalid ttl %.80s: %w", text, err)
 	}
+
 	rounded := (ttl + time.Second - 1).Truncate(time.Second)
 	if rounded != ttl {
 		o.change(unitTTL)

@@ -29,12 +29,14 @@ func readFolder(root string, o *Options, emit func(Row) error) error {
 			return err
 		}
 	}
+
 	var hidden []string
 	root += string(filepath.Separator) // so that WalkDir follows a root that is a symbolic link
 	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 		if path == root {
 			return err
 		}
+
 		name, _ := filepath.Rel(root, path) // cannot fail, because path is below root
 		name = filepath.ToSlash(name)
 		switch {
@@ -51,6 +53,7 @@ func readFolder(root string, o *Options, emit func(Row) error) error {
 		}
 		return readFile(path, name, o, emit)
 	})
+
 	if hidden != nil {
 		o.leaveOut(unitFile, len(hidden))
 		o.warnf("%s not imported: %s", english.Count(len(hidden), "hidden file or folder is", "hidden files or folders are"), listNames(hidden))
@@ -77,6 +80,7 @@ func readFile(path, name string, o *Options, emit func(Row) error) error {
 		return emit(row)
 	}
 	defer file.Close()
+
 	if o.Key == "" && o.Format == "" {
 		row.Op.Key = name
 		row.Op.Value, row.Err = io.ReadAll(io.LimitReader(file, MaxValueBytes+1))
@@ -85,6 +89,7 @@ func readFile(path, name string, o *Options, emit func(Row) error) error {
 		}
 		return emit(row)
 	}
+
 	own := *o
 	own.report = o.forFile(name)
 	s, err := open(file, own)
@@ -93,6 +98,7 @@ func readFile(path, name string, o *Options, emit func(Row) error) error {
 		return emit(row)
 	}
 	defer s.Close()
+
 	var emitErr error
 	row.Err = s.Each(func(r Row) error {
 		r.File = name

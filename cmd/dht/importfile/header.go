@@ -60,12 +60,14 @@ func findHeader(h head, o *Options) (found *header, rivals []*header, err error)
 	if len(rows) == 0 {
 		return nil, nil, cmp.Or(scanErr, errors.New("the table has no header"))
 	}
+
 	key := cmp.Or(o.Key, "key")
 	keyed := slices.DeleteFunc(slices.Clone(rows), func(r *header) bool { return findName(r.names, key) < 0 })
 	likely := firstThatFits(rows) // what the header would be, whatever the key
 	if len(keyed) == 0 {
 		return nil, nil, errNoKeyColumn(likely, o)
 	}
+
 	found = firstThatFits(keyed)
 	switch {
 	case len(found.names) == 1 && len(likely.names) > 1 && strings.IndexByte(o.Key, likely.separator) >= 0:
@@ -75,6 +77,7 @@ func findHeader(h head, o *Options) (found *header, rivals []*header, err error)
 		return nil, nil, errors.New("the table is drawn for reading, as in Markdown or by psql, and its cells are padded: export it as CSV. " +
 			"If the dashes are data, add --separator '|'")
 	}
+
 	isNoRival := func(r *header) bool { return r.isDataOf(found, key) || !r.isRivalOf(found) }
 	return found, slices.DeleteFunc(keyed, isNoRival), nil
 }
@@ -120,6 +123,7 @@ func (h *header) isRivalOf(found *header) bool {
 	case h.line == found.nextLine && h.fitsData: // found may be a title that fits by chance
 		return true
 	}
+
 	// A later row that has the name only by another separator has it inside a cell, as the list "en,id,ms" has.
 	return h.line == found.line || h.separator == found.separator || len(found.names) == 1
 }
@@ -137,10 +141,12 @@ func headerCandidates(h head, o *Options) (rows []*header, scanErr error) {
 	if o.Header != 0 {
 		rows = slices.DeleteFunc(rows, func(r *header) bool { return r.line != o.Header })
 	}
+
 	slices.SortStableFunc(rows, func(a, b *header) int {
 		oneColumnLast := min(len(b.names), 2) - min(len(a.names), 2)
 		return cmp.Or(oneColumnLast, a.line-b.line, len(b.names)-len(a.names))
 	})
+
 	// A line without any separator counts once. Otherwise it would always fit by one that the file does not have.
 	isSame := func(a, b *header) bool { return a.line == b.line && slices.Equal(a.cells, b.cells) }
 	return slices.CompactFunc(rows, isSame), scanErr
@@ -172,9 +178,11 @@ func sampleRows(h head, o *Options, separator byte) (rows []*header, err error) 
 			rows = append(rows, &header{csvRow: row, separator: separator, names: trimCells(row.cells)})
 		}
 	}
+
 	for i, row := range rows {
 		row.checkAgainst(rows[i+1:])
 	}
+
 	rows = slices.DeleteFunc(rows, func(r *header) bool { return r.err != nil })
 	if err == io.EOF || err == errEndOfHead {
 		return rows, nil
@@ -190,7 +198,8 @@ func (h *header) checkAgainst(below []*header) {
 			fitting++
 		}
 		if i == 0 {
-			h.nextLine, h.fitsNext = row.line, fits
+			h.nextLine = row.line
+			h.fitsNext = fits
 		}
 	}
 	h.fitsData = 2*fitting > len(below)

@@ -93,6 +93,7 @@ func open(in io.Reader, o Options) (_ *Source, err error) {
 			unpacked.close()
 		}
 	}()
+
 	decoded, transcoded, err := decode(unpacked.Reader, &o)
 	if err != nil {
 		return nil, err
@@ -104,6 +105,7 @@ func open(in io.Reader, o Options) (_ *Source, err error) {
 	if unpacked.compressed && bytes.HasPrefix(start, []byte(`{"event":"backup"`)) {
 		return nil, errors.New("the file is a backup: use dht restore FILE, which checks it and keeps its versions")
 	}
+
 	h := head{text: start, whole: len(start) < headBytes}
 	format, read, err := detect(h, &o)
 	if err == nil {
@@ -115,6 +117,7 @@ func open(in io.Reader, o Options) (_ *Source, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return &Source{
 		Format: format, Plain: !unpacked.compressed && !transcoded, Tally: o.tally, prefix: o.KeyPrefix, close: unpacked.close,
 		rows: func(emit func(Row) error) error {
@@ -158,6 +161,7 @@ func precheck(h head, read reader, o *Options) error {
 	if err == nil || errors.Is(err, errEndOfHead) {
 		return nil
 	}
+
 	for _, text := range warnings { // a wrong guess further up may be the cause
 		err = fmt.Errorf("%w. Note that %s", err, text)
 	}

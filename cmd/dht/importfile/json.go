@@ -28,12 +28,14 @@ func readWrappedArray(in *bufio.Reader, o *Options, emit func(Row) error) error 
 			others++
 			return r.skipValue()
 		}
+
 		arrays = append(arrays, name)
 		if len(arrays) > 1 {
 			return lineErrorf(line, "%w", errSeveralArrays(arrays))
 		}
 		return r.eachItem('[', ']', r.readObject)
 	})
+
 	switch {
 	case err != nil:
 		return err
@@ -43,6 +45,7 @@ func readWrappedArray(in *bufio.Reader, o *Options, emit func(Row) error) error 
 		o.warnf("the rows are those of %.80q (%s), and the other members are not imported: if the file is one row, add --rows .",
 			arrays[0], rowsFlag(arrays[0]))
 	}
+
 	o.leaveOut(unitField, others)
 	return r.expectEnd()
 }
@@ -63,17 +66,20 @@ func (r *objectReader) readObject() error {
 	if err != nil {
 		return err
 	}
+
 	row := objectRow(line, text, r.options)
 	if row.Err != nil {
 		obj, notObject := parseObject(text)
 		if notObject != nil {
 			row.Err = notObject
 		}
+
 		// If the first item is no record at all, neither are the others, and one message is enough.
 		if !r.started && r.options.Key == "" && !isRecord(obj.names) {
 			return lineErrorf(line, "%w", row.Err)
 		}
 	}
+
 	r.started = true
 	if row.Op.IsOfNoKey() {
 		return nil
@@ -86,6 +92,7 @@ func readMap(in *bufio.Reader, o *Options, emit func(Row) error) error {
 	if o.Key != "" {
 		return errors.New("the members of a map are its keys: leave --key out")
 	}
+
 	s := newJSONScanner(in, o)
 	err := s.eachMember(func(name string, line int) error {
 		row := Row{Position: Position{Line: line}}
@@ -103,6 +110,7 @@ func readMap(in *bufio.Reader, o *Options, emit func(Row) error) error {
 		}
 		return emit(row)
 	})
+
 	if err != nil {
 		return err
 	}

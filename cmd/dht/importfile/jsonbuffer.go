@@ -44,6 +44,7 @@ func (b *jsonBuffer) startMember() {
 	if strings.HasPrefix(o.Value, field+".") {
 		b.path = path
 	}
+
 	switch {
 	case o.Value != "" && field == o.Value:
 		b.maxContent = b.content + maxRowBytes
@@ -76,6 +77,7 @@ func (b *jsonBuffer) measure(chunk []byte) {
 		if b.inString && c != '"' && len(b.name) < maxNameBytes {
 			b.name = append(b.name, c)
 		}
+
 		switch {
 		case c == '\\', len(b.escape) > 0:
 			b.measureEscape(c)

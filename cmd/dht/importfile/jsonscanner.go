@@ -102,6 +102,7 @@ func (s *jsonScanner) eachItem(opening, closing byte, read func() error) error {
 	if err := s.expect(opening); err != nil {
 		return err
 	}
+
 	for needsComma := false; ; needsComma = !needsComma {
 		c, err := s.peekInside()
 		switch {
@@ -126,6 +127,7 @@ func (s *jsonScanner) eachMember(read func(name string, line int) error) error {
 		if c, _ := s.peek(); c != '"' { // eachItem has seen the byte
 			return s.unexpected("a name in double quotes")
 		}
+
 		raw, err := s.value()
 		if err != nil {
 			return err
@@ -135,6 +137,7 @@ func (s *jsonScanner) eachMember(read func(name string, line int) error) error {
 			return lineErrorf(line, "%w", err)
 		}
 		name := string(decoded)
+
 		if err := s.expect(':'); err != nil {
 			return err
 		}
@@ -157,6 +160,7 @@ func (s *jsonScanner) value() ([]byte, error) {
 	if _, err := s.peekInside(); err != nil {
 		return nil, err
 	}
+
 	line := s.line
 	text, err := s.consumeValue()
 	switch {
@@ -169,6 +173,7 @@ func (s *jsonScanner) value() ([]byte, error) {
 	case len(text) == 0:
 		return nil, s.unexpected("a value")
 	}
+
 	if err := checkJSON(text); err != nil {
 		return nil, lineErrorf(line, "%w", err)
 	}
@@ -178,17 +183,20 @@ func (s *jsonScanner) value() ([]byte, error) {
 func (s *jsonScanner) consumeValue() ([]byte, error) {
 	buffer := newJSONBuffer(s.options)
 	defer buffer.close()
+
 	var end valueEnd
 	lineBreaks := 0
 	for {
 		if _, err := s.in.Peek(1); err != nil {
 			return nil, err
 		}
+
 		chunk, _ := s.in.Peek(s.in.Buffered()) // neither this nor Discard reads, so the chunk stays valid
 		n, isLast := end.find(chunk)
 		chunk = chunk[:n]
 		_, _ = s.in.Discard(n)
 		lineBreaks += bytes.Count(chunk, []byte("\n"))
+
 		if isLast {
 			if !end.inString { // a string that is cut off by the end of its line lies on that line
 				s.line += lineBreaks
@@ -222,7 +230,8 @@ func (e *valueEnd) find(chunk []byte) (n int, found bool) {
 		case e.escaped:
 			e.escaped = false
 		case e.inString:
-			e.escaped, e.inString = c == '\\', c != '"'
+			e.escaped = c == '\\'
+			e.inString = c != '"'
 			if (!e.inString && e.depth == 0) || c == '\n' { // no string has a line break, so do not search further
 				return i + 1, true
 			}

@@ -19,6 +19,7 @@ func (r *lineReader) next() (byte, error) {
 	if r.err != nil {
 		return 0, r.err
 	}
+
 	c, err := r.in.ReadByte()
 	switch c {
 	case '\n':
@@ -34,6 +35,7 @@ func (r *lineReader) next() (byte, error) {
 	default:
 		return c, err
 	}
+
 	r.line++
 	return '\n', nil
 }

@@ -38,6 +38,7 @@ func keyedRecord(text []byte, o *Options) (r record.Record, err error) {
 	if err != nil {
 		return r, err
 	}
+
 	raw, err := obj.field(o.Key)
 	if err != nil {
 		return r, err
@@ -48,6 +49,7 @@ func keyedRecord(text []byte, o *Options) (r record.Record, err error) {
 	if r.TTL, err = obj.ttl(o); err != nil {
 		return r, err
 	}
+
 	reportEncodedValue(obj, o)
 	raw = obj.text
 	if o.Value != "" {
@@ -67,6 +69,7 @@ func (obj object) ttl(o *Options) (time.Duration, error) {
 	if o.TTL == "" {
 		return 0, nil
 	}
+
 	raw, err := obj.field(o.TTL)
 	if err != nil {
 		o.warnf("a value never expires, because %v: check --ttl-field", err)
@@ -99,13 +102,15 @@ func parseObject(text []byte) (object, error) {
 	case text[0] != '{':
 		return object{}, fmt.Errorf("%.40q is not a JSON object", text)
 	}
+
 	obj := object{text: text}
 	for name, value := range members(text) {
 		decoded, err := unquote(name)
 		if err != nil {
 			return object{}, err
 		}
-		obj.names, obj.values = append(obj.names, string(decoded)), append(obj.values, value)
+		obj.names = append(obj.names, string(decoded))
+		obj.values = append(obj.values, value)
 	}
 	return obj, nil
 }
@@ -155,6 +160,7 @@ func (obj object) field(name string) ([]byte, error) {
 		}
 		return obj.values[i], nil
 	}
+
 	outer, rest, _ := strings.Cut(name, ".")
 	i = findName(obj.names, outer)
 	if i >= 0 {
@@ -162,6 +168,7 @@ func (obj object) field(name string) ([]byte, error) {
 			return inner.field(rest)
 		}
 	}
+
 	return nil, fmt.Errorf("the object has no field %.80q, but %s", name, listNames(obj.names))
 }
 

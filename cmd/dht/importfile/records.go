@@ -27,6 +27,7 @@ func readRecords(in *bufio.Reader, o *Options, emit func(Row) error) error {
 		line, err := readJSONLine(in, o)
 		isLast = err == io.EOF
 		text := bytes.TrimSpace(bytes.TrimPrefix(line, []byte(byteOrderMark)))
+
 		var row Row
 		switch {
 		case err == lines.ErrTooLong:
@@ -46,6 +47,7 @@ func readRecords(in *bufio.Reader, o *Options, emit func(Row) error) error {
 				row.Err = errNotAnObject
 			}
 		}
+
 		isFirst = false
 		if row.Op.IsOfNoKey() {
 			continue
@@ -61,6 +63,7 @@ func readRecords(in *bufio.Reader, o *Options, emit func(Row) error) error {
 func readJSONLine(in *bufio.Reader, o *Options) ([]byte, error) {
 	buffer := newJSONBuffer(o)
 	defer buffer.close()
+
 	for {
 		chunk, readErr := in.ReadSlice('\n')
 		switch readErr {
@@ -105,6 +108,8 @@ func importRecord(text []byte, o *Options) (record.Operation, error) {
 		reportIgnored(text, &op, o)
 		return op, nil
 	}
+
+	// The line is refused. Its fields may give a better reason.
 	obj, notObject := parseObject(text)
 	switch {
 	case notObject != nil:
@@ -145,6 +150,7 @@ func reportIgnored(text []byte, op *record.Operation, o *Options) {
 				others = append(others, name)
 			}
 		}
+
 		if isIgnored {
 			o.leaveOut(unitField, 1)
 			o.warnf("a record has no use for its field %q, which is left out: to store whole objects, give --key FIELD, "+
@@ -195,6 +201,7 @@ func normalizeRecord(obj object, o *Options) (op record.Operation, err error) {
 		text = fmt.Appendf(appendString(text, name), ":%s,", raw)
 	}
 	text[len(text)-1] = '}'
+
 	op, err = record.ParseOperation(text)
 	if value != nil {
 		op.Value = value

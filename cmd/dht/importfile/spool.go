@@ -21,6 +21,7 @@ func (s *spool) add(chunk []byte) error {
 	if s.rest == nil && s.length >= maxRowBytes {
 		s.createFile()
 	}
+
 	s.length += len(chunk)
 	if s.rest == nil {
 		s.chunks = append(s.chunks, bytes.Clone(chunk))

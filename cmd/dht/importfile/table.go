@@ -33,14 +33,18 @@ func newTable(h *header, o *Options) (*table, error) {
 	if err := t.nameColumns(o); err != nil {
 		return nil, err
 	}
+
 	if o.Key == "" {
-		t.value, t.ttl, t.mediaType = findName(h.names, "value"), findName(h.names, "ttl"), findName(h.names, "type")
+		t.value = findName(h.names, "value")
+		t.ttl = findName(h.names, "ttl")
+		t.mediaType = findName(h.names, "type")
 		hasOthers := slices.ContainsFunc(t.unusedColumns(), func(name string) bool { return name != "" })
 		if t.value < 0 || hasOthers {
 			return nil, errNeedsKey(h.names)
 		}
 		return t, nil
 	}
+
 	var valueErr, ttlErr error
 	t.value, valueErr = t.findColumn(o.Value)
 	t.ttl, ttlErr = t.findColumn(o.TTL)
@@ -56,6 +60,7 @@ func (t *table) nameColumns(o *Options) error {
 		case o.Verbatim:
 			name = t.cells[i]
 		}
+
 		switch {
 		case !utf8.ValidString(name):
 			return lineErrorf(t.line, "%w", errNotUTF8)
@@ -101,6 +106,7 @@ func (t *table) read(in *bufio.Reader, o *Options, emit func(Row) error) error {
 		return err
 	}
 	t.reportHeader(&first, titles, o)
+
 	var last Row
 	for {
 		row, err := s.scan()
@@ -111,10 +117,12 @@ func (t *table) read(in *bufio.Reader, o *Options, emit func(Row) error) error {
 		if err != nil {
 			return err
 		}
+
 		t.reportDialect(&row, o)
 		if t.skips(&row, o) {
 			continue
 		}
+
 		last = Row{Position: Position{Line: row.line}}
 		last.Op.Record, last.Err = t.record(&row, o)
 		if last.Err == nil {
@@ -159,6 +167,7 @@ func (t *table) record(row *csvRow, o *Options) (r record.Record, err error) {
 	case t.value < 0 && escapedLength(cells) > MaxValueBytes:
 		return r, errTooLarge
 	}
+
 	r.Key = cells[t.key]
 	if !o.Verbatim {
 		r.Key = strings.TrimSpace(r.Key)
@@ -166,11 +175,14 @@ func (t *table) record(row *csvRow, o *Options) (r record.Record, err error) {
 	if err := checkKey(t.names[t.key], r.Key, o); err != nil {
 		return r, err
 	}
+
 	if t.value < 0 {
-		r.Value, r.Type = t.jsonObject(cells), jsonType
+		r.Value = t.jsonObject(cells)
+		r.Type = jsonType
 	} else {
 		r.Value = []byte(cells[t.value])
 	}
+
 	if t.mediaType >= 0 {
 		r.Type = strings.TrimSpace(cells[t.mediaType])
 	}

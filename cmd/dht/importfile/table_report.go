@@ -13,10 +13,12 @@ func (t *table) reportHeader(row *csvRow, titles int, o *Options) {
 	if titles > 0 && o.Header == 0 {
 		o.warnf("the header is line %d, and the lines above it are not imported: to confirm or correct that, add --header LINE", t.line)
 	}
+
 	unused := t.unusedColumns()
 	o.leaveOut(unitColumn, len(unused))
 	reportUnusedTTL(unused, o)
 	t.reportDialect(row, o)
+
 	if t.value >= 0 || o.Verbatim {
 		return
 	}
@@ -71,6 +73,7 @@ func (t *table) reportChanges(row *csvRow, key string, o *Options) {
 	if row.lostMark {
 		o.warnf("line %d starts with a byte-order mark, which is dropped: to keep it, add --verbatim", row.line)
 	}
+
 	if key != row.cells[t.key] {
 		o.change(unitKey)
 		o.warnf("line %d has white space around its key, which is dropped: to keep it, add --verbatim", row.line)

@@ -22,6 +22,7 @@ func EachRecord(text []byte, warnf func(format string, args ...any), use func(li
 	if text, err = io.ReadAll(decoded); err != nil {
 		return err
 	}
+
 	useText := func(line int, text []byte) error {
 		op, err := parseTransactionRecord(line, text, warnf)
 		if err == nil {
@@ -32,9 +33,11 @@ func EachRecord(text []byte, warnf func(format string, args ...any), use func(li
 		}
 		return nil
 	}
+
 	if startsMultiline(text) {
 		return eachJSONValue(text, o, useText)
 	}
+
 	for i, line := range bytes.Split(text, []byte("\n")) {
 		if len(bytes.TrimSpace(line)) == 0 {
 			continue
@@ -56,6 +59,7 @@ func parseTransactionRecord(line int, text []byte, warnf func(format string, arg
 	if hasEmptyTTL(text) {
 		return op, errors.New("the ttl is empty: give seconds or a duration, or leave it out for no expiry")
 	}
+
 	if o.tally.Changed[unitKey] > 0 {
 		warnf("line %d: the key is taken as the integer %s: to keep it as it is, put it in quotes", line, op.Key)
 	}

@@ -38,6 +38,7 @@ func (d wideDecoder) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err
 		case nDst+utf8.RuneLen(r) > len(dst):
 			return nDst, nSrc, transform.ErrShortDst
 		}
+
 		nDst += utf8.EncodeRune(dst[nDst:], r)
 		nSrc += size
 	}
@@ -52,6 +53,7 @@ func (d wideDecoder) decodeRune(src []byte) (r rune, size int) {
 	case d.unitBytes == 4:
 		return rune(d.order.Uint32(src)), 4
 	}
+
 	first := rune(d.order.Uint16(src))
 	switch {
 	case !utf16.IsSurrogate(first):
@@ -59,6 +61,7 @@ func (d wideDecoder) decodeRune(src []byte) (r rune, size int) {
 	case len(src) < 4:
 		return 0, 0
 	}
+
 	pair := utf16.DecodeRune(first, rune(d.order.Uint16(src[2:])))
 	if pair == utf8.RuneError {
 		return first, 2

@@ -23,6 +23,7 @@ func Add(p *cli.Program) *cobra.Command {
 	f.Int64Var(&high, "max", 0, "`N` change nothing if the sum would be higher")
 	f.Var(&ttl, "ttl", "`TIME` time to live, such as 60s; applies only if the key has no value yet")
 	f.retry.addKeyFlag(f.FlagGroup)
+
 	cmd := f.keyCommand(p, &cobra.Command{
 		Use:     "add KEY [N]",
 		Aliases: []string{"incr"},
@@ -36,19 +37,22 @@ dht add stock/shoe -2 --min 0
 dht add limit/anna --max 100 --ttl 60s   # rate limit: 100 a minute`,
 		Args: cli.Operands(1, 2),
 	}, func(ctx context.Context, c *client.Client, key string, rest []string) error {
-		delta, options := int64(1), client.AddOptions{TTL: time.Duration(ttl)}
+		delta := int64(1)
 		if len(rest) > 0 {
 			var err error
 			if delta, err = strconv.ParseInt(rest[0], 10, 64); err != nil {
 				return fmt.Errorf("%w: %q: give a whole number", cli.ErrUsage, cli.Truncate(rest[0]))
 			}
 		}
+
+		options := client.AddOptions{TTL: time.Duration(ttl)}
 		if f.Changed("min") {
 			options.Min = &low
 		}
 		if f.Changed("max") {
 			options.Max = &high
 		}
+
 		sum, _, err := c.Add(f.retry.apply(ctx, c), key, delta, options)
 		if err != nil {
 			return err
@@ -58,6 +62,7 @@ dht add limit/anna --max 100 --ttl 60s   # rate limit: 100 a minute`,
 		}
 		return nil
 	})
+
 	p.SetArgFilter(cmd, escapeNegativeNumber)
 	return cmd
 }

@@ -26,6 +26,7 @@ func Atomic(p *cli.Program) *cobra.Command {
 	var retry retryFlags
 	flags := cli.NewFlagGroup("Flags")
 	retry.addKeyFlag(flags)
+
 	cmd := &cobra.Command{
 		Use:   "atomic [FILE]",
 		Short: "Run a transaction on several keys",
@@ -47,6 +48,7 @@ echo '{"op":"add","key":"anna","by":-30,"min":0}
 		Args: cli.Operands(0, 1),
 	}
 	cli.AddFlagGroups(cmd, flags, node.Flags(cli.DefaultTimeout))
+
 	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
 		file := "-"
 		if len(args) > 0 {
@@ -56,6 +58,7 @@ echo '{"op":"add","key":"anna","by":-30,"min":0}
 		if err != nil {
 			return fmt.Errorf("nothing was changed: %w", err)
 		}
+
 		return p.Connect(cmd, &node, cli.KeysScope, func(ctx context.Context, c *client.Client) error {
 			return t.commit(retry.apply(ctx, c), c, p.Stdout)
 		})
@@ -75,6 +78,7 @@ func readTransaction(p *cli.Program, file string) (*transaction, error) {
 		return nil, err
 	}
 	defer in.Close()
+
 	text, err := io.ReadAll(io.LimitReader(in, maxTransactionBytes+1))
 	if err != nil {
 		return nil, err
@@ -82,6 +86,7 @@ func readTransaction(p *cli.Program, file string) (*transaction, error) {
 	if len(text) > maxTransactionBytes {
 		return nil, fmt.Errorf("a transaction has at most %d MiB: store large values under new keys first, and let the transaction refer to them", maxTransactionBytes>>20)
 	}
+
 	var t transaction
 	if err := importfile.EachRecord(text, p.Warnf, t.add); err != nil {
 		return nil, err
@@ -104,6 +109,7 @@ func (t *transaction) add(line int, text []byte, op record.Operation) error {
 	case isBlindWrite && op.Version == 0 && record.HasETag(text):
 		return errors.New(`"etag" is no condition: put the version into "if-match", or leave it out`)
 	}
+
 	t.operations = append(t.operations, op)
 	t.lines = append(t.lines, line)
 	return nil
@@ -115,6 +121,7 @@ func (t *transaction) commit(ctx context.Context, c *client.Client, stdout io.Wr
 	if reqErr, ok := errors.AsType[*client.Error](err); ok {
 		t.renumber(reqErr)
 	}
+
 	out := bufio.NewWriter(stdout)
 	for i, result := range results {
 		if result.Line != 0 {

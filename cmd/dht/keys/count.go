@@ -16,6 +16,7 @@ func Count(p *cli.Program) *cobra.Command {
 	prefixFlag := f.PrefixFlag(cli.PrefixOperandUsage)
 	encoded.AddTo(f, "PREFIX")
 	outFormat := f.OutputFlag()
+
 	return p.ClientCommand(&cobra.Command{
 		Use:   "count [PREFIX]",
 		Short: "Count the keys of the cluster, or those with a prefix",
@@ -28,6 +29,7 @@ none. A key that is written or deleted meanwhile may or may not be counted.`,
 		if err != nil {
 			return err
 		}
+
 		keys, err := c.Count(ctx, prefix)
 		if err != nil {
 			return cli.WithPrefixHint(err, prefix, "count")

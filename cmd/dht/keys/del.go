@@ -34,6 +34,7 @@ func Del(p *cli.Program) *cobra.Command {
 	d.flags.BoolVarP(&d.recursive, "recursive", "r", false, "take each KEY as a prefix")
 	d.flags.BoolVar(&d.all, "all", false, "delete all keys of the cluster")
 	d.confirm = p.NewConfirmation(d.flags.FlagGroup, "with a prefix or --all: do not ask")
+
 	cmd := &cobra.Command{
 		Use:     "del KEY...",
 		Aliases: []string{"delete", "rm"},
@@ -50,6 +51,7 @@ dht del --prefix users/`,
 			return d.prefix.InsteadOf("KEY", cli.Operands(1, -1))(cmd, args)
 		},
 	}
+
 	d.flags.addTo(cmd, p)
 	for _, many := range []string{"prefix", "recursive", "all"} {
 		for _, other := range []string{"if-absent", "if-present", "if-version", "retry", "idempotency-key"} {
@@ -57,6 +59,7 @@ dht del --prefix users/`,
 		}
 	}
 	cmd.MarkFlagsMutuallyExclusive("prefix", "all")
+
 	cmd.RunE = p.RunE(d.run)
 	return cmd
 }
@@ -71,13 +74,16 @@ func (d *del) run(cmd *cobra.Command, args []string) error {
 	case len(keys) > 1 && d.flags.ifVersion != 0:
 		return fmt.Errorf("%w: --if-version is for one key", cli.ErrUsage)
 	}
-	remove, byPrefix := d.deleteKey, d.recursive || d.all || d.prefix.IsSet()
+
+	remove := d.deleteKey
+	byPrefix := d.recursive || d.all || d.prefix.IsSet()
 	if byPrefix {
 		remove = d.deletePrefix
 		if !cmd.Flags().Changed("timeout") {
 			d.flags.node.Timeout = 0 // there may be many keys
 		}
 	}
+
 	return d.Connect(cmd, &d.flags.node, cli.KeysScope, func(ctx context.Context, c *client.Client) (missing error) {
 		ctx = d.flags.retry.apply(ctx, c)
 		for _, key := range keys {
@@ -85,6 +91,7 @@ func (d *del) run(cmd *cobra.Command, args []string) error {
 			if err != nil && len(keys) > 1 {
 				err = fmt.Errorf("stopped at %q: %w", cli.Truncate(key), err)
 			}
+
 			switch {
 			case err != nil && d.deleted > 0:
 				return fmt.Errorf("%s deleted, but then: %w", english.Count(d.deleted, "key was", "keys were"), err)
@@ -126,6 +133,7 @@ func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string)
 		if err != nil || found == 0 {
 			return false, err
 		}
+
 		count.Total = int(found)
 		what := fmt.Sprintf("%s with the prefix %q", cli.FormatKeyCount(count.Total), cli.Truncate(prefix))
 		if prefix == "" {
@@ -135,6 +143,7 @@ func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string)
 			return false, err
 		}
 	}
+
 	var listErr error
 	deletes := func(yield func(record.Operation) bool) {
 		for r, err := range c.List(ctx, client.Listing{Prefix: prefix}) {
@@ -144,6 +153,7 @@ func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string)
 			}
 		}
 	}
+
 	for result, err := range c.Batch(ctx, deletes) {
 		if err != nil {
 			return true, fmt.Errorf("%w; run this again for the rest", err)
@@ -156,6 +166,7 @@ func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string)
 		}
 	}
 	count.Progress.Clear()
+
 	switch {
 	case count.Keys == 0:
 		return false, listErr

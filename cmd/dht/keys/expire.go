@@ -29,6 +29,7 @@ dht expire session/7 none               # no expiry`,
 		if err != nil {
 			return fmt.Errorf("%w: %q is not a TTL: give one such as 30s, 15m, 24h or 7d, up to 100 years, or none", cli.ErrUsage, cli.Truncate(rest[0]))
 		}
+
 		if err = c.Renew(ctx, key, ttl, client.Condition{}); errors.Is(err, client.ErrCondition) {
 			return reportMissing(p, key, "keys")
 		}

@@ -40,6 +40,7 @@ func Get(p *cli.Program) *cobra.Command {
 	g.flags.BoolVarP(&g.recursive, "recursive", "r", false, "take each KEY as a prefix")
 	g.limit = addLimitFlag(g.flags.FlagGroup, "`N` print only the first N keys of a prefix")
 	g.format = g.flags.OutputFlag()
+
 	cmd := &cobra.Command{
 		Use:     "get KEY...",
 		Aliases: []string{"cat"},
@@ -54,12 +55,14 @@ dht get --prefix users/
 dht get job/1/result --wait 5m`,
 		Args: g.prefix.InsteadOf("KEY", cli.Operands(1, -1)),
 	}
+
 	g.flags.addTo(cmd, p)
 	for _, other := range []string{"file", "print-version", "wait", "separator"} {
 		cmd.MarkFlagsMutuallyExclusive("prefix", other)
 		cmd.MarkFlagsMutuallyExclusive("recursive", other)
 	}
 	cmd.MarkFlagsMutuallyExclusive("separator", "file")
+
 	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
 		if g.recursive || g.prefix.IsSet() {
 			return g.printPrefixes(cmd, g.prefix.OrOperands(args))
@@ -74,6 +77,7 @@ func (g *get) printPrefixes(cmd *cobra.Command, args []string) error {
 	if !cmd.Flags().Changed("timeout") {
 		g.flags.node.Timeout = 0 // a listing may be long
 	}
+
 	return g.Connect(cmd, &g.flags.node, cli.KeysScope, func(ctx context.Context, c *client.Client) error {
 		for _, arg := range args {
 			prefix, err := g.flags.encoded.Decode(arg)
@@ -97,13 +101,15 @@ func (g *get) printKeys(cmd *cobra.Command, args []string) error {
 	case len(keys) > 1 && g.file != "":
 		return fmt.Errorf("%w: --file takes the value of one key", cli.ErrUsage)
 	case *g.limit != 0:
-		return fmt.Errorf("%w: %w--limit needs --prefix", cli.ErrUsage, cli.ErrFlag)
+		return cli.FlagErrorf("%w: --limit needs --prefix", cli.ErrUsage)
 	case g.separator != "" && *g.format == cli.OutputJSON:
-		return fmt.Errorf("%w: %wwith -o json each value has a line: leave --separator out", cli.ErrUsage, cli.ErrFlag)
+		return cli.FlagErrorf("%w: with -o json each value has a line: leave --separator out", cli.ErrUsage)
 	}
+
 	if g.flags.node.Timeout > 0 {
 		g.flags.node.Timeout += time.Duration(len(keys)) * max(g.wait, 0)
 	}
+
 	return g.Connect(cmd, &g.flags.node, cli.KeysScope, func(ctx context.Context, c *client.Client) (missing error) {
 		for i, key := range keys {
 			value, err := g.read(ctx, c, key)
@@ -115,6 +121,7 @@ func (g *get) printKeys(cmd *cobra.Command, args []string) error {
 			case g.printVersion:
 				fmt.Fprintln(g.Stderr, value.Version)
 			}
+
 			if !value.Found && g.separator == "" {
 				continue
 			}
@@ -137,10 +144,12 @@ func (g *get) print(key string, value *client.Value, isLast bool) (err error) {
 	if g.file != "" && g.file != "-" {
 		return os.WriteFile(g.file, text, 0o666)
 	}
+
 	if !isLast || g.separator.endsRecords() {
 		text = append(text, g.separator...)
 	}
 	_, err = g.Stdout.Write(text)
+
 	endsLine := isLast || g.separator == ""
 	if terminal, ok := g.Stdout.(*term.Writer); ok && endsLine && terminal.Last != '\n' { // start the prompt on a new line
 		_, newlineErr := terminal.Write([]byte("\n"))

@@ -2,7 +2,6 @@ package keys
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -21,6 +20,7 @@ func Keys(p *cli.Program) *cobra.Command {
 	local := f.Bool("local", false, "list only the keys for which this node is primary")
 	outFormat := f.OutputFlag()
 	var node cli.Remote
+
 	cmd := &cobra.Command{
 		Use:     "keys [PREFIX]",
 		Aliases: []string{"ls"},
@@ -31,27 +31,31 @@ order. Control characters and '%' are percent-encoded. To use such a key, add --
 dht keys users/ --limit 10 -o json`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if *local && len(prefixFlag.OrOperands(args)) > 0 {
-				return fmt.Errorf("%w--local lists all keys of the node: leave PREFIX out", cli.ErrFlag)
+				return cli.FlagErrorf("--local lists all keys of the node: leave PREFIX out")
 			}
 			return prefixFlag.InsteadOf("PREFIX", cli.Operands(0, 1))(cmd, args)
 		},
 	}
 	cli.AddFlagGroups(cmd, f, node.Flags(0))
 	p.RegisterCompletion(cmd, &node)
+
 	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
 		scope := cli.KeysScope
 		if *local {
 			scope = cli.NodeKeysScope
 		}
+
 		return p.Connect(cmd, &node, scope, func(ctx context.Context, c *client.Client) error {
 			prefix, err := prefixFlag.Decode(args, encoded)
 			if err != nil {
 				return err
 			}
+
 			l := cli.Listing{Command: "keys", Prefix: prefix, Limit: int(*limit), Format: *outFormat}
 			if !*local {
 				return p.List(ctx, c, l)
 			}
+
 			_, err = p.PrintRecords(l, func(yield func(record.Record, error) bool) {
 				for key, err := range c.Keys(ctx) {
 					if !yield(record.Record{Key: key}, err) {

@@ -27,6 +27,7 @@ func Put(p *cli.Program) *cobra.Command {
 	f.Var(&ttl, "ttl", "`TIME` time to live, such as 30s, 24h or 7d; without it, the value does not expire")
 	f.StringVar(&mediaType, "type", "", "`TYPE` media type of the value, such as text/plain; readers get it as Content-Type")
 	f.BoolVar(&version, "print-version", false, "print the value's new version on standard error, for --if-version")
+
 	cmd := &cobra.Command{
 		Use:     "put KEY [VALUE]",
 		Aliases: []string{"set"},
@@ -48,20 +49,24 @@ dht put session/7 anna --ttl 30m`,
 	}
 	f.addTo(cmd, p)
 	p.SetArgFilter(cmd, rejectFlagAsValue)
+
 	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {
-			args, f.encoded = []string{filepath.Base(file)}, false
+			args = []string{filepath.Base(file)}
+			f.encoded = false
 			p.Noticef("the key is %q", args[0])
 		}
 		key, err := f.key(args[0])
 		if err != nil {
 			return err
 		}
+
 		mediaType = cmp.Or(mediaType, mime.TypeByExtension(filepath.Ext(file)))
 		value, err := readValue(p, args[1:], file)
 		if err != nil {
 			return err
 		}
+
 		return p.Connect(cmd, &f.node, cli.KeysScope, func(ctx context.Context, c *client.Client) error {
 			ctx = f.retry.apply(ctx, c)
 			v, err := c.Put(ctx, key, value, client.PutOptions{Condition: f.condition(), MediaType: mediaType, TTL: time.Duration(ttl)})
@@ -82,6 +87,7 @@ func rejectFlagAsValue(cmd *cobra.Command, args []string) ([]string, error) {
 	flags := cmd.Flags()
 	flags.SetInterspersed(false) // stop parsing at KEY
 	defer flags.SetInterspersed(true)
+
 	value := ""
 	if err := flags.Parse(ownArgs); err == nil && flags.ArgsLenAtDash() < 0 {
 		value = flags.Arg(1)
@@ -90,6 +96,7 @@ func rejectFlagAsValue(cmd *cobra.Command, args []string) ([]string, error) {
 	if len(value) < 2 || value[0] != '-' || escaped || cli.TakesValue(flags, value) {
 		return args, nil
 	}
+
 	if name, _, hasValue := strings.Cut(value, "="); hasValue {
 		value = name + "=..." // it may be a token
 	}
@@ -107,11 +114,13 @@ func readValue(p *cli.Program, arg []string, file string) ([]byte, error) {
 		}
 		return []byte(arg[0]), nil
 	}
+
 	in, err := p.OpenInput(cmp.Or(file, "-"), "the value")
 	if err != nil {
 		return nil, err
 	}
 	defer in.Close()
+
 	value, err := io.ReadAll(io.LimitReader(in, cli.MaxValueBytes+1)) // the input may be endless, or larger than memory
 	if err == nil && len(value) > cli.MaxValueBytes {
 		err = fmt.Errorf("the value is larger than %d MiB, which no node accepts", cli.MaxValueBytes>>20)

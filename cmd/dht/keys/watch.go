@@ -23,6 +23,7 @@ func Watch(p *cli.Program) *cobra.Command {
 	f.StringVar(&watch.Since, "since", "", "`ID` resume after this synced event; now: print only new changes")
 	encoded.AddTo(f, "KEY or PREFIX")
 	outFormat := f.OutputFlag()
+
 	return p.ClientCommand(&cobra.Command{
 		Use:   "watch [KEY]",
 		Short: "Watch a key or a prefix, and print each change",
@@ -55,7 +56,7 @@ dht watch --prefix users/ --since now`,
 			reportRetry(reason)
 		}
 
-		printed, sawLongerKeys := false, false
+		var printed, sawLongerKeys bool
 		for e, err := range c.Watch(ctx, watch) {
 			switch {
 			case ctx.Err() != nil:
@@ -65,10 +66,12 @@ dht watch --prefix users/ --since now`,
 			}
 			begun = true
 
-			if isAboutKey := e.Kind == record.EventPut || e.Kind == record.EventDelete; isAboutKey && isOneKey && e.Key != watch.Prefix {
+			isAboutKey := e.Kind == record.EventPut || e.Kind == record.EventDelete
+			if isAboutKey && isOneKey && e.Key != watch.Prefix {
 				sawLongerKeys = true
 				continue
 			}
+
 			if e.Kind == record.EventSynced && !printed {
 				if isOneKey && (sawLongerKeys || cli.LooksLikeFolder(watch.Prefix)) {
 					p.HintOneKey(watch.Prefix, "watch")
@@ -77,6 +80,7 @@ dht watch --prefix users/ --since now`,
 				}
 				p.Noticef("waiting for changes, until Ctrl-C")
 			}
+
 			printed = true
 			if _, err := p.Stdout.Write(eventLine(&e, *outFormat)); err != nil {
 				return err

@@ -55,6 +55,7 @@ func (c *client) run(ctx context.Context, end time.Time) {
 		default:
 			c.record(op, NoResponse, 0, err)
 		}
+
 		if err != nil && !c.redial(ctx, end) {
 			return
 		}
@@ -82,6 +83,7 @@ func (c *client) redial(ctx context.Context, end time.Time) bool {
 			c.conn = fresh
 			return true
 		}
+
 		c.record(Get, NoResponse, 0, err)
 		select {
 		case <-time.After(redialBackoff):
@@ -125,6 +127,7 @@ func dial(ctx context.Context, address string, tlsConfig *tls.Config, codec Code
 	if err != nil {
 		return nil, err
 	}
+
 	const buffer = 32 << 10
 	c := &conn{Conn: nc, reader: bufio.NewReaderSize(nc, buffer), codec: codec, timeout: cmp.Or(timeout, defaultTimeout)}
 	c.stopAfterFunc = context.AfterFunc(ctx, func() {
@@ -148,10 +151,12 @@ func (c *conn) roundTrip(ctx context.Context, now time.Time, op Op, key []byte, 
 			return NoResponse, err
 		}
 	}
+
 	// This check must follow SetDeadline, which could otherwise overwrite the short deadline of a cancellation.
 	if err := ctx.Err(); err != nil {
 		return NoResponse, err
 	}
+
 	if _, err := c.Write(c.codec.Request(op, key, nonce)); err != nil {
 		return NoResponse, err
 	}

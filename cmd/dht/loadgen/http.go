@@ -54,6 +54,7 @@ func (r *httpRequest) prepare(op Op, c *httpCodec) {
 	if c.token != "" {
 		r.bytes = append(r.bytes, "Authorization: Bearer "+c.token+"\r\n"...)
 	}
+
 	if op != Put {
 		r.bytes = append(r.bytes, "\r\n"...)
 		return
@@ -82,6 +83,7 @@ func ReadBody(r *bufio.Reader, body *bytes.Buffer) (status int, err error) {
 	if status, err = strconv.Atoi(string(line[before : before+digits])); err != nil {
 		return 0, fmt.Errorf("%q is no status line", line)
 	}
+
 	length, last, err := readHeader(r)
 	switch {
 	case err != nil:
@@ -119,6 +121,7 @@ func readHeader(r *bufio.Reader) (length int, last bool, err error) {
 		if len(line) == 0 {
 			return length, last, nil
 		}
+
 		if digits, ok := headerValue(line, contentLength); ok {
 			if length, err = strconv.Atoi(string(digits)); err != nil || length < 0 {
 				return 0, false, fmt.Errorf("%q is no length", line)
@@ -161,10 +164,12 @@ func readChunks(r *bufio.Reader, body *bytes.Buffer) error {
 		if err != nil {
 			return fmt.Errorf("%q is no length of a chunk", line)
 		}
+
 		if size == 0 {
 			_, _, err := readHeader(r)
 			return err
 		}
+
 		if err := readN(r, int(size), body); err != nil {
 			return err
 		}

@@ -49,9 +49,11 @@ func validateKeys(k Keys) error {
 	if len(first) == 0 {
 		return errors.New("a key is empty")
 	}
+
 	for _, b := range first {
-		letter := 'a' <= b|0x20 && b|0x20 <= 'z' || '0' <= b && b <= '9'
-		if !letter && b != '-' && b != '.' && b != '_' && b != '~' {
+		isLetter := ('a' <= b && b <= 'z') || ('A' <= b && b <= 'Z')
+		isDigit := '0' <= b && b <= '9'
+		if !isLetter && !isDigit && b != '-' && b != '.' && b != '_' && b != '~' {
 			return fmt.Errorf("the key %q has a %q: letters, digits, '-', '.', '_' and '~' may be in it", first, b)
 		}
 	}

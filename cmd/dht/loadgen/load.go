@@ -69,6 +69,7 @@ func (l *Load) Run(ctx context.Context, d time.Duration) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var total Tally
 	collect := func() *Tally {
 		var since Tally
@@ -78,18 +79,22 @@ func (l *Load) Run(ctx context.Context, d time.Duration) (*Result, error) {
 		total.Merge(&since)
 		return &since
 	}
+
 	start := time.Now()
 	stopWatch := everySecond(func() {
-		if since := collect(); l.Watch != nil {
+		since := collect()
+		if l.Watch != nil {
 			l.Watch(since)
 		}
 	})
+
 	var running sync.WaitGroup
 	for _, c := range clients {
 		running.Go(func() { c.run(ctx, start.Add(d)) })
 	}
 	running.Wait()
 	elapsed := time.Since(start)
+
 	stopWatch()
 	collect()
 	return &Result{total, elapsed}, nil
@@ -106,9 +111,11 @@ func (l *Load) Each(ctx context.Context, op Op, progress func(done int)) error {
 	if err != nil {
 		return err
 	}
+
 	keys := l.Targets[0].Keys
 	var next, done atomic.Int64
 	defer everySecond(func() { progress(int(done.Load())) })()
+
 	group, running := errgroup.WithContext(ctx)
 	for _, c := range clients {
 		group.Go(func() error {
@@ -144,6 +151,7 @@ func (l *Load) validate() error {
 	case !(l.Skew >= 0 && l.Skew < 1):
 		return fmt.Errorf("a skew of %v is not from 0 to below 1", l.Skew)
 	}
+
 	errs := make([]error, len(l.Targets))
 	for i, t := range l.Targets {
 		errs[i] = validateKeys(t.Keys)
@@ -161,6 +169,7 @@ func (l *Load) connect(ctx context.Context) ([]*client, error) {
 		if zipfs[count] == nil {
 			zipfs[count] = NewZipf(count, l.Skew)
 		}
+
 		c := l.newClient(target, zipfs[count])
 		var err error
 		if c.conn, err = dial(ctx, target.Address, l.TLS, c.codec, l.Timeout); err != nil {
@@ -193,6 +202,7 @@ func everySecond(f func()) (stop func()) {
 			}
 		}
 	})
+
 	return func() {
 		close(done)
 		running.Wait()

@@ -25,12 +25,14 @@ func NewZipf(n int, skew float64) *Zipf {
 	if skew == 0 {
 		return z
 	}
+
 	// Beyond the first terms the sum equals its integral to nine digits, so millions of keys cost nothing.
 	summed := min(n, 10_000)
 	for k := range summed {
 		z.sum += math.Pow(float64(k+1), -skew)
 	}
 	z.sum += (math.Pow(float64(n)+0.5, 1-skew) - math.Pow(float64(summed)+0.5, 1-skew)) / (1 - skew)
+
 	z.second = 1 + math.Pow(2, -skew)
 	z.alpha = 1 / (1 - skew)
 	z.eta = (1 - math.Pow(2/float64(n), 1-skew)) / (1 - z.second/z.sum)

@@ -35,6 +35,7 @@ func Command(p *cli.Program) *cobra.Command {
 	f := cli.NewFlagGroup("Flags")
 	encoded.AddTo(f, "KEY")
 	f.TimeVar(&ttl, "ttl", "", 30*time.Second, "`TIME` lease: the lock expires this long after this machine fails")
+
 	cmd := &cobra.Command{
 		Use:   "lock KEY -- COMMAND [ARG...]",
 		Short: "Run a command under a distributed lock",
@@ -54,6 +55,7 @@ dht lock nightly --timeout 1s -- ./report.sh   # on several machines: one runs i
 	}
 	cli.AddFlagGroups(cmd, f, node.Flags(0))
 	p.RegisterCompletion(cmd, &node)
+
 	cmd.RunE = p.RunE(func(cmd *cobra.Command, args []string) error {
 		key, err := encoded.DecodeKey(args[0])
 		switch {
@@ -64,10 +66,12 @@ dht lock nightly --timeout 1s -- ./report.sh   # on several machines: one runs i
 		case ttl < time.Second:
 			return fmt.Errorf("%w: --ttl %v: the minimum is 1s", cli.ErrUsage, ttl)
 		}
+
 		timeout := node.Timeout
 		if timeout > 0 {
 			node.Timeout = 0 // --timeout limits the wait for the lock, not COMMAND
 		}
+
 		return p.Connect(cmd, &node, cli.KeysScope, func(ctx context.Context, c *client.Client) error {
 			waiter := lockWaiter{Program: p, client: c, key: key}
 			lock, err := waiter.acquire(ctx, ttl, timeout)
@@ -83,7 +87,9 @@ dht lock nightly --timeout 1s -- ./report.sh   # on several machines: one runs i
 // runLocked runs a command until it exits or the lock is lost, and releases the lock.
 func runLocked(p *cli.Program, lock *client.Lock, argv []string) error {
 	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = p.Stdin, term.Unfiltered(p.Stdout), term.Unfiltered(p.Stderr)
+	cmd.Stdin = p.Stdin
+	cmd.Stdout = term.Unfiltered(p.Stdout)
+	cmd.Stderr = term.Unfiltered(p.Stderr)
 	if terminal, ok := p.Stdin.(*term.Reader); ok {
 		cmd.Stdin = terminal.Reader
 	}
@@ -102,6 +108,7 @@ func runLocked(p *cli.Program, lock *client.Lock, argv []string) error {
 	case unlockErr != nil:
 		p.Warnf("cannot release the lock, so it is held until it expires: %s", cli.DescribeError(unlockErr, false))
 	}
+
 	status := cmd.ProcessState.ExitCode()
 	if waitStatus, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && waitStatus.Signaled() {
 		status = exitSignalled + int(waitStatus.Signal())

@@ -16,6 +16,7 @@ func listProcesses() (all []processEntry) {
 		if err != nil {
 			continue
 		}
+
 		stat, _ := os.ReadFile("/proc/" + entry.Name() + "/stat") // empty if it has exited
 		afterName := stat[bytes.LastIndexByte(stat, ')')+1:]      // the name may contain anything
 		var state string

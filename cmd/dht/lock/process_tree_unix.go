@@ -21,6 +21,7 @@ func (t processTree) scan() {
 	if len(t) == 0 {
 		return
 	}
+
 	all := listProcesses()
 	for found := true; found; {
 		found = false
@@ -31,6 +32,7 @@ func (t processTree) scan() {
 			}
 		}
 	}
+
 	for _, p := range all {
 		if p.isZombie { // in a container, nobody may ever wait for it
 			delete(t, p.id)

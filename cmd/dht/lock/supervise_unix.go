@@ -29,19 +29,23 @@ func supervise(ctx context.Context, cmd *exec.Cmd) error {
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, append(fromTerminal, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2)...)
 	defer signal.Stop(signals)
+
 	hasTerminal := term.HasControllingTerminal()
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	runtime.LockOSThread() // the command's life is tied to the thread that starts it
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = terminateWithParent()
 	if err := cmd.Start(); err != nil {
 		return err
 	}
+
 	tree := processTree{cmd.Process.Pid: cmd.Process}
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
+
 	for {
 		select {
 		case s := <-signals:

@@ -24,6 +24,7 @@ func supervise(ctx context.Context, cmd *exec.Cmd) error {
 	interrupts := make(chan os.Signal, 1) // the console sends Ctrl-C to the command too, and the lock must outlast it
 	signal.Notify(interrupts, os.Interrupt)
 	defer signal.Stop(interrupts)
+
 	job, err := windows.CreateJobObject(nil, nil)
 	if err != nil {
 		return fmt.Errorf("create a job object: %w", err)
@@ -32,6 +33,7 @@ func supervise(ctx context.Context, cmd *exec.Cmd) error {
 	if err := setJobLimits(job, windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE); err != nil {
 		return fmt.Errorf("set up a job object: %w", err)
 	}
+
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -40,6 +42,7 @@ func supervise(ctx context.Context, cmd *exec.Cmd) error {
 	}
 	// If this fails, as for a command that has already exited, only the command itself is killed.
 	_ = cmd.Process.WithHandle(func(process uintptr) { _ = windows.AssignProcessToJobObject(job, windows.Handle(process)) })
+
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
 	select {

@@ -44,12 +44,14 @@ func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration
 		defer release()
 	}
 	stop := context.AfterFunc(limitCtx, cancel)
+
 	pollCtx, stopPolling := context.WithCancel(ctx)
 	var polling sync.WaitGroup
 	polling.Go(func() { w.reportWait(pollCtx) })
 	lock, err := w.client.Lock(ctx, w.key, ttl)
 	stopPolling()
 	polling.Wait()
+
 	switch inTime := stop(); {
 	case inTime && err == nil:
 		return lock, nil
@@ -62,6 +64,8 @@ func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration
 		_ = unlock(lock) // otherwise it expires
 		err = context.Canceled
 	}
+
+	// The wait was cut short. Tell why the lock was not granted.
 	if waitCtx.Err() != nil {
 		fmt.Fprintf(w.Stderr, "dht: interrupted. If this process acquired the lock %q just then, it expires after %v\n", w.key, ttl)
 		return nil, cli.ExitStatus(w.ExitCode(err))
@@ -74,6 +78,7 @@ func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration
 		fmt.Fprintf(w.Stderr, "dht: no node granted the lock %q within %v, though it is free: try again\n", w.key, timeout)
 		return nil, cli.ExitStatus(exitUnavailable)
 	}
+
 	fmt.Fprintf(w.Stderr, "dht: others held the lock %q for %v\n", w.key, timeout)
 	w.warnIfStuck()
 	return nil, cli.ExitStatus(cli.ExitConditionFailed)
@@ -89,11 +94,14 @@ func (w *lockWaiter) reportWait(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		err := w.poll(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		isHeld, isFailing := err == nil && w.held, err != nil
+
+		isHeld := err == nil && w.held
+		isFailing := err != nil
 		if isFailing && !wasFailing {
 			fmt.Fprintf(&term.Writer{To: w.Stderr}, "dht: cannot request the lock %q, retrying: %s\n", w.key, cli.DescribeError(err, false))
 		}
@@ -118,6 +126,7 @@ func (w *lockWaiter) warnIfStuck() {
 func (w *lockWaiter) poll(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, lockPollTimeout)
 	defer cancel()
+
 	value, err := w.client.Get(ctx, w.key)
 	w.stuck = value.Found && value.TTL == 0
 	if cli.HTTPStatus(err) == http.StatusForbidden {
@@ -126,9 +135,11 @@ func (w *lockWaiter) poll(ctx context.Context) error {
 		const impossible = math.MaxUint64
 		renewErr, ok := errors.AsType[*client.Error](w.client.Renew(ctx, w.key, time.Second, client.Condition{IfVersion: impossible}))
 		if ok && renewErr.Is(client.ErrCondition) {
-			value.Found, err = renewErr.Version != 0, nil
+			value.Found = renewErr.Version != 0
+			err = nil
 		}
 	}
+
 	if err == nil {
 		w.held = w.held || value.Found
 	}

@@ -84,6 +84,7 @@ func (d directory) List(ctx context.Context, prefix string) ([]Object, error) {
 		if err != nil || name == "." {
 			return ignoreMissing(err) // the writer may delete while we list
 		}
+
 		matches := strings.HasPrefix(name, prefix)
 		isOnTheWay := strings.HasPrefix(prefix, name+"/")
 		isHidden := isReserved(name) || name == "lost+found" // at the top of a volume, and only root may read it
@@ -98,12 +99,14 @@ func (d directory) List(ctx context.Context, prefix string) ([]Object, error) {
 		case !matches:
 			return nil
 		}
+
 		info, err := entry.Info()
 		if err == nil {
 			objects = append(objects, Object{name, info.Size()})
 		}
 		return ignoreMissing(err)
 	})
+
 	sortByName(objects)
 	return objects, err
 }
@@ -121,6 +124,7 @@ func (d directory) Lock(context.Context) (Writer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("lock %s: %w", d, err)
 	}
+
 	err = localfs.TryLock(lock)
 	if errors.Is(err, localfs.ErrLocked) {
 		err = ErrLocked
@@ -151,6 +155,7 @@ func (w *directoryWriter) checkLock() error {
 	if err != nil {
 		return fmt.Errorf("%w: %v", ErrLockLost, err)
 	}
+
 	current, err := os.Stat(w.lock.Name())
 	if ignoreMissing(err) != nil {
 		return err
@@ -165,6 +170,7 @@ func (w *directoryWriter) Put(ctx context.Context, name string, content io.Reade
 	if err := errors.Join(checkName(name), w.checkLock()); err != nil {
 		return err
 	}
+
 	partial := path.Join(partialDir, rand.Text())
 	defer w.root.Remove(partial)
 	if err := w.writeFile(partial, content); err != nil {
@@ -182,6 +188,7 @@ func (w *directoryWriter) Put(ctx context.Context, name string, content io.Reade
 	if err := w.root.Rename(partial, name); err != nil {
 		return err
 	}
+
 	// Even a directory that exists may not be durable, if its creator was killed.
 	for child := name; child != "."; child = path.Dir(child) {
 		if err := localfs.SyncDir(w.root.Open, path.Dir(child)); err != nil {
@@ -199,6 +206,7 @@ func (w *directoryWriter) writeFile(name string, content io.Reader) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = io.Copy(f, content)
 	if err == nil {
 		err = f.Sync()
@@ -215,6 +223,7 @@ func (w *directoryWriter) Delete(ctx context.Context, name string) error {
 	if err := w.root.Remove(name); err != nil {
 		return ignoreMissing(err)
 	}
+
 	dir := path.Dir(name)
 	for dir != "." && w.removeIfEmpty(dir) {
 		dir = path.Dir(dir)

@@ -98,6 +98,7 @@ func Open(location string, o Options) (Store, error) {
 		return nil, errors.New("a repository is a local directory or s3://BUCKET/PATH: for other stores that speak S3, " +
 			"also set AWS_ENDPOINT_URL; start a local path with ./ if it has a colon")
 	}
+
 	cfg, err := readS3Config(os.Getenv)
 	if err != nil {
 		return nil, err

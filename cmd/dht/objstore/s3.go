@@ -39,6 +39,7 @@ func openBucket(location string, cfg s3Config, o Options) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	client, err := minio.NewCore(cfg.endpoint.Host, &minio.Options{
 		Creds:      credentials.New(cfg.credentials),
 		Secure:     cfg.endpoint.Scheme == "https",
@@ -50,6 +51,7 @@ func openBucket(location string, cfg s3Config, o Options) (Store, error) {
 		return nil, err
 	}
 	client.SetS3EnableDualstack(false) // as in AWS's tools, for which private networks are set up
+
 	if o.Notify == nil {
 		o.Notify = func(string) {}
 	}
@@ -63,6 +65,7 @@ func parseS3Location(location string) (name, prefix string, err error) {
 		return "", "", errors.New("give s3://BUCKET/PATH with a valid bucket name: the host goes into AWS_ENDPOINT_URL, " +
 			"and the keys into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
+
 	dir = strings.TrimSuffix(dir, "/")
 	if dir == "" {
 		return name, "", nil
@@ -93,6 +96,7 @@ func (b *bucket) List(ctx context.Context, prefix string) ([]Object, error) {
 	if err != nil {
 		return nil, b.describe("list", prefix, err)
 	}
+
 	var objects []Object
 	for _, info := range listed {
 		if checkName(info.Key) == nil {
@@ -117,6 +121,7 @@ func (b *bucket) list(ctx context.Context, prefix string) ([]minio.ObjectInfo, e
 			if info.Err != nil {
 				return info.Err
 			}
+
 			options.StartAfter = info.Key
 			isFolder := strings.HasSuffix(info.Key, "/")
 			if !isFolder && info.Key > start {
@@ -127,6 +132,7 @@ func (b *bucket) list(ctx context.Context, prefix string) ([]minio.ObjectInfo, e
 		isComplete = true
 		return ctx.Err() // the library ends a cancelled listing as if it were complete
 	}
+
 	for !isComplete {
 		if err := b.retry(ctx, resume); err != nil {
 			return nil, err
@@ -176,6 +182,7 @@ func (d *download) open() error {
 		options.Set("Range", fmt.Sprintf("bytes=%d-", d.offset))
 		options.Set("If-Match", `"`+d.etag+`"`)
 	}
+
 	body, info, header, err := d.bucket.client.GetObject(d.ctx, d.bucket.name, d.bucket.prefix+d.name, options)
 	if err != nil {
 		return err
@@ -184,7 +191,9 @@ func (d *download) open() error {
 		body.Close()
 		return errCannotResume
 	}
-	d.body, d.etag = body, info.ETag
+
+	d.body = body
+	d.etag = info.ETag
 	return nil
 }
 
@@ -196,15 +205,18 @@ func (d *download) Read(p []byte) (n int, err error) {
 				return err
 			}
 		}
+
 		n, err = d.body.Read(p)
 		isEnd = err == io.EOF
 		if err == nil || isEnd {
 			return nil
 		}
+
 		d.Close()
 		n = 0 // these bytes are requested again
 		return err
 	})
+
 	d.offset += int64(n)
 	if isEnd {
 		return n, io.EOF

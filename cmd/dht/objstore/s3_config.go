@@ -33,18 +33,21 @@ func readS3Config(getenv func(string) string) (s3Config, error) {
 	if err != nil {
 		return s3Config{}, err
 	}
+
 	cfg := s3Config{
 		region:   cmp.Or(getenv("AWS_REGION"), getenv("AWS_DEFAULT_REGION"), profile["region"]),
 		caBundle: cmp.Or(getenv("AWS_CA_BUNDLE"), profile["ca_bundle"]),
 		partSize: firstPartSize,
 		dial:     (&net.Dialer{Timeout: stallTimeout}).DialContext,
 	}
+
 	// The library replaces Amazon's global endpoint by that of the bucket's region.
 	endpoint := cmp.Or(getenv("AWS_ENDPOINT_URL_S3"), getenv("AWS_ENDPOINT_URL"), profile["endpoint_url"], "https://s3.amazonaws.com")
 	cfg.endpoint, err = url.Parse(endpoint)
 	if err != nil || !isOrigin(cfg.endpoint) {
 		return s3Config{}, errors.New("the S3 endpoint (AWS_ENDPOINT_URL) must be https://HOST[:PORT] or http://HOST[:PORT], without a user or a path")
 	}
+
 	cfg.credentials, err = chooseCredentials(getenv, profile, cfg.region)
 	return cfg, err
 }
@@ -57,7 +60,8 @@ func isOrigin(u *url.URL) bool {
 // chooseCredentials returns the first source that is configured. The library's chain would hide each error, and end at
 // the instance metadata service or with anonymous requests.
 func chooseCredentials(getenv func(string) string, profile map[string]string, region string) (credentials.Provider, error) {
-	id, secret := strings.TrimSpace(getenv("AWS_ACCESS_KEY_ID")), strings.TrimSpace(getenv("AWS_SECRET_ACCESS_KEY"))
+	id := strings.TrimSpace(getenv("AWS_ACCESS_KEY_ID"))
+	secret := strings.TrimSpace(getenv("AWS_SECRET_ACCESS_KEY"))
 	switch {
 	case id != "" && secret != "":
 		token := strings.TrimSpace(getenv("AWS_SESSION_TOKEN"))
@@ -107,6 +111,7 @@ func readProfile(getenv func(string) string) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	name := cmp.Or(getenv("AWS_PROFILE"), "default")
 	profile := make(map[string]string)
 	if name == "default" {
@@ -117,6 +122,8 @@ func readProfile(getenv func(string) string) (map[string]string, error) {
 	if len(profile) == 0 && name != "default" {
 		return nil, errors.New("AWS_PROFILE names no profile in AWS's config and credentials files")
 	}
+
+	// An endpoint that is given for S3 alone overrides the general one.
 	for _, section := range []string{name, "profile " + name, "services " + profile["services"]} {
 		for _, line := range config.Section(section).Key("s3").NestedValues() {
 			setting, value, _ := strings.Cut(line, "=")
@@ -130,10 +137,12 @@ func readProfile(getenv func(string) string) (map[string]string, error) {
 
 // readAWSFile parses the file that a variable names, or else one in ~/.aws. A missing file is empty.
 func readAWSFile(getenv func(string) string, variable, base string) (*ini.File, error) {
-	name, home := getenv(variable), cmp.Or(getenv("HOME"), getenv("USERPROFILE"))
+	name := getenv(variable)
+	home := cmp.Or(getenv("HOME"), getenv("USERPROFILE"))
 	if name == "" && home == "" {
 		return ini.Empty(), nil
 	}
+
 	name = cmp.Or(name, filepath.Join(home, ".aws", base))
 	file, err := ini.LoadSources(ini.LoadOptions{Loose: true, AllowNestedValues: true}, name)
 	if err == nil {

@@ -57,15 +57,18 @@ func (b *bucket) Lock(ctx context.Context) (Writer, error) {
 	if err := b.awaitUnlocked(ctx); err != nil {
 		return nil, b.describe("lock", "", err)
 	}
+
 	id := lockPrefix + rand.Text()
 	w := &bucketWriter{bucket: b, claim: id + claimSuffix, heartbeat: id + ".heartbeat", hasStopped: make(chan struct{})}
 	if err := w.acquire(ctx); err != nil {
 		w.release() // what stays is taken over
 		return nil, b.describe("lock", "", err)
 	}
+
 	background, stop := context.WithCancel(context.Background())
 	w.stopRenewing = stop
 	go w.keepRenewing(background)
+
 	if err := w.abortAbandonedUploads(ctx); err != nil {
 		b.notify(fmt.Sprintf("an unfinished upload still takes space in %s: %v", b, explain(err)))
 	}
@@ -90,6 +93,7 @@ func (b *bucket) awaitUnlocked(ctx context.Context) error {
 	if err != nil || len(locks) == 0 {
 		return err
 	}
+
 	b.notify(fmt.Sprintf("%s is locked: waiting up to %v to see whether that backup still runs", b, abandonedAfter))
 	deadline := time.Now().Add(abandonedAfter)
 	for len(locks) > 0 && time.Now().Before(deadline) {
@@ -100,6 +104,7 @@ func (b *bucket) awaitUnlocked(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if err := b.removeLocks(ctx, locks, claimSuffix); err != nil {
 		return err
 	}
@@ -120,6 +125,7 @@ func (b *bucket) checkUnchanged(ctx context.Context, locks map[string]string) er
 			return ErrLocked
 		}
 	}
+
 	clear(locks)
 	maps.Copy(locks, current)
 	return nil
@@ -144,6 +150,7 @@ func (w *bucketWriter) acquire(ctx context.Context) error {
 		if err := w.putWhole(ctx, w.claim, []byte(rand.Text())); err != nil {
 			return err
 		}
+
 		locks, err := w.listLocks(ctx)
 		switch {
 		case err != nil:
@@ -171,6 +178,7 @@ func (w *bucketWriter) renew(ctx context.Context) error {
 	if err := w.putWhole(ctx, w.heartbeat, []byte(rand.Text())); err != nil {
 		return err
 	}
+
 	locks, err := w.listLocks(ctx)
 	if err != nil {
 		return err
@@ -179,6 +187,7 @@ func (w *bucketWriter) renew(ctx context.Context) error {
 		w.isLost.Store(true)
 		return ErrLockLost
 	}
+
 	w.renewed.Store(&start)
 	return nil
 }

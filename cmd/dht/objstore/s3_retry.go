@@ -81,6 +81,7 @@ func isTransient(err error) bool {
 		// The completion of an upload can fail after its status 200.
 		return response.StatusCode >= http.StatusInternalServerError || response.StatusCode < http.StatusMultipleChoices
 	}
+
 	_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	_, isLocal := errors.AsType[*fs.PathError](err)
 	isFinal := errors.Is(err, http.ErrSchemeMismatch) || errors.Is(err, ErrLockLost) || errors.Is(err, errCannotResume)
@@ -109,6 +110,7 @@ func explain(err error) error {
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return fmt.Errorf("%v: for a private CA, set AWS_CA_BUNDLE", err)
 	}
+
 	response, isResponse := errors.AsType[minio.ErrorResponse](err)
 	switch {
 	case errors.Is(err, ErrLocked), errors.Is(err, ErrLockLost), errors.Is(err, context.Canceled):

@@ -22,6 +22,7 @@ func newTransport(cfg s3Config) (*http.Transport, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
 		TLSClientConfig:     &tls.Config{RootCAs: roots},
@@ -51,10 +52,13 @@ func loadRoots(file string, systemPool func() (*x509.CertPool, error)) (*x509.Ce
 		}
 		return pool, nil
 	}
+
 	system, err := systemPool()
 	if err != nil || !system.Equal(pool) {
 		return system, err
 	}
+
+	// The system has no root certificates, so use the bundled ones.
 	for root := range bundle.Roots() {
 		certificate, err := x509.ParseCertificate(root.Certificate)
 		if err != nil {

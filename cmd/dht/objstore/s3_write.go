@@ -72,7 +72,8 @@ func (w *bucketWriter) Put(ctx context.Context, name string, content io.Reader) 
 // digests returns the MD5, which every store checks, and the SHA-256 for the signature. Without the latter the library
 // would sign in chunks, which not every store understands.
 func digests(data []byte) (md5Base64, sha256Hex string) {
-	short, long := md5.Sum(data), sha256.Sum256(data)
+	short := md5.Sum(data)
+	long := sha256.Sum256(data)
 	return base64.StdEncoding.EncodeToString(short[:]), hex.EncodeToString(long[:])
 }
 
@@ -84,7 +85,8 @@ func (b *bucket) putWhole(ctx context.Context, name string, data []byte) error {
 }
 
 func (w *bucketWriter) putMultipart(ctx context.Context, name string, first *bytes.Buffer, rest io.Reader) (err error) {
-	u, note := upload{Name: name}, uploadPrefix+rand.Text()
+	u := upload{Name: name}
+	note := uploadPrefix + rand.Text()
 	err = w.whileLocked(ctx, func() (err error) {
 		options := minio.PutObjectOptions{UserMetadata: map[string]string{uploadMetadata: note}}
 		u.ID, err = w.client.NewMultipartUpload(ctx, w.name, w.prefix+name, options)
@@ -93,6 +95,7 @@ func (w *bucketWriter) putMultipart(ctx context.Context, name string, first *byt
 	if err != nil {
 		return w.describe("write", name, err)
 	}
+
 	defer func() { // if this fails, the note stays for the next writer
 		cleanup, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
 		defer cancel()
@@ -100,10 +103,12 @@ func (w *bucketWriter) putMultipart(ctx context.Context, name string, first *byt
 			w.retry(cleanup, func() error { return w.remove(cleanup, note) })
 		}
 	}()
+
 	text, _ := json.Marshal(u) // strings cannot fail
 	if err := w.whileLocked(ctx, func() error { return w.putWhole(ctx, note, text) }); err != nil {
 		return w.describe("write", name, err)
 	}
+
 	parts, err := w.putParts(ctx, u, first, rest)
 	if err != nil {
 		return err
@@ -214,10 +219,12 @@ func (w *bucketWriter) abortNoted(ctx context.Context, note string) error {
 	if err != nil {
 		return err
 	}
+
 	var u upload
 	if json.Unmarshal(text, &u) != nil || checkName(u.Name) != nil || u.ID == "" {
 		return nil // it is not ours
 	}
+
 	if err := w.checkLock(ctx); err != nil {
 		return err
 	}

@@ -148,7 +148,8 @@ func (c chain) findMissing() {
 		case p.pieces != nil && p.pieces.last().Err != nil:
 			cause = p.pieces.last().Err
 		case p.index <= nextIndex:
-			nextIndex, cause = p.index+1, nil
+			nextIndex = p.index + 1
+			cause = nil
 		case cause == nil:
 			cause = missing(fmt.Sprintf("%s/%04d-*", path.Dir(p.ID), nextIndex))
 		}
@@ -210,6 +211,7 @@ func pointsOf(objects []objstore.Object) (points []Point) {
 		if !ok {
 			continue
 		}
+
 		if len(points) == 0 || points[len(points)-1].ID != p.ID {
 			p.sizes = make(map[string]int64)
 			points = append(points, p)
@@ -274,6 +276,7 @@ func Find(points []Point, at time.Time) (Point, error) {
 	if at.IsZero() {
 		return points[len(points)-1], nil
 	}
+
 	byTime := slices.SortedStableFunc(slices.Values(points), func(a, b Point) int { return a.Time.Compare(b.Time) }) // clocks step back
 	for _, p := range slices.Backward(byTime) {
 		if !p.Time.After(at) {

@@ -19,6 +19,7 @@ func Check(ctx context.Context, store objstore.Store, progress func(done, total 
 	if err := verify(ctx, store, points, progress); err != nil {
 		return nil, nil, err
 	}
+
 	now, err := readCatalog(ctx, store, chainPrefix)
 	if err != nil {
 		return nil, nil, err
@@ -26,6 +27,7 @@ func Check(ctx context.Context, store objstore.Store, progress func(done, total 
 	points = slices.DeleteFunc(points, func(p Point) bool { // what has expired meanwhile is not damaged
 		return !slices.ContainsFunc(now.chains, func(c chain) bool { return c.last().chain == p.chain })
 	})
+
 	for _, p := range points {
 		if p.Err != nil && !slices.Contains(damage, p.Err) {
 			damage = append(damage, p.Err)
@@ -41,6 +43,7 @@ func verify(ctx context.Context, store objstore.Store, points []Point, progress 
 	if err != nil {
 		return err
 	}
+
 	damage := make(map[string]error) // by ID
 	var readable []*manifest
 	for _, p := range stored {
@@ -50,6 +53,7 @@ func verify(ctx context.Context, store objstore.Store, points []Point, progress 
 			readable = append(readable, m)
 		}
 	}
+
 	err = readEach(ctx, store, readable, progress, func(data dataReader, m *manifest) error {
 		_, err := data.scan(m, nil)
 		if err != nil && !isDamage(err) {
@@ -59,6 +63,7 @@ func verify(ctx context.Context, store objstore.Store, points []Point, progress 
 		damage[m.ID] = cmp.Or(err, parentErr, damage[m.Parent])
 		return nil
 	})
+
 	for i, p := range points {
 		points[i].Err = damage[p.ID]
 	}

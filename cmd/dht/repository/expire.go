@@ -26,6 +26,7 @@ func (w *Writer) Expire(ctx context.Context, keep time.Duration) (points int, er
 	if err != nil {
 		return 0, err
 	}
+
 	w.growing = 0 // so that the next point finishes this, if it fails
 	for _, old := range expired {
 		if err := w.putMarker(ctx, old[0].ID+expiredExt); err != nil {
@@ -36,6 +37,7 @@ func (w *Writer) Expire(ctx context.Context, keep time.Duration) (points int, er
 		}
 		points += len(old)
 	}
+
 	_, err = w.sweep(ctx, chainPrefix)
 	return points, err
 }
@@ -45,7 +47,9 @@ func (w *Writer) findExpired(ctx context.Context, chains []chain, keep time.Dura
 	if old == 0 {
 		return nil, nil
 	}
-	cluster, keptWhole := "", 0
+
+	cluster := ""
+	keptWhole := 0
 	for i, c := range slices.Backward(chains) {
 		m, err := w.lastReadable(ctx, c)
 		if err != nil {
@@ -54,6 +58,7 @@ func (w *Writer) findExpired(ctx context.Context, chains []chain, keep time.Dura
 		if m != nil && i == len(chains)-1 {
 			cluster = m.Cluster
 		}
+
 		switch {
 		case m == nil || m.Cluster != cluster:
 		case i < old:
@@ -62,6 +67,7 @@ func (w *Writer) findExpired(ctx context.Context, chains []chain, keep time.Dura
 			keptWhole++
 		}
 	}
+
 	// Reading a chain back takes as long as a full backup, so it is done only if everything will depend on that one.
 	if len(expired) > 0 && keptWhole < 2 {
 		if isWhole, err := w.verifyNewest(ctx, chains[len(chains)-1]); !isWhole {
@@ -140,6 +146,7 @@ func countOld(chains []chain, keep time.Duration) int {
 			if p.Loss != "" {
 				later = time.Time{} // the outage before a loss must not age the point that can undo it
 			}
+
 			otherGaps += min(gap, longestGap)
 			longestGap = max(gap, longestGap)
 			byClock := chains[len(chains)-1].last().Time.Sub(p.Time)

@@ -77,6 +77,7 @@ func (w *Writer) addPiece(ctx context.Context, open openFunc, next *plan) error 
 	case next.latest != nil && !next.Full:
 		since = next.latest.Position // only to learn fillState.WhyFull
 	}
+
 	cut, data, err := w.openCut(ctx, open, next, since)
 	if err != nil {
 		return err

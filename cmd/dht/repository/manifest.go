@@ -80,10 +80,12 @@ func readManifest(ctx context.Context, store objstore.Store, p Point) (*manifest
 	if err != nil {
 		return nil, err
 	}
+
 	line, _, _ := bytes.Cut(text, []byte("\n"))
 	if !bytes.Equal(text, withChecksum(line)) {
 		return nil, damaged(name, "its checksum is wrong")
 	}
+
 	m := new(manifest)
 	err = json.Unmarshal(line, m)
 	if m.Format > piecesFormat {
@@ -130,6 +132,7 @@ func readManifests(ctx context.Context, store objstore.Store, points []Point) (m
 	all := make(manifests)
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxRequests)
+
 	for _, p := range points {
 		result := new(manifestResult)
 		all[p.ID] = result
@@ -166,6 +169,7 @@ func (all manifests) parent(m *manifest) (*manifest, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if parent.Cluster != m.Cluster || parent.Partitions != m.Partitions || !bytes.Equal(parent.Prefix, m.Prefix) {
 		return nil, damaged(m.ID+manifestExt, "it is of other keys than the point before it")
 	}

@@ -38,11 +38,13 @@ func (m *merger) add(key, line []byte, snapshot *backupfile.Marker) error {
 			return err
 		}
 	}
+
 	for len(m.open) > 0 && bytes.Compare(m.open[0].key, key) <= 0 {
 		if err := m.step(); err != nil {
 			return err
 		}
 	}
+
 	if m.isWhole {
 		return nil
 	}
@@ -71,9 +73,13 @@ func (m *merger) start(p int) error {
 	if err := m.drain(); err != nil {
 		return err
 	}
+
 	newest := m.runs.newest[p]
 	m.isStarted[p] = true
-	m.partition, m.isWhole, m.lastKey = p, newest.isWhole, m.lastKey[:0]
+	m.partition = p
+	m.isWhole = newest.isWhole
+	m.lastKey = m.lastKey[:0]
+
 	for age, run := 0, newest.extent; run.size > 0; age++ {
 		if age == len(m.cursors) {
 			m.cursors = append(m.cursors, newCursor(age))
@@ -106,6 +112,7 @@ func (m *merger) step() error {
 	if err != nil {
 		return err
 	}
+
 	if isNewest && c.lineBytes > 0 {
 		m.line, err = c.readLine(m.line)
 		if err != nil {

@@ -55,6 +55,7 @@ func (w *Writer) planNext(ctx context.Context, o AddOptions, onlyIncrement bool)
 			return next, nil
 		}
 	}
+
 	return w.planFrom(ctx, chainPrefix, o, onlyIncrement)
 }
 
@@ -94,10 +95,12 @@ func (w *Writer) newPlan(ctx context.Context, c *catalog, o AddOptions) (next *p
 	if c.lastChain == maxChainNumber {
 		return nil, fmt.Errorf("no chain can follow %s: give another directory", chainName(c.lastChain))
 	}
+
 	next = &plan{AddOptions: o, nextChain: c.lastChain + 1, pieces: c.pieces}
 	if len(c.chains) == 0 {
 		return next, nil
 	}
+
 	next.newest = c.chains[len(c.chains)-1]
 	next.latest, err = w.lastReadable(ctx, slices.Concat(c.chains...))
 	if err != nil {
@@ -138,6 +141,7 @@ func (c chain) checkSizes(latest *manifest) error {
 			return fmt.Errorf("two backups have written to %s at once", chainName(p.chain))
 		}
 	}
+
 	last := c.last()
 	switch {
 	case latest == nil || latest.ID != last.ID:
@@ -203,6 +207,7 @@ func (p *plan) pointFor(cut client.Cut) (Added, *manifest) {
 		m.EarlierSize = p.newest.size()
 		m.PiecesSize = p.latest.PiecesSize
 	}
+
 	m.ID = point.ID
 	if m.PiecesSize != 0 || point.index >= maxFirstFormatIndex {
 		m.Format = piecesFormat

@@ -38,6 +38,7 @@ func (p *prefetcher) Get(ctx context.Context, name string) (io.ReadCloser, error
 			p.start(ctx, next.ID+dataExt)
 		}
 	}
+
 	fetch := p.started[name]
 	if fetch == nil {
 		return p.Store.Get(ctx, name)
@@ -73,6 +74,7 @@ func readEach(ctx context.Context, store objstore.Store, points []*manifest, pro
 			progress(done, max(done, total, 1))
 		}
 	}}
+
 	for _, m := range points {
 		if err := read(data, m); err != nil {
 			return err

@@ -61,12 +61,14 @@ func open(ctx context.Context, store objstore.Store, p Point, o OpenOptions, cop
 	if err != nil {
 		return nil, err
 	}
+
 	r := &Reader{prefix: []byte(o.Prefix), copyLimit: copyLimit, baseOf: make(map[int]*base)}
 	r.data = dataReader{ctx, store, func(bytes int64) { r.bytesRead.Add(bytes) }}
 	if err := readEach(ctx, store, lineage, o.Progress, r.load); err != nil {
 		r.Close()
 		return nil, err
 	}
+
 	r.summary.Time = p.Time
 	if len(lineage) > 1 || o.Prefix != "" {
 		r.summary.Keys = -1
@@ -85,6 +87,7 @@ func readLineage(ctx context.Context, store objstore.Store, p Point) (lineage []
 	if err != nil {
 		return nil, err
 	}
+
 	m, err := all.get(p.ID)
 	for m != nil {
 		lineage = append(lineage, m)

@@ -85,11 +85,13 @@ func (f *runFile) add(line []byte, snapshot *backupfile.Marker) error {
 	if backupfile.IsMarker(line) {
 		return f.startRun(snapshot)
 	}
+
 	// A line that has broken off may have no key. Another attempt replaces its run, or else the merge refuses the empty key.
 	key, err := backupfile.Key(line)
 	if err == nil && !bytes.HasPrefix(key, f.prefix) {
 		return nil
 	}
+
 	if backupfile.IsDelete(line) {
 		line = nil
 	}
@@ -173,9 +175,11 @@ func newCursor(age int) *cursor {
 func (c *cursor) open(f *runFile, run extent) (previous extent, err error) {
 	c.buffer.Reset(io.NewSectionReader(f.file, run.offset, run.size))
 	c.s2.Reset(c.buffer)
+
 	var millis int64
 	err = c.readNumbers(&previous.offset, &previous.size, &millis)
-	c.time, c.lineBytes = time.UnixMilli(millis).UTC(), 0
+	c.time = time.UnixMilli(millis).UTC()
+	c.lineBytes = 0
 	return previous, err
 }
 

@@ -127,6 +127,7 @@ func (w *Writer) tryAdd(ctx context.Context, open openFunc, o AddOptions, onlyIn
 	if onlyIncrement && next.isFullDue {
 		return Added{}, ErrNeedsPieces
 	}
+
 	since := next.since
 	if next.lastPiece != nil {
 		since = next.lastPiece.Position
@@ -138,6 +139,7 @@ func (w *Writer) tryAdd(ctx context.Context, open openFunc, o AddOptions, onlyIn
 		return Added{}, err
 	}
 	defer data.Close()
+
 	added, m := next.pointFor(*cut)
 	lacksPieces := next.lastPiece != nil && !next.hasAllPieces()
 	if lacksPieces || (onlyIncrement && added.Full) {

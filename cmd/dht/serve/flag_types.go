@@ -26,7 +26,8 @@ func (l *listFlag) String() string { return "[" + strings.Join(l.entries, ",") +
 // Set implements pflag.Value.
 func (l *listFlag) Set(text string) error {
 	if !l.changed {
-		l.entries, l.changed = nil, true
+		l.entries = nil
+		l.changed = true
 	}
 	l.entries = append(l.entries, cli.SplitList(text)...)
 	return nil

@@ -65,6 +65,7 @@ func (f *serveFlags) groups() []cli.FlagGroup {
 	cluster.Var(&f.join, "join", "`ADDRESS` nodes to join, as host:port; founders: --bootstrap-expect N")
 	cluster.StringVar(&f.bootstrapExpect, "bootstrap-expect", "", "`N` nodes that a new cluster waits for: a number, or their names")
 	cluster.Lookup("bootstrap-expect").Hidden = true // the help of --join mentions it
+
 	cluster.StringVar(&c.SecretFile, "secret-file", "", "`FILE` cluster secret, which all nodes share; or DHT_SECRET")
 	cluster.StringVar(&c.Secret, "secret", "", "`TEXT` the secret itself")
 	cluster.Lookup("secret").Hidden = true // a secret on the command line shows in ps
@@ -77,6 +78,7 @@ func (f *serveFlags) groups() []cli.FlagGroup {
 	cluster.BoolVar(&c.Plain, "plain", false, "also serve clients without TLS, while you roll out --tls-cert")
 	cluster.BoolVar(&c.PlainNodes, "plain-nodes", false, "admit nodes without the secret, while you roll out the first")
 	cluster.BoolVar(&c.Insecure, "insecure", false, "listen beyond this machine without secret or tokens")
+
 	cluster.DurationVar(&c.ReplaceAfter, "replace-after", node.DefaultReplaceAfter,
 		"`TIME` downtime after which a node's data is re-replicated")
 	cluster.StringVar(&c.Cluster, "cluster", "", "`NAME` name of the cluster; of the deployment: --cluster-label TEXT")
@@ -109,7 +111,8 @@ func (f *serveFlags) groups() []cli.FlagGroup {
 // warnEmptyAuthVariables logs a warning for each variable that should restrict access, but is empty. For
 // example, DHT_SECRET="$(cat FILE)" is empty if the file does not exist. An empty variable counts as not set.
 func warnEmptyAuthVariables(p *cli.Program, cfg node.Config) {
-	nodes, clients := cfg.Secret+cfg.SecretFile+cfg.NodeCerts, cfg.Tokens+cfg.TLSCA
+	nodes := cfg.Secret + cfg.SecretFile + cfg.NodeCerts
+	clients := cfg.Tokens + cfg.TLSCA
 	for flag, given := range map[string]string{
 		"secret": nodes, "secret-file": nodes, "node-certs": nodes, "tokens": clients, "tls-ca": clients,
 	} {
@@ -140,9 +143,11 @@ func warnUTF16Secret(cfg node.Config) {
 		return // the node reports it when it reads the file
 	}
 	defer file.Close()
+
 	var bom [2]byte
 	_, _ = file.Read(bom[:])
-	if start := string(bom[:]); start == "\xff\xfe" || start == "\xfe\xff" {
+	start := string(bom[:])
+	if start == "\xff\xfe" || start == "\xfe\xff" {
 		cfg.Logger.Warn("the secret file is UTF-16, so it differs from the same secret in UTF-8: use exactly the same file on all nodes",
 			"file", cfg.SecretFile)
 	}
@@ -150,8 +155,11 @@ func warnUTF16Secret(cfg node.Config) {
 
 // config returns the configuration of a node that logs to log, or an error that lists every invalid flag.
 func (f *serveFlags) config(log io.Writer) (node.Config, error) {
-	c, errs := f.node, f.validate()
-	c.Host, c.BrowserHosts = trimBrackets(c.Host), f.browserHosts.entries
+	c := f.node
+	errs := f.validate()
+	c.Host = trimBrackets(c.Host)
+	c.BrowserHosts = f.browserHosts.entries
+
 	for _, entry := range f.join.entries {
 		contact, err := cli.ParseJoinContact(entry)
 		if err != nil {
@@ -159,11 +167,13 @@ func (f *serveFlags) config(log io.Writer) (node.Config, error) {
 		}
 		c.Join = append(c.Join, contact)
 	}
+
 	founders, err := node.ParseFounders(f.bootstrapExpect)
 	if err != nil {
 		errs = append(errs, fmt.Errorf("--bootstrap-expect: %w", err))
 	}
 	c.Founders = founders
+
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(f.logLevel)); err != nil {
 		errs = append(errs, fmt.Errorf("--log-level %q: give debug, info, warn or error", f.logLevel))
@@ -172,9 +182,11 @@ func (f *serveFlags) config(log io.Writer) (node.Config, error) {
 	if f.logFormat == logJSON {
 		c.Logger = slog.New(newJSONHandler(log, level))
 	}
+
 	if len(errs) > 0 {
 		return c, fmt.Errorf("%w: %w", cli.ErrUsage, errors.Join(errs...))
 	}
+
 	// The defaults apply only at bootstrap, while an explicit setting must match the cluster's. 0 means unset.
 	for flag, setting := range map[string]*int{"replicas": &c.Replicas, "partitions": &c.Partitions, "missing": &c.Missing} {
 		if !f.cluster.Changed(flag) {
@@ -207,6 +219,7 @@ func (f *serveFlags) validate() (errs []error) {
 			checkError(flag, httpapi.CheckName(name))
 		}
 	}
+
 	checkName("name", c.Name)
 	check(c.Name != "", "a node needs a name, unique in its cluster: give one, such as --name peer1")
 	check(httpapi.CheckAddress(net.JoinHostPort(trimBrackets(c.Host), "1")) == nil,
@@ -217,10 +230,12 @@ func (f *serveFlags) validate() (errs []error) {
 	}
 	checkName("zone", c.Zone)
 	checkRange("weight", c.Weight, 1, partition.MaxWeight)
+
 	check(c.CacheSize == 0 || c.CacheSize >= minCacheBytes,
 		"--cache-size %v: give 1MiB or more, or 0 to let it grow with the memory", (*cli.SizeFlag)(&c.CacheSize))
 	check(c.BackgroundRate == 0 || c.BackgroundRate >= minBackgroundRate,
 		"--background-rate %v: give 64KiB or more (bytes a second), or 0 for no cap", (*cli.SizeFlag)(&c.BackgroundRate))
+
 	checkName("cluster", c.Cluster)
 	checkName("cluster-label", c.ClusterLabel)
 	for _, name := range f.browserHosts.entries {
@@ -232,6 +247,7 @@ func (f *serveFlags) validate() (errs []error) {
 		check(origin != "*" || c.Tokens != "",
 			"--allow-origin '*' needs --tokens: without tokens, any page that your users open could change all keys")
 	}
+
 	checkRange("replicas", c.Replicas, 1, partition.MaxReplicas)
 	checkRange("partitions", c.Partitions, 1, partition.MaxPartitions)
 	check(c.Missing == http.StatusOK || c.Missing == http.StatusNotFound, "--missing %d: give 200 or 404", c.Missing)

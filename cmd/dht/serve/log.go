@@ -28,16 +28,20 @@ func runWithLog(p *cli.Program, cmd *cobra.Command, body func(log io.Writer) err
 	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return logError(p, cmd, p.Stderr, cli.DescribeFlagError(cmd, err))
 	})
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		format := func(w io.Writer, _ slog.Level) io.Writer { return w }
 		if logsJSON(p, cmd) {
 			format = newJSONLines
 		}
+
 		output := newAsyncOutput()
 		p.Flush = output.flush
 		async := func(w io.Writer) io.Writer { return asyncWriter{output, w, format(w, slog.LevelWarn)} }
 		log := async(p.Stderr)
-		p.Stdout, p.Stderr = format(async(p.Stdout), slog.LevelInfo), format(log, slog.LevelWarn)
+		p.Stdout = format(async(p.Stdout), slog.LevelInfo)
+		p.Stderr = format(log, slog.LevelWarn)
+
 		run := p.RunE(func(*cobra.Command, []string) error { return body(log) })
 		return logError(p, cmd, log, run(cmd, args))
 	}

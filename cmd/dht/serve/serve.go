@@ -32,12 +32,14 @@ dht serve --name peer2 --port 9877 --data-dir data2 --join localhost:9876`,
 	}
 	cli.AddFlagGroups(cmd, f.groups()...)
 	addDeprecatedFlags(cmd.Flags())
+
 	runWithLog(p, cmd, func(log io.Writer) error {
 		warnDeprecatedFlags(p, cmd.Flags())
 		cfg, err := f.config(log)
 		if err != nil {
 			return err
 		}
+
 		warnEmptyAuthVariables(p, cfg)
 		warnUTF16Secret(cfg)
 		warnLocalhostInContainer(p, cfg)
@@ -45,6 +47,7 @@ dht serve --name peer2 --port 9877 --data-dir data2 --join localhost:9876`,
 			cfg.Logger.Warn("--cache-size has no effect without --data-dir: a node in memory has no block cache")
 			cfg.CacheSize = 0
 		}
+
 		return serve(shutdownContext(cmd.Context()), p, cfg, f.shutdownTimeout)
 	})
 	return cmd
@@ -67,11 +70,13 @@ func serve(ctx context.Context, p *cli.Program, cfg node.Config, shutdownTimeout
 	if _, isSet := p.LookupEnv("GOGC"); !isSet {
 		debug.SetGCPercent(gcPercent)
 	}
+
 	cfg.OwnsProcess = true
 	n, err := node.Open(ctx, cfg)
 	if err != nil {
 		return markUsageError(err)
 	}
+
 	where := "in memory: all data is lost when it stops (--data-dir keeps it)"
 	if cfg.DataDir != "" {
 		where = "data in " + cfg.DataDir
@@ -81,6 +86,7 @@ func serve(ctx context.Context, p *cli.Program, cfg node.Config, shutdownTimeout
 		scheme = "https"
 	}
 	fmt.Fprintf(p.Stdout, "dht: %s serves %s://%s, %s\n", n.Name(), scheme, n.Address(), where)
+
 	service := newSystemdService(p)
 	go service.notifyReady(ctx, n.Ready)
 	return node.WaitAndClose(ctx, n, shutdownTimeout, func() {

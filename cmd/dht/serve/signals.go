@@ -33,10 +33,12 @@ func shutdownContext(ctx context.Context) context.Context {
 	case !signal.Ignored(syscall.SIGHUP):
 		signal.Notify(signals, syscall.SIGHUP)
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		<-signals
 		cancel()
+
 		start := time.Now()
 		for s := range signals {
 			if s == syscall.SIGINT && time.Since(start) > cli.ForceExitDelay {

@@ -37,6 +37,7 @@ func (s systemdService) notify(state string) {
 // notifyReady polls ready and sends READY=1 once it succeeds. Until then "systemctl status" shows what the node
 // waits for. A node that has left its cluster never becomes ready by itself, so it counts as started.
 func (s systemdService) notifyReady(ctx context.Context, ready func() error) {
+	const pollInterval = 100 * time.Millisecond
 	lastReason := ""
 	for s != "" && ctx.Err() == nil {
 		err := ready()
@@ -44,11 +45,13 @@ func (s systemdService) notifyReady(ctx context.Context, ready func() error) {
 			s.notify("READY=1\nSTATUS=")
 			return
 		}
-		if reason := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": "); reason != lastReason {
+
+		reason := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
+		if reason != lastReason {
 			lastReason = reason
 			s.notify("STATUS=" + strings.ReplaceAll(reason, "\n", " "))
 		}
-		time.Sleep(100 * time.Millisecond)
+		time.Sleep(pollInterval)
 	}
 }
 

@@ -24,6 +24,7 @@ func OnKey(stream io.Reader, key byte, pressed func()) (restore func()) {
 	if !HasKeyboard(stream) {
 		return restore
 	}
+
 	if file, ok := stream.(*Reader).Reader.(*os.File); ok {
 		restore = enterCbreakMode(file)
 	}

@@ -35,10 +35,12 @@ func (w *Writer) Write(text []byte) (int, error) {
 		}
 		rest = rest[size:]
 	}
+
 	w.partial = bytes.Clone(rest)
 	if len(text) > 0 {
 		w.Last = text[len(text)-1]
 	}
+
 	if _, err := w.To.Write(shown); err != nil {
 		return 0, err
 	}

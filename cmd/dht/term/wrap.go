@@ -31,6 +31,7 @@ func Wrap(width, column int, text string) string {
 			wrapped.WriteByte(' ')
 			col++
 		}
+
 		wrapped.WriteString(word)
 		col += len(word)
 	}

@@ -73,6 +73,7 @@ func Bench(p *cli.Program) *cobra.Command {
 		Args:    cli.Operands(0, 0),
 	}
 	cli.AddFlagGroups(cmd, b.group(), b.node.Flags(cli.DefaultTimeout))
+
 	cmd.RunE = p.RunE(func(cmd *cobra.Command, _ []string) error {
 		if err := b.validate(cmd.Flags()); err != nil {
 			return err
@@ -80,9 +81,11 @@ func Bench(p *cli.Program) *cobra.Command {
 		if !cmd.Flags().Changed("progress") {
 			b.progress = term.IsTerminal(p.Stderr)
 		}
+
 		if err := p.Connect(cmd, &b.node, cli.ClusterScope, b.findNodes); err != nil {
 			return err
 		}
+
 		ctx, stop := cli.Interruptible(cmd.Context())
 		defer stop()
 		if b.remove != "" {
@@ -115,6 +118,7 @@ func (b *bench) validate(flags *pflag.FlagSet) error {
 	if !flags.Changed("keys") {
 		b.keys = max(1, min(defaultBenchKeys, defaultBenchDataBytes/max(int(b.valueSize), 1)))
 	}
+
 	var problem string
 	switch {
 	case b.duration <= 0:
@@ -136,6 +140,7 @@ func (b *bench) validate(flags *pflag.FlagSet) error {
 	case b.remove != "" && !flags.Changed("keys"):
 		problem = "--remove: say with --keys how many there were"
 	}
+
 	if problem != "" {
 		return fmt.Errorf("%w: %s", cli.ErrUsage, problem)
 	}
@@ -154,7 +159,9 @@ func (b *bench) findNodes(ctx context.Context, c *client.Client) (err error) {
 	if strings.Contains(c.Address(), "/") {
 		return fmt.Errorf("%w: --addr: dht bench needs the address of a node itself, without the path of a proxy", cli.ErrUsage)
 	}
-	b.client, b.addresses = c, []string{c.Address()}
+
+	b.client = c
+	b.addresses = []string{c.Address()}
 	if b.ring, err = c.Ring(ctx); err != nil {
 		return err
 	}
@@ -162,6 +169,7 @@ func (b *bench) findNodes(ctx context.Context, c *client.Client) (err error) {
 		b.addNamedNodes(ctx)
 		return nil
 	}
+
 	b.addresses = nil
 	for _, peer := range b.ring.Peers {
 		if other := c.At(peer.Address); other == nil || (other.TLS() == nil) != (c.TLS() == nil) {
@@ -203,6 +211,7 @@ func (b *bench) addNamedNodes(ctx context.Context) {
 		if slices.Contains(b.addresses, address) {
 			continue
 		}
+
 		nodeCtx, cancel := context.WithTimeout(ctx, benchProbeTimeout)
 		ring, err := b.client.At(address).Ring(nodeCtx)
 		cancel()
@@ -226,6 +235,7 @@ func (b *bench) run(ctx context.Context) error {
 	if result != nil {
 		b.print(result)
 	}
+
 	if ctx.Err() != nil {
 		b.noticef("removing the keys; Ctrl-C leaves them")
 	}
@@ -267,12 +277,14 @@ func (b *bench) measure(ctx context.Context) (*loadgen.Result, error) {
 			return nil, err
 		}
 	}
+
 	l := b.load()
 	for i := range l.Targets {
 		if b.allNodes && len(b.ring.Table) > 0 {
 			l.Targets[i].Keys = primaryKeys{l.Targets[i].Keys, b.ring, b.ring.Peers[i].ID}
 		}
 	}
+
 	if b.progress {
 		line := term.NewProgress(b.program.Stderr)
 		defer line.Clear()
@@ -350,6 +362,7 @@ func (b *bench) print(r *loadgen.Result) {
 			name, h.Count(), float64(h.Count())/r.Elapsed.Seconds(),
 			milliseconds(h.Quantile(0.50)), milliseconds(h.Quantile(0.99)), milliseconds(h.Quantile(0.999)), milliseconds(h.Quantile(1)))
 	}
+
 	if b.readPercent > 0 {
 		row("GET", &r.Reads)
 	}
@@ -359,6 +372,7 @@ func (b *bench) print(r *loadgen.Result) {
 	if b.readPercent > 0 && b.readPercent < 100 {
 		row("all", r.Latencies())
 	}
+
 	fmt.Fprintf(out, "errors %10d", r.Failures())
 	for _, status := range slices.Sorted(maps.Keys(r.Failed)) {
 		fmt.Fprintf(out, "   %s: %d", statusName(status), r.Failed[status])

@@ -22,6 +22,7 @@ func Pause(p *cli.Program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%w: %q: give a duration, such as 5s", cli.ErrUsage, args[0])
 			}
+
 			ctx, stop := cli.Interruptible(cmd.Context())
 			defer stop()
 			select {

@@ -54,6 +54,7 @@ func Verify(p *cli.Program) *cobra.Command {
 	f := cli.NewFlagGroup("Flags")
 	f.TimeVar(&duration, "time", "t", duration, "`TIME` how long to send requests")
 	outFormat := f.OutputFlag()
+
 	cmd := &cobra.Command{
 		Use:     "verify",
 		Short:   "Check linearizability, during an upgrade for example",
@@ -61,15 +62,18 @@ func Verify(p *cli.Program) *cobra.Command {
 		Example: `dht verify --time 10m`,
 		Args:    cli.Operands(0, 0),
 	}
+
 	return p.ClientCommand(cmd, cli.ClusterScope, 0, func(ctx context.Context, c *client.Client, _ []string) error {
 		if duration <= 0 {
 			return fmt.Errorf("%w: --time %v: give a duration, such as 1m", cli.ErrUsage, duration)
 		}
+
 		addresses, _ := (&cli.Remote{Address: cmd.Flag("addr").Value.String()}).Addresses() // ClientCommand has checked them
 		v, err := newVerification(ctx, c, hostsOf(addresses), duration)
 		if err != nil {
 			return err
 		}
+
 		fmt.Fprintf(p.Stderr, "dht verify: %d clients use %d keys that start with %s through %s, for %v; Ctrl-C ends it early\n",
 			verifyKeys*verifyClients, verifyKeys, v.prefix, strings.Join(v.names(), ", "), duration)
 		if n := v.nodes.Load().cleartext; n > 0 {
@@ -80,6 +84,7 @@ func Verify(p *cli.Program) *cobra.Command {
 			fmt.Fprintf(p.Stderr, "dht verify: %d other nodes are not asked, since their certificate is not for their address: "+
 				"give their host names, too, as in --addr https://HOST:PORT,https://HOST:PORT\n", n)
 		}
+
 		progress := term.NewProgress(p.Stderr)
 		v.run(ctx, duration, progress)
 		progress.Clear()
@@ -117,11 +122,13 @@ func newVerification(ctx context.Context, c *client.Client, hosts []string, dura
 		seed:    c,
 		hosts:   hosts,
 	}
-	v.txns.lists, v.txns.keyTTL = lincheck.NewLists(v.prefix+"list-", verifyLists), v.keyTTL
+	v.txns.lists = lincheck.NewLists(v.prefix+"list-", verifyLists)
+	v.txns.keyTTL = v.keyTTL
 	v.history.Lifetime = func(ttl time.Duration) (minLife, maxLife time.Duration) {
 		const driftDivisor = 100 // the clock rates of two machines may differ by 1 %
 		return ttl - ttl/driftDivisor, ttl + ttl/driftDivisor + 5*time.Second
 	}
+
 	if err := v.findNodes(ctx, c); err != nil {
 		return nil, err
 	}
@@ -147,13 +154,16 @@ func (v *verification) key(i int) string { return v.prefix + strconv.Itoa(i) }
 func (v *verification) run(ctx context.Context, duration time.Duration, progress *term.Progress) {
 	ctx, cancel := context.WithTimeout(ctx, duration)
 	defer cancel()
+
 	var clients, txns sync.WaitGroup
 	for i := range verifyKeys * verifyClients {
 		clients.Go(func() { v.runClient(ctx, i%verifyKeys, i/verifyKeys) })
 	}
 	clients.Go(func() { v.runLister(ctx) })
 	txns.Go(func() { v.txns.run(ctx, v.randomNode) })
-	refresh, show := time.NewTicker(verifyRefreshInterval), time.NewTicker(time.Second)
+
+	refresh := time.NewTicker(verifyRefreshInterval)
+	show := time.NewTicker(time.Second)
 	defer refresh.Stop()
 	defer show.Stop()
 	for ctx.Err() == nil {
@@ -167,11 +177,13 @@ func (v *verification) run(ctx context.Context, duration time.Duration, progress
 		case <-ctx.Done():
 		}
 	}
+
 	clients.Wait()
 	for i := range verifyKeys {
 		v.recordResponse(i) // count a gap that is still open
 	}
 	txns.Wait()
+
 	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), verifyTimeout)
 	defer cancel()
 	keys := v.txns.lists.Keys()
@@ -203,7 +215,8 @@ func (v *verification) progress(duration time.Duration) string {
 // block them all.
 func (v *verification) runClient(ctx context.Context, key, client int) {
 	rng := rand.New(rand.NewPCG(rand.Uint64(), 0))
-	id, tag := key*verifyClients+client, ""
+	id := key*verifyClients + client
+	tag := ""
 	for n := 0; ctx.Err() == nil; n++ {
 		in := lincheck.Random(rng, v.key(key), tag, fmt.Sprintf("%d-%d", id, n))
 		in.Wait = 0
@@ -213,6 +226,7 @@ func (v *verification) runClient(ctx context.Context, key, client int) {
 		if in.TTL == 0 && in.Kind.Unconditional() == lincheck.Write {
 			in.TTL = v.keyTTL
 		}
+
 		nodes := v.nodes.Load().usable
 		node := nodes[(key+client)%len(nodes)]
 		in.Node = node.name
@@ -221,6 +235,7 @@ func (v *verification) runClient(ctx context.Context, key, client int) {
 		if err == nil || out.Unknown {
 			v.history.Record(id, in, out, called)
 		}
+
 		if err == nil {
 			v.recordResponse(key)
 			tag = out.Tag
@@ -237,7 +252,8 @@ func (v *verification) recordResponse(key int) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if gap := now - v.lastResponse[key]; gap > v.longestGap {
-		v.longestGap, v.longestGapStart = gap, v.lastResponse[key]
+		v.longestGap = gap
+		v.longestGapStart = v.lastResponse[key]
 	}
 	v.lastResponse[key] = now
 }
@@ -256,27 +272,35 @@ func (v *verification) recordFailure(err error, unknown bool) {
 func executeOperation(ctx context.Context, c *client.Client, in lincheck.Input) (out lincheck.Output, err error) {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
+
 	condition := client.Condition{IfAbsent: in.Kind == lincheck.Create}
 	if in.Tag != "" {
 		version, _ := strconv.ParseUint(strings.Trim(in.Tag, `"`), 10, 64)
 		condition.IfVersion = client.Version(version)
 	}
+
 	var version client.Version
 	switch in.Kind.Unconditional() {
 	case lincheck.Read:
 		var value client.Value
 		value, err = c.Get(ctx, in.Key)
-		out.Found, out.Value, version = value.Found, string(value.Bytes), value.Version
+		out.Found = value.Found
+		out.Value = string(value.Bytes)
+		version = value.Version
 	case lincheck.Write:
 		version, err = c.Put(ctx, in.Key, []byte(in.Value), client.PutOptions{Condition: condition, TTL: in.TTL})
 	default:
 		out.Found, err = c.Delete(ctx, in.Key, condition)
 	}
+
 	var clientErr *client.Error
 	if errors.Is(err, client.ErrCondition) && errors.As(err, &clientErr) {
-		out, version, err = lincheck.Output{Refused: true}, clientErr.Version, nil
+		out = lincheck.Output{Refused: true}
+		version = clientErr.Version
+		err = nil
 	}
-	out.Tag, out.Unknown = versionTag(uint64(version)), errors.Is(err, client.ErrUnknown)
+	out.Tag = versionTag(uint64(version))
+	out.Unknown = errors.Is(err, client.ErrUnknown)
 	return out, err
 }
 
@@ -290,6 +314,7 @@ func (v *verification) printVerdict(p *cli.Program, outFormat cli.OutputFormat) 
 	if err != nil {
 		return err
 	}
+
 	verdict, status := "linearizable", cli.ExitOK
 	for _, f := range violations {
 		if !f.Unsure {
@@ -302,6 +327,7 @@ func (v *verification) printVerdict(p *cli.Program, outFormat cli.OutputFormat) 
 	if anomaly != nil || v.listings.malformed != nil {
 		verdict, status = "not linearizable", cli.ExitError
 	}
+
 	if outFormat == cli.OutputJSON {
 		err = p.PrintJSON(map[string]any{
 			"verdict": verdict, "answers": all - unknown, "failed": v.failed, "unknown": unknown, "longest_pause_seconds": v.longestGap.Seconds(),
@@ -310,6 +336,7 @@ func (v *verification) printVerdict(p *cli.Program, outFormat cli.OutputFormat) 
 	} else {
 		v.printVerdictText(p, verdict, violations, anomaly)
 	}
+
 	if err != nil || status == cli.ExitOK {
 		return err
 	}
@@ -338,6 +365,7 @@ func (v *verification) printVerdictText(p *cli.Program, verdict string, violatio
 			fmt.Fprintf(out, "NOT LINEARIZABLE: %v\n\n", v.listings.malformed)
 		}
 	}
+
 	fmt.Fprintf(out, "%d requests failed and changed nothing, %d had an unknown outcome\n", v.failed, unknown)
 	if v.lastErr != nil {
 		fmt.Fprintf(out, "the last one that failed: %s\n", v.lastErr)

@@ -42,6 +42,7 @@ func (v *verification) runLister(ctx context.Context) {
 func (v *verification) checkListing(ctx context.Context, node verifiedNode) {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
+
 	called := v.history.Now()
 	listed := make(map[string]lincheck.Output)
 	var previous string
@@ -57,12 +58,14 @@ func (v *verification) checkListing(ctx context.Context, node verifiedNode) {
 		previous = r.Key
 		listed[r.Key] = lincheck.Output{Found: true, Value: string(r.Value), Tag: versionTag(r.Version)}
 	}
+
 	v.listings.mu.Lock()
 	defer v.listings.mu.Unlock()
 	v.listings.checked++
 	if malformed != nil {
 		v.listings.malformed = malformed
 	}
+
 	for i := range verifyKeys {
 		in := lincheck.Input{Kind: lincheck.Read, Key: v.key(i), Node: "a listing at " + node.name}
 		v.history.Record(listerID, in, listed[in.Key], called)

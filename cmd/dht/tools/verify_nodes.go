@@ -38,12 +38,14 @@ func (v *verification) findNodes(ctx context.Context, from *client.Client) error
 	if err != nil {
 		return err
 	}
+
 	addresses := make([]string, len(ring.Peers))
 	var probes sync.WaitGroup
 	for i, peer := range ring.Peers {
 		probes.Go(func() { addresses[i] = v.certifiedAddress(ctx, peer) })
 	}
 	probes.Wait()
+
 	first := v.seed.At(v.seed.Address()) // the seed itself would fail over to its other addresses
 	nodes := &verifiedNodes{usable: []verifiedNode{{first.Address(), first}}}
 	for i, peer := range ring.Peers {
@@ -58,6 +60,7 @@ func (v *verification) findNodes(ctx context.Context, from *client.Client) error
 			nodes.usable = append(nodes.usable, verifiedNode{peer.Name, other})
 		}
 	}
+
 	v.nodes.Store(nodes)
 	return nil
 }
@@ -72,6 +75,7 @@ func (v *verification) certifiedAddress(ctx context.Context, peer client.Peer) s
 	if address, known := v.certified.Load(peer.Address); known {
 		return address.(string)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, verifyProbeTimeout)
 	defer cancel()
 	_, err := node.Get(ctx, v.key(0))
@@ -81,6 +85,7 @@ func (v *verification) certifiedAddress(ctx context.Context, peer client.Peer) s
 	} else if err != nil {
 		return address
 	}
+
 	if address != "" {
 		v.certified.Store(peer.Address, address)
 	}
@@ -100,6 +105,7 @@ func namedAddress(
 			names = append(names, peer.Name+"."+domain)
 		}
 	}
+
 	for _, name := range names {
 		if cert.VerifyHostname(name) != nil {
 			continue

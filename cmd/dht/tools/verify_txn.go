@@ -36,6 +36,7 @@ func (v *txnVerification) run(ctx context.Context, randomNode func() verifiedNod
 			return
 		}
 	}
+
 	execute := func(t *lincheck.Txn) {
 		err := v.execute(context.WithoutCancel(ctx), randomNode(), t)
 		v.mu.Lock()
@@ -45,6 +46,7 @@ func (v *txnVerification) run(ctx context.Context, randomNode func() verifiedNod
 			v.lastErr = err
 		}
 	}
+
 	var clients sync.WaitGroup
 	for range verifyTxnClients {
 		clients.Go(func() {
@@ -55,6 +57,7 @@ func (v *txnVerification) run(ctx context.Context, randomNode func() verifiedNod
 		})
 	}
 	clients.Wait()
+
 	v.lists.Execute(lincheck.ReadAll(v.lists.Keys()...), execute) // shows whether the last writes were whole
 }
 
@@ -71,6 +74,7 @@ func (v *txnVerification) probe(ctx context.Context, node verifiedNode) bool {
 func (v *txnVerification) execute(ctx context.Context, node verifiedNode, t *lincheck.Txn) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
+
 	var answers []record.Answer
 	t.Node = node.name
 	if t.Plain { // list-append has no plain writes
@@ -80,6 +84,7 @@ func (v *txnVerification) execute(ctx context.Context, node verifiedNode, t *lin
 	} else {
 		answers, err = node.Atomic(ctx, v.operations(t.Ops))
 	}
+
 	switch {
 	case err == nil:
 		t.Status = lincheck.Committed
@@ -87,7 +92,8 @@ func (v *txnVerification) execute(ctx context.Context, node verifiedNode, t *lin
 			t.Results = append(t.Results, lincheck.Value{Text: string(a.Value), Tag: versionTag(a.Version)})
 		}
 	case errors.Is(err, client.ErrCondition):
-		t.Status, err = lincheck.Refused, nil
+		t.Status = lincheck.Refused
+		err = nil
 	case errors.Is(err, client.ErrUnknown):
 		t.Status = lincheck.Unknown
 	default:
@@ -101,13 +107,16 @@ func (v *txnVerification) operations(ops []lincheck.Op) []record.Operation {
 	for i, op := range ops {
 		line := record.Operation{Op: "get", Record: record.Record{Key: op.Key}}
 		if op.If != nil {
-			line.Op, line.IfMatch = "check", op.If.Tag
+			line.Op = "check"
+			line.IfMatch = op.If.Tag
 			if op.If.Tag == "" {
 				line.IfNoneMatch = "*"
 			}
 		}
 		if op.Kind == lincheck.Write {
-			line.Op, line.Value, line.TTL = "put", []byte(op.Value), v.keyTTL
+			line.Op = "put"
+			line.Value = []byte(op.Value)
+			line.TTL = v.keyTTL
 		}
 		lines[i] = line
 	}
