@@ -199,11 +199,13 @@ export class Table {
 	async put(key, value, options = {}) {
 		const { ttl, version, absent, wait = 0, mediaType, idempotencyKey, signal } = checked(rules.put, options)
 		if (idempotencyKey && wait) throw new TypeError("a write that waits cannot have an idempotencyKey")
+
 		const headers = conditionOf(version, absent)
 		if (ttl !== undefined) headers["DHT-TTL"] = String(ttl)
 		if (mediaType) headers["Content-Type"] = latin1Of(bytesOf(mediaType)) // so that fetch sends UTF-8
 		// POST does the same as PUT here, but proxies do not send it a second time.
 		const request = { method: "POST", path: pathOf(key), headers, body: bytesOf(value), idempotencyKey, signal }
+
 		const until = now() + wait
 		for (;;) {
 			const begun = now()
@@ -260,11 +262,13 @@ export class Table {
 	 */
 	async delete(key, options = {}) {
 		const { version, idempotencyKey, signal } = checked(rules.delete, options)
+
 		// A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
 		const body = bytesOf(lineOf({ op: "delete", key, version }))
 		const batch = { method: "POST", path: "/db", headers: { "Content-Type": ndjson }, body, deletes: `/db/${escapeKey(key)}`, signal }
 		const plain = () => ({ method: "DELETE", path: pathOf(key), headers: conditionOf(version), signal })
 		if (idempotencyKey) return (await this.#nodes.askIdempotent({ ...plain(), idempotencyKey }, key)).found
+
 		const isRetried = (version !== undefined || this.#retryAllWrites) && key !== "." && key !== ".."
 		const isIdempotent = isRetried && hasIdempotency(await this.#nodes.level(key, signal)) // A batch cannot be.
 		try {
@@ -273,6 +277,7 @@ export class Table {
 			const status = error instanceof TableError && !(error instanceof Unknown) ? error.status : 0
 			if (Math.floor(status / 100) !== 3 && ![403, 404, 405].includes(status)) throw error
 		}
+
 		// The node has no batches, or a proxy passes on only some paths or methods.
 		return (await this.#nodes.ask(isIdempotent ? batch : plain())).found
 	}
@@ -303,6 +308,7 @@ export class Table {
 		const until = now() + timeout
 		/** @type {{[name: string]: string}} */
 		const headers = seen ? { "If-None-Match": versionSeen(seen) } : {}
+
 		for (;;) {
 			const begun = now()
 			/** @type {Record | null} */
@@ -315,6 +321,7 @@ export class Table {
 				// A proxy may have a shorter timeout.
 				if (!(error instanceof TableError && error.status === 504)) throw error
 			}
+
 			if (!isSame(found, seen) || secondsUntil(until) === 0) return found
 			await pauseSince(begun, signal)
 		}
@@ -335,10 +342,12 @@ export class Table {
 	async lock(key, task, options = {}) {
 		const { ttl = 30, wait = Infinity, signal } = checked(rules.lock, options)
 		if (typeof task !== "function") throw new TypeError("a lock needs a task: lock(key, async lock => { ... }, options)")
+
 		const table = new Table("localhost", { token: "" }) // Another client may have the lock in another cluster.
 		table.#nodes = this.#nodes.forLock()
 		const lock = new Lock(table, key, ttl)
 		await lock.take(now() + wait, signal)
+
 		let result
 		try {
 			result = await task(lock)
@@ -346,6 +355,7 @@ export class Table {
 			await lock.leave()
 			throw error
 		}
+
 		if (await lock.leave()) return result
 		throw new LockLost(`${key}: another client may have held the lock before the task ended`)
 	}
@@ -424,6 +434,7 @@ export class Table {
 		/** @param {Op} given */
 		const check = given => batchOperationOf(given, options)
 		if (Array.isArray(operations)) operations.forEach(check) // throws before anything is sent
+
 		const batch = new Batch(this, this.#nodes, signalOnly("batch", options))
 		for (const given of operations) {
 			let operation
@@ -435,6 +446,7 @@ export class Table {
 			}
 			await batch.append(operation)
 		}
+
 		await batch.flush()
 		return batch.results
 	}
@@ -452,12 +464,14 @@ export class Table {
 		const { idempotencyKey, signal } = checked(rules.atomic, options)
 		const all = [...operations].map(operationOf)
 		if (all.length === 0) return []
+
 		try {
 			const request = { ...linesRequest(atomicPath, all, signal), idempotencyKey }
 			const { lines } = await this.#nodes.askIdempotent(request, all[0].key)
 			return all.map((operation, i) => resultOf(operation, lines[i]))
 		} catch (error) {
-			if (error instanceof TableError && error.status === 400 && !error.code && isTooLow(await this.#nodes.level(all[0].key, signal))) {
+			const mayBeTooOld = error instanceof TableError && error.status === 400 && !error.code
+			if (mayBeTooOld && isTooLow(await this.#nodes.level(all[0].key, signal))) {
 				error.message += `: a transaction ${needsUpgrade}`
 			}
 			throw error
@@ -569,6 +583,7 @@ export class Lock {
 			if (signal?.aborted) void this.#abandon(owner).catch(() => {}) // Otherwise it expires.
 			throw error
 		}
+
 		this.#lost = new AbortController() // An earlier lock may have been lost before the task began.
 		void this.#keep()
 	}
@@ -599,6 +614,7 @@ export class Lock {
 		const begun = now()
 		const age = stopwatch()
 		const wait = secondsUntil(until)
+
 		try {
 			this.token = await this.#table.put(this.#key, owner, { ttl: this.#ttl, absent: true, wait, signal })
 			if (!this.token) throw new Unknown(`${this.#key}: a proxy removes the ETag, which a lock needs as its token`)
@@ -608,6 +624,7 @@ export class Lock {
 		} catch (error) {
 			// ConditionFailed, too: a browser may have sent the write twice.
 			if (!(error instanceof Unknown || error instanceof ConditionFailed)) throw error
+
 			const found = await this.#find(owner, signal).catch(failure => {
 				signal?.throwIfAborted()
 				throw error instanceof Unknown || wait === 0 ? error : failure
@@ -721,12 +738,14 @@ class Update {
 		const gets = linesRequest("/db", this.#keys.map(key => ({ op: "get", key })), this.#signal)
 		const lines = this.#keys.length > 0 ? (await this.#nodes.ask(gets)).lines : []
 		this.#read = new Map(this.#keys.map((key, i) => [key, foundOf(key, lines[i])]))
+
 		let operations
 		try {
 			operations = operationsOf(await change(withProperties(this.#read)), this.#read)
 		} catch (error) {
 			return this.#throwUnlessStale(error)
 		}
+
 		const failed = await this.#commit(operations)
 		if (!failed || (this.#read.has(failed.key) && failed.version !== this.#read.get(failed.key)?.version)) return failed
 		return this.#throwUnlessStale(failed) // a bound or condition of the caller
@@ -753,6 +772,7 @@ class Update {
 			}
 			operations[i] = { ...operations[i], version: record?.version, absent: !record }
 		}
+
 		try {
 			await this.#table.atomic(operations, { signal: this.#signal })
 		} catch (error) {
@@ -798,13 +818,16 @@ class Batch {
 	/** @param {Operation} operation */
 	async append(operation) {
 		const alone = operation.ttl === "keep" // Older nodes do not take that in a batch.
-		if (alone || this.#part.has(operation.key) || this.#part.size === 1000 || this.#size > 512 << 10) await this.flush()
+		const isFull = this.#part.size === partLines || this.#size > partBytes
+		if (alone || this.#part.has(operation.key) || isFull) await this.flush()
+
 		const index = this.results.push(this.#failure ?? null) - 1
 		if (this.#failure) return
 		if (this.#unknown.has(operation.key)) {
 			this.results[index] = skipped("an earlier write of this key may still take effect: read it first")
 			return
 		}
+
 		const line = lineOf(operation)
 		this.#part.set(operation.key, { index, operation, line })
 		this.#size += line.length
@@ -824,6 +847,7 @@ class Batch {
 				if (!(error instanceof TableError)) throw error
 				const isAboutKey = alone && Math.floor(error.status / 100) === 4
 				if (!this.#started && !isAboutKey) throw error
+
 				for (const { index, operation } of this.#part.values()) {
 					this.results[index] = operation.op === "get" ? new TableError(error.message, error.status, error.code) : error
 				}
@@ -855,11 +879,14 @@ class Batch {
 		const headers = { "Content-Type": ndjson }
 		const isSafeToRepeat = part.every(({ operation }) => operation.op === "get")
 		const operations = isSafeToRepeat ? part.map(({ operation }) => operation) : undefined
+
 		const batch = await this.#nodes.ask({ method: "POST", path: "/db", headers, body, operations, stream: true, signal: this.#signal })
 		this.#started = true
+
 		const lines = []
 		for (let more; lines.length < part.length && (more = await batch.stream?.next());) lines.push(...more)
 		await batch.stream?.finish()
+
 		// After a line with "ended", no operation was tried.
 		const rest = lines.at(-1)?.ended ? lines.at(-1) : { status: 0, detail: "no response" }
 		for (const [i, { index, operation }] of part.entries()) {
@@ -871,6 +898,7 @@ class Batch {
 			if (this.results[index] instanceof Unknown) this.#unknown.add(operation.key)
 			this.#part.delete(operation.key)
 		}
+
 		if (this.#part.size > 0) await this.#nodes.leave(batch.node, true, this.#signal)
 	}
 }
@@ -964,6 +992,7 @@ class Watch {
 				return true
 			}
 		}
+
 		if (!stream || stream.ended) {
 			this.close()
 			await this.#nodes.leave(node, true, this.#signal)
@@ -1106,11 +1135,13 @@ class Answer {
 		if (/^-?\d+$/.test(reason)) reason = `the sum would pass its limit, so the counter stays ${reason}`
 		const name = deletes ? `delete ${deletes}` : `${method} ${path}`
 		const text = `${name.slice(0, 200)} at ${this.node}: ${reason}${status}`
+
 		if (this.status === 412 && (!this.repeated || mayRepeat(this.request))) {
 			const { line, key, etag, ttl = this.ttl } = this.lines[0] ?? {}
 			if (!this.request.operations || !line) return Object.assign(new ConditionFailed(text, 412, this.code), { ttl })
 			return Object.assign(new CheckFailed(text, 412, this.code), { ttl, line, key, version: etag && Number(etag) })
 		}
+
 		// The cluster remembers a success, 412 and 409. Nothing else settles an earlier attempt.
 		const isRetriedWrite = this.request.idempotencyKey || this.request.idempotent
 		const isOpen = isRetriedWrite && this.repeated && this.status !== 409
@@ -1199,6 +1230,7 @@ class Lines {
 	 */
 	async next(blocks = true) {
 		if (this.ended) return
+
 		this.#reading ??= this.#chunks.next().then(({ value }) => value, () => {})
 		// What has reached this machine comes within a turn of the event loop.
 		const chunk = await (blocks ? this.#reading : Promise.race([this.#reading, sleep(0.001).then(() => null)]))
@@ -1206,16 +1238,19 @@ class Lines {
 		if (chunk === null) return
 		this.#reading = undefined
 		if (!chunk) return void this.close()
-		const end = chunk.indexOf(10) + 1 // of the line; 0 if it goes on
+
+		const end = chunk.indexOf(lineFeed) + 1 // of the line; 0 if it goes on
 		this.#size += end || chunk.length
 		if (this.#size > maxBytes) {
 			this.close()
 			return [tooLong]
 		}
-		if (end) this.#size = chunk.length - chunk.lastIndexOf(10) - 1
+		if (end) this.#size = chunk.length - chunk.lastIndexOf(lineFeed) - 1
+
 		const texts = this.#decoder.decode(chunk, { stream: true }).split("\n")
 		texts[0] = this.#unfinished + texts[0]
 		this.#unfinished = texts.pop() ?? ""
+
 		const lines = []
 		try {
 			for (const text of texts) lines.push(JSON.parse(text))
@@ -1301,6 +1336,7 @@ class Nodes {
 				answer = request.cluster ? await this.#confirmCluster(node, request, until, repeated) : undefined
 				answer ??= await this.#attempt(node, request, until, repeated)
 			}
+
 			repeated ||= mayRepeat(request) ? !answer.hadNoEffect : answer.sent
 			if (answer.isSuccess) {
 				if (this.#cluster === "*") this.#cluster = answer.cluster
@@ -1315,6 +1351,7 @@ class Nodes {
 				this.#levels.delete(request.cluster)
 				throw answer.error
 			}
+
 			if (request.onWait && answer.code === noQuorum) {
 				request.onWait(answer.error)
 				until = now() + timeout
@@ -1420,6 +1457,7 @@ class Nodes {
 	async #readLevel(key) {
 		let failure = this.#cluster ? undefined : await this.#lookForCluster()
 		if (failure) return { failure }
+
 		/** @type {Map<string, string>} */
 		const others = new Map() // nodes that are in other clusters
 		for (const node of this.#balancer.inOrder()) {
@@ -1429,10 +1467,12 @@ class Nodes {
 			const isFinal = !level.failure || level.failure.isSuccess || !level.failure.allowsAnother // A proxy may refuse the path.
 			if (isFinal) this.#levels.set(level.cluster ?? this.#cluster, { ...level, age: stopwatch() })
 			if (this.#knownLevel) break
+
 			failure = level.failure ?? new Answer(getRing, node, elsewhere, bytesOf("the node is in another cluster"), {})
 			if (failure.status === elsewhere) others.set(node, level.cluster ?? failure.cluster)
 			await this.leave(node, false)
 		}
+
 		this.#follow(others)
 		return this.#knownLevel ?? { failure }
 	}
@@ -1452,6 +1492,7 @@ class Nodes {
 			if (![200, 412].includes(answer.status)) return { failure: answer }
 			return answer.cluster === "*" ? {} : { cluster: answer.cluster, level: idempotencyLevel }
 		}
+
 		const answer = await this.#attempt(node, getRing, until, false)
 		const { cluster, level, peers } = answer.json ?? {}
 		return answer.isSuccess && cluster ? { cluster, level, isStandalone: peers?.length === 1 } : { failure: answer }
@@ -1490,10 +1531,12 @@ class Nodes {
 				this.#balancer.current = node
 				return
 			}
+
 			clusters.add(answer.status ? answer.cluster : "")
 			if (!answer.hasLeft) members.push(answer.node)
 			await this.leave(answer.node, false)
 		}
+
 		if (members.length > 0) this.#balancer.current = members[0]
 		if (answer && (clusters.size > 1 || clusters.has(""))) {
 			answer.sent = false // The caller's request was not sent.
@@ -1584,6 +1627,7 @@ class Nodes {
 		const mayLeave = mayRepeat(request) || (this.#isOfLock && wait > 0)
 		const watchdog = new Watchdog(this.#balancer, endpoint, control, mayLeave)
 		if (globalThis.location) countUntil(inFlight, node, control.signal)
+
 		try {
 			const response = await watchdog.within(limit, fetch(node + path, {
 				method, headers: sent, body: /** @type {BodyInit | undefined} */ (body), signal: control.signal,
@@ -1591,20 +1635,25 @@ class Nodes {
 				...(!mayRepeat(request) && withoutResend(body)),
 			}))
 			endpoint.noteResponse(response)
+
 			const status = statusOf(response)
 			if (isMisleading(response) && ![getReady.path, getRing.path].includes(path)) throw new Error("the response is from a proxy, not from a node")
 			this.#balancer.hasConnected = true
+
 			const more = { headers: response.headers, repeated }
 			if (request.stream && response.ok) {
 				const stream = new Lines(watchdog.chunksOf(response, silence), control, signal)
 				return Object.assign(new Answer(request, node, status, nothing, { ...more, stream }), { isBrief })
 			}
+
 			const chunks = []
 			let size = 0
 			for await (const chunk of watchdog.chunksOf(response, limit)) {
-				if ((size += chunk.length) > maxBytes) throw new Error(tooLong.detail)
+				size += chunk.length
+				if (size > maxBytes) throw new Error(tooLong.detail)
 				chunks.push(chunk)
 			}
+
 			const answer = new Answer(request, node, status, new Uint8Array(await new Blob(chunks).arrayBuffer()), more)
 			if (request.operations && (response.ok || status === 412 || status === 409)) return answer.withLines(request.operations)
 			return request.deletes && response.ok ? answer.onlyLine : answer
@@ -1620,6 +1669,7 @@ class Nodes {
 				const reason = bytesOf("the node is in another cluster")
 				return new Answer(request, node, status && elsewhere, reason, { headers, sent: Boolean(request.idempotencyKey), repeated })
 			}
+
 			if (watchdog.hasFired || unreachable.test(cause.code)) endpoint.suspect()
 			else endpoint.state = "down"
 			const hint = untrusted.test(cause.code) ? ": for a private CA, start Node with NODE_EXTRA_CA_CERTS=FILE" : ""
@@ -1947,6 +1997,9 @@ const resumeTimeout = 15 // least seconds for a node to resume a watch, or to fi
 const maxBytes = 193 << 20 // of a line or a whole body; no node sends more
 // Takes the place of a longer line, and of all after it.
 const tooLong = { status: 0, ended: true, detail: `the response is longer than the limit of ${maxBytes >> 20} MiB` }
+const partLines = 1000 // most operations of a batch in one request
+const partBytes = 512 << 10 // a request of a batch that is larger takes no further operation
+const lineFeed = 10
 const ndjson = "application/x-ndjson"
 const bytesType = "application/octet-stream"
 const nothing = new Uint8Array()
@@ -2103,7 +2156,8 @@ const now = () => performance.now() / 1000
  * the wall clock can be set back, so it reads both.
  */
 function stopwatch() {
-	const [monotonic, wall] = [now(), Date.now()]
+	const monotonic = now()
+	const wall = Date.now()
 	return () => Math.max(now() - monotonic, (Date.now() - wall) / 1000)
 }
 
@@ -2187,6 +2241,7 @@ function checked(known, options) {
 		const name = typeof options === "string" ? "a string" : String(unknown[0]) // It may be a token.
 		throw new TypeError(`${name} is not an option: give an object with any of ${names.join(", ")}`)
 	}
+
 	if (options instanceof AbortSignal) warn(bareSignal)
 	const given = names.filter(name => options[name] !== undefined)
 	return /** @type {any} */ (Object.fromEntries(given.map(name => [name, known[name](options[name], name)])))
@@ -2280,10 +2335,12 @@ function urlsOf(nodes) {
 		const usual = globalThis.location?.origin ?? (environment.DHT_ADDR?.trim() || "localhost:9876")
 		given = usual.split(/[\s,]+/).filter(Boolean)
 	}
+
 	const addresses = given.map(node => {
 		if (typeof node === "string" || node instanceof URL) return String(node).trim()
 		throw new TypeError('the nodes are strings or URLs, and options follow them: new Table(["a:9876"], options)')
 	})
+
 	// If one address has https://, no node gets the token without TLS.
 	const hasCA = Boolean(environment.DHT_CA?.trim())
 	const isSecure = addresses.some(address => (address.includes("://") ? /^https:/i.test(address) : hasCA))
@@ -2661,6 +2718,7 @@ function operationsOf(changes, read) {
 	if ("key" in changes && "op" in changes && !read.has("op") && /^(put|add|delete|get|check)$/.test(String(changes.op))) {
 		throw new TypeError("the function of an update has returned one operation: put it into an array")
 	}
+
 	// In { ...records, n: "1" }, the other keys stay as they are.
 	const properties = Object.entries(changes).filter(([key, value]) => !value || !Object.is(value, read.get(key)))
 	// A Map has properties, too, if the function returns its argument after records.n = "1".

@@ -429,6 +429,7 @@ class AsyncTable:
     async def _send_put(self, put: _Operation, wait: float = 0, idempotency_key: str = "") -> int:
         if idempotency_key and wait:
             raise ValueError("a write that waits cannot have an idempotency_key")
+
         headers = put.condition()
         is_retried = headers or idempotency_key or self._retry_all_writes
         ask = self._nodes.ask_idempotent if is_retried else self._nodes.ask
@@ -436,10 +437,12 @@ class AsyncTable:
             headers["DHT-TTL"] = "keep" if put.ttl == "keep" else f"{put.ttl:f}"
         if put.media_type:
             headers["Content-Type"] = put.media_type
+
         # POST does the same as PUT here, but proxies do not send it a second time.
         request = _Request("POST", _path(put.key), headers, put.value, idempotency_key=idempotency_key)
         if not wait:
             return (await ask(request)).version()
+
         left = wait
         until = time.monotonic() + left
         while put.absent and not put.if_match and left > _NODE_MAX_WAIT:
@@ -475,18 +478,23 @@ class AsyncTable:
         first = _Request("POST", "/db", {"Content-Type": _NDJSON}, _line(delete), deletes=_path(key))
         second = _Request("DELETE", _path(key), delete.condition(),
                           idempotency_key=_idempotency_key(idempotency_key))
+
         if second.idempotency_key:
             return (await self._nodes.ask_idempotent(second)).found()
+
         ask = self._nodes.ask
         if (delete.if_match or self._retry_all_writes) and (await self._nodes.level()).has_idempotency():
             # A batch cannot have an idempotency key.
-            ask, first, second = self._nodes.ask_idempotent, second, first
+            ask = self._nodes.ask_idempotent
+            first, second = second, first
+
         try:
             return (await ask(first)).found()
         except TableError as error:
             is_blocked = error.status // 100 == 3 or error.status in (403, 404, 405)
             if isinstance(error, Unknown) or not is_blocked:
                 raise
+
         # The node has no batches, or a proxy passes on only some paths or methods.
         return (await self._nodes.ask(second)).found()
 
@@ -503,6 +511,7 @@ class AsyncTable:
         """See Table.wait."""
         until = _deadline("timeout", timeout)
         headers = {} if seen is None else {"If-None-Match": _if_match(seen.version or 0)}
+
         while True:
             begun = time.monotonic()
             now = seen
@@ -514,6 +523,7 @@ class AsyncTable:
             except TableError as error:
                 if error.status != HTTPStatus.GATEWAY_TIMEOUT:  # A proxy may have a shorter timeout.
                     raise
+
             # Values are compared, too, because a proxy may have removed the versions.
             if (now and now[:3]) != (seen and seen[:3]) or _seconds_until(until) == 0:
                 return now
@@ -563,6 +573,7 @@ class AsyncTable:
         request = _lines_request(_ATOMIC, checked)._replace(idempotency_key=_idempotency_key(idempotency_key))
         if not checked:
             return []
+
         try:
             answer = await self._nodes.ask_idempotent(request)
         except TableError as error:
@@ -619,6 +630,7 @@ async def _within(timeout: float, work: Awaitable[_T], undo: Callable[[_T], obje
             undo(task.result())
         task.cancel()
         raise
+
     if not task.done():
         task.cancel()
         raise socket.timeout("timed out")
@@ -652,7 +664,10 @@ class Lock:
 
     def __init__(self, table: Table, key: str, ttl: _Time, wait: Optional[_Time]) -> None:
         self.token = 0
-        self._table, self._key, self._ttl, self._wait = table, key, ttl, wait
+        self._table = table
+        self._key = key
+        self._ttl = ttl
+        self._wait = wait
         self._lease: Optional[_Lease] = None
         self._left = threading.Event()  # the block has ended
         self._mutexes: dict[int, threading.Lock] = {}  # by process, since a fork copies a locked one
@@ -674,7 +689,9 @@ class Lock:
 
         try:
             _run(lease.acquire())
-            self._lease, self._left, self.token = lease, left, lease.token
+            self._lease = lease
+            self._left = left
+            self.token = lease.token
             name = f"lock {self._key}"
             threading.Thread(target=lambda: _run(lease.keep_alive(pause)), name=name, daemon=True).start()
         except BaseException:
@@ -699,7 +716,10 @@ class AsyncLock:
 
     def __init__(self, table: AsyncTable, key: str, ttl: _Time, wait: Optional[_Time]) -> None:
         self.token = 0
-        self._table, self._key, self._ttl, self._wait = table, key, ttl, wait
+        self._table = table
+        self._key = key
+        self._ttl = ttl
+        self._wait = wait
         self._lease: Optional[_Lease] = None
         self._mutex: Optional[asyncio.Lock] = None  # Python 3.9 can create it only in the event loop.
 
@@ -718,12 +738,15 @@ class AsyncLock:
                 await mutex.acquire()
         except socket.timeout:
             raise lease.in_use() from None
+
         try:
             await lease.acquire()
         except BaseException:
             mutex.release()
             raise
-        self._lease, self.token = lease, lease.token
+
+        self._lease = lease
+        self.token = lease.token
         self._renewals = asyncio.create_task(lease.keep_alive(asyncio.sleep))
         return self
 
@@ -747,7 +770,10 @@ class _Lease:
         self._table = table.in_one_cluster()  # Another client may have the lock in another one.
         self._nodes = self._table._nodes if isinstance(self._table, AsyncTable) else self._table._core._nodes
         self._nodes.is_of_lock = True
-        self._key, self._ttl, self._until = key, _lock_ttl(ttl), _deadline("wait", wait)
+        self._key = key
+        self._ttl = _lock_ttl(ttl)
+        self._until = _deadline("wait", wait)
+
         # No other client writes this value. So if a response is lost, the value shows whose lock it is.
         self._nonce = os.urandom(8).hex()
         self._owner = f"{socket.gethostname()} {self.pid} {self._nonce}"
@@ -788,8 +814,10 @@ class _Lease:
                 await _awaited(self._table.delete(self._key, version=token))
 
     async def _attempt(self) -> None:
-        begun, sent = time.monotonic(), _Stopwatch()
+        begun = time.monotonic()
+        sent = _Stopwatch()
         wait = _seconds_until(self._until)
+
         try:
             self.token = await self._put(wait)
             if not self.token:
@@ -807,6 +835,7 @@ class _Lease:
                 found = await self._find()
             except TableError as error:
                 raise unknown from error
+
             if found and found.version:
                 self.token = found.version
                 return await self._renew(self._ttl)
@@ -867,6 +896,7 @@ class _Lease:
         lost = not self.held()
         self.end()
         stop_renewals()
+
         try:
             await _awaited(self._table.delete(self._key, version=self.token))
         except ConditionFailed:
@@ -878,6 +908,7 @@ class _Lease:
         except BaseException:  # Ctrl-C or a cancellation. The delete may not have been sent.
             await self._nodes.network.shield(self._abandon(self.token))
             raise
+
         if lost and report_loss:
             raise LockLost(f"{self._key}: another client may have held the lock before the block ended")
 
@@ -886,7 +917,8 @@ class _Stopwatch:
     """The monotonic clock stops while a machine sleeps, and the wall clock can be set back. This has both."""
 
     def __init__(self) -> None:
-        self._monotonic, self._wall = time.monotonic(), time.time()
+        self._monotonic = time.monotonic()
+        self._wall = time.time()
 
     def elapsed(self) -> float:
         return max(time.monotonic() - self._monotonic, time.time() - self._wall)
@@ -899,13 +931,17 @@ class _Update:
                  may_await: bool) -> None:
         if isinstance(keys, str):
             raise TypeError("keys is one str: give a list of keys")
-        self._table, self._change, self._may_await = table, change, may_await
+
+        self._table = table
+        self._change = change
+        self._may_await = may_await
         self._gets = [_checked(Op("get", key)) for key in keys]
         self._read: Records = {}
 
     async def run(self) -> None:
         nodes = self._table._nodes
-        until, backoff = time.monotonic() + nodes.timeout, 0.004
+        until = time.monotonic() + nodes.timeout
+        backoff = 0.004
         while conflict := await self._attempt():
             if time.monotonic() > until:
                 raise conflict
@@ -916,6 +952,7 @@ class _Update:
         """Returns the conflict, if a key was changed meanwhile."""
         lines = (await self._table._nodes.ask(_lines_request("/db", self._gets))).lines if self._gets else []
         self._read = {get.key: _found(get.key, line) for get, line in zip(self._gets, lines)}
+
         try:
             changes = self._change(dict(self._read))
             if self._may_await and inspect.isawaitable(changes):
@@ -924,6 +961,7 @@ class _Update:
         except Exception as error:
             _raise_if_from_signal(error)
             return await self._raise_unless_stale(error)
+
         try:
             await self._table.atomic(self._guard(operations))
         except CheckFailed as failed:
@@ -961,7 +999,8 @@ class _Batch:
     """One call of batch. It sends the operations in parts, whose keys are distinct."""
 
     def __init__(self, table: AsyncTable) -> None:
-        self._table, self._nodes = table, table._nodes
+        self._table = table
+        self._nodes = table._nodes
         self._results: list[Result] = []
         self._to_check: Sequence[Union[Op, Add]] = ()  # the caller's list, until the first request
         self._part: dict[str, tuple[int, _Operation, bytes]] = {}  # by key: index, operation and line
@@ -991,10 +1030,13 @@ class _Batch:
                 raise
             self._results.append(TableError(str(error), HTTPStatus.BAD_REQUEST, "bad_request"))
             return
+
         line = _line(operation)
         alone = operation.ttl == "keep"  # Older nodes do not take that in a batch.
-        if alone or operation.key in self._part or len(self._part) == 1000 or self._size > 512 << 10:
+        is_full = len(self._part) == _PART_LINES or self._size > _PART_BYTES
+        if alone or operation.key in self._part or is_full:
             await self._flush()
+
         self._results.append(self._failure)
         if operation.key in self._unknown:
             self._results[-1] = _skipped("an earlier write of this key may still take effect: read it first")
@@ -1009,6 +1051,7 @@ class _Batch:
         for later in itertools.islice(self._to_check, len(self._results), None):
             _checked(later)  # raises for a bad argument before anything is sent
         self._to_check = ()
+
         until = time.monotonic() + self._nodes.timeout
         self._size = 0
         while self._part:
@@ -1016,13 +1059,15 @@ class _Batch:
             try:
                 if first.ttl == "keep":
                     self._results[index] = await self._table._send_put(first)
-                    self._part, self._started = {}, True
+                    self._part = {}
+                    self._started = True
                 else:
                     await self._send(until)
             except TableError as error:
                 is_about_key = first.ttl == "keep" and error.status // 100 == 4
                 if not self._started and not is_about_key:
                     raise
+
                 of_read = TableError(str(error), error.status, error.code)  # never Unknown
                 for index, operation, _ in self._part.values():
                     self._results[index] = of_read if operation.kind == "get" else error
@@ -1036,9 +1081,11 @@ class _Batch:
         request = _Request("POST", "/db", {"Content-Type": _NDJSON}, body, stream=True)
         if all(operation.kind == "get" for _, operation, _ in self._part.values()):  # It is safe to repeat.
             request = request._replace(operations=[operation for _, operation, _ in self._part.values()])
+
         batch = await self._nodes.ask(request)
         assert batch.stream is not None
         self._started = True
+
         lines: list[dict[str, Any]] = []
         with contextlib.closing(batch.stream):
             while len(lines) < len(self._part) and not batch.stream.ended:
@@ -1048,6 +1095,7 @@ class _Batch:
                 batch.stream.keeps_connection = False  # The node may not have read the whole request.
             else:
                 await batch.stream.lines(1)  # The connection can be used again after the end of the body.
+
         # After a line with "ended", no operation was tried.
         rest = lines[-1] if was_cut_short else {"status": 0, "detail": "no response"}
         for (index, operation, _), line in zip(list(self._part.values()),
@@ -1063,6 +1111,7 @@ class _Batch:
                 if isinstance(error, Unknown):
                     self._unknown.add(operation.key)
             del self._part[operation.key]
+
         if self._part:
             await self._nodes.leave(batch.node)
 
@@ -1096,7 +1145,8 @@ class _Watch:
     """A local copy of all keys with a prefix. docs/guides/watch.md has the rules."""
 
     def __init__(self, nodes: _Nodes, prefix: str) -> None:
-        self._nodes, self._prefix = nodes, prefix
+        self._nodes = nodes
+        self._prefix = prefix
         self._feed: Optional[_Answer] = None
         self._id = ""  # where the next feed resumes
         self._values: dict[str, bytes] = {}
@@ -1152,6 +1202,7 @@ class _Watch:
                 self._apply(event)
             elif event.get("code") == _NO_QUORUM:
                 self._report_wait(feed.of_line(event))
+
         if feed.stream.ended:
             self.close()
             await self._nodes.leave(feed.node)
@@ -1175,7 +1226,8 @@ class _Watch:
             for key in self._marked:
                 self._remove(key)
             self._marked.clear()
-            self._is_complete, self._id = True, event["id"]
+            self._id = event["id"]
+            self._is_complete = True
 
     def _remove(self, key: str) -> None:
         self._has_changed = self._values.pop(key, None) is not None or self._has_changed
@@ -1250,13 +1302,16 @@ class _Answer(NamedTuple):
         reason = reason[:500]  # A proxy may have sent a page.
         if re.fullmatch(r"-?\d+", reason):  # the response to an add
             reason = f"the sum would pass its limit, so the counter stays {reason}"
+
         name = f"delete {request.deletes}" if request.deletes else f"{request.method} {request.path}"
         text = f"{name[:200]} at {self.node}: {reason}"
         if self.status:
             text += f" (status {self.status})"
+
         condition_failed = self.status == HTTPStatus.PRECONDITION_FAILED
         if condition_failed and (not self.repeated or request.may_repeat()):
             return self._condition_failed(request, text)
+
         # The cluster remembers a success, 412 and 409. Nothing else settles an earlier attempt.
         is_retried_write = request.idempotency_key or request.idempotent
         is_open = is_retried_write and self.repeated and self.status != HTTPStatus.CONFLICT
@@ -1270,7 +1325,8 @@ class _Answer(NamedTuple):
         line = self.lines[0] if self.lines else {}
         if request.operations and line:
             error = CheckFailed(text, self.status, self.code())
-            error.line, error.key = line["line"], line["key"]
+            error.line = line["line"]
+            error.key = line["key"]
             error.version = int(line["etag"]) if "etag" in line else None
         error.ttl = line.get("ttl", self.ttl())
         return error
@@ -1371,6 +1427,7 @@ class _Nodes:
         self.network = network(any(url.startswith("https://") for url in urls), ca)
         self._addresses = list(dict.fromkeys(url.partition("://")[2].rstrip("/") for url in urls))
         self._token = token
+
         self.balancer = _Balancer(self._addresses, self.network.for_probes())  # Copies share it.
         self.is_of_lock = False  # After Unknown, the caller finds out whether its write took effect.
         self._is_hurried = False
@@ -1448,6 +1505,7 @@ class _Nodes:
                 raise level.failure.error(_GET_RING)
             await self._back_off()
             level = await self.level()
+
         if not level.has_idempotency():
             raise TableError(f"an idempotency key {_NEEDS_UPGRADE}", code="unsupported")
         return level
@@ -1468,10 +1526,12 @@ class _Nodes:
         answer = None if self._cluster else await self._find_cluster()
         if answer:
             return _Level(failure=answer)
+
         elsewhere: dict[str, str] = {}  # nodes that are in other clusters
         for node in self.balancer.in_order():
             if self._known_level():
                 break
+
             answer = await self._attempt(node, _GET_RING, min(self.timeout, 5))
             if answer.is_success() or answer.is_refusal():  # A proxy may refuse this path.
                 level = answer.level()
@@ -1483,6 +1543,7 @@ class _Nodes:
                 elsewhere[answer.node] = level.cluster
                 answer = _Answer(answer.node, _ELSEWHERE, b"the node is in another cluster")
             await self.leave(answer.node, pause=False)
+
         self._follow(elsewhere)
         return self._known_level() or _Level(failure=answer)
 
@@ -1492,6 +1553,7 @@ class _Nodes:
         # If a node hangs, there must be time for the others. But a large value may take long to send.
         is_quick = request.may_repeat() and len(request.body) < 1 << 20
         per_attempt = request.wait + (timeout / 4 if is_quick else timeout)
+
         repeated = False
         age = _Stopwatch() if request.idempotency_key else None
         elsewhere: dict[str, str] = {}  # nodes that are in other clusters
@@ -1515,6 +1577,7 @@ class _Nodes:
             repeated = repeated or is_open
             if answer.is_refusal():
                 raise answer.error(request)
+
             if answer.status == _ELSEWHERE:
                 elsewhere[answer.node] = answer.cluster()
                 if not request.cluster:
@@ -1523,6 +1586,7 @@ class _Nodes:
                     # No other cluster knows the idempotency key. The next write looks where the nodes are.
                     self._levels.pop(request.cluster, None)
                     raise answer.error(request)
+
             if request.on_wait and answer.code() == _NO_QUORUM:
                 request.on_wait(answer)
                 until = time.monotonic() + timeout
@@ -1564,10 +1628,12 @@ class _Nodes:
                 self._cluster = answer.cluster()
                 self.balancer.current = node
                 return None
+
             clusters.add(answer.cluster() if answer.status else "")
             if not answer.has_left():
                 members.append(answer.node)
             await self.leave(answer.node, pause=False)
+
         if members:
             self.balancer.current = members[0]
         if len(clusters) > 1 or "" in clusters:
@@ -1653,6 +1719,7 @@ class _Nodes:
             await response.read_head(request.method, timeout)
             if response.is_misleading() and request.path not in (_GET_READY.path, _GET_RING.path):
                 return _Answer(node, 0, _FROM_PROXY)
+
             is_streaming = request.stream and response.status < 300
             if is_streaming:
                 return _Answer(node, response.status, headers=response.headers, stream=response)
@@ -1665,6 +1732,7 @@ class _Nodes:
             # Also after Ctrl-C or a cancellation: a node drops a waiting write when its connection closes.
             if not is_streaming:
                 response.close()
+
         if request.operations and (answer.is_success() or answer.status in _ABORTED):
             return answer.with_lines(request.operations)
         return answer.only_line() if request.deletes and answer.is_success() else answer
@@ -1675,6 +1743,7 @@ class _Nodes:
         head = (f"{request.method} {folder}{request.path} HTTP/1.1\r\nHost: {host}\r\n"
                 f"Accept-Encoding: identity\r\n"
                 f"Prefer: handling=lenient{wait}\r\n")  # A missing key is no error.
+
         for name, text in request.headers.items():
             head += f"{name}: {text}\r\n"
         if request.method in ("POST", "PATCH"):
@@ -1922,7 +1991,8 @@ class _Response:
         self.status = 0
         self.headers: dict[str, str] = {}
         self.ended = False  # lines has nothing more
-        self._connection, self._pool = connection, pool
+        self._connection = connection
+        self._pool = pool
         self.keeps_connection = False
         self._buffer = b""
         self._left: float = 0  # bytes of the body or the chunk; inf: until the connection closes
@@ -1940,6 +2010,7 @@ class _Response:
     def send_request(self, head: bytes, body: bytes, timeout: float) -> None:
         until = time.monotonic() + timeout
         step = timeout if timeout < _PROBE_AFTER else _PROBE_AFTER
+
         # A small request takes one packet, and a large one is not copied.
         parts: list[_Bytes] = [head + body] if len(body) < 64 << 10 else [head, memoryview(body)]
         for rest in parts:
@@ -1989,14 +2060,17 @@ class _Response:
             if line_break:
                 _parse_status(first_line)  # Another protocol may send no empty line.
             await self._fill(timeout)
+
         headers = self.headers
         for name, text in _HEADER.findall(head):
             headers.setdefault(name.lower(), text.strip(" \t\r"))  # The first of a name counts.
+
         if method != "HEAD" and self.status not in _WITHOUT_BODY:
             self._is_chunked = headers.get("transfer-encoding", "").lower() == "chunked"
             if not self._is_chunked:
                 length = headers.get("content-length", "")
                 self._left = int(length) if length.isdecimal() else math.inf
+
         closes = "close" in headers.get("connection", "").lower() or self.status == _TOO_LARGE
         self.keeps_connection = is_persistent and not closes
         if self.status == _DISMISSED and headers.get("dht-error") == "unavailable":
@@ -2018,9 +2092,13 @@ class _Response:
 
     async def read_all(self, timeout: float) -> bytes:
         if len(self._buffer) == self._left and not self._is_chunked:  # The body came with the head.
-            body, self._buffer, self._left = self._buffer, b"", 0
+            body = self._buffer
+            self._buffer = b""
+            self._left = 0
             return body
-        pieces, size = [], 0
+
+        pieces = []
+        size = 0
         while piece := await self._read(timeout):
             pieces.append(piece)
             size += len(piece)
@@ -2035,6 +2113,7 @@ class _Response:
         """
         if self.ended:
             return None
+
         piece = b""
         try:
             piece = await self._read(timeout)
@@ -2045,13 +2124,16 @@ class _Response:
         if not piece:
             self.ended = True
             return None
+
         *complete, rest = piece.split(b"\n")
         self._unfinished += complete[0] if complete else rest
         if len(self._unfinished) > _MAX_BYTES:
             self.ended = True
             return [_TOO_LONG]
         if complete:
-            complete[0], self._unfinished = bytes(self._unfinished), bytearray(rest)
+            complete[0] = bytes(self._unfinished)
+            self._unfinished = bytearray(rest)
+
         lines = _parse_lines(complete)
         self.ended = len(lines) < len(complete)  # A proxy has put its error page into the stream.
         return lines
@@ -2067,10 +2149,12 @@ class _Response:
                 self._in_trailer = self._left == 0
         if self._left < 0:
             raise ValueError("a chunk has a negative size")
+
         if self._left > 0 and not self._buffer:
             self._buffer += await self._receive(timeout)
             if not self._buffer and self._left != math.inf:
                 raise ConnectionError("the connection closed before the end of the response")
+
         piece = self._buffer[:int(min(self._left, len(self._buffer)))]
         self._buffer = self._buffer[len(piece):]
         self._left -= len(piece)
@@ -2151,6 +2235,7 @@ class _Network(abc.ABC):
                 connection = pool.pop()
             except IndexError:  # Another thread has taken the last one.
                 break
+
             try:
                 if await connection.is_quiet():
                     return connection
@@ -2302,7 +2387,8 @@ class _AsyncNetwork(_Network):
                 self._slots.pop(closed, None)
             self._slots[loop] = asyncio.Semaphore(64)
 
-        slots, task = self._slots[loop], asyncio.current_task(loop)
+        slots = self._slots[loop]
+        task = asyncio.current_task(loop)
         await slots.acquire()
         self._holders.add(task)
         try:
@@ -2347,7 +2433,8 @@ class _AsyncConnection(_Connection, asyncio.Protocol):
         self._changed.set()
 
     def connection_lost(self, exc: Optional[Exception]) -> None:
-        self._closed, self._error = True, exc
+        self._closed = True
+        self._error = exc
         self._changed.set()
 
     def send(self, data: _Bytes, timeout: float) -> int:
@@ -2363,7 +2450,9 @@ class _AsyncConnection(_Connection, asyncio.Protocol):
                 await self._changed.wait()
             finally:
                 timer.cancel()
-        data, self._received = b"".join(self._received), []
+
+        data = b"".join(self._received)
+        self._received = []
         if not data and self._error:
             raise ConnectionError(self._error)
         if not data and not self._closed:
@@ -2415,6 +2504,8 @@ _PROBE_INTERVAL = 2.4  # least seconds from one probe of a node to the next
 _AVOID_FAILED = 10  # seconds for which new calls prefer other nodes to one that has failed a request
 _AVOID_SICK = 60  # the same for one that was silent, or has said that the cluster bypasses it
 _SPREAD_AFTER = 1  # seconds from a process's first call until it picks a node at random
+_PART_LINES = 1000  # most operations of a batch in one request
+_PART_BYTES = 512 << 10  # a request of a batch that is larger takes no further operation
 _MAX_BYTES = 193 << 20  # of a line or a whole body; no node sends more
 _TOO_LONG: dict[str, Any] = {  # takes the place of such a line, and of all after it
     "status": 0, "ended": True, "detail": f"the response is longer than the limit of {_MAX_BYTES >> 20} MiB",
@@ -2453,7 +2544,10 @@ def _checked(given: Union[Op, Add]) -> _Operation:
         raise TypeError(f"an operation is of type {type(given).__name__}: give a dht.Op or dht.Add")
     if given.op == "put":
         return _checked_put(given.key, given.value, given.ttl, given.version, given.absent, given.media_type)
-    key, if_match, absent = _key(given.key), _if_match(given.version), bool(given.absent)
+
+    key = _key(given.key)
+    if_match = _if_match(given.version)
+    absent = bool(given.absent)
     if given.op == "add":
         raise TypeError("an add in a batch is dht.Add(key, by)")
     media_type = _header("media_type", given.media_type) if given.media_type else ""
@@ -2462,14 +2556,17 @@ def _checked(given: Union[Op, Add]) -> _Operation:
 
 def _checked_put(key: str, value: object, ttl: Any, version: object, absent: object,
                  media_type: str) -> _Operation:
-    key, if_match = _key(key), _if_match(version)
+    key = _key(key)
+    if_match = _if_match(version)
     media_type = _header("media_type", media_type) if media_type else ""
     ttl = ttl if ttl in (None, "keep") else _ttl(ttl)
     return _Operation("put", key, ttl, if_match, bool(absent), _bytes(value), media_type)
 
 
 def _checked_add(add: Add) -> _Operation:
-    key, if_match, absent = _key(add.key), _if_match(add.version), bool(add.absent)
+    key = _key(add.key)
+    if_match = _if_match(add.version)
+    absent = bool(add.absent)
     limits = {"min": add.min, "max": add.max}
     bounds = {name: _integer(name, bound) for name, bound in limits.items() if bound is not None}
     by = _integer("by", add.by)
@@ -2600,10 +2697,12 @@ def _url(address: str, scheme: str) -> str:
     address = _trimmed(address)
     if re.match(r"(\w+://)?[^/]*@", address):
         raise ValueError("an address has a user or a password: pass the token as token= or in DHT_TOKEN")
+
     if ":" not in address:
         address = f"localhost:{address}" if address.isdecimal() else f"{address}:9876"
     given, _, rest = address.rpartition("://")
     url = f"{given.lower() or scheme}://{rest}"
+
     with contextlib.suppress(ValueError):  # for a bad port
         if urlsplit(url).port != 0 and urlsplit(url).hostname and not re.search(r"[\x00-\x20]", url):
             return url
@@ -2661,6 +2760,7 @@ def _parse_lines(lines: list[bytes]) -> list[dict[str, Any]]:
 def _line(operation: _Operation) -> bytes:
     key = base64.b64encode(operation.key.encode("utf-8", "surrogateescape"))
     line = b'{"op": %b, "key64": "%b"' % (_ASCII_JSON.encode(operation.kind).encode(), key)
+
     fields: dict[str, object] = {}
     if operation.ttl == "keep":
         fields["ttl"] = "keep"
@@ -2672,6 +2772,7 @@ def _line(operation: _Operation) -> bytes:
         fields.update(operation.bounds, by=operation.by)
     if operation.media_type:
         fields["type"] = operation.media_type
+
     if fields:  # Most lines have none, and encoding a dict costs more than all the rest.
         line += b", " + _ASCII_JSON.encode(fields)[1:-1].encode()
     if operation.kind == "put":
