@@ -150,6 +150,7 @@ func checkRing(t *testing.T, n *harness.Node) {
 	if got := harness.StatusOf(t, again, err); got != 304 {
 		t.Errorf("GET /dht/ring with If-None-Match: %s: got %d, want 304", resp.Header.Get("ETag"), got)
 	}
+
 	key, err := n.Do("GET", harness.KeyPath("a/b"), nil)
 	must(t, err)
 	resp, err = n.Do("GET", "/dht/ring?key=a%2Fb", nil)
@@ -159,6 +160,7 @@ func checkRing(t *testing.T, n *harness.Node) {
 	if want := fmt.Sprintf(`"partition":%d,`, p); !strings.Contains(strings.ReplaceAll(resp.Body, " ", ""), want) {
 		t.Errorf("GET /dht/ring?key=a%%2Fb: got %s, want %s in it", resp.Body, want)
 	}
+
 	for path, fields := range map[string][]string{
 		"/dht/raft": {"state", "term", "leader"}, "/dht/ring": {"version", "peers", "table"}, "/dht/status": {"settled"},
 	} {

@@ -51,6 +51,7 @@ func check(commit string) error {
 		return err
 	}
 	defer os.RemoveAll(released)
+
 	archive := filepath.Join(released, "source.tar")
 	if out, err := exec.Command("git", "-C", moduleRoot, "archive", "-o", archive, commit).CombinedOutput(); err != nil {
 		return fmt.Errorf("git archive: %w: %sin a shallow clone, first run: git fetch --depth=1 origin %s", err, out, commit)
@@ -58,6 +59,7 @@ func check(commit string) error {
 	if out, err := exec.Command("tar", "-xf", archive, "-C", released).CombinedOutput(); err != nil {
 		return fmt.Errorf("tar: %w: %s", err, out)
 	}
+
 	before, err := load(released, existingIn(released, offered)...)
 	if err != nil {
 		return err
@@ -66,6 +68,7 @@ func check(commit string) error {
 	if err != nil {
 		return err
 	}
+
 	if found := breaks(before, after); len(found) > 0 {
 		return fmt.Errorf("these changes break programs that were written for %.7s:\n\t%s", commit, strings.Join(found, "\n\t"))
 	}

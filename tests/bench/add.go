@@ -42,7 +42,9 @@ func (b *bench) incrementRate(nodes []*harness.Node, path string, increment func
 		n, _ := strconv.Atoi(resp.Body) // 0 if the key does not exist yet
 		return n
 	}
-	before, deadline := number(), time.Now().Add(b.roundTime)
+
+	before := number()
+	deadline := time.Now().Add(b.roundTime)
 	var done atomic.Int64
 	var wg sync.WaitGroup
 	for i := range counterClients {
@@ -54,6 +56,7 @@ func (b *bench) incrementRate(nodes []*harness.Node, path string, increment func
 		})
 	}
 	wg.Wait()
+
 	if after := number(); after != before+int(done.Load()) {
 		b.Fatalf("%s: %d increments from %d led to %d", path, done.Load(), before, after)
 	}
@@ -71,6 +74,7 @@ func incrementByCAS(c *harness.Client, path string) error {
 		if err != nil {
 			return err
 		}
+
 		condition := []string{"If-None-Match", "*"}
 		if tag := resp.Header.Get("ETag"); tag != "" {
 			condition = []string{"If-Match", tag}

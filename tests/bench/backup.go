@@ -17,8 +17,12 @@ func measureBackup(b *bench) {
 	all := servers(nodes...)
 	clients := b.lightLoad(b.numberedKeys(), all...)
 	file := filepath.Join(harness.Dir(b, "backup"), "file")
-	baseline, saving, restoring := &row{name: "at rest"}, &row{name: "during the backup"}, &row{name: "while it is restored"}
+
+	baseline := &row{name: "at rest"}
+	saving := &row{name: "during the backup"}
+	restoring := &row{name: "while it is restored"}
 	full := b.residentBytes(all)
+
 	var took []time.Duration
 	run := func(args ...string) func() error {
 		return func() error {
@@ -30,10 +34,12 @@ func measureBackup(b *bench) {
 			return nil
 		}
 	}
+
 	// One round is enough: each lasts for many seconds.
 	baseline.samples = append(baseline.samples, b.sampleDuring(clients, func() error { <-time.After(5 * b.roundTime); return nil }))
 	saving.samples = append(saving.samples, b.sampleDuring(clients, run("backup")))
 	restoring.samples = append(restoring.samples, b.sampleDuring(clients, run("restore", "--overwrite")))
+
 	b.printf("\nthree nodes, three replicas, in memory: %.0f MB saved in %.1f s and restored in %.1f s; memory %.0f MB before and %.0f MB after\n",
 		float64(b.keys*backupValueBytes)/1e6, took[0].Seconds(), took[1].Seconds(), float64(full)/1e6, float64(b.residentBytes(all))/1e6)
 	b.reportImpact(baseline, saving, restoring)

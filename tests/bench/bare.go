@@ -39,6 +39,7 @@ func serveBare(args []string) error {
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
+
 	store := func([]byte) error { return nil }
 	if *dir != "" {
 		file, err := os.CreateTemp(*dir, "log-")
@@ -49,6 +50,7 @@ func serveBare(args []string) error {
 		go log.run()
 		store = log.append
 	}
+
 	return http.ListenAndServe(net.JoinHostPort("127.0.0.1", *port), bareRoutes(bytes.Repeat([]byte("v"), *valueBytes), store))
 }
 

@@ -43,6 +43,7 @@ func TestPartsPrintTheirTables(t *testing.T) {
 		"idle":     {`peer5 +\d+\.\d\d % of a core`},
 		"growth":   {`\| 3 \| \d+\.\d % \| .* MB \| [1-9]`},
 	}
+
 	for name, rows := range patterns {
 		t.Run(name, func(t *testing.T) {
 			i := slices.IndexFunc(parts, func(p part) bool { return p.name == name })
@@ -53,6 +54,7 @@ func TestPartsPrintTheirTables(t *testing.T) {
 				"-idle 100ms -connections 8 -waiting 100 -feeds 2 -feed-nodes 4 -nodes 3 -expire-keys 1000 -expire-within 3s " +
 				"-pairs 1 -receipt-time 1s -partitions 16"))
 			harness.Must(t, err)
+
 			var out bytes.Buffer
 			parts[i].run(&bench{T: t, settings: s, ctx: t.Context(), out: &out})
 			expectRows(t, out.String(), rows)

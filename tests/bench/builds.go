@@ -31,11 +31,13 @@ func measureBuilds(b *bench) {
 	programs := [2]string{"", b.otherProgram}
 	selected := slices.DeleteFunc(slices.Clone(buildCosts), func(c buildCost) bool { return !b.isSelected(c.name) })
 	costs := make([][2][]float64, len(selected)) // by metric, build and pair
+
 	// inTurn calls f for both builds. Each is first in half of the turns, because the machine's speed drifts.
 	inTurn := func(turn int, f func(i int)) {
 		f(turn % 2)
 		f(1 - turn%2)
 	}
+
 	for first := 0; first < b.pairs; first += pairsPerStart {
 		var builds [2]*build
 		inTurn(first/pairsPerStart, func(i int) { builds[i] = b.startBuild(programs[i]) })
@@ -47,6 +49,7 @@ func measureBuilds(b *bench) {
 		builds[0].stop()
 		builds[1].stop()
 	}
+
 	b.printf("\n%-44s%9s%9s  this / other: median, quartiles of %d pairs\n", "CPU us, three replicas", "this", "other", b.pairs)
 	for metric, c := range selected {
 		this, other := costs[metric][0], costs[metric][1]

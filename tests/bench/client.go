@@ -53,12 +53,14 @@ func (b *bench) reportGoClient(title, method string, nodes []*harness.Node) {
 		ownKeys = append(ownKeys, goClient{client.New(n.Address()), b.keysServedBy(n)})
 	}
 	routed := []goClient{{client.New(addresses[0], addresses[1:]...), b.numberedKeys()}}
+
 	with := func(name string, clients []goClient, baselines ...*row) *row {
 		run := func(ctx context.Context, duration time.Duration) (*loadgen.Result, error) {
 			return b.runGoClients(ctx, clients, method == "GET", duration)
 		}
 		return &row{name: method + name, run: run, servers: servers(nodes...), baselines: baselines}
 	}
+
 	one, best := with(" with one address", anyKeys), with(" at the primary", ownKeys)
 	b.report(title, best, one, with(" with all addresses", routed, best, one))
 }
@@ -76,12 +78,15 @@ func (b *bench) runGoClients(ctx context.Context, clients []goClient, reads bool
 	tallies := make([]loadgen.Tally, b.connections)
 	for i := range tallies {
 		wg.Go(func() {
-			c, t, value := clients[i%len(clients)], &tallies[i], loadgen.RandomValue(b.valueBytes)
+			c := clients[i%len(clients)]
+			t := &tallies[i]
+			value := loadgen.RandomValue(b.valueBytes)
 			for sent := time.Now(); sent.Sub(start) < duration && t.Err == nil; sent = time.Now() {
 				key := string(c.keys.Append(nil, rand.IntN(c.keys.Count())))
 				if reads {
 					var v client.Value
-					if v, t.Err = c.Get(ctx, key); t.Err == nil && !v.Found {
+					v, t.Err = c.Get(ctx, key)
+					if t.Err == nil && !v.Found {
 						t.Err = fmt.Errorf("%s has no value", key)
 					}
 					t.Reads.Add(time.Since(sent))
@@ -93,6 +98,7 @@ func (b *bench) runGoClients(ctx context.Context, clients []goClient, reads bool
 		})
 	}
 	wg.Wait()
+
 	result := &loadgen.Result{Elapsed: time.Since(start)}
 	for i := range tallies {
 		result.Merge(&tallies[i])

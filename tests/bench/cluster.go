@@ -95,11 +95,13 @@ func (b *bench) postBatch(dst server, lines []byte) error {
 	}
 	request.Header.Set("Content-Type", "application/x-ndjson")
 	request.Header.Set("Prefer", "return=minimal") // the response lists only the failed operations
+
 	resp, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	failed, err := io.ReadAll(resp.Body)
 	if err == nil && (resp.StatusCode != http.StatusOK || len(failed) > 0) {
 		err = fmt.Errorf("a batch of %d bytes: %s, %.200s", len(lines), resp.Status, failed)

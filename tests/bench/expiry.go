@@ -13,6 +13,7 @@ func measureExpiry(b *bench) {
 	nodes := b.startPreloaded(false)
 	all := servers(nodes...)
 	clients := b.lightLoad(b.numberedKeys(), all...)
+
 	baseline := &row{name: "at rest"}
 	baseline.samples = append(baseline.samples, b.sampleDuring(clients, func() error { <-time.After(b.idleTime); return nil }))
 	before := b.residentBytes(all)
@@ -20,6 +21,7 @@ func measureExpiry(b *bench) {
 	start := time.Now()
 	b.preload(b.numberedKeys(), all...) // calibrates the write rate
 	perKey := time.Since(start) / time.Duration(b.keys)
+
 	// The first keys should expire only after the last ones are written.
 	start = time.Now()
 	firstExpiry := start.Add(time.Duration(b.expireKeys) * perKey * 5 / 4)
@@ -32,6 +34,7 @@ func measureExpiry(b *bench) {
 		expiries[batch] = time.Now().Add(ttl + ttl/1000) // the server rounds an expiry up by at most a thousandth of the TTL
 		return err
 	})
+
 	b.printf("\nthree nodes, three replicas, in memory: %d keys that expire within %v, written in %.0f s\n",
 		b.expireKeys, b.expireWithin, time.Since(start).Seconds())
 	full := b.residentBytes(all)
@@ -46,6 +49,7 @@ func measureExpiry(b *bench) {
 			if time.Until(expiries[batch]) > 0 {
 				continue
 			}
+
 			_, found, err := nodes[read%3].Get(string(keys.Append(nil, batch*b.batchKeys())))
 			if err != nil {
 				return err
@@ -57,6 +61,7 @@ func measureExpiry(b *bench) {
 		}
 		return nil
 	}))
+
 	b.reportImpact(baseline, expiring)
 	b.printf("%d keys were read after their expiry: %d were found\n", read, stale)
 	<-time.After(b.idleTime)

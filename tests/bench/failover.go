@@ -13,6 +13,7 @@ import (
 func measureFailover(b *bench) {
 	nodes := harness.DurableCluster(b, 3, b.nodeFlags()...)
 	keys := harness.KeyOfEachPartition(len(harness.AwaitSettled(b, nodes).Table))
+
 	b.printf("\nthree nodes, three replicas, fsynced: time until all partitions of a lost node are served\n")
 	b.printf("%-44s%9s%9s%9s\n", "", "p50 s", "p99 s", "max s")
 	for _, loss := range []struct {
@@ -26,6 +27,7 @@ func measureFailover(b *bench) {
 		for i := range b.failovers {
 			durations = append(durations, b.failover(nodes, nodes[i%3], keys, loss.stop))
 		}
+
 		slices.Sort(durations)
 		at := func(q float64) float64 { return durations[int(q*float64(len(durations)-1)+0.5)].Seconds() }
 		b.printf("%-44s%9.2f%9.2f%9.2f\n", loss.name, at(0.50), at(0.99), at(1))
@@ -36,8 +38,10 @@ func measureFailover(b *bench) {
 // another node. Then it restarts victim.
 func (b *bench) failover(nodes []*harness.Node, victim *harness.Node, keys []string, stop func(*harness.Node)) time.Duration {
 	b.Helper()
-	others, ring := harness.Without(nodes, victim), harness.AwaitSettled(b, nodes)
+	others := harness.Without(nodes, victim)
+	ring := harness.AwaitSettled(b, nodes)
 	names := ring.Names()
+
 	start := time.Now()
 	stop(victim)
 	var wg sync.WaitGroup
@@ -51,6 +55,7 @@ func (b *bench) failover(nodes []*harness.Node, victim *harness.Node, keys []str
 	}
 	wg.Wait()
 	took := time.Since(start)
+
 	victim.Restart()
 	harness.AwaitSettled(b, nodes)
 	return took

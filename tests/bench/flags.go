@@ -50,6 +50,7 @@ func parseFlags(args []string) (settings, error) {
 	for _, p := range parts {
 		names = append(names, p.name)
 	}
+
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := flags.String("only", strings.Join(names[:len(names)-optionalParts], ","), "parts to run, separated by commas; there are also builds, peers and receipts")
 	flags.Func("rows", "`regexp` that selects among the rows of builds and the tables of prefix", s.setRows)
@@ -75,12 +76,14 @@ func parseFlags(args []string) (settings, error) {
 	if err := flags.Parse(args); err != nil {
 		return s, err
 	}
+
 	s.only = strings.Split(*only, ",")
 	for _, name := range s.only {
 		if !slices.Contains(names, name) {
 			return s, fmt.Errorf("-only %s: choose from %s", name, strings.Join(names, ","))
 		}
 	}
+
 	if flags.NArg() > 0 || min(s.rounds, s.connections, s.failovers, s.waiters, s.partitions, s.pairs) < 1 || min(s.roundTime, s.idleTime, s.expireWithin, s.receiptTime) <= 0 ||
 		s.maxNodes < growthSizes[0] || min(s.keys, s.listKeys, s.joinKeys, s.expireKeys) < 1000 || s.valueBytes < loadgen.NonceBytes {
 		return s, fmt.Errorf("there are flags only; numbers and times are positive, with at least 1000 keys and %d bytes in a value", loadgen.NonceBytes)

@@ -17,11 +17,13 @@ func measureGrowth(b *bench) {
 	b.printf("\n%d partitions, three replicas, no keys; CPU is in %% of a core, or the time of all nodes\n\n", b.partitions)
 	b.printf("| nodes | CPU of an idle node | of Raft's leader | memory | open files | a join | its CPU time | a status for a console | a quiet watch |\n")
 	b.printf("| --- | --- | --- | --- | --- | --- | --- | --- | --- |\n")
+
 	var nodes []*harness.Node
 	for _, size := range growthSizes {
 		if size > b.maxNodes {
 			break
 		}
+
 		var joins []cpuUsage
 		for len(nodes) < size {
 			n := harness.Start(b, fmt.Sprintf("peer%d", len(nodes)+1), b.nodeFlags()...)
@@ -42,17 +44,21 @@ func (b *bench) printGrowthRow(nodes []*harness.Node, joins []cpuUsage) {
 		<-time.After(b.idleTime / 4) // let earlier work die down
 		return b.cpuDuring(nodes, func() { <-time.After(b.idleTime) })
 	}
+
 	idle := observe()
 	leader, err := harness.Leader(nodes)
 	b.must(err)
-	leaderCPU, others := idle.cpu[slices.Index(nodes, leader)], float64(len(nodes)-1)
+	leaderCPU := idle.cpu[slices.Index(nodes, leader)]
+	others := float64(len(nodes) - 1)
 
 	var memory, files, seconds, cpu []float64
 	for _, s := range servers(nodes...) {
-		memory, files = append(memory, float64(b.residentBytes([]server{s}))/1e6), append(files, b.openFiles(s))
+		memory = append(memory, float64(b.residentBytes([]server{s}))/1e6)
+		files = append(files, b.openFiles(s))
 	}
 	for _, j := range joins[max(0, len(joins)-3):] {
-		seconds, cpu = append(seconds, j.seconds), append(cpu, j.aboveIdle(idle))
+		seconds = append(seconds, j.seconds)
+		cpu = append(cpu, j.aboveIdle(idle))
 	}
 
 	// Poll every node as an open console does. The cost of a single console would be lost in the noise.
@@ -68,9 +74,11 @@ func (b *bench) printGrowthRow(nodes []*harness.Node, joins []cpuUsage) {
 			<-next
 		}
 	})
+
 	stop := b.openQuietWatches(nodes)
 	watched := observe()
 	stop()
+
 	b.printf("| %d | %.1f %% | %.1f %% | %.0f MB | %.0f | %.1f s | %.1f s | %.1f ms | %s |\n", len(nodes),
 		100*(idle.total()-leaderCPU)/idle.seconds/others, 100*leaderCPU/idle.seconds, median(memory), median(files), median(seconds), median(cpu),
 		1000*status.aboveIdle(idle)/float64(requests), formatWatchCost(100*watched.aboveIdle(idle)/watched.seconds/float64(b.watches)))

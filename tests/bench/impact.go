@@ -35,6 +35,7 @@ func (b *bench) sampleDuring(clients loadgen.Load, do func() error) sample {
 	b.Helper()
 	ctx, stop := context.WithCancel(b.ctx)
 	defer stop()
+
 	type outcome struct {
 		*loadgen.Result
 		error
@@ -44,6 +45,7 @@ func (b *bench) sampleDuring(clients loadgen.Load, do func() error) sample {
 		result, err := clients.Run(ctx, time.Hour)
 		done <- outcome{result, err}
 	}()
+
 	err := do()
 	stop()
 	out := <-done

@@ -14,6 +14,7 @@ func measureList(b *bench) {
 	all := servers(nodes...)
 	b.preload(loadgen.Numbered("key-", b.listKeys), all...)
 	middle := string(loadgen.Numbered("key-", b.listKeys).Append(nil, b.listKeys/2))
+
 	b.printf("\nthree nodes, in memory: %d keys in %d partitions\n%-44s%9s%9s%12s\n", b.listKeys, b.partitions, "", "ms", "CPU ms", "keys/s")
 	for _, list := range []struct{ name, query string }{
 		{"the first page of 1,000 keys", "limit=1000"},
@@ -26,7 +27,8 @@ func measureList(b *bench) {
 		var took, used []float64
 		var lines int
 		for deadline := time.Now().Add(b.roundTime); len(took) < b.rounds || time.Now().Before(deadline); {
-			before, start := b.cpuTime(all), time.Now()
+			before := b.cpuTime(all)
+			start := time.Now()
 			// One page can be too short to measure, so a sample averages many.
 			pages := 0
 			for ; pages == 0 || time.Since(start) < b.roundTime/time.Duration(b.rounds); pages++ {
@@ -37,6 +39,7 @@ func measureList(b *bench) {
 			took = append(took, time.Since(start).Seconds()*1000/float64(pages))
 			used = append(used, (b.cpuTime(all)-before).Seconds()*1000/float64(pages))
 		}
+
 		b.printf("%-44s%9.1f%9.1f%12.0f\n", list.name, median(took), median(used), float64(lines)/median(took)*1000)
 	}
 }

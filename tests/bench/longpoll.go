@@ -19,14 +19,17 @@ import (
 func measureLongPoll(b *bench) {
 	nodes := harness.Cluster(b, 3, b.nodeFlags()...)
 	harness.AwaitSettled(b, nodes)
+
 	var readers []*bufio.Reader
 	var clients []net.Conn
 	for i := range b.waiters {
 		c, err := net.Dial("tcp", nodes[i%3].Address())
 		b.must(err)
 		defer c.Close()
-		clients, readers = append(clients, c), append(readers, bufio.NewReaderSize(c, 512))
+		clients = append(clients, c)
+		readers = append(readers, bufio.NewReaderSize(c, 512))
 	}
+
 	send := func(path, header string) {
 		for _, c := range clients {
 			_, err := fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: x\r\n%s\r\n", path, header)
@@ -41,20 +44,25 @@ func measureLongPoll(b *bench) {
 			b.must(err)
 		}
 	}
+
 	usage := func() (cpu float64, memory int64) {
 		<-time.After(b.idleTime / 2)
 		before := b.cpuTime(servers(nodes...))
 		<-time.After(b.idleTime)
 		return 100 * (b.cpuTime(servers(nodes...)) - before).Seconds() / b.idleTime.Seconds(), b.residentBytes(servers(nodes...))
 	}
+
 	send("/healthz", "")
 	receive()
 	idleCPU, idleMemory := usage()
+
 	send("/db/awaited", "Prefer: wait=3600\r\n")
 	cpu, memory := usage()
+
 	start := time.Now()
 	b.must(nodes[0].Put("awaited", "value"))
 	receive()
+
 	b.printf("\n%d clients of three nodes, all connected; CPU of all nodes together, for %v\n", b.waiters, b.idleTime)
 	b.printf("%-24s %8.2f %% of a core\n", "connected only", idleCPU)
 	b.printf("%-24s %8.2f %% of a core %6.1f KB more for each\n", "waiting for one key", cpu, float64(memory-idleMemory)/1e3/float64(b.waiters))
@@ -69,6 +77,7 @@ func (b *bench) measureLockHandoff(nodes []*harness.Node) {
 	var delays loadgen.Histogram
 	var mu sync.Mutex
 	group, _ := errgroup.WithContext(b.ctx)
+
 	for i := range locks {
 		acquire := func(at *harness.Node, wait string) error {
 			_, err := at.Do("PUT", fmt.Sprint("/db/lock-", i), []byte("mine"), "If-None-Match", "*", "DHT-TTL", ttl.String(), "Prefer", wait)
@@ -78,6 +87,7 @@ func (b *bench) measureLockHandoff(nodes []*harness.Node) {
 			if err := acquire(nodes[i%3], "wait=0"); err != nil {
 				return err
 			}
+
 			acquired := time.Now()
 			err := acquire(nodes[(i+1)%3], "wait=10")
 			mu.Lock()
@@ -88,6 +98,7 @@ func (b *bench) measureLockHandoff(nodes []*harness.Node) {
 		time.Sleep(ttl / locks) // stagger the expiries
 	}
 	b.must(group.Wait())
+
 	b.printf("%-24s %8.0f ms, 99 %% within %.0f ms\n", "from the expiry of a lock to its next owner",
 		delays.Quantile(0.50).Seconds()*1000, delays.Quantile(0.99).Seconds()*1000)
 }

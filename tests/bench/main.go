@@ -68,9 +68,11 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // Ctrl-C also kills a reader of our output; survive that to clean up
+
 	dir, err := os.MkdirTemp("", "dht-bench-")
 	if err != nil {
 		return err
@@ -79,9 +81,11 @@ func run(args []string) error {
 	if err := harness.UseProgram(os.Getenv("DHTTEST_BINARY"), dir); err != nil {
 		return err
 	}
+
 	printMachine(os.Stdout, s)
 	t := &runner{name: "bench", ctx: ctx}
 	t.run(func() { measure(&bench{T: t, settings: s, ctx: ctx, out: os.Stdout}) })
+
 	switch {
 	case ctx.Err() != nil:
 		return errors.New("interrupted")

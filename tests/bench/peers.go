@@ -73,6 +73,7 @@ func (b *bench) startEtcd(flags ...string) []server {
 		ports = append(ports, harness.FreePort(b), harness.FreePort(b))
 		members = append(members, fmt.Sprintf("member%d=http://127.0.0.1:%d", i, ports[2*i+1]))
 	}
+
 	var etcd []server
 	for i, member := range members {
 		name, peerURL, _ := strings.Cut(member, "=")
@@ -83,6 +84,7 @@ func (b *bench) startEtcd(flags ...string) []server {
 			"--initial-cluster", strings.Join(members, ","), "--log-level", "warn"}, flags...)...)
 		etcd = append(etcd, server{strings.TrimPrefix(clientURL, "http://"), p.PID()})
 	}
+
 	for _, s := range etcd {
 		harness.Await(b, time.Minute, "etcd has a leader", func() error {
 			resp, err := http.Get("http://" + s.address + "/health")
@@ -116,6 +118,7 @@ func (b *bench) startNATS() []server {
 		ports[i] = harness.FreePort(b)
 		routes[i] = fmt.Sprintf("nats://127.0.0.1:%d", ports[i])
 	}
+
 	var members []server
 	for i, port := range ports {
 		dir := b.dataDir(fmt.Sprint("nats", i))
@@ -127,6 +130,7 @@ func (b *bench) startNATS() []server {
 			return []string{"nats-server", "--config", file, "--addr", "127.0.0.1", "--port", port}
 		}))
 	}
+
 	harness.Await(b, time.Minute, "NATS has the bucket", func() error { return createBucket(members[0].address) })
 	return members
 }
@@ -139,8 +143,10 @@ func createBucket(address string) error {
 	}
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+
 	const stream = `{"name":"KV_` + natsBucket + `","subjects":["$KV.` + natsBucket + `.>"],"num_replicas":3,"max_msgs_per_subject":1,"allow_direct":true}`
 	fmt.Fprintf(conn, "CONNECT {}\r\nSUB inbox 1\r\nPUB $JS.API.STREAM.CREATE.KV_%s inbox %d\r\n%s\r\n", natsBucket, len(stream), stream)
+
 	lines := bufio.NewScanner(conn)
 	for lines.Scan() {
 		if resp := lines.Text(); strings.HasPrefix(resp, "{") {

@@ -41,8 +41,10 @@ type natsCodec struct {
 
 // Request implements loadgen.Codec.
 func (c *natsCodec) Request(op loadgen.Op, key []byte, nonce uint64) []byte {
-	request, handshake := c.templateEncoder.Request(op, key, nonce), c.handshake
-	if c.handshake = nil; handshake != nil {
+	request := c.templateEncoder.Request(op, key, nonce)
+	handshake := c.handshake
+	c.handshake = nil
+	if handshake != nil {
 		return append(handshake, request...)
 	}
 	return request
@@ -61,11 +63,13 @@ func (c *natsCodec) Response(r *bufio.Reader) (int, error) {
 		if !bytes.HasPrefix(line, []byte("MSG ")) && !bytes.HasPrefix(line, []byte("HMSG ")) {
 			continue
 		}
+
 		line = bytes.TrimSuffix(line, []byte("\r\n"))
 		length, err := strconv.Atoi(string(line[bytes.LastIndexByte(line, ' ')+1:]))
 		if err != nil {
 			return loadgen.NoResponse, fmt.Errorf("%q is not a message", line)
 		}
+
 		const statusPrefix, errorPrefix = "NATS/1.0 404", `{"error":`
 		head, err := r.Peek(min(length, len(statusPrefix)))
 		if err != nil {
@@ -77,6 +81,7 @@ func (c *natsCodec) Response(r *bufio.Reader) (int, error) {
 		} else if bytes.HasPrefix(head, []byte(errorPrefix)) {
 			status = http.StatusServiceUnavailable
 		}
+
 		_, err = r.Discard(length + len("\r\n"))
 		return status, err
 	}

@@ -40,6 +40,7 @@ func (c *redisCodec) Response(r *bufio.Reader) (int, error) {
 	if len(line) == 0 {
 		return loadgen.NoResponse, fmt.Errorf("an empty line is not a reply")
 	}
+
 	switch line[0] {
 	case '+':
 		return loadgen.StatusOK, nil

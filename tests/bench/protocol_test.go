@@ -105,12 +105,14 @@ func TestBatchCodecEncodesOneLinePerKey(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		lines := bufio.NewScanner(req.Body)
 		for i := range batchSize {
 			lines.Scan()
 			var o struct{ Key, Value string }
 			err := json.Unmarshal(lines.Bytes(), &o)
-			if want := string(sent[i*16:][:16]); err != nil || o.Key != want || len(o.Value) != value || value > 0 && !strings.HasPrefix(o.Value, "61626364") {
+			lacksNonce := value > 0 && !strings.HasPrefix(o.Value, "61626364")
+			if want := string(sent[i*16:][:16]); err != nil || o.Key != want || len(o.Value) != value || lacksNonce {
 				t.Errorf("%v: line %d is %+v, %v, want the key %s", op, i, o, err, want)
 			}
 		}
@@ -118,6 +120,7 @@ func TestBatchCodecEncodesOneLinePerKey(t *testing.T) {
 			t.Errorf("%v: the request to %s goes on with %q", op, req.URL, lines.Text())
 		}
 	}
+
 	good := strings.Repeat("{\"status\":200,\"etag\":\"7\"}\n", batchSize-1)
 	for last, want := range map[string]int{`{"status":200,"found":false}`: loadgen.StatusOK, `{"status":503}`: http.StatusServiceUnavailable} {
 		body := good + last + "\n"

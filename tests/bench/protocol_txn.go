@@ -70,9 +70,11 @@ type transferCodec struct {
 func (c *transferCodec) Request(_ loadgen.Op, from []byte, nonce uint64) []byte {
 	count := c.accounts.Count()
 	other := int(nonce % uint64(count))
-	if c.to = c.accounts.Append(c.to[:0], other); bytes.Equal(c.to, from) {
+	c.to = c.accounts.Append(c.to[:0], other)
+	if bytes.Equal(c.to, from) {
 		c.to = c.accounts.Append(c.to[:0], (other+1)%count)
 	}
+
 	c.buf, c.responses = c.requests(c.buf[:0], from, c.to, nonce)
 	return c.buf
 }

@@ -23,12 +23,15 @@ func measurePython(b *bench) {
 	if !b.reportPeerVersion("redis-server") {
 		return
 	}
+
 	node := harness.StartSpec(b, harness.Spec{Name: "peer1", Args: b.nodeFlags()})
 	source, err := node.Do("GET", "/client/dht.py", nil)
 	b.must(err)
+
 	cmd := exec.CommandContext(b.ctx, python, "-c", pythonScript, node.Address(), b.startRedis().address,
 		fmt.Sprint(b.valueBytes), fmt.Sprint(float64(b.rounds)*b.roundTime.Seconds()))
-	cmd.Dir, cmd.Env = b.dataDir("python"), envWithoutSettings()
+	cmd.Dir = b.dataDir("python")
+	cmd.Env = envWithoutSettings()
 	cmd.Stdout, cmd.Stderr = b.out, os.Stderr
 	b.must(os.WriteFile(filepath.Join(cmd.Dir, "dht.py"), []byte(source.Body), 0o600))
 	b.must(cmd.Run())

@@ -46,10 +46,12 @@ func measureLarge(b *bench) {
 // measureMixed writes small and large values to the same keys concurrently. The two sizes are replicated over different
 // connections, yet each partition has to keep them in order.
 func measureMixed(b *bench) {
-	b.keys, b.connections = 64, min(b.connections, 32)
+	b.keys = 64
+	b.connections = min(b.connections, 32)
 	nodes := servers(b.startPreloaded(false)...)
 	small, large := b.load(b.numberedKeys(), 0, nodes...), b.load(b.numberedKeys(), 0, nodes...)
 	large.ValueBytes = 256 << 10
+
 	beside := func(measured, other loadgen.Load) func(context.Context, time.Duration) (*loadgen.Result, error) {
 		return func(ctx context.Context, d time.Duration) (*loadgen.Result, error) {
 			var others errgroup.Group
@@ -58,6 +60,7 @@ func measureMixed(b *bench) {
 			return result, errors.Join(err, others.Wait())
 		}
 	}
+
 	alone := &row{name: "PUT of 256 KiB", load: large, servers: nodes}
 	b.report("64 keys, three replicas, in memory", alone,
 		&row{name: "PUT of 256 KiB beside small ones", run: beside(large, small), servers: nodes, baselines: []*row{alone}},

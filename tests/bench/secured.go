@@ -16,6 +16,7 @@ func measureSecured(b *bench) {
 	ca.Issue("node", time.Hour)
 	result := harness.Shell(b, `"$0" token bench > "$1"`, ca.File("tokens"))
 	token := strings.TrimSpace(result.Stderr)
+
 	node := func(name string, args ...string) []server {
 		started := servers(harness.Start(b, name, b.nodeFlags(args...)...))
 		l := b.load(b.numberedKeys(), 0, started...)
@@ -26,6 +27,7 @@ func measureSecured(b *bench) {
 	plain := node("plain")
 	tokens := node("tokens", "--tokens", ca.File("tokens"))
 	secured := node("secured", "--tokens", ca.File("tokens"), "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"))
+
 	at := func(name string, reads float64, targets []server, baselines ...*row) *row {
 		r := &row{name: name, load: b.load(b.numberedKeys(), reads, targets...), servers: targets, baselines: baselines}
 		r.load.Protocol = loadgen.HTTP{Token: token}

@@ -76,9 +76,11 @@ func (ss sizeSettings) measure(b *bench) {
 		free += kept // it need not be loaded again
 	}
 	b.must(ss.checkDisk(b.only, free))
+
 	if commitID.MatchString(b.otherProgram) {
 		b.otherProgram = harness.BuildCommit(b, b.otherProgram)
 	}
+
 	for _, stage := range sizeStages {
 		b.scope(stage.name, func(b *bench) {
 			fixtures := &fixtureCache{owner: &sizeBench{bench: b, sizeSettings: ss}}

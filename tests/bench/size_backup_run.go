@@ -31,11 +31,13 @@ func (s *sizeBench) startBackup(nodes []*harness.Node, location string, env ...s
 	for _, n := range nodes {
 		addresses = append(addresses, n.Address())
 	}
+
 	ctx, cancel := context.WithTimeout(s.ctx, s.timeout+2*intervalsPerBackup*s.backupInterval())
 	s.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, harness.Program(), "backup", location,
 		"--every", s.backupInterval().String(), "-o", "json", "--addr", strings.Join(addresses, ","))
 	cmd.Env = append([]string{"TMPDIR=" + os.TempDir()}, env...)
+
 	run := new(backupRun)
 	cmd.Stderr = &run.stderr
 	stdout, err := cmd.StdoutPipe()
@@ -52,6 +54,7 @@ func (s *sizeBench) startBackup(nodes []*harness.Node, location string, env ...s
 		_ = cmd.Wait() // it never ends by itself without an error
 		run.hasExited.Store(true)
 	})
+
 	run.kill = func() {
 		if !run.hasExited.Load() {
 			process := []server{{pid: cmd.Process.Pid}}

@@ -25,6 +25,7 @@ func measureBulk(s *sizeBench) {
 	d := newDataset("key-", byteSize(s.bulkKeys)*bulkValueBytes, bulkValueBytes)
 	file := filepath.Join(s.dataDir("files"), "lines")
 	s.must(d.writeImportFile(file))
+
 	costs := make(map[string]bulkCost) // by buildPrefix and name
 	programs := s.builds()
 	for range s.rounds {
@@ -36,12 +37,14 @@ func measureBulk(s *sizeBench) {
 	if s.Failed() || s.ctx.Err() != nil {
 		return
 	}
+
 	s.printf("\n%-44s%9s%14s  both / those of\n", fmt.Sprintf("CPU us a key, %d keys", d.Count()), "node", "with command")
 	for _, name := range []string{"import", "export", "restore", "del -r"} {
 		cost, ok := costs[name]
 		if !ok {
 			continue
 		}
+
 		compare := func(title string, other bulkCost) {
 			s.printf("  %.2f, %.2f %s", medianRatio(cost.node, other.node), medianRatio(cost.withCommand, other.withCommand), title)
 		}
@@ -62,12 +65,14 @@ func (s *sizeBench) runBulkRound(program string, d dataset, file string, costs m
 		result := s.runDHT(program, n, args...)
 		s.awaitCompacted(servers(n)...)
 		used := s.cpuTime(servers(n)) - before
+
 		name = buildPrefix(program) + name
 		costs[name] = bulkCost{append(costs[name].node, perKey(used)), append(costs[name].withCommand, perKey(used+result.cpu))}
 		if _, _, err := n.Get(d.key(d.Count() - 1)); (err == nil) != wantKeys {
 			s.Errorf("the last key after %s: got the error %v, want it to exist: %t", name, err, wantKeys)
 		}
 	}
+
 	first := s.startNode("peer1", program, s.partitions)
 	measure("import", first, true, "import", file)
 	if s.isSelected("export") {

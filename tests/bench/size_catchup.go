@@ -22,6 +22,7 @@ func measureCatchUp(s *sizeBench) {
 	s.runDHT("", returning, "join", nodes[0].Address())
 	nodes = append(nodes, returning)
 	s.must(s.awaitSettled(nodes))
+
 	d := newDataset("key-", catchUpPartitions*s.partitionData, byteSize(s.valueBytes))
 	s.loadDataset(d, nodes...)
 	t := s.startTraffic(d, nodes[0])
@@ -33,7 +34,9 @@ func measureCatchUp(s *sizeBench) {
 		received.Store(0)
 		trigger()
 		err := s.awaitSettled(nodes)
-		took, sent, need := time.Since(start), byteSize(received.Load()), needed()
+		took := time.Since(start)
+		sent := byteSize(received.Load())
+		need := needed()
 		s.printf("%-44s%9.1f%9v%9v  %.2f\n", name, took.Seconds(), sent, need, sent.per(need))
 		s.must(err)
 		return sent.per(need)
@@ -77,14 +80,18 @@ func (s *sizeBench) startBehindRelay(name string) (*harness.Node, *atomic.Int64)
 		cancel()
 		listener.Close()
 	})
+
 	n := s.newNode(harness.Spec{Name: name, Advertise: listener.Addr().String()}, catchUpPartitions)
 	n.Launch(harness.FreePort(s))
-	address, received := n.Address(), new(atomic.Int64)
+
+	address := n.Address()
+	received := new(atomic.Int64)
 	go func() {
 		for from, err := listener.Accept(); err == nil; from, err = listener.Accept() {
 			go relay(ctx, from, address, received)
 		}
 	}()
+
 	n.AwaitReady()
 	return n, received
 }

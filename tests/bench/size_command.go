@@ -39,10 +39,12 @@ func (s *sizeBench) runDHT(program string, at *harness.Node, args ...string) com
 	s.Helper()
 	ctx, cancel := context.WithTimeout(s.ctx, s.timeout)
 	defer cancel()
+
 	var printed atomic.Int64
 	var stderr bytes.Buffer
 	cmd := command(ctx, program, at, args...)
 	cmd.Stdout, cmd.Stderr = countingWriter{&printed}, &stderr
+
 	start := time.Now()
 	s.must(cmd.Start())
 	memory := make(chan byteSize, 1)
@@ -50,6 +52,7 @@ func (s *sizeBench) runDHT(program string, at *harness.Node, args ...string) com
 	if err := cmd.Wait(); err != nil {
 		s.Fatalf("dht %s: %v\n%s", strings.Join(args, " "), cmp.Or(ctx.Err(), err), &stderr)
 	}
+
 	took := time.Since(start)
 	cpu := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	return commandResult{printed: byteSize(printed.Load()), memory: <-memory, cpu: cpu, took: took}

@@ -80,8 +80,12 @@ func (s *sizeBench) primaries(nodes []*harness.Node) []int {
 func (s *sizeBench) loadDataset(d dataset, nodes ...*harness.Node) {
 	s.Helper()
 	const batchBytes, maxAttempts = 1 << 20, 10
-	all, primaries := servers(nodes...), s.primaries(nodes)
-	start, cpu, written := time.Now(), s.cpuTime(all), s.procBytes(all, "io", "wchar")
+	all := servers(nodes...)
+	primaries := s.primaries(nodes)
+	start := time.Now()
+	cpu := s.cpuTime(all)
+	written := s.procBytes(all, "io", "wchar")
+
 	group, ctx := errgroup.WithContext(s.ctx)
 	group.SetLimit(2 + 2*len(nodes))
 	var retries atomic.Int64
@@ -100,6 +104,7 @@ func (s *sizeBench) loadDataset(d dataset, nodes ...*harness.Node) {
 			return err
 		})
 	}
+
 	for _, number := range d.loadOrder() {
 		if ctx.Err() != nil {
 			break
@@ -115,6 +120,7 @@ func (s *sizeBench) loadDataset(d dataset, nodes ...*harness.Node) {
 			send(to)
 		}
 	}
+
 	s.must(group.Wait())
 	s.awaitCompacted(all...)
 	s.printf("\nloaded %v in values of %v into %v: %.0f s, %.0f s of CPU, %v written and sent, %d batches retried\n", d.size(), byteSize(d.valueBytes),

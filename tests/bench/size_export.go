@@ -5,19 +5,25 @@ package main
 func measureExport(s *sizeBench) {
 	for _, value := range []byteSize{100, kilobyte, 30 * kilobyte, megabyte} {
 		s.scope(value.String(), func(s *sizeBench) {
-			n, size := s.startNode("peer1", "", s.partitions), s.exportData
+			n := s.startNode("peer1", "", s.partitions)
+			size := s.exportData
 			if value < kilobyte {
 				size /= 4 // the full number of keys would take too long to load
 			}
 			d := newDataset("key-", size, value)
 			s.loadDataset(d, n)
+
 			s.must(n.Stop()) // empties the block cache and the memtables
 			n.Restart()
 			node := servers(n)
 			s.awaitCompacted(node...)
-			read, cpu := s.procBytes(node, "io", "rchar"), s.cpuTime(node)
+
+			read := s.procBytes(node, "io", "rchar")
+			cpu := s.cpuTime(node)
 			printed := s.runDHT("", n, "export").printed
-			read, cpu = s.procBytes(node, "io", "rchar")-read, s.cpuTime(node)-cpu
+			read = s.procBytes(node, "io", "rchar") - read
+			cpu = s.cpuTime(node) - cpu
+
 			if printed < d.size() {
 				s.Errorf("the export of %v has only %v", d.size(), printed)
 			}

@@ -35,6 +35,7 @@ func (s *sizeBench) fixture(count int, program string, size byteSize) fixture {
 			return f
 		}
 	}
+
 	f := fixture{program: program, data: data}
 	if s.keep {
 		f.nodes = s.fixtures.owner.startKept(count, program, data)
@@ -58,6 +59,7 @@ func (s *sizeBench) startKept(count int, program string, d dataset) (nodes []*ha
 		name += "-other"
 	}
 	spec := harness.Spec{Program: program, Dir: filepath.Join(keptDir(), name)}
+
 	file := filepath.Join(spec.Dir, "ports")
 	var ports []int
 	if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &ports) != nil {
@@ -71,6 +73,7 @@ func (s *sizeBench) startKept(count int, program string, d dataset) (nodes []*ha
 		s.must(errors.Join(err, os.WriteFile(file, text, 0o600)))
 		return nodes
 	}
+
 	for i, port := range ports {
 		spec.Name = fmt.Sprint("peer", i+1)
 		nodes = append(nodes, s.newNode(spec, s.partitions))
@@ -80,6 +83,7 @@ func (s *sizeBench) startKept(count int, program string, d dataset) (nodes []*ha
 			nodes[i].Launch(port, "--join", nodes[0].Address()) // an interrupted rebuild may have left it empty
 		}
 	}
+
 	s.must(s.awaitSettled(nodes))
 	for _, n := range nodes {
 		s.runDHT(program, n, "ready", "--wait", "--timeout", s.timeout.String())
@@ -88,6 +92,7 @@ func (s *sizeBench) startKept(count int, program string, d dataset) (nodes []*ha
 		}
 	}
 	s.awaitCompacted(servers(nodes...)...)
+
 	s.printf("\nreusing %s\n", spec.Dir)
 	return nodes
 }

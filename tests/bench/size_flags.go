@@ -43,12 +43,14 @@ func parseSizeFlags(args []string) (settings, sizeSettings, error) {
 		singleData: byteSizes{100 * megabyte, 3 * gigabyte, 20 * gigabyte}, data: 2700 * megabyte, partitionData: 60 * megabyte,
 		exportData: 200 * megabyte, spaceData: 500 * megabyte, operatorData: 3400 * megabyte, operatorValueSize: 30 * kilobyte, upgradeData: 2 * gigabyte,
 	}
+
 	var names []string
 	for _, stage := range sizeStages {
 		for _, p := range stage.parts {
 			names = append(names, p.name)
 		}
 	}
+
 	flags := flag.NewFlagSet("bench size", flag.ContinueOnError)
 	only := flags.String("only", strings.Join(names, ","), "parts to run, separated by commas")
 	flags.StringVar(&s.otherProgram, "other", "", "`program` or commit of an earlier release: upgrade starts from it; get, backup, ycsb, rebuild and bulk compare with it, and so does single up to the size of -data")
@@ -81,18 +83,22 @@ func parseSizeFlags(args []string) (settings, sizeSettings, error) {
 	if err := flags.Parse(args); err != nil {
 		return s, ss, err
 	}
+
 	s.only = strings.Split(*only, ",")
 	for _, name := range s.only {
 		if !slices.Contains(names, name) {
 			return s, ss, fmt.Errorf("-only %s: choose from %s", name, strings.Join(names, ","))
 		}
 	}
-	if ss.numBuilds = 1; s.otherProgram != "" {
+
+	ss.numBuilds = 1
+	if s.otherProgram != "" {
 		ss.numBuilds = 2
 		if _, err := exec.LookPath(s.otherProgram); err != nil && !commitID.MatchString(s.otherProgram) {
 			return s, ss, fmt.Errorf("-other: give a program or the id of a commit: %w", err)
 		}
 	}
+
 	switch {
 	case flags.NArg() > 0 || min(s.rounds, s.connections, s.partitions, ss.memoryMiB, ss.bulkKeys, ss.writeRate, ss.addRate, ss.pointNodes, ss.chainPoints) < 1 ||
 		min(s.roundTime, s.idleTime, ss.spaceWait, ss.downtime, ss.timeout, ss.pointInterval) <= 0:

@@ -69,11 +69,14 @@ func runUpgrade(s *sizeBench) {
 		s.printf("\nupgrade is left out: name the program of the last release with -other\n")
 		return
 	}
-	nodes, d := s.startCluster(3, harness.Spec{Program: s.otherProgram}, s.partitions), newDataset("key-", s.upgradeData, s.operatorValueSize)
+
+	nodes := s.startCluster(3, harness.Spec{Program: s.otherProgram}, s.partitions)
+	d := newDataset("key-", s.upgradeData, s.operatorValueSize)
 	s.loadDataset(d, nodes...)
 	sc := s.startScenario(fmt.Sprintf("%v a node, %d partitions", d.size(), s.partitions), nodes, d)
 	before, _, err := featureLevels(nodes[0])
 	s.must(err)
+
 	sc.rollingRestart("upgrade")
 	var after int
 	sc.step("raise the feature level", func() {
@@ -85,6 +88,7 @@ func runUpgrade(s *sizeBench) {
 			return err
 		}))
 	})
+
 	sc.step("run on", func() { sc.sleep(sc.idleTime) })
 	sc.printf("feature level: %d before, %d after\n", before, after)
 	sc.finish()
@@ -124,6 +128,7 @@ func (s *sizeBench) startVerify(at *harness.Node) (stop func()) {
 		_ = cmd.Wait() // stop has reported the outcome, or the part has failed before
 	})
 	s.must(cmd.Start())
+
 	return func() {
 		s.must(cmd.Process.Signal(os.Interrupt))
 		defer time.AfterFunc(s.timeout, kill).Stop()

@@ -91,13 +91,16 @@ func (s *sizeBench) compareAtSize(name string, protocol loadgen.Protocol, theirs
 	fill()
 	s.awaitCompacted(theirs...)
 	s.printf("loaded %v into %s: %.0f s\n", f.data.size(), name, time.Since(start).Seconds())
+
 	own := s.keysByPrimary(f)
 	for _, w := range s.workloads() {
 		if w.scans {
 			continue
 		}
+
 		peer := &row{name: name, load: s.ycsbLoad(w, protocol, f.data, theirs), servers: theirs}
-		anyNode, routed := s.ycsbRow("three nodes, at any node", w, f), s.ycsbRow("three nodes, at the primary", w, f)
+		anyNode := s.ycsbRow("three nodes, at any node", w, f)
+		routed := s.ycsbRow("three nodes, at the primary", w, f)
 		for i := range routed.load.Targets {
 			routed.load.Targets[i].Keys = scrambledKeys{own[i]}
 		}

@@ -19,22 +19,26 @@ type repository struct {
 func measurePoints(s *sizeBench) {
 	repo := &repository{fixture: s.fixture(s.pointNodes, "", s.data), dir: s.dataDir("repository")}
 	clients := s.ycsbLoad(workload{reads: 0.95, skew: loadgen.YCSBSkew}, randomValueProtocol{}, repo.data, servers(repo.nodes...))
+
 	var withoutPoints sample
 	if s.isSelected("clients") { // before the first point, from which on the nodes keep their logs for the next
 		s.runDHT("", repo.nodes[0], "status", "--clear-backup") // a kept cluster has had points
 		s.warmPageCache(repo.nodes...)
 		withoutPoints = s.sampleFor(clients, s.pointInterval)
 	}
+
 	backup, stored := s.addPoint(repo)
 	s.printf("\nfull backup of %v: %.1f s, %v stored\n", repo.data.size(), backup.took.Seconds(), stored)
 	if s.isSelected("clients") { // at once, because the machine's speed drifts
 		s.warmPageCache(repo.nodes...)
 		s.reportClientsWithPoint(repo, clients, withoutPoints)
 	}
+
 	var restore commandResult
 	if s.isSelected("chain") || s.isSelected("memory") {
 		restore = s.restoreIntoNewNode(repo)
 	}
+
 	if s.isSelected("increment") {
 		for range s.rounds {
 			s.reportIncrement(repo)
@@ -46,6 +50,7 @@ func measurePoints(s *sizeBench) {
 	if s.isSelected("chain") {
 		s.reportChain(repo, restore)
 	}
+
 	s.printPeakMemory(repo.nodes...)
 }
 

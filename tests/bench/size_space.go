@@ -18,6 +18,7 @@ func measureSpace(s *sizeBench) {
 		doomed  dataset
 		deleted time.Time
 	}
+
 	kept := newDataset("kept-", s.spaceData/10, kilobyte)
 	live := byteSize(kept.Count()) * kept.recordBytes()
 	var waiting []watched
@@ -27,10 +28,12 @@ func measureSpace(s *sizeBench) {
 		s.loadDataset(w.doomed, w.node)
 		waiting = append(waiting, w)
 	}
+
 	for i, w := range waiting {
 		s.runDHT("", w.node, "del", "-r", "--yes", w.doomed.prefix)
 		waiting[i].deleted = time.Now()
 	}
+
 	s.printf("\n%-44s%9s%9s%9s%9s  in use / live\n", "disk after deletes", "after s", "live", "in use", "WAL")
 	for len(waiting) > 0 {
 		w := waiting[0]

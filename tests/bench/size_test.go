@@ -49,6 +49,7 @@ func TestSizePartsPrintTheirTables(t *testing.T) {
 			if only == "pieces" {
 				harness.Need(t, "rclone")
 			}
+
 			s, out := newTinyBench(t, "-only", only, "-other", harness.Program())
 			s.measure(s.bench)
 			expectRows(t, out.String(), patterns)

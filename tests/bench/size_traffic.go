@@ -67,12 +67,14 @@ func (s *sizeBench) startTraffic(d dataset, nodes ...*harness.Node) *traffic {
 	c := client.New(nodes[0].Address(), others...)
 	t := &traffic{data: d, keys: make([]keyState, d.Count()), client: c, counterClient: c}
 	t.takeStats()
+
 	ctx, cancel := context.WithCancel(s.ctx)
 	var wg sync.WaitGroup
 	startClients := func(clients, perSecond int, request func(*rand.Rand)) {
 		for range clients {
 			wg.Go(func() {
-				random, tick := rand.New(rand.NewPCG(rand.Uint64(), 0)), time.Tick(time.Duration(clients)*time.Second/time.Duration(perSecond))
+				random := rand.New(rand.NewPCG(rand.Uint64(), 0))
+				tick := time.Tick(time.Duration(clients) * time.Second / time.Duration(perSecond))
 				for ctx.Err() == nil {
 					request(random)
 					select {
@@ -83,9 +85,11 @@ func (s *sizeBench) startTraffic(d dataset, nodes ...*harness.Node) *traffic {
 			})
 		}
 	}
+
 	zipf := loadgen.NewZipf(d.Count(), loadgen.YCSBSkew)
 	startClients(writers, s.writeRate, func(random *rand.Rand) { t.write(s.ctx, zipf.Choose(random)) })
 	startClients(adders, s.addRate, func(*rand.Rand) { t.add(s.ctx) })
+
 	t.stop = func() {
 		cancel()
 		wg.Wait()
@@ -103,6 +107,7 @@ func (t *traffic) write(ctx context.Context, number int) {
 	defer state.Unlock()
 	t.clientsMu.RLock()
 	defer t.clientsMu.RUnlock()
+
 	version := t.versions.Add(1)
 	value := t.data.value(nil, number, version)
 	switch err := t.request(ctx, func(ctx context.Context) error {
@@ -137,11 +142,13 @@ func (t *traffic) add(ctx context.Context) {
 func (t *traffic) request(ctx context.Context, send func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	var port atomic.Int64
 	start := time.Now()
 	err := send(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
 		port.Store(int64(got.Conn.RemoteAddr().(*net.TCPAddr).Port))
 	}}))
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch killed := t.killedPort.Load(); {

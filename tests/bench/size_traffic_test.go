@@ -14,6 +14,7 @@ func TestTrafficCheckDetectsFaults(t *testing.T) {
 	s, _ := newTinyBench(t)
 	n := s.startNode("peer1", "", 1)
 	d := newDataset("key-", 3*kilobyte, kilobyte)
+
 	for _, c := range []struct {
 		name  string
 		fault func(*traffic) error
@@ -36,6 +37,7 @@ func TestTrafficCheckDetectsFaults(t *testing.T) {
 		clients := s.startTraffic(d, n)
 		clients.write(t.Context(), 0)
 		clients.stop()
+
 		harness.Must(t, c.fault(clients))
 		if failed := fails(t, s, func(s *sizeBench) { s.checkData(clients) }); failed != (c.name != "none") {
 			t.Errorf("%s: the run failed: %t", c.name, failed)

@@ -54,15 +54,18 @@ func measureGet(s *sizeBench) {
 		nodes = append(nodes, f.nodes...)
 		rows = append(rows, s.ycsbRow(buildPrefix(program)+size.String(), workload{reads: 1}, f))
 	}
+
 	for _, size := range s.singleData {
 		add("", size)
 	}
 	if s.otherProgram != "" {
 		add(s.otherProgram, s.singleData[0])
 	}
+
 	s.warmPageCache(nodes...)
 	before := s.procBytes(servers(nodes...), "io", "read_bytes")
 	s.report("uniform GET, one node", rows...)
+
 	s.printf("read from the device meanwhile: %v\n", s.procBytes(servers(nodes...), "io", "read_bytes")-before)
 	s.printPeakMemory(nodes...)
 	for _, r := range rows[1:] {
@@ -87,6 +90,7 @@ func (s *sizeBench) runWorkloads(name string, f fixture) {
 	if s.pebble {
 		bare = s.startPebble(f.data)
 	}
+
 	// Bare Pebble's files are not warmed. If both stores do not fit in the page cache, the comparison favours the nodes.
 	s.warmPageCache(slices.Concat(f.nodes, other.nodes)...)
 	for _, w := range s.workloads() {
@@ -97,6 +101,7 @@ func (s *sizeBench) runWorkloads(name string, f fixture) {
 		if bare != nil {
 			ours.baselines = append(ours.baselines, s.pebbleRow(w, bare))
 		}
+
 		s.report(fmt.Sprintf("YCSB %s, %v", w.name, f.data.size()), append(slices.Clone(ours.baselines), ours)...)
 		for _, baseline := range ours.baselines {
 			s.printf("CPU of a request, %s / %s: %.2f\n", ours.name, baseline.name, ours.ratio(cpuPerOp, baseline))
@@ -151,28 +156,35 @@ func scan(ctx context.Context, n *harness.Node, key string, records int) error {
 func (s *sizeBench) workloadRunner(
 	w workload, d dataset, clients int, do func(ctx context.Context, client int, key string, value []byte) error,
 ) func(context.Context, time.Duration) (*loadgen.Result, error) {
-	keys, zipf := scrambledKeys{d}, loadgen.NewZipf(d.Count(), w.skew)
+	keys := scrambledKeys{d}
+	zipf := loadgen.NewZipf(d.Count(), w.skew)
 	return func(ctx context.Context, duration time.Duration) (*loadgen.Result, error) {
 		var wg sync.WaitGroup
-		start, tallies := time.Now(), make([]loadgen.Tally, clients)
+		start := time.Now()
+		tallies := make([]loadgen.Tally, clients)
 		for client := range tallies {
 			wg.Go(func() {
-				t, random := &tallies[client], rand.New(rand.NewPCG(rand.Uint64(), 0))
+				t := &tallies[client]
+				random := rand.New(rand.NewPCG(rand.Uint64(), 0))
 				for sent := time.Now(); sent.Sub(start) < duration && t.Err == nil; sent = time.Now() {
-					key, latencies := string(keys.Append(nil, zipf.Choose(random))), &t.Reads
+					key := string(keys.Append(nil, zipf.Choose(random)))
+					latencies := &t.Reads
 					var value []byte
 					if random.Float64() >= w.reads {
-						value, latencies = loadgen.RandomValue(d.valueBytes), &t.Writes
+						value = loadgen.RandomValue(d.valueBytes)
+						latencies = &t.Writes
 						if w.scans {
 							key = fmt.Sprintf("%s-%x", d.key(random.IntN(d.Count())), random.Uint32())
 						}
 					}
+
 					t.Err = cmp.Or(ctx.Err(), do(ctx, client, key, value))
 					latencies.Add(time.Since(sent))
 				}
 			})
 		}
 		wg.Wait()
+
 		result := &loadgen.Result{Elapsed: time.Since(start)}
 		for i := range tallies {
 			result.Merge(&tallies[i])

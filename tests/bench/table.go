@@ -70,6 +70,7 @@ func (b *bench) report(title string, rows ...*row) {
 	for _, r := range rows {
 		b.runRound(r, b.roundTime/4) // to warm up
 	}
+
 	order := slices.Clone(rows)
 	for range b.rounds {
 		for _, r := range order {
@@ -77,6 +78,7 @@ func (b *bench) report(title string, rows ...*row) {
 		}
 		slices.Reverse(order)
 	}
+
 	b.printf("\n%-44s%12s%9s%9s%9s%9s  rate / rate of\n", title, "requests/s", "p50 ms", "p99 ms", "CPU us", "MB")
 	for _, r := range rows {
 		b.printf("%-44s%12.0f%9.2f%9.2f%9.1f%9.0f", r.name, r.median(rate), r.median(latency(0.50)), r.median(latency(0.99)),

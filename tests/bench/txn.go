@@ -101,9 +101,11 @@ func measureReceipts(b *bench) {
 		nodes = append(nodes, harness.StartSpec(b, spec))
 	}
 	harness.AwaitSettled(b, harness.JoinAll(b, nodes))
+
 	b.preload(b.numberedKeys(), servers(nodes...)...)
 	keyed, _ := b.putGetRows(nodes)
 	keyed.load.Protocol = keyedProtocol{}
+
 	b.printf("\nPUTs with Idempotency-Key, three replicas, fsynced, %s; sizes are of one node\n", memoryLimit)
 	b.printf("%9s%12s%9s%9s%9s%9s\n", "after s", "requests/s", "p99 ms", "failed", "memory", "disk")
 	for i := range samples {

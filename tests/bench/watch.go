@@ -57,11 +57,14 @@ func (b *bench) reportWatchLatency(title string, targets ...watchTarget) {
 	b.printf("\n%s: a client watches all keys\n%-44s%12s%9s%9s\n", title, "", "a second", "p50 ms", "p99 ms")
 	for _, w := range targets {
 		l := b.load(b.numberedKeys(), 0, w.servers...)
-		l.Protocol, l.Connections, l.Think = sendTimeProtocol{w.protocol}, 16, 10*time.Millisecond // at most 1,600 requests a second
+		l.Protocol = sendTimeProtocol{w.protocol}
+		l.Connections, l.Think = 16, 10*time.Millisecond // at most 1,600 requests a second
+
 		w.watcher.take()
 		writes, err := l.Run(b.ctx, time.Duration(b.rounds)*b.roundTime)
 		b.must(err)
 		events, latencies := w.watcher.take()
+
 		printRow := func(name string, count int, latencies *loadgen.Histogram) {
 			b.printf("%-44s%12.0f%9.2f%9.2f\n", w.name+name, float64(count)/writes.Elapsed.Seconds(),
 				latencies.Quantile(0.50).Seconds()*1000, latencies.Quantile(0.99).Seconds()*1000)
@@ -119,6 +122,7 @@ func (w *watcher) read(lines *bufio.Reader) {
 			_ = json.Unmarshal(line, &synced)
 			w.synced <- synced.ID
 		}
+
 		w.mu.Lock()
 		for {
 			// Binary values, such as those of sendTimeProtocol, are in base64.
@@ -127,6 +131,7 @@ func (w *watcher) read(lines *bufio.Reader) {
 				break
 			}
 			w.events++
+
 			_, line, _ = bytes.Cut(value, []byte(`":"`))
 			const nonceLen = 12 // the base64 characters that cover the time of sending
 			if nonce, err := base64.StdEncoding.AppendDecode(nil, line[:min(nonceLen, len(line))]); err == nil && len(nonce) > loadgen.NonceBytes {

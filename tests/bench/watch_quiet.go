@@ -26,6 +26,7 @@ func measureQuietWatches(b *bench) {
 	for _, count := range []int{3, b.watchNodes} {
 		nodes := harness.Cluster(b, count, b.nodeFlags()...)
 		harness.AwaitSettled(b, nodes)
+
 		var costs []float64
 		for range b.rounds {
 			without := b.idleCPU(nodes)
@@ -33,6 +34,7 @@ func measureQuietWatches(b *bench) {
 			costs = append(costs, b.idleCPU(nodes)-without)
 			stop()
 		}
+
 		cost := median(costs)
 		b.printf("%-44s%12.1f%12.3f\n", fmt.Sprintf("%d quiet watches, %d nodes", b.watches, count), cost, cost/float64(b.watches))
 		for _, n := range slices.Backward(nodes) {

@@ -195,6 +195,7 @@ func (l *openLoad) awaitWarm() error {
 	return harness.PollEvery(100*time.Millisecond, readyTimeout, func() error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
+
 		for via, calls := range l.rec.calls {
 			if len(calls) < latest {
 				return fmt.Errorf("%s: %d calls have ended", via, len(calls))

@@ -29,9 +29,13 @@ func TestMain(m *testing.M) { harness.Main(m) }
 func TestChaos(t *testing.T) {
 	seed, duration := soak.Seed(t), *runFlag
 	failpointProgram := harness.Build(t, "failpoints")
+
 	var all []*report
-	start, failures, last := time.Now(), 0, seed
-	for i := uint64(0); i == 0 || time.Since(start) < *timeFlag && failures < 5; i++ {
+	start := time.Now()
+	failures := 0
+	last := seed
+	const maxFailedRuns = 5
+	for i := uint64(0); i == 0 || (time.Since(start) < *timeFlag && failures < maxFailedRuns); i++ {
 		for _, s := range shapesOf(seed + i) {
 			s.failpointProgram = failpointProgram
 			r := newReport(seed+i, s)
@@ -42,6 +46,7 @@ func TestChaos(t *testing.T) {
 			if r.Took == 0 {
 				continue // filtered out by -run
 			}
+
 			all = append(all, r)
 			if *reportFlag != "" {
 				harness.Must(t, r.save(*reportFlag))
@@ -49,9 +54,11 @@ func TestChaos(t *testing.T) {
 		}
 		last = seed + i
 	}
+
 	if *faultFlag != "" && !slices.ContainsFunc(all, func(r *report) bool { return len(r.Faults) > 0 }) {
 		t.Errorf("no fault whose name contains %q happened: is there one, and can it happen in such a cluster?", *faultFlag)
 	}
+
 	t.Logf("%d runs, seeds %d to %d", len(all), seed, last)
 	if *reportFlag != "" {
 		var err error

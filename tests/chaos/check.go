@@ -22,14 +22,17 @@ func (r *run) check() {
 			r.violation("a fresh write through %s: %v", m.Name, err)
 		}
 	}
+
 	r.workload.stop()
 	<-time.After(max(lincheck.LongestTTL, lockTTL)) // no key expires during the final reads
+
 	for _, lock := range r.workload.locks {
 		r.recordResult(lock.Check())
 	}
 	r.recordResult(r.workload.waits.Check())
 	r.checkUnlocked()
 	r.checkMirrors()
+
 	listed := r.listKeys()
 	r.checkWriteOnce(listed)
 	r.checkHotKeys()
@@ -40,14 +43,19 @@ func (r *run) check() {
 	r.checkTransactions(listed)
 	r.checkHiddenKeys(listed)
 	r.checkExactRestore()
+
 	for _, text := range r.workload.invalid {
 		r.violation("a response violates the API contract: %s", text)
 	}
 	for _, sample := range r.workload.healthyFailures {
 		r.log("failed through a healthy node: %s", sample)
 	}
+
 	count := r.workload.totals()
-	r.Done, r.Failed, r.Unknown, r.Registers = count.done, count.failed, count.unknown, len(h.Keys())
+	r.Done = count.done
+	r.Failed = count.failed
+	r.Unknown = count.unknown
+	r.Registers = len(h.Keys())
 	r.Listings = r.workload.trees.checked
 	r.log("%d requests done, %d failed, %d unknown; %d through healthy nodes; %d keys written once",
 		r.Done, r.Failed, r.Unknown, count.failedHealthy, r.Once)
@@ -77,6 +85,7 @@ func (r *run) listKeys() map[string]string {
 			listedBy[key] = m.Name
 		}
 	}
+
 	r.keysViolation("listed twice", duplicates)
 	return listedBy
 }

@@ -48,10 +48,12 @@ func startCluster(t harness.T, s shape, dir string, onJoin func(*member)) *clust
 		c.net.opaque = s.credentials != nil
 		t.Cleanup(c.net.close)
 	}
+
 	if s.startTogether {
 		c.bootstrap()
 		return c
 	}
+
 	for range s.nodes {
 		m := c.startNode()
 		if len(c.members) > 0 {
@@ -111,6 +113,7 @@ func (c *cluster) newNode() *member {
 		m.zone = string(rune('a' + len(c.launched)%zones))
 	}
 	c.launched = append(c.launched, m)
+
 	spec := harness.Spec{
 		Name: fmt.Sprintf("peer%d", len(c.launched)), Dir: c.dir, Durable: c.durable, Program: c.program, Env: c.env,
 		Args: c.args(m, c.zonesConfigured),
@@ -133,6 +136,7 @@ func (c *cluster) newNode() *member {
 		spec.Advertise = fmt.Sprintf("%s:%d", host, harness.FreePort(c.t))
 		m.proxy = c.net.newProxy(spec.Name, spec.Advertise)
 	}
+
 	m.Node = harness.NewNode(c.t, spec)
 	m.sharedClient = m.newClient()
 	if c.farZone > 0 {
@@ -247,11 +251,13 @@ func (c *cluster) restart(rng *rand.Rand, nodes ...*member) error {
 	for _, m := range standalone {
 		m.setAllowed(false) // until it has joined, its responses are not the cluster's
 	}
+
 	for _, i := range rng.Perm(len(nodes)) {
 		if err := nodes[i].launch(nodes[i].Port, flags...); err != nil {
 			return err
 		}
 	}
+
 	for _, m := range nodes {
 		if err := m.WaitReady(readyTimeout); err != nil {
 			return err
@@ -275,11 +281,13 @@ func (c *cluster) restartOnNewPorts() error {
 		ports[i] = harness.FreePort(c.t)
 		flags = append(flags, joinFlags(m.ContactAt(ports[i]))...)
 	}
+
 	for i, m := range c.members {
 		if err := m.launch(ports[i], flags...); err != nil {
 			return err
 		}
 	}
+
 	for _, m := range c.members {
 		if err := m.WaitReady(readyTimeout); err != nil {
 			return err
@@ -323,6 +331,7 @@ func (c *cluster) checkSettled() error {
 	for i, m := range c.members {
 		nodes[i] = m.Node
 	}
+
 	ring, err := harness.Settled(nodes)
 	if err != nil {
 		return err
@@ -332,6 +341,7 @@ func (c *cluster) checkSettled() error {
 			return fmt.Errorf("ring version %d: %s is %s", ring.Version, p.Name, p.State)
 		}
 	}
+
 	status, err := readStatus(context.Background(), nodes[0].Client)
 	if err != nil {
 		return err
@@ -351,6 +361,7 @@ func (c *cluster) checkSettled() error {
 	if len(raft.Voters) != want {
 		return fmt.Errorf("%d nodes vote in Raft, want %d", len(raft.Voters), want)
 	}
+
 	if c.zonesConfigured && canLoseZone(c) {
 		return c.checkZoneSpread(ring, raft.Voters)
 	}

@@ -41,6 +41,7 @@ func (s *scene) runCopy() {
 	original := s.randomMember()
 	s.must(s.snapshotDataDir(original))
 	s.must(s.awaitSettled()) // the copy of a node that does not respond may take its place
+
 	dir, err := os.MkdirTemp(s.dir, "copy-")
 	s.must(err)
 	clone := harness.NewNode(s.t, harness.Spec{
@@ -49,6 +50,7 @@ func (s *scene) runCopy() {
 	s.must(os.Rename(original.DataDir+".copy", clone.DataDir))
 	clone.Launch(harness.FreePort(s.t))
 	defer clone.Kill()
+
 	s.must(harness.PollEvery(retryInterval, readyTimeout, func() error {
 		if err := s.checkNotDisplaced(original, clone); err != nil {
 			return harness.Permanent(err)
@@ -58,6 +60,7 @@ func (s *scene) runCopy() {
 		}
 		return nil
 	}))
+
 	s.kill(original)
 	s.sleep(2*time.Second, 5*time.Second)
 	s.must(s.checkNotDisplaced(original, clone))

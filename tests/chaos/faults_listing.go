@@ -34,6 +34,7 @@ const (
 // is usually the node that is responding.
 func (s *scene) interruptRead(newReader func(address string) *reader, inject func(...*member)) {
 	s.fillPartition(s.rng.IntN(s.partitions))
+
 	proxy := harness.NewProxy(s.roundRobin())
 	defer proxy.Close()
 	long := make(chan longResponse)
@@ -44,6 +45,7 @@ func (s *scene) interruptRead(newReader func(address string) *reader, inject fun
 		default:
 		}
 	}
+
 	r := newReader(proxy.Address())
 	ctx, cancel := context.WithCancel(context.Background())
 	var readErr error
@@ -51,6 +53,7 @@ func (s *scene) interruptRead(newReader func(address string) *reader, inject fun
 	wg.Go(func() { readErr = s.readRepeatedly(ctx, r) })
 	defer wg.Wait()
 	defer cancel()
+
 	victim, err := s.awaitLongResponse(long, r.query)
 	s.must(err)
 	s.sleep(0, 50*time.Millisecond)
@@ -58,6 +61,7 @@ func (s *scene) interruptRead(newReader func(address string) *reader, inject fun
 		victim = s.randomMember(victim)
 	}
 	inject(victim)
+
 	cancel()
 	wg.Wait()
 	s.must(readErr)
@@ -87,7 +91,8 @@ func (s *scene) roundRobin() func() string {
 	return func() string {
 		var next *member
 		for range members {
-			if next = members[int(turn.Add(1))%len(members)]; next.healthy.Load() {
+			next = members[int(turn.Add(1))%len(members)]
+			if next.healthy.Load() {
 				break
 			}
 		}

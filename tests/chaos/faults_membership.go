@@ -81,6 +81,7 @@ func (s *scene) restartLeaver() {
 	s.must(s.leave(leaver))
 	stop := s.startLoadBalancer(leaver)
 	defer stop()
+
 	for range 1 + s.rng.IntN(3) {
 		s.sleep(0, 2*time.Second)
 		if s.rng.IntN(2) == 0 {
@@ -91,6 +92,7 @@ func (s *scene) restartLeaver() {
 		s.sleep(0, time.Second)
 		s.must(s.restart(s.rng, leaver))
 	}
+
 	s.sleep(0, 2*time.Second)
 	s.seedKeys(leaver)
 	s.must(s.requestJoin(leaver))
@@ -112,6 +114,7 @@ func (s *scene) startLoadBalancer(m *member) (stop func()) {
 			<-time.After(probeInterval)
 		}
 	})
+
 	return func() {
 		cancel()
 		wg.Wait()

@@ -97,12 +97,14 @@ func (s *scene) cancelLeave() {
 	leaver := s.randomMember()
 	s.withdraw(leaver)
 	result := leaver.startLeave()
+
 	s.sleep(0, 300*time.Millisecond)
 	cancelErr := leaver.CancelLeave()
 	for cancelErr != nil && len(result) == 0 { // the leave may not have started yet
 		s.sleep(0, 20*time.Millisecond)
 		cancelErr = leaver.CancelLeave()
 	}
+
 	leaveErr := <-result
 	s.log("the cancel: %v; the leave: %v", cancelErr, leaveErr)
 	switch {

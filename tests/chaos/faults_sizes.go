@@ -87,6 +87,7 @@ func (s *scene) leaveFullCluster() {
 	if len(result) == 0 {
 		s.log("the leave waits, and is cancelled: %v", leaver.CancelLeave())
 	}
+
 	err := <-result
 	s.log("the leave: %v", err)
 	var refusal *harness.StatusError
@@ -107,13 +108,16 @@ func (s *scene) awaitRepairWithinCapacity(senders ...*member) {
 	senders = append(senders, s.healthy()...)
 	first := s.transferred(senders)
 	sent, movedAt := first, time.Now()
+
 	s.must(harness.PollEvery(2*retryInterval, settleTimeout, func() error {
 		for _, m := range s.healthy() {
 			readOnly, err := m.Metric("dht_disk_read_only")
-			if s.must(err); readOnly > 0 {
+			s.must(err)
+			if readOnly > 0 {
 				return harness.Permanent(fmt.Errorf("%s is full after %d MiB were moved", m.Name, (sent-first)>>20))
 			}
 		}
+
 		if now := s.transferred(senders); now != sent {
 			sent, movedAt = now, time.Now()
 		}
@@ -122,6 +126,7 @@ func (s *scene) awaitRepairWithinCapacity(senders ...*member) {
 		}
 		return nil
 	}))
+
 	s.log("%d MiB were moved", (sent-first)>>20)
 	s.awaitWrites(s.healthy()...)
 }

@@ -93,7 +93,8 @@ func (s *scene) killZoneOfFiveReplicas() {
 // checkZoneSpread returns an error if the loss of one zone would cost a partition more replicas than necessary, or
 // Raft its quorum.
 func (c *cluster) checkZoneSpread(ring *harness.Ring, voters []string) error {
-	zone, names := make(map[string]string), ring.Names()
+	zone := make(map[string]string)
+	names := ring.Names()
 	for id, name := range names {
 		for _, m := range c.members {
 			if m.Name == name {
@@ -101,6 +102,7 @@ func (c *cluster) checkZoneSpread(ring *harness.Ring, voters []string) error {
 			}
 		}
 	}
+
 	for p, row := range ring.Table {
 		in := make(map[string]bool)
 		for _, id := range row.Target {
@@ -110,9 +112,11 @@ func (c *cluster) checkZoneSpread(ring *harness.Ring, voters []string) error {
 			return fmt.Errorf("ring version %d: the replicas of partition %d are in %d zones, want %d", ring.Version, p, len(in), want)
 		}
 	}
+
 	votes := make(map[string]int)
 	for _, id := range voters {
-		if votes[zone[id]]++; 2*votes[zone[id]] > len(voters) {
+		votes[zone[id]]++
+		if 2*votes[zone[id]] > len(voters) {
 			return fmt.Errorf("zone %s has %d of %d voters", zone[id], votes[zone[id]], len(voters))
 		}
 	}

@@ -129,6 +129,7 @@ func (k *kubernetes) serveDNS(socket net.PacketConn) {
 		if m.Unpack(buf[:n]) != nil || len(m.Questions) != 1 {
 			continue
 		}
+
 		m.Header = dnsmessage.Header{ID: m.ID, Response: true, Authoritative: true, RecursionDesired: m.RecursionDesired}
 		m.Additionals = nil
 		q := m.Questions[0]
@@ -142,6 +143,7 @@ func (k *kubernetes) serveDNS(socket net.PacketConn) {
 				})
 			}
 		}
+
 		if resp, err := m.Pack(); err == nil {
 			_, _ = socket.WriteTo(resp, from) // the resolver retries if this is lost
 		}

@@ -85,6 +85,7 @@ func (l *link) send(dst net.Conn, rt route, from <-chan chunk) {
 		if !l.awaitDelivery(rt, c) {
 			return
 		}
+
 		if c.data == nil {
 			if tcp, ok := dst.(*net.TCPConn); ok && tcp.CloseWrite() == nil {
 				return
@@ -106,11 +107,12 @@ const pathMTU = 1280
 func (l *link) awaitDelivery(rt route, c chunk) bool {
 	for {
 		rule, changed := l.network.rule(rt, l.kind)
-		held := rule.hold || rule.dropLarge && len(c.data) > pathMTU
+		held := rule.hold || (rule.dropLarge && len(c.data) > pathMTU)
 		wait := time.Until(c.at.Add(rule.delay))
 		if !held && wait <= 0 {
 			return true
 		}
+
 		var due <-chan time.Time
 		if !held {
 			due = time.After(wait)

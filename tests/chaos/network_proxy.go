@@ -28,11 +28,13 @@ type proxy struct {
 func (p *proxy) serve(target string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	ln, err := net.Listen("tcp", p.address)
 	if err != nil {
 		return fmt.Errorf("proxy of %s: %w", p.name, err)
 	}
 	p.ln = ln
+
 	p.network.running.Go(func() {
 		for {
 			nc, err := ln.Accept()

@@ -37,6 +37,7 @@ func TestPlantedFaultsAreCaught(t *testing.T) {
 	t.Parallel()
 	seed := soak.Seed(t)
 	program := harness.Build(t, "failpoints")
+
 	for _, p := range []struct {
 		rule  string
 		shape shape
@@ -47,15 +48,20 @@ func TestPlantedFaultsAreCaught(t *testing.T) {
 		{"forget unknown", shape{nodes: 5}, "cut a copy off that its primary does not know"},
 	} {
 		t.Run(p.rule, func(t *testing.T) {
-			p.shape.proxied, p.shape.startTogether, p.shape.partitions = true, true, 64
-			p.shape.program, p.shape.env = program, []string{"DHT_FAILPOINT=" + p.rule}
+			p.shape.proxied = true
+			p.shape.startTogether = true
+			p.shape.partitions = 64
+			p.shape.program = program
+			p.shape.env = []string{"DHT_FAILPOINT=" + p.rule}
 			r := newRun(t, &report{Seed: seed}, p.shape)
 			r.workload.stop() // the fault has its own clients
+
 			for range maxInjections {
 				if !r.settle() || !r.inject(possibleFaults(r.cluster, p.fault)[0], true) {
 					r.saveArtifacts()
 					return
 				}
+
 				violations, err := r.workload.history.Check()
 				harness.Must(t, err)
 				violations = slices.DeleteFunc(violations, func(f lincheck.Violation) bool { return f.Unsure })
@@ -151,6 +157,7 @@ func TestPlantedIdentityFaultsAreCaught(t *testing.T) {
 func TestFaultyEnvironmentIsCaught(t *testing.T) {
 	t.Parallel()
 	seed := soak.Seed(t)
+
 	for _, p := range []struct {
 		fault      string
 		injections int
@@ -162,11 +169,14 @@ func TestFaultyEnvironmentIsCaught(t *testing.T) {
 	} {
 		t.Run(p.fault, func(t *testing.T) {
 			t.Parallel()
-			p.shape.durable, p.shape.faultyEnv = true, true
+			p.shape.durable = true
+			p.shape.faultyEnv = true
 			r := newFailingRun(t, seed, p.shape)
 			harness.Must(t, r.workload.preload(preloadedKeys))
+
 			r.injectUntilViolation(p.fault, p.injections)
 			r.workload.stop()
+
 			violations, err := r.workload.history.Check()
 			harness.Must(t, err)
 			if len(violations) == 0 && len(r.Violations) == 0 {

@@ -112,6 +112,7 @@ func summaryTables(all []*report) string {
 	fmt.Fprintln(&w, "| cluster | runs | time | faults | requests | failed | unknown | registers | written once | "+
 		"transactions: committed, refused, failed, unknown | repeats | listings | points, increments | violations |")
 	fmt.Fprintln(&w, "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |")
+
 	byCluster := make(map[string][]*report)
 	byFault := make(map[string][]faultReport)
 	for _, r := range all {
@@ -120,10 +121,12 @@ func summaryTables(all []*report) string {
 			byFault[f.Name] = append(byFault[f.Name], f)
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(byCluster)) {
 		writeSum(&w, name, byCluster[name])
 	}
 	writeSum(&w, "**all**", all)
+
 	fmt.Fprintln(&w, "\n| fault | times | failed through others: median, most |")
 	fmt.Fprintln(&w, "| --- | --- | --- |")
 	for _, name := range slices.Sorted(maps.Keys(byFault)) {
@@ -152,6 +155,7 @@ func writeSum(w *strings.Builder, name string, all []*report) {
 		sum.Increments += r.Increments
 		sum.Violations = append(sum.Violations, r.Violations...)
 	}
+
 	txns := sum.Transactions
 	fmt.Fprintf(w, "| %s | %d | %v | %d | %d | %d | %d | %d | %d | %d, %d, %d, %d | %d | %d | %d, %d | %d |\n", name, len(all), sum.Took.Round(time.Second),
 		len(sum.Faults), sum.Done+sum.Failed+sum.Unknown, sum.Failed, sum.Unknown, sum.Registers, sum.Once,

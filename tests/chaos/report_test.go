@@ -27,11 +27,13 @@ func TestReportSummarizesSavedRuns(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	runs, err := readReports(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	text := summaryTables(runs)
+
 	for _, line := range []string{
 		"| 3 nodes, disk, direct | 2 | 2m0s | 3 | 203 | 2 | 1 | 10 | 20 | 40, 3, 2, 1 | 6 | 70 | 9, 8 | 1 |",
 		"| 5 nodes in 3 zones, memory, proxies | 1 | 1m0s | 0 | 7 | 0 | 0 | 0 | 0 | 0, 0, 0, 0 | 0 | 0 | 0, 0 | 0 |",

@@ -55,14 +55,17 @@ func newRun(t harness.T, rep *report, s shape) *run {
 // injectFaults injects one random fault after another for the duration, and then the shape's last fault. It reports
 // whether the cluster recovered from all of them.
 func (r *run) injectFaults(duration time.Duration, nameFilter string) bool {
-	start, settled := time.Now(), true
+	start := time.Now()
+	settled := true
 	if !r.settle() {
 		return false
 	}
+
 	for time.Since(start) < duration {
 		if !r.awaitTraffic("before a fault") {
 			return false
 		}
+
 		candidates := possibleFaults(r.cluster, nameFilter)
 		if len(candidates) == 0 {
 			r.log("no fault whose name contains %q can happen here", nameFilter)
@@ -71,6 +74,7 @@ func (r *run) injectFaults(duration time.Duration, nameFilter string) bool {
 		if !r.inject(r.pickFault(candidates), settled) {
 			return false
 		}
+
 		// A killed node without a data directory has lost its replicas, so the next fault must wait for the repair.
 		// With data directories, one fault in three hits a cluster that is still recovering.
 		settled = !r.cluster.durable || r.rng.IntN(3) > 0
@@ -78,6 +82,7 @@ func (r *run) injectFaults(duration time.Duration, nameFilter string) bool {
 			return false
 		}
 	}
+
 	if last := r.cluster.lastFault; last != nil && last.isPossible(r.cluster) {
 		if !r.settle() || !r.awaitTraffic("before the last fault") || !r.inject(*last, true) {
 			return false
@@ -99,17 +104,20 @@ func (r *run) pickFault(candidates []fault) fault {
 
 // inject injects one fault and adds it to the report. It returns false if scene.must aborted the fault.
 func (r *run) inject(f fault, settled bool) (ok bool) {
-	start, before := time.Now(), r.workload.totals()
+	start := time.Now()
+	before := r.workload.totals()
 	s := &scene{
 		cluster: r.cluster, rng: r.rng, history: r.workload.history, once: r.workload.once, hot: r.workload.hot,
 		log: r.log, settled: settled,
 	}
 	r.log("%s", f.name)
+
 	defer func() {
 		failure := recover()
 		entry := faultReport{Name: f.name, Settled: settled, Took: time.Since(start)}
 		entry.FailedWell = r.workload.totals().failedHealthy - before.failedHealthy
 		r.Faults = append(r.Faults, entry)
+
 		switch failure := failure.(type) {
 		case nil:
 			ok = true
@@ -119,6 +127,7 @@ func (r *run) inject(f fault, settled bool) (ok bool) {
 			panic(failure)
 		}
 	}()
+
 	f.inject(s)
 	return true
 }

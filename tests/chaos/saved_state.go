@@ -92,6 +92,7 @@ func listState(address, prefix string) (savedState, error) {
 func (s savedState) compare(want savedState) error {
 	both := maps.Clone(s)
 	maps.Copy(both, want)
+
 	var wrong []string
 	for key, either := range both {
 		got, isPresent := s[key]
@@ -104,6 +105,7 @@ func (s savedState) compare(want savedState) error {
 			wrong = append(wrong, key)
 		}
 	}
+
 	if len(wrong) == 0 {
 		return nil
 	}

@@ -102,7 +102,7 @@ func (s *scene) awaitWrites(members ...*member) {
 		err := harness.PollEvery(retryInterval, failoverTimeout, func() error {
 			in := lincheck.Input{Kind: lincheck.Write, Key: key, Value: fmt.Sprintf("at %v", s.history.Now())}
 			_, _, err := harness.Send(s.history, faultClient+i, members[i%len(members)].Client, in)
-			if err != nil && (gaveUp.Load() || s.failOnDataLoss && strings.Contains(err.Error(), dataLossAdvice)) {
+			if err != nil && (gaveUp.Load() || (s.failOnDataLoss && strings.Contains(err.Error(), dataLossAdvice))) {
 				return harness.Permanent(err)
 			}
 			return err

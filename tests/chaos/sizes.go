@@ -53,9 +53,11 @@ func (r *run) fill() error {
 // because a record takes up to an eighth more than its value. With so few values, hashing alone would fill the nodes
 // unevenly.
 func (r *run) fillEvenly() error {
-	c, b := r.cluster, newBallast(r.cluster.partitions)
+	c := r.cluster
+	b := newBallast(r.cluster.partitions)
 	for range maxFillRounds {
-		usages, mean := make([]float64, len(c.members)), 0.0
+		usages := make([]float64, len(c.members))
+		mean := 0.0
 		for i, m := range c.members {
 			stored, err := m.Metric("dht_stored_bytes")
 			if err != nil {
@@ -64,6 +66,7 @@ func (r *run) fillEvenly() error {
 			usages[i] = stored / fullSpace
 			mean += usages[i] / float64(len(usages))
 		}
+
 		if mean >= targetUsage {
 			if slices.Min(usages) < targetUsage-usageTolerance || slices.Max(usages) > targetUsage+usageTolerance {
 				return fmt.Errorf("rejected: the nodes use %.2f of their space, want %.2f", usages, targetUsage)
@@ -71,6 +74,7 @@ func (r *run) fillEvenly() error {
 			r.log("the nodes use %.2f of their space", usages)
 			return nil
 		}
+
 		var keys []string
 		for p := range c.partitions {
 			keys = append(keys, b.take(p, 1)...)

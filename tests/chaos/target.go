@@ -34,10 +34,13 @@ func (s *scene) pickTarget(accept func(leader *member, replicas []*member) bool)
 		s.log("not now: %v", err)
 		return nil
 	}
-	members, ids := make(map[string]*member), ring.Names()
+
+	members := make(map[string]*member)
+	ids := ring.Names()
 	for _, m := range s.healthy() {
 		members[m.Name] = m
 	}
+
 	for _, partition := range s.rng.Perm(len(ring.Table)) {
 		t := &target{scene: s, witness: leader, partition: partition, nonce: s.rng.Uint32()}
 		for _, id := range ring.Table[partition].Target {
@@ -50,6 +53,7 @@ func (s *scene) pickTarget(accept func(leader *member, replicas []*member) bool)
 			return t
 		}
 	}
+
 	s.log("no partition has suitable replicas")
 	return nil
 }
@@ -123,7 +127,8 @@ func (t *target) isPlannedOn(m *member) bool {
 // rate, a replica that lags by half a second lacks a few hundred writes.
 func (t *target) startLoop(through *member, f func(client *harness.Client, n int)) (stop func()) {
 	var wg sync.WaitGroup
-	client, stopped := through.newClient(), make(chan struct{})
+	client := through.newClient()
+	stopped := make(chan struct{})
 	wg.Go(func() {
 		defer client.Close()
 		for n := 0; ; n++ {
@@ -135,6 +140,7 @@ func (t *target) startLoop(through *member, f func(client *harness.Client, n int
 			f(client, n)
 		}
 	})
+
 	return func() {
 		close(stopped)
 		wg.Wait()

@@ -109,6 +109,7 @@ func (w *workload) start(through *member) error {
 	if err := w.transact(through, openAccounts()); err != nil {
 		return fmt.Errorf("open the bank: %w", err)
 	}
+
 	var next uint64
 	run := func(count int, use func(context.Context, *clients.Client)) {
 		for range count {
@@ -117,6 +118,7 @@ func (w *workload) start(through *member) error {
 			w.running.Go(func() { use(w.ctx, c) })
 		}
 	}
+
 	run(onceWriters, w.writeKeys)
 	run(waitedKeys, w.waits.Run)
 	for _, lock := range w.locks {
@@ -125,6 +127,7 @@ func (w *workload) start(through *member) error {
 	for _, mirror := range w.mirrors {
 		run(1, func(ctx context.Context, c *clients.Client) { w.runWatcher(ctx, mirror, c.Rand) })
 	}
+
 	run(adders, w.addToCounter)
 	run(1, w.writeSkewed)
 	run(bankClients, w.transacting(w.bank.step))
@@ -132,6 +135,7 @@ func (w *workload) start(through *member) error {
 	run(groupClients, w.transacting(w.groups.Step))
 	run(1, w.transacting(w.groups.Chase))
 	run(counterClients, w.runCounterClient)
+
 	run(1, w.backUpBank)
 	run(1, w.lookForHiddenKeys)
 	run(1, w.runTrees)
@@ -156,11 +160,14 @@ func (w *workload) totals() counts {
 func (w *workload) record(m *member, stayedHealthy bool, outcome harness.Outcome, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	add := func(to *[]string) {
-		if len(*to) < 40 {
+		const maxSamples = 40
+		if len(*to) < maxSamples {
 			*to = append(*to, fmt.Sprintf("%v: through %s: %v: %v", w.history.Now(), m.Name, outcome, err))
 		}
 	}
+
 	switch outcome {
 	case harness.Done:
 		w.count.done++
@@ -173,6 +180,7 @@ func (w *workload) record(m *member, stayedHealthy bool, outcome harness.Outcome
 	default:
 		w.count.unknown++
 	}
+
 	if stayedHealthy {
 		w.count.failedHealthy++
 		add(&w.healthyFailures)
@@ -216,12 +224,15 @@ func (w *workload) send(ctx context.Context, c *clients.Client, in lincheck.Inpu
 	w.withRandomMember(c.Rand, func(allowed context.Context, m *member) {
 		ctx, cancel := contextOfBoth(ctx, allowed)
 		defer cancel()
+
 		stayedHealthy := m.trackHealth()
 		reply, got, err := harness.SendContext(ctx, w.history, roamingClient+c.Rand.IntN(100), m.sharedClient, in)
-		if out, outcome = reply.Output, got; ctx.Err() == nil {
+		out, outcome = reply.Output, got
+		if ctx.Err() == nil {
 			w.record(m, stayedHealthy(), got, err)
 		}
 	})
+
 	think(c.Rand, outcome)
 	return out, outcome
 }

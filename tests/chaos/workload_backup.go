@@ -43,12 +43,15 @@ func (w *workload) backUp(ctx context.Context, through *member, prefix string) e
 func (b *bank) recordBackup(records []harness.Record, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if err != nil {
-		if b.failedBackups++; errors.As(err, new(harness.CorruptError)) {
+		b.failedBackups++
+		if errors.As(err, new(harness.CorruptError)) {
 			b.violations.addf("%v", err)
 		}
 		return
 	}
+
 	var balances []string
 	for _, rec := range records {
 		if isHidden(rec.Key) {
@@ -57,6 +60,7 @@ func (b *bank) recordBackup(records []harness.Record, err error) {
 			balances = append(balances, rec.Value)
 		}
 	}
+
 	b.backups++
 	b.checkSnapshot("a consistent backup", balances)
 }

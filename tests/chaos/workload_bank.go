@@ -127,7 +127,8 @@ func (b *bank) checkFinal(execute lincheck.Executor) {
 func (b *bank) check() (violations []string, summary string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if violations = slices.Clone(b.violations); b.transfers == 0 {
+	violations = slices.Clone(b.violations)
+	if b.transfers == 0 {
 		violations = append(violations, "rejected: the bank has made no transfer")
 	}
 	return violations, fmt.Sprintf("the bank made %d transfers; its total was checked in %d transactions and %d consistent backups; %d backups failed",

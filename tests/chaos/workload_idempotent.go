@@ -73,6 +73,7 @@ func (c *idempotentCounters) begin(id string, counters ...string) *increment {
 func (c *idempotentCounters) record(inc *increment, resp harness.Response) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	switch {
 	case resp.Header.Get("DHT-Repeated") == "true":
 		c.repeats++
@@ -81,6 +82,7 @@ func (c *idempotentCounters) record(inc *increment, resp harness.Response) {
 	default:
 		inc.original = true
 	}
+
 	switch response := resp.Header.Get("ETag") + " " + resp.Body; inc.response {
 	case response:
 	case "":
@@ -99,6 +101,7 @@ func (c *idempotentCounters) recordSums(inc *increment, body string) {
 			c.violations.addf("the request %s: %v", inc.id, err)
 		}
 	}
+
 	for i, result := range results {
 		key := inc.counters[i]
 		sum, _ := strconv.Atoi(result.Text)
@@ -128,9 +131,12 @@ func (c *idempotentCounters) checkFinal(execute lincheck.Executor) {
 func (c *idempotentCounters) check() (violations []string, summary string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if violations = slices.Clone(c.violations); c.repeats == 0 {
+
+	violations = slices.Clone(c.violations)
+	if c.repeats == 0 {
 		violations = append(violations, "rejected: no response had DHT-Repeated")
 	}
+
 	a, b := counterKeys[0], counterKeys[1]
 	return violations, fmt.Sprintf("the idempotent counters took %d of %d steps with a response; %d responses were repeats",
 		len(c.sums[a])+len(c.sums[b]), c.sent[a]+c.sent[b], c.repeats)
@@ -142,6 +148,7 @@ func (w *workload) runCounterClient(ctx context.Context, c *clients.Client) {
 	defer proxy.Close()
 	client := harness.NewClient(proxy.Address())
 	defer client.Close()
+
 	var recent []*increment
 	inBursts(func(rng *rand.Rand) {
 		recent = slices.DeleteFunc(recent, func(inc *increment) bool { return time.Since(inc.sent) > repeatWindow })
@@ -149,6 +156,7 @@ func (w *workload) runCounterClient(ctx context.Context, c *clients.Client) {
 			w.sendIncrement(client, recent[rng.IntN(len(recent))])
 			return
 		}
+
 		counters := [][]string{counterKeys[:1], counterKeys[1:], counterKeys}[rng.IntN(3)]
 		inc := w.counters.begin(fmt.Sprintf("%016x", rng.Uint64()), counters...)
 		recent = append(recent, inc)
@@ -162,20 +170,25 @@ func (w *workload) runCounterClient(ctx context.Context, c *clients.Client) {
 
 // sendIncrement sends a request once, and reports whether it got a response that ends it.
 func (w *workload) sendIncrement(to *harness.Client, inc *increment) bool {
-	path, body := harness.KeyPath(inc.counters[0])+"?add=1", []byte(nil)
+	path := harness.KeyPath(inc.counters[0]) + "?add=1"
+	var body []byte
 	headers := []string{"Idempotency-Key", inc.id, "DHT-Idempotency", "required", "DHT-Cluster", w.clusterID}
 	if len(inc.counters) > 1 {
 		var ops []lincheck.Op
 		for _, key := range inc.counters {
 			ops = append(ops, lincheck.Op{Kind: lincheck.Add, Key: key, By: 1})
 		}
-		path, body, headers = harness.AtomicPath, harness.AtomicBody(ops), append(headers, "Content-Type", "application/x-ndjson")
+		path = harness.AtomicPath
+		body = harness.AtomicBody(ops)
+		headers = append(headers, "Content-Type", "application/x-ndjson")
 	}
+
 	resp, err := to.Do("POST", path, body, headers...)
 	if err == nil {
 		w.counters.record(inc, resp)
 		return true
 	}
+
 	invalid := harness.OutcomeOf(resp, err) == harness.Invalid || resp.Status == http.StatusPreconditionFailed
 	if invalid {
 		w.counters.mu.Lock()
@@ -196,6 +209,7 @@ func (w *workload) newRepeatingProxy(seed uint64) *harness.Proxy {
 		w.withRandomMember(rng, func(_ context.Context, m *member) { address = *m.listenAddr.Load() })
 		return address
 	})
+
 	proxy.MaxAttempts = maxAttempts
 	proxy.BeforeAttempt = func(attempt int, body []byte) ([]byte, time.Duration) {
 		mu.Lock()

@@ -40,9 +40,12 @@ func (s *scene) readRepeatedly(ctx context.Context, r *reader) error {
 	start := time.Now()
 	complete, truncated := 0, 0
 	defer func() { s.log("%d times a %s was complete, %d times it was truncated", complete, r.kind, truncated) }()
+
 	for ctx.Err() == nil || complete == 0 {
-		called, written := s.history.Now(), s.once.snapshot()
+		called := s.history.Now()
+		written := s.once.snapshot()
 		records, err := r.read()
+
 		var corrupt harness.CorruptError
 		switch {
 		case errors.As(err, &corrupt):
@@ -74,16 +77,20 @@ func (s *scene) checkComplete(r *reader, called time.Duration, written map[strin
 		if _, duplicates := byKey[rec.Key]; duplicates {
 			violations = append(violations, rec.Key+" is there twice")
 		}
-		if byKey[rec.Key] = rec; isWrittenOnce(rec.Key) && rec.Value != valueOf(rec.Key) {
+		byKey[rec.Key] = rec
+		if isWrittenOnce(rec.Key) && rec.Value != valueOf(rec.Key) {
 			violations = append(violations, rec.Key+" has another value than was written")
 		}
 	}
+
 	for key, outcome := range written {
 		if _, found := byKey[key]; outcome == acknowledged && !found {
 			violations = append(violations, key+" is missing")
 		}
 		delete(byKey, key)
 	}
+
+	// Each register, present or not, enters the history as a read that began with the listing.
 	for _, key := range s.history.Keys() {
 		if _, found := byKey[key]; !found {
 			byKey[key] = harness.Record{}
@@ -99,6 +106,7 @@ func (s *scene) checkComplete(r *reader, called time.Duration, written map[strin
 		}
 		s.history.Record(faultClient, lincheck.Input{Kind: lincheck.Read, Key: key, Node: "a " + r.kind}, out, called)
 	}
+
 	if len(violations) > 0 {
 		slices.Sort(violations)
 		return fmt.Errorf("a %s of %d keys looked complete, but %d are wrong: %.300q", r.kind, len(records), len(violations), violations)

@@ -62,6 +62,7 @@ func (w *workload) addPoints(ctx context.Context, c *clients.Client) {
 		w.withRandomMember(c.Rand, func(allowed context.Context, m *member) {
 			ctx, cancel := contextOfBoth(ctx, allowed)
 			defer cancel()
+
 			if _, err := w.points.add(ctx, m); err != nil && ctx.Err() == nil {
 				w.points.failed++
 				w.points.failures.addf("through %s: %v", m.Name, err)
@@ -131,6 +132,7 @@ func (p *restorePoints) add(ctx context.Context, through *member) (added reposit
 	if p.prefix == "" {
 		p.bank.recordBackup(state.records(), nil)
 	}
+
 	p.latest = &checkedPoint{added.Point, state}
 	p.points++
 	p.fullTime = recorder.took
@@ -155,6 +157,7 @@ func comparePoint(store objstore.Store, point repository.Point, file []byte) (sa
 	if err != nil {
 		return nil, fmt.Errorf("the full backup of its cut: %w", err)
 	}
+
 	reader, err := repository.Open(context.Background(), store, point, repository.OpenOptions{})
 	if err != nil {
 		return nil, err
@@ -169,9 +172,11 @@ func comparePoint(store objstore.Store, point repository.Point, file []byte) (sa
 
 // checkPoints checks that an increment succeeds after the faults, and records the results of all points.
 func (r *run) checkPoints() {
-	p, through := r.workload.points, r.cluster.members[0]
+	p := r.workload.points
+	through := r.cluster.members[0]
 	ctx, cancel := context.WithTimeout(context.Background(), fullReadTimeout)
 	defer cancel()
+
 	random := rand.New(rand.NewPCG(1, 0))
 	r.awaitBackup("increment", func() error {
 		added, err := p.add(ctx, through)
@@ -183,6 +188,7 @@ func (r *run) checkPoints() {
 		}
 		return err
 	})
+
 	for _, text := range p.failures {
 		r.log("a restore point failed at %s", text)
 	}
@@ -194,11 +200,13 @@ func (r *run) checkPoints() {
 
 // checkExactRestore checks the whole repository, and sets the cluster back to a random point. So it is the last check.
 func (r *run) checkExactRestore() {
-	p, through := r.workload.points, r.cluster.members[0]
+	p := r.workload.points
+	through := r.cluster.members[0]
 	point := cmp.Or(p.sample, p.latest)
 	if point == nil {
 		return // checkPoints has said why
 	}
+
 	for _, flags := range [][]string{{"--check"}, {"--exact", "--yes", "--at", point.Time.Format(repository.TimeFormat)}} {
 		args := append([]string{"restore", p.dir, "--addr", through.Address()}, flags...)
 		result := harness.ExecWithTimeout(r.t, fullReadTimeout, "", args...)
@@ -208,6 +216,7 @@ func (r *run) checkExactRestore() {
 		}
 		r.log("dht restore %s: %s", flags[0], strings.TrimSpace(result.Stdout))
 	}
+
 	got, err := listState(through.Address(), p.prefix)
 	if err == nil {
 		err = got.withoutVersions().compare(point.state.withoutVersions())

@@ -38,17 +38,20 @@ func (w *workload) runRegisterClient(id int, m *member) {
 	rng := harness.Rand(w.seed, 1000+uint64(id))
 	client := m.newClient()
 	defer client.Close()
+
 	tags := make(map[string]string) // the last ETag seen for each key
 	for n := 0; ; n++ {
 		done, ok := m.acquire(w.ctx)
 		if !ok {
 			return
 		}
+
 		key := registerAt(w.history.Now(), rng)
 		in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
 		stayedHealthy := m.trackHealth()
 		out, outcome, err := harness.Send(w.history, id, client, in)
 		done()
+
 		if out.Tag != "" {
 			tags[in.Key] = out.Tag
 		}
@@ -69,6 +72,7 @@ func (r *run) checkRegisters(listed map[string]string) {
 		}
 		return err
 	})
+
 	var phantom []string
 	for key := range listed {
 		if _, known := slices.BinarySearch(keys, key); !known && isRegister(key) {
@@ -76,6 +80,7 @@ func (r *run) checkRegisters(listed map[string]string) {
 		}
 	}
 	r.keysViolation("listed but never written", phantom)
+
 	violations, err := h.Check()
 	if err != nil {
 		r.violation("check the histories: %v", err)

@@ -69,9 +69,11 @@ func (s *scene) withRetryingProxies(during func()) {
 	}
 	defer wg.Wait()
 	defer cancel()
+
 	during()
 	cancel()
 	wg.Wait()
+
 	retries := 0
 	for _, c := range clients {
 		retries += c.retries
@@ -89,9 +91,11 @@ func (s *scene) randomRouter() func() string {
 // run reads and writes registers until ctx is done. It fails if a response violates the API contract.
 func (c *retryClient) run(ctx context.Context, proxy *harness.Proxy) error {
 	defer proxy.Close()
-	proxy.MaxAttempts, proxy.BeforeAttempt = maxAttempts, c.beforeAttempt
+	proxy.MaxAttempts = maxAttempts
+	proxy.BeforeAttempt = c.beforeAttempt
 	c.client = harness.NewClient(proxy.Address())
 	defer c.client.Close()
+
 	tags := make(map[string]string)
 	for n := 0; ctx.Err() == nil; n++ {
 		key := registerAt(c.history.Now(), c.rng)
@@ -100,6 +104,7 @@ func (c *retryClient) run(ctx context.Context, proxy *harness.Proxy) error {
 		if outcome == harness.Invalid {
 			return err
 		}
+
 		if out.Tag != "" {
 			tags[key] = out.Tag
 		}
@@ -111,7 +116,8 @@ func (c *retryClient) run(ctx context.Context, proxy *harness.Proxy) error {
 // beforeAttempt implements harness.Proxy.BeforeAttempt. It may use rng, because the client is blocked meanwhile.
 func (c *retryClient) beforeAttempt(attempt int, body []byte) (send []byte, wait time.Duration) {
 	c.attempts.Store(int32(attempt))
-	if wait = attemptTimeout; c.shortTimeouts && c.rng.IntN(shortTimeoutOneIn) == 0 {
+	wait = attemptTimeout
+	if c.shortTimeouts && c.rng.IntN(shortTimeoutOneIn) == 0 {
 		wait = time.Duration(c.rng.Int64N(int64(maxShortTimeout)))
 	}
 	return []byte(tagAttempt(string(body), attempt)), wait

@@ -20,18 +20,22 @@ func TestProxyRetryRecordsEveryAttempt(t *testing.T) {
 	var got []string
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		if got = append(got, string(body)); len(got) == 1 {
+		got = append(got, string(body))
+		if len(got) == 1 {
 			panic(http.ErrAbortHandler)
 		}
 		w.Header().Set("ETag", `"3"`)
 		w.Header().Set("DHT-Served-By", "a; partition=0; ring=1")
 	}))
 	defer node.Close()
+
 	proxy := harness.NewProxy(node.Listener.Addr().String)
 	defer proxy.Close()
 	h := lincheck.NewHistory()
 	c := &retryClient{history: h, rng: rand.New(rand.NewPCG(1, 1)), client: harness.NewClient(proxy.Address())}
-	proxy.MaxAttempts, proxy.BeforeAttempt = maxAttempts, c.beforeAttempt
+	proxy.MaxAttempts = maxAttempts
+	proxy.BeforeAttempt = c.beforeAttempt
+
 	in := lincheck.Input{Kind: lincheck.Write, Key: "k", Value: "mine, " + firstAttemptTag}
 	called := h.Now()
 	if _, outcome, err := c.send(in); outcome != harness.Done {
@@ -40,6 +44,7 @@ func TestProxyRetryRecordsEveryAttempt(t *testing.T) {
 	if want := []string{"mine, try 1", "mine, try 2"}; !slices.Equal(got, want) {
 		t.Errorf("the node got %q, want %q", got, want)
 	}
+
 	for i, value := range []string{"mine, try 1", "other", "mine, try 2"} {
 		tag := fmt.Sprintf("%q", fmt.Sprint(i+1))
 		if value == "other" {

@@ -71,6 +71,7 @@ func (t *tree) expected(query url.Values) (lines []string) {
 		}
 		lines = append(lines, key)
 	}
+
 	if query.Has("count") {
 		return []string{strconv.Itoa(len(lines))}
 	}
@@ -116,6 +117,7 @@ func (w *workload) runTrees(ctx context.Context, c *clients.Client) {
 		if trees[i] == nil {
 			trees[i] = &tree{root: fmt.Sprintf("%s%d/", treePrefix, step), keys: make(map[string]bool)}
 		}
+
 		if !w.changeTree(c.Rand, trees[i]) {
 			trees[i] = nil // the write may take effect at any time
 		} else if step%writesPerListing == 0 {
@@ -130,7 +132,8 @@ func (w *workload) runTrees(ctx context.Context, c *clients.Client) {
 
 // changeTree writes, renews or deletes a key. It reports whether the outcome is known.
 func (w *workload) changeTree(rng *rand.Rand, t *tree) bool {
-	key, ttl := t.randomKey(rng), time.Duration(rng.IntN(4))*24*time.Hour
+	key := t.randomKey(rng)
+	ttl := time.Duration(rng.IntN(4)) * 24 * time.Hour
 	in := lincheck.Input{Kind: lincheck.Write, Key: key, Value: fmt.Sprint(rng.Uint32()), TTL: ttl}
 	switch {
 	case rng.IntN(2) == 0:
@@ -138,6 +141,7 @@ func (w *workload) changeTree(rng *rand.Rand, t *tree) bool {
 	case t.keys[key] && ttl > 0:
 		in = lincheck.Input{Kind: lincheck.Renew, Key: key, TTL: ttl}
 	}
+
 	_, outcome := w.sendUnrecorded(rng, in)
 	switch {
 	case outcome != harness.Done:

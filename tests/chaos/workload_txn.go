@@ -84,7 +84,9 @@ func (r *run) checkTransactions(listed map[string]string) {
 			}
 		}
 	}
-	groups, members := w.groups.Keys(), r.cluster.members
+
+	groups := w.groups.Keys()
+	members := r.cluster.members
 	for _, m := range members {
 		w.bank.checkFinal(through(m))
 		w.counters.checkFinal(through(m))
@@ -93,6 +95,7 @@ func (r *run) checkTransactions(listed map[string]string) {
 	for n := range groups {
 		w.groups.Read(n, through(members[n%len(members)]))
 	}
+
 	known := slices.Concat(slices.Concat(groups...), w.lists.Keys(), accounts, counterKeys)
 	var phantom []string
 	for key := range listed {
@@ -101,6 +104,7 @@ func (r *run) checkTransactions(listed map[string]string) {
 		}
 	}
 	r.keysViolation("listed but never written", phantom)
+
 	r.checkTxnHistories()
 }
 

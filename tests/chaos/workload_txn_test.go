@@ -79,6 +79,7 @@ func TestIdempotentCountersDetectASecondEffect(t *testing.T) {
 		request       int
 		sum, repeated string
 	}
+
 	for _, c := range []struct {
 		responses   []response
 		final, want string
@@ -98,6 +99,7 @@ func TestIdempotentCountersDetectASecondEffect(t *testing.T) {
 		for _, r := range c.responses {
 			counters.record(requests[r.request], harness.Response{Body: r.sum, Header: http.Header{"Dht-Repeated": {r.repeated}}})
 		}
+
 		counters.checkFinal(returning(c.final + ","))
 		violations, _ := counters.check()
 		expectViolation(t, violations, c.want)

@@ -57,12 +57,14 @@ func (r *run) checkMirrors() {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	for i, mirror := range r.workload.mirrors {
 		wg.Go(func() { r.workload.runWatcher(ctx, mirror, harness.Rand(r.Seed, uint64(3000+i))) })
 		err := harness.PollEvery(100*time.Millisecond, mirrorTimeout, func() error { return mirror.Compare(r.cluster.members[0].Client) })
 		if err != nil {
 			r.violation("a mirror differs from the listing: %v", err)
 		}
+
 		events, resets, violations := mirror.Received()
 		for _, text := range violations {
 			r.violation("a watch: %s", text)

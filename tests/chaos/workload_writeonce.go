@@ -61,6 +61,7 @@ func (o *writeOnceKeys) snapshot() map[string]writeOutcome {
 func (o *writeOnceKeys) put(to *harness.Client, key string) (harness.Outcome, error) {
 	value := valueOf(key)
 	_, outcome, err := to.Send(lincheck.Input{Kind: lincheck.Write, Key: key, Value: value})
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if outcome != harness.Failed {
@@ -147,6 +148,7 @@ func (r *run) checkWriteOnce(listed map[string]string) {
 			}
 		}
 	}
+
 	for key, node := range listed {
 		outcome, written := outcomes[key]
 		if isWrittenOnce(key) && (!written || outcome == rejected) {
@@ -155,6 +157,7 @@ func (r *run) checkWriteOnce(listed map[string]string) {
 	}
 	r.keysViolation("acknowledged and not listed", unlisted)
 	r.keysViolation("listed but never written", phantom)
+
 	r.readThroughAll(slices.Sorted(maps.Keys(outcomes)), func(_ int, m *member, key string) error {
 		value, found, err := m.Get(key)
 		switch {

@@ -120,6 +120,7 @@ func (l *Listers) run(number int) {
 			c.keys[folder] = l.folders.keysOf(folder)
 			c.changed = append(c.changed, folder)
 		}
+
 		l.mu.RLock()
 		n := l.nodes[c.rng.IntN(len(l.nodes))]
 		err := c.round(n, folder)
@@ -128,6 +129,7 @@ func (l *Listers) run(number int) {
 			l.t.Errorf("through %s: %v", n.Name, err)
 			l.stopped.Store(true)
 		}
+
 		l.rounds.Add(1)
 		time.Sleep(10 * time.Millisecond) // other tests share the machine
 	}
@@ -144,6 +146,7 @@ func (c *lister) round(n *harness.Node, folder int) error {
 		return err
 	}
 	slices.Sort(keys)
+
 	for _, folder := range []int{folder, c.changed[c.rng.IntN(len(c.changed))]} {
 		resp, err := n.Do("GET", "/db?prefix="+folderPrefix(folder), nil)
 		if err != nil {

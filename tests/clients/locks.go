@@ -70,6 +70,7 @@ func (l *Lock) hold(ctx context.Context, c *Client, tag string, heldUntil time.T
 			l.update(token, heldUntil)
 			return
 		}
+
 		start := time.Now()
 		out, outcome := c.do(lincheck.Input{Kind: lincheck.Renew, Key: l.Key, Tag: tag, TTL: l.TTL})
 		if outcome == harness.Done && out.Refused {

@@ -31,9 +31,11 @@ func StartMixedWorkload(t harness.T, nodes []*harness.Node) *MixedWorkload {
 		mirror: harness.NewMirror("register-"),
 		lock:   Lock{Key: "lock", TTL: 2 * time.Second, MinTTL: 2 * time.Second},
 	}
+
 	harness.Load(t, w.stable, nodes...)
 	w.RegisterWorkload = StartRegisterWorkload(t, nodes)
 	StartWatch(t, w.mirror, nodes...)
+
 	seed := soak.Seed(t)
 	for i, job := range []func(*rand.Rand){w.list, w.batch, w.useLock, w.useLock} {
 		rng := harness.Rand(seed, uint64(i)+100)
@@ -80,6 +82,7 @@ func (w *MixedWorkload) batch(rng *rand.Rand) {
 				all = append(all, in)
 			}
 		}
+
 		w.send(rng, "batch", func(n *harness.Node) error {
 			start := w.history.Now()
 			replies, outcomes, err := n.SendBatch(all)

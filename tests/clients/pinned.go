@@ -19,8 +19,10 @@ func StartPinned(t harness.T, nodes []*harness.Node) (verify func()) {
 	seed := soak.Seed(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
+
 	for id := range 2 * len(nodes) {
-		client, rng := harness.NewClient(nodes[id/2].Address()), harness.Rand(seed, uint64(id))
+		client := harness.NewClient(nodes[id/2].Address())
+		rng := harness.Rand(seed, uint64(id))
 		running.Go(func() {
 			defer client.Close()
 			tags := make(map[string]string) // the last ETag seen for each key
@@ -38,6 +40,7 @@ func StartPinned(t harness.T, nodes []*harness.Node) (verify func()) {
 			}
 		})
 	}
+
 	stop := func() { cancel(); running.Wait() }
 	t.Cleanup(stop)
 	return func() {

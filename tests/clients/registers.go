@@ -58,17 +58,20 @@ func (w *RegisterWorkload) runClient(id int, rng *rand.Rand) {
 		to := w.members[rng.IntN(len(w.members))]
 		key := fmt.Sprintf("register-%02d", rng.IntN(registerKeys))
 		in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
+
 		start := w.history.Now()
 		reply, outcome, err := to.Send(in)
 		out := reply.Output
 		if outcome == harness.Done && in.Kind == lincheck.Write {
 			w.ackedWrites.Add(1)
 		}
+
 		// A node that stops ends its long polls.
 		drained := in.Wait > 0 && outcome == harness.Failed && w.stopsNodes.Load()
 		if outcome != harness.Done && !drained {
 			w.fail(fmt.Sprintf("%+v", in), to, err)
 		}
+
 		if outcome != harness.Failed {
 			w.history.Record(id, in, out, start)
 		}

@@ -39,6 +39,7 @@ func (w *Waits) round(ctx context.Context, c *Client, key string) {
 	wait := lincheck.Input{Kind: lincheck.Read, Key: key, Wait: 2 * w.NotifyTimeout}
 	change := lincheck.Input{Kind: lincheck.Write, Key: key, Value: "changed"}
 	first := lincheck.Input{Kind: lincheck.Write, Key: key, Value: "first"}
+
 	const create, remove, expire = 0, 1, 2 // 3 overwrites
 	kind := c.Rand.IntN(4)
 	switch kind {
@@ -47,6 +48,7 @@ func (w *Waits) round(ctx context.Context, c *Client, key string) {
 	case expire:
 		first.TTL = lincheck.LongestTTL // the expiry is the change
 	}
+
 	if kind != create {
 		out, outcome := c.do(first)
 		if outcome != harness.Done {
@@ -54,6 +56,7 @@ func (w *Waits) round(ctx context.Context, c *Client, key string) {
 		}
 		wait.Tag = out.Tag
 	}
+
 	waitCtx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -63,6 +66,7 @@ func (w *Waits) round(ctx context.Context, c *Client, key string) {
 		waiter := c.fork()
 		wg.Go(func() { notified[i] = waiter.awaitChange(waitCtx, wait) })
 	}
+
 	sleep(ctx, c.randDuration(3*time.Second))
 	if kind != expire && !c.retryWrite(change, w.NotifyTimeout) {
 		return // the cluster is stuck
@@ -71,6 +75,7 @@ func (w *Waits) round(ctx context.Context, c *Client, key string) {
 	if kind == expire {
 		changed = changed.Add(first.TTL)
 	}
+
 	defer time.AfterFunc(time.Until(changed)+w.NotifyTimeout, cancel).Stop()
 	wg.Wait()
 	w.record(key, changed, notified)

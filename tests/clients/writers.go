@@ -32,6 +32,7 @@ func StartWriters(nodes []*harness.Node, round int) *Writers {
 	for i, n := range nodes {
 		clients[i] = n.Client
 	}
+
 	for i := range w.all {
 		one := &w.all[i]
 		one.key = fmt.Sprintf("counter-%d-%d", round, i)
@@ -78,6 +79,7 @@ func (w *Writers) Verify(t harness.T, nodes []*harness.Node) harness.Pairs {
 		if !found && one.acknowledged == 0 {
 			continue // the other clients were quicker
 		}
+
 		got, err := strconv.Atoi(value)
 		if err != nil || got < one.acknowledged || got > one.attempted {
 			t.Errorf("%s: got %q, want a number from %d (acknowledged) to %d (tried)", one.key, value, one.acknowledged, one.attempted)

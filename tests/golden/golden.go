@@ -144,12 +144,14 @@ func readSamples(t *testing.T) map[string][][]byte {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	samples := make(map[string][][]byte)
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for line := range strings.Lines(string(text)) {
 			if strings.HasPrefix(line, "#") {
 				continue

@@ -22,6 +22,7 @@ func (c *Client) Transact(cluster string, t *lincheck.Txn) (Outcome, error) {
 	if t.Plain {
 		send = c.sendPlain
 	}
+
 	resp, results, err := send(t.Ops, "DHT-Cluster", cluster)
 	outcome := OutcomeOf(resp, err)
 	switch {
@@ -96,7 +97,8 @@ func AtomicBody(ops []lincheck.Op) []byte {
 		line := map[string]any{"op": "get", "key": op.Key}
 		if op.If != nil {
 			name, value := conditionOf(op.If)
-			line["op"], line[name] = "check", value
+			line["op"] = "check"
+			line[name] = value
 		}
 		switch op.Kind {
 		case lincheck.Write:
@@ -127,6 +129,7 @@ func AtomicResults(body string, count int) ([]lincheck.Value, error) {
 		}
 		results = append(results, lincheck.Value{Text: line.Value, Tag: line.ETag})
 	}
+
 	if len(results) != count {
 		return nil, CorruptError{fmt.Errorf("a transaction of %d lines has the response %q", count, body)}
 	}

@@ -35,12 +35,14 @@ func BackupContext(ctx context.Context, address, dir string, args ...string) ([]
 		return nil, err
 	}
 	defer output.Close()
+
 	name := filepath.Join(work, "backup.zst")
 	p, err := StartProcess(append([]string{program, "backup", "--addr", address, name}, args...), nil, output)
 	if err != nil {
 		return nil, err
 	}
 	defer context.AfterFunc(ctx, func() { _ = p.signal(os.Interrupt) })() // otherwise the timeout ends it
+
 	if !p.waitFor(backupTimeout) {
 		p.Kill()
 		return nil, fmt.Errorf("dht backup: still running after %v", backupTimeout)
@@ -65,6 +67,7 @@ func readBackup(name string) ([]Record, error) {
 		return nil, err
 	}
 	defer z.Close()
+
 	var all, latest []Record // latest holds the current partition
 	partition := -1
 	for in := bufio.NewReader(z); ; {
@@ -72,6 +75,7 @@ func readBackup(name string) ([]Record, error) {
 		if err == io.EOF {
 			return append(all, latest...), nil
 		}
+
 		var rec struct {
 			Record
 			Event     string
@@ -80,6 +84,7 @@ func readBackup(name string) ([]Record, error) {
 		if err == nil {
 			err = json.Unmarshal(line, &rec)
 		}
+
 		switch {
 		case err != nil:
 			return nil, CorruptError{fmt.Errorf("dht backup exited with status 0, but wrote a corrupt file: %w", err)}
@@ -89,7 +94,8 @@ func readBackup(name string) ([]Record, error) {
 			if rec.Partition != partition {
 				all = append(all, latest...)
 			}
-			partition, latest = rec.Partition, nil
+			partition = rec.Partition
+			latest = nil
 		}
 	}
 }

@@ -27,6 +27,7 @@ func (c *Client) SendBatch(inputs []lincheck.Input) ([]Reply, []Outcome, error) 
 		case lincheck.Remove:
 			line["op"] = "delete"
 		}
+
 		if in.Kind == lincheck.Create {
 			line["if-none-match"] = "*"
 		} else if in.Tag != "" {
@@ -35,18 +36,22 @@ func (c *Client) SendBatch(inputs []lincheck.Input) ([]Reply, []Outcome, error) 
 		if in.TTL != 0 {
 			line["ttl"] = in.TTL / time.Second
 		}
+
 		if err := json.NewEncoder(&lines).Encode(line); err != nil {
 			return nil, nil, err
 		}
 	}
+
 	resp, err := c.Do("POST", "/db", lines.Bytes(), "Content-Type", "application/x-ndjson")
-	replies, outcomes := make([]Reply, len(inputs)), make([]Outcome, len(inputs))
+	replies := make([]Reply, len(inputs))
+	outcomes := make([]Outcome, len(inputs))
 	if err != nil {
 		for i, in := range inputs {
 			replies[i], outcomes[i], _ = classify(in, resp, err)
 		}
 		return replies, outcomes, err
 	}
+
 	dec := json.NewDecoder(strings.NewReader(resp.Body))
 	var failures []error
 	for i, in := range inputs {
@@ -76,16 +81,19 @@ func (r *Reply) readLine(in lincheck.Input, dec *json.Decoder) (Outcome, error) 
 	if err := dec.Decode(&line); err != nil {
 		return Invalid, err
 	}
+
 	switch line.Status {
 	case http.StatusOK, http.StatusPreconditionFailed:
 	case http.StatusServiceUnavailable, http.StatusFailedDependency:
 		return Failed, fmt.Errorf("%d %s", line.Status, line.Detail)
 	default:
-		if r.Unknown = true; line.Status == http.StatusGatewayTimeout && line.Outcome == "unknown" {
+		r.Unknown = true
+		if line.Status == http.StatusGatewayTimeout && line.Outcome == "unknown" {
 			return Unknown, fmt.Errorf("%d %s", line.Status, line.Detail)
 		}
 		return Invalid, fmt.Errorf("%+v", line)
 	}
+
 	r.Output = lincheck.Output{Refused: line.Status != http.StatusOK, Found: line.Found == nil, Value: line.Value}
 	if line.ETag != "" {
 		r.Tag = strconv.Quote(line.ETag)

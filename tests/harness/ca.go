@@ -38,6 +38,7 @@ func (ca *CA) Issue(name string, validity time.Duration) *x509.Certificate {
 	ca.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	Must(ca.t, err)
+
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(validity),
@@ -45,15 +46,18 @@ func (ca *CA) Issue(name string, validity time.Duration) *x509.Certificate {
 	}
 	parent := ca.cert
 	if parent == nil {
-		parent, ca.key = template, key
+		parent = template
+		ca.key = key
 		template.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature // Python 3.13 requires a key usage
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), ca.key)
 	Must(ca.t, err)
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	Must(ca.t, err)
 	ca.Write(name+".key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))
 	ca.Write(name+".crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+
 	cert, err := x509.ParseCertificate(der)
 	Must(ca.t, err)
 	return cert

@@ -149,6 +149,7 @@ func (c *Client) Raw(request string, hangUp bool) (Response, error) {
 	if err := conn.SetDeadline(time.Now().Add(15 * time.Second)); err != nil {
 		return Response{}, err
 	}
+
 	if _, err := io.WriteString(conn, request); err != nil {
 		return Response{}, fmt.Errorf("send: %w", err)
 	}
@@ -157,6 +158,7 @@ func (c *Client) Raw(request string, hangUp bool) (Response, error) {
 			return Response{}, fmt.Errorf("hang up: %w", err)
 		}
 	}
+
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		return Response{}, fmt.Errorf("read the response: %w", err)
@@ -185,8 +187,10 @@ func (c *Client) Get(key string) (value string, found bool, err error) {
 	if err != nil {
 		return "", false, err
 	}
+
 	found = res.Header.Get("DHT-Found") != "false"
-	if found != (res.Header.Get("ETag") != "") || !found && res.Body != "" {
+	hasTag := res.Header.Get("ETag") != ""
+	if found != hasTag || (!found && res.Body != "") {
 		return "", false, fmt.Errorf("GET %s: contradictory response: DHT-Found %q, ETag %q, %d bytes",
 			KeyPath(key), res.Header.Get("DHT-Found"), res.Header.Get("ETag"), len(res.Body))
 	}

@@ -78,8 +78,10 @@ func Settled(nodes []*Node) (*Ring, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if first == nil {
-			if first = ring; first.Unsettled() != nil { // querying the others would only take CPU from them
+			first = ring
+			if first.Unsettled() != nil { // querying the others would only take CPU from them
 				return nil, first.Unsettled()
 			}
 		}
@@ -88,6 +90,7 @@ func Settled(nodes []*Node) (*Ring, error) {
 				n.Name, ring.Version, ring.Cluster, nodes[0].Name, first.Version, first.Cluster)
 		}
 	}
+
 	var got []string
 	for _, p := range first.Peers {
 		got = append(got, p.Name)

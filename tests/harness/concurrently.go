@@ -43,6 +43,7 @@ func EachKey(keys []string, goroutines int, f func(i int, key string) error) err
 		})
 	}
 	wg.Wait()
+
 	if len(failures) == 0 {
 		return nil
 	}

@@ -22,6 +22,7 @@ func Dir(t T, purpose string) string {
 	if err != nil {
 		t.Fatalf("directory for %s: %v", purpose, err)
 	}
+
 	t.Cleanup(func() {
 		if t.Failed() || keep != "" {
 			t.Logf("%s kept in %s", purpose, dir)
@@ -40,6 +41,7 @@ func Unpack(t T, archive string) string {
 	defer file.Close()
 	unzipped, err := gzip.NewReader(file)
 	Must(t, err)
+
 	dir := Dir(t, "unpacked")
 	for r := tar.NewReader(unzipped); ; {
 		h, err := r.Next()
@@ -47,6 +49,7 @@ func Unpack(t T, archive string) string {
 			return dir
 		}
 		Must(t, err)
+
 		name := filepath.Join(dir, h.Name)
 		if h.FileInfo().IsDir() {
 			Must(t, os.MkdirAll(name, 0o700))

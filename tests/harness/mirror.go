@@ -53,11 +53,13 @@ func (m *Mirror) Follow(ctx context.Context, from *Client) error {
 	defer cancel()
 	timer := time.AfterFunc(watchIdleTimeout, cancel)
 	defer timer.Stop()
+
 	m.clearStale()
 	path := "/db?watch&prefix=" + url.QueryEscape(m.prefix)
 	if m.since != "" {
 		path += "&since=" + m.since
 	}
+
 	resp, err := from.roundTrip(ctx, "GET", path, nil, nil)
 	if err != nil {
 		return err
@@ -66,6 +68,7 @@ func (m *Mirror) Follow(ctx context.Context, from *Client) error {
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("GET %s: %s", path, resp.Status)
 	}
+
 	lines := bufio.NewReader(resp.Body)
 	for {
 		line, err := lines.ReadBytes('\n')
@@ -73,6 +76,7 @@ func (m *Mirror) Follow(ctx context.Context, from *Client) error {
 			return err
 		}
 		timer.Reset(watchIdleTimeout)
+
 		var e event
 		if err := json.Unmarshal(line, &e); err != nil {
 			return err
@@ -106,6 +110,7 @@ type event struct {
 func (m *Mirror) apply(e *event) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.events++
 	before := m.keys[e.Key]
 	switch e.Event {
@@ -173,10 +178,11 @@ func (m *Mirror) Compare(n *Client) error {
 	for _, r := range listed {
 		table[r.Key] = r
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for key, entry := range m.keys {
-		if want, ok := table[key]; ok == entry.deleted || ok && entry.Record != want {
+		if want, ok := table[key]; ok == entry.deleted || (ok && entry.Record != want) {
 			return fmt.Errorf("the mirror has %+v, the listing %+v", entry, want)
 		}
 		delete(table, key)

@@ -76,6 +76,7 @@ func StartDurable(t T, name string, args ...string) *Node {
 func StartSpec(t T, spec Spec) *Node {
 	t.Helper()
 	n := NewNode(t, spec)
+
 	const maxAttempts = 5 // another process may take a port first
 	var err error
 	for range maxAttempts {
@@ -88,6 +89,7 @@ func StartSpec(t T, spec Spec) *Node {
 			break
 		}
 	}
+
 	t.Fatalf("%v", err)
 	return nil
 }
@@ -98,6 +100,7 @@ func NewNode(t T, spec Spec) *Node {
 	if spec.Start == nil {
 		spec.Start = StartProcess
 	}
+
 	n := &Node{Name: spec.Name, t: t, spec: spec}
 	dir := spec.Dir
 	if dir == "" {
@@ -106,6 +109,7 @@ func NewNode(t T, spec Spec) *Node {
 	if spec.Durable {
 		n.DataDir = filepath.Join(dir, spec.Name)
 	}
+
 	log, err := os.Create(filepath.Join(dir, spec.Name+".log"))
 	Must(t, err)
 	n.log = log
@@ -151,12 +155,14 @@ func (n *Node) Launch(port int, extraArgs ...string) {
 	n.Port = port
 	n.Client = NewClientVia(n.spec.Dial, n.addressAt(port))
 	n.Token = n.spec.Token
+
 	args := []string{"serve", "--name", n.Name, "--port", strconv.Itoa(port)}
 	for _, flag := range [][2]string{{"--host", n.spec.Host}, {"--data-dir", n.DataDir}, {"--advertise", n.spec.Advertise}} {
 		if flag[1] != "" {
 			args = append(args, flag[0], flag[1])
 		}
 	}
+
 	line := slices.Concat(n.spec.Prefix, []string{cmp.Or(n.spec.Program, program)}, args, n.spec.Args, extraArgs)
 	p, err := n.spec.Start(line, n.spec.Env, cmp.Or(n.spec.Output, n.log))
 	if err != nil {
@@ -289,6 +295,7 @@ func (n *Node) Dump(dir string) error {
 	if !n.process.running() {
 		return nil
 	}
+
 	for _, path := range []string{"/dht/status", "/dht/ring", "/dht/raft", "/readyz", "/metrics"} {
 		resp, err := n.do(2*time.Second, "GET", path, nil, nil)
 		if err != nil && resp.Status == 0 {
@@ -299,6 +306,7 @@ func (n *Node) Dump(dir string) error {
 			return err
 		}
 	}
+
 	_ = n.process.signal(syscall.SIGCONT) // it may be frozen
 	if err := n.process.signal(syscall.SIGQUIT); err != nil {
 		return err
@@ -316,6 +324,7 @@ func (n *Node) cleanup() {
 		n.process.Kill()
 		n.Client.Close()
 	}
+
 	log := n.Log()
 	n.log.Close()
 	for _, bad := range []string{"panic: ", "fatal error: ", "DATA RACE"} {
@@ -323,6 +332,7 @@ func (n *Node) cleanup() {
 			n.t.Errorf("%s: its log shows %q", n.Name, bad)
 		}
 	}
+
 	if n.t.Failed() {
 		beforeDump, _, _ := strings.Cut(log, "SIGQUIT: quit") // the goroutines come after it
 		lines := strings.Split(strings.TrimRight(beforeDump, "\n"), "\n")

@@ -127,6 +127,7 @@ func VerifyListed(t T, want []string, nodes ...*Node) {
 			count[key]++
 		}
 	}
+
 	var missing, extra []string
 	for key, n := range count {
 		if n < 0 {

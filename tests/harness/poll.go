@@ -23,6 +23,7 @@ func PollEvery(interval, timeout time.Duration, try func() error) error {
 	deadline := time.Now().Add(timeout)
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
+
 	for {
 		err := try()
 		var permanent permanentError

@@ -32,11 +32,13 @@ func FreePort(t T) int {
 			continue
 		}
 		reservations.Store(port, reservation)
+
 		if l, err := net.Listen("tcp", address); err == nil {
 			l.Close()
 			return port
 		}
 	}
+
 	t.Fatalf("no free port between %d and %d in %d tries", minPort, maxPort, maxAttempts)
 	return 0
 }

@@ -19,6 +19,7 @@ func checkFrozen(pid int) error {
 	if err != nil {
 		return err
 	}
+
 	for _, thread := range threads {
 		stat, err := os.ReadFile(filepath.Join(tasks, thread.Name(), "stat"))
 		if err != nil {

@@ -76,6 +76,7 @@ func build(to, dir string, flags ...string) error {
 	if err := trackSources(); err != nil {
 		return err
 	}
+
 	// Without DWARF the program links faster. Its stack traces are the same.
 	args := append([]string{"build", "-ldflags=-w", "-o", to}, flags...)
 	cgo := "CGO_ENABLED=0"
@@ -83,6 +84,7 @@ func build(to, dir string, flags ...string) error {
 		args = append(args, "-race")
 		cgo = "CGO_ENABLED=1" // the race detector needs it
 	}
+
 	cmd := exec.Command("go", append(args, "pipelinedht/cmd/dht")...)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), cgo)

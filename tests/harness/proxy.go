@@ -73,12 +73,15 @@ func (p *Proxy) attempt(w http.ResponseWriter, r *http.Request, body []byte, att
 		defer cancel()
 		body = send
 	}
-	node, path := p.next(), r.URL.RequestURI()
+
+	node := p.next()
+	path := r.URL.RequestURI()
 	resp, err := SendHTTP10(ctx, node, r.Method, path, r.Header, body)
 	if err != nil {
 		return false
 	}
 	defer resp.Body.Close()
+
 	maps.Copy(w.Header(), resp.Header)
 	w.WriteHeader(resp.StatusCode)
 	_, err = io.CopyN(w, resp.Body, longResponseBytes)
@@ -107,9 +110,11 @@ func SendHTTP10(
 	const window = 128 << 10
 	_ = nc.(*net.TCPConn).SetReadBuffer(window)
 	c := contextConn{nc, context.AfterFunc(ctx, func() { nc.Close() })}
+
 	_, _ = fmt.Fprintf(nc, "%s %s HTTP/1.0\r\nHost: %s\r\nContent-Length: %d\r\n", method, path, address, len(body))
 	_ = header.WriteSubset(nc, map[string]bool{"Connection": true, "Content-Length": true, "Host": true})
 	_, _ = fmt.Fprintf(nc, "\r\n%s", body) // the node may respond even if a write fails
+
 	resp, err := http.ReadResponse(bufio.NewReader(nc), &http.Request{Method: method})
 	if err != nil {
 		c.Close()

@@ -36,6 +36,7 @@ func BuildCommit(t T, commit string) string {
 				return fmt.Errorf("%s: %w\n%s", strings.Join(line, " "), err, out)
 			}
 		}
+
 		// The directory is new in each run. With its path in the binary, the build cache would never be hit.
 		return build(to, source, "-trimpath")
 	})
@@ -53,6 +54,7 @@ func FileOfCommit(t T, commit, name string) string {
 	if len(paths) != 1 {
 		t.Fatalf("files named %s in %s: got %q, want one", name, commit, paths)
 	}
+
 	path := paths[0]
 	out, err := exec.Command("git", "-C", root, "show", commit+":"+path).CombinedOutput()
 	if err != nil {

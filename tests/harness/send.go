@@ -38,6 +38,7 @@ func (c *Client) Send(in lincheck.Input) (Reply, Outcome, error) {
 func (c *Client) SendContext(ctx context.Context, in lincheck.Input) (Reply, Outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, in.Wait+requestTimeout)
 	defer cancel()
+
 	var resp Response
 	var err error
 	path := KeyPath(in.Key)
@@ -57,6 +58,7 @@ func (c *Client) SendContext(ctx context.Context, in lincheck.Input) (Reply, Out
 	if in.Wait != 0 {
 		headers = append(headers, "Prefer", fmt.Sprintf("wait=%d", in.Wait/time.Second))
 	}
+
 	switch in.Kind.Unconditional() {
 	case lincheck.Read:
 		resp, err = c.DoContext(ctx, "GET", path, nil, headers...)
@@ -81,6 +83,7 @@ func classify(in lincheck.Input, resp Response, err error) (Reply, Outcome, erro
 		refusal = http.StatusNotFound
 	}
 	refused := resp.Status == refusal
+
 	switch {
 	case err == nil, refused && errors.As(err, &status):
 	case errors.As(err, &network) && network.Op == "dial":
@@ -92,6 +95,7 @@ func classify(in lincheck.Input, resp Response, err error) (Reply, Outcome, erro
 	default:
 		return Reply{Output: lincheck.Output{Unknown: true}}, Invalid, err
 	}
+
 	out := lincheck.Output{
 		Refused: refused,
 		Found:   resp.Header.Get("DHT-Found") != "false",
@@ -100,6 +104,7 @@ func classify(in lincheck.Input, resp Response, err error) (Reply, Outcome, erro
 	if in.Kind == lincheck.Read || in.Kind == lincheck.Add {
 		out.Value = resp.Body
 	}
+
 	_, _, version, err := resp.ServedBy()
 	if err != nil || contradicts(in, out) {
 		return Reply{Output: lincheck.Output{Unknown: true}}, Invalid, fmt.Errorf("%v of %s: contradictory response: DHT-Found %q, ETag %q, %d bytes, %v",
@@ -114,9 +119,11 @@ func contradicts(in lincheck.Input, out lincheck.Output) bool {
 	case out.Refused && in.Kind == lincheck.Renew && in.Tag == "":
 		return out.Tag != "" // 404
 	case out.Refused:
-		return in.Kind != lincheck.Renew && in.Kind.Unconditional() == in.Kind || out.Tag == in.Tag // Create sends no tag
+		isUnconditional := in.Kind != lincheck.Renew && in.Kind.Unconditional() == in.Kind
+		return isUnconditional || out.Tag == in.Tag // Create sends no tag
 	case in.Kind == lincheck.Read:
-		return out.Found != (out.Tag != "") || out.Value != "" && (!out.Found || out.Tag == in.Tag)
+		hasStrayValue := out.Value != "" && (!out.Found || out.Tag == in.Tag)
+		return out.Found != (out.Tag != "") || hasStrayValue
 	case in.Kind.Unconditional() == lincheck.Remove:
 		return out.Tag != ""
 	}

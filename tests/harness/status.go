@@ -28,18 +28,21 @@ func (c *Client) Metric(name string) (sum float64, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	found := false
 	for line := range strings.Lines(resp.Body) {
 		rest, ok := strings.CutPrefix(strings.TrimSpace(line), name)
-		if !ok || rest == "" || rest[0] != ' ' && rest[0] != '{' {
+		if !ok || rest == "" || (rest[0] != ' ' && rest[0] != '{') {
 			continue
 		}
 		value, err := strconv.ParseFloat(rest[strings.LastIndexByte(rest, ' ')+1:], 64)
 		if err != nil {
 			return 0, fmt.Errorf("metric %s: %w", name, err)
 		}
-		sum, found = sum+value, true
+		sum += value
+		found = true
 	}
+
 	if !found {
 		return 0, fmt.Errorf("there is no metric %s", name)
 	}
@@ -77,6 +80,7 @@ func (n *Node) describe() string {
 			fmt.Fprintf(&text, "%v", err)
 		}
 	}
+
 	ring, err := n.Ring()
 	if err != nil {
 		return text.String() + "\n" + err.Error()

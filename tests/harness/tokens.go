@@ -23,7 +23,10 @@ func NewTokenFile(t T) *TokenFile {
 func (tokens *TokenFile) Add(t T, name string, permissions ...string) {
 	t.Helper()
 	r := Shell(t, `file=$1; shift; "$0" token "$@" >> "$file"`, append([]string{tokens.Path, name}, permissions...)...)
-	if tokens.ByName[name] = strings.TrimSpace(r.Stderr); r.Exit != 0 || len(tokens.ByName[name]) != 26 {
+	tokens.ByName[name] = strings.TrimSpace(r.Stderr)
+
+	const tokenLength = 26
+	if r.Exit != 0 || len(tokens.ByName[name]) != tokenLength {
 		t.Fatalf("dht token: got exit status %d and %q", r.Exit, r.Stderr)
 	}
 }

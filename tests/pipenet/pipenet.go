@@ -62,6 +62,7 @@ func (n *Net) cutFromOthers(group []raft.ServerAddress, cut bool) {
 	for _, a := range group {
 		inside[a] = true
 	}
+
 	var others []raft.ServerAddress
 	n.mu.Lock()
 	for id := range n.nodes {
@@ -70,6 +71,7 @@ func (n *Net) cutFromOthers(group []raft.ServerAddress, cut bool) {
 		}
 	}
 	n.mu.Unlock()
+
 	for _, a := range group {
 		for _, b := range others {
 			n.Cut(a, b, cut)
@@ -160,12 +162,14 @@ func (s *streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Co
 	s.net.mu.Lock()
 	peer := s.net.nodes[to]
 	s.net.mu.Unlock()
+
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	if s.net.IsCut(s.self, to) {
 		<-timer.C
 		return nil, ErrCut
 	}
+
 	select {
 	case <-s.closed:
 		return nil, net.ErrClosed
@@ -174,6 +178,7 @@ func (s *streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Co
 	if peer == nil {
 		return nil, errRefused
 	}
+
 	mine, theirs := net.Pipe()
 	select {
 	case peer.accept <- s.net.track(theirs, peer, s.self):

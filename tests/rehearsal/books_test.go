@@ -75,6 +75,7 @@ func (b *books) review(afterCrash bool) (done map[string]int, unknown int) {
 	for _, shop := range b.shops {
 		log := b.office.log(shop.name)
 		end := strings.LastIndexByte(log, '\n') + 1
+
 		var errors []string
 		for line := range strings.Lines(log[b.read[shop]:end]) {
 			kind, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
@@ -90,6 +91,7 @@ func (b *books) review(afterCrash bool) (done map[string]int, unknown int) {
 				errors = append(errors, line)
 			}
 		}
+
 		b.read[shop] = end
 		b.locks += done[shop.name+" lock"]
 		if len(errors) > 0 {

@@ -205,11 +205,13 @@ func (s *shop) order(ctx context.Context, n int) error {
 
 // watch maintains the cache by the rules of docs/guides/watch.md.
 func (s *shop) watch(ctx context.Context) error {
-	partitionOf, marked := make(map[string]int), make(map[string]bool)
+	partitionOf := make(map[string]int)
+	marked := make(map[string]bool)
 	for event, err := range s.Watch(ctx, client.Watching{Prefix: "shop/"}) {
 		if err != nil {
 			return err
 		}
+
 		s.mu.Lock()
 		switch event.Kind {
 		case record.EventPut:

@@ -23,15 +23,17 @@ func readSymbols(t *testing.T) map[string]bool {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && (name == "tests" || name != "." && strings.HasPrefix(entry.Name(), ".")):
+		case entry.IsDir() && (name == "tests" || (name != "." && strings.HasPrefix(entry.Name(), "."))):
 			return fs.SkipDir
 		case entry.IsDir() || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go"):
 			return nil
 		}
+
 		file, err := parser.ParseFile(token.NewFileSet(), path.Join(moduleRoot, name), nil, parser.SkipObjectResolution)
 		if err != nil {
 			return err
 		}
+
 		for _, decl := range file.Decls {
 			switch d := decl.(type) {
 			case *ast.FuncDecl:

@@ -261,6 +261,7 @@ func readImports(t *testing.T) map[string]*imports {
 		case entry.IsDir() || !strings.HasSuffix(name, ".go"):
 			return nil
 		}
+
 		p := packages[path.Dir(name)]
 		if p == nil {
 			p = new(imports)
@@ -275,6 +276,7 @@ func readImports(t *testing.T) map[string]*imports {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if len(packages) < 5 {
 		t.Fatalf("packages in %s: got %d, want those of the module", moduleRoot, len(packages))
 	}

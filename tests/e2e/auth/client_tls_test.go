@@ -79,6 +79,7 @@ func TestClientCertificatesAuthenticateByMTLS(t *testing.T) {
 	expectStatus(t, "no certificate", ca.Client(n, ""), "/db/k", 401)
 	expectStatus(t, "no TLS", n.Client, "/db/k", 401)
 	expectStatus(t, "a certificate", ca.Client(n, "web"), "/db/k", 200)
+
 	anonymous := ca.Client(n, "")
 	if _, err := ca.Client(n, "web").Do("POST", "/dht/leave", nil); err != nil {
 		t.Errorf("a certificate is good for everything: %v", err)
@@ -88,13 +89,16 @@ func TestClientCertificatesAuthenticateByMTLS(t *testing.T) {
 	if r.Exit != harness.ExitOK {
 		t.Errorf("dht with a certificate: got exit status %d and %q", r.Exit, r.Stderr)
 	}
+
 	must(t, os.Rename(others.File("web.crt"), ca.File("foreign.crt")))
 	must(t, os.Rename(others.File("web.key"), ca.File("foreign.key")))
 	if resp, err := ca.Client(n, "foreign").Do("GET", "/db/k", nil); err == nil || resp.Status != 0 {
 		t.Errorf("a certificate of another CA: got %d, %v, want no connection", resp.Status, err)
 	}
 	expectStatus(t, "still no certificate", anonymous, "/db/k", 401)
-	connected, originalCA := ca.Client(n, "web"), ca.Read("ca.crt")
+
+	connected := ca.Client(n, "web")
+	originalCA := ca.Read("ca.crt")
 	expectStatus(t, "a certificate", connected, "/db/k", 200)
 	ca.Write("ca.crt", others.Read("ca.crt"))
 	harness.Await(t, 20*time.Second, "a removed CA is rejected on open connections too", func() error {
@@ -110,6 +114,7 @@ func TestClientCertificatesAuthenticateByMTLS(t *testing.T) {
 	must(t, err)
 	must(t, os.WriteFile(tokens.Path, append(text, "web certificate read:\n"...), 0o600))
 	n = harness.Start(t, "peer2", append(files, "--tokens", tokens.Path)...)
+
 	expectStatus(t, "a certificate with the permission", ca.Client(n, "web"), "/db/k", 200)
 	expectStatus(t, "a certificate without it", ca.Client(n, "web"), "/metrics", 403)
 	unnamed := expectStatus(t, "a certificate that the file does not name", ca.Client(n, "ops"), "/db/k", 401)
@@ -137,6 +142,7 @@ func TestCertificateRotationUnderLoad(t *testing.T) {
 	ca := harness.NewCA(t)
 	first := ca.Issue("node", time.Hour)
 	n := harness.Cluster(t, 2, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"))[1] // no TLS between the nodes
+
 	ctx, stop := context.WithCancel(context.Background())
 	var served atomic.Int64
 	clients := make(chan error)
@@ -155,6 +161,7 @@ func TestCertificateRotationUnderLoad(t *testing.T) {
 			clients <- nil
 		}()
 	}
+
 	shown := func(want *x509.Certificate) func() error {
 		return func() error {
 			nc, err := tls.Dial("tcp", n.Address(), &tls.Config{InsecureSkipVerify: true})
@@ -168,12 +175,14 @@ func TestCertificateRotationUnderLoad(t *testing.T) {
 			return nil
 		}
 	}
+
 	must(t, shown(first)())
 	last := first
 	for range 3 {
 		last = ca.Issue("node", time.Hour)
 		harness.Await(t, 20*time.Second, "the new certificate", shown(last))
 	}
+
 	ca.Write("node.crt", []byte("no certificate"))
 	harness.Await(t, 20*time.Second, "the metrics say that the file is unusable", func() error {
 		resp, err := n.Do("GET", "/metrics", nil)
@@ -183,6 +192,7 @@ func TestCertificateRotationUnderLoad(t *testing.T) {
 		return err
 	})
 	must(t, shown(last)())
+
 	stop()
 	for range 4 {
 		must(t, <-clients)
@@ -202,10 +212,12 @@ func TestClientTLSIsRequiredExceptOnLoopback(t *testing.T) {
 		if !ok || ip.IP.To4() == nil || !ip.IP.IsGlobalUnicast() {
 			continue
 		}
+
 		ca := harness.NewCA(t)
 		ca.Issue("node", time.Hour)
 		args := []string{"--insecure", "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}
 		n := harness.StartSpec(t, harness.Spec{Name: "peer1", Host: ip.IP.String(), Args: args})
+
 		if text := expectStatus(t, "from the network", n.Client, "/db/k", 403); !strings.Contains(text, "https://") {
 			t.Errorf("the refusal says %q", text)
 		}
@@ -213,6 +225,7 @@ func TestClientTLSIsRequiredExceptOnLoopback(t *testing.T) {
 		expectStatus(t, "a load balancer", n.Client, "/readyz", 200)
 		_, port, _ := net.SplitHostPort(n.Address())
 		expectStatus(t, "by localhost", harness.NewClient("localhost:"+port), "/db/k", 200)
+
 		must(t, n.Stop())
 		n.SetArgs(append(args, "--plain")...)
 		n.Restart()

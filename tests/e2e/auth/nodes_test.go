@@ -91,6 +91,7 @@ func TestNodeCAAuthenticatesNoClient(t *testing.T) {
 	must(t, os.WriteFile(tokens.Path, append(text, "tls certificate read:\n"...), 0o600))
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: []string{"--tokens", tokens.Path, "--node-certs", nodes.Dir,
 		"--tls-cert", nodes.File("tls.crt"), "--tls-key", nodes.File("tls.key"), "--tls-ca", clients.File("ca.crt")}})
+
 	clients.Write("ca.crt", append(clients.Read("ca.crt"), nodes.Read("ca.crt")...))
 	harness.Await(t, 20*time.Second, "the status names the file", func() error {
 		if r := tokens.RunAs(t, "admin", n, "status"); r.Exit == harness.ExitOK || !strings.Contains(r.Stdout, "peer1 cannot use "+clients.File("ca.crt")) {
@@ -98,6 +99,7 @@ func TestNodeCAAuthenticatesNoClient(t *testing.T) {
 		}
 		return nil
 	})
+
 	// The client listener reloads the file on its own, perhaps a moment later. Until then the TLS handshake fails.
 	harness.Await(t, 20*time.Second, "a node's certificate has no permission", func() error {
 		switch resp, err := nodes.Client(n, "tls").Do("GET", "/db/k", nil); resp.Status {

@@ -18,6 +18,7 @@ func TestTokenPermissionsAreTheSameOnEveryNode(t *testing.T) {
 	tokens := harness.NewTokenFile(t)
 	tokens.Add(t, "web", "read:web/", "write:web/")
 	tokens.Add(t, "reader", "read:")
+
 	var nodes []*harness.Node
 	for _, name := range []string{"peer1", "peer2"} {
 		nodes = append(nodes, harness.StartSpec(t, harness.Spec{Name: name, Token: tokens.ByName["admin"], Args: []string{"--tokens", tokens.Path}}))
@@ -42,17 +43,20 @@ func TestTokenPermissionsAreTheSameOnEveryNode(t *testing.T) {
 			}
 		}
 		web, reader, anonymous := client("web"), client("reader"), client("")
+
 		for i, key := range pairs.Keys() {
 			allowed := 403
 			if strings.HasPrefix(key, "web/") {
 				allowed = 200
 			}
+
 			anonymous(401, get, "/db/"+key, "")
 			web(allowed, get, "/db/"+key, "")
 			web(allowed, put, "/db/"+key, pairs[key])
 			web(allowed, get, "/db/"+key, "", "Prefer", "wait=1")
 			reader(200, get, "/db/"+key, "")
 			reader(403, put, "/db/"+key, "spoilt")
+
 			if i%10 == 0 {
 				line := fmt.Sprintf(`{"key":%q,"value":%q}`, key, pairs[key])
 				result := web(200, "POST", "/db", line, "Content-Type", "application/x-ndjson")
@@ -61,12 +65,14 @@ func TestTokenPermissionsAreTheSameOnEveryNode(t *testing.T) {
 				}
 			}
 		}
+
 		if got := strings.Count(web(200, get, "/db?prefix=web/", ""), "\n"); got != 20 {
 			t.Errorf("%s: web sees %d keys, want 20", n.Name, got)
 		}
 		web(403, get, "/db?prefix=we", "")
 		web(403, get, "/db?prefix=we&watch", "")
 		web(403, get, "/db", "")
+
 		anonymous(401, "POST", "/dht/leave", "")
 		web(403, "POST", "/dht/leave", "")
 		for route, allowed := range map[string]int{
@@ -79,6 +85,7 @@ func TestTokenPermissionsAreTheSameOnEveryNode(t *testing.T) {
 			anonymous(200, get, route, "")
 		}
 	}
+
 	harness.Verify(t, pairs, nodes...)
 	harness.CheckPeers(t, nodes...)
 }
@@ -87,6 +94,7 @@ func TestTokenIsReadFromEnvironmentByCLI(t *testing.T) {
 	t.Parallel()
 	tokens := harness.NewTokenFile(t)
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: []string{"--tokens", tokens.Path}})
+
 	for _, line := range []string{"put k v", "get k", "keys", "export", "lock l -- true", "peers", "where k", "status", "leave", "bench -t 100ms --keys 10"} {
 		if r := tokens.RunAs(t, "admin", n, strings.Fields(line)...); r.Exit != harness.ExitOK {
 			t.Errorf("dht %s: got exit status %d and %q", line, r.Exit, r.Stderr)
@@ -95,6 +103,7 @@ func TestTokenIsReadFromEnvironmentByCLI(t *testing.T) {
 			t.Errorf("dht %s without a token: got exit status %d and %q, want %d and what to set", line, r.Exit, r.Stderr, harness.ExitFailure)
 		}
 	}
+
 	// A token is valid exactly while it is in the file.
 	before, err := os.ReadFile(tokens.Path)
 	must(t, err)
@@ -107,6 +116,7 @@ func TestTokenIsReadFromEnvironmentByCLI(t *testing.T) {
 			return nil
 		}
 	}
+
 	harness.Await(t, 20*time.Second, "a new token", get(harness.ExitOK))
 	must(t, os.WriteFile(tokens.Path, before, 0o600))
 	harness.Await(t, 20*time.Second, "a token that is gone", get(harness.ExitFailure))
@@ -124,6 +134,7 @@ func TestTokenRevocationWorksDespiteInvalidLine(t *testing.T) {
 	leaked := harness.NewClient(n.Address())
 	t.Cleanup(leaked.Close)
 	leaked.Token = tokens.ByName["leaked"]
+
 	ended := make(chan harness.Response)
 	for path, headers := range map[string][]string{"/db?watch&since=now": nil, "/db/k": {"Prefer", "wait=600"}} {
 		expectStatus(t, "before", leaked, "/db/k", 200)
@@ -138,6 +149,7 @@ func TestTokenRevocationWorksDespiteInvalidLine(t *testing.T) {
 		}
 		return nil
 	})
+
 	// By rename, or the node could read the file while it is empty, and revoke the token for that reason.
 	must(t, os.WriteFile(tokens.Path+".new", append(before, "ops mistyped metrics\n"...), 0o600))
 	must(t, os.Rename(tokens.Path+".new", tokens.Path))
@@ -147,10 +159,12 @@ func TestTokenRevocationWorksDespiteInvalidLine(t *testing.T) {
 		}
 	}
 	expectStatus(t, "a token that is gone", leaked, "/db/k", 401)
+
 	r := tokens.RunAs(t, "admin", n, "status")
 	if want := "peer1 cannot use line 2 of " + tokens.Path; r.Exit == harness.ExitOK || !strings.Contains(r.Stdout, "degraded") || !strings.Contains(r.Stdout, want) {
 		t.Errorf("dht status: got exit status %d and %q, want %q", r.Exit, r.Stdout, want)
 	}
+
 	metrics := expectStatus(t, "the others", n.Client, "/metrics", 200)
 	for _, want := range []string{`dht_file_unusable{file="tokens"} 1`, fmt.Sprintf(`dht_file_fault_line{file="tokens",path=%q} 2`, tokens.Path)} {
 		if !strings.Contains(metrics, want) {

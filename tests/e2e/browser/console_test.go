@@ -151,6 +151,7 @@ func TestConsoleEditsKeysAndDetectsConflicts(t *testing.T) {
 		pairs["users/1"] = value
 		harness.Verify(t, pairs, n)
 	}
+
 	p := chromium.OpenPage(t, startConsoleProxy(t, n)+"#keys/many%2F")
 	p.Await("#listed", "Showing 200 of 300 names")
 	p.Click("#more")
@@ -158,6 +159,7 @@ func TestConsoleEditsKeysAndDetectsConflicts(t *testing.T) {
 	p.Click("#list .up")
 	p.Await("#list", markup)
 	p.Await("#list", "z%00%FF")
+
 	p.Click("#list tr:nth-child(2) a")
 	p.AwaitTrue(listRows + ` === "Uptoallkeys 1 2"`)
 	p.Click("#list tr:nth-child(2) a")
@@ -178,6 +180,7 @@ func TestConsoleEditsKeysAndDetectsConflicts(t *testing.T) {
 	p.Click("[name=save]")
 	p.Await("#told", "not valid Unicode")
 	expect("Ada Lovelace")
+
 	p.Fill("[name=text]", "mine")
 	must(t, n.Put("users/1", "theirs"))
 	p.Click("[name=save]")
@@ -201,6 +204,7 @@ func TestConsoleEditsKeysAndDetectsConflicts(t *testing.T) {
 	p.Run(`{ const now = Date.now, start = now(); Date.now = () => start + (now() - start) * 3600 }`) // an hour per second
 	p.Await("#facts", "second")
 	p.Await("#list tr:last-child .expires", "second")
+
 	p.Do(chromedp.Evaluate[chromedp.Void]("confirm = () => true"))
 	p.Click("#delete")
 	p.Await("#told", "This key has no value")

@@ -77,6 +77,7 @@ func TestConsistentBackupOfBankHasTheRightSum(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3, "--partitions", "64")
 	transferForever(t, nodes[0], nodes[1], nodes[0], nodes[1])
+
 	file := filepath.Join(t.TempDir(), "bank")
 	backUp := func(args ...string) (sum int, stderr string) {
 		t.Helper()
@@ -89,11 +90,13 @@ func TestConsistentBackupOfBankHasTheRightSum(t *testing.T) {
 		}
 		return restoredBalance(t, file), got.Stderr
 	}
+
 	for _, args := range [][]string{{"--consistent"}, {"--consistent", "--prefix", "bank/"}} {
 		if sum, stderr := backUp(args...); sum != 0 || strings.Contains(stderr, "--consistent") {
 			t.Errorf("backup %q: the sum is %d, and it says %q", args, sum, stderr)
 		}
 	}
+
 	harness.Await(t, time.Minute, "a plain backup has half a transfer", func() error {
 		sum, stderr := backUp()
 		if sum == 0 {
@@ -144,6 +147,7 @@ func TestBackupRouteRefusesBadRequests(t *testing.T) {
 	text := fmt.Sprintf("all %x read:\nusers %x read:users/ write:\n", sha256.Sum256([]byte("all")), sha256.Sum256([]byte("users")))
 	harness.Must(t, os.WriteFile(tokens, []byte(text), 0o600))
 	n := harness.Start(t, "peer1", "--partitions", "4", "--tokens", tokens)
+
 	do := func(token, method, path string, want int) []byte {
 		t.Helper()
 		resp, err := n.Do(method, path, nil, "Authorization", "Bearer "+token)
@@ -152,14 +156,17 @@ func TestBackupRouteRefusesBadRequests(t *testing.T) {
 		}
 		return []byte(resp.Body)
 	}
+
 	do("users", "POST", "/dht/backup", 403)
 	do("users", "POST", "/dht/backup?prefix=users/", 400)
+
 	var opened struct {
 		ID    string
 		Views []string
 	}
 	harness.Must(t, json.Unmarshal(do("all", "POST", "/dht/backup", 200), &opened))
 	snapshot := "/db?snapshot&partition=3&view=" + opened.Views[3]
+
 	do("users", "DELETE", "/dht/backup?id="+opened.ID, 403)
 	do("users", "GET", snapshot, 403)
 	do("all", "GET", snapshot, 200)
@@ -169,6 +176,7 @@ func TestBackupRouteRefusesBadRequests(t *testing.T) {
 	for _, path := range []string{"/db?view=" + opened.Views[3], "/db?snapshot&partition=3&view=", "/db?snapshot&partition=3&view=" + opened.ID, snapshot + "&limit=1"} {
 		do("all", "GET", path, 400)
 	}
+
 	do("all", "DELETE", "/dht/backup?id="+opened.ID, 200)
 	do("all", "DELETE", "/dht/backup?id="+opened.ID, 200)
 	do("all", "GET", snapshot, 410)

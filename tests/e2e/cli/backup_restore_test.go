@@ -34,11 +34,13 @@ func TestBackupSurvivesKillAndRestoresIntoAnotherCluster(t *testing.T) {
 	harness.Load(t, pairs, nodes...)
 	_, err := nodes[0].Do("PUT", "/db/session", []byte("anna"), "DHT-TTL", "1h", "Content-Type", "text/x-name")
 	must(t, err)
+
 	first, last := "!0", "~0"
 	for i := 1; harness.PartitionOf(first, partitions) != harness.PartitionOf(last, partitions); i++ {
 		last = fmt.Sprint("~", i)
 	}
 	harness.Load(t, harness.Pairs{first: "0", last: "0"}, nodes...) // the backup may start before the writer does
+
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -63,6 +65,7 @@ func TestBackupSurvivesKillAndRestoresIntoAnotherCluster(t *testing.T) {
 			{ head -c 2000000; touch half; until test -e go; do sleep 0.05; done; cat; } > file; test ! -e failed`, dir, nodes[0].Address())
 	})
 	harness.Await(t, 20*time.Second, "half a backup", func() error { _, err := os.Stat(filepath.Join(dir, "half")); return err })
+
 	nodes[0].Kill()
 	must(t, harness.Start(t, "peer4").Join(nodes[1].Contact()))
 	stop()
@@ -93,12 +96,14 @@ func TestBackupSurvivesKillAndRestoresIntoAnotherCluster(t *testing.T) {
 		t.Fatalf("restore: got %+v, want %q", r, want)
 	}
 	harness.VerifyValues(t, pairs, other...)
+
 	resp, err := other[1].Do("GET", "/db/session", nil)
 	must(t, err)
 	left, _ := strconv.Atoi(resp.Header.Get("DHT-TTL"))
 	if resp.Body != "anna" || resp.Header.Get("Content-Type") != "text/x-name" || left < 3000 || left > 3610 {
 		t.Errorf("a value with type and time to live: got %+v", resp)
 	}
+
 	firstValue, _, err := other[0].Get(first)
 	must(t, err)
 	lastValue, _, err := other[0].Get(last)

@@ -19,6 +19,7 @@ func TestCLIClusterCommands(t *testing.T) {
 	harness.RunCLI(t, nodes[1], harness.ExitOK, "join", nodes[0].Contact())
 	harness.ExpectOutput(t, nodes[0], "peer1\npeer2\n", "peers")
 	harness.ExpectOutput(t, nodes[1], "peer2\npeer1\n", "peers")
+
 	pairs := harness.NumberedPairs("key", 50).Union(harness.Pairs{"two\r\nlines": "", "50%": ""})
 	harness.Load(t, pairs, nodes...)
 	var local []string
@@ -29,18 +30,22 @@ func TestCLIClusterCommands(t *testing.T) {
 		harness.ExpectOutput(t, n, "key-0040\nkey-0041\nkey-0042\nkey-0043\nkey-0044\nkey-0045\nkey-0046\nkey-0047\nkey-0048\nkey-0049\n", "keys", "key-004")
 		harness.ExpectOutput(t, n, "key-0007\tvalue 7 of key\n", "get", "-r", "key-0007")
 	}
-	if slices.Sort(local); !slices.Equal(local, want) {
+	slices.Sort(local)
+	if !slices.Equal(local, want) {
 		t.Errorf("keys --local: got %q, want %q", local, want)
 	}
+
 	for _, args := range [][]string{{"where", "k"}, {"top", "--help"}} {
 		if r := harness.RunCLI(t, nodes[0], harness.ExitOK, args...); r.Stdout == "" {
 			t.Errorf("dht %q printed nothing", args)
 		}
 	}
+
 	harness.RunCLI(t, nodes[0], harness.ExitOK, "leave", "peer2")
 	harness.CheckPeers(t, nodes[0])
 	harness.CheckPeers(t, nodes[1])
 	harness.RunCLI(t, nodes[0], harness.ExitFailure, "leave", "peer2")
+
 	harness.RunCLI(t, nodes[1], harness.ExitOK, "join", nodes[0].Address())
 	harness.ExpectOutput(t, nodes[0], "peer1\npeer2\n", "peers")
 	harness.RunCLI(t, nodes[1], harness.ExitOK, "leave")

@@ -38,30 +38,36 @@ var shellSetups = map[string]struct{ command, setup string }{
 func startSession(t *testing.T, name string, n *harness.Node) *shellSession {
 	t.Helper()
 	harness.Need(t, name)
+
 	bin := harness.Dir(t, "bin")
 	must(t, os.Symlink(harness.Program(), filepath.Join(bin, "dht")))
 	must(t, os.WriteFile(filepath.Join(bin, "show"), []byte("#!/bin/sh\nprintf '<%s>' \"$@\" >words.new; mv words.new words\n"), 0o700))
 	completions, err := filepath.Abs("../../../deploy/completions")
 	must(t, err)
+
 	keys, path := openTerminal(t)
 	must(t, unix.IoctlSetWinsize(int(keys.Fd()), unix.TIOCSWINSZ, &unix.Winsize{Row: 200, Col: 200}))
 	tty, err := os.OpenFile(path, os.O_RDWR|unix.O_NOCTTY, 0)
 	must(t, err)
 	defer tty.Close()
+
 	s := &shellSession{t: t, keyboard: keys, screen: new(harness.Buffer), dir: harness.Dir(t, "session")}
 	command := strings.Fields(shellSetups[name].command)
 	cmd := exec.Command(command[0], command[1:]...)
-	cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = s.dir, tty, tty, tty
+	cmd.Dir = s.dir
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = tty, tty, tty
 	cmd.Env = []string{
 		"PATH=" + bin + ":" + os.Getenv("PATH"), "HOME=" + bin, "TERM=dumb", "LC_ALL=C.UTF-8", "PACKAGE=" + completions,
 		"DHT_ADDR=" + n.Address(), "NODE=" + n.Address(),
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true, Pdeathsig: syscall.SIGKILL}
+
 	must(t, cmd.Start())
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait() // it was killed
 	})
+
 	go io.Copy(s.screen, keys)
 	s.run(shellSetups[name].setup)
 	return s

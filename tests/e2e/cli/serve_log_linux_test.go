@@ -29,6 +29,7 @@ func TestLogWithoutReaderDoesNotBlockNode(t *testing.T) {
 		t.Cleanup(func() { reader.Close(); writer.Close() })
 		return reader, writer
 	}
+
 	t.Run("the reader has gone", func(t *testing.T) {
 		t.Parallel()
 		reader, writer := pipe(t)
@@ -37,6 +38,7 @@ func TestLogWithoutReaderDoesNotBlockNode(t *testing.T) {
 		reader.Close()
 		serveAndStop(t, n)
 	})
+
 	t.Run("the reader is stuck", func(t *testing.T) {
 		t.Parallel()
 		_, writer := pipe(t)
@@ -46,6 +48,7 @@ func TestLogWithoutReaderDoesNotBlockNode(t *testing.T) {
 		must(t, err)
 		serveAndStop(t, harness.StartSpec(t, harness.Spec{Name: "peer1", Output: writer}))
 	})
+
 	for name, redirect := range map[string]string{"closed": "<&- >&- 2>&-", "on a full disk": ">/dev/full 2>&1"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -24,6 +24,7 @@ func TestCrashOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 			pairs := harness.NumberedPairs("key", 300)
 			harness.Load(t, pairs, nodes...)
 			before := harness.AwaitSettled(t, nodes)
+
 			for round := range soak.Size(2, 4) {
 				w := clients.StartWriters(nodes, round)
 				w.AwaitAcknowledged(t, 200)
@@ -36,6 +37,7 @@ func TestCrashOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 					}
 				}
 				w.Stop()
+
 				restartAll(t, nodes, rng)
 				after := harness.AwaitSettled(t, nodes)
 				if round == 1 {
@@ -44,6 +46,7 @@ func TestCrashOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 					expectSameRoles(t, before, after)
 				}
 				before = after
+
 				pairs = pairs.Union(w.Verify(t, nodes))
 				harness.CheckCluster(t, pairs, nodes...)
 			}

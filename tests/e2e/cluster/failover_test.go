@@ -26,6 +26,7 @@ func TestFailoverAfterKillOrFreezeFailsNoRequest(t *testing.T) {
 		{"Raft's leader of 5 nodes is frozen", 5, true, true},
 		{"a follower of 5 nodes is killed", 5, false, false},
 	}
+
 	for _, loss := range cases {
 		t.Run(loss.name, func(t *testing.T) {
 			t.Parallel()
@@ -36,6 +37,7 @@ func TestFailoverAfterKillOrFreezeFailsNoRequest(t *testing.T) {
 			if !loss.leader {
 				victim = harness.Without(nodes, victim)[0]
 			}
+
 			w := clients.StartRegisterWorkload(t, nodes)
 			w.AwaitTraffic()
 			w.Withdraw(victim)
@@ -45,6 +47,7 @@ func TestFailoverAfterKillOrFreezeFailsNoRequest(t *testing.T) {
 				victim.Kill()
 			}
 			w.AwaitTraffic()
+
 			if loss.freeze {
 				must(t, victim.Thaw())
 			} else {
@@ -68,6 +71,7 @@ func TestCatchUpSendsOnlyTheDelta(t *testing.T) {
 	}
 	harness.Load(t, pairs, nodes...)
 	harness.AwaitSettled(t, nodes)
+
 	victim, rest := nodes[2], nodes[:2]
 	victim.Kill()
 	for i := range missed {
@@ -75,9 +79,11 @@ func TestCatchUpSendsOnlyTheDelta(t *testing.T) {
 		pairs[key] = value + "again"
 		harness.Await(t, time.Minute, key+" can be written", func() error { return rest[i%2].Put(key, pairs[key]) })
 	}
+
 	before := recordsSent(t, rest)
 	victim.Restart()
 	harness.AwaitSettled(t, nodes)
+
 	// The victim's counters restarted with it, and count only what it has sent as a primary since.
 	got := recordsSent(t, nodes) - before
 	t.Logf("of %d keys it missed %d; %v keys and entries were sent to it", stored, missed, got)

@@ -23,6 +23,7 @@ func TestLeaverRejectsWritesForFormerCluster(t *testing.T) {
 	resp, err := leaver.Do("GET", "/readyz", nil)
 	must(t, err)
 	cluster := resp.Header.Get("DHT-Cluster")
+
 	done := make([]int, 8)
 	var running sync.WaitGroup
 	for i := range done {
@@ -32,6 +33,7 @@ func TestLeaverRejectsWritesForFormerCluster(t *testing.T) {
 		}
 		must(t, add()) // so that the key exists, however late the goroutine runs
 		done[i] = 1
+
 		running.Go(func() {
 			for {
 				err := add()
@@ -48,9 +50,11 @@ func TestLeaverRejectsWritesForFormerCluster(t *testing.T) {
 			}
 		})
 	}
+
 	_, err = leaver.Do("POST", "/dht/leave", nil)
 	must(t, err)
 	running.Wait()
+
 	for i, steps := range done {
 		if text, _, err := rest[i%2].Get(fmt.Sprintf("steps-%d", i)); err != nil || text != strconv.Itoa(steps) {
 			t.Errorf("steps-%d: the cluster has %q, %v; want the %d steps that were confirmed", i, text, err, steps)

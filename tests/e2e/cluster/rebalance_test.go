@@ -38,8 +38,9 @@ func TestRebalanceKeepsGoSourceTreeReadable(t *testing.T) {
 		rng := harness.Rand(seed, uint64(i))
 		running.Go(func() {
 			for ; !stopped.Load(); reads.Add(1) {
-				time.Sleep(time.Millisecond)                               // leaves CPU to the transfers
-				path, n := paths[rng.IntN(len(paths))], nodes[rng.IntN(3)] // those that stay
+				time.Sleep(time.Millisecond) // leaves CPU to the transfers
+				path := paths[rng.IntN(len(paths))]
+				n := nodes[rng.IntN(3)] // those that stay
 				if got, _, err := n.Get(path); err != nil || got != files[path] {
 					wrong.Add(1)
 					t.Errorf("%s from %s: %d bytes, %v", path, n.Name, len(got), err)
@@ -47,6 +48,7 @@ func TestRebalanceKeepsGoSourceTreeReadable(t *testing.T) {
 			}
 		})
 	}
+
 	stayers := nodes
 	for _, n := range newcomers {
 		must(t, n.Join(nodes[0].Contact()))
@@ -58,6 +60,7 @@ func TestRebalanceKeepsGoSourceTreeReadable(t *testing.T) {
 		stayers = harness.Without(stayers, leaver)
 		harness.AwaitSettled(t, stayers)
 	}
+
 	stopped.Store(true)
 	running.Wait()
 	t.Logf("%d files; %d reads during joins and leaves, %d wrong", len(files), reads.Load(), wrong.Load())

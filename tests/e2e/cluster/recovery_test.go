@@ -20,6 +20,7 @@ func TestLossOfLastReplicaWaitsForOperator(t *testing.T) {
 	harness.AwaitSettled(t, nodes)
 	lost, err := nodes[2].Keys()
 	must(t, err)
+
 	nodes[2].Kill()
 	must(t, os.RemoveAll(nodes[2].DataDir))
 	nodes[2].Restart()
@@ -29,6 +30,7 @@ func TestLossOfLastReplicaWaitsForOperator(t *testing.T) {
 		t.Errorf("the join says that %q partitions wait", waiting)
 	}
 	harness.ExpectExit(t, harness.Exec(t, "", "status", "--addr", nodes[0].Address()), harness.ExitFailure, "failing: ", "peer3 has been down for ", "cannot be served: only peer3 (")
+
 	harness.ExpectExit(t, harness.RunCLI(t, nodes[0], harness.ExitFailure, "forget", nodes[2].Name), harness.ExitFailure, "--lose-data")
 	harness.RunCLI(t, nodes[0], harness.ExitOK, "forget", nodes[2].Name, "--lose-data")
 	for _, key := range lost {
@@ -36,6 +38,7 @@ func TestLossOfLastReplicaWaitsForOperator(t *testing.T) {
 	}
 	harness.CheckCluster(t, pairs, nodes...)
 	harness.VerifyMissing(t, lost, nodes...)
+
 	for _, key := range lost {
 		pairs[key] = "new"
 		must(t, nodes[1].Put(key, "new"))

@@ -25,6 +25,7 @@ func TestZonesAreAddedByRollingRestart(t *testing.T) {
 		}
 		return all
 	}
+
 	before := targets(harness.AwaitSettled(t, nodes))
 	for i, n := range nodes {
 		if now := targets(harness.AwaitSettled(t, nodes)); !reflect.DeepEqual(now, before) {
@@ -32,12 +33,14 @@ func TestZonesAreAddedByRollingRestart(t *testing.T) {
 		}
 		w.Restart(n, append(settings, "--zone", fmt.Sprint("zone", i/2))...)
 	}
+
 	planned, err := nodes[3].Ring()
 	must(t, err)
 	settled := harness.AwaitSettled(t, nodes)
 	if !reflect.DeepEqual(targets(settled), targets(planned)) {
 		t.Error("replicas have moved twice")
 	}
+
 	zones := make(map[string]int)
 	for _, p := range settled.Peers {
 		zones[p.ID] = slices.IndexFunc(nodes, func(n *harness.Node) bool { return n.Name == p.Name }) / 2
@@ -47,6 +50,7 @@ func TestZonesAreAddedByRollingRestart(t *testing.T) {
 			t.Errorf("both replicas of partition %d are in zone%d", i, zones[row.InSync[0]])
 		}
 	}
+
 	if err := harness.Start(t, "peer5", settings...).Join(nodes[0].Contact()); err == nil || !strings.Contains(err.Error(), "--zone") {
 		t.Errorf("a node without a zone joins: got %v, want the flag in it", err)
 	}

@@ -42,6 +42,7 @@ func checkStoredKeys(t *testing.T, list string, nodes ...*harness.Node) {
 	t.Helper()
 	text, err := os.ReadFile(list)
 	must(t, err)
+
 	var stored []string
 	for i, line := range strings.Split(strings.TrimSuffix(string(text), "\n"), "\n") {
 		path, want, _ := strings.Cut(line, " ")
@@ -50,12 +51,14 @@ func checkStoredKeys(t *testing.T, list string, nodes ...*harness.Node) {
 			must(t, err)
 			stored = append(stored, key)
 		}
+
 		n := nodes[i%len(nodes)]
 		resp, err := n.Do("GET", "/db/"+path, nil)
 		if err != nil {
 			t.Errorf("%s: key %.40s: %v", n.Name, path, err)
 			continue
 		}
+
 		got := ""
 		if tag := resp.Header.Get("ETag"); tag != "" {
 			got = fmt.Sprintf("%s %x", strings.Trim(tag, `"`), sha256.Sum256([]byte(resp.Body)))
@@ -64,6 +67,7 @@ func checkStoredKeys(t *testing.T, list string, nodes ...*harness.Node) {
 			t.Errorf("%s: key %.40s: got ETag and SHA-256 %q, want %q", n.Name, path, got, want)
 		}
 	}
+
 	checkIndexedKeys(t, stored, nodes...)
 }
 

@@ -56,6 +56,7 @@ func checkNoTransactions(t *testing.T, nodes []*harness.Node, isOld []bool) {
 			t.Errorf("%s: got %d, %v; want 503 with the name of an old node", what, resp.Status, err)
 		}
 	}
+
 	for i, n := range nodes {
 		resp, err := sendUpgradeTransfer(n, "first")
 		if isOld[i] {
@@ -64,9 +65,11 @@ func checkNoTransactions(t *testing.T, nodes []*harness.Node, isOld []bool) {
 			}
 			continue
 		}
+
 		expectRefusal("a transaction at "+n.Name, resp, err)
 		resp, err = n.Do("PUT", "/db/upgrade/required", []byte("v"), "Idempotency-Key", "k", "DHT-Idempotency", "required")
 		expectRefusal("a required idempotency key at "+n.Name, resp, err)
+
 		value := strconv.Itoa(rand.Int())
 		resp, err = n.Do("PUT", "/db/upgrade/ignored", []byte(value), "Idempotency-Key", "k")
 		if got := resp.Header.Get("DHT-Idempotency"); err != nil || got != "ignored" {
@@ -76,6 +79,7 @@ func checkNoTransactions(t *testing.T, nodes []*harness.Node, isOld []bool) {
 		must(t, err)
 		harness.VerifyValues(t, harness.Pairs{"upgrade/ignored": value, "upgrade/state": value}, nodes...)
 	}
+
 	for _, key := range []string{"upgrade/from", "upgrade/to", "upgrade/required"} {
 		if value, found, err := nodes[0].Get(key); found || err != nil {
 			t.Errorf("%s after refused writes: got %q, %v", key, value, err)

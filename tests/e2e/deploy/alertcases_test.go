@@ -51,6 +51,7 @@ func requestCases(t *testing.T) []alertCase {
 			`dht_http_request_seconds_count{method="PUT",route="/db/{key}"}`: fmt.Sprintf("0+%dx%d", all, historyMinutes),
 		})
 	}
+
 	return []alertCase{
 		{"one request in a hundred fails", 2, func(h metricHistory) {
 			h.setPuts(t, "200", "0+1000x600")
@@ -78,6 +79,7 @@ func diskAndFileCases(t *testing.T) []alertCase {
 	single := func(alert, series, values string) alertCase {
 		return alertCase{series, 2, func(h metricHistory) { h.set(t, "peer3", map[string]string{series: values}) }, []string{alert}}
 	}
+
 	return []alertCase{
 		{"a node joins, and copies 36 GB in five hours", 10, func(h metricHistory) {
 			h.set(t, "peer3", map[string]string{

@@ -97,6 +97,7 @@ func scrapeOutages(t *testing.T) (seen scrapes) {
 	nodes := harness.DurableCluster(t, 3, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"))
 	harness.AwaitSettled(t, nodes)
 	must(t, nodes[0].Put("k", "v"))
+
 	scrapeAll := func() (all []metricHistory) {
 		for _, n := range nodes {
 			if n.Running() {
@@ -106,6 +107,7 @@ func scrapeOutages(t *testing.T) (seen scrapes) {
 		return all
 	}
 	seen.healthy = scrapeAll()
+
 	await := func(series string) {
 		harness.Await(t, 30*time.Second, series, func() error {
 			if resp, err := nodes[0].Do("GET", "/metrics", nil); err != nil || !strings.Contains(resp.Body, "\n"+series+"\n") {
@@ -114,9 +116,11 @@ func scrapeOutages(t *testing.T) (seen scrapes) {
 			return nil
 		})
 	}
+
 	nodes[2].Kill()
 	await(`dht_nodes{state="down"} 1`)
 	seen.oneDead = scrapeAll()
+
 	nodes[1].Kill()
 	await("dht_ready 0")
 	seen.twoDead = scrapeAll()

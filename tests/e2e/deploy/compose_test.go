@@ -27,10 +27,12 @@ func TestComposeServicesFormOneCluster(t *testing.T) {
 		}
 		text = []byte(strings.ReplaceAll(string(text), address, fmt.Sprint("localhost:", ports[address])))
 	}
+
 	var file struct {
 		Services map[string]struct{ Environment map[string]string }
 	}
 	must(t, yaml.Unmarshal(text, &file))
+
 	var nodes []*harness.Node
 	for name, service := range file.Services {
 		var env []string
@@ -41,6 +43,7 @@ func TestComposeServicesFormOneCluster(t *testing.T) {
 		n.Launch(ports[name+":9876"])
 		nodes = append(nodes, n)
 	}
+
 	for _, n := range nodes {
 		n.AwaitReady()
 	}

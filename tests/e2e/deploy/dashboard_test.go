@@ -39,6 +39,7 @@ func TestDashboardClassifiesRequests(t *testing.T) {
 		{"/db/{key}", "PUT", "write"}, {"/db/{key}", "POST", "write"}, {"/db/{key}", "PATCH", "write"}, {"/db/{key}", "DELETE", "write"},
 		{"/db", "GET", "list"}, {"/db", "HEAD", "list"}, {"/db", "POST", "batch"},
 	}
+
 	seen := 0
 	for _, panel := range dashboardPanels(t) {
 		for _, target := range panel.Targets {
@@ -46,6 +47,7 @@ func TestDashboardClassifiesRequests(t *testing.T) {
 			if query == nil {
 				continue
 			}
+
 			seen++
 			methods := regexp.MustCompile("^(" + query[3] + ")$")
 			for _, r := range requests {
@@ -56,6 +58,7 @@ func TestDashboardClassifiesRequests(t *testing.T) {
 			}
 		}
 	}
+
 	if want := 6; seen != want { // rates of four kinds of requests, and latencies of two
 		t.Errorf("%d queries are about single kinds of requests, want %d", seen, want)
 	}
@@ -74,6 +77,7 @@ func TestDashboardBelievesReadyNodes(t *testing.T) {
 		"Replicas to create":             "dht_copies_to_make",
 		"Space lacking after a loss":     `dht_repair_shortfall_bytes{lost="node"}`,
 	}
+
 	type object = map[string]any
 	var input, checks []object
 	addSeries := func(series, peer1, peer2 string) {
@@ -81,6 +85,7 @@ func TestDashboardBelievesReadyNodes(t *testing.T) {
 			object{"series": withTargetLabels(series, "peer1"), "values": peer1},
 			object{"series": withTargetLabels(series, "peer2"), "values": peer2})
 	}
+
 	addSeries("dht_ready", "1 0", "0 0")
 	for _, panel := range dashboardPanels(t) {
 		series, isAboutCluster := seriesByPanel[panel.Title]
@@ -97,6 +102,7 @@ func TestDashboardBelievesReadyNodes(t *testing.T) {
 	if len(seriesByPanel) > 0 {
 		t.Errorf("the dashboard lacks the panels %v", seriesByPanel)
 	}
+
 	text, err := json.Marshal(object{"tests": []object{{"interval": "1m", "input_series": input, "promql_expr_test": checks}}})
 	must(t, err)
 	path := filepath.Join(t.TempDir(), "dashboard.yml")

@@ -59,6 +59,7 @@ func TestHelmRemovesOnlyPodsThatHaveLeft(t *testing.T) {
 			"conditions": [{"type": "Ready", "status": %q}, {"type": "Initialized", "status": "True"}],
 			"containerStatuses": [{"name": "dht", "restartCount": %d}, {"name": "sidecar", "restartCount": 9}]}}`, annotations, ready, restarts)
 	}
+
 	const mark = `"pipelinedht/left-at-restart": "2"`
 	for name, c := range map[string]struct{ pod, claimPhase, refusal string }{
 		"a member":                        {pod("True", 2, ""), "Bound", "kubectl -n prod exec dht-3 -- dht leave &&"},
@@ -84,6 +85,7 @@ func TestHelmRemovesOnlyPodsThatHaveLeft(t *testing.T) {
 					`{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "status": {"phase": %q}}`, c.claimPhase)
 			}
 			flags := fakeAPIServer(t, objects)
+
 			_, err := templateChart(t, "dht", "replicas: 3", flags...)
 			if (err == nil) != (c.refusal == "") || !strings.Contains(fmt.Sprint(err), c.refusal) {
 				t.Errorf("got %v, want the refusal %q", err, c.refusal)

@@ -110,6 +110,7 @@ func TestHelmChartPassesLint(t *testing.T) {
 func TestHelmValuesReachTheirObjects(t *testing.T) {
 	t.Parallel()
 	objects := renderChart(t, "shop", allChartFeatures)
+
 	const nodes, job, monitor, endpoint = "StatefulSet/shop-dht", "Job/shop-dht-rollout", "PodMonitor/shop-dht", "spec.podMetricsEndpoints.0."
 	const backup = "Deployment/shop-dht-backup"
 	for _, c := range [][3]string{ // object, path, and a part of what is there
@@ -224,6 +225,7 @@ func TestHelmPackageHasVersionAndLinkedFiles(t *testing.T) {
 	p := newProject(t)
 	p.run("sh", script, "v1.2.3", ".")
 	archive := filepath.Join(p.dir, "pipelinedht-1.2.3.tgz")
+
 	for repository, want := range map[string]string{
 		"registry:5000/dht": "registry:5000/dht:v1.2.3",
 		"dht:v1":            "dht:v1",
@@ -235,6 +237,7 @@ func TestHelmPackageHasVersionAndLinkedFiles(t *testing.T) {
 			t.Errorf("image: got %s, want %s", got, want)
 		}
 	}
+
 	text, err := runHelm(t, "template", "dht", archive, "--set", "monitoring.dashboard=true,rollout.image=kubectl")
 	must(t, err)
 	objects := parseManifest(t, text)

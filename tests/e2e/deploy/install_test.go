@@ -49,6 +49,7 @@ func newFreshMachine(t *testing.T) *freshMachine {
 	root, err := filepath.Abs(moduleRoot)
 	must(t, err)
 	m := &freshMachine{t: t, dir: harness.Dir(t, "install")}
+
 	// go get reads more modules than a build does. This fetches them, unless make lint has done so.
 	m.run("go", "-C", root, "mod", "tidy", "-diff")
 	modules := strings.TrimSpace(m.run("go", "env", "GOMODCACHE"))
@@ -62,6 +63,7 @@ func newFreshMachine(t *testing.T) *freshMachine {
 	}
 	linkEntries(t, modules, filepath.Join(m.dir, "modules"))
 	linkEntries(t, filepath.Join(modules, "cache", "download"), filepath.Join(m.dir, "modules", "cache", "download"))
+
 	repository := filepath.Join(m.dir, "table.git")
 	m.run("git", "init", "--quiet", "--bare", "--initial-branch=main", repository)
 	for _, line := range []string{"add --all", "-c user.name=x -c user.email=x@example.com commit --quiet --message=source"} {

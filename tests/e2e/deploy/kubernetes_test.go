@@ -152,6 +152,7 @@ func TestKubernetesRolloutEvictsOnlyWhenSafe(t *testing.T) {
 	t.Parallel()
 	script, err := filepath.Abs(filepath.Join(moduleRoot, "deploy/kubernetes-rollout.sh"))
 	must(t, err)
+
 	for name, c := range map[string]struct{ pods, env, evicted, says string }{
 		"all are up":             {"old up,old up,old up", "", "dht-2 dht-1 dht-0", "up to date"},
 		"nothing to do":          {"new up,new up,new up", "", "", "up to date"},
@@ -179,12 +180,14 @@ func TestKubernetesRolloutEvictsOnlyWhenSafe(t *testing.T) {
 					must(t, os.WriteFile(filepath.Join(dir, fmt.Sprint(statefulSet, "-", i)), []byte(pod+"\n"), 0o600))
 				}
 			}
+
 			rollout := exec.Command("sh", "-c", `kubectl() { sh fake "$@"; }; . "$0"`, script, "-n", "test")
 			rollout.Dir = dir
 			replicas := fmt.Sprint("REPLICAS=", 1+strings.Count(c.pods, ","))
 			rollout.Env = append(os.Environ(), "ROLLOUT_TIMEOUT=0", "COMES_BACK=up", "NAME="+statefulSet, replicas)
 			rollout.Env = append(rollout.Env, strings.Fields(c.env)...)
 			output, failure := rollout.CombinedOutput()
+
 			evicted, err := os.ReadFile(filepath.Join(dir, "evicted"))
 			must(t, err)
 			if strings.TrimSpace(string(evicted)) != c.evicted || !strings.Contains(string(output), c.says) || (failure == nil) != (c.says == "up to date") {

@@ -21,7 +21,8 @@ import (
 // TestMakeRunDemoEndsHealthy runs the commands that the script of make run prints.
 func TestMakeRunDemoEndsHealthy(t *testing.T) {
 	t.Parallel()
-	dir, port := t.TempDir(), consecutivePorts(t)[0]
+	dir := t.TempDir()
+	port := consecutivePorts(t)[0]
 	out, err := os.Create(filepath.Join(dir, "output"))
 	must(t, err)
 	defer out.Close()
@@ -29,16 +30,19 @@ func TestMakeRunDemoEndsHealthy(t *testing.T) {
 	must(t, err)
 	interrupt := sync.OnceFunc(func() { harness.Shell(t, fmt.Sprint("kill -TERM ", script.PID())) })
 	defer interrupt()
+
 	printed := func(words string) (text string) {
 		harness.Await(t, time.Minute, "the script prints "+words, func() error {
 			all, err := os.ReadFile(out.Name())
-			if text = string(all); err == nil && !strings.Contains(text, words) {
+			text = string(all)
+			if err == nil && !strings.Contains(text, words) {
 				err = errors.New(text)
 			}
 			return err
 		})
 		return text
 	}
+
 	var demo []string
 	for line := range strings.Lines(printed("Ctrl-C")) {
 		if strings.HasPrefix(line, "  ") {
@@ -46,6 +50,7 @@ func TestMakeRunDemoEndsHealthy(t *testing.T) {
 		}
 	}
 	harness.ExpectExit(t, harness.Shell(t, "set -e; trap 'kill $!; wait' EXIT\n"+strings.Join(demo, "")), harness.ExitOK, "hello", "healthy", "peer3")
+
 	interrupt()
 	printed("stopped")
 	for p := port; p < port+3; p++ {

@@ -63,6 +63,7 @@ func TestMigrationFromRedis(t *testing.T) {
 	must(t, server.Start())
 	t.Cleanup(func() { server.Process.Kill(); server.Wait() })
 	harness.Await(t, 10*time.Second, "Redis responds", func() error { return exec.Command("redis-cli", "-p", port, "ping").Run() })
+
 	fill := exec.Command("redis-cli", "-p", port)
 	fill.Stdin = strings.NewReader(`
 set "two\nlines" 1
@@ -78,6 +79,7 @@ select 2
 set other 2
 `)
 	must(t, fill.Run())
+
 	runShellAgainst(t, n, "python3 ../../../docs/examples/from_redis.py localhost:"+port+" | dht import -")
 	for key, value := range map[string]string{
 		"two\nlines": "1", "ends": "anna", "binary": "\xff\x00\r\n", "empty": "", "hash": `{"name": "Ada", "born": "1815"}`,
@@ -123,6 +125,7 @@ func TestFromRedisPrintsNoWrongRecord(t *testing.T) {
 			"SELECT": "+OK\r\n", "SCAN": "*2\r\n$1\r\n0\r\n*1\r\n$1\r\nk\r\n", "TYPE": "+string\r\n", "PTTL": ":0\r\n",
 			"GET": c.value, "INFO": "$0\r\n\r\n",
 		}
+
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		must(t, err)
 		t.Cleanup(func() { listener.Close() })
@@ -139,6 +142,7 @@ func TestFromRedisPrintsNoWrongRecord(t *testing.T) {
 				}
 			}
 		}()
+
 		if r := fromRedis(t, listener.Addr().String()); r.Exit != c.exit || r.Stdout != c.want || strings.Contains(r.Stderr, "Traceback") {
 			t.Errorf("%s: got %+v, want exit status %d and %q", what, r, c.exit, c.want)
 		}

@@ -194,6 +194,7 @@ func TestExampleCronLock(t *testing.T) {
 			machines = append(machines, m)
 			go func() { exits <- m.Wait() }()
 		}
+
 		jobs := func() (started int) {
 			for _, m := range machines {
 				started += len(m.printed())
@@ -206,6 +207,7 @@ func TestExampleCronLock(t *testing.T) {
 			}
 			return nil
 		})
+
 		must(t, os.WriteFile(release, nil, 0o600))
 		for range machines {
 			must(t, <-exits)
@@ -213,9 +215,11 @@ func TestExampleCronLock(t *testing.T) {
 		if got := jobs(); got != 1 {
 			t.Errorf("the job ran on %d machines, want one", got)
 		}
+
 		if after, err := runExample(t, c, "", "cron-lock.sh", "backup", "echo", "done"); err != nil || after != "done" {
 			t.Errorf("the next time: got %q, %v", after, err)
 		}
+
 		c.nodes[0].Kill()
 		if _, err := runExample(t, c, "", "cron-lock.sh", "backup", "echo", "done"); err == nil {
 			t.Error("without a node it looks as if another machine did the job")

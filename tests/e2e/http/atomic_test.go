@@ -100,6 +100,7 @@ func TestIdempotencyKeyOverHTTP(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3, "--partitions", "16")
 	c := nodes[0].Client
+
 	const transfer = `{"op":"add","key":"k","by":1}` + "\n" + `{"op":"add","key":"other","by":1}` + "\n" + `{"op":"get","key":"text"}`
 	for i, r := range []struct {
 		status                     int
@@ -120,16 +121,19 @@ func TestIdempotencyKeyOverHTTP(t *testing.T) {
 		if r.header != "" {
 			headers = append(headers, r.header, "*")
 		}
+
 		responses := make([]harness.Response, len(nodes)+1)
 		var sends sync.WaitGroup
 		for j, n := range nodes {
 			sends.Go(func() { responses[j] = exchange(t, n.Client, r.status, "", r.method, r.path, r.body, headers...) })
 		}
 		sends.Wait()
+
 		// Now a new execution would have another result.
 		must(t, errors.Join(c.Put("k", "-5"), c.Put("text", "2"), c.Put("z", "")))
 		responses[len(nodes)] = exchange(t, c, r.status, "", r.method, r.path, r.body, headers...)
 		exchange(t, c, 200, "^-5$", "GET", "/db/k", "")
+
 		for _, resp := range responses {
 			if first := responses[0]; resp.Body != first.Body || resp.Header.Get("ETag") != first.Header.Get("ETag") {
 				t.Errorf("%s %s: got %+v and %+v, want the same response", r.method, r.path, first, resp)
@@ -140,6 +144,7 @@ func TestIdempotencyKeyOverHTTP(t *testing.T) {
 			t.Errorf("%s %s: %d responses lack DHT-Repeated, want 1", r.method, r.path, len(executed))
 		}
 	}
+
 	exchange(t, c, 200, "^1$", "GET", "/db/other", "")
 	exchange(t, c, 422, "used for another request", "PUT", "/db/k?ttl=3600", "8", "Idempotency-Key", "key 0")
 	exchange(t, c, 422, "used for another request", "POST", "/db?atomic", transfer, "Idempotency-Key", "key 0")

@@ -20,7 +20,9 @@ import (
 func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3, "--partitions", "32")
-	history, seed := lincheck.NewHistory(), soak.Seed(t)
+	history := lincheck.NewHistory()
+	seed := soak.Seed(t)
+
 	var stopped atomic.Bool
 	var clients sync.WaitGroup
 	for id := range 6 {
@@ -37,6 +39,7 @@ func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 					}
 					all = append(all, in)
 				}
+
 				start := history.Now()
 				replies, outcomes, err := nodes[rng.IntN(len(nodes))].SendBatch(all)
 				for i, in := range all {
@@ -53,6 +56,7 @@ func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 	}
 	stop := func() { stopped.Store(true); clients.Wait() }
 	defer stop()
+
 	await := func() {
 		before, _ := history.Size()
 		harness.Await(t, 40*time.Second, "clients make progress", func() error {
@@ -62,6 +66,7 @@ func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 			return nil
 		})
 	}
+
 	for round := range soak.Size(1, 6) {
 		await()
 		nodes[round%3].Kill()
@@ -70,6 +75,7 @@ func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 	}
 	await()
 	stop()
+
 	all, unknown := history.Size()
 	t.Logf("%d operations, %d of unknown outcome", all, unknown)
 	violations, err := history.Check()
@@ -91,6 +97,7 @@ func TestBatchAcceptsListingForDeleteAndImport(t *testing.T) {
 		_, err := n.Do("PUT", fmt.Sprintf("/db/typed%d?ttl=1h", i), []byte("\x00\xff"), "Content-Type", mediaType)
 		must(t, err)
 	}
+
 	list := func(query string) string {
 		resp, err := nodes[1].Do("GET", "/db?"+query, nil, "Accept", "application/x-ndjson")
 		must(t, err)
@@ -104,17 +111,22 @@ func TestBatchAcceptsListingForDeleteAndImport(t *testing.T) {
 		}
 		return resp.Body
 	}
+
 	export := list("values")
 	if got := strings.Count(export, "\n"); got != len(pairs)+2 {
 		t.Fatalf("%d keys are listed, want %d", got, len(pairs)+2)
 	}
-	if post("?op=delete", list("prefix=")); list("prefix=") != "" {
+
+	post("?op=delete", list("prefix="))
+	if list("prefix=") != "" {
 		t.Errorf("keys are left: %.300s", list("prefix="))
 	}
+
 	post("?op=restore", export)
 	if again := list("values"); withoutTTL(again) != withoutTTL(export) {
 		t.Errorf("restored, the listing differs:\n%.1000s\nwant:\n%.1000s", again, export)
 	}
+
 	post("", export)
 	harness.VerifyValues(t, pairs, nodes...)
 	resp, err := n.Do("GET", "/db/typed1", nil)

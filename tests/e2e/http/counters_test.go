@@ -22,6 +22,7 @@ func TestCounterEnforcesRateLimitAcrossNodes(t *testing.T) {
 	t.Parallel()
 	const limit, clients, each = 100, 20, 8
 	nodes := harness.Cluster(t, 3, "--partitions", "32")
+
 	var mu sync.Mutex
 	var sums []int
 	var running sync.WaitGroup
@@ -42,6 +43,7 @@ func TestCounterEnforcesRateLimitAcrossNodes(t *testing.T) {
 		})
 	}
 	running.Wait()
+
 	slices.Sort(sums)
 	if len(sums) != limit || sums[0] != 1 || len(slices.Compact(sums)) != limit {
 		t.Errorf("%d requests were let through, with the sums %v; want each from 1 to %d once", len(sums), sums, limit)
@@ -54,6 +56,7 @@ func TestCounterSurvivesKills(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3, "--partitions", "32")
 	harness.AwaitSettled(t, nodes)
+
 	var done, unknown atomic.Int64
 	var over atomic.Bool
 	var running sync.WaitGroup
@@ -73,6 +76,7 @@ func TestCounterSurvivesKills(t *testing.T) {
 			}
 		})
 	}
+
 	for i := range soak.Size(2, 6) {
 		before := done.Load()
 		harness.Await(t, time.Minute, "clients make progress", func() error {
@@ -87,6 +91,7 @@ func TestCounterSurvivesKills(t *testing.T) {
 	}
 	over.Store(true)
 	running.Wait()
+
 	text, _, err := nodes[0].Get("hits")
 	must(t, err)
 	acked := done.Load()

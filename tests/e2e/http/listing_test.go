@@ -156,6 +156,7 @@ func TestListingIsTheSameThroughEveryNode(t *testing.T) {
 	nodes := harness.Cluster(t, 2, "--partitions", "32")
 	large := strings.Repeat("0123456789", 30_000)
 	harness.Load(t, harness.Pairs{"a/b/1": "one", "a/b/2": "\xff", "a/c": "", "b": large, "\xff": "x"}, nodes...)
+
 	for _, n := range nodes {
 		for query, want := range map[string]string{
 			"prefix=":                             "a/b/1\r\na/b/2\r\na/c\r\nb\r\n\xff\r\n",
@@ -170,6 +171,7 @@ func TestListingIsTheSameThroughEveryNode(t *testing.T) {
 				t.Errorf("GET /db?%.40s: got %q, %v, want %q", query, resp.Body, err, want)
 			}
 		}
+
 		resp, err := n.Do("GET", "/db?values", nil)
 		must(t, err)
 		got := make(map[string]int)
@@ -188,14 +190,17 @@ func TestListingIsTheSameThroughEveryNode(t *testing.T) {
 		if want := map[string]int{"a/b/1": 3, "a/b/2": 1, "a/c": 0, "b": len(large), "\xff": 1}; fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Errorf("lengths of the values: got %v, want %v", got, want)
 		}
+
 		one, err := n.Do("GET", harness.KeyPath("b"), nil)
 		must(t, err)
 		_, p, _, err := one.ServedBy()
 		must(t, err)
 		resp, err = n.Do("GET", fmt.Sprintf("/db?partition=%d", p), nil)
-		if must(t, err); resp.Body != "b\r\n" {
+		must(t, err)
+		if resp.Body != "b\r\n" {
 			t.Errorf("the keys of the partition of b: got %q", resp.Body)
 		}
+
 		resp, err = n.Do("GET", "/db?ttl=5", nil)
 		harness.ExpectRejection(t, "an unknown parameter", resp, err, 400)
 	}

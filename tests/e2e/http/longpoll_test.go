@@ -18,6 +18,7 @@ func TestWaitByLongPollSurvivesFailoverJoinAndLeave(t *testing.T) {
 	nodes := harness.DurableCluster(t, 3, "--partitions", "32")
 	more := harness.Start(t, "peer4")
 	harness.AwaitSettled(t, nodes)
+
 	const keys = 30 // so that each node is primary for some
 	var waiting sync.WaitGroup
 	results := make([]string, keys)
@@ -27,6 +28,7 @@ func TestWaitByLongPollSurvivesFailoverJoinAndLeave(t *testing.T) {
 			results[i] = fmt.Sprint(resp.Body, err)
 		})
 	}
+
 	harness.Await(t, time.Minute, "all clients wait", func() error {
 		sum := 0.0
 		for _, n := range nodes[:2] {
@@ -41,10 +43,12 @@ func TestWaitByLongPollSurvivesFailoverJoinAndLeave(t *testing.T) {
 		}
 		return nil
 	})
+
 	must(t, more.Join(nodes[0].Contact()))
 	nodes[2].Kill()
 	nodes[2].Restart()
 	must(t, more.Leave())
+
 	err := harness.EachKey(make([]string, keys), keys, func(i int, _ string) error { return nodes[i%2].Put(fmt.Sprint(i), fmt.Sprint("value ", i)) })
 	must(t, err)
 	waiting.Wait()

@@ -28,6 +28,7 @@ func TestTTLOfLockExpiresNoEarlierAfterFailover(t *testing.T) {
 		_, err := nodes[i%3].Do("PUT", harness.KeyPath(key), []byte("mine"), "If-None-Match", "*", "DHT-TTL", ttl.String())
 		must(t, err)
 	}
+
 	nodes[2].Kill()
 	rest := nodes[:2]
 	err := harness.EachKey(slices.Sorted(maps.Keys(taken)), len(taken), func(i int, key string) error {
@@ -45,6 +46,7 @@ func TestTTLOfLockExpiresNoEarlierAfterFailover(t *testing.T) {
 		})
 	})
 	must(t, err)
+
 	nodes[2].Restart()
 	for _, n := range nodes {
 		for key := range taken {
@@ -67,6 +69,7 @@ func TestSessionTTLIsRenewedOrRemoved(t *testing.T) {
 		_, err := nodes[0].Do("PUT", "/db/"+key, []byte("anna"), "DHT-TTL", sessionTTL.String())
 		must(t, err)
 	}
+
 	var resp harness.Response
 	harness.Await(t, time.Minute, "a session loses its TTL before it expires", func() (err error) {
 		start := time.Now()
@@ -81,11 +84,13 @@ func TestSessionTTLIsRenewedOrRemoved(t *testing.T) {
 	if ttl := resp.Header.Get("DHT-TTL"); resp.Body != "anna" || ttl != "" {
 		t.Errorf("without a TTL: got %q with DHT-TTL %q, want anna without", resp.Body, ttl)
 	}
+
 	resp, err := nodes[2].Do("GET", "/db/ends", nil, "If-None-Match", "*", "Prefer", "wait=30") // returns when the key has expired
 	must(t, err)
 	if resp.Header.Get("DHT-Found") != "false" {
 		t.Errorf("a value with a TTL of 2 s is there after 30 s: %q", resp.Body)
 	}
+
 	resp, err = nodes[2].Do("PATCH", "/db/stays", nil, "DHT-TTL", "1h", "Prefer", representation)
 	must(t, err)
 	if ttl := resp.Header.Get("DHT-TTL"); resp.Body != "anna" || ttl != "3600" {
@@ -97,6 +102,7 @@ func TestTTLNeverReadsBackLongerThanSet(t *testing.T) {
 	t.Parallel()
 	const days30, key = 30 * 24 * 3600, "/db/k"
 	first, second := harness.Start(t, "first", "--partitions", "4"), harness.Start(t, "second", "--partitions", "4")
+
 	do := func(n *harness.Node, method, path, body string, headers ...string) harness.Response {
 		t.Helper()
 		resp, err := n.Do(method, path, []byte(body), headers...)
@@ -111,6 +117,7 @@ func TestTTLNeverReadsBackLongerThanSet(t *testing.T) {
 		}
 		return r.Stdout
 	}
+
 	ttlMember := regexp.MustCompile(`"ttl":(\d+)`)
 	check := func(n *harness.Node, after string) {
 		t.Helper()
@@ -135,14 +142,17 @@ func TestTTLNeverReadsBackLongerThanSet(t *testing.T) {
 	check(first, "a write that keeps the TTL")
 	do(first, "PATCH", key, "", "DHT-TTL", "30d")
 	check(first, "a renewal")
+
 	for range 3 {
 		run(first, run(first, "", "export"), "import", "-")
 		check(first, "export and import")
 	}
+
 	backup := filepath.Join(harness.Dir(t, "backup"), "file")
 	run(first, "", "backup", backup)
 	run(second, "", "restore", backup)
 	check(second, "backup and restore")
+
 	do(first, "DELETE", key, "")
 	do(second, "PUT", key, "3", "DHT-TTL", "keep")
 	must(t, second.Join(first.Contact()))

@@ -23,6 +23,7 @@ func TestWatchResumesOnAnotherNode(t *testing.T) {
 	mirror := harness.NewMirror("key")
 	clients.StartWatch(t, mirror, nodes[2], nodes[0], nodes[1])
 	harness.Await(t, time.Minute, "the mirror has all keys", func() error { return mirror.Compare(nodes[0].Client) })
+
 	awaitEvents := func(what string, more int) {
 		t.Helper()
 		from, _, _ := mirror.Received()
@@ -50,6 +51,7 @@ func TestWatchResumesOnAnotherNode(t *testing.T) {
 		})
 	}
 	t.Cleanup(func() { stopped.Store(true); writers.Wait() })
+
 	awaitEvents("changes arrive", 100)
 	nodes[2].Kill()
 	awaitEvents("changes arrive through another node", 200)
@@ -57,11 +59,13 @@ func TestWatchResumesOnAnotherNode(t *testing.T) {
 	if _, resets, _ := mirror.Received(); resets > 0 {
 		t.Errorf("%d partitions were sent again after a moment", resets)
 	}
+
 	fourth := harness.Start(t, "peer4")
 	must(t, fourth.Join(nodes[0].Contact()))
 	nodes[2].Restart()
 	harness.AwaitSettled(t, append(slices.Clone(nodes), fourth))
 	must(t, fourth.Leave())
+
 	stopped.Store(true)
 	writers.Wait()
 	harness.Await(t, time.Minute, "the mirror equals the table", func() error { return mirror.Compare(nodes[0].Client) })

@@ -99,6 +99,7 @@ func TestDiskBelowReserveMakesNodeReadOnly(t *testing.T) {
 	harness.AwaitSettled(t, nodes)
 	w := clients.StartWriters(nodes, 0)
 	w.AwaitAcknowledged(t, 100)
+
 	d.fill(8 << 20)
 	harness.Await(t, 30*time.Second, "peer1 is read-only and in no in-sync set", func() error {
 		if readOnly, err := full.Metric("dht_disk_read_only"); err != nil || readOnly != 1 {
@@ -117,6 +118,7 @@ func TestDiskBelowReserveMakesNodeReadOnly(t *testing.T) {
 		return nil
 	})
 	w.AwaitAcknowledged(t, 200)
+
 	must(t, os.Remove(d.filler()))
 	w.AwaitAcknowledged(t, 200)
 	w.Stop()
@@ -136,6 +138,7 @@ func TestDiskFullStopsNodeWithoutDataLoss(t *testing.T) {
 	pairs := harness.NumberedPairs("key", 200)
 	harness.Load(t, pairs, nodes...)
 	harness.AwaitSettled(t, nodes)
+
 	d.fill(0)
 	reason := unix.ENOSPC.Error()
 	if !d.mounted {
@@ -143,6 +146,7 @@ func TestDiskFullStopsNodeWithoutDataLoss(t *testing.T) {
 		full.Kill() // the limit applies from the next start
 		full.Launch(full.Port)
 	}
+
 	w := clients.StartWriters(nodes, 0)
 	large := strings.Repeat("large ", 20<<10) // so that the WAL must grow
 	for i := 0; full.WaitExit(10*time.Millisecond) != nil; i++ {
@@ -158,6 +162,7 @@ func TestDiskFullStopsNodeWithoutDataLoss(t *testing.T) {
 	}
 	w.AwaitAcknowledged(t, 200) // by the others
 	w.Stop()
+
 	must(t, os.Remove(d.filler()))
 	full.Restart()
 	harness.AwaitSettled(t, nodes)

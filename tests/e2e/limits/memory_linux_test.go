@@ -46,6 +46,7 @@ func (c slowReaders) run(t *testing.T) {
 			must(t, nodes[i].Join(nodes[0].Contact()))
 		}
 	}
+
 	gateway := nodes[len(nodes)-1]
 	values := make([]string, c.values)
 	for i := range values {
@@ -54,11 +55,13 @@ func (c slowReaders) run(t *testing.T) {
 		values[i] = string(value)
 		retryWhileBusy(t, func() error { return gateway.Put(fmt.Sprint("large", i), values[i]) })
 	}
+
 	readers := make([]net.Conn, c.readers)
 	for i := range readers {
 		readers[i] = slowClient(t, gateway, fmt.Sprintf("GET /db/large%d HTTP/1.1\r\nHost: x\r\n\r\n", i%c.values))
 		must(t, readers[i].(*net.TCPConn).SetReadBuffer(64<<10))
 	}
+
 	served := 0
 	for _, reader := range readers {
 		begin := make([]byte, len("HTTP/1.1 200"))
@@ -75,12 +78,14 @@ func (c slowReaders) run(t *testing.T) {
 	if served == 0 || served == c.readers {
 		t.Errorf("%d of %d readers were served, want some", served, c.readers)
 	}
+
 	for _, n := range nodes {
 		must(t, n.Put("small", n.Name))
 		if got, _, err := n.Get("small"); err != nil || got != n.Name {
 			t.Errorf("%s, while others read: %q, %v", n.Name, got, err)
 		}
 	}
+
 	for _, reader := range readers {
 		must(t, reader.Close())
 	}
@@ -93,6 +98,7 @@ func (c slowReaders) run(t *testing.T) {
 			return err
 		})
 	}
+
 	for _, n := range nodes {
 		expectWithinLimit(t, n, c.limit)
 	}
@@ -171,6 +177,7 @@ func TestMemoryLimitHoldsWithStalledClients(t *testing.T) {
 			})
 			value := strings.Repeat("v", 1000)
 			harness.Load(t, harness.NumberedPairs(value, 1000), n)
+
 			var crowd []net.Conn
 			for range c.clients {
 				nc, err := net.Dial("tcp", n.Address())
@@ -182,6 +189,7 @@ func TestMemoryLimitHoldsWithStalledClients(t *testing.T) {
 			for _, nc := range crowd {
 				nc.Close()
 			}
+
 			harness.Await(t, 30*time.Second, "others are served", func() error { return n.Put("k", value) })
 			expectWithinLimit(t, n, limit)
 		})
@@ -197,12 +205,14 @@ func TestDeletesReclaimMemory(t *testing.T) {
 	keys := harness.NumberedPairs("key", soak.Size(15_000, 25_000)).Keys()
 	value := strings.Repeat("x", valueBytes)
 	must(t, harness.EachKey(keys, 8, func(_ int, key string) error { return n.Put(key, value) }))
+
 	must(t, harness.EachKey(keys, 8, func(i int, key string) error {
 		if i%100 == 0 { // survivors fragment the memory
 			return nil
 		}
 		return n.Delete(key)
 	}))
+
 	all := int64(len(keys) * valueBytes)
 	harness.Await(t, time.Minute, "the memory is released", func() error {
 		var status struct {
@@ -211,6 +221,7 @@ func TestDeletesReclaimMemory(t *testing.T) {
 		if err := n.JSON("/dht/status", &status); err != nil {
 			return err
 		}
+
 		statm, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", n.PID()))
 		if err != nil {
 			return err
@@ -219,6 +230,7 @@ func TestDeletesReclaimMemory(t *testing.T) {
 		if _, err := fmt.Sscan(string(statm), &virtual, &resident, &shared); err != nil {
 			return err
 		}
+
 		process := (resident - shared) * int64(os.Getpagesize())
 		if reported := status.Nodes[0].Stored; reported > all/2 || process > all*3/4 {
 			return fmt.Errorf("%d MiB, and %d by the status; %d MiB of values were deleted", process/mib, reported/mib, all/mib)

@@ -70,6 +70,7 @@ func TestFullNodeRecoversAfterDeletes(t *testing.T) {
 	full := harness.StartSpec(t, harness.Spec{Name: "peer1", Env: []string{"GOMEMLIMIT=256MiB"}}) // half of it is for records
 	nodes := []*harness.Node{full, harness.Start(t, "peer2"), harness.Start(t, "peer3")}
 	harness.JoinAll(t, nodes)
+
 	value := strings.Repeat("x", 400_000)
 	var keys []string
 	put := func() {
@@ -80,6 +81,7 @@ func TestFullNodeRecoversAfterDeletes(t *testing.T) {
 		keys = append(keys, more...)
 		must(t, harness.EachKey(more, 8, func(_ int, key string) error { return nodes[1].Put(key, value) }))
 	}
+
 	harness.Await(t, time.Minute, "peer1 is full, and in no in-sync set", func() error {
 		put()
 		ring, err := nodes[1].Ring()
@@ -89,6 +91,7 @@ func TestFullNodeRecoversAfterDeletes(t *testing.T) {
 		return err
 	})
 	put()
+
 	must(t, harness.EachKey(keys, 8, func(i int, key string) error {
 		if i%8 == 0 {
 			return nil

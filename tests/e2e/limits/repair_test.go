@@ -25,6 +25,7 @@ func TestRepairLeavesMemoryForClients(t *testing.T) {
 	for i := range 480 { // 70 % of each node
 		must(t, nodes[0].Put(fmt.Sprint("key", i), value))
 	}
+
 	await := func(metric string) {
 		harness.Await(t, time.Minute, metric, func() error {
 			for _, n := range nodes {
@@ -36,6 +37,7 @@ func TestRepairLeavesMemoryForClients(t *testing.T) {
 		})
 	}
 	await("dht_repair_shortfall_bytes")
+
 	nodes[3].Kill()
 	nodes = nodes[:3]
 	await("dht_partitions_without_room")
@@ -45,6 +47,7 @@ func TestRepairLeavesMemoryForClients(t *testing.T) {
 		}
 		return nil
 	})
+
 	for i, n := range nodes {
 		must(t, n.CheckReady())
 		for j := range 10 {

@@ -79,16 +79,19 @@ func TestCLIWorksBehindRestrictiveProxy(t *testing.T) {
 		}
 		return false
 	})
+
 	run := func(stdout string, args ...string) {
 		t.Helper()
 		if r := harness.Exec(t, "", append(args, "--addr", address)...); r.Exit != harness.ExitOK || r.Stdout != stdout {
 			t.Errorf("dht %q: got %+v, want %q", args, r, stdout)
 		}
 	}
+
 	run("", "put", "users/7", "Ada")
 	run("Ada", "get", "users/7")
 	run("users/7\n", "keys", "users/")
 	run("", "del", "users/7", "--strict")
+
 	value := make(chan harness.Result)
 	go func() { value <- harness.Exec(t, "", "get", "users/8", "--wait", "20s", "--addr", address) }()
 	harness.Await(t, 20*time.Second, "the proxy gives up", func() error {

@@ -32,6 +32,7 @@ func TestCLISettlesDeleteThatNginxHasRepeated(t *testing.T) {
 	harness.Need(t, "nginx")
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	must(t, n.Client.Put("k", "v"))
+
 	var deletes atomic.Int32
 	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address()})
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -52,6 +53,7 @@ func TestCLISettlesDeleteThatNginxHasRepeated(t *testing.T) {
 	}))
 	t.Cleanup(upstream.Close)
 	address := webserver.StartDefaultNginx(t, upstream)
+
 	if r := harness.Exec(t, "", "del", "k", "--if-present", "--addr", address); r.Exit != 0 || deletes.Load() != 3 {
 		t.Errorf("got %+v after %d sends; want the success of the first one, from a third", r, deletes.Load())
 	}

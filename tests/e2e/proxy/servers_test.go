@@ -126,6 +126,7 @@ func TestProxiesSupportClientUseCases(t *testing.T) {
 			t.Parallel()
 			n := harness.Start(t, "peer1", "--partitions", "4")
 			l := startRelay(t, n.Address())
+
 			for _, c := range []struct {
 				name, settings, path string
 				failing              []string
@@ -136,6 +137,7 @@ func TestProxiesSupportClientUseCases(t *testing.T) {
 				w := &proxyClient{harness.NewClient(p.Start(t, c.settings, l.Addr().String()) + c.path), n, l}
 				defer w.Close()
 				harness.Await(t, 20*time.Second, "the proxy responds", func() error { _, err := w.Do("GET", "/healthz", nil); return err })
+
 				for _, use := range useCases {
 					if slices.Contains(c.failing, use.name) {
 						continue
@@ -156,6 +158,7 @@ func TestNginxDetectsTruncatedSnapshot(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
 	ca.Issue("node", time.Hour)
+
 	for _, c := range []struct {
 		settings        string
 		killsThePrimary bool
@@ -171,6 +174,7 @@ func TestNginxDetectsTruncatedSnapshot(t *testing.T) {
 		gateway := nodes[(primary+1)%len(nodes)]
 		location := strings.ReplaceAll(c.settings, "NODE", gateway.Address())
 		address := webserver.Nginx.Start(t, "server { listen 80; proxy_max_temp_file_size 0; location / { "+location+" } }", gateway.Address())
+
 		var resp *http.Response
 		harness.Await(t, time.Minute, "nginx responds", func() (err error) {
 			resp, err = http.Get("http://" + address + "/db?partition=0&snapshot")
@@ -179,6 +183,7 @@ func TestNginxDetectsTruncatedSnapshot(t *testing.T) {
 		defer resp.Body.Close()
 		_, err := io.CopyN(io.Discard, resp.Body, 1<<20)
 		must(t, err)
+
 		if c.killsThePrimary {
 			nodes[primary].Kill()
 		} else {

@@ -111,6 +111,7 @@ func (c *proxyClient) followLinks() error {
 			return err
 		}
 	}
+
 	base, err := url.Parse("http://" + c.Address() + "/db?prefix=list/&limit=10")
 	if err != nil {
 		return err
@@ -123,12 +124,14 @@ func (c *proxyClient) followLinks() error {
 			return err
 		}
 		listed += strings.Count(resp.Body, "\n")
+
 		var target string
 		target, _, link = strings.Cut(strings.TrimPrefix(resp.Header.Get("Link"), "<"), ">")
 		if base, err = base.Parse(target); err != nil {
 			return err
 		}
 	}
+
 	if listed != keys {
 		return fmt.Errorf("%d keys are listed, want %d", listed, keys)
 	}
@@ -153,10 +156,12 @@ func (c *proxyClient) sendBatch() error {
 func (c *proxyClient) streamBatch() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
+
 	body, lines := io.Pipe()
 	defer context.AfterFunc(ctx, func() { lines.Close() })() // unblocks writes that nothing reads
 	defer lines.Close()
 	go func() { _, _ = io.WriteString(lines, `{"key":"talk","value":"1"}`+"\n") }()
+
 	req, err := http.NewRequestWithContext(ctx, "POST", "http://"+c.Address()+"/db", body)
 	if err != nil {
 		return err
@@ -167,6 +172,7 @@ func (c *proxyClient) streamBatch() error {
 		return err
 	}
 	defer resp.Body.Close()
+
 	results := bufio.NewReader(resp.Body)
 	for range 3 {
 		if _, err := results.ReadString('\n'); err != nil {
@@ -224,6 +230,7 @@ func (c *proxyClient) longPoll() error {
 	if err != nil {
 		return err
 	}
+
 	type result struct {
 		harness.Response
 		error
@@ -236,11 +243,13 @@ func (c *proxyClient) longPoll() error {
 	if err := c.awaitLongPolls(1); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	if _, err := c.DoContext(ctx, "GET", "/db/awaited", nil); err != nil {
 		return fmt.Errorf("a read while another one waits: %w", err)
 	}
+
 	if err := c.node.Put("awaited", "new"); err != nil {
 		return err
 	}

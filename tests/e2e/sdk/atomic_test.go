@@ -59,6 +59,7 @@ func TestSDKUpdateStartsAgain(t *testing.T) {
 		conflict  = `412 {"status":412,"line":1,"etag":"8"}` + "\n" + `{"status":424}` + "\n"
 		committed = `200 {"status":200,"etag":"9"}` + "\n" + `{"status":200,"etag":"9"}` + "\n"
 	)
+
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		for _, c := range []struct {
 			name     string
@@ -89,12 +90,15 @@ func TestSDKBankKeepsItsSum(t *testing.T) {
 		nodes := harness.DurableCluster(t, 3, "--partitions", "8")
 		harness.AwaitSettled(t, nodes)
 		dst := target{Nodes: harness.Addresses(nodes)}
+
 		var gets []args
 		var want [accounts]int
 		for i := range accounts {
 			must(t, nodes[0].Put(strconv.Itoa(i), strconv.Itoa(opening)))
-			gets, want[i] = append(gets, args{"op": "get", "key": strconv.Itoa(i)}), opening
+			gets = append(gets, args{"op": "get", "key": strconv.Itoa(i)})
+			want[i] = opening
 		}
+
 		snapshot := func() (balances [accounts]int, sum int) {
 			result, end := d.do(t, dst, "atomic", args{"operations": gets})
 			var records []struct {
@@ -104,14 +108,16 @@ func TestSDKBankKeepsItsSum(t *testing.T) {
 				t.Errorf("read the accounts: %s %s", result, end)
 			}
 			for i, r := range records {
-				balances[i], sum = r.Value, sum+r.Value
+				balances[i] = r.Value
+				sum += r.Value
 			}
 			return balances, sum
 		}
 
 		var mu sync.Mutex // for want
 		var running sync.WaitGroup
-		underWay, seed := make(chan struct{}, tellers), soak.Seed(t)
+		underWay := make(chan struct{}, tellers)
+		seed := soak.Seed(t)
 		for teller := range tellers {
 			rng := harness.Rand(seed, uint64(teller))
 			running.Go(func() {
@@ -119,22 +125,27 @@ func TestSDKBankKeepsItsSum(t *testing.T) {
 					if i == 2 {
 						underWay <- struct{}{}
 					}
-					from, amount := rng.IntN(accounts), 1+rng.IntN(opening)
+
+					from := rng.IntN(accounts)
+					amount := 1 + rng.IntN(opening)
 					to := (from + 1 + rng.IntN(accounts-1)) % accounts
 					switch _, end := d.do(t, dst, "transfer", args{"key": fmt.Sprint(from), "to": fmt.Sprint(to), "by": amount}); {
 					case end == "":
 						mu.Lock()
-						want[from], want[to] = want[from]-amount, want[to]+amount
+						want[from] -= amount
+						want[to] += amount
 						mu.Unlock()
 					case !strings.HasPrefix(end, "Overdrawn"):
 						t.Errorf("transfer: %s", end)
 					}
+
 					if balances, sum := snapshot(); sum != accounts*opening {
 						t.Errorf("the accounts have %v", balances)
 					}
 				}
 			})
 		}
+
 		<-underWay
 		nodes[0].Kill()
 		running.Wait()

@@ -75,6 +75,7 @@ func (b *balancer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		b.mu.Lock()
 		b.lastEventIDs = append(b.lastEventIDs, r.Header.Get("Last-Event-ID"))
 		b.mu.Unlock()
+
 		proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: b.node.Load().Address()})
 		if b.fallback != nil {
 			proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, _ error) {

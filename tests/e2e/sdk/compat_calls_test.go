@@ -58,6 +58,7 @@ func TestSDKsDoWhatReleasesDid(t *testing.T) {
 				must(t, json.Unmarshal(runScript(t, clients, env, script, "of-"+prefix), &byCall))
 				return byCall
 			}
+
 			today := outcomes(currentClients(t), "today")
 			needed := make(map[correction]bool)
 			works := make(map[string]bool) // by call without its argument
@@ -69,6 +70,7 @@ func TestSDKsDoWhatReleasesDid(t *testing.T) {
 					if isRefused || then == today[call] {
 						continue
 					}
+
 					i := slices.IndexFunc(corrected, func(c correction) bool { return c.explains(call, today[call]) })
 					if i < 0 {
 						t.Errorf("%s\n%s: %s\n  today: %s", call, release.commit, then, today[call])
@@ -77,6 +79,7 @@ func TestSDKsDoWhatReleasesDid(t *testing.T) {
 					needed[corrected[i]] = true
 				}
 			}
+
 			for _, c := range corrected {
 				if !needed[c] {
 					t.Errorf("no release differs from today's client in that it %s: %s", c.wrong, c.call)

@@ -89,6 +89,7 @@ class Table:
 				must(t, os.WriteFile(filepath.Join(folder, "dht"+c.extension), []byte(source), 0o600))
 				return surface(t, folder, c.extension)
 			}
+
 			if got := incompatible(of(c.before), of(c.after)); !slices.Equal(got, c.want) {
 				t.Errorf("got %q, want %q", got, c.want)
 			}

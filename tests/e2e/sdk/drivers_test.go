@@ -57,12 +57,14 @@ type driverLine struct {
 func startDriver(t *testing.T, program, env []string) *driver {
 	t.Helper()
 	cmd := exec.Command(program[0], program[1:]...)
-	cmd.Env, cmd.Stderr = append(os.Environ(), env...), os.Stderr
+	cmd.Env = append(os.Environ(), env...)
+	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	must(t, err)
 	out, err := cmd.StdoutPipe()
 	must(t, err)
 	must(t, cmd.Start())
+
 	d := &driver{exited: make(chan struct{}), send: func(line []byte) error {
 		_, err := in.Write(append(line, '\n'))
 		return err
@@ -77,6 +79,7 @@ func startDriver(t *testing.T, program, env []string) *driver {
 			d.deliver(line)
 		}
 	}()
+
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		<-d.exited

@@ -83,6 +83,7 @@ func startSDKWorkload(t *testing.T, d *driver, dst target) *sdkWorkload {
 			t.Fatalf("put: %s", end)
 		}
 	}
+
 	seed := soak.Seed(t)
 	for id := range 4 {
 		rng := harness.Rand(seed, uint64(id))
@@ -100,6 +101,7 @@ func startSDKWorkload(t *testing.T, d *driver, dst target) *sdkWorkload {
 			}
 		})
 	}
+
 	t.Cleanup(func() { w.stop(); w.running.Wait() })
 	return w
 }
@@ -111,20 +113,24 @@ func (w *sdkWorkload) execute(id int, in lincheck.Input, tags map[string]string)
 	if in.Tag != "" && in.Kind != lincheck.Read {
 		with["version"] = json.RawMessage(strings.Trim(in.Tag, `"`))
 	}
+
 	method := "get"
 	switch in.Kind.Unconditional() {
 	case lincheck.Write:
-		method, with["value"] = "put", in.Value
+		method = "put"
+		with["value"] = in.Value
 		if in.Kind == lincheck.Create {
 			with["absent"] = true
 		}
 	case lincheck.Remove:
 		method = "delete"
 	case lincheck.Add:
-		method, with["by"] = "add", in.By
+		method = "add"
+		with["by"] = in.By
 	default:
 		in.Tag = "" // the client has no conditional read
 	}
+
 	start := w.history.Now()
 	result, end := w.driver.do(w.t, w.target, method, with)
 	out := lincheck.Output{Found: result != "false" && result != "null", Unknown: strings.HasPrefix(end, "Unknown")}
@@ -149,6 +155,7 @@ func (w *sdkWorkload) execute(id int, in lincheck.Input, tags map[string]string)
 	case method == "add":
 		out.Value = result
 	}
+
 	w.history.Record(id, in, out, start)
 	tags[in.Key] = out.Tag
 }

@@ -209,6 +209,7 @@ func (f *fakeCluster) respond(w http.ResponseWriter, r *http.Request, line strin
 	line, isOfProxy := strings.CutPrefix(line, "PROXY")
 	line, breaks := strings.CutSuffix(line, "BREAK")
 	line, hangs := strings.CutSuffix(line, "HANG")
+
 	if line != "" {
 		status, body, _ := strings.Cut(line, " ")
 		status, errorCode, hasCode := strings.Cut(status, ":")
@@ -219,6 +220,7 @@ func (f *fakeCluster) respond(w http.ResponseWriter, r *http.Request, line strin
 			w.Header().Set("Link", next+`>; rel="next"`)
 			body = rest
 		}
+
 		switch {
 		case isOfProxy:
 		case status == "503" && r.URL.Path == "/db": // as nodes reject a batch
@@ -236,6 +238,7 @@ func (f *fakeCluster) respond(w http.ResponseWriter, r *http.Request, line strin
 		if breaks { // nodes send a length, so the client can detect the truncation
 			w.Header().Set("Content-Length", strconv.Itoa(len(body)+1))
 		}
+
 		code, _ := strconv.Atoi(status)
 		w.WriteHeader(code)
 		_, _ = io.WriteString(w, body)
@@ -243,6 +246,7 @@ func (f *fakeCluster) respond(w http.ResponseWriter, r *http.Request, line strin
 			_ = http.NewResponseController(w).Flush()
 		}
 	}
+
 	if hangs {
 		select {
 		case <-f.closed:

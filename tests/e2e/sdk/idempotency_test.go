@@ -27,11 +27,14 @@ func TestSDKRetriesWithIdempotencyKey(t *testing.T) {
 	t.Parallel()
 	const refused, old, current = 0, 4, 5
 	const committed, aborted = `200 {"status":200,"etag":"7"}` + "\n", `412 {"status":412,"line":1,"key":"k","etag":"8"}` + "\n"
-	add, put, absent := args{"key": "k", "by": 1}, args{"key": "k", "value": "v"}, args{"key": "k", "value": "v", "absent": true}
+	add := args{"key": "k", "by": 1}
+	put := args{"key": "k", "value": "v"}
+	absent := args{"key": "k", "value": "v", "absent": true}
 	key, version := args{"key": "k"}, args{"key": "k", "version": 7}
 	renew := args{"key": "k", "ttl": 5, "version": 7}
 	write := args{"operations": []args{{"op": "put", "key": "k", "value": "v"}}}
 	read := args{"operations": []args{{"op": "check", "key": "k", "version": 7}}}
+
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		for _, c := range []struct {
 			level    int
@@ -90,6 +93,7 @@ func TestSDKRetriesWithIdempotencyKey(t *testing.T) {
 			default:
 				name = how
 			}
+
 			d.expect(t, dst, name, c.args, c.want)
 			if got := nodes.attempts(); got != c.attempts {
 				t.Errorf("%s at level %d after %q: got the attempts %s, want %s", c.call, c.level, c.script, got, c.attempts)
@@ -128,6 +132,7 @@ func TestSDKTakes421ForUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	const committed = `200 {"status":200,"etag":"7"}` + "\n"
 	add := args{"key": "k", "by": 1}
+
 	inEachLanguage(t, allRuntimes, nil, func(t *testing.T, d *driver) {
 		for _, c := range []struct {
 			call            string
@@ -148,11 +153,13 @@ func TestSDKTakes421ForUnknownOutcome(t *testing.T) {
 		} {
 			nodes := newFakeClusterAt(t, 5, "200 1", c.response)
 			d.expect(t, nodes.target(), "add", add, "1")
+
 			nodes.moveAtNextWrite(c.moved, "c2")
 			d.expect(t, nodes.target(), c.call, c.args, c.want)
 			if got := nodes.attempts(); got != c.attempts {
 				t.Errorf("%+v: got the attempts %s", c, got)
 			}
+
 			nodes.setScript("200 2")
 			d.expect(t, nodes.target(), "add", args{"key": "k", "by": 1, "idempotencyKey": "next"}, "2")
 		}
@@ -220,6 +227,7 @@ func TestSDKCountsExactlyWhileNodesAreKilled(t *testing.T) {
 	withClusterEach(t, func(t *testing.T, d *driver) {
 		nodes := harness.DurableCluster(t, 3, "--partitions", "8")
 		dst := target{Nodes: harness.Addresses(nodes)}
+
 		var sums []int
 		collect := func(worker *call, count int) {
 			for range count {
@@ -231,12 +239,14 @@ func TestSDKCountsExactlyWhileNodesAreKilled(t *testing.T) {
 				sums = append(sums, sum)
 			}
 		}
+
 		for round := range rounds {
 			harness.AwaitSettled(t, nodes)
 			var calls []*call
 			for range workers {
 				calls = append(calls, d.start(t, dst, "count-up", args{"key": "counter", "by": addsPerRound}))
 			}
+
 			collect(calls[0], 2)
 			nodes[round%len(nodes)].Kill()
 			collect(calls[0], addsPerRound-2)
@@ -245,6 +255,7 @@ func TestSDKCountsExactlyWhileNodesAreKilled(t *testing.T) {
 				collect(worker, addsPerRound)
 			}
 		}
+
 		slices.Sort(sums)
 		total := rounds * workers * addsPerRound
 		if distinct := slices.Compact(sums); len(distinct) != total || distinct[0] != 1 || distinct[total-1] != total {

@@ -21,6 +21,7 @@ func TestSDKReadSkipsNodeThatLeftIfNoneIsReady(t *testing.T) {
 				http.Error(w, "not ready: "+reason, http.StatusServiceUnavailable)
 				return
 			}
+
 			if cluster != "c1" {
 				t.Errorf("the node that has left got %s %s", r.Method, r.URL)
 			}
@@ -31,6 +32,7 @@ func TestSDKReadSkipsNodeThatLeftIfNoneIsReady(t *testing.T) {
 		t.Cleanup(server.Close)
 		return server.Listener.Addr().String()
 	}
+
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		nodes := []string{
 			unready(t, "own", errcode.LeftCluster, "in other words", http.StatusOK),

@@ -20,6 +20,7 @@ func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 	put, absent := args{"key": "k", "value": "v"}, args{"key": "k", "value": "v", "absent": true}
 	hits := args{"key": "k", "by": -2, "min": 0, "max": 100, "ttl": 60}
 	renew, renewAny := args{"key": "k", "ttl": 5, "version": 7}, args{"key": "k", "ttl": 5}
+
 	inEachLanguage(t, allRuntimes, nil, func(t *testing.T, d *driver) {
 		for _, c := range []struct {
 			call   string
@@ -71,6 +72,7 @@ func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 		} {
 			nodes := newFakeCluster(t, strings.Split(c.script, "|")...)
 			d.expect(t, nodes.target(), c.call, c.args, c.want)
+
 			var order string
 			for _, request := range nodes.received {
 				order += request[:1]

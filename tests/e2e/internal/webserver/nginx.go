@@ -33,6 +33,7 @@ func StartDefaultNginx(t *testing.T, upstream *httptest.Server) string {
 func StartLossyProxy(t *testing.T, n *harness.Node) (address string, writes *atomic.Int32) {
 	t.Helper()
 	harness.Need(t, "nginx")
+
 	writes = new(atomic.Int32)
 	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address()})
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -44,12 +45,14 @@ func StartLossyProxy(t *testing.T, n *harness.Node) (address string, writes *ato
 			forward.ServeHTTP(w, r)
 			return
 		}
+
 		forward.ServeHTTP(httptest.NewRecorder(), r)
 		writes.Add(1)
 		panic(http.ErrAbortHandler)
 	}))
 	t.Cleanup(upstream.Close)
 	address = StartDefaultNginx(t, upstream)
+
 	c := harness.NewClient(address)
 	defer c.Close()
 	_, _ = c.Do("DELETE", "/db/k", nil) // 502

@@ -73,12 +73,16 @@ func (s Server) Start(t *testing.T, settings, node string) string {
 	harness.Need(t, strings.Fields(s.command)[0])
 	_, nodePort, err := net.SplitHostPort(node)
 	harness.Must(t, err)
-	dir, port := harness.Dir(t, "proxy"), strconv.Itoa(harness.FreePort(t))
-	address, file := "127.0.0.1:"+port, filepath.Join(dir, "configuration")
+
+	dir := harness.Dir(t, "proxy")
+	port := strconv.Itoa(harness.FreePort(t))
+	address := "127.0.0.1:" + port
+	file := filepath.Join(dir, "configuration")
 	fill := strings.NewReplacer("DIR", dir, "FILE", file, "PORT", port, "listen 80", "listen "+address, "bind :80", "bind "+address,
 		"10.0.0.1:9876", node, "10.0.0.2:9876", node, `"10.0.0.1"`, `"127.0.0.1"`, `"9876"`, strconv.Quote(nodePort))
 	text := fill.Replace(strings.Replace(s.template, "SETTINGS", settings, 1))
 	harness.Must(t, os.WriteFile(file, []byte(text+"\n"), 0o600))
+
 	log, err := os.Create(filepath.Join(dir, "log"))
 	harness.Must(t, err)
 	defer log.Close()
