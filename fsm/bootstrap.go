@@ -16,6 +16,7 @@ func (cfg *Config) bootstrapStore(s *raftfix.Store) error {
 	if cfg.Bootstrap == nil {
 		return nil
 	}
+
 	first := &bootstrap{
 		Cluster: cfg.Cluster, Settings: *cfg.Bootstrap, Stamp: cfg.Stamp, Level: cfg.Level, Name: cfg.Name, Address: cfg.Address,
 		Zone: cfg.Zone, Weight: cfg.Weight,
@@ -24,6 +25,7 @@ func (cfg *Config) bootstrapStore(s *raftfix.Store) error {
 	if refusal := new(State).apply(h, first); refusal != 0 {
 		return errors.Join(refusal, checkSettings(*cfg.Bootstrap))
 	}
+
 	id := serverID(cfg.Self)
 	alone := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: id, Address: raft.ServerAddress(id)}}}
 	if err := raft.BootstrapCluster(cfg.raftConfig(), s, s, s, nil, alone); err != nil {
@@ -52,6 +54,7 @@ func (s *State) bootstrap(h header, b *bootstrap) Refusal {
 	if b.Cluster == 0 || h.Proposer == 0 || !validNameAndAddress(b.Name, b.Address) || checkSettings(b.Settings) != nil {
 		return ErrInvalid
 	}
+
 	only := []partition.NodeID{h.Proposer}
 	s.Map = &partition.Map{
 		Cluster:  b.Cluster,
@@ -65,6 +68,7 @@ func (s *State) bootstrap(h header, b *bootstrap) Refusal {
 		}},
 		Table: make([]partition.Row, b.Settings.Partitions),
 	}
+
 	for i := range s.Map.Table {
 		s.Map.Table[i] = partition.Row{Epoch: 1, Term: 1, Primary: h.Proposer, InSync: only, Target: only, MinInSync: 1}
 	}

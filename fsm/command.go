@@ -17,7 +17,7 @@ type header struct {
 }
 
 func (h header) after(p lastCommand) bool {
-	return h.Incarnation > p.Incarnation || h.Incarnation == p.Incarnation && h.Number > p.Number
+	return h.Incarnation > p.Incarnation || (h.Incarnation == p.Incarnation && h.Number > p.Number)
 }
 
 // command is a change of the State. Its exported fields are stored in the log. Other packages propose the exported
@@ -104,11 +104,13 @@ func decodeEntry(b []byte) (h header, c command, client string, err error) {
 	if err := unseal(b, &e); err != nil {
 		return h, nil, "", err
 	}
+
 	kind, isLegacy := strings.CutPrefix(e.Kind, legacyKindPrefix)
 	t, ok := kinds[kind]
 	if !ok {
 		return h, nil, "", fmt.Errorf("%w: unknown command %q", ErrNewerFormat, e.Kind)
 	}
+
 	c = reflect.New(t).Interface().(command)
 	err = json.Unmarshal(e.Command, c)
 	if isLegacy {

@@ -44,6 +44,7 @@ func (c *AddPeer) apply(e *edit) Refusal {
 		}
 		return ErrIDTaken
 	}
+
 	if _, barred := slices.BinarySearch(e.Barred, c.JoinID); barred || e.isGone(c.ID) || e.hasJoined(c.JoinID) {
 		return ErrBarred
 	}
@@ -57,6 +58,7 @@ func (c *AddPeer) apply(e *edit) Refusal {
 	if zone == "" && e.Map.HasZones() {
 		return ErrNoZone
 	}
+
 	// At most one peer that is not leaving has the name.
 	if old, ok := e.Map.PeerNamed(c.Name); ok && old.State != partition.Leaving {
 		if old.State == partition.Active && old.Address != c.Address {
@@ -66,6 +68,7 @@ func (c *AddPeer) apply(e *edit) Refusal {
 		e.peer(old.ID).Silent = true
 		e.markForgotten(old.ID)
 	}
+
 	m := e.touch()
 	i, _ := peerIndex(m.Peers, c.ID)
 	m.Peers = slices.Insert(m.Peers, i, partition.Peer{
@@ -126,6 +129,7 @@ func (c *Departing) apply(e *edit) Refusal {
 	case len(e.Map.Peers) != 1:
 		return ErrNotAlone
 	}
+
 	e.touch().Departing = c.JoinID
 	return 0
 }

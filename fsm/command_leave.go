@@ -26,6 +26,7 @@ func (c *RemovePeer) apply(e *edit) Refusal {
 	case leaver.State != partition.Active && len(e.Map.OnlyCopyOn(c.ID)) > 0:
 		return ErrLastCopy
 	}
+
 	e.markLeaving(c.ID)
 	if leaver.State != partition.Active {
 		e.markForgotten(c.ID)
@@ -54,10 +55,14 @@ func (c *CancelLeave) apply(e *edit) Refusal {
 	case leaver.Zone == "" && e.Map.HasZones():
 		return ErrNoZone
 	}
+
 	p := e.peer(c.ID)
-	p.State, p.Silent, e.replan = partition.Active, false, true
+	p.State = partition.Active
+	p.Silent = false
+	e.replan = true
 	if leaver.Silent {
-		p.State, e.lostReplica = partition.Down, true
+		p.State = partition.Down
+		e.lostReplica = true
 	}
 	return 0
 }
@@ -87,6 +92,7 @@ func (c *ForgetPeer) apply(e *edit) Refusal {
 	if !ok {
 		return ErrUnknownPeer
 	}
+
 	only := e.Map.OnlyCopyOn(c.ID)
 	switch {
 	case !e.Map.IsSilent(c.ID):
@@ -96,6 +102,7 @@ func (c *ForgetPeer) apply(e *edit) Refusal {
 	case len(only) > 0 && !c.GiveUp:
 		return ErrLastCopy
 	}
+
 	if peer.State != partition.Leaving {
 		e.markLeaving(c.ID)
 	}

@@ -19,13 +19,17 @@ func (c *LimitReplicas) apply(e *edit) Refusal {
 	if c.Limit < 0 {
 		return ErrInvalid
 	}
+
 	if prev, _ := e.Map.Peer(e.header.Proposer); e.Map.LimitOf(prev) != min(c.Limit, len(e.Map.Table)) {
 		p := e.peer(prev.ID)
-		p.Limit, p.Limited, e.replan = 0, c.Limit < len(e.Map.Table), true
+		p.Limit = 0
+		p.Limited = c.Limit < len(e.Map.Table)
+		e.replan = true
 		if p.Limited {
 			p.Limit = c.Limit
 		}
 	}
+
 	if c.Discard {
 		e.discard(e.header.Proposer, c.Limit)
 	}
@@ -40,11 +44,13 @@ func (e *edit) discard(node partition.NodeID, limit int) {
 			excess++
 		}
 	}
+
 	for i := 0; i < len(e.Map.Table) && excess > 0; i++ {
 		if e.Map.IsExpendable(&e.Map.Table[i], node) {
 			row := e.row(partition.ID(i))
 			e.setFormer(row, slices.DeleteFunc(slices.Clone(row.Former), func(id partition.NodeID) bool { return id == node }))
-			excess, e.replan = excess-1, true
+			excess--
+			e.replan = true
 		}
 	}
 }

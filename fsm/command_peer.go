@@ -16,8 +16,10 @@ func (c *peerUp) apply(e *edit) Refusal {
 	if c.Address == "" {
 		return ErrInvalid
 	}
+
 	prev, _ := e.Map.Peer(e.header.Proposer)
-	hasStarted, zone := e.header.Incarnation != prev.Incarnation, effectiveZone(e.Map.Level, c.Zone, prev.Zone)
+	hasStarted := e.header.Incarnation != prev.Incarnation
+	zone := effectiveZone(e.Map.Level, c.Zone, prev.Zone)
 	weight := effectiveWeight(e.Map.Level, c.Weight, prev.Weight)
 	if hasStarted && c.Level < e.Map.Level {
 		return ErrOldRelease
@@ -25,13 +27,21 @@ func (c *peerUp) apply(e *edit) Refusal {
 	if !hasStarted && c.Address == prev.Address && zone == prev.Zone && weight == prev.Weight {
 		return 0
 	}
+
 	p := e.peer(prev.ID)
-	p.Address, p.Zone, p.Weight = c.Address, zone, weight
-	e.replan = zone != prev.Zone && e.Map.HasZones() || weight != prev.Weight
+	p.Address = c.Address
+	p.Zone = zone
+	p.Weight = weight
+	zoneChanged := zone != prev.Zone && e.Map.HasZones()
+	e.replan = zoneChanged || weight != prev.Weight
 	if !hasStarted {
 		return 0
 	}
-	p.Incarnation, p.Level, p.UpAt = e.header.Incarnation, c.Level, e.version
+
+	// The node has restarted, so each partition that it leads begins a new term.
+	p.Incarnation = e.header.Incarnation
+	p.Level = c.Level
+	p.UpAt = e.version
 	e.markUp(p)
 	for i := range e.Map.Table {
 		if row := &e.Map.Table[i]; row.Primary == prev.ID {
@@ -75,12 +85,15 @@ func (c *peerState) apply(e *edit) Refusal {
 	case prev.Incarnation != c.Incarnation:
 		return ErrStale
 	}
+
 	switch c.Change {
 	case peerDown:
 		if prev.State == partition.Active {
-			e.peer(c.ID).State, e.lostReplica = partition.Down, true
+			e.peer(c.ID).State = partition.Down
+			e.lostReplica = true
 		} else if prev.State == partition.Leaving && !prev.Silent {
-			e.peer(c.ID).Silent, e.lostReplica = true, true
+			e.peer(c.ID).Silent = true
+			e.lostReplica = true
 		}
 	case peerBack:
 		if e.Map.IsSilent(c.ID) {
@@ -91,7 +104,8 @@ func (c *peerState) apply(e *edit) Refusal {
 			return ErrNotDown
 		}
 		if prev.State == partition.Down {
-			e.peer(c.ID).State, e.replan = partition.Replaced, true
+			e.peer(c.ID).State = partition.Replaced
+			e.replan = true
 		}
 	default:
 		return ErrInvalid

@@ -45,10 +45,14 @@ func isChangeAllowed(m *partition.Map, proposer partition.NodeID, ch *partition.
 	if row.Epoch != ch.Epoch || !slices.Contains(row.InSync, ch.Primary) || !slices.Contains(ch.InSync, ch.Primary) {
 		return false
 	}
+
 	keepsPrimary := slices.Contains(ch.InSync, row.Primary)
-	if proposer == row.Primary && !keepsPrimary || proposer != row.Primary && (keepsPrimary || proposer != ch.Primary) {
+	byPrimary := proposer == row.Primary && keepsPrimary
+	isTakeover := proposer != row.Primary && proposer == ch.Primary && !keepsPrimary
+	if !byPrimary && !isTakeover {
 		return false
 	}
+
 	for i, id := range ch.InSync {
 		if i > 0 && ch.InSync[i-1] >= id {
 			return false
@@ -71,16 +75,21 @@ func (e *edit) applyChange(ch *partition.Change, wanted int) {
 	if !newTerm && slices.Equal(prev.InSync, ch.InSync) {
 		return
 	}
+
 	row := e.row(ch.Partition)
-	row.Primary, row.InSync, row.Epoch = ch.Primary, ch.InSync, partition.Epoch(e.version)
+	row.Primary = ch.Primary
+	row.InSync = ch.InSync
+	row.Epoch = partition.Epoch(e.version)
 	if row.Unclean && ch.Decline {
 		e.givenUp = append(e.givenUp, ch.Partition)
 		return
 	}
+
 	row.Unclean = false
 	if newTerm {
 		e.beginTerm(row)
 	}
+
 	if len(row.InSync) >= wanted {
 		e.markComplete(row)
 	} else {
@@ -93,5 +102,6 @@ func (e *edit) applyChange(ch *partition.Change, wanted int) {
 
 // markComplete updates a row whose in-sync set has reached the wanted size.
 func (e *edit) markComplete(row *partition.Row) {
-	row.MinInSync, row.Former = max(row.MinInSync, MinInSync(e.Map)), nil
+	row.MinInSync = max(row.MinInSync, MinInSync(e.Map))
+	row.Former = nil
 }

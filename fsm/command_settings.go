@@ -19,16 +19,22 @@ func (c *ChangeSettings) apply(e *edit) Refusal {
 	if c.Replicas < 0 || c.Replicas > partition.MaxReplicas {
 		return ErrInvalid
 	}
+
 	prev := e.Map.Settings
 	if c.Strict != nil && *c.Strict != prev.Strict {
 		s := &e.touch().Settings
-		s.Strict, s.StrictChanged = *c.Strict, true
+		s.Strict = *c.Strict
+		s.StrictChanged = true
 	}
+
 	if c.Replicas == 0 || c.Replicas == prev.Replicas {
 		return 0
 	}
 	s := &e.touch().Settings
-	s.Replicas, s.FormerReplicas, e.replan = c.Replicas, prev.FormerReplicas.With(prev.Replicas), true
+	s.Replicas = c.Replicas
+	s.FormerReplicas = prev.FormerReplicas.With(prev.Replicas)
+	e.replan = true
+
 	// A row that is already complete by the new factor may never see another change, so update it here.
 	wanted := e.Map.WantedCopies()
 	for i := range e.Map.Table {

@@ -47,6 +47,7 @@ func (cfg *Config) openStore() (*raftfix.Store, error) {
 		s := raftfix.NewMemoryStore(cfg.Fatal)
 		return s, cfg.bootstrapStore(s)
 	}
+
 	exists, err := Exists(cfg.Dir)
 	if err == nil && !exists {
 		err = cfg.makeDirectory()
@@ -66,6 +67,7 @@ func openDirectory(dir, owner string, fatal func(error)) (*raftfix.Store, error)
 	if err != nil {
 		return nil, err
 	}
+
 	found, err := s.Get(keyOwner)
 	switch {
 	case errors.Is(err, raftfix.ErrNotFound): // every store is created with an owner
@@ -84,12 +86,14 @@ func (cfg *Config) makeDirectory() error {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return err
 	}
+
 	path := filepath.Join(cfg.Dir, dbName)
 	unfinished := path + ".new"
 	// An unfinished file is safe to delete, because a node votes only with a finished one.
 	if err := os.Remove(unfinished); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	s, err := raftfix.OpenStore(unfinished, cfg.Fatal)
 	if err != nil {
 		return err
@@ -98,6 +102,7 @@ func (cfg *Config) makeDirectory() error {
 	if err != nil {
 		return err
 	}
+
 	if err := os.Rename(unfinished, path); err != nil {
 		return err
 	}

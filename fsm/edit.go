@@ -23,7 +23,8 @@ type edit struct {
 
 // touch returns the map for editing.
 func (e *edit) touch() *partition.Map {
-	e.changed, e.Map.Version = true, e.version
+	e.changed = true
+	e.Map.Version = e.version
 	return e.Map
 }
 
@@ -45,6 +46,7 @@ func (e *edit) finish() {
 	if e.lostReplica {
 		e.replaceUrgently()
 	}
+
 	if e.replan {
 		plan := partition.Plan
 		if e.legacy {
@@ -56,6 +58,7 @@ func (e *edit) finish() {
 			}
 		}
 	}
+
 	e.restartGivenUp()
 	e.dropEmptyLeavers()
 	e.raiseLevel()
@@ -78,8 +81,10 @@ func (e *edit) replaceUrgently() {
 	if len(down) == 0 {
 		return
 	}
+
 	for i := range e.Map.Table {
-		row, live := &e.Map.Table[i], 0
+		row := &e.Map.Table[i]
+		live := 0
 		for _, id := range row.InSync {
 			if !slices.Contains(unavailable, id) {
 				live++
@@ -88,6 +93,7 @@ func (e *edit) replaceUrgently() {
 		if live >= row.MinInSync {
 			continue
 		}
+
 		for _, id := range down {
 			if row.HasCopy(id) {
 				e.peer(id).State = partition.Replaced

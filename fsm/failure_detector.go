@@ -82,11 +82,13 @@ func (r *Raft) reportHealth(m *partition.Map, d *failureDetector) bool {
 	if !hearsQuorum(m, r.servers(), contacts) {
 		return false
 	}
+
 	for i, p := range m.Peers {
 		c := diagnose(m, p, contacts[i], silent, r.cfg.ReplaceAfter)
 		if c == nil {
 			continue
 		}
+
 		ctx, cancel := context.WithTimeout(r.ctx, stepTimeout)
 		err := r.Propose(ctx, c)
 		cancel()

@@ -23,6 +23,7 @@ func (r *Raft) handOver(ctx context.Context) error {
 			if !r.isLeader() {
 				return nil
 			}
+
 			if !r.raft.HandOver(serverID(id)) {
 				continue // it has not replied since the last attempt to hand over to it
 			}
@@ -31,6 +32,7 @@ func (r *Raft) handOver(ctx context.Context) error {
 			}
 			last = time.Now()
 		}
+
 		leaderChanged := r.leaderChanged.Next()
 		switch {
 		case !r.isLeader():
@@ -70,6 +72,7 @@ func (r *Raft) successors() []partition.NodeID {
 	if m == nil {
 		return nil
 	}
+
 	var ids []partition.NodeID
 	lastLogs := make(map[partition.NodeID]uint64)
 	for _, s := range r.servers() {
@@ -77,9 +80,11 @@ func (r *Raft) successors() []partition.NodeID {
 		p, ok := m.Peer(s.id)
 		if ok && s.voter && s.id != r.cfg.Self && time.Since(at) <= health.DownTimeout &&
 			p.State != partition.Leaving && !r.stopping.has(p) {
-			ids, lastLogs[s.id] = append(ids, s.id), lastLog
+			ids = append(ids, s.id)
+			lastLogs[s.id] = lastLog
 		}
 	}
+
 	slices.SortStableFunc(ids, func(a, b partition.NodeID) int { return cmp.Compare(lastLogs[b], lastLogs[a]) })
 	return ids
 }
@@ -112,10 +117,12 @@ func (r *Raft) Withdraw(ctx context.Context) error {
 	leaderKnows := false // and has known for long enough that an earlier promotion would be visible
 	for {
 		voters, isVoter, hasOthers := r.countVoters()
-		if !hasOthers || !isVoter && leaderKnows {
+		if !hasOthers || (!isVoter && leaderKnows) {
 			return nil
 		}
-		leaderChanged, interval := r.leaderChanged.Next(), handOverPollInterval
+
+		leaderChanged := r.leaderChanged.Next()
+		interval := handOverPollInterval
 		if r.isLeader() {
 			if err := r.handOver(ctx); err != nil {
 				return err
@@ -132,6 +139,7 @@ func (r *Raft) Withdraw(ctx context.Context) error {
 		} else if !isVoter || voters != 2 {
 			return nil
 		}
+
 		if err := r.awaitLeaderChange(ctx, leaderChanged, interval); err != nil {
 			return err
 		}

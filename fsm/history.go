@@ -27,21 +27,25 @@ func (s *State) recordEvents(before []partition.Peer, at time.Time, client strin
 	if before == nil || s.Map == nil {
 		return // the bootstrap is no event
 	}
+
 	prev := partition.Map{Peers: before}
 	add := func(p partition.Peer, what string) {
 		s.History = append(s.History, Event{s.Map.Version, at.UTC().Truncate(time.Second), p.ID, p.Name, p.Address, what, client})
 	}
+
 	// If a new node has taken over the name, only that node gets an event. The name is up, so it must not seem to
 	// leave.
 	isReplaced := func(p partition.Peer) bool {
 		now, ok := s.Map.PeerNamed(p.Name)
 		return ok && now.ID != p.ID && now.State != partition.Leaving
 	}
+
 	for _, p := range before {
 		if !s.Map.HasPeer(p.ID) && !isReplaced(p) {
 			add(p, "has left")
 		}
 	}
+
 	for _, p := range s.Map.Peers {
 		old, known := prev.Peer(p.ID)
 		wasDown, isDown := prev.IsSilent(p.ID), s.Map.IsSilent(p.ID)
@@ -70,6 +74,7 @@ func (s *State) recordEvents(before []partition.Peer, at time.Time, client strin
 			add(p, "has started again")
 		}
 	}
+
 	s.History = s.History[max(0, len(s.History)-maxEvents):]
 }
 

@@ -57,6 +57,8 @@ func inspect(s *raftfix.Store) (r Record, err error) {
 		}
 		r.Index, r.Term = meta.Index, meta.Term
 	}
+
+	// Replay the log after the snapshot.
 	last, err := s.LastIndex()
 	if err != nil {
 		return r, err
@@ -70,12 +72,14 @@ func inspect(s *raftfix.Store) (r Record, err error) {
 		if entry.Type != raft.LogCommand {
 			continue
 		}
+
 		h, c, err := decodeCommand(entry.Data)
 		if err != nil {
 			return r, fmt.Errorf("log entry %d: %w", i, err)
 		}
 		state.apply(h, c)
 	}
+
 	r.Map = state.Map
 	r.FormerPeers = len(state.Gone)
 	return r, nil

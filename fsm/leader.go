@@ -36,8 +36,10 @@ func (r *Raft) runLeader() {
 	var detector *failureDetector // nil while this node does not lead
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for {
-		changed, leaderChanged := r.machine.mapChanged.Next(), r.leaderChanged.Next()
+		changed := r.machine.mapChanged.Next()
+		leaderChanged := r.leaderChanged.Next()
 		var due <-chan time.Time // a nil channel never fires
 		if now := time.Now(); !r.isLeader() {
 			detector = nil
@@ -48,6 +50,7 @@ func (r *Raft) runLeader() {
 			if detector == nil || pauses.Observe(monotonic(sleepStart), monotonic(now)) {
 				detector = r.newFailureDetector(last, started, now)
 			}
+
 			interval := leaderTickInterval
 			if m := r.Map(); m != nil && (r.reconcileVoters(m, detector) || r.reportHealth(m, detector)) {
 				interval = recheckInterval
@@ -55,6 +58,7 @@ func (r *Raft) runLeader() {
 			timer.Reset(interval)
 			due = timer.C
 		}
+
 		sleepStart = time.Now()
 		select {
 		case <-due:
@@ -80,6 +84,7 @@ func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool
 		p.ID = id // a server that is no longer a peer is watched too
 		return p
 	}
+
 	g := group{
 		self:    r.cfg.Self,
 		servers: r.servers(),
@@ -91,6 +96,7 @@ func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool
 		ready:    func(id partition.NodeID) bool { return detector.ready(peer(id), r.raft.LastIndex(), now) },
 		stopping: func(id partition.NodeID) bool { return r.stopping.has(peer(id)) },
 	}
+
 	s := g.nextStep()
 	id := serverID(s.id)
 	switch s.kind {
@@ -120,6 +126,7 @@ func (r *Raft) announceCommits() {
 	var announced uint64 // the commit index when the last empty entry was appended
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for {
 		applied := r.machine.applied.Next()
 		var due <-chan time.Time // a nil channel never fires
@@ -132,6 +139,7 @@ func (r *Raft) announceCommits() {
 				due = timer.C
 			}
 		}
+
 		select {
 		case <-applied:
 		case <-due:

@@ -31,16 +31,19 @@ func ConvertFirst(from, to string, fatal func(error)) (m *partition.Map, err err
 	if err := os.CopyFS(copied, os.DirFS(from)); err != nil {
 		return nil, err
 	}
+
 	src, err := raftfix.OpenStore(filepath.Join(copied, dbName), fatal)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, src.Close(), os.RemoveAll(copied), SyncDir(to)) }()
+
 	dst, err := raftfix.OpenStore(filepath.Join(to, dbName), fatal)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, dst.Close()) }()
+
 	if err := convertStableStore(src, dst); err != nil {
 		return nil, err
 	}
@@ -50,6 +53,7 @@ func ConvertFirst(from, to string, fatal func(error)) (m *partition.Map, err err
 	if err := convertLog(src, dst); err != nil {
 		return nil, err
 	}
+
 	record, err := inspect(dst)
 	return record.Map, err
 }
@@ -65,6 +69,7 @@ func convertStableStore(src, dst *raftfix.Store) error {
 			return err
 		}
 	}
+
 	identity, err := src.Get([]byte("identity"))
 	if err != nil {
 		return err
@@ -86,6 +91,7 @@ func convertSnapshot(dir string, log, dst *raftfix.Store) error {
 	if err != nil {
 		return err
 	}
+
 	var errs []error
 	for _, meta := range list {
 		s, err := readLegacySnapshot(snapshots, meta.ID)
@@ -96,6 +102,7 @@ func convertSnapshot(dir string, log, dst *raftfix.Store) error {
 		if err := checkGap(log, meta.Index, list[0].Index); err != nil {
 			return errors.Join(append(errs, err)...)
 		}
+
 		sink, err := dst.Create(meta.Version, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex, nil)
 		if err == nil {
 			_, err = sink.Write(seal(s))
@@ -105,6 +112,8 @@ func convertSnapshot(dir string, log, dst *raftfix.Store) error {
 		}
 		return sink.Close()
 	}
+
+	// No snapshot can be read, so the log alone must do.
 	newest := uint64(0)
 	if len(list) > 0 {
 		newest = list[0].Index
@@ -135,10 +144,12 @@ func readLegacySnapshot(snapshots raft.SnapshotStore, id string) (*legacy.State,
 	if err != nil {
 		return nil, err
 	}
+
 	b, err := io.ReadAll(content)
 	if err = errors.Join(err, content.Close()); err != nil {
 		return nil, err
 	}
+
 	s, err := legacy.ReadState(b)
 	if err != nil {
 		return nil, fmt.Errorf("snapshot %s: %w", id, err)
@@ -156,12 +167,14 @@ func convertLog(src, dst *raftfix.Store) error {
 	if err != nil || last == 0 {
 		return err
 	}
+
 	entries := make([]*raft.Log, last-first+1)
 	for i := range entries {
 		e := new(raft.Log)
 		if err := src.GetLog(first+uint64(i), e); err != nil {
 			return err
 		}
+
 		if e.Type == raft.LogCommand {
 			c, err := legacy.ReadCommand(e.Data)
 			if err != nil {

@@ -56,6 +56,7 @@ func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 		if m.broken || entry.Type != raft.LogCommand {
 			continue
 		}
+
 		h, c, client, err := decodeEntry(entry.Data)
 		if err != nil {
 			// Skipping the entry would make this node's maps diverge.
@@ -63,18 +64,21 @@ func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 			m.fatal(fmt.Errorf("log entry %d: %w", entry.Index, err))
 			continue
 		}
+
 		var before []partition.Peer
 		if m.state.Map != nil {
 			before = slices.Clone(m.state.Map.Peers)
 		}
 		result := m.state.apply(h, c)
 		m.state.recordEvents(before, entry.AppendedAt, client)
+
 		m.index.Store(entry.Index)
 		m.snapshotBudget.Add(-int64(len(entry.Data) + entryOverhead))
 		if h.Proposer == m.self && h.Incarnation == m.incarnation && result != ErrVoid {
 			m.ownLast = lastCommand{h.Incarnation, h.Number, result}
 		}
 	}
+
 	m.publishLocked()
 	m.mu.Unlock()
 	return make([]any, len(entries))
@@ -84,12 +88,15 @@ func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 func (m *machine) publishLocked() {
 	defer m.applied.Fire()
 	m.backupMarks.Store(new(m.state.BackupMarks))
+
 	prev, current := m.published.Load(), m.state.Map
-	if current == nil || prev != nil && prev.Version == current.Version {
+	if current == nil || (prev != nil && prev.Version == current.Version) {
 		return
 	}
+
 	next := *current
-	next.Peers, next.Table = slices.Clone(current.Peers), slices.Clone(current.Table)
+	next.Peers = slices.Clone(current.Peers)
+	next.Table = slices.Clone(current.Table)
 	m.published.Store(&next)
 	m.mapChanged.Fire()
 }
@@ -98,10 +105,12 @@ func (m *machine) publishLocked() {
 func (m *machine) outcome(number uint64) (Refusal, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	last, ok := m.state.Last[m.self]
 	if !ok || last.Incarnation != m.incarnation {
 		last = m.ownLast
 	}
+
 	switch {
 	case last.Number < number:
 		return 0, false

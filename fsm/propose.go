@@ -38,6 +38,7 @@ func (r *Raft) Propose(ctx context.Context, c command) error {
 	case <-r.ctx.Done():
 		return fmt.Errorf("%w: %w", partition.ErrUnavailable, ErrClosed)
 	}
+
 	if err := r.checkProposer(c); err != nil {
 		return err
 	}
@@ -45,14 +46,17 @@ func (r *Raft) Propose(ctx context.Context, c command) error {
 	if err := checkOverflow(h, c); err != nil {
 		return err
 	}
+
 	r.lastNumber++ // guarded by proposeLock
-	entry, sent := seal(entry{h, kindOf(c), marshal(c), partition.ClientOf(ctx)}), false
+	entry := seal(entry{h, kindOf(c), marshal(c), partition.ClientOf(ctx)})
+	sent := false
 	for {
 		leaderChanged := r.leaderChanged.Next()
 		timeout := leaderRetryInterval
 		if r.sendToLeader(ctx, leaderChanged, entry, &sent) {
 			timeout = resendInterval
 		}
+
 		result, known, err := r.awaitOutcome(ctx, h.Number, leaderChanged, timeout)
 		switch {
 		case known && result != 0:
@@ -79,6 +83,7 @@ func (r *Raft) checkProposer(c command) error {
 	if !ok {
 		return ErrUnknownPeer
 	}
+
 	if _, up := c.(*peerUp); p.Incarnation != r.cfg.Incarnation && !up {
 		return ErrStale
 	}
@@ -94,11 +99,13 @@ func (r *Raft) awaitOutcome(ctx context.Context, number uint64, leaderChanged <-
 	result Refusal, known bool, err error) {
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
+
 	for {
 		applied := r.machine.applied.Next()
 		if result, known := r.machine.outcome(number); known {
 			return result, true, nil
 		}
+
 		select {
 		case <-applied:
 		case <-leaderChanged:
@@ -125,6 +132,7 @@ func (r *Raft) sendToLeader(ctx context.Context, leaderChanged <-chan struct{}, 
 		case <-ctx.Done():
 		}
 	}()
+
 	leader, ok := r.Leader()
 	for hops := 0; ok && hops < 2; hops++ {
 		if leader == r.cfg.Self {
@@ -132,6 +140,7 @@ func (r *Raft) sendToLeader(ctx context.Context, leaderChanged <-chan struct{}, 
 			*sent = *sent || accepted
 			return accepted
 		}
+
 		*sent = true
 		resp, err := r.call(ctx, leader, request{Propose: entry})
 		if err != nil {
@@ -140,7 +149,8 @@ func (r *Raft) sendToLeader(ctx context.Context, leaderChanged <-chan struct{}, 
 		if resp.Accepted {
 			return true
 		}
-		leader, ok = resp.Leader, resp.Leader != 0 && resp.Leader != leader
+		ok = resp.Leader != 0 && resp.Leader != leader
+		leader = resp.Leader
 	}
 	return false
 }
@@ -166,6 +176,7 @@ func (r *Raft) Up(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		p, _ := m.Peer(r.cfg.Self)
 		hasZone := p.Zone == effectiveZone(m.Level, r.cfg.Zone, p.Zone)
 		hasWeight := p.Weight == effectiveWeight(m.Level, r.cfg.Weight, p.Weight)
@@ -175,6 +186,7 @@ func (r *Raft) Up(ctx context.Context) error {
 		case p.Incarnation == r.cfg.Incarnation && p.Address == r.cfg.Address && hasZone && hasWeight:
 			return nil
 		}
+
 		if err := r.Propose(ctx, &peerUp{r.cfg.Address, r.cfg.Level, r.cfg.Zone, r.cfg.Weight}); err != nil {
 			return err
 		}

@@ -61,6 +61,7 @@ func open(cfg Config, store *raftfix.Store) (*Raft, error) {
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
+
 	ctx, cancel := context.WithCancelCause(context.Background())
 	r := &Raft{
 		cfg:          cfg,
@@ -75,6 +76,7 @@ func open(cfg Config, store *raftfix.Store) (*Raft, error) {
 		cancel:       cancel,
 		observations: make(chan raft.Observation, 1),
 	}
+
 	r.observer = raft.NewObserver(r.observations, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.LeaderObservation, raft.RaftState:
@@ -83,6 +85,7 @@ func open(cfg Config, store *raftfix.Store) (*Raft, error) {
 		return false
 	})
 	r.raft.RegisterObserver(r.observer)
+
 	r.wg.Go(r.observe)
 	r.wg.Go(r.runLeader)
 	r.wg.Go(r.checkReachable)
@@ -137,6 +140,7 @@ func (r *Raft) WaitFor(ctx context.Context, wanted func(*partition.Map) bool) (*
 		if m := r.Map(); m != nil && wanted(m) {
 			return m, nil
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -151,10 +155,12 @@ func (r *Raft) WaitFor(ctx context.Context, wanted func(*partition.Map) bool) (*
 // leader. Unlike WaitFor, it therefore works while there is no map, or no quorum to change it. It fails like WaitFor.
 func (r *Raft) WaitUntil(ctx context.Context, cond func() bool) error {
 	for {
-		mapChanged, leaderChanged := r.Watch(), r.leaderChanged.Next()
+		mapChanged := r.Watch()
+		leaderChanged := r.leaderChanged.Next()
 		if cond() {
 			return nil
 		}
+
 		select {
 		case <-mapChanged:
 		case <-leaderChanged:

@@ -22,6 +22,7 @@ func (r *Raft) checkReachable() {
 		if time.Since(reached) <= unreachableTimeout {
 			continue
 		}
+
 		reached = time.Now()
 		for _, id := range r.successors() { // a voter that does respond is cut off along with this node
 			if slices.Contains(unreachable, id) && r.raft.HandOver(serverID(id)) {
@@ -37,15 +38,20 @@ func (r *Raft) unreachableVoters() (unreachable []partition.NodeID) {
 	if !r.isLeader() {
 		return nil
 	}
+
 	voters, _, _ := r.countVoters()
 	responses := 0
 	for _, s := range r.servers() {
 		if !s.voter {
 			continue
 		}
+
 		if _, err := r.Ask(r.ctx, s.id, s.id); err != nil {
 			unreachable = append(unreachable, s.id)
-		} else if responses++; 2*responses > voters {
+			continue
+		}
+		responses++
+		if 2*responses > voters {
 			return nil
 		}
 	}

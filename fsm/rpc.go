@@ -59,6 +59,7 @@ func (r *Raft) HandleCall(_ context.Context, from partition.NodeID, body []byte)
 		r.log.Warn("raft request refused", "from", from, "error", err)
 		return nil
 	}
+
 	var resp response
 	switch m := r.Map(); {
 	case (len(req.Propose) > 0 || req.Stop != 0) && r.isLeader() && m != nil && !m.HasPeer(from):
@@ -84,6 +85,7 @@ func (r *Raft) HandleCall(_ context.Context, from partition.NodeID, body []byte)
 	default:
 		resp.Membership = r.membership(req.About)
 	}
+
 	if leader, ok := r.Leader(); ok && !resp.Accepted && leader != r.cfg.Self {
 		resp.Leader = leader
 	}

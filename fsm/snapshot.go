@@ -56,6 +56,7 @@ func (m *machine) Restore(from io.ReadCloser) error {
 	if err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.state = s

@@ -45,12 +45,14 @@ func (s *State) apply(h header, c command) Refusal {
 	if isLegacy {
 		c = old.command
 	}
+
 	if b, ok := c.(*bootstrap); ok && s.Map == nil {
 		return s.bootstrap(h, b)
 	}
 	if s.Map == nil {
 		return ErrUnknownPeer
 	}
+
 	p, ok := s.Map.Peer(h.Proposer)
 	_, isPeerUp := c.(*peerUp)
 	switch {
@@ -61,11 +63,13 @@ func (s *State) apply(h header, c command) Refusal {
 	case !h.after(s.Last[h.Proposer]):
 		return ErrVoid
 	}
+
 	e := &edit{State: s, header: h, version: s.Map.Version + 1, legacy: isLegacy}
 	result := ErrNotUpgraded
 	if s.Map.Level >= requiredLevel(c) {
 		result = c.apply(e)
 	}
+
 	s.Last[h.Proposer] = lastCommand{h.Incarnation, h.Number, result}
 	if e.changed {
 		e.finish()

@@ -35,6 +35,7 @@ func (r *Raft) Status() Status {
 	if leader, ok := r.Leader(); ok {
 		s.Leader = &leader
 	}
+
 	for _, server := range r.servers() {
 		if server.voter {
 			s.Voters = append(s.Voters, server.id)
@@ -42,6 +43,7 @@ func (r *Raft) Status() Status {
 			s.Nonvoters = append(s.Nonvoters, server.id)
 		}
 	}
+
 	if r.isLeader() {
 		s.LastContact = new(int64)
 	} else if at := r.raft.LastContact(); !at.IsZero() {

@@ -16,6 +16,7 @@ func (e *edit) restartGivenUp() {
 	if len(e.givenUp) == 0 {
 		return
 	}
+
 	var active []partition.NodeID
 	for _, p := range e.Map.Peers {
 		if p.State == partition.Active && e.hasComeUp(p) {
@@ -25,20 +26,25 @@ func (e *edit) restartGivenUp() {
 	if len(active) == 0 { // ForgetPeer ensures one, but a later decline may come from a node that is marked down
 		active = append(active, e.header.Proposer)
 	}
+
 	for i, p := range e.givenUp {
 		row := e.row(p)
 		row.Unclean = len(row.Former) > 0
 		if row.Unclean {
-			row.Primary, row.RolledBackAt = row.Former[0], e.version
+			row.Primary = row.Former[0]
+			row.RolledBackAt = e.version
 		} else {
-			row.Primary, row.ResetAt = active[i%len(active)], e.version
+			row.Primary = active[i%len(active)]
+			row.ResetAt = e.version
 			for _, id := range slices.Backward(row.Target) {
 				if slices.Contains(active, id) {
 					row.Primary = id
 				}
 			}
 		}
-		row.InSync, row.MinInSync = []partition.NodeID{row.Primary}, 1
+
+		row.InSync = []partition.NodeID{row.Primary}
+		row.MinInSync = 1
 		e.setFormer(row, row.Former)
 		e.beginTerm(row)
 	}

@@ -58,12 +58,14 @@ func (g *group) nextStep() step {
 			return step{stepAdd, p.ID}
 		}
 	}
+
 	want := g.desiredVoters()
 	for _, id := range want {
 		if !g.isVoter(id) && g.voterCount() <= maxVoters && g.keepsQuorum(step{stepPromote, id}) {
 			return step{stepPromote, id}
 		}
 	}
+
 	for _, s := range g.servers {
 		if s.id == g.self {
 			continue
@@ -75,6 +77,7 @@ func (g *group) nextStep() step {
 			return step{stepDemote, s.id}
 		}
 	}
+
 	if len(want) > 0 && !slices.Contains(want, g.self) {
 		return step{kind: stepHandOver}
 	}
@@ -101,12 +104,16 @@ func (g *group) desiredVoters() []partition.NodeID {
 		if n > 3 && g.hasZones() && g.dependsOnOneZone(order[:n]) && !g.dependsOnOneZone(order[:n-2]) {
 			n -= 2
 		}
-		unavailable, last := 0, 0
+
+		unavailable := 0
+		last := 0
 		for i, id := range order[:n] {
-			if !g.isLive(id) || n == 2 && g.stopping(id) {
-				unavailable, last = unavailable+1, i
+			if !g.isLive(id) || (n == 2 && g.stopping(id)) {
+				unavailable++
+				last = i
 			}
 		}
+
 		if n < 2 || 2*unavailable < n {
 			return order[:n]
 		}
@@ -117,6 +124,13 @@ func (g *group) desiredVoters() []partition.NodeID {
 // candidates returns the servers that may vote, best first: this node, other live voters, stopping voters, non-voters
 // that are ready, and last voters that are not live. With zones, spread reorders the live ones.
 func (g *group) candidates() []partition.NodeID {
+	const (
+		rankSelf = iota
+		rankVoter
+		rankStopping
+		rankNonvoter
+	)
+
 	rank := make(map[partition.NodeID]int)
 	var live, dead []partition.NodeID
 	for _, s := range g.servers {
@@ -128,17 +142,19 @@ func (g *group) candidates() []partition.NodeID {
 			dead = append(dead, s.id)
 			continue
 		case s.voter && g.stopping(s.id):
-			rank[s.id] = 2
+			rank[s.id] = rankStopping
 		case s.voter && s.id != g.self:
-			rank[s.id] = 1
+			rank[s.id] = rankVoter
 		case s.voter:
+			rank[s.id] = rankSelf
 		case g.isLive(s.id) && g.ready(s.id) && !g.stopping(s.id):
-			rank[s.id] = 3
+			rank[s.id] = rankNonvoter
 		default:
 			continue
 		}
 		live = append(live, s.id)
 	}
+
 	slices.SortFunc(live, func(a, b partition.NodeID) int {
 		return cmp.Or(cmp.Compare(rank[a], rank[b]), cmp.Compare(a, b))
 	})
@@ -158,7 +174,9 @@ func (g *group) spread(ids []partition.NodeID) {
 	if !g.hasZones() {
 		return
 	}
-	round, next := make(map[partition.NodeID]int), make(map[string]int)
+
+	round := make(map[partition.NodeID]int)
+	next := make(map[string]int)
 	for _, id := range ids {
 		i, _ := peerIndex(g.peers, id)
 		zone := g.peers[i].Zone
@@ -201,6 +219,7 @@ func (g *group) keepsQuorum(after step) bool {
 		if !votes {
 			continue
 		}
+
 		voters++
 		if s.id == g.self || g.heard(s.id) {
 			live++

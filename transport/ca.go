@@ -47,12 +47,14 @@ func (a *trustStore) nodeChain(certificates []*x509.Certificate) ([]*x509.Certif
 	for _, certificate := range certificates[1:] {
 		intermediates.AddCert(certificate)
 	}
+
 	chains, err := certificates[0].Verify(x509.VerifyOptions{
 		Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	for _, chain := range chains {
 		if !slices.ContainsFunc(chain, func(c *x509.Certificate) bool { return containsKey(a.clientCAs, c) }) {
 			return chain, nil
@@ -96,6 +98,14 @@ func (a *trustStore) clientCAChainsToNodeCA() bool {
 	return false
 }
 
+// These are the positions of the files that parseCertDir gets.
+const (
+	ownCertFile = iota
+	ownKeyFile
+	nodeCAFile
+	clientCAFile // optional
+)
+
 // parseCertDir is the reload.Parser of tls.crt, tls.key, ca.crt and, if there is one, the file of client CAs.
 //
 // On a reload, an error in one file does not keep the valid parts of the others from taking effect, as long as other
@@ -106,15 +116,16 @@ func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 	next, fileErr := readTrustStore(files, prev == nil)
 	if fileErr == nil {
 		if _, err := next.ownChain(); err != nil {
-			fileErr = files[0].WrapError(0, fmt.Errorf("no other node would accept it: %w", err))
+			fileErr = files[ownCertFile].WrapError(0, fmt.Errorf("no other node would accept it: %w", err))
 		}
 	}
 	if next.clientCAChainsToNodeCA() {
-		fileErr = files[3].WrapError(0, errSharedCA)
+		fileErr = files[clientCAFile].WrapError(0, errSharedCA)
 	}
 	if prev == nil {
 		return &nodeKeys{own: next.own, verify: next.verify, trust: next}, fileErr
 	}
+
 	old := (*prev).trust
 	if next.nodeCAs == nil {
 		next.nodeCAs = old.nodeCAs
@@ -122,6 +133,7 @@ func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 	if next.clientCAs == nil {
 		next.clientCAs = old.clientCAs
 	}
+
 	for _, a := range []*trustStore{
 		next, {old.own, next.nodeCAs, next.clientCAs}, {next.own, next.nodeCAs, old.clientCAs}, {old.own, next.nodeCAs, old.clientCAs},
 	} {
@@ -137,14 +149,18 @@ func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 func readTrustStore(files []reload.File, atStartup bool) (*trustStore, error) {
 	a := new(trustStore)
 	var fileErr, err error
-	if a.own, fileErr = tls.X509KeyPair(files[0].Text, files[1].Text); fileErr != nil {
-		fileErr = files[0].WrapError(0, fmt.Errorf("tls.crt and tls.key: %w", cmp.Or(files[0].Err, files[1].Err, fileErr)))
+	cert, key := &files[ownCertFile], &files[ownKeyFile]
+	if a.own, fileErr = tls.X509KeyPair(cert.Text, key.Text); fileErr != nil {
+		fileErr = cert.WrapError(0, fmt.Errorf("tls.crt and tls.key: %w", cmp.Or(cert.Err, key.Err, fileErr)))
 	}
-	if a.nodeCAs, err = files[2].Certificates(); !atStartup || a.nodeCAs == nil {
+
+	a.nodeCAs, err = files[nodeCAFile].Certificates()
+	if !atStartup || a.nodeCAs == nil {
 		fileErr = errors.Join(fileErr, err)
 	}
-	if len(files) > 3 {
-		a.clientCAs, _ = files[3].Certificates() // the server for clients reports errors in this file
+
+	if len(files) > clientCAFile {
+		a.clientCAs, _ = files[clientCAFile].Certificates() // the server for clients reports errors in this file
 	}
 	return a, fileErr
 }

@@ -93,6 +93,7 @@ func (c *conn) call(ctx context.Context, kind frameKind, body ...[]byte) ([]byte
 	if wire.Length(body) > c.lane.MaxBody() {
 		return nil, fmt.Errorf("%w: %w", wire.ErrNotSent, wire.ErrTooLarge)
 	}
+
 	select { // not queued before the handshake, so that giving up until then is wire.ErrNotSent
 	case <-c.opened:
 	case <-c.ctx.Done():
@@ -101,12 +102,14 @@ func (c *conn) call(ctx context.Context, kind frameKind, body ...[]byte) ([]byte
 	if err := cmp.Or(context.Cause(ctx), context.Cause(c.ctx)); err != nil {
 		return nil, fmt.Errorf("%w: %w", wire.ErrNotSent, err)
 	}
+
 	id := c.lastCallID.Add(1)
 	call := &pendingCall{result: make(chan callResult, 1)}
 	if err := c.queueRequest(frame{kind: kind, callID: id, parts: body}, call); err != nil {
 		return nil, err
 	}
 	c.flush()
+
 	select {
 	case r := <-call.result:
 		return r.body, r.err
@@ -125,12 +128,14 @@ func (c *conn) queueRequest(f frame, call *pendingCall) error {
 	header := f.header()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if !c.enqueueLocked(header, f.parts, maxQueued[c.lane]) {
 		if c.closed {
 			return fmt.Errorf("%w: %w", wire.ErrNotSent, context.Cause(c.ctx))
 		}
 		return fmt.Errorf("%w: %d bytes wait to be sent", wire.ErrNotSent, c.queuedBytes)
 	}
+
 	call.batch = c.batch
 	c.calls[f.callID] = call
 	return nil
@@ -145,6 +150,7 @@ func (c *conn) deliverReply(f frame) {
 	if call == nil {
 		return
 	}
+
 	r := callResult{body: f.body}
 	switch f.kind {
 	case frameBusy:

@@ -135,6 +135,7 @@ func (c *conn) close(reason error) {
 	if c.closed {
 		return
 	}
+
 	c.closed = true
 	c.cancel(reason)
 	c.failCallsLocked(reason)
@@ -149,20 +150,25 @@ func (c *conn) run() {
 		c.t.streams.run(c)
 		return
 	}
+
 	var writer sync.WaitGroup
 	writer.Go(func() { c.close(c.writeLoop()) })
 	c.close(c.readLoop())
 	writer.Wait()
+
 	c.mu.Lock()
 	callbacks := c.onWritten // none are added now that c is closed
 	c.mu.Unlock()
 	callAll(callbacks)
-	reason, level := context.Cause(c.ctx), slog.LevelDebug
+
+	reason := context.Cause(c.ctx)
+	level := slog.LevelDebug
 	if errors.Is(reason, errFrame) {
 		level = slog.LevelWarn
 	}
 	c.t.cfg.Logger.Log(context.Background(), level, "connection closed", "peer", c.peer, "address", c.remote.Address,
 		"kind", c.kind, "dialled", c.outbound, "err", reason)
+
 	if c.kind != kindVisit && c.t.ctx.Err() == nil {
 		c.t.cfg.Handler.Lost(c.peer)
 	}
@@ -204,9 +210,10 @@ func (c *conn) enqueue(f frame, limit int) bool {
 
 func (c *conn) enqueueLocked(header [headerSize]byte, parts [][]byte, limit int) bool {
 	size := headerSize + int(binary.BigEndian.Uint32(header[:]))
-	if c.closed || c.queuedBytes > 0 && c.queuedBytes+size > limit {
+	if c.closed || (c.queuedBytes > 0 && c.queuedBytes+size > limit) {
 		return false
 	}
+
 	c.queuedBytes += size
 	last := &c.pending[len(c.pending)-1]
 	*last = append(*last, header[:]...)
@@ -225,6 +232,7 @@ func (c *conn) enqueueLocked(header [headerSize]byte, parts [][]byte, limit int)
 func (c *conn) writeLoop() error {
 	keepAlive := time.NewTimer(c.t.nextKeepAlive())
 	defer keepAlive.Stop()
+
 	for {
 		select {
 		case <-c.wake:
@@ -234,6 +242,7 @@ func (c *conn) writeLoop() error {
 		case <-c.ctx.Done():
 			return context.Cause(c.ctx)
 		}
+
 		for batch, size, callbacks := c.takeBatch(); size > 0; batch, size, callbacks = c.takeBatch() {
 			buf := batch[0]
 			c.nc.SetWriteDeadline(time.Now().Add(c.t.ioTimeout(writeTimeoutTicks, size)))
@@ -267,9 +276,12 @@ func (c *conn) takeBatch() (batch net.Buffers, size int, callbacks []func()) {
 	if c.closed || c.queuedBytes == 0 {
 		return nil, 0, nil
 	}
-	batch, callbacks = c.pending, c.onWritten
+
+	batch = c.pending
+	callbacks = c.onWritten
 	c.pending = [][]byte{c.spare}
-	c.spare, c.onWritten = nil, nil
+	c.spare = nil
+	c.onWritten = nil
 	c.batch++
 	return batch, c.queuedBytes, callbacks
 }
@@ -332,7 +344,8 @@ func (r *deadlineReader) reserveMemory(size int) error {
 	if err := r.t.frameMemory.Acquire(r.ctx, memory); err != nil {
 		return err
 	}
-	r.reserved, r.frameDeadline = memory, time.Now().Add(r.t.ioTimeout(readTimeoutTicks, size))
+	r.reserved = memory
+	r.frameDeadline = time.Now().Add(r.t.ioTimeout(readTimeoutTicks, size))
 	return nil
 }
 

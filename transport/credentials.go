@@ -73,8 +73,10 @@ func NewCredentials(cfg CredentialsConfig) (*Credentials, error) {
 	if cfg.Secret == "" && cfg.SecretFile == "" && cfg.CertDir == "" {
 		return nil, nil
 	}
+
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	c := &Credentials{cfg: cfg, refusals: new(logsample.Limiter[struct{}]), legacy: new(legacyState)}
+
 	var err error
 	switch dir := cfg.CertDir; {
 	case dir != "":
@@ -102,7 +104,10 @@ func (c *Credentials) Fault() error {
 
 // isAuthenticated reports whether a request comes from a node. With Plain, or without credentials, all do.
 func (c *Credentials) isAuthenticated(r *http.Request) bool {
-	return c == nil || c.cfg.Plain || r.TLS != nil && r.TLS.HandshakeComplete && r.TLS.NegotiatedProtocol == nodeProtocol
+	if c == nil || c.cfg.Plain {
+		return true
+	}
+	return r.TLS != nil && r.TLS.HandshakeComplete && r.TLS.NegotiatedProtocol == nodeProtocol
 }
 
 // logRefusal logs that a node without a secret was refused, at most once a minute, since anyone can cause that line.

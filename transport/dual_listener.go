@@ -39,6 +39,7 @@ func (b *dualListener) acceptAll() {
 			}
 		})
 	}
+
 	go func() {
 		open.Wait()
 		close(b.accepted)

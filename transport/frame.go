@@ -75,12 +75,15 @@ func readFrame(in *bufio.Reader, limit int, reserve func(size int) error) (f fra
 		}
 		return f, err
 	}
-	size, want := binary.BigEndian.Uint32(header), binary.BigEndian.Uint32(header[4:])
+
+	size := binary.BigEndian.Uint32(header)
+	want := binary.BigEndian.Uint32(header[4:])
 	f = frame{kind: frameKind(header[8]), callID: binary.BigEndian.Uint64(header[9:])}
 	sum := crc32.Checksum(header[8:], castagnoli)
 	if int64(size) > int64(limit) {
 		return f, fmt.Errorf("%w: %d bytes, the lane allows %d", errFrame, size, limit)
 	}
+
 	in.Discard(headerSize)
 	if size > 0 {
 		if size > wire.MaxCopied {
@@ -93,6 +96,7 @@ func readFrame(in *bufio.Reader, limit int, reserve func(size int) error) (f fra
 			return f, fmt.Errorf("in the middle of a frame: %w", err)
 		}
 	}
+
 	if crc32.Update(sum, castagnoli, f.body) != want {
 		return f, fmt.Errorf("%w: wrong checksum", errFrame)
 	}

@@ -34,6 +34,8 @@ const (
 	handshakeTimeout = 5 * time.Second
 	// maxHandshakeBytes limits how much of the response the dialling side reads.
 	maxHandshakeBytes = 16 << 10
+	// maxRefusalBytes limits how much of a refusal's reason it keeps.
+	maxRefusalBytes = 512
 	// maxAddressLen allows for a DNS name of 255 bytes, a colon and a port.
 	maxAddressLen = 261
 )
@@ -92,6 +94,7 @@ func (t *Transport) dial(c *conn, address string) error {
 	if refusal := t.withdrawn.Load(); refusal != nil {
 		return refusal
 	}
+
 	ctx, cancel := context.WithTimeout(c.ctx, handshakeTimeout)
 	defer cancel()
 	nc, err := t.cfg.Credentials.dial(ctx, address, c.strict, t.cfg.Dial)
@@ -101,6 +104,7 @@ func (t *Transport) dial(c *conn, address string) error {
 	if err != nil {
 		return err
 	}
+
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
 	in := bufio.NewReader(io.LimitReader(nc, maxHandshakeBytes))
 	remote, err := t.clientHandshake(nc, in, address, hello{
@@ -109,6 +113,7 @@ func (t *Transport) dial(c *conn, address string) error {
 	if !stop() {
 		err = context.Cause(ctx)
 	}
+
 	t.withdrawIfCopy(err)
 	if err == nil && c.peer != 0 && (remote.Node != c.peer || remote.Cluster != t.cfg.Self.Cluster) {
 		err = fmt.Errorf("node %v of cluster %v has answered for %v", remote.Node, remote.Cluster, c.peer)
@@ -116,6 +121,7 @@ func (t *Transport) dial(c *conn, address string) error {
 	if err == nil {
 		err = t.recordIdentity(c, remote)
 	}
+
 	if rest, _ := in.Peek(in.Buffered()); len(rest) > 0 { // bytes of the stream, read ahead with the response
 		nc = &rawConn{Conn: nc, peeked: rest}
 	}
@@ -140,6 +146,7 @@ func (t *Transport) clientHandshake(nc net.Conn, in *bufio.Reader, address strin
 	if err := r.Write(nc); err != nil {
 		return Identity{}, err
 	}
+
 	resp, err := http.ReadResponse(in, r)
 	switch {
 	case isAlert(err):
@@ -149,9 +156,10 @@ func (t *Transport) clientHandshake(nc net.Conn, in *bufio.Reader, address strin
 	case !strings.HasPrefix(resp.Header.Get("Upgrade"), protocolName+"/"):
 		return Identity{}, fmt.Errorf("%w: status %d", errNoNode, resp.StatusCode)
 	case resp.StatusCode != http.StatusSwitchingProtocols:
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, 512))
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, maxRefusalBytes))
 		return Identity{}, refuse(resp.StatusCode, "%s", strings.TrimSpace(string(text)))
 	}
+
 	var remote Identity
 	if err := json.Unmarshal([]byte(resp.Header.Get(helloHeader)), &remote); err != nil {
 		return Identity{}, fmt.Errorf("%w: %w", errNoNode, err)
@@ -170,12 +178,14 @@ func (t *Transport) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refusal.Answer(w)
 		return
 	}
+
 	nc, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		t.releaseInbound()
 		http.Error(w, "connections between nodes need HTTP/1.1", http.StatusHTTPVersionNotSupported)
 		return
 	}
+
 	go func() {
 		defer t.releaseInbound()
 		defer nc.Close()
@@ -206,10 +216,12 @@ func (t *Transport) readHello(r *http.Request) (h hello, refusal *Refusal) {
 	case r.ContentLength != 0:
 		return h, refuse(http.StatusBadRequest, "a handshake has no body")
 	}
+
 	h, err := parseHello(r)
 	if err != nil {
 		return h, refuse(http.StatusBadRequest, "malformed handshake: %v", err)
 	}
+
 	if refusal := checkLabel(t.cfg.Label, h); refusal != nil {
 		return h, refusal
 	}
@@ -243,6 +255,7 @@ func parseHello(r *http.Request) (h hello, err error) {
 	if err := json.Unmarshal([]byte(r.Header.Get(helloHeader)), &h); err != nil {
 		return h, err
 	}
+
 	_, isLane := laneByName(h.Kind)
 	switch _, _, err := net.SplitHostPort(h.From.Address); {
 	case err != nil:
@@ -283,6 +296,7 @@ func (t *Transport) serveInbound(nc net.Conn, h hello) error {
 	nc.SetDeadline(time.Time{}) // the HTTP server had set one
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
 	defer stop()
+
 	c := newConn(t, h.Kind, h.From.Node, false)
 	if refusal := t.admit(ctx, c, h); refusal != nil {
 		c.close(refusal)
@@ -291,6 +305,7 @@ func (t *Transport) serveInbound(nc net.Conn, h hello) error {
 		return refusal
 	}
 	defer t.finish(c)
+
 	self, err := json.Marshal(t.cfg.Self)
 	if err == nil {
 		_, err = fmt.Fprintf(nc, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n%s: %s\r\n\r\n",
@@ -303,6 +318,7 @@ func (t *Transport) serveInbound(nc net.Conn, h hello) error {
 		c.close(err)
 		return err
 	}
+
 	if c.open(nc) {
 		c.run()
 	}
@@ -322,11 +338,13 @@ func (t *Transport) admit(ctx context.Context, c *conn, h hello) *Refusal {
 	if refusal := t.checkIncumbent(h.From); refusal != nil {
 		return refusal
 	}
+
 	superseded := refuse(http.StatusConflict, "a later connection or incarnation of node %v than %d has come: another process "+
 		"runs under this ID", h.From.Node, h.From.Incarnation)
 	if t.recordIdentity(c, h.From) != nil {
 		return superseded
 	}
+
 	c.serial = h.Serial
 	for {
 		earlier, ok := t.claimLane(c)
@@ -336,6 +354,7 @@ func (t *Transport) admit(ctx context.Context, c *conn, h hello) *Refusal {
 		if earlier == nil {
 			return nil
 		}
+
 		earlier.close(errReplaced)
 		select {
 		case <-earlier.stopped:

@@ -37,6 +37,7 @@ func (t *Transport) checkIncumbent(newcomer Identity) *Refusal {
 	if !found || admitCopies {
 		return nil
 	}
+
 	responder, err := t.probe(incumbent.Address)
 	switch {
 	case err == nil && responder == incumbent:
@@ -56,6 +57,7 @@ func (t *Transport) incumbent(newcomer Identity) (Identity, bool) {
 	if newcomer.Cluster != t.cfg.Self.Cluster || isAdmitted {
 		return Identity{}, false
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, id := range t.connectedLocked(newcomer.Node) {
@@ -89,6 +91,7 @@ func (t *Transport) probe(address string) (Identity, error) {
 		if !t.start(c, func() error { return t.dial(c, address) }) {
 			return Identity{}, ErrClosed
 		}
+
 		timer := time.AfterFunc(probeTimeout, func() { c.close(context.DeadlineExceeded) })
 		defer timer.Stop()
 		select {
@@ -124,6 +127,7 @@ func (t *Transport) withdrawIfCopy(err error) {
 	if !t.withdrawn.CompareAndSwap(nil, refusal) {
 		return
 	}
+
 	t.cfg.Logger.Error("this node is a copy of one that runs, and stays out of its cluster until it is restarted", "error", refusal)
 	t.mu.Lock()
 	conns := slices.Collect(maps.Keys(t.conns))

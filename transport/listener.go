@@ -112,6 +112,7 @@ func (a *Accepted) sniff() error {
 	}
 	raw := &rawConn{Conn: a.Conn, peeked: first}
 	s := &tlsConn{Conn: tls.Server(raw, &tls.Config{GetConfigForClient: configFor}), raw: raw}
+
 	a.listener.handshakeMu.Lock()
 	raw.handshakeMu = &a.listener.handshakeMu
 	err := s.Handshake()
@@ -125,6 +126,7 @@ func (a *Accepted) sniff() error {
 		a.listener.Logger.Warn("TLS connection refused", "from", a.RemoteAddr(), "error", err)
 		return io.EOF // so that the HTTP server does not log it again
 	}
+
 	if s.ConnectionState().NegotiatedProtocol == nodeProtocol {
 		s.credentials = a.listener.Credentials
 	}

@@ -29,11 +29,13 @@ func (c *Credentials) dial(ctx context.Context, address string, strict bool,
 	if c == nil || err != nil {
 		return nc, err
 	}
+
 	raw := &rawConn{Conn: nc}
 	s := &tlsConn{Conn: tls.Client(raw, c.dialConfig(strict)), raw: raw, credentials: c}
 	if err = s.HandshakeContext(ctx); err == nil {
 		return s, nil
 	}
+
 	nc.Close()
 	var noTLS tls.RecordHeaderError
 	switch {
@@ -144,6 +146,7 @@ func (s *tlsConn) Read(p []byte) (int, error) {
 	if s.credentials == nil || n == 0 {
 		return n, err
 	}
+
 	if keys := s.credentials.reading(s.credentials.keys.Cached()); keys != s.verifiedBy || time.Since(s.verifiedAt) > reverifyInterval {
 		if err := keys.verify(s.ConnectionState().PeerCertificates); err != nil {
 			return 0, fmt.Errorf("%w any more: %w", errNotANode, err)

@@ -55,6 +55,7 @@ func (t *Transport) dialPeer(c *conn, delay time.Duration) error {
 	case <-c.ctx.Done():
 		return context.Cause(c.ctx)
 	}
+
 	err := errNoAddress
 	if address, ok := t.address(c.peer); ok {
 		err = t.dial(c, address)
@@ -81,11 +82,13 @@ func (t *Transport) logDialFailure(id partition.NodeID, err error) {
 	default:
 		failure = err.Error()
 	}
+
 	t.mu.Lock()
 	p := t.peerLocked(id)
 	isNew := failure != "" && failure != p.lastFailure && !t.closed
 	p.lastFailure = failure
 	t.mu.Unlock()
+
 	if isNew {
 		t.cfg.Logger.Log(context.Background(), level, "cannot connect", "peer", id, "error", err)
 	}
@@ -129,7 +132,7 @@ func (t *Transport) forgetIfGone(peer partition.NodeID, address string, dialErr 
 func (t *Transport) address(peer partition.NodeID) (string, bool) {
 	advertised, advertisedInc, ok := t.Heard(peer)
 	mapped, mappedInc, inMap := t.cfg.Resolve(peer)
-	if inMap && (!ok || mappedInc > advertisedInc && !t.isConnected(peer, advertisedInc)) {
+	if inMap && (!ok || (mappedInc > advertisedInc && !t.isConnected(peer, advertisedInc))) {
 		return mapped, true
 	}
 	return advertised, ok
@@ -142,8 +145,10 @@ func (t *Transport) address(peer partition.NodeID) (string, bool) {
 // claims too high an incarnation would lock the real one out for good.
 func (t *Transport) recordIdentity(c *conn, id Identity) error {
 	_, inc, inMap := t.cfg.Resolve(id.Node)
+
 	t.mu.Lock()
-	c.remote, c.matchesMap = id, inMap && inc == id.Incarnation
+	c.remote = id
+	c.matchesMap = inMap && inc == id.Incarnation
 	if id.Cluster != t.cfg.Self.Cluster || id.Node == t.cfg.Self.Node {
 		t.mu.Unlock()
 		return nil
@@ -152,9 +157,11 @@ func (t *Transport) recordIdentity(c *conn, id Identity) error {
 		t.mu.Unlock()
 		return errStale
 	}
+
 	t.peerLocked(id.Node).identity = id
 	stale := t.otherConnsLocked(c, func(inc partition.Incarnation) bool { return inc < id.Incarnation })
 	t.mu.Unlock()
+
 	for _, other := range stale {
 		other.close(errStale)
 	}
@@ -184,6 +191,7 @@ func (t *Transport) otherConnsLocked(c *conn, match func(partition.Incarnation) 
 func (t *Transport) claimLane(c *conn) (earlier *conn, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if c.kind == c.lane.String() {
 		if t.isStaleLocked(c) {
 			return nil, false
@@ -194,6 +202,7 @@ func (t *Transport) claimLane(c *conn) (earlier *conn, ok bool) {
 		}
 		p.inbound[c.lane] = c
 	}
+
 	t.conns[c] = true
 	return nil, true
 }
@@ -222,15 +231,18 @@ func (t *Transport) finish(c *conn) {
 func (t *Transport) outboundConn(to partition.NodeID, lane partition.Lane) (*conn, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	p := t.peerLocked(to)
 	if c := p.outbound[lane]; c != nil {
 		return c, nil
 	}
+
 	c := newConn(t, lane.String(), to, true)
 	delay := time.Until(p.nextDial[lane])
 	if !t.startLocked(c, func() error { return t.dialLane(c, delay) }) {
 		return nil, ErrClosed
 	}
+
 	p.outbound[lane] = c
 	p.nextDial[lane] = time.Now().Add(max(delay, 0) + minRedialInterval)
 	return c, nil

@@ -49,10 +49,12 @@ func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	if err != nil {
 		return nil, err
 	}
+
 	c := newConn(l.t, kindRaft, id, true)
 	if !l.t.start(c, func() error { return l.t.dialPeer(c, 0) }) {
 		return nil, ErrClosed
 	}
+
 	timer := time.AfterFunc(timeout, func() { c.close(context.DeadlineExceeded) })
 	select {
 	case <-c.opened:
@@ -73,6 +75,7 @@ func (l *streamLayer) run(c *conn) {
 		case <-l.closed:
 		}
 	}
+
 	select {
 	case <-c.ctx.Done():
 	case <-l.closed:

@@ -47,13 +47,18 @@ func (s *secretFile) parse(files []reload.File, prev **nodeKeys) (*nodeKeys, err
 	file := files[0]
 	lines := strings.Split(string(file.Text), "\n")
 	last := strings.TrimSpace(lines[len(lines)-1]) // empty if the file ends with a newline
+
+	// If the last line is only the beginning of a secret in use, complete it.
 	var truncated error
 	if last != "" && !slices.Contains(s.current, last) {
-		if i := slices.IndexFunc(s.current, func(secret string) bool { return strings.HasPrefix(secret, last) }); i >= 0 {
+		i := slices.IndexFunc(s.current, func(secret string) bool { return strings.HasPrefix(secret, last) })
+		if i >= 0 {
+			truncated = file.WrapError(len(lines), errTruncatedSecret)
 			lines[len(lines)-1] = s.current[i]
-			file.Text, truncated = []byte(strings.Join(lines, "\n")), file.WrapError(len(lines), errTruncatedSecret)
+			file.Text = []byte(strings.Join(lines, "\n"))
 		}
 	}
+
 	keys, err := parseSecrets([]reload.File{file}, prev)
 	if prev == nil || keys != *prev { // otherwise the file has no usable secret, and the current ones stay
 		s.current = nil
@@ -187,10 +192,12 @@ func certificateOf(secret string) (*tls.Certificate, error) {
 			return inUse, nil
 		}
 	}
+
 	certificate, err := deriveCertificate(secret)
 	if err != nil {
 		return nil, err
 	}
+
 	secret = strings.Clone(secret) // or it would keep the other lines of its file in memory
 	entry := weak.Make(&certificate)
 	certificatesInUse.Store(secret, entry)
@@ -203,11 +210,13 @@ func deriveCertificate(secret string) (tls.Certificate, error) {
 	if len(secret) < minSecretLen {
 		return tls.Certificate{}, errShortSecret
 	}
+
 	seed, err := pbkdf2.Key(sha512.New, secret, []byte(nodeProtocol), pbkdf2Rounds, ed25519.SeedSize)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
 	key := ed25519.NewKeyFromSeed(seed)
+
 	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: nodeProtocol}}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {

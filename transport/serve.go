@@ -28,9 +28,11 @@ type UrgentHandler interface {
 // handle executes an inbound request: on the fast path if the handler takes it, otherwise in another goroutine. Over
 // Config.RequestBytes it rejects what is not urgent, and cannot be replied to immediately.
 func (c *conn) handle(f frame) {
-	t, cost := c.t, int64(len(f.body)+requestCost)
+	t := c.t
+	cost := int64(len(f.body) + requestCost)
 	total := t.requestBytes.Add(cost)
 	isFull := total > t.cfg.RequestBytes && total > cost
+
 	if c.kind != kindVisit && c.handleAtOnce(f, cost, isFull) {
 		return
 	}
@@ -39,6 +41,7 @@ func (c *conn) handle(f frame) {
 		c.queueRejection(frame{kind: frameBusy, callID: f.callID})
 		return
 	}
+
 	t.workers.run(func() {
 		defer t.requestBytes.Add(-cost)
 		var body [][]byte
@@ -48,6 +51,7 @@ func (c *conn) handle(f frame) {
 		} else {
 			body, sent = t.cfg.Handler.Call(c.ctx, c.peer, c.lane, f.body)
 		}
+
 		c.queueReply(f.callID, sent, body...)
 		c.flush()
 	})
@@ -70,6 +74,7 @@ func (c *conn) handleAtOnce(f frame, cost int64, isFull bool) bool {
 			c.flush()
 		}
 	}
+
 	reply, taken := c.t.cfg.Handler.CallAtOnce(c.ctx, c.lane, f.body, later)
 	if reply != nil {
 		c.t.requestBytes.Add(-cost)
@@ -97,11 +102,13 @@ func (c *conn) handleWait(f frame) {
 		c.waits[f.callID] = cancel
 	}
 	c.mu.Unlock()
+
 	if full {
 		cancel()
 		c.queueRejection(frame{kind: frameBusy, callID: f.callID})
 		return
 	}
+
 	c.t.wg.Go(func() {
 		defer cancel()
 		body, _ := c.t.cfg.Handler.Call(ctx, c.peer, c.lane, f.body) // these replies are small

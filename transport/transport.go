@@ -145,7 +145,10 @@ func New(cfg Config) *Transport {
 		}
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	cfg.RequestBytes, cfg.FrameBytes = cmp.Or(cfg.RequestBytes, 256<<20), cmp.Or(cfg.FrameBytes, 256<<20)
+	const defaultBudget = 256 << 20
+	cfg.RequestBytes = cmp.Or(cfg.RequestBytes, defaultBudget)
+	cfg.FrameBytes = cmp.Or(cfg.FrameBytes, defaultBudget)
+
 	t := &Transport{
 		cfg:         cfg,
 		startedAt:   time.Now(),
@@ -186,6 +189,7 @@ func (t *Transport) startLocked(c *conn, dial func() error) bool {
 	if t.closed {
 		return false
 	}
+
 	t.conns[c] = true
 	t.wg.Go(func() {
 		defer t.finish(c)

@@ -88,12 +88,14 @@ func start(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	running, stop := context.WithCancel(context.Background())
 	n := &Node{addr: inner.Address(), stop: stop, done: make(chan struct{})}
 	go func() {
 		defer close(n.done)
 		n.err = node.WaitAndClose(running, inner, node.DefaultShutdownTimeout, func() {})
 	}()
+
 	for {
 		expired := ctx.Err()
 		notReady := inner.Started()
@@ -103,6 +105,7 @@ func start(ctx context.Context, cfg Config) (*Node, error) {
 		if expired != nil {
 			return nil, errors.Join(fmt.Errorf("%w: %w", expired, notReady), n.Close())
 		}
+
 		select {
 		case <-ctx.Done(): // the next round has the latest reason
 		case <-inner.Done():
@@ -137,6 +140,7 @@ func (c Config) forNode() (node.Config, error) {
 			errs = append(errs, fmt.Errorf("embedded.Config.%s: %w", field, err))
 		}
 	}
+
 	host, port, err := splitListen(cmp.Or(c.Listen, "127.0.0.1:0"))
 	check("Listen", err)
 	if c.Name != "" {
@@ -145,16 +149,19 @@ func (c Config) forNode() (node.Config, error) {
 	if c.Advertise != "" {
 		check("Advertise", admin.CheckAddress(c.Advertise))
 	}
+
 	var contacts []admin.Contact
 	for _, address := range c.Join {
 		check("Join", admin.CheckAddress(address))
 		contacts = append(contacts, admin.Contact{Address: address})
 	}
+
 	founders, err := node.ParseFounders(c.BootstrapExpect)
 	check("BootstrapExpect", err)
 	if c.ClusterLabel != "" {
 		check("ClusterLabel", admin.CheckName(c.ClusterLabel))
 	}
+
 	return node.Config{
 		Name: c.Name, Host: host, Port: port, Advertise: c.Advertise, NewAddress: port == 0 && c.Advertise == "",
 		DataDir: c.DataDir, Join: contacts, Secret: c.Secret, Tokens: c.TokensFile, Logger: c.Logger,

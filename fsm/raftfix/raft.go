@@ -36,10 +36,12 @@ type Raft struct {
 func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.StreamLayer) (*Raft, error) {
 	store.started.Store(false) // a failed read is an error here, and fatal later
 	store.startErr = nil
+
 	started := *conf
 	started.HeartbeatTimeout += time.Millisecond // see electSoleVoter
 	started.ElectionTimeout += time.Millisecond
 	started.SnapshotThreshold = math.MaxUint64 // see Snapshot
+
 	r := &Raft{transport: newTransport(conf, store, streams), lease: conf.LeaderLeaseTimeout, snapshotLock: make(chan struct{}, 1)}
 	err := catchPanic(func() (err error) {
 		if err = store.dropCovered(); err == nil {
@@ -53,6 +55,7 @@ func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.Strea
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start raft: %w", err), r.transport.Close())
 	}
+
 	store.started.Store(true)
 	r.transport.raft.Store(r.Raft)
 	r.receiving.Go(r.receive)
@@ -69,8 +72,10 @@ func (r *Raft) electSoleVoter(conf *raft.Config) error {
 	if !slices.Equal(voters(r.Raft), []raft.ServerID{conf.LocalID}) {
 		return nil
 	}
+
 	short := r.ReloadableConfig()
-	short.HeartbeatTimeout, short.ElectionTimeout = conf.HeartbeatTimeout, conf.ElectionTimeout
+	short.HeartbeatTimeout = conf.HeartbeatTimeout
+	short.ElectionTimeout = conf.ElectionTimeout
 	return r.ReloadConfig(short)
 }
 
@@ -165,6 +170,7 @@ func (r *Raft) receive() {
 	defer installing.Wait()
 	prune := time.NewTicker(pruneInterval)
 	defer prune.Stop()
+
 	for {
 		select {
 		case <-prune.C:
@@ -174,6 +180,7 @@ func (r *Raft) receive() {
 				rpc.Respond(nil, err)
 				continue
 			}
+
 			switch c := rpc.Command.(type) {
 			case *raft.InstallSnapshotRequest:
 				installing.Go(func() { r.install(rpc, c) })
@@ -217,6 +224,7 @@ func checkTermAndIndex(message any) error {
 	case *raft.RequestPreVoteResponse:
 		highest = m.Term
 	}
+
 	if highest > maxTermOrIndex {
 		return fmt.Errorf("%w: %d", errTermOrIndex, highest)
 	}
@@ -237,6 +245,7 @@ func (r *Raft) install(rpc raft.RPC, c *raft.InstallSnapshotRequest) {
 		rpc.Respond(nil, fmt.Errorf("%w: %d bytes", errBadSnapshotSize, c.Size))
 		return
 	}
+
 	var content bytes.Buffer
 	n, err := content.ReadFrom(rpc.Reader)
 	if err == nil && n != c.Size {
@@ -246,12 +255,14 @@ func (r *Raft) install(rpc raft.RPC, c *raft.InstallSnapshotRequest) {
 		rpc.Respond(nil, err)
 		return
 	}
+
 	r.snapshotLock <- struct{}{}
 	defer func() { <-r.snapshotLock }()
 	if r.AppliedIndex() >= c.LastLogIndex {
 		rpc.Respond(&raft.InstallSnapshotResponse{Term: r.transport.store.term.Load(), Success: true}, nil)
 		return
 	}
+
 	respCh := make(chan raft.RPCResponse, 1)
 	r.deliver(raft.RPC{Command: c, Reader: &content, RespChan: respCh})
 	select {
@@ -340,6 +351,7 @@ func (l *logger) Log(level hclog.Level, msg string, args ...any) {
 	if !ok {
 		return
 	}
+
 	isAboutPeer := slices.Contains(args, any("peer")) || slices.Contains(args, any("target"))
 	isCompacted := msg == "failed to get log" && slices.Contains(args, any(raft.ErrLogNotFound)) // Raft sends a snapshot instead
 	if isAboutPeer || isCompacted || !l.repeats.Allow(msg, logRepeatInterval) {
@@ -348,6 +360,7 @@ func (l *logger) Log(level hclog.Level, msg string, args ...any) {
 	if !l.out.Enabled(context.Background(), to) {
 		return
 	}
+
 	for i, v := range args {
 		switch v := v.(type) {
 		case error:
@@ -360,6 +373,7 @@ func (l *logger) Log(level hclog.Level, msg string, args ...any) {
 			}
 		}
 	}
+
 	l.out.Log(context.Background(), to, "raft: "+msg, args...)
 }
 

@@ -91,6 +91,7 @@ func OpenStore(path string, fatal func(error)) (*Store, error) {
 	case err != nil:
 		return nil, err
 	}
+
 	return &Store{inner: db, close: db.Close, fatal: fatal}, nil
 }
 
@@ -226,6 +227,7 @@ func (s *Store) dropCovered() error {
 	if err != nil || first == 0 || first > meta.Index {
 		return err
 	}
+
 	var entry raft.Log
 	err = s.GetLog(meta.Index, &entry)
 	switch {
@@ -253,6 +255,7 @@ func (s *Store) Get(key []byte) (value []byte, err error) {
 		if err != nil {
 			return err
 		}
+
 		n := len(v) - crc32.Size
 		if n < 0 || binary.BigEndian.Uint32(v[n:]) != valueChecksum(key, v[:n]) {
 			return fmt.Errorf("%w (%q fails its checksum)", ErrDamaged, key)
@@ -308,6 +311,7 @@ func (s *Store) snapshot() (*raft.SnapshotMeta, []byte, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	head, content, _ := bytes.Cut(b, []byte("\n"))
 	meta := new(raft.SnapshotMeta)
 	if err := json.Unmarshal(head, meta); err != nil {
@@ -365,8 +369,10 @@ func (s *sink) Close() error {
 	if s.store == nil {
 		return nil
 	}
+
 	store := s.store
-	s.store, s.meta.Size = nil, int64(s.Len())
+	s.store = nil
+	s.meta.Size = int64(s.Len())
 	head, err := json.Marshal(s.meta)
 	if err != nil {
 		return err

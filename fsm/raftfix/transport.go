@@ -142,6 +142,7 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	if t.store.term.Load() != args.Term {
 		return errDeposed
 	}
+
 	limitCommit(args)
 	err := t.client(id).AppendEntries(id, target, args, resp)
 	if err != nil && !heartbeat && t.awaitReply(id) {
@@ -187,6 +188,7 @@ func (t *transport) throttleHeartbeat(id raft.ServerID) {
 		if remaining <= 0 {
 			return
 		}
+
 		select {
 		case <-time.After(remaining):
 		case <-t.closing:
@@ -231,11 +233,14 @@ func (t *transport) client(id raft.ServerID) *raft.NetworkTransport {
 func (t *transport) recordReply(id raft.ServerID, lastLog uint64, heartbeat bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	f := t.followerLocked(id)
-	f.repliedAt, f.lastLog = time.Now(), lastLog
+	f.repliedAt = time.Now()
+	f.lastLog = lastLog
 	if !heartbeat {
 		f.appendedAt = f.repliedAt
 	}
+
 	close(f.replied)
 	f.replied = make(chan struct{})
 }
@@ -246,6 +251,7 @@ func (t *transport) awaitReply(id raft.ServerID) bool {
 	t.mu.Lock()
 	replied := t.followerLocked(id).replied
 	t.mu.Unlock()
+
 	timer := time.NewTimer(replyTimeout)
 	defer timer.Stop()
 	select {

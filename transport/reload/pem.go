@@ -14,6 +14,7 @@ func (f *File) Certificates() (certificates []*x509.Certificate, errs error) {
 	if f.Err != nil {
 		return nil, f.WrapError(0, f.Err)
 	}
+
 	rest := f.Text
 	for {
 		line := 1 + bytes.Count(f.Text[:len(f.Text)-len(rest)], []byte("\n"))
@@ -23,12 +24,14 @@ func (f *File) Certificates() (certificates []*x509.Certificate, errs error) {
 		if block != nil {
 			text = text[:len(text)-len(rest)]
 		}
+
 		if skipped := skippedLine(text, block != nil); skipped >= 0 {
 			errs = errors.Join(errs, f.WrapError(line+skipped, errDamagedBlock))
 		}
 		if block == nil {
 			break
 		}
+
 		if !strings.HasSuffix(block.Type, "CERTIFICATE") {
 			continue // a key, for example
 		}
@@ -39,6 +42,7 @@ func (f *File) Certificates() (certificates []*x509.Certificate, errs error) {
 		}
 		certificates = append(certificates, certificate)
 	}
+
 	if certificates == nil && errs == nil {
 		errs = f.WrapError(0, errors.New("it has no certificate in PEM form"))
 	}
@@ -51,7 +55,8 @@ var errDamagedBlock = errors.New("the certificate or key here is ignored, becaus
 // skippedLine returns the index of the first BEGIN or END line in text if pem.Decode has skipped a block there, and
 // otherwise -1. pem.Decode skips damaged blocks without an error. found says that text ends with a decoded block.
 func skippedLine(text []byte, found bool) int {
-	first, lines := -1, 0
+	first := -1
+	lines := 0
 	for i, line := range bytes.Split(text, []byte("\n")) {
 		if bytes.HasPrefix(line, []byte("-----BEGIN ")) || bytes.HasPrefix(line, []byte("-----END ")) {
 			lines++
@@ -60,6 +65,7 @@ func skippedLine(text []byte, found bool) int {
 			}
 		}
 	}
+
 	if found && lines == 2 {
 		return -1
 	}

@@ -56,6 +56,7 @@ type Parser[T any] func(files []File, prev *T) (T, error)
 func Open[T any](logger *slog.Logger, parse Parser[T], paths ...string) (*Files[T], error) {
 	f := &Files[T]{paths: paths, parse: parse, logger: logger}
 	f.recordErr(nil)
+
 	files, err := f.read()
 	for _, file := range files {
 		if file.Err != nil && !errors.Is(file.Err, errUTF16) { // parse decides about UTF-16, since the text is there
@@ -65,6 +66,7 @@ func Open[T any](logger *slog.Logger, parse Parser[T], paths ...string) (*Files[
 	if err != nil {
 		return f, err
 	}
+
 	value, err := parse(files, nil)
 	f.files = files
 	f.value.Store(&value)
@@ -102,7 +104,7 @@ func (f *Files[T]) Err() error {
 func (f *Files[T]) recordErr(err error) {
 	prev := f.lastErr.Swap(&err)
 	switch {
-	case prev == nil || *prev == nil && err == nil:
+	case prev == nil, *prev == nil && err == nil:
 	case err == nil:
 		f.logger.Info("the changed file is valid again", "file", strings.Join(f.paths, ", "))
 	case *prev == nil || (*prev).Error() != err.Error():
@@ -116,13 +118,16 @@ func (f *Files[T]) update() error {
 	if err != nil || slices.EqualFunc(files, f.files, File.equal) {
 		return errors.Join(err, f.parseErr)
 	}
+
 	time.Sleep(debounceDelay)
 	again, err := f.read()
 	if err != nil || !slices.EqualFunc(files, again, File.equal) {
 		return *f.lastErr.Load() // still being written; a later check finds them complete
 	}
+
 	value, err := f.parse(files, f.value.Load())
-	f.files, f.parseErr = files, err
+	f.files = files
+	f.parseErr = err
 	f.value.Store(&value)
 	return err
 }
@@ -132,12 +137,14 @@ func (f *Files[T]) update() error {
 func (f *Files[T]) read() ([]File, error) {
 	now := time.Now()
 	f.lastRead.Store(&now)
+
 	var files []File
 	for _, path := range f.paths {
 		text, err := readFile(path)
 		if err != nil && !isGone(err) && !errors.Is(err, errTooLarge) {
 			return nil, err
 		}
+
 		file := newFile(path, text)
 		if pathErr := new(fs.PathError); errors.As(err, &pathErr) {
 			file.Err = pathErr.Err // without the path, which File has already

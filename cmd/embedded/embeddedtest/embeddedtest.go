@@ -33,6 +33,7 @@ func Cluster(t testing.TB) []*embedded.Node {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
+
 	log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	var nodes []*embedded.Node
 	t.Cleanup(func() { closeAll(t, nodes) })
@@ -47,6 +48,7 @@ func Cluster(t testing.TB) []*embedded.Node {
 		}
 		nodes = append(nodes, n)
 	}
+
 	if err := awaitSettled(ctx, nodes[0]); err != nil {
 		t.Fatalf("the cluster has not settled: %v", err)
 	}
@@ -69,15 +71,19 @@ func closeAll(t testing.TB, nodes []*embedded.Node) {
 func awaitSettled(ctx context.Context, n *embedded.Node) error {
 	c := client.New("http://" + n.Addr()) // DHT_CA would turn TLS on for an address without a scheme
 	defer c.Close()
+
 	for {
 		var s status.Status
 		text, err := c.Status(ctx)
 		if err == nil {
 			err = json.Unmarshal(text, &s)
 		}
-		if err != nil || s.Settled && s.Health == status.Healthy && len(s.Nodes) == clusterSize {
+
+		isSettled := s.Settled && s.Health == status.Healthy && len(s.Nodes) == clusterSize
+		if err != nil || isSettled {
 			return err
 		}
+
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%d nodes, %s: %q", len(s.Nodes), s.Health, s.Reasons)

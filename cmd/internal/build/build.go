@@ -42,6 +42,7 @@ func parse(info *debug.BuildInfo) Info {
 			return ofModule(dep)
 		}
 	}
+
 	found := ofModule(&info.Main)
 	for _, setting := range info.Settings {
 		if setting.Key == "vcs.revision" {
@@ -63,10 +64,12 @@ func ofModule(m *debug.Module) Info {
 	if version == "" || version == "(devel)" {
 		return withoutGit
 	}
+
 	parts := pseudoVersion.FindStringSubmatch(version)
 	if parts == nil { // a tag
 		return Info{Version: version, Commit: withoutGit.Commit}
 	}
+
 	number, commit, dirty := parts[1], parts[2], parts[3]
 	if isHigher(number, Release) {
 		// Release would be a downgrade for those who have installed the ancestor's tag.

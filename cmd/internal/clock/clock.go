@@ -95,10 +95,12 @@ func (c *Clock) Open(store *storage.Store, generation storage.Generation) error 
 		c.raiseFloor(time.UnixMicro(micros))
 		return nil
 	}
+
 	replicas, err := store.Replicas(generation)
 	if err != nil {
 		return fmt.Errorf("read the versions in the replicas: %w", err)
 	}
+
 	var highest partition.Stamp
 	for _, replica := range replicas {
 		highest = max(highest, replica.Position.Stamp)
@@ -114,7 +116,9 @@ func (c *Clock) raiseFloor(t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if t.After(c.floor) {
-		c.known, c.floor, c.floorAt = true, t, c.monotonic()
+		c.known = true
+		c.floor = t
+		c.floorAt = c.monotonic()
 		c.lastTrusted.Store(0)
 	}
 }
@@ -133,18 +137,26 @@ func (c *Clock) Now() time.Time {
 func (c *Clock) evaluate() (t time.Time, trusted bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	raw, now := c.rawWall(), c.monotonic()
 	elapsed := now - c.lastRawAt
 	if step := raw.Sub(c.lastRaw) - elapsed; step.Abs() > time.Second+elapsed/8 { // allow for drift
-		c.steppedAt, c.steppedBack = now, step < 0
+		c.steppedAt = now
+		c.steppedBack = step < 0
 	}
 	c.lastRaw, c.lastRawAt = raw, now
+
 	floor := c.floor.Add(now - c.floorAt)
 	plausible := !raw.Before(floor.Add(-time.Second-elapsed/8)) && (!c.known || raw.Before(floor.Add(maxDowntime)))
-	if raw.Before(Earliest) || !plausible && (c.outvoted || now-c.steppedAt < probation) {
+	mustBePlausible := c.outvoted || now-c.steppedAt < probation
+	if raw.Before(Earliest) || (mustBePlausible && !plausible) {
 		return floor, false
 	}
-	c.known, c.floor, c.floorAt, c.outvoted = true, raw, now, false
+
+	c.known = true
+	c.floor = raw
+	c.floorAt = now
+	c.outvoted = false
 	c.lastTrusted.Store(raw.UnixNano())
 	return raw, true
 }
@@ -167,9 +179,11 @@ func (c *Clock) AwaitCorrection(ctx context.Context, log *slog.Logger, onWait fu
 		log.Warn(reason)
 		onWait(reason)
 	}
+
 	for !trusted && !c.wasSteppedBack() && c.monotonic() < bootWindow && SleepWithJitter(ctx, pollInterval) == nil {
 		_, trusted = c.evaluate()
 	}
+
 	c.raiseFloor(c.rawWall()) // if it is still far ahead, the node was off for long
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -202,11 +216,15 @@ func (c *Clock) Compare(ctx context.Context, log *slog.Logger, queryPeers func(c
 			return
 		}
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if t := time.UnixMicro(int64(latest)); latest != 0 && c.rawWall().After(t.Add(maxDowntime)) {
 		log.Warn("this node's wall clock is far ahead of all other nodes: correct it", "others", t.UTC().Format(time.DateTime))
-		c.known, c.floor, c.floorAt, c.outvoted = true, t, c.monotonic(), true
+		c.known = true
+		c.floor = t
+		c.floorAt = c.monotonic()
+		c.outvoted = true
 		c.lastTrusted.Store(0)
 	}
 }
@@ -215,11 +233,13 @@ func (c *Clock) Compare(ctx context.Context, log *slog.Logger, queryPeers func(c
 func (c *Clock) SavePeriodically(ctx context.Context, store *storage.Store) {
 	ticker := time.NewTicker(saveInterval)
 	defer ticker.Stop()
+
 	for !store.InMemory() {
 		text := strconv.AppendInt(nil, c.Now().UnixMicro(), 10)
 		if err := store.SetMeta(map[string][]byte{metaKey: text}); err != nil {
 			return // the store has failed, which stops the node
 		}
+
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():

@@ -75,11 +75,13 @@ func (w *PauseWatch) Run(ctx context.Context) {
 func (w *PauseWatch) tick() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.calmTicks++
 	w.observeLocked()
 	if w.calmTicks < settleTicks {
 		return
 	}
+
 	w.paused = 0
 	if w.isSettling {
 		w.isSettling = false
@@ -97,6 +99,7 @@ func (w *PauseWatch) observeLocked() {
 	if gap <= 2*pauseTick {
 		return
 	}
+
 	w.calmTicks = 0
 	w.paused += min(gap, longPause) // a clock may jump by centuries, and the sum must not overflow
 	if w.paused >= longPause && !w.isSettling {

@@ -61,6 +61,7 @@ func (c *Client) Info(ctx context.Context, address string, req Request) (*Info, 
 	if err != nil {
 		return nil, err
 	}
+
 	if resp.Result != Done || resp.Info == nil {
 		return resp.Info, fmt.Errorf("%s %w: %s", address, ErrNoInfo, resp.Text)
 	}
@@ -77,6 +78,7 @@ type InfoResult struct {
 func (c *Client) InfoAll(ctx context.Context, addresses []string, req Request) map[string]InfoResult {
 	ctx, cancel := context.WithTimeout(ctx, InfoTimeout)
 	defer cancel()
+
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	results := make(map[string]InfoResult)
@@ -88,6 +90,7 @@ func (c *Client) InfoAll(ctx context.Context, addresses []string, req Request) m
 			results[address] = InfoResult{info, err}
 		})
 	}
+
 	wg.Wait()
 	return results
 }

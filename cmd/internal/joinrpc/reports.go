@@ -42,10 +42,12 @@ func (c *Client) Reports(ctx context.Context, m *partition.Map, peers []partitio
 		<-r.done
 		return r.infos
 	}
+
 	r = &reportRound{version: m.Version, startedAt: time.Now(), done: make(chan struct{})}
 	c.reports = r
 	c.mu.Unlock()
 	defer close(r.done)
+
 	// Other callers share this round, so this one must not cancel it.
 	r.infos = c.queryPeers(context.WithoutCancel(ctx), peers, Request{Cluster: m.Cluster, Report: true})
 	r.allReady = len(r.infos) == len(peers) && !slices.ContainsFunc(r.infos, func(i *Info) bool { return !i.Ready })
@@ -97,6 +99,7 @@ func (c *Client) queryPeer(ctx context.Context, p partition.Peer, req Request) *
 func (c *Client) queryOverBulkLane(ctx context.Context, id partition.NodeID, req Request) *Info {
 	ctx, cancel := context.WithTimeout(ctx, InfoTimeout/2)
 	defer cancel()
+
 	req.Kind = GetInfo
 	var resp Response
 	body, err := json.Marshal(req)
@@ -106,6 +109,7 @@ func (c *Client) queryOverBulkLane(ctx context.Context, id partition.NodeID, req
 	if err == nil {
 		err = json.Unmarshal(body, &resp)
 	}
+
 	if err != nil {
 		c.Log.Debug("a peer does not report its status", "peer", id, "error", err)
 	}

@@ -48,8 +48,10 @@ type Disk struct {
 func OpenDisk(store *storage.Store, dir string, reserve int, memory Memory, log *slog.Logger) (*Disk, error) {
 	d := &Disk{store: store, reserve: int64(reserve), location: dir, memory: memory, log: log}
 	if store.InMemory() {
-		d.reserve, d.location = math.MaxInt64, "the memory for records" // always the cap: --disk-reserve is for disks only
+		d.reserve = math.MaxInt64 // always the cap: --disk-reserve is for disks only
+		d.location = "the memory for records"
 	}
+
 	_, err := d.update()
 	if s := d.Space(); s != nil && !store.InMemory() && d.reserve > int64(s.Reserve) {
 		log.Info("the reserve is never more than an eighth of the disk", "reserve", s.Reserve, "wanted", d.reserve)
@@ -75,16 +77,19 @@ func (d *Disk) update() (changed bool, err error) {
 	if err != nil || total == math.MaxUint64 {
 		return false, err
 	}
+
 	s := status.Disk{Free: free, Total: total}
 	if d.reserve > 0 {
 		s.Reserve = min(uint64(d.reserve), total/maxReserveDivisor)
 	}
+
 	wasFull := d.isFull()
 	minFree := s.Reserve
 	if wasFull {
 		minFree = resumeAt(&s)
 	}
 	s.ReadOnly = free < minFree
+
 	d.space.Store(&s)
 	return s.ReadOnly != wasFull, nil
 }
@@ -102,7 +107,10 @@ func (d *Disk) isFull() bool {
 // reserve is enough. Memory is freed at once, so an in-memory node needs none.
 func (d *Disk) acceptsReplicas() bool {
 	s := d.space.Load()
-	return s == nil || !s.ReadOnly || d.fullOfOutdated.Load() && (d.store.InMemory() || s.Free > s.Reserve/2)
+	if s == nil || !s.ReadOnly {
+		return true
+	}
+	return d.fullOfOutdated.Load() && (d.store.InMemory() || s.Free > s.Reserve/2)
 }
 
 // Monitor polls the free space until ctx is done, and calls setFull with whether the replicas must refuse new data.
@@ -112,24 +120,28 @@ func (d *Disk) Monitor(ctx context.Context, setFull func(bool)) {
 	failing := false
 	for s := d.Space(); s != nil; s = d.Space() {
 		setFull(!d.acceptsReplicas())
-		interval := pollInterval
 		if d.store.InMemory() {
 			d.memory.LimitGo(s.Total - s.Free)
 		}
+
+		interval := pollInterval
 		if s.Free < 4*s.Reserve && !s.ReadOnly {
 			interval = fastPollInterval
 		}
+
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(interval):
 		}
+
 		d.store.CheckPath()
 		changed, err := d.update()
 		if err != nil && !failing {
 			d.log.Error("cannot read the free disk space", "error", err)
 		}
 		failing = err != nil
+
 		switch s := d.Space(); {
 		case !changed:
 		case s.ReadOnly:
@@ -146,6 +158,7 @@ func (d *Disk) Monitor(ctx context.Context, setFull func(bool)) {
 func (d *Disk) Reclaim(ctx context.Context, isOutdated func(stored uint64) bool) {
 	ticker := time.NewTicker(reclaimInterval)
 	defer ticker.Stop()
+
 	failing := false
 	var next time.Time
 	for {
@@ -154,11 +167,13 @@ func (d *Disk) Reclaim(ctx context.Context, isOutdated func(stored uint64) bool)
 			return
 		case <-ticker.C:
 		}
+
 		start := time.Now()
 		if start.Before(next) && !d.isFull() {
 			d.fullOfOutdated.Store(false)
 			continue
 		}
+
 		err := d.store.Reclaim(ctx, d.isFull())
 		if !d.store.InMemory() {
 			next = time.Now().Add(min(reclaimBackoff*time.Since(start), maxReclaimBackoff))
@@ -167,6 +182,7 @@ func (d *Disk) Reclaim(ctx context.Context, isOutdated func(stored uint64) bool)
 			d.log.Warn("the space of deleted data is not reclaimed yet: retrying", "error", err)
 		}
 		failing = err != nil
+
 		d.fullOfOutdated.Store(d.isFull() && isOutdated(d.Stored()))
 	}
 }

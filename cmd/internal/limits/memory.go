@@ -56,9 +56,11 @@ const (
 func divide(limit, machine int64, inMemory bool) Memory {
 	m := Memory{limit: limit, Clients: min(limit/4, maxLargeValueBytes), Peers: min(limit/8, maxLargeValueBytes)}
 	m.Store = max(limit/8, (limit-3*maxLargeValueBytes)/4)
-	if limit == math.MaxInt64 || machine != 0 && limit > machine {
+	exceedsMachine := machine != 0 && limit > machine
+	if limit == math.MaxInt64 || exceedsMachine {
 		m.Store = max(machine/machineDivisor, minStoreBytes)
 	}
+
 	if inMemory {
 		m.Store = limit / 2
 	}
@@ -90,7 +92,10 @@ func (m Memory) Check(log *slog.Logger, largest int) {
 // ForStore returns o with the memory and the open files that the store may take. cache is the size of the block
 // cache that the user wants; 0: what the memory allows.
 func (m Memory) ForStore(o storage.Options, cache int) storage.Options {
-	o.Memory, o.CacheBytes, o.OpenFiles = m.Store, int64(cache), tableFiles(openFileLimit())
+	o.Memory = m.Store
+	o.CacheBytes = int64(cache)
+	o.OpenFiles = tableFiles(openFileLimit())
+
 	if o.CacheBytes > m.limit/3 {
 		o.Logger.Warn("the block cache takes more than a third of the memory limit, so the process may exceed it, or spend "+
 			"its time collecting garbage: give a smaller --cache-size", "cache", cache, "limit", m.limit)
@@ -136,12 +141,14 @@ func (m Memory) ForClients(limits kv.Limits, log *slog.Logger) kv.Limits {
 	limits.LargeBytes = within(limits.LargeBytes, m.Clients)
 	limits.Connections = within(limits.Connections, m.limit/4/connectionBytes)
 	limits.Waiting = within(limits.Waiting, m.limit/8/waitingBytes)
+
 	wanted := limits.Connections
 	all := connectionsWithin(openFileLimit(), limits.Connections+limits.Waiting)
 	limits.Waiting = min(limits.Waiting, max(all-limits.Connections, all/4, 1))
 	limits.Connections = min(limits.Connections, max(all-limits.Waiting, 1))
 	// Otherwise requests that wait could hold all connections, and none would queue for a slot and have them shed.
 	limits.Requests = min(limits.Requests, max(limits.Connections/2, minRequests))
+
 	if limits.Connections < wanted {
 		log.Warn("few clients can connect: raise the limit of open files (ulimit -n)",
 			"clients", limits.Connections, "files", openFileLimit())

@@ -14,6 +14,7 @@ func WithRemedy(err error) error {
 	if errors.Is(err, storage.ErrLocked) { // a lock is refused with EACCES, too
 		return err
 	}
+
 	const localDisk = "keep the data on a local disk, since this file system cannot lock, map or sync files as a database needs it"
 	remedies := []struct {
 		number syscall.Errno
@@ -33,6 +34,7 @@ func WithRemedy(err error) error {
 		{syscall.ENOLCK, localDisk},
 		{syscall.ENOTSUP, localDisk},
 	}
+
 	for _, r := range remedies {
 		if errors.Is(err, r.number) {
 			return fmt.Errorf("%w: the data is not damaged; %s, and start the node again", err, r.remedy)

@@ -17,6 +17,7 @@ func (mb *Member) LatestTime(ctx context.Context) (latest partition.Stamp, all b
 	for _, p := range peers {
 		addresses = append(addresses, p.Address)
 	}
+
 	results := mb.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{})
 	for _, p := range peers {
 		result := results[p.Address]

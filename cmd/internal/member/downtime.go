@@ -18,6 +18,7 @@ type downtime struct {
 func (d *downtime) observe(m *partition.Map) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	before := partition.Map{Peers: d.peers}
 	down := make(map[partition.NodeID]time.Time)
 	for _, p := range m.Peers {
@@ -29,7 +30,9 @@ func (d *downtime) observe(m *partition.Map) {
 			down[p.ID] = since
 		}
 	}
-	d.peers, d.downSince = m.Peers, down
+
+	d.peers = m.Peers
+	d.downSince = down
 }
 
 func (d *downtime) durations() map[partition.NodeID]time.Duration {

@@ -32,11 +32,13 @@ func (mb *Member) watchRemoval() {
 	if mb.ctx.Err() != nil || mb.HasEnded() || errors.Is(err, fsm.ErrClosed) { // the node knows already
 		return
 	}
+
 	mb.cfg.OnEnd(mb, err)
 	mb.end(err)
 	if !errors.Is(err, ErrRecovered) {
 		return
 	}
+
 	// Stop entirely. Otherwise several returning nodes of the old cluster could elect a leader and serve too.
 	if h := mb.Host(); h != nil {
 		if err := h.Close(); err != nil {
@@ -61,9 +63,11 @@ func (mb *Member) waitForRemoval() error {
 	ctx, cancel := context.WithCancelCause(mb.ctx)
 	defer cancel(nil)
 	mb.wg.Go(func() { mb.Quorum.watch(ctx, func() { cancel(ErrRecovered) }) })
+
 	memberCtx, stop := MergeContexts(ctx, mb.ended) // Abandon ends it
 	defer stop()
 	mb.wg.Go(func() { pingMissing(memberCtx, mb) })
+
 	var last partition.Version // of the newest map that was checked
 	inDoubt := func() bool {
 		m := mb.Raft.Map()
@@ -73,6 +77,7 @@ func (mb *Member) waitForRemoval() error {
 		last = m.Version
 		return false
 	}
+
 	for {
 		if inDoubt() && mb.WasRemoved(ctx) {
 			return ErrRemoved
@@ -80,6 +85,7 @@ func (mb *Member) waitForRemoval() error {
 		if err := mb.Raft.WaitUntil(memberCtx, inDoubt); err != nil {
 			return cmp.Or(context.Cause(memberCtx), err)
 		}
+
 		waitCtx, cancel := context.WithTimeout(memberCtx, removalCheckInterval)
 		m, err := mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool { return m.Version > last })
 		cancel()

@@ -37,10 +37,12 @@ func (mb *Member) Forget(ctx context.Context, name string, loseData bool) (admin
 	if err != nil {
 		return admin.ForgetReport{}, err
 	}
+
 	before := mb.Raft.Map()
 	if err := mb.Raft.Propose(memberCtx, &fsm.ForgetPeer{ID: p.ID, GiveUp: loseData}); err != nil {
 		return admin.ForgetReport{}, forgetError(err, p, before)
 	}
+
 	waitCtx, cancel := context.WithTimeout(memberCtx, dropTimeout)
 	defer cancel()
 	// A timeout is no error: the report shows how far the removal has got.
@@ -48,6 +50,7 @@ func (mb *Member) Forget(ctx context.Context, name string, loseData bool) (admin
 		awaitsElection := func(row *partition.Row) bool { return row.Unclean && !m.IsSilent(row.Primary) }
 		return !m.HasPeer(p.ID) && CountRows(m, awaitsElection) == 0
 	})
+
 	after := mb.Raft.Map()
 	report := admin.ForgetReport{Peer: p, Gone: !after.HasPeer(p.ID)}
 	report.Lost = CountRows(after, func(row *partition.Row) bool { return row.ResetAt > before.Version })
@@ -76,12 +79,14 @@ func (mb *Member) waitUntilDown(ctx context.Context, name string) (partition.Pee
 		return p, fmt.Errorf("%w: %s is up, so it can leave by itself: dht leave --addr %s",
 			admin.ErrConflict, p.Name, shell.Quote(p.Address))
 	}
+
 	waitCtx, cancel := context.WithTimeout(ctx, downTimeout)
 	defer cancel()
 	_, waitErr := mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool {
 		p, err = findPeerToForget(m, name)
 		return err != nil || m.IsSilent(p.ID)
 	})
+
 	switch {
 	case errors.Is(waitErr, partition.ErrNodesMissing):
 		err = fmt.Errorf("%w: %w", partition.ErrUnavailable, waitErr)
@@ -116,6 +121,7 @@ func findPeerToForget(m *partition.Map, name string) (partition.Peer, error) {
 			present = append(present, p)
 		}
 	}
+
 	present = append(leaving, present...)
 	switch {
 	case len(down) == 1:

@@ -35,6 +35,7 @@ func (h handler) Call(ctx context.Context, from partition.NodeID, lane partition
 	if lane == partition.Control {
 		return [][]byte{h.Raft.HandleCall(ctx, from, body)}, nil
 	}
+
 	select {
 	case <-h.hostOpened:
 		return h.Host().Serve(ctx, from, body)

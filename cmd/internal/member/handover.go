@@ -22,6 +22,7 @@ func (mb *Member) HandOver(ctx context.Context) {
 			mb.Log.Info("partitions handed over", "took", time.Since(start).Round(time.Millisecond))
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, raftStopTimeout)
 	defer cancel()
 	if err := mb.Raft.Withdraw(ctx); err != nil {

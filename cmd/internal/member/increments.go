@@ -32,8 +32,10 @@ func (mb *Member) OpenIncrement(ctx context.Context, since string) (txn.Incremen
 	if err != nil {
 		return txn.Increment{}, err
 	}
+
 	position := &increment.Position
 	position.Mark = mb.markFor(ctx, position.BegunAt())
+
 	earlier, ok := txn.ParseCutPosition(since)
 	switch {
 	case since == "":
@@ -73,6 +75,7 @@ func (mb *Member) markFor(ctx context.Context, begunAt partition.Version) uint64
 		}
 		mark, _ = mb.newestMark()
 	}
+
 	if mark.Version < begunAt {
 		return 0
 	}

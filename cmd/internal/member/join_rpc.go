@@ -20,6 +20,7 @@ func (h handler) Visit(ctx context.Context, from transport.Identity, body []byte
 	if json.Unmarshal(body, &req) == nil {
 		resp = h.dispatchJoinRPC(ctx, from, req)
 	}
+
 	if req.Kind != joinrpc.GetInfo {
 		subject := req.Contact
 		if req.Peer != nil {
@@ -28,6 +29,7 @@ func (h handler) Visit(ctx context.Context, from transport.Identity, body []byte
 		h.Log.Info("membership request of a node", "request", req.Kind, "about", subject, "from", transport.CallerAddress(ctx),
 			"outcome", strings.TrimSuffix(string(resp.Result)+": "+resp.Text, ": "))
 	}
+
 	reply, err := json.Marshal(resp)
 	if err != nil {
 		panic(fmt.Sprintf("answer %+v has no JSON form: %v", resp, err))
@@ -63,6 +65,7 @@ func (mb *Member) HandleJoin(ctx context.Context, from transport.Identity, req j
 	case !mayTakeName(ctx, mb, from.Node, req.Peer):
 		return joinResponse(fsm.ErrNameTaken)
 	}
+
 	if err := mb.clearOriginStamps(); err != nil {
 		return joinResponse(err)
 	}
@@ -90,11 +93,13 @@ func joinResponse(err error) joinrpc.Response {
 	if err == nil {
 		return joinrpc.Response{Result: joinrpc.Done}
 	}
+
 	resp := joinrpc.Response{Result: joinrpc.Unknown, Text: err.Error()}
 	var refusal fsm.Refusal
 	if errors.As(err, &refusal) {
 		resp.Result = joinrpc.Refused
 	}
+
 	switch refusal {
 	case fsm.ErrDeparting:
 		resp.Result = joinrpc.Departing

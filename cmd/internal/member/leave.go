@@ -30,6 +30,7 @@ func (mb *Member) RequestRemoval(ctx, clientCtx context.Context) error {
 	attemptCtx, cancel := MergeContexts(ctx, clientCtx)
 	err := mb.proposeRemoval(attemptCtx)
 	cancel()
+
 	for errors.Is(err, partition.ErrUnknown) && ctx.Err() == nil {
 		// The proposal may have been committed. The node must find out, even if the client has gone.
 		attemptCtx, cancel := context.WithTimeout(ctx, removalTimeout)
@@ -47,6 +48,7 @@ func (mb *Member) RequestRemoval(ctx, clientCtx context.Context) error {
 func (mb *Member) proposeRemoval(ctx context.Context) error {
 	memberCtx, cancel := mb.WhileMember(ctx)
 	defer cancel()
+
 	var refusal fsm.Refusal
 	err := mb.Raft.Propose(memberCtx, &fsm.RemovePeer{ID: mb.Record.Node})
 	switch {
@@ -65,13 +67,15 @@ func (mb *Member) proposeRemoval(ctx context.Context) error {
 func (mb *Member) WaitUntilRemoved(ctx context.Context) error {
 	memberCtx, cancel := MergeContexts(ctx, mb.ended)
 	defer cancel()
+
 	for {
 		waitCtx, cancel := context.WithTimeout(memberCtx, removalPollInterval)
 		m, err := mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool {
 			// Once the membership has ended, its map may be from before the removal.
-			return !m.HasPeer(mb.Record.Node) || IsStaying(m, mb.Record.Node) && !mb.HasEnded()
+			return !m.HasPeer(mb.Record.Node) || (IsStaying(m, mb.Record.Node) && !mb.HasEnded())
 		})
 		cancel()
+
 		switch {
 		case err == nil && m.HasPeer(mb.Record.Node):
 			return ErrCancelled
@@ -95,7 +99,8 @@ var (
 // CancelRemoval proposes that this node stays, if the map has it as leaving. cancelled reports whether this call has
 // cancelled the leave.
 func (mb *Member) CancelRemoval(ctx context.Context) (cancelled bool, err error) {
-	m, self := mb.Raft.Map(), mb.Record.Node
+	m := mb.Raft.Map()
+	self := mb.Record.Node
 	switch {
 	case mb.IsRecovered():
 		return false, fmt.Errorf("%w: %s", admin.ErrConflict, recoveredText)
@@ -107,10 +112,12 @@ func (mb *Member) CancelRemoval(ctx context.Context) (cancelled bool, err error)
 	if err := m.CheckLevel(partition.CapacityLevel); err != nil || IsStaying(m, self) {
 		return false, err
 	}
+
 	memberCtx, cancel := mb.WhileMember(ctx)
 	defer cancel()
 	err = mb.Raft.Propose(memberCtx, &fsm.CancelLeave{ID: self})
 	_, refused := errors.AsType[fsm.Refusal](err)
+
 	switch {
 	case err == nil:
 		return true, nil
@@ -159,7 +166,7 @@ func (mb *Member) isForgotten(ctx context.Context) bool {
 func (mb *Member) KeepsReplica(p partition.ID) bool {
 	m := mb.Raft.Map()
 	if keep := mb.keep.Load(); keep != nil {
-		return (*keep)[p] || m != nil && countLive(health.View{Map: m}, &m.Table[p]) == 0
+		return (*keep)[p] || (m != nil && countLive(health.View{Map: m}, &m.Table[p]) == 0)
 	}
 	return !IsStaying(m, mb.Record.Node)
 }

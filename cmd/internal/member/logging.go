@@ -19,11 +19,13 @@ func (n nameHandler) Handle(ctx context.Context, r slog.Record) error {
 	if m == nil {
 		return n.Handler.Handle(ctx, r)
 	}
+
 	var names []string // id, name, ...
 	for _, p := range m.Peers {
 		names = append(names, p.ID.String(), p.Name)
 	}
 	replacer := strings.NewReplacer(names...)
+
 	named := slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
 	r.Attrs(func(a slog.Attr) bool {
 		if kind := a.Value.Kind(); kind == slog.KindString || kind == slog.KindAny {

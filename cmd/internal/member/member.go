@@ -85,19 +85,26 @@ func Open(cfg Config) (*Member, error) {
 	mb.Log = slog.New(nameHandler{cfg.Logger.Handler(), mb})
 	mb.ctx, mb.cancel = context.WithCancelCause(context.Background())
 	mb.ended, mb.end = context.WithCancelCause(context.Background())
+
 	address := cfg.Raft.Address
 	self := partition.Peer{ID: r.Node, Name: cfg.Raft.Name, Address: address, Incarnation: r.Incarnation}
 	mb.Peers = &AddressBook{self: self, agreedMap: mb.agreedMap, entries: make(map[partition.NodeID]partition.Peer)}
+
 	c := cfg.Net
 	c.Self = transport.Identity{Cluster: r.Cluster, Node: r.Node, Incarnation: r.Incarnation, Address: address}
-	c.Resolve, c.Handler, c.Logger = mb.Peers.addressOf, handler{mb}, mb.Log
+	c.Resolve = mb.Peers.addressOf
+	c.Handler = handler{mb}
+	c.Logger = mb.Log
 	c.HasMoved = mb.hasMoved.Load
-	c.RequestBytes, c.FrameBytes = cfg.Host.ReplyBytes, cfg.Host.ReplyBytes
+	c.RequestBytes = cfg.Host.ReplyBytes
+	c.FrameBytes = cfg.Host.ReplyBytes
+
 	mb.net = transport.New(c)
 	mb.Peers.lastHandshake = mb.net.Heard
 	mb.JoinRPC = &joinrpc.Client{Net: mb.net, Address: address, Log: mb.Log, Self: func() joinrpc.Response {
 		return cfg.HandleJoinRPC(mb.ctx, mb, transport.Identity{}, joinrpc.Request{Kind: joinrpc.GetInfo})
 	}}
+
 	raft, err := fsm.Open(cfg.raftConfig(mb.net, mb.Log))
 	if err != nil {
 		mb.cancel(err)
@@ -105,11 +112,13 @@ func Open(cfg Config) (*Member, error) {
 	}
 	mb.Raft = raft
 	mb.Quorum = &Quorum{self: self, raft: raft, runRollCall: mb.runRollCall, report: cfg.OnQuorumChange, log: mb.Log}
+
 	if recorded := raft.Recorded(); recorded != nil {
 		mb.Peers.add(recorded.Peers)
 		former, found := recorded.Peer(r.Node)
 		mb.hasMoved.Store(found && former.Address != address)
 	}
+
 	mb.started.Store(true)
 	mb.wg.Go(mb.followMap)
 	return mb, nil
@@ -124,11 +133,18 @@ func (mb *Member) agreedMap() *partition.Map {
 }
 
 func (cfg *Config) raftConfig(net *transport.Transport, log *slog.Logger) fsm.Config {
-	c, r := cfg.Raft, &cfg.Record
-	c.Cluster, c.Self, c.Incarnation = r.Cluster, r.Node, r.Incarnation
-	c.Streams, c.Caller, c.Logger = net.StreamLayer(), net, log
+	c := cfg.Raft
+	r := &cfg.Record
+	c.Cluster = r.Cluster
+	c.Self = r.Node
+	c.Incarnation = r.Incarnation
+	c.Streams = net.StreamLayer()
+	c.Caller = net
+	c.Logger = log
+
 	if r.Bootstrap != nil {
-		c.Bootstrap, c.Stamp = &r.Settings, r.Bootstrap.Stamp
+		c.Bootstrap = &r.Settings
+		c.Stamp = r.Bootstrap.Stamp
 	}
 	return c
 }
@@ -139,6 +155,7 @@ func (mb *Member) Start(ctx context.Context) error {
 	mb.wg.Go(mb.watchRemoval)
 	memberCtx, cancel := mb.WhileMember(ctx)
 	defer cancel()
+
 	err := mb.openHost(memberCtx)
 	if err == nil {
 		err = mb.Raft.Up(memberCtx)
@@ -147,6 +164,7 @@ func (mb *Member) Start(ctx context.Context) error {
 		mb.wg.Go(mb.reportAfterUpgrade)
 		mb.wg.Go(mb.stepAsideWhileSick)
 	}
+
 	if errors.Is(err, fsm.ErrUnknownPeer) || errors.Is(err, fsm.ErrClosed) {
 		<-memberCtx.Done() // watchRemoval finds out why
 	}
@@ -161,14 +179,22 @@ func (mb *Member) openHost(ctx context.Context) error {
 	if _, err := mb.Raft.WaitFor(ctx, func(*partition.Map) bool { return true }); err != nil {
 		return fmt.Errorf("wait for the partition map: %w", err)
 	}
-	c, r := mb.cfg.Host, &mb.Record
-	c.Self, c.Incarnation, c.Generation = r.Node, r.Incarnation, r.Generation
-	c.Net, c.Cluster, c.Logger = mb.net, mb.Raft, mb.Log
-	c.KeepReplica, c.UnservedErr = mb.KeepsReplica, mb.unservedErr
+
+	c := mb.cfg.Host
+	r := &mb.Record
+	c.Self = r.Node
+	c.Incarnation = r.Incarnation
+	c.Generation = r.Generation
+	c.Net = mb.net
+	c.Cluster = mb.Raft
+	c.Logger = mb.Log
+	c.KeepReplica = mb.KeepsReplica
+	c.UnservedErr = mb.unservedErr
 	c.IsBackedUp = mb.isBackedUp
 	if r.Bootstrap != nil && r.Bootstrap.Left {
 		c.KeepTombstonesUpTo = 1 // while the node is standalone
 	}
+
 	h, err := host.Open(c)
 	if err != nil {
 		return fmt.Errorf("open the replicas: %w", err)
@@ -231,10 +257,12 @@ func (mb *Member) followMap() {
 		if err != nil {
 			return
 		}
+
 		if last.Version > 0 { // otherwise the whole history would be logged
 			mb.logEvents(last.Version, m.Version)
 		}
 		last = m
+
 		mb.downtime.observe(m)
 		if mb.isSettled(m) { // latch it: a node may fail before IsCaughtUp is called
 			mb.caughtUp.Store(true)

@@ -27,11 +27,13 @@ func (mb *Member) PrepareRestores(requests []*partition.Request) error {
 		switch {
 		case req.Op.Kind != partition.OpRestore:
 		case hasLeft && req.Op.Condition.IfAbsent:
-			req.Op.Kind, req.Op.Stamp = partition.OpPut, 0
+			req.Op.Kind = partition.OpPut
+			req.Op.Stamp = 0
 		default:
 			hasOldVersions = true
 		}
 	}
+
 	if !hasOldVersions {
 		return nil
 	}
@@ -52,11 +54,16 @@ func (mb *Member) PrepareRejoin(m *partition.Map) error {
 	if b == nil || !b.Left {
 		return nil
 	}
+
 	return mb.cfg.Host.Store.ClearOriginStamps(mb.Record.Generation, func(p partition.ID) bool {
 		if m.Version < b.Version || int(p) >= len(m.Table) {
 			return true
 		}
+
 		row := &m.Table[p]
-		return row.ResetAt > b.Version || row.GivenUp == b.Node || countLive(health.View{Map: m}, row) == 0 && slices.Contains(row.InSync, b.Node)
+		if row.ResetAt > b.Version || row.GivenUp == b.Node {
+			return true
+		}
+		return countLive(health.View{Map: m}, row) == 0 && slices.Contains(row.InSync, b.Node)
 	})
 }

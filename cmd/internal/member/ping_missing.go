@@ -40,8 +40,9 @@ func missingAddresses(mb *Member) (addresses []string) {
 	if m := mb.Raft.Map(); !pingAll && (m == nil || !slices.ContainsFunc(m.Peers, isDown)) {
 		return nil
 	}
+
 	for _, p := range mb.Peers.Others() {
-		if isDown(p) || pingAll && p.State == partition.Active {
+		if isDown(p) || (pingAll && p.State == partition.Active) {
 			addresses = append(addresses, p.Address)
 		}
 	}

@@ -87,6 +87,7 @@ func (q *Quorum) watch(ctx context.Context, recovered func()) {
 		q.lost.Store(nil)
 		q.report(nil)
 	}()
+
 	detector := health.NewQuorumDetector(time.Now())
 	for {
 		if q.hasLeader() {
@@ -101,6 +102,7 @@ func (q *Quorum) watch(ctx context.Context, recovered func()) {
 		} else {
 			q.evaluate(detector, call)
 		}
+
 		// This also delays the first roll call, so that an ordinary election causes none.
 		if err := q.awaitLeader(ctx, rollCallInterval); err != nil && !errors.Is(err, errNoLeader) {
 			return
@@ -150,10 +152,12 @@ func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 			responding--
 		}
 	}
+
 	missing := slices.Concat(call.unreachable, call.refusing)
 	if responding > len(voters)/2 || len(missing) == 0 {
 		return nil
 	}
+
 	self := shell.Quote(q.self.Address)
 	moved := fmt.Sprintf("if they run at new addresses, name these: dht join --addr %s NAME:HOST:PORT", self)
 	switch {
@@ -186,12 +190,14 @@ func (q *Quorum) cutOffLoss(call rollCall) *quorumLoss {
 func (q *Quorum) set(l *quorumLoss) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if q.hasLeader() {
 		l = nil
 	}
 	if prev := q.lost.Load(); l != nil && prev != nil {
 		l.since = prev.since
 	}
+
 	prev := q.lost.Swap(l)
 	switch {
 	case l != nil && prev == nil:
@@ -199,6 +205,7 @@ func (q *Quorum) set(l *quorumLoss) {
 	case l == nil && prev != nil:
 		q.log.Info("this node has a Raft leader again")
 	}
+
 	if l != nil {
 		q.endUnservedLongPolls(l)
 	}

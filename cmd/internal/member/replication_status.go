@@ -22,7 +22,8 @@ func CountMissingReplicas(v health.View) (count int) {
 
 // CountUnderReplicated counts the under-replicated partitions, by how many live in-sync replicas they lack.
 func CountUnderReplicated(v health.View) map[int]int {
-	counts, wanted := make(map[int]int), v.Map.WantedCopies()
+	counts := make(map[int]int)
+	wanted := v.Map.WantedCopies()
 	for i := range v.Map.Table {
 		if missing := wanted - countLive(v, &v.Map.Table[i]); missing > 0 {
 			counts[missing]++

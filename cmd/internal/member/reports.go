@@ -18,7 +18,9 @@ func (mb *Member) FetchReports(ctx context.Context, v health.View) (
 	others := slices.DeleteFunc(mb.Peers.Locate(v.Map.Peers), func(p partition.Peer) bool {
 		return p.ID == mb.Record.Node || v.IsUnavailable(p.ID)
 	})
-	reports, down = make(map[partition.NodeID]*status.NodeReport), mb.DownFor()
+
+	reports = make(map[partition.NodeID]*status.NodeReport)
+	down = mb.DownFor()
 	for _, info := range mb.JoinRPC.Reports(ctx, v.Map, others) {
 		r := new(status.NodeReport)
 		if json.Unmarshal(info.Report, r) == nil {

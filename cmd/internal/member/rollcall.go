@@ -22,6 +22,7 @@ func (mb *Member) runRollCall(ctx context.Context) rollCall {
 		addresses = append(addresses, p.Address)
 	}
 	addresses = append(addresses, mb.cfg.Contacts(ctx)...)
+
 	results := mb.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{Cluster: mb.Record.Cluster})
 	for _, result := range results {
 		// Check this before learning addresses: once enough nodes of the old cluster know each other, they elect a
@@ -30,6 +31,7 @@ func (mb *Member) runRollCall(ctx context.Context) rollCall {
 			return rollCall{recovered: true}
 		}
 	}
+
 	var call rollCall
 	running := make(map[partition.NodeID]bool)
 	for _, address := range addresses {
@@ -42,6 +44,7 @@ func (mb *Member) runRollCall(ctx context.Context) rollCall {
 			mb.Peers.add(result.Info.Peers)
 		}
 	}
+
 	for _, p := range peers {
 		if !running[p.ID] {
 			call.recordFailure(p, results[p.Address].Err)
@@ -66,7 +69,8 @@ func (r *rollCall) recordRefusal(address string, err error) {
 	reason := joinrpc.ExplainRefusal(err)
 	switch {
 	case joinrpc.IsSuperseded(err):
-		r.refusal, r.superseded = reason, true
+		r.refusal = reason
+		r.superseded = true
 	case reason != "" && r.refusal == "":
 		r.refusal = fmt.Sprintf("%s rejects this node: %s", address, reason)
 	}

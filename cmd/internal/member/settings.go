@@ -21,6 +21,7 @@ const applyTimeout = 3 * time.Second
 func (mb *Member) ChangeSettings(ctx context.Context, change *fsm.ChangeSettings) (*partition.Map, error) {
 	ctx, cancel := mb.WhileMember(ctx)
 	defer cancel()
+
 	err := mb.Raft.Propose(ctx, change)
 	if _, refused := errors.AsType[fsm.Refusal](err); refused {
 		return nil, fmt.Errorf("%w: the settings cannot be changed now: %w", admin.ErrConflict, err)
@@ -28,6 +29,7 @@ func (mb *Member) ChangeSettings(ctx context.Context, change *fsm.ChangeSettings
 	if err != nil {
 		return nil, err
 	}
+
 	m := mb.Raft.Map()
 	ctx, cancel = context.WithTimeout(ctx, applyTimeout)
 	defer cancel()

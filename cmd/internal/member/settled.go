@@ -66,7 +66,10 @@ func ownRoleSettled(v health.View, row *partition.Row, id partition.NodeID) bool
 
 	preferred := len(row.Target) > 0 && row.Target[0] == id
 	isPrimary := row.Primary == id
-	return preferred == isPrimary || isPrimary && len(row.Target) > 0 && v.IsUnavailable(row.Target[0])
+	if preferred == isPrimary {
+		return true
+	}
+	return isPrimary && len(row.Target) > 0 && v.IsUnavailable(row.Target[0])
 }
 
 // SettlingView returns m with the degraded peers as unavailable. Their replicas stay out of sync while they are
@@ -99,6 +102,7 @@ func (mb *Member) WaitUntilSettled(ctx context.Context) (*partition.Map, error) 
 		if h := mb.Host(); h != nil {
 			viewChanged = h.SicknessChanged()
 		}
+
 		waitCtx, cancel := notify.Until(ctx, viewChanged)
 		m, err := mb.Raft.WaitFor(waitCtx, mb.isSettled)
 		cancel()

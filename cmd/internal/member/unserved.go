@@ -34,7 +34,8 @@ func (mb *Member) unservedErr(p partition.ID, elapsed time.Duration) error {
 // elapsed is how long a request has been retried. Without a quorum, a request that takes longer than an election must
 // be waiting for a change of the map. Example: the primary has restarted, and cannot commit its new incarnation.
 func (q *Quorum) unservedErr(p partition.ID, elapsed time.Duration) error {
-	m, l := q.raft.Map(), q.loss()
+	m := q.raft.Map()
+	l := q.loss()
 	switch {
 	case m == nil:
 		return nil
@@ -73,6 +74,7 @@ func (q *Quorum) Problem() string {
 	if m == nil {
 		return ""
 	}
+
 	var holders []partition.NodeID
 	count := 0
 	for i := range m.Table {
@@ -81,6 +83,7 @@ func (q *Quorum) Problem() string {
 			holders = append(holders, row.InSync...)
 		}
 	}
+
 	if count == 0 {
 		return ""
 	}

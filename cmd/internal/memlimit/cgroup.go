@@ -45,14 +45,17 @@ func cgroupLimit(root, line string) int64 {
 	if len(fields) < 3 {
 		return limit
 	}
+
 	files := []string{"memory.max", "memory.high"} // above memory.high the kernel throttles the process
 	switch fields[1] {
 	case "":
 	case "memory":
-		root, files = path.Join(root, "memory"), []string{"memory.limit_in_bytes"}
+		root = path.Join(root, "memory")
+		files = []string{"memory.limit_in_bytes"}
 	default:
 		return limit
 	}
+
 	for group := path.Join("/", fields[2]); ; group = path.Dir(group) {
 		for _, file := range files {
 			text, _ := os.ReadFile(path.Join(root, group, file))

@@ -47,6 +47,7 @@ func (d *discovery) bootstrap(ctx context.Context) {
 	if d.status().state == stateBootstrapped && d.notReadyReason() == "" {
 		return
 	}
+
 	if !d.hasJoinFlag() { // clients must not wait for the change lock, which a join may hold for long
 		d.update(func(st *discoveryStatus) {
 			if st.state != stateDone {
@@ -55,6 +56,7 @@ func (d *discovery) bootstrap(ctx context.Context) {
 		})
 		return
 	}
+
 	err := d.node.changes.run(ctx, func(context.Context, context.Context) error {
 		if d.status().state != stateDone {
 			d.enterState(stateBootstrapped)
@@ -85,6 +87,7 @@ func (d *discovery) bootstrapBlocker(ctx context.Context, mbr *member.Member, co
 	if at < 0 {
 		return ""
 	}
+
 	seeds := contacts[at]
 	i := slices.IndexFunc(seeds, func(address string) bool { return results[address].Err == nil })
 	if i < 0 && d.node.state().IsRecovered() { // after a recovery the seed may be gone for good
@@ -94,6 +97,7 @@ func (d *discovery) bootstrapBlocker(ctx context.Context, mbr *member.Member, co
 	if i < 0 {
 		return fmt.Sprintf("this node waits for the node at %s, which does not answer", d.node.cfg.Join[at].Address)
 	}
+
 	info := results[seeds[i]].Info
 	bootstraps := info.Node == mbr.Record.Node || winsCycle(ctx, mbr, info)
 	d.update(func(st *discoveryStatus) { st.seed, st.bootstraps = seeds[i], bootstraps })
@@ -122,12 +126,14 @@ func standaloneState(s datadir.State, c *clock.Clock, settings partition.Setting
 	b := member.Bootstrap{Stamp: bootstrapStamp(highest, c.Now()), Left: true, Version: version, Node: s.Membership.Node}
 	s.Leave, s.Join = nil, nil
 	s.LastGeneration++
+
 	if s.Merge != nil {
 		merge := *s.Merge
 		merge.Announced = false
 		s.Merge = &merge
 		b.HalfMerged = merge.Cluster
 	}
+
 	s.Membership = newCluster(c, s.LastGeneration, settings, b)
 	return s
 }

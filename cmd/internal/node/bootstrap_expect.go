@@ -27,6 +27,7 @@ func ParseFounders(text string) (Founders, error) {
 	if text == "" {
 		return Founders{}, nil
 	}
+
 	count, err := strconv.Atoi(text)
 	if err == nil && count < 1 {
 		return Founders{}, fmt.Errorf("give 1 or more nodes, not %d", count)
@@ -34,6 +35,7 @@ func ParseFounders(text string) (Founders, error) {
 	if err == nil {
 		return Founders{Count: count}, nil
 	}
+
 	var names []string
 	for name := range strings.SplitSeq(text, ",") {
 		name = strings.TrimSpace(name)
@@ -55,6 +57,7 @@ func (f Founders) blocker(self string, contacts [][]string, results map[string]j
 	if f.Count == 0 {
 		return ""
 	}
+
 	present := map[string]bool{self: true} // by name, since a node may respond at several addresses
 	for _, address := range slices.Concat(contacts...) {
 		res := results[address]
@@ -66,6 +69,7 @@ func (f Founders) blocker(self string, contacts [][]string, results map[string]j
 		}
 		present[res.Info.Name] = true
 	}
+
 	missing := slices.DeleteFunc(slices.Clone(f.Names), func(name string) bool { return present[name] })
 	silent := silentAddresses(contacts, results)
 	const waits = "this node waits for its cluster, or "
@@ -125,6 +129,7 @@ func silentAddresses(contacts [][]string, results map[string]joinrpc.InfoResult)
 				responding[isIPv6(address)] = true
 			}
 		}
+
 		for _, address := range addresses {
 			if results[address].Err != nil && (len(responding) == 0 || responding[isIPv6(address)]) {
 				silent = append(silent, address)

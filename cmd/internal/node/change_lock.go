@@ -43,6 +43,7 @@ func (c *changeLock) runWithoutQuorum(client context.Context, f func(ctx, client
 	case <-c.ctx.Done():
 		return member.ErrClosed
 	}
+
 	done := make(chan error, 1)
 	c.wg.Go(func() {
 		defer c.unlock()
@@ -52,13 +53,16 @@ func (c *changeLock) runWithoutQuorum(client context.Context, f func(ctx, client
 		}
 		done <- err
 	})
+
 	select {
 	case err := <-done:
 		return err
 	case <-client.Done():
 	}
+
+	// The client has given up. Wait a moment longer, in case f stops too.
 	select {
-	case err := <-done: // f has stopped too
+	case err := <-done:
 		return err
 	case <-time.After(rollbackTimeout):
 		return fmt.Errorf("%w: the join or leave continues in the background: %w", partition.ErrUnknown, context.Cause(client))
@@ -82,6 +86,7 @@ func (c *changeLock) whileQuorum(ctx context.Context) (context.Context, context.
 		cancel(err)
 		return ctx, func() {}
 	}
+
 	c.wg.Go(func() {
 		for {
 			select {
@@ -89,6 +94,7 @@ func (c *changeLock) whileQuorum(ctx context.Context) (context.Context, context.
 			case <-ctx.Done():
 				return
 			}
+
 			changed = c.quorumChanged.Next()
 			if err := c.quorumErr(); err != nil {
 				cancel(err)

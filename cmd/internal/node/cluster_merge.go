@@ -31,6 +31,7 @@ func (d *discovery) inviteContacts(ctx context.Context) {
 	if m == nil || d.node.changes.isHeld() {
 		return // during a change, mbr may be the cluster that an operator has chosen, while the contacts are the old ones
 	}
+
 	missing := make(map[string][]string) // the addresses behind each contact
 	var all []string
 	for _, c := range d.status().contacts {
@@ -40,6 +41,7 @@ func (d *discovery) inviteContacts(ctx context.Context) {
 			all = append(all, missing[c.Address]...)
 		}
 	}
+
 	results := mbr.JoinRPC.InfoAll(ctx, all, joinrpc.Request{Cluster: mbr.Record.Cluster, Invites: true})
 	isElsewhere := func(address string) bool {
 		res := results[address]
@@ -57,11 +59,13 @@ func redirectPeers(ctx context.Context, mbr *member.Member, address string) bool
 	if mbr.HasEnded() {
 		return false // the peers no longer listen to this node
 	}
+
 	remaining := false
 	for _, p := range mbr.Peers.Others() {
 		if mbr.Raft.Map().IsSilent(p.ID) {
 			continue
 		}
+
 		remaining = true
 		rpcCtx, cancel := context.WithTimeout(ctx, joinrpc.InfoTimeout)
 		_, err := mbr.JoinRPC.Call(rpcCtx, p.Address, joinrpc.Request{Kind: joinrpc.Follow, Cluster: mbr.Record.Cluster, Contact: address})
@@ -79,9 +83,12 @@ func (d *discovery) followRedirect(ctx context.Context, r redirect) {
 	if d.node.membership().Record.Cluster != r.from {
 		return
 	}
+
 	d.update(func(st *discoveryStatus) {
-		st.state, st.reason = stateRedirected, "this node's cluster is merging into an older one, at "+r.address
+		st.state = stateRedirected
+		st.reason = "this node's cluster is merging into an older one, at " + r.address
 	})
+
 	for d.status().state == stateRedirected {
 		d.join(ctx, r.address)
 		select {

@@ -130,6 +130,7 @@ func (c Config) withDefaults() Config {
 	c.DiskReserve = cmp.Or(c.DiskReserve, DefaultDiskReserve)
 	c.Level = cmp.Or(c.Level, partition.NewestLevel)
 	c.Logger = cmp.Or(c.Logger, slog.Default())
+
 	if c.MonotonicClock == nil {
 		c.MonotonicClock = monotonicClock
 		c.CPUTime = limits.CPUTime
@@ -142,6 +143,7 @@ func (c Config) withDefaults() Config {
 			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		}
 	}
+
 	c.Limits = c.Limits.WithDefaults()
 	return c
 }
@@ -198,6 +200,7 @@ func (c Config) resolveName(stored string) (string, error) {
 	if stored != "" {
 		return stored, nil
 	}
+
 	host, err := os.Hostname()
 	name, _, _ := strings.Cut(host, ".")
 	if err = cmp.Or(err, admin.CheckName(name)); err != nil {

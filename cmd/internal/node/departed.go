@@ -40,6 +40,7 @@ func (d *departed) open(store *storage.Store, s datadir.State) error {
 	if err != nil {
 		return fmt.Errorf("read whether the node has left its cluster: %w", err)
 	}
+
 	if !found {
 		if !s.HasJustLeft() {
 			return nil
@@ -49,6 +50,7 @@ func (d *departed) open(store *storage.Store, s datadir.State) error {
 			return fmt.Errorf("store that the node has left its cluster: %w", err)
 		}
 	}
+
 	alone, err := strconv.ParseUint(string(text), 16, 64)
 	if err != nil {
 		return fmt.Errorf("%w: the node has left its cluster for %q", storage.ErrCorrupt, text)
@@ -91,6 +93,7 @@ func (d *departed) clearWhenJoined(ctx context.Context, mbr *member.Member, fata
 	if !d.appliesTo(mbr.Record.Cluster) {
 		return
 	}
+
 	_, err := mbr.Raft.WaitFor(ctx, func(m *partition.Map) bool {
 		return slices.ContainsFunc(m.Peers, func(p partition.Peer) bool {
 			return p.ID != mbr.Record.Node && !p.Importing && p.State == partition.Active

@@ -115,6 +115,7 @@ func newDiscovery(n discoveryNode) *discovery {
 		redirects:      make(chan redirect, 1),
 		newCaller:      make(chan struct{}, 1),
 	}
+
 	if len(n.cfg.Join) == 0 {
 		d.current.state = stateDone
 	} else {
@@ -154,9 +155,11 @@ func (d *discovery) destination() (address string, bootstraps bool) {
 func (d *discovery) setReason(reason string, needsOperator bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if d.current.state != stateDone && d.current.reason != reason {
 		d.current.reason = reason
 		d.node.gate.setDiscovering(reason)
+
 		level := slog.LevelInfo
 		if needsOperator {
 			level = slog.LevelWarn
@@ -173,7 +176,10 @@ func (d *discovery) enterState(state discoveryState) {
 
 // stop ends discovery, because an operator has decided where the node belongs.
 func (d *discovery) stop() {
-	d.update(func(st *discoveryStatus) { st.state, st.reason, st.contacts = stateDone, "", nil })
+	d.update(func(st *discoveryStatus) {
+		st.state, st.reason = stateDone, ""
+		st.contacts = nil
+	})
 }
 
 // enterCluster ends discovery for a node that is in a cluster with others. It stays there, whatever --join says.
@@ -183,12 +189,14 @@ func (d *discovery) enterCluster(r member.Record) {
 		if r.Ordered {
 			st.contacts = nil
 		}
+
 		switch {
 		case st.state == stateDone:
 		case r.Bootstrap == nil:
 			st.state, st.reason = stateDone, ""
 		default:
-			st.state, st.reason, st.contacts = stateBootstrapped, "", nil
+			st.state, st.reason = stateBootstrapped, ""
+			st.contacts = nil
 		}
 	})
 }
@@ -199,11 +207,13 @@ func (d *discovery) run(ctx context.Context) {
 	case <-time.After(holdDuration):
 	case <-d.node.gate.rejoinHold.Done():
 	}
+
 	lastHeard := time.Now() // of a cluster, or of another reason not to bootstrap
 	for d.status().state != stateDone {
 		mbr := d.node.membership()
 		found := d.poll(ctx, mbr)
 		d.update(func(st *discoveryStatus) { st.knowsCluster = found.seesCluster || found.claimed || d.isExempt(mbr) })
+
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -231,10 +241,13 @@ func (d *discovery) run(ctx context.Context) {
 		default:
 			d.setReason(fmt.Sprintf("this node bootstraps a cluster if it discovers none within %v", bootstrapDelay), false)
 		}
+
 		if d.sleep(ctx) != nil {
 			return
 		}
 	}
+
+	// Discovery is over. From now on the node only invites its contacts, and follows redirects.
 	for {
 		d.inviteContacts(ctx)
 		select {
@@ -272,6 +285,7 @@ func (d *discovery) joinDiscovered(ctx context.Context, mbr *member.Member, foun
 	case d.tried != found.cluster.Cluster: // otherwise the reason is why the last attempt has failed
 		d.setReason("this node waits until the cluster at "+found.address+" admits it, which takes a quorum there", false)
 	}
+
 	d.tried = found.cluster.Cluster
 	if !redirectPeers(ctx, mbr, found.address) {
 		d.join(ctx, found.address)
@@ -285,6 +299,7 @@ func (d *discovery) join(ctx context.Context, address string) {
 		if d.status().state == stateDone {
 			return nil
 		}
+
 		waitCtx, cancel := context.WithTimeout(ctx, discoveryJoinTimeout)
 		defer cancel()
 		report, err := join(ctx, waitCtx)
@@ -293,6 +308,7 @@ func (d *discovery) join(ctx context.Context, address string) {
 		}
 		return err
 	})
+
 	if err != nil && ctx.Err() == nil {
 		d.setReason(reasonOf(err), errors.Is(err, admin.ErrConflict))
 	}

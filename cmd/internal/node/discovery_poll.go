@@ -36,10 +36,12 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	for _, c := range st.contacts {
 		contacts = append(contacts, slices.DeleteFunc(d.node.cfg.resolveContact(ctx, c), func(a string) bool { return d.seenInCluster[a] }))
 	}
+
 	callers := d.recentCallers()
 	if !d.hasJoinFlag() && !isProvisional(mbr.Record) { // it has left its cluster for a join that failed
 		callers = nil
 	}
+
 	// Only a node that serves a cluster, and has --join, invites others into it.
 	req := joinrpc.Request{Cluster: mbr.Record.Cluster, Invites: true}
 	if waiting || !d.hasJoinFlag() {
@@ -48,7 +50,8 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	results := mbr.JoinRPC.InfoAll(ctx, slices.Concat(append(contacts, slices.Collect(maps.Keys(callers)))...), req)
 
 	var found pollResult
-	founders, isExempt := d.node.cfg.Founders, d.isExempt(mbr)
+	founders := d.node.cfg.Founders
+	isExempt := d.isExempt(mbr)
 	switch {
 	case !waiting:
 	case isExempt: // its seed may be an empty node, which waits for this one
@@ -56,17 +59,20 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	case founders.Names == nil: // named founders need no seed: the first of them bootstraps
 		found.blocker = d.bootstrapBlocker(ctx, mbr, contacts, results)
 	}
+
 	for _, address := range slices.Concat(contacts...) {
 		switch res := results[address]; {
 		case joinrpc.ExplainRefusal(res.Err) != "":
 			// A node is there, but rejects this one, say for its secret. A bootstrap would hide the mistake behind a
 			// second cluster.
-			found.blocker, found.needsOperator = fmt.Sprintf("%s rejects this node: %s", address, joinrpc.ExplainRefusal(res.Err)), true
+			found.blocker = fmt.Sprintf("%s rejects this node: %s", address, joinrpc.ExplainRefusal(res.Err))
+			found.needsOperator = true
 		case waiting && isRestartedMember(res) && !d.isAbandoned(res.Info):
 			found.addCandidate(address, res.Info)
 		case errors.Is(res.Err, joinrpc.ErrNoInfo):
 			// The contact is still starting. It may have a cluster, and will soon say so.
-			found.blocker, found.needsOperator = res.Err.Error(), false
+			found.blocker = res.Err.Error()
+			found.needsOperator = false
 		case res.Err != nil, d.isAbandoned(res.Info):
 			// An unreachable contact blocks only if it is the seed, which bootstrapBlocker has checked. And a cluster
 			// that a recovery has abandoned must not get this node back.
@@ -89,6 +95,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 			found.addCandidate(address, res.Info)
 		}
 	}
+
 	if waiting && d.original != "" {
 		return pollResult{needsOperator: true, blocker: fmt.Sprintf("this node runs on a copy of the data of the node at %s: "+
 			"to add it to that node's cluster, start it with an empty data directory and another --name", d.original)}
@@ -96,6 +103,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	if found.cluster != nil {
 		return found
 	}
+
 	if waiting && found.blocker != "" {
 		// --join may be meant to take this node away from its former peers. So only those callers count whose cluster
 		// has one of its contacts.
@@ -107,6 +115,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 		})
 	}
 	d.addCallers(&found, mbr, callers, results)
+
 	if waiting && found.blocker == "" && d.node.credentials.HasRefusedComment(bootstrapDelay) {
 		found.blocker = "a node may be looking for this one as its former peer, but " + transport.ErrComment.Reason
 		found.needsOperator = true
@@ -139,7 +148,7 @@ func (d *discovery) isOriginal(mbr *member.Member, info *joinrpc.Info) bool {
 func targetsDepartedNodes(mbr *member.Member, list []string, results map[string]joinrpc.InfoResult) bool {
 	return mbr.Record.Incarnation == 1 && !slices.ContainsFunc(list, func(address string) bool {
 		res := results[address]
-		return res.Err != nil || !res.Info.Left && res.Info.Node != mbr.Record.Node
+		return res.Err != nil || (!res.Info.Left && res.Info.Node != mbr.Record.Node)
 	})
 }
 
@@ -150,8 +159,9 @@ func (r *pollResult) addCandidate(address string, info *joinrpc.Info) {
 	case !info.HasLeader:
 		// A node that is starting reports neither its name nor quorum loss.
 		if permanent := info.QuorumLoss != "" || info.Name == ""; permanent || !r.needsOperator {
-			r.blocker, r.needsOperator = fmt.Sprintf("the cluster at %s has no leader, so no node can join it: start its other nodes "+
-				"with their data, or recover it: dht raft recover --addr %s", address, shell.Quote(address)), permanent
+			r.blocker = fmt.Sprintf("the cluster at %s has no leader, so no node can join it: start its other nodes "+
+				"with their data, or recover it: dht raft recover --addr %s", address, shell.Quote(address))
+			r.needsOperator = permanent
 		}
 	case r.cluster == nil || info.Cluster < r.cluster.Cluster:
 		r.cluster, r.address = info, address

@@ -25,6 +25,7 @@ func init() {
 			panic(err)
 		}
 	}
+
 	if text := os.Getenv("DHT_TEST_CLOCK"); text != "" {
 		var err error
 		if rawWallClock, err = wrongClock(text, time.Now()); err != nil {
@@ -58,6 +59,7 @@ func wrongClock(text string, start time.Time) (func() time.Time, error) {
 	if err := cmp.Or(err, err2); err != nil {
 		return nil, fmt.Errorf("DHT_TEST_CLOCK: %w", err)
 	}
+
 	return func() time.Time {
 		now := time.Now()
 		if now.Sub(start) < until {

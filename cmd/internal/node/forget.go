@@ -16,6 +16,7 @@ func (n *Node) Forget(ctx context.Context, name string, loseData bool) (admin.Fo
 		return admin.ForgetReport{}, err
 	}
 	n.gate.leave() // this node may join or leave meanwhile
+
 	quorumCtx, cancel := n.changes.whileQuorum(ctx)
 	defer cancel()
 	report, err := mbr.Forget(quorumCtx, name, loseData)

@@ -59,6 +59,7 @@ func (g *gate) enter(ctx context.Context) (*member.Member, error) {
 	if mbr != nil || err != nil {
 		return mbr, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for mbr == nil && err == nil {
@@ -76,6 +77,7 @@ func (g *gate) enter(ctx context.Context) (*member.Member, error) {
 func (g *gate) tryEnter() (*member.Member, <-chan struct{}, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	switch {
 	case g.isHoldingForRejoin():
 		return nil, g.rejoinHold.Done(), nil
@@ -111,11 +113,13 @@ func (g *gate) hold(ctx context.Context, reason string) {
 	g.set(nil, reason, false)
 	for {
 		g.mu.Lock()
-		inside, changed := g.inflight, g.changed.Next()
+		inside := g.inflight
+		changed := g.changed.Next()
 		g.mu.Unlock()
 		if inside == 0 {
 			return
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -150,6 +154,7 @@ func (g *gate) stall(err error) {
 func (g *gate) set(mbr *member.Member, reason string, refusing bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.current != nil {
 		g.cancelOpen()
 	}
@@ -157,7 +162,10 @@ func (g *gate) set(mbr *member.Member, reason string, refusing bool) {
 		g.last = mbr
 		g.openCtx, g.cancelOpen = context.WithCancel(context.Background())
 	}
-	g.current, g.reason, g.refusing = mbr, reason, refusing
+
+	g.current = mbr
+	g.reason = reason
+	g.refusing = refusing
 	g.changed.Fire()
 }
 

@@ -22,6 +22,7 @@ func (n *Node) newHTTPServer() *httpapi.Server {
 		Access:  n.security.Access,
 		Limits:  n.memory.ForClients(n.cfg.Limits, n.log),
 	})
+
 	return httpapi.New(httpapi.Config{
 		Name:         n.cfg.Name,
 		ClusterLabel: n.cfg.ClusterLabel,
@@ -54,11 +55,13 @@ func (n *Node) servePeer(w http.ResponseWriter, r *http.Request) {
 			otherLabel.Answer(w)
 			return
 		}
+
 		n.discovery.recordCaller(from.Address, false)
 		refusal := transport.Refusal{Status: http.StatusMisdirectedRequest, Reason: fmt.Sprintf("node %s is not here (any more)", target)}
 		refusal.Answer(w)
 		return
 	}
+
 	mbr.ServeHTTP(w, r)
 }
 

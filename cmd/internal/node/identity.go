@@ -31,7 +31,9 @@ func (n *Node) loadState(s datadir.State, found bool) error {
 	if err != nil {
 		return err
 	}
-	n.cfg.Name, n.log = name, n.cfg.Logger.With("name", name)
+	n.cfg.Name = name
+	n.log = n.cfg.Logger.With("name", name)
+
 	if !found {
 		if err := datadir.CheckNeverStarted(n.cfg.DataDir); err != nil {
 			return err
@@ -53,6 +55,7 @@ func (n *Node) loadState(s datadir.State, found bool) error {
 			return n.startAnew(s, had)
 		}
 	}
+
 	if s.Name != n.cfg.Name {
 		return fmt.Errorf("%w: start it with --name %s, or give another --data-dir", ErrOtherName, shell.Quote(s.Name))
 	}
@@ -62,6 +65,7 @@ func (n *Node) loadState(s datadir.State, found bool) error {
 	if err := datadir.CheckRaft(n.cfg.DataDir, s.Membership); err != nil {
 		return err
 	}
+
 	n.state.Set(s)
 	return n.state.Update(func(s *datadir.State) {
 		s.Membership.RaiseIncarnation()
@@ -106,6 +110,7 @@ func (c Config) checkState(s datadir.State, log *slog.Logger) error {
 			log.Warn("the cluster's settings override those of the command line", "reason", err.Error())
 		}
 	}
+
 	c = c.enforced(s)
 	c.Replicas, c.Missing = 0, 0
 	return c.checkSettings(s.Membership.Settings)

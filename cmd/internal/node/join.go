@@ -90,7 +90,9 @@ func (n *Node) Join(client context.Context, contacts []admin.Contact) (report ad
 	if mbr := n.membership(); mbr.Quorum.Err() != nil {
 		mbr.Quorum.Refresh(client)
 	}
-	j, done := newJoinRequest(n, contacts, true), admin.JoinReport{}
+
+	j := newJoinRequest(n, contacts, true)
+	done := admin.JoinReport{}
 	err = n.changes.run(client, func(ctx, client context.Context) (err error) {
 		done, err = j.run(ctx, client)
 		return err
@@ -124,6 +126,7 @@ func (j *joinRequest) changeCluster(ctx, client context.Context) error {
 	defer j.node.discovery.target.Store(nil)
 	waitCtx, cancel := member.MergeContexts(ctx, client)
 	defer cancel()
+
 	for {
 		c, err := j.prepare(ctx, waitCtx)
 		if err == nil {
@@ -148,6 +151,7 @@ func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, err
 			return nil, err
 		}
 	}
+
 	c, err := j.findCluster(waitCtx, mbr)
 	if err != nil {
 		return nil, err
@@ -157,6 +161,7 @@ func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, err
 	if target.winsCycle {
 		j.since = time.Now()
 	}
+
 	switch standalone := mbr.IsStandalone(); {
 	case !standalone && j.wasStandalone && time.Since(j.since) < followTimeout:
 		return nil, errClusterChanged // others have joined this node, and the target may follow them
@@ -198,12 +203,14 @@ func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 			Ordered:     j.byOperator,
 		},
 	}
+
 	switch err := old.Raft.Propose(ctx, &fsm.Departing{JoinID: intent.ID}); {
 	case errors.Is(err, fsm.ErrNotAlone), errors.Is(err, fsm.ErrDeparting):
 		return errClusterChanged
 	case err != nil:
 		return fmt.Errorf("keep others from joining this node: %w", err)
 	}
+
 	err := j.node.state.Update(func(s *datadir.State) {
 		s.Join = &intent
 		s.LastGeneration = intent.Membership.Generation
@@ -211,15 +218,18 @@ func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 	if err != nil {
 		return err
 	}
+
 	m := joinSwitch{node: j.node, old: old, intent: intent}
 	return m.run(ctx)
 }
 
 // finishJoin runs steps 9 and 10.
 func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
-	mbr, mg := n.membership(), n.merger.Load()
+	mbr := n.membership()
+	mg := n.merger.Load()
 	ctx, cancel := mbr.WhileMember(ctx)
 	defer cancel()
+
 	if err := n.mergeAll(ctx, mbr, mg); err != nil {
 		if cause := context.Cause(ctx); cause != nil {
 			return admin.JoinReport{}, fmt.Errorf("import this node's data: %w", cause)
@@ -230,15 +240,18 @@ func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
 	if !mbr.Record.Ordered {
 		n.recordConflicts(mg.Progress())
 	}
+
 	m, err := mbr.WaitUntilSettled(ctx)
 	if err != nil {
 		return admin.JoinReport{}, fmt.Errorf("wait for this node's replicas: %w", context.Cause(ctx))
 	}
 	mbr.WaitForOthers(ctx, mbr.Record.Cluster, mbr.Peers.Active(), m.Version)
+
 	count := mg.Progress()
 	report := admin.JoinReport{
 		Imported: count.Merged, Replaced: count.Replaced, Lost: count.Lost, Waiting: mbr.Quorum.CountUnserved(m),
 	}
+
 	n.log.Info("joined", "cluster", mbr.Record.Cluster,
 		"imported", report.Imported, "replaced", report.Replaced, "lost", report.Lost)
 	if report.Waiting > 0 {

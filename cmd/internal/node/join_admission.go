@@ -54,11 +54,13 @@ func (a *admission) nextRequest() joinrpc.Request {
 	if a.refusal == nil && a.pending && time.Since(a.start) > addTimeout {
 		a.refusal = errTargetUnresponsive
 	}
+
 	req := joinrpc.Request{Kind: joinrpc.Add, Cluster: a.intent.Membership.Cluster, JoinID: a.intent.ID}
 	if a.refusal != nil {
 		req.Kind = joinrpc.Abort
 		return req
 	}
+
 	req.Stamp = a.intent.Stamp
 	req.Peer = &partition.Peer{
 		ID: a.intent.Membership.Node, Name: a.intent.Name, Address: a.intent.Address, Level: a.level,
@@ -72,9 +74,11 @@ func (a *admission) nextRequest() joinrpc.Request {
 func (a *admission) handleResponse(address string, resp joinrpc.Response, err error) (decided bool, _ error) {
 	adding := a.refusal == nil
 	if err != nil {
-		a.pending = a.pending || adding && !errors.Is(err, wire.ErrNotSent)
+		mayBeAdded := adding && !errors.Is(err, wire.ErrNotSent)
+		a.pending = a.pending || mayBeAdded
 		return false, nil
 	}
+
 	delete(a.moved, address)
 	switch resp.Result {
 	case joinrpc.Done:
@@ -94,6 +98,7 @@ func (a *admission) handleResponse(address string, resp joinrpc.Response, err er
 		a.moved[address] = true
 		return len(a.moved) == len(a.intent.Contacts), errClusterChanged
 	}
+
 	a.pending = a.pending || adding
 	return false, nil
 }

@@ -51,6 +51,7 @@ func unreachableReason(ctx context.Context, mbr *member.Member, c *remoteCluster
 		return fmt.Sprintf("%s does not reach this node at its own address %s (%s): "+
 			"say with --host or --advertise where others reach it", contacted, mbr.JoinRPC.Address, c.CallbackError)
 	}
+
 	if advertised == contacted {
 		return ""
 	}
@@ -103,6 +104,7 @@ func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
 	for _, contact := range j.contacts {
 		addresses = append(addresses, j.node.cfg.resolveContact(ctx, contact)...)
 	}
+
 	for _, address := range addresses {
 		info, err := mbr.JoinRPC.Info(ctx, address, joinrpc.Request{CallbackAddress: j.node.port.address})
 		switch {
@@ -128,6 +130,7 @@ func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
 			failures = append(failures, fmt.Sprintf("%s: %s", info.Name, info.QuorumLoss))
 			continue
 		}
+
 		if err := j.node.cfg.checkCluster(mbr, info); err != nil {
 			return nil, false, err
 		}
@@ -137,6 +140,7 @@ func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
 			failures = append(failures, reason)
 			continue
 		}
+
 		for _, p := range info.Peers {
 			if p.Address != address && p.State == partition.Active {
 				c.addresses = append(c.addresses, p.Address)
@@ -144,6 +148,7 @@ func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
 		}
 		return c, false, j.node.checkSharedSecret(ctx, mbr, c)
 	}
+
 	if self && failures == nil {
 		return nil, false, errSelfJoin
 	}
@@ -165,6 +170,7 @@ func (c Config) checkCluster(mbr *member.Member, info *joinrpc.Info) error {
 		return fmt.Errorf("%w: this node was started with settings that the cluster of %s does not have: %w",
 			admin.ErrConflict, info.Name, err)
 	}
+
 	m := partition.Map{Peers: info.Peers}
 	if p, taken := m.PeerNamed(c.Name); taken && p.State == partition.Active && p.Address != mbr.JoinRPC.Address {
 		return fmt.Errorf("%w: the cluster of %s has a peer named %q already, at %s: stop that one, or start this node under another --name; if it is dead, this node takes its place within seconds",
@@ -192,6 +198,7 @@ func (c Config) resolveContact(ctx context.Context, contact admin.Contact) []str
 	if err != nil {
 		return []string{contact.Address}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, joinrpc.InfoTimeout)
 	defer cancel()
 	found, err := c.Lookup(ctx, host)
@@ -201,10 +208,13 @@ func (c Config) resolveContact(ctx context.Context, contact admin.Contact) []str
 	}
 	slices.SortFunc(ips, netip.Addr.Compare) // IPv4 first
 	ips = slices.Compact(ips)
+
 	// One address of each family means one machine, such as localhost. Clients try both.
-	if err != nil || len(ips) < 2 || len(ips) == 2 && ips[0].Is4() && ips[1].Is6() {
+	isOneMachine := len(ips) == 2 && ips[0].Is4() && ips[1].Is6()
+	if err != nil || len(ips) < 2 || isOneMachine {
 		return []string{contact.Address}
 	}
+
 	var all []string
 	for _, ip := range ips {
 		all = append(all, net.JoinHostPort(ip.String(), port))

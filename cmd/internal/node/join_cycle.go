@@ -46,12 +46,14 @@ func winsCycle(ctx context.Context, mbr *member.Member, info *joinrpc.Info) bool
 		if info.Joining == "" || info.Cluster < mbr.Record.Cluster {
 			return false
 		}
+
 		rpcCtx, cancel := context.WithTimeout(ctx, joinrpc.InfoTimeout)
 		next, err := mbr.JoinRPC.Info(rpcCtx, info.Joining, joinrpc.Request{})
 		cancel()
 		if err != nil {
 			return false
 		}
+
 		switch next.Cluster {
 		case mbr.Record.Cluster:
 			return true

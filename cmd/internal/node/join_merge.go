@@ -34,10 +34,12 @@ func (n *Node) loadMerge(s datadir.State) error {
 // this node may accept it (Op.Since), because others may still assign timestamps below the join's (see join.go).
 func (n *Node) writeMerge(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
 	mbr := n.membership()
-	h, agreed := mbr.Host(), mbr.Raft.Map()
+	h := mbr.Host()
+	agreed := mbr.Raft.Map()
 	if h == nil || agreed == nil {
 		return partition.Outcome{}, partition.Info{}, partition.ErrUnavailable
 	}
+
 	if self, ok := agreed.Peer(mbr.Record.Node); ok {
 		op.Since = self.UpAt
 	}
@@ -70,11 +72,13 @@ func (n *Node) mergeAll(ctx context.Context, mbr *member.Member, mg *merger.Merg
 			return err
 		}
 	}
+
 	s := n.state.Get()
 	s.Merge = nil
 	if err := n.store.DropGeneration(mg.Intent.From, s.Meta()); err != nil {
 		return fmt.Errorf("delete the imported data: %w", err)
 	}
+
 	n.state.Set(s)
 	n.merger.Store(nil)
 	n.deleteRaft(mg.Intent.From)

@@ -36,6 +36,7 @@ func (sw *joinSwitch) run(ctx context.Context) error {
 	if err := sw.old.Host().AwaitSettled(ctx); err != nil && ctx.Err() == nil {
 		sw.node.log.Warn("the join goes on although a transaction is not finished: it may take effect in part")
 	}
+
 	var err error
 	if sw.next, err = sw.node.openMembership(sw.intent.Membership); err != nil {
 		return sw.rollBack(ctx, err)
@@ -56,10 +57,12 @@ func (sw *joinSwitch) rollBack(ctx context.Context, cause error) error {
 			sw.node.log.Warn("stay alone", "error", err)
 		}
 	}
+
 	if err := sw.node.state.Update(func(s *datadir.State) { s.Join = nil }); err != nil {
 		return err
 	}
 	sw.node.deleteRaft(sw.intent.Membership.Generation)
+
 	sw.node.gate.open(sw.old)
 	if err := admitJoiners(ctx, sw.old); err != nil {
 		sw.node.log.Warn("stay alone", "error", err)
@@ -86,6 +89,7 @@ func (sw *joinSwitch) switchOver(ctx context.Context) error {
 		sw.node.fail(err)
 		return err
 	}
+
 	merge := merger.Intent{
 		From:       sw.old.Record.Generation,
 		Partitions: sw.old.Raft.Map().Settings.Partitions,
@@ -96,6 +100,7 @@ func (sw *joinSwitch) switchOver(ctx context.Context) error {
 		Version:    joined.Version,
 		Deletes:    sw.old.Record.Bootstrap != nil && sw.old.Record.Bootstrap.HalfMerged == sw.intent.Membership.Cluster,
 	}
+
 	err := sw.node.state.Update(func(s *datadir.State) {
 		s.Membership = sw.intent.Membership
 		s.Membership.HasRaft = true
@@ -108,11 +113,13 @@ func (sw *joinSwitch) switchOver(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	sw.node.memberships.current.Store(sw.next)
 	// Close the old membership before the merge reads its replicas, because a stuck write may still change them.
 	if err := sw.node.memberships.close(sw.old); err != nil {
 		sw.node.log.Warn("join", "error", err)
 	}
+
 	if err := sw.node.loadMerge(sw.node.state.Get()); err != nil {
 		sw.node.fail(err)
 		return err
@@ -126,6 +133,7 @@ func (sw *joinSwitch) becomePeer(ctx context.Context) error {
 	start := time.Now()
 	ctx, cancel := context.WithCancel(ctx)
 	rpcCtx, stop := context.WithTimeout(ctx, admissionTimeout)
+
 	seen := make(chan struct{}) // closed when next is a peer, or ctx is done
 	go func() {
 		defer stop()
@@ -136,6 +144,7 @@ func (sw *joinSwitch) becomePeer(ctx context.Context) error {
 		cancel()
 		<-seen
 	}()
+
 	cause := newAdmission(sw.intent, sw.node.cfg.Level, cmp.Or(sw.node.cfg.Zone, sw.intent.Zone), sw.node.cfg.Weight).run(rpcCtx, sw.old.JoinRPC)
 	wait := time.After(0)
 	if cause == nil {
@@ -144,11 +153,13 @@ func (sw *joinSwitch) becomePeer(ctx context.Context) error {
 	if cause == nil || rpcCtx.Err() != nil {
 		cause = errTargetUnresponsive
 	}
+
 	for {
 		select {
 		case <-seen:
 		case <-wait:
 		}
+
 		switch {
 		case sw.next.IsPeer():
 			return nil

@@ -57,6 +57,7 @@ func (t *table) Batch(ctx context.Context, requests []*partition.Request) {
 		mbr.Host().Batch(ctx, requests)
 		return
 	}
+
 	for _, req := range requests {
 		req.Err = err
 	}
@@ -98,11 +99,13 @@ func (t *table) Await(ctx context.Context, w *partition.Wait) error {
 		}
 		open := t.gate.whileOpen()
 		t.gate.leave()
+
 		waiting, cancel := context.WithCancel(ctx)
 		stop := context.AfterFunc(open, cancel)
 		err = mbr.Await(waiting, w)
 		stop()
 		cancel()
+
 		if err == nil || ctx.Err() != nil || open.Err() == nil {
 			return err
 		}
@@ -182,10 +185,12 @@ func (t *table) enter(ctx context.Context, key []byte) (*member.Member, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := kv.CheckCluster(ctx, mbr.Record.Cluster); err != nil {
 		t.gate.leave()
 		return nil, err
 	}
+
 	if mg := t.merger(); mg != nil && key != nil {
 		if err := mg.MergeKey(ctx, key); err != nil {
 			t.gate.leave()

@@ -41,6 +41,7 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 			return fmt.Errorf("%w: %s is in no cluster, and waits for one (--bootstrap-expect): stop it, and run dht forget if "+
 				"its cluster still lists it; to use it alone: dht leave --alone --addr THIS_NODE", admin.ErrConflict, n.cfg.Name)
 		}
+
 		alone = alone || isDiscovering
 		switch err := n.leave(ctx, client, alone, cancelled); {
 		case errors.Is(err, member.ErrCancelled):
@@ -48,11 +49,13 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 		case err != nil:
 			return err
 		}
+
 		if isProvisional(n.state.Get().Membership) { // so that no cluster can claim it after a restart either
 			if err := n.state.Update(func(s *datadir.State) { s.Membership.Ordered = true }); err != nil {
 				return err
 			}
 		}
+
 		n.discovery.stop()
 		if alone { // an earlier leave may have set the mark
 			return n.departed.clear()
@@ -74,6 +77,7 @@ func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) 
 	case n.cancelledLeaves.Load() != cancelled:
 		return member.ErrCancelled
 	}
+
 	if err := n.checkLeaveFits(ctx, mbr); err != nil {
 		return err
 	}
@@ -81,6 +85,7 @@ func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) 
 	if err != nil {
 		return err
 	}
+
 	intent := datadir.LeaveIntent{Keep: keep, Alone: alone}
 	if err := n.state.Update(func(s *datadir.State) { s.Leave = &intent }); err != nil {
 		return err
@@ -93,7 +98,7 @@ func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) 
 func chooseReplicas(store *storage.Store, mbr *member.Member) ([]partition.ID, error) {
 	var keep []partition.ID
 	m := mbr.Raft.Map()
-	if mbr.HasEnded() || m != nil && !member.IsStaying(m, mbr.Record.Node) {
+	if mbr.HasEnded() || (m != nil && !member.IsStaying(m, mbr.Record.Node)) {
 		replicas, err := store.Replicas(mbr.Record.Generation)
 		if err != nil {
 			return nil, fmt.Errorf("list the replicas: %w", err)
@@ -103,6 +108,7 @@ func chooseReplicas(store *storage.Store, mbr *member.Member) ([]partition.ID, e
 		}
 		return keep, nil
 	}
+
 	if m == nil {
 		return nil, fmt.Errorf("%w: the node has no partition map yet", partition.ErrUnavailable)
 	}
@@ -122,6 +128,7 @@ func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) erro
 		}
 		return n.abortLeave(mbr, err)
 	}
+
 	switch err := n.waitUntilRemoved(ctx, mbr); {
 	case errors.Is(err, member.ErrCancelled):
 		n.cancelledLeaves.Add(1)
@@ -132,11 +139,14 @@ func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) erro
 	case err != nil:
 		return member.ErrClosed
 	}
-	peers, version := mbr.Peers.Active(), partition.Version(0)
+
+	peers := mbr.Peers.Active()
+	version := partition.Version(0)
 	if m := mbr.Raft.Map(); m != nil {
 		version = m.Version
 	}
 	mbr.WaitUntilForgotten(ctx)
+
 	n.gate.holdRequests(ctx, "the node is leaving its cluster")
 	if err := n.becomeStandalone(ctx, mbr, func() (datadir.State, error) { return n.keepReplicas(mbr) }); err != nil {
 		return err
@@ -174,6 +184,7 @@ func (n *Node) becomeStandalone(ctx context.Context, old *member.Member, keep fu
 		n.fail(err)
 		return err
 	}
+
 	next, err := n.openMembership(s.Membership)
 	if err == nil {
 		n.memberships.current.Store(next)
@@ -183,11 +194,13 @@ func (n *Node) becomeStandalone(ctx context.Context, old *member.Member, keep fu
 		n.fail(err)
 		return err
 	}
+
 	if err := n.startServing(ctx, next); err != nil {
 		return err
 	}
 	n.deleteRaft(old.Record.Generation)
 	n.log.Info("left the cluster; this node is standalone", "former_cluster", old.Record.Cluster)
+
 	if s.Merge != nil {
 		// The node was removed during its merge. It merges the rest into its own cluster.
 		_, err = n.finishJoin(ctx)
@@ -209,6 +222,7 @@ func (n *Node) keepReplicas(mbr *member.Member) (datadir.State, error) {
 	if m != nil {
 		stamp, version = m.Stamp, m.Version
 	}
+
 	replicas, err := n.store.Replicas(old.Generation)
 	if err != nil {
 		return datadir.State{}, fmt.Errorf("list the replicas to keep: %w", err)
@@ -217,6 +231,7 @@ func (n *Node) keepReplicas(mbr *member.Member) (datadir.State, error) {
 	if err != nil {
 		return datadir.State{}, err
 	}
+
 	s := n.state.Get()
 	alone := s.Leave.Alone
 	stamp = highestStamp(stamp, replicas)
@@ -225,6 +240,7 @@ func (n *Node) keepReplicas(mbr *member.Member) (datadir.State, error) {
 	if err := n.store.MoveReplicas(old.Generation, s.LastGeneration, kept, standaloneMeta(s, !alone)); err != nil {
 		return datadir.State{}, fmt.Errorf("keep this node's replicas: %w", err)
 	}
+
 	n.state.Set(s)
 	if !alone {
 		n.departed.set(s)

@@ -55,8 +55,10 @@ func (n *Node) cancelLeave(ctx context.Context, mbr *member.Member) error {
 	case s.Leave == nil:
 		return errNotLeaving
 	}
+
 	ctx, cancel := n.changes.whileQuorum(ctx)
 	defer cancel()
+
 	// Loop, because the leave may not have reached the map yet, or may be proposed again after a lost response.
 	for outcome := partition.ErrUnavailable; ; {
 		switch s := n.state.Get(); {
@@ -65,6 +67,7 @@ func (n *Node) cancelLeave(ctx context.Context, mbr *member.Member) error {
 		case s.Leave == nil:
 			return nil
 		}
+
 		proposed, err := mbr.CancelRemoval(ctx)
 		if err != nil {
 			return err
@@ -72,6 +75,7 @@ func (n *Node) cancelLeave(ctx context.Context, mbr *member.Member) error {
 		if proposed {
 			outcome = partition.ErrUnknown
 		}
+
 		if clock.SleepWithJitter(ctx, cancelPollInterval) != nil {
 			return fmt.Errorf("%w: cancel the leave: %w", outcome, context.Cause(ctx))
 		}

@@ -52,6 +52,7 @@ func (n *Node) watchLeave(ctx context.Context, mbr *member.Member) {
 			n.stalledLeave.Store(nil)
 			continue
 		}
+
 		reason := fmt.Errorf("%w: the other nodes lack %s; add a node, free space, or take it back: dht leave --cancel %s",
 			admin.ErrLeaveStalled, lacking, shell.Operand(n.cfg.Name))
 		if n.stalledLeave.Swap(&reason) == nil {
@@ -66,6 +67,7 @@ func (n *Node) describeLeaveShortfall(ctx context.Context, mbr *member.Member) s
 	if bytes := n.leaveShortfall(ctx, mbr); bytes > 0 {
 		return "about " + english.MiB(bytes)
 	}
+
 	m := mbr.Raft.Map()
 	if m == nil {
 		return ""

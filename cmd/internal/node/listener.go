@@ -28,6 +28,7 @@ func (p *port) listen(ctx context.Context, cfg *Config, sec *security.Guard, log
 	if sec.Credentials == nil && sec.Certificate == nil {
 		return nil
 	}
+
 	handshakeLog := httpapi.Sparse(log) // anyone who reaches the port can cause these lines
 	secured := &transport.Listener{Listener: p.listener, Credentials: sec.Credentials, Logger: handshakeLog}
 	if sec.Certificate != nil {
@@ -44,6 +45,7 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 		p.address = cfg.advertised(p.listener.Addr().String())
 		return nil
 	}
+
 	if ip := net.ParseIP(cfg.Host); ip != nil && ip.IsUnspecified() {
 		if err := cfg.security().CheckExposed(); err != nil {
 			return fmt.Errorf("%w: %w", ErrConfig, err)
@@ -53,10 +55,12 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 				"where others reach this node", ErrConfig, cfg.Host)
 		}
 	}
+
 	host := cfg.Host
 	if host == DefaultHost {
 		host = "127.0.0.1" // a container may have neither /etc/hosts nor a name server
 	}
+
 	var lc net.ListenConfig
 	ln, err := lc.Listen(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(cfg.Port)))
 	if errors.Is(err, syscall.EADDRINUSE) {
@@ -67,6 +71,7 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 		return fmt.Errorf("open the port: %w", err)
 	}
 	p.listener = transport.Graceful(ln.(*net.TCPListener))
+
 	tcp, ok := ln.Addr().(*net.TCPAddr)
 	if !ok {
 		return fmt.Errorf("open the port: %v is not a TCP address", ln.Addr())
@@ -76,6 +81,7 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 			return fmt.Errorf("%w: %w", ErrConfig, err)
 		}
 	}
+
 	p.listenAtLocalhost(ctx, cfg, log, tcp)
 	p.address = cfg.advertised(net.JoinHostPort(cfg.Host, strconv.Itoa(tcp.Port)))
 	return nil
@@ -87,13 +93,15 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 // localhost usually has two addresses, and some clients try only one, so the node listens on both. If it was given
 // another loopback address, such as 127.0.0.2, it listens only there.
 func (p *port) listenAtLocalhost(ctx context.Context, cfg *Config, log *slog.Logger, at *net.TCPAddr) {
-	if at.IP.IsUnspecified() || at.IP.IsLoopback() && cfg.Host != DefaultHost {
+	if at.IP.IsUnspecified() || (at.IP.IsLoopback() && cfg.Host != DefaultHost) {
 		return
 	}
+
 	for _, ip := range []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback} {
 		if ip.Equal(at.IP) {
 			continue
 		}
+
 		var lc net.ListenConfig
 		local, err := lc.Listen(ctx, "tcp", net.JoinHostPort(ip.String(), strconv.Itoa(at.Port)))
 		switch {

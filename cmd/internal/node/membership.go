@@ -40,6 +40,7 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n.memberships.add(mbr)
 	mbr.Go(func(ctx context.Context) { n.capacity.Watch(ctx, mbr, n.membership) })
 	return mbr, nil
@@ -75,10 +76,12 @@ func (n *Node) startServing(ctx context.Context, mbr *member.Member) error {
 	if err := n.startReplicas(ctx, mbr); err != nil {
 		return err
 	}
+
 	n.endMergeIfDone(mbr)
 	if !mbr.IsStandalone() || mbr.Record.Bootstrap == nil { // the last node of a cluster has all its data
 		n.discovery.enterCluster(mbr.Record)
 	}
+
 	n.gate.open(mbr)
 	if n.Serving() == nil {
 		n.log.Info("serving", "address", n.port.address, "cluster", mbr.Record.Cluster)
@@ -94,10 +97,12 @@ func (n *Node) startReplicas(ctx context.Context, mbr *member.Member) error {
 		}
 		return err
 	}
+
 	mbr.Go(func(ctx context.Context) { n.clock.Compare(ctx, mbr.Log, mbr.LatestTime) })
 	mbr.Go(func(ctx context.Context) { n.departed.clearWhenJoined(ctx, mbr, n.fail) })
 	mbr.Go(func(ctx context.Context) { n.followSettings(ctx, mbr) })
 	mbr.Go(func(ctx context.Context) { n.retireComments(ctx, mbr) })
+
 	if n.state.Get().Membership.HasRaft {
 		return nil
 	}

@@ -53,10 +53,12 @@ func (s metricSink) flag(name, help string, value bool, labels prometheus.Labels
 }
 
 func (c collector) Collect(to chan<- prometheus.Metric) {
-	n, s := c.n, metricSink(to)
+	n := c.n
+	s := metricSink(to)
 	s.flag("dht_ready", "1 if /readyz answers 200.", n.Ready() == nil, nil)
 	s.send(prometheus.GaugeValue, "dht_build_info", "Always 1. The labels name the node's release.", 1,
 		prometheus.Labels{"version": build.Current().Version, "commit": build.Current().Commit})
+
 	c.collectCluster(s)
 	c.collectHost(s)
 	c.collectSickness(s)
@@ -84,6 +86,7 @@ func (c collector) collectCluster(s metricSink) {
 	if m == nil {
 		return
 	}
+
 	states := map[status.NodeState]int{status.NodeUp: 0, status.NodeJoining: 0, status.NodeLeaving: 0, status.NodeDown: 0}
 	var own status.NodeStatus
 	for _, node := range diagnosis.Nodes(view, mbr.Raft.Status()) {
@@ -96,6 +99,7 @@ func (c collector) collectCluster(s metricSink) {
 		s.send(prometheus.GaugeValue, "dht_nodes", "Nodes of the cluster by state, as this node sees them.", float64(count),
 			prometheus.Labels{"state": string(state)})
 	}
+
 	underReplicated := 0
 	for _, count := range member.CountUnderReplicated(view) {
 		underReplicated += count
@@ -105,6 +109,7 @@ func (c collector) collectCluster(s metricSink) {
 		float64(mbr.Quorum.CountUnserved(m)))
 	s.gauge("dht_partitions_unwritable", "Partitions that can be read, but have too few in-sync replicas for writes.",
 		float64(member.CountUnwritable(view)))
+
 	s.gauge("dht_copies_to_make", "Replicas that the cluster still has to create or move.", float64(member.CountMissingReplicas(view)))
 	toGet := member.CountRows(m, func(row *partition.Row) bool {
 		return slices.Contains(row.Target, own.ID) && !slices.Contains(row.InSync, own.ID)
@@ -113,6 +118,7 @@ func (c collector) collectCluster(s metricSink) {
 	s.gauge("dht_primaries", "Partitions for which this node is primary.", float64(own.Primaries))
 	s.gauge("dht_copies", "In-sync replicas on this node, primaries included.", float64(own.ReplicaCount))
 	s.gauge("dht_partitions_without_room", "Partitions for which a replica waits, because no node has room.", float64(member.CountRows(m, m.LacksRoom)))
+
 	if own.Leader {
 		c.collectShortfalls(s, mbr, view)
 	}
@@ -128,6 +134,7 @@ func (c collector) collectShortfalls(s metricSink, mbr *member.Member, view heal
 		}
 		worst[lost] = max(worst[lost], short.Bytes)
 	}
+
 	for lost, bytes := range worst {
 		s.send(prometheus.GaugeValue, "dht_repair_shortfall_bytes",
 			"Bytes that the others would lack to rebuild the replicas of a lost node or zone, at worst. Only the Raft leader reports it.",
@@ -172,6 +179,7 @@ func (c collector) collectHost(s metricSink) {
 	if h := mbr.Host(); h != nil {
 		replicas = h.Status()
 	}
+
 	s.gauge("dht_longest_stall_seconds", "Longest stall of the process: it was paused, or too busy.",
 		float64(replicas.Totals.LongestStall)/1000)
 	s.gauge("dht_longest_batch_seconds", "Longest time that the store took to commit one batch of writes.",
@@ -180,6 +188,7 @@ func (c collector) collectHost(s metricSink) {
 		s.flag("dht_key_index", "1 for the state of this node's key index. Listings are slow unless it is ready.",
 			replicas.Index == state, prometheus.Labels{"state": string(state)})
 	}
+
 	s.counter("dht_copies_found_damaged_total", "Replicas on this node that were found damaged.", int64(replicas.DamagedTotal))
 	s.counter("dht_entries_sent_total", "Log entries sent to followers.", replicas.Totals.EntriesSent)
 	s.counter("dht_primaries_taken_over_total", "Failovers: partitions taken over from an unreachable primary.", replicas.Totals.TakenOver)
@@ -200,6 +209,7 @@ func (c collector) collectSecurity(s metricSink) {
 	if sec.Certificate != nil {
 		kinds = append(kinds, "certificate")
 	}
+
 	for _, kind := range kinds {
 		s.flag("dht_file_unusable", "1 if a reloaded file (tokens, secret or certificate) is invalid, in whole or in part. The log says why.",
 			slices.ContainsFunc(invalid, func(f status.InvalidFile) bool { return f.Kind == kind }), prometheus.Labels{"file": kind})
@@ -208,6 +218,7 @@ func (c collector) collectSecurity(s metricSink) {
 		s.send(prometheus.GaugeValue, "dht_file_fault_line", "Number of the invalid line in a reloaded file; 0 for the whole file. Absent if the file is valid.",
 			float64(f.Line), prometheus.Labels{"file": f.Kind, "path": f.Path})
 	}
+
 	expires := func(of string, expiry time.Time) {
 		s.send(prometheus.GaugeValue, "dht_certificate_days_left", "Days until the certificate for clients, or the one for nodes, expires.",
 			time.Until(expiry).Hours()/24, prometheus.Labels{"for": of})

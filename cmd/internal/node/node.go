@@ -90,7 +90,7 @@ func (n *Node) Wait() error {
 // left its cluster, or it is full.
 func (n *Node) Started() error {
 	err := n.Ready()
-	if errors.Is(err, ErrLeft) || n.disk.Err() != nil && n.Serving() == nil {
+	if errors.Is(err, ErrLeft) || (n.disk.Err() != nil && n.Serving() == nil) {
 		return nil
 	}
 	return err
@@ -106,6 +106,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
+
 	allLogs := newLogSwitch(cfg.Logger.Handler())
 	cfg.Logger = slog.New(allLogs)
 	n := &Node{
@@ -123,15 +124,18 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		token: make(chan struct{}, 1), ctx: n.ctx, wg: &n.wg,
 		quorumErr: func() error { return n.membership().Quorum.Err() },
 	}
+
 	if err := n.open(ctx); err != nil {
 		n.cancel()
 		return nil, errors.Join(n.withRemedy(err), n.closeParts())
 	}
+
 	n.wg.Go(func() {
 		if err := n.server.Serve(n.port.listener); err != nil {
 			n.fail(fmt.Errorf("serve %s: %w", n.port.address, err))
 		}
 	})
+
 	n.changes.lock() // for finishStart
 	n.wg.Go(func() { n.finishStart(n.ctx) })
 	n.wg.Go(func() { n.disk.Monitor(n.ctx, n.memberships.setFull) })
@@ -150,6 +154,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 func (n *Node) open(ctx context.Context) error {
 	earlyLog := n.cfg.provisionalLog()
 	n.log = slog.New(earlyLog)
+
 	var err error
 	if n.security, err = security.Open(n.cfg.security(), n.log); err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
@@ -157,6 +162,7 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.port.listen(ctx, &n.cfg, &n.security, n.log); err != nil {
 		return err
 	}
+
 	if err := n.openStore(); err != nil {
 		return err
 	}
@@ -167,6 +173,7 @@ func (n *Node) open(ctx context.Context) error {
 	if err := errors.Join(n.departed.open(n.store, s), n.clock.Open(n.store, s.Membership.Generation)); err != nil {
 		return err
 	}
+
 	n.cfg.Name = cmp.Or(n.cfg.Name, s.Name, nameOfAddress(n.port.address))
 	if err := n.loadState(s, found); err != nil {
 		return err
@@ -175,6 +182,7 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.loadCommentRule(); err != nil {
 		return err
 	}
+
 	if n.disk, err = limits.OpenDisk(n.store, n.cfg.DataDir, n.cfg.DiskReserve, n.memory, n.log); err != nil {
 		return err
 	}
@@ -182,6 +190,7 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.deleteOldRaft(); err != nil {
 		return err
 	}
+
 	n.discovery = newDiscovery(discoveryNode{
 		cfg: &n.cfg, address: n.port.address, log: n.log, changes: &n.changes, gate: n.gate, credentials: n.security.Credentials,
 		membership: n.membership, state: n.state.Get, onBootstrap: n.recordBootstrap, hasDeparted: n.departed.appliesTo,
@@ -195,18 +204,21 @@ func (n *Node) open(ctx context.Context) error {
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return err
 	}
+
 	s = n.state.Get()
 	mbr, err := n.openMembership(s.Membership)
 	if err != nil {
 		return err
 	}
 	n.memberships.current.Store(mbr)
+
 	if err := n.confirmSettings(ctx, mbr); err != nil {
 		return err
 	}
 	if s.Leave != nil {
 		mbr.KeepOnly(s.Leave.Keep)
 	}
+
 	n.table = &table{gate: n.gate, merger: n.merger.Load}
 	n.server = n.newHTTPServer()
 	return nil
@@ -216,18 +228,21 @@ func (n *Node) openStore() (err error) {
 	if err := datadir.Create(n.cfg.DataDir); err != nil {
 		return err
 	}
+
 	o := n.memory.ForStore(storage.Options{FS: n.cfg.FS, Logger: n.log, Fatal: n.fail}, n.cfg.CacheSize)
 	if n.cfg.DataDir != "" {
 		if err := datadir.UpgradeLegacy(n.cfg.DataDir, o); err != nil {
 			return err
 		}
 	}
+
 	o.Dir = datadir.StoreDir(n.cfg.DataDir)
 	n.store, err = storage.Open(o)
 	if err != nil {
 		return fmt.Errorf("open the store: %w", err)
 	}
 	n.state = datadir.NewStateStore(n.store, n.fail)
+
 	n.memory.LimitGo(0)
 	n.memory.Check(n.log, n.cfg.Limits.ValueBytes)
 	return nil
@@ -286,6 +301,7 @@ func (n *Node) Close(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 	}
+
 	n.cancel()
 	err := n.server.Shutdown(ctx)
 	n.wg.Wait()
@@ -301,6 +317,7 @@ func (n *Node) closeParts() error {
 	if mg := n.merger.Load(); mg != nil {
 		mg.Wait()
 	}
+
 	errs := []error{n.memberships.closeAll()}
 	if n.store != nil {
 		errs = append(errs, n.store.Close())

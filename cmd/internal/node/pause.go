@@ -41,10 +41,12 @@ func (s *ttlStopwatch) read() time.Duration {
 	if err != nil {
 		return s.elapsed
 	}
+
 	now := time.Duration(micros) * time.Microsecond
 	if h == s.host {
 		s.elapsed += now - s.last
 	}
-	s.host, s.last = h, now
+	s.host = h
+	s.last = now
 	return s.elapsed
 }

@@ -21,6 +21,7 @@ func init() {
 		if file == "" {
 			return n.allClocks()
 		}
+
 		return append(n.allClocks(), func() time.Duration {
 			text, _ := os.ReadFile(file) // without the file nothing is added
 			added, _ := time.ParseDuration(string(text))

@@ -43,6 +43,7 @@ func (n *Node) Ready() error {
 	if err := n.membership().Quorum.Err(); err != nil {
 		return fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
 	}
+
 	switch {
 	case n.stopping.Load():
 		return member.ErrClosed
@@ -51,8 +52,10 @@ func (n *Node) Ready() error {
 	case n.departed.appliesTo(n.membership().Record.Cluster):
 		return ErrLeft
 	}
+
 	mbr := n.membership()
-	caughtUp, errFull := mbr.IsCaughtUp(), n.disk.Err()
+	caughtUp := mbr.IsCaughtUp()
+	errFull := n.disk.Err()
 	switch {
 	case errFull == nil && !caughtUp:
 		return errCatchingUp

@@ -48,6 +48,7 @@ func planRecovery(store *storage.Store, mbr *member.Member) (*recoveryPlan, erro
 	if !mbr.Quorum.IsLost() && !mbr.IsRecovered() {
 		return nil, fmt.Errorf("%w: %w: this node has not lost its quorum: see dht status", admin.ErrConflict, ErrNothingLost)
 	}
+
 	known, err := mbr.Raft.Inspect()
 	m := known.Map
 	switch {
@@ -56,6 +57,7 @@ func planRecovery(store *storage.Store, mbr *member.Member) (*recoveryPlan, erro
 	case m == nil:
 		return nil, fmt.Errorf("%w: %w: the node has no partition map yet", admin.ErrConflict, ErrNothingLost)
 	}
+
 	replicas, err := store.Replicas(mbr.Record.Generation)
 	if err != nil {
 		return nil, fmt.Errorf("list the replicas: %w", err)
@@ -64,6 +66,7 @@ func planRecovery(store *storage.Store, mbr *member.Member) (*recoveryPlan, erro
 	if err != nil {
 		return nil, fmt.Errorf("read whether the node was removed: %w", err)
 	}
+
 	r := &recoveryPlan{
 		Recovery: status.Recovery{
 			Name: mbr.Name(), Cluster: mbr.Record.Cluster, Peers: m.Peers,
@@ -72,6 +75,7 @@ func planRecovery(store *storage.Store, mbr *member.Member) (*recoveryPlan, erro
 		},
 		removed: !m.HasPeer(mbr.Record.Node) || string(removedID) == mbr.Record.Node.String(),
 	}
+
 	r.classify(m, mbr.Record.Node, replicas)
 	r.inDoubt = findInDoubt(store, replicas)
 	r.AbortedWrites = len(r.inDoubt.keys)
@@ -85,12 +89,15 @@ func planRecovery(store *storage.Store, mbr *member.Member) (*recoveryPlan, erro
 func (r *recoveryPlan) classify(m *partition.Map, self partition.NodeID, replicas []storage.Replica) {
 	r.stamp = highestStamp(m.Stamp, replicas)
 	r.kept = keptOrigins(r.Cluster, m, r.stamp, replicas, func(*storage.Replica) bool { return true })
+
 	stored := make([]partition.Position, len(m.Table)) // zero where nothing was ever written
 	for _, c := range replicas {
 		stored[c.Partition] = c.Position
 	}
+
 	for i := range m.Table {
-		row, position := &m.Table[i], &stored[i]
+		row := &m.Table[i]
+		position := &stored[i]
 		inSync := slices.Contains(row.InSync, self) && !predatesReset(row, position)
 		switch {
 		case position.Missing != nil, !inSync && position.Last.Seq == 0:
@@ -119,6 +126,7 @@ func keptOrigins(cluster partition.ClusterID, m *partition.Map, stamp partition.
 		if c.Position.Missing != nil || !keeps(&c) {
 			continue
 		}
+
 		origin := partition.Origin{Cluster: cluster, Stamp: stamp}
 		if m != nil && predatesReset(&m.Table[c.Partition], &c.Position) {
 			origin.Stamp = 0
@@ -140,12 +148,14 @@ func (n *Node) Recover(client context.Context) error {
 	if _, err := planRecovery(n.store, old); err != nil {
 		return err
 	}
+
 	// Cancel whatever waits for the cluster and holds the change lock, such as a leave or the node's own start.
 	old.Abandon()
 	return n.changes.runWithoutQuorum(context.WithoutCancel(client), func(ctx, _ context.Context) error {
 		if n.membership() != old {
 			return fmt.Errorf("%w: the node has changed its cluster meanwhile: see dht status", admin.ErrConflict)
 		}
+
 		n.gate.holdRequests(ctx, "the node is being recovered")
 		if err := n.becomeStandalone(ctx, old, func() (datadir.State, error) { return n.recoverReplicas(old) }); err != nil {
 			return err
@@ -163,6 +173,7 @@ func (n *Node) recoverReplicas(old *member.Member) (datadir.State, error) {
 		return datadir.State{}, fmt.Errorf("recover the node: %w", err)
 	}
 	r.inDoubt.log(n.log)
+
 	s := standaloneState(n.state.Get(), n.clock, r.settings, r.stamp, r.Version)
 	if !r.removed {
 		s.Recovered = append(slices.Clone(s.Recovered), r.Cluster)
@@ -202,12 +213,14 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	if _, err := os.Stat(datadir.StoreDir(dir)); err != nil { // storage.Open would create a new store
 		return 0, err
 	}
+
 	o.Dir = datadir.StoreDir(dir)
 	store, err := storage.Open(o)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
+
 	s, found, err := datadir.ReadState(store)
 	if err != nil || !found {
 		return 0, cmp.Or(err, datadir.ErrNoStore)
@@ -217,6 +230,7 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 		return 0, cmp.Or(err, fmt.Errorf("%w: start the node; if it says that %s is damaged, move that away first",
 			ErrNothingLost, datadir.RaftDir(dir, old.Generation)))
 	}
+
 	replicas, err := store.Replicas(old.Generation)
 	if err != nil {
 		return 0, err
@@ -229,6 +243,7 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	findInDoubt(store, replicas).log(log)
 	stamp := highestStamp(0, replicas)
 	moves := keptOrigins(old.Cluster, nil, stamp, replicas, func(*storage.Replica) bool { return true })

@@ -30,6 +30,7 @@ func findInDoubt(store *storage.Store, replicas []storage.Replica) (d inDoubt) {
 			slots[r.Partition] = r.Slot
 		}
 	}
+
 	for _, slot := range slots {
 		var locked [][]byte
 		err := store.Hidden(slot, []byte(txn.IntentPrefix), []byte(txn.ReceiptPrefix), func(intentKey []byte, _ partition.Record) bool {
@@ -38,6 +39,7 @@ func findInDoubt(store *storage.Store, replicas []storage.Replica) (d inDoubt) {
 			return true
 		})
 		d.err = errors.Join(d.err, err)
+
 		for _, key := range locked {
 			isKnown, err := isOutcomeKnown(store, slots, slot, key)
 			if !isKnown {
@@ -46,6 +48,7 @@ func findInDoubt(store *storage.Store, replicas []storage.Replica) (d inDoubt) {
 			d.err = errors.Join(d.err, err)
 		}
 	}
+
 	slices.Sort(d.keys)
 	return d
 }
@@ -61,6 +64,7 @@ func isOutcomeKnown(store *storage.Store, slots map[partition.ID]storage.Slot, s
 	if !found { // the node still runs while it shows its plan
 		return true, nil
 	}
+
 	intent, err := txn.IntentOf(rec.Value)
 	if err != nil {
 		return false, err
@@ -68,6 +72,7 @@ func isOutcomeKnown(store *storage.Store, slots map[partition.ID]storage.Slot, s
 	if intent.Write.Kind == 0 {
 		return true, nil
 	}
+
 	home, hasHome := slots[intent.Attempt.Home]
 	if !hasHome {
 		return false, nil

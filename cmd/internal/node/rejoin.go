@@ -59,10 +59,12 @@ func (d *discovery) holdIfEmpty(ctx context.Context, store *storage.Store) error
 	if d.hasJoinFlag() || !isProvisional(r) {
 		return nil
 	}
+
 	replicas, err := store.Replicas(r.Generation)
 	if err != nil {
 		return fmt.Errorf("list the replicas: %w", err)
 	}
+
 	d.current.state = stateBootstrapped
 	for _, c := range replicas {
 		if c.Position.Last.Seq > 0 {
@@ -72,8 +74,10 @@ func (d *discovery) holdIfEmpty(ctx context.Context, store *storage.Store) error
 	if cfg := d.node.cfg; cfg.Port == 0 && cfg.Listener == nil && cfg.Advertise == "" {
 		return nil // no cluster knows a port that was just picked
 	}
+
 	d.update(func(st *discoveryStatus) {
-		st.state, st.reason = stateWaiting, "this node has started empty, and listens for a cluster that counts on it"
+		st.state = stateWaiting
+		st.reason = "this node has started empty, and listens for a cluster that counts on it"
 	})
 	d.node.gate.beginRejoinHold(ctx)
 	return nil
@@ -91,10 +95,14 @@ func (d *discovery) hasJoinFlag() bool { return len(d.node.cfg.Join) > 0 }
 func (d *discovery) recordCaller(address string, invites bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	c, known := d.callers[address]
-	if d.current.state == stateDone || address == "" || invites && !d.hasJoinFlag() || !known && len(d.callers) == maxCallers {
+	isIgnored := invites && !d.hasJoinFlag()
+	hasNoRoom := !known && len(d.callers) == maxCallers
+	if d.current.state == stateDone || address == "" || isIgnored || hasNoRoom {
 		return
 	}
+
 	d.callers[address] = caller{lastCall: time.Now(), invites: invites || c.invites, claim: c.claim}
 	if !known && d.current.state == stateBootstrapped {
 		select {
@@ -125,33 +133,40 @@ func (d *discovery) addCallers(found *pollResult, mbr *member.Member, callers ma
 	waiting := d.status().state == stateWaiting
 	claimants := make(map[partition.ClusterID]string) // an address in each cluster
 	for address, c := range callers {
-		res, claim := results[address], partition.ClusterID(0)
+		res := results[address]
+		claim := partition.ClusterID(0)
 		switch {
 		case res.Info == nil:
-			found.blocker, found.needsOperator = fmt.Sprintf("a node at %s looks for a peer here, but this node cannot reach it", address), true
+			found.blocker = fmt.Sprintf("a node at %s looks for a peer here, but this node cannot reach it", address)
+			found.needsOperator = true
 			if !isNotListening(res.Err) {
 				claim = c.claim
 			}
 		case res.Info.Cluster == mbr.Record.Cluster, d.isAbandoned(res.Info):
 		case d.isClaimedBy(mbr, res.Info):
-			claim, claimants[res.Info.Cluster] = res.Info.Cluster, address
+			claim = res.Info.Cluster
+			claimants[res.Info.Cluster] = address
 			found.addCandidate(address, res.Info)
 		case slices.Contains(res.Info.Recovered, c.claim) && !res.Info.Discovering:
 			// Joining unprompted could split the data: the survivor may yet be told to join another one.
 			claim = c.claim
-			found.blocker, found.needsOperator = fmt.Sprintf("this node's cluster was recovered at %s: when all survivors have joined each other, "+
-				"run dht join for this node too", address), true
+			found.blocker = fmt.Sprintf("this node's cluster was recovered at %s: when all survivors have joined each other, "+
+				"run dht join for this node too", address)
+			found.needsOperator = true
 		case res.Err != nil:
 			found.blocker = fmt.Sprintf("a node at %s looks for a peer here, and is still starting", address)
 		case res.Info.Settings.Name != mbr.Record.Settings.Name: // --cluster keeps this node out on purpose
 		case c.invites && (waiting || res.Info.Cluster < mbr.Record.Cluster):
 			found.addCandidate(address, res.Info)
 		}
+
 		d.setClaim(address, claim)
 		found.claimed = found.claimed || claim != 0
 	}
+
 	if len(claimants) > 1 && !d.hasJoinFlag() {
-		found.cluster, found.needsOperator = nil, true
+		found.cluster = nil
+		found.needsOperator = true
 		found.blocker = fmt.Sprintf("several clusters count on this node, at %v: choose one with dht join", slices.Sorted(maps.Values(claimants)))
 	}
 }

@@ -16,13 +16,16 @@ func (n *Node) warnOfReservedKeys(ctx context.Context) {
 	if n.store.InMemory() {
 		return
 	}
-	reserved, keys := partition.Listing{Prefix: []byte(txn.HiddenPrefix)}, 0
+
+	reserved := partition.Listing{Prefix: []byte(txn.HiddenPrefix)}
+	keys := 0
 	count := func(_ []byte, rec partition.Record) bool {
 		if !rec.Tombstone {
 			keys++
 		}
 		return ctx.Err() == nil
 	}
+
 	replicas, err := n.store.Replicas(n.state.Get().Membership.Generation)
 	for _, r := range replicas {
 		if ctx.Err() != nil {
@@ -33,6 +36,7 @@ func (n *Node) warnOfReservedKeys(ctx context.Context) {
 	if err != nil { // the store reports its own damage
 		n.log.Debug("look for keys with the reserved prefix", "error", err)
 	}
+
 	if keys > 0 {
 		n.log.Warn("an older release has stored keys with a prefix that is now reserved; they cannot be read or written, and "+
 			"are lost when their replica moves: before any node joins or leaves, GET the listing, and store its values under other "+

@@ -10,13 +10,15 @@ import (
 // resumeChange starts to serve, and finishes the join, leave or merge that the last stop has interrupted, if any.
 // The tables at the top of join.go and leave.go say at which step each resumes.
 func (n *Node) resumeChange(ctx context.Context) error {
-	mbr, s := n.membership(), n.state.Get()
+	mbr := n.membership()
+	s := n.state.Get()
 	n.clock.AwaitCorrection(ctx, n.log, func(reason string) { n.gate.hold(ctx, reason) })
 	n.gate.hold(ctx, startingReason)
 	if err := n.loadMerge(s); err != nil {
 		n.fail(err)
 		return err
 	}
+
 	var err error
 	switch {
 	case s.Join != nil:
@@ -35,6 +37,7 @@ func (n *Node) resumeChange(ctx context.Context) error {
 			err = admitJoiners(ctx, mbr)
 		}
 	}
+
 	if err == nil && n.state.Get().Merge != nil {
 		_, err = n.finishJoin(ctx)
 	}

@@ -16,6 +16,7 @@ func (n *Node) Peers() []string {
 	if m == nil {
 		return names
 	}
+
 	for _, p := range m.Peers {
 		if p.Name != n.cfg.Name {
 			names = append(names, p.Name)
@@ -33,10 +34,12 @@ func (n *Node) AwaitRing(ctx context.Context) (*partition.Map, error) {
 	if m := n.Ring(); m != nil {
 		return m, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	ctx, cancel = n.changes.whileQuorum(ctx)
 	defer cancel()
+
 	m, err := n.membership().Raft.WaitFor(ctx, func(*partition.Map) bool { return true })
 	if err != nil {
 		return nil, fmt.Errorf("%w: this node has no partition map yet: %w", partition.ErrUnavailable, context.Cause(ctx))

@@ -22,6 +22,7 @@ func (n *Node) handleJoinRPC(ctx context.Context, mbr *member.Member, from trans
 		if req.Report {
 			return n.reportResponse(mbr)
 		}
+
 		resp := n.infoResponse(mbr)
 		if resp.Info != nil && req.CallbackAddress != "" {
 			resp.Info.CallbackError = mbr.JoinRPC.CheckReachable(ctx, from.Node, req.CallbackAddress)
@@ -47,6 +48,7 @@ func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
 	if m == nil {
 		return joinrpc.Response{Result: joinrpc.Unknown, Text: "it is starting", Info: &joinrpc.Info{Cluster: mbr.Record.Cluster, Peers: mbr.Peers.All()}}
 	}
+
 	used := mbr.HostMap()
 	_, hasLeader := mbr.Raft.Leader()
 	discovering := n.gate.isDiscovering(mbr)
@@ -68,6 +70,7 @@ func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
 		Stamp:         max(m.Stamp+1, partition.Stamp(n.clock.Now().UnixMicro())),
 		AwaitingClock: n.clock.IsWaiting(),
 	}
+
 	if h := mbr.Host(); h != nil && h.Map() != nil {
 		info.Stamp = max(info.Stamp, h.NextStamp())
 	}

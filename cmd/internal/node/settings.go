@@ -29,8 +29,10 @@ func (n *Node) Configure(ctx context.Context, change admin.SettingsChange) (admi
 		return admin.SettingsReport{}, err
 	}
 	n.gate.leave() // this node may join or leave meanwhile
+
 	ctx, cancel := n.changes.whileQuorum(ctx)
 	defer cancel()
+
 	before := mbr.Raft.Map()
 	if err := before.CheckLevel(partition.CapacityLevel); err != nil {
 		return admin.SettingsReport{}, err
@@ -38,6 +40,7 @@ func (n *Node) Configure(ctx context.Context, change admin.SettingsChange) (admi
 	if err := n.checkReplicasFit(ctx, mbr, before, change.Replicas); err != nil {
 		return admin.SettingsReport{}, err
 	}
+
 	command := &fsm.ChangeSettings{Replicas: change.Replicas}
 	if change.Missing != 0 {
 		command.Strict = new(change.Missing == http.StatusNotFound)
@@ -46,6 +49,7 @@ func (n *Node) Configure(ctx context.Context, change admin.SettingsChange) (admi
 	if err != nil {
 		return admin.SettingsReport{}, err
 	}
+
 	report := admin.SettingsReport{Settings: after.Settings}
 	if change.Replicas != 0 {
 		report.Notes = replicaNotes(before, after)
@@ -80,6 +84,7 @@ func replicaNotes(before, after *partition.Map) (notes []string) {
 		notes = append(notes, fmt.Sprintf("%s deleted from each partition: the data now survive the loss of %s, not %d",
 			english.Count(had-has, "replica is", "replicas are"), english.Count(has-1, "node", "nodes"), had-1))
 	}
+
 	if wanted := after.Settings.Replicas; has < wanted {
 		notes = append(notes, fmt.Sprintf("the cluster has only %s, so each partition has %s, not %d, until more nodes join",
 			english.Count(has, "node", "nodes"), english.Count(has, "replica", "replicas"), wanted))
@@ -113,10 +118,12 @@ func (c Config) checkSettings(s partition.Settings) error {
 // outdatedFlags returns the flags that have a former value of the cluster, and the values in effect instead.
 func (c Config) outdatedFlags(s partition.Settings) (given, effective string) {
 	if c.Replicas != 0 && c.Replicas != s.Replicas && s.HadReplicas(c.Replicas) {
-		given, effective = fmt.Sprintf("--replicas %d ", c.Replicas), fmt.Sprintf("--replicas %d ", s.Replicas)
+		given = fmt.Sprintf("--replicas %d ", c.Replicas)
+		effective = fmt.Sprintf("--replicas %d ", s.Replicas)
 	}
 	if missing := admin.MissingStatus(s); c.Missing != 0 && c.Missing != missing {
-		given, effective = given+fmt.Sprintf("--missing %d", c.Missing), effective+fmt.Sprintf("--missing %d", missing)
+		given += fmt.Sprintf("--missing %d", c.Missing)
+		effective += fmt.Sprintf("--missing %d", missing)
 	}
 	return strings.TrimSpace(given), strings.TrimSpace(effective)
 }
@@ -128,14 +135,18 @@ func (n *Node) confirmSettings(ctx context.Context, mbr *member.Member) error {
 	if err != nil {
 		return err
 	}
+
 	cfg := n.cfg.enforced(n.state.Get())
 	if err = cfg.checkSettings(known); err == nil {
 		return nil
 	}
+
+	// The settings may have changed while this node was down, so ask its peers.
 	var addresses []string
 	for _, p := range mbr.Peers.Others() {
 		addresses = append(addresses, p.Address)
 	}
+
 	for _, res := range mbr.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{}) {
 		if res.Err == nil && res.Info.Cluster == mbr.Record.Cluster {
 			if err = cfg.checkSettings(res.Info.Settings); err == nil {
@@ -165,6 +176,7 @@ func latestSettings(store *storage.Store, r member.Record, m *partition.Map) (pa
 	if err == nil && found {
 		err = json.Unmarshal(text, &stored)
 	}
+
 	switch {
 	case err != nil:
 		return partition.Settings{}, fmt.Errorf("read the cluster's settings: %w", err)
@@ -184,12 +196,14 @@ func (n *Node) followSettings(ctx context.Context, mbr *member.Member) {
 			n.log.Warn("the cluster's settings were changed by dht config, and override the command line", "given", given, "holds", effective)
 		})
 	}
+
 	last, err := latestSettings(n.store, mbr.Record, nil)
 	for err == nil {
 		m, closed := mbr.Raft.WaitFor(ctx, func(m *partition.Map) bool { return m.Settings != last })
 		if closed != nil {
 			return
 		}
+
 		last = m.Settings
 		n.log.Info("the cluster's settings have changed", "replicas", last.Replicas, "missing", admin.MissingStatus(last))
 		err = storeSettings(n.store, storedSettings{mbr.Record.Generation, m.Version, last})

@@ -30,6 +30,7 @@ func WaitAndClose(ctx context.Context, n runningNode, shutdownTimeout time.Durat
 	case <-n.Done():
 		shutdownTimeout = min(shutdownTimeout, failedCloseTimeout)
 	}
+
 	closeCtx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
 	closed := make(chan error, 1)
@@ -39,6 +40,7 @@ func WaitAndClose(ctx context.Context, n runningNode, shutdownTimeout time.Durat
 		return errors.Join(err, n.Wait())
 	case <-n.Done():
 	}
+
 	// A failed node may hang in a system call on a stuck disk. Do not wait for that.
 	select {
 	case err := <-closed:

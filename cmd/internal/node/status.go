@@ -17,12 +17,14 @@ import (
 
 // Status returns the *status.Status for /dht/status. It takes up to joinrpc.InfoTimeout if a node hangs.
 func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
-	mbr, own := n.membership(), n.report()
+	mbr := n.membership()
+	own := n.report()
 	view := mbr.Quorum.View()
 	if view.Map == nil || mbr.HasEnded() || !view.Map.HasPeer(mbr.Record.Node) {
 		self := status.NodeStatus{Name: n.cfg.Name, ID: mbr.Record.Node, Address: n.port.address, Weight: n.cfg.Weight, NodeReport: own}
 		return diagnosis.OfLoneNode(mbr.Record.Cluster, self, mayRead)
 	}
+
 	o := diagnosis.Observation{
 		Cluster: mbr.Record.Cluster, By: n.cfg.Name, View: view, Raft: mbr.Raft.Status(), Events: mbr.Raft.History(),
 		Unserved: mbr.Quorum.CountUnserved(view.Map), ReplaceAfter: n.cfg.ReplaceAfter, Backup: mbr.Raft.LastBackup(),
@@ -32,7 +34,9 @@ func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	o.MissingFounders = mbr.Raft.MissingFounders()
 	o.Reports, o.DownFor = mbr.FetchReports(ctx, view)
 	o.Reports[mbr.Record.Node] = own
-	o.Problem, o.NoLeader = mbr.Quorum.Problem(), mbr.Quorum.Err() != nil
+	o.Problem = mbr.Quorum.Problem()
+	o.NoLeader = mbr.Quorum.Err() != nil
+
 	s := diagnosis.OfCluster(o, mayRead)
 	if n.departed.appliesTo(mbr.Record.Cluster) {
 		s.Summary = "only the keys that " + n.cfg.Name + " has kept can be read and written"
@@ -49,10 +53,12 @@ func (n *Node) report() *status.NodeReport {
 	}
 	r.SecretComment = n.security.AcceptedComment()
 	usage, connections := n.server.Usage()
-	r.Usage, r.Connections = &usage, connections
+	r.Usage = &usage
+	r.Connections = connections
 	if n.cfg.DataDir == "" {
 		r.Storage = status.InMemory
 	}
+
 	if err := n.Ready(); err != nil {
 		r.Serving = n.Serving() == nil
 		r.NotReady = reasonOf(err)
@@ -62,6 +68,7 @@ func (n *Node) report() *status.NodeReport {
 		counts := mg.Progress()
 		r.Merge = &counts
 	}
+
 	if h := n.membership().Host(); h != nil {
 		replicas := h.Status()
 		r.Damaged = replicas.Damaged
@@ -70,6 +77,7 @@ func (n *Node) report() *status.NodeReport {
 		for i, transfer := range replicas.Transfers {
 			r.Transfers[i] = status.Transfer(transfer)
 		}
+
 		reportSickness(r, h)
 		r.StuckLocks = stuckLocksOf(replicas)
 		if replicas.RollbackAt != nil {

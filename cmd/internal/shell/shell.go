@@ -53,7 +53,9 @@ func Split(text string) Line {
 			if inWord {
 				l.Words = append(l.Words, string(word))
 			}
-			word, inWord, l.Expands = nil, false, false
+			word = nil
+			inWord = false
+			l.Expands = false
 			continue
 		case l.quote != 0 && c == l.quote:
 			l.quote = 0
@@ -74,6 +76,7 @@ func Split(text string) Line {
 		}
 		inWord = true
 	}
+
 	l.Words = append(l.Words, string(word))
 	return l
 }
@@ -96,11 +99,14 @@ func (l Line) Continue(text string) string {
 		}
 		return quoted.String()
 	}
+
 	escapes := []string{`'`, `'\''`}
 	if l.quote == '"' {
 		escapes = []string{`"`, `\"`, `\`, `\\`, "$", `\$`, "`", "\\`", "!", `"\!"`}
 	}
-	quoted, quote := strings.NewReplacer(escapes...).Replace(text), string(l.quote)
+	quoted := strings.NewReplacer(escapes...).Replace(text)
+	quote := string(l.quote)
+
 	// Readline takes a leading quote for the one that is open, and a trailing one for the closing quote.
 	if strings.HasSuffix(quoted, quote) {
 		quoted += quote

@@ -33,7 +33,7 @@ func (p *readyPeers) areBetterOff(caughtUp bool) bool {
 	if p == nil {
 		return !caughtUp
 	}
-	return p.haveSpace || p.areAhead && !caughtUp
+	return p.haveSpace || (p.areAhead && !caughtUp)
 }
 
 // watchReadyPeers keeps mgr.readyPeers up to date until ctx is done, while mbr is the current membership.
@@ -52,11 +52,12 @@ func (mgr *Manager) watchReadyPeers(ctx context.Context, mbr *member.Member, cur
 }
 
 func readyPeersOf(m *partition.Map, self partition.NodeID, reports map[partition.NodeID]*status.NodeReport) *readyPeers {
-	p, selfIsBehind := new(readyPeers), isBehind(m, self)
+	p := new(readyPeers)
+	selfIsBehind := isBehind(m, self)
 	for id, r := range reports {
 		if r.NotReady == "" {
 			p.haveSpace = p.haveSpace || !r.IsFull()
-			p.areAhead = p.areAhead || selfIsBehind && !isBehind(m, id)
+			p.areAhead = p.areAhead || (selfIsBehind && !isBehind(m, id))
 		}
 	}
 	return p

@@ -91,11 +91,14 @@ func (mgr *Manager) Admits(self partition.NodeID) func(*partition.Map, partition
 		if m == nil || m.Level < partition.CapacityLevel || int(p) >= len(m.Table) || m.Table[p].HasData(self) {
 			return true
 		}
+
 		room, bounded := mgr.headroom()
 		refused := &mgr.refused
 		if isUrgent(m, &m.Table[p], self) {
-			room, refused = room+urgentReserve(mgr.repairReserve.Load()), &mgr.refusedUrgent
+			room += urgentReserve(mgr.repairReserve.Load())
+			refused = &mgr.refusedUrgent
 		}
+
 		if bounded && room < int64(bytes) {
 			now := time.Now()
 			mgr.refusedAt.Store(&now)

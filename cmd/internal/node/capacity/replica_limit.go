@@ -83,15 +83,19 @@ func (l *replicaLimiter) next(limit int, o occupancy, now time.Time) int {
 	if o.placed > limit {
 		l.shedAt = now
 	}
-	capacity, expected := o.capacity(), l.afterReclaim(o, now)
+
+	capacity := o.capacity()
+	expected := l.afterReclaim(o, now)
 	if capacity <= limit || o.refused {
 		l.headroomSince = time.Time{}
 	} else if l.headroomSince.IsZero() {
 		l.headroomSince = now
 	}
+
 	if needed, ok := l.urgent.limit(o, now); ok && (needed > limit || o.refused || o.headroom < 0) {
 		return needed
 	}
+
 	switch {
 	case expected.headroom < -o.repairReserve/2 && now.Sub(l.shedAt) >= limitDelay:
 		if now.Sub(l.shedAt) >= reclaimTimeout {
@@ -110,7 +114,10 @@ func (l *replicaLimiter) next(limit int, o occupancy, now time.Time) int {
 	case now.Sub(l.raisedAt) < l.retryDelay:
 		return limit
 	}
-	l.raisedTo, l.raisedAt, l.headroomSince = capacity, now, time.Time{}
+
+	l.raisedTo = capacity
+	l.raisedAt = now
+	l.headroomSince = time.Time{}
 	return capacity
 }
 
@@ -145,15 +152,19 @@ func (mgr *Manager) adjustLimit(ctx context.Context, mbr *member.Member, h *host
 	if !isPeer || self.State == partition.Leaving || m.Level < partition.CapacityLevel {
 		return
 	}
+
 	headroom, bounded := mgr.headroomWithoutIndex()
 	o := occupancy{headroom: headroom, repairReserve: mgr.repairReserve.Load(), refusedUrgent: refusedUrgent}
 	o.refused = mgr.refused.Swap(false) || o.refusedUrgent
 	if !self.Limited && headroom >= 0 && !o.refused {
 		return
 	}
-	was, next := m.LimitOf(self), fsm.LimitReplicas{Limit: len(m.Table)} // it may have had a bound before its restart
+
+	was := m.LimitOf(self)
+	next := fsm.LimitReplicas{Limit: len(m.Table)} // it may have had a bound before its restart
 	if bounded {
-		o.replicaUsage, o.urgent = mgr.measureReplicas(h, m, self.ID), urgentDemandOn(m, self.ID)
+		o.replicaUsage = mgr.measureReplicas(h, m, self.ID)
+		o.urgent = urgentDemandOn(m, self.ID)
 		o.full = mgr.disk.Space().ReadOnly
 		next.Limit = min(next.Limit, l.next(was, o, time.Now()))
 		next.Discard = l.shouldDiscard(o, time.Now())
@@ -164,6 +175,7 @@ func (mgr *Manager) adjustLimit(ctx context.Context, mbr *member.Member, h *host
 	if next.Limit == was && !next.Discard {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, limitTimeout)
 	defer cancel()
 	switch err := mbr.Raft.Propose(ctx, &next); {

@@ -41,12 +41,17 @@ type sizeCache struct {
 func (c *sizeCache) get(h *host.Host) []replicaSize {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.host != h {
-		c.host, c.sizes, c.next, c.readAt = h, make([]replicaSize, len(h.Map().Table)), 0, time.Time{}
+		c.host = h
+		c.sizes = make([]replicaSize, len(h.Map().Table))
+		c.next = 0
+		c.readAt = time.Time{}
 	}
 	if time.Since(c.readAt) < sizesTTL {
 		return c.sizes
 	}
+
 	c.sizes = slices.Clone(c.sizes)
 	for start := time.Now(); c.next < len(c.sizes); c.next++ {
 		if time.Since(start) > sizesTimeout {
@@ -54,7 +59,9 @@ func (c *sizeCache) get(h *host.Host) []replicaSize {
 		}
 		c.sizes[c.next].keys, c.sizes[c.next].bytes = h.Usage(partition.ID(c.next))
 	}
-	c.next, c.readAt = 0, time.Now()
+
+	c.next = 0
+	c.readAt = time.Now()
 	return c.sizes
 }
 
@@ -77,14 +84,19 @@ type replicaUsage struct {
 func (mgr *Manager) measureReplicas(h *host.Host, m *partition.Map, self partition.NodeID) (usage replicaUsage) {
 	var all, inSync, placed, largest int64
 	for p, size := range mgr.sizes.get(h) {
-		row, bytes := &m.Table[p], size.footprint()
-		all, largest = all+bytes, max(largest, bytes)
+		row := &m.Table[p]
+		bytes := size.footprint()
+		all += bytes
+		largest = max(largest, bytes)
+
 		switch {
 		case row.HasData(self):
-			usage.placed, placed = usage.placed+1, placed+bytes
+			usage.placed++
+			placed += bytes
 		case slices.Contains(row.Target, self):
 			usage.pending++
 		}
+
 		if slices.Contains(row.InSync, self) {
 			inSync += bytes
 		}
@@ -95,10 +107,15 @@ func (mgr *Manager) measureReplicas(h *host.Host, m *partition.Map, self partiti
 			usage.primaryKeys += size.keys
 		}
 	}
+
 	withoutIndex := max(int64(mgr.disk.Stored())-mgr.store.IndexBytes(), 0)
-	usage.footprint, usage.amplification = all, min(float64(withoutIndex)/float64(max(all, 1)), maxAmplification)
+	usage.footprint = all
+	usage.amplification = min(float64(withoutIndex)/float64(max(all, 1)), maxAmplification)
+
 	stored := func(bytes int64) int64 { return int64(math.Ceil(float64(bytes) * usage.amplification)) }
-	usage.inSyncBytes, usage.allBytes, usage.typical = stored(inSync), stored(all), stored(largest)
+	usage.inSyncBytes = stored(inSync)
+	usage.allBytes = stored(all)
+	usage.typical = stored(largest)
 	if usage.placed > 0 {
 		usage.typical = stored(placed) / int64(usage.placed)
 	}
@@ -111,6 +128,7 @@ func (mgr *Manager) Report(mbr *member.Member) *status.ReplicaReport {
 	if h == nil || h.Map() == nil {
 		return nil
 	}
+
 	usage := mgr.measureReplicas(h, h.Map(), mbr.Record.Node)
 	r := &status.ReplicaReport{
 		Keys: usage.primaryKeys, Used: usage.inSyncBytes, RepairReserve: mgr.repairReserve.Load(), Backlog: mgr.backlog.Load(),

@@ -59,6 +59,7 @@ func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time
 	if len(left) == 0 {
 		return nil
 	}
+
 	for r, was := range last {
 		if is, waits := left[r]; waits {
 			bm.done += was - is
@@ -66,6 +67,7 @@ func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time
 			bm.done += was + workPerReplica
 		}
 	}
+
 	now := backlogSample{at, bm.done}
 	switch {
 	case len(last) == 0, bm.stalled && now.done > bm.best.done:
@@ -80,10 +82,12 @@ func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time
 		bm.from, bm.halfway = bm.halfway, now
 	}
 	bm.stalled = at.Sub(bm.best.at) >= stallTimeout
+
 	b := &status.Backlog{Replicas: len(left), Stalled: bm.stalled}
 	for _, bytes := range left {
 		b.Bytes += bytes
 	}
+
 	span := at.Sub(bm.from.at)
 	if !b.Stalled && span >= minRateSpan && now.done > bm.from.done {
 		b.Rate = float64(now.done-bm.from.done) / span.Seconds()
@@ -108,6 +112,7 @@ func unsentOf(h *host.Host, m *partition.Map, self partition.NodeID) unsentBytes
 	if len(left) == 0 {
 		return nil
 	}
+
 	for _, t := range h.Status().Transfers {
 		for _, id := range m.Table[t.Partition].Target {
 			r := replicaKey{t.Partition, id}
@@ -125,6 +130,7 @@ func SumBacklogs(v health.View, reports map[partition.NodeID]*status.NodeReport)
 	if c.Replicas == 0 || !isAnyNodeWaiting(v.Map, reports) {
 		return nil
 	}
+
 	var backlogs []*status.Backlog
 	counted := 0   // the replicas in backlogs
 	fastest := 0.0 // the highest rate
@@ -140,6 +146,7 @@ func SumBacklogs(v health.View, reports map[partition.NodeID]*status.NodeReport)
 			fastest = max(fastest, b.Rate)
 		}
 	}
+
 	if 0 < counted && counted < c.Replicas { // replicas that no primary has reported yet count as the mean
 		c.BytesLeft = c.BytesLeft / int64(counted) * int64(c.Replicas)
 	}

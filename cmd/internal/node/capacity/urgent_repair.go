@@ -63,6 +63,7 @@ func urgentDemandOn(m *partition.Map, self partition.NodeID) (d urgentDemand) {
 		if ahead, isNew := replicasAhead(row, self); isNew && ahead < highestMinInSync {
 			d.preferred++
 		}
+
 		if !awaitsReplica(m, row) {
 			continue
 		}
@@ -94,6 +95,7 @@ func (l *urgentLimiter) limit(o occupancy, now time.Time) (limit int, ok bool) {
 		l.retryDelay = longerDelay(l.retryDelay)
 		l.retryAt = now.Add(l.retryDelay)
 	}
+
 	if o.full || now.Before(l.retryAt) {
 		return 0, false
 	}

@@ -54,6 +54,7 @@ func Create(dir string) error {
 	if dir == "" {
 		return nil
 	}
+
 	info, err := os.Stat(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -107,10 +108,12 @@ func RaftGenerations(dataDir string) ([]storage.Generation, error) {
 	if dataDir == "" {
 		return nil, nil
 	}
+
 	entries, err := os.ReadDir(dataDir)
 	if err != nil {
 		return nil, fmt.Errorf("read the data directory: %w", err)
 	}
+
 	var all []storage.Generation
 	for _, e := range entries {
 		var g storage.Generation

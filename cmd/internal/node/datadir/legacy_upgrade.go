@@ -55,10 +55,12 @@ func UpgradeLegacy(dir string, o storage.Options) error {
 	if o.FS == nil {
 		o.FS = vfs.Default
 	}
+
 	isLegacy, err := storage.IsLegacy(o.FS, StoreDir(dir))
-	if err != nil || !isLegacy && !exists(dir, convertedName) && !exists(dir, inPlaceName) {
+	if err != nil || (!isLegacy && !exists(dir, convertedName) && !exists(dir, inPlaceName)) {
 		return err
 	}
+
 	lock, err := storage.Lock(o.FS, filepath.Join(dir, lockName))
 	if err != nil {
 		return fmt.Errorf("convert the data of the first release: %w", err)
@@ -67,24 +69,28 @@ func UpgradeLegacy(dir string, o storage.Options) error {
 		lock.Close()
 		os.Remove(filepath.Join(dir, lockName))
 	}()
+
 	if isLegacy && exists(dir, convertedName) && !hasMoved(dir) {
 		// The last start ended before it moved anything, so the old release may have run and written since.
 		if err := dropConverted(dir); err != nil {
 			return err
 		}
 	}
+
 	if !exists(dir, convertedName) && !exists(dir, inPlaceName) {
 		if err := writeConverted(dir, o); err != nil {
 			return errors.Join(fmt.Errorf("convert the data of the first release: %w", err),
 				os.RemoveAll(filepath.Join(dir, convertingName)))
 		}
 	}
+
 	if err := swapFiles(dir); err != nil {
 		if isLegacy && !hasMoved(dir) {
 			err = errors.Join(err, dropConverted(dir))
 		}
 		return fmt.Errorf("put the converted data in their place: %w", err)
 	}
+
 	oldFiles := filepath.Join(dir, oldFilesName)
 	o.Logger.Warn("the data directory of the first release was converted, and the old files are kept: delete them when "+
 		"you no longer need them; to go back, stop all nodes, put the old files back where they were, and start the old "+
@@ -95,7 +101,7 @@ func UpgradeLegacy(dir string, o storage.Options) error {
 // hasMoved reports whether any of the old files are in first-release/.
 func hasMoved(dir string) bool {
 	moved, err := os.ReadDir(filepath.Join(dir, oldFilesName))
-	return len(moved) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
+	return len(moved) > 0 || (err != nil && !errors.Is(err, fs.ErrNotExist))
 }
 
 // dropConverted deletes the new files. None of the old ones may have been moved.
@@ -114,6 +120,7 @@ func writeConverted(dir string, o storage.Options) error {
 	if err := errors.Join(os.RemoveAll(newDir), os.Mkdir(newDir, 0o700)); err != nil {
 		return err
 	}
+
 	o.Logger.Info("converting the data of the first release", "dir", dir)
 	o.Dir = StoreDir(newDir)
 	var s State
@@ -121,11 +128,13 @@ func writeConverted(dir string, o storage.Options) error {
 	if err != nil {
 		return err
 	}
+
 	if s.Membership.Generation == 0 { // the first start was cut short, or the state is lost
 		if err := CheckNeverStarted(dir); err != nil {
 			return err
 		}
 	}
+
 	m, err := convertRaft(dir, newDir, s.Membership.Generation, o.Fatal)
 	if err != nil {
 		return err
@@ -135,6 +144,7 @@ func writeConverted(dir string, o storage.Options) error {
 			return err
 		}
 	}
+
 	for _, d := range damaged {
 		if d.Generation != s.Membership.Generation || !hasOtherReplica(m, d.Partition, s.Membership.Node) {
 			return fmt.Errorf("partition %d: %w (%w)", d.Partition, errOnlyReplica, d.Err)
@@ -142,6 +152,7 @@ func writeConverted(dir string, o storage.Options) error {
 		o.Logger.Error("a replica in the old files is damaged: the node gets it again from another node, so keep those running",
 			"partition", d.Partition, "error", d.Err)
 	}
+
 	if err := fsm.SyncDir(newDir); err != nil {
 		return err
 	}
@@ -191,7 +202,8 @@ func (s *State) convertMeta(name string, value []byte) ([]byte, error) {
 
 // swapFiles moves the old files away, unless that is done, and puts the new ones in their place.
 func swapFiles(dir string) error {
-	oldFiles, inPlace := filepath.Join(dir, oldFilesName), filepath.Join(dir, inPlaceName)
+	oldFiles := filepath.Join(dir, oldFilesName)
+	inPlace := filepath.Join(dir, inPlaceName)
 	if !exists(dir, inPlaceName) {
 		if err := os.Mkdir(oldFiles, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
@@ -203,6 +215,7 @@ func swapFiles(dir string) error {
 			return err
 		}
 	}
+
 	if err := moveAll(inPlace, dir); err != nil {
 		return err
 	}
@@ -216,16 +229,19 @@ func moveAll(from, to string) error {
 	if err != nil {
 		return err
 	}
+
 	names := []string{storeName}
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), raftPrefix) {
 			names = append(names, e.Name())
 		}
 	}
+
 	for _, name := range names {
 		if !exists(from, name) {
 			continue // it was moved before a crash
 		}
+
 		err := os.Rename(filepath.Join(from, name), filepath.Join(to, name))
 		if errors.Is(err, syscall.EBUSY) {
 			err = fmt.Errorf("%w: if %s is a mount point, copy its files into an ordinary directory of that name", err, name)
@@ -234,5 +250,6 @@ func moveAll(from, to string) error {
 			return err
 		}
 	}
+
 	return errors.Join(fsm.SyncDir(to), fsm.SyncDir(from))
 }

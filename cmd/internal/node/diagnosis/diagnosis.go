@@ -53,9 +53,14 @@ func newEvaluation(cluster partition.ClusterID, by string) *evaluation {
 
 // OfCluster returns the status of a cluster, which takes over the reports. It names only keys that mayRead allows.
 func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
-	s, m := newEvaluation(o.Cluster, o.By), o.View.Map
-	s.Name, s.Version, s.Level = m.Settings.Name, m.Version, m.Level
-	s.Partitions, s.Replicas = m.Settings.Partitions, m.Settings.Replicas
+	s := newEvaluation(o.Cluster, o.By)
+	m := o.View.Map
+	s.Name = m.Settings.Name
+	s.Version = m.Version
+	s.Level = m.Level
+	s.Partitions = m.Settings.Partitions
+	s.Replicas = m.Settings.Replicas
+
 	s.Unserved = o.Unserved
 	s.Backup = Backup(o.Backup, o.Schedules)
 	s.Lacking = member.CountUnderReplicated(o.View)
@@ -64,6 +69,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	for _, event := range o.Events {
 		s.Events = append(s.Events, status.Event(event))
 	}
+
 	s.addNodes(&o)
 	s.findSickness(o.Degraded)
 	s.Keys = estimateKeys(s.Nodes, s.Partitions)
@@ -86,10 +92,12 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 // OfLoneNode is OfCluster for a node that has no map, or is not in it.
 func OfLoneNode(cluster partition.ClusterID, node status.NodeStatus, mayRead func(key string) bool) *status.Status {
 	s := newEvaluation(cluster, node.Name)
-	node.State, node.Answers = status.NodeAlone, true
+	node.State = status.NodeAlone
+	node.Answers = true
 	s.Nodes = []status.NodeStatus{node}
 	s.Summary = noKeysSummary + " through " + node.Name
 	s.Reasons = []string{node.Name + ": " + node.NotReady}
+
 	s.takeUsage(mayRead)
 	s.takeStuckLocks(mayRead)
 	return s.Status

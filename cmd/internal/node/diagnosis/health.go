@@ -26,6 +26,7 @@ const noKeysSummary = "no key can be read or written"
 func (s *evaluation) evaluate(m *partition.Map, problem string, noLeader bool, replaceAfter time.Duration) {
 	s.Reasons = []string{}
 	s.evaluateKeys(m, noLeader)
+
 	down := slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool { return n.State != status.NodeDown })
 	wholeZone := s.isWholeZone(down)
 	manyDown := len(down) > 2 && !wholeZone
@@ -37,6 +38,7 @@ func (s *evaluation) evaluate(m *partition.Map, problem string, noLeader bool, r
 	if wholeZone {
 		s.reportZoneDown(down, m, problem, replaceAfter)
 	}
+
 	for i := range s.Nodes {
 		node := &s.Nodes[i]
 		if node.State != status.NodeDown {
@@ -46,12 +48,14 @@ func (s *evaluation) evaluate(m *partition.Map, problem string, noLeader bool, r
 			s.addReason("%s%s", downPhrase(node), downRemedy(node, m, problem, replaceAfter, shortfall))
 		}
 	}
+
 	s.reportSickness()
 	s.reportStuckLocks()
 	s.evaluateSpace()
 	if s.Health == status.Degraded && len(s.Reasons) == 0 {
 		s.addReason("the nodes are rebuilding the missing replicas")
 	}
+
 	if s.Health != status.Healthy && !noLeader {
 		s.reportSingleZoneWrites(m)
 	}
@@ -73,11 +77,13 @@ func (s *evaluation) addReason(format string, args ...any) {
 func (s *evaluation) reportManyDown(down []status.NodeStatus, problem string) {
 	who, remedy, _ := strings.Cut(problem, "; ")
 	if problem == "" {
-		who, remedy = "down: "+formatNames(down), "start them again, or remove them for good: dht forget NAME"
+		who = "down: " + formatNames(down)
+		remedy = "start them again, or remove them for good: dht forget NAME"
 	}
 	if remedy != "" {
 		remedy = "; " + remedy
 	}
+
 	s.addReason("%d of %d nodes are down%s", len(down), len(s.Nodes), remedy)
 	s.addReason("%s", who)
 }
@@ -94,6 +100,7 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 			}
 		}
 	}
+
 	unwritable := member.CountUnwritable(health.View{Map: m})
 	full := s.countFull(m)
 	underReplicated := 0
@@ -102,6 +109,7 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 			underReplicated += count
 		}
 	}
+
 	isServing := func(n status.NodeStatus) bool { return n.NodeReport != nil && n.Serving }
 	s.Health = status.Failing
 	switch {
@@ -121,13 +129,15 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 	case s.locks.Keys > 0:
 		s.Summary = s.locksSummary()
 	default:
-		s.Health, s.Summary = status.Healthy, "all keys can be read and written"
+		s.Health = status.Healthy
+		s.Summary = "all keys can be read and written"
 		if underReplicated > 0 {
 			s.Health = status.Degraded
 			s.Summary += ", but " + s.partitionsPhrase(underReplicated, "has", "have") + " too few replicas"
 		}
 		return
 	}
+
 	if noLeader { // other nodes may know better
 		s.Summary += " through " + s.AnsweredBy
 	}
@@ -145,6 +155,7 @@ func (s *evaluation) countFull(m *partition.Map) int {
 	if len(full) == 0 {
 		return 0
 	}
+
 	return member.CountRows(m, func(row *partition.Row) bool {
 		free := slices.DeleteFunc(slices.Clone(row.InSync), func(id partition.NodeID) bool { return slices.Contains(full, id) })
 		if !slices.Contains(free, row.Primary) || len(free) < row.MinInSync {
@@ -171,6 +182,7 @@ func (s *evaluation) storagePhrase() string {
 			counts[node.Storage]++
 		}
 	}
+
 	switch {
 	case counts[""] > 0:
 		return ""
@@ -199,6 +211,7 @@ func (s *evaluation) evaluateNode(node *status.NodeStatus, m *partition.Map, pro
 	case node.Damaged > 0:
 		s.addReason("%s has %s on its disk: its log names the file", node.Name, english.Count(node.Damaged, "damaged replica", "damaged replicas"))
 	}
+
 	if node.IsFull() && node.NotReady == "" {
 		s.addReason("%s is full, and stays ready because no other node is better off; %s", node.Name, fullRemedy(node.Storage))
 	}
@@ -232,6 +245,7 @@ func downRemedy(node *status.NodeStatus, m *partition.Map, problem string, repla
 			up++
 		}
 	}
+
 	p, _ := m.Peer(node.ID)
 	switch {
 	case problem != "":

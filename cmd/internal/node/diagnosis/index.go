@@ -17,7 +17,9 @@ func (s *evaluation) noteIndexes() {
 			byState[state] = append(byState[state], node)
 		}
 	}
-	building, withoutRoom := byState[storage.IndexBuilding], byState[storage.IndexNoRoom]
+
+	building := byState[storage.IndexBuilding]
+	withoutRoom := byState[storage.IndexNoRoom]
 	if len(building) > 0 && s.Keys != nil && *s.Keys >= noteBuildFrom {
 		s.Notes = append(s.Notes, "listings are slow until the key index is built on "+formatNames(building))
 	}

@@ -14,12 +14,14 @@ func (s *evaluation) takeStuckLocks(mayRead func(key string) bool) {
 		if n.NodeReport == nil || n.StuckLocks == nil {
 			continue
 		}
+
 		locks := n.StuckLocks
 		n.StuckLocks = nil
 		s.locks.Keys += locks.Keys
 		s.locks.BlockReads = s.locks.BlockReads || locks.BlockReads
 		if !exampleBlocksReads && mayRead(string(locks.Example.Key)) {
-			s.locks.Example, exampleBlocksReads = locks.Example, locks.BlockReads
+			s.locks.Example = locks.Example
+			exampleBlocksReads = locks.BlockReads
 		}
 	}
 }

@@ -23,9 +23,11 @@ func Nodes(v health.View, raft fsm.Status) []status.NodeStatus {
 		if p.Limited {
 			node.Limit = &p.Limit
 		}
+
 		switch {
 		case v.IsUnavailable(p.ID):
-			node.State, node.Only = status.NodeDown, len(RenderMap(v).OnlyCopyOn(p.ID))
+			node.State = status.NodeDown
+			node.Only = len(RenderMap(v).OnlyCopyOn(p.ID))
 		case p.State == partition.Leaving:
 			node.State = status.NodeLeaving
 		case p.Importing:
@@ -33,6 +35,7 @@ func Nodes(v health.View, raft fsm.Status) []status.NodeStatus {
 		}
 		nodes[p.ID] = node
 	}
+
 	var removed status.NodeStatus // collects the counts of nodes that are no longer peers
 	for i := range m.Table {
 		row := &m.Table[i]
@@ -44,6 +47,7 @@ func Nodes(v health.View, raft fsm.Status) []status.NodeStatus {
 			cmp.Or(nodes[id], &removed).Target++
 		}
 	}
+
 	slices.SortStableFunc(list, func(a, b status.NodeStatus) int { return cmp.Compare(a.Name, b.Name) })
 	return list
 }
@@ -51,15 +55,18 @@ func Nodes(v health.View, raft fsm.Status) []status.NodeStatus {
 // estimateKeys adds up the keys of the primaries. Partitions whose primaries do not report count as the mean of
 // the others. It returns nil if none does.
 func estimateKeys(nodes []status.NodeStatus, partitions int) *int64 {
-	keys, counted := int64(0), 0
+	keys := int64(0)
+	counted := 0
 	for _, n := range nodes {
 		if n.NodeReport != nil && n.Replicas != nil {
-			keys, counted = keys+n.Replicas.Keys, counted+n.Primaries
+			keys += n.Replicas.Keys
+			counted += n.Primaries
 		}
 	}
 	if counted == 0 {
 		return nil
 	}
+
 	keys = int64(float64(keys) * (float64(partitions) / float64(counted)))
 	return &keys
 }
@@ -70,6 +77,7 @@ func RenderMap(v health.View) *partition.Map {
 	if v.Map == nil || len(v.Unhealthy) == 0 {
 		return v.Map
 	}
+
 	shown := *v.Map
 	shown.Peers = slices.Clone(shown.Peers)
 	for i := range shown.Peers {

@@ -23,6 +23,7 @@ func Shortfalls(v health.View, spaces map[partition.NodeID]partition.Space) (all
 			all = append(all, s)
 		}
 	}
+
 	zones := make(map[string][]partition.NodeID)
 	for _, p := range m.Peers {
 		if p.State == partition.Active || p.State == partition.Down {
@@ -30,11 +31,13 @@ func Shortfalls(v health.View, spaces map[partition.NodeID]partition.Space) (all
 			zones[p.Zone] = append(zones[p.Zone], p.ID)
 		}
 	}
+
 	for zone, nodes := range zones {
 		if len(nodes) > 1 && m.HasZones() {
 			add(status.Shortfall{Zone: zone}, nodes...)
 		}
 	}
+
 	slices.SortFunc(all, func(a, b status.Shortfall) int {
 		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Zone, b.Zone), cmp.Compare(a.Node, b.Node))
 	})
@@ -47,10 +50,12 @@ func (s *evaluation) missingBytes(v health.View, spaces map[partition.NodeID]par
 	if s.NoRoom == 0 && len(s.Lacking) == 0 {
 		return 0
 	}
+
 	var used, replicas int64
 	for _, n := range s.Nodes {
 		if space, known := spaces[n.ID]; known {
-			used, replicas = used+space.Used, replicas+int64(n.ReplicaCount)
+			used += space.Used
+			replicas += int64(n.ReplicaCount)
 		}
 	}
 	return max(partition.Shortfall(RenderMap(v), spaces), used/max(replicas, 1)*int64(s.NoRoom))
@@ -96,16 +101,21 @@ func (s *evaluation) evaluateSpace() {
 		s.addReason("the nodes lack about %s to rebuild all replicas; %s", english.MiB(s.NoRoomBytes), remedy)
 		return
 	}
+
+	// Nothing is lacking now. Note what would be, after the loss of a node or a zone.
 	var nodes []status.NodeStatus
 	var zones []string
 	var ofNode, ofZone int64
 	for _, short := range s.Shortfalls {
 		if short.Zone == "" {
-			nodes, ofNode = append(nodes, status.NodeStatus{Name: short.Node}), max(ofNode, short.Bytes)
+			nodes = append(nodes, status.NodeStatus{Name: short.Node})
+			ofNode = max(ofNode, short.Bytes)
 		} else {
-			zones, ofZone = append(zones, short.Zone), max(ofZone, short.Bytes)
+			zones = append(zones, short.Zone)
+			ofZone = max(ofZone, short.Bytes)
 		}
 	}
+
 	addNote := func(lost string, bytes int64) {
 		s.Notes = append(s.Notes, fmt.Sprintf("if %s is lost, the others lack up to %s to rebuild its replicas; %s", lost, english.MiB(bytes), remedy))
 	}

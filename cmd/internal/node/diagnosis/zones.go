@@ -18,7 +18,10 @@ import (
 // the operator cannot do better: of two zones, one always has at least half of the voters.
 func (s *evaluation) evaluateZones(m *partition.Map) {
 	addNote := func(format string, args ...any) { s.Notes = append(s.Notes, fmt.Sprintf(format, args...)) }
-	nodes, voters, totalVoters := make(map[string][]status.NodeStatus), make(map[string]int), 0
+
+	nodes := make(map[string][]status.NodeStatus)
+	voters := make(map[string]int)
+	totalVoters := 0
 	for _, n := range s.Nodes {
 		if n.State != status.NodeLeaving {
 			nodes[n.Zone] = append(nodes[n.Zone], n)
@@ -31,6 +34,7 @@ func (s *evaluation) evaluateZones(m *partition.Map) {
 	zones := slices.SortedFunc(maps.Keys(nodes), func(a, b string) int {
 		return cmp.Or(cmp.Compare(len(nodes[a]), len(nodes[b])), cmp.Compare(a, b))
 	})
+
 	if zoneless := nodes[""]; len(zoneless) > 0 {
 		if len(zones) > 1 {
 			addNote("replicas are not spread over the zones yet, because these nodes have no zone: %s; start them again with --zone", formatNames(zoneless))
@@ -41,6 +45,8 @@ func (s *evaluation) evaluateZones(m *partition.Map) {
 		addNote("if zone %s fails, no key can be read or written, because all nodes are there; start nodes in other zones", zones[0])
 		return
 	}
+
+	// A zone is critical if the voters outside it are no majority.
 	critical := slices.DeleteFunc(slices.Clone(zones), func(zone string) bool { return 2*(totalVoters-voters[zone]) > totalVoters })
 	if len(critical) > 0 {
 		where := "another zone"
@@ -50,6 +56,7 @@ func (s *evaluation) evaluateZones(m *partition.Map) {
 		addNote("if zone %s fails, keys cannot be read or written, because Raft would lose its quorum; start a node in %s",
 			strings.Join(critical, " or "), where)
 	}
+
 	remedy := "start more nodes in zone " + zones[0] // the smallest one
 	if !s.Settled {
 		remedy = "the nodes are rebalancing"
@@ -58,6 +65,7 @@ func (s *evaluation) evaluateZones(m *partition.Map) {
 	for _, count := range m.UnservedWithout() {
 		singleZone += count
 	}
+
 	switch lacking := m.LackingZones(); {
 	case m.WantedCopies() == 1:
 		addNote("if any zone fails, some keys cannot be read or written, because each key has only one replica")
@@ -66,6 +74,7 @@ func (s *evaluation) evaluateZones(m *partition.Map) {
 	case lacking > 0:
 		addNote("%s replicas in fewer zones than possible, because the zones differ too much in size; %s", s.partitionsPhrase(lacking, "has", "have"), remedy)
 	}
+
 	if s.Settled && len(zones) == 2 {
 		remedy = "start nodes in a third zone"
 	}
@@ -82,6 +91,7 @@ func (s *evaluation) noteZonesThatStopWrites(m *partition.Map, critical []string
 	if len(unwritable) == 0 {
 		return
 	}
+
 	if m.Level < partition.HalfInSyncLevel && m.WantedCopies() > 3 {
 		remedy = "upgrade all nodes, so that a write needs only half of the replicas"
 	}
@@ -94,7 +104,8 @@ func (s *evaluation) noteZonesThatStopWrites(m *partition.Map, critical []string
 // unwritableWithout returns, by zone, how many partitions would be served but take no writes if that zone failed.
 // Zones without such partitions have no entry.
 func unwritableWithout(m *partition.Map) map[string]int {
-	unwritable, inZone := make(map[string]int), make(map[string]int)
+	unwritable := make(map[string]int)
+	inZone := make(map[string]int)
 	for i := range m.Table {
 		row := &m.Table[i]
 		clear(inZone)
@@ -102,6 +113,7 @@ func unwritableWithout(m *partition.Map) map[string]int {
 			p, _ := m.Peer(id)
 			inZone[p.Zone]++
 		}
+
 		for zone, lost := range inZone {
 			left := len(row.InSync) - lost
 			if left > 0 && left < row.MinInSync {
@@ -109,6 +121,7 @@ func unwritableWithout(m *partition.Map) map[string]int {
 			}
 		}
 	}
+
 	delete(unwritable, "") // only a leaving peer can lack a zone
 	return unwritable
 }

@@ -85,6 +85,7 @@ func New(ctx context.Context, cfg Config) (*Merger, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the data to import: %w", err)
 	}
+
 	mg := &Merger{
 		Config:   cfg,
 		replicas: make(map[partition.ID]storage.Replica, len(replicas)),
@@ -112,6 +113,7 @@ func (mg *Merger) Run(ctx context.Context) error {
 			mg.wg.Wait()
 			return nil
 		}
+
 		if err := mg.awaitFates(ctx, records); err != nil {
 			return err
 		}
@@ -165,6 +167,7 @@ func (mg *Merger) readBatch() ([]record, error) {
 		case !isDamaged:
 			return nil, fmt.Errorf("read the data to import: %w", err)
 		}
+
 		mg.Log.Error("part of this node's old data is damaged: it cannot be imported into the cluster, and is lost",
 			"partition", at, "after", string(mg.cursor.Key), "error", err)
 		mg.mu.Lock()
@@ -223,6 +226,7 @@ func (mg *Merger) MergeKey(ctx context.Context, key []byte) error {
 	if !ok {
 		return nil
 	}
+
 	mg.mu.Lock()
 	merged := mg.isMergedLocked(storage.Cursor{Partition: p, Key: key})
 	if !merged {
@@ -232,12 +236,14 @@ func (mg *Merger) MergeKey(ctx context.Context, key []byte) error {
 	if merged {
 		return nil
 	}
+
 	done := make(chan error, 1)
 	key = bytes.Clone(key)
 	go func() {
 		defer mg.wg.Done()
 		done <- mg.writeKey(c, key)
 	}()
+
 	var err error
 	select {
 	case err = <-done:
@@ -277,6 +283,8 @@ func (mg *Merger) writeIfPending(ctx context.Context, r record) error {
 		mg.Log.Error("a key of an older release has a prefix that is now reserved: it cannot be written to the cluster, and is lost", "key", key)
 		return nil
 	}
+
+	// Claim the key, or wait for the goroutine that is writing it.
 	for {
 		mg.mu.Lock()
 		if mg.isMergedLocked(r.pos) {
@@ -290,12 +298,14 @@ func (mg *Merger) writeIfPending(ctx context.Context, r record) error {
 			break
 		}
 		mg.mu.Unlock()
+
 		select {
 		case <-other:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
+
 	op, outcome, err := mg.writeWithRetry(ctx, r)
 	mg.mu.Lock()
 	defer mg.mu.Unlock()
@@ -304,6 +314,7 @@ func (mg *Merger) writeIfPending(ctx context.Context, r record) error {
 	if err != nil {
 		return err
 	}
+
 	if !outcome.Failed && outcome.Existed {
 		mg.counts.Replaced++
 	}
@@ -314,6 +325,7 @@ func (mg *Merger) writeIfPending(ctx context.Context, r record) error {
 	default:
 		mg.counts.Merged++
 	}
+
 	if mg.earlyBytes < maxEarlyBytes {
 		mg.early[key] = true
 		mg.earlyBytes += len(key)
@@ -352,10 +364,12 @@ func (mg *Merger) writeWithRetry(ctx context.Context, r record) (partition.Op, p
 		if !ok { // it has expired meanwhile
 			return op, partition.Outcome{Failed: true}, nil
 		}
+
 		outcome, _, err := mg.Write(ctx, op)
 		if err == nil {
 			return op, outcome, nil
 		}
+
 		mg.Log.Debug("import a key", "error", err)
 		if err := clock.SleepWithJitter(ctx, retryInterval); err != nil {
 			return op, partition.Outcome{}, err

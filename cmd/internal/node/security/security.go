@@ -32,10 +32,12 @@ type Guard struct {
 
 // Open loads the secrets, certificates and tokens that c names.
 func Open(c *Config, log *slog.Logger) (g Guard, err error) {
-	g.log, g.worldReadable = log, map[string]bool{c.SecretFile: false, c.TLSKey: false}
+	g.log = log
+	g.worldReadable = map[string]bool{c.SecretFile: false, c.TLSKey: false}
 	if c.NodeCerts != "" {
 		g.worldReadable[filepath.Join(c.NodeCerts, "tls.key")] = false
 	}
+
 	g.Credentials, err = transport.NewCredentials(transport.CredentialsConfig{
 		Secret:     c.Secret,
 		SecretFile: c.SecretFile,
@@ -47,17 +49,20 @@ func Open(c *Config, log *slog.Logger) (g Guard, err error) {
 	if err != nil {
 		return g, err
 	}
+
 	if g.Credentials != nil && c.allowsPlainNodes() {
 		log.Warn("any program that reaches this node can act as a node of the cluster, because nodes may connect without the secret: " +
 			"start this one without --plain-nodes once all have it")
 	}
 	c.warnIfUnprotected(log)
 	g.warnIfWorldReadable()
+
 	if c.TLSCert != "" {
 		if g.Certificate, err = httpapi.OpenCertificate(c.TLSCert, c.TLSKey, c.TLSCA, g.Credentials.IsNodes, log); err != nil {
 			return g, fmt.Errorf("TLS for clients: %w", err)
 		}
 	}
+
 	access := httpapi.AccessConfig{Tokens: c.Tokens, TLSOnly: c.TLSCert != "" && !c.Plain, Logger: log}
 	if c.TLSCA != "" {
 		access.Certificate = g.Certificate
@@ -96,6 +101,7 @@ func (g *Guard) InvalidFiles() (all []status.InvalidFile) {
 			all = append(all, status.InvalidFile{Kind: kind, Path: "its file"})
 		}
 	}
+
 	add("tokens", g.Access.Fault())
 	add("secret", g.Credentials.Fault())
 	if g.Certificate != nil {
