@@ -27,7 +27,8 @@ func (m *Map) IsExpendable(row *Row, node NodeID) bool {
 	if !slices.Contains(row.Former, node) {
 		return false
 	}
-	up, zones := slices.DeleteFunc(slices.Clone(row.InSync), m.IsSilent), m.zones()
+	up := slices.DeleteFunc(slices.Clone(row.InSync), m.IsSilent)
+	zones := m.zones()
 	return len(up) >= 2 && len(zonesOf(up, zones)) >= min(2, len(zonesOf(append(up, node), zones)))
 }
 
@@ -58,17 +59,21 @@ func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 	}
 	var used, replicas int64
 	for id, s := range spaces {
-		used, replicas = used+s.Used, replicas+held[id]
+		used += s.Used
+		replicas += held[id]
 	}
 	if used == 0 || replicas == 0 {
 		return 0
 	}
-	size, partitions := (used+replicas-1)/replicas, int64(len(m.Table))
+
+	size := (used + replicas - 1) / replicas
+	partitions := int64(len(m.Table))
 	var slots, slotsWithoutBounds int64 // how many replicas the nodes can take
 	for _, id := range eligible(m.Peers) {
 		if slices.Contains(without, id) {
 			continue
 		}
+
 		s, known := spaces[id]
 		switch {
 		case known:
@@ -83,6 +88,7 @@ func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 			slotsWithoutBounds += partitions
 		}
 	}
+
 	wanted := min(partitions*int64(m.Settings.Replicas), slotsWithoutBounds)
 	return size * max(0, wanted-slots)
 }

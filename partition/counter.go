@@ -23,6 +23,7 @@ func (c Content) Number() (int64, error) {
 	if len(digits) == 0 {
 		return 0, nil
 	}
+
 	n, err := strconv.ParseInt(string(digits), 10, 64)
 	if err != nil {
 		return 0, ErrNoNumber

@@ -48,9 +48,11 @@ func (e *Entry) State() KeyState {
 	s := KeyState{Key: e.Key}
 	switch e.Kind {
 	case EntryPut:
-		s.Found, s.Record = true, Record{Stamp: e.Stamp, Expires: e.Expires, Value: e.Value}
+		s.Found = true
+		s.Record = Record{Stamp: e.Stamp, Expires: e.Expires, Value: e.Value}
 	case EntryTombstone:
-		s.Found, s.Record = true, Record{Stamp: e.Stamp, Tombstone: true}
+		s.Found = true
+		s.Record = Record{Stamp: e.Stamp, Tombstone: true}
 	}
 	return s
 }

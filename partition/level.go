@@ -74,12 +74,14 @@ func (m *Map) CheckLevel(level Level) error {
 	if m.Level >= level {
 		return nil
 	}
+
 	var older []string
 	for _, p := range m.Peers {
 		if p.Level < level {
 			older = append(older, p.Name)
 		}
 	}
+
 	if len(older) == 1 {
 		return levelError("node " + older[0] + " has an older release, which cannot do this: upgrade it first")
 	}

@@ -162,6 +162,7 @@ func (m *Map) OnlyCopyOn(id NodeID) []ID {
 	for _, p := range m.Peers {
 		lost[p.ID] = p.ID == id || p.Silent
 	}
+
 	var only []ID
 	for i := range m.Table {
 		in := m.Table[i].InSync

@@ -62,6 +62,7 @@ func newFlow(nodes []NodeID, share []int, slots, zeroCost, allowed [][]int) *flo
 	for _, id := range nodes {
 		seed ^= uint64(id)
 	}
+
 	f := &flow{slots: slots, zeroCost: zeroCost, allowed: allowed, count: make([]int, len(nodes)), floor: share}
 	f.random = rand.New(rand.NewPCG(seed, uint64(len(nodes))))
 	f.order = f.random.Perm(len(slots))
@@ -73,8 +74,10 @@ func newFlow(nodes []NodeID, share []int, slots, zeroCost, allowed [][]int) *flo
 			f.count[n]++
 		}
 	}
+
 	if share == nil {
-		f.floor, f.extra = slices.Repeat([]int{total / (len(nodes) - 1)}, len(nodes)), total%(len(nodes)-1)
+		f.floor = slices.Repeat([]int{total / (len(nodes) - 1)}, len(nodes))
+		f.extra = total % (len(nodes) - 1)
 	}
 	for n, c := range f.count {
 		if n != unassigned && c > f.floor[n] {
@@ -131,6 +134,7 @@ func (f *flow) receiver(p int, nodes []int) int {
 	if len(nodes) == 0 {
 		return best
 	}
+
 	first := f.random.IntN(len(nodes)) // spreads the replicas; otherwise equal nodes always come in the same order
 	for i := range nodes {
 		if i >= maxCandidates && best != unassigned {
@@ -171,6 +175,7 @@ func (f *flow) augment(limit int) {
 			f.cost = s.minCost()
 			continue
 		}
+
 		for n := range f.count {
 			if f.hasDeficit(n) && s.cost[n] <= f.cost && s.isFeasible(n) {
 				s.applyPath(n)
@@ -203,7 +208,8 @@ func newPathSearch(f *flow) *pathSearch {
 	for n := range s.cost {
 		s.cost[n] = math.MaxInt
 		if f.hasExcess(n) {
-			s.cost[n], s.last[n] = 0, arc{p: source}
+			s.cost[n] = 0
+			s.last[n] = arc{p: source}
 		}
 	}
 	return s
@@ -219,6 +225,7 @@ func (s *pathSearch) run() bool {
 			if cost == math.MaxInt {
 				continue
 			}
+
 			for _, n := range s.zeroCost[p] {
 				s.relax(n, arc{p, from}, cost)
 			}
@@ -269,7 +276,9 @@ func (s *pathSearch) relax(n int, last arc, cost int) {
 	if cost >= s.cost[n] || (last.p != swap && slices.Contains(s.slots[last.p], n)) {
 		return
 	}
-	s.cost[n], s.last[n], s.improved = cost, last, true
+	s.cost[n] = cost
+	s.last[n] = last
+	s.improved = true
 	s.found = s.found || (cost <= s.flow.cost && s.hasDeficit(n))
 }
 

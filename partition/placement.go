@@ -56,6 +56,7 @@ func Plan(m *Map) [][]NodeID {
 	if len(p.nodes) == 1 || m.Settings.Replicas <= 0 || len(targets) == 0 {
 		return targets
 	}
+
 	plan := p.planReplicas
 	if !p.hasCapacity() {
 		plan = p.ration
@@ -107,11 +108,13 @@ func newPlanner(m *Map) *planner {
 		p.index[id] = i
 	}
 	p.findZones(m)
+
 	replicas := min(m.Settings.Replicas, len(p.nodes)-1)
 	for i := range m.Table {
 		row := &m.Table[i]
 		p.primary[i] = p.index[row.Primary]
-		target, preferred := p.indices(row.Target), unassigned
+		target := p.indices(row.Target)
+		preferred := unassigned
 		if len(target) > replicas { // the replication factor was lowered; the first ones stay if balance allows it
 			target = p.indices(slices.Concat(inSyncAndUp(m, row), row.Target))
 		}
@@ -120,6 +123,7 @@ func newPlanner(m *Map) *planner {
 		}
 		p.add(replicas, target, p.indices(row.InSync), preferred)
 	}
+
 	p.findClaims(m)
 	return p
 }
@@ -140,8 +144,10 @@ func (p *placement) all() []int {
 }
 
 func (p *placement) add(replicas int, target, inSync []int, preferred int) {
-	p.replicas, p.target = append(p.replicas, replicas), append(p.target, target)
-	p.inSync, p.preferred = append(p.inSync, inSync), append(p.preferred, preferred)
+	p.replicas = append(p.replicas, replicas)
+	p.target = append(p.target, target)
+	p.inSync = append(p.inSync, inSync)
+	p.preferred = append(p.preferred, preferred)
 }
 
 // eligible returns the IDs of the peers that can get replicas, ascending.
@@ -155,6 +161,7 @@ func eligible(peers []Peer) []NodeID {
 			replaced = append(replaced, p.ID)
 		}
 	}
+
 	if len(present) == 0 {
 		present = replaced
 	}
@@ -181,10 +188,13 @@ func (p *planner) indices(ids []NodeID) []int {
 // donorOrder, preferably to nodes that are in sync already, such as one that was away and is back.
 func (p *placement) plan(firstMoves func(*flow)) [][]int {
 	all := p.all()
-	slots, allowed, spare := make([][]int, len(p.replicas)), make([][]int, len(p.replicas)), make([][]int, len(p.replicas))
+	slots := make([][]int, len(p.replicas))
+	allowed := make([][]int, len(p.replicas))
+	spare := make([][]int, len(p.replicas))
 	hasSpare := false
 	for i := range slots {
-		slots[i], allowed[i] = make([]int, p.replicas[i]), all
+		slots[i] = make([]int, p.replicas[i])
+		allowed[i] = all
 		spare[i] = p.target[i][copy(slots[i], p.target[i]):] // the rest of slots[i] is unassigned
 		hasSpare = hasSpare || len(spare[i]) > 0
 	}
@@ -195,6 +205,7 @@ func (p *placement) plan(firstMoves func(*flow)) [][]int {
 			f.moveDirectly(isDonor, func(i int) int { return f.receiver(i, nodes[i]) })
 		}
 	}
+
 	if hasSpare { // some replicas are too many for their zone, so there is a choice which of them stay
 		moveTo(spare)
 		f.augment(1)
@@ -202,6 +213,7 @@ func (p *placement) plan(firstMoves func(*flow)) [][]int {
 	if firstMoves != nil {
 		firstMoves(f)
 	}
+
 	moveTo(p.inSync)
 	moveTo(allowed)
 	f.augment(math.MaxInt)
@@ -230,11 +242,13 @@ func (p *placement) donorOrder() []func(i, n int) bool {
 // With zones of different sizes, the nodes can have different numbers of replicas. Then the choice may be less
 // balanced, but every partition has a preferred primary.
 func (p *planner) planPrimaries(replicas [][]int) [][]int {
-	slots, zeroCost := make([][]int, len(replicas)), make([][]int, len(replicas))
+	slots := make([][]int, len(replicas))
+	zeroCost := make([][]int, len(replicas))
 	for i, nodes := range replicas {
 		if len(nodes) == 0 { // no node has room
 			continue
 		}
+
 		slots[i] = []int{unassigned}
 		if preferred := p.preferred[i]; slices.Contains(nodes, preferred) {
 			slots[i][0] = preferred
@@ -263,6 +277,7 @@ func (p *planner) planPrimaries(replicas [][]int) [][]int {
 	f.augment(1)
 	moveTo(replicas)
 	f.augment(math.MaxInt)
+
 	for i, slot := range f.slots {
 		if slices.Contains(slot, unassigned) { // all its replicas are on nodes that have their share
 			f.move(i, unassigned, slices.MinFunc(replicas[i], func(a, b int) int { return f.count[a] - f.count[b] }))
@@ -280,6 +295,7 @@ func (p *planner) newTarget(i, primary int, replicas []int) []NodeID {
 			target = append(target, p.nodes[n])
 		}
 	}
+
 	current := p.table[i].Target
 	isNew := func(id NodeID) bool { return !slices.Contains(current, id) }
 	if len(current) == len(target) && current[0] == target[0] && !slices.ContainsFunc(target, isNew) {

@@ -32,8 +32,10 @@ func (p *planner) ration() [][]int {
 	for i := range r.rows {
 		r.keepExisting(i)
 	}
+
 	// The current target is tried first, so that running transfers continue.
-	planned, all := func(i int) []int { return p.target[i] }, p.all()
+	planned := func(i int) []int { return p.target[i] }
+	all := p.all()
 	candidates := []func(int) []int{planned, func(int) []int { return all }}
 	for have := range p.replicas[0] {
 		for _, nodes := range candidates {
@@ -44,6 +46,7 @@ func (p *planner) ration() [][]int {
 			}
 		}
 	}
+
 	for i := range r.rows {
 		for r.relocate(i, planned(i), func(n int) bool { return !slices.Contains(planned(i), n) }) {
 		}
@@ -76,6 +79,7 @@ func (r *rationing) add(i int, nodes []int) bool {
 		if r.headroom[n] <= 0 || slices.Contains(r.rows[i], n) {
 			continue
 		}
+
 		neighbours := 0
 		for _, other := range r.rows[i] {
 			if r.zone[other] == r.zone[n] {
@@ -86,6 +90,7 @@ func (r *rationing) add(i int, nodes []int) bool {
 			best, bestNeighbours = n, neighbours
 		}
 	}
+
 	if best != unassigned {
 		r.rows[i] = append(r.rows[i], best)
 		r.headroom[best]--
@@ -100,6 +105,7 @@ func (r *rationing) relocate(i int, to []int, isDonor func(n int) bool) bool {
 		if r.headroom[n] >= 0 || !isDonor(n) {
 			continue
 		}
+
 		was := r.rows[i]
 		r.rows[i] = slices.Concat(was[:at], was[at+1:])
 		if !r.add(i, to) {

@@ -32,6 +32,7 @@ func waterFill(total int, claims []claim) waterLevel {
 	for _, c := range claims {
 		level.weight += int64(c.weight)
 	}
+
 	byLimit := slices.SortedFunc(slices.Values(claims), func(a, b claim) int {
 		return cmp.Compare(a.limit*b.weight, b.limit*a.weight)
 	})
@@ -39,7 +40,8 @@ func waterFill(total int, claims []claim) waterLevel {
 		if level.amount*int64(c.weight) <= int64(c.limit)*level.weight {
 			break
 		}
-		level.amount, level.weight = level.amount-int64(c.limit), level.weight-int64(c.weight)
+		level.amount -= int64(c.limit)
+		level.weight -= int64(c.weight)
 	}
 	return level
 }
@@ -54,11 +56,13 @@ func (l waterLevel) share(c claim, times int64) (floor, ceil int) {
 // number already round up first, so that nothing moves for the sake of rounding. As everywhere in the planner,
 // index 0 is unassigned.
 func apportion(total int, claims []claim) []int {
-	level, shares := waterFill(total, claims[1:]), make([]int, len(claims))
+	level := waterFill(total, claims[1:])
+	shares := make([]int, len(claims))
 	var keeping, gaining []int // the nodes that may round up
 	for n := 1; n < len(claims); n++ {
 		floor, ceil := level.share(claims[n], 1)
-		shares[n], total = floor, total-floor
+		shares[n] = floor
+		total -= floor
 		switch {
 		case ceil == floor:
 		case claims[n].current >= ceil:
@@ -67,6 +71,7 @@ func apportion(total int, claims []claim) []int {
 			gaining = append(gaining, n)
 		}
 	}
+
 	for _, n := range append(keeping, gaining...)[:total] {
 		shares[n]++
 	}
@@ -81,11 +86,13 @@ func (p *planner) findClaims(m *Map) {
 			p.claims[n] = claim{weight: peer.Shares(), limit: m.LimitOf(peer)}
 		}
 	}
+
 	for _, nodes := range p.target {
 		for _, n := range nodes {
 			p.claims[n].current++
 		}
 	}
+
 	p.uneven = slices.ContainsFunc(p.claims[1:], func(c claim) bool {
 		return c.weight != p.claims[1].weight || c.limit < len(m.Table)
 	})
@@ -106,10 +113,13 @@ func (p *planner) primaryShares(replicas [][]int) []int {
 	if !p.uneven {
 		return nil
 	}
-	claims, total := make([]claim, len(p.nodes)), 0
+
+	claims := make([]claim, len(p.nodes))
+	total := 0
 	for n := range claims {
 		claims[n].weight = p.claims[n].weight
 	}
+
 	for i, nodes := range replicas {
 		total += min(1, len(nodes))
 		for _, n := range nodes {

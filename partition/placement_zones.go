@@ -52,20 +52,28 @@ func (z *zone) shareOf(member, quota int) int {
 
 // findZones groups the nodes by zone; without zones, all into one.
 func (p *planner) findZones(m *Map) {
-	names, zones := m.zones(), make(map[string]int)
-	p.zones, p.zone, p.member = make([]zone, 1), make([]int, len(p.nodes)), make([]int, len(p.nodes))
+	names := m.zones()
+	zones := make(map[string]int)
+	p.zones = make([]zone, 1)
+	p.zone = make([]int, len(p.nodes))
+	p.member = make([]int, len(p.nodes))
+
 	for n, id := range p.nodes {
 		if n == unassigned {
 			continue
 		}
+
 		z, known := zones[names[id]]
 		if !known {
 			z = len(p.zones)
 			zones[names[id]] = z
 			p.zones = append(p.zones, zone{placement: placement{nodes: []NodeID{unassigned}}, members: []int{unassigned}})
 		}
-		p.zone[n], p.member[n] = z, len(p.zones[z].members)
-		p.zones[z].nodes, p.zones[z].members = append(p.zones[z].nodes, id), append(p.zones[z].members, n)
+
+		p.zone[n] = z
+		p.member[n] = len(p.zones[z].members)
+		p.zones[z].nodes = append(p.zones[z].nodes, id)
+		p.zones[z].members = append(p.zones[z].members, n)
 	}
 }
 
@@ -78,6 +86,7 @@ func (p *planner) planReplicas() [][]int {
 			p.zones[z].share = apportion(quotas[z], claims[z])
 		}
 	}
+
 	for i, zones := range p.planZones(quotas) {
 		for c, z := range zones {
 			if c == 0 || z != zones[c-1] {
@@ -86,12 +95,14 @@ func (p *planner) planReplicas() [][]int {
 			p.zones[z].replicas[len(p.zones[z].replicas)-1]++
 		}
 	}
+
 	replicas := make([][]int, len(p.table))
 	for _, z := range p.zones[1:] {
 		for j, nodes := range z.plan(nil) {
 			for c, n := range nodes {
 				nodes[c] = z.members[n]
 			}
+
 			// Followers take over in the order of the target. Every other partition has the zones in reverse order,
 			// so that the primaries of a lost zone are spread over all other zones.
 			if i := z.partitions[j]; i%2 == 0 {
@@ -115,6 +126,7 @@ func (p *planner) addTo(z, i int) {
 		}
 		return members
 	}
+
 	preferred := unassigned
 	if p.zone[p.preferred[i]] == z {
 		preferred = p.member[p.preferred[i]]
@@ -137,8 +149,10 @@ func (p *planner) planZones(quotas []int) [][]int {
 	// The remaining replicas are placed by the same flow as in step 3. Here each zone counts as one node.
 	others := placement{nodes: make([]NodeID, len(quotas)), share: make([]int, len(quotas))}
 	for z, quota := range quotas {
-		others.nodes[z], others.share[z] = NodeID(z), quota%partitions
+		others.nodes[z] = NodeID(z)
+		others.share[z] = quota % partitions
 	}
+
 	// more returns the zones in which these nodes have an extra replica: one more than every partition has
 	// there.
 	more := func(nodes []int) []int {
@@ -156,6 +170,7 @@ func (p *planner) planZones(quotas []int) [][]int {
 		}
 		return zones
 	}
+
 	for i := range p.table {
 		others.add(p.replicas[i]-len(everywhere), more(p.target[i]), more(p.inSync[i]), p.zone[p.preferred[i]])
 	}
@@ -176,6 +191,7 @@ func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
 			load[n]++
 		}
 	}
+
 	// move takes replicas from each node that has more than its share in its zone, plus above.
 	move := func(above int, isDonor func(i, n int) bool, to [][]int) {
 		var donor int
@@ -196,6 +212,7 @@ func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
 			return receiver
 		})
 	}
+
 	for _, to := range [][][]int{inSync, f.allowed} {
 		for _, above := range []int{1, 0} { // some nodes may keep one more
 			for _, isDonor := range p.donorOrder() {
@@ -208,7 +225,8 @@ func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
 // zoneClaims returns the claims by zone and member. Their limits are at most twice the share that the nodes
 // would have without zones.
 func (p *planner) zoneClaims() [][]claim {
-	level, claims := waterFill(len(p.table)*p.replicas[0], p.claims[1:]), make([][]claim, len(p.zones))
+	level := waterFill(len(p.table)*p.replicas[0], p.claims[1:])
+	claims := make([][]claim, len(p.zones))
 	for z := 1; z < len(p.zones); z++ {
 		claims[z] = make([]claim, 1)
 		for _, n := range p.zones[z].members[1:] {
@@ -232,16 +250,22 @@ func (p *planner) zoneClaims() [][]claim {
 //
 // The replicas that are left are too few for a whole last step. They go first to the zones that have them now.
 func (p *planner) quotas(claims [][]claim) []int {
-	partitions, total := len(p.table), len(p.table)*p.replicas[0]
+	partitions := len(p.table)
+	total := len(p.table) * p.replicas[0]
 	heaviest := slices.MaxFunc(p.claims, func(a, b claim) int { return a.weight - b.weight }).weight
-	levels, full := 1, make([]int, len(p.zones)) // steps until all nodes are at their limits
+	levels := 1 // steps until all nodes are at their limits
+	full := make([]int, len(p.zones))
 	for z := 1; z < len(p.zones); z++ {
 		for _, c := range claims[z][1:] {
-			levels, full[z] = max(levels, (c.limit*heaviest+c.weight-1)/c.weight), full[z]+c.limit
+			levels = max(levels, (c.limit*heaviest+c.weight-1)/c.weight)
+			full[z] += c.limit
 		}
 	}
+
 	quota := func(z, step int) int {
-		each, level, parts := step/levels, int64(step%levels), int64(0)
+		each := step / levels
+		level := int64(step % levels)
+		parts := int64(0)
 		for _, c := range claims[z] {
 			parts += min(level*int64(c.weight), int64(c.limit*heaviest))
 		}
@@ -254,18 +278,23 @@ func (p *planner) quotas(claims [][]claim) []int {
 		}
 		return remaining
 	}
+
 	step := sort.Search(p.replicas[0]*levels, func(step int) bool { return remaining(step+1) < 0 })
 
-	current, all := make([]int, len(p.zones)), make([]int, len(p.zones))
+	current := make([]int, len(p.zones))
+	all := make([]int, len(p.zones))
 	for _, nodes := range p.target {
 		for _, n := range nodes {
 			current[p.zone[n]]++
 		}
 	}
+
 	quotas := make([]int, len(p.zones))
 	for z := range quotas {
-		quotas[z], all[z] = quota(z, step), quota(z, step+1)
+		quotas[z] = quota(z, step)
+		all[z] = quota(z, step+1)
 	}
+
 	rest := remaining(step)
 	for _, limit := range [][]int{current, all} {
 		for z := range quotas {

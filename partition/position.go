@@ -78,14 +78,16 @@ func (p *Position) Compact(upto Seq) {
 // with it needs no snapshot.
 func (p *Position) History() Position {
 	h := *p
-	h.LogStart, h.Compacted = p.LogStart-p.Compacted.Entries, Compacted{}
+	h.LogStart = p.LogStart - p.Compacted.Entries
+	h.Compacted = Compacted{}
 	return h
 }
 
 // Trim drops a prefix of the log: the compacted part, and the records up to upto, inclusive. upto must be in the
 // log, or right before it.
 func (p *Position) Trim(upto Seq) {
-	p.LogStart, p.Compacted = upto+1, Compacted{}
+	p.LogStart = upto + 1
+	p.Compacted = Compacted{}
 	for len(p.Terms) > 1 && p.Terms[1].First <= upto {
 		p.Terms = p.Terms[1:]
 	}
@@ -108,7 +110,10 @@ func (p *Position) Cut(after EntryID) bool {
 // Restart empties the log, which then continues after an entry of another replica's log.
 func (p *Position) Restart(after EntryID) {
 	empty := PositionAfter(after)
-	p.Last, p.LogStart, p.Terms, p.Compacted = empty.Last, empty.LogStart, empty.Terms, Compacted{}
+	p.Last = empty.Last
+	p.LogStart = empty.LogStart
+	p.Terms = empty.Terms
+	p.Compacted = Compacted{}
 	p.Commit = min(p.Commit, after.Seq)
 }
 
@@ -137,11 +142,13 @@ func (p *Position) Common(q *Position) (EntryID, bool) {
 	if p.LogStart == 1 && q.LogStart == 1 && (p.Last.Seq == 0 || q.Last.Seq == 0) {
 		return EntryID{}, true
 	}
+
 	for i, t := range slices.Backward(p.Terms) {
 		j := slices.IndexFunc(q.Terms, func(s TermStart) bool { return s.Term == t.Term })
 		if j < 0 {
 			continue
 		}
+
 		seq := min(p.lastOfTerm(i), q.lastOfTerm(j))
 		a, inP := p.IDAt(seq)
 		b, inQ := q.IDAt(seq)

@@ -63,7 +63,8 @@ func (r *Result) Detach(values []byte) []byte {
 // Close releases the value. It is safe on a zero or closed Result.
 func (r *Result) Close() error {
 	source := r.Source
-	r.Record.Value, r.Source = nil, nil
+	r.Record.Value = nil
+	r.Source = nil
 	if source == nil {
 		return nil
 	}

@@ -74,6 +74,7 @@ func (l *Listing) Start(after []byte) (from []byte, ok bool) {
 	} else if len(after) > 0 {
 		from = append(bytes.Clone(after), 0)
 	}
+
 	if bytes.Compare(from, l.Prefix) < 0 {
 		from = l.Prefix
 	}

@@ -61,6 +61,7 @@ func (c *ReplicaCounts) UnmarshalJSON(text []byte) error {
 	if err := json.Unmarshal(text, &list); err != nil {
 		return err
 	}
+
 	*c = 0
 	for _, n := range list {
 		if n < 1 || n > MaxReplicas {

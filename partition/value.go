@@ -47,6 +47,7 @@ func ContentOf(value []byte) (Content, error) {
 	if end < 0 {
 		return Content{}, errMalformedValue
 	}
+
 	var c Content
 	for range value[end] {
 		header := end - fieldHeaderLen
@@ -57,11 +58,13 @@ func ContentOf(value []byte) (Content, error) {
 		if start < 0 {
 			return Content{}, errMalformedValue
 		}
+
 		if value[header+2] == mediaTypeField {
 			c.MediaType = string(value[start:header])
 		}
 		end = start
 	}
+
 	c.Bytes = value[:end:end]
 	return c, nil
 }

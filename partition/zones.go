@@ -43,12 +43,14 @@ func zonesOf(nodes []NodeID, zones map[NodeID]string) []string {
 // UnservedWithout returns, by zone, how many partitions would be unserved if that whole zone failed. Zones that can
 // fail safely have no entry. It is empty unless HasZones.
 func (m *Map) UnservedWithout() map[string]int {
-	zones, unserved := m.zones(), make(map[string]int)
+	zones := m.zones()
+	unserved := make(map[string]int)
 	for _, p := range m.Peers {
 		if m.IsSilent(p.ID) {
 			delete(zones, p.ID)
 		}
 	}
+
 	for i := range m.Table {
 		if in := zonesOf(m.Table[i].InSync, zones); len(in) == 1 {
 			unserved[in[0]]++
@@ -61,7 +63,8 @@ func (m *Map) UnservedWithout() map[string]int {
 // LackingZones returns how many targets span fewer zones than they could, which happens if a zone has too few nodes
 // for its share. It is 0 unless HasZones.
 func (m *Map) LackingZones() int {
-	zones, lacking := m.zones(), 0
+	zones := m.zones()
+	lacking := 0
 	all := len(zonesOf(eligible(m.Peers), zones))
 	for i := range m.Table {
 		if target := m.Table[i].Target; len(zonesOf(target, zones)) < min(len(target), all) {

@@ -27,6 +27,7 @@ func CheckName(name string) error {
 	case !utf8.ValidString(name):
 		return fmt.Errorf("name %q is not UTF-8", name)
 	}
+
 	for _, r := range name {
 		if r == ':' || r == ',' || unicode.IsSpace(r) || unicode.IsControl(r) {
 			return fmt.Errorf("name %q has a %q: a name has no colon, comma, space or control character", name, r)
@@ -45,18 +46,21 @@ func CheckAddress(address string) error {
 		}
 		return fmt.Errorf("address %q is not host:port", excerpt.Of(address))
 	}
+
 	if number, err := strconv.ParseUint(port, 10, 16); err != nil || number == 0 {
 		return fmt.Errorf("address %q has the port %q: give a number from 1 to 65535", excerpt.Of(address), excerpt.Of(port))
 	}
 	if host == "" {
 		return fmt.Errorf("address %q has no host: give host:port", excerpt.Of(address))
 	}
+
 	if strings.Contains(host, ":") {
 		if _, err := netip.ParseAddr(host); err != nil {
 			return fmt.Errorf("address %q has no valid IPv6 host in its brackets", excerpt.Of(address))
 		}
 		return nil
 	}
+
 	for _, r := range host {
 		if !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '.' && r != '-' && r != '_' {
 			return fmt.Errorf("address %q has a %q in its host: give host:port, no URL", excerpt.Of(address), r)

@@ -75,8 +75,10 @@ func Base(v []byte) (partition.Position, error) {
 	r := newReader(v)
 	last := partition.EntryID{Seq: partition.Seq(r.fixed()), Term: partition.Term(r.fixed())}
 	r.fixed() // the first sequence of that term
+
 	pos := partition.PositionAfter(last)
-	pos.Stamp, pos.Commit = partition.Stamp(r.fixed()), partition.Seq(r.fixed())
+	pos.Stamp = partition.Stamp(r.fixed())
+	pos.Commit = partition.Seq(r.fixed())
 	return pos, r.end("a base record")
 }
 
@@ -84,10 +86,12 @@ func Base(v []byte) (partition.Position, error) {
 func Missing(v []byte) (*partition.Missing, error) {
 	r := newReader(v)
 	m := &partition.Missing{Everything: r.Byte() == 1, After: partition.Seq(r.fixed())}
+
 	rest := bytes.Clone(r.Rest())
 	for len(rest) >= 4 && int64(binary.BigEndian.Uint32(rest)) <= int64(len(rest)-4) {
 		end := 4 + int(binary.BigEndian.Uint32(rest))
-		m.Keys, rest = append(m.Keys, rest[4:end:end]), rest[end:]
+		m.Keys = append(m.Keys, rest[4:end:end])
+		rest = rest[end:]
 	}
 	if len(rest) > 0 {
 		r.Fail()
@@ -97,13 +101,20 @@ func Missing(v []byte) (*partition.Missing, error) {
 
 // LogRecord decodes the log record with sequence seq. Its key aliases v.
 func LogRecord(seq partition.Seq, v []byte) (rec partition.LogRecord, commit partition.Seq, err error) {
+	const (
+		kindMask    = 1<<2 - 1
+		importFlag  = 1 << 2
+		existedFlag = 1 << 3
+	)
+
 	r := newReader(v)
-	term, flags := partition.Term(r.fixed()), r.Byte()
+	term := partition.Term(r.fixed())
+	flags := r.Byte()
 	rec = partition.LogRecord{
 		ID:      partition.EntryID{Term: term, Seq: seq},
-		Kind:    partition.EntryKind(flags & 3),
-		Import:  flags&4 != 0,
-		Existed: flags&8 != 0,
+		Kind:    partition.EntryKind(flags & kindMask),
+		Import:  flags&importFlag != 0,
+		Existed: flags&existedFlag != 0,
 		Op: partition.OpID{
 			Node:        r.node(),
 			Incarnation: partition.Incarnation(r.fixed()),
@@ -111,7 +122,9 @@ func LogRecord(seq partition.Seq, v []byte) (rec partition.LogRecord, commit par
 		},
 		Stamp: partition.Stamp(r.fixed()),
 	}
-	commit, rec.Key = partition.Seq(r.fixed()), r.Rest()
+
+	commit = partition.Seq(r.fixed())
+	rec.Key = r.Rest()
 	return rec, commit, r.end("a log record")
 }
 
@@ -120,8 +133,10 @@ func Data(v []byte) (rec partition.Record, err error) {
 	if len(v) < 4 || binary.BigEndian.Uint32(v) != crc32.Checksum(v[4:], castagnoli) {
 		return rec, fmt.Errorf("%w: a data record of %d bytes fails its checksum", ErrDamaged, len(v))
 	}
+
 	r := newReader(v[4:])
-	rec.Stamp, rec.Tombstone = partition.Stamp(r.fixed()), r.Byte() == 1
+	rec.Stamp = partition.Stamp(r.fixed())
+	rec.Tombstone = r.Byte() == 1
 	if !rec.Tombstone {
 		rec.Value = append(bytes.Clone(r.Rest()), 0) // no trailing fields; see partition.Content
 	}
@@ -163,7 +178,8 @@ func Owner(b []byte) (cluster partition.ClusterID, node partition.NodeID, err er
 	if err != nil {
 		return 0, 0, err
 	}
-	cluster, node = partition.ClusterID(r.fixed()), r.node()
+	cluster = partition.ClusterID(r.fixed())
+	node = r.node()
 	return cluster, node, r.end("the owner of a Raft directory")
 }
 
@@ -186,8 +202,11 @@ func ReadCommand(b []byte) (c Command, err error) {
 	if err != nil {
 		return c, err
 	}
+
 	kind := r.Byte()
-	c.Proposer, c.Incarnation, c.Number = r.node(), partition.Incarnation(r.Uint()), r.Uint()
+	c.Proposer = r.node()
+	c.Incarnation = partition.Incarnation(r.Uint())
+	c.Number = r.Uint()
 	c.Kind, c.Fields = r.command(kind)
 	return c, r.end(fmt.Sprintf("a command of kind %d", kind))
 }
@@ -212,6 +231,7 @@ func (r *reader) command(kind byte) (string, map[string]any) {
 		r.Fail()
 		return "", nil
 	}
+
 	f := make(map[string]any)
 	for _, name := range commands[kind][1:] {
 		switch name {
@@ -229,7 +249,8 @@ func (r *reader) command(kind byte) (string, map[string]any) {
 			f[name] = Level
 		case "Settings": // the timestamp was encoded between the settings
 			s := partition.Settings{Partitions: int(r.Uint()), Replicas: int(r.Uint())}
-			f["Stamp"], s.Hash = r.Uint(), string(r.Bytes())
+			f["Stamp"] = r.Uint()
+			s.Hash = string(r.Bytes())
 			f[name] = s
 		case "Change":
 			f[name] = [...]string{"", "down", "back", "replaced"}[min(r.Byte(), 3)]
@@ -304,14 +325,17 @@ func ReadState(b []byte) (*State, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s := &State{Last: make(map[partition.NodeID]Last)}
 	if r.Byte() == 1 {
 		s.Map = r.readMap(s)
 	}
+
 	for _, id := range r.ids() {
 		s.Barred = append(s.Barred, uint64(id))
 	}
 	s.Gone = r.ids()
+
 	if s.Map != nil && r.End() != nil { // partitions that were given up
 		for range r.Count(1) {
 			if i, version := r.Uint(), partition.Version(r.Uint()); i < uint64(len(s.Map.Table)) {
@@ -325,12 +349,16 @@ func ReadState(b []byte) (*State, error) {
 func (r *reader) readMap(s *State) *partition.Map {
 	m := &partition.Map{Cluster: partition.ClusterID(r.fixed()), Level: Level}
 	m.Settings = partition.Settings{Partitions: int(r.Uint()), Replicas: int(r.Uint()), Hash: string(r.Bytes())}
-	m.Version, m.Stamp, m.Departing = partition.Version(r.Uint()), partition.Stamp(r.Uint()), r.fixed()
+	m.Version = partition.Version(r.Uint())
+	m.Stamp = partition.Stamp(r.Uint())
+	m.Departing = r.fixed()
+
 	m.Peers = make([]partition.Peer, r.Count(1))
 	ids := make([]partition.NodeID, len(m.Peers))
 	for i := range m.Peers {
 		m.Peers[i], ids[i] = r.peer(s)
 	}
+
 	if m.Settings.Partitions < 1 || m.Settings.Partitions > partition.MaxPartitions {
 		r.Fail()
 		return nil
@@ -363,8 +391,10 @@ func (r *reader) peer(s *State) (partition.Peer, partition.NodeID) {
 		UpAt:        partition.Version(r.Uint()),
 	}
 	if p.State > partition.Leaving {
-		p.State, p.Silent = partition.Leaving, true
+		p.State = partition.Leaving
+		p.Silent = true
 	}
+
 	s.Last[p.ID] = Last{partition.Incarnation(r.Uint()), r.Uint(), r.Byte()}
 	return p, p.ID
 }
@@ -434,6 +464,7 @@ func chunksEnd(file []byte, header int, encoding byte, belongs func(chunk []byte
 			at = block
 			continue
 		}
+
 		rest := file[at:min(len(file), block)]
 		if len(rest) < header {
 			break
@@ -442,6 +473,7 @@ func chunksEnd(file []byte, header int, encoding byte, belongs func(chunk []byte
 		if size > len(rest) || rest[6]-encoding >= 4 || !belongs(rest) {
 			break
 		}
+
 		sum := bits.RotateLeft32(crc32.Checksum(rest[6:size], castagnoli), 17) + 0xa282ead8
 		if binary.LittleEndian.Uint32(rest) != sum {
 			break

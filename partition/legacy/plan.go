@@ -38,6 +38,7 @@ func eligiblePeers(peers []partition.Peer) []partition.NodeID {
 			replaced = append(replaced, p.ID)
 		}
 	}
+
 	if present == nil {
 		present = replaced
 	}
@@ -112,11 +113,13 @@ func (b *planner) readRow(p, replicas int) (row []node) {
 		}
 		b.anyOutOfSync = b.anyOutOfSync || !slices.Contains(inSync, id)
 	}
+
 	for _, id := range inSync {
 		if n := b.find(id); n != noNode && !slices.Contains(target, id) {
 			b.spare = append(b.spare, spot{p, n})
 		}
 	}
+
 	for len(row) < replicas {
 		row = append(row, noNode)
 	}
@@ -141,6 +144,7 @@ func (b *planner) targets() [][]partition.NodeID {
 				target = append(target, b.ids[n])
 			}
 		}
+
 		old := b.table[p].Target
 		isNew := func(id partition.NodeID) bool { return !slices.Contains(old, id) }
 		if len(old) == len(target) && old[0] == target[0] && !slices.ContainsFunc(target, isNew) {
@@ -156,7 +160,8 @@ func (b *planner) planReplicas() {
 	a := b.replicas
 	all := slices.Clone(a.load.order)
 	for _, row := range a.held {
-		a.free, a.allowed = append(a.free, slices.Clone(row)), append(a.allowed, all)
+		a.free = append(a.free, slices.Clone(row))
+		a.allowed = append(a.allowed, all)
 	}
 	a.choose = func(p int) node { return a.load.lightest(a.held[p], &a.rng) }
 
@@ -175,6 +180,7 @@ func (b *planner) useSpare() {
 	if len(b.spare) == 0 {
 		return
 	}
+
 	a := b.replicas
 	order := newPermutation(len(b.spare), &a.rng)
 	for i, more := order.start, true; more; i, more = order.next(i) {
@@ -187,6 +193,7 @@ func (b *planner) useSpare() {
 			a.replace(p, noNode, to)
 			continue
 		}
+
 		from := noNode
 		for _, n := range row {
 			if a.load.overloaded(n) && (from == noNode || !b.inSync(p, n)) {
@@ -205,7 +212,8 @@ func (b *planner) inSync(p int, n node) bool { return slices.Contains(b.table[p]
 // planPrimaries chooses each partition's preferred primary among its replicas. If the previous one is gone, the role
 // costs nothing on an in-sync replica, or on any replica if none is in sync.
 func (b *planner) planPrimaries() {
-	held, free := make([][]node, len(b.table)), make([][]node, len(b.table))
+	held := make([][]node, len(b.table))
+	free := make([][]node, len(b.table))
 	for p, row := range b.replicas.held {
 		if slices.Contains(row, b.oldPrimary[p]) {
 			free[p] = b.oldPrimary[p : p+1]
@@ -218,12 +226,16 @@ func (b *planner) planPrimaries() {
 		}
 		held[p] = []node{b.oldPrimary[p]}
 	}
+
 	a := newAssignment(held, len(b.ids), b.seed)
-	b.primaries, a.free, a.allowed = a, free, b.replicas.held
+	b.primaries = a
+	a.free = free
+	a.allowed = b.replicas.held
 	a.choose = func(p int) node { return b.candidate(p, free[p]) }
 	a.fill()
 	for a.holes > 0 && a.augment(0) {
 	}
+
 	a.minPrice = 1
 	a.choose = func(p int) node { return b.candidate(p, a.allowed[p]) }
 	a.fill()
@@ -232,7 +244,8 @@ func (b *planner) planPrimaries() {
 
 // candidate returns which of the given replicas should become the partition's preferred primary.
 func (b *planner) candidate(p int, replicas []node) node {
-	l, best := b.primaries.load, noNode
+	l := b.primaries.load
+	best := noNode
 	for _, n := range replicas {
 		switch {
 		case n == b.primaries.held[p][0] || !l.hasCapacity(n):
@@ -260,6 +273,7 @@ func newLoad(held [][]node, nodes int) *load {
 			l.count[n]++
 		}
 	}
+
 	for n := range l.count {
 		l.order = append(l.order, node(n))
 	}
@@ -278,13 +292,13 @@ func (l *load) above() int { return len(l.count) - l.less(l.floor+1) }
 // overloaded reports whether the node holds more than its share.
 func (l *load) overloaded(n node) bool {
 	c := l.count[n]
-	return c > l.floor+1 || c == l.floor+1 && l.above() > l.extra
+	return c > l.floor+1 || (c == l.floor+1 && l.above() > l.extra)
 }
 
 // hasCapacity reports whether the node may take one more place.
 func (l *load) hasCapacity(n node) bool {
 	c := l.count[n]
-	return c < l.floor || c == l.floor && l.above() < l.extra
+	return c < l.floor || (c == l.floor && l.above() < l.extra)
 }
 
 // lightest returns a least loaded node outside row that has capacity, with ties broken at random. It returns noNode if
@@ -400,6 +414,7 @@ func (a *assignment) shed(keeps func(p int, n node) bool) bool {
 		if from == noNode {
 			continue
 		}
+
 		if to := a.choose(p); to != noNode {
 			a.replace(p, from, to)
 			moved = true
@@ -462,13 +477,16 @@ func (a *assignment) augment(maxPrice int) bool {
 	if a.holes == 0 && !a.anyOverloaded() {
 		return false
 	}
+
 	s := &search{assignment: a, best: unreached, again: true, tries: len(a.held)}
 	for n := range a.load.count { // paths start at overloaded nodes and at holes
-		s.price, s.via = append(s.price, unreached), append(s.via, hop{noRow, noNode})
+		s.price = append(s.price, unreached)
+		s.via = append(s.via, hop{noRow, noNode})
 		if a.load.overloaded(node(n)) {
 			s.price[n] = 0
 		}
 	}
+
 	for s.again && s.best > a.minPrice {
 		s.again = false
 		for p := range a.held {
@@ -476,10 +494,12 @@ func (a *assignment) augment(maxPrice int) bool {
 		}
 		s.relaxExtra()
 	}
+
 	a.minPrice = max(a.minPrice, s.best)
 	if s.best > maxPrice || s.best == unreached {
 		return false
 	}
+
 	done := false
 	for n := range s.price {
 		if s.price[n] == s.best && s.follow(node(n)) {
@@ -550,7 +570,8 @@ func (s *search) cost(p int, n node) int {
 
 // relaxRow finds the cheapest path that vacates a place in row p, and extends it to all nodes that may take that place.
 func (s *search) relaxRow(p int) {
-	price, h := unreached, hop{p, noNode}
+	price := unreached
+	h := hop{p, noNode}
 	for _, n := range s.held[p] {
 		c := 0
 		if n != noNode {
@@ -567,6 +588,7 @@ func (s *search) relaxRow(p int) {
 	if price == unreached {
 		return
 	}
+
 	for _, n := range s.free[p] {
 		if n != noNode {
 			s.reach(n, price, h)
@@ -589,6 +611,7 @@ func (s *search) relaxExtra() {
 	if cheapest == noNode {
 		return
 	}
+
 	for n := range s.price {
 		if s.load.count[n] == s.load.floor+1 {
 			s.reach(node(n), s.price[cheapest], hop{noRow, cheapest})
@@ -598,10 +621,12 @@ func (s *search) relaxExtra() {
 
 // reach records a path to a node that is not in the row yet, if it is the cheapest so far.
 func (s *search) reach(n node, price int, h hop) {
-	if price >= s.price[n] || h.row != noRow && slices.Contains(s.held[h.row], n) {
+	if price >= s.price[n] || (h.row != noRow && slices.Contains(s.held[h.row], n)) {
 		return
 	}
-	s.price[n], s.via[n], s.again = price, h, true
+	s.price[n] = price
+	s.via[n] = h
+	s.again = true
 	if price < s.best && s.load.hasCapacity(n) {
 		s.best = price
 	}

@@ -40,7 +40,8 @@ func historyUpTo(all []porcupine.Operation, last int) []porcupine.Operation {
 	history := slices.Clone(all[:last+1])
 	for _, op := range all[last+1:] {
 		if op.Call < all[last].Return && op.Input.(Input).Kind != Read {
-			op.Output, op.Return = Output{Unknown: true}, math.MaxInt64
+			op.Output = Output{Unknown: true}
+			op.Return = math.MaxInt64
 			history = append(history, op)
 		}
 	}
@@ -84,6 +85,7 @@ func describe(op *porcupine.Operation) string {
 	if in.Kind == Create {
 		request += " if there is no value"
 	}
+
 	version := "no value"
 	if out.Tag != "" {
 		version = "version " + strings.Trim(out.Tag, `"`)
@@ -103,6 +105,7 @@ func describe(op *porcupine.Operation) string {
 	case out.Tag != "":
 		response = "done, " + version
 	}
+
 	took := "-"
 	if op.Return != math.MaxInt64 {
 		took = time.Duration(op.Return - op.Call).Round(100 * time.Microsecond).String()
@@ -112,12 +115,14 @@ func describe(op *porcupine.Operation) string {
 
 // reason says in one sentence what is wrong with a response. It recognizes stale reads.
 func reason(before []porcupine.Operation, wrong *porcupine.Operation) string {
-	shown, latest := wrong.Output.(Output).Tag, ""
+	shown := wrong.Output.(Output).Tag
+	latest := ""
 	for _, op := range before {
 		if tag := op.Output.(Output).Tag; op.Return < wrong.Call && isLater(tag, latest) {
 			latest = tag
 		}
 	}
+
 	if shown != "" && isLater(latest, shown) {
 		return fmt.Sprintf("The last answer is out of date: it has version %s, and version %s was there before the request was sent.",
 			strings.Trim(shown, `"`), strings.Trim(latest, `"`))
@@ -128,5 +133,5 @@ func reason(before []porcupine.Operation, wrong *porcupine.Operation) string {
 // isLater reports whether tag has a higher version than the other one.
 func isLater(tag, than string) bool {
 	a, b := strings.Trim(tag, `"`), strings.Trim(than, `"`)
-	return len(a) > len(b) || len(a) == len(b) && a > b
+	return len(a) > len(b) || (len(a) == len(b) && a > b)
 }

@@ -51,13 +51,16 @@ func newGraph(txns []*Txn) *graph {
 		}
 	}
 	slices.SortFunc(returned, func(a, b int) int { return cmp.Compare(txns[a].Returned, txns[b].Returned) })
+
 	g := &graph{txns: txns, into: make([][]edge, len(txns)+len(returned))}
 	for n, i := range returned {
 		moment := len(txns) + n
-		if g.add(i, moment, realTime); n > 0 {
+		g.add(i, moment, realTime)
+		if n > 0 {
 			g.add(moment-1, moment, realTime)
 		}
 	}
+
 	for i, t := range txns {
 		if n := sort.Search(len(returned), func(n int) bool { return txns[returned[n]].Returned >= t.Called }); n > 0 {
 			g.add(len(txns)+n-1, i, realTime)
@@ -74,6 +77,7 @@ func (g *graph) checkAcyclic() error {
 	if start < 0 {
 		return nil
 	}
+
 	var lines []string
 	next := g.pathsTo(start)
 	for node := start; node != start || lines == nil; node = next[node].node {
@@ -88,7 +92,9 @@ func (g *graph) checkAcyclic() error {
 // findOnCycle returns a transaction that is on a cycle, or -1. It is a depth-first search against the edges.
 func (g *graph) findOnCycle() int {
 	const unvisited, onPath, finished = 0, 1, 2
-	state, followed := make([]uint8, len(g.into)), make([]int, len(g.into))
+	state := make([]uint8, len(g.into))
+	followed := make([]int, len(g.into))
+
 	for root := range g.txns {
 		if state[root] != unvisited {
 			continue
@@ -97,9 +103,11 @@ func (g *graph) findOnCycle() int {
 			node := path[len(path)-1]
 			state[node] = onPath
 			if followed[node] == len(g.into[node]) {
-				state[node], path = finished, path[:len(path)-1]
+				state[node] = finished
+				path = path[:len(path)-1]
 				continue
 			}
+
 			from := g.into[node][followed[node]].node
 			followed[node]++
 			switch state[from] {
@@ -123,6 +131,7 @@ func (g *graph) pathsTo(end int) map[int]edge {
 				if _, reached := next[e.node]; reached {
 					continue
 				}
+
 				next[e.node] = edge{near[0], e.kind}
 				switch {
 				case e.node == end:

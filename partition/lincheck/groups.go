@@ -71,9 +71,11 @@ func (gs *Groups) Chase(_ *rand.Rand, execute Executor) {
 	g := gs.current()
 	last := g.latest[g.keys[0]]
 	gs.mu.Unlock()
+
 	for range maxPolls {
 		poll := Get(g.keys[0])
-		if gs.execute(g, poll, execute); poll.Status != Committed {
+		gs.execute(g, poll, execute)
+		if poll.Status != Committed {
 			return
 		}
 		if poll.Results[0] != last {
@@ -97,6 +99,7 @@ func (gs *Groups) Read(n int, execute Executor) *Txn {
 func (gs *Groups) plan(rng *rand.Rand) (g *group, txns []*Txn) {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
+
 	g = gs.current()
 	switch dice := rng.IntN(10); {
 	case dice < 2:
@@ -111,6 +114,7 @@ func (gs *Groups) plan(rng *rand.Rand) (g *group, txns []*Txn) {
 		}
 		return g, []*Txn{{Ops: []Op{op}, Plain: op.If == nil || op.Kind == Write}}
 	}
+
 	t := new(Txn)
 	for _, i := range rng.Perm(groupSize)[rng.IntN(2):] {
 		t.Ops = append(t.Ops, gs.randomOp(rng, g, g.keys[i]))
@@ -137,10 +141,12 @@ func (gs *Groups) randomOp(rng *rand.Rand, g *group, key string) Op {
 	switch dice := rng.IntN(10); {
 	case dice < 6:
 		gs.lastValue++
-		op.Kind, op.Value = Write, strconv.Itoa(gs.lastValue)
+		op.Kind = Write
+		op.Value = strconv.Itoa(gs.lastValue)
 	case dice < 7:
 		op.Kind = Remove
 	}
+
 	if latest := g.latest[key]; rng.IntN(4) == 0 && (op.Kind != Remove || latest.Text != "") {
 		op.If = &latest
 	}
@@ -148,15 +154,18 @@ func (gs *Groups) randomOp(rng *rand.Rand, g *group, key string) Op {
 }
 
 func (gs *Groups) execute(g *group, t *Txn, execute Executor) {
-	if t.run(execute, gs.start); t.Status == Failed || t.Status == Unknown && !t.Writes() {
+	t.run(execute, gs.start)
+	if t.Status == Failed || (t.Status == Unknown && !t.Writes()) {
 		return
 	}
+
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	g.history = append(g.history, t)
 	if t.Status == Unknown {
 		g.unknown++
 	}
+
 	for i, result := range t.Results {
 		if op := t.Ops[i]; op.Kind != Read || op.If == nil {
 			g.latest[op.Key] = Value{cmp.Or(op.Value, result.Text), result.Tag}
@@ -195,13 +204,17 @@ func (g *group) check() error {
 	case porcupine.Unknown:
 		return fmt.Errorf("%s: the check of its group timed out", g.keys[0])
 	}
+
 	wrong := 0
 	for wrong < len(g.history)-1 && g.checkUpTo(wrong) == porcupine.Ok {
 		wrong++
 	}
+
 	var text strings.Builder
 	for i, t := range g.history { // the last responses before it, and the writes that were under way
-		if i < wrong && (i >= wrong-contextLines || t.Status == Unknown) || i > wrong && t.Called < g.history[wrong].Returned {
+		isContext := i < wrong && (i >= wrong-contextLines || t.Status == Unknown)
+		wasUnderWay := i > wrong && t.Called < g.history[wrong].Returned
+		if isContext || wasUnderWay {
 			fmt.Fprintf(&text, "  %v\n", t)
 		}
 	}
@@ -217,10 +230,12 @@ func (g *group) checkUpTo(last int) porcupine.CheckResult {
 			continue
 		}
 		if i > last || t.Status == Unknown {
-			op.Output, op.Return = Unknown, math.MaxInt64
+			op.Output = Unknown
+			op.Return = math.MaxInt64
 		}
 		ops = append(ops, op)
 	}
+
 	return porcupine.CheckOperationsTimeout(porcupine.Model{
 		Init: func() any { return groupState{} },
 		Step: func(state, t, status any) (bool, any) { return g.step(state.(groupState), t.(*Txn), status.(Status)) },
@@ -233,7 +248,9 @@ type groupState [groupSize]string
 // step is the sequential specification. A transaction of unknown outcome takes effect if it can. If it had no effect in
 // reality, it has a position at the end of the history.
 func (g *group) step(before groupState, t *Txn, status Status) (possible bool, after groupState) {
-	after, holds, readsMatch := before, true, true
+	after = before
+	holds := true
+	readsMatch := true
 	for i, op := range t.Ops {
 		k := slices.Index(g.keys, op.Key)
 		if op.If != nil {
@@ -245,6 +262,7 @@ func (g *group) step(before groupState, t *Txn, status Status) (possible bool, a
 			after[k] = op.Value
 		}
 	}
+
 	if !holds {
 		return status != Committed, before
 	}

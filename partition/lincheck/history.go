@@ -59,10 +59,12 @@ func (h *History) Record(client int, in Input, out Output, called time.Duration)
 	if out.Unknown && in.Kind == Read {
 		return
 	}
+
 	if in.waitTimedOut(out) {
 		called += in.Wait
 	}
 	op := porcupine.Operation{ClientId: client, Input: in, Output: out, Call: int64(called), Return: int64(h.Now())}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if out.Unknown {

@@ -51,6 +51,7 @@ func (l *Lists) Step(rng *rand.Rand, execute Executor) {
 	keys := l.Keys()
 	rng.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
 	keys = keys[:1+rng.IntN(min(maxListOps, len(keys)))]
+
 	reads := []*Txn{ReadAll(keys...)}
 	if rng.IntN(2) == 0 {
 		reads = nil
@@ -58,13 +59,16 @@ func (l *Lists) Step(rng *rand.Rand, execute Executor) {
 			reads = append(reads, Get(key))
 		}
 	}
+
 	var lists []Value
 	for _, read := range reads {
-		if l.Execute(read, execute); read.Status != Committed {
+		l.Execute(read, execute)
+		if read.Status != Committed {
 			return
 		}
 		lists = append(lists, read.Results...)
 	}
+
 	if rng.IntN(4) > 0 {
 		l.Execute(l.update(rng, keys, lists), execute)
 	}
@@ -72,12 +76,15 @@ func (l *Lists) Step(rng *rand.Rand, execute Executor) {
 
 // update returns a transaction that appends to the first list. It appends to each other one, checks it, or gets it.
 func (l *Lists) update(rng *rand.Rand, keys []string, lists []Value) *Txn {
-	t, element := ReadAll(keys...), strconv.FormatInt(l.lastElement.Add(1), 10)
+	t := ReadAll(keys...)
+	element := strconv.FormatInt(l.lastElement.Add(1), 10)
 	for i := range t.Ops {
 		switch op, dice := &t.Ops[i], rng.IntN(4); {
 		case i == 0 || dice < 2:
 			elements := append(strings.Fields(lists[i].Text), element)
-			op.Kind, op.Value, op.If = Write, strings.Join(elements[max(0, len(elements)-maxListLength):], " "), &lists[i]
+			op.Kind = Write
+			op.Value = strings.Join(elements[max(0, len(elements)-maxListLength):], " ")
+			op.If = &lists[i]
 		case dice == 2:
 			op.If = &lists[i]
 		}
@@ -114,6 +121,7 @@ func CheckLists(history []*Txn) error {
 	if err != nil {
 		return err
 	}
+
 	writer, replacer := make(map[listVersion]int), make(map[listVersion]int) // indexes of txns
 	for i, t := range txns {
 		for _, op := range t.Ops {
@@ -124,9 +132,11 @@ func CheckLists(history []*Txn) error {
 			if other, ok := replacer[old]; ok {
 				return fmt.Errorf("lost update: two transactions replaced the same value of %s:\n%v\n%v", op.Key, txns[other], t)
 			}
-			writer[listVersion{op.Key, op.Value}], replacer[old] = i, i
+			writer[listVersion{op.Key, op.Value}] = i
+			replacer[old] = i
 		}
 	}
+
 	g := newGraph(txns)
 	for i, t := range txns {
 		for j, op := range t.Ops {
@@ -134,7 +144,9 @@ func CheckLists(history []*Txn) error {
 			if !ok {
 				continue
 			}
-			seen, kind := listVersion{op.Key, text}, writeRead
+
+			seen := listVersion{op.Key, text}
+			kind := writeRead
 			if op.Kind == Write {
 				kind = writeWrite
 			} else if next, ok := replacer[seen]; ok {
@@ -159,6 +171,7 @@ func effective(history []*Txn) ([]*Txn, error) {
 			}
 		}
 	}
+
 	shown := make(map[*Txn]bool)
 	for _, t := range history {
 		for i, op := range t.Ops {
@@ -174,5 +187,6 @@ func effective(history []*Txn) ([]*Txn, error) {
 			}
 		}
 	}
+
 	return slices.DeleteFunc(slices.Clone(history), func(t *Txn) bool { return t.Status != Committed && !shown[t] }), nil
 }

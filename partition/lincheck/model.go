@@ -77,12 +77,14 @@ var model = porcupine.Model{
 // if the search tries an equivalent one.
 func (p searchState) advance(e event, to register) (bool, searchState) {
 	after := p
-	after.register, after.lastOpen = to, e.class != notOpen
+	after.register = to
+	after.lastOpen = e.class != notOpen
 	if e.versioned {
 		after.versioned++
 	}
+
 	atEnd := p.closed == e.totalClosed
-	overwrites := e.Kind == Write || e.Kind == Remove && e.class != notOpen
+	overwrites := e.Kind == Write || (e.Kind == Remove && e.class != notOpen)
 	switch {
 	case p.lastOpen && overwrites && !atEnd:
 		return false, p
@@ -92,6 +94,7 @@ func (p searchState) advance(e event, to register) (bool, searchState) {
 	case to == p.register && !atEnd:
 		return false, p
 	}
+
 	counts := []byte(p.openCounts)
 	for len(counts) <= e.class {
 		counts = append(counts, 0)
@@ -99,6 +102,7 @@ func (p searchState) advance(e event, to register) (bool, searchState) {
 	if int(counts[e.class]) != e.position {
 		return false, p
 	}
+
 	counts[e.class]++
 	after.openCounts = string(counts)
 	return true, after

@@ -62,7 +62,8 @@ func (in Input) waitTimedOut(out Output) bool {
 
 // Unconditional returns the request without its condition.
 func (in Input) Unconditional() Input {
-	in.Kind, in.Tag = in.Kind.Unconditional(), ""
+	in.Kind = in.Kind.Unconditional()
+	in.Tag = ""
 	return in
 }
 

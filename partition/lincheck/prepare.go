@@ -30,6 +30,7 @@ func rankByVersion(history []porcupine.Operation, expiryOf func(*porcupine.Opera
 			acked[out.Tag] = true
 		}
 	}
+
 	events := slices.Clone(history)
 	versions := make([]uint64, 0, len(events))
 	versionOf := make([]uint64, len(events))
@@ -41,13 +42,15 @@ func rankByVersion(history []porcupine.Operation, expiryOf func(*porcupine.Opera
 			if err != nil {
 				return nil, fmt.Errorf("operation %+v: the ETag is no version: %w", op, err)
 			}
-			versionOf[i], versions = version, append(versions, version)
+			versionOf[i] = version
+			versions = append(versions, version)
 		}
 		events[i].Input = event{
 			Input: in, called: op.Call, returned: op.Return, expiry: expiryOf(&op),
 			versioned: acked[tag], class: notOpen, totalClosed: len(events),
 		}
 	}
+
 	slices.Sort(versions)
 	for i := range events {
 		if e := events[i].Input.(event); e.versioned {
@@ -82,12 +85,15 @@ func classifyOpen(events []porcupine.Operation) {
 		if !op.Output.(Output).Unknown {
 			continue
 		}
+
 		writes := e.Kind.Unconditional() == Write
 		if until, seen := read[e.Value]; writes && seen {
 			e.returned = max(op.Call, until)
-			events[i].Return, events[i].Input = e.returned, e
+			events[i].Return = e.returned
+			events[i].Input = e
 			continue
 		}
+
 		if writes {
 			e.Value = unreadValue
 			events[i].Input = e
@@ -95,6 +101,7 @@ func classifyOpen(events []porcupine.Operation) {
 		open = append(open, i)
 	}
 	slices.SortStableFunc(open, func(a, b int) int { return cmp.Compare(events[a].Call, events[b].Call) })
+
 	type classKey struct {
 		kind  Kind
 		tag   string
@@ -102,19 +109,23 @@ func classifyOpen(events []porcupine.Operation) {
 		ttl   time.Duration
 		group int // splits large classes, so that a byte can count each
 	}
-	classes, sizes := make(map[classKey]int), make(map[classKey]int)
+	classes := make(map[classKey]int)
+	sizes := make(map[classKey]int)
 	for _, i := range open {
 		e := events[i].Input.(event)
 		key := classKey{kind: e.Kind, tag: e.Tag, by: e.By, ttl: e.TTL}
 		size := sizes[key]
 		sizes[key]++
-		key.group, e.position = size/math.MaxUint8, size%math.MaxUint8
+		key.group = size / math.MaxUint8
+		e.position = size % math.MaxUint8
+
 		if _, known := classes[key]; !known {
 			classes[key] = len(classes)
 		}
 		e.class = classes[key]
 		events[i].Input = e
 	}
+
 	for i := range events {
 		e := events[i].Input.(event)
 		e.totalClosed = len(events) - len(open)

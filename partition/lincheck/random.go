@@ -21,12 +21,14 @@ func Random(rng *rand.Rand, key, tag, value string) Input {
 	if strings.HasSuffix(key, Counter) {
 		switch dice := rng.IntN(100); {
 		case dice < 47:
-			in.Kind, in.By = Add, 1
+			in.Kind = Add
+			in.By = 1
 		case dice < 50:
 			in.Kind = Remove
 		}
 		return in
 	}
+
 	switch dice := rng.IntN(100); {
 	case dice < 50:
 	case dice < 58:
@@ -38,20 +40,25 @@ func Random(rng *rand.Rand, key, tag, value string) Input {
 	case dice < 80:
 		in.Kind = Create
 	case dice < 91:
-		in.Kind, in.Tag = Replace, tag
+		in.Kind = Replace
+		in.Tag = tag
 	case dice < 95:
-		in.Kind, in.Tag = Renew, tag
+		in.Kind = Renew
+		in.Tag = tag
 	default:
-		in.Kind, in.Tag = RemoveMatch, tag
+		in.Kind = RemoveMatch
+		in.Tag = tag
 	}
+
 	writes := in.Kind.Unconditional() == Write
 	if writes {
 		in.Value = value
 	}
-	if in.Kind == Renew || writes && rng.IntN(3) == 0 {
+	if in.Kind == Renew || (writes && rng.IntN(3) == 0) {
 		// A batch takes whole seconds only.
 		in.TTL = time.Duration(1+rng.IntN(int(LongestTTL/time.Second))) * time.Second
 	}
+
 	if in.Kind == Read && rng.IntN(10) == 0 {
 		in.Tag = tag
 	}

@@ -22,10 +22,15 @@ func (r register) step(e event, out Output) (bool, register) {
 	if e.returned < r.expiredAt {
 		return false, r
 	}
-	if r.found && (e.called > r.expiry.latest || e.returned >= r.expiry.earliest && impliesAbsent(e.Kind, out)) {
+
+	mustHaveExpired := e.called > r.expiry.latest
+	mayHaveExpired := e.returned >= r.expiry.earliest
+	if r.found && (mustHaveExpired || (mayHaveExpired && impliesAbsent(e.Kind, out))) {
 		r = register{expiredAt: max(r.expiredAt, r.expiry.earliest)}
 	}
-	none, written := register{expiredAt: r.expiredAt}, register{true, e.Value, out.Tag, e.expiry, r.expiredAt}
+
+	none := register{expiredAt: r.expiredAt}
+	written := register{true, e.Value, out.Tag, e.expiry, r.expiredAt}
 	switch e.Kind {
 	case Read:
 		if !out.Found {
@@ -53,7 +58,8 @@ func (r register) step(e event, out Output) (bool, register) {
 		renewed := r.withTag(cmp.Or(out.Tag, r.tag))
 		renewed.expiry = e.expiry
 		mayHold := r.found && (e.Tag == "" || r.mayMatch(e.Tag)) && (out.Unknown || r.mayMatch(out.Tag))
-		return r.stepIf(mayHold, !r.found || e.Tag != "" && r.mayMismatch(e.Tag), out, renewed)
+		mayFail := !r.found || (e.Tag != "" && r.mayMismatch(e.Tag))
+		return r.stepIf(mayHold, mayFail, out, renewed)
 	}
 	panic(fmt.Sprintf("operation of no kind: %+v", e))
 }

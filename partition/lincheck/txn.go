@@ -114,6 +114,7 @@ func (t *Txn) String() string {
 			ops[i] += fmt.Sprintf(" = %q", before)
 		}
 	}
+
 	took := (t.Returned - t.Called).Round(100 * time.Microsecond)
 	return fmt.Sprintf("%8.3f s %8v  %s: %s -> %v", t.Called.Seconds(), took, t.Node, strings.Join(ops, ", "), t.Status)
 }

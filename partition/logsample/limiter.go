@@ -27,6 +27,7 @@ func (l *Limiter[K]) allowLocked(key K, interval time.Duration, ended func(suppr
 		l.suppressed[key]++
 		return false
 	}
+
 	if l.suppressed == nil {
 		l.suppressed = make(map[K]int)
 	}

@@ -35,10 +35,12 @@ type handler struct {
 func (h handler) Handle(ctx context.Context, r slog.Record) error {
 	h.groups.mu.Lock()
 	defer h.groups.mu.Unlock()
+
 	group, _ := ctx.Value(groupKey{}).(string)
 	if _, ok := h.groups.suppressed[group]; !ok && len(h.groups.suppressed) >= maxGroups {
 		group = ""
 	}
+
 	logCount := func(suppressed int) {
 		if suppressed > 0 {
 			count := slog.NewRecord(time.Now(), r.Level, "similar log lines were suppressed", 0)

@@ -102,6 +102,7 @@ func (m *merger) page() (page partition.Page) {
 	if common := m.listing.CommonPrefix(m.listing.After); len(common) == len(m.listing.After) {
 		m.skipPrefix = common
 	}
+
 	size := 0
 	for {
 		item, ok := m.next()
@@ -155,8 +156,10 @@ func (m *merger) skipCommonPrefix(s *Stream) (dropped bool) {
 	if m.skipPrefix == nil {
 		return false
 	}
+
 	for len(s.Items) > 0 && bytes.HasPrefix(s.Items[0].Key, m.skipPrefix) {
-		s.Items, dropped = s.Items[1:], true
+		s.Items = s.Items[1:]
+		dropped = true
 	}
 	if len(s.Items) == 0 && bytes.HasPrefix(s.After, m.skipPrefix) {
 		s.After = m.skipPrefix

@@ -40,12 +40,14 @@ const smallMessageBytes = 64
 func DecodeMessage(b []byte) (Message, error) {
 	c := wire.Borrow(wire.Decoder(b))
 	defer c.Return()
+
 	var k kind
 	wire.Byte(c, &k)
 	m := newMessage(k)
 	if m != nil {
 		m.code(c)
 	}
+
 	if err := c.End(); err != nil || m == nil {
 		return nil, fmt.Errorf("message between nodes, %d bytes: %w", len(b), wire.ErrMalformed)
 	}
@@ -95,7 +97,8 @@ func newMessage(k kind) Message {
 
 // codeHealth codes the last byte of Heartbeat and LeaseGrant: five booleans and the disk latency.
 func codeHealth(c *wire.Coder, latency *health.LatencyBucket, bits ...*bool) {
-	b := byte(*latency) << 5
+	const latencyShift = 5
+	b := byte(*latency) << latencyShift
 	for i, bit := range bits {
 		if *bit {
 			b |= 1 << i
@@ -105,7 +108,8 @@ func codeHealth(c *wire.Coder, latency *health.LatencyBucket, bits ...*bool) {
 	if !c.Reading() {
 		return
 	}
-	*latency = health.LatencyBucket(b >> 5)
+
+	*latency = health.LatencyBucket(b >> latencyShift)
 	for i, bit := range bits {
 		*bit = b&(1<<i) != 0
 	}
@@ -134,24 +138,36 @@ func codePosition(c *wire.Coder, p *partition.Position) {
 }
 
 func codeRecord(c *wire.Coder, r *partition.LogRecord) {
+	// The kind and the flags share one byte.
+	const (
+		kindBits    = 3
+		kindMask    = 1<<kindBits - 1
+		importFlag  = 1 << kindBits
+		existedFlag = 1 << (kindBits + 1)
+		hasOpFlag   = 1 << (kindBits + 2)
+		hasSumFlag  = 1 << (kindBits + 3)
+	)
+
 	codeID(c, &r.ID)
 	hasOp := r.Op != partition.OpID{}
 	hasSum := r.Sum != 0 // only from partition.AddLevel on
-	b := byte(r.Kind) | wire.Flags(r.Import, r.Existed, hasOp, hasSum)<<3
+	b := byte(r.Kind) | wire.Flags(r.Import, r.Existed, hasOp, hasSum)<<kindBits
 	wire.Byte(c, &b)
 	if c.Reading() {
-		r.Kind = partition.EntryKind(b & 7)
-		r.Import = b&8 != 0
-		r.Existed = b&16 != 0
-		hasOp = b&32 != 0
-		hasSum = b&64 != 0
+		r.Kind = partition.EntryKind(b & kindMask)
+		r.Import = b&importFlag != 0
+		r.Existed = b&existedFlag != 0
+		hasOp = b&hasOpFlag != 0
+		hasSum = b&hasSumFlag != 0
 		c.Check(r.Kind >= partition.EntryPut && r.Kind <= partition.EntryTombstone)
 	}
+
 	if hasOp {
 		wire.Number(c, &r.Op.Node)
 		wire.Number(c, &r.Op.Incarnation)
 		wire.Number(c, &r.Op.Counter)
 	}
+
 	wire.Number(c, &r.Stamp)
 	if hasSum {
 		c.Int(&r.Sum)

@@ -47,6 +47,7 @@ func (p *primary) advanceCommit() {
 	}
 	p.assertInTerm()
 	assert(p.durable <= p.log.Last.Seq, "durable <= last")
+
 	upto := p.durable
 	for _, pr := range p.required {
 		assert(pr.acked <= pr.sent, "acked <= sent")
@@ -55,6 +56,7 @@ func (p *primary) advanceCommit() {
 	if upto <= p.log.Commit {
 		return
 	}
+
 	from := p.log.Commit + 1
 	p.commitTo(upto)
 	for seq := from; seq <= upto; seq++ {
@@ -66,9 +68,11 @@ func (p *primary) advanceCommit() {
 			p.node.out.ready.Committed = append(p.node.out.ready.Committed, CommittedEntry{p.id, e})
 		}
 	}
+
 	for len(p.resolving) > 0 && p.resolving[0].seq <= upto {
 		p.resolving = p.resolving[1:]
 	}
+
 	p.waiters = slices.DeleteFunc(p.waiters, func(w waiter) bool {
 		if w.seq > upto {
 			return false
@@ -124,10 +128,12 @@ func (p *primary) persistCommit() {
 		p.node.now.Sub(p.commitDirtyAt) < persistCommitInterval {
 		return
 	}
+
 	p.commitDirtyAt = 0
 	p.commitPersistedAt = p.node.now
 	p.releaseBuffers()
 	p.write(Write{})
+
 	for _, pr := range p.required {
 		p.node.out.sendAppend(pr.id, partition.Small, Append{
 			Partition: p.id, Term: p.row.Term, Prev: last, Commit: last.Seq,

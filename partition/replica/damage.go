@@ -41,6 +41,7 @@ func (r *localReplica) announceDamage() {
 		}
 		return
 	}
+
 	if r.damageAnnouncedAt == 0 || n.now.Sub(r.damageAnnouncedAt) >= n.cfg.ResendInterval {
 		r.damageAnnouncedAt = n.now
 		n.out.send(r.row.Primary, partition.Small, &Report{

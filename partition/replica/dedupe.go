@@ -84,6 +84,7 @@ func (d *dedupe) find(op *partition.Op, commit partition.Seq) (partition.Seq, pa
 	if op.ID.Counter == 0 || op.ID.Counter > d.highest[origin{op.ID.Node, op.ID.Incarnation}] {
 		return 0, partition.Outcome{}, false
 	}
+
 	for i, done := range slices.Backward(d.ops) {
 		seq := d.from + partition.Seq(i) + 1
 		if seq <= op.MadeAfter {
@@ -137,6 +138,7 @@ func (d *dedupe) load(records []partition.LogRecord) {
 	if n == 0 || records[n-1].ID.Seq != d.from { // the records in between were trimmed meanwhile
 		return
 	}
+
 	older := make([]executedOp, 0, n+len(d.ops))
 	for i := range records[:n] {
 		done := d.remember(&records[i])
@@ -179,11 +181,13 @@ func (n *Node) broadcastCommits() {
 	all := n.broadcastAll
 	threshold := max(n.cfg.newLogRecords()/2, 1)
 	n.broadcastAll = false
+
 	var advanced []Committed
 	for _, r := range n.replicas {
 		if r == nil || r.primary == nil || r.primary.phase != serving {
 			continue
 		}
+
 		p := r.primary
 		hasAdvanced := p.log.Commit-p.broadcastCommit >= threshold
 		mayBeMissed := all && p.log.Commit > 0
@@ -195,6 +199,7 @@ func (n *Node) broadcastCommits() {
 	if len(advanced) == 0 {
 		return
 	}
+
 	m := &Commits{Version: n.m.Version, Partitions: advanced}
 	for i := range n.m.Peers {
 		p := &n.m.Peers[i]

@@ -46,6 +46,7 @@ func (p *primary) dropFailed() bool {
 	if p.phase == recovering && p.node.now < p.dropAfter {
 		return false
 	}
+
 	changed := false
 	for _, pr := range p.others {
 		if pr.promoting && (pr.isDraining() || pr.staysOut() || pr.hasFailed()) {
@@ -56,6 +57,7 @@ func (p *primary) dropFailed() bool {
 	if changed {
 		p.updateProgress()
 	}
+
 	return p.drop(p.droppable(), proposal{forced: true})
 }
 
@@ -80,6 +82,7 @@ func (p *primary) droppable() []DroppedReplica {
 			}
 		}
 	}
+
 	if len(failed) > len(damaged) {
 		set := without(p.row.InSync, peersOf(failed)...)
 		isAllowed := p.keepsSpread(set) || (selfReported && p.keepsZones(set))
@@ -87,6 +90,7 @@ func (p *primary) droppable() []DroppedReplica {
 			return damaged
 		}
 	}
+
 	p.blockedSince = 0
 	return failed
 }
@@ -97,6 +101,7 @@ func (p *primary) dropDraining() bool {
 	if n.isDraining() {
 		return false
 	}
+
 	var drops []DroppedReplica
 	for _, pr := range p.others {
 		reason := pr.health.Draining()

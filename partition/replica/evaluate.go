@@ -13,10 +13,12 @@ func (p *primary) evaluate(op *partition.Op, lookup *Lookup, wall partition.Stam
 	if out.Existed {
 		out.Stamp = lookup.Record.Stamp
 	}
+
 	e := partition.Entry{LogRecord: partition.LogRecord{Op: op.ID, Key: op.Key, Existed: out.Existed, Stamp: p.nextStamp(wall)}}
 	if op.TTL != 0 {
 		e.Expires = p.node.clock.expiry(op.TTL, p.node.now)
 	}
+
 	removal := p.removalKind()
 	holds := op.Condition.Holds(out.Existed, lookup.Record.Stamp)
 	renewsNothing := op.Kind == partition.OpRenew && !out.Existed
@@ -53,6 +55,7 @@ func (p *primary) evaluate(op *partition.Op, lookup *Lookup, wall partition.Stam
 	case lookup.Found || removal == partition.EntryTombstone: // a delete
 		e.Kind = removal
 	}
+
 	if e.Kind == 0 {
 		return partition.Entry{}, out
 	}
@@ -83,6 +86,7 @@ func (p *primary) evaluateImport(op *partition.Op, lookup *Lookup, e *partition.
 	isAhead := op.Condition.IfAbsent && op.Stamp > e.Stamp
 	isAheadOfNoValue := isAhead && !out.Existed
 	hasTombstone := lookup.Found && lookup.Record.Tombstone
+
 	switch {
 	case op.Kind == partition.OpRestore && (isAheadOfNoValue || hasTombstone):
 		e.Kind = partition.EntryPut
@@ -113,10 +117,12 @@ func evaluateAdd(op *partition.Op, lookup *Lookup, holds bool, e *partition.Entr
 		value = lookup.Record.Value
 		e.Expires = lookup.Record.Expires
 	}
+
 	c, err := partition.ContentOf(value)
 	if err == nil {
 		out.Sum, err = c.Number()
 	}
+
 	sum, inBounds := op.Add.To(out.Sum)
 	out.NoNumber = err != nil
 	out.Failed = out.NoNumber || !holds || !inBounds

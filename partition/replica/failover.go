@@ -31,6 +31,7 @@ func (r *localReplica) maybeTakeOver() {
 	if r.steppedDownTerm == r.row.Term {
 		due = 0 // a primary that has stepped down needs no takeover delay
 	}
+
 	if n.now < due {
 		r.blockedSince = 0
 	} else if !r.inSync() {
@@ -39,11 +40,13 @@ func (r *localReplica) maybeTakeOver() {
 	if n.stopping || n.isStuck || r.isUnusable() || !r.inSync() {
 		return
 	}
+
 	// Start early enough to know by then which followers have failed together with the primary.
 	if n.now >= due.Add(-n.cfg.SuspectTimeout-n.cfg.HeartbeatInterval/2) {
 		r.heartbeatFollowers()
 		n.busyAt = n.now // tick at the full rate, to take over in time
 	}
+
 	if r.takingOver || n.now < due {
 		return
 	}
@@ -51,6 +54,7 @@ func (r *localReplica) maybeTakeOver() {
 	if n.now < turn || !r.isTakeoverAllowed() {
 		return
 	}
+
 	r.takingOver = true
 	old.openTakeovers++
 	n.proposals.add(&proposal{
@@ -110,6 +114,7 @@ func (r *localReplica) takeoverRank() int {
 	if n.full || n.health.Fitness() != health.Fit || n.m.IsSilent(n.cfg.Self) {
 		rank = len(r.row.InSync)
 	}
+
 	for _, id := range slices.Concat(r.candidates(), without(r.row.InSync, r.row.Target...)) {
 		if id == n.cfg.Self {
 			break

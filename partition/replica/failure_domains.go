@@ -82,6 +82,7 @@ func (r *localReplica) hearsOthers() bool {
 		if slices.Contains(r.row.InSync, p.ID) || n.m.IsSilent(p.ID) {
 			continue
 		}
+
 		hasOthers = true
 		if n.peer(p.ID).health.LastGrant() > r.blockedSince {
 			if r.heardOthersAt < r.blockedSince {
@@ -122,6 +123,7 @@ func (r *localReplica) isTakeoverAllowed() bool {
 	if n.m.IsSilent(r.row.Primary) || r.keepsSpread(set) {
 		return true
 	}
+
 	for id, at := range r.suspects {
 		seconded := r.keepsSpread(append(slices.Clip(set), id)) && (isShort || r.keepsZones(set))
 		if n.now.Sub(at) <= 2*n.cfg.ResendInterval && (id == r.row.Primary || seconded) {

@@ -7,12 +7,15 @@ func (r *localReplica) onAppend(from partition.NodeID, m *Append) {
 	if from != r.row.Primary || r.primary != nil {
 		return
 	}
+
 	first := m.Prev.Seq + 1
 	last := r.log.Last.Seq
 	if r.log.Missing != nil || first > last+1 {
 		r.sendAck(r.durable, true)
 		return
 	}
+
+	// A resent Append overlaps the log. Compare the last entry that both have.
 	known := min(int(last+1-first), len(m.Entries))
 	before := m.Prev
 	if known > 0 {
@@ -22,6 +25,7 @@ func (r *localReplica) onAppend(from partition.NodeID, m *Append) {
 		r.sendAck(0, true) // the logs have diverged: the primary must probe
 		return
 	}
+
 	r.learnCommit(min(m.Commit, last))
 	if len(m.Entries) == 0 {
 		r.write(Write{})
@@ -31,6 +35,7 @@ func (r *localReplica) onAppend(from partition.NodeID, m *Append) {
 		r.ack()
 		return
 	}
+
 	r.report = nil
 	r.append(m.Entries[known:])
 }

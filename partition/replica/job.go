@@ -63,6 +63,7 @@ func (j *Job) Head(pos partition.Position) (*partition.TransferHead, error) {
 	default:
 		h.Reset = true
 	}
+
 	h.After, _ = pos.IDAt(max(pos.LogStart-1, min(j.Tail, pos.Commit)))
 	return h, nil
 }
@@ -83,10 +84,12 @@ func (n *Node) JobDone(job Job, result JobResult, now health.Instant) {
 		n.onRescued(job.Partition)
 		return
 	}
+
 	r := n.replica(job.Partition)
 	if r == nil || r.row.Term != job.Term {
 		return
 	}
+
 	switch job.Kind {
 	case JobTransfer, JobNextChunk:
 		r.onChunkBuilt(job, result.Chunk, result.Err)

@@ -91,9 +91,11 @@ func (p *peer) onHeartbeat(hb *Heartbeat) {
 	}, n.now)
 	p.health.OnStepsAside(hb.StepsAside)
 	p.observeTime(hb.Time, 0)
+
 	if p.openTakeovers > 0 {
 		return
 	}
+
 	g := &LeaseGrant{
 		Version: hb.Version, Sent: hb.Sent, MinVersion: max(p.tookOverAt, n.upAt), Time: n.clock.at(n.now),
 		Stopping: n.stopping, Full: n.full, DiskStuck: n.health.IsDiskStuck(n.now),
@@ -124,6 +126,7 @@ func (p *peer) onGrant(g *LeaseGrant) {
 	}, n.now)
 	p.observeTime(g.Time, g.Sent)
 	p.health.OnResponse(g.Sent, g.DiskStuck, n.now)
+
 	if n.m.Version < g.MinVersion {
 		p.leaseUntil = 0 // the peer has taken over from this node, whose clock may have stalled meanwhile
 		return
@@ -131,6 +134,7 @@ func (p *peer) onGrant(g *LeaseGrant) {
 	if g.Sent < p.leaseStart || g.Sent > n.now {
 		return
 	}
+
 	p.leaseStart = g.Sent
 	p.leaseUntil = g.Sent.Add(n.cfg.LeaseDuration)
 	p.leaseVersion = g.Version

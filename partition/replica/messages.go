@@ -186,6 +186,7 @@ func (m *Chunk) code(c *wire.Coder) {
 	codeHeader(c, &m.Partition, &m.Term)
 	wire.Number(c, &m.Transfer)
 	wire.Number(c, &m.Index)
+
 	hasHead := m.Head != nil
 	reset := hasHead && m.Head.Reset
 	skips := hasHead && m.Head.Since.Seq > 0 // only from partition.CapacityLevel on
@@ -193,6 +194,7 @@ func (m *Chunk) code(c *wire.Coder) {
 	c.Flags(&m.Last, &m.LegacyThrottle, &hasHead, &reset, &skips, &hasJournal)
 	isDelta := hasHead && !reset
 	c.Check(!skips || isDelta)
+
 	if hasHead {
 		if c.Reading() {
 			m.Head = &partition.TransferHead{Reset: reset}
@@ -202,12 +204,14 @@ func (m *Chunk) code(c *wire.Coder) {
 			codeID(c, &m.Head.Since)
 			c.Check(0 < m.Head.Since.Seq && m.Head.Since.Seq < m.Head.After.Seq)
 		}
+
 		wire.List(c, &m.Head.Records, 5)
 		for i := range m.Head.Records {
 			codeRecord(c, &m.Head.Records[i])
 		}
 		codePosition(c, &m.Head.Position)
 	}
+
 	if hasJournal {
 		wire.List(c, &m.Journal, 1)
 		c.Check(len(m.Journal) > 0)
@@ -215,6 +219,7 @@ func (m *Chunk) code(c *wire.Coder) {
 			c.Bytes(&m.Journal[i])
 		}
 	}
+
 	wire.List(c, &m.Values, 2)
 	for i := range m.Values {
 		codeState(c, &m.Values[i])

@@ -70,6 +70,7 @@ func New(cfg Config, stored map[partition.ID]partition.Position, now health.Inst
 	for _, r := range stored {
 		hadEntries = hadEntries || r.Last.Seq > 0
 	}
+
 	return &Node{
 		cfg: cfg, now: now, startedAt: now, cfgTimeAt: now,
 		foundAtStart: stored, hadEntries: hadEntries,
@@ -93,11 +94,13 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 	if n.m != nil && m.Version <= n.m.Version {
 		return
 	}
+
 	old := n.m
 	if old != nil && m.Stamp > old.Stamp && len(m.Peers) == len(old.Peers) { // a new peer raises it, too
 		n.changefeedSeenAt = now
 	}
 	n.m = m
+
 	if !n.up {
 		self, ok := m.Peer(n.cfg.Self)
 		if !ok || self.Incarnation != n.cfg.Incarnation {
@@ -109,10 +112,12 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 		n.replicas = make([]*localReplica, len(m.Table))
 		n.led.isActive = make([]bool, len(m.Table))
 	}
+
 	if old == nil || !slices.Equal(old.Peers, m.Peers) {
 		n.broadcastAll = true
 		n.health.SetPeers(m)
 	}
+
 	for i := range m.Table {
 		id := partition.ID(i)
 		row := &m.Table[i]
@@ -122,6 +127,7 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 			n.replicas[id].row = row
 		}
 	}
+
 	n.foundAtStart = nil
 	n.sendHeartbeats()
 }
@@ -146,6 +152,7 @@ func (n *Node) setRow(id partition.ID, row *partition.Row) {
 		r = nil
 		inStore = false
 	}
+
 	if r == nil && (inStore || row.HasCopy(n.cfg.Self)) {
 		if !inStore {
 			log = partition.PositionAfter(partition.EntryID{})
@@ -153,6 +160,7 @@ func (n *Node) setRow(id partition.ID, row *partition.Row) {
 		r = newLocalReplica(n, id, log)
 		r.unstored = n.pendingDeletes[id]
 	}
+
 	n.replicas[id] = r
 	if r != nil {
 		r.setRow(row)
@@ -176,11 +184,13 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 		}
 		return
 	}
+
 	// A node sends nothing important before the map has its current incarnation, so messages from any other one are
 	// ignored. Otherwise an impostor could shut the real node out, or move the TTL clock.
 	if !n.m.IsUpIn(from, inc) {
 		return
 	}
+
 	p := n.peer(from)
 	if inc > p.inc { // messages to the previous incarnation are lost
 		restarted := p.inc != 0
@@ -191,6 +201,7 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 		}
 	}
 	p.health.OnMessage(n.now)
+
 	switch m := m.(type) {
 	case *Heartbeat:
 		p.onHeartbeat(m)
@@ -256,6 +267,7 @@ func (n *Node) Tick(now health.Instant) {
 	if !n.up {
 		return
 	}
+
 	n.evaluateHealth()
 	heartbeatDue := now >= n.nextHeartbeat
 	if heartbeatDue {
@@ -264,6 +276,7 @@ func (n *Node) Tick(now health.Instant) {
 		n.probePaths()
 		n.broadcastCommits()
 	}
+
 	if heartbeatDue || !n.isIdle() {
 		for _, r := range n.replicas {
 			if r != nil {
@@ -271,6 +284,7 @@ func (n *Node) Tick(now health.Instant) {
 			}
 		}
 	}
+
 	n.transfers.startQueued(n.cfg.MaxTransfers) // one may have become urgent
 	n.persistCommits()
 }
@@ -319,6 +333,7 @@ func (n *Node) Writes(now health.Instant) []Write {
 func (n *Node) Stored(writes []Write, now health.Instant) {
 	n.setTime(now)
 	n.health.OnStored(batchOf(writes), n.now)
+
 	for i := range writes {
 		w := &writes[i]
 		if w.Chunk != nil {

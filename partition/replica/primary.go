@@ -105,6 +105,7 @@ func (p *primary) updateProgress() {
 		}
 	}
 	slices.SortFunc(p.others, func(a, b *progress) int { return cmp.Compare(a.id, b.id) })
+
 	p.others = slices.DeleteFunc(p.others, func(pr *progress) bool {
 		mayBeProposed := pr.promoting && p.proposed != nil
 		gone := !p.row.HasCopy(pr.id) && !mayBeProposed && !slices.Contains(former, pr.id)
@@ -113,6 +114,7 @@ func (p *primary) updateProgress() {
 		}
 		return gone
 	})
+
 	p.required = nil
 	p.node.led.invalidate()
 	for _, pr := range p.others {
@@ -124,6 +126,7 @@ func (p *primary) updateProgress() {
 			p.required = append(p.required, pr)
 		}
 	}
+
 	p.advanceCommit()
 }
 
@@ -169,13 +172,16 @@ func (p *primary) tick() {
 	for _, pr := range p.others {
 		pr.tick()
 	}
+
 	p.dedupeRetention.mark(n.cfg.LogRetention, n.now, p.log.Last.Seq) // there may be no write before the next transfer
 	p.aborted.prune(n.Time(n.now))
 	p.advanceRecovery()
+
 	if p.proposed != nil && Failpoint(forgetUnknown) && n.now.Sub(p.proposed.madeAt) > n.cfg.ResendInterval {
 		p.proposed = nil
 		p.updateProgress()
 	}
+
 	mustStepDown := p.phase != steppedDown && (p.isCutOff() || p.isStuckAlone())
 	mustAnnounceAgain := p.phase == steppedDown && n.now.Sub(p.stepDownSentAt) >= n.cfg.ResendInterval
 	if mustStepDown || mustAnnounceAgain {

@@ -108,6 +108,7 @@ func (p *peer) probeReplicas(restarted bool) {
 		if r == nil || r.primary == nil {
 			continue
 		}
+
 		pr := r.primary.progress(p.id)
 		switch {
 		case pr == nil:
@@ -164,6 +165,7 @@ func (pr *progress) onReport(m *Report) {
 	case pr.inSync() && p.log.Last.Seq < m.Commit: // this node's disk was rolled back
 		p.damaged = true
 	}
+
 	if !pr.hasLease(p.row.Term) && n.now.Sub(pr.health.LastHeartbeat()) >= n.cfg.HeartbeatInterval/5 {
 		pr.sendHeartbeat() // it has just started; get its lease without waiting for the next interval
 	}
@@ -266,6 +268,7 @@ func (pr *progress) tick() {
 		pr.probeLater()
 		return
 	}
+
 	if pr.state == replicating {
 		if pr.unackedSince != 0 && n.now.Sub(max(pr.unackedSince, pr.ackedAt)) >= resend {
 			pr.bytesAhead = max(pr.bytesAhead, pr.inflightBytes) // nothing arrives, so later bytes may be in the way, too
@@ -277,6 +280,7 @@ func (pr *progress) tick() {
 		pr.releaseTransfer()
 		return
 	}
+
 	if n.now.Sub(pr.requestSentAt) < resend {
 		return
 	}

@@ -56,6 +56,7 @@ func (n *Node) Contended(version partition.Version, from, to []byte, now health.
 	if !n.up || version != n.m.Version || !n.servesAll() {
 		return nil, false
 	}
+
 	n.led.active = slices.DeleteFunc(n.led.active, func(id partition.ID) bool {
 		r := n.replicas[id]
 		if r == nil || r.primary == nil || r.primary.isQuiet() {
@@ -94,6 +95,7 @@ func (n *Node) summarize() bool {
 		if err != nil {
 			return false
 		}
+
 		for _, pr := range p.required {
 			i := slices.IndexFunc(leases, func(lease neededLease) bool { return lease.from == pr.peer })
 			if i < 0 {
@@ -103,6 +105,7 @@ func (n *Node) summarize() bool {
 			}
 		}
 	}
+
 	n.led.leases = leases
 	n.led.servedAt = n.m.Version
 	return true

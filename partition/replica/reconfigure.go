@@ -66,6 +66,7 @@ func (q *proposalQueue) take() (list []partition.Change) {
 	if !now || len(q.inflight) > 0 || len(q.queued) == 0 {
 		return nil
 	}
+
 	q.inflight = q.queued
 	q.queued = nil
 	q.urgent = false
@@ -86,6 +87,7 @@ func (p *proposal) onResolved(n *Node) {
 		p.replica.takingOver = false
 		return
 	}
+
 	pri := p.replica.primary
 	if pri != nil && pri.proposed == p {
 		pri.proposed = nil
@@ -99,6 +101,7 @@ func (p *proposal) onResolved(n *Node) {
 func (p *primary) proposeChange(to partition.NodeID, inSync []partition.NodeID, pr proposal) {
 	p.assertInTerm()
 	assert(p.proposed == nil, "a primary has one open proposal at most")
+
 	pr.change.Partition = p.id
 	pr.change.Epoch = p.row.Epoch
 	pr.change.Primary = to
@@ -106,6 +109,7 @@ func (p *primary) proposeChange(to partition.NodeID, inSync []partition.NodeID, 
 	pr.replica = p.localReplica
 	pr.madeAt = p.node.now
 	pr.urgent = pr.urgent || pr.forced || p.node.stopping || p.node.full || p.needsReplica()
+
 	p.proposed = &pr
 	p.node.proposals.add(&pr)
 	p.updateProgress()
@@ -172,6 +176,7 @@ func (p *primary) grow() bool {
 		if pr.isSpare() && pr.matchesPrimary() && pr.isResponsive() { // nothing commits during recovery
 			ids = append(ids, pr.id)
 		}
+
 		if pr.state != replicating {
 			continue
 		}
@@ -186,6 +191,7 @@ func (p *primary) grow() bool {
 	if changed && !Failpoint(growUnrequired) {
 		p.updateProgress()
 	}
+
 	if len(ids) == 0 {
 		return false
 	}
@@ -256,11 +262,13 @@ func (p *primary) shrink() bool {
 	if !slices.ContainsFunc(p.row.InSync, extra) || extra(p.node.cfg.Self) || p.node.m.LacksRoom(p.row) {
 		return false
 	}
+
 	stay := slices.DeleteFunc(slices.Clone(p.row.InSync), extra)
 	leaving := slices.ContainsFunc(p.row.InSync, func(id partition.NodeID) bool {
 		peer, _ := p.node.m.Peer(id)
 		return extra(id) && peer.State == partition.Leaving
 	})
+
 	for _, id := range p.row.Target {
 		peer, ok := p.node.m.Peer(id)
 		awaited := !ok
@@ -272,6 +280,7 @@ func (p *primary) shrink() bool {
 			return false
 		}
 	}
+
 	p.proposeChange(p.node.cfg.Self, stay, proposal{})
 	return true
 }

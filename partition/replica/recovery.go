@@ -25,6 +25,8 @@ func (p *primary) advanceRecovery() {
 		p.stepDown()
 		return
 	}
+
+	// First get the longest log that a required replica has.
 	longest := p.log.Last
 	var ahead *progress
 	for _, pr := range p.required {
@@ -39,6 +41,8 @@ func (p *primary) advanceRecovery() {
 		p.fetch(ahead)
 		return
 	}
+
+	// Then bring the others up to it.
 	equal := true
 	for _, pr := range p.required {
 		if pr.last != p.log.Last {
@@ -48,6 +52,7 @@ func (p *primary) advanceRecovery() {
 			}
 		}
 	}
+
 	if equal && p.hasIntents() && !p.awaitsLearners() {
 		p.finishRecovery()
 	}
@@ -67,6 +72,7 @@ func (p *primary) fetch(pr *progress) {
 func (p *primary) finishRecovery() {
 	p.assertInTerm()
 	assert(p.unstored == 0, "a primary has stored its log before it serves")
+
 	p.phase = serving
 	p.unverified = false
 	p.blockedSince = 0
@@ -74,10 +80,12 @@ func (p *primary) finishRecovery() {
 		p.commitTo(p.log.Last.Seq)
 		p.commitDirtyAt = p.node.now
 	}
+
 	p.window = window{base: p.log.Last}
 	p.dedupe = newDedupe(p.log.Last.Seq)
 	p.adoptIntents()
 	p.dismissFormer()
+
 	for _, pr := range p.others {
 		if slices.Contains(p.required, pr) {
 			assert(pr.last == p.log.Last, "after recovery every in-sync replica has the primary's log")
@@ -114,6 +122,7 @@ func (p *primary) onFetched(from partition.NodeID, m *Chunk) {
 	if !continuesLog || !isWhole {
 		return
 	}
+
 	for i := range h.Records {
 		p.log.Extend(&h.Records[i])
 	}

@@ -74,9 +74,11 @@ func (r *localReplica) setRow(row *partition.Row) {
 		r.detachedAt = n.m.Version
 		r.dropRequestedAt = 0
 	}
+
 	if old != nil && old.Primary != n.cfg.Self && wasDeposed(old.Primary, row) {
 		n.peer(old.Primary).health.OnDropped(n.now)
 	}
+
 	newTerm := old == nil || old.Term != row.Term
 	if newTerm {
 		r.endTerm()
@@ -85,6 +87,7 @@ func (r *localReplica) setRow(row *partition.Row) {
 		r.termSeenAt = n.now
 		r.resetRetention()
 	}
+
 	switch {
 	case r.primary != nil:
 		r.primary.updateProgress()
@@ -121,6 +124,7 @@ func (r *localReplica) receive(from partition.NodeID, m partitionMessage) {
 	if r.detachedAt != 0 {
 		return
 	}
+
 	switch m := m.(type) {
 	case *Append:
 		r.onAppend(from, m)
@@ -149,6 +153,7 @@ func (r *localReplica) tick() {
 	}
 	r.releaseCompacted()
 	r.trimIfIdle()
+
 	switch {
 	case r.primary != nil:
 		r.primary.tick()
@@ -189,12 +194,14 @@ func (r *localReplica) onStored(w *Write) {
 		r.writeDone()
 		return
 	}
+
 	r.durable = w.last // writes are stored in order
 	if r.primary != nil {
 		r.primary.advanceCommit()
 	} else if len(w.Entries) > 0 {
 		r.ack()
 	}
+
 	if w.from != 0 && w.Chunk.Term == r.row.Term {
 		r.chunkAck = &ChunkAck{Partition: r.id, Term: w.Chunk.Term, Transfer: w.Chunk.Transfer, Index: w.Chunk.Index}
 		r.node.out.sendChunkAck(w.from, r.chunkAck)

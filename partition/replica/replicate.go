@@ -46,17 +46,20 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 		pr.probe()
 		return
 	}
+
 	for pr.sent < p.window.last() && pr.canSend() {
 		_, size := p.window.unit(pr.sent)
 		isLarge := size >= p.node.cfg.LargeEntry
 		if !pr.chooseLane(isLarge) {
 			return // onAck continues
 		}
+
 		prev, entries, bytes := p.window.next(pr.sent, p.node.cfg.LargeEntry)
 		m := Append{Partition: p.id, Term: p.row.Term, Prev: prev, Commit: p.log.Commit, Entries: entries}
 		pr.sent += partition.Seq(len(entries))
 		pr.inflights = append(pr.inflights, inflight{pr.sent, bytes, bytes - len(entries)*partition.EntryOverhead})
 		pr.inflightBytes += bytes
+
 		pr.expectResponse()
 		if pr.unackedSince == 0 {
 			pr.unackedSince = pr.requestSentAt
@@ -65,6 +68,7 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 		if len(pr.inflights) == 1 {
 			pr.bytesAhead = max(pr.bytesAhead, pr.inflightBytes)
 		}
+
 		if !isLarge {
 			out.sendAppend(pr.id, pr.lane, m, bytes)
 			continue
@@ -112,6 +116,7 @@ func (pr *progress) freeInflights(seq partition.Seq) (largest int) {
 		pr.inflightBytes -= pr.inflights[0].bytes
 		pr.inflights = pr.inflights[1:]
 	}
+
 	if len(pr.throttled) == 0 || pr.inflightBytes >= pr.primary.node.cfg.MaxInflightBytes {
 		return largest
 	}
@@ -139,6 +144,7 @@ func (pr *progress) onAck(m *Ack) {
 		}
 		return
 	}
+
 	acked := max(pr.acked, min(m.Seq, pr.sent))
 	if pr.freeInflights(acked) >= n.cfg.ProbeBytes {
 		pr.health.OnLargeAck(n.now)
@@ -148,12 +154,14 @@ func (pr *progress) onAck(m *Ack) {
 		pr.unackedSince = n.now
 		pr.bytesAhead = pr.inflightBytes
 	}
+
 	pr.ackedAt = n.now
 	pr.waitingSince = n.now
 	if pr.acked >= pr.sent {
 		pr.waitingSince = 0
 		pr.unackedSince = 0
 	}
+
 	if len(pr.inflights) == 0 && pr.sent < p.window.last() {
 		p.scheduleSend() // entries may be waiting to switch lanes
 	}
@@ -196,6 +204,7 @@ func (pr *progress) transitTime() time.Duration {
 	if pr.transfer != nil {
 		bytes += pr.transfer.unackedBytes()
 	}
+
 	return time.Duration(bytes) * time.Second / time.Duration(pr.primary.node.cfg.MinNetworkRate)
 }
 

@@ -108,6 +108,7 @@ func (p *primary) rescueReceipt(t Ticket, s *txn.Step, lookups StepLookups, wall
 	if s.Attempt.Home != p.id {
 		return errMisdirected
 	}
+
 	key := s.Attempt.Receipt.ReceiptKey()
 	after, err := p.refresh(key, &lookups.Receipt, true)
 	if err != nil {
@@ -116,6 +117,7 @@ func (p *primary) rescueReceipt(t Ticket, s *txn.Step, lookups StepLookups, wall
 	if lookups.Receipt.live() {
 		return p.replyAfter(after, t, &txn.Reply{})
 	}
+
 	if err := p.checkReplicas(&partition.Op{Kind: partition.OpImport, ID: s.Attempt.ID}, &Lookup{}); err != nil {
 		return err
 	}

@@ -110,6 +110,7 @@ func (r *localReplica) trim() (partition.Seq, Keep) {
 	if upto < r.log.LogStart+minRecords/2 {
 		return 0, KeepNothing // a few records at a time are not worth the deletion
 	}
+
 	keep := r.keepMode()
 	if keep == KeepNothing {
 		r.log.Trim(upto)
@@ -145,11 +146,13 @@ func (r *localReplica) trimPoint(minRecords partition.Seq) partition.Seq {
 	cfg := &r.node.cfg
 	now := r.node.now
 	last := r.log.Last.Seq
+
 	upto := r.dedupeRetention.youngAfter(cfg.LogRetention, now, last)
 	if last+1-r.log.LogStart > maxLogRecords {
 		upto = max(upto, last-maxLogRecords/2)
 	}
 	upto = min(upto, r.log.Commit, last-min(last, minRecords))
+
 	sent := r.changefeedRetention.youngAfter(cfg.ChangefeedRetention, now, last) // changefeeds have it, or start over
 	seenAt := r.node.changefeedSeenAt
 	if seenAt != 0 && now.Sub(seenAt) < cfg.ChangefeedRetention {

@@ -42,6 +42,7 @@ func heirsOf(m *partition.Map) []partition.NodeID {
 				heirs[i], minLoad = id, load
 			}
 		}
+
 		if heirs[i] != 0 {
 			inherited[[2]partition.NodeID{target[0], heirs[i]}]++
 		}

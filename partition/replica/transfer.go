@@ -103,11 +103,13 @@ func (pr *progress) startTransfer(t transfer) {
 	ts := &pr.primary.node.transfers
 	t.followUp = pr.isReceiving() && !t.snapshot
 	pr.dropTransfer()
+
 	ts.lastNumber++
 	t.to = pr
 	t.number = ts.lastNumber
 	pr.state = transferring
 	pr.transfer = &t
+
 	i := slices.IndexFunc(ts.queue, func(other *transfer) bool { return other.rank() > t.rank() })
 	if i < 0 {
 		i = len(ts.queue)
@@ -130,6 +132,7 @@ func (ts *transfers) startQueued(limit int) {
 		if !t.singleChunk && len(ts.running) >= slots {
 			return false
 		}
+
 		ts.running[t.number] = t
 		t.start()
 		return true
@@ -165,11 +168,13 @@ func (pr *progress) dropTransfer() {
 	if t == nil {
 		return
 	}
+
 	pr.transfer = nil
 	if !t.started {
 		n.transfers.queue = slices.DeleteFunc(n.transfers.queue, func(other *transfer) bool { return other == t })
 		return
 	}
+
 	delete(n.transfers.running, t.number)
 	if t.total == 0 {
 		n.out.addJob(Job{Kind: JobCancel, Partition: pr.primary.id, Transfer: t.number})
@@ -190,6 +195,7 @@ func (r *localReplica) onChunkBuilt(job Job, m *Chunk, err error) {
 		t.to.probeLater() // unreadable data may stay so for long: do not retry at once
 		return
 	}
+
 	t.building = false
 	t.unacked = append(t.unacked, m)
 	if m.Head != nil {
@@ -199,12 +205,14 @@ func (r *localReplica) onChunkBuilt(job Job, m *Chunk, err error) {
 			t.to.snapshots++
 		}
 	}
+
 	if len(t.unacked) == 1 {
 		t.to.waitingSince = 0 // building the chunk does not count against the receiver
 	}
 	if m.Last {
 		t.total = m.Index + 1
 	}
+
 	n.out.send(t.to.id, partition.Bulk, m)
 	t.to.expectResponse()
 	t.buildNext()
@@ -240,6 +248,7 @@ func (pr *progress) onChunkAck(m *ChunkAck) {
 	if pr.state != transferring || m.Transfer != t.number || m.Index < t.acked || m.Index >= t.acked+len(t.unacked) {
 		return
 	}
+
 	for ; t.acked <= m.Index; t.acked++ {
 		if t.unacked[0].size() >= n.cfg.ProbeBytes {
 			pr.health.OnLargeAck(n.now)
@@ -249,6 +258,7 @@ func (pr *progress) onChunkAck(m *ChunkAck) {
 	pr.waitingSince = n.now
 	pr.ackedAt = n.now
 	pr.unackedSince = 0
+
 	if t.total == 0 || t.acked < t.total {
 		t.buildNext()
 		return

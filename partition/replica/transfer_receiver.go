@@ -26,11 +26,13 @@ func (r *localReplica) onQuery(from partition.NodeID, m *Query) {
 	if from != r.row.Primary {
 		return
 	}
+
 	r.query = m
 	r.unverified = false
 	if r.goal == nil {
 		r.goal = new(m.Log.Last)
 	}
+
 	r.lastTransfer = max(r.lastTransfer, m.Number)
 	if r.incoming != nil && r.incoming.number < m.Number {
 		r.incoming = nil
@@ -52,6 +54,7 @@ func (r *localReplica) respondToQuery() {
 	if q.Number > 0 && r.holdForRescue(&q.Log) { // the primary will query again
 		return
 	}
+
 	report := &Report{
 		Partition: r.id, Term: r.row.Term, Number: q.Number,
 		Last: r.log.Last, Commit: r.log.Commit, NeedsSnapshot: r.isUnusable(),
@@ -62,6 +65,7 @@ func (r *localReplica) respondToQuery() {
 		report.NeedsSnapshot = !ok && (!r.inSync() || r.isUnusable())
 	}
 	r.report = report
+
 	complete := r.log.Missing == nil && report.Common == report.Last
 	if complete || report.NeedsSnapshot || q.Number == 0 || r.inSync() {
 		r.node.out.send(r.row.Primary, partition.Small, report)
@@ -95,6 +99,7 @@ func (r *localReplica) onKeysListed(number uint64, keys [][]byte) {
 	if r.report == nil || r.report.Number != number || r.primary != nil || r.incoming != nil {
 		return
 	}
+
 	if r.log.Missing != nil {
 		keys = append(keys, r.log.Missing.Keys...)
 	}
@@ -102,6 +107,7 @@ func (r *localReplica) onKeysListed(number uint64, keys [][]byte) {
 	for _, k := range keys {
 		size += len(k) + 2
 	}
+
 	report := *r.report
 	report.Keys = keys
 	divergesInUnknownKeys := len(keys) == 0 && report.Common != report.Last
@@ -109,6 +115,7 @@ func (r *localReplica) onKeysListed(number uint64, keys [][]byte) {
 		report.NeedsSnapshot = true
 		report.Keys = nil
 	}
+
 	r.report = &report
 	r.node.out.send(r.row.Primary, partition.Small, &report)
 }
@@ -128,11 +135,13 @@ func (r *localReplica) onChunk(from partition.NodeID, m *Chunk) {
 	if from != r.row.Primary {
 		return
 	}
+
 	ack := r.chunkAck
 	if ack != nil && ack.Transfer == m.Transfer && m.Index <= ack.Index {
 		r.node.out.sendChunkAck(from, ack) // the ChunkAck was lost
 		return
 	}
+
 	if m.Head != nil {
 		if m.Transfer <= r.lastTransfer || !r.canAccept(m) {
 			return
@@ -141,6 +150,7 @@ func (r *localReplica) onChunk(from partition.NodeID, m *Chunk) {
 		r.incoming = &incoming{number: m.Transfer}
 		r.beginTransfer(m.Head)
 	}
+
 	in := r.incoming
 	if in == nil || in.number != m.Transfer || in.next != m.Index {
 		return
@@ -164,6 +174,7 @@ func (r *localReplica) canAccept(m *Chunk) bool {
 		onlyAppends := !h.Reset && h.After == r.log.Last && h.Base() == h.After
 		return onlyAppends && m.Last
 	}
+
 	if r.holdForRescue(&h.Position) {
 		return false
 	}
@@ -189,6 +200,7 @@ func (r *localReplica) beginTransfer(h *partition.TransferHead) {
 		r.log.Missing = missing
 		r.durable = min(r.durable, missing.After)
 	}
+
 	r.report = nil
 	for i := range h.Records {
 		r.log.Extend(&h.Records[i])

@@ -67,6 +67,7 @@ func (n *Node) requestTime() {
 	if !n.up || isTrusted {
 		return
 	}
+
 	noPeerKnows := true
 	for i := range n.m.Peers {
 		if n.m.Peers[i].ID == n.cfg.Self {
@@ -78,10 +79,12 @@ func (n *Node) requestTime() {
 		}
 		noPeerKnows = noPeerKnows && (p.lacksTime || p.health.IsSuspectFor(timeRequestTimeout, n.now))
 	}
+
 	if n.clock.known {
 		n.maybeEndStall()
 		return
 	}
+
 	isInSync := func(r *localReplica) bool { return r != nil && r.inSync() }
 	needsOwnTime := noPeerKnows && slices.ContainsFunc(n.replicas, isInSync)
 	if needsOwnTime || Failpoint(ownTime) {
@@ -94,7 +97,7 @@ func (n *Node) requestTime() {
 // last two may be news from before the stall. So unless a peer has confirmed the time, such peers get timeRequestTimeout
 // to respond.
 func (n *Node) maybeEndStall() {
-	isConfirmed, mayRespond := false, false
+	var isConfirmed, mayRespond bool
 	for i := range n.m.Peers {
 		if n.m.Peers[i].ID == n.cfg.Self {
 			continue
@@ -109,6 +112,7 @@ func (n *Node) maybeEndStall() {
 			return
 		}
 	}
+
 	if isConfirmed || !mayRespond || n.now.Sub(n.clock.stalledAt) >= timeRequestTimeout {
 		n.clock.stalledAt = 0
 	}
@@ -141,6 +145,7 @@ func (p *peer) observeTime(t partition.Time, requestedAt health.Instant) {
 	now := p.node.now
 	p.lacksTime = t == 0
 	p.timeConfirmedAt = max(p.timeConfirmedAt, requestedAt)
+
 	switch {
 	case c.known && t > c.at(now):
 		// A much later time comes from a node whose wall clock was set. Then the time no longer comes from this node,
@@ -152,6 +157,7 @@ func (p *peer) observeTime(t partition.Time, requestedAt health.Instant) {
 		c.set(t, now)
 		p.setUncertainty(now.Sub(requestedAt))
 	}
+
 	roundTrip := now.Sub(requestedAt)
 	switch {
 	case c.stalledAt != 0 && requestedAt > c.stalledAt:

@@ -29,6 +29,7 @@ func (n *Node) Locked(id partition.ID, from, to []byte) (keys [][]byte) {
 			keys = append(keys, []byte(key))
 		}
 	}
+
 	for key := range p.locks {
 		add(key)
 	}
@@ -45,6 +46,7 @@ func (n *Node) AwaitIntent(t Ticket, id partition.ID, key []byte) (waits bool, e
 	if Failpoint(skipBarrier) {
 		return false, nil
 	}
+
 	l := p.locks[string(key)]
 	if l != nil && l.blocksReads() {
 		if l.isStuck(n.now) {
@@ -53,6 +55,7 @@ func (n *Node) AwaitIntent(t Ticket, id partition.ID, key []byte) (waits bool, e
 		l.readers = append(l.readers, t)
 		return true, nil
 	}
+
 	seq := p.lastResolve(key)
 	if seq != 0 {
 		p.wait(waiter{seq: seq, ticket: t, kind: waitUnchanged})

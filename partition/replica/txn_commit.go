@@ -17,6 +17,7 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 	if found, err := p.findReceipt(t, s, receiptKey, &lookups.Receipt); found || err != nil {
 		return err
 	}
+
 	status, err := p.statusOf(&s.Attempt)
 	switch {
 	case err != nil:
@@ -28,6 +29,7 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 	case len(s.Receipt.Partitions) > 0 && p.node.now < p.node.pausedUntil:
 		return errPaused
 	}
+
 	after, err := p.refresh(key, &lookups.Key, s.Receipt.Committed && s.Line.Op.NeedsRecord())
 	if err != nil {
 		return err
@@ -36,6 +38,7 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 	if l != nil {
 		return p.enqueue(key, l, &queuedWrite{ticket: t, step: s, lookups: lookups})
 	}
+
 	// Nobody will ask for the decision of a mere read, whose receipt would hold the value for a minute or two.
 	onlyReads := s.Receipt.Fingerprint == 0 && len(s.Receipt.Partitions) == 0 && !s.Line.Writes()
 	if !onlyReads {
@@ -43,6 +46,7 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 			return err
 		}
 	}
+
 	var write partition.Entry
 	reply := &txn.Reply{}
 	if s.Receipt.Committed {
@@ -51,6 +55,7 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 			return err
 		}
 	}
+
 	receipt := s.Receipt
 	receipt.Anchor = reply.Result
 	receipt.Committed = receipt.Committed && !reply.Result.Failed
@@ -58,6 +63,7 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 	if reply.Status != txn.Done || onlyReads || isAnonymousRefusal {
 		return p.replyAfter(after, t, reply)
 	}
+
 	if p.isAtReceiptLevel() {
 		if receipt.Committed && len(receipt.Partitions) > 0 {
 			receipt.DecidedAt = p.node.clock.expiry(0, p.node.now) // as for the anchor's own TTL
@@ -68,6 +74,7 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 			receipt.Anchor.LacksValue = true
 		}
 	}
+
 	record := hiddenEntry(partition.EntryPut, receiptKey, p.nextStamp(wall), receipt.Value())
 	record.Expires = receipt.Expiry(s.Attempt.Deadline)
 	if write.Kind == 0 {
@@ -90,6 +97,7 @@ func (p *primary) abort(t Ticket, s *txn.Step, lookups StepLookups) error {
 	if s.AtReceiptLevel && !p.isAtReceiptLevel() {
 		return errLevelRises
 	}
+
 	status, err := p.statusOf(&s.Attempt)
 	if err != nil {
 		return err
@@ -100,6 +108,7 @@ func (p *primary) abort(t Ticket, s *txn.Step, lookups StepLookups) error {
 			p.aborted.add(&s.Attempt)
 		}
 	}
+
 	if found, err := p.findReceipt(t, s, s.Attempt.Receipt.ReceiptKey(), &lookups.Receipt); found || err != nil {
 		return err
 	}
@@ -119,6 +128,7 @@ func (p *primary) findReceipt(t Ticket, s *txn.Step, key []byte, lookup *Lookup)
 	if Failpoint(ignoreReceipts) && s.Kind == txn.Decide {
 		return false, nil
 	}
+
 	receipt, err := txn.ReceiptOf(lookup.Record.Value)
 	isOfOtherRequest := receipt.Fingerprint != s.Receipt.Fingerprint
 	exceedsLane := s.MaxBytes == 0 && len(lookup.Record.Value) > maxSmallReceipt
@@ -202,6 +212,7 @@ func (p *primary) checkReceiptSpace(s *txn.Step, lookup *Lookup) error {
 	if noSpace == nil || len(s.Receipt.Partitions) > 0 || s.Line.Get {
 		return noSpace
 	}
+
 	op := &s.Line.Op
 	if !s.Line.Writes() {
 		op = &partition.Op{Kind: partition.OpDelete}
@@ -209,6 +220,7 @@ func (p *primary) checkReceiptSpace(s *txn.Step, lookup *Lookup) error {
 	if err := p.checkReplicas(op, lookup); err != nil {
 		return err
 	}
+
 	quota := &p.node.receiptsWhenFull
 	if p.node.now.Sub(quota.since) >= txn.RetryWindow {
 		*quota = receiptQuota{since: p.node.now}

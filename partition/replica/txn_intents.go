@@ -107,10 +107,12 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 	if err := p.checkReplicas(&partition.Op{Kind: partition.OpPut}, &Lookup{}); err != nil {
 		return err
 	}
+
 	after, err := p.refresh(key, &lookups.Key, s.Line.Op.NeedsRecord())
 	if err != nil {
 		return err
 	}
+
 	held := p.locks[string(key)]
 	if held != nil {
 		if s.Wait {
@@ -119,6 +121,7 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 		p.node.out.complete(Completion{Ticket: t, Reply: &txn.Reply{Status: txn.Busy}})
 		return nil
 	}
+
 	write, reply, err := p.evaluateLine(s, &lookups.Key, wall)
 	switch {
 	case err != nil:
@@ -128,6 +131,7 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 	case !s.Line.Writes() && Failpoint(checkUnlocked):
 		return p.replyAfter(after, t, reply)
 	}
+
 	l := &keyLock{Intent: txn.Intent{Attempt: s.Attempt, Write: write}, stamp: p.nextStamp(wall), dueAt: p.node.now.Add(intentOverdue)}
 	if p.isAtReceiptLevel() && startsTTL(&s.Line.Op, &write) {
 		l.TTL = s.Line.Op.TTL
@@ -154,6 +158,7 @@ func (p *primary) evaluateLine(s *txn.Step, lookup *Lookup, wall partition.Stamp
 	if err := p.checkTime(op, lookup); err != nil {
 		return partition.Entry{}, nil, err
 	}
+
 	var write partition.Entry
 	var res txn.Result
 	if s.Line.Writes() {
@@ -162,6 +167,7 @@ func (p *primary) evaluateLine(s *txn.Step, lookup *Lookup, wall partition.Stamp
 		res.Existed = true
 		res.Stamp = rec.Stamp
 	}
+
 	switch {
 	case write.Kind != 0:
 		write.Ended = rec.Expires
@@ -192,6 +198,7 @@ func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 		}
 		return err
 	}
+
 	if l != nil && l.Attempt.ID != s.Attempt.ID { // its Prepare may still be waiting
 		p.dropQueued(l, errReleased, func(id partition.OpID) bool { return id == s.Attempt.ID })
 	}
@@ -201,6 +208,7 @@ func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 	if s.Orphaned {
 		p.dropQueued(l, errOrphaned, func(id partition.OpID) bool { return id.Node == s.Attempt.ID.Node })
 	}
+
 	var write partition.Entry
 	if s.Commit && l.Write.Kind != 0 {
 		write = l.Write
@@ -231,12 +239,14 @@ func (p *primary) dropQueued(l *keyLock, err error, matches func(attempt partiti
 func (p *primary) removeIntent(done waiter, key []byte, write partition.Entry, wall partition.Stamp) {
 	l := p.locks[string(key)]
 	p.unlock(string(key))
+
 	removal := hiddenEntry(partition.EntryDelete, txn.IntentKey(key), max(p.nextStamp(wall), write.Stamp+1), nil)
 	if write.Kind != 0 {
 		p.accept(done, write, removal)
 	} else {
 		p.accept(done, removal)
 	}
+
 	p.resolving = append(p.resolving, resolvingIntent{p.log.Last.Seq, key, l.Attempt.Deadline})
 	for _, reader := range l.readers {
 		p.wait(waiter{seq: p.log.Last.Seq, ticket: reader, kind: waitUnchanged})
@@ -255,6 +265,7 @@ func (p *primary) runQueue(key []byte, queue []*queuedWrite, wall partition.Stam
 		queue[0] = nil // so that its value can be freed
 		queue = queue[1:]
 	}
+
 	// Whatever was written here is still uncommitted, so this catches every change that the rest has waited through.
 	for _, q := range queue {
 		p.refresh(key, &q.lookups.Key, false)
@@ -270,6 +281,7 @@ func (p *primary) runQueue(key []byte, queue []*queuedWrite, wall partition.Stam
 func (p *primary) runQueued(q *queuedWrite, wall partition.Stamp) {
 	q.lookups.Key.Applied = p.log.Commit
 	q.lookups.Receipt.Applied = p.log.Commit
+
 	completion := Completion{Ticket: q.ticket}
 	accepted := false
 	if q.step != nil {
@@ -278,6 +290,7 @@ func (p *primary) runQueued(q *queuedWrite, wall partition.Stamp) {
 	} else {
 		accepted, completion.Outcome, completion.Err = p.propose(q.ticket, &q.op, q.lookups.Key, wall)
 	}
+
 	if errors.Is(completion.Err, ErrExpired) {
 		completion.Err = errExpiredLater
 	}
@@ -346,6 +359,7 @@ func (n *Node) Cancel(t Ticket, id partition.ID) {
 	if r == nil || r.primary == nil {
 		return
 	}
+
 	for key, l := range r.primary.locks {
 		waiting := len(l.queue) + len(l.readers)
 		l.queue = slices.DeleteFunc(l.queue, func(q *queuedWrite) bool { return q.ticket == t })
@@ -412,6 +426,7 @@ func (n *Node) OverdueIntents(now health.Instant) (overdue []OverdueIntent) {
 	if n.intents == 0 {
 		return nil
 	}
+
 	index := make(map[partition.OpID]int)
 	for _, r := range n.replicas {
 		if r == nil || r.primary == nil || len(r.primary.locks) == 0 {
@@ -425,6 +440,7 @@ func (n *Node) OverdueIntents(now health.Instant) (overdue []OverdueIntent) {
 			if n.now < l.dueAt {
 				continue
 			}
+
 			l.dueAt = n.now.Add(intentRecheck)
 			i, ok := index[l.Attempt.ID]
 			if !ok {
@@ -454,6 +470,7 @@ func (n *Node) OldestIntent(id partition.ID, term partition.Term, now health.Ins
 	case Failpoint(hideIntents):
 		return NoIntent, nil
 	}
+
 	oldest := NoIntent
 	for _, r := range p.resolving {
 		oldest = min(oldest, r.deadline)

@@ -50,6 +50,7 @@ func (w *window) next(after partition.Seq, largeBytes int) (prev partition.Entry
 	if after > w.base.Seq {
 		prev = w.at(after).ID
 	}
+
 	rest := w.entries[after-w.base.Seq:]
 	n := 0
 	for n < len(rest) && bytes < maxAppendBytes {
@@ -75,6 +76,7 @@ func (w *window) drop(upto partition.Seq) {
 	if upto <= w.base.Seq {
 		return
 	}
+
 	n := int(upto - w.base.Seq)
 	for i := range w.entries[:n] {
 		size := w.entries[i].Size()
@@ -83,6 +85,7 @@ func (w *window) drop(upto partition.Seq) {
 	}
 	w.base = w.entries[n-1].ID
 	w.entries = w.entries[n:]
+
 	switch {
 	case len(w.entries) == 0:
 		w.entries = nil // an empty slice would still hold the array
@@ -104,6 +107,7 @@ func (p *primary) shrinkWindow() {
 	keep := p.log.Commit
 	mustKeep := p.log.Commit
 	limit := p.node.cfg.WindowBytes
+
 	for _, pr := range p.others {
 		if pr.isReceiving() {
 			limit = p.node.cfg.WindowBytes * transferWindowFactor
@@ -117,6 +121,7 @@ func (p *primary) shrinkWindow() {
 	for _, pr := range p.required {
 		mustKeep = min(mustKeep, pr.acked)
 	}
+
 	p.window.drop(keep)
 	for p.window.bytes > limit && p.window.base.Seq < mustKeep {
 		p.window.drop(p.window.base.Seq + 1)

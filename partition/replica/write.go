@@ -59,6 +59,8 @@ func (p *primary) propose(
 	if err := p.checkImport(op); err != nil {
 		return false, out, err
 	}
+
+	// A retry gets the outcome of the first attempt.
 	if seq, done, ok := p.dedupe.find(op, p.log.Commit); ok {
 		if seq > p.log.Commit {
 			p.wait(waiter{seq: seq, ticket: t, kind: waitWrite})
@@ -72,6 +74,7 @@ func (p *primary) propose(
 	if err := p.checkID(op); err != nil {
 		return false, partition.Outcome{Commit: p.log.Commit}, err
 	}
+
 	if err := p.checkReplicas(op, &lookup); err != nil {
 		return false, out, err
 	}
@@ -79,6 +82,8 @@ func (p *primary) propose(
 	if err != nil {
 		return false, out, err
 	}
+
+	// A key that a transaction has locked usually makes the write wait.
 	lock := p.locks[string(op.Key)]
 	switch {
 	case lock == nil || Failpoint(ignoreLocks):
@@ -89,6 +94,7 @@ func (p *primary) propose(
 		err := p.enqueue(op.Key, lock, &queuedWrite{ticket: t, op: *op, lookups: StepLookups{Key: lookup}})
 		return err == nil, out, err
 	}
+
 	isPending := latest != 0
 	oldExpiry := lookup.Record.Expires
 	if !isPending && !op.NeedsRecord() {
@@ -97,10 +103,13 @@ func (p *primary) propose(
 	if err := p.checkTime(op, &lookup); err != nil {
 		return false, out, err
 	}
+
 	entry, unchanged := p.evaluate(op, &lookup, wall)
 	if op.Kind == partition.OpAdd || op.KeepEnd {
 		unchanged.TTL = p.remainingTTL(&entry, &lookup)
 	}
+
+	// Append the entry, if the operation changes anything.
 	switch {
 	case entry.Kind != 0 && lock != nil:
 		entry.Ended = oldExpiry
@@ -115,6 +124,7 @@ func (p *primary) propose(
 	case !p.hasLeases(): // an outcome without an entry is a read
 		return false, out, errNoLease
 	}
+
 	p.dedupe.recordUnchanged(op, p.log.Last.Seq)
 	unchanged.Commit = p.log.Commit
 	return isPending, unchanged, nil
@@ -218,6 +228,7 @@ func (p *primary) checkReplicas(op *partition.Op, lookup *Lookup) error {
 		return fmt.Errorf("%w: partition %d has %d of %d in-sync replicas that a write needs",
 			partition.ErrUnavailable, p.id, inSync, minimum)
 	}
+
 	switch op.Kind {
 	case partition.OpDelete, partition.OpSweep, partition.OpExpire:
 		return nil
@@ -230,12 +241,14 @@ func (p *primary) checkReplicas(op *partition.Op, lookup *Lookup) error {
 			return nil
 		}
 	}
+
 	if p.node.full {
 		if p.hasSuccessor() {
 			return fmt.Errorf("%w: partition %d moves off a full node", partition.ErrUnavailable, p.id)
 		}
 		return fmt.Errorf("%w at the primary: delete keys there, or give it more space or another node", partition.ErrNoSpace)
 	}
+
 	var full []partition.NodeID
 	for _, pr := range p.others {
 		if pr.health.IsFull() && pr.inSync() {
@@ -264,6 +277,7 @@ func (p *primary) accept(w waiter, entries ...partition.Entry) {
 		w.seq = e.ID.Seq
 		p.dedupe.add(&e.LogRecord)
 	}
+
 	p.node.led.markActive(p.id)
 	p.commitDirtyAt = p.node.now
 	p.wait(w)

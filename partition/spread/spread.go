@@ -30,6 +30,7 @@ func Of(m *partition.Map, nodes []partition.NodeID) Width {
 	if !m.HasZones() {
 		return TwoNodes
 	}
+
 	first := ""
 	for _, id := range nodes {
 		switch p, _ := m.Peer(id); {

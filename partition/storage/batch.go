@@ -71,13 +71,15 @@ func (b *Batch) Reset() {
 		clear(buf[:batchHeaderLen])
 		_ = b.b.SetRepr(buf[:batchHeaderLen]) // fails only without a header
 	}
+
 	b.err = nil
 	clear(b.staged) // release what the positions point to
 	b.staged = b.staged[:0]
 	clear(b.bySlot)
 	clear(b.segmentedLens)
 	clear(b.large)
-	b.large, b.largeBytes = b.large[:0], 0
+	b.large = b.large[:0]
+	b.largeBytes = 0
 }
 
 // Commit applies the changes, durably if the store is on disk. After ErrFailed the outcome is unknown. After any other
@@ -107,6 +109,7 @@ func (b *Batch) apply(durable bool) error {
 	if err := s.failure.err(); err != nil || b.b.Empty() {
 		return err
 	}
+
 	if err := s.engine.apply(b.b, b.large, durable); err != nil {
 		s.failure.fail(fmt.Errorf("commit: %w", err))
 	}
@@ -114,6 +117,7 @@ func (b *Batch) apply(durable bool) error {
 	if err := s.failure.err(); err != nil {
 		return err
 	}
+
 	s.positions.set(b.staged)
 	return nil
 }
@@ -129,6 +133,7 @@ func (b *Batch) Append(s Slot, e *partition.Entry, commit partition.Seq) {
 		b.reject(s, fmt.Errorf("entry %s of kind %d: %w", e.ID, e.Kind, ErrLogMismatch))
 		return
 	}
+
 	b.Put(s, e.State())
 	if e.Ended != 0 && e.Ended != e.Expires {
 		b.DeleteExpiry(s, e.Ended, e.Key)
@@ -157,6 +162,7 @@ func (b *Batch) Trim(s Slot, upto partition.Seq) {
 		b.reject(s, fmt.Errorf("trim to %d a log that ends at %s: %w", upto, c.pos.Last, ErrLogMismatch))
 		return
 	}
+
 	b.deleteCompacted(s, c.pos.Compacted)
 	if upto >= c.pos.LogStart {
 		b.deleteLog(s, c.pos.LogStart, upto)
@@ -180,6 +186,7 @@ func (b *Batch) Drop(g Generation, p partition.ID, s Slot) {
 	if c == nil {
 		return
 	}
+
 	entry, found, err := b.store.catalogEntry(g, p)
 	switch {
 	case err != nil:
@@ -189,6 +196,7 @@ func (b *Batch) Drop(g Generation, p partition.ID, s Slot) {
 		b.reject(s, fmt.Errorf("drop partition %d of generation %d: %w", p, g, ErrNoReplica))
 		return
 	}
+
 	b.recordErr(b.b.DeleteRange(appendPrefix(nil, s, kindCompacted), appendPrefix(nil, s, kindEnd), nil))
 	b.deleteKey(appendCatalogKey(b.key[:0], g, p))
 	c.dropped = true
@@ -205,6 +213,7 @@ func (b *Batch) BeginTransfer(s Slot, h *partition.TransferHead) {
 	if SkipIndexOnTransfer.isEnabled() {
 		b.store.setIndexed(b.store.Index().Generation, s, false)
 	}
+
 	switch last := c.pos.Last; {
 	case h.Reset && (last.Seq > 0 || c.pos.Missing != nil):
 		b.reject(s, fmt.Errorf("a whole replica where there is one up to %s: %w", last, ErrLogMismatch))
@@ -223,9 +232,11 @@ func (b *Batch) BeginTransfer(s Slot, h *partition.TransferHead) {
 		b.reject(s, fmt.Errorf("cut after %s a log from %d to %s: %w", h.After, c.pos.LogStart, last, ErrLogMismatch))
 		return
 	}
+
 	c.pos.Stamp = max(c.pos.Stamp, h.Position.Stamp)
 	c.pos.Commit = max(c.pos.Commit, h.Position.Commit)
 	b.putBase(s, &c.pos)
+
 	for i := range h.Records {
 		if !b.appendLog(c, &h.Records[i], c.pos.Commit) {
 			return
@@ -267,6 +278,7 @@ func (b *Batch) stage(s Slot) *stagedReplica {
 	if b.err != nil {
 		return nil
 	}
+
 	i, ok := b.bySlot[s]
 	if !ok {
 		pos, err := b.store.positions.get(s)
@@ -278,6 +290,7 @@ func (b *Batch) stage(s Slot) *stagedReplica {
 		b.bySlot[s] = i
 		b.staged = append(b.staged, stagedReplica{slot: s, pos: pos})
 	}
+
 	c := &b.staged[i]
 	if c.dropped {
 		b.reject(s, ErrNoReplica)
@@ -308,22 +321,27 @@ func (b *Batch) putData(s Slot, key []byte, rec *partition.Record) {
 		b.reject(s, fmt.Errorf("key %q: %w: its value was left out", key, ErrLogMismatch))
 		return
 	}
+
 	b.putSegments(s, key, rec)
 	if len(rec.Value) > b.store.maxInlineBytes {
 		head := *rec
-		head.Value, head.LeftOut = nil, len(rec.Value)
+		head.Value = nil
+		head.LeftOut = len(rec.Value)
 		rec = &head
 	}
+
 	b.key = appendRecordKey(b.key[:0], s, key)
 	add := b.b.SetDeferred
 	if isSummed(rec) {
 		add = b.b.MergeDeferred
-		b.large, b.largeBytes = append(b.large, rec.Value), b.largeBytes+len(rec.Value)
+		b.large = append(b.large, rec.Value)
+		b.largeBytes += len(rec.Value)
 	}
 	op := add(len(b.key), dataLen(rec))
 	copy(op.Key, b.key)
 	putData(op.Value, rec)
 	b.recordErr(op.Finish())
+
 	if rec.Tombstone {
 		b.store.positions.hasTombstones.Store(s, true)
 		b.set(appendKey(b.key[:0], s, kindTombstones, key), nil)
@@ -335,10 +353,14 @@ func (b *Batch) putData(s Slot, key []byte, rec *partition.Record) {
 
 // deleteData deletes a key's record, live or tombstone.
 func (b *Batch) deleteData(s Slot, key []byte) {
-	if b.key = appendRecordKey(b.key[:0], s, key); txn.IsHidden(key) {
+	b.key = appendRecordKey(b.key[:0], s, key)
+	if txn.IsHidden(key) {
 		b.deleteSized(b.key, hiddenRecordBytes)
-	} else if b.deleteSampled(b.key); b.store.mayHaveTombstones(s) {
-		b.deleteSized(appendKey(b.key[:0], s, kindTombstones, key), 0)
+	} else {
+		b.deleteSampled(b.key)
+		if b.store.mayHaveTombstones(s) {
+			b.deleteSized(appendKey(b.key[:0], s, kindTombstones, key), 0)
+		}
 	}
 	b.putSegments(s, key, new(partition.Record))
 }

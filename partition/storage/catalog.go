@@ -34,8 +34,10 @@ func (b *Batch) putCatalogEntry(g Generation, e *Replica) {
 }
 
 func decodeCatalogEntry(p partition.ID, buf []byte) (Replica, error) {
-	e, c := Replica{Partition: p}, wire.Decoder(buf)
-	if e.code(&c); c.End() != nil {
+	e := Replica{Partition: p}
+	c := wire.Decoder(buf)
+	e.code(&c)
+	if c.End() != nil {
 		return e, corruptStoreError("directory entry %x", buf)
 	}
 	return e, nil
@@ -84,6 +86,7 @@ func (s *Store) Replicas(g Generation) ([]Replica, error) {
 			s.failure.log.Error("replica is damaged", "partition", r.Partition, "generation", g, "error", corruption)
 		}
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("replicas of generation %d: %w", g, err)
 	}
@@ -95,10 +98,12 @@ func (s *Store) Replicas(g Generation) ([]Replica, error) {
 func (s *Store) Create(g Generation, p partition.ID) (Slot, error) {
 	s.catalogMu.Lock()
 	defer s.catalogMu.Unlock()
+
 	_, found, err := s.catalogEntry(g, p)
 	if found {
 		err = ErrExists
 	}
+
 	slot := s.nextSlot
 	if err == nil {
 		b := s.NewBatch()
@@ -111,6 +116,7 @@ func (s *Store) Create(g Generation, p partition.ID) (Slot, error) {
 	if err != nil {
 		return 0, fmt.Errorf("create partition %d of generation %d: %w", p, g, err)
 	}
+
 	s.nextSlot++
 	s.setIndexed(g, slot, true)
 	return slot, nil
@@ -148,6 +154,7 @@ func (b *Batch) moveReplicas(from, to Generation, moves map[partition.ID]partiti
 	if err != nil {
 		return err
 	}
+
 	moved := 0
 	for _, r := range replicas {
 		origin, keep := moves[r.Partition]
@@ -155,6 +162,7 @@ func (b *Batch) moveReplicas(from, to Generation, moves map[partition.ID]partiti
 			b.Drop(from, r.Partition, r.Slot)
 			continue
 		}
+
 		moved++
 		_, taken, err := b.store.catalogEntry(to, r.Partition)
 		if taken {
@@ -163,11 +171,13 @@ func (b *Batch) moveReplicas(from, to Generation, moves map[partition.ID]partiti
 		if err != nil {
 			return fmt.Errorf("partition %d: %w", r.Partition, err)
 		}
+
 		b.deleteKey(appendCatalogKey(b.key[:0], from, r.Partition))
 		r.Origin = origin
 		b.putCatalogEntry(to, &r)
 		b.resetLog(r.Slot)
 	}
+
 	if moved < len(moves) {
 		return fmt.Errorf("%d of %d: %w", len(moves)-moved, len(moves), ErrNoReplica)
 	}
@@ -179,10 +189,12 @@ func (b *Batch) moveReplicas(from, to Generation, moves map[partition.ID]partiti
 func (s *Store) ClearOriginStamps(g Generation, match func(partition.ID) bool) error {
 	s.catalogMu.Lock()
 	defer s.catalogMu.Unlock()
+
 	replicas, err := s.catalogEntries(g, 0)
 	if err != nil {
 		return fmt.Errorf("forget what is known where the replicas of generation %d came from: %w", g, err)
 	}
+
 	b := s.NewBatch()
 	for _, r := range replicas {
 		if r.Origin.Stamp != 0 && match(r.Partition) {
@@ -203,15 +215,18 @@ func (b *Batch) resetLog(s Slot) {
 		b.reject(s, ErrIncomplete)
 		return
 	}
+
 	b.deleteCompacted(s, r.pos.Compacted)
 	b.recordErr(b.b.DeleteRange(appendPrefix(nil, s, kindJournal), appendPrefix(nil, s, kindJournal+1), nil))
 	last := r.pos.Last.Seq
 	if r.pos.LogStart <= last {
 		b.deleteLog(s, r.pos.LogStart, last)
 	}
+
 	stamp := r.pos.Stamp
 	r.pos = partition.PositionAfter(partition.EntryID{Seq: last})
-	r.pos.Stamp, r.pos.Commit = stamp, last
+	r.pos.Stamp = stamp
+	r.pos.Commit = last
 	b.putBase(s, &r.pos)
 }
 
@@ -219,6 +234,7 @@ func (b *Batch) resetLog(s Slot) {
 func (s *Store) DropGeneration(g Generation, meta map[string][]byte) error {
 	s.catalogMu.Lock()
 	defer s.catalogMu.Unlock()
+
 	replicas, err := s.catalogEntries(g, 0)
 	if err != nil {
 		return fmt.Errorf("drop generation %d: %w", g, err)
@@ -226,6 +242,7 @@ func (s *Store) DropGeneration(g Generation, meta map[string][]byte) error {
 	if err := s.dropIndexOf(g); err != nil {
 		return err
 	}
+
 	b := s.NewBatch()
 	for _, r := range replicas {
 		b.Drop(g, r.Partition, r.Slot)

@@ -40,6 +40,7 @@ func (v *View) followLog(s Slot, log *partition.Position, since partition.EntryI
 	if !ok || id != since {
 		return txn.ErrChangesLost
 	}
+
 	reached := since.Seq
 	err := v.Log(s, since.Seq, func(r partition.LogRecord) bool {
 		if r.ID.Seq != reached+1 {
@@ -68,6 +69,7 @@ func (v *View) followJournal(s Slot, since partition.EntryID, f func(key []byte)
 		if !ok || !continues {
 			return true // a block from another replica may end later, and still begin early enough
 		}
+
 		for _, change := range block.changes {
 			if block.after.Seq+change.offset > reached.Seq {
 				f(change.key)
@@ -105,6 +107,7 @@ func (l *lowestKeys) add(key []byte) {
 func (l *lowestKeys) sortAndTruncate() {
 	slices.SortFunc(l.keys, bytes.Compare)
 	l.keys = slices.CompactFunc(l.keys, bytes.Equal)
+
 	l.bytes = 0
 	for i, key := range l.keys {
 		if l.bytes >= l.query.MaxBytes {

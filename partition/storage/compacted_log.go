@@ -38,7 +38,9 @@ func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
 		b.Trim(s, upto)
 		return
 	}
-	latest, next := make(map[string]partition.Seq), c.pos.LogStart
+
+	latest := make(map[string]partition.Seq)
+	next := c.pos.LogStart
 	err := b.store.Log(s, next-1, func(r partition.LogRecord) bool {
 		if r.ID.Seq != next {
 			return false
@@ -51,12 +53,14 @@ func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
 		b.Trim(s, upto)
 		return
 	}
+
 	var seq [binary.MaxVarintLen64]byte
 	for key, at := range latest {
 		b.key = append(appendPrefix(b.key[:0], s, kindCompacted), key...)
 		b.set(b.key, binary.AppendUvarint(seq[:0], uint64(at)))
 		c.pos.Compacted.Bytes += int64(len(key) + compactedOverhead)
 	}
+
 	b.deleteLog(s, c.pos.LogStart, upto)
 	c.pos.Compact(upto)
 	b.putBase(s, &c.pos)
@@ -74,15 +78,18 @@ type measurement struct {
 func (s *Store) BoundCompacted() {
 	for slot, pos := range s.positions.largeCompacted() {
 		_, size := s.Usage(slot)
-		limit, m := max(size/compactedDivisor, minCompactedLimit), s.positions.measurement(slot)
+		limit := max(size/compactedDivisor, minCompactedLimit)
+		m := s.positions.measurement(slot)
 		if m.overLimit || pos.Compacted.Bytes-m.overcount <= limit {
 			continue
 		}
+
 		var stored int64
 		err := s.scanKind(slot, kindCompacted, nil, nil, func(key, _ []byte) (bool, error) {
 			stored += int64(len(key) + compactedOverhead)
 			return true, nil
 		})
+
 		// Three quarters count as over the limit: closer to it, the part would be measured again and again.
 		m = measurement{pos.History().LogStart, pos.Compacted.Bytes - stored, err != nil || stored > limit*3/4}
 		s.positions.setMeasurement(slot, m)
@@ -149,6 +156,7 @@ func codeCompacted(c *wire.Coder, pos *partition.Position) {
 	if !c.Optional(pos.Compacted.Entries > 0) {
 		return
 	}
+
 	wire.Number(c, &pos.Compacted.Entries)
 	wire.Number(c, &pos.Compacted.Bytes)
 	terms := slices.DeleteFunc(slices.Clone(pos.Terms), func(t partition.TermStart) bool { return t.First >= pos.LogStart })
@@ -157,6 +165,7 @@ func codeCompacted(c *wire.Coder, pos *partition.Position) {
 		wire.Number(c, &terms[i].Term)
 		wire.Number(c, &terms[i].First)
 	}
+
 	if c.Reading() {
 		pos.Terms = terms
 		c.Check(0 < pos.Compacted.Entries && pos.Compacted.Entries < pos.LogStart && len(terms) > 0)

@@ -46,7 +46,8 @@ func (f failStopFS) createForCompaction(name string, c vfs.DiskWriteCategory) (v
 }
 
 func (f *compactionFile) Write(p []byte) (int, error) {
-	if f.uncheckedBytes += len(p); f.uncheckedBytes >= spaceCheckBytes {
+	f.uncheckedBytes += len(p)
+	if f.uncheckedBytes >= spaceCheckBytes {
 		f.uncheckedBytes = 0
 		if err := f.checkSpace(); err != nil {
 			return 0, err
@@ -55,6 +56,7 @@ func (f *compactionFile) Write(p []byte) (int, error) {
 	if f.failure.err() != nil {
 		return len(p), nil
 	}
+
 	_, err := f.File.Write(p)
 	f.failure.stall.diskOps.Add(1)
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {

@@ -24,6 +24,7 @@ func (s *Store) DamagedSlots() []SlotRange {
 	f := s.failure
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	slots := f.corruptSlots
 	f.corruptSlots = nil
 	x := s.index.Load()
@@ -40,6 +41,7 @@ func (s *Store) DamagedSlots() []SlotRange {
 func (f *failure) onTableCorruption(info pebble.DataCorruptionInfo) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if f.corruptTables[info.Path] || f.cause.Load() != nil {
 		return
 	}
@@ -47,6 +49,7 @@ func (f *failure) onTableCorruption(info pebble.DataCorruptionInfo) {
 		f.corruptTables = make(map[string]bool)
 	}
 	f.corruptTables[info.Path] = true
+
 	r := SlotRange{Last: ^Slot(0)}
 	if len(info.Bounds.Start) >= prefixLen && len(info.Bounds.End.Key) >= prefixLen {
 		r = SlotRange{slotOf(info.Bounds.Start), slotOf(info.Bounds.End.Key)}

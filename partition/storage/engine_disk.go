@@ -48,16 +48,19 @@ func openDisk(o Options, f *failure) (*diskEngine, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	d := &diskEngine{dir: o.Dir, fs: o.FS, lastInventory: new(inventory), markedTables: make(map[pebble.TableNum]bool)}
 	p := pebbleOptions(o, f)
 	p.EventListener.FlushEnd = func(pebble.FlushInfo) { d.tablesChanged.Add(1) }
 	p.EventListener.CompactionEnd = func(pebble.CompactionInfo) { d.tablesChanged.Add(1) }
 	d.filters.configure(p)
 	p.EnsureDefaults()
+
 	if d.db, err = pebble.Open(o.Dir, p); err != nil {
 		return nil, openError(f.orCause(err), exists)
 	}
-	d.from, d.readerOptions = d.db, p.MakeReaderOptions()
+	d.from = d.db
+	d.readerOptions = p.MakeReaderOptions()
 	return d, nil
 }
 
@@ -88,6 +91,7 @@ func checkDirectory(fsys vfs.FS, dir string) (exists bool, err error) {
 	case err != nil:
 		return false, err
 	}
+
 	format, err := atomicfs.ReadMarker(fsys, dir, "format-version")
 	if err != nil || format == "" {
 		return false, err
@@ -99,6 +103,7 @@ func checkDirectory(fsys vfs.FS, dir string) (exists bool, err error) {
 	if version > uint64(pebble.FormatNewest) {
 		return false, fmt.Errorf("%w (files of format %d, this version knows %d)", ErrNewerFormat, version, pebble.FormatNewest)
 	}
+
 	// Without this marker Pebble would create a new database among the files of the old one.
 	manifest, err := atomicfs.ReadMarker(fsys, dir, "manifest")
 	if err == nil && manifest == "" {
@@ -171,6 +176,7 @@ func (d *diskEngine) afterCommit(ops batchrepr.Reader) {
 		if !ok || err != nil {
 			break // the commit has failed as well
 		}
+
 		slot, kind := slotOf(key), key[slotLen]
 		switch isSet := op == pebble.InternalKeyKindSet; {
 		case kind == kindData:
@@ -181,10 +187,13 @@ func (d *diskEngine) afterCommit(ops batchrepr.Reader) {
 			d.gaps.endAt(key)
 		}
 		garbage += garbageOf(op, key, value)
+
 		dropped := op == pebble.InternalKeyKindRangeDelete && kind < kindData && value[slotLen] == kindEnd
-		if slot == nodeSlot || kind != kindData && kind != kindSegments && !dropped {
+		holdsData := kind == kindData || kind == kindSegments
+		if slot == nodeSlot || (!holdsData && !dropped) {
 			continue
 		}
+
 		if len(slots) == 0 || slots[len(slots)-1].slot != slot {
 			slots = append(slots, slotChange{slot: slot})
 		}
@@ -200,6 +209,7 @@ func (d *diskEngine) afterCommit(ops batchrepr.Reader) {
 			change.bytes += int64(len(value))
 		}
 	}
+
 	d.usageCache.record(slots)
 	d.unflushedGarbage.Add(garbage)
 }
@@ -260,6 +270,7 @@ func (p pebbleSource) scanObserved(
 			err = readError(slotOf(lower), lower, closeErr)
 		}
 	}()
+
 	ok := it.First()
 	afterSeek(it)
 	for ; ok; ok = it.Next() {

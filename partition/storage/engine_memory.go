@@ -51,7 +51,8 @@ func (e *memoryEngine) slot(s Slot) *memory.Map {
 
 func (e *memoryEngine) get(key []byte) (val []byte, closer io.Closer, found bool, err error) {
 	if m := e.slot(slotOf(key)); m != nil {
-		if val, closer = m.Get(key[slotLen:]); closer != nil {
+		val, closer = m.Get(key[slotLen:])
+		if closer != nil {
 			return val, closer, true, nil
 		}
 	}
@@ -82,6 +83,7 @@ func (e *memoryEngine) apply(b *pebble.Batch, large [][]byte, _ bool) error {
 	e.applyMu.Lock()
 	defer e.applyMu.Unlock()
 	defer e.unlockChanged()
+
 	var m *memory.Map
 	last := ^Slot(0)
 	for r := b.Reader(); len(r) > 0; {
@@ -90,8 +92,10 @@ func (e *memoryEngine) apply(b *pebble.Batch, large [][]byte, _ bool) error {
 			return fmt.Errorf("read a batch: %w", err)
 		}
 		if s := slotOf(key); s != last {
-			m, last = e.lock(key), s
+			m = e.lock(key)
+			last = s
 		}
+
 		key = key[slotLen:]
 		switch kind {
 		case pebble.InternalKeyKindSet:
@@ -125,6 +129,7 @@ func (e *memoryEngine) lock(key []byte) *memory.Map {
 	if m := e.changed[s]; m != nil {
 		return m
 	}
+
 	e.mu.Lock()
 	m := e.maps[s]
 	if isIndexEntry(key) {
@@ -134,6 +139,7 @@ func (e *memoryEngine) lock(key []byte) *memory.Map {
 		e.maps[s] = m
 	}
 	e.mu.Unlock()
+
 	m.Lock()
 	e.changed[s] = m
 	return m
@@ -181,6 +187,7 @@ func (e *memoryEngine) reclaim(ctx context.Context, _ bool) error {
 	if len(sparse) == 0 {
 		return nil
 	}
+
 	ticker := time.NewTicker(time.Millisecond)
 	defer ticker.Stop()
 	for _, m := range sparse {
@@ -196,6 +203,7 @@ func (e *memoryEngine) reclaim(ctx context.Context, _ bool) error {
 			}
 		}
 	}
+
 	debug.FreeOSMemory() // the trees on the heap have shrunk too, and the runtime would take minutes to release that
 	return nil
 }
@@ -204,6 +212,7 @@ func (e *memoryEngine) reclaim(ctx context.Context, _ bool) error {
 func (e *memoryEngine) close() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	for _, m := range e.maps {
 		m.Lock()
 		m.DeleteRange(nil, nil)
@@ -211,6 +220,7 @@ func (e *memoryEngine) close() error {
 	}
 	clear(e.maps)
 	e.arena.Close()
+
 	e.index.Lock()
 	defer e.index.Unlock()
 	e.index.ClearWithArena()

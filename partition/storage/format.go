@@ -102,11 +102,15 @@ func codeBase(c *wire.Coder, pos *partition.Position) {
 	if c.Reading() {
 		*pos = partition.PositionAfter(before)
 	}
+
 	wire.Number(c, &pos.Stamp)
 	wire.Number(c, &pos.Commit)
 	c.Check(before.Seq != 0 || before.Term == 0)
 	codeCompacted(c, pos)
 }
+
+// everythingFlag is the only flag of the record that says what a replica lacks.
+const everythingFlag = 1 << 0
 
 // codeMissing codes what a replica lacks. Decoded keys alias the input.
 func codeMissing(c *wire.Coder, m *partition.Missing) {
@@ -117,35 +121,59 @@ func codeMissing(c *wire.Coder, m *partition.Missing) {
 	for i := range m.Keys {
 		c.Bytes(&m.Keys[i])
 	}
+
 	if c.Reading() {
-		m.Everything = flags == 1
+		m.Everything = flags == everythingFlag
 	}
-	c.Check(flags <= 1)
+	c.Check(flags <= everythingFlag)
 }
+
+// Flags of a log record.
+const (
+	importFlag  = 1 << 0
+	existedFlag = 1 << 1
+	hasSumFlag  = 1 << 2
+	allLogFlags = importFlag | existedFlag | hasSumFlag
+)
 
 // codeLogRecord codes a log record without its sequence, which is in the key. The decoded Key aliases the input.
 func codeLogRecord(c *wire.Coder, r *partition.LogRecord, commit *partition.Seq) {
 	flags := wire.Flags(r.Import, r.Existed, r.Sum != 0)
 	wire.Byte(c, &r.Kind)
 	wire.Byte(c, &flags)
+
 	wire.Number(c, &r.ID.Term)
 	wire.Number(c, &r.Op.Node)
 	wire.Number(c, &r.Op.Incarnation)
 	wire.Number(c, &r.Op.Counter)
 	wire.Number(c, &r.Stamp)
 	wire.Number(c, commit)
-	if flags&4 != 0 { // only from partition.AddLevel on
+	if flags&hasSumFlag != 0 { // only from partition.AddLevel on
 		c.Int(&r.Sum)
 	}
 	c.Rest(&r.Key)
+
 	if c.Reading() {
-		r.Import, r.Existed = flags&1 != 0, flags&2 != 0
+		r.Import = flags&importFlag != 0
+		r.Existed = flags&existedFlag != 0
 	}
-	c.Check(r.Kind != 0 && r.Kind <= partition.EntryTombstone && flags <= 7)
+	c.Check(r.Kind != 0 && r.Kind <= partition.EntryTombstone && flags <= allLogFlags)
 }
 
-// dataHeaderLen is the fixed part of a data record: checksum, timestamp and flags.
-const dataHeaderLen = 4 + 8 + 1
+// Lengths of the fields of a data record.
+const (
+	checksumLen  = 4
+	stampLen     = 8
+	expiryLen    = 8 // only with expiresFlag
+	valueSizeLen = 4 // only with segmentedFlag
+)
+
+// The fixed part of a data record is its checksum, timestamp and flags.
+const (
+	stampOffset   = checksumLen
+	flagsOffset   = stampOffset + stampLen
+	dataHeaderLen = flagsOffset + 1
+)
 
 // Flags of a data record.
 const (
@@ -157,8 +185,6 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-const checksumLen = 4
-
 // isSummed reports whether a record's value has its own checksum. That happens only in memory: on disk such a value
 // has been moved to segments before the record is encoded.
 func isSummed(rec *partition.Record) bool { return len(rec.Value) > SegmentBytes }
@@ -167,10 +193,10 @@ func isSummed(rec *partition.Record) bool { return len(rec.Value) > SegmentBytes
 func dataLen(rec *partition.Record) int {
 	n := dataHeaderLen
 	if rec.Expires != 0 {
-		n += 8
+		n += expiryLen
 	}
 	if rec.LeftOut != 0 {
-		n += 4
+		n += valueSizeLen
 	}
 	if isSummed(rec) {
 		return n + checksumLen
@@ -180,12 +206,13 @@ func dataLen(rec *partition.Record) int {
 
 // putData encodes a data record into buf, which has dataLen bytes.
 func putData(buf []byte, rec *partition.Record) {
-	binary.BigEndian.PutUint64(buf[4:], uint64(rec.Stamp))
-	buf[12] = wire.Flags(rec.Tombstone, rec.Expires != 0, rec.LeftOut != 0, isSummed(rec))
+	binary.BigEndian.PutUint64(buf[stampOffset:], uint64(rec.Stamp))
+	buf[flagsOffset] = wire.Flags(rec.Tombstone, rec.Expires != 0, rec.LeftOut != 0, isSummed(rec))
+
 	rest := buf[dataHeaderLen:]
 	if rec.Expires != 0 {
 		binary.BigEndian.PutUint64(rest, uint64(rec.Expires))
-		rest = rest[8:]
+		rest = rest[expiryLen:]
 	}
 	if rec.LeftOut != 0 {
 		binary.BigEndian.PutUint32(rest, uint32(rec.LeftOut))
@@ -195,42 +222,53 @@ func putData(buf []byte, rec *partition.Record) {
 	} else {
 		copy(rest, rec.Value)
 	}
-	binary.BigEndian.PutUint32(buf, crc32.Checksum(buf[4:], castagnoli))
+
+	binary.BigEndian.PutUint32(buf, crc32.Checksum(buf[checksumLen:], castagnoli))
 }
 
 // decodeData verifies and decodes a data record. The value aliases buf. A value that has its own checksum is left out,
 // and not verified, if it is longer than maxValueLen.
 func decodeData(buf []byte, maxValueLen int) (partition.Record, error) {
-	head, summed := buf, len(buf) >= dataHeaderLen && buf[12]&summedFlag != 0
+	head := buf
+	summed := len(buf) >= dataHeaderLen && buf[flagsOffset]&summedFlag != 0
 	if summed {
 		length := dataHeaderLen + checksumLen
-		if buf[12]&expiresFlag != 0 {
-			length += 8
+		if buf[flagsOffset]&expiresFlag != 0 {
+			length += expiryLen
 		}
 		head = buf[:min(length, len(buf))]
 	}
 	if err := verifyChecksum(head, dataHeaderLen); err != nil {
 		return partition.Record{}, err
 	}
-	flags, rest := buf[12], buf[dataHeaderLen:]
-	rec := partition.Record{Stamp: partition.Stamp(binary.BigEndian.Uint64(buf[4:])), Tombstone: flags&tombstoneFlag != 0}
-	if flags&expiresFlag != 0 && len(rest) >= 8 {
-		rec.Expires, rest = partition.Time(binary.BigEndian.Uint64(rest)), rest[8:]
+
+	flags := buf[flagsOffset]
+	rest := buf[dataHeaderLen:]
+	rec := partition.Record{Stamp: partition.Stamp(binary.BigEndian.Uint64(buf[stampOffset:])), Tombstone: flags&tombstoneFlag != 0}
+	if flags&expiresFlag != 0 && len(rest) >= expiryLen {
+		rec.Expires = partition.Time(binary.BigEndian.Uint64(rest))
+		rest = rest[expiryLen:]
 	}
-	if flags&segmentedFlag != 0 && len(rest) == 4 {
-		rec.LeftOut, rest = int(binary.BigEndian.Uint32(rest)), nil
+	if flags&segmentedFlag != 0 && len(rest) == valueSizeLen {
+		rec.LeftOut = int(binary.BigEndian.Uint32(rest))
+		rest = nil
 	}
+
 	segmented := rec.LeftOut != 0
 	switch size := len(rest) - checksumLen; {
 	case summed && size > maxValueLen:
-		rec.LeftOut, rest = size, nil
+		rec.LeftOut = size
+		rest = nil
 	case summed:
 		if err := verifyChecksum(rest, checksumLen); err != nil {
 			return partition.Record{}, err
 		}
 		rest = rest[checksumLen:]
 	}
-	if flags != wire.Flags(rec.Tombstone, rec.Expires != 0, segmented, summed) || rec.Tombstone && len(buf) > dataHeaderLen {
+
+	flagsMatch := flags == wire.Flags(rec.Tombstone, rec.Expires != 0, segmented, summed)
+	tombstoneHasBody := rec.Tombstone && len(buf) > dataHeaderLen
+	if !flagsMatch || tombstoneHasBody {
 		return partition.Record{}, fmt.Errorf("%w: data record of %d bytes with flags %#x", ErrCorrupt, len(buf), flags)
 	}
 	rec.Value = rest
@@ -238,7 +276,7 @@ func decodeData(buf []byte, maxValueLen int) (partition.Record, error) {
 }
 
 // hasFlag tests a flag of a data record that was just encoded, and so needs no verifying.
-func hasFlag(buf []byte, flag byte) bool { return buf[12]&flag != 0 }
+func hasFlag(buf []byte, flag byte) bool { return buf[flagsOffset]&flag != 0 }
 
 // indexValue is the value of an entry in the key index.
 type indexValue uint64
@@ -256,7 +294,7 @@ func verifyChecksum(buf []byte, minLen int) error {
 	if len(buf) < minLen {
 		return fmt.Errorf("%w: data record of %d bytes", ErrCorrupt, len(buf))
 	}
-	if want, got := binary.BigEndian.Uint32(buf), crc32.Checksum(buf[4:], castagnoli); got != want {
+	if want, got := binary.BigEndian.Uint32(buf), crc32.Checksum(buf[checksumLen:], castagnoli); got != want {
 		return fmt.Errorf("%w: data record has CRC-32C %08x, should have %08x", ErrCorrupt, got, want)
 	}
 	return nil

@@ -28,6 +28,7 @@ func (r reader) Hidden(s Slot, from, to []byte, f func(key []byte, rec partition
 	if to != nil {
 		to = to[len(txn.HiddenPrefix):]
 	}
+
 	key := []byte(txn.HiddenPrefix)
 	return r.scanKind(s, kindHidden, from, to, func(rest, v []byte) (bool, error) {
 		key = append(key[:len(txn.HiddenPrefix)], rest...)

@@ -123,12 +123,14 @@ func (s *Store) CreateIndex(g Generation) error {
 	if err := s.dropIndex(s.index.Load()); err != nil {
 		return err
 	}
+
 	s.indexMu.Lock()
 	defer s.indexMu.Unlock()
 	x := &keyIndex{generation: g, slot: s.nextSlot}
 	if err := s.openIndex(x); err != nil {
 		return err
 	}
+
 	s.nextSlot++
 	b := s.NewBatch()
 	b.putNumber(kindNextSlot, uint64(s.nextSlot))
@@ -164,11 +166,13 @@ func (s *Store) dropIndex(x *keyIndex) error {
 	if x == nil {
 		return nil
 	}
+
 	s.indexMu.Lock()
 	defer s.indexMu.Unlock()
 	if !s.index.CompareAndSwap(x, nil) { // before the entries go, so that IndexedKeys notices
 		return nil
 	}
+
 	b := s.NewBatch()
 	lower, upper := x.bounds()
 	b.recordErr(b.b.DeleteRange(lower, upper, nil))

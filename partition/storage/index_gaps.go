@@ -40,6 +40,7 @@ func (d *diskEngine) scanIndex(lower, upper []byte, f func(k, v []byte) (more bo
 	if bytes.Compare(start, upper) >= 0 {
 		return nil
 	}
+
 	return d.scanObserved(start, upper, f, func(it *pebble.Iterator) {
 		switch {
 		case gap == nil:

@@ -31,6 +31,7 @@ func (s *Store) EstimateIndex(g Generation) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	var keys, sampled, sampledBytes int64
 	for _, r := range replicas {
 		count, _ := s.Usage(r.Slot)
@@ -38,6 +39,7 @@ func (s *Store) EstimateIndex(g Generation) (int64, error) {
 		if count == 0 || sampled == keySampleSize {
 			continue
 		}
+
 		// The build will meet the same error, and report it for its replica.
 		_ = s.Keys(r.Slot, nil, func(key []byte, _ partition.Record) bool {
 			sampled++
@@ -45,5 +47,6 @@ func (s *Store) EstimateIndex(g Generation) (int64, error) {
 			return sampled < keySampleSize
 		})
 	}
+
 	return keys * (sampledBytes/max(sampled, 1) + indexEntryOverhead), nil
 }

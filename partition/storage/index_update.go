@@ -18,6 +18,7 @@ func (b *Batch) updateIndex(x *keyIndex) {
 			b.recordErr(err)
 			return
 		}
+
 		slot := slotOf(recordKey)
 		if recordKey[slotLen] != kindData || !x.replicas[slot] {
 			continue
@@ -26,18 +27,21 @@ func (b *Batch) updateIndex(x *keyIndex) {
 		if x.written != nil {
 			x.written[string(key)] = true
 		}
+
 		isSet := op == pebble.InternalKeyKindSet || op == pebble.InternalKeyKindMerge
 		if !isSet || hasFlag(record, tombstoneFlag) {
 			x.recent.remove(key)
 			b.indexChanges = append(b.indexChanges, indexChange{key: key, isDelete: true})
 			continue
 		}
+
 		value := newIndexValue(slot, hasFlag(record, expiresFlag))
 		if x.recent.add(key, value) {
 			b.indexChanges = append(b.indexChanges, indexChange{key: key, value: value})
 		}
 	}
 	b.writeIndexChanges(x)
+
 	for i := range b.staged {
 		r := &b.staged[i]
 		if r.dropped && x.replicas[r.slot] {

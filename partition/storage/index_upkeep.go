@@ -58,10 +58,12 @@ func (s *Store) AdvanceIndex(maxBytes int) (read int, more bool, at Slot, err er
 func (s *Store) beginIndexStep(maxBytes int) *indexStep {
 	s.indexMu.Lock()
 	defer s.indexMu.Unlock()
+
 	x := s.index.Load()
 	if x == nil {
 		return nil
 	}
+
 	step := &indexStep{index: x, isSweep: x.isBuilt.Load(), budget: maxBytes}
 	switch {
 	case !step.isSweep:
@@ -73,6 +75,7 @@ func (s *Store) beginIndexStep(maxBytes int) *indexStep {
 	default:
 		step.key = x.sweepKey
 	}
+
 	step.replicas = slices.Collect(maps.Keys(x.replicas))
 	x.written = make(map[string]bool)
 	return step
@@ -98,6 +101,7 @@ func (step *indexStep) readOldRecords(s *Store) error {
 		if step.isFull() {
 			return nil
 		}
+
 		err := s.scanKind(slot, kindData, step.key, nil, func(key, record []byte) (bool, error) {
 			rec, err := decodeData(record, 0)
 			if !rec.Tombstone {
@@ -112,6 +116,7 @@ func (step *indexStep) readOldRecords(s *Store) error {
 		}
 		step.budget -= stepEntryBytes
 	}
+
 	step.slot, step.key = step.index.slot, nil
 	return nil
 }
@@ -143,12 +148,14 @@ func (step *indexStep) isFull() bool { return step.budget <= 0 || len(step.entri
 func (s *Store) endIndexStep(step *indexStep, readErr error) (more bool, err error) {
 	s.indexMu.Lock()
 	defer s.indexMu.Unlock()
+
 	x := step.index
 	written := x.written
 	x.written = nil
 	if readErr != nil || s.index.Load() != x {
 		return false, readErr
 	}
+
 	b := s.NewBatch()
 	for _, e := range step.entries {
 		switch {
@@ -159,6 +166,7 @@ func (s *Store) endIndexStep(step *indexStep, readErr error) (more bool, err err
 			b.putIndexEntry(x, e.key, e.value)
 		}
 	}
+
 	if step.isSweep {
 		x.sweepKey = step.key
 		more = step.key != nil
@@ -169,6 +177,7 @@ func (s *Store) endIndexStep(step *indexStep, readErr error) (more bool, err err
 		x.buildSlot, x.buildKey = step.slot, step.key
 		more = step.slot != x.slot
 	}
+
 	b.putIndexRecord(x)
 	if err := b.apply(false); err != nil {
 		return false, err

@@ -31,7 +31,9 @@ type tableContent struct {
 func (d *diskEngine) inventory() *inventory {
 	d.inventoryMu.Lock()
 	defer d.inventoryMu.Unlock()
-	last, version := d.lastInventory, d.tablesChanged.Load()
+
+	last := d.lastInventory
+	version := d.tablesChanged.Load()
 	if last.tables != nil && last.version == version {
 		return last
 	}
@@ -39,6 +41,7 @@ func (d *diskEngine) inventory() *inventory {
 	if err != nil {
 		return last
 	}
+
 	next := &inventory{version: version, tables: make(map[pebble.TableNum]*tableContent), bySlot: make(map[Slot]usage)}
 	var entries int64
 	for number, level := range tables {
@@ -57,6 +60,7 @@ func (d *diskEngine) inventory() *inventory {
 		}
 		d.filters.cumulativeEntries[number].Store(entries)
 	}
+
 	d.lastInventory = next
 	return next
 }
@@ -68,15 +72,19 @@ func contentOf(t *pebble.SSTableInfo, p *sstable.Properties) *tableContent {
 	c := &tableContent{entries: int64(p.NumEntries), tallies: talliesOf(t, p), rawBytes: int64(p.RawKeySize + p.RawValueSize)}
 	c.pinnedBytes = int64(p.SnapshotPinnedKeySize + p.SnapshotPinnedValueSize)
 	for _, t := range c.tallies {
-		c.records, c.segments, c.hidden = c.records.plus(t.records), c.segments.plus(t.segments), c.hidden.plus(t.hidden)
+		c.records = c.records.plus(t.records)
+		c.segments = c.segments.plus(t.segments)
+		c.hidden = c.hidden.plus(t.hidden)
 		c.index = c.index.plus(t.index)
 	}
+
 	records, segments := c.records.sets, c.segments.sets
 	// Pebble does not show values to the collector, so the split between records and segments is a guess. The sum is
 	// right in any case, and since keys are hashed to partitions, all slots have much the same mix.
 	data := max(c.rawBytes-(int64(p.NumEntries)-records-segments)*otherEntryBytes-c.hidden.sets*hiddenRecordBytes, 0)
 	inSegments := min(segments*SegmentBytes, max(data-records*otherEntryBytes, 0))
-	c.recordBytes, c.segmentBytes = (data-inSegments)/max(records, 1), inSegments/max(segments, 1)
+	c.recordBytes = (data - inSegments) / max(records, 1)
+	c.segmentBytes = inSegments / max(segments, 1)
 	return c
 }
 
@@ -89,6 +97,7 @@ func (v *inventory) add(table *pebble.SSTableInfo, c *tableContent) {
 	v.diskBytes += int64(table.Size)
 	v.records = usage{v.records.keys + c.records.sets, v.records.bytes + c.records.sets*c.recordBytes}
 	v.segments = usage{v.segments.keys + c.segments.sets, v.segments.bytes + c.segments.sets*c.segmentBytes}
+
 	for _, t := range c.tallies {
 		u := v.bySlot[t.slot]
 		u.keys += t.records.sets - t.records.sized - t.tombstones

@@ -114,6 +114,7 @@ func (b *Batch) Journal(s Slot, upto partition.Seq) {
 	if c == nil || upto < c.pos.LogStart {
 		return
 	}
+
 	base, _ := c.pos.IDAt(c.pos.LogStart - 1)
 	w := &b.journal
 	if w.batch == nil {
@@ -121,6 +122,7 @@ func (b *Batch) Journal(s Slot, upto partition.Seq) {
 	}
 	w.slot = s
 	w.resume(base)
+
 	_ = b.store.Log(s, base.Seq, func(r partition.LogRecord) bool {
 		next, _ := c.pos.IDAt(w.block.last.Seq + 1)
 		if r.ID != next { // this batch has replaced the stored record
@@ -161,10 +163,12 @@ func (w *journalWriter) resume(base partition.EntryID) {
 		return
 	}
 	defer closer.Close()
+
 	block, ok := decodeJournalBlock(stored)
 	if !ok || block.last != base {
 		return
 	}
+
 	w.block.after = block.after
 	for _, change := range block.changes {
 		w.appendKey(change.key).offset = change.offset
@@ -198,7 +202,8 @@ func (w *journalWriter) changeOf(key []byte) *keyChange {
 
 // appendKey adds a copy of a key to the block.
 func (w *journalWriter) appendKey(key []byte) *keyChange {
-	i, start := len(w.block.changes), len(w.keys)
+	i := len(w.block.changes)
+	start := len(w.keys)
 	w.index[xxhash.Sum64(key)] = i
 	w.keys = append(w.keys, key...)
 	w.block.changes = append(w.block.changes, keyChange{key: w.keys[start:]})
@@ -222,6 +227,7 @@ func (s *Store) BoundJournal(slot Slot) error {
 	if s.positions.journals.isAtMost(slot, minJournalLimit) {
 		return nil
 	}
+
 	pos, err := s.Position(slot)
 	if err != nil {
 		return err
@@ -241,6 +247,7 @@ func (s *Store) shrinkJournal(slot Slot, limit int) error {
 	if sizes.isAtMost(slot, limit) {
 		return nil
 	}
+
 	type storedBlock struct {
 		last  partition.Seq
 		bytes int
@@ -256,6 +263,7 @@ func (s *Store) shrinkJournal(slot Slot, limit int) error {
 	if err != nil {
 		return err
 	}
+
 	b := s.NewBatch()
 	for i := 0; total > limit*3/4; i++ { // closer to its limit, the journal would be read again and again
 		b.deleteSized(appendJournalKey(nil, slot, blocks[i].last), blocks[i].bytes)

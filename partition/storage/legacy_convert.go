@@ -59,6 +59,7 @@ func ConvertLegacy(
 	if err := checkWitness(o.FS, from); err != nil {
 		return nil, err
 	}
+
 	f := &failure{log: o.Logger, location: from}
 	src, err := pebble.Open(from, &pebble.Options{
 		FS: failStopFS{o.FS, f}, ReadOnly: true, Logger: f,
@@ -69,11 +70,13 @@ func ConvertLegacy(
 		return nil, fmt.Errorf("open the store of the first release in %s: %w", from, openError(f.orCause(err), true))
 	}
 	defer func() { err = errors.Join(err, src.Close()) }()
+
 	dst, err := Open(o)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, dst.Close()) }()
+
 	c := &converter{src: pebbleSource{src}, dst: dst, b: dst.NewBatch(), convertMeta: convertMeta, log: o.Logger, lastReport: time.Now()}
 	return c.run()
 }
@@ -87,6 +90,7 @@ func (c *converter) run() (damaged []DamagedReplica, err error) {
 		}
 		return nil, err
 	}
+
 	for _, d := range c.replicas {
 		d.Err = c.convertSlot(d.slot)
 		switch {
@@ -125,6 +129,7 @@ func checkConversionSpace(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	var need uint64
 	for _, name := range names {
 		if info, err := fsys.Stat(fsys.PathJoin(dir, name)); err == nil {
@@ -132,6 +137,7 @@ func checkConversionSpace(fsys vfs.FS, dir string) error {
 		}
 	}
 	need += need / 8
+
 	usage, err := fsys.GetDiskUsage(dir)
 	if err == nil && usage.AvailBytes < need {
 		err = fmt.Errorf("%w (%d MB are needed, %d MB are free)", ErrNoSpace, need>>20, usage.AvailBytes>>20)
@@ -158,10 +164,13 @@ func (c *converter) convertKey(k, v []byte) error {
 	if len(k) < prefixLen {
 		return ErrNotStore
 	}
-	s, kind, rest := slotOf(k), k[prefixLen-1], k[prefixLen:]
+	s := slotOf(k)
+	kind := k[prefixLen-1]
+	rest := k[prefixLen:]
 	if s == nodeSlot {
 		return c.convertNodeKey(kind, rest, v)
 	}
+
 	switch kind {
 	case kindBase:
 		pos, err := legacy.Base(v)
@@ -213,7 +222,8 @@ func (c *converter) convertNodeKey(kind byte, rest, v []byte) error {
 		if err != nil || len(rest) != catalogKeyLen-prefixLen {
 			return errors.Join(err, ErrNotStore)
 		}
-		g, p := Generation(binary.BigEndian.Uint64(rest)), partition.ID(binary.BigEndian.Uint32(rest[8:]))
+		g := Generation(binary.BigEndian.Uint64(rest))
+		p := partition.ID(binary.BigEndian.Uint32(rest[8:]))
 		c.b.putCatalogEntry(g, &Replica{Partition: p, Slot: Slot(slot), Origin: origin})
 		c.replicas = append(c.replicas, DamagedReplica{Generation: g, Partition: p, slot: Slot(slot)})
 	case kindMeta:

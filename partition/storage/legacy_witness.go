@@ -46,8 +46,10 @@ func checkWitness(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	wal, manifest, err := legacy.Witness(text)
-	newest, marker := uint64(0), ""
+	var newest uint64
+	var marker string
 	for _, name := range names {
 		if digits, isLog := strings.CutSuffix(name, ".log"); isLog {
 			number, _ := strconv.ParseUint(digits, 10, 64)
@@ -57,6 +59,7 @@ func checkWitness(fsys vfs.FS, dir string) error {
 			marker = name
 		}
 	}
+
 	if err == nil && newest <= wal.Number { // Pebble checks older WALs itself
 		end := func(file []byte) int { return legacy.WALEnd(file, wal.Number) }
 		err = checkExtent(fsys, fsys.PathJoin(dir, fmt.Sprintf("%06d.log", wal.Number)), wal, end)
@@ -64,6 +67,7 @@ func checkWitness(fsys vfs.FS, dir string) error {
 	if err == nil && current == fmt.Sprintf("MANIFEST-%06d", manifest.Number) {
 		err = checkExtent(fsys, fsys.PathJoin(dir, current), manifest, legacy.ManifestEnd)
 	}
+
 	if !errors.Is(err, legacy.ErrDamaged) {
 		return err
 	}
@@ -77,6 +81,7 @@ func checkExtent(fsys vfs.FS, path string, durable legacy.Extent, end func(file 
 	if durable.Bytes == 0 {
 		return nil
 	}
+
 	f, err := fsys.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%w: %s is missing", legacy.ErrDamaged, path)
@@ -88,6 +93,7 @@ func checkExtent(fsys vfs.FS, path string, durable legacy.Extent, end func(file 
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
+
 	if at := end(content); int64(at) < durable.Bytes {
 		return fmt.Errorf("%w: %s can be read up to byte %d, and had %d", legacy.ErrDamaged, path, at, durable.Bytes)
 	}

@@ -53,7 +53,8 @@ const pebbleFormat = pebble.FormatValueSeparation
 // a block uncompressed if it hardly shrinks, so incompressible values cost nothing to decompress.
 func pebbleOptions(o Options, f *failure) *pebble.Options {
 	memory := cmp.Or(o.Memory, defaultDiskMemory)
-	memTable, largestTable := min(memTableBytes, memory/memTableMemoryDivisor), int64(maxTableBytes)
+	memTable := min(memTableBytes, memory/memTableMemoryDivisor)
+	largestTable := int64(maxTableBytes)
 	if usage, err := o.FS.GetDiskUsage(o.FS.PathDir(o.Dir)); err == nil {
 		memTable = min(memTable, max(minMemTableBytes, int64(usage.TotalBytes/memTableDiskDivisor)))
 		largestTable = min(largestTable, max(minTableBytes, int64(usage.TotalBytes/tableDiskDivisor)))
@@ -61,6 +62,7 @@ func pebbleOptions(o Options, f *failure) *pebble.Options {
 	if o.CacheBytes != 0 {
 		memory = o.CacheBytes + residentMemTables*memTable
 	}
+
 	p := &pebble.Options{
 		FS:                          failStopFS{o.FS, f},
 		FormatMajorVersion:          pebbleFormat,
@@ -78,9 +80,11 @@ func pebbleOptions(o Options, f *failure) *pebble.Options {
 			BackgroundError: f.onBackgroundError, DataCorruption: f.onTableCorruption, WriteStallBegin: f.onWriteStallBegin, WriteStallEnd: f.onWriteStallEnd,
 		},
 	}
+
 	for i := range p.Levels {
 		p.TargetFileSizes[i] = min(minTableBytes<<i, largestTable)
-		p.Levels[i].BlockSize, p.Levels[i].IndexBlockSize = dataBlockBytes, indexBlockBytes
+		p.Levels[i].BlockSize = dataBlockBytes
+		p.Levels[i].IndexBlockSize = indexBlockBytes
 		// End a block before a large value, even if the block is almost empty. Otherwise a listing of keys would read the
 		// value that follows the last data record of each replica.
 		p.Levels[i].BlockSizeThreshold = 1

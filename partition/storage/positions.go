@@ -34,6 +34,7 @@ func (p *positionCache) get(s Slot) (partition.Position, error) {
 	if pos, ok := p.bySlot[s]; ok {
 		return pos, nil
 	}
+
 	pos, err := p.reader.position(s)
 	if err == nil {
 		p.bySlot[s] = pos
@@ -97,6 +98,7 @@ func (r reader) position(s Slot) (partition.Position, error) {
 		return pos, fmt.Errorf("slot %d: %w", s, err)
 	}
 	pos.Missing = missing
+
 	err = r.scanLog(s, 0, func(rec partition.LogRecord, commit partition.Seq) (bool, error) {
 		if !pos.Extend(&rec) {
 			return false, fmt.Errorf("slot %d: %w: log record %s after %s", s, ErrCorrupt, rec.ID, pos.Last)

@@ -22,6 +22,7 @@ func (r reader) nodeValue(key []byte) ([]byte, bool, error) {
 	if err := r.failure.err(); err != nil {
 		return nil, false, err
 	}
+
 	v, closer, found, err := r.from.get(key)
 	if err != nil {
 		return nil, false, readError(nodeSlot, key, err)
@@ -50,6 +51,7 @@ func (r reader) Get(s Slot, key []byte, maxValueLen int) (rec partition.Record, 
 		return rec, found, closer, err
 	}
 	closer.Close()
+
 	value := make([]byte, 0, rec.LeftOut)
 	for index := 0; err == nil && len(value) < rec.LeftOut; index++ {
 		value, err = r.appendSegment(value, s, key, index, rec.Stamp)
@@ -57,7 +59,9 @@ func (r reader) Get(s Slot, key []byte, maxValueLen int) (rec partition.Record, 
 	if err != nil {
 		return partition.Record{}, false, noCloser{}, readError(s, key, err)
 	}
-	rec.Value, rec.LeftOut = value, 0
+
+	rec.Value = value
+	rec.LeftOut = 0
 	return rec, found, noCloser{}, nil
 }
 
@@ -66,6 +70,7 @@ func (r reader) getRecord(s Slot, key []byte, maxValueLen int) (rec partition.Re
 	if err := r.failure.err(); err != nil {
 		return partition.Record{}, false, noCloser{}, err
 	}
+
 	buf := keyBuffers.Get().(*[]byte)
 	*buf = appendRecordKey((*buf)[:0], s, key)
 	val, closer, found, err := r.from.get(*buf)
@@ -76,6 +81,7 @@ func (r reader) getRecord(s Slot, key []byte, maxValueLen int) (rec partition.Re
 		}
 		closer.Close()
 	}
+
 	if err != nil {
 		err = readError(s, key, err)
 	}
@@ -151,6 +157,7 @@ func (r reader) scanLog(s Slot, after partition.Seq, f func(partition.LogRecord,
 		if len(k) != logKeyLen {
 			return false, fmt.Errorf("slot %d: %w: log key of %d bytes", s, ErrCorrupt, len(k))
 		}
+
 		var rec partition.LogRecord
 		var commit partition.Seq
 		c := wire.Decoder(v)

@@ -65,19 +65,24 @@ func (s *Store) RefreshReceiptFilter(ctx context.Context) error {
 	if !onDisk || !d.receipts.beginRebuild() {
 		return nil
 	}
-	f, count := &d.receipts, 0
+
+	f := &d.receipts
+	count := 0
 	err := s.scanReceipts(ctx, func(key []byte) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.next.add(key)
 		count++
 	})
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err == nil {
-		f.current, f.receipts = f.next, count
+		f.current = f.next
+		f.receipts = count
 	}
-	f.next, f.falsePositives = nil, 0
+	f.next = nil
+	f.falsePositives = 0
 	return err
 }
 
@@ -97,6 +102,7 @@ func (s *Store) scanReceipts(ctx context.Context, f func(key []byte)) error {
 	if err != nil {
 		return err
 	}
+
 	for _, r := range replicas {
 		first := appendRecordKey(nil, r.Slot, []byte(txn.ReceiptPrefix))
 		err := s.scan(first, appendPrefix(nil, r.Slot, kindHidden+1), func(key, _ []byte) (bool, error) {

@@ -80,6 +80,7 @@ func garbageOf(op pebble.InternalKeyKind, key, value []byte) int64 {
 	case kind != kindLog:
 		return maxUnflushedGarbage // force a flush, after which Pebble estimates the real amount
 	}
+
 	if records := binary.BigEndian.Uint64(value[prefixLen:]) - binary.BigEndian.Uint64(key[prefixLen:]); records >= longTrimRecords {
 		return int64(records) * otherEntryBytes
 	}
@@ -91,6 +92,7 @@ func (d *diskEngine) reclaim(ctx context.Context, lowSpace bool) error {
 	if err := d.flushGarbage(lowSpace, written); err != nil {
 		return err
 	}
+
 	ranges, err := d.rangesWithGarbage(lowSpace || written <= busyBytes)
 	if err != nil {
 		return err
@@ -99,6 +101,7 @@ func (d *diskEngine) reclaim(ctx context.Context, lowSpace bool) error {
 	if lowSpace {
 		divisor = lowSpaceDivisor
 	}
+
 	start := []byte{0}
 	for _, r := range ranges {
 		if r.garbage > r.bytes/divisor && (lowSpace || r.garbage >= minGarbageBytes) {
@@ -156,9 +159,11 @@ func (d *diskEngine) rangesWithGarbage(withOverwritten bool) ([]keyRange, error)
 	if err != nil {
 		return nil, err
 	}
+
 	const last = numLevels - 1
 	ranges := rangesOf(tables[last], min(maxStepBytes, free/stepDivisor))
-	all, views := d.inventory(), d.db.Metrics().Snapshots
+	all := d.inventory()
+	views := d.db.Metrics().Snapshots
 	// A compaction of a table that is newer than an open view would keep what the view can see.
 	isCompactable := func(t pebble.SSTableInfo) bool {
 		isPinned := views.Count > 0 && views.EarliestSeqNum <= t.LargestSeqNum
@@ -190,10 +195,12 @@ func (d *diskEngine) rangesWithGarbage(withOverwritten bool) ([]keyRange, error)
 // rangesOf groups the tables of the last level into ranges of about step bytes on disk, with at least one table each.
 func rangesOf(lastLevel []pebble.SSTableInfo, step uint64) []keyRange {
 	var ranges []keyRange
-	raw, onDisk := int64(1), uint64(0)
+	raw := int64(1)
+	onDisk := uint64(0)
 	for i, t := range lastLevel {
 		raw += int64(max(t.TableStats.RawKeySize+t.TableStats.RawValueSize, t.Size)) // Pebble loads its stats in the background
-		if onDisk += t.Size; onDisk >= step && i < len(lastLevel)-1 {
+		onDisk += t.Size
+		if onDisk >= step && i < len(lastLevel)-1 {
 			ranges = append(ranges, keyRange{end: t.Largest.UserKey, lastLevel: raw, bytes: raw})
 			raw, onDisk = 1, 0
 		}

@@ -81,6 +81,7 @@ func (c *recordCache) get(key []byte) (val []byte, closer io.Closer, miss cacheM
 		c.blocks[cacheSetIndex(hash)/setsPerBlock].CompareAndSwap(nil, new([setsPerBlock]cacheSet))
 		set = c.setOf(hash)
 	}
+
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	for i := range set.records {
@@ -99,14 +100,18 @@ func (m cacheMiss) put(key, val []byte) {
 	if len(key)+len(val) > maxCachedRecordBytes {
 		return
 	}
+
 	m.set.mu.Lock()
 	defer m.set.mu.Unlock()
 	if m.set.commits != m.commits {
 		return
 	}
+
 	r := &m.set.records[m.set.next]
 	m.set.next = (m.set.next + 1) % len(m.set.records)
-	r.hash, r.keyLen, r.valueLen = m.hash, uint8(len(key)), uint8(len(val))
+	r.hash = m.hash
+	r.keyLen = uint8(len(key))
+	r.valueLen = uint8(len(val))
 	copy(r.bytes[copy(r.bytes[:], key):], val)
 }
 
@@ -118,6 +123,7 @@ func (c *recordCache) update(key, val []byte, isSet bool) {
 	if set == nil {
 		return
 	}
+
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	set.commits++

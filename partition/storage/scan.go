@@ -31,6 +31,7 @@ func (s *Store) Scan(
 		if r.Partition == after.Partition {
 			from = KeyAfter(after.Key)
 		}
+
 		var valueErr error
 		err = s.Keys(r.Slot, from, func(key []byte, rec partition.Record) bool {
 			if rec.LeftOut != 0 {

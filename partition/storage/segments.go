@@ -14,14 +14,15 @@ import (
 )
 
 // On disk, a large value is stored in several segments, and a medium value in one. doc.go says why.
+
 // segmentHeaderLen is the length of a segment's checksum and timestamp.
-const segmentHeaderLen = 4 + 8
+const segmentHeaderLen = checksumLen + stampLen
 
 // putSegment encodes a segment with its header into buf.
 func putSegment(buf []byte, stamp partition.Stamp, segment []byte) {
-	binary.BigEndian.PutUint64(buf[4:], uint64(stamp))
+	binary.BigEndian.PutUint64(buf[stampOffset:], uint64(stamp))
 	copy(buf[segmentHeaderLen:], segment)
-	binary.BigEndian.PutUint32(buf, crc32.Checksum(buf[4:], castagnoli))
+	binary.BigEndian.PutUint32(buf, crc32.Checksum(buf[checksumLen:], castagnoli))
 }
 
 // decodeSegment verifies a segment's checksum and timestamp, and returns its bytes, which alias buf.
@@ -29,7 +30,7 @@ func decodeSegment(buf []byte, want partition.Stamp) ([]byte, error) {
 	if err := verifyChecksum(buf, segmentHeaderLen); err != nil {
 		return nil, err
 	}
-	if stamp := partition.Stamp(binary.BigEndian.Uint64(buf[4:])); stamp != want {
+	if stamp := partition.Stamp(binary.BigEndian.Uint64(buf[stampOffset:])); stamp != want {
 		return nil, fmt.Errorf("%w: a chunk of version %d in the value of version %d", ErrCorrupt, stamp, want)
 	}
 	return buf[segmentHeaderLen:], nil
@@ -77,39 +78,58 @@ func (p *segmentedKeys) load(from source) error {
 // putSegments writes a record's value in segments, unless it is small, and deletes the old value's segments that are
 // not overwritten.
 func (b *Batch) putSegments(s Slot, key []byte, rec *partition.Record) {
-	group, index := keyGroup(key), 0
-	if size := b.store.segmentBytes; len(rec.Value) > b.store.maxInlineBytes {
-		keys := &b.store.medium
-		if len(rec.Value) > size {
-			keys = &b.store.large
-			b.grow(len(rec.Value) + (len(rec.Value)/size+8)*(len(key)+segmentOverhead)) // with slack for the record and what follows
-		}
-		// Store the bit even if it is set in memory: the batch that set it may never have been committed.
-		b.set(binary.BigEndian.AppendUint32(appendPrefix(b.key[:0], nodeSlot, keys.kind), group), nil)
-		keys.add(group)
-		for segment := range slices.Chunk(rec.Value, size) {
-			b.key = appendSegmentKey(b.key[:0], s, key, index)
-			op := b.b.SetDeferred(len(b.key), segmentHeaderLen+len(segment))
-			copy(op.Key, b.key)
-			putSegment(op.Value, rec.Stamp, segment)
-			b.recordErr(op.Finish())
-			index++
-		}
+	group := keyGroup(key)
+	written := 0
+	if len(rec.Value) > b.store.maxInlineBytes {
+		written = b.writeSegments(s, key, group, rec)
 	}
-	old := 0
+
+	// The old value may be large.
+	oldLen := 0
 	if b.store.large.has(group) {
 		id := string(appendKey(b.key[:0], s, kindSegments, key))
-		old = b.segmentedLen(s, key, id)
-		for i := index; i < b.store.numSegments(old); i++ {
-			b.deleteSized(appendSegmentKey(b.key[:0], s, key, i), segmentHeaderLen+min(old-i*b.store.segmentBytes, b.store.segmentBytes))
+		oldLen = b.segmentedLen(s, key, id)
+		for i := written; i < b.store.numSegments(oldLen); i++ {
+			size := min(oldLen-i*b.store.segmentBytes, b.store.segmentBytes)
+			b.deleteSized(appendSegmentKey(b.key[:0], s, key, i), segmentHeaderLen+size)
 		}
-		if b.segmentedLens[id] = 0; index > 0 {
+
+		b.segmentedLens[id] = 0
+		if written > 0 {
 			b.segmentedLens[id] = len(rec.Value)
 		}
 	}
-	if index == 0 && old == 0 && b.store.medium.has(group) {
+
+	// Or it may be medium, with a segment that is neither overwritten nor deleted yet.
+	if written == 0 && oldLen == 0 && b.store.medium.has(group) {
 		b.deleteSampled(appendSegmentKey(b.key[:0], s, key, 0))
 	}
+}
+
+// writeSegments writes a medium or large value, marks the key's group, and returns the number of segments.
+func (b *Batch) writeSegments(s Slot, key []byte, group uint32, rec *partition.Record) int {
+	size := b.store.segmentBytes
+	keys := &b.store.medium
+	if len(rec.Value) > size {
+		const spareEntries = 8 // for the record and what follows
+		keys = &b.store.large
+		b.grow(len(rec.Value) + (len(rec.Value)/size+spareEntries)*(len(key)+segmentOverhead))
+	}
+
+	// Store the bit even if it is set in memory: the batch that set it may never have been committed.
+	b.set(binary.BigEndian.AppendUint32(appendPrefix(b.key[:0], nodeSlot, keys.kind), group), nil)
+	keys.add(group)
+
+	index := 0
+	for segment := range slices.Chunk(rec.Value, size) {
+		b.key = appendSegmentKey(b.key[:0], s, key, index)
+		op := b.b.SetDeferred(len(b.key), segmentHeaderLen+len(segment))
+		copy(op.Key, b.key)
+		putSegment(op.Value, rec.Stamp, segment)
+		b.recordErr(op.Finish())
+		index++
+	}
+	return index
 }
 
 // segmentedLen returns the length of a key's value if it is stored in segments, else 0. It sees the batch's own writes.
@@ -152,6 +172,7 @@ func (r reader) appendSegment(value []byte, s Slot, key []byte, index int, stamp
 	if err != nil {
 		return value, err
 	}
+
 	segment, err := decodeSegment(buf, stamp)
 	if err == nil && (len(segment) == 0 || len(value)+len(segment) > cap(value)) {
 		err = fmt.Errorf("%w: piece %d of its value has %d bytes", ErrCorrupt, index, len(segment))

@@ -75,17 +75,23 @@ func Open(o Options) (*Store, error) {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
+
 	s := &Store{segmentBytes: cmp.Or(o.SegmentBytes, SegmentBytes), catalogMu: newFairMutex(), indexMu: newFairMutex()}
 	s.maxInlineBytes = s.segmentBytes / inlineDivisor
-	s.large.kind, s.medium.kind = kindLarge, kindMedium
+	s.large.kind = kindLarge
+	s.medium.kind = kindMedium
 	s.failure = &failure{log: o.Logger, location: o.Dir}
+
 	var err error
 	if o.Dir == "" {
-		s.failure.location, s.segmentBytes, s.maxInlineBytes = "memory", math.MaxInt, math.MaxInt
+		s.failure.location = "memory"
+		s.segmentBytes = math.MaxInt
+		s.maxInlineBytes = math.MaxInt
 		_, err = s.attach(newMemoryEngine(o.Memory))
 	} else {
 		err = s.openDisk(o)
 	}
+
 	if o.Fatal != nil {
 		s.failure.fatal.Store(&o.Fatal)
 	}
@@ -102,6 +108,7 @@ func (s *Store) openDisk(o Options) error {
 	if o.FS == nil {
 		o.FS = vfs.Default
 	}
+
 	d, err := openDisk(o, s.failure)
 	if err != nil {
 		return err
@@ -110,6 +117,7 @@ func (s *Store) openDisk(o Options) error {
 	if err != nil || !created {
 		return err
 	}
+
 	// Pebble writes the first WAL of a new database in its oldest format, which has no sync offsets. A flipped bit
 	// anywhere in it would look like its end. A flush starts a new WAL.
 	return d.db.Flush()
@@ -118,8 +126,10 @@ func (s *Store) openDisk(o Options) error {
 // attach makes e the store's engine. It checks the format version and loads the node's counters and filters, or
 // initializes an empty database and reports that as created.
 func (s *Store) attach(e engine) (created bool, err error) {
-	s.engine, s.from = e, e
+	s.engine = e
+	s.from = e
 	s.positions = positionCache{reader: s.reader, bySlot: make(map[Slot]partition.Position)}
+
 	v, found, err := s.nodeValue(appendPrefix(nil, nodeSlot, kindFormat))
 	if err != nil {
 		return false, err
@@ -127,6 +137,7 @@ func (s *Store) attach(e engine) (created bool, err error) {
 	if !found {
 		return true, s.initialize()
 	}
+
 	version, err := decodeNumber(v)
 	switch _, legacyErr := legacy.Number(v); {
 	case legacyErr == nil:
@@ -136,6 +147,7 @@ func (s *Store) attach(e engine) (created bool, err error) {
 	case version > formatVersion:
 		return false, fmt.Errorf("%w (format %d, this version knows %d)", ErrNewerFormat, version, formatVersion)
 	}
+
 	v, _, err = s.nodeValue(appendPrefix(nil, nodeSlot, kindNextSlot))
 	if err != nil {
 		return false, err
@@ -170,6 +182,7 @@ func (s *Store) initialize() error {
 	if !empty {
 		return ErrNotStore
 	}
+
 	s.nextSlot = nodeSlot + 1
 	b := s.NewBatch()
 	b.putNumber(kindFormat, formatVersion)

@@ -55,6 +55,7 @@ func codeTallies(c *wire.Coder, tallies *[]tally) {
 	for i := range *tallies {
 		(*tallies)[i].code(c)
 	}
+
 	// These occur only from partition.TxnLevel and IndexLevel on, so an earlier release can read all tallies until then.
 	hasHidden := slices.ContainsFunc(*tallies, func(t tally) bool { return t.hidden != entryCount{} })
 	hasIndex := slices.ContainsFunc(*tallies, func(t tally) bool { return t.index != entryCount{} })
@@ -81,7 +82,8 @@ func (e *entryCount) add(kind pebble.InternalKeyKind, value []byte) {
 	case pebble.InternalKeyKindDeleteSized:
 		e.deletes++
 		if size := wire.NewReader(value); len(value) > 0 {
-			e.sized, e.sizedBytes = e.sized+1, e.sizedBytes+int64(size.Uint())
+			e.sized++
+			e.sizedBytes += int64(size.Uint())
 		}
 	default:
 		e.sets++
@@ -100,6 +102,7 @@ func (c *tallyCollector) AddPointKey(key pebble.InternalKey, value []byte) error
 	if len(k) < prefixLen || slotOf(k) == nodeSlot || k[slotLen] < kindData {
 		return nil
 	}
+
 	if len(c.tallies) == 0 || c.tallies[len(c.tallies)-1].slot != slotOf(k) {
 		c.tallies = append(c.tallies, tally{slot: slotOf(k)})
 	}
@@ -145,6 +148,7 @@ func (d *diskEngine) readProperties(t *pebble.SSTableInfo) (p sstable.Properties
 		return p, err
 	}
 	defer file.Close()
+
 	readable, err := sstable.NewSimpleReadable(keepOpen{file})
 	if err != nil {
 		return p, err
@@ -168,16 +172,20 @@ func (keepOpen) Close() error { return nil }
 func talliesOf(t *pebble.SSTableInfo, p *sstable.Properties) (tallies []tally) {
 	if property := p.UserProperties[tallyProperty]; property != "" {
 		in := wire.Decoder([]byte(property[1:])) // Pebble prefixes the collector's ID
-		if codeTallies(&in, &tallies); in.End() == nil {
+		codeTallies(&in, &tallies)
+		if in.End() == nil {
 			return tallies
 		}
 	}
+
 	if len(t.Smallest.UserKey) < slotLen || len(t.Largest.UserKey) < slotLen {
 		return nil
 	}
 	first := max(slotOf(t.Smallest.UserKey), nodeSlot+1)
 	slots := min(int64(slotOf(t.Largest.UserKey)-first)+1, maxSpannedSlots)
-	sets, deletes := int64(p.NumEntries-p.NumDeletions), int64(p.NumPointDeletions())
+	sets := int64(p.NumEntries - p.NumDeletions)
+	deletes := int64(p.NumPointDeletions())
+
 	tallies = nil
 	for i := range slots {
 		part := func(n int64) int64 { return n*(i+1)/slots - n*i/slots }

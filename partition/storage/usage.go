@@ -57,6 +57,7 @@ func (d *diskEngine) usage(s Slot) usage {
 	if u, fresh := d.usageCache.get(s); fresh {
 		return u
 	}
+
 	var u usage
 	err := d.scan(appendPrefix(nil, s, kindData), appendPrefix(nil, s, kindData+1), func(k, v []byte) (bool, error) {
 		rec, err := decodeData(v, 0)
@@ -69,6 +70,7 @@ func (d *diskEngine) usage(s Slot) usage {
 	if err != nil {
 		u = estimate // the reader of the corrupt record will report it
 	}
+
 	d.usageCache.set(s, u)
 	return u
 }
@@ -85,15 +87,25 @@ type usageCount struct {
 	changed usage
 }
 
+// isFresh reports whether the count can still be used: nothing has changed since, or little in a short time.
+func (n *usageCount) isFresh() bool {
+	if n.at.IsZero() {
+		return false
+	}
+	changedLittle := n.changed.keys <= n.keys/recountDivisor && n.changed.bytes <= n.bytes/recountDivisor
+	return n.changed == usage{} || (changedLittle && time.Since(n.at) < recountInterval)
+}
+
 // get returns the last count. If it is not fresh, the caller counts again and calls set.
 func (c *usageCache) get(s Slot) (u usage, fresh bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	n := c.bySlot[s]
-	if n != nil && !n.at.IsZero() && (n.changed == usage{} || time.Since(n.at) < recountInterval &&
-		n.changed.keys <= n.keys/recountDivisor && n.changed.bytes <= n.bytes/recountDivisor) {
+	if n != nil && n.isFresh() {
 		return n.usage, true
 	}
+
 	if c.bySlot == nil {
 		c.bySlot = make(map[Slot]*usageCount)
 	}
@@ -105,7 +117,8 @@ func (c *usageCache) set(s Slot, u usage) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if n := c.bySlot[s]; n != nil {
-		n.usage, n.at = u, time.Now()
+		n.usage = u
+		n.at = time.Now()
 	}
 }
 

@@ -20,7 +20,11 @@ type Reader struct {
 func NewReader(b []byte) Reader { return Reader{in: b} }
 
 // Fail marks the input as malformed.
-func (r *Reader) Fail() { r.in, r.offset, r.failed = nil, 0, true }
+func (r *Reader) Fail() {
+	r.in = nil
+	r.offset = 0
+	r.failed = true
+}
 
 // Uint reads a number.
 func (r *Reader) Uint() uint64 {

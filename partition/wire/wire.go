@@ -79,7 +79,10 @@ func (c *Coder) Whole() []byte {
 }
 
 // Reset starts a new message, reusing the buffer that Whole has returned.
-func (c *Coder) Reset() { c.out, c.rest = c.out[:0], nil }
+func (c *Coder) Reset() {
+	c.out = c.out[:0]
+	c.rest = nil
+}
 
 // Parts returns the output as slices to be sent in order. Byte strings passed to Rest, and large ones passed to Value,
 // are included by reference.
@@ -157,6 +160,7 @@ func (c *Coder) Flags(bits ...*bool) {
 	if c.reading {
 		b = c.in.Byte()
 	}
+
 	for i, bit := range bits {
 		switch {
 		case c.reading:
@@ -165,6 +169,7 @@ func (c *Coder) Flags(bits ...*bool) {
 			b |= 1 << i
 		}
 	}
+
 	if !c.reading {
 		c.out = append(c.out, b)
 	}
@@ -231,7 +236,8 @@ func (c *Coder) Open() (outer Part) {
 	c.depth++
 	if c.reading {
 		part := c.in.Bytes()
-		outer.in, c.in = c.in, Reader{in: part, failed: c.in.failed}
+		outer.in = c.in
+		c.in = Reader{in: part, failed: c.in.failed}
 	}
 	outer.start = len(c.out)
 	return outer
@@ -248,6 +254,7 @@ func (c *Coder) Close(outer Part) {
 		copy(c.out[outer.start:], size[:n])
 		return
 	}
+
 	if c.in.End() != nil {
 		c.in.Fail()
 		return

@@ -122,6 +122,7 @@ func (a *Arena) put(key []byte, val [][]byte, version uint32) (ref, error) {
 	if err != nil {
 		return 0, fmt.Errorf("%d bytes of memory for a record: %w", n, err)
 	}
+
 	binary.LittleEndian.PutUint32(b, uint32(len(key)))
 	binary.LittleEndian.PutUint32(b[4:], uint32(size))
 	binary.LittleEndian.PutUint32(b[8:], version)
@@ -136,6 +137,7 @@ func (a *Arena) put(key []byte, val [][]byte, version uint32) (ref, error) {
 func (a *Arena) alloc(n int) (ref, []byte, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	class, _ := slices.BinarySearch(slotSizes, n)
 	if class == len(slotSizes) {
 		step := 1 << (bits.Len(uint(n)) - 4) // round up by at most an eighth, so that similar records can reuse the chunk
@@ -148,6 +150,7 @@ func (a *Arena) alloc(n int) (ref, []byte, error) {
 		a.markResident(c, len(c.bytes))
 		return ref(c.number) << 32, c.bytes, nil
 	}
+
 	if a.partial == nil {
 		a.partial = make([][]*chunk, len(slotSizes))
 	}
@@ -160,6 +163,7 @@ func (a *Arena) alloc(n int) (ref, []byte, error) {
 		c.slotSize = slotSizes[class]
 		*chunks = append(*chunks, c)
 	}
+
 	c := (*chunks)[len(*chunks)-1]
 	at := c.allocSlot()
 	a.markResident(c, c.highWater)
@@ -202,10 +206,12 @@ func (a *Arena) allocChunk(n int) (*chunk, error) {
 		}
 		return c, nil
 	}
+
 	b, err := unix.Mmap(-1, 0, n, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err != nil {
 		return nil, err
 	}
+
 	table := []*chunk{nil}
 	if t := a.table.Load(); t != nil {
 		table = *t
@@ -223,6 +229,7 @@ func (a *Arena) free(r ref) {
 		a.unref(c)
 		return
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	class, _ := slices.BinarySearch(slotSizes, c.slotSize)
@@ -230,9 +237,11 @@ func (a *Arena) free(r ref) {
 	if c.full() {
 		*chunks = append(*chunks, c)
 	}
+
 	binary.LittleEndian.PutUint32(b, c.freeList)
 	c.freeList = uint32(r) + 1
-	if c.live--; c.live == 0 {
+	c.live--
+	if c.live == 0 {
 		if !c.sparse.Swap(false) {
 			i := slices.Index(*chunks, c)
 			*chunks = slices.Delete(*chunks, i, i+1)
@@ -243,12 +252,15 @@ func (a *Arena) free(r ref) {
 
 // retire makes an empty chunk available for reuse.
 func (a *Arena) retire(c *chunk) {
-	c.highWater, c.freeList = 0, 0
-	if c.retained = a.retainedBytes+len(c.bytes) <= maxRetainedBytes; c.retained {
+	c.highWater = 0
+	c.freeList = 0
+	c.retained = a.retainedBytes+len(c.bytes) <= maxRetainedBytes
+	if c.retained {
 		a.retainedBytes += len(c.bytes)
 	} else {
 		a.releaseMemory(c)
 	}
+
 	if a.unused == nil {
 		a.unused = make(map[int][]*chunk)
 	}
@@ -279,7 +291,8 @@ func (a *Arena) lend(r ref) (val []byte, closer io.Closer) {
 	_, val = a.record(r)
 	if c, _ := a.at(r); c.slotSize == 0 {
 		c.refCount.Add(1)
-		l.arena, l.large = a, c
+		l.arena = a
+		l.large = c
 		return val, l
 	}
 	l.copied = append(l.copied[:0], val...)
@@ -318,7 +331,10 @@ func (a *Arena) reset() {
 	if table == nil {
 		return
 	}
-	a.partial, a.unused, a.retainedBytes = nil, make(map[int][]*chunk), 0
+
+	a.partial = nil
+	a.unused = make(map[int][]*chunk)
+	a.retainedBytes = 0
 	for _, c := range (*table)[1:] {
 		a.releaseMemory(c)
 		*c = chunk{bytes: c.bytes, number: c.number}

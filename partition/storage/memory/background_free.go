@@ -26,16 +26,19 @@ func (a *Arena) freeDetached() {
 	for {
 		a.mu.Lock()
 		if len(a.detached) == 0 {
-			a.detached, a.freeing = nil, false
+			a.detached = nil
+			a.freeing = false
 			a.mu.Unlock()
 			return
 		}
 		n := a.detached[0]
 		a.detached = a.detached[1:]
 		a.mu.Unlock()
+
 		n.walk(func(r ref) {
 			a.free(r)
-			if dropped++; dropped%freeBatch == 0 && !a.closing.Load() {
+			dropped++
+			if dropped%freeBatch == 0 && !a.closing.Load() {
 				time.Sleep(freeInterval)
 			}
 		})

@@ -70,11 +70,13 @@ func (n *node) search(a *Arena, key []byte) (i int, found bool) {
 		}
 		return len(n.refs), false
 	}
+
 	head := headOf(key[len(n.prefix):])
 	i, found = slices.BinarySearch(n.heads, head)
 	if !found {
 		return i, false
 	}
+
 	same := 1
 	for i+same < len(n.heads) && n.heads[i+same] == head {
 		same++
@@ -116,6 +118,7 @@ func (t *tree) ascend(n *node, lower, upper []byte, f func(ref) bool) bool {
 	if upper != nil {
 		end, _ = n.search(t.arena, upper)
 	}
+
 	if n.children == nil {
 		first, _ := n.search(t.arena, lower)
 		for i := first; i < end; i++ {
@@ -125,6 +128,7 @@ func (t *tree) ascend(n *node, lower, upper []byte, f func(ref) bool) bool {
 		}
 		return true
 	}
+
 	for i := n.searchChild(t.arena, lower); i < end; i++ {
 		if !t.ascend(n.children[i], lower, upper, f) {
 			return false
@@ -146,11 +150,13 @@ func (t *tree) put(key []byte, r ref) (old ref) {
 	if t.root == nil {
 		t.root = &node{version: t.version}
 	}
+
 	left := t.mutable(t.root)
 	t.root = left
 	old, right := t.putBelow(left, key, r)
 	t.account(r, 1)
 	t.account(old, -1)
+
 	if right != nil {
 		t.root = &node{version: t.version}
 		t.root.insert(t.arena, 0, left.refs[0], left)
@@ -169,6 +175,7 @@ func (t *tree) putBelow(n *node, key []byte, r ref) (old ref, right *node) {
 		}
 		return 0, t.insert(n, i, r, nil)
 	}
+
 	i := n.searchChild(t.arena, key)
 	child := t.mutable(n.children[i])
 	n.children[i] = child
@@ -186,6 +193,7 @@ func (t *tree) insert(n *node, i int, r ref, child *node) (right *node) {
 		n.insert(t.arena, i, r, child)
 		return nil
 	}
+
 	at := maxFanout / 2
 	if i == maxFanout {
 		at = maxFanout // ascending inserts then leave full nodes behind
@@ -221,6 +229,7 @@ func (t *tree) removeBelow(n *node, key []byte) (old ref) {
 		n.delete(i)
 		return old
 	}
+
 	i := n.searchChild(t.arena, key)
 	child := t.mutable(n.children[i])
 	n.children[i] = child
@@ -229,6 +238,7 @@ func (t *tree) removeBelow(n *node, key []byte) (old ref) {
 		n.delete(i)
 		return old
 	}
+
 	n.replace(t.arena, i, child.refs[0])
 	t.merge(n, i)
 	t.merge(n, i-1)
@@ -244,6 +254,7 @@ func (t *tree) merge(n *node, i int) {
 	if min(len(left.refs), len(right.refs)) >= minFanout || len(left.refs)+len(right.refs) > maxFanout-minFanout {
 		return
 	}
+
 	left = t.mutable(left)
 	left.join(t.arena, right)
 	n.children[i] = left
@@ -286,12 +297,14 @@ func (n *node) delete(i int) {
 // split moves the entries from i on to a new node.
 func (n *node) split(a *Arena, i int) (right *node) {
 	right = &node{version: n.version, prefix: n.prefix, heads: slices.Clone(n.heads[i:]), refs: slices.Clone(n.refs[i:])}
-	n.heads, n.refs = n.heads[:i], n.refs[:i]
+	n.heads = n.heads[:i]
+	n.refs = n.refs[:i]
 	if n.children != nil {
 		right.children = slices.Clone(n.children[i:])
 		clear(n.children[i:])
 		n.children = n.children[:i]
 	}
+
 	n.lengthenPrefix(a)
 	right.lengthenPrefix(a)
 	return right

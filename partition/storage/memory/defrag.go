@@ -17,6 +17,7 @@ const (
 func (a *Arena) MarkSparse() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	isSparse := func(c *chunk) bool { return c.live*c.slotSize*sparseDivisor <= c.highWater }
 	unused := 0
 	for _, chunks := range a.partial {
@@ -29,6 +30,7 @@ func (a *Arena) MarkSparse() bool {
 	if unused < max(minDefragBytes, int(a.residentBytes.Load())/8) {
 		return false
 	}
+
 	for i, chunks := range a.partial {
 		a.partial[i] = slices.DeleteFunc(chunks, func(c *chunk) bool {
 			c.sparse.Store(isSparse(c))
@@ -51,6 +53,7 @@ const defragBatch = 256
 func (m *Map) Defragment(lower []byte) (next []byte, err error) {
 	m.Lock()
 	defer m.Unlock()
+
 	var refs [defragBatch]ref
 	n := 0
 	m.shards.ascend(lower, nil, func(r ref) bool {
@@ -61,6 +64,7 @@ func (m *Map) Defragment(lower []byte) (next []byte, err error) {
 	if n == len(refs) {
 		next = append(bytes.Clone(m.arena.key(refs[n-1])), 0)
 	}
+
 	for _, r := range refs[:n] {
 		if m.arena.inSparseChunk(r) {
 			if err := m.Set(m.arena.record(r)); err != nil {

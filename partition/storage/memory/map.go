@@ -119,9 +119,12 @@ func (m *Map) DeleteRange(lower, upper []byte) {
 		t := &trees[i]
 		if t.root != nil && t.root.children != nil && t.allBetween(lower, upper) {
 			m.removed = append(m.removed, removed{tree: t.root, version: m.version})
-			t.root, t.records, t.bytes = nil, 0, 0
+			t.root = nil
+			t.records = 0
+			t.bytes = 0
 			continue
 		}
+
 		var refs []ref
 		t.ascend(t.root, lower, upper, func(r ref) bool {
 			refs = append(refs, r)
@@ -162,7 +165,9 @@ func (m *Map) freeRemoved() {
 			m.arena.free(r.record)
 		}
 	}
-	if m.removed = slices.Delete(m.removed, 0, n); len(m.removed) == 0 {
+
+	m.removed = slices.Delete(m.removed, 0, n)
+	if len(m.removed) == 0 {
 		m.removed = nil // it may have been large
 	}
 }
@@ -208,16 +213,19 @@ func (m *Map) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
 			key, val := m.arena.record(r)
 			start := len(buf)
 			buf = append(append(buf, key...), val...)
-			batch[n].key, batch[n].val = buf[start:start+len(key)], buf[start+len(key):]
+			batch[n].key = buf[start : start+len(key)]
+			batch[n].val = buf[start+len(key):]
 			n++
 			return n < len(batch)
 		})
 		m.mu.RUnlock()
+
 		for _, record := range batch[:n] {
 			if !f(record.key, record.val) {
 				return
 			}
 		}
+
 		if n < len(batch) {
 			return
 		}
