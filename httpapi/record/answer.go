@@ -2,7 +2,6 @@ package record
 
 import (
 	"bufio"
-	"bytes"
 	"errors"
 	"strconv"
 	"strings"
@@ -60,10 +59,14 @@ func (a *Answer) Write(w *bufio.Writer) {
 
 // ParseAnswer parses a line of the response to a batch.
 func ParseAnswer(text []byte) (Answer, error) {
-	if version, ok := parseWritten(bytes.TrimSuffix(text, []byte("\n"))); ok {
-		return Answer{Status: statusOK, Record: Record{Version: version}}, nil
+	if a, ok := scanAnswer(text); ok {
+		return a, nil
 	}
+	return decodeAnswer(text)
+}
 
+// decodeAnswer parses any line, by encoding/json.
+func decodeAnswer(text []byte) (Answer, error) {
 	var l struct {
 		line
 		Status  int    `json:"status"`
@@ -89,19 +92,4 @@ func ParseAnswer(text []byte) (Answer, error) {
 	var err error
 	a.Version, err = l.version()
 	return a, err
-}
-
-// statusOK is the HTTP status of a success.
-const statusOK = 200
-
-// parseWritten is the fast path for the result of a successful put, which an import gets for each key.
-// FuzzPlainAnswers checks that it agrees with encoding/json.
-func parseWritten(text []byte) (version uint64, ok bool) {
-	rest, hasStart := bytes.CutPrefix(text, []byte(`{"status":200,"etag":"`))
-	digits, hasEnd := bytes.CutSuffix(rest, []byte(`"}`))
-	if !hasStart || !hasEnd {
-		return 0, false
-	}
-	version, err := strconv.ParseUint(string(digits), 10, 64)
-	return version, err == nil
 }

@@ -8,9 +8,7 @@ import (
 	"io"
 	"reflect"
 	"regexp"
-	"strconv"
 	"strings"
-	"unicode/utf16"
 	"unicode/utf8"
 )
 
@@ -116,28 +114,14 @@ func unpairedSurrogate(text []byte) string {
 		}
 
 		text = text[i:]
-		first := escapedUnit(text)
+		_, length := escapedRune(text)
 		switch {
-		case first == 0: // another escape, such as \\
+		case text[1] != 'u': // another escape, such as \\
 			text = text[2:]
-		case !utf16.IsSurrogate(first):
-			text = text[escapeLength:]
-		case utf16.DecodeRune(first, escapedUnit(text[escapeLength:])) != utf8.RuneError:
-			text = text[2*escapeLength:]
+		case length > 0:
+			text = text[length:]
 		default:
 			return string(text[:escapeLength])
 		}
 	}
-}
-
-// escapeLength is the length of an escape such as \udce4.
-const escapeLength = 6
-
-// escapedUnit returns the UTF-16 code unit of the \u escape at the start of text, or 0 if there is none.
-func escapedUnit(text []byte) rune {
-	if !bytes.HasPrefix(text, []byte(`\u`)) || len(text) < escapeLength {
-		return 0
-	}
-	unit, _ := strconv.ParseUint(string(text[2:escapeLength]), 16, 16) // valid JSON has four digits there
-	return rune(unit)
 }

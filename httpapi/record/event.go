@@ -80,6 +80,14 @@ func (e *Event) Write(w *bufio.Writer) {
 
 // ParseEvent parses a line of a watch.
 func ParseEvent(text []byte) (Event, error) {
+	if e, ok := scanEvent(text); ok {
+		return e, nil
+	}
+	return decodeEvent(text)
+}
+
+// decodeEvent parses any line, by encoding/json.
+func decodeEvent(text []byte) (Event, error) {
 	var l struct {
 		Event     EventKind `json:"event"`
 		Partition *int      `json:"partition"`
@@ -99,7 +107,7 @@ func ParseEvent(text []byte) (Event, error) {
 
 	var err error
 	if e.Kind == EventPut || e.Kind == EventDelete {
-		e.Record, err = Parse(text)
+		e.Record, err = decodeRecord(text)
 	}
 	return e, err
 }

@@ -44,9 +44,18 @@ func isUTF8[T string | []byte](text T) bool {
 
 // isText reports whether value is UTF-8 with no control characters but tab, CR and LF.
 func isText(value []byte) bool {
-	for i, c := range value {
-		if (c < ' ' && c != '\t' && c != '\n' && c != '\r') || (c == 0xC2 && isC1(value, i)) {
-			return false
+	for start := 0; start < len(value); start += wordBytes {
+		word := loadWord(value, start)
+		isPrintableASCII := (word|(word-' '*eachByte))&highBits == 0
+		if isPrintableASCII {
+			continue
+		}
+
+		for i := start; i < min(start+wordBytes, len(value)); i++ {
+			c := value[i]
+			if (c < ' ' && !isSpace(c)) || (c == 0xC2 && isC1(value, i)) {
+				return false
+			}
 		}
 	}
 	return utf8.Valid(value)
@@ -68,38 +77,18 @@ func isC1[T string | []byte](text T, i int) bool { return i+1 < len(text) && tex
 
 // WriteString writes text, which must be UTF-8, as a JSON string.
 func WriteString[T string | []byte](w *bufio.Writer, text T) {
-	const digits = "0123456789abcdef"
-	const chunkBytes = 1 << 10
-
 	w.WriteByte('"')
-	for len(text) > 0 {
-		chunk := text[:min(len(text), chunkBytes)]
-		text = text[len(chunk):]
-
+	for rest := []byte(text); len(rest) > 0; {
 		buf := w.AvailableBuffer()
-		plain := 0 // buf holds chunk[:plain], escaped
-		for i := range len(chunk) {
-			c := chunk[i]
-			if c >= ' ' && c != '"' && c != '\\' {
-				continue
-			}
-
-			buf = append(buf, chunk[plain:i]...)
-			plain = i + 1
-			switch c {
-			case '"', '\\':
-				buf = append(buf, '\\', c)
-			case '\n':
-				buf = append(buf, '\\', 'n')
-			case '\r':
-				buf = append(buf, '\\', 'r')
-			case '\t':
-				buf = append(buf, '\\', 't')
-			default:
-				buf = append(buf, '\\', 'u', '0', '0', digits[c>>4], digits[c&15])
-			}
+		if cap(buf) < escapeRoom {
+			buf = make([]byte, 4*escapeRoom) // enough to fill w, which then flushes
 		}
-		w.Write(append(buf, chunk[plain:]...))
+
+		written, read := escape(buf[:cap(buf)], rest)
+		if _, err := w.Write(buf[:written]); err != nil {
+			return
+		}
+		rest = rest[read:]
 	}
 	w.WriteByte('"')
 }

@@ -3,16 +3,13 @@ package record
 import (
 	"bufio"
 	"bytes"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 )
 
 // Operation is one line of a batch request: a record and what to do with it.
@@ -73,10 +70,14 @@ func (o *Operation) Write(w *bufio.Writer) {
 // The value may alias text, and has the capacity for one more byte.
 func ParseOperation(text []byte) (Operation, error) {
 	text = bytes.TrimSpace(text)
-	if o, ok := parsePlain(text); ok {
+	if o, ok := scanOperation(text); ok {
 		return o, nil
 	}
+	return decodeOperation(text)
+}
 
+// decodeOperation parses any line, by encoding/json.
+func decodeOperation(text []byte) (Operation, error) {
 	var l struct {
 		line
 		Op          string          `json:"op"`
@@ -229,94 +230,4 @@ func members(text []byte) iter.Seq[string] {
 			}
 		}
 	}
-}
-
-// parsePlain is the fast path for the most common lines: only integers and strings without escapes, with no white
-// space between them. It takes a fifth of the time of encoding/json, which parses all other lines.
-// FuzzPlainOperations checks that the two agree.
-func parsePlain(text []byte) (o Operation, ok bool) {
-	rest, ok := bytes.CutPrefix(text, []byte("{"))
-	for ok {
-		var name []byte
-		if name, rest, ok = cutString(rest); !ok || len(rest) == 0 || rest[0] != ':' {
-			return o, false
-		}
-		rest = rest[1:]
-
-		switch string(name) {
-		case "by":
-			o.By, rest, ok = cutInteger(rest)
-		case "min":
-			o.Min, rest, ok = cutInteger(rest)
-		case "max":
-			o.Max, rest, ok = cutInteger(rest)
-		default:
-			var value []byte
-			value, rest, ok = cutString(rest)
-			ok = ok && o.setPlain(name, value)
-		}
-		if !ok {
-			return o, false
-		}
-
-		if string(rest) == "}" {
-			return o, o.Key != "" && utf8.Valid(text)
-		}
-		rest, ok = bytes.CutPrefix(rest, []byte(","))
-	}
-	return o, false
-}
-
-// setPlain sets a member that is a string. It returns false if that is left to encoding/json.
-func (o *Operation) setPlain(name, value []byte) bool {
-	switch string(name) {
-	case "key":
-		o.Key = string(value)
-	case "value":
-		o.Value = value
-	case "value64":
-		decoded := make([]byte, base64.StdEncoding.DecodedLen(len(value)))
-		n, err := base64.StdEncoding.Decode(decoded, value)
-		if err != nil || o.Value != nil { // the slow path has the error message, and knows which of two values wins
-			return false
-		}
-		o.Value = decoded[:n]
-	case "op":
-		o.Op = string(value)
-	case "type":
-		o.Type = string(value)
-	case "if-match":
-		o.IfMatch = string(value)
-	case "if-none-match":
-		o.IfNoneMatch = string(value)
-	case "etag":
-		l := line{ETag: value}
-		o.Version, _ = l.version() // 0 if it is not a version
-	case "modified":
-	default:
-		return false
-	}
-	return true
-}
-
-// cutInteger cuts an integer off the start of text, if it is written as strconv writes it.
-func cutInteger(text []byte) (n *int64, rest []byte, ok bool) {
-	end := max(bytes.IndexAny(text, ",}"), 0)
-	number, err := strconv.ParseInt(string(text[:end]), 10, 64)
-	return &number, text[end:], err == nil && strconv.FormatInt(number, 10) == string(text[:end])
-}
-
-// cutString cuts a JSON string without escapes off the start of text.
-func cutString(text []byte) (s, rest []byte, ok bool) {
-	rest, ok = bytes.CutPrefix(text, []byte(`"`))
-	end := bytes.IndexByte(rest, '"')
-	if !ok || end < 0 {
-		return nil, nil, false
-	}
-	for _, c := range rest[:end] {
-		if c < ' ' || c == '\\' {
-			return nil, nil, false
-		}
-	}
-	return rest[: end : end+1], rest[end+1:], true
 }

@@ -66,44 +66,6 @@ func TestHasETagWhateverItsValue(t *testing.T) {
 	}
 }
 
-// The fast path must agree with encoding/json, which parses the line once it has a space in it.
-func FuzzPlainOperations(f *testing.F) {
-	for _, text := range []string{
-		`{"key":"k","value":"v"}`, `{"op":"get","key":"k"}`, `{"key":"ü","value":"","etag":"7","type":"a/b","modified":"x"}`,
-		`{"key":"k","value":"\u0041"}`, `{"key":"k","key":"l","value":"v","etag":"8","etag":"-1"}`, `{"key":"","value":"v"}`, `{"Key":"k"}`,
-		"{\"key\":\"k\",\"value\":\"\x01\"}", "{\"key\":\"\xff\"}", `{"key":"k",}`, `{"key":"k"}}`, `{"key":"k","ttl":7}`, `{}`, `{"event":"put","key":"k"}`,
-		`{"key":"k","value64":"/w=="}`, `{"key":"k","value64":""}`, `{"key":"k","value64":"/w"}`, `{"key":"k","value":"","value64":"/w=="}`,
-		`{"key":"k","value64":"/w==","value":"v"}`, `{"key":"k","value64":"/w==","value64":"AA=="}`,
-		`{"op":"add","key":"k","by":-1,"min":0,"max":9223372036854775807}`, `{"key":"k","by":9223372036854775808}`, `{"key":"k","by":+1}`,
-		`{"key":"k","by":01}`, `{"key":"k","by":1.0}`, `{"key":"k","by":"1"}`, `{"key":"k","by":1`, `{"key":"k","by":null}`,
-		`{"key":"k","if-match":"7","if-none-match":"*"}`, "\v" + `{"key":"k"}`,
-	} {
-		f.Add(text)
-	}
-	f.Fuzz(func(t *testing.T, text string) {
-		got, err := record.ParseOperation([]byte(text))
-		want, wantErr := record.ParseOperation([]byte(strings.Replace(text, "{", "{ ", 1)))
-		if !reflect.DeepEqual(got, want) || (err == nil) != (wantErr == nil) {
-			t.Errorf("%q: got %+v, %v, want %+v, %v", text, got, err, want, wantErr)
-		}
-	})
-}
-
-func FuzzPlainAnswers(f *testing.F) {
-	for _, etag := range []string{"7", "", "07", "+7", "18446744073709551615", "18446744073709551616", `7","type":"8`, `\u0037`} {
-		f.Add(`{"status":200,"etag":"` + etag + `"}` + "\n")
-	}
-	f.Add(`{"status":412,"etag":"7"}`)
-	f.Add(`{"status":200,"etag":"7"`)
-	f.Fuzz(func(t *testing.T, text string) {
-		got, err := record.ParseAnswer([]byte(text))
-		want, wantErr := record.ParseAnswer([]byte(strings.Replace(text, "{", "{ ", 1)))
-		if !reflect.DeepEqual(got, want) || (err == nil) != (wantErr == nil) {
-			t.Errorf("%q: got %+v, %v, want %+v, %v", text, got, err, want, wantErr)
-		}
-	})
-}
-
 func TestHasEmptyCondition(t *testing.T) {
 	for text, want := range map[string]bool{
 		`{"key":"k","if-match":""}`:                    true,

@@ -106,18 +106,28 @@ type line struct {
 	Modified json.RawMessage `json:"modified"`
 }
 
+// spareBytes is room behind a value for the metadata that a node appends to it, such as its media type.
+const spareBytes = 32
+
 // text decodes a JSON string into bytes, which saves a second copy of a large value.
 type text []byte
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (t *text) UnmarshalText(from []byte) error {
-	const spare = 32 // for the metadata that is appended to a stored value, such as its media type
-	*t = append(make([]byte, 0, len(from)+spare), from...)
+	*t = append(make([]byte, 0, len(from)+spareBytes), from...)
 	return nil
 }
 
 // Parse parses one line. Its errors are meant for the user who wrote it.
 func Parse(text []byte) (Record, error) {
+	if r, ok := scanRecord(text); ok {
+		return r, nil
+	}
+	return decodeRecord(text)
+}
+
+// decodeRecord parses any line, by encoding/json.
+func decodeRecord(text []byte) (Record, error) {
 	var l line
 	if err := unmarshal(text, &l); err != nil {
 		return Record{}, err

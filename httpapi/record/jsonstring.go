@@ -1,0 +1,162 @@
+package record
+
+import (
+	"encoding/binary"
+	"encoding/hex"
+	"math/bits"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// This file escapes and unescapes JSON strings. A value that is itself JSON has a quote every few bytes, so the runs
+// between two escapes are too short to pay for a call of copy. The loops instead copy a word of eight bytes, and then
+// advance by as many of them as were plain. A plain byte stands for itself: it is no quote, backslash or control
+// character.
+
+const (
+	wordBytes = 8
+	eachByte  = 0x0101010101010101 // times a byte, this is a word full of that byte
+	highBits  = 0x80 * eachByte
+)
+
+// loadWord returns the eight bytes from text[i] on. Those past the end are zero, and so are not plain.
+func loadWord(text []byte, i int) uint64 {
+	if i+wordBytes <= len(text) {
+		return binary.LittleEndian.Uint64(text[i : i+wordBytes])
+	}
+	var word uint64
+	for j := len(text) - 1; j >= i; j-- {
+		word = word<<8 | uint64(text[j])
+	}
+	return word
+}
+
+// plainBytes returns how many bytes at the start of a word are plain. Each subtraction sets the high bit of the bytes
+// that it looks for. Its borrow may also mark later bytes, but never an earlier one.
+func plainBytes(word uint64) int {
+	controls := word - ' '*eachByte
+	quotes := (word ^ ('"' * eachByte)) - eachByte
+	backslashes := (word ^ ('\\' * eachByte)) - eachByte
+	isASCII := ^word & highBits
+	return bits.TrailingZeros64((controls|quotes|backslashes)&isASCII) / 8
+}
+
+// plainLength returns how many bytes at the start of text are plain.
+func plainLength(text []byte) int {
+	for i := 0; ; i += wordBytes {
+		plain := plainBytes(loadWord(text, i))
+		if plain < wordBytes {
+			return i + plain
+		}
+	}
+}
+
+// escapeLetters has what we write after a backslash for a byte, and escapedBytes what we read for such a letter.
+var (
+	escapeLetters = [256]byte{'"': '"', '\\': '\\', '\n': 'n', '\r': 'r', '\t': 't'}
+	escapedBytes  = [256]byte{'"': '"', '\\': '\\', 'n': '\n', 'r': '\r', 't': '\t', 'b': '\b', 'f': '\f', '/': '/'}
+)
+
+// escapeRoom is the space that one step of escape may need.
+const escapeRoom = wordBytes + escapeLength
+
+// escape escapes as much of src as fits into dst. It makes progress if dst has escapeRoom.
+func escape(dst, src []byte) (written, read int) {
+	for written+escapeRoom <= len(dst) {
+		word := loadWord(src, read)
+		binary.LittleEndian.PutUint64(dst[written:written+wordBytes], word)
+		plain := plainBytes(word)
+		if plain == wordBytes {
+			written += wordBytes
+			read += wordBytes
+			continue
+		}
+
+		written += plain
+		read += plain
+		if read == len(src) {
+			break
+		}
+
+		letter := escapeLetters[src[read]]
+		if letter != 0 {
+			dst[written] = '\\'
+			dst[written+1] = letter
+			written += 2
+		} else {
+			written += copy(dst[written:], `\u00`)
+			written += hex.Encode(dst[written:], src[read:read+1])
+		}
+		read++
+	}
+	return written, read
+}
+
+// unescape decodes a string whose opening quote came before src, and reads its closing quote too. dst must be a word
+// longer than src. ok is false if the string is not JSON, or has an unpaired surrogate.
+func unescape(dst, src []byte) (written, read int, ok bool) {
+	for {
+		word := loadWord(src, read)
+		binary.LittleEndian.PutUint64(dst[written:written+wordBytes], word)
+		plain := plainBytes(word)
+		if plain == wordBytes {
+			written += wordBytes
+			read += wordBytes
+			continue
+		}
+
+		written += plain
+		read += plain
+		if read+1 >= len(src) || src[read] != '\\' {
+			return written, read + 1, read < len(src) && src[read] == '"'
+		}
+
+		c := escapedBytes[src[read+1]]
+		if c != 0 {
+			dst[written] = c
+			written++
+			read += 2
+			continue
+		}
+
+		r, length := escapedRune(src[read:])
+		if length == 0 {
+			return 0, 0, false
+		}
+		written += utf8.EncodeRune(dst[written:], r)
+		read += length
+	}
+}
+
+// escapeLength is the length of an escape such as \udce4.
+const escapeLength = 6
+
+// escapedRune decodes the \u escape or the surrogate pair at the start of text. length is 0 if there is neither.
+func escapedRune(text []byte) (r rune, length int) {
+	first, ok := escapedUnit(text)
+	switch {
+	case !ok:
+		return 0, 0
+	case !utf16.IsSurrogate(first):
+		return first, escapeLength
+	}
+
+	second, _ := escapedUnit(text[escapeLength:])
+	r = utf16.DecodeRune(first, second)
+	if r == utf8.RuneError {
+		return 0, 0
+	}
+	return r, 2 * escapeLength
+}
+
+// escapedUnit returns the UTF-16 code unit of the \u escape at the start of text.
+func escapedUnit(text []byte) (unit rune, ok bool) {
+	if len(text) < escapeLength || string(text[:2]) != `\u` {
+		return 0, false
+	}
+	var code [2]byte
+	if _, err := hex.Decode(code[:], text[2:escapeLength]); err != nil {
+		return 0, false
+	}
+	return rune(binary.BigEndian.Uint16(code[:])), true
+}
