@@ -7,6 +7,8 @@ import (
 	"mime"
 	"net/http"
 
+	"golang.org/x/sync/semaphore"
+
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/kv"
@@ -18,15 +20,13 @@ import (
 // The lines of a group have distinct keys: a line whose key is in the group already starts the next one. So the
 // lines for one key take effect in order.
 
-// maxGroupLines is how many lines are executed as one group.
-const maxGroupLines = 256
-
 const ndjson = "application/x-ndjson"
 
 // batchHandler handles POST /db.
 type batchHandler struct {
-	service *kv.Service
-	keys    *keyHandler
+	service     *kv.Service
+	keys        *keyHandler
+	largeGroups *semaphore.Weighted
 }
 
 // batch is one request with many operations.
@@ -73,7 +73,10 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	defer b.results.close()
 	body := &batchBody{body: r.Body, control: http.NewResponseController(w), draining: s.service.Draining()}
 	b.lines = newBatchReader(s.service, body, r, parser.parse)
-	defer b.lines.memory.Release()
+	defer b.lines.close()
+	if r.ContentLength > kv.SmallValue {
+		b.lines.size.largeGroups = s.largeGroups
+	}
 
 	for {
 		group, err := b.lines.next(b.results.holdsMemory())

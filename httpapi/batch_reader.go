@@ -35,6 +35,7 @@ type batchReader struct {
 	number    int             // of the last line that was read
 	group     []batchLine     // what next returned
 	groupKeys map[string]bool // of these
+	size      groupSize       // of that group
 	deferred  *batchLine      // has been read, but belongs to the next group
 	memory    kv.Reservation  // for long lines
 	// refusedAt is the length so far of a line that was refused before its end; 0 if there is none.
@@ -56,21 +57,21 @@ func newBatchReader(service *kv.Service, body *batchBody, r *http.Request, parse
 // They are valid until the next call. After the last line it returns io.EOF. urgent means that the batch holds
 // memory of Limits.LargeBytes, so the client has to send quickly.
 func (l *batchReader) next(urgent bool) ([]batchLine, error) {
+	l.size.reset()
 	if err := l.skipRefused(); err != nil {
 		return nil, err
 	}
 
 	l.body.urgent = urgent
 	if l.sized {
-		_, err := l.in.Peek(l.in.Size())
-		l.eof = err == io.EOF // any other error recurs below
+		l.fill()
 	}
 
 	clear(l.groupKeys)
 	clear(l.group) // so that their values can be freed
 	l.group = l.group[:0]
 
-	for len(l.group) < maxGroupLines && (len(l.group) == 0 || l.deferred != nil || l.hasLine()) {
+	for len(l.group) == 0 || l.continuesGroup() {
 		if l.deferred != nil {
 			l.group = append(l.group, *l.deferred)
 			l.deferred = nil
@@ -89,8 +90,38 @@ func (l *batchReader) next(urgent bool) ([]batchLine, error) {
 			break
 		}
 		l.groupKeys[last.Key] = last.Key != "" // lines without a key do nothing
+		l.size.hasReads = l.size.hasReads || last.Read
 	}
 	return l.group, nil
+}
+
+// continuesGroup reports whether the group has room for another line, and one has arrived.
+func (l *batchReader) continuesGroup() bool {
+	if !l.size.allowLine(len(l.group)) {
+		return false
+	}
+	if l.hasLine() {
+		return true
+	}
+
+	// An urgent batch holds memory that others may need, so it does not wait for more lines.
+	if l.eof || l.body.urgent || !l.size.allowRefill() {
+		return false
+	}
+	l.fill()
+	return l.hasLine()
+}
+
+// fill waits until the buffer is full, or has the rest of the body.
+func (l *batchReader) fill() {
+	_, err := l.in.Peek(l.in.Size())
+	l.eof = err == io.EOF // any other error recurs at the next read
+}
+
+// close releases what the last group holds.
+func (l *batchReader) close() {
+	l.memory.Release()
+	l.size.reset()
 }
 
 // hasLine reports whether a whole line has arrived.

@@ -118,7 +118,7 @@ func New(cfg Config) *Server {
 	s.keys = &keyHandler{cfg.Name, s.service, cfg.Cluster, s.limiter, s.conns, s.metrics}
 	s.lists = &listHandler{s.service}
 	s.watches = &watchHandler{s.service, s.metrics.watches}
-	s.batches = &batchHandler{s.service, s.keys}
+	s.batches = &batchHandler{service: s.service, keys: s.keys, largeGroups: newLargeGroups(s.service.Limits())}
 	s.admin = &adminHandler{cfg.Cluster, s.limiter}
 
 	s.router = s.routes(cfg.Registry, cfg.Peer)

@@ -1,0 +1,71 @@
+package httpapi_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/httpapi"
+)
+
+// bulkRequest returns a batch of operations on distinct keys.
+func bulkRequest(op string, count, valueBytes int) string {
+	var lines strings.Builder
+	for i := range count {
+		fmt.Fprintf(&lines, `{"op":%q,"key":"k%d","value":"%s"}`+"\n", op, i, strings.Repeat("v", valueBytes))
+	}
+	return fmt.Sprintf("POST /db HTTP/1.1\r\nHost: x\r\n%s\r\nContent-Length: %d\r\n\r\n%s", asBatch, lines.Len(), &lines)
+}
+
+func TestLongBatchOfWritesMakesLargeGroups(t *testing.T) {
+	simulated(t, httpapi.Limits{Requests: 128}, func(t *testing.T, f *fixture) { // each group needs the only place
+		for _, c := range []struct {
+			op                        string
+			lines, valueBytes, groups int
+		}{{"put", 500, 1000, 1}, {"put", 900, 1000, 2}, {"put", 2500, 10, 3}, {"get", 500, 1000, 8}, {"put", 3, 100_000, 3}} {
+			conn := f.dial(t)
+			conn.send(bulkRequest(c.op, c.lines, c.valueBytes))
+			results := resultsIn(t, conn.receive("POST").body)
+			synctest.Wait()
+
+			groups := int(f.table.batches.Swap(0))
+			if len(results) != c.lines || groups != c.groups {
+				t.Errorf("%+v: got %d results of %d groups", c, len(results), groups)
+			}
+		}
+	})
+}
+
+func TestBatchMakesOrdinaryGroupsWhileLargeOnesAreInUse(t *testing.T) {
+	simulated(t, httpapi.Limits{Requests: 128}, func(t *testing.T, f *fixture) {
+		request := bulkRequest("put", 500, 1000)
+		f.dial(t).send(request[:100_000])
+		synctest.Wait()
+
+		conn := f.dial(t)
+		conn.send(request)
+		results := resultsIn(t, conn.receive("POST").body)
+
+		if len(results) != 500 || f.table.batches.Load() != 8 {
+			t.Errorf("got %d results of %d groups, want 500 of 8", len(results), f.table.batches.Load())
+		}
+	})
+}
+
+func TestBatchOnSlowLinkDoesNotWaitForLargeGroup(t *testing.T) {
+	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+		request := bulkRequest("put", 500, 1000)
+		conn := f.dial(t)
+
+		conn.send(request[:50_000])
+		time.Sleep(time.Second)
+		conn.send(request[50_000:100_000])
+		synctest.Wait()
+
+		if _, ok := f.table.get("k0"); !ok {
+			t.Error("the first lines were not executed")
+		}
+	})
+}
