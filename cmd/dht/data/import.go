@@ -30,7 +30,6 @@ type importer struct {
 
 	singular, plural string              // what the summary counts
 	lastAcked        importfile.Position // of the last row with a result
-	hasAdds          bool                // an add was sent, which a second run would repeat
 }
 
 // maxKeyBytes is the longest key that any release has stored.
@@ -150,31 +149,31 @@ func (i *importer) countResult(at importfile.Position, err error) {
 	}
 }
 
-// write sends all rows. The batches go one after another, and a node keeps the order of the lines for one key, so the
-// later of two rows wins.
-func (i *importer) write(ctx context.Context, c *client.Client) error {
-	var pending []importfile.Position // of the rows that were sent and have no result yet
-	var readErr error
-	operations := func(yield func(record.Operation) bool) {
-		readErr = i.eachRow(ctx, func(row *importfile.Row) error {
-			pending = append(pending, row.Position)
-			i.hasAdds = i.hasAdds || row.Op.Op == "add"
-			if !yield(row.Op) {
-				return context.Canceled // the batch has failed, and reports why
-			}
-			return nil
-		})
+// acknowledge counts the result of a row.
+func (i *importer) acknowledge(at importfile.Position, result *record.Answer) {
+	var err error
+	if result.Status != http.StatusOK {
+		err = errors.New(cli.DescribeResult(result))
 	}
+	i.lastAcked = at
+	i.countResult(at, err)
+}
 
-	for result, err := range c.Batch(ctx, operations) {
-		if err != nil {
-			return i.interrupted(err)
-		}
-		if result.Status != http.StatusOK {
-			err = errors.New(cli.DescribeResult(&result))
-		}
-		i.lastAcked, pending = pending[0], pending[1:]
-		i.countResult(i.lastAcked, err)
+// write sends all rows.
+func (i *importer) write(ctx context.Context, c *client.Client) error {
+	rows := newPipeline(ctx, c.Batch, i.acknowledge)
+	defer rows.wait()
+
+	var sendErr error
+	readErr := i.eachRow(ctx, func(row *importfile.Row) error {
+		sendErr = rows.add(row)
+		return sendErr
+	})
+	if sendErr == nil {
+		sendErr = rows.flush()
+	}
+	if sendErr != nil {
+		return i.interrupted(sendErr, rows.sentAdds)
 	}
 
 	long, isLong := errors.AsType[*importfile.LongLineError](readErr)
@@ -192,8 +191,8 @@ func (i *importer) write(ctx context.Context, c *client.Client) error {
 
 // interrupted says how to go on after a request has failed. The rows after lastAcked may or may not be written. The
 // cause comes last, because it may end in a command to type.
-func (i *importer) interrupted(err error) error {
-	if i.hasAdds {
+func (i *importer) interrupted(err error, sentAdds bool) error {
+	if sentAdds {
 		return fmt.Errorf("%s done, %d failed, and some after them may be done too. A second run would repeat the adds, "+
 			"so check their counters first; the import stopped: %w", i.done(), i.count.Failed, err)
 	}

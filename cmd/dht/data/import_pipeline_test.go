@@ -1,0 +1,173 @@
+package data
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/cmd/dht/importfile"
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+)
+
+// rowsPerBatch is how many rows of importRows make a batch.
+const rowsPerBatch = 4
+
+// slowCluster executes each batch after a random delay. An operation's Version is its line.
+type slowCluster struct {
+	t        *testing.T
+	failAt   int // the line at which a request breaks
+	capacity int // if not 0, more requests at a time are refused
+
+	mu       sync.Mutex
+	open     int
+	mostOpen int
+	written  []int // the lines, in the order of their effect
+}
+
+var errBroken = &client.Error{Unknown: true, Status: http.StatusServiceUnavailable}
+
+func (c *slowCluster) batch(_ context.Context, ops iter.Seq[record.Operation]) iter.Seq2[record.Answer, error] {
+	return func(yield func(record.Answer, error) bool) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.open++
+		defer func() { c.open-- }()
+		c.mostOpen = max(c.mostOpen, c.open)
+		if c.capacity != 0 && c.open > c.capacity {
+			yield(record.Answer{}, &client.Error{Status: http.StatusServiceUnavailable})
+			return
+		}
+
+		for op := range ops {
+			c.mu.Unlock()
+			time.Sleep(time.Duration(1 + rand.New(rand.NewPCG(op.Version, 1)).IntN(1000)))
+			c.mu.Lock()
+
+			line := int(op.Version)
+			if line == c.failAt {
+				c.failAt = 0
+				yield(record.Answer{}, errBroken)
+				return
+			}
+			if op.Value[0] != byte(line) {
+				c.t.Errorf("line %d has the value of line %d", line, op.Value[0])
+			}
+			c.written = append(c.written, line)
+			yield(record.Answer{Status: http.StatusOK, Record: op.Record}, nil)
+		}
+	}
+}
+
+// importRows imports puts of distinct keys, as change leaves them, and returns up to which line all is reported.
+func (c *slowCluster) importRows(count int, change func(line int, op *record.Operation)) (reported int, err error) {
+	synctest.Test(c.t, func(t *testing.T) {
+		p := newPipeline(t.Context(), c.batch, func(at importfile.Position, result *record.Answer) {
+			reported++
+			if at.Line != reported || int(result.Version) != reported {
+				t.Errorf("result %d is that of line %d, and reported for %v", reported, result.Version, at)
+			}
+		})
+		defer p.wait()
+
+		buffer := make([]byte, importBatchBytes/rowsPerBatch, importBatchBytes)
+		for line := 1; line <= count && err == nil; line++ {
+			buffer[0] = byte(line)
+			row := importfile.Row{Position: importfile.Position{Line: line}}
+			row.Op.Record = record.Record{Key: strconv.Itoa(line), Value: buffer, Version: uint64(line)}
+			change(line, &row.Op)
+			err = p.add(&row)
+		}
+		if err == nil {
+			err = p.flush()
+		}
+		if err == nil && (reported != count || len(c.written) != count || len(p.batchOf) > 0) {
+			t.Errorf("of %d rows, %d are reported, %d written, and %d kept", count, reported, len(c.written), len(p.batchOf))
+		}
+	})
+	return reported, err
+}
+
+func unchanged(int, *record.Operation) {}
+
+func TestPipelineKeepsOrderPerKey(t *testing.T) {
+	c := &slowCluster{t: t}
+	random := rand.New(rand.NewPCG(1, 1))
+	keys := make(map[int]string)
+
+	_, err := c.importRows(250, func(line int, op *record.Operation) {
+		op.Key = fmt.Sprint(random.IntN(60))
+		keys[line] = op.Key
+	})
+
+	if err != nil || c.mostOpen != maxBatchesInFlight {
+		t.Errorf("got %v, with up to %d requests at a time", err, c.mostOpen)
+	}
+	last := make(map[string]int)
+	for _, line := range c.written {
+		if last[keys[line]] > line {
+			t.Errorf("line %d has overwritten line %d", line, last[keys[line]])
+		}
+		last[keys[line]] = line
+	}
+}
+
+func TestPipelineReportsUpToFirstFailure(t *testing.T) {
+	for line := 1; line <= 30; line += 3 {
+		c := &slowCluster{t: t, failAt: line}
+
+		reported, err := c.importRows(30, unchanged)
+
+		if !errors.Is(err, errBroken) || reported != line-1 {
+			t.Errorf("failure at line %d: got %v after line %d", line, err, reported)
+		}
+	}
+}
+
+func TestPipelineIsSerialFromFirstAddOrCondition(t *testing.T) {
+	const first = 18
+	for _, special := range []record.Operation{{Op: "add"}, {Op: "restore"}, {IfMatch: "7"}, {IfNoneMatch: "*"}, {KeepTTL: true}} {
+		c := &slowCluster{t: t}
+
+		_, err := c.importRows(40, func(line int, op *record.Operation) {
+			if line == first {
+				put := *op
+				*op = special
+				op.Record = put.Record
+			}
+		})
+
+		if err != nil || c.written[first-1] != first || !slices.IsSorted(c.written[first-1:]) {
+			t.Errorf("%+v: got %v, and the order %v", special, err, c.written)
+		}
+	}
+}
+
+func TestPipelineHoldsOneLargeValue(t *testing.T) {
+	c := &slowCluster{t: t}
+
+	_, err := c.importRows(10, func(_ int, op *record.Operation) { op.Value = op.Value[:importBatchBytes] })
+
+	if err != nil || c.mostOpen != 1 {
+		t.Errorf("got %v, with up to %d requests at a time", err, c.mostOpen)
+	}
+}
+
+func TestPipelineGoesOnWhereOnlyOneRequestIsTaken(t *testing.T) {
+	c := &slowCluster{t: t, capacity: 1}
+
+	_, err := c.importRows(40, unchanged)
+
+	if err != nil || c.mostOpen == 1 {
+		t.Errorf("got %v, with up to %d requests at a time", err, c.mostOpen)
+	}
+}
