@@ -132,8 +132,12 @@ func members(text []byte) iter.Seq2[[]byte, []byte] {
 
 // cutValue cuts a name or a value, and the punctuation after it, off the inside of a valid object.
 func cutValue(text []byte) (value, rest []byte) {
-	var end valueEnd
-	n, _ := end.find(text)
+	var n int
+	if text[0] == '"' {
+		n = closingQuote(text, 0) + 1
+	} else {
+		n, _ = new(valueEnd).find(text)
+	}
 	return text[:n], trimJSON(text[n:])
 }
 
@@ -208,11 +212,32 @@ func valueOf(raw []byte) (value []byte, mediaType string, err error) {
 
 func isComposite(raw []byte) bool { return raw[0] == '{' || raw[0] == '[' }
 
-// compact removes the white space from valid JSON.
+// compact removes the white space from valid JSON. json.Compact would validate it again, at several times the cost.
 func compact(raw []byte) []byte {
-	var out bytes.Buffer
-	_ = json.Compact(&out, raw) // fails only for invalid JSON
-	return out.Bytes()
+	out := make([]byte, 0, len(raw))
+	start := 0 // of what is not copied yet
+	for i := 0; i < len(raw); i++ {
+		switch {
+		case raw[i] == '"':
+			i = closingQuote(raw, i)
+		case raw[i] <= ' ':
+			out = append(out, raw[start:i]...)
+			start = i + 1
+		}
+	}
+	return append(out, raw[start:]...)
+}
+
+// closingQuote returns the index of the quote that ends a valid string.
+func closingQuote(text []byte, opening int) int {
+	i := opening + 1
+	for text[i] != '"' {
+		if text[i] == '\\' {
+			i++
+		}
+		i++
+	}
+	return i
 }
 
 // unquote decodes a valid JSON string.
