@@ -14,6 +14,7 @@
 # make rehearsal  an hour of production in network namespaces, as root: LENGTH=5m for a short one
 # make bench      measures clusters on this machine: go run ./tests/bench -h lists its flags
 # make bench-peers   the same beside etcd, NATS and Redis, which it installs first (Redis: Debian, as root)
+# make bench-clients our Go client beside those of etcd and NATS, and of the last release: FLAGS=… (-h lists them)
 # make bench-size    nodes with far more data than memory, and an operator's run; it needs 55 GB in TMPDIR: FLAGS=… (-h lists them)
 # make bench-faults  what applications feel of a sick machine, beside etcd: FLAGS=… (tests/chaos/README.md lists them)
 
@@ -43,7 +44,7 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 # The tests of whole nodes run this binary. They build their own without it.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
 
-.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim chaos rehearsal bench bench-peers bench-size bench-faults
+.PHONY: build run dist manifest lint test e2e soak race test-long test-all fuzz sim chaos rehearsal bench bench-peers bench-clients bench-size bench-faults
 build: bin/dht
 
 bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.go')
@@ -85,6 +86,7 @@ lint:
 	GOOS=windows $(GO) build -o /dev/null ./cmd/dht
 	$(GO) mod tidy -diff
 	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(GO) test .
+	cd tests/bench/app/peers && $(GO) mod tidy -diff && $(GO) vet .
 	$(GO) -C tests/apidiff run . $(LAST_RELEASE)
 	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht.py docs/examples/from_redis.py tests/e2e/deploy/testdata/app.py \
 		tests/bench/python_cpu.py tests/chaos/testdata/caller.py $(addprefix tests/e2e/sdk/testdata/,calls.py wsgi.py) tests/rehearsal/testdata/*.py)
@@ -181,6 +183,11 @@ bench: build
 bench-peers: build
 	sh tests/bench/install-peers.sh
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) run ./tests/bench -only peers
+
+bench-clients: build
+	sh tests/bench/install-peers.sh --no-redis
+	sh tests/bench/build-apps.sh $(LAST_RELEASE)
+	PATH="$(CURDIR)/bin:$$PATH" $(GO) run ./tests/bench clients $(FLAGS)
 
 # etcd and NATS take part if make bench-peers has installed them.
 bench-size: build

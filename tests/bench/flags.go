@@ -32,8 +32,10 @@ type settings struct {
 	expireKeys   int
 	expireWithin time.Duration
 	receiptTime  time.Duration
-	otherProgram string // a build to compare with
-	pairs        int    // of runs, for the part builds
+	otherProgram string   // a build to compare with
+	pairs        int      // of runs, for the part builds
+	beside       []string // the stores that the subcommand clients compares with
+	profile      string   // a file for the CPU profile of our client
 }
 
 func (s *settings) setRows(pattern string) (err error) {
@@ -44,12 +46,26 @@ func (s *settings) setRows(pattern string) (err error) {
 // isSelected reports whether -rows selects the measurement with this name.
 func (s *settings) isSelected(name string) bool { return s.rows == nil || s.rows.MatchString(name) }
 
-func parseFlags(args []string) (settings, error) {
-	var s settings
-	var names []string
-	for _, p := range parts {
+func partNames(all []part) (names []string) {
+	for _, p := range all {
 		names = append(names, p.name)
 	}
+	return names
+}
+
+// choose splits a flag's list at its commas, and checks that it has only known names.
+func choose(flagName, list string, known []string) ([]string, error) {
+	chosen := strings.Split(list, ",")
+	for _, name := range chosen {
+		if !slices.Contains(known, name) {
+			return nil, fmt.Errorf("%s %s: choose from %s", flagName, name, strings.Join(known, ","))
+		}
+	}
+	return chosen, nil
+}
+
+func parseFlags(args []string) (s settings, err error) {
+	names := partNames(parts)
 
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := flags.String("only", strings.Join(names[:len(names)-optionalParts], ","), "parts to run, separated by commas; there are also builds, peers and receipts")
@@ -77,11 +93,9 @@ func parseFlags(args []string) (settings, error) {
 		return s, err
 	}
 
-	s.only = strings.Split(*only, ",")
-	for _, name := range s.only {
-		if !slices.Contains(names, name) {
-			return s, fmt.Errorf("-only %s: choose from %s", name, strings.Join(names, ","))
-		}
+	s.only, err = choose("-only", *only, names)
+	if err != nil {
+		return s, err
 	}
 
 	if flags.NArg() > 0 || min(s.rounds, s.connections, s.failovers, s.waiters, s.partitions, s.pairs) < 1 || min(s.roundTime, s.idleTime, s.expireWithin, s.receiptTime) <= 0 ||

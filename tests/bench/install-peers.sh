@@ -3,7 +3,7 @@
 # source, into bin. Where a machine runs services, Debian's package starts a Redis on its usual port. The bench leaves that one alone.
 set -eu
 
-if ! command -v redis-server >/dev/null; then
+if [ "${1-}" != --no-redis ] && ! command -v redis-server >/dev/null; then
 	if ! command -v apt-get >/dev/null || [ "$(id -u)" -ne 0 ]; then
 		echo "bench-peers: there is no redis-server; as root, on Debian: apt-get install redis-server" >&2
 		exit 1

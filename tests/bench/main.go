@@ -14,6 +14,10 @@
 //
 // The subcommand size measures nodes with far more data than memory. It has its own parts and flags: see size.go.
 //
+//	make bench-clients [FLAGS="-only calls -rows 'Get, 64'"]
+//
+// The subcommand clients compares our Go client with those of etcd and NATS: see clients.go.
+//
 // Data directories are in TMPDIR, which must be on a real disk for fsync to be meaningful. To see where the time goes,
 // run a part under perf record -g.
 package main
@@ -101,14 +105,22 @@ func parseCommand(args []string) (settings, func(*bench), error) {
 		s, ss, err := parseSizeFlags(args[1:])
 		return s, ss.measure, err
 	}
+	if len(args) > 0 && args[0] == clientsCommand {
+		s, err := parseClientsFlags(args[1:])
+		return s, runSelected(clientParts), err
+	}
 	s, err := parseFlags(args)
-	return s, func(b *bench) {
-		for _, p := range parts {
-			if slices.Contains(s.only, p.name) {
+	return s, runSelected(parts), err
+}
+
+func runSelected(all []part) func(*bench) {
+	return func(b *bench) {
+		for _, p := range all {
+			if slices.Contains(b.only, p.name) {
 				b.runPart(p.name, p.run)
 			}
 		}
-	}, err
+	}
 }
 
 func exitOn(err error) {
@@ -124,5 +136,8 @@ func printMachine(w io.Writer, s settings) {
 	model, _ := exec.Command("sh", "-c", "grep -m1 'model name' /proc/cpuinfo | cut -d: -f2").Output()
 	fmt.Fprintf(w, "%d cores,%s, %s %s/%s, load %.4s before\n", runtime.NumCPU(), strings.TrimRight(string(model), "\n"),
 		runtime.Version(), runtime.GOOS, runtime.GOARCH, loadAvg)
-	fmt.Fprintf(w, "%d connections, values of %d bytes, %d rounds of %v\n", s.connections, s.valueBytes, s.rounds, s.roundTime)
+	if s.connections > 0 {
+		fmt.Fprintf(w, "%d connections, ", s.connections)
+	}
+	fmt.Fprintf(w, "values of %d bytes, %d rounds of %v\n", s.valueBytes, s.rounds, s.roundTime)
 }

@@ -65,8 +65,19 @@ func measureEtcd(b *bench) {
 }
 
 // startEtcd starts three members, and waits until they have a leader.
-func (b *bench) startEtcd(flags ...string) []server {
+func (b *bench) startEtcd(flags ...string) []server { return b.startEtcdWith(nil, flags...) }
+
+// startEtcdWith is startEtcd with TLS for clients, by the CA's certificate "node", unless ca is nil.
+func (b *bench) startEtcdWith(ca *harness.CA, flags ...string) []server {
 	b.Helper()
+	scheme := "http://"
+	transport := &http.Transport{DisableKeepAlives: true}
+	if ca != nil {
+		scheme = "https://"
+		transport.TLSClientConfig = ca.TLS("")
+		flags = append(flags, "--cert-file", ca.File("node.crt"), "--key-file", ca.File("node.key"))
+	}
+
 	var members []string
 	var ports []int
 	for i := range 3 {
@@ -77,17 +88,17 @@ func (b *bench) startEtcd(flags ...string) []server {
 	var etcd []server
 	for i, member := range members {
 		name, peerURL, _ := strings.Cut(member, "=")
-		clientURL := fmt.Sprintf("http://127.0.0.1:%d", ports[2*i])
+		clientURL := fmt.Sprintf("%s127.0.0.1:%d", scheme, ports[2*i])
 		p := b.startProcess(append([]string{"etcd", "--name", name, "--data-dir", b.dataDir(name),
 			"--listen-client-urls", clientURL, "--advertise-client-urls", clientURL,
 			"--listen-peer-urls", peerURL, "--initial-advertise-peer-urls", peerURL,
 			"--initial-cluster", strings.Join(members, ","), "--log-level", "warn"}, flags...)...)
-		etcd = append(etcd, server{strings.TrimPrefix(clientURL, "http://"), p.PID()})
+		etcd = append(etcd, server{strings.TrimPrefix(clientURL, scheme), p.PID()})
 	}
 
 	for _, s := range etcd {
 		harness.Await(b, time.Minute, "etcd has a leader", func() error {
-			resp, err := http.Get("http://" + s.address + "/health")
+			resp, err := (&http.Client{Transport: transport}).Get(scheme + s.address + "/health")
 			if err != nil {
 				return err
 			}
@@ -111,7 +122,10 @@ func measureNATS(b *bench) {
 }
 
 // startNATS starts three servers with the bucket.
-func (b *bench) startNATS() []server {
+func (b *bench) startNATS() []server { return b.startNATSWith(nil) }
+
+// startNATSWith is startNATS with TLS for the clients that ask for it, by the CA's certificate "node", unless ca is nil.
+func (b *bench) startNATSWith(ca *harness.CA) []server {
 	b.Helper()
 	ports, routes := make([]int, 3), make([]string, 3)
 	for i := range ports {
@@ -124,6 +138,9 @@ func (b *bench) startNATS() []server {
 		dir := b.dataDir(fmt.Sprint("nats", i))
 		config := fmt.Sprintf("server_name: member%d\njetstream { store_dir: %q, sync_interval: always }\ncluster { name: bench, listen: \"127.0.0.1:%d\", routes: [%s] }\n",
 			i, dir, port, strings.Join(routes, ", "))
+		if ca != nil {
+			config += fmt.Sprintf("tls { cert_file: %q, key_file: %q }\nallow_non_tls: true\n", ca.File("node.crt"), ca.File("node.key"))
+		}
 		file := filepath.Join(dir, "config")
 		b.must(os.WriteFile(file, []byte(config), 0o600))
 		members = append(members, b.startServer(func(port string) []string {

@@ -17,6 +17,7 @@ type row struct {
 	servers       []server                                                      // all that do work for the load, not only its targets
 	opsPerRequest int                                                           // 0 means 1
 	baselines     []*row                                                        // the rows that its rate is compared with
+	clientCPU     time.Duration                                                 // of the last round, if run measures it
 	samples       []sample                                                      // one per round
 }
 
@@ -25,15 +26,21 @@ type sample struct {
 	*loadgen.Result
 	opsPerRequest int
 	cpu           time.Duration // of all servers
-	memory        int64         // resident bytes of all servers, after the round
+	clientCPU     time.Duration
+	memory        int64 // resident bytes of all servers, after the round
 }
 
 // rate is the metric of operations per second.
 func rate(s sample) float64 { return s.Rate() * float64(s.opsPerRequest) }
 
 // cpuPerOp is the metric of the servers' CPU time per operation, in microseconds.
-func cpuPerOp(s sample) float64 {
-	return float64(s.cpu.Microseconds()) / float64(max(s.Done(), 1)*s.opsPerRequest)
+func cpuPerOp(s sample) float64 { return s.perOp(s.cpu) }
+
+// clientCPUPerOp is the same for the client.
+func clientCPUPerOp(s sample) float64 { return s.perOp(s.clientCPU) }
+
+func (s sample) perOp(total time.Duration) float64 {
+	return float64(total.Microseconds()) / float64(max(s.Done(), 1)*s.opsPerRequest)
 }
 
 // latency returns the metric of a latency quantile, in milliseconds.
@@ -60,12 +67,12 @@ func (b *bench) runRound(r *row, duration time.Duration) sample {
 	result, err := run(b.ctx, duration)
 	b.must(err)
 	b.must(result.Err)
-	return sample{result, max(r.opsPerRequest, 1), b.cpuTime(r.servers) - before, b.residentBytes(r.servers)}
+	return sample{result, max(r.opsPerRequest, 1), b.cpuTime(r.servers) - before, r.clientCPU, b.residentBytes(r.servers)}
 }
 
-// report runs the rows and prints them as a table. They take turns, alternately forwards and backwards, so that a drift
-// in the machine's speed affects all of them alike.
-func (b *bench) report(title string, rows ...*row) {
+// takeTurns runs the rounds of the rows, alternately forwards and backwards, so that a drift in the machine's speed
+// affects all of them alike.
+func (b *bench) takeTurns(rows []*row) {
 	b.Helper()
 	for _, r := range rows {
 		b.runRound(r, b.roundTime/4) // to warm up
@@ -78,6 +85,12 @@ func (b *bench) report(title string, rows ...*row) {
 		}
 		slices.Reverse(order)
 	}
+}
+
+// report runs the rows and prints them as a table.
+func (b *bench) report(title string, rows ...*row) {
+	b.Helper()
+	b.takeTurns(rows)
 
 	b.printf("\n%-44s%12s%9s%9s%9s%9s  rate / rate of\n", title, "requests/s", "p50 ms", "p99 ms", "CPU us", "MB")
 	for _, r := range rows {

@@ -122,7 +122,7 @@ var layers = []layer{
 		"cmd/internal/memlimit", "cmd/internal/shell", "cmd/internal/status", "httpapi", "httpapi/client", "httpapi/client/tempfile", "httpapi/errcode",
 		"httpapi/record", "httpapi/record/lines", "httpapi/record/backupfile", "partition", "partition/admin", "partition/kv", "partition/txn"},
 		"a command parses flags and calls cmd/internal/node or httpapi/client: put the rest there"},
-	{"tests/bench", []string{"cmd/dht/loadgen", "httpapi/client", "tests/harness"},
+	{"tests/bench", []string{"cmd/dht/loadgen", "httpapi/client", "httpapi/record", "tests/harness"},
 		"bench starts the built binary and sees what a user sees"},
 	{"tests/pipenet", nil,
 		"pipenet only carries bytes between the Raft nodes of a test"},

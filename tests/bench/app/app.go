@@ -1,0 +1,137 @@
+// Package app is the application of the clients' benchmark: the same loads, through the Go client of any store.
+//
+// Each client is linked into a small program, which the benchmark starts and controls by RPC. So a client has its own
+// heap and CPU time, the product's module needs no library of another store, and this folder can be built within the
+// source of an earlier release. For the last, it imports only the standard library.
+package app
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"net"
+	"net/rpc"
+	"os"
+	"runtime/pprof"
+	"syscall"
+	"time"
+)
+
+// Client is the client of a store. It is safe for concurrent use.
+type Client interface {
+	Get(ctx context.Context, key string) ([]byte, error)
+	Put(ctx context.Context, key string, value []byte) error
+}
+
+// PrefixClient is a Client that also takes part in List and Watch.
+type PrefixClient interface {
+	// List returns the values of all keys with the prefix.
+	List(ctx context.Context, prefix string) ([][]byte, error)
+	// Watch calls ready when the watch is established, and then changed for each put. It returns only on an error.
+	Watch(ctx context.Context, prefix string, ready func(), changed func(key string)) error
+}
+
+// Cluster says how to reach a store.
+type Cluster struct {
+	Store     string   // its name
+	Addresses []string // host:port
+	CAFile    string   // empty without TLS
+	Token     string   // for our store
+	Bucket    string   // for NATS
+}
+
+// Op is what the callers of a Load do.
+type Op string
+
+// The operations.
+const (
+	Fill  Op = "Fill"  // write each key once, however long that takes
+	Get   Op = "Get"   // read a random key
+	Put   Op = "Put"   // write a random key
+	List  Op = "List"  // read all keys
+	Watch Op = "Watch" // write a new key, and wait until all watchers have its event
+)
+
+// Load is a closed loop: its callers share one client, and each has one call in flight.
+type Load struct {
+	Op         Op
+	Callers    int
+	Watchers   int // each with a client of its own
+	Prefix     string
+	Keys       int
+	ValueBytes int
+	Duration   time.Duration
+	Profile    string // a file for a CPU profile; empty for none
+}
+
+// Report is the result of a Load in which every call succeeded.
+type Report struct {
+	Latencies []time.Duration
+	Elapsed   time.Duration
+	CPU       time.Duration // of the application
+}
+
+// App is the RPC service. It takes one call at a time, and Connect first.
+type App struct {
+	connect  func(Cluster) (Client, error)
+	cluster  Cluster
+	client   Client
+	watchers *watchers // started by the first Load that needs them
+}
+
+// Main serves an App on loopback, at the port in the command line, until the process is killed.
+func Main(connect func(Cluster) (Client, error)) {
+	if len(os.Args) != 2 {
+		log.Fatal("this program is started by make bench-clients")
+	}
+	listener, err := net.Listen("tcp", "127.0.0.1:"+os.Args[1])
+	err = errors.Join(err, rpc.Register(&App{connect: connect}))
+	if err != nil {
+		log.Fatal(err)
+	}
+	rpc.Accept(listener)
+}
+
+// Connect creates the client.
+func (a *App) Connect(cluster Cluster, _ *struct{}) (err error) {
+	a.cluster = cluster
+	a.client, err = a.connect(cluster)
+	return err
+}
+
+// Run runs a load.
+func (a *App) Run(load Load, report *Report) error {
+	call, err := a.prepare(load)
+	if err != nil {
+		return err
+	}
+
+	if load.Profile != "" {
+		file, err := os.Create(load.Profile)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		if err := pprof.StartCPUProfile(file); err != nil {
+			return err
+		}
+		defer pprof.StopCPUProfile()
+	}
+
+	start := time.Now()
+	before := cpuTime()
+	report.Latencies, err = load.loop(call)
+	report.CPU = cpuTime() - before
+	report.Elapsed = time.Since(start)
+	if err != nil {
+		return fmt.Errorf("%s at %s: %w", load.Op, a.cluster.Store, err)
+	}
+	return nil
+}
+
+func cpuTime() time.Duration {
+	var usage syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // it fails only for invalid arguments
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}

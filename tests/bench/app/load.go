@@ -1,0 +1,127 @@
+package app
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// callTimeout is the deadline of each call in a closed loop. Applications set one, and it costs a client something.
+const callTimeout = 30 * time.Second
+
+// call does the nth operation of a load, and checks its result.
+type call func(ctx context.Context, n int) error
+
+// prepare does what must not be measured, and returns the load's operation.
+func (a *App) prepare(load Load) (call, error) {
+	keys := make([]string, load.Keys)
+	values := make([][]byte, load.Keys)
+	for i := range keys {
+		keys[i] = fmt.Sprintf("%s%08d", load.Prefix, i)
+		values[i] = document(i, load.ValueBytes)
+	}
+
+	switch load.Op {
+	case Fill:
+		return func(ctx context.Context, n int) error { return a.client.Put(ctx, keys[n], values[n]) }, nil
+
+	case Put:
+		return func(ctx context.Context, _ int) error {
+			i := rand.IntN(len(keys))
+			return a.client.Put(ctx, keys[i], values[i])
+		}, nil
+
+	case Get:
+		return func(ctx context.Context, _ int) error {
+			i := rand.IntN(len(keys))
+			value, err := a.client.Get(ctx, keys[i])
+			if err == nil && !bytes.Equal(value, values[i]) {
+				return fmt.Errorf("%s: got %q, want %q", keys[i], value, values[i])
+			}
+			return err
+		}, nil
+
+	case List:
+		return func(ctx context.Context, _ int) error {
+			listed, err := a.client.(PrefixClient).List(ctx, load.Prefix)
+			if err == nil && !slices.EqualFunc(listed, values, bytes.Equal) {
+				return fmt.Errorf("the %d listed values differ from the %d written", len(listed), len(values))
+			}
+			return err
+		}, nil
+
+	case Watch:
+		return func(ctx context.Context, n int) error {
+			return a.watchers.deliver(ctx, a.client, values[n%len(values)])
+		}, a.startWatchers(load)
+	}
+	return nil, fmt.Errorf("unknown operation %q", load.Op)
+}
+
+// loop runs the callers, and returns the latencies of their calls. A caller stops at its first error.
+func (l Load) loop(do call) ([]time.Duration, error) {
+	end := time.Now().Add(l.Duration)
+	isOver := func(n int, now time.Time) bool {
+		if l.Op == Fill {
+			return n >= l.Keys
+		}
+		return now.After(end)
+	}
+
+	var calls atomic.Int64
+	var callers sync.WaitGroup
+	latencies := make([][]time.Duration, l.Callers)
+	errs := make([]error, l.Callers)
+	for i := range l.Callers {
+		callers.Go(func() {
+			for errs[i] == nil {
+				n := int(calls.Add(1) - 1)
+				start := time.Now()
+				if isOver(n, start) {
+					return
+				}
+				errs[i] = do.within(callTimeout, n)
+				latencies[i] = append(latencies[i], time.Since(start))
+			}
+		})
+	}
+
+	callers.Wait()
+	return slices.Concat(latencies...), cmp.Or(errs...)
+}
+
+func (do call) within(timeout time.Duration, n int) error {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	return do(ctx, n)
+}
+
+// MinValueBytes is the size of the smallest document.
+const MinValueBytes = 40
+
+// document returns the JSON object with this id, of exactly size bytes. Its members are short, so that it has as many
+// quotes to escape as a real one.
+func document(id, size int) []byte {
+	const (
+		memberBytes = len(`"field00":"0123456789abcdef",`)
+		noteStart   = `"note":"`
+		noteEnd     = `"}`
+	)
+	size -= len(noteEnd)
+
+	random := rand.New(rand.NewPCG(uint64(id), 0))
+	doc := fmt.Appendf(nil, `{"id":%d,`, id)
+	for i := 0; len(doc)+memberBytes+len(noteStart) <= size; i++ {
+		doc = fmt.Appendf(doc, `"field%02x":"%016x",`, byte(i), random.Uint64())
+	}
+
+	doc = append(doc, noteStart...)
+	doc = append(doc, bytes.Repeat([]byte("x"), size-len(doc))...)
+	return append(doc, noteEnd...)
+}

@@ -1,0 +1,69 @@
+package app
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// How an impatient application calls.
+const (
+	attemptTimeout = time.Second
+	maxAttempts    = 3
+)
+
+// maxOutstanding bounds the memory of an open loop. Further calls fail without an attempt.
+const maxOutstanding = 200_000
+
+// Schedule is an open loop: calls begin on time, whether or not the earlier ones have ended.
+type Schedule struct {
+	Load  Load  // its Callers and Duration have no meaning
+	Rates []int // how many calls begin in each second
+}
+
+// Offer runs a schedule. It returns the goodput: for each second, how many of the calls that were due in it
+// succeeded in the time that their attempts may take.
+func (a *App) Offer(schedule Schedule, goodput *[]int64) error {
+	do, err := a.prepare(schedule.Load)
+	if err != nil {
+		return err
+	}
+
+	*goodput = make([]int64, len(schedule.Rates))
+	var calls sync.WaitGroup
+	var outstanding atomic.Int64
+	start := time.Now()
+	for second, rate := range schedule.Rates {
+		for n := range rate {
+			due := start.Add(time.Duration(second*rate+n) * time.Second / time.Duration(rate))
+			time.Sleep(time.Until(due))
+			if outstanding.Load() >= maxOutstanding {
+				continue
+			}
+
+			outstanding.Add(1)
+			calls.Go(func() {
+				defer outstanding.Add(-1)
+				if do.retry(due, n) {
+					atomic.AddInt64(&(*goodput)[second], 1)
+				}
+			})
+		}
+	}
+
+	calls.Wait()
+	return nil
+}
+
+// retry reports whether an attempt succeeded. Time counts from when the call was due, so that an application that
+// has fallen behind cannot hide it.
+func (do call) retry(due time.Time, n int) bool {
+	end := due.Add(maxAttempts * attemptTimeout)
+	for range maxAttempts {
+		left := time.Until(end)
+		if left > 0 && do.within(min(left, attemptTimeout), n) == nil {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,109 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"pipelinedht/tests/bench/app"
+)
+
+// The phases of the part surge, in seconds. The goodput is compared between a calm phase at each end.
+const (
+	calmSeconds     = 3
+	surgeSeconds    = 8
+	recoverySeconds = 5
+)
+
+// The offered load, in multiples of the node's capacity.
+const (
+	calmLoad  = 0.5
+	surgeLoad = 2.5
+)
+
+// surgeCores is what the node may use. It is so little that an application on the same machine can overload it.
+const surgeCores = 0.15
+
+// measureSurge shows whether an overload ends with its cause, although the callers time out and retry.
+func measureSurge(b *bench) {
+	run := func(name string, over link) {
+		title := fmt.Sprintf("Surge, %s, %s", name, over)
+		if b.isSelected(title) {
+			b.scope(name, func(b *bench) { b.reportSurge(title, b.startStoreOf(1, name, over)) })
+		}
+	}
+
+	run(ourStore, plainLink)
+	run(ourStore, tlsLink)
+	if slices.Contains(b.beside, releaseStore) {
+		run(releaseStore, tlsLink)
+	}
+}
+
+func (b *bench) reportSurge(title string, s *store) {
+	b.throttle(s.servers[0], surgeCores)
+	capacity := b.capacity(s)
+	phase := func(load float64, seconds int) []int { return slices.Repeat([]int{int(load * capacity)}, seconds) }
+	rates := slices.Concat(phase(calmLoad, calmSeconds), phase(surgeLoad, surgeSeconds), phase(calmLoad, recoverySeconds+calmSeconds))
+
+	var goodput []int64
+	b.callApp(b.startApp(s), "App.Offer", app.Schedule{Load: b.appLoad(app.Get, 0), Rates: rates}, &goodput)
+
+	var before, after float64
+	for i := range calmSeconds {
+		before += float64(goodput[i])
+		after += float64(goodput[len(goodput)-1-i])
+	}
+	b.printf("\n%s: one node with %.2f cores has a capacity of %.0f Gets/s\n", title, surgeCores, capacity)
+	b.printf("offered each second %6d\ngoodput             %6d\n", rates, goodput)
+	b.printf("goodput %d s after the surge / before: %.2f\n", recoverySeconds, after/before)
+}
+
+// capacity returns the best rate of Gets in a closed loop. One client gains from more callers, and another loses.
+func (b *bench) capacity(s *store) (best float64) {
+	for _, callers := range []int{64, 512} {
+		b.scope("capacity", func(b *bench) {
+			r := b.appRow("", s, b.appLoad(app.Get, callers))
+			b.runRound(r, time.Second/2) // to warm up
+			best = max(best, rate(b.runRound(r, time.Second)))
+		})
+	}
+	return best
+}
+
+// throttle holds a server to a share of one core until the scope ends. Like a container's limit, it stops the process
+// whenever that has used its quota, but it needs no privileges.
+func (b *bench) throttle(s server, cores float64) {
+	const (
+		interval = 5 * time.Millisecond
+		burst    = 100 * time.Millisecond // for how long an unused quota is kept
+	)
+	ctx, cancel := context.WithCancel(b.ctx)
+	var limiter sync.WaitGroup
+	b.Cleanup(func() {
+		cancel()
+		limiter.Wait()
+	})
+
+	limiter.Go(func() {
+		defer syscall.Kill(s.pid, syscall.SIGCONT)
+		used := b.cpuTime([]server{s})
+		paidUntil := time.Now()
+		for ctx.Err() == nil {
+			time.Sleep(interval)
+			spent := b.cpuTime([]server{s}) - used
+			used += spent
+			debt := max(time.Until(paidUntil), -burst) + time.Duration(float64(spent)/cores)
+			paidUntil = time.Now().Add(debt)
+
+			if debt > 0 {
+				b.must(syscall.Kill(s.pid, syscall.SIGSTOP))
+				time.Sleep(debt)
+				b.must(syscall.Kill(s.pid, syscall.SIGCONT))
+			}
+		}
+	})
+}
