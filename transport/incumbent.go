@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 )
 
 // How a restart is told from a copy.
@@ -34,7 +35,7 @@ const probeTimeout = 500 * time.Millisecond
 // checkIncumbent returns a refusal if another process that has the newcomer's ID runs, or may still run.
 func (t *Transport) checkIncumbent(newcomer Identity) *Refusal {
 	incumbent, found := t.incumbent(newcomer)
-	if !found || admitCopies {
+	if !found || failpoint.On(failpoint.AdmitCopies) {
 		return nil
 	}
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
@@ -179,7 +180,7 @@ func (pw *partitionWaiters) committed(c replica.CommittedEntry) {
 	k.known = true
 	k.stamp = stamp
 	k.endTurn()
-	if !replica.Failpoint(replica.WakeNobody) {
+	if !failpoint.On(failpoint.WakeNobody) {
 		pw.wake(k)
 	}
 	pw.deleteIfUnused(string(e.Key))

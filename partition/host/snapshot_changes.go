@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/replica"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/storage"
 	"pipelinedht/partition/txn"
@@ -127,7 +127,7 @@ func (c *changeCursor) load() error {
 	wanted := partition.Listing{Prefix: c.prefix}
 	from, _ := wanted.Start(c.after)
 	query := storage.ChangeQuery{Since: c.since, From: from, To: wanted.End(), MaxBytes: changedKeysBytes}
-	if replica.Failpoint(replica.SkipJournal) {
+	if failpoint.On(failpoint.SkipJournal) {
 		query.Since, _ = c.view.log.IDAt(max(c.since.Seq, c.view.log.LogStart-1))
 	}
 
@@ -182,7 +182,7 @@ func (cs *cuts) readChanges(c *cut, view *cutView, req *rpc.CutPage) (last bool,
 		c.cursors.put(cursor)
 	}
 
-	withDeletes := !replica.Failpoint(replica.OmitDeletes)
+	withDeletes := !failpoint.On(failpoint.OmitDeletes)
 	_, err = cs.snapshots.fillPage(&req.SnapshotPage, states, withDeletes)
 	return last, err
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/replica"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/storage"
 	"pipelinedht/partition/txn"
@@ -124,7 +124,7 @@ func (rp *receiptPass) isSettled(slot storage.Slot, key []byte, rec partition.Re
 		return false, err
 	}
 	receipt, err := txn.ReceiptOf(value)
-	return err != nil || receipt.IsSettled(rec.Expires, rp.oldest) || replica.Failpoint(replica.SweepUnsettled), nil
+	return err != nil || receipt.IsSettled(rec.Expires, rp.oldest) || failpoint.On(failpoint.SweepUnsettled), nil
 }
 
 // wholeValue returns the value of a scanned record, which it reads if the scan has left it out.

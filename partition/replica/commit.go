@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/txn"
 )
 
@@ -64,7 +65,7 @@ func (p *primary) advanceCommit() {
 		if p.pending[string(e.Key)] == seq {
 			delete(p.pending, string(e.Key))
 		}
-		if p.watched && (!txn.IsHidden(e.Key) || Failpoint(watchHidden)) {
+		if p.watched && (!txn.IsHidden(e.Key) || failpoint.On(failpoint.WatchHidden)) {
 			p.node.out.ready.Committed = append(p.node.out.ready.Committed, CommittedEntry{p.id, e})
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 )
 
 // Exactly-once writes
@@ -142,7 +143,7 @@ func (d *dedupe) load(records []partition.LogRecord) {
 	older := make([]executedOp, 0, n+len(d.ops))
 	for i := range records[:n] {
 		done := d.remember(&records[i])
-		if Failpoint(forgetSums) {
+		if failpoint.On(failpoint.ForgetSums) {
 			done.sum = 0
 		}
 		older = append(older, done)

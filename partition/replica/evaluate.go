@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 )
 
 // evaluate decides what an operation does, given the key's latest record. It returns the entry to append, or a zero
@@ -64,7 +65,7 @@ func (p *primary) evaluate(op *partition.Op, lookup *Lookup, wall partition.Stam
 
 // nextStamp returns the timestamp of the next entry.
 func (p *primary) nextStamp(wall partition.Stamp) partition.Stamp {
-	if Failpoint(assignClosed) {
+	if failpoint.On(failpoint.AssignClosed) {
 		return max(wall, p.log.Stamp+1)
 	}
 	return max(wall, p.log.Stamp+1, p.node.m.Stamp+1)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/health"
 )
 
@@ -84,7 +85,7 @@ func (r *localReplica) earliestTakeover(old *peer) health.Instant {
 		until = r.termSeenAt.Add(n.cfg.TakeoverDelay)
 	}
 	until = max(until, n.startedAt.Add(n.cfg.TakeoverDelay))
-	if Failpoint(takeOverEarly) {
+	if failpoint.On(failpoint.TakeOverEarly) {
 		until = until.Add(-n.cfg.TakeoverDelay / 2)
 	}
 	return until

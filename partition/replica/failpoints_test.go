@@ -8,7 +8,24 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"pipelinedht/partition/failpoint"
 )
+
+var replicationRules = []failpoint.Rule{
+	failpoint.ReadWithoutCheck, failpoint.ReadWithoutLease, failpoint.AckAcrossTerms, failpoint.ForgetUnknown,
+	failpoint.GrowUnrequired, failpoint.GrantBeforeUp, failpoint.TakeOverEarly, failpoint.ForgetCommitted,
+	failpoint.OwnTime, failpoint.AssignClosed, failpoint.ForgetSums, failpoint.StaleSummary, failpoint.ListWithoutLease,
+	failpoint.ListUncommitted,
+}
+
+// txnRules show only in histories with transactions.
+var txnRules = []failpoint.Rule{
+	failpoint.IgnoreLocks, failpoint.CheckUnlocked, failpoint.ForgetIntents, failpoint.SkipBarrier,
+	failpoint.ForgetAborts, failpoint.DecideAnyTerm, failpoint.IgnoreReceipts, failpoint.IgnoreDeadline,
+	failpoint.HideIntents, failpoint.HoldAndWait, failpoint.SplitPairs, failpoint.ResolveAsNew, failpoint.RespondEarly,
+	failpoint.WatchHidden, failpoint.ListHidden, failpoint.WriteHidden, failpoint.ListLocked,
+}
 
 // luckySeeds has a seed that catches the bug, for the subtests that would otherwise search for long. It is only where
 // the search starts, so a change of the simulation makes them slower, and does not fail them.
@@ -26,10 +43,9 @@ func failpointSeed(t *testing.T) uint64 {
 
 // TestBrokenRulesAreCaught enables one failpoint at a time. The simulation must notice.
 func TestBrokenRulesAreCaught(t *testing.T) {
-	for _, rule := range failpoints {
+	for _, rule := range replicationRules {
 		t.Run(string(rule), func(t *testing.T) {
-			enabledFailpoint = rule
-			defer func() { enabledFailpoint = "" }()
+			failpoint.Set(t, rule)
 			if err := errors.Join(staleAck(), jumpedClock()); err != nil {
 				t.Logf("caught by a history that is scripted: %v", err)
 				return
@@ -50,7 +66,7 @@ func TestBrokenRulesAreCaught(t *testing.T) {
 
 // Each invariant of transactions has a failpoint, which the histories with transactions must notice.
 func TestBrokenRulesOfTransactionsAreCaught(t *testing.T) {
-	for _, rule := range txnFailpoints {
+	for _, rule := range txnRules {
 		t.Run(string(rule), func(t *testing.T) {
 			catchTxnFailpoint(t, rule, "", func(w *world) { w.addTransactions(workloads[w.seed%uint64(len(workloads))]) })
 		})
@@ -61,10 +77,10 @@ func TestBrokenRulesOfTransactionsAreCaught(t *testing.T) {
 func TestBrokenRulesAreCaughtByWorkloads(t *testing.T) {
 	for _, c := range []struct {
 		workload string
-		rule     failpoint
+		rule     failpoint.Rule
 	}{
-		{"bank", checkUnlocked}, {"bank", forgetIntents}, {"lists", checkUnlocked}, {"lists", skipBarrier},
-		{"registers", ignoreLocks}, {"registers", skipBarrier}, {"counters", forgetIntents},
+		{"bank", failpoint.CheckUnlocked}, {"bank", failpoint.ForgetIntents}, {"lists", failpoint.CheckUnlocked}, {"lists", failpoint.SkipBarrier},
+		{"registers", failpoint.IgnoreLocks}, {"registers", failpoint.SkipBarrier}, {"counters", failpoint.ForgetIntents},
 	} {
 		t.Run(c.workload+"/"+string(c.rule), func(t *testing.T) {
 			kind := workloads[slices.IndexFunc(workloads, func(k workloadKind) bool { return k.name == c.workload })]
@@ -77,11 +93,8 @@ func TestBrokenRulesAreCaughtByWorkloads(t *testing.T) {
 }
 
 // catchTxnFailpoint plays histories until one fails, with an error that has the prefix.
-func catchTxnFailpoint(t *testing.T, rule failpoint, prefix string, prepare func(*world)) {
-	if err := EnableFailpoint(string(rule)); err != nil {
-		t.Fatal(err)
-	}
-	defer EnableFailpoint("")
+func catchTxnFailpoint(t *testing.T, rule failpoint.Rule, prefix string, prepare func(*world)) {
+	failpoint.Set(t, rule)
 	if err := decideOfEarlierTerm(); err != nil { // random histories need about a thousand tries for that
 		t.Logf("caught by a history that is scripted: %v", err)
 		return
@@ -96,7 +109,8 @@ func catchTxnFailpoint(t *testing.T, rule failpoint, prefix string, prepare func
 		}
 		if err := play(); err != nil && strings.HasPrefix(err.Error(), prefix) {
 			t.Logf("caught by history %d (seed %d): %v", i, first+i, err)
-			if err := errors.Join(EnableFailpoint(""), play()); err != nil {
+			failpoint.Set(t, failpoint.None)
+			if err := play(); err != nil {
 				t.Errorf("that history also fails without the failpoint: %v", err)
 			}
 			return
@@ -107,8 +121,7 @@ func catchTxnFailpoint(t *testing.T, rule failpoint, prefix string, prepare func
 
 // A log that is trimmed while a replica is away loses no write, but the replica needs snapshot after snapshot.
 func TestBrokenRulesAreCaughtByCatchUp(t *testing.T) {
-	enabledFailpoint = keepNothing
-	defer func() { enabledFailpoint = "" }()
+	failpoint.Set(t, failpoint.KeepNothing)
 	const maxHistories = 200 // it is caught within 5
 	first := failpointSeed(t)
 	for i := range uint64(maxHistories) {
@@ -122,8 +135,7 @@ func TestBrokenRulesAreCaughtByCatchUp(t *testing.T) {
 
 // A node that drops its peers on its own word loses no write, but takes partitions with it when it dies.
 func TestBrokenRulesAreCaughtByMinority(t *testing.T) {
-	enabledFailpoint = dropAnyone
-	defer func() { enabledFailpoint = "" }()
+	failpoint.Set(t, failpoint.DropAnyone)
 	const maxHistories = 2000 // it is caught within 10
 	first := failpointSeed(t)
 	for i := range uint64(maxHistories) {

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/spread"
 )
@@ -34,7 +35,7 @@ import (
 
 // requiredSpread returns what the in-sync set must span after a change that this node proposes.
 func (r *localReplica) requiredSpread() spread.Width {
-	if Failpoint(dropAnyone) {
+	if failpoint.On(failpoint.DropAnyone) {
 		return spread.OneNode
 	}
 	return spread.Required(r.node.m, r.row, r.node.cfg.Self)

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/health"
 )
 
@@ -160,7 +161,7 @@ func (n *Node) ReportClockStall(t partition.Time, now health.Instant) {
 // hasLeases reports whether the primary holds a lease from every required replica.
 func (p *primary) hasLeases() bool {
 	for _, pr := range p.required {
-		if !pr.hasLease(p.row.Term) && !Failpoint(readWithoutLease) {
+		if !pr.hasLease(p.row.Term) && !failpoint.On(failpoint.ReadWithoutLease) {
 			return false
 		}
 	}

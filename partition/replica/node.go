@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/health"
 )
 
@@ -179,7 +180,7 @@ func (n *Node) replica(id partition.ID) *localReplica {
 func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Message, now health.Instant) {
 	n.setTime(now)
 	if !n.up {
-		if b, ok := m.(*Heartbeat); ok && Failpoint(grantBeforeUp) {
+		if b, ok := m.(*Heartbeat); ok && failpoint.On(failpoint.GrantBeforeUp) {
 			n.peer(from).onHeartbeat(b)
 		}
 		return
@@ -237,7 +238,7 @@ func (n *Node) receive(from partition.NodeID, m partitionMessage) {
 		return
 	}
 	_, isAck := m.(*Ack)
-	if term == r.row.Term || (Failpoint(ackAcrossTerms) && isAck) {
+	if term == r.row.Term || (failpoint.On(failpoint.AckAcrossTerms) && isAck) {
 		r.receive(from, m)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/health"
 )
 
@@ -177,7 +178,7 @@ func (p *primary) tick() {
 	p.aborted.prune(n.Time(n.now))
 	p.advanceRecovery()
 
-	if p.proposed != nil && Failpoint(forgetUnknown) && n.now.Sub(p.proposed.madeAt) > n.cfg.ResendInterval {
+	if p.proposed != nil && failpoint.On(failpoint.ForgetUnknown) && n.now.Sub(p.proposed.madeAt) > n.cfg.ResendInterval {
 		p.proposed = nil
 		p.updateProgress()
 	}

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/txn"
 )
@@ -50,7 +51,7 @@ func (n *Node) Pending(id partition.ID, from, upto []byte) (keys [][]byte) {
 		return nil
 	}
 	for key := range r.primary.pending {
-		if key >= string(from) && (len(upto) == 0 || key <= string(upto)) && (!txn.IsHidden(key) || Failpoint(listHidden)) {
+		if key >= string(from) && (len(upto) == 0 || key <= string(upto)) && (!txn.IsHidden(key) || failpoint.On(failpoint.ListHidden)) {
 			keys = append(keys, []byte(key))
 		}
 	}
@@ -58,7 +59,7 @@ func (n *Node) Pending(id partition.ID, from, upto []byte) (keys [][]byte) {
 }
 
 func (p *primary) checkRead(key []byte) error {
-	if Failpoint(readWithoutCheck) {
+	if failpoint.On(failpoint.ReadWithoutCheck) {
 		return nil
 	}
 	if _, ok := p.pending[string(key)]; ok {

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/health"
 )
 
@@ -33,7 +34,7 @@ type neededLease struct {
 
 // invalidate must be called when a primary stops serving, or its required replicas change.
 func (s *ledSummary) invalidate() {
-	if !Failpoint(staleSummary) {
+	if !failpoint.On(failpoint.StaleSummary) {
 		s.servedAt = 0
 	}
 }
@@ -77,7 +78,7 @@ func (n *Node) servesAll() bool {
 		return false
 	}
 	for _, lease := range n.led.leases {
-		if !lease.from.hasLease(lease.term) && !Failpoint(listWithoutLease) {
+		if !lease.from.hasLease(lease.term) && !failpoint.On(failpoint.ListWithoutLease) {
 			return false
 		}
 	}
@@ -116,11 +117,11 @@ func (p *primary) isQuiet() bool { return len(p.pending)+len(p.locks)+len(p.reso
 // isContended reports whether a key in [from, to) has an uncommitted write or an intent.
 func (p *primary) isContended(from, to []byte) bool {
 	for key := range p.pending {
-		if isInRange(key, from, to) && !Failpoint(listUncommitted) {
+		if isInRange(key, from, to) && !failpoint.On(failpoint.ListUncommitted) {
 			return true
 		}
 	}
-	return len(p.node.Locked(p.id, from, to)) > 0 && !Failpoint(listLocked)
+	return len(p.node.Locked(p.id, from, to)) > 0 && !failpoint.On(failpoint.ListLocked)
 }
 
 // isInRange reports whether key is in [from, to). An empty to means no upper bound.

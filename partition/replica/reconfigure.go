@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/health"
 )
 
@@ -184,11 +185,11 @@ func (p *primary) grow() bool {
 			pr.promoting = true
 			changed = true
 		}
-		if pr.promoting && (pr.acked >= p.log.Commit || Failpoint(growUnrequired)) {
+		if pr.promoting && (pr.acked >= p.log.Commit || failpoint.On(failpoint.GrowUnrequired)) {
 			ids = append(ids, pr.id)
 		}
 	}
-	if changed && !Failpoint(growUnrequired) {
+	if changed && !failpoint.On(failpoint.GrowUnrequired) {
 		p.updateProgress()
 	}
 

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/txn"
 )
@@ -54,7 +55,7 @@ func (r *rescues) hasProof(now health.Instant) bool {
 func (r *localReplica) holdForRescue(log *partition.Position) bool {
 	n := r.node
 	if r.inSync() || r.isUnusable() || r.log.Last.Term == r.row.Term || !log.Lacks(r.log.Last) ||
-		Failpoint(forgetCommitted) {
+		failpoint.On(failpoint.ForgetCommitted) {
 		return false
 	}
 	if log.Last.Seq < r.confirmed {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/health"
 )
 
@@ -87,7 +88,7 @@ func (n *Node) requestTime() {
 
 	isInSync := func(r *localReplica) bool { return r != nil && r.inSync() }
 	needsOwnTime := noPeerKnows && slices.ContainsFunc(n.replicas, isInSync)
-	if needsOwnTime || Failpoint(ownTime) {
+	if needsOwnTime || failpoint.On(failpoint.OwnTime) {
 		offset := time.Duration(n.cfg.Time)*time.Microsecond - time.Duration(n.cfgTimeAt)
 		n.clock = ttlClock{known: true, offset: offset, fromOwnWall: n.hadEntries}
 	}

@@ -1,6 +1,9 @@
 package replica
 
-import "pipelinedht/partition"
+import (
+	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
+)
 
 // A transaction takes effect when it is decided, in the anchor's partition. Until its intents are resolved, the store
 // has old values for their keys. So a read first waits for the intent on its key (T3 in package txn).
@@ -43,7 +46,7 @@ func (n *Node) Locked(id partition.ID, from, to []byte) (keys [][]byte) {
 // After ErrRetry it starts over. A stuck lock is an error at once. IsClear must have returned no error.
 func (n *Node) AwaitIntent(t Ticket, id partition.ID, key []byte) (waits bool, err error) {
 	p := n.replicas[id].primary
-	if Failpoint(skipBarrier) {
+	if failpoint.On(failpoint.SkipBarrier) {
 		return false, nil
 	}
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/txn"
 )
@@ -104,7 +105,7 @@ func (p *primary) abort(t Ticket, s *txn.Step, lookups StepLookups) error {
 	}
 	if status == txn.Done {
 		status = txn.Aborted
-		if !Failpoint(forgetAborts) {
+		if !failpoint.On(failpoint.ForgetAborts) {
 			p.aborted.add(&s.Attempt)
 		}
 	}
@@ -125,7 +126,7 @@ func (p *primary) findReceipt(t Ticket, s *txn.Step, key []byte, lookup *Lookup)
 	if err != nil || !lookup.live() {
 		return false, err
 	}
-	if Failpoint(ignoreReceipts) && s.Kind == txn.Decide {
+	if failpoint.On(failpoint.IgnoreReceipts) && s.Kind == txn.Decide {
 		return false, nil
 	}
 
@@ -159,9 +160,9 @@ func (p *primary) statusOf(a *txn.Attempt) (txn.Status, error) {
 		return 0, partition.ErrNotPrimary
 	case now == 0:
 		return 0, errNoTime
-	case now >= a.Deadline && !Failpoint(ignoreDeadline):
+	case now >= a.Deadline && !failpoint.On(failpoint.IgnoreDeadline):
 		return txn.TooLate, nil
-	case !isOurs, a.Term < p.row.Term && !Failpoint(decideAnyTerm), p.aborted.ids[a.ID]:
+	case !isOurs, a.Term < p.row.Term && !failpoint.On(failpoint.DecideAnyTerm), p.aborted.ids[a.ID]:
 		return txn.Aborted, nil
 	}
 	return txn.Done, nil

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/txn"
 )
@@ -128,7 +129,7 @@ func (p *primary) prepare(t Ticket, s *txn.Step, lookups StepLookups, wall parti
 		return err
 	case reply.Status != txn.Done || reply.Result.Failed:
 		return p.replyAfter(after, t, reply)
-	case !s.Line.Writes() && Failpoint(checkUnlocked):
+	case !s.Line.Writes() && failpoint.On(failpoint.CheckUnlocked):
 		return p.replyAfter(after, t, reply)
 	}
 
@@ -214,7 +215,7 @@ func (p *primary) resolve(t Ticket, s *txn.Step, wall partition.Stamp) error {
 		write = l.Write
 		write.Key = key
 		write.Stamp = l.stamp
-		write.Import = !Failpoint(resolveAsNew)
+		write.Import = !failpoint.On(failpoint.ResolveAsNew)
 		write.Expires = l.ExpiresAfter(s.DecidedAt)
 		if write.Kind != partition.EntryPut {
 			write.Kind = p.removalKind() // a node may have started to import since the Prepare
@@ -383,7 +384,7 @@ func (p *primary) hasIntents() bool {
 	s := &p.stored
 	hasNone := p.node.m.Level < partition.TxnLevel || p.log.Last.Seq == 0
 	areLoaded := s.loaded && s.at == p.log.Last
-	if hasNone || areLoaded || Failpoint(forgetIntents) {
+	if hasNone || areLoaded || failpoint.On(failpoint.ForgetIntents) {
 		return true
 	}
 	if !s.loading {
@@ -467,7 +468,7 @@ func (n *Node) OldestIntent(id partition.ID, term partition.Term, now health.Ins
 		return 0, err
 	case !p.hasLeases():
 		return 0, errNoLease
-	case Failpoint(hideIntents):
+	case failpoint.On(failpoint.HideIntents):
 		return NoIntent, nil
 	}
 

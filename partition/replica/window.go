@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/txn"
 )
 
@@ -37,7 +38,7 @@ func (w *window) push(entries ...partition.Entry) []partition.Entry {
 // too, which does no harm.
 func (w *window) unit(after partition.Seq) (entries, bytes int) {
 	rest := w.entries[after-w.base.Seq:]
-	if len(rest) > 1 && txn.IsHidden(rest[1].Key) && !txn.IsHidden(rest[0].Key) && !Failpoint(splitPairs) {
+	if len(rest) > 1 && txn.IsHidden(rest[1].Key) && !txn.IsHidden(rest[0].Key) && !failpoint.On(failpoint.SplitPairs) {
 		return 2, rest[0].Size() + rest[1].Size()
 	}
 	return 1, rest[0].Size()

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/txn"
 )
@@ -53,7 +54,7 @@ func (n *Node) Propose(
 func (p *primary) propose(
 	t Ticket, op *partition.Op, lookup Lookup, wall partition.Stamp,
 ) (accepted bool, out partition.Outcome, err error) {
-	if txn.IsHidden(op.Key) && !Failpoint(writeHidden) {
+	if txn.IsHidden(op.Key) && !failpoint.On(failpoint.WriteHidden) {
 		return false, out, errHiddenKey
 	}
 	if err := p.checkImport(op); err != nil {
@@ -86,7 +87,7 @@ func (p *primary) propose(
 	// A key that a transaction has locked usually makes the write wait.
 	lock := p.locks[string(op.Key)]
 	switch {
-	case lock == nil || Failpoint(ignoreLocks):
+	case lock == nil || failpoint.On(failpoint.IgnoreLocks):
 		lock = nil
 	case op.Kind == partition.OpExpire: // whoever asks for it holds other locks, or a worker, and must not wait
 		return false, out, lock.blockedError(op.Key)

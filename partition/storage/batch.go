@@ -6,6 +6,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/txn"
 	"pipelinedht/partition/wire"
 )
@@ -210,7 +211,7 @@ func (b *Batch) BeginTransfer(s Slot, h *partition.TransferHead) {
 	if c == nil {
 		return
 	}
-	if SkipIndexOnTransfer.isEnabled() {
+	if failpoint.On(failpoint.SkipIndexOnTransfer) {
 		b.store.setIndexed(b.store.Index().Generation, s, false)
 	}
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/wire"
 )
 
@@ -207,7 +208,7 @@ func (i IndexInfo) NeedsUpkeep() bool { return i.Exists && (!i.IsBuilt || i.Need
 
 // covers reports whether the index has all keys of a generation.
 func (i IndexInfo) covers(g Generation) bool {
-	isComplete := i.IsBuilt || TrustPartialIndex.isEnabled()
+	isComplete := i.IsBuilt || failpoint.On(failpoint.TrustPartialIndex)
 	return i.Exists && i.Generation == g && isComplete && !i.IsDamaged
 }
 

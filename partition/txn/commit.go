@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 )
 
 // This file is the coordinator's second phase: one Decide commits the transaction, and Resolves then turn its intents
@@ -132,7 +133,7 @@ func (co *coordinator) commitIntents(r *Receipt) error {
 	for len(steps) > 0 {
 		co.cluster.Send(steps...)
 		steps = slices.DeleteFunc(steps, func(s *Step) bool { return s.Err == nil })
-		if len(steps) == 0 || RespondEarly.isEnabled() {
+		if len(steps) == 0 || failpoint.On(failpoint.RespondEarly) {
 			break
 		}
 

@@ -61,5 +61,4 @@
 //	step.go           the messages to primaries
 //	keys.go           the hidden keys of intents and receipts; records.go: their values
 //	cut.go            views of all partitions without half a transaction, for backups
-//	failpoints.go     bugs that tests plant
 package txn

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 )
 
 // This file is the coordinator's first phase: it locks keys by intents, and releases them if the attempt cannot commit.
@@ -44,7 +45,7 @@ func (co *coordinator) prepare() error {
 		}
 
 		next = firstBusy
-		if HoldAndWait.isEnabled() {
+		if failpoint.On(failpoint.HoldAndWait) {
 			continue
 		}
 		if err := co.release(next); err != nil {

@@ -33,6 +33,8 @@ var layers = []layer{
 		"wire encodes numbers and bytes: what they mean is for its callers"},
 	{"partition/notify", nil,
 		"notify wakes goroutines: what has changed is for its callers"},
+	{"partition/failpoint", nil,
+		"failpoint names rules: they are broken where they are kept"},
 	{"partition/excerpt", nil,
 		"excerpt shortens text and knows nothing of the product"},
 	{"partition/logsample", nil,
@@ -61,12 +63,12 @@ var layers = []layer{
 		"the router has no store: let partition/host execute its requests"},
 	{"partition/replica", []string{"partition", "partition/health", "partition/spread", "partition/txn", "partition/wire"},
 		"the protocol is pure: put the work into a Ready, and let partition/host do it"},
-	{"partition/host", []string{"partition", "partition/admission", "partition/health", "partition/merge", "partition/notify", "partition/replica",
+	{"partition/host", []string{"partition", "partition/admission", "partition/health", "partition/merge", "partition/replica",
 		"partition/router", "partition/rpc", "partition/storage", "partition/txn", "partition/wire"},
 		"declare the interface that host needs in host, and let cmd/internal/node pass in its implementation"},
 	{"partition/kv", []string{"partition", "partition/admin", "partition/admission", "partition/txn"},
 		"the service layer knows neither protocols nor replicas: use its Table"},
-	{"fsm", []string{"partition", "partition/health", "partition/legacy", "partition/notify", "partition/spread"},
+	{"fsm", []string{"partition", "partition/health", "partition/legacy", "partition/spread"},
 		"declare the interface that fsm needs in fsm, and let cmd/internal/node pass in its implementation"},
 	{"transport/reload", nil,
 		"reload reads files: what they mean is for its callers"},
@@ -103,13 +105,13 @@ var layers = []layer{
 	{"cmd/internal/joinrpc", []string{"partition", "transport"},
 		"joinrpc has requests and responses: their handlers are in cmd/internal/node"},
 	{"cmd/internal/member", []string{"cmd/internal/clock", "cmd/internal/english", "cmd/internal/joinrpc", "cmd/internal/shell", "cmd/internal/status", "fsm",
-		"partition", "partition/admin", "partition/health", "partition/host", "partition/notify",
+		"partition", "partition/admin", "partition/health", "partition/host",
 		"partition/replica", "partition/rpc", "partition/storage", "partition/txn", "transport"},
 		"a member decides nothing for its node: let cmd/internal/node pass in what it needs"},
 	{"cmd/internal/node", []string{"cmd/internal/build", "cmd/internal/clock", "cmd/internal/english", "cmd/internal/joinrpc",
 		"cmd/internal/limits", "cmd/internal/member", "cmd/internal/shell", "cmd/internal/status", "fsm", "httpapi", "partition",
 		"partition/admin", "partition/health", "partition/host", "partition/kv", "partition/legacy",
-		"partition/notify", "partition/replica", "partition/spread", "partition/storage", "partition/txn", "partition/wire",
+		"partition/replica", "partition/spread", "partition/storage", "partition/txn", "partition/wire",
 		"transport", "transport/reload", "httpapi/errcode", "httpapi/record", "httpapi/record/backupfile"},
 		"node wires the parts: it needs no command and no client"},
 	{"cmd/embedded", []string{"cmd/internal/node", "cmd/internal/status", "httpapi/client", "partition/admin"},
@@ -142,7 +144,7 @@ var layers = []layer{
 }
 
 // forAll is what any layer may import.
-var forAll = []string{"partition/excerpt", "partition/logsample"}
+var forAll = []string{"partition/excerpt", "partition/failpoint", "partition/logsample", "partition/notify"}
 
 // forTests is what the tests of any layer may import.
 var forTests = []string{

@@ -8,7 +8,7 @@ import (
 
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
-	"pipelinedht/partition/replica"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/txn"
 )
 
@@ -45,7 +45,7 @@ func (mb *Member) OpenIncrement(ctx context.Context, since string) (txn.Incremen
 		increment.WhyFull = "the earlier backup is of another cluster"
 	case earlier.Mark == 0:
 		increment.WhyFull = "the earlier backup was made without a Raft quorum"
-	case !mb.hasMark(earlier.Mark) && !replica.Failpoint(replica.TrustPositions):
+	case !mb.hasMark(earlier.Mark) && !failpoint.On(failpoint.TrustPositions):
 		increment.WhyFull = mb.explainMissingMark(earlier)
 	default:
 		increment.Since = earlier.Last

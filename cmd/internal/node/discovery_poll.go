@@ -12,6 +12,7 @@ import (
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/transport"
 )
 
@@ -120,7 +121,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 		found.blocker = "a node may be looking for this one as its former peer, but " + transport.ErrComment.Reason
 		found.needsOperator = true
 	}
-	if waiting && found.blocker == "" && !isExempt && !bootstrapAlone {
+	if waiting && found.blocker == "" && !isExempt && !failpoint.On(failpoint.BootstrapAlone) {
 		found.blocker = founders.blocker(d.node.cfg.Name, contacts, results)
 		found.founders = founders.awaited(contacts, results)
 	}

@@ -20,7 +20,7 @@
 //	status, readiness, ring, metrics          /dht/status, /readyz, /dht/ring, /metrics
 //	secret_comments                           when comments in the secret file stop counting as secrets
 //	reserved_keys                             the warning about old keys that are reserved now
-//	failpoints                                injected faults, only with that build tag
+//	faulty_clocks                             wrong clocks for tests, only with the build tag failpoints
 //
 // The tests run whole clusters in simulated time, with the helpers in sim_*_test.go. What does not need a Node is in
 // the sibling packages member, joinrpc, limits and clock, and in these:

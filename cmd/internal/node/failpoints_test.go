@@ -7,8 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/partition/replica"
-	"pipelinedht/tests/harness"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/tests/soak"
 )
 
@@ -16,12 +15,12 @@ import (
 // notice. Package replica has such a test for all rules of the replication protocol.
 func TestPlantedFaultsAreCaught(t *testing.T) { // not parallel: a failpoint affects the whole process
 	const maxRuns = 60 // the test ends at the first run that catches the fault, so a high bound costs nothing
-	rules := []string{"wake nobody"}
+	rules := []failpoint.Rule{failpoint.WakeNobody}
 	if soak.Enabled { // these may take many runs, and package replica catches them in the gate
-		rules = append(rules, "own time", "give closed")
+		rules = append(rules, failpoint.OwnTime, failpoint.AssignClosed)
 	}
 	for _, rule := range rules {
-		t.Run(rule, func(t *testing.T) {
+		t.Run(string(rule), func(t *testing.T) {
 			s := soak.Seed(t)
 			for i := range uint64(maxRuns) {
 				if wrong := runWithout(t, rule, s+i); len(wrong) > 0 {
@@ -35,16 +34,13 @@ func TestPlantedFaultsAreCaught(t *testing.T) { // not parallel: a failpoint aff
 }
 
 func TestPlantedFaultsInIdentityAreCaught(t *testing.T) {
-	for rule, inject := range map[string]func(*workload, *machines) error{
-		"bootstrap alone": func(w *workload, _ *machines) error { return w.startEmptyAndCutOff("c") },
-		"admit copies":    func(w *workload, m *machines) error { return w.runCopy(m, "b") },
+	for rule, inject := range map[failpoint.Rule]func(*workload, *machines) error{
+		failpoint.BootstrapAlone: func(w *workload, _ *machines) error { return w.startEmptyAndCutOff("c") },
+		failpoint.AdmitCopies:    func(w *workload, m *machines) error { return w.runCopy(m, "b") },
 	} {
-		t.Run(rule, func(t *testing.T) {
+		t.Run(string(rule), func(t *testing.T) {
 			seed, dir := soak.Seed(t), memoryDir(t)
-			if err := enableFailpoint(rule); err != nil {
-				t.Fatal(err)
-			}
-			defer enableFailpoint("")
+			failpoint.Set(t, rule)
 			runSimUnchecked(t, func(c *cluster) {
 				m := startMachines(c, dir, "a", "b")
 				c.start("c")
@@ -61,17 +57,14 @@ func TestPlantedFaultsInIdentityAreCaught(t *testing.T) {
 }
 
 func TestPlantedFaultsInReceiptSweepAreCaught(t *testing.T) {
-	if err := replica.EnableFailpoint(string(replica.SweepUnsettled)); err != nil {
-		t.Fatal(err)
-	}
-	defer replica.EnableFailpoint("")
+	failpoint.Set(t, failpoint.SweepUnsettled)
 	if got, half := balancesAfterAbsence(t), "98 101 100"; got != half {
 		t.Errorf("balances: got %q, want %q", got, half)
 	}
 }
 
 // runWithout returns the violations that clients find while a rule is broken, and nodes are killed, join and leave.
-func runWithout(t *testing.T, rule string, seed uint64) (wrong []string) {
+func runWithout(t *testing.T, rule failpoint.Rule, seed uint64) (wrong []string) {
 	dir := memoryDir(t)
 	violations := runSimUnchecked(t, func(c *cluster) {
 		c.maxClockOffset = 5 * time.Minute
@@ -82,10 +75,7 @@ func runWithout(t *testing.T, rule string, seed uint64) (wrong []string) {
 			c.join(name, "n1")
 		}
 
-		if err := replica.EnableFailpoint(rule); err != nil {
-			t.Fatal(err)
-		}
-		defer replica.EnableFailpoint("")
+		failpoint.Set(c.t, rule)
 
 		w := startWorkload(c, seed, workInterval, names[:3]...)
 		r := rand.New(rand.NewPCG(seed, 700))
@@ -109,8 +99,7 @@ func runWithout(t *testing.T, rule string, seed uint64) (wrong []string) {
 }
 
 func TestPlantedFaultsInPauseDetectionAreCaught(t *testing.T) {
-	harness.Must(t, enableFailpoint("ignore pauses"))
-	defer enableFailpoint("")
+	failpoint.Set(t, failpoint.IgnorePauses)
 	if ways := appliedTwiceAfterPause(t, pauseKind{monotonic: true, wall: true}); len(ways) != 10 {
 		t.Errorf("caught in %v, want in all ten ways of waiting", ways)
 	}

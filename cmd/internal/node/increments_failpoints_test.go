@@ -6,19 +6,17 @@ import (
 	"errors"
 	"testing"
 
-	"pipelinedht/partition/replica"
-	"pipelinedht/tests/harness"
+	"pipelinedht/partition/failpoint"
 )
 
 func TestPlantedFaultsInIncrementsAreCaught(t *testing.T) {
-	for rule, run := range map[string]func(*testing.T) (point, error){
-		string(replica.SkipJournal):    pointAfterOldDelete,
-		string(replica.OmitDeletes):    pointAfterOldDelete,
-		string(replica.TrustPositions): pointAfterRollback,
+	for rule, run := range map[failpoint.Rule]func(*testing.T) (point, error){
+		failpoint.SkipJournal:    pointAfterOldDelete,
+		failpoint.OmitDeletes:    pointAfterOldDelete,
+		failpoint.TrustPositions: pointAfterRollback,
 	} {
-		t.Run(rule, func(t *testing.T) {
-			harness.Must(t, enableFailpoint(rule))
-			defer enableFailpoint("")
+		t.Run(string(rule), func(t *testing.T) {
+			failpoint.Set(t, rule)
 			if _, err := run(t); !errors.Is(err, errWrongPoint) {
 				t.Errorf("not caught: %v", err)
 			}

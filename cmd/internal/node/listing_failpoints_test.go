@@ -6,20 +6,19 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/partition/storage"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/tests/soak"
 )
 
 // Package replica plants bugs in the checks of leases, uncommitted writes and intents that listings use.
 func TestPlantedFaultsInKeyIndexAreCaught(t *testing.T) {
-	for bug, run := range map[storage.Failpoint]func(c *cluster, dir string, seed uint64) *tree{
-		storage.TrustPartialIndex:   crashThroughBuild,
-		storage.SkipIndexOnTransfer: listAfterTransfers,
+	for bug, run := range map[failpoint.Rule]func(c *cluster, dir string, seed uint64) *tree{
+		failpoint.TrustPartialIndex:   crashThroughBuild,
+		failpoint.SkipIndexOnTransfer: listAfterTransfers,
 	} {
 		t.Run(string(bug), func(t *testing.T) {
 			seed, dir := soak.Seed(t), memoryDir(t)
-			storage.EnabledFailpoint = bug
-			defer func() { storage.EnabledFailpoint = "" }()
+			failpoint.Set(t, bug)
 			runSim(t, func(c *cluster) {
 				wrong := run(c, dir, seed).wrong
 				if len(wrong) == 0 {

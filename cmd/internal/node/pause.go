@@ -4,10 +4,11 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/clock"
+	"pipelinedht/partition/failpoint"
 	"pipelinedht/partition/host"
 )
 
-// pauseClocks returns the clocks in which a node looks for pauses. Only failpoints replace it.
+// pauseClocks returns the clocks in which a node looks for pauses. Only faulty_clocks.go replaces it.
 var pauseClocks = (*Node).allClocks
 
 func (n *Node) allClocks() []func() time.Duration {
@@ -18,7 +19,12 @@ func (n *Node) allClocks() []func() time.Duration {
 
 // watchPauses starts to watch for long pauses, until the node stops.
 func (n *Node) watchPauses() *clock.PauseWatch {
-	watch := clock.NewPauseWatch(n.log, pauseClocks(n)...)
+	clocks := pauseClocks(n)
+	if failpoint.On(failpoint.IgnorePauses) {
+		clocks = nil
+	}
+
+	watch := clock.NewPauseWatch(n.log, clocks...)
 	n.wg.Go(func() { watch.Run(n.ctx) })
 	return watch
 }

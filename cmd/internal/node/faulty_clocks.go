@@ -10,22 +10,12 @@ import (
 	"time"
 
 	"pipelinedht/partition/host"
-	"pipelinedht/partition/replica"
-	"pipelinedht/transport"
 )
 
-// DHT_FAILPOINT names a rule of the protocol to break, to show that the tests with real processes notice.
-//
 // DHT_TEST_CLOCK gives the process a wrong clock, as after a boot without a battery. Example: with
 // -400000h,8s the clock is 400,000 hours behind at the start, and is right after 8 seconds. The default is 5
 // seconds.
 func init() {
-	if name := os.Getenv("DHT_FAILPOINT"); name != "" {
-		if err := enableFailpoint(name); err != nil {
-			panic(err)
-		}
-	}
-
 	if text := os.Getenv("DHT_TEST_CLOCK"); text != "" {
 		var err error
 		if rawWallClock, err = wrongClock(text, time.Now()); err != nil {
@@ -34,21 +24,6 @@ func init() {
 		booted := host.BootTime()
 		monotonicClock = func() time.Duration { return host.BootTime() - booted }
 	}
-}
-
-// bootstrapAlone is a planted bug: a node does not wait for its founders.
-var bootstrapAlone bool
-
-// enableFailpoint breaks one rule for the whole process, or none with "".
-func enableFailpoint(rule string) error {
-	bootstrapAlone = rule == "bootstrap alone"
-	admitCopies := rule == "admit copies"
-	transport.SetAdmitCopies(admitCopies)
-	ignorePauses = rule == "ignore pauses"
-	if bootstrapAlone || admitCopies || ignorePauses {
-		rule = ""
-	}
-	return replica.EnableFailpoint(rule)
 }
 
 // wrongClock returns the clock that DHT_TEST_CLOCK describes, for a process that started at start.
@@ -67,4 +42,21 @@ func wrongClock(text string, start time.Time) (func() time.Time, error) {
 		}
 		return now
 	}, nil
+}
+
+// DHT_TEST_PAUSE names a file with a duration, such as 10m. The node adds it to a clock in which it looks for pauses,
+// so a test can make a short freeze look long. Leases and TTLs do not see it.
+func init() {
+	pauseClocks = func(n *Node) []func() time.Duration {
+		file := os.Getenv("DHT_TEST_PAUSE")
+		if file == "" {
+			return n.allClocks()
+		}
+
+		return append(n.allClocks(), func() time.Duration {
+			text, _ := os.ReadFile(file) // without the file nothing is added
+			added, _ := time.ParseDuration(string(text))
+			return n.cfg.MonotonicClock() + added
+		})
+	}
 }

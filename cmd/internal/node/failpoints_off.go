@@ -1,5 +1,0 @@
-//go:build !failpoints
-
-package node
-
-const bootstrapAlone = false

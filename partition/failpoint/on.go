@@ -1,0 +1,17 @@
+//go:build failpoints
+
+package failpoint
+
+import "os"
+
+// broken starts from the environment, for the tests with real processes.
+var broken = Rule(os.Getenv("DHT_FAILPOINT"))
+
+// On reports whether a rule is to be broken.
+func On(rule Rule) bool { return rule == broken }
+
+// Set breaks this rule and no other until the test ends. It affects the whole process, so the test cannot be parallel.
+func Set(t interface{ Cleanup(func()) }, rule Rule) {
+	broken = rule
+	t.Cleanup(func() { broken = None })
+}

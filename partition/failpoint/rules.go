@@ -1,0 +1,77 @@
+// Package failpoint breaks rules of the product on purpose, to show that its tests notice. That takes the build tag
+// failpoints. Without it [On] is always false, and the compiler removes the branches.
+//
+// The tag makes Go compile every importer of this package again, with all that is above it. So package partition and
+// the client, which nearly all depend on, have no failpoints.
+//
+// This package is implementation: it is not offered to other programs, and any release may change it.
+package failpoint
+
+// Rule is a rule that can be broken. It is named after the bug.
+type Rule string
+
+// None breaks nothing.
+const None Rule = ""
+
+// The rules of replication.
+const (
+	ReadWithoutCheck Rule = "read without check" // serve a read without the check after it
+	ReadWithoutLease Rule = "read without lease" // serve a read although a follower may have taken over
+	AckAcrossTerms   Rule = "ack across terms"   // count an acknowledgement of another term
+	ForgetUnknown    Rule = "forget unknown"     // forget a proposal whose outcome is unknown
+	GrowUnrequired   Rule = "grow uncounted"     // propose a larger set before the learner is required
+	GrantBeforeUp    Rule = "grant before up"    // grant a lease before this node's "peer up" is applied
+	TakeOverEarly    Rule = "take early"         // take over after half of the takeover delay
+	ForgetCommitted  Rule = "forget committed"   // discard committed entries that the primary lacks
+	OwnTime          Rule = "own time"           // after a start, use the wall clock without asking peers
+	AssignClosed     Rule = "give closed"        // assign closed timestamps if the wall clock is behind
+	ForgetSums       Rule = "forget sums"        // after a failover, respond to a retried add without its sum
+	DropAnyone       Rule = "drop anyone"        // shrink the in-sync set to one node without a second opinion
+	KeepNothing      Rule = "keep nothing"       // trim a log although a replica is offline
+)
+
+// The rules of transactions, with their invariants in package txn.
+const (
+	IgnoreLocks    Rule = "ignore locks"    // T1: execute a single write although its key is locked
+	CheckUnlocked  Rule = "check unlocked"  // T1: take no lock for a check or a get
+	ForgetIntents  Rule = "forget intents"  // T2: serve without loading the intents
+	SkipBarrier    Rule = "skip barrier"    // T3: read without waiting for an intent
+	ForgetAborts   Rule = "forget aborts"   // T4: decide an attempt that was aborted
+	DecideAnyTerm  Rule = "decide any term" // T4: decide an attempt of an earlier term
+	IgnoreReceipts Rule = "ignore receipts" // T4: decide a request again
+	IgnoreDeadline Rule = "ignore deadline" // T5: decide an attempt after its deadline
+	HideIntents    Rule = "hide intents"    // T6: tell a sweeper of receipts that there is no intent
+	SweepUnsettled Rule = "sweep unsettled" // T6: delete an expired receipt although an intent needs it
+	HoldAndWait    Rule = "hold and wait"   // T7: wait for a key without releasing the lower ones
+	SplitPairs     Rule = "split pairs"     // T8: send the entries of a pair apart
+	ResolveAsNew   Rule = "resolve as new"  // T9: append an intent's write as if its timestamp were new
+	RespondEarly   Rule = "respond early"   // T10: respond although a Resolve has failed
+	WatchHidden    Rule = "watch hidden"    // T11: give hidden keys to watches
+	ListHidden     Rule = "list hidden"     // T11: give hidden keys to listings
+	WriteHidden    Rule = "write hidden"    // T11: let a client write a hidden key
+)
+
+// The rules of listings.
+const (
+	SkipIndexOnTransfer Rule = "skip index on transfer" // leave a replica out of the key index once it gets a transfer
+	TrustPartialIndex   Rule = "trust partial index"    // list from the key index before its build has ended
+	StaleSummary        Rule = "stale summary"          // keep the summary although a primary has changed
+	ListWithoutLease    Rule = "list without lease"     // list although a follower may have taken over
+	ListUncommitted     Rule = "list uncommitted"       // overlook uncommitted writes
+	ListLocked          Rule = "list locked"            // overlook intents
+)
+
+// The rules of incremental backups.
+const (
+	SkipJournal    Rule = "skip journal"    // take the log for all that has changed
+	OmitDeletes    Rule = "omit deletes"    // leave deleted keys out of an increment
+	TrustPositions Rule = "trust positions" // accept a position from before a rollback of the whole cluster
+)
+
+// The rules of whole nodes.
+const (
+	WakeNobody     Rule = "wake nobody"     // wake no waiters when a key changes
+	BootstrapAlone Rule = "bootstrap alone" // do not wait for the other founders
+	AdmitCopies    Rule = "admit copies"    // admit a later incarnation although the earlier one responds
+	IgnorePauses   Rule = "ignore pauses"   // look for no pauses of the process
+)

@@ -1,5 +1,0 @@
-//go:build !failpoints
-
-package storage
-
-func (Failpoint) isEnabled() bool { return false }

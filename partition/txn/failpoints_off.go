@@ -1,5 +1,0 @@
-//go:build !failpoints
-
-package txn
-
-func (Failpoint) isEnabled() bool { return false }

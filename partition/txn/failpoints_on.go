@@ -1,8 +1,0 @@
-//go:build failpoints
-
-package txn
-
-// EnabledFailpoint is empty if there is none. Tests set it before anything runs.
-var EnabledFailpoint Failpoint
-
-func (f Failpoint) isEnabled() bool { return EnabledFailpoint == f }

@@ -1,5 +1,0 @@
-//go:build !failpoints
-
-package transport
-
-const admitCopies = false
