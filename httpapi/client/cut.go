@@ -15,6 +15,7 @@ import (
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/record/backupfile"
 	"pipelinedht/partition"
+	"pipelinedht/partition/notify"
 )
 
 const (
@@ -160,7 +161,7 @@ func (cut *Cut) renewUntilClose(ctx context.Context) {
 	renewing, stop := context.WithCancel(ctx)
 	var renewer sync.WaitGroup
 	renewer.Go(func() {
-		for sleep(renewing, renewInterval) {
+		for notify.Sleep(renewing, renewInterval) {
 			cut.notify(renewing, http.MethodPatch, renewInterval)
 		}
 		cut.notify(context.WithoutCancel(ctx), http.MethodDelete, releaseTimeout)

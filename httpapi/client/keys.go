@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/record"
+	"pipelinedht/partition/notify"
 )
 
 // keyPath is the path prefix of all keys.
@@ -117,7 +118,7 @@ func (c *Client) write(ctx context.Context, call call, condition Condition) (htt
 
 	for {
 		_, h, err := fetch(ctx, call)
-		if !errors.Is(err, ErrCondition) || !condition.canWait() || call.wait <= maxWait || !sleep(ctx, failoverBackoff) {
+		if !errors.Is(err, ErrCondition) || !condition.canWait() || call.wait <= maxWait || !notify.Sleep(ctx, failoverBackoff) {
 			return h, err
 		}
 		call.wait = condition.Wait - time.Since(start)

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"os"
 	"time"
+
+	"pipelinedht/partition/notify"
 )
 
 // ErrLockLost is the context.Cause of a Lock's context when another client may hold the lock now.
@@ -63,7 +65,7 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (_ *Lo
 		// A lock means nothing in another cluster, where another client may hold it.
 		pinned, err := c.pinCluster(ctx)
 		if err != nil {
-			if isPermanent(err) || !sleep(ctx, retryInterval) {
+			if isPermanent(err) || !notify.Sleep(ctx, retryInterval) {
 				return nil, err
 			}
 			continue
@@ -76,7 +78,7 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (_ *Lo
 		case err == nil:
 		case errors.Is(err, ErrCondition) && sent.elapsed() >= retryInterval:
 			continue // another client held it throughout the long poll
-		case isPermanent(err) || !sleep(ctx, retryInterval):
+		case isPermanent(err) || !notify.Sleep(ctx, retryInterval):
 			return nil, err
 		default:
 			if value, err := pinned.Get(ctx, key); err == nil && string(value.Bytes) == owner {
@@ -144,7 +146,7 @@ func (l *Lock) renew(ctx context.Context, timeout time.Duration) error {
 func (l *Lock) keepAlive() {
 	defer close(l.done)
 	left := func() time.Duration { return l.ttl - l.ttl/10 - l.renewed.elapsed() }
-	for sleep(l.ctx, min(time.Second, left(), max(l.ttl/3-l.renewed.elapsed(), l.ttl/20))) {
+	for notify.Sleep(l.ctx, min(time.Second, left(), max(l.ttl/3-l.renewed.elapsed(), l.ttl/20))) {
 		if l.renewed.elapsed() < l.ttl/3 {
 			continue
 		}

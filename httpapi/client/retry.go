@@ -9,6 +9,7 @@ import (
 
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/record/lines"
+	"pipelinedht/partition/notify"
 )
 
 // This is the loop that sends a request again when a node has failed. Whether it may depends on the request and on the
@@ -205,13 +206,13 @@ func (r *retrier) isUnsettled() bool { return r.uncertain && r.call.idempotencyK
 func (r *retrier) backOff(ctx context.Context, err error) bool {
 	endsRound := r.failures%len(r.client.topology.addresses) == 0
 	if r.policy != longRunning {
-		return !endsRound || sleep(ctx, failoverBackoff)
+		return !endsRound || notify.Sleep(ctx, failoverBackoff)
 	}
 	if !r.notified && (endsRound || statusOf(err) != 0) {
 		r.notified = true
 		r.client.reportWait(r.reason)
 	}
-	sleep(ctx, failoverBackoff) // if ctx is done, the next attempt reports that
+	notify.Sleep(ctx, failoverBackoff) // if ctx is done, the next attempt reports that
 	return true
 }
 

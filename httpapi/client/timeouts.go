@@ -6,6 +6,8 @@ import (
 	"io"
 	"net"
 	"time"
+
+	"pipelinedht/partition/notify"
 )
 
 const (
@@ -32,16 +34,6 @@ func newDialer() *net.Dialer {
 // retryInterval is the wait after a long poll that has failed or returned at once. It prevents a busy loop.
 const retryInterval = time.Second
 
-// sleep waits for d. It returns false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // withRunningTimeout returns a context that is cancelled when this process has run for d. It counts in steps, so that a
 // pause of the process, however long, uses up only one.
 func withRunningTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
@@ -50,7 +42,7 @@ func withRunningTimeout(ctx context.Context, d time.Duration) (context.Context, 
 	go func() {
 		defer cancel()
 		for range steps {
-			if !sleep(ctx, d/steps) {
+			if !notify.Sleep(ctx, d/steps) {
 				return
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/record"
+	"pipelinedht/partition/notify"
 )
 
 // After a conflict, Update pauses for a random time below a limit that doubles from the first of these to the second.
@@ -31,7 +32,7 @@ func (c *Client) Update(ctx context.Context, keys []string, f func(values map[st
 	start := time.Now()
 	for backoff := minConflictBackoff; ; backoff = min(2*backoff, maxConflictBackoff) {
 		conflict, err := c.tryUpdate(ctx, keys, f)
-		if !conflict || time.Since(start) > retryTimeout || !sleep(ctx, rand.N(backoff)) {
+		if !conflict || time.Since(start) > retryTimeout || !notify.Sleep(ctx, rand.N(backoff)) {
 			return err
 		}
 	}

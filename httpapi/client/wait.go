@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net/http"
 	"time"
+
+	"pipelinedht/partition/notify"
 )
 
 // longPollTimeout is how long one long poll lasts. Many proxies cut a request off after a minute.
@@ -28,7 +30,7 @@ func (c *Client) Wait(ctx context.Context, key string, version Version) (Value, 
 		}
 
 		// A proxy that does not support long polls may respond at once.
-		if time.Since(start) < retryInterval && !sleep(ctx, retryInterval) {
+		if time.Since(start) < retryInterval && !notify.Sleep(ctx, retryInterval) {
 			return Value{}, &Error{Request: "GET " + KeyPath(key), Err: context.Cause(ctx)}
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/notify"
 	"pipelinedht/partition/replica"
 )
 
@@ -68,7 +69,7 @@ func (ca *chunkAdmission) admit(a receivedChunk) {
 func (ca *chunkAdmission) run(ctx context.Context) {
 	for a := range ca.queue.all(ctx) {
 		for ctx.Err() == nil && ca.mustWait(time.Since(a.receivedAt)) {
-			sleep(ctx, debtPollInterval)
+			notify.Sleep(ctx, debtPollInterval)
 		}
 		ca.admit(a)
 	}

@@ -24,17 +24,6 @@ func every(interval time.Duration, f func(context.Context)) func(context.Context
 	}
 }
 
-// sleep returns after d, or when ctx is done.
-func sleep(ctx context.Context, d time.Duration) {
-	if d <= 0 {
-		return
-	}
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}
-
 // forEachParallel calls f for each item, at most limit at a time. The first error cancels the context of the rest.
 func forEachParallel[T any](ctx context.Context, limit int, items []T, f func(context.Context, T) error) error {
 	calls, ctx := errgroup.WithContext(ctx)

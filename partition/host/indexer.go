@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/notify"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/storage"
 )
@@ -167,9 +168,9 @@ func (ix *indexer) run(ctx context.Context) {
 			if !isFailing {
 				ix.logger.Warn("cannot build or sweep the key index: trying again", "error", err)
 			}
-			sleep(ctx, indexRetryDelay)
+			notify.Sleep(ctx, indexRetryDelay)
 		} else if isSweep {
-			sleep(ctx, min(sweepRestFactor*time.Since(start), maxSweepRest))
+			notify.Sleep(ctx, min(sweepRestFactor*time.Since(start), maxSweepRest))
 		}
 		isFailing = err != nil
 	}
@@ -196,10 +197,10 @@ func (ix *indexer) runPass(ctx context.Context, isSweep bool) error {
 
 // awaitTurn waits for the pacer, and for compactions that are behind. It returns false if ctx is done.
 func (ix *indexer) awaitTurn(ctx context.Context) bool {
-	sleep(ctx, ix.stepDelay)
+	notify.Sleep(ctx, ix.stepDelay)
 	ix.pacer.wait(ctx)
 	if ix.store.CompactionDebt() >= maxToleratedDebt {
-		sleep(ctx, debtPollInterval) // only once: clients alone may keep the debt high for ever
+		notify.Sleep(ctx, debtPollInterval) // only once: clients alone may keep the debt high for ever
 	}
 	return ctx.Err() == nil
 }

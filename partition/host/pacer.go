@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pipelinedht/partition/notify"
 	"pipelinedht/partition/rpc"
 )
 
@@ -116,12 +117,12 @@ func (p *pacer) waitFor(ctx context.Context, isCatchUp bool) {
 	fixed, adaptive := p.fixed.paidAt, p.adaptive.paidAt
 	p.mu.Unlock()
 
-	sleep(ctx, time.Until(fixed))
+	notify.Sleep(ctx, time.Until(fixed))
 	for ctx.Err() == nil && time.Until(adaptive) > 0 {
 		if isCatchUp && p.hasCredit() {
 			return
 		}
-		sleep(ctx, min(time.Until(adaptive), paceInterval))
+		notify.Sleep(ctx, min(time.Until(adaptive), paceInterval))
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/notify"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
@@ -182,7 +183,7 @@ func (cs *cuts) pause(ctx context.Context, id txn.CutID) error {
 		if err != errIntents || ctx.Err() != nil || !cs.isStarting(id) {
 			return err
 		}
-		sleep(ctx, drainInterval)
+		notify.Sleep(ctx, drainInterval)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/notify"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/txn"
@@ -55,7 +56,7 @@ func (h *Host) AwaitSettled(ctx context.Context) error {
 	defer cancel()
 	routes, _ := h.router.WaitFor(ctx, func(routes *router.Routes) bool { return routes.Up })
 	for routes.Up && routes.Level >= partition.TxnLevel && !isSettled(h.router.OldestIntents(ctx)) && ctx.Err() == nil {
-		sleep(ctx, 10*time.Millisecond)
+		notify.Sleep(ctx, 10*time.Millisecond)
 	}
 	return ctx.Err()
 }

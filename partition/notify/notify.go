@@ -1,4 +1,4 @@
-// Package notify wakes goroutines that wait for some state to change, so that they need not poll it.
+// Package notify wakes goroutines that wait for some state to change, or for some time to pass.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 package notify

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"pipelinedht/partition/notify"
 	"pipelinedht/tests/harness"
 )
 
@@ -53,9 +54,7 @@ func (s *sizeBench) startCluster(count int, spec harness.Spec, partitions int) [
 // sleep is time.Sleep, but aborts the part if the run is interrupted.
 func (s *sizeBench) sleep(d time.Duration) {
 	s.Helper()
-	select {
-	case <-time.After(d):
-	case <-s.ctx.Done():
+	if !notify.Sleep(s.ctx, d) {
 		s.Fatalf("%v", s.ctx.Err())
 	}
 }

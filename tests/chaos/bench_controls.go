@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pipelinedht/partition/notify"
 	"pipelinedht/tests/harness"
 )
 
@@ -71,7 +72,7 @@ func repeatTimed(procedure func(*cluster) error) func(context.Context, *cluster)
 	const pause = 5 * time.Second
 	return func(ctx context.Context, c *cluster) (string, error) {
 		var rounds []time.Duration
-		for len(rounds) == 0 || sleep(ctx, pause) {
+		for len(rounds) == 0 || notify.Sleep(ctx, pause) {
 			start := time.Now()
 			if err := procedure(c); err != nil {
 				return "", err

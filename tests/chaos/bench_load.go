@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"pipelinedht/partition/notify"
 	"pipelinedht/tests/harness"
 )
 
@@ -109,7 +110,7 @@ func (l *openLoad) every(period time.Duration, f func(n int, due time.Time)) {
 	l.running.Go(func() {
 		for n := 0; ; n++ {
 			due := start.Add(time.Duration(n)*period + rand.N(period))
-			if !sleep(l.ctx, time.Until(due)) {
+			if !notify.Sleep(l.ctx, time.Until(due)) {
 				return
 			}
 			l.running.Go(func() { f(n, due) })
@@ -163,7 +164,7 @@ func (l *openLoad) startStatusPolls(members []*member) {
 		l.record(func(r *recording) { r.statuses[m.Name] = nil })
 		l.running.Go(func() {
 			// One poll follows the other, because responses out of order would look like further bypasses.
-			for next := time.Now(); sleep(l.ctx, time.Until(next)); {
+			for next := time.Now(); notify.Sleep(l.ctx, time.Until(next)); {
 				next = time.Now().Add(statusInterval)
 				if status, err := readStatus(l.ctx, m.sharedClient); err == nil {
 					l.record(func(r *recording) {

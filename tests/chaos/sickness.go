@@ -3,6 +3,8 @@ package chaos
 import (
 	"context"
 	"time"
+
+	"pipelinedht/partition/notify"
 )
 
 // part is what a sickness affects.
@@ -102,12 +104,12 @@ func withDisk(r diskRule) course {
 		v.disk.set(r)
 		defer v.disk.heal()
 
-		for sleep(ctx, 50*time.Millisecond) {
+		for notify.Sleep(ctx, 50*time.Millisecond) {
 			if v.Running() {
 				continue
 			}
 			v.disconnect()
-			if !sleep(ctx, restartDelay) {
+			if !notify.Sleep(ctx, restartDelay) {
 				break
 			}
 			if err := v.launch(v.Port); err != nil {
@@ -139,7 +141,7 @@ func periodic(length, period time.Duration, episode course) course {
 			episodeCtx, cancel := context.WithTimeout(ctx, length)
 			err := episode(episodeCtx, v)
 			cancel()
-			if err != nil || !sleep(ctx, period-length) {
+			if err != nil || !notify.Sleep(ctx, period-length) {
 				return err
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"pipelinedht/partition/notify"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )
@@ -16,7 +17,7 @@ const maxBackupPause = 8 * time.Second
 // backUpBank takes consistent backups through random nodes until ctx is done. A fault may make one fail. Most have only
 // the accounts, because that is quick. The others could also show hidden keys.
 func (w *workload) backUpBank(ctx context.Context, c *clients.Client) {
-	for sleep(ctx, time.Duration(c.Rand.Int64N(int64(maxBackupPause)))) {
+	for notify.Sleep(ctx, time.Duration(c.Rand.Int64N(int64(maxBackupPause)))) {
 		prefix := accountPrefix
 		if !w.muchData && c.Rand.IntN(4) == 0 {
 			prefix = ""

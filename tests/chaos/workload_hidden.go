@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"pipelinedht/partition/notify"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )
@@ -56,7 +57,7 @@ func (h *hiddenKeys) check() (violations []string, summary string) {
 
 // lookForHiddenKeys looks through random nodes until ctx is done.
 func (w *workload) lookForHiddenKeys(ctx context.Context, c *clients.Client) {
-	for sleep(ctx, hiddenInterval) {
+	for notify.Sleep(ctx, hiddenInterval) {
 		w.withRandomMember(c.Rand, func(_ context.Context, m *member) { w.hidden.look(m.sharedClient) })
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"pipelinedht/partition/lincheck"
+	"pipelinedht/partition/notify"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )
@@ -161,7 +162,7 @@ func (w *workload) runCounterClient(ctx context.Context, c *clients.Client) {
 		inc := w.counters.begin(fmt.Sprintf("%016x", rng.Uint64()), counters...)
 		recent = append(recent, inc)
 		for !w.sendIncrement(client, inc) && time.Since(inc.sent) < repeatWindow {
-			if !sleep(ctx, failureBackoff) {
+			if !notify.Sleep(ctx, failureBackoff) {
 				return
 			}
 		}

@@ -16,6 +16,7 @@ import (
 	"pipelinedht/cmd/dht/repository"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record/backupfile"
+	"pipelinedht/partition/notify"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )
@@ -58,7 +59,7 @@ func (w *workload) newRestorePoints() *restorePoints {
 
 // addPoints adds points through random nodes until ctx is done. A fault may make one fail.
 func (w *workload) addPoints(ctx context.Context, c *clients.Client) {
-	for sleep(ctx, time.Duration(c.Rand.Int64N(int64(maxPointPause)))) {
+	for notify.Sleep(ctx, time.Duration(c.Rand.Int64N(int64(maxPointPause)))) {
 		w.withRandomMember(c.Rand, func(allowed context.Context, m *member) {
 			ctx, cancel := contextOfBoth(ctx, allowed)
 			defer cancel()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pipelinedht/partition/lincheck"
+	"pipelinedht/partition/notify"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )
@@ -35,21 +36,12 @@ const (
 // inBursts returns a client that calls step until ctx is done.
 func inBursts(step func(*rand.Rand)) func(context.Context, *clients.Client) {
 	return func(ctx context.Context, c *clients.Client) {
-		for sleep(ctx, time.Until(time.Now().Truncate(burstInterval).Add(burstInterval))) {
+		for notify.Sleep(ctx, time.Until(time.Now().Truncate(burstInterval).Add(burstInterval))) {
 			for i := 0; i < burstSteps && ctx.Err() == nil; i++ {
 				step(c.Rand)
 			}
 		}
 	}
-}
-
-// sleep reports whether d has passed before ctx was done.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }
 
 // transacting returns a client that takes the steps of a workload, with each request through a random node.

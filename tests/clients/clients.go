@@ -45,11 +45,3 @@ func (c *Client) fork() *Client {
 func (c *Client) randDuration(limit time.Duration) time.Duration {
 	return time.Duration(c.Rand.Int64N(int64(limit)))
 }
-
-// sleep returns after d, or when ctx is done.
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}

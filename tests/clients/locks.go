@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pipelinedht/partition/lincheck"
+	"pipelinedht/partition/notify"
 	"pipelinedht/tests/harness"
 )
 
@@ -66,7 +67,7 @@ func (l *Lock) hold(ctx context.Context, c *Client, tag string, heldUntil time.T
 			c.do(lincheck.Input{Kind: lincheck.RemoveMatch, Key: l.Key, Tag: tag})
 			return
 		case 1:
-			sleep(ctx, l.TTL+c.randDuration(l.TTL))
+			notify.Sleep(ctx, l.TTL+c.randDuration(l.TTL))
 			l.update(token, heldUntil)
 			return
 		}
@@ -79,7 +80,7 @@ func (l *Lock) hold(ctx context.Context, c *Client, tag string, heldUntil time.T
 		if outcome == harness.Done {
 			heldUntil = start.Add(l.MinTTL)
 		}
-		sleep(ctx, l.TTL/4)
+		notify.Sleep(ctx, l.TTL/4)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition/lincheck"
+	"pipelinedht/partition/notify"
 	"pipelinedht/tests/harness"
 )
 
@@ -67,7 +68,7 @@ func (w *Waits) round(ctx context.Context, c *Client, key string) {
 		wg.Go(func() { notified[i] = waiter.awaitChange(waitCtx, wait) })
 	}
 
-	sleep(ctx, c.randDuration(3*time.Second))
+	notify.Sleep(ctx, c.randDuration(3*time.Second))
 	if kind != expire && !c.retryWrite(change, w.NotifyTimeout) {
 		return // the cluster is stuck
 	}

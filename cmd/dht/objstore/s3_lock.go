@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"pipelinedht/partition/notify"
 )
 
 // The lock of a bucket is a lease. It needs listings that show all finished writes. It needs neither conditional writes,
@@ -97,8 +99,8 @@ func (b *bucket) awaitUnlocked(ctx context.Context) error {
 	b.notify(fmt.Sprintf("%s is locked: waiting up to %v to see whether that backup still runs", b, abandonedAfter))
 	deadline := time.Now().Add(abandonedAfter)
 	for len(locks) > 0 && time.Now().Before(deadline) {
-		if err := sleep(ctx, watchInterval); err != nil {
-			return err
+		if !notify.Sleep(ctx, watchInterval) {
+			return context.Cause(ctx)
 		}
 		if err := b.checkUnchanged(ctx, locks); err != nil {
 			return err
@@ -166,7 +168,7 @@ func (w *bucketWriter) acquire(ctx context.Context) error {
 
 func (w *bucketWriter) keepRenewing(ctx context.Context) {
 	defer close(w.hasStopped)
-	for sleep(ctx, renewInterval) == nil && !w.isLost.Load() {
+	for notify.Sleep(ctx, renewInterval) && !w.isLost.Load() {
 		attempt, cancel := context.WithTimeout(ctx, renewInterval)
 		retryBriefly(attempt, func() error { return w.renew(attempt) }) // checkLock reports a failure, once it matters
 		cancel()

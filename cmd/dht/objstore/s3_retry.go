@@ -14,6 +14,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"pipelinedht/partition/excerpt"
+	"pipelinedht/partition/notify"
 )
 
 // The library's own retries are off. They cover neither a response that breaks off, nor the requests for the region and
@@ -54,19 +55,10 @@ func retryBriefly(ctx context.Context, attempt func() error) error {
 		if err == nil || !isTransient(err) || attempts == maxAttempts {
 			return err
 		}
-		if err := sleep(ctx, backoff+rand.N(backoff)); err != nil {
-			return err
+		if !notify.Sleep(ctx, backoff+rand.N(backoff)) {
+			return context.Cause(ctx)
 		}
 		backoff *= 2
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
 }
 

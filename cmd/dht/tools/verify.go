@@ -18,6 +18,7 @@ import (
 	"pipelinedht/cmd/dht/term"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/partition/lincheck"
+	"pipelinedht/partition/notify"
 )
 
 const verifyHelp = `Check linearizability: every read returns the latest write, through any node, under any fault. Start this command, and
@@ -242,7 +243,7 @@ func (v *verification) runClient(ctx context.Context, key, client int) {
 		} else {
 			v.recordFailure(err, out.Unknown)
 		}
-		sleepUnlessDone(ctx, rand.N(maxVerifyThinkTime))
+		notify.Sleep(ctx, rand.N(maxVerifyThinkTime))
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/partition/lincheck"
+	"pipelinedht/partition/notify"
 )
 
 const (
@@ -33,7 +34,7 @@ func (v *verification) runLister(ctx context.Context) {
 	for turn := 0; ctx.Err() == nil; turn++ {
 		nodes := v.nodes.Load().usable
 		v.checkListing(context.WithoutCancel(ctx), nodes[turn%len(nodes)])
-		sleepUnlessDone(ctx, verifyListingPause)
+		notify.Sleep(ctx, verifyListingPause)
 	}
 }
 

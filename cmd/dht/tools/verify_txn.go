@@ -13,6 +13,7 @@ import (
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition/lincheck"
+	"pipelinedht/partition/notify"
 )
 
 // verifyLists are few enough that the transactions of verifyTxnClients clients conflict.
@@ -32,7 +33,7 @@ type txnVerification struct {
 // during the run.
 func (v *txnVerification) run(ctx context.Context, randomNode func() verifiedNode) {
 	for !v.probe(ctx, randomNode()) {
-		if !sleepUnlessDone(ctx, maxVerifyThinkTime) {
+		if !notify.Sleep(ctx, maxVerifyThinkTime) {
 			return
 		}
 	}
@@ -51,7 +52,7 @@ func (v *txnVerification) run(ctx context.Context, randomNode func() verifiedNod
 	for range verifyTxnClients {
 		clients.Go(func() {
 			rng := rand.New(rand.NewPCG(rand.Uint64(), 0))
-			for more := true; more; more = sleepUnlessDone(ctx, rand.N(maxVerifyThinkTime)) {
+			for more := true; more; more = notify.Sleep(ctx, rand.N(maxVerifyThinkTime)) {
 				v.lists.Step(rng, execute)
 			}
 		})
@@ -153,13 +154,4 @@ func (v *txnVerification) print(out io.Writer, anomaly error) {
 		return
 	}
 	fmt.Fprintf(out, "transactions on %d more keys are %s: %v\n", verifyLists, v.verdict(anomaly), v.counts)
-}
-
-// sleepUnlessDone reports whether d has passed before ctx was done.
-func sleepUnlessDone(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }
