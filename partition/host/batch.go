@@ -133,18 +133,7 @@ func (ex *executor) writeBatch(
 	reading.Wait()
 
 	var done sync.WaitGroup
-	waiters := make([]*inflightOp, len(writes))
-	now := ex.core.clock()
-	wall := ex.core.wallStamp()
-	ex.core.mu.Lock()
-	for i, req := range writes {
-		if req.Err == nil {
-			p := routes.PartitionOf(req.Op.Key)
-			waiters[i], req.Outcome, req.Err = ex.core.proposeLocked(caller, p, &req.Op, seen[i], now, wall, &done)
-		}
-	}
-	ex.core.dispatchLocked()
-	ex.core.mu.Unlock()
+	waiters := ex.core.proposeAll(caller, routes, writes, seen, &done)
 
 	for _, req := range writes {
 		if errors.Is(req.Err, replica.ErrNeedRecord) || errors.Is(req.Err, replica.ErrExpired) {

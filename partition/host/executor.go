@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"pipelinedht/partition"
@@ -151,17 +150,7 @@ func (ex *executor) writeAtOnce(caller rpc.Caller, routes *router.Routes, op *pa
 	if op.NeedsRecord() || op.TTL != 0 || ex.checkServed(p) != nil {
 		return false
 	}
-
-	wall := ex.core.wallStamp()
-	ex.core.mu.Lock()
-	defer ex.core.mu.Unlock()
-
-	w, _, _ := ex.core.proposeLocked(caller, p, op, replica.Lookup{}, 0, wall, new(sync.WaitGroup)) // write will report the error
-	if w != nil {
-		w.onComplete = onComplete
-	}
-	ex.core.dispatchLocked()
-	return w != nil
+	return ex.core.proposeBlind(caller, p, op, onComplete)
 }
 
 // checkServed returns an error if a write to the partition is sure to time out.

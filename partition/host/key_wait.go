@@ -88,10 +88,12 @@ type keyWaiter struct {
 
 // join adds w to the queue for its key. If known is false, the caller must read the key and call recordRead.
 func (kw *keyWaits) join(routes *router.Routes, p partition.ID, w *keyWaiter) (pw *partitionWaiters, known bool, err error) {
-	core := kw.core
-	core.mu.Lock()
-	defer core.mu.Unlock()
+	kw.core.withWatchers(func() { pw, known, err = kw.joinLocked(routes, p, w) })
+	return pw, known, err
+}
 
+func (kw *keyWaits) joinLocked(routes *router.Routes, p partition.ID, w *keyWaiter) (pw *partitionWaiters, known bool, err error) {
+	core := kw.core
 	pw = core.watched.keyWaiters(p)
 	if pw == nil {
 		pw = &partitionWaiters{core: core, keys: make(map[string]*awaitedKey)}
@@ -123,29 +125,29 @@ func (kw *keyWaits) join(routes *router.Routes, p partition.ID, w *keyWaiter) (p
 
 // leave removes w from the queue, if it is still there, as when its client has disconnected.
 func (kw *keyWaits) leave(pw *partitionWaiters, w *keyWaiter) {
-	pw.core.mu.Lock()
-	defer pw.core.mu.Unlock()
-	k := pw.keys[string(w.wait.Key)]
-	if k != nil {
-		i := slices.Index(k.waiters, w)
-		if i >= 0 {
-			k.waiters = slices.Delete(k.waiters, i, i+1)
+	pw.core.withWatchers(func() {
+		k := pw.keys[string(w.wait.Key)]
+		if k != nil {
+			i := slices.Index(k.waiters, w)
+			if i >= 0 {
+				k.waiters = slices.Delete(k.waiters, i, i+1)
+			}
+			pw.deleteIfUnused(string(w.wait.Key))
 		}
-		pw.deleteIfUnused(string(w.wait.Key))
-	}
+	})
 }
 
 // recordRead records the version that w has read after it joined the queue. It ignores a read that may be stale: if a
 // write has committed since, or if such a write has already woken w, and the queue now belongs to later waiters.
 func (kw *keyWaits) recordRead(pw *partitionWaiters, w *keyWaiter, stamp partition.Stamp) {
-	pw.core.mu.Lock()
-	defer pw.core.mu.Unlock()
-	k := pw.keys[string(w.wait.Key)]
-	if k != nil && !k.known && slices.Contains(k.waiters, w) {
-		k.known = true
-		k.stamp = stamp
-		pw.wake(k)
-	}
+	pw.core.withWatchers(func() {
+		k := pw.keys[string(w.wait.Key)]
+		if k != nil && !k.known && slices.Contains(k.waiters, w) {
+			k.known = true
+			k.stamp = stamp
+			pw.wake(k)
+		}
+	})
 }
 
 // keyWaiters returns the waiters for keys of a partition, or nil.
@@ -216,13 +218,13 @@ func (pw *partitionWaiters) wake(k *awaitedKey) {
 func (pw *partitionWaiters) startTurn(k *awaitedKey, key string) {
 	var turn *time.Timer
 	turn = time.AfterFunc(turnTimeout, func() {
-		pw.core.mu.Lock()
-		defer pw.core.mu.Unlock()
-		if k.turn == turn {
-			k.turn = nil
-			pw.wake(k)
-			pw.deleteIfUnused(key)
-		}
+		pw.core.withWatchers(func() {
+			if k.turn == turn {
+				k.turn = nil
+				pw.wake(k)
+				pw.deleteIfUnused(key)
+			}
+		})
 	})
 	k.turn = turn
 }

@@ -185,14 +185,14 @@ func TestKeyWaitLeaksNoWaiterWhenCancelled(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 
-		count := func() int {
+		count := func() (waiters int) {
 			h := w.node(1).Host
-			h.core.mu.Lock()
-			defer h.core.mu.Unlock()
-			if k := h.core.watched.keyWaiters(0).keys["key"]; k != nil {
-				return len(k.waiters)
-			}
-			return 0
+			h.core.withWatchers(func() {
+				if k := h.core.watched.keyWaiters(0).keys["key"]; k != nil {
+					waiters = len(k.waiters)
+				}
+			})
+			return waiters
 		}
 		if n := count(); n != 100 {
 			t.Errorf("%d wait at the primary, want 100", n)

@@ -14,7 +14,7 @@ import (
 )
 
 // lockedCore is the protocol core (replica.Node) with its lock. Most inputs go through do, and most queries through
-// query. Hot paths, such as propose and checkRead, take mu themselves.
+// query. Hot paths, such as propose and checkRead, have methods of their own. Only this file takes mu.
 type lockedCore struct {
 	cfg        *Config
 	clock      func() health.Instant // leaseClock.read
@@ -98,6 +98,14 @@ func (c *lockedCore) query(f func(core *replica.Node) error) error {
 	return f(c.node)
 }
 
+// withWatchers calls f, which may use the state of the watchers. Unlike query it does so after a stop too, because
+// waiters still have to leave.
+func (c *lockedCore) withWatchers(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f()
+}
+
 // dispatchLocked delivers the core's output: responses, commits, and work for the other parts.
 func (c *lockedCore) dispatchLocked() {
 	ready := c.node.Ready()
@@ -141,6 +149,26 @@ func (c *lockedCore) writes() []replica.Write {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.node.Writes(c.clock())
+}
+
+// coreStatus is the status of the core, and the number and size of the operations that wait for it.
+type coreStatus struct {
+	replica.Status
+	waiting      int
+	waitingBytes int
+}
+
+func (c *lockedCore) status() coreStatus {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return coreStatus{Status: c.node.Status(), waiting: len(c.inflight.byTicket), waitingBytes: c.inflight.bytes}
+}
+
+// ttlTime returns the TTL clock's time, or zero if this node has not learned it yet.
+func (c *lockedCore) ttlTime() partition.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.node.Time(c.clock())
 }
 
 // jobDone gives the core the result of a job.
@@ -208,6 +236,42 @@ func (c *lockedCore) propose(caller rpc.Caller, p partition.ID, op *partition.Op
 	w, out, err := c.proposeLocked(caller, p, op, seen, now, wall, new(sync.WaitGroup))
 	c.dispatchLocked()
 	return w, out, err
+}
+
+// proposeAll is propose for each of the writes that has no error yet, under one lock. It returns their in-flight
+// operations, which it adds to done. Where one is nil, the request has the core's response.
+func (c *lockedCore) proposeAll(
+	caller rpc.Caller, routes *router.Routes, writes []*partition.Request, seen []replica.Lookup, done *sync.WaitGroup,
+) []*inflightOp {
+	waiters := make([]*inflightOp, len(writes))
+	now := c.clock()
+	wall := c.wallStamp()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for i, req := range writes {
+		if req.Err == nil {
+			p := routes.PartitionOf(req.Op.Key)
+			waiters[i], req.Outcome, req.Err = c.proposeLocked(caller, p, &req.Op, seen[i], now, wall, done)
+		}
+	}
+	c.dispatchLocked()
+	return waiters
+}
+
+// proposeBlind is propose for a write that needs neither the current record nor the time. It reports whether the core
+// has accepted it, and so will call onComplete. If not, nothing took effect, and propose can tell why.
+func (c *lockedCore) proposeBlind(caller rpc.Caller, p partition.ID, op *partition.Op, onComplete func(replica.Completion)) bool {
+	wall := c.wallStamp()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	w, _, _ := c.proposeLocked(caller, p, op, replica.Lookup{}, 0, wall, new(sync.WaitGroup))
+	if w != nil {
+		w.onComplete = onComplete
+	}
+	c.dispatchLocked()
+	return w != nil
 }
 
 // wallStamp returns the trusted wall clock as a timestamp.

@@ -53,17 +53,15 @@ func (h *Host) Status() Status {
 	s.Rewritten = int(h.rescuer.rewritten.Load())
 	s.Index = h.indexer.state()
 
-	h.core.mu.Lock()
-	defer h.core.mu.Unlock()
-	core := h.core.node.Status()
+	core := h.core.status()
 	s.Serving = core.Serving
 	s.Damaged = core.Damaged
 	s.Intents = core.Intents
 	s.LongestBatch = core.LongestBatch
 	s.StuckLocks = core.StuckLocks
 	s.OldestLock = core.OldestLock
-	s.Waiting = len(h.core.inflight.byTicket)
-	s.WaitingBytes = h.core.inflight.bytes
+	s.Waiting = core.waiting
+	s.WaitingBytes = core.waitingBytes
 	return s
 }
 

@@ -30,9 +30,7 @@ type ttlClock struct {
 
 // now returns the TTL clock's time, or partition.ErrUnavailable if this node has not learned it yet.
 func (c *ttlClock) now() (partition.Time, error) {
-	c.core.mu.Lock()
-	defer c.core.mu.Unlock()
-	now := c.core.node.Time(c.core.clock())
+	now := c.core.ttlTime()
 	if now == 0 {
 		return 0, fmt.Errorf("%w: the primary has yet to learn the cluster's clock", partition.ErrUnavailable)
 	}

@@ -41,16 +41,14 @@ func (n *recordingWatcher) read() (list []string, ended bool) {
 // watchFirst watches partition 0 in the term of the node's map.
 func (n *node) watchFirst(w watcher) error {
 	term := n.Map().Table[0].Term
-	n.core.mu.Lock()
-	defer n.core.mu.Unlock()
-	return n.core.watchLocked(0, term, w)
+	var err error
+	n.core.withWatchers(func() { err = n.core.watchLocked(0, term, w) })
+	return err
 }
 
 // unwatchFirst undoes watchFirst.
 func (n *node) unwatchFirst(w watcher) {
-	n.core.mu.Lock()
-	defer n.core.mu.Unlock()
-	n.core.unwatchLocked(0, w)
+	n.core.withWatchers(func() { n.core.unwatchLocked(0, w) })
 }
 
 func TestWatcherSeesEveryCommitAndEndOfTerm(t *testing.T) {
