@@ -15,7 +15,7 @@ import (
 	"pipelinedht/partition/legacy"
 )
 
-// legacyCommand is a command converted from the legacy format (release e3f02f1). It is executed by that release's
+// legacyCommand is a command converted from the legacy format (release 0.1.0). It is executed by that release's
 // rules: see legacy.Plan. Its kind in the log has legacyKindPrefix, so that a release without those rules finds an
 // unknown command, and exits.
 type legacyCommand struct{ command }

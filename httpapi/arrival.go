@@ -13,19 +13,19 @@ import (
 
 // Pauses tells when the node was paused for long.
 type Pauses interface {
-	// Epoch returns a number that changes with each long pause. It is called for every request.
+	// Epoch returns the generation, a number that changes with each long pause. It is called for every request.
 	Epoch() uint64
-	// IsCurrent reports whether what has arrived in an epoch cannot have waited through a long pause.
-	IsCurrent(epoch uint64) bool
+	// IsCurrent reports whether what has arrived in a generation cannot have waited through a long pause.
+	IsCurrent(generation uint64) bool
 }
 
 // arrival is the txn.Arrival of all requests of one connection.
 type arrival struct {
-	pauses Pauses
-	epoch  uint64
+	pauses     Pauses
+	generation uint64
 }
 
-func (a *arrival) IsStale() bool { return !a.pauses.IsCurrent(a.epoch) }
+func (a *arrival) IsStale() bool { return !a.pauses.IsCurrent(a.generation) }
 
 // withArrival returns the context for a connection that has just been accepted.
 func (s *Server) withArrival(ctx context.Context) context.Context {
@@ -35,8 +35,8 @@ func (s *Server) withArrival(ctx context.Context) context.Context {
 	return txn.WithArrival(ctx, &arrival{s.pauses, s.pauses.Epoch()})
 }
 
-// isOfEarlierEpoch reports whether a request's connection was accepted before a long pause, or just after it.
-func isOfEarlierEpoch(ctx context.Context) bool {
+// predatesPause reports whether a request's connection was accepted before a long pause, or just after it.
+func predatesPause(ctx context.Context) bool {
 	a, ok := txn.ArrivalOf(ctx).(*arrival)
-	return ok && a.epoch != a.pauses.Epoch()
+	return ok && a.generation != a.pauses.Epoch()
 }

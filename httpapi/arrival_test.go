@@ -7,10 +7,10 @@ import (
 	"pipelinedht/httpapi"
 )
 
-type fakePauses struct{ epoch atomic.Uint64 }
+type fakePauses struct{ generation atomic.Uint64 }
 
-func (p *fakePauses) Epoch() uint64               { return p.epoch.Load() }
-func (p *fakePauses) IsCurrent(epoch uint64) bool { return epoch == p.Epoch() }
+func (p *fakePauses) Epoch() uint64                    { return p.generation.Load() }
+func (p *fakePauses) IsCurrent(generation uint64) bool { return generation == p.Epoch() }
 
 // Otherwise a busy connection would last, and its next write with an idempotency key would be refused hours later.
 func TestConnectionFromBeforeAPauseEndsAfterItsNextResponse(t *testing.T) {
@@ -20,7 +20,7 @@ func TestConnectionFromBeforeAPauseEndsAfterItsNextResponse(t *testing.T) {
 			old := f.dial(t)
 			old.get(path)
 			old.receive("GET")
-			pauses.epoch.Add(1)
+			pauses.generation.Add(1)
 			fresh := f.dial(t)
 			for _, c := range []*client{old, fresh, fresh} {
 				c.get(path)

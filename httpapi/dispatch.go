@@ -111,7 +111,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 	w.Header()["Cache-Control"] = noStore
 	w.Header()["X-Content-Type-Options"] = noSniff
 	s.setSickHeader(w)
-	if s.service.Draining().Err() != nil || hasAmbiguousFraming(r) || isOfEarlierEpoch(r.Context()) {
+	if s.service.Draining().Err() != nil || hasAmbiguousFraming(r) || predatesPause(r.Context()) {
 		w.Header().Set("Connection", "close")
 	}
 

@@ -55,7 +55,7 @@ func TestRingLocatesOneKey(t *testing.T) {
 		t.Errorf("got %+v", location)
 	}
 	f.do(t, "GET", "/dht/ring?key=", "").expectLine(t, 400, "0 bytes")
-	if a := f.do(t, "GET", "/dht/ring?key="+strings.Repeat("k", 64<<10), ""); a.status != 200 { // release e3f02f1 stored such keys
+	if a := f.do(t, "GET", "/dht/ring?key="+strings.Repeat("k", 64<<10), ""); a.status != 200 { // release 0.1.0 stored such keys
 		t.Errorf("a key of 64 KiB: got %d %q", a.status, a.body)
 	}
 	f.do(t, "GET", "/dht/ring?key="+strings.Repeat("k", 64<<10+1), "").expectLine(t, 400, "65537 bytes")

@@ -52,6 +52,7 @@
 //   - entry ID: term and sequence, such as 7/300. Two logs that both have the entry 7/300 are equal up to it.
 //   - epoch: the ring version at which a partition's primary, term or in-sync set last changed. A change of the
 //     partition is a compare-and-swap on its epoch.
+//   - settled: a partition has reached its target, so no replica or role has to move.
 //   - commit sequence: the entries up to it are stored on all in-sync replicas. Only those are visible.
 //   - window: the newest entries of a log, which the primary keeps in memory with their values.
 //   - import: a write of a record that keeps the timestamp which it already has, as when a joining node brings its
@@ -77,7 +78,7 @@
 //   - hidden key: the key under which an intent or a receipt is stored. Clients can neither name nor see it.
 //   - pair: a write and the change of a hidden key, as two entries that every replica stores atomically.
 //   - barrier: a read's wait for the intent on its key.
-//   - settle: a primary finishes an attempt whose coordinator is gone.
+//   - finish: a primary commits or aborts an attempt whose coordinator is gone.
 //
 // Reading many keys:
 //

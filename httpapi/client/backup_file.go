@@ -16,10 +16,10 @@ type OpenedBackup struct {
 	Time    time.Time // when the backup started
 	Keys    int
 	Prefix  string // the BackupOptions.Prefix; empty for a full backup
-	// Consistent is true if the backup was made with BackupOptions.Consistent, by a release after 9655c15.
+	// Consistent is true if the backup was made with BackupOptions.Consistent, by a release after 0.6.0.
 	Consistent bool
 	// Left is true if the backup is of a node that had left its cluster, and so has only the keys that this node kept.
-	// Releases up to 1b4f7b5d did not record that.
+	// Releases up to 0.7.0 did not record that.
 	Left bool
 
 	source backupfile.Source

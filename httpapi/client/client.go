@@ -67,8 +67,8 @@ type Client struct {
 	prober     *prober
 	dials      *dialCounter
 
-	// settlesWrites says that the caller copes with an unknown outcome, so that no write has to wait for a silent node.
-	settlesWrites bool
+	// toleratesDoubt says that the caller copes with an unknown outcome, so that no write has to wait for a silent node.
+	toleratesDoubt bool
 
 	// These are set in a Client for one attempt of a request that can fail over.
 	health   *nodeHealth // of its own node

@@ -16,7 +16,7 @@ var errSkippedInsecure = errors.New("other nodes are not asked, since without TL
 
 // fork returns a Client with a topology of its own, for one goroutine of a long-running operation.
 func (c *Client) fork() *Client {
-	forked := c.settlingWrites()
+	forked := c.toleratingDoubt()
 	forked.topology = newTopology(c.seeds)
 	forked.topology.parent = c.topology
 	forked.trackHealth()

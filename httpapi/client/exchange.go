@@ -56,7 +56,7 @@ func (e *exchange) send(c *Client, call *call, req *http.Request) (*http.Respons
 func (e *exchange) begin(c *Client, call *call) {
 	e.node = c.health
 	e.others = c.fallback
-	e.repeatable = call.isRetryable() || c.settlesWrites
+	e.repeatable = call.isRetryable() || c.toleratesDoubt
 	e.abort = call.abort
 
 	e.mu.Lock()

@@ -52,7 +52,7 @@ func withMachines(t *testing.T, test func(t *testing.T, m *machines)) {
 	})
 }
 
-// clientAtA returns a Client of a and b that has settled at a, because b was far away then.
+// clientAtA returns a Client of a and b that has chosen a, because b was far away then.
 func (m *machines) clientAtA() *client.Client {
 	m.b.set(ailment{delay: 50 * time.Millisecond})
 	c := m.network.Client(m.a.address, m.b.address)

@@ -40,7 +40,7 @@ func TestTransportDoesNotHideFirstAttempt(t *testing.T) {
 }
 
 // A proxy may have sent the write twice, and passed on the response to the second send.
-func TestNodes503DoesNotSettleWriteWithIdempotencyKey(t *testing.T) {
+func TestNodes503DoesNotResolveWriteWithIdempotencyKey(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		c := idempotentNodeClient(t, func(w http.ResponseWriter, request int32) {
 			if request == 1 {

@@ -73,7 +73,7 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (_ *Lo
 		l.client = pinned
 
 		sent := c.startStopwatch()
-		token, err := pinned.settlingWrites().Put(ctx, key, []byte(owner), options)
+		token, err := pinned.toleratingDoubt().Put(ctx, key, []byte(owner), options)
 		switch {
 		case err == nil:
 		case errors.Is(err, ErrCondition) && sent.elapsed() >= retryInterval:
@@ -105,11 +105,11 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (_ *Lo
 	}
 }
 
-// settlingWrites returns a copy of the Client for a caller that finds out by itself what a lost write has done.
-func (c *Client) settlingWrites() *Client {
-	settling := *c
-	settling.settlesWrites = true
-	return &settling
+// toleratingDoubt returns a copy of the Client for a caller that finds out by itself what a lost write has done.
+func (c *Client) toleratingDoubt() *Client {
+	tolerant := *c
+	tolerant.toleratesDoubt = true
+	return &tolerant
 }
 
 // Unlock releases the lock. It returns ErrCondition if the lock had already been lost.

@@ -33,7 +33,7 @@ func (n *lockNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	match := r.Header.Get("If-Match")
 	switch {
-	case r.URL.Path == "/db": // like release e3f02f1, which has no batches
+	case r.URL.Path == "/db": // like release 0.1.0, which has no batches
 		w.WriteHeader(http.StatusMethodNotAllowed)
 	case r.Method == "GET":
 		io.WriteString(w, n.value)

@@ -29,7 +29,7 @@ import (
 type policy uint8
 
 const (
-	// ownNode uses only the Client's first address. It retries only to settle a write with an idempotency key.
+	// ownNode uses only the Client's first address. It retries only a write with an idempotency key that is in doubt.
 	ownNode policy = iota
 	// anyNode starts at the key's primary, and then rotates through the addresses for retryTimeout.
 	anyNode
@@ -186,21 +186,21 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 		return false
 	case r.policy == oneRound:
 		return r.failures < len(r.client.topology.addresses)
-	case r.policy == ownNode && !r.isUnsettled():
+	case r.policy == ownNode && !r.isInDoubt():
 		return false
 	case errors.Is(err, ErrUnknown) && !r.call.isRetryable():
 		return false
 	case r.call.needsUpgrade && statusOf(err) == http.StatusServiceUnavailable: // older nodes send no code
 		return false
-	case r.call.isAtomic() && !r.isUnsettled() && hasCode(err, errcode.Unsupported):
+	case r.call.isAtomic() && !r.isInDoubt() && hasCode(err, errcode.Unsupported):
 		return false
 	}
 	return isTransient(err) && time.Since(r.start) <= retryTimeout+r.call.wait
 }
 
-// isUnsettled reports whether a write with an idempotency key may have taken effect. Only a response that the cluster
+// isInDoubt reports whether a write with an idempotency key may have taken effect. Only a response that the cluster
 // remembers can then tell.
-func (r *retrier) isUnsettled() bool { return r.uncertain && r.call.idempotencyKey != "" }
+func (r *retrier) isInDoubt() bool { return r.uncertain && r.call.idempotencyKey != "" }
 
 // backOff waits before the next attempt. It returns false if the call should end with err instead.
 func (r *retrier) backOff(ctx context.Context, err error) bool {

@@ -124,7 +124,7 @@ func TestWriteWithSeveralAddressesWaitsAMinuteForSpace(t *testing.T) {
 }
 
 // The frozen node may still deliver the first attempt, when there is space again.
-func TestNoSpaceDoesNotSettleLostAttempt(t *testing.T) {
+func TestNoSpaceDoesNotResolveLostAttempt(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()
 		m.a.freezeAtNextKey()

@@ -41,7 +41,7 @@ const (
 	IgnoreReceipts Rule = "ignore receipts" // T4: decide a request again
 	IgnoreDeadline Rule = "ignore deadline" // T5: decide an attempt after its deadline
 	HideIntents    Rule = "hide intents"    // T6: tell a sweeper of receipts that there is no intent
-	SweepUnsettled Rule = "sweep unsettled" // T6: delete an expired receipt although an intent needs it
+	SweepNeeded    Rule = "sweep needed"    // T6: delete an expired receipt although an intent needs it
 	HoldAndWait    Rule = "hold and wait"   // T7: wait for a key without releasing the lower ones
 	SplitPairs     Rule = "split pairs"     // T8: send the entries of a pair apart
 	ResolveAsNew   Rule = "resolve as new"  // T9: append an intent's write as if its timestamp were new

@@ -66,7 +66,7 @@ func (cf *changefeeds) poll(caller rpc.Caller, routes *router.Routes, req *rpc.P
 	if req.Wait && req.ID != 0 {
 		limit = time.Hour
 	}
-	ctx, cancel := context.WithTimeout(caller.Client, limit)
+	ctx, cancel := context.WithTimeout(caller.Context, limit)
 	defer cancel()
 
 	routes, _ = cf.waitForRoutes(ctx, func(routes *router.Routes) bool { return routes.Version >= req.Version })

@@ -90,9 +90,9 @@ func (h *Host) backgroundBatch(ctx context.Context, requests []*partition.Reques
 
 // paceBatch waits for the pacer. A batch holds slots meanwhile, so it may be shed.
 func (h *Host) paceBatch(caller rpc.Caller) error {
-	ctx, endWait := admission.Waiting(caller.Client)
+	ctx, endWait := admission.Waiting(caller.Context)
 	defer endWait()
-	h.pacer.pace(rpc.Caller{Client: ctx, Start: caller.Start}, h.cfg.Timeout)
+	h.pacer.pace(rpc.Caller{Context: ctx, Start: caller.Start}, h.cfg.Timeout)
 	if errors.Is(context.Cause(ctx), admission.ErrShed) {
 		return fmt.Errorf("%w: %w", partition.ErrUnavailable, admission.ErrShed)
 	}

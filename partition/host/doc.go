@@ -25,7 +25,7 @@
 // Transactions (package txn has the protocol):
 //
 //	txn_steps.go        executes their steps; txn_barrier.go makes reads wait for intents
-//	txn_settle.go       finishes those whose coordinators are gone; txn_receipts.go deletes expired receipts
+//	txn_finish.go       finishes those whose coordinators are gone; txn_receipts.go deletes expired receipts
 //
 // Replication:
 //
@@ -61,7 +61,7 @@
 //	sender.run, committer.run, pacer.run, expirer.run, chunkAdmission.run, indexer.run
 //	rescuer.run, rescuer.reportProofs
 //	transfers.runChunked    starts a goroutine for each transfer
-//	settler.run             starts a goroutine for each transaction that it settles
+//	finisher.run             starts a goroutine for each transaction that it finishes
 //	transfers.runRecovery   reads for recoveries; two goroutines
 //	Host.watchMap, Host.proposeChanges
 //	Host.logOwnHealth, Host.logDrops, Host.boundJournals

@@ -58,7 +58,7 @@ func (ex *executor) readCommitted(
 			err = res.LeaveOut(maxBytes)
 			return res, err
 		case errors.Is(err, replica.ErrExpired):
-			if err := ex.expirer.remove(caller.Client, key); err != nil {
+			if err := ex.expirer.remove(caller.Context, key); err != nil {
 				return partition.Result{}, err
 			}
 		case !errors.Is(err, replica.ErrRetry):
@@ -128,7 +128,7 @@ func (ex *executor) write(caller rpc.Caller, routes *router.Routes, op *partitio
 			continue // the key was written meanwhile
 		}
 		if errors.Is(err, replica.ErrExpired) {
-			if err := ex.expirer.remove(caller.Client, op.Key); err != nil {
+			if err := ex.expirer.remove(caller.Context, op.Key); err != nil {
 				return partition.Outcome{}, err
 			}
 			continue

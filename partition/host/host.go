@@ -34,7 +34,7 @@ type Host struct {
 	sickness publishedSickness
 	expirer  *expirer
 	sweeper  *sweeper
-	settler  *settler
+	finisher *finisher
 	receipts *receiptSweeper
 	indexer  *indexer
 
@@ -162,7 +162,7 @@ func (h *Host) initWorkers() {
 		debt: cfg.Store.CompactionDebt, queue: newQueue[receivedChunk](),
 	}
 
-	h.settler = &settler{settle: h.router.Settle, overdue: newQueue[[]replica.OverdueIntent](), logger: cfg.Logger}
+	h.finisher = &finisher{finish: h.router.Finish, overdue: newQueue[[]replica.OverdueIntent](), logger: cfg.Logger}
 	h.receipts = &receiptSweeper{
 		store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock, routes: h.router.Routes,
 		oldestIntents: h.router.OldestIntents, betweenCommits: h.committer.betweenCommits,
@@ -181,7 +181,7 @@ func (h *Host) start() {
 		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.pacer.run, h.expirer.run,
 		h.rescuer.run, h.rescuer.reportProofs,
 		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery, h.admission.run,
-		h.logOwnHealth, h.logDrops, h.settler.run, h.indexer.supervise, h.indexer.run,
+		h.logOwnHealth, h.logDrops, h.finisher.run, h.indexer.supervise, h.indexer.run,
 		every(tickInterval, h.tick),
 		every(pruneInterval, h.expirer.pruneIndex),
 		every(sweepInterval, h.sweeper.sweep),
@@ -241,7 +241,7 @@ func (h *Host) tick(context.Context) {
 
 		overdue := core.OverdueIntents(now)
 		if len(overdue) > 0 {
-			h.settler.overdue.push(overdue)
+			h.finisher.overdue.push(overdue)
 		}
 		for _, node := range awaited {
 			core.Ping(node, now)
@@ -253,7 +253,7 @@ func (h *Host) tick(context.Context) {
 	h.router.Tick()
 	h.core.abandonWaits(func(w *inflightOp) bool {
 		elapsed := time.Since(w.caller.Start)
-		return elapsed >= h.cfg.Timeout || w.caller.Client.Err() != nil || h.cfg.UnservedErr(w.partition, elapsed) != nil
+		return elapsed >= h.cfg.Timeout || w.caller.Context.Err() != nil || h.cfg.UnservedErr(w.partition, elapsed) != nil
 	})
 	h.changefeeds.unwatchIfIdle()
 	if err := h.snapshots.closeIdle(); err != nil {

@@ -61,8 +61,8 @@ func (kw *keyWaits) await(caller rpc.Caller, routes *router.Routes, w *partition
 	select {
 	case err := <-waiter.woken:
 		return err
-	case <-caller.Client.Done():
-		return caller.Client.Err()
+	case <-caller.Context.Done():
+		return caller.Context.Err()
 	}
 }
 

@@ -60,7 +60,7 @@ func (h *Host) adoptMap() {
 
 // proposeChanges proposes the core's changes to Raft, one list at a time, and reports to the core when the outcome is
 // known. While it is unknown, it retries. That is safe, because a change is a compare-and-swap on the epoch: a retry
-// does nothing if the first proposal was applied, and its outcome settles that of the first.
+// does nothing if the first proposal was applied, and its outcome tells that of the first.
 func (h *Host) proposeChanges(ctx context.Context) {
 	for changes := range h.changes.all(ctx) {
 		var backoff router.Backoff

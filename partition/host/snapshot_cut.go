@@ -22,7 +22,7 @@ import (
 
 const (
 	// maxPause ends a pause, or a reservation, whose coordinator is gone. It is half of DefaultTimeout, so transactions
-	// wait and do not fail. An intent of a dead coordinator takes about 1.5 s to settle.
+	// wait and do not fail. An intent of a dead coordinator takes about 1.5 s to finish.
 	maxPause = 5 * time.Second
 	// After a pause, a node takes no other for restFactor times as long, and at least for minRest. So whatever clients
 	// request, transactions have three quarters of the time, in stretches that are long enough to finish.
@@ -105,7 +105,7 @@ func (cs *cuts) step(caller rpc.Caller, routes *router.Routes, req *rpc.CutStep)
 	case rpc.ReserveCut:
 		return cs.reserve(routes, req)
 	case rpc.PauseCut:
-		return cs.pause(caller.Client, req.Cut)
+		return cs.pause(caller.Context, req.Cut)
 	case rpc.OpenCut:
 		return cs.openViews(caller, req.Cut)
 	case rpc.LocateCut:

@@ -48,7 +48,7 @@ func (h *Host) Status() Status {
 	routes := h.router.Routes()
 	s := Status{Up: routes.Up, DamagedTotal: h.replicas.damages.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
 	s.Totals.TransactionRetries = h.router.TransactionRetries()
-	s.Totals.TransactionsSettled = h.settler.settled.Load()
+	s.Totals.TransactionsFinished = h.finisher.finished.Load()
 	s.RollbackAt = h.rescuer.provedAt.Load()
 	s.Rewritten = int(h.rescuer.rewritten.Load())
 	s.Index = h.indexer.state()
@@ -73,8 +73,8 @@ type Totals struct {
 	TakenOver     int64 // partitions that this node took over from a failed primary
 	LongestStall  int64 // the longest gap between ticks, in milliseconds; above 100, the process could not run
 
-	TransactionRetries  int64 // failed steps that this node has retried as coordinator
-	TransactionsSettled int64 // attempts that this node has finished in place of their coordinators
+	TransactionRetries   int64 // failed steps that this node has retried as coordinator
+	TransactionsFinished int64 // attempts that this node has finished in place of their coordinators
 }
 
 // totals are the running counters for Totals.

@@ -100,7 +100,7 @@ func (rp *receiptPass) step() {
 
 		isGarbage := false
 		if rec.Expires <= rp.now {
-			isGarbage, readErr = rp.isSettled(slot, key, rec)
+			isGarbage, readErr = rp.isObsolete(slot, key, rec)
 		}
 		if isGarbage {
 			garbage = append(garbage, bytes.Clone(key))
@@ -117,14 +117,14 @@ func (rp *receiptPass) step() {
 	}
 }
 
-// isSettled reports whether no intent needs an expired receipt.
-func (rp *receiptPass) isSettled(slot storage.Slot, key []byte, rec partition.Record) (bool, error) {
+// isObsolete reports whether no intent needs an expired receipt.
+func (rp *receiptPass) isObsolete(slot storage.Slot, key []byte, rec partition.Record) (bool, error) {
 	value, err := wholeValue(rp.store, slot, key, rec)
 	if err != nil {
 		return false, err
 	}
 	receipt, err := txn.ReceiptOf(value)
-	return err != nil || receipt.IsSettled(rec.Expires, rp.oldest) || failpoint.On(failpoint.SweepUnsettled), nil
+	return err != nil || receipt.IsObsolete(rec.Expires, rp.oldest) || failpoint.On(failpoint.SweepNeeded), nil
 }
 
 // wholeValue returns the value of a scanned record, which it reads if the scan has left it out.

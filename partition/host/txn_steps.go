@@ -71,7 +71,7 @@ func (ex *executor) startStep(caller rpc.Caller, s *txn.Step, budget *int, done 
 		switch {
 		case errors.Is(err, replica.ErrNeedRecord): // the partition was written meanwhile
 		case errors.Is(err, replica.ErrExpired):
-			if err := ex.expirer.remove(caller.Client, s.Line.Op.Key); err != nil {
+			if err := ex.expirer.remove(caller.Context, s.Line.Op.Key); err != nil {
 				return nil, err
 			}
 		default:

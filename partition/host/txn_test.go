@@ -48,7 +48,7 @@ func putLine(key, value string) txn.Line {
 	return txn.Line{Op: partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte(value)}}
 }
 
-// The old image has intents. They can be settled only when another replica is in sync, and the others get in sync only
+// The old image has intents. They can be finished only when another replica is in sync, and the others get in sync only
 // after their rescue. So the rescue must not wait for the intents.
 func TestRescuePassesIntentsOfOldDiskImage(t *testing.T) {
 	for name, c := range map[string]struct {

@@ -14,7 +14,7 @@ const (
 	// chunk of a transfer holds the whole log (maxLogRecords in partition/replica). Longer keys would need a shorter
 	// log.
 	MaxKey = 4 << 10
-	// MaxLegacyKey is the limit for keys that release e3f02f1 has stored. They can be read, deleted and restored.
+	// MaxLegacyKey is the limit for keys that release 0.1.0 has stored. They can be read, deleted and restored.
 	// A log holds only a few of them, so it stays short enough.
 	MaxLegacyKey = 64 << 10
 	// MaxTTL is about 100 years.

@@ -1,4 +1,4 @@
-// Package legacy decodes the legacy format, that of release e3f02f1. It has that release's encodings (this file) and
+// Package legacy decodes the legacy format, that of release 0.1.0. It has that release's encodings (this file) and
 // its placement algorithm (plan.go), which no other package knows. It takes bytes and returns current types; its
 // callers in storage and fsm open the files.
 //

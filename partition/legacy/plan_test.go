@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// The hashes are those of the placements that e3f02f1 computes for the same maps.
+// The hashes are those of the placements that 0.1.0 computes for the same maps.
 func TestPlanMatchesLegacyRelease(t *testing.T) {
 	m := &partition.Map{Settings: partition.Settings{Replicas: 3}, Table: make([]partition.Row, 512)}
 	id := func(i int) partition.NodeID { return partition.NodeID(uint64(i) * 0x9e3779b97f4a7c15) }

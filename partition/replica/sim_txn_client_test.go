@@ -22,8 +22,8 @@ type simRequest struct {
 	wasAnswered bool // the response came before the client gave up
 	reuses      bool // it has the idempotency key of another request
 
-	mayReorder bool // all nodes knew of partition.ReceiptLevel before its first send
-	wasSettled bool // a primary has aborted one of its attempts
+	mayReorder  bool // all nodes knew of partition.ReceiptLevel before its first send
+	wasFinished bool // a primary has aborted one of its attempts
 
 	// From W:
 	startedAt   int // txnOracle.commits

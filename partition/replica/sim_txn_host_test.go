@@ -127,7 +127,7 @@ func (n *simNode) passBarrier(id partition.ID, term partition.Term, key []byte, 
 // tickTransactions is the periodic work for transactions. It also watches all partitions, to see what a watch would.
 func (n *simNode) tickTransactions() {
 	for _, o := range n.core.OverdueIntents(n.clock()) {
-		n.settle(o)
+		n.finish(o)
 	}
 	for id := range partition.ID(simPartitions) {
 		_ = n.core.Watch(id, 0) // it fails where the node is not the primary
@@ -151,19 +151,19 @@ func (n *simNode) sweepReceipts() {
 		call(n, to, 0, func(respond func(partition.Time, error)) { respond(to.core.OldestIntent(id, row.Term, to.clock())) },
 			func(deadline partition.Time, _ error) {
 				if oldest[id], open = deadline, open-1; open == 0 {
-					n.deleteSettled(now, oldest)
+					n.deleteFinished(now, oldest)
 				}
 			})
 	}
 }
 
-func (n *simNode) deleteSettled(now partition.Time, oldest []partition.Time) {
+func (n *simNode) deleteFinished(now partition.Time, oldest []partition.Time) {
 	expired := n.expiredReceipts(now)
 	for _, key := range slices.Sorted(maps.Keys(expired)) {
 		rec := expired[key].data[key]
 		if receipt, err := txn.ReceiptOf(rec.Value); err != nil {
 			n.w.oracle.fail("node %d has the receipt %x: %v", n.id, rec.Value, err)
-		} else if receipt.IsSettled(rec.Expires, oldest) {
+		} else if receipt.IsObsolete(rec.Expires, oldest) {
 			n.w.txns.oracle.recordSwept(key, &receipt)
 			delete(expired[key].data, key)
 		}

@@ -14,13 +14,13 @@ import (
 // simTimeout is how long a node works on one request.
 const simTimeout = 4 * time.Second
 
-// simSession implements txn.Cluster, as package router does. It runs txn.Execute or txn.Settle as a coroutine, which
+// simSession implements txn.Cluster, as package router does. It runs txn.Execute or txn.Finish as a coroutine, which
 // only events resume, so the history stays deterministic.
 type simSession struct {
 	n       *simNode
 	start   time.Duration // on world.elapsed
 	backoff time.Duration
-	send    *simSend       // nil while it settles
+	send    *simSend       // nil while it finishes
 	attempt partition.OpID // that it is at work on; zero between attempts
 
 	early time.Duration // brings the request's deadline forward, so that it passes within the history
@@ -97,7 +97,7 @@ func (s *simSession) crashPoint() {
 	}
 }
 
-// stall makes the coordinator seem gone for long enough to have its attempt settled. Often the primary that has aborted
+// stall makes the coordinator seem gone for long enough to have its attempt finished. Often the primary that has aborted
 // the attempt then fails, and the next one gets the Decide.
 func (s *simSession) stall(home partition.ID) {
 	w := s.n.w
@@ -141,7 +141,7 @@ func (s *simSession) Retry(_ partition.ID, cause, outcome error) error {
 	s.backoff = min(max(2*s.backoff, 20*time.Millisecond), 300*time.Millisecond)
 	s.n.after(s.backoff, func() { s.next() })
 	if s.suspend(); s.n.w.elapsed()-s.start >= simTimeout {
-		return fmt.Errorf("%w; at last: %v", outcome, cause)
+		return fmt.Errorf("%w; last error: %v", outcome, cause)
 	}
 	return nil
 }
@@ -154,7 +154,7 @@ func (s *simSession) Send(steps ...*txn.Step) {
 			s.stall(step.Partition)
 		}
 		if step.Kind == txn.Abort && s.send == nil {
-			w.txns.oracle.attempts[step.Attempt.ID].request.wasSettled = true
+			w.txns.oracle.attempts[step.Attempt.ID].request.wasFinished = true
 		}
 
 		s.crashPoint()
@@ -245,15 +245,15 @@ func (n *simNode) isRunning(id partition.OpID) bool {
 	return slices.ContainsFunc(n.sessions, func(s *simSession) bool { return s.attempt == id && !s.isStalled })
 }
 
-// settle finishes an attempt, unless its coordinator says that it is still at work.
-func (n *simNode) settle(o OverdueIntent) {
+// finish finishes an attempt, unless its coordinator says that it is still at work.
+func (n *simNode) finish(o OverdueIntent) {
 	id := o.Attempt.ID
-	if n.settling[id] {
+	if n.finishing[id] {
 		return
 	}
-	settling, coordinator := n.settling, n.w.node(id.Node)
-	settling[id] = true
-	end := func() { delete(settling, id) }
+	finishing, coordinator := n.finishing, n.w.node(id.Node)
+	finishing[id] = true
+	end := func() { delete(finishing, id) }
 	call(n, coordinator, 0, func(respond func(bool, error)) { respond(coordinator.isRunning(id), nil) },
 		func(isRunning bool, askErr error) {
 			if isRunning {
@@ -262,12 +262,12 @@ func (n *simNode) settle(o OverdueIntent) {
 			}
 			s := &simSession{n: n}
 			s.run(func() {
-				switch committed, err := txn.Settle(s, o.Attempt, o.Keys, askErr != nil); {
+				switch committed, err := txn.Finish(s, o.Attempt, o.Keys, askErr != nil); {
 				case err != nil:
 				case committed:
-					n.w.txns.counts.settledCommits++
+					n.w.txns.counts.finishedCommits++
 				default:
-					n.w.txns.counts.settledAborts++
+					n.w.txns.counts.finishedAborts++
 				}
 			}, end, end)
 		})

@@ -33,12 +33,12 @@ type simTxns struct {
 
 // txnCounts says how much of the protocol some histories have exercised.
 type txnCounts struct {
-	histories, committed, refused, repeats, reused, died, settledCommits, settledAborts, readsWaited, swept int
+	histories, committed, refused, repeats, reused, died, finishedCommits, finishedAborts, readsWaited, swept int
 }
 
 func (c *txnCounts) all() []*int {
 	return []*int{
-		&c.histories, &c.committed, &c.refused, &c.repeats, &c.reused, &c.died, &c.settledCommits, &c.settledAborts,
+		&c.histories, &c.committed, &c.refused, &c.repeats, &c.reused, &c.died, &c.finishedCommits, &c.finishedAborts,
 		&c.readsWaited, &c.swept,
 	}
 }
@@ -51,9 +51,9 @@ func (c *txnCounts) add(other *txnCounts) {
 
 func (c *txnCounts) String() string {
 	return fmt.Sprintf("%d histories with transactions: %d committed, %d refused, %d repeats got the first response, "+
-		"%d reused idempotency keys refused, %d coordinators killed at a step, %d attempts settled as committed and %d as aborted, "+
+		"%d reused idempotency keys refused, %d coordinators killed at a step, %d attempts finished as committed and %d as aborted, "+
 		"%d reads waited for an intent, %d receipts swept",
-		c.histories, c.committed, c.refused, c.repeats, c.reused, c.died, c.settledCommits, c.settledAborts,
+		c.histories, c.committed, c.refused, c.repeats, c.reused, c.died, c.finishedCommits, c.finishedAborts,
 		c.readsWaited, c.swept)
 }
 
@@ -199,7 +199,7 @@ func (x *simTxns) hasIntents() bool {
 func (x *simTxns) contend() error {
 	const clients = 6
 	w := x.w
-	version, wasSettled := w.raft.latest().Version, w.settled()
+	version, wasFinished := w.raft.latest().Version, w.settled()
 	x.lastErr = nil
 	for i := range clients {
 		x.workload.next(&simClient{w: w, id: 200 + i, seen: map[string]partition.Stamp{}}, func() {})
@@ -207,7 +207,7 @@ func (x *simTxns) contend() error {
 	if err := x.drain(); err != nil {
 		return err
 	}
-	if x.lastErr != nil && wasSettled && w.raft.latest().Version == version {
+	if x.lastErr != nil && wasFinished && w.raft.latest().Version == version {
 		return fmt.Errorf("T7: a transaction has failed without any fault: %w", x.lastErr)
 	}
 	return nil
@@ -240,14 +240,14 @@ func (w *world) stopSessions() {
 	}
 }
 
-// calmTxnWorld is a settled world without faults and without clients, in which a test can run transactions.
+// calmTxnWorld is a finished world without faults and without clients, in which a test can run transactions.
 func calmTxnWorld(t *testing.T, seed uint64) (*world, *simTxns) {
 	w := faultFreeWorld(seed)
 	w.quiet = true
 	x := w.enableTransactions()
 	x.isDraining = true
 	t.Cleanup(w.stopSessions)
-	w.waitUntil(t, "settled", w.settled)
+	w.waitUntil(t, "finished", w.finished)
 	w.runFor(t, 500*time.Millisecond) // for the leases and the TTL clock
 	return w, x
 }

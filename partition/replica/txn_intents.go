@@ -419,7 +419,7 @@ type OverdueIntent struct {
 	Keys    [][]byte
 }
 
-// OverdueIntents returns the attempts that the caller should settle (txn.Settle), unless their coordinators are still
+// OverdueIntents returns the attempts that the caller should finish (txn.Finish), unless their coordinators are still
 // at work. It returns them again for as long as their intents exist. It also fails what waits for a stuck lock, so call it
 // at every tick.
 func (n *Node) OverdueIntents(now health.Instant) (overdue []OverdueIntent) {

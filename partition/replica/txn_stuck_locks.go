@@ -30,7 +30,7 @@ func (p *primary) enqueue(key []byte, l *keyLock, q *queuedWrite) error {
 }
 
 // admitReaders lets reads pass an intent that was released, but cannot be removed. Its write never takes effect: an
-// attempt whose release fails is not decided. The next primary learns this again when it settles the intent.
+// attempt whose release fails is not decided. The next primary learns this again when it finishes the intent.
 func (p *primary) admitReaders(key []byte, l *keyLock) {
 	l.isReleased = true
 	earlier := p.lastResolve(key)

@@ -51,15 +51,15 @@ func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc
 	switch req.(type) {
 	case *rpc.Poll: // spans many partitions, so its changefeed decides when to cancel it
 	case *rpc.Await: // may take hours, so it has no timeout
-		caller.Client, c.cancel = context.WithCancel(caller.Client)
+		caller.Context, c.cancel = context.WithCancel(caller.Context)
 		r.longPolls.add(c)
 		defer r.longPolls.finish(c)
 		if r.routes.Load() != routes {
 			return fmt.Errorf("%w: there is a newer partition map", partition.ErrNotPrimary)
 		}
 	default:
-		caller.Client, c.cancel = caller.WithTimeout(r.cfg.Timeout)
-		c.ctx = caller.Client
+		caller.Context, c.cancel = caller.WithTimeout(r.cfg.Timeout)
+		c.ctx = caller.Context
 		if r.isSuspect(c.to) {
 			c.beginWait() // before it is sent, so that it has no effect if it is shed at once
 		}
@@ -67,7 +67,7 @@ func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc
 		defer r.inflight.finish(c)
 	}
 
-	resp, err := r.send(caller.Client, row.Primary, req)
+	resp, err := r.send(caller.Context, row.Primary, req)
 	if err != nil {
 		return fmt.Errorf("call %s: %w", routes.primaryName(p), err)
 	}

@@ -89,7 +89,7 @@ func (r *Router) tryCut(ctx context.Context, routes *Routes, steps []rpc.CutStep
 			switch kind {
 			case rpc.ReserveCut:
 				step.Partitions = partitions
-				caller.Client = ctx
+				caller.Context = ctx
 			case rpc.LocateCut:
 				step.Partitions = partitions
 			}

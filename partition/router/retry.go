@@ -75,7 +75,7 @@ func (rt *retrier) shouldRetry(routes *Routes, p partition.ID, err error) bool {
 		return rt.r.ctx.Err() == nil
 	}
 	if errors.Is(context.Cause(ctx), admission.ErrShed) {
-		rt.stopErr = fmt.Errorf("%w; at last: %v", admission.ErrShed, err)
+		rt.stopErr = fmt.Errorf("%w; last error: %v", admission.ErrShed, err)
 	}
 	return false
 }
@@ -98,7 +98,7 @@ func (rt *retrier) finalError(kind error) error {
 	case errors.Is(rt.lastErr, kind):
 		return rt.lastErr
 	}
-	return fmt.Errorf("%w; at last: %v", kind, rt.lastErr)
+	return fmt.Errorf("%w; last error: %v", kind, rt.lastErr)
 }
 
 // Backoff is an exponential backoff from 5 to 100 ms. The zero value is ready to use.

@@ -31,8 +31,8 @@ func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, 
 	}
 
 	if len(req.Lines) > 1 {
-		// A step that is cut short would leave intents to their primaries, which settle them only after half a second.
-		s.caller.Client = context.WithoutCancel(ctx)
+		// A step that is cut short would leave intents to their primaries, which finish them only after half a second.
+		s.caller.Context = context.WithoutCancel(ctx)
 	}
 	for i := range req.Lines {
 		s.retry.carries(req.Lines[i].Op.Value)
@@ -156,8 +156,8 @@ func (r *Router) IsRunning(id partition.OpID) bool {
 // TransactionRetries counts how often a transaction has had to retry after a failed step.
 func (r *Router) TransactionRetries() int64 { return r.attempts.retries.Load() }
 
-// Settle finishes an attempt that has intents on keys, unless its coordinator is still at work: see txn.Settle.
-func (r *Router) Settle(ctx context.Context, a txn.Attempt, keys [][]byte) (settled bool, err error) {
+// Finish commits or aborts an attempt that has intents on keys, unless its coordinator is still at work: see txn.Finish.
+func (r *Router) Finish(ctx context.Context, a txn.Attempt, keys [][]byte) (finished bool, err error) {
 	routes := r.Routes()
 	if err := routes.CheckPartitions(a.Home); err != nil {
 		return false, err
@@ -168,7 +168,7 @@ func (r *Router) Settle(ctx context.Context, a txn.Attempt, keys [][]byte) (sett
 		return false, nil
 	}
 
-	committed, err := txn.Settle(&Session{r: r, caller: rpc.NewCaller(ctx), routes: routes}, a, keys, err != nil)
+	committed, err := txn.Finish(&Session{r: r, caller: rpc.NewCaller(ctx), routes: routes}, a, keys, err != nil)
 	mayBeLost := a.Cluster == routes.Cluster && a.Term < partition.Term(routes.Table[a.Home].LostAt())
 	if err == nil && !committed && mayBeLost {
 		r.cfg.Logger.Warn("a transaction is given up, because its decision may have been among the writes that a partition has lost: "+

@@ -11,7 +11,7 @@ import (
 )
 
 // The partition may have lost the receipt of a transaction that was committed, so an operator must learn of its keys.
-func TestSettleNamesKeysWhoseDecisionMayBeLost(t *testing.T) {
+func TestFinishNamesKeysWhoseDecisionMayBeLost(t *testing.T) {
 	replyOf := func(status txn.Status) reply {
 		return replyWith(&rpc.Steps{Steps: []*txn.Step{{Reply: txn.Reply{Status: status}}}}, nil)
 	}
@@ -21,10 +21,10 @@ func TestSettleNamesKeysWhoseDecisionMayBeLost(t *testing.T) {
 		r, stop := startRouter(&scriptedNet{replies: []reply{replyOf(txn.Aborted), replyOf(txn.Done)}}, m)
 		var log strings.Builder
 		r.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		settled, err := r.Settle(t.Context(), txn.Attempt{ID: partition.OpID{Node: 1}, Term: term}, [][]byte{[]byte("account")})
+		finished, err := r.Finish(t.Context(), txn.Attempt{ID: partition.OpID{Node: 1}, Term: term}, [][]byte{[]byte("account")})
 		stop()
-		if !settled || strings.Contains(log.String(), "account") != wantWarning {
-			t.Errorf("an attempt of term %d: got %v, %v, and the log %q", term, settled, err, log.String())
+		if !finished || strings.Contains(log.String(), "account") != wantWarning {
+			t.Errorf("an attempt of term %d: got %v, %v, and the log %q", term, finished, err, log.String())
 		}
 	}
 }

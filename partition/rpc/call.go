@@ -29,18 +29,18 @@ type Call interface {
 
 // Caller identifies the client request on whose behalf a Call is executed.
 type Caller struct {
-	Client context.Context // cancelled when the client stops waiting
-	Start  time.Time       // when the client's request arrived
+	Context context.Context // cancelled when the client stops waiting
+	Start   time.Time       // when the client's request arrived
 }
 
 // NewCaller returns the Caller of a request that starts now.
-func NewCaller(client context.Context) Caller { return Caller{Client: client, Start: time.Now()} }
+func NewCaller(ctx context.Context) Caller { return Caller{Context: ctx, Start: time.Now()} }
 
 // WithTimeout returns a context that expires timeout after the client's request arrived. It is made only where a
 // request has to wait: most reads on the primary never do, and a context with a timer would be a tenth of
 // their cost.
 func (c Caller) WithTimeout(timeout time.Duration) (context.Context, context.CancelFunc) {
-	return context.WithDeadline(c.Client, c.Start.Add(timeout))
+	return context.WithDeadline(c.Context, c.Start.Add(timeout))
 }
 
 // newCall returns an empty Call for an opcode, or nil if the opcode is unknown.

@@ -117,7 +117,7 @@ func (co *coordinator) try() (Response, error) {
 
 	receipt, err := co.reachDecision()
 	if errors.Is(err, partition.ErrUnknown) {
-		return Response{}, err // the intents may be committed, so they stay until their primaries settle them
+		return Response{}, err // the intents may be committed, so they stay until their primaries finish them
 	}
 	if err != nil {
 		co.releaseAll()

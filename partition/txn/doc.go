@@ -26,7 +26,7 @@
 //
 // After any failed step the coordinator releases its intents and starts a new attempt. If it does not know whether a
 // Decide took effect, it sends Abort, which returns the receipt or else makes sure that there will be none. A primary
-// with an old intent whose coordinator is gone does the same, and then resolves the intent itself (Settle).
+// with an old intent whose coordinator is gone does the same, and then resolves the intent itself (Finish).
 //
 // An abort writes nothing. An attempt is bound to the term in which the anchor's primary was when the attempt began.
 // That primary remembers the abort in memory, and every later primary refuses the attempt anyway.
@@ -52,7 +52,7 @@
 // # Files
 //
 //	request.go        what a client asks for, and gets
-//	coordinator.go    executes a request; settle.go finishes one whose coordinator is gone
+//	coordinator.go    executes a request; finish.go finishes one whose coordinator is gone
 //	prepare.go        its first phase, which locks the keys
 //	commit.go         its second phase, which decides and resolves; response.go: the results for the client
 //	identity.go       the name and the fingerprint of a request's receipt, also while the feature level rises

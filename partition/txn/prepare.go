@@ -112,7 +112,7 @@ func (co *coordinator) bytesRead() (bytes int) {
 // releaseAll releases the intents of an attempt that will not commit. An error changes nothing about that outcome.
 func (co *coordinator) releaseAll() { _ = co.release(0) }
 
-// release releases the intents from a position in lock order on. It tries once: a primary settles what is left.
+// release releases the intents from a position in lock order on. It tries once: a primary finishes what is left.
 func (co *coordinator) release(from int) (err error) {
 	var steps []*Step
 	for i := from; i < len(co.held); i++ {

@@ -145,9 +145,9 @@ func (r *Receipt) Expiry(deadline partition.Time) partition.Time {
 	return deadline.After(RetryWindow + clockMargin)
 }
 
-// IsSettled reports whether none of the receipt's intents is left (T6). expiry is that of the receipt, and has
+// IsObsolete reports whether none of the receipt's intents is left (T6). expiry is that of the receipt, and has
 // passed. oldest has the earliest deadline of the intents that each partition has had since then, or 0 if unknown.
-func (r *Receipt) IsSettled(expiry partition.Time, oldest []partition.Time) bool {
+func (r *Receipt) IsObsolete(expiry partition.Time, oldest []partition.Time) bool {
 	for _, p := range r.Partitions {
 		if int(p) < len(oldest) && oldest[p] <= expiry {
 			return false

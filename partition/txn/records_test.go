@@ -161,7 +161,7 @@ func TestReceiptOutlivesItsRetries(t *testing.T) {
 	}
 }
 
-func TestIsSettled(t *testing.T) {
+func TestIsObsolete(t *testing.T) {
 	r := Receipt{Partitions: []partition.ID{0, 2}}
 	for _, c := range []struct {
 		oldest []partition.Time
@@ -172,7 +172,7 @@ func TestIsSettled(t *testing.T) {
 		{[]partition.Time{0, 101, 101}, false}, // a primary has not responded
 		{[]partition.Time{101}, true},          // the receipt is from a cluster with more partitions
 	} {
-		if got := r.IsSettled(100, c.oldest); got != c.want {
+		if got := r.IsObsolete(100, c.oldest); got != c.want {
 			t.Errorf("with the oldest intents %v: got %v", c.oldest, got)
 		}
 	}

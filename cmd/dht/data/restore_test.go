@@ -74,7 +74,7 @@ func TestRestoreHonoursPrefixOverwriteAndDryRun(t *testing.T) {
 	}
 }
 
-// Release e3f02f1 accepted longer keys than are allowed for new values today.
+// Release 0.1.0 accepted longer keys than are allowed for new values today.
 func TestRestoreAndImportAcceptLongLegacyKeys(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1", "--partitions", "2")
 	key := strings.Repeat("k", 5000)

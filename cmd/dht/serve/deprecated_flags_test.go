@@ -12,7 +12,7 @@ import (
 	"pipelinedht/cmd/dht/clitest"
 )
 
-// deprecatedArgs has the 17 flags that were removed after release e3f02f1, with the values from its help.
+// deprecatedArgs has the 17 flags that were removed after release 0.1.0, with the values from its help.
 const deprecatedArgs = "--request-timeout 30s --rebalance-rate 20MiB --max-key 4KiB --max-join-list 64KiB --max-body-memory 256MiB " +
 	"--max-answer-memory 256MiB --max-connections 4096 --max-requests 2048 --max-wait 2s --stall 5s --header-timeout 10s " +
 	"--body-timeout 2m0s --answer-timeout 4m0s --idle-timeout 3m0s --max-flight 256MiB --max-flight-peer 96MiB --max-flight-partition 32MiB"

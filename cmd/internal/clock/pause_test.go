@@ -27,7 +27,7 @@ func (w *steppedWatch) run(ticks int) {
 	}
 }
 
-func TestPauseInAnyClockEndsTheEpoch(t *testing.T) {
+func TestPauseInAnyClockEndsTheGeneration(t *testing.T) {
 	for clock := range 2 {
 		w := newSteppedWatch()
 		before := w.Epoch()
@@ -42,7 +42,7 @@ func TestPauseInAnyClockEndsTheEpoch(t *testing.T) {
 		}
 		w.run(1)
 		if w.IsCurrent(before) || w.IsCurrent(backlog) || !w.IsCurrent(w.Epoch()) {
-			t.Errorf("clock %d: after the node has settled, only the new epoch should be current", clock)
+			t.Errorf("clock %d: after the node has accepted its backlog, only the new generation should be current", clock)
 		}
 	}
 }
@@ -67,6 +67,6 @@ func TestIdleTimeAndClockSetBackAreNoPause(t *testing.T) {
 	w.run(1000)
 	w.now[1] -= time.Hour
 	if !w.IsCurrent(before) {
-		t.Error("the epoch has ended")
+		t.Error("the generation has ended")
 	}
 }

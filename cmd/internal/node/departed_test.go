@@ -21,7 +21,7 @@ func TestDepartedNodeStaysNotReadyAcrossRestarts(t *testing.T) {
 		c.putAll("b", numbered("k", 30), "new")
 		for range 2 {
 			m.powerOff([]string{"a"})("a")
-			c.expectAll(kept, "old", "a") // it serves what it has kept, as release e3f02f1 did
+			c.expectAll(kept, "old", "a") // it serves what it has kept, as release 0.1.0 did
 			if peers := c.node("a").Peers(); !slices.Equal(peers, []string{"a"}) {
 				t.Errorf("peers: got %v, want a alone", peers)
 			}

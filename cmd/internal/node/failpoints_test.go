@@ -57,7 +57,7 @@ func TestPlantedFaultsInIdentityAreCaught(t *testing.T) {
 }
 
 func TestPlantedFaultsInReceiptSweepAreCaught(t *testing.T) {
-	failpoint.Set(t, failpoint.SweepUnsettled)
+	failpoint.Set(t, failpoint.SweepNeeded)
 	if got, half := balancesAfterAbsence(t), "98 101 100"; got != half {
 		t.Errorf("balances: got %q, want %q", got, half)
 	}

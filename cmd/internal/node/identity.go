@@ -116,7 +116,7 @@ func (c Config) checkState(s datadir.State, log *slog.Logger) error {
 	return c.checkSettings(s.Membership.Settings)
 }
 
-// enforced returns c without the settings that need not match the cluster's. In release e3f02f1 these flags applied
+// enforced returns c without the settings that need not match the cluster's. In release 0.1.0 these flags applied
 // only to clusters that the node bootstrapped. So for a directory of that release, a mismatch is only logged.
 func (c Config) enforced(s datadir.State) Config {
 	if s.Legacy {

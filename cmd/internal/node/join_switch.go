@@ -33,7 +33,7 @@ type joinSwitch struct {
 func (sw *joinSwitch) run(ctx context.Context) error {
 	sw.node.gate.holdRequests(ctx, "the node is joining another cluster")
 	// The merge reads records, so it would miss the writes that a crash has left in intents.
-	if err := sw.old.Host().AwaitSettled(ctx); err != nil && ctx.Err() == nil {
+	if err := sw.old.Host().AwaitNoIntents(ctx); err != nil && ctx.Err() == nil {
 		sw.node.log.Warn("the join goes on although a transaction is not finished: it may take effect in part")
 	}
 

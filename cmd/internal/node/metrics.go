@@ -198,7 +198,7 @@ func (c collector) collectHost(s metricSink) {
 	s.counter("dht_transaction_retries_total", "Failed steps of transactions and idempotent writes that this node has retried.",
 		replicas.Totals.TransactionRetries)
 	s.counter("dht_transactions_settled_total", "Transactions that this node has finished because their coordinator did not.",
-		replicas.Totals.TransactionsSettled)
+		replicas.Totals.TransactionsFinished)
 }
 
 // collectSecurity reports invalid files and the expiry of certificates.

@@ -178,7 +178,7 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.loadState(s, found); err != nil {
 		return err
 	}
-	earlyLog.set(n.log.Handler()) // loadState has settled the name
+	earlyLog.set(n.log.Handler()) // loadState has chosen the name
 	if err := n.loadCommentRule(); err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 
 // inDoubt are the writes of transactions whose decision a recovered node does not have.
 //
-// The node settles its intents alone, and aborts each one for which it has no receipt. But another survivor may have the
+// The node resolves its intents alone, and aborts each one for which it has no receipt. But another survivor may have the
 // receipt, and keep its own part of the transaction. That can happen even if this node has an in-sync replica of the
 // deciding partition, because the receipt may not have reached all replicas.
 type inDoubt struct {

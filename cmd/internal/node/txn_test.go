@@ -358,7 +358,7 @@ func TestHotAccountsStarveNoClient(t *testing.T) {
 		}
 
 		for _, name := range names {
-			if totals := c.node(name).membership().Host().Status().Totals; totals.TransactionRetries+totals.TransactionsSettled > 0 {
+			if totals := c.node(name).membership().Host().Status().Totals; totals.TransactionRetries+totals.TransactionsFinished > 0 {
 				t.Errorf("%s has retried or settled transactions, though nothing has failed: %+v", name, totals)
 			}
 		}

@@ -113,7 +113,7 @@ func TestBackupOfEachReleaseRestores(t *testing.T) {
 	}
 }
 
-// In release e3f02f1 these flags mattered only on the node that bootstrapped a cluster. So other members may be
+// In release 0.1.0 these flags mattered only on the node that bootstrapped a cluster. So other members may be
 // started with any values.
 func TestLegacyDataDirToleratesMismatchedFlags(t *testing.T) {
 	t.Parallel()
@@ -123,7 +123,7 @@ func TestLegacyDataDirToleratesMismatchedFlags(t *testing.T) {
 	n.AwaitLog("the cluster has 8 partitions, not 16")
 }
 
-// Release e3f02f1 accepted keys of up to 64 KiB.
+// Release 0.1.0 accepted keys of up to 64 KiB.
 func TestLegacyOversizedKeysCanBeReadAndDeleted(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{Name: "alone", Dir: unpackRelease(t, "e3f02f1"), Durable: true})

@@ -19,7 +19,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// A data directory in the legacy format (release e3f02f1) is converted when a node starts with it. The node stays
+// A data directory in the legacy format (release 0.1.0) is converted when a node starts with it. The node stays
 // the same member of the same cluster, with the same replicas, logs and votes. So the nodes of a cluster need not
 // wait for each other: each catches up in the usual way.
 //

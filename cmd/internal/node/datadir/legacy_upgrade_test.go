@@ -21,7 +21,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// unpackLegacy returns the data directory of a standalone node of release e3f02f1.
+// unpackLegacy returns the data directory of a standalone node of release 0.1.0.
 func unpackLegacy(t *testing.T) string {
 	t.Helper()
 	return filepath.Join(harness.Unpack(t, "../../../../tests/testdata/e3f02f1.tar.gz"), "alone")

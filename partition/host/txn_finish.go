@@ -14,19 +14,19 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// settler finishes the transactions that have left intents at this node's primaries, because their coordinators have
+// finisher finishes the transactions that have left intents at this node's primaries, because their coordinators have
 // died or given up.
-type settler struct {
-	settle  func(context.Context, txn.Attempt, [][]byte) (settled bool, err error) // router.Router.Settle
-	overdue *queue[[]replica.OverdueIntent]                                        // filled by Host.tick
-	logger  *slog.Logger
-	active  sync.Map     // the IDs of the attempts that are being settled
-	settled atomic.Int64 // attempts since Open
+type finisher struct {
+	finish   func(context.Context, txn.Attempt, [][]byte) (finished bool, err error) // router.Router.Finish
+	overdue  *queue[[]replica.OverdueIntent]                                         // filled by Host.tick
+	logger   *slog.Logger
+	active   sync.Map     // the IDs of the attempts that are being finished
+	finished atomic.Int64 // attempts since Open
 }
 
 // run gives each attempt a goroutine, so that one whose decision is out of reach delays no other. Limits.Requests of the
 // coordinators bounds their number.
-func (s *settler) run(ctx context.Context) {
+func (s *finisher) run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 
@@ -39,29 +39,29 @@ func (s *settler) run(ctx context.Context) {
 
 			running.Go(func() {
 				defer s.active.Delete(o.Attempt.ID)
-				if settled, err := s.settle(ctx, o.Attempt, o.Keys); settled {
-					s.settled.Add(1)
+				if finished, err := s.finish(ctx, o.Attempt, o.Keys); finished {
+					s.finished.Add(1)
 				} else if err != nil {
-					s.logger.Debug("cannot settle a transaction: trying again", "decided_in", o.Attempt.Home, "error", err)
+					s.logger.Debug("cannot finish a transaction: trying again", "decided_in", o.Attempt.Home, "error", err)
 				}
 			})
 		}
 	}
 }
 
-// AwaitSettled waits until no partition has an intent, or ctx is done. It is for a standalone node that admits no
+// AwaitNoIntents waits until no partition has an intent, or ctx is done. It is for a standalone node that admits no
 // requests, and whose records are about to be read without the protocol.
-func (h *Host) AwaitSettled(ctx context.Context) error {
+func (h *Host) AwaitNoIntents(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.Timeout)
 	defer cancel()
 	routes, _ := h.router.WaitFor(ctx, func(routes *router.Routes) bool { return routes.Up })
-	for routes.Up && routes.Level >= partition.TxnLevel && !isSettled(h.router.OldestIntents(ctx)) && ctx.Err() == nil {
+	for routes.Up && routes.Level >= partition.TxnLevel && !hasNoIntents(h.router.OldestIntents(ctx)) && ctx.Err() == nil {
 		notify.Sleep(ctx, 10*time.Millisecond)
 	}
 	return ctx.Err()
 }
 
-func isSettled(oldest []partition.Time) bool {
+func hasNoIntents(oldest []partition.Time) bool {
 	for _, deadline := range oldest {
 		if deadline != replica.NoIntent {
 			return false

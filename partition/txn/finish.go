@@ -2,10 +2,10 @@ package txn
 
 import "errors"
 
-// Settle finishes an attempt whose coordinator has given it up, or does not respond (orphaned). It aborts the attempt
+// Finish commits or aborts an attempt whose coordinator has given it up, or does not respond (orphaned). It aborts the attempt
 // unless that has been decided, and resolves its intents on keys accordingly. It tries once, and is safe at any time,
 // also while the coordinator is still at work.
-func Settle(c Sender, a Attempt, keys [][]byte, orphaned bool) (committed bool, err error) {
+func Finish(c Sender, a Attempt, keys [][]byte, orphaned bool) (committed bool, err error) {
 	abort := abortStep(a)
 	c.Send(abort)
 	if abort.Err != nil {

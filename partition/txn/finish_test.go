@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestSettle(t *testing.T) {
+func TestFinish(t *testing.T) {
 	refused := func(s *Step) {
 		found(1)(s)
 		s.Reply.Receipt.Committed = false
@@ -32,7 +32,7 @@ func TestSettle(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			cluster := &script{T: t, rounds: c.rounds}
-			committed, err := Settle(cluster, Attempt{ID: partition.OpID{Counter: 1}}, [][]byte{[]byte("b"), []byte("c")}, false)
+			committed, err := Finish(cluster, Attempt{ID: partition.OpID{Counter: 1}}, [][]byte{[]byte("b"), []byte("c")}, false)
 			if committed != c.committed || !errors.Is(err, c.err) || len(cluster.rounds) > 0 {
 				t.Errorf("got %v, %v, with the rounds %v left", committed, err, cluster.rounds)
 			}
