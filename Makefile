@@ -134,15 +134,15 @@ soak: build
 # memory too, so garbage is collected as usual. With more than one processor it breaks off in simulated time
 # (golang/go#78156). It needs C, and the tag keeps Pebble from compiling a C library for zstd.
 RACE = GOGC=100 CGO_ENABLED=1 $(GO) test -count=1 -race -tags=pebblegozstd -cpu 1 -parallel 4 -vet=off
-RACE_NODE = KilledNodesComeBack|ChurnOfTen|SecretRotation|SecondCluster|DiskFull|CutOffNodeEnds|EmptyFounders|RecoveredDuring|IncrementHas
-RACE_HOST := EveryHistory|KeyWait|ConcurrentCuts|CutOutlives|CutGivesWay|PointInTime|AddCountsEvery
-RACE_HOST := $(RACE_HOST)|BatchMatches|ChangefeedSendsState|ReadAheadShows|Inflight|TransferIsClosed|HandoverFails
-RACE_HOST := $(RACE_HOST)|IndexFollows|IndexGivesWay
+
+# Of these packages it sees the tests that have the line //test:race above them.
+RACE_PARTLY = ./cmd/internal/node ./partition/host
+RACE_MARKED = $(shell sed -n '\,^//test:race$$,{n;s/^func \([^ ]*\).t .*/\1/p;}' $(addsuffix /*_test.go,$(RACE_PARTLY)) | paste -s -d '|' -)
 race:
 	$(RACE) ./transport ./httpapi ./httpapi/auth ./httpapi/client ./fsm/... \
 		$(addprefix ./cmd/dht/,cli data keys lock objstore repository serve tools) \
 		$(addprefix ./partition/,admission kv router storage/memory)
-	$(RACE) -run '$(RACE_NODE)|$(RACE_HOST)' ./cmd/internal/node ./partition/host
+	$(RACE) -run '^($(RACE_MARKED))$$' $(RACE_PARTLY)
 
 test-long: e2e soak
 

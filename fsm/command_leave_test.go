@@ -202,7 +202,7 @@ func TestRemovePeerNeedsAnotherPeerThatCameUp(t *testing.T) {
 }
 
 func TestCancelLeave(t *testing.T) {
-	l := newSettledLog(t, 16, 4)
+	l := newSettledLog(t, shape{partitions: 16, nodes: 4})
 	l.mustPropose(4, &RemovePeer{4})
 	l.mustPropose(4, &CancelLeave{4})
 	for i, row := range l.Map.Table {

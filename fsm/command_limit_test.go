@@ -18,7 +18,7 @@ func (l *testLog) dropNode3() {
 }
 
 func TestLimitDiscardsStaleReplicasOnlyOnFullNode(t *testing.T) {
-	l := newSettledLog(t, 12, 3)
+	l := newSettledLog(t, shape{partitions: 12, nodes: 3})
 	l.dropNode3()
 	expect := func(what string, want int) {
 		t.Helper()
@@ -46,7 +46,7 @@ func TestLimitDiscardsStaleReplicasOnlyOnFullNode(t *testing.T) {
 
 // The last node of a rolling upgrade leaves its in-sync sets before the map records former replicas.
 func TestLimitKeepsReplicasThatWereStaleWhenLevelRose(t *testing.T) {
-	l := newSettledLog(t, 12, 3)
+	l := newSettledLog(t, shape{partitions: 12, nodes: 3})
 	l.Map.Level, l.Map.Peers[2].Level = partition.ZoneLevel, partition.ZoneLevel
 	l.dropNode3()
 	l.number[3]++
@@ -62,7 +62,7 @@ func TestLimitKeepsReplicasThatWereStaleWhenLevelRose(t *testing.T) {
 }
 
 func TestLimitKeepsOnlyReplicaInSecondZone(t *testing.T) {
-	l := newSettledLog(t, 12, 3)
+	l := newSettledLog(t, shape{partitions: 12, nodes: 3})
 	for i, zone := range []string{"a", "a", "b"} {
 		l.Map.Peers[i].Zone = zone
 	}

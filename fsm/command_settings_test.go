@@ -16,7 +16,7 @@ func (l *testLog) checkRows(targets, minimum int) {
 }
 
 func TestReplicationFactorChangesWithoutRefusingWrites(t *testing.T) {
-	l := newSettledLog(t, 30, 6)
+	l := newSettledLog(t, shape{partitions: 30, nodes: 6})
 	l.mustPropose(2, &ChangeSettings{Replicas: 5})
 	l.checkRows(5, 2)
 	l.settle()
@@ -31,7 +31,7 @@ func TestReplicationFactorChangesWithoutRefusingWrites(t *testing.T) {
 }
 
 func TestSettingsRememberFormerValues(t *testing.T) {
-	l, strict := newSettledLog(t, 1, 1), true
+	l, strict := newSettledLog(t, shape{partitions: 1, nodes: 1}), true
 	if s := l.Map.Settings; s.HadStrict(true) || s.HadReplicas(5) {
 		t.Errorf("a new cluster has %+v", s)
 	}

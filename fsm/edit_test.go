@@ -97,7 +97,7 @@ func TestMinInSyncFallsToHalfWhenLevelRises(t *testing.T) {
 	for _, c := range []struct{ replicas, before, after int }{
 		{1, 1, 1}, {2, 1, 1}, {3, 2, 2}, {4, 3, 2}, {5, 4, 3}, {6, 5, 3}, {7, 6, 4},
 	} {
-		l := newSettledLog(t, 7, nodes)
+		l := newSettledLog(t, shape{partitions: 7, nodes: nodes})
 		l.mustPropose(1, &ChangeSettings{Replicas: c.replicas})
 		l.settle()
 		for id := partition.NodeID(1); id <= nodes; id++ {

@@ -102,11 +102,17 @@ func (l *testLog) peerState(id partition.NodeID) partition.PeerState {
 
 type ids = []partition.NodeID
 
-// newSettledLog returns the log of a cluster at CapacityLevel with nodes 1 to n, in which all replicas are in place.
-func newSettledLog(t testing.TB, q int, n partition.NodeID) *testLog {
-	l := newTestLog(t, q)
+// shape is the size of a cluster.
+type shape struct {
+	partitions int
+	nodes      partition.NodeID
+}
+
+// newSettledLog returns the log of a cluster at CapacityLevel with nodes from 1 on, in which all replicas are in place.
+func newSettledLog(t testing.TB, s shape) *testLog {
+	l := newTestLog(t, s.partitions)
 	l.Map.Level, l.Map.Peers[0].Level = partition.CapacityLevel, partition.CapacityLevel
-	for id := partition.NodeID(2); id <= n; id++ {
+	for id := partition.NodeID(2); id <= s.nodes; id++ {
 		c := joiner(id)
 		c.Level = partition.CapacityLevel
 		l.mustPropose(1, c)

@@ -12,7 +12,11 @@ import (
 
 func TestPlanRespectsReplicaLimits(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
-		w := newWorld(rapid.IntRange(2, 8).Draw(t, "nodes"), rapid.IntRange(1, 100).Draw(t, "partitions"), rapid.IntRange(1, 4).Draw(t, "replicas"))
+		w := newWorld(shape{
+			nodes:      rapid.IntRange(2, 8).Draw(t, "nodes"),
+			partitions: rapid.IntRange(1, 100).Draw(t, "partitions"),
+			replicas:   rapid.IntRange(1, 4).Draw(t, "replicas"),
+		})
 		w.plan()
 		w.settle(every)
 		for range 5 {
@@ -57,7 +61,7 @@ func (w *world) checkLimits(t failer) {
 
 // Two of five nodes are lost. The room that is left goes to the partitions with one replica.
 func TestPlanRepairsTheWeakestPartitionsFirst(t *testing.T) {
-	w := newWorld(5, 100, 3)
+	w := newWorld(shape{nodes: 5, partitions: 100, replicas: 3})
 	w.plan()
 	w.settle(every)
 	for i := range w.Peers {

@@ -37,7 +37,11 @@ func TestPlanMovesFewestReplicas(t *testing.T) {
 func TestPlanStaysBalancedThroughAnyHistory(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
 		nodes := rapid.IntRange(1, 40).Draw(t, "nodes")
-		w := newWorld(nodes, rapid.IntRange(16*nodes, 2048).Draw(t, "partitions"), rapid.IntRange(1, 7).Draw(t, "replicas"))
+		w := newWorld(shape{
+			nodes:      nodes,
+			partitions: rapid.IntRange(16*nodes, 2048).Draw(t, "partitions"),
+			replicas:   rapid.IntRange(1, 7).Draw(t, "replicas"),
+		})
 		w.plan()
 		w.checkBalance(t)
 		for range rapid.IntRange(1, 12).Draw(t, "changes") {
@@ -395,7 +399,7 @@ func TestPlanScattersReplicas(t *testing.T) {
 		}
 	}
 
-	w := newWorld(12, 8192, 3)
+	w := newWorld(shape{nodes: 12, partitions: 8192, replicas: 3})
 	w.plan()
 	w.settle(every)
 	t.Run("first plan", func(t *testing.T) { check(t, w) })
@@ -418,7 +422,7 @@ func TestPlanScattersReplicas(t *testing.T) {
 func TestPlanOfLargestTables(t *testing.T) {
 	for _, replicas := range []int{2, 3} {
 		t.Run(fmt.Sprintf("%d replicas", replicas), func(t *testing.T) {
-			w := newWorld(1000, soak.Size(8192, 65536), replicas)
+			w := newWorld(shape{nodes: 1000, partitions: soak.Size(8192, 65536), replicas: replicas})
 			step := func(name string, change func()) {
 				change()
 				before := w.targets()
@@ -460,7 +464,7 @@ func TestPlanOfLargestTables(t *testing.T) {
 // test fails, Plan has changed: keep the old algorithm too, and let the Raft log say from which entry on the new one
 // applies.
 func TestPlanNeverChanges(t *testing.T) {
-	w := newWorld(7, 512, 3)
+	w := newWorld(shape{nodes: 7, partitions: 512, replicas: 3})
 	for _, step := range []struct {
 		name   string
 		change func()

@@ -99,7 +99,11 @@ func (w *world) checkStable(t failer) {
 func TestPlanFollowsWeightsThroughAnyHistory(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
 		nodes := rapid.IntRange(1, 8).Draw(t, "nodes")
-		w := newWorld(nodes, rapid.IntRange(16*nodes, 300).Draw(t, "partitions"), rapid.IntRange(1, 5).Draw(t, "replicas"))
+		w := newWorld(shape{
+			nodes:      nodes,
+			partitions: rapid.IntRange(16*nodes, 300).Draw(t, "partitions"),
+			replicas:   rapid.IntRange(1, 5).Draw(t, "replicas"),
+		})
 		for range 4 {
 			w.change(t)
 			w.drawWeights(t)
@@ -130,7 +134,7 @@ func TestPlanIgnoresEqualWeights(t *testing.T) {
 }
 
 func TestPlanMovesOnlyToAHeavyJoiner(t *testing.T) {
-	w := newWorld(6, 1024, 3)
+	w := newWorld(shape{nodes: 6, partitions: 1024, replicas: 3})
 	w.plan()
 	w.settle(every)
 	before, id := w.targets(), w.join()
@@ -144,7 +148,11 @@ func TestPlanMovesOnlyToAHeavyJoiner(t *testing.T) {
 // Zones come before weights, and limits before both.
 func TestPlanWithZonesKeepsWeightsAndLimits(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
-		w := newWorld(rapid.IntRange(1, 10).Draw(t, "nodes"), rapid.IntRange(1, 120).Draw(t, "partitions"), rapid.IntRange(1, 5).Draw(t, "replicas"))
+		w := newWorld(shape{
+			nodes:      rapid.IntRange(1, 10).Draw(t, "nodes"),
+			partitions: rapid.IntRange(1, 120).Draw(t, "partitions"),
+			replicas:   rapid.IntRange(1, 5).Draw(t, "replicas"),
+		})
 		w.drawZones(t, 4)
 		for range 3 {
 			w.drawWeights(t)
@@ -189,7 +197,7 @@ func TestPlanWithZonesKeepsWeightsAndLimits(t *testing.T) {
 // Zones are chosen before nodes, so with zones the balance can take a few moves.
 func TestPlanForLowerReplicationFactorMovesAlmostNothing(t *testing.T) {
 	for _, zones := range [][]int{nil, {2, 2, 2}} {
-		w := newWorld(6, 1024, 5)
+		w := newWorld(shape{nodes: 6, partitions: 1024, replicas: 5})
 		w.setZones(zones...)
 		w.plan()
 		w.settle(every)

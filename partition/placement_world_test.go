@@ -23,12 +23,15 @@ type world struct {
 	lastID uint64
 }
 
-func newWorld(nodes, partitions, replicas int) *world {
+// shape is the size of a cluster.
+type shape struct{ nodes, partitions, replicas int }
+
+func newWorld(s shape) *world {
 	w := &world{Map: partition.Map{
-		Settings: partition.Settings{Partitions: partitions, Replicas: replicas, Hash: "xxhash64"},
-		Table:    make([]partition.Row, partitions),
+		Settings: partition.Settings{Partitions: s.partitions, Replicas: s.replicas, Hash: "xxhash64"},
+		Table:    make([]partition.Row, s.partitions),
 	}}
-	for range nodes {
+	for range s.nodes {
 		w.join()
 	}
 	return w
@@ -186,7 +189,11 @@ func drawWorld(t *rapid.T, maxNodes, maxPartitions int) *world {
 		return rapid.SampledFrom(slices.Collect(count(n))).Draw(t, label)
 	}
 
-	w := newWorld(upTo(maxNodes, "nodes"), upTo(maxPartitions, "partitions"), upTo(4, "replicas"))
+	w := newWorld(shape{
+		nodes:      upTo(maxNodes, "nodes"),
+		partitions: upTo(maxPartitions, "partitions"),
+		replicas:   upTo(4, "replicas"),
+	})
 	for i := 1; i < len(w.Peers); i++ { // the first one stays eligible
 		w.Peers[i].State = rapid.SampledFrom([]partition.PeerState{partition.Active, partition.Active, partition.Active,
 			partition.Down, partition.Replaced, partition.Leaving}).Draw(t, "state")
@@ -234,7 +241,7 @@ func (s size) String() string {
 }
 
 func (s size) settled() *world {
-	w := newWorld(s.nodes, s.partitions, s.replicas)
+	w := newWorld(shape{nodes: s.nodes, partitions: s.partitions, replicas: s.replicas})
 	w.plan()
 	w.settle(every)
 	return w

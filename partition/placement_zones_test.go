@@ -169,7 +169,11 @@ func TestPlanSpreadsOverZonesOptimally(t *testing.T) {
 func TestPlanSpreadsOverZonesThroughAnyHistory(t *testing.T) {
 	soak.Check(t, func(t *rapid.T) {
 		nodes := rapid.SampledFrom(slices.Collect(count(20))).Draw(t, "nodes")
-		w := newWorld(nodes, 16*nodes, rapid.SampledFrom(slices.Collect(count(5))).Draw(t, "replicas"))
+		w := newWorld(shape{
+			nodes:      nodes,
+			partitions: 16 * nodes,
+			replicas:   rapid.SampledFrom(slices.Collect(count(5))).Draw(t, "replicas"),
+		})
 		w.plan()
 		w.settle(every)
 		w.drawZones(t, 6)
@@ -285,7 +289,7 @@ func TestPlanMovesOnlyToTheJoinerOfAZone(t *testing.T) {
 // One node is alone in its zone. It gets twice its even share, and other zones have the rest. The example in
 // placement_zones.go has these numbers.
 func TestPlanCapsQuotaOfSmallZone(t *testing.T) {
-	w := newWorld(10, 900, 3)
+	w := newWorld(shape{nodes: 10, partitions: 900, replicas: 3})
 	w.setZones(5, 4, 1)
 	w.plan()
 	w.settle(every)
@@ -303,7 +307,7 @@ func TestPlanCapsQuotaOfSmallZone(t *testing.T) {
 
 // If a zone is lost, its primaries are spread over all other zones. The second node of a target takes over.
 func TestPlanSpreadsFailoverOfZone(t *testing.T) {
-	w := newWorld(9, 1024, 3)
+	w := newWorld(shape{nodes: 9, partitions: 1024, replicas: 3})
 	w.setZones(3, 3, 3)
 	w.plan()
 	next := map[string]int{}
@@ -321,7 +325,7 @@ func TestPlanSpreadsFailoverOfZone(t *testing.T) {
 
 // Three nodes have all their replicas together, in 8 of 30 partitions. So they cannot be the primaries of nine.
 func TestPlanHasPrimariesWhereTheyCannotBeEven(t *testing.T) {
-	w := newWorld(10, 30, 3)
+	w := newWorld(shape{nodes: 10, partitions: 30, replicas: 3})
 	w.setZones(1, 9)
 
 	others := 0
@@ -372,7 +376,7 @@ func BenchmarkPlanZones1000x65536(b *testing.B) {
 
 // TestPlanWithZonesNeverChanges is TestPlanNeverChanges for clusters with zones.
 func TestPlanWithZonesNeverChanges(t *testing.T) {
-	w := newWorld(12, 512, 3)
+	w := newWorld(shape{nodes: 12, partitions: 512, replicas: 3})
 	w.plan()
 	w.settle(every)
 

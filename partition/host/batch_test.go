@@ -22,6 +22,7 @@ func (w *world) batch(through id, requests ...*partition.Request) {
 	}
 }
 
+//test:race
 func TestBatchMatchesSingleOperations(t *testing.T) {
 	t.Run("on disk", func(t *testing.T) { testBatch(t, threeNodes) })
 	t.Run("in memory", func(t *testing.T) { testBatch(t, threeNodesInMemory) })

@@ -53,7 +53,7 @@ func (d *directNet) Wait(ctx context.Context, to partition.NodeID, body []byte) 
 
 // openTwo opens two hosts in memory, each with a replica of the only partition.
 func openTwo(b *testing.B) (primary, follower *Host) {
-	shared := newSharedMap(1, 2, 1, 2)
+	shared := newSharedMap(shape{partitions: 1, replicas: 2, nodes: 2})
 	wires := []*directNet{{from: 1, messages: make(chan func(), 1<<16)}, {from: 2, messages: make(chan func(), 1<<16)}}
 	hosts := make([]*Host, 2)
 	for i := range hosts {

@@ -11,6 +11,7 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
+//test:race
 func TestChangefeedSendsStateThenChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
@@ -22,13 +23,13 @@ func TestChangefeedSendsStateThenChanges(t *testing.T) {
 		m.feed.Prefix = []byte("key")
 		stop := m.start(2)
 		m.awaitSynced(1)
-		m.expectTable(1)
+		m.expectSameAs(n1)
 		for i := range 50 {
 			w.put(3, fmt.Sprint("key", 80+i), "new")
 			w.put(3, fmt.Sprint("other", i), "new")
 			w.del(1, fmt.Sprint("key", i))
 		}
-		m.expectTable(1)
+		m.expectSameAs(n1)
 		if n := m.takeCount(partition.EventReset); n != 1 {
 			t.Errorf("%d resets, want the one at the beginning", n)
 		}
@@ -40,7 +41,7 @@ func TestChangefeedSendsStateThenChanges(t *testing.T) {
 		puts := m.takeCount(partition.EventPut)
 		stop = m.start(3)
 		m.awaitSynced(1)
-		m.expectTable(2)
+		m.expectSameAs(n2)
 		if n := m.takeCount(partition.EventReset); n != 0 {
 			t.Errorf("%d resets after a short pause, and %d puts before it", n, puts)
 		}
@@ -76,7 +77,7 @@ func TestChangefeedResetsPartitionWithTruncatedLog(t *testing.T) {
 		w.put(1, "key8", "new")
 
 		stop = m.start(2)
-		m.expectTable(2)
+		m.expectSameAs(n2)
 		if n := m.takeCount(partition.EventReset); n != 1 {
 			t.Errorf("%d partitions were reset, want 1", n)
 		}
@@ -87,7 +88,7 @@ func TestChangefeedResetsPartitionWithTruncatedLog(t *testing.T) {
 // Unrelated writes truncate the log beyond the changefeed's cursor. None of them matches its prefix.
 func TestChangefeedIsNotResetByUnrelatedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 1, 1)
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		defer w.close()
 		m := newMirror(w)
 		m.feed.Prefix, m.feed.FromNow = []byte("quiet/"), true
@@ -104,7 +105,7 @@ func TestChangefeedIsNotResetByUnrelatedWrites(t *testing.T) {
 		writers.Wait()
 		w.put(1, "quiet/1", "news")
 		m.awaitSynced(2)
-		m.expectTable(1)
+		m.expectSameAs(n1)
 		if n := m.takeCount(partition.EventReset); n != 0 {
 			t.Errorf("%d resets, want none", n)
 		}
@@ -116,7 +117,7 @@ func TestChangefeedIsNotResetByUnrelatedWrites(t *testing.T) {
 // a failover or a reconnect.
 func TestChangefeedCheckpointAdvancesWhileIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 3, 1, 2, 3)
+		w := newWorld(t, shape{partitions: 1, replicas: 3, nodes: 3})
 		defer w.close()
 		w.shared.place(spread(2, 3, 1))
 		w.waitUntilPlaced(10 * time.Second)
@@ -136,18 +137,18 @@ func TestChangefeedCheckpointAdvancesWhileIdle(t *testing.T) {
 		w.shared.place(spread(1, 3, 2))
 		w.waitUntilPlaced(10 * time.Second)
 		w.put(3, "quiet/1", "news")
-		m.expectTable(3)
+		m.expectSameAs(n3)
 
 		write()
 		w.kill(1)
 		w.put(3, "quiet/1", "more news")
-		m.expectTable(3)
+		m.expectSameAs(n3)
 
 		write()
 		stop()
 		w.put(3, "quiet/2", "news")
 		stop = m.start(2)
-		m.expectTable(3)
+		m.expectSameAs(n3)
 		if n := m.takeCount(partition.EventReset); n != 0 {
 			t.Errorf("%d resets, want none", n)
 		}
@@ -158,7 +159,7 @@ func TestChangefeedCheckpointAdvancesWhileIdle(t *testing.T) {
 // The responses of all primaries may be held for one slow client, so in a large cluster each must be small.
 func TestChangefeedPollRespectsByteLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 1, 1)
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		defer w.close()
 		q := &rpc.Poll{Bytes: 1000, Parts: []rpc.Part{{At: rpc.Cursor{Kind: rpc.AfterEntry}}}}
 		for i := range 10 {
@@ -176,7 +177,7 @@ func TestChangefeedPollRespectsByteLimit(t *testing.T) {
 // client's checkpoint, and has nothing after it.
 func TestChangefeedResetsPartitionAfterRollback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 3, 1, 2, 3)
+		w := newWorld(t, shape{partitions: 1, replicas: 3, nodes: 3})
 		defer w.close()
 		w.shared.place(func(int) []id { return []id{1, 2, 3} })
 		w.waitUntilPlaced(10 * time.Second)
@@ -202,6 +203,6 @@ func TestChangefeedResetsPartitionAfterRollback(t *testing.T) {
 		w.net.cut(3, false)
 		w.expect(3, "k", "old")
 		defer m.start(3)()
-		m.expectTable(3)
+		m.expectSameAs(n3)
 	})
 }

@@ -13,7 +13,7 @@ import (
 
 func TestStandaloneNodeKeepsAcknowledgedWritesAfterKill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 8, 3, 1)
+		w := newWorld(t, shape{partitions: 8, replicas: 3, nodes: 1})
 		defer w.close()
 		for i := range 100 {
 			w.put(1, fmt.Sprint("key", i), fmt.Sprint("value", i))
@@ -40,7 +40,7 @@ func TestStandaloneNodeKeepsAcknowledgedWritesAfterKill(t *testing.T) {
 
 func TestReplicationServesThroughEveryNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 8, 3, 1, 2, 3)
+		w := newWorld(t, shape{partitions: 8, replicas: 3, nodes: 3})
 		defer w.close()
 		w.put(1, "early", "bird")
 		w.shared.place(spread(1, 2, 3))
@@ -90,6 +90,7 @@ func TestRebalanceToNewNodeFailsNoOperation(t *testing.T) {
 	})
 }
 
+//test:race
 func TestHandoverFailsNoOperation(t *testing.T) {
 	for name, start := range map[string]func(testing.TB) *world{"on disk": threeNodes, "in memory": threeNodesInMemory} {
 		t.Run(name, func(t *testing.T) {

@@ -147,7 +147,7 @@ func TestWriteStallIsNotAHungDisk(t *testing.T) {
 
 func TestKeepRetainsDetachedReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 4, 1, 1, 2)
+		w := newWorld(t, shape{partitions: 4, replicas: 1, nodes: 2})
 		defer w.close()
 		kept := func(p partition.ID) bool { return p%2 == 0 }
 		w.stop(w.node(1))

@@ -44,7 +44,7 @@ func TestCountMatchesListing(t *testing.T) {
 func TestCountOutlastsTimeoutAndHandover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys = maxCountScanned + 3000
-		w := &world{t: t, shared: newSharedMap(2, 2, 1, 2), net: newNetwork(7), nodes: make(map[id]*node)}
+		w := &world{t: t, shared: newSharedMap(shape{partitions: 2, replicas: 2, nodes: 2}), net: newNetwork(7), nodes: make(map[id]*node)}
 		defer w.close()
 		w.start(1, nil, 1)
 		w.start(2, nil, 1)
@@ -70,7 +70,7 @@ func TestCountOutlastsTimeoutAndHandover(t *testing.T) {
 
 func TestCountIsCompleteOrFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 4, 1, 1, 2)
+		w := newWorld(t, shape{partitions: 4, replicas: 1, nodes: 2})
 		defer w.close()
 		w.shared.place(func(p int) []id { return []id{id(1 + p%2)} })
 		w.waitUntilPlaced(10 * time.Second)

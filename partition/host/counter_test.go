@@ -16,6 +16,7 @@ func addTo(key string, by int64) partition.Op {
 	return partition.Op{Kind: partition.OpAdd, Key: []byte(key), Add: partition.Add{By: by}}
 }
 
+//test:race
 func TestAddCountsEveryConcurrentIncrement(t *testing.T) {
 	t.Run("on disk", func(t *testing.T) { testAdds(t, threeNodes) })
 	t.Run("in memory", func(t *testing.T) { testAdds(t, threeNodesInMemory) })

@@ -83,7 +83,7 @@ func TestDamagedReplicaIsReplacedAndReadsSucceed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 2, 3, 1, 2, 3, 4)
+				w := newWorld(t, shape{partitions: 2, replicas: 3, nodes: 4})
 				defer w.close()
 				w.shared.place(func(int) []id { return []id{2, 1, 3} })
 				w.waitUntilPlaced(5 * time.Second)
@@ -115,7 +115,7 @@ func TestDamagedReplicaIsReplacedAndReadsSucceed(t *testing.T) {
 func TestDamagedSoleReplicaServesIntactKeys(t *testing.T) {
 	const keys = 24
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 1, 1)
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		defer w.close()
 		for i := range keys {
 			w.put(1, fmt.Sprint("key", i), incompressibleValue(i))
@@ -152,7 +152,7 @@ func TestDamagedSoleReplicaServesIntactKeys(t *testing.T) {
 func TestDamagedSoleReplicaExpiresIntactKeys(t *testing.T) {
 	const keys = 24
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 1, 1)
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		defer w.close()
 		for i := range keys {
 			w.putWithTTL(1, fmt.Sprintf("key%02d", i), incompressibleValue(i), time.Minute+time.Duration(i)*time.Second)
@@ -174,7 +174,7 @@ func TestDamagedSoleReplicaExpiresIntactKeys(t *testing.T) {
 func TestScrubFindsUnreadDamage(t *testing.T) {
 	const keys = 48
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 2, 3, 1, 2, 3)
+		w := newWorld(t, shape{partitions: 2, replicas: 3, nodes: 3})
 		defer w.close()
 		w.shared.place(func(p int) []id { return []id{2 - id(p), 1 + id(p), 3} })
 		w.waitUntilPlaced(5 * time.Second)

@@ -104,7 +104,7 @@ func (d *meteredDisk) cost(f func()) int {
 // meteredNode starts a standalone node whose block cache is much smaller than its data.
 func meteredNode(t *testing.T, partitions int) (*world, *meteredDisk) {
 	disk := &meteredDisk{storagetest.CountingFS{FS: vfs.NewMem()}}
-	w := &world{t: t, shared: newSharedMap(partitions, 1, 1), net: newNetwork(7), nodes: make(map[id]*node)}
+	w := &world{t: t, shared: newSharedMap(shape{partitions: partitions, replicas: 1, nodes: 1}), net: newNetwork(7), nodes: make(map[id]*node)}
 	w.edit = func(c *Config) {
 		err := c.Store.Close()
 		if err == nil {

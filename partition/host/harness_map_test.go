@@ -34,13 +34,14 @@ type mapOnNode struct {
 }
 
 // newSharedMap creates a cluster of the given peers. The first one has the only replica of every partition.
-func newSharedMap(q, replicas int, ids ...partition.NodeID) *sharedMap {
+func newSharedMap(size shape) *sharedMap {
+	ids := size.ids()
 	m := &partition.Map{
 		Cluster:  1,
-		Settings: partition.Settings{Partitions: q, Replicas: replicas, Hash: "xxhash64"},
+		Settings: partition.Settings{Partitions: size.partitions, Replicas: size.replicas, Hash: "xxhash64"},
 		Version:  1,
 		Level:    partition.NewestLevel,
-		Table:    make([]partition.Row, q),
+		Table:    make([]partition.Row, size.partitions),
 	}
 	for _, id := range ids {
 		m.Peers = append(m.Peers, partition.Peer{ID: id, Name: name(id), Level: partition.NewestLevel, UpAt: 1})

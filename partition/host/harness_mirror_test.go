@@ -132,8 +132,8 @@ func (m *mirror) takeCount(kind partition.EventKind) int {
 	return n
 }
 
-// expectTable waits until the mirror has the same keys and values as a node lists.
-func (m *mirror) expectTable(through id) {
+// expectSameAs waits until the mirror has the same keys and values as a node lists.
+func (m *mirror) expectSameAs(through id) {
 	m.w.t.Helper()
 	items, err := m.list(context.Background(), m.w.node(through).Host, &partition.Event{All: true})
 	if err != nil {

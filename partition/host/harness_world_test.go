@@ -39,13 +39,31 @@ type node struct {
 	raft *mapOnNode
 }
 
-// newWorld starts the given nodes. The first one is primary of all partitions. The caller closes it.
-func newWorld(t testing.TB, partitions, replicas int, ids ...id) *world {
+// Names for the first nodes, where a bare number would read as a count.
+const (
+	n1 id = iota + 1
+	n2
+	n3
+)
+
+// shape is the size of a cluster. Its nodes are numbered from 1.
+type shape struct{ partitions, replicas, nodes int }
+
+func (s shape) ids() []id {
+	ids := make([]id, s.nodes)
+	for i := range ids {
+		ids[i] = id(i + 1)
+	}
+	return ids
+}
+
+// newWorld starts all nodes. The first one is primary of all partitions. The caller closes it.
+func newWorld(t testing.TB, s shape) *world {
 	t.Helper()
 	w := &world{
-		t: t, shared: newSharedMap(partitions, replicas, ids...), net: newNetwork(7), nodes: make(map[id]*node),
+		t: t, shared: newSharedMap(s), net: newNetwork(7), nodes: make(map[id]*node),
 	}
-	for _, id := range ids {
+	for _, id := range s.ids() {
 		w.start(id, newDiskInMemory(), 1)
 	}
 	return w
@@ -53,7 +71,7 @@ func newWorld(t testing.TB, partitions, replicas int, ids ...id) *world {
 
 // standaloneWithTombstones starts a standalone node whose deletes always leave tombstones. The caller closes it.
 func standaloneWithTombstones(t testing.TB) *world {
-	w := &world{t: t, shared: newSharedMap(4, 1, 1), net: newNetwork(7), nodes: make(map[id]*node)}
+	w := &world{t: t, shared: newSharedMap(shape{partitions: 4, replicas: 1, nodes: 1}), net: newNetwork(7), nodes: make(map[id]*node)}
 	w.edit = func(c *Config) { c.KeepTombstonesUpTo = 1 }
 	w.start(1, newDiskInMemory(), 1)
 	return w
@@ -62,7 +80,7 @@ func standaloneWithTombstones(t testing.TB) *world {
 // threeNodes starts nodes 1 to 3, with 16 partitions of three replicas each.
 func threeNodes(t testing.TB) *world {
 	t.Helper()
-	w := newWorld(t, 16, 3, 1, 2, 3)
+	w := newWorld(t, shape{partitions: 16, replicas: 3, nodes: 3})
 	w.shared.place(spread(1, 2, 3))
 	w.waitUntilPlaced(10 * time.Second)
 	return w
@@ -71,7 +89,7 @@ func threeNodes(t testing.TB) *world {
 // threeNodesInMemory is threeNodes without disks.
 func threeNodesInMemory(t testing.TB) *world {
 	t.Helper()
-	w := &world{t: t, shared: newSharedMap(16, 3, 1, 2, 3), net: newNetwork(7), nodes: make(map[id]*node)}
+	w := &world{t: t, shared: newSharedMap(shape{partitions: 16, replicas: 3, nodes: 3}), net: newNetwork(7), nodes: make(map[id]*node)}
 	for _, id := range []id{1, 2, 3} {
 		w.start(id, nil, 1)
 	}
@@ -303,7 +321,7 @@ func (w *world) waitUntilReplicasEqual(p partition.ID, ids ...id) {
 // The caller closes it.
 func twoNodes(t *testing.T, edit func(*Config)) *world {
 	t.Helper()
-	w := &world{t: t, shared: newSharedMap(1, 2, 1, 2), net: newNetwork(7), nodes: make(map[id]*node), edit: edit}
+	w := &world{t: t, shared: newSharedMap(shape{partitions: 1, replicas: 2, nodes: 2}), net: newNetwork(7), nodes: make(map[id]*node), edit: edit}
 	w.start(1, nil, 1)
 	w.start(2, nil, 1)
 	w.shared.place(spread(1, 2))

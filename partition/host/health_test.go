@@ -43,7 +43,7 @@ func TestDroppedReplicaIsLoggedOnceWithItsReason(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var log logLines
-				w := &world{t: t, shared: newSharedMap(64, 3, 1, 2, 3), net: newNetwork(7), nodes: make(map[id]*node)}
+				w := &world{t: t, shared: newSharedMap(shape{partitions: 64, replicas: 3, nodes: 3}), net: newNetwork(7), nodes: make(map[id]*node)}
 				defer w.close()
 				w.edit = func(c *Config) {
 					if c.Self == 1 {

@@ -34,7 +34,7 @@ func (w *world) awaitIndexEntries(on id, want int) {
 
 // worldBeforeIndex starts nodes below partition.IndexLevel. Node 1 has two partitions, with keys of 3 KiB.
 func worldBeforeIndex(t *testing.T, keys int, edit func(*Config), ids ...id) *world {
-	w := &world{t: t, shared: newSharedMap(2, len(ids), ids...), net: newNetwork(7), nodes: make(map[id]*node), edit: edit}
+	w := &world{t: t, shared: newSharedMap(shape{partitions: 2, replicas: len(ids), nodes: len(ids)}), net: newNetwork(7), nodes: make(map[id]*node), edit: edit}
 	w.setFeatureLevel(partition.IndexLevel - 1)
 	for _, id := range ids {
 		w.start(id, newDiskInMemory(), 1)
@@ -77,6 +77,7 @@ func TestIndexWaitsForItsLevelAndIsPaced(t *testing.T) {
 	})
 }
 
+//test:race
 func TestIndexGivesWayToData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var room atomic.Int64
@@ -102,6 +103,7 @@ func TestIndexGivesWayToData(t *testing.T) {
 	})
 }
 
+//test:race
 func TestIndexFollowsMovingReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := worldBeforeIndex(t, 20, nil, 1, 2)

@@ -13,6 +13,7 @@ import (
 	"pipelinedht/partition"
 )
 
+//test:race
 func TestInflightWriteIsUnknownAfterClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(0)
@@ -30,6 +31,7 @@ func TestInflightWriteIsUnknownAfterClose(t *testing.T) {
 	})
 }
 
+//test:race
 func TestInflightLimitRejectsWritesAndRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = maxPartitionBytes / 4 // with its key a little more, so three fit
@@ -74,6 +76,8 @@ func TestInflightLimitRejectsWritesAndRecovers(t *testing.T) {
 }
 
 // The follower may have the entry, and commit it when it takes over.
+//
+//test:race
 func TestInflightWriteIsUnknownWhenAbandoned(t *testing.T) {
 	for name, giveUp := range map[string]func(w *world, cancel func()){
 		"timeout":            func(*world, func()) {},

@@ -39,6 +39,7 @@ func expectSoon(t *testing.T, what string, result <-chan error, limit time.Durat
 	}
 }
 
+//test:race
 func TestKeyWaitSeesChangeThroughAnyNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
@@ -72,6 +73,7 @@ func TestKeyWaitSeesChangeThroughAnyNode(t *testing.T) {
 	})
 }
 
+//test:race
 func TestKeyWaitWakesWhenLockExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
@@ -92,6 +94,8 @@ func TestKeyWaitWakesWhenLockExpires(t *testing.T) {
 
 // Waiting writers get their turn in order of arrival. One that has disconnected, or does not write, delays the others
 // only briefly.
+//
+//test:race
 func TestKeyWaitWakesWritersInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
@@ -148,6 +152,7 @@ func TestKeyWaitWakesWritersInOrder(t *testing.T) {
 	})
 }
 
+//test:race
 func TestKeyWaitSurvivesHandoverAndFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
@@ -173,9 +178,10 @@ func TestKeyWaitSurvivesHandoverAndFailover(t *testing.T) {
 	})
 }
 
+//test:race
 func TestKeyWaitLeaksNoWaiterWhenCancelled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 1, 1, 2)
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 2})
 		defer w.close()
 		w.put(1, "key", "x")
 
@@ -208,9 +214,11 @@ func TestKeyWaitLeaksNoWaiterWhenCancelled(t *testing.T) {
 
 // A waiter's read may be stale by the time it is recorded, and the waiter may have left the queue. Then it must not
 // affect later waiters.
+//
+//test:race
 func TestKeyWaitIgnoresStaleRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 1, 1)
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		defer w.close()
 		old := w.write(1, partition.Op{Kind: partition.OpPut, Key: []byte("key"), Value: []byte("old")}).Stamp
 		h := w.node(1).Host

@@ -25,7 +25,7 @@ func TestClockStallCausesNoStaleRead(t *testing.T) {
 			return time.Since(start) + time.Hour - time.Duration(behind.Load())
 		}
 
-		w := &world{t: t, shared: newSharedMap(16, 3, 1, 2, 3), net: newNetwork(7), nodes: make(map[id]*node)}
+		w := &world{t: t, shared: newSharedMap(shape{partitions: 16, replicas: 3, nodes: 3}), net: newNetwork(7), nodes: make(map[id]*node)}
 		defer w.close()
 		w.edit = func(c *Config) {
 			if c.Self == 1 {

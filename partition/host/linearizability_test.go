@@ -27,11 +27,12 @@ type chaos struct {
 	cutOff id // 0: none
 }
 
+//test:race
 func TestEveryHistoryUnderFaultsIsLinearizable(t *testing.T) {
 	seed := soak.Seed(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := &chaos{
-			world:  newWorld(t, 16, 3, 1, 2, 3, 4, 5),
+			world:  newWorld(t, shape{partitions: 16, replicas: 3, nodes: 5}),
 			rand:   rand.New(rand.NewPCG(seed, 0)),
 			starts: make(map[id]partition.Incarnation),
 		}
@@ -67,7 +68,7 @@ func TestEveryHistoryUnderFaultsIsLinearizable(t *testing.T) {
 		for _, m := range mirrors {
 			t.Logf("a changefeed had the events %v (1: put, 2: delete, 3: reset, 4: synced)", m.count)
 			stop := m.start(1)
-			m.expectTable(2)
+			m.expectSameAs(n2)
 			stop()
 		}
 	})

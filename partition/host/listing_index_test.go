@@ -52,7 +52,7 @@ func listedKeys(items []partition.Listed) (keys []string) {
 
 // Without an index, listings leave cached ranges behind, and writes fall into them.
 func TestListingsAndCountsMatchModel(t *testing.T) {
-	withAndWithoutIndex(t, func(t testing.TB) *world { return newWorld(t, 2, 2, 1, 2) }, func(t *testing.T, w *world) {
+	withAndWithoutIndex(t, func(t testing.TB) *world { return newWorld(t, shape{partitions: 2, replicas: 2, nodes: 2}) }, func(t *testing.T, w *world) {
 		r := rand.New(rand.NewPCG(1, 2))
 		text := func(length int) (s string) {
 			for range length {
@@ -327,7 +327,7 @@ func TestListingWaitsOnlyForIntentsInItsRange(t *testing.T) {
 // Node 1 loses its replica and gets a new one. The sweep has not yet reached the keys that were deleted in between.
 func TestListingIgnoresEntriesOfDroppedReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 1, 1, 2)
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 2})
 		defer w.close()
 		moveTo := func(node id) {
 			w.shared.place(func(int) []id { return []id{node} })
@@ -380,7 +380,7 @@ func TestListingsAndCountsNeverShowUncommittedKey(t *testing.T) {
 // withUncommittedKey runs a test while node 1 has a folder, a later key that cannot commit, and still its leases.
 func withUncommittedKey(t *testing.T, test func(w *world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 2, 1, 2)
+		w := newWorld(t, shape{partitions: 1, replicas: 2, nodes: 2})
 		defer w.close()
 		w.shared.place(func(int) []id { return []id{1, 2} })
 		w.waitUntilPlaced(10 * time.Second)

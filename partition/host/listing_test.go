@@ -79,7 +79,7 @@ func TestListingFailsWithoutLease(t *testing.T) {
 // If a partition cannot be read, the listing fails. The partition is never left out.
 func TestListingFailsIfPartitionIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 4, 1, 1, 2)
+		w := newWorld(t, shape{partitions: 4, replicas: 1, nodes: 2})
 		defer w.close()
 		w.shared.place(func(p int) []id { return []id{id(1 + p%2)} })
 		w.waitUntilPlaced(10 * time.Second)
@@ -106,7 +106,7 @@ func TestListingFailsIfPartitionIsUnavailable(t *testing.T) {
 // Small values travel with their keys. The others are left out, and a page has few of them.
 func TestListingOmitsLargeValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 4, 1, 1, 2)
+		w := newWorld(t, shape{partitions: 4, replicas: 1, nodes: 2})
 		defer w.close()
 		w.shared.place(func(p int) []id { return []id{id(1 + p%2)} })
 		w.waitUntilPlaced(10 * time.Second)
@@ -159,7 +159,7 @@ func TestListingKeepsKeyWithUncommittedDelete(t *testing.T) {
 // write takes as long as in a busy cluster.
 func TestListingProgressesDuringMassExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 2, 1, 2)
+		w := newWorld(t, shape{partitions: 1, replicas: 2, nodes: 2})
 		defer w.close()
 		w.shared.place(func(int) []id { return []id{1, 2} })
 		w.waitUntilPlaced(10 * time.Second)
@@ -199,7 +199,7 @@ func TestListingProgressesDuringMassExpiry(t *testing.T) {
 // A listing must wait if a value has expired and cannot be removed now. It must not block other listings.
 func TestListingThatWaitsBlocksNoOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 3, 1, 2, 3)
+		w := newWorld(t, shape{partitions: 1, replicas: 3, nodes: 3})
 		defer w.close()
 		w.shared.place(func(int) []id { return []id{1, 2, 3} })
 		w.waitUntilPlaced(10 * time.Second)

@@ -155,7 +155,7 @@ func (c *lockedCore) writes() []replica.Write {
 type coreStatus struct {
 	replica.Status
 	waiting      int
-	waitingBytes int
+	waitingBytes int64
 }
 
 func (c *lockedCore) status() coreStatus {

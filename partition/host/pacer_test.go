@@ -136,10 +136,13 @@ func TestPacerKeepsMinRate(t *testing.T) {
 	})
 }
 
+// filling is how many values a Host starts with, and the limit of its background work.
+type filling struct{ values, maxRate int }
+
 // openFilled opens a host with that many values, each of which fills a page of a snapshot.
-func openFilled(t *testing.T, values, maxRate int) (h *Host, closeAll func()) {
-	h, closeAll = openTest(t, func(c *Config) { c.BackgroundRate = maxRate })
-	for i := range values {
+func openFilled(t *testing.T, f filling) (h *Host, closeAll func()) {
+	h, closeAll = openTest(t, func(c *Config) { c.BackgroundRate = f.maxRate })
+	for i := range f.values {
 		h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, rpc.SnapshotPageBytes-100))
 	}
 	return h, closeAll
@@ -156,7 +159,7 @@ func (h *Host) backUp(t *testing.T, meanwhile func()) time.Duration {
 
 func TestPacerDoesNotDelayBackupAtNormalLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, closeAll := openFilled(t, 20, 0)
+		h, closeAll := openFilled(t, filling{values: 20})
 		defer closeAll()
 		took := h.backUp(t, func() {
 			res, err := h.Get(t.Context(), []byte("missing"), 100)
@@ -173,7 +176,7 @@ func TestPacerDoesNotDelayBackupAtNormalLatency(t *testing.T) {
 func TestPacerCapLimitsBackupAndRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const steps = 21
-		h, closeAll := openFilled(t, steps, 10*rpc.SnapshotPageBytes)
+		h, closeAll := openFilled(t, filling{values: steps, maxRate: 10 * rpc.SnapshotPageBytes})
 		defer closeAll()
 		batches := func(background bool) time.Duration {
 			start := time.Now()
@@ -193,7 +196,7 @@ func TestPacerCapLimitsBackupAndRestore(t *testing.T) {
 // A node that requests a page gives up after Config.Timeout.
 func TestPacerCapCausesNoBackupTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, closeAll := openFilled(t, 3, 1)
+		h, closeAll := openFilled(t, filling{values: 3, maxRate: 1})
 		defer closeAll()
 		if took := h.backUp(t, func() {}); took >= 2*h.cfg.Timeout {
 			t.Errorf("3 pages took %v, with a timeout of %v for each", took, h.cfg.Timeout)
@@ -203,7 +206,7 @@ func TestPacerCapCausesNoBackupTimeout(t *testing.T) {
 
 func TestPacerObservesOnlyClientLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, closeAll := openFilled(t, 1, 0)
+		h, closeAll := openFilled(t, filling{values: 1})
 		defer closeAll()
 
 		put := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v")}

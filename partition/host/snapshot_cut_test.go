@@ -346,6 +346,7 @@ func TestRepeatedPausesLeaveTransactionsMostOfTheTime(t *testing.T) {
 	})
 }
 
+//test:race
 func TestConcurrentCutsAllOpenUpToTheLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodesInMemory(t)
@@ -405,6 +406,7 @@ func TestCutLivesUntilIdle(t *testing.T) {
 	})
 }
 
+//test:race
 func TestCutOutlivesWritesAndMoves(t *testing.T) {
 	for name, start := range map[string]func(testing.TB) *world{"disk": threeNodes, "memory": threeNodesInMemory} {
 		t.Run(name, func(t *testing.T) {
@@ -452,6 +454,7 @@ func TestCutIsLostWithItsNode(t *testing.T) {
 	})
 }
 
+//test:race
 func TestCutGivesWayWhenSpaceIsLow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var low atomic.Bool

@@ -70,7 +70,7 @@ func TestSnapshotViewOfSlowReaderIsClosed(t *testing.T) {
 	}{{viewGracePeriod / pages, nil}, {viewIdleTimeout - time.Second, partition.ErrUnavailable}} {
 		t.Run(fmt.Sprint(c.pause), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h, closeAll := openFilled(t, pages, 0)
+				h, closeAll := openFilled(t, filling{values: pages})
 				defer closeAll()
 				err := h.SnapshotOf(t.Context(), 0, nil, unlimitedMemory, func(partition.Page) error { time.Sleep(c.pause); return nil })
 				if !errors.Is(err, c.want) {
@@ -105,9 +105,10 @@ func (w *world) snapshot(through id, meanwhile func()) (map[string]string, error
 	return got, err
 }
 
+//test:race
 func TestSnapshotIsPointInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 2, 1, 2)
+		w := newWorld(t, shape{partitions: 1, replicas: 2, nodes: 2})
 		defer w.close()
 		w.shared.place(func(int) []id { return []id{1, 2} })
 		w.waitUntilPlaced(10 * time.Second)

@@ -15,7 +15,7 @@ import (
 
 // largePartition is a world of one partition with that many bytes on three nodes. Node 1 is primary.
 func largePartition(t *testing.T, bytes int, newDisk func() *vfs.MemFS, edit func(*Config)) *world {
-	w := &world{t: t, shared: newSharedMap(1, 3, 1, 2, 3, 4), net: newNetwork(7), nodes: make(map[id]*node), edit: edit}
+	w := &world{t: t, shared: newSharedMap(shape{partitions: 1, replicas: 3, nodes: 4}), net: newNetwork(7), nodes: make(map[id]*node), edit: edit}
 	for _, id := range []id{1, 2, 3, 4} {
 		w.start(id, newDisk(), 1)
 	}

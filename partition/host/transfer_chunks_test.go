@@ -169,6 +169,7 @@ func TestFirstChunkWithManyLogRecordsHasNoValues(t *testing.T) {
 	}
 }
 
+//test:race
 func TestTransferIsPointInTime(t *testing.T) {
 	h := openTransferSource(t)
 	for i := range 6 {

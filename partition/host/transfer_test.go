@@ -21,6 +21,7 @@ func openTransferSource(t *testing.T) *Host {
 	return h
 }
 
+//test:race
 func TestTransferIsClosedWhenCancelled(t *testing.T) {
 	h := openTransferSource(t)
 	for i := range 6 {
@@ -107,7 +108,7 @@ func TestTransferStatusReportsSnapshotProgress(t *testing.T) {
 func TestTransferUnderLowCapIsSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const values, rate = 8, chunkBytes / 16
-		w := &world{t: t, shared: newSharedMap(1, 2, 1, 2), net: newNetwork(7), nodes: make(map[id]*node)}
+		w := &world{t: t, shared: newSharedMap(shape{partitions: 1, replicas: 2, nodes: 2}), net: newNetwork(7), nodes: make(map[id]*node)}
 		defer w.close()
 		w.edit = func(c *Config) { c.BackgroundRate = rate }
 		w.start(1, newDiskInMemory(), 1)

@@ -62,7 +62,7 @@ func (w *world) restartAll(pause time.Duration) {
 // others are unreachable, because they would adopt it.
 func TestTTLClockIsNotSetByJoiningNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 2, 1)
+		w := newWorld(t, shape{partitions: 1, replicas: 2, nodes: 1})
 		defer w.close()
 		w.putWithTTL(1, "lock", "mine", 10*time.Minute)
 		w.edit = func(c *Config) { c.TrustedWallClock = func() time.Time { return time.Now().Add(time.Hour) } }

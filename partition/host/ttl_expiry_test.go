@@ -111,7 +111,7 @@ func TestExpiredValueIsAbsentForConditionalWrite(t *testing.T) {
 // In a partition with too few replicas for writes, expired values must stay. They must not delay expiry elsewhere.
 func TestExpiryIsNotDelayedByUnwritablePartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 2, 3, 1, 2, 3, 4, 5)
+		w := newWorld(t, shape{partitions: 2, replicas: 3, nodes: 5})
 		defer w.close()
 		w.shared.place(func(p int) []id { return [][]id{{1, 2, 3}, {1, 4, 5}}[p] })
 		w.waitUntilPlaced(10 * time.Second)

@@ -15,7 +15,7 @@ import (
 func TestRenewalsOfLargeValuesShareMemoryLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20
-		w := &world{t: t, shared: newSharedMap(1, 2, 1, 2), net: newNetwork(7), nodes: make(map[id]*node)}
+		w := &world{t: t, shared: newSharedMap(shape{partitions: 1, replicas: 2, nodes: 2}), net: newNetwork(7), nodes: make(map[id]*node)}
 		defer w.close()
 		w.edit = func(c *Config) { c.ReplyBytes = size }
 		for n := id(1); n <= 2; n++ {

@@ -61,7 +61,7 @@ func TestRescuePassesIntentsOfOldDiskImage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 1, 3, 1, 2, 3)
+				w := newWorld(t, shape{partitions: 1, replicas: 3, nodes: 3})
 				defer w.close()
 				w.shared.place(spread(1, 2, 3))
 				w.waitUntilPlaced(10 * time.Second)
@@ -132,7 +132,7 @@ func TestRescuePassesIntentsOfOldDiskImage(t *testing.T) {
 // The intent cannot be removed without a second replica. Its attempt is aborted, so the old value is the right one.
 func TestKeyOfAbortedTransactionIsReadBelowMinInSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 3, 1, 2, 3)
+		w := newWorld(t, shape{partitions: 1, replicas: 3, nodes: 3})
 		defer w.close()
 		w.shared.place(spread(1, 2, 3))
 		w.waitUntilPlaced(10 * time.Second)
@@ -165,7 +165,7 @@ func TestDamagedIntentLeavesPartitionAvailable(t *testing.T) {
 	for _, ids := range [][]id{{1}, {1, 2, 3}} {
 		t.Run(fmt.Sprint(len(ids), " replicas"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 1, len(ids), ids...)
+				w := newWorld(t, shape{partitions: 1, replicas: len(ids), nodes: len(ids)})
 				defer w.close()
 				w.shared.place(spread(ids...))
 				w.waitUntilPlaced(10 * time.Second)
@@ -211,7 +211,7 @@ func flushWAL(t *testing.T, fs *vfs.MemFS) {
 // A node that has just started fails each try before the first step, until it has learned the TTL clock.
 func TestTransactionBacksOffAfterNewMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 1, 1)
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		defer w.close()
 		s, err := w.node(1).NewSession(t.Context())
 		if err != nil {

@@ -53,7 +53,7 @@ func (n *node) unwatchFirst(w watcher) {
 
 func TestWatcherSeesEveryCommitAndEndOfTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 2, 1, 2)
+		w := newWorld(t, shape{partitions: 1, replicas: 2, nodes: 2})
 		defer w.close()
 		w.put(2, "before", "x")
 		var first, second recordingWatcher
@@ -88,7 +88,7 @@ func TestWatcherSeesEveryCommitAndEndOfTerm(t *testing.T) {
 
 func TestWatcherIsNotifiedOnClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 1, 1)
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		w.put(1, "a", "1")
 		host := w.node(1)
 		var n recordingWatcher

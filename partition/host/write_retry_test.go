@@ -63,7 +63,7 @@ func TestWriteRetrySucceedsAfterFailover(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 1, 2, 1, 2)
+				w := newWorld(t, shape{partitions: 1, replicas: 2, nodes: 2})
 				defer w.close()
 				w.shared.place(func(int) []id { return []id{1, 2} })
 				w.waitUntilPlaced(10 * time.Second)
@@ -89,7 +89,7 @@ func TestWriteRetrySucceedsAfterFailover(t *testing.T) {
 func TestWriteRetrySucceedsAfterFailoverUnderLoad(t *testing.T) {
 	const writers, meanwhile = 100, 1000
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 2, 1, 2, 3)
+		w := newWorld(t, shape{partitions: 1, replicas: 2, nodes: 3})
 		defer w.close()
 		w.shared.place(func(int) []id { return []id{1, 2} })
 		w.waitUntilPlaced(10 * time.Second)
@@ -128,7 +128,7 @@ func TestWriteRetrySucceedsAfterFailoverUnderLoad(t *testing.T) {
 // distant node knows would be too old, if the log did not also keep the last 2 s.
 func TestWriteFromDistantNodeSucceedsInBusyPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 2, 1, 2)
+		w := newWorld(t, shape{partitions: 1, replicas: 2, nodes: 2})
 		defer w.close()
 		w.shared.place(func(int) []id { return []id{1, 2} })
 		w.waitUntilPlaced(10 * time.Second)

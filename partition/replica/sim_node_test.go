@@ -49,7 +49,7 @@ type simNode struct {
 	lastTicket   Ticket
 
 	sessions  []*simSession           // the coordinators that run here
-	settling  map[partition.OpID]bool // attempts
+	finishing map[partition.OpID]bool // attempts
 	nextSweep time.Duration
 }
 
@@ -100,7 +100,7 @@ func (n *simNode) start() {
 	}
 	n.core = New(n.config(), positions, n.clock())
 	n.views = map[uint64]*simView{}
-	n.waiting, n.settling = map[Ticket]func(Completion){}, map[partition.OpID]bool{}
+	n.waiting, n.finishing = map[Ticket]func(Completion){}, map[partition.OpID]bool{}
 	n.sending, n.storing, n.polling, n.hasWrites = false, false, false, false
 	n.mapIndex = n.w.rng.IntN(n.mapIndex + 1) // Raft may replay from a snapshot
 	life := n.life

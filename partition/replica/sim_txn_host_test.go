@@ -151,13 +151,13 @@ func (n *simNode) sweepReceipts() {
 		call(n, to, 0, func(respond func(partition.Time, error)) { respond(to.core.OldestIntent(id, row.Term, to.clock())) },
 			func(deadline partition.Time, _ error) {
 				if oldest[id], open = deadline, open-1; open == 0 {
-					n.deleteFinished(now, oldest)
+					n.deleteObsolete(now, oldest)
 				}
 			})
 	}
 }
 
-func (n *simNode) deleteFinished(now partition.Time, oldest []partition.Time) {
+func (n *simNode) deleteObsolete(now partition.Time, oldest []partition.Time) {
 	expired := n.expiredReceipts(now)
 	for _, key := range slices.Sorted(maps.Keys(expired)) {
 		rec := expired[key].data[key]

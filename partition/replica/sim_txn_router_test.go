@@ -245,7 +245,7 @@ func (n *simNode) isRunning(id partition.OpID) bool {
 	return slices.ContainsFunc(n.sessions, func(s *simSession) bool { return s.attempt == id && !s.isStalled })
 }
 
-// finish finishes an attempt, unless its coordinator says that it is still at work.
+// finish commits or aborts an attempt, unless its coordinator says that it is still at work.
 func (n *simNode) finish(o OverdueIntent) {
 	id := o.Attempt.ID
 	if n.finishing[id] {

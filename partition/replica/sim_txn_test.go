@@ -199,7 +199,7 @@ func (x *simTxns) hasIntents() bool {
 func (x *simTxns) contend() error {
 	const clients = 6
 	w := x.w
-	version, wasFinished := w.raft.latest().Version, w.settled()
+	version, wasSettled := w.raft.latest().Version, w.settled()
 	x.lastErr = nil
 	for i := range clients {
 		x.workload.next(&simClient{w: w, id: 200 + i, seen: map[string]partition.Stamp{}}, func() {})
@@ -207,7 +207,7 @@ func (x *simTxns) contend() error {
 	if err := x.drain(); err != nil {
 		return err
 	}
-	if x.lastErr != nil && wasFinished && w.raft.latest().Version == version {
+	if x.lastErr != nil && wasSettled && w.raft.latest().Version == version {
 		return fmt.Errorf("T7: a transaction has failed without any fault: %w", x.lastErr)
 	}
 	return nil
@@ -240,14 +240,14 @@ func (w *world) stopSessions() {
 	}
 }
 
-// calmTxnWorld is a finished world without faults and without clients, in which a test can run transactions.
+// calmTxnWorld is a settled world without faults and without clients, in which a test can run transactions.
 func calmTxnWorld(t *testing.T, seed uint64) (*world, *simTxns) {
 	w := faultFreeWorld(seed)
 	w.quiet = true
 	x := w.enableTransactions()
 	x.isDraining = true
 	t.Cleanup(w.stopSessions)
-	w.waitUntil(t, "finished", w.finished)
+	w.waitUntil(t, "settled", w.settled)
 	w.runFor(t, 500*time.Millisecond) // for the leases and the TTL clock
 	return w, x
 }

@@ -2,7 +2,7 @@ package txn
 
 import "errors"
 
-// Finish commits or aborts an attempt whose coordinator has given it up, or does not respond (orphaned). It aborts the attempt
+// Finish ends an attempt whose coordinator has given it up, or does not respond (orphaned). It aborts the attempt
 // unless that has been decided, and resolves its intents on keys accordingly. It tries once, and is safe at any time,
 // also while the coordinator is still at work.
 func Finish(c Sender, a Attempt, keys [][]byte, orphaned bool) (committed bool, err error) {

@@ -35,7 +35,7 @@ func TestPauseInAnyClockEndsTheGeneration(t *testing.T) {
 		if w.IsCurrent(before) {
 			t.Errorf("clock %d: what arrived before the pause is current until the next tick", clock)
 		}
-		w.run(settleTicks - 1)
+		w.run(backlogTicks - 1)
 		backlog := w.Epoch()
 		if w.IsCurrent(backlog) {
 			t.Errorf("clock %d: what is accepted just after the pause is current", clock)
@@ -48,7 +48,7 @@ func TestPauseInAnyClockEndsTheGeneration(t *testing.T) {
 }
 
 func TestShortPausesAddUpOnlyIfTheNodeHardlyRunsBetween(t *testing.T) {
-	for ticksBetween, wantCurrent := range map[int]bool{1: false, settleTicks + 1: true} {
+	for ticksBetween, wantCurrent := range map[int]bool{1: false, backlogTicks + 1: true} {
 		w := newSteppedWatch()
 		before := w.Epoch()
 		for range 10 {

@@ -183,6 +183,8 @@ func TestDepartedNodeOfRecoveredClusterWaitsForFounders(t *testing.T) {
 }
 
 // Two of three founders have lost their data. The third has a map only if it has kept running.
+//
+//test:race
 func TestEmptyFoundersBesideMemberWithoutQuorumSayWhatToDo(t *testing.T) {
 	deployed := asOneOf(abc...)
 	for _, restarts := range []bool{false, true} {

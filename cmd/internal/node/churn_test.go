@@ -372,6 +372,7 @@ func (h *churn) bringBack() {
 	}
 }
 
+//test:race
 func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 	t.Parallel()
 	s := soak.Seed(t)
@@ -412,6 +413,7 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 	})
 }
 
+//test:race
 func TestChurnOfTenJoinsAndLeavesAtOnce(t *testing.T) {
 	t.Parallel()
 	s := soak.Seed(t)

@@ -84,6 +84,8 @@ func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 }
 
 // a has restarted empty and cannot reach its cluster, so it bootstraps another one, and d joins it.
+//
+//test:race
 func TestSecondClusterMergesOnceReachable(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		for _, name := range []string{"a", "b", "c"} {
@@ -128,6 +130,8 @@ func TestSecondClusterMergesOnceReachable(t *testing.T) {
 
 // a has left, and restarts while it is cut off. No map has it any more. So it bootstraps a second cluster, until the
 // others' invitation reaches it.
+//
+//test:race
 func TestSecondClusterMergesByInvitation(t *testing.T) {
 	dirs := map[string]string{"b": memoryDir(t), "c": memoryDir(t)}
 	runSim(t, func(c *cluster) {
@@ -195,6 +199,8 @@ func TestClusterDoesNotMergeAfterOperatorMovesNode(t *testing.T) {
 }
 
 // A node that has bootstrapped keeps looking for an older cluster after a restart.
+//
+//test:race
 func TestSecondClusterOnDiskMergesAfterRestart(t *testing.T) {
 	dirs := map[string]string{"a": memoryDir(t), "d": memoryDir(t)}
 	runSim(t, func(c *cluster) {

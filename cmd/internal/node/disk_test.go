@@ -26,6 +26,7 @@ func (c *cluster) diskOf(fs *vfs.MemFS) func(*Config) {
 	return func(cfg *Config) { cfg.DataDir, cfg.FS = filepath.Join(dir, cfg.Name), fs }
 }
 
+//test:race
 func TestDiskFullDropsOutOfSyncAndReturns(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		full := vfs.NewMem()
@@ -83,6 +84,7 @@ func TestDiskFullDropsOutOfSyncAndReturns(t *testing.T) {
 	})
 }
 
+//test:race
 func TestDiskFullStandaloneRefusesWritesAtOnce(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		full := vfs.NewMem()
@@ -198,6 +200,8 @@ func TestDiskHangIsDetectedWhenIdle(t *testing.T) {
 }
 
 // systemd before version 246 gives a node the name "%l".
+//
+//test:race
 func TestDiskFullLogHasResolvedName(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		var log logBuffer

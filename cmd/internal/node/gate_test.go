@@ -58,6 +58,7 @@ func TestGateRefusesAtOnce(t *testing.T) {
 	})
 }
 
+//test:race
 func TestGateHoldWaitsForInflightUntilTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGate("starting")

@@ -60,6 +60,7 @@ func (c *cluster) outrunLogs(name string) {
 	}
 }
 
+//test:race
 func TestIncrementHasEachKindOfChange(t *testing.T) {
 	t.Parallel()
 	runSim(t, func(c *cluster) {

@@ -9,6 +9,8 @@ import (
 
 // A primary that is cut off learns of no change, and not even that it was deposed. Its waiters must turn to another
 // node, as its readers do.
+//
+//test:race
 func TestCutOffNodeEndsItsLongPollsAndWatches(t *testing.T) {
 	for how, cutOff := range map[string]func(*network, string, string) func(){
 		"connections hang": (*network).stall, "connections break": (*network).partition,

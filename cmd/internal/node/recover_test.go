@@ -246,6 +246,8 @@ func TestRecoveryOfRemovedNode(t *testing.T) {
 }
 
 // A node is cut off during its merge. The cluster may be lost then, or continue without it.
+//
+//test:race
 func TestRecoveredDuringMergeLosesNothing(t *testing.T) {
 	dir := memoryDir(t)
 	disk := func(cfg *Config) { cfg.DataDir = dir }

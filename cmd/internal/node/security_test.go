@@ -50,6 +50,8 @@ func TestJoinWithWrongSecretIsRefused(t *testing.T) {
 }
 
 // A cluster goes from no secret to a first one, and then to a second one.
+//
+//test:race
 func TestSecretRotationUnderLoad(t *testing.T) {
 	t.Parallel()
 	s := soak.Seed(t)
