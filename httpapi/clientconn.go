@@ -37,6 +37,7 @@ type clientConn struct {
 
 	dismissalStatus int           // that suits the senders of all requests so far; written only in StateActive
 	hasHadRequest   bool          // so dismissalStatus is set
+	isShared        bool          // see sharedConn; written only in StateActive
 	dismissing      sync.Once     // see awaitDismissal
 	dismissalSent   chan struct{} // likewise
 

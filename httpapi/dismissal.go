@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/errcode"
+	"pipelinedht/httpapi/frame"
 )
 
 // The server closes an idle connection when it stops, when it has too many, and after idleTimeout. A request may be
@@ -93,7 +94,7 @@ func (c *clientConn) isDismissed() bool { return c.inState(http.StateClosed) }
 // awaitDismissal sends the last response once. Every caller waits for it, so that no Close cuts it short. They wait on
 // a channel, because a goroutine that is blocked in sync.Once would stop simulated time.
 func (c *clientConn) awaitDismissal() {
-	if c.dismissalStatus == 0 {
+	if c.dismissalStatus == 0 && !c.isShared {
 		return
 	}
 	c.dismissing.Do(func() {
@@ -114,6 +115,9 @@ func (c *clientConn) sendDismissal() {
 		errcode.Header + ": " + errcode.Unavailable + "\r\n" +
 		"Retry-After: 1\r\n" +
 		fmt.Sprintf("Content-Length: %d\r\n\r\n%s", len(body), body)
+	if c.isShared { // it is idle, so all that it has executed is answered
+		response = string(frame.Append(nil, frame.GoAway, 0, nil, nil))
+	}
 
 	// A deadline would not do, because net/http sets its own when it reads a request.
 	giveUp := time.AfterFunc(dismissalTimeout, func() { _ = socketOf(c.Conn).Close() })

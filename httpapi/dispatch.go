@@ -101,7 +101,11 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 	start := time.Now()
 	status := http.StatusInternalServerError // this is recorded if h panics
 	refused := false
+	var err error
 	defer func() {
+		if err == errDeclined {
+			return
+		}
 		s.metrics.record(route, r, metricStatus(r, status), time.Since(start))
 		if refused {
 			s.discardBody(w, r)
@@ -111,12 +115,12 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 	w.Header()["Cache-Control"] = noStore
 	w.Header()["X-Content-Type-Options"] = noSniff
 	s.setSickHeader(w)
+	announceMerging(w, r)
 	if s.service.Draining().Err() != nil || hasAmbiguousFraming(r) || predatesPause(r.Context()) {
 		w.Header().Set("Connection", "close")
 	}
 
 	need := permissionFor(route, r.Method)
-	var err error
 	if need == kv.Membership {
 		body := &bodyPrefix{ReadCloser: r.Body}
 		r = r.WithContext(partition.ForClient(r.Context(), s.audit.describeClient(r)))

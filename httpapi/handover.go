@@ -44,6 +44,7 @@ func (c *clientConn) ConnectionState() tls.ConnectionState {
 		}
 		c.fast = newFastPath(c)
 		c.rest, c.eof = c.fast.run(nil, headerTimeout)
+		c.serveIfShared()
 	}
 	return *c.tlsState
 }

@@ -133,7 +133,8 @@ func (k *keyHandler) get(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	isKnown := func(stamp partition.Stamp) bool {
 		return noneMatch.given && noneMatch.matches(true, uint64(stamp))
 	}
-	wanted := func(stamp partition.Stamp) bool { return !fails(true, stamp) && !isKnown(stamp) }
+	merged, isMerged := w.(*worker) // which cannot send a large value
+	wanted := func(stamp partition.Stamp) bool { return !isMerged && !fails(true, stamp) && !isKnown(stamp) }
 
 	var result kv.Value
 	if poll := k.longPoll(w, r); poll == nil {
@@ -162,6 +163,9 @@ func (k *keyHandler) get(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	w.Header()["Cache-Control"] = noCache
 	if isKnown(stamp) {
 		return errNotModified
+	}
+	if isMerged && result.Record.LeftOut != 0 {
+		return merged.decline()
 	}
 	return sendRecord(w, r, &result.Record)
 }

@@ -66,6 +66,7 @@ type Server struct {
 	router  *mux.Router // every route but /db/{key}
 	metrics *metrics
 	conns   *connections
+	workers *workerPool
 	limiter *limiter
 	audit   *auditor
 
@@ -109,6 +110,7 @@ func New(cfg Config) *Server {
 		label:        cfg.ClusterLabel,
 		sickness:     cfg.Sickness,
 		conns:        newConnections(cfg.Service.Limits().Connections),
+		workers:      &workerPool{places: cfg.Service.Limits().Connections / 2},
 		limiter:      newLimiter(cfg.Service),
 		audit:        newAuditor(cfg.Service, cfg.Logger),
 	}

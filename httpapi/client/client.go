@@ -16,6 +16,13 @@
 // A node that falls silent is noticed within seconds, also during a watch or a wait. Requests that are safe to repeat
 // then go to another node, and new ones avoid it. So does the next request after one whose context has ended first.
 //
+// # Concurrency
+//
+// Share one Client. Concurrent calls for single keys are merged onto one connection to each node, which costs both sides
+// far less. Each keeps its own result, deadline and guarantees, and none waits for company. Calls through an HTTP proxy, or
+// to a node before 0.16.0, are not merged. When a node is overloaded, the calls that it could not answer in time wait in
+// the Client, and fail with [ErrNotDone] if their context ends there.
+//
 // # Errors and retries
 //
 // A failed request returns an [*Error] that says whether it may have taken effect: see [ErrNotDone] and
@@ -52,6 +59,8 @@ type Client struct {
 	// RetryAllWrites gives an idempotency key to puts and deletes without a condition, too, so that they are retried
 	// when their outcome is unknown. The cluster stores a receipt for each for some minutes, so they cost more.
 	RetryAllWrites bool
+	// DisableMerging gives each call in flight a connection of its own, with plain HTTP.
+	DisableMerging bool
 
 	scheme     string   // http or https
 	address    string   // host:port
@@ -66,6 +75,7 @@ type Client struct {
 	wallClock  func() time.Time
 	prober     *prober
 	dials      *dialCounter
+	links      *links
 
 	// toleratesDoubt says that the caller copes with an unknown outcome, so that no write has to wait for a silent node.
 	toleratesDoubt bool
@@ -104,6 +114,7 @@ func New(address string, more ...string) *Client {
 	c := &Client{
 		topology:  newTopology(seeds),
 		dials:     dials,
+		links:     newLinks(),
 		Token:     getenv("DHT_TOKEN"),
 		scheme:    scheme,
 		address:   host,
@@ -132,8 +143,9 @@ func New(address string, more ...string) *Client {
 	return c
 }
 
-// idleConnections is how many connections a Client keeps to each node.
-const idleConnections = 64
+// idleConnections is how many connections a Client keeps to each node. With fewer than it has calls in flight, it
+// would keep closing some and opening others. The node closes those that stay idle.
+const idleConnections = 1024
 
 // urlZone is how a URL escapes the "%" before an IPv6 zone, as in http://[fe80::1%25eth0]:9876 (RFC 6874).
 const urlZone = "%25"
@@ -212,5 +224,6 @@ func isLoopback(address string) bool {
 // Close closes idle connections, and ends the probes in the background. The Client remains usable.
 func (c *Client) Close() {
 	c.prober.stop()
+	c.links.close()
 	c.http.CloseIdleConnections()
 }

@@ -51,6 +51,8 @@ func (c *Client) withTransport(change func(*http.Transport)) *Client {
 	httpClient.Transport = transport
 	other := *c
 	other.http = &httpClient
+	other.links = newLinks()
+	other.DisableMerging = true // a shared connection would not have these settings
 	other.prober = newProber(other.http)
 	return &other
 }

@@ -12,7 +12,7 @@ import (
 // that it will not execute. The status is 408, which net/http drops in silence if there is no such request.
 
 // userAgent tells a node that this client understands a dismissal.
-var userAgent = []string{"dht-go"}
+const userAgent = "dht-go"
 
 var errDismissed = errors.New("the node has closed the connection")
 

@@ -42,6 +42,7 @@ type Error struct {
 	Permission string // with status 401 or 403, what the token lacks; empty if any token will do
 
 	fromProxy bool   // the response came from a proxy, not from a node
+	overtaken bool   // the caller gave up while the node was answering others
 	cluster   string // the node's cluster ID, if it sent one
 }
 
@@ -167,6 +168,11 @@ func lineError(request string, a *record.Answer) *Error {
 func hasCode(err error, code string) bool {
 	reqErr, ok := errors.AsType[*Error](err)
 	return ok && reqErr.Code == code
+}
+
+func isOvertaken(err error) bool {
+	reqErr, ok := errors.AsType[*Error](err)
+	return ok && reqErr.overtaken
 }
 
 // isRetryLater reports whether resp is a node's own 503, which guarantees that this send had no effect. Some

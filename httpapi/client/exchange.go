@@ -13,7 +13,9 @@ import (
 // exchange is one request in flight, from its dial to the end of its response. It tells the node's health what it hears.
 // If the node falls silent while another one responds, it aborts the request, provided that a retry is safe.
 type exchange struct {
-	sent atomic.Bool // the request has got a connection, so it may have reached the node
+	sent      atomic.Bool // the request has got a connection, so it may have reached the node
+	ticket    ticket      // of a short call
+	overtaken bool        // the caller has given up while the node was answering others
 
 	// The others are set only if the request can fail over.
 	node       *nodeHealth
@@ -27,14 +29,13 @@ type exchange struct {
 }
 
 // send sends the request of a call to c's own node.
-func (e *exchange) send(c *Client, call *call, req *http.Request) (*http.Response, error) {
-	ctx := req.Context()
+func (e *exchange) send(ctx context.Context, c *Client, call *call, fields []field) (*http.Response, error) {
 	if c.health == nil || ctx.Err() != nil {
-		return c.http.Do(req)
+		return e.roundTrip(ctx, c, call, fields)
 	}
 
 	e.begin(c, call)
-	resp, err := c.http.Do(req)
+	resp, err := e.roundTrip(ctx, c, call, fields)
 	if err == nil {
 		e.node.recordLife(resp.Header)
 		e.body = resp.Body
@@ -44,7 +45,7 @@ func (e *exchange) send(c *Client, call *call, req *http.Request) (*http.Respons
 
 	e.end()
 	switch gaveUp := ctx.Err() != nil; {
-	case len(e.others.nodes()) < 2:
+	case len(e.others.nodes()) < 2, e.overtaken:
 	case gaveUp && call.isLongPoll(): // which is normal, but polls shorter than probeAfter must notice silence, too
 		e.node.probeIfDue()
 	case gaveUp, !e.sent.Load() && !needsConnection(err):

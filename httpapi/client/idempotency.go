@@ -90,10 +90,6 @@ func (c *Client) fetchInKnownCluster(ctx context.Context, write call) (body []by
 	return body, h, err
 }
 
-// setIdempotencyKey adds an idempotency key to a request, and makes a node refuse the request if it cannot honour it.
-func setIdempotencyKey(h http.Header, idempotencyKey string) {
-	// net/http resends a request by itself if it finds this header by its canonical name. It would report only the
-	// second outcome, so a 503 could hide a first attempt that took effect.
-	h["idempotency-key"] = []string{idempotencyKey}
-	h.Set("DHT-Idempotency", "required")
-}
+// idempotencyKeyHeader is not the canonical name, because net/http resends a request by itself if it finds that. It
+// would report only the second outcome, so a 503 could hide a first attempt that took effect.
+const idempotencyKeyHeader = "idempotency-key"

@@ -22,11 +22,13 @@ func (f *labelFence) learn(path string, response http.Header) {
 	}
 }
 
-// apply adds the label to a request, if that goes to a discovered address.
-func (f *labelFence) apply(address string, request http.Header) {
-	if label := f.current(); label != "" && f.covers(address) {
-		request.Set(labelHeader, label)
+// labelFor returns the label for a request to a discovered address, and "" for a given one.
+func (f *labelFence) labelFor(address string) string {
+	label := f.current()
+	if label != "" && f.covers(address) {
+		return label
 	}
+	return ""
 }
 
 // current returns the label that was learnt last, or "".

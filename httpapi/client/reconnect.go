@@ -26,13 +26,14 @@ func needsConnection(err error) bool { return errors.Is(err, errNeedsConnection)
 // dialCounter counts the connections that a Client and its copies have opened.
 type dialCounter struct{ atomic.Uint64 }
 
-// wrap returns a dial function that counts, and honours reuseOnlyKey.
+// wrap returns a dial function that counts, and honours reuseOnlyKey and dialPacerKey.
 func (d *dialCounter) wrap(dial dialFunc) dialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		if ctx.Value(reuseOnlyKey{}) != nil {
 			return nil, errNeedsConnection
 		}
-		conn, err := dial(ctx, network, address)
+		pacer, _ := ctx.Value(dialPacerKey{}).(*dialPacer)
+		conn, err := pacer.dial(ctx, dial, network, address)
 		if err == nil {
 			d.Add(1)
 		}

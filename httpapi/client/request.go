@@ -8,12 +8,12 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptrace"
 	"net/url"
 	"strconv"
 	"strings"
 	"time"
 
+	"pipelinedht/httpapi/frame"
 	"pipelinedht/httpapi/record/lines"
 )
 
@@ -61,6 +61,8 @@ type call struct {
 
 	// abort cancels the context of the current attempt. A request that can fail over must have it.
 	abort context.CancelCauseFunc
+	// patience is how long the current attempt may take. A short call must have it.
+	patience time.Duration
 }
 
 // name identifies the request in errors.
@@ -107,6 +109,14 @@ func (c *call) target() string {
 	return c.path
 }
 
+// uri returns the escaped path with the query.
+func (c *call) uri() string {
+	if c.query == "" {
+		return c.target()
+	}
+	return c.target() + "?" + c.query
+}
+
 // isFromNode reports whether a response comes from a node and not from a proxy. A node's response about a key has
 // at least one of these headers, and its other responses to a Client are never HTML.
 func (c *call) isFromNode(h http.Header) bool {
@@ -116,6 +126,47 @@ func (c *call) isFromNode(h http.Header) bool {
 	return !strings.HasPrefix(h.Get("Content-Type"), "text/html")
 }
 
+// field is one line of a request's header.
+type field struct{ name, value string }
+
+// appendFields appends the header of a call to c's own node.
+func (c *Client) appendFields(fields []field, call *call) []field {
+	add := func(name, value string) {
+		if value != "" {
+			fields = append(fields, field{name, value})
+		}
+	}
+	for name, values := range call.header {
+		for _, value := range values {
+			fields = append(fields, field{name, value})
+		}
+	}
+
+	add("User-Agent", userAgent)
+	add(clusterHeader, c.clusterID)
+	add(labelHeader, c.fence.labelFor(c.address))
+	token := trimSetting(c.Token) // it may come straight from a file
+	if token != "" {
+		add("Authorization", "Bearer "+token)
+	}
+
+	if call.isLongPoll() {
+		add("Prefer", fmt.Sprintf("wait=%d", call.wait/time.Second))
+	}
+	add("Prefer", "handling=lenient") // gets 200 for a missing key, even if the cluster's --missing is 404
+	if call.idempotencyKey != "" {
+		add(idempotencyKeyHeader, call.idempotencyKey)
+		add("Dht-Idempotency", "required") // a node that cannot honour the key refuses the request
+	}
+	if c.background {
+		add("Priority", "u=7") // the lowest urgency of RFC 9218
+	}
+	if len(call.body) >= largeBody {
+		add("Expect", "100-continue") // lets the node reject the value before it is sent
+	}
+	return fields
+}
+
 // do sends a request once, to c's own node, and returns the response if it is a 2xx, or has the results of an
 // aborted transaction. The caller closes its body.
 func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
@@ -123,59 +174,23 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 		return nil, call.fail(invalidRequest{c.tlsErr}, false)
 	}
 
-	target := c.url(call.target())
-	if call.query != "" {
-		target += "?" + call.query
-	}
-	var flight exchange
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { flight.sent.Store(true) }}
-	req, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), call.method, target, bytes.NewReader(call.body))
-	if err != nil { // it quotes the URL, which may have a token as its password
-		return nil, call.fail(fmt.Errorf("%v has an invalid address: give host:port or https://host:port", c), false)
-	}
-
-	if call.header != nil {
-		req.Header = call.header.Clone()
-	}
-	req.Header["User-Agent"] = userAgent
-	if call.isLongPoll() {
-		req.Header.Add("Prefer", fmt.Sprintf("wait=%d", call.wait/time.Second))
-	}
-	if c.clusterID != "" {
-		req.Header.Set(clusterHeader, c.clusterID)
-	}
-	c.fence.apply(c.address, req.Header)
-	if call.idempotencyKey != "" {
-		setIdempotencyKey(req.Header, call.idempotencyKey)
-	}
-	if c.background {
-		req.Header.Set("Priority", "u=7") // the lowest urgency of RFC 9218
-	}
-
-	token := trimSetting(c.Token) // it may come straight from a file
-	if token != "" {
-		req.Header.Set("Authorization", "Bearer "+token)
-	}
-	// Get 200 for a missing key, even if the cluster's --missing is 404.
-	req.Header.Add("Prefer", "handling=lenient")
-
-	for name, values := range req.Header {
-		if strings.ContainsFunc(values[0], func(r rune) bool { return (r < ' ' && r != '\t') || r == 0x7f }) {
-			return nil, call.fail(invalidRequest{fmt.Errorf("the header %s has a line break or another control character", name)}, false)
+	const usualFields = 8
+	fields := c.appendFields(make([]field, 0, usualFields), &call)
+	for _, f := range fields {
+		if !frame.IsValidValue(f.value) {
+			return nil, call.fail(invalidRequest{fmt.Errorf("the header %s has a line break or another control character", f.name)}, false)
 		}
 	}
-	if len(call.body) >= largeBody {
-		req.Header.Set("Expect", "100-continue") // lets the node reject the value before it is sent
-	}
 
-	resp, err := flight.send(c, &call, req)
+	var flight exchange
+	resp, err := flight.send(ctx, c, &call, fields)
 	if err != nil {
 		// net/http adds the method and the URL, which Error already has.
 		var wrapped *url.Error
 		if errors.As(err, &wrapped) {
 			err = wrapped.Err
 		}
-		return nil, call.fail(err, flight.sent.Load())
+		return nil, &Error{Request: call.name(), Unknown: flight.sent.Load() && call.isWrite(), Err: err, overtaken: flight.overtaken}
 	}
 
 	if isDismissal(resp) {
@@ -208,6 +223,7 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 		ctx, idle := withIdleTimeout(ctx, timeout)
 		defer idle.stop()
 		call.abort = idle.cancel
+		call.patience = patienceOf(ctx, timeout)
 
 		send := node.do
 		if call.idempotencyKey != "" && !r.uncertain {

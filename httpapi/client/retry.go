@@ -136,8 +136,9 @@ func (r *retrier) tryPrimary(ctx context.Context, attempt attemptFunc, primary *
 	defer slow.Stop()
 
 	// Cancellations are too common to cost a route for long. After one, the node is only suspect until it responds.
+	// A busy primary keeps its route, too: going through other nodes would only add to the load.
 	err := attempt(node)
-	if r.isNodeFailure(ctx, err) && !errors.Is(ctx.Err(), context.Canceled) {
+	if r.isNodeFailure(ctx, err) && !isOvertaken(err) && !errors.Is(ctx.Err(), context.Canceled) {
 		primary.avoid()
 	}
 	return err

@@ -41,6 +41,8 @@ var layers = []layer{
 		"logsample counts lines of a log and knows nothing of the product"},
 	{"httpapi/errcode", nil,
 		"errcode names errors: nodes and clients both import it"},
+	{"httpapi/frame", nil,
+		"frame is a format: nodes and the Go client both import it"},
 	{"partition/admission", []string{"partition"},
 		"admission counts units and waits: what they stand for is for its callers"},
 	{"partition/admin", []string{"partition"},
@@ -74,12 +76,12 @@ var layers = []layer{
 		"reload reads files: what they mean is for its callers"},
 	{"transport", []string{"partition", "partition/wire", "transport/reload"},
 		"transport carries bytes: let its Handler give them a meaning"},
-	{"httpapi", []string{"httpapi/errcode", "httpapi/record", "httpapi/record/lines", "httpapi/ui", "partition", "partition/admin",
+	{"httpapi", []string{"httpapi/errcode", "httpapi/frame", "httpapi/record", "httpapi/record/lines", "httpapi/ui", "partition", "partition/admin",
 		"partition/admission", "partition/kv", "partition/txn", "transport/reload"},
 		"httpapi parses and formats: put operations on keys into partition/kv"},
 	{"httpapi/client/tempfile", nil,
 		"tempfile knows only the operating system"},
-	{"httpapi/client", []string{"httpapi/client/tempfile", "httpapi/errcode", "httpapi/record", "httpapi/record/backupfile",
+	{"httpapi/client", []string{"httpapi/client/tempfile", "httpapi/errcode", "httpapi/frame", "httpapi/record", "httpapi/record/backupfile",
 		"httpapi/record/lines", "partition"},
 		"the client speaks HTTP to a node like any other program: repeat the few names of the contract"},
 	{"httpapi/record", nil,
@@ -132,8 +134,10 @@ var layers = []layer{
 		"golden works on any type, by reflection"},
 	{"tests/clients", []string{"partition/lincheck", "tests/harness", "tests/soak"},
 		"the clients know no cluster: let the test pass in what they need"},
+	{"tests/clients/crowd", []string{"httpapi/client", "partition/lincheck"},
+		"the crowd knows no cluster: let the test pass in a client"},
 	{"tests/chaos", []string{"cmd/dht/objstore", "cmd/dht/repository", "httpapi/client", "httpapi/errcode", "httpapi/record",
-		"httpapi/record/backupfile", "partition/lincheck", "tests/clients", "tests/harness"},
+		"httpapi/record/backupfile", "partition/lincheck", "tests/clients", "tests/clients/crowd", "tests/harness"},
 		"chaos sees what a client sees: use the node over HTTP"},
 	{"tests/rehearsal", []string{"httpapi/client", "httpapi/record", "tests/harness"},
 		"the rehearsal has what an operator and an application have: the binary, the manual and the clients"},
@@ -149,7 +153,7 @@ var forAll = []string{"partition/excerpt", "partition/failpoint", "partition/log
 // forTests is what the tests of any layer may import.
 var forTests = []string{
 	"partition/lincheck", "partition/storage/storagetest", "tests/clients", "tests/golden", "tests/harness", "tests/pipenet",
-	"tests/soak",
+	"tests/clients/crowd", "tests/soak",
 }
 
 // library is a dependency that only some packages may import.

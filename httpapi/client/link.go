@@ -1,0 +1,171 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/httpapi/frame"
+)
+
+const (
+	// askInterval limits how often a node is asked whether it merges requests.
+	askInterval = time.Second
+	// refusalInterval replaces it when a proxy has passed the question on, but refuses the preface. It logs that.
+	refusalInterval = 10 * time.Minute
+)
+
+// link is what the short calls to one node have in common: a window, turns to dial, and perhaps a shared connection.
+// That is opened in the background once calls overlap, so none waits for it.
+type link struct {
+	window window
+	dials  chan struct{} // see dialPacer
+	shared atomic.Pointer[sharedConn]
+
+	mu          sync.Mutex
+	nextAsk     time.Time
+	stopOpening context.CancelFunc // nil unless a shared connection is being opened
+}
+
+// links has the links of a Client and its copies.
+type links struct {
+	mu     sync.Mutex
+	byNode map[linkKey]*link
+}
+
+type linkKey struct{ scheme, address string }
+
+func newLinks() *links { return &links{byNode: make(map[linkKey]*link)} }
+
+// link returns the link to c's own node.
+func (c *Client) link() *link {
+	c.links.mu.Lock()
+	defer c.links.mu.Unlock()
+	key := linkKey{c.scheme, c.address}
+	l := c.links.byNode[key]
+	if l == nil {
+		l = &link{window: window{size: initialWindow}, dials: make(chan struct{}, maxDials)}
+		c.links.byNode[key] = l
+	}
+	return l
+}
+
+// close closes each shared connection as soon as it is idle.
+func (ls *links) close() {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for _, l := range ls.byNode {
+		l.close()
+	}
+}
+
+func (l *link) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.stopOpening != nil {
+		l.stopOpening()
+	}
+	shared := l.shared.Swap(nil)
+	if shared != nil {
+		shared.retire()
+	}
+}
+
+// sharedConn returns the shared connection, or nil if there is none that takes requests.
+func (l *link) sharedConn() *sharedConn {
+	shared := l.shared.Load()
+	if shared == nil || shared.retired.Load() {
+		return nil
+	}
+	return shared
+}
+
+// shouldAsk reports whether a request should ask the node if it merges requests.
+func (l *link) shouldAsk() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.shouldAskLocked()
+}
+
+func (l *link) shouldAskLocked() bool {
+	return l.stopOpening == nil && l.sharedConn() == nil && !time.Now().Before(l.nextAsk)
+}
+
+// learn takes the response to a request that has asked, and starts to open a shared connection if the node offers one.
+func (l *link) learn(node *Client, resp *http.Response) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.shouldAskLocked() {
+		return
+	}
+	l.nextAsk = time.Now().Add(askInterval)
+
+	// Only net/http turns a password in the address into a header.
+	target := resp.Request.URL
+	if resp.Header[frame.Announcement] == nil || resp.Close || target.Host != node.address {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), idleTimeout)
+	l.stopOpening = cancel
+	go l.open(ctx, node.http.Transport.(*http.Transport), target)
+}
+
+func (l *link) open(ctx context.Context, transport *http.Transport, target *url.URL) {
+	shared, err := dialShared(ctx, transport, target)
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case errors.Is(err, errNoNode):
+		l.nextAsk = time.Now().Add(refusalInterval)
+	case err != nil:
+	case ctx.Err() != nil:
+		shared.retire()
+	default:
+		l.shared.Store(shared)
+	}
+	l.stopOpening()
+	l.stopOpening = nil
+}
+
+// dialShared connects as the transport would, and exchanges the prefaces.
+func dialShared(ctx context.Context, transport *http.Transport, target *url.URL) (*sharedConn, error) {
+	address := target.Host
+	if target.Port() == "" {
+		address = net.JoinHostPort(target.Hostname(), target.Scheme) // which is the name of its port
+	}
+	socket, err := transport.DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
+
+	conn := socket
+	if target.Scheme == "https" {
+		cfg := transport.TLSClientConfig.Clone()
+		cfg.ServerName = target.Hostname()
+		conn = tls.Client(socket, cfg)
+	}
+
+	reply := make([]byte, len(frame.Preface))
+	_, err = io.WriteString(conn, frame.Preface)
+	if err == nil {
+		_, err = io.ReadFull(conn, reply)
+	}
+	if err == nil && string(reply) != frame.Preface {
+		err = errNoNode
+	}
+	if err != nil {
+		_ = socket.Close()
+		return nil, err
+	}
+	return newSharedConn(conn, socket), nil
+}

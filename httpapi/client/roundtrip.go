@@ -1,0 +1,107 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptrace"
+	"time"
+
+	"pipelinedht/httpapi/frame"
+)
+
+// This file chooses how a request travels. Retries and failover are above it, and are the same for each way:
+//
+//	request                                  waits for the window   connection
+//	for one key, with a small body           yes                    the shared one if it is open, or else its own
+//	a small transaction                      yes                    its own
+//	a long poll, a large body, all others    no                     its own
+
+// maxMergedBody is the largest body of a merged request. A larger one gains little, and would delay the others.
+const maxMergedBody = 16 << 10
+
+// isShort reports whether a node that is not overloaded normally answers the call at once.
+func (c *call) isShort() bool {
+	return (c.key() != "" || c.isAtomic()) && !c.isLongPoll() && len(c.body) <= frame.MaxBody
+}
+
+// roundTrip sends a request to c's own node, and returns the response with any status.
+func (e *exchange) roundTrip(ctx context.Context, c *Client, call *call, fields []field) (*http.Response, error) {
+	if !call.isShort() || ctx.Err() != nil {
+		return e.sendAlone(ctx, c, call, fields)
+	}
+
+	l := c.link()
+	e.ticket = ticket{key: call.key(), patience: call.patience}
+	err := l.window.enter(ctx, &e.ticket)
+	var resp *http.Response
+	if err == nil {
+		resp, err = e.sendShort(ctx, c, l, call, fields)
+		l.window.leave(&e.ticket, err == nil, err != nil && ctx.Err() != nil)
+	}
+
+	e.overtaken = err != nil && ctx.Err() != nil && l.window.isServingOthers(e.ticket.since)
+	return resp, err
+}
+
+// sendShort merges a request if it can.
+func (e *exchange) sendShort(ctx context.Context, c *Client, l *link, call *call, fields []field) (*http.Response, error) {
+	// A caller that traces its request expects the events of net/http.
+	mayMerge := !c.DisableMerging && call.key() != "" && len(call.body) <= maxMergedBody && httptrace.ContextClientTrace(ctx) == nil
+	shared := l.sharedConn()
+	if mayMerge && shared != nil {
+		resp, err := shared.roundTrip(ctx, formatHead(call, fields), call.body, &e.sent)
+		isLostRead := err != nil && !call.isWrite() && ctx.Err() == nil // net/http also repeats one when its connection breaks
+		if err != errNotMerged && !isLostRead {
+			return resp, err
+		}
+	}
+
+	asks := mayMerge && e.ticket.overlaps && l.shouldAsk()
+	if asks {
+		fields = append(fields, field{"Connection", frame.Option})
+	}
+	pacer := &dialPacer{turns: l.dials, attempt: ctx, usesTLS: c.scheme == "https"}
+	resp, err := e.sendAlone(context.WithValue(ctx, dialPacerKey{}, pacer), c, call, fields)
+	if asks && err == nil {
+		l.learn(c, resp)
+	}
+	return resp, err
+}
+
+// sendAlone sends a request by net/http.
+func (e *exchange) sendAlone(ctx context.Context, c *Client, call *call, fields []field) (*http.Response, error) {
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { e.sent.Store(true) }}
+	req, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), call.method, c.url(call.uri()), bytes.NewReader(call.body))
+	if err != nil { // it quotes the URL, which may have a token as its password
+		return nil, fmt.Errorf("%v has an invalid address: give host:port or https://host:port", c)
+	}
+
+	for _, f := range fields {
+		req.Header[f.name] = append(req.Header[f.name], f.value)
+	}
+	return c.http.Do(req)
+}
+
+// formatHead returns the head of a merged request.
+func formatHead(call *call, fields []field) []byte {
+	const usualSize = 192
+	head := append(make([]byte, 0, usualSize), call.method...)
+	head = append(head, ' ')
+	head = append(head, call.uri()...)
+	head = append(head, '\n')
+	for _, f := range fields {
+		head = frame.AppendField(head, f.name, f.value)
+	}
+	return head
+}
+
+// patienceOf returns how long a caller waits for an attempt with this timeout.
+func patienceOf(ctx context.Context, timeout time.Duration) time.Duration {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return timeout
+	}
+	return min(timeout, time.Until(deadline))
+}

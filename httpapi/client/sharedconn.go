@@ -1,0 +1,290 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/httpapi/frame"
+)
+
+// sharedConn is a connection that carries many requests at a time. Package frame has the format. One goroutine sends
+// all requests that are ready with one system call, and another hands out the answers as they come.
+type sharedConn struct {
+	conn    net.Conn
+	socket  net.Conn      // below TLS, so that closing it never blocks
+	ready   chan struct{} // wakes writeLoop; closed with the connection
+	retired atomic.Bool   // it takes no more requests, and closes when its last caller has left; set under mu
+
+	mu         sync.Mutex
+	queue      []*mergedRequest          // not sent yet
+	sent       map[uint64]*mergedRequest // not answered yet, by ID; nil if the caller has gone
+	cancels    []uint64                  // not sent yet
+	lastID     uint64
+	callers    int       // that wait for an answer
+	quietSince time.Time // of the first request after the last answer; zero if there was none
+	closed     bool
+}
+
+// mergedRequest is a request on a sharedConn.
+type mergedRequest struct {
+	ctx        context.Context
+	head, body []byte
+	mayArrive  *atomic.Bool  // is exchange.sent
+	id         uint64        // 0 while it is queued
+	done       chan struct{} // closed when one of the next two is set
+	answer     frame.Frame
+	err        error
+}
+
+// errNotMerged means that a request has had no effect, and has to be sent on a connection of its own.
+var errNotMerged = errors.New("the request was not merged")
+
+func newSharedConn(conn, socket net.Conn) *sharedConn {
+	s := &sharedConn{conn: conn, socket: socket, ready: make(chan struct{}, 1), sent: make(map[uint64]*mergedRequest)}
+	go s.readLoop()
+	go s.writeLoop()
+	return s
+}
+
+// roundTrip sends a request and waits for its response. mayArrive is true while the node may execute the request.
+func (s *sharedConn) roundTrip(ctx context.Context, head, body []byte, mayArrive *atomic.Bool) (*http.Response, error) {
+	r := &mergedRequest{ctx: ctx, head: head, body: body, mayArrive: mayArrive, done: make(chan struct{})}
+	if len(head) > frame.MaxHead || !s.enqueue(r) {
+		return nil, errNotMerged
+	}
+
+	select {
+	case <-r.done:
+	case <-ctx.Done():
+		s.abandon(r)
+	}
+	if r.err != nil {
+		return nil, r.err
+	}
+	return parseResponse(r.answer)
+}
+
+func (s *sharedConn) enqueue(r *mergedRequest) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	// A connection can die while its node lives, as when a firewall forgets it. TCP takes minutes to give up.
+	if s.quietSince.IsZero() {
+		s.quietSince = time.Now()
+	} else if time.Since(s.quietSince) >= probeAfter {
+		s.retireLocked()
+	}
+	if s.retired.Load() || len(s.queue)+len(s.sent) >= frame.MaxInFlight {
+		return false
+	}
+
+	s.queue = append(s.queue, r)
+	s.callers++
+	s.wakeLocked()
+	return true
+}
+
+// abandon ends a request whose context is done, unless it has just been answered.
+func (s *sharedConn) abandon(r *mergedRequest) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	select {
+	case <-r.done:
+		return
+	default:
+	}
+
+	if r.id == 0 {
+		s.queue = slices.DeleteFunc(s.queue, func(other *mergedRequest) bool { return other == r })
+	} else {
+		s.sent[r.id] = nil
+		s.cancels = append(s.cancels, r.id)
+		s.wakeLocked()
+	}
+	s.finishLocked(r, context.Cause(r.ctx))
+}
+
+// finishLocked lets the caller of a request return. r is nil if it has gone already.
+func (s *sharedConn) finishLocked(r *mergedRequest, err error) {
+	if r == nil {
+		return
+	}
+	if err == errNotMerged {
+		r.mayArrive.Store(false)
+	}
+	r.err = err
+	close(r.done)
+
+	s.callers--
+	s.closeIfUnusedLocked()
+}
+
+func (s *sharedConn) retire() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.retireLocked()
+}
+
+func (s *sharedConn) retireLocked() {
+	s.retired.Store(true)
+	for _, r := range s.queue {
+		s.finishLocked(r, errNotMerged)
+	}
+	s.queue = nil
+	s.closeIfUnusedLocked()
+}
+
+func (s *sharedConn) closeIfUnusedLocked() {
+	if s.retired.Load() && s.callers == 0 && !s.closed {
+		s.closed = true
+		close(s.ready)
+		_ = s.socket.Close()
+	}
+}
+
+// wakeLocked needs a caller that still waits, since otherwise s.ready may be closed.
+func (s *sharedConn) wakeLocked() {
+	select {
+	case s.ready <- struct{}{}:
+	default:
+	}
+}
+
+func (s *sharedConn) writeLoop() {
+	var frames []byte
+	for range s.ready {
+		runtime.Gosched() // lets the callers that are ready to run add their requests
+		frames = s.takeFrames(frames[:0])
+		if len(frames) == 0 {
+			continue
+		}
+
+		_, err := s.conn.Write(frames)
+		if err != nil {
+			// What the node has sent before it closed the connection may still settle some requests.
+			_ = s.conn.SetReadDeadline(time.Now().Add(probeAfter))
+			s.retire()
+			return
+		}
+	}
+}
+
+// takeFrames appends the frames for one write. From here on their requests count as sent.
+func (s *sharedConn) takeFrames(frames []byte) []byte {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, id := range s.cancels {
+		frames = frame.Append(frames, frame.Cancel, id, nil, nil)
+	}
+	s.cancels = s.cancels[:0]
+
+	taken := 0
+	for _, r := range s.queue {
+		if len(frames) >= frame.MaxBody {
+			s.wakeLocked()
+			break
+		}
+		taken++
+		if r.ctx.Err() != nil {
+			s.finishLocked(r, context.Cause(r.ctx))
+			continue
+		}
+
+		s.lastID++
+		r.id = s.lastID
+		r.mayArrive.Store(true)
+		s.sent[r.id] = r
+		frames = frame.Append(frames, frame.Request, r.id, r.head, r.body)
+	}
+	s.queue = slices.Delete(s.queue, 0, taken)
+	return frames
+}
+
+func (s *sharedConn) readLoop() {
+	in := frame.NewReader(s.conn)
+	for {
+		f, err := in.Next()
+		if err == nil {
+			err = s.receive(f)
+		}
+		if err != nil {
+			s.mu.Lock()
+			s.endAfterLocked(0, err)
+			s.mu.Unlock()
+			return
+		}
+	}
+}
+
+func (s *sharedConn) receive(f frame.Frame) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.quietSince = time.Time{}
+	if f.Kind == frame.GoAway {
+		s.endAfterLocked(f.ID, errNotMerged)
+		return nil
+	}
+
+	r, isOwed := s.sent[f.ID]
+	isAnswer := f.Kind == frame.Response || f.Kind == frame.Declined
+	if !isOwed || !isAnswer {
+		return frame.ErrMalformed
+	}
+
+	delete(s.sent, f.ID)
+	switch {
+	case r == nil:
+	case f.Kind == frame.Declined:
+		s.finishLocked(r, errNotMerged)
+	default:
+		r.answer = f
+		s.finishLocked(r, nil)
+	}
+	return nil
+}
+
+// endAfterLocked retires the connection, and ends the requests that were sent after the one with that ID.
+func (s *sharedConn) endAfterLocked(last uint64, err error) {
+	s.retireLocked()
+	for id, r := range s.sent {
+		if id > last {
+			delete(s.sent, id)
+			s.finishLocked(r, err)
+		}
+	}
+}
+
+// mergedResponse is a response together with its body, which has arrived whole.
+type mergedResponse struct {
+	bytes.Reader
+	response http.Response
+}
+
+func (*mergedResponse) Close() error { return nil }
+
+func parseResponse(f frame.Frame) (*http.Response, error) {
+	line, fields, _ := strings.Cut(f.Head, "\n")
+	status, err := strconv.Atoi(line)
+	if err != nil || status < http.StatusOK {
+		return nil, frame.ErrMalformed
+	}
+	header, err := frame.ParseFields(fields)
+	if err != nil {
+		return nil, err
+	}
+
+	m := new(mergedResponse)
+	m.Reset(f.Body)
+	m.response = http.Response{StatusCode: status, Header: header, ContentLength: int64(len(f.Body)), Body: m}
+	return &m.response, nil
+}

@@ -1,0 +1,235 @@
+package client
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/httpapi/frame"
+)
+
+// mergingNode answers single requests by itself, and leaves its shared connections to the test.
+type mergingNode struct {
+	t        *testing.T
+	client   *Client
+	isOld    bool   // it does not announce support
+	reply    string // to the preface
+	singles  atomic.Int32
+	prefaces chan net.Conn
+
+	shared net.Conn
+	frames frame.Reader
+}
+
+func withMergingNode(t *testing.T, test func(t *testing.T, n *mergingNode)) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &mergingNode{t: t, client: New("http://node:1"), reply: frame.Preface, prefaces: make(chan net.Conn, 9)}
+		n.client.http.Transport.(*http.Transport).DialContext = func(context.Context, string, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			go n.serve(far)
+			return near, nil
+		}
+		defer n.client.Close() // the test fails if this leaves a goroutine
+		test(t, n)
+	})
+}
+
+func (n *mergingNode) serve(conn net.Conn) {
+	in := bufio.NewReader(conn)
+	start, _ := in.Peek(len(frame.Preface))
+	if string(start) == frame.Preface {
+		n.prefaces <- conn
+		io.WriteString(conn, n.reply)
+		return
+	}
+
+	for r, err := http.ReadRequest(in); err == nil; r, err = http.ReadRequest(in) {
+		io.Copy(io.Discard, r.Body)
+		n.singles.Add(1)
+		time.Sleep(time.Millisecond)
+		announcement := ""
+		if r.Header.Get("Connection") == frame.Option && !n.isOld {
+			announcement = frame.Announcement + ": true\r\n"
+		}
+		fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\nETag: \"1\"\r\n%sContent-Length: 0\r\n\r\n", announcement)
+	}
+}
+
+func (n *mergingNode) overlapCalls() {
+	first := n.put(n.t.Context(), "a")
+	n.expectResult(n.put(n.t.Context(), "b"), nil)
+	n.expectResult(first, nil)
+	synctest.Wait()
+}
+
+func (n *mergingNode) open() {
+	n.overlapCalls()
+	n.shared = <-n.prefaces
+	n.frames = frame.NewReader(n.shared)
+	n.singles.Store(0)
+}
+
+func (n *mergingNode) put(ctx context.Context, key string) <-chan error {
+	result := make(chan error, 1)
+	go func() {
+		_, err := n.client.Put(ctx, key, []byte("v"), PutOptions{})
+		result <- err
+	}()
+	synctest.Wait()
+	return result
+}
+
+func (n *mergingNode) expectFrame(kind frame.Kind, line string) (id uint64) {
+	n.t.Helper()
+	f, err := n.frames.Next()
+	if err != nil || f.Kind != kind || !strings.HasPrefix(f.Head, line) {
+		n.t.Fatalf("got %+v, %v, want kind %d with %q", f, err, kind, line)
+	}
+	return f.ID
+}
+
+// receivePut starts a put, and reads its request.
+func (n *mergingNode) receivePut(key string) (result <-chan error, id uint64) {
+	n.t.Helper()
+	result = n.put(n.t.Context(), key)
+	return result, n.expectFrame(frame.Request, "POST /db/"+key)
+}
+
+func (n *mergingNode) answer(kind frame.Kind, id uint64, status int) {
+	n.shared.Write(frame.Append(nil, kind, id, fmt.Appendf(nil, "%d\nETag:\"7\"\n", status), nil))
+}
+
+func (n *mergingNode) expectResult(result <-chan error, want error) {
+	n.t.Helper()
+	err := <-result
+	if !errors.Is(err, want) {
+		n.t.Errorf("got %v, want %v", err, want)
+	}
+}
+
+func (n *mergingNode) expectSingles(want int32) {
+	n.t.Helper()
+	if n.singles.Load() != want {
+		n.t.Errorf("got %d single requests, want %d", n.singles.Load(), want)
+	}
+}
+
+func TestMergedCallsKeepTheirOwnResults(t *testing.T) {
+	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+		n.open()
+		start := time.Now()
+		slow, slowID := n.receivePut("slow")
+		refused, refusedID := n.receivePut("refused")
+
+		n.answer(frame.Response, refusedID, 412)
+		n.expectResult(refused, ErrCondition)
+		n.client.Close()
+		n.answer(frame.Response, slowID, 200)
+		n.expectResult(slow, nil)
+
+		if time.Since(start) != 0 {
+			t.Errorf("the calls have waited for %v", time.Since(start))
+		}
+	})
+}
+
+func TestCancelledMergedWriteIsUnknownOnlyIfItWasSent(t *testing.T) {
+	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+		n.open()
+		ctx, cancel := context.WithCancel(t.Context())
+		sent := n.put(ctx, "sent") // it blocks the writer, because the node does not read yet
+		queued := n.put(ctx, "queued")
+
+		cancel()
+		n.expectResult(sent, ErrUnknown)
+		n.expectResult(queued, ErrNotDone)
+
+		n.expectFrame(frame.Request, "POST /db/sent")
+		n.answer(frame.Response, n.expectFrame(frame.Cancel, ""), 504)
+		next, id := n.receivePut("next")
+		n.answer(frame.Response, id, 200)
+		n.expectResult(next, nil)
+	})
+}
+
+func TestMergedWriteIsRepeatedOnlyIfItHadNoEffect(t *testing.T) {
+	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+		n.open()
+		declined, declinedID := n.receivePut("declined")
+		last, lastID := n.receivePut("last")
+		late, _ := n.receivePut("late")
+
+		n.answer(frame.Declined, declinedID, 0)
+		n.answer(frame.GoAway, lastID, 0)
+		n.shared.Close()
+
+		n.expectResult(declined, nil)
+		n.expectResult(last, ErrUnknown)
+		n.expectResult(late, nil)
+		n.expectSingles(2)
+	})
+}
+
+func TestMergedReadOutlivesItsConnection(t *testing.T) {
+	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+		n.open()
+		go func() {
+			n.frames.Next()
+			n.answer(frame.Response, 99, 200) // for no request
+		}()
+
+		value, err := n.client.Get(t.Context(), "k")
+		if err != nil || value.Version != 1 {
+			t.Errorf("got %+v, %v, want the response to a single request", value, err)
+		}
+	})
+}
+
+func TestSilentSharedConnectionIsReplaced(t *testing.T) {
+	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+		n.open()
+		stalled, id := n.receivePut("stalled")
+		time.Sleep(probeAfter)
+
+		n.overlapCalls()
+		<-n.prefaces
+
+		n.answer(frame.Response, id, 200)
+		n.expectResult(stalled, nil)
+	})
+}
+
+func TestCallsAreMergedOnlyWhereTheyMayBe(t *testing.T) {
+	for name, test := range map[string]struct {
+		arrange  func(*mergingNode)
+		prefaces int
+	}{
+		"an old node, or a proxy":   {func(n *mergingNode) { n.isOld = true }, 0},
+		"switched off":              {func(n *mergingNode) { n.client.DisableMerging = true }, 0},
+		"a password in the address": {func(n *mergingNode) { n.client.address = ":token@node:1" }, 0},
+		"a careless proxy":          {func(n *mergingNode) { n.reply = "HTTP/1.1 400 Bad Request\r\n\r\n" }, 1},
+	} {
+		withMergingNode(t, func(t *testing.T, n *mergingNode) {
+			test.arrange(n)
+
+			for range 3 {
+				n.overlapCalls()
+				time.Sleep(time.Minute)
+			}
+
+			n.expectSingles(6)
+			if len(n.prefaces) != test.prefaces {
+				t.Errorf("%s: got %d prefaces, want %d", name, len(n.prefaces), test.prefaces)
+			}
+		})
+	}
+}

@@ -1,0 +1,161 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// clientOfSlowNode returns a Client whose node calls wait before each response.
+func clientOfSlowNode(t *testing.T, wait func(r *http.Request)) *Client {
+	network := NewPipeNetwork(t)
+	return network.Client(network.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		wait(r)
+		w.Header().Set("ETag", `"1"`)
+	})))
+}
+
+func getWithin(c *Client, key string, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	_, err := c.Get(ctx, key)
+	return err
+}
+
+// The node serves its requests in order, even those whose callers have gone.
+func TestOverloadEndsWithTheSurge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const capacity = 80 // requests a second
+		cpu := make(chan struct{}, 1)
+		c := clientOfSlowNode(t, func(*http.Request) {
+			cpu <- struct{}{}
+			time.Sleep(time.Second / capacity)
+			<-cpu
+		})
+		offer := func(rate, seconds int) (served *atomic.Int32) {
+			served = new(atomic.Int32)
+			for i := range rate * seconds {
+				go func() {
+					for range 3 {
+						if getWithin(c, fmt.Sprint(i), time.Second) == nil {
+							served.Add(1)
+							return
+						}
+					}
+				}()
+				time.Sleep(time.Second / time.Duration(rate))
+			}
+			return served
+		}
+
+		during := offer(capacity*5/2, 4)
+		offer(capacity/2, 3)
+		after := offer(capacity/2, 2)
+		time.Sleep(time.Minute)
+
+		if during.Load() < 4*capacity || after.Load() != capacity {
+			t.Errorf("served %d calls of the surge and %d after it, want %d and %d", during.Load(), after.Load(), 4*capacity, capacity)
+		}
+	})
+}
+
+func TestStalledKeysHoldUpNoOtherForLong(t *testing.T) {
+	for _, keys := range []int{1, 200} {
+		synctest.Test(t, func(t *testing.T) {
+			c := clientOfSlowNode(t, func(r *http.Request) {
+				if strings.Contains(r.URL.Path, "locked") {
+					<-r.Context().Done()
+				}
+			})
+			for i := range 200 {
+				go getWithin(c, fmt.Sprint("locked", i%keys), time.Minute)
+			}
+			synctest.Wait()
+
+			start := time.Now()
+			for range 20 {
+				err := getWithin(c, "free", 3*stallInterval)
+				if err != nil || time.Since(start) > time.Second {
+					t.Fatalf("beside %d locked keys: got %v after %v", keys, err, time.Since(start))
+				}
+			}
+		})
+	}
+}
+
+func TestWindowWidensForAFarNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const roundTrip = 80 * time.Millisecond
+		c := clientOfSlowNode(t, func(*http.Request) { time.Sleep(roundTrip) })
+		burst := func() time.Duration {
+			start := time.Now()
+			var callers sync.WaitGroup
+			for i := range 3 * initialWindow {
+				callers.Go(func() { getWithin(c, fmt.Sprint(i), 3*roundTrip) })
+			}
+			callers.Wait()
+			return time.Since(start)
+		}
+
+		burst()
+		took := burst()
+
+		if took != roundTrip {
+			t.Errorf("the second burst took %v, want one round trip", took)
+		}
+	})
+}
+
+func TestWriteThatEndsInTheQueueIsNotDone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clientOfSlowNode(t, func(r *http.Request) {
+			if r.Method != http.MethodGet {
+				t.Error("the write has arrived")
+			}
+			time.Sleep(time.Second)
+		})
+		for range initialWindow {
+			go getWithin(c, "k", time.Minute)
+		}
+		synctest.Wait()
+
+		ctx, cancel := context.WithTimeout(t.Context(), stallInterval/2)
+		defer cancel()
+		_, err := c.Put(ctx, "k", nil, PutOptions{})
+
+		if !errors.Is(err, ErrNotDone) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, want ErrNotDone and the error of the context", err)
+		}
+	})
+}
+
+func TestHandshakesDoNotPileUpOrHoldUpALongPoll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New("https://node:1")
+		c.http.Transport.(*http.Transport).DialContext = c.dials.wrap(func(context.Context, string, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			go io.Copy(io.Discard, far)
+			t.Cleanup(func() { far.Close() })
+			return near, nil
+		})
+
+		for range 3 * maxDials {
+			getWithin(c, "k", 10*time.Millisecond)
+		}
+		go c.Wait(t.Context(), "k", 0)
+		synctest.Wait()
+
+		if c.dials.Load() != maxDials+1 {
+			t.Errorf("got %d connections, want %d and one for the long poll", c.dials.Load(), maxDials)
+		}
+	})
+}

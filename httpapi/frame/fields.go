@@ -1,0 +1,75 @@
+package frame
+
+import (
+	"net/http"
+	"net/textproto"
+	"strings"
+)
+
+// maxFields limits the fields of a head, because a parsed one costs far more than its bytes.
+const maxFields = 32
+
+// AppendField appends a line "name:value" for each value. As in net/http, a line break becomes a space.
+func AppendField(head []byte, name string, values ...string) []byte {
+	for _, value := range values {
+		if !IsValidValue(value) {
+			value = lineBreaks.Replace(value)
+		}
+		head = append(head, name...)
+		head = append(head, ':')
+		head = append(head, value...)
+		head = append(head, '\n')
+	}
+	return head
+}
+
+var lineBreaks = strings.NewReplacer("\n", " ", "\r", " ")
+
+// ParseFields parses what follows the first line of a head. Names and values come out as they would from net/http.
+func ParseFields(text string) (http.Header, error) {
+	count := strings.Count(text, "\n")
+	if count > maxFields {
+		return nil, ErrMalformed
+	}
+
+	header := make(http.Header, count)
+	values := make([]string, count) // one allocation for all
+	for i := 0; text != ""; i++ {
+		line, rest, isWhole := strings.Cut(text, "\n")
+		name, value, hasValue := strings.Cut(line, ":")
+		if !isWhole || !hasValue || !isValidName(name) || !IsValidValue(value) {
+			return nil, ErrMalformed
+		}
+		text = rest
+
+		name = textproto.CanonicalMIMEHeaderKey(name)
+		values[i] = textproto.TrimString(value)
+		if header[name] == nil {
+			header[name] = values[i : i+1 : i+1]
+		} else {
+			header[name] = append(header[name], values[i])
+		}
+	}
+	return header, nil
+}
+
+func isValidName(name string) bool {
+	for _, c := range []byte(name) {
+		isLetter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
+		isDigit := c >= '0' && c <= '9'
+		if !isLetter && !isDigit && c != '-' {
+			return false
+		}
+	}
+	return name != ""
+}
+
+// IsValidValue reports whether HTTP allows a field to have this value.
+func IsValidValue(value string) bool {
+	for _, c := range []byte(value) {
+		if (c < ' ' && c != '\t') || c == 0x7f {
+			return false
+		}
+	}
+	return true
+}

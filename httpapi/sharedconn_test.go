@@ -1,0 +1,246 @@
+package httpapi_test
+
+import (
+	"io"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/httpapi"
+	"pipelinedht/httpapi/frame"
+)
+
+// sharedClient is the client's end of a shared connection, in simulated time.
+type sharedClient struct {
+	*client
+	frames frame.Reader
+	lastID uint64
+}
+
+func (f *fixture) dialShared(t *testing.T) *sharedClient {
+	t.Helper()
+	c := f.dial(t)
+	c.send(frame.Preface)
+	reply, err := c.reader.ReadString('\n')
+	if reply != frame.Preface {
+		t.Fatalf("got %q, %v, want the preface", reply, err)
+	}
+	synctest.Wait()
+	return &sharedClient{client: c, frames: frame.NewReader(c.reader)}
+}
+
+func (c *sharedClient) request(line, body string, headers ...string) (id uint64) {
+	c.lastID++
+	head := strings.Join(append([]string{line}, headers...), "\n") + "\n"
+	c.send(string(frame.Append(nil, frame.Request, c.lastID, []byte(head), []byte(body))))
+	synctest.Wait()
+	return c.lastID
+}
+
+func (c *sharedClient) expect(kind frame.Kind, id uint64) response {
+	c.t.Helper()
+	got, err := c.frames.Next()
+	if err != nil || got.Kind != kind || got.ID != id {
+		c.t.Fatalf("got kind %d for request %d with %q, %v; want kind %d for %d", got.Kind, got.ID, got.Head, err, kind, id)
+	}
+	synctest.Wait()
+
+	line, fields, _ := strings.Cut(got.Head, "\n")
+	status, _ := strconv.Atoi(line)
+	header, _ := frame.ParseFields(fields)
+	return response{status, header, string(got.Body)}
+}
+
+// stall sends a request that waits in the table until release is closed.
+func (c *sharedClient) stall(f *fixture) (id uint64, release chan struct{}) {
+	release = make(chan struct{})
+	f.table.hold(nil, release)
+	defer f.table.hold(nil, nil)
+	return c.request("GET /db/stalled", ""), release
+}
+
+func (f *fixture) requestCounts(t *testing.T, headers ...string) (counts string) {
+	for line := range strings.Lines(f.do(t, "GET", "/metrics", "", headers...).body) {
+		if strings.HasPrefix(line, "dht_http_requests_total") {
+			counts += line
+		}
+	}
+	return counts
+}
+
+func TestMergedRequestIsAnsweredAndCountedLikeASingleOne(t *testing.T) {
+	file := newTokenFile(t, map[string]string{"app": "read:a write:a metrics"})
+	token := "Authorization: Bearer " + file.tokens["app"]
+	requests := [][]string{ // method, target, body, headers
+		{"POST", "/db/a%2F%ff", "v", token, "Dht-Ttl: 1500ms", "Content-Type: text/plain"},
+		{"GET", "/db/a%2F%ff", "", token},
+		{"GET", "/db/a%2F%ff", ""},
+		{"GET", "/db/b", "", token},
+		{"GET", "/db/a", "", token, "Dht-Cluster-Label: drill"},
+		{"POST", "/db/a%2F%ff", "w", token, "If-None-Match: *"},
+		{"POST", "/db/a?add=2", "", token, "idempotency-key: once"},
+		{"POST", "/db/a?add=2", "", token, "idempotency-key: once"},
+		{"PATCH", "/db/a", "", token, "Dht-Ttl: 1m"},
+		{"POST", "/db", `{"op":"delete","key":"a"}`, token, "Content-Type: application/x-ndjson"},
+		{"DELETE", "/db/a", "", token},
+	}
+	cfg := func() httpapi.Config {
+		return httpapi.Config{Access: file.open(), ClusterLabel: "production", Sickness: func() string { return "disk" }}
+	}
+
+	var singles []response
+	var counts string
+	simulatedWith(t, cfg, func(t *testing.T, f *fixture) {
+		for _, r := range requests {
+			singles = append(singles, f.do(t, r[0], r[1], r[2], r[3:]...))
+		}
+		counts = f.requestCounts(t, token)
+	})
+
+	simulatedWith(t, cfg, func(t *testing.T, f *fixture) {
+		c := f.dialShared(t)
+		for i, r := range requests {
+			got := c.expect(frame.Response, c.request(r[0]+" "+r[1], r[2], r[3:]...))
+			got.expect(t, singles[i].status, singles[i].body)
+			for name, values := range singles[i].header {
+				if strings.HasPrefix(name, "Dht-") || name == "Etag" || name == "Content-Type" {
+					got.expectHeader(t, name, values[0])
+				}
+			}
+		}
+
+		got := f.requestCounts(t, token)
+		if got != counts || got == "" {
+			t.Errorf("got the metrics\n%swant\n%s", got, counts)
+		}
+	})
+}
+
+func TestMergedRequestsStallAndAreCancelledAlone(t *testing.T) {
+	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+		c := f.dialShared(t)
+		cancelled, _ := c.stall(f)
+		slow, release := c.stall(f)
+		c.stall(f)
+
+		c.send(string(frame.Append(nil, frame.Cancel, cancelled, nil, nil)))
+		c.expect(frame.Response, cancelled).expectLine(t, 503)
+		c.expect(frame.Response, c.request("GET /db/k", "")).expect(t, 200, "")
+		close(release)
+		c.expect(frame.Response, slow).expect(t, 200, "")
+
+		c.Close()
+		synctest.Wait()
+		if f.table.calls.Load() != 0 {
+			t.Error("a request has outlived its connection")
+		}
+	})
+}
+
+func TestSharedConnectionDeclinesWhatNeedsAConnection(t *testing.T) {
+	simulated(t, httpapi.Limits{Connections: 4}, func(t *testing.T, f *fixture) {
+		f.table.set("large", strings.Repeat("v", frame.MaxBody+1), 5)
+		c := f.dialShared(t)
+
+		for _, head := range []string{"GET /db/large", "GET /dht/leave", "GET /db?watch", "GET /db/k\nPrefer:wait=9", "GET /db/%", "GET /db/k\nA"} {
+			c.expect(frame.Declined, c.request(head, ""))
+		}
+		c.stall(f)
+		c.stall(f)
+		c.expect(frame.Declined, c.request("POST /db/k", "beyond the limit"))
+
+		counts := f.requestCounts(t)
+		if counts != "" || f.table.large != 0 {
+			t.Errorf("declined requests have read %d large values, and count as %q", f.table.large, counts)
+		}
+		f.do(t, "GET", "/db/k", "").expect(t, 200, "")
+	})
+}
+
+func TestSharedConnectionSaysWhichRequestIsItsLast(t *testing.T) {
+	pauses := new(fakePauses)
+	drain := func(f *fixture) { f.server.Drain() }
+	pause := func(*fixture) { pauses.generation.Add(1) }
+	for _, cause := range []func(*fixture){drain, pause} {
+		simulatedWith(t, func() httpapi.Config { return httpapi.Config{Pauses: pauses} }, func(t *testing.T, f *fixture) {
+			c := f.dialShared(t)
+			slow, release := c.stall(f)
+
+			cause(f)
+			last := c.request("POST /db/k", "last")
+			c.request("POST /db/k", "too late")
+
+			c.expect(frame.GoAway, last)
+			c.expect(frame.Response, last)
+			time.Sleep(10 * time.Second)
+			close(release)
+			c.expect(frame.Response, slow).expect(t, 200, "")
+			c.expectEnd()
+			f.do(t, "GET", "/db/k", "").expect(t, 200, "last")
+		})
+	}
+}
+
+func TestIdleSharedConnectionIsDismissed(t *testing.T) {
+	timeout := func(*testing.T, *fixture) {}
+	shutdown := func(t *testing.T, f *fixture) { go f.server.Shutdown(t.Context()) }
+	eviction := func(t *testing.T, f *fixture) {
+		f.dial(t)
+		f.dial(t)
+	}
+	for i, cause := range []func(*testing.T, *fixture){timeout, shutdown, eviction} {
+		simulated(t, httpapi.Limits{Connections: 2}, func(t *testing.T, f *fixture) {
+			c := f.dialShared(t)
+			c.expect(frame.Response, c.request("GET /db/k", ""))
+			time.Sleep(time.Second)
+
+			cause(t, f)
+			synctest.Wait()
+			if i > 0 {
+				c.request("POST /db/k", "too late")
+			}
+
+			c.expect(frame.GoAway, 0)
+			c.expectEnd()
+			if len(f.table.records) != 0 {
+				t.Error("a request was executed after the dismissal")
+			}
+		})
+	}
+}
+
+func TestSharedConnectionBeginsOnlyWithTheFirstBytes(t *testing.T) {
+	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+		f.do(t, "GET", "/db/k", "").expectHeader(t, frame.Announcement, "")
+		f.do(t, "GET", "/db/k", "", "Connection: "+frame.Option).expectHeader(t, frame.Announcement, "true")
+
+		c := f.dial(t)
+		c.get("/db/k")
+		c.receive("GET")
+		c.send(frame.Preface)
+		reply, _ := c.reader.ReadString('\n')
+		if !strings.HasPrefix(reply, "HTTP/1.1 400") {
+			t.Errorf("the preface after a request: got %q, want 400", reply)
+		}
+	})
+}
+
+func FuzzSharedConnection(f *testing.F) {
+	f.Add("POST /db/k?add=1\nDht-Ttl:1s", "", frame.Append(nil, frame.Request, 1, nil, nil))
+	f.Add("POST /db\nContent-Type:application/x-ndjson", `{"op":"get","key":"large"}`, []byte("no frame, but as long as one"))
+	f.Fuzz(func(t *testing.T, head, body string, rest []byte) {
+		simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+			f.table.set("large", strings.Repeat("v", 2*frame.MaxBody), 5)
+			c := f.dialShared(t)
+
+			c.request(head, body)
+			go io.WriteString(c, string(rest))
+			c.expectEnd()
+
+			other := f.dialShared(t)
+			other.expect(frame.Response, other.request("GET /db/other", ""))
+		})
+	})
+}

@@ -1,0 +1,197 @@
+package httpapi
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"runtime/debug"
+	"strconv"
+	"strings"
+
+	"pipelinedht/httpapi/frame"
+	"pipelinedht/partition/txn"
+)
+
+// worker executes requests of shared connections, one at a time. It is an http.ResponseWriter and calls
+// Server.ServeHTTP, with a clientConn of its own. So a merged request is authorized, admitted, shed, cancelled, counted
+// and logged as if it had a connection to itself.
+type worker struct {
+	requests chan frame.Frame
+
+	// These last until a request is cancelled, or comes from another connection.
+	shared     *sharedConn
+	request    *http.Request
+	disconnect context.CancelFunc
+	fields     string // the text of request.Header, which clients repeat
+
+	in     bytes.Reader
+	header http.Header
+	status int
+	head   []byte
+	body   []byte
+	err    error // why the response cannot be sent
+}
+
+// errDeclined ends a merged read whose value is too large for a frame. The client repeats it on a connection of its own,
+// and only that request counts.
+var errDeclined = errors.New("the value is too large for a shared connection")
+
+func newWorker(pool *workerPool) *worker {
+	w := &worker{requests: make(chan frame.Frame, 1), header: make(http.Header), disconnect: func() {}}
+	go func() {
+		for request := range w.requests {
+			w.serve(request)
+			if !pool.keep(w) {
+				break
+			}
+		}
+		w.disconnect()
+	}()
+	return w
+}
+
+// start gives an idle worker a request.
+func (w *worker) start(s *sharedConn, request frame.Frame) {
+	if w.shared != s || w.request.Context().Err() != nil {
+		w.connect(s)
+	}
+	w.requests <- request
+}
+
+func (w *worker) connect(s *sharedConn) {
+	w.disconnect()
+	own := &clientConn{Conn: s.conn.Conn, server: s.conn.server, tlsState: s.conn.tlsState}
+	own.connected, own.markDisconnected = context.WithCancel(s.conn.connected)
+	ctx := context.WithValue(txn.WithArrival(own.connected, s.arrival), connKey{}, own)
+
+	request := http.Request{Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, TLS: own.tlsState, RemoteAddr: s.address}
+	w.shared = s
+	w.request = request.WithContext(ctx)
+	w.disconnect = own.markDisconnected
+}
+
+func (w *worker) serve(request frame.Frame) {
+	clear(w.header)
+	w.status = http.StatusOK
+	w.err = errDeclined
+	hasCaller := w.request.Context().Err() == nil
+	if hasCaller && w.parse(request) {
+		w.err = nil
+		w.execute()
+	}
+
+	if w.err == nil {
+		w.shared.finish(frame.Response, request.ID, w.formatHead(), w.body, w.header["Connection"] != nil)
+	} else {
+		if w.err != errDeclined {
+			w.shared.abort() // the request may have had an effect, so the next frame must not arrive
+		}
+		w.shared.finish(frame.Declined, request.ID, nil, nil, false)
+	}
+
+	const maxKept = 4 << 10
+	w.in.Reset(nil)
+	w.body = w.body[:0]
+	if cap(w.body) > maxKept {
+		w.body = nil
+	}
+}
+
+// parse sets w.request, and reports whether that is well-formed and may be merged.
+func (w *worker) parse(request frame.Frame) bool {
+	r := w.request
+	line, fields, _ := strings.Cut(request.Head, "\n")
+	r.Method, r.RequestURI, _ = strings.Cut(line, " ")
+	if !isMergeable(r.Method, r.RequestURI) {
+		return false
+	}
+	var err error
+	r.URL, err = url.ParseRequestURI(r.RequestURI)
+	if err != nil {
+		return false
+	}
+
+	if r.Header == nil || fields != w.fields {
+		header, err := frame.ParseFields(fields)
+		if err != nil || preferredWait(header) > 0 {
+			return false
+		}
+		r.Header = header
+		w.fields = fields
+	}
+
+	r.ContentLength = int64(len(request.Body))
+	r.Body = http.NoBody
+	if len(request.Body) > 0 {
+		w.in.Reset(request.Body)
+		r.Body = io.NopCloser(&w.in)
+	}
+	return true
+}
+
+// isMergeable reports whether a request is for one key, or is a batch, as which the client sends a delete.
+func isMergeable(method, target string) bool {
+	switch method {
+	case http.MethodPost:
+		return target == "/db" || strings.HasPrefix(target, keyPrefix)
+	case http.MethodGet, http.MethodPatch, http.MethodDelete:
+		return strings.HasPrefix(target, keyPrefix)
+	}
+	return false
+}
+
+// execute runs the handler. As in net/http, a panic ends the connection and not the process.
+func (w *worker) execute() {
+	server := w.shared.conn.server
+	defer func() {
+		cause := recover()
+		if cause == nil {
+			return
+		}
+		w.err = http.ErrAbortHandler
+		if cause != http.ErrAbortHandler {
+			server.http.ErrorLog.Printf("http: panic serving %s: %v\n%s", w.shared.address, cause, debug.Stack())
+		}
+	}()
+	server.ServeHTTP(w, w.request)
+}
+
+func (w *worker) formatHead() []byte {
+	w.head = strconv.AppendInt(w.head[:0], int64(w.status), 10)
+	w.head = append(w.head, '\n')
+	for name, values := range w.header {
+		switch name {
+		case "Connection", "Content-Length": // frames do their job
+		case "Cache-Control", "Last-Modified", "X-Content-Type-Options", "Cross-Origin-Resource-Policy", securityPolicy:
+			// No cache or browser sees the response.
+		default:
+			w.head = frame.AppendField(w.head, name, values...)
+		}
+	}
+	return w.head
+}
+
+// decline withdraws a request that has had no effect. Its handler returns the result.
+func (w *worker) decline() error {
+	w.err = errDeclined
+	return w.err
+}
+
+// Header implements http.ResponseWriter.
+func (w *worker) Header() http.Header { return w.header }
+
+// WriteHeader implements http.ResponseWriter.
+func (w *worker) WriteHeader(status int) { w.status = status }
+
+// Write implements http.ResponseWriter. No request of our client has a response that is too long.
+func (w *worker) Write(p []byte) (int, error) {
+	if len(w.body)+len(p) > frame.MaxBody {
+		w.err = http.ErrContentLength
+		return 0, w.err
+	}
+	w.body = append(w.body, p...)
+	return len(p), nil
+}
