@@ -9,6 +9,7 @@ import (
 
 	"pipelinedht/partition/lincheck"
 	"pipelinedht/tests/clients"
+	"pipelinedht/tests/clients/crowd"
 	"pipelinedht/tests/harness"
 )
 
@@ -35,6 +36,7 @@ type workload struct {
 	hot     *hotKeys
 	locks   []*clients.Lock
 	waits   *clients.Waits
+	crowd   *crowd.Crowd
 	mirrors []*harness.Mirror
 
 	bank     *bank
@@ -83,6 +85,7 @@ func newWorkload(seed uint64) *workload {
 		seed:     seed,
 	}
 	w.mirrors = []*harness.Mirror{harness.NewMirror(oncePrefix), harness.NewMirror(registerPrefix), harness.NewMirror(txnPrefix), w.hidden.mirror}
+	w.crowd = &crowd.Crowd{History: w.history, Prefix: crowdPrefix, Think: crowdThinkTime}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	return w
 }
@@ -140,6 +143,7 @@ func (w *workload) start(through *member) error {
 	run(1, w.lookForHiddenKeys)
 	run(1, w.runTrees)
 	run(1, w.addPoints)
+	run(1, w.runCrowd)
 	return nil
 }
 

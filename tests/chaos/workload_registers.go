@@ -81,6 +81,7 @@ func (r *run) checkRegisters(listed map[string]string) {
 	}
 	r.keysViolation("listed but never written", phantom)
 
+	r.log("the shared Go client: %d calls were done, and %d cancelled", r.workload.crowd.Done.Load(), r.workload.crowd.Cancelled.Load())
 	violations, err := h.Check()
 	if err != nil {
 		r.violation("check the histories: %v", err)
