@@ -69,7 +69,7 @@ func (c *cluster) start(id partition.NodeID, change func(*Config)) *Raft {
 	c.t.Helper()
 	cfg := c.config(id)
 	cfg.Incarnation++
-	cfg.Streams = c.net.Listen(address(id))
+	cfg.Streams = c.net.ListenRaft(address(id))
 	if change != nil {
 		change(&cfg)
 	}

@@ -129,7 +129,7 @@ func TestVotersAreReplacedAsTheyDie(t *testing.T) {
 
 // serveHeartbeatsOnly fakes a new node that responds to Raft's heartbeats, but accepts no entries.
 func (c *cluster) serveHeartbeatsOnly(id partition.NodeID) {
-	transport := raft.NewNetworkTransport(c.net.Listen(address(id)), 1, time.Second, c.t.Output())
+	transport := raft.NewNetworkTransport(c.net.ListenRaft(address(id)), 1, time.Second, c.t.Output())
 	done := make(chan struct{})
 	var responder sync.WaitGroup
 	responder.Go(func() {

@@ -12,6 +12,7 @@ import (
 
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/tests/pipenet"
 )
 
 // The fake table cannot count, like a cluster that is being upgraded.
@@ -67,12 +68,11 @@ func TestCountSendsKeepalives(t *testing.T) {
 				f := &fixture{table: newFakeTable(), served: make(chan error, 1)}
 				c.counter.Table = f.table
 				f.server = httpapi.New(httpapi.Config{Name: "peer3", Table: c.counter, Cluster: newFakeCluster()})
-				ln := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
+				ln := pipenet.NewListener()
 				f.serve(t, ln)
 
-				conn, server := net.Pipe()
+				conn := ln.Connect()
 				defer conn.Close()
-				ln.conns <- server
 				if _, err := io.WriteString(conn, "GET /db?count HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
 					t.Fatal(err)
 				}
@@ -98,11 +98,10 @@ func TestCountsLeaveLargePagesToSnapshots(t *testing.T) {
 		f := &fixture{table: newFakeTable(), served: make(chan error, 1)}
 		f.table.set("a", "v", 1)
 		f.server = httpapi.New(httpapi.Config{Name: "peer3", Table: slowCounter{Table: f.table, steps: 1}, Cluster: newFakeCluster()})
-		ln := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
+		ln := pipenet.NewListener()
 		f.serve(t, ln)
 		get := func(target string) net.Conn {
-			conn, server := net.Pipe()
-			ln.conns <- server
+			conn := ln.Connect()
 			if _, err := io.WriteString(conn, "GET "+target+" HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
 				t.Fatal(err)
 			}

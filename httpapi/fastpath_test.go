@@ -13,6 +13,7 @@ import (
 
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/tests/pipenet"
 )
 
 // scriptedConn is a connection whose client has sent all that it will. It delivers that a few bytes at a time, and
@@ -55,7 +56,7 @@ var dateLine = regexp.MustCompile("\r\nDate: [^\r]*")
 // The server has the same keys each time. serve makes the server accept connections.
 func oneByOne(serve func(f *fixture, ln net.Listener)) func(text []byte, size int) []byte {
 	f := newFixture(httpapi.Config{Limits: httpapi.Limits{ValueBytes: 100}})
-	ln := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
+	ln := pipenet.NewListener()
 	go serve(f, ln)
 	return func(text []byte, size int) []byte {
 		f.table.reset()
@@ -64,7 +65,7 @@ func oneByOne(serve func(f *fixture, ln net.Listener)) func(text []byte, size in
 		odd := partition.Content{Bytes: []byte("v"), MediaType: " text/plain\r\nX: y\t"} // no node stores it today
 		f.table.records["odd"] = partition.Record{Stamp: 7, Value: odd.Value()}
 		c := &scriptedConn{text: text, size: max(size, 1), closed: make(chan struct{}, 1)}
-		ln.conns <- c
+		ln.Offer(c)
 		<-c.closed
 		return dateLine.ReplaceAll(c.response.Bytes(), nil)
 	}

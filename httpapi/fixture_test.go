@@ -8,12 +8,12 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"pipelinedht/httpapi"
+	"pipelinedht/tests/pipenet"
 )
 
 // fixture is a Server over fakes, with clients that connect by TCP or by pipes.
@@ -63,10 +63,9 @@ func simulatedWith(t *testing.T, cfg func() httpapi.Config, test func(t *testing
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(cfg())
 		f.timeout = time.Hour
-		ln := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
+		ln := pipenet.NewListener()
 		f.connect = func() (net.Conn, error) {
-			client, server := net.Pipe()
-			ln.conns <- server
+			client := ln.Connect()
 			synctest.Wait()
 			return client, nil
 		}
@@ -74,29 +73,6 @@ func simulatedWith(t *testing.T, cfg func() httpapi.Config, test func(t *testing
 		test(t, f)
 	})
 }
-
-// pipes is a listener for clients in the same process.
-type pipes struct {
-	conns  chan net.Conn
-	closed chan struct{}
-	once   sync.Once
-}
-
-func (p *pipes) Accept() (net.Conn, error) {
-	select {
-	case nc := <-p.conns:
-		return nc, nil
-	case <-p.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (p *pipes) Close() error {
-	p.once.Do(func() { close(p.closed) })
-	return nil
-}
-
-func (p *pipes) Addr() net.Addr { return &net.TCPAddr{} }
 
 func (f *fixture) serve(t *testing.T, ln net.Listener) {
 	go func() { f.served <- f.server.Serve(ln) }()

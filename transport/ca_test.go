@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/transport"
 )
 
@@ -43,7 +44,7 @@ func TestClientCertificateNeverAuthenticatesNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		company, clients := newCA(t), newCA(t)
 		crossed := company.sign(t, clients) // cross-signed; only clients have this certificate
-		network := newPipeNet()
+		network := pipenet.New()
 		all := func(a ...*testCA) []*testCA { return a }
 		var dirs []certDir
 		var nodes []*node
@@ -101,7 +102,7 @@ func TestClientCertificateNeverAuthenticatesNode(t *testing.T) {
 func TestCAIsRevokedDespiteInvalidKeyFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		good, leaked := newCA(t), newCA(t)
-		network := newPipeNet()
+		network := pipenet.New()
 		both := []*testCA{good, leaked}
 		dir := newCertDir(t, good, nil, both, nil)
 		n := startWithCredentials(t, network, newAddressBook(), 1, transport.CredentialsConfig{CertDir: dir.dir, Logger: slog.New(slog.DiscardHandler)})

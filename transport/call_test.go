@@ -12,6 +12,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/wire"
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/transport"
 )
 
@@ -42,7 +43,8 @@ func TestConcurrentCallsGetTheirOwnReplies(t *testing.T) {
 // If a frame is half written when its caller gives up, all of it must still arrive.
 func TestCallTimesOutWhenPeerStopsReading(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		release := make(chan struct{})
 		arrived := make(chan []byte, 1)
 		startPiped(t, network, b, 1, 1, &handler{
@@ -75,7 +77,8 @@ func TestCallTimesOutWhenPeerStopsReading(t *testing.T) {
 
 func TestCallBodyIsLimitedByLane(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		startPiped(t, network, b, 1, 1, &handler{call: func(_ context.Context, _ partition.NodeID, _ partition.Lane, body []byte) []byte {
 			if len(body) == 0 {
 				return make([]byte, partition.Small.MaxBody()+1)
@@ -109,7 +112,8 @@ func TestCallBodyIsLimitedByLane(t *testing.T) {
 
 func TestCallCancelKeepsConnectionOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		release := make(chan struct{})
 		startPiped(t, network, b, 1, 1, &handler{call: func(_ context.Context, _ partition.NodeID, _ partition.Lane, body []byte) []byte {
 			if string(body) == "wait" {
@@ -142,7 +146,8 @@ func TestCallCancelKeepsConnectionOpen(t *testing.T) {
 
 func TestCallsInFlightAreLostWithConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		ended := make(chan struct{}, 10)
 		callee := startPiped(t, network, b, 1, 1, &handler{call: func(ctx context.Context, _ partition.NodeID, _ partition.Lane, _ []byte) []byte {
 			<-ctx.Done()
@@ -162,7 +167,7 @@ func TestCallsInFlightAreLostWithConnection(t *testing.T) {
 		}
 		synctest.Wait()
 
-		network.each(func(c *pipeConn) { c.Close() })
+		network.Disconnect()
 		calls.Wait()
 		for range cap(ended) {
 			<-ended // the handler's context was cancelled
@@ -179,7 +184,8 @@ func TestCallsInFlightAreLostWithConnection(t *testing.T) {
 // When a connection breaks, the requests that are still in its send queue were certainly not sent.
 func TestCallsStillQueuedFailAsNotSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		release := make(chan struct{})
 		startPiped(t, network, b, 1, 1, &handler{message: func(partition.NodeID, partition.Incarnation, partition.Lane, []byte) { <-release }})
 		caller := startPiped(t, network, b, 2, 1, &handler{})
@@ -193,7 +199,7 @@ func TestCallsStillQueuedFailAsNotSent(t *testing.T) {
 			result <- err
 		}()
 		synctest.Wait()
-		network.each(func(c *pipeConn) { c.Close() })
+		network.Disconnect()
 		if err := <-result; !errors.Is(err, wire.ErrNotSent) {
 			t.Errorf("error %v, want wire.ErrNotSent", err)
 		}
@@ -203,13 +209,14 @@ func TestCallsStillQueuedFailAsNotSent(t *testing.T) {
 
 func TestVisitReachesAnyCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		visitEcho := func(_ context.Context, from transport.Identity, body []byte) []byte {
 			return fmt.Appendf(nil, "%s from %v of %v", body, from.Node, from.Cluster)
 		}
 		one := startPiped(t, network, b, 1, 1, &handler{visit: visitEcho})
-		stranger := serveNode(t, newAddressBook(), network.listen("other:1"), 5, &handler{visit: visitEcho}, func(c *transport.Config) {
-			c.Self.Cluster, c.Dial, c.Credentials = testCluster+1, network.dial, ours
+		stranger := serveNode(t, newAddressBook(), network.Listen("other:1"), 5, &handler{visit: visitEcho}, func(c *transport.Config) {
+			c.Self.Cluster, c.Dial, c.Credentials = testCluster+1, network.Dial, ours
 		})
 		for _, visitor := range []*node{stranger, one} {
 			id, reply, err := visitor.Visit(t.Context(), one.id.Address, []byte("hello"))
@@ -230,7 +237,8 @@ func TestVisitReachesAnyCluster(t *testing.T) {
 
 func TestWaitBypassesRequestLimitAndPropagatesCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		var waiting sync.WaitGroup // for the handlers to start
 		gone, news := make(chan string, 100), make(chan struct{})
 		callee := startPiped(t, network, b, 1, 1, &handler{
@@ -284,7 +292,7 @@ func TestWaitBypassesRequestLimitAndPropagatesCancel(t *testing.T) {
 			}
 		})
 		waiting.Wait()
-		network.each(func(c *pipeConn) { c.Close() })
+		network.Disconnect()
 		if who := <-gone; who != "cut off" {
 			t.Errorf("the context of %q ended", who)
 		}

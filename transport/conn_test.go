@@ -12,6 +12,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/wire"
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/transport"
 )
 
@@ -62,7 +63,8 @@ func TestMessagesOfAllSizesArriveIntact(t *testing.T) {
 // next connection may overtake these two.
 func TestReconnectPreservesMessageOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		release := make(chan struct{})
 		events := make(chan string, 10)
 		startPiped(t, network, b, 1, 1, &handler{
@@ -80,7 +82,7 @@ func TestReconnectPreservesMessageOrder(t *testing.T) {
 		two.Send(1, partition.Small, []byte("second"))
 		synctest.Wait()
 
-		network.each(func(c *pipeConn) { c.Close() })
+		network.Disconnect()
 		synctest.Wait()
 		two.Send(1, partition.Small, []byte("third"))
 		time.Sleep(time.Second)
@@ -100,7 +102,8 @@ func TestReconnectPreservesMessageOrder(t *testing.T) {
 
 func TestKeepAliveHoldsIdleConnectionsOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		var lost atomic.Int32
 		h := &handler{lost: func(partition.NodeID) { lost.Add(1) }}
 		startPiped(t, network, b, 1, 1, h)
@@ -117,7 +120,8 @@ func TestKeepAliveHoldsIdleConnectionsOpen(t *testing.T) {
 
 func TestReadTimeoutClosesBlackholedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		start := time.Time{}
 		lost := make(chan time.Duration, 2)
 		h := &handler{lost: func(partition.NodeID) { lost <- time.Since(start) }}
@@ -127,7 +131,7 @@ func TestReadTimeoutClosesBlackholedConnection(t *testing.T) {
 			t.Fatal(err)
 		}
 		start = time.Now()
-		network.each(func(c *pipeConn) { c.blackhole.Store(true) })
+		network.Each(func(c *pipenet.Conn) { c.Blackhole() })
 		_, err := two.Call(t.Context(), 1, partition.Small, nil)
 		if !errors.Is(err, wire.ErrLost) {
 			t.Errorf("call on a blackholed connection: error %v, want wire.ErrLost", err)
@@ -146,7 +150,8 @@ func TestReadTimeoutClosesBlackholedConnection(t *testing.T) {
 // The receiver's handler hangs. Messages to it fill the pipe and the send queue, and must not block the sender.
 func TestWriteTimeoutClosesConnectionToStuckReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		release := make(chan struct{})
 		lost := make(chan struct{}, 9)
 		startPiped(t, network, b, 1, 1, &handler{
@@ -175,7 +180,8 @@ func TestWriteTimeoutClosesConnectionToStuckReader(t *testing.T) {
 // sent, and retries. A message has no such caller, so it must still fit.
 func TestMessagesFitWhenCallsFillSendQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		release := make(chan struct{})
 		defer close(release)
 		startPiped(t, network, b, 1, 1, &handler{
@@ -207,10 +213,11 @@ func TestMessagesFitWhenCallsFillSendQueue(t *testing.T) {
 // Slow senders hold all the frame memory. They must be disconnected, so that another large frame can arrive.
 func TestStalledLargeFrameTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		h, ch := collect(1000)
 		const size = 32 << 20
-		serveNode(t, b, network.listen("one:1"), 1, h, func(c *transport.Config) { c.FrameBytes = 2 * size })
+		serveNode(t, b, network.Listen("one:1"), 1, h, func(c *transport.Config) { c.FrameBytes = 2 * size })
 
 		text := rawFrame(1, 0, strings.Repeat("x", size))
 		start := time.Now()
@@ -232,7 +239,7 @@ func TestStalledLargeFrameTimesOut(t *testing.T) {
 		}
 		synctest.Wait()
 
-		two := serveNode(t, b, network.listen("two:1"), 2, &handler{}, func(c *transport.Config) { c.Dial = network.dial })
+		two := serveNode(t, b, network.Listen("two:1"), 2, &handler{}, func(c *transport.Config) { c.Dial = network.Dial })
 		const longest = (3 + size/(64<<10)) * time.Second
 		for len(ch) == 0 { // node two times out now and then, because node one does not read
 			two.Send(1, partition.Bulk, make([]byte, 1<<20))
@@ -253,10 +260,10 @@ func TestStalledLargeFrameTimesOut(t *testing.T) {
 // Frame memory may be exhausted for a minute. Replies to earlier requests must not wait for it.
 func TestReplyDoesNotWaitForFrameMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := newPipeNet()
+		network := pipenet.New()
 		h := &handler{atOnce: func([]byte) bool { return true }}
 		const size = 100 << 10
-		serveNode(t, newAddressBook(), network.listen("one:1"), 1, h, func(c *transport.Config) { c.FrameBytes = size })
+		serveNode(t, newAddressBook(), network.Listen("one:1"), 1, h, func(c *transport.Config) { c.FrameBytes = size })
 		large := rawFrame(1, 0, strings.Repeat("x", size))
 		stalls := rawHandshake(t, network, "one:1", 2, partition.Small)
 		defer stalls.Close()

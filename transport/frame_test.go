@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/pipenet"
 )
 
 // rawFrame encodes a frame from the documented format, independently of the package's encoder.
@@ -33,9 +34,9 @@ func TestMalformedFrameClosesConnection(t *testing.T) {
 	for name, text := range cases {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				network := newPipeNet()
+				network := pipenet.New()
 				h, ch := collect(1)
-				serveNode(t, newAddressBook(), network.listen("one:1"), 1, h, nil)
+				serveNode(t, newAddressBook(), network.Listen("one:1"), 1, h, nil)
 				c := rawHandshake(t, network, "one:1", 2, partition.Small)
 
 				start := time.Now()
@@ -55,9 +56,9 @@ func TestMalformedFrameClosesConnection(t *testing.T) {
 // The frames are written and read by hand, which pins the wire format.
 func TestFrameFormat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := newPipeNet()
+		network := pipenet.New()
 		h, ch := collect(1)
-		serveNode(t, newAddressBook(), network.listen("one:1"), 1, h, nil)
+		serveNode(t, newAddressBook(), network.Listen("one:1"), 1, h, nil)
 		c := rawHandshake(t, network, "one:1", 2, partition.Small)
 		io.WriteString(c, rawFrame(7, 0, "")+rawFrame(1, 0, "a message")+rawFrame(2, 77, "a request"))
 		if got := <-ch; got.from != 2 || got.lane != partition.Small || string(got.body) != "a message" {

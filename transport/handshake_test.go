@@ -13,6 +13,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/wire"
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/transport"
 )
 
@@ -41,9 +42,9 @@ func sendHello(t testing.TB, c net.Conn, edits ...string) *http.Response {
 }
 
 // rawHandshake connects to node 1 by hand, without TLS. Its serial is 5, unless edits say otherwise.
-func rawHandshake(t testing.TB, network *pipeNet, address string, from partition.NodeID, lane partition.Lane, edits ...string) net.Conn {
+func rawHandshake(t testing.TB, network *pipenet.Net, address string, from partition.NodeID, lane partition.Lane, edits ...string) net.Conn {
 	t.Helper()
-	c, err := network.dial(t.Context(), address)
+	c, err := network.Dial(t.Context(), address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,11 +94,11 @@ func TestHandshakeRefusalHasStatusAndReason(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				network := newPipeNet()
+				network := pipenet.New()
 				h, ch := collect(1)
-				serveNode(t, newAddressBook(), network.listen("one:1"), 1, h, c.other)
-				dialling := serveNode(t, newAddressBook(), network.listen("two:1"), 2, &handler{}, func(cfg *transport.Config) {
-					cfg.Dial = network.dial
+				serveNode(t, newAddressBook(), network.Listen("one:1"), 1, h, c.other)
+				dialling := serveNode(t, newAddressBook(), network.Listen("two:1"), 2, &handler{}, func(cfg *transport.Config) {
+					cfg.Dial = network.Dial
 					cfg.Resolve = func(partition.NodeID) (string, partition.Incarnation, bool) { return "one:1", 1, true }
 					if c.dialler != nil {
 						c.dialler(cfg)
@@ -149,9 +150,9 @@ func TestHandshakeRejectsMalformedRequests(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				network := newPipeNet()
-				serveNode(t, newAddressBook(), network.listen("one:1"), 1, &handler{}, nil)
-				conn, err := network.dial(t.Context(), "one:1")
+				network := pipenet.New()
+				serveNode(t, newAddressBook(), network.Listen("one:1"), 1, &handler{}, nil)
+				conn, err := network.Dial(t.Context(), "one:1")
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -170,8 +171,8 @@ func TestHandshakeRejectsMalformedRequests(t *testing.T) {
 
 func TestHandshakeWithOlderSerialDoesNotReplaceConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := newPipeNet()
-		serveNode(t, newAddressBook(), network.listen("one:1"), 1, &handler{}, nil)
+		network := pipenet.New()
+		serveNode(t, newAddressBook(), network.Listen("one:1"), 1, &handler{}, nil)
 		later := rawHandshake(t, network, "one:1", 2, partition.Small, `"serial":1`, `"serial":5`)
 		earlier := rawHandshake(t, network, "one:1", 2, partition.Small, `"serial":1`, `"serial":4`)
 		if refused, ok := earlier.(refusedConn); !ok || refused.status != http.StatusConflict {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/transport"
 )
 
@@ -181,26 +182,26 @@ func collect(size int) (*handler, <-chan received) {
 	}}, ch
 }
 
-// startPiped starts a node on a pipeNet, with mutual TLS.
-func startPiped(t testing.TB, n *pipeNet, b *addressBook, id partition.NodeID, inc partition.Incarnation, h *handler) *node {
+// startPiped starts a node on a pipenet.Net, with mutual TLS.
+func startPiped(t testing.TB, n *pipenet.Net, b *addressBook, id partition.NodeID, inc partition.Incarnation, h *handler) *node {
 	t.Helper()
-	l := n.listen(fmt.Sprintf("node%d:%d", id, inc))
+	l := n.Listen(fmt.Sprintf("node%d:%d", id, inc))
 	return serveNode(t, b, l, id, h, func(c *transport.Config) {
 		c.Self.Incarnation = inc
-		c.Dial = n.dial
+		c.Dial = n.Dial
 		c.Credentials = ours
 	})
 }
 
-// startWithCredentials starts a node on a pipeNet, with credentials of its own.
-func startWithCredentials(t testing.TB, network *pipeNet, b *addressBook, id partition.NodeID, cfg transport.CredentialsConfig) *node {
+// startWithCredentials starts a node on a pipenet.Net, with credentials of its own.
+func startWithCredentials(t testing.TB, network *pipenet.Net, b *addressBook, id partition.NodeID, cfg transport.CredentialsConfig) *node {
 	t.Helper()
 	c, err := transport.NewCredentials(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return serveNode(t, b, network.listen("node"+id.String()+":1"), id, &handler{}, func(cfg *transport.Config) {
-		cfg.Dial, cfg.Credentials = network.dial, c
+	return serveNode(t, b, network.Listen("node"+id.String()+":1"), id, &handler{}, func(cfg *transport.Config) {
+		cfg.Dial, cfg.Credentials = network.Dial, c
 	})
 }
 

@@ -7,15 +7,16 @@ import (
 	"testing/synctest"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/transport"
 )
 
 // startCopy starts incarnation 9 of node 2 at another address. No map has it.
-func startCopy(t *testing.T, network *pipeNet, knows *node, hasMoved bool) *node {
+func startCopy(t *testing.T, network *pipenet.Net, knows *node, hasMoved bool) *node {
 	own := newAddressBook()
 	own.set(knows.id)
-	return serveNode(t, own, network.listen("copy:1"), 2, &handler{}, func(cfg *transport.Config) {
-		cfg.Self.Incarnation, cfg.Dial, cfg.Credentials = 9, network.dial, ours
+	return serveNode(t, own, network.Listen("copy:1"), 2, &handler{}, func(cfg *transport.Config) {
+		cfg.Self.Incarnation, cfg.Dial, cfg.Credentials = 9, network.Dial, ours
 		cfg.HasMoved = func() bool { return hasMoved }
 	})
 }
@@ -28,7 +29,8 @@ func callOne(t *testing.T, from *node) error {
 func TestCopyIsRefusedAndWithdrawsIfItHasMoved(t *testing.T) {
 	for _, hasMoved := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			network, b := newPipeNet(), newAddressBook()
+			network := pipenet.New()
+			b := newAddressBook()
 			one := startPiped(t, network, b, 1, 1, &handler{})
 			original := startPiped(t, network, b, 2, 1, &handler{})
 			if err := callOne(t, original); err != nil {
@@ -54,7 +56,8 @@ func TestCopyIsRefusedAndWithdrawsIfItHasMoved(t *testing.T) {
 // A node that has no connection with the original admits the copy. That must not last.
 func TestAddressOfCopyIsForgottenWhenItIsGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		one := startPiped(t, network, b, 1, 1, &handler{})
 		startPiped(t, network, b, 2, 1, &handler{})
 		clone := startCopy(t, network, one, true)
@@ -72,7 +75,8 @@ func TestAddressOfCopyIsForgottenWhenItIsGone(t *testing.T) {
 
 func TestCopyWithTheSameIncarnationIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		one := startPiped(t, network, b, 1, 1, &handler{})
 		original := startPiped(t, network, b, 2, 9, &handler{})
 		if err := callOne(t, original); err != nil {

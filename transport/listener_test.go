@@ -7,19 +7,20 @@ import (
 	"testing/synctest"
 	"time"
 
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/transport"
 )
 
 // Connections that send nothing, or only half a ClientHello, come before a good one.
 func TestListenerIsNotBlockedByStalledTLSHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := newPipeNet()
+		network := pipenet.New()
 		one := startPiped(t, network, newAddressBook(), 1, 1, &handler{})
 		two := startPiped(t, network, newAddressBook(), 2, 1, &handler{})
 
 		start := time.Now()
 		for _, prefix := range []string{"", "\x16", "\x16\x03\x01\x02\x00\x01", "G"} {
-			c, err := network.dial(t.Context(), one.id.Address)
+			c, err := network.Dial(t.Context(), one.id.Address)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -34,7 +35,7 @@ func TestListenerIsNotBlockedByStalledTLSHandshakes(t *testing.T) {
 			t.Errorf("the nodes were blocked for %v", took)
 		}
 
-		c, err := network.dial(t.Context(), one.id.Address)
+		c, err := network.Dial(t.Context(), one.id.Address)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/wire"
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/tests/soak"
 )
 
@@ -61,7 +62,7 @@ func (l *deliveryChecker) handler() *handler {
 func TestLossyNetworkKeepsOrderAndAtMostOnceDelivery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		random := newRand(t)
-		net, book := newPipeNet(), newAddressBook()
+		net, book := pipenet.New(), newAddressBook()
 		const nodes = 4
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -103,16 +104,16 @@ func TestLossyNetworkKeepsOrderAndAtMostOnceDelivery(t *testing.T) {
 
 // injectFaults closes or blackholes one connection in ten. Sometimes it also makes all dials fail until it is called
 // again.
-func injectFaults(net *pipeNet, random *rand.Rand) {
-	net.refusing.Store(random.IntN(4) == 0)
+func injectFaults(net *pipenet.Net, random *rand.Rand) {
+	net.Refuse(random.IntN(4) == 0)
 	dice := random.IntN(3)
 	seed := random.Uint64()
-	net.each(func(c *pipeConn) {
+	net.Each(func(c *pipenet.Conn) {
 		seed = seed*6364136223846793005 + 1442695040888963407
 		switch {
 		case seed>>33%10 != 0:
 		case dice == 0:
-			c.blackhole.Store(true)
+			c.Blackhole()
 		default:
 			c.Close()
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/transport"
 )
 
@@ -32,7 +33,7 @@ type relay struct {
 // attacker tries to impersonate node 2.
 func TestMTLSRelayCannotReadOrInject(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := newPipeNet()
+		network := pipenet.New()
 		visits := make(chan string, 10)
 		visited := &handler{visit: func(_ context.Context, _ transport.Identity, body []byte) []byte {
 			visits <- string(body)
@@ -41,7 +42,7 @@ func TestMTLSRelayCannotReadOrInject(t *testing.T) {
 		startPiped(t, network, newAddressBook(), 1, 1, visited)
 		two := startPiped(t, network, newAddressBook(), 2, 1, &handler{})
 
-		attacker := network.listen("attacker:1")
+		attacker := network.Listen("attacker:1")
 		defer attacker.Close()
 		r := new(relay)
 		go r.run(t.Context(), network, attacker, "node1:1")
@@ -69,12 +70,12 @@ func TestMTLSRelayCannotReadOrInject(t *testing.T) {
 }
 
 // run relays one connection, and keeps the upstream side open after the dialling node has hung up.
-func (r *relay) run(ctx context.Context, network *pipeNet, l net.Listener, to string) {
+func (r *relay) run(ctx context.Context, network *pipenet.Net, l net.Listener, to string) {
 	from, err := l.Accept()
 	if err != nil {
 		return
 	}
-	upstream, err := network.dial(ctx, to)
+	upstream, err := network.Dial(ctx, to)
 	if err != nil {
 		return
 	}
@@ -104,8 +105,8 @@ func (r *relay) copy(to io.Writer, from io.Reader) {
 // A node that dials an attacker must send nothing useful before the other side is authenticated.
 func TestMTLSDialerVerifiesServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := newPipeNet()
-		l := network.listen("attacker:1")
+		network := pipenet.New()
+		l := network.Listen("attacker:1")
 		defer l.Close()
 		received := make(chan string, 1)
 		go func() {
@@ -150,7 +151,8 @@ func TestMTLSRevocationClosesOpenConnections(t *testing.T) {
 				}
 
 				before, after := newCA(t), newCA(t)
-				network, b := newPipeNet(), newAddressBook()
+				network := pipenet.New()
+				b := newAddressBook()
 				var nodes []*node // the last one keeps the old credentials
 				for i, dir := range dirs {
 					nodes = append(nodes, startWithCredentials(t, network, b, partition.NodeID(i+1), write(dir, before, "the secret until today")))
@@ -200,7 +202,7 @@ func TestMTLSRevocationClosesOpenConnections(t *testing.T) {
 // A cluster without TLS gets a secret, node by node. Meanwhile Plain allows connections with and without TLS.
 func TestMTLSRollsOutNodeByNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, secret := newPipeNet(), "the secret from today on"
+		network, secret := pipenet.New(), "the secret from today on"
 		open := startWithCredentials(t, network, newAddressBook(), 1, transport.CredentialsConfig{})
 		half := startWithCredentials(t, network, newAddressBook(), 2, transport.CredentialsConfig{Secret: secret, Plain: true})
 		closed := startWithCredentials(t, network, newAddressBook(), 3, transport.CredentialsConfig{Secret: secret})
@@ -217,7 +219,7 @@ func TestMTLSRollsOutNodeByNode(t *testing.T) {
 // Two nodes use mutual TLS with certificates from files, while their CA is replaced. In the end they expire.
 func TestMTLSBetweenNodesSurvivesCARotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, before, after := newPipeNet(), newCA(t), newCA(t)
+		network, before, after := pipenet.New(), newCA(t), newCA(t)
 		var dirs []string
 		var nodes []*node
 		for id := partition.NodeID(1); id <= 2; id++ {

@@ -13,12 +13,14 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/wire"
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/transport"
 )
 
 func TestRestartedPeerIsFoundAtNewAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		h, ch := collect(100)
 		var lost atomic.Int32
 		one := startPiped(t, network, b, 1, 1, &handler{lost: func(partition.NodeID) { lost.Add(1) }})
@@ -56,7 +58,8 @@ func TestRestartedPeerIsFoundAtNewAddress(t *testing.T) {
 
 func TestMapAddressWinsWithLaterIncarnation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		one := startPiped(t, network, b, 1, 1, &handler{})
 		two := startPiped(t, network, b, 2, 1, &handler{})
 		if _, err := two.Call(t.Context(), 1, partition.Small, nil); err != nil {
@@ -76,7 +79,8 @@ func TestMapAddressWinsWithLaterIncarnation(t *testing.T) {
 
 func TestStaleIncarnationIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		startPiped(t, network, b, 1, 1, &handler{})
 		var lost atomic.Int32
 		earlier := startPiped(t, network, b, 2, 4, &handler{lost: func(partition.NodeID) { lost.Add(1) }})
@@ -103,7 +107,8 @@ func TestStaleIncarnationIsRefused(t *testing.T) {
 
 func TestRefusedDialIsReportedAndRetriedOnDemand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		b.set(transport.Identity{Node: 1, Incarnation: 1, Address: "node1:1"})
 		var refused atomic.Int32
 		two := startPiped(t, network, b, 2, 1, &handler{refused: func(peer partition.NodeID) {
@@ -146,7 +151,8 @@ func TestRefusedDialIsReportedAndRetriedOnDemand(t *testing.T) {
 // Messages that are queued for a dial are lost if it fails.
 func TestFailedDialIsReportedAsLostOnReconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		var lost atomic.Int32
 		two := startPiped(t, network, b, 2, 1, &handler{lost: func(partition.NodeID) { lost.Add(1) }})
 		two.Send(1, partition.Bulk, []byte("x"))
@@ -162,7 +168,8 @@ func TestFailedDialIsReportedAsLostOnReconnect(t *testing.T) {
 
 func TestMessagesQueuedDuringDialArriveInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		h, ch := collect(4)
 		startPiped(t, network, b, 1, 1, h)
 		two := startPiped(t, network, b, 2, 1, &handler{})

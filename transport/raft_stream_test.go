@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/transport"
 )
 
@@ -60,7 +61,8 @@ func startRaft(t testing.TB, n *node, members raft.Configuration) (*raft.Raft, *
 // All connections between two Raft nodes break. Then the nodes must commit again.
 func TestRaftRecoversFromBrokenStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		var members raft.Configuration
 		var nodes []*node
 		for id := partition.NodeID(1); id <= 2; id++ {
@@ -91,7 +93,7 @@ func TestRaftRecoversFromBrokenStreams(t *testing.T) {
 		}
 
 		agree("first")
-		network.each(func(c *pipeConn) { c.Close() })
+		network.Disconnect()
 		agree("second")
 
 		for _, r := range rafts {
@@ -144,7 +146,8 @@ func TestRaftStreamsCarryBytesBothWays(t *testing.T) {
 
 func TestStreamLayerCloseClosesAllStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		one := startPiped(t, network, b, 1, 1, &handler{})
 		two := startPiped(t, network, b, 2, 1, &handler{})
 

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/transport"
 )
 
@@ -14,7 +15,8 @@ func TestCommentIsNoSecret(t *testing.T) {
 	const secret = "0123456789abcdef0123456789abcdef"
 	for _, comment := range []string{"# Ansible managed", "\uFEFF# rotated in 2026", "  #managed-by-puppet", "################"} {
 		synctest.Test(t, func(t *testing.T) {
-			network, b := newPipeNet(), newAddressBook()
+			network := pipenet.New()
+			b := newAddressBook()
 			n := startWithCredentials(t, network, b, 1, transport.CredentialsConfig{Secret: comment + "\r\n" + secret + "\n# v2\n"})
 			peer := startWithCredentials(t, network, b, 2, transport.CredentialsConfig{Secret: secret})
 			stranger := startWithCredentials(t, network, b, 3, transport.CredentialsConfig{Secret: comment})
@@ -41,7 +43,8 @@ func TestCommentDoesNotReplaceSecretOnReload(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second) // simulated; the file is reloaded
 		}
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		write(secret)
 		n := startWithCredentials(t, network, b, 1, transport.CredentialsConfig{SecretFile: file})
 		peer := startWithCredentials(t, network, b, 2, transport.CredentialsConfig{Secret: secret})

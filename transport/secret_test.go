@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/transport"
 )
 
@@ -24,7 +25,8 @@ func TestSecretFileTruncatedInMidWriteKeepsSecret(t *testing.T) {
 			time.Sleep(2 * time.Second) // simulated; the file is reloaded
 		}
 
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		write(secret + "\r\n")
 		one := startWithCredentials(t, network, b, 1, transport.CredentialsConfig{SecretFile: file})
 		two := startWithCredentials(t, network, b, 2, transport.CredentialsConfig{Secret: secret})
@@ -82,7 +84,8 @@ func TestSecretRotatesNodeByNode(t *testing.T) {
 
 func testRotation(t *testing.T, before, after string) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		var files []string
 		var nodes []*node
 		write := func(file string, secrets ...string) {
@@ -127,7 +130,7 @@ func TestSecretIsRevokedDespiteInvalidLine(t *testing.T) {
 			time.Sleep(2 * time.Second) // simulated; the file is reloaded
 		}
 		write(leaked + "\n" + good)
-		network := newPipeNet()
+		network := pipenet.New()
 		n := startWithCredentials(t, network, newAddressBook(), 1, transport.CredentialsConfig{SecretFile: file})
 		friend := startWithCredentials(t, network, newAddressBook(), 2, transport.CredentialsConfig{Secret: good})
 		thief := startWithCredentials(t, network, newAddressBook(), 3, transport.CredentialsConfig{Secret: leaked})

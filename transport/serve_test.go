@@ -15,13 +15,15 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/wire"
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/transport"
 )
 
 // In both directions there is more data than the pipe holds. Neither side may stop reading because it cannot write.
 func TestCallAtOnceWithLargeBodiesDoesNotDeadlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		startPiped(t, network, b, 1, 1, &handler{
 			atOnce: func(body []byte) bool { return body[0]%3 > 0 },
 			call: func(_ context.Context, _ partition.NodeID, _ partition.Lane, body []byte) []byte {
@@ -64,14 +66,15 @@ func (c pausableConn) Read(p []byte) (int, error) {
 func TestSentCallbackRunsAfterReplyIsWritten(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			network, b := newPipeNet(), newAddressBook()
+			network := pipenet.New()
+			b := newAddressBook()
 			var sent atomic.Int64
 			callee := startPiped(t, network, b, 1, 1, &handler{sent: func() { sent.Add(1) }})
 			var paused atomic.Pointer[chan struct{}]
-			caller := serveNode(t, b, network.listen("caller:1"), 2, &handler{}, func(c *transport.Config) {
+			caller := serveNode(t, b, network.Listen("caller:1"), 2, &handler{}, func(c *transport.Config) {
 				c.Credentials = ours
 				c.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-					nc, err := network.dial(ctx, address)
+					nc, err := network.Dial(ctx, address)
 					return pausableConn{nc, &paused}, err
 				}
 			})
@@ -137,11 +140,12 @@ func TestRequestBytesLimitsRequestsInFlight(t *testing.T) {
 
 func testRequestLimit(t *testing.T, newHandler func(release chan struct{}) *handler) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		const fit, calls, size = 7, 20, 10 << 10
 		release := make(chan struct{})
-		serveNode(t, b, network.listen("one:1"), 1, newHandler(release), func(c *transport.Config) { c.RequestBytes = fit * (size + 4<<10) })
-		caller := serveNode(t, b, network.listen("two:1"), 2, &handler{}, func(c *transport.Config) { c.Dial = network.dial })
+		serveNode(t, b, network.Listen("one:1"), 1, newHandler(release), func(c *transport.Config) { c.RequestBytes = fit * (size + 4<<10) })
+		caller := serveNode(t, b, network.Listen("two:1"), 2, &handler{}, func(c *transport.Config) { c.Dial = network.Dial })
 
 		results := make(chan error, calls)
 		for range calls {
@@ -225,10 +229,11 @@ func (l *lateListener) Accept() (net.Conn, error) {
 
 func TestZeroCopyReplyIsHeldUntilWriteReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newAddressBook()
-		listener, l := &lateListener{Listener: network.listen("one:1")}, &zeroCopyHandler{handler: &handler{}}
+		network := pipenet.New()
+		b := newAddressBook()
+		listener, l := &lateListener{Listener: network.Listen("one:1")}, &zeroCopyHandler{handler: &handler{}}
 		serveNode(t, b, listener, 1, l.handler, func(c *transport.Config) { c.Handler = l })
-		caller := serveNode(t, b, network.listen("two:1"), 2, &handler{}, func(c *transport.Config) { c.Dial = network.dial })
+		caller := serveNode(t, b, network.Listen("two:1"), 2, &handler{}, func(c *transport.Config) { c.Dial = network.Dial })
 		go caller.Call(t.Context(), 1, partition.Bulk, bytes.Repeat([]byte("v"), 1<<20))
 		time.Sleep(time.Second)
 		caller.stop()

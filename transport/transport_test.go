@@ -8,12 +8,14 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/wire"
+	"pipelinedht/tests/pipenet"
 	"pipelinedht/transport"
 )
 
 func TestCloseFailsCallsAndLeaksNoGoroutines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // which fails if a goroutine is left
-		network, b := newPipeNet(), newAddressBook()
+		network := pipenet.New()
+		b := newAddressBook()
 		one := startPiped(t, network, b, 1, 1, waitForContext())
 		two := startPiped(t, network, b, 2, 1, &handler{})
 		b.set(transport.Identity{Node: 3, Incarnation: 1, Address: "nowhere:1"})

@@ -74,7 +74,7 @@ func (c *cluster) start(id raft.ServerID) *node {
 	conf := config(c.t, id)
 	conf.TrailingLogs = c.trailingLogs
 	var err error
-	if n.Raft, err = Start(conf, n.journal, n.store, c.net.Listen(raft.ServerAddress(id))); err != nil {
+	if n.Raft, err = Start(conf, n.journal, n.store, c.net.ListenRaft(raft.ServerAddress(id))); err != nil {
 		c.t.Fatalf("start node %s: %v", id, err)
 	}
 	c.up[id] = n

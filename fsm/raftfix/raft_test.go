@@ -389,7 +389,7 @@ func TestStalledSnapshotDoesNotBlockElection(t *testing.T) {
 		follower := c.others(leader)[0]
 		const size = 1 << 20
 		call := snapshotRequest(leader, size, leader.AppliedIndex()+10)
-		sender := raft.NewNetworkTransport(c.net.Listen("sender"), 1, 5*time.Second, t.Output())
+		sender := raft.NewNetworkTransport(c.net.ListenRaft("sender"), 1, 5*time.Second, t.Output())
 		halfway := &stalledReader{bytes.NewReader(make([]byte, size/2)), make(chan struct{})}
 		sent := make(chan error)
 		go func() {

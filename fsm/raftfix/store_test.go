@@ -55,7 +55,7 @@ func startOnStore(t *testing.T, path string) error {
 	if err != nil {
 		return err
 	}
-	r, err := Start(config(t, "a"), &journal{}, s, pipenet.New().Listen("a"))
+	r, err := Start(config(t, "a"), &journal{}, s, pipenet.New().ListenRaft("a"))
 	if err == nil {
 		err = r.Close()
 	}

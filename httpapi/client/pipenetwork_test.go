@@ -9,27 +9,30 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"pipelinedht/tests/pipenet"
 )
 
 // PipeNetwork connects Clients to servers without sockets, so that a test can run in simulated time.
 type PipeNetwork struct {
 	t         *testing.T
-	listeners map[string]*pipeListener
+	net       *pipenet.Net
+	servers   int
 	unplugged sync.Map // has the addresses at which a dial hangs
 }
 
 // NewPipeNetwork returns a network that ends with the test.
 func NewPipeNetwork(t *testing.T) *PipeNetwork {
 	t.Cleanup(func() { time.Sleep(2 * retryTimeout) }) // until what runs in the background has given up
-	return &PipeNetwork{t: t, listeners: make(map[string]*pipeListener)}
+	return &PipeNetwork{t: t, net: pipenet.New()}
 }
 
 // Serve starts a server, and returns its address: node0:1 for the first.
 func (n *PipeNetwork) Serve(h http.Handler) string {
-	address := fmt.Sprintf("node%d:1", len(n.listeners))
-	n.listeners[address] = &pipeListener{make(chan net.Conn), make(chan struct{})}
+	address := fmt.Sprintf("node%d:1", n.servers)
+	n.servers++
 	server := &http.Server{Handler: h}
-	go server.Serve(n.listeners[address])
+	go server.Serve(n.net.Listen(address))
 	n.t.Cleanup(func() { server.Close() })
 	return address
 }
@@ -51,33 +54,5 @@ func (n *PipeNetwork) dial(_ context.Context, _, address string) (net.Conn, erro
 		time.Sleep(connectTimeout)
 		return nil, errors.New("timeout")
 	}
-	l := n.listeners[address]
-	if l == nil {
-		return nil, errors.New("no route")
-	}
-	near, far := net.Pipe()
-	select {
-	case l.conns <- far:
-		return near, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
+	return n.net.Dial(context.Background(), address)
 }
-
-type pipeListener struct {
-	conns  chan net.Conn
-	closed chan struct{}
-}
-
-func (l *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *pipeListener) Close() error { close(l.closed); return nil }
-
-func (l *pipeListener) Addr() net.Addr { return &net.UnixAddr{} }

@@ -129,7 +129,7 @@ var layers = []layer{
 	{"tests/bench", []string{"cmd/dht/loadgen", "httpapi/client", "httpapi/record", "tests/harness"},
 		"bench starts the built binary and sees what a user sees"},
 	{"tests/pipenet", nil,
-		"pipenet only carries bytes between the Raft nodes of a test"},
+		"pipenet only carries bytes between the servers and clients of a test"},
 	{"tests/golden", nil,
 		"golden works on any type, by reflection"},
 	{"tests/clients", []string{"partition/lincheck", "tests/harness", "tests/soak"},

@@ -19,6 +19,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"pipelinedht/tests/pipenet"
 )
 
 const (
@@ -96,11 +98,9 @@ func (f *fakeS3) openWith(getenv func(string) string) *fakeClient {
 	cfg, err := readS3Config(getenv)
 	must(f.t, err)
 	cfg.partSize = testPartSize
-	cfg.dial = func(context.Context, string, string) (net.Conn, error) {
-		near, far := net.Pipe()
-		server.Serve(&singleConn{far})
-		return near, nil
-	}
+	ln := pipenet.NewListener()
+	go server.Serve(ln)
+	cfg.dial = func(context.Context, string, string) (net.Conn, error) { return ln.Connect(), nil }
 	c.Store, err = openBucket("s3://bucket/prod", cfg, Options{})
 	must(f.t, err)
 	f.t.Cleanup(func() {
@@ -108,21 +108,6 @@ func (f *fakeS3) openWith(getenv func(string) string) *fakeClient {
 		server.Close()
 	})
 	return c
-}
-
-// singleConn is a listener that accepts one connection.
-type singleConn struct{ conn net.Conn }
-
-func (*singleConn) Close() error   { return nil }
-func (*singleConn) Addr() net.Addr { return nil }
-
-func (l *singleConn) Accept() (net.Conn, error) {
-	conn := l.conn
-	if conn == nil {
-		return nil, net.ErrClosed
-	}
-	l.conn = nil
-	return conn, nil
 }
 
 func etagOf(content string) string { return fmt.Sprintf(`"%x"`, md5.Sum([]byte(content))) }
