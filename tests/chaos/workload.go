@@ -109,7 +109,7 @@ func (w *workload) start(through *member) error {
 	}
 	w.clusterID = ring.Cluster
 	w.points = w.newRestorePoints()
-	if err := w.transact(through, openAccounts()); err != nil {
+	if err := w.transact(through, w.bank.Opening()); err != nil {
 		return fmt.Errorf("open the bank: %w", err)
 	}
 

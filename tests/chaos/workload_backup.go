@@ -63,7 +63,9 @@ func (b *bank) recordBackup(records []harness.Record, err error) {
 	}
 
 	b.backups++
-	b.checkSnapshot("a consistent backup", balances)
+	if err := b.CheckSnapshot("a consistent backup", balances); err != nil {
+		b.violations.addf("%v", err)
+	}
 }
 
 // checkBackup checks that a consistent backup succeeds after the faults.

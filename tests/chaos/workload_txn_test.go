@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"pipelinedht/partition/lincheck"
+	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )
 
@@ -46,7 +47,7 @@ func TestBankDetectsPartialAndLostTransfers(t *testing.T) {
 			amount int64
 		}{{lincheck.Committed, 10}, {lincheck.Unknown, 5}, {lincheck.Refused, 1}} {
 			ops := []lincheck.Op{{Key: accounts[2*i], By: -c.amount}, {Key: accounts[2*i+1], By: c.amount}}
-			b.recordTransfer(&lincheck.Txn{Status: c.status, Ops: ops})
+			b.Record(&lincheck.Txn{Status: c.status, Ops: ops})
 		}
 		b.checkFinal(returning(balances))
 		violations, _ := b.check()
@@ -66,7 +67,7 @@ func TestBankDetectsAnInconsistentBackup(t *testing.T) {
 	} {
 		var records []harness.Record
 		for _, key := range accounts {
-			records = append(records, harness.Record{Key: key, Value: fmt.Sprint(openingBalance)})
+			records = append(records, harness.Record{Key: key, Value: fmt.Sprint(clients.OpeningBalance)})
 		}
 		b := newBank()
 		b.recordBackup(change(records), nil)

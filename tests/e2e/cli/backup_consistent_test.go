@@ -3,7 +3,6 @@
 package cli_test
 
 import (
-	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -18,41 +17,45 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
+	"pipelinedht/partition/lincheck"
+	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )
 
-// transferForever moves money between accounts, through some nodes, until the test ends. The accounts add up to 0.
-func transferForever(t *testing.T, nodes ...*harness.Node) {
-	ctx, cancel := context.WithCancel(t.Context())
-	var done atomic.Int64
+// transferForever opens a bank, and moves money through some nodes until the test ends.
+func transferForever(t *testing.T, nodes ...*harness.Node) *clients.Bank {
+	ring, err := nodes[0].Ring()
+	harness.Must(t, err)
+	bank := clients.NewBank(clients.Accounts("bank/", 30))
+	_, err = nodes[0].Transact(ring.Cluster, bank.Opening())
+	harness.Must(t, err)
+
 	var workers sync.WaitGroup
-	t.Cleanup(func() { cancel(); workers.Wait() })
+	t.Cleanup(workers.Wait)
 	for worker, n := range nodes {
 		r := harness.Rand(1, uint64(worker))
 		workers.Go(func() {
-			for ctx.Err() == nil {
-				accounts, by := r.Perm(30), 1+r.IntN(1000)
-				body := fmt.Sprintf(`{"op":"add","key":"bank/%d","by":%d}`+"\n"+`{"op":"add","key":"bank/%d","by":%d}`, accounts[0], -by, accounts[1], by)
-				if resp, err := n.DoContext(ctx, "POST", "/db?atomic", []byte(body), "Content-Type", "application/x-ndjson"); err == nil && resp.Status == 200 {
-					done.Add(1)
-				}
+			for t.Context().Err() == nil {
+				bank.Transfer(r, func(txn *lincheck.Txn) { n.Transact(ring.Cluster, txn) }) // its Status tells of a failure
 			}
 		})
 	}
+
 	harness.Await(t, time.Minute, "transfers run", func() error {
-		if done.Load() < 50 {
-			return fmt.Errorf("%d are done", done.Load())
+		done, _ := bank.Committed()
+		if done < 50 {
+			return fmt.Errorf("%d are done", done)
 		}
 		return nil
 	})
+	return bank
 }
 
-// restoredBalance restores a backup into a new node, and returns the sum of its accounts.
-func restoredBalance(t *testing.T, file string) (sum int) {
+// checkRestored restores a backup into a new node, and checks the accounts in it.
+func checkRestored(t *testing.T, bank *clients.Bank, file string) error {
 	t.Helper()
 	n := harness.Start(t, "restored", "--partitions", "4")
 	defer n.Kill()
@@ -63,23 +66,23 @@ func restoredBalance(t *testing.T, file string) (sum int) {
 	if err != nil || resp.Status != 200 || len(resp.Body) == 0 {
 		t.Fatalf("list: %+v, %v", resp, err)
 	}
+
+	var balances []string
 	for line := range strings.Lines(resp.Body) {
-		var account struct {
-			Value int `json:"value,string"`
-		}
+		var account struct{ Value string }
 		harness.Must(t, json.Unmarshal([]byte(line), &account))
-		sum += account.Value
+		balances = append(balances, account.Value)
 	}
-	return sum
+	return bank.CheckSnapshot("the backup", balances)
 }
 
 func TestConsistentBackupOfBankHasTheRightSum(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3, "--partitions", "64")
-	transferForever(t, nodes[0], nodes[1], nodes[0], nodes[1])
+	bank := transferForever(t, nodes[0], nodes[1], nodes[0], nodes[1])
 
 	file := filepath.Join(t.TempDir(), "bank")
-	backUp := func(args ...string) (sum int, stderr string) {
+	backUp := func(args ...string) (stderr string, violation error) {
 		t.Helper()
 		got := harness.Exec(t, "", append([]string{"backup", file, "--addr", nodes[0].Address()}, args...)...)
 		if got.Exit != 0 {
@@ -88,22 +91,22 @@ func TestConsistentBackupOfBankHasTheRightSum(t *testing.T) {
 		if check := harness.Exec(t, "", "restore", "--check", file); strings.Contains(check.Stdout, "consistent") != (len(args) > 0) {
 			t.Errorf("backup %q: --check says %+v", args, check)
 		}
-		return restoredBalance(t, file), got.Stderr
+		return got.Stderr, checkRestored(t, bank, file)
 	}
 
 	for _, args := range [][]string{{"--consistent"}, {"--consistent", "--prefix", "bank/"}} {
-		if sum, stderr := backUp(args...); sum != 0 || strings.Contains(stderr, "--consistent") {
-			t.Errorf("backup %q: the sum is %d, and it says %q", args, sum, stderr)
+		if stderr, violation := backUp(args...); violation != nil || strings.Contains(stderr, "--consistent") {
+			t.Errorf("backup %q: %v, and it says %q", args, violation, stderr)
 		}
 	}
 
 	harness.Await(t, time.Minute, "a plain backup has half a transfer", func() error {
-		sum, stderr := backUp()
-		if sum == 0 {
+		stderr, violation := backUp()
+		if violation == nil {
 			return errors.New("its sum is right")
 		}
 		if !strings.Contains(stderr, "--consistent") {
-			t.Errorf("the sum is %d, and it says only %q", sum, stderr)
+			t.Errorf("%v, and it says only %q", violation, stderr)
 		}
 		return nil
 	})
@@ -112,7 +115,7 @@ func TestConsistentBackupOfBankHasTheRightSum(t *testing.T) {
 func TestConsistentBackupBeginsAnewWhenNodeFails(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3, "--partitions", "64")
-	transferForever(t, nodes[0], nodes[1])
+	bank := transferForever(t, nodes[0], nodes[1])
 	// The node dies between the opening of the views and the first read.
 	front := killAfterViewsOpen(t, nodes[0], nodes[2])
 	file := filepath.Join(t.TempDir(), "bank")
@@ -120,8 +123,8 @@ func TestConsistentBackupBeginsAnewWhenNodeFails(t *testing.T) {
 	if got.Exit != 0 || !strings.Contains(got.Stderr, "beginning anew") || !strings.Contains(got.Stderr, nodes[2].Name) {
 		t.Fatalf("got %+v", got)
 	}
-	if sum := restoredBalance(t, file); sum != 0 {
-		t.Errorf("the sum is %d", sum)
+	if violation := checkRestored(t, bank, file); violation != nil {
+		t.Error(violation)
 	}
 }
 
