@@ -149,12 +149,7 @@ func (n *Node) SetEnv(env ...string) { n.spec.Env = env }
 // Launch starts the node's process on a port and does not wait for it. extraArgs apply to this start only.
 func (n *Node) Launch(port int, extraArgs ...string) {
 	n.t.Helper()
-	if n.Client != nil {
-		n.Client.Close()
-	}
-	n.Port = port
-	n.Client = NewClientVia(n.spec.Dial, n.addressAt(port))
-	n.Token = n.spec.Token
+	n.pointClientAt(port)
 
 	args := []string{"serve", "--name", n.Name, "--port", strconv.Itoa(port)}
 	for _, flag := range [][2]string{{"--host", n.spec.Host}, {"--data-dir", n.DataDir}, {"--advertise", n.spec.Advertise}} {
@@ -169,6 +164,21 @@ func (n *Node) Launch(port int, extraArgs ...string) {
 		n.t.Fatalf("start %s: %v", n.Name, err)
 	}
 	n.process = p
+}
+
+// pointClientAt prepares the Client for a new process. At the same port it changes no field, because other goroutines
+// may send requests throughout a restart.
+func (n *Node) pointClientAt(port int) {
+	if n.Client != nil {
+		n.Client.Close()
+		if n.Address() == n.addressAt(port) {
+			return
+		}
+	}
+
+	n.Port = port
+	n.Client = NewClientVia(n.spec.Dial, n.addressAt(port))
+	n.Token = n.spec.Token
 }
 
 // AwaitReady waits until the launched node responds to GET / with 200.
