@@ -38,7 +38,7 @@
 //	transfer.go         reads what replicas on other nodes lack; transfer_chunks.go builds the chunks
 //	chunk_admission.go  delays incoming chunks while compactions are behind
 //	pacer.go            throttles transfers, backups and restores by client latency
-//	lost_writes.go      rewrites records that the cluster has lost and this node still has
+//	lost_writes*.go     rewrites records that the cluster has lost and this node still has
 //	lease_clock.go      the clock of leases (boottime_*.go), and the detection of clock stalls
 //	disk_watchdog.go    notices that a write or a read hangs
 //	health.go           publishes degraded nodes, and logs why replicas were dropped

@@ -1,9 +1,11 @@
 package host
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -13,13 +15,17 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-const rescueConcurrency = 16
+const (
+	rescueConcurrency = 16
+	// rescueBatch is how many imports lie between two checkpoints, and so may be repeated after a restart.
+	rescueBatch = 4 * rescueConcurrency
+)
 
 // rescuer rewrites acknowledged writes that only this node still has, because another node was started with an old
 // data directory: see rescue.go in package replica.
 //
 // It reads a replica as a transfer does, but writes the chunks to the partition as imports. The replica does not
-// change until that is done. So after a crash the rescue starts over, which is safe because imports are idempotent.
+// change until that is done. So after a restart the core asks for the rescue again, which resumes at its checkpoint.
 type rescuer struct {
 	replicas *replicas
 	ttlNow   func() (partition.Time, error)
@@ -85,37 +91,66 @@ func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 		now, err = r.ttlNow()
 	}
 
+	chunk, err := t.next(r.replicas, chunkBytes)
+	if err != nil {
+		return err
+	}
+	checkpoint := r.loadCheckpoint(job.Partition, t.view.slot, &chunk.Head.Position, job.PrimaryLog)
+	if checkpoint.Done {
+		return nil
+	}
+
 	for {
-		chunk, err := t.next(r.replicas, chunkBytes)
+		err = r.rescueChunk(ctx, chunk, &checkpoint, now)
 		if err != nil {
 			return err
 		}
-
-		var ops []partition.Op
-		if chunk.Head != nil {
-			ops = deletesOf(chunk.Head.Records)
-		}
-		var hidden []partition.KeyState
-		for _, s := range chunk.Values {
-			switch {
-			case !s.Found:
-			case txn.IsHidden(s.Key):
-				hidden = append(hidden, s)
-			default:
-				ops = append(ops, partition.ImportOf(s.Key, &s.Record, now))
-			}
-		}
-
-		if err := forEachParallel(ctx, rescueConcurrency, ops, r.writeWithRetry); err != nil {
-			return err
-		}
-		if err := r.rescueReceipts(ctx, job.Partition, hidden); err != nil {
-			return err
-		}
 		if chunk.Last {
-			return nil
+			break
+		}
+		chunk, err = t.next(r.replicas, chunkBytes)
+		if err != nil {
+			return err
 		}
 	}
+
+	checkpoint.UpTo = nil
+	checkpoint.Done = true
+	r.saveCheckpoint(job.Partition, &checkpoint)
+	return nil
+}
+
+// rescueChunk rewrites what a chunk has beyond the checkpoint, and advances that. The deletes come first, and then the
+// users' keys in ascending order. It fails only when ctx is done.
+func (r *rescuer) rescueChunk(ctx context.Context, chunk *replica.Chunk, checkpoint *rescueCheckpoint, now partition.Time) error {
+	if chunk.Head != nil && checkpoint.UpTo == nil {
+		err := forEachParallel(ctx, rescueConcurrency, deletesOf(chunk.Head.Records), r.writeWithRetry)
+		if err != nil {
+			return err
+		}
+	}
+
+	var imports []partition.Op
+	var hidden []partition.KeyState
+	for _, s := range chunk.Values {
+		switch {
+		case !s.Found:
+		case txn.IsHidden(s.Key):
+			hidden = append(hidden, s)
+		case bytes.Compare(s.Key, checkpoint.UpTo) > 0:
+			imports = append(imports, partition.ImportOf(s.Key, &s.Record, now))
+		}
+	}
+
+	for batch := range slices.Chunk(imports, rescueBatch) {
+		err := forEachParallel(ctx, rescueConcurrency, batch, r.writeWithRetry)
+		if err != nil {
+			return err
+		}
+		checkpoint.UpTo = batch[len(batch)-1].Key
+		r.saveCheckpoint(chunk.Partition, checkpoint)
+	}
+	return r.rescueReceipts(ctx, chunk.Partition, hidden)
 }
 
 // rescueReceipts stores the receipts among hidden records again. Intents are left out, or they would lock their keys

@@ -44,6 +44,8 @@ type Job struct {
 	Keys        [][]byte          // JobTransfer: keys to send in addition to those of the records
 	Tail        partition.Seq     // JobTransfer: if the receiver starts a new log, it needs the records after this one
 	Snapshots   int               // JobTransfer: how many were started for that replica since it was last in sync
+
+	PrimaryLog *partition.Position // JobRescue
 }
 
 // errLogCut fails a recovery transfer, which cannot fall back to a snapshot. The primary then starts another one.

@@ -33,6 +33,8 @@ import (
 //   - Deletes are rescued only if they are still in the log of the returning replica.
 //   - Without any proof, a crashed node's last second of writes is lost silently.
 //   - A key may come back if it was changed after the image, and then deleted on the restored node.
+//   - So may one that is deleted between two imports: by two returning replicas, or by one that restarts and repeats
+//     its last batch.
 
 // rescues is the state that the rescues of a node share.
 type rescues struct {
@@ -86,7 +88,7 @@ func (r *localReplica) holdForRescue(log *partition.Position) bool {
 		r.rescuing = true
 		n.rescues.running++
 		common, ok := r.log.Common(log)
-		n.out.addJob(Job{Kind: JobRescue, Partition: r.id, Term: r.row.Term, After: common, Snapshot: !ok})
+		n.out.addJob(Job{Kind: JobRescue, Partition: r.id, Term: r.row.Term, After: common, Snapshot: !ok, PrimaryLog: new(*log)})
 	}
 	return true
 }
