@@ -175,3 +175,60 @@ func TestRolledBackFollowerWithDivergedLogIsDropped(t *testing.T) {
 		t.Errorf("got the proposals %+v, want one without node 3", changes)
 	}
 }
+
+// divergedLogs returns the log of an old disk image, whose last entries were never committed, and one that has others in
+// their place. The commit sequences do not reveal the rollback.
+func divergedLogs(last partition.Seq) (image, current partition.Position) {
+	terms := []partition.TermStart{{Term: 3, First: 1}, {Term: 7, First: 4}}
+	image = partition.Position{Last: partition.EntryID{Term: 3, Seq: 6}, LogStart: 1, Terms: terms[:1], Commit: 3}
+	current = partition.Position{Last: partition.EntryID{Term: 7, Seq: last}, LogStart: 1, Terms: terms, Commit: 3}
+	return image, current
+}
+
+func restartedInSync(id partition.NodeID, log partition.Position) *Node {
+	m := inSync(1, 2, 3)
+	m.Level = partition.RollbackLevel
+	n := New(DefaultConfig(id, 1), map[partition.ID]partition.Position{0: log}, start)
+	n.SetMap(m, start)
+	return n
+}
+
+func TestRolledBackFollowerIsDroppedBeforeCommitIsKnown(t *testing.T) {
+	image, current := divergedLogs(5)
+	n := restartedInSync(1, current)
+
+	later := start.Add(n.cfg.TakeoverDelay)
+	n.Receive(2, 1, &Report{Term: 10, Last: current.Last, Commit: current.Commit}, later)
+	n.Receive(3, 1, &Report{Term: 10, Last: image.Last, Commit: image.Commit}, later)
+
+	changes := n.Ready().Changes
+	if len(changes) != 1 || !slices.Equal(changes[0].InSync, []partition.NodeID{1, 2}) {
+		t.Errorf("got the proposals %+v, want one without node 3", changes)
+	}
+}
+
+// Otherwise it would wait for a Fetch that no follower can serve, and then drop those that have the data.
+func TestRolledBackPrimaryWithDivergedLogStepsDown(t *testing.T) {
+	for _, last := range []partition.Seq{5, 8} {
+		image, current := divergedLogs(last)
+		nodes := []*Node{restartedInSync(1, image), restartedInSync(2, current), restartedInSync(3, current)}
+		old := nodes[0]
+
+		var proposed []partition.Change
+		for now := start; now.Sub(start) < 2*old.cfg.AckTimeout; now = now.Add(tick) {
+			for _, n := range nodes {
+				n.Tick(now)
+				ready := n.Ready()
+				for _, out := range slices.Concat(ready.Control, n.Messages()) {
+					nodes[out.To-1].Receive(n.cfg.Self, 1, out.Message, now)
+				}
+				proposed = append(proposed, ready.Changes...)
+			}
+		}
+
+		keepsPrimary := func(c partition.Change) bool { return c.Primary == old.cfg.Self }
+		if len(proposed) == 0 || slices.ContainsFunc(proposed, keepsPrimary) || !old.replica(0).damaged {
+			t.Errorf("followers at %s: got the proposals %+v, want that one of them takes over", current.Last, proposed)
+		}
+	}
+}

@@ -137,7 +137,7 @@ func (m *Report) code(c *wire.Coder) {
 }
 
 // Ahead is the response to a Query or a Drop from a primary whose disk was rolled back. The sender's log continues the
-// primary's: see rollback.go.
+// primary's: see rollback.go. As the response to a Fetch, it says that a later term has replaced the primary's last entry.
 type Ahead struct {
 	Partition partition.ID
 	Term      partition.Term

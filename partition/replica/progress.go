@@ -158,7 +158,7 @@ func (pr *progress) onReport(m *Report) {
 		return
 	case pr.state != probing || isForOtherQuery:
 		return
-	case pr.inSync() && p.isBeforeCommit(m.Last):
+	case pr.inSync() && p.isRolledBack(m.Last):
 		// The replica had these entries, so its disk was rolled back.
 		pr.onDamaged()
 		return
@@ -172,11 +172,11 @@ func (pr *progress) onReport(m *Report) {
 	pr.continueFrom(m)
 }
 
-// isBeforeCommit reports whether a log that ends at last lacks a committed entry. It may be long enough all the same,
-// with entries of an earlier term that were never committed.
-func (p *primary) isBeforeCommit(last partition.EntryID) bool {
-	committed, isKnown := p.log.IDAt(p.log.Commit)
-	return last.Seq < p.log.Commit || (isKnown && last.Term < committed.Term)
+// isRolledBack reports whether an in-sync log that ends at last is from an old disk. It lacks a committed entry, or ends
+// with one that a later term has replaced. For the same at the primary, see onFetch.
+func (p *primary) isRolledBack(last partition.EntryID) bool {
+	hasDiverged := last.Term < p.log.Last.Term && p.log.Lacks(last)
+	return last.Seq < p.log.Commit || hasDiverged
 }
 
 // continueFrom adopts the replica's reported position, and continues catch-up or recovery from there.

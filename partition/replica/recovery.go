@@ -99,11 +99,22 @@ func (p *primary) finishRecovery() {
 
 // onFetch sends entries to a new primary whose log is shorter than this one.
 func (r *localReplica) onFetch(from partition.NodeID, m *Fetch) {
-	id, ok := r.log.IDAt(m.After.Seq)
-	hasEntry := ok && id == m.After
-	if from != r.row.Primary || r.unstored > 0 || !hasEntry {
+	if from != r.row.Primary || r.unstored > 0 {
 		return
 	}
+
+	// Of two in-sync logs, one continues the other. So if a later term has replaced the primary's last entry, its disk
+	// was rolled back. Without a response it would drop this replica.
+	hasDiverged := m.After.Term < r.log.Last.Term && r.log.Lacks(m.After)
+	if hasDiverged && r.node.m.Level >= partition.RollbackLevel {
+		r.node.out.send(from, partition.Small, &Ahead{Partition: r.id, Term: m.Term, Of: m.After})
+		return
+	}
+	id, ok := r.log.IDAt(m.After.Seq)
+	if !ok || id != m.After {
+		return
+	}
+
 	r.node.transfers.lastNumber++
 	r.node.out.addJob(Job{
 		Kind: JobTransfer, Partition: r.id, Term: m.Term, Transfer: r.node.transfers.lastNumber,

@@ -111,11 +111,21 @@ func (r *localReplica) canBeReadmitted(log *partition.Position) bool {
 }
 
 // onAhead readmits a replica to the in-sync set. The primary stops serving at once, so that its log stays a prefix of
-// that replica's.
+// that replica's. If the replica is in sync already, and has refused a Fetch, the primary steps down instead.
 func (p *primary) onAhead(from partition.NodeID, m *Ahead) {
-	isStale := m.Of != p.log.Last || slices.Contains(p.row.InSync, from)
+	if m.Of != p.log.Last {
+		return
+	}
+	if slices.Contains(p.row.InSync, from) {
+		if p.phase == recovering && p.fetchSentAt != 0 {
+			p.damaged = true
+			p.advanceRecovery()
+		}
+		return
+	}
+
 	hasLongestLog := p.phase == serving || (p.phase == recovering && p.queriesLearners())
-	if isStale || !hasLongestLog || p.proposed != nil {
+	if !hasLongestLog || p.proposed != nil {
 		return
 	}
 
