@@ -200,6 +200,11 @@ func (r *repositoryBackup) warnAbout(added repository.Added) {
 		r.Warnf("warning: %s after the point of %s: to get it back, restore with --at %[2]s",
 			added.Loss.Clause(), added.Previous.Format(repository.TimeFormat))
 	}
+	if added.FormerLabel != "" {
+		r.Warnf("warning: the cluster label is no longer %q. If this is a drill, give it a repository of its own: "+
+			"a restore from this one now gets the drill's data, unless you give --at %s",
+			cli.Truncate(added.FormerLabel), added.Previous.Format(repository.TimeFormat))
+	}
 	if added.Time.Before(added.Previous) {
 		r.Warnf("warning: the clock has gone back since the point of %s: check 'dht restore --list' before you rely on --at",
 			added.Previous.Format(repository.TimeFormat))

@@ -38,3 +38,20 @@ func TestRepositoryRefusesDrillButNotNewLabel(t *testing.T) {
 		}
 	}
 }
+
+// A copy that lacks no write cannot be told from production with a new label.
+func TestCompleteCopyWithNewLabelIsAcceptedAndNamed(t *testing.T) {
+	position := txn.CutPosition{Last: []partition.EntryID{{Term: 1, Seq: 2}}}.String()
+	for label, want := range map[string]string{"drill": "production", "production": "", "": ""} {
+		next := &plan{isFullDue: true}
+		next.latest = next.manifestFor(&client.Cut{Label: "production", Position: position})
+		cut := client.Cut{Label: label, Position: position}
+
+		err := next.checkCluster(&cut)
+		added, _ := next.pointFor(cut)
+
+		if err != nil || added.FormerLabel != want {
+			t.Errorf("label %q: got %q, %v, want %q", label, added.FormerLabel, err, want)
+		}
+	}
+}

@@ -214,6 +214,7 @@ func (p *plan) pointFor(cut client.Cut) (Added, *manifest) {
 	}
 
 	added := Added{Point: point, WhyFull: cut.WhyFull, HasOlderNode: cut.Position == ""}
+	added.FormerLabel = p.labelBefore(cut.Label)
 	added.Loss = lossBetween(p.latest, &cut)
 	if p.damage != nil {
 		added.WhyFull = p.damage.Error()

@@ -85,6 +85,8 @@ type Added struct {
 	Keys     int       // in an increment: written or deleted; after pieces: as in fillState
 	WhyFull  string    // a clause, if the point is full because something is amiss
 	Previous time.Time // of the point before it, or zero
+	// FormerLabel is the cluster label of the earlier points, if this is the first with another.
+	FormerLabel string
 	// HasOlderNode means that the cluster can neither make increments nor record the time of a backup.
 	HasOlderNode bool
 }
