@@ -88,7 +88,8 @@ lint:
 	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(GO) test .
 	cd tests/bench/app/peers && $(GO) mod tidy -diff && $(GO) vet .
 	$(GO) -C tests/apidiff run . $(LAST_RELEASE)
-	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht.py docs/examples/from_redis.py tests/e2e/deploy/testdata/app.py \
+	@$(call check,mypy,--strict --python-version 3.9 httpapi/client/python/dht.py tests/e2e/deploy/testdata/app.py \
+		$(addprefix docs/examples/,from_redis.py heartbeat.py leader.py) \
 		tests/bench/python_cpu.py tests/chaos/testdata/caller.py $(addprefix tests/e2e/sdk/testdata/,calls.py wsgi.py) tests/rehearsal/testdata/*.py)
 	@$(call check,mypy,--strict --no-site-packages --ignore-missing-imports --allow-subclassing-any setup.py)
 	@$(call check,flake8,--max-line-length 110 setup.py httpapi/client/python docs/examples tests/bench tests/chaos tests/e2e tests/rehearsal)

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"math"
 	"net/http"
 	"os"
 	"time"
@@ -16,7 +17,7 @@ import (
 var ErrLockLost = errors.New("the lock is lost")
 
 // Lock is a distributed lock: a key with a TTL, which its holder renews in the background. Acquire one with
-// Client.Lock.
+// Client.Lock or Client.TryLock.
 //
 // A holder that is paused can lose the lock without noticing. So pass Token to the resource that the lock protects,
 // which must reject tokens lower than the highest it has seen.
@@ -43,7 +44,22 @@ func (l *Lock) Context() context.Context { return l.ctx }
 // renewed until Unlock is called or ctx is done, and expires if it is not renewed for ttl. While the cluster is
 // unavailable, Lock retries until ctx is done. It fails at once if retrying cannot help, as with a wrong token or an
 // untrusted certificate.
-func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (_ *Lock, err error) {
+func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock, error) {
+	return c.TryLock(ctx, key, ttl, waitForever)
+}
+
+// waitForever is the wait of Lock. Its requests have no deadline but the caller's.
+const waitForever time.Duration = math.MaxInt64
+
+// lockGrace is how long after its wait TryLock still expects a response. It allows for a failover.
+const lockGrace = 5 * time.Second
+
+// TryLock is like Lock, but fails with ErrCondition if others hold the lock throughout wait. With a wait of 0 or less it
+// tries once. Unlike a deadline of ctx, wait does not limit how long the lock is held.
+//
+// Nodes wait in whole seconds. If none responds, TryLock fails with ErrNotDone or ErrUnknown at most 5 s after the
+// wait. A lock that was granted unnoticed is released, or else expires.
+func (c *Client) TryLock(ctx context.Context, key string, ttl, wait time.Duration) (*Lock, error) {
 	put := call{method: http.MethodPost, path: keyPath + key}
 	if err := checkLock(ctx, put.name(), ttl); err != nil {
 		return nil, err
@@ -54,55 +70,85 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (_ *Lo
 	host, _ := os.Hostname()
 	owner := fmt.Sprintf("%s %d %s", host, os.Getpid(), rand.Text())
 	l := &Lock{key: key, ttl: ttl, done: make(chan struct{})}
-	defer func() {
-		if err != nil && ctx.Err() != nil && l.client != nil {
+
+	until := time.Now().Add(max(wait, 0))
+	waitCtx := ctx
+	if wait != waitForever {
+		var cancel context.CancelFunc
+		waitCtx, cancel = context.WithDeadline(ctx, until.Add(lockGrace))
+		defer cancel()
+	}
+
+	err := l.acquire(waitCtx, c, owner, until)
+	if err != nil {
+		mayBeGranted := waitCtx.Err() != nil || errors.Is(err, ErrUnknown)
+		if mayBeGranted && l.client != nil {
 			go l.abandon(context.WithoutCancel(ctx), owner)
 		}
-	}()
+		return nil, err
+	}
 
-	options := PutOptions{TTL: ttl, Condition: Condition{IfAbsent: true, Wait: longPollTimeout}}
+	l.ctx, l.cancel = context.WithCancelCause(ctx)
+	go l.keepAlive()
+	return l, nil
+}
+
+// acquire writes owner to the key once that is absent. An attempt that fails after until is the last.
+func (l *Lock) acquire(ctx context.Context, c *Client, owner string, until time.Time) error {
+	left := func() time.Duration { return max(time.Until(until), 0) }
+	pause := func() bool { return notify.Sleep(ctx, min(retryInterval, left())) }
 	for {
 		// A lock means nothing in another cluster, where another client may hold it.
 		pinned, err := c.pinCluster(ctx)
 		if err != nil {
-			if isPermanent(err) || !notify.Sleep(ctx, retryInterval) {
-				return nil, err
+			if isPermanent(err) || left() == 0 || !pause() {
+				return err
 			}
 			continue
 		}
 		l.client = pinned
 
 		sent := c.startStopwatch()
-		token, err := pinned.toleratingDoubt().Put(ctx, key, []byte(owner), options)
+		options := PutOptions{TTL: l.ttl, Condition: Condition{IfAbsent: true, Wait: min(longPollTimeout, left())}}
+		token, err := pinned.toleratingDoubt().Put(ctx, l.key, []byte(owner), options)
+		isLast := left() == 0
 		switch {
 		case err == nil:
-		case errors.Is(err, ErrCondition) && sent.elapsed() >= retryInterval:
+		case errors.Is(err, ErrCondition) && sent.elapsed() >= retryInterval && !isLast:
 			continue // another client held it throughout the long poll
-		case isPermanent(err) || !notify.Sleep(ctx, retryInterval):
-			return nil, err
+		case isPermanent(err) || !pause():
+			return err
 		default:
-			if value, err := pinned.Get(ctx, key); err == nil && string(value.Bytes) == owner {
-				token = value.Version
-			}
+			token = l.tokenOf(ctx, owner)
 		}
 
-		switch token {
-		case 0:
+		switch {
+		case token == 0 && isLast:
+			return err
+		case token == 0:
 			continue
-		case noVersion: // as a fencing token, it would be higher than all later ones
-			return nil, put.fail(errors.New("a lock needs the ETag as its fencing token, but a proxy removes it"), true)
+		case token == noVersion: // as a fencing token, it would be higher than all later ones
+			put := call{method: http.MethodPost, path: keyPath + l.key}
+			return put.fail(errors.New("a lock needs the ETag as its fencing token, but a proxy removes it"), true)
 		}
 
 		// The TTL may have started as early as the request, which may have waited long, or even earlier if a
 		// response was lost. Unless the lock is certainly fresh, renew it before returning it.
 		l.token = token
 		l.renewed = sent
-		if (err == nil && sent.elapsed() < ttl/4) || l.renew(ctx, ttl) == nil {
-			l.ctx, l.cancel = context.WithCancelCause(ctx)
-			go l.keepAlive()
-			return l, nil
+		if (err == nil && sent.elapsed() < l.ttl/4) || l.renew(ctx, l.ttl) == nil {
+			return nil
 		}
 	}
+}
+
+// tokenOf returns the version of the key if owner holds the lock. It is 0 if not, or if that cannot be read.
+func (l *Lock) tokenOf(ctx context.Context, owner string) Version {
+	value, err := l.client.Get(ctx, l.key)
+	if err != nil || string(value.Bytes) != owner {
+		return 0
+	}
+	return value.Version
 }
 
 // toleratingDoubt returns a copy of the Client for a caller that finds out by itself what a lost write has done.

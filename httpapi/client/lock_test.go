@@ -159,3 +159,70 @@ func TestLockIsLostWhileMachineSleeps(t *testing.T) {
 		}
 	})
 }
+
+func TestTryLockGivesUpAfterItsWait(t *testing.T) {
+	for _, wait := range []time.Duration{-time.Hour, 0, 300 * time.Millisecond, 3 * time.Second} {
+		simulated(t, func(t *testing.T) {
+			n := &lockNode{value: "another holder", version: 1}
+			start := time.Now()
+
+			_, err := fakeNodeClient(t, n.ServeHTTP).TryLock(t.Context(), "lock", time.Minute, wait)
+
+			if !errors.Is(err, client.ErrCondition) || time.Since(start) != max(wait, 0) {
+				t.Errorf("wait %v: got %v after %v", wait, err, time.Since(start))
+			}
+		})
+	}
+}
+
+func TestTryLockHoldsBeyondItsWait(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		n := &lockNode{value: "another holder", version: 1}
+		c := fakeNodeClient(t, n.ServeHTTP)
+		time.AfterFunc(time.Second, func() { c.Delete(t.Context(), "lock", client.Condition{}) })
+
+		lock, err := c.TryLock(t.Context(), "lock", 10*time.Second, 3*time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+
+		if lock.Context().Err() != nil {
+			t.Errorf("the lock has ended: %v", context.Cause(lock.Context()))
+		}
+	})
+}
+
+func TestTryLockSurvivesLostResponse(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		n := &lockNode{dropResponses: 1}
+		lock, err := fakeNodeClient(t, n.ServeHTTP).TryLock(t.Context(), "lock", time.Minute, 0)
+		if err != nil || lock.Token() != 1 {
+			t.Fatalf("lock: %+v, %v", lock, err)
+		}
+	})
+}
+
+func TestTryLockReleasesWhatSilentNodeHasGranted(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		n := &lockNode{}
+		c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			n.ServeHTTP(w, r)
+			if r.Method == "POST" && r.URL.Path == "/db/lock" {
+				<-r.Context().Done()
+			}
+		})
+		start := time.Now()
+
+		_, err := c.TryLock(t.Context(), "lock", time.Hour, time.Second)
+		if !errors.Is(err, client.ErrUnknown) || time.Since(start) > 6*time.Second {
+			t.Errorf("got %v after %v", err, time.Since(start))
+		}
+
+		time.Sleep(time.Minute)
+		holder, _ := n.read()
+		if holder != "" {
+			t.Errorf("%q still holds the lock", holder)
+		}
+	})
+}

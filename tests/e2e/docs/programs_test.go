@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -94,7 +95,10 @@ func runExample(t *testing.T, c exampleCluster, setting string, line ...string) 
 func TestExamplesPrintUsage(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "curl", "python3")
-	for _, line := range []string{"cache.py", "cache.py key", "jobs.py", "jobs.py add", "jobs.py wrk", "cron-lock.sh", "cron-lock.sh name", "sessions.sh", "sessions.sh x y"} {
+	for _, line := range []string{
+		"leader.py", "heartbeat.py", "heartbeat.py announce web",
+		"cache.py", "cache.py key", "jobs.py", "jobs.py add", "jobs.py wrk", "cron-lock.sh", "cron-lock.sh name", "sessions.sh", "sessions.sh x y",
+	} {
 		words := strings.Fields(line)
 		cmd := exec.Command("../../../docs/examples/"+words[0], words[1:]...)
 		cmd.Env = append(os.Environ(), "PYTHONPATH=../../../httpapi/client/python", "DHT_ADDR="+harness.DeadAddress(t))
@@ -289,4 +293,48 @@ func TestExampleConfigWatch(t *testing.T) {
 		must(t, harness.Poll(time.Minute, func() error { return nodes[1].Delete("config/color") }))
 		expect(`{"config/size": "9"}`)
 	})
+}
+
+// awaitEnding waits until the example's output ends with a pattern, and returns that end.
+func (e *example) awaitEnding(t *testing.T, pattern string) (ending string) {
+	t.Helper()
+	harness.Await(t, time.Minute, "the output ends with "+pattern, func() error {
+		output := strings.Join(e.printed(), " ")
+		ending = regexp.MustCompile(pattern + "$").FindString(output)
+		if ending == "" {
+			return fmt.Errorf("it has printed %q", output)
+		}
+		return nil
+	})
+	return ending
+}
+
+// The machine has a node, the leader and an instance of the service. Its node falls silent, and closes no connection.
+func TestExamplesOfLeaderAndHeartbeatOutliveMachine(t *testing.T) {
+	t.Parallel()
+	const ttl = "TTL=5"
+	const leading = `leading in term \d{16}`
+	c := exampleCluster{nodes: harness.Cluster(t, 3)}
+	leader := startExample(t, c, ttl, "leader.py", "web")
+	firstTerm := leader.awaitEnding(t, leading)
+	successor := startExample(t, c, ttl, "leader.py", "web")
+
+	instance := startExample(t, c, ttl, "heartbeat.py", "announce", "web", "a:80")
+	startExample(t, c, ttl, "heartbeat.py", "announce", "web", "b:80")
+	follower := startExample(t, c, ttl, "heartbeat.py", "follow", "web")
+	follower.awaitEnding(t, "live: a:80 b:80")
+	if len(successor.printed()) > 0 {
+		t.Fatalf("a second leader says %q", successor.printed())
+	}
+
+	must(t, c.nodes[0].Freeze())
+	defer c.nodes[0].Kill()
+	must(t, leader.Process.Kill())
+	must(t, instance.Process.Kill())
+
+	follower.awaitEnding(t, "live: b:80")
+	nextTerm := successor.awaitEnding(t, leading)
+	if nextTerm <= firstTerm {
+		t.Errorf("got %q after %q", nextTerm, firstTerm)
+	}
 }
