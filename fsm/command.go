@@ -59,10 +59,12 @@ var kinds = map[string]reflect.Type{
 // requiredLevel returns the feature level that the cluster needs before c may enter the log. A node of an older release
 // could not decode it, and would exit.
 func requiredLevel(c command) partition.Level {
-	switch c.(type) {
+	switch c := c.(type) {
 	case *AwaitedFounders, *ForgetFounder:
 		return partition.FoundersLevel
-	case *ChangeSettings, *CancelLeave, *LimitReplicas:
+	case *ChangeSettings:
+		return c.Level()
+	case *CancelLeave, *LimitReplicas:
 		return partition.CapacityLevel
 	case *LastBackup, *BackupMark:
 		return partition.IncrementLevel

@@ -1,26 +1,44 @@
 package fsm
 
 import (
+	"time"
+
 	"pipelinedht/partition"
 	"pipelinedht/partition/spread"
 )
 
-// ChangeSettings changes the replication factor, the response for a missing key (Strict), or both. The settings
-// remember their former values.
+// ChangeSettings changes the replication factor, the response for a missing key (Strict), or ReplaceAfter. The
+// first two remember their former values.
 //
 // When the factor rises, a partition keeps its MinInSync until it has all replicas, so no write waits for a transfer.
 // When it falls, MinInSync falls at once. A primary drops replicas only when the new target is in sync.
 type ChangeSettings struct {
 	Replicas int   `json:"Replicas,omitempty"` // 0: unchanged
 	Strict   *bool `json:"Strict,omitempty"`   // nil: unchanged
+
+	ReplaceAfter *time.Duration `json:"ReplaceAfter,omitempty"` // nil: unchanged; 0: unset
+}
+
+// Level returns the feature level that the change needs. An older release would ignore a field that it does not know.
+func (c *ChangeSettings) Level() partition.Level {
+	if c.ReplaceAfter != nil {
+		return partition.ReplaceAfterLevel
+	}
+	return partition.CapacityLevel
 }
 
 func (c *ChangeSettings) apply(e *edit) Refusal {
 	if c.Replicas < 0 || c.Replicas > partition.MaxReplicas {
 		return ErrInvalid
 	}
+	if c.ReplaceAfter != nil && *c.ReplaceAfter < 0 {
+		return ErrInvalid
+	}
 
 	prev := e.Map.Settings
+	if c.ReplaceAfter != nil && *c.ReplaceAfter != prev.ReplaceAfter {
+		e.touch().Settings.ReplaceAfter = *c.ReplaceAfter
+	}
 	if c.Strict != nil && *c.Strict != prev.Strict {
 		s := &e.touch().Settings
 		s.Strict = *c.Strict

@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"slices"
 	"testing"
+	"time"
+
+	"pipelinedht/partition"
 )
 
 func (l *testLog) checkRows(targets, minimum int) {
@@ -51,5 +54,24 @@ func TestSettingsRememberFormerValues(t *testing.T) {
 		if s.HadReplicas(n) != (n == 2 || n == 3 || n == 5) || !s.Strict || !s.HadStrict(false) {
 			t.Errorf("%+v is wrong about %d replicas, or about Strict", s, n)
 		}
+	}
+}
+
+func TestReplaceAfterNeedsItsLevelAndIsInSnapshots(t *testing.T) {
+	l := newSettledLog(t, 1, 1)
+	change := &ChangeSettings{ReplaceAfter: new(2 * time.Hour)}
+	l.Map.Level = partition.ReplaceAfterLevel - 1
+	refusal := l.propose(1, change)
+	if refusal != ErrNotUpgraded {
+		t.Errorf("below its level: got %v", refusal)
+	}
+
+	l.Map.Level = partition.ReplaceAfterLevel
+	l.mustPropose(1, change)
+	l.mustPropose(1, &ChangeSettings{Replicas: 2})
+
+	restored, err := readState(bytes.NewReader(seal(l.State)))
+	if err != nil || restored.Map.Settings.ReplaceAfter != 2*time.Hour {
+		t.Errorf("got %+v, %v", restored.Map, err)
 	}
 }

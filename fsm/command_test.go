@@ -22,7 +22,7 @@ var everyCommand = []command{
 	&Stay{5},
 	&RemovePeer{6},
 	&peerUp{"b:2", 3, "z", 2},
-	&ChangeSettings{5, new(bool)},
+	&ChangeSettings{Replicas: 5, Strict: new(bool)},
 	&CancelLeave{6},
 	&LimitReplicas{7, true},
 	&peerState{7, 8, peerReplaced},

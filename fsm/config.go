@@ -63,7 +63,8 @@ type Config struct {
 	// Caller sends RPCs to HandleCall on other nodes.
 	Caller Caller
 
-	// ReplaceAfter is how long a peer is down before targets are planned without it.
+	// ReplaceAfter is how long a peer is down before targets are planned without it, unless the map's settings
+	// have another time.
 	ReplaceAfter time.Duration
 	// Fatal is called when the log cannot be written or read. It should exit the process. If it returns, the node
 	// applies no more entries.

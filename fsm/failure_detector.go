@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -119,7 +120,8 @@ func hearsQuorum(m *partition.Map, servers []server, contacts []health.Contact) 
 }
 
 // diagnose returns the command that corrects the peer's state in the map, or nil if it is correct. silent is as in
-// health.Contact.IsDown.
+// health.Contact.IsDown. replaceAfter is Config.ReplaceAfter. The map's setting overrides it, except for a joiner that
+// never came up: that one gives up by its own configuration, and has no replica to wait for.
 func diagnose(m *partition.Map, p partition.Peer, c health.Contact, silent []partition.NodeID, replaceAfter time.Duration) command {
 	mark := func(change peerChange) command { return &peerState{p.ID, p.Incarnation, change} }
 	switch p.State {
@@ -135,14 +137,13 @@ func diagnose(m *partition.Map, p partition.Peer, c health.Contact, silent []par
 			return mark(peerDown)
 		}
 	case partition.Down, partition.Replaced:
+		neverCameUp := !c.Heard && p.Incarnation == 1 && p.Importing && !holdsInSync(m, p.ID)
 		switch {
 		case c.IsBack():
 			return mark(peerBack)
-		case c.Silence < replaceAfter:
-			return nil
-		case !c.Heard && p.Incarnation == 1 && p.Importing && !holdsInSync(m, p.ID):
-			return &RemovePeer{p.ID} // it was added and never came up
-		case p.State == partition.Down:
+		case neverCameUp && c.Silence >= replaceAfter:
+			return &RemovePeer{p.ID}
+		case p.State == partition.Down && c.Silence >= cmp.Or(m.Settings.ReplaceAfter, replaceAfter):
 			return mark(peerReplaced)
 		}
 	}

@@ -32,6 +32,9 @@ var routePermissions = map[string]struct{ get, change kv.Permission }{
 	lastBackupRoute: {kv.ReadKeys, kv.ReadKeys}, // but see permissionFor
 	PeerPath:        {kv.Public, kv.Public},     // nodes authenticate each other in the transport
 	otherRoute:      {kv.Public, kv.Public},     // always an error
+
+	profileIndexRoute: {kv.Membership, kv.Membership},
+	profileRoute:      {kv.Membership, kv.Membership},
 }
 
 func permissionFor(route, method string) kv.Permission {

@@ -137,6 +137,8 @@ var routeCases = []struct{ route, method, path, body, good string }{
 	{"/dht/leave", "DELETE", "/dht/leave", "", "manager"},
 	{"/dht/config", "GET", "/dht/config", "", anyToken},
 	{"/dht/config", "POST", "/dht/config?replicas=1", "", "manager"},
+	{"/debug/pprof/", "GET", "/debug/pprof/", "", "manager"},
+	{"/debug/pprof/{profile}", "GET", "/debug/pprof/heap", "", "manager"},
 	{"/dht/forget", "POST", "/dht/forget", "peer1", "manager"},
 	{"/dht/recover", "GET", "/dht/recover", "", "manager"},
 	{"/dht/recover", "POST", "/dht/recover", "", "manager"},

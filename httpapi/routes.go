@@ -70,6 +70,9 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 		})
 	}, get, head)
 
+	route(profileIndexRoute, s.serveProfile, get)
+	route(profileRoute, s.serveProfile, get)
+
 	if peer != nil {
 		router.Path(PeerPath).HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if fromBrowser(r.Header) {

@@ -34,6 +34,8 @@ type Config struct {
 	Table   Table
 	// Peer handles the requests to PeerPath and hijacks their connections. If it is nil, the route does not exist.
 	Peer http.Handler
+	// Profiles handles the requests below /debug/pprof/. If it is nil, they get 404.
+	Profiles http.Handler
 	// BrowserHosts are host names that browsers may use for this node, besides the names of peers.
 	BrowserHosts []string
 	// AllowOrigins are the origins whose pages may use keys (CORS). CheckOrigin must accept them.
@@ -77,6 +79,8 @@ type Server struct {
 	batches *batchHandler
 	admin   *adminHandler
 
+	profiles http.Handler // may be nil
+
 	base   context.Context         // of every request
 	cancel context.CancelCauseFunc // cancels base
 
@@ -107,6 +111,7 @@ func New(cfg Config) *Server {
 		origins:      newOrigins(cfg.AllowOrigins),
 		service:      cfg.Service,
 		pauses:       cfg.Pauses,
+		profiles:     cfg.Profiles,
 		label:        cfg.ClusterLabel,
 		sickness:     cfg.Sickness,
 		conns:        newConnections(cfg.Service.Limits().Connections),

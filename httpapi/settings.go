@@ -3,9 +3,11 @@ package httpapi
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strconv"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/partition/excerpt"
 )
 
@@ -18,13 +20,17 @@ type Configurer interface {
 	Configure(ctx context.Context, change SettingsChange) (SettingsReport, error)
 }
 
+// changeableSettings are the parameters of a POST.
+var changeableSettings = []string{"replicas", "missing", "replace_after"}
+
 // settingsBody is the response of /dht/config. Its fields are named after the flags of dht serve.
 type settingsBody struct {
-	Cluster    string   `json:"cluster"`
-	Partitions int      `json:"partitions"`
-	Replicas   int      `json:"replicas"`
-	Missing    int      `json:"missing"`
-	Notes      []string `json:"notes,omitempty"`
+	Cluster      string   `json:"cluster"`
+	Partitions   int      `json:"partitions"`
+	Replicas     int      `json:"replicas"`
+	Missing      int      `json:"missing"`
+	ReplaceAfter string   `json:"replace_after,omitempty"`
+	Notes        []string `json:"notes,omitempty"`
 }
 
 // config responds with the cluster's settings. A POST changes those that its query names first.
@@ -37,13 +43,18 @@ func (s *adminHandler) config(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	now := report.Settings
-	return s.limiter.writeJSON(w, r, settingsBody{now.Name, now.Partitions, now.Replicas, MissingStatus(now), report.Notes})
+	body := settingsBody{Cluster: now.Name, Partitions: now.Partitions, Replicas: now.Replicas, Missing: MissingStatus(now), Notes: report.Notes}
+	if now.ReplaceAfter != 0 {
+		body.ReplaceAfter = admin.FormatReplaceAfter(now.ReplaceAfter)
+	}
+	return s.limiter.writeJSON(w, r, body)
 }
 
 func (s *adminHandler) readSettings(r *http.Request) (SettingsReport, error) {
 	// Without this check, a forgotten -X POST would look like a change that has succeeded.
-	if query := r.URL.Query(); query.Has("replicas") || query.Has("missing") {
+	if slices.ContainsFunc(changeableSettings, r.URL.Query().Has) {
 		return SettingsReport{}, httpErrorf(http.StatusBadRequest, "%s only reads the settings: send a POST to change them", r.Method)
 	}
 	m, err := s.cluster.AwaitRing(r.Context())
@@ -68,11 +79,11 @@ func (s *adminHandler) changeSettings(r *http.Request) (SettingsReport, error) {
 func parseSettingsChange(r *http.Request) (change SettingsChange, err error) {
 	for _, fixed := range []string{"cluster", "partitions"} {
 		if r.URL.Query().Has(fixed) {
-			return change, httpErrorf(http.StatusBadRequest, "%s is fixed at bootstrap: only replicas and missing can be changed", fixed)
+			return change, httpErrorf(http.StatusBadRequest, "%s is fixed at bootstrap: only replicas, missing and replace_after can be changed", fixed)
 		}
 	}
 
-	query, err := parseQuery(r, "replicas", "missing")
+	query, err := parseQuery(r, changeableSettings...)
 	if err != nil {
 		return change, err
 	}
@@ -91,6 +102,14 @@ func parseSettingsChange(r *http.Request) (change SettingsChange, err error) {
 		isAllowed := change.Missing == http.StatusOK || change.Missing == http.StatusNotFound
 		if err != nil || !isAllowed {
 			return change, httpErrorf(http.StatusBadRequest, "missing=%q: give 200 or 404", excerpt.Of(text))
+		}
+	}
+
+	if query.Has("replace_after") {
+		text := query.Get("replace_after")
+		change.ReplaceAfter, err = admin.ParseReplaceAfter(text)
+		if err != nil {
+			return change, httpErrorf(http.StatusBadRequest, "replace_after=%q: %v", excerpt.Of(text), err)
 		}
 	}
 	return change, nil

@@ -32,6 +32,9 @@ func TestBadSettingsChangeNothing(t *testing.T) {
 		"?replicas=3&replicas=5": "given 2 times",
 		"?replicas=5&missing=0":  "give 200 or 404",
 		"?missing=204":           "give 200 or 404",
+		"?replace_after=0":       "give 1s or more",
+		"?replace_after=-1h":     "give 1s or more",
+		"?replace_after=120":     "such as 30m",
 		"?partitions=64":         "fixed at bootstrap",
 		"?replica=5":             "takes replicas, missing",
 	} {
@@ -39,6 +42,7 @@ func TestBadSettingsChangeNothing(t *testing.T) {
 	}
 	f.do(t, "POST", "/dht/config?missing=404", "replicas=5").expectLine(t, 400, "and no body")
 	f.do(t, "GET", "/dht/config?replicas=5", "").expectLine(t, 400, "send a POST")
+	f.do(t, "GET", "/dht/config?replace_after=2h", "").expectLine(t, 400, "send a POST")
 	if f.cluster.changes != nil {
 		t.Errorf("changes: got %v, want none", f.cluster.changes)
 	}

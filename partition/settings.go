@@ -3,6 +3,7 @@ package partition
 import (
 	"encoding/json"
 	"fmt"
+	"time"
 )
 
 // Bounds of Settings.
@@ -11,7 +12,7 @@ const (
 	MaxReplicas   = 7
 )
 
-// Settings are cluster-wide. Only Replicas and Strict can be changed.
+// Settings are cluster-wide. Only Replicas, Strict and ReplaceAfter can be changed.
 type Settings struct {
 	// Name of the cluster; "" by default. A node with another cluster name cannot join, which keeps a test machine
 	// out of production.
@@ -21,6 +22,8 @@ type Settings struct {
 	Hash       string `json:"hash"`       // "xxhash64"
 	// Strict makes a read of a missing key return 404, not an empty response.
 	Strict bool `json:"strict,omitempty"`
+	// ReplaceAfter is the downtime after which a peer is Replaced. If it is 0, the Raft leader's own setting counts.
+	ReplaceAfter time.Duration `json:"replace_after,omitempty"`
 
 	// FormerReplicas are the values of Replicas before its changes, and StrictChanged says that Strict has had
 	// both values. Nodes that are still configured with such a value are accepted.

@@ -17,6 +17,10 @@ func TestConfigShowsAndChangesSettings(t *testing.T) {
 	n.Run(t, "", "config", "replicas", "5").Expect(t, "more replicas than nodes", cli.ExitOK,
 		"replicas is 5\nthe cluster has only 1 node, so each partition has 1 replica, not 5, until more nodes join\n")
 	n.Run(t, "", "config", "replicas").Expect(t, "one value", cli.ExitOK, "5\n")
+	n.Run(t, "", "config", "replace-after", "90m").Expect(t, "a longer downtime", cli.ExitOK,
+		"replace-after is 1h30m\nit overrides the nodes' --replace-after until you run: dht config replace-after unset\n")
+	n.Run(t, "", "config", "replace-after", "unset").Expect(t, "back to the flag", cli.ExitOK,
+		"replace-after is unset\nthe nodes' --replace-after counts: peer1 has 5m\n")
 	const asJSON = "{\n  \"cluster\": \"\",\n  \"partitions\": 8,\n  \"replicas\": 5,\n  \"missing\": 404\n}\n"
 	n.Run(t, "", "config", "-o", "json").Expect(t, "-o json", cli.ExitOK, asJSON)
 	n.Run(t, "", "config", "--json").Expect(t, "--json", cli.ExitOK, asJSON)

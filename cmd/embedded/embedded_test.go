@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -219,4 +220,12 @@ func TestNodeLeavesProcessAlone(t *testing.T) {
 	}
 	must(t, syscall.Kill(os.Getpid(), syscall.SIGTERM))
 	time.Sleep(time.Minute)
+}
+
+// The program may serve http.DefaultServeMux to anybody.
+func TestImportRegistersNoProfiles(t *testing.T) {
+	_, pattern := http.DefaultServeMux.Handler(httptest.NewRequest("GET", "/debug/pprof/", nil))
+	if pattern != "" {
+		t.Errorf("http.DefaultServeMux serves %s", pattern)
+	}
 }

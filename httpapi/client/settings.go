@@ -3,10 +3,13 @@ package client
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
+	"time"
 )
 
 // Settings is the configuration of a cluster.
@@ -15,6 +18,8 @@ type Settings struct {
 	Partitions int    `json:"partitions"`
 	Replicas   int    `json:"replicas"` // the replication factor, given enough nodes
 	Missing    int    `json:"missing"`  // HTTP status for a missing key: 200 or 404
+	// ReplaceAfter is a duration such as "2h". It is empty while the nodes' --replace-after counts.
+	ReplaceAfter string `json:"replace_after,omitempty"`
 	// Notes explain the consequences of a change, for humans. Only Configure returns them.
 	Notes []string `json:"notes,omitempty"`
 }
@@ -23,6 +28,9 @@ type Settings struct {
 type SettingsChange struct {
 	Replicas int // 1 to 7
 	Missing  int // 200 or 404
+	// ReplaceAfter is the downtime after which a node's replicas are rebuilt, a second or more. A negative one unsets
+	// it, so that the nodes' --replace-after counts again.
+	ReplaceAfter time.Duration
 }
 
 // Settings returns the settings of the node's cluster.
@@ -40,11 +48,17 @@ func (c *Client) Configure(ctx context.Context, change SettingsChange) (*Setting
 			query.Set(name, strconv.Itoa(value))
 		}
 	}
+	switch {
+	case change.ReplaceAfter > 0:
+		query.Set("replace_after", change.ReplaceAfter.String())
+	case change.ReplaceAfter < 0:
+		query.Set("replace_after", "unset")
+	}
 
 	request := call{method: http.MethodPost, path: "/dht/config", query: query.Encode()}
 	body, _, err := c.fetch(ctx, request)
 	if err != nil {
-		return nil, explainOlderRelease(err)
+		return nil, explainOlderSettings(err)
 	}
 
 	settings := new(Settings)
@@ -52,4 +66,13 @@ func (c *Client) Configure(ctx context.Context, change SettingsChange) (*Setting
 		return nil, request.fail(fmt.Errorf("parse the response: %w", err), true)
 	}
 	return settings, nil
+}
+
+// explainOlderSettings is explainOlderRelease, also for a node that refuses a setting as an unknown parameter.
+func explainOlderSettings(err error) error {
+	reqErr, ok := errors.AsType[*Error](err)
+	if ok && strings.Contains(reqErr.Detail, "takes replicas, missing") {
+		reqErr.Detail = "this node has an older release, which cannot change replace-after: upgrade all nodes first"
+	}
+	return explainOlderRelease(err)
 }

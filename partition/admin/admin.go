@@ -7,6 +7,8 @@ package admin
 
 import (
 	"errors"
+	"strings"
+	"time"
 
 	"pipelinedht/partition"
 )
@@ -60,6 +62,32 @@ type Contact struct {
 type SettingsChange struct {
 	Replicas int // of each partition, 1 to partition.MaxReplicas
 	Missing  int // HTTP status for a missing key, 200 or 404
+	// ReplaceAfter is the downtime after which a node's replicas are rebuilt. Below 0, the nodes' flags count again.
+	ReplaceAfter time.Duration
+}
+
+// Unset stands for the value of a setting that is left to the nodes' flags.
+const Unset = "unset"
+
+// ParseReplaceAfter reads SettingsChange.ReplaceAfter. Its error says what to give instead.
+func ParseReplaceAfter(text string) (time.Duration, error) {
+	if text == Unset {
+		return -1, nil
+	}
+
+	d, err := time.ParseDuration(text)
+	if err != nil || d < time.Second {
+		return 0, errors.New("give 1s or more, such as 30m or 48h, or " + Unset + " to go back to the nodes' --replace-after")
+	}
+	return d, nil
+}
+
+// FormatReplaceAfter is the inverse of ParseReplaceAfter. It leaves out the zeros of "2h0m0s".
+func FormatReplaceAfter(d time.Duration) string {
+	if d <= 0 {
+		return Unset
+	}
+	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(d.String())
 }
 
 // SettingsReport is the result of Configure.

@@ -14,13 +14,16 @@ import (
 	"pipelinedht/cmd/internal/english"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 const configHelp = `Show the settings of the cluster, or change one while the cluster runs. A change needs the permission membership.
 
-  replicas  replicas of each partition, 1 to 7. They are added or deleted in the background: see dht status. A raise
-            is refused if the nodes lack the space.
-  missing   HTTP status for a missing key: 200 (with an empty body) or 404
+  replicas       replicas of each partition, 1 to 7. They are added or deleted in the background: see dht status. A
+                 raise is refused if the nodes lack the space.
+  missing        HTTP status for a missing key: 200 (with an empty body) or 404
+  replace-after  downtime after which a node's data is re-replicated, also if it is down already. Raise it for
+                 maintenance. With the value unset, the nodes' --replace-after counts again.
 
 The cluster's name and the number of partitions are fixed at bootstrap. Nodes need no restart after a change, and
 may keep a --replicas or --missing with a value that the cluster once had.`
@@ -39,7 +42,8 @@ func Config(p *cli.Program) *cobra.Command {
 		Long:  configHelp,
 		Example: `dht config
 dht config replicas 5
-dht config missing 404`,
+dht config missing 404
+dht config replace-after 2h`,
 		Args:              configOperands,
 		ValidArgsFunction: completeSetting,
 	}
@@ -115,7 +119,7 @@ func parseSetting(args []string) (change client.SettingsChange, err error) {
 	name := args[0]
 	switch _, known := settingValues(new(client.Settings))[name]; {
 	case !known:
-		return change, fmt.Errorf("no setting is called %q: give replicas, missing, partitions or cluster", cli.Truncate(name))
+		return change, fmt.Errorf("no setting is called %q: give replicas, missing, replace-after, partitions or cluster", cli.Truncate(name))
 	case len(args) == 1:
 		return change, nil
 	}
@@ -132,20 +136,33 @@ func parseSetting(args []string) (change client.SettingsChange, err error) {
 			return change, fmt.Errorf("missing %q: give 200 or 404", cli.Truncate(args[1]))
 		}
 		return client.SettingsChange{Missing: value}, nil
+	case "replace-after":
+		change.ReplaceAfter, err = admin.ParseReplaceAfter(args[1])
+		if err != nil {
+			return change, fmt.Errorf("replace-after %q: %w", cli.Truncate(args[1]), err)
+		}
+		return change, nil
 	}
 	return change, fmt.Errorf("%s is fixed at bootstrap: to change it, stop the clients, back the cluster up, and restore into a new one", name)
 }
 
 func settingValues(s *client.Settings) map[string]any {
-	return map[string]any{"cluster": s.Cluster, "partitions": s.Partitions, "replicas": s.Replicas, "missing": s.Missing}
+	return map[string]any{
+		"cluster": s.Cluster, "partitions": s.Partitions, "replicas": s.Replicas, "missing": s.Missing,
+		"replace-after": cmp.Or(s.ReplaceAfter, admin.Unset),
+	}
 }
 
 // printSettings prints all settings, the value of one, or the result of a change, by the number of operands.
 func printSettings(p *cli.Program, s *client.Settings, args []string) (err error) {
 	switch len(args) {
 	case 0:
-		_, err = fmt.Fprintf(p.Stdout, "cluster     %s\npartitions  %d\nreplicas    %d\nmissing     %d\n",
+		text := fmt.Sprintf("cluster     %s\npartitions  %d\nreplicas    %d\nmissing     %d\n",
 			cmp.Or(s.Cluster, "-"), s.Partitions, s.Replicas, s.Missing)
+		if s.ReplaceAfter != "" {
+			text += "replace-after  " + s.ReplaceAfter + "\n"
+		}
+		_, err = fmt.Fprint(p.Stdout, text)
 	case 1:
 		_, err = fmt.Fprintln(p.Stdout, settingValues(s)[args[0]])
 	default:
@@ -162,9 +179,11 @@ func printSettings(p *cli.Program, s *client.Settings, args []string) (err error
 func completeSetting(_ *cobra.Command, args []string, _ string) (words []string, _ cobra.ShellCompDirective) {
 	switch {
 	case len(args) == 0:
-		words = []string{"replicas", "missing", "partitions", "cluster"}
+		words = []string{"replicas", "missing", "replace-after", "partitions", "cluster"}
 	case len(args) == 1 && args[0] == "missing":
 		words = []string{"200", "404"}
+	case len(args) == 1 && args[0] == "replace-after":
+		words = []string{admin.Unset}
 	case len(args) == 1 && args[0] == "replicas":
 		for n := 1; n <= partition.MaxReplicas; n++ {
 			words = append(words, strconv.Itoa(n))

@@ -35,6 +35,7 @@ type serveFlags struct {
 	logLevel        string
 	logFormat       string
 	shutdownTimeout time.Duration
+	pprof           bool
 }
 
 func (f *serveFlags) groups() []cli.FlagGroup {
@@ -43,7 +44,9 @@ func (f *serveFlags) groups() []cli.FlagGroup {
 	identity.StringVarP(&c.Name, "name", "n", node.MachineName, "`NAME` unique name in the cluster (default: the machine's name)")
 	identity.Lookup("name").DefValue = ""
 	identity.StringVarP(&c.Host, "host", "k", node.DefaultHost, "`HOST` where to listen, and where others reach this node")
-	identity.IntVarP(&c.Port, "port", "p", 9876, "`PORT` port for clients and other nodes; 0: any free port")
+	identity.IntVarP(&c.Port, "port", "p", 9876, "`PORT` for clients, nodes and --pprof; 0: any free port")
+	identity.BoolVar(&f.pprof, "pprof", false, "serve Go's profiles at /debug/pprof/")
+	identity.Lookup("pprof").Hidden = true // the help of --port mentions it
 	identity.StringVar(&c.Advertise, "advertise", "",
 		"`ADDRESS` host:port for others, behind a proxy or port forwarding")
 	identity.StringVar(&c.Zone, "zone", "", "`NAME` data centre or rack; replicas are spread across zones")
@@ -195,6 +198,9 @@ func (f *serveFlags) config(log io.Writer) (node.Config, error) {
 	}
 	if c.DiskReserve == 0 {
 		c.DiskReserve = -1 // in node.Config, 0 is the default and -1 is none
+	}
+	if f.pprof {
+		c.Profiles = enableProfiles()
 	}
 	return c, nil
 }

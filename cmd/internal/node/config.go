@@ -104,6 +104,8 @@ type Config struct {
 
 	// OwnsProcess says that the process runs nothing but this node, which may then set Go's memory limit.
 	OwnsProcess bool
+	// Profiles serves /debug/pprof/. nil: there are none.
+	Profiles http.Handler
 
 	Limits kv.Limits    // on clients
 	Logger *slog.Logger // slog.Default()

@@ -29,6 +29,7 @@ func (n *Node) newHTTPServer() *httpapi.Server {
 		Service:      service,
 		Cluster:      heldCluster{n},
 		Peer:         http.HandlerFunc(n.servePeer),
+		Profiles:     n.cfg.Profiles,
 		BrowserHosts: n.browserHosts(),
 		AllowOrigins: n.cfg.AllowOrigins,
 		Pauses:       n.watchPauses(),

@@ -18,7 +18,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// The replication factor and the status for missing keys can change while a cluster runs. The map is the
+// The replication factor, the status for missing keys and replace-after can change while a cluster runs. The map is the
 // authority. Requests and placement read it each time, so only two things need care: the flags of a node, which
 // may name an earlier value, and the cluster that a node bootstraps after a leave or a recovery.
 
@@ -33,18 +33,15 @@ func (n *Node) Configure(ctx context.Context, change admin.SettingsChange) (admi
 	ctx, cancel := n.changes.whileQuorum(ctx)
 	defer cancel()
 
+	command := settingsCommand(change)
 	before := mbr.Raft.Map()
-	if err := before.CheckLevel(partition.CapacityLevel); err != nil {
+	if err := before.CheckLevel(command.Level()); err != nil {
 		return admin.SettingsReport{}, err
 	}
 	if err := n.checkReplicasFit(ctx, mbr, before, change.Replicas); err != nil {
 		return admin.SettingsReport{}, err
 	}
 
-	command := &fsm.ChangeSettings{Replicas: change.Replicas}
-	if change.Missing != 0 {
-		command.Strict = new(change.Missing == http.StatusNotFound)
-	}
 	after, err := mbr.ChangeSettings(ctx, command)
 	if err != nil {
 		return admin.SettingsReport{}, err
@@ -54,7 +51,36 @@ func (n *Node) Configure(ctx context.Context, change admin.SettingsChange) (admi
 	if change.Replicas != 0 {
 		report.Notes = replicaNotes(before, after)
 	}
+	if change.ReplaceAfter != 0 {
+		report.Notes = append(report.Notes, n.cfg.replaceAfterNotes(after)...)
+	}
 	return report, nil
+}
+
+func settingsCommand(change admin.SettingsChange) *fsm.ChangeSettings {
+	command := &fsm.ChangeSettings{Replicas: change.Replicas}
+	if change.Missing != 0 {
+		command.Strict = new(change.Missing == http.StatusNotFound)
+	}
+	if change.ReplaceAfter != 0 {
+		command.ReplaceAfter = new(max(change.ReplaceAfter, 0))
+	}
+	return command
+}
+
+// replaceAfterNotes says what a change of replace-after means, and for which nodes it comes too late.
+func (c Config) replaceAfterNotes(m *partition.Map) []string {
+	if m.Settings.ReplaceAfter == 0 {
+		return []string{fmt.Sprintf("the nodes' --replace-after counts: %s has %s", c.Name, admin.FormatReplaceAfter(c.ReplaceAfter))}
+	}
+
+	notes := []string{"it overrides the nodes' --replace-after until you run: dht config replace-after " + admin.Unset}
+	for _, p := range m.Peers {
+		if p.State == partition.Replaced {
+			notes = append(notes, p.Name+" is replaced already, and gets its replicas back when it returns")
+		}
+	}
+	return notes
 }
 
 // checkReplicasFit refuses a replication factor whose new replicas would take the space that clients need.
@@ -205,7 +231,8 @@ func (n *Node) followSettings(ctx context.Context, mbr *member.Member) {
 		}
 
 		last = m.Settings
-		n.log.Info("the cluster's settings have changed", "replicas", last.Replicas, "missing", admin.MissingStatus(last))
+		n.log.Info("the cluster's settings have changed", "replicas", last.Replicas, "missing", admin.MissingStatus(last),
+			"replace_after", admin.FormatReplaceAfter(last.ReplaceAfter))
 		err = storeSettings(n.store, storedSettings{mbr.Record.Generation, m.Version, last})
 	}
 	n.fail(err)

@@ -293,3 +293,33 @@ func (c *cluster) awaitWeights(name string, want ...int) {
 		return nil
 	})
 }
+
+func TestReplaceAfterChangesForNodeThatIsDown(t *testing.T) {
+	const flag = 15 * time.Second
+	runSim(t, func(c *cluster) {
+		names := numbered("n", 4)
+		c.startMembers(names, func(cfg *Config) { cfg.ReplaceAfter = flag })
+		c.awaitOneMap(names)
+		awaitState := func(want partition.PeerState) {
+			t.Helper()
+			c.eventually(10*time.Second, fmt.Sprint(want), func() error {
+				got := c.peerNamed("n1", "n4").State
+				if got != want {
+					return fmt.Errorf("n4 is %v", got)
+				}
+				return nil
+			})
+		}
+		c.cutOff("n4", names[:3]...)
+		awaitState(partition.Down)
+
+		c.configure("n2", admin.SettingsChange{ReplaceAfter: 2 * time.Hour})
+		time.Sleep(flag)
+		awaitState(partition.Down)
+		expectWords(t, c.status("n3").Reasons, "not back in 2 hours")
+
+		expectWords(t, c.configure("n2", admin.SettingsChange{ReplaceAfter: -1}), "n2 has 15s")
+		awaitState(partition.Replaced)
+		expectWords(t, c.configure("n2", admin.SettingsChange{ReplaceAfter: time.Hour}), "n4 is replaced already")
+	})
+}

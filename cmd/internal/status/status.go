@@ -36,6 +36,9 @@ type Status struct {
 	Events      []Event             `json:"events,omitempty"` // of membership, the newest last
 	Nodes       []NodeStatus        `json:"nodes"`            // by name
 	Latencies   []float64           `json:"latencies"`        // the bounds of kv.Load.Buckets, in seconds
+
+	// ReplaceAfter is the cluster's setting, or else the flag of the node that responds.
+	ReplaceAfter float64 `json:"replace_after_seconds,omitempty"`
 }
 
 // Health is a cluster's state in one word.

@@ -3,6 +3,7 @@
 package diagnosis
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -60,6 +61,8 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.Level = m.Level
 	s.Partitions = m.Settings.Partitions
 	s.Replicas = m.Settings.Replicas
+	replaceAfter := cmp.Or(m.Settings.ReplaceAfter, o.ReplaceAfter)
+	s.ReplaceAfter = replaceAfter.Seconds()
 
 	s.Unserved = o.Unserved
 	s.Backup = Backup(o.Backup, o.Schedules)
@@ -80,7 +83,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 
 	s.takeUsage(mayRead)
 	s.takeStuckLocks(mayRead)
-	s.evaluate(m, o.Problem, o.NoLeader, o.ReplaceAfter)
+	s.evaluate(m, o.Problem, o.NoLeader, replaceAfter)
 	s.reportMissingFounders(o.MissingFounders)
 	s.noteMergeConflicts()
 	s.noteRollbacks()

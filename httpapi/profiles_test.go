@@ -1,0 +1,30 @@
+package httpapi_test
+
+import (
+	"io"
+	"net/http"
+	"testing"
+	"time"
+
+	"pipelinedht/httpapi"
+)
+
+func TestProfilesAreOffByDefault(t *testing.T) {
+	start(t, httpapi.Limits{}).do(t, "GET", "/debug/pprof/heap", "").expectLine(t, 404, "--pprof")
+}
+
+func TestProfileEndsWhenServerDrains(t *testing.T) {
+	profile := func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case <-r.Context().Done():
+			io.WriteString(w, "cut short")
+		case <-time.After(30 * time.Second):
+		}
+	}
+	config := func() httpapi.Config { return httpapi.Config{Profiles: http.HandlerFunc(profile)} }
+
+	simulatedWith(t, config, func(t *testing.T, f *fixture) {
+		time.AfterFunc(time.Second, f.server.Drain)
+		f.do(t, "GET", "/debug/pprof/profile", "").expect(t, 200, "cut short")
+	})
+}
