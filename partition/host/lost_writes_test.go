@@ -33,7 +33,7 @@ func countImports(h *Host, primaryLog partition.Position, limit int) int {
 func TestRescueIsNotRepeatedAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 2*rescueBatch + 10
-		w := newWorld(t, 1, 1, 1)
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		defer w.close()
 		w.put(1, "key0", "old")
 		image := w.node(1).position(t)
