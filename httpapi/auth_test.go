@@ -20,12 +20,12 @@ import (
 
 // tokenFile is a tokens file, and its tokens by name.
 type tokenFile struct {
-	t      *testing.T
+	t      testing.TB
 	path   string
 	tokens map[string]string
 }
 
-func newTokenFile(t *testing.T, permissions map[string]string) *tokenFile {
+func newTokenFile(t testing.TB, permissions map[string]string) *tokenFile {
 	f := &tokenFile{t: t, path: filepath.Join(t.TempDir(), "tokens"), tokens: make(map[string]string)}
 	f.write(f.lines(permissions))
 	return f

@@ -46,7 +46,7 @@ type clientConn struct {
 
 	tlsState *tls.ConnectionState // nil before ConnectionState
 	fast     *fastPath            // likewise
-	handover
+	fallback
 }
 
 // setState does nothing once the client is dismissed, which is the only change that other goroutines make.

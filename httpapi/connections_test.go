@@ -99,7 +99,7 @@ func TestConnectionLimitEvictsNonReaderBeforeIdle(t *testing.T) {
 
 // A large value takes long on a slow link. The idle connection is evicted, not the one that makes progress.
 func TestConnectionLimitSparesSlowReader(t *testing.T) {
-	for what, header := range map[string]string{"a fast path": "", "net/http": "X: y\r\n"} {
+	for what, header := range bothPaths {
 		t.Run("by "+what, func(t *testing.T) {
 			simulated(t, httpapi.Limits{Connections: 2}, func(t *testing.T, f *fixture) {
 				const size, step = 2 << 20, 64 << 10
@@ -140,7 +140,7 @@ func TestConnectionLimitEvictsStalledAnonymousClients(t *testing.T) {
 		"read nothing of an error":   "GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n",
 		"announce a value":           putHead("k", 1000),
 		"announce a large value":     putHead("k", 100_000),
-		"announce it in strange way": "PUT /db/k HTTP/1.1\r\nHost: x\r\nX: y\r\nContent-Length: 1000\r\n\r\n",
+		"announce it in strange way": "PUT /db/k HTTP/1.1\r\nHost: x\r\n" + viaNetHTTP + "Content-Length: 1000\r\n\r\n",
 		"announce a list":            "POST /dht/join HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\n",
 	} {
 		t.Run("who "+what, func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 const pinsCluster = "DHT-Cluster: *\r\n"
 
 // bothPaths has the header lines that send a request down each path of the server.
-var bothPaths = map[string]string{"fast path": "", "net/http": "X: y\r\n"}
+var bothPaths = map[string]string{"fast path": "", "net/http": viaNetHTTP}
 
 // idle returns a connection that has had one request with these header lines.
 func (f *fixture) idle(t *testing.T, path, headers string) *client {

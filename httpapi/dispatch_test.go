@@ -52,7 +52,7 @@ func TestRequestSmugglingIsPrevented(t *testing.T) {
 func (f *fixture) putAndReadLate(t *testing.T, key string) *client {
 	t.Helper()
 	c := f.dial(t)
-	c.send("PUT /db/" + key + " HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nX-By: net/http\r\n\r\nvalue")
+	c.send("PUT /db/" + key + " HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n" + viaNetHTTP + "\r\nvalue")
 	time.Sleep(2 * time.Second)
 	c.receive("PUT").expect(t, 200, "")
 	return c

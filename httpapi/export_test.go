@@ -23,6 +23,16 @@ func (s *Server) Routes() []string {
 	return all
 }
 
+// ParseFast calls visit for each of the plain requests at the start of text, with its bytes.
+func ParseFast(text []byte, visit func(r *http.Request, raw []byte)) {
+	f := &fastPath{in: text}
+	f.request = &http.Request{ProtoMajor: 1, URL: &f.url}
+	for size, form := f.parse(); form == plain; size, form = f.parse() {
+		visit(f.request, f.in[:size])
+		f.in = f.in[size:]
+	}
+}
+
 // FastPath serves a connection by the fast path. It returns the rest for net/http, and whether the server counts
 // that rest as a request in flight.
 func (s *Server) FastPath(nc net.Conn) (rest []byte, inFlight bool) {

@@ -19,8 +19,8 @@ import (
 // fastPath serves plain requests for keys, listings and transactions without net/http. Most of the cost of a GET is in
 // parsing the request and writing the response, and net/http does more than these requests need.
 //
-// Each request starts in the fast path, which parses the few forms that most clients use. A request with anything else
-// in it goes to net/http, which reads it from its start (handover.go). The handlers are the same, because the fast path
+// Each request starts in the fast path, which takes any header fields, but only simple framing and no long poll. Any other
+// request goes to net/http, which reads it from its start (fallback.go). The handlers are the same, because the fast path
 // is an http.ResponseWriter and calls Server.ServeHTTP. FuzzFastPath checks that clients cannot see a difference.
 type fastPath struct {
 	server   *Server
@@ -29,12 +29,10 @@ type fastPath struct {
 	in       []byte // received, and not yet served
 	skipCRLF int    // how many CR and LF may come before the next request
 
-	// The current request. Clients repeat their headers, so the parsed headers of the last request are cached,
-	// with their text in head.
+	// The current request.
 	request *http.Request
 	url     url.URL
-	head    []byte
-	length  int // of the body
+	fields  fastHeader
 	body    fastBody
 
 	// Its response. The responses to pipelined requests are sent together.
@@ -54,7 +52,7 @@ type fastPath struct {
 
 const (
 	fastBuffer = 4 << 10
-	// partialRequestTimeout is how long the fast path waits for the rest of a request before it hands over to
+	// partialRequestTimeout is how long the fast path waits for the rest of a request before it falls back to
 	// net/http.
 	partialRequestTimeout = 500 * time.Millisecond
 	// disconnectCheckDelay is how long a request runs before the fast path starts to watch for a disconnect. Most
@@ -74,7 +72,7 @@ func newFastPath(c *clientConn) *fastPath {
 	f.detector.Stop()
 	f.header = make(http.Header)
 	f.request = (&http.Request{
-		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, URL: &f.url, TLS: c.tlsState, RemoteAddr: c.RemoteAddr().String(),
+		ProtoMajor: 1, URL: &f.url, TLS: c.tlsState, RemoteAddr: c.RemoteAddr().String(),
 	}).WithContext(c.server.connContext(c.connected, c))
 	return f
 }
@@ -99,6 +97,8 @@ func (f *fastPath) run(start []byte, timeout time.Duration) (rest []byte, closed
 	}
 	f.in = nil
 	f.out = nil
+	f.fields = fastHeader{} // a long poll would keep them for its whole wait
+	f.request.Header = nil
 	return rest, closed
 }
 
@@ -108,7 +108,7 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 		f.skipLineEnds()
 		size, form := f.parse()
 		if form == plain {
-			if !f.handle(f.in[size-f.length : size]) {
+			if !f.handle(f.in[size-f.fields.contentLength : size]) {
 				_ = f.out.Flush()
 				return true
 			}
@@ -123,7 +123,7 @@ func (f *fastPath) serve(timeout time.Duration) (closed bool) {
 			continue
 		}
 
-		// No plain request is complete. Send the responses so far, then hand over, refuse or read on.
+		// No plain request is complete. Send the responses so far, then fall back, refuse or read on.
 		if f.out.Flush() != nil {
 			return true
 		}
@@ -187,7 +187,7 @@ func (f *fastPath) read(size int) error {
 	if len(f.in) == 0 || size > cap(f.in) {
 		buffer := f.buffer
 		if size > len(buffer) {
-			buffer = make([]byte, size)
+			buffer = make([]byte, max(size, maxFastHead)) // a head asks for one byte at a time
 		}
 		f.in = buffer[:copy(buffer, f.in)]
 	}
@@ -230,7 +230,7 @@ func (f *fastPath) handle(body []byte) (more bool) {
 	if f.chunked {
 		f.out.WriteString("0\r\n\r\n")
 	}
-	return f.left == 0 && f.header["Connection"] == nil
+	return f.left == 0 && !f.request.Close && f.header["Connection"] == nil
 }
 
 // Header implements http.ResponseWriter.
@@ -304,7 +304,8 @@ func (f *fastPath) writeHead(p []byte) {
 	f.stopDetecting()
 
 	out := f.out
-	out.WriteString("HTTP/1.1 ")
+	out.WriteString(f.request.Proto)
+	out.WriteByte(' ')
 	out.Write(strconv.AppendInt(out.AvailableBuffer(), int64(f.status), 10))
 	out.WriteString(" " + http.StatusText(f.status) + "\r\n")
 	f.writeHeader()
@@ -318,7 +319,6 @@ func (f *fastPath) writeHead(p []byte) {
 	switch {
 	case f.chunked:
 		f.left = 0
-		out.WriteString("\r\nTransfer-Encoding: chunked")
 	case length != nil:
 		f.left, _ = strconv.Atoi(length[0])
 	case f.status != http.StatusNotModified && (f.left > 0 || !head):
@@ -326,6 +326,12 @@ func (f *fastPath) writeHead(p []byte) {
 		out.Write(strconv.AppendInt(out.AvailableBuffer(), int64(f.left), 10))
 	}
 
+	if f.request.Close && f.header["Connection"] == nil {
+		out.WriteString("\r\nConnection: close")
+	}
+	if f.chunked {
+		out.WriteString("\r\nTransfer-Encoding: chunked")
+	}
 	out.WriteString("\r\n\r\n")
 	if head {
 		f.left = 0

@@ -5,11 +5,9 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 
 	"pipelinedht/httpapi/errcode"
-	"pipelinedht/partition/kv"
 )
 
 // form is how the fast path classifies a request.
@@ -31,45 +29,71 @@ const badEscape = "HTTP/1.1 400 Bad Request\r\n" + errcode.Header + ": " + errco
 	"Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\nContent-Length: 84\r\n\r\n" +
 	"the key has a '%' that is not followed by two hexadecimal digits: write %25 for '%'\n"
 
-var (
-	plainMethods = []string{http.MethodGet, http.MethodPut, http.MethodPost, http.MethodDelete, http.MethodHead}
-	// plainHeaders affect neither a request's framing nor its connection, except for those that parseHead checks.
-	plainHeaders = []string{
-		"Host", "User-Agent", "Accept", "Accept-Encoding", "Content-Length", "Content-Type", "Connection", "Authorization",
-		"If-Match", "If-None-Match", "Dht-Ttl", "Dht-Cluster", "Prefer", "Idempotency-Key", "Dht-Idempotency",
-	}
+const (
+	crlf = "\r\n"
+
+	// maxFastHead is how long a request line and its header fields may be in the fast path. Cookies take kilobytes.
+	maxFastHead = 8 << 10
+	// maxLoneDelete is the length up to which a batch may be a lone delete.
+	maxLoneDelete = 1 << 10
 )
 
-// parse parses the request at the start of f.in. size is its length, or, if it is partial, the fewest bytes that
-// are needed to continue.
+var plainMethods = []string{
+	http.MethodGet, http.MethodPut, http.MethodPost, http.MethodDelete, http.MethodHead, http.MethodPatch,
+}
+
+// parse parses the request at the start of f.in into f.request. size is its length, or, if it is partial, the fewest
+// bytes that are needed to continue.
 func (f *fastPath) parse() (size int, form form) {
-	line, rest, form := cutLine(f.in)
+	headSize, form := f.parseHead(f.in[:min(len(f.in), maxFastHead)])
+	if form == partial && len(f.in) >= maxFastHead {
+		return 0, unsupported
+	}
 	if form != plain {
 		return len(f.in) + 1, form
 	}
-	if form := f.parseTarget(line); form != plain {
+
+	size = headSize + f.fields.contentLength
+	isBatch := f.request.RequestURI == "/db"
+	switch {
+	case isBatch && f.fields.contentLength > maxLoneDelete:
+		return 0, unsupported
+	case size > len(f.in):
+		return size, partial
+	case isBatch && !isLoneDelete(f.in[headSize:size]):
+		return 0, unsupported
+	}
+	return size, plain
+}
+
+// parseHead parses the request line and the header fields at the start of text, and returns their length.
+func (f *fastPath) parseHead(text []byte) (size int, form form) {
+	line, rest, form := cutLine(text)
+	if form == plain {
+		form = f.parseRequestLine(line)
+	}
+	if form == plain {
+		rest, form = f.fields.parse(rest)
+	}
+	if form != plain {
 		return 0, form
 	}
 
-	if f.head == nil || !bytes.HasPrefix(rest, f.head) {
-		if form := f.parseHead(rest); form != plain {
-			return len(f.in) + 1, form
-		}
+	r := f.request
+	r.Header = f.fields.header
+	r.Host = f.fields.host
+	r.ContentLength = int64(f.fields.contentLength)
+	r.Close = f.fields.wantsClose
+	if r.ProtoMinor == 0 && !r.Close {
+		return 0, unsupported
 	}
-
-	size = len(f.in) - len(rest) + len(f.head) + f.length
-	if size > len(f.in) {
-		return size, partial
-	}
-	return size, plain
+	return len(text) - len(rest), plain
 }
 
 // cutLine cuts the first line off a head.
 func cutLine(text []byte) (line, rest []byte, form form) {
 	end := bytes.IndexByte(text, '\n')
 	switch {
-	case end < 0 && len(text) >= fastBuffer:
-		return nil, nil, unsupported
 	case end < 0:
 		return nil, nil, partial
 	case end == 0 || text[end-1] != '\r':
@@ -77,35 +101,42 @@ func cutLine(text []byte) (line, rest []byte, form form) {
 	}
 
 	line = text[:end-1]
-	if slices.ContainsFunc(line, func(c byte) bool { return c < ' ' || c > '~' }) {
+	if slices.ContainsFunc(line, isControl) {
 		return nil, nil, unsupported
 	}
 	return line, text[end+1:], plain
 }
 
-// parseTarget parses the request line.
-func (f *fastPath) parseTarget(line []byte) form {
-	method, line, _ := bytes.Cut(line, []byte(" "))
-	target, proto, _ := bytes.Cut(line, []byte(" "))
-	known := slices.IndexFunc(plainMethods, func(m string) bool { return m == string(method) })
-	isListing := string(method) == http.MethodGet && isPlainListing(target)
-	isPlainTarget := isListing || bytes.HasPrefix(target, []byte(keyPrefix)) || string(target) == "/db?"+atomicQuery
-	if known < 0 || string(proto) != "HTTP/1.1" || !isPlainTarget || bytes.IndexByte(target, '#') >= 0 {
+func isControl(c byte) bool { return c < ' ' || c == '\x7f' }
+
+func hasPrefix(text []byte, prefix string) bool {
+	return len(text) >= len(prefix) && string(text[:len(prefix)]) == prefix
+}
+
+func (f *fastPath) parseRequestLine(line []byte) form {
+	method, rest, _ := strings.Cut(string(line), " ")
+	target, proto, _ := strings.Cut(rest, " ")
+	known := slices.Index(plainMethods, method)
+	if known < 0 || !isPlainTarget(method, target) {
 		return unsupported
 	}
 
 	r := f.request
-	r.Method = plainMethods[known]
-	r.RequestURI = string(target)
-	path, query, hasQuery := strings.Cut(r.RequestURI, "?")
-	if hasQuery && !isListing && (r.Method != http.MethodPost || !isPlainQuery(query)) {
+	switch {
+	case proto == "HTTP/1.1":
+		r.ProtoMinor = 1
+	case proto == "HTTP/1.0" && strings.HasPrefix(target, keyPrefix):
+		r.ProtoMinor = 0 // a response for one key has a Content-Length, so it needs no truncationGuard
+	default:
 		return unsupported
 	}
+	r.Method = plainMethods[known]
+	r.RequestURI = target
+	r.Proto = proto
 
-	f.url.Path = path
-	f.url.RawQuery = query
-	if strings.Contains(path, "%") {
-		path, err := url.PathUnescape(path)
+	f.url.Path, f.url.RawQuery, _ = strings.Cut(target, "?")
+	if strings.Contains(f.url.Path, "%") {
+		path, err := url.PathUnescape(f.url.Path)
 		if err != nil {
 			return invalidEscape
 		}
@@ -114,17 +145,30 @@ func (f *fastPath) parseTarget(line []byte) form {
 	return plain
 }
 
+// isPlainTarget reports whether a request is for a key, a listing, a transaction or a batch.
+func isPlainTarget(method, target string) bool {
+	switch {
+	case strings.Contains(target, "#"), strings.HasSuffix(target, "?"):
+		return false
+	case strings.HasPrefix(target, keyPrefix):
+		return true
+	case method == http.MethodPost:
+		return target == "/db?"+atomicQuery || target == "/db"
+	}
+	return method == http.MethodGet && isPlainListing(target)
+}
+
 // isPlainListing reports whether a target is a listing or count, and certainly no watch or snapshot.
-func isPlainListing(target []byte) bool {
-	query, ok := bytes.CutPrefix(target, []byte("/db?"))
+func isPlainListing(target string) bool {
+	query, ok := strings.CutPrefix(target, "/db?")
 	if !ok {
 		return false
 	}
 
-	for parameter := range bytes.SplitSeq(query, []byte("&")) {
-		name, _, _ := bytes.Cut(parameter, []byte("="))
-		switch string(name) {
-		case "prefix", "after", "limit", "delimiter", "values", "count":
+	for parameter := range strings.SplitSeq(query, "&") {
+		name, _, _ := strings.Cut(parameter, "=")
+		switch name {
+		case "prefix", "after", "limit", "delimiter", "values", "count", cacheBuster:
 		default:
 			return false
 		}
@@ -132,64 +176,11 @@ func isPlainListing(target []byte) bool {
 	return true
 }
 
-// isPlainQuery reports whether a query is like the one of an add, such as add=1&ttl=1.5.
-func isPlainQuery(query string) bool {
-	return query != "" && !strings.ContainsFunc(query, func(c rune) bool {
-		return (c < 'a' || c > 'z') && (c < '0' || c > '9') && !strings.ContainsRune("=&-.", c)
-	})
-}
-
-// parseHead parses the headers at the start of text.
-func (f *fastPath) parseHead(text []byte) form {
-	f.head = nil
-	header := make(http.Header)
-	rest := text
-	for {
-		line, after, form := cutLine(rest)
-		if form != plain {
-			return form
-		}
-		rest = after
-		if len(line) == 0 {
-			break
-		}
-
-		name, value, _ := bytes.Cut(line, []byte(": "))
-		known := slices.IndexFunc(plainHeaders, func(h string) bool { return strings.EqualFold(h, string(name)) })
-		if known < 0 || len(value) == 0 || value[0] == ' ' || value[len(value)-1] == ' ' || header[plainHeaders[known]] != nil {
-			return unsupported
-		}
-		header[plainHeaders[known]] = []string{string(value)}
-	}
-
-	length := 0
-	if given := header["Content-Length"]; given != nil {
-		n, err := strconv.ParseUint(given[0], 10, 31)
-		if err != nil || n > kv.SmallValue {
-			return unsupported
-		}
-		length = int(n)
-	}
-
-	host := header["Host"]
-	connection := header["Connection"]
-	switch {
-	case host == nil || !isPlainHost(host[0]), connection != nil && !strings.EqualFold(connection[0], "keep-alive"), preferredWait(header) > 0:
-		return unsupported
-	}
-
-	delete(header, "Host")
-	f.request.Host = host[0]
-	f.request.Header = header
-	f.request.ContentLength = int64(length)
-	f.head = slices.Clone(text[:len(text)-len(rest)])
-	f.length = length
-	return plain
-}
-
-// isPlainHost reports whether a Host header has only characters of names, addresses and ports.
-func isPlainHost(host string) bool {
-	return !strings.ContainsFunc(host, func(c rune) bool {
-		return (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && !strings.ContainsRune(".-_:[]", c)
-	})
+// isLoneDelete recognizes the batch as which our clients send a delete. Its response comes in one piece, while other
+// batches may stream theirs from a second goroutine, which needs net/http.
+func isLoneDelete(body []byte) bool {
+	const quotesOfTwoMembers = 8 // a third one could name another operation
+	isDelete := hasPrefix(body, `{"op":"delete","key`) || hasPrefix(body, `{"op": "delete", "key`)
+	isOneLine := bytes.IndexByte(body, '\n') == len(body)-1
+	return isDelete && isOneLine && bytes.Count(body, []byte(`"`)) == quotesOfTwoMembers
 }

@@ -2,11 +2,10 @@ package httpapi_test
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"net"
-	"net/http"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -54,8 +53,9 @@ var dateLine = regexp.MustCompile("\r\nDate: [^\r]*")
 
 // oneByOne returns a function that sends a client's text to a server on a new connection, and returns the responses.
 // The server has the same keys each time. serve makes the server accept connections.
-func oneByOne(serve func(f *fixture, ln net.Listener)) func(text []byte, size int) []byte {
-	f := newFixture(httpapi.Config{Limits: httpapi.Limits{ValueBytes: 100}})
+func oneByOne(cfg httpapi.Config, serve func(f *fixture, ln net.Listener)) func(text []byte, size int) []byte {
+	cfg.Limits.ValueBytes = 100
+	f := newFixture(cfg)
 	ln := pipenet.NewListener()
 	go serve(f, ln)
 	return func(text []byte, size int) []byte {
@@ -69,6 +69,13 @@ func oneByOne(serve func(f *fixture, ln net.Listener)) func(text []byte, size in
 		<-c.closed
 		return dateLine.ReplaceAll(c.response.Bytes(), nil)
 	}
+}
+
+// viaNetHTTP is a header field whose only effect is that a request leaves the fast path.
+const viaNetHTTP = "Trailer: X\r\n"
+
+func rawBatch(lines string) string {
+	return fmt.Sprintf("POST /db HTTP/1.1\r\nHost: x\r\n%s\r\nContent-Length: %d\r\n\r\n%s\n", linesType, len(lines)+1, lines)
 }
 
 // plainRequests and unsupportedRequests are lists of single requests. The fast path serves the first kind, and leaves
@@ -104,8 +111,29 @@ var plainRequests = []string{
 	"POST /db/n?add=1 HTTP/1.1\r\nHost: x\r\n\r\n",
 	"POST /db/%6e?add=-2&min=0&ttl=60 HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nDHT-Cluster: *\r\n\r\n",
 	"POST /db/k?add=1 HTTP/1.1\r\nHost: x\r\n\r\n",
-	"POST /db/n?add=1&ttl=60.000000 HTTP/1.1\r\nHost: x\r\n\r\n",                              // as the Python client writes a TTL
+	"POST /db/n?add=1&ttl=60.000000 HTTP/1.1\r\nHost: x\r\n\r\n", // as the Python client writes a TTL
+	"PATCH /db/k HTTP/1.1\r\nHost: x\r\nDHT-TTL: 30\r\n\r\n",
+	"GET /db/k?_=1700000000000 HTTP/1.1\r\nHost: x\r\n\r\n",
+	"POST /db/k?ID=1f HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv",
+	"POST /db/n?add=1&_=17 HTTP/1.1\r\nHost: x\r\n\r\n",
+	"PUT /db/k HTTP/1.1\r\nHost: x\r\nContent-Encoding: identity\r\nContent-Length: 1\r\n\r\nv",
+	"GET /db/k?ttl=5 HTTP/1.1\r\nHost: x\r\n\r\n",
+	"POST /db/k?add=%31 HTTP/1.1\r\nHost: x\r\n\r\n",
+	"GET /db/\xc3\xa4 HTTP/1.1\r\nHost: x\r\n\r\n",
+	"GET /db/k HTTP/1.1\r\nHost: x\r\nUser-Agent: x \r\n\r\n",
+	"GET /db/k HTTP/1.1\r\nHost: x\r\nX-Other: y\r\n\r\n",
+	"GET /db/k HTTP/1.1\r\nHost: x\r\nOrigin: http://x\r\n\r\n",
+	"GET /db/k HTTP/1.1\r\nHost:x\r\nPragma: no-cache\r\ntracestate:\r\nX-City:  K\xc3\xb6ln\r\n\r\n",
+	"GET /db/k HTTP/1.1\r\nHost: x\r\nConnection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\n\r\n",
+	"GET /db/k HTTP/1.1\r\nHost: x\r\nCookie: " + strings.Repeat("a", 5000) + "\r\n\r\n",
+	"PUT /db/k?ttl=1h HTTP/1.1\r\nHost: x\r\nDHT-TTL: 1\r\ndht-ttl: 2\r\n\r\n",
+	rawBatch(`{"op":"delete","key":"k"}`),
+	rawBatch(`{"op":"delete","keys":"k"`),
 	"PUT /db/k HTTP/1.1\r\nHost: x\r\nContent-Length: 101\r\n\r\n" + strings.Repeat("v", 101), // too large, so the connection ends
+	"GET /db/k HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n",
+	"GET /db/large HTTP/1.0\r\nHost: x\r\nConnection: close\r\n\r\n",
+	"GET /db/k HTTP/1.0\r\nHost: x\r\nConnection: Close\r\nIf-None-Match: \"5\"\r\n\r\n",
+	"GET /db?prefix=l&values HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n",
 }
 
 var unsupportedRequests = []string{
@@ -117,20 +145,12 @@ var unsupportedRequests = []string{
 	"GET /db/k HTTP/1.0\r\nHost: x\r\n\r\n",
 	"GET /db/k HTTP/1.2\r\nHost: x\r\n\r\n",
 	"get /db/k HTTP/1.1\r\nHost: x\r\n\r\n",
-	"PATCH /db/k HTTP/1.1\r\nHost: x\r\nDHT-TTL: 30\r\n\r\n",
 	"LOCK /db/k HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\na",
 	"UNLOCK /db/k HTTP/1.1\r\nHost: x\r\n\r\n",
-	"GET /db/k?_=1700000000000 HTTP/1.1\r\nHost: x\r\n\r\n",
-	"POST /db/k?ID=1f HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv",
-	"POST /db/n?add=1&_=17 HTTP/1.1\r\nHost: x\r\n\r\n",
-	"PUT /db/k HTTP/1.1\r\nHost: x\r\nContent-Encoding: identity\r\nContent-Length: 1\r\n\r\nv",
 	"GET http://x/db/k HTTP/1.1\r\nHost: x\r\n\r\n",
 	"GET /db%2Fk HTTP/1.1\r\nHost: x\r\n\r\n",
-	"GET /db/k?ttl=5 HTTP/1.1\r\nHost: x\r\n\r\n",
 	"POST /db/k? HTTP/1.1\r\nHost: x\r\n\r\n",
-	"POST /db/k?add=%31 HTTP/1.1\r\nHost: x\r\n\r\n",
 	"GET /db/k#a HTTP/1.1\r\nHost: x\r\n\r\n",
-	"GET /db/\xc3\xa4 HTTP/1.1\r\nHost: x\r\n\r\n",
 	"GET /db?prefix=k&watch=no HTTP/1.1\r\nHost: x\r\n\r\n",
 	"GET /db?%73napshot HTTP/1.1\r\nHost: x\r\n\r\n",
 	"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n",
@@ -140,12 +160,8 @@ var unsupportedRequests = []string{
 	"GET /db/k HTTP/1.1\r\nHost : x\r\n\r\n",
 	"GET /db/k HTTP/1.1\r\nHost: x\r\n folded\r\n\r\n",
 	"GET /db/k HTTP/1.1\r\nHost: x\r\nUser-Agent:\tx\r\n\r\n",
-	"GET /db/k HTTP/1.1\r\nHost: x\r\nUser-Agent: x \r\n\r\n",
 	"GET /db/k HTTP/1.1\r\nHost: x\r\nAccept: a\x00\r\n\r\n",
-	"GET /db/k HTTP/1.1\r\nHost: x\r\nX-Other: y\r\n\r\n",
-	"GET /db/k HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n",
 	"GET /db/k HTTP/1.1\r\nHost: x\r\nConnection: keep-alive, close\r\n\r\n",
-	"GET /db/k HTTP/1.1\r\nHost: x\r\nOrigin: http://x\r\n\r\n",
 	"GET /db/k HTTP/1.1\r\nHost: x\r\nPrefer: handling=strict, wait=1\r\n\r\n",
 	"PUT /db/a HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\nv",
 	"PUT /db/a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nv\r\n0\r\n\r\n",
@@ -155,13 +171,27 @@ var unsupportedRequests = []string{
 	"PUT /db/a HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999999999999\r\n\r\nv",
 	"PUT /db/a HTTP/1.1\r\nHost: x\r\nContent-Length: 70000\r\n\r\n",
 	"PUT /db/a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhal", // the rest never comes
-	"GET /db/k HTTP/1.1\r\nHost: x\r\nUser-Agent: " + strings.Repeat("a", 5000) + "\r\n\r\n",
-	"GET /db/" + strings.Repeat("k", 5000) + " HTTP/1.1\r\nHost: x\r\n\r\n",
+	"GET /db/k HTTP/1.1\r\nHost: x\r\nUser-Agent: " + strings.Repeat("a", 9000) + "\r\n\r\n",
+	"GET /db/" + strings.Repeat("k", 9000) + " HTTP/1.1\r\nHost: x\r\n\r\n",
+	"GET /db/k HTTP/1.1\r\nHost: x\r\n" + strings.Repeat("A: b\r\n", 64) + "\r\n",
+	"GET /db/k HTTP/1.1\r\nHost:\r\nHost: x\r\n\r\n",
+	"GET /db/k HTTP/1.1\r\nHost: x\r\n: y\r\n\r\n",
+	"GET /db/k HTTP/1.1\r\nHost: x\r\nA: b\r\n folded: c\r\n\r\n",
+	"GET /db/k HTTP/1.1\r\nHost: x\r\nPrefer: handling=strict\r\nPrefer: wait=1\r\n\r\n",
+	"GET /db/k HTTP/1.1\r\nHost: x\r\nConnection: close\r\nConnection: keep-alive\r\n\r\n",
+	"GET /db/k HTTP/1.0\r\nHost: x\r\nConnection: keep-alive\r\n\r\n",
+	"GET /db?prefix=k HTTP/1.0\r\nHost: x\r\nConnection: close\r\n\r\n",
+	"PUT /db/a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n",
+	"PUT /db/a HTTP/1.1\r\nHost: x\r\nContent-Length : 1\r\n\r\nv",
+	"GET /db/k HTTP/1.1\r\nHost: x\r\n" + viaNetHTTP + "\r\n",
+	rawBatch(`{"op":"get","key":"k"}`),
+	rawBatch(`{"op":"delete","key":"k","op":"get"}`),
+	rawBatch(`{"op":"delete","key":"k"}` + "\n{}"),
 }
 
 func TestFastPathHandlesPlainRequestsOnly(t *testing.T) {
 	server := newFixture(httpapi.Config{}).server
-	for _, one := range plainRequests {
+	for _, one := range append(capturedRequests(t), plainRequests...) {
 		c := &scriptedConn{text: []byte(one), size: 1 << 20}
 		if rest, _ := server.FastPath(c); len(rest) > 0 || c.response.Len() == 0 {
 			t.Errorf("%q: left %q, responded %q; want a response", one, rest, c.response.Bytes())
@@ -242,49 +272,6 @@ func TestFastPathExplainsInvalidEscape(t *testing.T) {
 	if got := c.response.String(); !strings.HasPrefix(got, "HTTP/1.1 400 ") || !strings.HasSuffix(got, "write %25 for '%'\n") {
 		t.Errorf("got %q", got)
 	}
-}
-
-// For any input, a client cannot tell the fast path from net/http, except that the fast path explains an invalid '%'.
-func FuzzFastPath(f *testing.F) {
-	for _, one := range slices.Concat(plainRequests, unsupportedRequests) {
-		f.Add([]byte(one), 1<<20)
-		f.Add([]byte(plainRequests[0]+one+plainRequests[0]), 7)
-	}
-	f.Add([]byte(plainRequests[0]+unescaped), 7)
-	f.Add([]byte(strings.Join(plainRequests, "")), 1000)
-
-	post := "POST /db/k HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nb"
-	f.Add([]byte(post+"\r\n\r\n"+post+"\r\n"+unsupportedRequests[0]), 1)
-	slowPost := strings.Replace(post, "Host", "X-Other: y\r\nHost", 1)
-	for _, gap := range []string{"", "\r\n", "\r\r\n\n", plainRequests[0] + "\r\n", "OPTIONS * HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nb"} {
-		f.Add([]byte(slowPost+gap+post+slowPost+post), 1)
-		f.Add([]byte(slowPost+gap+post+slowPost+post), 1000)
-	}
-
-	fast := oneByOne(func(f *fixture, ln net.Listener) { f.server.Serve(ln) })
-	other := oneByOne(func(f *fixture, ln net.Listener) { http.Serve(ln, f.server) })
-	f.Fuzz(func(t *testing.T, text []byte, size int) {
-		if bytes.Count(text, []byte("\n")) > 200 {
-			return // the server limits header lines, and plain net/http does not
-		}
-		if bytes.Contains(bytes.ToLower(text), []byte("wait")) {
-			return // the client has disconnected, and it is a race who notices first
-		}
-
-		got, want := fast(text, size), other(text, 1<<20)
-		if head, explained := bytes.CutSuffix(got, []byte(httpapi.BadEscape)); explained {
-			got = append(head, notHTTP...)
-		}
-		if bytes.Equal(got, want) || string(got) == string(want)+notHTTP {
-			return
-		}
-
-		same := 0
-		for same < min(len(got), len(want)) && got[same] == want[same] {
-			same++
-		}
-		t.Errorf("%q: after %d bytes\nthe fast path says %.300q\nnet/http says %.300q", text, same, got[same:], want[same:])
-	})
 }
 
 func TestFastPathExplainsInvalidEscapeAfterIdling(t *testing.T) {

@@ -104,9 +104,9 @@ func TestCodesTellErrorsOfOneStatusApart(t *testing.T) {
 		{"GET /db/away", "", errcode.NodesMissing},
 		{"GET /db/busy", "", errcode.Unavailable},
 	} {
-		for _, connection := range []string{"keep-alive", "close"} { // the fast path takes only the first
-			const form = "%s HTTP/1.1\r\nHost: x\r\nAccept: application/json\r\nConnection: %s\r\nContent-Length: %d\r\n\r\n%s"
-			a := f.raw(t, fmt.Sprintf(form, c.request, connection, len(c.body), c.body), false)
+		for _, header := range bothPaths {
+			const form = "%s HTTP/1.1\r\nHost: x\r\nAccept: application/json\r\n%sContent-Length: %d\r\n\r\n%s"
+			a := f.raw(t, fmt.Sprintf(form, c.request, header, len(c.body), c.body), false)
 			a.expectHeader(t, errcode.Header, c.code)
 			if !strings.Contains(a.body, `"code":"`+c.code+`"`) {
 				t.Errorf("%s: got %s, want the code %s", c.request, a.body, c.code)

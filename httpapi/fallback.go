@@ -10,12 +10,12 @@ import (
 	"time"
 )
 
-// The fast path hands a request that it does not know over to net/http, and takes the connection back afterwards. It
+// The fast path falls back to net/http for a request that it does not know, and takes the connection back afterwards. It
 // could not get at bytes in net/http's buffer. So Read gives net/http exactly one request: the head (request line and
 // headers) up to its empty line, and then as much body as net/http says that there is.
 
-// handover is the state of a connection while net/http reads from it.
-type handover struct {
+// fallback is the state of a connection while net/http reads from it.
+type fallback struct {
 	rest []byte // has been read from the client, and not yet by net/http
 	eof  bool   // the connection ends: nothing more is read from the client
 

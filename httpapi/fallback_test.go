@@ -67,7 +67,7 @@ func TestLateRestOfBodyIsNoRequest(t *testing.T) {
 	}
 }
 
-func TestConnectionKeepsItsIdleTimeoutAfterHandover(t *testing.T) {
+func TestConnectionKeepsItsIdleTimeoutAfterFallback(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dial(t)
 		for _, path := range []string{"/healthz", "/db/k", "/healthz"} {
