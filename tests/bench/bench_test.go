@@ -5,6 +5,7 @@ package main
 import (
 	"bytes"
 	"os"
+	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
@@ -41,6 +42,7 @@ func TestPartsPrintTheirTables(t *testing.T) {
 		"receipts": {`\n +1 +[1-9]\d* +[\d.]+ +0 +[1-9]`},
 		"builds":   {`GET at the primary +[1-9].*  \d\.\d\d, \d`, `a join, for each key +[1-9]`},
 		"idle":     {`peer5 +\d+\.\d\d % of a core`},
+		"headers":  {`GET from nginx +[1-9].*  \d\.\d\d`},
 		"growth":   {`\| 3 \| \d+\.\d % \| .* MB \| [1-9]`},
 	}
 
@@ -60,6 +62,26 @@ func TestPartsPrintTheirTables(t *testing.T) {
 			expectRows(t, out.String(), rows)
 		})
 	}
+}
+
+// The other stores are left out, because they take minutes to build.
+func TestClientsPrintTheirTables(t *testing.T) {
+	bin := t.TempDir()
+	built, err := exec.Command("go", "build", "-o", bin+"/"+appPrograms[ourStore], "./app/dht").CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, built)
+	}
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+	s, measure, err := parseCommand(strings.Fields("clients -only calls,documents,watchers -rows 64.*TLS|List|Watch,.8 " +
+		"-beside= -rounds 1 -time 200ms -keys 100 -watchers 3"))
+	harness.Must(t, err)
+	s.partitions = 16
+
+	var out bytes.Buffer
+	measure(&bench{T: t, settings: s, ctx: t.Context(), out: &out})
+
+	const ourRow = `.*\ndht +[1-9]`
+	expectRows(t, out.String(), []string{"Get, 64" + ourRow, "Put, 64" + ourRow, "List" + ourRow, "Watch" + ourRow})
 }
 
 func expectRows(t *testing.T, out string, patterns []string) {

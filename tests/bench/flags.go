@@ -69,7 +69,7 @@ func parseFlags(args []string) (s settings, err error) {
 
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := flags.String("only", strings.Join(names[:len(names)-optionalParts], ","), "parts to run, separated by commas; there are also builds, peers and receipts")
-	flags.Func("rows", "`regexp` that selects among the rows of builds and the tables of prefix", s.setRows)
+	flags.Func("rows", "`regexp` that selects among the rows of builds and headers, and the tables of prefix", s.setRows)
 	flags.IntVar(&s.rounds, "rounds", 3, "rounds of each row; its figures are their medians")
 	flags.DurationVar(&s.roundTime, "time", time.Second, "length of one round of one row")
 	flags.IntVar(&s.connections, "connections", 64, "connections, each with one request in flight")
