@@ -32,15 +32,14 @@ groups:
         annotations:
           summary: "Some keys cannot be written: {{ $value }} partitions have too few in-sync replicas. Start the nodes that are down."
       - alert: DHTRequestsFail
-        # In a quiet hour one failed request is a large share of all requests. So more than five must fail.
+        # In a quiet hour one failure is a large share of all. So more than five operations must fail.
         expr: |
-          sum by (job) (rate(dht_http_requests_total{route=~"/db.*", code=~"5.."}[5m]))
-            / sum by (job) (rate(dht_http_requests_total{route=~"/db.*"}[5m])) > 0.01
-            and sum by (job) (increase(dht_http_requests_total{route=~"/db.*", code=~"5.."}[10m])) > 5
+          sum by (job) (rate(dht_operations_total{result="failed"}[5m])) / sum by (job) (rate(dht_operations_total[5m])) > 0.01
+            and sum by (job) (increase(dht_operations_total{result="failed"}[10m])) > 5
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of all requests for keys fail."
+          summary: "{{ $value | humanizePercentage }} of all operations fail. 'dht status' says why."
       - alert: DHTNodeFull
         expr: dht_disk_read_only == 1
         for: 1m
@@ -49,13 +48,13 @@ groups:
           summary: "{{ $labels.instance }} is out of space and refuses new values. Add space, or delete keys."
       - alert: DHTRequestsSlow
         expr: |
-          1 - sum by (job, method) (rate(dht_http_request_seconds_bucket{route="/db/{key}", le="0.5"}[10m]))
-            / sum by (job, method) (rate(dht_http_request_seconds_count{route="/db/{key}"}[10m])) > 0.1
-            and sum by (job, method) (increase(dht_http_request_seconds_count{route="/db/{key}"}[10m])) > 10
+          1 - sum by (job, kind) (rate(dht_operation_seconds_bucket{kind!="list", le="0.5"}[10m]))
+            / sum by (job, kind) (rate(dht_operation_seconds_count[10m])) > 0.1
+            and sum by (job, kind) (increase(dht_operation_seconds_count[10m])) > 10
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of all {{ $labels.method }} requests take longer than half a second. One slow node can cause this: check disk, CPU and network on all nodes."
+          summary: "{{ $value | humanizePercentage }} of all {{ $labels.kind }}s take longer than half a second. 'dht top' shows what they wait for."
       - alert: DHTNodeSlow
         expr: dht_slow == 1
         for: 5m
@@ -106,7 +105,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} will run out of space within a day at the current rate."
+          summary: "{{ $labels.instance }} will run out of space within a day at the current rate. 'dht du' shows what fills it."
       - alert: DHTBackupOverdue
         expr: max by (job) (dht_backup_overdue and dht_ready == 1) > 0
         for: 5m
@@ -129,3 +128,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot use its {{ $labels.file }} file, or a line of it. 'dht status' names it, and its log says why."
+      - alert: DHTLogLosesLines
+        expr: increase(dht_log_lines_dropped_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has dropped log lines, because its output was not read in time. Check the log collector."

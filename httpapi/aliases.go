@@ -24,7 +24,7 @@ type (
 	Load = kv.Load
 	// Usage has the top clients and the hot keys of one or more nodes.
 	Usage = kv.Usage
-	// Client counts the connections from one address.
+	// Client counts the connections and operations from one address.
 	Client = kv.Client
 	// HotKey is a key that gets many requests.
 	HotKey = kv.HotKey

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"time"
 
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
@@ -52,7 +53,9 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 
 	memory := s.service.NewReservation()
 	defer memory.Release()
+	start := time.Now()
 	resp, err := t.Commit(r.Context(), idempotency.Key, &memory)
+	observeTransaction(r.Context(), lines, &resp, err, start)
 	s.keys.metrics.recordTransaction(&resp, err)
 	switch {
 	case err != nil && idempotency.Key != "":

@@ -6,6 +6,7 @@ import (
 	"io"
 	"mime"
 	"net/http"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 
@@ -139,9 +140,11 @@ func (b *batch) execute(group []batchLine) error {
 			ops = append(ops, &line.BatchOp)
 		}
 	}
+	start := time.Now()
 	if err := b.ops.Execute(b.ctx, ops); err != nil {
 		return err
 	}
+	observeBatch(b.ctx, ops, start)
 
 	b.lines.memory.Release()
 	b.lastExecuted = group[len(group)-1].number

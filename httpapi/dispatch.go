@@ -101,12 +101,23 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 	start := time.Now()
 	status := http.StatusInternalServerError // this is recorded if h panics
 	refused := false
+	observed := s.observe(r, route, key)
+	if observed != nil {
+		r = r.WithContext(observed)
+	}
+
 	var err error
 	defer func() {
 		if err == errDeclined {
 			return
 		}
-		s.metrics.record(route, r, metricStatus(r, status), time.Since(start))
+
+		took := time.Since(start)
+		status = metricStatus(r, status)
+		s.metrics.record(route, r, status, took)
+		if observed != nil {
+			observed.finish(w.Header(), status, took)
+		}
 		if refused {
 			s.discardBody(w, r)
 		}

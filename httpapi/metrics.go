@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -22,6 +23,10 @@ type metrics struct {
 	watches         prometheus.Gauge
 	transactions    *prometheus.CounterVec
 	repeats         prometheus.Counter
+
+	// keySeries has the series of successful requests for one key, by method. To look them up by their labels would
+	// cost more than all other counting.
+	keySeries map[string]func() (prometheus.Counter, prometheus.Observer)
 }
 
 func newMetrics(registry *prometheus.Registry, conns *connections) *metrics {
@@ -54,6 +59,13 @@ func newMetrics(registry *prometheus.Registry, conns *connections) *metrics {
 		m.transactions.WithLabelValues(outcome) // so that rate() sees the first one
 	}
 
+	m.keySeries = make(map[string]func() (prometheus.Counter, prometheus.Observer))
+	for _, method := range []string{http.MethodGet, http.MethodPut} {
+		m.keySeries[method] = sync.OnceValues(func() (prometheus.Counter, prometheus.Observer) {
+			return m.requests.WithLabelValues(keyRoute, method, "200"), m.seconds.WithLabelValues(keyRoute, method)
+		})
+	}
+
 	m.requestRegistry.MustRegister(m.requests, m.seconds)
 	registry.MustRegister(
 		m.requests, m.seconds, m.watches, m.transactions, m.repeats,
@@ -74,6 +86,14 @@ func newMetrics(registry *prometheus.Registry, conns *connections) *metrics {
 
 func (m *metrics) record(route string, r *http.Request, status int, took time.Duration) {
 	method := r.Method
+	series := m.keySeries[method]
+	if series != nil && route == keyRoute && status == http.StatusOK && !isLongRunning(r) {
+		requests, seconds := series()
+		requests.Inc()
+		seconds.Observe(took.Seconds())
+		return
+	}
+
 	switch method {
 	case http.MethodGet, http.MethodHead, http.MethodPut, http.MethodPost, http.MethodPatch, http.MethodDelete,
 		methodLock, methodUnlock:

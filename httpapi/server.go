@@ -95,7 +95,7 @@ var errClosed = errors.New("the node is stopping")
 // New returns a Server that has not started yet. Tests may use its ServeHTTP without Serve.
 func New(cfg Config) *Server {
 	if cfg.Service == nil {
-		cfg.Service = kv.New(kv.Config{Table: cfg.Table, Cluster: cfg.Cluster, Access: cfg.Access, Limits: cfg.Limits})
+		cfg.Service = kv.New(kv.Config{Table: cfg.Table, Cluster: cfg.Cluster, Access: cfg.Access, Limits: cfg.Limits, Logger: cfg.Logger})
 	}
 	if cfg.Registry == nil {
 		cfg.Registry = prometheus.NewRegistry()

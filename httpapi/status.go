@@ -70,12 +70,11 @@ func (s *Server) Load() map[string]*Load {
 
 // Usage returns the usage of this node, and how many clients are connected.
 func (s *Server) Usage() (u Usage, connections int) {
-	clients := make(map[Client]int)
+	var connected []Client
 	for _, c := range s.conns.list() {
-		clients[Client{Name: c.identity.Name(), Address: hostOf(c.RemoteAddr().String())}]++
-		connections++
+		connected = append(connected, Client{Name: c.identity.Name(), Address: hostOf(c.RemoteAddr().String()), Connections: 1})
 	}
-	return kv.NewUsage(clients, s.service.HotKeys()), connections
+	return s.service.Usage(connected), len(connected)
 }
 
 // showStatus responds with the state of the cluster. The permission for it does not cover keys, so it shows only

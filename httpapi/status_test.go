@@ -25,6 +25,7 @@ func TestStatusShowsOnlyReadableHotKeys(t *testing.T) {
 	if len(u.HotKeys) != 1 || string(u.HotKeys[0].Key64) != "a/k\xff" {
 		t.Errorf("hot keys: got %+v, want the one that could be read", u.HotKeys)
 	}
+	u.Clients[0].Rate = 0 // it depends on real time
 	if reader := (httpapi.Client{Name: "reader", Address: "127.0.0.1", Connections: 1}); connections != 1 || !slices.Equal(u.Clients, []httpapi.Client{reader}) {
 		t.Errorf("got %d connections of %+v, want one of %+v", connections, u.Clients, reader)
 	}

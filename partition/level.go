@@ -71,6 +71,9 @@ const FoundersLevel Level = 8
 // ReplaceAfterLevel introduces Settings.ReplaceAfter.
 const ReplaceAfterLevel Level = 8
 
+// WaitsLevel introduces responses that say what they have waited for at the primary.
+const WaitsLevel Level = 8
+
 // CheckLevel fails if the cluster has not reached a feature level, and names the nodes that hold it back. The error is
 // both ErrUnavailable and errors.ErrUnsupported, so that clients can tell that a retry will not help.
 func (m *Map) CheckLevel(level Level) error {

@@ -51,7 +51,8 @@ type Config struct {
 	Secret string
 	// TokensFile has the clients' tokens and permissions (--tokens). Without it, any client may do anything.
 	TokensFile string
-	// Logger gets the node's log, until it has stopped. The default is slog.Default().
+	// Logger gets the node's log, until it has stopped. The default is slog.Default(). It is called in the
+	// background, and while it blocks, lines are dropped and counted.
 	Logger *slog.Logger
 }
 
@@ -165,7 +166,7 @@ func (c Config) forNode() (node.Config, error) {
 	return node.Config{
 		Name: c.Name, Host: host, Port: port, Advertise: c.Advertise, NewAddress: port == 0 && c.Advertise == "",
 		DataDir: c.DataDir, Join: contacts, Secret: c.Secret, Tokens: c.TokensFile, Logger: c.Logger,
-		Founders: founders, ClusterLabel: c.ClusterLabel,
+		Founders: founders, ClusterLabel: c.ClusterLabel, QueueLog: true,
 	}, errors.Join(errs...)
 }
 

@@ -159,6 +159,20 @@ func TestStartSaysWhyNodeIsNotReady(t *testing.T) {
 	}
 }
 
+func TestBlockedLoggerStallsNoRequest(t *testing.T) {
+	unread, log := io.Pipe()
+	n, err := embedded.Start(t.Context(), embedded.Config{Logger: slog.New(slog.NewTextHandler(log, nil))})
+	must(t, err)
+	defer n.Close()
+	defer unread.Close()
+
+	patient := http.Client{Timeout: time.Minute}
+	defer patient.CloseIdleConnections()
+	resp, err := patient.Post("http://"+n.Addr()+"/dht/forget", "text/plain", strings.NewReader("nobody")) // it is audited
+	must(t, err)
+	must(t, resp.Body.Close())
+}
+
 // cancelAt is a log that cancels a context at the first line with a text.
 type cancelAt struct {
 	text   string

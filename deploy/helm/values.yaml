@@ -55,6 +55,7 @@ service:
 log:
   format: text # or json
   level: info
+  access: "off" # or writes, or all: a line for each operation
 
 monitoring:
   podMonitor: false # scrape the nodes; needs the Prometheus Operator

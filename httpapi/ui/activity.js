@@ -1,16 +1,24 @@
 "use strict"
-// This file shows which keys get the most requests, who is connected, and what has happened to the nodes.
+// This file shows slow requests, the busiest keys and clients, and what has happened to the nodes.
 
 function drawActivity() {
 	const {usage = {}, events = []} = status ?? {}, {hot_keys = [], clients = []} = usage
-	fill("hot-keys", hot_keys.map(({key, key64, rate}) => {
+	fill("hot-keys", hot_keys.map(({key, key64, rate, conflicts, waiting}) => {
 		const name = keyOf(key, key64)
-		return [readable(name), `${inFigures(+rate.toPrecision(2))}/s`, linkTo(folderOf(name, delimiters()), name)]
+		const note = [perSecond(rate), conflicts && `${perSecond(conflicts)} conflict`, waiting && `${waiting} wait for its lock`]
+		return [readable(name), note.filter(Boolean).join(", "), linkTo(folderOf(name, delimiters()), name)]
 	}))
-	fill("clients", clients.map(({name, address, connections}) => [name ? `${name}, ${address}` : address, count(connections, "connection")]))
+	fill("clients", clients.map(({name, address, connections, rate}) =>
+		[name ? `${name}, ${address}` : address, (rate ? `${perSecond(rate)}, ` : "") + count(connections, "connection")]))
+	const slow = (status?.nodes ?? []).filter(node => node.slow_request).map(node => ({node: node.name, ...node.slow_request}))
+	fill("slow", slow.sort((a, b) => Date.parse(b.at) - Date.parse(a.at)).slice(0, 3).map(({node, at, op, seconds, waited_for, primary}) =>
+		[`${op} took ${inTime(seconds)}, and waited for ${waited_for}`, `${clock(new Date(at))} at ${node}` + (primary ? `, primary ${primary}` : "")]))
 	fill("events", events.slice(-10).reverse().map(({at, name, what, by}) =>
 		[`${name} ${what}`, inDays(new Date(at)) + (by ? `, asked by ${by}` : "")]))
 }
+
+/** @type {(rate: number) => string} */
+const perSecond = rate => `${inFigures(+rate.toPrecision(2))}/s`
 
 // fill shows rows of a text and a note in a list. Rows with the same text stay in the page, and so does the focus.
 function fill(id, rows) {

@@ -116,6 +116,7 @@ function drawPeers() {
 			primaries: node ? inFigures(node.primaries) : "–",
 			copies: node ? inFigures(copies) + (copies < target ? ` of ${inFigures(target)}` : "") : "–",
 			rate: load ? inFigures(load.rate) : "–", p99: load?.p99 ? inTime(load.p99) : "–", data: inBytes(stored),
+			fsync: load?.fsync ? inTime(load.fsync) : "–", ack: load?.ack ? inTime(load.ack) : "–",
 			memory: inBytes(memory?.used) + (memory?.limit ? ` of ${inBytes(memory.limit)}` : ""),
 			disk: disk?.read_only ? "full" : inBytes(disk?.free) + (disk?.total ? ` (${Math.floor(100 * disk.free / disk.total)}%)` : ""),
 		}
@@ -134,8 +135,8 @@ function drawPeers() {
 
 function newRow(peer) {
 	const cells = Object.entries({
-		version: "Version", uptime: "Uptime", primaries: "Primaries", copies: "Replicas", rate: "Requests/s", p99: "p99",
-		data: "Data", memory: "Memory", disk: "Free",
+		version: "Version", uptime: "Uptime", primaries: "Primaries", copies: "Replicas", rate: "Ops/s", p99: "p99",
+		fsync: "Fsync", ack: "Ack", data: "Data", memory: "Memory", disk: "Free",
 	})
 	return element("tr", {id: peer.id},
 		element("th", {scope: "row"}, element("a", {}, peer.name), " ", element("small", {className: "traits"})),

@@ -1,9 +1,9 @@
 "use strict"
-// This file shows the requests per second and their latencies. The nodes only have counters since their
+// This file shows the operations per second and their latencies. The nodes only have counters since their
 // start, so the page compares two answers.
 
 const plotted = 300 // seconds
-const samples = [] // of the whole cluster: {at, rate, failed, p50, p99}
+const samples = [] // of the whole cluster: {at, rate, failed, conflicts, refused, p50, p99}
 let counted = new Map() // the last counters of each node, by its id
 
 // countLoad takes the counters in an answer of /dht/status. It returns the load of each node since the last
@@ -12,10 +12,12 @@ function countLoad(status) {
 	const loads = new Map(), now = new Map()
 	for (const node of status.nodes) {
 		if (!node.requests) continue // the node does not answer
-		const kinds = Object.values(node.requests)
+		const kinds = Object.values(node.operations ?? node.requests) // older releases count only requests
 		const sum = {
 			at: Date.parse(node.at) / 1000, started: node.started,
 			requests: total(kinds.map(kind => kind.requests)), failed: total(kinds.map(kind => kind.failed)),
+			conflicts: total(kinds.map(kind => kind.conflicts ?? 0)), refused: total(kinds.map(kind => kind.refused ?? 0)),
+			fsyncs: node.fsyncs, acks: node.acks ?? {},
 			buckets: [...status.latencies, Infinity].map((_, i) => total(kinds.map(kind => kind.buckets[i]))),
 		}
 		now.set(node.id, sum)
@@ -25,7 +27,10 @@ function countLoad(status) {
 		const buckets = sum.buckets.map((count, i) => (count - before.buckets[i]) / seconds)
 		sum.load = seconds === 0 ? before.load : {
 			rate: (sum.requests - before.requests) / seconds, failed: (sum.failed - before.failed) / seconds,
+			conflicts: (sum.conflicts - before.conflicts) / seconds, refused: (sum.refused - before.refused) / seconds,
 			buckets, p99: quantile(.99, buckets, status.latencies),
+			fsync: quantile(.99, growth(sum.fsyncs, before.fsyncs), status.latencies),
+			acks: new Map(Object.entries(sum.acks).map(([name, acks]) => [name, growth(acks, before.acks[name])])),
 		}
 		if (sum.load) loads.set(node.id, sum.load)
 	}
@@ -33,8 +38,13 @@ function countLoad(status) {
 	if (loads.size === 0) return loads
 	const all = [...loads.values()], at = performance.now() / 1000
 	const buckets = all[0].buckets.map((_, i) => total(all.map(load => load.buckets[i])))
+	for (const {id, name} of status.nodes.filter(node => loads.has(node.id))) {
+		const acks = buckets.map((_, i) => total(all.map(load => load.acks.get(name)?.[i] ?? 0)))
+		loads.get(id).ack = quantile(.99, acks, status.latencies)
+	}
 	samples.push({
 		at, rate: total(all.map(load => load.rate)), failed: total(all.map(load => load.failed)),
+		conflicts: total(all.map(load => load.conflicts)), refused: total(all.map(load => load.refused)),
 		p50: quantile(.5, buckets, status.latencies), p99: quantile(.99, buckets, status.latencies),
 	})
 	while (samples[0].at < at - plotted) samples.shift()
@@ -42,6 +52,16 @@ function countLoad(status) {
 }
 
 const total = numbers => numbers.reduce((sum, number) => sum + number, 0)
+
+/**
+ * growth returns what each bucket of a histogram has gained. Either histogram may be absent.
+ * @param {{buckets: number[]} | undefined} now
+ * @param {{buckets: number[]} | undefined} before
+ * @returns {number[]}
+ */
+function growth(now, before) {
+	return now?.buckets.map((count, i) => Math.max(0, count - (before?.buckets?.[i] ?? 0))) ?? []
+}
 
 // quantile returns the latency in seconds that a part of all requests did not exceed. It assumes that the
 // requests in a bucket are spread evenly. It returns null if there were none.
@@ -54,8 +74,9 @@ function quantile(part, buckets, bounds) {
 }
 
 function drawPlots() {
-	const failed = samples.at(-1)?.failed
-	setText(byID("plots").querySelector(".fault"), failed ? `${inFigures(failed)} failed` : "")
+	const last = samples.at(-1) ?? {}
+	const faults = ["failed", "refused", "conflicts"].filter(name => last[name]).map(name => `${inFigures(last[name])} ${name}`)
+	setText(byID("plots").querySelector(".fault"), faults.join(", "))
 	drawPlot("rate", inFigures, 10)
 	drawPlot("p50", inTime, .001)
 	drawPlot("p99", inTime, .001)

@@ -7,7 +7,7 @@
 // The kinds of squares, from the middle to the rim, and their text in the legend.
 const legend = {
 	"primary": "primaries", "backup": "followers", "lost": "only on nodes that are down",
-	"extra": "no longer needed here", "away": "on nodes that are down", "awaited": "still to be created",
+	"extra": "no longer needed here", "away": "on nodes that are down", "awaited": "not in sync",
 }
 const kinds = Object.keys(legend)
 const inner = 120, outer = 190 // radius

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/latency"
 )
 
 const (
@@ -93,6 +94,7 @@ func (b *Budget) Acquire(ctx context.Context, units int) (*Hold, error) {
 	}
 
 	q := &queued{hold: b.newHold(ctx, units), since: time.Now(), admitted: make(chan struct{})}
+	defer latency.Record(ctx, latency.Cause{What: "its turn at a busy node"}, q.since)
 	b.mu.Lock()
 	b.queue = append(b.queue, q)
 	b.advanceLocked()

@@ -8,6 +8,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/latency"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/storage"
 	"pipelinedht/partition/txn"
@@ -48,6 +49,7 @@ type committer struct {
 	kept     map[partition.ID]storage.Slot // dropped replicas that Config.KeepReplica retains
 
 	watchdog diskWatchdog
+	fsyncs   latency.Histogram // of batches and probes
 }
 
 const (
@@ -112,6 +114,7 @@ func (c *committer) probe() error {
 	start := time.Now()
 	err := c.watchdog.watch(c.store.Probe)
 	took := time.Since(start)
+	c.fsyncs.Observe(took)
 	c.core.do(func(core *replica.Node, now health.Instant) { core.ReportDiskLatency(took, now) })
 	return err
 }
@@ -160,10 +163,12 @@ func (c *committer) round() error {
 // commit makes the batch durable.
 func (c *committer) commit() error {
 	bytes := c.batch.Size()
+	start := time.Now()
 	if err := c.watchdog.watch(c.batch.Commit); err != nil {
 		return err
 	}
 
+	c.fsyncs.Observe(time.Since(start))
 	c.stored(bytes)
 	c.batch.Reset()
 	clear(c.dropped)

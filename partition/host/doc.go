@@ -31,6 +31,7 @@
 //
 //	locked_core.go      the core and its lock
 //	inflight.go         operations that wait for the core, and the limits on their bytes
+//	waits.go            samples what they wait for, for the slow log
 //	watcher.go          commit notifications, for key waits and changefeeds
 //	committer.go        group commit: stores the core's writes, many with one fsync
 //	sender.go           sends the core's messages; receiver.go takes in those of peers

@@ -251,6 +251,7 @@ func (h *Host) tick(context.Context) {
 	})
 
 	h.router.Tick()
+	h.traceWaits()
 	h.core.abandonWaits(func(w *inflightOp) bool {
 		elapsed := time.Since(w.caller.Start)
 		return elapsed >= h.cfg.Timeout || w.caller.Context.Err() != nil || h.cfg.UnservedErr(w.partition, elapsed) != nil

@@ -3,6 +3,7 @@ package host
 import (
 	"fmt"
 	"sync"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
@@ -141,7 +142,7 @@ func (c *lockedCore) stop(reason string) {
 func (c *lockedCore) messages() []replica.Outbound {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.node.Messages()
+	return c.node.MessagesAt(c.clock())
 }
 
 // writes takes the writes that the core wants stored.
@@ -169,6 +170,13 @@ func (c *lockedCore) ttlTime() partition.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.node.Time(c.clock())
+}
+
+// blockedSince returns the operations in flight whose requests began before a time.
+func (c *lockedCore) blockedSince(since time.Time) []blockedOp {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.inflight.blockedSince(c.node, since)
 }
 
 // jobDone gives the core the result of a job.

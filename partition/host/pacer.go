@@ -22,7 +22,7 @@ import (
 // Only the sender of a transfer paces it. An overloaded receiver acknowledges writes late, which shows in the latency
 // of the sender's clients.
 type pacer struct {
-	latencies [latencyKinds]latency
+	latencies [latencyKinds]latencyTracker
 	written   atomic.Int64 // bytes of writes at this primary in this interval
 
 	mu       sync.Mutex
@@ -208,8 +208,8 @@ func (p *pacer) adjust(late time.Duration) {
 	}
 }
 
-// latency tracks the latency of one kind of request.
-type latency struct {
+// latencyTracker follows the latency of one kind of request.
+type latencyTracker struct {
 	sum, count atomic.Int64  // of this interval
 	baseline   time.Duration // moving average of the intervals without background work; guarded by pacer.mu
 	jitter     time.Duration // their mean deviation from the baseline, like TCP's RTTVAR
@@ -217,7 +217,7 @@ type latency struct {
 
 // endInterval reports whether latency was degraded in this interval. With learn, it also updates the baseline. It uses
 // the mean, which is cheap to keep, and which a few long delays raise as much as many short ones.
-func (l *latency) endInterval(learn bool) (degraded bool) {
+func (l *latencyTracker) endInterval(learn bool) (degraded bool) {
 	count := l.count.Swap(0)
 	if count == 0 {
 		return false

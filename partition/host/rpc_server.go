@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/latency"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
@@ -76,7 +77,8 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 		return encodeResponse(new(rpc.Read), err), nil
 	}
 
-	caller := rpc.NewCaller(ctx)
+	trace := &latency.Trace{Context: ctx}
+	caller := rpc.NewCaller(trace)
 	var reserved int64
 	size := maxResponseBytes(req)
 	if size > 0 {
@@ -95,7 +97,7 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 	read, ok := req.(*rpc.Read)
 	switch {
 	case reserved > 0: // the value is sent from the store's memory, without a copy
-		return encodeResponse(req, err), func() {
+		return h.encodeTraced(trace, req, err), func() {
 			if ok {
 				read.Result.Close()
 			}
@@ -104,7 +106,7 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 	case ok:
 		read.Result.Detach(nil)
 	}
-	return encodeResponse(req, err), nil
+	return h.encodeTraced(trace, req, err), nil
 }
 
 // observeRPC reports the latency of a request that another node has taken. A primary must slow its background work
@@ -154,12 +156,13 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply 
 			return nil, false
 		}
 
-		caller := rpc.NewCaller(ctx)
+		trace := &latency.Trace{Context: ctx}
+		caller := rpc.NewCaller(trace)
 		return nil, h.executor.writeAtOnce(caller, routes, &write.Op, func(completion replica.Completion) {
 			h.pacer.wrote(opBytes(&write.Op))
 			h.pacer.observeRequest(writeLatency, caller.Start, len(write.Op.Value), completion.Err)
 			write.Outcome = completion.Outcome
-			respond(encodeResponse(write, completion.Err))
+			respond(h.encodeTraced(trace, write, completion.Err))
 		})
 	}
 

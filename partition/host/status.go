@@ -7,6 +7,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/latency"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/storage"
 )
@@ -28,6 +29,10 @@ type Status struct {
 	RollbackAt   *time.Time         // when this node last found that another had started from an old disk; nil: never
 	Rewritten    int                // partitions whose lost writes it had to merge with newer ones
 	Totals       Totals             // since Open
+
+	Fsyncs     latency.Counts            // how long the store has taken to make writes durable
+	Acks       map[string]latency.Counts // as in replica.Status
+	LockQueues map[string]int            // likewise
 }
 
 // TransferStatus describes an outgoing transfer.
@@ -52,6 +57,7 @@ func (h *Host) Status() Status {
 	s.RollbackAt = h.rescuer.provedAt.Load()
 	s.Rewritten = int(h.rescuer.rewritten.Load())
 	s.Index = h.indexer.state()
+	s.Fsyncs = h.committer.fsyncs.Counts()
 
 	core := h.core.status()
 	s.Serving = core.Serving
@@ -62,6 +68,8 @@ func (h *Host) Status() Status {
 	s.OldestLock = core.OldestLock
 	s.Waiting = core.waiting
 	s.WaitingBytes = core.waitingBytes
+	s.Acks = core.Acks
+	s.LockQueues = core.LockQueues
 	return s
 }
 

@@ -11,7 +11,8 @@
 //	limits on keys and values       validate.go
 //	the read of a large value       Service.read
 //	the expected cluster            ExpectCluster
-//	hot keys                        hotKeys
+//	hot keys and busy clients       sampler.go, usage.go
+//	counts, access log, slow log    operations.go, request_log.go
 //
 // # Where a second protocol plugs in
 //
@@ -29,7 +30,7 @@
 // Each of them checks permissions and limits itself, so a protocol cannot forget one. The Check functions are
 // exported only so that a protocol can refuse a request before it has read all of it. What is left to the protocol
 // is its sockets: it enforces Limits.Connections and its timeouts, and should take a Reservation before it buffers
-// a large value.
+// a large value. It reports what has ended to Service.Observe and Service.LogIfSlow.
 //
 // An error is an *Error, whose Code the protocol maps to a status of its own, or wraps an error of package
 // partition. Its text is written for the user.

@@ -3,12 +3,14 @@ package kv
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"time"
 
 	"golang.org/x/sync/semaphore"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/admission"
+	"pipelinedht/partition/logsample"
 	"pipelinedht/partition/txn"
 )
 
@@ -18,6 +20,9 @@ type Config struct {
 	Cluster Cluster
 	Access  Access // nil allows everything to all clients
 	Limits  Limits
+
+	AccessLog AccessLog
+	Logger    *slog.Logger // for the access log and the slow log; nil means slog.Default()
 }
 
 // Cluster is what a Service needs to know about the node's cluster.
@@ -32,7 +37,13 @@ type Service struct {
 	cluster Cluster
 	access  Access
 	limits  Limits
-	hot     hotKeys
+
+	// What operators see of the traffic.
+	operations operationCounts
+	hot        keySampler
+	conflicts  keySampler
+	clients    sampler[Client]
+	log        requestLog
 
 	// What all clients share; see limits.go.
 	requests     *admission.Budget // calls of the Table for single keys, batches and transactions
@@ -55,11 +66,13 @@ type Service struct {
 // New returns a Service. It starts no goroutines.
 func New(cfg Config) *Service {
 	limits := cfg.Limits.WithDefaults()
+	logger := cmp.Or(cfg.Logger, slog.Default())
 	s := &Service{
 		table:   cfg.Table,
 		cluster: cfg.Cluster,
 		access:  cmp.Or[Access](cfg.Access, unrestricted{}),
 		limits:  limits,
+		log:     requestLog{access: cfg.AccessLog, handler: logger.Handler(), sampled: logsample.Logger(logger)},
 
 		requests:     admission.NewBudget(limits.Requests),
 		transactions: admission.NewBudget(max(limits.Requests/4, 1)),
@@ -95,8 +108,8 @@ func (s *Service) Authorize(c Caller, need Permission, key string) error {
 // NameOf returns the name of the caller's token or certificate, or "" if it has presented none that is known.
 func (s *Service) NameOf(c Caller) string { return s.access.NameOf(c) }
 
-// HotKeys returns the estimated requests per second of the keys that get the most.
-func (s *Service) HotKeys() map[string]float64 { return s.hot.rates(time.Now()) }
+// HotKeys returns the estimated operations per second of the keys that get the most.
+func (s *Service) HotKeys() map[string]float64 { return s.hot.rates(time.Now(), minHotSamples) }
 
 // Drain ends all watches and long polls, and stops batches after their current operations, so that their clients
 // move to other nodes before this one stops. Short requests are still served.

@@ -1,4 +1,4 @@
-// Package logsample keeps a line that recurs from flooding the log.
+// Package logsample keeps a line that recurs from flooding the log, and a blocked log from stalling its writers.
 //
 // It is implementation, not a public API.
 package logsample

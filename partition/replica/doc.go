@@ -21,7 +21,7 @@
 // A write passes through write.go (checks), dedupe.go (exactly once), evaluate.go (operation to entry), replicate.go,
 // follower.go and commit.go. A read needs only read.go and lease.go. The other topics:
 //
-//	the caller's side    config.go, ready.go, job.go, errors.go, changefeed.go, status.go
+//	the caller's side    config.go, ready.go, job.go, errors.go, changefeed.go, status.go, blockers.go
 //	between nodes        messages.go, codec.go, outbox.go, path_probe.go, witness.go, ttl_clock.go
 //	a primary fails      failover.go, succession.go, recovery.go
 //	a follower fails     drop_follower.go, failure_domains.go

@@ -320,6 +320,13 @@ func (n *Node) Messages() []Outbound {
 	return n.out.takeMessages()
 }
 
+// MessagesAt is Messages with the time at which they are sent. Otherwise that of the last input counts, which may be
+// a tick ago.
+func (n *Node) MessagesAt(now health.Instant) []Outbound {
+	n.setTime(now)
+	return n.Messages()
+}
+
 // Writes returns the writes to make durable, and clears them. One goroutine must store them all, in order, and call
 // Stored.
 func (n *Node) Writes(now health.Instant) []Write {

@@ -5,6 +5,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/latency"
 )
 
 // peer is this node's state for another node, shared by all partitions.
@@ -38,7 +39,8 @@ type peer struct {
 
 	heartbeatVersion partition.Version // the ring version that the last heartbeat named
 
-	ackedAt health.Instant // when it last acknowledged anything
+	ackedAt    health.Instant    // when it last acknowledged anything
+	ackLatency latency.Histogram // from sending entries to their acknowledgement; only for reporting
 	// inflightBytes is the size of the entries sent to it and not acknowledged.
 	// Invariant: it is the sum over progress.inflights of all its replicas.
 	inflightBytes int

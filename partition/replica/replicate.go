@@ -12,6 +12,7 @@ type inflight struct {
 	last    partition.Seq
 	bytes   int // as Entry.Size counts them
 	payload int // of keys and values; the message is at least this large
+	sentAt  health.Instant
 }
 
 // sendEntries sends each replicating replica the entries that it has not been sent yet.
@@ -57,7 +58,7 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 		prev, entries, bytes := p.window.next(pr.sent, p.node.cfg.LargeEntry)
 		m := Append{Partition: p.id, Term: p.row.Term, Prev: prev, Commit: p.log.Commit, Entries: entries}
 		pr.sent += partition.Seq(len(entries))
-		pr.inflights = append(pr.inflights, inflight{pr.sent, bytes, bytes - len(entries)*partition.EntryOverhead})
+		pr.inflights = append(pr.inflights, inflight{pr.sent, bytes, bytes - len(entries)*partition.EntryOverhead, p.node.now})
 		pr.inflightBytes += bytes
 
 		pr.expectResponse()
@@ -146,6 +147,10 @@ func (pr *progress) onAck(m *Ack) {
 	}
 
 	acked := max(pr.acked, min(m.Seq, pr.sent))
+	if acked > pr.acked && len(pr.inflights) > 0 && pr.unackedSince != 0 {
+		sentAt := min(pr.inflights[0].sentAt, pr.unackedSince) // a resend must not shorten the wait
+		pr.ackLatency.Observe(n.now.Sub(sentAt))
+	}
 	if pr.freeInflights(acked) >= n.cfg.ProbeBytes {
 		pr.health.OnLargeAck(n.now)
 	}

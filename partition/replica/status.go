@@ -6,6 +6,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/latency"
 )
 
 // DegradedNodes returns the nodes that are sick or step aside, this one included; nil if there are none.
@@ -40,12 +41,18 @@ type Status struct {
 	OldestLock StuckLock
 	// LongestBatch is the longest time that its store has taken for one batch of writes.
 	LongestBatch time.Duration
+	// LockQueues has the number of requests that wait for each contended key.
+	LockQueues map[string]int
+	// Acks has how long each follower has taken to acknowledge entries, by its name.
+	Acks map[string]latency.Counts
 }
 
 // Status returns the current state.
 func (n *Node) Status() (s Status) {
 	s.LongestBatch = n.health.LongestBatch()
 	s.Intents = n.intents
+	s.Acks = n.ackLatencies()
+	s.LockQueues = make(map[string]int)
 	for _, r := range n.replicas {
 		if r != nil && r.damaged {
 			s.Damaged++
@@ -53,7 +60,23 @@ func (n *Node) Status() (s Status) {
 		if r != nil && r.primary != nil && r.primary.phase == serving {
 			s.Serving++
 			r.primary.countStuckLocks(&s)
+			r.primary.countLockQueues(&s)
 		}
 	}
 	return s
+}
+
+func (n *Node) ackLatencies() map[string]latency.Counts {
+	if n.m == nil {
+		return nil
+	}
+
+	acks := make(map[string]latency.Counts)
+	for _, member := range n.m.Peers {
+		p := n.peers[member.ID]
+		if p != nil && p.ackedAt != 0 {
+			acks[member.Name] = p.ackLatency.Counts()
+		}
+	}
+	return acks
 }

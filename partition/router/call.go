@@ -42,6 +42,7 @@ type inflightCall struct {
 // After wire.ErrNotSent, the request was certainly not executed. An error from the primary keeps its kind. After
 // any other error, the request may have been executed.
 func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc.Call) error {
+	defer r.traceCall(caller.Context, routes, p, time.Now())
 	row := &routes.Table[p]
 	if row.Primary == r.cfg.Self {
 		return r.cfg.Local.Execute(caller, req)
@@ -72,7 +73,9 @@ func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc
 		return fmt.Errorf("call %s: %w", routes.primaryName(p), err)
 	}
 
-	err = rpc.DecodeResponse(req, resp)
+	waits, body := rpc.CutWaits(resp)
+	traceRemote(caller.Context, routes, p, waits)
+	err = rpc.DecodeResponse(req, body)
 	if req, ok := req.(*rpc.Read); ok && len(req.Result.Record.Value) > wire.MaxCopied {
 		req.Result.Source = &pooledResponse{resp}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/admission"
+	"pipelinedht/partition/latency"
 	"pipelinedht/partition/rpc"
 )
 
@@ -42,6 +43,7 @@ func (rt *retrier) routes() (*Routes, error) {
 
 	ctx, cancel := rt.WithTimeout(rt.r.cfg.Timeout)
 	defer cancel()
+	defer latency.Record(ctx, latency.Cause{What: "the partition map"}, time.Now())
 	routes, up := rt.r.WaitFor(ctx, func(routes *Routes) bool { return routes.Up })
 	switch {
 	case up:
@@ -70,6 +72,7 @@ func (rt *retrier) shouldRetry(routes *Routes, p partition.ID, err error) bool {
 	defer cancel()
 	ctx, endWait := admission.Waiting(ctx)
 	defer endWait()
+	defer latency.Record(ctx, retryCause(routes, p, err), time.Now())
 
 	if rt.backoff.Wait(ctx, routes.next) {
 		return rt.r.ctx.Err() == nil

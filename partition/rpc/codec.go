@@ -44,8 +44,9 @@ func EncodeResponse(call Call, err error) (head, rest []byte) {
 }
 
 // DecodeResponse decodes a response into call, or returns the error that was sent instead. Keys and values
-// alias body.
+// alias body. It skips any waits.
 func DecodeResponse(call Call, body []byte) (err error) {
+	_, body = CutWaits(body)
 	c := wire.Borrow(wire.Decoder(body))
 	defer c.Return()
 	codeResponse(c, call, &err)

@@ -10,7 +10,7 @@ import (
 )
 
 // measureSecured measures the overhead of tokens and TLS on a standalone node, and then that of a cluster secret
-// between nodes.
+// between nodes, and of the access log.
 func measureSecured(b *bench) {
 	ca := harness.NewCA(b)
 	ca.Issue("node", time.Hour)
@@ -48,4 +48,8 @@ func measureSecured(b *bench) {
 	get, put = between("GET", 1, noSecret), between("PUT", 0, noSecret)
 	b.report("forwarded, three replicas, in memory", get, between("GET with a secret", 1, withSecret, get),
 		put, between("PUT with a secret", 0, withSecret, put))
+
+	put = between("PUT", 0, b.startPreloaded(true))
+	b.report("forwarded, three replicas, fsynced", put,
+		between("PUT with the access log", 0, b.startPreloaded(true, "--access-log", "writes"), put))
 }

@@ -39,6 +39,8 @@ var layers = []layer{
 		"excerpt shortens text and knows nothing of the product"},
 	{"partition/logsample", nil,
 		"logsample counts lines of a log and knows nothing of the product"},
+	{"partition/latency", nil,
+		"latency adds durations up: what they stand for is for its callers"},
 	{"httpapi/errcode", nil,
 		"errcode names errors: nodes and clients both import it"},
 	{"httpapi/frame", nil,
@@ -148,7 +150,7 @@ var layers = []layer{
 }
 
 // forAll is what any layer may import.
-var forAll = []string{"partition/excerpt", "partition/failpoint", "partition/logsample", "partition/notify"}
+var forAll = []string{"partition/excerpt", "partition/failpoint", "partition/latency", "partition/logsample", "partition/notify"}
 
 // forTests is what the tests of any layer may import.
 var forTests = []string{

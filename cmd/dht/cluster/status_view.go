@@ -181,11 +181,10 @@ func (v *statusView) addNodes(s, before *status.Status) {
 		columns += "\tVERSION"
 	}
 	if before != nil {
-		columns = "READS/S\tP99\tWRITES/S\tP99\tFAILED/S\tMEMORY" // instead of the others, to fit a terminal
+		columns = "READS/S\tP99\tWRITES/S\tP99\tFAILED/S\tMEMORY\tFSYNC\tACK" // instead of the others, to fit a terminal
 	}
 	fmt.Fprintf(table, "%s\tSTATE\t%s\n", title, columns)
 
-	all := workload{known: true}
 	for i := range nodes {
 		n := &nodes[i]
 		data, free, memory := formatUsage(n)
@@ -196,11 +195,8 @@ func (v *statusView) addNodes(s, before *status.Status) {
 
 		fmt.Fprintf(table, "%s\t%s\t", name, formatState(n))
 		if before != nil {
-			own := loadSince(before, n)
-			if n.NodeReport != nil {
-				all.add(&own)
-			}
-			fmt.Fprintf(table, "%s\t%s\n", own.columns(s.Latencies), memory)
+			own := loadSince(s, before, *n)
+			fmt.Fprintln(table, own.columns(s.Latencies, memory))
 		} else {
 			fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s", n.Primaries, formatReplicas(n), data, free, memory, n.Address)
 			if hasWeights {
@@ -214,7 +210,8 @@ func (v *statusView) addNodes(s, before *status.Status) {
 	}
 
 	if before != nil && len(nodes) > 1 {
-		fmt.Fprintf(table, "all\t\t%s\t\n", all.columns(s.Latencies))
+		all := loadSince(s, before, nodes...)
+		fmt.Fprintf(table, "all\t\t%s\n", all.columns(s.Latencies, ""))
 	}
 	table.Flush() // to memory, which cannot fail
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -29,8 +30,9 @@ func Top(p *cli.Program) *cobra.Command {
 	return p.ClientCommand(&cobra.Command{
 		Use:   "top",
 		Short: "Show the load of each node, hot keys and clients; q quits",
-		Long: `Show each node's throughput and p99 latency, until q or Ctrl-C. Below that are the hot keys, which get the most
-requests, and the clients with the most connections.`,
+		Long: `Show each node's operations and their p99 latency, until q or Ctrl-C. Each line of a batch or transaction counts.
+FSYNC is the p99 of the node's disk, and ACK that of the others' wait for it. Below are the busiest keys and clients, and
+the latest slow requests.`,
 		Args: cli.Operands(0, 0),
 	}, cli.ClusterScope, 0, func(ctx context.Context, c *client.Client, _ []string) error {
 		_, s, err := fetchStatus(ctx, c)
@@ -122,7 +124,9 @@ func printTopFrame(p *cli.Program, s, before *status.Status, staleErr error) err
 	}
 	v.addSummary(s)
 	v.addNodes(s, before)
+	v.addOtherRates(loadSince(s, before, s.Nodes...))
 	v.addUsage(&s.Usage)
+	v.addSlowRequests(s)
 	v.buf.WriteByte('\n')
 
 	if _, isTerminal := p.Stdout.(*term.Writer); isTerminal {
@@ -134,25 +138,64 @@ func printTopFrame(p *cli.Program, s, before *status.Status, staleErr error) err
 	return v.flushTo(p.Stdout)
 }
 
-// addUsage adds the hot keys, and the clients with the most connections.
-func (v *statusView) addUsage(u *httpapi.Usage) {
-	var keys, clients []string
-	for _, k := range u.HotKeys {
-		key := httpapi.AppendLine(nil, []byte(cmp.Or(k.Key, string(k.Key64))))
-		keys = append(keys, fmt.Sprintf("%s %.0f/s", cli.Truncate(string(key)), k.Rate))
+// addOtherRates adds the rates that have no column, unless all are 0.
+func (v *statusView) addOtherRates(l workload) {
+	if l.lists+l.conflicts+l.refused > 0 {
+		fmt.Fprintf(v.text, "listings %.0f/s, conflicts %.0f/s, refused %.0f/s\n", l.lists, l.conflicts, l.refused)
 	}
-	for _, c := range u.Clients {
-		clients = append(clients, fmt.Sprintf("%s (%d)", strings.TrimSpace(c.Name+" "+c.Address), c.Connections))
+}
+
+// addUsage adds the busiest keys and clients.
+func (v *statusView) addUsage(u *httpapi.Usage) {
+	var keys []string
+	for _, k := range u.HotKeys {
+		entry := fmt.Sprintf("%s %.0f/s", oneLine(cmp.Or(k.Key, string(k.Key64))), k.Rate)
+		if k.Conflicts >= 1 {
+			entry += fmt.Sprintf(" (%.0f/s conflict)", k.Conflicts)
+		}
+		if k.Waiting > 0 {
+			entry += fmt.Sprintf(" (%d wait)", k.Waiting)
+		}
+		keys = append(keys, entry)
 	}
 	v.addList("hot keys", keys)
+
+	var clients []string
+	for _, c := range u.Clients {
+		entry := fmt.Sprintf("%s (%d)", strings.TrimSpace(oneLine(c.Name)+" "+c.Address), c.Connections)
+		if c.Rate > 0 {
+			entry += fmt.Sprintf(" %.0f/s", c.Rate)
+		}
+		clients = append(clients, entry)
+	}
 	v.addList("clients", clients)
 }
 
-// addList adds a line with as many of the entries as fit.
+// oneLine shortens a key or name, and escapes it as a listing does.
+func oneLine(text string) string { return cli.Truncate(string(httpapi.AppendLine(nil, []byte(text)))) }
+
+// addSlowRequests adds the latest slow request of the nodes that have had one last.
+func (v *statusView) addSlowRequests(s *status.Status) {
+	const shown = 3
+	age := func(n status.NodeStatus) time.Duration { return n.At.Sub(n.SlowRequest.At).Round(time.Second) }
+	nodes := slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool { return n.NodeReport == nil || n.SlowRequest == nil })
+	slices.SortStableFunc(nodes, func(a, b status.NodeStatus) int { return cmp.Compare(age(a), age(b)) })
+
+	for _, n := range nodes[:min(len(nodes), shown)] {
+		r := n.SlowRequest
+		line := fmt.Sprintf("slow: %s at %s, %v ago: %.1fs for %s", r.Op, n.Name, age(n), r.Seconds, r.WaitedFor)
+		if r.Primary != "" {
+			line += " (primary " + r.Primary + ")"
+		}
+		v.paint(yellow, term.Wrap(v.width, 0, line)+"\n")
+	}
+}
+
+// addList adds a line with the first entry, and as many more as fit.
 func (v *statusView) addList(title string, entries []string) {
 	line := title + ":"
-	for _, entry := range entries {
-		if len(line)+len(entry)+len(" ,") > v.width {
+	for i, entry := range entries {
+		if i > 0 && len(line)+len(entry)+len(" ,") > v.width {
 			break
 		}
 		line += " " + entry + ","

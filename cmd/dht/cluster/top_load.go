@@ -11,73 +11,102 @@ import (
 
 // workload is the load of one or more nodes between two reports.
 type workload struct {
-	known         bool
-	reads, writes requestLoad
+	known bool
+
+	// Operations per second.
+	reads, writes, lists       float64
+	failed, conflicts, refused float64
+
+	readTimes, writeTimes, fsyncs, acks histogram
 }
 
-type requestLoad struct {
-	rate, failed float64  // per second
-	buckets      []uint64 // request counts, for the bounds in status.Status.Latencies
-}
+// histogram has counts for the bounds in status.Status.Latencies.
+type histogram []uint64
 
-// loadSince returns a node's load since an earlier status. It is unknown after a restart or without a new report.
-func loadSince(before *status.Status, n *status.NodeStatus) workload {
+// baselineOf returns the report in before to compare a node's with. It is nil after a restart or without a new report.
+func baselineOf(before *status.Status, n *status.NodeStatus) *status.NodeReport {
 	prev := findReport(before, n.ID)
 	if n.NodeReport == nil || prev == nil || !prev.Started.Equal(n.Started) || !n.At.After(prev.At) {
-		return workload{}
+		return nil
 	}
+	return prev
+}
 
-	since := func(kind string) requestLoad {
-		now := cmp.Or(n.Requests[kind], new(httpapi.Load))
-		then := cmp.Or(prev.Requests[kind], new(httpapi.Load))
-		seconds := n.At.Sub(prev.At).Seconds()
-		l := requestLoad{
-			rate:   float64(now.Requests-then.Requests) / seconds,
-			failed: float64(now.Failed-then.Failed) / seconds,
+// operationsOf returns a node's operations of one kind. An older release counts only requests.
+func operationsOf(r *status.NodeReport, kind string) *httpapi.Load {
+	return cmp.Or(r.Operations[kind], r.Requests[kind], new(httpapi.Load))
+}
+
+// loadSince returns the load of some nodes of s since an earlier status. It is known only if that of each is, or it
+// would look too small.
+func loadSince(s, before *status.Status, nodes ...status.NodeStatus) (l workload) {
+	for _, n := range nodes {
+		if n.NodeReport == nil {
+			continue
 		}
-		for i, count := range now.Buckets {
-			if i < len(then.Buckets) {
-				count -= then.Buckets[i]
+		prev := baselineOf(before, &n)
+		if prev == nil {
+			return workload{}
+		}
+
+		l.known = true
+		l.addReport(n.NodeReport, prev)
+		for i := range s.Nodes {
+			primary := &s.Nodes[i]
+			if primary.NodeReport != nil && primary.Acks[n.Name].Buckets != nil {
+				earlier := cmp.Or(baselineOf(before, primary), primary.NodeReport)
+				l.acks.addSince(primary.Acks[n.Name].Buckets, earlier.Acks[n.Name].Buckets)
 			}
-			l.buckets = append(l.buckets, count)
 		}
-		return l
 	}
-
-	return workload{known: true, reads: since("read"), writes: since("write")}
+	return l
 }
 
-// add adds the load of another node. The sum is known only if both are, or it would look too small.
-func (l *workload) add(other *workload) {
-	l.known = l.known && other.known
-	l.reads.add(&other.reads)
-	l.writes.add(&other.writes)
-}
-
-func (l *requestLoad) add(other *requestLoad) {
-	l.rate += other.rate
-	l.failed += other.failed
-	for i, count := range other.buckets {
-		if i == len(l.buckets) {
-			l.buckets = append(l.buckets, 0)
-		}
-		l.buckets[i] += count
+// addReport adds what a node has counted between two of its reports.
+func (l *workload) addReport(r, prev *status.NodeReport) {
+	seconds := r.At.Sub(prev.At).Seconds()
+	add := func(kind string, rate *float64, times *histogram) {
+		now := operationsOf(r, kind)
+		then := operationsOf(prev, kind)
+		*rate += float64(now.Requests-then.Requests) / seconds
+		l.failed += float64(now.Failed-then.Failed) / seconds
+		l.conflicts += float64(now.Conflicts-then.Conflicts) / seconds
+		l.refused += float64(now.Refused-then.Refused) / seconds
+		times.addSince(now.Buckets, then.Buckets)
 	}
+
+	add("read", &l.reads, &l.readTimes)
+	add("write", &l.writes, &l.writeTimes)
+	add("list", &l.lists, new(histogram))
+	l.fsyncs.addSince(r.Fsyncs.Buckets, prev.Fsyncs.Buckets)
 }
 
 // columns formats the load as tab-separated cells.
-func (l *workload) columns(latencies []float64) string {
+func (l *workload) columns(latencies []float64, memory string) string {
 	if !l.known {
-		return "-\t-\t-\t-\t-"
+		return "-\t-\t-\t-\t-\t" + memory + "\t-\t-"
 	}
-	return fmt.Sprintf("%.0f\t%s\t%.0f\t%s\t%.0f",
-		l.reads.rate, l.reads.p99(latencies), l.writes.rate, l.writes.p99(latencies), l.reads.failed+l.writes.failed)
+	return fmt.Sprintf("%.0f\t%s\t%.0f\t%s\t%.0f\t%s\t%s\t%s", l.reads, l.readTimes.p99(latencies), l.writes, l.writeTimes.p99(latencies),
+		l.failed, memory, l.fsyncs.p99(latencies), l.acks.p99(latencies))
+}
+
+// addSince adds the growth of a node's counts. Some of them start anew when it changes its cluster.
+func (h *histogram) addSince(now, then []uint64) {
+	for i, count := range now {
+		if i == len(*h) {
+			*h = append(*h, 0)
+		}
+		if i < len(then) && then[i] <= count {
+			count -= then[i]
+		}
+		(*h)[i] += count
+	}
 }
 
 // p99 formats the upper bound of the bucket that contains the 99th percentile.
-func (l *requestLoad) p99(latencies []float64) string {
+func (h histogram) p99(latencies []float64) string {
 	all := uint64(0)
-	for _, count := range l.buckets {
+	for _, count := range h {
 		all += count
 	}
 	if all == 0 {
@@ -86,7 +115,7 @@ func (l *requestLoad) p99(latencies []float64) string {
 
 	below := uint64(0)
 	for i, limit := range latencies {
-		below += l.buckets[i]
+		below += h[i]
 		if 100*below >= 99*all {
 			return "<" + time.Duration(limit*float64(time.Second)).String()
 		}

@@ -43,7 +43,7 @@ func TestTopShowsLoadSinceLastFrame(t *testing.T) {
 		t.Errorf("hot keys and clients:got %q", got)
 	}
 	a := strings.Fields(strings.Split(shown, "\n")[1])
-	if got := strings.Join(a[2:], " "); got != "200 <10ms 7 longer 7 2.0M/1.0G" {
+	if got := strings.Join(a[2:], " "); got != "200 <10ms 7 longer 7 2.0M/1.0G - -" {
 		t.Errorf("got %s in\n%s, want 200 reads a second, 7 writes, and how long they took", got, shown)
 	}
 }
@@ -61,7 +61,7 @@ func TestTopKeepsLoadWhileReportIsCached(t *testing.T) {
 		rate float64
 	}{{statusAt(6, 600), 100}, {statusAt(6, 600), 100}, {statusAt(6, 600), 100}, {statusAt(12, 900), 50}} {
 		before, last = baselineReports(c.s, last, before), c.s
-		if got := loadSince(before, &c.s.Nodes[0]).reads.rate; got != c.rate {
+		if got := loadSince(c.s, before, c.s.Nodes[0]).reads; got != c.rate {
 			t.Errorf("frame %d: got %v reads a second, want %v", i+1, got, c.rate)
 		}
 	}
@@ -77,7 +77,7 @@ func TestTopOmitsPartialTotal(t *testing.T) {
 	}
 	v := newStatusView(&cli.Program{LookupEnv: clitest.FakeEnv(nil)})
 	v.addNodes(statusAt(2), statusAt(0))
-	if got := strings.Join(strings.Fields(strings.Split(v.buf.String(), "\n")[3]), " "); got != "all - - - - -" {
+	if got := strings.Join(strings.Fields(strings.Split(v.buf.String(), "\n")[3]), " "); got != "all - - - - - - -" {
 		t.Errorf("got %q, want no sum", got)
 	}
 }
@@ -126,5 +126,33 @@ func TestTopQuitsOnQ(t *testing.T) {
 	}
 	if !strings.HasPrefix(shown.String(), "\x1b[H") {
 		t.Errorf("the frame does not start at the top of the screen: %q", &shown)
+	}
+}
+
+func TestTopShowsOperationsAndWhatTheyWaitFor(t *testing.T) {
+	const text = `{"latencies":[0.001,0.5],"usage":{"clients":[{"name":"w\neb","address":"::1","connections":1,"rate":80}]},"nodes":[
+		{"name":"a","id":"0000000000000001","at":"2026-01-01T00:00:02Z","requests":{"batch":{"requests":80}},
+			"operations":{"write":{"requests":160,"conflicts":20,"buckets":[0,160,0]}},"fsyncs":{"buckets":[9,0,0]},"acks":{"b":{"buckets":[0,9,0]}},
+			"slow_request":{"at":"2026-01-01T00:00:01Z","op":"put","seconds":2,"waited_for":"the disk of b"}},
+		{"name":"b","id":"0000000000000002","at":"2026-01-01T00:00:02Z","fsyncs":{"buckets":[0,9,0]}}]}`
+	now := new(status.Status)
+	if err := json.Unmarshal([]byte(text), now); err != nil {
+		t.Fatal(err)
+	}
+	idle := &status.NodeReport{At: now.Nodes[0].At.Add(-2 * time.Second)}
+	before := &status.Status{Nodes: []status.NodeStatus{{ID: 1, NodeReport: idle}, {ID: 2, NodeReport: idle}}}
+
+	var out strings.Builder
+	if err := printTopFrame(&cli.Program{Stdout: &out}, now, before, nil); err != nil {
+		t.Fatal(err)
+	}
+
+	shown := strings.Join(strings.Fields(out.String()), " ")
+	for _, want := range []string{
+		"a 0 - 80 <500ms", "<1ms - b", "<500ms <500ms all", "conflicts 10/s", "w%0Aeb ::1 (1) 80/s", "put at a, 1s ago: 2.0s for the disk of b",
+	} {
+		if !strings.Contains(shown, want) {
+			t.Errorf("%q is missing in\n%s", want, &out)
+		}
 	}
 }

@@ -6,67 +6,47 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"sync/atomic"
-	"time"
+
+	"pipelinedht/partition/logsample"
 )
 
-// asyncOutput writes a node's output in the background. Otherwise a pipe that nobody reads would block the node at
-// its next log line. When the queue is full, lines are dropped and counted.
-type asyncOutput struct {
-	writes  chan func()
-	dropped atomic.Int64 // lines since the last one that was written
-}
-
-const (
-	maxQueuedLines = 1024
-	// flushTimeout bounds how long an exiting process waits for its last lines.
-	flushTimeout = time.Second
-)
-
-func newAsyncOutput() *asyncOutput {
-	o := &asyncOutput{writes: make(chan func(), maxQueuedLines)}
-	go func() {
-		for write := range o.writes {
-			write()
-		}
-	}()
-	return o
-}
-
-// asyncWriter queues writes to one stream. Each Write must consist of whole lines.
+// asyncWriter writes one stream of a node's output in the background. Otherwise a pipe that nobody reads would block
+// the node at its next log line. Each Write must consist of whole lines.
 type asyncWriter struct {
-	*asyncOutput
+	queue   *logsample.Queue[outputLine] // shared by all streams, which keeps their lines in order
 	to      io.Writer
 	notices io.Writer // leads there too; for the number of dropped lines
 }
 
+type outputLine struct {
+	stream *asyncWriter
+	text   []byte
+}
+
 // Write never fails and never blocks.
-func (w asyncWriter) Write(line []byte) (int, error) {
-	line = bytes.Clone(line)
-	select {
-	case w.writes <- func() {
-		if n := w.dropped.Swap(0); n > 0 {
-			fmt.Fprintf(w.notices, "dht: %d lines were dropped here, because the output was not read in time\n", n)
-		}
-		_, _ = w.to.Write(line) // there is nowhere to report the error
-	}:
-	default:
-		w.dropped.Add(1)
-	}
+func (w *asyncWriter) Write(line []byte) (int, error) {
+	w.queue.Add(outputLine{w, bytes.Clone(line)}, len(line))
 	return len(line), nil
 }
 
-// flush waits until the queue is written, for at most flushTimeout.
-func (o *asyncOutput) flush() {
-	timeout := time.After(flushTimeout)
-	written := make(chan struct{})
-	select {
-	case o.writes <- func() { close(written) }:
-	case <-timeout:
-		return
+// maxAtomicWrite is PIPE_BUF on Linux. Up to this size, the lines of processes that share a pipe do not mix.
+const maxAtomicWrite = 4096
+
+// writeLines joins lines into few system calls, to keep up with the access log of a batch.
+func writeLines(lines []outputLine, dropped int) {
+	stream := lines[0].stream
+	text := lines[0].text
+	for _, line := range lines[1:] {
+		if line.stream != stream || len(text)+len(line.text) > maxAtomicWrite {
+			_, _ = stream.to.Write(text) // there is nowhere to report the error
+			stream = line.stream
+			text = text[:0]
+		}
+		text = append(text, line.text...)
 	}
-	select {
-	case <-written:
-	case <-timeout:
+	_, _ = stream.to.Write(text)
+
+	if dropped > 0 {
+		fmt.Fprintf(stream.notices, "dht: %d lines were dropped here, because the output was not read in time\n", dropped)
 	}
 }

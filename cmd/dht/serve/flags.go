@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"pipelinedht/cmd/internal/node"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
 )
 
 // The lower limits of --cache-size and --background-rate. A smaller number probably lacks its unit.
@@ -101,6 +103,7 @@ func (f *serveFlags) groups() []cli.FlagGroup {
 	limits.DurationVar(&f.shutdownTimeout, "shutdown-timeout", node.DefaultShutdownTimeout,
 		"`TIME` time to hand off to other nodes at shutdown")
 	limits.StringVar(&f.logLevel, "log-level", "info", "`LEVEL` debug, info, warn or error; as JSON: --log-format json")
+	limits.StringVar((*string)(&c.AccessLog), "access-log", string(kv.LogOff), "`WHAT` log each operation: off, writes or all")
 	limits.StringVar(&f.logFormat, logFormatFlag, logText, "`FORMAT` text or json")
 	limits.Lookup(logFormatFlag).Hidden = true // the help of --log-level mentions it
 
@@ -258,6 +261,7 @@ func (f *serveFlags) validate() (errs []error) {
 	checkRange("partitions", c.Partitions, 1, partition.MaxPartitions)
 	check(c.Missing == http.StatusOK || c.Missing == http.StatusNotFound, "--missing %d: give 200 or 404", c.Missing)
 	check(f.logFormat == logText || f.logFormat == logJSON, "--log-format %q: give text or json", f.logFormat)
+	check(slices.Contains([]kv.AccessLog{kv.LogOff, kv.LogWrites, kv.LogAll}, c.AccessLog), "--access-log %q: give off, writes or all", c.AccessLog)
 	checkDuration("replace-after", c.ReplaceAfter)
 	checkDuration("shutdown-timeout", f.shutdownTimeout)
 	check(c.Limits.ValueBytes >= 1 && c.Limits.ValueBytes <= cli.MaxValueBytes,

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/partition/logsample"
 )
 
 // The flag --log-format, and its values.
@@ -20,7 +21,7 @@ const logFormatFlag, logText, logJSON = "log-format", "text", "json"
 //
 // With --log-format json, all else that the command prints becomes JSON too: its first and last line, warnings about
 // the environment, and the error that ends it. A log collector would drop or garble other lines.
-func runWithLog(p *cli.Program, cmd *cobra.Command, body func(log io.Writer) error) {
+func runWithLog(p *cli.Program, cmd *cobra.Command, body func(log *asyncWriter) error) {
 	checkOperands := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		return logError(p, cmd, p.Stderr, checkOperands(cmd, args))
@@ -35,9 +36,9 @@ func runWithLog(p *cli.Program, cmd *cobra.Command, body func(log io.Writer) err
 			format = newJSONLines
 		}
 
-		output := newAsyncOutput()
-		p.Flush = output.flush
-		async := func(w io.Writer) io.Writer { return asyncWriter{output, w, format(w, slog.LevelWarn)} }
+		output := &logsample.Queue[outputLine]{Write: writeLines}
+		p.Flush = output.Flush
+		async := func(w io.Writer) *asyncWriter { return &asyncWriter{output, w, format(w, slog.LevelWarn)} }
 		log := async(p.Stderr)
 		p.Stdout = format(async(p.Stdout), slog.LevelInfo)
 		p.Stderr = format(log, slog.LevelWarn)

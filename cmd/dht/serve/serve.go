@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"runtime"
 	"runtime/debug"
@@ -33,12 +32,13 @@ dht serve --name peer2 --port 9877 --data-dir data2 --join localhost:9876`,
 	cli.AddFlagGroups(cmd, f.groups()...)
 	addDeprecatedFlags(cmd.Flags())
 
-	runWithLog(p, cmd, func(log io.Writer) error {
+	runWithLog(p, cmd, func(log *asyncWriter) error {
 		warnDeprecatedFlags(p, cmd.Flags())
 		cfg, err := f.config(log)
 		if err != nil {
 			return err
 		}
+		cfg.DroppedLogLines = log.queue.Dropped
 
 		warnEmptyAuthVariables(p, cfg)
 		warnUTF16Secret(cfg)

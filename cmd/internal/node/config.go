@@ -110,6 +110,12 @@ type Config struct {
 	Limits kv.Limits    // on clients
 	Logger *slog.Logger // slog.Default()
 
+	AccessLog kv.AccessLog
+	// QueueLog is for a Logger that may block. The node then calls it in the background, and drops what does not fit.
+	QueueLog bool
+	// DroppedLogLines counts the lost lines of a Logger that has a queue of its own. It may be nil.
+	DroppedLogLines func() int64
+
 	// For tests.
 	Listener       net.Listener                                                 // instead of one on Host and Port
 	FS             vfs.FS                                                       // of the store, with DataDir; vfs.Default

@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"time"
 
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
+	"pipelinedht/partition/latency"
 	"pipelinedht/partition/notify"
 )
 
@@ -62,6 +64,7 @@ func (g *gate) enter(ctx context.Context) (*member.Member, error) {
 
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+	defer latency.Record(ctx, latency.Cause{What: "the node to start, join or leave"}, time.Now())
 	for mbr == nil && err == nil {
 		select {
 		case <-changed:

@@ -16,17 +16,20 @@ import (
 // newHTTPServer puts the service layer on top of the node's table, and HTTP on top of that. A second protocol would
 // share the service.
 func (n *Node) newHTTPServer() *httpapi.Server {
-	service := kv.New(kv.Config{
+	n.service = kv.New(kv.Config{
 		Table:   n.table,
 		Cluster: heldCluster{n},
 		Access:  n.security.Access,
 		Limits:  n.memory.ForClients(n.cfg.Limits, n.log),
+
+		AccessLog: n.cfg.AccessLog,
+		Logger:    n.log,
 	})
 
 	return httpapi.New(httpapi.Config{
 		Name:         n.cfg.Name,
 		ClusterLabel: n.cfg.ClusterLabel,
-		Service:      service,
+		Service:      n.service,
 		Cluster:      heldCluster{n},
 		Peer:         http.HandlerFunc(n.servePeer),
 		Profiles:     n.cfg.Profiles,

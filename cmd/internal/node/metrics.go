@@ -13,6 +13,8 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/host"
+	"pipelinedht/partition/kv"
+	"pipelinedht/partition/latency"
 	"pipelinedht/partition/storage"
 )
 
@@ -52,6 +54,11 @@ func (s metricSink) flag(name, help string, value bool, labels prometheus.Labels
 	s.send(prometheus.GaugeValue, name, help, number, labels)
 }
 
+func (s metricSink) histogram(name, help string, counts latency.Counts, labels prometheus.Labels) {
+	total, upTo := counts.Cumulative()
+	s <- prometheus.MustNewConstHistogram(prometheus.NewDesc(name, help, nil, labels), total, counts.Seconds, upTo)
+}
+
 func (c collector) Collect(to chan<- prometheus.Metric) {
 	n := c.n
 	s := metricSink(to)
@@ -59,6 +66,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	s.send(prometheus.GaugeValue, "dht_build_info", "Always 1. The labels name the node's release.", 1,
 		prometheus.Labels{"version": build.Current().Version, "commit": build.Current().Commit})
 
+	c.collectOperations(s)
 	c.collectCluster(s)
 	c.collectHost(s)
 	c.collectSickness(s)
@@ -77,6 +85,23 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	s.gauge("dht_stored_bytes", "Bytes that the data takes on disk, or in memory without a data directory.", float64(n.disk.Stored()))
 	s.gauge("dht_memory_limit_bytes", "Memory limit of the process in bytes; 0 if there is none.", float64(n.memory.Use().Limit))
 	c.collectSecurity(s)
+}
+
+func (c collector) collectOperations(s metricSink) {
+	c.n.service.EachOperationCount(func(verb kv.Verb, result kv.Result, count uint64) {
+		s.send(prometheus.CounterValue, "dht_operations_total", "Operations of this node's clients. Each line of a batch or transaction is one.",
+			float64(count), prometheus.Labels{"op": verb.String(), "result": result.String()})
+	})
+	for kind, load := range c.n.service.Operations() {
+		s.histogram("dht_operation_seconds", "Latency of operations. Excludes watches, long polls and background work.",
+			latency.Counts{Seconds: load.Seconds, Buckets: load.Buckets}, prometheus.Labels{"kind": kind})
+	}
+
+	var dropped int64
+	if c.n.cfg.DroppedLogLines != nil {
+		dropped = c.n.cfg.DroppedLogLines()
+	}
+	s.counter("dht_log_lines_dropped_total", "Log lines that were lost, because the log was not read in time.", dropped)
 }
 
 func (c collector) collectCluster(s metricSink) {
@@ -178,6 +203,11 @@ func (c collector) collectHost(s metricSink) {
 	mbr := c.n.membership()
 	if h := mbr.Host(); h != nil {
 		replicas = h.Status()
+	}
+
+	s.histogram("dht_fsync_seconds", "Time to store one batch of writes, with its fsync if there is a data directory.", replicas.Fsyncs, nil)
+	for peer, acks := range replicas.Acks {
+		s.histogram("dht_peer_ack_seconds", "Time from sending writes to a follower until it has acknowledged them.", acks, prometheus.Labels{"peer": peer})
 	}
 
 	s.gauge("dht_longest_stall_seconds", "Longest stall of the process: it was paused, or too busy.",

@@ -21,21 +21,25 @@ import (
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition/admin"
+	"pipelinedht/partition/kv"
+	"pipelinedht/partition/logsample"
 	"pipelinedht/partition/storage"
 )
 
 // Node is one running node. It owns the parts below, and drives the changes of membership that involve several of
 // them: join, leave and recovery. Create it with Open.
 type Node struct {
-	cfg     Config
-	memory  limits.Memory
-	log     *slog.Logger
-	allLogs logSwitch // of cfg.Logger; closeParts turns it off
-	started time.Time
+	cfg      Config
+	memory   limits.Memory
+	log      *slog.Logger
+	allLogs  logSwitch // of cfg.Logger; closeParts turns it off
+	started  time.Time
+	flushLog func()
 
 	security security.Guard
 	port     port
 	server   *httpapi.Server
+	service  *kv.Service
 	table    *table
 	gate     *gate
 
@@ -109,14 +113,21 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 
 	allLogs := newLogSwitch(cfg.Logger.Handler())
 	cfg.Logger = slog.New(allLogs)
+	logQueue := &logsample.Queue[queuedRecord]{Write: writeRecords}
+	if cfg.QueueLog {
+		cfg.Logger = slog.New(queuedLog{allLogs, logQueue})
+		cfg.DroppedLogLines = logQueue.Dropped
+	}
+
 	n := &Node{
-		cfg:     cfg,
-		started: time.Now(),
-		memory:  limits.NewMemory(cfg.DataDir == "", cfg.OwnsProcess),
-		allLogs: allLogs,
-		gate:    newGate(startingReason),
-		clock:   clock.New(cfg.RawWallClock, cfg.MonotonicClock),
-		done:    make(chan struct{}),
+		cfg:      cfg,
+		started:  time.Now(),
+		memory:   limits.NewMemory(cfg.DataDir == "", cfg.OwnsProcess),
+		allLogs:  allLogs,
+		flushLog: logQueue.Flush,
+		gate:     newGate(startingReason),
+		clock:    clock.New(cfg.RawWallClock, cfg.MonotonicClock),
+		done:     make(chan struct{}),
 	}
 	n.backupLock = make(chan struct{}, 1)
 	n.ctx, n.cancel = context.WithCancel(context.Background())
@@ -314,6 +325,7 @@ func (n *Node) Close(ctx context.Context) error {
 func (n *Node) closeParts() error {
 	// A rate-limited logger writes its count seconds later. By then the destination may be gone, such as a test.
 	defer n.allLogs.set(slog.DiscardHandler)
+	defer n.flushLog()
 	if mg := n.merger.Load(); mg != nil {
 		mg.Wait()
 	}

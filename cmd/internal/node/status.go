@@ -13,6 +13,7 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/host"
+	"pipelinedht/partition/kv"
 )
 
 // Status returns the *status.Status for /dht/status. It takes up to joinrpc.InfoTimeout if a node hangs.
@@ -55,6 +56,8 @@ func (n *Node) report() *status.NodeReport {
 	usage, connections := n.server.Usage()
 	r.Usage = &usage
 	r.Connections = connections
+	r.Operations = n.service.Operations()
+	r.SlowRequest = n.service.LastSlowRequest()
 	if n.cfg.DataDir == "" {
 		r.Storage = status.InMemory
 	}
@@ -79,12 +82,29 @@ func (n *Node) report() *status.NodeReport {
 		}
 
 		reportSickness(r, h)
+		reportWaits(r, &replicas)
 		r.StuckLocks = stuckLocksOf(replicas)
 		if replicas.RollbackAt != nil {
 			r.Rollback = &status.Rollback{At: *replicas.RollbackAt, Merged: replicas.Rewritten}
 		}
 	}
 	return r
+}
+
+// reportWaits adds what writes wait for at a node to its report.
+func reportWaits(r *status.NodeReport, replicas *host.Status) {
+	r.Acks = replicas.Acks
+	if r.Storage == status.OnDisk {
+		r.Fsyncs = replicas.Fsyncs
+	}
+
+	var queues kv.Usage
+	for key, waiting := range replicas.LockQueues {
+		k := kv.NewHotKey(key)
+		k.Waiting = waiting
+		queues.HotKeys = append(queues.HotKeys, k)
+	}
+	r.Usage.Add(&queues)
 }
 
 // reportSickness adds a node's verdict on itself to its report.

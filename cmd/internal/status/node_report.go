@@ -6,6 +6,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
+	"pipelinedht/partition/latency"
 )
 
 // NodeReport is what a node reports about itself for the cluster status. Nodes of different releases exchange it.
@@ -33,6 +34,12 @@ type NodeReport struct {
 	Connections int                 `json:"connections"`        // of clients
 	Usage       *kv.Usage           `json:"usage,omitempty"`    // only between nodes; clients get the sum
 	Transfers   []Transfer          `json:"transfers"`          // running transfers to other nodes
+
+	// These are absent in older releases.
+	Operations  map[string]*kv.Load       `json:"operations,omitempty"`   // by kind: read, write and list; each line of a request counts
+	Fsyncs      latency.Counts            `json:"fsyncs,omitzero"`        // absent in memory
+	Acks        map[string]latency.Counts `json:"acks,omitempty"`         // how long it has waited for each follower, by name
+	SlowRequest *kv.SlowRequest           `json:"slow_request,omitempty"` // the latest of the last five minutes
 
 	// SecretComment says where a comment counts as a cluster secret: "line 1 of FILE".
 	SecretComment string `json:"secret_comment,omitempty"`

@@ -138,6 +138,9 @@ spec:
             # Backups and restores need temporary files, and only the volume is writable. An emptyDir would block drains.
             - {name: TMPDIR, value: /data}
             {{- end }}
+            {{- if ne (.Values.log.access | default "off") "off" }}
+            - {name: DHT_ACCESS_LOG, value: {{ .Values.log.access }}}
+            {{- end }}
             {{- if ne .Values.log.format "text" }}
             - {name: DHT_LOG_FORMAT, value: {{ .Values.log.format }}}
             {{- end }}

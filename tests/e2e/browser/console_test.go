@@ -446,6 +446,7 @@ func TestConsoleShowsHotKeysClientsAndEvents(t *testing.T) {
 	p.Await("#more-health", "--data-dir")
 	p.Await("#hot-keys", "users/7")
 	p.Await("#clients", "127.0.0.1")
+	p.Await("#clients", "/s, ")
 	p.Await("#events", "peer2 has joined")
 	must(t, nodes[1].Leave())
 	p.Await("#events", "peer2 has left")

@@ -44,29 +44,31 @@ func requestCases(t *testing.T) []alertCase {
 	slowPuts := func(h metricHistory, all, fast int) {
 		for limit, count := range map[string]int{"0.1": fast, "0.5": fast, "1": all, "+Inf": all} {
 			h.set(t, "peer1", map[string]string{
-				fmt.Sprintf(`dht_http_request_seconds_bucket{method="PUT",route="/db/{key}",le=%q}`, limit): fmt.Sprintf("0+%dx%d", count, historyMinutes),
+				fmt.Sprintf(`dht_operation_seconds_bucket{kind="write",le=%q}`, limit): fmt.Sprintf("0+%dx%d", count, historyMinutes),
 			})
 		}
 		h.set(t, "peer1", map[string]string{
-			`dht_http_request_seconds_count{method="PUT",route="/db/{key}"}`: fmt.Sprintf("0+%dx%d", all, historyMinutes),
+			`dht_operation_seconds_count{kind="write"}`: fmt.Sprintf("0+%dx%d", all, historyMinutes),
 		})
 	}
 
 	return []alertCase{
+		{"the log collector stalls", 2, func(h metricHistory) {
+			h.set(t, "peer1", map[string]string{"dht_log_lines_dropped_total": "0+5x600"})
+		}, []string{"DHTLogLosesLines"}},
 		{"one request in a hundred fails", 2, func(h metricHistory) {
-			h.setPuts(t, "200", "0+1000x600")
-			h.setPuts(t, "503", "0+11x600")
+			h.setPuts(t, "ok", "0+1000x600")
+			h.setPuts(t, "failed", "0+11x600")
 		}, []string{"DHTRequestsFail"}},
-		{"few clients, and each gets an error", 2, func(h metricHistory) { h.setPuts(t, "504", "0+1x600") }, []string{"DHTRequestsFail"}},
-		{"a quiet night: one request a minute, a few of which fail, and load balancers probe a stopping node", 10, func(h metricHistory) {
-			h.setPuts(t, "200", "0+1x600")
-			h.setPuts(t, "503", "0x100 1x3 2x200 3x2 4x3 5x300")
-			h.set(t, "peer1", map[string]string{`dht_http_requests_total{code="503",method="GET",route="/readyz"}`: "0+30x600"})
+		{"few clients, and each gets an error", 2, func(h metricHistory) { h.setPuts(t, "failed", "0+1x600") }, []string{"DHTRequestsFail"}},
+		{"a quiet night: one request a minute, a few of which fail", 10, func(h metricHistory) {
+			h.setPuts(t, "ok", "0+1x600")
+			h.setPuts(t, "failed", "0x100 1x3 2x200 3x2 4x3 5x300")
 			slowPuts(h, 1, 0)
 		}, nil},
-		{"half of the clients hang up while they wait for a key", 2, func(h metricHistory) {
-			h.setPuts(t, "200", "0+100x600")
-			h.setPuts(t, "499", "0+100x600")
+		{"half of the conditions do not hold", 2, func(h metricHistory) {
+			h.setPuts(t, "ok", "0+100x600")
+			h.setPuts(t, "conflict", "0+100x600")
 		}, nil},
 		{"a slow disk: most writes take a second", 2, func(h metricHistory) { slowPuts(h, 100, 20) }, []string{"DHTRequestsSlow"}},
 		{"one write in twenty is a large value over a slow line", 2, func(h metricHistory) { slowPuts(h, 100, 95) }, nil},

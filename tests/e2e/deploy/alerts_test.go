@@ -32,7 +32,10 @@ func scrape(t *testing.T, n *harness.Node) metricHistory {
 	h := metricHistory{withTargetLabels("up", n.Name): constantSeries("1")}
 	for line := range strings.Lines(resp.Body) {
 		series, value, _ := strings.Cut(strings.TrimSpace(line), " ")
-		if isAboutKeys := !strings.Contains(series, "route=") || strings.Contains(series, `route="/db/{key}"`); isAboutKeys && strings.HasPrefix(series, "dht_") {
+		isIdle := strings.HasPrefix(series, "dht_operations_total") && value == "0"
+		isOtherBucket := strings.Contains(series, "_bucket") && !strings.Contains(series, `le="0.5"`)
+		isUnused := isIdle || isOtherBucket || strings.Contains(series, "route=") // they would only slow promtool down
+		if strings.HasPrefix(series, "dht_") && !isUnused {
 			h[withTargetLabels(series, n.Name)] = constantSeries(value)
 		}
 	}
@@ -69,10 +72,10 @@ func (h metricHistory) set(t *testing.T, instance string, series map[string]stri
 	}
 }
 
-// setPuts sets the count of PUTs with this status code on peer1.
-func (h metricHistory) setPuts(t *testing.T, code string, values string) {
+// setPuts sets the count of puts with this result on peer1.
+func (h metricHistory) setPuts(t *testing.T, result string, values string) {
 	t.Helper()
-	h.set(t, "peer1", map[string]string{fmt.Sprintf(`dht_http_requests_total{code=%q,method="PUT",route="/db/{key}"}`, code): values})
+	h.set(t, "peer1", map[string]string{fmt.Sprintf(`dht_operations_total{op="put",result=%q}`, result): values})
 }
 
 // markStale ends all series of a node after some minutes, as when its process exits.
@@ -197,8 +200,11 @@ func TestAlertsAndDashboardUseExistingMetrics(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
 	ca.Issue("node", time.Hour)
-	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Args: []string{"--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
-	must(t, n.Put("k", "v"))
+	n := harness.Cluster(t, 2, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"))[0]
+	for i := range 20 { // so that it leads some, and gets acknowledgements
+		must(t, n.Put(fmt.Sprint("k", i), "v"))
+	}
+
 	resp, err := n.Do("GET", "/metrics", nil)
 	must(t, err)
 	for _, file := range []string{"deploy/alerts.yml", "deploy/grafana.json"} {

@@ -82,7 +82,7 @@ zones: {label: example.com/rack, required: true}
 auth: {generate: true, secretName: credentials, nodeCertsSecretName: node-certs}
 tls: {secretName: server-cert, clientCASecretName: client-ca}
 service: {type: LoadBalancer, annotations: {a: b}}
-log: {format: json, level: debug}
+log: {format: json, level: debug, access: writes}
 monitoring: {podMonitor: true, alerts: true, dashboard: true, labels: {release: prometheus}}
 rollout: {image: kubectl, timeoutSeconds: 3600000}
 backup: {repository: "s3://bucket/shop", every: 5m, envSecretName: aws, serviceAccountName: role, s3CASecretName: s3,
@@ -136,7 +136,7 @@ func TestHelmValuesReachTheirObjects(t *testing.T) {
 		{nodes, podContainer + "args", "--join=shop-dht-nodes:9876 --node-certs="},
 		{nodes, podContainer + "args", "--tls-ca="},
 		{nodes, podContainer + "env", "labels['example.com/rack']"},
-		{nodes, podContainer + "env", "name:DHT_LOG_FORMAT value:json] map[name:DHT_LOG_LEVEL value:debug] map[name:DHT_MISSING"},
+		{nodes, podContainer + "env", "name:DHT_ACCESS_LOG value:writes] map[name:DHT_LOG_FORMAT value:json] map[name:DHT_LOG_LEVEL value:debug] map[name:DHT_MISSING"},
 		{"Service/shop-dht", "spec", "selector:map[app:shop-dht] type:LoadBalancer"},
 		{"Service/shop-dht", "metadata.annotations.a", "b"},
 		{"Service/shop-dht-nodes", "spec.selector", "app:shop-dht"},

@@ -43,9 +43,16 @@ func TestMetricsReferenceMatchesNode(t *testing.T) {
 	ca := harness.NewCA(t)
 	ca.Issue("node", time.Hour)
 	tokens := harness.NewTokenFile(t)
-	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: []string{
-		"--tokens", tokens.Path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
-	must(t, n.Put("k", "v"))
+	start := func(name string) *harness.Node {
+		return harness.StartSpec(t, harness.Spec{Name: name, Token: tokens.ByName["admin"], Args: []string{
+			"--tokens", tokens.Path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
+	}
+	n := start("peer1")
+	must(t, start("peer2").Join(n.Contact()))
+	for i := range 20 { // so that peer1 leads some, and gets acknowledgements
+		must(t, n.Put(fmt.Sprint("k", i), "v"))
+	}
+
 	_, err := n.Do("PUT", "/dht/last-backup?at="+time.Now().UTC().Format(time.RFC3339), nil)
 	must(t, err)
 	valid, err := os.ReadFile(tokens.Path)

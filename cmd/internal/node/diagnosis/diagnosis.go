@@ -76,7 +76,9 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.addNodes(&o)
 	s.findSickness(o.Degraded)
 	s.Keys = estimateKeys(s.Nodes, s.Partitions)
-	s.Replicating = capacity.SumBacklogs(o.View, o.Reports)
+	if s.buildsReplicas(m) {
+		s.Replicating = capacity.SumBacklogs(o.View, o.Reports)
+	}
 	spaces := capacity.Spaces(o.Reports)
 	s.Shortfalls = Shortfalls(o.View, spaces)
 	s.NoRoomBytes = s.missingBytes(o.View, spaces)
@@ -85,6 +87,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.takeStuckLocks(mayRead)
 	s.evaluate(m, o.Problem, o.NoLeader, replaceAfter)
 	s.reportMissingFounders(o.MissingFounders)
+	s.noteContention()
 	s.noteMergeConflicts()
 	s.noteRollbacks()
 	s.noteIndexes()

@@ -2,6 +2,7 @@ package diagnosis
 
 import (
 	"fmt"
+	"strings"
 
 	"pipelinedht/cmd/internal/english"
 )
@@ -49,9 +50,14 @@ func (s *evaluation) reportStuckLocks() {
 	}
 	example := ""
 	if l := s.locks.Example; l.Key != nil {
-		example = fmt.Sprintf("; %.100q in partition %d has been locked for %s, and partition %d decides its transaction",
-			l.Key, l.Partition, english.Duration(l.Age), l.DecidedIn)
+		example = fmt.Sprintf("; %s in partition %d has been locked for %s, and partition %d decides its transaction",
+			quoteKey(string(l.Key)), l.Partition, english.Duration(l.Age), l.DecidedIn)
 	}
 	s.addReason("%s locked by transactions that cannot finish until their partitions take writes%s",
 		english.Count(s.locks.Keys, "key is", "keys are"), example)
+}
+
+// quoteKey returns a key for a reason or note. There "; " would begin a line of advice, and ": dht " a command.
+func quoteKey(key string) string {
+	return strings.NewReplacer("; ", `;\x20`, ": ", `:\x20`).Replace(fmt.Sprintf("%.100q", key))
 }

@@ -81,3 +81,17 @@ func (s *evaluation) reportSickness() {
 		}
 	}
 }
+
+// buildsReplicas reports whether a node that responds lacks a replica for another reason than a bypass. A bypassed
+// node has its replicas, and still gets every write.
+func (s *evaluation) buildsReplicas(m *partition.Map) bool {
+	return slices.ContainsFunc(s.Nodes, func(node status.NodeStatus) bool {
+		isSick := slices.ContainsFunc(s.Sick, func(sick status.Sickness) bool { return sick.Bypassed && sick.Node == node.Name })
+		if !node.Answers || (isSick && !node.CatchingUp) {
+			return false
+		}
+		return slices.ContainsFunc(m.Table, func(row partition.Row) bool {
+			return slices.Contains(row.Target, node.ID) && !slices.Contains(row.InSync, node.ID)
+		})
+	})
+}

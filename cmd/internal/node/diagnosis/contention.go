@@ -1,0 +1,36 @@
+package diagnosis
+
+import (
+	"fmt"
+
+	"pipelinedht/partition/kv"
+)
+
+// A key is contended by conditions if both so many a second fail, and such a share of all its operations.
+const (
+	minConflictRate  = 5
+	minConflictShare = 0.1
+)
+
+// noteContention names the first hot key that clients compete for. It comes after takeUsage, which leaves only keys
+// that the client may read.
+func (s *evaluation) noteContention() {
+	for _, k := range s.Usage.HotKeys {
+		symptom := contentionOf(k)
+		if symptom != "" {
+			s.Notes = append(s.Notes, fmt.Sprintf("the key %s is contended: %s; let fewer clients write it at once, or split it",
+				quoteKey(k.Key+string(k.Key64)), symptom))
+			return
+		}
+	}
+}
+
+func contentionOf(k kv.HotKey) string {
+	switch {
+	case k.Conflicts >= max(minConflictRate, minConflictShare*k.Rate):
+		return fmt.Sprintf("in the last minute, %.0f writes or transactions a second failed their condition on it", k.Conflicts)
+	case k.Waiting > 0:
+		return fmt.Sprintf("transactions lock it in turn, and %d requests wait", k.Waiting)
+	}
+	return ""
+}

@@ -1,0 +1,227 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/httpapi/errcode"
+	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
+	"pipelinedht/partition/latency"
+	"pipelinedht/partition/txn"
+)
+
+// observation follows a request for keys, and reports its operations to the service layer, which counts and logs
+// them. It is the request's context, and its kv.Source.
+type observation struct {
+	latency.Trace
+	service *kv.Service
+	request *http.Request
+	verb    kv.Verb
+	mayWait bool
+	key     string
+	// firstLine is the key of the first line that was reported. If there is one, the request itself is no operation.
+	firstLine atomic.Pointer[string]
+}
+
+type observationKey struct{}
+
+// observe returns the observation of a request, or nil if that is not about keys.
+func (s *Server) observe(r *http.Request, route, key string) *observation {
+	verb, isKnown := verbOf(r.Method)
+	if !isKnown || (route != keyRoute && route != "/db") {
+		return nil
+	}
+
+	o := &observation{service: s.service, request: r, verb: verb, key: key}
+	o.Context = r.Context()
+	if route == keyRoute {
+		o.mayWait = preferredWait(r.Header) > 0
+		if verb == kv.VerbPut && r.URL.RawQuery != "" && r.URL.Query().Has(addQuery) {
+			o.verb = kv.VerbAdd
+		}
+		return o
+	}
+
+	query := r.URL.Query()
+	isOn := func(name string) bool { return query.Has(name) && !isOff(query.Get(name)) }
+	o.key = query.Get("prefix")
+	switch {
+	case verb != kv.VerbGet && isOn(atomicQuery):
+		o.verb = kv.VerbTransaction
+	case verb != kv.VerbGet:
+		o.verb = kv.VerbBatch
+		o.mayWait = r.Header.Get("Priority") == "u=7" || query.Get("op") == opRestore
+	case isOn(watchQuery):
+		o.verb = kv.VerbWatch
+		o.mayWait = true
+	case isOn("snapshot"):
+		o.verb = kv.VerbSnapshot
+		o.mayWait = true
+	default:
+		o.verb = kv.VerbList
+		o.mayWait = isOn("sizes")
+	}
+	return o
+}
+
+func verbOf(method string) (verb kv.Verb, isKnown bool) {
+	switch method {
+	case http.MethodGet, http.MethodHead:
+		return kv.VerbGet, true
+	case http.MethodPut, http.MethodPost:
+		return kv.VerbPut, true
+	case http.MethodDelete:
+		return kv.VerbDelete, true
+	case http.MethodPatch:
+		return kv.VerbRenew, true
+	case methodLock:
+		return kv.VerbLock, true
+	case methodUnlock:
+		return kv.VerbUnlock, true
+	}
+	return 0, false
+}
+
+// Value implements context.Context.
+func (o *observation) Value(key any) any {
+	if key == (observationKey{}) {
+		return o
+	}
+	return o.Trace.Value(key)
+}
+
+// Client implements kv.Source.
+func (o *observation) Client() kv.Client {
+	return kv.Client{Name: o.service.NameOf(callerOf(o.service, o.request)), Address: hostOf(o.request.RemoteAddr)}
+}
+
+// ForwardedFor implements kv.Source. It returns the last address, which the nearest proxy has added.
+func (o *observation) ForwardedFor() string {
+	all := strings.Join(o.request.Header["X-Forwarded-For"], ",")
+	return strings.TrimSpace(all[strings.LastIndexByte(all, ',')+1:])
+}
+
+// MayWait implements kv.Source.
+func (o *observation) MayWait() bool { return o.mayWait }
+
+// finish reports the request itself, from the status and the headers of its response.
+func (o *observation) finish(response http.Header, status int, took time.Duration) {
+	op := kv.Operation{Verb: o.verb, Key: o.key, Result: resultOf(status), Took: took}
+	switch {
+	case status == statusClientClosed:
+		op.Code = "disconnected"
+	case status != http.StatusOK:
+		op.Code = headerValue(response, errcode.Header)
+	case headerValue(response, "DHT-Found") == "false":
+		op.Code = errcode.NotFound
+	}
+	op.Contended = op.Code == errcode.ConditionFailed || op.Code == errcode.Locked
+
+	firstLine := o.firstLine.Load()
+	if firstLine == nil {
+		o.service.Observe(o, op)
+	} else {
+		op.Key = *firstLine
+	}
+	o.service.LogIfSlow(o, op, &o.Trace)
+}
+
+// headerValue returns what setHeader has set.
+func headerValue(h http.Header, name string) string { return strings.Join(h[name], "") }
+
+func resultOf(status int) kv.Result {
+	switch {
+	case status >= http.StatusInternalServerError:
+		return kv.ResultFailed
+	case status == http.StatusPreconditionFailed, status == http.StatusConflict, status == http.StatusLocked:
+		return kv.ResultConflict
+	case status == http.StatusFailedDependency: // after a write of unknown outcome
+		return kv.ResultFailed
+	case status < http.StatusBadRequest, status == http.StatusNotFound, status == statusClientClosed:
+		return kv.ResultOK
+	}
+	return kv.ResultRefused
+}
+
+// observeBatch reports lines of a batch that were executed together since start. It is safe for concurrent use.
+func observeBatch(ctx context.Context, lines []*kv.BatchOp, start time.Time) {
+	o := ctx.Value(observationKey{}).(*observation)
+	took := time.Since(start)
+	for _, line := range lines {
+		outcome := line.Outcome
+		if line.Read {
+			outcome.Existed = line.Result.Found
+		}
+		o.reportLine(o.describeLine(line, &outcome, line.Err), took)
+	}
+}
+
+// observeTransaction reports the lines of a transaction that began at start. They all share its result.
+func observeTransaction(ctx context.Context, lines []batchLine, resp *txn.Response, err error, start time.Time) {
+	o := ctx.Value(observationKey{}).(*observation)
+	took := time.Since(start)
+	for i := range lines {
+		var outcome partition.Outcome
+		if err == nil {
+			outcome = resp.Results[i].Outcome
+		}
+
+		op := o.describeLine(&lines[i].BatchOp, &outcome, err)
+		if op.Result == kv.ResultOK && !resp.Committed {
+			op.Result = kv.ResultConflict
+			op.Code = errcode.Skipped
+		}
+		o.reportLine(op, took)
+	}
+}
+
+func (o *observation) reportLine(op kv.Operation, took time.Duration) {
+	if o.firstLine.Load() == nil {
+		o.firstLine.Store(new(strings.Clone(op.Key)))
+	}
+	op.Took = took
+	o.service.Observe(o, op)
+}
+
+func (o *observation) describeLine(line *kv.BatchOp, outcome *partition.Outcome, err error) kv.Operation {
+	op := kv.Operation{Verb: o.verbOfLine(line), Key: line.Key}
+	if err == nil && op.Verb == kv.VerbAdd {
+		err = addError(line.Op.Condition, outcome)
+	}
+
+	switch {
+	case err != nil:
+		p := problemOf(err)
+		op.Result = resultOf(p.Status)
+		op.Code = p.Code
+	case outcome.Failed:
+		op.Result = kv.ResultConflict
+		op.Code = errcode.ConditionFailed
+	case !outcome.Existed && (op.Verb == kv.VerbGet || op.Verb == kv.VerbDelete):
+		op.Code = errcode.NotFound
+	}
+	op.Contended = op.Code == errcode.ConditionFailed
+	return op
+}
+
+func (o *observation) verbOfLine(line *kv.BatchOp) kv.Verb {
+	switch {
+	case line.Read:
+		return kv.VerbGet
+	case line.Op.Kind == partition.OpPut:
+		return kv.VerbPut
+	case line.Op.Kind == partition.OpAdd:
+		return kv.VerbAdd
+	case line.Op.Kind == partition.OpDelete:
+		return kv.VerbDelete
+	case line.Op.Kind == partition.OpRestore:
+		return kv.VerbRestore
+	case o.verb == kv.VerbTransaction:
+		return kv.VerbCheck
+	}
+	return kv.VerbBatch
+}

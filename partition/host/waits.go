@@ -1,0 +1,70 @@
+package host
+
+import (
+	"context"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/latency"
+	"pipelinedht/partition/replica"
+	"pipelinedht/partition/rpc"
+)
+
+// traceWaits charges the last tick to whatever each older operation waits for now. It samples like a profiler, so an
+// operation that is done within a tick costs nothing.
+func (h *Host) traceWaits() {
+	since := time.Now().Add(-tickInterval)
+	blocked := h.core.blockedSince(since)
+	m := h.Map()
+	for _, op := range blocked {
+		self, _ := m.Peer(h.cfg.Self)
+		awaited, _ := m.Peer(op.Replica)
+		cause := latency.Cause{Primary: self.Name, Stage: latency.AtPrimary}
+		switch {
+		case op.Lock:
+			cause.What = latency.Lock
+		case op.Replica == h.cfg.Self:
+			cause.What = "the disk of " + self.Name
+		default:
+			cause.What = "the acknowledgement of " + awaited.Name
+		}
+		latency.Record(op.client, cause, since)
+	}
+}
+
+// blockedOp is an operation in flight, and what it waits for.
+type blockedOp struct {
+	replica.Blocker
+	client context.Context
+}
+
+// blockedSince returns the operations whose requests began before a time.
+func (ops *inflightOps) blockedSince(core *replica.Node, since time.Time) (blocked []blockedOp) {
+	isOld := func(w *inflightOp) bool { return w != nil && !w.finished && w.caller.Start.Before(since) }
+	partitions := make(map[partition.ID]bool)
+	for _, w := range ops.byTicket {
+		if isOld(w) {
+			partitions[w.partition] = true
+		}
+	}
+
+	for p := range partitions {
+		core.Blockers(p, func(t replica.Ticket, b replica.Blocker) {
+			w := ops.byTicket[t]
+			if isOld(w) {
+				blocked = append(blocked, blockedOp{b, w.caller.Context})
+			}
+		})
+	}
+	return blocked
+}
+
+// encodeTraced is encodeResponse with what the request has waited for, if all nodes can read that.
+func (h *Host) encodeTraced(trace *latency.Trace, req rpc.Call, err error) [][]byte {
+	reply := encodeResponse(req, err)
+	waits := trace.Waits()
+	if len(waits) > 0 && h.Map().Level >= partition.WaitsLevel {
+		reply[0] = rpc.PrependWaits(reply[0], waits)
+	}
+	return reply
+}

@@ -1,0 +1,121 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/partition/excerpt"
+	"pipelinedht/partition/latency"
+	"pipelinedht/partition/logsample"
+)
+
+// AccessLog says which operations get a line in the log. The zero value is like LogOff.
+type AccessLog string
+
+const (
+	LogOff    AccessLog = "off"
+	LogWrites AccessLog = "writes"
+	LogAll    AccessLog = "all"
+)
+
+const (
+	// slowAfter is how long a request may take before it is logged.
+	slowAfter = time.Second
+	// slowShownFor is how long the status shows a slow request.
+	slowShownFor = 5 * time.Minute
+)
+
+// requestLog writes the access log and the slow log. Neither has values or tokens.
+type requestLog struct {
+	access   AccessLog
+	handler  slog.Handler
+	sampled  *slog.Logger
+	lastSlow atomic.Pointer[SlowRequest]
+}
+
+// logAccess writes its line whatever the log's level, because the operator has asked for it.
+func (l *requestLog) logAccess(from Source, op Operation) {
+	key := slog.String("key", op.Key[:min(len(op.Key), MaxLegacyKey)])
+	if !isText(op.Key) {
+		key = slog.String("key64", base64.StdEncoding.EncodeToString([]byte(key.Value.String())))
+	}
+
+	line := slog.NewRecord(time.Now(), slog.LevelInfo, "access", 0)
+	line.AddAttrs(slog.String("op", op.Verb.String()), key, slog.String("result", cmp.Or(op.Code, op.Result.String())))
+	line.AddAttrs(appendClient(make([]slog.Attr, 0, 3), from)...)
+	_ = l.handler.Handle(context.Background(), line) // as slog.Logger does
+}
+
+func appendClient(attrs []slog.Attr, from Source) []slog.Attr {
+	client := from.Client()
+	attrs = append(attrs, slog.String("client", asText(client.Name)), slog.String("from", client.Address))
+	claimed := from.ForwardedFor()
+	if claimed != "" {
+		attrs = append(attrs, slog.String("forwarded_for", asText(claimed)))
+	}
+	return attrs
+}
+
+// SlowRequest is a request that took over a second without having asked to wait. It names no key, so all who may see
+// the status may see it.
+type SlowRequest struct {
+	At        time.Time `json:"at"` // when it ended
+	Op        string    `json:"op"`
+	Seconds   float64   `json:"seconds"`
+	Primary   string    `json:"primary,omitempty"`
+	WaitedFor string    `json:"waited_for"`
+}
+
+// LogIfSlow logs a whole request if it was slow. The key of a batch or transaction is that of its first line.
+func (s *Service) LogIfSlow(from Source, request Operation, trace *latency.Trace) {
+	if request.Took <= slowAfter || from.MayWait() {
+		return
+	}
+
+	op := request.Verb.String()
+	wait := trace.Longest(request.Took)
+	level := slog.LevelInfo
+	if wait.What != latency.Unexplained { // a slow client is no trouble of the cluster
+		level = slog.LevelWarn
+		s.log.lastSlow.Store(&SlowRequest{At: time.Now(), Op: op, Seconds: request.Took.Seconds(), Primary: wait.Primary, WaitedFor: wait.What})
+	}
+
+	attrs := []slog.Attr{
+		slog.String("op", op),
+		slog.Duration("took", request.Took.Round(time.Millisecond)),
+		slog.String("waited_for", wait.What),
+		slog.Duration("waited", wait.Took.Round(time.Millisecond)),
+		slog.String("primary", wait.Primary),
+		slog.String("folder", firstFolder(request.Key)),
+		slog.String("result", cmp.Or(request.Code, request.Result.String())),
+	}
+	ctx := logsample.WithGroup(context.Background(), wait.What) // so that a frequent cause hides no other
+	s.log.sampled.LogAttrs(ctx, level, "slow request", appendClient(attrs, from)...)
+}
+
+// LastSlowRequest returns the latest slow request, or nil if there was none lately.
+func (s *Service) LastSlowRequest() *SlowRequest {
+	last := s.log.lastSlow.Load()
+	if last == nil || time.Since(last.At) > slowShownFor {
+		return nil
+	}
+	return last
+}
+
+// firstFolder returns a key up to its first delimiter, or "" if it has none. The rest may be a secret.
+func firstFolder(key string) string { return asText(key[:strings.IndexAny(key, "/:")+1]) }
+
+// asText shortens a client's text, and replaces what a log in JSON would not escape.
+func asText(text string) string {
+	return strings.Map(func(r rune) rune {
+		if isC1(r) {
+			return '?'
+		}
+		return r
+	}, excerpt.Of(text))
+}

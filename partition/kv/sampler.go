@@ -1,0 +1,103 @@
+package kv
+
+import (
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// sampler estimates which keys or clients have the most operations, from a random sample of fixed size. For nearly
+// all operations it only draws a random number. The sampling rate adapts so that the sample spans about sampleWindow.
+type sampler[K comparable] struct {
+	mask atomic.Uint32 // an operation is sampled if these bits of its random number are 0
+
+	mu       sync.Mutex
+	samples  [1024]sample[K] // a ring buffer
+	count    int             // of all samples so far
+	lapStart time.Time       // when samples[0] was last written
+}
+
+type sample[K comparable] struct {
+	of     K
+	at     time.Time
+	weight float64 // how many operations the sample stands for
+}
+
+const (
+	// sampleWindow is for how long an operation counts.
+	sampleWindow = time.Minute
+	// minHotSamples is how many samples make a key hot. Fewer may be chance.
+	minHotSamples = 10
+)
+
+// keySampler is a sampler of keys.
+type keySampler struct{ sampler[string] }
+
+// record counts an operation on a key.
+func (s *keySampler) record(key string) {
+	if len(key) <= MaxKey {
+		s.offer(func() string { return strings.Clone(key) })
+	}
+}
+
+// offer counts an operation. It calls subject only if it samples this one.
+func (s *sampler[K]) offer(subject func() K) {
+	mask := s.mask.Load()
+	if rand.Uint32()&mask == 0 {
+		s.add(subject(), mask, time.Now())
+	}
+}
+
+func (s *sampler[K]) add(subject K, mask uint32, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	i := s.count % len(s.samples)
+	s.samples[i] = sample[K]{subject, now, float64(mask) + 1}
+	s.count++
+	if i > 0 {
+		return
+	}
+
+	switch lap := now.Sub(s.lapStart); {
+	case lap < sampleWindow/3:
+		s.mask.Store(mask<<1 | 1)
+	case lap > sampleWindow:
+		s.mask.Store(mask >> 1)
+	}
+	s.lapStart = now
+}
+
+// rates returns the operations per second of all that have at least minSamples.
+func (s *sampler[K]) rates(now time.Time, minSamples int) map[K]float64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	last := s.samples[(s.count+len(s.samples)-1)%len(s.samples)].at
+	if now.Sub(last) > sampleWindow/6 { // the traffic has dropped so far that the next lap would take too long
+		s.mask.Store(0)
+	}
+
+	// The time before the first sample does not count, so traffic that has just begun shows at its real rate.
+	span := time.Second
+	counts := make(map[K]int)
+	rates := make(map[K]float64)
+	for _, one := range s.samples {
+		age := now.Sub(one.at)
+		if age <= sampleWindow {
+			span = max(span, age)
+			counts[one.of]++
+			rates[one.of] += one.weight
+		}
+	}
+
+	for subject, count := range counts {
+		rates[subject] /= span.Seconds()
+		if count < minSamples {
+			delete(rates, subject)
+		}
+	}
+	return rates
+}

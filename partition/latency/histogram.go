@@ -1,0 +1,57 @@
+// Package latency records where time goes: for many operations in a Histogram, and for one request in a Trace.
+// Nothing is decided by either.
+//
+// It is implementation, not a public API.
+package latency
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// Bounds are the upper bounds of the buckets, in seconds. They range from a local read to a request that timed out.
+var Bounds = [...]float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30}
+
+// Histogram counts durations. The zero value is ready, and safe for concurrent use.
+type Histogram struct {
+	buckets [len(Bounds) + 1]atomic.Uint64
+	micros  atomic.Int64 // nanoseconds would overflow within weeks under large batches
+}
+
+// Observe counts one duration.
+func (h *Histogram) Observe(took time.Duration) {
+	seconds := took.Seconds()
+	i := 0
+	for i < len(Bounds) && seconds > Bounds[i] {
+		i++
+	}
+	h.buckets[i].Add(1)
+	h.micros.Add(took.Microseconds())
+}
+
+// Counts is the content of a Histogram.
+type Counts struct {
+	Seconds float64  `json:"seconds"` // the sum of all durations
+	Buckets []uint64 `json:"buckets"` // one for each of Bounds, and one for what took longer
+}
+
+// Counts returns what has been counted so far.
+func (h *Histogram) Counts() Counts {
+	c := Counts{Seconds: float64(h.micros.Load()) / 1e6, Buckets: make([]uint64, len(h.buckets))}
+	for i := range h.buckets {
+		c.Buckets[i] = h.buckets[i].Load()
+	}
+	return c
+}
+
+// Cumulative returns the counts as Prometheus has them.
+func (c Counts) Cumulative() (total uint64, upTo map[float64]uint64) {
+	upTo = make(map[float64]uint64)
+	for i, count := range c.Buckets {
+		total += count
+		if i < len(Bounds) {
+			upTo[Bounds[i]] = total
+		}
+	}
+	return total, upTo
+}

@@ -1,0 +1,54 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/latency"
+)
+
+// This file tells a request's latency.Trace what the router has waited for.
+
+// minTracedCall spares ordinary calls the cost of being recorded.
+const minTracedCall = 10 * time.Millisecond
+
+// traceCall records a call to the primary of p that ends now.
+func (r *Router) traceCall(ctx context.Context, routes *Routes, p partition.ID, start time.Time) {
+	if time.Since(start) < minTracedCall {
+		return
+	}
+
+	cause := latency.Cause{What: "a response of the primary", Primary: routes.primaryName(p), Stage: latency.InCall}
+	if routes.Table[p].Primary == r.cfg.Self {
+		cause.What = "the CPU or disk reads of the primary"
+	}
+	latency.Record(ctx, cause, start)
+}
+
+// traceRemote records the waits that the primary of p has sent with its response.
+func traceRemote(ctx context.Context, routes *Routes, p partition.ID, waits []latency.Wait) {
+	for _, w := range waits {
+		cause := latency.Cause{What: w.What, Primary: routes.primaryName(p), Stage: latency.AtPrimary}
+		latency.Record(ctx, cause, time.Now().Add(-w.Took))
+	}
+}
+
+// retryCause returns what an operation waits for after an attempt has failed with err. Between nodes, only its text
+// tells one refusal from another.
+func retryCause(routes *Routes, p partition.ID, err error) latency.Cause {
+	cause := latency.Cause{What: "a failover, or a connection to the primary", Primary: routes.primaryName(p)}
+	if !errors.Is(err, partition.ErrUnavailable) {
+		return cause
+	}
+
+	reason := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
+	beforeKey, _, _ := strings.Cut(reason, `"`) // errors quote their keys
+	cause.What = "a retry: " + beforeKey
+	if strings.Contains(reason, "locked by a transaction") {
+		cause.What = latency.Lock
+	}
+	return cause
+}
