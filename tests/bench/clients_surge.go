@@ -52,11 +52,13 @@ func (b *bench) reportSurge(title string, s *store) {
 	var goodput []int64
 	b.callApp(b.startApp(s), "App.Offer", app.Schedule{Load: b.appLoad(app.Get, 0), Rates: rates}, &goodput)
 
-	var before, after float64
-	for i := range calmSeconds {
-		before += float64(goodput[i])
-		after += float64(goodput[len(goodput)-1-i])
+	// The surge also hits the calls that began just before it, so a mean would flatter the recovery.
+	before := float64(slices.Max(goodput[:calmSeconds]))
+	var after float64
+	for _, succeeded := range goodput[len(goodput)-calmSeconds:] {
+		after += float64(succeeded) / calmSeconds
 	}
+
 	b.printf("\n%s: one node with %.2f cores has a capacity of %.0f Gets/s\n", title, surgeCores, capacity)
 	b.printf("offered each second %6d\ngoodput             %6d\n", rates, goodput)
 	b.printf("goodput %d s after the surge / before: %.2f\n", recoverySeconds, after/before)
