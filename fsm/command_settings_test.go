@@ -58,7 +58,7 @@ func TestSettingsRememberFormerValues(t *testing.T) {
 }
 
 func TestReplaceAfterNeedsItsLevelAndIsInSnapshots(t *testing.T) {
-	l := newSettledLog(t, 1, 1)
+	l := newSettledLog(t, shape{partitions: 1, nodes: 1})
 	change := &ChangeSettings{ReplaceAfter: new(2 * time.Hour)}
 	l.Map.Level = partition.ReplaceAfterLevel - 1
 	refusal := l.propose(1, change)
