@@ -169,11 +169,11 @@ func TestDiscoveryPrefersContactsToFormerCluster(t *testing.T) {
 // A waiting node logs why. If it waits for an operator to correct its settings, that is a warning.
 func TestDiscoveryWarnsIfOperatorIsNeeded(t *testing.T) {
 	for what, wrong := range map[string]func(*Config){
-		"another secret": func(cfg *Config) { cfg.Secret = "another than that of the others" },
+		"another secret": func(cfg *Config) { cfg.Secret = otherSecret },
 		"a name in use":  func(cfg *Config) { cfg.Name = "a" },
 	} {
 		runSim(t, func(c *cluster) {
-			secret := func(cfg *Config) { cfg.Secret = "the same for all nodes" }
+			secret := func(cfg *Config) { cfg.Secret = sharedSecret }
 			c.start("a", secret)
 			var log strings.Builder
 			c.log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))

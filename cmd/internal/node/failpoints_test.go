@@ -79,7 +79,7 @@ func runWithout(t *testing.T, rule failpoint.Rule, seed uint64) (wrong []string)
 
 		w := startWorkload(c, seed, workInterval, names[:3]...)
 		r := rand.New(rand.NewPCG(seed, 700))
-		for range 3 {
+		for range soak.Size(1, 3) {
 			c.join("n4", "n1")
 			time.Sleep(20 * time.Second)
 			victim := names[r.IntN(3)]

@@ -116,11 +116,11 @@ func TestCutOffNodeReportsWhy(t *testing.T) {
 				return func(cfg *Config) { cfg.Secret, cfg.DataDir = secret, filepath.Join(dir, "secret", cfg.Name) }
 			}
 			for _, name := range []string{"a", "b", "c"} {
-				c.start(name, with("the same for all nodes"), withJoin("a:1"))
+				c.start(name, with(sharedSecret), withJoin("a:1"))
 			}
 
 			c.stop("b")
-			b := c.open("b", with("another than the others"))
+			b := c.open("b", with(otherSecret))
 			time.Sleep(10 * time.Second)
 			c.expectErrorWithin(0, "ready", b.Ready, "rejects this node: wrong cluster secret")
 			if err := b.Ready(); err != nil && strings.Contains(err.Error(), "raft recover") {

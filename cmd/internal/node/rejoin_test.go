@@ -320,11 +320,11 @@ func TestRejoinYieldsToOperator(t *testing.T) {
 
 func TestRejoinNeedsClusterSecret(t *testing.T) {
 	secret := func(s string) func(*Config) { return func(cfg *Config) { cfg.Secret = s } }
-	for _, theirs := range []string{"", "the secret of the cluster"} {
+	for _, theirs := range []string{"", sharedSecret} {
 		runSim(t, func(c *cluster) {
 			c.startMembers(abc, secret(theirs))
 			c.kill("c")
-			c.open("c", secret("the secret of somebody else"))
+			c.open("c", secret(otherSecret))
 			c.expect("k", "-", "c")
 			c.expectAlone("c")
 			c.kill("c")

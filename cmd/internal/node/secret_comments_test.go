@@ -15,12 +15,6 @@ import (
 	"pipelinedht/tests/soak"
 )
 
-const (
-	fileComment  = "# Ansible managed"
-	sharedSecret = "0123456789abcdef0123456789abcdef"
-	otherSecret  = "fedcba9876543210fedcba9876543210"
-)
-
 // commentedCluster has machines whose secret files begin with fileComment.
 type commentedCluster struct{ *machines }
 

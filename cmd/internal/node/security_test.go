@@ -35,8 +35,8 @@ func TestInvalidCertificateIsLogged(t *testing.T) {
 
 func TestJoinWithWrongSecretIsRefused(t *testing.T) {
 	runSim(t, func(c *cluster) {
-		c.start("a", func(cfg *Config) { cfg.Secret = "the secret of one" })
-		c.start("b", func(cfg *Config) { cfg.Secret = "the secret of another" })
+		c.start("a", func(cfg *Config) { cfg.Secret = sharedSecret })
+		c.start("b", func(cfg *Config) { cfg.Secret = otherSecret })
 		_, err := c.tryJoin("b", "a")
 		errIs(t, err, admin.ErrConflict)
 		joiner := c.open("told", withJoin("a:1"))
@@ -56,7 +56,7 @@ func TestSecretRotationUnderLoad(t *testing.T) {
 	t.Parallel()
 	s := soak.Seed(t)
 	dir := memoryDir(t)
-	const first, second = "the first secret of all", "the one that comes after it"
+	const first, second = sharedSecret, otherSecret
 	runSim(t, func(c *cluster) {
 		names := numbered("n", 3)
 		m := startMachines(c, dir, names...)

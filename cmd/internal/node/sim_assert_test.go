@@ -88,11 +88,22 @@ func (c *cluster) awaitOneMap(names []string) {
 			n := c.node(name)
 			m := n.Ring()
 			if m == nil || m.Version != first.Version || !m.Settled() || len(m.Peers) != len(names) {
-				return fmt.Errorf("%s goes by map %v, not settled with %v", name, m, names)
+				return unsettledError{name, m, names}
 			}
 		}
 		return nil
 	})
+}
+
+// unsettledError prints its map only when it is read. To do so at each poll would cost more than the cluster does.
+type unsettledError struct {
+	node  string
+	m     *partition.Map
+	peers []string
+}
+
+func (e unsettledError) Error() string {
+	return fmt.Sprintf("%s goes by map %v, not settled with %v", e.node, e.m, e.peers)
 }
 
 // awaitDone waits until no node has an unfinished join or leave.

@@ -191,6 +191,11 @@ func (c *cluster) open(name string, options ...func(*Config)) *Node {
 	for _, option := range options {
 		option(&cfg)
 	}
+	if cfg.Secret != "" || cfg.SecretFile != "" {
+		_, err := keepSecretsInUse()
+		harness.Must(c.t, err)
+	}
+
 	n, err := Open(c.t.Context(), cfg)
 	if err != nil {
 		c.t.Fatalf("start %s: %v", name, err)

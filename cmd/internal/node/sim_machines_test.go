@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/tests/soak"
 )
 
 // machines are nodes with simulated disks. They can be stopped, killed or powered off, and restarted.
@@ -91,6 +92,14 @@ type slowFile struct {
 func (f slowFile) SyncData() error {
 	time.Sleep(time.Duration(f.disk.syncTime.Load()))
 	return f.File.SyncData()
+}
+
+// WriteAt is used only for the zeros ahead of a WAL. A file in memory is copied whole at each sync, so the gate keeps
+// just their first page.
+func (f slowFile) WriteAt(zeros []byte, off int64) (int, error) {
+	kept := soak.Size(min(len(zeros), 4096), len(zeros))
+	_, err := f.File.WriteAt(zeros[:kept], off)
+	return len(zeros), err
 }
 
 func (f slowFile) ReadAt(p []byte, off int64) (int, error) {

@@ -94,8 +94,8 @@ func (c *cluster) expectBalances(accounts []string, want string, names ...string
 	}
 }
 
-// settledAfter returns the balances once a transfer is settled whose coordinator has stopped after that many steps.
-func settledAfter(steps int) string {
+// finalAfter returns the balances once a transfer is finished whose coordinator has stopped after that many steps.
+func finalAfter(steps int) string {
 	if steps < decided {
 		return beforeTransfer
 	}

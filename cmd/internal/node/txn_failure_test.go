@@ -51,7 +51,7 @@ func TestTransactionSurvivesCoordinatorCrashAfterEachStep(t *testing.T) {
 				p := c.pauseAfter(steps, "a", transferOf(accounts))
 				start := m.powerOff([]string{"a"})
 				p.abandon()
-				c.expectBalances(accounts, settledAfter(steps), "b")
+				c.expectBalances(accounts, finalAfter(steps), "b")
 				c.awaitNoIntents("b", "c")
 				c.expectRetryTakesEffectOnce("c", accounts, steps)
 				start("a")
@@ -108,7 +108,7 @@ func TestIntentsSurviveRestartOfAllNodes(t *testing.T) {
 		for _, name := range m.names {
 			start(name)
 		}
-		c.expectBalances(accounts, settledAfter(steps), m.names...)
+		c.expectBalances(accounts, finalAfter(steps), m.names...)
 		c.awaitNoIntents(m.names...)
 		c.expectRetryTakesEffectOnce("b", accounts, steps)
 	})
@@ -124,7 +124,7 @@ func TestIntentsSurviveRecoveryFromQuorumLoss(t *testing.T) {
 		p.abandon()
 		c.awaitQuorumLoss("c")
 		c.recover("c", 0)
-		c.expectBalances(accounts, settledAfter(steps), "c")
+		c.expectBalances(accounts, finalAfter(steps), "c")
 		c.awaitNoIntents("c")
 		c.expectRetryTakesEffectOnce("c", accounts, steps)
 	})
@@ -144,7 +144,7 @@ func TestIntentsAndReceiptsMoveWithTheirPartitions(t *testing.T) {
 		c.expectHidden(txn.IntentPrefix, 2, "a", "d", "e")
 		c.kill("a")
 		p.abandon()
-		c.expectBalances(accounts, settledAfter(steps), "d", "e")
+		c.expectBalances(accounts, finalAfter(steps), "d", "e")
 		c.awaitNoIntents("b", "c", "d", "e")
 		c.expectRetryTakesEffectOnce("d", accounts, steps)
 		c.expectOnlyKeys("e", accounts)
@@ -181,7 +181,7 @@ func TestReturningReplicaCatchesUpOnIntents(t *testing.T) {
 		m.kill([]string{"a"})
 		p.abandon()
 		c.expectBalances(earlier, afterTransfer, "c")
-		c.expectBalances(accounts, settledAfter(steps), "c")
+		c.expectBalances(accounts, finalAfter(steps), "c")
 		c.awaitNoIntents("b", "c")
 	})
 }
@@ -197,7 +197,7 @@ func TestLeaverSettlesIntentsOfKeptReplicas(t *testing.T) {
 		if err := c.node("d").Leave(ctx, true); err != nil {
 			c.t.Fatal(err)
 		}
-		c.expectBalances(accounts, settledAfter(steps), "d")
+		c.expectBalances(accounts, finalAfter(steps), "d")
 		c.awaitNoIntents("d")
 		p.finish()
 		c.expectBalances(accounts, afterTransfer, "a")
@@ -217,7 +217,7 @@ func TestJoinerSettlesItsIntentsBeforeTheMerge(t *testing.T) {
 		p := c.pauseAfter(steps, "c", transferOf(accounts))
 		time.AfterFunc(3*time.Second, p.abandon)
 		c.join("c", "a")
-		c.expectBalances(accounts, settledAfter(steps), "a", "c")
+		c.expectBalances(accounts, finalAfter(steps), "a", "c")
 		c.expectHidden(txn.HiddenPrefix, 0, "a", "b", "c")
 		c.expectOnlyKeys("a", accounts)
 	})
@@ -249,7 +249,7 @@ func TestFullDiskKeepsNoKeyLocked(t *testing.T) {
 		disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 20, TotalBytes: 100 << 30})
 		time.Sleep(2 * time.Second) // until the node has noticed
 		p.abandon()
-		c.expectBalances(accounts, settledAfter(steps), "a")
+		c.expectBalances(accounts, finalAfter(steps), "a")
 		c.awaitNoIntents("a")
 		if steps == decided { // the response needs no space
 			c.expectRetryTakesEffectOnce("a", accounts, steps)
@@ -257,7 +257,7 @@ func TestFullDiskKeepsNoKeyLocked(t *testing.T) {
 
 		expectWords(c.t, describe(c.atomic("a", []string{addLine(accounts[0], 1), addLine(accounts[1], 1)})), "503 ", "out of space")
 		expectWords(c.t, describe(c.client("a").Do("PUT", "/db/new", []byte("v"), "Idempotency-Key", "put")), "503 ", "out of space")
-		c.expectBalances(accounts, settledAfter(steps), "a")
+		c.expectBalances(accounts, finalAfter(steps), "a")
 		c.expectHidden(txn.IntentPrefix, 0, "a")
 		// What works on a full disk without an idempotency key works with one.
 		for _, repeated := range []string{"", "true"} {
