@@ -106,16 +106,17 @@ CHECK_JS = --strict --noUnusedLocals --checkJs --noEmit --target es2022 --lib es
 # Real nodes suspect a peer after a second, so no two targets run beside each other, even with make -j.
 .NOTPARALLEL:
 
-# The compiler, the linker and the tests collect garbage less often, which saves CPU. The harness keeps this from the nodes.
-test e2e soak: export GOGC = 300
+# The tools and the tests collect garbage less often, which saves CPU. The harness keeps this from the nodes.
+lint test e2e soak: export GOGC = 300
 
 # With the build tag failpoints, these packages have further tests: each disables one rule, and expects a violation.
 PLANTED = pipelinedht/cmd/internal/node pipelinedht/partition/replica
 
 # This is go test ./... in two halves that run side by side, so that no test is compiled twice. make lint runs go vet.
+# The tests of whole nodes use one processor. The other half gives way to them, or they would end alone, long after it.
 test: build
 	$(GO) test -vet=off -tags=failpoints $(PLANTED) & \
-	$(GO) test -vet=off -p 3 $$($(GO) list ./... | grep -Fvx $(addprefix -e ,$(PLANTED))); status=$$?; wait $$! && exit $$status
+	nice -n 5 $(GO) test -vet=off -p 3 $$($(GO) list ./... | grep -Fvx $(addprefix -e ,$(PLANTED))); status=$$?; wait $$! && exit $$status
 
 # This is go test, but it ends with the tests that failed or were skipped, and why.
 LONG_TEST = $(GO) run $(GOTESTSUM) --format standard-quiet -- -count=1 -vet=off -timeout 30m
@@ -134,7 +135,7 @@ soak: build
 # The race detector makes tests ten times as slow, so it sees only those in which most goes on at once. It multiplies the
 # memory too, so garbage is collected as usual. With more than one processor it breaks off in simulated time
 # (golang/go#78156). It needs C, and the tag keeps Pebble from compiling a C library for zstd.
-RACE = GOGC=100 CGO_ENABLED=1 $(GO) test -count=1 -race -tags=pebblegozstd -cpu 1 -parallel 4 -vet=off
+RACE = CGO_ENABLED=1 $(GO) test -exec 'env GOGC=100' -count=1 -race -tags=pebblegozstd -cpu 1 -parallel 4 -vet=off
 
 # Of these packages it sees the tests that have the line //test:race above them.
 RACE_PARTLY = ./cmd/internal/node ./partition/host
