@@ -61,6 +61,14 @@ const (
 	ListLocked          Rule = "list locked"            // overlook intents
 )
 
+// The rules of changefeeds.
+const (
+	ShareWithGap   Rule = "share with gap"   // follow a shared feed before the own polls have reached it
+	ShareStale     Rule = "share stale"      // send a shared event that may be older than the client's last read
+	SkipTrimmed    Rule = "skip trimmed"     // let a slow reader go on with what the backlog still has
+	ResumeAtImport Rule = "resume at import" // take an import's old timestamp for proof that the client has it
+)
+
 // The rules of incremental backups.
 const (
 	SkipJournal    Rule = "skip journal"    // take the log for all that has changed

@@ -143,35 +143,21 @@ func (cf *changefeeds) readPart(
 func (cf *changefeeds) changedKeys(
 	routes *router.Routes, part *rpc.Part, log *partition.Position, prefix []byte,
 ) (last []partition.LogRecord, covered bool, err error) {
-	after := log.LogStart - 1
+	after := part.At.Entry.Seq
 	if part.At.Kind == rpc.AfterEntry {
-		after = part.At.Entry.Seq
-		if id, ok := log.IDAt(after); !ok || id != part.At.Entry {
-			return nil, false, nil
-		}
+		id, ok := log.IDAt(after)
+		covered = ok && id == part.At.Entry
 	} else {
-		// A log that still has its first entry covers everything, unless an operator discarded earlier data.
-		covered = log.LogStart == 1 && routes.Table[part.Partition].LostAt() == 0
+		after, covered, err = cf.resumePoint(part.Partition, &routes.Table[part.Partition], log, part.At.Stamp)
 	}
-	if log.Commit <= after { // the store may have no replica yet
-		return nil, covered || part.At.Kind == rpc.AfterEntry, nil
+	if !covered || log.Commit <= after { // the store may have no replica yet
+		return nil, covered, err
 	}
 
 	var records []partition.LogRecord
 	newest := make(map[string]partition.Seq)
-	next := after + 1
-	slot := cf.replicas.slot(part.Partition)
-	err = cf.store.Log(slot, after, func(rec partition.LogRecord) bool {
-		if rec.ID.Seq != next || next > log.Commit {
-			return false
-		}
-		next++
-
+	err = cf.readLog(part.Partition, after, log.Commit, func(rec partition.LogRecord) {
 		switch {
-		case part.At.Kind == rpc.AfterStamp && !rec.Import && rec.Stamp <= part.At.Stamp: // the client has this
-			// After a rollback the client may have been sent later entries, which the log no longer has.
-			records = records[:0]
-			covered = rec.ID.Term >= partition.Term(routes.Table[part.Partition].LostAt())
 		case !bytes.HasPrefix(rec.Key, prefix), txn.IsHidden(rec.Key):
 		case rec.Kind != partition.EntryPut && !rec.Existed: // no change, for example a swept tombstone
 		default:
@@ -179,14 +165,28 @@ func (cf *changefeeds) changedKeys(
 			records = append(records, rec)
 			newest[string(rec.Key)] = rec.ID.Seq
 		}
-		return true
 	})
 
-	cf.replicas.reportDamage(part.Partition, slot, err)
-	if err == nil && next <= log.Commit { // the log was truncated, or the replica replaced, after logStates
-		err = fmt.Errorf("%w: the log of partition %d has changed", partition.ErrUnavailable, part.Partition)
-	}
-
 	last = slices.DeleteFunc(records, func(rec partition.LogRecord) bool { return newest[string(rec.Key)] != rec.ID.Seq })
-	return last, covered || part.At.Kind == rpc.AfterEntry, err
+	return last, true, err
+}
+
+// readLog calls f with the records in (after, upto] of a partition's log, and fails unless it has them all.
+func (cf *changefeeds) readLog(p partition.ID, after, upto partition.Seq, f func(partition.LogRecord)) error {
+	next := after + 1
+	slot := cf.replicas.slot(p)
+	err := cf.store.Log(slot, after, func(rec partition.LogRecord) bool {
+		if rec.ID.Seq != next {
+			return false
+		}
+		f(rec)
+		next++
+		return next <= upto
+	})
+
+	cf.replicas.reportDamage(p, slot, err)
+	if err == nil && next <= upto { // the log was truncated, or the replica replaced, after logStates
+		return fmt.Errorf("%w: the log of partition %d has changed", partition.ErrUnavailable, p)
+	}
+	return err
 }

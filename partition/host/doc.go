@@ -16,7 +16,8 @@
 //	rpc_server.go       dispatches RPCs; reply_memory.go limits the memory of large responses
 //	executor.go         reads and writes of single keys; batch.go: of many keys
 //	key_wait.go         long polls for a key, and the queue for a lock
-//	changefeed.go       long polls for changes under a prefix; changefeed_read.go reads them from the log
+//	changefeed.go       long polls for changes under a prefix; changefeed_read.go reads them from the log, and
+//	                    changefeed_resume.go finds a checkpoint there
 //	listing.go          pages of keys, by listing_index.go, or by listing_partitions.go and readahead.go; count.go counts
 //	snapshot.go         point-in-time reads of a partition, for backups; snapshot_cut.go: of all, for consistent ones
 //	view_registry.go    keeps the views of both open between requests

@@ -13,8 +13,9 @@ import (
 
 // mirror rebuilds the table from changefeeds alone, and can resume through another node.
 type mirror struct {
-	w    *world
-	feed partition.Feed
+	w     *world
+	feed  partition.Feed
+	stall func() // unless nil, it is called before each group of events
 
 	mu     sync.Mutex
 	table  map[string]partition.Record
@@ -31,6 +32,9 @@ func newMirror(w *world) *mirror {
 // follow applies a node's changefeed until it ends.
 func (m *mirror) follow(ctx context.Context, through *Host) error {
 	return through.Feed(ctx, m.feed, func(events []partition.Event) error {
+		if m.stall != nil {
+			m.stall()
+		}
 		for i := range events {
 			if err := m.apply(ctx, through, &events[i]); err != nil {
 				return err

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/notify"
 	"pipelinedht/partition/rpc"
 )
 
@@ -21,8 +22,9 @@ const checkpointInterval = 15 * time.Second
 //
 // So an idle changefeed costs almost nothing, in a cluster of any size.
 type checkpoints struct {
-	advanceMu   sync.Mutex // held by advanceCheckpoints; one run serves all changefeeds
-	lastAdvance time.Time  // when the primaries were last queried; guarded by advanceMu
+	advanceMu   sync.Mutex    // held by advanceCheckpoints; one run serves all changefeeds
+	lastAdvance time.Time     // when the primaries were last queried; guarded by advanceMu
+	advanced    notify.Signal // a primary has responded in step 2
 
 	mu    sync.Mutex
 	polls map[*openPoll]struct{} // open polls with an ID
@@ -78,23 +80,7 @@ func (r *Router) advanceCheckpoints(ctx context.Context) {
 // requestProgress advances the closed timestamp of those polls at a node that have seen no change. It aborts a poll
 // that the node fails to report twice in a row.
 func (r *Router) requestProgress(ctx context.Context, to partition.NodeID, polls []*openPoll) {
-	req := &rpc.Progress{Version: r.Map().Version}
-	for _, p := range polls {
-		req.Polls = append(req.Polls, p.req.ID)
-	}
-
-	callCtx, cancel := context.WithTimeout(ctx, checkpointInterval/2)
-	defer cancel()
-	var err error
-	if to == r.cfg.Self {
-		err = r.cfg.Local.Execute(rpc.NewCaller(callCtx), req)
-	} else {
-		var resp []byte
-		resp, err = r.send(callCtx, to, req)
-		if err == nil {
-			err = rpc.DecodeResponse(req, resp)
-		}
-	}
+	req, err := r.callProgress(ctx, to, polls...)
 	if err != nil {
 		return // if the node has failed, a new map or the broken connection ends its polls
 	}
@@ -115,4 +101,25 @@ func (r *Router) requestProgress(ctx context.Context, to partition.NodeID, polls
 			p.missed = true
 		}
 	}
+	r.checkpoints.advanced.Fire()
+}
+
+// callProgress asks a node which of some polls have seen no change.
+func (r *Router) callProgress(ctx context.Context, to partition.NodeID, polls ...*openPoll) (*rpc.Progress, error) {
+	req := &rpc.Progress{Version: r.Map().Version}
+	for _, p := range polls {
+		req.Polls = append(req.Polls, p.req.ID)
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, checkpointInterval/2)
+	defer cancel()
+	if to == r.cfg.Self {
+		return req, r.cfg.Local.Execute(rpc.NewCaller(ctx), req)
+	}
+
+	resp, err := r.send(ctx, to, req)
+	if err != nil {
+		return nil, err
+	}
+	return req, rpc.DecodeResponse(req, resp)
 }

@@ -64,12 +64,14 @@ type Router struct {
 	attempts    attempts                           // of transactions
 	closed      closedStamp
 	checkpoints checkpoints
+	feeds       sharedFeeds
 }
 
 // New returns a Router. Operations fail once ctx is done.
 func New(ctx context.Context, cfg Config) *Router {
 	r := &Router{cfg: cfg, ctx: ctx}
 	r.attempts.running = make(map[partition.OpID]bool)
+	r.feeds.byTopic = make(map[topic]*sharedFeed)
 	r.routes.Store(&Routes{next: make(chan struct{})})
 	return r
 }

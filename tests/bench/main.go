@@ -50,7 +50,7 @@ var parts = []part{
 	{"client", measureClient}, {"add", measureAdd}, {"batch", measureBatch}, {"list", measureList}, {"backup", measureBackup},
 	{"join", measureJoin}, {"failover", measureFailover}, {"idle", measureIdle}, {"growth", measureGrowth},
 	{"wait", measureLongPoll}, {"feed", measureWatch}, {"quiet", measureQuietWatches}, {"expiry", measureExpiry},
-	{"txn", measureTransactions}, {"prefix", measurePrefix}, {"python", measurePython}, {"headers", measureHeaders},
+	{"txn", measureTransactions}, {"prefix", measurePrefix}, {"python", measurePython}, {"resume", measureResume}, {"headers", measureHeaders},
 	{"builds", measureBuilds}, {"peers", measurePeers}, {"receipts", measureReceipts},
 }
 

@@ -34,7 +34,7 @@ type workload struct {
 	history *lincheck.History
 	lock    clients.Lock
 	waits   clients.Waits
-	mirrors []*harness.Mirror // of the registers, and of the keys that are written once
+	mirrors []*harness.Mirror // two of the registers, which share a feed when they meet, and one of the keys that are written once
 	// rejoining has the names of nodes that have restarted empty. They must never serve another cluster.
 	rejoining sync.Map
 
@@ -79,7 +79,7 @@ func newWorkload(c *cluster, pause time.Duration, nodes ...string) *workload {
 		history: lincheck.NewHistory(),
 		lock:    clients.Lock{Key: "lock", TTL: slowdown * time.Second},
 		waits:   clients.Waits{NotifyTimeout: notifyTimeout},
-		mirrors: []*harness.Mirror{harness.NewMirror("w"), harness.NewMirror("once-")},
+		mirrors: []*harness.Mirror{harness.NewMirror("w"), harness.NewMirror("w"), harness.NewMirror("once-")},
 	}
 	w.history.Lifetime = c.lifetime
 	// Lock.MinTTL is not set, because no holder is sure of any time. A joiner may merge a lock that was taken

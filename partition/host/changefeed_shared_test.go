@@ -1,0 +1,206 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// tracer is a value that pollTap counts.
+const tracer = "a traced value"
+
+// pollTap sees the responses to all polls between nodes.
+type pollTap struct {
+	jitter time.Duration // each is delayed by up to this
+
+	mu      sync.Mutex
+	rand    *rand.Rand
+	tracers int
+}
+
+type tappedEndpoint struct {
+	*endpoint
+	tap *pollTap
+}
+
+func (e tappedEndpoint) Wait(ctx context.Context, to partition.NodeID, body []byte) ([]byte, error) {
+	resp, err := e.endpoint.Wait(ctx, to, body)
+	time.Sleep(e.tap.see(resp))
+	return resp, err
+}
+
+func (tap *pollTap) see(resp []byte) (delay time.Duration) {
+	tap.mu.Lock()
+	defer tap.mu.Unlock()
+	tap.tracers += bytes.Count(resp, []byte(tracer))
+	if tap.jitter == 0 {
+		return 0
+	}
+	return time.Duration(tap.rand.Int64N(int64(tap.jitter)))
+}
+
+// threeNodesWithPolls is threeNodes with a tap.
+func threeNodesWithPolls(t *testing.T, tap *pollTap) *world {
+	w := &world{t: t, shared: newSharedMap(shape{partitions: 16, replicas: 3, nodes: 3}), net: newNetwork(7), nodes: make(map[id]*node)}
+	w.edit = func(c *Config) { c.Net = tappedEndpoint{c.Net.(*endpoint), tap} }
+	for _, id := range []id{1, 2, 3} {
+		w.start(id, newDiskInMemory(), 1)
+	}
+	w.shared.place(spread(1, 2, 3))
+	w.waitUntilPlaced(10 * time.Second)
+	return w
+}
+
+// expectFetches writes a key of node 3, and checks how often other nodes fetch it for the mirrors.
+func (tap *pollTap) expectFetches(w *world, want int, mirrors ...*mirror) {
+	w.t.Helper()
+	key := "k"
+	for w.shared.latest().Table[w.partitionOf(key)].Primary != 3 {
+		key += "k"
+	}
+	time.Sleep(time.Second) // the mirrors come to share
+
+	w.put(3, key, tracer)
+	time.Sleep(time.Second)
+	w.put(3, key, "untraced")
+	for _, m := range mirrors {
+		m.expectSameAs(3)
+	}
+
+	tap.mu.Lock()
+	defer tap.mu.Unlock()
+	if tap.tracers != want {
+		w.t.Errorf("a change was fetched %d times for %d watchers, want %d", tap.tracers, len(mirrors), want)
+	}
+	tap.tracers = 0
+}
+
+func TestNodeFetchesChangeOnceForNewAndResumedWatchers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tap := new(pollTap)
+		w := threeNodesWithPolls(t, tap)
+		defer w.close()
+		var mirrors []*mirror
+		var stops []func()
+		for i := range 20 {
+			mirrors = append(mirrors, newMirror(w))
+			stops = append(stops, mirrors[i].start(1))
+		}
+		tap.expectFetches(w, 1, mirrors...)
+
+		for i, m := range mirrors {
+			stops[i]()
+			w.put(1, fmt.Sprint("missed", i), "v")
+			defer m.start(2)()
+		}
+		tap.expectFetches(w, 1, mirrors...)
+	})
+}
+
+func TestWatchersPollForThemselvesBelowProgressLevel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tap := new(pollTap)
+		w := threeNodesWithPolls(t, tap)
+		defer w.close()
+		w.shared.change(func(m *partition.Map) { m.Level = partition.AddLevel - 1 })
+		time.Sleep(time.Second)
+
+		mirrors := []*mirror{newMirror(w), newMirror(w)}
+		for _, m := range mirrors {
+			defer m.start(1)()
+		}
+		tap.expectFetches(w, 2, mirrors...)
+	})
+}
+
+func TestStalledWatcherDelaysNoOtherAndSharesAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tap := new(pollTap)
+		w := threeNodesWithPolls(t, tap)
+		defer w.close()
+		quick := newMirror(w)
+		defer quick.start(1)()
+		slow := newMirror(w)
+		stallsAt := time.Now().Add(time.Second)
+		stalled, release := context.WithCancel(t.Context())
+		slow.stall = func() {
+			if time.Now().After(stallsAt) {
+				<-stalled.Done()
+			}
+		}
+		defer slow.start(1)()
+		defer release()
+		time.Sleep(2 * time.Second)
+
+		for i := range 100 { // several times the backlog
+			w.put(2, fmt.Sprint("key", i), strings.Repeat("v", 4000))
+			time.Sleep(2 * time.Millisecond)
+			if quick.takeCount(partition.EventPut) != 1 {
+				t.Fatalf("write %d has not reached the other watcher at once", i)
+			}
+		}
+
+		release()
+		tap.expectFetches(w, 1, quick, slow)
+		if n := slow.takeCount(partition.EventPut); n != 102 {
+			t.Errorf("the slow watcher got %d puts, want each of 102 once", n)
+		}
+	})
+}
+
+func TestSharedCheckpointAdvancesWhileIdle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := threeNodes(t)
+		defer w.close()
+		defer newMirror(w).start(1)()
+		m := newMirror(w)
+		stop := m.start(1)
+
+		m.awaitSynced(4)
+		stop()
+
+		age := time.Since(time.UnixMicro(int64(m.feed.Since.Stamp)))
+		if age > 16*time.Second {
+			t.Errorf("the checkpoint is %v old, want one interval, as for a single watcher", age)
+		}
+	})
+}
+
+func TestResumeReadsOnlyTheEndOfTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, disk := meteredNode(t, 1)
+		defer w.close()
+		w.writeAll(4000, func(i int) partition.Op { return partition.Op{Kind: partition.OpPut, Key: randomBytes(i, 1000)} })
+		time.Sleep(time.Second) // the clock passes their timestamps
+
+		m := newMirror(w)
+		m.feed = partition.Feed{Prefix: []byte("imported/"), FromNow: true}
+		resume := func() {
+			defer m.start(1)()
+			time.Sleep(100 * time.Millisecond)
+		}
+		resume()
+		resume()
+
+		const imports = 3 * firstResumeSpan
+		for i := range imports {
+			w.write(1, partition.Op{Kind: partition.OpImport, Key: fmt.Append(nil, "imported/", i), Value: []byte("v"), Stamp: 1})
+		}
+		cost := disk.cost(resume)
+
+		if n := m.takeCount(partition.EventPut); n != imports {
+			t.Errorf("got %d of %d keys that were imported with old timestamps", n, imports)
+		}
+		if cost > 200<<10 {
+			t.Errorf("a resume has read %d bytes", cost)
+		}
+	})
+}
