@@ -37,7 +37,7 @@ type changefeeds struct {
 	routes        func() *router.Routes
 	waitForRoutes func(context.Context, func(*router.Routes) bool) (*router.Routes, bool)
 	timeout       time.Duration // Config.Timeout
-	lastWrites    lastWrites
+	lastSearches  lastSearches
 
 	// lockedCore.mu guards these fields.
 	waiting       map[string][]*pollWaiter // by prefix

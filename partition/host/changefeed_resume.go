@@ -25,15 +25,14 @@ type loggedWrite struct {
 func (cf *changefeeds) resumePoint(
 	p partition.ID, row *partition.Row, log *partition.Position, checkpoint partition.Stamp,
 ) (after partition.Seq, covered bool, err error) {
-	write := cf.lastWrites.get(p, row.Term)
-	if write.id.Seq != log.Commit || write.stamp > checkpoint {
+	last := cf.lastSearches.get(p)
+	write := last.found
+	if last.term != row.Term || !last.answers(log, checkpoint) {
 		write, err = cf.findWrite(p, log, checkpoint)
 		if err != nil {
 			return 0, false, err
 		}
-		if write.id.Seq == log.Commit {
-			cf.lastWrites.set(p, row.Term, write)
-		}
+		cf.lastSearches.set(p, logSearch{term: row.Term, checkpoint: checkpoint, found: write})
 	}
 
 	if write.id.Seq == 0 {
@@ -65,34 +64,39 @@ func (cf *changefeeds) findWrite(p partition.ID, log *partition.Position, checkp
 	return found, nil
 }
 
-// lastWrites remembers for each partition a write that was found at the end of its log. Clients resume in crowds, and
-// only the first one reads the store for the partitions that have not changed.
-type lastWrites struct {
-	mu     sync.Mutex
-	writes map[partition.ID]writeInTerm
+// logSearch is a call of findWrite. It holds for one term, because between two the log may have been replaced.
+type logSearch struct {
+	term       partition.Term
+	checkpoint partition.Stamp
+	found      loggedWrite
 }
 
-// writeInTerm holds for one term of this node as primary. Between two terms the log may have been replaced.
-type writeInTerm struct {
-	loggedWrite
-	term partition.Term
+// answers reports whether a search for a checkpoint would find the same write now. No write at or below a checkpoint is
+// committed after it.
+func (s *logSearch) answers(log *partition.Position, checkpoint partition.Stamp) bool {
+	seq := s.found.id.Seq
+	isTrimmed := seq != 0 && seq < log.LogStart
+	isStillLast := seq == log.Commit && s.found.stamp <= checkpoint
+	return !isTrimmed && (isStillLast || checkpoint == s.checkpoint)
 }
 
-func (l *lastWrites) get(p partition.ID, term partition.Term) loggedWrite {
+// lastSearches remembers one search for each partition. Clients resume in crowds, mostly from the same checkpoint.
+type lastSearches struct {
+	mu          sync.Mutex
+	byPartition map[partition.ID]logSearch
+}
+
+func (l *lastSearches) get(p partition.ID) logSearch {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	w := l.writes[p]
-	if w.term != term {
-		return loggedWrite{}
-	}
-	return w.loggedWrite
+	return l.byPartition[p]
 }
 
-func (l *lastWrites) set(p partition.ID, term partition.Term, w loggedWrite) {
+func (l *lastSearches) set(p partition.ID, s logSearch) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.writes == nil {
-		l.writes = make(map[partition.ID]writeInTerm)
+	if l.byPartition == nil {
+		l.byPartition = make(map[partition.ID]logSearch)
 	}
-	l.writes[p] = writeInTerm{w, term}
+	l.byPartition[p] = s
 }

@@ -188,7 +188,6 @@ func TestResumeReadsOnlyTheEndOfTheLog(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		resume()
-		resume()
 
 		const imports = 3 * firstResumeSpan
 		for i := range imports {

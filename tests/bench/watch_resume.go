@@ -2,11 +2,12 @@ package main
 
 import (
 	"bufio"
+	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"pipelinedht/httpapi/record"
-	"pipelinedht/partition"
 	"pipelinedht/tests/harness"
 )
 
@@ -25,16 +26,15 @@ func measureResume(b *bench) {
 	}
 
 	// An open watch would take 30 s to get a checkpoint after the last write. A node that is given one closes it at once.
-	checkpoint, err := partition.ParseCheckpoint(b.syncWatch(nodes[0], "now"))
-	b.must(err)
-	checkpoint.Stamp = partition.Stamp(time.Now().UnixMicro())
+	cluster, _, _ := strings.Cut(b.syncWatch(nodes[0], "now"), "-")
+	checkpoint := fmt.Sprint(cluster, "-", time.Now().UnixMicro())
 
 	cost("now", b.roundTime) // compactions die down
-	first := cost(checkpoint.String(), 0)
+	first := cost(checkpoint, 0)
 	var starts, resumes []float64
 	for range b.rounds {
 		starts = append(starts, cost("now", b.roundTime))
-		resumes = append(resumes, cost(checkpoint.String(), b.roundTime))
+		resumes = append(resumes, cost(checkpoint, b.roundTime))
 	}
 
 	start := median(starts)
