@@ -22,10 +22,16 @@ type member struct {
 	hangs    atomic.Bool
 }
 
+// shape describes a cluster of members.
+type shape struct {
+	nodes         int
+	ringForbidden bool
+}
+
 // startMembers starts the nodes of a cluster whose primary is nodes[*primary].
-func startMembers(t *testing.T, count int, primary *atomic.Int32, ringForbidden bool) (nodes []*member) {
+func startMembers(t *testing.T, s shape, primary *atomic.Int32) (nodes []*member) {
 	t.Helper()
-	for range count {
+	for range s.nodes {
 		m := new(member)
 		m.Client = fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("DHT-Cluster", "c1")
@@ -33,7 +39,7 @@ func startMembers(t *testing.T, count int, primary *atomic.Int32, ringForbidden 
 			case m.fails.Load():
 				panic(http.ErrAbortHandler)
 			case r.URL.Path == "/readyz", r.URL.Path == "/dht/peers":
-			case r.URL.Path == "/dht/ring" && ringForbidden:
+			case r.URL.Path == "/dht/ring" && s.ringForbidden:
 				w.WriteHeader(http.StatusForbidden)
 			case r.URL.Path == "/dht/ring":
 				peers := ""
@@ -77,7 +83,7 @@ func TestRoutesLeadStraightToPrimary(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		var primary atomic.Int32
 		primary.Store(2)
-		nodes := startMembers(t, 3, &primary, false)
+		nodes := startMembers(t, shape{nodes: 3}, &primary)
 		c := newClient(t, nodes[0].Address(), nodes[1].Address())
 		awaitDirectRoute(t, c, nodes, 2) // not a seed
 
@@ -110,7 +116,7 @@ func TestRoutesAvoidHungPrimary(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		var primary atomic.Int32
 		primary.Store(1)
-		nodes := startMembers(t, 2, &primary, false)
+		nodes := startMembers(t, shape{nodes: 2}, &primary)
 		c := newClient(t, nodes[0].Address(), nodes[1].Address())
 		awaitDirectRoute(t, c, nodes, 1)
 
@@ -145,7 +151,7 @@ func TestRoutesAvoidHungPrimary(t *testing.T) {
 func TestRoutesAreOptionalIfRingIsForbidden(t *testing.T) {
 	var primary atomic.Int32
 	primary.Store(2)
-	nodes := startMembers(t, 3, &primary, true)
+	nodes := startMembers(t, shape{nodes: 3, ringForbidden: true}, &primary)
 	c := client.New(nodes[0].Address(), nodes[1].Address())
 	for range 1000 {
 		if _, err := c.Get(t.Context(), "k"); err != nil {

@@ -134,17 +134,15 @@ func (cf *changefeeds) termEnded() {
 }
 
 func (cf *changefeeds) register(w *pollWaiter) {
-	cf.core.mu.Lock()
-	defer cf.core.mu.Unlock()
-	cf.waiting[w.prefix] = append(cf.waiting[w.prefix], w)
-	cf.prefixLengths[len(w.prefix)]++
+	cf.core.withWatchers(func() {
+		cf.waiting[w.prefix] = append(cf.waiting[w.prefix], w)
+		cf.prefixLengths[len(w.prefix)]++
+	})
 }
 
 // markIdle records that the poll's last read found nothing.
 func (cf *changefeeds) markIdle(w *pollWaiter) {
-	cf.core.mu.Lock()
-	defer cf.core.mu.Unlock()
-	w.idle = true
+	cf.core.withWatchers(func() { w.idle = true })
 }
 
 // progress reports which of the given polls have seen no change, and up to which closed timestamp. That advances
@@ -184,33 +182,32 @@ func (cf *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
 }
 
 func (cf *changefeeds) unregister(w *pollWaiter) {
-	cf.core.mu.Lock()
-	defer cf.core.mu.Unlock()
+	cf.core.withWatchers(func() {
+		others := slices.DeleteFunc(cf.waiting[w.prefix], func(other *pollWaiter) bool { return other == w })
+		cf.waiting[w.prefix] = others
+		if len(others) == 0 {
+			delete(cf.waiting, w.prefix)
+		}
 
-	others := slices.DeleteFunc(cf.waiting[w.prefix], func(other *pollWaiter) bool { return other == w })
-	cf.waiting[w.prefix] = others
-	if len(others) == 0 {
-		delete(cf.waiting, w.prefix)
-	}
+		cf.prefixLengths[len(w.prefix)]--
+		if cf.prefixLengths[len(w.prefix)] == 0 {
+			delete(cf.prefixLengths, len(w.prefix))
+		}
 
-	cf.prefixLengths[len(w.prefix)]--
-	if cf.prefixLengths[len(w.prefix)] == 0 {
-		delete(cf.prefixLengths, len(w.prefix))
-	}
-
-	cf.lastPollEnd = time.Now()
+		cf.lastPollEnd = time.Now()
+	})
 }
 
 // unwatchIfIdle drops the watches if there was no poll for watchLinger. It is called once a tick.
 func (cf *changefeeds) unwatchIfIdle() {
 	core := cf.core
-	core.mu.Lock()
-	defer core.mu.Unlock()
-	if len(cf.waiting) > 0 || cf.lastPollEnd.IsZero() || time.Since(cf.lastPollEnd) < watchLinger {
-		return
-	}
-	for p := range core.watched {
-		core.unwatchLocked(p, cf)
-	}
-	cf.lastPollEnd = time.Time{}
+	core.withWatchers(func() {
+		if len(cf.waiting) > 0 || cf.lastPollEnd.IsZero() || time.Since(cf.lastPollEnd) < watchLinger {
+			return
+		}
+		for p := range core.watched {
+			core.unwatchLocked(p, cf)
+		}
+		cf.lastPollEnd = time.Time{}
+	})
 }
