@@ -103,13 +103,20 @@ func parseObject(text []byte) (object, error) {
 		return object{}, fmt.Errorf("%.40q is not a JSON object", text)
 	}
 
-	obj := object{text: text}
+	// A document has dozens of members, so they share their allocations.
+	const maxGuess = 256
+	guess := min(bytes.Count(text, []byte(":")), maxGuess)
+	obj := object{text: text, names: make([]string, 0, guess), values: make([][]byte, 0, guess)}
+	var names strings.Builder
 	for name, value := range members(text) {
 		decoded, err := unquote(name)
 		if err != nil {
 			return object{}, err
 		}
-		obj.names = append(obj.names, string(decoded))
+
+		start := names.Len()
+		names.Write(decoded)
+		obj.names = append(obj.names, names.String()[start:])
 		obj.values = append(obj.values, value)
 	}
 	return obj, nil
@@ -132,16 +139,30 @@ func members(text []byte) iter.Seq2[[]byte, []byte] {
 
 // cutValue cuts a name or a value, and the punctuation after it, off the inside of a valid object.
 func cutValue(text []byte) (value, rest []byte) {
-	var n int
-	if text[0] == '"' {
-		n = closingQuote(text, 0) + 1
-	} else {
-		n, _ = new(valueEnd).find(text)
+	depth := 0
+	for i := 0; ; i++ {
+		switch c := text[i]; {
+		case c == '"':
+			i = closingQuote(text, i)
+		case depth == 0 && (c == '}' || isSeparator(c)):
+			return text[:i], trimJSON(text[i:])
+		case c == '{', c == '[':
+			depth++
+		case c == '}', c == ']':
+			depth--
+		}
 	}
-	return text[:n], trimJSON(text[n:])
 }
 
-func trimJSON(text []byte) []byte { return bytes.TrimLeft(text, " \t\r\n:,") }
+func trimJSON(text []byte) []byte {
+	for len(text) > 0 && isSeparator(text[0]) {
+		text = text[1:]
+	}
+	return text
+}
+
+// isSeparator reports whether a byte of valid JSON, outside its strings, is white space, a colon or a comma.
+func isSeparator(c byte) bool { return c <= ' ' || c == ':' || c == ',' }
 
 // checkJSON returns an error that shows where text stops being JSON.
 func checkJSON(text []byte) error {

@@ -160,18 +160,37 @@ func reportIgnored(text []byte, op *record.Operation, o *Options) {
 }
 
 // parseRecord parses a record. It takes more than a node does: see normalizeRecord.
-func parseRecord(text []byte, o *Options) (record.Operation, error) {
-	op, err := record.ParseOperation(text)
+func parseRecord(text []byte, o *Options) (op record.Operation, err error) {
+	obj, needsNormalizing := recordWithDocument(text)
+	if !needsNormalizing {
+		op, err = record.ParseOperation(text)
+	}
 	if err != nil {
-		obj, notObject := parseObject(text)
-		if notObject == nil && isRecord(obj.names) {
-			op, err = normalizeRecord(obj, o)
-		}
+		obj, _ = parseObject(text) // what is no object has no names
+		needsNormalizing = isRecord(obj.names)
+	}
+
+	if needsNormalizing {
+		op, err = normalizeRecord(obj, o)
 	}
 	if op.Op == "" && op.Event == "delete" {
 		op.Op = "delete"
 	}
 	return op, err
+}
+
+// recordWithDocument recognizes most records whose "value" is an object or an array. Package record would take two slow
+// passes to refuse each of them.
+func recordWithDocument(text []byte) (obj object, ok bool) {
+	_, value, _ := bytes.Cut(text, []byte(`"value":`))
+	value = trimJSON(value)
+	if len(value) == 0 || !isComposite(value) {
+		return object{}, false
+	}
+
+	obj, _ = parseObject(text) // what is no object has no names
+	i := slices.Index(obj.names, "value")
+	return obj, i >= 0 && isComposite(obj.values[i]) && isRecord(obj.names)
 }
 
 // normalizeRecord parses a record as other programs write it: with a number as the key, any JSON as the value, or
