@@ -50,6 +50,7 @@ var sizeStages = []struct {
 		{"catchup", measureCatchUp, func(ss sizeSettings) byteSize { return 4 * catchUpPartitions * ss.partitionData }},
 		{"export", measureExport, func(ss sizeSettings) byteSize { return ss.exportData }},
 		{"bulk", measureBulk, func(ss sizeSettings) byteSize { return byteSize(ss.bulkKeys) * 10 * bulkValueBytes }},
+		{"import", measureImport, func(ss sizeSettings) byteSize { return byteSize(ss.bulkKeys) * 20 * bulkValueBytes }},
 		{"space", measureSpace, func(ss sizeSettings) byteSize { return 2 * ss.spaceData }},
 		{"pieces", measurePieces, func(ss sizeSettings) byteSize { return byteSize(3*ss.pointNodes+5) * ss.data }},
 		{"operator", runOperator, func(ss sizeSettings) byteSize { return 6 * ss.operatorData }},

@@ -24,7 +24,7 @@ type bulkCost struct{ node, withCommand []float64 }
 func measureBulk(s *sizeBench) {
 	d := newDataset("key-", byteSize(s.bulkKeys)*bulkValueBytes, bulkValueBytes)
 	file := filepath.Join(s.dataDir("files"), "lines")
-	s.must(d.writeImportFile(file))
+	s.must(d.writeImportFile(file, recordLine))
 
 	costs := make(map[string]bulkCost) // by buildPrefix and name
 	programs := s.builds()
@@ -88,8 +88,8 @@ func (s *sizeBench) runBulkRound(program string, d dataset, file string, costs m
 	}
 }
 
-// writeImportFile writes a file for dht import. Its values are text, which is the cheapest import.
-func (d dataset) writeImportFile(path string) error {
+// writeImportFile writes a file for dht import. line makes a row of a key and a random text.
+func (d dataset) writeImportFile(path string, line func(key, text string) string) error {
 	file, err := os.Create(path)
 	if err != nil {
 		return err
@@ -97,7 +97,7 @@ func (d dataset) writeImportFile(path string) error {
 	w := bufio.NewWriter(file)
 	for _, number := range d.loadOrder() {
 		text := base64.RawStdEncoding.EncodeToString(d.value(nil, number, 0))[:d.valueBytes]
-		fmt.Fprintf(w, `{"key":%q,"value":%q}`+"\n", d.key(number), text) // Flush has the error
+		fmt.Fprintln(w, line(d.key(number), text)) // Flush has the error
 	}
 	return errors.Join(w.Flush(), file.Close())
 }

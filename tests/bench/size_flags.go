@@ -53,7 +53,7 @@ func parseSizeFlags(args []string) (settings, sizeSettings, error) {
 
 	flags := flag.NewFlagSet("bench size", flag.ContinueOnError)
 	only := flags.String("only", strings.Join(names, ","), "parts to run, separated by commas")
-	flags.StringVar(&s.otherProgram, "other", "", "`program` or commit of an earlier release: upgrade starts from it; get, backup, ycsb, rebuild and bulk compare with it, and so does single up to the size of -data")
+	flags.StringVar(&s.otherProgram, "other", "", "`program` or commit of an earlier release: upgrade starts from it; get, backup, ycsb, rebuild, bulk and import compare with it, and so does single up to the size of -data")
 	flags.Func("rows", "`regexp` that selects among the workloads of YCSB, the rows of bulk, and the steps of points: increment, clients, memory and chain", s.setRows)
 	flags.IntVar(&s.rounds, "rounds", 3, "rounds of each row; its figures are their medians")
 	flags.DurationVar(&s.roundTime, "time", 2*time.Second, "length of one round of one row")
@@ -70,7 +70,7 @@ func parseSizeFlags(args []string) (settings, sizeSettings, error) {
 	flags.IntVar(&ss.chainPoints, "chain", 1000, "length of the chain that points restores")
 	flags.Var(&ss.partitionData, "partition-data", "minimum `size` of a partition in catchup and operator")
 	flags.Var(&ss.exportData, "export-data", "`size` of each export")
-	flags.IntVar(&ss.bulkKeys, "bulk-keys", 300_000, "keys that bulk imports, exports, restores and deletes")
+	flags.IntVar(&ss.bulkKeys, "bulk-keys", 300_000, "keys that bulk imports, exports, restores and deletes; import takes a tenth as many")
 	flags.Var(&ss.spaceData, "space-data", "`size` of the data of which space deletes 90 %")
 	flags.DurationVar(&ss.spaceWait, "space-wait", 5*time.Minute, "how long space waits for the disk at most")
 	flags.Var(&ss.operatorData, "operator-data", "`size` of the data in operator; each of its five nodes has 3/5 of it")
