@@ -179,11 +179,15 @@ func (c *Client) TLS() *tls.Config {
 // are on this machine. With DHT_CA set, it uses TLS for such an address instead, even if c does not.
 //
 // If that node has another cluster label than the one that reported it, it refuses all requests.
-func (c *Client) At(address string) *Client {
+func (c *Client) At(address string) *Client { return c.at(newTopology([]string{address})) }
+
+// at is At for a topology with one address.
+func (c *Client) at(alone *topology) *Client {
+	address := alone.addresses[0]
 	other := *c
 	other.address = address
 	other.clusterID = ""
-	other.topology = newTopology([]string{address})
+	other.topology = alone
 
 	switch {
 	case c.scheme == "https", c.Token == "", hasAddress(c.seeds, address):

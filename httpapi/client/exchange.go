@@ -38,8 +38,13 @@ func (e *exchange) send(ctx context.Context, c *Client, call *call, fields []fie
 	resp, err := e.roundTrip(ctx, c, call, fields)
 	if err == nil {
 		e.node.recordLife(resp.Header)
-		e.body = resp.Body
-		resp.Body = e
+		_, hasEnded := resp.Body.(*mergedResponse)
+		if hasEnded {
+			e.end()
+		} else {
+			e.body = resp.Body
+			resp.Body = e
+		}
 		return resp, nil
 	}
 

@@ -22,19 +22,24 @@ const keyPath = "/db/"
 // A "/" in the key is normally left as it is, because some proxies reject %2F. Next to another "/", or to a "." or
 // ".." segment, it becomes %2F: otherwise a proxy could normalize the path into that of another key.
 func KeyPath(key string) string {
-	parts := strings.Split(key, "/")
 	isPlain := func(part string) bool { return part != "" && part != "." && part != ".." }
 
-	path := keyPath + url.PathEscape(parts[0])
-	for i, part := range parts[1:] {
+	var path strings.Builder
+	path.Grow(len(keyPath) + len(key))
+	path.WriteString(keyPath)
+	part, rest, hasMore := strings.Cut(key, "/")
+	path.WriteString(url.PathEscape(part))
+	for hasMore {
+		previous := part
+		part, rest, hasMore = strings.Cut(rest, "/")
 		slash := "%2F"
-		isLast := i+2 == len(parts)
-		if isPlain(parts[i]) && (isPlain(part) || (part == "" && isLast)) {
+		if isPlain(previous) && (isPlain(part) || (part == "" && !hasMore)) {
 			slash = "/"
 		}
-		path += slash + url.PathEscape(part)
+		path.WriteString(slash)
+		path.WriteString(url.PathEscape(part))
 	}
-	return path
+	return path.String()
 }
 
 // Version identifies a value; it is the value's ETag. A key never has the same version twice. 0 means none.

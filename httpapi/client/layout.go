@@ -28,6 +28,7 @@ type member struct {
 	Level partition.Level `json:"level"` // of its release
 	// usable says that requests may go straight to it. From behind a proxy or NAT, no member may be usable.
 	usable atomic.Bool
+	alone  *topology // of only this node; it spares each call to a primary three allocations
 }
 
 // avoid makes requests go through other nodes, until the next probe.
@@ -62,6 +63,7 @@ func (c *Client) readLayout(ctx context.Context, timeout time.Duration) (*layout
 	byID := make(map[string]*member)
 	for i := range ring.Peers {
 		m := &ring.Peers[i]
+		m.alone = newTopology([]string{m.Address})
 		byID[m.ID] = m
 		l.members = append(l.members, m)
 	}

@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -235,13 +236,7 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 		}
 		defer resp.Body.Close()
 
-		var in io.Reader = idleReader{resp.Body, idle, timeout}
-		length := resp.ContentLength
-		if call.statusOnly {
-			length = -1
-			in = io.LimitReader(in, maxIgnoredBody)
-		}
-		body, err = readBody(in, length)
+		body, err = call.readResponse(resp, idle, timeout)
 		header = resp.Header
 		// A 2xx proves that a write took effect, so failing to read its body, which is usually empty, is no error.
 		// A partial body is one, though: the truncated sum of an Add would be a wrong number.
@@ -262,6 +257,20 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 		c.learnRoute(header)
 	}
 	return body, header, nil
+}
+
+// readResponse reads the body of a success. The node may fall silent for timeout at most.
+func (c *call) readResponse(resp *http.Response, idle idleTimer, timeout time.Duration) ([]byte, error) {
+	merged, ok := resp.Body.(*mergedResponse)
+	if ok {
+		return merged.Bytes(), nil
+	}
+
+	in := idleReader{resp.Body, idle, timeout}
+	if c.statusOnly {
+		return readBody(io.LimitReader(in, maxIgnoredBody), -1)
+	}
+	return readBody(in, resp.ContentLength)
 }
 
 // readBody reads a body whose length is -1 if it is unknown. It allocates a large one only as the bytes arrive.
@@ -294,7 +303,7 @@ func readJSON[T any](ctx context.Context, c *Client, path, query string) (v T, e
 
 // headerInt returns the number in a header, or 0.
 func headerInt(h http.Header, name string) int {
-	n, err := strconv.Atoi(h.Get(name))
+	n, err := strconv.Atoi(cmp.Or(h.Get(name), "0")) // an error would be allocated
 	if err != nil {
 		return 0
 	}

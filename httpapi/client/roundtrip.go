@@ -51,7 +51,8 @@ func (e *exchange) sendShort(ctx context.Context, c *Client, l *link, call *call
 	mayMerge := !c.DisableMerging && call.key() != "" && len(call.body) <= maxMergedBody && httptrace.ContextClientTrace(ctx) == nil
 	shared := l.sharedConn()
 	if mayMerge && shared != nil {
-		resp, err := shared.roundTrip(ctx, formatHead(call, fields), call.body, &e.sent)
+		e.ticket.isMerged = true
+		resp, err := shared.roundTrip(ctx, call, fields, &e.sent)
 		isLostRead := err != nil && !call.isWrite() && ctx.Err() == nil // net/http also repeats one when its connection breaks
 		if err != errNotMerged && !isLostRead {
 			return resp, err
@@ -82,19 +83,6 @@ func (e *exchange) sendAlone(ctx context.Context, c *Client, call *call, fields 
 		req.Header[f.name] = append(req.Header[f.name], f.value)
 	}
 	return c.http.Do(req)
-}
-
-// formatHead returns the head of a merged request.
-func formatHead(call *call, fields []field) []byte {
-	const usualSize = 192
-	head := append(make([]byte, 0, usualSize), call.method...)
-	head = append(head, ' ')
-	head = append(head, call.uri()...)
-	head = append(head, '\n')
-	for _, f := range fields {
-		head = frame.AppendField(head, f.name, f.value)
-	}
-	return head
 }
 
 // patienceOf returns how long a caller waits for an attempt with this timeout.

@@ -35,7 +35,7 @@ func (c *Client) routeTo(key string) (*member, *Client) {
 	if !primary.usable.Load() {
 		return nil, nil
 	}
-	node := c.At(primary.Address)
+	node := c.at(primary.alone)
 	if node == nil {
 		return nil, nil
 	}

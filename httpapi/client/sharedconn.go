@@ -24,6 +24,7 @@ type sharedConn struct {
 	socket  net.Conn      // below TLS, so that closing it never blocks
 	ready   chan struct{} // wakes writeLoop; closed with the connection
 	retired atomic.Bool   // it takes no more requests, and closes when its last caller has left; set under mu
+	spare   sync.Pool     // of *mergedRequest
 
 	mu         sync.Mutex
 	queue      []*mergedRequest          // not sent yet
@@ -41,7 +42,7 @@ type mergedRequest struct {
 	head, body []byte
 	mayArrive  *atomic.Bool  // is exchange.sent
 	id         uint64        // 0 while it is queued
-	done       chan struct{} // closed when one of the next two is set
+	done       chan struct{} // gets a value when one of the next two is set
 	answer     frame.Frame
 	err        error
 }
@@ -51,15 +52,21 @@ var errNotMerged = errors.New("the request was not merged")
 
 func newSharedConn(conn, socket net.Conn) *sharedConn {
 	s := &sharedConn{conn: conn, socket: socket, ready: make(chan struct{}, 1), sent: make(map[uint64]*mergedRequest)}
+	s.spare.New = func() any { return &mergedRequest{done: make(chan struct{}, 1)} }
 	go s.readLoop()
 	go s.writeLoop()
 	return s
 }
 
 // roundTrip sends a request and waits for its response. mayArrive is true while the node may execute the request.
-func (s *sharedConn) roundTrip(ctx context.Context, head, body []byte, mayArrive *atomic.Bool) (*http.Response, error) {
-	r := &mergedRequest{ctx: ctx, head: head, body: body, mayArrive: mayArrive, done: make(chan struct{})}
-	if len(head) > frame.MaxHead || !s.enqueue(r) {
+func (s *sharedConn) roundTrip(ctx context.Context, call *call, fields []field, mayArrive *atomic.Bool) (*http.Response, error) {
+	r := s.spare.Get().(*mergedRequest)
+	defer s.recycle(r)
+	r.ctx = ctx
+	r.head = appendHead(r.head, call, fields)
+	r.body = call.body
+	r.mayArrive = mayArrive
+	if len(r.head) > frame.MaxHead || !s.enqueue(r) {
 		return nil, errNotMerged
 	}
 
@@ -67,11 +74,28 @@ func (s *sharedConn) roundTrip(ctx context.Context, head, body []byte, mayArrive
 	case <-r.done:
 	case <-ctx.Done():
 		s.abandon(r)
+		<-r.done
 	}
 	if r.err != nil {
 		return nil, r.err
 	}
 	return parseResponse(r.answer)
+}
+
+func (s *sharedConn) recycle(r *mergedRequest) {
+	*r = mergedRequest{head: r.head[:0], done: r.done}
+	s.spare.Put(r)
+}
+
+func appendHead(head []byte, call *call, fields []field) []byte {
+	head = append(head, call.method...)
+	head = append(head, ' ')
+	head = append(head, call.uri()...)
+	head = append(head, '\n')
+	for _, f := range fields {
+		head = frame.AppendField(head, f.name, f.value)
+	}
+	return head
 }
 
 func (s *sharedConn) enqueue(r *mergedRequest) bool {
@@ -98,10 +122,8 @@ func (s *sharedConn) enqueue(r *mergedRequest) bool {
 func (s *sharedConn) abandon(r *mergedRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	select {
-	case <-r.done:
+	if len(r.done) > 0 {
 		return
-	default:
 	}
 
 	if r.id == 0 {
@@ -123,7 +145,7 @@ func (s *sharedConn) finishLocked(r *mergedRequest, err error) {
 		r.mayArrive.Store(false)
 	}
 	r.err = err
-	close(r.done)
+	r.done <- struct{}{} // from here on r may be recycled
 
 	s.callers--
 	s.closeIfUnusedLocked()
@@ -266,7 +288,7 @@ func (s *sharedConn) endAfterLocked(last uint64, err error) {
 
 // mergedResponse is a response together with its body, which has arrived whole.
 type mergedResponse struct {
-	bytes.Reader
+	bytes.Buffer
 	response http.Response
 }
 
@@ -283,8 +305,7 @@ func parseResponse(f frame.Frame) (*http.Response, error) {
 		return nil, err
 	}
 
-	m := new(mergedResponse)
-	m.Reset(f.Body)
+	m := &mergedResponse{Buffer: *bytes.NewBuffer(f.Body)}
 	m.response = http.Response{StatusCode: status, Header: header, ContentLength: int64(len(f.Body)), Body: m}
 	return &m.response, nil
 }

@@ -5,6 +5,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"pipelinedht/httpapi/frame"
 )
 
 // A node that gets more requests than it can serve answers each after its caller has given up. The callers retry, and so
@@ -18,6 +20,9 @@ import (
 const (
 	initialWindow = 64
 	minWindow     = 16
+	// mergedWindow is enough for a near node. Beyond frame.MaxInFlight, calls would spill over to connections of their
+	// own, just when the node can least afford them. The rest is for cancelled calls that are not answered yet.
+	mergedWindow = frame.MaxInFlight * 3 / 4
 	// maxPatience stands in for a longer one when an answer is judged, since a node refuses what has queued for 2 s.
 	maxPatience = 4 * time.Second
 	// stallInterval is how long a full window may go without an answer before its calls count as stalled.
@@ -41,6 +46,7 @@ type ticket struct {
 	patience time.Duration // how long the caller waits for this attempt
 	since    time.Time     // when it was queued, and then when it was admitted
 	overlaps bool          // other calls were in flight then
+	isMerged bool
 
 	index    int           // in window.inFlight
 	queued   *list.Element // nil unless it is in window.queue
@@ -93,10 +99,13 @@ func (w *window) leave(t *ticket, isAnswered, gaveUp bool) {
 
 	delay := took - w.fastest
 	slack := min(t.patience-w.fastest, maxPatience)
+	isFar := delay < w.fastest
+	isEnough := t.isMerged && w.size >= mergedWindow && !isFar
+	hasHeldBack := t.admitted != nil || w.queue.Len() > 0
 	switch {
 	case gaveUp, delay > slack/2:
 		w.size = max(w.size-1, minWindow)
-	case isAnswered && delay <= slack/4 && (t.admitted != nil || w.queue.Len() > 0):
+	case isAnswered && delay <= slack/4 && hasHeldBack && !isEnough:
 		w.size++
 	}
 	w.advanceLocked(now)

@@ -42,7 +42,7 @@ func ParseFields(text string) (http.Header, error) {
 		}
 		text = rest
 
-		name = textproto.CanonicalMIMEHeaderKey(name)
+		name = canonicalName(name)
 		values[i] = textproto.TrimString(value)
 		if header[name] == nil {
 			header[name] = values[i : i+1 : i+1]
@@ -51,6 +51,17 @@ func ParseFields(text string) (http.Header, error) {
 		}
 	}
 	return header, nil
+}
+
+// canonicalName spares the names in nearly every response an allocation.
+func canonicalName(name string) string {
+	switch name {
+	case "DHT-Served-By":
+		return "Dht-Served-By"
+	case "DHT-Cluster":
+		return "Dht-Cluster"
+	}
+	return textproto.CanonicalMIMEHeaderKey(name)
 }
 
 func isValidName(name string) bool {
