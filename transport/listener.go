@@ -1,11 +1,13 @@
 package transport
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"io"
 	"log/slog"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -34,6 +36,9 @@ type Listener struct {
 	// handshakeMu lets only one TLS handshake use the CPU at a time. Each takes 0.3 ms, and anyone can start thousands.
 	// If all could run, they would delay the heartbeats to other nodes, and this node would lose its primaries.
 	handshakeMu sync.Mutex
+	// clientsMu is where clients queue for the costly part of their handshakes. So a node that reconnects during a flood
+	// of clients waits for one of them at each step, and not for all.
+	clientsMu sync.Mutex
 }
 
 const (
@@ -57,12 +62,25 @@ func (l *Listener) Accept() (net.Conn, error) {
 // configFor returns the TLS configuration for a node or a client, by its ClientHello.
 func (l *Listener) configFor(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	switch {
-	case l.Credentials != nil && slices.Contains(hello.SupportedProtos, nodeProtocol):
+	case l.isFromNode(hello):
 		return l.Credentials.acceptConfig(hello), nil
 	case l.Clients != nil:
 		return l.Clients(hello)
 	}
 	return nil, errNoClientTLS
+}
+
+func (l *Listener) isFromNode(hello *tls.ClientHelloInfo) bool {
+	return l.Credentials != nil && slices.Contains(hello.SupportedProtos, nodeProtocol)
+}
+
+// awaitTurn locks handshakeMu for the key exchange and the signature.
+func (l *Listener) awaitTurn(hello *tls.ClientHelloInfo) {
+	if !l.isFromNode(hello) {
+		l.clientsMu.Lock()
+		defer l.clientsMu.Unlock()
+	}
+	l.handshakeMu.Lock()
 }
 
 // Accepted is a connection that a Listener has accepted. net/http calls ConnectionState first and puts the
@@ -84,8 +102,9 @@ type Accepted struct {
 func (a *Accepted) ConnectionState() tls.ConnectionState {
 	if !a.sniffed {
 		a.sniffed = true
-		a.SetDeadline(time.Now().Add(acceptTimeout))
-		a.readErr = a.sniff()
+		deadline := time.Now().Add(acceptTimeout)
+		a.SetDeadline(deadline)
+		a.readErr = a.sniff(deadline)
 		a.SetDeadline(time.Time{})
 	}
 	if s := a.tls.Load(); s != nil {
@@ -95,7 +114,7 @@ func (a *Accepted) ConnectionState() tls.ConnectionState {
 }
 
 // sniff reads the first byte, and performs the TLS handshake if that byte starts one.
-func (a *Accepted) sniff() error {
+func (a *Accepted) sniff(deadline time.Time) error {
 	first := make([]byte, 1)
 	if _, err := io.ReadFull(a.Conn, first); err != nil {
 		return err
@@ -107,8 +126,9 @@ func (a *Accepted) sniff() error {
 
 	configFor := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		a.listener.handshakeMu.Unlock() // it may reload files, which other handshakes must not wait for
-		defer a.listener.handshakeMu.Lock()
-		return a.listener.configFor(hello)
+		cfg, err := a.listener.configFor(hello)
+		a.listener.awaitTurn(hello)
+		return cfg, cmp.Or(err, a.checkOpen(deadline))
 	}
 	raw := &rawConn{Conn: a.Conn, peeked: first}
 	s := &tlsConn{Conn: tls.Server(raw, &tls.Config{GetConfigForClient: configFor}), raw: raw}
@@ -132,6 +152,15 @@ func (a *Accepted) sniff() error {
 	}
 	a.tls.Store(s) // only now, because a concurrent Close must not write into the handshake
 	return nil
+}
+
+// checkOpen fails if the connection has timed out or was evicted while it queued. Otherwise an overloaded node would
+// spend its time on handshakes that it can no longer send, and the queue would never shrink.
+func (a *Accepted) checkOpen(deadline time.Time) error {
+	if time.Now().After(deadline) {
+		return os.ErrDeadlineExceeded
+	}
+	return a.SetDeadline(deadline) // it fails on a closed connection
 }
 
 func (a *Accepted) Read(p []byte) (int, error) {
