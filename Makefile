@@ -138,7 +138,7 @@ soak: build
 RACE = CGO_ENABLED=1 $(GO) test -exec 'env GOGC=100' -count=1 -race -tags=pebblegozstd -cpu 1 -parallel 4 -vet=off
 
 # Of these packages it sees the tests that have the line //test:race above them.
-RACE_PARTLY = ./cmd/internal/node ./partition/host
+RACE_PARTLY = ./cmd/embedded ./cmd/internal/node ./partition/host
 RACE_MARKED = $(shell sed -n '\,^//test:race$$,{n;s/^func \([^ ]*\).t .*/\1/p;}' $(addsuffix /*_test.go,$(RACE_PARTLY)) | paste -s -d '|' -)
 race:
 	$(RACE) ./transport ./httpapi ./httpapi/auth ./httpapi/client ./fsm/... \

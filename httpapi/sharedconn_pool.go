@@ -1,9 +1,13 @@
 package httpapi
 
-import "sync"
+import (
+	"sync"
+
+	"pipelinedht/httpapi/frame"
+)
 
 // maxIdleWorkers is how many workers are kept. A new one has to grow its stack, which costs as much as a GET.
-const maxIdleWorkers = 512
+const maxIdleWorkers = frame.MaxInFlight
 
 // workerPool has the workers of all shared connections, and limits their requests. A request keeps its place until its
 // answer is written, and holds at most one small value, as a connection does. One that finds no place is declined, and

@@ -25,6 +25,18 @@ type dialPacer struct {
 // dialPacerKey is the context key of a request's *dialPacer.
 type dialPacerKey struct{}
 
+// withPacedDials returns the context for a short request to c's own node. ctx must end with the request.
+func (c *Client) withPacedDials(ctx context.Context) context.Context {
+	return context.WithValue(ctx, dialPacerKey{}, &dialPacer{turns: c.link().dials, attempt: ctx, usesTLS: c.scheme == "https"})
+}
+
+// probeInTurn is probeReady for any cluster, where each of many calls may probe at the same moment.
+func (c *Client) probeInTurn(ctx context.Context) (cluster string, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	return c.pinnedTo("").probeReady(c.withPacedDials(ctx))
+}
+
 // dial calls dial in its turn. A nil dialPacer does so at once.
 func (p *dialPacer) dial(ctx context.Context, dial dialFunc, network, address string) (net.Conn, error) {
 	if p == nil {

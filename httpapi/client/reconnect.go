@@ -52,7 +52,7 @@ func (c *Client) doConfirmed(ctx context.Context, write call) (*http.Response, e
 		}
 	}
 
-	cluster, err := c.pinnedTo("").probeReady(ctx)
+	cluster, err := c.probeInTurn(ctx)
 	switch {
 	case cluster == l.cluster, cluster == anyCluster:
 		l.confirmedAt.Store(c.dials.Load())

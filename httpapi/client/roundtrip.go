@@ -63,8 +63,7 @@ func (e *exchange) sendShort(ctx context.Context, c *Client, l *link, call *call
 	if asks {
 		fields = append(fields, field{"Connection", frame.Option})
 	}
-	pacer := &dialPacer{turns: l.dials, attempt: ctx, usesTLS: c.scheme == "https"}
-	resp, err := e.sendAlone(context.WithValue(ctx, dialPacerKey{}, pacer), c, call, fields)
+	resp, err := e.sendAlone(c.withPacedDials(ctx), c, call, fields)
 	if asks && err == nil {
 		l.learn(c, resp)
 	}

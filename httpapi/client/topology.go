@@ -159,7 +159,7 @@ func (c *Client) findCluster(ctx context.Context) (err error) {
 	var members []uint32 // the nodes that do not say that they have left
 	for _, turn := range t.searchOrder() {
 		var id string
-		id, err = c.nodeAt(turn).pinnedTo("").probeReady(ctx)
+		id, err = c.nodeAt(turn).probeInTurn(ctx)
 		if known == nil && err == nil {
 			t.turn.Store(turn)
 			t.cluster.CompareAndSwap(nil, &id) // unless another request has found one meanwhile

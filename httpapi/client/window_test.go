@@ -159,3 +159,38 @@ func TestHandshakesDoNotPileUpOrHoldUpALongPoll(t *testing.T) {
 		}
 	})
 }
+
+func TestWindowOfANearNodeFitsIntoTheSharedConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &window{size: mergedWindow - 1}
+
+		for range 3 {
+			queued := &ticket{patience: time.Second, isMerged: true, admitted: make(chan struct{})}
+			w.enter(t.Context(), queued)
+			w.leave(queued, true, false)
+		}
+
+		if w.size != mergedWindow {
+			t.Errorf("got a window of %d, want %d", w.size, mergedWindow)
+		}
+	})
+}
+
+func TestTimeoutIsNotBlamedOnANodeThatAnswersOthers(t *testing.T) {
+	for otherCallAt, want := range map[time.Duration]bool{10 * time.Millisecond: false, 90 * time.Millisecond: true} {
+		synctest.Test(t, func(t *testing.T) {
+			c := clientOfSlowNode(t, func(r *http.Request) {
+				if r.URL.Path == "/db/locked" {
+					<-r.Context().Done()
+				}
+			})
+
+			time.AfterFunc(otherCallAt, func() { getWithin(c, "free", time.Second) })
+			err := getWithin(c, "locked", 100*time.Millisecond)
+
+			if isOvertaken(err) != want {
+				t.Errorf("with an answer after %v: overtaken is %t", otherCallAt, !want)
+			}
+		})
+	}
+}

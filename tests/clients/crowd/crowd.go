@@ -2,6 +2,7 @@
 package crowd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,9 +18,8 @@ import (
 )
 
 const (
-	// Callers is the size of a Crowd.
-	Callers = 200
-	// firstCaller is their first client ID in the history.
+	defaultCallers = 200
+	// firstCaller is the first client ID in the history.
 	firstCaller = 700_000
 	// keysPerRun keeps the calls that overlap at one key few enough for the checker.
 	keysPerRun = 40
@@ -30,22 +30,42 @@ const (
 
 // Crowd is a workload on registers.
 type Crowd struct {
-	History *lincheck.History
-	Prefix  string        // of its keys
-	Think   time.Duration // a caller's longest pause after a call
+	History    *lincheck.History
+	Callers    int           // 0: defaultCallers
+	Prefix     string        // of its keys
+	Think      time.Duration // a caller's longest pause after a call
+	NoCounters bool          // for a release that cannot add
 
 	Done      atomic.Int64          // calls with a result
 	Cancelled atomic.Int64          // calls that a cancellation has ended
-	Failure   atomic.Pointer[error] // of the last call that has failed otherwise
+	failure   atomic.Pointer[error] // of the last call that has failed otherwise
 
 	runs int
+}
+
+// Check runs a new Crowd on a healthy node. No call may fail by itself, and the history must be linearizable.
+func (c *Crowd) Check(ctx context.Context, seed uint64, calls int, address string) error {
+	shared := client.New(address)
+	defer shared.Close()
+	c.History = lincheck.NewHistory()
+	c.Run(ctx, shared, seed, calls)
+
+	failure := c.failure.Load()
+	if failure != nil {
+		return fmt.Errorf("a call that nobody cancelled has failed: %w", *failure)
+	}
+	violations, err := c.History.Check()
+	if len(violations) > 0 {
+		return fmt.Errorf("%d keys are not linearizable, such as %v", len(violations), violations[0])
+	}
+	return err
 }
 
 // Run lets each caller make so many calls, on new keys. It returns early when ctx is done.
 func (c *Crowd) Run(ctx context.Context, shared *client.Client, seed uint64, calls int) {
 	c.runs++
 	var callers sync.WaitGroup
-	for id := range Callers {
+	for id := range cmp.Or(c.Callers, defaultCallers) {
 		callers.Go(func() { c.runCaller(ctx, shared, id, rand.New(rand.NewPCG(seed, uint64(id))), calls) })
 	}
 	callers.Wait()
@@ -53,7 +73,7 @@ func (c *Crowd) Run(ctx context.Context, shared *client.Client, seed uint64, cal
 
 func (c *Crowd) runCaller(ctx context.Context, shared *client.Client, id int, rng *rand.Rand, calls int) {
 	key := fmt.Sprintf("%s%d-%d", c.Prefix, c.runs, id%keysPerRun)
-	if id%keysPerRun < keysPerRun/8 {
+	if id%keysPerRun < keysPerRun/8 && !c.NoCounters {
 		key += lincheck.Counter
 	}
 
@@ -90,7 +110,7 @@ func (c *Crowd) call(ctx context.Context, shared *client.Client, id int, rng *ra
 	case ctx.Err() != nil:
 		c.Cancelled.Add(1)
 	default:
-		c.Failure.Store(&err)
+		c.failure.Store(&err)
 	}
 
 	if !errors.Is(err, client.ErrNotDone) {

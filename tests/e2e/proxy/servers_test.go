@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/tests/clients/crowd"
 	"pipelinedht/tests/e2e/internal/webserver"
 	"pipelinedht/tests/harness"
 )
@@ -71,9 +72,13 @@ func (p *proxy) documented(t *testing.T) string {
 // as if the node had died before it responded.
 type tcpRelay struct {
 	net.Listener
-	node string
-	cuts atomic.Int32 // count of requests for /db/cut
+	node     string
+	cuts     atomic.Int32 // count of requests for /db/cut
+	prefaces atomic.Int32
 }
+
+// preface begins a shared connection.
+const preface = "\x00dht-merge\r\n"
 
 func startRelay(t *testing.T, node string) *tcpRelay {
 	t.Helper()
@@ -107,6 +112,9 @@ func (l *tcpRelay) relay(c net.Conn) {
 	buffer := make([]byte, 64<<10)
 	for {
 		n, err := c.Read(buffer)
+		if bytes.HasPrefix(buffer[:n], []byte(preface)) {
+			l.prefaces.Add(1)
+		}
 		if bytes.Contains(buffer[:n], []byte(" /db/cut ")) {
 			l.cuts.Add(1)
 			return
@@ -146,6 +154,34 @@ func TestProxiesSupportClientUseCases(t *testing.T) {
 						t.Errorf("%s settings: %s: %v", c.name, use.name, err)
 					}
 				}
+			}
+		})
+	}
+}
+
+// A shared connection through a proxy would pass by its rules, so neither our client nor anyone else may get one.
+func TestProxiesCarryNoSharedConnection(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	for _, p := range proxies {
+		t.Run(p.Name, func(t *testing.T) {
+			l := startRelay(t, n.Address())
+			address := p.Start(t, strings.ReplaceAll(p.defaults, "/store", ""), l.Addr().String())
+			through := harness.NewClient(address)
+			defer through.Close()
+			harness.Await(t, 20*time.Second, "the proxy responds", func() error { _, err := through.Do("GET", "/healthz", nil); return err })
+
+			callers := crowd.Crowd{Prefix: p.Name, Callers: 8} // with hundreds, Apache closes connections that are in use
+			must(t, callers.Check(t.Context(), 1, 20, address))
+			conn, err := net.Dial("tcp", address)
+			must(t, err)
+			defer conn.Close()
+			must(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
+			_, _ = io.WriteString(conn, preface+"\r\n")
+			_, _ = conn.Read(make([]byte, 1))
+
+			if l.prefaces.Load() != 0 {
+				t.Error("the preface has reached the node")
 			}
 		})
 	}
