@@ -220,6 +220,10 @@ func (mw *modelWatcher) receive(ctx context.Context, n *node, events []partition
 	}
 
 	for _, e := range events {
+		if mw.m.w.node(n.id) != n {
+			return errLost // it was killed meanwhile, and its store is closed
+		}
+
 		var err error
 		switch e.Kind {
 		case partition.EventPut:
