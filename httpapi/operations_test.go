@@ -24,8 +24,8 @@ type observed struct {
 // withObserved runs a test once in the fast path, and once in net/http.
 func withObserved(t *testing.T, access kv.AccessLog, test func(t *testing.T, o *observed)) {
 	file := newTokenFile(t, map[string]string{"web": "read:a/ write:a/"})
-	for _, connection := range []string{"Connection: keep-alive", "Connection: keep-alive, TE"} {
-		o := &observed{headers: []string{connection, file.header("web"), "Content-Type: application/x-ndjson"}}
+	for _, header := range []string{"X: plain", "Trailer: X"} {
+		o := &observed{headers: []string{header, file.header("web"), "Content-Type: application/x-ndjson"}}
 		var table *fakeTable
 		simulatedWith(t, func() httpapi.Config {
 			table = newFakeTable()

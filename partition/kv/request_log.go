@@ -94,7 +94,10 @@ func (s *Service) LogIfSlow(from Source, request Operation, trace *latency.Trace
 		slog.String("folder", firstFolder(request.Key)),
 		slog.String("result", cmp.Or(request.Code, request.Result.String())),
 	}
-	ctx := logsample.WithGroup(context.Background(), wait.What) // so that a frequent cause hides no other
+
+	// Each cause has its own rate limit, so that a frequent one hides no other. The reasons for retries share one.
+	cause, _, _ := strings.Cut(wait.What, ":")
+	ctx := logsample.WithGroup(context.Background(), cause)
 	s.log.sampled.LogAttrs(ctx, level, "slow request", appendClient(attrs, from)...)
 }
 
