@@ -209,6 +209,7 @@ func (b *batch) abort(err error) error {
 		return err
 	}
 
+	observeAbort(b.ctx, err)
 	a := record.Answer{Line: b.lastExecuted + 1, Ended: true}
 	p := problemOf(err)
 	a.Status = p.Status

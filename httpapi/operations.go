@@ -160,6 +160,11 @@ func observeBatch(ctx context.Context, lines []*kv.BatchOp, start time.Time) {
 	}
 }
 
+// observeAbort reports that a batch has ended early, which the status of its response cannot say any more.
+func observeAbort(ctx context.Context, err error) {
+	observeBatch(ctx, []*kv.BatchOp{{Request: partition.Request{Err: err}}}, time.Now())
+}
+
 // observeTransaction reports the lines of a transaction that began at start. They all share its result.
 func observeTransaction(ctx context.Context, lines []batchLine, resp *txn.Response, err error, start time.Time) {
 	o := ctx.Value(observationKey{}).(*observation)

@@ -107,6 +107,16 @@ func TestAccessLogOfWritesHasNoReads(t *testing.T) {
 	})
 }
 
+func TestBatchThatEndsEarlyCountsAsFailure(t *testing.T) {
+	withObserved(t, kv.LogWrites, func(t *testing.T, o *observed) {
+		o.service.Drain()
+		got := o.linesOf(t, "POST /db", strings.Repeat(`{"key":"a/k","value":"v"}`+"\n", 2))
+		if got != `put key=a/k result=ok, batch key="" result=unavailable` {
+			t.Errorf("logged %q", got)
+		}
+	})
+}
+
 func TestUsageCountsLinesAndRanksBusyClientAboveIdlePool(t *testing.T) {
 	withObserved(t, kv.LogOff, func(t *testing.T, o *observed) {
 		for range 5 {

@@ -20,7 +20,7 @@ const (
 	VerbLock
 	VerbUnlock
 	VerbRestore
-	VerbBatch       // an operation only if it is refused whole, or for a line that cannot be parsed
+	VerbBatch       // an operation only if it is refused or ends early, or for a line that cannot be parsed
 	VerbTransaction // likewise
 	VerbList        // also a count, or the sizes of folders
 	VerbSnapshot

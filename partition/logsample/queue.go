@@ -8,6 +8,8 @@ import (
 const (
 	// maxQueuedBytes holds some 30,000 lines, so that a burst in the access log loses none.
 	maxQueuedBytes = 4 << 20
+	// writePause lets the lines of a busy log gather. A wakeup and a system call for each cost more than the line.
+	writePause = 10 * time.Millisecond
 	// flushTimeout bounds how long a node that stops waits for its last lines.
 	flushTimeout = time.Second
 )
@@ -55,6 +57,7 @@ func (q *Queue[Line]) drain() {
 
 		q.mu.Unlock()
 		q.Write(lines, dropped)
+		time.Sleep(writePause)
 		q.mu.Lock()
 	}
 
