@@ -29,6 +29,8 @@ type diskEngine struct {
 	dir      string
 	fs       vfs.FS
 
+	indexSteps atomic.Uint64 // Pebble's internal keys that scans of the index have met, so that tests can bound them
+
 	// Inputs of reclaim: bytes written since its last call, and garbage created since its last flush.
 	written, unflushedGarbage atomic.Int64
 	// markedTables keeps markForRewrite from repeating itself while a compaction waits for space.
@@ -184,7 +186,7 @@ func (d *diskEngine) afterCommit(ops batchrepr.Reader) {
 		case isSet && isReceipt(key):
 			d.receipts.add(key)
 		case isSet && kind == kindIndexEntry:
-			d.gaps.endAt(key)
+			d.gaps.splitAt(key)
 		}
 		garbage += garbageOf(op, key, value)
 
@@ -253,14 +255,7 @@ func (p pebbleSource) get(key []byte) (val []byte, closer io.Closer, found bool,
 	return nil, noCloser{}, false, err
 }
 
-func (p pebbleSource) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error {
-	return p.scanObserved(lower, upper, f, func(*pebble.Iterator) {})
-}
-
-// scanObserved is scan, and shows the iterator to afterSeek before the first call of f.
-func (p pebbleSource) scanObserved(
-	lower, upper []byte, f func(k, v []byte) (more bool, err error), afterSeek func(*pebble.Iterator),
-) (err error) {
+func (p pebbleSource) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) (err error) {
 	it, err := p.from.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
 		return readError(slotOf(lower), lower, err)
@@ -271,9 +266,7 @@ func (p pebbleSource) scanObserved(
 		}
 	}()
 
-	ok := it.First()
-	afterSeek(it)
-	for ; ok; ok = it.Next() {
+	for ok := it.First(); ok; ok = it.Next() {
 		v, err := it.ValueAndErr()
 		if err != nil {
 			return readError(slotOf(lower), it.Key(), err)

@@ -74,9 +74,5 @@ func (s *Store) AdvanceIndexAround(maxBytes int, meanwhile func()) error {
 // IndexWalked is Walked for the key index.
 func (s *Store) IndexWalked() (entries uint64, err error) { return s.walked(s.index.Load().bounds()) }
 
-// IndexScanStart returns the key to which a scan of the whole key index seeks.
-func (s *Store) IndexScanStart() []byte {
-	lower, _ := s.index.Load().bounds()
-	start, _ := s.engine.(*diskEngine).gaps.skip(lower, lower)
-	return start[prefixLen:]
-}
+// IndexSteps returns how many entries all scans of the key index have met, deleted ones included.
+func (s *Store) IndexSteps() uint64 { return s.engine.(*diskEngine).indexSteps.Load() }

@@ -2,6 +2,9 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
+	"slices"
+	"sort"
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -9,117 +12,231 @@ import (
 
 // indexGaps remembers ranges of the key index that have no entry, so that scans can seek past them.
 //
-// Pebble steps over each deleted key until a compaction has dropped it. The consumer of a queue lists the first key of a
-// prefix and deletes it, so each of its listings would step over all that it has consumed lately. A scan that meets many
-// deleted keys at its start therefore notes a gap there. Each later scan skips the gap, and extends it to the first entry
-// that it finds. A commit that sets an entry within a gap ends the gap there.
+// Pebble steps over each deleted key until a compaction has dropped it. The consumers of a queue list the first keys of
+// a prefix and delete them, so each listing would step over all that they have consumed lately. A scan therefore notes
+// the longest run of deleted keys that it has met as a gap. A commit that sets an entry within a gap splits it.
 //
-// A commit may come between a scan's read and its extension. So the scan announces a limit before it reads, and commits
-// lower that too.
+// A commit may come between a scan's read and its note. So the scan first proposes the gap, which commits then shorten,
+// and reads the range once more.
 type indexGaps struct {
-	mu   sync.Mutex
-	gaps []*indexGap // oldest first
+	mu       sync.Mutex
+	gaps     []indexGap // ascending and disjoint. Invariant: no finished commit has left an entry in one.
+	proposed *indexGap  // at most one, because the consumers of a queue all meet the same run
+	clock    uint64     // for indexGap.lastUsed
 }
 
-// indexGap is a range [start, end) of the engine's keys. Invariant: no finished commit has left an entry in it.
+// indexGap is a range [start, end) of the engine's keys. The bytes of both never change.
 type indexGap struct {
 	start, end []byte
-	limit      []byte // how far the scan that is extending it may do so, at least end; nil if there is no such scan
+	deleted    uint64 // roughly how many of Pebble's internal keys it has
+	lastUsed   uint64
 }
 
 const (
-	// maxIndexGaps is small, because each new entry is compared with all gaps.
-	maxIndexGaps = 32
-	// minGapKeys is how many of Pebble's internal keys a scan must step over to note a gap.
-	minGapKeys = 256
+	// maxIndexGaps and maxGapBytes, for the two keys of a gap, bound the memory.
+	maxIndexGaps, maxGapBytes = 1024, 8 << 10
+	// minGapKeys is how many of Pebble's internal keys make a gap worth its seek.
+	minGapKeys = 64
 )
 
 // scanIndex is scan for the key index.
 func (d *diskEngine) scanIndex(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error {
-	start, gap := d.gaps.skip(lower, upper)
-	if bytes.Compare(start, upper) >= 0 {
-		return nil
+	run, err := d.scanAroundGaps(lower, upper, f)
+	if err != nil || !d.gaps.propose(run) {
+		return err
 	}
 
-	return d.scanObserved(start, upper, f, func(it *pebble.Iterator) {
-		switch {
-		case gap == nil:
-			if it.Stats().InternalStats.PointCount >= minGapKeys {
-				d.gaps.add(lower)
-			}
-		case it.Error() != nil:
-			d.gaps.extend(gap, start)
-		case it.Valid():
-			d.gaps.extend(gap, it.Key())
-		default:
-			d.gaps.extend(gap, upper)
-		}
+	emptyUpTo := run.end
+	_, err = d.scanAroundGaps(run.start, run.end, func(k, _ []byte) (bool, error) {
+		emptyUpTo = bytes.Clone(k)
+		return false, nil
 	})
-}
-
-// skip returns where a scan of [lower, upper) can start. If it also returns a gap, the caller must call extend.
-func (g *indexGaps) skip(lower, upper []byte) (start []byte, toExtend *indexGap) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	gap := g.findLocked(lower)
-	switch {
-	case gap == nil:
-		return lower, nil
-	case gap.limit != nil || bytes.Compare(gap.end, upper) >= 0:
-		return gap.end, nil
+	if err != nil {
+		emptyUpTo = run.start
 	}
-	gap.limit = bytes.Clone(upper)
-	return gap.end, gap
+	d.gaps.confirm(emptyUpTo)
+	return err
 }
 
-// findLocked returns a gap that contains key or ends at it, or nil.
-func (g *indexGaps) findLocked(key []byte) *indexGap {
-	for _, gap := range g.gaps {
-		if bytes.Compare(gap.start, key) <= 0 && bytes.Compare(key, gap.end) <= 0 {
-			return gap
+// scanAroundGaps scans what lies between the gaps. It returns the range between two entries in which it has stepped over
+// the most deleted keys, if they are at least minGapKeys.
+func (d *diskEngine) scanAroundGaps(lower, upper []byte, f func(k, v []byte) (more bool, err error)) (longest indexGap, err error) {
+	from, to := d.gaps.nextStretch(lower, upper)
+	if from == nil {
+		return longest, nil
+	}
+	it, err := d.db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+	if err != nil {
+		return longest, readError(slotOf(lower), lower, err)
+	}
+	defer func() {
+		d.indexSteps.Add(it.Stats().InternalStats.PointCount)
+		if closeErr := it.Close(); err == nil && closeErr != nil {
+			err = readError(slotOf(lower), lower, closeErr)
 		}
+	}()
+
+	runs := deletedRuns{start: bytes.Clone(lower)}
+	for {
+		// Unlike Next, NextPrefix seeks past the old versions of a key that is deleted and written again and again.
+		for ok := it.First(); ok; ok = it.NextPrefix() {
+			runs.endAt(it.Key(), it)
+			v, err := it.ValueAndErr()
+			if err != nil {
+				return longest, readError(slotOf(lower), it.Key(), err)
+			}
+			more, err := f(it.Key(), v)
+			if !more || err != nil {
+				return runs.longest, err
+			}
+		}
+		if err := it.Error(); err != nil { // the next seek would clear it
+			return longest, readError(slotOf(lower), from, err)
+		}
+
+		from, to = d.gaps.nextStretch(to, upper)
+		if from == nil {
+			runs.endAt(upper, it)
+			return runs.longest, nil
+		}
+		it.SetBounds(from, to)
 	}
-	return nil
 }
 
-// add notes an empty gap, for the next scan to extend.
-func (g *indexGaps) add(start []byte) {
+// deletedRuns finds the longest run of deleted keys that an iterator steps over.
+type deletedRuns struct {
+	start   []byte // of the current run
+	steps   uint64 // of the iterator, before the current run
+	longest indexGap
+}
+
+// endAt ends the current run at a key, and begins the next one after it.
+func (r *deletedRuns) endAt(key []byte, it *pebble.Iterator) {
+	steps := it.Stats().InternalStats.PointCount
+	deleted := steps - r.steps
+	if deleted >= max(minGapKeys, r.longest.deleted) {
+		r.longest = indexGap{start: bytes.Clone(r.start), end: bytes.Clone(key), deleted: deleted}
+	}
+
+	r.start = append(append(r.start[:0], key...), 0)
+	r.steps = steps
+}
+
+func (gap *indexGap) contains(key []byte) bool {
+	return bytes.Compare(gap.start, key) <= 0 && bytes.Compare(key, gap.end) < 0
+}
+
+func (gap *indexGap) isWorthKeeping() bool {
+	return gap.deleted >= minGapKeys && bytes.Compare(gap.start, gap.end) < 0 && len(gap.start)+len(gap.end) <= maxGapBytes
+}
+
+// nextStretch returns the first part of [lower, upper) that no gap covers, or nil.
+func (g *indexGaps) nextStretch(lower, upper []byte) (from, to []byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.findLocked(start) != nil {
+
+	from = lower
+	for i := g.searchLocked(from); bytes.Compare(from, upper) < 0; i++ {
+		if i == len(g.gaps) {
+			return from, upper
+		}
+		gap := &g.gaps[i]
+		if !gap.contains(from) {
+			return from, lowerOf(gap.start, upper)
+		}
+
+		g.clock++
+		gap.lastUsed = g.clock
+		from = gap.end
+	}
+	return nil, nil
+}
+
+// searchLocked returns the index of the first gap that ends above a key.
+func (g *indexGaps) searchLocked(key []byte) int {
+	return sort.Search(len(g.gaps), func(i int) bool { return bytes.Compare(g.gaps[i].end, key) > 0 })
+}
+
+// propose reports whether the caller is to read a range again, and then call confirm.
+func (g *indexGaps) propose(gap indexGap) bool {
+	if !gap.isWorthKeeping() {
+		return false
+	}
+
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.proposed != nil {
+		return false
+	}
+	g.proposed = new(gap)
+	return true
+}
+
+// confirm adds the proposed gap, as far as it was found empty. It absorbs the gaps that it overlaps.
+func (g *indexGaps) confirm(emptyUpTo []byte) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	gap := *g.proposed
+	g.proposed = nil
+	gap.end = lowerOf(gap.end, emptyUpTo)
+	if !gap.isWorthKeeping() {
 		return
 	}
-	if len(g.gaps) == maxIndexGaps {
-		g.gaps = g.gaps[1:]
-	}
-	start = bytes.Clone(start)
-	g.gaps = append(g.gaps, &indexGap{start: start, end: start})
-}
 
-// extend records that a scan from the gap's end has found no entry before first.
-func (g *indexGaps) extend(gap *indexGap, first []byte) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	gap.end = lowerOf(gap.limit, first)
-	gap.limit = nil
-}
-
-// endAt ends the gaps in which an entry was set. Call it after the write to Pebble.
-func (g *indexGaps) endAt(key []byte) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, gap := range g.gaps {
-		if bytes.Compare(gap.start, key) <= 0 {
-			gap.end = lowerOf(gap.end, key)
-			gap.limit = lowerOf(gap.limit, key)
+	first := g.searchLocked(gap.start)
+	end := first
+	for ; end < len(g.gaps) && bytes.Compare(g.gaps[end].start, gap.end) <= 0; end++ {
+		old := &g.gaps[end]
+		gap.start = lowerOf(gap.start, old.start)
+		if old.contains(gap.end) {
+			gap.end = old.end
 		}
+		gap.deleted += old.deleted
 	}
+
+	g.clock++
+	gap.lastUsed = g.clock
+	g.replaceLocked(first, end, gap)
 }
 
-// lowerOf returns bound, or a copy of key if that is lower. Nothing is lower than nil.
-func lowerOf(bound, key []byte) []byte {
-	if bytes.Compare(key, bound) < 0 {
-		return bytes.Clone(key)
+// splitAt takes a key out of the gaps. Call it after its entry was set in Pebble.
+//
+// Each part is assumed to have half of the deleted keys. So a range that fills again soon has no gaps left.
+func (g *indexGaps) splitAt(key []byte) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.proposed != nil && g.proposed.contains(key) {
+		g.proposed.end = bytes.Clone(key)
 	}
-	return bound
+	i := g.searchLocked(key)
+	if i == len(g.gaps) || !g.gaps[i].contains(key) {
+		return
+	}
+
+	below := g.gaps[i]
+	below.deleted /= 2
+	above := below
+	below.end = bytes.Clone(key)
+	above.start = KeyAfter(key)
+	g.replaceLocked(i, i+1, below, above)
+}
+
+// replaceLocked replaces g.gaps[first:end] by at most one gap more. It evicts the least recently used if needed.
+func (g *indexGaps) replaceLocked(first, end int, gaps ...indexGap) {
+	gaps = slices.DeleteFunc(gaps, func(gap indexGap) bool { return !gap.isWorthKeeping() })
+	g.gaps = slices.Replace(g.gaps, first, end, gaps...)
+	if len(g.gaps) <= maxIndexGaps {
+		return
+	}
+
+	oldest := slices.MinFunc(g.gaps, func(a, b indexGap) int { return cmp.Compare(a.lastUsed, b.lastUsed) })
+	i := g.searchLocked(oldest.start)
+	g.gaps = slices.Delete(g.gaps, i, i+1)
+}
+
+func lowerOf(a, b []byte) []byte {
+	if bytes.Compare(a, b) < 0 {
+		return a
+	}
+	return b
 }

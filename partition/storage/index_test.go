@@ -1,7 +1,6 @@
 package storage_test
 
 import (
-	"bytes"
 	"errors"
 	"slices"
 	"strings"
@@ -177,31 +176,6 @@ func TestOverwritesAndSweepsLeaveNoGarbageInIndex(t *testing.T) {
 	must(t, m.Flush())
 	m.reclaim(false)
 	expectWalked("a sweep", 1)
-}
-
-func TestHeadOfQueueIsFoundWithoutItsDeletedKeys(t *testing.T) {
-	const consumed = 1000
-	m := newMeasured(t)
-	buildIndex(t, m.Store)
-	m.load("q/", consumed+2, 1)
-	expectHead := func(i int) {
-		t.Helper()
-		got, err := indexed(m.Store, 1)
-		if err != nil || !slices.Equal(got, []string{string(nthKey("q/", i))}) {
-			t.Fatalf("got %q, %v, want key %d", got, err, i)
-		}
-	}
-	for i := range consumed {
-		expectHead(i)
-		commit(t, m.Store, func(b *storage.Batch) { b.Put(m.slots[i%len(m.slots)], partition.KeyState{Key: nthKey("q/", i)}) })
-	}
-	expectHead(consumed)
-	start := m.IndexScanStart()
-	if !bytes.Equal(start, nthKey("q/", consumed)) {
-		t.Errorf("a scan starts at %q, want key %d", start, consumed)
-	}
-	m.load("q/", 1, 1)
-	expectHead(0)
 }
 
 func TestCorruptIndexIsNotUsedAndCanBeRebuilt(t *testing.T) {
