@@ -24,6 +24,9 @@ type Listing struct {
 	Bytes     int // approximate memory budget of a page
 	// KeysOnly says that the caller ignores Listed.Record and Listed.TTL, so the records need not be read.
 	KeysOnly bool
+	// Sizes asks for the length of each value, in Record.LeftOut. It excludes Values and KeysOnly, needs feature level 8,
+	// and makes the listing background work.
+	Sizes bool
 }
 
 // Listed is a key with its record, or a common prefix.

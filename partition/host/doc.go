@@ -19,6 +19,7 @@
 //	changefeed.go       long polls for changes under a prefix; changefeed_read.go reads them from the log, and
 //	                    changefeed_resume.go finds a checkpoint there
 //	listing.go          pages of keys, by listing_index.go, or by listing_partitions.go and readahead.go; count.go counts
+//	listing_waits.go    how a page waits for intents and pending writes
 //	snapshot.go         point-in-time reads of a partition, for backups; snapshot_cut.go: of all, for consistent ones
 //	view_registry.go    keeps the views of both open between requests
 //	snapshot_changes.go reads what has changed since an earlier cut; journal.go keeps the journals for that

@@ -124,7 +124,7 @@ func (h *Host) initHandlers() {
 	h.keyWaits = &keyWaits{executor: h.executor, core: h.core}
 	h.listings = &listings{
 		executor: h.executor, core: h.core, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
-		removeExpired: h.expirer.removeAll, timeout: cfg.Timeout,
+		removeExpired: h.expirer.removeAll, pacer: h.pacer, timeout: cfg.Timeout,
 		workers: semaphore.NewWeighted(int64(max(runtime.GOMAXPROCS(0)/2, 1))),
 	}
 

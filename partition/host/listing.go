@@ -51,6 +51,7 @@ type listings struct {
 	replicas      *replicas
 	ttlClock      *ttlClock
 	removeExpired func(ctx context.Context, keys [][]byte) error
+	pacer         *pacer
 	timeout       time.Duration       // Config.Timeout
 	workers       *semaphore.Weighted // limits concurrent long pages and counts
 }
@@ -59,11 +60,17 @@ type listings struct {
 // page ends at the last key read from it.
 func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List) error {
 	l := req.Listing
+	if l.Sizes {
+		ls.pacer.pace(caller, ls.timeout)
+		defer func() { ls.pacer.charge(bytesReadForSizes(req.Page.Items)) }()
+	}
+
 	r, err := ls.newPageReader(caller, routes, &l, req.LedAt)
 	if r == nil {
 		return err
 	}
 	defer r.close()
+	r.maySkip = req.MaySkip
 
 	index, err := r.openIndex()
 	if err != nil {
@@ -80,11 +87,38 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 		req.Page = r.merge(streams, r.readMoreOfPartition)
 	}
 
+	req.Skipped = merge.Missing(&l, &req.Page, r.skipped)
 	if len(r.refused) > 0 {
 		req.Refused = slices.Sorted(maps.Keys(r.refused))
 		req.RefusedErr = r.refused[req.Refused[0]]
 	}
 	return nil
+}
+
+// bytesReadForSizes estimates what the store has read for a page of sizes. A small value lies in its record, and a large
+// one apart from it.
+func bytesReadForSizes(items []partition.Listed) (bytes int) {
+	for i := range items {
+		bytes += len(items[i].Key) + recordOverhead
+		if items[i].Record.LeftOut <= maxEagerValue {
+			bytes += items[i].Record.LeftOut
+		}
+	}
+	return bytes
+}
+
+// partitionErrors says why some partitions cannot be read. It is nil until there is an error.
+type partitionErrors map[partition.ID]error
+
+// add records err, unless it is nil.
+func (errs *partitionErrors) add(p partition.ID, err error) {
+	if err == nil {
+		return
+	}
+	if *errs == nil {
+		*errs = make(partitionErrors)
+	}
+	(*errs)[p] = err
 }
 
 // pageReader reads one page of a listing, or one step of a count.
@@ -98,10 +132,14 @@ type pageReader struct {
 	refused   partitionErrors // the partitions that the page does not cover
 	scanned   int             // towards maxPageScanned
 	hasWorker bool
+
+	pageWaits
+	maySkip bool     // as in rpc.List
+	skipped [][]byte // keys that have not passed the barrier
 }
 
-// newPageReader returns a reader that has passed the barrier of transactions. The caller closes it. It returns nil
-// after an error, or if no key can follow the cursor. ledAt is as in rpc.List, and sets l.Partitions.
+// newPageReader returns a reader, which the caller closes. It returns nil after an error, or if no key can follow the
+// cursor. ledAt is as in rpc.List, and sets l.Partitions.
 func (ls *listings) newPageReader(
 	caller rpc.Caller, routes *router.Routes, l *partition.Listing, ledAt partition.Version,
 ) (*pageReader, error) {
@@ -124,13 +162,19 @@ func (ls *listings) newPageReader(
 		listings: ls, caller: caller, routes: routes, listing: l,
 		keys: keyRange{from, l.End()}, hasAllLed: ledAt != 0 || slices.Equal(l.Partitions, led),
 	}
-	r.refused = ls.executor.awaitIntents(caller, routes, r.contended(0), r.keys) // the barrier needs no lease, so no time
+	r.findLocked()
 	return r, nil
 }
 
 func (r *pageReader) close() {
+	r.releaseWorker()
+	r.dropWaits()
+}
+
+func (r *pageReader) releaseWorker() {
 	if r.hasWorker {
 		r.workers.Release(1)
+		r.hasWorker = false
 	}
 }
 
@@ -193,14 +237,16 @@ func (r *pageReader) isSpent(maxScanned int, start time.Time) bool {
 	return r.scanned >= maxScanned || time.Since(start) >= pageTimeout
 }
 
-// deleteExpired deletes expired values. Until that has committed, a listing must not leave them out.
+// deleteExpired deletes expired values. Until that has committed, a listing must not leave them out. Locked keys are
+// left to reread, because they cannot expire before their barrier.
 func (r *pageReader) deleteExpired(keys [][]byte) error {
+	keys = slices.DeleteFunc(slices.Clone(keys), r.wasLocked)
 	if len(keys) == 0 {
 		return nil
 	}
 	ctx, cancel := r.caller.WithTimeout(r.timeout)
 	defer cancel()
-	return r.removeExpired(ctx, keys)
+	return r.withoutWorker(func() error { return r.removeExpired(ctx, keys) })
 }
 
 // Values up to maxEagerValue are read together with a partition's keys. Larger ones wait until the merge takes them,
@@ -221,9 +267,18 @@ func listedOf(key []byte, rec partition.Record, ttl time.Duration, maxBytes int)
 	return item
 }
 
+// itemFor is listedOf, with the length of the value if the listing wants it.
+func itemFor(l *partition.Listing, key []byte, rec partition.Record, ttl time.Duration, maxBytes int) partition.Listed {
+	item := listedOf(key, rec, ttl, maxBytes)
+	if l.Sizes {
+		item.Record.LeftOut = max(len(rec.Value), rec.LeftOut)
+	}
+	return item
+}
+
 // readListed fetches a value that was left out, unless it is too large. It returns false if the key is gone.
 func (r *pageReader) readListed(item *partition.Listed) bool {
-	res, err := r.executor.readCommitted(r.caller, r.routes, r.routes.PartitionOf(item.Key), item.Key, maxListedValue)
+	res, err := r.readKey(item.Key, maxListedValue)
 	if err != nil {
 		return true
 	}
@@ -238,6 +293,10 @@ type rangeRead struct {
 	expired [][]byte // keys whose values have expired, and may be gone by now
 	from    []byte   // the start of the range
 	last    []byte   // its last key; nil: the range reaches the end of the listing
+}
+
+func (read *rangeRead) covers(key []byte) bool {
+	return bytes.Compare(read.from, key) <= 0 && (read.last == nil || bytes.Compare(key, read.last) <= 0)
 }
 
 func (read *rangeRead) putInto(s *merge.Stream) {
@@ -257,19 +316,26 @@ func (read *rangeRead) passFolderKey(l *partition.Listing) bool {
 	return true
 }
 
-// reread reads a key of the range as a single read does, which waits for its pending write. That may add an item, or
-// remove one. Keys beyond the listing's prefix are ignored.
+// reread reads a key of the range as a single read does, which waits for its intent and its pending write. That may
+// add an item, or remove one. Keys beyond the listing's prefix are ignored.
 func (r *pageReader) reread(read *rangeRead, key []byte) error {
 	if !bytes.HasPrefix(key, r.listing.Prefix) {
 		return nil
 	}
 
-	res, err := r.executor.readCommitted(r.caller, r.routes, r.routes.PartitionOf(key), key, maxEagerValue)
+	var res partition.Result
+	err := r.passBarrier(key)
+	if err == nil {
+		res, err = r.readKey(key, maxEagerValue)
+	} else if r.maySkip {
+		r.skipped = append(r.skipped, key)
+		err = nil
+	}
 	if err != nil {
 		return err
 	}
 
-	i, listed := slices.BinarySearchFunc(read.items, key, func(i partition.Listed, key []byte) int { return bytes.Compare(i.Key, key) })
+	i, listed := merge.Search(read.items, key)
 	switch {
 	case listed && !res.Found:
 		read.items = slices.Delete(read.items, i, i+1)
@@ -277,7 +343,7 @@ func (r *pageReader) reread(read *rangeRead, key []byte) error {
 		if !listed {
 			read.items = slices.Insert(read.items, i, partition.Listed{})
 		}
-		read.items[i] = listedOf(key, res.Record, res.TTL, eagerValueLimit(r.listing))
+		read.items[i] = itemFor(r.listing, key, res.Record, res.TTL, eagerValueLimit(r.listing))
 	}
 	return res.Close()
 }

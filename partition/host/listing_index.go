@@ -16,7 +16,8 @@ import (
 
 // The index has the keys of all replicas on this node. A listing takes those of its partitions as candidates, looks up
 // the records that it needs, and then has the core check the range, as a read does for its key. An entry of the index
-// is stored and deleted together with its record. So unless a key has a pending write, the index says if it exists.
+// is stored and deleted together with its record. So unless a key has an intent or a pending write, the index says if
+// it exists.
 
 const (
 	// entriesPerSeek is how many entries of the index cost as much as a seek in a partition. Times the number of
@@ -203,10 +204,14 @@ func (ir *indexReader) read(found candidates) (read rangeRead, failed partitionE
 			unsure = append(unsure, pending...)
 		}
 	}
+	for p := range ir.locked {
+		unsure = ir.appendLocked(unsure, p, &read)
+	}
 	if read.passFolderKey(ir.listing) {
 		unsure = append(unsure, read.last)
 	}
 
+	slices.SortFunc(unsure, bytes.Compare)
 	for _, key := range unsure {
 		p := ir.routes.PartitionOf(key)
 		if ir.wants(p) && failed[p] == nil {
@@ -267,5 +272,5 @@ func (ir *indexReader) itemOf(c candidate) (item partition.Listed, exists bool, 
 	if err != nil || !res.Found {
 		return item, false, err
 	}
-	return listedOf(c.key, res.Record, res.TTL, maxValue), true, nil
+	return itemFor(ir.listing, c.key, res.Record, res.TTL, maxValue), true, nil
 }

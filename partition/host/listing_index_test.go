@@ -93,6 +93,7 @@ func TestListingsAndCountsMatchModel(t *testing.T) {
 			}
 
 			l.KeysOnly = !l.Values && r.IntN(2) == 0
+			l.Sizes = !l.Values && !l.KeysOnly && w.node(1).Map().Level >= rpc.SizesLevel
 			l.Delimiter = []byte(text(r.IntN(2)))
 			for i, key := range want {
 				if folder := l.CommonPrefix([]byte(key)); folder != nil {
@@ -104,6 +105,9 @@ func TestListingsAndCountsMatchModel(t *testing.T) {
 
 			for _, item := range w.pages(l) {
 				got = append(got, string(item.Key))
+				if l.Sizes && !item.IsPrefix && item.Record.LeftOut != len(model[string(item.Key)]) {
+					t.Fatalf("step %d: %q has the size %d", step, item.Key, item.Record.LeftOut)
+				}
 				if l.Values && !item.IsPrefix && string(item.Record.Value) != model[string(item.Key)] {
 					t.Fatalf("step %d: %q has the value %.9q, want %.9q", step, item.Key, item.Record.Value, model[string(item.Key)])
 				}

@@ -114,6 +114,7 @@ func (r *pageReader) confirm(s *merge.Stream, read partitionRead, now health.Ins
 	if err != nil {
 		return err
 	}
+	unsure = r.appendLocked(unsure, s.Partition, &read.rangeRead)
 	if read.passFolderKey(r.listing) && r.routes.PartitionOf(read.last) == s.Partition {
 		unsure = append(unsure, read.last)
 	}
@@ -151,7 +152,7 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream, budget int) 
 				return false
 			}
 
-			read.items = append(read.items, listedOf(r.key, r.Record, res.TTL, maxValue))
+			read.items = append(read.items, itemFor(l, r.key, r.Record, res.TTL, maxValue))
 			budget -= len(r.key)
 			if l.Values {
 				budget -= len(r.Value) + r.LeftOut

@@ -96,7 +96,7 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 // would undo, so open waits until they are committed.
 func (ss *snapshots) open(caller rpc.Caller, routes *router.Routes, p partition.ID, prefix []byte) (*openView, error) {
 	keys := keyRange{prefix, (&partition.Listing{Prefix: prefix}).End()}
-	if err := ss.executor.awaitIntents(caller, routes, []partition.ID{p}, keys)[p]; err != nil {
+	if err := ss.executor.awaitIntents(caller, routes, p, keys); err != nil {
 		return nil, err
 	}
 

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -27,69 +28,66 @@ func (ex *executor) awaitIntent(caller rpc.Caller, routes *router.Routes, p part
 	if ex.isClear(routes, p) {
 		return nil
 	}
-	return ex.awaitIntents(caller, routes, []partition.ID{p}, keyRange{key, append(key[:len(key):len(key)], 0)})[p]
+	return ex.awaitIntents(caller, routes, p, keyRange{key, append(key[:len(key):len(key)], 0)})
 }
 
-// partitionErrors says why some partitions cannot be read. It is nil until there is an error.
-type partitionErrors map[partition.ID]error
-
-// add records err, unless it is nil.
-func (errs *partitionErrors) add(p partition.ID, err error) {
-	if err == nil {
-		return
-	}
-	if *errs == nil {
-		*errs = make(partitionErrors)
-	}
-	(*errs)[p] = err
-}
-
-// awaitIntents is the barrier for a range of keys in some partitions. It returns the errors by partition.
-func (ex *executor) awaitIntents(caller rpc.Caller, routes *router.Routes, partitions []partition.ID, keys keyRange) (errs partitionErrors) {
-	var done sync.WaitGroup
+// awaitIntents is the barrier for a range of keys in a partition.
+func (ex *executor) awaitIntents(caller rpc.Caller, routes *router.Routes, p partition.ID, keys keyRange) error {
 	var waiters []*inflightOp
-	for _, p := range partitions {
-		if ex.isClear(routes, p) {
-			continue
+	err := ex.core.query(func(core *replica.Node) error {
+		locked, err := ex.lockedKeys(core, routes, p, keys)
+		for _, key := range locked {
+			waiters = append(waiters, ex.enqueueAtBarrier(core, caller, routes, p, key))
 		}
+		return err
+	})
 
-		err := ex.core.query(func(core *replica.Node) error {
-			term := routes.Table[p].Term
-			isClear, err := core.IsClear(p, term)
-			if isClear {
-				ex.replicas.states[p].clearTerm.Store(uint64(term))
-			}
-			if isClear || err != nil {
-				return err
-			}
-
-			for _, key := range core.Locked(p, keys.from, keys.to) {
-				w, err := ex.core.inflight.admit(caller, p, len(key), false)
-				if err != nil {
-					return err
-				}
-
-				waits, err := core.AwaitIntent(w.ticket, p, key)
-				if err != nil {
-					return err
-				}
-				if waits {
-					ex.core.inflight.add(w, &done)
-					waiters = append(waiters, w)
-				}
-			}
-			return nil
-		})
-		errs.add(p, err)
-	}
-
-	done.Wait()
 	for _, w := range waiters {
-		if errors.Is(w.completion.Err, replica.ErrRetry) {
-			errs.add(w.partition, errStepRetry)
-		} else {
-			errs.add(w.partition, w.completion.Err)
-		}
+		_, waitErr := w.wait()
+		err = cmp.Or(err, waitErr)
 	}
-	return errs
+	return barrierError(err)
+}
+
+// lockedKeys returns the keys of a range that may have to wait at the barrier.
+func (ex *executor) lockedKeys(core *replica.Node, routes *router.Routes, p partition.ID, keys keyRange) ([][]byte, error) {
+	term := routes.Table[p].Term
+	isClear, err := core.IsClear(p, term)
+	if isClear {
+		ex.replicas.states[p].clearTerm.Store(uint64(term))
+	}
+	if isClear || err != nil {
+		return nil, err
+	}
+	return core.Locked(p, keys.from, keys.to), nil
+}
+
+// enqueueAtBarrier returns an operation that finishes when a key has passed the barrier, or cannot. That may be at once.
+func (ex *executor) enqueueAtBarrier(core *replica.Node, caller rpc.Caller, routes *router.Routes, p partition.ID, key []byte) *inflightOp {
+	if _, err := core.IsClear(p, routes.Table[p].Term); err != nil {
+		return finishedOp(err)
+	}
+	w, err := ex.core.inflight.admit(caller, p, len(key), false)
+	if err != nil {
+		return finishedOp(err)
+	}
+
+	waits, err := core.AwaitIntent(w.ticket, p, key)
+	if !waits {
+		return finishedOp(err)
+	}
+	ex.core.inflight.add(w, new(sync.WaitGroup))
+	return w
+}
+
+func finishedOp(err error) *inflightOp {
+	return &inflightOp{finished: true, done: new(sync.WaitGroup), completion: replica.Completion{Err: err}}
+}
+
+// barrierError turns the core's request to start over into an error that a router retries.
+func barrierError(err error) error {
+	if errors.Is(err, replica.ErrRetry) {
+		return errStepRetry
+	}
+	return err
 }

@@ -2,8 +2,10 @@ package router
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -17,60 +19,112 @@ import (
 // responded, so a page never silently omits one. All errors wrap partition.ErrUnavailable.
 func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page, error) {
 	retry := r.newRetrier(ctx)
-	page, isShort, err := r.listPage(&retry, &l, len(l.Delimiter) == 0) // every primary may have the same common prefixes
-	if isShort {
-		page, _, err = r.listPage(&retry, &l, false)
+	divide := len(l.Delimiter) == 0 // every primary may have the same common prefixes
+	for {
+		page, err := r.listPage(&retry, &l, divide)
+		switch {
+		case err != nil:
+			return partition.Page{}, err
+		case len(page.missing) > 0:
+			if err := r.awaitReadable(&retry, page.missing[0]); err != nil {
+				return partition.Page{}, err
+			}
+		case page.isShort:
+			divide = false
+		default:
+			return page.Page, nil
+		}
 	}
-	return page, err
 }
 
-// listPage merges a page from those of the primaries. With divide, each gets only its share of the limit. isShort then
-// reports that the page is not full, because one of them had more keys than that.
-func (r *Router) listPage(retry *retrier, l *partition.Listing, divide bool) (page partition.Page, isShort bool, err error) {
-	routes, err := retry.routes()
+var errLockedKey = fmt.Errorf("%w: a key of the page is locked by a transaction", partition.ErrUnavailable)
+
+// awaitReadable waits for a key that its primary has skipped. To retry its read costs less than to retry the page.
+func (r *Router) awaitReadable(retry *retrier, key []byte) error {
+	res, err := r.get(retry, key, 0)
 	if err != nil {
-		return page, false, err
+		return err
+	}
+	res.Close()
+
+	routes := r.routes.Load()
+	if !retry.shouldRetry(routes, routes.PartitionOf(key), errLockedKey) {
+		return retry.finalError(partition.ErrUnavailable)
+	}
+	return nil
+}
+
+// mergedPage is a page, and the reasons why it may have to be read again.
+type mergedPage struct {
+	partition.Page
+	missing [][]byte // skipped keys that could change it
+	isShort bool     // it is not full, because a primary had more keys than its share of the limit
+}
+
+// listPage merges a page from those of the primaries. With divide, each gets only its share of the limit.
+func (r *Router) listPage(retry *retrier, l *partition.Listing, divide bool) (page mergedPage, err error) {
+	routes, err := retry.routes()
+	if err == nil && l.Sizes {
+		err = routes.CheckLevel(rpc.SizesLevel)
+	}
+	if err != nil {
+		return page, err
 	}
 	wanted, err := r.sharesOf(routes, l)
 	if err != nil {
-		return page, false, err
+		return page, err
 	}
 
 	l.KeysOnly = l.KeysOnly && routes.Level >= partition.IndexLevel
-	var limitedAt [][]byte // where responses have ended at a divided limit
-	var streams []*merge.Stream
+	var responses []*rpc.List
 	for {
-		var missing []partition.ID
+		var refused []partition.ID
 		var lastErr error
 		for _, resp := range r.listFromPrimaries(retry.Caller, routes, l, wanted, divide) {
-			if resp.RefusedErr != nil {
-				lastErr = resp.RefusedErr
-			}
-			if resp.Limit < l.Limit && len(resp.Page.Items) == resp.Limit && resp.Page.Next != nil {
-				limitedAt = append(limitedAt, resp.Page.Next)
-			}
-			missing = append(missing, resp.Refused...)
-			streams = append(streams, &merge.Stream{Items: resp.Page.Items, After: resp.Page.Next, Done: resp.Page.Next == nil})
+			lastErr = cmp.Or(resp.RefusedErr, lastErr)
+			refused = append(refused, resp.Refused...)
+			responses = append(responses, resp)
 		}
-		if len(missing) == 0 {
+		if len(refused) == 0 {
 			break
 		}
 
-		slices.Sort(missing)
-		if !retry.shouldRetry(routes, missing[0], lastErr) {
-			return page, false, retry.finalError(partition.ErrUnavailable)
+		slices.Sort(refused)
+		if !retry.shouldRetry(routes, refused[0], lastErr) {
+			return page, retry.finalError(partition.ErrUnavailable)
 		}
 		routes, err = retry.routes()
 		if err != nil {
-			return page, false, err
+			return page, err
 		}
-		wanted = shares{byPrimary: routes.byPrimary(missing), total: wanted.total}
+		wanted = shares{byPrimary: routes.byPrimary(refused), total: wanted.total}
 	}
 
-	page = merge.Page(l, streams, nil, nil)
+	page = mergeResponses(l, responses)
 	page.Cluster = routes.Cluster
-	endsAtShare := slices.ContainsFunc(limitedAt, func(key []byte) bool { return bytes.Equal(key, page.Next) })
-	return page, endsAtShare && len(page.Items) < l.Limit, nil
+	return page, nil
+}
+
+func mergeResponses(l *partition.Listing, responses []*rpc.List) (page mergedPage) {
+	var skipped [][]byte
+	streams := make([]*merge.Stream, len(responses))
+	for i, resp := range responses {
+		skipped = append(skipped, resp.Skipped...)
+		streams[i] = &merge.Stream{Items: resp.Page.Items, After: resp.Page.Next, Done: resp.Page.Next == nil}
+	}
+	page.Page = merge.Page(l, streams, nil, nil)
+
+	isFull := l.Limit > 0 && len(page.Items) == l.Limit
+	if isFull && len(skipped) > 0 { // whether a skipped key follows is a question for the next page
+		page.Next = page.Items[l.Limit-1].Key
+	}
+	page.missing = merge.Missing(l, &page.Page, skipped)
+
+	endsAtShare := slices.ContainsFunc(responses, func(resp *rpc.List) bool {
+		return resp.Limit < l.Limit && len(resp.Page.Items) == resp.Limit && bytes.Equal(resp.Page.Next, page.Next)
+	})
+	page.isShort = endsAtShare && page.Next != nil && !isFull
+	return page
 }
 
 // shares are the partitions to request from each primary.
@@ -102,6 +156,7 @@ func (r *Router) listFromPrimaries(caller rpc.Caller, routes *Routes, l *partiti
 	var wg sync.WaitGroup
 	for primary, partitions := range wanted.byPrimary {
 		req := &rpc.List{Listing: shareOf(l, partitions, wanted.total, divide), LedAt: wanted.ledAt}
+		req.MaySkip = routes.Level >= rpc.SkipLevel
 		responses = append(responses, req)
 		if primary == r.cfg.Self {
 			local = req

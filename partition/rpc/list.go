@@ -7,14 +7,24 @@ import (
 	"pipelinedht/partition/wire"
 )
 
+// SkipLevel introduces List.MaySkip.
+const SkipLevel partition.Level = 8
+
+// SizesLevel introduces partition.Listing.Sizes.
+const SizesLevel partition.Level = 8
+
 // List fetches one primary's share of a page of a listing.
 type List struct {
 	partition.Listing
 	// LedAt, unless it is 0, is sent in place of Partitions, which must be all that the primary leads in the map of this
 	// version. A primary with another map responds partition.ErrNotPrimary. It needs partition.IndexLevel.
 	LedAt partition.Version
+	// MaySkip lets the primary skip a key whose lock is stuck, instead of refusing its partition. Only the caller can
+	// tell whether the merged page reaches that key.
+	MaySkip bool
 
 	Page       partition.Page // covers all partitions but those in Refused
+	Skipped    [][]byte       // keys that Page may lack, as merge.Missing returns them
 	Refused    []partition.ID // partitions that the primary cannot read now
 	RefusedErr error          // the reason; nil if Refused is empty
 }
@@ -28,7 +38,7 @@ func (q *List) opcode() byte { return 'l' }
 func (q *List) Lane() (lane partition.Lane, longPoll bool) { return laneFor(q.Bytes), false }
 
 func (q *List) request(c *wire.Coder) {
-	c.Flags(&q.Values, &q.KeysOnly) // the second needs partition.IndexLevel
+	c.Flags(&q.Values, &q.KeysOnly, &q.MaySkip, &q.Sizes) // the second needs partition.IndexLevel
 	wire.Number(c, &q.Limit)
 	wire.Number(c, &q.Bytes)
 	codeShare(c, &q.Partitions, &q.LedAt)
@@ -56,6 +66,15 @@ func (q *List) response(c *wire.Coder) {
 	for i := range q.Page.Items {
 		item := &q.Page.Items[i]
 		codeListed(c, &item.IsPrefix, item)
+		if q.Sizes {
+			wire.Number(c, &item.Record.LeftOut)
+		}
+	}
+	if q.MaySkip {
+		wire.List(c, &q.Skipped, 1)
+		for i := range q.Skipped {
+			c.Bytes(&q.Skipped[i])
+		}
 	}
 
 	if c.Reading() && len(q.Refused) > 0 {

@@ -16,6 +16,8 @@ func TestLedAtReplacesPartitionsOnTheWire(t *testing.T) {
 	}{
 		{&List{Listing: partition.Listing{Partitions: led, KeysOnly: true}, LedAt: 9},
 			&List{Listing: partition.Listing{KeysOnly: true}, LedAt: 9}, "6c0200000009000000"},
+		{&List{Listing: partition.Listing{Partitions: led, Sizes: true}, LedAt: 9, MaySkip: true},
+			&List{Listing: partition.Listing{Sizes: true}, LedAt: 9, MaySkip: true}, "6c0c00000009000000"},
 		{&Count{Partitions: led, LedAt: 9}, &Count{LedAt: 9}, "6300090000"},
 	} {
 		body := join(EncodeRequest(c.sent))

@@ -1,0 +1,245 @@
+package host
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"sync"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/replica"
+)
+
+// A page must wait for those of its keys that had an intent when it began, and for those with a pending write. It learns
+// only by and by which keys it has. If it waited for the whole range of its listing, a lock far beyond its end would hold
+// it up. If it began each wait on reaching the key, it would wait for one commit after the other.
+//
+// So when a page must wait for a key, it also enqueues for the contended keys that follow, without waiting for them.
+// Their results are there by the time it needs them. Each is that of a single read within the request.
+
+// maxEnqueued limits the keys that a page enqueues for at once, because it holds the core's lock meanwhile.
+const maxEnqueued = 512
+
+// pageWaits is the state of a page's waits.
+type pageWaits struct {
+	locked   map[partition.ID][][]byte // the keys that had an intent when the page began
+	barriers map[string]*inflightOp    // has exactly those keys; nil until the page has enqueued for the key
+	writes   map[string]*inflightOp    // each finishes with the result of a pending write
+}
+
+// findLocked notes the keys that must pass the barrier of transactions. All others pass it hereby, so it must come
+// before any read of the store.
+func (r *pageReader) findLocked() {
+	for _, p := range r.contended(0) { // the barrier needs no lease, so no time
+		if r.executor.isClear(r.routes, p) {
+			continue
+		}
+
+		var keys [][]byte
+		r.refused.add(p, r.core.query(func(core *replica.Node) (err error) {
+			keys, err = r.executor.lockedKeys(core, r.routes, p, r.keys)
+			return err
+		}))
+		if len(keys) == 0 {
+			continue
+		}
+
+		if r.locked == nil {
+			r.locked = make(map[partition.ID][][]byte)
+			r.barriers = make(map[string]*inflightOp)
+		}
+		r.locked[p] = keys
+		for _, key := range keys {
+			r.barriers[string(key)] = nil
+		}
+	}
+}
+
+func (r *pageReader) wasLocked(key []byte) bool {
+	_, found := r.barriers[string(key)]
+	return found
+}
+
+// appendLocked appends the keys of a partition that lie in a range, and were locked when the page began.
+func (r *pageReader) appendLocked(keys [][]byte, p partition.ID, read *rangeRead) [][]byte {
+	for _, key := range r.locked[p] {
+		if read.covers(key) {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// passBarrier waits for the intent that a key had when the page began, if any.
+func (r *pageReader) passBarrier(key []byte) error {
+	if !r.wasLocked(key) {
+		return nil
+	}
+	if r.barriers[string(key)] == nil {
+		if err := r.enqueueAtBarriers(key); err != nil {
+			return err
+		}
+	}
+
+	_, err := r.await(r.barriers[string(key)])
+	return barrierError(err)
+}
+
+// enqueueAtBarriers enqueues for the intent on a key, and for those that follow.
+func (r *pageReader) enqueueAtBarriers(first []byte) error {
+	var keys [][]byte
+	for key, w := range r.barriers {
+		if w == nil {
+			keys = append(keys, []byte(key))
+		}
+	}
+	keys = nextToEnqueue(keys, first)
+
+	return r.core.query(func(core *replica.Node) error {
+		for _, key := range keys {
+			r.barriers[string(key)] = r.executor.enqueueAtBarrier(core, r.caller, r.routes, r.routes.PartitionOf(key), key)
+		}
+		return nil
+	})
+}
+
+// readKey is executor.readCommitted for a key that has passed the barrier. A value above maxBytes may be left out.
+func (r *pageReader) readKey(key []byte, maxBytes int) (partition.Result, error) {
+	p := r.routes.PartitionOf(key)
+	res, err := r.tryReadKey(p, key, maxBytes)
+	if !errors.Is(err, replica.ErrRetry) && !errors.Is(err, replica.ErrExpired) {
+		return res, err
+	}
+
+	err = r.withoutWorker(func() (err error) {
+		res, err = r.executor.readCommitted(r.caller, r.routes, p, key, maxBytes)
+		return err
+	})
+	if err != nil {
+		res.Close()
+	}
+	return res, err
+}
+
+// tryReadKey reads a key from the store, or from its pending write. Among its errors are replica.ErrRetry and
+// replica.ErrExpired.
+func (r *pageReader) tryReadKey(p partition.ID, key []byte, maxBytes int) (partition.Result, error) {
+	if r.writes[string(key)] == nil {
+		res, err := r.executor.tryRead(r.routes, p, key, maxBytes)
+		if !errors.Is(err, replica.ErrPending) {
+			return res, err
+		}
+		r.enqueueForWrites(key)
+	}
+
+	w := r.writes[string(key)]
+	if w == nil {
+		return partition.Result{}, replica.ErrRetry
+	}
+	completion, err := r.await(w)
+	if err != nil {
+		return partition.Result{}, err
+	}
+
+	res := resultOf(completion.Record.Found, completion.Record.Record)
+	err = r.ttlClock.setTTL(&res)
+	return res, err
+}
+
+// enqueueForWrites enqueues for the pending write of a key, and for those that follow. It ignores errors, because
+// the read of such a key will meet them again.
+func (r *pageReader) enqueueForWrites(first []byte) {
+	now := r.core.clock()
+	partitions := r.contended(now)
+	var keys [][]byte
+	_ = r.core.query(func(core *replica.Node) error {
+		for _, p := range partitions {
+			for _, key := range core.Pending(p, r.keys.from, r.keys.to) {
+				if r.writes[string(key)] == nil && r.hasPassedBarrierLocked(key) {
+					keys = append(keys, key)
+				}
+			}
+		}
+		return nil
+	})
+
+	if r.writes == nil {
+		r.writes = make(map[string]*inflightOp)
+	}
+	keys = nextToEnqueue(keys, first)
+	_ = r.core.query(func(core *replica.Node) error {
+		for _, key := range keys {
+			p := r.routes.PartitionOf(key)
+			w, err := r.core.inflight.admit(r.caller, p, len(key), false)
+			if err == nil && core.AwaitRead(w.ticket, p, r.routes.Table[p].Term, key, now) == nil {
+				r.core.inflight.add(w, new(sync.WaitGroup))
+				r.writes[string(key)] = w
+			}
+		}
+		return nil
+	})
+}
+
+// hasPassedBarrierLocked reports whether a key may be read. The caller holds the core's lock.
+func (r *pageReader) hasPassedBarrierLocked(key []byte) bool {
+	w, wasLocked := r.barriers[string(key)]
+	return !wasLocked || (w != nil && w.finished && w.completion.Err == nil)
+}
+
+// nextToEnqueue returns up to maxEnqueued keys, from first on. Lower keys come last, since a page needs them only if
+// it reads partition by partition.
+func nextToEnqueue(keys [][]byte, first []byte) [][]byte {
+	slices.SortFunc(keys, bytes.Compare)
+	i, _ := slices.BinarySearchFunc(keys, first, bytes.Compare)
+	return slices.Concat(keys[i:], keys[:i])[:min(len(keys), maxEnqueued)]
+}
+
+// await is inflightOp.wait, which gives up the worker if it would block.
+func (r *pageReader) await(w *inflightOp) (replica.Completion, error) {
+	isFinished := false
+	_ = r.core.query(func(*replica.Node) error { // a core that has stopped finishes all operations
+		isFinished = w.finished
+		return nil
+	})
+	if isFinished {
+		return w.wait()
+	}
+
+	err := r.withoutWorker(func() error {
+		_, err := w.wait()
+		return err
+	})
+	return w.completion, err
+}
+
+// withoutWorker lets other listings have the reader's worker during a wait (P14).
+func (r *pageReader) withoutWorker(wait func() error) error {
+	if !r.hasWorker {
+		return wait()
+	}
+
+	r.releaseWorker()
+	waitErr := wait()
+	if err := r.acquireWorker(); waitErr == nil {
+		return err
+	}
+	return waitErr
+}
+
+// dropWaits ends the waits that the page has not needed, so that they do not count against the limits of writes.
+func (r *pageReader) dropWaits() {
+	if len(r.barriers)+len(r.writes) == 0 {
+		return
+	}
+
+	_ = r.core.query(func(*replica.Node) error { // a core that has stopped has no limits
+		for _, waits := range []map[string]*inflightOp{r.barriers, r.writes} {
+			for _, w := range waits {
+				if w != nil {
+					r.core.inflight.complete(replica.Completion{Ticket: w.ticket})
+				}
+			}
+		}
+		return nil
+	})
+}
