@@ -94,7 +94,7 @@ lint:
 	@$(call check,mypy,--strict --no-site-packages --ignore-missing-imports --allow-subclassing-any setup.py)
 	@$(call check,flake8,--max-line-length 110 setup.py httpapi/client/python docs/examples tests/bench tests/chaos tests/e2e tests/rehearsal)
 	@$(call check,tsc,$(CHECK_JS) httpapi/client/javascript/dht.js)
-	@$(call check,tsc,$(CHECK_JS) $(addprefix httpapi/ui/,chart.js folders.js metadata.js))
+	@$(call check,tsc,$(CHECK_JS) $(addprefix httpapi/ui/,chart.js folders.js metadata.js sizes.js))
 	@$(call check,tsc,$(CHECK_JS) --module nodenext tests/rehearsal/testdata/shop.mjs tests/chaos/testdata/caller.mjs)
 	@$(call check,tsc,--noEmit --project tests/e2e/deploy/testdata)
 	@$(call check,oxlint,--deny-warnings tests/chaos tests/e2e tests/rehearsal)

@@ -28,16 +28,8 @@ func (s *listHandler) serveCount(w http.ResponseWriter, r *http.Request, l parti
 			return nil
 		}
 
-		if !out.client.started {
-			w.Header().Set("X-Accel-Buffering", "no") // or nginx holds the spaces back
-		}
 		lastSent = time.Now()
-		out.client.holdBytes = 0
-		out.client.left = 0
-		if _, err := out.client.send([]byte{' '}); err != nil {
-			return err
-		}
-		return http.NewResponseController(w).Flush()
+		return out.client.sendProgress([]byte{' '})
 	}
 
 	err := s.service.Count(r.Context(), callerOf(s.service, r), l, add)

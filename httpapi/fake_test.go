@@ -239,6 +239,9 @@ func (f *fakeTable) List(ctx context.Context, l partition.Listing) (page partiti
 		if common = string(l.CommonPrefix([]byte(key))); common != "" {
 			item = partition.Listed{Key: []byte(common), IsPrefix: true}
 		}
+		if l.Sizes {
+			item.Record.LeftOut = len(item.Record.Value)
+		}
 		if item.LeftOut = l.Values && len(item.Record.Value) > 64<<10; item.LeftOut || !l.Values {
 			item.Record.Value = nil
 		}

@@ -64,6 +64,9 @@ func (s *listHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery
 	if q.count {
 		return s.serveCount(w, r, l, &out)
 	}
+	if l.Sizes {
+		return s.serveSizes(w, r, l, &out)
+	}
 
 	paged := format == formatJSON || l.Limit > 0
 	if paged {

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// listQuery has the parameters of GET /db: a listing, count, snapshot or watch.
+// listQuery has the parameters of GET /db: a listing, count, sum of sizes, snapshot or watch.
 type listQuery struct {
 	partition.Listing
 	watch bool
@@ -67,6 +67,9 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			ok = ok && given.Has("snapshot")
 		case "count":
 			l.count, ok = parseSwitch(text)
+		case "sizes":
+			l.Sizes, ok = parseSwitch(text)
+			ok = ok && hasOnly(given, "sizes", "prefix", "delimiter", "limit")
 		case "since":
 			l.since = text
 			ok = text != "" && given[watchQuery] != nil
@@ -82,7 +85,7 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			return l, httpErrorf(http.StatusBadRequest, "a transaction needs POST, with one operation per line in its body")
 		default:
 			return l, httpErrorf(http.StatusBadRequest, "unknown parameter %q: a listing takes prefix, after, limit, delimiter, values, "+
-				"partition, count and snapshot; a watch also takes watch and since", excerpt.Of(name))
+				"partition, count, sizes and snapshot; a watch also takes watch and since", excerpt.Of(name))
 		}
 		if !ok {
 			return l, httpErrorf(http.StatusBadRequest, "%s=%s: %s", name, excerpt.Of(text), listingHelp[name])
@@ -105,7 +108,7 @@ func hasOnly(given url.Values, names ...string) bool {
 }
 
 // modeSwitches are the parameters that turn a listing into something else.
-var modeSwitches = []string{"count", "snapshot", watchQuery}
+var modeSwitches = []string{"count", "sizes", "snapshot", watchQuery}
 
 // parseSwitch parses a boolean parameter whose name alone means true.
 func parseSwitch(text string) (on, ok bool) {
@@ -163,6 +166,7 @@ var listingHelp = map[string]string{
 	"snapshot":  "write partition=N&snapshot, and nothing else but a prefix and a view",
 	"view":      `give one of the "views" or "changes" of POST /dht/backup, together with partition=N&snapshot`,
 	"count":     "write &count to get the number of keys, or leave it out",
+	"sizes":     "write &sizes, and nothing else but prefix, delimiter and limit",
 	watchQuery:  "write &watch to stream changes, or leave it out",
 	"since":     `give now, or the last "id" of a watch, together with &watch`,
 }

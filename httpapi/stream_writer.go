@@ -52,6 +52,21 @@ func (s *streamWriter) sendHeld() error {
 	return nil
 }
 
+// sendProgress sends a sign of life at once, before the response proper has been written.
+func (s *streamWriter) sendProgress(b []byte) error {
+	if !s.started {
+		s.w.Header().Set("X-Accel-Buffering", "no") // or nginx holds it back
+	}
+
+	s.holdBytes = 0
+	s.left = 0
+	if _, err := s.send(b); err != nil {
+		return err
+	}
+	s.left = 0 // the next write may come much later, and needs a deadline of its own
+	return http.NewResponseController(s.w).Flush()
+}
+
 // finish sends the rest, once the whole response has been written.
 func (s *streamWriter) finish() error {
 	if !s.started {

@@ -2,7 +2,7 @@
 //
 // Each command is in the file of its name, in the package of its subject:
 //
-//	keys     get, put, add, expire, del, keys, count, atomic, watch
+//	keys     get, put, add, expire, del, keys, count, du, atomic, watch
 //	lock     lock
 //	data     backup, restore, export, import
 //	cluster  status, top, join, leave, forget, config, peers, where, ready, token, raft recover
@@ -30,7 +30,7 @@ import (
 
 var commands = []cli.Group{
 	{Title: "Keys", Commands: []cli.Constructor{
-		keys.Get, keys.Put, keys.Add, keys.Expire, keys.Del, keys.Keys, keys.Count, keys.Atomic, keys.Watch,
+		keys.Get, keys.Put, keys.Add, keys.Expire, keys.Del, keys.Keys, keys.Count, keys.Du, keys.Atomic, keys.Watch,
 		lock.Command, data.Export, data.Import,
 	}},
 	{Title: "Cluster", Commands: []cli.Constructor{

@@ -114,6 +114,7 @@ async function listKeys(prefix) {
 	above = branch
 	if (!isRenewal) [maxRows, maxRequests] = [rowsPerStep, requestsPerStep]
 	drawList()
+	if (!isRenewal) sizes.follow(prefix, delimiters())
 	if (!isRenewal && document.activeElement !== browse.prefix) browse.prefix.value = readable(prefix)
 	byID("new").href = linkTo(prefix, "")
 	byID("back").href = linkTo(prefix)
@@ -152,6 +153,9 @@ async function estimateKeys(prefix) {
 	}
 	return Number((keys * partitions / counted).toPrecision(2))
 }
+
+const sizes = new SizesView(byID("sizes"), byID("show-sizes"), {ask, refusal, element, keyOf, readable, linkTo, inBytes, count})
+byID("show-sizes").onclick = () => sizes.toggle(viewed, delimiters())
 
 const levelSize = () => level.folders.size + level.keys.length
 

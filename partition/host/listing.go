@@ -2,10 +2,12 @@ package host
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -61,6 +63,7 @@ type listings struct {
 func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List) error {
 	l := req.Listing
 	if l.Sizes {
+		l.Limit = min(cmp.Or(l.Limit, math.MaxInt), ls.pacer.stepsPerSecond(maxEagerValue))
 		ls.pacer.pace(caller, ls.timeout)
 		defer func() { ls.pacer.charge(bytesReadForSizes(req.Page.Items)) }()
 	}

@@ -38,7 +38,7 @@ func TestListingOfSizesWaitsForItsLevelAndIsPaced(t *testing.T) {
 		const keys, valueBytes = 10, 1000
 		w := worldBeforeIndex(t, 0, func(c *Config) { c.BackgroundRate = valueBytes }, 1)
 		defer w.close()
-		l := partition.Listing{Sizes: true, Limit: 1, Bytes: 1 << 20}
+		l := partition.Listing{Sizes: true, Bytes: 1 << 20}
 		if _, err := w.node(1).List(t.Context(), l); !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("beside an older node: got %v", err)
 		}

@@ -11,8 +11,8 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// pacer is the admission control for a node's background work: the transfers and backups that it reads, and the
-// restores that it takes in. Work waits before each step, and is charged for its bytes.
+// pacer is the admission control for a node's background work: the transfers, backups and sizes that it reads, and
+// the restores that it takes in. Work waits before each step, and is charged for its bytes.
 //
 // Background work runs at full speed until it degrades client latency. The pacer learns the baseline latency while
 // there is next to no background work. In each interval in which requests take over twice as long, allowing for
@@ -107,6 +107,12 @@ func (p *pacer) pacePage(caller rpc.Caller, maxBytes int, timeout time.Duration)
 	if maxBytes <= rpc.SnapshotPageBytes {
 		p.pace(caller, timeout)
 	}
+}
+
+// stepsPerSecond returns how many steps of a size Config.BackgroundRate pays for in a second, at least 1. A request
+// that did far more would leave a debt that pace does not wait for, and that transfers would have to pay.
+func (p *pacer) stepsPerSecond(stepBytes int) int {
+	return int(min(max(p.fixed.rate/float64(stepBytes), 1), math.MaxInt32))
 }
 
 // waitToCatchUp is wait for a transfer, which may also proceed on credit.

@@ -19,6 +19,7 @@ import (
 //	long polls        Limits.Waiting       one more is refused at once
 //	watches           Limits.LargeBytes    one more is refused at once
 //	pages, counts     maxPages, maxCounts  one more waits
+//	sums of sizes     maxSizings           one more waits
 //	large scans       maxLargeScans        one more gets small pages; a snapshot waits
 //
 // Small values need no limit of their own, because each connection holds at most one.

@@ -25,6 +25,9 @@ const (
 	// maxCounts limits the counts in progress. Each keeps all primaries busy, and listings queue behind it.
 	maxCounts = 8
 
+	// maxSizings is the same for Service.Sizes. Those wait for the pacer, and so must not hold the slots of counts.
+	maxSizings = 4
+
 	// EncodedPageFactor is how many times its size in memory a page may take once a protocol has encoded it. The
 	// first page of a Scan is smaller by this factor, so that a protocol can buffer it whole.
 	EncodedPageFactor = 2
@@ -120,11 +123,30 @@ func (s *Service) Count(ctx context.Context, c Caller, l partition.Listing, add 
 	}
 
 	// The cluster has nodes of an earlier release, so count by listing.
+	return s.forEachPage(ctx, l, func(items []partition.Listed) error { return add(len(items)) })
+}
+
+// Sizes passes the keys with a prefix to add, in byte order, with the length of each value in Record.LeftOut.
+func (s *Service) Sizes(ctx context.Context, c Caller, prefix []byte, add func([]partition.Listed) error) error {
+	if err := s.Authorize(c, ReadKeys, string(prefix)); err != nil {
+		return err
+	}
+
+	slot, err := s.sizings.Admit(ctx, 1)
+	if err != nil {
+		return err
+	}
+	defer slot.Release()
+	return s.forEachPage(ctx, partition.Listing{Prefix: prefix, Sizes: true, Bytes: largePageBytes / EncodedPageFactor}, add)
+}
+
+// forEachPage calls f with the items of each page of a listing.
+func (s *Service) forEachPage(ctx context.Context, l partition.Listing, f func([]partition.Listed) error) error {
 	sc := Scan{Loader: Loader{s}, listing: l, pageBytes: l.Bytes}
 	for {
 		page, err := sc.Next(ctx)
 		if err == nil {
-			err = add(len(page.Items))
+			err = f(page.Items)
 		}
 		if err != nil || page.Next == nil {
 			return err

@@ -54,6 +54,7 @@ type Service struct {
 	pages        *admission.Budget // pages that the Table is working on
 	largeScans   *admission.Budget // scans with large pages, and snapshots
 	counts       *admission.Budget // counts in progress
+	sizings      *admission.Budget // calls of Sizes in progress
 
 	// What only requests hold that are meant to wait.
 	pollMemory  *semaphore.Weighted // bytes of long polls
@@ -82,6 +83,7 @@ func New(cfg Config) *Service {
 		pages:        admission.NewBudget(maxPages),
 		largeScans:   admission.NewBudget(maxLargeScans),
 		counts:       admission.NewBudget(maxCounts),
+		sizings:      admission.NewBudget(maxSizings),
 
 		pollMemory:  semaphore.NewWeighted(int64(limits.Waiting) * minPollBytes),
 		watchMemory: semaphore.NewWeighted(int64(limits.LargeBytes)),

@@ -31,6 +31,8 @@ func TestPartsPrintTheirTables(t *testing.T) {
 		"add":      {`GET and PUT with If-Match +[1-9]`, `POST \?add=1 +[1-9]\d* /s +[1-9].* times`},
 		"list":     {`the first page of 1,000 keys +\d`, `all keys with values +\d`},
 		"prefix":   {`on disk, 1000 keys`, `that has listed / GET: \d`, `listing of ten keys / GET: \d`},
+		"queue":    {`stuck first job / a fresh one: \d`},
+		"du":       {`dht du, 100 folders +\d`, `dht du, 1000 folders +\d`},
 		"backup":   {`saved in \d`, `during the backup +[1-9]`, `while it is restored +[1-9]`},
 		"join":     {`a fourth node joins +\d.* s`, `during the leave +[1-9]`},
 		"failover": {`kill -9 +\d`, `SIGTERM +\d`},

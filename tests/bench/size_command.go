@@ -37,7 +37,12 @@ type commandResult struct {
 // runDHT runs a command, which has to succeed within the timeout.
 func (s *sizeBench) runDHT(program string, at *harness.Node, args ...string) commandResult {
 	s.Helper()
-	ctx, cancel := context.WithTimeout(s.ctx, s.timeout)
+	return s.runCommand(s.timeout, program, at, args...)
+}
+
+func (b *bench) runCommand(timeout time.Duration, program string, at *harness.Node, args ...string) commandResult {
+	b.Helper()
+	ctx, cancel := context.WithTimeout(b.ctx, timeout)
 	defer cancel()
 
 	var printed atomic.Int64
@@ -46,11 +51,11 @@ func (s *sizeBench) runDHT(program string, at *harness.Node, args ...string) com
 	cmd.Stdout, cmd.Stderr = countingWriter{&printed}, &stderr
 
 	start := time.Now()
-	s.must(cmd.Start())
+	b.must(cmd.Start())
 	memory := make(chan byteSize, 1)
 	go func() { memory <- peakMemory(cmd.Process.Pid) }()
 	if err := cmd.Wait(); err != nil {
-		s.Fatalf("dht %s: %v\n%s", strings.Join(args, " "), cmp.Or(ctx.Err(), err), &stderr)
+		b.Fatalf("dht %s: %v\n%s", strings.Join(args, " "), cmp.Or(ctx.Err(), err), &stderr)
 	}
 
 	took := time.Since(start)

@@ -6,4 +6,4 @@ import (
 )
 
 // dht has the commands that the tests of this package use.
-var dht = clitest.With(Get, Put, Add, Expire, Del, Keys, Count, Atomic, Watch, serve.Command)
+var dht = clitest.With(Get, Put, Add, Expire, Del, Keys, Count, Du, Atomic, Watch, serve.Command)

@@ -1,2 +1,2 @@
-// Package keys has the commands that read and write keys: get, put, add, expire, del, keys, count, atomic and watch.
+// Package keys has the commands that read and write keys: get, put, add, expire, del, keys, count, du, atomic and watch.
 package keys

@@ -1,0 +1,64 @@
+package client
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"time"
+
+	"pipelinedht/httpapi/errcode"
+	"pipelinedht/httpapi/record/lines"
+	"pipelinedht/httpapi/record/sizes"
+)
+
+// sizesTimeout is how long a line may take. A node sends none while it waits for a partition, which it does for up to 30 s.
+const sizesTimeout = 30*time.Second + idleTimeout
+
+func init() {
+	sizes.Fetch = func(ctx context.Context, c any, query url.Values, progress func(sizes.Size)) (sizes.Report, error) {
+		return c.(*Client).fetchSizes(ctx, query, progress)
+	}
+}
+
+// fetchSizes implements sizes.Fetch. A retry starts from the first key.
+func (c *Client) fetchSizes(ctx context.Context, query url.Values, progress func(sizes.Size)) (report sizes.Report, err error) {
+	get := call{method: http.MethodGet, path: "/db", query: "sizes&" + query.Encode()}
+	err = c.newRetrier(&get, c.policyFor(&get)).run(ctx, func(node *Client) (err error) {
+		report, err = node.readSizes(ctx, get, progress)
+		get.needsUpgrade = hasCode(err, errcode.Unsupported)
+		return err
+	})
+	return report, err
+}
+
+// readSizes is one attempt. A response that ends before its last line is an error.
+func (c *Client) readSizes(ctx context.Context, get call, progress func(sizes.Size)) (sizes.Report, error) {
+	ctx, idle := withIdleTimeout(ctx, sizesTimeout)
+	defer idle.stop()
+	get.abort = idle.cancel
+	resp, err := c.do(ctx, get)
+	if err != nil {
+		return sizes.Report{}, err
+	}
+	defer resp.Body.Close()
+
+	in := bufio.NewReader(idleReader{resp.Body, idle, sizesTimeout})
+	for {
+		var report sizes.Report
+		line, err := lines.Read(in)
+		if err == nil {
+			err = json.Unmarshal(line, &report)
+		}
+		if err != nil {
+			return sizes.Report{}, get.fail(fmt.Errorf("read the sizes: %w", err), true)
+		}
+
+		if report.Done {
+			return report, nil
+		}
+		progress(report.Size)
+	}
+}

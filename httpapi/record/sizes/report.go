@@ -1,0 +1,69 @@
+// Package sizes adds up keys and bytes by folder, and has the format in which GET /db?sizes reports them.
+//
+// This package is implementation: it is not offered to other programs, and any release may change it.
+package sizes
+
+import (
+	"context"
+	"net/url"
+	"unicode/utf8"
+
+	"pipelinedht/httpapi/record"
+)
+
+// A Report has DefaultLimit entries, unless the client asks for another number up to MaxLimit.
+const DefaultLimit, MaxLimit = 20, 1000
+
+// Size is a number of keys, and the bytes of these keys and their values.
+type Size struct {
+	Keys  int64 `json:"keys"`
+	Bytes int64 `json:"bytes"`
+}
+
+func (s *Size) add(other Size) {
+	s.Keys += other.Keys
+	s.Bytes += other.Bytes
+}
+
+// Report is a line of the response. All lines but the last have only the total so far.
+type Report struct {
+	Size
+	Largest []Entry `json:"largest,omitzero"` // by descending bytes, and then by name
+	Rest    Rest    `json:"rest,omitzero"`
+	Done    bool    `json:"done,omitzero"`
+}
+
+// Rest is the sum of the folders and keys that are not among the largest.
+type Rest struct {
+	Names int64 `json:"names"`
+	Size
+}
+
+// Entry is a folder or a single key. As in a listing, exactly one of the four names is set.
+type Entry struct {
+	Prefix   string `json:"prefix,omitempty"`
+	Prefix64 []byte `json:"prefix64,omitempty"`
+	Key      string `json:"key,omitempty"`
+	Key64    []byte `json:"key64,omitempty"`
+	Size
+}
+
+func newEntry(name []byte, isFolder bool, size Size) Entry {
+	isText := utf8.Valid(name) && !record.HasC1(name)
+	switch {
+	case isFolder && isText:
+		return Entry{Prefix: string(name), Size: size}
+	case isFolder:
+		return Entry{Prefix64: name, Size: size}
+	case isText:
+		return Entry{Key: string(name), Size: size}
+	}
+	return Entry{Key64: name, Size: size}
+}
+
+// Name returns the folder's prefix, or the key.
+func (e *Entry) Name() string { return e.Prefix + string(e.Prefix64) + e.Key + string(e.Key64) }
+
+// Fetch requests a report through a *client.Client, and passes the totals so far to progress. Package client sets it. So
+// the command line has the client's credentials and failover, and the released API has no method that only it needs.
+var Fetch func(ctx context.Context, client any, query url.Values, progress func(Size)) (Report, error)

@@ -1,0 +1,45 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+
+	"pipelinedht/cmd/dht/loadgen"
+	"pipelinedht/tests/harness"
+)
+
+// maxDoneJobs is about as many deleted keys as stay in the index without a compaction.
+const maxDoneJobs = 30_000
+
+// measureQueue compares the listing of a fresh queue with that of queues whose jobs are mostly done and deleted. Each
+// queue has ten jobs left.
+func measureQueue(b *bench) {
+	b.connections = min(b.connections, 8)
+	done := min(b.keys, maxDoneJobs)
+	node := servers(harness.StartSpec(b, harness.Spec{Name: "peer1", Durable: true, Args: b.nodeFlags()}))
+
+	fresh := b.queueRow("fresh queue", "fresh/", node, 0, 0)
+	consumed := b.queueRow("consumed queue", "consumed/", node, 0, done)
+	stuck := b.queueRow("queue with a stuck first job", "stuck/", node, 1, done)
+	b.report(fmt.Sprintf("one node, on disk, %d jobs done", done), fresh, consumed, stuck)
+
+	for _, r := range []*row{consumed, stuck} {
+		b.printf("CPU of listing a %s / a fresh one: %.2f\n", r.name, r.ratio(cpuPerOp, fresh))
+	}
+}
+
+// queueRow fills a queue, deletes the jobs that follow the stuck ones, and returns a row that lists the rest.
+func (b *bench) queueRow(name, prefix string, node []server, stuck, done int) *row {
+	jobs := loadgen.Numbered(prefix, done+keysPerPrefix)
+	b.preload(jobs, node...)
+	b.forEachBatch(done, func(_, from, end int) error {
+		var lines bytes.Buffer
+		for i := from; i < end; i++ {
+			fmt.Fprintf(&lines, `{"op":"delete","key":"%s"}`+"\n", jobs.Append(nil, stuck+i))
+		}
+		return b.postBatch(node[0], lines.Bytes())
+	})
+
+	request := ourListing.request(fmt.Sprint(prefix, "&limit=", keysPerPrefix))
+	return b.readRow(name, listProtocol{marker: ourListing.marker, request: func(string) []byte { return request }}, node)
+}
