@@ -1,9 +1,11 @@
 package httpapi
 
 import (
+	"bytes"
 	"net/http"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 )
 
@@ -14,11 +16,24 @@ import (
 // every reader can detect truncation.
 type streamWriter struct {
 	w         http.ResponseWriter
-	held      []byte
-	holdBytes int  // bytes that may still be held back
-	started   bool // something has been sent
+	held      *bytes.Buffer // from heldBuffers; nil if nothing is held back
+	holdBytes int           // bytes that may still be held back
+	started   bool          // something has been sent
 	urgent    bool
 	left      int // bytes until the next deadline
+}
+
+// heldBuffers spares a short listing with values its largest allocations.
+var heldBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
+// maxRecycledBytes keeps the buffers of long pages out of heldBuffers, where short ones would keep them alive.
+const maxRecycledBytes = 256 << 10
+
+func recycleHeld(held *bytes.Buffer) {
+	if held.Cap() <= maxRecycledBytes {
+		held.Reset()
+		heldBuffers.Put(held)
+	}
 }
 
 func (s *streamWriter) setUrgent(on bool) {
@@ -28,7 +43,10 @@ func (s *streamWriter) setUrgent(on bool) {
 
 func (s *streamWriter) Write(b []byte) (int, error) {
 	if len(b) <= s.holdBytes {
-		s.held = append(s.held, b...)
+		if s.held == nil {
+			s.held = heldBuffers.Get().(*bytes.Buffer)
+		}
+		s.held.Write(b)
 		s.holdBytes -= len(b)
 		return len(b), nil
 	}
@@ -44,7 +62,12 @@ func (s *streamWriter) sendHeld() error {
 	held := s.held
 	s.held = nil
 	s.holdBytes = 0
-	for quantum := range slices.Chunk(held, listingBuffer) {
+	if held == nil {
+		return nil
+	}
+	defer recycleHeld(held)
+
+	for quantum := range slices.Chunk(held.Bytes(), listingBuffer) {
 		if _, err := s.send(quantum); err != nil {
 			return err
 		}
@@ -70,7 +93,11 @@ func (s *streamWriter) sendProgress(b []byte) error {
 // finish sends the rest, once the whole response has been written.
 func (s *streamWriter) finish() error {
 	if !s.started {
-		s.w.Header().Set("Content-Length", strconv.Itoa(len(s.held)))
+		length := 0
+		if s.held != nil {
+			length = s.held.Len()
+		}
+		s.w.Header().Set("Content-Length", strconv.Itoa(length))
 	}
 	return s.sendHeld()
 }

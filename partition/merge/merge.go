@@ -8,7 +8,9 @@ package merge
 
 import (
 	"bytes"
+	"cmp"
 	"container/heap"
+	"slices"
 
 	"pipelinedht/partition"
 )
@@ -103,6 +105,7 @@ func (m *merger) page() (page partition.Page) {
 		m.skipPrefix = common
 	}
 
+	page.Items = slices.Grow(page.Items, m.expectedItems())
 	size := 0
 	for {
 		item, ok := m.next()
@@ -124,6 +127,14 @@ func (m *merger) page() (page partition.Page) {
 			heap.Fix(m, 0)
 		}
 	}
+}
+
+// expectedItems returns how many of the items that have been read could fit in the page.
+func (m *merger) expectedItems() (items int) {
+	for _, s := range m.streams {
+		items += len(s.Items)
+	}
+	return min(items, cmp.Or(m.listing.Limit, items), m.listing.Bytes/ItemBytes+1)
 }
 
 // next pops the smallest item. It returns false if the first stream needs a refill, or no stream is left.
