@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"io"
-	"net"
 	"net/http"
 	"testing"
 	"testing/synctest"
@@ -12,6 +11,7 @@ import (
 
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/tests/pipenet"
 )
 
 func TestSizesReportLargestFoldersAndKeys(t *testing.T) {
@@ -59,12 +59,11 @@ func TestSizesSendProgressAndNeverPartialReport(t *testing.T) {
 			f.table.set("a/2", "v", 1)
 			f.table.failLater = fails
 			f.server = httpapi.New(httpapi.Config{Name: "peer3", Table: slowLister{f.table}, Cluster: newFakeCluster()})
-			ln := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
+			ln := pipenet.NewListener()
 			f.serve(t, ln)
 
-			conn, server := net.Pipe()
+			conn := ln.Connect()
 			defer conn.Close()
-			ln.conns <- server
 			if _, err := io.WriteString(conn, "GET /db?sizes HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
 				t.Fatal(err)
 			}
