@@ -26,7 +26,7 @@ func (f *fixture) idle(t *testing.T, path, headers string) *client {
 
 func TestWriteThatCrossesCloseOfIdleConnectionIsRefused(t *testing.T) {
 	for cause, closeIdle := range map[string]func(*testing.T, *fixture){
-		"shutdown":     func(t *testing.T, f *fixture) { go f.server.Shutdown(t.Context()) },
+		"shutdown":     func(t *testing.T, f *fixture) { f.beginShutdown(t) },
 		"eviction":     func(t *testing.T, f *fixture) { f.dial(t) },
 		"idle timeout": func(*testing.T, *fixture) { time.Sleep(3 * time.Minute) },
 	} {
@@ -66,7 +66,7 @@ func TestDismissalSuitsItsClient(t *testing.T) {
 	} {
 		simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 			c := f.idle(t, test.path, test.headers)
-			go f.server.Shutdown(t.Context())
+			f.beginShutdown(t)
 
 			got, err := io.ReadAll(io.LimitReader(c.reader, int64(len("HTTP/1.1 503"))))
 			if string(got) != test.want || err != nil {
@@ -91,7 +91,7 @@ func TestDismissalSuitsAllClientsOfSharedConnection(t *testing.T) {
 				c.receive("GET").expect(t, 200, "")
 			}
 			synctest.Wait()
-			go f.server.Shutdown(t.Context())
+			f.beginShutdown(t)
 
 			got, err := io.ReadAll(io.LimitReader(c.reader, int64(len("HTTP/1.1 503"))))
 			if string(got) != test.want || err != nil {
@@ -111,4 +111,11 @@ func TestShutdownDoesNotWaitForDismissalToBeRead(t *testing.T) {
 			t.Errorf("shutdown took %v: %v", took, err)
 		}
 	})
+}
+
+// beginShutdown runs Shutdown in the background. The test waits for it, because simulated time stops when a test ends.
+func (f *fixture) beginShutdown(t *testing.T) {
+	done := make(chan error)
+	go func() { done <- f.server.Shutdown(t.Context()) }()
+	t.Cleanup(func() { <-done })
 }

@@ -185,7 +185,7 @@ func TestSharedConnectionSaysWhichRequestIsItsLast(t *testing.T) {
 
 func TestIdleSharedConnectionIsDismissed(t *testing.T) {
 	timeout := func(*testing.T, *fixture) {}
-	shutdown := func(t *testing.T, f *fixture) { go f.server.Shutdown(t.Context()) }
+	shutdown := func(t *testing.T, f *fixture) { f.beginShutdown(t) }
 	eviction := func(t *testing.T, f *fixture) {
 		f.dial(t)
 		f.dial(t)

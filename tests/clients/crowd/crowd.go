@@ -107,7 +107,9 @@ func (c *Crowd) call(ctx context.Context, shared *client.Client, id int, rng *ra
 	switch {
 	case err == nil:
 		c.Done.Add(1)
-	case ctx.Err() != nil:
+	case ctx.Err() != nil, errors.Is(err, context.Canceled):
+		// net/http reuses a connection before it has delivered an empty response. So among single requests, a
+		// cancellation at that moment also ends the next one.
 		c.Cancelled.Add(1)
 	default:
 		c.failure.Store(&err)
