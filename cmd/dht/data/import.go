@@ -24,6 +24,7 @@ import (
 type importer struct {
 	p          *cli.Program
 	source     *importfile.Source
+	rows       *pipeline
 	count      *cli.KeyCounter // counts results, and rows that cannot be sent
 	duplicates *importfile.Duplicates
 	example    string // the first duplicate that was noticed
@@ -63,6 +64,7 @@ dht export --addr other:9876 | dht import -`,
 		}
 
 		i := &importer{p: p, count: p.NewKeyCounter(), duplicates: importfile.NewDuplicates()}
+		i.rows = newPipeline(ctx, c.Batch, i.acknowledge)
 		defer i.duplicates.Close()
 		in, err := p.OpenInput(args[0], "a record on each line")
 		if err != nil {
@@ -82,7 +84,7 @@ dht export --addr other:9876 | dht import -`,
 		if f.dryRun {
 			err = i.dryRun(ctx, *f.output)
 		} else {
-			err = i.write(ctx, c)
+			err = i.write(ctx)
 		}
 		i.count.Progress.Clear()
 		if err != nil {
@@ -93,6 +95,10 @@ dht export --addr other:9876 | dht import -`,
 }
 
 func (i *importer) open(in io.Reader, o importfile.Options) (err error) {
+	if mayStall(in) {
+		in = &streamReader{from: in, rows: i.rows}
+	}
+
 	o.Note = i.note
 	if file, isFile := in.(*os.File); isFile && isFolder(file) {
 		i.source = importfile.OpenFolder(file.Name(), o)
@@ -124,6 +130,10 @@ func (i *importer) note(text string) {
 // eachRow calls use for the rows that can be sent, and counts the others as failures.
 func (i *importer) eachRow(ctx context.Context, use func(*importfile.Row) error) error {
 	return i.source.Each(func(row importfile.Row) error {
+		if i.rows.err != nil { // it has ended a read, so this row may be cut short
+			return i.rows.err
+		}
+
 		op := &row.Op
 		if len(op.Key) > maxKeyBytes || len(op.Value) > importfile.MaxValueBytes { // encoding it would take several times its size in memory
 			row.Err = cmp.Or(row.Err, fmt.Errorf("key of %d bytes, value of %d bytes: no node accepts a record that large", len(op.Key), len(op.Value)))
@@ -160,20 +170,16 @@ func (i *importer) acknowledge(at importfile.Position, result *record.Answer) {
 }
 
 // write sends all rows.
-func (i *importer) write(ctx context.Context, c *client.Client) error {
-	rows := newPipeline(ctx, c.Batch, i.acknowledge)
-	defer rows.wait()
+func (i *importer) write(ctx context.Context) error {
+	defer i.rows.wait()
 
-	var sendErr error
-	readErr := i.eachRow(ctx, func(row *importfile.Row) error {
-		sendErr = rows.add(row)
-		return sendErr
-	})
+	readErr := i.eachRow(ctx, i.rows.add)
+	sendErr := i.rows.err
 	if sendErr == nil {
-		sendErr = rows.flush()
+		sendErr = i.rows.flush()
 	}
 	if sendErr != nil {
-		return i.interrupted(sendErr, rows.sentAdds)
+		return i.interrupted(sendErr)
 	}
 
 	long, isLong := errors.AsType[*importfile.LongLineError](readErr)
@@ -191,8 +197,8 @@ func (i *importer) write(ctx context.Context, c *client.Client) error {
 
 // interrupted says how to go on after a request has failed. The rows after lastAcked may or may not be written. The
 // cause comes last, because it may end in a command to type.
-func (i *importer) interrupted(err error, sentAdds bool) error {
-	if sentAdds {
+func (i *importer) interrupted(err error) error {
+	if i.rows.sentAdds {
 		return fmt.Errorf("%s done, %d failed, and some after them may be done too. A second run would repeat the adds, "+
 			"so check their counters first; the import stopped: %w", i.done(), i.count.Failed, err)
 	}

@@ -7,11 +7,13 @@ import (
 	"iter"
 	"net/http"
 	"slices"
+	"time"
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/importfile"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
+	"pipelinedht/partition/notify"
 )
 
 // An import keeps several batches in flight, so that the nodes store some while the next is read and sent. Each batch is
@@ -22,6 +24,9 @@ import (
 //   - Results are reported in the order of the file, and end at the first request that fails. Rows after it may be
 //     written too, but a second run that repeats them leaves the same values.
 //   - That does not hold for an add or a conditional write. From the first of these on, each batch goes alone.
+//
+// A node or a proxy that refuses several requests at a time may still take one. So a refused batch is repeated, and
+// from then on each goes alone too.
 
 const (
 	maxBatchesInFlight = 4
@@ -29,6 +34,8 @@ const (
 	importBatchBytes = 384 << 10
 	// rowOverhead is about what a line has besides its key, value and type.
 	rowOverhead = 96
+	// settleTime is how long a node may go on with a request that a proxy has given up.
+	settleTime = 30 * time.Second
 )
 
 // batchFunc is Client.Batch.
@@ -38,22 +45,25 @@ type batchFunc func(context.Context, iter.Seq[record.Operation]) iter.Seq2[recor
 type pipeline struct {
 	ctx    context.Context
 	batch  batchFunc
-	report func(importfile.Position, *record.Answer) // called within add and flush
+	report func(importfile.Position, *record.Answer) // called within add, flush and finishUntil
 
 	next     *importBatch            // collects rows
 	inFlight []*importBatch          // sent and not reported yet, oldest first
-	batchOf  map[string]*importBatch // by key; no two of these batches share one
+	batchOf  map[string]*importBatch // by key; no two of these batches share one, and those in doubt stay
 	started  bool                    // a batch has been sent
 	sentAdds bool                    // a batch with an add has been sent, which a second run would repeat
 	isSerial bool                    // each batch goes alone from now on
+	err      error                   // of the first batch that has failed
 }
 
 // importBatch is a run of rows.
 type importBatch struct {
-	ops         []record.Operation
-	positions   []importfile.Position
-	bytes       int
-	isPipelined bool // others may be in flight with it
+	ops          []record.Operation
+	positions    []importfile.Position
+	bytes        int
+	isPipelined  bool      // others may be in flight with it
+	repeatsKey   bool      // two of its rows have the same key
+	inDoubtUntil time.Time // till when a refused request for it may take effect; zero if none may
 
 	done    chan struct{}   // closed when the fields below may be read
 	results []record.Answer // after an error, only those of the first rows
@@ -73,6 +83,11 @@ func (p *pipeline) add(row *importfile.Row) error {
 		if err := p.finishOldest(); err != nil {
 			return err
 		}
+	}
+
+	if earlier != nil {
+		b.repeatsKey = b.repeatsKey || earlier == b
+		earlier.settle(p.ctx)
 	}
 
 	// A large value is written before add returns, so that it needs no copy, and memory holds only one.
@@ -125,6 +140,9 @@ func (p *pipeline) send(others int) error {
 	go func() {
 		defer close(b.done)
 		b.err = p.execute(b)
+		if errors.Is(b.err, client.ErrUnknown) {
+			b.inDoubtUntil = time.Now().Add(settleTime)
+		}
 	}()
 	return nil
 }
@@ -150,36 +168,66 @@ func (p *pipeline) finishAllBut(newest int) error {
 	return nil
 }
 
+// finishUntil reports results as they come, until stop is closed or a batch fails.
+func (p *pipeline) finishUntil(stop <-chan struct{}) error {
+	for len(p.inFlight) > 0 {
+		select {
+		case <-stop:
+			return nil
+		case <-p.inFlight[0].done:
+		}
+		if err := p.finishOldest(); err != nil {
+			return err
+		}
+	}
+
+	<-stop
+	return nil
+}
+
 // finishOldest waits for the oldest batch, and reports its results.
 func (p *pipeline) finishOldest() error {
 	b := p.inFlight[0]
 	p.inFlight = slices.Delete(p.inFlight, 0, 1)
 	<-b.done
 
-	// A node or a proxy that refuses several requests at a time may still take one.
 	if b.isPipelined && isOverload(b.err) {
 		p.isSerial = true
 		p.wait()
+		if b.repeatsKey {
+			b.settle(p.ctx)
+		}
 		b.err = p.execute(b)
 	}
 
 	for i := range b.results {
 		p.report(b.positions[i], &b.results[i])
-		delete(p.batchOf, b.ops[i].Key)
+		if b.inDoubtUntil.IsZero() {
+			delete(p.batchOf, b.ops[i].Key)
+		}
 	}
-	return b.err
+	p.err = b.err
+	return p.err
 }
 
-// isOverload reports whether a request was refused, without effect, for what may be too many requests.
+// isOverload reports whether a request was refused for what may be too many requests.
 func isOverload(err error) bool {
 	status := cli.HTTPStatus(err)
-	return errors.Is(err, client.ErrNotDone) && (status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests)
+	return status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests
 }
 
 // wait returns when no request is open. To cancel them instead would leave writes that could overtake a second run's.
 func (p *pipeline) wait() {
 	for _, b := range p.inFlight {
 		<-b.done
+	}
+}
+
+// settle waits until a refused request for the batch cannot overwrite a later row. A proxy sends the same 503 at its
+// connection limit as when it has lost a node that has got the request.
+func (b *importBatch) settle(ctx context.Context) {
+	if !b.inDoubtUntil.IsZero() {
+		notify.Sleep(ctx, time.Until(b.inDoubtUntil)) // if ctx is done, the next request reports that
 	}
 }
 

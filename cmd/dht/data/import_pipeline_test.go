@@ -4,16 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"iter"
 	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/importfile"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
@@ -27,14 +30,21 @@ type slowCluster struct {
 	t        *testing.T
 	failAt   int // the line at which a request breaks
 	capacity int // if not 0, more requests at a time are refused
+	refusal  error
+	refuseAt int // the request that starts with this line is refused, and the line is written seconds later
 
 	mu       sync.Mutex
 	open     int
 	mostOpen int
 	written  []int // the lines, in the order of their effect
+
+	writtenBeforeLate []int // what written was when the line refuseAt took effect
 }
 
-var errBroken = &client.Error{Unknown: true, Status: http.StatusServiceUnavailable}
+var (
+	errProxy  = &client.Error{Unknown: true, Status: http.StatusServiceUnavailable}
+	errBroken = &client.Error{Unknown: true, Status: http.StatusBadGateway}
+)
 
 func (c *slowCluster) batch(_ context.Context, ops iter.Seq[record.Operation]) iter.Seq2[record.Answer, error] {
 	return func(yield func(record.Answer, error) bool) {
@@ -44,7 +54,7 @@ func (c *slowCluster) batch(_ context.Context, ops iter.Seq[record.Operation]) i
 		defer func() { c.open-- }()
 		c.mostOpen = max(c.mostOpen, c.open)
 		if c.capacity != 0 && c.open > c.capacity {
-			yield(record.Answer{}, &client.Error{Status: http.StatusServiceUnavailable})
+			yield(record.Answer{}, c.refusal)
 			return
 		}
 
@@ -54,6 +64,16 @@ func (c *slowCluster) batch(_ context.Context, ops iter.Seq[record.Operation]) i
 			c.mu.Lock()
 
 			line := int(op.Version)
+			if line == c.refuseAt {
+				c.refuseAt = 0
+				time.AfterFunc(29*time.Second, func() {
+					c.mu.Lock()
+					defer c.mu.Unlock()
+					c.writtenBeforeLate = slices.Clone(c.written)
+				})
+				yield(record.Answer{}, errProxy)
+				return
+			}
 			if line == c.failAt {
 				c.failAt = 0
 				yield(record.Answer{}, errBroken)
@@ -90,7 +110,8 @@ func (c *slowCluster) importRows(count int, change func(line int, op *record.Ope
 		if err == nil {
 			err = p.flush()
 		}
-		if err == nil && (reported != count || len(c.written) != count || len(p.batchOf) > 0) {
+		leaks := len(p.batchOf) > 0 && c.refusal != errProxy
+		if err == nil && (reported != count || len(c.written) != count || leaks) {
 			t.Errorf("of %d rows, %d are reported, %d written, and %d kept", count, reported, len(c.written), len(p.batchOf))
 		}
 	})
@@ -162,12 +183,70 @@ func TestPipelineHoldsOneLargeValue(t *testing.T) {
 	}
 }
 
-func TestPipelineGoesOnWhereOnlyOneRequestIsTaken(t *testing.T) {
-	c := &slowCluster{t: t, capacity: 1}
+func TestPipelineGoesOnWhereFewRequestsAreTaken(t *testing.T) {
+	for _, refusal := range []error{errProxy, &client.Error{Status: http.StatusServiceUnavailable}, &client.Error{Status: http.StatusTooManyRequests}} {
+		for capacity := 1; capacity < maxBatchesInFlight; capacity++ {
+			c := &slowCluster{t: t, capacity: capacity, refusal: refusal}
 
-	_, err := c.importRows(40, unchanged)
+			_, err := c.importRows(28, unchanged)
 
-	if err != nil || c.mostOpen == 1 {
-		t.Errorf("got %v, with up to %d requests at a time", err, c.mostOpen)
+			if err != nil || c.mostOpen <= capacity {
+				t.Errorf("capacity %d: got %v, with up to %d requests at a time", capacity, err, c.mostOpen)
+			}
+		}
 	}
+}
+
+func TestPipelineLetsNoRefusedRequestOverwriteLaterRow(t *testing.T) {
+	const refused = rowsPerBatch + 1
+	for _, later := range []int{refused + 1, refused + rowsPerBatch, 30} {
+		c := &slowCluster{t: t, refuseAt: refused, refusal: errProxy}
+
+		_, err := c.importRows(32, func(line int, op *record.Operation) {
+			if line == later {
+				op.Key = strconv.Itoa(refused)
+			}
+		})
+
+		if err != nil || c.writtenBeforeLate == nil || slices.Contains(c.writtenBeforeLate, later) {
+			t.Errorf("line %d: got %v, and the late write after %v", later, err, c.writtenBeforeLate)
+		}
+	}
+}
+
+func TestPipelineRepeatsNoAdd(t *testing.T) {
+	c := &slowCluster{t: t, refuseAt: rowsPerBatch + 1}
+
+	reported, err := c.importRows(12, func(_ int, op *record.Operation) { op.Op = "add" })
+
+	if !errors.Is(err, errProxy) || reported != rowsPerBatch {
+		t.Errorf("got %v after line %d", err, reported)
+	}
+}
+
+func TestImportFailsWhileInputStalls(t *testing.T) {
+	const rows = 4 * rowsPerBatch
+	var text strings.Builder
+	for line := 1; line <= rows; line++ {
+		fmt.Fprintf(&text, `{"key":"%d","etag":"%[1]d","value":"\u%04[1]x%s"}`+"\n", line, strings.Repeat("v", importBatchBytes/rowsPerBatch))
+	}
+	text.WriteString(`{"key":"cut`)
+
+	synctest.Test(t, func(t *testing.T) {
+		stalled, producer := io.Pipe()
+		defer producer.Close()
+		c := &slowCluster{t: t, failAt: rows}
+		p := &cli.Program{Stdout: io.Discard, Stderr: io.Discard, LookupEnv: func(string) (string, bool) { return "", false }}
+		i := &importer{p: p, count: p.NewKeyCounter(), duplicates: importfile.NewDuplicates()}
+		i.rows = newPipeline(t.Context(), c.batch, i.acknowledge)
+		if err := i.open(io.MultiReader(strings.NewReader(text.String()), stalled), importfile.Options{}); err != nil {
+			t.Fatal(err)
+		}
+
+		err := i.write(t.Context())
+
+		if !errors.Is(err, errBroken) || i.lastAcked.Line != rows-1 || i.count.Failed != 0 {
+			t.Errorf("got %v, and %d failed rows", err, i.count.Failed)
+		}
+	})
 }
