@@ -3,9 +3,12 @@ package client
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -106,6 +109,10 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 	return send()
 }
 
+// maxPendingBytes limits what a worker holds for all primaries. Streams are half full on average, so this fills the
+// requests for three.
+const maxPendingBytes = 2 * restoreBatchBytes
+
 // restoreWorker is one goroutine of a parallel Restore.
 type restoreWorker struct {
 	restoreJob
@@ -121,12 +128,14 @@ type restoreWorker struct {
 type restoreStream struct {
 	retrier *retrier
 	pending []savedRecord
+	bytes   int // of their keys and values
 }
 
 // send restores the pending records.
 func (s *restoreStream) send(ctx context.Context, restore restoreFunc) ([]record.Answer, error) {
 	records := s.pending
 	s.pending = nil // the old array would retain the values
+	s.bytes = 0
 	return restore(ctx, s.retrier, records)
 }
 
@@ -137,10 +146,16 @@ func (r *restoreWorker) run(ctx context.Context, segments <-chan *spool) error {
 			return err
 		}
 	}
+
+	for r.lines > 0 {
+		if err := r.sendFullest(ctx); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
-// restore restores a segment and closes it.
+// restore restores a segment and closes it. Its last records may stay pending.
 func (r *restoreWorker) restore(ctx context.Context, segment *spool) error {
 	defer segment.close()
 	r.versions = nil // another worker may have had the keys in between
@@ -151,7 +166,7 @@ func (r *restoreWorker) restore(ctx context.Context, segment *spool) error {
 		line, err := lines.Read(in)
 		switch {
 		case err == io.EOF:
-			return r.send(ctx)
+			return nil
 		case err != nil:
 		case backupfile.IsMarker(line):
 			err = json.Unmarshal(line, &snapshot)
@@ -164,7 +179,7 @@ func (r *restoreWorker) restore(ctx context.Context, segment *spool) error {
 	}
 }
 
-// add queues a record for its primary, and sends all streams once enough is pending.
+// add queues a record for its primary, and sends a request once enough is pending.
 func (r *restoreWorker) add(ctx context.Context, line []byte, snapshot *marker) error {
 	parsed, err := parseRecord(line)
 	if err != nil || !strings.HasPrefix(parsed.Key, r.prefix) {
@@ -187,30 +202,32 @@ func (r *restoreWorker) add(ctx context.Context, line []byte, snapshot *marker) 
 	}
 
 	stream.pending = append(stream.pending, saved)
+	size := len(parsed.Key) + len(parsed.Value)
+	stream.bytes += size
+	r.bytes += size
 	r.lines++
-	r.bytes += len(parsed.Key) + len(parsed.Value)
-	if r.bytes < restoreBatchBytes && r.lines < maxBatchLines {
-		return nil
+	for err == nil && (stream.bytes >= restoreBatchBytes || r.bytes >= maxPendingBytes || r.lines >= maxBatchLines) {
+		err = r.sendFullest(ctx)
 	}
-	return r.send(ctx)
+	return err
 }
 
-// send restores the pending records and passes their results on. No request is open while it does the latter,
-// so the caller of Restore may be slow.
-func (r *restoreWorker) send(ctx context.Context) error {
-	r.lines, r.bytes = 0, 0
-	for _, stream := range r.streams {
-		results, err := stream.send(ctx, r.restoreBatch)
-		r.results <- results
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+// sendFullest restores the records of the stream that has the most bytes. The others go on filling, because each
+// request costs the replicas an fsync. No request is open while it passes the results on, so the caller of Restore may
+// be slow.
+func (r *restoreWorker) sendFullest(ctx context.Context) error {
+	stream := slices.MaxFunc(slices.Collect(maps.Values(r.streams)), func(a, b *restoreStream) int {
+		return cmp.Or(a.bytes-b.bytes, len(a.pending)-len(b.pending))
+	})
+	r.lines -= len(stream.pending)
+	r.bytes -= stream.bytes
+
+	results, err := stream.send(ctx, r.restoreBatch)
+	r.results <- results
+	return err
 }
 
-// parseRecord is record.Parse without Modified, which a restore does not need. That lets most lines take the fast
-// path of record.ParseOperation.
+// parseRecord is record.Parse without Modified, which a restore neither checks nor sends.
 func parseRecord(line []byte) (record.Record, error) {
 	o, err := record.ParseOperation(bytes.Clone(line)) // the value may alias its input
 	if err != nil {
