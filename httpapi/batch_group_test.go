@@ -69,3 +69,21 @@ func TestBatchOnSlowLinkDoesNotWaitForLargeGroup(t *testing.T) {
 		}
 	})
 }
+
+func TestFailedBatchReleasesItsLargeGroup(t *testing.T) {
+	simulated(t, httpapi.Limits{Requests: 128}, func(t *testing.T, f *fixture) {
+		request := bulkRequest("put", 500, 1000)
+		asArray := strings.Replace(request, `{"op"`, `["op"`, 1)
+
+		for _, text := range []string{asArray, request} {
+			conn := f.dial(t)
+			conn.send(text)
+			conn.receive("POST")
+			synctest.Wait()
+		}
+
+		if f.table.batches.Load() != 1 {
+			t.Errorf("got %d groups, want only the large one of the second batch", f.table.batches.Load())
+		}
+	})
+}
