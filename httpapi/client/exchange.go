@@ -21,11 +21,13 @@ type exchange struct {
 	node       *nodeHealth
 	others     *topology
 	repeatable bool
+	isWatch    bool
 	abort      context.CancelCauseFunc
 	body       io.ReadCloser
 
-	mu    sync.Mutex
-	timer *time.Timer // runs check; nil once the exchange has ended
+	mu           sync.Mutex
+	timer        *time.Timer // runs check; nil once the exchange has ended
+	waitingSince time.Time   // for the node, in a watch; zero while its caller is busy
 }
 
 // send sends the request of a call to c's own node.
@@ -63,11 +65,15 @@ func (e *exchange) begin(c *Client, call *call) {
 	e.node = c.health
 	e.others = c.fallback
 	e.repeatable = call.isRetryable() || c.toleratesDoubt
+	e.isWatch = call.isWatch
 	e.abort = call.abort
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.timer = time.AfterFunc(probeAfter, e.check)
+	if e.isWatch {
+		e.waitingSince = time.Now()
+	}
 }
 
 func (e *exchange) end() {
@@ -81,7 +87,7 @@ func (e *exchange) end() {
 
 // check runs at intervals while the exchange lasts.
 func (e *exchange) check() {
-	failsOver := e.shouldFailOver()
+	failsOver := e.shouldFailOver() || e.shouldMoveWatch()
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -107,8 +113,33 @@ func (e *exchange) shouldFailOver() bool {
 	return hasAlternative && isSafe && e.node.state() == nodeSilent
 }
 
+// shouldMoveWatch reports whether a watch hears nothing from a sick node, while another one is well. A network that loses
+// only large packets blocks the watch for good, but lets probes pass.
+func (e *exchange) shouldMoveWatch() bool {
+	e.mu.Lock()
+	isQuiet := !e.waitingSince.IsZero() && time.Since(e.waitingSince) >= probeAfter
+	e.mu.Unlock()
+	if !isQuiet || !e.node.isBypassed() {
+		return false
+	}
+
+	isWell := func(other *nodeHealth) bool { return other != e.node && other.isAlive() && other.state() == nodeWell }
+	return slices.ContainsFunc(e.others.nodes(), isWell) && e.others.mayLeaveSickNode()
+}
+
+func (e *exchange) setWaitingSince(t time.Time) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.waitingSince = t
+}
+
 // Read reads the body of the response.
 func (e *exchange) Read(p []byte) (int, error) {
+	if e.isWatch {
+		e.setWaitingSince(time.Now())
+		defer e.setWaitingSince(time.Time{})
+	}
+
 	n, err := e.body.Read(p)
 	if n > 0 {
 		e.node.recordLife(nil)

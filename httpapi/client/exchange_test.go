@@ -117,6 +117,46 @@ func TestRunningWatchLeavesSilentNodeForOneThatItHasDiscovered(t *testing.T) {
 	})
 }
 
+func TestQuietWatchLeavesSickNodeOnlyForWellOne(t *testing.T) {
+	busy := func(w http.ResponseWriter, r *http.Request) {
+		for r.Context().Err() == nil {
+			w.Write([]byte(`{"event":"synced","id":"X-1"}` + "\n"))
+			http.NewResponseController(w).Flush()
+			select {
+			case <-r.Context().Done():
+			case <-time.After(300 * time.Millisecond):
+			}
+		}
+	}
+
+	for name, c := range map[string]struct {
+		own, other ailment
+		handling   time.Duration // of an event, by the caller
+		moves      int
+	}{
+		"other is well":   {own: ailment{sick: true}, moves: 1},
+		"own is well":     {},
+		"other is sick":   {own: ailment{sick: true}, other: ailment{sick: true}},
+		"other is frozen": {own: ailment{sick: true}, other: ailment{frozen: true}},
+		"events flow":     {own: ailment{sick: true, keys: busy}},
+		"caller is slow":  {own: ailment{sick: true, keys: busy}, handling: 3 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withMachines(t, func(t *testing.T, m *machines) {
+				m.a.set(c.own)
+				m.c.set(c.other)
+
+				for range m.network.Client(m.a.address).Watch(m.within(10*time.Second), client.Watching{}) {
+					time.Sleep(c.handling)
+				}
+
+				m.a.expect(t, "/db", 1)
+				m.c.expect(t, "/db", c.moves)
+			})
+		})
+	}
+}
+
 func TestUnrepeatableWriteWaitsForSilentNodeAndNewOnesAvoidIt(t *testing.T) {
 	forEachCall(t, map[string]clientCall{"put": callPut, "batch": callBatch}, func(t *testing.T, m *machines, call clientCall) {
 		c := m.clientAtA()

@@ -95,6 +95,7 @@ type nodeHealth struct {
 	mu         sync.Mutex
 	liveness   nodeState     // never nodeSick, which follows from avoidUntil
 	avoidUntil time.Time     // zero if it was never sick or silent
+	saysSick   bool          // its last response has had DHT-Sick
 	heard      time.Time     // when it last sent something
 	probed     time.Time     // when the last probe ended
 	probing    chan struct{} // closed when the probe in flight ends; nil if there is none
@@ -129,9 +130,21 @@ func (h *nodeHealth) recordLife(header http.Header) {
 	defer h.mu.Unlock()
 	h.heard = now
 	h.liveness = nodeWell
-	if len(header[sickHeader]) > 0 {
+	if header == nil {
+		return
+	}
+
+	h.saysSick = len(header[sickHeader]) > 0
+	if h.saysSick {
 		h.avoidUntil = now.Add(avoidTime)
 	}
+}
+
+// isBypassed reports whether the node's last response has said that its cluster bypasses it.
+func (h *nodeHealth) isBypassed() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.saysSick
 }
 
 // suspect keeps new requests away from the node until it responds. For a healthy node, that is one round trip.

@@ -57,6 +57,7 @@ type call struct {
 	// as that of the attempt.
 	parseOutcome func(body []byte) error
 
+	isWatch    bool // see exchange.shouldMoveWatch
 	statusOnly bool // the body of a success does not matter
 	dismissals int  // see resendDismissed
 

@@ -76,7 +76,7 @@ func (wt *watcher) stream(ctx context.Context, node *Client, prefix string, yiel
 	}
 	request := call{
 		method: http.MethodGet, path: "/db", query: query.Encode(), header: http.Header{"Accept": {"application/x-ndjson"}},
-		abort: idle.cancel,
+		abort: idle.cancel, isWatch: true,
 	}
 
 	resp, err := node.do(ctx, request)

@@ -1619,13 +1619,14 @@ class Nodes {
 		const control = new AbortController()
 		signal?.throwIfAborted()
 		signal?.addEventListener("abort", () => control.abort(signal.reason), { signal: control.signal })
-		const isLong = wait > 0 || (request.stream === true && method === "GET")
+		const isWatch = request.stream === true && method === "GET"
+		const isLong = wait > 0 || isWatch
 		const isBrief = isLong && !reserveConnection(node, control.signal)
 		if (wait > 0 && !isBrief) sent.append("Prefer", `wait=${Math.ceil(wait)}`)
 
 		const endpoint = this.#balancer.endpoints[node]
 		const mayLeave = mayRepeat(request) || (this.#isOfLock && wait > 0)
-		const watchdog = new Watchdog(this.#balancer, endpoint, control, mayLeave)
+		const watchdog = new Watchdog(this.#balancer, endpoint, control, { mayLeave, isWatch })
 		if (globalThis.location) countUntil(inFlight, node, control.signal)
 
 		try {
@@ -1689,6 +1690,7 @@ class Endpoint {
 	state = "up"
 	heardAt = -Infinity
 	probedAt = -Infinity
+	saysSick = false // in its last response
 	hasClosed = false // its connection, after the last response
 	#avoidedUntil = -Infinity
 
@@ -1717,7 +1719,8 @@ class Endpoint {
 
 	/** @param {Response} response */
 	noteResponse({ status, headers }) {
-		if (headers.has("DHT-Sick")) this.avoid(avoidSick)
+		this.saysSick = headers.has("DHT-Sick")
+		if (this.saysSick) this.avoid(avoidSick)
 		this.state = status === elsewhere ? "down" : "up"
 		this.hasClosed = headers.get("Connection") === "close"
 		this.heardAt = now()
@@ -1853,6 +1856,15 @@ class Balancer {
 	}
 
 	/**
+	 * Reports whether the node of a quiet watch is sick while another one is well. A network that loses only large packets
+	 * blocks the watch for good, but lets probes pass.
+	 * @param {Endpoint} endpoint
+	 */
+	shouldMoveWatch(endpoint) {
+		return endpoint.saysSick && Object.values(this.endpoints).some(other => other !== endpoint && other.isWell)
+	}
+
+	/**
 	 * Starts to find out whether a node responds, unless that is known or being found out.
 	 * @param {Endpoint} endpoint
 	 */
@@ -1905,18 +1917,20 @@ class Watchdog {
 	#endpoint
 	#control
 	#mayLeave
+	#isWatch
 
 	/**
 	 * @param {Balancer} balancer
 	 * @param {Endpoint} endpoint
 	 * @param {AbortController} control
-	 * @param {boolean} mayLeave
+	 * @param {{mayLeave: boolean, isWatch: boolean}} attempt
 	 */
-	constructor(balancer, endpoint, control, mayLeave) {
+	constructor(balancer, endpoint, control, { mayLeave, isWatch }) {
 		this.#balancer = balancer
 		this.#endpoint = endpoint
 		this.#control = control
 		this.#mayLeave = mayLeave
+		this.#isWatch = isWatch
 	}
 
 	/**
@@ -1934,6 +1948,7 @@ class Watchdog {
 		}
 		const check = () => {
 			if (this.#mayLeave && this.#balancer.shouldLeave(this.#endpoint)) return this.#fire("the node is silent")
+			if (this.#isWatch && this.#balancer.shouldMoveWatch(this.#endpoint)) return this.#fire("the node is sick")
 			this.#balancer.probe(this.#endpoint)
 			timer = schedule(probeAfter / 2)
 		}

@@ -1708,6 +1708,8 @@ class _Nodes:
             if request.may_repeat() or (self.is_of_lock and request.wait):
                 raise socket.timeout("the node is silent")
             self.network.free_slot()  # This write has to wait, but the calls behind it can use another node.
+        if request.stream and request.method == "GET" and self.balancer.should_move_watch(endpoint):
+            raise socket.timeout("the node is sick")
         self.balancer.probe(endpoint)
 
     async def _exchange(self, response: _Response, request: _Request, timeout: float) -> _Answer:
@@ -1766,6 +1768,7 @@ class _Endpoint:
         # A node is suspect if a request has run out of time there, and silent if a probe has. One that is
         # down fails requests at once, so a retry there costs little.
         self.state: Literal["up", "suspect", "silent", "down"] = "up"
+        self.says_sick = False  # in its last response
         self.heard_at = -math.inf
         self.probed_at = -math.inf
         self._avoided_until = -math.inf
@@ -1785,7 +1788,8 @@ class _Endpoint:
             self.state = "suspect"
 
     def note_response(self, status: int, headers: Mapping[str, str]) -> None:
-        if "dht-sick" in headers:
+        self.says_sick = "dht-sick" in headers
+        if self.says_sick:
             self.avoid(_AVOID_SICK)
         self.state = "down" if status == _ELSEWHERE else "up"
 
@@ -1869,6 +1873,14 @@ class _Balancer:
             return True
         self._probe_failed()
         return False
+
+    def should_move_watch(self, endpoint: _Endpoint) -> bool:
+        """Reports whether the node of a quiet watch is sick while another one is well.
+
+        A network that loses only large packets blocks the watch for good, but lets probes pass.
+        """
+        others = (other for other in self.endpoints.values() if other is not endpoint)
+        return endpoint.says_sick and any(other.is_well() for other in others)
 
     def probe(self, endpoint: _Endpoint) -> None:
         """Starts to find out whether a node responds, unless that is known or being found out."""

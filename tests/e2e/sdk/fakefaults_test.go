@@ -46,11 +46,17 @@ func (f *fakeCluster) suffer(name string, w http.ResponseWriter, r *http.Request
 // actOn executes these prefixes of a script's line, in this order, and returns the rest:
 //
 //	FREEZE  the node responds to no later request, not even to a probe
+//	SICKEN  its later responses say that it is bypassed
 //	SLOW    the response comes after slowDelay
 func (f *fakeCluster) actOn(name, line string) string {
 	line, freezes := strings.CutPrefix(line, "FREEZE")
 	if freezes {
 		f.locked(func() { f.frozen += name })
+	}
+
+	line, sickens := strings.CutPrefix(line, "SICKEN")
+	if sickens {
+		f.locked(func() { f.sick += name })
 	}
 
 	line, isSlow := strings.CutPrefix(line, "SLOW")

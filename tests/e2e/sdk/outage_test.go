@@ -53,7 +53,11 @@ var outageRules = []outageRule{
 	{name: "first call skips", script: "200", steps: "freeze a, put, spared", attempts: "b"},
 	{name: "first call skips in time", clients: "cli", timeout: 1.2, script: "200", steps: "freeze a, put", attempts: "b"},
 
+	// A node that loses only large packets answers probes.
+	{name: "watch leaves sick node", script: "SICKEN" + oldState + "HANG|" + newState, steps: "follow shows new, probed", attempts: "a b"},
+
 	// All else is waited for.
+	{name: "sick node keeps its call", script: "SICKENSLOW200 new", steps: "get shows new, probed", attempts: "a"},
 	{name: "plain write stays", script: "FREEZESLOW200", steps: "put", attempts: "a"},
 	{name: "waiting write stays", clients: allLanguages, script: "FREEZESLOW200", steps: "put/waiting", attempts: "a"},
 	{name: "only address stays", alone: true, script: "FREEZESLOW200 new", steps: "get shows new", attempts: "a"},
