@@ -203,3 +203,62 @@ func TestResumeReadsOnlyTheEndOfTheLog(t *testing.T) {
 		}
 	})
 }
+
+func TestRepeatedResumeIsResetOnceLogIsTruncated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
+		defer w.close()
+		w.put(1, "k", "old")
+		time.Sleep(time.Second)
+
+		resume := func(since partition.Checkpoint) *mirror {
+			m := newMirror(w)
+			m.feed.Since = since
+			defer m.start(1)()
+			time.Sleep(time.Second)
+			return m
+		}
+		checkpoint := resume(partition.Checkpoint{}).feed.Since
+		resume(checkpoint) // the primary remembers this search
+
+		for range 2000 { // for longer than the log retains changes
+			w.put(1, "k", "new")
+			time.Sleep(300 * time.Millisecond)
+		}
+		resets := resume(checkpoint).takeCount(partition.EventReset)
+		if resets != 1 {
+			t.Errorf("got %d resets, want 1", resets)
+		}
+	})
+}
+
+func TestWatchersOfDifferentPartitionsGetOnlyTheirOwn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, shape{partitions: 2, replicas: 1, nodes: 1})
+		defer w.close()
+		written := w.partitionOf("k")
+		mirrors := make(map[*mirror]int) // the puts that each should get
+		for _, c := range []struct {
+			partitions []partition.ID
+			puts       int
+		}{{nil, 1}, {[]partition.ID{written}, 1}, {[]partition.ID{1 - written}, 0}} {
+			for range 2 {
+				m := newMirror(w)
+				m.feed.Partitions = c.partitions
+				mirrors[m] = c.puts
+				defer m.start(1)()
+			}
+		}
+		time.Sleep(time.Second) // the mirrors come to share
+
+		w.put(1, "k", "v")
+		time.Sleep(time.Second)
+
+		for m, want := range mirrors {
+			got := m.takeCount(partition.EventPut)
+			if got != want {
+				t.Errorf("a watcher of the partitions %v got %d puts, want %d", m.feed.Partitions, got, want)
+			}
+		}
+	})
+}

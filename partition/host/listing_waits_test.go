@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/replica"
 	"pipelinedht/partition/rpc"
 )
 
@@ -167,5 +169,23 @@ func TestStuckLockStopsCountAndListingOfOlderNode(t *testing.T) {
 		if w.node(1).Execute(rpc.NewCaller(t.Context()), &rpc.Count{Partitions: locked}) == nil {
 			t.Error("the count has passed the lock")
 		}
+	})
+}
+
+func TestPageLeavesNoWaitsBehind(t *testing.T) {
+	withAndWithoutIndex(t, standaloneWithTombstones, func(t *testing.T, w *world) {
+		w.writeAll(200, func(i int) partition.Op { return putLine(fmt.Sprint("k", i), "v").Op })
+		defer w.lock(1, putLine("z", "v"))()
+		time.AfterFunc(10*time.Millisecond, w.lock(1, putLine("a", "v")))
+
+		w.page(partition.Listing{Limit: 1, Bytes: 1 << 20})
+		synctest.Wait()
+
+		core := w.node(1).core
+		core.do(func(*replica.Node, health.Instant) {
+			if core.inflight.bytes != 0 {
+				t.Errorf("%d bytes still count against the limits of writes", core.inflight.bytes)
+			}
+		})
 	})
 }
