@@ -1690,13 +1690,18 @@ class Endpoint {
 	state = "up"
 	heardAt = -Infinity
 	probedAt = -Infinity
-	saysSick = false // in its last response
 	hasClosed = false // its connection, after the last response
 	#avoidedUntil = -Infinity
+	#sickUntil = -Infinity
 
 	/** @param {string} node */
 	constructor(node) {
 		this.node = node
+	}
+
+	/** Whether its last response was recent, and has said that the cluster bypasses it. */
+	get isSick() {
+		return now() < this.#sickUntil
 	}
 
 	get isWell() {
@@ -1719,8 +1724,8 @@ class Endpoint {
 
 	/** @param {Response} response */
 	noteResponse({ status, headers }) {
-		this.saysSick = headers.has("DHT-Sick")
-		if (this.saysSick) this.avoid(avoidSick)
+		this.#sickUntil = headers.has("DHT-Sick") ? now() + avoidSick : -Infinity
+		if (this.isSick) this.avoid(avoidSick)
 		this.state = status === elsewhere ? "down" : "up"
 		this.hasClosed = headers.get("Connection") === "close"
 		this.heardAt = now()
@@ -1856,12 +1861,13 @@ class Balancer {
 	}
 
 	/**
-	 * Reports whether the node of a quiet watch is sick while another one is well. A network that loses only large packets
-	 * blocks the watch for good, but lets probes pass.
+	 * Reports whether the node of a quiet watch is sick, while another one is up and is not. A network that loses only large
+	 * packets blocks the watch for good, but lets probes pass. Recent failures do not count against the others, since a sick
+	 * primary makes calls fail at every node.
 	 * @param {Endpoint} endpoint
 	 */
 	shouldMoveWatch(endpoint) {
-		return endpoint.saysSick && Object.values(this.endpoints).some(other => other !== endpoint && other.isWell)
+		return endpoint.isSick && Object.values(this.endpoints).some(({ state, isSick }) => state === "up" && !isSick)
 	}
 
 	/**

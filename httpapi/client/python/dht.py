@@ -1768,10 +1768,14 @@ class _Endpoint:
         # A node is suspect if a request has run out of time there, and silent if a probe has. One that is
         # down fails requests at once, so a retry there costs little.
         self.state: Literal["up", "suspect", "silent", "down"] = "up"
-        self.says_sick = False  # in its last response
         self.heard_at = -math.inf
         self.probed_at = -math.inf
         self._avoided_until = -math.inf
+        self._sick_until = -math.inf
+
+    def is_sick(self) -> bool:
+        """Reports whether its last response was recent, and has said that the cluster bypasses it."""
+        return time.monotonic() < self._sick_until
 
     def is_well(self) -> bool:
         return self.state == "up" and time.monotonic() > self._avoided_until
@@ -1788,8 +1792,9 @@ class _Endpoint:
             self.state = "suspect"
 
     def note_response(self, status: int, headers: Mapping[str, str]) -> None:
-        self.says_sick = "dht-sick" in headers
-        if self.says_sick:
+        self._sick_until = -math.inf
+        if "dht-sick" in headers:
+            self._sick_until = time.monotonic() + _AVOID_SICK
             self.avoid(_AVOID_SICK)
         self.state = "down" if status == _ELSEWHERE else "up"
 
@@ -1875,12 +1880,13 @@ class _Balancer:
         return False
 
     def should_move_watch(self, endpoint: _Endpoint) -> bool:
-        """Reports whether the node of a quiet watch is sick while another one is well.
+        """Reports whether the node of a quiet watch is sick, while another one is up and is not.
 
-        A network that loses only large packets blocks the watch for good, but lets probes pass.
+        A network that loses only large packets blocks the watch for good, but lets probes pass. Recent
+        failures do not count against the others, since a sick primary makes calls fail at every node.
         """
-        others = (other for other in self.endpoints.values() if other is not endpoint)
-        return endpoint.says_sick and any(other.is_well() for other in others)
+        others = self.endpoints.values()
+        return endpoint.is_sick() and any(other.state == "up" and not other.is_sick() for other in others)
 
     def probe(self, endpoint: _Endpoint) -> None:
         """Starts to find out whether a node responds, unless that is known or being found out."""

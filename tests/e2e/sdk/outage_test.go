@@ -55,6 +55,10 @@ var outageRules = []outageRule{
 
 	// A node that loses only large packets answers probes.
 	{name: "watch leaves sick node", script: "SICKEN" + oldState + "HANG|" + newState, steps: "follow shows new, probed", attempts: "a b"},
+	{
+		name: "watch leaves sick node for one that has failed", script: "503|SICKEN" + oldState + "HANG|" + newState,
+		steps: "follow shows new, probed", attempts: "a b a",
+	},
 
 	// All else is waited for.
 	{name: "sick node keeps its call", script: "SICKENSLOW200 new", steps: "get shows new, probed", attempts: "a"},
