@@ -123,8 +123,8 @@ func (e *exchange) shouldMoveWatch() bool {
 		return false
 	}
 
-	isWell := func(other *nodeHealth) bool { return other != e.node && other.isAlive() && other.state() == nodeWell }
-	return slices.ContainsFunc(e.others.nodes(), isWell) && e.others.mayLeaveSickNode()
+	// Only the present counts, because a cluster may blame the healthy end of a link at first.
+	return slices.ContainsFunc(e.others.nodes(), func(other *nodeHealth) bool { return other.isAlive() && !other.isBypassed() })
 }
 
 func (e *exchange) setWaitingSince(t time.Time) {

@@ -157,6 +157,21 @@ func TestQuietWatchLeavesSickNodeOnlyForWellOne(t *testing.T) {
 	}
 }
 
+func TestQuietWatchMovesToNodeThatWasSickForAMoment(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		m.a.set(ailment{sick: true})
+		m.c.set(ailment{sick: true})
+		time.AfterFunc(5*time.Second, func() { m.c.set(ailment{}) })
+
+		for e, err := range m.network.Client(m.a.address).Watch(m.within(10*time.Second), client.Watching{}) {
+			mustSucceed(t, err)
+			if e.ID == m.c.address {
+				break
+			}
+		}
+	})
+}
+
 func TestUnrepeatableWriteWaitsForSilentNodeAndNewOnesAvoidIt(t *testing.T) {
 	forEachCall(t, map[string]clientCall{"put": callPut, "batch": callBatch}, func(t *testing.T, m *machines, call clientCall) {
 		c := m.clientAtA()
