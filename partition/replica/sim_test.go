@@ -35,7 +35,7 @@ func (w *world) describe(logf func(string, ...any)) {
 			continue
 		}
 		for _, p := range n.core.peers {
-			logf("node %d at %v (true %v, map %d): of node %d: %+v", n.id, n.clock(), w.now, n.core.m.Version, p.id, *p)
+			logf("node %d at %v (true %v, map %d): of node %d: %+v", n.id, n.clock(), w.now, n.core.m.Version, p.id, p)
 		}
 		for _, r := range n.core.replicas {
 			if r == nil {
