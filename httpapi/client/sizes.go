@@ -17,14 +17,8 @@ import (
 // sizesTimeout is how long a line may take. A node sends none while it waits for a partition, which it does for up to 30 s.
 const sizesTimeout = 30*time.Second + idleTimeout
 
-func init() {
-	sizes.Fetch = func(ctx context.Context, c any, query url.Values, progress func(sizes.Size)) (sizes.Report, error) {
-		return c.(*Client).fetchSizes(ctx, query, progress)
-	}
-}
-
-// fetchSizes implements sizes.Fetch. A retry starts from the first key.
-func (c *Client) fetchSizes(ctx context.Context, query url.Values, progress func(sizes.Size)) (report sizes.Report, err error) {
+// Sizes implements private.Client.
+func (c privateClient) Sizes(ctx context.Context, query url.Values, progress func(sizes.Size)) (report sizes.Report, err error) {
 	get := call{method: http.MethodGet, path: "/db", query: "sizes&" + query.Encode()}
 	err = c.newRetrier(&get, c.policyFor(&get)).run(ctx, func(node *Client) (err error) {
 		report, err = node.readSizes(ctx, get, progress)

@@ -4,7 +4,7 @@
 // is fixed, because clients and nodes of different releases meet. Another format needs another Option and Preface.
 //
 // A client asks for support with the header "Connection: dht-merge" on an ordinary request, and a node confirms it with
-// the header Announcement. Proxies do not forward Connection. The client then opens a new connection, on which both sides
+// the header Announcement. Few proxies forward Connection. The client then opens a new connection, on which both sides
 // first send the Preface. That is not HTTP, so no HTTP proxy passes it on, as one might an Upgrade. So nobody can use a
 // shared connection to get past a proxy's rules.
 //

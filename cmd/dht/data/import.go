@@ -17,6 +17,7 @@ import (
 	"pipelinedht/cmd/dht/importfile"
 	"pipelinedht/cmd/internal/english"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/client/private"
 	"pipelinedht/httpapi/record"
 )
 
@@ -64,7 +65,7 @@ dht export --addr other:9876 | dht import -`,
 		}
 
 		i := &importer{p: p, count: p.NewKeyCounter(), duplicates: importfile.NewDuplicates()}
-		i.rows = newPipeline(ctx, c.Batch, i.acknowledge)
+		i.rows = newPipeline(ctx, c.Batch, private.Of(c).ReachesNode, i.acknowledge)
 		defer i.duplicates.Close()
 		in, err := p.OpenInput(args[0], "a record on each line")
 		if err != nil {

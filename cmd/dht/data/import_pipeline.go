@@ -7,13 +7,12 @@ import (
 	"iter"
 	"net/http"
 	"slices"
-	"time"
+	"sync"
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/importfile"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
-	"pipelinedht/partition/notify"
 )
 
 // An import keeps several batches in flight, so that the nodes store some while the next is read and sent. Each batch is
@@ -25,8 +24,9 @@ import (
 //     written too, but a second run that repeats them leaves the same values.
 //   - That does not hold for an add or a conditional write. From the first of these on, each batch goes alone.
 //
-// A node or a proxy that refuses several requests at a time may still take one. So a refused batch is repeated, and
-// from then on each goes alone too.
+// A node that refuses several requests at a time may still take one. So a refused batch is repeated, and from then on
+// each goes alone too. Behind a proxy they all do: it may limit connections, and its 503 does not prove that the batch
+// has had no effect.
 
 const (
 	maxBatchesInFlight = 4
@@ -34,8 +34,6 @@ const (
 	importBatchBytes = 384 << 10
 	// rowOverhead is about what a line has besides its key, value and type.
 	rowOverhead = 96
-	// settleTime is how long a node may go on with a request that a proxy has given up.
-	settleTime = 30 * time.Second
 )
 
 // batchFunc is Client.Batch.
@@ -43,13 +41,14 @@ type batchFunc func(context.Context, iter.Seq[record.Operation]) iter.Seq2[recor
 
 // pipeline sends the rows of an import. It is not safe for concurrent use, and after an error only wait may be called.
 type pipeline struct {
-	ctx    context.Context
-	batch  batchFunc
-	report func(importfile.Position, *record.Answer) // called within add, flush and finishUntil
+	ctx         context.Context
+	batch       batchFunc
+	reachesNode func() bool                               // no proxy is in between; a small import never asks
+	report      func(importfile.Position, *record.Answer) // called within add, flush and finishUntil
 
 	next     *importBatch            // collects rows
 	inFlight []*importBatch          // sent and not reported yet, oldest first
-	batchOf  map[string]*importBatch // by key; no two of these batches share one, and those in doubt stay
+	batchOf  map[string]*importBatch // by key; no two of these batches share one
 	started  bool                    // a batch has been sent
 	sentAdds bool                    // a batch with an add has been sent, which a second run would repeat
 	isSerial bool                    // each batch goes alone from now on
@@ -58,20 +57,26 @@ type pipeline struct {
 
 // importBatch is a run of rows.
 type importBatch struct {
-	ops          []record.Operation
-	positions    []importfile.Position
-	bytes        int
-	isPipelined  bool      // others may be in flight with it
-	repeatsKey   bool      // two of its rows have the same key
-	inDoubtUntil time.Time // till when a refused request for it may take effect; zero if none may
+	ops         []record.Operation
+	positions   []importfile.Position
+	bytes       int
+	isPipelined bool // others may be in flight with it
 
 	done    chan struct{}   // closed when the fields below may be read
 	results []record.Answer // after an error, only those of the first rows
 	err     error
 }
 
-func newPipeline(ctx context.Context, batch batchFunc, report func(importfile.Position, *record.Answer)) *pipeline {
-	return &pipeline{ctx: ctx, batch: batch, report: report, next: new(importBatch), batchOf: make(map[string]*importBatch)}
+func newPipeline(ctx context.Context, batch batchFunc, reachesNode func(context.Context) bool,
+	report func(importfile.Position, *record.Answer)) *pipeline {
+	return &pipeline{
+		ctx:         ctx,
+		batch:       batch,
+		reachesNode: sync.OnceValue(func() bool { return reachesNode(ctx) }),
+		report:      report,
+		next:        new(importBatch),
+		batchOf:     make(map[string]*importBatch),
+	}
 }
 
 // add takes a row. The caller may reuse its value afterwards.
@@ -83,11 +88,6 @@ func (p *pipeline) add(row *importfile.Row) error {
 		if err := p.finishOldest(); err != nil {
 			return err
 		}
-	}
-
-	if earlier != nil {
-		b.repeatsKey = b.repeatsKey || earlier == b
-		earlier.settle(p.ctx)
 	}
 
 	// A large value is written before add returns, so that it needs no copy, and memory holds only one.
@@ -104,7 +104,8 @@ func (p *pipeline) add(row *importfile.Row) error {
 	switch {
 	case b.bytes < importBatchBytes:
 		return nil
-	case p.isSerial, isLarge, !p.started: // the first goes alone too, so that a wrong address or token shows at once
+	case !p.started, p.isSerial, isLarge, !p.reachesNode():
+		// The first goes alone, so that a wrong address or token shows at once.
 		return p.flush()
 	}
 	return p.send(maxBatchesInFlight - 1)
@@ -140,9 +141,6 @@ func (p *pipeline) send(others int) error {
 	go func() {
 		defer close(b.done)
 		b.err = p.execute(b)
-		if errors.Is(b.err, client.ErrUnknown) {
-			b.inDoubtUntil = time.Now().Add(settleTime)
-		}
 	}()
 	return nil
 }
@@ -194,40 +192,28 @@ func (p *pipeline) finishOldest() error {
 	if b.isPipelined && isOverload(b.err) {
 		p.isSerial = true
 		p.wait()
-		if b.repeatsKey {
-			b.settle(p.ctx)
-		}
 		b.err = p.execute(b)
 	}
 
 	for i := range b.results {
 		p.report(b.positions[i], &b.results[i])
-		if b.inDoubtUntil.IsZero() {
-			delete(p.batchOf, b.ops[i].Key)
-		}
+		delete(p.batchOf, b.ops[i].Key)
 	}
 	p.err = b.err
 	return p.err
 }
 
-// isOverload reports whether a request was refused for what may be too many requests.
+// isOverload reports whether a request has certainly had no effect, and may have been one too many.
 func isOverload(err error) bool {
 	status := cli.HTTPStatus(err)
-	return status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests
+	isRefusal := status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests
+	return isRefusal && errors.Is(err, client.ErrNotDone)
 }
 
 // wait returns when no request is open. To cancel them instead would leave writes that could overtake a second run's.
 func (p *pipeline) wait() {
 	for _, b := range p.inFlight {
 		<-b.done
-	}
-}
-
-// settle waits until a refused request for the batch cannot overwrite a later row. A proxy sends the same 503 at its
-// connection limit as when it has lost a node that has got the request.
-func (b *importBatch) settle(ctx context.Context) {
-	if !b.inDoubtUntil.IsZero() {
-		notify.Sleep(ctx, time.Until(b.inDoubtUntil)) // if ctx is done, the next request reports that
 	}
 }
 

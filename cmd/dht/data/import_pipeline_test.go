@@ -31,14 +31,13 @@ type slowCluster struct {
 	failAt   int // the line at which a request breaks
 	capacity int // if not 0, more requests at a time are refused
 	refusal  error
-	refuseAt int // the request that starts with this line is refused, and the line is written seconds later
+	refuseAt int // the request that starts with this line gets errProxy
+	isProxy  bool
 
 	mu       sync.Mutex
 	open     int
 	mostOpen int
 	written  []int // the lines, in the order of their effect
-
-	writtenBeforeLate []int // what written was when the line refuseAt took effect
 }
 
 var (
@@ -66,11 +65,6 @@ func (c *slowCluster) batch(_ context.Context, ops iter.Seq[record.Operation]) i
 			line := int(op.Version)
 			if line == c.refuseAt {
 				c.refuseAt = 0
-				time.AfterFunc(29*time.Second, func() {
-					c.mu.Lock()
-					defer c.mu.Unlock()
-					c.writtenBeforeLate = slices.Clone(c.written)
-				})
 				yield(record.Answer{}, errProxy)
 				return
 			}
@@ -88,10 +82,12 @@ func (c *slowCluster) batch(_ context.Context, ops iter.Seq[record.Operation]) i
 	}
 }
 
+func (c *slowCluster) reachesNode(context.Context) bool { return !c.isProxy }
+
 // importRows imports puts of distinct keys, as change leaves them, and returns up to which line all is reported.
 func (c *slowCluster) importRows(count int, change func(line int, op *record.Operation)) (reported int, err error) {
 	synctest.Test(c.t, func(t *testing.T) {
-		p := newPipeline(t.Context(), c.batch, func(at importfile.Position, result *record.Answer) {
+		p := newPipeline(t.Context(), c.batch, c.reachesNode, func(at importfile.Position, result *record.Answer) {
 			reported++
 			if at.Line != reported || int(result.Version) != reported {
 				t.Errorf("result %d is that of line %d, and reported for %v", reported, result.Version, at)
@@ -110,8 +106,7 @@ func (c *slowCluster) importRows(count int, change func(line int, op *record.Ope
 		if err == nil {
 			err = p.flush()
 		}
-		leaks := len(p.batchOf) > 0 && c.refusal != errProxy
-		if err == nil && (reported != count || len(c.written) != count || leaks) {
+		if err == nil && (reported != count || len(c.written) != count || len(p.batchOf) > 0) {
 			t.Errorf("of %d rows, %d are reported, %d written, and %d kept", count, reported, len(c.written), len(p.batchOf))
 		}
 	})
@@ -184,7 +179,7 @@ func TestPipelineHoldsOneLargeValue(t *testing.T) {
 }
 
 func TestPipelineGoesOnWhereFewRequestsAreTaken(t *testing.T) {
-	for _, refusal := range []error{errProxy, &client.Error{Status: http.StatusServiceUnavailable}, &client.Error{Status: http.StatusTooManyRequests}} {
+	for _, refusal := range []error{&client.Error{Status: http.StatusServiceUnavailable}, &client.Error{Status: http.StatusTooManyRequests}} {
 		for capacity := 1; capacity < maxBatchesInFlight; capacity++ {
 			c := &slowCluster{t: t, capacity: capacity, refusal: refusal}
 
@@ -197,27 +192,20 @@ func TestPipelineGoesOnWhereFewRequestsAreTaken(t *testing.T) {
 	}
 }
 
-func TestPipelineLetsNoRefusedRequestOverwriteLaterRow(t *testing.T) {
-	const refused = rowsPerBatch + 1
-	for _, later := range []int{refused + 1, refused + rowsPerBatch, 30} {
-		c := &slowCluster{t: t, refuseAt: refused, refusal: errProxy}
+func TestPipelineIsSerialBehindProxy(t *testing.T) {
+	c := &slowCluster{t: t, isProxy: true, capacity: 1, refusal: errProxy}
 
-		_, err := c.importRows(32, func(line int, op *record.Operation) {
-			if line == later {
-				op.Key = strconv.Itoa(refused)
-			}
-		})
+	_, err := c.importRows(28, unchanged)
 
-		if err != nil || c.writtenBeforeLate == nil || slices.Contains(c.writtenBeforeLate, later) {
-			t.Errorf("line %d: got %v, and the late write after %v", later, err, c.writtenBeforeLate)
-		}
+	if err != nil || c.mostOpen != 1 {
+		t.Errorf("got %v, with up to %d requests at a time", err, c.mostOpen)
 	}
 }
 
-func TestPipelineRepeatsNoAdd(t *testing.T) {
+func TestPipelineRepeatsNoBatchWithUnknownOutcome(t *testing.T) {
 	c := &slowCluster{t: t, refuseAt: rowsPerBatch + 1}
 
-	reported, err := c.importRows(12, func(_ int, op *record.Operation) { op.Op = "add" })
+	reported, err := c.importRows(12, unchanged)
 
 	if !errors.Is(err, errProxy) || reported != rowsPerBatch {
 		t.Errorf("got %v after line %d", err, reported)
@@ -238,7 +226,7 @@ func TestImportFailsWhileInputStalls(t *testing.T) {
 		c := &slowCluster{t: t, failAt: rows}
 		p := &cli.Program{Stdout: io.Discard, Stderr: io.Discard, LookupEnv: func(string) (string, bool) { return "", false }}
 		i := &importer{p: p, count: p.NewKeyCounter(), duplicates: importfile.NewDuplicates()}
-		i.rows = newPipeline(t.Context(), c.batch, i.acknowledge)
+		i.rows = newPipeline(t.Context(), c.batch, c.reachesNode, i.acknowledge)
 		if err := i.open(io.MultiReader(strings.NewReader(text.String()), stalled), importfile.Options{}); err != nil {
 			t.Fatal(err)
 		}

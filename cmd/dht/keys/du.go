@@ -15,6 +15,7 @@ import (
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/client/private"
 	"pipelinedht/httpapi/record/sizes"
 )
 
@@ -71,7 +72,7 @@ dht du logs/ --limit 5 -o json`,
 func fetchSizes(ctx context.Context, p *cli.Program, c *client.Client, query url.Values) (sizes.Report, error) {
 	counter := p.NewKeyCounter()
 	defer counter.Progress.Clear()
-	report, err := sizes.Fetch(ctx, c, query, func(total sizes.Size) {
+	report, err := private.Of(c).Sizes(ctx, query, func(total sizes.Size) {
 		if counter.Progress.Terminal {
 			counter.Show(fmt.Sprintf("%s in %s so far", cli.FormatSize(uint64(total.Bytes)), cli.FormatKeyCount(int(total.Keys))))
 		}

@@ -4,8 +4,6 @@
 package sizes
 
 import (
-	"context"
-	"net/url"
 	"unicode/utf8"
 
 	"pipelinedht/httpapi/record"
@@ -63,7 +61,3 @@ func newEntry(name []byte, isFolder bool, size Size) Entry {
 
 // Name returns the folder's prefix, or the key.
 func (e *Entry) Name() string { return e.Prefix + string(e.Prefix64) + e.Key + string(e.Key64) }
-
-// Fetch requests a report through a *client.Client, and passes the totals so far to progress. Package client sets it. So
-// the command line has the client's credentials and failover, and the released API has no method that only it needs.
-var Fetch func(ctx context.Context, client any, query url.Values, progress func(Size)) (Report, error)
