@@ -56,7 +56,7 @@ func (r *Raft) StepAside(sick map[partition.NodeID]health.Reason) {
 	for _, id := range r.successors() {
 		switch {
 		case sick[id] != health.OK:
-		case sick[r.cfg.Self] == health.DiskStuck:
+		case sick[r.cfg.Self] == health.DiskStuck, sick[r.cfg.Self] == health.SlowDisk: // a handover would wait for the disk
 			if r.raft.Abdicate(serverID(id)) == nil {
 				return
 			}

@@ -15,7 +15,8 @@ import (
 //	delay of n3, in ms    1 160   1 150   2 170   1 140     it freezes now and then: an outlier from the third strike
 //
 // A mean shows stalls that a median would hide. What is usual for a node is its second worst round. So if all nodes
-// are slow, or all stall in turn, none is an outlier.
+// are slow, or all stall in turn, none is an outlier. The price is that among three nodes, two bad rounds of another
+// one can hide a sick node until they are 30 s old.
 //
 // The two delays are measured apart, because each has a harmless part that only its own measurement can take out: the
 // distance to a peer (round_trip.go), and the amount of data that a store is given (disk.go).

@@ -269,3 +269,19 @@ func TestNodeThatRecoversLastIsNotBlamedAfterwards(t *testing.T) {
 		t.Error("the disk has been fast for 15 s, and now counts as slow")
 	}
 }
+
+func TestBadRoundsOfAnotherPeerHideASickOneUntilTheyExpire(t *testing.T) {
+	late := behavior{roundTrip: 150 * time.Millisecond}
+	c := newCluster(2)
+	c.run(10 * time.Second)
+	c.run(3*time.Second, behavior{}, behavior{roundTrip: 80 * time.Millisecond})
+
+	c.run(24*time.Second, late)
+	early := c.peers[0].HasBadPath()
+	c.run(8*time.Second, late)
+	later := c.peers[0].HasBadPath()
+
+	if early || !later {
+		t.Errorf("complains after 24 s: %v; after 32 s: %v", early, later)
+	}
+}

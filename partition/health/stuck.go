@@ -36,6 +36,15 @@ func (m *Monitor) IsStuckAlone(now Instant) bool {
 	return balance > 0
 }
 
+// IsNearlyStuck reports whether this is the only slow node, and its disk so slow that it applies each map seconds late.
+// An entry of Raft's log takes two fsyncs, and a vote eight.
+func (m *Monitor) IsNearlyStuck(now Instant) bool {
+	if !m.hasSlowDisk(now) || m.disk.delays.usual() <= m.thresholds.SuspectTimeout/4 {
+		return false
+	}
+	return m.countPeers(func(p *Peer) bool { return p.IsSlow() && p.isReporting(now) }) == 0
+}
+
 // IsDiskStuck reports whether the peer says that its disk is stuck.
 func (p *Peer) IsDiskStuck() bool { return p.stuck }
 

@@ -93,6 +93,20 @@ func (n *Node) HasCaughtUp() bool {
 	})
 }
 
+// isTooSlowToHandOver reports whether the primary should step down, so that a follower takes over without it. A handover
+// waits for this node's Raft log twice: to learn who leads Raft, and to see the term in which its successor queries it.
+func (p *primary) isTooSlowToHandOver() bool {
+	n := p.node
+	if !n.health.IsNearlyStuck(n.now) || n.m.Level < partition.LinkLevel { // an older release may take it back at once
+		return false
+	}
+
+	hasUnfitFollower := slices.ContainsFunc(p.others, func(pr *progress) bool {
+		return pr.inSync() && (!pr.canLead() || pr.health.Fitness() != health.Fit)
+	})
+	return !hasUnfitFollower && p.canSpare(n.cfg.Self)
+}
+
 // isStuckAlone reports whether the primary must step down, because its disk hangs and the partition can go on without
 // it. A handover would not do: it cannot apply the new map, nor report its log to a successor.
 func (p *primary) isStuckAlone() bool {

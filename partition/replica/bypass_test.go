@@ -102,6 +102,33 @@ func TestHungDiskCostsNoMoreThanACrash(t *testing.T) {
 	}
 }
 
+// Raft's log is on the same disk, so the node can neither propose a handover in time, nor learn of one.
+func TestNearlyStuckPrimaryIsBypassedWithoutItsRaft(t *testing.T) {
+	w := runningWorld(t, "---", 3)
+	n := w.node(1)
+	n.lag = 700 * time.Millisecond
+	w.runFor(t, 4*time.Second)
+	n.raftCutUntil = w.now + time.Hour
+
+	w.waitUntil(t, "slow", n.core.health.IsSlow)
+	w.runFor(t, time.Second)
+
+	if !w.hasNoRole(n.id) {
+		t.Errorf("it still has a role: %+v", w.raft.latest().Table)
+	}
+}
+
+func TestNearlyStuckPrimaryStaysInSyncWhereItIsNeeded(t *testing.T) {
+	w := runningWorld(t, "---", 2)
+
+	w.node(1).lag = 700 * time.Millisecond
+
+	w.expectAlways(t, bypassedWithin, "two are in sync", func() bool { return len(w.raft.latest().Table[0].InSync) == 2 })
+	if row := w.raft.latest().Table[0]; row.Primary != 2 {
+		t.Errorf("node 2 does not lead: %+v", row)
+	}
+}
+
 func TestStallOfAllDisksChangesNoRole(t *testing.T) {
 	w := runningWorld(t, "---", 3)
 	version := w.raft.latest().Version

@@ -183,7 +183,7 @@ func (p *primary) tick() {
 		p.updateProgress()
 	}
 
-	mustStepDown := p.phase != steppedDown && (p.isCutOff() || p.isStuckAlone())
+	mustStepDown := p.phase != steppedDown && (p.isCutOff() || p.isStuckAlone() || p.isTooSlowToHandOver())
 	mustAnnounceAgain := p.phase == steppedDown && n.now.Sub(p.stepDownSentAt) >= n.cfg.ResendInterval
 	if mustStepDown || mustAnnounceAgain {
 		p.stepDown()

@@ -122,7 +122,7 @@ func (p *primary) reconfigure() {
 	case p.proposed != nil:
 	case p.row.Unclean:
 		p.confirmUncleanElection()
-	case p.isUnfitToLead(), p.isStuckAlone():
+	case p.isUnfitToLead(), p.isStuckAlone(), p.isTooSlowToHandOver():
 	case p.phase == steppedDown:
 		// A stranded primary would only keep the followers from taking over.
 		drops := p.droppable()

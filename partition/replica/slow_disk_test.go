@@ -16,6 +16,7 @@ func TestSlowDiskIsExcludedUntilItRecovers(t *testing.T) {
 		slow := w.node(w.raft.latest().Table[0].Primary)
 		slow.lag = 700 * time.Millisecond
 		w.waitUntil(t, "excluded", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
+		w.runFor(t, time.Second) // the follower that was first to take over may hand over to the heir
 		version := w.raft.latest().Version
 		w.runFor(t, time.Minute) // 20 times SlowCooldown
 		if now := w.raft.latest().Version; now != version {
