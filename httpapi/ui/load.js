@@ -14,7 +14,7 @@ function countLoad(status) {
 		if (!node.requests) continue // the node does not answer
 		const kinds = Object.values(node.operations ?? node.requests) // older releases count only requests
 		const sum = {
-			at: Date.parse(node.at) / 1000, started: node.started,
+			at: Date.parse(node.at) / 1000, started: node.started, hasOperations: Boolean(node.operations),
 			requests: total(kinds.map(kind => kind.requests)), failed: total(kinds.map(kind => kind.failed)),
 			conflicts: total(kinds.map(kind => kind.conflicts ?? 0)), refused: total(kinds.map(kind => kind.refused ?? 0)),
 			fsyncs: node.fsyncs, acks: node.acks ?? {},
@@ -23,6 +23,7 @@ function countLoad(status) {
 		now.set(node.id, sum)
 		const before = counted.get(node.id), seconds = sum.at - before?.at
 		if (before?.started !== node.started || seconds < 0) continue // the node counts from 0 again
+		if (before.hasOperations !== sum.hasOperations) continue // an older node has passed on one of the reports
 		// Buckets are counts for one second, because the nodes have counted for different times.
 		const buckets = sum.buckets.map((count, i) => (count - before.buckets[i]) / seconds)
 		sum.load = seconds === 0 ? before.load : {

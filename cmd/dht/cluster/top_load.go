@@ -32,9 +32,13 @@ func baselineOf(before *status.Status, n *status.NodeStatus) *status.NodeReport 
 	return prev
 }
 
-// operationsOf returns a node's operations of one kind. An older release counts only requests.
-func operationsOf(r *status.NodeReport, kind string) *httpapi.Load {
-	return cmp.Or(r.Operations[kind], r.Requests[kind], new(httpapi.Load))
+// comparableCounts returns the operations in two reports of a node, or else its requests. An older release counts only
+// those, and leaves the operations out of the reports that it passes on.
+func comparableCounts(r, prev *status.NodeReport) (now, then map[string]*httpapi.Load) {
+	if r.Operations == nil || prev.Operations == nil {
+		return r.Requests, prev.Requests
+	}
+	return r.Operations, prev.Operations
 }
 
 // loadSince returns the load of some nodes of s since an earlier status. It is known only if that of each is, or it
@@ -65,9 +69,10 @@ func loadSince(s, before *status.Status, nodes ...status.NodeStatus) (l workload
 // addReport adds what a node has counted between two of its reports.
 func (l *workload) addReport(r, prev *status.NodeReport) {
 	seconds := r.At.Sub(prev.At).Seconds()
+	counts, prevCounts := comparableCounts(r, prev)
 	add := func(kind string, rate *float64, times *histogram) {
-		now := operationsOf(r, kind)
-		then := operationsOf(prev, kind)
+		now := cmp.Or(counts[kind], new(httpapi.Load))
+		then := cmp.Or(prevCounts[kind], new(httpapi.Load))
 		*rate += float64(now.Requests-then.Requests) / seconds
 		l.failed += float64(now.Failed-then.Failed) / seconds
 		l.conflicts += float64(now.Conflicts-then.Conflicts) / seconds

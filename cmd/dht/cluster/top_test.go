@@ -139,7 +139,7 @@ func TestTopShowsOperationsAndWhatTheyWaitFor(t *testing.T) {
 	if err := json.Unmarshal([]byte(text), now); err != nil {
 		t.Fatal(err)
 	}
-	idle := &status.NodeReport{At: now.Nodes[0].At.Add(-2 * time.Second)}
+	idle := &status.NodeReport{At: now.Nodes[0].At.Add(-2 * time.Second), Operations: map[string]*httpapi.Load{}}
 	before := &status.Status{Nodes: []status.NodeStatus{{ID: 1, NodeReport: idle}, {ID: 2, NodeReport: idle}}}
 
 	var out strings.Builder
@@ -153,6 +153,24 @@ func TestTopShowsOperationsAndWhatTheyWaitFor(t *testing.T) {
 	} {
 		if !strings.Contains(shown, want) {
 			t.Errorf("%q is missing in\n%s", want, &out)
+		}
+	}
+}
+
+// An older node leaves the operations out of the reports that it passes on.
+func TestTopComparesLikeCountsWhenAnotherReleaseResponds(t *testing.T) {
+	statusAt := func(second int64, operations map[string]*httpapi.Load) *status.Status {
+		requests := map[string]*httpapi.Load{"read": {Requests: uint64(10 * second)}}
+		report := &status.NodeReport{At: time.Unix(second, 0), Requests: requests, Operations: operations}
+		return &status.Status{Nodes: []status.NodeStatus{{ID: 1, NodeReport: report}}}
+	}
+	operations := map[string]*httpapi.Load{"read": {Requests: 5000}}
+	frames := []*status.Status{statusAt(0, operations), statusAt(2, nil), statusAt(4, operations)}
+
+	for i, s := range frames[1:] {
+		got := loadSince(s, frames[i], s.Nodes...).reads
+		if got != 10 {
+			t.Errorf("frame %d: got %v reads a second, want 10", i+1, got)
 		}
 	}
 }
