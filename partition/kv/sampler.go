@@ -57,11 +57,17 @@ func (s *sampler[K]) add(subject K, mask uint32, now time.Time) {
 	i := s.count % len(s.samples)
 	s.samples[i] = sample[K]{subject, now, float64(mask) + 1}
 	s.count++
+
+	lap := now.Sub(s.lapStart)
+	if lap > 2*sampleWindow { // a burst is over, and at its sampling rate this lap could take hours
+		mask = 0
+		s.mask.Store(0)
+	}
 	if i > 0 {
 		return
 	}
 
-	switch lap := now.Sub(s.lapStart); {
+	switch {
 	case lap < sampleWindow/3:
 		s.mask.Store(mask<<1 | 1)
 	case lap > sampleWindow:

@@ -37,3 +37,24 @@ func TestHotKeysAreFoundInAnyTraffic(t *testing.T) {
 		}
 	})
 }
+
+// A burst, such as an import, makes the samples rare. Ordinary traffic must not inherit that.
+func TestHotKeysAreFoundAfterBurst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := newService(kv.Config{})
+		for range 300_000 {
+			_, _ = s.Key(kv.Caller{}, "imported", kv.ReadKeys)
+		}
+
+		const keys = 10
+		for i := range 5 * 60 * 100 {
+			_, _ = s.Key(kv.Caller{}, fmt.Sprint(i%keys), kv.ReadKeys)
+			time.Sleep(time.Second / 100)
+		}
+
+		got := s.HotKeys()
+		if len(got) != keys {
+			t.Errorf("got %v, want %d hot keys", got, keys)
+		}
+	})
+}
