@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"net/http"
 	"strings"
 
@@ -63,10 +64,22 @@ func callerOf(service *kv.Service, r *http.Request) kv.Caller {
 		c.Token = strings.TrimSpace(text)
 	}
 
-	if conn, ok := r.Context().Value(connKey{}).(*clientConn); ok {
-		c.Identity = &conn.identity
-	}
+	c.Identity = identityOf(r.Context())
 	return c
+}
+
+// identityOf returns where the name of a request's client is kept: in its observation, on its connection, or nowhere.
+func identityOf(ctx context.Context) *kv.Identity {
+	o, isObserved := ctx.Value(observationKey{}).(*observation)
+	if isObserved {
+		return &o.identity
+	}
+
+	conn, hasConn := ctx.Value(connKey{}).(*clientConn)
+	if hasConn {
+		return &conn.identity
+	}
+	return nil
 }
 
 // authorize returns nil if the client of a request has a permission; see kv.Service.Authorize.

@@ -103,7 +103,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 	refused := false
 	observed := s.observe(r, route, key)
 	if observed != nil {
-		r = r.WithContext(observed)
+		r = observed.request
 	}
 
 	var err error

@@ -71,9 +71,9 @@ func newFastPath(c *clientConn) *fastPath {
 	f.detector = time.AfterFunc(time.Hour, f.detectDisconnect)
 	f.detector.Stop()
 	f.header = make(http.Header)
-	f.request = (&http.Request{
-		ProtoMajor: 1, URL: &f.url, TLS: c.tlsState, RemoteAddr: c.RemoteAddr().String(),
-	}).WithContext(c.server.connContext(c.connected, c))
+
+	request := http.Request{ProtoMajor: 1, URL: &f.url, TLS: c.tlsState, RemoteAddr: c.RemoteAddr().String()}
+	f.request = c.server.newObservation(c.server.connContext(c.connected, c), &request).request
 	return f
 }
 

@@ -18,26 +18,45 @@ import (
 // them. It is the request's context, and its kv.Source.
 type observation struct {
 	latency.Trace
-	service *kv.Service
-	request *http.Request
-	verb    kv.Verb
-	mayWait bool
-	key     string
+	service  *kv.Service
+	request  *http.Request
+	identity kv.Identity
+	verb     kv.Verb
+	mayWait  bool
+	key      string
 	// firstLine is the key of the first line that was reported. If there is one, the request itself is no operation.
 	firstLine atomic.Pointer[string]
 }
 
 type observationKey struct{}
 
-// observe returns the observation of a request, or nil if that is not about keys.
+// newObservation returns an observation below ctx, with a copy of r that has it as its context. The fast path and the
+// workers keep that copy for one request after another, which spares each request for a key two allocations.
+func (s *Server) newObservation(ctx context.Context, r *http.Request) *observation {
+	o := &observation{service: s.service}
+	o.Context = ctx
+	o.identity.Within = identityOf(ctx)
+	o.request = r.WithContext(o)
+	return o
+}
+
+// observe begins the observation of a request, or returns nil if that is not about keys. Handlers must get the
+// observation's request instead of r.
 func (s *Server) observe(r *http.Request, route, key string) *observation {
 	verb, isKnown := verbOf(r.Method)
 	if !isKnown || (route != keyRoute && route != "/db") {
 		return nil
 	}
 
-	o := &observation{service: s.service, request: r, verb: verb, key: key}
-	o.Context = r.Context()
+	o, isReused := r.Context().(*observation)
+	if !isReused || route != keyRoute {
+		o = s.newObservation(r.Context(), r)
+	}
+	o.Trace.Reset()
+	o.identity.Reset()
+	o.verb = verb
+	o.key = key
+
 	if route == keyRoute {
 		o.mayWait = preferredWait(r.Header) > 0
 		if verb == kv.VerbPut && r.URL.RawQuery != "" && r.URL.Query().Has(addQuery) {
@@ -96,7 +115,11 @@ func (o *observation) Value(key any) any {
 
 // Client implements kv.Source.
 func (o *observation) Client() kv.Client {
-	return kv.Client{Name: o.service.NameOf(callerOf(o.service, o.request)), Address: hostOf(o.request.RemoteAddr)}
+	name := o.identity.Name() // the token may have been revoked since
+	if name == "" {
+		name = o.service.NameOf(callerOf(o.service, o.request)) // the request may have ended before that was checked
+	}
+	return kv.Client{Name: name, Address: hostOf(o.request.RemoteAddr)}
 }
 
 // ForwardedFor implements kv.Source. It returns the last address, which the nearest proxy has added.

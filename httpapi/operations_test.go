@@ -3,12 +3,14 @@ package httpapi_test
 import (
 	"bytes"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"pipelinedht/httpapi"
+	"pipelinedht/httpapi/frame"
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
 )
@@ -17,15 +19,16 @@ import (
 type observed struct {
 	*fixture
 	service *kv.Service
+	tokens  *tokenFile
 	headers []string
 	log     bytes.Buffer
 }
 
 // withObserved runs a test once in the fast path, and once in net/http.
 func withObserved(t *testing.T, access kv.AccessLog, test func(t *testing.T, o *observed)) {
-	file := newTokenFile(t, map[string]string{"web": "read:a/ write:a/"})
 	for _, header := range []string{"X: plain", "Trailer: X"} {
-		o := &observed{headers: []string{header, file.header("web"), "Content-Type: application/x-ndjson"}}
+		file := newTokenFile(t, map[string]string{"web": "read:a/ write:a/", "ops": "metrics"})
+		o := &observed{tokens: file, headers: []string{header, file.header("web"), "Content-Type: application/x-ndjson"}}
 		var table *fakeTable
 		simulatedWith(t, func() httpapi.Config {
 			table = newFakeTable()
@@ -46,6 +49,11 @@ func (o *observed) linesOf(t *testing.T, request, body string, headers ...string
 	method, target, _ := strings.Cut(request, " ")
 	o.log.Reset()
 	o.do(t, method, target, body, append(headers, o.headers...)...)
+	return o.lines(t)
+}
+
+func (o *observed) lines(t *testing.T) string {
+	t.Helper()
 	synctest.Wait()
 
 	var lines []string
@@ -53,7 +61,7 @@ func (o *observed) linesOf(t *testing.T, request, body string, headers ...string
 		_, line, _ = strings.Cut(line, " op=")
 		line, hasClient := strings.CutSuffix(line, " client=web from=pipe\n")
 		if !hasClient {
-			t.Errorf("%s: the line %q does not end with its client", request, line)
+			t.Errorf("the line %q does not end with its client", line)
 		}
 		lines = append(lines, line)
 	}
@@ -153,6 +161,56 @@ func TestSlowLogHasOnlyFirstFolderAndIsRateLimited(t *testing.T) {
 			if got != c.want {
 				t.Errorf("%s: logged %q, want %q", c.why, got, c.want)
 			}
+		}
+	})
+}
+
+func TestMergedCallsAreCountedAndLoggedForTheirClient(t *testing.T) {
+	withObserved(t, kv.LogAll, func(t *testing.T, o *observed) {
+		o.table.set("a/large", strings.Repeat("v", frame.MaxBody+1), 5)
+		c := o.dialShared(t)
+
+		c.expect(frame.Response, c.request("POST /db/a/k", "v", o.headers...))
+		c.expect(frame.Declined, c.request("GET /db/a/large", "", o.headers...))
+		c.expect(frame.Response, c.request("POST /db", `{"op":"delete","key":"a/k"}`, o.headers...))
+		c.expect(frame.Response, c.request("GET /db/a/k", "", o.headers...))
+
+		got := o.lines(t)
+		if got != "put key=a/k result=ok, delete key=a/k result=ok, get key=a/k result=not_found" {
+			t.Errorf("logged %q", got)
+		}
+		loads := o.service.Operations()
+		if loads["read"].Requests != 1 || loads["write"].Requests != 2 {
+			t.Errorf("counted %d reads and %d writes, want 1 and 2", loads["read"].Requests, loads["write"].Requests)
+		}
+		u, _ := o.server.Usage()
+		if !slices.Equal(u.Clients, []kv.Client{{Name: "web", Address: "pipe", Connections: 1, Rate: 3}}) {
+			t.Errorf("got the clients %+v, want only web, with its connection", u.Clients)
+		}
+	})
+}
+
+func TestAccessLogNamesTokenThatIsRevokedMeanwhile(t *testing.T) {
+	withObserved(t, kv.LogWrites, func(t *testing.T, o *observed) {
+		block := make(chan struct{})
+		o.table.hold(nil, block)
+		time.AfterFunc(time.Second, func() { o.tokens.write(o.tokens.without("web")) })
+		time.AfterFunc(4*time.Second, func() { close(block) })
+
+		got := o.linesOf(t, "PUT /db/a/k", "v")
+		if !strings.HasPrefix(got, "put key=a/k result=ok") {
+			t.Errorf("logged %q", got)
+		}
+	})
+}
+
+func TestAccessLogHasAddressThatNearestProxyHasAdded(t *testing.T) {
+	withObserved(t, kv.LogWrites, func(t *testing.T, o *observed) {
+		o.do(t, "PUT", "/db/a/k", "v", append(o.headers, "X-Forwarded-For: claimed, 192.0.2.7")...)
+		synctest.Wait()
+
+		if !strings.HasSuffix(o.log.String(), " client=web from=pipe forwarded_for=192.0.2.7\n") {
+			t.Errorf("logged %q", &o.log)
 		}
 	})
 }

@@ -64,12 +64,13 @@ func (w *worker) start(s *sharedConn, request frame.Frame) {
 func (w *worker) connect(s *sharedConn) {
 	w.disconnect()
 	own := &clientConn{Conn: s.conn.Conn, server: s.conn.server, tlsState: s.conn.tlsState}
+	own.identity.Within = &s.conn.identity
 	own.connected, own.markDisconnected = context.WithCancel(s.conn.connected)
 	ctx := context.WithValue(txn.WithArrival(own.connected, s.arrival), connKey{}, own)
 
 	request := http.Request{Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, TLS: own.tlsState, RemoteAddr: s.address}
 	w.shared = s
-	w.request = request.WithContext(ctx)
+	w.request = own.server.newObservation(ctx, &request).request
 	w.disconnect = own.markDisconnected
 }
 

@@ -54,11 +54,22 @@ type Caller struct {
 	Identity *Identity
 }
 
-// Identity remembers who last authenticated on a connection. It is safe for concurrent use.
-type Identity struct{ name atomic.Pointer[string] }
+// Identity remembers who last authenticated on a connection, or for a request. It is safe for concurrent use.
+type Identity struct {
+	Within *Identity // of the connection that carries it, if any; Set sets that too
+	name   atomic.Pointer[string]
+}
 
 // Set records a name that never changes. It takes a pointer, to spare each request an allocation.
-func (i *Identity) Set(name *string) { i.name.Store(name) }
+func (i *Identity) Set(name *string) {
+	i.name.Store(name)
+	if i.Within != nil {
+		i.Within.Set(name)
+	}
+}
+
+// Reset forgets the name. Within keeps it.
+func (i *Identity) Reset() { i.name.Store(nil) }
 
 // Name returns the name of the token or certificate, or "" if there was none.
 func (i *Identity) Name() string {

@@ -79,6 +79,13 @@ func Record(ctx context.Context, cause Cause, since time.Time) {
 	}
 }
 
+// Reset forgets the waits, so that the Trace can serve the next request.
+func (t *Trace) Reset() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.waits = nil
+}
+
 // Waits returns the waits so far.
 func (t *Trace) Waits() []Wait {
 	t.mu.Lock()
