@@ -86,9 +86,9 @@ func (f *serveFlags) groups() []cli.FlagGroup {
 
 	cluster.DurationVar(&c.ReplaceAfter, "replace-after", node.DefaultReplaceAfter,
 		"`TIME` downtime after which a node's data is re-replicated")
-	cluster.StringVar(&c.Cluster, "cluster", "", "`NAME` name of the cluster; of the deployment: --cluster-label TEXT")
-	cluster.StringVar(&c.ClusterLabel, "cluster-label", "", "`TEXT` name of the deployment; nodes with another are refused")
-	cluster.Lookup("cluster-label").Hidden = true // the help of --cluster mentions it
+	cluster.StringVar(&c.Cluster, "cluster", "", "`NAME` name of the cluster")
+	cluster.StringVar(&c.ClusterLabel, "cluster-label", "", "`TEXT` keeps deployments apart; a fixed name: --cluster NAME")
+	cluster.Lookup("cluster").Hidden = true // the help of --cluster-label mentions it
 	cluster.IntVar(&c.Replicas, "replicas", node.DefaultReplicas,
 		"`N` replicas of each partition; later: dht config")
 	cluster.IntVar(&c.Partitions, "partitions", node.DefaultPartitions,
