@@ -236,7 +236,7 @@ func FuzzSharedConnection(f *testing.F) {
 			c := f.dialShared(t)
 
 			c.request(head, body)
-			go io.WriteString(c, string(rest))
+			go c.Write(rest)
 			c.expectEnd()
 
 			other := f.dialShared(t)

@@ -105,7 +105,7 @@ func TestRowIsSettledAtItsTarget(t *testing.T) {
 
 func TestMapIsSettledWhenNothingMoves(t *testing.T) {
 	settled := func() *partition.Map {
-		w := size{3, 8, 2}.settled()
+		w := shape{nodes: 3, partitions: 8, replicas: 2}.settled()
 		return &w.Map
 	}
 	for _, x := range []struct {
@@ -143,7 +143,7 @@ func TestHasCopiesCountsInSyncSetsAndTargets(t *testing.T) {
 }
 
 func TestMapJSONRoundTrip(t *testing.T) {
-	w := size{4, 8, 3}.settled()
+	w := shape{nodes: 4, partitions: 8, replicas: 3}.settled()
 	w.Cluster, w.Version, w.Stamp, w.Departing = 1<<63, 7, 1<<60, 1<<62
 	for i := range w.Peers {
 		w.Peers[i].State = partition.PeerState(i) // each once

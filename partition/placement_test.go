@@ -203,14 +203,14 @@ func ExamplePlan() {
 }
 
 func BenchmarkPlan1000x65536(b *testing.B) {
-	w := size{1000, 65536, 3}.settled()
+	w := shape{nodes: 1000, partitions: 65536, replicas: 3}.settled()
 	w.join()
 	for b.Loop() {
 		partition.Plan(&w.Map)
 	}
 }
 
-var sizes = []size{
+var sizes = []shape{
 	{1, 1, 1}, {1, 1024, 3}, {2, 1024, 3}, {3, 1024, 3}, {4, 1024, 3}, {5, 1024, 3}, {9, 1024, 3}, {10, 1024, 1},
 	{10, 1024, 2}, {8, 1024, 7}, {30, 1000, 3}, {100, 4096, 5},
 }
@@ -278,7 +278,7 @@ func TestPlanMovesOnlyTheLeaversReplicas(t *testing.T) {
 // Followers take over the primaries of a leaving node, not nodes that must fetch the data first. With many nodes,
 // balance may need an exception, because a node can follow fewer of these partitions than it must lead.
 func TestPlanPromotesInSyncFollowers(t *testing.T) {
-	for _, size := range []size{{4, 1024, 3}, {5, 1024, 3}, {9, 1024, 3}, {30, 4096, 3}} {
+	for _, size := range []shape{{4, 1024, 3}, {5, 1024, 3}, {9, 1024, 3}, {30, 4096, 3}} {
 		t.Run(size.String(), func(t *testing.T) {
 			w := size.settled()
 			w.set(w.Peers[1].ID, partition.Leaving)
@@ -298,7 +298,7 @@ func TestPlanPromotesInSyncFollowers(t *testing.T) {
 
 // If a joiner gives up before anything has moved, the old plan comes back.
 func TestPlanUndoesAJoin(t *testing.T) {
-	w := size{10, 1024, 3}.settled()
+	w := shape{nodes: 10, partitions: 1024, replicas: 3}.settled()
 	before := w.targets()
 	joiner := w.join()
 	w.plan()
@@ -314,7 +314,7 @@ func TestPlanUndoesAJoin(t *testing.T) {
 
 // A node that returns gets its replicas back if they are still in sync.
 func TestPlanGivesReturningNodeItsReplicasBack(t *testing.T) {
-	w := size{10, 1024, 3}.settled()
+	w := shape{nodes: 10, partitions: 1024, replicas: 3}.settled()
 	node := w.Peers[4].ID
 	w.set(node, partition.Replaced)
 	w.plan()
@@ -331,7 +331,7 @@ func TestPlanGivesReturningNodeItsReplicasBack(t *testing.T) {
 // A joiner takes replicas from nodes that have not fetched them yet. So after a leave and a join, little more
 // than the joiner's share is fetched.
 func TestPlanRedirectsPendingMoves(t *testing.T) {
-	w := size{10, 1024, 3}.settled()
+	w := shape{nodes: 10, partitions: 1024, replicas: 3}.settled()
 	w.set(w.Peers[3].ID, partition.Leaving)
 	w.plan()
 	w.join()
@@ -352,7 +352,7 @@ func TestPlanRedirectsPendingMoves(t *testing.T) {
 
 // If the preferred primary leaves after a takeover, the node that serves the partition keeps the role.
 func TestPlanKeepsCurrentPrimary(t *testing.T) {
-	w := size{5, 1024, 3}.settled()
+	w := shape{nodes: 5, partitions: 1024, replicas: 3}.settled()
 	leaver := w.Peers[2].ID
 	want := map[int]partition.NodeID{}
 	for p := range w.Table {

@@ -233,15 +233,12 @@ func count(n int) iter.Seq[int] {
 	}
 }
 
-// size of a table.
-type size struct{ nodes, partitions, replicas int }
-
-func (s size) String() string {
+func (s shape) String() string {
 	return fmt.Sprintf("%d nodes, %d partitions, %d replicas", s.nodes, s.partitions, s.replicas)
 }
 
-func (s size) settled() *world {
-	w := newWorld(shape{nodes: s.nodes, partitions: s.partitions, replicas: s.replicas})
+func (s shape) settled() *world {
+	w := newWorld(s)
 	w.plan()
 	w.settle(every)
 	return w

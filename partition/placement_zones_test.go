@@ -229,15 +229,15 @@ func checkFewMoves(t failer, w *world, before [][]partition.NodeID) {
 // When the last peer reports its zone, hardly any replicas move but those that share a zone.
 func TestPlanMovesToZonesOnce(t *testing.T) {
 	for _, x := range []struct {
-		size
+		shape
 		zones []int
 	}{
-		{size{9, 1024, 3}, []int{3, 3, 3}},
-		{size{10, 1024, 3}, []int{5, 5}},
-		{size{15, 1024, 3}, []int{3, 3, 3, 3, 3}},
-		{size{9, 1024, 3}, []int{9}},
+		{shape{nodes: 9, partitions: 1024, replicas: 3}, []int{3, 3, 3}},
+		{shape{nodes: 10, partitions: 1024, replicas: 3}, []int{5, 5}},
+		{shape{nodes: 15, partitions: 1024, replicas: 3}, []int{3, 3, 3, 3, 3}},
+		{shape{nodes: 9, partitions: 1024, replicas: 3}, []int{9}},
 	} {
-		t.Run(fmt.Sprint(x.size, x.zones), func(t *testing.T) {
+		t.Run(fmt.Sprint(x.shape, x.zones), func(t *testing.T) {
 			w := x.settled()
 			before, need := w.targets(), 0
 			w.setZones(x.zones...)
@@ -262,7 +262,7 @@ func TestPlanMovesToZonesOnce(t *testing.T) {
 // A node that joins gets replicas from others, and only as many as it should have.
 func TestPlanMovesOnlyToTheJoinerOfAZone(t *testing.T) {
 	for _, zones := range [][]int{{3, 3, 3}, {5, 5}, {3, 3, 3, 3, 3}, {5, 5, 5, 5, 5, 5, 5, 5}} {
-		w := size{len(zones) * zones[0], 1024, 3}.settled()
+		w := shape{nodes: len(zones) * zones[0], partitions: 1024, replicas: 3}.settled()
 		w.setZones(zones...)
 		w.plan()
 		w.settle(every)
@@ -364,7 +364,7 @@ func TestPlanHasPrimariesWhereTheyCannotBeEven(t *testing.T) {
 }
 
 func BenchmarkPlanZones1000x65536(b *testing.B) {
-	w := size{1000, 65536, 3}.settled()
+	w := shape{nodes: 1000, partitions: 65536, replicas: 3}.settled()
 	w.setZones(slices.Repeat([]int{100}, 10)...)
 	w.plan()
 	w.settle(every)
