@@ -1,7 +1,6 @@
 package httpapi_test
 
 import (
-	"io"
 	"strconv"
 	"strings"
 	"testing"

@@ -96,8 +96,11 @@ func formatSizes(report *sizes.Report) string {
 	}
 
 	fmt.Fprintf(&table, layout, "SIZE", "SHARE", keysWidth, "KEYS", "NAME")
-	for _, entry := range report.Largest {
-		row(entry.Size, string(httpapi.AppendLine(nil, []byte(entry.Name()))))
+	for i, entry := range report.Largest {
+		row(entry.Size, escapedName(&entry))
+		if i == 0 && report.Most != nil {
+			row(report.Most.Size, "  of which "+escapedName(report.Most))
+		}
 	}
 	if report.Rest.Names > 0 {
 		row(report.Rest.Size, fmt.Sprintf("(%d more)", report.Rest.Names))
@@ -105,3 +108,5 @@ func formatSizes(report *sizes.Report) string {
 	row(report.Size, "(total)")
 	return table.String()
 }
+
+func escapedName(e *sizes.Entry) string { return string(httpapi.AppendLine(nil, []byte(e.Name()))) }

@@ -37,6 +37,14 @@ func TestDuPrintsLargestFirstAndEscapesNames(t *testing.T) {
 	if err != nil || report.Bytes != 10<<10 || len(report.Largest) != 4 || report.Largest[1].Prefix != hostile {
 		t.Errorf("got %+v, %v", report, err)
 	}
+
+	n.Run(t, strings.Repeat("v", 30709), "put", "logs/a/b\n/k").Expect(t, "put", cli.ExitOK, "")
+	n.Run(t, "", "du", "--limit", "1").Expect(t, "du with one deep folder", cli.ExitOK, ` SIZE  SHARE  KEYS  NAME
+  38K    95%     3  logs/
+  30K    75%     1    of which logs/a/b%0A/
+ 2.0K     5%     3  (3 more)
+  40K   100%     6  (total)
+`)
 }
 
 func TestDuPrintsNothingWithoutWholeReport(t *testing.T) {

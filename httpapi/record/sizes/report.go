@@ -28,6 +28,7 @@ type Report struct {
 	Size
 	Largest []Entry `json:"largest,omitzero"` // by descending bytes, and then by name
 	Rest    Rest    `json:"rest,omitzero"`
+	Most    *Entry  `json:"most,omitzero"` // the deepest folder within the largest that has over half of all bytes
 	Done    bool    `json:"done,omitzero"`
 }
 

@@ -18,13 +18,14 @@ type Tally struct {
 	name     []byte // of the current folder or key
 	isFolder bool
 	size     Size
+	deeper   majority // of the folders within those of the report
 }
 
 // Add counts a key that has the prefix.
 func (t *Tally) Add(key []byte, valueBytes int) {
 	if !t.isFolder || !bytes.HasPrefix(key, t.name) {
 		t.rankCurrent()
-		name, isFolder := t.nameOf(key)
+		name, isFolder := t.nameOf(key, t.Prefix)
 		t.name = append(t.name[:0], name...)
 		t.isFolder = isFolder
 	}
@@ -32,11 +33,21 @@ func (t *Tally) Add(key []byte, valueBytes int) {
 	size := Size{Keys: 1, Bytes: int64(len(key) + valueBytes)}
 	t.size.add(size)
 	t.report.add(size)
+
+	parent := t.name
+	for depth := range maxDepth {
+		name, isFolder := t.nameOf(key, parent)
+		if !isFolder {
+			break
+		}
+		t.deeper.add(depth, name, size)
+		parent = name
+	}
 }
 
-// nameOf returns a key's folder, or else the key.
-func (t *Tally) nameOf(key []byte) (name []byte, isFolder bool) {
-	rest := key[len(t.Prefix):]
+// nameOf returns a key's folder directly below parent, or else the key.
+func (t *Tally) nameOf(key, parent []byte) (name []byte, isFolder bool) {
+	rest := key[len(parent):]
 	at := -1
 	if t.Delimiter == nil {
 		at = bytes.IndexAny(rest, "/:")
@@ -47,7 +58,7 @@ func (t *Tally) nameOf(key []byte) (name []byte, isFolder bool) {
 	if at < 0 {
 		return key, false
 	}
-	return key[:len(t.Prefix)+at+max(len(t.Delimiter), 1)], true
+	return key[:len(parent)+at+max(len(t.Delimiter), 1)], true
 }
 
 // rankCurrent moves the current folder or key into the report.
@@ -83,6 +94,7 @@ func (t *Tally) Progress() Report { return Report{Size: t.report.Size} }
 // Finish returns the report. No key may follow.
 func (t *Tally) Finish() Report {
 	t.rankCurrent()
+	t.report.Most = t.deeper.find(t.report.Size)
 	t.report.Done = true
 	if t.report.Largest == nil {
 		t.report.Largest = []Entry{} // so that scripts find an array
