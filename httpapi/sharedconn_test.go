@@ -226,6 +226,36 @@ func TestSharedConnectionBeginsOnlyWithTheFirstBytes(t *testing.T) {
 	})
 }
 
+func TestRevocationReachesAnOpenSharedConnection(t *testing.T) {
+	const web = "Authorization: Bearer web"
+	withTokenFile(t, "web "+hashOf("web")+" read:\n", func(t *testing.T, f *fixture, rewrite func(string) error) {
+		c := f.dialShared(t)
+		c.expect(frame.Response, c.request("GET /db/k", "", web)).expect(t, 200, "")
+
+		rewrite("web " + hashOf("another") + " read:\n")
+
+		c.expect(frame.Response, c.request("GET /db/k", "", web)).expectLine(t, 401)
+	})
+}
+
+func TestUnreadAnswersLockNobodyOut(t *testing.T) {
+	simulated(t, httpapi.Limits{Connections: 8}, func(t *testing.T, f *fixture) {
+		f.table.set("large", strings.Repeat("v", frame.MaxBody), 5)
+		deaf := f.dialShared(t)
+		for range 100 {
+			deaf.request("GET /db/large", "")
+		}
+
+		other := f.dialShared(t)
+		other.expect(frame.Declined, other.request("GET /db/k", ""))
+		f.do(t, "GET", "/db/k", "").expect(t, 200, "")
+
+		time.Sleep(3 * time.Minute)
+		later := f.dialShared(t)
+		later.expect(frame.Response, later.request("GET /db/k", ""))
+	})
+}
+
 func FuzzSharedConnection(f *testing.F) {
 	f.Add("POST /db/k?add=1\nDht-Ttl:1s", "", frame.Append(nil, frame.Request, 1, nil, nil))
 	f.Add("POST /db\nContent-Type:application/x-ndjson", `{"op":"get","key":"large"}`, []byte("no frame, but as long as one"))

@@ -59,7 +59,7 @@ type Client struct {
 	// RetryAllWrites gives an idempotency key to puts and deletes without a condition, too, so that they are retried
 	// when their outcome is unknown. The cluster stores a receipt for each for some minutes, so they cost more.
 	RetryAllWrites bool
-	// DisableMerging gives each call in flight a connection of its own, with plain HTTP.
+	// DisableMerging gives each call in flight a connection of its own, with plain HTTP, and holds none back in an overload.
 	DisableMerging bool
 
 	scheme     string   // http or https
@@ -76,6 +76,7 @@ type Client struct {
 	prober     *prober
 	dials      *dialCounter
 	links      *links
+	handoffs   *handoffs
 
 	// toleratesDoubt says that the caller copes with an unknown outcome, so that no write has to wait for a silent node.
 	toleratesDoubt bool
@@ -115,6 +116,7 @@ func New(address string, more ...string) *Client {
 		topology:  newTopology(seeds),
 		dials:     dials,
 		links:     newLinks(),
+		handoffs:  newHandoffs(),
 		Token:     getenv("DHT_TOKEN"),
 		scheme:    scheme,
 		address:   host,

@@ -51,7 +51,7 @@ func (c *Client) link() *link {
 	key := linkKey{c.scheme, c.address}
 	l := c.links.byNode[key]
 	if l == nil {
-		l = &link{window: window{size: initialWindow}, dials: make(chan struct{}, maxDials)}
+		l = &link{window: window{size: openWindow}, dials: make(chan struct{}, maxDials)}
 		c.links.byNode[key] = l
 	}
 	return l

@@ -17,6 +17,7 @@ import (
 //	for one key, with a small body           yes                    the shared one if it is open, or else its own
 //	a small transaction                      yes                    its own
 //	a long poll, a large body, all others    no                     its own
+//	any, with DisableMerging                 no                     its own
 
 // maxMergedBody is the largest body of a merged request. A larger one gains little, and would delay the others.
 const maxMergedBody = 16 << 10
@@ -28,7 +29,7 @@ func (c *call) isShort() bool {
 
 // roundTrip sends a request to c's own node, and returns the response with any status.
 func (e *exchange) roundTrip(ctx context.Context, c *Client, call *call, fields []field) (*http.Response, error) {
-	if !call.isShort() || ctx.Err() != nil {
+	if c.DisableMerging || !call.isShort() || ctx.Err() != nil {
 		return e.sendAlone(ctx, c, call, fields)
 	}
 
@@ -48,7 +49,7 @@ func (e *exchange) roundTrip(ctx context.Context, c *Client, call *call, fields 
 // sendShort merges a request if it can.
 func (e *exchange) sendShort(ctx context.Context, c *Client, l *link, call *call, fields []field) (*http.Response, error) {
 	// A caller that traces its request expects the events of net/http.
-	mayMerge := !c.DisableMerging && call.key() != "" && len(call.body) <= maxMergedBody && httptrace.ContextClientTrace(ctx) == nil
+	mayMerge := call.key() != "" && len(call.body) <= maxMergedBody && httptrace.ContextClientTrace(ctx) == nil
 	shared := l.sharedConn()
 	if mayMerge && shared != nil {
 		e.ticket.isMerged = true
@@ -59,11 +60,11 @@ func (e *exchange) sendShort(ctx context.Context, c *Client, l *link, call *call
 		}
 	}
 
-	asks := mayMerge && e.ticket.overlaps && l.shouldAsk()
+	asks := mayMerge && e.ticket.ahead > 0 && l.shouldAsk()
 	if asks {
 		fields = append(fields, field{"Connection", frame.Option})
 	}
-	resp, err := e.sendAlone(c.withPacedDials(ctx), c, call, fields)
+	resp, err := e.sendAlone(c.withPacedDials(ctx, call.patience), c, call, fields)
 	if asks && err == nil {
 		l.learn(c, resp)
 	}
@@ -72,8 +73,9 @@ func (e *exchange) sendShort(ctx context.Context, c *Client, l *link, call *call
 
 // sendAlone sends a request by net/http.
 func (e *exchange) sendAlone(ctx context.Context, c *Client, call *call, fields []field) (*http.Response, error) {
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { e.sent.Store(true) }}
-	req, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), call.method, c.url(call.uri()), bytes.NewReader(call.body))
+	var use connUse
+	defer c.handoffs.release(&use)
+	req, err := http.NewRequestWithContext(c.handoffs.trace(ctx, &use, &e.sent), call.method, c.url(call.uri()), bytes.NewReader(call.body))
 	if err != nil { // it quotes the URL, which may have a token as its password
 		return nil, fmt.Errorf("%v has an invalid address: give host:port or https://host:port", c)
 	}
@@ -81,7 +83,12 @@ func (e *exchange) sendAlone(ctx context.Context, c *Client, call *call, fields 
 	for _, f := range fields {
 		req.Header[f.name] = append(req.Header[f.name], f.value)
 	}
-	return c.http.Do(req)
+
+	resp, err := c.http.Do(req)
+	if err != nil && use.wasClosed && ctx.Err() == nil {
+		return e.sendAlone(ctx, c, call, fields)
+	}
+	return resp, err
 }
 
 // patienceOf returns how long a caller waits for an attempt with this timeout.

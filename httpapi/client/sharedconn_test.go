@@ -208,6 +208,34 @@ func TestSilentSharedConnectionIsReplaced(t *testing.T) {
 	})
 }
 
+func TestDeadlinesHoldWhileTheNodeDoesNotRead(t *testing.T) {
+	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+		n.open()
+		start := time.Now()
+
+		burst(n.client, frame.MaxInFlight+10, stallInterval/2)
+
+		if time.Since(start) != stallInterval/2 {
+			t.Errorf("the calls have taken %v", time.Since(start))
+		}
+	})
+}
+
+// The test fails if a goroutine is left.
+func TestDismissalEndsTheConnectionOfADroppedClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		newSharedConn(near, near)
+
+		far.Write(frame.Append(nil, frame.GoAway, 0, nil, nil))
+
+		_, err := far.Read(make([]byte, 1))
+		if err != io.EOF {
+			t.Errorf("got %v, want the end of the connection", err)
+		}
+	})
+}
+
 func TestCallsAreMergedOnlyWhereTheyMayBe(t *testing.T) {
 	for name, test := range map[string]struct {
 		arrange  func(*mergingNode)

@@ -13,16 +13,19 @@ import (
 // the overload outlasts its cause. A window keeps the excess in the client instead, where giving up costs nothing and
 // certainly has no effect.
 //
-// Like TCP's congestion window, it follows the round trips. While calls queue, each prompt answer widens it by one, so
-// it doubles with each round trip. Each late answer, and each call that ends without one, narrows it by one. Prompt and
+// It starts open, because a burst that the node can serve must not fail for having waited. Each late answer, and each
+// call that waits in vain, narrows it. Each prompt answer widens it by one, so it doubles with each round trip. Prompt and
 // late are measured by the caller's own patience, so a node that is merely far or slow is not held back.
 
 const (
-	initialWindow = 64
-	minWindow     = 16
-	// mergedWindow is enough for a near node. Beyond frame.MaxInFlight, calls would spill over to connections of their
-	// own, just when the node can least afford them. The rest is for cancelled calls that are not answered yet.
-	mergedWindow = frame.MaxInFlight * 3 / 4
+	// openWindow is enough for a near node. Beyond it, merged calls would spill over to connections of their own, just
+	// when the node can least afford them.
+	openWindow = frame.MaxInFlight
+	minWindow  = 16
+	// reopenAfter is how long a narrowed window outlasts the last sign of overload, if no call queues.
+	reopenAfter = 2 * time.Second
+	// stallRoom is how many other calls may pass stalled ones in each stallInterval.
+	stallRoom = 64
 	// maxPatience stands in for a longer one when an answer is judged, since a node refuses what has queued for 2 s.
 	maxPatience = 4 * time.Second
 	// stallInterval is how long a full window may go without an answer before its calls count as stalled.
@@ -36,7 +39,10 @@ type window struct {
 	inFlight   []*ticket
 	queue      list.List     // of *ticket, oldest first; empty unless the window is full
 	fastest    time.Duration // the shortest round trip so far
+	usual      time.Duration // about the longest recent round trip of a call with few others ahead of it
 	lastAnswer time.Time
+	wasLate    bool // the last answer
+	narrowedAt time.Time
 	isWatched  bool // a timer will call checkStall
 }
 
@@ -45,7 +51,7 @@ type ticket struct {
 	key      string
 	patience time.Duration // how long the caller waits for this attempt
 	since    time.Time     // when it was queued, and then when it was admitted
-	overlaps bool          // other calls were in flight then
+	ahead    int           // how many calls were in flight then
 	isMerged bool
 
 	index    int           // in window.inFlight
@@ -57,6 +63,7 @@ type ticket struct {
 func (w *window) enter(ctx context.Context, t *ticket) error {
 	t.since = time.Now()
 	w.mu.Lock()
+	w.reopenIfCalmLocked(t.since)
 	if len(w.inFlight) < w.size {
 		w.addLocked(t)
 		w.mu.Unlock()
@@ -90,25 +97,61 @@ func (w *window) leave(t *ticket, isAnswered, gaveUp bool) {
 	defer w.mu.Unlock()
 	w.removeLocked(t)
 
-	if isAnswered {
-		if w.lastAnswer.IsZero() || took < w.fastest {
-			w.fastest = took
-		}
-		w.lastAnswer = now
-	}
-
-	delay := took - w.fastest
-	slack := min(t.patience-w.fastest, maxPatience)
-	isFar := delay < w.fastest
-	isEnough := t.isMerged && w.size >= mergedWindow && !isFar
-	hasHeldBack := t.admitted != nil || w.queue.Len() > 0
 	switch {
-	case gaveUp, delay > slack/2:
-		w.size = max(w.size-1, minWindow)
-	case isAnswered && delay <= slack/4 && hasHeldBack && !isEnough:
-		w.size++
+	case isAnswered:
+		w.recordAnswerLocked(t, took, now)
+	case gaveUp && took >= min(t.patience/2, stallInterval): // an early cancellation says nothing about the node
+		w.narrowLocked(t, now)
 	}
 	w.advanceLocked(now)
+}
+
+func (w *window) recordAnswerLocked(t *ticket, took time.Duration, now time.Time) {
+	if w.lastAnswer.IsZero() || took < w.fastest {
+		w.fastest = took
+	}
+	if w.lastAnswer.IsZero() || t.ahead < minWindow {
+		w.usual = max(took, w.usual-w.usual/16)
+	}
+	w.lastAnswer = now
+
+	delay := took - w.usual
+	slack := min(t.patience-w.usual, maxPatience)
+	w.wasLate = delay > slack/2
+
+	isFar := took < 2*w.fastest
+	hasHeldBack := t.admitted != nil || w.queue.Len() > 0
+	needsMore := w.size < openWindow || (hasHeldBack && (isFar || !t.isMerged))
+	switch {
+	case w.wasLate:
+		w.narrowLocked(t, now)
+	case delay <= slack/4 && needsMore:
+		w.size++
+	}
+}
+
+// narrowLocked takes away one place. If the call was in a crowd, it also moves towards the size of that crowd, which has
+// proved too large.
+func (w *window) narrowLocked(t *ticket, now time.Time) {
+	if t.ahead >= minWindow && t.ahead < w.size {
+		w.size -= (w.size - t.ahead) / 4
+	}
+	w.size = max(w.size-1, minWindow)
+	w.narrowedAt = now
+}
+
+func (w *window) reopenIfCalmLocked(now time.Time) {
+	if w.size < openWindow && w.queue.Len() == 0 && now.Sub(w.narrowedAt) >= reopenAfter {
+		w.size = openWindow
+	}
+}
+
+// isNarrowed reports whether the node has shown signs of overload, and has not made up for them.
+func (w *window) isNarrowed() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.reopenIfCalmLocked(time.Now())
+	return w.size < openWindow
 }
 
 // advanceLocked fills the window from the queue. Calls go in order until the oldest is running out of time. Then the
@@ -133,7 +176,7 @@ func (w *window) admitLocked(t *ticket, now time.Time) {
 
 func (w *window) addLocked(t *ticket) {
 	t.index = len(w.inFlight)
-	t.overlaps = t.index > 0
+	t.ahead = t.index
 	w.inFlight = append(w.inFlight, t)
 }
 
@@ -153,12 +196,13 @@ func (w *window) watchLocked() {
 }
 
 // checkStall keeps calls that wait for a locked key or a failover from holding up the others. An overloaded node still
-// answers some, so only a window without any answer is widened.
+// answers some, or else its last answer was late and it now works for callers that have gone.
 func (w *window) checkStall() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
-	if now.Sub(w.lastAnswer) >= stallInterval {
+	silence := now.Sub(w.lastAnswer)
+	if silence >= maxPatience || (silence >= stallInterval && !w.wasLate) {
 		w.bypassStalledLocked(now)
 	}
 	w.isWatched = false
@@ -173,7 +217,7 @@ func (w *window) bypassStalledLocked(now time.Time) {
 		stalled[t.key] = true
 	}
 
-	room := initialWindow
+	room := stallRoom
 	for e := w.queue.Back(); e != nil; {
 		t := e.Value.(*ticket)
 		e = e.Prev()

@@ -31,6 +31,13 @@ func getWithin(c *Client, key string, timeout time.Duration) error {
 	return err
 }
 
+// narrow leaves the window as an overload would.
+func narrow(c *Client) {
+	w := &c.link().window
+	w.size = minWindow
+	w.narrowedAt = time.Now()
+}
+
 // The node serves its requests in order, even those whose callers have gone.
 func TestOverloadEndsWithTheSurge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -62,8 +69,9 @@ func TestOverloadEndsWithTheSurge(t *testing.T) {
 		after := offer(capacity/2, 2)
 		time.Sleep(time.Minute)
 
-		if during.Load() < 4*capacity || after.Load() != capacity {
-			t.Errorf("served %d calls of the surge and %d after it, want %d and %d", during.Load(), after.Load(), 4*capacity, capacity)
+		// The window starts open, so the node loses up to one deadline to calls that were sent before the first late answer.
+		if during.Load() < 3*capacity || after.Load() != capacity {
+			t.Errorf("served %d calls of the surge and %d after it, want %d and %d", during.Load(), after.Load(), 3*capacity, capacity)
 		}
 	})
 }
@@ -76,6 +84,7 @@ func TestStalledKeysHoldUpNoOtherForLong(t *testing.T) {
 					<-r.Context().Done()
 				}
 			})
+			narrow(c)
 			for i := range 200 {
 				go getWithin(c, fmt.Sprint("locked", i%keys), time.Minute)
 			}
@@ -96,18 +105,12 @@ func TestWindowWidensForAFarNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const roundTrip = 80 * time.Millisecond
 		c := clientOfSlowNode(t, func(*http.Request) { time.Sleep(roundTrip) })
-		burst := func() time.Duration {
-			start := time.Now()
-			var callers sync.WaitGroup
-			for i := range 3 * initialWindow {
-				callers.Go(func() { getWithin(c, fmt.Sprint(i), 3*roundTrip) })
-			}
-			callers.Wait()
-			return time.Since(start)
-		}
+		narrow(c)
+		burst(c, 3*minWindow, 3*roundTrip)
 
-		burst()
-		took := burst()
+		start := time.Now()
+		burst(c, 3*minWindow, 3*roundTrip)
+		took := time.Since(start)
 
 		if took != roundTrip {
 			t.Errorf("the second burst took %v, want one round trip", took)
@@ -123,7 +126,8 @@ func TestWriteThatEndsInTheQueueIsNotDone(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		})
-		for range initialWindow {
+		narrow(c)
+		for range minWindow {
 			go getWithin(c, "k", time.Minute)
 		}
 		synctest.Wait()
@@ -162,7 +166,7 @@ func TestHandshakesDoNotPileUpOrHoldUpALongPoll(t *testing.T) {
 
 func TestWindowOfANearNodeFitsIntoTheSharedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &window{size: mergedWindow - 1}
+		w := &window{size: openWindow - 1}
 
 		for range 3 {
 			queued := &ticket{patience: time.Second, isMerged: true, admitted: make(chan struct{})}
@@ -170,8 +174,8 @@ func TestWindowOfANearNodeFitsIntoTheSharedConnection(t *testing.T) {
 			w.leave(queued, true, false)
 		}
 
-		if w.size != mergedWindow {
-			t.Errorf("got a window of %d, want %d", w.size, mergedWindow)
+		if w.size != openWindow {
+			t.Errorf("got a window of %d, want %d", w.size, openWindow)
 		}
 	})
 }
@@ -193,4 +197,91 @@ func TestTimeoutIsNotBlamedOnANodeThatAnswersOthers(t *testing.T) {
 			}
 		})
 	}
+}
+
+// burst makes so many calls at once, and returns how many have failed.
+func burst(c *Client, calls int, timeout time.Duration) int32 {
+	var failed atomic.Int32
+	var callers sync.WaitGroup
+	for i := range calls {
+		callers.Go(func() {
+			if getWithin(c, fmt.Sprint(i), timeout) != nil {
+				failed.Add(1)
+			}
+		})
+	}
+	callers.Wait()
+	return failed.Load()
+}
+
+// clientOfFarNode returns a Client for which each dial and each request takes a round trip.
+func clientOfFarNode(t *testing.T, roundTrip time.Duration) *Client {
+	network := NewPipeNetwork(t)
+	c := network.Client(network.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		time.Sleep(roundTrip)
+		w.Header().Set("ETag", `"1"`)
+	})))
+	c.http.Transport.(*http.Transport).DialContext = c.dials.wrap(func(ctx context.Context, kind, address string) (net.Conn, error) {
+		time.Sleep(roundTrip)
+		return network.dial(ctx, kind, address)
+	})
+	return c
+}
+
+func TestBurstToAFarNodeIsNotHeldBack(t *testing.T) {
+	const roundTrip = 100 * time.Millisecond
+	for name, test := range map[string]struct {
+		calls  int
+		before func(*Client)
+	}{
+		"a new client": {1000, func(*Client) {}},
+		"after an overload": {200, func(c *Client) {
+			burst(c, 50, roundTrip/2)
+			time.Sleep(3 * time.Second)
+		}},
+		"after cancellations": {200, func(c *Client) {
+			ctx, cancel := context.WithCancel(context.Background())
+			for range 50 {
+				go c.Get(ctx, "k")
+			}
+			synctest.Wait()
+			cancel()
+			synctest.Wait()
+		}},
+		"in an overload, without merging": {200, func(c *Client) {
+			burst(c, 50, roundTrip/2)
+			c.DisableMerging = true
+		}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := clientOfFarNode(t, roundTrip)
+			test.before(c)
+
+			failed := burst(c, test.calls, 3*roundTrip)
+
+			if failed > 0 {
+				t.Errorf("%s: %d of %d calls have failed", name, failed, test.calls)
+			}
+		})
+	}
+}
+
+// A near node is slow for the keys whose primaries are far, however few calls it gets.
+func TestSlowCallsBesideFastOnesAreNoOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clientOfSlowNode(t, func(r *http.Request) {
+			if r.URL.Path != "/db/near" {
+				time.Sleep(200 * time.Millisecond)
+			}
+		})
+		getWithin(c, "near", time.Second)
+		getWithin(c, "far", time.Second)
+
+		for range 3 {
+			failed := burst(c, 100, 300*time.Millisecond)
+			if failed > 0 {
+				t.Errorf("%d calls have failed", failed)
+			}
+		}
+	})
 }

@@ -107,9 +107,7 @@ func (c *Crowd) call(ctx context.Context, shared *client.Client, id int, rng *ra
 	switch {
 	case err == nil:
 		c.Done.Add(1)
-	case ctx.Err() != nil, errors.Is(err, context.Canceled):
-		// net/http reuses a connection before it has delivered an empty response. So among single requests, a
-		// cancellation at that moment also ends the next one.
+	case ctx.Err() != nil:
 		c.Cancelled.Add(1)
 	default:
 		c.failure.Store(&err)
