@@ -38,9 +38,29 @@ type sharedConn struct {
 
 // answers are frames that wait to be written.
 type answers struct {
-	frames   []byte
+	frames   *[]byte // from answerBuffers; nil if there is none
 	count    int
 	executed int // how many of them have a place in the workerPool
+}
+
+// answerBuffers lets a busy connection reuse a large buffer, while an idle one keeps none.
+var answerBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// maxAnswerBuffer is the largest buffer that is reused. It has room for frame.MaxInFlight answers of an ordinary size.
+const maxAnswerBuffer = 2 << 20
+
+func (a *answers) append(kind frame.Kind, id uint64, head, body []byte) {
+	if a.frames == nil {
+		a.frames = answerBuffers.Get().(*[]byte)
+	}
+	*a.frames = frame.Append(*a.frames, kind, id, head, body)
+}
+
+func (a *answers) recycle() {
+	if cap(*a.frames) <= maxAnswerBuffer {
+		*a.frames = (*a.frames)[:0]
+		answerBuffers.Put(a.frames)
+	}
 }
 
 // announceMerging tells a client that asks for it that it may open a shared connection.
@@ -165,7 +185,7 @@ func (s *sharedConn) finish(kind frame.Kind, id uint64, head, body []byte, isLas
 	// This goes first, so that a retry of the request does not take this connection again.
 	if isLast && !s.goingAway {
 		s.goingAway = true
-		s.out.frames = frame.Append(s.out.frames, frame.GoAway, s.lastID, nil, nil)
+		s.out.append(frame.GoAway, s.lastID, nil, nil)
 	}
 
 	delete(s.running, id)
@@ -174,7 +194,7 @@ func (s *sharedConn) finish(kind frame.Kind, id uint64, head, body []byte, isLas
 }
 
 func (s *sharedConn) answerLocked(kind frame.Kind, id uint64, head, body []byte) {
-	s.out.frames = frame.Append(s.out.frames, kind, id, head, body)
+	s.out.append(kind, id, head, body)
 	s.out.count++
 	if s.out.count == 1 {
 		s.ready <- struct{}{} // writeLoop has taken the last value before it emptied s.out
@@ -183,22 +203,17 @@ func (s *sharedConn) answerLocked(kind frame.Kind, id uint64, head, body []byte)
 
 // writeLoop sends the answers. It goes on after an error, to release what they hold.
 func (s *sharedConn) writeLoop() {
-	var spare []byte
 	for range s.ready {
 		runtime.Gosched() // lets the workers that are ready to run add their answers
 		s.mu.Lock()
 		out := s.out
-		s.out = answers{frames: spare}
+		s.out = answers{}
 		s.mu.Unlock()
 
-		s.write(out.frames)
+		s.write(*out.frames)
+		out.recycle()
 		s.conn.server.workers.release(out.executed)
 		s.written(out.count)
-
-		spare = nil
-		if cap(out.frames) <= frame.MaxBody { // an idle connection keeps no large buffer
-			spare = out.frames[:0]
-		}
 	}
 }
 

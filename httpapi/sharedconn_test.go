@@ -1,6 +1,7 @@
 package httpapi_test
 
 import (
+	"net/http"
 	"strconv"
 	"strings"
 	"testing"
@@ -48,7 +49,8 @@ func (c *sharedClient) expect(kind frame.Kind, id uint64) response {
 
 	line, fields, _ := strings.Cut(got.Head, "\n")
 	status, _ := strconv.Atoi(line)
-	header, _ := frame.ParseFields(fields)
+	header := make(http.Header)
+	frame.ParseFields(header, fields)
 	return response{status, header, string(got.Body)}
 }
 

@@ -1,10 +1,8 @@
 package httpapi
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"io"
 	"net/http"
 	"net/url"
 	"runtime/debug"
@@ -27,7 +25,8 @@ type worker struct {
 	disconnect context.CancelFunc
 	fields     string // the text of request.Header, which clients repeat
 
-	in     bytes.Reader
+	url    url.URL
+	in     fastBody
 	header http.Header
 	status int
 	head   []byte
@@ -110,13 +109,14 @@ func (w *worker) parse(request frame.Frame) bool {
 		return false
 	}
 	var err error
-	r.URL, err = url.ParseRequestURI(r.RequestURI)
+	r.URL, err = w.parseTarget(r.RequestURI)
 	if err != nil {
 		return false
 	}
 
 	if r.Header == nil || fields != w.fields {
-		header, err := frame.ParseFields(fields)
+		header := make(http.Header)
+		err = frame.ParseFields(header, fields)
 		if err != nil || preferredWait(header) > 0 {
 			return false
 		}
@@ -128,9 +128,18 @@ func (w *worker) parse(request frame.Frame) bool {
 	r.Body = http.NoBody
 	if len(request.Body) > 0 {
 		w.in.Reset(request.Body)
-		r.Body = io.NopCloser(&w.in)
+		r.Body = &w.in
 	}
 	return true
+}
+
+// parseTarget spares an ordinary key the allocation of a URL.
+func (w *worker) parseTarget(target string) (*url.URL, error) {
+	if strings.ContainsAny(target, "%?\t") || !frame.IsValidValue(target) {
+		return url.ParseRequestURI(target)
+	}
+	w.url = url.URL{Path: target}
+	return &w.url, nil
 }
 
 // isMergeable reports whether a request is for one key, or is a batch, as which the client sends a delete.

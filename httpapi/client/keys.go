@@ -139,6 +139,8 @@ func (c *Client) get(ctx context.Context, key string, header http.Header, wait t
 	if err != nil {
 		return Value{}, err
 	}
+	defer recycleHeader(h)
+
 	if h.Get(foundHeader) == "false" {
 		return Value{}, nil
 	}
@@ -173,6 +175,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options PutO
 	if err != nil {
 		return 0, err
 	}
+	defer recycleHeader(h)
 	return cmp.Or(versionOf(h), noVersion), nil
 }
 

@@ -294,13 +294,23 @@ type mergedResponse struct {
 
 func (*mergedResponse) Close() error { return nil }
 
+// spareHeaders has empty headers. A new one is the largest allocation of a merged call.
+var spareHeaders = sync.Pool{New: func() any { return make(http.Header) }}
+
+// recycleHeader takes the header of a response that has been read to its end. Its values stay valid.
+func recycleHeader(h http.Header) {
+	clear(h)
+	spareHeaders.Put(h)
+}
+
 func parseResponse(f frame.Frame) (*http.Response, error) {
 	line, fields, _ := strings.Cut(f.Head, "\n")
 	status, err := strconv.Atoi(line)
 	if err != nil || status < http.StatusOK {
 		return nil, frame.ErrMalformed
 	}
-	header, err := frame.ParseFields(fields)
+	header := spareHeaders.Get().(http.Header)
+	err = frame.ParseFields(header, fields)
 	if err != nil {
 		return nil, err
 	}

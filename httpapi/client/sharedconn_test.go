@@ -194,6 +194,23 @@ func TestMergedReadOutlivesItsConnection(t *testing.T) {
 	})
 }
 
+func TestMergedReadHasOnlyItsOwnHeader(t *testing.T) {
+	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+		n.open()
+		for version := Version(1); version < 20; version++ {
+			go func() {
+				request, _ := n.frames.Next()
+				n.shared.Write(frame.Append(nil, frame.Response, request.ID, []byte("200\nETag:"+version.tag()+"\n"), nil))
+			}()
+
+			value, err := n.client.Get(t.Context(), "k")
+			if err != nil || value.Version != version {
+				t.Fatalf("got %+v, %v, want version %d", value, err, version)
+			}
+		}
+	})
+}
+
 func TestSilentSharedConnectionIsReplaced(t *testing.T) {
 	withMergingNode(t, func(t *testing.T, n *mergingNode) {
 		n.open()

@@ -25,24 +25,23 @@ func AppendField(head []byte, name string, values ...string) []byte {
 
 var lineBreaks = strings.NewReplacer("\n", " ", "\r", " ")
 
-// ParseFields parses what follows the first line of a head. Names and values come out as they would from net/http.
-func ParseFields(text string) (http.Header, error) {
+// ParseFields adds what follows the first line of a head to header. Names and values are as in net/http.
+func ParseFields(header http.Header, text string) error {
 	count := strings.Count(text, "\n")
 	if count > maxFields {
-		return nil, ErrMalformed
+		return ErrMalformed
 	}
 
-	header := make(http.Header, count)
 	values := make([]string, count) // one allocation for all
 	for i := 0; text != ""; i++ {
 		line, rest, isWhole := strings.Cut(text, "\n")
 		name, value, hasValue := strings.Cut(line, ":")
-		if !isWhole || !hasValue || !isValidName(name) || !IsValidValue(value) {
-			return nil, ErrMalformed
+		name = canonicalName(name)
+		if !isWhole || !hasValue || name == "" || !IsValidValue(value) {
+			return ErrMalformed
 		}
 		text = rest
 
-		name = canonicalName(name)
 		values[i] = textproto.TrimString(value)
 		if header[name] == nil {
 			header[name] = values[i : i+1 : i+1]
@@ -50,16 +49,24 @@ func ParseFields(text string) (http.Header, error) {
 			header[name] = append(header[name], values[i])
 		}
 	}
-	return header, nil
+	return nil
 }
 
-// canonicalName spares the names in nearly every response an allocation.
+// canonicalName returns "" for an invalid name. It knows those of nearly every response.
 func canonicalName(name string) string {
 	switch name {
 	case "DHT-Served-By":
 		return "Dht-Served-By"
 	case "DHT-Cluster":
 		return "Dht-Cluster"
+	case "ETag":
+		return "Etag"
+	case "Content-Type":
+		return name
+	}
+
+	if !isValidName(name) {
+		return ""
 	}
 	return textproto.CanonicalMIMEHeaderKey(name)
 }

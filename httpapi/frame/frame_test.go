@@ -45,7 +45,8 @@ func FuzzFieldsAreAsInHTTP(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		got, err := ParseFields(text)
+		got := make(http.Header)
+		err := ParseFields(got, text)
 		if err != nil {
 			return
 		}
