@@ -151,6 +151,7 @@ func TestSharedConnectionDeclinesWhatNeedsAConnection(t *testing.T) {
 		c.stall(f)
 		c.stall(f)
 		c.expect(frame.Declined, c.request("POST /db/k", "beyond the limit"))
+		c.expect(frame.Declined, c.request("POST /db/k", "a refusal frees no place"))
 
 		counts := f.requestCounts(t)
 		if counts != "" || f.table.large != 0 {

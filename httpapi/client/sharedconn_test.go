@@ -179,6 +179,20 @@ func TestMergedWriteIsRepeatedOnlyIfItHadNoEffect(t *testing.T) {
 	})
 }
 
+func TestDeclinedWriteThatFindsNoConnectionIsNotDone(t *testing.T) {
+	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+		n.open()
+		transport := n.client.http.Transport.(*http.Transport)
+		transport.CloseIdleConnections()
+		transport.DialContext = func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
+		declined, id := n.receivePut("declined")
+
+		n.answer(frame.Declined, id, 0)
+
+		n.expectResult(declined, ErrNotDone)
+	})
+}
+
 func TestMergedReadOutlivesItsConnection(t *testing.T) {
 	withMergingNode(t, func(t *testing.T, n *mergingNode) {
 		n.open()
