@@ -27,6 +27,7 @@ const (
 type link struct {
 	window window
 	dials  chan struct{} // see dialPacer
+	isNear atomic.Bool   // a dial has taken less than nearDial
 	shared atomic.Pointer[sharedConn]
 
 	mu          sync.Mutex

@@ -3,6 +3,7 @@ package client
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptrace"
@@ -52,7 +53,6 @@ func (e *exchange) sendShort(ctx context.Context, c *Client, l *link, call *call
 	mayMerge := call.key() != "" && len(call.body) <= maxMergedBody && httptrace.ContextClientTrace(ctx) == nil
 	shared := l.sharedConn()
 	if mayMerge && shared != nil {
-		e.ticket.isMerged = true
 		resp, err := shared.roundTrip(ctx, call, fields, &e.sent)
 		isLostRead := err != nil && !call.isWrite() && ctx.Err() == nil // net/http also repeats one when its connection breaks
 		if err != errNotMerged && !isLostRead {
@@ -61,10 +61,16 @@ func (e *exchange) sendShort(ctx context.Context, c *Client, l *link, call *call
 	}
 
 	asks := mayMerge && e.ticket.ahead > 0 && l.shouldAsk()
+	ownFields := fields
 	if asks {
-		fields = append(fields, field{"Connection", frame.Option})
+		ownFields = append(fields, field{"Connection", frame.Option})
 	}
-	resp, err := e.sendAlone(c.withPacedDials(ctx, call.patience), c, call, fields)
+
+	pacer := &dialPacer{patience: call.patience, prefersShared: mayMerge && shared == nil}
+	resp, err := e.sendAlone(c.withPacedDials(ctx, pacer), c, call, ownFields)
+	if errors.Is(err, errSharedIsOpen) { // net/http dials for a write only while it has sent none of it
+		return e.sendShort(ctx, c, l, call, fields)
+	}
 	if asks && err == nil {
 		l.learn(c, resp)
 	}

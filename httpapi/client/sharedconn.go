@@ -108,7 +108,9 @@ func (s *sharedConn) enqueue(r *mergedRequest) bool {
 	} else if time.Since(s.quietSince) >= probeAfter {
 		s.retireLocked()
 	}
-	if s.retired.Load() || len(s.queue)+len(s.sent) >= frame.MaxInFlight {
+
+	// Cancelled requests do not count: the node soon answers them, and then reads on.
+	if s.retired.Load() || s.callers >= frame.MaxInFlight {
 		return false
 	}
 

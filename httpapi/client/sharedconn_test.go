@@ -193,6 +193,28 @@ func TestDeclinedWriteThatFindsNoConnectionIsNotDone(t *testing.T) {
 	})
 }
 
+func TestCallThatWaitsToDialTakesANewSharedConnection(t *testing.T) {
+	withMergingNode(t, func(t *testing.T, n *mergingNode) {
+		n.open()
+		transport := n.client.http.Transport.(*http.Transport)
+		transport.CloseIdleConnections()
+		transport.DialContext = n.client.dials.wrap(transport.DialContext)
+		l := n.client.link()
+		shared := l.shared.Swap(nil)
+		for range maxDials {
+			l.dials <- struct{}{}
+		}
+		waiting := n.put(t.Context(), "k")
+
+		l.shared.Store(shared)
+		<-l.dials
+
+		n.answer(frame.Response, n.expectFrame(frame.Request, "POST /db/k"), 200)
+		n.expectResult(waiting, nil)
+		n.expectSingles(0)
+	})
+}
+
 func TestMergedReadOutlivesItsConnection(t *testing.T) {
 	withMergingNode(t, func(t *testing.T, n *mergingNode) {
 		n.open()

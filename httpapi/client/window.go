@@ -52,7 +52,6 @@ type ticket struct {
 	patience time.Duration // how long the caller waits for this attempt
 	since    time.Time     // when it was queued, and then when it was admitted
 	ahead    int           // how many calls were in flight then
-	isMerged bool
 
 	index    int           // in window.inFlight
 	queued   *list.Element // nil unless it is in window.queue
@@ -121,7 +120,7 @@ func (w *window) recordAnswerLocked(t *ticket, took time.Duration, now time.Time
 
 	isFar := took < 2*w.fastest
 	hasHeldBack := t.admitted != nil || w.queue.Len() > 0
-	needsMore := w.size < openWindow || (hasHeldBack && (isFar || !t.isMerged))
+	needsMore := w.size < openWindow || (hasHeldBack && isFar)
 	switch {
 	case w.wasLate:
 		w.narrowLocked(t, now)

@@ -142,15 +142,20 @@ func TestWriteThatEndsInTheQueueIsNotDone(t *testing.T) {
 	})
 }
 
+func clientWithHangingHandshakes(t *testing.T) *Client {
+	c := New("https://node:1")
+	c.http.Transport.(*http.Transport).DialContext = c.dials.wrap(func(context.Context, string, string) (net.Conn, error) {
+		near, far := net.Pipe()
+		go io.Copy(io.Discard, far)
+		t.Cleanup(func() { far.Close() })
+		return near, nil
+	})
+	return c
+}
+
 func TestHandshakesDoNotPileUpOrHoldUpALongPoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := New("https://node:1")
-		c.http.Transport.(*http.Transport).DialContext = c.dials.wrap(func(context.Context, string, string) (net.Conn, error) {
-			near, far := net.Pipe()
-			go io.Copy(io.Discard, far)
-			t.Cleanup(func() { far.Close() })
-			return near, nil
-		})
+		c := clientWithHangingHandshakes(t)
 
 		for range 3 * maxDials {
 			getWithin(c, "k", 10*time.Millisecond)
@@ -169,7 +174,7 @@ func TestWindowOfANearNodeFitsIntoTheSharedConnection(t *testing.T) {
 		w := &window{size: openWindow - 1}
 
 		for range 3 {
-			queued := &ticket{patience: time.Second, isMerged: true, admitted: make(chan struct{})}
+			queued := &ticket{patience: time.Second, admitted: make(chan struct{})}
 			w.enter(t.Context(), queued)
 			w.leave(queued, true, false)
 		}
@@ -282,6 +287,18 @@ func TestSlowCallsBesideFastOnesAreNoOverload(t *testing.T) {
 			if failed > 0 {
 				t.Errorf("%d calls have failed", failed)
 			}
+		}
+	})
+}
+
+func TestFirstBurstToANearNodeStartsFewHandshakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clientWithHangingHandshakes(t)
+
+		burst(c, 3*maxDials, time.Second)
+
+		if c.dials.Load() != maxDials {
+			t.Errorf("got %d connections, want %d", c.dials.Load(), maxDials)
 		}
 	})
 }
