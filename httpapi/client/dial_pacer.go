@@ -14,16 +14,16 @@ const (
 	maxDials = 16
 	// nearDial tells a near node from a far one. The kernel accepts a connection, however busy the node is.
 	nearDial = 5 * time.Millisecond
-	// maxFarWait limits how long a dial waits to learn whether the node is near.
-	maxFarWait = 50 * time.Millisecond
+	// maxFarWait limits the wait for a turn at a node that seems far. To a busy process, a near one does at first.
+	maxFarWait = time.Second
 )
 
 // dialPacer makes the dials of a short call take turns with those of others. net/http dials for each request that finds
 // no idle connection, and goes on when the request has ended. A TLS handshake costs a node as much as ten requests, so a
 // slow node would get ever more of them. A call that waits for its turn still takes any connection that becomes idle.
 //
-// Long polls and watches are not paced, because each does need a connection. Nor are the dials to a far node that
-// shows no overload, because their turns would be spent on the network.
+// Long polls and watches are not paced, because each does need a connection. The turns at a far node are spent on
+// the network, so unless it shows overload, a call waits for one for only a small part of its time.
 type dialPacer struct {
 	patience      time.Duration
 	prefersShared bool // the call goes alone only because no shared connection was open
@@ -65,7 +65,7 @@ func (p *dialPacer) dial(ctx context.Context, dial dialFunc, network, address st
 		return dial(ctx, network, address)
 	}
 
-	hasTurn := p.awaitTurn(min(p.patience/16, maxFarWait))
+	hasTurn := p.awaitTurn(min(p.patience/8, maxFarWait))
 	if !hasTurn && (p.link.isNear.Load() || p.link.window.isNarrowed()) {
 		hasTurn = p.awaitTurn(connectTimeout) // handshakes that hang must not hold up a caller for ever
 	}

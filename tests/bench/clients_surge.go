@@ -61,6 +61,10 @@ func (b *bench) reportSurge(title string, s *store) {
 
 	b.printf("\n%s: one node with %.2f cores has a capacity of %.0f Gets/s\n", title, surgeCores, capacity)
 	b.printf("offered each second %6d\ngoodput             %6d\n", rates, goodput)
+	if before == 0 {
+		b.printf("no call has succeeded before the surge, so there is no ratio\n")
+		return
+	}
 	b.printf("goodput %d s after the surge / before: %.2f\n", recoverySeconds, after/before)
 }
 
