@@ -68,19 +68,8 @@ func TestCountSendsKeepalives(t *testing.T) {
 				f := &fixture{table: newFakeTable(), served: make(chan error, 1)}
 				c.counter.Table = f.table
 				f.server = httpapi.New(httpapi.Config{Name: "peer3", Table: c.counter, Cluster: newFakeCluster()})
-				ln := pipenet.NewListener()
-				f.serve(t, ln)
 
-				conn := ln.Connect()
-				defer conn.Close()
-				if _, err := io.WriteString(conn, "GET /db?count HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
-					t.Fatal(err)
-				}
-
-				resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-				if err != nil {
-					t.Fatal(err)
-				}
+				resp := f.serveAndGet(t, "/db?count")
 				body, err := io.ReadAll(resp.Body)
 				if err != nil {
 					resp.StatusCode = 0
@@ -118,4 +107,23 @@ func TestCountsLeaveLargePagesToSnapshots(t *testing.T) {
 			t.Errorf("a snapshot beside 40 counts: got %+v, %v", resp, err)
 		}
 	})
+}
+
+// serveAndGet starts the server on a network in memory, and sends it one GET.
+func (f *fixture) serveAndGet(t *testing.T, target string) *http.Response {
+	t.Helper()
+	ln := pipenet.NewListener()
+	f.serve(t, ln)
+
+	conn := ln.Connect()
+	t.Cleanup(func() { conn.Close() })
+	if _, err := io.WriteString(conn, "GET "+target+" HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
+		t.Fatal(err)
+	}
+
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp
 }

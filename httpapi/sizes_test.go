@@ -1,17 +1,14 @@
 package httpapi_test
 
 import (
-	"bufio"
 	"context"
 	"io"
-	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
-	"pipelinedht/tests/pipenet"
 )
 
 func TestSizesReportLargestFoldersAndKeys(t *testing.T) {
@@ -59,19 +56,8 @@ func TestSizesSendProgressAndNeverPartialReport(t *testing.T) {
 			f.table.set("a/2", "v", 1)
 			f.table.failLater = fails
 			f.server = httpapi.New(httpapi.Config{Name: "peer3", Table: slowLister{f.table}, Cluster: newFakeCluster()})
-			ln := pipenet.NewListener()
-			f.serve(t, ln)
 
-			conn := ln.Connect()
-			defer conn.Close()
-			if _, err := io.WriteString(conn, "GET /db?sizes HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
-				t.Fatal(err)
-			}
-			resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-
+			resp := f.serveAndGet(t, "/db?sizes")
 			body, err := io.ReadAll(resp.Body)
 			if string(body) != want || (err != nil) != fails {
 				t.Errorf("got %q, %v, want %q", body, err, want)
