@@ -11,36 +11,27 @@
 //
 // Between replicas. Each node has a [Monitor], with a [Peer] for every other node. Package replica feeds them.
 //
-//	detector             what it detects                  threshold          who acts, and how
-//	Peer.Liveness        missed heartbeats                1 s, or a refused  replica stops resending to it, and skips it
-//	                                                      connection         in the order of takeover
-//	Peer.CheckFollower   a follower that holds writes up  1 s to 5 s         its primary drops it from the in-sync set
-//	                                                                         (replica/drop_follower.go)
-//	Peer.IsGranting      a peer that still responds       1 s                replica counts it as a failure domain
-//	                                                                         (replica/failure_domains.go)
-//	Peer.DeniesLease     a peer that is down, but sends   15 s, or 5 s of    its followers let the lease expire, and
-//	                     heartbeats                       lost probes        take over (replica/failover.go)
-//	Peer.Draining        a shutdown, or a full disk       self-reported      primaries drop it, as far as they can
-//	Monitor.IsDiskStuck  a write or read that hangs       1 s                primaries drop it, and it steps down
-//	                                                                         (stuck.go)
-//	Monitor.Evaluate     a node or link that stalls,      3 strikes in 30 s  it hands over, and primaries bypass it
-//	                     limps or flaps                                      (delay.go, sickness.go, link.go)
+//	detector             what it detects                    threshold                 what follows
+//	Peer.Liveness        missed heartbeats                  1 s, or a refusal         no resends; skipped in a takeover
+//	Peer.HasBadPath      lost probes, or late responses     5 s, or an outlier        heartbeats complain to the peer
+//	Peer.IsUnheard       a broken link, if others hear it   4 s                       both ends hand over
+//	Peer.CheckFollower   a follower that holds writes up    1 s to 5 s                its primary drops it
+//	Peer.IsGranting      a peer that still responds         1 s                       it counts as a failure domain
+//	Peer.DeniesLease     a down peer that sends heartbeats  15 s; 5 s of lost probes  its followers take over
+//	Peer.Draining        a shutdown, or a full disk         self-reported             primaries drop it, if they can
+//	Monitor.IsDiskStuck  a write or read that hangs         1 s                       primaries drop it
+//	Monitor.IsStuckAlone the same, while most disks work    1.5 s                     it steps down
+//	Monitor.Evaluate     stalling, limping or flapping      3 strikes in 30 s         it hands over, and is bypassed
 //
 // A dead primary needs no detector of its own. Its followers take over when their takeover delay of 1.6 s has run
 // out, and [Peer.TakeoverReason] says why it did.
 //
-// For the cluster:
+// For the cluster (packages fsm and member), and for this process:
 //
-//	RaftFollower         a peer that the Raft leader      3 s, or 1 s if a   the leader marks it down in the map
-//	                     does not hear                    partition waits    (fsm/failure_detector.go)
-//	QuorumDetector       quorum loss                      3 s; 10 s if the   requests fail at once, /readyz returns 503
-//	                                                      voters respond     (cmd/internal/member/quorum.go)
-//
-// For this process:
-//
-//	PauseDetector        a process pause                  0.5 s; 1.25 s for  detectors discard the silence that they
-//	                                                      the Raft leader    seem to have observed
-//	ClockStalls          frequent clock stalls            3 in 10 min        package host reports the node as slow
+//	RaftFollower         a peer unheard by the Raft leader  3 s; 1 s if it is awaited it is marked down in the map
+//	QuorumDetector       quorum loss                        3 s; 10 s if voters reply requests and /readyz fail at once
+//	PauseDetector        a process pause                    0.5 s; Raft leader 1.25 s detectors discard that silence
+//	ClockStalls          frequent clock stalls              3 in 10 min               the node reports itself as slow
 //
 // Three more need I/O, and so live elsewhere. The watchdogs of packages host and raftfix end a process whose disk has
 // hung for 10 s. clock.PauseWatch notices a paused virtual machine. Package transport probes a node's connected
