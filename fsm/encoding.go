@@ -16,7 +16,11 @@ import (
 //
 // JSON is readable, and fast enough because none of them is on the path of a client's request. The checksum protects an
 // entry end to end, from its proposer to every node that applies it.
-const formatVersion = 1
+const (
+	formatVersion  = 1
+	checksumOffset = 1
+	headerLen      = 5
+)
 
 var (
 	// ErrNewerFormat means that a newer release wrote a log entry or snapshot. Run that release, or a later one.
@@ -32,19 +36,19 @@ func checksum(version byte, body []byte) uint32 {
 
 func seal(v any) []byte {
 	body := marshal(v)
-	b := make([]byte, 0, 5+len(body))
+	b := make([]byte, 0, headerLen+len(body))
 	b = binary.BigEndian.AppendUint32(append(b, formatVersion), checksum(formatVersion, body))
 	return append(b, body...)
 }
 
 func unseal(b []byte, v any) error {
 	switch {
-	case len(b) < 5 || checksum(b[0], b[5:]) != binary.BigEndian.Uint32(b[1:]):
+	case len(b) < headerLen || checksum(b[0], b[headerLen:]) != binary.BigEndian.Uint32(b[checksumOffset:]):
 		return fmt.Errorf("%w: %d bytes fail their checksum", errCorrupt, len(b))
 	case b[0] != formatVersion:
 		return fmt.Errorf("%w: format %d, this one knows %d", ErrNewerFormat, b[0], formatVersion)
 	}
-	if err := json.Unmarshal(b[5:], v); err != nil {
+	if err := json.Unmarshal(b[headerLen:], v); err != nil {
 		return fmt.Errorf("%w: %w", errCorrupt, err)
 	}
 	return nil

@@ -56,8 +56,8 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	opts := kv.BatchOptions{
-		Background: r.Header.Get("Priority") == "u=7", // RFC 9218 reserves this urgency for background tasks
-		Reserved:   true,                              // by batchReader
+		Background: isBackground(r.Header),
+		Reserved:   true, // by batchReader
 	}
 	b := &batch{
 		service: s.service, ops: s.service.NewBatch(callerOf(s.service, r), opts), ctx: r.Context(),
@@ -223,3 +223,6 @@ func (b *batch) abort(err error) error {
 	}
 	return nil
 }
+
+// isBackground reports whether a request has the urgency that RFC 9218 reserves for background tasks.
+func isBackground(h http.Header) bool { return h.Get("Priority") == "u=7" }

@@ -90,6 +90,7 @@ func (h *fastHeader) parseField(i int, text []byte) form {
 		// Without the copy, the name could keep this line in memory beside a later one.
 		field.name = http.CanonicalHeaderKey(strings.Clone(whole[:colon]))
 	}
+
 	field.line = whole
 	field.value[0] = strings.Trim(whole[colon+1:len(line)], " ")
 	h.isDerived = false

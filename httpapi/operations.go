@@ -52,6 +52,7 @@ func (s *Server) observe(r *http.Request, route, key string) *observation {
 	if !isReused || route != keyRoute {
 		o = s.newObservation(r.Context(), r)
 	}
+
 	o.Trace.Reset()
 	o.identity.Reset()
 	o.verb = verb
@@ -73,7 +74,7 @@ func (s *Server) observe(r *http.Request, route, key string) *observation {
 		o.verb = kv.VerbTransaction
 	case verb != kv.VerbGet:
 		o.verb = kv.VerbBatch
-		o.mayWait = r.Header.Get("Priority") == "u=7" || query.Get("op") == opRestore
+		o.mayWait = isBackground(r.Header) || query.Get("op") == opRestore
 	case isOn(watchQuery):
 		o.verb = kv.VerbWatch
 		o.mayWait = true

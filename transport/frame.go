@@ -23,7 +23,12 @@ import (
 // The side that dialled sends messages, requests and frameCancel. The other side sends replies and rejections. Both
 // send frameKeepAlive. Any other frame closes the connection. So does a body over the lane's limit, before memory is
 // allocated for it.
-const headerSize = 17
+const (
+	checksumOffset = 4
+	kindOffset     = 8
+	callIDOffset   = 9
+	headerSize     = 17
+)
 
 type frameKind uint8
 
@@ -54,14 +59,15 @@ type frame struct {
 
 // header encodes the header of a frame to be sent.
 func (f frame) header() (h [headerSize]byte) {
-	h[8] = byte(f.kind)
-	binary.BigEndian.PutUint64(h[9:], f.callID)
-	sum := crc32.Checksum(h[8:], castagnoli)
+	h[kindOffset] = byte(f.kind)
+	binary.BigEndian.PutUint64(h[callIDOffset:], f.callID)
+
+	sum := crc32.Checksum(h[kindOffset:], castagnoli)
 	for _, part := range f.parts {
 		sum = crc32.Update(sum, castagnoli, part)
 	}
-	binary.BigEndian.PutUint32(h[0:], uint32(wire.Length(f.parts)))
-	binary.BigEndian.PutUint32(h[4:], sum)
+	binary.BigEndian.PutUint32(h[:], uint32(wire.Length(f.parts)))
+	binary.BigEndian.PutUint32(h[checksumOffset:], sum)
 	return h
 }
 
@@ -77,9 +83,9 @@ func readFrame(in *bufio.Reader, limit int, reserve func(size int) error) (f fra
 	}
 
 	size := binary.BigEndian.Uint32(header)
-	want := binary.BigEndian.Uint32(header[4:])
-	f = frame{kind: frameKind(header[8]), callID: binary.BigEndian.Uint64(header[9:])}
-	sum := crc32.Checksum(header[8:], castagnoli)
+	want := binary.BigEndian.Uint32(header[checksumOffset:])
+	f = frame{kind: frameKind(header[kindOffset]), callID: binary.BigEndian.Uint64(header[callIDOffset:])}
+	sum := crc32.Checksum(header[kindOffset:], castagnoli)
 	if int64(size) > int64(limit) {
 		return f, fmt.Errorf("%w: %d bytes, the lane allows %d", errFrame, size, limit)
 	}

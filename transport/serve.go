@@ -19,7 +19,8 @@ const maxWaits = 1 << 16
 // large it is, so the reserve is larger than that.
 var urgentReserve = int64(partition.Bulk.MaxBody())
 
-// UrgentHandler is a Handler with requests that others wait for. Those in flight must not keep them out (P14).
+// UrgentHandler is a Handler with requests that others wait for. Those in flight must not keep them out
+// (P14 in ARCHITECTURE.md).
 type UrgentHandler interface {
 	// IsUrgent is called only for a request that would be rejected otherwise. It must not block.
 	IsUrgent(lane partition.Lane, body []byte) bool

@@ -35,8 +35,14 @@ const (
 	MaxBody = 64 << 10
 	// MaxInFlight is how many requests of a connection may be unanswered. The node reads no further ones.
 	MaxInFlight = 1024
+)
 
-	prefixBytes = 17
+// The prefix of a frame is what precedes its head. It begins with the kind.
+const (
+	idOffset      = 1
+	headLenOffset = 9
+	bodyLenOffset = 13
+	prefixBytes   = 17
 )
 
 // Kind says what a frame means.
@@ -84,9 +90,9 @@ func (r Reader) Next() (Frame, error) {
 	if err != nil {
 		return Frame{}, err
 	}
-	f := Frame{Kind: Kind(prefix[0]), ID: binary.BigEndian.Uint64(prefix[1:])}
-	headBytes := binary.BigEndian.Uint32(prefix[9:])
-	bodyBytes := binary.BigEndian.Uint32(prefix[13:])
+	f := Frame{Kind: Kind(prefix[0]), ID: binary.BigEndian.Uint64(prefix[idOffset:])}
+	headBytes := binary.BigEndian.Uint32(prefix[headLenOffset:])
+	bodyBytes := binary.BigEndian.Uint32(prefix[bodyLenOffset:])
 	if headBytes > MaxHead || bodyBytes > MaxBody {
 		return Frame{}, ErrMalformed
 	}

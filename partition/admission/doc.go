@@ -1,4 +1,5 @@
-// Package admission bounds what the requests of a node's clients hold, and has the one rule for those that wait (P14):
+// Package admission bounds what the requests of a node's clients hold, and has the one rule for those that wait
+// (P14 in ARCHITECTURE.md):
 //
 //	Requests that wait keep at most half of any budget that another request needs.
 //

@@ -242,7 +242,7 @@ func (c *committer) addExpiry(state *replicaState, key []byte, expiry partition.
 func (c *committer) drop(id partition.ID, state *replicaState) {
 	slot := storage.Slot(state.slot.Swap(0))
 	switch {
-	case slot == 0:
+	case slot == noSlot:
 	case c.keep != nil && c.keep(id):
 		c.kept[id] = slot
 	default:

@@ -17,7 +17,7 @@ const scrubInterval = 5 * time.Second
 // are ignored. The reader then retries, and another replica serves it.
 func (rs *replicas) reportDamage(p partition.ID, slot storage.Slot, err error) {
 	// If the slot has changed, the damaged replica is gone already.
-	if !errors.Is(err, storage.ErrCorrupt) || slot == 0 || rs.slot(p) != slot {
+	if !errors.Is(err, storage.ErrCorrupt) || slot == noSlot || rs.slot(p) != slot {
 		return
 	}
 	isNew := false

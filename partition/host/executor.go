@@ -171,7 +171,7 @@ func (ex *executor) readForWrite(p partition.ID, op *partition.Op) (replica.Look
 	})
 
 	slot := ex.replicas.slot(p)
-	if slot == 0 || err != nil {
+	if slot == noSlot || err != nil {
 		return seen, err
 	}
 
@@ -179,16 +179,17 @@ func (ex *executor) readForWrite(p partition.ID, op *partition.Op) (replica.Look
 		rec, found, known := ex.replicas.states[p].readAhead.get(slot, op.Key)
 		if known {
 			rec.Value, rec.LeftOut = nil, 0
-			seen.Found, seen.Record = found, rec
+			seen.Found = found
+			seen.Record = rec
 			return seen, nil
 		}
 	}
 
 	rec, found, closer, err := ex.store.Get(slot, op.Key, 0)
-	switch {
-	case op.Kind == partition.OpRenew, op.Kind == partition.OpAdd && len(rec.Value) <= partition.MaxNumber+partition.MaxFields:
+	mayBeNumber := len(rec.Value) <= partition.MaxNumber+partition.MaxFields
+	if op.Kind == partition.OpRenew || (op.Kind == partition.OpAdd && mayBeNumber) {
 		rec.Value = bytes.Clone(rec.Value) // the memory belongs to the store
-	default:
+	} else {
 		rec.Value, rec.LeftOut = nil, 0
 	}
 
@@ -201,6 +202,7 @@ func (ex *executor) readForWrite(p partition.ID, op *partition.Op) (replica.Look
 		return seen, fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
 	}
 
-	seen.Found, seen.Record = found, rec
+	seen.Found = found
+	seen.Record = rec
 	return seen, nil
 }

@@ -254,7 +254,10 @@ func (r *pageReader) deleteExpired(keys [][]byte) error {
 
 // Values up to maxEagerValue are read together with a partition's keys. Larger ones wait until the merge takes them,
 // because many partitions are read ahead. Values above maxListedValue are left out.
-const maxEagerValue, maxListedValue = 4 << 10, 64 << 10
+const (
+	maxEagerValue  = 4 << 10
+	maxListedValue = 64 << 10
+)
 
 // listedOf converts a record to an item of a listing, changefeed or snapshot. A value above maxBytes is left out. With
 // a negative maxBytes no value is wanted.

@@ -204,6 +204,7 @@ func (ir *indexReader) read(found candidates) (read rangeRead, failed partitionE
 			unsure = append(unsure, pending...)
 		}
 	}
+
 	for p := range ir.locked {
 		unsure = ir.appendLocked(unsure, p, &read)
 	}

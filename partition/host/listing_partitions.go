@@ -133,7 +133,7 @@ func (r *pageReader) confirm(s *merge.Stream, read partitionRead, now health.Ins
 func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream, budget int) partitionRead {
 	slot := ls.replicas.slot(s.Partition)
 	from, ok := l.Start(s.After)
-	if slot == 0 || !ok {
+	if slot == noSlot || !ok {
 		return partitionRead{rangeRead: rangeRead{from: from}, exhausted: !ok}
 	}
 

@@ -46,6 +46,21 @@ const (
 	maxAdaptiveDebt = time.Second
 )
 
+// The constants of the control loop, which the comment on pacer describes.
+const (
+	degradedFactor  = 2     // latency above this multiple of the usual one is degraded
+	slowDownDivisor = 1.5   // cuts the rate by a third
+	speedUpFactor   = 1.125 // raises it by an eighth
+
+	// Below idleRate there is next to no background work. An adaptive rate above recoveredRate is then lifted.
+	idleRate      = minBackgroundRate / 2
+	recoveredRate = 2 * minBackgroundRate
+
+	// The moving averages span about this many intervals.
+	rateSmoothing    = 4
+	latencySmoothing = 8
+)
+
 // latencyKind separates latencies that are not comparable.
 type latencyKind int
 
@@ -183,7 +198,7 @@ func (p *pacer) run(ctx context.Context) {
 func (p *pacer) adjust(late time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.rate += (float64(p.charged)/paceInterval.Seconds() - p.rate) / 4
+	p.rate += (float64(p.charged)/paceInterval.Seconds() - p.rate) / rateSmoothing
 	p.charged = 0
 	p.credit = catchUpFactor * int(p.written.Swap(0))
 
@@ -195,7 +210,7 @@ func (p *pacer) adjust(late time.Duration) {
 		p.observe(schedulerLatency, late)
 	}
 
-	isIdle := p.rate < minBackgroundRate/2
+	isIdle := p.rate < idleRate
 	degraded := false
 	learn := isIdle || p.adaptive.rate <= minBackgroundRate
 	for kind := range p.latencies {
@@ -205,12 +220,12 @@ func (p *pacer) adjust(late time.Duration) {
 	}
 
 	switch {
-	case isIdle && p.adaptive.rate > 2*minBackgroundRate:
+	case isIdle && p.adaptive.rate > recoveredRate:
 		p.adaptive.rate = math.Inf(1)
 	case degraded && !isIdle:
-		p.adaptive.rate = max(min(p.adaptive.rate, p.rate)*2/3, minBackgroundRate)
+		p.adaptive.rate = max(min(p.adaptive.rate, p.rate)/slowDownDivisor, minBackgroundRate)
 	default:
-		p.adaptive.rate *= 9.0 / 8
+		p.adaptive.rate *= speedUpFactor
 	}
 }
 
@@ -228,11 +243,12 @@ func (l *latencyTracker) endInterval(learn bool) (degraded bool) {
 	if count == 0 {
 		return false
 	}
+
 	mean := time.Duration(l.sum.Swap(0) / count)
-	degraded = mean > 2*(l.baseline+l.jitter)+latencySlack
+	degraded = mean > degradedFactor*(l.baseline+l.jitter)+latencySlack
 	if learn {
-		l.jitter += ((mean - l.baseline).Abs() - l.jitter) / 8
-		l.baseline += (mean - l.baseline) / 8
+		l.jitter += ((mean - l.baseline).Abs() - l.jitter) / latencySmoothing
+		l.baseline += (mean - l.baseline) / latencySmoothing
 	}
 	return degraded
 }

@@ -11,6 +11,9 @@ import (
 	"pipelinedht/partition/storage"
 )
 
+// noSlot is the slot of a partition of which this node stores no replica.
+const noSlot storage.Slot = 0
+
 // replicas maps partitions to this node's replicas in the store, and holds their in-memory state.
 type replicas struct {
 	store         *storage.Store
@@ -48,13 +51,13 @@ func (rs *replicas) init(partitions int) {
 	rs.found = nil
 }
 
-// slot returns the slot of a partition's replica, or 0 if there is none.
+// slot returns the slot of a partition's replica, or noSlot.
 func (rs *replicas) slot(p partition.ID) storage.Slot { return storage.Slot(rs.states[p].slot.Load()) }
 
 // get reads a key from the store, without any check of leases or expiry. A value above maxBytes may be left out.
 func (rs *replicas) get(p partition.ID, key []byte, maxBytes int) (partition.Result, error) {
 	slot := rs.slot(p)
-	if slot == 0 {
+	if slot == noSlot {
 		return partition.Result{}, nil
 	}
 
@@ -85,7 +88,7 @@ func (rs *replicas) forEach(ctx context.Context, f func(slot storage.Slot) error
 	for i := range rs.states {
 		p := partition.ID(i)
 		slot := rs.slot(p)
-		if slot != 0 && ctx.Err() == nil {
+		if slot != noSlot && ctx.Err() == nil {
 			rs.reportDamage(p, slot, f(slot))
 		}
 	}
@@ -104,7 +107,7 @@ func (rs *replicas) keepUpStore(ctx context.Context) {
 // values. Both are 0 if the store has no replica. It may read the disk. Call it only when Map is not nil.
 func (h *Host) Usage(p partition.ID) (keys, bytes int64) {
 	slot := h.replicas.slot(p)
-	if slot != 0 {
+	if slot != noSlot {
 		return h.cfg.Store.Usage(slot)
 	}
 	return 0, 0

@@ -33,7 +33,7 @@ type cutView struct {
 // cutView opens a view, without reading from disk. The caller closes it.
 func (rs *replicas) cutView(p partition.ID) *cutView {
 	slot := rs.slot(p)
-	if slot == 0 {
+	if slot == noSlot {
 		return new(cutView)
 	}
 	log, _ := rs.store.Position(slot) // if it fails, so does locate
@@ -43,7 +43,7 @@ func (rs *replicas) cutView(p partition.ID) *cutView {
 // locate brings log up to the view. The users' writes in the view must be committed by now, so that the store's position
 // shows them. An idle partition then costs no read.
 func (v *cutView) locate(store *storage.Store) error {
-	if v.slot == 0 {
+	if v.slot == noSlot {
 		return nil
 	}
 	now, err := store.Position(v.slot)
@@ -120,7 +120,7 @@ func (c *changeCursor) next(fits func(size, value int) bool) (states []partition
 
 // load finds the next keys.
 func (c *changeCursor) load() error {
-	if c.view.slot == 0 {
+	if c.view.slot == noSlot {
 		return txn.ErrChangesLost
 	}
 

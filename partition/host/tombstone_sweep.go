@@ -35,11 +35,11 @@ type sweeper struct {
 // sweep removes the remaining tombstones, if the map has changed since the last complete sweep.
 func (s *sweeper) sweep(ctx context.Context) {
 	routes := s.routes()
-	clean := true
 	if !routes.Up || routes.Version == s.swept {
 		return
 	}
 
+	clean := true
 	for i := range routes.Table {
 		if s.routes().KeepsTombstones(s.maxPeers) {
 			return
@@ -47,7 +47,7 @@ func (s *sweeper) sweep(ctx context.Context) {
 
 		p := partition.ID(i)
 		slot := s.replicas.slot(p)
-		if slot == 0 || routes.Table[p].Primary != s.self {
+		if slot == noSlot || routes.Table[p].Primary != s.self {
 			continue
 		}
 

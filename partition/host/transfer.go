@@ -186,7 +186,7 @@ func (ts *transfers) count(t *transferReader, keys, bytes int) {
 	ts.totals.transferBytes.Add(int64(bytes))
 
 	total := t.sent.Total
-	if t.snapshot && total == 0 && t.view.slot != 0 {
+	if t.snapshot && total == 0 && t.view.slot != noSlot {
 		allKeys, allBytes := ts.store.Usage(t.view.slot)
 		total = allBytes + allKeys*recordOverhead
 	}

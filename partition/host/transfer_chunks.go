@@ -96,7 +96,7 @@ func (t *transferReader) nextSnapshotValues(limit int) (values []partition.KeySt
 // head reads the replica's log position and the log records that the receiver lacks, and sets up the cursor.
 func (t *transferReader) head(withJournal bool) (*partition.TransferHead, error) {
 	pos := partition.Position{LogStart: 1}
-	if t.view.slot != 0 {
+	if t.view.slot != noSlot {
 		var err error
 		pos, err = t.view.Position(t.view.slot)
 		if errors.Is(err, storage.ErrNoReplica) { // dropped meanwhile
@@ -124,7 +124,7 @@ func (t *transferReader) head(withJournal bool) (*partition.TransferHead, error)
 	t.snapshot = head.Reset
 	t.since = head.Since.Seq
 	skipsRecords := head.Reset || head.Since.Seq > 0
-	t.journal = journalCursor{hasMore: withJournal && skipsRecords && t.view.slot != 0, after: head.Since.Seq}
+	t.journal = journalCursor{hasMore: withJournal && skipsRecords && t.view.slot != noSlot, after: head.Since.Seq}
 
 	if t.snapshot {
 		head.Records, err = t.view.logAfter(head.After.Seq)

@@ -165,7 +165,7 @@ func (e *expirer) removeFrom(ctx context.Context, p partition.ID, now partition.
 	next := &e.replicas.states[p].nextExpiry
 	first := next.take()
 	slot := e.replicas.slot(p) // after take, so that a replica created from now on lowers the bound again
-	if slot == 0 {
+	if slot == noSlot {
 		return
 	}
 

@@ -84,7 +84,7 @@ func (rp *receiptPass) step() {
 	next := &rp.replicas.states[rp.p].nextReceipt
 	from := rp.from
 	rp.from = nil
-	if slot == 0 {
+	if slot == noSlot {
 		return
 	}
 

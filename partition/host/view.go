@@ -22,7 +22,7 @@ type replicaView struct {
 // view opens a view of a partition's replica. The caller closes it.
 func (rs *replicas) view(p partition.ID) replicaView {
 	slot := rs.slot(p)
-	if slot == 0 {
+	if slot == noSlot {
 		return replicaView{}
 	}
 	return replicaView{View: rs.store.View(slot), slot: slot}
@@ -31,7 +31,7 @@ func (rs *replicas) view(p partition.ID) replicaView {
 // next reads the records after a key, in byte order, tombstones included. It stops before the first record that does
 // not fit. fits gets the size of the records so far, and the length of the next value. last means that no more follow.
 func (v *replicaView) next(after []byte, fits func(size, value int) bool) (states []partition.KeyState, last bool, err error) {
-	if v.slot == 0 {
+	if v.slot == noSlot {
 		return nil, true, nil
 	}
 
@@ -69,7 +69,7 @@ func (v *replicaView) next(after []byte, fits func(size, value int) bool) (state
 
 // state returns a copy of a key's record. A value above maxBytes may be left out.
 func (v *replicaView) state(key []byte, maxBytes int) (partition.KeyState, error) {
-	if v.slot == 0 {
+	if v.slot == noSlot {
 		return partition.KeyState{Key: key}, nil
 	}
 	rec, found, closer, err := v.Get(v.slot, key, maxBytes)
@@ -79,7 +79,7 @@ func (v *replicaView) state(key []byte, maxBytes int) (partition.KeyState, error
 
 // logAfter returns the log records after a sequence.
 func (v *replicaView) logAfter(after partition.Seq) ([]partition.LogRecord, error) {
-	if v.slot == 0 {
+	if v.slot == noSlot {
 		return nil, nil
 	}
 	var records []partition.LogRecord

@@ -16,6 +16,7 @@ func (h *Host) traceWaits() {
 	since := time.Now().Add(-tickInterval)
 	blocked := h.core.blockedSince(since)
 	m := h.Map()
+
 	for _, op := range blocked {
 		self, _ := m.Peer(h.cfg.Self)
 		awaited, _ := m.Peer(op.Replica)

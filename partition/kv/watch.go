@@ -11,7 +11,10 @@ import (
 // watchBytes and watchPartitionBytes estimate the memory of a watch whose client does not read: the events that
 // wait for the client, and a log position for each partition. All watches together take at most Limits.LargeBytes,
 // which is enough for 1,000 watches of 1,024 partitions.
-const watchBytes, watchPartitionBytes = 128 << 10, 128
+const (
+	watchBytes          = 128 << 10
+	watchPartitionBytes = 128
+)
 
 var (
 	errWatchDrained = fmt.Errorf("%w: the node is shutting down", partition.ErrUnavailable)

@@ -439,6 +439,10 @@ const (
 	walEncoding      = 9
 	endEncoding      = 5
 	endLen           = 11
+
+	chunkLenOffset      = 4
+	chunkEncodingOffset = 6
+	chunkEncodings      = 4
 )
 
 // ManifestEnd returns the offset of the first corrupt chunk of a manifest, or its length.
@@ -450,7 +454,7 @@ func ManifestEnd(file []byte) int {
 func WALEnd(file []byte, number uint64) int {
 	numberAt := func(chunk []byte) uint32 { return binary.LittleEndian.Uint32(chunk[manifestHeader:]) }
 	at := chunksEnd(file, walHeader, walEncoding, func(chunk []byte) bool { return numberAt(chunk) == uint32(number) })
-	if at+endLen <= len(file) && file[at+6] == endEncoding && numberAt(file[at:]) == uint32(number)+1 {
+	if at+endLen <= len(file) && file[at+chunkEncodingOffset] == endEncoding && numberAt(file[at:]) == uint32(number)+1 {
 		return len(file)
 	}
 	return at
@@ -469,12 +473,12 @@ func chunksEnd(file []byte, header int, encoding byte, belongs func(chunk []byte
 		if len(rest) < header {
 			break
 		}
-		size := header + int(binary.LittleEndian.Uint16(rest[4:]))
-		if size > len(rest) || rest[6]-encoding >= 4 || !belongs(rest) {
+		size := header + int(binary.LittleEndian.Uint16(rest[chunkLenOffset:]))
+		if size > len(rest) || rest[chunkEncodingOffset]-encoding >= chunkEncodings || !belongs(rest) {
 			break
 		}
 
-		sum := bits.RotateLeft32(crc32.Checksum(rest[6:size], castagnoli), 17) + 0xa282ead8
+		sum := bits.RotateLeft32(crc32.Checksum(rest[chunkEncodingOffset:size], castagnoli), 17) + 0xa282ead8 // Pebble's masked CRC
 		if binary.LittleEndian.Uint32(rest) != sum {
 			break
 		}

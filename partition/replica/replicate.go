@@ -151,6 +151,7 @@ func (pr *progress) onAck(m *Ack) {
 		sentAt := min(pr.inflights[0].sentAt, pr.unackedSince) // a resend must not shorten the wait
 		pr.ackLatency.Observe(n.now.Sub(sentAt))
 	}
+
 	if pr.freeInflights(acked) >= n.cfg.ProbeBytes {
 		pr.health.OnLargeAck(n.now)
 	}

@@ -53,6 +53,7 @@ func (n *Node) Status() (s Status) {
 	s.Intents = n.intents
 	s.Acks = n.ackLatencies()
 	s.LockQueues = make(map[string]int)
+
 	for _, r := range n.replicas {
 		if r != nil && r.damaged {
 			s.Damaged++

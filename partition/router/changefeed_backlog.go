@@ -15,7 +15,11 @@ import (
 const maxBacklogBytes = 16 << 20
 
 // These estimate the memory of a backlog's parts, without keys and values.
-const updateBytes, eventBytes, moveBytes = 128, 256, 48
+const (
+	updateBytes = 128
+	eventBytes  = 256
+	moveBytes   = 48
+)
 
 // backlog has what a shared feed has fetched lately. It has one writer, and knows nothing of its readers.
 type backlog struct {

@@ -95,6 +95,7 @@ func (f *poller) startPolls(routes *Routes) {
 		if !f.shouldPoll(p) {
 			continue
 		}
+
 		if p.poll != nil && p.poll.to != primary {
 			p.poll = nil
 		}

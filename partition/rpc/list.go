@@ -70,6 +70,7 @@ func (q *List) response(c *wire.Coder) {
 			wire.Number(c, &item.Record.LeftOut)
 		}
 	}
+
 	if q.MaySkip {
 		wire.List(c, &q.Skipped, 1)
 		for i := range q.Skipped {

@@ -65,6 +65,7 @@ func (d *diskEngine) scanAroundGaps(lower, upper []byte, f func(k, v []byte) (mo
 	if from == nil {
 		return longest, nil
 	}
+
 	it, err := d.db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 	if err != nil {
 		return longest, readError(slotOf(lower), lower, err)

@@ -108,7 +108,11 @@ type recentEntries struct {
 }
 
 // The table grows with use, from 8 KiB to 4 MiB.
-const minRecentEntries, maxRecentEntries, recentEntriesGrowth = 1 << 10, 1 << 19, 8
+const (
+	minRecentEntries    = 1 << 10
+	maxRecentEntries    = 1 << 19
+	recentEntriesGrowth = 8
+)
 
 var bucketSeed, fingerprintSeed = maphash.MakeSeed(), maphash.MakeSeed()
 

@@ -18,7 +18,7 @@ type Cursor struct {
 // Scan calls f with all records of a generation after the cursor, live and tombstones, ordered by partition and key,
 // until f returns false. f gets the record's cursor, from which another Scan can resume, and its replica's origin.
 // Values are never left out. Key and value are valid only during the call of f. Do not write to these replicas
-// meanwhile. An error is one of Keys, and concerns the partition at.
+// meanwhile. It fails as Keys does, and then at is the partition that it could not read.
 func (s *Store) Scan(
 	g Generation, after Cursor, f func(at Cursor, origin partition.Origin, rec partition.Record) bool,
 ) (at partition.ID, err error) {

@@ -24,6 +24,7 @@ func measureDu(b *bench) {
 		{name: fmt.Sprintf("dht du, %d folders", b.listKeys/keysPerPrefix), args: []string{"du", "--delimiter", "/"}},
 		{name: fmt.Sprintf("dht du, %d folders", b.listKeys), args: []string{"du", "--delimiter", ":"}},
 	}
+
 	for range b.rounds {
 		for i := range commands {
 			c := &commands[i]

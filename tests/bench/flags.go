@@ -98,8 +98,11 @@ func parseFlags(args []string) (s settings, err error) {
 		return s, err
 	}
 
-	if flags.NArg() > 0 || min(s.rounds, s.connections, s.failovers, s.waiters, s.partitions, s.pairs) < 1 || min(s.roundTime, s.idleTime, s.expireWithin, s.receiptTime) <= 0 ||
-		s.maxNodes < growthSizes[0] || min(s.keys, s.listKeys, s.joinKeys, s.expireKeys) < 1000 || s.valueBytes < loadgen.NonceBytes {
+	leastCount := min(s.rounds, s.connections, s.failovers, s.waiters, s.partitions, s.pairs)
+	leastTime := min(s.roundTime, s.idleTime, s.expireWithin, s.receiptTime)
+	leastKeys := min(s.keys, s.listKeys, s.joinKeys, s.expireKeys)
+	isTooSmall := leastCount < 1 || leastTime <= 0 || leastKeys < 1000 || s.maxNodes < growthSizes[0] || s.valueBytes < loadgen.NonceBytes
+	if flags.NArg() > 0 || isTooSmall {
 		return s, fmt.Errorf("there are flags only; numbers and times are positive, with at least 1000 keys and %d bytes in a value", loadgen.NonceBytes)
 	}
 	return s, nil

@@ -59,17 +59,22 @@ func DescribeFlagError(cmd *cobra.Command, err error) error {
 	var empty *pflag.ValueRequiredError
 	var invalid *pflag.InvalidValueError
 
+	// meant reports whether the user gave one of the other names for a flag that the command has.
+	meant := func(flag string, others ...string) bool {
+		return errors.As(err, &unknown) && cmd.Flags().Lookup(flag) != nil && slices.Contains(others, unknown.GetSpecifiedName())
+	}
+
 	switch {
-	case errors.As(err, &unknown) && cmd.Flags().Lookup("addr") != nil && slices.Contains(foreignAddressFlags, unknown.GetSpecifiedName()):
+	case meant("addr", foreignAddressFlags...):
 		return FlagErrorf("the address of a node is one flag here: --addr HOST:PORT")
-	case errors.As(err, &unknown) && cmd.Flags().Lookup("addr") != nil && slices.Contains(foreignTokenFlags, unknown.GetSpecifiedName()):
+	case meant("addr", foreignTokenFlags...):
 		return FlagErrorf("put your token into the variable DHT_TOKEN: other users of a machine can see a command line")
-	case errors.As(err, &unknown) && cmd.Flags().Lookup("prefix") != nil && slices.Contains(foreignPrefixFlags, unknown.GetSpecifiedName()),
+	case meant("prefix", foreignPrefixFlags...),
 		errors.As(err, &empty) && empty.GetFlag().Name == "prefix": // in etcd it is a switch
 		return FlagErrorf("name a prefix like this: %s --prefix PREFIX", cmd.CommandPath())
-	case errors.As(err, &unknown) && cmd.Flags().Lookup("key-prefix") != nil && unknown.GetSpecifiedName() == "prefix":
+	case meant("key-prefix", "prefix"):
 		return FlagErrorf("--prefix selects keys, which this command does not. To put text in front of each key: --key-prefix PREFIX")
-	case errors.As(err, &unknown) && cmd.Flags().Lookup("output") != nil && unknown.GetSpecifiedName() == "json":
+	case meant("output", "json"):
 		return FlagErrorf("--json is -o json here")
 	case errors.As(err, &unknown) && len(unknown.GetSpecifiedShortnames()) == 0:
 		if name := closestName(unknown.GetSpecifiedName(), flagNames(cmd)); name != "" {

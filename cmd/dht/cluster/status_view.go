@@ -172,6 +172,7 @@ func (v *statusView) addNodes(s, before *status.Status) {
 	if hasZones {
 		title = "NODE\tZONE"
 	}
+
 	hasWeights := slices.ContainsFunc(nodes, func(n status.NodeStatus) bool { return n.Weight > 1 })
 	if hasWeights {
 		columns += "\tWEIGHT" // last, so that the other columns keep their places
@@ -180,6 +181,7 @@ func (v *statusView) addNodes(s, before *status.Status) {
 	if hasVersions {
 		columns += "\tVERSION"
 	}
+
 	if before != nil {
 		columns = "READS/S\tP99\tWRITES/S\tP99\tFAILED/S\tMEMORY\tFSYNC\tACK" // instead of the others, to fit a terminal
 	}

@@ -10,7 +10,8 @@
 //
 // The readers are records.go (JSON lines), json.go, table.go (CSV and TSV), env.go and folder.go.
 //
-// No guess is silent (P15). Each reader takes the plain reading, by a rule that stands at the top of detect.go,
+// No guess is silent (P15 in ARCHITECTURE.md).
+// Each reader takes the plain reading, by a rule that stands at the top of detect.go,
 // detect_object.go, header.go or env.go. If a second reading fits too and would store something else, a message names
 // its flag: a warning where a release has imported such files rightly, and an error otherwise. What is left out or
 // changed is counted in a Tally. roundtrip_test.go checks this on random files.

@@ -47,6 +47,7 @@ dht du logs/ --limit 5 -o json`,
 		if err != nil {
 			return err
 		}
+
 		query := url.Values{"prefix": {prefix}, "limit": {strconv.Itoa(*limit)}}
 		if *delimiter != "" {
 			query.Set("delimiter", *delimiter)

@@ -15,7 +15,11 @@ import (
 )
 
 // The flag --log-format, and its values.
-const logFormatFlag, logText, logJSON = "log-format", "text", "json"
+const (
+	logFormatFlag = "log-format"
+	logText       = "text"
+	logJSON       = "json"
+)
 
 // runWithLog makes body the body of dht serve. body gets the destination for the node's logger.
 //

@@ -3,4 +3,7 @@ package term
 import "golang.org/x/sys/unix"
 
 // The requests of ioctl(2) for the modes of a terminal.
-const getTermios, setTermios = unix.TCGETS, unix.TCSETS
+const (
+	getTermios = unix.TCGETS
+	setTermios = unix.TCSETS
+)

@@ -17,7 +17,10 @@ import (
 )
 
 // verifyLists are few enough that the transactions of verifyTxnClients clients conflict.
-const verifyLists, verifyTxnClients = 6, 4
+const (
+	verifyLists      = 6
+	verifyTxnClients = 4
+)
 
 // txnVerification is the part of dht verify that checks transactions, by list-append.
 type txnVerification struct {

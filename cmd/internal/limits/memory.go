@@ -49,20 +49,36 @@ const (
 	minStoreBytes  = 96 << 20
 )
 
+// Each of these gets the memory limit divided by its divisor.
+const (
+	clientsDivisor     = 4 // Memory.Clients, at most
+	peersDivisor       = 8 // Memory.Peers, at most
+	diskStoreDivisor   = 8 // a store on disk, at least
+	memoryStoreDivisor = 2 // a store in memory
+	connectionsDivisor = 4 // all busy connections
+	waitingDivisor     = 8 // all long polls
+)
+
 // divide is NewMemory. machine is 0 if it is not known.
 //
 // The block cache is in Go's heap, so the garbage collector takes as much memory again. That is why a store on disk
 // gets no more than a quarter of what large values leave. The rest serves the kernel's page cache.
 func divide(limit, machine int64, inMemory bool) Memory {
-	m := Memory{limit: limit, Clients: min(limit/4, maxLargeValueBytes), Peers: min(limit/8, maxLargeValueBytes)}
-	m.Store = max(limit/8, (limit-3*maxLargeValueBytes)/4)
+	m := Memory{
+		limit:   limit,
+		Clients: min(limit/clientsDivisor, maxLargeValueBytes),
+		Peers:   min(limit/peersDivisor, maxLargeValueBytes),
+	}
+
+	quarterOfRest := (limit - 3*maxLargeValueBytes) / 4
+	m.Store = max(limit/diskStoreDivisor, quarterOfRest)
 	exceedsMachine := machine != 0 && limit > machine
 	if limit == math.MaxInt64 || exceedsMachine {
 		m.Store = max(machine/machineDivisor, minStoreBytes)
 	}
 
 	if inMemory {
-		m.Store = limit / 2
+		m.Store = limit / memoryStoreDivisor
 	}
 	if inMemory && limit == math.MaxInt64 {
 		m.Store = 0
@@ -83,8 +99,10 @@ func (m Memory) Check(log *slog.Logger, largest int) {
 		log.Warn("the memory limit is too low for the largest values, so the process may exceed it: raise it, or give a "+
 			"smaller --max-value", "limit", m.limit, "least", required, "largest_value", largest)
 	}
+
 	info, _ := debug.ReadBuildInfo()
-	if m.ownsProcess && m.limit != math.MaxInt64 && info != nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "CGO_ENABLED", Value: "1"}) {
+	usesCgo := info != nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "CGO_ENABLED", Value: "1"})
+	if m.ownsProcess && m.limit != math.MaxInt64 && usesCgo {
 		log.Warn("this program was built with cgo, whose allocations ignore the memory limit: build it with make, or with CGO_ENABLED=0")
 	}
 }
@@ -109,8 +127,14 @@ func (m Memory) LimitGo(outside uint64) {
 	if !m.ownsProcess || m.limit == math.MaxInt64 {
 		return
 	}
-	wanted := max(m.limit-m.limit/10-int64(outside), m.limit/4) // with less it would do nothing but collect
-	if now := debug.SetMemoryLimit(-1); wanted < now-m.limit/32 || wanted > now+m.limit/32 {
+
+	headroom := m.limit / 10
+	floor := m.limit / 4 // with less it would do nothing but collect
+	wanted := max(m.limit-headroom-int64(outside), floor)
+
+	tolerance := m.limit / 32
+	current := debug.SetMemoryLimit(-1)
+	if wanted < current-tolerance || wanted > current+tolerance {
 		debug.SetMemoryLimit(wanted) // stops the world, so only for a large change
 	}
 }
@@ -128,9 +152,11 @@ func (m Memory) Use() (u status.Memory) {
 	return u
 }
 
-// A connection takes connectionBytes while its client sends or reads slowly, and waitingBytes in a long poll. All
-// busy connections may take a quarter of the memory limit, and all long polls an eighth.
-const connectionBytes, waitingBytes = 64 << 10, 24 << 10
+// A connection takes connectionBytes while its client sends or reads slowly, and waitingBytes in a long poll.
+const (
+	connectionBytes = 64 << 10
+	waitingBytes    = 24 << 10
+)
 
 // minRequests is enough slots for a few batches.
 const minRequests = 64
@@ -139,8 +165,8 @@ const minRequests = 64
 func (m Memory) ForClients(limits kv.Limits, log *slog.Logger) kv.Limits {
 	within := func(wanted int, limit int64) int { return int(max(min(int64(wanted), limit), 1)) } // 0 would stand for the default
 	limits.LargeBytes = within(limits.LargeBytes, m.Clients)
-	limits.Connections = within(limits.Connections, m.limit/4/connectionBytes)
-	limits.Waiting = within(limits.Waiting, m.limit/8/waitingBytes)
+	limits.Connections = within(limits.Connections, m.limit/connectionsDivisor/connectionBytes)
+	limits.Waiting = within(limits.Waiting, m.limit/waitingDivisor/waitingBytes)
 
 	wanted := limits.Connections
 	all := connectionsWithin(openFileLimit(), limits.Connections+limits.Waiting)

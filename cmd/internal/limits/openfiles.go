@@ -9,7 +9,11 @@ const reservedFiles = 1024
 
 // minTables of the reservedFiles are for sstables. 100 GB are some 2,500 of them, and a read of one that is not open
 // costs several times as much. So the store also gets a quarter of the files beyond plentyOfFiles.
-const minTables, maxTables, plentyOfFiles = 512, 16384, 8192
+const (
+	minTables     = 512
+	maxTables     = 16384
+	plentyOfFiles = 8192
+)
 
 // tableFiles returns how many sstables the store may keep open.
 func tableFiles(files uint64) int {

@@ -22,7 +22,9 @@ func (mb *Member) LatestTime(ctx context.Context) (latest partition.Stamp, all b
 	for _, p := range peers {
 		result := results[p.Address]
 		switch {
-		case errors.Is(result.Err, joinrpc.ErrNoInfo), result.Err != nil && p.State == partition.Active, result.Err == nil && result.Info.AwaitingClock:
+		case errors.Is(result.Err, joinrpc.ErrNoInfo),
+			result.Err != nil && p.State == partition.Active,
+			result.Err == nil && result.Info.AwaitingClock:
 			return 0, false
 		case result.Err == nil && result.Info.Cluster == mb.Record.Cluster:
 			latest = max(latest, result.Info.Stamp)

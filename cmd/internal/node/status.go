@@ -52,6 +52,7 @@ func (n *Node) report() *status.NodeReport {
 		Storage: status.OnDisk, Stored: n.disk.Stored(), Disk: n.disk.Space(), Memory: n.memory.Use(), Requests: n.server.Load(),
 		Unusable: n.security.InvalidFiles(), Replicas: n.capacity.Report(n.membership()), Conflicts: n.mergeConflicts.Load(),
 	}
+
 	r.SecretComment = n.security.AcceptedComment()
 	usage, connections := n.server.Usage()
 	r.Usage = &usage

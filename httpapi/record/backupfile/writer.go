@@ -52,7 +52,7 @@ func NewWriter(out io.Writer) (*Writer, error) {
 		out: out, zstd: z, sum: sha256.New(),
 		filling: new(frame), inFlight: make(chan *frame, compressors+1), hashed: make(chan struct{}),
 	}
-	close(w.hashed)
+	close(w.hashed) // the first frame has none to wait for
 	return w, err
 }
 
@@ -124,6 +124,7 @@ func (w *Writer) WriteMarker(m *Marker) {
 func (w *Writer) Finish(keys int) error {
 	w.endFrame()
 	<-w.hashed
+
 	w.WriteMarker(&Marker{Event: "end", Keys: &keys, SHA256: hex.EncodeToString(w.sum.Sum(nil))})
 	w.endFrame()
 	for len(w.inFlight) > 0 {

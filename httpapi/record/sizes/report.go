@@ -10,7 +10,10 @@ import (
 )
 
 // A Report has DefaultLimit entries, unless the client asks for another number up to MaxLimit.
-const DefaultLimit, MaxLimit = 20, 1000
+const (
+	DefaultLimit = 20
+	MaxLimit     = 1000
+)
 
 // Size is a number of keys, and the bytes of these keys and their values.
 type Size struct {

@@ -40,7 +40,9 @@ type Arena struct {
 }
 
 const (
-	chunkBytes = 1 << 20
+	chunkBytes   = 1 << 20
+	minSlotBytes = 16
+	maxSlotBytes = 32 << 10
 	// maxRetainedBytes bounds the memory that empty chunks retain. Retaining some pays, because the page faults on
 	// fresh memory take several times as long as writing it.
 	maxRetainedBytes = 16 << 20
@@ -48,11 +50,14 @@ const (
 
 // slotSizes are the size classes. A record wastes at most 15 bytes or an eighth of its slot.
 var slotSizes = func() (sizes []int) {
-	for size := 16; size <= 32<<10; size += max(16, 1<<bits.Len(uint(size))/16) {
+	for size := minSlotBytes; size <= maxSlotBytes; size += max(minSlotBytes, sizeStep(size)) {
 		sizes = append(sizes, size)
 	}
 	return sizes
 }()
+
+// sizeStep returns the largest power of two that is at most an eighth of size, which must be 8 or more.
+func sizeStep(size int) int { return 1 << (bits.Len(uint(size/8)) - 1) }
 
 // chunk is one memory mapping.
 type chunk struct {
@@ -73,17 +78,22 @@ type chunk struct {
 // ref locates a record: the chunk's number in the upper 32 bits, the offset in the lower. 0 means no record.
 type ref uint64
 
+const refOffsetBits = 32
+
 // A record is, in little-endian,
 //
 //	key length 4 | value length 4 | version 4 | key | value
 //
-// A free slot begins with 4 bytes that hold the offset of the next free slot, plus one, or 0 if there is
-// none.
-const headerLen = 12
+// A free slot begins with 4 bytes that hold the offset of the next free slot, plus one, or 0 if there is none.
+const (
+	valueLenOffset = 4
+	versionOffset  = 8
+	headerLen      = 12
+)
 
 // at returns the memory from the start of a record on.
 func (a *Arena) at(r ref) (*chunk, []byte) {
-	c := (*a.table.Load())[r>>32]
+	c := (*a.table.Load())[r>>refOffsetBits]
 	return c, c.bytes[uint32(r):]
 }
 
@@ -96,15 +106,16 @@ func (a *Arena) key(r ref) []byte {
 // version returns the version that the map had when the record was created.
 func (a *Arena) version(r ref) uint32 {
 	_, b := a.at(r)
-	return binary.LittleEndian.Uint32(b[8:])
+	return binary.LittleEndian.Uint32(b[versionOffset:])
 }
 
 // record returns key and value of a record.
 func (a *Arena) record(r ref) (key, val []byte) {
 	_, b := a.at(r)
-	k, v := binary.LittleEndian.Uint32(b), binary.LittleEndian.Uint32(b[4:])
-	b = b[headerLen : headerLen+k+v]
-	return b[:k:k], b[k:]
+	keyLen := binary.LittleEndian.Uint32(b)
+	valueLen := binary.LittleEndian.Uint32(b[valueLenOffset:])
+	b = b[headerLen : headerLen+keyLen+valueLen]
+	return b[:keyLen:keyLen], b[keyLen:]
 }
 
 // ResidentBytes returns the memory that the arena has from the operating system. The memory of freed records counts
@@ -124,8 +135,8 @@ func (a *Arena) put(key []byte, val [][]byte, version uint32) (ref, error) {
 	}
 
 	binary.LittleEndian.PutUint32(b, uint32(len(key)))
-	binary.LittleEndian.PutUint32(b[4:], uint32(size))
-	binary.LittleEndian.PutUint32(b[8:], version)
+	binary.LittleEndian.PutUint32(b[valueLenOffset:], uint32(size))
+	binary.LittleEndian.PutUint32(b[versionOffset:], version)
 	b = b[headerLen+copy(b[headerLen:], key):]
 	for _, part := range val {
 		b = b[copy(b, part):]
@@ -140,7 +151,7 @@ func (a *Arena) alloc(n int) (ref, []byte, error) {
 
 	class, _ := slices.BinarySearch(slotSizes, n)
 	if class == len(slotSizes) {
-		step := 1 << (bits.Len(uint(n)) - 4) // round up by at most an eighth, so that similar records can reuse the chunk
+		step := sizeStep(n) // rounding up lets similar records reuse the chunk
 		c, err := a.allocChunk((n + step - 1) / step * step)
 		if err != nil {
 			return 0, nil, err
@@ -148,7 +159,7 @@ func (a *Arena) alloc(n int) (ref, []byte, error) {
 		c.slotSize = 0
 		c.refCount.Store(1)
 		a.markResident(c, len(c.bytes))
-		return ref(c.number) << 32, c.bytes, nil
+		return ref(c.number) << refOffsetBits, c.bytes, nil
 	}
 
 	if a.partial == nil {
@@ -170,7 +181,7 @@ func (a *Arena) alloc(n int) (ref, []byte, error) {
 	if c.full() {
 		*chunks = (*chunks)[:len(*chunks)-1]
 	}
-	return ref(c.number)<<32 | ref(at), c.bytes[at : at+c.slotSize], nil
+	return ref(c.number)<<refOffsetBits | ref(at), c.bytes[at : at+c.slotSize], nil
 }
 
 // markResident records that the first n bytes of a chunk are about to be written.

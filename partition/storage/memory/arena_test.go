@@ -5,8 +5,6 @@ import (
 	"testing"
 )
 
-const maxSlotBytes = 32 << 10
-
 // Bytes returns the bytes allocated to records, including the unused rest of their slots.
 func (a *Arena) Bytes() (n int64) {
 	a.mu.Lock()

@@ -151,6 +151,7 @@ func execute(ctx context.Context, c *client.Client, in lincheck.Input) (out linc
 	case err != nil:
 		return lincheck.Output{Unknown: true}, err
 	}
+
 	if version != 0 {
 		out.Tag = fmt.Sprintf(`"%d"`, version)
 	}
