@@ -8,19 +8,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
 	"pipelinedht/tests/harness"
 )
 
-// requestSelector matches the route and the methods that a dashboard query selects.
-var requestSelector = regexp.MustCompile(`route="([^"~]+)", method(=~|!~)"([A-Z|]+)"`)
-
 type panel struct {
 	Title   string
-	Targets []struct{ Expr, LegendFormat string }
+	Targets []struct{ Expr string }
 }
 
 func dashboardPanels(t *testing.T) []panel {
@@ -32,35 +28,23 @@ func dashboardPanels(t *testing.T) []panel {
 	return dashboard.Panels
 }
 
-func TestDashboardClassifiesRequests(t *testing.T) {
+// A query by route would count a batch or a transaction once, whatever its lines do.
+func TestDashboardCountsOperations(t *testing.T) {
 	t.Parallel()
-	requests := []struct{ route, method, kind string }{
-		{"/db/{key}", "GET", "read"}, {"/db/{key}", "HEAD", "read"},
-		{"/db/{key}", "PUT", "write"}, {"/db/{key}", "POST", "write"}, {"/db/{key}", "PATCH", "write"}, {"/db/{key}", "DELETE", "write"},
-		{"/db", "GET", "list"}, {"/db", "HEAD", "list"}, {"/db", "POST", "batch"},
-	}
-
 	seen := 0
 	for _, panel := range dashboardPanels(t) {
 		for _, target := range panel.Targets {
-			query := requestSelector.FindStringSubmatch(target.Expr)
-			if query == nil {
-				continue
+			if strings.Contains(target.Expr, `route="/db`) {
+				t.Errorf("%q counts requests", panel.Title)
 			}
-
-			seen++
-			methods := regexp.MustCompile("^(" + query[3] + ")$")
-			for _, r := range requests {
-				counted := r.route == query[1] && methods.MatchString(r.method) == (query[2] == "=~")
-				if counted != (r.kind == target.LegendFormat) {
-					t.Errorf("%q: is %s %s a %s? The dashboard says %v", panel.Title, r.method, r.route, target.LegendFormat, counted)
-				}
+			if strings.Contains(target.Expr, "dht_operation") {
+				seen++
 			}
 		}
 	}
 
-	if want := 6; seen != want { // rates of four kinds of requests, and latencies of two
-		t.Errorf("%d queries are about single kinds of requests, want %d", seen, want)
+	if want := 3; seen != want { // their rate, latency and failures
+		t.Errorf("%d queries are about operations, want %d", seen, want)
 	}
 }
 
