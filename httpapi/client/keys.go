@@ -182,6 +182,9 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options PutO
 // Renew sets a key's time to live, or removes its expiry if ttl is 0. The value and its version do not change. It
 // fails with ErrCondition if condition does not hold or the key does not exist. The other errors are ErrNotDone
 // and ErrUnknown.
+//
+// A renewal with IfVersion is retried if its response is lost. ErrCondition then still means that the version is gone,
+// but the first attempt may have set its TTL before.
 func (c *Client) Renew(ctx context.Context, key string, ttl time.Duration, condition Condition) error {
 	condition.IfPresent = true
 	header := condition.header()

@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -68,6 +69,30 @@ func TestRenewalStaysUnknownIfItsRetriesFail(t *testing.T) {
 		})
 		err := newClient(t, node.Address(), node.Address()).Renew(t.Context(), "k", 0, client.Condition{IfVersion: 7})
 		expectKind(t, "renew", err, client.ErrUnknown)
+	})
+}
+
+// Heartbeats and locks rely on ErrCondition to learn that their key is gone, whatever became of an earlier attempt.
+func TestRetriedRenewalReportsThatVersionIsGone(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		var renewals atomic.Int32
+		node := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.Method != http.MethodPatch:
+			case renewals.Add(1) == 1:
+				<-r.Context().Done()
+			default:
+				w.WriteHeader(http.StatusPreconditionFailed)
+			}
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+		defer cancel()
+
+		err := newClient(t, node.Address(), node.Address()).Renew(ctx, "k", time.Second, client.Condition{IfVersion: 7})
+
+		if !errors.Is(err, client.ErrCondition) || renewals.Load() != 2 {
+			t.Errorf("got %v after %d attempts", err, renewals.Load())
+		}
 	})
 }
 
