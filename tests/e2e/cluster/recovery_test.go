@@ -94,7 +94,7 @@ func TestRecoveredClusterFencesOldQuorum(t *testing.T) {
 		delete(pairs, key)
 	}
 	ring := harness.AwaitSettled(t, nodes)
-	survivors, gone := nodes[:2], nodes[2:]
+	survivors, gone := chooseLoss(t, pairs, nodes)
 	kept, lost := splitByReplicas(t, pairs, ring, survivors)
 	for _, n := range gone {
 		n.Kill()
@@ -132,6 +132,31 @@ func TestRecoveredClusterFencesOldQuorum(t *testing.T) {
 	}
 	harness.CheckCluster(t, pairs, nodes...)
 	harness.VerifyMissing(t, deleted, nodes...)
+}
+
+// chooseLoss returns as gone the nodes that have all replicas of some key. Placement follows the nodes' random IDs, so no
+// fixed choice would do. The first node survives.
+func chooseLoss(t *testing.T, pairs harness.Pairs, nodes []*harness.Node) (survivors, gone []*harness.Node) {
+	t.Helper()
+	for key := range pairs {
+		place, err := nodes[0].Placement(key)
+		must(t, err)
+		if place.InSyncOn(nodes[0].Name) {
+			continue
+		}
+
+		for _, n := range nodes {
+			if place.InSyncOn(n.Name) {
+				gone = append(gone, n)
+			} else {
+				survivors = append(survivors, n)
+			}
+		}
+		return survivors, gone
+	}
+
+	t.Fatalf("%s has every key", nodes[0].Name)
+	return nil, nil
 }
 
 // splitByReplicas returns the pairs that have a replica on one of the nodes, and the keys of all others.
