@@ -55,6 +55,7 @@ func TestEveryHistoryUnderFaultsIsLinearizable(t *testing.T) {
 
 		c.heal()
 		c.net.edit(func() { c.net.loss = 0 })
+		c.waitUntilWell()
 		c.waitUntilPlaced(time.Minute)
 		time.Sleep(12 * time.Second) // until earlier requests have timed out
 
@@ -97,6 +98,13 @@ func (c *chaos) injectFault() {
 func (c *chaos) rebalance() {
 	turn := c.rand.IntN(5)
 	c.shared.place(func(p int) []id { return spread(1, 2, 3, 4, 5)(p + turn)[:3] })
+}
+
+// waitUntilWell waits until no node is bypassed. The faults make nodes flap, and one that has relapsed stays out for up to
+// four minutes after its strikes have expired.
+func (c *chaos) waitUntilWell() {
+	time.Sleep(5 * time.Second) // until the node that was away has heard the complaints
+	c.wait(5*time.Minute, "no node is sick", func() bool { return len(c.node(1).Sickness().Nodes) == 0 })
 }
 
 // heal restarts the dead node, or reconnects the isolated one.
