@@ -37,6 +37,7 @@ type (
 		Direct(address string) *client.Client
 		Forget(ctx context.Context, name string, loseData bool) (client.ForgetReport, error)
 		ForgetBackup(ctx context.Context) error
+		ForgetBackupOf(ctx context.Context, repository string) error
 		Get(ctx context.Context, key string) (client.Value, error)
 		Increment(ctx context.Context, key string, delta int64, options client.AddOptions) (client.Counter, error)
 		Join(ctx context.Context, contacts []string) (client.JoinReport, error)
@@ -51,6 +52,7 @@ type (
 		Put(ctx context.Context, key string, value []byte, options client.PutOptions) (client.Version, error)
 		Ready(ctx context.Context) error
 		RecordBackup(ctx context.Context, at time.Time, every time.Duration) error
+		RecordBackupOf(ctx context.Context, repository string, at time.Time, every time.Duration) error
 		Recover(ctx context.Context) error
 		Recovery(ctx context.Context) (json.RawMessage, error)
 		Renew(ctx context.Context, key string, ttl time.Duration, condition client.Condition) error
@@ -60,6 +62,7 @@ type (
 		Settings(ctx context.Context) (*client.Settings, error)
 		Status(ctx context.Context) (json.RawMessage, error)
 		TLS() *tls.Config
+		TryLock(ctx context.Context, key string, ttl, wait time.Duration) (*client.Lock, error)
 		Update(ctx context.Context, keys []string, f func(map[string]client.Value) ([]record.Operation, error)) error
 		Wait(ctx context.Context, key string, version client.Version) (client.Value, error)
 		Watch(ctx context.Context, w client.Watching) iter.Seq2[record.Event, error]
@@ -107,6 +110,7 @@ func callReleased(text []byte, file io.ReadSeeker, w *bufio.Writer) {
 	var _ string = client.KeyPath("a/b")
 	c.Token, c.Waits = "token", func(error) {}
 	c.RetryAllWrites = true
+	c.DisableMerging = true
 	var _ context.Context = client.WithIdempotencyKey(context.Background(), "order-4711")
 	var _ client.Condition = client.Value{}.IfUnchanged()
 	var _ error = (&client.CheckError{}).Unwrap()
@@ -152,6 +156,7 @@ var _ = []any{
 		Target: []client.Peer{}},
 	client.PutOptions{Condition: client.Condition{}, MediaType: text, TTL: time.Second, KeepTTL: yes},
 	client.Restoring{Prefix: text, Overwrite: yes, DryRun: yes, Parallel: yes},
+	client.Restoring{Key: text, ReportExpired: yes, RetryFor: time.Second},
 	client.Ring{Cluster: text, Version: large, Peers: []client.Peer{}, Table: []client.Row{}},
 	func(r *client.Ring) (name string, partitions, replicas int, hash string) {
 		return r.Settings.Name, r.Settings.Partitions, r.Settings.Replicas, r.Settings.Hash
@@ -159,8 +164,12 @@ var _ = []any{
 	client.Row{Epoch: large, Term: large, Primary: text, InSync: []string{}, Target: []string{}},
 	client.Settings{Cluster: text, Partitions: number, Replicas: number, Missing: number, Notes: []string{}},
 	client.SettingsChange{Replicas: number, Missing: number},
+	client.Settings{ReplaceAfter: text},
+	client.SettingsChange{ReplaceAfter: time.Hour},
+	client.Cut{Label: text},
 	client.CutOptions{Prefix: text, Since: text},
 	client.ExactOptions{Prefix: text, DryRun: yes, Check: func(string) error { return nil }, Progress: func(int) {}},
+	client.ExactOptions{Key: text, ReportExpired: yes, RetryFor: time.Second},
 	client.Value{Found: yes, Bytes: []byte{}, MediaType: text, Version: client.Version(large), TTL: time.Second},
 	client.Watching{Prefix: text, Since: text},
 	record.Answer{Status: number, Unknown: yes, Missing: yes, Line: number, Detail: text, Ended: yes, Record: record.Record{}},

@@ -20,10 +20,12 @@
 #     sh tests/testdata/store.sh dht-3ba6807a 3ba6807a
 #     sh tests/testdata/store.sh dht-db37bdfb db37bdfb
 #     sh tests/testdata/store.sh dht-dad45d25 dad45d25
+#     sh tests/testdata/store.sh dht-d8b761a6 d8b761a6
 #
 # alone.txt and cluster.txt have a line for each key: its path, its ETag and the SHA-256 of its value. A key that was deleted
 # has neither. If the program knows zones, the node peerN is in the zone zoneN. The archives before 1b4f7b5d have no backup,
 # and those before dad45d25 no repository. That has a full point, with the keys of full.txt, and an increment up to alone.txt.
+# From d8b761a6 on, the repository in-pieces has a full point with the keys of in-pieces.txt.
 set -eu
 program=$1 release=$2
 shift 2
@@ -91,6 +93,25 @@ note 19871 alone.txt $all ${long:-}
 kill "$(cat alone.pid)"
 wait "$(cat alone.pid)" || true
 
+await_manifest() { # FOLDER
+    for _ in $(seq 600); do
+        if ls "$1"/0000-*.json >manifest.txt 2>&1; then return; fi
+        sleep 0.2
+    done
+    echo "$1 has got no manifest" >&2
+    exit 1
+}
+start slow 19871 --background-rate 65536
+for i in $(seq 40); do text "value $i" 40000 | put 19871 "key-$i"; done
+"$program" backup in-pieces/ --every 2s --addr localhost:19871 >backup.txt 2>&1 &
+echo $! >service.pid
+await_manifest in-pieces/chain-000001/pieces
+for i in $(seq 1 4 40); do delete 19871 "key-$i" && echo later | put 19871 "key-$((i + 1))"; done
+note 19871 in-pieces.txt $(seq -f key-%g 40)
+await_manifest in-pieces/chain-000001
+kill "$(cat service.pid)" "$(cat slow.pid)"
+wait
+
 zone() { if "$program" serve --help | grep -q -e --zone; then echo "--zone=zone$1"; fi; }
 start peer1 19872 $(zone 1) "$@"
 for i in 2 3; do
@@ -107,4 +128,4 @@ add 19873 counter
 transfer 19873 later
 note 19872 cluster.txt $all
 kill -9 "$(cat peer1.pid)" "$(cat peer2.pid)"
-tar -czf "$here/$release.tar.gz" alone.txt alone.zst full.txt repository cluster.txt alone peer1 peer2 peer3
+tar -czf "$here/$release.tar.gz" alone.txt alone.zst full.txt repository in-pieces.txt in-pieces cluster.txt alone peer1 peer2 peer3

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -58,6 +59,22 @@ func glob(t *testing.T, dir, pattern string) []string {
 	names, err := filepath.Glob(filepath.Join(dir, pattern))
 	must(t, err)
 	return names
+}
+
+func TestPiecesOfEachReleaseRestore(t *testing.T) {
+	const firstWithPieces = "d8b761a6"
+	t.Parallel()
+	for _, release := range storedReleases[slices.Index(storedReleases, firstWithPieces):] {
+		dir := unpackRelease(t, release)
+		if pieces := glob(t, dir, "in-pieces/*/pieces/*.zst"); len(pieces) < 2 {
+			t.Fatalf("%s has stored only the pieces %q", release, pieces)
+		}
+		n := harness.Start(t, "restored", "--partitions", "4")
+
+		harness.RunCLI(t, n, harness.ExitOK, "restore", filepath.Join(dir, "in-pieces"))
+
+		checkStoredKeys(t, filepath.Join(dir, "in-pieces.txt"), n)
+	}
 }
 
 func TestReleaseWithoutPiecesIsRightOrFailsLoudly(t *testing.T) {
