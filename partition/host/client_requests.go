@@ -84,7 +84,7 @@ func (h *Host) backgroundBatch(ctx context.Context, requests []*partition.Reques
 		}
 		return
 	}
-	h.pacer.charge(bytesOf(requests))
+	h.pacer.charge(bytesOf(requests), bulkWork)
 	h.route(untimed).Batch(ctx, requests)
 }
 
@@ -92,7 +92,7 @@ func (h *Host) backgroundBatch(ctx context.Context, requests []*partition.Reques
 func (h *Host) paceBatch(caller rpc.Caller) error {
 	ctx, endWait := admission.Waiting(caller.Context)
 	defer endWait()
-	h.pacer.pace(rpc.Caller{Context: ctx, Start: caller.Start}, h.cfg.Timeout)
+	h.pacer.pace(rpc.Caller{Context: ctx, Start: caller.Start}, h.cfg.Timeout, bulkWork)
 	if errors.Is(context.Cause(ctx), admission.ErrShed) {
 		return fmt.Errorf("%w: %w", partition.ErrUnavailable, admission.ErrShed)
 	}

@@ -198,7 +198,7 @@ func (ix *indexer) runPass(ctx context.Context, isSweep bool) error {
 // awaitTurn waits for the pacer, and for compactions that are behind. It returns false if ctx is done.
 func (ix *indexer) awaitTurn(ctx context.Context) bool {
 	notify.Sleep(ctx, ix.stepDelay)
-	ix.pacer.wait(ctx)
+	ix.pacer.wait(ctx, bulkWork)
 	if ix.store.CompactionDebt() >= maxToleratedDebt {
 		notify.Sleep(ctx, debtPollInterval) // only once: clients alone may keep the debt high for ever
 	}
@@ -212,7 +212,7 @@ func (ix *indexer) step() (more bool, err error) {
 	}
 
 	read, more, at, err := ix.store.AdvanceIndex(maxBytes)
-	ix.pacer.charge(read)
+	ix.pacer.charge(read, bulkWork)
 	if errors.Is(err, storage.ErrCorrupt) {
 		for p := range ix.replicas.states {
 			ix.replicas.reportDamage(partition.ID(p), at, err) // which ignores the partitions in other slots

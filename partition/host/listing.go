@@ -64,8 +64,8 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 	l := req.Listing
 	if l.Sizes {
 		l.Limit = min(cmp.Or(l.Limit, math.MaxInt), ls.pacer.stepsPerSecond(maxEagerValue))
-		ls.pacer.pace(caller, ls.timeout)
-		defer func() { ls.pacer.charge(bytesReadForSizes(req.Page.Items)) }()
+		ls.pacer.pace(caller, ls.timeout, bulkWork)
+		defer func() { ls.pacer.charge(bytesReadForSizes(req.Page.Items), bulkWork) }()
 	}
 
 	r, err := ls.newPageReader(caller, routes, &l, req.LedAt)

@@ -19,26 +19,32 @@ import (
 // jitter, it cuts the rate by a third. In any other interval it raises the rate by an eighth. If even
 // minBackgroundRate does not help, the cause is elsewhere: that latency becomes the baseline, and the rate rises again.
 //
+// Transfers and the increments of backups are catch-up work: it grows with each write, so throttling it below the rate
+// of writes would keep it from ever ending. Writes therefore earn it credit beyond the adaptive rate. It also has a
+// right to half of the rate in bytes, or each of an increment's many small steps would wait for a large one of others.
+//
 // Only the sender of a transfer paces it. An overloaded receiver acknowledges writes late, which shows in the latency
 // of the sender's clients.
 type pacer struct {
 	latencies [latencyKinds]latencyTracker
 	written   atomic.Int64 // bytes of writes at this primary in this interval
 
-	mu       sync.Mutex
-	fixed    leakyBucket // Config.BackgroundRate
-	adaptive leakyBucket // follows the clients' latency
-	charged  int         // bytes in this interval
-	rate     float64     // moving average of the bytes charged a second
-	credit   int         // bytes that transfers may send in this interval beyond the adaptive rate
+	mu          sync.Mutex
+	fixed       leakyBucket // Config.BackgroundRate
+	adaptive    leakyBucket // follows the clients' latency
+	fairShare   leakyBucket // of catch-up work alone, at half the rate
+	charged     int         // bytes in this interval
+	rate        float64     // moving average of the bytes charged a second
+	meanWritten float64     // moving average of written
+	credit      int         // bytes of catch-up work in this interval beyond the adaptive rate
 }
 
 const (
 	paceInterval = 100 * time.Millisecond
 	// minBackgroundRate is the lowest adaptive rate, in bytes a second.
 	minBackgroundRate = 1 << 20
-	// catchUpFactor is how many bytes transfers may send for each byte written, whatever the latency. So a replica that
-	// catches up gains on the writes, even if several do at once.
+	// catchUpFactor is the credit for each byte written. So a replica or a backup gains on the writes, even if several
+	// catch up at once.
 	catchUpFactor = 4
 	// latencySlack is a delay too small to count, because timers are no more precise.
 	latencySlack = time.Millisecond
@@ -59,6 +65,15 @@ const (
 	// The moving averages span about this many intervals.
 	rateSmoothing    = 4
 	latencySmoothing = 8
+	writeSmoothing   = 16 // a burst of writes earns more credit than one interval can use
+)
+
+// workKind tells catch-up work from other background work: see pacer.
+type workKind int
+
+const (
+	bulkWork workKind = iota
+	catchUpWork
 )
 
 // latencyKind separates latencies that are not comparable.
@@ -103,24 +118,21 @@ func (p *pacer) observeRequest(kind latencyKind, start time.Time, valueBytes int
 	}
 }
 
-// wrote records a write, which earns transfers credit: see catchUpFactor.
+// wrote records a write, which earns credit: see catchUpFactor.
 func (p *pacer) wrote(bytes int) { p.written.Add(int64(bytes)) }
 
-// wait returns when the work charged so far is paid for, or when ctx is done.
-func (p *pacer) wait(ctx context.Context) { p.waitFor(ctx, false) }
-
 // pace waits for the pacer on behalf of a request, for at most half the timeout, so that the caller does not time out.
-func (p *pacer) pace(caller rpc.Caller, timeout time.Duration) {
+func (p *pacer) pace(caller rpc.Caller, timeout time.Duration, kind workKind) {
 	ctx, cancel := caller.WithTimeout(timeout / 2)
 	defer cancel()
-	p.wait(ctx)
+	p.wait(ctx, kind)
 }
 
-// pacePage waits for the pacer before a page of a snapshot. The request for a large value holds memory for it, on both
-// nodes, so it does not wait: the request that has asked for that memory has just done so.
-func (p *pacer) pacePage(caller rpc.Caller, maxBytes int, timeout time.Duration) {
+// pacePage is pace for a page of a snapshot. The request for a large value holds memory for it, on both nodes, so it
+// does not wait: the request that has asked for that memory has just done so.
+func (p *pacer) pacePage(caller rpc.Caller, maxBytes int, timeout time.Duration, kind workKind) {
 	if maxBytes <= rpc.SnapshotPageBytes {
-		p.pace(caller, timeout)
+		p.pace(caller, timeout, kind)
 	}
 }
 
@@ -130,20 +142,22 @@ func (p *pacer) stepsPerSecond(stepBytes int) int {
 	return int(min(max(p.fixed.rate/float64(stepBytes), 1), math.MaxInt32))
 }
 
-// waitToCatchUp is wait for a transfer, which may also proceed on credit.
-func (p *pacer) waitToCatchUp(ctx context.Context) { p.waitFor(ctx, true) }
-
-func (p *pacer) waitFor(ctx context.Context, isCatchUp bool) {
+// wait returns when the work charged so far is paid for, or when ctx is done.
+func (p *pacer) wait(ctx context.Context, kind workKind) {
 	p.mu.Lock()
-	fixed, adaptive := p.fixed.paidAt, p.adaptive.paidAt
+	fixed, adaptive := p.fixed, p.adaptive
+	if kind == catchUpWork {
+		fixed.limitDebt(p.fairShare.paidAt)
+		adaptive.limitDebt(p.fairShare.paidAt)
+	}
 	p.mu.Unlock()
 
-	notify.Sleep(ctx, time.Until(fixed))
-	for ctx.Err() == nil && time.Until(adaptive) > 0 {
-		if isCatchUp && p.hasCredit() {
+	notify.Sleep(ctx, time.Until(fixed.paidAt))
+	for ctx.Err() == nil && time.Until(adaptive.paidAt) > 0 {
+		if kind == catchUpWork && p.hasCredit() {
 			return
 		}
-		notify.Sleep(ctx, min(time.Until(adaptive), paceInterval))
+		notify.Sleep(ctx, min(time.Until(adaptive.paidAt), paceInterval))
 	}
 }
 
@@ -153,30 +167,27 @@ func (p *pacer) hasCredit() bool {
 	return p.credit > 0
 }
 
-// charge records a step of a backup or restore.
-func (p *pacer) charge(bytes int) {
+// charge records a step.
+func (p *pacer) charge(bytes int, kind workKind) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.chargeLocked(bytes, bytes)
-}
+	free := 0
+	if kind == catchUpWork {
+		free = min(bytes, p.credit)
+		p.credit -= free
+	}
 
-// chargeCatchUp records a step of a transfer.
-func (p *pacer) chargeCatchUp(bytes int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	free := min(bytes, p.credit)
-	p.credit -= free
-	p.chargeLocked(bytes, bytes-free)
-}
-
-func (p *pacer) chargeLocked(bytes, adaptiveBytes int) {
 	now := time.Now()
 	p.charged += bytes
 	p.fixed.add(bytes, now)
-	p.adaptive.add(adaptiveBytes, now)
-	latest := now.Add(maxAdaptiveDebt)
-	if p.adaptive.paidAt.After(latest) {
-		p.adaptive.paidAt = latest
+	p.adaptive.add(bytes-free, now)
+	p.adaptive.limitDebt(now.Add(maxAdaptiveDebt))
+
+	if kind == catchUpWork {
+		p.fairShare.rate = min(p.fixed.rate, p.adaptive.rate) / 2
+		p.fairShare.add(bytes, now)
+		debt := max(p.fixed.paidAt.Sub(now), p.adaptive.paidAt.Sub(now))
+		p.fairShare.limitDebt(now.Add(debt)) // using a half that nobody else wanted leaves no debt
 	}
 }
 
@@ -200,7 +211,8 @@ func (p *pacer) adjust(late time.Duration) {
 	defer p.mu.Unlock()
 	p.rate += (float64(p.charged)/paceInterval.Seconds() - p.rate) / rateSmoothing
 	p.charged = 0
-	p.credit = catchUpFactor * int(p.written.Swap(0))
+	p.meanWritten += (float64(p.written.Swap(0)) - p.meanWritten) / writeSmoothing
+	p.credit = catchUpFactor * int(p.meanWritten)
 
 	hasClients := false
 	for kind := range schedulerLatency {
@@ -266,4 +278,11 @@ func (b *leakyBucket) add(bytes int, now time.Time) {
 		b.paidAt = earliest
 	}
 	b.paidAt = b.paidAt.Add(time.Duration(float64(bytes) / b.rate * float64(time.Second)))
+}
+
+// limitDebt forgives what would be paid after a time.
+func (b *leakyBucket) limitDebt(latest time.Time) {
+	if b.paidAt.After(latest) {
+		b.paidAt = latest
+	}
 }

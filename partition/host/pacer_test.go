@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -19,7 +20,8 @@ import (
 type machine struct {
 	latency   func(rate float64) time.Duration // of a request; nil: there are no clients
 	writeRate int                              // bytes a second that clients write
-	isCatchUp bool                             // the work is a transfer
+	isBursty  bool                             // the writes of each second come at once
+	kind      workKind
 }
 
 // fullSpeed is the rate of background work that nothing slows, in bytes a second.
@@ -43,7 +45,11 @@ func (m machine) run(t *testing.T, maxRate int) (rate float64, latency time.Dura
 			every(paceInterval, func(context.Context) {
 				mu.Lock()
 				defer mu.Unlock()
-				p.wrote(m.writeRate / int(time.Second/paceInterval))
+				if !m.isBursty {
+					p.wrote(m.writeRate / int(time.Second/paceInterval))
+				} else if time.Since(start)%time.Second == 0 {
+					p.wrote(m.writeRate)
+				}
 				if m.latency != nil {
 					took := m.latency(float64(recent) / paceInterval.Seconds())
 					p.observe(writeLatency, took)
@@ -55,13 +61,9 @@ func (m machine) run(t *testing.T, maxRate int) (rate float64, latency time.Dura
 			})(ctx)
 		})
 
-		wait, charge := p.wait, p.charge
-		if m.isCatchUp {
-			wait, charge = p.waitToCatchUp, p.chargeCatchUp
-		}
-		for time.Sleep(idle + 2*time.Microsecond); ctx.Err() == nil; wait(ctx) {
+		for time.Sleep(idle + 2*time.Microsecond); ctx.Err() == nil; p.wait(ctx, m.kind) {
 			time.Sleep(time.Second * chunkBytes / fullSpeed)
-			charge(chunkBytes)
+			p.charge(chunkBytes, m.kind)
 			mu.Lock()
 			if recent += chunkBytes; time.Since(start) > idle+settling {
 				total += chunkBytes
@@ -106,11 +108,15 @@ func TestPacerUsesSpareCapacity(t *testing.T) {
 		{name: "beside clients that it slows", machine: machine{latency: saturating}, minWant: 20 * mib, maxWant: 35 * mib, maxLatency: 2 * usual},
 		{name: "beside clients that something else slows", machine: machine{latency: highFromTheStart}, minWant: 0.99 * fullSpeed, maxWant: 1.01 * fullSpeed},
 		{
-			name: "a transfer beside writes that it slows", machine: machine{latency: saturating, writeRate: 15 * mib, isCatchUp: true},
+			name: "a transfer beside writes that it slows", machine: machine{latency: saturating, writeRate: 15 * mib, kind: catchUpWork},
 			minWant: 3 * 15 * mib, maxWant: 1.01 * fullSpeed,
 		},
 		{
-			name: "a capped transfer beside writes", machine: machine{latency: steady, writeRate: 15 * mib, isCatchUp: true}, maxRate: 10 * mib,
+			name: "a transfer beside bursts of writes", machine: machine{latency: saturating, writeRate: 15 * mib, isBursty: true, kind: catchUpWork},
+			minWant: 3 * 15 * mib, maxWant: 1.01 * fullSpeed,
+		},
+		{
+			name: "a capped transfer beside writes", machine: machine{latency: steady, writeRate: 15 * mib, kind: catchUpWork}, maxRate: 10 * mib,
 			minWant: 9.9 * mib, maxWant: 10.1 * mib,
 		},
 	} {
@@ -125,13 +131,65 @@ func TestPacerKeepsMinRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPacer(0)
 		for i := range 50 {
-			p.charge(chunkBytes)
+			p.charge(chunkBytes, bulkWork)
 			p.observe(readLatency, time.Millisecond<<(i/2)*time.Duration(2+i%2))
 			p.adjust(0)
 			time.Sleep(paceInterval)
 		}
 		if p.adaptive.rate < minBackgroundRate || p.adaptive.rate > 2*minBackgroundRate {
 			t.Errorf("while the latency rises without end: %.0f bytes a second, want %d", p.adaptive.rate, minBackgroundRate)
+		}
+	})
+}
+
+func TestPacerSharesItsCapByBytes(t *testing.T) {
+	const maxRate, length = 1 << 20, time.Minute
+	synctest.Test(t, func(t *testing.T) {
+		p := newPacer(maxRate)
+		share := func(kind workKind, stepBytes int) float64 {
+			total := 0
+			for start := time.Now(); time.Since(start) < length; total += stepBytes {
+				p.wait(t.Context(), kind)
+				p.charge(stepBytes, kind)
+			}
+			return math.Round(10*float64(total)/maxRate/length.Seconds()) / 10
+		}
+
+		alone := share(catchUpWork, 4<<10)
+		bulk := make(chan float64)
+		go func() { bulk <- share(bulkWork, rpc.SnapshotPageBytes) }()
+		small := share(catchUpWork, 4<<10)
+
+		if large := <-bulk; alone != 1 || small != 0.5 || large != 0.5 {
+			t.Errorf("shares of the cap: small steps get %v alone, and then %v beside large ones, which get %v", alone, small, large)
+		}
+	})
+}
+
+// However much clients suffer, an increment must take less time than the writes that it saves.
+func TestIncrementGainsOnWritesWhileThrottled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const values, writing = 100, 2 * time.Second // three times minBackgroundRate
+		w := twoNodes(t, nil)
+		defer w.close()
+		p := w.node(1).pacer
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		go every(time.Millisecond, func(context.Context) {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			p.adaptive.rate = minBackgroundRate
+		})(ctx)
+		for i := range values {
+			w.put(1, fmt.Sprint("key", i), strings.Repeat("v", rpc.SnapshotPageBytes-100))
+			time.Sleep(writing / values)
+		}
+
+		start := time.Now()
+		keys, err := w.changesSince(1, partition.EntryID{})
+
+		if took := time.Since(start); err != nil || len(keys) < values || took >= writing {
+			t.Errorf("the changes of %v: got %d keys in %v, %v", writing, len(keys), took, err)
 		}
 	})
 }

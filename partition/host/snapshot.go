@@ -65,7 +65,7 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 	}
 
 	v := ss.take(req.View)
-	ss.pacer.pacePage(caller, req.MaxBytes, ss.timeout)
+	ss.pacer.pacePage(caller, req.MaxBytes, ss.timeout, bulkWork)
 	if req.View == 0 {
 		var err error
 		v, err = ss.open(caller, routes, req.Partition, req.Prefix)
@@ -154,6 +154,7 @@ func (ss *snapshots) read(v *openView, req *rpc.SnapshotPage) (last bool, err er
 		return false, err
 	}
 	bytes, err := ss.fillPage(req, states, false)
+	ss.pacer.charge(bytes, bulkWork)
 	v.idleBudget += time.Duration(bytes) * time.Second / minReadRate
 	return last, err
 }
@@ -195,8 +196,6 @@ func (ss *snapshots) fillPage(req *rpc.SnapshotPage, states []partition.KeyState
 		item.Record.Value = s.Value // it is a copy already
 		req.Items = append(req.Items, item)
 	}
-
-	ss.pacer.charge(bytes)
 	return bytes, nil
 }
 

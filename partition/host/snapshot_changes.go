@@ -183,6 +183,7 @@ func (cs *cuts) readChanges(c *cut, view *cutView, req *rpc.CutPage) (last bool,
 	}
 
 	withDeletes := !failpoint.On(failpoint.OmitDeletes)
-	_, err = cs.snapshots.fillPage(&req.SnapshotPage, states, withDeletes)
+	size, err := cs.snapshots.fillPage(&req.SnapshotPage, states, withDeletes)
+	cs.snapshots.pacer.charge(size, catchUpWork)
 	return last, err
 }

@@ -281,8 +281,11 @@ func (cs *cuts) use(id txn.CutID) (c *cut, lost string) {
 
 // servePage waits for the pacer, and reads the next page into req.
 func (cs *cuts) servePage(caller rpc.Caller, req *rpc.CutPage) error {
-	ss := cs.snapshots
-	ss.pacer.pacePage(caller, req.MaxBytes, ss.timeout)
+	kind := bulkWork
+	if req.Changes {
+		kind = catchUpWork
+	}
+	cs.snapshots.pacer.pacePage(caller, req.MaxBytes, cs.snapshots.timeout, kind)
 
 	c, lost := cs.use(req.Cut)
 	if c == nil {

@@ -105,7 +105,7 @@ func (ts *transfers) send(ctx context.Context, t *transferReader) {
 	for step := range t.steps.all(ctx) {
 		isPaced := !t.job.Urgent && !step.Urgent
 		if isPaced {
-			ts.pacer.waitToCatchUp(ctx)
+			ts.pacer.wait(ctx, catchUpWork)
 		}
 		if ctx.Err() != nil {
 			return
@@ -113,7 +113,7 @@ func (ts *transfers) send(ctx context.Context, t *transferReader) {
 
 		bytes, more := ts.sendNext(t, chunkBytes)
 		if isPaced {
-			ts.pacer.chargeCatchUp(bytes)
+			ts.pacer.charge(bytes, catchUpWork)
 		}
 		if !more {
 			return
