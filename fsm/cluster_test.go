@@ -266,9 +266,11 @@ func nextChanges(m *partition.Map, primary partition.NodeID) (changes []partitio
 func (c *cluster) leader() (leader *Raft) {
 	c.t.Helper()
 	c.eventually(20*time.Second, "a leader", func() bool {
+		var newest uint64 // a former leader may not have heard of its successor yet
 		for _, r := range c.up {
-			if r.isLeader() {
+			if term := r.raft.CurrentTerm(); term > newest && r.isLeader() {
 				leader = r
+				newest = term
 			}
 		}
 		return leader != nil
