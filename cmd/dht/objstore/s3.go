@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"net/http"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"github.com/minio/minio-go/v7"
@@ -25,7 +24,7 @@ type bucket struct {
 	partSize  int
 	notify    func(message string)
 
-	buffers          sync.Pool   // of *bytes.Buffer, for parts
+	buffers          freeList    // for parts
 	hasAnswered      atomic.Bool // a request has succeeded, so the settings are right
 	isOutageReported atomic.Bool // since the last success
 }
@@ -55,7 +54,10 @@ func openBucket(location string, cfg s3Config, o Options) (Store, error) {
 	if o.Notify == nil {
 		o.Notify = func(string) {}
 	}
-	return &bucket{client: client, transport: transport, name: name, prefix: prefix, partSize: cfg.partSize, notify: o.Notify}, nil
+	return &bucket{
+		client: client, transport: transport, name: name, prefix: prefix, notify: o.Notify,
+		partSize: cfg.partSize, buffers: make(freeList, partBuffers),
+	}, nil
 }
 
 // parseS3Location splits s3://bucket/path. Its errors do not quote the location, which may have a secret in it.

@@ -65,7 +65,7 @@ func (w *bucketWriter) Put(ctx context.Context, name string, content io.Reader) 
 	}
 
 	err = w.whileLocked(ctx, func() error { return w.putWhole(ctx, name, first.Bytes()) })
-	w.buffers.Put(first)
+	w.buffers.put(first)
 	return w.describe("write", name, err)
 }
 
@@ -129,7 +129,7 @@ func (w *bucketWriter) putParts(ctx context.Context, u upload, next *bytes.Buffe
 	for i := range parts {
 		data := next
 		senders.Go(func() error {
-			defer w.buffers.Put(data)
+			defer w.buffers.put(data)
 			etag, err := w.putPart(ctx, u, i+1, data.Bytes())
 			parts[i] = minio.CompletePart{PartNumber: i + 1, ETag: etag}
 			return w.describe("write", u.Name, err)
@@ -144,7 +144,7 @@ func (w *bucketWriter) putParts(ctx context.Context, u upload, next *bytes.Buffe
 			return nil, err
 		}
 		if next.Len() == 0 {
-			w.buffers.Put(next)
+			w.buffers.put(next)
 			return parts[:i+1], senders.Wait()
 		}
 	}
@@ -159,11 +159,7 @@ func (b *bucket) readPart(content io.Reader, index int) (*bytes.Buffer, error) {
 		size *= partGrowth
 	}
 
-	part, ok := b.buffers.Get().(*bytes.Buffer)
-	if !ok || part.Cap() < size+bytes.MinRead {
-		part = bytes.NewBuffer(make([]byte, size+bytes.MinRead))
-	}
-	part.Reset()
+	part := b.buffers.get(size + bytes.MinRead)
 	_, err := part.ReadFrom(io.LimitReader(content, int64(size)))
 	return part, err
 }
