@@ -34,9 +34,19 @@ func (s *adminHandler) showRing(w http.ResponseWriter, r *http.Request) error {
 	case noneMatch.given && noneMatch.matches(true, uint64(m.Version)):
 		return errNotModified
 	case key == "":
-		return s.limiter.writeJSON(w, r, m)
+		return s.limiter.writeJSON(w, r, ringFor(r, m))
 	}
 	return s.limiter.writeJSON(w, r, locate(m, []byte(key)))
+}
+
+// ringFor leaves out for our Go client a setting that it does not need. That of 0.16.0 fails to read a ring with it.
+func ringFor(r *http.Request, m *partition.Map) *partition.Map {
+	if r.UserAgent() != goClientAgent {
+		return m
+	}
+	without := *m
+	without.Settings.ReplaceAfter = 0
+	return &without
 }
 
 // keyLocation says where one key is stored.

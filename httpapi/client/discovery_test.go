@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 
 	"pipelinedht/httpapi/client"
@@ -57,4 +59,39 @@ func TestWatchAndBackupSkipNodeThatHasLeft(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// In the ring of 0.16.0 this setting is a number, while /dht/config has it as text.
+func TestBackupReadsRingWithReplaceAfter(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("DHT-Cluster", "c")
+			if r.URL.Path == "/dht/ring" {
+				fmt.Fprint(w, `{"cluster":"c","settings":{"partitions":1,"replace_after":7200000000000}}`)
+				return
+			}
+			serveKeys(w, r)
+		})
+
+		if keys, err := c.Backup(t.Context(), io.Discard, nil); keys != 1 || err != nil {
+			t.Errorf("got %d keys, %v", keys, err)
+		}
+	})
+}
+
+func TestNodeThatIsDownDoesNotHideWhyOthersRefuse(t *testing.T) {
+	refusing := fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("DHT-Cluster", "c")
+		if r.URL.Path != "/readyz" {
+			http.Error(w, "the token is not valid", http.StatusUnauthorized)
+		}
+	})
+	down := httptest.NewServer(nil)
+	down.Close()
+
+	_, err := newClient(t, refusing.Address(), down.Listener.Addr().String()).Backup(t.Context(), io.Discard, nil)
+
+	if err == nil || !strings.Contains(err.Error(), "the token is not valid") {
+		t.Errorf("got %v", err)
+	}
 }

@@ -39,13 +39,16 @@ func (c *Client) readLayout(ctx context.Context, timeout time.Duration) (*layout
 	ctx, idle := withIdleTimeout(ctx, timeout)
 	defer idle.stop()
 
+	type settings struct {
+		Partitions int `json:"partitions"`
+	}
 	type row struct {
 		Primary string `json:"primary"`
 	}
 	ring, err := readJSON[struct {
 		Cluster  string          `json:"cluster"`
 		Level    partition.Level `json:"level"`
-		Settings Settings        `json:"settings"`
+		Settings settings        `json:"settings"`
 		Peers    []member        `json:"peers"`
 		Table    []row           `json:"table"`
 	}](ctx, c, ringPath, "")

@@ -1,9 +1,11 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
+	"net"
 	"net/http"
 	"time"
 
@@ -58,6 +60,7 @@ type retrier struct {
 	misdirected    map[int]bool // the indexes of the addresses whose nodes are in another cluster
 	mayHaveArrived bool         // an earlier attempt has got a response, so it may have reached a node
 	uncertain      bool         // an earlier attempt has had an unknown outcome
+	lastReached    error        // the last failure that was not one of connecting
 
 	// These are for longRunning.
 	reason   error // the most informative error since the last progress
@@ -171,6 +174,9 @@ func (r *retrier) recordFailure(err error) {
 	}
 	r.failures++
 	r.uncertain = r.uncertain || errors.Is(err, ErrUnknown)
+	if !isDialFailure(err) {
+		r.lastReached = err
+	}
 
 	reqErr, ok := errors.AsType[*Error](err)
 	if !ok || reqErr.Status != 0 || reqErr.Code == errcode.NodesMissing || r.reason == nil {
@@ -222,6 +228,10 @@ func (r *retrier) finalError(ctx context.Context, err error) error {
 	if r.policy == longRunning && ctx.Err() == nil {
 		return r.reason
 	}
+	if r.policy == oneRound && ctx.Err() == nil {
+		return cmp.Or(r.lastReached, err) // a node that is down must not hide why the others refuse
+	}
+
 	reqErr, ok := errors.AsType[*Error](err)
 	if !ok || reqErr.Unknown {
 		return err
@@ -268,6 +278,11 @@ func (c *Client) shareOfDeadline(ctx context.Context, timeout time.Duration) tim
 func isTransient(err error) bool {
 	_, ok := errors.AsType[*Error](err)
 	return ok && !isRefusal(err) && !isInvalidRequest(err) && !errors.Is(err, errWrongCluster) && !errors.Is(err, lines.ErrTooLong)
+}
+
+func isDialFailure(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "dial"
 }
 
 // isNodeFailure reports whether err is a reason to try another node next. So is a caller that has given up waiting,
