@@ -19,9 +19,9 @@ import (
 // jitter, it cuts the rate by a third. In any other interval it raises the rate by an eighth. If even
 // minBackgroundRate does not help, the cause is elsewhere: that latency becomes the baseline, and the rate rises again.
 //
-// Transfers and the increments of backups are catch-up work: it grows with each write, so throttling it below the rate
-// of writes would keep it from ever ending. Writes therefore earn it credit beyond the adaptive rate. It also has a
-// right to half of the rate in bytes, or each of an increment's many small steps would wait for a large one of others.
+// Transfers and the increments of backups grow with each write, so below the rate of writes they would never catch up.
+// Writes therefore earn each of the two a credit beyond the adaptive rate. Increments also have a right to half of the
+// rate in bytes, or each of their many small steps would wait for large ones of other work.
 //
 // Only the sender of a transfer paces it. An overloaded receiver acknowledges writes late, which shows in the latency
 // of the sender's clients.
@@ -30,13 +30,13 @@ type pacer struct {
 	written   atomic.Int64 // bytes of writes at this primary in this interval
 
 	mu          sync.Mutex
-	fixed       leakyBucket // Config.BackgroundRate
-	adaptive    leakyBucket // follows the clients' latency
-	fairShare   leakyBucket // of catch-up work alone, at half the rate
-	charged     int         // bytes in this interval
-	rate        float64     // moving average of the bytes charged a second
-	meanWritten float64     // moving average of written
-	credit      int         // bytes of catch-up work in this interval beyond the adaptive rate
+	fixed       leakyBucket    // Config.BackgroundRate
+	adaptive    leakyBucket    // follows the clients' latency
+	fairShare   leakyBucket    // of increments alone, at half the rate
+	charged     int            // bytes in this interval
+	rate        float64        // moving average of the bytes charged a second
+	meanWritten float64        // moving average of written
+	credit      [workKinds]int // bytes in this interval beyond the adaptive rate
 }
 
 const (
@@ -50,6 +50,9 @@ const (
 	latencySlack = time.Millisecond
 	// maxAdaptiveDebt limits the wait after a large value, because the adaptive rate soon changes again.
 	maxAdaptiveDebt = time.Second
+	// maxSharedDebt is the debt up to which increments get their share. Beyond it pace stops waiting, so other work would
+	// not make up for them, and the cap would be exceeded.
+	maxSharedDebt = DefaultTimeout / 2
 )
 
 // The constants of the control loop, which the comment on pacer describes.
@@ -68,12 +71,14 @@ const (
 	writeSmoothing   = 16 // a burst of writes earns more credit than one interval can use
 )
 
-// workKind tells catch-up work from other background work: see pacer.
+// workKind separates work that the pacer treats differently.
 type workKind int
 
 const (
 	bulkWork workKind = iota
-	catchUpWork
+	transferWork
+	incrementWork
+	workKinds
 )
 
 // latencyKind separates latencies that are not comparable.
@@ -146,7 +151,7 @@ func (p *pacer) stepsPerSecond(stepBytes int) int {
 func (p *pacer) wait(ctx context.Context, kind workKind) {
 	p.mu.Lock()
 	fixed, adaptive := p.fixed, p.adaptive
-	if kind == catchUpWork {
+	if kind == incrementWork && time.Until(fixed.paidAt) < maxSharedDebt {
 		fixed.limitDebt(p.fairShare.paidAt)
 		adaptive.limitDebt(p.fairShare.paidAt)
 	}
@@ -154,28 +159,25 @@ func (p *pacer) wait(ctx context.Context, kind workKind) {
 
 	notify.Sleep(ctx, time.Until(fixed.paidAt))
 	for ctx.Err() == nil && time.Until(adaptive.paidAt) > 0 {
-		if kind == catchUpWork && p.hasCredit() {
+		if p.hasCredit(kind) {
 			return
 		}
 		notify.Sleep(ctx, min(time.Until(adaptive.paidAt), paceInterval))
 	}
 }
 
-func (p *pacer) hasCredit() bool {
+func (p *pacer) hasCredit(kind workKind) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.credit > 0
+	return p.credit[kind] > 0
 }
 
 // charge records a step.
 func (p *pacer) charge(bytes int, kind workKind) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	free := 0
-	if kind == catchUpWork {
-		free = min(bytes, p.credit)
-		p.credit -= free
-	}
+	free := min(bytes, p.credit[kind])
+	p.credit[kind] -= free
 
 	now := time.Now()
 	p.charged += bytes
@@ -183,7 +185,7 @@ func (p *pacer) charge(bytes int, kind workKind) {
 	p.adaptive.add(bytes-free, now)
 	p.adaptive.limitDebt(now.Add(maxAdaptiveDebt))
 
-	if kind == catchUpWork {
+	if kind == incrementWork {
 		p.fairShare.rate = min(p.fixed.rate, p.adaptive.rate) / 2
 		p.fairShare.add(bytes, now)
 		debt := max(p.fixed.paidAt.Sub(now), p.adaptive.paidAt.Sub(now))
@@ -211,8 +213,10 @@ func (p *pacer) adjust(late time.Duration) {
 	defer p.mu.Unlock()
 	p.rate += (float64(p.charged)/paceInterval.Seconds() - p.rate) / rateSmoothing
 	p.charged = 0
+
 	p.meanWritten += (float64(p.written.Swap(0)) - p.meanWritten) / writeSmoothing
-	p.credit = catchUpFactor * int(p.meanWritten)
+	earned := catchUpFactor * int(p.meanWritten)
+	p.credit = [workKinds]int{transferWork: earned, incrementWork: earned}
 
 	hasClients := false
 	for kind := range schedulerLatency {

@@ -108,15 +108,15 @@ func TestPacerUsesSpareCapacity(t *testing.T) {
 		{name: "beside clients that it slows", machine: machine{latency: saturating}, minWant: 20 * mib, maxWant: 35 * mib, maxLatency: 2 * usual},
 		{name: "beside clients that something else slows", machine: machine{latency: highFromTheStart}, minWant: 0.99 * fullSpeed, maxWant: 1.01 * fullSpeed},
 		{
-			name: "a transfer beside writes that it slows", machine: machine{latency: saturating, writeRate: 15 * mib, kind: catchUpWork},
+			name: "a transfer beside writes that it slows", machine: machine{latency: saturating, writeRate: 15 * mib, kind: transferWork},
 			minWant: 3 * 15 * mib, maxWant: 1.01 * fullSpeed,
 		},
 		{
-			name: "a transfer beside bursts of writes", machine: machine{latency: saturating, writeRate: 15 * mib, isBursty: true, kind: catchUpWork},
+			name: "a transfer beside bursts of writes", machine: machine{latency: saturating, writeRate: 15 * mib, isBursty: true, kind: transferWork},
 			minWant: 3 * 15 * mib, maxWant: 1.01 * fullSpeed,
 		},
 		{
-			name: "a capped transfer beside writes", machine: machine{latency: steady, writeRate: 15 * mib, kind: catchUpWork}, maxRate: 10 * mib,
+			name: "a capped transfer beside writes", machine: machine{latency: steady, writeRate: 15 * mib, kind: transferWork}, maxRate: 10 * mib,
 			minWant: 9.9 * mib, maxWant: 10.1 * mib,
 		},
 	} {
@@ -142,28 +142,43 @@ func TestPacerKeepsMinRate(t *testing.T) {
 	})
 }
 
-func TestPacerSharesItsCapByBytes(t *testing.T) {
-	const maxRate, length = 1 << 20, time.Minute
-	synctest.Test(t, func(t *testing.T) {
-		p := newPacer(maxRate)
-		share := func(kind workKind, stepBytes int) float64 {
-			total := 0
-			for start := time.Now(); time.Since(start) < length; total += stepBytes {
-				p.wait(t.Context(), kind)
-				p.charge(stepBytes, kind)
+// shareOfCap works in steps for two minutes, and returns the share of the pacer's cap that this has taken.
+func shareOfCap(ctx context.Context, p *pacer, kind workKind, stepBytes int) float64 {
+	const length = 2 * time.Minute
+	total := 0
+	for start := time.Now(); time.Since(start) < length; total += stepBytes {
+		p.pace(rpc.NewCaller(ctx), DefaultTimeout, kind)
+		p.charge(stepBytes, kind)
+	}
+	return float64(total) / length.Seconds() / p.fixed.rate
+}
+
+func TestIncrementGetsItsShareOfTheCap(t *testing.T) {
+	const maxRate, smallPage = 1 << 20, 16 << 10
+	for _, c := range []struct {
+		name      string
+		kind      workKind
+		stepBytes int
+		minShare  float64
+	}{
+		{"a full backup", bulkWork, rpc.SnapshotPageBytes, 0.45},
+		{"a transfer", transferWork, chunkBytes, 0.45},
+		{"steps that take most of the cap, since their wait is limited", bulkWork, 4 * maxRate, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPacer(maxRate)
+			alone := shareOfCap(t.Context(), p, incrementWork, smallPage)
+
+			done := make(chan float64)
+			go func() { done <- shareOfCap(t.Context(), p, c.kind, c.stepBytes) }()
+			share := shareOfCap(t.Context(), p, incrementWork, smallPage)
+			other := <-done
+
+			if math.Abs(alone-1) > 0.01 || min(share, other) < c.minShare || share+other > 1.1 {
+				t.Errorf("got %.2f alone, and then %.2f beside %.2f for %s", alone, share, other, c.name)
 			}
-			return math.Round(10*float64(total)/maxRate/length.Seconds()) / 10
-		}
-
-		alone := share(catchUpWork, 4<<10)
-		bulk := make(chan float64)
-		go func() { bulk <- share(bulkWork, rpc.SnapshotPageBytes) }()
-		small := share(catchUpWork, 4<<10)
-
-		if large := <-bulk; alone != 1 || small != 0.5 || large != 0.5 {
-			t.Errorf("shares of the cap: small steps get %v alone, and then %v beside large ones, which get %v", alone, small, large)
-		}
-	})
+		})
+	}
 }
 
 // However much clients suffer, an increment must take less time than the writes that it saves.

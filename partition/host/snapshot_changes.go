@@ -184,6 +184,6 @@ func (cs *cuts) readChanges(c *cut, view *cutView, req *rpc.CutPage) (last bool,
 
 	withDeletes := !failpoint.On(failpoint.OmitDeletes)
 	size, err := cs.snapshots.fillPage(&req.SnapshotPage, states, withDeletes)
-	cs.snapshots.pacer.charge(size, catchUpWork)
+	cs.snapshots.pacer.charge(size, incrementWork)
 	return last, err
 }

@@ -283,7 +283,7 @@ func (cs *cuts) use(id txn.CutID) (c *cut, lost string) {
 func (cs *cuts) servePage(caller rpc.Caller, req *rpc.CutPage) error {
 	kind := bulkWork
 	if req.Changes {
-		kind = catchUpWork
+		kind = incrementWork
 	}
 	cs.snapshots.pacer.pacePage(caller, req.MaxBytes, cs.snapshots.timeout, kind)
 

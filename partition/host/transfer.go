@@ -105,7 +105,7 @@ func (ts *transfers) send(ctx context.Context, t *transferReader) {
 	for step := range t.steps.all(ctx) {
 		isPaced := !t.job.Urgent && !step.Urgent
 		if isPaced {
-			ts.pacer.wait(ctx, catchUpWork)
+			ts.pacer.wait(ctx, transferWork)
 		}
 		if ctx.Err() != nil {
 			return
@@ -113,7 +113,7 @@ func (ts *transfers) send(ctx context.Context, t *transferReader) {
 
 		bytes, more := ts.sendNext(t, chunkBytes)
 		if isPaced {
-			ts.pacer.charge(bytes, catchUpWork)
+			ts.pacer.charge(bytes, transferWork)
 		}
 		if !more {
 			return
