@@ -2,7 +2,14 @@
 
 package runbook_test
 
-import "testing"
+import (
+	"context"
+	"testing"
+
+	"pipelinedht/cmd/dht/objstore"
+	"pipelinedht/cmd/dht/repository"
+	"pipelinedht/httpapi/client"
+)
 
 // The shop keeps writing beside the restored prefix.
 func TestUndoMistake(t *testing.T) {
@@ -44,4 +51,29 @@ func (p *production) restoreIntoNewCluster() {
 	p.run("backup", p.repository, "--full")
 	p.backup.start()
 	p.shop.connect(p.deployment)
+}
+
+// leavePieces stands in for a backup service that has stopped in a large full backup, after some partitions.
+func (p *production) leavePieces(saved int) {
+	p.t.Helper()
+	store, err := objstore.Open(p.repository, objstore.Options{})
+	must(p.t, err)
+	defer store.Close()
+	writer, err := repository.NewWriter(p.t.Context(), store)
+	must(p.t, err)
+	defer writer.Close()
+	c := client.New(p.nodes[0].address)
+	defer c.Close()
+	c.Token = p.tokens.ByName["backup"]
+
+	ctx, interrupt := context.WithCancel(p.t.Context())
+	defer interrupt()
+	err = writer.Fill(ctx, c, repository.AddOptions{Progress: func(read, _, _ int) {
+		if read > saved {
+			interrupt()
+		}
+	}})
+	if err == nil || ctx.Err() == nil {
+		p.t.Fatalf("got %v, want an interruption", err)
+	}
 }

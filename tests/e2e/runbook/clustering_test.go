@@ -5,6 +5,7 @@ package runbook_test
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"pipelinedht/tests/harness"
 )
@@ -23,6 +24,36 @@ func TestAddAndDecommissionNodes(t *testing.T) {
 	p.nodes = p.nodes[1:]
 	p.backup.stop()
 	p.backup.start()
+	p.awaitSettled()
+
+	p.audit()
+}
+
+// A node is away for longer than its flag allows. Its replicas are rebuilt only once the override is gone.
+func TestMaintenance(t *testing.T) {
+	const replaceAfter = 3 * time.Second
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 4, replicas: 3, env: map[string]string{"DHT_REPLACE_AFTER": replaceAfter.String()}})
+	away := p.nodes[3]
+	checkReplaced := func() error {
+		c := p.adminClient(p.nodes[0])
+		defer c.Close()
+		ring, err := c.Ring()
+		must(t, err)
+		return ring.Unsettled()
+	}
+
+	p.run("config", "replace-after", "2h")
+	away.stop()
+	time.Sleep(2 * replaceAfter)
+	p.awaitPoint()
+	if checkReplaced() == nil {
+		t.Error("the node was replaced during its maintenance")
+	}
+
+	p.run("config", "replace-after", "unset")
+	harness.Await(t, patience, "the node is replaced", checkReplaced)
+	away.start()
 	p.awaitSettled()
 
 	p.audit()

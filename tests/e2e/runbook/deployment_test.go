@@ -112,10 +112,16 @@ func (d *deployment) awaitSettled() {
 	}
 }
 
-func (d *deployment) checkSettled(n *node) error {
+// adminClient returns a client of one node. The caller closes it.
+func (d *deployment) adminClient(n *node) *harness.Client {
 	c := harness.NewClient(n.address)
-	defer c.Close()
 	c.Token = d.tokens.ByName["admin"]
+	return c
+}
+
+func (d *deployment) checkSettled(n *node) error {
+	c := d.adminClient(n)
+	defer c.Close()
 
 	if _, err := c.Do("GET", "/readyz", nil); err != nil {
 		return err

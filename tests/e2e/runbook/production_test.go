@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"crypto/rand"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -25,7 +26,8 @@ type production struct {
 
 type shape struct {
 	nodes, replicas int
-	program         string // of the nodes and the backup service; "": the one under test
+	program         string            // of the nodes and the backup service; "": the one under test
+	env             map[string]string // further settings of the nodes
 }
 
 func startProduction(t *testing.T, s shape) *production {
@@ -40,7 +42,9 @@ func startProduction(t *testing.T, s shape) *production {
 
 	program := cmp.Or(s.program, harness.Program())
 	for range s.nodes {
-		d.addNode().program = program
+		n := d.addNode()
+		n.program = program
+		maps.Copy(n.env, s.env)
 	}
 	d.startNodes()
 	d.awaitSettled()

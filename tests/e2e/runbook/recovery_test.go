@@ -56,6 +56,30 @@ func TestAllReplicasDestroyed(t *testing.T) {
 	p.audit()
 }
 
+// The pieces have more partitions than the survivors, so some of theirs are given up.
+func TestAllReplicasDestroyedDuringFullBackup(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 1})
+	p.shop.pause()
+	beforeLoss := p.awaitPoint()
+	p.backup.stop()
+	p.leavePieces(partitions * 3 / 4)
+
+	lost := p.nodes[0]
+	destroy(lost)
+	lost.start()
+	p.backup.start()
+	p.awaitOutput("--lose-data", "status")
+
+	p.run("forget", lost.name, "--lose-data", "--yes")
+	p.awaitPoint()
+	p.awaitOutput("data was given up", "restore", p.repository, "--list")
+	p.run("restore", p.repository, "--at", beforeLoss)
+	p.awaitSettled()
+
+	p.audit()
+}
+
 // The backup service has saved the emptied partitions by the time that their keys come back.
 func TestNodeReturnsAfterItsDataWasGivenUp(t *testing.T) {
 	t.Parallel()
@@ -83,24 +107,91 @@ func TestNodeReturnsAfterItsDataWasGivenUp(t *testing.T) {
 // The units start the lost nodes empty, and the backup service keeps trying.
 func TestQuorumLoss(t *testing.T) {
 	t.Parallel()
-	p := startProduction(t, shape{nodes: 3, replicas: 2})
+	for _, nodes := range []int{3, 5} {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			t.Parallel()
+			recoverFromQuorumLoss(startProduction(t, shape{nodes: nodes, replicas: 2}))
+		})
+	}
+}
+
+func recoverFromQuorumLoss(p *production) {
 	p.shop.pause()
 	p.awaitPoint()
 
-	survivor := p.nodes[2]
-	destroy(p.nodes[:2]...)
+	lost := p.nodes[:len(p.nodes)/2+1]
+	survivors := p.nodes[len(lost):]
+	destroy(lost...)
 	p.startNodes()
-	for _, n := range p.nodes[:2] {
+	for _, n := range lost {
 		p.awaitOutput("dht raft recover", "ready", "--addr", n.address)
 	}
-	p.awaitOutput("dht raft recover", "status", "--addr", survivor.address)
 
-	p.run("raft", "recover", "--yes", "--addr", survivor.address)
-	for _, n := range p.nodes[:2] {
-		p.run("join", "--addr", n.address, survivor.address)
+	for _, n := range survivors {
+		p.awaitOutput("dht raft recover", "status", "--addr", n.address)
+		p.run("raft", "recover", "--yes", "--addr", n.address)
+	}
+	for _, n := range slices.Concat(survivors[1:], lost) {
+		p.run("join", "--addr", n.address, survivors[0].address)
 	}
 	p.awaitSettled()
 	p.restoreIntoNewCluster()
+
+	p.audit()
+}
+
+// The other nodes were only down. The recovered one is the first address of the backup service, which must not save it.
+func TestRecoveryByMistake(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 2})
+	p.shop.pause()
+	recovered := p.nodes[0]
+	for _, n := range p.nodes[1:] {
+		n.powerOff()
+	}
+	p.awaitOutput("dht raft recover", "status", "--addr", recovered.address)
+	p.run("raft", "recover", "--yes", "--addr", recovered.address)
+
+	// The others must not hear of the recovery, as if the node were cut off.
+	recovered.stop()
+	for _, n := range p.nodes[1:] {
+		n.start()
+	}
+	for _, n := range p.nodes[1:] {
+		p.run("ready", "--wait", "--addr", n.address)
+	}
+	recovered.start()
+
+	p.run("ready", "--wait", "--addr", recovered.address)
+	p.run("join", "--addr", recovered.address, p.nodes[1].address)
+	p.awaitSettled()
+
+	p.audit()
+}
+
+// No other node has the data, and the unit keeps restarting the node.
+func TestDamagedRaftDirectory(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 1})
+	p.shop.pause()
+	damaged := p.nodes[0]
+	damaged.powerOff()
+	raftDirs, err := filepath.Glob(filepath.Join(damaged.dataDir, "raft-*"))
+	must(t, err)
+	for _, dir := range raftDirs {
+		must(t, os.RemoveAll(dir))
+	}
+	damaged.start()
+	damaged.awaitLog("dht raft recover --help")
+
+	damaged.stop()
+	p.awaitOutput("--lose-data", "status")
+	p.run("forget", damaged.name, "--lose-data", "--yes")
+	p.run("raft", "recover", "--data-dir", damaged.dataDir, "--yes")
+	damaged.start()
+	p.run("ready", "--wait", "--addr", damaged.address)
+	p.run("join", "--addr", damaged.address, p.nodes[1].address)
+	p.awaitSettled()
 
 	p.audit()
 }

@@ -5,15 +5,16 @@ package runbook_test
 import (
 	"testing"
 
+	"pipelinedht/partition"
 	"pipelinedht/tests/harness"
 )
 
 // The backup service shares its package with the first node, so it is upgraded and rolled back with that.
 func TestUpgradeAndRollBack(t *testing.T) {
+	const previousLevel = partition.NewestLevel - 1 // so that the level rises in the end
 	t.Parallel()
-	releases := harness.Releases(t)
-	lastRelease := harness.BuildCommit(t, releases[len(releases)-1])
-	p := startProduction(t, shape{nodes: 3, replicas: 3, program: lastRelease})
+	old := harness.BuildCommit(t, harness.Releases(t)[previousLevel-1])
+	p := startProduction(t, shape{nodes: 3, replicas: 3, program: old})
 	install := func(program string, nodes []*node) {
 		p.backup.stop()
 		p.backup.program = program
@@ -23,7 +24,7 @@ func TestUpgradeAndRollBack(t *testing.T) {
 	}
 
 	install(harness.Program(), p.nodes[:2])
-	install(lastRelease, p.nodes[:2])
+	install(old, p.nodes[:2])
 	install(harness.Program(), p.nodes)
 
 	p.audit()
