@@ -110,7 +110,7 @@ CHECK_JS = --strict --noUnusedLocals --checkJs --noEmit --target es2022 --lib es
 lint test e2e soak: export GOGC = 300
 
 # With the build tag failpoints, these packages have further tests: each disables one rule, and expects a violation.
-PLANTED = pipelinedht/cmd/internal/node pipelinedht/partition/replica
+PLANTED = pipelinedht/cmd/internal/node pipelinedht/partition/host pipelinedht/partition/replica
 
 # This is go test ./... in two halves that run side by side, so that no test is compiled twice. make lint runs go vet.
 # The tests of whole nodes use one processor. The other half gives way to them, or they would end alone, long after it.

@@ -85,6 +85,33 @@ func TestChangefeedResetsPartitionWithTruncatedLog(t *testing.T) {
 	})
 }
 
+// Renewals keep their timestamps, so a log that has nothing else cannot show what was trimmed before them.
+func TestChangefeedResetsPartitionWithOnlyRenewals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
+		defer w.close()
+		w.put(1, "renewed", "v")
+		w.put(1, "deleted", "v")
+		m := newMirror(w)
+		stop := m.start(1)
+		m.awaitSynced(1)
+		stop()
+		m.takeCount(partition.EventReset)
+
+		w.del(1, "deleted")
+		for range 1000 {
+			w.node(1).do(t, partition.OpRenew, "renewed", nil)
+			time.Sleep(time.Second)
+		}
+		defer m.start(1)()
+
+		m.expectSameAs(n1)
+		if n := m.takeCount(partition.EventReset); n != 1 {
+			t.Errorf("%d resets, want 1", n)
+		}
+	})
+}
+
 // Unrelated writes truncate the log beyond the changefeed's cursor. None of them matches its prefix.
 func TestChangefeedIsNotResetByUnrelatedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

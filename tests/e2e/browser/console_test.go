@@ -13,6 +13,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -93,6 +94,34 @@ func TestConsoleReportsNodeDown(t *testing.T) {
 	p.AwaitTrue(peerRows + `.startsWith("peer1:down peer2:link")`)
 	nodes[0].Restart()
 	p.Await("#verdict", "Healthy")
+}
+
+// The browser starts late, and no other test runs meanwhile, because nobody is blamed when all nodes stall.
+func TestConsoleNamesSickNode(t *testing.T) {
+	nodes := harness.ClusterOf(t, 3, harness.Spec{Args: []string{"--partitions", "16"}})
+	harness.AwaitSettled(t, nodes)
+	sick := nodes[2]
+	var freezer sync.WaitGroup
+	t.Cleanup(freezer.Wait)
+	freezer.Go(func() {
+		for t.Context().Err() == nil && sick.Freeze() == nil {
+			time.Sleep(600 * time.Millisecond)
+			_ = sick.Thaw() // a node that has exited fails the waits below
+			time.Sleep(400 * time.Millisecond)
+		}
+	})
+
+	harness.Await(t, 2*time.Minute, "the node reports its pauses", func() error {
+		if raised, err := sick.Metric(`dht_slow{why="pauses"}`); raised != 1 {
+			return fmt.Errorf("got %v, %v", raised, err)
+		}
+		return nil
+	})
+
+	p := chromium.OpenPage(t, "http://"+nodes[0].Address())
+	p.Await("#peers", "up, sick (pauses)")
+	p.Await("body", "peer3 pauses again and again")
+	p.Await("body", "look at its CPU limit")
 }
 
 func TestConsoleReportsOverdueBackups(t *testing.T) {

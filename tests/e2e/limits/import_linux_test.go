@@ -4,57 +4,45 @@ package limits_test
 
 import (
 	"bufio"
-	"bytes"
 	"fmt"
-	"io"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"pipelinedht/tests/harness"
 )
 
-// The table is larger than the memory that its import may take. The node is a fake that only counts, because a real
-// one would spend most of the time.
+// The table is larger than the memory that its import may take. Only a real node gets several requests at once.
 func TestImportStreams(t *testing.T) {
 	t.Parallel()
 	const rows, rowBytes, maxMiB = 3000, 50_000, 95 // 150 MB within 100 MB
-	cmd := exec.CommandContext(t.Context(), harness.Program(), "import", "-", "--key", "id")
-	var received, peak atomic.Int64
-	started := make(chan struct{})
-	sink := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		<-started
-		body, _ := io.ReadAll(r.Body) // after an error, the import lacks results and fails
-		received.Add(int64(len(body)))
-		peak.Store(int64(peakMiB(cmd.Process.Pid))) // the process is waiting for this response
-		_, _ = io.WriteString(w, strings.Repeat(`{"status":200}`+"\n", bytes.Count(body, []byte("\n"))))
-	}))
-	defer sink.Close()
-	cmd.Args = append(cmd.Args, "--addr", sink.URL)
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	cmd := exec.CommandContext(t.Context(), harness.Program(), "import", "-", "--key", "id", "--addr", n.Address())
 	var out strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &out
 	in, err := cmd.StdinPipe()
 	must(t, err)
 	must(t, cmd.Start())
-	close(started)
 
 	table, text := bufio.NewWriter(in), strings.Repeat("x", rowBytes)
 	fmt.Fprint(table, "id;text\r\n")
 	for i := range rows {
 		fmt.Fprintf(table, "%d;%s\r\n", i, text)
 	}
-	_ = table.Flush() // if the import has ended early, its output says why
+	_ = table.Flush()                // if the import has ended early, its output says why
+	peak := peakMiB(cmd.Process.Pid) // it has read all that the pipe does not hold
 	in.Close()
-	if err := cmd.Wait(); err != nil || out.String() != fmt.Sprintf("%d rows done, 0 failed\n", rows) || received.Load() < rows*rowBytes {
-		t.Fatalf("got %v and %.1000q, and the node %d bytes", err, &out, received.Load())
+
+	if err := cmd.Wait(); err != nil || out.String() != fmt.Sprintf("%d rows done, 0 failed\n", rows) {
+		t.Fatalf("got %v and %.1000q", err, &out)
 	}
-	t.Logf("peak: %d MiB", peak.Load())
-	if peak.Load() > maxMiB && os.Getenv("DHTTEST_RACE") == "" { // the race detector multiplies it
-		t.Errorf("the import took %d MiB, want at most %d", peak.Load(), maxMiB)
+	if last, _, err := n.Get(fmt.Sprint(rows - 1)); !strings.Contains(last, text) {
+		t.Errorf("the last row: got %d bytes, %v", len(last), err)
+	}
+	t.Logf("peak: %d MiB", peak)
+	if peak > maxMiB && os.Getenv("DHTTEST_RACE") == "" { // the race detector multiplies it
+		t.Errorf("the import took %d MiB, want at most %d", peak, maxMiB)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
+	"net/http"
 	"os"
 	"strings"
 	"testing"
@@ -194,6 +195,35 @@ func TestMemoryLimitHoldsWithStalledClients(t *testing.T) {
 			expectWithinLimit(t, n, limit)
 		})
 	}
+}
+
+// A shared feed costs most for each watch if it has only two. Each prefix has one that stalls, and all match each write.
+func TestMemoryLimitHoldsWithManySharedWatches(t *testing.T) {
+	const limit, prefixes = 128, 500
+	n := harness.StartSpec(t, harness.Spec{
+		Name: "peer1", Env: []string{fmt.Sprintf("GOMEMLIMIT=%dMiB", limit)}, Args: []string{"--max-value", "1MiB"},
+	})
+	key := strings.Repeat("k", prefixes)
+	watches := 0
+	for ; watches < 2*prefixes; watches++ {
+		resp, err := http.Get("http://" + n.Address() + "/db?watch&since=now&prefix=" + key[:1+watches/2])
+		must(t, err)
+		defer resp.Body.Close()
+		if resp.StatusCode == http.StatusServiceUnavailable {
+			break
+		}
+		if watches%2 == 0 {
+			go io.Copy(io.Discard, resp.Body)
+		}
+	}
+
+	value := strings.Repeat("v", 3000)
+	for i := range soak.Size(200, 1000) {
+		must(t, n.Put(fmt.Sprint(key, i), value))
+	}
+
+	t.Logf("%d watches", watches)
+	expectWithinLimit(t, n, limit)
 }
 
 // TestDeletesReclaimMemory deletes most values of an in-memory node. Both its resident size and the size in its

@@ -75,6 +75,7 @@ type tcpRelay struct {
 	node     string
 	cuts     atomic.Int32 // count of requests for /db/cut
 	prefaces atomic.Int32
+	merged   atomic.Int64 // bytes that clients have sent after a preface
 }
 
 // preface begins a shared connection.
@@ -110,10 +111,15 @@ func (l *tcpRelay) relay(c net.Conn) {
 		c.Close()
 	}()
 	buffer := make([]byte, 64<<10)
+	isShared := false
 	for {
 		n, err := c.Read(buffer)
+		if isShared {
+			l.merged.Add(int64(n))
+		}
 		if bytes.HasPrefix(buffer[:n], []byte(preface)) {
 			l.prefaces.Add(1)
+			isShared = true
 		}
 		if bytes.Contains(buffer[:n], []byte(" /db/cut ")) {
 			l.cuts.Add(1)
@@ -156,6 +162,19 @@ func TestProxiesSupportClientUseCases(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// The way back to single requests is silent, so every other test of a crowd would pass without merging.
+func TestClientSharesConnectionThroughTCPRelay(t *testing.T) {
+	t.Parallel()
+	l := startRelay(t, harness.Start(t, "peer1", "--partitions", "4").Address())
+	callers := crowd.Crowd{Callers: 8}
+
+	must(t, callers.Check(t.Context(), 1, 200, l.Addr().String()))
+
+	if l.merged.Load() == 0 {
+		t.Errorf("no request was merged, after %d prefaces", l.prefaces.Load())
 	}
 }
 

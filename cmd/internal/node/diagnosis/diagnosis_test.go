@@ -1,6 +1,7 @@
 package diagnosis
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -26,6 +27,22 @@ func TestBypassBuildsNoReplicas(t *testing.T) {
 		got := thirdOutOfSync(status.NodeReport{Slow: slow}).Replicating
 		if (got != nil) != builds {
 			t.Errorf("with the sickness %q, still to be built: %+v", slow, got)
+		}
+	}
+}
+
+func TestSickNodeIsNamedWithWhatToLookAt(t *testing.T) {
+	for cause, advice := range map[health.Reason]string{
+		health.SlowDisk:    "iostat",
+		health.SlowNetwork: "packet loss",
+		health.Pauses:      "its CPU limit, its swap",
+		health.BadLink:     "routes and firewalls",
+	} {
+		reasons := thirdOutOfSync(status.NodeReport{Serving: true, Slow: cause.SlowComponent()}).Reasons
+
+		isAdvice := func(reason string) bool { return strings.HasPrefix(reason, "c ") && strings.Contains(reason, advice) }
+		if !slices.ContainsFunc(reasons, isAdvice) {
+			t.Errorf("got %q, want c with %q", reasons, advice)
 		}
 	}
 }
