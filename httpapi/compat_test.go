@@ -7,7 +7,7 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// Link was </db?...> in 5222bae, so pagers put the host in front of it. Now it is <?...>.
+// Link was </db?...> in 0.2.0, so pagers put the host in front of it. Now it is <?...>.
 func TestPaginationLinkWorksBehindBareHost(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, key := range []string{"a", "k1", "k2", "k3"} {
@@ -109,7 +109,7 @@ func TestIdentityIsNoContentEncoding(t *testing.T) {
 	}
 }
 
-func TestRequestsOf5222baeAreStillAccepted(t *testing.T) {
+func TestRequestsOfLevelOneAreStillAccepted(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	if a := f.do(t, "GET", "/dht/recover?probe=1", ""); a.status != 200 {
 		t.Errorf("the recovery plan with a parameter of monitoring: got %d %q", a.status, a.body)

@@ -139,7 +139,7 @@ var listParameters = []string{"prefix", "after", "delimiter", "values", "limit",
 // notWithCount are the parameters that a count refuses, because a client would expect them to have an effect.
 var notWithCount = []string{"delimiter", "values", "limit", "snapshot", watchQuery, "since"}
 
-// isListingAtRoot reports whether a request for "/" means a listing. Release 5222bae sent Link as </db?after=...>,
+// isListingAtRoot reports whether a request for "/" means a listing. Release 0.2.0 sent Link as </db?after=...>,
 // so pagers written for it put only the host in front. With today's <?after=...> they request "/". Health checks
 // may add parameters of their own, so all parameters must be those of a listing.
 func isListingAtRoot(r *http.Request) bool {

@@ -11,7 +11,7 @@ import (
 
 // Proxies such as nginx retry a PUT or DELETE if a node breaks the connection. The retry could undo another
 // client's write, or report a failed condition although the first attempt took effect. They do not retry a POST.
-// So a put is a POST, and a delete is a batch of one line, which all releases since 5222bae understand. A batch cannot
+// So a put is a POST, and a delete is a batch of one line, which all releases since 0.2.0 understand. A batch cannot
 // have an idempotency key, though. With one, a delete is a DELETE, which a proxy may then retry.
 
 // Delete removes a key if condition holds, and reports whether the key existed. A missing key is not an error. The

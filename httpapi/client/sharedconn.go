@@ -195,7 +195,7 @@ func (s *sharedConn) writeLoop() {
 
 		_, err := s.conn.Write(frames)
 		if err != nil {
-			// What the node has sent before it closed the connection may still settle some requests.
+			// What the node has sent before it closed the connection may still answer some requests.
 			_ = s.conn.SetReadDeadline(time.Now().Add(probeAfter))
 			s.retire()
 			return

@@ -80,7 +80,7 @@ func New(rawWall func() time.Time, monotonic func() time.Duration) *Clock {
 	return &Clock{rawWall: rawWall, monotonic: monotonic, floor: Earliest, floorAt: now, lastRaw: rawWall(), lastRawAt: now, steppedAt: now, waiting: true}
 }
 
-// Open reads the floor from the store. Release 5222bae did not save the time. Then the highest version among the
+// Open reads the floor from the store. Release 0.2.0 did not save the time. Then the highest version among the
 // replicas of generation stands in for it, since versions are timestamps, but only if the raw wall clock is far behind.
 func (c *Clock) Open(store *storage.Store, generation storage.Generation) error {
 	text, found, err := store.Meta(metaKey)

@@ -55,7 +55,7 @@ func (c *cluster) standAlone(name string) {
 	}
 }
 
-// A leave that finishes after a crash, and one by release 5222bae, set the mark like any other.
+// A leave that finishes after a crash, and one by release 0.2.0, set the mark like any other.
 func TestDepartedAfterKillOrLeaveByOlderRelease(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -75,7 +75,7 @@ func TestDepartedAfterKillOrLeaveByOlderRelease(t *testing.T) {
 		left("c")
 
 		c.leave("b")
-		if err := c.node("b").store.SetMeta(map[string][]byte{departedKey: nil}); err != nil { // as revision 5222bae has it
+		if err := c.node("b").store.SetMeta(map[string][]byte{departedKey: nil}); err != nil { // as release 0.2.0 has it
 			t.Fatal(err)
 		}
 		for range 2 {

@@ -18,7 +18,8 @@ import (
 //
 // Tellers move money between accounts, and an auditor checks that the sum stays 0. Each request of a teller also adds 1
 // to the teller's own counter, and is sent again, to any node, until it has a response. So the counter must be the
-// number of requests. The last teller only counts, by single writes.
+// number of requests. The last teller only counts, by single writes. A clients.Bank could not check that, since it
+// sends each transfer once and allows for an unknown outcome.
 type bank struct {
 	w        *workload
 	accounts []string

@@ -1142,7 +1142,7 @@ class Answer {
 			return Object.assign(new CheckFailed(text, 412, this.code), { ttl, line, key, version: etag && Number(etag) })
 		}
 
-		// The cluster remembers a success, 412 and 409. Nothing else settles an earlier attempt.
+		// The cluster remembers a success, 412 and 409. Nothing else decides an earlier attempt.
 		const isRetriedWrite = this.request.idempotencyKey || this.request.idempotent
 		const isOpen = isRetriedWrite && this.repeated && this.status !== 409
 		if (this.status === 412 || isOpen || (!this.hadNoEffect && !isRead(this.request))) {
@@ -1910,8 +1910,8 @@ class Balancer {
 
 		const limit = 2 * Math.min(...roundTrips) + 0.002
 		const near = this.#urls.filter((_, i) => roundTrips[i] < limit)
-		const isSettled = this.#hasSpread && near.includes(before)
-		if (near.length > 0 && !isSettled && this.current === before) this.current = near[Math.floor(Math.random() * near.length)]
+		const stays = this.#hasSpread && near.includes(before)
+		if (near.length > 0 && !stays && this.current === before) this.current = near[Math.floor(Math.random() * near.length)]
 		this.#hasSpread = true
 	}
 }
@@ -2057,7 +2057,7 @@ function newIdempotencyKey() {
 }
 
 /**
- * Reports whether a proxy has sent a status that would settle the outcome if a node had sent it. That may be a page to
+ * Reports whether a proxy has sent a status that would decide the outcome if a node had sent it. That may be a page to
  * log in, or a 503 for a connection that broke after the write.
  * @param {Response} response
  */

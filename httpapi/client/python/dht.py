@@ -1312,7 +1312,7 @@ class _Answer(NamedTuple):
         if condition_failed and (not self.repeated or request.may_repeat()):
             return self._condition_failed(request, text)
 
-        # The cluster remembers a success, 412 and 409. Nothing else settles an earlier attempt.
+        # The cluster remembers a success, 412 and 409. Nothing else decides an earlier attempt.
         is_retried_write = request.idempotency_key or request.idempotent
         is_open = is_retried_write and self.repeated and self.status != HTTPStatus.CONFLICT
         if condition_failed or is_open or not (self.had_no_effect(request) or request.is_read()):
@@ -1924,8 +1924,8 @@ class _Balancer:
 
         limit = 2 * min(round_trips.values()) + 0.002
         near = [node for node, seconds in round_trips.items() if seconds < limit]
-        is_settled = self._has_spread and before in near
-        if near and not is_settled and self.current == before:
+        stays = self._has_spread and before in near
+        if near and not stays and self.current == before:
             self.current = random.SystemRandom().choice(near)  # All instances may have seeded random alike.
         self._has_spread = True
 
@@ -2096,7 +2096,7 @@ class _Response:
         self.endpoint.note_response(self.status, headers)
 
     def is_misleading(self) -> bool:
-        """Reports whether a proxy has sent a status that would settle the outcome if a node had sent it.
+        """Reports whether a proxy has sent a status that would decide the outcome if a node had sent it.
 
         That may be a page to log in, or a 503 for a connection that broke after the write.
         """

@@ -131,7 +131,7 @@ func TestLegacyUpgradeFailureChangesNothing(t *testing.T) {
 	}
 }
 
-// A legacy store must not be reported as damaged, or users would delete it. Release 5222bae did that. A user who has
+// A legacy store must not be reported as damaged, or users would delete it. Release 0.2.0 did that. A user who has
 // tried that release can still upgrade.
 func TestLegacyStoreIsNotReportedAsDamaged(t *testing.T) {
 	t.Parallel()

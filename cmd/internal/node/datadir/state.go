@@ -76,7 +76,7 @@ func (s State) IsRecovered() bool {
 	return b != nil && b.Left && s.Recovered != nil
 }
 
-// HasJustLeft infers the mark of a departed node for release 5222bae, which did not store it. It reports
+// HasJustLeft infers the mark of a departed node for release 0.2.0, which did not store it. It reports
 // whether the node has left its cluster and has not restarted since. In that release a restart made the node ready,
 // so it may be in use by now. A recovery differs from a leave only by State.Recovered.
 func (s State) HasJustLeft() bool {
