@@ -7,8 +7,11 @@ import (
 	"time"
 )
 
+const lastBackupPath = "/dht/last-backup"
+
 // RecordBackup tells the cluster that a backup of its state at that time is safely stored. From then on, its status and
-// metrics say when the next one is overdue. every is the interval between backups; 0 leaves it unchanged.
+// metrics say when the next one is overdue. every is the interval between backups; 0 leaves it unchanged. With
+// several addresses, it tries each member once.
 func (c *Client) RecordBackup(ctx context.Context, at time.Time, every time.Duration) error {
 	return c.recordBackup(ctx, url.Values{}, at, every)
 }
@@ -28,19 +31,21 @@ func (c *Client) recordBackup(ctx context.Context, query url.Values, at time.Tim
 	if every != 0 {
 		query.Set("every", every.String())
 	}
-	_, _, err := c.fetch(ctx, call{method: http.MethodPut, path: "/dht/last-backup", query: query.Encode(), idempotent: true})
+
+	// A fork finds its cluster as that of the backup has done.
+	_, _, err := c.fork().fetch(ctx, call{method: http.MethodPut, path: lastBackupPath, query: query.Encode(), idempotent: true})
 	return explainOlderRelease(err)
 }
 
 // ForgetBackup tells the cluster to expect no more backups. It needs the permission membership.
 func (c *Client) ForgetBackup(ctx context.Context) error {
-	_, _, err := c.fetch(ctx, call{method: http.MethodDelete, path: "/dht/last-backup", idempotent: true})
+	_, _, err := c.fetch(ctx, call{method: http.MethodDelete, path: lastBackupPath, idempotent: true})
 	return explainOlderRelease(err)
 }
 
 // ForgetBackupOf is ForgetBackup for one repository.
 func (c *Client) ForgetBackupOf(ctx context.Context, repository string) error {
 	query := url.Values{"repository": {repository}}
-	_, _, err := c.fetch(ctx, call{method: http.MethodDelete, path: "/dht/last-backup", query: query.Encode(), idempotent: true})
+	_, _, err := c.fetch(ctx, call{method: http.MethodDelete, path: lastBackupPath, query: query.Encode(), idempotent: true})
 	return explainOlderRelease(err)
 }

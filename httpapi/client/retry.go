@@ -43,8 +43,12 @@ const (
 
 // policyFor returns the policy of an ordinary call. Requests about one node, such as Leave, never fail over.
 func (c *Client) policyFor(call *call) policy {
-	if c.failsOver() && call.isForAnyNode() {
+	switch {
+	case !c.failsOver():
+	case call.isForAnyNode():
 		return anyNode
+	case call.method == http.MethodPut && call.path == lastBackupPath: // waiting would hold up the next backup
+		return oneRound
 	}
 	return ownNode
 }

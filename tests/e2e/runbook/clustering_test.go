@@ -25,6 +25,7 @@ func TestAddAndDecommissionNodes(t *testing.T) {
 	p.backup.stop()
 	p.backup.start()
 	p.awaitSettled()
+	p.awaitRecord()
 
 	p.audit()
 }
@@ -34,9 +35,9 @@ func TestMaintenance(t *testing.T) {
 	const replaceAfter = 3 * time.Second
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 4, replicas: 3, env: map[string]string{"DHT_REPLACE_AFTER": replaceAfter.String()}})
-	away := p.nodes[3]
+	away := p.nodes[0]
 	checkReplaced := func() error {
-		c := p.adminClient(p.nodes[0])
+		c := p.adminClient(p.nodes[1])
 		defer c.Close()
 		ring, err := c.Ring()
 		must(t, err)
@@ -46,7 +47,7 @@ func TestMaintenance(t *testing.T) {
 	p.run("config", "replace-after", "2h")
 	away.stop()
 	time.Sleep(2 * replaceAfter)
-	p.awaitPoint()
+	p.awaitRecord()
 	if checkReplaced() == nil {
 		t.Error("the node was replaced during its maintenance")
 	}

@@ -5,6 +5,7 @@ package runbook_test
 import (
 	"cmp"
 	"crypto/rand"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"os"
@@ -79,6 +80,20 @@ func (p *production) awaitPoint() string {
 		return nil
 	}))
 	return later[1]
+}
+
+// awaitRecord waits until the cluster knows of a new point. Otherwise its alert would fire.
+func (p *production) awaitRecord() {
+	p.t.Helper()
+	called := time.Now()
+	must(p.t, harness.PollEvery(300*time.Millisecond, patience, func() error {
+		var status struct{ Backup struct{ At time.Time } }
+		err := json.Unmarshal([]byte(p.try("status", "-o", "json").Stdout), &status)
+		if err == nil && status.Backup.At.Before(called) {
+			return fmt.Errorf("the last point in the status is of %v", status.Backup.At)
+		}
+		return err
+	}))
 }
 
 // audit compares the cluster with what was acknowledged, and so the backup, by the steps of "Rehearse a restore".
