@@ -47,6 +47,7 @@ the latest slow requests.`,
 			defer restore()
 		}
 
+		source := &statusSource{given: c}
 		for before := s; ; {
 			if err := printTopFrame(p, s, before, err); err != nil {
 				return err
@@ -58,7 +59,7 @@ the latest slow requests.`,
 			}
 
 			last := s
-			s, err = fetchStatusFromAny(ctx, c, last)
+			s, err = source.fetch(ctx, last)
 			switch {
 			case err != nil && ctx.Err() != nil:
 				return nil
@@ -95,11 +96,17 @@ func findReport(s *status.Status, id partition.NodeID) *status.NodeReport {
 	return nil
 }
 
-// fetchStatusFromAny fetches the status through c. If that fails, it tries the nodes that responded in last.
-func fetchStatusFromAny(ctx context.Context, c *client.Client, last *status.Status) (s *status.Status, err error) {
-	clients := []*client.Client{c}
+// statusSource stays at a node for as long as that responds, so that a silent one delays only one frame.
+type statusSource struct {
+	given   *client.Client
+	current *client.Client // the last that has responded, or nil
+}
+
+// fetch tries the current node, the given one, and then those that responded in last.
+func (src *statusSource) fetch(ctx context.Context, last *status.Status) (s *status.Status, err error) {
+	clients := slices.Compact([]*client.Client{cmp.Or(src.current, src.given), src.given})
 	for _, n := range last.Nodes {
-		if other := c.At(n.Address); n.Answers && other != nil {
+		if other := src.given.At(n.Address); n.Answers && other != nil {
 			clients = append(clients, other)
 		}
 	}
@@ -109,6 +116,7 @@ func fetchStatusFromAny(ctx context.Context, c *client.Client, last *status.Stat
 		_, s, err = fetchStatus(attemptCtx, c)
 		cancel()
 		if err == nil {
+			src.current = c
 			return s, nil
 		}
 	}

@@ -100,14 +100,35 @@ func TestTopFailsOverToAnotherNode(t *testing.T) {
 	dht.At(first.URL).RunUntil(t, "the first node is down", "top")
 }
 
+func TestTopStaysAwayFromNodeThatHasFailed(t *testing.T) {
+	var attempts atomic.Int32
+	failed := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		attempts.Add(1)
+		panic(http.ErrAbortHandler)
+	}))
+	defer failed.Close()
+	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, statusOneDown) }))
+	defer other.Close()
+	source := &statusSource{given: client.New(failed.URL)}
+	last := &status.Status{Nodes: []status.NodeStatus{{Address: other.Listener.Addr().String(), Answers: true}}}
+
+	for frame := range 3 {
+		if _, err := source.fetch(t.Context(), last); err != nil || attempts.Load() != 1 {
+			t.Errorf("frame %d: got %v, after %d attempts at the failed node", frame, err, attempts.Load())
+		}
+	}
+}
+
 func TestTokenIsNotSentInCleartextByTop(t *testing.T) {
 	t.Setenv("DHT_TOKEN", "a token of the tests")
 	n := clitest.NewTwoNodes(t, func() {})
 	last := &status.Status{Nodes: []status.NodeStatus{{Address: n.Seed, Answers: true}, {Address: n.Discovered, Answers: true}}}
-	if _, err := fetchStatusFromAny(t.Context(), client.New(n.Seed), last); err == nil || n.Leaked.Load() > 0 {
+	source := &statusSource{given: client.New(n.Seed)}
+	if _, err := source.fetch(t.Context(), last); err == nil || n.Leaked.Load() > 0 {
 		t.Errorf("%d requests leaked the token, error %v", n.Leaked.Load(), err)
 	}
-	if _, _ = fetchStatusFromAny(t.Context(), client.New(n.Seed, n.Discovered), last); n.Leaked.Load() == 0 {
+	source = &statusSource{given: client.New(n.Seed, n.Discovered)}
+	if _, _ = source.fetch(t.Context(), last); n.Leaked.Load() == 0 {
 		t.Error("the second node got no request, though the client was given its address")
 	}
 }

@@ -112,6 +112,7 @@ type verification struct {
 	lastResponse    [verifyKeys]time.Duration // for each key, on the history's clock
 	longestGap      time.Duration             // the longest time without a response for one key
 	longestGapStart time.Duration
+	hasEnded        bool
 }
 
 // newVerification discovers the nodes, and checks that the client has the permission to write.
@@ -179,21 +180,35 @@ func (v *verification) run(ctx context.Context, duration time.Duration, progress
 		}
 	}
 
+	v.endGaps()
 	clients.Wait()
-	for i := range verifyKeys {
-		v.recordResponse(i) // count a gap that is still open
-	}
 	txns.Wait()
+	v.deleteKeys(context.WithoutCancel(ctx))
+}
 
-	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), verifyTimeout)
-	defer cancel()
+// deleteKeys deletes through all nodes until one has deleted all, since any may hang. Keys that are left expire.
+func (v *verification) deleteKeys(ctx context.Context) {
 	keys := v.txns.lists.Keys()
 	for i := range verifyKeys {
 		keys = append(keys, v.key(i))
 	}
-	for _, key := range keys {
-		_, _ = v.randomNode().Delete(cleanupCtx, key, client.Condition{}) // on an error the key expires
+
+	ctx, finish := context.WithTimeout(ctx, verifyTimeout)
+	defer finish()
+	var nodes sync.WaitGroup
+	for _, node := range v.nodes.Load().usable {
+		nodes.Go(func() {
+			var failed error
+			for _, key := range keys {
+				_, err := node.Delete(ctx, key, client.Condition{})
+				failed = errors.Join(failed, err)
+			}
+			if failed == nil {
+				finish()
+			}
+		})
 	}
+	nodes.Wait()
 }
 
 // requests returns how many requests for single keys the history has, and how many of them have an unknown outcome.
@@ -252,11 +267,22 @@ func (v *verification) recordResponse(key int) {
 	now := v.history.Now()
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if gap := now - v.lastResponse[key]; gap > v.longestGap {
+	if gap := now - v.lastResponse[key]; gap > v.longestGap && !v.hasEnded {
 		v.longestGap = gap
 		v.longestGapStart = v.lastResponse[key]
 	}
 	v.lastResponse[key] = now
+}
+
+// endGaps counts the gaps that are still open. From now on no client asks, so a late response proves no outage.
+func (v *verification) endGaps() {
+	for i := range verifyKeys {
+		v.recordResponse(i)
+	}
+
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.hasEnded = true
 }
 
 func (v *verification) recordFailure(err error, unknown bool) {

@@ -8,7 +8,10 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/httpapi/client"
@@ -106,5 +109,42 @@ func TestVerifyClientSticksToTheFirstOfSeveralAddresses(t *testing.T) {
 	}
 	if _, err := v.randomNode().Get(t.Context(), "k"); err == nil {
 		t.Error("a read succeeded, although its node is unavailable")
+	}
+}
+
+func TestVerifyCountsNoOutageAfterItsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := &verification{history: lincheck.NewHistory()}
+		time.Sleep(time.Second)
+
+		v.endGaps()
+		time.Sleep(verifyTimeout)
+		v.recordResponse(0)
+
+		if v.longestGap.Round(time.Millisecond) != time.Second {
+			t.Errorf("got %v, want the second for which clients have asked", v.longestGap)
+		}
+	})
+}
+
+func TestVerifyDeletesItsKeysBesideFrozenNode(t *testing.T) {
+	frozen := httptest.NewUnstartedServer(nil)
+	defer frozen.Close()
+	var deletes atomic.Int32
+	well := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			deletes.Add(1)
+		}
+		fmt.Fprintln(w, `{"status":200}`)
+	}))
+	defer well.Close()
+	v := &verification{prefix: "verify-"}
+	v.txns.lists = lincheck.NewLists("list-", verifyLists)
+	v.nodes.Store(&verifiedNodes{usable: []verifiedNode{{Client: client.New(frozen.Listener.Addr().String())}, {Client: client.New(well.URL)}}})
+
+	v.deleteKeys(t.Context())
+
+	if want := verifyKeys + len(v.txns.lists.Keys()); int(deletes.Load()) != want {
+		t.Errorf("got %d deletes, want %d", deletes.Load(), want)
 	}
 }
