@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -157,12 +158,13 @@ func settingValues(s *client.Settings) map[string]any {
 func printSettings(p *cli.Program, s *client.Settings, args []string) (err error) {
 	switch len(args) {
 	case 0:
-		text := fmt.Sprintf("cluster     %s\npartitions  %d\nreplicas    %d\nmissing     %d\n",
+		table := tabwriter.NewWriter(p.Stdout, 0, 0, 2, ' ', 0)
+		fmt.Fprintf(table, "cluster\t%s\npartitions\t%d\nreplicas\t%d\nmissing\t%d\n",
 			cmp.Or(s.Cluster, "-"), s.Partitions, s.Replicas, s.Missing)
 		if s.ReplaceAfter != "" {
-			text += "replace-after  " + s.ReplaceAfter + "\n"
+			fmt.Fprintf(table, "replace-after\t%s\n", s.ReplaceAfter)
 		}
-		_, err = fmt.Fprint(p.Stdout, text)
+		err = table.Flush()
 	case 1:
 		_, err = fmt.Fprintln(p.Stdout, settingValues(s)[args[0]])
 	default:

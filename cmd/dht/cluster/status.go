@@ -3,7 +3,9 @@ package cluster
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net/http"
 
 	"github.com/spf13/cobra"
 
@@ -45,6 +47,9 @@ The exit status is 0 if the cluster is healthy, and 1 if it is not, or if no nod
 
 		text, s, err := fetchStatus(ctx, c)
 		if err != nil {
+			if *clearBackup {
+				p.Warnf("--clear-backup is done, but the status cannot be shown")
+			}
 			return err
 		}
 		if *raw {
@@ -87,5 +92,11 @@ func forgetBackups(ctx context.Context, c *client.Client, args []string) error {
 	if len(args) == 0 {
 		return c.ForgetBackup(ctx)
 	}
-	return c.ForgetBackupOf(ctx, args[0])
+
+	// A program may have recorded any name, so that comes first.
+	err := c.ForgetBackupOf(ctx, args[0])
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusConflict {
+		return c.ForgetBackupOf(ctx, cli.RepositoryName(args[0]))
+	}
+	return err
 }

@@ -1,6 +1,8 @@
 package data
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"testing"
 	"time"
 
@@ -26,5 +28,20 @@ func TestBackupEndsOnlyTheAlertOfItsOwnRepository(t *testing.T) {
 	expectMessages(t, status("s3://dead"), cli.ExitUsage)
 	expectMessages(t, status("--clear-backup ''"), cli.ExitError)
 	expectMessages(t, status(""), cli.ExitOK, "--clear-backup s3://dead")
-	expectMessages(t, status("--clear-backup s3://dead"), cli.ExitOK, dir, `"summary": "the last restore point`)
+	expectMessages(t, status("--clear-backup s3://dead/"), cli.ExitOK, dir, `"summary": "the last restore point`)
+	expectMessages(t, status("--clear-backup ./"), cli.ExitOK)
+	expectMessages(t, status("--clear-backup "+dir), cli.ExitError, "no backups are expected")
+}
+
+func TestClearBackupNamesItsEffectIfStatusIsRefused(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodDelete {
+			http.Error(w, "it needs metrics", http.StatusForbidden)
+		}
+	}))
+	defer node.Close()
+
+	r := dht.At(node.URL).Run(t, "", "status", "--clear-backup")
+
+	expectMessages(t, r, cli.ExitError, "--clear-backup is done", "it needs metrics")
 }

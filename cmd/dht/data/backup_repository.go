@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"runtime/debug"
 	"strings"
 	"time"
@@ -221,18 +220,9 @@ func (r *repositoryBackup) record(ctx context.Context, added repository.Added) {
 	}
 	limited, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
-	if err := r.client.RecordBackupOf(limited, r.name(), added.Time, r.every); err != nil && ctx.Err() == nil {
+	if err := r.client.RecordBackupOf(limited, cli.RepositoryName(r.location), added.Time, r.every); err != nil && ctx.Err() == nil {
 		r.Warnf("warning: the point is saved, but 'dht status' may not show it: %s", cli.DescribeError(err, false))
 	}
-}
-
-// name returns what the cluster calls the repository. It has no host, because a pod gets a new one with each start.
-func (r *repositoryBackup) name() string {
-	path, err := filepath.Abs(r.location)
-	if err != nil || strings.HasPrefix(r.location, "s3://") {
-		return r.location
-	}
-	return path
 }
 
 func (r *repositoryBackup) expire(ctx context.Context) (points int, err error) {
