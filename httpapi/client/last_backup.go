@@ -32,8 +32,10 @@ func (c *Client) recordBackup(ctx context.Context, query url.Values, at time.Tim
 		query.Set("every", every.String())
 	}
 
-	// A fork finds its cluster as that of the backup has done.
-	_, _, err := c.fork().fetch(ctx, call{method: http.MethodPut, path: lastBackupPath, query: query.Encode(), idempotent: true})
+	if c.failsOver() {
+		c = c.fork() // it finds its cluster anew, as each backup does
+	}
+	_, _, err := c.fetch(ctx, call{method: http.MethodPut, path: lastBackupPath, query: query.Encode(), idempotent: true})
 	return explainOlderRelease(err)
 }
 

@@ -27,6 +27,15 @@ func TestRecordBackupFailsOver(t *testing.T) {
 	}
 }
 
+func TestRecordBackupStaysAtChosenNode(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		if err := m.clientAtA().At(m.c.address).RecordBackup(t.Context(), time.Now(), 0); err != nil {
+			t.Error(err)
+		}
+		m.c.expect(t, "/dht/last-backup", 1)
+	})
+}
+
 func TestRecordBackupSkipsNodeThatHasLeft(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		left := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
