@@ -123,7 +123,7 @@ func recoverFromQuorumLoss(p *production) {
 	survivors := p.nodes[len(lost):]
 	destroy(lost...)
 	p.startNodes()
-	for _, n := range lost {
+	for _, n := range p.nodes { // each survivor notices by itself, while its status may pass on the advice of another
 		p.awaitOutput("dht raft recover", "ready", "--addr", n.address)
 	}
 
