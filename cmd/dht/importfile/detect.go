@@ -116,6 +116,7 @@ func explainNoTable(h head, o *Options, err error) error {
 
 	switch {
 	case errors.Is(err, errUnknownFormat) && !h.whole:
+	case errors.Is(err, errDrawnTable): // it quotes nothing, and names the flag that helps
 	case hasVariables && o.Key != "":
 		return fmt.Errorf("the file is not a table with the column %.80q. If it is a .env file, its names are the keys: leave --key out", o.Key)
 	case hasVariables:

@@ -30,6 +30,9 @@ var (
 		"for another separator than comma, semicolon, tab or |, add --separator")
 )
 
+var errDrawnTable = errors.New("the table is drawn for reading, as in Markdown or by psql, and its cells are padded: export it as CSV. " +
+	"If the dashes are data, add --separator '|'")
+
 // header is a row that may name a table's columns.
 type header struct {
 	csvRow
@@ -74,8 +77,7 @@ func findHeader(h head, o *Options) (found *header, rivals []*header, err error)
 		// By another separator the whole header would be one column of this name.
 		return nil, nil, fmt.Errorf("--key takes one column, and the table has %s", listNames(likely.names))
 	case found.separator == '|' && o.Separator == 0 && ruleLine.Match(h.text):
-		return nil, nil, errors.New("the table is drawn for reading, as in Markdown or by psql, and its cells are padded: export it as CSV. " +
-			"If the dashes are data, add --separator '|'")
+		return nil, nil, errDrawnTable
 	}
 
 	isNoRival := func(r *header) bool { return r.isDataOf(found, key) || !r.isRivalOf(found) }

@@ -119,6 +119,7 @@ func TestTable(t *testing.T) {
 		"two keys":         {"id,n\n1,a\n", Options{Key: "id,n"}, `refused: --key takes one column, and the table has "id", "n"`},
 		"Markdown":         {"| id | n |\n|---|:--|\n| 1 | a |\n", byID, "refused: …export it as CSV…"},
 		"dashes as data":   {"id|n\n---|---\n", Options{Key: "id", Separator: '|'}, `---={"id":"---","n":"---"}`},
+		"dashes and A=1":   {"id|n|m\n---||\n\"a\nA=1\n\"|1|2\n", byID, "refused: …--separator…"},
 		"psql":             {" id | n \n----+---\n  1 | a\n(1 row)\n", byID, "refused: …export it as CSV…"},
 		"a formula":        {"id,n\n=\"007\",a\n", byID, `failed: line 2: "id" is the formula…`},
 		"a wrong --key":    {"no;name\n1;Ada\n", byID, `refused: the table has no column "id": line 1 has "no", "name"…`},
