@@ -125,6 +125,7 @@ func (s *adminHandler) join(w http.ResponseWriter, r *http.Request) error {
 	setHeader(w, "DHT-Imported", strconv.Itoa(report.Imported))
 	setHeader(w, "DHT-Import-Replaced", strconv.Itoa(report.Replaced))
 	setHeader(w, "DHT-Import-Lost", strconv.Itoa(report.Lost))
+	setHeader(w, "DHT-Import-Damaged", strconv.Itoa(report.Damaged))
 	setHeader(w, "DHT-Partitions-Waiting", strconv.Itoa(report.Waiting))
 	return nil
 }

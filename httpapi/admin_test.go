@@ -22,12 +22,13 @@ func TestPeersAreListedOnePerLine(t *testing.T) {
 func TestJoinPassesContactsAndReports(t *testing.T) {
 	for _, method := range []string{"POST", "PUT"} {
 		f := start(t, httpapi.Limits{})
-		f.cluster.report = httpapi.JoinReport{Imported: 12, Replaced: 4, Lost: 3, Waiting: 5}
+		f.cluster.report = httpapi.JoinReport{Imported: 12, Replaced: 4, Lost: 3, Waiting: 5, Damaged: 2}
 		a := f.do(t, method, "/dht/join", "peer1:a:1\r\npeer2:b:2")
 		a.expect(t, 200, "")
 		a.expectHeader(t, "DHT-Imported", "12")
 		a.expectHeader(t, "DHT-Import-Replaced", "4")
 		a.expectHeader(t, "DHT-Import-Lost", "3")
+		a.expectHeader(t, "DHT-Import-Damaged", "2")
 		a.expectHeader(t, "DHT-Partitions-Waiting", "5")
 		a.expectHeader(t, "DHT-Already-Member", "")
 		want := []httpapi.Contact{{Name: "peer1", Address: "a:1"}, {Name: "peer2", Address: "b:2"}}

@@ -20,6 +20,9 @@ type JoinReport struct {
 	Replaced      int  `json:"replaced"`       // cluster values superseded by a later write or delete on the node
 	Lost          int  `json:"lost"`           // keys of the node superseded by a later write in the cluster
 	Waiting       int  `json:"waiting"`        // partitions whose data is on no peer that is up
+
+	// Damaged counts the ranges of keys that the node could not read from its disk. Only a backup has those keys now.
+	Damaged int `json:"damaged,omitempty"`
 }
 
 // Join makes the node join the cluster of the first usable contact. Contacts have the form name:host:port. Join
@@ -35,6 +38,7 @@ func (c *Client) Join(ctx context.Context, contacts []string) (JoinReport, error
 		Replaced:      headerInt(h, "DHT-Import-Replaced"),
 		Lost:          headerInt(h, "DHT-Import-Lost"),
 		Waiting:       headerInt(h, "DHT-Partitions-Waiting"),
+		Damaged:       headerInt(h, "DHT-Import-Damaged"),
 	}, nil
 }
 

@@ -39,6 +39,6 @@ const (
 	NoSpace              = "no_space"               // the write fails until space is freed
 	NodesMissing         = "nodes_missing"          // the request fails until nodes are started or given up
 	LeftCluster          = "left_cluster"           // the node is not ready, because it has left its cluster
-	LeaveStalled         = "leave_stalled"          // the node is not ready, and its leave waits for space on the others
+	LeaveStalled         = "leave_stalled"          // the node is not ready, and its leave is held up by a lack of space, or by damage
 	OutcomeUnknown       = "outcome_unknown"        // the request may have taken effect
 )

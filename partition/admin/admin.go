@@ -27,7 +27,7 @@ var (
 var (
 	// ErrLeft means that the node has left its cluster on request, and serves only the keys that it has kept.
 	ErrLeft = errors.New("this node has left its cluster")
-	// ErrLeaveStalled means that the node's leave waits until the other nodes have space for its replicas.
+	// ErrLeaveStalled means that the node's leave cannot go on: the others lack space, or an only replica is damaged.
 	ErrLeaveStalled = errors.New("the leave cannot finish")
 )
 
@@ -38,6 +38,7 @@ type JoinReport struct {
 	Replaced      int  // values in the cluster that a later write or delete on this node has replaced
 	Lost          int  // keys of this node that had a later write in the cluster
 	Waiting       int  // partitions without any peer that is up and has their data
+	Damaged       int  // ranges of keys that this node could not read from its disk, and has left out
 }
 
 // ForgetReport is the result of Forget.

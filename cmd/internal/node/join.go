@@ -249,7 +249,8 @@ func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
 
 	count := mg.Progress()
 	report := admin.JoinReport{
-		Imported: count.Merged, Replaced: count.Replaced, Lost: count.Lost, Waiting: mbr.Quorum.CountUnserved(m),
+		Imported: count.Merged, Replaced: count.Replaced, Lost: count.Lost, Damaged: count.Damaged,
+		Waiting: mbr.Quorum.CountUnserved(m),
 	}
 
 	n.log.Info("joined", "cluster", mbr.Record.Cluster,

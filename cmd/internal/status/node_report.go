@@ -21,6 +21,7 @@ type NodeReport struct {
 	Conflicts   *MergeConflicts     `json:"merge,omitempty"`       // the conflicts of its last join by discovery
 	Rollback    *Rollback           `json:"rollback,omitempty"`    // absent unless it has found one
 	Damaged     int                 `json:"damaged"`               // replicas that are damaged or incomplete, and not being rebuilt yet
+	Irreparable int                 `json:"irreparable,omitempty"` // those of them that no other node has in sync
 	Slow        string              `json:"slow,omitempty"`        // the cause of a gray failure: disk, network, pauses, link or clock
 	BadLinks    []partition.NodeID  `json:"bad_links,omitempty"`   // the peers at their other ends
 	Index       string              `json:"index,omitempty"`       // a storage.IndexState; absent in older releases
@@ -97,6 +98,9 @@ type MergeCounts struct {
 	Merged   int `json:"imported"` // in the cluster now
 	Replaced int `json:"replaced"` // values in the cluster that this node's later write or delete has replaced
 	Lost     int `json:"lost"`     // superseded by a later write in the cluster
+
+	// Damaged counts the ranges of keys that could not be read from the node's disk, and were left out.
+	Damaged int `json:"damaged,omitempty"`
 }
 
 // MergeConflicts describes a join by discovery in which both sides had values for some keys. No operator has seen its

@@ -104,7 +104,7 @@ func New(ctx context.Context, cfg Config) (*Merger, error) {
 // is cancelled or the store fails.
 func (mg *Merger) Run(ctx context.Context) error {
 	for {
-		records, err := mg.readBatch()
+		records, err := mg.readBatch(ctx)
 		if err != nil {
 			return err
 		}
@@ -155,12 +155,11 @@ func (mg *Merger) applyFate(r *record) bool {
 	return fate != Undecided
 }
 
-// readBatch returns the next records, or none at the end. It skips the rest of a corrupt replica: no other node has
-// this data, and failing would only stop the node at the same place after each restart.
-func (mg *Merger) readBatch() ([]record, error) {
+// readBatch returns the next records, or none at the end. It skips those that are damaged.
+func (mg *Merger) readBatch(ctx context.Context) ([]record, error) {
 	for {
 		records, at, err := mg.scan()
-		_, isReplica := mg.replicas[at]
+		replica, isReplica := mg.replicas[at]
 		switch isDamaged := errors.Is(err, storage.ErrCorrupt) && isReplica; {
 		case err == nil, isDamaged && len(records) > 0:
 			return records, nil
@@ -168,11 +167,9 @@ func (mg *Merger) readBatch() ([]record, error) {
 			return nil, fmt.Errorf("read the data to import: %w", err)
 		}
 
-		mg.Log.Error("part of this node's old data is damaged: it cannot be imported into the cluster, and is lost",
-			"partition", at, "after", string(mg.cursor.Key), "error", err)
-		mg.mu.Lock()
-		mg.cursor = storage.Cursor{Partition: at + 1}
-		mg.mu.Unlock()
+		if err := mg.skipDamage(ctx, replica, err); err != nil {
+			return nil, err
+		}
 	}
 }
 
