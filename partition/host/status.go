@@ -17,6 +17,7 @@ type Status struct {
 	Up           bool               // the map shows this incarnation of the node
 	Serving      int                // partitions that this node serves as primary
 	Damaged      int                // replicas that are damaged or incomplete, and not being replaced yet
+	Irreparable  int                // of those, the ones that no other node has in sync
 	DamagedTotal uint64             // replicas found damaged since Open
 	Transfers    []TransferStatus   // outgoing, in progress
 	Waiting      int                // in-flight operations, which wait for other replicas
@@ -62,6 +63,7 @@ func (h *Host) Status() Status {
 	core := h.core.status()
 	s.Serving = core.Serving
 	s.Damaged = core.Damaged
+	s.Irreparable = core.Irreparable
 	s.Intents = core.Intents
 	s.LongestBatch = core.LongestBatch
 	s.StuckLocks = core.StuckLocks

@@ -46,6 +46,18 @@ func TestDamagedLastReplicaKeepsServing(t *testing.T) {
 	}
 }
 
+func TestOnlyDamageOfLastReplicaIsIrreparable(t *testing.T) {
+	for want, m := range []*partition.Map{inSync(1, 2), onePartition(1)} {
+		n := newServingPrimary(m)
+
+		n.ReportDamage(0)
+
+		if s := n.Status(); s.Damaged != 1 || s.Irreparable != want {
+			t.Errorf("with %v in sync: %d damaged, %d irreparable", m.Table[0].InSync, s.Damaged, s.Irreparable)
+		}
+	}
+}
+
 // A proposal that was open when the damage was found may leave the damaged replica alone in the set.
 func TestDamagedReplicaServesAgainWhenLeftAlone(t *testing.T) {
 	m := inSync(1, 2)

@@ -34,7 +34,9 @@ func (n *Node) Suspects(now health.Instant) (suspects []partition.NodeID) {
 type Status struct {
 	Serving int // partitions that it serves as primary
 	Damaged int // replicas that are damaged and not being replaced yet
-	Intents int // keys that transactions have locked at its primaries
+	// Irreparable counts those of them that are the only one in sync.
+	Irreparable int
+	Intents     int // keys that transactions have locked at its primaries
 	// StuckLocks counts those that one transaction has held for a second or more. OldestLock is the oldest of them
 	// that blocks reads, or else the oldest.
 	StuckLocks int
@@ -57,6 +59,9 @@ func (n *Node) Status() (s Status) {
 	for _, r := range n.replicas {
 		if r != nil && r.damaged {
 			s.Damaged++
+			if slices.Equal(r.row.InSync, []partition.NodeID{n.cfg.Self}) {
+				s.Irreparable++
+			}
 		}
 		if r != nil && r.primary != nil && r.primary.phase == serving {
 			s.Serving++

@@ -20,7 +20,15 @@ func Join(p *cli.Program) *cobra.Command {
 		Use:   "join HOST:PORT...",
 		Short: "Move a node into another cluster",
 		Long: `Make the node at --addr join the cluster of the first peer that responds. The node leaves its current cluster, and
-its keys are merged into the new one. The command returns when rebalancing is done.`,
+its keys are merged into the new one. The command returns when rebalancing is done.
+
+A join also saves the readable keys of a damaged replica that no other node can repair. Start any nodes that are down, stop the
+clients, and note the time of the next restore point. If the damaged node is alone, join it to a new node. Otherwise:
+
+  1. Stop the node, run dht forget NAME --lose-data, and start it again. It keeps its data.
+  2. Run dht leave --addr NODE, and then dht join --addr NODE MEMBER.
+
+Finally, restore that point with dht restore --at, and retire the damaged node with dht leave.`,
 		Example: `dht join --addr localhost:9877 localhost:9876`,
 		Args:    cli.Operands(1, -1),
 	}, cli.NodeScope, 0, func(ctx context.Context, c *client.Client, peers []string) error {
@@ -33,7 +41,14 @@ its keys are merged into the new one. The command returns when rebalancing is do
 		}
 
 		p.Noticef("waiting until rebalancing is done")
+		stopReports := reportStalls(ctx, p, c) // a member first leaves its cluster
 		report, err := c.Join(ctx, peers)
+		stopReports()
+		if report.Damaged > 0 {
+			p.Warnf("warning: the node's disk is damaged, so the join has left out %s, which its log names: "+
+				"restore the last point from before, with dht restore --at", english.Count(report.Damaged, "range of keys", "ranges of keys"))
+		}
+
 		switch {
 		case err != nil:
 			return err

@@ -3,6 +3,7 @@ package cluster
 import (
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 )
 
@@ -16,4 +17,23 @@ func TestJoinReportsExistingMembership(t *testing.T) {
 	defer member.Close()
 	got := dht.Run(t, "", nil, "join", "--addr", member.Listener.Addr().String(), "peer2:localhost:9877")
 	got.Expect(t, "dht join at a member", 0, "the node is a member of that cluster already\n")
+}
+
+func TestJoinReportsStallOfItsLeave(t *testing.T) {
+	t.Parallel()
+	expectStallOnce(t, "join", "localhost:9877")
+}
+
+func TestJoinWarnsOfDamageAlsoWithJSON(t *testing.T) {
+	t.Parallel()
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("DHT-Import-Damaged", "2")
+	}))
+	defer node.Close()
+
+	got := dht.Run(t, "", nil, "join", "-o", "json", "--addr", node.Listener.Addr().String(), "localhost:9877")
+
+	if got.Status != 0 || !strings.Contains(got.Stderr, "left out 2 ranges of keys") || !strings.Contains(got.Stdout, `"damaged"`) {
+		t.Errorf("got %+v", got)
+	}
 }

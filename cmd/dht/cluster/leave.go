@@ -93,7 +93,7 @@ func cancelLeave(ctx context.Context, p *cli.Program, c *client.Client) error {
 // stallPollInterval is how often dht leave checks whether the leave has stalled.
 const stallPollInterval = time.Second
 
-// reportStalls prints a message each time the node's leave stalls for lack of space, until stop is called.
+// reportStalls prints a message each time the node's leave stalls, until stop is called.
 func reportStalls(ctx context.Context, p *cli.Program, c *client.Client) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var polling sync.WaitGroup

@@ -20,6 +20,11 @@ import (
 
 func TestLeaveReportsStallOnce(t *testing.T) {
 	t.Parallel()
+	expectStallOnce(t, "leave")
+}
+
+// expectStallOnce runs a command at a node whose leave stalls, and is then cancelled.
+func expectStallOnce(t *testing.T, args ...string) {
 	const stall = "the others are full: take it back: dht leave --cancel peer1"
 	polled := make(chan struct{}, 10)
 	leaver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -34,7 +39,7 @@ func TestLeaveReportsStallOnce(t *testing.T) {
 		http.Error(w, "conflict: the leave was cancelled", http.StatusConflict)
 	}))
 	defer leaver.Close()
-	got := dht.Run(t, "", nil, "leave", "--addr", leaver.Listener.Addr().String())
+	got := dht.Run(t, "", nil, append(args, "--addr", leaver.Listener.Addr().String())...)
 	if got.Status != cli.ExitError || strings.Count(got.Stderr, "dht: "+stall+"\n") != 1 || !strings.Contains(got.Stderr, "was cancelled") {
 		t.Errorf("got %+v, want the stall once, and then the cancel", got)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"sync"
 	"testing"
@@ -81,58 +80,6 @@ func (c *cluster) blockMerge(name, key string) (resume func()) {
 
 	n.merger.Store(mg)
 	return func() { close(held) }
-}
-
-// A standalone node with a damaged value joins a cluster. It merges all other partitions.
-func TestMergeSkipsDamagedReplica(t *testing.T) {
-	const keys = 64
-	runSim(t, func(c *cluster) {
-		files := vfs.NewMem()
-		disk := c.diskOf(files)
-		c.start("a")
-		dir := datadir.StoreDir(c.start("b", disk).cfg.DataDir)
-
-		value := make([]byte, 4000) // incompressible, and large enough for a block of its own
-		random := rand.NewChaCha8([32]byte{})
-		for i := range keys {
-			random.Read(value)
-			c.put("b", fmt.Sprint("key", i), string(value))
-		}
-
-		c.stop("b")
-		c.start("b", disk) // flushes the WAL into a table
-		c.stop("b")
-		damageLargestTable(t, files, dir)
-		c.start("b", disk)
-
-		if _, err := c.node("b").table.List(context.Background(), partition.Listing{Bytes: 1 << 20}); err == nil {
-			t.Error("a listing lacks what is damaged, and does not say so")
-		}
-		if s := c.status("b"); s.Health != status.Degraded || !strings.Contains(fmt.Sprint(s.Reasons), "1 damaged replica") {
-			t.Errorf("the node is %s, it says, because of %q", s.Health, s.Reasons)
-		}
-
-		c.join("b", "a")
-		if brought := len(c.keys("a")) + len(c.keys("b")); brought < keys*3/4 || brought == keys {
-			t.Errorf("the cluster has %d of %d keys, want nearly all", brought, keys)
-		}
-	})
-}
-
-// damageLargestTable flips a bit in the middle of a stopped store's largest table.
-func damageLargestTable(t *testing.T, fs *vfs.MemFS, dir string) {
-	t.Helper()
-	names, err := fs.List(dir)
-	var largest []byte
-	for _, name := range names {
-		if content, _ := fs.UnsafeGetFileDataBuffer(fs.PathJoin(dir, name)); strings.HasSuffix(name, ".sst") && len(content) > len(largest) {
-			largest = content
-		}
-	}
-	if len(largest) == 0 {
-		t.Fatalf("no tables in %s: %v", dir, err)
-	}
-	largest[len(largest)/2] ^= 1
 }
 
 // A node that joins has its own keys in every listing, before the join, while it still merges them, and

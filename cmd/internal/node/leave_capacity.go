@@ -3,12 +3,9 @@ package node
 import (
 	"context"
 	"fmt"
-	"time"
 
-	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/english"
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/health"
@@ -16,9 +13,6 @@ import (
 
 // noSpaceRemedy is what an operator can do about replicas that do not fit.
 const noSpaceRemedy = "add a node, free space or delete keys first"
-
-// stallPollInterval is how often a leaving node checks that its replicas still fit on the others.
-const stallPollInterval = 5 * time.Second
 
 // leaveShortfall returns how many bytes the other nodes lack to take over this node's replicas; 0 if they fit.
 func (n *Node) leaveShortfall(ctx context.Context, mbr *member.Member) int64 {
@@ -42,25 +36,6 @@ func (n *Node) checkLeaveFits(ctx context.Context, mbr *member.Member) error {
 	return nil
 }
 
-// watchLeave reports when a running leave no longer fits, until ctx is done. That can happen because clients keep
-// writing, and other nodes may fail.
-func (n *Node) watchLeave(ctx context.Context, mbr *member.Member) {
-	defer n.stalledLeave.Store(nil)
-	for clock.SleepWithJitter(ctx, stallPollInterval) == nil {
-		lacking := n.describeLeaveShortfall(ctx, mbr)
-		if lacking == "" {
-			n.stalledLeave.Store(nil)
-			continue
-		}
-
-		reason := fmt.Errorf("%w: the other nodes lack %s; add a node, free space, or take it back: dht leave --cancel %s",
-			admin.ErrLeaveStalled, lacking, shell.Operand(n.cfg.Name))
-		if n.stalledLeave.Swap(&reason) == nil {
-			n.log.Warn(reason.Error())
-		}
-	}
-}
-
 // describeLeaveShortfall says what the other nodes lack to finish this node's leave, or "". It also checks the map:
 // partitions differ in size, so placement may find no space where the estimate does.
 func (n *Node) describeLeaveShortfall(ctx context.Context, mbr *member.Member) string {
@@ -77,12 +52,4 @@ func (n *Node) describeLeaveShortfall(ctx context.Context, mbr *member.Member) s
 		return ""
 	}
 	return "room for " + english.Count(waiting, "replica", "replicas")
-}
-
-// leavingErr returns why a leaving node is not ready.
-func (n *Node) leavingErr() error {
-	if reason := n.stalledLeave.Load(); reason != nil {
-		return fmt.Errorf("%w: %w", errLeaving, *reason)
-	}
-	return errLeaving
 }

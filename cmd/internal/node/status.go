@@ -76,6 +76,7 @@ func (n *Node) report() *status.NodeReport {
 	if h := n.membership().Host(); h != nil {
 		replicas := h.Status()
 		r.Damaged = replicas.Damaged
+		r.Irreparable = replicas.Irreparable
 		r.Index = string(replicas.Index)
 		r.Transfers = make([]status.Transfer, len(replicas.Transfers))
 		for i, transfer := range replicas.Transfers {

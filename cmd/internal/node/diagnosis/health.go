@@ -126,6 +126,8 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 		s.Summary = s.readsPhrase() + s.partitionsPhrase(unwritable, "takes", "take") + " no writes until another replica is in sync"
 	case full > 0:
 		s.Summary = s.readsPhrase() + s.partitionsPhrase(full, "takes", "take") + " no new values, because there is no space"
+	case s.countIrreparable() > 0:
+		s.Summary = s.damageSummary()
 	case s.locks.Keys > 0:
 		s.Summary = s.locksSummary()
 	default:
@@ -163,6 +165,17 @@ func (s *evaluation) countFull(m *partition.Map) int {
 		}
 		return spread.Required(m, row, 0) == spread.TwoZones && spread.Of(m, free) < spread.TwoZones
 	})
+}
+
+// readsPhrase says which keys can be read while all partitions are served. It is the first half of a summary.
+func (s *evaluation) readsPhrase() string {
+	if s.countIrreparable() > 0 {
+		return s.damageSummary() + ", and "
+	}
+	if s.locks.BlockReads {
+		return "some locked keys cannot be read, and "
+	}
+	return "all keys can be read, but "
 }
 
 // partitionsPhrase returns "614 of 1,024 partitions" with a verb.
@@ -208,10 +221,11 @@ func (s *evaluation) evaluateNode(node *status.NodeStatus, m *partition.Map, pro
 	case p.Importing && !node.Serving: // it is in the map already, and serves in a moment
 	case node.NotReady != "" && !node.CatchingUp && problem == "":
 		s.addReason("%s is not ready: %s", node.Name, node.NotReady)
-	case node.Damaged > 0:
+	case node.Damaged > 0 && node.Irreparable == 0:
 		s.addReason("%s has %s on its disk: its log names the file", node.Name, english.Count(node.Damaged, "damaged replica", "damaged replicas"))
 	}
 
+	s.reportIrreparable(node)
 	if node.IsFull() && node.NotReady == "" {
 		s.addReason("%s is full, and stays ready because no other node is better off; %s", node.Name, fullRemedy(node.Storage))
 	}

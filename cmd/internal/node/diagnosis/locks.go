@@ -27,14 +27,6 @@ func (s *evaluation) takeStuckLocks(mayRead func(key string) bool) {
 	}
 }
 
-// readsPhrase says which keys can be read while all partitions are served. It is the first half of a summary.
-func (s *evaluation) readsPhrase() string {
-	if s.locks.BlockReads {
-		return "some locked keys cannot be read, and "
-	}
-	return "all keys can be read, but "
-}
-
 // locksSummary is the summary of a cluster whose only fault is its stuck locks.
 func (s *evaluation) locksSummary() string {
 	if s.locks.BlockReads {

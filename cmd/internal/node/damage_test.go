@@ -1,0 +1,140 @@
+package node
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/datadir"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
+	"pipelinedht/partition/storage"
+)
+
+// startDamaged starts a standalone node with one partition, and damages its disk at these shares of its data. It returns
+// the keys that clients can still read, with their values.
+func (c *cluster) startDamaged(name string, keys, valueBytes int, places ...float64) map[string]string {
+	c.t.Helper()
+	c.partitions = 1
+	files := vfs.NewMem()
+	disk := c.diskOf(files)
+	dir := datadir.StoreDir(c.start(name, disk).cfg.DataDir)
+
+	values := make(map[string]string)
+	value := make([]byte, valueBytes)
+	random := rand.NewChaCha8([32]byte{}) // so that the values take most of the table
+	for _, key := range numbered("key", keys) {
+		random.Read(value)
+		values[key] = string(value)
+		c.put(name, key, values[key])
+	}
+
+	c.stop(name)
+	compactStore(c.t, files, dir)
+	table := largestTable(c.t, files, dir)
+	for _, share := range places {
+		table[int(share*float64(len(table)))] ^= 1
+	}
+	c.start(name, disk)
+
+	for key := range values {
+		ctx, cancel := timeout(time.Second)
+		if _, err := read(ctx, c.node(name), key); err != nil {
+			delete(values, key)
+		}
+		cancel()
+	}
+	if len(values) == keys || len(values) < keys/2 {
+		c.t.Fatalf("%d of %d keys are readable, want most", len(values), keys)
+	}
+	return values
+}
+
+// compactStore moves the data of a stopped store into its last level. Pebble retries the compaction of a damaged table
+// of level 0 without a pause, so simulated time would stand still.
+func compactStore(t *testing.T, fs *vfs.MemFS, dir string) {
+	t.Helper()
+	store, err := storage.Open(storage.Options{Dir: dir, FS: fs})
+	errIs(t, err, nil)
+	errIs(t, store.Reclaim(t.Context(), true), nil)
+	errIs(t, store.Close(), nil)
+}
+
+// largestTable returns the bytes of a stopped store's largest table. They are not a copy.
+func largestTable(t *testing.T, fs *vfs.MemFS, dir string) []byte {
+	t.Helper()
+	names, err := fs.List(dir)
+	var largest []byte
+	for _, name := range names {
+		if content, _ := fs.UnsafeGetFileDataBuffer(fs.PathJoin(dir, name)); strings.HasSuffix(name, ".sst") && len(content) > len(largest) {
+			largest = content
+		}
+	}
+	if len(largest) == 0 {
+		t.Fatalf("no tables in %s: %v", dir, err)
+	}
+	return largest
+}
+
+// A block has many small values, or a large one that is stored apart from its key.
+func TestMergeSavesEveryReadableKey(t *testing.T) {
+	for _, valueBytes := range []int{500, 4000, 9000} {
+		t.Run(fmt.Sprint(valueBytes, " bytes"), func(t *testing.T) {
+			runSim(t, func(c *cluster) {
+				readable := c.startDamaged("b", 100, valueBytes, 0.2, 0.6)
+				c.start("a")
+
+				report := c.join("b", "a")
+
+				if report.Imported != len(readable) || report.Damaged != 2 {
+					t.Errorf("got %+v, want %d keys and 2 damaged ranges", report, len(readable))
+				}
+				for key, value := range readable {
+					c.expectAll([]string{key}, value, "a")
+				}
+				c.kill("b") // a handover takes simulated time, in which failing compactions take real time
+			})
+		})
+	}
+}
+
+func TestDamageOfOnlyReplicaIsReported(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startDamaged("a", 64, 4000, 0.5)
+
+		if _, err := c.node("a").table.List(c.ctx, partition.Listing{Bytes: 1 << 20}); err == nil {
+			t.Error("a listing lacks what is damaged, and does not say so")
+		}
+		s := c.status("a")
+		if s.Health != status.Failing || !strings.Contains(s.Summary, "unreadable") || !strings.Contains(fmt.Sprint(s.Reasons), "dht join --help") {
+			t.Errorf("got %s: %s, because of %q", s.Health, s.Summary, s.Reasons)
+		}
+	})
+}
+
+func TestLeaveSaysThatDamageHoldsItUp(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startDamaged("a", 64, 4000, 0.5)
+		c.start("b")
+		go c.tryJoinOf(c.node("b"), "a") // it waits for the damaged replica
+		time.Sleep(10 * time.Second)
+		c.expectPeers("a", "b")
+
+		leave := c.beginLeave("a")
+
+		c.awaitNotReady("a", admin.ErrLeaveStalled.Error())
+		expectWords(t, c.node("a").Ready(), "damaged", "dht leave --cancel a")
+		if reasons := c.status("b").Reasons; !strings.Contains(fmt.Sprint(reasons), "1 damaged replica") {
+			t.Errorf("the leave hides the damage: %q", reasons)
+		}
+		errIs(t, cancelLeave(c.node("a")), nil)
+		errIs(t, <-leave, member.ErrCancelled)
+		c.kill("a")
+	})
+}

@@ -1,0 +1,29 @@
+package diagnosis
+
+import (
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/cmd/internal/status"
+)
+
+// countIrreparable counts the partitions whose only in-sync replica is damaged.
+func (s *evaluation) countIrreparable() (partitions int) {
+	for _, n := range s.Nodes {
+		if n.NodeReport != nil {
+			partitions += n.Irreparable
+		}
+	}
+	return partitions
+}
+
+// damageSummary says what those partitions mean for clients.
+func (s *evaluation) damageSummary() string {
+	return s.partitionsPhrase(s.countIrreparable(), "is", "are") + " damaged, so some keys may be unreadable"
+}
+
+// reportIrreparable names damage that needs an operator. It does so also if the node is not ready for another reason.
+func (s *evaluation) reportIrreparable(node *status.NodeStatus) {
+	if node.Irreparable > 0 {
+		s.addReason("%s has %s that no other node can repair: its log names the file; to save the readable keys, see dht join --help",
+			node.Name, english.Count(node.Irreparable, "damaged replica", "damaged replicas"))
+	}
+}
