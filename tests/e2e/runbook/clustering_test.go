@@ -30,19 +30,48 @@ func TestAddAndDecommissionNodes(t *testing.T) {
 	p.audit()
 }
 
+// The leave is slow, so that the cancel finds some replicas moved, and others under way.
+func TestCancelLeave(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 1})
+	leaving := p.nodes[0]
+	p.shop.pause()
+	p.shop.addPhotos(24 * partitions)
+	p.awaitPoint()
+	p.roll(p.nodes[:1], func(n *node) { n.env["DHT_BACKGROUND_RATE"] = "100K" })
+	p.shop.resume()
+
+	countReplicas := func() int { return p.ringAt(leaving).Replicas()[leaving.name] }
+	before := countReplicas()
+	leave := p.begin("leave", leaving.name)
+	harness.Await(t, patience, "a replica has moved", func() error {
+		if countReplicas() == before {
+			return fmt.Errorf("%s still has all %d", leaving.name, before)
+		}
+		return nil
+	})
+	p.run("leave", "--cancel", leaving.name)
+	harness.ExpectExit(t, <-leave, harness.ExitFailure)
+	p.awaitSettled()
+
+	leaving.powerOff() // the restart must not resume the leave
+	delete(leaving.env, "DHT_BACKGROUND_RATE")
+	leaving.start()
+	p.awaitSettled()
+	if got := countReplicas(); got < partitions/len(p.nodes) {
+		t.Errorf("%s has %d replicas, and had %d", leaving.name, got, before)
+	}
+
+	p.audit()
+}
+
 // A node is away for longer than its flag allows. Its replicas are rebuilt only once the override is gone.
 func TestMaintenance(t *testing.T) {
 	const replaceAfter = 3 * time.Second
 	t.Parallel()
 	p := startProduction(t, shape{nodes: 4, replicas: 3, env: map[string]string{"DHT_REPLACE_AFTER": replaceAfter.String()}})
 	away := p.nodes[0]
-	checkReplaced := func() error {
-		c := p.adminClient(p.nodes[1])
-		defer c.Close()
-		ring, err := c.Ring()
-		must(t, err)
-		return ring.Unsettled()
-	}
+	checkReplaced := func() error { return p.ringAt(p.nodes[1]).Unsettled() }
 
 	p.run("config", "replace-after", "2h")
 	away.stop()

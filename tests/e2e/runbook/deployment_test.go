@@ -91,6 +91,17 @@ func (d *deployment) run(args ...string) string {
 	return r.Stdout
 }
 
+// begin is try in a second terminal.
+func (d *deployment) begin(args ...string) <-chan harness.Result {
+	result := make(chan harness.Result, 1)
+	go func() {
+		defer close(result)
+		result <- d.try(args...)
+	}()
+	d.t.Cleanup(func() { <-result })
+	return result
+}
+
 // awaitOutput repeats a command until it prints text.
 func (d *deployment) awaitOutput(text string, args ...string) {
 	d.t.Helper()
@@ -117,6 +128,16 @@ func (d *deployment) adminClient(n *node) *harness.Client {
 	c := harness.NewClient(n.address)
 	c.Token = d.tokens.ByName["admin"]
 	return c
+}
+
+// ringAt returns the partition map of a node that is up.
+func (d *deployment) ringAt(n *node) *harness.Ring {
+	d.t.Helper()
+	c := d.adminClient(n)
+	defer c.Close()
+	ring, err := c.Ring()
+	must(d.t, err)
+	return ring
 }
 
 func (d *deployment) checkSettled(n *node) error {

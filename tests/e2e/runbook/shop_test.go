@@ -4,6 +4,7 @@ package runbook_test
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"slices"
 	"strconv"
@@ -17,6 +18,7 @@ import (
 
 const (
 	catalogItems = 200
+	photoBytes   = 8 << 10
 	orderPause   = 30 * time.Millisecond
 )
 
@@ -93,6 +95,17 @@ func (s *shop) order() error {
 		return s.delete(orderKey(s.orders / 2))
 	}
 	return nil
+}
+
+// addPhotos writes large random values during a pause, and returns them.
+func (s *shop) addPhotos(count int) (values []string) {
+	photo := make([]byte, photoBytes)
+	for i := range count {
+		rand.Read(photo)
+		values = append(values, string(photo))
+		must(s.t, s.put(fmt.Sprint("shop/photos/", i), values[i]))
+	}
+	return values
 }
 
 func (s *shop) put(key, value string) error {

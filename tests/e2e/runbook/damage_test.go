@@ -1,0 +1,116 @@
+//go:build e2e
+
+package runbook_test
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
+
+// The operator first tries to decommission the node, which is also how the damage is found.
+func TestOnlyReplicaIsDamaged(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 3, replicas: 1})
+	damaged := p.nodes[0]
+	p.damageDisk(damaged)
+	leave := p.begin("leave", damaged.name)
+	p.awaitOutput("dht leave --cancel", "status")
+
+	p.run("leave", "--cancel", damaged.name)
+	harness.ExpectExit(t, <-leave, harness.ExitFailure)
+	p.shop.pause()
+	beforeLoss := p.awaitPoint()
+
+	damaged.stop()
+	p.awaitOutput("--lose-data", "status")
+	p.run("forget", damaged.name, "--lose-data", "--yes")
+	damaged.start()
+	p.awaitOutput("removed", "ready", "--addr", damaged.address)
+	p.run("leave", "--addr", damaged.address)
+	p.joinDamaged(damaged, p.nodes[1])
+
+	p.awaitPoint() // the service saves the gap
+	p.run("restore", p.repository, "--at", beforeLoss)
+	p.shop.resume()
+	p.retireFirstNode()
+
+	p.audit()
+}
+
+func TestOnlyNodeIsDamaged(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, shape{nodes: 1, replicas: 3, env: map[string]string{"DHT_BOOTSTRAP_EXPECT": "peer1"}})
+	damaged := p.nodes[0]
+	p.damageDisk(damaged)
+	p.shop.pause()
+	p.awaitPoint()
+
+	fresh := p.addNode()
+	delete(fresh.env, "DHT_BOOTSTRAP_EXPECT")
+	fresh.start()
+	p.run("ready", "--wait", "--addr", fresh.address)
+	p.joinDamaged(damaged, fresh)
+
+	p.backup.env["DHT_ADDR"] = fresh.address
+	p.restoreIntoNewCluster()
+	p.shop.resume()
+	p.retireFirstNode()
+
+	p.audit()
+}
+
+// damageDisk flips a bit in one value that the node has on disk, and that is in the last point. The shop does not use it.
+func (p *production) damageDisk(n *node) {
+	p.t.Helper()
+	p.shop.pause()
+	photos := p.shop.addPhotos(8 * partitions)
+	p.awaitPoint()
+	p.roll([]*node{n}, func(*node) {}) // flushes the WAL into a table
+	p.roll([]*node{n}, func(*node) { flipBitInOneOf(p.t, n.dataDir, photos) })
+	p.shop.resume()
+}
+
+// flipBitInOneOf finds a value by some bytes from its middle. They are random, so compression has left them as they are.
+func flipBitInOneOf(t *testing.T, dataDir string, values []string) {
+	t.Helper()
+	tables, err := filepath.Glob(filepath.Join(dataDir, "store", "*.sst"))
+	must(t, err)
+
+	for _, table := range tables {
+		content, err := os.ReadFile(table)
+		must(t, err)
+		for _, value := range values {
+			if at := bytes.Index(content, []byte(value[len(value)/2:][:16])); at >= 0 {
+				content[at] ^= 1
+				must(t, os.WriteFile(table, content, 0o600))
+				return
+			}
+		}
+	}
+	t.Fatalf("none of %q has one of the values", tables)
+}
+
+// joinDamaged expects a join to lose only the damaged value, and to say so.
+func (p *production) joinDamaged(damaged, member *node) {
+	p.t.Helper()
+	join := p.try("join", "--addr", damaged.address, member.address)
+	harness.ExpectExit(p.t, join, harness.ExitOK)
+
+	lost := len(p.shop.acknowledged) - strings.Count(p.run("export"), "\n")
+	if lost != 1 || !strings.Contains(join.Stderr, "has left out") {
+		p.t.Errorf("the join has lost %d keys, and says %q", lost, join.Stderr)
+	}
+}
+
+func (p *production) retireFirstNode() {
+	p.t.Helper()
+	p.run("leave", p.nodes[0].name)
+	p.nodes[0].stop()
+	p.nodes = p.nodes[1:]
+	p.awaitSettled()
+}
