@@ -22,13 +22,15 @@ func Join(p *cli.Program) *cobra.Command {
 		Long: `Make the node at --addr join the cluster of the first peer that responds. The node leaves its current cluster, and
 its keys are merged into the new one. The command returns when rebalancing is done.
 
-A join also saves the readable keys of a damaged replica that no other node can repair. Start any nodes that are down, stop the
-clients, and note the time of the next restore point. If the damaged node is alone, join it to a new node. Otherwise:
+A join also salvages most of a damaged replica that no other node can repair, and deletes the rest. So without backups,
+copy the stopped node's data directory first. Start any nodes that are down, stop the clients, and let the backup add a
+point if it still can. If the damaged node is alone, join it to a new node. Otherwise:
 
   1. Stop the node, run dht forget NAME --lose-data, and start it again. It keeps its data.
   2. Run dht leave --addr NODE, and then dht join --addr NODE MEMBER.
 
-Finally, restore that point with dht restore --at, and retire the damaged node with dht leave.`,
+Then restore the last point from before, with dht restore --at TIME. Add --exact if the clients had stopped by that
+time. Finally, retire the damaged node with dht leave.`,
 		Example: `dht join --addr localhost:9877 localhost:9876`,
 		Args:    cli.Operands(1, -1),
 	}, cli.NodeScope, 0, func(ctx context.Context, c *client.Client, peers []string) error {

@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -83,7 +84,7 @@ func largestTable(t *testing.T, fs *vfs.MemFS, dir string) []byte {
 }
 
 // A block has many small values, or a large one that is stored apart from its key.
-func TestMergeSavesEveryReadableKey(t *testing.T) {
+func TestMergeResumesAfterDamage(t *testing.T) {
 	for _, valueBytes := range []int{500, 4000, 9000} {
 		t.Run(fmt.Sprint(valueBytes, " bytes"), func(t *testing.T) {
 			runSim(t, func(c *cluster) {
@@ -136,5 +137,31 @@ func TestLeaveSaysThatDamageHoldsItUp(t *testing.T) {
 		errIs(t, cancelLeave(c.node("a")), nil)
 		errIs(t, <-leave, member.ErrCancelled)
 		c.kill("a")
+	})
+}
+
+func TestForgottenNodeNamesReplicaThatItCannotKeep(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		var log logBuffer
+		c.log = slog.New(slog.NewTextHandler(&log, nil))
+		c.startUnreplicated()
+		heal := c.cutOff("c", "a", "b")
+		_, err := c.forget("a", "c", true)
+		errIs(t, err, nil)
+		heal()
+		c.awaitNotReady("c", "removed")
+
+		n := c.node("c")
+		replicas, err := n.store.Replicas(n.membership().Record.Generation)
+		errIs(t, err, nil)
+		b := n.store.NewBatch()
+		b.SetMissing(replicas[0].Slot, &partition.Missing{Everything: true}) // as with a damaged log
+		errIs(t, b.Commit(), nil)
+
+		c.leave("c")
+
+		if got := strings.Count(log.read(), "a replica was not kept"); got != 1 {
+			t.Errorf("the log names %d replicas, want 1", got)
+		}
 	})
 }

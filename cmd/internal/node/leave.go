@@ -241,6 +241,13 @@ func (n *Node) keepReplicas(mbr *member.Member) (datadir.State, error) {
 		return datadir.State{}, fmt.Errorf("keep this node's replicas: %w", err)
 	}
 
+	for _, c := range replicas {
+		if c.Position.Missing != nil && mbr.KeepsReplica(c.Partition) {
+			n.log.Warn("a replica was not kept, because it is incomplete or its log is damaged: if it was the only one, restore a backup",
+				"partition", c.Partition)
+		}
+	}
+
 	n.state.Set(s)
 	if !alone {
 		n.departed.set(s)

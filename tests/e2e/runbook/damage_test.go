@@ -35,7 +35,7 @@ func TestOnlyReplicaIsDamaged(t *testing.T) {
 	p.joinDamaged(damaged, p.nodes[1])
 
 	p.awaitPoint() // the service saves the gap
-	p.run("restore", p.repository, "--at", beforeLoss)
+	p.run("restore", p.repository, "--at", beforeLoss, "--exact", "--yes")
 	p.shop.resume()
 	p.retireFirstNode()
 

@@ -23,7 +23,7 @@ func (s *evaluation) damageSummary() string {
 // reportIrreparable names damage that needs an operator. It does so also if the node is not ready for another reason.
 func (s *evaluation) reportIrreparable(node *status.NodeStatus) {
 	if node.Irreparable > 0 {
-		s.addReason("%s has %s that no other node can repair: its log names the file; to save the readable keys, see dht join --help",
+		s.addReason("%s has %s that no other node can repair: its log names the file; to salvage the data, see dht join --help",
 			node.Name, english.Count(node.Irreparable, "damaged replica", "damaged replicas"))
 	}
 }
