@@ -148,7 +148,7 @@ var _ = []any{
 	client.Error{TTL: time.Second},
 	client.Error{Request: text, Status: number, Detail: text, Unknown: yes, Version: client.Version(large), Err: io.EOF},
 	client.ForgetReport{Lost: number, Gone: yes, RolledBack: number, Shortfall: int64(number)},
-	client.JoinReport{AlreadyMember: yes, Imported: number, Replaced: number, Lost: number, Waiting: number},
+	client.JoinReport{AlreadyMember: yes, Imported: number, Replaced: number, Lost: number, Waiting: number, Damaged: number},
 	client.Listing{Prefix: text, After: text, Delimiter: text, Values: yes},
 	client.OpenedBackup{Cluster: text, Time: time.Time{}, Keys: number, Prefix: text, Consistent: yes},
 	client.Peer{ID: text, Name: text, Address: text, Zone: text, State: text, Silent: yes, Importing: yes},
