@@ -2,15 +2,59 @@ package limits
 
 import (
 	"runtime"
+	"sync"
 	"syscall"
 	"time"
+
+	"pipelinedht/cmd/internal/cgroup"
 )
 
-// CPUTime returns the CPU time that the process has used, divided by the number of its processors; 0 if it is unknown.
-func CPUTime() time.Duration {
+// cpuRefreshInterval is how soon a new quota is noticed, as when a pod is resized. Finding it takes several files.
+const cpuRefreshInterval = 2 * time.Second
+
+var processCPU = cpuMeter{readUsed: usedCPU, readCPUs: availableCPUs}
+
+// CPUTime returns the CPU time that the process has used, divided by the CPUs that it had at the time; 0 if it is
+// unknown. It never decreases, and keeps pace with the clock while the process uses all that it may.
+func CPUTime() time.Duration { return processCPU.read(time.Now()) }
+
+// cpuMeter divides each increase of the CPU time by itself. A quotient of the total would jump when the quota changes.
+type cpuMeter struct {
+	readUsed func() time.Duration
+	readCPUs func() float64
+
+	mu        sync.Mutex // guards the following, because a process may embed several nodes
+	cpus      float64
+	refreshAt time.Time
+	used      time.Duration
+	perCPU    time.Duration
+}
+
+func (m *cpuMeter) read(now time.Time) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if !now.Before(m.refreshAt) {
+		m.cpus = m.readCPUs()
+		m.refreshAt = now.Add(cpuRefreshInterval)
+	}
+
+	if used := m.readUsed(); used > m.used {
+		m.perCPU += time.Duration(float64(used-m.used) / m.cpus)
+		m.used = used
+	}
+	return m.perCPU
+}
+
+// availableCPUs returns how many CPUs the process can keep busy. GOMAXPROCS follows the quota too, but Go rounds it up,
+// and to at least 2.
+func availableCPUs() float64 { return min(float64(runtime.GOMAXPROCS(0)), cgroup.CPUQuota()) }
+
+// usedCPU returns the CPU time of all threads of the process; 0 if it is unknown.
+func usedCPU() time.Duration {
 	var usage syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &usage) != nil {
 		return 0
 	}
-	return time.Duration(usage.Utime.Nano()+usage.Stime.Nano()) / time.Duration(runtime.GOMAXPROCS(0))
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
