@@ -37,6 +37,7 @@ type cluster struct {
 
 	net    *network // nil: the nodes connect directly, so there are no network faults
 	onJoin func(*member)
+	isEtcd bool // only in the benchmark
 }
 
 // startCluster starts the nodes and joins them. onJoin is called for each new member, now and later.
@@ -295,6 +296,15 @@ func (c *cluster) restartOnNewPorts() error {
 	}
 	return nil
 }
+
+// setDisks applies a rule to the disks of all members.
+func (c *cluster) setDisks(r diskRule) {
+	for _, m := range c.members {
+		m.disk.set(r)
+	}
+}
+
+func (c *cluster) healDisks() { c.setDisks(diskRule{}) }
 
 // stopped returns the members whose process has exited.
 func (c *cluster) stopped() []*member {

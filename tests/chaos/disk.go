@@ -45,6 +45,9 @@ type diskRule struct {
 	delay time.Duration
 }
 
+// syncDelay returns the rule of a disk whose every fsync takes that much longer.
+func syncDelay(delay time.Duration) diskRule { return diskRule{ops: diskSync, delay: delay} }
+
 // disk injects faults into the file I/O of the processes that it starts. It acts on their system calls, so it works on
 // any program, and needs neither root nor a mount.
 type disk struct {

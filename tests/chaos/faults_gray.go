@@ -26,7 +26,7 @@ var grayFaults = [...]fault{
 	slowDisk: {"a slow disk", hasFaultyDisks, func(s *scene) {
 		victim := s.randomMember()
 		defer markFaulty(victim)()
-		victim.disk.set(diskRule{ops: diskSync, delay: 700 * time.Millisecond})
+		victim.disk.set(syncDelay(700 * time.Millisecond))
 		s.awaitFailover()
 		s.sleep(4*time.Second, 10*time.Second)
 		victim.disk.heal()

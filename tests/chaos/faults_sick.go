@@ -66,16 +66,21 @@ func (s *scene) whileSick(k sickness, f func(victim)) {
 // while the one is still sick and the other dead.
 func (s *scene) killDuringBypass(v victim) {
 	second := s.randomMember()
-	s.must(harness.PollEvery(retryInterval, mapChangeTimeout, func() error {
-		status, err := readStatus(context.Background(), second.Client)
-		if err == nil && !slices.Contains(status.bypassed(), v.Name) {
-			err = fmt.Errorf("%s is not bypassed; sick: %+v", v.Name, status.Sick)
-		}
-		return err
-	}))
+	s.awaitBypass(v.member, second)
 
 	s.sleep(0, 3*time.Second) // the roles may still be moving
 	s.log("%s is bypassed, and %s dies", v.Name, second.Name)
 	s.kill(second)
 	s.awaitWrites(s.healthy()...)
+}
+
+// awaitBypass waits until the witness's status has a member as bypassed.
+func (s *scene) awaitBypass(sick, witness *member) {
+	s.must(harness.PollEvery(retryInterval, mapChangeTimeout, func() error {
+		status, err := readStatus(context.Background(), witness.Client)
+		if err == nil && !slices.Contains(status.bypassed(), sick.Name) {
+			err = fmt.Errorf("%s is not bypassed; sick: %+v", sick.Name, status.Sick)
+		}
+		return err
+	}))
 }

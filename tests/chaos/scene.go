@@ -94,11 +94,14 @@ func (s *scene) awaitFailover() {
 	}
 }
 
-// awaitWrites waits until every partition accepts a write through the members. Once one partition has failed, the
-// others get no retries, so that the timeouts do not add up.
-func (s *scene) awaitWrites(members ...*member) {
+// awaitWrites waits until every partition accepts a write through the members.
+func (s *scene) awaitWrites(members ...*member) { s.awaitWritesBy(8, members) }
+
+// awaitWritesBy is like awaitWrites, with so many writers at once. Once one partition has failed, the others get no
+// retries, so that the timeouts do not add up.
+func (s *scene) awaitWritesBy(writers int, members []*member) {
 	var gaveUp atomic.Bool
-	s.must(harness.EachKey(harness.KeyOfEachPartition(s.partitions), 8, func(i int, key string) error {
+	s.must(harness.EachKey(harness.KeyOfEachPartition(s.partitions), writers, func(i int, key string) error {
 		err := harness.PollEvery(retryInterval, failoverTimeout, func() error {
 			in := lincheck.Input{Kind: lincheck.Write, Key: key, Value: fmt.Sprintf("at %v", s.history.Now())}
 			_, _, err := harness.Send(s.history, faultClient+i, members[i%len(members)].Client, in)

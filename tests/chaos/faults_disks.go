@@ -1,0 +1,53 @@
+package chaos
+
+import (
+	"fmt"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// diskFaults are those in which the cluster may have no way around a bad disk, and must wait for it.
+var diskFaults = []fault{
+	{"disks: all stall", hasFaultyDisks, stallAllDisks},
+	{"disks: one is at 300 ms, and the leader dies", hasFaultyDisks, killLeaderBesideSlowDisk},
+}
+
+// stallAllDisks outlasts the 10 s after which a node gives up on a disk that hangs alone. Here no other node could take
+// over, so none may exit.
+func stallAllDisks(s *scene) {
+	defer markFaulty(s.members...)()
+	s.setDisks(hungWrites)
+	s.sleep(15*time.Second, 25*time.Second)
+	s.healDisks()
+
+	s.sleep(3*time.Second, 4*time.Second) // a node may be about to exit
+	if exited := s.stopped(); len(exited) > 0 {
+		s.must(fmt.Errorf("nodes have exited: %v", names(exited...)))
+	}
+	s.awaitWrites(s.members...)
+}
+
+// killLeaderBesideSlowDisk makes a cluster of three need the slow disk for an election, and for every write.
+func killLeaderBesideSlowDisk(s *scene) {
+	s.must(s.awaitSettled()) // only one node is bypassed at a time
+	slow := s.randomMember(s.mustLeader())
+	defer markFaulty(slow)()
+	slow.disk.set(syncDelay(300 * time.Millisecond))
+	defer slow.disk.heal()
+	s.awaitBypass(slow, s.randomMember())
+
+	var leader *member
+	s.must(harness.PollEvery(retryInterval, failoverTimeout, func() (err error) {
+		leader, err = s.leader()
+		return err
+	}))
+	s.log("%s is bypassed, and the leader %s dies", slow.Name, leader.Name)
+	s.kill(leader)
+
+	const writers = 128 // a few would take minutes for all partitions on this disk
+	s.awaitWritesBy(writers, s.healthy())
+
+	slow.disk.heal()
+	s.must(s.restart(s.rng, leader))
+}
