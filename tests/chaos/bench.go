@@ -20,15 +20,17 @@ type system struct {
 
 func (s system) isEtcd() bool { return s.name == "etcd" }
 
-// benchRow is one measurement, on a cluster of its own. It has either a sickness or a control.
+// benchRow is one measurement, on a cluster of its own. It has a sickness, an incident or a control.
 type benchRow struct {
 	system   system
 	nodes    int
 	sickness *sickness
-	role     string // of the victim in Raft: leader or follower
+	role     string // of the victim in Raft: leader or follower; "": there is no victim
+	incident *incident
 	control  *control
 
 	rate           int           // calls a second through each client library
+	traffic        float64       // megabytes a second of further PUTs
 	before, length time.Duration // how long the load is measured before the fault, and during it
 }
 
@@ -36,43 +38,48 @@ func (r benchRow) fault() string {
 	if r.control != nil {
 		return r.control.name
 	}
+	if r.incident != nil {
+		return r.incident.name
+	}
 	return r.sickness.name
 }
+
+func (r benchRow) hasQuota() bool { return r.control != nil && r.control.hasQuota }
 
 // measure runs the row. It leaves the nodes' logs and data in dir, and a log of the failed and slow calls.
 func (r benchRow) measure(t harness.T, creds *credentials, dir string) *recording {
 	t.Helper()
-	c, findLeader := r.startCluster(t, creds, dir)
+	c := r.startCluster(t, creds, dir)
 	var v victim
-	if r.sickness != nil {
-		v = pickVictim(c, findLeader, r.role)
+	if r.role != "" {
+		v = pickVictim(c, r.role)
+	}
+	healthy := c.healthy(v.member)
+	if r.sickness != nil && r.sickness.part == inLink {
+		healthy = c.members
 	}
 
-	healthy := c.members
-	if r.sickness != nil && r.sickness.part != inLink {
-		healthy = c.healthy(v.member)
-	}
-	load := newOpenLoad(t)
-	if r.system.isEtcd() {
-		load.startCalls(viaHTTP, httpRateFactor*r.rate, httpCaller(healthy, sendToEtcd))
-	} else {
-		load.startTicks(httpCaller(healthy, sendToNode))
-		load.startLibraries(c, v.member, r.rate)
-		load.startCalls(viaHTTP, httpRateFactor*r.rate, httpCaller(healthy, sendToNode))
-		load.startStatusPolls(healthy)
-	}
-	harness.Must(t, load.awaitWarm())
+	load := r.startLoad(c, v, healthy)
 	time.Sleep(r.before)
+	calmUntil := time.Now()
+
+	longestCall := callDeadline
+	if r.incident != nil {
+		r.incident.prepare(c, v.member)
+		load.startPatientPuts(c.httpCaller(healthy, patientDeadline))
+		load.startReadinessProbes(c)
+		longestCall = patientDeadline
+	}
 
 	// The fault outlasts the last call that counts, or its end would rescue that call.
-	ctx, cancel := context.WithTimeout(context.Background(), r.length+callDeadline)
+	ctx, cancel := context.WithTimeout(context.Background(), r.length+longestCall)
 	defer cancel()
 	began := time.Now()
 	note, err := r.inject(ctx, c, v)
 	harness.Must(t, err)
 
 	rec := load.stop()
-	rec.before = interval{began.Add(-r.before), began}
+	rec.before = interval{calmUntil.Add(-r.before), calmUntil}
 	rec.during = interval{began, began.Add(r.length)}
 	rec.note = note
 	if v.member != nil {
@@ -82,14 +89,36 @@ func (r benchRow) measure(t harness.T, creds *credentials, dir string) *recordin
 	return rec
 }
 
-// startCluster returns a settled cluster with the row's data, and the function that finds its Raft leader.
-func (r benchRow) startCluster(t harness.T, creds *credentials, dir string) (*cluster, func() (*member, error)) {
+// startLoad returns once calls succeed by every way.
+func (r benchRow) startLoad(c *cluster, v victim, healthy []*member) *openLoad {
+	c.t.Helper()
+	rate, traffic := r.rate, r.traffic
+	if r.hasQuota() {
+		rate = max(rate/quotaRateDivisor, 1)
+		traffic /= quotaTrafficDivisor
+	}
+
+	load := newOpenLoad(c.t)
+	plain := c.httpCaller(healthy, callDeadline)
+	if !c.isEtcd {
+		load.startTicks(plain)
+		load.startLibraries(c, v.member, rate)
+		load.startStatusPolls(healthy)
+	}
+	load.startCalls(viaHTTP, httpRateFactor*rate, plain)
+	load.startTraffic(traffic, plain)
+
+	harness.Must(c.t, load.awaitWarm())
+	return load
+}
+
+// startCluster returns a settled cluster with the row's data.
+func (r benchRow) startCluster(t harness.T, creds *credentials, dir string) *cluster {
 	t.Helper()
 	s := shape{nodes: r.nodes, durable: true, proxied: true, partitions: 1024}
-	s.faultyDisks = r.sickness != nil && r.sickness.part == inDisk
+	s.faultyDisks = r.incident != nil || (r.sickness != nil && r.sickness.part == inDisk)
 	if r.system.isEtcd() {
-		c := startEtcd(t, s, dir)
-		return c, c.etcdLeader
+		return startEtcd(t, s, dir)
 	}
 
 	s.credentials = creds
@@ -118,7 +147,7 @@ func (r benchRow) startCluster(t harness.T, creds *credentials, dir string) (*cl
 		harness.Must(t, restartInTurn(c)) // which flushes the memtables
 		harness.Must(t, c.awaitSettled())
 	}
-	return c, c.leader
+	return c
 }
 
 // loadBenchKeys gives the keys of the load values that cannot be compressed, of this size in all.
@@ -134,15 +163,25 @@ func (c *cluster) loadBenchKeys(mebibytes int) error {
 	})
 }
 
-// pickVictim returns a member with this role in Raft. Its peer is a follower.
-func pickVictim(c *cluster, findLeader func() (*member, error), role string) victim {
+// awaitLeader returns the Raft leader, once there is one.
+func (c *cluster) awaitLeader() (leader *member) {
 	c.t.Helper()
-	var leader *member
+	findLeader := c.leader
+	if c.isEtcd {
+		findLeader = c.etcdLeader
+	}
+
 	harness.Await(c.t, readyTimeout, "there is a Raft leader", func() (err error) {
 		leader, err = findLeader()
 		return err
 	})
+	return leader
+}
 
+// pickVictim returns a member with this role in Raft. Its peer is a follower.
+func pickVictim(c *cluster, role string) victim {
+	c.t.Helper()
+	leader := c.awaitLeader()
 	followers := c.healthy(leader)
 	if role == "leader" {
 		return victim{leader, c, followers[1]}
@@ -154,6 +193,9 @@ func pickVictim(c *cluster, findLeader func() (*member, error), role string) vic
 func (r benchRow) inject(ctx context.Context, c *cluster, v victim) (note string, err error) {
 	if r.control != nil {
 		return r.control.run(ctx, c)
+	}
+	if r.incident != nil {
+		return r.incident.run(ctx, c, v.member)
 	}
 
 	if err := r.sickness.course(ctx, v); err != nil {

@@ -75,7 +75,7 @@ func (l *openLoad) startGoClients(addresses []string) caller {
 		defer cancel()
 		instance := instances[c.number%len(instances)]
 		if c.isPut() {
-			_, err = instance.Put(ctx, c.key, make([]byte, c.size), client.PutOptions{})
+			_, err = instance.Put(ctx, c.key, c.value(), client.PutOptions{})
 		} else {
 			_, err = instance.Get(ctx, c.key)
 		}

@@ -3,6 +3,7 @@ package chaos
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"slices"
 	"sync"
@@ -22,11 +23,21 @@ type control struct {
 	faultyDisks bool          // as in shape
 	farZone     time.Duration // as in shape
 	ballastMiB  int
+	hasQuota    bool // the nodes get smallQuota, and so only a part of the load
 }
+
+const (
+	smallQuota = 0.1 // CPUs
+	// Nodes with that quota get a tenth of the calls and a fiftieth of the traffic, or all of them would be saturated.
+	quotaRateDivisor    = 10
+	quotaTrafficDivisor = 50
+)
 
 var controls = []control{
 	{name: "saturation", run: saturate},
 	{name: "all disks slow", run: slowAllDisks, faultyDisks: true},
+	{name: "disks with bursts", run: burstAllDisks, faultyDisks: true},
+	{name: "hot key under a CPU quota", run: heatKeyUnderQuota, hasQuota: true},
 	{name: "a zone 50 ms away", run: leaveAlone, farZone: 50 * time.Millisecond},
 	{name: "rebuilds", run: repeatTimed(rebuildLast), ballastMiB: 128},
 	{name: "rolling restarts", run: repeatTimed(restartInTurn)},
@@ -34,32 +45,79 @@ var controls = []control{
 
 // saturate writes through all nodes as fast as they respond.
 func saturate(ctx context.Context, c *cluster) (string, error) {
-	const writersPerNode = 48
-	var writers sync.WaitGroup
-	var written atomic.Int64
+	rate := flood(ctx, c, func(client, n int) call {
+		return call{key: fmt.Sprintf("flood/%d-%d", client, n%benchKeys), size: smallValueSize}
+	})
+	return fmt.Sprintf("%.0f further PUTs a second", rate), nil
+}
+
+// heatKeyUnderQuota makes the primary of one key use up its quota. That node is busy, and any other would be as well.
+func heatKeyUnderQuota(ctx context.Context, c *cluster) (string, error) {
+	const key = "hot"
+	if err := c.members[0].Put(key, string(noise()[:largeValueSize])); err != nil {
+		return "", err
+	}
+	for _, m := range c.members {
+		if err := c.limitCPU(m, smallQuota); err != nil {
+			return "", err
+		}
+	}
+
+	rate := flood(ctx, c, func(int, int) call { return call{key: key} })
+	return fmt.Sprintf("%.0f further GETs a second", rate), nil
+}
+
+// flood makes calls through all nodes as fast as they respond, and returns how many have succeeded in a second.
+func flood(ctx context.Context, c *cluster, next func(client, n int) call) float64 {
+	const floodersPerNode = 48
+	var clients sync.WaitGroup
+	var succeeded atomic.Int64
 	start := time.Now()
-	for i := range writersPerNode * len(c.members) {
-		writers.Go(func() {
+	for i := range floodersPerNode * len(c.members) {
+		clients.Go(func() {
 			for n := i; ctx.Err() == nil; n++ {
-				put := call{key: fmt.Sprintf("flood/%d-%d", i, n%benchKeys), size: smallValueSize}
-				if sendToNode(ctx, c.members[i%len(c.members)].Client, put) == nil {
-					written.Add(1)
+				if sendToNode(ctx, c.members[i%len(c.members)].Client, next(i, n)) == nil {
+					succeeded.Add(1)
 				}
 			}
 		})
 	}
 
-	writers.Wait()
-	return fmt.Sprintf("%.0f further PUTs a second", float64(written.Load())/time.Since(start).Seconds()), nil
+	clients.Wait()
+	return float64(succeeded.Load()) / time.Since(start).Seconds()
 }
 
 func slowAllDisks(ctx context.Context, c *cluster) (string, error) {
-	for _, m := range c.members {
-		m.disk.set(slowSyncs)
-		defer m.disk.heal()
-	}
+	c.setDisks(slowSyncs)
+	defer c.healDisks()
 	<-ctx.Done()
 	return "", nil
+}
+
+// burstAllDisks slows each disk now and then, independently of the others, as the neighbours in a cloud do.
+func burstAllDisks(ctx context.Context, c *cluster) (string, error) {
+	const (
+		delay     = 80 * time.Millisecond
+		length    = 6 * time.Second
+		meanPause = 2*time.Minute - length
+	)
+	var disks sync.WaitGroup
+	var bursts atomic.Int64
+	for _, m := range c.members {
+		disks.Go(func() {
+			pause := rand.N(meanPause) // the row begins somewhere within a pause
+			for notify.Sleep(ctx, pause) {
+				bursts.Add(1)
+				m.disk.set(syncDelay(delay))
+				notify.Sleep(ctx, length)
+				m.disk.heal()
+				pause = meanPause/2 + rand.N(meanPause)
+			}
+		})
+	}
+
+	disks.Wait()
+	return fmt.Sprintf("bursts: %d", bursts.Load()), nil
 }
 
 func leaveAlone(ctx context.Context, _ *cluster) (string, error) {

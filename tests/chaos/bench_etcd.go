@@ -12,10 +12,13 @@ import (
 	"pipelinedht/tests/harness"
 )
 
+// etcdQuota is the most that etcd advises. It keeps every revision, so 5 MB/s fill this in about 25 minutes.
+const etcdQuota int64 = 8 << 30
+
 // startEtcd starts etcd with its default timeouts, as members of a cluster on which any sickness can act.
 func startEtcd(t harness.T, s shape, dir string) *cluster {
 	t.Helper()
-	c := &cluster{shape: s, t: t, dir: dir, net: newNetwork()}
+	c := &cluster{shape: s, t: t, dir: dir, net: newNetwork(), isEtcd: true}
 	c.net.opaque = true
 	t.Cleanup(c.net.close)
 
@@ -62,6 +65,7 @@ func (c *cluster) newEtcdMember(p *proxy, founders string) *member {
 			"etcd", "--name", m.Name, "--data-dir", m.DataDir, "--initial-cluster", founders, "--log-level", "warn",
 			"--listen-client-urls", "http://" + m.Address(), "--advertise-client-urls", "http://" + m.Address(),
 			"--listen-peer-urls", "http://" + m.peerAddr, "--initial-advertise-peer-urls", "http://" + p.address,
+			"--quota-backend-bytes", fmt.Sprint(etcdQuota),
 		}, env, log)
 	}
 	m.Node = harness.NewNode(c.t, spec)
@@ -84,7 +88,7 @@ func sendToEtcd(ctx context.Context, to *harness.Client, c call) error {
 	request := map[string][]byte{"key": []byte(c.key)}
 	if c.isPut() {
 		path = "/v3/kv/put"
-		request["value"] = make([]byte, c.size)
+		request["value"] = c.value()
 	}
 
 	body, err := json.Marshal(request)

@@ -22,7 +22,7 @@ func prepareClients(t *testing.T) *credentials {
 // The row gets as far as its fault only if calls succeed by all four ways, and every watch sees keys.
 func TestBenchmarkMeasuresAPulledCable(t *testing.T) {
 	cable := slices.IndexFunc(sicknesses, func(k sickness) bool { return k.name == "cable pulled" })
-	row := benchRow{nodes: 3, sickness: &sicknesses[cable], role: "follower", rate: 5, length: 2 * time.Second}
+	row := benchRow{nodes: 3, sickness: &sicknesses[cable], role: "follower", rate: 5, traffic: 1, length: 2 * time.Second}
 
 	rec := row.measure(t, prepareClients(t), harness.Dir(t, "row"))
 

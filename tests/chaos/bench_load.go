@@ -14,10 +14,18 @@ import (
 
 const (
 	callDeadline = 2 * time.Second // the application's own
+	// patientDeadline tells a slow cluster from one that has stopped: a write may need several fsyncs of a slow disk.
+	patientDeadline = 10 * time.Second
+	readyzTimeout   = time.Second            // as in Kubernetes
+	probeInterval   = 100 * time.Millisecond // of patient PUTs and of /readyz
 
 	benchKeys      = 2048
 	smallValueSize = 100
 	largeValueSize = 4096 // several packets; one PUT in ten has it
+
+	// Large values for few keys cost the least CPU: there are few requests, and little is left to compact.
+	trafficKeys      = 64
+	trafficValueSize = 125_000
 
 	// httpRateFactor gives plain HTTP more calls than a library, because the gap between PUTs is measured there.
 	httpRateFactor = 3
@@ -33,6 +41,10 @@ const (
 	viaGo         = "Go"
 	viaPython     = "Python"
 	viaJavaScript = "JavaScript"
+
+	// These go over plain HTTP too, but have figures of their own.
+	viaTraffic = "traffic"
+	viaPatient = "patient"
 )
 
 func benchKey(i int) string { return fmt.Sprint("load/", i) }
@@ -46,13 +58,29 @@ type call struct {
 
 func (c call) isPut() bool { return c.size > 0 }
 
-// A caller makes a call, and gives up after callDeadline.
+func (c call) value() []byte { return noise()[:c.size] }
+
+// noise returns bytes that cannot be compressed. All calls share them.
+var noise = sync.OnceValue(func() []byte {
+	bytes := make([]byte, trafficValueSize)
+	for i := range bytes {
+		bytes[i] = byte(rand.Uint32())
+	}
+	return bytes
+})
+
+// A caller makes a call, and gives up at a deadline.
 type caller func(call) error
 
 // httpCaller sends each call once, to the next of the members. Like a load balancer, it skips one that is restarting.
-func httpCaller(members []*member, send func(context.Context, *harness.Client, call) error) caller {
+func (c *cluster) httpCaller(members []*member, deadline time.Duration) caller {
+	send := sendToNode
+	if c.isEtcd {
+		send = sendToEtcd
+	}
+
 	return func(c call) error {
-		ctx, cancel := context.WithTimeout(context.Background(), callDeadline)
+		ctx, cancel := context.WithTimeout(context.Background(), deadline)
 		defer cancel()
 		m := members[c.number%len(members)]
 		if !m.healthy.Load() {
@@ -64,7 +92,7 @@ func httpCaller(members []*member, send func(context.Context, *harness.Client, c
 
 func sendToNode(ctx context.Context, to *harness.Client, c call) (err error) {
 	if c.isPut() {
-		_, err = to.DoContext(ctx, "PUT", harness.KeyPath(c.key), make([]byte, c.size))
+		_, err = to.DoContext(ctx, "PUT", harness.KeyPath(c.key), c.value())
 	} else {
 		_, err = to.DoContext(ctx, "GET", harness.KeyPath(c.key), nil)
 	}
@@ -129,10 +157,52 @@ func (l *openLoad) startCalls(via string, rate int, do caller) {
 		case percent < 50:
 			c.size = smallValueSize
 		}
+		l.timeCall(via, c, due, do)
+	})
+}
 
-		err := do(c)
-		result := callResult{call: c, due: due, took: time.Since(due), err: err}
-		l.record(func(r *recording) { r.calls[via] = append(r.calls[via], result) })
+func (l *openLoad) timeCall(via string, c call, due time.Time, do caller) {
+	err := do(c)
+	result := callResult{call: c, due: due, took: time.Since(due), err: err}
+	l.record(func(r *recording) { r.calls[via] = append(r.calls[via], result) })
+}
+
+// startTraffic writes so many megabytes a second in the background.
+func (l *openLoad) startTraffic(megabytes float64, do caller) {
+	if megabytes == 0 {
+		return
+	}
+	putsPerSecond := megabytes * 1e6 / trafficValueSize
+	l.every(time.Duration(float64(time.Second)/putsPerSecond), func(n int, due time.Time) {
+		put := call{number: n, key: fmt.Sprint("traffic/", n%trafficKeys), size: trafficValueSize}
+		l.timeCall(viaTraffic, put, due, do)
+	})
+}
+
+func (l *openLoad) startPatientPuts(do caller) {
+	l.every(probeInterval, func(n int, due time.Time) {
+		put := call{number: n, key: benchKey(rand.IntN(benchKeys)), size: smallValueSize}
+		l.timeCall(viaPatient, put, due, do)
+	})
+}
+
+// startReadinessProbes records the moments at which a load balancer would have no member to send to.
+func (l *openLoad) startReadinessProbes(c *cluster) {
+	path := "/readyz"
+	if c.isEtcd {
+		path = "/health" // which all its releases have
+	}
+	isReady := func(m *member) bool {
+		ctx, cancel := context.WithTimeout(context.Background(), readyzTimeout)
+		defer cancel()
+		_, err := m.sharedClient.DoContext(ctx, "GET", path, nil)
+		return err == nil
+	}
+
+	l.every(probeInterval, func(_ int, due time.Time) {
+		if !slices.ContainsFunc(c.members, isReady) {
+			l.record(func(r *recording) { r.noneReady = append(r.noneReady, due) })
+		}
 	})
 }
 
@@ -162,17 +232,23 @@ func (l *openLoad) addWatch(via string) (saw func(key string)) {
 func (l *openLoad) startStatusPolls(members []*member) {
 	for _, m := range members {
 		l.record(func(r *recording) { r.statuses[m.Name] = nil })
-		l.running.Go(func() {
-			// One poll follows the other, because responses out of order would look like further bypasses.
-			for next := time.Now(); notify.Sleep(l.ctx, time.Until(next)); {
-				next = time.Now().Add(statusInterval)
-				if status, err := readStatus(l.ctx, m.sharedClient); err == nil {
-					l.record(func(r *recording) {
-						r.statuses[m.Name] = append(r.statuses[m.Name], timedStatus{status, time.Now()})
-					})
-				}
-			}
-		})
+		l.running.Go(func() { l.pollStatus(m) })
+	}
+}
+
+// pollStatus lets one poll follow the other, because responses out of order would look like further bypasses.
+func (l *openLoad) pollStatus(m *member) {
+	var tracker mapTracker
+	for next := time.Now(); notify.Sleep(l.ctx, time.Until(next)); {
+		next = time.Now().Add(statusInterval)
+		status, err := readStatus(l.ctx, m.sharedClient)
+		if err != nil {
+			continue
+		}
+
+		timed := timedStatus{clusterStatus: status, received: time.Now()}
+		timed.mapChanged = tracker.update(l.ctx, m.sharedClient, status.Version)
+		l.record(func(r *recording) { r.statuses[m.Name] = append(r.statuses[m.Name], timed) })
 	}
 }
 

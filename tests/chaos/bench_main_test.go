@@ -21,15 +21,16 @@ import (
 )
 
 var (
-	rowsFlag    = flag.String("rows", "", "regular expression for the rows' names, or for their groups: sick, control")
+	rowsFlag    = flag.String("rows", "", "regular expression for the rows' names, or for their groups: sick, incident, control")
 	rolesFlag   = flag.String("roles", "follower,leader", "the victim's roles in Raft")
 	nodesFlag   = flag.String("nodes", "3,5", "cluster sizes")
 	systemsFlag = flag.String("systems", "", "any of current, release, mixed and etcd; \"\": current, and etcd if it is installed")
 	releaseFlag = flag.String("release", "", "the binary for release and mixed; \"\": build the last release")
 	beforeFlag  = flag.Duration("before", 3*time.Second, "how long to measure before each fault")
-	lengthFlag  = flag.Duration("length", 25*time.Second, "how long to measure a sickness")
+	lengthFlag  = flag.Duration("length", 25*time.Second, "how long to measure a sickness or an incident")
 	controlFlag = flag.Duration("control", 10*time.Minute, "how long to measure a control")
 	rateFlag    = flag.Int("rate", 20, "calls a second through each library; plain HTTP gets three times as many")
+	trafficFlag = flag.Float64("traffic", 5, "megabytes a second of further PUTs in the background")
 	jobsFlag    = flag.Int("jobs", 1, "rows that run side by side")
 	logsFlag    = flag.String("logs", "", "absolute path of a directory in which to keep the logs of each row")
 )
@@ -38,6 +39,9 @@ var (
 func TestBenchFaults(t *testing.T) {
 	if *rateFlag < 1 || *jobsFlag < 1 {
 		t.Fatal("-rate and -jobs must be at least 1")
+	}
+	if *trafficFlag < 0 {
+		t.Fatal("-traffic must not be negative")
 	}
 	rows := chosenRows(t)
 	if len(rows) == 0 {
@@ -58,6 +62,13 @@ func TestBenchFaults(t *testing.T) {
 }
 
 func printRow(t *testing.T, row benchRow, creds *credentials) {
+	if row.hasQuota() {
+		if err := checkCPUQuotas(); err != nil {
+			fmt.Print(row.unmeasuredLine("LEFT OUT: " + err.Error()))
+			return
+		}
+	}
+
 	words := strings.Fields(fmt.Sprintln(row.system.name, row.nodes, row.fault(), row.role))
 	name := strings.Join(words, "-")
 	passed := t.Run(name, func(t *testing.T) {
@@ -68,8 +79,13 @@ func printRow(t *testing.T, row benchRow, creds *credentials) {
 		fmt.Print(row.line(row.measure(t, creds, dir)))
 	})
 	if !passed {
-		fmt.Print(tableLine(row.system.name, fmt.Sprint(row.nodes), row.fault(), row.role, "FAILED: see below"))
+		fmt.Print(row.unmeasuredLine("FAILED: see below"))
 	}
+}
+
+// unmeasuredLine returns a line of the table that says why it has no figures.
+func (r benchRow) unmeasuredLine(reason string) string {
+	return tableLine(r.system.name, fmt.Sprint(r.nodes), r.fault(), r.role, strings.ReplaceAll(reason, "\n", "; "))
 }
 
 func copyLogs(t *testing.T, from, to string) {
@@ -88,6 +104,7 @@ func chosenRows(t *testing.T) (rows []benchRow) {
 	systems := chosenSystems(t)
 	for _, row := range chosenFaults(t) {
 		row.rate = *rateFlag
+		row.traffic = *trafficFlag
 		row.before = *beforeFlag
 		// etcd bypasses nobody, and reads through mmap, where there is no system call to hold up.
 		appliesToEtcd := row.control == nil && row.fault() != hungReads.name
@@ -118,6 +135,15 @@ func chosenFaults(t *testing.T) (rows []benchRow) {
 			if pattern.MatchString(k.name) || pattern.MatchString("sick") {
 				rows = append(rows, benchRow{sickness: &k, role: role, length: *lengthFlag})
 			}
+		}
+	}
+	for _, i := range incidents {
+		row := benchRow{incident: &i, length: *lengthFlag}
+		if !i.allDisks {
+			row.role = "follower"
+		}
+		if pattern.MatchString(i.name) || pattern.MatchString("incident") {
+			rows = append(rows, row)
 		}
 	}
 	for _, c := range controls {

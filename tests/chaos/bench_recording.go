@@ -9,6 +9,8 @@ const (
 	slowCall = 100 * time.Millisecond
 	// reactionTime is how long the cluster and its clients may take to get around a fault.
 	reactionTime = 15 * time.Second
+	// steadyTime also leaves time to work off the writes that have queued up meanwhile.
+	steadyTime = 20 * time.Second
 )
 
 // recording is all that was observed in a row of the benchmark. Its methods compute the figures.
@@ -21,6 +23,8 @@ type recording struct {
 	ticks    keyTimes                 // when the write of each watched key was acknowledged
 	watches  map[string][]keyTimes    // by way: when each of its watches first saw a key
 	statuses map[string][]timedStatus // by healthy node, in order
+
+	noneReady []time.Time // the probes that found no node ready; only in an incident
 }
 
 func newRecording() *recording {
@@ -34,12 +38,14 @@ func newRecording() *recording {
 type interval struct{ from, to time.Time }
 
 func (i interval) contains(t time.Time) bool { return !t.Before(i.from) && t.Before(i.to) }
+func (i interval) length() time.Duration     { return i.to.Sub(i.from) }
 
 type keyTimes map[string]time.Time
 
 type timedStatus struct {
 	clusterStatus
-	received time.Time
+	received   time.Time
+	mapChanged bool // since the status before
 }
 
 type callResult struct {
@@ -55,6 +61,9 @@ func (c callResult) isSlow() bool    { return c.took > slowCall }
 // late is the part of the fault that should cost nothing.
 func (r *recording) late() interval { return interval{r.during.from.Add(reactionTime), r.during.to} }
 
+// steady is the part of the fault in which a PUT should be as fast as before.
+func (r *recording) steady() interval { return interval{r.during.from.Add(steadyTime), r.during.to} }
+
 // count returns how many calls of a way were due in an interval, and how many of those match.
 func (r *recording) count(via string, in interval, matches func(callResult) bool) (matching, all int) {
 	for _, c := range r.calls[via] {
@@ -67,6 +76,58 @@ func (r *recording) count(via string, in interval, matches func(callResult) bool
 		}
 	}
 	return matching, all
+}
+
+// medianPut returns the median time of the PUTs over plain HTTP that were due in an interval. A failed one counts as
+// its whole deadline, or a cluster that refuses everything would look fast.
+func (r *recording) medianPut(in interval) (median time.Duration, ok bool) {
+	var times []time.Duration
+	for _, c := range r.calls[viaHTTP] {
+		if c.hasFailed() {
+			c.took = callDeadline
+		}
+		if c.isPut() && in.contains(c.due) {
+			times = append(times, c.took)
+		}
+	}
+	if len(times) == 0 {
+		return 0, false
+	}
+
+	slices.Sort(times)
+	return times[len(times)/2], true
+}
+
+// trafficRate returns the megabytes a second of background PUTs that have succeeded during the fault.
+func (r *recording) trafficRate() float64 {
+	failed, all := r.count(viaTraffic, r.during, callResult.hasFailed)
+	return float64(all-failed) * trafficValueSize / 1e6 / r.during.length().Seconds()
+}
+
+// patientSuccesses returns how long after an incident's event the first patient PUT was acknowledged, and how long the
+// slowest successful one took.
+func (r *recording) patientSuccesses() (first, slowest time.Duration, ok bool) {
+	var ends []time.Duration
+	for _, c := range r.calls[viaPatient] {
+		if !c.hasFailed() && r.during.contains(c.due) {
+			ends = append(ends, c.due.Sub(r.during.from)+c.took)
+			slowest = max(slowest, c.took)
+		}
+	}
+	if len(ends) == 0 {
+		return 0, 0, false
+	}
+	return slices.Min(ends), slowest, true
+}
+
+// noneReadyFor returns for how long in all no node was ready after an incident's event.
+func (r *recording) noneReadyFor() (total time.Duration) {
+	for _, probed := range r.noneReady {
+		if r.during.contains(probed) {
+			total += probeInterval
+		}
+	}
+	return total
 }
 
 // longestPutGap returns the longest time during the fault in which no PUT over plain HTTP was acknowledged.
@@ -144,6 +205,48 @@ func (r *recording) bypasses() (most int) {
 		most = max(most, count)
 	}
 	return most
+}
+
+// statusesBefore returns the statuses of all nodes up to a time, in order.
+func (r *recording) statusesBefore(end time.Time) (all []timedStatus) {
+	for _, statuses := range r.statuses {
+		all = append(all, statuses...)
+	}
+	slices.SortFunc(all, func(a, b timedStatus) int { return a.received.Compare(b.received) })
+	return slices.DeleteFunc(all, func(s timedStatus) bool { return !s.received.Before(end) })
+}
+
+// mapChanges returns how many polls during the fault have found the map changed, at the node that has seen most.
+func (r *recording) mapChanges() (most int) {
+	for _, statuses := range r.statuses {
+		count := 0
+		for _, s := range statuses {
+			if s.mapChanged && r.during.contains(s.received) {
+				count++
+			}
+		}
+		most = max(most, count)
+	}
+	return most
+}
+
+// hasStatusDuringFault reports whether any node has said something about the time of the fault.
+func (r *recording) hasStatusDuringFault() bool {
+	return len(r.statusesBefore(r.during.to)) > len(r.statusesBefore(r.during.from))
+}
+
+// replicaShortFor returns for how long during the fault some partition lacked a replica. A status holds until the next.
+// Counting statuses would understate it, because a cluster in trouble gives fewer.
+func (r *recording) replicaShortFor() (total time.Duration) {
+	until := r.during.length()
+	for _, s := range slices.Backward(r.statusesBefore(r.during.to)) {
+		from := max(s.received.Sub(r.during.from), 0)
+		if len(s.Lacking) > 0 {
+			total += until - from
+		}
+		until = from
+	}
+	return total
 }
 
 // othersBlamed returns the nodes beside the victim that any status has called sick or slow.

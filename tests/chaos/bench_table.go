@@ -17,7 +17,8 @@ const notMeasured = "-"
 func benchHeader() string {
 	columns := []string{
 		"system", "nodes", "fault", "victim", "failed %", "slow %", "failed % from 15 s", "slow % from 15 s", "slow % before",
-		"no PUT for", "calls fail until", "watch blind for", "named after", "bypasses", "others blamed", "note",
+		"PUT ms before", "PUT ms from 20 s", "MB/s", "no PUT for", "calls fail until", "watch blind for", "named after",
+		"bypasses", "map changes", "replica short %", "others blamed", "note",
 	}
 	legend := fmt.Sprintf("Cells have figures for %s. Times are in seconds. Slow is over %v.\n\n", strings.Join(ways, " / "), slowCall)
 	return legend + tableLine(columns...) + tableLine(slices.Repeat([]string{"---"}, len(columns))...)
@@ -25,9 +26,17 @@ func benchHeader() string {
 
 // line returns the row's line of the table.
 func (r benchRow) line(rec *recording) string {
-	bypasses := notMeasured
-	if len(rec.statuses) > 0 {
+	bypasses, mapChanges, replicaShort := notMeasured, notMeasured, notMeasured
+	if rec.hasStatusDuringFault() {
 		bypasses = fmt.Sprint(rec.bypasses())
+		mapChanges = fmt.Sprint(rec.mapChanges())
+		replicaShort = percent(rec.replicaShortFor(), rec.during.length())
+	}
+
+	named, note := rec.namedCell(), rec.note
+	if r.incident != nil {
+		named = notMeasured // the victim was sick before the event
+		note = fmt.Sprintf("%s; no node ready for %s s; %s", rec.patientNote(), seconds(rec.noneReadyFor()), note)
 	}
 
 	return tableLine(r.system.name, fmt.Sprint(r.nodes), r.fault(), r.role,
@@ -36,13 +45,18 @@ func (r benchRow) line(rec *recording) string {
 		rec.shareCell(rec.late(), callResult.hasFailed),
 		rec.shareCell(rec.late(), callResult.isSlow),
 		rec.shareCell(rec.before, callResult.isSlow),
+		rec.medianCell(rec.before),
+		rec.medianCell(rec.steady()),
+		fmt.Sprintf("%.1f", rec.trafficRate()),
 		seconds(rec.longestPutGap()),
 		rec.cell(func(via string) string { return seconds(rec.failingUntil(via)) }),
 		rec.cell(rec.blindnessFigure),
-		rec.namedCell(),
+		named,
 		bypasses,
+		mapChanges,
+		replicaShort,
 		strings.Join(rec.othersBlamed(), ", "),
-		rec.note)
+		note)
 }
 
 func tableLine(cells ...string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
@@ -60,6 +74,23 @@ func (r *recording) cell(figure func(via string) string) string {
 
 func (r *recording) shareCell(in interval, matches func(callResult) bool) string {
 	return r.cell(func(via string) string { return percent(r.count(via, in, matches)) })
+}
+
+func (r *recording) medianCell(in interval) string {
+	median, ok := r.medianPut(in)
+	if !ok {
+		return notMeasured
+	}
+	return fmt.Sprintf("%.1f", float64(median)/float64(time.Millisecond))
+}
+
+func (r *recording) patientNote() string {
+	first, slowest, ok := r.patientSuccesses()
+	if !ok {
+		return "patient PUTs: none succeeds"
+	}
+	return fmt.Sprintf("patient PUTs: first success after %s s, slowest %s s, fail until %s s",
+		seconds(first), seconds(slowest), seconds(r.failingUntil(viaPatient)))
 }
 
 func (r *recording) blindnessFigure(via string) string {
@@ -80,7 +111,7 @@ func (r *recording) namedCell() string {
 }
 
 // percent has two significant digits, so it is 0 only if part is.
-func percent(part, all int) string {
+func percent[N int | time.Duration](part, all N) string {
 	if all == 0 {
 		return notMeasured
 	}

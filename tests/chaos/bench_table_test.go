@@ -3,6 +3,7 @@ package chaos
 import (
 	"context"
 	"encoding/json"
+	"strings"
 	"testing"
 	"time"
 
@@ -49,7 +50,7 @@ func TestBenchLineCountsCallsByWhenTheyWereDue(t *testing.T) {
 
 	got := row.line(r)
 
-	want := "| current | 3 | hung reads | leader | 25/100 | 50/0 | 0/100 | 50/0 | 50/- | 17.0 | 14.0/15.0 | -/- | - | - |  |  |\n"
+	want := "| current | 3 | hung reads | leader | 25/100 | 50/0 | 0/100 | 50/0 | 50/- | 2000.0 | 0.0 | 0.0 | 17.0 | 14.0/15.0 | -/- | - | - | - | - |  |  |\n"
 	if got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
@@ -118,5 +119,54 @@ func TestEachBypassCountsOnce(t *testing.T) {
 	}
 	if got := r.othersBlamed(); len(got) != 1 || got[0] != "peer3" {
 		t.Errorf("others blamed: got %v, want peer3", got)
+	}
+}
+
+func TestRefusedPutsDoNotLowerTheMedian(t *testing.T) {
+	refused := callResult{call{size: 1}, atSecond(21), 0, context.Canceled}
+	r := emptyRecording()
+	r.calls[viaHTTP] = []callResult{refused, {call{size: 1}, atSecond(22), time.Millisecond, nil}, refused}
+
+	if got, _ := r.medianPut(r.steady()); got != callDeadline {
+		t.Errorf("got %v, want %v", got, callDeadline)
+	}
+}
+
+func TestMapChangesAndMissingReplicasCountOnlyDuringTheFault(t *testing.T) {
+	r := emptyRecording()
+	r.statuses["peer2"] = []timedStatus{
+		statusAt(t, -1, `{"lacking":{"1":3}}`),
+		statusAt(t, 20, `{"lacking":{"1":9}}`),
+		statusAt(t, 26, `{}`),
+	}
+	r.statuses["peer3"] = []timedStatus{statusAt(t, -2, `{}`), statusAt(t, 2, `{"lacking":{}}`)}
+	for i := range r.statuses["peer2"] {
+		r.statuses["peer2"][i].mapChanged = true
+	}
+
+	if got := r.mapChanges(); got != 1 {
+		t.Errorf("got %d changes of the map, want 1", got)
+	}
+	if got := r.replicaShortFor(); got != 7*time.Second {
+		t.Errorf("a replica short for %v, want 7s", got)
+	}
+}
+
+func TestIncidentIsTimedFromItsEvent(t *testing.T) {
+	put := call{size: 1}
+	r := emptyRecording()
+	r.calls[viaPatient] = []callResult{
+		{put, atSecond(-1), time.Second, nil},
+		{put, atSecond(1), 6 * time.Second, nil},
+		{put, atSecond(2), 0, context.Canceled},
+		{put, atSecond(3), time.Second, nil},
+	}
+	r.noneReady = []time.Time{atSecond(1), atSecond(9), atSecond(26)}
+
+	got := benchRow{incident: &incidents[0]}.line(r)
+
+	want := "first success after 4.0 s, slowest 6.0 s, fail until 2.0 s; no node ready for 0.2 s"
+	if !strings.Contains(got, want) {
+		t.Errorf("got %swant %s", got, want)
 	}
 }

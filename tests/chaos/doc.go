@@ -7,6 +7,7 @@
 //	cluster.go, member.go     the nodes, and which of them clients may use
 //	network*.go               proxies between the nodes that cut, hold and delay traffic
 //	disk*.go                  disks that fail, hang or are slow, beneath any program
+//	quota.go                  CPU quotas, as containers have them
 //	credentials.go, status.go a secured cluster; whom a node's status blames
 //	workload*.go              the clients, each kind with its checker; packages clients and lincheck have more
 //	faults*.go                the faults; scene.go and target.go have the helpers that they share

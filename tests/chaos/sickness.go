@@ -37,7 +37,7 @@ type victim struct {
 
 var (
 	hungWrites = diskRule{ops: diskWrite | diskSync, hang: true}
-	slowSyncs  = diskRule{ops: diskSync, delay: 90 * time.Millisecond}
+	slowSyncs  = syncDelay(120 * time.Millisecond)
 
 	hungReads   = sickness{"hung reads", inDisk, withDisk(diskRule{ops: diskRead, hang: true})}
 	stuttering  = sickness{"freeze 0.8 s of 3", inProcess, periodic(800*time.Millisecond, 3*time.Second, frozen)}
@@ -55,7 +55,7 @@ var sicknesses = []sickness{
 	{"disk errors", inDisk, withDisk(diskRule{ops: diskRead | diskWrite | diskSync, fail: true})},
 	{"hung writes", inDisk, withDisk(hungWrites)},
 	hungReads,
-	{"fsync +90 ms", inDisk, withDisk(slowSyncs)},
+	{"fsync +120 ms", inDisk, withDisk(slowSyncs)},
 	stalledDisk,
 
 	{"cable pulled", inNetwork, withNetwork(rule{hold: true})},

@@ -3,6 +3,7 @@ package chaos
 import (
 	"context"
 	"encoding/json"
+	"reflect"
 	"regexp"
 	"slices"
 	"time"
@@ -13,8 +14,10 @@ import (
 // statusTimeout is far longer than a node waits for the reports of the others.
 const statusTimeout = 30 * time.Second
 
-// clusterStatus is the part of GET /dht/status that can name a node.
+// clusterStatus is the part of GET /dht/status that can name a node, or shows what a bypass costs.
 type clusterStatus struct {
+	Version uint64      // of the map
+	Lacking map[int]int // partitions, by the number of replicas that they lack
 	Reasons []string
 	Nodes   []struct {
 		Name, State, Slow string
@@ -35,6 +38,29 @@ func readStatus(ctx context.Context, c *harness.Client) (status clusterStatus, e
 	}
 	err = json.Unmarshal([]byte(resp.Body), &status)
 	return status, err
+}
+
+// mapTracker follows a node's partition map. The version alone says too little, because watches raise it as well.
+type mapTracker struct{ last harness.Ring }
+
+// update reads the map if this version is new, and reports whether a peer or a partition has changed.
+func (t *mapTracker) update(ctx context.Context, c *harness.Client, version uint64) (changed bool) {
+	if version <= t.last.Version {
+		return false
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	var ring harness.Ring
+	resp, err := c.DoContext(ctx, "GET", "/dht/ring", nil)
+	if err != nil || json.Unmarshal([]byte(resp.Body), &ring) != nil {
+		return false // the next call tries again
+	}
+
+	isFirst := t.last.Version == 0
+	isSame := slices.Equal(ring.Peers, t.last.Peers) && reflect.DeepEqual(ring.Table, t.last.Table)
+	t.last = ring
+	return !isFirst && !isSame
 }
 
 // bypassed returns the names of the nodes that are bypassed.

@@ -1,0 +1,78 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"time"
+)
+
+// incident is a row of the benchmark in two steps. Disks are faulty for a while, and then comes the event from which the
+// row's times count.
+type incident struct {
+	name     string
+	disk     diskRule
+	allDisks bool // otherwise only that of the victim, a Raft follower
+	leadTime time.Duration
+	event    func(c *cluster, slow *member) error
+}
+
+// bypassTime is ample for the bypass of a slow disk. It is fixed, because etcd has no bypass to wait for.
+const bypassTime = 30 * time.Second
+
+var incidents = []incident{
+	{name: "disk at 300 ms, leader killed", disk: syncDelay(300 * time.Millisecond), leadTime: bypassTime, event: killWellLeader},
+	{name: "disk at 500 ms, follower stopped", disk: syncDelay(500 * time.Millisecond), leadTime: bypassTime, event: stopWellFollower},
+	{name: "all disks stall 60 s", disk: hungWrites, allDisks: true, leadTime: time.Minute, event: endStall},
+}
+
+// prepare makes the disks faulty, and returns when the event is due.
+func (i *incident) prepare(c *cluster, slow *member) {
+	if i.allDisks {
+		c.setDisks(i.disk)
+	} else {
+		slow.disk.set(i.disk)
+	}
+	time.Sleep(i.leadTime)
+}
+
+// run causes the event, and waits until ctx is done. It restarts no node, because nothing restarts an embedded one.
+func (i *incident) run(ctx context.Context, c *cluster, slow *member) (note string, err error) {
+	defer c.healDisks()
+	if err := i.event(c, slow); err != nil {
+		return "", err
+	}
+	<-ctx.Done()
+
+	exited := 0
+	for _, m := range c.healthy() {
+		if !m.Running() {
+			exited++
+		}
+	}
+	return fmt.Sprintf("nodes exited: %d", exited), nil
+}
+
+func killWellLeader(c *cluster, slow *member) error {
+	leader := c.awaitLeader()
+	if leader == slow {
+		return fmt.Errorf("%s has become the Raft leader despite its slow disk", slow.Name)
+	}
+	c.kill(leader)
+	return nil
+}
+
+func stopWellFollower(c *cluster, slow *member) error {
+	followers := c.healthy(slow, c.awaitLeader())
+	err := c.stop(followers[0])
+	if _, hasExited := errors.AsType[*exec.ExitError](err); hasExited && c.isEtcd {
+		return nil // etcd ends its shutdown by raising the signal again
+	}
+	return err
+}
+
+func endStall(c *cluster, _ *member) error {
+	c.healDisks()
+	return nil
+}
