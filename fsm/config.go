@@ -70,6 +70,9 @@ type Config struct {
 	// applies no more entries.
 	Fatal  func(error)
 	Logger *slog.Logger
+
+	// WrapCommit is optional, and for simulations: see raftfix.Store.
+	WrapCommit func(commit func() error) error
 }
 
 func (cfg *Config) raftConfig() *raft.Config {

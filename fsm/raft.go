@@ -51,6 +51,7 @@ func Open(cfg Config) (*Raft, error) {
 	if err != nil {
 		return nil, fmt.Errorf("raft store: %w", err)
 	}
+	store.WrapCommit = cfg.WrapCommit
 	return open(cfg, store)
 }
 

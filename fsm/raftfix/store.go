@@ -68,6 +68,10 @@ type Store struct {
 	startErr error // the last failure during Start, because Raft's own errors do not wrap it
 	// term is Raft's current term. It changes here before Raft itself uses it.
 	term atomic.Uint64
+
+	// WrapCommit, if set before Start, runs each transaction that writes. Simulations make it take time or fail, because
+	// bbolt cannot be given another file system.
+	WrapCommit func(commit func() error) error
 }
 
 // NewMemoryStore returns a Store for a node without a data directory.
@@ -125,7 +129,12 @@ func (s *Store) read(op string, do func() error) error {
 func (s *Store) write(op string, do func() error) error {
 	done := make(chan struct{})
 	go s.watchdog(op, done)
-	err := catchPanic(do)
+	err := catchPanic(func() error {
+		if s.WrapCommit != nil {
+			return s.WrapCommit(do)
+		}
+		return do()
+	})
 	close(done)
 	if err != nil {
 		return s.fail(op, err)

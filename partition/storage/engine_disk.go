@@ -29,6 +29,8 @@ type diskEngine struct {
 	dir      string
 	fs       vfs.FS
 
+	awaitSync func() error // Options.AwaitSync; never nil
+
 	indexSteps atomic.Uint64 // Pebble's internal keys that scans of the index have met, so that tests can bound them
 
 	// Inputs of reclaim: bytes written since its last call, and garbage created since its last flush.
@@ -52,6 +54,11 @@ func openDisk(o Options, f *failure) (*diskEngine, error) {
 	}
 
 	d := &diskEngine{dir: o.Dir, fs: o.FS, lastInventory: new(inventory), markedTables: make(map[pebble.TableNum]bool)}
+	d.awaitSync = o.AwaitSync
+	if d.awaitSync == nil {
+		d.awaitSync = func() error { return nil }
+	}
+
 	p := pebbleOptions(o, f)
 	p.EventListener.FlushEnd = func(pebble.FlushInfo) { d.tablesChanged.Add(1) }
 	p.EventListener.CompactionEnd = func(pebble.CompactionInfo) { d.tablesChanged.Add(1) }
@@ -158,8 +165,18 @@ func (d *diskEngine) apply(b *pebble.Batch, _ [][]byte, durable bool) error {
 	d.written.Add(int64(b.Len()))
 	ops := b.Reader() // before the commit, because a large batch gives its buffer away
 	err := b.Commit(&pebble.WriteOptions{Sync: durable})
+	if err == nil && durable {
+		err = d.awaitSync()
+	}
 	d.afterCommit(ops)
 	return err
+}
+
+func (d *diskEngine) probe() error {
+	if err := d.db.LogData([]byte("probe"), pebble.Sync); err != nil {
+		return err
+	}
+	return d.awaitSync()
 }
 
 type slotChange struct {

@@ -9,7 +9,6 @@ import (
 	"math"
 	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/partition"
@@ -48,6 +47,9 @@ type Options struct {
 	OpenFiles int
 	// SegmentBytes overrides the constant of the same name, so that tests can use small values. 0 means the default.
 	SegmentBytes int
+	// AwaitSync, if not nil, is called after each fsync that a write waits for. A simulation spends the fsync's time
+	// there. It cannot do so in FS, because Pebble may hold a mutex meanwhile, which stops simulated time.
+	AwaitSync func() error
 }
 
 // Store is an open database.
@@ -207,7 +209,7 @@ func (s *Store) SetMeta(meta map[string][]byte) error {
 func (s *Store) Probe() error {
 	d, onDisk := s.engine.(*diskEngine)
 	if free, _, err := s.Space(); onDisk && err == nil && free > 1<<20 && s.failure.err() == nil {
-		if err := d.db.LogData([]byte("probe"), pebble.Sync); err != nil {
+		if err := d.probe(); err != nil {
 			s.failure.fail(err)
 		}
 	}

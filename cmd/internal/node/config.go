@@ -119,6 +119,8 @@ type Config struct {
 	// For tests.
 	Listener       net.Listener                                                 // instead of one on Host and Port
 	FS             vfs.FS                                                       // of the store, with DataDir; vfs.Default
+	AwaitSync      func() error                                                 // see storage.Options
+	WrapRaftCommit func(commit func() error) error                              // see fsm.Config.WrapCommit
 	Dial           func(ctx context.Context, address string) (net.Conn, error)  // nil: TCP
 	MonotonicClock func() time.Duration                                         // see host.Config
 	CPUTime        func() time.Duration                                         // likewise; that of the process, unless MonotonicClock is set

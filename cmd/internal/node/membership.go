@@ -22,6 +22,7 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 		Raft: fsm.Config{
 			Name: n.cfg.Name, Address: n.port.address, Level: n.cfg.Level, Zone: n.cfg.Zone, Weight: n.cfg.Weight,
 			Dir: datadir.RaftDir(n.cfg.DataDir, r.Generation), ReplaceAfter: n.cfg.ReplaceAfter, Fatal: n.fail,
+			WrapCommit: n.cfg.WrapRaftCommit,
 		},
 		Host: host.Config{
 			Store: n.store, MonotonicClock: n.cfg.MonotonicClock, TrustedWallClock: n.clock.Now, RawWallClock: n.cfg.RawWallClock, Timeout: requestTimeout,

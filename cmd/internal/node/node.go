@@ -240,7 +240,7 @@ func (n *Node) openStore() (err error) {
 		return err
 	}
 
-	o := n.memory.ForStore(storage.Options{FS: n.cfg.FS, Logger: n.log, Fatal: n.fail}, n.cfg.CacheSize)
+	o := n.memory.ForStore(storage.Options{FS: n.cfg.FS, AwaitSync: n.cfg.AwaitSync, Logger: n.log, Fatal: n.fail}, n.cfg.CacheSize)
 	if n.cfg.DataDir != "" {
 		if err := datadir.UpgradeLegacy(n.cfg.DataDir, o); err != nil {
 			return err

@@ -198,9 +198,7 @@ func startBackups(b *bank, seed uint64, longestPause time.Duration) *backups {
 	bs := &backups{bank: b, frequent: w.c.newChain(""), rare: w.c.newChain("")}
 	bs.rare.mustAdd(w.c.members(w.main)[0])
 	*bs.frequent = *bs.rare
-	w.wg.Add(1)
-	w.c.tasks.Go(func() {
-		defer w.wg.Done()
+	w.spawn(func() {
 		for r := rand.New(rand.NewPCG(seed, 1100)); w.next(r, longestPause) && !w.c.t.Failed(); {
 			ch := bs.frequent
 			if (bs.points+1)%rareEvery == 0 {

@@ -41,9 +41,7 @@ const (
 func startBank(w *workload, seed uint64) *bank {
 	b := &bank{w: w, accounts: numbered("bank/account", 4)}
 	for i := range len(b.counts) + 1 {
-		w.wg.Add(1)
-		w.c.tasks.Go(func() {
-			defer w.wg.Done()
+		w.spawn(func() {
 			for r := rand.New(rand.NewPCG(seed, 800+uint64(i))); w.next(r, bankInterval) && !w.c.t.Failed(); {
 				if i == len(b.counts) {
 					b.audit(r)

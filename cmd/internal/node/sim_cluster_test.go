@@ -69,8 +69,13 @@ func runSim(t *testing.T, f func(c *cluster)) {
 // runSimUnchecked is like runSim, but returns the violations instead of failing the test.
 func runSimUnchecked(t *testing.T, f func(c *cluster)) (violations []lincheck.Violation) {
 	t.Helper()
+	return runSeed(t, soak.Seed(t), f)
+}
+
+// runSeed is runSimUnchecked with a given seed.
+func runSeed(t *testing.T, seed uint64, f func(c *cluster)) (violations []lincheck.Violation) {
+	t.Helper()
 	var histories []*lincheck.History
-	seed := soak.Seed(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{
 			t: t, net: newNetwork(seed), startedAt: time.Now(), nodes: make(map[string]*Node), clients: make(map[string]*harness.Client),

@@ -85,7 +85,7 @@ func (p *crashPoint) step(name string) {
 		return
 	}
 	for _, victim := range p.victims {
-		p.machines.disk(victim).failed.Store(true)
+		p.machines.disk(victim).cutPower()
 		p.machines.c.net.kill(victim + ":1")
 	}
 	close(p.crashed)
@@ -240,7 +240,7 @@ func (m *machines) restart(dead []string, actor string, done <-chan struct{}) {
 	}
 	for _, name := range dead {
 		// Only now, because a sync that began before the kill may end after it, and its caller sees a success.
-		m.setDisk(name, m.disk(name).files.CrashClone(vfs.CrashCloneCfg{}))
+		m.setDisk(name, m.disk(name).survivingFiles())
 		m.open(name)
 	}
 }

@@ -2,218 +2,117 @@ package node
 
 import (
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"time"
-
-	"pipelinedht/partition"
 )
 
-// faults injects random faults into one cluster until end is called, up to maxConcurrentFaults at a time.
+// faults injects the faults of a world at random until end is called, up to maxConcurrentFaults at a time.
 type faults struct {
 	c        *cluster
-	main     partition.ClusterID
+	world    *world
+	workload *workload
 	machines *machines // the nodes with disks
+	timeline *timeline // each fault records there what it does
 	stop     chan struct{}
 	wg       sync.WaitGroup
 	// active has a token for each present fault. It is not a mutex, because simulated time stands still
 	// while a goroutine waits for one.
 	active chan struct{}
-
-	mu     sync.Mutex
-	counts map[string]int // keyed by fault.name
 }
 
 const maxConcurrentFaults = 2
 
-// fault is a kind of fault. inject returns when the fault is over, and reports whether there was one.
+// fault is a kind of fault. inject returns when the fault is over.
 type fault struct {
 	name   string
-	share  int // of all faults
-	inject func(*faults, *rand.Rand) bool
+	chance float64           // that a world has this kind
+	share  int               // among the faults of a world, or forGood
+	needs  func(*world) bool // nil: any world will do
+	inject func(*faults, *rand.Rand)
 }
+
+// forGood is the share of a fault that comes once, stays until the end, and keeps no other fault away.
+const forGood = 0
 
 var everyFault = []fault{
-	{"connections cut", 12, (*faults).cut},
-	{"pairs split", 6, (*faults).split},
-	{"leaders isolated", 2, (*faults).isolateLeader},
-	{"members cut off", 2, (*faults).cutOff},
-	{"links slow", 3, (*faults).slowLink},
-	{"nodes stopped", 3, (*faults).stopOne},
-	{"nodes killed", 4, (*faults).killOne},
-	{"zones stopped", 2, (*faults).stopZone},
-	{"all killed", 1, (*faults).killAll},
-	{"indexes dropped", 2, (*faults).dropIndex},
+	{"connections cut", 0.1, 12, nil, (*faults).cut},
+	{"pairs split", 0.1, 6, nil, (*faults).split},
+	{"leaders isolated", 0.1, 2, nil, (*faults).isolateLeader},
+	{"members cut off", 0.1, 2, nil, (*faults).cutOff},
+	{"members firewalled", 0.1, 2, nil, (*faults).firewall},
+	{"links slow", 0.1, 3, nil, (*faults).slowLink},
+	{"all starved", 0.1, 1, nil, (*faults).starve},
+	{"nodes stopped", 0.15, 3, hasDisks, (*faults).stopOne},
+	{"nodes killed", 0.15, 4, hasDisks, (*faults).killOne},
+	{"leaders killed", 0.15, 2, hasDisks, (*faults).killLeader},
+	{"zones stopped", 0.1, 2, hasZones, (*faults).stopZone},
+	{"all killed", 0.1, 1, hasDisks, (*faults).killAll},
+	{"memory lost", 0.7, 3, isInMemory, (*faults).loseMemory},
+	{"indexes dropped", 0.1, 2, hasDisks, (*faults).dropIndex},
+	{"disks stalled", 0.2, 2, hasDisks, (*faults).stallSomeDisks},
+	{"disks slow at times", 0.1, 2, hasDisks, (*faults).slowDisksForAWhile},
+	{"disks slow for good", 0.5, forGood, hasDisks, (*faults).slowDisksForGood},
 }
 
-func startFaults(c *cluster, seed uint64, main partition.ClusterID, m *machines) *faults {
+func startFaults(w *world, load *workload, m *machines) *faults {
 	f := &faults{
-		c:        c,
-		main:     main,
-		machines: m,
-		stop:     make(chan struct{}),
-		active:   make(chan struct{}, maxConcurrentFaults),
-		counts:   make(map[string]int),
+		c: m.c, world: w, workload: load, machines: m, timeline: &timeline{start: time.Now()},
+		stop: make(chan struct{}), active: make(chan struct{}, maxConcurrentFaults),
 	}
-	for i := range uint64(maxConcurrentFaults) {
-		f.wg.Add(1)
-		c.tasks.Go(func() {
-			defer f.wg.Done()
-			f.run(rand.New(rand.NewPCG(seed, 200+i)))
-		})
+
+	var lots []fault
+	for _, kind := range w.faults {
+		lots = append(lots, slices.Repeat([]fault{kind}, kind.share)...)
+		if kind.share == forGood {
+			f.spawn(func() { kind.inject(f, w.random("course of "+kind.name)) })
+		}
+	}
+	for i := range w.concurrentFaults {
+		f.spawn(func() { f.run(lots, w.random(fmt.Sprint("faults ", i))) })
 	}
 	return f
 }
 
-func (f *faults) String() string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	var counts []string
-	for _, name := range slices.Sorted(maps.Keys(f.counts)) {
-		counts = append(counts, fmt.Sprintf("%s: %d", name, f.counts[name]))
-	}
-	return strings.Join(counts, ", ")
+// spawn runs a task that end waits for.
+func (f *faults) spawn(task func()) {
+	f.wg.Add(1)
+	f.c.tasks.Go(func() {
+		defer f.wg.Done()
+		task()
+	})
 }
 
-func (f *faults) run(r *rand.Rand) {
-	shares := 0
-	for _, kind := range everyFault {
-		shares += kind.share
-	}
-	for f.sleep(r, time.Second, 30*time.Second) {
-		n := r.IntN(shares)
-		for _, kind := range everyFault {
-			if n -= kind.share; n < 0 {
-				f.inject(kind, r)
-				break
-			}
-		}
+// run injects one fault after the other.
+func (f *faults) run(lots []fault, r *rand.Rand) {
+	for len(lots) > 0 && f.sleep(r, time.Second, 2*f.world.longestFault) {
+		f.inject(oneOf(r, lots...), r)
 	}
 }
 
 func (f *faults) inject(kind fault, r *rand.Rand) {
 	f.active <- struct{}{}
 	defer func() { <-f.active }()
-	if kind.inject(f, r) {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.counts[kind.name]++
-	}
+	kind.inject(f, r)
 }
 
-// member returns the address of a member; "" if none runs.
+// member returns the name of a member, or of any node if no member runs.
 func (f *faults) member(r *rand.Rand) string {
-	members := f.c.members(f.main)
-	if len(members) == 0 {
-		return ""
+	if members := f.c.members(f.workload.main); len(members) > 0 {
+		return oneOf(r, members...)
 	}
-	return members[r.IntN(len(members))] + ":1"
+	return oneOf(r, f.world.names()...)
 }
 
-// cut breaks one connection in five.
-func (f *faults) cut(r *rand.Rand) bool {
-	return f.c.net.cut(func(string, string) bool { return r.IntN(5) == 0 }) > 0
-}
-
-// separate cuts the network between two nodes, or, with b "", between a and all others. It picks one of
-// these: connections break; what is sent arrives later; or that in one direction only.
-func (f *faults) separate(r *rand.Rand, a, b string) (heal func()) {
-	switch r.IntN(4) {
-	case 0:
-		return f.c.net.partition(a, b)
-	case 1:
-		return f.c.net.hold(a, b)
-	case 2:
-		return f.c.net.hold(b, a)
-	}
-	return f.c.net.stall(a, b)
-}
-
-// split keeps two members apart for some seconds.
-func (f *faults) split(r *rand.Rand) bool {
-	a, b := f.member(r), f.member(r)
-	if a == b {
-		return false
-	}
-	defer f.separate(r, a, b)()
-	f.sleep(r, 100*time.Millisecond, 10*time.Second)
-	return true
-}
-
-// cutOff cuts a member off from all others.
-func (f *faults) cutOff(r *rand.Rand) bool {
-	a := f.member(r)
-	if a == "" {
-		return false
-	}
-	defer f.separate(r, a, "")()
-	f.sleep(r, 100*time.Millisecond, 10*time.Second)
-	return true
-}
-
-// isolateLeader cuts the leader off from all others, for long enough that another one is elected.
-func (f *faults) isolateLeader(r *rand.Rand) bool {
-	for _, name := range f.c.members(f.main) {
+// leader returns the name of Raft's leader; "" if there is none.
+func (f *faults) leader() string {
+	for _, name := range f.c.members(f.workload.main) {
 		if f.c.isLeader(name) {
-			defer f.separate(r, name+":1", "")()
-			f.sleep(r, 2*time.Second, 10*time.Second)
-			return true
+			return name
 		}
 	}
-	return false
-}
-
-// slowLink delays what one member sends another one.
-func (f *faults) slowLink(r *rand.Rand) bool {
-	a, b := f.member(r), f.member(r)
-	if a == b {
-		return false
-	}
-	defer f.c.net.delay(a, b, time.Duration(1+r.IntN(500))*time.Millisecond)()
-	f.sleep(r, time.Second, 20*time.Second)
-	return true
-}
-
-// stopOne stops one node or two as SIGTERM does.
-func (f *faults) stopOne(r *rand.Rand) bool { return f.restart(r, f.some(r), f.machines.stop) }
-
-// killOne kills one node or two.
-func (f *faults) killOne(r *rand.Rand) bool {
-	return f.restart(r, f.some(r), f.machines.killOrPowerOff(r))
-}
-
-// stopZone ends all nodes of a zone at once. Those without a disk would lose their data, so they are cut off
-// from all others instead, until the zone is back.
-func (f *faults) stopZone(r *rand.Rand) bool {
-	var victims []string
-	for _, name := range f.c.zones[r.IntN(len(f.c.zones))] {
-		if slices.Contains(f.machines.names, name) {
-			victims = append(victims, name)
-		} else {
-			defer f.c.net.partition(name+":1", "")()
-		}
-	}
-	return f.restart(r, victims, f.machines.killOrPowerOff(r))
-}
-
-// killAll kills all nodes that have disks.
-func (f *faults) killAll(r *rand.Rand) bool {
-	return f.restart(r, slices.Clone(f.machines.names), f.machines.killOrPowerOff(r))
-}
-
-// dropIndex makes one node or two build their key indexes again.
-func (f *faults) dropIndex(r *rand.Rand) bool {
-	running := f.machines.take(f.some(r))
-	for _, name := range running {
-		if err := f.c.node(name).store.DropIndex(f.c.ctx); err != nil {
-			f.c.t.Errorf("drop the index of %s: %v", name, err)
-		}
-		f.machines.release(name)
-	}
-	return len(running) > 0
+	return ""
 }
 
 // some returns one or two of the nodes that have disks.
@@ -222,17 +121,6 @@ func (f *faults) some(r *rand.Rand) (names []string) {
 		names = append(names, f.machines.names[i])
 	}
 	return names
-}
-
-// restart ends nodes that have disks, and starts them again in any order.
-func (f *faults) restart(r *rand.Rand, victims []string, end func(names []string) (start func(name string))) bool {
-	start := end(victims)
-	r.Shuffle(len(victims), func(i, j int) { victims[i], victims[j] = victims[j], victims[i] })
-	for _, name := range victims {
-		f.sleep(r, 100*time.Millisecond, 15*time.Second)
-		start(name)
-	}
-	return true
 }
 
 // pause waits until there is no fault, and keeps new ones from happening until over is called.
@@ -247,10 +135,18 @@ func (f *faults) pause() (over func()) {
 	}
 }
 
+// last waits for as long as a fault lasts in this world.
+func (f *faults) last(r *rand.Rand) { f.sleep(r, 100*time.Millisecond, f.world.longestFault) }
+
 // sleep waits between from and to, and reports whether to go on.
 func (f *faults) sleep(r *rand.Rand, from, to time.Duration) bool {
+	return f.wait(between(r, from, to))
+}
+
+// wait waits for d or until the faults end, and reports whether to go on.
+func (f *faults) wait(d time.Duration) bool {
 	select {
-	case <-time.After(from + time.Duration(r.Int64N(int64(to-from)))):
+	case <-time.After(d):
 		return true
 	case <-f.stop:
 		return false

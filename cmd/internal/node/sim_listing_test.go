@@ -48,9 +48,7 @@ func startTree(w *workload, seed uint64, size int) *tree {
 	t := &tree{w: w, size: size, used: make(map[string]bool), keys: make(map[string]keyState)}
 	t.create(rand.New(rand.NewPCG(seed, 1100)), t.size)
 	for i, step := range []func(*rand.Rand){t.change, t.list} {
-		w.wg.Add(1)
-		w.c.tasks.Go(func() {
-			defer w.wg.Done()
+		w.spawn(func() {
 			for r := rand.New(rand.NewPCG(seed, 1101+uint64(i))); w.next(r, treeInterval); {
 				step(r)
 			}

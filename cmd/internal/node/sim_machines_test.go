@@ -7,15 +7,12 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"pipelinedht/cmd/internal/node/datadir"
-	"pipelinedht/tests/soak"
 )
 
 // machines are nodes with simulated disks. They can be stopped, killed or powered off, and restarted.
@@ -31,80 +28,6 @@ type machines struct {
 	down  map[string]bool // nodes that a task has ended, and is about to start again
 	// beforeSync, if set, is called before a node makes something durable.
 	beforeSync func(name string)
-}
-
-// disk keeps what was synced when its node is killed.
-type disk struct {
-	files      *vfs.MemFS
-	failed     atomic.Bool
-	beforeSync func() // machines.beforeSync
-	// The time that each fsync of data, and each read of a table, takes.
-	syncTime, readTime atomic.Int64
-}
-
-var errKilled = errors.New("killed")
-
-func (d *disk) fs() vfs.FS {
-	return errorfs.Wrap(slowFS{d.files, d}, errorfs.InjectorFunc(func(op errorfs.Op) error {
-		switch op.Kind {
-		case errorfs.OpFileSync, errorfs.OpFileSyncData, errorfs.OpFileSyncTo, errorfs.OpRename, errorfs.OpCreate, errorfs.OpRemove:
-			if d.beforeSync != nil {
-				d.beforeSync()
-			}
-		}
-		if d.failed.Load() && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
-			return errKilled
-		}
-		return nil
-	}))
-}
-
-// slowFS makes files take the disk's syncTime and readTime. Package errorfs would miss a WAL that Pebble has recycled.
-type slowFS struct {
-	vfs.FS
-	disk *disk
-}
-
-func (s slowFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	return s.wrap(s.FS.Create(name, c))
-}
-
-func (s slowFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	return s.wrap(s.FS.ReuseForWrite(old, name, c))
-}
-
-func (s slowFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
-	return s.wrap(s.FS.Open(name, o...))
-}
-
-func (s slowFS) wrap(f vfs.File, err error) (vfs.File, error) {
-	if err != nil {
-		return nil, err
-	}
-	return slowFile{f, s.disk}, nil
-}
-
-type slowFile struct {
-	vfs.File
-	disk *disk
-}
-
-func (f slowFile) SyncData() error {
-	time.Sleep(time.Duration(f.disk.syncTime.Load()))
-	return f.File.SyncData()
-}
-
-// WriteAt is used only for the zeros ahead of a WAL. A file in memory is copied whole at each sync, so the gate keeps
-// just their first page.
-func (f slowFile) WriteAt(zeros []byte, off int64) (int, error) {
-	kept := soak.Size(min(len(zeros), 4096), len(zeros))
-	_, err := f.File.WriteAt(zeros[:kept], off)
-	return len(zeros), err
-}
-
-func (f slowFile) ReadAt(p []byte, off int64) (int, error) {
-	time.Sleep(time.Duration(f.disk.readTime.Load()))
-	return f.File.ReadAt(p, off)
 }
 
 // memoryDir returns a new directory in memory, if this machine has such a file system: Raft syncs its file
@@ -141,7 +64,10 @@ func newMachines(c *cluster, dir string, names ...string) *machines {
 func (m *machines) setDisk(name string, files *vfs.MemFS) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	d := &disk{files: files}
+	d := newDisk(files)
+	if former := m.disks[name]; former != nil {
+		d.device = former.device
+	}
 	if storing := m.beforeSync; storing != nil {
 		d.beforeSync = func() { storing(name) }
 	}
@@ -155,9 +81,10 @@ func (m *machines) disk(name string) *disk {
 }
 
 func (m *machines) open(name string, options ...func(*Config)) {
-	fs := m.disk(name).fs()
+	d := m.disk(name)
 	disk := func(cfg *Config) {
-		cfg.DataDir, cfg.FS, cfg.ReplaceAfter = filepath.Join(m.dir, name), fs, m.replaceAfter
+		cfg.DataDir, cfg.FS, cfg.ReplaceAfter = filepath.Join(m.dir, name), d.fs(), m.replaceAfter
+		cfg.AwaitSync, cfg.WrapRaftCommit = d.syncWALs, d.commitRaft
 	}
 	m.c.open(name, append(options, disk)...)
 }
@@ -225,10 +152,12 @@ func (m *machines) killOrPowerOff(random *rand.Rand) func(names []string) (start
 
 // kill ends nodes at once, as kill -9 would. What they have sent arrives.
 func (m *machines) kill(names []string) (start func(name string)) {
-	return m.end(names, func(address string) func() {
-		m.c.net.kill(address)
-		return func() {}
-	})
+	return m.end(names, m.hangUp)
+}
+
+func (m *machines) hangUp(address string) (back func()) {
+	m.c.net.kill(address)
+	return func() {}
 }
 
 // powerOff is like kill, but the peers get no connection errors.
@@ -237,19 +166,7 @@ func (m *machines) powerOff(names []string) (start func(name string)) {
 }
 
 func (m *machines) end(names []string, silence func(address string) (back func())) (start func(name string)) {
-	names = m.take(names)
-	for _, name := range names {
-		m.disk(name).failed.Store(true)
-	}
-	time.Sleep(time.Millisecond) // what the disk had let through is done
-	back := make(map[string]func())
-	for _, name := range names {
-		back[name] = silence(name + ":1")
-		m.setDisk(name, m.disk(name).files.CrashClone(vfs.CrashCloneCfg{}))
-	}
-	for _, name := range names {
-		m.c.crash(name)
-	}
+	back := m.crash(m.take(names), silence)
 	return func(name string) {
 		if back[name] != nil {
 			back[name]()
@@ -257,6 +174,23 @@ func (m *machines) end(names []string, silence func(address string) (back func()
 			m.release(name)
 		}
 	}
+}
+
+// crash ends nodes that the caller has taken. It returns what silence has returned for each.
+func (m *machines) crash(names []string, silence func(address string) (back func())) map[string]func() {
+	for _, name := range names {
+		m.disk(name).cutPower()
+	}
+	time.Sleep(time.Millisecond) // what the disk had let through is done
+	back := make(map[string]func())
+	for _, name := range names {
+		back[name] = silence(name + ":1")
+		m.setDisk(name, m.disk(name).survivingFiles())
+	}
+	for _, name := range names {
+		m.c.crash(name)
+	}
+	return back
 }
 
 // take returns the nodes that no other task is about to start again.

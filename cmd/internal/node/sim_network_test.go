@@ -25,6 +25,11 @@ type network struct {
 	delays    map[route]time.Duration // the longest that bytes are on their way
 	latency   time.Duration           // for routes without a delay
 	random    *rand.Rand              // draws the delays
+	window    int                     // how many bytes may be on their way in one direction of a connection
+	// transit, if set, returns how long the way itself takes, on top of the delays.
+	transit func(route, *rand.Rand) time.Duration
+	// firewalled counts the faults that keep an address from opening connections. Others can still connect to it.
+	firewalled map[string]int
 	// sending, if set, is called before a node writes to a connection.
 	sending func(from string)
 }
@@ -41,12 +46,14 @@ type link struct {
 
 func newNetwork(seed uint64) *network {
 	return &network{
-		random:    rand.New(rand.NewPCG(seed, 0)),
-		endpoints: make(map[string]*endpoint),
-		links:     make(map[*link]bool),
-		held:      make(map[route]int),
-		moved:     make(chan struct{}),
-		delays:    make(map[route]time.Duration),
+		random:     rand.New(rand.NewPCG(seed, 0)),
+		endpoints:  make(map[string]*endpoint),
+		links:      make(map[*link]bool),
+		held:       make(map[route]int),
+		moved:      make(chan struct{}),
+		delays:     make(map[route]time.Duration),
+		window:     64 << 10,
+		firewalled: make(map[string]int),
 	}
 }
 
@@ -101,10 +108,30 @@ func (nw *network) dueLocked(r route) time.Time {
 	if d, ok := nw.delays[r]; ok {
 		latency = d
 	}
-	if latency == 0 {
-		return time.Now()
+
+	due := time.Now()
+	if nw.transit != nil {
+		due = due.Add(nw.transit(r, nw.random))
 	}
-	return time.Now().Add(time.Duration(nw.random.Int64N(int64(latency))))
+	if latency > 0 {
+		due = due.Add(time.Duration(nw.random.Int64N(int64(latency))))
+	}
+	return due
+}
+
+// firewall breaks the connections that a node has opened, and leaves its dials unanswered until heal is called.
+func (nw *network) firewall(address string) (heal func()) {
+	nw.mu.Lock()
+	nw.firewalled[address]++
+	nw.mu.Unlock()
+	nw.cut(func(from, _ string) bool { return from == address })
+
+	return func() {
+		nw.mu.Lock()
+		defer nw.mu.Unlock()
+		nw.firewalled[address]--
+		nw.announceHealLocked()
+	}
 }
 
 // hold stops what one node sends another, without an error, until heal is called. Then it arrives, if the
@@ -121,12 +148,17 @@ func (nw *network) hold(from, to string) (heal func()) {
 		if nw.held[r] == 0 {
 			delete(nw.held, r) // lookups in an empty map are free
 		}
-		close(nw.moved)
-		nw.moved = make(chan struct{})
-		for k := range nw.links {
-			k.there.wakeLocked()
-			k.back.wakeLocked()
-		}
+		nw.announceHealLocked()
+	}
+}
+
+// announceHealLocked wakes all that wait for a way to be free.
+func (nw *network) announceHealLocked() {
+	close(nw.moved)
+	nw.moved = make(chan struct{})
+	for k := range nw.links {
+		k.there.wakeLocked()
+		k.back.wakeLocked()
 	}
 }
 
@@ -248,7 +280,7 @@ var errRefused = &net.OpError{Op: "dial", Net: "mem", Err: os.NewSyscallError("c
 func (s *endpoint) passes(ctx context.Context, to string) error {
 	for {
 		s.nw.mu.Lock()
-		held := s.nw.heldLocked(route{s.address, to}) || s.nw.heldLocked(route{to, s.address})
+		held := s.nw.heldLocked(route{s.address, to}) || s.nw.heldLocked(route{to, s.address}) || s.nw.firewalled[s.address] > 0
 		moved := s.nw.moved
 		s.nw.mu.Unlock()
 		if !held {
@@ -305,9 +337,6 @@ type address string
 
 func (address) Network() string  { return "mem" }
 func (a address) String() string { return string(a) }
-
-// window is how many bytes may be on their way in one direction of a connection.
-const window = 64 << 10
 
 // flow is one direction of a connection. The network's mutex guards it.
 type flow struct {
@@ -434,7 +463,7 @@ func (c *conn) takeLocked(b []byte) (n int, due time.Time, err error) {
 		}
 	}
 
-	if n > 0 && f.buffer.Len() < window && f.buffer.Len()+n >= window {
+	if n > 0 && f.buffer.Len() < c.nw.window && f.buffer.Len()+n >= c.nw.window {
 		f.wakeLocked()
 	}
 	return n, due, nil
@@ -473,7 +502,7 @@ func (c *conn) putLocked(b []byte) (int, error) {
 	case f.readerClosed && !c.nw.heldLocked(f.route) && !c.nw.heldLocked(c.in.route):
 		return 0, syscall.ECONNRESET
 	}
-	n := min(len(b), window-f.buffer.Len())
+	n := min(len(b), c.nw.window-f.buffer.Len())
 	if n == 0 {
 		return 0, nil
 	}

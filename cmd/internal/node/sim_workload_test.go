@@ -97,11 +97,7 @@ func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string
 		for range count {
 			one := &clients.Client{Rand: rand.New(rand.NewPCG(seed, next)), Send: w.send}
 			next++
-			w.wg.Add(1)
-			c.tasks.Go(func() {
-				defer w.wg.Done()
-				use(w.ctx, one)
-			})
+			w.spawn(func() { use(w.ctx, one) })
 		}
 	}
 	run(workClients, w.useRegisters)
@@ -150,10 +146,24 @@ func (w *workload) pick(r *rand.Rand) (n *Node, stay context.Context) {
 
 // next waits for up to longest, and reports whether to go on.
 func (w *workload) next(r *rand.Rand, longest time.Duration) bool {
+	return w.sleep(between(r, 0, longest))
+}
+
+// spawn runs a client that halt waits for.
+func (w *workload) spawn(client func()) {
+	w.wg.Add(1)
+	w.c.tasks.Go(func() {
+		defer w.wg.Done()
+		client()
+	})
+}
+
+// sleep waits for d, and reports whether to go on.
+func (w *workload) sleep(d time.Duration) bool {
 	select {
 	case <-w.ctx.Done():
 		return false
-	case <-time.After(time.Duration(r.Int64N(int64(longest)))):
+	case <-time.After(d):
 		return true
 	}
 }

@@ -1,0 +1,78 @@
+package node
+
+import (
+	"math/rand/v2"
+	"sync"
+	"time"
+)
+
+// someOrAll returns one, two or all of the nodes that have disks.
+func (f *faults) someOrAll(r *rand.Rand) []string {
+	if r.IntN(4) == 0 {
+		return f.machines.names
+	}
+	return f.some(r)
+}
+
+func (f *faults) slowDisksForGood(r *rand.Rand) {
+	f.sleep(r, time.Second, 20*time.Second)
+	f.slowSomeDisks(r, func() { f.wait(2 * f.world.length) })
+}
+
+func (f *faults) slowDisksForAWhile(r *rand.Rand) { f.slowSomeDisks(r, func() { f.last(r) }) }
+
+// slowSomeDisks makes disks slow, each in its own measure, until meanwhile returns.
+func (f *faults) slowSomeDisks(r *rand.Rand, meanwhile func()) {
+	for _, name := range f.someOrAll(r) {
+		defer f.slowDisk(name, oneOf[time.Duration](r, 50, 70, 120, 200, 300, 500, 700)*time.Millisecond)()
+	}
+	meanwhile()
+}
+
+// slowDisk sets the time of a node's fsyncs until heal is called, unless they are slow already.
+func (f *faults) slowDisk(name string, fsync time.Duration) (heal func()) {
+	device := f.machines.disk(name).device
+	if !device.syncTime.CompareAndSwap(int64(cloudFsync), int64(fsync)) {
+		return func() {}
+	}
+
+	over := f.timeline.begin(incident{what: "disk slow", nodes: []string{name}, effect: slowsDisk, delay: fsync})
+	return func() {
+		device.syncTime.Store(int64(cloudFsync))
+		over()
+	}
+}
+
+// stallSomeDisks lets disks hang for up to a minute, or at times only Raft's file on them.
+func (f *faults) stallSomeDisks(r *rand.Rand) {
+	length := between(r, time.Second, time.Minute)
+	scope := oneOf(r, wholeDisk, wholeDisk, wholeDisk, raftFile)
+
+	var stalls sync.WaitGroup
+	for _, name := range f.machines.take(f.someOrAll(r)) {
+		lag := between(r, 0, 2*time.Second) // shared storage does not return to all machines at once
+		stalls.Go(func() {
+			f.stallDisk(name, scope, length+lag)
+			f.machines.release(name)
+		})
+	}
+	stalls.Wait()
+}
+
+// stallDisk lets a node's fsyncs hang. If the node exits over that, it is started again afterwards.
+func (f *faults) stallDisk(name string, scope stallScope, length time.Duration) {
+	defer f.timeline.begin(incident{what: string(scope) + " stalled", nodes: []string{name}, effect: stallsDisk})()
+	resume := f.machines.disk(name).stall(scope)
+	over := time.After(length)
+
+	select {
+	case <-over:
+		resume()
+	case <-f.c.node(name).Done():
+		f.timeline.begin(incident{what: "exited", nodes: []string{name}, effect: exits})()
+		f.machines.crash([]string{name}, f.machines.hangUp)
+		<-over
+		resume()
+		f.machines.open(name)
+	}
+}

@@ -1,0 +1,88 @@
+package node
+
+import (
+	"math/rand/v2"
+	"slices"
+)
+
+// stopOne stops one node or two as SIGTERM does.
+func (f *faults) stopOne(r *rand.Rand) { f.restart(r, "stopped", f.some(r), f.machines.stop) }
+
+// killOne kills one node or two.
+func (f *faults) killOne(r *rand.Rand) { f.kill(r, f.some(r)...) }
+
+// killLeader kills Raft's leader, if it has a disk.
+func (f *faults) killLeader(r *rand.Rand) {
+	if leader := f.leader(); slices.Contains(f.machines.names, leader) {
+		f.restart(r, "killed as leader", []string{leader}, f.machines.killOrPowerOff(r))
+	}
+}
+
+// stopZone ends all nodes of a zone at once. Those without a disk would lose their data, so they are cut off
+// from all others instead, until the zone is back.
+func (f *faults) stopZone(r *rand.Rand) {
+	var victims []string
+	for _, name := range oneOf(r, f.c.zones...) {
+		if slices.Contains(f.machines.names, name) {
+			victims = append(victims, name)
+			continue
+		}
+		defer f.c.net.partition(name+":1", "")()
+		defer f.timeline.outage("cut off with its zone", name)()
+	}
+	f.kill(r, victims...)
+}
+
+// killAll kills all nodes that have disks.
+func (f *faults) killAll(r *rand.Rand) { f.kill(r, f.machines.names...) }
+
+func (f *faults) kill(r *rand.Rand, victims ...string) {
+	f.restart(r, "killed", victims, f.machines.killOrPowerOff(r))
+}
+
+// restart ends nodes that have disks, and starts them again in any order.
+func (f *faults) restart(r *rand.Rand, what string, victims []string, end func(names []string) (start func(name string))) {
+	defer f.timeline.outage(what, victims...)()
+	start := end(victims)
+	for _, i := range r.Perm(len(victims)) {
+		f.last(r)
+		start(victims[i])
+	}
+}
+
+// loseMemory kills a node of a cluster in memory, and restarts it empty. It spares a cluster that has not yet made up
+// for the last loss, because that might lose a partition or its quorum for good.
+func (f *faults) loseMemory(r *rand.Rand) {
+	names := f.world.names()
+	taken := f.machines.take(names)
+	for _, name := range taken {
+		defer f.machines.release(name)
+	}
+	if len(taken) < len(names) || slices.ContainsFunc(names, f.lacksRedundancy) {
+		return
+	}
+
+	victim := oneOf(r, names...)
+	defer f.timeline.outage("killed in memory", victim)()
+	f.c.kill(victim)
+	f.last(r)
+	f.workload.rejoining.Store(victim, true)
+	f.c.open(victim, asOneOf(names...))
+}
+
+func (f *faults) lacksRedundancy(name string) bool {
+	n := f.c.node(name)
+	return n.Ready() != nil || !n.Ring().Settled() || len(n.membership().Raft.Status().Voters) < f.world.nodes
+}
+
+// dropIndex makes one node or two build their key indexes again.
+func (f *faults) dropIndex(r *rand.Rand) {
+	running := f.machines.take(f.some(r))
+	defer f.timeline.begin(incident{what: "index dropped", nodes: running, effect: harmless})()
+	for _, name := range running {
+		if err := f.c.node(name).store.DropIndex(f.c.ctx); err != nil {
+			f.c.t.Errorf("drop the index of %s: %v", name, err)
+		}
+		f.machines.release(name)
+	}
+}

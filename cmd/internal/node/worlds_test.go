@@ -1,0 +1,145 @@
+package node
+
+import (
+	"flag"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
+)
+
+// The whole-server simulation
+//
+// A seed draws a world, and real nodes run in it for some minutes of simulated time, under clients and faults. To widen
+// it, add a line to one of these lists:
+//
+//	everyTrait    sim_world_test.go    machines, distance and load
+//	everyFault    sim_faults_test.go   what goes wrong; each fault records itself in the timeline
+//	startClients  here                 workloads, with their checks of safety
+//	everyCheck    sim_checks_test.go   progress and truth, from the timeline and what the observer saw
+//
+// Simulated time stands still while a goroutine waits for a mutex, so no delay may be served under one.
+
+var worldsFlag = flag.Int("worlds", soak.Size(2, 12), "how many worlds the whole-server simulation draws, from -seed on")
+
+func TestWorldsAtRandom(t *testing.T) {
+	first := soak.Seed(t)
+	for i := range uint64(*worldsFlag) {
+		seed := first + i
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Logf("to run it again: go test -tags=soak ./cmd/internal/node -run WorldsAtRandom -seed=%d -worlds=1 -count=5", seed)
+			runWorld(t, drawWorld(seed), nil)
+		})
+	}
+}
+
+// Few seeds draw this world, and every run of the tests should have it.
+func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
+	t.Parallel()
+	w := worldWith(soak.Seed(t), "churn", "wrong clocks", "overlapping faults")
+	w.length = soak.Size(2*time.Minute, 2*pauseLength)
+	runWorld(t, w, nil)
+}
+
+// runWorld runs a world, and checks it. If there is a script, the faults last until that returns.
+func runWorld(t *testing.T, w *world, script func(*faults)) trial {
+	dir := memoryDir(t)
+	result := trial{world: w}
+	defer func() {
+		t.Log("the world: ", w)
+		if result.observer != nil {
+			t.Log("its faults:", result.timeline)
+		}
+	}()
+	defer reportStandstill(t.Name(), w)()
+
+	violations := runSeed(t, w.seed, func(c *cluster) {
+		m, members := w.build(c, dir)
+		load, checkClients := startClients(c, w, members)
+		f := startFaults(w, load, m)
+		h := &churn{c: c, w: load, f: f, names: w.names(), r: w.random("turns"), own: make(map[string]string)}
+		result.observer = &observer{w: load, timeline: f.timeline}
+
+		switch {
+		case w.churn: // it has a rule of progress of its own, because the nodes that should serve keep changing
+			defer f.timeline.outage("join and leave", h.names...)()
+			h.run(w.length)
+		case script != nil:
+			result.start(w)
+			script(f)
+		default:
+			result.start(w)
+			time.Sleep(w.length)
+		}
+
+		f.end()
+		if w.churn {
+			h.bringBack()
+			members = c.members(load.main)
+			load.use(members) // at the last turn all of them may have been down
+		}
+		for _, name := range members {
+			c.awaitReady(c.node(name))
+		}
+		c.awaitDone(h.names)
+
+		checkClients(members)
+		for key, value := range h.own {
+			c.expect(key, value, members...)
+		}
+		c.awaitNoIntents(h.names...)
+		c.awaitRest(members)
+		if slices.ContainsFunc(c.node(members[0]).Ring().Table, func(row partition.Row) bool { return row.ResetAt > 0 }) {
+			c.t.Error("a partition was given up, and nobody has said so")
+		}
+	})
+
+	for _, violation := range violations {
+		t.Error(violation)
+	}
+	for _, c := range everyCheck {
+		if err := c.check(result); err != nil {
+			t.Errorf("check of %s: %v", c.name, err)
+		}
+	}
+	return result
+}
+
+// startClients starts the workloads of a world. check stops them, and compares the keys with what they were told.
+func startClients(c *cluster, w *world, members []string) (load *workload, check func(members []string)) {
+	const pause = time.Second
+	if w.idle {
+		load = newWorkload(c, pause, members...)
+		return load, func([]string) { load.halt() }
+	}
+
+	load = startWorkload(c, w.seed, pause, members...)
+	accounts := startBank(load, w.seed)
+	keys := startTree(load, w.seed, 100)
+	backups := startBackups(accounts, w.seed, 30*time.Second)
+	if w.loadRate > 0 {
+		load.startLoad(w.random("load"), w.loadRate)
+	}
+
+	return load, func(members []string) {
+		load.end()
+		keys.check()
+		c.awaitOneMap(members)
+		load.expectOnce(members...)
+		accounts.check(members)
+		backups.check(members)
+	}
+}
+
+// reportStandstill ends the process with all stacks if a world hangs, unless stop is called first. A long search has no
+// other timeout.
+func reportStandstill(test string, w *world) (stop func() bool) {
+	return time.AfterFunc(90*time.Second, func() {
+		debug.SetTraceback("all")
+		panic(fmt.Sprintf("%s hangs; if a goroutine waits for a mutex, simulated time stands still: seed %d, %v", test, w.seed, w))
+	}).Stop
+}
