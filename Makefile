@@ -9,7 +9,7 @@
 # make test-long  make e2e, and then make soak
 # make test-all   all three
 # make fuzz       feeds anything to each parser of what comes from outside: FUZZ=…, how many inputs for each
-# make sim        long random histories, and a crash at every step, in simulated time: SEED=… HISTORIES=… SIM=…
+# make sim        long random histories, and a crash at every step, in simulated time: SEED=… HISTORIES=… WORLDS=…
 # make chaos      kills, freezes and cuts real nodes under traffic, and checks the history: SEED=… TIME=… FLAGS=…
 # make rehearsal  an hour of production in network namespaces, as root: LENGTH=5m for a short one
 # make bench      measures clusters on this machine: go run ./tests/bench -h lists its flags
@@ -22,7 +22,7 @@ GO ?= go
 
 SEED ?= 0
 HISTORIES ?= 100000
-SIM ?= 24h
+WORLDS ?= 500
 TIME ?= 10m
 LENGTH ?= 1h
 FUZZ ?= 2000000x
@@ -165,11 +165,11 @@ fuzz:
 		done; \
 	done
 
-# First the replication protocol alone; then whole nodes with six clients and all faults; then joins, leaves, failovers and stops
+# First the replication protocol alone; then whole nodes in the worlds that seeds draw; then joins, leaves, failovers and stops
 # with a crash at each of their steps, of which the tests try some. At last, more rounds of nodes that change clusters or restart.
 sim:
 	$(GO) test -tags=soak -run EveryHistory -timeout 0 -v ./partition/replica -seed $(SEED) -histories $(HISTORIES)
-	$(GO) test -tags=soak -count=1 -cpu 2 -run AtRandom -timeout 0 -v ./cmd/internal/node -seed $(SEED) -sim $(SIM) -pause 4s
+	$(GO) test -tags=soak -count=1 -run AtRandom -timeout 0 ./cmd/internal/node -seed $(SEED) -worlds $(WORLDS)
 	$(GO) test -tags=soak -count=1 -cpu 2 -run AnyStep -timeout 0 ./cmd/internal/node -every-step
 	$(GO) test -tags=soak -count=16 -cpu 2 -run 'RandomAdmin|BootstrappedWhileCutOff|KilledNodesComeBack|WhileNodesRestartEmpty' -timeout 0 ./cmd/internal/node
 

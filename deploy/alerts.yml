@@ -60,7 +60,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is sick because of its {{ $labels.why }}. The other nodes take its roles where they can, which may leave a replica less. 'dht status' says what to look at."
+          summary: "{{ $labels.instance }} is sick because of its {{ $labels.why }}. The other nodes take its roles where they can, which may leave a replica less. They do not replace a node that runs: 'dht status' says what to look at, and when to stop it so that they rebuild its replicas."
       - alert: DHTNodeDown
         expr: up{job="dht"} == 0
         for: 5m

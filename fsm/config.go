@@ -29,7 +29,8 @@ const (
 	// trailingLogs is how many entries are kept after a snapshot. Fewer would do for lagging followers, because a
 	// snapshot is only as large as a dozen changeReplicas entries. But it must exceed what a leader can append while it
 	// is cut off: see bug 697 in package raftfix.
-	trailingLogs = 128
+	trailingLogs   = 128
+	maxUncommitted = trailingLogs / 2
 )
 
 // Config configures a Raft node. A Raft serves one membership of a node in one cluster. Its ID and its directory are

@@ -34,6 +34,6 @@
 //	announceCommits  sends the commit index to the followers without delay
 //	compact          takes snapshots, to keep the log short
 //
-// hashicorp/raft has its own goroutines. Package raftfix adds one that receives Raft's requests, and one for each
-// snapshot that is being taken or installed.
+// hashicorp/raft has its own goroutines. Package raftfix adds one that receives Raft's requests, one that times its
+// elections, and one for each snapshot that is being taken or installed.
 package fsm

@@ -53,7 +53,13 @@ func (r *Raft) StepAside(sick map[partition.NodeID]health.Reason) {
 		return
 	}
 
-	for _, id := range r.successors() {
+	successors := r.successors()
+	voters, _, _ := r.countVoters()
+	if sick[r.cfg.Self] == health.SlowDisk && len(successors) <= voters/2 {
+		return // any leader would wait for this disk
+	}
+
+	for _, id := range successors {
 		switch {
 		case sick[id] != health.OK:
 		case sick[r.cfg.Self] == health.DiskStuck, sick[r.cfg.Self] == health.SlowDisk: // a handover would wait for the disk

@@ -120,29 +120,14 @@ func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool
 	return true
 }
 
-// announceCommits makes the followers learn the commit index at once, until Close. Raft sends it only with the next
-// entry, or after commitTimeout. So if no entry follows a command, the leader appends an empty one.
+// announceCommits makes the followers learn the commit index at once, until Close.
 func (r *Raft) announceCommits() {
-	var announced uint64 // the commit index when the last empty entry was appended
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-
 	for {
 		applied := r.machine.applied.Next()
-		var due <-chan time.Time // a nil channel never fires
-		if r.machine.index.Load() > announced && r.isLeader() && len(r.servers()) > 1 {
-			if committed := r.raft.CommitIndex(); committed == r.raft.LastIndex() {
-				announced = committed
-				r.raft.Barrier(enqueueTimeout)
-			} else { // an entry follows, but may have been sent before the commit
-				timer.Reset(recheckInterval)
-				due = timer.C
-			}
-		}
+		r.raft.AnnounceCommit()
 
 		select {
 		case <-applied:
-		case <-due:
 		case <-r.ctx.Done():
 			return
 		}

@@ -24,7 +24,6 @@ type machine struct {
 
 	published      atomic.Pointer[partition.Map] // immutable
 	backupMarks    atomic.Pointer[[]BackupMark]  // immutable
-	index          atomic.Uint64                 // of the last applied command
 	snapshotBudget atomic.Int64                  // bytes of commands until the next snapshot
 
 	mu    sync.Mutex // guards state and ownLast
@@ -72,7 +71,6 @@ func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 		result := m.state.apply(h, c)
 		m.state.recordEvents(before, entry.AppendedAt, client)
 
-		m.index.Store(entry.Index)
 		m.snapshotBudget.Add(-int64(len(entry.Data) + entryOverhead))
 		if h.Proposer == m.self && h.Incarnation == m.incarnation && result != ErrVoid {
 			m.ownLast = lastCommand{h.Incarnation, h.Number, result}

@@ -161,7 +161,26 @@ func (r *Raft) enqueue(entry []byte) bool {
 	if !r.isLeader() {
 		return false
 	}
-	r.raft.Apply(entry, enqueueTimeout)
+	if r.shouldAppend(entry) {
+		r.raft.Apply(entry, enqueueTimeout)
+	}
+	return true
+}
+
+// shouldAppend reports whether an entry is new among the uncommitted ones, and there is room for it. While a disk is
+// slow, each resend would cost it another commit. While it hangs, the log would outgrow trailingLogs.
+func (r *Raft) shouldAppend(entry []byte) bool {
+	committed := max(r.raft.CommitIndex(), r.raft.AppliedIndex())
+	last := r.raft.LastIndex()
+	if last >= committed+maxUncommitted {
+		return false
+	}
+
+	for index := committed + 1; index <= last; index++ {
+		if r.store.HasCommand(index, entry) {
+			return false
+		}
+	}
 	return true
 }
 

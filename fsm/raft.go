@@ -183,6 +183,12 @@ func (r *Raft) Leader() (partition.NodeID, bool) {
 	return n, err == nil
 }
 
+// WriteStall returns how long the running write to Raft's file has taken, in whole seconds.
+func (r *Raft) WriteStall() time.Duration { return r.store.WriteStall() }
+
+// SetStuck is raftfix.Raft.SetStuck.
+func (r *Raft) SetStuck(isStuck bool) { r.raft.SetStuck(isStuck) }
+
 func (r *Raft) isLeader() bool { return r.raft.State() == raft.Leader }
 
 // servers returns Raft's latest configuration, committed or not.

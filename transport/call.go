@@ -3,6 +3,7 @@ package transport
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 
@@ -75,6 +76,9 @@ func (t *Transport) VisitStrictly(ctx context.Context, address string, body []by
 	return t.visit(ctx, c, address, body)
 }
 
+// ErrLate means that a visit has timed out although a process listens at its address.
+var ErrLate = errors.New("connected, but got no response in time")
+
 func (t *Transport) visit(ctx context.Context, c *conn, address string, body []byte) (Identity, []byte, error) {
 	if !t.start(c, func() error { return t.dial(c, address) }) {
 		return Identity{}, nil, fmt.Errorf("RPC to %s: %w: %w", address, wire.ErrNotSent, ErrClosed)
@@ -82,6 +86,9 @@ func (t *Transport) visit(ctx context.Context, c *conn, address string, body []b
 	reply, err := c.call(ctx, frameRequest, body)
 	c.close(errDone)
 	<-c.stopped
+	if c.wasAccepted && errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("%w: %w", ErrLate, err)
+	}
 	if err != nil {
 		return c.remote, nil, fmt.Errorf("RPC to %s: %w", address, err)
 	}

@@ -60,12 +60,13 @@ var (
 // may have frames to enqueue too, and then writes the whole queue. If 64 clients read through another node, many of
 // their requests leave in one write and arrive in one read, and so do the replies.
 type conn struct {
-	t        *Transport
-	kind     string         // a lane's name, kindRaft or kindVisit
-	lane     partition.Lane // whose limits apply: Control for Raft and visits
-	peer     partition.NodeID
-	outbound bool
-	strict   bool // see Transport.VisitStrictly
+	t           *Transport
+	kind        string         // a lane's name, kindRaft or kindVisit
+	lane        partition.Lane // whose limits apply: Control for Raft and visits
+	peer        partition.NodeID
+	outbound    bool
+	strict      bool // see Transport.VisitStrictly
+	wasAccepted bool // its dial has got as far as the handshake; read it only after stopped
 
 	ctx     context.Context // cancelled by close, with the reason as its cause
 	cancel  context.CancelCauseFunc

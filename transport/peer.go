@@ -105,6 +105,13 @@ func (t *Transport) Heard(peer partition.NodeID) (address string, inc partition.
 	return p.identity.Address, p.identity.Incarnation, true
 }
 
+// HasLane reports whether a lane with a peer is open. A lane closes after some seconds of silence.
+func (t *Transport) HasLane(peer partition.NodeID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.connectedLocked(peer)) > 0
+}
+
 // isConnected reports whether a lane with that incarnation of a peer is open.
 func (t *Transport) isConnected(peer partition.NodeID, inc partition.Incarnation) bool {
 	t.mu.Lock()

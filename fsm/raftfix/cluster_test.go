@@ -22,7 +22,8 @@ type cluster struct {
 	net          *pipenet.Net
 	stores       map[raft.ServerID]*Store
 	up           map[raft.ServerID]*node
-	trailingLogs uint64 // for the nodes that are started from now on
+	trailingLogs uint64   // for the nodes that are started from now on
+	commitTimes  sync.Map // how long a write takes, by raft.ServerID
 }
 
 type node struct {
@@ -55,6 +56,12 @@ func startCluster(t *testing.T, n int) *cluster {
 		store := NewMemoryStore(func(err error) { t.Errorf("node %s: fatal: %v", s.ID, err) })
 		if err := raft.BootstrapCluster(config(t, s.ID), store, store, store, nil, all); err != nil {
 			t.Fatal(err)
+		}
+		store.WrapCommit = func(commit func() error) error {
+			if took, ok := c.commitTimes.Load(s.ID); ok {
+				time.Sleep(took.(time.Duration))
+			}
+			return commit()
 		}
 		c.stores[s.ID] = store
 		c.start(s.ID)

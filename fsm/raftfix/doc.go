@@ -13,7 +13,7 @@
 //
 //	bug      A leader handles heartbeats of another term outside its main loop (695).
 //	effect   After its term it can append an entry in its successor's term, and the maps diverge for ever.
-//	fix      SetHeartbeatHandler: heartbeats queue with all other RPCs.
+//	fix      SetHeartbeatHandler: heartbeats queue with all other RPCs; onHeartbeat: their responses do not.
 //
 //	bug      A leader also reads the entries that it sends outside that loop.
 //	effect   It can send a mixture of its own and its successor's entries, as if all had one term.
@@ -35,9 +35,13 @@
 //	effect   The candidate loses the election, and the next one comes only after a timeout.
 //	fix      retryOnDeadStreams: the RPC is retried until all dead streams are used up.
 //
-//	bug      A vote is stored in two writes (661).
+//	bug      A vote is stored in two writes (661), after a third for its term.
 //	effect   After a crash between them, an earlier candidate gets the vote without a check of its log.
-//	fix      Store.SetUint64: the candidate is cleared first.
+//	fix      ballot: one commit has all three.
+//
+//	bug      An election has a fixed time, which includes the commits of the candidate and of its voters.
+//	effect   With a slow disk in the quorum, no leader is ever elected.
+//	fix      backOffElections.
 //
 //	bug      A log keeps its tail when a leader's snapshot replaces it (545).
 //	effect   It has a gap, or wrong entries. The node sends them to others, or cannot restart.
@@ -66,6 +70,10 @@
 //	bug      A leader whose main loop hangs in a write still sends heartbeats.
 //	effect   Nothing is committed, and no other leader is elected.
 //	fix      Raft.Abdicate, which the node calls when its disk is stuck.
+//
+//	bug      A leader sends its commit index only with the next entry, or after CommitTimeout.
+//	effect   Followers apply each command up to a second late.
+//	fix      Raft.AnnounceCommit.
 //
 //	bug      A leader backs off from an unreachable follower for up to 10 s (73, 494).
 //	effect   A follower that comes back gets no entries for that long.
@@ -97,10 +105,10 @@
 //
 //	bug      If a write or read fails, Raft only logs it, or panics. If it hangs, Raft waits for ever.
 //	effect   The node goes on without data that it has acknowledged.
-//	fix      Store: the process exits with a line that says what to do.
+//	fix      Store: the process exits with a line that says what to do; WriteStall, for the node's watchdog.
 //
 // Bug 697 is not fixed. It affects a node whose own entries reach to the end of a leader's snapshot, or beyond. Such a
 // node lacks the entries after the snapshot, and its process exits when it must apply them. After a restart the node
 // works again. The bug needs a leader that was cut off with more entries than are kept after a snapshot
-// (TrailingLogs). Ours steps down after 0.6 s, and each node has only one proposal in flight.
+// (TrailingLogs). Ours takes no proposals while half as many are uncommitted.
 package raftfix

@@ -26,8 +26,12 @@ type Raft struct {
 	lease     time.Duration
 	// snapshotLock holds a token while Raft takes a snapshot, or installs one from the leader.
 	snapshotLock  chan struct{}
-	receiving     sync.WaitGroup
+	background    sync.WaitGroup
 	abdicatedTerm atomic.Uint64 // see Abdicate
+
+	heartbeats  chan raft.RPC             // from onHeartbeat to receive
+	heartbeatAt atomic.Pointer[time.Time] // when onHeartbeat last responded
+	isStuck     atomic.Bool               // see SetStuck
 }
 
 // Start starts a Raft node from the content of the store. The node's address in the configuration is its conf.LocalID.
@@ -42,11 +46,19 @@ func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.Strea
 	started.ElectionTimeout += time.Millisecond
 	started.SnapshotThreshold = math.MaxUint64 // see Snapshot
 
-	r := &Raft{transport: newTransport(conf, store, streams), lease: conf.LeaderLeaseTimeout, snapshotLock: make(chan struct{}, 1)}
-	err := catchPanic(func() (err error) {
-		if err = store.dropCovered(); err == nil {
-			r.Raft, err = raft.NewRaft(&started, machine, store, store, store, r.transport)
+	r := &Raft{
+		transport: newTransport(conf, store, streams), lease: conf.LeaderLeaseTimeout,
+		snapshotLock: make(chan struct{}, 1), heartbeats: make(chan raft.RPC, 1),
+	}
+	err := catchPanic(func() error {
+		if err := store.dropCovered(); err != nil {
+			return err
 		}
+		votes, err := loadBallot(store)
+		if err != nil {
+			return err
+		}
+		r.Raft, err = raft.NewRaft(&started, machine, store, votes, store, r.transport)
 		return err
 	})
 	if err != nil && store.startErr != nil {
@@ -58,10 +70,12 @@ func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.Strea
 
 	store.started.Store(true)
 	r.transport.raft.Store(r.Raft)
-	r.receiving.Go(r.receive)
+	r.transport.NetworkTransport.SetHeartbeatHandler(r.onHeartbeat)
+	r.background.Go(r.receive)
 	if err := r.electSoleVoter(conf); err != nil {
 		return nil, errors.Join(fmt.Errorf("start raft: %w", err), r.Close())
 	}
+	r.background.Go(r.backOffElections)
 	return r, nil
 }
 
@@ -83,7 +97,8 @@ func (r *Raft) electSoleVoter(conf *raft.Config) error {
 func (r *Raft) Close() error {
 	stopped := r.Shutdown()
 	err := r.transport.Close() // Raft waits for its RPCs in flight, so abort them first
-	r.receiving.Wait()
+	r.background.Wait()
+	r.transport.announcing.Wait()
 	return errors.Join(err, stopped.Error())
 }
 
@@ -146,9 +161,7 @@ func (r *Raft) Abdicate(id raft.ServerID) error {
 		return nil
 	}
 
-	request := raft.TimeoutNowRequest{
-		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(t.self), Addr: []byte(t.self)},
-	}
+	request := raft.TimeoutNowRequest{RPCHeader: t.header()}
 	err := retryOnDeadStreams(func() error {
 		return t.TimeoutNow(id, raft.ServerAddress(id), &request, new(raft.TimeoutNowResponse))
 	})
@@ -166,8 +179,6 @@ var errBadSnapshotSize = errors.New("the snapshot is not whole or too large")
 // receive passes inbound RPCs to Raft until Close, and alters those that Raft would handle wrongly. It also prunes the
 // servers that have left.
 func (r *Raft) receive() {
-	var installing sync.WaitGroup
-	defer installing.Wait()
 	prune := time.NewTicker(pruneInterval)
 	defer prune.Stop()
 
@@ -176,27 +187,33 @@ func (r *Raft) receive() {
 		case <-prune.C:
 			r.transport.pruneFollowers(r.GetConfiguration().Configuration().Servers)
 		case rpc := <-r.transport.NetworkTransport.Consumer():
-			if err := checkTermAndIndex(rpc.Command); err != nil {
-				rpc.Respond(nil, err)
-				continue
-			}
-
-			switch c := rpc.Command.(type) {
-			case *raft.InstallSnapshotRequest:
-				installing.Go(func() { r.install(rpc, c) })
-				continue
-			case *raft.AppendEntriesRequest:
-				trimApplied(c, r.AppliedIndex())
-			case *raft.RequestVoteRequest:
-				r.prepareVote(c)
-			case *raft.RequestPreVoteRequest:
-				r.preparePreVote(c)
-			}
-			r.deliver(rpc)
+			r.handle(rpc)
+		case rpc := <-r.heartbeats:
+			r.handle(rpc)
 		case <-r.transport.closing:
 			return
 		}
 	}
+}
+
+func (r *Raft) handle(rpc raft.RPC) {
+	if err := checkTermAndIndex(rpc.Command); err != nil {
+		rpc.Respond(nil, err)
+		return
+	}
+
+	switch c := rpc.Command.(type) {
+	case *raft.InstallSnapshotRequest:
+		r.background.Go(func() { r.install(rpc, c) })
+		return
+	case *raft.AppendEntriesRequest:
+		trimApplied(c, r.AppliedIndex())
+	case *raft.RequestVoteRequest:
+		r.prepareVote(c)
+	case *raft.RequestPreVoteRequest:
+		r.preparePreVote(c)
+	}
+	r.deliver(rpc)
 }
 
 // maxTermOrIndex is above any real term or index. After the term math.MaxUint64 there could be no election.

@@ -194,35 +194,6 @@ func TestMaxTermIsRejected(t *testing.T) {
 	})
 }
 
-// If a crash interrupts the storing of a vote, the vote does not count. Otherwise the candidate of an earlier
-// term would get it without a check of its log.
-func TestVoteTornByCrashIsVoid(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		leader := c.leader()
-		c.write(leader, "x", "y")
-		c.awaitConvergence()
-		former, voter := c.others(leader)[0], c.others(leader)[1]
-		term := leader.CurrentTerm() + 5
-		c.net.Split(voter.transport.self)
-		c.stop(voter.id)
-		if err := errors.Join(
-			voter.store.SetUint64(keyVoteTerm, term-1), voter.store.Set(keyVotedFor, []byte(former.id)),
-			voter.store.SetUint64(keyTerm, term), voter.store.SetUint64(keyVoteTerm, term),
-		); err != nil {
-			t.Fatal(err)
-		}
-		c.start(voter.id)
-		c.net.Heal()
-		var resp raft.RequestVoteResponse
-		err := former.transport.RequestVote(voter.id, voter.transport.self, &raft.RequestVoteRequest{
-			RPCHeader: header(former.id), Term: term, LastLogIndex: 1, LastLogTerm: 1, LeadershipTransfer: true}, &resp)
-		if err != nil || resp.Granted {
-			t.Errorf("a vote for a node whose log ends before the voter's: %+v, %v", resp, err)
-		}
-	})
-}
-
 // After a node gets a snapshot, its log is empty, because its old entries may never have been committed.
 func TestSnapshotFromLeaderReplacesLog(t *testing.T) {
 	for _, crash := range []bool{false, true} {

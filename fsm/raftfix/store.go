@@ -29,25 +29,10 @@ var (
 		"else see dht raft recover --help")
 	// ErrNotFound is returned by Get if the key was never set.
 	ErrNotFound = raftboltdb.ErrKeyNotFound
-
-	errWriteStalled = errors.New("the disk hangs: the write has taken over 10 s")
 )
 
-const (
-	// lockTimeout is how long OpenStore waits for another process to unlock the file.
-	lockTimeout = time.Second
-	// A write may take watchdogTicks ticks. A single timer would also run while the process is stopped (SIGSTOP, a
-	// suspended machine), and report a stall that is not the disk's. A ticker delivers only one of the missed ticks.
-	watchdogTick  = time.Second
-	watchdogTicks = 10
-)
-
-// Raft's own keys in its StableStore.
-var (
-	keyTerm     = []byte("CurrentTerm")
-	keyVoteTerm = []byte("LastVoteTerm")
-	keyVotedFor = []byte("LastVoteCand")
-)
+// lockTimeout is how long OpenStore waits for another process to unlock the file.
+const lockTimeout = time.Second
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -69,6 +54,10 @@ type Store struct {
 	// term is Raft's current term. It changes here before Raft itself uses it.
 	term atomic.Uint64
 
+	hasFailed atomic.Bool
+	writeLock chan struct{}                // holds a token during a write; bbolt runs one at a time anyway
+	stall     atomic.Pointer[atomic.Int64] // the whole seconds that the running write has taken; nil if there is none
+
 	// WrapCommit, if set before Start, runs each transaction that writes. Simulations make it take time or fail, because
 	// bbolt cannot be given another file system.
 	WrapCommit func(commit func() error) error
@@ -76,7 +65,7 @@ type Store struct {
 
 // NewMemoryStore returns a Store for a node without a data directory.
 func NewMemoryStore(fatal func(error)) *Store {
-	return &Store{inner: raft.NewInmemStore(), close: func() error { return nil }, fatal: fatal}
+	return &Store{inner: raft.NewInmemStore(), close: func() error { return nil }, fatal: fatal, writeLock: make(chan struct{}, 1)}
 }
 
 // OpenStore opens or creates the file at path. Errors are ErrLocked, ErrDamaged and the file system's own.
@@ -96,7 +85,7 @@ func OpenStore(path string, fatal func(error)) (*Store, error) {
 		return nil, err
 	}
 
-	return &Store{inner: db, close: db.Close, fatal: fatal}, nil
+	return &Store{inner: db, close: db.Close, fatal: fatal, writeLock: make(chan struct{}, 1)}, nil
 }
 
 func (s *Store) Close() error { return s.close() }
@@ -125,38 +114,60 @@ func (s *Store) read(op string, do func() error) error {
 	return s.fail(op, err)
 }
 
-// write runs a write to the store, under the watchdog.
+// write runs a write to the store.
 func (s *Store) write(op string, do func() error) error {
-	done := make(chan struct{})
-	go s.watchdog(op, done)
+	s.writeLock <- struct{}{}
+	defer func() { <-s.writeLock }()
+	defer s.timeWrite()()
+
 	err := catchPanic(func() error {
 		if s.WrapCommit != nil {
 			return s.WrapCommit(do)
 		}
 		return do()
 	})
-	close(done)
 	if err != nil {
 		return s.fail(op, err)
 	}
 	return nil
 }
 
-func (s *Store) watchdog(op string, done <-chan struct{}) {
-	ticker := time.NewTicker(watchdogTick)
-	defer ticker.Stop()
-	for range watchdogTicks {
-		select {
-		case <-done:
-			return
-		case <-ticker.C:
+// timeWrite counts seconds for WriteStall until stop is called. A clock would also run while the process is stopped
+// (SIGSTOP, a suspended machine), and show a stall that is not the disk's. A ticker delivers only one of the missed ticks.
+func (s *Store) timeWrite() (stop func()) {
+	seconds := new(atomic.Int64)
+	s.stall.Store(seconds)
+
+	done := make(chan struct{})
+	go func() {
+		ticks := time.Tick(time.Second)
+		for {
+			select {
+			case <-done:
+				return
+			case <-ticks:
+				seconds.Add(1)
+			}
 		}
+	}()
+
+	return func() {
+		s.stall.Store(nil)
+		close(done)
 	}
-	s.fatal(fmt.Errorf("raft store, %s: %w", op, errWriteStalled))
+}
+
+// WriteStall returns how long the running write has taken, in whole seconds; zero if there is none.
+func (s *Store) WriteStall() time.Duration {
+	if seconds := s.stall.Load(); seconds != nil {
+		return time.Duration(seconds.Load()) * time.Second
+	}
+	return 0
 }
 
 func (s *Store) fail(op string, err error) error {
 	if s.started.Load() {
+		s.hasFailed.Store(true)
 		s.fatal(fmt.Errorf("raft store, %s: %w", op, err))
 		runtime.Goexit()
 	}
@@ -194,6 +205,14 @@ func (s *Store) GetLog(index uint64, l *raft.Log) error {
 		l.Extensions = nil
 		return nil
 	})
+}
+
+// HasCommand reports whether the entry at index is readable and has that data. Unlike GetLog it is never fatal, so any
+// goroutine may call it.
+func (s *Store) HasCommand(index uint64, data []byte) bool {
+	var entry raft.Log
+	err := catchPanic(func() error { return s.inner.GetLog(index, &entry) })
+	return err == nil && bytes.Equal(entry.Data, data)
 }
 
 func (s *Store) FirstIndex() (uint64, error) { return s.inner.FirstIndex() }
@@ -252,9 +271,23 @@ func valueChecksum(key, value []byte) uint32 {
 	return crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value)
 }
 
-func (s *Store) Set(key, value []byte) error {
-	checked := binary.BigEndian.AppendUint32(bytes.Clone(value), valueChecksum(key, value))
-	return s.write("write", func() error { return s.inner.Set(key, checked) })
+func (s *Store) Set(key, value []byte) error { return s.setAll(pair{key, value}) }
+
+// setAll stores several values. After a crash the store has all of them, or none.
+func (s *Store) setAll(pairs ...pair) error {
+	for i, p := range pairs {
+		pairs[i].value = binary.BigEndian.AppendUint32(bytes.Clone(p.value), valueChecksum(p.key, p.value))
+	}
+
+	return s.write("write", func() (err error) {
+		if file, ok := s.inner.(*raftboltdb.BoltStore); ok {
+			return setAtomically(file, pairs)
+		}
+		for _, p := range pairs {
+			err = errors.Join(err, s.inner.Set(p.key, p.value))
+		}
+		return err
+	})
 }
 
 // Get implements raft.StableStore. Errors are ErrNotFound and ErrDamaged.
@@ -275,19 +308,8 @@ func (s *Store) Get(key []byte) (value []byte, err error) {
 	return value, err
 }
 
-// SetUint64 clears the candidate before it stores the term of a vote, because Raft stores the new candidate
-// afterwards. After a crash in between, the store says that the node has not voted.
 func (s *Store) SetUint64(key []byte, value uint64) error {
-	if bytes.Equal(key, keyVoteTerm) {
-		if err := s.Set(keyVotedFor, nil); err != nil {
-			return err
-		}
-	}
-	err := s.Set(key, binary.BigEndian.AppendUint64(nil, value))
-	if err == nil && bytes.Equal(key, keyTerm) {
-		s.term.Store(value)
-	}
-	return err
+	return s.Set(key, binary.BigEndian.AppendUint64(nil, value))
 }
 
 func (s *Store) GetUint64(key []byte) (uint64, error) {

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -150,22 +149,21 @@ func (f failingStore) StoreLogs([]*raft.Log) error {
 
 func (failingStore) GetLog(uint64, *raft.Log) error { return errors.New("broken") }
 
-func TestStoreWriteStallIsFatal(t *testing.T) {
+func TestStoreReportsWriteStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var fatalErr atomic.Pointer[error]
-		s := NewMemoryStore(func(err error) { fatalErr.Store(&err) })
+		s := NewMemoryStore(noFatal(t))
 		hang := make(chan struct{})
 		s.inner = failingStore{raft.NewInmemStore(), hang}
 		go s.StoreLog(&raft.Log{})
-		time.Sleep(9 * time.Second)
-		if fatalErr.Load() != nil {
-			t.Errorf("after 9 s: %v", *fatalErr.Load())
-		}
-		time.Sleep(2 * time.Second)
-		if err := fatalErr.Load(); err == nil || !errors.Is(*err, errWriteStalled) {
-			t.Error("fatal was not called after 11 s")
-		}
+
+		time.Sleep(time.Minute + time.Millisecond)
+		during := s.WriteStall()
 		close(hang)
+		synctest.Wait()
+
+		if after := s.WriteStall(); during != time.Minute || after != 0 {
+			t.Errorf("the stall is %v after a minute, and %v when it is over", during, after)
+		}
 	})
 }
 

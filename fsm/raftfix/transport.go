@@ -38,7 +38,9 @@ type transport struct {
 	nonvoterInterval time.Duration             // see throttleHeartbeat
 	raft             atomic.Pointer[raft.Raft] // nil until it has started
 	incoming         chan raft.RPC             // Raft's Consumer
+	campaigns        chan uint64               // the terms in which this node asks for votes: see Raft.backOffElections
 	closing          chan struct{}             // closed by Close
+	announcing       sync.WaitGroup
 
 	mu        sync.Mutex // guards followers
 	followers map[raft.ServerID]*follower
@@ -52,6 +54,8 @@ type follower struct {
 	replied    chan struct{} // closed at the next reply
 	appendedAt time.Time     // its last reply to an append that was no heartbeat
 	chosenAt   time.Time     // see Raft.HandOver
+	// announcement has the last entry that the server has accepted, and the last commit index that it was sent.
+	announcement raft.AppendEntriesRequest
 	// client is for RPCs to this server alone. A NetworkTransport keeps idle streams to every server that it has
 	// called, and can only close all of them at once.
 	client *raft.NetworkTransport
@@ -88,6 +92,7 @@ func newTransport(conf *raft.Config, store *Store, streams raft.StreamLayer) *tr
 		store:            store,
 		nonvoterInterval: conf.LeaderLeaseTimeout / 2,
 		incoming:         make(chan raft.RPC),
+		campaigns:        make(chan uint64),
 		closing:          make(chan struct{}),
 		followers:        make(map[raft.ServerID]*follower),
 	}
@@ -126,8 +131,11 @@ func (t *transport) LocalAddr() raft.ServerAddress { return t.self }
 
 func (t *transport) Consumer() <-chan raft.RPC { return t.incoming }
 
-// SetHeartbeatHandler does nothing, so heartbeats arrive through Consumer, in order with all other RPCs. The price is
-// that a follower that waits for its disk responds to no heartbeat.
+func (t *transport) header() raft.RPCHeader {
+	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(t.self), Addr: []byte(t.self)}
+}
+
+// SetHeartbeatHandler does nothing, so heartbeats reach Raft through Consumer, like all other RPCs.
 func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // AppendEntries does not send the entries of a deposed leader, because its successor's may be among them. The term
@@ -150,6 +158,9 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	}
 	if err == nil {
 		t.recordReply(id, resp.LastLog, heartbeat)
+	}
+	if err == nil && !heartbeat && resp.Success {
+		t.recordMatch(id, *args)
 	}
 	return err
 }
@@ -267,6 +278,11 @@ func (t *transport) awaitReply(id raft.ServerID) bool {
 
 func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress,
 	args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	select {
+	case t.campaigns <- args.Term:
+	case <-t.closing:
+	}
+
 	err := retryOnDeadStreams(func() error { return t.client(id).RequestVote(id, target, args, resp) })
 	return cmp.Or(err, checkTermAndIndex(resp))
 }

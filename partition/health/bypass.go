@@ -2,6 +2,7 @@ package health
 
 import (
 	"slices"
+	"time"
 
 	"pipelinedht/partition"
 )
@@ -37,21 +38,41 @@ func (p *Peer) IsBypassed() bool { return p.IsSlow() && p.mayBeBypassed }
 func (p *Peer) StaysOut() bool { return (p.IsSlow() || p.isAccused()) && p.mayBeBypassed }
 
 // chooseBypassed limits the bypass to one node or zone, because each spends a replica. Of several slow nodes it takes
-// the one with the lowest ID, so that all primaries choose the same.
+// the worst, and of equals the one with the lowest ID. It goes by what each says of itself, so that all primaries choose
+// the same.
 func (m *Monitor) chooseBypassed(agreed *partition.Map, now Instant) {
 	var chosen partition.NodeID
+	var worst LatencyBucket
+	consider := func(id partition.NodeID, disk LatencyBucket) {
+		harm := harmOf(disk)
+		if harm > worst || (harm == worst && id < chosen) {
+			chosen, worst = id, harm
+		}
+	}
+
 	if m.IsSlow() {
-		chosen = m.self
+		consider(m.self, m.DiskLatency())
 	}
 	for _, p := range m.peers {
-		if p.IsSlow() && p.isReporting(now) && (chosen == 0 || p.id < chosen) {
-			chosen = p.id
+		if p.IsSlow() && p.isReporting(now) {
+			consider(p.id, p.report.Disk)
 		}
 	}
 
 	for _, p := range m.peers {
 		p.mayBeBypassed = chosen == 0 || sameDomain(agreed, p.id, chosen)
 	}
+}
+
+// assumedHarm stands for the delay of a node that is slow for another reason than its disk, which it cannot measure.
+const assumedHarm = 200 * time.Millisecond
+
+// harmOf returns by how much a slow node with that disk delays writes.
+func harmOf(disk LatencyBucket) LatencyBucket {
+	if disk.typical() > diskFloor {
+		return disk
+	}
+	return bucketOf(assumedHarm)
 }
 
 // sameDomain reports whether a and b are one node, or lie in one of several zones.

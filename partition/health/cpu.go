@@ -30,6 +30,9 @@ func (c *cpu) endRound(length time.Duration) {
 	c.usedAtRound = c.used
 }
 
+// isSaturated reports whether this node's own load explains late responses, to it and from it.
+func (m *Monitor) isSaturated() bool { return !m.IsSlow() && m.cpu.explainsStrikes() }
+
 // explainsStrikes reports whether the process was saturated in as many rounds as it takes to keep a complaint up. It
 // looks two rounds further back than the peers, whose rounds end at other times.
 func (c *cpu) explainsStrikes() bool {

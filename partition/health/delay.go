@@ -9,10 +9,12 @@ import (
 //
 // A write waits for a round trip to each follower, and for each replica's store. One rule judges both delays, whatever
 // causes them. Time is cut into rounds of 2 s, and each round has its mean delay. A round is a strike if that exceeds
-// four times what is usual among the other nodes, plus a floor. Three strikes in 30 s make the node an outlier.
+// four times what is usual among the other nodes, plus a floor. Three strikes in 30 s make the node an outlier, if the
+// mean of its last six rounds is beyond that limit, too. So the milder a delay, the longer it has to last.
 //
 //	delay of n2, in ms    1   1   2  90   1   1   1   1     a single bad round means nothing
 //	delay of n3, in ms    1 160   1 150   2 170   1 140     it freezes now and then: an outlier from the third strike
+//	delay of n4, in ms    1  80  80  80   1   1   1   1     a burst, which is over before a bypass could gain anything
 //
 // A mean shows stalls that a median would hide. What is usual for a node is its second worst round. So if all nodes
 // are slow, or all stall in turn, none is an outlier. The price is that among three nodes, two bad rounds of another
@@ -23,6 +25,7 @@ import (
 
 const (
 	rememberedRounds = 15
+	recentRounds     = 6
 	strikesToBlame   = 3
 	delayFactor      = 4
 
@@ -85,6 +88,27 @@ func (d *delays) worst(n int) time.Duration { return d.ranked[len(d.ranked)-n] }
 // usual returns what other nodes are compared with; zero if it is not known yet.
 func (d *delays) usual() time.Duration { return d.worst(strikesToBlame - 1) }
 
+// median returns the delay of the median round among the measured ones; zero if too few were.
+func (d *delays) median() time.Duration {
+	unmeasured, _ := slices.BinarySearch(d.ranked[:], 1)
+	measured := d.ranked[unmeasured:]
+	if len(measured) < strikesToBlame {
+		return 0
+	}
+	return measured[(len(measured)-1)/2]
+}
+
+// recentMean returns the mean delay of the last recentRounds that were measured. Missing ones count as quick.
+func (d *delays) recentMean() time.Duration {
+	var recent waits
+	for _, delay := range d.rounds {
+		if delay > 0 && recent.count < recentRounds {
+			recent.add(delay)
+		}
+	}
+	return recent.total / recentRounds
+}
+
 // judge applies the rule. others returns the usual delays of the other nodes, as far as they are known. For a recent
 // outlier a strike less is enough: the verdict must not flap, and a fault that shows only while the node has roles
 // should cost clients little the second time. If nobody is left to compare it with, an outlier remains one.
@@ -109,5 +133,5 @@ func (d *delays) judge(floor time.Duration, others func() []time.Duration) {
 	slices.Sort(usual)
 	limit := floor + delayFactor*usual[len(usual)/2]
 	hasNewStrike := max(d.rounds[0], d.rounds[1]) > limit // old ones must not count just because the others' have expired
-	d.isOutlier = delay > limit && (d.isOutlier || hasNewStrike)
+	d.isOutlier = delay > limit && (d.isOutlier || (hasNewStrike && d.recentMean() > limit))
 }

@@ -12,6 +12,8 @@ type disk struct {
 	batchAt     Instant       // when the current batch was started
 	queuedSince Instant       // since when writes wait to be started, and none is pending; zero if none do
 	oldestRead  time.Duration // see Reads.Oldest
+	hungSync    time.Duration // see OnHungSync
+	stuckAt     Instant       // when IsDiskStuck last held
 	stalledAt   Instant       // when the store last kept anything waiting for half of SuspectTimeout
 	longest     time.Duration // see LongestBatch
 
@@ -24,7 +26,6 @@ type disk struct {
 type diskRound struct {
 	batches waits
 	reads   waits
-	bytes   int // stored
 }
 
 // Batch describes writes that were stored together.
@@ -68,15 +69,17 @@ func (m *Monitor) OnStored(b Batch, now Instant) {
 	if d.batchAt >= m.pauses.Resumed() {
 		d.longest = max(d.longest, now.Sub(d.batchAt))
 	}
-	m.OnDiskSample(now.Sub(d.since), now)
+	if d.since >= m.pauses.Resumed() {
+		allowance := time.Duration(b.Bytes) * time.Second / minDiskRate
+		d.round.batches.add(now.Sub(d.since) - allowance)
+	}
 
-	d.round.bytes += b.Bytes
 	d.pending -= b.Writes
 	d.since = now
 	d.batchAt = now
 }
 
-// OnDiskSample records how long the store took for a batch or a probe. A pause of the process is not the disk's time.
+// OnDiskSample records how long the store took for a probe. A pause of the process is not the disk's time.
 func (m *Monitor) OnDiskSample(took time.Duration, now Instant) {
 	if now.Add(-took) >= m.pauses.Resumed() {
 		m.disk.round.batches.add(took)
@@ -108,19 +111,23 @@ func (m *Monitor) diskStall(now Instant) time.Duration {
 	return d.oldestRead
 }
 
+// longestStall is diskStall, but includes the fsyncs that no request waits for.
+func (m *Monitor) longestStall(now Instant) time.Duration {
+	return max(m.diskStall(now), m.disk.hungSync)
+}
+
 // endDiskRound records how long the store has delayed requests in this round.
-func (m *Monitor) endDiskRound(now Instant) {
+func (m *Monitor) endDiskRound(quickestTrip time.Duration, now Instant) {
 	round := m.disk.round
 	m.disk.round = diskRound{}
 
 	length := m.thresholds.ProbeInterval
 	delay := max(round.batches.mean(), round.batches.residual(length), round.reads.mean())
-	if m.diskStall(now) >= length { // a store that finishes nothing must not look as if it had recovered
-		delay = max(delay, length)
+	if delay > 0 && m.cpu.explainsStrikes() { // a batch has waited for a processor about as long as every response has
+		delay = max(delay-quickestTrip, 1)
 	}
-	if delay > 0 {
-		allowance := time.Duration(float64(round.bytes) / minDiskRate * float64(time.Second))
-		delay = max(delay-allowance, 1)
+	if m.longestStall(now) >= length { // a store that finishes nothing must not look as if it had recovered
+		delay = max(delay, length)
 	}
 	m.disk.delays.endRound(delay)
 }
@@ -128,8 +135,11 @@ func (m *Monitor) endDiskRound(now Instant) {
 // judgeDisk compares the store with those of the peers.
 func (m *Monitor) judgeDisk(now Instant) {
 	d := &m.disk
-	if m.diskStall(now) > m.thresholds.SuspectTimeout/2 {
+	if m.longestStall(now) > m.thresholds.SuspectTimeout/2 {
 		d.stalledAt = now
+	}
+	if m.IsDiskStuck(now) {
+		d.stuckAt = now
 	}
 
 	d.delays.judge(diskFloor, func() (others []time.Duration) {
@@ -159,6 +169,9 @@ func (m *Monitor) hasSlowDisk(now Instant) bool {
 func (m *Monitor) DiskLatency() LatencyBucket {
 	return bucketOf(cmp.Or(m.disk.delays.usual(), m.disk.delays.worst(1)))
 }
+
+// DiskDelay returns the store's delay in its median round; zero if it is not known yet.
+func (m *Monitor) DiskDelay() time.Duration { return m.disk.delays.median() }
 
 // LongestBatch returns the longest time for a batch of any size.
 func (m *Monitor) LongestBatch() time.Duration { return m.disk.longest }

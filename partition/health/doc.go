@@ -33,8 +33,8 @@
 //	PauseDetector        a process pause                    0.5 s; Raft leader 1.25 s detectors discard that silence
 //	ClockStalls          frequent clock stalls              3 in 10 min               the node reports itself as slow
 //
-// Three more need I/O, and so live elsewhere. The watchdogs of packages host and raftfix end a process whose disk has
-// hung for 10 s. clock.PauseWatch notices a paused virtual machine. Package transport probes a node's connected
+// Three more need I/O, and so live elsewhere. The watchdog of package host ends a process whose disk has hung for 10 s,
+// while most others work. clock.PauseWatch notices a paused virtual machine. Package transport probes a node's connected
 // incarnation before it admits another.
 //
 // Only the Raft leader's verdict is in the partition map. A [View] puts a node's own verdicts beside the map.

@@ -21,7 +21,10 @@ func (p *Peer) CheckFollower(f Follower, now Instant) Reason {
 
 	thresholds := &p.monitor.thresholds
 	since := func(t Instant) time.Duration { return p.monitor.awakeSince(max(t, f.TermStart), now) }
-	timedOut := func(t Instant) bool { return since(t) > thresholds.AckTimeout+f.Transit && p.isToBlame(t, now) }
+	timedOut := func(t Instant) bool {
+		waited := since(max(t, p.monitor.disk.stuckAt)) // while this node's disk hangs too, a drop would gain nothing
+		return waited > thresholds.AckTimeout+f.Transit && p.isToBlame(t, now)
+	}
 
 	switch {
 	case since(max(p.grantedAt, f.AckedAt)) > thresholds.SuspectTimeout:

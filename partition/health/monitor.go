@@ -42,6 +42,7 @@ type Monitor struct {
 	peers      []*Peer
 	local      []partition.NodeID // see localPeers
 	responding int                // how many peers responded at the last Evaluate
+	ledAt      Instant            // when this node last was the primary of any partition
 	probedAt   Instant            // when the last round of probes was due
 	arrivedAt  Instant            // when a large message was last known to have reached a peer that is not local
 

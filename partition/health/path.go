@@ -27,6 +27,7 @@ type path struct {
 	wokeAt         Instant       // when the peer last responded again after it had been quiet
 	ungrantedSince Instant       // the first heartbeat since the last response; zero if there was none
 	probes         [4]Instant    // when the last probes were sent, the newest first
+	ignoredSince   Instant       // since when the peer's heartbeats arrive, but no responses; zero if one has
 	retriedFor     Instant       // the value of lostSince for which a probe took the Small lane
 }
 
@@ -37,6 +38,19 @@ func (m *Monitor) ProbesDue(now Instant) bool {
 	}
 	m.probedAt = now
 	return true
+}
+
+// roundsPerIdleProbe is how many intervals may pass between the probes of a node without clients. At the full rate they
+// would be most of an idle cluster's traffic, which clouds bill between zones.
+const roundsPerIdleProbe = 5
+
+// CanSkipProbes reports whether a node without clients may leave out the probes that are due: recent ones have reached
+// all peers, and nothing suggests a bad path. It holds for all peers or none, because they are compared.
+func (m *Monitor) CanSkipProbes(now Instant) bool {
+	return m.verdict.reason == OK && !slices.ContainsFunc(m.peers, func(p *Peer) bool {
+		isDue := now.Sub(p.path.probes[0]) >= roundsPerIdleProbe*m.thresholds.ProbeInterval
+		return p.isReporting(now) && (isDue || p.path.lostSince != 0 || p.Fitness() != Fit)
+	})
 }
 
 // NextProbe records a probe: a large message, and a heartbeat behind it on the same connection. It returns the send
@@ -83,6 +97,7 @@ func (p *Peer) measurePath(sent, now Instant) {
 	p.endQuiet(now)
 	path := &p.path
 	path.ungrantedSince = 0
+	path.ignoredSince = 0
 	switch slices.Index(path.probes[:], sent) {
 	case -1:
 		p.measureRoundTrip(sent, now)
@@ -150,10 +165,18 @@ func (p *Peer) isToBlame(since, now Instant) bool {
 	return since != 0 && m.awakeSince(since, now) > m.thresholds.AckTimeout && (m.arrivedAt > since || m.responding == 1)
 }
 
-// reachesNone reports whether this node's probes reach none of several peers that respond to its heartbeats.
+// ignoresHeartbeats reports whether the peer has long been heard, and has responded to nothing. Each node sends on
+// connections of its own, so a firewall can do that. The time is longer than any gap that isReporting allows.
+func (p *Peer) ignoresHeartbeats(now Instant) bool {
+	m := p.monitor
+	since := max(p.path.ignoredSince, m.ledAt) // a peer that is taking over from this node does not respond either
+	return p.path.ignoredSince != 0 && p.isReporting(now) && p.report.at.Sub(since) > 4*m.thresholds.ProbeInterval
+}
+
+// reachesNone reports whether this node's probes reach none of several peers that it hears.
 func (m *Monitor) reachesNone(now Instant) bool {
-	isRemote := func(p *Peer) bool { return p.isResponding(now) && !p.isLocal() }
-	unreached := m.countPeers(func(p *Peer) bool { return isRemote(p) && p.losesProbes(now) })
+	isRemote := func(p *Peer) bool { return (p.isResponding(now) || p.ignoresHeartbeats(now)) && !p.isLocal() }
+	unreached := m.countPeers(func(p *Peer) bool { return isRemote(p) && (p.losesProbes(now) || p.ignoresHeartbeats(now)) })
 	return unreached > 1 && unreached == m.countPeers(isRemote)
 }
 

@@ -28,7 +28,7 @@ type Peer struct {
 	stoppingSince Instant // zero if this incarnation has not said that it will stop
 	stepsAside    bool
 	stuck         bool
-	stuckAt       Instant // when it last said so
+	stuckAt       Instant // when it last said so, or took it back
 	report        lastReport
 }
 
@@ -72,6 +72,9 @@ func (p *Peer) OnReport(r Report, now Instant) {
 	if r.Stopping && p.stoppingSince == 0 {
 		p.stoppingSince = now
 	}
+	if p.path.ignoredSince == 0 || !p.isReporting(now) {
+		p.path.ignoredSince = now
+	}
 	p.report = lastReport{r, now}
 }
 
@@ -97,10 +100,10 @@ func (p *Peer) OnHeartbeatSent(now Instant) (overdue bool) {
 
 // OnResponse records the response to the heartbeat that was sent at sent, even if it is too old to be a lease.
 func (p *Peer) OnResponse(sent Instant, diskStuck bool, now Instant) {
-	p.stuck = diskStuck
-	if diskStuck {
+	if p.stuck || diskStuck {
 		p.stuckAt = now
 	}
+	p.stuck = diskStuck
 	p.trips.isSilent = false
 	p.measurePath(sent, now)
 }

@@ -59,25 +59,30 @@ func (p *Peer) recordOutage(now Instant) {
 	}
 }
 
-// endPeersRound records how long each peer has kept this node waiting in this round.
-func (m *Monitor) endPeersRound() {
+// endPeersRound records how long each peer has kept this node waiting in this round. It returns the least of those
+// delays; zero if no peer has responded.
+func (m *Monitor) endPeersRound() (quickest time.Duration) {
 	var means []time.Duration
 	for _, p := range m.peers {
 		if p.trips.round.count > 0 {
 			means = append(means, p.trips.round.mean())
 		}
 	}
+	if len(means) > 0 {
+		quickest = slices.Min(means)
+	}
 	var common time.Duration
 	if len(means) > 1 {
-		common = slices.Min(means)
+		common = quickest
 	}
 
 	for _, p := range m.peers {
 		mean := p.trips.round.mean()
 		p.trips.delays.endRound(mean)
-		p.trips.excess.endRound(mean - common)
+		p.trips.excess.endRound(max(mean-common, min(mean, 1))) // zero would stand for a round without responses
 		p.trips.round = waits{}
 	}
+	return quickest
 }
 
 // noticeSilence records an outage when the peer stops responding, unless it is this node that is cut off.

@@ -19,11 +19,12 @@ import (
 //	its store is an outlier,              slow       it leads nothing, and the primaries bypass it: they drop it from
 //	or two peers complain                            their in-sync sets, as far as enough replicas remain
 //	a bad link (link.go)                  BadLink    it steps aside: it leads nothing, but stays in sync
-//	one peer complains, or the node is    Accused    the same, but the cluster counts as healthy
-//	merely saturated (cpu.go)
+//	one peer complains                    Accused    the same, but the cluster counts as healthy
+//
+// Complaints do not count against a node that is saturated (cpu.go), because its load would follow its partitions.
 //
 // A bypassed node still gets every entry, so it can be taken back at any time. The verdict ends when its strikes are
-// 30 s old. After a relapse it lasts a minute longer, then two, then four. Example:
+// 30 s old. After a relapse within a minute it lasts one minute longer, then two, then four. Example:
 //
 //	  0 s  node 3 begins to freeze for 0.8 s in every 3
 //	  8 s  nodes 1 and 2 have counted three strikes, and complain; node 3 hands over, and they write without it
@@ -32,9 +33,10 @@ import (
 
 // verdict is what a node has concluded about itself.
 type verdict struct {
-	reason   Reason  // OK, or one of the state Degraded
-	until    Instant // the end of the cooldown
-	episodes uint8   // how often in a row the node was slow or had a bad link, up to maxEpisodes
+	reason    Reason  // OK, or one of the state Degraded
+	slowSince Instant // when the node last became slow
+	until     Instant // the end of the cooldown
+	episodes  uint8   // how often in a row the node was slow or had a bad link, up to maxEpisodes
 }
 
 // maxEpisodes limits how often the cooldown is doubled.
@@ -46,6 +48,14 @@ func (m *Monitor) IsSlow() bool { return m.Fitness() == Slow }
 // Fitness returns how fit this node is to lead.
 func (m *Monitor) Fitness() Fitness { return m.verdict.reason.fitness() }
 
+// SlowFor returns for how long this node has been slow; zero if it is not.
+func (m *Monitor) SlowFor(now Instant) time.Duration {
+	if !m.IsSlow() {
+		return 0
+	}
+	return now.Sub(m.verdict.slowSince)
+}
+
 // SlowEpisodes returns how often in a row this node was slow, up to maxEpisodes.
 func (m *Monitor) SlowEpisodes() int { return int(m.verdict.episodes) }
 
@@ -53,6 +63,9 @@ func (m *Monitor) SlowEpisodes() int { return int(m.verdict.episodes) }
 // whether Fitness has changed.
 func (m *Monitor) Evaluate(agreed *partition.Map, now Instant) (changed bool) {
 	m.measure(now)
+	if slices.ContainsFunc(agreed.Table, func(row partition.Row) bool { return row.Primary == m.self }) {
+		m.ledAt = now
+	}
 
 	m.responding = m.countPeers(func(p *Peer) bool { return p.isResponding(now) })
 	m.judgeDisk(now)
@@ -78,8 +91,8 @@ func (m *Monitor) measure(now Instant) {
 	m.roundAt = now
 	m.ownPauses.endRound(m.lateTicks.residual(m.thresholds.ProbeInterval))
 	m.lateTicks = waits{}
-	m.endDiskRound(now)
-	m.endPeersRound()
+	quickestTrip := m.endPeersRound()
+	m.endDiskRound(quickestTrip, now)
 }
 
 // diagnose returns the verdict that the present evidence calls for.
@@ -95,10 +108,12 @@ func (m *Monitor) diagnose(agreed *partition.Map, now Instant) Reason {
 		needed = 1
 	}
 
-	isExcused := knowsLinks && !m.IsSlow() && m.cpu.explainsStrikes()
+	if knowsLinks && m.isSaturated() {
+		complaints = 0
+	}
 
 	switch {
-	case m.hasSlowDisk(now) || (complaints >= needed && !isExcused) || m.reachesNone(now):
+	case m.hasSlowDisk(now) || complaints >= needed || m.reachesNone(now):
 		return m.cause(now)
 	case knowsLinks && len(m.BadLinks(now)) > 0:
 		return BadLink
@@ -148,12 +163,15 @@ func (m *Monitor) updateVerdict(agreed *partition.Map, now Instant) {
 // extend begins or continues an episode. The first needs no cooldown, because strikes are remembered for a while.
 func (v *verdict) extend(reason Reason, cooldown time.Duration, now Instant) {
 	if !v.reason.isConfirmed() {
-		if now.Sub(v.until) > cooldown<<(maxEpisodes-1) { // it was well for long
+		if now.Sub(v.until) > cooldown { // it is no relapse
 			v.episodes = 0
 		}
 		v.episodes = min(v.episodes+1, maxEpisodes)
 	}
 
+	if v.reason.fitness() != Slow {
+		v.slowSince = now
+	}
 	v.reason = reason
 	v.until = now
 	if v.episodes > 1 {

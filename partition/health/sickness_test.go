@@ -31,6 +31,7 @@ func TestDegradedNodes(t *testing.T) {
 		{"a sick peer complains", fast, []behavior{{report: Report{Slow: true, BadPath: true}}}, nodes{2: SlowNetwork}},
 		{"both ends of a link complain", fast, []behavior{{losesProbes: true, report: complains.report}}, nodes{1: BadLink, 2: BadLink}},
 		{"a spinning disk beside flash", 40 * time.Millisecond, nil, nil},
+		{"no peer hears this node", fast, []behavior{{noGrants: true}, {noGrants: true}, {noGrants: true}}, nodes{1: SlowNetwork}},
 		{"a dead peer is not slow", fast, []behavior{{mute: true}}, nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -66,6 +67,7 @@ func TestSlowDiskIsJudgedByItsWork(t *testing.T) {
 	}{
 		{"small batches", 15 * time.Second, 90 * time.Millisecond, 1000, true},
 		{"a few slow batches after a start", 3 * time.Second, 300 * time.Millisecond, 1000, false},
+		{"a burst", 7 * time.Second, 80 * time.Millisecond, 1000, false},
 		{"large values or a rebuild", time.Minute, 300 * time.Millisecond, 16 << 20, false},
 		{"a bad disk during a rebuild", 15 * time.Second, 700 * time.Millisecond, 1 << 20, true},
 	} {
@@ -77,6 +79,68 @@ func TestSlowDiskIsJudgedByItsWork(t *testing.T) {
 		if got := c.IsSlow(); got != tt.want {
 			t.Errorf("%s: slow is %v, want %v", tt.name, got, tt.want)
 		}
+	}
+}
+
+func TestTrafficDoesNotHideASlowDisk(t *testing.T) {
+	c := newCluster(2)
+
+	for range 15 * time.Second / heartbeatInterval {
+		c.run(heartbeatInterval)
+		for range 2 { // 5 MB/s
+			c.OnWritesStarted(6, c.now.Add(-120*time.Millisecond))
+			c.OnStored(Batch{Writes: 6, Bytes: 625_000}, c.now)
+		}
+	}
+
+	if !c.IsSlow() {
+		t.Error("the disk is not slow")
+	}
+}
+
+func TestRareRetransmissionsAreNoSickness(t *testing.T) {
+	c := newCluster(2)
+	for range 10 {
+		c.run(5 * time.Second)
+		c.run(heartbeatInterval, behavior{roundTrip: 240 * time.Millisecond})
+
+		if c.peers[0].HasBadPath() {
+			t.Fatalf("complains after %v", c.now.Sub(start))
+		}
+	}
+}
+
+func TestWorstNodeGetsTheBypass(t *testing.T) {
+	const ms = time.Millisecond
+	for _, tt := range []struct {
+		name  string
+		disks [2]time.Duration
+		want  int
+	}{
+		{"the slower disk", [2]time.Duration{70 * ms, 700 * ms}, 1},
+		{"the lower ID of equals", [2]time.Duration{500 * ms, 700 * ms}, 0},
+		{"a bad network before a mild disk", [2]time.Duration{70 * ms, ms}, 1},
+		{"a very slow disk before a bad network", [2]time.Duration{ms, 700 * ms}, 1},
+	} {
+		c := newCluster(4)
+		slow := func(i int) behavior { return behavior{report: Report{Slow: true, Disk: bucketOf(tt.disks[i])}} }
+
+		c.run(time.Second, slow(0), slow(1))
+
+		if !c.peers[tt.want].IsBypassed() || c.peers[1-tt.want].IsBypassed() {
+			t.Errorf("%s: bypassed are %v and %v", tt.name, c.peers[0].IsBypassed(), c.peers[1].IsBypassed())
+		}
+	}
+}
+
+func TestSicknessAfterMinutesOfHealthIsNoRelapse(t *testing.T) {
+	c := newCluster(2)
+	for range 3 {
+		c.store(15*time.Second, 700*time.Millisecond, 0)
+		c.store(2*time.Minute, time.Millisecond, 0)
+	}
+	if got := c.SlowEpisodes(); got != 1 {
+		t.Errorf("got %d episodes in a row, want 1", got)
 	}
 }
 
@@ -194,9 +258,9 @@ func TestOneComplaintIsAVerdictBesideOlderReleases(t *testing.T) {
 	}
 }
 
-func TestSaturatedNodeIsNotBypassed(t *testing.T) {
+func TestSaturatedNodeKeepsItsRoles(t *testing.T) {
 	complains := behavior{report: Report{BadPath: true}}
-	for busy, want := range map[time.Duration]Fitness{950 * time.Millisecond: StepsAside, 100 * time.Millisecond: Slow} {
+	for busy, want := range map[time.Duration]Fitness{950 * time.Millisecond: Fit, 100 * time.Millisecond: Slow} {
 		c := newCluster(2)
 		for second := range time.Duration(8) {
 			c.OnCPUTime(time.Hour + second*busy)
@@ -207,6 +271,23 @@ func TestSaturatedNodeIsNotBypassed(t *testing.T) {
 
 		if got := c.Fitness(); got != want {
 			t.Errorf("busy for %v of each second: got fitness %d, want %d", busy, got, want)
+		}
+	}
+}
+
+func TestWaitingForTheCPUIsNoSlowDisk(t *testing.T) {
+	late := behavior{roundTrip: 100 * time.Millisecond, report: Report{Disk: 1}}
+	for batch, want := range map[time.Duration]bool{120 * time.Millisecond: false, 400 * time.Millisecond: true} {
+		c := newCluster(2)
+		c.run(4 * time.Second)
+
+		for second := range time.Duration(30) {
+			c.OnCPUTime(time.Hour + second*time.Second)
+			c.store(time.Second, batch, 0, late, late)
+		}
+
+		if got := c.IsSlow(); got != want {
+			t.Errorf("batches of %v: slow is %v, want %v", batch, got, want)
 		}
 	}
 }

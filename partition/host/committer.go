@@ -66,7 +66,7 @@ func newCommitter(cfg *Config, core *lockedCore, rs *replicas, stored func(bytes
 		core: core, store: cfg.Store, generation: cfg.Generation, replicas: rs, keep: cfg.KeepReplica,
 		stored: stored, fail: fail, woken: make(chan struct{}, 1), chores: make(chan func()), batch: cfg.Store.NewBatch(),
 		dropped: make(map[partition.ID]bool), kept: make(map[partition.ID]storage.Slot),
-		watchdog: diskWatchdog{store: cfg.Store},
+		watchdog: diskWatchdog{store: cfg.Store, raftStall: cfg.RaftStall},
 	}
 }
 

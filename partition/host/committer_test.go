@@ -77,26 +77,30 @@ func TestCommitFailureIsFatalAndAcknowledgesNothing(t *testing.T) {
 	})
 }
 
-func TestHungDiskIsFatal(t *testing.T) {
+func TestHungDiskIsAwaitedIfNobodyCanTakeOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(0)
-		var fatal atomic.Pointer[error]
 		h, closeAll := openOn(t, d, func(c *Config) {
 			c.Timeout = time.Minute
-			c.Fatal = func(err error) { fatal.Store(&err) }
+			c.Fatal = func(err error) { t.Errorf("fatal: %v", err) }
 		})
 		defer closeAll()
 		if err := write(h, "first"); err != nil {
 			t.Fatal(err)
 		}
+
 		d.delay.Store(int64(30 * time.Second))
-		start := time.Now()
-		wantOnly(t, write(h, "second"), partition.ErrUnknown)
-		if took := time.Since(start); took < 9*time.Second || took > 12*time.Second {
-			t.Errorf("failed after %v, want about 10s", took)
+		stall := make(chan time.Duration, 1)
+		time.AfterFunc(20*time.Second, func() {
+			stall <- h.DiskStall()
+			d.delay.Store(0)
+		})
+
+		if err := write(h, "second"); err != nil {
+			t.Error(err)
 		}
-		if err := fatal.Load(); err == nil || !errors.Is(*err, errDiskHung) {
-			t.Errorf("Fatal got %v, want %v", err, errDiskHung)
+		if got := <-stall; got.Round(time.Second) != 20*time.Second {
+			t.Errorf("after 20 s the stall was %v", got)
 		}
 	})
 }
@@ -133,7 +137,7 @@ func TestWriteStallIsNotAHungDisk(t *testing.T) {
 			if _, _, err := h.Write(context.Background(), op); err != nil {
 				t.Fatal(err)
 			}
-			if time.Since(start) > maxHungTicks*tickInterval {
+			if time.Since(start) > HungDiskTimeout {
 				if debt < maxToleratedDebt {
 					t.Errorf("before the stall the debt was only %.2f", debt)
 				}

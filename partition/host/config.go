@@ -79,13 +79,15 @@ type Config struct {
 	// takes in for restores. Transfers that writes wait for are exempt. 0: no cap.
 	BackgroundRate int
 
-	// Fatal is called once, from a goroutine of the Host, when the store has failed or hangs. Nothing is
-	// acknowledged after that. The process should end.
+	// Fatal is called once, from a goroutine of the Host, when the store has failed, or hangs while others work.
+	// Nothing is acknowledged after that. The process should end.
 	Fatal func(error)
 	// MonotonicClock must keep running while the process is stopped or the machine sleeps. Nil: BootTime.
 	MonotonicClock func() time.Duration
 	// CPUTime returns the CPU time that the process has used, divided by the number of its processors. It may be nil.
 	CPUTime func() time.Duration
+	// RaftStall returns how long the running write to Raft's file has taken. It may be nil.
+	RaftStall func() time.Duration
 	// TrustedWallClock is the source of timestamps, and the initial value of the TTL clock. It may differ between
 	// machines by minutes. Nil: time.Now.
 	TrustedWallClock func() time.Time
@@ -116,6 +118,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.CPUTime == nil {
 		c.CPUTime = func() time.Duration { return 0 }
+	}
+	if c.RaftStall == nil {
+		c.RaftStall = func() time.Duration { return 0 }
 	}
 	if c.TrustedWallClock == nil {
 		c.TrustedWallClock = time.Now

@@ -201,6 +201,7 @@ func (h *Host) start() {
 func (h *Host) Close() error {
 	h.stop("the node stops")
 	h.wg.Wait()
+	h.committer.watchdog.stall.Store(0)
 	return errors.Join(h.snapshots.views.close(), h.cuts.views.close())
 }
 
@@ -222,9 +223,8 @@ const tickInterval = health.TickInterval
 // tick drives the core's timers, and enforces the timeouts of all parts.
 func (h *Host) tick(context.Context) {
 	watchdog := &h.committer.watchdog
-	backpressure := watchdog.tickWrites()
-	reads := watchdog.tickReads()
-	if err := watchdog.err(); err != nil {
+	backpressure, reads, hungSync := watchdog.tick()
+	if err := watchdog.err(); err != nil && h.otherDisksWork() {
 		h.fail(err)
 	}
 
@@ -236,6 +236,7 @@ func (h *Host) tick(context.Context) {
 			core.ReportBackpressure(now)
 		}
 		core.ReportReads(reads)
+		core.ReportHungSync(hungSync)
 		core.ReportCPUTime(cpuTime)
 		core.Tick(now)
 

@@ -34,6 +34,8 @@ type Status struct {
 	Fsyncs     latency.Counts            // how long the store has taken to make writes durable
 	Acks       map[string]latency.Counts // as in replica.Status
 	LockQueues map[string]int            // likewise
+	DiskDelay  time.Duration             // likewise
+	SlowFor    time.Duration             // likewise
 }
 
 // TransferStatus describes an outgoing transfer.
@@ -70,6 +72,8 @@ func (h *Host) Status() Status {
 	s.OldestLock = core.OldestLock
 	s.Waiting = core.waiting
 	s.WaitingBytes = core.waitingBytes
+	s.DiskDelay = core.DiskDelay
+	s.SlowFor = core.SlowFor
 	s.Acks = core.Acks
 	s.LockQueues = core.LockQueues
 	return s

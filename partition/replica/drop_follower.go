@@ -58,7 +58,15 @@ func (p *primary) dropFailed() bool {
 		p.updateProgress()
 	}
 
-	return p.drop(p.droppable(), proposal{forced: true})
+	drops := p.droppable()
+	isForced := slices.ContainsFunc(drops, func(d DroppedReplica) bool { return forcesChange(d.Reason) })
+	return p.drop(drops, proposal{urgent: true, forced: isForced})
+}
+
+// forcesChange reports whether a primary that cannot drop such a follower should step down. Not for a stuck disk: that
+// may be the first sign that all storage stalls, Raft's too, and its node still grants the leases for reads.
+func forcesChange(failure health.Reason) bool {
+	return failure != health.OK && failure != health.DiskStuck
 }
 
 // droppable returns the failed followers that may be dropped now. If others have failed that may not, it marks the

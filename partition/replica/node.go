@@ -60,6 +60,7 @@ type Node struct {
 
 	nextHeartbeat      health.Instant
 	busyAt             health.Instant // when there was last work other than heartbeats, or an overdue peer; see isIdle
+	usedAt             health.Instant // when a client last read here, or waited for a peer
 	commitsPersistedAt health.Instant // when persistCommits last ran
 	broadcastAll       bool           // see broadcastCommits
 }
@@ -377,6 +378,15 @@ func (n *Node) ReportDiskLatency(took time.Duration, now health.Instant) {
 
 // ReportReads records the store's reads from its files. Call it at every tick.
 func (n *Node) ReportReads(reads health.Reads) { n.health.OnReads(reads) }
+
+// ReportHungSync is health.Monitor.OnHungSync. Call it at every tick.
+func (n *Node) ReportHungSync(running time.Duration) { n.health.OnHungSync(running) }
+
+// OtherDisksWork is health.Monitor.OtherDisksWork.
+func (n *Node) OtherDisksWork(now health.Instant) bool {
+	n.setTime(now)
+	return n.health.OtherDisksWork(n.now)
+}
 
 // ReportCPUTime records the CPU time that the process has used so far, divided by the number of its processors.
 func (n *Node) ReportCPUTime(used time.Duration) { n.health.OnCPUTime(used) }

@@ -1,15 +1,24 @@
 package replica
 
 // probePaths sends a path probe to every peer when one is due. Probes show whether large messages arrive: see
-// health/path.go.
+// health/path.go. A node at rest sends fewer, but still the heartbeats that go with them.
 func (n *Node) probePaths() {
 	if !n.health.ProbesDue(n.now) {
 		return
 	}
-	for i := range n.m.Peers {
-		id := n.m.Peers[i].ID
-		if id != n.cfg.Self {
-			n.peer(id).probePath()
+
+	isAtRest := n.isIdle() && n.now.Sub(n.usedAt) >= idleAfter
+	skips := isAtRest && n.health.CanSkipProbes(n.now)
+	for _, other := range n.m.Peers {
+		if other.ID == n.cfg.Self {
+			continue
+		}
+
+		p := n.peer(other.ID)
+		if !skips {
+			p.probePath()
+		} else if p.health.LastHeartbeat() != n.now {
+			p.sendHeartbeat()
 		}
 	}
 	n.askWitnesses()

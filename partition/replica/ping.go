@@ -9,6 +9,7 @@ import (
 // be among the other's Suspects. Call it at every tick while a response of the peer is awaited.
 func (n *Node) Ping(id partition.NodeID, now health.Instant) {
 	n.setTime(now)
+	n.usedAt = n.now
 	if !n.up || id == n.cfg.Self || !n.m.HasPeer(id) {
 		return
 	}

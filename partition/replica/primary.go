@@ -197,7 +197,8 @@ func (p *primary) isCutOff() bool {
 	n := p.node
 	if p.proposed != nil && n.now.Sub(p.proposed.madeAt) > n.cfg.TakeoverDelay {
 		// Any open proposal holds up recovery, and also the next proposal, which would drop a failed follower.
-		return p.proposed.forced || p.phase == recovering || slices.ContainsFunc(p.required, (*progress).hasFailed)
+		hasLostFollower := slices.ContainsFunc(p.required, func(pr *progress) bool { return forcesChange(pr.failure()) })
+		return p.proposed.forced || p.phase == recovering || hasLostFollower
 	}
 	return p.isStranded() && n.now.Sub(p.blockedSince) > n.cfg.TakeoverDelay
 }

@@ -20,6 +20,7 @@ import (
 // value, which is why the caller passes the term.
 func (n *Node) CheckRead(id partition.ID, term partition.Term, key []byte, now health.Instant) error {
 	n.setTime(now)
+	n.usedAt = n.now
 	p, err := n.servingPrimary(id, term)
 	if err != nil {
 		return err

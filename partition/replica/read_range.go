@@ -54,6 +54,7 @@ func (s *ledSummary) markActive(id partition.ID) {
 // If ok is false, nothing has passed: there is a newer map, or some partition is not served.
 func (n *Node) Contended(version partition.Version, from, to []byte, now health.Instant) (ids []partition.ID, ok bool) {
 	n.setTime(now)
+	n.usedAt = n.now
 	if !n.up || version != n.m.Version || !n.servesAll() {
 		return nil, false
 	}

@@ -43,6 +43,8 @@ type Status struct {
 	OldestLock StuckLock
 	// LongestBatch is the longest time that its store has taken for one batch of writes.
 	LongestBatch time.Duration
+	// DiskDelay and SlowFor are those of its health.Monitor.
+	DiskDelay, SlowFor time.Duration
 	// LockQueues has the number of requests that wait for each contended key.
 	LockQueues map[string]int
 	// Acks has how long each follower has taken to acknowledge entries, by its name.
@@ -52,6 +54,8 @@ type Status struct {
 // Status returns the current state.
 func (n *Node) Status() (s Status) {
 	s.LongestBatch = n.health.LongestBatch()
+	s.DiskDelay = n.health.DiskDelay()
+	s.SlowFor = n.health.SlowFor(n.now)
 	s.Intents = n.intents
 	s.Acks = n.ackLatencies()
 	s.LockQueues = make(map[string]int)

@@ -72,6 +72,7 @@ func serve(ctx context.Context, p *cli.Program, cfg node.Config, shutdownTimeout
 	}
 
 	cfg.OwnsProcess = true
+	cfg.MaxDiskStall = node.DefaultMaxDiskStall
 	n, err := node.Open(ctx, cfg)
 	if err != nil {
 		return markUsageError(err)

@@ -187,6 +187,7 @@ func (mb *Member) openHost(ctx context.Context) error {
 	c.Generation = r.Generation
 	c.Net = mb.net
 	c.Cluster = mb.Raft
+	c.RaftStall = mb.Raft.WriteStall
 	c.Logger = mb.Log
 	c.KeepReplica = mb.KeepsReplica
 	c.UnservedErr = mb.unservedErr

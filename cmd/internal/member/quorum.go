@@ -142,7 +142,8 @@ func (q *Quorum) awaitLeaderLoss(ctx context.Context) error {
 
 // countVoters returns nil if a quorum has responded to the roll call and accepts this node. Otherwise it returns the
 // loss, with advice for operators. If a peer refuses this node, the cluster may be healthy and only this node
-// misconfigured. Then the advice omits recovery, which would take this node out of its cluster for good.
+// misconfigured. Then the advice omits recovery, which would take this node out of its cluster for good. So it does if
+// enough voters are merely late.
 func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 	l := &quorumLoss{rollCall: call, cutOff: call.superseded, since: time.Now().Add(-health.ElectionTimeout)}
 	voters := q.raft.Status().Voters
@@ -158,6 +159,7 @@ func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 		return nil
 	}
 
+	lateVoters := slices.DeleteFunc(slices.Clone(call.late), func(p partition.Peer) bool { return !slices.Contains(voters, p.ID) })
 	self := shell.Quote(q.self.Address)
 	moved := fmt.Sprintf("if they run at new addresses, name these: dht join --addr %s NAME:HOST:PORT", self)
 	switch {
@@ -165,6 +167,10 @@ func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 		l.err = cutOffError(call.refusal)
 	case call.refusal != "":
 		l.err = fmt.Errorf("%w: %s; this node has no connection to %s; %s", partition.ErrNodesMissing, call.refusal, formatPeers(missing), moved)
+	case responding+len(lateVoters) > len(voters)/2:
+		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change; connections reach %s, but "+
+			"responses do not come in time: look for a CPU limit, swap, a frozen process or a bad network, there and here",
+			partition.ErrNodesMissing, formatPeers(missing), formatPeers(lateVoters))
 	default:
 		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change: start them again with their data "+
 			"directories; %s; if their data is lost, recover what is left: dht raft recover --addr %s",
@@ -181,7 +187,7 @@ func (q *Quorum) cutOffLoss(call rollCall) *quorumLoss {
 		detail = "; this node does not reach " + formatPeers(call.unreachable)
 	}
 	l.err = cutOffError(fmt.Sprintf("no Raft leader reaches this node at %s, although a quorum answers it: check the network between "+
-		"them, and whether --host or --advertise is right%s", q.self.Address, detail))
+		"them, whether --host or --advertise is right, and whether dht status shows disks that hang%s", q.self.Address, detail))
 	return l
 }
 

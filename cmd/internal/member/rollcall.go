@@ -8,6 +8,7 @@ import (
 
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/partition"
+	"pipelinedht/transport"
 )
 
 // runRollCall sends an info request to every peer. It returns which ones are missing, and adds the addresses that the
@@ -46,8 +47,14 @@ func (mb *Member) runRollCall(ctx context.Context) rollCall {
 	}
 
 	for _, p := range peers {
-		if !running[p.ID] {
-			call.recordFailure(p, results[p.Address].Err)
+		if running[p.ID] {
+			continue
+		}
+
+		err := results[p.Address].Err
+		call.recordFailure(p, err)
+		if errors.Is(err, transport.ErrLate) || (errors.Is(err, context.DeadlineExceeded) && mb.net.HasLane(p.ID)) {
+			call.late = append(call.late, p)
 		}
 	}
 	return call
@@ -56,6 +63,7 @@ func (mb *Member) runRollCall(ctx context.Context) rollCall {
 // rollCall is the result of a roll call: which of the other peers are missing.
 type rollCall struct {
 	unreachable []partition.Peer
+	late        []partition.Peer // those of them whose processes exist
 	refusing    []partition.Peer // run, but reject this node
 	refusal     string           // the reason of one of them; "" if none refuses
 	// superseded is true if the others work with another incarnation of this node, in another process.

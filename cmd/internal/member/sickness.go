@@ -19,12 +19,22 @@ func (mb *Member) Sickness() host.Sickness {
 	return host.Sickness{}
 }
 
+// DiskStall returns how long the node's oldest write or read has been running, of the store or of Raft.
+func (mb *Member) DiskStall() time.Duration {
+	if h := mb.Host(); h != nil {
+		return max(h.DiskStall(), mb.Raft.WriteStall())
+	}
+	return mb.Raft.WriteStall()
+}
+
 // stepAsideWhileSick keeps this node from leading Raft while it is sick, until Close.
 func (mb *Member) stepAsideWhileSick() {
 	for {
 		changed := mb.Host().SicknessChanged()
 		var again <-chan time.Time // a nil channel never fires
-		if sickness := mb.Sickness(); sickness.Own != health.OK {
+		sickness := mb.Sickness()
+		mb.Raft.SetStuck(sickness.Own == health.DiskStuck)
+		if sickness.Own != health.OK {
 			mb.Raft.StepAside(sickness.Nodes)
 			again = time.After(stepAsideInterval)
 		}

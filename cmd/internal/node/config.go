@@ -102,6 +102,8 @@ type Config struct {
 	// second. 0: no cap.
 	BackgroundRate int
 
+	// MaxDiskStall is how long the node waits for a disk that hangs, if no other node can take over. 0: for ever.
+	MaxDiskStall time.Duration
 	// OwnsProcess says that the process runs nothing but this node, which may then set Go's memory limit.
 	OwnsProcess bool
 	// Profiles serves /debug/pprof/. nil: there are none.

@@ -181,21 +181,9 @@ func TestDiskHangStopsNodeWhileOthersServe(t *testing.T) {
 }
 
 func TestDiskHangIsDetectedWhenIdle(t *testing.T) {
-	runSim(t, func(c *cluster) {
-		var hangs atomic.Bool
-		freed := make(chan struct{})
-		free := sync.OnceFunc(func() { close(freed) })
-		defer free()
-		c.start("a", c.diskOf(vfs.NewMem()), func(cfg *Config) { cfg.FS = hanging(cfg.FS, &hangs, freed) })
-		time.Sleep(longRunning)
-		hangs.Store(true)
-		select {
-		case <-c.node("a").Done():
-		case <-time.After(time.Minute):
-			t.Error("the node lives on")
-		}
-		free()
-		c.crash("a")
+	runWard(t, func(c *cluster, w ward) {
+		defer w.disk(w.sick).stall(wholeDisk)()
+		c.expectFailure(w.sick, 16*time.Second, "a write to the store", "the disk hangs")
 	})
 }
 

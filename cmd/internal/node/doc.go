@@ -60,6 +60,7 @@
 //	Disk.Monitor, Disk.Reclaim         Open                           Node.Close
 //	Guard.Watch                        Open                           Node.Close
 //	Clock.SavePeriodically             Open                           Node.Close
+//	watchDiskStalls                    Open                           Node.Close
 //	warnOfReservedKeys                 Open                           Node.Close
 //	a join, leave or recovery          changeLock.runWithoutQuorum    Node.Close
 //	a watcher for quorum loss          changeLock.whileQuorum         Node.Close

@@ -65,7 +65,8 @@ type Node struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	stopping atomic.Bool // Close was called
+	watchdog sync.WaitGroup // outlasts wg: see watchDiskStalls
+	stopping atomic.Bool    // Close was called
 	doneOnce sync.Once
 	done     chan struct{} // closed when the node has failed or is closed
 	failure  error         // set before done is closed; nil after Close
@@ -158,6 +159,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	n.wg.Go(func() { n.warnOfReservedKeys(n.ctx) })
 	n.wg.Go(func() { n.clock.SavePeriodically(n.ctx, n.store) })
+	n.watchdog.Go(n.watchDiskStalls)
 	return n, nil
 }
 
@@ -318,6 +320,7 @@ func (n *Node) Close(ctx context.Context) error {
 	n.wg.Wait()
 	err = errors.Join(err, n.closeParts())
 	n.doneOnce.Do(func() { close(n.done) })
+	n.watchdog.Wait()
 	return err
 }
 

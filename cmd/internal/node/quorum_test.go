@@ -293,3 +293,19 @@ func TestQuorumLossFailsFastIfPrimaryCannotStart(t *testing.T) {
 		c.expectErrorWithin(4*time.Second, "PUT", func() error { return c.tryPut("a", key) }, "c (c:1)", "start them again")
 	})
 }
+
+func TestLateVotersAreNoReasonToRecover(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startThree()
+		c.net.slow(20 * time.Second)
+		defer c.net.slow(0)
+		time.Sleep(10 * time.Second)
+
+		c.awaitQuorumLoss("a")
+
+		problem := c.node("a").membership().Quorum.Problem()
+		if strings.Contains(problem, "recover") || !strings.Contains(problem, "CPU limit") {
+			t.Errorf("got %q, want advice on starvation", problem)
+		}
+	})
+}

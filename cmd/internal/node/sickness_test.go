@@ -53,7 +53,7 @@ func (c *cluster) slowestRequest(d time.Duration, names ...string) time.Duration
 	var all sync.WaitGroup
 	for i := range took {
 		via := c.node(names[i%len(names)])
-		r := request{kind: []kind{get, put, put}[i%3], key: keys[i*7%len(keys)], value: "v"}
+		r := request{kind: []kind{get, put, put}[i%3], key: keys[i*7%len(keys)], value: contentOf("v")}
 		all.Go(func() {
 			begin := time.Now()
 			if o := execute(via, r); o.err != nil {
@@ -151,8 +151,8 @@ func TestHungWritesCostOneFailover(t *testing.T) {
 		c.expectNoSlowerThan(failoverTime, 5*time.Second, w.healthy...)
 
 		c.expectSick(status.Sickness{Node: w.sick, Cause: "disk", Bypassed: true}, "iostat", w.healthy...)
-		if c.isLeader(w.sick) {
-			c.t.Error("the node still leads Raft")
+		if !slices.ContainsFunc(w.healthy, c.isLeader) { // the sick node cannot store that it was deposed
+			c.t.Error("no other node leads Raft")
 		}
 		time.Sleep(2 * time.Second)
 	})
@@ -280,5 +280,14 @@ func TestMembershipChangesGoOnBesideSickNode(t *testing.T) {
 		c.leave("e")
 		c.leave(w.sick)
 		c.awaitOneMap(append(w.healthy, "d"))
+	})
+}
+
+func TestNodeThatCannotDialIsNamed(t *testing.T) {
+	runWard(t, func(c *cluster, w ward) {
+		defer c.net.firewall(w.sick + ":1")()
+		time.Sleep(bypassedWithin)
+
+		c.expectSick(status.Sickness{Node: w.sick, Cause: "network", Bypassed: true}, "firewall", w.healthy...)
 	})
 }

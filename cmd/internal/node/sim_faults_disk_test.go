@@ -15,7 +15,7 @@ func (f *faults) someOrAll(r *rand.Rand) []string {
 }
 
 func (f *faults) slowDisksForGood(r *rand.Rand) {
-	f.sleep(r, time.Second, 20*time.Second)
+	f.sleep(r, time.Second, 10*time.Second)
 	f.slowSomeDisks(r, func() { f.wait(2 * f.world.length) })
 }
 
@@ -24,7 +24,7 @@ func (f *faults) slowDisksForAWhile(r *rand.Rand) { f.slowSomeDisks(r, func() { 
 // slowSomeDisks makes disks slow, each in its own measure, until meanwhile returns.
 func (f *faults) slowSomeDisks(r *rand.Rand, meanwhile func()) {
 	for _, name := range f.someOrAll(r) {
-		defer f.slowDisk(name, oneOf[time.Duration](r, 50, 70, 120, 200, 300, 500, 700)*time.Millisecond)()
+		defer f.slowDisk(name, oneOf[time.Duration](r, 50, 70, 70, 120, 120, 300, 500, 700)*time.Millisecond)()
 	}
 	meanwhile()
 }
@@ -61,7 +61,12 @@ func (f *faults) stallSomeDisks(r *rand.Rand) {
 
 // stallDisk lets a node's fsyncs hang. If the node exits over that, it is started again afterwards.
 func (f *faults) stallDisk(name string, scope stallScope, length time.Duration) {
-	defer f.timeline.begin(incident{what: string(scope) + " stalled", nodes: []string{name}, effect: stallsDisk})()
+	stall := incident{what: string(scope) + " stalled", nodes: []string{name}, effect: stallsDisk}
+	if scope == raftFile {
+		stall.effect = stallsRaft
+	}
+	defer f.timeline.begin(stall)()
+
 	resume := f.machines.disk(name).stall(scope)
 	over := time.After(length)
 

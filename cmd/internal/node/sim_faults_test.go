@@ -86,6 +86,7 @@ func (f *faults) spawn(task func()) {
 
 // run injects one fault after the other.
 func (f *faults) run(lots []fault, r *rand.Rand) {
+	f.wait(f.world.calm)
 	for len(lots) > 0 && f.sleep(r, time.Second, 2*f.world.longestFault) {
 		f.inject(oneOf(r, lots...), r)
 	}

@@ -41,11 +41,14 @@ const (
 	slowsDisk                // they work, at the disk's speed
 	disturbs                 // they work, but may lose roles
 	stallsDisk               // they do not work
+	stallsRaft               // likewise, from the next change of the map on
 	stops                    // likewise
 	exits                    // this is no fault, but what a node has made of one
 )
 
-func (i *incident) isOutage() bool        { return i.effect == stallsDisk || i.effect == stops }
+func (i *incident) isOutage() bool {
+	return i.effect == stallsDisk || i.effect == stallsRaft || i.effect == stops
+}
 func (i *incident) isUnrest() bool        { return i.isOutage() || i.effect == disturbs }
 func (i *incident) isFault() bool         { return i.effect != harmless }
 func (i *incident) hits(node string) bool { return slices.Contains(i.nodes, node) }

@@ -35,6 +35,7 @@ type world struct {
 	faults           []fault
 	concurrentFaults int
 	longestFault     time.Duration
+	calm             time.Duration // before the first fault that passes, so that one which stays is seen alone
 }
 
 // An ordinary cloud.
@@ -70,7 +71,8 @@ var everyTrait = []trait{
 	{"a far zone", 0.25, hasZones, func(w *world) { w.farZone = 50 * time.Millisecond }},
 	{"retransmissions", 0.25, hasZones, func(w *world) { w.retransmissions = 0.005 }},
 	{"idle", 0.15, hasPlainLoad, func(w *world) { w.idle = true }},
-	{"5 MB/s", 0.15, hasPlainLoad, func(w *world) { w.loadRate, w.length = 5e6, 80*time.Second }},
+	{"heavy load", 0.2, hasPlainLoad, func(w *world) { w.loadRate, w.length = 5e6, 80*time.Second }},
+	{"late faults", 0.4, nil, func(w *world) { w.calm, w.length = time.Minute, w.length+30*time.Second }},
 	{"long faults", 0.6, nil, func(w *world) { w.longestFault = time.Minute }},
 	{"overlapping faults", 0.4, nil, func(w *world) { w.concurrentFaults = maxConcurrentFaults }},
 }

@@ -73,10 +73,14 @@ func (n *Node) report() *status.NodeReport {
 		r.Merge = &counts
 	}
 
+	if stall := n.membership().DiskStall(); stall >= reportStallAfter {
+		r.DiskStall = stall
+	}
 	if h := n.membership().Host(); h != nil {
 		replicas := h.Status()
 		r.Damaged = replicas.Damaged
 		r.Irreparable = replicas.Irreparable
+		r.SlowFor = replicas.SlowFor
 		r.Index = string(replicas.Index)
 		r.Transfers = make([]status.Transfer, len(replicas.Transfers))
 		for i, transfer := range replicas.Transfers {
@@ -98,6 +102,7 @@ func reportWaits(r *status.NodeReport, replicas *host.Status) {
 	r.Acks = replicas.Acks
 	if r.Storage == status.OnDisk {
 		r.Fsyncs = replicas.Fsyncs
+		r.DiskDelay = replicas.DiskDelay
 	}
 
 	var queues kv.Usage

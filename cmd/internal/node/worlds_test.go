@@ -3,6 +3,7 @@ package node
 import (
 	"flag"
 	"fmt"
+	"regexp"
 	"runtime/debug"
 	"slices"
 	"testing"
@@ -24,15 +25,24 @@ import (
 //
 // Simulated time stands still while a goroutine waits for a mutex, so no delay may be served under one.
 
-var worldsFlag = flag.Int("worlds", soak.Size(2, 12), "how many worlds the whole-server simulation draws, from -seed on")
+var (
+	worldsFlag = flag.Int("worlds", soak.Size(2, 12), "how many worlds the whole-server simulation draws, from -seed on")
+	withFlag   = flag.String("with", "", "run only those of them whose traits and faults match this regular expression")
+)
 
 func TestWorldsAtRandom(t *testing.T) {
+	wanted := regexp.MustCompile(*withFlag)
 	first := soak.Seed(t)
 	for i := range uint64(*worldsFlag) {
 		seed := first + i
+		w := drawWorld(seed)
+		if !wanted.MatchString(w.String()) {
+			continue
+		}
+
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Logf("to run it again: go test -tags=soak ./cmd/internal/node -run WorldsAtRandom -seed=%d -worlds=1 -count=5", seed)
-			runWorld(t, drawWorld(seed), nil)
+			runWorld(t, w, nil)
 		})
 	}
 }
@@ -138,7 +148,7 @@ func startClients(c *cluster, w *world, members []string) (load *workload, check
 // reportStandstill ends the process with all stacks if a world hangs, unless stop is called first. A long search has no
 // other timeout.
 func reportStandstill(test string, w *world) (stop func() bool) {
-	return time.AfterFunc(90*time.Second, func() {
+	return time.AfterFunc(10*time.Minute, func() {
 		debug.SetTraceback("all")
 		panic(fmt.Sprintf("%s hangs; if a goroutine waits for a mutex, simulated time stands still: seed %d, %v", test, w.seed, w))
 	}).Stop

@@ -37,10 +37,13 @@ type NodeReport struct {
 	Transfers   []Transfer          `json:"transfers"`          // running transfers to other nodes
 
 	// These are absent in older releases.
-	Operations  map[string]*kv.Load       `json:"operations,omitempty"`   // by kind: read, write and list; each line of a request counts
-	Fsyncs      latency.Counts            `json:"fsyncs,omitzero"`        // absent in memory
-	Acks        map[string]latency.Counts `json:"acks,omitempty"`         // how long it has waited for each follower, by name
-	SlowRequest *kv.SlowRequest           `json:"slow_request,omitempty"` // the latest of the last five minutes
+	Operations  map[string]*kv.Load       `json:"operations,omitempty"`    // by kind: read, write and list; each line of a request counts
+	Fsyncs      latency.Counts            `json:"fsyncs,omitzero"`         // absent in memory
+	Acks        map[string]latency.Counts `json:"acks,omitempty"`          // how long it has waited for each follower, by name
+	SlowRequest *kv.SlowRequest           `json:"slow_request,omitempty"`  // the latest of the last five minutes
+	DiskDelay   time.Duration             `json:"disk_delay_ns,omitempty"` // by which its disk has typically delayed requests in the last 30 s
+	DiskStall   time.Duration             `json:"disk_stall_ns,omitempty"` // for how long its disk has hung, if it does
+	SlowFor     time.Duration             `json:"slow_for_ns,omitempty"`   // for how long it has been slow without a break, if it is
 
 	// SecretComment says where a comment counts as a cluster secret: "line 1 of FILE".
 	SecretComment string `json:"secret_comment,omitempty"`

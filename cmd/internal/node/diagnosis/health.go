@@ -26,6 +26,7 @@ const noKeysSummary = "no key can be read or written"
 func (s *evaluation) evaluate(m *partition.Map, problem string, noLeader bool, replaceAfter time.Duration) {
 	s.Reasons = []string{}
 	s.evaluateKeys(m, noLeader)
+	s.reportStalls()
 
 	down := slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool { return n.State != status.NodeDown })
 	wholeZone := s.isWholeZone(down)
@@ -49,7 +50,7 @@ func (s *evaluation) evaluate(m *partition.Map, problem string, noLeader bool, r
 		}
 	}
 
-	s.reportSickness()
+	s.reportSickness(m, replaceAfter)
 	s.reportStuckLocks()
 	s.evaluateSpace()
 	if s.Health == status.Degraded && len(s.Reasons) == 0 {
@@ -103,6 +104,7 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 
 	unwritable := member.CountUnwritable(health.View{Map: m})
 	full := s.countFull(m)
+	stalled := s.countStalled(m)
 	underReplicated := 0
 	for missing, count := range s.Lacking {
 		if missing < m.WantedCopies() { // the others are unserved
@@ -117,6 +119,8 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 		s.Summary = noKeysSummary
 	case s.Unserved > 0:
 		s.Summary = s.partitionsPhrase(s.Unserved, "cannot", "cannot") + " be read or written"
+	case stalled > 0:
+		s.Summary = "requests for " + s.partitionsPhrase(stalled, "may wait", "may wait") + " for a disk that hangs"
 	case waiting > 0:
 		s.Summary = "requests for " + s.partitionsPhrase(waiting, "may wait", "may wait") + " until another node takes over"
 		if !failoverOverdue {

@@ -2,7 +2,10 @@ package diagnosis
 
 import (
 	"slices"
+	"time"
 
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
@@ -16,7 +19,7 @@ var sicknesses = map[string]struct{ symptom, advice string }{
 	},
 	"network": {
 		"has a bad network: its messages are late or get lost",
-		"look for packet loss, a link that flaps, a wrong MTU, or a CPU limit that is too low",
+		"look for packet loss, a link that flaps, a firewall, a wrong MTU, or a CPU limit that is too low",
 	},
 	"pauses": {
 		"pauses again and again: its process is starved of CPU, frozen or restarted",
@@ -49,7 +52,7 @@ func (s *evaluation) findSickness(seen map[partition.NodeID]health.Reason) {
 		case cause != "":
 			s.Sick = append(s.Sick, status.Sickness{Node: node.Name, Cause: cause, Bypassed: node.ReplicaCount < node.Target})
 		case seen[node.ID] == health.Accused && node.State != status.NodeDown:
-			s.Notes = append(s.Notes, node.Name+" seems slow to another node, perhaps because of its load, and leaves its partitions to other primaries meanwhile")
+			s.Notes = append(s.Notes, node.Name+" seems slow to another node, perhaps because of its load or its CPU limit")
 		}
 	}
 }
@@ -65,7 +68,7 @@ func (s *evaluation) addBadLinks(node status.NodeStatus) {
 }
 
 // reportSickness adds a reason for each entry of Sick.
-func (s *evaluation) reportSickness() {
+func (s *evaluation) reportSickness(m *partition.Map, replaceAfter time.Duration) {
 	for _, sick := range s.Sick {
 		text, isKnown := sicknesses[sick.Cause]
 		switch {
@@ -74,12 +77,36 @@ func (s *evaluation) reportSickness() {
 				sick.Node, sick.Peer, text.advice)
 		case !isKnown: // from a later release
 			s.addReason("%s is slow because of its %s", sick.Node, sick.Cause)
+		case sick.Bypassed && s.shouldBeReplaced(sick.Node, m, replaceAfter):
+			s.addReason("%s %s; the others have written without it for over %s, and do not replace a node that runs; "+
+				"stop it, and they rebuild its replicas after as long again, or at once with: dht forget %s",
+				sick.Node, text.symptom, english.Duration(replaceAfter), shell.Operand(sick.Node))
 		case sick.Bypassed:
 			s.addReason("%s %s; the others write without it until it has been well for a while; %s", sick.Node, text.symptom, text.advice)
 		default:
 			s.addReason("%s %s; %s", sick.Node, text.symptom, text.advice)
 		}
 	}
+}
+
+// shouldBeReplaced reports whether a node has been slow for as long as a dead one is waited for, and the others could
+// do without it: all are up, enough are well, and they have room for its replicas.
+func (s *evaluation) shouldBeReplaced(name string, m *partition.Map, replaceAfter time.Duration) bool {
+	well := 0
+	isOverdue := false
+	for _, node := range s.Nodes {
+		switch {
+		case !node.Answers:
+			return false
+		case node.Name == name:
+			isOverdue = node.SlowFor > replaceAfter
+		case node.State == status.NodeUp && node.Slow == "":
+			well++
+		}
+	}
+
+	lacksRoom := slices.ContainsFunc(s.Shortfalls, func(short status.Shortfall) bool { return short.Node == name })
+	return isOverdue && well >= m.WantedCopies() && !lacksRoom
 }
 
 // buildsReplicas reports whether a node that responds lacks a replica for another reason than a bypass. A bypassed

@@ -1,0 +1,68 @@
+package diagnosis
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/status"
+	"pipelinedht/partition"
+)
+
+// stalledNodes returns the nodes whose disks hang.
+func (s *evaluation) stalledNodes() []status.NodeStatus {
+	return slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool { return !n.Answers || n.DiskStall == 0 })
+}
+
+// countStalled counts the partitions with an in-sync replica on a disk that hangs.
+func (s *evaluation) countStalled(m *partition.Map) int {
+	stalled := s.stalledNodes()
+	return member.CountRows(m, func(row *partition.Row) bool {
+		return slices.ContainsFunc(stalled, func(n status.NodeStatus) bool { return slices.Contains(row.InSync, n.ID) })
+	})
+}
+
+// reportStalls names the nodes that wait for their disks. One that is sick has a reason of its own.
+func (s *evaluation) reportStalls() {
+	stalled := slices.DeleteFunc(s.stalledNodes(), func(n status.NodeStatus) bool { return n.Slow == "disk" })
+	if len(stalled) == 0 {
+		return
+	}
+
+	var longest time.Duration
+	for _, n := range stalled {
+		longest = max(longest, n.DiskStall)
+	}
+	s.addReason("the storage of %s has hung for %s; service goes on when it does; look for a snapshot or a failover of the storage, "+
+		"and at the system's log", formatNames(stalled), english.Duration(longest))
+}
+
+// A disk gets a note if it takes slowDiskFactor times as long as most others, plus slowDiskFloor.
+const (
+	slowDiskFactor = 4
+	slowDiskFloor  = 10 * time.Millisecond
+)
+
+// noteSlowDisks notes the disks that hold writes up, but not by enough to be worth a replica.
+func (s *evaluation) noteSlowDisks() {
+	measured := slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool { return !n.Answers || n.DiskDelay == 0 })
+	if len(measured) == 0 {
+		return
+	}
+
+	var delays []time.Duration
+	for _, n := range measured {
+		delays = append(delays, n.DiskDelay)
+	}
+	slices.Sort(delays)
+	usual := delays[(len(delays)-1)/2]
+
+	for _, n := range measured {
+		if n.Slow == "" && n.DiskDelay > slowDiskFloor+slowDiskFactor*usual {
+			s.Notes = append(s.Notes, fmt.Sprintf("writes wait for the disk of %s, which takes %d ms where others take %d ms; %s",
+				n.Name, n.DiskDelay.Milliseconds(), max(usual.Milliseconds(), 1), sicknesses["disk"].advice))
+		}
+	}
+}

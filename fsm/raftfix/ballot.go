@@ -1,0 +1,89 @@
+package raftfix
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+)
+
+// Raft's own keys in its StableStore.
+var (
+	keyTerm     = []byte("CurrentTerm")
+	keyVoteTerm = []byte("LastVoteTerm")
+	keyVotedFor = []byte("LastVoteCand")
+)
+
+// ballot is the raft.StableStore that Raft gets. It makes a new term and the vote in it durable by one commit.
+//
+// Raft stores the term first, and only then decides on its vote. But what must survive a crash is that the vote is
+// spent, not who got it. So the commit of a term also records a vote for nobody in that term, and the real vote stays in
+// memory. After a restart the node refuses all candidates of that term, which at worst costs them one round. Every
+// release reads the file that way.
+//
+// Only Raft's main loop uses a ballot.
+type ballot struct {
+	*Store
+	spentTerm uint64 // the term of the vote in the store
+
+	// The vote as Raft has set it, or as it was stored at the start.
+	voteTerm uint64
+	votedFor []byte
+}
+
+func loadBallot(s *Store) (*ballot, error) {
+	term, termErr := s.GetUint64(keyTerm)
+	voteTerm, voteErr := s.GetUint64(keyVoteTerm)
+	votedFor, candidateErr := s.Get(keyVotedFor)
+	for _, err := range []error{termErr, voteErr, candidateErr} {
+		if err != nil && !errors.Is(err, ErrNotFound) {
+			return nil, err
+		}
+	}
+
+	s.term.Store(term)
+	b := &ballot{Store: s, voteTerm: voteTerm, votedFor: votedFor}
+	if votedFor != nil { // to Raft, a term without a candidate is no vote, while one with an empty candidate is
+		b.spentTerm = voteTerm
+	}
+	return b, nil
+}
+
+// spend stores a term, with a vote for nobody in it.
+func (b *ballot) spend(term uint64) error {
+	number := binary.BigEndian.AppendUint64(nil, term)
+	if err := b.setAll(pair{keyTerm, number}, pair{keyVoteTerm, number}, pair{keyVotedFor, nil}); err != nil {
+		return err
+	}
+
+	b.spentTerm = term
+	b.term.Store(term)
+	return nil
+}
+
+func (b *ballot) SetUint64(key []byte, term uint64) error {
+	stored := b.term.Load() // Raft stores its term again whenever a candidate becomes a follower
+	if bytes.Equal(key, keyVoteTerm) {
+		b.voteTerm = term
+		stored = b.spentTerm // an older release may have stored the term alone
+	}
+
+	if term == stored {
+		return nil
+	}
+	return b.spend(term)
+}
+
+func (b *ballot) GetUint64(key []byte) (uint64, error) {
+	if bytes.Equal(key, keyVoteTerm) {
+		return b.voteTerm, nil
+	}
+	return b.term.Load(), nil
+}
+
+// Set takes the candidate, which is the only value of Raft's that is no number.
+func (b *ballot) Set(_, candidate []byte) error {
+	b.votedFor = candidate
+	return nil
+}
+
+func (b *ballot) Get([]byte) ([]byte, error) { return b.votedFor, nil }
