@@ -6,6 +6,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 func TestLeadershipHandover(t *testing.T) {
@@ -100,4 +103,19 @@ func TestWithdrawOneOfThreeVoters(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestSlowLeaderStaysIfEveryQuorumNeedsIt(t *testing.T) {
+	for nodes, wantStays := range map[int]bool{2: true, 3: false} {
+		synctest.Test(t, func(t *testing.T) {
+			leader := startCluster(t, nodes).leader()
+
+			leader.StepAside(map[partition.NodeID]health.Reason{leader.cfg.Self: health.SlowDisk})
+			time.Sleep(time.Second)
+
+			if leader.isLeader() != wantStays {
+				t.Errorf("of %d nodes, it still leads: %v", nodes, leader.isLeader())
+			}
+		})
+	}
 }

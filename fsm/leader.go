@@ -97,6 +97,11 @@ func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool
 		stopping: func(id partition.NodeID) bool { return r.stopping.has(peer(id)) },
 	}
 
+	// Voters whose disks hang keep up the leader's lease. It must not take their votes, as it could not if they were dead.
+	if !g.keepsQuorum(step{}) {
+		return false
+	}
+
 	s := g.nextStep()
 	id := serverID(s.id)
 	switch s.kind {

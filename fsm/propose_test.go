@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -189,6 +190,55 @@ func TestProposeReturnsRefusal(t *testing.T) {
 			if err := r.Propose(c.ctx(10*time.Second), &Departing{5}); !errors.Is(err, ErrNotAlone) {
 				t.Errorf("node %v: %v", r.cfg.Self, err)
 			}
+		}
+	})
+}
+
+// slowFollower restarts the follower of a cluster of two, whose commits then take as long as the result says.
+func (c *cluster) slowFollower() (leader, follower *Raft, commitTime *atomic.Int64) {
+	commitTime = new(atomic.Int64)
+	id := 3 - c.leader().cfg.Self
+	c.stop(id)
+	follower = c.start(id, func(cfg *Config) {
+		cfg.WrapCommit = func(commit func() error) error {
+			time.Sleep(time.Duration(commitTime.Load()))
+			return commit()
+		}
+	})
+	if err := follower.Up(c.ctx(time.Minute)); err != nil {
+		c.t.Fatal(err)
+	}
+	return c.leader(), follower, commitTime
+}
+
+func TestCommandTakesOneEntryHoweverOftenItIsResent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 2)
+		leader, follower, commitTime := c.slowFollower()
+		before := leader.raft.LastIndex()
+		commitTime.Store(int64(5 * resendInterval / 2))
+
+		err := follower.CloseStamp(c.ctx(time.Minute), follower.Map().Stamp+1)
+
+		if entries := leader.raft.LastIndex() - before; err != nil || entries != 1 {
+			t.Errorf("got %d entries and error %v, want one entry", entries, err)
+		}
+	})
+}
+
+func TestLeaderWaitsWithShortLogWhileQuorumHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 2)
+		leader, _, commitTime := c.slowFollower()
+		commitTime.Store(int64(time.Minute))
+
+		for range 2 * trailingLogs {
+			leader.CloseStamp(c.ctx(100*time.Millisecond), leader.Map().Stamp+1)
+		}
+		commitTime.Store(0)
+
+		if uncommitted := leader.raft.LastIndex() - leader.raft.CommitIndex(); uncommitted != maxUncommitted {
+			t.Errorf("%d entries are uncommitted, want %d", uncommitted, maxUncommitted)
 		}
 	})
 }

@@ -51,11 +51,11 @@ func Open(cfg Config) (*Raft, error) {
 	if err != nil {
 		return nil, fmt.Errorf("raft store: %w", err)
 	}
-	store.WrapCommit = cfg.WrapCommit
 	return open(cfg, store)
 }
 
 func open(cfg Config, store *raftfix.Store) (*Raft, error) {
+	store.WrapCommit = cfg.WrapCommit
 	record, _ := inspect(store) // raftfix.Start reports any damage
 	machine := newMachine(cfg.Self, cfg.Incarnation, cfg.Fatal)
 	inner, err := raftfix.Start(cfg.raftConfig(), machine, store, cfg.Streams)
