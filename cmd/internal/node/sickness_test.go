@@ -291,3 +291,26 @@ func TestNodeThatCannotDialIsNamed(t *testing.T) {
 		c.expectSick(status.Sickness{Node: w.sick, Cause: "network", Bypassed: true}, "firewall", w.healthy...)
 	})
 }
+
+func TestNodesWithoutClientsProbeLess(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startThree()
+		time.Sleep(longRunning)
+		sentInAMinute := func(eachSecond func()) int64 {
+			before := c.net.sent.Load()
+			for range 60 {
+				eachSecond()
+				time.Sleep(time.Second)
+			}
+			return c.net.sent.Load() - before
+		}
+
+		const allProbes = 6 * 30 * 10 << 10
+		idle := sentInAMinute(func() {})
+		read := sentInAMinute(func() { c.expectAll(c.keyOfEach(), "-", "a") })
+
+		if idle > allProbes/2 || idle < allProbes/5 || read < allProbes*9/10 {
+			t.Errorf("sent %d bytes without clients and %d with a reader; probes at the full rate have %d", idle, read, allProbes)
+		}
+	})
+}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -26,6 +27,7 @@ type network struct {
 	latency   time.Duration           // for routes without a delay
 	random    *rand.Rand              // draws the delays
 	window    int                     // how many bytes may be on their way in one direction of a connection
+	sent      atomic.Int64            // bytes, by all
 	// transit, if set, returns how long the way itself takes, on top of the delays.
 	transit func(route, *rand.Rand) time.Duration
 	// firewalled counts the faults that keep an address from opening connections. Others can still connect to it.
@@ -512,6 +514,7 @@ func (c *conn) putLocked(b []byte) (int, error) {
 	}
 	f.packets = append(f.packets, packet{due, n})
 	f.buffer.Write(b[:n])
+	c.nw.sent.Add(int64(n))
 	f.wakeAtLocked(due)
 	return n, nil
 }

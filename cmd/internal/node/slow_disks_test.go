@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
 )
@@ -193,11 +193,9 @@ func TestWorstDiskIsBypassedAndLaterReportedForReplacement(t *testing.T) {
 
 		c.slowestRequest(30*time.Second, leader)
 		c.expectNoSlowerThan(300*time.Millisecond, 10*time.Second, leader)
-		if reasons := fmt.Sprint(c.status(leader).Reasons); strings.Contains(reasons, "stop it") {
-			t.Errorf("the advice comes too early: %s", reasons)
-		}
 
-		time.Sleep(DefaultReplaceAfter)
+		c.configure(leader, admin.SettingsChange{ReplaceAfter: time.Minute})
+		time.Sleep(40 * time.Second)
 		expectWords(t, c.status(leader).Reasons, "stop it", "dht forget "+followers[1])
 	})
 }

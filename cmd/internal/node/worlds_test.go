@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
 	"pipelinedht/tests/soak"
 )
@@ -152,4 +153,38 @@ func reportStandstill(test string, w *world) (stop func() bool) {
 		debug.SetTraceback("all")
 		panic(fmt.Sprintf("%s hangs; if a goroutine waits for a mutex, simulated time stands still: seed %d, %v", test, w.seed, w))
 	}).Stop
+}
+
+func TestEveryCheckCanObject(t *testing.T) {
+	const s = time.Second
+	minutes := span{10 * s, 200 * s}
+	on := func(node string, e effect) *incident {
+		return &incident{span: minutes, nodes: []string{node}, effect: e, delay: 120 * time.Millisecond}
+	}
+	says := func(health status.Health, sick ...status.Sickness) []statusSample {
+		return []statusSample{{at: 100 * s, Status: &status.Status{AnsweredBy: "n1", Health: health, Sick: sick}}}
+	}
+	waits := []wait{{span: span{80 * s, 120 * s}, via: "n1"}}
+	slowPuts := slices.Repeat([]wait{{span: span{50 * s, 51 * s}, what: "PUT"}}, 30)
+
+	cases := map[string]struct {
+		seen      *observer
+		incidents []*incident
+	}{
+		"progress":  {&observer{calls: waits}, []*incident{on("n2", stops)}},
+		"readiness": {&observer{unready: waits}, []*incident{on("n1", slowsDisk)}},
+		"speed":     {&observer{calls: slowPuts}, []*incident{on("n2", slowsDisk)}},
+		"exits":     {&observer{}, []*incident{on("n1", stallsDisk), on("n2", stallsDisk), on("n2", exits)}},
+		"health":    {&observer{calls: waits, statuses: says(status.Healthy)}, nil},
+		"naming":    {&observer{statuses: says(status.Degraded)}, []*incident{on("n2", stops)}},
+		"blame":     {&observer{statuses: says(status.Degraded, status.Sickness{Node: "n3"})}, []*incident{on("n2", slowsDisk)}},
+		"rest":      {&observer{statuses: says(status.Degraded)}, nil},
+	}
+	for _, c := range everyCheck {
+		tt := cases[c.name]
+		tt.seen.timeline = &timeline{incidents: tt.incidents}
+		if c.check(trial{worldWith(1), tt.seen}) == nil {
+			t.Errorf("the check of %s has no objection", c.name)
+		}
+	}
 }

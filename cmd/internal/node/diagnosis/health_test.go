@@ -235,3 +235,30 @@ func TestHealthNamesAZoneThatIsDown(t *testing.T) {
 		}
 	}
 }
+
+func TestLastingBypassGetsAdviceToStopOnlyIfOthersCanRebuild(t *testing.T) {
+	three := []string{"a", "b", "c"}
+	for _, tt := range []struct {
+		what   string
+		names  []string
+		change func(*status.Status)
+		want   bool
+	}{
+		{"two well nodes for two replicas", three, func(*status.Status) {}, true},
+		{"one well node", three[:2], func(*status.Status) {}, false},
+		{"a short bypass", three, func(s *status.Status) { s.Nodes[0].SlowFor = time.Minute }, false},
+		{"another sick node", three, func(s *status.Status) { s.Nodes[1].Slow = "disk" }, false},
+		{"a silent node", append(three, "d"), func(s *status.Status) { s.Nodes[3].Answers = false }, false},
+		{"no room", three, func(s *status.Status) { s.Shortfalls = []status.Shortfall{{Node: "a", Bytes: 1}} }, false},
+	} {
+		s := healthOf(tt.names, "", func(_ *partition.Map, s *status.Status) {
+			s.Nodes[0].Slow, s.Nodes[0].SlowFor = "disk", 6*time.Minute
+			s.Sick = []status.Sickness{{Node: "a", Cause: "disk", Bypassed: true}}
+			tt.change(s)
+		})
+
+		if got := strings.Contains(fmt.Sprint(s.Reasons), "stop it"); got != tt.want {
+			t.Errorf("%s: got %q", tt.what, s.Reasons)
+		}
+	}
+}
