@@ -50,6 +50,7 @@ func loadBallot(s *Store) (*ballot, error) {
 
 // spend stores a term, with a vote for nobody in it.
 func (b *ballot) spend(term uint64) error {
+	b.nextTerm.Store(term)
 	number := binary.BigEndian.AppendUint64(nil, term)
 	if err := b.setAll(pair{keyTerm, number}, pair{keyVoteTerm, number}, pair{keyVotedFor, nil}); err != nil {
 		return err

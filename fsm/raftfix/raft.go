@@ -211,6 +211,10 @@ func (r *Raft) handle(rpc raft.RPC) {
 	case *raft.RequestVoteRequest:
 		r.prepareVote(c)
 	case *raft.RequestPreVoteRequest:
+		if r.isBeingSpent(c.Term) {
+			rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: r.transport.header(), Term: c.Term}, nil)
+			return
+		}
 		r.preparePreVote(c)
 	}
 	r.deliver(rpc)

@@ -13,22 +13,51 @@ import (
 const slowCommit = 1400 * time.Millisecond
 
 func TestSlowDisksElectALeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		old := c.leader()
-		for _, n := range c.others(old) {
-			c.commitTimes.Store(n.id, slowCommit)
-		}
+	for _, commits := range [][2]time.Duration{{slowCommit, slowCommit}, {0, slowCommit}, {0, 4 * time.Second}} {
+		synctest.Test(t, func(t *testing.T) {
+			c := startCluster(t, 3)
+			old := c.leader()
+			survivors := c.others(old)
+			c.net.Split(survivors[1].transport.self) // with its shorter log, it can only vote
+			c.write(old, "x")
+			for i, n := range survivors {
+				c.commitTimes.Store(n.id, commits[i])
+			}
 
-		c.stop(old.id)
-		leader := c.leader()
+			c.stop(old.id)
+			c.net.Heal()
+			leader := c.leader()
 
-		time.Sleep(3 * maxElectionTimeout)
-		c.write(c.leader(), "x")
-		if got := leader.ReloadableConfig().ElectionTimeout; got > time.Second {
-			t.Errorf("long after the election its timeout is still %v", got)
-		}
-	})
+			time.Sleep(4 * maxElectionTimeout)
+			if got := leader.ReloadableConfig().ElectionTimeout; got > time.Second {
+				t.Errorf("long after the election its timeout is still %v", got)
+			}
+			c.write(leader, "y")
+		})
+	}
+}
+
+func TestDisksThatAreKnownToBeSlowNeedOneElection(t *testing.T) {
+	const rounds = 20
+	var terms uint64
+	for range rounds {
+		synctest.Test(t, func(t *testing.T) {
+			c := startCluster(t, 3)
+			old := c.leader()
+			for id := range c.up {
+				c.commitTimes.Store(id, slowCommit)
+			}
+			c.write(old, "x")
+			c.awaitConvergence()
+
+			c.stop(old.id)
+			terms += c.leader().CurrentTerm() - old.CurrentTerm()
+		})
+	}
+
+	if terms > rounds+2 { // two timers can still fire at the same moment
+		t.Errorf("%d failovers took %d terms", rounds, terms)
+	}
 }
 
 func TestSlowFollowerUpholdsLeaseUnlessItIsStuck(t *testing.T) {

@@ -43,29 +43,37 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // at its end. After a failed write or an unreadable entry, Raft would panic or carry on. So after Start a failure goes
 // to fatal, and its goroutine exits without returning to Raft.
 type Store struct {
-	inner interface {
-		raft.LogStore
-		raft.StableStore
-	}
+	inner    backend
 	close    func() error
 	fatal    func(error)
 	started  atomic.Bool
 	startErr error // the last failure during Start, because Raft's own errors do not wrap it
 	// term is Raft's current term. It changes here before Raft itself uses it.
-	term atomic.Uint64
+	term     atomic.Uint64
+	nextTerm atomic.Uint64 // the same, but it changes before the commit
 
-	hasFailed atomic.Bool
-	writeLock chan struct{}                // holds a token during a write; bbolt runs one at a time anyway
-	stall     atomic.Pointer[atomic.Int64] // the whole seconds that the running write has taken; nil if there is none
+	hasFailed  atomic.Bool
+	writeTimes chan time.Duration           // of finished writes, as far as Raft.backOffElections keeps up
+	writeLock  chan struct{}                // holds a token during a write; bbolt runs one at a time anyway
+	stall      atomic.Pointer[atomic.Int64] // the whole seconds that the running write has taken; nil if there is none
 
 	// WrapCommit, if set before Start, runs each transaction that writes. Simulations make it take time or fail, because
 	// bbolt cannot be given another file system.
 	WrapCommit func(commit func() error) error
 }
 
+type backend interface {
+	raft.LogStore
+	raft.StableStore
+}
+
 // NewMemoryStore returns a Store for a node without a data directory.
 func NewMemoryStore(fatal func(error)) *Store {
-	return &Store{inner: raft.NewInmemStore(), close: func() error { return nil }, fatal: fatal, writeLock: make(chan struct{}, 1)}
+	return newStore(raft.NewInmemStore(), func() error { return nil }, fatal)
+}
+
+func newStore(inner backend, closeInner func() error, fatal func(error)) *Store {
+	return &Store{inner: inner, close: closeInner, fatal: fatal, writeLock: make(chan struct{}, 1), writeTimes: make(chan time.Duration, 1)}
 }
 
 // OpenStore opens or creates the file at path. Errors are ErrLocked, ErrDamaged and the file system's own.
@@ -85,7 +93,7 @@ func OpenStore(path string, fatal func(error)) (*Store, error) {
 		return nil, err
 	}
 
-	return &Store{inner: db, close: db.Close, fatal: fatal, writeLock: make(chan struct{}, 1)}, nil
+	return newStore(db, db.Close, fatal), nil
 }
 
 func (s *Store) Close() error { return s.close() }
@@ -135,6 +143,7 @@ func (s *Store) write(op string, do func() error) error {
 // timeWrite counts seconds for WriteStall until stop is called. A clock would also run while the process is stopped
 // (SIGSTOP, a suspended machine), and show a stall that is not the disk's. A ticker delivers only one of the missed ticks.
 func (s *Store) timeWrite() (stop func()) {
+	start := time.Now()
 	seconds := new(atomic.Int64)
 	s.stall.Store(seconds)
 
@@ -154,6 +163,10 @@ func (s *Store) timeWrite() (stop func()) {
 	return func() {
 		s.stall.Store(nil)
 		close(done)
+		select {
+		case s.writeTimes <- time.Since(start):
+		default:
+		}
 	}
 }
 

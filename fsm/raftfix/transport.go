@@ -283,8 +283,20 @@ func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress,
 	case <-t.closing:
 	}
 
-	err := retryOnDeadStreams(func() error { return t.client(id).RequestVote(id, target, args, resp) })
+	var err error
+	for range voteAttempts {
+		start := time.Now()
+		err = retryOnDeadStreams(func() error { return t.client(id).RequestVote(id, target, args, resp) })
+		if err == nil || time.Since(start) < rpcTimeout || !t.isCandidateIn(args.Term) {
+			break
+		}
+	}
 	return cmp.Or(err, checkTermAndIndex(resp))
+}
+
+func (t *transport) isCandidateIn(term uint64) bool {
+	r := t.raft.Load()
+	return r != nil && r.State() == raft.Candidate && t.store.term.Load() == term
 }
 
 func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress,

@@ -170,6 +170,17 @@ func (m *Monitor) DiskLatency() LatencyBucket {
 	return bucketOf(cmp.Or(m.disk.delays.usual(), m.disk.delays.worst(1)))
 }
 
+// SlowestDisk returns about the usual delay of the slowest store among this node and the peers that it hears.
+func (m *Monitor) SlowestDisk(now Instant) time.Duration {
+	slowest := m.DiskLatency()
+	for _, p := range m.peers {
+		if p.isReporting(now) {
+			slowest = max(slowest, p.report.Disk)
+		}
+	}
+	return slowest.typical()
+}
+
 // DiskDelay returns the store's delay in its median round; zero if it is not known yet.
 func (m *Monitor) DiskDelay() time.Duration { return m.disk.delays.median() }
 

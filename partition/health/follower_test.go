@@ -34,6 +34,7 @@ func newCluster(peers int) *cluster {
 		c.agreed.Peers = append(c.agreed.Peers, partition.Peer{ID: id})
 		c.AddPeer(id, start)
 	}
+	c.SetPeers(c.agreed)
 	return c
 }
 

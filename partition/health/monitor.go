@@ -39,12 +39,13 @@ type Monitor struct {
 	startedAt  Instant
 	pauses     PauseDetector // between any two inputs
 
-	peers      []*Peer
-	local      []partition.NodeID // see localPeers
-	responding int                // how many peers responded at the last Evaluate
-	ledAt      Instant            // when this node last was the primary of any partition
-	probedAt   Instant            // when the last round of probes was due
-	arrivedAt  Instant            // when a large message was last known to have reached a peer that is not local
+	peers         []*Peer
+	local         []partition.NodeID // see localPeers
+	expectedPeers int                // how many others the map has, apart from those that were replaced
+	responding    int                // how many peers responded at the last Evaluate
+	ledAt         Instant            // when this node last was the primary of any partition
+	probedAt      Instant            // when the last round of probes was due
+	arrivedAt     Instant            // when a large message was last known to have reached a peer that is not local
 
 	evaluatedAt Instant
 	roundAt     Instant // when the current round began
@@ -68,6 +69,18 @@ func (m *Monitor) AddPeer(id partition.NodeID, now Instant) *Peer {
 	p := &Peer{monitor: m, id: id, grantedAt: now, heardAt: now}
 	m.peers = append(m.peers, p)
 	return p
+}
+
+// SetPeers must be called when the map's peers have changed.
+func (m *Monitor) SetPeers(agreed *partition.Map) {
+	m.local = localPeers(agreed, m.self)
+
+	m.expectedPeers = 0
+	for _, p := range agreed.Peers {
+		if p.ID != m.self && p.State != partition.Replaced {
+			m.expectedPeers++
+		}
+	}
 }
 
 // Advance records the time of an input and of the previous one, to detect pauses of this process.

@@ -120,9 +120,6 @@ func (p *Peer) OnLargeAck(now Instant) {
 	}
 }
 
-// SetPeers updates the zones of the peers. Call it when the map's peers have changed.
-func (m *Monitor) SetPeers(agreed *partition.Map) { m.local = localPeers(agreed, m.self) }
-
 // isLocal reports whether the path to the peer says nothing about this node's link to the other zones.
 func (p *Peer) isLocal() bool { return slices.Contains(p.monitor.local, p.id) }
 

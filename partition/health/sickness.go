@@ -201,7 +201,7 @@ func (m *Monitor) DegradedNodes(agreed *partition.Map, now Instant) (degraded ma
 		case p.hasBadLink(now):
 			add(p.id, BadLink)
 		case !p.isReporting(now):
-		case p.isStuckAlone(now):
+		case p.isStuckAlone(now), p.stuck && degraded[m.self] == DiskStuck:
 			add(p.id, DiskStuck)
 		case p.IsSlow():
 			add(p.id, p.SlowReason())

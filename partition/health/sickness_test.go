@@ -176,6 +176,19 @@ func TestDiskThatHangsBeforeWritesStartIsStuck(t *testing.T) {
 	}
 }
 
+// Otherwise it could pass Raft's leadership to that peer.
+func TestStuckNodeKnowsOfAnotherOne(t *testing.T) {
+	c := newCluster(4)
+	c.OnWritesQueued(c.now)
+
+	c.run(2*time.Second, behavior{stuck: true})
+
+	want := map[partition.NodeID]Reason{1: DiskStuck, 2: DiskStuck}
+	if got := c.DegradedNodes(c.agreed, c.now); !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
 func TestVerdictDoesNotLapseWithoutAFastSample(t *testing.T) {
 	for name, goOn := range map[string]func(c *cluster){
 		"no peer is left to compare with": func(c *cluster) {

@@ -29,28 +29,45 @@ func (m *Monitor) IsStuckAlone(now Instant) bool {
 	if stall <= m.thresholds.SuspectTimeout*3/2 {
 		return false
 	}
-	if stall > m.thresholds.SlowTimeout+m.thresholds.ProbeInterval && m.OtherDisksWork(now) {
+
+	// After this long, even disks that are slow, or have stalled before, are clearly better.
+	isLasting := stall > m.thresholds.SlowTimeout+m.thresholds.ProbeInterval
+	if isLasting && m.holdsForMost(func(p *Peer) bool { return p.hasWorkingDisk(now) }) {
 		return true
 	}
 
-	return m.holdsForMost(
-		func(p *Peer) bool { return p.isResponding(now) && !p.IsSlow() },
-		func(p *Peer) bool { return !p.stuck && m.diskWorks(p.stuckAt, p.report.Disk, now) })
+	balance := 0
+	for _, p := range m.peers {
+		switch {
+		case !p.isResponding(now) || p.IsSlow():
+		case !p.stuck && m.diskWorks(p.stuckAt, p.report.Disk, now):
+			balance++
+		default:
+			balance--
+		}
+	}
+	return balance > 0
 }
 
-// OtherDisksWork reports whether most peers' disks have worked for SlowTimeout, however slowly. That time is a grace for
-// the last machine to which shared storage returns.
+// OtherDisksWork reports whether this node's exit could help: most peers have working disks, and have responded for
+// SlowTimeout. One that does not respond is dead, or has not yet managed to take over from this node.
 func (m *Monitor) OtherDisksWork(now Instant) bool {
-	return m.holdsForMost(
-		func(p *Peer) bool { return p.isReporting(now) && !p.IsSuspect(now) },
-		func(p *Peer) bool {
-			return !p.stuck && (p.stuckAt == 0 || now.Sub(p.stuckAt) > m.thresholds.SlowTimeout)
-		})
+	return m.holdsForMost(func(p *Peer) bool {
+		return p.hasWorkingDisk(now) && !p.isQuiet(now) && now.Sub(p.path.wokeAt) > m.thresholds.SlowTimeout
+	})
 }
 
-// holdsForMost reports whether something holds for more than half of the peers that count.
-func (m *Monitor) holdsForMost(counts, holds func(*Peer) bool) bool {
-	return 2*m.countPeers(func(p *Peer) bool { return counts(p) && holds(p) }) > m.countPeers(counts)
+func (m *Monitor) holdsForMost(holds func(*Peer) bool) bool {
+	return 2*m.countPeers(holds) > m.expectedPeers
+}
+
+// hasWorkingDisk reports whether the peer's disk has worked for SlowTimeout, however slowly. That time is a grace for the
+// last machine to which shared storage returns.
+func (p *Peer) hasWorkingDisk(now Instant) bool {
+	thresholds := &p.monitor.thresholds
+	wasStuck := p.stuck || (p.stuckAt != 0 && now.Sub(p.stuckAt) <= thresholds.SlowTimeout)
+	seemsStuck := p.isQuiet(now) && p.report.Disk.typical() > thresholds.SuspectTimeout // only responses would say so
+	return p.isReporting(now) && !wasStuck && !seemsStuck
 }
 
 // IsNearlyStuck reports whether this is the only slow node, and its disk so slow that it applies each map seconds late.

@@ -191,16 +191,26 @@ func (p *primary) tick() {
 	p.reconfigure()
 }
 
-// isCutOff reports whether the partition has been stuck for Config.TakeoverDelay waiting for a change of the map,
+// isCutOff reports whether the partition has long been stuck waiting for a change of the map,
 // because Raft does not respond or this node may not propose it. Another replica may be better connected.
 func (p *primary) isCutOff() bool {
 	n := p.node
-	if p.proposed != nil && n.now.Sub(p.proposed.madeAt) > n.cfg.TakeoverDelay {
+	if p.proposed != nil && n.hasWaitedForRaft(p.proposed.madeAt) {
 		// Any open proposal holds up recovery, and also the next proposal, which would drop a failed follower.
 		hasLostFollower := slices.ContainsFunc(p.required, func(pr *progress) bool { return forcesChange(pr.failure()) })
 		return p.proposed.forced || p.phase == recovering || hasLostFollower
 	}
-	return p.isStranded() && n.now.Sub(p.blockedSince) > n.cfg.TakeoverDelay
+	return p.isStranded() && n.hasWaitedForRaft(p.blockedSince)
+}
+
+// fsyncsPerChange allows for an election, its first entry, one change in the queue and the change itself. Each takes two
+// fsyncs at the leader, and then two at a follower.
+const fsyncsPerChange = 16
+
+// hasWaitedForRaft reports whether a change of the map has taken longer than slow disks explain. Stepping down would
+// otherwise only add changes, which are just as slow.
+func (n *Node) hasWaitedForRaft(since health.Instant) bool {
+	return n.now.Sub(since) > n.cfg.TakeoverDelay+fsyncsPerChange*n.health.SlowestDisk(n.now)
 }
 
 // stopServing gives up the term. Unless a new one begins soon, tick announces that.

@@ -42,7 +42,7 @@ func (n *Node) watchDiskStalls() {
 
 		waited += time.Second
 		if waited == reportStallAfter {
-			n.log.Warn("the disk hangs: this node waits for it, unless other nodes can take over")
+			n.log.Warn("the disk hangs: this node waits for it, unless the disks of most others work")
 		}
 
 		limit := n.cfg.MaxDiskStall

@@ -109,21 +109,21 @@ func (t trial) standsOut(slow *incident) bool {
 
 // checkExits checks that a hung disk ends its node if the other disks work, and only then.
 func (t trial) checkExits() error {
-	const hungFor, probedWithin = 10 * time.Second, 6 * time.Second
-
 	for _, stall := range t.timeline.incidents {
 		if stall.effect != stallsDisk {
 			continue
 		}
 
-		together := t.timeline.during(stall.span, func(i *incident) bool { return i.effect == stallsDisk && i.from == stall.from })
+		together := t.timeline.during(stall.span, func(i *incident) bool {
+			return i.effect == stallsDisk && max((i.from-stall.from).Abs(), (i.to-stall.to).Abs()) <= 2*maxStallSpread
+		})
 		exited := t.timeline.during(stall.span, func(i *incident) bool { return i.effect == exits && i.hits(stall.nodes[0]) })
 		if len(exited) > 0 && 2*len(together) > t.world.nodes && !t.world.churn {
 			return fmt.Errorf("%s has exited while most disks stalled", stall.nodes)
 		}
 
 		isAlone := len(t.timeline.during(span{stall.from - suspicionsLast, stall.to}, (*incident).isUnrest)) == 1
-		if len(exited) == 0 && isAlone && stall.length() > hungFor+probedWithin {
+		if len(exited) == 0 && isAlone && stall.length() > t.patience(stall.span) {
 			return fmt.Errorf("%s has outlived its hung disk, from %v", stall.nodes, stall.span)
 		}
 	}

@@ -43,16 +43,21 @@ func (f *faults) slowDisk(name string, fsync time.Duration) (heal func()) {
 	}
 }
 
+// maxStallSpread is there because shared storage does not leave all machines at once, nor return to them.
+const maxStallSpread = 2 * time.Second
+
 // stallSomeDisks lets disks hang for up to a minute, or at times only Raft's file on them.
 func (f *faults) stallSomeDisks(r *rand.Rand) {
 	length := between(r, time.Second, time.Minute)
 	scope := oneOf(r, wholeDisk, wholeDisk, wholeDisk, raftFile)
+	spread := oneOf(r, time.Millisecond, maxStallSpread)
 
 	var stalls sync.WaitGroup
 	for _, name := range f.machines.take(f.someOrAll(r)) {
-		lag := between(r, 0, 2*time.Second) // shared storage does not return to all machines at once
+		before, after := between(r, 0, spread), between(r, 0, spread)
 		stalls.Go(func() {
-			f.stallDisk(name, scope, length+lag)
+			time.Sleep(before)
+			f.stallDisk(name, scope, length+after)
 			f.machines.release(name)
 		})
 	}

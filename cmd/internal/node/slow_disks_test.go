@@ -110,6 +110,51 @@ func TestClusterSitsOutStallOfAllDisks(t *testing.T) {
 	}
 }
 
+// The leader steps down, and the others grant it nothing while their takeovers hang.
+func TestStallThatReachesTheLeaderFirstEndsNoNode(t *testing.T) {
+	runScript(t, idleWorld, func(f *faults, leader string, followers []string) {
+		var all sync.WaitGroup
+		all.Go(func() { f.stallDisk(leader, wholeDisk, 20*time.Second) })
+		all.Go(func() { f.c.timeUntilServed(followers) })
+
+		time.Sleep(time.Second)
+		for _, name := range followers {
+			all.Go(func() { f.stallDisk(name, wholeDisk, 18*time.Second) })
+		}
+		all.Wait()
+	})
+}
+
+// Primaries must not take a slow Raft for one that does not reach them, and step down again and again.
+func TestLeaderHangsBesideSlowDisks(t *testing.T) {
+	runScript(t, idleWorld, func(f *faults, leader string, followers []string) {
+		for _, name := range f.world.names() {
+			defer f.slowDisk(name, 700*time.Millisecond)()
+		}
+		f.c.slowestRequest(longRunning, leader)
+
+		var stall sync.WaitGroup
+		defer stall.Wait()
+		stall.Go(func() { f.stallDisk(leader, wholeDisk, time.Minute) })
+		time.Sleep(longRunning)
+
+		f.c.expectWritable(25*time.Second, followers...)
+	})
+}
+
+func TestHungDiskIsAwaitedBesideDeadNode(t *testing.T) {
+	runWard(t, func(c *cluster, w ward) {
+		w.kill(w.healthy[:1])
+		time.Sleep(longRunning)
+
+		resume := w.disk(w.sick).stall(wholeDisk)
+		time.Sleep(30 * time.Second)
+		resume()
+
+		c.expectWritable(5*time.Second, w.sick)
+	})
+}
+
 func TestDiskThatStaysHungAfterSharedStallEndsItsNode(t *testing.T) {
 	runWard(t, func(c *cluster, w ward) {
 		defer w.disk(w.sick).stall(wholeDisk)()
