@@ -40,6 +40,8 @@ type waits struct {
 	count   int
 	total   time.Duration
 	squares float64 // the sum of their squares, in square nanoseconds
+
+	longest, secondLongest time.Duration
 }
 
 func (w *waits) add(took time.Duration) {
@@ -47,10 +49,24 @@ func (w *waits) add(took time.Duration) {
 	w.count++
 	w.total += took
 	w.squares += float64(took) * float64(took)
+	w.secondLongest = max(w.secondLongest, min(w.longest, took))
+	w.longest = max(w.longest, took)
 }
 
 // mean returns the mean wait; zero if there was none.
 func (w waits) mean() time.Duration { return w.total / time.Duration(max(w.count, 1)) }
+
+// retransmissionTimeout is the least that Linux waits before it sends a lost packet again.
+const retransmissionTimeout = 200 * time.Millisecond
+
+// meanRoundTrip is the mean, with the longest wait cut back towards the next one by up to a retransmission. Healthy
+// networks lose a packet now and then, and among a round's few heartbeats that alone would be a strike.
+func (w waits) meanRoundTrip() time.Duration {
+	if w.count > 1 {
+		w.total -= min(w.longest-w.secondLongest, retransmissionTimeout)
+	}
+	return w.mean()
+}
 
 // residual is for waits that come one after the other. It returns how long a request that arrives at any moment of the
 // round waits, on average, for the one in progress. The mean would count a long stall once among a thousand quick

@@ -65,7 +65,7 @@ func (m *Monitor) endPeersRound() (quickest time.Duration) {
 	var means []time.Duration
 	for _, p := range m.peers {
 		if p.trips.round.count > 0 {
-			means = append(means, p.trips.round.mean())
+			means = append(means, p.trips.round.meanRoundTrip())
 		}
 	}
 	if len(means) > 0 {
@@ -77,7 +77,7 @@ func (m *Monitor) endPeersRound() (quickest time.Duration) {
 	}
 
 	for _, p := range m.peers {
-		mean := p.trips.round.mean()
+		mean := p.trips.round.meanRoundTrip()
 		p.trips.delays.endRound(mean)
 		p.trips.excess.endRound(max(mean-common, min(mean, 1))) // zero would stand for a round without responses
 		p.trips.round = waits{}

@@ -24,7 +24,7 @@ import (
 // Complaints do not count against a node that is saturated (cpu.go), because its load would follow its partitions.
 //
 // A bypassed node still gets every entry, so it can be taken back at any time. The verdict ends when its strikes are
-// 30 s old. After a relapse within a minute it lasts one minute longer, then two, then four. Example:
+// 30 s old. After a prompt relapse it lasts a minute longer, then two, then four. Example:
 //
 //	  0 s  node 3 begins to freeze for 0.8 s in every 3
 //	  8 s  nodes 1 and 2 have counted three strikes, and complain; node 3 hands over, and they write without it

@@ -101,7 +101,7 @@ func TestTrafficDoesNotHideASlowDisk(t *testing.T) {
 func TestRareRetransmissionsAreNoSickness(t *testing.T) {
 	c := newCluster(2)
 	for range 10 {
-		c.run(5 * time.Second)
+		c.run(2 * time.Second)
 		c.run(heartbeatInterval, behavior{roundTrip: 240 * time.Millisecond})
 
 		if c.peers[0].HasBadPath() {
