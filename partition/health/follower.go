@@ -39,8 +39,9 @@ func (p *Peer) CheckFollower(f Follower, now Instant) Reason {
 	case timedOut(f.UnackedSince):
 		// It may respond to every query and still get no entry.
 		return AckTimeout
-	case p.isStuckAlone(now):
-		// The peer reports it, so there is no need to wait for AckTimeout.
+	case p.isStuckAlone(now) && !p.IsSlow():
+		// The peer reports it, so there is no need to wait for AckTimeout. But a slow disk seems stuck whenever a batch takes
+		// several fsyncs, as for a new WAL, and if its replica is still in sync, the partition needs it.
 		return DiskStuck
 	case timedOut(f.WaitingSince):
 		// A query or a fetch has no response, which holds up a recovery.

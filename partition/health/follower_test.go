@@ -88,6 +88,7 @@ func TestCheckFollower(t *testing.T) {
 		want     Reason
 	}{
 		{name: "healthy", okFor: time.Minute, want: OK},
+		{name: "stuck, but known to be slow", peer: behavior{stuck: true, report: Report{Slow: true}}, okFor: time.Minute, want: OK},
 		{name: "mute", peer: behavior{mute: true}, okFor: time.Second, want: NoLease},
 		{name: "mute in a new term", peer: behavior{mute: true}, follower: Follower{TermStart: failedAt.Add(time.Second)},
 			okFor: 1250 * time.Millisecond, want: NoHeartbeat},

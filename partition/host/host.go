@@ -232,6 +232,7 @@ func (h *Host) tick(context.Context) {
 	awaited := h.router.Awaited()
 	h.core.do(func(core *replica.Node, now health.Instant) {
 		h.totals.countTick(now)
+		h.core.inflight.isStalled = watchdog.writeTime >= stallsAdmissionAfter
 		if backpressure {
 			core.ReportBackpressure(now)
 		}

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/replica"
@@ -17,10 +18,16 @@ const (
 	maxInflightBytes  = 256 << 20 // on this node
 	maxPartitionBytes = 32 << 20  // in one partition; after a failover a replica may need all of it in one message
 	inflightOverhead  = 128       // added to the key and value of each operation
+
+	// maxStalledBytes replaces maxInflightBytes once the disk has hung for stallsAdmissionAfter. Further writes wait at the
+	// nodes that took them, and end with their callers. Here they would stay, and all be stored before any new one.
+	maxStalledBytes      = 4 << 20
+	stallsAdmissionAfter = 3 * time.Second
 )
 
 var (
 	errPartitionFull = fmt.Errorf("%w: too many bytes of writes wait in the key's partition", partition.ErrUnavailable)
+	errStalled       = fmt.Errorf("%w: the primary's disk hangs", partition.ErrUnavailable)
 	errNodeFull      = fmt.Errorf("%w: too many bytes of writes wait at the primary", partition.ErrUnavailable)
 )
 
@@ -67,6 +74,7 @@ type inflightOps struct {
 	// Invariant: its sum is bytes.
 	partitionBytes []int64
 	lastTicket     replica.Ticket // only rises, so a ticket is never reused
+	isStalled      bool           // see maxStalledBytes
 }
 
 // admit returns a new operation with that many bytes of key and value, or an error if it would exceed a limit. The
@@ -78,6 +86,8 @@ func (ops *inflightOps) admit(caller rpc.Caller, p partition.ID, bytes int, writ
 		return nil, errPartitionFull
 	case ops.bytes > 0 && ops.bytes+size > maxInflightBytes:
 		return nil, errNodeFull
+	case write && ops.isStalled && ops.bytes > maxStalledBytes:
+		return nil, errStalled
 	}
 	return ops.newOp(caller, p, size, write), nil
 }

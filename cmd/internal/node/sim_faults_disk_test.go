@@ -72,17 +72,19 @@ func (f *faults) stallDisk(name string, scope stallScope, length time.Duration) 
 	}
 	defer f.timeline.begin(stall)()
 
-	resume := f.machines.disk(name).stall(scope)
-	over := time.After(length)
+	n := f.c.node(name)
+	end := time.Now().Add(length)
+	time.AfterFunc(length, f.machines.disk(name).stall(scope))
 
-	select {
-	case <-over:
-		resume()
-	case <-f.c.node(name).Done():
-		f.timeline.begin(incident{what: "exited", nodes: []string{name}, effect: exits})()
-		f.machines.crash([]string{name}, f.machines.hangUp)
-		<-over
-		resume()
-		f.machines.open(name)
+	for time.Now().Before(end) || n.membership().DiskStall() >= reportStallAfter { // a slow disk ends its write still later
+		select {
+		case <-time.After(50 * time.Millisecond):
+		case <-n.Done():
+			f.timeline.begin(incident{what: "exited", nodes: []string{name}, effect: exits})()
+			f.machines.crash([]string{name}, f.machines.hangUp)
+			time.Sleep(time.Until(end))
+			f.machines.open(name)
+			return
+		}
 	}
 }
