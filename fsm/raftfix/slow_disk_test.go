@@ -95,3 +95,39 @@ func TestFollowersLearnOfCommitAsSoonAsTheyHaveTheEntry(t *testing.T) {
 		}
 	})
 }
+
+// A follower commits up to the end of its own log, which may be another leader's.
+func TestAnnouncementCoversOnlyWhatTheFollowerHasAccepted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		leader := c.leader()
+		behind := c.others(leader)[0]
+		time.Sleep(time.Second)
+		c.net.Split(behind.transport.self)
+
+		c.write(leader, "x")
+		leader.AnnounceCommit()
+
+		leader.transport.mu.Lock()
+		defer leader.transport.mu.Unlock()
+		if got := leader.transport.followers[behind.id].announcement.LeaderCommitIndex; got != behind.LastIndex() {
+			t.Errorf("it was told of index %d, and has entries up to %d", got, behind.LastIndex())
+		}
+	})
+}
+
+func TestHeartbeatOfAnOldTermIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 2)
+		leader := c.leader()
+		follower := c.others(leader)[0]
+		heartbeat := raft.AppendEntriesRequest{RPCHeader: header(leader.id), Term: leader.CurrentTerm() - 1}
+
+		var resp raft.AppendEntriesResponse
+		err := leader.transport.NetworkTransport.AppendEntries(follower.id, follower.transport.self, &heartbeat, &resp)
+
+		if err != nil || resp.Success || resp.Term != leader.CurrentTerm() {
+			t.Errorf("got %+v, %v", resp, err)
+		}
+	})
+}
