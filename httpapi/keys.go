@@ -76,14 +76,14 @@ func (k *keyHandler) serveMethod(w http.ResponseWriter, r *http.Request, key *kv
 		return k.put(w, r, key)
 	case http.MethodDelete:
 		return k.delete(w, r, key)
+	case http.MethodPatch:
+		return k.renew(w, r, key)
 	}
 
 	if err := ignoreIdempotency(w, r, excerpt.Of(r.Method)); err != nil {
 		return err
 	}
 	switch r.Method {
-	case http.MethodPatch:
-		return k.renew(w, r, key)
 	case methodLock:
 		return k.lock(w, r, key)
 	case methodUnlock:
@@ -267,6 +267,9 @@ func (k *keyHandler) renew(w http.ResponseWriter, r *http.Request, key *kv.Key) 
 	if preference(r.Header, "return") == "representation" {
 		return k.renewAndRead(w, r, key, opts)
 	}
+	if opts.Idempotency, err = optionalIdempotency(w, r); err != nil {
+		return err
+	}
 	_, err = k.renewValue(w, r, key, opts)
 	return err
 }
@@ -274,7 +277,7 @@ func (k *keyHandler) renew(w http.ResponseWriter, r *http.Request, key *kv.Key) 
 // renewValue renews a value, sets the response's headers, and returns the value's version.
 func (k *keyHandler) renewValue(w http.ResponseWriter, r *http.Request, key *kv.Key, opts kv.WriteOptions) (partition.Stamp, error) {
 	result, refused := key.Renew(r.Context(), opts)
-	err := k.respondWrite(w, key.Name(), &result, refused)
+	err := k.respondWrite(w, key.Name(), &result, k.reportIdempotency(w, &opts, &result, refused))
 	if refused == nil && result.Failed && opts.Condition.Always() {
 		err = httpErrorf(http.StatusNotFound, "the key has no value, so there is nothing to renew")
 	}
@@ -285,6 +288,9 @@ func (k *keyHandler) renewValue(w http.ResponseWriter, r *http.Request, key *kv.
 // two, the renewed value is gone, so renewAndRead starts again.
 func (k *keyHandler) renewAndRead(w http.ResponseWriter, r *http.Request, key *kv.Key, opts kv.WriteOptions) error {
 	if err := key.Authorize(kv.ReadKeys); err != nil { // before the renewal takes effect
+		return err
+	}
+	if err := ignoreIdempotency(w, r, "a renewal that returns the value"); err != nil {
 		return err
 	}
 

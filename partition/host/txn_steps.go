@@ -61,8 +61,13 @@ func (ex *executor) startStep(caller rpc.Caller, s *txn.Step, budget *int, done 
 		s.MaxBytes = *budget
 	}
 
+	var renewed renewedValue
+	defer renewed.release(ex.replies) // once the core has the value, it counts as in flight
 	for range maxAttempts {
 		lookups, err := ex.readForStep(s)
+		if err == nil && lookups.Key.Record.LeftOut != 0 && s.Line.Op.Kind == partition.OpRenew {
+			err = renewed.load(ex, caller, s.Partition, s.Line.Op.Key, &lookups.Key)
+		}
 		if err != nil {
 			return nil, err
 		}

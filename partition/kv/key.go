@@ -82,7 +82,7 @@ type WriteOptions struct {
 	TTL       time.Duration // 0: no expiry
 	KeepTTL   bool          // for Put without a TTL: the new value expires when the current one would
 
-	Idempotency Idempotency // for Put, Add and Delete
+	Idempotency Idempotency
 	// LockID, if not empty, refuses the write while the key's lock is held under another ID; see writeAsHolder.
 	LockID string
 	// Poll, if not nil, makes a write with IfAbsent or IfPresent wait until its condition holds.
@@ -150,10 +150,8 @@ func (k *Key) write(ctx context.Context, op partition.Op, opts WriteOptions) (Wr
 	op.Condition = opts.Condition
 	op.TTL = opts.TTL
 	if opts.Idempotency.Key != "" {
-		start := time.Now()
 		result, honoured, err := k.writeIdempotent(ctx, &op, &opts)
 		if honoured || opts.Idempotency.Required {
-			result.setTTL(&op, start, err)
 			return result, err
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/excerpt"
@@ -14,15 +13,6 @@ import (
 // Transactions queue for a hot key at its primary, where no Budget sees them wait. So all of them together take at most
 // half of Limits.Requests, by maxTransactionSlots, and their gets half of Limits.LargeBytes, by Service.readers.
 const maxTransactionSlots = 2
-
-// Idempotency makes a write safe to retry: a retry with the same idempotency key has no effect,
-// and gets the first response.
-type Idempotency struct {
-	Key string // empty: none
-	// Required refuses a write for which Key cannot be honoured. Otherwise the write is executed without it, as by
-	// releases that did not know idempotency keys.
-	Required bool
-}
 
 // Transaction is a set of operations on distinct keys that take effect together, or not at all. A protocol adds them one
 // by one, so that an error belongs to one of them.
@@ -126,27 +116,10 @@ func (s *Service) transact(ctx context.Context, req *txn.Request) (txn.Response,
 		err = &Error{Code: IdempotencyKeyReused, Err: err}
 	case errors.Is(err, txn.ErrReadTooLarge):
 		err = &Error{Code: TooLarge, Err: err}
-	case err != nil:
+	case err != nil && !errors.Is(err, txn.ErrNoReceipt):
 		err = writeError(err)
 	}
 	return resp, err
-}
-
-// writeIdempotent executes a write as a transaction of one operation. honoured is false if nothing was tried.
-func (k *Key) writeIdempotent(ctx context.Context, op *partition.Op, opts *WriteOptions) (result WriteResult, honoured bool, err error) {
-	switch {
-	case opts.LockID != "":
-		return result, false, cannotHonour("a write that names a lock")
-	case opts.Poll != nil && writeWait(op) != nil:
-		return result, false, cannotHonour("a write that waits")
-	}
-	s := k.service
-	resp, err := s.transact(ctx, &txn.Request{Lines: []txn.Line{{Op: *op}}, IdempotencyKey: opts.Idempotency.Key, Client: s.NameOf(k.caller)})
-	return writeResultOf(&resp, err), err != errNoTransactor && !errors.Is(err, errors.ErrUnsupported), err
-}
-
-func cannotHonour(what string) error {
-	return &Error{Code: Invalid, Err: fmt.Errorf("%s takes no idempotency key: nothing was changed", what)}
 }
 
 // writeResultOf returns the result of a transaction's first line, which has its lowest key.

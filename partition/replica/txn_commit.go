@@ -60,8 +60,8 @@ func (p *primary) decide(t Ticket, s *txn.Step, lookups StepLookups, wall partit
 	receipt := s.Receipt
 	receipt.Anchor = reply.Result
 	receipt.Committed = receipt.Committed && !reply.Result.Failed
-	isAnonymousRefusal := !receipt.Committed && receipt.Fingerprint == 0 // no retry will ask
-	if reply.Status != txn.Done || onlyReads || isAnonymousRefusal {
+	isForgettable := !receipt.Committed && (receipt.Fingerprint == 0 || s.WaitsAgain) // no retry will ask for this refusal
+	if reply.Status != txn.Done || onlyReads || isForgettable {
 		return p.replyAfter(after, t, reply)
 	}
 

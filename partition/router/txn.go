@@ -23,10 +23,13 @@ type attempts struct {
 	retries atomic.Int64
 }
 
-// Transact coordinates a transaction: see txn.Execute. Below partition.TxnLevel its error wraps errors.ErrUnsupported.
+// Transact coordinates a transaction: see txn.Execute. Below the request's level its error wraps errors.ErrUnsupported.
 func (r *Router) Transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
 	s, err := r.NewSession(ctx)
 	if err != nil {
+		return txn.Response{}, err
+	}
+	if err := s.routes.CheckLevel(req.Level()); err != nil {
 		return txn.Response{}, err
 	}
 

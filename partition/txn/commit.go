@@ -35,6 +35,7 @@ func (co *coordinator) decideStep(line Line) *Step {
 	if co.hasIdempotencyKey() {
 		s.Receipt.Prepared = co.results
 		s.AtReceiptLevel = co.level >= partition.ReceiptLevel
+		s.WaitsAgain = co.req.Stage == Woken
 	}
 	return s
 }

@@ -52,7 +52,7 @@ func Execute(c Cluster, req *Request) (Response, error) {
 
 // isFinal reports whether another attempt is pointless, or not allowed.
 func isFinal(err error) bool {
-	finals := []error{partition.ErrUnknown, partition.ErrNoSpace, errTooLate, ErrStale, ErrIdempotencyKeyReused, ErrReadTooLarge}
+	finals := []error{partition.ErrUnknown, partition.ErrNoSpace, errTooLate, ErrStale, ErrIdempotencyKeyReused, ErrReadTooLarge, ErrNoReceipt}
 	for _, final := range finals {
 		if errors.Is(err, final) {
 			return true
@@ -163,6 +163,10 @@ func (co *coordinator) begin() error {
 // reachDecision locks the keys (prepare.go), and has the attempt decided (commit.go). It returns the request's receipt,
 // which is of this attempt, or of an earlier send with the same idempotency key.
 func (co *coordinator) reachDecision() (Receipt, error) {
+	if co.req.Stage == Arrived {
+		return co.earlierReceiptOr(ErrNoReceipt)
+	}
+
 	err := co.prepare()
 	isRefused := co.hasFailedLine()
 	if err == nil && !isRefused {

@@ -53,17 +53,43 @@ type Request struct {
 	IdempotencyKey string
 	Client         string
 	Arrival        Arrival // nil if it is not known
+	Stage          Stage
+}
+
+// Stage says how far a write has got that waits for its condition. Such a write has one line and an idempotency key, and
+// is executed once in each stage, or several times as Woken.
+type Stage uint8
+
+const (
+	// Final is the end of the wait, and the only stage of all other requests. Its result is remembered in any case.
+	Final Stage = iota
+	// Arrived returns the response to an earlier send, or else ErrNoReceipt. A repeat must not wait for the condition that
+	// it has itself made false, nor may a new request overtake those that wait.
+	Arrived
+	// Woken is not remembered if its condition fails, because it then waits again.
+	Woken
+)
+
+// ErrNoReceipt says that a request in the stage Arrived is no repeat.
+var ErrNoReceipt = errors.New("the request has no receipt")
+
+// Level returns the feature level that the request needs.
+func (r *Request) Level() partition.Level {
+	if r.Stage != Final || r.Lines[0].Op.Kind == partition.OpRenew {
+		return partition.RenewalLevel
+	}
+	return partition.TxnLevel
 }
 
 // Line is one operation of a transaction.
 type Line struct {
 	// Op has the Key and the Condition. For a write it also has the Kind, which is OpPut, OpDelete or OpAdd, and the
-	// arguments. A line without a Kind is a check or a get.
+	// arguments. The only line of a request may also be an OpRenew. A line without a Kind is a check or a get.
 	Op  partition.Op
 	Get bool
 }
 
-// Writes reports whether the line is a put, a delete or an add.
+// Writes reports whether the line may change its key.
 func (l *Line) Writes() bool { return l.Op.Kind != 0 }
 
 // Response is the result of a transaction that was decided.
@@ -136,8 +162,10 @@ func (l *Line) codeHead(c *wire.Coder) {
 		}
 	}
 
-	c.Check(!l.Writes() || op.Kind == partition.OpPut || op.Kind == partition.OpDelete || op.Kind == partition.OpAdd)
+	c.Check(!l.Writes() || slices.Contains(writeKinds, op.Kind))
 }
+
+var writeKinds = []partition.OpKind{partition.OpPut, partition.OpDelete, partition.OpAdd, partition.OpRenew}
 
 func codeBound(c *wire.Coder, present bool, bound **int64) {
 	if !present {

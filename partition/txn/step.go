@@ -45,6 +45,8 @@ type Step struct {
 	Orphaned bool
 	// AtReceiptLevel is set in a Decide or an Abort whose sender names receipts as partition.ReceiptLevel does.
 	AtReceiptLevel bool
+	// WaitsAgain is set in a Decide that leaves no receipt if its line fails: see Woken.
+	WaitsAgain bool
 
 	Reply Reply
 	// Err wraps partition.ErrUnknown if the step may have taken effect, or may still do so.
@@ -95,7 +97,7 @@ func (s *Step) Size() int {
 func (s *Step) Code(c *wire.Coder) {
 	wire.Byte(c, &s.Kind)
 	hasTime := s.DecidedAt != 0
-	c.Flags(&s.Wait, &s.Commit, &s.Orphaned, &s.AtReceiptLevel, &hasTime)
+	c.Flags(&s.Wait, &s.Commit, &s.Orphaned, &s.AtReceiptLevel, &hasTime, &s.WaitsAgain)
 	if hasTime {
 		wire.Number(c, &s.DecidedAt)
 	}
