@@ -55,7 +55,7 @@ func (c *Client) Increment(ctx context.Context, key string, delta int64, options
 		return nil
 	}
 
-	_, h, err := c.fetchIdempotently(ctx, add)
+	_, h, err := c.session().fetchIdempotently(ctx, add)
 	var reqErr *Error
 	if errors.Is(err, ErrCondition) && errors.As(err, &reqErr) {
 		if sum, numberErr := strconv.ParseInt(reqErr.Detail, 10, 64); numberErr == nil {

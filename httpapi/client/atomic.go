@@ -44,6 +44,9 @@ func (c *Client) Atomic(ctx context.Context, operations []record.Operation) ([]r
 	var answers []record.Answer
 	txn := linesCall(operations)
 	txn.query = atomicQuery
+	for i := range operations {
+		txn.txnKeys = append(txn.txnKeys, operations[i].Key)
+	}
 	txn.parseOutcome = func(body []byte) (err error) {
 		if answers, err = parseAnswers(body, operations); err != nil {
 			return txn.fail(err, true)
@@ -51,8 +54,8 @@ func (c *Client) Atomic(ctx context.Context, operations []record.Operation) ([]r
 		return txn.failedLine(answers)
 	}
 
-	_, _, err := c.fetchIdempotently(ctx, txn)
-	if reqErr, ok := errors.AsType[*Error](err); ok && reqErr.Status == http.StatusBadRequest && c.level(ctx).needsUpgrade() {
+	_, _, err := c.session().fetchIdempotently(ctx, txn)
+	if reqErr, ok := errors.AsType[*Error](err); ok && reqErr.Status == http.StatusBadRequest && c.session().level(ctx).needsUpgrade() {
 		reqErr.Detail += fmt.Sprintf("; transactions need feature level %d: upgrade all nodes", partition.TxnLevel)
 	}
 	return answers, err

@@ -65,7 +65,7 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 		return c.backUpConsistently(ctx, w, options)
 	}
 
-	plan, err := c.planStreams(ctx)
+	plan, err := c.session().planStreams(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -220,7 +220,7 @@ func (b *backup) readEach(ctx context.Context, stream *retrier, partitions <-cha
 			return nil
 		}
 
-		err := stream.run(ctx, func(node *Client) error {
+		err := stream.run(ctx, func(ctx context.Context, node *attempt) error {
 			err := read(ctx, stream, node, p)
 			if err == errSpoolFull {
 				read = b.readDirectly
@@ -240,7 +240,7 @@ func (b *backup) readEach(ctx context.Context, stream *retrier, partitions <-cha
 var errSpoolFull = errors.New("the partition does not fit into its spool")
 
 // readSpooled makes one attempt at a partition, and returns when it has been written.
-func (b *backup) readSpooled(ctx context.Context, stream *retrier, node *Client, p int) error {
+func (b *backup) readSpooled(ctx context.Context, stream *retrier, node *attempt, p int) error {
 	resp, err := b.open(ctx, node, p)
 	if err != nil {
 		return err
@@ -270,7 +270,7 @@ func (b *backup) readSpooled(ctx context.Context, stream *retrier, node *Client,
 }
 
 // readDirectly is readSpooled without a spool. After an error, part of the partition may be in the file.
-func (b *backup) readDirectly(ctx context.Context, stream *retrier, node *Client, p int) error {
+func (b *backup) readDirectly(ctx context.Context, stream *retrier, node *attempt, p int) error {
 	return b.writeSerially(stream, p, func(w io.Writer) (int, error) {
 		start := time.Now()
 		resp, err := b.open(ctx, node, p)
@@ -285,7 +285,7 @@ func (b *backup) readDirectly(ctx context.Context, stream *retrier, node *Client
 }
 
 // open requests a partition's snapshot from a node. The caller closes the response.
-func (b *backup) open(ctx context.Context, node *Client, p int) (*snapshotResponse, error) {
+func (b *backup) open(ctx context.Context, node *attempt, p int) (*snapshotResponse, error) {
 	resp, err := b.request(ctx, node, p)
 	switch {
 	case err != nil:
@@ -305,7 +305,7 @@ func (b *backup) open(ctx context.Context, node *Client, p int) (*snapshotRespon
 }
 
 // request requests a partition's changes if these are wanted and known, and otherwise all of it.
-func (b *backup) request(ctx context.Context, node *Client, p int) (*snapshotResponse, error) {
+func (b *backup) request(ctx context.Context, node *attempt, p int) (*snapshotResponse, error) {
 	if b.views == nil {
 		return node.snapshot(ctx, p, b.Prefix, "")
 	}

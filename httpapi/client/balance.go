@@ -4,17 +4,18 @@ import (
 	"context"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 )
 
 // This file chooses the address for a request that does not go straight to its primary. A Client stays at one node for
-// as long as that is well. Instances of a service all have the same list of addresses, so each moves to a random one
-// early on. Otherwise the first node would carry them all, and its failure would strike them all.
+// as long as that is well. Instances of a service all have the same list of addresses, so each moves to a random near
+// one early on. Otherwise the first node would carry them all, and its failure would strike them all.
 
 const (
-	// spreadAtCall is the call that starts the spreading. A program that makes only one sends no probes for it.
-	spreadAtCall = 2
+	// spreadAfter tells a service from a short program, which should not pay for a connection to each node.
+	spreadAfter = 5 * time.Second
 	// A node is about as near as another if its round trip takes at most nearFactor times as long, plus nearSlack.
 	nearFactor, nearSlack = 2, 2 * time.Millisecond
 	// leaveInterval limits how often a Client tries to leave a sick node, since the others may send it back.
@@ -23,96 +24,80 @@ const (
 
 // chooseTurn moves on to the fittest node, and returns its turn. Among equals it takes the next in order. For a retry,
 // a sick node is as good as any, because those that seem well may be the ones that fail.
-func (t *topology) chooseTurn(isRetry bool) uint32 {
-	current := t.turn.Load()
-	nodes := t.nodes()
-	if len(nodes) < 2 {
-		return current
-	}
-
-	currentState := nodes[t.indexAt(current)].state()
-	best := current
-	bestState := currentState
-	for i := uint32(1); i < uint32(len(nodes)); i++ {
-		state := nodes[t.indexAt(current+i)].state()
+func (c *cluster) chooseTurn(isRetry bool) uint32 {
+	current := c.turn.Load()
+	currentVerdict := c.nodeAt(current).verdict()
+	best, bestVerdict := current, currentVerdict
+	for i := uint32(1); i < uint32(len(c.nodes())); i++ {
+		v := c.nodeAt(current + i).verdict()
 		if isRetry {
-			state = max(state, nodeSick)
+			v = max(v, nodeSick)
 		}
-		if state < bestState {
-			best = current + i
-			bestState = state
+		if v < bestVerdict {
+			best, bestVerdict = current+i, v
 		}
 	}
 
-	if best == current || (currentState == nodeSick && !t.mayLeaveSickNode()) {
+	if best == current || (currentVerdict == nodeSick && !c.mayLeaveSickNode()) {
 		return current
 	}
-	t.turn.CompareAndSwap(current, best) // unless another request has already moved on
+	c.turn.CompareAndSwap(current, best) // unless another call has already moved on
 	return best
 }
 
 // mayLeaveSickNode returns true at most once per leaveInterval.
-func (t *topology) mayLeaveSickNode() bool {
-	last := t.leftSick.Load()
+func (c *cluster) mayLeaveSickNode() bool {
+	last := c.leftSick.Load()
 	isDue := last == nil || time.Since(*last) >= leaveInterval
-	return isDue && t.leftSick.CompareAndSwap(last, new(time.Now()))
+	return isDue && c.leftSick.CompareAndSwap(last, new(time.Now()))
 }
 
-// spreadIfDue counts a call that is about to use this turn, and starts the spreading in the background, once.
-func (c *Client) spreadIfDue(turn uint32) {
-	cluster := c.targetCluster()
-	if cluster != anyCluster && c.topology.calls.Add(1) == spreadAtCall {
-		go c.topology.spread(c.prober.context(), cluster, turn)
+// spreadIfDue starts the spreading in the background, once, at a call that comes spreadAfter the first.
+func (c *cluster) spreadIfDue(id string) {
+	first := c.firstCall.Load()
+	if first == nil {
+		c.firstCall.Store(new(time.Now()))
+	} else if !c.hasSpread.Load() && id != anyCluster && time.Since(*first) >= spreadAfter && !c.hasSpread.Swap(true) {
+		go c.spread(c.pool.probeContext(), id)
 	}
 }
 
-// spread moves from a turn to a random node that is ready in the cluster, and about as near. It leaves out the
-// addresses before that turn, because they have already failed.
-func (t *topology) spread(ctx context.Context, cluster string, from uint32) {
-	nodes := t.nodes()
-	if int(from)+1 >= len(nodes) {
-		return
-	}
-	nodes = nodes[from:]
-
-	roundTrips := make([]time.Duration, len(nodes))
-	ready := make([]bool, len(nodes))
+// spread moves to a random node that is well and ready in the cluster, and about as near as the nearest of those.
+func (c *cluster) spread(ctx context.Context, id string) {
+	from := c.turn.Load()
+	nodes := slices.Clone(c.nodes())
 	var probes sync.WaitGroup
-	for i, node := range nodes {
-		probes.Go(func() { roundTrips[i], ready[i] = node.measure(ctx, cluster) })
+	for i, n := range nodes {
+		probes.Go(func() {
+			n.get(ctx, readyPath) // its round trip may include the handshakes
+			status, header := n.get(ctx, readyPath)
+			if status != http.StatusOK || header.Get(clusterHeader) != id || n.verdict() != nodeWell {
+				nodes[i] = nil
+			}
+		})
 	}
 	probes.Wait()
 
-	limit := nearFactor*roundTrips[0] + nearSlack
+	nearest := probeTimeout
+	for _, n := range nodes {
+		if n != nil {
+			nearest = min(nearest, n.roundTrip.get())
+		}
+	}
 	for _, i := range rand.Perm(len(nodes)) {
-		if ready[i] && roundTrips[i] <= limit && nodes[i].state() == nodeWell {
-			t.turn.CompareAndSwap(from, from+uint32(i)) // unless a failure has moved the Client meanwhile
+		if nodes[i] != nil && nodes[i].roundTrip.get() <= nearFactor*nearest+nearSlack {
+			c.turn.CompareAndSwap(from, uint32(i)) // unless a failure has moved the Client meanwhile
 			return
 		}
 	}
 }
 
-// measure returns the round trip to a node, if it is ready in that cluster.
-func (h *nodeHealth) measure(ctx context.Context, cluster string) (roundTrip time.Duration, ready bool) {
-	const samples = 2 // the first may include the handshakes
-	roundTrip = probeTimeout
-	for range samples {
-		start := time.Now()
-		status, header := h.get(ctx, "/readyz")
-		if status != http.StatusOK || header.Get(clusterHeader) != cluster {
-			return 0, false
-		}
-		roundTrip = min(roundTrip, time.Since(start))
-	}
-	return roundTrip, true
-}
-
 // followParent moves a fork that has just found its cluster to the node of its parent, so that watches spread, too.
-func (t *topology) followParent(cluster string) {
-	if t.parent == nil {
+func (c *cluster) followParent(id string) {
+	if c.parent == nil {
 		return
 	}
-	if known := t.parent.cluster.Load(); known != nil && *known == cluster && cluster != anyCluster {
-		t.turnTo(t.parent.addressAt(t.parent.turn.Load()))
+	if known := c.parent.id.Load(); known != nil && *known == id && id != anyCluster {
+		c.turnTo(c.parent.nodeAt(c.parent.turn.Load()))
 	}
 }

@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"net/http"
 	"testing"
 	"time"
 
@@ -18,8 +19,9 @@ func TestClientsSpreadOverNearNodesOfTheirCluster(t *testing.T) {
 				for range clients {
 					c := m.network.Client(m.a.address, m.b.address, m.c.address)
 					mustSucceed(t, callGet(m.within(time.Millisecond), c))
+					time.Sleep(client.SpreadAfter)
 					mustSucceed(t, callGet(m.within(time.Millisecond), c))
-					time.Sleep(noticed)
+					time.Sleep(2 * noticed)
 					m.read(c, 1)
 					mustSucceed(t, firstError(c.Watch(t.Context(), client.Watching{})))
 					mustSucceed(t, c.Leave(t.Context()))
@@ -93,6 +95,70 @@ func TestRouteAvoidsPrimaryUntilItHasBeenWellForAMinute(t *testing.T) {
 				m.read(c, 1)
 				m.c.expect(t, "/db", 1)
 			})
+		})
+	}
+}
+
+func TestClientsLeaveFarNodeForTheNearest(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		const clients = 10
+		m.a.set(ailment{delay: 40 * time.Millisecond})
+		m.c.set(ailment{delay: 70 * time.Millisecond})
+
+		for range clients {
+			c := m.network.Client(m.a.address, m.b.address, m.c.address)
+			for range 3 {
+				m.read(c, 1)
+				time.Sleep(client.SpreadAfter)
+			}
+		}
+
+		m.b.expect(t, "/db", clients)
+	})
+}
+
+func TestShortProgramOpensOneConnection(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.network.Client(m.a.address, m.b.address, m.c.address)
+
+		m.read(c, 12)
+		mustSucceed(t, callAdd(t.Context(), c))
+
+		if c.Dials() != 1 {
+			t.Errorf("got %d connections", c.Dials())
+		}
+	})
+}
+
+func TestPrimaryKeepsItsRouteAfterOneSlowCall(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.clientAtA()
+		m.read(c, 100)
+		m.c.set(ailment{work: 2100 * time.Millisecond})
+
+		m.read(c, 2)
+
+		m.c.expect(t, "/db", 2)
+	})
+}
+
+func TestTimeoutCostsTheRouteOnlyOfAPrimaryThatAnswersNoOthers(t *testing.T) {
+	for otherCallAt, want := range map[time.Duration]int{10 * time.Millisecond: 1, 90 * time.Millisecond: 2} {
+		withMachines(t, func(t *testing.T, m *machines) {
+			c := m.clientAtA()
+			m.read(c, 100)
+			m.c.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/db/locked" {
+					<-r.Context().Done()
+				}
+				serveKeys(w, r)
+			}})
+
+			time.AfterFunc(otherCallAt, func() { m.read(c, 1) })
+			expectKind(t, "put", errorOf(c.Put(m.deadline(100*time.Millisecond), "locked", nil, client.PutOptions{})), client.ErrUnknown)
+			m.read(c, 1)
+
+			m.c.expect(t, "/db/k", want)
 		})
 	}
 }

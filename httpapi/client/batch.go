@@ -23,12 +23,16 @@ const maxBatchBytes, maxBatchLines = 512 << 10, 10_000
 // An error ends the sequence. With ErrUnknown, the operations that Batch had consumed but not yet yielded a result
 // for may have taken effect. With ErrNotDone, none of them has.
 func (c *Client) Batch(ctx context.Context, operations iter.Seq[record.Operation]) iter.Seq2[record.Answer, error] {
+	return c.session().batch(ctx, operations)
+}
+
+func (s session) batch(ctx context.Context, operations iter.Seq[record.Operation]) iter.Seq2[record.Answer, error] {
 	return func(yield func(record.Answer, error) bool) {
 		var body bytes.Buffer
 		var keys []string // of the lines in body
 		sent := 0
 		send := func() bool {
-			ok := c.sendBatch(ctx, body.Bytes(), keys, sent, yield)
+			ok := s.sendBatch(ctx, body.Bytes(), keys, sent, yield)
 			sent += len(keys)
 			body.Reset()
 			keys = keys[:0]
@@ -68,18 +72,12 @@ func writeLine(out *bufio.Writer, o record.Operation) {
 
 // sendBatch sends one request, whose lines have these keys, and yields the results. before is the number of lines
 // in earlier requests. It returns false if the sequence must end.
-func (c *Client) sendBatch(ctx context.Context, body []byte, keys []string, before int, yield func(record.Answer, error) bool) bool {
+func (s session) sendBatch(ctx context.Context, body []byte, keys []string, before int, yield func(record.Answer, error) bool) bool {
 	batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {ndjson}}, body: body}
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // and with it the context of each attempt
+	defer cancel()
 
-	var resp *http.Response
-	err := c.newRetrier(&batch, c.policyFor(&batch)).run(ctx, func(node *Client) (err error) {
-		attemptCtx, abort := context.WithCancelCause(ctx)
-		batch.abort = abort
-		resp, err = node.do(attemptCtx, batch)
-		return err
-	})
+	resp, err := s.open(ctx, batch)
 	if err != nil {
 		yield(record.Answer{}, err)
 		return false

@@ -14,7 +14,7 @@ import (
 // not a snapshot, but a key that exists throughout is counted exactly once.
 func (c *Client) Count(ctx context.Context, prefix string) (int64, error) {
 	count := call{method: http.MethodGet, path: "/db", query: "count&prefix=" + url.QueryEscape(prefix)}
-	body, _, err := c.fetch(ctx, count)
+	body, _, err := c.session().fetch(ctx, count)
 	if reqErr, ok := errors.AsType[*Error](err); ok && reqErr.Status == http.StatusBadRequest {
 		return c.countListed(ctx, prefix)
 	}

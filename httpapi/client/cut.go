@@ -49,11 +49,11 @@ type Cut struct {
 	// WhyFull, if not empty, says why an increment would have all keys: a node is older, or CutOptions.Since is void.
 	WhyFull string
 
-	prefix string
-	plan   *streamPlan
-	opened openedCut // zero if the cluster is too old to have transactions
-	client *Client   // the fork that has opened it
-	close  func()
+	prefix  string
+	plan    *streamPlan
+	opened  openedCut // zero if the cluster is too old to have transactions
+	session session   // the fork that has opened it
+	close   func()
 }
 
 // openedCut is the response to POST /dht/backup.
@@ -74,7 +74,7 @@ func (c *Client) OpenCut(ctx context.Context, options CutOptions) (*Cut, error) 
 }
 
 func (c *Client) openCut(ctx context.Context, options CutOptions, incremental bool) (*Cut, error) {
-	plan, err := c.planStreams(ctx)
+	plan, err := c.session().planStreams(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -86,9 +86,9 @@ func (c *Client) openCut(ctx context.Context, options CutOptions, incremental bo
 	stream := plan.newStream(nil)
 	cut := &Cut{
 		Cluster: plan.cluster, Partitions: len(plan.primaries), Left: left,
-		prefix: options.Prefix, plan: plan, client: stream.client, close: func() {},
+		prefix: options.Prefix, plan: plan, session: stream.session, close: func() {},
 	}
-	err = stream.run(ctx, func(node *Client) error { return cut.open(ctx, node, options.Since, incremental) })
+	err = stream.run(ctx, func(ctx context.Context, node *attempt) error { return cut.open(ctx, node, options.Since, incremental) })
 	if err != nil {
 		return nil, err
 	}
@@ -103,15 +103,15 @@ func (c *Client) openCut(ctx context.Context, options CutOptions, incremental bo
 }
 
 // open makes one attempt.
-func (cut *Cut) open(ctx context.Context, node *Client, since string, incremental bool) error {
+func (cut *Cut) open(ctx context.Context, node *attempt, since string, incremental bool) error {
 	l, err := node.readLayout(ctx, idleTimeout) // anew, because a node may have been upgraded or rolled back
 	if err != nil {
 		return err
 	}
-	cut.Label = node.fence.current()
+	cut.Label = node.cluster.pool.fence.current()
 	cut.opened = openedCut{}
 
-	post := call{method: http.MethodPost, path: "/dht/backup"}
+	post := call{method: http.MethodPost, path: "/dht/backup", timeout: openTimeout}
 	older := l.memberBelow(partition.IncrementLevel)
 	switch {
 	case older != nil:
@@ -124,8 +124,6 @@ func (cut *Cut) open(ctx context.Context, node *Client, since string, incrementa
 		return nil // without transactions every backup is consistent; backup.open checks that this stays so
 	}
 
-	ctx, idle := withIdleTimeout(ctx, openTimeout)
-	defer idle.stop()
 	body, _, err := node.fetch(ctx, post)
 	if reqErr, ok := errors.AsType[*Error](err); ok {
 		reqErr.Unknown = false // no key has changed, and views that nobody renews are closed
@@ -175,15 +173,10 @@ func (cut *Cut) renewUntilClose(ctx context.Context) {
 
 // notify renews or releases the views, through the first node that responds. A failure shows later, if it matters.
 func (cut *Cut) notify(ctx context.Context, method string, timeout time.Duration) {
-	request := call{method: method, path: "/dht/backup", query: "id=" + url.QueryEscape(cut.opened.ID)}
+	request := call{method: method, path: "/dht/backup", query: "id=" + url.QueryEscape(cut.opened.ID), policy: oneRound, timeout: notifyTimeout}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	_ = cut.client.newRetrier(&request, oneRound).run(ctx, func(node *Client) error {
-		ctx, idle := withIdleTimeout(ctx, notifyTimeout)
-		defer idle.stop()
-		_, _, err := node.fetch(ctx, request)
-		return err
-	})
+	_, _, _ = cut.session.fetch(ctx, request)
 }
 
 // Close releases the cut.

@@ -17,12 +17,16 @@ import (
 // Delete removes a key if condition holds, and reports whether the key existed. A missing key is not an error. The
 // errors are ErrCondition, ErrNotDone and ErrUnknown.
 func (c *Client) Delete(ctx context.Context, key string, condition Condition) (existed bool, err error) {
+	return c.session().delete(ctx, key, condition)
+}
+
+func (s session) delete(ctx context.Context, key string, condition Condition) (existed bool, err error) {
 	if _, given := idempotencyKeyOf(ctx); given {
-		return c.deleteByMethod(ctx, key, condition)
+		return s.deleteByMethod(ctx, key, condition)
 	}
 
-	first, second := c.deleteByPost, c.deleteByMethod
-	if c.needsIdempotencyKey(ctx, condition) && condition.Wait < time.Second && c.level(ctx).hasTransactions() {
+	first, second := s.deleteByPost, s.deleteByMethod
+	if s.needsIdempotencyKey(ctx, condition) && condition.Wait < time.Second && s.level(ctx).hasTransactions() {
 		first, second = second, first
 	}
 
@@ -32,8 +36,8 @@ func (c *Client) Delete(ctx context.Context, key string, condition Condition) (e
 	return existed, err
 }
 
-func (c *Client) deleteByMethod(ctx context.Context, key string, condition Condition) (existed bool, err error) {
-	h, err := c.write(ctx, call{method: http.MethodDelete, path: keyPath + key, header: condition.header(), wait: condition.Wait}, condition)
+func (s session) deleteByMethod(ctx context.Context, key string, condition Condition) (existed bool, err error) {
+	h, err := s.write(ctx, call{method: http.MethodDelete, path: keyPath + key, header: condition.header(), wait: condition.Wait}, condition)
 	if err != nil {
 		return false, err
 	}
@@ -48,10 +52,10 @@ func isWrongRoute(err error) bool {
 }
 
 // deleteByPost deletes a key once its condition holds. A batch cannot wait, so Condition.Wait is done by long polls.
-func (c *Client) deleteByPost(ctx context.Context, key string, condition Condition) (existed bool, err error) {
+func (s session) deleteByPost(ctx context.Context, key string, condition Condition) (existed bool, err error) {
 	deadline := time.Now().Add(condition.Wait.Truncate(time.Second))
 	for {
-		existed, err = c.deleteNow(ctx, key, condition)
+		existed, err = s.deleteNow(ctx, key, condition)
 		reqErr, ok := errors.AsType[*Error](err)
 		if !ok || !reqErr.Is(ErrCondition) || !condition.canWait() || !time.Now().Before(deadline) {
 			return existed, err
@@ -59,7 +63,7 @@ func (c *Client) deleteByPost(ctx context.Context, key string, condition Conditi
 
 		// The condition has failed, so wait for the key to change before the next attempt.
 		waitCtx, cancel := context.WithDeadline(ctx, deadline)
-		_, err = c.Wait(waitCtx, key, reqErr.Version)
+		_, err = s.wait(waitCtx, key, reqErr.Version)
 		timedOut := waitCtx.Err() != nil && ctx.Err() == nil
 		cancel()
 		if err != nil && !timedOut {
@@ -69,7 +73,7 @@ func (c *Client) deleteByPost(ctx context.Context, key string, condition Conditi
 }
 
 // deleteNow makes one attempt, as a batch of one line.
-func (c *Client) deleteNow(ctx context.Context, key string, condition Condition) (existed bool, err error) {
+func (s session) deleteNow(ctx context.Context, key string, condition Condition) (existed bool, err error) {
 	o := record.Operation{Op: "delete", Record: record.Record{Key: key}}
 	o.IfMatch, o.IfNoneMatch = condition.members()
 	batch := linesCall([]record.Operation{o})
@@ -90,6 +94,6 @@ func (c *Client) deleteNow(ctx context.Context, key string, condition Condition)
 		return failure
 	}
 
-	_, _, err = c.fetch(ctx, batch)
+	_, _, err = s.fetch(ctx, batch)
 	return existed, err
 }

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"net"
 	"sync"
 	"time"
@@ -12,8 +11,6 @@ import (
 const (
 	// maxDials is how many connections to one node may be in their handshakes, for short calls.
 	maxDials = 16
-	// nearDial tells a near node from a far one. The kernel accepts a connection, however busy the node is.
-	nearDial = 5 * time.Millisecond
 	// maxFarWait limits the wait for a turn at a node that seems far. To a busy process, a near one does at first.
 	maxFarWait = time.Second
 )
@@ -25,55 +22,33 @@ const (
 // Long polls and watches are not paced, because each does need a connection. The turns at a far node are spent on
 // the network, so unless it shows overload, a call waits for one for only a small part of its time.
 type dialPacer struct {
-	patience      time.Duration
+	attempt       *attempt
+	isPaced       bool
 	prefersShared bool // the call goes alone only because no shared connection was open
-
-	// withPacedDials sets these.
-	link    *link
-	attempt context.Context // is done when the connection is no longer needed
-	usesTLS bool
 }
-
-// errSharedIsOpen ends a dial whose call can be merged by now.
-var errSharedIsOpen = errors.New("a shared connection has opened")
 
 // dialPacerKey is the context key of a request's *dialPacer.
 type dialPacerKey struct{}
 
-// withPacedDials returns the context for a short request to c's own node. ctx must end with the request.
-func (c *Client) withPacedDials(ctx context.Context, p *dialPacer) context.Context {
-	if c.DisableMerging {
-		return ctx
-	}
-
-	p.link = c.link()
-	p.attempt = ctx
-	p.usesTLS = c.scheme == "https"
-	return context.WithValue(ctx, dialPacerKey{}, p)
-}
-
-// probeInTurn is probeReady for any cluster, where each of many calls may probe at the same moment.
-func (c *Client) probeInTurn(ctx context.Context) (cluster string, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	return c.pinnedTo("").probeReady(c.withPacedDials(ctx, &dialPacer{patience: patienceOf(ctx, noTimeout)}))
-}
-
 // dial calls dial in its turn. A nil dialPacer does so at once.
 func (p *dialPacer) dial(ctx context.Context, dial dialFunc, network, address string) (net.Conn, error) {
-	if p == nil {
+	if p != nil && p.attempt.via == openConnection {
+		return nil, errNeedsConnection
+	}
+	if p == nil || !p.isPaced {
 		return dial(ctx, network, address)
 	}
 
-	hasTurn := p.awaitTurn(min(p.patience/8, maxFarWait))
-	if !hasTurn && (p.link.isNear.Load() || p.link.window.isNarrowed()) {
+	n := p.attempt.node
+	hasTurn := p.awaitTurn(min(p.attempt.ticket.patience/8, maxFarWait))
+	if !hasTurn && (n.isNear() || n.window.isNarrowed()) {
 		hasTurn = p.awaitTurn(connectTimeout) // handshakes that hang must not hold up a caller for ever
 	}
 	switch {
 	case hasTurn:
 		return p.dialInTurn(ctx, dial, network, address)
-	case p.attempt.Err() != nil:
-		return nil, context.Cause(p.attempt)
+	case p.attempt.ctx.Err() != nil:
+		return nil, context.Cause(p.attempt.ctx)
 	}
 	return dial(ctx, network, address)
 }
@@ -81,29 +56,30 @@ func (p *dialPacer) dial(ctx context.Context, dial dialFunc, network, address st
 // awaitTurn reports whether it has got a turn in time.
 func (p *dialPacer) awaitTurn(timeout time.Duration) bool {
 	select {
-	case p.link.dials <- struct{}{}:
+	case p.attempt.node.dials <- struct{}{}:
 		return true
-	case <-p.attempt.Done():
+	case <-p.attempt.ctx.Done():
 	case <-time.After(timeout):
 	}
 	return false
 }
 
 func (p *dialPacer) dialInTurn(ctx context.Context, dial dialFunc, network, address string) (net.Conn, error) {
-	endTurn := sync.OnceFunc(func() { <-p.link.dials })
-	if p.prefersShared && p.link.sharedConn() != nil {
+	n := p.attempt.node
+	endTurn := sync.OnceFunc(func() { <-n.dials })
+	if p.prefersShared && n.link.sharedConn() != nil {
 		endTurn()
 		return nil, errSharedIsOpen
 	}
 
 	start := time.Now()
 	conn, err := dial(ctx, network, address)
-	if err == nil && time.Since(start) < nearDial {
-		p.link.isNear.Store(true)
+	if err == nil {
+		n.dialTime.observe(time.Since(start))
 	}
 
 	_, isSecured := conn.(*tls.Conn)
-	if err != nil || isSecured || !p.usesTLS {
+	if err != nil || isSecured || n.scheme != "https" {
 		endTurn()
 		return conn, err
 	}

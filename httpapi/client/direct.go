@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"net"
-	"net/http"
 	"slices"
 )
 
@@ -24,37 +23,33 @@ func (c *Client) Direct(address string) *Client {
 
 func (c *Client) direct(address string, ownAddresses []net.Addr) *Client {
 	source := loopbackSource(address, ownAddresses)
-	if c.scheme == "http" && isLoopback(c.seeds[0]) && source != nil {
-		local := *c
-		local.seeds = []string{address}
+	seeds := c.cluster.pool.seeds
+	if c.cluster.home.scheme == "http" && isLoopback(seeds[0]) && source != nil {
 		// A node that requires TLS serves plain HTTP only to a client at a loopback address.
 		dialer := newDialer()
 		dialer.LocalAddr = source
-		return local.At(address).withTransport(func(t *http.Transport) { t.DialContext = c.dials.wrap(dialer.DialContext) })
+		local, p := c.withOwnPool([]string{address}, "http", address)
+		p.transport.DialContext = p.counted(dialer.DialContext)
+		return local
 	}
 
-	other := c.At(address)
-	if other == nil || other.scheme != "https" {
+	if other := c.At(address); other == nil || other.TLS() == nil {
 		return other
 	}
-
-	clusterName, _, _ := net.SplitHostPort(c.seeds[0])
-	dial := dialTLSWithFallback(other.TLS(), clusterName)
-	return other.withTransport(func(t *http.Transport) { t.DialTLSContext = c.dials.wrap(dial) })
+	clusterName, _, _ := net.SplitHostPort(seeds[0])
+	other, p := c.withOwnPool(seeds, "https", address)
+	p.transport.DialTLSContext = p.counted(dialTLSWithFallback(other.TLS(), clusterName))
+	return other
 }
 
-// withTransport returns a copy of the Client with connections of its own, whose settings change has adjusted.
-func (c *Client) withTransport(change func(*http.Transport)) *Client {
-	transport := c.http.Transport.(*http.Transport).Clone()
-	change(transport)
-	httpClient := *c.http
-	httpClient.Transport = transport
-	other := *c
-	other.http = &httpClient
-	other.links = newLinks()
-	other.DisableMerging = true // a shared connection would not have these settings
-	other.prober = newProber(other.http)
-	return &other
+// withOwnPool returns a Client for one node, and its new pool, whose transport the caller adjusts.
+func (c *Client) withOwnPool(seeds []string, scheme, address string) (*Client, *pool) {
+	old := c.cluster.pool
+	p := newPool(seeds, old.transport.TLSClientConfig, old.tlsErr)
+	p.fence = old.fence
+	other := c.of(p.node(scheme, address))
+	other.DisableMerging = true // a shared connection would not be adjusted
+	return other, p
 }
 
 // loopbackSource returns the loopback address from which to connect to address, or nil if that is not among

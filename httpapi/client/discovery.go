@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 )
@@ -14,66 +13,69 @@ import (
 
 var errSkippedInsecure = errors.New("other nodes are not asked, since without TLS your token could be read on the way: name them, too, or use https://")
 
-// fork returns a Client with a topology of its own, for one goroutine of a long-running operation.
-func (c *Client) fork() *Client {
-	forked := c.toleratingDoubt()
-	forked.topology = newTopology(c.seeds)
-	forked.topology.parent = c.topology
-	forked.trackHealth()
-	return forked
+// fork returns a session with a cluster of its own, for one goroutine of a long-running operation.
+func (s session) fork() session {
+	parent := s.cluster
+	s.cluster = newCluster(s.seedsAnd(nil)...)
+	s.cluster.parent = parent
+	s.toleratesDoubt = true
+	return s
 }
 
-// longRetrier returns the retrier of a fork. All requests of a long-running operation are idempotent.
-func (c *Client) longRetrier() *retrier {
-	return c.newRetrier(&call{idempotent: true, wait: c.extraRetry}, longRunning)
+// seedsAnd returns the nodes that were passed to New, and those members that may get the token.
+func (s session) seedsAnd(members []*member) (nodes []*node) {
+	seeds := s.cluster.pool.seeds
+	for _, address := range seeds {
+		nodes = append(nodes, s.nodeAt(address))
+	}
+	for _, m := range members {
+		if n := s.nodeAt(m.Address); n != nil && !hasAddress(seeds, m.Address) {
+			nodes = append(nodes, n)
+		}
+	}
+	return nodes
+}
+
+// longRetrier returns the retrier of a fork. A long-running operation may repeat each of its requests: see retry.go.
+func (s session) longRetrier() *retrier {
+	return s.newRetrier(&call{idempotent: true, wait: s.extraRetry, policy: longRunning})
 }
 
 // discover returns a fork that knows the ring.
-func (c *Client) discover(ctx context.Context) (*Client, error) {
-	forked := c.fork()
-	err := forked.newRetrier(&call{method: http.MethodGet, path: ringPath}, oneRound).run(ctx, func(node *Client) error {
-		l, err := node.readLayout(ctx, idleTimeout)
-		if err == nil {
-			forked.useMembers(l)
-		}
-		return err
-	})
+func (s session) discover(ctx context.Context) (session, error) {
+	forked := s.fork()
+	l, err := forked.readLayoutBy(ctx, oneRound, idleTimeout)
+	if err == nil {
+		forked.useMembers(l)
+	}
 	return forked, err
 }
 
 // useMembers makes a fork rotate through the members of l, besides the seeds. It stays at its current node.
-func (c *Client) useMembers(l *layout) {
-	t := c.topology
-	t.layout.Store(l)
+func (s session) useMembers(l *layout) {
+	s.cluster.layout.Store(l)
 	if l.cluster != "" {
-		t.cluster.CompareAndSwap(nil, &l.cluster)
+		s.cluster.id.CompareAndSwap(nil, &l.cluster)
 	}
 
-	current := t.addressAt(t.turn.Load())
-	t.addresses = slices.Clone(c.seeds)
-	for _, m := range l.members {
-		if !hasAddress(t.addresses, m.Address) && c.At(m.Address) != nil {
-			t.addresses = append(t.addresses, m.Address)
-		}
-	}
-
-	c.trackHealth()
-	t.turnTo(current)
+	current := s.currentNode().node
+	s.cluster.rotation.Store(new(s.seedsAnd(l.members)))
+	s.cluster.turnTo(current)
 }
 
 // refreshMembers reads the ring at the current node of a fork. If that fails, the known addresses stay.
-func (c *Client) refreshMembers(ctx context.Context) {
-	if l, err := c.currentNode().readLayout(ctx, time.Second); err == nil {
-		c.useMembers(l)
+func (s session) refreshMembers(ctx context.Context) {
+	if l, err := s.currentNode().readLayout(ctx, time.Second); err == nil {
+		s.useMembers(l)
 	}
 }
 
 // recordProgress records that the current node of a fork works. After a failure it also reads the ring again, because
 // nodes that have restarted may have new addresses.
 func (r *retrier) recordProgress(ctx context.Context) {
-	c := r.client
-	if r.failures > 0 || c.topology.layout.Load() == nil {
-		c.refreshMembers(ctx)
+	s := r.session
+	if r.failures > 0 || s.cluster.layout.Load() == nil {
+		s.refreshMembers(ctx)
 	}
 
 	r.failures = 0
@@ -83,13 +85,13 @@ func (r *retrier) recordProgress(ctx context.Context) {
 }
 
 // reportWait tells the caller why a long-running operation is held up.
-func (c *Client) reportWait(reason error) {
-	if c.Waits == nil {
+func (s session) reportWait(reason error) {
+	if s.waits == nil {
 		return
 	}
-	l := c.topology.layout.Load()
-	if l != nil && slices.ContainsFunc(l.members, func(m *member) bool { return c.At(m.Address) == nil }) {
+	l := s.cluster.layout.Load()
+	if l != nil && slices.ContainsFunc(l.members, func(m *member) bool { return s.nodeAt(m.Address) == nil }) {
 		reason = fmt.Errorf("%w; %w", reason, errSkippedInsecure)
 	}
-	c.Waits(reason)
+	s.waits(reason)
 }

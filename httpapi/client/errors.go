@@ -42,7 +42,6 @@ type Error struct {
 	Permission string // with status 401 or 403, what the token lacks; empty if any token will do
 
 	fromProxy bool   // the response came from a proxy, not from a node
-	overtaken bool   // the caller gave up while the node was answering others
 	cluster   string // the node's cluster ID, if it sent one
 }
 
@@ -170,11 +169,6 @@ func hasCode(err error, code string) bool {
 	return ok && reqErr.Code == code
 }
 
-func isOvertaken(err error) bool {
-	reqErr, ok := errors.AsType[*Error](err)
-	return ok && reqErr.overtaken
-}
-
 // isRetryLater reports whether resp is a node's own 503, which guarantees that this send had no effect. Some
 // proxies also send 503 when a node breaks the connection, possibly after the write. Theirs is HTML or has no Retry-After.
 func isRetryLater(resp *http.Response) bool {
@@ -200,7 +194,7 @@ func isRefusal(err error) bool {
 // isPermanent reports whether retrying after err is pointless.
 func isPermanent(err error) bool {
 	if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted || isInvalidRequest(err) {
-		return true
+		return !errors.Is(err, errTooLate)
 	}
 	isBadRequest := isRefusal(err) && statusOf(err) >= 400 && !errors.Is(err, ErrCondition)
 	return isBadRequest || errors.Is(err, errWrongCluster)

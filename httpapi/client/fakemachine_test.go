@@ -56,7 +56,9 @@ func withMachines(t *testing.T, test func(t *testing.T, m *machines)) {
 func (m *machines) clientAtA() *client.Client {
 	m.b.set(ailment{delay: 50 * time.Millisecond})
 	c := m.network.Client(m.a.address, m.b.address)
-	m.read(c, 2)
+	m.read(c, 1)
+	time.Sleep(client.SpreadAfter)
+	m.read(c, 1)
 	time.Sleep(time.Second)
 	m.a.set(ailment{})
 	m.b.set(ailment{})
@@ -74,10 +76,16 @@ func (m *machines) read(c *client.Client, times int) {
 	}
 }
 
-// within returns a context that is cancelled after d. It has no deadline, which a Client would share among its nodes.
+// within returns a context that is cancelled after d. It has no deadline, for which a Client would hedge.
 func (m *machines) within(d time.Duration) context.Context {
 	ctx, cancel := context.WithCancel(m.t.Context())
 	time.AfterFunc(d, cancel)
+	return ctx
+}
+
+func (m *machines) deadline(d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(m.t.Context(), d)
+	m.t.Cleanup(cancel)
 	return ctx
 }
 

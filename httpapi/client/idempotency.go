@@ -5,8 +5,10 @@ import (
 	"crypto/rand"
 	"errors"
 	"net/http"
+	"time"
 
 	"pipelinedht/httpapi/errcode"
+	"pipelinedht/partition/failpoint"
 )
 
 // A write with an idempotency key takes effect once, however often it is sent, so it is retried like a read. Older
@@ -16,13 +18,15 @@ import (
 // maxIdempotentAge keeps a machine that has slept from retrying when the cluster has forgotten the write, after 5 minutes.
 const maxIdempotentAge = 2 * retryTimeout
 
+var errTooLate = errors.New("it is too late to retry")
+
 type idempotencyContextKey struct{}
 
 // WithIdempotencyKey returns a context in which Put, Delete, Add, Increment and Atomic use this idempotency key instead
 // of a random one. So another process can repeat the write, for 5 minutes. Use the context for one write.
 //
 // What cannot honour it fails with ErrNotDone: a write below feature level 5 or with Condition.Wait, Update, Lock, and a
-// Batch that writes. Reads, Renew and Restore are safe to repeat without it.
+// Batch that writes. Reads, Renew and Restore ignore it.
 func WithIdempotencyKey(ctx context.Context, key string) context.Context {
 	return context.WithValue(ctx, idempotencyContextKey{}, key)
 }
@@ -37,57 +41,99 @@ func idempotencyKeyOf(ctx context.Context) (idempotencyKey string, given bool) {
 }
 
 // needsIdempotencyKey reports whether a put or delete should have one.
-func (c *Client) needsIdempotencyKey(ctx context.Context, condition Condition) bool {
+func (s session) needsIdempotencyKey(ctx context.Context, condition Condition) bool {
 	_, given := idempotencyKeyOf(ctx)
-	return given || c.RetryAllWrites || condition.IfAbsent || condition.IfPresent || condition.IfVersion != 0
+	return given || s.retryAllWrites || condition.IfAbsent || condition.IfPresent || condition.IfVersion != 0
 }
 
 // fetchIdempotently is fetch with an idempotency key: the caller's, or a random one if the cluster honours it.
-func (c *Client) fetchIdempotently(ctx context.Context, write call) (body []byte, h http.Header, err error) {
+func (s session) fetchIdempotently(ctx context.Context, write call) (body []byte, h http.Header, err error) {
 	if err := checkIdempotentWrite(ctx, &write); err != nil {
 		return nil, nil, err
 	}
 
-	body, h, err = c.fetchInKnownCluster(ctx, write)
+	body, h, err = s.fetchInKnownCluster(ctx, write)
 	neverSent := hasCode(err, errcode.WrongCluster) && errors.Is(err, ErrNotDone)
-	if neverSent && c.clusterID == "" {
-		return c.fetchInKnownCluster(ctx, write) // which is now the nodes' new one, if they have all moved
+	if neverSent && s.clusterID == "" {
+		return s.fetchInKnownCluster(ctx, write) // which is now the nodes' new one, if they have all moved
 	}
 	return body, h, err
 }
 
 // fetchInKnownCluster sends the write to the cluster that the Client knows, and to no other.
-func (c *Client) fetchInKnownCluster(ctx context.Context, write call) (body []byte, h http.Header, err error) {
+func (s session) fetchInKnownCluster(ctx context.Context, write call) (body []byte, h http.Header, err error) {
 	var l *layout
 	idempotencyKey, given := idempotencyKeyOf(ctx)
 	switch {
 	case given:
-		if l, err = c.requireLevel(ctx, &write); err != nil {
+		if l, err = s.requireLevel(ctx, &write); err != nil {
 			return nil, nil, err
 		}
 	case write.isLongPoll():
-		return c.fetch(ctx, write)
+		return s.fetch(ctx, write)
 	default:
-		l = c.level(ctx)
+		l = s.level(ctx)
 		idempotencyKey = rand.Text()
 	}
 
 	if !l.hasTransactions() || !write.isWrite() {
 		write.needsUpgrade = write.isAtomic() && l.needsUpgrade()
-		return c.fetch(ctx, write)
+		return s.fetch(ctx, write)
 	}
 
 	write.idempotencyKey = idempotencyKey
 	write.layout = l
-	body, h, err = c.pinnedTo(l.cluster).fetch(ctx, write)
+	body, h, err = s.pinnedTo(l.cluster).fetch(ctx, write)
 	if hasCode(err, errcode.WrongCluster) {
 		// The next write follows the nodes, if all have moved to the same cluster.
-		c.topology.layout.CompareAndSwap(l, nil)
-		if c.failsOver() {
-			_ = c.findCluster(ctx)
+		s.cluster.layout.CompareAndSwap(l, nil)
+		if s.failsOver() {
+			_ = s.findCluster(ctx)
 		}
 	}
 	return body, h, err
+}
+
+// fetchOnce is fetch for a renewal or a lock's request, with its idempotency key if the cluster honours that. Below
+// partition.RenewalLevel a node refuses the key at once, so there is no need to ask for the level first.
+func (s session) fetchOnce(ctx context.Context, write call) (body []byte, h http.Header, err error) {
+	refused := s.cluster.keyRefused.Load()
+	needsLevel := write.isLongPoll() || write.method == http.MethodPatch
+	triesKey := !needsLevel || refused == nil || time.Since(*refused) > levelTTL
+	if triesKey && !failpoint.On(failpoint.RepeatWithoutKey) {
+		body, h, err = s.fetch(ctx, write)
+		if statusOf(err) != http.StatusBadRequest && !hasCode(err, errcode.Unsupported) {
+			return body, h, err
+		}
+	}
+
+	write.idempotencyKey = ""
+	body, h, err = s.fetch(ctx, write)
+	if triesKey && (err == nil || errors.Is(err, ErrCondition)) { // so nothing else was wrong with the request
+		s.cluster.keyRefused.Store(new(time.Now()))
+	}
+	return body, h, err
+}
+
+// confirmCluster precedes the first attempt of a write with an idempotency key, and fails if the node is in another cluster.
+//
+// A node without a data directory restarts as a new cluster. Its 421 would leave the outcome unknown (see retry.go). A
+// restart also breaks all connections, so the node is asked only if one has been opened since the last time.
+func (a *attempt) confirmCluster() error {
+	l := a.call.layout
+	dials := &a.cluster.pool.dials
+	if a.via == anyConnection && l.confirmedAt.Load() == dials.Load() {
+		a.via = openConnection
+		return nil
+	}
+
+	id, err := a.pinnedTo("").probeReady(a.ctx, time.Second)
+	if id == l.cluster || id == anyCluster {
+		l.confirmedAt.Store(dials.Load())
+	} else if id != "" && !hasCode(err, errcode.LeftCluster) { // the write finds out about a slow node, and must not follow a leaver
+		return &Error{Request: a.call.name(), Code: errcode.WrongCluster, Err: errClusterChanged}
+	}
+	return nil
 }
 
 // idempotencyKeyHeader is not the canonical name, because net/http resends a request by itself if it finds that. It

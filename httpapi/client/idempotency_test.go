@@ -3,8 +3,10 @@ package client_test
 import (
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -198,4 +200,56 @@ func TestWriteHasIdempotencyKeyAsSoonAsItsTokenIsValid(t *testing.T) {
 			t.Errorf("with the %s token: %v", c.Token, err)
 		}
 	}
+}
+
+func TestRenewalAndLockGoWithoutTheKeyThatOlderNodesRefuse(t *testing.T) {
+	refusals := []http.HandlerFunc{
+		unavailable(errcode.Unsupported),
+		func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadRequest) },
+	}
+	for _, refuse := range refusals {
+		forEachCall(t, map[string]clientCall{"renew": callRenew, "lock": callLock}, func(t *testing.T, m *machines, call clientCall) {
+			c := m.network.Client(m.a.address)
+			m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+				if r.Header.Get("Idempotency-Key") != "" {
+					refuse(w, r)
+					return
+				}
+				serveKeys(w, r)
+			}})
+
+			for range 3 { // the second call remembers the refusal, and the third tries again
+				mustSucceed(t, call(m.within(time.Millisecond), c))
+				time.Sleep(6 * time.Second)
+			}
+
+			m.a.expect(t, "/db", 5)
+		})
+	}
+}
+
+func TestLockKeepsItsIdempotencyKeyUntilItHasAnAnswer(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		var requests sync.Map
+		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+			switch r.Method {
+			case http.MethodPost:
+				time.Sleep(10 * time.Second)
+				w.WriteHeader(http.StatusGatewayTimeout)
+			case http.MethodDelete:
+				w.WriteHeader(http.StatusPreconditionFailed)
+			default:
+				return
+			}
+			requests.Store(r.Method+r.Header.Get("Idempotency-Key"), r.Header.Get("Idempotency-Key"))
+		}})
+
+		expectKind(t, "lock", callLock(m.within(4*time.Minute), m.network.Client(m.a.address)), client.ErrUnknown)
+		time.Sleep(time.Minute)
+
+		keys := slices.Collect(maps.Values(maps.Collect(requests.Range)))
+		if len(keys) != 2 || keys[0] != keys[1] {
+			t.Errorf("got the keys %v, want one for all requests, and the same to withdraw them", keys)
+		}
+	})
 }

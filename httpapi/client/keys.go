@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"net/http"
 	"net/url"
@@ -114,15 +115,15 @@ func (c Condition) members() (ifMatch, ifNoneMatch string) {
 func (c Condition) canWait() bool { return c.IfAbsent != c.IfPresent && c.IfVersion == 0 }
 
 // write sends a write with this condition. A Wait beyond maxWait takes several requests.
-func (c *Client) write(ctx context.Context, call call, condition Condition) (http.Header, error) {
+func (s session) write(ctx context.Context, call call, condition Condition) (http.Header, error) {
 	start := time.Now()
-	fetch := c.fetch
-	if call.method != http.MethodPatch && c.needsIdempotencyKey(ctx, condition) {
-		fetch = c.fetchIdempotently
+	fetch := session.fetch
+	if call.method != http.MethodPatch && s.needsIdempotencyKey(ctx, condition) {
+		fetch = session.fetchIdempotently
 	}
 
 	for {
-		_, h, err := fetch(ctx, call)
+		_, h, err := fetch(s, ctx, call)
 		if !errors.Is(err, ErrCondition) || !condition.canWait() || call.wait <= maxWait || !notify.Sleep(ctx, failoverBackoff) {
 			return h, err
 		}
@@ -131,11 +132,13 @@ func (c *Client) write(ctx context.Context, call call, condition Condition) (htt
 }
 
 // Get reads a key. A missing key is not an error: Value.Found is false.
-func (c *Client) Get(ctx context.Context, key string) (Value, error) { return c.get(ctx, key, nil, 0) }
+func (c *Client) Get(ctx context.Context, key string) (Value, error) {
+	return c.session().get(ctx, key, nil, 0)
+}
 
 // get reads a key with extra request headers. If wait is not 0, it is a long poll.
-func (c *Client) get(ctx context.Context, key string, header http.Header, wait time.Duration) (Value, error) {
-	body, h, err := c.fetch(ctx, call{method: http.MethodGet, path: keyPath + key, header: header, wait: wait})
+func (s session) get(ctx context.Context, key string, header http.Header, wait time.Duration) (Value, error) {
+	body, h, err := s.fetch(ctx, call{method: http.MethodGet, path: keyPath + key, header: header, wait: wait})
 	if err != nil {
 		return Value{}, err
 	}
@@ -160,6 +163,15 @@ type PutOptions struct {
 
 // Put sets a key's value and returns its new version. The errors are ErrCondition, ErrNotDone and ErrUnknown.
 func (c *Client) Put(ctx context.Context, key string, value []byte, options PutOptions) (Version, error) {
+	h, err := c.session().write(ctx, putCall(key, value, options), options.Condition)
+	if err != nil {
+		return 0, err
+	}
+	defer recycleHeader(h)
+	return cmp.Or(versionOf(h), noVersion), nil
+}
+
+func putCall(key string, value []byte, options PutOptions) call {
 	header := options.header()
 	if options.MediaType != "" {
 		header.Set("Content-Type", options.MediaType)
@@ -171,29 +183,31 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options PutO
 	}
 
 	// Not PUT, which proxies retry; see delete.go.
-	h, err := c.write(ctx, call{method: http.MethodPost, path: keyPath + key, header: header, body: value, wait: options.Wait}, options.Condition)
-	if err != nil {
-		return 0, err
-	}
-	defer recycleHeader(h)
-	return cmp.Or(versionOf(h), noVersion), nil
+	return call{method: http.MethodPost, path: keyPath + key, header: header, body: value, wait: options.Wait}
 }
 
 // Renew sets a key's time to live, or removes its expiry if ttl is 0. The value and its version do not change. It
 // fails with ErrCondition if condition does not hold or the key does not exist. The other errors are ErrNotDone
 // and ErrUnknown.
 //
-// A renewal with IfVersion is retried if its response is lost. ErrCondition then still means that the version is gone,
-// but the first attempt may have set its TTL before.
-func (c *Client) Renew(ctx context.Context, key string, ttl time.Duration, condition Condition) error {
+// A renewal with IfVersion is retried if its response is lost. It takes effect once from feature level 9 on.
+func (c *Client) Renew(ctx context.Context, key string, ttl time.Duration, condition Condition) (err error) {
 	condition.IfPresent = true
+	renewal := renewalCall(key, ttl, condition)
+	if renewal.idempotent {
+		renewal.idempotencyKey = rand.Text()
+		_, _, err = c.session().fetchOnce(ctx, renewal)
+	} else {
+		_, err = c.session().write(ctx, renewal, condition)
+	}
+	return err
+}
+
+func renewalCall(key string, ttl time.Duration, condition Condition) call {
 	header := condition.header()
 	header.Set(ttlHeader, ttl.String())
 	if ttl == 0 {
 		header.Set(ttlHeader, "none")
 	}
-	_, err := c.write(ctx, call{
-		method: http.MethodPatch, path: keyPath + key, header: header, wait: condition.Wait, idempotent: condition.IfVersion != 0,
-	}, condition)
-	return err
+	return call{method: http.MethodPatch, path: keyPath + key, header: header, wait: condition.Wait, idempotent: condition.IfVersion != 0}
 }

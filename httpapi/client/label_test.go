@@ -51,12 +51,12 @@ func TestLongOperationStaysInItsDeployment(t *testing.T) {
 		production := serveLabelled(network, "production")
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		forked, err := network.Client("node0:1").discover(ctx)
+		forked, err := network.Client("node0:1").session().discover(ctx)
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		err = forked.longRetrier().run(ctx, func(node *Client) error {
+		err = forked.longRetrier().run(ctx, func(ctx context.Context, node *attempt) error {
 			_, _, err := node.fetch(ctx, call{method: http.MethodPost, path: "/db"})
 			return err
 		})

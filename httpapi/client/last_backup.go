@@ -32,22 +32,26 @@ func (c *Client) recordBackup(ctx context.Context, query url.Values, at time.Tim
 		query.Set("every", every.String())
 	}
 
-	if c.failsOver() {
-		c = c.fork() // it finds its cluster anew, as each backup does
+	s := c.session()
+	put := call{method: http.MethodPut, path: lastBackupPath, query: query.Encode(), idempotent: true}
+	if s.failsOver() {
+		s = s.fork()          // it finds its cluster anew, as each backup does
+		put.policy = oneRound // waiting would hold up the next backup
+		put.timeout = idleTimeout
 	}
-	_, _, err := c.fetch(ctx, call{method: http.MethodPut, path: lastBackupPath, query: query.Encode(), idempotent: true})
+	_, _, err := s.fetch(ctx, put)
 	return explainOlderRelease(err)
 }
 
 // ForgetBackup tells the cluster to expect no more backups. It needs the permission membership.
 func (c *Client) ForgetBackup(ctx context.Context) error {
-	_, _, err := c.fetch(ctx, call{method: http.MethodDelete, path: lastBackupPath, idempotent: true})
+	_, _, err := c.session().fetch(ctx, call{method: http.MethodDelete, path: lastBackupPath, idempotent: true})
 	return explainOlderRelease(err)
 }
 
 // ForgetBackupOf is ForgetBackup for one repository.
 func (c *Client) ForgetBackupOf(ctx context.Context, repository string) error {
 	query := url.Values{"repository": {repository}}
-	_, _, err := c.fetch(ctx, call{method: http.MethodDelete, path: lastBackupPath, query: query.Encode(), idempotent: true})
+	_, _, err := c.session().fetch(ctx, call{method: http.MethodDelete, path: lastBackupPath, query: query.Encode(), idempotent: true})
 	return explainOlderRelease(err)
 }

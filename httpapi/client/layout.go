@@ -18,7 +18,7 @@ type layout struct {
 	members   []*member
 	primaries []atomic.Pointer[member] // by partition; none is nil
 	read      time.Time
-	// confirmedAt is what Client.dials showed when a node last named this cluster.
+	// confirmedAt is what pool.dials showed when a node last named this cluster.
 	confirmedAt atomic.Uint64
 }
 
@@ -26,19 +26,16 @@ type layout struct {
 type member struct {
 	Peer
 	Level partition.Level `json:"level"` // of its release
-	// usable says that requests may go straight to it. From behind a proxy or NAT, no member may be usable.
+	// usable says that it has served a probe with this Client's token. From behind a proxy or NAT, no member may be usable.
 	usable atomic.Bool
-	alone  *topology // of only this node; it spares each call to a primary three allocations
 }
 
-// avoid makes requests go through other nodes, until the next probe.
-func (m *member) avoid() { m.usable.Store(false) }
+// readLayout reads the ring of the session's node.
+func (s session) readLayout(ctx context.Context, timeout time.Duration) (*layout, error) {
+	return s.readLayoutBy(ctx, ownNode, timeout)
+}
 
-// readLayout reads the ring of c's own node.
-func (c *Client) readLayout(ctx context.Context, timeout time.Duration) (*layout, error) {
-	ctx, idle := withIdleTimeout(ctx, timeout)
-	defer idle.stop()
-
+func (s session) readLayoutBy(ctx context.Context, p policy, timeout time.Duration) (*layout, error) {
 	type settings struct {
 		Partitions int `json:"partitions"`
 	}
@@ -51,7 +48,7 @@ func (c *Client) readLayout(ctx context.Context, timeout time.Duration) (*layout
 		Settings settings        `json:"settings"`
 		Peers    []member        `json:"peers"`
 		Table    []row           `json:"table"`
-	}](ctx, c, ringPath, "")
+	}](ctx, s, call{path: ringPath, policy: p, timeout: timeout})
 	if err != nil {
 		return nil, err
 	}
@@ -61,12 +58,11 @@ func (c *Client) readLayout(ctx context.Context, timeout time.Duration) (*layout
 	}
 
 	l := &layout{cluster: ring.Cluster, level: ring.Level, primaries: make([]atomic.Pointer[member], partitions), read: time.Now()}
-	l.confirmedAt.Store(c.dials.Load())
+	l.confirmedAt.Store(s.cluster.pool.dials.Load())
 
 	byID := make(map[string]*member)
 	for i := range ring.Peers {
 		m := &ring.Peers[i]
-		m.alone = newTopology([]string{m.Address})
 		byID[m.ID] = m
 		l.members = append(l.members, m)
 	}
@@ -83,8 +79,8 @@ func (c *Client) readLayout(ctx context.Context, timeout time.Duration) (*layout
 }
 
 // adopt makes l the current layout. It keeps what the last one knew of the same cluster, and a ring does not show.
-func (t *topology) adopt(l *layout) {
-	last := t.layout.Load()
+func (c *cluster) adopt(l *layout) {
+	last := c.layout.Load()
 	if last != nil && last.cluster == l.cluster {
 		l.level = max(l.level, last.level) // it never falls, but a node may lag behind
 		for _, m := range l.members {
@@ -92,7 +88,7 @@ func (t *topology) adopt(l *layout) {
 			m.usable.Store(before != nil && before.Address == m.Address)
 		}
 	}
-	t.layout.Store(l)
+	c.layout.Store(l)
 }
 
 // isOf reports whether l may describe a cluster, which may be anyCluster.
@@ -116,12 +112,12 @@ func (l *layout) usableMember(name string) *member {
 }
 
 // probeMembers finds out which members are usable. A member gets the Client's token only if At allows it.
-func (c *Client) probeMembers(ctx context.Context, l *layout) {
+func (s session) probeMembers(ctx context.Context, l *layout) {
 	var probes sync.WaitGroup
 	for _, m := range l.members {
 		probes.Go(func() {
-			node := c.At(m.Address)
-			m.usable.Store(node != nil && !m.Away() && node.isUsable(ctx, l.cluster))
+			n := s.nodeAt(m.Address)
+			m.usable.Store(n != nil && !m.Away() && s.at(n).pinnedTo("").isUsable(ctx, l.cluster))
 		})
 	}
 	probes.Wait()
@@ -129,12 +125,10 @@ func (c *Client) probeMembers(ctx context.Context, l *layout) {
 
 // isUsable reports whether the node is ready, is in that cluster, and accepts this Client's credentials. It will
 // not if the Client relies on a proxy to add its token.
-func (c *Client) isUsable(ctx context.Context, cluster string) bool {
-	if id, err := c.probeReady(ctx); err != nil || id != cluster {
+func (s session) isUsable(ctx context.Context, cluster string) bool {
+	if id, err := s.probeReady(ctx, time.Second); err != nil || id != cluster {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	_, _, err := c.fetch(ctx, call{method: http.MethodGet, path: "/dht/peers"})
+	_, _, err := s.fetch(ctx, call{method: http.MethodGet, path: "/dht/peers", timeout: time.Second})
 	return err == nil
 }

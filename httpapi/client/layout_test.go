@@ -8,7 +8,7 @@ import (
 
 func TestFeatureLevelFallsOnlyWithAnotherCluster(t *testing.T) {
 	for cluster, want := range map[string]partition.Level{"same": 5, "other": 4} {
-		known := newTopology([]string{fakeNode(0)})
+		known := New(fakeNode(0)).cluster
 		known.adopt(&layout{cluster: "same", level: 5})
 		known.adopt(&layout{cluster: cluster, level: 4})
 		got := known.layout.Load().level

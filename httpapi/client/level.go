@@ -5,19 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition"
 )
 
-const (
-	// levelTTL is how long a Client believes a feature level that is too low, or a refusal to show it.
-	levelTTL = 10 * time.Second
-	// levelTimeout is how long one node may take to show its ring.
-	levelTimeout = 5 * time.Second
-)
+// levelTTL is how long a Client believes a feature level that is too low, or a refusal to show it.
+const levelTTL = 10 * time.Second
 
 // hasTransactions reports whether the cluster has transactions, and so honours idempotency keys.
 func (l *layout) hasTransactions() bool { return l.level >= partition.TxnLevel }
@@ -26,9 +21,9 @@ func (l *layout) hasTransactions() bool { return l.level >= partition.TxnLevel }
 func (l *layout) needsUpgrade() bool { return l.cluster != "" && !l.hasTransactions() }
 
 // knownLevel returns the current layout if its feature level can be believed, and otherwise nil.
-func (c *Client) knownLevel() *layout {
-	l := c.topology.layout.Load()
-	if l == nil || !l.isOf(c.targetCluster()) {
+func (s session) knownLevel() *layout {
+	l := s.cluster.layout.Load()
+	if l == nil || !l.isOf(s.targetCluster()) {
 		return nil
 	}
 	if !l.hasTransactions() && time.Since(l.read) > levelTTL {
@@ -39,43 +34,33 @@ func (c *Client) knownLevel() *layout {
 
 // level returns a layout with the feature level of the cluster that requests are for. It asks each node at most once,
 // and returns an empty layout if none shows its ring.
-func (c *Client) level(ctx context.Context) *layout {
-	l := c.knownLevel()
-	if l != nil {
+func (s session) level(ctx context.Context) *layout {
+	if l := s.knownLevel(); l != nil {
 		return l
 	}
-	if !c.knowsCluster() && c.findCluster(ctx) != nil {
+	if !s.knowsCluster() && s.findCluster(ctx) != nil {
 		return new(layout)
 	}
 
-	_ = c.newRetrier(&call{method: http.MethodGet, path: ringPath}, oneRound).run(ctx, func(*Client) (err error) {
-		l, err = c.readLevel(ctx, levelTimeout)
-		if hasCode(err, errcode.NoToken) || hasCode(err, errcode.Unauthenticated) {
-			return nil // the write fails likewise, and the next one may have a valid token
-		}
-		if isRefusal(err) { // a proxy may refuse this path, and will do so again
-			c.topology.adopt(&layout{read: time.Now()})
-			return nil
-		}
-		return err
-	})
+	l, err := s.readLevel(ctx, lookupTimeout)
+	lacksToken := hasCode(err, errcode.NoToken) || hasCode(err, errcode.Unauthenticated) // the next write may have it
+	if isRefusal(err) && !lacksToken {
+		s.cluster.adopt(&layout{read: time.Now()}) // a proxy may refuse this path, and will do so again
+	}
 	return cmp.Or(l, new(layout))
 }
 
 // requireLevel is level for a write that must not go without its idempotency key. It retries as the write itself
 // would, and fails as that would.
-func (c *Client) requireLevel(ctx context.Context, write *call) (*layout, error) {
-	l := c.knownLevel()
+func (s session) requireLevel(ctx context.Context, write *call) (*layout, error) {
+	l := s.knownLevel()
 	if l != nil && l.hasTransactions() {
 		return l, nil
 	}
 
-	timeout := levelTimeout
-	if !c.failsOver() {
-		timeout = retryTimeout // there is no other node to turn to
-	}
-	err := c.newRetrier(write, c.policyFor(write)).run(ctx, func(*Client) (err error) {
-		l, err = c.readLevel(ctx, timeout)
+	// This loop finds the cluster as for a write, which a read may go without.
+	err := s.newRetrier(write).run(ctx, func(ctx context.Context, _ *attempt) (err error) {
+		l, err = s.readLevel(ctx, retryTimeout)
 		return err
 	})
 
@@ -92,30 +77,29 @@ func (c *Client) requireLevel(ctx context.Context, write *call) (*layout, error)
 	return l, err
 }
 
-// readLevel reads the ring of the current node. Concurrent writes share one reading, and do not all wait in turn for
-// the same node that hangs.
-func (c *Client) readLevel(ctx context.Context, timeout time.Duration) (*layout, error) {
+// readLevel reads the ring at the first node that shows it. Concurrent writes share one reading.
+func (s session) readLevel(ctx context.Context, timeout time.Duration) (*layout, error) {
 	const request = "GET " + ringPath
 	select {
-	case c.topology.reading <- struct{}{}:
-		defer func() { <-c.topology.reading }()
+	case s.cluster.reading <- struct{}{}:
+		defer func() { <-s.cluster.reading }()
 	case <-ctx.Done():
 		return nil, &Error{Request: request, Err: context.Cause(ctx)}
 	}
 
-	l := c.knownLevel()
+	l := s.knownLevel()
 	if l != nil && l.cluster != "" {
 		return l, nil
 	}
 
-	l, err := c.currentNode().readLayout(ctx, c.shareOfDeadline(ctx, timeout))
+	l, err := s.readLayoutBy(ctx, oneRound, timeout)
 	if err != nil {
 		return nil, err
 	}
-	if !l.isOf(c.targetCluster()) {
+	if !l.isOf(s.targetCluster()) {
 		return nil, &Error{Request: request, Code: errcode.WrongCluster, Err: errClusterChanged}
 	}
 
-	c.topology.adopt(l)
+	s.cluster.adopt(l)
 	return l, nil
 }

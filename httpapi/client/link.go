@@ -22,49 +22,13 @@ const (
 	refusalInterval = 10 * time.Minute
 )
 
-// link is what the short calls to one node have in common: a window, turns to dial, and perhaps a shared connection.
-// That is opened in the background once calls overlap, so none waits for it.
+// link has the shared connection to one node. That is opened in the background once calls overlap, so none waits for it.
 type link struct {
-	window window
-	dials  chan struct{} // see dialPacer
-	isNear atomic.Bool   // a dial has taken less than nearDial
 	shared atomic.Pointer[sharedConn]
 
 	mu          sync.Mutex
 	nextAsk     time.Time
 	stopOpening context.CancelFunc // nil unless a shared connection is being opened
-}
-
-// links has the links of a Client and its copies.
-type links struct {
-	mu     sync.Mutex
-	byNode map[linkKey]*link
-}
-
-type linkKey struct{ scheme, address string }
-
-func newLinks() *links { return &links{byNode: make(map[linkKey]*link)} }
-
-// link returns the link to c's own node.
-func (c *Client) link() *link {
-	c.links.mu.Lock()
-	defer c.links.mu.Unlock()
-	key := linkKey{c.scheme, c.address}
-	l := c.links.byNode[key]
-	if l == nil {
-		l = &link{window: window{size: openWindow}, dials: make(chan struct{}, maxDials)}
-		c.links.byNode[key] = l
-	}
-	return l
-}
-
-// close closes each shared connection as soon as it is idle.
-func (ls *links) close() {
-	ls.mu.Lock()
-	defer ls.mu.Unlock()
-	for _, l := range ls.byNode {
-		l.close()
-	}
 }
 
 func (l *link) close() {
@@ -100,7 +64,7 @@ func (l *link) shouldAskLocked() bool {
 }
 
 // learn takes the response to a request that has asked, and starts to open a shared connection if the node offers one.
-func (l *link) learn(node *Client, resp *http.Response) {
+func (l *link) learn(n *node, resp *http.Response) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.shouldAskLocked() {
@@ -110,13 +74,13 @@ func (l *link) learn(node *Client, resp *http.Response) {
 
 	// Only net/http turns a password in the address into a header.
 	target := resp.Request.URL
-	if resp.Header[frame.Announcement] == nil || resp.Close || target.Host != node.address {
+	if resp.Header[frame.Announcement] == nil || resp.Close || target.Host != n.address {
 		return
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), idleTimeout)
 	l.stopOpening = cancel
-	go l.open(ctx, node.http.Transport.(*http.Transport), target)
+	go l.open(ctx, n.pool.transport, target)
 }
 
 func (l *link) open(ctx context.Context, transport *http.Transport, target *url.URL) {

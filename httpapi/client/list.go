@@ -36,10 +36,14 @@ const listPageSize = 10_000
 //
 // List paginates by itself. It reads a whole page before it yields from it, so the caller may be slow.
 func (c *Client) List(ctx context.Context, l Listing) iter.Seq2[record.Record, error] {
+	return c.session().list(ctx, l)
+}
+
+func (s session) list(ctx context.Context, l Listing) iter.Seq2[record.Record, error] {
 	return func(yield func(record.Record, error) bool) {
 		for more := true; more; {
 			page := l.call()
-			body, header, err := c.fetch(ctx, page)
+			body, header, err := s.fetch(ctx, page)
 			if err != nil {
 				yield(record.Record{}, err)
 				return
@@ -92,7 +96,9 @@ func nextPage(h http.Header) (after string, more bool) {
 func (c *Client) Keys(ctx context.Context) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		listing := call{method: http.MethodGet, path: "/db"}
-		resp, err := c.do(ctx, listing)
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		resp, err := c.session().open(ctx, listing)
 		if err != nil {
 			yield("", err)
 			return

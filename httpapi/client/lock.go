@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"os"
 	"time"
 
+	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition/notify"
 )
 
@@ -22,11 +24,14 @@ var ErrLockLost = errors.New("the lock is lost")
 // A holder that is paused can lose the lock without noticing. So pass Token to the resource that the lock protects,
 // which must reject tokens lower than the highest it has seen.
 type Lock struct {
-	client  *Client
+	session session // pinned to the cluster of the last request
 	key     string
 	ttl     time.Duration
 	token   Version
 	renewed stopwatch // since the last successful request was sent; nobody else gets the lock before it shows ttl
+	// unanswered is the idempotency key of a request for the lock that may have been granted, or may still be.
+	unanswered string
+	mayHold    bool // such a request, or a grant, has come after the last refusal
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -79,10 +84,10 @@ func (c *Client) TryLock(ctx context.Context, key string, ttl, wait time.Duratio
 		defer cancel()
 	}
 
-	err := l.acquire(waitCtx, c, owner, until)
+	err := l.acquire(waitCtx, c.session(), owner, until)
 	if err != nil {
-		mayBeGranted := waitCtx.Err() != nil || errors.Is(err, ErrUnknown)
-		if mayBeGranted && l.client != nil {
+		if reqErr, ok := errors.AsType[*Error](err); ok && l.mayHold {
+			reqErr.Unknown = true
 			go l.abandon(context.WithoutCancel(ctx), owner)
 		}
 		return nil, err
@@ -94,31 +99,31 @@ func (c *Client) TryLock(ctx context.Context, key string, ttl, wait time.Duratio
 }
 
 // acquire writes owner to the key once that is absent. An attempt that fails after until is the last.
-func (l *Lock) acquire(ctx context.Context, c *Client, owner string, until time.Time) error {
+func (l *Lock) acquire(ctx context.Context, s session, owner string, until time.Time) error {
 	left := func() time.Duration { return max(time.Until(until), 0) }
 	pause := func() bool { return notify.Sleep(ctx, min(retryInterval, left())) }
 	for {
 		// A lock means nothing in another cluster, where another client may hold it.
-		pinned, err := c.pinCluster(ctx)
-		if err != nil {
+		clusterID, err := s.currentCluster(ctx)
+		if clusterID == "" {
 			if isPermanent(err) || left() == 0 || !pause() {
 				return err
 			}
 			continue
 		}
-		l.client = pinned
+		l.session = s.pinnedTo(clusterID)
 
-		sent := c.startStopwatch()
-		options := PutOptions{TTL: l.ttl, Condition: Condition{IfAbsent: true, Wait: min(longPollTimeout, left())}}
-		token, err := pinned.toleratingDoubt().Put(ctx, l.key, []byte(owner), options)
+		sent := time.Now()
+		token, err := l.request(ctx, owner, min(longPollTimeout, left()))
 		isLast := left() == 0
-		switch {
-		case err == nil:
-		case errors.Is(err, ErrCondition) && sent.elapsed() >= retryInterval && !isLast:
+		if errors.Is(err, ErrCondition) && time.Since(sent) >= retryInterval && !isLast {
 			continue // another client held it throughout the long poll
-		case isPermanent(err) || !pause():
-			return err
-		default:
+		}
+		if err != nil {
+			hasRestarted := hasCode(err, errcode.WrongCluster) && !s.failsOver()
+			if (isPermanent(err) && !hasRestarted) || !pause() {
+				return err
+			}
 			token = l.tokenOf(ctx, owner)
 		}
 
@@ -135,52 +140,75 @@ func (l *Lock) acquire(ctx context.Context, c *Client, owner string, until time.
 		// The TTL may have started as early as the request, which may have waited long, or even earlier if a
 		// response was lost. Unless the lock is certainly fresh, renew it before returning it.
 		l.token = token
-		l.renewed = sent
-		if (err == nil && sent.elapsed() < l.ttl/4) || l.renew(ctx, l.ttl) == nil {
+		l.mayHold = true
+		if (err == nil && l.renewed.elapsed() < l.ttl/4) || l.renew(ctx, l.ttl) == nil {
 			return nil
 		}
 	}
 }
 
+// request asks for the lock. It repeats an unanswered request, or a late copy of that could take the lock after its release.
+func (l *Lock) request(ctx context.Context, owner string, wait time.Duration) (Version, error) {
+	s := l.session
+	s.toleratesDoubt = true
+	if l.unanswered == "" {
+		l.renewed = s.cluster.pool.startStopwatch()
+	}
+
+	put := putCall(l.key, []byte(owner), PutOptions{TTL: l.ttl, Condition: Condition{IfAbsent: true, Wait: wait}})
+	if !s.level(ctx).needsUpgrade() { // such old nodes would ignore the key, and let a retry wait for its own lock
+		put.idempotencyKey = cmp.Or(l.unanswered, rand.Text())
+	}
+	_, h, err := s.fetchOnce(ctx, put)
+
+	if err == nil || errors.Is(err, ErrCondition) {
+		l.unanswered = ""
+		l.mayHold = err == nil
+	} else if errors.Is(err, ErrUnknown) {
+		l.unanswered = put.idempotencyKey
+		l.mayHold = true
+	}
+	return cmp.Or(versionOf(h), noVersion), err
+}
+
 // tokenOf returns the version of the key if owner holds the lock. It is 0 if not, or if that cannot be read.
 func (l *Lock) tokenOf(ctx context.Context, owner string) Version {
-	value, err := l.client.Get(ctx, l.key)
+	value, err := l.session.get(ctx, l.key, nil, 0)
 	if err != nil || string(value.Bytes) != owner {
 		return 0
 	}
 	return value.Version
 }
 
-// toleratingDoubt returns a copy of the Client for a caller that finds out by itself what a lost write has done.
-func (c *Client) toleratingDoubt() *Client {
-	tolerant := *c
-	tolerant.toleratesDoubt = true
-	return &tolerant
-}
-
 // Unlock releases the lock. It returns ErrCondition if the lock had already been lost.
 func (l *Lock) Unlock(ctx context.Context) error {
 	l.cancel(nil)
 	<-l.done
-	_, err := l.client.Delete(ctx, l.key, Condition{IfVersion: l.token})
+	_, err := l.session.delete(ctx, l.key, Condition{IfVersion: l.token})
 	return err
 }
 
 // abandon releases the lock if the node has granted it just when the caller gave up. If that fails, the lock expires.
 func (l *Lock) abandon(ctx context.Context, owner string) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
-	if value, err := l.client.Get(ctx, l.key); err == nil && string(value.Bytes) == owner {
-		_, _ = l.client.Delete(ctx, l.key, value.IfUnchanged())
+	if l.unanswered != "" { // a write that cannot succeed uses up the idempotency key, so that no late copy is granted
+		_, _ = l.session.delete(WithIdempotencyKey(ctx, l.unanswered), l.key, Condition{IfVersion: noVersion})
+	}
+	if token := l.tokenOf(ctx, owner); token != 0 {
+		_, _ = l.session.delete(ctx, l.key, Condition{IfVersion: token})
 	}
 }
 
 // renew extends the lock to ttl from now. It gives up after timeout.
 func (l *Lock) renew(ctx context.Context, timeout time.Duration) error {
-	sent := l.client.startStopwatch()
+	sent := l.session.cluster.pool.startStopwatch()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	err := l.client.Renew(ctx, l.key, l.ttl, Condition{IfVersion: l.token})
+
+	renewal := renewalCall(l.key, l.ttl, Condition{IfVersion: l.token})
+	renewal.isUrgent = true
+	_, _, err := l.session.fetch(ctx, renewal)
 	if err == nil {
 		l.renewed = sent
 	}
@@ -210,8 +238,8 @@ type stopwatch struct {
 	wallClock       func() time.Time
 }
 
-func (c *Client) startStopwatch() stopwatch {
-	return stopwatch{time.Now(), c.wallClock().Round(0), c.wallClock} // Round removes the monotonic reading
+func (p *pool) startStopwatch() stopwatch {
+	return stopwatch{time.Now(), p.wallClock().Round(0), p.wallClock} // Round removes the monotonic reading
 }
 
 func (s stopwatch) elapsed() time.Duration {

@@ -10,7 +10,7 @@ import (
 
 // Peers returns the names of all peers: first the node's own, then the others, sorted.
 func (c *Client) Peers(ctx context.Context) ([]string, error) {
-	return readJSON[[]string](ctx, c, "/dht/peers", "")
+	return readJSON[[]string](ctx, c.session(), call{path: "/dht/peers"})
 }
 
 // JoinReport is the result of Join. A joining node imports its own keys into the cluster, and the later write wins.
@@ -28,7 +28,7 @@ type JoinReport struct {
 // Join makes the node join the cluster of the first usable contact. Contacts have the form name:host:port. Join
 // returns when all data is in place, however long that takes.
 func (c *Client) Join(ctx context.Context, contacts []string) (JoinReport, error) {
-	_, h, err := c.fetch(ctx, call{method: http.MethodPost, path: "/dht/join", body: []byte(strings.Join(contacts, "\r\n"))})
+	_, h, err := c.session().fetch(ctx, call{method: http.MethodPost, path: "/dht/join", body: []byte(strings.Join(contacts, "\r\n"))})
 	if err != nil {
 		return JoinReport{}, err
 	}
@@ -45,21 +45,21 @@ func (c *Client) Join(ctx context.Context, contacts []string) (JoinReport, error
 // Leave decommissions the node. It returns when the other nodes have all its data and it is on its own, however
 // long that takes.
 func (c *Client) Leave(ctx context.Context) error {
-	_, _, err := c.fetch(ctx, call{method: http.MethodPost, path: "/dht/leave"})
+	_, _, err := c.session().fetch(ctx, call{method: http.MethodPost, path: "/dht/leave"})
 	return err
 }
 
 // StandAlone is Leave for a node that will be used on its own: unlike after Leave, the node is then ready. It also
 // works on a node that has already left.
 func (c *Client) StandAlone(ctx context.Context) error {
-	_, _, err := c.fetch(ctx, call{method: http.MethodPost, path: "/dht/leave", query: "alone=true"})
+	_, _, err := c.session().fetch(ctx, call{method: http.MethodPost, path: "/dht/leave", query: "alone=true"})
 	return err
 }
 
 // CancelLeave aborts the node's leave in progress, and makes it a full member again. The pending Leave returns an
 // error.
 func (c *Client) CancelLeave(ctx context.Context) error {
-	_, _, err := c.fetch(ctx, call{method: http.MethodDelete, path: "/dht/leave"})
+	_, _, err := c.session().fetch(ctx, call{method: http.MethodDelete, path: "/dht/leave"})
 	return explainOlderRelease(err)
 }
 
@@ -82,7 +82,7 @@ func (c *Client) Forget(ctx context.Context, name string, loseData bool) (Forget
 		request.query = "lose-data=true"
 	}
 
-	_, h, err := c.fetch(ctx, request)
+	_, h, err := c.session().fetch(ctx, request)
 	if err != nil {
 		return ForgetReport{}, err
 	}
@@ -97,12 +97,12 @@ func (c *Client) Forget(ctx context.Context, name string, loseData bool) (Forget
 // Recovery previews Recover. It returns, as JSON, what the node would keep of a cluster that has lost its quorum
 // for good.
 func (c *Client) Recovery(ctx context.Context) (json.RawMessage, error) {
-	return readJSON[json.RawMessage](ctx, c, "/dht/recover", "")
+	return readJSON[json.RawMessage](ctx, c.session(), call{path: "/dht/recover"})
 }
 
 // Recover makes the node abandon a cluster that has lost its quorum for good. It returns when the node is on its
 // own. This can lose writes; see Recovery.
 func (c *Client) Recover(ctx context.Context) error {
-	_, _, err := c.fetch(ctx, call{method: http.MethodPost, path: "/dht/recover"})
+	_, _, err := c.session().fetch(ctx, call{method: http.MethodPost, path: "/dht/recover"})
 	return err
 }

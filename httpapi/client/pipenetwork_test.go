@@ -41,7 +41,7 @@ func (n *PipeNetwork) Serve(h http.Handler) string {
 func (n *PipeNetwork) Client(address string, more ...string) *Client {
 	c := New(address, more...)
 	c.Token = ""
-	c.http.Transport.(*http.Transport).DialContext = c.dials.wrap(n.dial)
+	c.cluster.pool.transport.DialContext = c.cluster.pool.counted(n.dial)
 	n.t.Cleanup(c.Close)
 	return c
 }

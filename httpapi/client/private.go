@@ -22,12 +22,7 @@ func (c privateClient) ReachesNode(ctx context.Context) bool {
 	defer cancel()
 
 	ask := call{method: http.MethodGet, path: "/healthz", header: http.Header{"Connection": {frame.Option}}}
-	ctx, ask.abort = context.WithCancelCause(ctx)
-	var resp *http.Response
-	err := c.newRetrier(&ask, c.policyFor(&ask)).run(ctx, func(node *Client) (err error) {
-		resp, err = node.do(ctx, ask)
-		return err
-	})
+	resp, err := c.session().open(ctx, ask)
 	if err != nil {
 		return false
 	}
@@ -36,10 +31,15 @@ func (c privateClient) ReachesNode(ctx context.Context) bool {
 		return false
 	}
 
-	shared, err := dialShared(ctx, c.http.Transport.(*http.Transport), resp.Request.URL)
+	shared, err := dialShared(ctx, c.cluster.pool.transport, resp.Request.URL)
 	if err != nil {
 		return false
 	}
 	shared.retire()
 	return true
+}
+
+// DialWith implements private.Client.
+func (c privateClient) DialWith(dial dialFunc) {
+	c.cluster.pool.transport.DialContext = c.cluster.pool.counted(dial)
 }

@@ -104,12 +104,12 @@ func (b *OpenedBackup) records(prefix string, fn func(savedRecord) error) error 
 // then stay, and it is safe to call Restore again.
 func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) iter.Seq2[record.Answer, error] {
 	b = b.only(opts.Key)
-	return c.runRestore(ctx, opts.RetryFor, func(ctx context.Context, c *Client, report reportFunc) error {
+	return c.runRestore(ctx, opts.RetryFor, func(ctx context.Context, s session, report reportFunc) error {
 		if !opts.Parallel {
-			return c.restoreInOrder(ctx, b, opts, report)
+			return s.restoreInOrder(ctx, b, opts, report)
 		}
 
-		plan, err := c.planStreams(ctx)
+		plan, err := s.planStreams(ctx)
 		if err != nil {
 			return err
 		}
@@ -123,16 +123,16 @@ func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) i
 // reportFunc passes results on to the caller of a restore. Its error stops the restore.
 type reportFunc func([]record.Answer) error
 
-// runRestore yields what restore reports, and then its error. restore gets a Client for background work.
+// runRestore yields what restore reports, and then its error. restore gets a session for background work.
 func (c *Client) runRestore(
-	ctx context.Context, retryFor time.Duration, restore func(context.Context, *Client, reportFunc) error,
+	ctx context.Context, retryFor time.Duration, restore func(context.Context, session, reportFunc) error,
 ) iter.Seq2[record.Answer, error] {
 	return func(yield func(record.Answer, error) bool) {
-		clone := *c
-		clone.background = true
-		clone.extraRetry = max(0, retryFor-retryTimeout)
+		s := c.session()
+		s.background = true
+		s.extraRetry = max(0, retryFor-retryTimeout)
 
-		err := restore(withoutIdempotencyKey(ctx), &clone, func(results []record.Answer) error {
+		err := restore(withoutIdempotencyKey(ctx), s, func(results []record.Answer) error {
 			for _, a := range results {
 				if !yield(a, nil) {
 					return errStop
@@ -150,8 +150,8 @@ func (c *Client) runRestore(
 const restoreBatchBytes = 256 << 10
 
 // restoreInOrder restores through one node at a time.
-func (c *Client) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Restoring, report reportFunc) error {
-	forked, err := c.discover(ctx)
+func (s session) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Restoring, report reportFunc) error {
+	forked, err := s.discover(ctx)
 	if err != nil {
 		return err
 	}
@@ -229,7 +229,7 @@ func (opts *Restoring) interpret(attempt *batchAttempt, o *record.Operation, a r
 	case attempt.isRetry && a.Status == http.StatusPreconditionFailed:
 		// The later version may be from our own first attempt, since restoring a deleted key gives it a new
 		// version. If the value is ours, report success.
-		v, err := attempt.node.Get(attempt.ctx, o.Key)
+		v, err := attempt.node.get(attempt.ctx, o.Key, nil, 0)
 		if err == nil && v.Found && bytes.Equal(v.Bytes, o.Value) {
 			a.Status = http.StatusOK
 			a.Code = ""

@@ -11,7 +11,7 @@ import (
 // batchAttempt is one attempt of executeBatch.
 type batchAttempt struct {
 	ctx     context.Context
-	node    *Client
+	node    *attempt
 	start   time.Time
 	isRetry bool // its operations were sent before, and may have taken effect
 }
@@ -42,7 +42,7 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 	}
 
 	isRetry := false
-	return stream.run(ctx, func(node *Client) (lastErr error) {
+	return stream.run(ctx, func(ctx context.Context, node *attempt) (lastErr error) {
 		ctx, idle := withIdleTimeout(ctx, idleTimeout)
 		defer idle.stop()
 		attempt := &batchAttempt{ctx, node, time.Now(), isRetry}
@@ -50,7 +50,7 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 
 		var retries []int
 		received := 0
-		for a, err := range node.Batch(ctx, requests) {
+		for a, err := range node.batch(ctx, requests) {
 			idle.Reset(idleTimeout)
 			if err != nil {
 				lastErr = err

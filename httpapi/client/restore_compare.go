@@ -35,7 +35,7 @@ type versionCursor struct {
 func (v *versionCursor) has(ctx context.Context, stream *retrier, r *record.Record) bool {
 	v.skipTo(r.Key)
 	if len(v.page) == 0 && v.isWorthListing() {
-		v.list(ctx, stream.client.currentNode())
+		v.list(ctx, stream.session.currentNode())
 		v.skipTo(r.Key)
 	}
 	v.previous = r.Key
@@ -59,7 +59,7 @@ func (v *versionCursor) isWorthListing() bool {
 }
 
 // list reads the next page. A failure ends the comparison, since a token may be allowed to write and not to read.
-func (v *versionCursor) list(ctx context.Context, node *Client) {
+func (v *versionCursor) list(ctx context.Context, node session) {
 	ctx, idle := withIdleTimeout(ctx, idleTimeout)
 	defer idle.stop()
 	request := (&Listing{Prefix: v.prefix, After: v.previous}).call()

@@ -67,11 +67,11 @@ func (c *Client) RestoreExactly(ctx context.Context, b *OpenedBackup, opts Exact
 		opts.Progress = func(int) {}
 	}
 
-	return c.runRestore(ctx, opts.RetryFor, func(ctx context.Context, c *Client, report reportFunc) error {
+	return c.runRestore(ctx, opts.RetryFor, func(ctx context.Context, s session, report reportFunc) error {
 		if !strings.HasPrefix(opts.Prefix, covered.Prefix) {
 			return fmt.Errorf("the backup has only the keys with the prefix %.80q, and so none with %.80q", covered.Prefix, opts.Prefix)
 		}
-		plan, err := c.planStreams(ctx)
+		plan, err := s.planStreams(ctx)
 		if err != nil {
 			return err
 		}
@@ -163,11 +163,11 @@ func (opts *ExactOptions) listCandidates(ctx context.Context, stream *retrier, a
 // listKeys returns a page of the cluster's keys, which is empty at the end. These keys may be deleted, so it does not
 // trust the node, or a proxy, to have honoured prefix and after.
 func listKeys(ctx context.Context, stream *retrier, prefix, after string) (page []string, err error) {
-	err = stream.run(ctx, func(node *Client) error {
+	err = stream.run(ctx, func(ctx context.Context, node *attempt) error {
 		ctx, idle := withIdleTimeout(ctx, retryTimeout/2)
 		defer idle.stop()
 
-		for r, err := range node.List(ctx, Listing{Prefix: prefix, After: after}) {
+		for r, err := range node.list(ctx, Listing{Prefix: prefix, After: after}) {
 			if err != nil {
 				return err
 			}

@@ -7,6 +7,7 @@ import (
 	"math"
 	"net"
 	"net/http"
+	"slices"
 	"time"
 
 	"pipelinedht/httpapi/errcode"
@@ -14,13 +15,18 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// This is the loop that sends a request again when a node has failed. Whether it may depends on the request and on the
-// failure:
+// This is the only loop that sends a call again. It may do so with any call that was never sent, or that a node has refused
+// with 503 or 421. After no response or another 5xx, it may repeat reads and the writes below. The earlier copy can
+// survive in a kernel, a proxy or a frozen node, and arrive after the call has returned:
 //
-//	request                        no response, or 5xx    never sent, or a node's 503 or 421    other status
-//	read, or renewal by version    retry                  retry                                 fail
-//	write with an idempotency key  retry                  retry                                 fail
-//	any other write                fail: ErrUnknown       retry                                 fail
+//	write                                      why a late copy is harmless
+//	transaction, add, conditional put or       The cluster has a receipt for its idempotency key, for 5 minutes.
+//	  delete; any with RetryAllWrites
+//	renewal by version; request for a lock     Likewise, but only from partition.RenewalLevel on.
+//	a lock's own renewal                       It asks for the same TTL as all others, and for the holder's version.
+//	opening, renewing or releasing a cut       It changes no key, and views that nobody renews are closed.
+//	the record of a backup                     The cluster keeps the later time.
+//	a batch of a restore                       See restore_batch.go.
 //
 // A proxy that returns a 503 may have delivered the request to another node before. So if a retried write fails
 // its condition, the first attempt may have changed the key. That is ErrUnknown, too. Proxies feel free to repeat a
@@ -31,8 +37,8 @@ import (
 type policy uint8
 
 const (
-	// ownNode uses only the Client's first address. It retries only a write with an idempotency key that is in doubt.
-	ownNode policy = iota
+	// ownNode uses only the session's node, or else the first. It retries only a write with an idempotency key that is in doubt.
+	ownNode policy = iota + 1
 	// anyNode starts at the key's primary, and then rotates through the addresses for retryTimeout.
 	anyNode
 	// oneRound tries each address once, whatever the errors are, so that wrong addresses fail fast.
@@ -41,50 +47,70 @@ const (
 	longRunning
 )
 
-// policyFor returns the policy of an ordinary call. Requests about one node, such as Leave, never fail over.
-func (c *Client) policyFor(call *call) policy {
+// policyFor returns the policy of a call. Calls about one node, such as Leave, never fail over.
+func (s session) policyFor(call *call) policy {
 	switch {
-	case !c.failsOver():
-	case call.isForAnyNode():
+	case s.node != nil:
+		return ownNode
+	case call.policy != 0:
+		return call.policy
+	case s.failsOver() && call.isForAnyNode():
 		return anyNode
-	case call.method == http.MethodPut && call.path == lastBackupPath: // waiting would hold up the next backup
-		return oneRound
 	}
 	return ownNode
 }
 
-// retrier has the history of one call across its attempts. It is not safe for concurrent use.
+// retrier has the history of one call across its attempts. Only one goroutine at a time runs its loop: see hedge.go.
 type retrier struct {
-	client *Client
-	call   *call
-	policy policy
+	session session
+	call    *call
+	policy  policy
+	hedges  bool
 
-	start          time.Time    // retryTimeout runs from here
-	failures       int          // since the last progress
-	misdirected    map[int]bool // the indexes of the addresses whose nodes are in another cluster
-	mayHaveArrived bool         // an earlier attempt has got a response, so it may have reached a node
-	uncertain      bool         // an earlier attempt has had an unknown outcome
-	lastReached    error        // the last failure that was not one of connecting
+	age            stopwatch      // of a write with an idempotency key
+	start          time.Time      // retryTimeout runs from here
+	failures       int            // since the last progress
+	reconnects     int            // attempts that have only had the wrong connection
+	via            connectionKind // of the next attempt
+	awaited        []*attempt     // those that have been hedged
+	hasHedgeSlot   bool           // see maxHedgedCalls
+	misdirected    map[*node]bool // the nodes that are in another cluster
+	mayHaveArrived bool           // an earlier attempt has got a response, so it may have reached a node
+	uncertain      bool           // an earlier attempt has had an unknown outcome
+	lastReached    error          // the last failure that was not one of connecting
 
 	// These are for longRunning.
 	reason   error // the most informative error since the last progress
 	notified bool  // Client.Waits has been called since then
 }
 
-// attemptFunc makes one attempt, by a Client for one node.
-type attemptFunc func(node *Client) error
+// attemptFunc makes one attempt, within its context. That of a long-running operation makes calls of its own at the node.
+type attemptFunc func(context.Context, *attempt) error
 
-func (c *Client) newRetrier(call *call, p policy) *retrier {
-	return &retrier{client: c, call: call, policy: p, start: time.Now()}
+func (s session) newRetrier(call *call) *retrier {
+	r := &retrier{session: s, call: call, policy: s.policyFor(call), start: time.Now()}
+	if call.idempotencyKey != "" {
+		r.age = s.cluster.pool.startStopwatch()
+	}
+	return r
 }
 
-// run calls attempt until it succeeds, or a retry is ruled out.
-func (r *retrier) run(ctx context.Context, attempt attemptFunc) error {
+// run calls f until it succeeds, or a retry is ruled out.
+func (r *retrier) run(ctx context.Context, f attemptFunc) error {
 	for {
-		err := r.try(ctx, attempt)
+		err := r.try(ctx, f)
 		if err == nil {
 			return nil
 		}
+
+		// This says nothing about the node. Each such failure uses up a connection, which limits their number.
+		wrong, ok := errors.AsType[*wrongConnection](err)
+		if ok && ctx.Err() == nil && r.reconnects < idleConnections && !errors.Is(err, ErrUnknown) {
+			r.reconnects++
+			r.via = wrong.next
+			continue
+		}
+
 		r.recordFailure(err)
 		if !r.mayRetry(ctx, err) || !r.backOff(ctx, err) {
 			return r.finalError(ctx, err)
@@ -92,77 +118,105 @@ func (r *retrier) run(ctx context.Context, attempt attemptFunc) error {
 	}
 }
 
-// try makes one attempt at the best node. If that node fails, later attempts and other requests avoid it.
-func (r *retrier) try(ctx context.Context, attempt attemptFunc) error {
-	c := r.client
-	isFirst := r.failures == 0
-	if r.policy == ownNode && isFirst {
-		return attempt(c)
+// try makes one attempt at the best node, and hedges it if it takes long.
+func (r *retrier) try(ctx context.Context, f attemptFunc) error {
+	a := &attempt{call: r.call, via: r.via, timeout: r.attemptTimeout(), isFirstCopy: !r.uncertain && !r.isAwaiting()}
+	if err := r.pickNode(ctx, a); err != nil {
+		return err
 	}
-	if r.policy == anyNode && isFirst && ctx.Err() == nil {
-		if primary, node := c.routeTo(r.call.key()); node != nil {
-			return r.tryPrimary(ctx, attempt, primary, node)
-		}
+	if r.call.idempotencyKey != "" && r.age.elapsed() > maxIdempotentAge {
+		return r.call.fail(invalidRequest{errTooLate}, false)
 	}
-
-	err := r.ensureCluster(ctx)
-	turn := c.topology.turn.Load()
-	if isFirst || r.policy != oneRound { // a single round must skip no node
-		turn = c.topology.chooseTurn(!isFirst)
-	}
-	if r.policy == anyNode && isFirst {
-		c.spreadIfDue(turn)
+	if r.call.idempotencyKey != "" && r.call.isLongPoll() { // all copies end their wait together
+		a.call = new(*r.call)
+		a.call.wait = max(r.call.wait-r.age.elapsed().Truncate(time.Second), 0)
 	}
 
 	hadTime := ctx.Err() == nil // otherwise a failure says nothing about the node
-	if err == nil {
-		err = attempt(c.nodeAt(turn))
+	a.ctx, a.abort = context.WithCancelCause(ctx)
+	h := r.armHedge(ctx, a, f)
+	err := f(a.ctx, a)
+	if isTransient(err) {
+		a.abort(nil)
+	} else if !r.call.isStream {
+		a.abort(errAnswered)
+	}
+	if err != nil && hadTime {
+		r.blame(ctx, a, err)
 	}
 
-	if r.policy == longRunning {
-		turn = c.topology.turn.Load() // recordProgress may have renumbered the addresses
-	}
+	result := r.joinHedge(h, err)
 	if hasCode(err, errcode.WrongCluster) {
 		if r.misdirected == nil {
-			r.misdirected = make(map[int]bool)
+			r.misdirected = make(map[*node]bool)
 		}
-		r.misdirected[c.topology.indexAt(turn)] = true
+		r.misdirected[a.node] = true
 	}
-
-	movesOn := r.isNodeFailure(ctx, err) || (err != nil && r.policy == oneRound)
-	if hadTime && movesOn {
-		c.topology.turn.CompareAndSwap(turn, turn+1) // unless another request has already moved on
-	}
-	return err
+	return result
 }
 
-// tryPrimary makes an attempt straight at the primary of the call's key.
-func (r *retrier) tryPrimary(ctx context.Context, attempt attemptFunc, primary *member, node *Client) error {
-	// If the primary hangs but responds to probes, this request has to wait for it. Later ones avoid it.
-	slow := time.AfterFunc(slowPrimaryTimeout+r.call.wait, primary.avoid)
-	defer slow.Stop()
-
-	// Cancellations are too common to cost a route for long. After one, the node is only suspect until it responds.
-	// A busy primary keeps its route, too: going through other nodes would only add to the load.
-	err := attempt(node)
-	if r.isNodeFailure(ctx, err) && !isOvertaken(err) && !errors.Is(ctx.Err(), context.Canceled) {
-		primary.avoid()
+// pickNode gives an attempt its session.
+func (r *retrier) pickNode(ctx context.Context, a *attempt) error {
+	s, c := r.session, r.session.cluster
+	isFirst := r.failures == 0
+	switch {
+	case r.policy == ownNode && isFirst, s.node != nil:
+		a.session = s
+		a.node = cmp.Or(s.node, c.home)
+		return nil
+	case r.isAwaiting():
+		a.session = s.at(r.otherNode())
+		return nil
+	case r.policy == anyNode && isFirst:
+		c.spreadIfDue(s.targetCluster())
+		if primary := s.routeTo(r.call.key()); primary != nil {
+			a.session = s.at(primary)
+			a.isRouted = true
+			return nil
+		}
 	}
-	return err
+
+	if err := r.ensureCluster(ctx); err != nil {
+		return err
+	}
+	turn := c.turn.Load()
+	if isFirst || r.policy != oneRound { // a single round must skip no node
+		turn = c.chooseTurn(!isFirst)
+	}
+	a.session = s.at(c.nodeAt(turn))
+	return nil
+}
+
+// blame makes later attempts and other calls avoid a node that has failed. So has one at which a caller has given up
+// waiting, except in a long poll, which normally ends that way.
+func (r *retrier) blame(ctx context.Context, a *attempt, err error) {
+	_, isOfConnection := errors.AsType[*wrongConnection](err)
+	hasFailed := r.policy == oneRound || (isTransient(err) && (ctx.Err() == nil || !r.call.isLongPoll()))
+	if r.policy == ownNode || !hasFailed || isOfConnection || context.Cause(ctx) == errAnswered {
+		return
+	}
+
+	// Cancellations are too common to cost a route. A busy primary keeps it too: other nodes would only add to its load.
+	if a.isRouted && !a.overtaken && !errors.Is(ctx.Err(), context.Canceled) {
+		a.node.avoid()
+	}
+	if turn := a.cluster.turn.Load(); !a.isRouted && a.cluster.nodeAt(turn) == a.node {
+		a.cluster.turn.CompareAndSwap(turn, turn+1) // unless another call has already moved on
+	}
 }
 
 // ensureCluster finds the cluster in which to execute the call, if that is unknown or every node has rejected it.
 func (r *retrier) ensureCluster(ctx context.Context) error {
-	c := r.client
-	if c.knowsCluster() && len(r.misdirected) < len(c.topology.addresses) {
+	s := r.session
+	if s.knowsCluster() && slices.ContainsFunc(s.cluster.nodes(), func(n *node) bool { return !r.misdirected[n] }) {
 		return nil
 	}
-	if c.clusterID != "" {
+	if s.clusterID != "" {
 		return wrongClusterError(r.call.name())
 	}
 
 	clear(r.misdirected)
-	err := c.findCluster(ctx)
+	err := s.findCluster(ctx)
 	if r.policy == longRunning {
 		return nil // a node in another cluster will reject the request itself
 	}
@@ -177,6 +231,7 @@ func (r *retrier) recordFailure(err error) {
 		r.start = time.Now() // the first attempt has had no time limit, so it does not count
 	}
 	r.failures++
+	r.via = anyConnection
 	r.uncertain = r.uncertain || errors.Is(err, ErrUnknown)
 	if !isDialFailure(err) {
 		r.lastReached = err
@@ -196,14 +251,16 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 	case ctx.Err() != nil:
 		return false
 	case r.policy == oneRound:
-		return r.failures < len(r.client.topology.addresses)
-	case r.policy == ownNode && !r.isInDoubt():
+		return r.failures < len(r.session.cluster.nodes())
+	case r.policy == ownNode && !r.isInDoubt() && !r.isAwaiting():
 		return false
+	case r.policy == ownNode && r.call.idempotent && r.failures > 1 && !r.isAwaiting():
+		return false // a heartbeat should soon learn that its only node is gone
 	case errors.Is(err, ErrUnknown) && !r.call.isRetryable():
 		return false
 	case r.call.needsUpgrade && statusOf(err) == http.StatusServiceUnavailable: // older nodes send no code
 		return false
-	case r.call.isAtomic() && !r.isInDoubt() && hasCode(err, errcode.Unsupported):
+	case r.call.layout == nil && (r.call.isAtomic() || r.call.idempotencyKey != "") && hasCode(err, errcode.Unsupported):
 		return false
 	}
 	return isTransient(err) && time.Since(r.start) <= retryTimeout+r.call.wait
@@ -215,13 +272,13 @@ func (r *retrier) isInDoubt() bool { return r.uncertain && r.call.idempotencyKey
 
 // backOff waits before the next attempt. It returns false if the call should end with err instead.
 func (r *retrier) backOff(ctx context.Context, err error) bool {
-	endsRound := r.failures%len(r.client.topology.addresses) == 0
+	endsRound := r.failures%len(r.session.cluster.nodes()) == 0
 	if r.policy != longRunning {
 		return !endsRound || notify.Sleep(ctx, failoverBackoff)
 	}
 	if !r.notified && (endsRound || statusOf(err) != 0) {
 		r.notified = true
-		r.client.reportWait(r.reason)
+		r.session.reportWait(r.reason)
 	}
 	notify.Sleep(ctx, failoverBackoff) // if ctx is done, the next attempt reports that
 	return true
@@ -257,25 +314,12 @@ func (r *retrier) finalError(ctx context.Context, err error) error {
 // noTimeout leaves it to the context to end a request.
 const noTimeout = time.Duration(math.MaxInt64)
 
-// attemptTimeout returns the idle timeout of one attempt. A retryable call leaves time to try every node before
-// the deadline of ctx. Any other call waits long, because giving up would make its outcome unknown, and so does
-// a large one, which may take long to send.
-func (r *retrier) attemptTimeout(ctx context.Context) time.Duration {
-	switch {
-	case r.policy == ownNode && r.failures == 0:
-		return noTimeout
-	case !r.call.isRetryable() || len(r.call.body) >= largeBody:
-		return retryTimeout + r.call.wait
+// attemptTimeout returns the idle timeout of the next attempt.
+func (r *retrier) attemptTimeout() time.Duration {
+	if r.policy == ownNode && r.failures == 0 {
+		return cmp.Or(r.call.timeout, noTimeout)
 	}
-	return r.client.shareOfDeadline(ctx, idleTimeout) + r.call.wait
-}
-
-// shareOfDeadline shortens the timeout for one node, so that all can be tried before the deadline of ctx.
-func (c *Client) shareOfDeadline(ctx context.Context, timeout time.Duration) time.Duration {
-	if deadline, ok := ctx.Deadline(); ok {
-		return min(timeout, time.Until(deadline)/time.Duration(len(c.topology.addresses)))
-	}
-	return timeout
+	return cmp.Or(r.call.timeout, retryTimeout+r.call.wait)
 }
 
 // isTransient reports whether another node, or a later attempt, may do better than err.
@@ -287,13 +331,4 @@ func isTransient(err error) bool {
 func isDialFailure(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "dial"
-}
-
-// isNodeFailure reports whether err is a reason to try another node next. So is a caller that has given up waiting,
-// except in a long poll, which normally ends that way.
-func (r *retrier) isNodeFailure(ctx context.Context, err error) bool {
-	if !isTransient(err) {
-		return false
-	}
-	return ctx.Err() == nil || !r.call.isLongPoll()
 }

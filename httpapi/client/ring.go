@@ -53,7 +53,7 @@ func (r *Row) Settled() bool {
 
 // Ring returns the node's current partition map.
 func (c *Client) Ring(ctx context.Context) (*Ring, error) {
-	return readJSON[*Ring](ctx, c, ringPath, "")
+	return readJSON[*Ring](ctx, c.session(), call{path: ringPath})
 }
 
 // Place is the placement of one key.
@@ -69,5 +69,5 @@ type Place struct {
 
 // Place returns where key is stored, or would be if it existed.
 func (c *Client) Place(ctx context.Context, key string) (*Place, error) {
-	return readJSON[*Place](ctx, c, ringPath, url.Values{"key": {key}}.Encode())
+	return readJSON[*Place](ctx, c.session(), call{path: ringPath, query: url.Values{"key": {key}}.Encode()})
 }

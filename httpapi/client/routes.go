@@ -18,39 +18,31 @@ import (
 const (
 	// refreshThreshold is how many forwarded requests trigger a refresh.
 	refreshThreshold = 100
-	// slowPrimaryTimeout is how long a primary may take before later requests go through other nodes, which
-	// will know of a failover.
-	slowPrimaryTimeout = 2 * time.Second
 	// minRefreshInterval limits how often the ring is read, and so how often an unreachable node is tried again.
 	minRefreshInterval = time.Minute
 )
 
-// routeTo returns the primary of a key and a Client for it. The Client is nil if there is no route.
-func (c *Client) routeTo(key string) (*member, *Client) {
-	l := c.topology.layout.Load()
-	if key == "" || l == nil || len(l.primaries) == 0 || l.cluster != c.targetCluster() {
-		return nil, nil
+// routeTo returns the primary of a key, or nil if the call should go through the current node.
+func (s session) routeTo(key string) *node {
+	l := s.cluster.layout.Load()
+	if key == "" || l == nil || len(l.primaries) == 0 || l.cluster != s.targetCluster() {
+		return nil
 	}
 	primary := l.primaryOf(key)
 	if !primary.usable.Load() {
-		return nil, nil
-	}
-	node := c.at(primary.alone)
-	if node == nil {
-		return nil, nil
+		return nil
 	}
 
-	node.clusterID = l.cluster
-	node.health = c.prober.healthOf(node)
-	node.fallback = c.topology
-	if node.health.state() != nodeWell {
-		return nil, nil
+	n := s.nodeAt(primary.Address)
+	if n == nil || n.verdict() != nodeWell {
+		s.countForwarded() // it may have come back at another address
+		return nil
 	}
-	return primary, node
+	return n
 }
 
 // learnRoute updates a route from the DHT-Served-By header of a response, and starts a refresh if one is due.
-func (c *Client) learnRoute(h http.Header) {
+func (s session) learnRoute(h http.Header) {
 	name, rest, _ := strings.Cut(h.Get(servedByHeader), "; partition=")
 	number, _, _ := strings.Cut(rest, ";")
 	p, err := strconv.ParseUint(number, 10, 31)
@@ -59,33 +51,38 @@ func (c *Client) learnRoute(h http.Header) {
 	}
 
 	var primary *member
-	l := c.topology.layout.Load()
-	if l != nil && l.cluster == c.targetCluster() && int(p) < len(l.primaries) {
+	l := s.cluster.layout.Load()
+	if l != nil && l.cluster == s.targetCluster() && int(p) < len(l.primaries) {
 		primary = l.usableMember(name)
 	}
 
 	if primary != nil {
 		l.primaries[p].Store(primary)
-	} else if c.topology.forwarded.Add(1) == refreshThreshold {
-		go c.refreshRoutes()
+	} else {
+		s.countForwarded()
+	}
+}
+
+func (s session) countForwarded() {
+	if s.cluster.forwarded.Add(1) == refreshThreshold {
+		go s.refreshRoutes()
 	}
 }
 
 // refreshRoutes reads the ring, and probes its members.
-func (c *Client) refreshRoutes() {
-	t := c.topology
-	defer t.forwarded.Store(0) // which allows the next refresh
-	if time.Since(t.lastRefresh) < minRefreshInterval {
+func (s session) refreshRoutes() {
+	defer s.cluster.forwarded.Store(0) // which allows the next refresh
+	if time.Since(s.cluster.lastRefresh) < minRefreshInterval {
 		return
 	}
-	t.lastRefresh = time.Now()
+	s.cluster.lastRefresh = time.Now()
 
 	ctx := context.Background()
-	l, err := c.currentNode().readLayout(ctx, retryTimeout)
-	if err != nil || l.cluster != c.targetCluster() {
+	l, err := s.currentNode().readLayout(ctx, retryTimeout)
+	if err != nil || l.cluster != s.targetCluster() {
 		return // for example, a proxy may refuse to show the ring
 	}
 
-	t.adopt(l)
-	c.probeMembers(ctx, l)
+	s.cluster.adopt(l)
+	s.probeMembers(ctx, l)
 }

@@ -35,7 +35,7 @@ type SettingsChange struct {
 
 // Settings returns the settings of the node's cluster.
 func (c *Client) Settings(ctx context.Context) (*Settings, error) {
-	settings, err := readJSON[*Settings](ctx, c, "/dht/config", "")
+	settings, err := readJSON[*Settings](ctx, c.session(), call{path: "/dht/config"})
 	return settings, explainOlderRelease(err)
 }
 
@@ -56,7 +56,7 @@ func (c *Client) Configure(ctx context.Context, change SettingsChange) (*Setting
 	}
 
 	request := call{method: http.MethodPost, path: "/dht/config", query: query.Encode()}
-	body, _, err := c.fetch(ctx, request)
+	body, _, err := c.session().fetch(ctx, request)
 	if err != nil {
 		return nil, explainOlderSettings(err)
 	}

@@ -3,7 +3,6 @@ package client
 import (
 	"bytes"
 	"context"
-	"errors"
 	"net"
 	"net/http"
 	"runtime"
@@ -32,6 +31,7 @@ type sharedConn struct {
 	cancels    []uint64                  // not sent yet
 	lastID     uint64
 	callers    int       // that wait for an answer
+	frameBytes int       // about the largest recent request or response
 	quietSince time.Time // of the first request after the last answer; zero if there was none
 	closed     bool
 }
@@ -40,22 +40,31 @@ type sharedConn struct {
 type mergedRequest struct {
 	ctx        context.Context
 	head, body []byte
-	mayArrive  *atomic.Bool  // is exchange.sent
+	mayArrive  *atomic.Bool  // is attempt.sent
 	id         uint64        // 0 while it is queued
 	done       chan struct{} // gets a value when one of the next two is set
 	answer     frame.Frame
 	err        error
 }
 
-// errNotMerged means that a request has had no effect, and has to be sent on a connection of its own.
-var errNotMerged = errors.New("the request was not merged")
-
 func newSharedConn(conn, socket net.Conn) *sharedConn {
 	s := &sharedConn{conn: conn, socket: socket, ready: make(chan struct{}, 1), sent: make(map[uint64]*mergedRequest)}
 	s.spare.New = func() any { return &mergedRequest{done: make(chan struct{}, 1)} }
+	s.frameBytes = maxFarBytes // until it is known
 	go s.readLoop()
 	go s.writeLoop()
 	return s
+}
+
+// maxFarBytes is about the congestion window that TCP keeps up at a loss of 1 %. A connection moves no more than that in a
+// round trip, so calls that need more at a far node go faster on connections of their own.
+const maxFarBytes = 16 << 10
+
+// fitsFarLink reports whether the calls in flight are expected to stay within maxFarBytes with one more.
+func (s *sharedConn) fitsFarLink() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.callers == 0 || (s.callers+1)*s.frameBytes <= maxFarBytes
 }
 
 // roundTrip sends a request and waits for its response. mayArrive is true while the node may execute the request.
@@ -272,6 +281,7 @@ func (s *sharedConn) receive(f frame.Frame) error {
 		s.finishLocked(r, errNotMerged)
 	default:
 		r.answer = f
+		s.frameBytes = max(s.frameBytes-s.frameBytes/8, len(r.head)+len(r.body), len(f.Head)+len(f.Body))
 		s.finishLocked(r, nil)
 	}
 	return nil

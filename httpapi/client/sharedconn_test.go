@@ -33,7 +33,7 @@ type mergingNode struct {
 func withMergingNode(t *testing.T, test func(t *testing.T, n *mergingNode)) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &mergingNode{t: t, client: New("http://node:1"), reply: frame.Preface, prefaces: make(chan net.Conn, 9)}
-		n.client.http.Transport.(*http.Transport).DialContext = func(context.Context, string, string) (net.Conn, error) {
+		n.client.cluster.pool.transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
 			near, far := net.Pipe()
 			go n.serve(far)
 			return near, nil
@@ -182,7 +182,7 @@ func TestMergedWriteIsRepeatedOnlyIfItHadNoEffect(t *testing.T) {
 func TestDeclinedWriteThatFindsNoConnectionIsNotDone(t *testing.T) {
 	withMergingNode(t, func(t *testing.T, n *mergingNode) {
 		n.open()
-		transport := n.client.http.Transport.(*http.Transport)
+		transport := n.client.cluster.pool.transport
 		transport.CloseIdleConnections()
 		transport.DialContext = func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
 		declined, id := n.receivePut("declined")
@@ -196,17 +196,17 @@ func TestDeclinedWriteThatFindsNoConnectionIsNotDone(t *testing.T) {
 func TestCallThatWaitsToDialTakesANewSharedConnection(t *testing.T) {
 	withMergingNode(t, func(t *testing.T, n *mergingNode) {
 		n.open()
-		transport := n.client.http.Transport.(*http.Transport)
+		transport := n.client.cluster.pool.transport
 		transport.CloseIdleConnections()
-		transport.DialContext = n.client.dials.wrap(transport.DialContext)
-		l := n.client.link()
-		shared := l.shared.Swap(nil)
+		transport.DialContext = n.client.cluster.pool.counted(transport.DialContext)
+		l := n.client.cluster.home
+		shared := l.link.shared.Swap(nil)
 		for range maxDials {
 			l.dials <- struct{}{}
 		}
 		waiting := n.put(t.Context(), "k")
 
-		l.shared.Store(shared)
+		l.link.shared.Store(shared)
 		<-l.dials
 
 		n.answer(frame.Response, n.expectFrame(frame.Request, "POST /db/k"), 200)
@@ -296,7 +296,7 @@ func TestCallsAreMergedOnlyWhereTheyMayBe(t *testing.T) {
 	}{
 		"an old node, or a proxy":   {func(n *mergingNode) { n.isOld = true }, 0},
 		"switched off":              {func(n *mergingNode) { n.client.DisableMerging = true }, 0},
-		"a password in the address": {func(n *mergingNode) { n.client.address = ":token@node:1" }, 0},
+		"a password in the address": {func(n *mergingNode) { n.client.cluster.home.address = ":token@node:1" }, 0},
 		"a careless proxy":          {func(n *mergingNode) { n.reply = "HTTP/1.1 400 Bad Request\r\n\r\n" }, 1},
 	} {
 		withMergingNode(t, func(t *testing.T, n *mergingNode) {
@@ -311,6 +311,26 @@ func TestCallsAreMergedOnlyWhereTheyMayBe(t *testing.T) {
 			if len(n.prefaces) != test.prefaces {
 				t.Errorf("%s: got %d prefaces, want %d", name, len(n.prefaces), test.prefaces)
 			}
+		})
+	}
+}
+
+func TestFarConnectionMergesOnlySmallCalls(t *testing.T) {
+	for size, wantSingles := range map[int]int32{100: 0, 20 << 10: 1} {
+		withMergingNode(t, func(t *testing.T, n *mergingNode) {
+			n.open()
+			for range 10 {
+				result, id := n.receivePut("earlier")
+				n.shared.Write(frame.Append(nil, frame.Response, id, []byte("200\nETag:\"7\"\n"), make([]byte, size)))
+				n.expectResult(result, nil)
+			}
+			n.client.cluster.home.roundTrip.nanos.Store(int64(20 * time.Millisecond))
+
+			n.receivePut("first")
+			n.put(t.Context(), "second")
+			time.Sleep(time.Second)
+
+			n.expectSingles(wantSingles)
 		})
 	}
 }

@@ -20,7 +20,7 @@ const sizesTimeout = 30*time.Second + idleTimeout
 // Sizes implements private.Client.
 func (c privateClient) Sizes(ctx context.Context, query url.Values, progress func(sizes.Size)) (report sizes.Report, err error) {
 	get := call{method: http.MethodGet, path: "/db", query: "sizes&" + query.Encode()}
-	err = c.newRetrier(&get, c.policyFor(&get)).run(ctx, func(node *Client) (err error) {
+	err = c.session().newRetrier(&get).run(ctx, func(ctx context.Context, node *attempt) (err error) {
 		report, err = node.readSizes(ctx, get, progress)
 		get.needsUpgrade = hasCode(err, errcode.Unsupported)
 		return err
@@ -29,11 +29,10 @@ func (c privateClient) Sizes(ctx context.Context, query url.Values, progress fun
 }
 
 // readSizes is one attempt. A response that ends before its last line is an error.
-func (c *Client) readSizes(ctx context.Context, get call, progress func(sizes.Size)) (sizes.Report, error) {
+func (s session) readSizes(ctx context.Context, get call, progress func(sizes.Size)) (sizes.Report, error) {
 	ctx, idle := withIdleTimeout(ctx, sizesTimeout)
 	defer idle.stop()
-	get.abort = idle.cancel
-	resp, err := c.do(ctx, get)
+	resp, err := s.open(ctx, get)
 	if err != nil {
 		return sizes.Report{}, err
 	}

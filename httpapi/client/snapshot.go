@@ -36,7 +36,7 @@ type snapshotResponse struct {
 
 // snapshot requests a point-in-time snapshot of a partition: of the present, or of a view if that is not empty. The caller
 // closes the response.
-func (c *Client) snapshot(ctx context.Context, p int, prefix, view string) (*snapshotResponse, error) {
+func (a *attempt) snapshot(ctx context.Context, p int, prefix, view string) (*snapshotResponse, error) {
 	s := &snapshotResponse{partition: p, request: call{method: http.MethodGet, path: "/db", query: "snapshot&partition=" + strconv.Itoa(p)}}
 	if prefix != "" {
 		s.request.query += "&prefix=" + url.QueryEscape(prefix)
@@ -46,8 +46,7 @@ func (c *Client) snapshot(ctx context.Context, p int, prefix, view string) (*sna
 	}
 
 	ctx, s.idle = withIdleTimeout(ctx, idleTimeout)
-	s.request.abort = s.idle.cancel
-	resp, err := c.do(ctx, s.request)
+	resp, err := a.open(ctx, s.request)
 	if err != nil {
 		s.idle.stop()
 		if reqErr := new(Error); prefix != "" && errors.As(err, &reqErr) && reqErr.Status == http.StatusBadRequest {

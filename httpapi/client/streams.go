@@ -20,18 +20,18 @@ const (
 // so a change only costs a hop.
 type streamPlan struct {
 	*layout
-	client     *Client           // the fork that has read it
+	session    session           // the fork that has read it
 	partitions map[*member][]int // by primary
 }
 
-func (c *Client) planStreams(ctx context.Context) (*streamPlan, error) {
-	forked, err := c.discover(ctx)
+func (s session) planStreams(ctx context.Context) (*streamPlan, error) {
+	forked, err := s.discover(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	forked.Waits = throttle(c.Waits)
-	plan := &streamPlan{forked.topology.layout.Load(), forked, make(map[*member][]int)}
+	forked.waits = throttle(s.waits)
+	plan := &streamPlan{forked.cluster.layout.Load(), forked, make(map[*member][]int)}
 	if len(plan.primaries) == 0 {
 		return nil, &Error{Request: "GET " + ringPath, Err: errNoNode}
 	}
@@ -40,18 +40,18 @@ func (c *Client) planStreams(ctx context.Context) (*streamPlan, error) {
 		primary := plan.primaries[p].Load()
 		plan.partitions[primary] = append(plan.partitions[primary], p)
 	}
-	c.probeMembers(ctx, plan.layout)
+	s.probeMembers(ctx, plan.layout)
 	return plan, nil
 }
 
 // newStream returns the retrier for one goroutine. It starts at first, unless that is nil or not usable.
 func (plan *streamPlan) newStream(first *member) *retrier {
-	forked := plan.client.fork()
-	forked.topology.cluster.Store(plan.client.topology.cluster.Load())
+	forked := plan.session.fork()
+	forked.cluster.id.Store(plan.session.cluster.id.Load())
 	forked.useMembers(plan.layout)
-	forked.topology.turn.Store(plan.client.topology.turn.Load())
+	forked.cluster.turn.Store(plan.session.cluster.turn.Load())
 	if first != nil && first.usable.Load() {
-		forked.topology.turnTo(first.Address)
+		forked.cluster.turnTo(forked.nodeAt(first.Address))
 	}
 	return forked.longRetrier()
 }
@@ -63,8 +63,8 @@ func (plan *streamPlan) hasLeft(ctx context.Context) (left bool, err error) {
 		return false, nil
 	}
 
-	err = plan.newStream(plan.primaries[0].Load()).run(ctx, func(node *Client) error {
-		cluster, err := node.probeReady(ctx)
+	err = plan.newStream(plan.primaries[0].Load()).run(ctx, func(ctx context.Context, node *attempt) error {
+		cluster, err := node.probeReady(ctx, lookupTimeout)
 		switch cluster {
 		case plan.cluster, anyCluster:
 			left = hasCode(err, errcode.LeftCluster)

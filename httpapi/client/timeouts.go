@@ -17,6 +17,8 @@ const (
 	failoverBackoff = 200 * time.Millisecond
 	// connectTimeout is how long a node may take to accept a connection. A machine without power refuses none.
 	connectTimeout = 5 * time.Second
+	// lookupTimeout is how long a node may take to name its cluster, or to show its ring.
+	lookupTimeout = 5 * time.Second
 	// idleTimeout is how long a node may send nothing in the middle of a response. It is needed because a hung
 	// node does not close its connections.
 	idleTimeout = 15 * time.Second

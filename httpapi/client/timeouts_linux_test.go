@@ -41,7 +41,7 @@ func TestPutFailsOverFromAMachineWithoutPower(t *testing.T) {
 	defer node.Close()
 	c := New(silentAddress(t), node.Listener.Addr().String())
 	defer c.Close()
-	c.topology.cluster.Store(new("c")) // as after an earlier request, so that nothing is probed
+	c.cluster.id.Store(new("c")) // as after an earlier request, so that nothing is probed
 
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()

@@ -97,7 +97,7 @@ func (c *Client) readAll(ctx context.Context, keys []string) (readSet, error) {
 		return batch.failedLine(answers)
 	}
 
-	_, _, err := c.fetch(ctx, batch)
+	_, _, err := c.session().fetch(ctx, batch)
 	return read, err
 }
 

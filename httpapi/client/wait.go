@@ -15,6 +15,10 @@ const longPollTimeout = 50 * time.Second
 // Wait blocks until key no longer has the given version, and returns its value; Value.Found is false if the key was
 // deleted. With version 0 it blocks until the key exists. It repeats its long poll until ctx is done.
 func (c *Client) Wait(ctx context.Context, key string, version Version) (Value, error) {
+	return c.session().wait(ctx, key, version)
+}
+
+func (s session) wait(ctx context.Context, key string, version Version) (Value, error) {
 	for {
 		header := make(http.Header)
 		if version != 0 {
@@ -22,7 +26,7 @@ func (c *Client) Wait(ctx context.Context, key string, version Version) (Value, 
 		}
 
 		start := time.Now()
-		value, err := c.get(ctx, key, header, longPollTimeout)
+		value, err := s.get(ctx, key, header, longPollTimeout)
 		var reqErr *Error
 		unchanged := errors.As(err, &reqErr) && (reqErr.Status == http.StatusNotModified || (reqErr.fromProxy && time.Since(start) >= retryInterval))
 		if !unchanged && (err != nil || value.Found || version != 0) {

@@ -32,8 +32,8 @@ const watchIdleTimeout = 45 * time.Second
 // event, it also goes on for as long as a node says that the quorum is lost, and tells Client.Waits of that.
 func (c *Client) Watch(ctx context.Context, w Watching) iter.Seq2[record.Event, error] {
 	return func(yield func(record.Event, error) bool) {
-		wt := watcher{retrier: c.fork().longRetrier(), since: w.Since}
-		err := wt.run(ctx, func(node *Client) error {
+		wt := watcher{retrier: c.session().fork().longRetrier(), since: w.Since}
+		err := wt.run(ctx, func(ctx context.Context, node *attempt) error {
 			err := wt.stream(ctx, node, w.Prefix, yield)
 			if wt.begun && hasCode(err, errcode.NodesMissing) {
 				wt.awaitQuorum()
@@ -66,7 +66,7 @@ func (wt *watcher) awaitQuorum() {
 
 // stream yields the events of one connection, and returns why it has ended. It returns nil if the caller of Watch
 // has stopped iterating.
-func (wt *watcher) stream(ctx context.Context, node *Client, prefix string, yield func(record.Event, error) bool) error {
+func (wt *watcher) stream(ctx context.Context, node *attempt, prefix string, yield func(record.Event, error) bool) error {
 	ctx, idle := withIdleTimeout(ctx, watchIdleTimeout)
 	defer idle.stop()
 
@@ -76,18 +76,18 @@ func (wt *watcher) stream(ctx context.Context, node *Client, prefix string, yiel
 	}
 	request := call{
 		method: http.MethodGet, path: "/db", query: query.Encode(), header: http.Header{"Accept": {"application/x-ndjson"}},
-		abort: idle.cancel, isWatch: true,
+		isWatch: true,
 	}
 
-	resp, err := node.do(ctx, request)
+	resp, err := node.open(ctx, request)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 
 	// The other nodes must be known before this one can fall silent.
-	if wt.client.topology.layout.Load() == nil {
-		wt.client.refreshMembers(ctx)
+	if wt.session.cluster.layout.Load() == nil {
+		wt.session.refreshMembers(ctx)
 	}
 
 	if wt.started && wt.since == "" {

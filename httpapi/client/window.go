@@ -34,11 +34,13 @@ const (
 
 // window limits the short calls that are in flight to one node.
 type window struct {
+	// isForKey is set for the calls of one hot key. They are late by nature, so only a call that fails begins to narrow it.
+	isForKey bool
+
 	mu         sync.Mutex
 	size       int
-	inFlight   []*ticket
+	inFlight   int
 	queue      list.List     // of *ticket, oldest first; empty unless the window is full
-	fastest    time.Duration // the shortest round trip so far
 	usual      time.Duration // about the longest recent round trip of a call with few others ahead of it
 	lastAnswer time.Time
 	wasLate    bool // the last answer
@@ -48,12 +50,11 @@ type window struct {
 
 // ticket is one call's place in a window.
 type ticket struct {
-	key      string
+	fastest  time.Duration // the round trip to the node
 	patience time.Duration // how long the caller waits for this attempt
 	since    time.Time     // when it was queued, and then when it was admitted
 	ahead    int           // how many calls were in flight then
 
-	index    int           // in window.inFlight
 	queued   *list.Element // nil unless it is in window.queue
 	admitted chan struct{} // nil if it has never been there
 }
@@ -63,7 +64,7 @@ func (w *window) enter(ctx context.Context, t *ticket) error {
 	t.since = time.Now()
 	w.mu.Lock()
 	w.reopenIfCalmLocked(t.since)
-	if len(w.inFlight) < w.size {
+	if w.inFlight < w.size {
 		w.addLocked(t)
 		w.mu.Unlock()
 		return nil
@@ -88,48 +89,56 @@ func (w *window) enter(ctx context.Context, t *ticket) error {
 	return context.Cause(ctx)
 }
 
-// leave gives a place back. isAnswered says that the node has responded, and gaveUp that the caller has stopped waiting.
-func (w *window) leave(t *ticket, isAnswered, gaveUp bool) {
+// ending is what the end of a call says about the load of its node.
+type ending uint8
+
+const (
+	saysNothing ending = iota
+	answered
+	gaveUp
+)
+
+// leave gives a place back.
+func (w *window) leave(t *ticket, end ending) {
 	took := time.Since(t.since)
 	now := t.since.Add(took)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.removeLocked(t)
+	w.inFlight--
 
 	switch {
-	case isAnswered:
+	case end == answered:
 		w.recordAnswerLocked(t, took, now)
-	case gaveUp && took >= min(t.patience/2, stallInterval): // an early cancellation says nothing about the node
+	case end == gaveUp && took >= min(t.patience/2, stallInterval): // an early cancellation says nothing about the node
 		w.narrowLocked(t, now)
 	}
 	w.advanceLocked(now)
 }
 
 func (w *window) recordAnswerLocked(t *ticket, took time.Duration, now time.Time) {
-	if w.lastAnswer.IsZero() || took < w.fastest {
-		w.fastest = took
-	}
 	if w.lastAnswer.IsZero() || t.ahead < minWindow {
 		w.usual = max(took, w.usual-w.usual/16)
 	}
 	w.lastAnswer = now
 
+	// Of the time that a call can spare, the node's queue should take between a quarter and a half. The rest is the margin
+	// for a window that reacts a round trip late.
 	delay := took - w.usual
 	slack := min(t.patience-w.usual, maxPatience)
 	w.wasLate = delay > slack/2
 
-	isFar := took < 2*w.fastest
+	isFar := took < 2*t.fastest
 	hasHeldBack := t.admitted != nil || w.queue.Len() > 0
 	needsMore := w.size < openWindow || (hasHeldBack && isFar)
 	switch {
-	case w.wasLate:
+	case w.wasLate && (!w.isForKey || w.size < openWindow):
 		w.narrowLocked(t, now)
 	case delay <= slack/4 && needsMore:
 		w.size++
 	}
 }
 
-// narrowLocked takes away one place. If the call was in a crowd, it also moves towards the size of that crowd, which has
+// narrowLocked takes away one place. If the call had many ahead of it, it also moves towards their number, which has
 // proved too large.
 func (w *window) narrowLocked(t *ticket, now time.Time) {
 	if t.ahead >= minWindow && t.ahead < w.size {
@@ -153,10 +162,17 @@ func (w *window) isNarrowed() bool {
 	return w.size < openWindow
 }
 
+// isOverloaded reports whether one more call would only lengthen a queue.
+func (w *window) isOverloaded() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.queue.Len() > 0 || (w.wasLate && time.Since(w.lastAnswer) < reopenAfter)
+}
+
 // advanceLocked fills the window from the queue. Calls go in order until the oldest is running out of time. Then the
 // newest go first, since otherwise each would be sent just before its caller gives up.
 func (w *window) advanceLocked(now time.Time) {
-	for w.queue.Len() > 0 && len(w.inFlight) < w.size {
+	for w.queue.Len() > 0 && w.inFlight < w.size {
 		next := w.queue.Front().Value.(*ticket)
 		if now.Sub(next.since) > next.patience/4 {
 			next = w.queue.Back().Value.(*ticket)
@@ -174,17 +190,8 @@ func (w *window) admitLocked(t *ticket, now time.Time) {
 }
 
 func (w *window) addLocked(t *ticket) {
-	t.index = len(w.inFlight)
-	t.ahead = t.index
-	w.inFlight = append(w.inFlight, t)
-}
-
-func (w *window) removeLocked(t *ticket) {
-	last := len(w.inFlight) - 1
-	w.inFlight[t.index] = w.inFlight[last]
-	w.inFlight[t.index].index = t.index
-	w.inFlight[last] = nil
-	w.inFlight = w.inFlight[:last]
+	t.ahead = w.inFlight
+	w.inFlight++
 }
 
 func (w *window) watchLocked() {
@@ -208,33 +215,10 @@ func (w *window) checkStall() {
 	w.watchLocked()
 }
 
-// bypassStalledLocked sends the calls for stalled keys, which would take each new place. Then it makes room for the
-// newest of the others.
+// bypassStalledLocked makes room beside the stalled calls, and gives it to the newest of the others.
 func (w *window) bypassStalledLocked(now time.Time) {
-	stalled := make(map[string]bool)
-	for _, t := range w.inFlight {
-		stalled[t.key] = true
+	w.size = max(w.size, w.inFlight+stallRoom)
+	for w.queue.Len() > 0 && w.inFlight < w.size {
+		w.admitLocked(w.queue.Back().Value.(*ticket), now)
 	}
-
-	room := stallRoom
-	for e := w.queue.Back(); e != nil; {
-		t := e.Value.(*ticket)
-		e = e.Prev()
-		switch {
-		case stalled[t.key]:
-			w.admitLocked(t, now)
-		case room > 0:
-			room--
-			w.admitLocked(t, now)
-		}
-	}
-	w.size = max(w.size, len(w.inFlight)+room)
-}
-
-// isServingOthers reports whether the node has answered a call in the second half of a wait that began at start. If so,
-// a caller that gives up has not found a fault of the node.
-func (w *window) isServingOthers(start time.Time) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return time.Since(w.lastAnswer) < min(time.Since(start)/2, stallInterval)
 }

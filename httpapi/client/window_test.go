@@ -33,7 +33,7 @@ func getWithin(c *Client, key string, timeout time.Duration) error {
 
 // narrow leaves the window as an overload would.
 func narrow(c *Client) {
-	w := &c.link().window
+	w := &c.cluster.home.window
 	w.size = minWindow
 	w.narrowedAt = time.Now()
 }
@@ -127,8 +127,8 @@ func TestWriteThatEndsInTheQueueIsNotDone(t *testing.T) {
 			time.Sleep(time.Second)
 		})
 		narrow(c)
-		for range minWindow {
-			go getWithin(c, "k", time.Minute)
+		for i := range minWindow {
+			go getWithin(c, fmt.Sprint(i), time.Minute)
 		}
 		synctest.Wait()
 
@@ -142,9 +142,70 @@ func TestWriteThatEndsInTheQueueIsNotDone(t *testing.T) {
 	})
 }
 
+func TestCancelledCallsGiveBackTheirPlaces(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clientOfSlowNode(t, func(r *http.Request) { <-r.Context().Done() })
+		narrow(c)
+
+		burst(c, 3*minWindow, stallInterval/2)
+
+		n := c.cluster.home
+		if n.window.inFlight != 0 || n.window.queue.Len() != 0 || len(n.hotKeys.byKey) != 0 {
+			t.Errorf("%d calls are in flight and %d queued, for the keys %v", n.window.inFlight, n.window.queue.Len(), n.hotKeys.byKey)
+		}
+	})
+}
+
+// The queue takes most of each caller's time, but none would fail without a window.
+func TestQueueForAHotKeyFailsNoCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		turn := make(chan struct{}, 1)
+		c := clientOfSlowNode(t, func(r *http.Request) {
+			if r.URL.Path == "/db/hot" {
+				turn <- struct{}{}
+				time.Sleep(8 * time.Millisecond)
+				<-turn
+			}
+		})
+		var callers sync.WaitGroup
+		repeat := func(key string, timeout, pause time.Duration) {
+			for range 5 {
+				time.Sleep(pause)
+				if err := getWithin(c, key, timeout); err != nil {
+					t.Error(err)
+				}
+			}
+		}
+
+		for range 100 {
+			callers.Go(func() { repeat("hot", 900*time.Millisecond, 0) })
+		}
+		repeat("cool", time.Millisecond, 700*time.Millisecond)
+		callers.Wait()
+	})
+}
+
+func TestRenewalOfALockPassesAFullWindow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clientOfSlowNode(t, func(r *http.Request) {
+			if r.Method == http.MethodGet {
+				<-r.Context().Done()
+			}
+		})
+		narrow(c)
+		go burst(c, 2*minWindow, time.Second)
+		synctest.Wait()
+
+		lock := &Lock{session: c.session(), key: "lock", ttl: time.Minute, token: 1}
+		if err := lock.renew(t.Context(), time.Millisecond); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func clientWithHangingHandshakes(t *testing.T) *Client {
 	c := New("https://node:1")
-	c.http.Transport.(*http.Transport).DialContext = c.dials.wrap(func(context.Context, string, string) (net.Conn, error) {
+	c.cluster.pool.transport.DialContext = c.cluster.pool.counted(func(context.Context, string, string) (net.Conn, error) {
 		near, far := net.Pipe()
 		go io.Copy(io.Discard, far)
 		t.Cleanup(func() { far.Close() })
@@ -163,8 +224,8 @@ func TestHandshakesDoNotPileUpOrHoldUpALongPoll(t *testing.T) {
 		go c.Wait(t.Context(), "k", 0)
 		synctest.Wait()
 
-		if c.dials.Load() != maxDials+1 {
-			t.Errorf("got %d connections, want %d and one for the long poll", c.dials.Load(), maxDials)
+		if c.cluster.pool.dials.Load() != maxDials+1 {
+			t.Errorf("got %d connections, want %d and one for the long poll", c.cluster.pool.dials.Load(), maxDials)
 		}
 	})
 }
@@ -176,32 +237,13 @@ func TestWindowOfANearNodeFitsIntoTheSharedConnection(t *testing.T) {
 		for range 3 {
 			queued := &ticket{patience: time.Second, admitted: make(chan struct{})}
 			w.enter(t.Context(), queued)
-			w.leave(queued, true, false)
+			w.leave(queued, answered)
 		}
 
 		if w.size != openWindow {
 			t.Errorf("got a window of %d, want %d", w.size, openWindow)
 		}
 	})
-}
-
-func TestTimeoutIsNotBlamedOnANodeThatAnswersOthers(t *testing.T) {
-	for otherCallAt, want := range map[time.Duration]bool{10 * time.Millisecond: false, 90 * time.Millisecond: true} {
-		synctest.Test(t, func(t *testing.T) {
-			c := clientOfSlowNode(t, func(r *http.Request) {
-				if r.URL.Path == "/db/locked" {
-					<-r.Context().Done()
-				}
-			})
-
-			time.AfterFunc(otherCallAt, func() { getWithin(c, "free", time.Second) })
-			err := getWithin(c, "locked", 100*time.Millisecond)
-
-			if isOvertaken(err) != want {
-				t.Errorf("with an answer after %v: overtaken is %t", otherCallAt, !want)
-			}
-		})
-	}
 }
 
 // burst makes so many calls at once, and returns how many have failed.
@@ -226,7 +268,7 @@ func clientOfFarNode(t *testing.T, roundTrip time.Duration) *Client {
 		time.Sleep(roundTrip)
 		w.Header().Set("ETag", `"1"`)
 	})))
-	c.http.Transport.(*http.Transport).DialContext = c.dials.wrap(func(ctx context.Context, kind, address string) (net.Conn, error) {
+	c.cluster.pool.transport.DialContext = c.cluster.pool.counted(func(ctx context.Context, kind, address string) (net.Conn, error) {
 		time.Sleep(roundTrip)
 		return network.dial(ctx, kind, address)
 	})
@@ -295,10 +337,10 @@ func TestFirstBurstToANearNodeStartsFewHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clientWithHangingHandshakes(t)
 
-		burst(c, 3*maxDials, time.Second)
+		burst(c, 3*maxDials, probeAfter-1)
 
-		if c.dials.Load() != maxDials {
-			t.Errorf("got %d connections, want %d", c.dials.Load(), maxDials)
+		if c.cluster.pool.dials.Load() != maxDials {
+			t.Errorf("got %d connections, want %d", c.cluster.pool.dials.Load(), maxDials)
 		}
 	})
 }

@@ -83,3 +83,10 @@ const (
 	AdmitCopies    Rule = "admit copies"    // admit a later incarnation although the earlier one responds
 	IgnorePauses   Rule = "ignore pauses"   // look for no pauses of the process
 )
+
+// The rules of the Go client, by their numbers in its doc.go.
+const (
+	RepeatWithoutKey Rule = "repeat without key" // 1: repeat renewals and requests for locks without an idempotency key
+	CutAttempts      Rule = "cut attempts"       // 2: cancel an attempt when it is time to try another node
+	OneWindow        Rule = "one window"         // 3: take the queue at a hot key for an overload
+)

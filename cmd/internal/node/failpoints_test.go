@@ -104,3 +104,19 @@ func TestPlantedFaultsInPauseDetectionAreCaught(t *testing.T) {
 		t.Errorf("caught in %v, want in all ten ways of waiting", ways)
 	}
 }
+
+func TestPlantedFaultsInTheClientAreCaught(t *testing.T) {
+	const maxRuns = 5
+	for rule := range appScripts {
+		t.Run(string(rule), func(t *testing.T) {
+			failpoint.Set(t, rule)
+			for range maxRuns {
+				if broken := runAppScript(t, rule); broken != nil {
+					t.Logf("caught: %.200v", broken)
+					return
+				}
+			}
+			t.Errorf("not caught by %d runs", maxRuns)
+		})
+	}
+}

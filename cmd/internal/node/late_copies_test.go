@@ -19,7 +19,8 @@ func TestLateRenewalChangesNothing(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
-		startMachines(c, dir, "a", "b").gather("a", "b")
+		startMachines(c, dir, "a", "b")
+		c.join("b", "a")
 		values := map[string]string{"small": "v", "large": strings.Repeat("v", 300<<10)}
 		for key, value := range values {
 			tag := c.send("a", "PUT", "/db/"+key, value).Header.Get("ETag")

@@ -83,3 +83,15 @@ func (f *faults) starve(r *rand.Rand) {
 	f.last(r)
 	f.c.net.slow(0)
 }
+
+// holdApps holds what the applications send to a node, or its responses, or both. All of it arrives in the end, also
+// on connections that were closed meanwhile.
+func (f *faults) holdApps(r *rand.Rand) {
+	name := f.member(r)
+	there, back := route{appAddress, name + ":1"}, route{name + ":1", appAddress}
+	for _, way := range oneOf(r, []route{there}, []route{back}, []route{there, back}) {
+		defer f.c.net.hold(way.from, way.to)()
+	}
+	defer f.timeline.begin(incident{what: "held for the applications", nodes: []string{name}, effect: harmless})()
+	f.last(r)
+}

@@ -43,6 +43,7 @@ var everyFault = []fault{
 	{"members cut off", 0.1, 2, nil, (*faults).cutOff},
 	{"members firewalled", 0.1, 2, nil, (*faults).firewall},
 	{"links slow", 0.1, 3, nil, (*faults).slowLink},
+	{"late delivery", 0.7, 6, hasApps, (*faults).holdApps},
 	{"all starved", 0.1, 1, nil, (*faults).starve},
 	{"nodes stopped", 0.15, 3, hasDisks, (*faults).stopOne},
 	{"nodes killed", 0.15, 4, hasDisks, (*faults).killOne},

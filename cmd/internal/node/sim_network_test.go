@@ -165,15 +165,22 @@ func (nw *network) announceHealLocked() {
 }
 
 // clientPrefix begins the addresses of clients. Those reach every node that runs, also one that is cut off from
-// all others.
+// all others. Only a hold that names a client stops its bytes.
 const clientPrefix = "user of "
+
+// lateClose is how long the end of a client's connection follows its last bytes, if those were held. A proxy passes it on
+// when it gets to it, so a node may execute a request whose sender has long gone.
+const lateClose = time.Second
 
 func (r route) isClient() bool {
 	return strings.HasPrefix(r.from, clientPrefix) || strings.HasPrefix(r.to, clientPrefix)
 }
 
 func (nw *network) heldLocked(r route) bool {
-	return r.from != r.to && !r.isClient() && nw.held[r]+nw.held[route{r.from, ""}]+nw.held[route{"", r.to}] > 0
+	if r.isClient() {
+		return nw.held[r] > 0
+	}
+	return r.from != r.to && nw.held[r]+nw.held[route{r.from, ""}]+nw.held[route{"", r.to}] > 0
 }
 
 // stall is hold in both directions.
@@ -285,7 +292,7 @@ func (s *endpoint) passes(ctx context.Context, to string) error {
 		held := s.nw.heldLocked(route{s.address, to}) || s.nw.heldLocked(route{to, s.address}) || s.nw.firewalled[s.address] > 0
 		moved := s.nw.moved
 		s.nw.mu.Unlock()
-		if !held {
+		if !held || (route{s.address, to}).isClient() { // a proxy, or the kernel of a frozen node, still accepts
 			return nil
 		}
 		select {
@@ -346,6 +353,7 @@ type flow struct {
 	packets      []packet
 	buffer       bytes.Buffer // the bytes of the packets
 	end          error        // what the reader gets after the packets; nil while there may be more
+	endAt        time.Time    // and not before this
 	readerClosed bool         // the other end reads no more
 	changed      *sync.Cond
 	// alarm wakes the waiters at alarmAt, which is zero unless it is set. Nodes move their deadlines with every frame,
@@ -449,12 +457,17 @@ func (c *conn) takeLocked(b []byte) (n int, due time.Time, err error) {
 		return 0, due, f.end
 	case c.nw.heldLocked(f.route):
 		return 0, due, nil
+	case len(f.packets) == 0 && time.Now().Before(f.endAt):
+		return 0, f.endAt, nil
 	case len(f.packets) == 0:
 		return 0, due, f.end
 	case time.Now().Before(f.packets[0].due):
 		return 0, f.packets[0].due, nil
 	}
 
+	if f.end != nil && f.route.isClient() && time.Since(f.packets[0].due) > lateClose {
+		f.endAt = time.Now().Add(lateClose)
+	}
 	for n < len(b) && len(f.packets) > 0 && !time.Now().Before(f.packets[0].due) {
 		p := &f.packets[0]
 		moved := copy(b[n:], f.buffer.Next(min(p.size, len(b)-n)))

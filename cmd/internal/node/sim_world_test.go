@@ -32,6 +32,10 @@ type world struct {
 	loadRate int  // of further PUTs, in bytes a second
 	churn    bool // nodes join and leave
 
+	apps         bool          // programs use the Go client
+	appRoundTrip time.Duration // between them and each node
+	hotKey       bool          // one of them queues transactions at one key, for a while
+
 	faults           []fault
 	concurrentFaults int
 	longestFault     time.Duration
@@ -72,6 +76,9 @@ var everyTrait = []trait{
 	{"retransmissions", 0.25, hasZones, func(w *world) { w.retransmissions = 0.005 }},
 	{"idle", 0.15, hasPlainLoad, func(w *world) { w.idle = true }},
 	{"heavy load", 0.2, hasPlainLoad, func(w *world) { w.loadRate, w.length = 5e6, 80*time.Second }},
+	{"applications", 0.6, hasPlainLoad, func(w *world) { w.apps = true }},
+	{"far applications", 0.2, hasApps, func(w *world) { w.appRoundTrip = 400 * time.Millisecond }},
+	{"a hot key", 0.2, hasApps, func(w *world) { w.hotKey, w.jitter = true, 15*time.Millisecond }},
 	{"late faults", 0.4, nil, func(w *world) { w.calm, w.length = time.Minute, w.length+30*time.Second }},
 	{"long faults", 0.6, nil, func(w *world) { w.longestFault = time.Minute }},
 	{"overlapping faults", 0.4, nil, func(w *world) { w.concurrentFaults = maxConcurrentFaults }},
@@ -80,6 +87,7 @@ var everyTrait = []trait{
 func hasDisks(w *world) bool     { return w.onDisk > 0 }
 func isInMemory(w *world) bool   { return w.onDisk == 0 }
 func hasZones(w *world) bool     { return w.zones }
+func hasApps(w *world) bool      { return w.apps }
 func hasChurn(w *world) bool     { return w.churn }
 func hasPlainLoad(w *world) bool { return !w.churn && !w.idle }
 
@@ -193,9 +201,13 @@ func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 	return m, members
 }
 
-// transit is network.transit. Each client is beside its node.
+// transit is network.transit. Each client but the applications is beside its node.
 func (w *world) transit(r route, random *rand.Rand) time.Duration {
 	took := cloudRoundTrip/2 + between(random, 0, w.jitter+cloudRoundTrip/10)
+	if r.between(appAddress, "") {
+		return took + w.appRoundTrip/2
+	}
+
 	isInThirdZone := func(address string) bool { return address == "n3:1" || address == "n6:1" }
 	if r.isClient() || isInThirdZone(r.from) == isInThirdZone(r.to) {
 		return took

@@ -27,8 +27,8 @@ const (
 
 var largeValue = []byte(strings.Repeat("x", 4<<20))
 
-// crowd is a set of requests that wait for the same cause.
-type crowd struct {
+// waiterCrowd is a set of requests that wait for the same cause.
+type waiterCrowd struct {
 	*cluster
 	running  sync.WaitGroup
 	mu       sync.Mutex
@@ -37,7 +37,7 @@ type crowd struct {
 }
 
 // startSmall starts a, b and c with one replica.
-func (c *cluster) startSmall(options ...func(*Config)) *crowd {
+func (c *cluster) startSmall(options ...func(*Config)) *waiterCrowd {
 	c.start("a", func(cfg *Config) { cfg.Replicas = 1 })
 	options = append(options, func(cfg *Config) {
 		cfg.Limits.LargeBytes, cfg.Limits.Connections, cfg.Limits.Waiting = smallNodeLargeBytes, smallNodeConnections, smallNodeLongPolls
@@ -47,11 +47,11 @@ func (c *cluster) startSmall(options ...func(*Config)) *crowd {
 		c.join(name, "a")
 	}
 	time.Sleep(10 * time.Second) // partitions move
-	return &crowd{cluster: c, statuses: make(map[int]int)}
+	return &waiterCrowd{cluster: c, statuses: make(map[int]int)}
 }
 
 // add starts requests, and gives the node time to admit or refuse them.
-func (w *crowd) add(count int, request func(i int) (status int)) {
+func (w *waiterCrowd) add(count int, request func(i int) (status int)) {
 	for i := range count {
 		w.waiting.Add(1)
 		w.running.Go(func() {
@@ -65,7 +65,7 @@ func (w *crowd) add(count int, request func(i int) (status int)) {
 	time.Sleep(100 * time.Millisecond)
 }
 
-func (w *crowd) request(method, path string, body []byte, headers ...string) func(int) int {
+func (w *waiterCrowd) request(method, path string, body []byte, headers ...string) func(int) int {
 	return func(int) int {
 		resp, _ := w.client("b").Do(method, path, body, headers...)
 		return resp.Status
@@ -73,7 +73,7 @@ func (w *crowd) request(method, path string, body []byte, headers ...string) fun
 }
 
 // expectNoHarm sends requests for other keys, which must all succeed while some of the crowd still wait.
-func (w *crowd) expectNoHarm(primaries ...string) {
+func (w *waiterCrowd) expectNoHarm(primaries ...string) {
 	w.t.Helper()
 	for _, primary := range primaries {
 		key := w.keyAt(primary, "other")
@@ -93,7 +93,7 @@ func (w *crowd) expectNoHarm(primaries ...string) {
 }
 
 // expectEnd is called when the cause is gone. Those who still wait must succeed, and all others have got one of refusals.
-func (w *crowd) expectEnd(endCause func(), refusals ...int) {
+func (w *waiterCrowd) expectEnd(endCause func(), refusals ...int) {
 	w.t.Helper()
 	time.Sleep(2 * time.Second) // the queues have timed out
 	waiting := int(w.waiting.Load())
@@ -115,7 +115,7 @@ func (w *crowd) expectEnd(endCause func(), refusals ...int) {
 }
 
 // lock has a's coordinator stand still while it holds a key, which it returns.
-func (w *crowd) lock(primary string) (key string, holder *pausedTxn) {
+func (w *waiterCrowd) lock(primary string) (key string, holder *pausedTxn) {
 	key = w.keyAt(primary, "locked/")
 	put := func(key string) txn.Line {
 		return txn.Line{Op: partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: partition.Content{Bytes: []byte("1")}.Value()}}
@@ -127,16 +127,16 @@ func TestWaitersForLockHarmNobody(t *testing.T) {
 	const many = smallNodeRequests + 100
 	ndjson := []string{"Content-Type", "application/x-ndjson"}
 
-	for name, wait := range map[string]func(w *crowd, key string){
-		"reads":        func(w *crowd, key string) { w.add(many, w.request("GET", "/db/"+key, nil)) },
-		"writes":       func(w *crowd, key string) { w.add(many, w.request("PUT", "/db/"+key, []byte("2"))) },
-		"large writes": func(w *crowd, key string) { w.add(20, w.request("PUT", "/db/"+key, largeValue)) },
-		"idempotent writes": func(w *crowd, key string) {
+	for name, wait := range map[string]func(w *waiterCrowd, key string){
+		"reads":        func(w *waiterCrowd, key string) { w.add(many, w.request("GET", "/db/"+key, nil)) },
+		"writes":       func(w *waiterCrowd, key string) { w.add(many, w.request("PUT", "/db/"+key, []byte("2"))) },
+		"large writes": func(w *waiterCrowd, key string) { w.add(20, w.request("PUT", "/db/"+key, largeValue)) },
+		"idempotent writes": func(w *waiterCrowd, key string) {
 			w.add(many, func(i int) int {
 				return w.request("POST", "/db/"+key+"?add=1", nil, "Idempotency-Key", fmt.Sprint(i))(i)
 			})
 		},
-		"transactions": func(w *crowd, key string) {
+		"transactions": func(w *waiterCrowd, key string) {
 			w.add(140, func(i int) int {
 				lines := []string{addLine(key, 1)}
 				for j := range 20 {
@@ -146,20 +146,22 @@ func TestWaitersForLockHarmNobody(t *testing.T) {
 				return resp.Status
 			})
 		},
-		"batches": func(w *crowd, key string) { w.add(many, w.request("POST", "/db", []byte(addLine(key, 1)), ndjson...)) },
-		"listings": func(w *crowd, key string) {
+		"batches": func(w *waiterCrowd, key string) {
+			w.add(many, w.request("POST", "/db", []byte(addLine(key, 1)), ndjson...))
+		},
+		"listings": func(w *waiterCrowd, key string) {
 			w.add(40, w.request("GET", "/db?prefix=locked/", nil))
 			w.send("b", "GET", "/db?prefix=other", "")
 		},
-		"counts": func(w *crowd, key string) {
+		"counts": func(w *waiterCrowd, key string) {
 			w.add(10, w.request("GET", "/db?prefix=locked/&count", nil))
 			w.send("b", "GET", "/db?prefix=other&count", "")
 		},
-		"backups": func(w *crowd, key string) {
+		"backups": func(w *waiterCrowd, key string) {
 			w.add(40, w.request("GET", fmt.Sprintf("/db?snapshot&partition=%d", partition.Of([]byte(key), w.partitions)), nil))
 			w.send("b", "GET", fmt.Sprintf("/db?snapshot&partition=%d", (partition.Of([]byte(key), w.partitions)+1)%16), "")
 		},
-		"woken long polls": func(w *crowd, key string) {
+		"woken long polls": func(w *waiterCrowd, key string) {
 			w.add(100, w.request("GET", "/db/"+key, nil, "Prefer", "wait=1"))
 			time.Sleep(time.Second)
 			w.send("b", "GET", "/db/other", "", "Prefer", "wait=1")
@@ -243,10 +245,10 @@ func TestCommitPassesTheWritesThatWaitForIt(t *testing.T) {
 }
 
 func TestWaitersForSilentPrimaryHarmNobody(t *testing.T) {
-	for name, wait := range map[string]func(w *crowd, key string){
-		"reads":        func(w *crowd, key string) { w.add(smallNodeRequests, w.request("GET", "/db/"+key, nil)) },
-		"writes":       func(w *crowd, key string) { w.add(smallNodeRequests, w.request("PUT", "/db/"+key, []byte("2"))) },
-		"large writes": func(w *crowd, key string) { w.add(16, w.request("PUT", "/db/"+key, largeValue)) },
+	for name, wait := range map[string]func(w *waiterCrowd, key string){
+		"reads":        func(w *waiterCrowd, key string) { w.add(smallNodeRequests, w.request("GET", "/db/"+key, nil)) },
+		"writes":       func(w *waiterCrowd, key string) { w.add(smallNodeRequests, w.request("PUT", "/db/"+key, []byte("2"))) },
+		"large writes": func(w *waiterCrowd, key string) { w.add(16, w.request("PUT", "/db/"+key, largeValue)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			runSim(t, func(c *cluster) {

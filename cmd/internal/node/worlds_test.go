@@ -22,6 +22,7 @@ import (
 //	everyTrait    sim_world_test.go    machines, distance and load
 //	everyFault    sim_faults_test.go   what goes wrong; each fault records itself in the timeline
 //	startClients  here                 workloads, with their checks of safety
+//	everyApp      sim_apps_test.go     the same for programs that use the Go client
 //	everyCheck    sim_checks_test.go   progress and truth, from the timeline and what the observer saw
 //
 // Simulated time stands still while a goroutine waits for a mutex, so no delay may be served under one.
@@ -74,6 +75,10 @@ func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 		f := startFaults(w, load, m)
 		h := &churn{c: c, w: load, f: f, names: w.names(), r: w.random("turns"), own: make(map[string]string)}
 		result.observer = &observer{w: load, timeline: f.timeline}
+		programs := newApps(w, load, f.timeline)
+		if w.apps {
+			programs.start(everyApp...)
+		}
 
 		switch {
 		case w.churn: // it has a rule of progress of its own, because the nodes that should serve keep changing
@@ -99,6 +104,9 @@ func runWorld(t *testing.T, w *world, script func(*faults)) trial {
 		c.awaitDone(h.names)
 
 		checkClients(members)
+		if err := programs.check(); err != nil {
+			c.t.Error(err)
+		}
 		for key, value := range h.own {
 			c.expect(key, value, members...)
 		}

@@ -6,6 +6,7 @@ package private
 
 import (
 	"context"
+	"net"
 	"net/url"
 
 	"pipelinedht/httpapi/record/sizes"
@@ -17,6 +18,8 @@ type Client interface {
 	Sizes(ctx context.Context, query url.Values, progress func(sizes.Size)) (sizes.Report, error)
 	// ReachesNode reports whether a node confirms that no HTTP proxy is in between. Nodes up to 0.15.0 never do.
 	ReachesNode(ctx context.Context) bool
+	// DialWith replaces the network, for a simulation. Call it before the first request.
+	DialWith(dial func(ctx context.Context, network, address string) (net.Conn, error))
 }
 
 // Of returns the private methods of a *client.Client. Package client sets it.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"net"
-	"net/http"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -16,7 +15,7 @@ func TestHungTLSHandshakeIsSilenceAndLeavesNoConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var open atomic.Int32
 		c := New("https://a:1", "https://b:1")
-		c.http.Transport.(*http.Transport).DialContext = func(context.Context, string, string) (net.Conn, error) {
+		c.cluster.pool.transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
 			near, far := net.Pipe()
 			open.Add(1)
 			go func() {
@@ -26,7 +25,7 @@ func TestHungTLSHandshakeIsSilenceAndLeavesNoConnection(t *testing.T) {
 			return near, nil
 		}
 
-		alive := c.prober.healthOf(c).isAlive()
+		alive := c.cluster.home.isAlive()
 		time.Sleep(time.Minute)
 
 		if alive || open.Load() != 0 {

@@ -234,11 +234,9 @@ func TestCallWaitsIfNoOtherNodeResponds(t *testing.T) {
 		m.a.set(ailment{delay: 10 * time.Second})
 		m.b.set(ailment{frozen: true})
 
-		m.read(m.network.Client(m.a.address), 1)
-		m.a.expect(t, "/", 1)
-
 		m.read(c, 1)
-		m.a.expect(t, "/db", 2)
+
+		m.a.expect(t, "/db", 1)
 		m.b.expect(t, "/db", 0)
 	})
 }

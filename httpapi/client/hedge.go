@@ -1,0 +1,159 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"pipelinedht/partition/failpoint"
+	"pipelinedht/partition/notify"
+)
+
+// A call with a short deadline cannot wait for the verdict that its node is silent. Nor is there a verdict on one connection
+// of a load balancer. So a repeatable call without an answer is hedged (Dean and Barroso, "The Tail at Scale"): its
+// attempt goes on, while another goroutine continues the retry loop at another node, or else on a new connection.
+// The first final result ends both.
+
+const (
+	// maxCopies is how many attempts of a call may be in flight. That is enough to get past a frozen zone.
+	maxCopies = 5
+	// maxHedgedCalls is how many calls may be hedged at a time while their nodes may just be busy, or their keys locked.
+	// Where a hedge helps it soon makes room for the next, and where it does not, these are all that it adds to the load.
+	maxHedgedCalls = 4
+)
+
+// errAnswered ends the attempts of a call that has its result.
+var errAnswered = errors.New("another attempt has been answered")
+
+// hedge is the continuation of a retry loop beside one of its attempts.
+type hedge struct {
+	timer   *time.Timer
+	running sync.WaitGroup
+	hasWon  bool
+	err     error
+}
+
+// mayHedge reports whether a call may have several attempts at once. Large ones would only slow each other.
+func (r *retrier) mayHedge() bool {
+	isLookup := r.call.timeout != 0
+	return r.session.node == nil && (r.call.isForAnyNode() || isLookup) && r.call.isRetryable() && len(r.call.body) < largeBody
+}
+
+// hedgeDelay returns how long an attempt goes alone. That leaves a share of the deadline for each node, but is not less
+// than a far node needs.
+func (r *retrier) hedgeDelay(a *attempt) time.Duration {
+	delay := idleTimeout
+	if !r.session.failsOver() && (a.call.key() != "" || a.call.isShort() || a.call.timeout != 0) {
+		delay = probeAfter // there is no probe to wait for
+	}
+
+	left := patienceOf(a.ctx, noTimeout)
+	share := left / time.Duration(max(len(a.cluster.nodes()), 2))
+	return max(min(delay, share), min(2*a.node.roundTrip.get(), left/2), time.Millisecond) + a.call.wait
+}
+
+// armHedge returns nil if the attempt is not to be hedged. Otherwise the hedge owns the retrier until joinHedge.
+func (r *retrier) armHedge(ctx context.Context, a *attempt, f attemptFunc) *hedge {
+	if !r.hedges || len(r.awaited)+1 >= maxCopies {
+		return nil
+	}
+
+	h := new(hedge)
+	h.running.Add(1)
+	delay := r.hedgeDelay(a)
+	h.timer = time.AfterFunc(delay, func() {
+		defer h.running.Done()
+		r.awaited = append(r.awaited, a)
+		h.hasWon, h.err = r.runBeside(ctx, a, delay, f)
+		r.awaited = r.awaited[:len(r.awaited)-1]
+	})
+	return h
+}
+
+// runBeside continues the loop as soon as that feeds no overload, and reports whether it has got a final result.
+func (r *retrier) runBeside(ctx context.Context, a *attempt, delay time.Duration, f attemptFunc) (hasWon bool, err error) {
+	isExempt := r.call.isUrgent || r.call.isLongPoll()
+	for waited := delay; a.isReceiving.Swap(false) || !(isExempt || r.isWorthHedging(waited)); waited += delay {
+		if !notify.Sleep(a.ctx, delay) {
+			return false, nil
+		}
+	}
+
+	if failpoint.On(failpoint.CutAttempts) {
+		a.abort(errIdle)
+	}
+
+	r.via = anyConnection
+	if r.awaits(r.otherNode()) {
+		r.via = newConnection
+	}
+	if r.via == anyConnection && !a.node.hasAnsweredWithin(delay) {
+		a.node.suspect() // the load only moves
+	} else if !isExempt && !r.hasHedgeSlot {
+		select {
+		case a.cluster.hedges <- struct{}{}:
+			r.hasHedgeSlot = true
+			defer r.releaseHedgeSlot()
+		case <-a.ctx.Done():
+		}
+	}
+	if a.ctx.Err() != nil {
+		return false, nil
+	}
+
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	context.AfterFunc(a.ctx, func() {
+		if context.Cause(a.ctx) == errAnswered {
+			cancel(errAnswered)
+		}
+	})
+	if err = r.run(ctx, f); isTransient(err) {
+		return false, nil
+	}
+	a.abort(errIdle)
+	return true, err
+}
+
+// isWorthHedging rules out a node that is overloaded, and the handshake of a new connection before the old one is silent.
+func (r *retrier) isWorthHedging(waited time.Duration) bool {
+	n := r.otherNode()
+	return !n.window.isOverloaded() && (!r.awaits(n) || waited >= probeAfter)
+}
+
+func (r *retrier) releaseHedgeSlot() {
+	<-r.session.cluster.hedges
+	r.hasHedgeSlot = false
+}
+
+// joinHedge waits for the hedge of an attempt that has ended with err, and returns the better of their results.
+func (r *retrier) joinHedge(h *hedge, err error) error {
+	if h == nil || h.timer.Stop() {
+		return err
+	}
+
+	h.running.Wait()
+	if !h.hasWon || !isTransient(err) {
+		return err
+	}
+	r.uncertain = r.uncertain || errors.Is(err, ErrUnknown)
+	return h.err
+}
+
+// isAwaiting reports whether an earlier attempt is still in flight.
+func (r *retrier) isAwaiting() bool {
+	return slices.ContainsFunc(r.awaited, func(a *attempt) bool { return a.ctx.Err() == nil })
+}
+
+func (r *retrier) awaits(n *node) bool {
+	return slices.ContainsFunc(r.awaited, func(a *attempt) bool { return a.node == n })
+}
+
+// otherNode returns the node for a hedge, which is one without an attempt if there is any. Each failure moves it on.
+func (r *retrier) otherNode() *node {
+	c := r.session.cluster
+	nodes := c.searchOrder(c.turn.Load() + uint32(r.failures))
+	return nodes[max(slices.IndexFunc(nodes, func(n *node) bool { return !r.awaits(n) }), 0)]
+}

@@ -1,0 +1,105 @@
+package client_test
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pipelinedht/httpapi/client"
+)
+
+func callRenew(ctx context.Context, c *client.Client) error {
+	return c.Renew(ctx, "k", time.Minute, client.Condition{IfVersion: 7})
+}
+
+var repeatableCalls = map[string]clientCall{"get": callGet, "add": callAdd, "renew": callRenew}
+
+// silentAtFirst answers no request for a key until so many have come.
+func silentAtFirst(requests int32) ailment {
+	var seen atomic.Int32
+	return ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+		if seen.Add(1) <= requests {
+			<-r.Context().Done()
+		}
+		serveKeys(w, r)
+	}}
+}
+
+func TestMoreAddressesShortenNoDeadline(t *testing.T) {
+	for _, roundTrip := range []time.Duration{400 * time.Millisecond, 1500 * time.Millisecond} {
+		forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
+			for _, node := range []*machine{m.a, m.b, m.c} {
+				node.set(ailment{delay: roundTrip})
+			}
+			c := m.network.Client(m.a.address, slices.Repeat([]string{m.b.address, m.c.address, m.a.address}, 3)...)
+
+			for range 10 {
+				mustSucceed(t, call(m.deadline(4*roundTrip), c))
+			}
+		})
+	}
+}
+
+func TestShortDeadlineOutlivesFrozenNodes(t *testing.T) {
+	forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
+		c := m.network.Client(m.a.address, m.b.address, m.c.address)
+		mustSucceed(t, call(t.Context(), c))
+		time.Sleep(time.Second)
+		m.a.set(ailment{frozen: true})
+		m.b.set(ailment{frozen: true})
+		m.c.set(ailment{work: 50 * time.Millisecond})
+
+		var callers sync.WaitGroup
+		for range 15 {
+			callers.Go(func() { mustSucceed(t, call(m.deadline(300*time.Millisecond), c)) })
+		}
+		callers.Wait()
+	})
+}
+
+func TestRepeatableCallLeavesSilentConnectionsOfOnlyAddress(t *testing.T) {
+	forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
+		m.a.set(silentAtFirst(2))
+
+		mustSucceed(t, call(m.within(noticed), m.network.Client(m.a.address)))
+	})
+}
+
+func TestUnrepeatableWriteIsNotHedged(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		m.a.set(silentAtFirst(1))
+
+		expectKind(t, "put", callPut(m.deadline(time.Minute), m.network.Client(m.a.address)), client.ErrUnknown)
+	})
+}
+
+func TestRefusedHedgeLeavesTheOutcomeUnknown(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.clientAtA()
+		m.a.set(silentAtFirst(1))
+		m.b.set(ailment{keys: func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }})
+
+		expectKind(t, "add", callAdd(m.deadline(time.Second), c), client.ErrUnknown)
+	})
+}
+
+func TestFewCallsAreHedgedAtANodeThatIsOnlySlow(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		const calls = 50
+		c := m.network.Client(m.a.address)
+		m.a.set(ailment{work: 1500 * time.Millisecond})
+
+		var callers sync.WaitGroup
+		for range calls {
+			callers.Go(func() { m.read(c, 1) })
+		}
+		time.Sleep(1400 * time.Millisecond)
+
+		m.a.expect(t, "/db", calls+4)
+		callers.Wait()
+	})
+}

@@ -1,0 +1,105 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// idleConnections is how many connections a Client keeps to each node. With fewer than it has calls in flight, it
+// would keep closing some and opening others. The node closes those that stay idle.
+const idleConnections = 1024
+
+type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// pool has the nodes and connections that a Client shares with its copies.
+type pool struct {
+	seeds     []string // the addresses passed to New
+	fence     *labelFence
+	tlsErr    error // why the TLS settings could not be loaded
+	wallClock func() time.Time
+
+	transport *http.Transport
+	// These are copies of it, made at their first use. Probes have connections of their own, and singleUse keeps none.
+	probes, singleUse func() *http.Transport
+	dials             atomic.Uint64 // how many connections were opened
+	handoffs          *handoffs
+
+	mu         sync.Mutex
+	nodes      map[[2]string]*node // by scheme and address
+	probeCtx   context.Context     // of the probes in flight; nil before the first
+	stopProbes context.CancelFunc
+}
+
+func newPool(seeds []string, tlsCfg *tls.Config, tlsErr error) *pool {
+	p := &pool{seeds: seeds, fence: &labelFence{given: seeds}, wallClock: time.Now, handoffs: newHandoffs(), nodes: make(map[[2]string]*node)}
+	p.transport = &http.Transport{MaxIdleConnsPerHost: idleConnections, DisableCompression: true, ExpectContinueTimeout: time.Second}
+	p.transport.DialContext = p.counted(newDialer().DialContext)
+	p.transport.TLSClientConfig, p.tlsErr = tlsCfg, tlsErr
+
+	copyTransport := func(isSingleUse bool) func() *http.Transport {
+		return sync.OnceValue(func() *http.Transport {
+			t := p.transport.Clone()
+			t.TLSHandshakeTimeout = connectTimeout // a handshake outlives its request, so they would pile up at a frozen node
+			t.IdleConnTimeout = idleTimeout
+			t.DisableKeepAlives = isSingleUse
+			return t
+		})
+	}
+	p.probes, p.singleUse = copyTransport(false), copyTransport(true)
+	return p
+}
+
+// counted returns a dial function that counts its connections, and obeys the dialPacer of its request.
+func (p *pool) counted(dial dialFunc) dialFunc {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		pacer, _ := ctx.Value(dialPacerKey{}).(*dialPacer)
+		conn, err := pacer.dial(ctx, dial, network, address)
+		if err == nil {
+			p.dials.Add(1)
+		}
+		return conn, err
+	}
+}
+
+func (p *pool) node(scheme, address string) *node {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	key := [2]string{scheme, address}
+	n := p.nodes[key]
+	if n == nil {
+		n = &node{pool: p, scheme: scheme, address: address, window: window{size: openWindow}, dials: make(chan struct{}, maxDials)}
+		n.hotKeys.byKey = make(map[string]keyLoad)
+		p.nodes[key] = n
+	}
+	return n
+}
+
+// probeContext returns the context for a probe, which the next close cancels.
+func (p *pool) probeContext() context.Context {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.probeCtx == nil {
+		p.probeCtx, p.stopProbes = context.WithCancel(context.Background())
+	}
+	return p.probeCtx
+}
+
+// close ends the probes without a verdict, and closes idle connections. A shared one closes as soon as it is idle.
+func (p *pool) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.probeCtx != nil {
+		p.stopProbes()
+		p.probeCtx = nil
+		p.probes().CloseIdleConnections()
+	}
+	for _, n := range p.nodes {
+		n.link.close()
+	}
+	p.transport.CloseIdleConnections()
+}

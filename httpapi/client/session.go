@@ -1,0 +1,138 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+)
+
+// session is the way into a cluster for the calls of one operation. It is a value, which an operation narrows as it needs.
+type session struct {
+	// These are the Client's fields when the operation began.
+	token          string
+	waits          func(error)
+	retryAllWrites bool
+	disableMerging bool
+
+	cluster   *cluster
+	clusterID string // if not empty, calls are for this cluster, even if the nodes move to another one
+	node      *node  // if not nil, calls go only there
+	mayLeave  bool   // a loop has picked that node, and goes on elsewhere if a call is aborted
+
+	background     bool          // calls have low priority
+	extraRetry     time.Duration // how much longer than retryTimeout a long-running operation retries
+	toleratesDoubt bool          // the operation copes with an unknown outcome, so no write has to wait for a silent node
+}
+
+func (c *Client) session() session {
+	return session{token: c.Token, waits: c.Waits, retryAllWrites: c.RetryAllWrites, disableMerging: c.DisableMerging, cluster: c.cluster}
+}
+
+// pinnedTo returns a session for the cluster with that ID, or for "" one that names none to its node.
+func (s session) pinnedTo(clusterID string) session {
+	s.clusterID = clusterID
+	return s
+}
+
+// at returns a session for one node. Its calls name the cluster.
+func (s session) at(n *node) session {
+	s.clusterID = s.targetCluster()
+	s.node = n
+	s.mayLeave = true
+	return s
+}
+
+func (s session) currentNode() session { return s.at(s.cluster.nodeAt(s.cluster.turn.Load())) }
+
+func (s session) failsOver() bool { return s.node == nil && len(s.cluster.nodes()) > 1 }
+
+// nodeAt returns the node at an address that the cluster has reported, or nil if it must not get the token: see Client.At.
+func (s session) nodeAt(address string) *node {
+	p := s.cluster.pool
+	scheme := s.cluster.home.scheme
+	if scheme == "https" || s.token == "" || hasAddress(p.seeds, address) || (isLoopback(address) && isLoopback(p.seeds[0])) {
+		return p.node(scheme, address)
+	}
+	if getenv("DHT_CA") != "" {
+		return p.node("https", address)
+	}
+	return nil
+}
+
+// open makes a call whose response is a stream. The caller closes the body, and then cancels ctx.
+func (s session) open(ctx context.Context, call call) (resp *http.Response, err error) {
+	call.isStream = true
+	err = s.newRetrier(&call).run(ctx, func(_ context.Context, a *attempt) (err error) {
+		resp, err = a.send()
+		return err
+	})
+	return resp, err
+}
+
+// fetch makes a call, and returns the body and header of a successful response.
+func (s session) fetch(ctx context.Context, call call) ([]byte, http.Header, error) {
+	call.wait = min(call.wait, maxWait)
+	r := s.newRetrier(&call)
+	r.hedges = r.mayHedge()
+
+	var first firstResult
+	if err := r.run(ctx, first.fetch); err != nil {
+		return nil, nil, err
+	}
+
+	if s.failsOver() {
+		s.learnRoute(first.header)
+	}
+	return first.body, first.header, nil
+}
+
+// firstResult is what a call returns. With hedging, several attempts may get a response.
+type firstResult struct {
+	mu      sync.Mutex
+	isFinal bool
+	body    []byte
+	header  http.Header
+	err     error
+}
+
+// fetch is an attemptFunc.
+func (f *firstResult) fetch(_ context.Context, a *attempt) error {
+	body, header, err := a.sendAndRead()
+	if err != nil {
+		return err
+	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !f.isFinal {
+		f.body, f.header = body, header
+		if a.call.parseOutcome != nil {
+			f.err = a.call.parseOutcome(body)
+		}
+		f.isFinal = !isTransient(f.err)
+	}
+	return f.err
+}
+
+// readJSON makes a GET, and decodes the JSON response.
+func readJSON[T any](ctx context.Context, s session, get call) (v T, err error) {
+	get.method = http.MethodGet
+	get.header = http.Header{"Accept": {"application/json"}}
+	body, _, err := s.fetch(ctx, get)
+	if err != nil {
+		return v, err
+	}
+
+	err = json.Unmarshal(body, &v)
+	if err == nil && string(bytes.TrimSpace(body)) == "null" {
+		err = errNoNode
+	}
+	if err != nil {
+		return *new(T), get.fail(fmt.Errorf("read the response: %w", err), false)
+	}
+	return v, nil
+}
