@@ -223,11 +223,12 @@ func (a *apps) compareSettings() {
 
 // heatKey lets many callers queue for one key, each for seconds.
 func (a *apps) heatKey(c *client.Client) {
-	const callers, length = 120, 15 * time.Second
+	const callers, length = 200, 15 * time.Second
 	end := time.Now().Add(length)
 	for i := range callers {
 		writes := []record.Operation{{Record: record.Record{Key: fmt.Sprint("buyer/", i)}}, {Record: record.Record{Key: "stock"}}}
 		a.load.spawn(func() {
+			time.Sleep(time.Duration(i) * length / callers / 4) // the client first sees what is usual
 			for time.Now().Before(end) && a.load.sleep(workInterval) {
 				_, _ = c.Atomic(a.load.ctx, writes) // the bank checks what transactions do
 			}
