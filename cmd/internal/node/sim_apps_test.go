@@ -94,6 +94,8 @@ func (a *apps) complain(failure error, excuses func(*incident) bool) {
 	})
 }
 
+func anyIncident(*incident) bool { return true }
+
 func (a *apps) dial(ctx context.Context, _, address string) (conn net.Conn, err error) {
 	if address != balancer {
 		return a.station.dial(ctx, address)
@@ -214,7 +216,7 @@ func (a *apps) compareSettings() {
 				go func() { reference <- read(plain, deadline/2) }()
 				err := read(c, deadline)
 				if <-reference == nil && err != nil && a.world.retransmissions == 0 { // which strike one read, and spare the other
-					a.complain(fmt.Errorf("a read fails only with %s: %w", name, err), func(*incident) bool { return true })
+					a.complain(fmt.Errorf("a read fails only with %s: %w", name, err), anyIncident)
 				}
 			}
 		})
@@ -223,14 +225,19 @@ func (a *apps) compareSettings() {
 
 // heatKey lets many callers queue for one key, each for seconds.
 func (a *apps) heatKey(c *client.Client) {
-	const callers, length = 200, 15 * time.Second
+	const callers, length = 100, 15 * time.Second
+	put := func(key string) record.Operation {
+		return record.Operation{Record: record.Record{Key: key, Value: []byte("v")}}
+	}
 	end := time.Now().Add(length)
 	for i := range callers {
-		writes := []record.Operation{{Record: record.Record{Key: fmt.Sprint("buyer/", i)}}, {Record: record.Record{Key: "stock"}}}
+		writes := []record.Operation{put(fmt.Sprint("buyer/", i)), put("stock")}
 		a.load.spawn(func() {
 			time.Sleep(time.Duration(i) * length / callers / 4) // the client first sees what is usual
 			for time.Now().Before(end) && a.load.sleep(workInterval) {
-				_, _ = c.Atomic(a.load.ctx, writes) // the bank checks what transactions do
+				if _, err := c.Atomic(a.load.ctx, writes); err != nil && a.load.ctx.Err() == nil {
+					a.complain(err, anyIncident)
+				}
 			}
 		})
 	}
