@@ -235,7 +235,7 @@ func (a *apps) heatKey(c *client.Client) {
 		a.load.spawn(func() {
 			time.Sleep(time.Duration(i) * length / callers / 4) // the client first sees what is usual
 			for time.Now().Before(end) && a.load.sleep(workInterval) {
-				if _, err := c.Atomic(a.load.ctx, writes); err != nil && a.load.ctx.Err() == nil {
+				if _, err := c.Atomic(a.load.c.ctx, writes); err != nil {
 					a.complain(err, anyIncident)
 				}
 			}
