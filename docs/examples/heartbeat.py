@@ -38,7 +38,7 @@ def follow(table: dht.Table, service: str) -> None:
 
 if len(sys.argv) == 4 and sys.argv[1] == "announce":
     # A put waits for a silent node, so give it up in time for the next heartbeat.
-    announce(dht.Table(timeout=TTL / 5), sys.argv[2], sys.argv[3])
+    announce(dht.Table(timeout=TTL / 5, retry_all_writes=True), sys.argv[2], sys.argv[3])
 elif len(sys.argv) == 3 and sys.argv[1] == "follow":
     follow(dht.Table(), sys.argv[2])
 else:

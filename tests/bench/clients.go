@@ -55,7 +55,7 @@ func measureCalls(b *bench) {
 		}
 	}
 	b.compareClients(plainLink, loads, etcdStore, natsStore)
-	b.compareClients(tlsLink, loads, etcdStore, natsStore)
+	b.compareClients(tlsLink, loads, etcdStore, natsStore, releaseStore)
 }
 
 // measureDocuments lists a folder of 50 documents of 1 kB, among the other keys.
