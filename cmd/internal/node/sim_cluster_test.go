@@ -192,6 +192,14 @@ func (c *cluster) start(name string, options ...func(*Config)) *Node {
 // open starts a node, and does not wait until it is ready.
 func (c *cluster) open(name string, options ...func(*Config)) *Node {
 	c.t.Helper()
+	n, err := c.tryOpen(name, options...)
+	if err != nil {
+		c.t.Fatalf("start %s: %v", name, err)
+	}
+	return n
+}
+
+func (c *cluster) tryOpen(name string, options ...func(*Config)) (*Node, error) {
 	cfg := c.config(name)
 	for _, option := range options {
 		option(&cfg)
@@ -203,12 +211,12 @@ func (c *cluster) open(name string, options ...func(*Config)) *Node {
 
 	n, err := Open(c.t.Context(), cfg)
 	if err != nil {
-		c.t.Fatalf("start %s: %v", name, err)
+		return nil, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.nodes[name] = n
-	return n
+	return n, nil
 }
 
 // at has a node listen at another address than NAME:1.

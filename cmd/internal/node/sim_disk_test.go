@@ -13,12 +13,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// device is the speed of a machine's disk. It outlives the node's restarts.
+// device is the speed and the state of a machine's disk. It outlives the node's restarts.
 type device struct {
 	// The time that each fsync of data, and each read of a table, takes.
 	syncTime, readTime atomic.Int64
 	burstTime          atomic.Int64 // the least that an fsync takes during a burst; else 0
 	stalled            atomic.Pointer[diskStall]
+	flaw               atomic.Pointer[flaw] // nil if all files are whole
 }
 
 type diskStall struct {
@@ -110,7 +111,7 @@ func (d *disk) survivingFiles() *vfs.MemFS {
 }
 
 func (d *disk) fs() vfs.FS {
-	return errorfs.Wrap(slowFS{d.files, d}, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	return errorfs.Wrap(slowFS{flawedFS{d.files, d.device}, d}, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		switch op.Kind {
 		case errorfs.OpFileSync, errorfs.OpFileSyncData, errorfs.OpFileSyncTo, errorfs.OpRename, errorfs.OpCreate, errorfs.OpRemove:
 			if d.beforeSync != nil {

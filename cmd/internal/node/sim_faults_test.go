@@ -51,6 +51,7 @@ var everyFault = []fault{
 	{"all killed", 0.1, 1, hasDisks, (*faults).killAll},
 	{"memory lost", 0.7, 3, isInMemory, (*faults).loseMemory},
 	{"indexes dropped", 0.1, 2, hasDisks, (*faults).dropIndex},
+	{"files damaged", 0.2, 6, hasFixedDisks, (*faults).damageSomeFile},
 	{"disks stalled", 0.2, 2, hasDisks, (*faults).stallSomeDisks},
 	{"disks slow at times", 0.1, 2, hasDisks, (*faults).slowDisksForAWhile},
 	{"disks slow for good", 0.5, forGood, hasDisks, (*faults).slowDisksForGood},

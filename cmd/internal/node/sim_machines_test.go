@@ -81,12 +81,19 @@ func (m *machines) disk(name string) *disk {
 }
 
 func (m *machines) open(name string, options ...func(*Config)) {
+	if err := m.tryOpen(name, options...); err != nil {
+		m.c.t.Fatalf("start %s: %v", name, err)
+	}
+}
+
+func (m *machines) tryOpen(name string, options ...func(*Config)) error {
 	d := m.disk(name)
 	disk := func(cfg *Config) {
 		cfg.DataDir, cfg.FS, cfg.ReplaceAfter = filepath.Join(m.dir, name), d.fs(), m.replaceAfter
 		cfg.AwaitSync, cfg.WrapRaftCommit = d.syncWALs, d.commitRaft
 	}
-	m.c.open(name, append(options, disk)...)
+	_, err := m.c.tryOpen(name, append(options, disk)...)
+	return err
 }
 
 // copyDisk copies a node's data directory, for which it restarts the node with the given options. The option that it
