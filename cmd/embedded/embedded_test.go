@@ -243,3 +243,15 @@ func TestImportRegistersNoProfiles(t *testing.T) {
 		t.Errorf("http.DefaultServeMux serves %s", pattern)
 	}
 }
+
+func TestRelativeDataDirSurvivesChdir(t *testing.T) {
+	home := t.TempDir()
+	t.Chdir(home)
+	n := start(t, embedded.Config{DataDir: "data"})
+
+	t.Chdir(t.TempDir())
+	put(t, n, "k", "v")
+	must(t, n.Close()) // which creates files
+
+	expectValue(t, start(t, embedded.Config{DataDir: filepath.Join(home, "data")}), "k", "v")
+}

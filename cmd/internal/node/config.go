@@ -10,7 +10,9 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -167,6 +169,27 @@ func (c Config) validate() error {
 	}
 	if c.Founders.Count > 0 && len(c.Join) == 0 {
 		return fmt.Errorf("%w: --bootstrap-expect needs --join, with the addresses of all founders", ErrConfig)
+	}
+	return nil
+}
+
+// resolvePaths makes all paths absolute, because a program that embeds the node may change its working directory.
+func (c *Config) resolvePaths() error {
+	if c.OwnsProcess {
+		return nil
+	}
+
+	for _, path := range []*string{&c.DataDir, &c.SecretFile, &c.NodeCerts, &c.TLSCert, &c.TLSKey, &c.TLSCA, &c.Tokens} {
+		if *path == "" || filepath.IsAbs(*path) {
+			continue
+		}
+
+		// filepath.Abs trusts $PWD, in which a symbolic link would give ".." another meaning.
+		dir, err := syscall.Getwd()
+		if err != nil {
+			return fmt.Errorf("%w: resolve %s: %w", ErrConfig, *path, err)
+		}
+		*path = filepath.Join(dir, *path)
 	}
 	return nil
 }

@@ -111,6 +111,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
+	if err := cfg.resolvePaths(); err != nil {
+		return nil, err
+	}
 
 	allLogs := newLogSwitch(cfg.Logger.Handler())
 	cfg.Logger = slog.New(allLogs)
