@@ -3,6 +3,7 @@ package rpc
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"unicode/utf8"
 
 	"pipelinedht/partition"
@@ -35,6 +36,11 @@ type remoteError struct {
 }
 
 func (e *remoteError) Error() string { return e.text }
+
+// Is recognizes partition.ErrDamaged. That has no code of its own, so an older node takes it for ErrUnavailable.
+func (e *remoteError) Is(target error) bool {
+	return target == partition.ErrDamaged && e.kind == partition.ErrUnavailable && strings.HasPrefix(e.text, target.Error())
+}
 
 func (e *remoteError) Unwrap() error { return e.kind }
 
