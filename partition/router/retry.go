@@ -58,6 +58,9 @@ func (rt *retrier) routes() (*Routes, error) {
 // true, it waits for the backoff or a new map, whichever comes first.
 func (rt *retrier) shouldRetry(routes *Routes, p partition.ID, err error) bool {
 	rt.lastErr = err
+	if errors.Is(err, partition.ErrDamaged) {
+		return false
+	}
 	if errors.Is(err, partition.ErrOldID) && !rt.hadOldID {
 		rt.hadOldID = true // no backoff: all that the retry needs is a new ID
 		return true
