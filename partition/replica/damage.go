@@ -1,13 +1,18 @@
 package replica
 
-import "pipelinedht/partition"
+import (
+	"slices"
+	"time"
+
+	"pipelinedht/partition"
+)
 
 // Damaged replicas
 //
 // A damaged replica stays in the in-sync set until another replica has the data that it lacks. It still stores
 // entries, but does not lead as long as others are in sync. It reports to its primary, which drops it from the set and
-// sends it a snapshot. Nothing is deleted before that transfer begins. If it is the only in-sync replica, it stays
-// primary, because its readable part is all that is left.
+// sends it a snapshot. Nothing is deleted before the primary has read all of that (Job.MustVerify). A damaged primary
+// stays if it is the only in-sync replica, or all are damaged, because its readable part is the best that is left.
 
 // ReportDamage records that a read has found this node's replica of a partition corrupt. It returns whether that is
 // news.
@@ -28,8 +33,17 @@ func (r *localReplica) isUnusable() bool { return r.damaged || r.log.Missing != 
 
 // isUnfitToLead reports whether the replica must not be primary.
 func (r *localReplica) isUnfitToLead() bool {
-	hasReplacement := len(r.row.InSync) > 1
+	hasReplacement := len(r.row.InSync) > 1 && (r.primary == nil || !r.primary.hasOnlyDamagedFollowers())
 	return r.log.Missing != nil || (r.damaged && hasReplacement)
+}
+
+// hasOnlyDamagedFollowers reports whether no follower can take over, and none has an entry that the primary lacks. Such an
+// entry may be an acknowledged one, if the primary's disk was rolled back.
+func (p *primary) hasOnlyDamagedFollowers() bool {
+	return !slices.ContainsFunc(p.others, func(pr *progress) bool {
+		isNoBetter := pr.state == reported && pr.needsSnapshot && pr.last.Compare(p.log.Last) <= 0
+		return pr.inSync() && !isNoBetter
+	})
 }
 
 // announceDamage makes a damaged primary step down. Any other replica reports the damage to its primary.
@@ -51,10 +65,23 @@ func (r *localReplica) announceDamage() {
 }
 
 // onDamaged proposes to drop a damaged follower from the in-sync set. As a learner it then gets a snapshot.
-func (pr *progress) onDamaged() {
+func (pr *progress) onDamaged(last partition.EntryID) {
 	pr.probeLater()
 	pr.state = reported
+	pr.last = last
 	pr.needsSnapshot = true
 	pr.primary.updateProgress()
 	pr.primary.reconfigure()
+}
+
+// Each attempt at a transfer may read the whole replica before it fails again.
+const minDamageBackoff, maxDamageBackoff = time.Second, time.Minute
+
+// backOffIfDamaged delays the next transfer, if the last has failed at a damaged primary. It is still worth a try, because
+// clients may overwrite the damaged keys.
+func (pr *progress) backOffIfDamaged() {
+	if pr.primary.damaged {
+		pr.backoff = min(max(2*pr.backoff, minDamageBackoff), maxDamageBackoff)
+		pr.retryAt = pr.node.now.Add(pr.backoff)
+	}
 }

@@ -244,3 +244,25 @@ func TestRolledBackPrimaryWithDivergedLogStepsDown(t *testing.T) {
 		}
 	}
 }
+
+// No follower would take over. But one with a longer log may have writes that a rolled-back primary has lost.
+func TestDamagedPrimaryStaysIfAllAreDamaged(t *testing.T) {
+	for last, mayStay := range map[partition.EntryID]bool{{}: true, {Term: 10, Seq: 5}: false} {
+		m := inSync(1, 2, 3)
+		n := newServingPrimary(m)
+		n.ReportDamage(0)
+
+		n.Receive(2, 1, &Report{Term: m.Table[0].Term, NeedsSnapshot: true}, start)
+		n.Tick(start.Add(50 * time.Millisecond))
+		if c := n.Ready().Changes; len(c) > 0 {
+			t.Fatalf("proposed %+v, though node 3 can take over", c)
+		}
+
+		n.Receive(3, 1, &Report{Term: m.Table[0].Term, Last: last, NeedsSnapshot: true}, start)
+		n.Tick(start.Add(100 * time.Millisecond))
+		c := n.Ready().Changes
+		if stays := len(c) == 1 && c[0].NewTerm && len(c[0].InSync) == 1; stays != mayStay {
+			t.Errorf("with a follower at %v: proposed %+v", last, c)
+		}
+	}
+}

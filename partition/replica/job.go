@@ -44,6 +44,8 @@ type Job struct {
 	Keys        [][]byte          // JobTransfer: keys to send in addition to those of the records
 	Tail        partition.Seq     // JobTransfer: if the receiver starts a new log, it needs the records after this one
 	Snapshots   int               // JobTransfer: how many were started for that replica since it was last in sync
+	Overwrites  bool              // JobTransfer: the receiver has a copy, which is incomplete from the first chunk to the last
+	Damaged     bool              // JobTransfer: this replica is known to be damaged
 
 	PrimaryLog *partition.Position // JobRescue
 }
@@ -68,6 +70,13 @@ func (j *Job) Head(pos partition.Position) (*partition.TransferHead, error) {
 
 	h.After, _ = pos.IDAt(max(pos.LogStart-1, min(j.Tail, pos.Commit)))
 	return h, nil
+}
+
+// MustVerify reports whether the rest of the transfer must prove readable before this chunk is sent. The receiver gives
+// its copy up at the first chunk, and may have the very keys that are damaged here. A delta deletes nothing and has to
+// outrun the writes, so it is read twice only for a reason.
+func (j *Job) MustVerify(c *Chunk) bool {
+	return j.Overwrites && c.Head != nil && !c.Last && (c.Head.Reset || j.Damaged)
 }
 
 // JobResult is the result of a Job; see JobKind. With Err there is no result.

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"slices"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
@@ -37,6 +38,9 @@ type progress struct {
 	// Invariant: it is not nil while transferring, and nil while probing.
 	transfer  *transfer
 	snapshots int // started since it was last in sync
+	// A damaged primary whose transfer has failed starts no other before retryAt.
+	retryAt health.Instant
+	backoff time.Duration
 
 	// acked is the sequence up to which entries are durable at the replica. While replicating it only rises. The commit
 	// sequence never advances beyond that of a required replica.
@@ -147,7 +151,7 @@ func (pr *progress) onReport(m *Report) {
 	isForOtherQuery := m.Number != 0 && m.Number != pr.queryNumber
 	switch {
 	case m.NeedsSnapshot && pr.inSync():
-		pr.onDamaged()
+		pr.onDamaged(m.Last)
 		return
 	case m.Number == 0 && (p.phase != recovering || !pr.inSync()):
 		beingReplaced := pr.state == transferring && pr.transfer.snapshot
@@ -160,7 +164,7 @@ func (pr *progress) onReport(m *Report) {
 		return
 	case pr.inSync() && p.isRolledBack(m.Last):
 		// The replica had these entries, so its disk was rolled back.
-		pr.onDamaged()
+		pr.onDamaged(m.Last)
 		return
 	case pr.inSync() && p.log.Last.Seq < m.Commit: // this node's disk was rolled back
 		p.damaged = true
@@ -215,6 +219,7 @@ func (pr *progress) catchUp() {
 	p := pr.primary
 	switch {
 	case pr.isFullLearner(): // it gets nothing until it has space
+	case p.node.now < pr.retryAt:
 	case pr.needsSnapshot && p.proposed.includes(pr.id): // if the proposal succeeds, it is dropped first
 	case pr.needsSnapshot && p.durable < pr.resendUpTo:
 		// Acks from before the damage may still arrive. They hold again only if the snapshot has those entries.

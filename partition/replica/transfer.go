@@ -149,6 +149,7 @@ func (t *transfer) start() {
 		Kind: JobTransfer, Partition: p.id, Term: p.row.Term, Transfer: t.number, To: t.to.id,
 		Snapshot: t.snapshot, SingleChunk: t.singleChunk, After: t.after, Keys: t.keys, Urgent: t.isUrgent(),
 		Tail: p.trimPoint(p.node.cfg.newLogRecords()), Snapshots: t.to.snapshots,
+		Overwrites: t.to.last.Seq > 0, Damaged: p.damaged,
 	})
 }
 
@@ -193,6 +194,7 @@ func (r *localReplica) onChunkBuilt(job Job, m *Chunk, err error) {
 		return
 	case err != nil:
 		t.to.probeLater() // unreadable data may stay so for long: do not retry at once
+		t.to.backOffIfDamaged()
 		return
 	}
 
