@@ -116,7 +116,7 @@ groups:
         expr: increase(dht_copies_found_damaged_total[1d]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} found corrupt data and repaired it from other replicas. Check its disk."
+          summary: "{{ $labels.instance }} found corrupt data. dht status says if it cannot repair that. Check its disk."
       - alert: DHTCertificateEnds
         expr: dht_certificate_days_left < 14
         labels: {severity: warning}

@@ -186,6 +186,9 @@ func (r *Raft) Leader() (partition.NodeID, bool) {
 // WriteStall returns how long the running write to Raft's file has taken, in whole seconds.
 func (r *Raft) WriteStall() time.Duration { return r.store.WriteStall() }
 
+// Verify is raftfix.Store.Verify.
+func (r *Raft) Verify() error { return r.store.Verify() }
+
 // SetStuck is raftfix.Raft.SetStuck.
 func (r *Raft) SetStuck(isStuck bool) { r.raft.SetStuck(isStuck) }
 

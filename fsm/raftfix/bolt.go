@@ -12,14 +12,16 @@ var valuesBucket = []byte("conf")
 
 type pair struct{ key, value []byte }
 
-// setAtomically stores several values in one transaction, for which raft-boltdb has no method. Nor does it expose its
-// database, and a file cannot be opened twice, so this takes the private field. If an upgrade changes that, any write of
-// a value panics, and so every test with a file fails.
-func setAtomically(store *raftboltdb.BoltStore, pairs []pair) error {
+// databaseOf returns the database of a store. raft-boltdb does not expose it, and a file cannot be opened twice, so this
+// takes the private field. If an upgrade changes that, any write of a value panics, and so every test with a file fails.
+func databaseOf(store *raftboltdb.BoltStore) *bbolt.DB {
 	field := reflect.ValueOf(store).Elem().FieldByName("conn")
-	db := reflect.NewAt(field.Type().Elem(), field.UnsafePointer()).Interface().(*bbolt.DB)
+	return reflect.NewAt(field.Type().Elem(), field.UnsafePointer()).Interface().(*bbolt.DB)
+}
 
-	return db.Update(func(tx *bbolt.Tx) error {
+// setAtomically stores several values in one transaction, for which raft-boltdb has no method.
+func setAtomically(store *raftboltdb.BoltStore, pairs []pair) error {
+	return databaseOf(store).Update(func(tx *bbolt.Tx) error {
 		for _, p := range pairs {
 			if err := tx.Bucket(valuesBucket).Put(p.key, p.value); err != nil {
 				return err

@@ -208,16 +208,21 @@ func (s *Store) StoreLogs(entries []*raft.Log) error {
 }
 
 func (s *Store) GetLog(index uint64, l *raft.Log) error {
-	return s.read("read", func() error {
-		if err := s.inner.GetLog(index, l); err != nil {
-			return err
-		}
-		if l.Index != index || !bytes.Equal(l.Extensions, entryChecksum(l)) {
-			return fmt.Errorf("%w (log entry %d fails its checksum)", ErrDamaged, index)
-		}
-		l.Extensions = nil
-		return nil
-	})
+	return s.read("read", func() error { return s.readEntry(index, l) })
+}
+
+func (s *Store) readEntry(index uint64, l *raft.Log) error {
+	err := s.inner.GetLog(index, l)
+	switch {
+	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, bolterrors.ErrDatabaseNotOpen):
+		return err
+	case err != nil:
+		return fmt.Errorf("%w (log entry %d: %w)", ErrDamaged, index, err)
+	case l.Index != index || !bytes.Equal(l.Extensions, entryChecksum(l)):
+		return fmt.Errorf("%w (log entry %d fails its checksum)", ErrDamaged, index)
+	}
+	l.Extensions = nil
+	return nil
 }
 
 // HasCommand reports whether the entry at index is readable and has that data. Unlike GetLog it is never fatal, so any
@@ -310,15 +315,19 @@ func (s *Store) Get(key []byte) (value []byte, err error) {
 		if err != nil {
 			return err
 		}
-
-		n := len(v) - crc32.Size
-		if n < 0 || binary.BigEndian.Uint32(v[n:]) != valueChecksum(key, v[:n]) {
-			return fmt.Errorf("%w (%q fails its checksum)", ErrDamaged, key)
-		}
-		value = v[:n]
-		return nil
+		value, err = verifyValue(key, v)
+		return err
 	})
 	return value, err
+}
+
+// verifyValue returns a stored value without its checksum.
+func verifyValue(key, stored []byte) ([]byte, error) {
+	n := len(stored) - crc32.Size
+	if n < 0 || binary.BigEndian.Uint32(stored[n:]) != valueChecksum(key, stored[:n]) {
+		return nil, fmt.Errorf("%w (%.40q fails its checksum)", ErrDamaged, key)
+	}
+	return stored[:n], nil
 }
 
 func (s *Store) SetUint64(key []byte, value uint64) error {

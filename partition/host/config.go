@@ -88,6 +88,8 @@ type Config struct {
 	CPUTime func() time.Duration
 	// RaftStall returns how long the running write to Raft's file has taken. It may be nil.
 	RaftStall func() time.Duration
+	// VerifyRaft reads all of Raft's file, and returns an error if it is damaged. It may be nil.
+	VerifyRaft func() error
 	// TrustedWallClock is the source of timestamps, and the initial value of the TTL clock. It may differ between
 	// machines by minutes. Nil: time.Now.
 	TrustedWallClock func() time.Time
@@ -121,6 +123,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.RaftStall == nil {
 		c.RaftStall = func() time.Duration { return 0 }
+	}
+	if c.VerifyRaft == nil {
+		c.VerifyRaft = func() error { return nil }
 	}
 	if c.TrustedWallClock == nil {
 		c.TrustedWallClock = time.Now

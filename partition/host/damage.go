@@ -1,17 +1,24 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/notify"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/storage"
 )
 
-const scrubInterval = 5 * time.Second
+// repairInterval is short, because damage may block compactions, and writes pile up meanwhile.
+const repairInterval = time.Second
+
+var errInDamagedTable = fmt.Errorf("%w: the replica lies in the bad part of a table", storage.ErrCorrupt)
 
 // reportDamage takes a replica out of service if err, from a read of slot, indicates corruption. Other errors and nil
 // are ignored. The reader then retries, and another replica serves it.
@@ -29,15 +36,83 @@ func (rs *replicas) reportDamage(p partition.ID, slot storage.Slot, err error) {
 	}
 }
 
-// scrub verifies the replicas that have data in a file known to be damaged. Otherwise a follower's damage would show
-// only when it becomes primary, and by then it may be the last replica.
-func (rs *replicas) scrub(ctx context.Context) {
-	for _, suspect := range rs.store.DamagedSlots() {
+// failRead reports the damage, if a client's read has failed at any, and returns the error for that client.
+func (rs *replicas) failRead(p partition.ID, slot storage.Slot, err error) error {
+	rs.reportDamage(p, slot, err)
+
+	isOnlyReplica := slices.Equal(rs.currentMap().Table[p].InSync, []partition.NodeID{rs.self}) && rs.slot(p) == slot
+	if isOnlyReplica && errors.Is(err, storage.ErrCorrupt) {
+		return fmt.Errorf("%w: see dht status; partition %d: %v", partition.ErrDamaged, p, err)
+	}
+	return fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
+}
+
+// repair has the replicas replaced that lie in damaged parts of the store, which can then remove those parts.
+func (rs *replicas) repair(ctx context.Context) {
+	damaged, err := rs.store.Repair(ctx)
+	for _, slots := range damaged {
 		rs.forEach(ctx, func(slot storage.Slot) error {
-			if slot < suspect.First || suspect.Last < slot {
-				return nil
+			if slots.Contains(slot) {
+				return errInDamagedTable
 			}
-			return rs.store.Verify(slot)
+			return nil
 		})
 	}
+
+	if err != nil && ctx.Err() == nil {
+		rs.logger.Warn("cannot repair the store: trying again", "error", err.Error())
+		notify.Sleep(ctx, 10*repairInterval)
+	}
+}
+
+// damage is that of the store and of Raft's file.
+func (h *Host) damage() storage.Damage {
+	d := h.cfg.Store.Damage()
+	if err := h.scrubber.raftDamage.Load(); err != nil {
+		d.Files++
+		d.Err = cmp.Or(d.Err, *err)
+	}
+	return d
+}
+
+// stepAsideIfDamaged ends a node that cannot heal, as soon as the others can do without it. Until then it serves what it
+// can read, and acts like a full node if its writes would hang.
+func (h *Host) stepAsideIfDamaged(context.Context) {
+	damage := h.damage()
+	if h.isBlocked.Swap(damage.BlocksWrites) != damage.BlocksWrites {
+		h.updateFull()
+	}
+
+	routes := h.router.Routes()
+	if damage.Err == nil || !routes.Up {
+		return
+	}
+
+	var suspects []partition.NodeID
+	h.core.do(func(core *replica.Node, now health.Instant) { suspects = core.Suspects(now) })
+	if len(suspects) == 0 && canSpare(routes.Map, h.cfg.Self) {
+		h.fail(damage.Err)
+	}
+}
+
+// canSpare reports whether Raft keeps its quorum without a node, and each of its partitions enough replicas for writes.
+// The map does not name the voters, so all other peers must be up.
+func canSpare(m *partition.Map, node partition.NodeID) bool {
+	const smallestTolerantCluster = 3
+	if len(m.Peers) < smallestTolerantCluster {
+		return false
+	}
+
+	for _, peer := range m.Peers {
+		if m.IsSilent(peer.ID) || (peer.ID == node && peer.Importing) { // no other node has the keys that it brings
+			return false
+		}
+	}
+	return !slices.ContainsFunc(m.Table, func(row partition.Row) bool {
+		others := len(row.InSync)
+		if slices.Contains(row.InSync, node) {
+			others--
+		}
+		return row.HasCopy(node) && others < max(row.MinInSync, 1)
+	})
 }

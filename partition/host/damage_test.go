@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 )
 
 // incompressibleValue returns a value that takes a block of its own.
@@ -169,8 +171,7 @@ func TestDamagedSoleReplicaExpiresIntactKeys(t *testing.T) {
 	})
 }
 
-// When one replica is found damaged, the others in the same table are verified. Otherwise a follower's damage would
-// show only when it becomes primary.
+// Otherwise a follower's damage would show only when it becomes primary, and by then it may be the last replica.
 func TestScrubFindsUnreadDamage(t *testing.T) {
 	const keys = 48
 	synctest.Test(t, func(t *testing.T) {
@@ -188,12 +189,124 @@ func TestScrubFindsUnreadDamage(t *testing.T) {
 		flipBitAt(t, fs, 3, 4)
 		w.start(2, fs, 3)
 		w.waitUntilPlaced(20 * time.Second)
-		for i := range keys {
-			w.expect(1, fmt.Sprint("key", i), incompressibleValue(i))
-		}
 		w.wait(30*time.Second, "both replicas are found damaged", func() bool { return w.node(2).Status().DamagedTotal == 2 })
 		w.wait(20*time.Second, "both are replaced", func() bool { return w.node(2).Status().Damaged == 0 })
 		w.waitUntilPlaced(20 * time.Second)
 		w.waitUntilEqual(1, 2)
 	})
+}
+
+const keysInTables = 200 // several chunks
+
+func tableKey(i int) string { return fmt.Sprintf("key%03d", i) }
+
+// worldWithTables returns nodes that all have the same partition in their tables. Node 1 is its primary.
+func worldWithTables(t *testing.T, nodes ...id) *world {
+	w := newWorld(t, shape{partitions: 1, replicas: len(nodes), nodes: len(nodes)})
+	w.shared.place(func(int) []id { return nodes })
+	w.waitUntilPlaced(5 * time.Second)
+	for i := range keysInTables {
+		w.put(1, tableKey(i), incompressibleValue(i))
+	}
+	for _, n := range nodes {
+		if err := w.node(n).cfg.Store.Reclaim(t.Context(), true); err != nil {
+			t.Fatal(err)
+		}
+	}
+	synctest.Wait()
+	return w
+}
+
+// Each node has lost another block. So every key has two good copies, which an operator can salvage.
+func TestRepairGivesUpNoCopyForADamagedOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := []id{1, 2, 3}
+		w := worldWithTables(t, nodes...)
+		defer w.close()
+		for _, n := range nodes {
+			flipBitAt(t, w.node(n).disk, 5+int(n), 10)
+		}
+		time.Sleep(time.Minute)
+
+		reads := w.node(1).cfg.Store.ReadProgress().Count
+		time.Sleep(20 * time.Second)
+		if reads = w.node(1).cfg.Store.ReadProgress().Count - reads; reads > 4 {
+			t.Errorf("%d reads in 20 s: the transfers do not back off", reads)
+		}
+
+		refused := 0
+		for i := range keysInTables {
+			if copies := w.countReadableCopies(tableKey(i), nodes); copies < 2 {
+				t.Fatalf("key %d has %d copies left", i, copies)
+			}
+
+			start := time.Now()
+			res, err := w.node(3).Get(t.Context(), []byte(tableKey(i)), 64<<10)
+			res.Close()
+			if errors.Is(err, partition.ErrDamaged) && time.Since(start) < time.Second {
+				refused++
+			} else if err != nil {
+				t.Fatalf("key %d, after %v: %v", i, time.Since(start), err)
+			}
+		}
+		if refused == 0 || refused > 2 {
+			t.Errorf("%d keys refused, want those of one block", refused)
+		}
+	})
+}
+
+func (w *world) countReadableCopies(key string, nodes []id) (copies int) {
+	for _, n := range nodes {
+		res, _ := w.node(n).replicas.get(0, []byte(key), 64<<10)
+		if res.Found {
+			copies++
+		}
+		res.Close()
+	}
+	return copies
+}
+
+func TestCanSpare(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*partition.Map)
+		want   bool
+	}{
+		"all in sync":           {func(*partition.Map) {}, true},
+		"itself out of sync":    {func(m *partition.Map) { m.Table[0].InSync = []id{2, 3} }, true},
+		"another out of sync":   {func(m *partition.Map) { m.Table[0].InSync = []id{1, 2} }, false},
+		"the only replica":      {func(m *partition.Map) { m.Table[0] = partition.Row{InSync: []id{1}, MinInSync: 1} }, false},
+		"needed for the quorum": {func(m *partition.Map) { m.Peers, m.Table = m.Peers[:2], nil }, false},
+		"merging its keys":      {func(m *partition.Map) { m.Peers[0].Importing = true }, false},
+	} {
+		all := []id{1, 2, 3}
+		m := &partition.Map{Table: []partition.Row{{InSync: all, Target: all, MinInSync: 2}}}
+		for _, n := range all {
+			m.Peers = append(m.Peers, partition.Peer{ID: n, State: partition.Active})
+		}
+		c.change(m)
+		if got := canSpare(m, 1); got != c.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
+func TestBackupThroughRepairFailsAtOnceAndTheNextIsWhole(t *testing.T) {
+	for _, readsAfter := range []time.Duration{0, 20 * time.Second} { // before the scrub, and after the excise
+		synctest.Test(t, func(t *testing.T) {
+			w := worldWithTables(t, 1, 2, 3)
+			defer w.close()
+			cut := w.openCut(2)
+			flipBit(t, w.node(1).disk)
+			time.Sleep(readsAfter)
+
+			if values, err := w.readCut(2, cut, ""); !errors.Is(err, txn.ErrViewLost) {
+				t.Errorf("after %v: got %d keys, %v", readsAfter, len(values), err)
+			}
+
+			time.Sleep(5 * time.Second)
+			if values, err := w.readCut(2, w.openCut(2), ""); len(values) != keysInTables {
+				t.Errorf("the next backup has %d keys: %v", len(values), err)
+			}
+		})
+	}
 }

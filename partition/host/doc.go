@@ -50,7 +50,7 @@
 //
 //	replicas.go         the replicas in the store; view.go: one of them at a point in time
 //	indexer.go          builds and sweeps the key index, and drops it when space runs short
-//	damage.go           reports and scrubs corrupt replicas
+//	damage.go           has corrupt replicas replaced, and ends a node that cannot heal; scrubber.go looks for damage
 //	ttl_expiry.go       deletes expired values; ttl_clock.go: their clock; ttl_renewal.go: renewals of large ones
 //	tombstone_sweep.go  removes tombstones that are no longer needed
 //
@@ -62,15 +62,15 @@
 // Host.dispatch hands the core's output to the goroutines that do the work. Host.start starts all of them:
 //
 //	sender.run, committer.run, pacer.run, expirer.run, chunkAdmission.run, indexer.run
-//	rescuer.run, rescuer.reportProofs
+//	rescuer.run, rescuer.reportProofs, scrubber.run
 //	transfers.runChunked    starts a goroutine for each transfer
 //	finisher.run             starts a goroutine for each transaction that it finishes
 //	transfers.runRecovery   reads for recoveries; two goroutines
 //	Host.watchMap, Host.proposeChanges
-//	Host.logOwnHealth, Host.logDrops, Host.boundJournals
+//	Host.logOwnHealth, Host.logDrops, Host.boundJournals, Host.stepAsideIfDamaged
 //	Host.tick               10 times a second: drives the core's timers, and enforces timeouts
 //	indexer.supervise       5 times a second: compares the key index with the free space
-//	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, cuts.sweep, replicas.scrub, replicas.keepUpStore    on timers
+//	expirer.pruneIndex, sweeper.sweep, receiptSweeper.sweep, cuts.sweep, replicas.repair, replicas.keepUpStore    on timers
 //
 // Close stops them and waits. Each request from another node has a goroutine to itself (Host.Serve). Only small
 // reads in memory and blind writes start in the goroutine that reads the connection (Host.ServeAtOnce).

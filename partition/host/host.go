@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -37,6 +38,10 @@ type Host struct {
 	finisher *finisher
 	receipts *receiptSweeper
 	indexer  *indexer
+	scrubber *scrubber
+
+	// The node takes no new values while its disk is full, or damage blocks its compactions.
+	isFull, isBlocked atomic.Bool
 
 	// These execute requests for the partitions of which this node is the primary.
 	executor    *executor
@@ -89,7 +94,7 @@ func Open(cfg Config) (*Host, error) {
 	h.ttlClock = &ttlClock{core: h.core, store: cfg.Store, trustedWall: cfg.TrustedWallClock, savedOffset: ttlOffset}
 	h.replicas = &replicas{
 		store: cfg.Store, core: h.core, currentMap: h.Map, logger: cfg.Logger, found: found,
-		keepsJournals: cfg.keepsJournals,
+		self: cfg.Self, keepsJournals: cfg.keepsJournals,
 	}
 
 	h.expirer = &expirer{
@@ -105,6 +110,7 @@ func Open(cfg Config) (*Host, error) {
 		room: cfg.IndexRoom, stepDelay: cfg.IndexStepDelay, pacer: h.pacer, logger: cfg.Logger,
 		woken: make(chan struct{}, 1), grown: make(chan struct{}, 1),
 	}
+	h.scrubber = &scrubber{store: cfg.Store, verifyRaft: cfg.VerifyRaft, pacer: h.pacer, logger: cfg.Logger}
 
 	h.initHandlers()
 	h.initWorkers()
@@ -181,14 +187,15 @@ func (h *Host) start() {
 		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.pacer.run, h.expirer.run,
 		h.rescuer.run, h.rescuer.reportProofs,
 		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery, h.admission.run,
-		h.logOwnHealth, h.logDrops, h.finisher.run, h.indexer.supervise, h.indexer.run,
+		h.logOwnHealth, h.logDrops, h.finisher.run, h.indexer.supervise, h.indexer.run, h.scrubber.run,
 		every(tickInterval, h.tick),
 		every(pruneInterval, h.expirer.pruneIndex),
 		every(sweepInterval, h.sweeper.sweep),
 		every(receiptSweepInterval, h.receipts.sweep),
 		every(cutSweepInterval, h.cuts.sweep),
 		every(journalBoundInterval, h.boundJournals),
-		every(scrubInterval, h.replicas.scrub),
+		every(repairInterval, h.replicas.repair),
+		every(tickInterval, h.stepAsideIfDamaged),
 		every(storeUpkeepInterval, h.replicas.keepUpStore),
 	} {
 		h.wg.Go(func() { run(h.ctx) })
@@ -285,7 +292,12 @@ func (h *Host) Withdraw(ctx context.Context) error {
 // SetFull sets whether the disk is nearly full. While it is, this node gives up the roles that others can take, and
 // accepts no new values.
 func (h *Host) SetFull(full bool) {
-	h.core.do(func(core *replica.Node, now health.Instant) { core.SetFull(full, now) })
+	h.isFull.Store(full)
+	h.updateFull()
+}
+
+func (h *Host) updateFull() {
+	h.core.do(func(core *replica.Node, now health.Instant) { core.SetFull(h.isFull.Load() || h.isBlocked.Load(), now) })
 }
 
 // TTLTime reads the TTL clock. It fails while this node does not know the time.

@@ -2,7 +2,6 @@ package host
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -16,6 +15,7 @@ const noSlot storage.Slot = 0
 
 // replicas maps partitions to this node's replicas in the store, and holds their in-memory state.
 type replicas struct {
+	self          partition.NodeID
 	store         *storage.Store
 	core          *lockedCore // for reportDamage
 	currentMap    func() *partition.Map
@@ -63,8 +63,7 @@ func (rs *replicas) get(p partition.ID, key []byte, maxBytes int) (partition.Res
 
 	rec, found, closer, err := rs.store.Get(slot, key, maxBytes)
 	if err != nil {
-		rs.reportDamage(p, slot, err)
-		return partition.Result{}, fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
+		return partition.Result{}, rs.failRead(p, slot, err)
 	}
 
 	res := resultOf(found, rec)

@@ -15,6 +15,7 @@ import (
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/storage"
 	"pipelinedht/partition/txn"
 )
 
@@ -45,6 +46,7 @@ const (
 	lostUnknown  = "does not have it: it has restarted, or the backup has ended"
 	lostIdle     = "has closed it, because the backup has not read on for too long"
 	lostForSpace = "has closed it, because it is low on space"
+	lostToDamage = "has found its replica damaged: see dht status"
 )
 
 var (
@@ -302,8 +304,12 @@ func (cs *cuts) servePage(caller rpc.Caller, req *rpc.CutPage) error {
 	}
 
 	last, err := cs.read(c, view, req)
-	if err != nil {
+	if errors.Is(err, storage.ErrCorrupt) { // no repair reaches a view, so only a new cut can succeed
 		cs.replicas.reportDamage(req.Partition, view.slot, err)
+		req.Lost = []byte(lostToDamage)
+		return nil
+	}
+	if err != nil {
 		return fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
 	}
 

@@ -19,6 +19,8 @@ type Status struct {
 	Damaged      int                // replicas that are damaged or incomplete, and not being replaced yet
 	Irreparable  int                // of those, the ones that no other node has in sync
 	DamagedTotal uint64             // replicas found damaged since Open
+	Damage       storage.Damage     // of the node's files
+	ScrubbedAt   *time.Time         // when the last scrub ended; nil: none has
 	Transfers    []TransferStatus   // outgoing, in progress
 	Waiting      int                // in-flight operations, which wait for other replicas
 	WaitingBytes int64              // their bytes
@@ -59,6 +61,8 @@ func (h *Host) Status() Status {
 	s.Totals.TransactionsFinished = h.finisher.finished.Load()
 	s.RollbackAt = h.rescuer.provedAt.Load()
 	s.Rewritten = int(h.rescuer.rewritten.Load())
+	s.Damage = h.damage()
+	s.ScrubbedAt = h.scrubber.endedAt.Load()
 	s.Index = h.indexer.state()
 	s.Fsyncs = h.committer.fsyncs.Counts()
 

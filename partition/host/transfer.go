@@ -55,7 +55,7 @@ func (ts *transfers) runRecovery(ctx context.Context) {
 		switch job.Kind {
 		case replica.JobTransfer:
 			t := &transferReader{job: job}
-			ts.sendNext(t, math.MaxInt)
+			ts.sendNext(ctx, t, math.MaxInt)
 			ts.end(t)
 		case replica.JobKeys:
 			records, err := ts.readLog(&job)
@@ -111,7 +111,7 @@ func (ts *transfers) send(ctx context.Context, t *transferReader) {
 			return
 		}
 
-		bytes, more := ts.sendNext(t, chunkBytes)
+		bytes, more := ts.sendNext(ctx, t, chunkBytes)
 		if isPaced {
 			ts.pacer.charge(bytes, transferWork)
 		}
@@ -157,8 +157,15 @@ func (ts *transfers) readIntents(p partition.ID) ([]partition.KeyState, error) {
 
 // sendNext builds the next chunk of a transfer and gives it to the core, which sends it. It returns the chunk's size,
 // and whether more chunks follow.
-func (ts *transfers) sendNext(t *transferReader, limit int) (bytes int, more bool) {
+func (ts *transfers) sendNext(ctx context.Context, t *transferReader, limit int) (bytes int, more bool) {
 	chunk, err := t.next(ts.replicas, limit)
+	if err == nil && t.job.MustVerify(chunk) {
+		err = t.verifyRest(ctx, ts.replicas)
+	}
+	if ctx.Err() != nil {
+		return 0, false
+	}
+
 	if err != nil {
 		ts.replicas.reportDamage(t.job.Partition, t.view.slot, err)
 		err = fmt.Errorf("transfer of partition %d: %w", t.job.Partition, err)

@@ -2,6 +2,7 @@ package host
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"math"
 	"slices"
@@ -72,6 +73,19 @@ func (t *transferReader) next(from *replicas, limit int) (*replica.Chunk, error)
 	}
 	chunk.Values, chunk.Last, err = t.nextSnapshotValues(limit)
 	return chunk, err
+}
+
+// verifyRest reads all further chunks, and leaves the cursor where it is. It needs no pacing, because the transfer pays for
+// the same bytes before the next one can start.
+func (t *transferReader) verifyRest(ctx context.Context, from *replicas) error {
+	trial := &transferReader{job: t.job, view: t.view, index: t.index, cursor: t.cursor}
+	for ctx.Err() == nil {
+		chunk, err := trial.next(from, chunkBytes)
+		if err != nil || chunk.Last {
+			return err
+		}
+	}
+	return ctx.Err()
 }
 
 // nextSnapshotValues reads the next records of a snapshot: first the users' keys, then the hidden ones.

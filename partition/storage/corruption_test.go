@@ -13,7 +13,6 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
@@ -83,10 +82,8 @@ func TestCorruptLargeValueFailsOnlyReadsOfTheValue(t *testing.T) {
 	closer.Close()
 	_, _, closer, err = s.Get(slot, []byte("k"), len(value))
 	closer.Close()
-	for what, err := range map[string]error{"value": err, "verify": s.Verify(slot)} {
-		if !errors.Is(err, storage.ErrCorrupt) {
-			t.Errorf("%s: got %v, want %v", what, err, storage.ErrCorrupt)
-		}
+	if !errors.Is(err, storage.ErrCorrupt) {
+		t.Errorf("with the value: got %v, want %v", err, storage.ErrCorrupt)
 	}
 }
 
@@ -122,9 +119,6 @@ func TestCorruptLargeValueInMemoryFailsOnlyReadsOfTheValue(t *testing.T) {
 	}
 	if _, _, err := read(1 << 20); !errors.Is(err, storage.ErrCorrupt) {
 		t.Errorf("with the value: got %v, want %v", err, storage.ErrCorrupt)
-	}
-	if err := s.Verify(slot); !errors.Is(err, storage.ErrCorrupt) {
-		t.Errorf("verify: got %v, want %v", err, storage.ErrCorrupt)
 	}
 }
 
@@ -215,19 +209,39 @@ func TestCorruptTableIsDetected(t *testing.T) {
 // withBadSector wraps fs so that a byte in the middle of the largest table cannot be read.
 func withBadSector(t *testing.T, fs *vfs.MemFS) vfs.FS {
 	t.Helper()
-	const block = 4000
 	path, bad := "", int64(0)
 	for _, name := range listFiles(t, fs) {
 		if size := int64(len(fileBuffer(t, fs, name))); strings.HasSuffix(name, ".sst") && size/2 > bad {
 			path, bad = fs.PathJoin(dir, name), size/2
 		}
 	}
-	return errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
-		if op.Kind == errorfs.OpFileReadAt && op.Path == path && op.Offset <= bad && bad < op.Offset+block {
-			return syscall.EIO
-		}
-		return nil
-	}))
+	return badSectorFS{fs, path, bad}
+}
+
+type badSectorFS struct {
+	vfs.FS
+	path string
+	at   int64
+}
+
+func (fs badSectorFS) Open(path string, o ...vfs.OpenOption) (vfs.File, error) {
+	file, err := fs.FS.Open(path, o...)
+	if err == nil && path == fs.path {
+		file = badSectorFile{file, fs.at}
+	}
+	return file, err
+}
+
+type badSectorFile struct {
+	vfs.File
+	at int64
+}
+
+func (f badSectorFile) ReadAt(p []byte, off int64) (int, error) {
+	if off <= f.at && f.at < off+int64(len(p)) {
+		return 0, syscall.EIO
+	}
+	return f.File.ReadAt(p, off)
 }
 
 func checkCorruptionDetected(t *testing.T, corrupt func(*testing.T, *vfs.MemFS) vfs.FS) {
@@ -275,20 +289,8 @@ func checkCorruptionDetected(t *testing.T, corrupt func(*testing.T, *vfs.MemFS) 
 	if err := s.Keys(slot, nil, func([]byte, partition.Record) bool { return true }); !errors.Is(err, storage.ErrCorrupt) {
 		t.Errorf("listing: %v, want %v", err, storage.ErrCorrupt)
 	}
-	if err := s.Verify(slot); !errors.Is(err, storage.ErrCorrupt) {
-		t.Errorf("Verify: %v, want %v", err, storage.ErrCorrupt)
-	}
-
-	if r := s.DamagedSlots(); len(r) != 1 || slot < r[0].First || slot > r[0].Last {
-		t.Errorf("DamagedSlots: %v, want slot %d among them", r, slot)
-	}
-	if r := s.DamagedSlots(); len(r) > 0 {
-		t.Errorf("DamagedSlots, second call: %v", r)
-	}
-
-	other := create(t, s, 1, 1)
-	if err := s.Verify(other); err != nil {
-		t.Errorf("another replica: %v", err)
+	if r := repair(t, s); len(r) != 1 || !r[0].Contains(slot) {
+		t.Errorf("damaged slots: %v, want slot %d among them", r, slot)
 	}
 
 	// These writes cause compactions, which run into the corruption too. Writes must still succeed.
@@ -423,7 +425,7 @@ func TestBitFlipNeverYieldsWrongValue(t *testing.T) {
 func TestMissingFileIsDetected(t *testing.T) {
 	pristine, slot := killedStore(t)
 	for _, name := range listFiles(t, pristine) {
-		if strings.HasSuffix(name, ".log") || strings.HasPrefix(name, "MANIFEST") {
+		if strings.HasSuffix(name, ".log") {
 			continue // the newest is needed, but nothing records which one that is
 		}
 		fs := cloneDir(t, pristine)

@@ -29,6 +29,9 @@ type diskEngine struct {
 	dir      string
 	fs       vfs.FS
 
+	scheduler *compactionScheduler
+	repairMu  fairMutex // held by Store.Repair
+
 	awaitSync func() error // Options.AwaitSync; never nil
 
 	indexSteps atomic.Uint64 // Pebble's internal keys that scans of the index have met, so that tests can bound them
@@ -54,6 +57,9 @@ func openDisk(o Options, f *failure) (*diskEngine, error) {
 	}
 
 	d := &diskEngine{dir: o.Dir, fs: o.FS, lastInventory: new(inventory), markedTables: make(map[pebble.TableNum]bool)}
+	d.failure = f
+	d.scheduler = newCompactionScheduler()
+	d.repairMu = newFairMutex()
 	d.awaitSync = o.AwaitSync
 	if d.awaitSync == nil {
 		d.awaitSync = func() error { return nil }
@@ -61,28 +67,55 @@ func openDisk(o Options, f *failure) (*diskEngine, error) {
 
 	p := pebbleOptions(o, f)
 	p.EventListener.FlushEnd = func(pebble.FlushInfo) { d.tablesChanged.Add(1) }
-	p.EventListener.CompactionEnd = func(pebble.CompactionInfo) { d.tablesChanged.Add(1) }
+	p.EventListener.CompactionEnd = d.onCompactionEnd
+	p.EventListener.BackgroundError = d.onBackgroundError
+	p.Experimental.CompactionScheduler = d.scheduler
 	d.filters.configure(p)
 	p.EnsureDefaults()
 
 	if d.db, err = pebble.Open(o.Dir, p); err != nil {
-		return nil, openError(f.orCause(err), exists)
+		d.scheduler.Unregister()
+		return nil, f.orCause(openError(err, exists))
 	}
 	d.from = d.db
 	d.readerOptions = p.MakeReaderOptions()
 	return d, nil
 }
 
+func (d *diskEngine) onCompactionEnd(info pebble.CompactionInfo) {
+	d.tablesChanged.Add(1)
+
+	hasMetDamage := pebble.IsCorruptionError(info.Err)
+	if hasMetDamage {
+		d.scheduler.pauseAfter(info)
+	}
+	if len(info.Input) > 0 && info.Input[0].Level == 0 {
+		d.failure.damage.blocksL0.Store(hasMetDamage)
+	}
+}
+
+func (d *diskEngine) onBackgroundError(err error) {
+	d.failure.onBackgroundError(err)
+	if d.failure.err() == nil {
+		d.scheduler.onBackgroundError(err)
+	}
+}
+
 // openError translates an error of pebble.Open. exists is the result of checkDirectory.
 func openError(err error, exists bool) error {
 	cause, corrupt := asCorruption(err)
+	// Pebble has no type for a table of the wrong size, or options that it cannot parse. But an error that is not the
+	// system's can only be about what the files contain.
+	errno, isSystemError := errors.AsType[syscall.Errno](err)
+	isUnreadable := errno == syscall.EIO || (!isSystemError && !errors.Is(err, ErrLocked))
+
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && !exists:
 		// The marker of the first manifest reached the disk, but the manifest's directory entry did not.
 		return fmt.Errorf("%w (%w)", ErrUnfinished, err)
 	case errors.Is(err, fs.ErrNotExist):
 		return corruptStoreError("a file is missing: %w", err)
-	case corrupt:
+	case corrupt, exists && isUnreadable:
 		return corruptStoreError("%w", cause)
 	}
 	return err
@@ -117,6 +150,9 @@ func checkDirectory(fsys vfs.FS, dir string) (exists bool, err error) {
 	manifest, err := atomicfs.ReadMarker(fsys, dir, "manifest")
 	if err == nil && manifest == "" {
 		err = corruptStoreError("the marker of the manifest is missing")
+	}
+	if err == nil {
+		err = checkManifest(fsys, dir, manifest)
 	}
 	return err == nil, err
 }
@@ -235,7 +271,7 @@ func (d *diskEngine) afterCommit(ops batchrepr.Reader) {
 
 func (d *diskEngine) view(Slot) (source, io.Closer) {
 	snap := d.db.NewSnapshot()
-	return pebbleSource{snap}, snap
+	return pebbleSource{snap, d.failure}, snap
 }
 
 func (d *diskEngine) sizes() (disk, memory uint64) {
@@ -256,20 +292,39 @@ func (d *diskEngine) space() (free, total uint64, err error) {
 	return usage.AvailBytes, usage.TotalBytes, nil
 }
 
-func (d *diskEngine) close() error { return d.db.Close() }
+// close flushes first, which the next Open would do anyway. Damage at the end of a WAL would pass for a torn write, while
+// damage in a table is noticed.
+func (d *diskEngine) close() error { return errors.Join(d.flushIfRoom(), d.db.Close()) }
+
+// flushIfRoom flushes the memtables, unless that might fill the disk or cause a write stall.
+func (d *diskEngine) flushIfRoom() error {
+	free, _, err := d.space()
+	if err != nil || free < 2*d.db.Metrics().MemTable.Size || !d.mayFlush() || d.failure.err() != nil {
+		return nil
+	}
+	return d.db.Flush()
+}
 
 // pebbleSource reads a database, or a snapshot of it.
-type pebbleSource struct{ from pebble.Reader }
+type pebbleSource struct {
+	from    pebble.Reader
+	failure *failure
+}
 
 func (p pebbleSource) get(key []byte) (val []byte, closer io.Closer, found bool, err error) {
 	val, closer, err = p.from.Get(key)
-	if err == nil {
-		return val, closer, true, nil
-	}
 	if errors.Is(err, pebble.ErrNotFound) {
-		err = nil
+		return nil, noCloser{}, false, p.failure.checkAfterRead(slotOf(key))
 	}
-	return nil, noCloser{}, false, err
+	if err != nil {
+		return nil, noCloser{}, false, err
+	}
+
+	if err := p.failure.checkAfterRead(slotOf(key)); err != nil {
+		closer.Close()
+		return nil, noCloser{}, false, err
+	}
+	return val, closer, true, nil
 }
 
 func (p pebbleSource) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) (err error) {
@@ -283,6 +338,9 @@ func (p pebbleSource) scan(lower, upper []byte, f func(k, v []byte) (more bool, 
 		}
 	}()
 
+	if err := p.failure.checkAfterRead(slotOf(lower)); err != nil { // the iterator keeps the tables that it has now
+		return err
+	}
 	for ok := it.First(); ok; ok = it.Next() {
 		v, err := it.ValueAndErr()
 		if err != nil {

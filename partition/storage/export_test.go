@@ -76,3 +76,14 @@ func (s *Store) IndexWalked() (entries uint64, err error) { return s.walked(s.in
 
 // IndexSteps returns how many entries all scans of the key index have met, deleted ones included.
 func (s *Store) IndexSteps() uint64 { return s.engine.(*diskEngine).indexSteps.Load() }
+
+// BlockCacheUse returns the blocks in the cache, and how often it was asked for one.
+func (s *Store) BlockCacheUse() (blocks, lookups int64) {
+	m := s.engine.(*diskEngine).db.Metrics().BlockCache
+	return m.Count, m.Hits + m.Misses
+}
+
+// FailedCompactions counts them since Open.
+func (s *Store) FailedCompactions() int64 {
+	return s.engine.(*diskEngine).db.Metrics().Compact.FailedCount
+}

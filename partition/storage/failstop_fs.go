@@ -46,6 +46,9 @@ func (f failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 		// leave the marker without the manifest, and the store could not be opened.
 		f.failure.tryWrite(func() error { return syncDir(f.FS, f.PathDir(name)) })
 	}
+	if strings.HasPrefix(f.PathBase(name), manifestPrefix) {
+		return f.openForWrite(func() (vfs.File, error) { return f.createManifest(name, c) })
+	}
 	if c == compactionCategory {
 		return f.createForCompaction(name, c)
 	}
@@ -60,25 +63,45 @@ func (f failStopFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return readFile{file, watch}, nil
+	return readFile{file, f.failure}, nil
 }
 
-// readFile is a file open for reading. It reports an unreadable sector of a table as corruption rather than as a
-// failure of the store, because the affected replicas can be replaced from other nodes.
+// readFile is a file open for reading.
 type readFile struct {
 	vfs.File
-	watch *readWatch
+	failure *failure
 }
 
 // ReadAt is used by Pebble only to read tables.
 func (f readFile) ReadAt(p []byte, off int64) (int, error) {
-	defer f.watch.end(f.watch.begin())
+	watch := &f.failure.reads
+	defer watch.end(watch.begin())
 
 	n, err := f.File.ReadAt(p, off)
-	if errors.Is(err, syscall.EIO) {
-		err = fmt.Errorf("%w: %w", pebble.ErrCorruption, err)
+	if err == nil {
+		return n, nil
+	}
+
+	err = blockReadError(off, len(p), err)
+	if !pebble.IsCorruptionError(err) { // else onTableCorruption decides
+		f.failure.abortExcise(err)
 	}
 	return n, err
+}
+
+// blockReadError makes corruption of an unreadable sector, and of a file that ends too early. That is no failure of the
+// store, because the affected replicas can be replaced from other nodes.
+func blockReadError(off int64, length int, err error) error {
+	if errors.Is(err, syscall.EIO) || errors.Is(err, io.EOF) {
+		return badBlockError(off, length, err)
+	}
+	return err
+}
+
+// badBlockError names the block as Pebble does, for blockInError. It does not wrap cause, lest a reader take that for the
+// proper end of its file.
+func badBlockError(off int64, length int, cause error) error {
+	return fmt.Errorf("%w: block %d/%d: %v", pebble.ErrCorruption, off, length, cause)
 }
 
 // syncDir fsyncs a directory.

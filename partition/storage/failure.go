@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -22,9 +21,9 @@ type failure struct {
 	lock     atomic.Pointer[heldLock] // for checkPath; nil if there is nothing to check
 	reads    readWatch
 
-	mu            sync.Mutex      // guards the following
-	corruptTables map[string]bool // by path
-	corruptSlots  []SlotRange     // for the next call of Store.DamagedSlots
+	damage    knownDamage
+	excisions excisions
+	witness   atomic.Pointer[manifestWitness] // of the manifest that is being written; nil before its first fsync
 }
 
 // err returns ErrFailed with its cause after a failure, else nil.

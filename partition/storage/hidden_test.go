@@ -50,7 +50,6 @@ func TestHiddenRecordsAreApartFromUsersKeys(t *testing.T) {
 
 		expect("Hidden", s.Hidden(slot, nil, nil, add), hidden...)
 		expect("the intents", s.Hidden(slot, []byte(txn.IntentPrefix), []byte(txn.ReceiptPrefix), add), hidden[0])
-		expect("Verify", s.Verify(slot))
 
 		expect("DeleteHidden", s.DeleteHidden(slot, [][]byte{[]byte(hidden[1])}))
 		expect("Hidden after a delete", s.Hidden(slot, nil, nil, add), hidden[0], hidden[2])

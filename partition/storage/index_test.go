@@ -210,7 +210,7 @@ func TestCorruptIndexIsNotUsedAndCanBeRebuilt(t *testing.T) {
 			t.Errorf("corrupt %s: got %v and %+v, want only %v", name, err, s.Index(), storage.ErrNoIndex)
 		}
 		buildIndex(t, s)
-		s.DamagedSlots()
+		repair(t, s)
 		got, err := indexed(s, keys)
 		if err != nil || len(got) != keys {
 			t.Errorf("corrupt %s: the new index has %d of %d keys: %v", name, len(got), keys, err)

@@ -77,7 +77,7 @@ func ConvertLegacy(
 	}
 	defer func() { err = errors.Join(err, dst.Close()) }()
 
-	c := &converter{src: pebbleSource{src}, dst: dst, b: dst.NewBatch(), convertMeta: convertMeta, log: o.Logger, lastReport: time.Now()}
+	c := &converter{src: pebbleSource{src, f}, dst: dst, b: dst.NewBatch(), convertMeta: convertMeta, log: o.Logger, lastReport: time.Now()}
 	return c.run()
 }
 

@@ -77,9 +77,12 @@ func pebbleOptions(o Options, f *failure) *pebble.Options {
 		CompactionConcurrencyRange:  func() (int, int) { return 1, max(1, min(runtime.GOMAXPROCS(0), runtime.NumCPU())/2) },
 		BlockPropertyCollectors:     []func() pebble.BlockPropertyCollector{newTallyCollector},
 		EventListener: &pebble.EventListener{
-			BackgroundError: f.onBackgroundError, DataCorruption: f.onTableCorruption, WriteStallBegin: f.onWriteStallBegin, WriteStallEnd: f.onWriteStallEnd,
+			DataCorruption: f.onTableCorruption, WriteStallBegin: f.onWriteStallBegin, WriteStallEnd: f.onWriteStallEnd,
 		},
 	}
+
+	// Otherwise an excise could be left to a later flush, or to the next Open, where nothing watches its reads (excise.go).
+	p.Experimental.DisableIngestAsFlushable = func() bool { return true }
 
 	for i := range p.Levels {
 		p.TargetFileSizes[i] = min(minTableBytes<<i, largestTable)

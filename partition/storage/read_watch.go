@@ -31,8 +31,11 @@ func (w *readWatch) begin() watchedRead {
 func (w *readWatch) end(read watchedRead) {
 	w.took.Add(int64(time.Since(read.start)))
 	w.count.Add(1)
-	read.running.Add(-1)
+	w.endUntimed(read)
 }
+
+// endUntimed is end for a large read that no client waits for. Its time would make a good disk look slow.
+func (w *readWatch) endUntimed(read watchedRead) { read.running.Add(-1) }
 
 // ReadProgress describes the reads from the store's files since it was opened.
 type ReadProgress struct {

@@ -93,6 +93,10 @@ func (d *diskEngine) reclaim(ctx context.Context, lowSpace bool) error {
 		return err
 	}
 
+	if err := d.rewriteRemnants(ctx); err != nil {
+		return err
+	}
+
 	ranges, err := d.rangesWithGarbage(lowSpace || written <= busyBytes)
 	if err != nil {
 		return err
@@ -102,18 +106,28 @@ func (d *diskEngine) reclaim(ctx context.Context, lowSpace bool) error {
 		divisor = lowSpaceDivisor
 	}
 
-	start := []byte{0}
+	start := appendPrefix(nil, nodeSlot, 0)
 	for _, r := range ranges {
 		if r.garbage > r.bytes/divisor && (lowSpace || r.garbage >= minGarbageBytes) {
 			if err := d.markForRewrite(r.unpinned); err != nil {
 				return err
 			}
-			// If space runs out, the range is left for later. The next one may need less.
-			if err := d.db.Compact(ctx, start, r.end, false); err != nil && !errors.Is(err, errNoCompactionSpace) {
+			if err := d.compact(ctx, start, r.end); err != nil {
 				return err
 			}
 		}
 		start = r.end
+	}
+	return nil
+}
+
+// compact compacts a range, or leaves it for later if it has damage or space runs out. The next range may do better.
+func (d *diskEngine) compact(ctx context.Context, start, end []byte) error {
+	if d.failure.damage.isBetween(start, end) {
+		return nil
+	}
+	if err := d.db.Compact(ctx, start, end, false); !errors.Is(err, errNoCompactionSpace) {
+		return err
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"maps"
 	"slices"
@@ -32,6 +33,26 @@ func (d *diskEngine) markForRewrite(tables []pebble.SSTableInfo) error {
 			return err
 		}
 		d.markedTables[t.FileNum] = true
+	}
+	return nil
+}
+
+// rewriteRemnants rewrites what excises have left of tables. Each remnant pins its whole file, bad blocks included.
+func (d *diskEngine) rewriteRemnants(ctx context.Context) error {
+	levels, err := d.db.SSTables()
+	if err != nil {
+		return err
+	}
+	remnants := slices.DeleteFunc(slices.Concat(levels...), func(t pebble.SSTableInfo) bool { return !t.Virtual })
+	if err := d.markForRewrite(remnants); err != nil {
+		return err
+	}
+
+	for _, t := range remnants {
+		// The range has only the first key and the mark, because a table of level 0 may span the whole store.
+		if err := d.compact(ctx, t.Smallest.UserKey, slices.Concat(t.Smallest.UserKey, []byte{1})); err != nil {
+			return err
+		}
 	}
 	return nil
 }

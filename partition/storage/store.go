@@ -204,16 +204,22 @@ func (s *Store) SetMeta(meta map[string][]byte) error {
 	return b.Commit()
 }
 
-// Probe tests the disk: it writes a few bytes to the WAL and waits for the fsync. On a full disk it does nothing,
-// because the failed write would stop a node that can still serve reads.
+// Probe tests the disk: it writes a few bytes to the WAL and waits for the fsync. On a full disk it does nothing.
 func (s *Store) Probe() error {
 	d, onDisk := s.engine.(*diskEngine)
-	if free, _, err := s.Space(); onDisk && err == nil && free > 1<<20 && s.failure.err() == nil {
+	if onDisk && s.hasSpaceForUpkeep() && s.failure.err() == nil {
 		if err := d.probe(); err != nil {
 			s.failure.fail(err)
 		}
 	}
 	return s.failure.err()
+}
+
+// hasSpaceForUpkeep reports whether to make a small write that nobody has asked for. If it failed, it would stop a node
+// that can still serve reads.
+func (s *Store) hasSpaceForUpkeep() bool {
+	free, _, err := s.Space()
+	return err == nil && free > 1<<20
 }
 
 // InMemory reports whether the store has no directory. Get then never waits for a disk.

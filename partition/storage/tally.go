@@ -3,7 +3,6 @@ package storage
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -143,7 +142,7 @@ func (*tallyCollector) AddCollectedWithSuffixReplacement(_, _, _ []byte) error {
 // readProperties reads the properties of one table. Pebble's API returns them only for all tables in a key range, and a
 // new table may overlap every other one.
 func (d *diskEngine) readProperties(t *pebble.SSTableInfo) (p sstable.Properties, err error) {
-	file, err := d.fs.Open(d.fs.PathJoin(d.dir, fmt.Sprintf("%s.sst", t.BackingSSTNum)))
+	file, err := d.fs.Open(d.tablePath(uint64(t.BackingSSTNum)))
 	if err != nil {
 		return p, err
 	}
@@ -161,7 +160,7 @@ func (d *diskEngine) readProperties(t *pebble.SSTableInfo) (p sstable.Properties
 	return r.ReadPropertiesBlock(context.Background(), nil)
 }
 
-// keepOpen ignores Close, so that readProperties alone closes the file. An sstable.Reader would close it too, but not
+// keepOpen ignores Close, so that whoever has opened the file closes it. An sstable.Reader would close it too, but not
 // if it fails to open.
 type keepOpen struct{ sstable.ReadableFile }
 

@@ -32,9 +32,9 @@ func (f *failure) onWriteStallEnd() {
 }
 
 // StallProgress is 0 unless there is a write stall. During one it increases for as long as the disk makes progress,
-// which distinguishes the stall from a hung disk. It never blocks.
+// which distinguishes the stall from a hung disk. Compactions that fail at damage are no progress. It never blocks.
 func (s *Store) StallProgress() uint64 {
-	if s.failure.stall.current.Load() == nil {
+	if s.failure.stall.current.Load() == nil || s.failure.damage.blocksL0.Load() {
 		return 0
 	}
 	return s.failure.stall.diskOps.Load()

@@ -188,6 +188,7 @@ func (mb *Member) openHost(ctx context.Context) error {
 	c.Net = mb.net
 	c.Cluster = mb.Raft
 	c.RaftStall = mb.Raft.WriteStall
+	c.VerifyRaft = mb.Raft.Verify
 	c.Logger = mb.Log
 	c.KeepReplica = mb.KeepsReplica
 	c.UnservedErr = mb.unservedErr

@@ -15,7 +15,6 @@ import (
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
-	"pipelinedht/partition/storage"
 )
 
 // startDamaged starts a standalone node with one partition, and damages its disk at these shares of its data. It returns
@@ -37,7 +36,6 @@ func (c *cluster) startDamaged(name string, keys, valueBytes int, places ...floa
 	}
 
 	c.stop(name)
-	compactStore(c.t, files, dir)
 	table := largestTable(c.t, files, dir)
 	for _, share := range places {
 		table[int(share*float64(len(table)))] ^= 1
@@ -55,16 +53,6 @@ func (c *cluster) startDamaged(name string, keys, valueBytes int, places ...floa
 		c.t.Fatalf("%d of %d keys are readable, want most", len(values), keys)
 	}
 	return values
-}
-
-// compactStore moves the data of a stopped store into its last level. Pebble retries the compaction of a damaged table
-// of level 0 without a pause, so simulated time would stand still.
-func compactStore(t *testing.T, fs *vfs.MemFS, dir string) {
-	t.Helper()
-	store, err := storage.Open(storage.Options{Dir: dir, FS: fs})
-	errIs(t, err, nil)
-	errIs(t, store.Reclaim(t.Context(), true), nil)
-	errIs(t, store.Close(), nil)
 }
 
 // largestTable returns the bytes of a stopped store's largest table. They are not a copy.
@@ -99,7 +87,6 @@ func TestMergeResumesAfterDamage(t *testing.T) {
 				for key, value := range readable {
 					c.expectAll([]string{key}, value, "a")
 				}
-				c.kill("b") // a handover takes simulated time, in which failing compactions take real time
 			})
 		})
 	}
@@ -163,5 +150,38 @@ func TestForgottenNodeNamesReplicaThatItCannotKeep(t *testing.T) {
 		if got := strings.Count(log.read(), "a replica was not kept"); got != 1 {
 			t.Errorf("the log names %d replicas, want 1", got)
 		}
+	})
+}
+
+func TestNodeThatCannotHealServesUntilOthersCan(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := startMachines(c, dir, "a", "b", "c")
+		m.gather("a", "b", "c")
+		c.put("a", "k", "v")
+		m.stop([]string{"a"})("a")
+		c.awaitOneMap(m.names)
+		start := m.stop([]string{"c"})
+		m.damage(rand.New(rand.NewPCG(1, 1)), "a", manifestFiles, flippedBit)
+
+		time.Sleep(scrubbedWithin)
+
+		c.expect("k", "v", "a", "b")
+		if reasons := fmt.Sprint(c.status("b").Reasons); !strings.Contains(reasons, "a has a damaged file") {
+			t.Errorf("the status says %s", reasons)
+		}
+		if c.node("a").report().ScrubbedAt == nil {
+			t.Error("the status does not say when the scrub has ended")
+		}
+
+		start("c")
+		select {
+		case <-c.node("a").Done():
+			expectWords(t, c.node("a").Wait(), "MANIFEST", damageAdvice)
+		case <-time.After(time.Minute):
+			t.Error("the damaged node still runs")
+		}
+		c.kill("a")
+		c.expect("k", "v", "b", "c")
 	})
 }

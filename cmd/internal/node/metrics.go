@@ -219,7 +219,15 @@ func (c collector) collectHost(s metricSink) {
 			replicas.Index == state, prometheus.Labels{"state": string(state)})
 	}
 
-	s.counter("dht_copies_found_damaged_total", "Replicas on this node that were found damaged.", int64(replicas.DamagedTotal))
+	s.counter("dht_copies_found_damaged_total", "Replicas and files on this node that were found damaged.",
+		int64(replicas.DamagedTotal+replicas.Damage.Files))
+	var scrubbedAt int64
+	if replicas.ScrubbedAt != nil {
+		scrubbedAt = replicas.ScrubbedAt.Unix()
+	}
+	s.gauge("dht_scrub_last_success_timestamp_seconds", "When this node last finished reading all its files for damage; 0 if it never has.",
+		float64(scrubbedAt))
+
 	s.counter("dht_entries_sent_total", "Log entries sent to followers.", replicas.Totals.EntriesSent)
 	s.counter("dht_primaries_taken_over_total", "Failovers: partitions taken over from an unreachable primary.", replicas.Totals.TakenOver)
 	s.counter("dht_transfer_keys_total", "Keys sent to new or lagging replicas in transfers.", replicas.Totals.TransferKeys)

@@ -78,8 +78,6 @@ func (n *Node) report() *status.NodeReport {
 	}
 	if h := n.membership().Host(); h != nil {
 		replicas := h.Status()
-		r.Damaged = replicas.Damaged
-		r.Irreparable = replicas.Irreparable
 		r.SlowFor = replicas.SlowFor
 		r.Index = string(replicas.Index)
 		r.Transfers = make([]status.Transfer, len(replicas.Transfers))
@@ -87,6 +85,7 @@ func (n *Node) report() *status.NodeReport {
 			r.Transfers[i] = status.Transfer(transfer)
 		}
 
+		reportDamage(r, &replicas)
 		reportSickness(r, h)
 		reportWaits(r, &replicas)
 		r.StuckLocks = stuckLocksOf(replicas)
@@ -95,6 +94,18 @@ func (n *Node) report() *status.NodeReport {
 		}
 	}
 	return r
+}
+
+// reportDamage adds what a node knows of the state of its files to its report.
+func reportDamage(r *status.NodeReport, replicas *host.Status) {
+	r.Damaged = replicas.Damaged
+	r.Irreparable = replicas.Irreparable
+	r.ScrubbedAt = replicas.ScrubbedAt
+	if replicas.Damage.BlocksWrites {
+		r.FileDamage = status.DamageBlocksWrites
+	} else if replicas.Damage.Err != nil {
+		r.FileDamage = status.DamageIsPermanent
+	}
 }
 
 // reportWaits adds what writes wait for at a node to its report.

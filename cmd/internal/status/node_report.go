@@ -44,6 +44,8 @@ type NodeReport struct {
 	DiskDelay   time.Duration             `json:"disk_delay_ns,omitempty"` // by which its disk has typically delayed requests in the last 30 s
 	DiskStall   time.Duration             `json:"disk_stall_ns,omitempty"` // for how long its disk has hung, if it does
 	SlowFor     time.Duration             `json:"slow_for_ns,omitempty"`   // for how long it has been slow without a break, if it is
+	ScrubbedAt  *time.Time                `json:"scrubbed_at,omitempty"`   // when it last finished reading all its files; absent: never
+	FileDamage  string                    `json:"file_damage,omitempty"`   // damage that it cannot heal, while the others cannot do without it
 
 	// SecretComment says where a comment counts as a cluster secret: "line 1 of FILE".
 	SecretComment string `json:"secret_comment,omitempty"`
@@ -59,6 +61,12 @@ func (r *NodeReport) IsFull() bool { return r != nil && r.Disk != nil && r.Disk.
 const (
 	OnDisk   = "disk"
 	InMemory = "memory"
+)
+
+// Kinds of NodeReport.FileDamage.
+const (
+	DamageIsPermanent  = "permanent"
+	DamageBlocksWrites = "blocks_writes"
 )
 
 // ReplicaReport is what a node estimates of its replicas.

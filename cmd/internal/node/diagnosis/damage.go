@@ -20,10 +20,22 @@ func (s *evaluation) damageSummary() string {
 	return s.partitionsPhrase(s.countIrreparable(), "is", "are") + " damaged, so some keys may be unreadable"
 }
 
+func isBlockedByDamage(n status.NodeStatus) bool {
+	return n.NodeReport != nil && n.FileDamage == status.DamageBlocksWrites
+}
+
 // reportIrreparable names damage that needs an operator. It does so also if the node is not ready for another reason.
 func (s *evaluation) reportIrreparable(node *status.NodeStatus) {
 	if node.Irreparable > 0 {
 		s.addReason("%s has %s that no other node can repair: its log names the file; to salvage the data, see dht join --help",
 			node.Name, english.Count(node.Irreparable, "damaged replica", "damaged replicas"))
+	}
+
+	const advice = "its log names the file; take a backup, start the nodes that are down or add one, and then replace its disk"
+	switch node.FileDamage {
+	case status.DamageBlocksWrites:
+		s.addReason("%s takes no new values, because a damaged file blocks its store: %s", node.Name, advice)
+	case status.DamageIsPermanent:
+		s.addReason("%s has a damaged file that it cannot repair, and may not start again: %s", node.Name, advice)
 	}
 }

@@ -130,6 +130,8 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 		s.Summary = s.readsPhrase() + s.partitionsPhrase(unwritable, "takes", "take") + " no writes until another replica is in sync"
 	case full > 0:
 		s.Summary = s.readsPhrase() + s.partitionsPhrase(full, "takes", "take") + " no new values, because there is no space"
+	case slices.ContainsFunc(s.Nodes, isBlockedByDamage):
+		s.Summary = s.readsPhrase() + "some may take no new values, because a node's store is damaged"
 	case s.countIrreparable() > 0:
 		s.Summary = s.damageSummary()
 	case s.locks.Keys > 0:

@@ -1,0 +1,38 @@
+package raftfix
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+func TestVerifyFindsDamageInAnOpenFile(t *testing.T) {
+	for _, content := range []string{"a value", "an entry"} {
+		path := filepath.Join(t.TempDir(), "raft.db")
+		s, err := OpenStore(path, func(err error) { t.Error(err) })
+		if err != nil {
+			t.Fatal(err)
+		}
+		entries := []*raft.Log{{Index: 1, Data: []byte("an entry")}, {Index: 2}}
+		if err := errors.Join(s.Set([]byte("k"), []byte("a value")), s.StoreLogs(entries), s.Verify()); err != nil {
+			t.Fatal(err)
+		}
+
+		file, err := os.ReadFile(path)
+		file = bytes.ReplaceAll(file, []byte(content), bytes.ToUpper([]byte(content)))
+		if err := errors.Join(err, os.WriteFile(path, file, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+
+		if err := s.Verify(); !errors.Is(err, ErrDamaged) {
+			t.Errorf("%s: got %v", content, err)
+		}
+		if err := errors.Join(s.Close(), s.Verify()); err != nil {
+			t.Errorf("after Close: %v", err)
+		}
+	}
+}

@@ -1,0 +1,166 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/record"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// Pebble takes a bad record in its manifest for a torn write. It then deletes the tables that the rest names, and replays
+// the later WALs over the hole. The replicas' logs can look complete afterwards, so no peer would notice.
+//
+// So an empty file, the witness, says in its name how much of the manifest was synced: "synced.MANIFEST-000005.1234". It
+// is renamed after each fsync, and needs none of its own: an older name is still true, and Pebble discards a WAL only
+// afterwards, in the same directory. An earlier release ignores the file, and begins a new manifest before it changes
+// anything. So no crash of any release can leave a witness that is wrong.
+//
+// A gap between the sequence numbers of the manifest and the WAL would need no file, but proves less: an excise leaves
+// one too, and an empty WAL shows none.
+
+const (
+	manifestPrefix = "MANIFEST-"
+	witnessPrefix  = "synced."
+)
+
+type manifestWitness struct {
+	manifest string // its name
+	synced   int64  // bytes
+}
+
+func (w *manifestWitness) name() string {
+	return fmt.Sprintf("%s%s.%d", witnessPrefix, w.manifest, w.synced)
+}
+
+// verify returns a corruption error unless all that was synced of the manifest can be read.
+func (w *manifestWitness) verify(manifest io.Reader) error {
+	end, err := readRecords(record.NewReader(io.LimitReader(manifest, w.synced), 0))
+	if err == nil && end < w.synced {
+		err = fmt.Errorf("%w: it can be read up to byte %d, and had %d", pebble.ErrCorruption, end, w.synced)
+	}
+	return err
+}
+
+// readRecords returns where the last good record of a manifest or a WAL ends. What may be a torn write is no error.
+func readRecords(records *record.Reader) (end int64, err error) {
+	for {
+		r, err := records.Next()
+		if err == nil {
+			_, err = io.Copy(io.Discard, r)
+		}
+
+		switch {
+		case err == io.EOF, errors.Is(err, record.ErrUnexpectedEOF):
+			return end, nil
+		case errors.Is(err, record.ErrInvalidChunk), errors.Is(err, record.ErrZeroedChunk):
+			return end, fmt.Errorf("%w: after byte %d: %w", pebble.ErrCorruption, end, err)
+		case err != nil:
+			return end, err
+		}
+		end = records.Offset()
+	}
+}
+
+// checkManifest compares the current manifest with its witness, if it has one.
+func checkManifest(fsys vfs.FS, dir, manifest string) error {
+	names, err := fsys.List(dir)
+	if err != nil {
+		return err
+	}
+	witness := manifestWitness{manifest: manifest}
+	for _, name := range names {
+		if digits, ok := strings.CutPrefix(name, witnessPrefix+manifest+"."); ok {
+			synced, _ := strconv.ParseInt(digits, 10, 64)
+			witness.synced = max(witness.synced, synced)
+		}
+	}
+
+	file, err := fsys.Open(fsys.PathJoin(dir, manifest))
+	if err == nil {
+		defer file.Close()
+		err = witness.verify(file)
+	}
+	if err != nil {
+		return openError(fmt.Errorf("%s: %w", manifest, err), true)
+	}
+	return nil
+}
+
+// witnessedManifest is a manifest that is being written. Pebble uses it from one goroutine at a time.
+type witnessedManifest struct {
+	vfs.File
+	fs      failStopFS
+	dir     string
+	written manifestWitness // what the next Sync makes true
+	path    string          // of the witness; "" if there is none yet
+}
+
+func (f failStopFS) createManifest(path string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	m := &witnessedManifest{fs: f, dir: f.PathDir(path), written: manifestWitness{manifest: f.PathBase(path)}}
+	err := m.removeStaleWitnesses()
+	if err == nil {
+		m.File, err = f.FS.Create(path, c)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+// removeStaleWitnesses removes those whose manifests are gone. A crash may have left one with the number of the new
+// manifest. The removal is durable before that is used, because failStopFS syncs the directory before it creates a marker.
+func (m *witnessedManifest) removeStaleWitnesses() error {
+	fsys := m.fs.FS
+	names, err := fsys.List(m.dir)
+	for _, name := range names {
+		rest, isWitness := strings.CutPrefix(name, witnessPrefix)
+		manifest, _, _ := strings.Cut(rest, ".")
+		if isWitness && !slices.Contains(names, manifest) {
+			err = errors.Join(err, fsys.Remove(fsys.PathJoin(m.dir, name)))
+		}
+	}
+	return err
+}
+
+func (m *witnessedManifest) Write(p []byte) (int, error) {
+	n, err := m.File.Write(p)
+	m.written.synced += int64(n)
+	return n, err
+}
+
+func (m *witnessedManifest) Sync() error {
+	if err := m.File.Sync(); err != nil {
+		return err
+	}
+	m.fs.failure.witness.Store(new(m.written))
+
+	m.fs.failure.checkPath()
+	if err := m.fs.failure.err(); err != nil {
+		return err
+	}
+	return m.moveWitness(m.fs.PathJoin(m.dir, m.written.name()))
+}
+
+// moveWitness renames the witness, or creates it if there is none.
+func (m *witnessedManifest) moveWitness(to string) error {
+	from := m.path
+	m.path = to
+	if from != "" {
+		if err := m.fs.FS.Rename(from, to); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+
+	file, err := m.fs.FS.Create(to, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	return file.Close()
+}

@@ -1,0 +1,163 @@
+package storage_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+)
+
+func TestScrubReadsPastTheBlockCache(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := sixReplicas(t, 1)
+		s := open(t, fs)
+		must(t, s.Scrub(unpaced))
+		must(t, readKey(s, 3, 6))
+		synctest.Wait()
+		flipBitIn(t, fs, valueIn(3, 6))
+		blocks, lookups := s.BlockCacheUse()
+
+		must(t, s.Scrub(unpaced))
+
+		if b, l := s.BlockCacheUse(); b != blocks || l != lookups {
+			t.Errorf("the scrub has looked for %d blocks in the cache, and added %d", l-lookups, b-blocks)
+		}
+		if got := repair(t, s); !slices.Equal(got, []storage.SlotRange{{First: 3, Last: 3}}) {
+			t.Errorf("the damaged slots are %v, want only 3", got)
+		}
+	})
+}
+
+// Only the system's files have direct I/O.
+func TestScrubOfRealFiles(t *testing.T) {
+	for name, damage := range map[string]func(path string) error{
+		"short":   func(path string) error { return os.Truncate(path, 5000) },
+		"missing": os.Remove,
+	} {
+		fs := sixReplicas(t, 1)
+		o := options(vfs.Default)
+		o.Dir = t.TempDir()
+		_, err := vfs.Clone(fs, o.FS, dir, o.Dir)
+		must(t, err)
+		s, err := storage.Open(o)
+		must(t, err)
+		appendToAll(t, s, 1)
+
+		must(t, s.Scrub(unpaced))
+		before := s.Damage().Files
+		table, _ := findValue(t, fs, valueIn(1, 1))
+		must(t, damage(filepath.Join(o.Dir, table)))
+		must(t, s.Scrub(unpaced))
+
+		if damaged := repair(t, s); before != 0 || len(damaged) != 1 {
+			t.Errorf("%s: %d damaged files before, and the slots %v after", name, before, damaged)
+		}
+		closeStore(t, s)
+	}
+}
+
+func TestScrubResumesAfterRestartAndRemembersDamage(t *testing.T) {
+	const megabytes, readBeforeRestart = 48, 44 << 20
+	fs := vfs.NewMem()
+	s := openNoCleanup(t, fs)
+	slot := create(t, s, 1, 0)
+	for i := range megabytes {
+		commit(t, s, func(b *storage.Batch) {
+			b.Append(slot, put(1, partition.Seq(i+1), fmt.Sprintf("%02d", i), noise(1<<20, byte(i))), 0)
+		})
+	}
+	must(t, s.CompactAll(t.Context()))
+	closeStore(t, s)
+	flipBitIn(t, fs, noise(1<<10, 1))
+
+	scrubAWhile := func() error {
+		read := 0
+		return s.Scrub(func(bytes int) error {
+			if read += bytes; read > readBeforeRestart {
+				return context.Canceled
+			}
+			return nil
+		})
+	}
+	s = openNoCleanup(t, fs)
+	if err := scrubAWhile(); !errors.Is(err, context.Canceled) || !s.ScrubbedAt().IsZero() {
+		t.Fatalf("got %v, and a pass has ended at %v", err, s.ScrubbedAt())
+	}
+	closeStore(t, s)
+
+	s = open(t, fs)
+	must(t, scrubAWhile())
+	if damaged := repair(t, s); len(damaged) != 1 || s.ScrubbedAt().IsZero() {
+		t.Errorf("the damaged slots are %v, and the pass has ended at %v", damaged, s.ScrubbedAt())
+	}
+	if scrubAWhile() == nil {
+		t.Error("the next pass has not started over")
+	}
+}
+
+func TestScrubFindsDamagedManifest(t *testing.T) {
+	fs := vfs.NewMem()
+	s := open(t, fs)
+	fileBuffer(t, fs, newestFile(t, fs, "MANIFEST-*"))[20] ^= 1
+
+	must(t, s.Scrub(unpaced))
+
+	expectAdvice(t, s.Damage().Err)
+}
+
+func TestScrubHealsDamagedWAL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := vfs.NewMem()
+		s := open(t, fs)
+		slot := create(t, s, 1, 0)
+		for seq := 1; seq <= 50; seq++ {
+			commit(t, s, func(b *storage.Batch) {
+				b.Append(slot, put(1, partition.Seq(seq), keyIn(slot, seq), valueIn(slot, seq)), 0)
+			})
+		}
+		fileBuffer(t, fs, newestFile(t, fs, "*.log"))[500] ^= 1
+
+		must(t, s.Scrub(unpaced))
+
+		if d := s.Damage(); d.Files != 1 || d.Err != nil {
+			t.Errorf("got %+v, want one file", d)
+		}
+		synctest.Wait()
+		must(t, readKey(open(t, cloneDir(t, fs)), slot, 50))
+	})
+}
+
+func TestScrubRaisesNoAlarmBesideWritesAndCompactions(t *testing.T) {
+	s := open(t, sixReplicas(t, 1))
+	round := 0
+	for range 3 {
+		must(t, s.Scrub(func(int) error {
+			round++
+			appendToAll(t, s, round)
+			if round%3 == 0 && round < 20 {
+				return s.CompactAll(t.Context())
+			}
+			return nil
+		}))
+	}
+	if d := s.Damage(); d != (storage.Damage{}) {
+		t.Errorf("got %+v", d)
+	}
+}
+
+func newestFile(t *testing.T, fs vfs.FS, pattern string) string {
+	t.Helper()
+	return slices.Max(slices.DeleteFunc(listFiles(t, fs), func(name string) bool {
+		matches, _ := filepath.Match(pattern, name)
+		return !matches
+	}))
+}

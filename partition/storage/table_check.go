@@ -1,0 +1,189 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
+	"github.com/cockroachdb/pebble/v2/sstable/block"
+)
+
+// tableFile is a file with the tables that it backs: one, or after an excise what is left of that.
+type tableFile struct {
+	number uint64
+	path   string
+	tables []SlotRange
+}
+
+func (d *diskEngine) tablePath(number uint64) string {
+	return d.fs.PathJoin(d.dir, fmt.Sprintf("%06d.sst", number))
+}
+
+// tableFiles returns the files that are in use, by path.
+func (d *diskEngine) tableFiles() (map[string]tableFile, error) {
+	levels, err := d.db.SSTables()
+	files := make(map[string]tableFile)
+	for _, t := range slices.Concat(levels...) {
+		number := uint64(t.BackingSSTNum)
+		path := d.tablePath(number)
+		files[path] = tableFile{number, path, append(files[path].tables, slotsOf(&t))}
+	}
+	return files, err
+}
+
+func slotsOf(t *pebble.SSTableInfo) SlotRange {
+	slots := SlotRange{slotOf(t.Smallest.UserKey), slotOf(t.Largest.UserKey)}
+	if t.Largest.IsExclusiveSentinel() && slices.Equal(t.Largest.UserKey, appendPrefix(nil, slots.Last, 0)) {
+		slots.Last--
+	}
+	return slots
+}
+
+// extent says where a table is damaged, from its first bad block to its last.
+type extent struct {
+	bytes byteRange
+	// slots reach from the last key before those blocks to the first key after them. So a seek to the start of a slot
+	// can meet a bad block only if that slot and the one before it are both in the range.
+	slots SlotRange
+}
+
+// byteRange is a part of a file. It excludes to.
+type byteRange struct{ from, to int64 }
+
+var wholeFile = byteRange{0, math.MaxInt64}
+
+func (r byteRange) contains(offset int64) bool { return r.from <= offset && offset < r.to }
+
+// isDamage tells damage from an error that says nothing about the file, such as a lack of file descriptors.
+func isDamage(err error) bool {
+	return pebble.IsCorruptionError(err) || errors.Is(err, fs.ErrNotExist)
+}
+
+// tableCheck reads one table's file from the disk, past all caches.
+type tableCheck struct {
+	file   *uncachedFile
+	reader *sstable.Reader
+	layout *sstable.Layout
+	buf    []byte
+}
+
+// checkTable verifies all blocks of a file except those with data, and then calls checkData.
+func (d *diskEngine) checkTable(path string, pace PaceFunc, checkData func(*tableCheck) error) (err error) {
+	c := new(tableCheck)
+	if c.file, err = d.openUncached(path, pace); err != nil {
+		return err
+	}
+	defer c.file.Close()
+
+	readable, err := sstable.NewSimpleReadable(keepOpen{c.file})
+	if err != nil {
+		return err
+	}
+	if c.reader, err = sstable.NewReader(context.Background(), readable, d.readerOptions); err != nil {
+		return err
+	}
+	defer c.reader.Close()
+
+	if c.layout, err = c.reader.Layout(); err != nil { // it reads all index blocks
+		return err
+	}
+	others := append(c.layout.ValueBlock, c.layout.RangeDel, c.layout.Properties)
+	for _, filter := range c.layout.Filter {
+		others = append(others, filter.Handle)
+	}
+	for _, h := range others {
+		if err := c.verifyBlock(h); err != nil {
+			return err
+		}
+	}
+	return checkData(c)
+}
+
+// verifyBlock compares a block with its checksum. Pebble's own validation would also decompress a good block, and search
+// a bad one for the flipped bit, which can take seconds.
+func (c *tableCheck) verifyBlock(h block.Handle) error {
+	if h.Length == 0 { // the table has no such block
+		return nil
+	}
+
+	size := int(h.Length) + block.TrailerLen
+	c.buf = slices.Grow(c.buf[:0], size)[:size]
+	if _, err := c.file.ReadAt(c.buf, int64(h.Offset)); err != nil {
+		return err
+	}
+
+	content, trailer := c.buf[:h.Length], block.Trailer(c.buf[h.Length:])
+	summer := block.Checksummer{Type: c.reader.BlockReader().ChecksumType()}
+	if trailer != block.MakeTrailer(trailer[0], summer.Checksum(content, trailer[0])) {
+		return badBlockError(int64(h.Offset), size, errors.New("checksum mismatch"))
+	}
+	return nil
+}
+
+// verifyData calls onDamage for each bad block of data, in their order.
+func (c *tableCheck) verifyData(onDamage func(h block.Handle, cause error)) error {
+	for _, h := range c.layout.Data {
+		err := c.verifyBlock(h.Handle)
+		if isDamage(err) {
+			onDamage(h.Handle, err)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// locateDamage reads a whole file at full speed. It returns nil if it finds no damage.
+func (d *diskEngine) locateDamage(ctx context.Context, file tableFile) (found *extent, err error) {
+	allSlots := file.tables[0]
+	for _, slots := range file.tables {
+		allSlots = allSlots.union(slots)
+	}
+
+	err = d.checkTable(file.path, func(int) error { return ctx.Err() }, func(c *tableCheck) error {
+		err := c.verifyData(func(h block.Handle, _ error) {
+			if found == nil {
+				found = &extent{byteRange{from: int64(h.Offset)}, allSlots}
+			}
+			found.bytes.to = int64(h.Offset + h.Length)
+		})
+		if err != nil || found == nil {
+			return err
+		}
+		return c.narrowSlots(found)
+	})
+	if isDamage(err) { // every read of a table needs its metadata
+		return &extent{wholeFile, allSlots}, nil
+	}
+	return found, err
+}
+
+// narrowSlots walks up to the bad blocks from both ends of the table.
+func (c *tableCheck) narrowSlots(e *extent) error {
+	c.file.knownBad = e.bytes
+	it, err := c.reader.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)
+	if err != nil {
+		return err
+	}
+	defer it.Close()
+
+	for kv := it.First(); kv != nil; kv = it.Next() {
+		e.slots.First = slotOf(kv.K.UserKey)
+	}
+	if !errors.Is(it.Error(), errKnownBad) {
+		return fmt.Errorf("read up to the damage: %w", it.Error())
+	}
+
+	for kv := it.Last(); kv != nil; kv = it.Prev() {
+		e.slots.Last = slotOf(kv.K.UserKey)
+	}
+	if !errors.Is(it.Error(), errKnownBad) {
+		return fmt.Errorf("read back to the damage: %w", it.Error())
+	}
+	return nil
+}

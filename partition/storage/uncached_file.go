@@ -1,0 +1,101 @@
+package storage
+
+import (
+	"errors"
+	"io"
+	"unsafe"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+const (
+	// windowBytes is the size of a read. Cloud disks count one of this size as a single operation.
+	windowBytes = 256 << 10
+	// sectorBytes is the alignment that direct I/O needs, of offsets, lengths and memory.
+	sectorBytes = 4 << 10
+)
+
+var errKnownBad = errors.New("the block is known to be bad")
+
+// PaceFunc is called after each read from the disk, with its size. It may wait. An error ends the work.
+type PaceFunc func(bytes int) error
+
+// uncachedFile reads a file in large windows, where possible past the system's page cache. That cache would hide damage,
+// and would lose what clients need.
+type uncachedFile struct {
+	vfs.File
+	watch *readWatch
+	pace  PaceFunc
+	// knownBad is not read again, because a disk may take seconds to fail, or may succeed this time.
+	knownBad byteRange
+
+	window []byte
+	start  int64 // of window in the file
+	// isFailing says that a window could not be read. From then on reads are short, so that they fail only the bad blocks.
+	isFailing bool
+}
+
+func (d *diskEngine) openUncached(path string, pace PaceFunc) (*uncachedFile, error) {
+	file, err := d.fs.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	bypassPageCache(file)
+	return &uncachedFile{File: file, watch: &d.failure.reads, pace: pace}, nil
+}
+
+// ReadAt takes the end of the file for damage, as readFile does.
+func (f *uncachedFile) ReadAt(p []byte, off int64) (int, error) {
+	if f.knownBad.contains(off) {
+		return 0, errKnownBad
+	}
+
+	for n := 0; n < len(p); {
+		at := off + int64(n)
+		if err := f.moveWindow(at); err != nil {
+			return n, blockReadError(off, len(p), err)
+		}
+		n += copy(p[n:], f.window[at-f.start:])
+	}
+	return len(p), nil
+}
+
+func (f *uncachedFile) hasInWindow(at int64) bool {
+	return f.start <= at && at < f.start+int64(len(f.window))
+}
+
+// moveWindow makes the window contain the byte at an offset.
+func (f *uncachedFile) moveWindow(at int64) error {
+	if f.hasInWindow(at) {
+		return nil
+	}
+
+	size := int64(windowBytes)
+	if f.isFailing {
+		size = sectorBytes
+	}
+	if f.window == nil {
+		f.window = alignedBuffer(windowBytes)
+	}
+
+	f.start = at - at%size
+	read := f.watch.begin()
+	n, err := f.File.ReadAt(f.window[:size], f.start)
+	f.watch.endUntimed(read)
+	f.window = f.window[:n]
+
+	if f.hasInWindow(at) {
+		return f.pace(n)
+	}
+	if f.isFailing || err == io.EOF {
+		return err
+	}
+	f.isFailing = true
+	return f.moveWindow(at)
+}
+
+func alignedBuffer(size int) []byte {
+	buf := make([]byte, size+sectorBytes)
+	padding := -uintptr(unsafe.Pointer(&buf[0])) % sectorBytes
+	return buf[padding:][:size]
+}
