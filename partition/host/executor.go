@@ -198,8 +198,7 @@ func (ex *executor) readForWrite(p partition.ID, op *partition.Op) (replica.Look
 		err = closeErr
 	}
 	if err != nil {
-		ex.replicas.reportDamage(p, slot, err)
-		return seen, fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
+		return seen, ex.replicas.failRead(p, slot, err)
 	}
 
 	seen.Found = found
