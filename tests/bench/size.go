@@ -44,6 +44,8 @@ var sizeStages = []struct {
 		{"etcd", measureEtcdAtSize, func(ss sizeSettings) byteSize { return ss.clusterBytes() + 5*ss.data + 3*gigabyte }},
 		{"nats", measureNATSAtSize, func(ss sizeSettings) byteSize { return ss.clusterBytes() + 4*ss.data }},
 		{"rebuild", measureRebuildRate, func(ss sizeSettings) byteSize { return ss.clusterBytes() }},
+		{"scrub", measureScrub, func(ss sizeSettings) byteSize { return ss.clusterBytes() }},
+		{"repair", measureRepair, func(ss sizeSettings) byteSize { return ss.clusterBytes() }},
 		{"points", measurePoints, func(ss sizeSettings) byteSize { return ss.clusterBytes() + 3*ss.data }},
 	}},
 	{"own", []sizePart{
