@@ -54,6 +54,9 @@ func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.Strea
 		if err := store.dropCovered(); err != nil {
 			return err
 		}
+		if err := store.loadHeld(); err != nil {
+			return err
+		}
 		votes, err := loadBallot(store)
 		if err != nil {
 			return err

@@ -52,6 +52,7 @@ type Store struct {
 	term     atomic.Uint64
 	nextTerm atomic.Uint64 // the same, but it changes before the commit
 
+	held       heldEntries
 	hasFailed  atomic.Bool
 	writeTimes chan time.Duration           // of finished writes, as far as Raft.backOffElections keeps up
 	writeLock  chan struct{}                // holds a token during a write; bbolt runs one at a time anyway
@@ -204,7 +205,13 @@ func (s *Store) StoreLogs(entries []*raft.Log) error {
 		entry.Extensions = entryChecksum(l)
 		checked[i] = &entry
 	}
-	return s.write("append", func() error { return s.inner.StoreLogs(checked) })
+	return s.write("append", func() error {
+		err := s.inner.StoreLogs(checked)
+		if err == nil && len(entries) > 0 {
+			s.held.add(entries[0].Index, entries[len(entries)-1].Index)
+		}
+		return err
+	})
 }
 
 func (s *Store) GetLog(index uint64, l *raft.Log) error {
@@ -212,8 +219,13 @@ func (s *Store) GetLog(index uint64, l *raft.Log) error {
 }
 
 func (s *Store) readEntry(index uint64, l *raft.Log) error {
+	held := s.held.Load()
 	err := s.inner.GetLog(index, l)
+	mustExist := held.contains(index) && s.held.Load() == held
+
 	switch {
+	case errors.Is(err, raft.ErrLogNotFound) && mustExist:
+		return fmt.Errorf("%w (log entry %d is missing)", ErrDamaged, index)
 	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, bolterrors.ErrDatabaseNotOpen):
 		return err
 	case err != nil:
@@ -233,14 +245,27 @@ func (s *Store) HasCommand(index uint64, data []byte) bool {
 	return err == nil && bytes.Equal(entry.Data, data)
 }
 
-func (s *Store) FirstIndex() (uint64, error) { return s.inner.FirstIndex() }
+func (s *Store) FirstIndex() (uint64, error) { return s.readIndex(s.inner.FirstIndex) }
 
-func (s *Store) LastIndex() (uint64, error) { return s.inner.LastIndex() }
+func (s *Store) LastIndex() (uint64, error) { return s.readIndex(s.inner.LastIndex) }
+
+// readIndex fails the store only for damage, because Raft may still ask after Close.
+func (s *Store) readIndex(read func() (uint64, error)) (index uint64, err error) {
+	err = catchPanic(func() (err error) {
+		index, err = read()
+		return err
+	})
+	if errors.Is(err, ErrDamaged) {
+		return 0, s.fail("read", err)
+	}
+	return index, err
+}
 
 // DeleteRange deletes those entries of the range that exist. Raft may name others, because it compacts its log
 // concurrently with its main loop, which may just have emptied it. Raft's in-memory store would miscount then.
 func (s *Store) DeleteRange(from, to uint64) error {
 	return s.write("truncate", func() error {
+		s.held.remove(from, to)
 		first, last, err := s.indexRange()
 		if err != nil || last == 0 || to < first || from > last {
 			return err

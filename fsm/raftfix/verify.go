@@ -31,7 +31,7 @@ func verifyValues(tx *bbolt.Tx) error {
 	})
 }
 
-// verifyEntries ends at a missing entry, which Raft may just have deleted.
+// verifyEntries ends early at an entry that Raft has just deleted.
 func (s *Store) verifyEntries() error {
 	first, last, err := s.indexRange()
 	for index := last; err == nil && index >= max(first, 1); index-- {

@@ -36,3 +36,20 @@ func TestVerifyFindsDamageInAnOpenFile(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAnEntryThatNobodyHasDeletedIsDamage(t *testing.T) {
+	s := NewMemoryStore(nil)
+	err := errors.Join(
+		s.StoreLogs([]*raft.Log{{Index: 1}, {Index: 2}}), s.StoreLogs([]*raft.Log{{Index: 3}, {Index: 4}}),
+		s.DeleteRange(1, 1), s.DeleteRange(4, 4), s.inner.DeleteRange(2, 2),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for index, want := range map[uint64]error{1: raft.ErrLogNotFound, 2: ErrDamaged, 3: nil, 4: raft.ErrLogNotFound} {
+		if err := s.GetLog(index, new(raft.Log)); !errors.Is(err, want) {
+			t.Errorf("entry %d: got %v, want %v", index, err, want)
+		}
+	}
+}

@@ -1,0 +1,52 @@
+package raftfix
+
+import "sync/atomic"
+
+// heldEntries is a range of entries that the log must have. bbolt's keys have no checksums, so a damaged page can make an
+// entry look deleted, and Raft would panic without a word of advice. It changes only under Store.writeLock, or in Start.
+type heldEntries struct{ atomic.Pointer[indexSpan] }
+
+// indexSpan is immutable, and includes both ends. A nil one is empty.
+type indexSpan struct{ first, last uint64 }
+
+func (s *indexSpan) contains(index uint64) bool {
+	return s != nil && s.first <= index && index <= s.last
+}
+
+// add is called after entries were stored.
+func (h *heldEntries) add(first, last uint64) {
+	if old := h.Load(); old.contains(first - 1) {
+		first = old.first
+	}
+	h.Store(&indexSpan{first, last})
+}
+
+// remove is called before entries are deleted.
+func (h *heldEntries) remove(from, to uint64) {
+	old := h.Load()
+	if old == nil {
+		return
+	}
+
+	if from <= old.first {
+		h.Store(&indexSpan{max(old.first, to+1), old.last})
+	} else {
+		h.Store(&indexSpan{old.first, min(old.last, from-1)})
+	}
+}
+
+// loadHeld starts with the entries after the snapshot, which Raft cannot do without.
+func (s *Store) loadHeld() error {
+	meta, _, err := s.snapshot()
+	if err != nil {
+		return err
+	}
+
+	span := indexSpan{first: 1}
+	if meta != nil {
+		span.first = meta.Index + 1
+	}
+	span.last, err = s.inner.LastIndex()
+	s.held.Store(&span)
+	return err
+}
