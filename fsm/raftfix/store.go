@@ -52,6 +52,7 @@ type Store struct {
 	term     atomic.Uint64
 	nextTerm atomic.Uint64 // the same, but it changes before the commit
 
+	held       heldEntries
 	hasFailed  atomic.Bool
 	writeTimes chan time.Duration           // of finished writes, as far as Raft.backOffElections keeps up
 	writeLock  chan struct{}                // holds a token during a write; bbolt runs one at a time anyway
@@ -204,20 +205,36 @@ func (s *Store) StoreLogs(entries []*raft.Log) error {
 		entry.Extensions = entryChecksum(l)
 		checked[i] = &entry
 	}
-	return s.write("append", func() error { return s.inner.StoreLogs(checked) })
+	return s.write("append", func() error {
+		err := s.inner.StoreLogs(checked)
+		if err == nil && len(entries) > 0 {
+			s.held.add(entries[0].Index, entries[len(entries)-1].Index)
+		}
+		return err
+	})
 }
 
 func (s *Store) GetLog(index uint64, l *raft.Log) error {
-	return s.read("read", func() error {
-		if err := s.inner.GetLog(index, l); err != nil {
-			return err
-		}
-		if l.Index != index || !bytes.Equal(l.Extensions, entryChecksum(l)) {
-			return fmt.Errorf("%w (log entry %d fails its checksum)", ErrDamaged, index)
-		}
-		l.Extensions = nil
-		return nil
-	})
+	return s.read("read", func() error { return s.readEntry(index, l) })
+}
+
+func (s *Store) readEntry(index uint64, l *raft.Log) error {
+	held := s.held.Load()
+	err := s.inner.GetLog(index, l)
+	mustExist := held.contains(index) && s.held.Load() == held
+
+	switch {
+	case errors.Is(err, raft.ErrLogNotFound) && mustExist:
+		return fmt.Errorf("%w (log entry %d is missing)", ErrDamaged, index)
+	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, bolterrors.ErrDatabaseNotOpen):
+		return err
+	case err != nil:
+		return fmt.Errorf("%w (log entry %d: %w)", ErrDamaged, index, err)
+	case l.Index != index || !bytes.Equal(l.Extensions, entryChecksum(l)):
+		return fmt.Errorf("%w (log entry %d fails its checksum)", ErrDamaged, index)
+	}
+	l.Extensions = nil
+	return nil
 }
 
 // HasCommand reports whether the entry at index is readable and has that data. Unlike GetLog it is never fatal, so any
@@ -228,14 +245,27 @@ func (s *Store) HasCommand(index uint64, data []byte) bool {
 	return err == nil && bytes.Equal(entry.Data, data)
 }
 
-func (s *Store) FirstIndex() (uint64, error) { return s.inner.FirstIndex() }
+func (s *Store) FirstIndex() (uint64, error) { return s.readIndex(s.inner.FirstIndex) }
 
-func (s *Store) LastIndex() (uint64, error) { return s.inner.LastIndex() }
+func (s *Store) LastIndex() (uint64, error) { return s.readIndex(s.inner.LastIndex) }
+
+// readIndex fails the store only for damage, because Raft may still ask after Close.
+func (s *Store) readIndex(read func() (uint64, error)) (index uint64, err error) {
+	err = catchPanic(func() (err error) {
+		index, err = read()
+		return err
+	})
+	if errors.Is(err, ErrDamaged) {
+		return 0, s.fail("read", err)
+	}
+	return index, err
+}
 
 // DeleteRange deletes those entries of the range that exist. Raft may name others, because it compacts its log
 // concurrently with its main loop, which may just have emptied it. Raft's in-memory store would miscount then.
 func (s *Store) DeleteRange(from, to uint64) error {
 	return s.write("truncate", func() error {
+		s.held.remove(from, to)
 		first, last, err := s.indexRange()
 		if err != nil || last == 0 || to < first || from > last {
 			return err
@@ -310,15 +340,19 @@ func (s *Store) Get(key []byte) (value []byte, err error) {
 		if err != nil {
 			return err
 		}
-
-		n := len(v) - crc32.Size
-		if n < 0 || binary.BigEndian.Uint32(v[n:]) != valueChecksum(key, v[:n]) {
-			return fmt.Errorf("%w (%q fails its checksum)", ErrDamaged, key)
-		}
-		value = v[:n]
-		return nil
+		value, err = verifyValue(key, v)
+		return err
 	})
 	return value, err
+}
+
+// verifyValue returns a stored value without its checksum.
+func verifyValue(key, stored []byte) ([]byte, error) {
+	n := len(stored) - crc32.Size
+	if n < 0 || binary.BigEndian.Uint32(stored[n:]) != valueChecksum(key, stored[:n]) {
+		return nil, fmt.Errorf("%w (%.40q fails its checksum)", ErrDamaged, key)
+	}
+	return stored[:n], nil
 }
 
 func (s *Store) SetUint64(key []byte, value uint64) error {
