@@ -135,6 +135,9 @@ func (r *retrier) joinHedge(h *hedge, err error) error {
 	}
 
 	h.running.Wait()
+	if h.hasWon && h.err == nil {
+		return nil // whatever this attempt was told, the call has taken effect
+	}
 	if !h.hasWon || !isTransient(err) {
 		return err
 	}

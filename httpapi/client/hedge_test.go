@@ -103,3 +103,24 @@ func TestFewCallsAreHedgedAtANodeThatIsOnlySlow(t *testing.T) {
 		callers.Wait()
 	})
 }
+
+// inTurn serves the first requests for keys with one handler each, and all later ones with the last.
+func inTurn(handlers ...http.HandlerFunc) ailment {
+	var seen atomic.Int32
+	return ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+		handlers[min(int(seen.Add(1)), len(handlers))-1](w, r)
+	}}
+}
+
+func TestSuccessOfHedgeOutranksRefusalOfFirstAttempt(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		refuseSlowly := func(w http.ResponseWriter, r *http.Request) {
+			w.WriteHeader(http.StatusForbidden)
+			http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+		}
+		m.a.set(inTurn(refuseSlowly, serveKeys))
+
+		mustSucceed(t, callAdd(m.within(time.Minute), m.network.Client(m.a.address)))
+	})
+}
