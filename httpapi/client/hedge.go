@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -110,7 +111,10 @@ func (r *retrier) runBeside(ctx context.Context, a *attempt, delay time.Duration
 			cancel(errAnswered)
 		}
 	})
-	if err = r.run(ctx, f); isTransient(err) {
+
+	err = r.run(ctx, f)
+	isOnlyOfCopy := errors.Is(err, errTooLate) || statusOf(err) == http.StatusTooManyRequests // which is a proxy's limit
+	if isTransient(err) || isOnlyOfCopy {
 		return false, nil
 	}
 	a.abort(errIdle)

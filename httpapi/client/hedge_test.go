@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/client"
+	"pipelinedht/partition/notify"
 )
 
 func callRenew(ctx context.Context, c *client.Client) error {
@@ -122,5 +123,41 @@ func TestSuccessOfHedgeOutranksRefusalOfFirstAttempt(t *testing.T) {
 		m.a.set(inTurn(refuseSlowly, serveKeys))
 
 		mustSucceed(t, callAdd(m.within(time.Minute), m.network.Client(m.a.address)))
+	})
+}
+
+func answerAfter(d time.Duration, status int) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		time.Sleep(d)
+		w.Header().Set("DHT-Served-By", "c")
+		w.WriteHeader(status)
+		w.Write([]byte("1"))
+	}
+}
+
+func TestFailedHedgeLetsFirstAttemptFinish(t *testing.T) {
+	for _, status := range []int{http.StatusTooManyRequests, http.StatusServiceUnavailable} {
+		forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
+			m.a.set(inTurn(answerAfter(2*time.Second, http.StatusOK), answerAfter(0, status)))
+
+			mustSucceed(t, call(t.Context(), m.network.Client(m.a.address)))
+		})
+	}
+}
+
+func TestWritesWaitOutLongPauseOfOnlyNode(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.network.Client(m.a.address)
+		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+			notify.Sleep(r.Context(), 3*time.Minute)
+			serveKeys(w, r)
+		}})
+
+		var callers sync.WaitGroup
+		for range 10 {
+			callers.Go(func() { mustSucceed(t, callAdd(t.Context(), c)) })
+			time.Sleep(time.Millisecond)
+		}
+		callers.Wait()
 	})
 }
