@@ -161,3 +161,16 @@ func TestWritesWaitOutLongPauseOfOnlyNode(t *testing.T) {
 		callers.Wait()
 	})
 }
+
+func TestHedgesDoNotDelayErrorOfOnlyNode(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		m.a.set(ailment{keys: answerAfter(5*time.Second, http.StatusServiceUnavailable)})
+		start := time.Now()
+
+		expectKind(t, "get", callGet(t.Context(), m.network.Client(m.a.address)), client.ErrNotDone)
+
+		if took := time.Since(start); took != 5*time.Second {
+			t.Errorf("the node has answered after 5s, and the call after %v", took)
+		}
+	})
+}

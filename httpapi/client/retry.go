@@ -133,10 +133,13 @@ func (r *retrier) try(ctx context.Context, f attemptFunc) error {
 	}
 
 	hadTime := ctx.Err() == nil // otherwise a failure says nothing about the node
+	takesAnyResponse := r.policy == ownNode && r.call.idempotencyKey == "" && !r.isAwaiting()
 	a.ctx, a.abort = context.WithCancelCause(ctx)
 	h := r.armHedge(ctx, a, f)
 	err := f(a.ctx, a)
-	if isTransient(err) {
+
+	isAnswered := !isTransient(err) || (takesAnyResponse && statusOf(err) != 0)
+	if !isAnswered {
 		a.abort(nil)
 	} else if !r.call.isStream {
 		a.abort(errAnswered)
