@@ -154,8 +154,9 @@ func (r *retrier) isAwaiting() bool {
 	return slices.ContainsFunc(r.awaited, func(a *attempt) bool { return a.ctx.Err() == nil })
 }
 
+// awaits reports whether an earlier attempt is still in flight at a node.
 func (r *retrier) awaits(n *node) bool {
-	return slices.ContainsFunc(r.awaited, func(a *attempt) bool { return a.node == n })
+	return slices.ContainsFunc(r.awaited, func(a *attempt) bool { return a.node == n && a.ctx.Err() == nil })
 }
 
 // otherNode returns the node for a hedge, which is one without an attempt if there is any. Each failure moves it on.

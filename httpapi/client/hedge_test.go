@@ -174,3 +174,13 @@ func TestHedgesDoNotDelayErrorOfOnlyNode(t *testing.T) {
 		}
 	})
 }
+
+func TestCallReturnsToItsNodeIfHedgeIsSilent(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.clientAtA()
+		m.a.set(inTurn(answerAfter(time.Second, http.StatusServiceUnavailable), serveKeys))
+		m.b.set(ailment{frozen: true})
+
+		mustSucceed(t, callGet(m.deadline(1900*time.Millisecond), c))
+	})
+}
