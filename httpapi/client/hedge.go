@@ -50,9 +50,19 @@ func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 		delay = probeAfter // there is no probe to wait for
 	}
 
-	left := patienceOf(a.ctx, noTimeout)
-	share := left / time.Duration(max(len(a.cluster.nodes()), 2))
-	return max(min(delay, share), min(2*a.node.roundTrip.get(), left/2), time.Millisecond) + a.call.wait
+	share := a.cluster.shareOfDeadline(a.ctx)
+	if !r.session.failsOver() && !a.call.isUrgent {
+		share = max(share, probeAfter) // a new connection is not worth its handshake any sooner
+	}
+
+	needed := min(2*a.node.roundTrip.get(), patienceOf(a.ctx, noTimeout)/2)
+	return max(min(delay, share), needed) + a.call.wait
+}
+
+// shareOfDeadline returns how long each node may take if all, and at least two, are to be asked in time.
+func (c *cluster) shareOfDeadline(ctx context.Context) time.Duration {
+	shares := max(len(c.nodes()), 2)
+	return max(patienceOf(ctx, noTimeout)/time.Duration(shares), time.Millisecond)
 }
 
 // armHedge returns nil if the attempt is not to be hedged. Otherwise the hedge owns the retrier until joinHedge.

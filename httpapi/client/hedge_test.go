@@ -184,3 +184,11 @@ func TestCallReturnsToItsNodeIfHedgeIsSilent(t *testing.T) {
 		mustSucceed(t, callGet(m.deadline(1900*time.Millisecond), c))
 	})
 }
+
+func TestSilentConnectionIsLeftBeforeShortDeadline(t *testing.T) {
+	forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
+		m.a.set(inTurn(silentAtFirst(1).keys, answerAfter(time.Millisecond, http.StatusOK)))
+
+		mustSucceed(t, call(m.deadline(1900*time.Millisecond), m.network.Client(m.a.address)))
+	})
+}
