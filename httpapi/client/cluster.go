@@ -167,6 +167,7 @@ func (s session) probeInOrder(ctx context.Context) iter.Seq[readiness] {
 		nodes := s.cluster.searchOrder(s.cluster.turn.Load())
 		results := make(chan readiness, len(nodes))
 
+		share := s.cluster.shareOfDeadline(ctx)
 		hasHeard := false
 		for asked, ended := 0, 0; ended < len(nodes); asked++ {
 			if asked < len(nodes) {
@@ -176,6 +177,11 @@ func (s session) probeInOrder(ctx context.Context) iter.Seq[readiness] {
 				}(nodes[asked])
 			}
 
+			lateAfter := probeAfter
+			if asked < len(nodes)-1 {
+				lateAfter = min(probeAfter, share)
+			}
+
 			select {
 			case found := <-results:
 				ended++
@@ -183,7 +189,7 @@ func (s session) probeInOrder(ctx context.Context) iter.Seq[readiness] {
 				if !yield(found) {
 					return
 				}
-			case <-time.After(probeAfter):
+			case <-time.After(lateAfter):
 				if asked < len(nodes) {
 					nodes[asked].suspect()
 				}

@@ -192,3 +192,11 @@ func TestSilentConnectionIsLeftBeforeShortDeadline(t *testing.T) {
 		mustSucceed(t, call(m.deadline(1900*time.Millisecond), m.network.Client(m.a.address)))
 	})
 }
+
+func TestFirstCallWithShortDeadlineOutlivesFrozenNode(t *testing.T) {
+	forEachCall(t, repeatableCalls, func(t *testing.T, m *machines, call clientCall) {
+		m.a.set(ailment{frozen: true})
+
+		mustSucceed(t, call(m.deadline(600*time.Millisecond), m.network.Client(m.a.address, m.b.address, m.c.address)))
+	})
+}
