@@ -200,3 +200,30 @@ func TestFirstCallWithShortDeadlineOutlivesFrozenNode(t *testing.T) {
 		mustSucceed(t, call(m.deadline(600*time.Millisecond), m.network.Client(m.a.address, m.b.address, m.c.address)))
 	})
 }
+
+func TestLockOutlivesSilenceOfAllCopiesOfRenewal(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		lock, err := m.network.Client(m.a.address).Lock(t.Context(), "k", time.Minute)
+		mustSucceed(t, err)
+
+		m.a.set(silentAtFirst(5))
+		time.Sleep(2 * time.Minute)
+
+		mustSucceed(t, context.Cause(lock.Context()))
+	})
+}
+
+func TestHedgesDoNotUseUpTheTimeForRetries(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		restart := time.Now().Add(100 * time.Second)
+		m.a.set(ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+			if time.Now().Before(restart) {
+				time.Sleep(time.Until(restart))
+				panic(http.ErrAbortHandler)
+			}
+			serveKeys(w, r)
+		}})
+
+		mustSucceed(t, callAdd(t.Context(), m.network.Client(m.a.address)))
+	})
+}

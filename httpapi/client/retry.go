@@ -98,6 +98,7 @@ func (s session) newRetrier(call *call) *retrier {
 // run calls f until it succeeds, or a retry is ruled out.
 func (r *retrier) run(ctx context.Context, f attemptFunc) error {
 	for {
+		isFirst := r.failures == 0
 		err := r.try(ctx, f)
 		if err == nil {
 			return nil
@@ -111,6 +112,9 @@ func (r *retrier) run(ctx context.Context, f attemptFunc) error {
 			continue
 		}
 
+		if (isFirst || r.failures == 0) && r.policy != anyNode {
+			r.start = time.Now() // the first attempt, or one that has made progress, has had no time limit
+		}
 		r.recordFailure(err)
 		if !r.mayRetry(ctx, err) || !r.backOff(ctx, err) {
 			return r.finalError(ctx, err)
@@ -230,9 +234,6 @@ func (r *retrier) ensureCluster(ctx context.Context) error {
 }
 
 func (r *retrier) recordFailure(err error) {
-	if r.failures == 0 && r.policy != anyNode {
-		r.start = time.Now() // the first attempt has had no time limit, so it does not count
-	}
 	r.failures++
 	r.via = anyConnection
 	r.uncertain = r.uncertain || errors.Is(err, ErrUnknown)
@@ -319,10 +320,15 @@ const noTimeout = time.Duration(math.MaxInt64)
 
 // attemptTimeout returns the idle timeout of the next attempt.
 func (r *retrier) attemptTimeout() time.Duration {
-	if r.policy == ownNode && r.failures == 0 {
-		return cmp.Or(r.call.timeout, noTimeout)
+	switch {
+	case r.call.timeout != 0:
+		return r.call.timeout
+	case r.policy == ownNode && r.isAwaiting(): // no probe would end a hedge on a silent connection
+		return idleTimeout + r.call.wait
+	case r.policy == ownNode && r.failures == 0:
+		return noTimeout
 	}
-	return cmp.Or(r.call.timeout, retryTimeout+r.call.wait)
+	return retryTimeout + r.call.wait
 }
 
 // isTransient reports whether another node, or a later attempt, may do better than err.
