@@ -102,6 +102,10 @@ func (s session) fetchOnce(ctx context.Context, write call) (body []byte, h http
 	triesKey := !needsLevel || refused == nil || time.Since(*refused) > levelTTL
 	if triesKey && !failpoint.On(failpoint.RepeatWithoutKey) {
 		body, h, err = s.fetch(ctx, write)
+		if write.lacksSpaceForReceipt(err) && errors.Is(err, ErrNotDone) {
+			write.idempotencyKey = ""
+			return s.fetch(ctx, write)
+		}
 		if statusOf(err) != http.StatusBadRequest && !hasCode(err, errcode.Unsupported) {
 			return body, h, err
 		}
@@ -113,6 +117,11 @@ func (s session) fetchOnce(ctx context.Context, write call) (body []byte, h http
 		s.cluster.keyRefused.Store(new(time.Now()))
 	}
 	return body, h, err
+}
+
+// lacksSpaceForReceipt reports whether a full node has refused a renewal that it may take without its idempotency key.
+func (c *call) lacksSpaceForReceipt(err error) bool {
+	return c.method == http.MethodPatch && c.idempotencyKey != "" && hasCode(err, errcode.NoSpace)
 }
 
 // confirmCluster precedes the first attempt of a write with an idempotency key, and fails if the node is in another cluster.

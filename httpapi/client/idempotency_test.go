@@ -253,3 +253,21 @@ func TestLockKeepsItsIdempotencyKeyUntilItHasAnAnswer(t *testing.T) {
 		}
 	})
 }
+
+// A full node stores only so many receipts, and sessions must not expire because of that.
+func TestRenewalGoesWithoutTheKeyThatAFullNodeCannotStore(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		full := ailment{keys: func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("Idempotency-Key") != "" {
+				unavailable(errcode.NoSpace)(w, r)
+				return
+			}
+			serveKeys(w, r)
+		}}
+		m.a.set(full)
+		m.b.set(full)
+
+		mustSucceed(t, callRenew(m.within(time.Second), m.network.Client(m.a.address)))
+		mustSucceed(t, callRenew(m.within(time.Second), m.network.Client(m.a.address, m.b.address)))
+	})
+}

@@ -22,7 +22,7 @@ import (
 //	write                                      why a late copy is harmless
 //	transaction, add, conditional put or       The cluster has a receipt for its idempotency key, for 5 minutes.
 //	  delete; any with RetryAllWrites
-//	renewal by version; request for a lock     Likewise, but only from partition.RenewalLevel on.
+//	renewal by version; request for a lock     Likewise, from partition.RenewalLevel on, if the disk has space for it.
 //	a lock's own renewal                       It asks for the same TTL as all others, and for the holder's version.
 //	opening, renewing or releasing a cut       It changes no key, and views that nobody renews are closed.
 //	the record of a backup                     The cluster keeps the later time.
@@ -265,6 +265,8 @@ func (r *retrier) mayRetry(ctx context.Context, err error) bool {
 	case r.call.needsUpgrade && statusOf(err) == http.StatusServiceUnavailable: // older nodes send no code
 		return false
 	case r.call.layout == nil && (r.call.isAtomic() || r.call.idempotencyKey != "") && hasCode(err, errcode.Unsupported):
+		return false
+	case r.call.lacksSpaceForReceipt(err):
 		return false
 	}
 	return isTransient(err) && time.Since(r.start) <= retryTimeout+r.call.wait
