@@ -44,7 +44,7 @@ func (s session) longRetrier() *retrier {
 // discover returns a fork that knows the ring.
 func (s session) discover(ctx context.Context) (session, error) {
 	forked := s.fork()
-	l, err := forked.readLayoutBy(ctx, oneRound, idleTimeout)
+	l, err := forked.readLayout(ctx, idleTimeout)
 	if err == nil {
 		forked.useMembers(l)
 	}
@@ -81,7 +81,7 @@ func (r *retrier) recordProgress(ctx context.Context) {
 	r.failures = 0
 	r.reason = nil
 	r.notified = false
-	clear(r.misdirected)
+	r.misdirected = nil
 }
 
 // reportWait tells the caller why a long-running operation is held up.

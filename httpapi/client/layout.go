@@ -30,12 +30,8 @@ type member struct {
 	usable atomic.Bool
 }
 
-// readLayout reads the ring of the session's node.
+// readLayout reads the ring at the session's node, or if it has none at the first that shows it.
 func (s session) readLayout(ctx context.Context, timeout time.Duration) (*layout, error) {
-	return s.readLayoutBy(ctx, ownNode, timeout)
-}
-
-func (s session) readLayoutBy(ctx context.Context, p policy, timeout time.Duration) (*layout, error) {
 	type settings struct {
 		Partitions int `json:"partitions"`
 	}
@@ -48,7 +44,7 @@ func (s session) readLayoutBy(ctx context.Context, p policy, timeout time.Durati
 		Settings settings        `json:"settings"`
 		Peers    []member        `json:"peers"`
 		Table    []row           `json:"table"`
-	}](ctx, s, call{path: ringPath, policy: p, timeout: timeout})
+	}](ctx, s, call{path: ringPath, policy: oneRound, timeout: timeout})
 	if err != nil {
 		return nil, err
 	}

@@ -92,7 +92,7 @@ func (s session) readLevel(ctx context.Context, timeout time.Duration) (*layout,
 		return l, nil
 	}
 
-	l, err := s.readLayoutBy(ctx, oneRound, timeout)
+	l, err := s.readLayout(ctx, timeout)
 	if err != nil {
 		return nil, err
 	}

@@ -74,7 +74,7 @@ type retrier struct {
 	via            connectionKind // of the next attempt
 	awaited        []*attempt     // those that have been hedged
 	hasHedgeSlot   bool           // see maxHedgedCalls
-	misdirected    map[*node]bool // the nodes that are in another cluster
+	misdirected    []*node        // the nodes that are in another cluster
 	mayHaveArrived bool           // an earlier attempt has got a response, so it may have reached a node
 	uncertain      bool           // an earlier attempt has had an unknown outcome
 	lastReached    error          // the last failure that was not one of connecting
@@ -154,10 +154,7 @@ func (r *retrier) try(ctx context.Context, f attemptFunc) error {
 
 	result := r.joinHedge(h, err)
 	if hasCode(err, errcode.WrongCluster) {
-		if r.misdirected == nil {
-			r.misdirected = make(map[*node]bool)
-		}
-		r.misdirected[a.node] = true
+		r.misdirected = append(r.misdirected, a.node)
 	}
 	return result
 }
@@ -215,14 +212,15 @@ func (r *retrier) blame(ctx context.Context, a *attempt, err error) {
 // ensureCluster finds the cluster in which to execute the call, if that is unknown or every node has rejected it.
 func (r *retrier) ensureCluster(ctx context.Context) error {
 	s := r.session
-	if s.knowsCluster() && slices.ContainsFunc(s.cluster.nodes(), func(n *node) bool { return !r.misdirected[n] }) {
+	mayBeMember := func(n *node) bool { return !slices.Contains(r.misdirected, n) }
+	if s.knowsCluster() && slices.ContainsFunc(s.cluster.nodes(), mayBeMember) {
 		return nil
 	}
 	if s.clusterID != "" {
 		return wrongClusterError(r.call.name())
 	}
 
-	clear(r.misdirected)
+	r.misdirected = nil
 	err := s.findCluster(ctx)
 	if r.policy == longRunning {
 		return nil // a node in another cluster will reject the request itself
